@@ -118,11 +118,13 @@ static enum rp_kv_error check_put(struct apply *a, const struct rp_kv_put *p)
 
 static enum rp_kv_error check_range(struct apply *a, const struct rp_kv_range *r)
 {
+	const struct kv_selector s = kv_selector_of(r->key, r->end);
+
 	if (r->revision == 0)
 		return RP_KV_OK;
 	if (r->revision > a->kv->revision)
 		return RP_KV_FUTURE_REVISION;
-	return r->revision < a->kv->compacted ? RP_KV_COMPACTED : RP_KV_OK;
+	return r->revision < kv_compacted_for(a->kv, &s) ? RP_KV_COMPACTED : RP_KV_OK;
 }
 
 /* What depends on the state, for the chosen path, before anything is written. */
@@ -172,7 +174,7 @@ static void apply_put(struct apply *a, const struct rp_kv_put *p, struct rp_kv_o
 	/* That the key exists was checked; only a delete earlier in this txn can have taken it. */
 	if (p->ignore_value)
 		value = prev ? rp_kv_version_value(prev) : (struct rp_span){0};
-	v = kv_version_new(k, value);
+	v = kv_version_new(a->kv, k, value);
 	v->mod_revision = kv_write_revision(kv);
 	v->create_revision = prev ? prev->create_revision : v->mod_revision;
 	v->version = prev ? prev->version + 1 : 1;
@@ -190,7 +192,7 @@ static void apply_delete_key(struct apply *a, struct rp_kv_key *k)
 {
 	struct rp_kv *kv = a->kv;
 	struct rp_kv_version *prev = key_newest(k);
-	struct rp_kv_version *v = kv_version_new(k, (struct rp_span){0});
+	struct rp_kv_version *v = kv_version_new(a->kv, k, (struct rp_span){0});
 
 	v->deleted = true;
 	v->mod_revision = kv_write_revision(kv);

@@ -5,15 +5,40 @@ enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision)
 {
 	if (revision > kv->revision)
 		return RP_KV_FUTURE_REVISION;
-	if (revision <= kv->compacted)
+	if (revision <= kv->log.compacted)
 		return RP_KV_COMPACTED;
-	kv->compacted = revision;
+	kv->log.compacted = revision;
+	kv->brief_log.compacted = RP_MAX(kv->brief_log.compacted, revision);
 	return RP_KV_OK;
+}
+
+void rp_kv_compact_brief(struct rp_kv *kv, int64_t revision)
+{
+	struct kv_log *log = &kv->brief_log;
+	/* Less than what a watcher needs: it may want what a key was before. */
+	uint64_t old = kv_log_below(log, RP_MIN(revision + 1, kv_watch_brief_needed(kv)));
+
+	/* No further than something is gone, so that who has missed nothing can go on. */
+	if (old > 1)
+		log->compacted = RP_MAX(log->compacted, kv_log_at(log, old - 1)->revision);
 }
 
 bool rp_kv_compact_done(const struct rp_kv *kv)
 {
-	return kv->trimmed >= kv->compacted;
+	return kv->log.trimmed >= kv->log.compacted &&
+	       kv->brief_log.trimmed >= kv->brief_log.compacted;
+}
+
+int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s)
+{
+	const struct rp_span from = kv->config.brief_key, end = kv->config.brief_end;
+	bool inside =
+		!s->endless &&
+		kv_bytes_compare(s->start.data, s->start.length, from.data, from.length) >= 0 &&
+		kv_bytes_compare(s->start.data, s->start.length, end.data, end.length) < 0 &&
+		kv_bytes_compare(s->end.data, s->end.length, end.data, end.length) <= 0;
+
+	return inside ? kv->brief_log.compacted : kv->log.compacted;
 }
 
 /*
@@ -21,10 +46,11 @@ bool rp_kv_compact_done(const struct rp_kv *kv)
  * of that very revision stay for watchers that start there. At most `max` go; returns how many, and
  * whether that was all.
  */
-static uint32_t compact_key(struct rp_kv *kv, struct rp_kv_key *k, uint32_t max, bool *all)
+static uint32_t compact_key(
+	struct rp_kv *kv, struct rp_kv_key *k, int64_t compacted, uint32_t max, bool *all)
 {
-	uint32_t until = kv_key_versions_until(k, kv->compacted);
-	uint32_t older = kv_key_versions_until(k, kv->compacted - 1);
+	uint32_t until = kv_key_versions_until(k, compacted);
+	uint32_t older = kv_key_versions_until(k, compacted - 1);
 	uint32_t drop = older;
 
 	/* With nothing written at the revision itself, the newest older one is what is read. */
@@ -39,7 +65,8 @@ static uint32_t compact_key(struct rp_kv *kv, struct rp_kv_key *k, uint32_t max,
 }
 
 /* False: the budget ended before the commit's keys did. */
-static bool compact_commit(struct rp_kv *kv, const struct kv_commit *c, uint32_t *budget)
+static bool compact_commit(
+	struct rp_kv *kv, const struct kv_commit *c, int64_t compacted, uint32_t *budget)
 {
 	for (uint32_t i = 0; i < c->count; i++) {
 		struct rp_kv_key *k = c->versions[i]->key;
@@ -48,7 +75,7 @@ static bool compact_commit(struct rp_kv *kv, const struct kv_commit *c, uint32_t
 
 		if (!k->indexed)
 			continue;
-		work = compact_key(kv, k, RP_MAX(*budget, 1u), &all);
+		work = compact_key(kv, k, compacted, RP_MAX(*budget, 1u), &all);
 		if (!all) {
 			*budget = 0;
 			return false;
@@ -63,22 +90,23 @@ static bool compact_commit(struct rp_kv *kv, const struct kv_commit *c, uint32_t
  * Every version that compaction can free was superseded by a commit that is still in the log, or is
  * a tombstone whose own commit is: so it is enough to walk the log up to the compacted revision.
  */
-bool kv_compact_step(struct rp_kv *kv, uint32_t *budget)
+static bool compact_log(struct rp_kv *kv, struct kv_log *log, uint32_t *budget)
 {
-	while (kv->trimmed < kv->compacted) {
-		if (*budget == 0)
+	while (log->trimmed < log->compacted) {
+		const struct kv_commit *c = kv_log_at(log, 0);
+
+		if (c && c->revision <= log->compacted &&
+			(*budget == 0 || !compact_commit(kv, c, log->compacted, budget)))
 			return true;
-		if (kv->log_count == 0 || kv->log_first > kv->compacted) {
-			kv->trimmed = kv->compacted;
-			break;
-		}
-		if (!compact_commit(kv, kv_log_at(kv, kv->log_first), budget))
-			return true;
-		if (kv->log_first == kv->compacted) {
-			kv->trimmed = kv->compacted;
-			break;
-		}
-		kv_log_pop(kv);
+		if (c && c->revision < log->compacted)
+			kv_log_pop(kv, log);
+		else
+			log->trimmed = log->compacted;
 	}
 	return false;
+}
+
+bool kv_compact_step(struct rp_kv *kv, uint32_t *budget)
+{
+	return compact_log(kv, &kv->log, budget) || compact_log(kv, &kv->brief_log, budget);
 }

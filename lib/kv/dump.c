@@ -7,12 +7,13 @@
  */
 static uint32_t dump_first(const struct rp_kv *kv, const struct rp_kv_key *k)
 {
+	int64_t compacted = kv_log_of(kv, k)->compacted;
 	uint32_t until, older;
 
-	if (kv->compacted < 0)
+	if (compacted < 0)
 		return 0;
-	until = kv_key_versions_until(k, kv->compacted);
-	older = kv_key_versions_until(k, kv->compacted - 1);
+	until = kv_key_versions_until(k, compacted);
+	older = kv_key_versions_until(k, compacted - 1);
 	if (older == until && older > 0 && !k->versions[older - 1]->deleted)
 		older--;
 	return older;
@@ -32,7 +33,7 @@ void rp_kv_dump(struct rp_kv *kv, struct rp_kv_dump *out)
 {
 	uint64_t n = 0;
 
-	*out = (struct rp_kv_dump){.revision = kv->revision, .compacted = kv->compacted};
+	*out = (struct rp_kv_dump){.revision = kv->revision, .compacted = kv->log.compacted};
 	out->items = kv_alloc((kv->stats.versions + 1) * sizeof(out->items[0]));
 	for (struct rp_kv_key *k = kv_index_lower(kv, (struct rp_span){0}, false); k;
 		k = kv_index_next(k))

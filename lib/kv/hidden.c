@@ -5,7 +5,7 @@ void kv_hidden_write(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value
 	uint64_t stamp, uint64_t node)
 {
 	struct rp_kv_version *prev = k->live ? k->versions[k->version_count - 1] : NULL;
-	struct rp_kv_version *v = kv_version_new(k, deleted ? (struct rp_span){0} : value);
+	struct rp_kv_version *v = kv_version_new(kv, k, deleted ? (struct rp_span){0} : value);
 
 	v->deleted = deleted;
 	v->mod_revision = kv->revision;

@@ -1,6 +1,4 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include <stdlib.h>
-
 #include "kv_priv.h"
 
 static void index_augment(struct kv_node *n)
@@ -92,7 +90,7 @@ static struct rp_kv_key *tree_find_or_add(struct rp_kv *kv, struct kv_tree *t, s
 		left = c < 0;
 		n = left ? n->left : n->right;
 	}
-	k = kv_alloc(sizeof(*k) + key.length);
+	k = kv_heap_alloc(kv, sizeof(*k) + key.length);
 	memset(k, 0, sizeof(*k));
 	k->references = 1;
 	k->length = (uint32_t)key.length;
@@ -221,8 +219,8 @@ void kv_key_unref(struct rp_kv_key *k)
 	if (--k->references > 0)
 		return;
 	if (k->versions != &k->one)
-		free(k->versions);
-	free(k);
+		kv_heap_free(k->versions);
+	kv_heap_free(k);
 }
 
 void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k)
@@ -235,9 +233,9 @@ void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k)
 	kv_key_unref(k);
 }
 
-struct rp_kv_version *kv_version_new(struct rp_kv_key *k, struct rp_span value)
+struct rp_kv_version *kv_version_new(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value)
 {
-	struct rp_kv_version *v = kv_alloc(sizeof(*v) + value.length);
+	struct rp_kv_version *v = kv_heap_alloc(kv, sizeof(*v) + value.length);
 
 	memset(v, 0, sizeof(*v));
 	v->references = 1;
@@ -261,7 +259,7 @@ void rp_kv_version_unref(struct rp_kv_version *v)
 	if (--v->references > 0)
 		return;
 	kv_key_unref(v->key);
-	free(v);
+	kv_heap_free(v);
 }
 
 struct rp_span rp_kv_version_key(const struct rp_kv_version *v)
@@ -295,11 +293,12 @@ void kv_key_append(struct rp_kv *kv, struct rp_kv_key *k, struct rp_kv_version *
 		kv->stats.bytes_in_use -= key_in_use(k);
 	if (k->version_count == k->version_size) {
 		uint32_t size = k->version_size * 2;
-		struct rp_kv_version **versions = kv_alloc(size * sizeof(struct rp_kv_version *));
+		struct rp_kv_version **versions =
+			kv_heap_alloc(kv, size * sizeof(struct rp_kv_version *));
 
 		memcpy(versions, k->versions, k->version_count * sizeof(*versions));
 		if (k->versions != &k->one)
-			free(k->versions);
+			kv_heap_free(k->versions);
 		k->versions = versions;
 		k->version_size = size;
 	}
@@ -339,7 +338,7 @@ void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t first, uint32_t
 	/* A key that was busy once and is quiet now gives its array back. */
 	if (k->version_count <= 1 && k->versions != &k->one) {
 		k->one = k->version_count > 0 ? k->versions[0] : NULL;
-		free(k->versions);
+		kv_heap_free(k->versions);
 		k->versions = &k->one;
 		k->version_size = 1;
 	}

@@ -58,9 +58,10 @@ struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
 	 * Revisions before the first one of this life may have been another life's: whoever asks
 	 * for them is told that they are compacted, not that nothing happened.
 	 */
-	kv->compacted = config->initial_revision > 1 ? config->initial_revision : -1;
-	kv->trimmed = kv->compacted;
-	kv->log_first = kv->revision + 1;
+	kv->log.compacted = config->initial_revision > 1 ? config->initial_revision : -1;
+	kv->log.trimmed = kv->log.compacted;
+	kv->brief_log = kv->log;
+	kv_heap_init(kv);
 	kv_index_init(kv);
 	rp_list_init(&kv->hooks);
 	kv_watch_init(kv);
@@ -84,12 +85,16 @@ void rp_kv_destroy(struct rp_kv *kv)
 	if (!kv)
 		return;
 	kv_watch_destroy(kv);
-	while (kv->log_count > 0)
-		kv_log_pop(kv);
+	while (kv->log.count > 0)
+		kv_log_pop(kv, &kv->log);
+	while (kv->brief_log.count > 0)
+		kv_log_pop(kv, &kv->brief_log);
 	kv_lease_destroy(kv);
 	tree_clear(kv, &kv->index);
 	tree_clear(kv, &kv->hidden);
-	free(kv->log);
+	kv_heap_destroy(kv);
+	free(kv->log.ring);
+	free(kv->brief_log.ring);
 	free(kv->events);
 	free(kv->hidden_events);
 	free(kv->hidden_keys);
@@ -106,7 +111,7 @@ int64_t rp_kv_revision(const struct rp_kv *kv)
 
 int64_t rp_kv_compacted_revision(const struct rp_kv *kv)
 {
-	return kv->compacted;
+	return kv->log.compacted;
 }
 
 void rp_kv_set_node(struct rp_kv *kv, uint64_t node)
@@ -133,7 +138,7 @@ uint32_t rp_kv_txn_ops_max(const struct rp_kv *kv)
 void rp_kv_stats_get(const struct rp_kv *kv, struct rp_kv_stats *stats)
 {
 	*stats = kv->stats;
-	stats->commits = kv->log_count;
+	stats->commits = kv->log.count + kv->brief_log.count;
 	stats->leases = kv->leases_known;
 }
 
@@ -200,7 +205,7 @@ static uint64_t hash_key(
 	uint64_t h, const struct rp_kv *kv, const struct rp_kv_key *k, int64_t until)
 {
 	uint32_t end = kv_key_versions_until(k, until);
-	uint32_t kept = kv_key_versions_until(k, kv->compacted);
+	uint32_t kept = kv_key_versions_until(k, kv->log.compacted);
 
 	/* Of what lies at or below the compacted revision only the newest counts, if it exists. */
 	if (kept > 0)
@@ -224,10 +229,11 @@ enum rp_kv_error rp_kv_hash(struct rp_kv *kv, int64_t revision, uint32_t *hash)
 		return RP_KV_FUTURE_REVISION;
 	if (revision <= 0)
 		revision = kv->revision;
-	if (revision < kv->compacted)
+	if (revision < kv->log.compacted)
 		return RP_KV_COMPACTED;
 	for (struct kv_node *n = kv_tree_first(&kv->index); n; n = kv_tree_next(n))
-		h = hash_key(h, kv, kv_key_of(n), revision);
+		if (kv_log_of(kv, kv_key_of(n)) == &kv->log)
+			h = hash_key(h, kv, kv_key_of(n), revision);
 	*hash = (uint32_t)(h ^ (h >> 32));
 	return RP_KV_OK;
 }

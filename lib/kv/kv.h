@@ -20,8 +20,8 @@
  * Memory grows with what is written, up to `quota_bytes` for client writes; replicated writes are
  * never refused for want of room. Running out of the process's memory ends the process.
  *
- * Keys below /q/ and /queue/ that are registry records are keys like all others here: their history
- * lives until the next compaction.
+ * One range of keys may be brief (the records of queues, spec/queues.md): they are keys like all
+ * others, but their history ends sooner, by rp_kv_compact_brief().
  */
 
 #include <stdbool.h>
@@ -96,6 +96,8 @@ struct rp_kv_config {
 	uint64_t node;	      /**< writes that begin here carry it */
 	/** Tombstones outlive compaction until rp_kv_tombstone_drop() or _purge(). */
 	bool keep_tombstones;
+	/** Keys in [brief_key, brief_end) are brief; both empty: none. borrow for good. */
+	struct rp_span brief_key, brief_end;
 };
 
 /** NULL and errno EINVAL on a bad configuration. */
@@ -313,6 +315,11 @@ enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 
 /** Section 4.5. Reads below fail from now on; rp_kv_step() frees. */
 enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision);
+/**
+ * Likewise for brief keys alone, but for what a watcher is yet to be shown. Below it, a read or
+ * watch of brief keys only is COMPACTED; a wider one is served, without what is gone of them.
+ */
+void rp_kv_compact_brief(struct rp_kv *kv, int64_t revision);
 /** Everything that compaction made unreachable is freed. */
 bool rp_kv_compact_done(const struct rp_kv *kv);
 
@@ -326,7 +333,8 @@ bool rp_kv_step_wanted(const struct rp_kv *kv);
 
 /**
  * A sum over keys and versions up to `revision` (0 = current), in key order: equal data with equal
- * revisions give equal sums, whether or not compaction's freeing has come that far.
+ * revisions give equal sums, whether or not compaction's freeing has come that far. Brief keys
+ * are not in it.
  */
 enum rp_kv_error rp_kv_hash(struct rp_kv *kv, int64_t revision, uint32_t *hash);
 
@@ -411,6 +419,7 @@ struct rp_kv_record {
 	bool deleted;
 	/** Of apply: taken whatever stamps say (records that merge by another rule). */
 	bool force;
+	uint32_t epoch; /**< of a tombstone: kept with it, for that other rule */
 	int64_t lease;
 	uint64_t stamp, node;
 	int64_t mod_revision; /**< out only; 0 when compaction dropped the tombstone's version */
@@ -434,6 +443,8 @@ bool rp_kv_record_get(const struct rp_kv *kv, struct rp_span key, struct rp_kv_r
 uint32_t rp_kv_record_page(const struct rp_kv *kv, struct rp_span from, bool after,
 	struct rp_span end, struct rp_kv_record *out, uint32_t max);
 
+/** Of a key that was deleted here. It is no write: a hook may call it. */
+void rp_kv_tombstone_set_epoch(const struct rp_kv_version *deleted, uint32_t epoch);
 /** Forgets the tombstone of a key if its stamp is still `stamp`. True when it did. */
 bool rp_kv_tombstone_drop(struct rp_kv *kv, struct rp_span key, uint64_t stamp);
 /** Forgets up to `budget` tombstones with a stamp below `stamp_end`; returns how many. */

@@ -5,7 +5,7 @@
  * Inside of the store.
  *
  *   index   keys in order; each has its versions, oldest first
- *   log     one commit a revision, without gaps: the versions it made; replayed to watchers
+ *   logs    the versions that each revision made, replayed to watchers; brief keys have their own
  *   watch   synced watchers in an interval tree; unsynced and blocked ones on lists
  *   hidden  records of the server: an index of their own, newest version only, no log
  *   lease   by id in a hash table, by expiry in a heap; each knows the live keys that carry it
@@ -37,6 +37,8 @@
 #define KV_CATCH_UP_REVISIONS 1000
 #define KV_CATCH_UP_BYTES (1u << 20)
 #define KV_MALLOC_OVERHEAD 16
+/** Sizes that heap.c keeps apart, in steps of 8 bytes. */
+#define KV_HEAP_CLASSES 64
 
 struct rp_kv_key {
 	struct kv_node node;
@@ -50,6 +52,7 @@ struct rp_kv_key {
 	struct rp_list tombstone_link; /**< on kv->tombstones while a tombstone */
 	struct kv_lease *lease;	       /**< of the newest version; NULL = none */
 	struct rp_list lease_link;     /**< on lease->keys */
+	uint32_t epoch;		       /**< of the tombstone, as struct rp_kv_record has it */
 	bool live;		       /**< the newest version is no tombstone */
 	bool tombstone;		       /**< replication still has to know of the delete */
 	bool indexed;
@@ -69,8 +72,17 @@ struct kv_lease {
 };
 
 struct kv_commit {
+	int64_t revision;
 	uint32_t count;
 	struct rp_kv_version *versions[]; /**< references, in the order of operations */
+};
+
+/** Commits by ascending revision. */
+struct kv_log {
+	struct kv_commit **ring; /**< size is a power of two */
+	uint64_t size, head, count;
+	int64_t compacted; /**< reads below fail; -1 = never */
+	int64_t trimmed;   /**< compaction has freed all below and at this revision */
 };
 
 enum kv_watch_state {
@@ -108,8 +120,7 @@ struct kv_hit {
 struct rp_kv {
 	struct rp_kv_config config;
 	int64_t revision;
-	int64_t compacted; /**< reads below fail; -1 = never */
-	uint64_t stamp;	   /**< hybrid logical clock */
+	uint64_t stamp; /**< hybrid logical clock */
 	bool nospace, corrupt;
 
 	struct kv_tree index;
@@ -123,10 +134,7 @@ struct rp_kv {
 	uint32_t lease_heap_count, lease_heap_size;
 	uint64_t lease_id_last;
 
-	struct kv_commit **log; /**< ring; size is a power of two */
-	uint64_t log_size, log_head, log_count;
-	int64_t log_first; /**< revision of the oldest commit held */
-	int64_t trimmed;   /**< compaction has freed all below and at this revision */
+	struct kv_log log, brief_log; /**< the latter is compacted at least as far */
 
 	struct rp_kv_event *events; /**< of the commit being built */
 	uint32_t event_count, event_size;
@@ -147,6 +155,7 @@ struct rp_kv {
 	struct rp_kv_event *shown; /**< scratch of one watcher's events */
 	uint32_t shown_size;
 
+	struct rp_list heap[KV_HEAP_CLASSES]; /**< blocks */
 	struct rp_kv_stats stats;
 };
 
@@ -154,6 +163,14 @@ struct rp_kv {
 void *kv_alloc(size_t bytes);
 /** Grows an array of `item` bytes each to hold `want`; `*size` is in items. */
 void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item);
+
+/* heap.c */
+void kv_heap_init(struct rp_kv *kv);
+/** What is still referenced may be freed later. */
+void kv_heap_destroy(struct rp_kv *kv);
+/** Aligned to 8 bytes. */
+void *kv_heap_alloc(struct rp_kv *kv, size_t bytes);
+void kv_heap_free(void *item);
 
 /* index.c */
 static inline int kv_bytes_compare(const void *a, size_t an, const void *b, size_t bn)
@@ -202,7 +219,7 @@ void kv_key_set_tombstone(struct rp_kv *kv, struct rp_kv_key *k, bool on);
 struct rp_kv_version *kv_key_at(const struct rp_kv_key *k, int64_t revision);
 /** Number of versions with mod_revision <= revision. */
 uint32_t kv_key_versions_until(const struct rp_kv_key *k, int64_t revision);
-struct rp_kv_version *kv_version_new(struct rp_kv_key *k, struct rp_span value);
+struct rp_kv_version *kv_version_new(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value);
 void kv_key_unref(struct rp_kv_key *k);
 
 /* log.c */
@@ -211,9 +228,14 @@ void kv_key_unref(struct rp_kv_key *k);
 void kv_commit(struct rp_kv *kv, uint64_t origin);
 /** Adds an event; the version is held by its key. */
 void kv_event_add(struct rp_kv *kv, struct rp_kv_version *v, struct rp_kv_version *prev);
-const struct kv_commit *kv_log_at(const struct rp_kv *kv, int64_t revision);
+/** The nth oldest; NULL behind the last. */
+const struct kv_commit *kv_log_at(const struct kv_log *log, uint64_t n);
+/** Number of commits below the revision. */
+uint64_t kv_log_below(const struct kv_log *log, int64_t revision);
 /** Frees the oldest commit. */
-void kv_log_pop(struct rp_kv *kv);
+void kv_log_pop(struct rp_kv *kv, struct kv_log *log);
+/** Where the key's history is. */
+const struct kv_log *kv_log_of(const struct rp_kv *kv, const struct rp_kv_key *k);
 /** Revision that a write in progress has, taking one if it has none yet. */
 int64_t kv_write_revision(struct rp_kv *kv);
 
@@ -244,6 +266,8 @@ enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int6
 	struct rp_kv_range_result *out);
 
 /* compact.c */
+/** The revision below which what is selected cannot be read any more. */
+int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s);
 /** True while there is more to free. Reduces *budget by what it did. */
 bool kv_compact_step(struct rp_kv *kv, uint32_t *budget);
 
@@ -251,4 +275,6 @@ bool kv_compact_step(struct rp_kv *kv, uint32_t *budget);
 void kv_watch_init(struct rp_kv *kv);
 void kv_watch_show(struct rp_kv *kv, int64_t revision);
 bool kv_watch_step(struct rp_kv *kv, uint32_t *budget);
+/** The first revision of brief keys that some watcher is yet to be shown; INT64_MAX: none. */
+int64_t kv_watch_brief_needed(const struct rp_kv *kv);
 void kv_watch_destroy(struct rp_kv *kv);

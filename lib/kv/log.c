@@ -8,56 +8,82 @@ static size_t commit_cost(const struct kv_commit *c)
 	return sizeof(*c) + c->count * sizeof(c->versions[0]) + KV_MALLOC_OVERHEAD + sizeof(void *);
 }
 
-const struct kv_commit *kv_log_at(const struct rp_kv *kv, int64_t revision)
+const struct kv_commit *kv_log_at(const struct kv_log *log, uint64_t n)
 {
-	uint64_t offset = (uint64_t)(revision - kv->log_first);
-
-	RP_ASSERT(revision >= kv->log_first && offset < kv->log_count);
-	return kv->log[(kv->log_head + offset) & (kv->log_size - 1)];
+	return n < log->count ? log->ring[(log->head + n) & (log->size - 1)] : NULL;
 }
 
-static void log_push(struct rp_kv *kv, struct kv_commit *c)
+uint64_t kv_log_below(const struct kv_log *log, int64_t revision)
 {
-	if (kv->log_count == kv->log_size) {
-		uint64_t size = kv->log_size > 0 ? kv->log_size * 2 : 64;
-		struct kv_commit **log = kv_alloc(size * sizeof(struct kv_commit *));
+	uint64_t low = 0, high = log->count;
 
-		for (uint64_t i = 0; i < kv->log_count; i++)
-			log[i] = kv->log[(kv->log_head + i) & (kv->log_size - 1)];
-		free(kv->log);
-		kv->log = log;
-		kv->log_size = size;
-		kv->log_head = 0;
+	while (low < high) {
+		uint64_t mid = low + (high - low) / 2;
+
+		if (kv_log_at(log, mid)->revision < revision)
+			low = mid + 1;
+		else
+			high = mid;
 	}
-	kv->log[(kv->log_head + kv->log_count) & (kv->log_size - 1)] = c;
-	kv->log_count++;
+	return low;
+}
+
+const struct kv_log *kv_log_of(const struct rp_kv *kv, const struct rp_kv_key *k)
+{
+	const struct rp_span from = kv->config.brief_key, end = kv->config.brief_end;
+	bool brief = kv_bytes_compare(k->bytes, k->length, end.data, end.length) < 0 &&
+		     kv_bytes_compare(k->bytes, k->length, from.data, from.length) >= 0;
+
+	return brief ? &kv->brief_log : &kv->log;
+}
+
+static void log_resize(struct kv_log *log, uint64_t size)
+{
+	struct kv_commit **ring = kv_alloc(size * sizeof(struct kv_commit *));
+
+	for (uint64_t i = 0; i < log->count; i++)
+		ring[i] = log->ring[(log->head + i) & (log->size - 1)];
+	free(log->ring);
+	log->ring = ring;
+	log->size = size;
+	log->head = 0;
+}
+
+/* Those events of the commit being built that belong there, which are `count`. */
+static void log_push(struct rp_kv *kv, struct kv_log *log, uint32_t count)
+{
+	struct kv_commit *c;
+
+	if (count == 0)
+		return;
+	c = kv_heap_alloc(kv, sizeof(*c) + count * sizeof(c->versions[0]));
+	*c = (struct kv_commit){.revision = kv->write_revision};
+	for (uint32_t i = 0; i < kv->event_count; i++) {
+		struct rp_kv_version *v = (struct rp_kv_version *)kv->events[i].kv;
+
+		if (count == kv->event_count || kv_log_of(kv, v->key) == log)
+			c->versions[c->count++] = rp_kv_version_ref(v);
+	}
+	if (log->count == log->size)
+		log_resize(log, log->size > 0 ? log->size * 2 : 64);
+	log->ring[(log->head + log->count++) & (log->size - 1)] = c;
 	kv->stats.bytes += commit_cost(c);
 }
 
-void kv_log_pop(struct rp_kv *kv)
+void kv_log_pop(struct rp_kv *kv, struct kv_log *log)
 {
-	struct kv_commit *c = kv->log[kv->log_head];
+	struct kv_commit *c = log->ring[log->head];
 
-	RP_ASSERT(kv->log_count > 0);
-	kv->log_head = (kv->log_head + 1) & (kv->log_size - 1);
-	kv->log_count--;
-	kv->log_first++;
+	RP_ASSERT(log->count > 0);
+	log->head = (log->head + 1) & (log->size - 1);
+	log->count--;
 	kv->stats.bytes -= commit_cost(c);
 	for (uint32_t i = 0; i < c->count; i++)
 		rp_kv_version_unref(c->versions[i]);
-	free(c);
+	kv_heap_free(c);
 	/* The ring itself shrinks too, so that one burst does not hold memory for ever. */
-	if (kv->log_size > 1024 && kv->log_count < kv->log_size / 8) {
-		uint64_t size = kv->log_size / 4;
-		struct kv_commit **log = kv_alloc(size * sizeof(struct kv_commit *));
-
-		for (uint64_t i = 0; i < kv->log_count; i++)
-			log[i] = kv->log[(kv->log_head + i) & (kv->log_size - 1)];
-		free(kv->log);
-		kv->log = log;
-		kv->log_size = size;
-		kv->log_head = 0;
-	}
+	if (log->size > 1024 && log->count < log->size / 8)
+		log_resize(log, log->size / 4);
 }
 
 int64_t kv_write_revision(struct rp_kv *kv)
@@ -77,17 +103,16 @@ void kv_event_add(struct rp_kv *kv, struct rp_kv_version *v, struct rp_kv_versio
 static void commit_keys(struct rp_kv *kv, uint64_t origin)
 {
 	int64_t revision = kv->write_revision;
-	struct kv_commit *c;
 	struct rp_list *n, *t;
+	uint32_t brief = 0;
 
 	if (revision == 0)
 		return;
 	RP_ASSERT(kv->event_count > 0);
-	c = kv_alloc(sizeof(*c) + kv->event_count * sizeof(c->versions[0]));
-	c->count = kv->event_count;
 	for (uint32_t i = 0; i < kv->event_count; i++)
-		c->versions[i] = rp_kv_version_ref((struct rp_kv_version *)kv->events[i].kv);
-	log_push(kv, c);
+		brief += kv_log_of(kv, kv->events[i].kv->key) == &kv->brief_log;
+	log_push(kv, &kv->log, kv->event_count - brief);
+	log_push(kv, &kv->brief_log, brief);
 	kv->revision = revision;
 	kv->stats.events += kv->event_count;
 	rp_list_foreach_safe (n, t, &kv->hooks) {

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_kv = static_library('rp_kv',
-	'apply.c', 'check.c', 'compact.c', 'dump.c', 'hidden.c', 'index.c', 'kv.c', 'lease.c', 'log.c',
+	'apply.c', 'check.c', 'compact.c', 'dump.c', 'heap.c', 'hidden.c', 'index.c', 'kv.c', 'lease.c', 'log.c',
 	'range.c', 'records.c', 'tree.c', 'watch.c',
 	include_directories: inc_lib,
 	dependencies: [dep_base],

@@ -162,7 +162,7 @@ enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int6
 	*out = (struct rp_kv_range_result){.keys_only = r->keys_only};
 	if (revision > current)
 		return RP_KV_FUTURE_REVISION;
-	if (revision < kv->compacted)
+	if (revision < kv_compacted_for(kv, &s))
 		return RP_KV_COMPACTED;
 	/*
 	 * As etcd: a sort order or a filter fetches the whole range; a sort target alone sorts only

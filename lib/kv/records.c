@@ -27,7 +27,7 @@ static void record_hidden(struct rp_kv *kv, struct rp_kv_key *k, const struct rp
 static void record_put(struct rp_kv *kv, struct rp_kv_key *k, const struct rp_kv_record *r)
 {
 	struct rp_kv_version *prev = k->live ? k->versions[k->version_count - 1] : NULL;
-	struct rp_kv_version *v = kv_version_new(k, r->value);
+	struct rp_kv_version *v = kv_version_new(kv, k, r->value);
 
 	v->mod_revision = kv_write_revision(kv);
 	v->create_revision = prev ? prev->create_revision : v->mod_revision;
@@ -43,7 +43,7 @@ static void record_delete(struct rp_kv *kv, struct rp_kv_key *k, const struct rp
 {
 	if (k->live) {
 		struct rp_kv_version *prev = k->versions[k->version_count - 1];
-		struct rp_kv_version *v = kv_version_new(k, (struct rp_span){0});
+		struct rp_kv_version *v = kv_version_new(kv, k, (struct rp_span){0});
 
 		v->deleted = true;
 		v->mod_revision = kv_write_revision(kv);
@@ -77,6 +77,7 @@ uint32_t rp_kv_apply_replicated(
 		}
 		if (!k)
 			k = kv_any_find_or_add(kv, r->key);
+		k->epoch = r->epoch;
 		if (k->hidden)
 			record_hidden(kv, k, r);
 		else if (r->deleted)
@@ -101,6 +102,7 @@ static bool record_of(const struct rp_kv_key *k, struct rp_kv_record *out)
 	*out = (struct rp_kv_record){
 		.key = {.data = k->bytes, .length = k->length},
 		.deleted = !k->live,
+		.epoch = k->live ? 0 : k->epoch,
 		.stamp = k->stamp,
 		.node = k->writer,
 	};
@@ -141,6 +143,11 @@ uint32_t rp_kv_record_page(const struct rp_kv *kv, struct rp_span from, bool aft
 			n++;
 	}
 	return n;
+}
+
+void rp_kv_tombstone_set_epoch(const struct rp_kv_version *deleted, uint32_t epoch)
+{
+	deleted->key->epoch = epoch;
 }
 
 bool rp_kv_tombstone_drop(struct rp_kv *kv, struct rp_span key, uint64_t stamp)

@@ -281,7 +281,7 @@ static void shown_add(struct rp_kv *kv, uint32_t at, const struct rp_kv_watcher 
 static const struct rp_kv_version *version_before(
 	const struct rp_kv *kv, const struct rp_kv_version *v)
 {
-	if (v->mod_revision - 1 < kv->compacted)
+	if (v->mod_revision - 1 < kv_log_of(kv, v->key)->compacted)
 		return NULL;
 	if (!v->deleted && v->create_revision == v->mod_revision)
 		return NULL;
@@ -333,43 +333,100 @@ static size_t event_bytes(const struct rp_kv_event *e)
 	       (e->prev ? 64 + e->prev->key->length + e->prev->value_length : 0);
 }
 
+/* What a watcher that is behind is shown at once; its events are in kv->shown. */
+struct batch {
+	uint32_t count, revisions;
+	size_t bytes;
+};
+
+static void batch_add(
+	struct batch *b, const struct rp_kv_watcher *w, const struct kv_commit *c, uint32_t *budget)
+{
+	struct rp_kv *kv = w->kv;
+
+	for (uint32_t i = 0; i < c->count; i++) {
+		const struct rp_kv_version *v = c->versions[i];
+
+		if (!watcher_wants(w, v))
+			continue;
+		shown_add(kv, b->count, w, v, w->prev_kv ? version_before(kv, v) : NULL);
+		b->bytes += event_bytes(&kv->shown[b->count++]);
+	}
+	*budget -= RP_MIN(*budget, 1 + c->count);
+}
+
 /* Collects whole revisions into kv->shown, from *revision on; moves it behind what was read. */
 static uint32_t watcher_collect(
 	struct rp_kv *kv, struct rp_kv_watcher *w, int64_t *revision, uint32_t *budget)
 {
-	uint32_t count = 0, revisions = 0;
-	size_t bytes = 0;
+	const struct kv_log *logs[] = {&kv->log, &kv->brief_log};
+	struct batch b = {0};
+	uint64_t at[2];
 
-	while (*revision <= kv->revision && *budget > 0 && revisions < KV_CATCH_UP_REVISIONS &&
-		bytes < KV_CATCH_UP_BYTES) {
-		const struct kv_commit *c = kv_log_at(kv, *revision);
-		uint32_t before = count;
+	for (unsigned i = 0; i < 2; i++)
+		at[i] = kv_log_below(logs[i], RP_MAX(*revision, logs[i]->compacted));
+	for (;;) {
+		const struct kv_commit *c[] = {
+			kv_log_at(logs[0], at[0]), kv_log_at(logs[1], at[1])};
+		uint32_t before = b.count;
 
-		for (uint32_t i = 0; i < c->count; i++) {
-			const struct rp_kv_version *v = c->versions[i];
-
-			if (!watcher_wants(w, v))
-				continue;
-			shown_add(kv, count, w, v, w->prev_kv ? version_before(kv, v) : NULL);
-			bytes += event_bytes(&kv->shown[count++]);
+		*revision = kv->revision + 1;
+		for (unsigned i = 0; i < 2; i++)
+			if (c[i])
+				*revision = RP_MIN(*revision, c[i]->revision);
+		if (*revision > kv->revision || *budget == 0 ||
+			b.revisions == KV_CATCH_UP_REVISIONS || b.bytes >= KV_CATCH_UP_BYTES)
+			return b.count;
+		for (unsigned i = 0; i < 2; i++) {
+			if (c[i] && c[i]->revision == *revision) {
+				batch_add(&b, w, c[i], budget);
+				at[i]++;
+			}
 		}
-		revisions += count > before;
-		*budget -= RP_MIN(*budget, 1 + c->count);
-		(*revision)++;
+		b.revisions += b.count > before;
 	}
-	return count;
+}
+
+static struct kv_selector watcher_selector(const struct rp_kv_watcher *w)
+{
+	struct rp_span start, end;
+
+	rp_kv_watcher_range(w, &start, &end);
+	return kv_selector_of(start, end);
+}
+
+int64_t kv_watch_brief_needed(const struct rp_kv *kv)
+{
+	const struct rp_span from = kv->config.brief_key, end = kv->config.brief_end;
+	const struct rp_list *behind[] = {&kv->unsynced, &kv->blocked}, *n;
+	int64_t first = INT64_MAX;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(behind); i++) {
+		rp_list_foreach (n, behind[i]) {
+			const struct rp_kv_watcher *w =
+				rp_list_entry(n, struct rp_kv_watcher, link);
+
+			if (kv_bytes_compare(w->bytes, w->start_length, end.data, end.length) >= 0)
+				continue;
+			if (w->endless || kv_bytes_compare(watcher_end(w), w->end_length, from.data,
+						  from.length) > 0)
+				first = RP_MIN(first, w->next_revision);
+		}
+	}
+	return first;
 }
 
 /* One batch for one watcher that is behind. */
 static void watcher_catch_up(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t *budget)
 {
-	int64_t revision = RP_MAX(w->next_revision, kv->log_first);
+	const struct kv_selector s = watcher_selector(w);
+	int64_t revision = w->next_revision, compacted = kv_compacted_for(kv, &s);
 	uint32_t count;
 
-	if (w->next_revision < kv->compacted) {
+	if (revision < compacted) {
 		kv->stats.watchers--;
 		watcher_set_state(w, KV_WATCH_DEAD);
-		w->ops->on_compacted(w->ctx, w, kv->compacted);
+		w->ops->on_compacted(w->ctx, w, compacted);
 		return;
 	}
 	count = watcher_collect(kv, w, &revision, budget);

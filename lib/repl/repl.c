@@ -18,6 +18,7 @@ _Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_SPARE == (
 	"one order of states");
 
 #define REPL_SWEEP_NS (2 * RP_NS_PER_S)
+#define REPL_SWEEP_SOON_NS (5 * RP_NS_PER_MS)
 #define REPL_SWEEP_KEYS 4096
 /** A dial to a wrong cluster or a double URL is tried again, but this much more seldom. */
 #define REPL_REFUSED_REDIALS 10
@@ -73,8 +74,6 @@ struct rp_repl *rp_repl_create(struct rp_kv *kv, const struct rp_repl_config *co
 	r->rand.state = config->seed;
 	r->token_next = 1;
 	rp_list_init(&r->writes);
-	for (uint32_t i = 0; i < REPL_EPOCH_BUCKETS; i++)
-		rp_list_init(&r->epochs[i]);
 	for (struct repl_peer *p = r->peers; p < r->peers + RP_PEERS_MAX; p++) {
 		rp_list_init(&p->queue);
 		rp_list_init(&p->calls);
@@ -121,7 +120,6 @@ void rp_repl_destroy(struct rp_repl *r)
 		free(p->address);
 	}
 	repl_writes_free(r);
-	repl_epochs_free(r);
 	repl_buf_free(&r->out);
 	repl_buf_free(&r->answer);
 	repl_buf_free(&r->scratch[0]);
@@ -592,17 +590,18 @@ static void repl_sweep(struct rp_repl *r)
 	uint64_t age = r->config.tombstone_s * 1000000ull;
 	uint64_t most = r->config.tombstone_max_s * 1000000ull;
 	uint64_t wall = r->now.wall_us, end = wall > age ? wall - age : 0;
+	uint32_t dropped;
 
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
 		if (p->used && !p->self && !p->refused)
 			end = RP_MIN(end, p->synced_wall_us);
 	if (wall > most)
 		end = RP_MAX(end, wall - most);
-	if (end > 0)
-		REPL_COUNT(
-			r, tombstones_dropped, rp_kv_tombstone_purge(r->kv, end, REPL_SWEEP_KEYS));
-	repl_epochs_sweep(r, REPL_EPOCH_BUCKETS / 16);
-	r->sweep_at_ns = r->now.ns + REPL_SWEEP_NS;
+	dropped = end > 0 ? rp_kv_tombstone_purge(r->kv, end, REPL_SWEEP_KEYS) : 0;
+	REPL_COUNT(r, tombstones_dropped, dropped);
+	/* While it pays it goes on soon: keys may be deleted faster than so many a sweep. */
+	r->sweep_at_ns =
+		r->now.ns + (dropped > REPL_SWEEP_KEYS / 8 ? REPL_SWEEP_SOON_NS : REPL_SWEEP_NS);
 }
 
 static uint64_t repl_first_deadline(const struct repl_peer *p)

@@ -40,7 +40,7 @@ int repl_answer_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 {
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
 	struct repl_merge m;
-	struct repl_record record;
+	struct rp_kv_record record;
 	struct repl_field f;
 	int error = repl_request_hello(r, from, bytes);
 
@@ -194,7 +194,7 @@ struct repl_store_reader {
 	struct rp_kv_record page[64];
 	uint32_t count, next, looked;
 	bool after, valid;
-	struct repl_record record;
+	struct rp_kv_record record;
 };
 
 static void repl_store_next(struct repl_store_reader *s)
@@ -217,7 +217,7 @@ static void repl_store_next(struct repl_store_reader *s)
 		s->looked++;
 		if (!repl_eligible(s->r, s->node, kv->key))
 			continue;
-		repl_record_of(s->r, kv, &s->record);
+		s->record = *kv;
 		s->valid = true;
 	}
 }
@@ -263,13 +263,13 @@ static void repl_list_want(struct repl_list_work *w, bool unknown)
 static bool repl_list_step(struct repl_list_work *w)
 {
 	struct rp_repl *r = w->store.r;
-	const struct repl_record *here = &w->store.record;
+	const struct rp_kv_record *here = &w->store.record;
 	const struct repl_meta *there = &w->list.meta;
 	struct repl_rank rank;
 	int c = !w->store.valid ? 1 : -1;
 
 	if (w->store.valid && w->list.valid)
-		c = repl_span_compare(here->kv.key, there->key);
+		c = repl_span_compare(here->key, there->key);
 	if (c > 0) {
 		if (!repl_expired(r, there->deleted, there->rank.stamp) &&
 			repl_want(r, w->store.node, there))
@@ -283,11 +283,11 @@ static bool repl_list_step(struct repl_list_work *w)
 		if (c > 0 && repl_want(r, w->store.node, there))
 			repl_list_want(w, false);
 	} else {
-		c = repl_tell(r, &here->kv) ? -1 : 0;
+		c = repl_tell(r, here) ? -1 : 0;
 		there = NULL;
 	}
 	if (c < 0) {
-		size_t size = here->kv.key.length + here->kv.value.length + 64;
+		size_t size = here->key.length + here->value.length + 64;
 
 		if (w->told && r->answer.length + size > r->config.message_bytes)
 			return false;
@@ -304,7 +304,7 @@ static bool repl_list_step(struct repl_list_work *w)
 static bool repl_list_long(const struct repl_list_work *w)
 {
 	return w->store.valid && w->store.looked > REPL_ANSWER_KEYS &&
-	       (!w->list.valid || repl_span_compare(w->store.record.kv.key, w->list.meta.key) <= 0);
+	       (!w->list.valid || repl_span_compare(w->store.record.key, w->list.meta.key) <= 0);
 }
 
 static void repl_answer_list(
@@ -326,7 +326,7 @@ static void repl_answer_list(
 	repl_put_bytes(&r->answer, REPL_F_REPLY_UNKNOWN, repl_buf_span(w.unknown));
 	if (more) {
 		repl_put_uint(&r->answer, REPL_F_REPLY_MORE, 1);
-		repl_put_bytes(&r->answer, REPL_F_REPLY_RESUME, w.store.record.kv.key);
+		repl_put_bytes(&r->answer, REPL_F_REPLY_RESUME, w.store.record.key);
 	}
 }
 

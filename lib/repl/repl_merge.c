@@ -4,10 +4,7 @@
  * spec/queues.md, Records). */
 
 #include <inttypes.h>
-#include <stdlib.h>
 
-#include <base/assert.h>
-#include <base/fnv.h>
 #include <base/log.h>
 #include <repl/repl_priv.h>
 #include <route/key.h>
@@ -15,76 +12,6 @@
 
 #define REPL_SPAN_FMT "%.*s"
 #define REPL_SPAN_ARG(s) (int)RP_MIN((s).length, (size_t)200), (const char *)(s).data
-
-/* ---- epochs of tombstones ---- */
-
-static uint64_t repl_key_hash(struct rp_span key)
-{
-	return rp_fnv1a(RP_FNV1A_BASIS, key.data, key.length);
-}
-
-static struct repl_epoch *repl_epoch_find(struct rp_repl *r, struct rp_span key, uint64_t hash)
-{
-	struct rp_list *n, *bucket = &r->epochs[hash % REPL_EPOCH_BUCKETS];
-
-	rp_list_foreach (n, bucket) {
-		struct repl_epoch *e = rp_list_entry(n, struct repl_epoch, node);
-
-		if (e->hash == hash && e->key_length == key.length &&
-			memcmp(e->key, key.data, key.length) == 0)
-			return e;
-	}
-	return NULL;
-}
-
-void repl_epoch_set(struct rp_repl *r, struct rp_span key, uint32_t epoch)
-{
-	uint64_t hash = repl_key_hash(key);
-	struct repl_epoch *e = repl_epoch_find(r, key, hash);
-
-	if (!e) {
-		e = malloc(sizeof(*e) + key.length);
-		RP_ASSERT(e);
-		e->hash = hash;
-		e->key_length = (uint32_t)key.length;
-		memcpy(e->key, key.data, key.length);
-		rp_list_push_back(&r->epochs[hash % REPL_EPOCH_BUCKETS], &e->node);
-	}
-	e->epoch = epoch;
-}
-
-static void repl_epoch_free(struct repl_epoch *e)
-{
-	rp_list_unlink(&e->node);
-	free(e);
-}
-
-/** Forgets the epochs of keys that have no tombstone any more, some buckets a call. */
-void repl_epochs_sweep(struct rp_repl *r, uint32_t buckets)
-{
-	for (; buckets > 0; buckets--) {
-		struct rp_list *n, *t, *bucket = &r->epochs[r->sweep_bucket];
-
-		r->sweep_bucket = (r->sweep_bucket + 1) % REPL_EPOCH_BUCKETS;
-		rp_list_foreach_safe (n, t, bucket) {
-			struct repl_epoch *e = rp_list_entry(n, struct repl_epoch, node);
-			struct rp_span key = {.data = e->key, .length = e->key_length};
-			struct rp_kv_record kv;
-
-			if (!rp_kv_record_get(r->kv, key, &kv) || !kv.deleted)
-				repl_epoch_free(e);
-		}
-	}
-}
-
-void repl_epochs_free(struct rp_repl *r)
-{
-	struct rp_list *n;
-
-	for (uint32_t i = 0; i < REPL_EPOCH_BUCKETS; i++)
-		while ((n = r->epochs[i].next) != &r->epochs[i])
-			repl_epoch_free(rp_list_entry(n, struct repl_epoch, node));
-}
 
 /* ---- ranks ---- */
 
@@ -98,40 +25,19 @@ bool repl_key_is_dispatcher(struct rp_span key)
 	return parsed.kind == RP_KEY_DISPATCHER;
 }
 
-void repl_record_of(struct rp_repl *r, const struct rp_kv_record *kv, struct repl_record *out)
-{
-	const struct repl_epoch *e;
-
-	*out = (struct repl_record){.kv = *kv};
-	if (!kv->deleted || !repl_key_is_dispatcher(kv->key))
-		return;
-	e = repl_epoch_find(r, kv->key, repl_key_hash(kv->key));
-	out->epoch = e ? e->epoch : 0;
-}
-
-bool repl_record_find(struct rp_repl *r, struct rp_span key, struct repl_record *out)
-{
-	struct rp_kv_record kv;
-
-	if (!rp_kv_record_get(r->kv, key, &kv))
-		return false;
-	repl_record_of(r, &kv, out);
-	return true;
-}
-
-void repl_rank_of(struct rp_repl *r, const struct repl_record *record, struct repl_rank *rank)
+void repl_rank_of(struct rp_repl *r, const struct rp_kv_record *record, struct repl_rank *rank)
 {
 	struct rp_dispatcher_record d = {0};
 
-	*rank = (struct repl_rank){.stamp = record->kv.stamp, .node = record->kv.node};
-	if (!repl_key_is_dispatcher(record->kv.key))
+	*rank = (struct repl_rank){.stamp = record->stamp, .node = record->node};
+	if (!repl_key_is_dispatcher(record->key))
 		return;
-	if (record->kv.deleted) {
+	if (record->deleted) {
 		rank->epoch = record->epoch;
 		rank->closes = true;
 		return;
 	}
-	rp_route_dispatcher_parse(&d, record->kv.value.data, record->kv.value.length);
+	rp_route_dispatcher_parse(&d, record->value.data, record->value.length);
 	rank->epoch = d.epoch;
 	rank->dispatcher = d.node;
 }
@@ -196,14 +102,13 @@ static bool repl_names_this_node(const struct rp_repl *r, const struct rp_kv_rec
 }
 
 /** Writes the state of a key above everything that is known of it, here and at all peers. */
-static void repl_overrule(struct rp_repl *r, struct rp_kv_record kv, uint64_t stamp)
+static void repl_overrule(struct rp_repl *r, struct rp_kv_record record, uint64_t stamp)
 {
 	uint64_t newest = RP_MAX(rp_kv_stamp(r->kv), RP_MAX(stamp, r->now.wall_us));
-	struct repl_record record = {.kv = kv};
 
-	record.kv.stamp = newest + 1;
-	record.kv.node = r->config.node;
-	rp_kv_apply_replicated(r->kv, &record.kv, 1, REPL_ORIGIN_PEER);
+	record.stamp = newest + 1;
+	record.node = r->config.node;
+	rp_kv_apply_replicated(r->kv, &record, 1, REPL_ORIGIN_PEER);
 	repl_broadcast_record(r, &record);
 }
 
@@ -241,10 +146,9 @@ static bool repl_merge_hosted(
 }
 
 /** Kind of the key, or RP_KEY_INVALID when the record may not be stored. */
-static enum rp_key_kind repl_merge_check(struct repl_merge *m, const struct repl_record *record)
+static enum rp_key_kind repl_merge_check(struct repl_merge *m, const struct rp_kv_record *kv)
 {
 	struct rp_repl *r = m->r;
-	const struct rp_kv_record *kv = &record->kv;
 	struct rp_route_key key;
 
 	rp_route_key_parse(&key, kv->key.data, kv->key.length);
@@ -275,24 +179,23 @@ static enum rp_key_kind repl_merge_check(struct repl_merge *m, const struct repl
 	return key.kind;
 }
 
-void repl_merge_add(struct repl_merge *m, const struct repl_record *record)
+void repl_merge_add(struct repl_merge *m, const struct rp_kv_record *kv)
 {
 	struct rp_repl *r = m->r;
-	const struct rp_kv_record *kv = &record->kv;
-	enum rp_key_kind kind = repl_merge_check(m, record);
-	struct repl_record here;
+	enum rp_key_kind kind = repl_merge_check(m, kv);
+	struct rp_kv_record here;
 	bool known;
 
 	if (kind == RP_KEY_INVALID)
 		return;
 	if (kind != RP_KEY_ORDINARY && repl_merge_holds(m, kv->key))
 		repl_merge_flush(m);
-	known = repl_record_find(r, kv->key, &here);
+	known = rp_kv_record_get(r->kv, kv->key, &here);
 	if (known) {
 		struct repl_rank mine, theirs;
 
 		repl_rank_of(r, &here, &mine);
-		repl_rank_of(r, record, &theirs);
+		repl_rank_of(r, kv, &theirs);
 		if (repl_rank_compare(&theirs, &mine) <= 0) {
 			REPL_COUNT(r, records_stale, 1);
 			return;
@@ -302,10 +205,8 @@ void repl_merge_add(struct repl_merge *m, const struct repl_record *record)
 		return;
 	}
 	if ((kind == RP_KEY_CONSUMER || kind == RP_KEY_SINK) &&
-		repl_merge_hosted(r, kv, known ? &here.kv : NULL))
+		repl_merge_hosted(r, kv, known ? &here : NULL))
 		return;
-	if (kind == RP_KEY_DISPATCHER && kv->deleted)
-		repl_epoch_set(r, kv->key, record->epoch);
 	m->batch[m->count] = *kv;
 	m->batch[m->count].force = kind == RP_KEY_DISPATCHER;
 	if (++m->count == RP_ARRAY_SIZE(m->batch))

@@ -65,12 +65,6 @@ bool repl_field_next(struct rp_reader *r, struct repl_field *f);
 #define REPL_WIRE_BYTES 2
 #define REPL_WIRE_FIXED32 5
 
-/** ReplRecord. The key's rank is in it: see struct repl_rank. */
-struct repl_record {
-	struct rp_kv_record kv;
-	uint32_t epoch; /**< of a dispatcher record's tombstone */
-};
-
 struct repl_hello {
 	uint64_t node, cluster_high, cluster_low, wall_us;
 	bool ready;
@@ -96,12 +90,12 @@ struct repl_meta {
 	bool deleted;
 };
 
-void repl_put_record(struct repl_buf *b, uint32_t field, const struct repl_record *record);
+void repl_put_record(struct repl_buf *b, uint32_t field, const struct rp_kv_record *record);
 void repl_put_hello(struct repl_buf *b, uint32_t field, const struct repl_hello *hello);
 void repl_put_range(struct repl_buf *b, uint32_t field, const struct repl_range *range);
 void repl_put_meta(struct repl_buf *b, uint32_t field, const struct repl_meta *meta);
 /** False when malformed. Spans borrow from the bytes. */
-bool repl_get_record(struct rp_span bytes, struct repl_record *record);
+bool repl_get_record(struct rp_span bytes, struct rp_kv_record *record);
 bool repl_get_hello(struct rp_span bytes, struct repl_hello *hello);
 bool repl_get_range(struct rp_span bytes, struct repl_range *range);
 bool repl_get_meta(struct rp_span bytes, struct repl_meta *meta);
@@ -217,16 +211,6 @@ struct repl_peer {
 	struct repl_run run;
 };
 
-/** Epochs of dispatcher records' tombstones, which the store has no place for. */
-struct repl_epoch {
-	struct rp_list node;
-	uint64_t hash;
-	uint32_t epoch;
-	uint32_t key_length;
-	uint8_t key[];
-};
-#define REPL_EPOCH_BUCKETS 1024
-
 struct rp_repl {
 	struct rp_kv *kv;
 	struct rp_kv_hook hook;
@@ -246,8 +230,6 @@ struct rp_repl {
 	uint64_t last_sync_wall_us;   /**< any peer */
 	bool pulling;
 	uint64_t pull_since;
-	struct rp_list epochs[REPL_EPOCH_BUCKETS];
-	uint32_t sweep_bucket;
 	struct repl_buf out;	/**< of the message being built */
 	struct repl_buf answer; /**< borrowed by the caller of rp_repl_on_request() */
 	struct repl_buf scratch[2];
@@ -280,9 +262,9 @@ void repl_synced(struct rp_repl *r, struct repl_peer *p);
 void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
 	uint64_t origin);
 /** Broadcasts one record that the hook did not see. */
-void repl_broadcast_record(struct rp_repl *r, const struct repl_record *record);
+void repl_broadcast_record(struct rp_repl *r, const struct rp_kv_record *record);
 /** Queues the record for one peer, as part of its run. */
-void repl_enqueue_sync(struct rp_repl *r, struct repl_peer *p, const struct repl_record *record);
+void repl_enqueue_sync(struct rp_repl *r, struct repl_peer *p, const struct rp_kv_record *record);
 /** Sends what the limits of open calls allow. */
 void repl_pump(struct rp_repl *r, struct repl_peer *p);
 /** The peer has these, or never will. Frees the items. */
@@ -293,15 +275,9 @@ void repl_writes_free(struct rp_repl *r);
 
 /* ---- repl_merge.c ---- */
 
-void repl_rank_of(struct rp_repl *r, const struct repl_record *record, struct repl_rank *rank);
+void repl_rank_of(struct rp_repl *r, const struct rp_kv_record *record, struct repl_rank *rank);
 int repl_rank_compare(const struct repl_rank *a, const struct repl_rank *b);
-/** Completes a record of the store: the epoch of a tombstone. */
-void repl_record_of(struct rp_repl *r, const struct rp_kv_record *kv, struct repl_record *out);
-bool repl_record_find(struct rp_repl *r, struct rp_span key, struct repl_record *out);
 bool repl_key_is_dispatcher(struct rp_span key);
-void repl_epoch_set(struct rp_repl *r, struct rp_span key, uint32_t epoch);
-void repl_epochs_sweep(struct rp_repl *r, uint32_t buckets);
-void repl_epochs_free(struct rp_repl *r);
 
 /** Merges records of one peer; begin, add each, end. */
 struct repl_merge {
@@ -312,7 +288,7 @@ struct repl_merge {
 };
 void repl_merge_begin(struct repl_merge *m, struct rp_repl *r, uint64_t from);
 /** borrow until the end. */
-void repl_merge_add(struct repl_merge *m, const struct repl_record *record);
+void repl_merge_add(struct repl_merge *m, const struct rp_kv_record *record);
 void repl_merge_end(struct repl_merge *m);
 
 /* ---- repl_sync.c, repl_answer.c ---- */

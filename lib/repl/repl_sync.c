@@ -142,7 +142,6 @@ static void repl_send_list(struct rp_repl *r, struct repl_peer *p)
 	for (uint32_t n = 1; n > 0 && run->list_end_is_range;) {
 		n = rp_kv_record_page(r->kv, from, after, end, page, RP_ARRAY_SIZE(page));
 		for (uint32_t i = 0; i < n; i++) {
-			struct repl_record record;
 			struct repl_meta meta = {.key = page[i].key, .deleted = page[i].deleted};
 
 			from = page[i].key;
@@ -153,8 +152,7 @@ static void repl_send_list(struct rp_repl *r, struct repl_peer *p)
 			}
 			if (!repl_eligible(r, p->node, page[i].key))
 				continue;
-			repl_record_of(r, &page[i], &record);
-			repl_rank_of(r, &record, &meta.rank);
+			repl_rank_of(r, &page[i], &meta.rank);
 			repl_put_meta(&r->out, REPL_F_SYNC_LIST, &meta);
 			repl_put_varint(&run->list_keys, meta.key.length);
 			repl_buf_append(&run->list_keys, meta.key.data, meta.key.length);
@@ -200,9 +198,9 @@ static bool repl_send_wanted(struct rp_repl *r, struct repl_peer *p)
 	while (p->fall == REPL_FALL_NONE && p->queued_bytes < r->config.queue_bytes / 2 &&
 		p->queued_writes < (r->config.queue_writes + 1) / 2 &&
 		repl_key_next(&run->wanted, &run->wanted_at, &key)) {
-		struct repl_record record;
+		struct rp_kv_record record;
 
-		if (repl_record_find(r, key, &record) && repl_eligible(r, p->node, key))
+		if (rp_kv_record_get(r->kv, key, &record) && repl_eligible(r, p->node, key))
 			repl_enqueue_sync(r, p, &record);
 	}
 	repl_pump(r, p);
@@ -305,7 +303,7 @@ static bool repl_list_check(struct rp_span answer, struct repl_list_answer *a)
 
 	*a = (struct repl_list_answer){0};
 	while (repl_field_next(&reader, &f)) {
-		struct repl_record record;
+		struct rp_kv_record record;
 
 		if (f.number == REPL_F_REPLY_WANTED) {
 			if (!repl_bits_take(a->wanted, REPL_LIST_KEYS, &f))
@@ -332,24 +330,23 @@ static bool repl_list_check(struct rp_span answer, struct repl_list_answer *a)
 static bool repl_pull_drop(struct rp_repl *r, const struct repl_run *run, struct rp_span key)
 {
 	struct rp_kv_record kv;
-	struct repl_record t;
 	struct repl_rank rank;
 
 	if (!run->pull || !rp_kv_record_get(r->kv, key, &kv) || kv.stamp > run->pull_since)
 		return false;
 	if (!kv.deleted) {
-		repl_record_of(r, &kv, &t);
+		struct rp_kv_record t = kv;
+
 		repl_rank_of(r, &t, &rank);
-		if (repl_key_is_dispatcher(key))
-			repl_epoch_set(r, key, rank.epoch);
-		t.kv.deleted = true;
-		t.kv.force = true;
-		t.kv.stamp = kv.stamp + 1;
-		t.kv.node = r->config.node;
-		t.kv.key = key;
-		t.kv.value = (struct rp_span){0};
-		t.kv.lease = 0;
-		rp_kv_apply_replicated(r->kv, &t.kv, 1, REPL_ORIGIN_PEER);
+		t.epoch = rank.epoch;
+		t.deleted = true;
+		t.force = true;
+		t.stamp = kv.stamp + 1;
+		t.node = r->config.node;
+		t.key = key;
+		t.value = (struct rp_span){0};
+		t.lease = 0;
+		rp_kv_apply_replicated(r->kv, &t, 1, REPL_ORIGIN_PEER);
 		REPL_COUNT(r, pull_dropped, 1);
 	}
 	return true;
@@ -390,7 +387,7 @@ static int repl_list_answered(struct rp_repl *r, struct repl_peer *p, struct rp_
 		return -EINVAL;
 	repl_merge_begin(&m, r, p->node);
 	while (repl_field_next(&reader, &f)) {
-		struct repl_record record;
+		struct rp_kv_record record;
 
 		if (f.number == REPL_F_REPLY_NEWER && repl_get_record(f.bytes, &record))
 			repl_merge_add(&m, &record);

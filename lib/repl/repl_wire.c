@@ -159,17 +159,17 @@ bool repl_field_next(struct rp_reader *r, struct repl_field *f)
 	return !r->bad;
 }
 
-void repl_put_record(struct repl_buf *b, uint32_t field, const struct repl_record *record)
+void repl_put_record(struct repl_buf *b, uint32_t field, const struct rp_kv_record *record)
 {
 	size_t mark = repl_put_begin(b, field);
 
-	repl_put_bytes(b, 1, record->kv.key);
-	if (!record->kv.deleted)
-		repl_put_bytes(b, 2, record->kv.value);
-	repl_put_uint(b, 3, record->kv.deleted);
-	repl_put_uint(b, 4, (uint64_t)record->kv.lease);
-	repl_put_fixed64(b, 5, record->kv.stamp);
-	repl_put_fixed64(b, 6, record->kv.node);
+	repl_put_bytes(b, 1, record->key);
+	if (!record->deleted)
+		repl_put_bytes(b, 2, record->value);
+	repl_put_uint(b, 3, record->deleted);
+	repl_put_uint(b, 4, (uint64_t)record->lease);
+	repl_put_fixed64(b, 5, record->stamp);
+	repl_put_fixed64(b, 6, record->node);
 	repl_put_uint(b, 7, record->epoch);
 	repl_put_end(b, mark);
 }
@@ -178,31 +178,31 @@ void repl_put_record(struct repl_buf *b, uint32_t field, const struct repl_recor
 #define REPL_KEY(number, type) ((number) << 3 | (type))
 #define REPL_FIELD_KEY(f) REPL_KEY((f)->number, (f)->type)
 
-bool repl_get_record(struct rp_span bytes, struct repl_record *record)
+bool repl_get_record(struct rp_span bytes, struct rp_kv_record *record)
 {
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
 	struct repl_field f;
 
-	*record = (struct repl_record){0};
+	*record = (struct rp_kv_record){0};
 	while (repl_field_next(&r, &f)) {
 		switch (REPL_FIELD_KEY(&f)) {
 		case REPL_KEY(1, REPL_WIRE_BYTES):
-			record->kv.key = f.bytes;
+			record->key = f.bytes;
 			break;
 		case REPL_KEY(2, REPL_WIRE_BYTES):
-			record->kv.value = f.bytes;
+			record->value = f.bytes;
 			break;
 		case REPL_KEY(3, REPL_WIRE_VARINT):
-			record->kv.deleted = f.value != 0;
+			record->deleted = f.value != 0;
 			break;
 		case REPL_KEY(4, REPL_WIRE_VARINT):
-			record->kv.lease = (int64_t)f.value;
+			record->lease = (int64_t)f.value;
 			break;
 		case REPL_KEY(5, REPL_WIRE_FIXED64):
-			record->kv.stamp = f.value;
+			record->stamp = f.value;
 			break;
 		case REPL_KEY(6, REPL_WIRE_FIXED64):
-			record->kv.node = f.value;
+			record->node = f.value;
 			break;
 		case REPL_KEY(7, REPL_WIRE_VARINT):
 			record->epoch = (uint32_t)f.value;
@@ -211,9 +211,9 @@ bool repl_get_record(struct rp_span bytes, struct repl_record *record)
 			break;
 		}
 	}
-	if (record->kv.deleted) {
-		record->kv.value = (struct rp_span){0};
-		record->kv.lease = 0;
+	if (record->deleted) {
+		record->value = (struct rp_span){0};
+		record->lease = 0;
 	}
 	return !r.bad;
 }

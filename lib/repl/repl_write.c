@@ -174,7 +174,7 @@ void repl_pump(struct rp_repl *r, struct repl_peer *p)
 /* ---- commits ---- */
 
 /** The tombstone of a dispatcher record stands at the epoch of the record that it ended. */
-static void repl_note_epochs(struct rp_repl *r, const struct rp_kv_event *events, uint32_t count)
+static void repl_note_epochs(const struct rp_kv_event *events, uint32_t count)
 {
 	for (const struct rp_kv_event *e = events; e < events + count; e++) {
 		struct rp_dispatcher_record d = {0};
@@ -184,7 +184,7 @@ static void repl_note_epochs(struct rp_repl *r, const struct rp_kv_event *events
 			continue;
 		value = rp_kv_version_value(e->prev);
 		rp_route_dispatcher_parse(&d, value.data, value.length);
-		repl_epoch_set(r, key, d.epoch);
+		rp_kv_tombstone_set_epoch(e->kv, d.epoch);
 	}
 }
 
@@ -198,11 +198,11 @@ static bool repl_any_connected(const struct rp_repl *r)
 
 /** Only the last of several changes of one key in a commit is the state of the key. */
 static bool repl_event_record(
-	struct rp_repl *r, const struct rp_kv_event *e, struct repl_record *record)
+	struct rp_repl *r, const struct rp_kv_event *e, struct rp_kv_record *record)
 {
-	if (!repl_record_find(r, rp_kv_version_key(e->kv), record))
+	if (!rp_kv_record_get(r->kv, rp_kv_version_key(e->kv), record))
 		return false;
-	return record->kv.stamp == e->kv->stamp && record->kv.deleted == e->kv->deleted;
+	return record->stamp == e->kv->stamp && record->deleted == e->kv->deleted;
 }
 
 /** Encodes the events that may go to `node` (0: all). How many there were. */
@@ -213,7 +213,7 @@ static uint32_t repl_commit_encode(struct rp_repl *r, const struct rp_kv_event *
 
 	out->length = 0;
 	for (uint32_t i = 0; i < count; i++) {
-		struct repl_record record;
+		struct rp_kv_record record;
 
 		if (node != 0 && !repl_eligible(r, node, rp_kv_version_key(events[i].kv)))
 			continue;
@@ -236,7 +236,7 @@ void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, ui
 	(void)revision;
 	if (origin == REPL_ORIGIN_PEER)
 		return;
-	repl_note_epochs(r, events, count);
+	repl_note_epochs(events, count);
 	if (!repl_any_connected(r))
 		return;
 	total = repl_commit_encode(r, events, count, 0, encoded);
@@ -264,19 +264,19 @@ void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, ui
 	repl_blob_unref(all);
 }
 
-static struct repl_blob *repl_record_blob(struct rp_repl *r, const struct repl_record *record)
+static struct repl_blob *repl_record_blob(struct rp_repl *r, const struct rp_kv_record *record)
 {
 	r->scratch[0].length = 0;
 	repl_put_record(&r->scratch[0], REPL_F_APPLY_RECORDS, record);
 	return repl_blob_make(repl_buf_span(&r->scratch[0]));
 }
 
-void repl_broadcast_record(struct rp_repl *r, const struct repl_record *record)
+void repl_broadcast_record(struct rp_repl *r, const struct rp_kv_record *record)
 {
 	struct repl_blob *b = repl_record_blob(r, record);
 
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
-		if (!p->connected || !repl_eligible(r, p->node, record->kv.key))
+		if (!p->connected || !repl_eligible(r, p->node, record->key))
 			continue;
 		repl_enqueue(r, p, b, false);
 		repl_pump(r, p);
@@ -284,7 +284,7 @@ void repl_broadcast_record(struct rp_repl *r, const struct repl_record *record)
 	repl_blob_unref(b);
 }
 
-void repl_enqueue_sync(struct rp_repl *r, struct repl_peer *p, const struct repl_record *record)
+void repl_enqueue_sync(struct rp_repl *r, struct repl_peer *p, const struct rp_kv_record *record)
 {
 	struct repl_blob *b = repl_record_blob(r, record);
 

@@ -301,10 +301,73 @@ static void test_ten_thousand(void **state)
 	assert_int_equal(l.calls, 4);
 }
 
+/* Keys from "q" to "r" are brief; revision 2 has both kinds. */
+static struct rp_kv *brief_new(void)
+{
+	const struct rp_kv_config config = {
+		.initial_revision = 1, .brief_key = S("q"), .brief_end = S("r")};
+	const struct rp_kv_op both[] = {op_put("a", ""), op_put("q1", "")};
+	struct rp_kv *kv = rp_kv_create(&config);
+	struct rp_kv_result r;
+
+	kv_run(kv, both, 2, &r);
+	rp_kv_result_clear(&r);
+	kv_delete(kv, "q1", "");
+	kv_put(kv, "a", "");
+	kv_put(kv, "q9", "");
+	return kv;
+}
+
+static void test_brief_history_ends(void **state)
+{
+	struct log inside = {0}, wider = {0};
+	struct rp_kv *kv = brief_new();
+	struct rp_kv_range_result out;
+	struct rp_kv_stats s;
+	uint32_t hash[2];
+
+	rp_kv_hash(kv, 0, &hash[0]);
+	rp_kv_compact_brief(kv, rp_kv_revision(kv));
+	watch(kv, &inside, "q", S("r"), 2);
+	watch(kv, &wider, "a", S("q2"), 2);
+	kv_settle(kv);
+	assert_int_equal(inside.compacted, 5);
+	assert_string_equal(wider.text, "+a@2 +a@4 ");
+	assert_int_equal(
+		rp_kv_range(kv, &(struct rp_kv_range){.key = S("q1"), .revision = 2}, &out),
+		RP_KV_COMPACTED);
+	assert_int_equal(rp_kv_range(kv, &(struct rp_kv_range){.key = S("a"), .revision = 2}, &out),
+		RP_KV_OK);
+	rp_kv_range_result_clear(&out);
+	rp_kv_stats_get(kv, &s);
+	assert_int_equal(s.versions, 3);
+	rp_kv_hash(kv, 0, &hash[1]);
+	assert_int_equal(hash[0], hash[1]);
+	rp_kv_destroy(kv);
+}
+
+static void test_brief_history_waits_for_a_watcher(void **state)
+{
+	struct log slow = {.full = true};
+	struct rp_kv *kv = brief_new();
+	struct rp_kv_watcher *w = watch(kv, &slow, "a", S("q2"), 2);
+
+	kv_settle(kv);
+	rp_kv_compact_brief(kv, rp_kv_revision(kv));
+	kv_settle(kv);
+	slow.full = false;
+	rp_kv_watcher_resume(w);
+	kv_settle(kv);
+	assert_string_equal(slow.text, "+a@2 +q1@2 -q1@3 +a@4 ");
+	rp_kv_destroy(kv);
+}
+
 int main(void)
 {
 #define T(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(test_brief_history_ends),
+		cmocka_unit_test(test_brief_history_waits_for_a_watcher),
 		T(test_live),
 		T(test_prefix_is_not_key),
 		T(test_filters_and_prev),

@@ -200,17 +200,17 @@ static struct rp_span text(const char *s)
 	return (struct rp_span){(const uint8_t *)s, strlen(s)};
 }
 
-static struct repl_record record_of(const char *key, const char *value, uint64_t stamp)
+static struct rp_kv_record record_of(const char *key, const char *value, uint64_t stamp)
 {
-	struct repl_record r = {
-		.kv = {.key = text(key), .stamp = stamp, .node = 2, .deleted = value == NULL}};
+	struct rp_kv_record r = {
+		.key = text(key), .stamp = stamp, .node = 2, .deleted = value == NULL};
 
 	if (value)
-		r.kv.value = text(value);
+		r.value = text(value);
 	return r;
 }
 
-static void applied(struct fixture *f, const struct repl_record *records, unsigned count)
+static void applied(struct fixture *f, const struct rp_kv_record *records, unsigned count)
 {
 	struct repl_buf b = {0};
 	struct rp_span answer;
@@ -239,7 +239,7 @@ static void one_key_twice_in_a_call(void **state)
 {
 	struct fixture *f = *state;
 	uint64_t t = f->now.wall_us;
-	const struct repl_record records[] = {
+	const struct rp_kv_record records[] = {
 		record_of("/q/a", "2;epoch=9", t), record_of("/q/a", "3;epoch=5", t + 1)};
 
 	applied(f, records, 2);
@@ -252,9 +252,9 @@ static void a_tombstone_keeps_its_epoch(void **state)
 {
 	struct fixture *f = *state;
 	uint64_t t = f->now.wall_us;
-	struct repl_record gone = record_of("/q/a", NULL, t);
-	const struct repl_record before = record_of("/q/a", "3;epoch=9", t + 10),
-				 after = record_of("/q/a", "3;epoch=10", t + 5);
+	struct rp_kv_record gone = record_of("/q/a", NULL, t);
+	const struct rp_kv_record before = record_of("/q/a", "3;epoch=9", t + 10),
+				  after = record_of("/q/a", "3;epoch=10", t + 5);
 
 	gone.epoch = 9;
 	applied(f, &gone, 1);
@@ -269,12 +269,12 @@ static void an_old_tombstone_is_not_taken(void **state)
 {
 	struct fixture *f = *state;
 	uint64_t age = f->r->config.tombstone_s * 1000000ull;
-	struct repl_record gone = record_of("k", NULL, f->now.wall_us - age - 1);
+	struct rp_kv_record gone = record_of("k", NULL, f->now.wall_us - age - 1);
 	struct rp_kv_record kv;
 
 	applied(f, &gone, 1);
 	assert_false(rp_kv_record_get(f->kv, text("k"), &kv));
-	gone.kv.stamp++;
+	gone.stamp++;
 	applied(f, &gone, 1);
 	assert_true(rp_kv_record_get(f->kv, text("k"), &kv));
 }
@@ -317,7 +317,7 @@ static void a_comparison_gets_on(void **state)
 	struct fixture *f = *state;
 	struct repl_buf b = {0};
 
-	applied(f, (const struct repl_record[]){record_of("k", "v", f->now.wall_us)}, 1);
+	applied(f, (const struct rp_kv_record[]){record_of("k", "v", f->now.wall_us)}, 1);
 	assert_int_equal(rp_repl_peer_connected(f->r, 0, 2, 3, 4, f->now), 0);
 	hello_of(&b, f, 2);
 	repl_put_bytes(&b, REPL_F_REPLY_DIFFER, (struct rp_span){(const uint8_t *)"", 1});

@@ -59,7 +59,7 @@ static void value_is(unsigned node, const char *key, const char *value)
 }
 
 /** Sends one record to `to` as if `from` had. */
-static int send_record(unsigned from, unsigned to, const struct repl_record *record)
+static int send_record(unsigned from, unsigned to, const struct rp_kv_record *record)
 {
 	struct repl_hello hello = {.node = cl.nodes[from].id,
 		.cluster_high = cl.config.cluster_high,
@@ -77,14 +77,14 @@ static int send_record(unsigned from, unsigned to, const struct repl_record *rec
 	return error;
 }
 
-static struct repl_record a_record(
+static struct rp_kv_record a_record(
 	const char *key, const char *value, uint64_t stamp, uint64_t node)
 {
-	return (struct repl_record){.kv = {.key = cluster_span(key),
-					    .value = cluster_span(value ? value : ""),
-					    .deleted = !value,
-					    .stamp = stamp,
-					    .node = node}};
+	return (struct rp_kv_record){.key = cluster_span(key),
+		.value = cluster_span(value ? value : ""),
+		.deleted = !value,
+		.stamp = stamp,
+		.node = node};
 }
 
 /* ---- membership ---- */
@@ -312,7 +312,7 @@ static void full_queue_makes_a_peer_spare(void **state)
 
 static void last_writer_wins(void **state)
 {
-	struct repl_record r;
+	struct rp_kv_record r;
 	uint64_t stamp;
 
 	(void)state;
@@ -347,7 +347,7 @@ static void last_writer_wins(void **state)
 static void stamp_too_far_ahead_is_refused(void **state)
 {
 	uint64_t wall;
-	struct repl_record r;
+	struct rp_kv_record r;
 
 	(void)state;
 	cluster_init(&cl, 2, 1);
@@ -411,7 +411,7 @@ static void dispatcher_records_merge_by_epoch(void **state)
 
 static void consumer_records_belong_to_their_host(void **state)
 {
-	struct repl_record r;
+	struct rp_kv_record r;
 
 	(void)state;
 	start(3);
@@ -458,7 +458,7 @@ static void consumer_records_belong_to_their_host(void **state)
 static void bad_records_are_refused(void **state)
 {
 	uint64_t stamp;
-	struct repl_record r;
+	struct rp_kv_record r;
 
 	(void)state;
 	start(2);
@@ -494,7 +494,7 @@ static void local_keys_never_leave(void **state)
 	};
 	struct rp_kv_txn txn = {.success = ops, .success_count = 2};
 	struct rp_kv_result result;
-	struct repl_record r;
+	struct rp_kv_record r;
 
 	(void)state;
 	cluster_init(&cl, 2, 1);

@@ -57,17 +57,17 @@ static void messages_read_by_protobuf(void **state)
 			.cluster_low = some_number(),
 			.wall_us = some_number(),
 			.ready = rp_rand_below(&rnd, 2)};
-		struct repl_record record = {.epoch = (uint32_t)some_number()};
+		struct rp_kv_record record = {.epoch = (uint32_t)some_number()};
 		struct repl_buf b = {0};
 		Ringpost__V1__ReplApply *apply;
 
-		record.kv.key = some_bytes();
-		record.kv.deleted = rp_rand_below(&rnd, 2);
-		record.kv.lease = (int64_t)rp_rand_u64(&rnd);
-		record.kv.stamp = some_number();
-		record.kv.node = some_number();
-		if (!record.kv.deleted)
-			record.kv.value = some_bytes();
+		record.key = some_bytes();
+		record.deleted = rp_rand_below(&rnd, 2);
+		record.lease = (int64_t)rp_rand_u64(&rnd);
+		record.stamp = some_number();
+		record.node = some_number();
+		if (!record.deleted)
+			record.value = some_bytes();
 		repl_put_hello(&b, REPL_F_HELLO, &hello);
 		repl_put_record(&b, REPL_F_APPLY_RECORDS, &record);
 		repl_put_record(&b, REPL_F_APPLY_RECORDS, &record);
@@ -79,12 +79,12 @@ static void messages_read_by_protobuf(void **state)
 		assert_int_equal(apply->hello->ready, hello.ready);
 		assert_int_equal(apply->hello->wall_us, hello.wall_us);
 		assert_int_equal(apply->n_records, 2);
-		same_bytes(record.kv.key, apply->records[1]->key);
-		same_bytes(record.kv.value, apply->records[1]->value);
-		assert_int_equal(apply->records[1]->deleted, record.kv.deleted);
-		assert_int_equal(apply->records[1]->lease, record.kv.lease);
-		assert_int_equal(apply->records[1]->stamp, record.kv.stamp);
-		assert_int_equal(apply->records[1]->node, record.kv.node);
+		same_bytes(record.key, apply->records[1]->key);
+		same_bytes(record.value, apply->records[1]->value);
+		assert_int_equal(apply->records[1]->deleted, record.deleted);
+		assert_int_equal(apply->records[1]->lease, record.lease);
+		assert_int_equal(apply->records[1]->stamp, record.stamp);
+		assert_int_equal(apply->records[1]->node, record.node);
 		assert_int_equal(apply->records[1]->epoch, record.epoch);
 		/* The canonical form: what protobuf-c packs is the same bytes. */
 		{
@@ -170,7 +170,7 @@ static void malformed_bytes_are_seen(void **state)
 	(void)state;
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++) {
 		struct rp_reader r = rp_reader_of(bad[i].bytes, bad[i].length);
-		struct repl_record record;
+		struct rp_kv_record record;
 		struct repl_field f;
 
 		while (repl_field_next(&r, &f))

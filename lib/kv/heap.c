@@ -1,0 +1,109 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Small keys, versions and commits lie in blocks with others of their size. malloc would lay them
+ * down in the order of writing, what stays between what goes soon, and a burst of short-lived keys
+ * would leave no page free that could go back to the system.
+ */
+
+#include <stdlib.h>
+
+#include "kv_priv.h"
+
+#define BLOCK_BYTES (32u << 10)
+
+/* The sanitizer sees only what malloc gives. */
+#ifdef __SANITIZE_ADDRESS__
+#define USES_BLOCKS false
+#else
+#define USES_BLOCKS true
+#endif
+
+struct block {
+	struct rp_list link;
+	struct rp_list *class; /**< those with room first; NULL: the store has ended */
+	union head *free;
+	uint32_t used, capacity;
+	uint8_t items[];
+};
+
+/* Before each item. */
+union head {
+	struct block *block; /**< NULL: it is malloc's */
+	union head *next;    /**< while it is free */
+};
+
+static struct block *block_with_room(struct rp_list *class, size_t item_size)
+{
+	struct block *b =
+		rp_list_empty(class) ? NULL : rp_list_entry(class->next, struct block, link);
+
+	if (b && b->used < b->capacity)
+		return b;
+	b = kv_alloc(BLOCK_BYTES);
+	*b = (struct block){
+		.class = class, .capacity = (uint32_t)((BLOCK_BYTES - sizeof(*b)) / item_size)};
+	rp_list_push_front(class, &b->link);
+	return b;
+}
+
+void *kv_heap_alloc(struct rp_kv *kv, size_t bytes)
+{
+	size_t words = (bytes + sizeof(union head) - 1) / sizeof(union head);
+	size_t item_size = (1 + words) * sizeof(union head);
+	struct block *b;
+	union head *h;
+
+	if (!USES_BLOCKS || words >= KV_HEAP_CLASSES) {
+		h = kv_alloc(sizeof(*h) + bytes);
+		h->block = NULL;
+		return h + 1;
+	}
+	b = block_with_room(&kv->heap[words], item_size);
+	h = b->free;
+	if (h)
+		b->free = h->next;
+	else /* all that were ever used are in use */
+		h = (union head *)(b->items + b->used * item_size);
+	if (++b->used == b->capacity) {
+		rp_list_unlink(&b->link);
+		rp_list_push_back(b->class, &b->link);
+	}
+	h->block = b;
+	return h + 1;
+}
+
+void kv_heap_free(void *item)
+{
+	union head *h = (union head *)item - 1;
+	struct block *b = h->block;
+
+	if (!b) {
+		free(h);
+		return;
+	}
+	h->next = b->free;
+	b->free = h;
+	if (--b->used == 0) {
+		rp_list_unlink(&b->link);
+		free(b);
+	} else if (b->used == b->capacity - 1 && b->class) {
+		rp_list_unlink(&b->link);
+		rp_list_push_front(b->class, &b->link);
+	}
+}
+
+void kv_heap_init(struct rp_kv *kv)
+{
+	for (unsigned i = 0; i < KV_HEAP_CLASSES; i++)
+		rp_list_init(&kv->heap[i]);
+}
+
+void kv_heap_destroy(struct rp_kv *kv)
+{
+	struct rp_list *n;
+
+	for (unsigned i = 0; i < KV_HEAP_CLASSES; i++)
+		while ((n = rp_list_pop_front(&kv->heap[i])))
+			rp_list_entry(n, struct block, link)->class = NULL;
+}
