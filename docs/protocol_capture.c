@@ -8,14 +8,13 @@
 
 #include <stdio.h>
 
-#include <rte_eal.h>
-
 #include <base/bytes.h>
 #include <base/log.h>
 #include <deliver/deliver.h>
 #include <link/link.h>
 
 #include "fake_transport.h"
+#include "../test/eal.h"
 
 struct node {
 	uint64_t id, peer;
@@ -393,8 +392,6 @@ static void send_one(struct node *n, struct rp_qmsg *m)
 
 int main(void)
 {
-	char *args[] = {"capture", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error"};
 	struct rp_transport_ops ops;
 	struct rp_qmsg forward = {
 		.type = RP_QMSG_FORWARD,
@@ -413,7 +410,7 @@ int main(void)
 	};
 
 	rp_log_set_level(RP_LOG_CRIT);
-	RP_ASSERT(rte_eal_init((int)RP_ARRAY_SIZE(args), args) >= 0);
+	RP_ASSERT(test_eal_init(64) >= 0);
 	pool = rte_pktmbuf_pool_create(
 		"pool", 1023, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY);
 	RP_ASSERT(pool);

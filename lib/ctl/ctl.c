@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
+#include <malloc.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -24,6 +25,7 @@
 #define LINK_CLOSE_NS (500 * RP_NS_PER_MS)
 /** How often it is asked whether the sinks are done. */
 #define STOP_LOOK_NS (5 * RP_NS_PER_MS)
+#define TRIM_BYTES_MIN (256u << 10)
 
 struct rp_repl_now ctl_now(const struct rp_ctl *ctl)
 {
@@ -174,6 +176,22 @@ static void on_ring(void *ctx, uint32_t events)
 	/* The rings are drained around each turn; being awake is all that is wanted. */
 }
 
+/* By itself malloc gives back the end of its heap only, however much of the store has gone. */
+static void heap_trim(struct rp_ctl *ctl)
+{
+	struct rp_kv_stats s;
+	bool settled;
+
+	rp_kv_stats_get(rp_control_kv(ctl->control), &s);
+	settled = s.bytes >= ctl->store_bytes;
+	ctl->store_bytes = s.bytes;
+	ctl->store_bytes_peak = RP_MAX(ctl->store_bytes_peak, s.bytes);
+	if (!settled || ctl->store_bytes_peak - s.bytes < s.bytes / 16 + TRIM_BYTES_MIN)
+		return;
+	malloc_trim(0);
+	ctl->store_bytes_peak = s.bytes;
+}
+
 static void on_second(void *ctx)
 {
 	struct rp_ctl *ctl = ctx;
@@ -182,6 +200,7 @@ static void on_second(void *ctx)
 	ctl_tls_check(ctl);
 	ctl_obstacles_tell(ctl);
 	ctl_zones_look(ctl);
+	heap_trim(ctl);
 	rp_loop_timer_in(ctl->loop, &ctl->second_timer, RP_NS_PER_S);
 }
 
@@ -370,6 +389,7 @@ static int create_control(struct rp_ctl *ctl)
 		.shards = ctl->config.self.shards,
 		.pool = ctl->config.pool,
 		.message_bytes = rp_conf_message_bytes(c),
+		.replay_bytes = c->limits.replay_bytes,
 		.kv = {.initial_revision = (int64_t)c->kv.initial_revision,
 			.quota_bytes = c->quota_backend_bytes,
 			.txn_ops_max = c->max_txn_ops},

@@ -180,6 +180,9 @@ static int backend_consumer_open(void *ctx, const struct rp_etcd_consumer_open *
 		*reason = "queue consumer: too many consumers on this node";
 	else if (rc == -EINVAL)
 		*reason = "queue consumer: the name is the message bus's own";
+	else if (rc == -ESTALE)
+		*reason =
+			"queue consumer: outputs since that revision are kept no more (limits.replay_bytes); watch again for the rest";
 	else if (rc != 0)
 		*reason = "queue consumer: out of buffers, try again";
 	return rc;

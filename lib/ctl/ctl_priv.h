@@ -164,6 +164,7 @@ struct rp_ctl {
 	struct rp_loop_task run_task;
 	uint64_t run_at_ns; /**< when run_timer is due */
 	struct rp_loop_timer run_timer, second_timer, supervise_timer, stop_timer;
+	uint64_t store_bytes, store_bytes_peak; /**< a second ago; since the heap was trimmed */
 	struct rp_loop_fd ring_watch;
 	struct rp_loop_signals signals;
 	struct rp_xcore_end *end;

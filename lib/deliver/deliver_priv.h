@@ -146,7 +146,6 @@ struct dl_rx {
 	bool live, holding;
 	bool partial, discard;	     /* a message is incomplete; it is too large and thrown away */
 	bool resetting, peer_closed; /* we gave it up; its opener's CLOSE has come */
-	bool superseded;	     /* unary has gone past it: what it still brings is a repeat */
 	uint8_t wants;
 	uint8_t kind; /* frame type */
 	uint8_t name_length;
@@ -354,7 +353,7 @@ void dl_rx_free(struct dl_rx *rx);
 /* take: the payload bytes of one FORWARD or DELIVER frame. */
 void dl_rx_payload(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_reader *r,
 	struct rte_mbuf *frame, uint64_t now_ns);
-/* A repeat came by unary: the peer has given up its stream, whose rest may still arrive. */
+/* A repeat came by unary: the peer has given up its stream, whose rest is not taken any more. */
 void dl_rx_supersede(struct dl_peer *p, const struct rp_qmsg *m);
 /* Answers what is complete, in order; stops at a hold or when the link has no room. */
 void dl_rx_process(struct dl_rx *rx, uint64_t now_ns);

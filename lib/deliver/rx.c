@@ -311,8 +311,6 @@ static bool rx_head(struct dl_rx *rx, const struct rp_frame_header *h, struct rp
 	q->name = rx->name;
 	q->name_length = rx->name_length;
 	q->hash = rx->hash;
-	if (rx->superseded)
-		q->flags |= RP_QMSG_REPEAT;
 	rx->epoch = h->epoch;
 	rx->dispatcher = h->dispatcher;
 	return true;
@@ -457,7 +455,7 @@ void dl_rx_payload(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_
 
 void dl_rx_supersede(struct dl_peer *p, const struct rp_qmsg *m)
 {
-	struct rp_list *n, *k;
+	struct rp_list *n;
 
 	rp_list_foreach (n, &p->rxs) {
 		struct dl_rx *rx = rp_list_entry(n, struct dl_rx, in_peer);
@@ -466,10 +464,8 @@ void dl_rx_supersede(struct dl_peer *p, const struct rp_qmsg *m)
 			rx->name_length != m->name_length ||
 			memcmp(rx->name, m->name, m->name_length) != 0)
 			continue;
-		rx->superseded = true;
-		rx->q.flags |= RP_QMSG_REPEAT;
-		rp_list_foreach (k, &rx->held)
-			rp_list_entry(k, struct dl_msg, entry)->q.flags |= RP_QMSG_REPEAT;
+		if (!rx->resetting && !(rx->wants & DL_RX_WANT_CLOSE))
+			dl_rx_reset(rx);
 	}
 }
 

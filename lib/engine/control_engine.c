@@ -195,6 +195,8 @@ static int create_cores(struct rp_control *c, const struct rp_control_config *co
 
 	kv.node = c->self.node;
 	kv.keep_tombstones = true;
+	kv.brief_key = (struct rp_span){(const uint8_t *)"/q/", 3};
+	kv.brief_end = (struct rp_span){(const uint8_t *)"/q0", 3};
 	c->kv = rp_kv_create(&kv);
 	if (!c->kv)
 		return -errno;
@@ -241,6 +243,9 @@ struct rp_control *rp_control_create(
 	c->jobs = map_of(CONTROL_JOB_BITS);
 	c->job_replies = map_of(CONTROL_JOB_BITS);
 	c->outputs = map_of(CONTROL_OUTPUT_BITS);
+	c->readers = map_of(CONTROL_CONSUMER_BITS);
+	rp_list_init(&c->copies);
+	c->replay_bytes_max = config->replay_bytes ? config->replay_bytes : 32u << 20;
 	c->users = map_of(CONTROL_USER_BITS);
 	/* Streams of outputs of an earlier life are others. */
 	c->stream_last = (uint32_t)(config->self.boot * 0x9e3779b97f4a7c15ull >> 32);
@@ -303,6 +308,7 @@ void rp_control_destroy(struct rp_control *c)
 	free(c->job_replies.chains);
 	free(c->outputs.chains);
 	free(c->users.chains);
+	free(c->readers.chains);
 	free(c->runs.chains);
 	free(c->run_requests.chains);
 	free(c);
@@ -489,6 +495,17 @@ static uint64_t compaction_run(struct rp_control *c)
 	return c->sample_at_ns;
 }
 
+/* Records of queues keep their history for as long as it takes to list them and then watch. */
+static uint64_t registry_compaction_run(struct rp_control *c)
+{
+	if (c->now.ns >= c->registry_sample_at_ns) {
+		rp_kv_compact_brief(c->kv, c->registry_sample);
+		c->registry_sample = rp_kv_revision(c->kv);
+		c->registry_sample_at_ns = c->now.ns + CONTROL_REGISTRY_HISTORY_NS;
+	}
+	return c->registry_sample_at_ns;
+}
+
 uint64_t rp_control_run(struct rp_control *c, struct rp_repl_now now)
 {
 	uint64_t next_ns;
@@ -498,9 +515,11 @@ uint64_t rp_control_run(struct rp_control *c, struct rp_repl_now now)
 	if (rp_repl_next_ns(c->repl) <= now.ns)
 		rp_repl_tick(c->repl, now);
 	next_ns = RP_MIN(compaction_run(c), control_early_run(c));
+	next_ns = RP_MIN(next_ns, registry_compaction_run(c));
 	next_ns = RP_MIN(next_ns, control_leases_run(c));
 	next_ns = RP_MIN(next_ns, control_jobs_run(c));
 	next_ns = RP_MIN(next_ns, control_requests_run(c));
+	next_ns = RP_MIN(next_ns, control_replay_run(c));
 	more = rp_kv_step(c->kv, STEP_BUDGET);
 	states_run(c);
 	if (c->ready_pending) {

@@ -124,6 +124,7 @@ struct rp_control_config {
 	struct rp_kv_config kv;	     /**< node, keep_tombstones are set here */
 	struct rp_repl_config repl;  /**< node, cluster, ops, ctx are set here */
 	uint64_t auto_compaction_ns; /**< 0 = never */
+	uint64_t replay_bytes;	     /**< limits.replay_bytes; 0 = 32 MiB */
 	uint32_t consumers_max;	     /**< 0 = 65536 */
 	uint32_t message_bytes;	     /**< limits.message_bytes; 0 = 1572864 */
 };
@@ -140,6 +141,8 @@ struct rp_control_config {
 	X(outputs, "outputs of workers of this node taken")                                \
 	X(outputs_refused, "outputs of workers of this node refused")                      \
 	X(outputs_waited, "times an output waited, since its requester did not read")      \
+	X(outputs_replayed, "outputs shown again to a requester that came back")           \
+	X(replays_refused, "requesters that came back for outputs that are kept no more")  \
 	X(queue_waits, "queue operations that found no token or buffer")                   \
 	X(deliveries, "deliveries handed to a consumer")                                   \
 	X(deliveries_held, "deliveries that waited for a consumer's room")                 \
@@ -218,7 +221,8 @@ int rp_control_queue_op(struct rp_control *c, const struct rp_control_queue_op *
 
 /**
  * A consumer arrives; `consumer` names it. 0: open, *revision is below every delivery to come.
- * -EAGAIN: not now; -EINVAL: its record does not parse.
+ * -EAGAIN: not now; -EINVAL: its record does not parse; -ESTALE: it has missed outputs that are
+ * kept no more, which is said once.
  */
 int rp_control_consumer_open(struct rp_control *c, uint64_t consumer, struct rp_span name,
 	uint32_t hash, const uint8_t uuid[RP_UUID_BYTES], int64_t start_revision, int64_t *revision,

@@ -15,6 +15,7 @@
 #define CONTROL_OUTPUT_BITS 12
 #define CONTROL_USER_BITS 12
 #define CONTROL_COMPACT_SAMPLES 8
+#define CONTROL_REGISTRY_HISTORY_NS (10 * RP_NS_PER_S)
 
 /**
  * On the rings a consumer's handle has the top bit set and an operation's token has not: one answer
@@ -39,7 +40,8 @@ struct control_consumer {
 	struct rp_hmap_node by_uuid;   /**< while it has a user */
 	uint64_t user;		       /**< who watches; 0: nobody is told apart */
 	unsigned shard;
-	struct rp_list held; /**< struct control_held, oldest first */
+	struct rp_list held;	       /**< struct control_held, oldest first */
+	struct control_reader *reader; /**< NULL: it was shown no output */
 	uint8_t uuid[RP_UUID_BYTES];
 	uint8_t name_length;
 	uint8_t name[]; /**< of the queue */
@@ -125,6 +127,9 @@ struct rp_control {
 	struct rp_kv_hook hook;
 	struct rp_hmap consumers, writes, unaries, letters;
 	struct rp_hmap requests, jobs, job_replies, outputs, runs, run_requests;
+	struct rp_hmap readers; /**< struct control_reader */
+	struct rp_list copies;	/**< of outputs that they were shown, oldest first */
+	uint64_t replay_bytes, replay_bytes_max;
 	struct rp_hmap users;	     /**< struct control_consumer, of those that are somebody's */
 	struct rp_list jobs_waiting; /**< struct control_job */
 	struct rp_list requests_closing; /**< struct control_request, the next first */
@@ -145,7 +150,9 @@ struct rp_control {
 	struct rp_policy *policy; /**< some keys may not leave for some nodes; NULL: all may */
 	uint64_t auto_compaction_ns, sample_at_ns;
 	int64_t samples[CONTROL_COMPACT_SAMPLES]; /**< revisions, newest first; 0 = none */
-	bool stepping;				  /**< the store has background work left */
+	uint64_t registry_sample_at_ns;
+	int64_t registry_sample; /**< the revision when that was set */
+	bool stepping;		 /**< the store has background work left */
 	uint64_t dead_after_ns, orphans_at_ns;
 	struct control_lost lost[RP_PEERS_MAX]; /**< owners of leases that are not there */
 	uint32_t lost_count;
@@ -160,6 +167,8 @@ void control_send(struct rp_control *c, unsigned shard, const struct rp_xmsg *m)
 /** A chain of the given bytes in order; the first two parts lie in the first segment. NULL. */
 struct rte_mbuf *control_chain(struct rp_control *c, const struct rp_span *parts, unsigned count);
 struct control_consumer *control_consumer_find(struct rp_control *c, uint64_t handle);
+/** The delivery waits for the consumer; the caller fills in its `length` bytes. */
+uint8_t *control_hold(struct control_consumer *k, const struct rp_xmsg *m, size_t length);
 void control_consumer_free(struct rp_control *c, struct control_consumer *k);
 
 /* control_registry.c */

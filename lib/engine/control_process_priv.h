@@ -115,3 +115,18 @@ void control_run_answered(struct rp_control *c, uint64_t run, uint64_t request,
 /** RUN_EVENT; take. */
 void control_on_run_event(struct rp_control *c, const struct rp_xmsg *m);
 void control_run_free_all(struct rp_control *c);
+
+/* control_replay.c */
+/** An output is about to be shown; all is copied. _written() follows, or at once _unshown(). */
+void control_replay_keep(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m,
+	struct rp_span head, const struct rp_span *value, unsigned value_count);
+void control_replay_written(struct control_reader *r, uint64_t idx);
+void control_replay_unshown(struct rp_control *c, struct control_reader *r, uint64_t idx);
+/** What a new watch has missed is held for it. -ESTALE, once: not all of that is kept. */
+int control_replay_open(struct rp_control *c, struct control_consumer *k, uint64_t start_revision);
+/** Its watch ends. */
+void control_replay_leave(struct rp_control *c, struct control_reader *r);
+/** Drops what is too old or too much. Next time, or RP_NEVER. */
+uint64_t control_replay_run(struct rp_control *c);
+/** No consumer is left. */
+void control_replay_free_all(struct rp_control *c);

@@ -174,6 +174,9 @@ static void on_answer(struct rp_control *c, const struct rp_xmsg *m)
 
 			control_consumer_free(c, k);
 			c->ops->consumer_end(c->ctx, handle, rp_qstatus_text(m->status));
+		} else if (k) {
+			/* What it has missed comes first. */
+			rp_control_consumer_room(c, k->by_handle.key);
 		}
 		rte_pktmbuf_free(m->m);
 		return;
@@ -224,6 +227,8 @@ void control_consumer_free(struct rp_control *c, struct control_consumer *k)
 {
 	while (!rp_list_empty(&k->held))
 		held_free(rp_list_entry(k->held.next, struct control_held, node));
+	if (k->reader)
+		control_replay_leave(c, k->reader);
 	rp_hmap_remove(&c->consumers, &k->by_handle);
 	if (k->user)
 		rp_hmap_remove(&c->users, &k->by_uuid);
@@ -270,6 +275,11 @@ int rp_control_consumer_open(struct rp_control *c, uint64_t consumer, struct rp_
 	k->name_length = (uint8_t)name.length;
 	memcpy(k->name, name.data, name.length);
 	rp_list_init(&k->held);
+	if (control_replay_open(c, k, m.revision) < 0) {
+		rte_pktmbuf_free(m.m);
+		free(k);
+		return -ESTALE;
+	}
 	rp_hmap_insert(&c->consumers, &k->by_handle, consumer);
 	control_send(c, shard, &m);
 	/* Below every delivery to come: those of before are sent again from start_revision on. */
@@ -307,11 +317,14 @@ void rp_control_consumer_accepted(struct rp_control *c, uint64_t consumer, uint6
 	struct rp_xmsg m = {
 		.type = RP_XMSG_ACCEPTED, .token = consumer | CONTROL_CONSUMER_FLAG, .idx = idx};
 
-	if (k)
-		control_send(c, k->shard, &m);
+	if (!k)
+		return;
+	if (k->reader)
+		control_replay_written(k->reader, idx);
+	control_send(c, k->shard, &m);
 }
 
-static int show(struct rp_control *c, uint64_t consumer, const struct rp_xmsg *m,
+static int show(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m,
 	const uint8_t *tail, const struct rp_span *value, unsigned value_count)
 {
 	struct rp_control_delivery d = {
@@ -335,10 +348,16 @@ static int show(struct rp_control *c, uint64_t consumer, const struct rp_xmsg *m
 		d.max_bytes = meta.max_bytes;
 		d.reply_to = meta.reply_to;
 	}
-	rc = c->ops->deliver(c->ctx, consumer, &d);
-
+	if (p.kind == RP_PROCESS_OUTPUT || p.kind == RP_PROCESS_END)
+		control_replay_keep(c, k, m,
+			(struct rp_span){tail, (size_t)m->tail_length + p.meta_length}, value,
+			value_count);
+	/* Who takes it may close the consumer at once. */
+	rc = c->ops->deliver(c->ctx, k->by_handle.key, &d);
 	if (rc == 0)
 		c->counters.deliveries++;
+	else if (k->reader)
+		control_replay_unshown(c, k->reader, m->idx);
 	return rc;
 }
 
@@ -366,11 +385,10 @@ static uint32_t head_length(const struct rp_xmsg *m)
 static int show_mbuf(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m)
 {
 	struct rp_span pieces[PIECES_MAX];
-	uint64_t consumer = k->by_handle.key;
 	unsigned shard = k->shard;
 	void *copy;
 	unsigned n = value_pieces(m->m, head_length(m), pieces, &copy);
-	int rc = show(c, consumer, m, rte_pktmbuf_mtod(m->m, const uint8_t *), pieces, n);
+	int rc = show(c, k, m, rte_pktmbuf_mtod(m->m, const uint8_t *), pieces, n);
 
 	free(copy);
 	return shown(c, shard, m, rc);
@@ -382,18 +400,23 @@ static int show_held(struct rp_control *c, struct control_consumer *k, const str
 	struct rp_span value = {h->bytes + head, h->length - head};
 	unsigned shard = k->shard;
 
-	return shown(c, shard, &h->m, show(c, k->by_handle.key, &h->m, h->bytes, &value, 1));
+	return shown(c, shard, &h->m, show(c, k, &h->m, h->bytes, &value, 1));
+}
+
+uint8_t *control_hold(struct control_consumer *k, const struct rp_xmsg *m, size_t length)
+{
+	struct control_held *h = control_alloc(sizeof(*h) + length);
+
+	h->m = *m;
+	h->m.m = NULL;
+	h->length = length;
+	rp_list_push_back(&k->held, &h->node);
+	return h->bytes;
 }
 
 static void hold(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m)
 {
-	struct control_held *h = control_alloc(sizeof(*h) + m->m->pkt_len);
-
-	h->m = *m;
-	h->m.m = NULL;
-	h->length = m->m->pkt_len;
-	rp_mbuf_copy_out(m->m, 0, h->bytes, h->length);
-	rp_list_push_back(&k->held, &h->node);
+	rp_mbuf_copy_out(m->m, 0, control_hold(k, m, m->m->pkt_len), m->m->pkt_len);
 	c->counters.deliveries_held++;
 }
 
@@ -418,14 +441,17 @@ static void on_delivery(struct rp_control *c, const struct rp_xmsg *m)
 
 void rp_control_consumer_room(struct rp_control *c, uint64_t consumer)
 {
-	struct control_consumer *k = control_consumer_find(c, consumer);
+	struct control_consumer *k;
 
-	while (k && !rp_list_empty(&k->held)) {
-		struct control_held *h = rp_list_entry(k->held.next, struct control_held, node);
+	while ((k = control_consumer_find(c, consumer)) && !rp_list_empty(&k->held)) {
+		struct control_held *h =
+			rp_list_entry(rp_list_pop_front(&k->held), struct control_held, node);
 
-		if (show_held(c, k, h) != 0)
+		if (show_held(c, k, h) != 0) {
+			rp_list_push_front(&k->held, &h->node);
 			return;
-		held_free(h);
+		}
+		free(h);
 	}
 }
 
@@ -711,6 +737,7 @@ void control_queue_free(struct rp_control *c)
 		while (c->consumers.chains[i])
 			control_consumer_free(c, RP_CONTAINER_OF(c->consumers.chains[i],
 							 struct control_consumer, by_handle));
+	control_replay_free_all(c);
 	for (size_t i = 0; i < 1u << CONTROL_UNARY_BITS; i++)
 		while (c->unaries.chains[i]) {
 			struct control_unary *u =

@@ -39,6 +39,8 @@ struct rp_engine_ops {
 	 * backlog is full.
 	 */
 	int (*post)(void *ctx, unsigned to, const struct rp_xmsg *m);
+	/** Whether messages to control wait in that backlog. NULL: they never do. */
+	bool (*behind)(void *ctx);
 	/** Bytes nobody can guess. */
 	void (*random)(void *ctx, void *out, size_t length);
 };

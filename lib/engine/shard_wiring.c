@@ -357,7 +357,15 @@ static void queue_released(void *ctx, struct rp_span name, uint32_t epoch)
 	tell_text(ctx, &m, name, true);
 }
 
+static bool queue_behind(void *ctx)
+{
+	struct rp_engine *e = ctx;
+
+	return e->ops->behind && e->ops->behind(e->ctx);
+}
+
 const struct rp_queue_ops engine_queue_ops = {
+	.behind = queue_behind,
 	.dead_letter = queue_dead_letter,
 	.process_end = queue_process_end,
 	.job_here = queue_job_here,

@@ -207,7 +207,7 @@ struct rp_ringpost_consumer_ops {
  * `uuid` (16 bytes) names it for its life; NULL: a random one. `fields` as clients put them:
  * ";prefetch=16;match=job", "" for none: prefetch bounds what it is given before it acknowledges.
  * NULL with errno: EINVAL (name, that of a queue for ClickHouse, fields), ENOSPC, EAGAIN (not
- * ready, no buffers), EBUSY (draining).
+ * ready, no buffers), EBUSY (draining), ESTALE (outputs since start_revision are kept no more).
  */
 struct rp_ringpost_consumer *rp_ringpost_consume(struct rp_ringpost *rp,
 	struct rp_ringpost_bytes queue, const uint8_t *uuid, const char *fields,

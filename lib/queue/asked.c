@@ -79,18 +79,11 @@ void asked_lost(struct rp_queues *qs, uint64_t node)
 
 /* ---- outputs, of which their host keeps no more than that they were read ---- */
 
-void host_has_read(struct host *h, uint64_t idx)
-{
-	struct done *d = done_slot(h, idx);
-
-	d->acked = d->output = true;
-}
-
 static bool was_read(struct rp_queues *qs, struct host *h, uint64_t idx, uint64_t alloc_node)
 {
-	const struct done *d = done_slot(h, idx);
+	const struct done *d = done_find(qs, h, idx, alloc_node);
 
-	return !hold_find(qs, h, idx) && d->idx == idx && d->alloc_node == alloc_node && d->output;
+	return !hold_find(qs, h, idx) && d && d->output;
 }
 
 /*

@@ -253,10 +253,22 @@ static const char *audit_queue(const struct rp_queues *qs, const struct queue *q
 	HOLDS(q->own || !lanes_any(q));
 	a->bytes += bytes;
 	a->indexed += depth;
-	a->queues++;
 	a->own += q->own;
 	a->handing += q->handing;
 	return NULL;
+}
+
+static const char *audit_entry(
+	const struct rp_queues *qs, const struct queue_entry *e, struct audit *a)
+{
+	struct queue_more more;
+	struct queue room;
+	const struct queue *q = entry_peek(e, &room, &more);
+
+	HOLDS(queue_find_awake(qs, queue_name(q)) == (e->dormant ? NULL : q));
+	HOLDS((e->dormant ? dormant_find(qs, queue_name(q), e->hash) : q->entry) == e);
+	a->queues += !e->dormant;
+	return audit_queue(qs, q, a);
 }
 
 #define FATE_IN +
@@ -280,13 +292,12 @@ const char *rp_queue_audit(const struct rp_queues *qs)
 {
 	struct audit a = {0};
 
-	for (uint32_t i = 0; i <= qs->queue_mask; i++) {
-		for (const struct queue *q = qs->queue_table[i]; q; q = q->hash_next) {
-			const char *fault = audit_queue(qs, q, &a);
+	for (uint32_t i = 0; i < qs->entries.fresh; i++) {
+		const struct queue_entry *e = slab_at(&qs->entries, i);
+		const char *fault = e ? audit_entry(qs, e, &a) : NULL;
 
-			if (fault)
-				return fault;
-		}
+		if (fault)
+			return fault;
 	}
 	HOLDS(nothing_is_lost(qs));
 	HOLDS(a.messages == qs->messages.used && a.consumers == qs->consumers.used);

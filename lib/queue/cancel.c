@@ -160,8 +160,7 @@ void cancel_lost(struct rp_queues *qs, struct request *r, uint64_t now_ns)
 void rp_queue_cancel(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	struct rte_mbuf *tail, uint64_t request, uint64_t now_ns)
 {
-	struct queue *q =
-		name.length && name.length <= RP_NAME_BYTES_MAX ? queue_find(qs, name) : NULL;
+	struct queue *q = queue_find(qs, name);
 	struct request *r = q ? slab_get(&qs->requests_slab) : NULL;
 	const struct rp_queue_answer none = {.status = q ? RP_Q_LIMIT : RP_Q_OK};
 

@@ -54,7 +54,7 @@ static void message_gone(struct rp_queues *qs, struct message *m, uint64_t now_n
 	trace_last(qs, m, RP_QUEUE_STEP_DIED, 0, rp_queue_death_word(m->death), now_ns);
 	message_unindexed(qs, m);
 	message_free(qs, m);
-	queue_touch(qs, q, now_ns);
+	queue_touch(q, now_ns);
 }
 
 static bool death_is_done(const struct message *m)

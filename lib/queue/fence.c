@@ -28,10 +28,10 @@ void host_fence(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
 void host_fence_lifted(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
 {
 	for (uint32_t i = 0; i < qs->hosts.fresh; i++) {
-		struct host *h = (struct host *)(qs->hosts.base + (size_t)i * qs->hosts.item_size);
+		struct host *h = slab_at(&qs->hosts, i);
 		struct rp_qmsg msg;
 
-		if (!h->c || h->fenced_node != p->node)
+		if (!h || h->fenced_node != p->node)
 			continue;
 		/* Once: it may have heard of that life by now, and deliver for it. */
 		if (h->c->q->dispatcher == p->node && !h->fenced_anew) {

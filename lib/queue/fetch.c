@@ -46,6 +46,6 @@ void rp_queue_fetch(const struct rp_queues *qs, const uint32_t *hashes, unsigned
 		const struct consumer *c = q[i] ? first_consumer(q[i]) : NULL;
 
 		if (c)
-			rp_fetch(c->host, offsetof(struct host, done));
+			rp_fetch(c->host, sizeof(*c->host));
 	}
 }

@@ -152,14 +152,6 @@ static void unsent_refuse(struct rp_queues *qs, struct message *m, enum rp_qstat
 	message_free(qs, m);
 }
 
-static void queue_later(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
-{
-	queue_unwork(q);
-	q->in_later = true;
-	queue_more(qs, q)->later_ns = now_ns + HANDOVER_RETRY_NS;
-	rp_list_push_back(&qs->later, &q->work);
-}
-
 /* Where the first of the unsent has to go; 0 = nowhere now. */
 static uint64_t forward_target(
 	struct rp_queues *qs, struct queue *q, const struct message *m, uint64_t now_ns)
@@ -490,7 +482,7 @@ static void sent_end(struct rp_queues *qs, struct message *m, enum rp_qstatus st
 
 void forward_took(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
-	queue_touch(qs, m->q, now_ns);
+	queue_touch(m->q, now_ns);
 	if (!m->handed) {
 		COUNT(qs, m->q, puts_remote);
 		left_took(qs, m->q, m->target);

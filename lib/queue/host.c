@@ -44,33 +44,16 @@ static uint64_t host_next_revision(struct rp_queues *qs, struct host *h, uint64_
 
 /* ---- deliveries that are over ---- */
 
-struct done *done_slot(struct host *h, uint64_t idx)
+struct done *hold_done(struct rp_queues *qs, struct hold *h, bool fenced)
 {
-	/* Sequences of all epochs begin alike. */
-	return &h->done[(idx * 0x9e3779b97f4a7c15ull >> 32) % DONE_SLOTS];
-}
+	struct done *d = done_add(qs, h->host, h->idx, h->alloc_node);
 
-void hold_done(struct rp_queues *qs, struct hold *h, bool fenced)
-{
-	*done_slot(h->host, h->idx) =
-		(struct done){.idx = h->idx, .alloc_node = h->alloc_node, .fenced = fenced};
+	d->fenced = fenced;
 	/* Acknowledged by what its client knew from before: it need not be shown again. */
 	if (!h->accepted && !fenced && h->host->open)
 		qs->ops.recall(qs->ctx, h->host->handle, h->idx);
 	hold_forget(qs, h);
-}
-
-void host_settled(struct host *h, uint64_t idx, uint64_t alloc_node)
-{
-	*done_slot(h, idx) = (struct done){.idx = idx, .alloc_node = alloc_node};
-}
-
-void host_acked(struct host *h, uint64_t idx)
-{
-	struct done *d = done_slot(h, idx);
-
-	if (d->idx == idx)
-		d->acked = true;
+	return d;
 }
 
 static uint16_t node_digest(uint64_t node)
@@ -79,22 +62,14 @@ static uint16_t node_digest(uint64_t node)
 }
 
 /* That dispatcher may give it to others: what is still on its way from there is not shown. */
-static void host_returned(struct host *h, const struct rp_qmsg *m, uint64_t from)
+static void host_returned(
+	struct rp_queues *qs, struct host *h, const struct rp_qmsg *m, uint64_t from)
 {
-	*done_slot(h, m->idx) = (struct done){
-		.idx = m->idx,
-		.alloc_node = m->alloc_node,
-		.attempt = m->attempt,
-		.from = node_digest(from),
-		.returned = true,
-	};
-}
+	struct done *d = done_add(qs, h, m->idx, m->alloc_node);
 
-bool host_was_fenced(struct host *h, uint64_t idx)
-{
-	const struct done *d = done_slot(h, idx);
-
-	return d->idx == idx && d->fenced;
+	d->attempt = m->attempt;
+	d->from = node_digest(from);
+	d->returned = true;
 }
 
 void hold_withdraw(struct rp_queues *qs, struct hold *h, uint64_t now_ns)
@@ -133,13 +108,12 @@ static struct rp_qmsg hold_msg(const struct hold *h, enum rp_qmsg_type type)
 /* Its client has an output of a request, which is all that there is to it. */
 static void hold_read(struct rp_queues *qs, struct hold *h)
 {
-	struct host *host = h->host;
-	uint64_t idx = h->idx;
+	struct done *d;
 
 	if (!h->output)
 		return;
-	hold_done(qs, h, false);
-	host_has_read(host, idx);
+	d = hold_done(qs, h, false);
+	d->acked = d->output = true;
 }
 
 void hold_report(struct rp_queues *qs, struct hold *h, uint64_t now_ns)
@@ -263,10 +237,9 @@ void host_reports(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
 bool host_has(struct rp_queues *qs, struct host *h, const struct offer *o)
 {
 	const struct hold *hold = hold_find(qs, h, o->idx);
-	const struct done *d = done_slot(h, o->idx);
+	const struct done *d = done_find(qs, h, o->idx, o->alloc_node);
 
-	return (hold && hold->alloc_node == o->alloc_node) ||
-	       (d->idx == o->idx && d->alloc_node == o->alloc_node && !d->fenced && !d->returned);
+	return (hold && hold->alloc_node == o->alloc_node) || (d && !d->fenced && !d->returned);
 }
 
 /* Another node dispatches it by now. */
@@ -318,7 +291,7 @@ static enum rp_qstatus host_check(
 	struct rp_queues *qs, struct host *h, const struct offer *o, uint64_t now_ns)
 {
 	struct hold *hold = hold_find(qs, h, o->idx);
-	struct done *d = done_slot(h, o->idx);
+	struct done *d = done_find(qs, h, o->idx, o->alloc_node);
 
 	/* Two dispatchers gave the same index: their keys would be the same. One after the other.
 	 */
@@ -335,10 +308,10 @@ static enum rp_qstatus host_check(
 			hold_report(qs, hold, now_ns);
 		return RP_Q_DUPLICATE;
 	}
-	if (d->idx == o->idx && d->alloc_node == o->alloc_node && d->returned) {
+	if (d && d->returned) {
 		if (o->attempt <= d->attempt && d->from == node_digest(o->from))
 			return RP_Q_STALL;
-	} else if (d->idx == o->idx && d->alloc_node == o->alloc_node && !d->fenced) {
+	} else if (d && !d->fenced) {
 		return RP_Q_DUPLICATE;
 	}
 	/* Its client resumed behind it, so it has it; only who dispatches is news. */
@@ -366,8 +339,7 @@ static enum rp_qstatus host_check(
 	if (o->process.kind == RP_PROCESS_REQUEST && left_of(o, now_ns) == 0)
 		return RP_Q_DEADLINE;
 	/* Offered anew after it was taken back: it may be acknowledged again. */
-	if (d->idx == o->idx)
-		d->idx = 0;
+	done_forget(qs, done_find(qs, h, o->idx, 0));
 	return RP_Q_OK;
 }
 
@@ -469,14 +441,13 @@ void host_recall(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 		}
 		return;
 	}
-	done = c && c->host ? done_slot(c->host, m->idx) : NULL;
-	if (done && done->idx == m->idx && done->alloc_node == m->alloc_node && !done->fenced &&
-		!done->returned) {
+	done = c && c->host ? done_find(qs, c->host, m->idx, m->alloc_node) : NULL;
+	if (done && !done->fenced && !done->returned) {
 		host_is_done(qs, q, m, done->acked, from, now_ns);
 		return;
 	}
-	if (done)
-		host_returned(c->host, m, from);
+	if (c && c->host)
+		host_returned(qs, c->host, m, from);
 	msg = qmsg_for(q, RP_QMSG_REJECTED);
 	msg.idx = m->idx;
 	msg.alloc_node = m->alloc_node;
@@ -500,7 +471,9 @@ static void host_forget(struct rp_queues *qs, struct host *h, uint64_t start_rev
 	rp_list_foreach_safe (n, next, &h->holds) {
 		struct hold *hold = rp_list_entry(n, struct hold, link);
 
-		if (!start_revision || !hold->accepted || hold->mod_revision >= start_revision)
+		/* An output that was written is shown again by control, which has kept it. */
+		if (!start_revision || !hold->accepted ||
+			(hold->mod_revision >= start_revision && !hold->output))
 			hold_forget(qs, hold);
 	}
 }
@@ -508,14 +481,14 @@ static void host_forget(struct rp_queues *qs, struct host *h, uint64_t start_rev
 void host_free(struct rp_queues *qs, struct host *h)
 {
 	host_forget(qs, h, 0);
+	while (h->done_count > 0)
+		done_forget(qs, rp_list_entry(h->dones.next, struct done, link));
 	host_unlink(qs, h);
 	rp_list_unlink(&h->timer);
 	h->c->host = NULL;
 	/* That it is elsewhere may have been heard before it was believed. */
 	h->c->record_node = is_self(qs, h->c->heard_node) ? 0 : h->c->heard_node;
 	consumer_update(qs, h->c);
-	h->c = NULL;
-	h->fenced_node = 0;
 	slab_put(&qs->hosts, h);
 }
 
@@ -623,6 +596,7 @@ static struct host *host_open(struct rp_queues *qs, struct consumer *c,
 			return NULL;
 		rp_list_init(&h->timer);
 		rp_list_init(&h->holds);
+		rp_list_init(&h->dones);
 		h->c = c;
 		c->host = h;
 	}

@@ -385,8 +385,7 @@ bool jobs_poll(struct rp_queues *qs, uint64_t now_ns)
 void rp_queue_job_begun(struct rp_queues *qs, struct rp_span name, const uint8_t *uuid,
 	uint64_t idx, uint64_t now_ns)
 {
-	struct queue *q =
-		name.length && name.length <= RP_NAME_BYTES_MAX ? queue_find(qs, name) : NULL;
+	struct queue *q = queue_find(qs, name);
 	struct consumer *c = q ? consumer_find(qs, q, uuid) : NULL;
 	struct hold *h = c && c->host ? hold_find(qs, c->host, idx) : NULL;
 

@@ -28,13 +28,13 @@ void rp_queue_stop(struct rp_queues *qs, uint64_t now_ns)
 static void hosts_recheck(struct rp_queues *qs, uint64_t now_ns)
 {
 	for (uint32_t i = 0; i < qs->hosts.fresh; i++) {
-		struct host *h = (struct host *)(qs->hosts.base + (size_t)i * qs->hosts.item_size);
+		struct host *h = slab_at(&qs->hosts, i);
 
-		if (h->c && !h->open && rp_list_empty(&h->timer)) {
+		if (h && !h->open && rp_list_empty(&h->timer)) {
 			h->deadline_ns = now_ns + qs->config.resume_ns;
 			rp_list_push_back(&qs->resuming, &h->timer);
 		}
-		if (!h->c || !h->open)
+		if (!h || !h->open)
 			continue;
 		h->c->q->recheck = true;
 		queue_work(qs, h->c->q);
@@ -85,7 +85,7 @@ static bool host_has_reported(const struct host *h)
 /* By the server, so what they hold stays theirs. */
 static void host_send_away(struct rp_queues *qs, struct host *h)
 {
-	if (!h->c || !h->open || !host_has_reported(h))
+	if (!h || !h->open || !host_has_reported(h))
 		return;
 	qs->ops.consumer_ended(qs->ctx, h->handle, RP_QUEUE_END_DRAINING);
 	h->open = false;
@@ -95,16 +95,17 @@ static void host_send_away(struct rp_queues *qs, struct host *h)
 void leave_step(struct rp_queues *qs, uint64_t now_ns)
 {
 	for (unsigned i = 0; i < POLL_BUDGET && may_go_on(qs); i++) {
-		struct queue *q = qs->queue_table[qs->leave_cursor++];
+		uint32_t bucket = qs->leave_cursor++;
 
-		for (; q; q = q->hash_next) {
+		while (qs->dormant_table[bucket])
+			dormant_wake(qs, qs->dormant_table[bucket]);
+		for (struct queue *q = qs->queue_table[bucket]; q; q = q->hash_next) {
 			if (q->own || (q->depth > 0 && q->dispatcher))
 				move_begin(qs, q, now_ns);
 		}
 	}
 	for (unsigned i = 0; i < POLL_BUDGET && may_end_hosts(qs); i++)
-		host_send_away(qs, (struct host *)(qs->hosts.base + (size_t)qs->leave_hosts++ *
-									    qs->hosts.item_size));
+		host_send_away(qs, slab_at(&qs->hosts, qs->leave_hosts++));
 	if (qs->draining && !qs->stopping && now_ns >= qs->leave_again_ns) {
 		qs->leave_again_ns = now_ns + DRAIN_AGAIN_NS;
 		qs->leave_cursor = qs->own_count > 0 ? 0 : qs->leave_cursor;

@@ -212,7 +212,7 @@ static void on_withdraw(struct rp_queues *qs, struct queue *q, uint64_t from,
 	hold = c && c->host ? hold_find(qs, c->host, m->idx) : NULL;
 	/* What is taken back before it came is not shown when it comes. */
 	if (c && c->host && !hold && (m->status == RP_Q_NOT_FOUND || m->status == RP_Q_OK))
-		host_settled(c->host, m->idx, m->alloc_node);
+		done_add(qs, c->host, m->idx, m->alloc_node);
 	if (!hold || hold->alloc_node != m->alloc_node || hold->from != from)
 		return;
 	if (m->status == RP_Q_OK)
@@ -240,7 +240,7 @@ int rp_queue_on_msg(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m
 	*dispatcher = 0;
 	if (m->type == RP_QMSG_FORWARD)
 		return forward_receive(qs, from, m, epoch, dispatcher, now_ns);
-	q = name.length ? queue_find_by(qs, name, m->hash) : NULL;
+	q = queue_find_by(qs, name, m->hash);
 	if (!q && (m->type == RP_QMSG_RESUME || m->type == RP_QMSG_HANDOVER))
 		q = queue_get(qs, name, now_ns);
 	if (q)
@@ -412,7 +412,7 @@ static void lost_report(
 	struct rp_queues *qs, uint64_t node, const struct rp_qmsg *m, uint64_t now_ns)
 {
 	const struct rp_span name = {m->name, m->name_length};
-	struct queue *q = name.length ? queue_find_by(qs, name, m->hash) : NULL;
+	struct queue *q = queue_find_by(qs, name, m->hash);
 	struct consumer *c = q ? consumer_find(qs, q, m->uuid) : NULL;
 	struct peer *p = peer_find(qs, node);
 	struct hold *hold;
@@ -444,7 +444,7 @@ static void lost_notice(
 	struct rp_queues *qs, uint64_t node, const struct rp_qmsg *m, uint64_t now_ns)
 {
 	const struct rp_span name = {m->name, m->name_length};
-	struct queue *q = name.length ? queue_find_by(qs, name, m->hash) : NULL;
+	struct queue *q = queue_find_by(qs, name, m->hash);
 
 	/* A recall is repeated by its timer. */
 	if (q && m->type == RP_QMSG_REJECTED && m->status == RP_Q_NO_CONSUMER && !m->idx)

@@ -292,7 +292,7 @@ void move_receive(struct rp_queues *qs, struct queue *q, uint64_t from, const st
 	}
 	if (q->dispatcher == from && !q->own && !is_leaving(qs) && m->epoch == q->epoch &&
 		qs->peers[0].state == RP_NODE_ONLINE && !queue_is_apart(qs, q, from) &&
-		move_get(qs, q)) {
+		!records_are_behind(qs, now_ns) && move_get(qs, q)) {
 		q->move->from = from;
 		q->move->to = q->move->claimer = 0;
 		q->move->claiming = false;
@@ -349,6 +349,7 @@ void dispatch_index_bound(
 
 	m->idx = b->idx;
 	m->alloc_node = b->alloc_node;
+	m->adopted = true;
 	message_unhand(qs, m, true);
 	message_indexed(qs, m, now_ns);
 	trace_indexed(qs, m, now_ns);

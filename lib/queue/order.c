@@ -92,9 +92,11 @@ void left_answered(struct rp_queues *qs, struct queue *q, uint64_t node, enum rp
 	/*
 	 * One that has it still when the time is over, and is to give it to consumers, is not
 	 * waited for any longer: one of them may be slow for ever. See rp_queue_poll().
+	 * Any other is asked again when the queue's pause is over: at once it would say the same.
 	 */
-	if (q->more && (status == RP_Q_OK || status == RP_Q_STALL))
-		left_forget(q, node);
+	if (!q->more || (status != RP_Q_OK && status != RP_Q_STALL))
+		return;
+	left_forget(q, node);
 	queue_work(qs, q);
 }
 

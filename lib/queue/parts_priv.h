@@ -51,16 +51,10 @@ bool host_has(struct rp_queues *qs, struct host *h, const struct offer *o);
 enum rp_qstatus host_take(
 	struct rp_queues *qs, struct consumer *c, const struct offer *o, uint64_t now_ns);
 struct hold *hold_find(const struct rp_queues *qs, const struct host *h, uint64_t idx);
-struct done *done_slot(struct host *h, uint64_t idx);
 /** The message is gone for good: `fenced` if its client may not acknowledge it any more. */
-void hold_done(struct rp_queues *qs, struct hold *h, bool fenced);
+struct done *hold_done(struct rp_queues *qs, struct hold *h, bool fenced);
 void hold_forget(struct rp_queues *qs, struct hold *h);
 void hold_withdraw(struct rp_queues *qs, struct hold *h, uint64_t now_ns);
-/** A message that its client has acknowledged may still be on its way here: it is not shown. */
-void host_settled(struct host *h, uint64_t idx, uint64_t alloc_node);
-bool host_was_fenced(struct host *h, uint64_t idx);
-/** What is over since then was acknowledged: whoever has a copy of it still is told so. */
-void host_acked(struct host *h, uint64_t idx);
 /** To the dispatcher that delivered it: the client has it, or it came back. */
 void hold_report(struct rp_queues *qs, struct hold *h, uint64_t now_ns);
 void host_recall(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m, uint64_t from,
@@ -92,9 +86,22 @@ bool dedup_hand_over(struct rp_queues *qs, struct queue *q, uint64_t to, uint64_
 void dedup_receive(
 	struct rp_queues *qs, struct queue *q, const struct rte_mbuf *payload, uint64_t now_ns);
 
+/* poll.c */
+/** ops.behind(); when they are, timers that would write a record wait until `behind_until_ns`. */
+bool records_are_behind(struct rp_queues *qs, uint64_t now_ns);
+/** The queue has nothing to do for now, and is looked at again after a while. */
+void queue_later(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
+
+/* done.c */
+/** alloc_node 0: any. NULL: nothing is remembered. */
+struct done *done_find(
+	const struct rp_queues *qs, const struct host *h, uint64_t idx, uint64_t alloc_node);
+/** Instead of what was remembered of that index; the caller says how it ended. */
+struct done *done_add(struct rp_queues *qs, struct host *h, uint64_t idx, uint64_t alloc_node);
+/** NULL is fine. */
+void done_forget(struct rp_queues *qs, struct done *d);
+
 /* asked.c */
-/** An output, which its client has. */
-void host_has_read(struct host *h, uint64_t idx);
 /** What is offered once more, and the client has or had. */
 void host_had(struct rp_queues *qs, struct host *h, const struct offer *o, uint64_t now_ns);
 /** A bound message of this node's own consumer, offered once more: it was an output, and read. */

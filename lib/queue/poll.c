@@ -4,10 +4,30 @@
 
 #include "queue_priv.h"
 
+bool records_are_behind(struct rp_queues *qs, uint64_t now_ns)
+{
+	if (!qs->ops.behind || !qs->ops.behind(qs->ctx))
+		return false;
+	qs->behind_until_ns = now_ns + qs->config.retry_ns;
+	return true;
+}
+
+void queue_later(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
+{
+	queue_unwork(q);
+	q->in_later = true;
+	queue_more(qs, q)->later_ns = now_ns + HANDOVER_RETRY_NS;
+	rp_list_push_back(&qs->later, &q->work);
+}
+
 static void queue_run(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 {
 	bool more;
 
+	if (q->recheck && records_are_behind(qs, now_ns)) {
+		queue_later(qs, q, now_ns);
+		return;
+	}
 	queue_unwork(q);
 	if (q->recheck)
 		queue_recheck(qs, q, now_ns);
@@ -73,7 +93,7 @@ static bool poll_resuming(struct rp_queues *qs, uint64_t now_ns)
 	for (unsigned i = 0; !rp_list_empty(&qs->resuming); i++) {
 		struct host *h = rp_list_entry(qs->resuming.next, struct host, timer);
 
-		if (h->deadline_ns > now_ns)
+		if (h->deadline_ns > now_ns || records_are_behind(qs, now_ns))
 			return false;
 		if (i == POLL_BUDGET)
 			return true;
@@ -137,24 +157,6 @@ static bool poll_later(struct rp_queues *qs, uint64_t now_ns)
 	return false;
 }
 
-static bool poll_idle(struct rp_queues *qs, uint64_t now_ns)
-{
-	for (unsigned i = 0; !rp_list_empty(&qs->idle); i++) {
-		struct queue *q = rp_list_entry(qs->idle.next, struct queue, idle);
-
-		if (q->active_ns + qs->config.idle_ns > now_ns)
-			return false;
-		if (i == POLL_BUDGET)
-			return true;
-		/* What another node dispatches ends there; until then a put here has to know. */
-		if (queue_is_unused(q) && (q->own || !q->dispatcher || is_self(qs, q->dispatcher)))
-			queue_end(qs, q);
-		else
-			queue_touch(qs, q, now_ns);
-	}
-	return false;
-}
-
 bool rp_queue_poll(struct rp_queues *qs, uint64_t now_ns)
 {
 	bool more = peers_poll(qs, now_ns);
@@ -174,8 +176,10 @@ bool rp_queue_poll(struct rp_queues *qs, uint64_t now_ns)
 	more |= pin_poll(qs, now_ns);
 	more |= poll_foreign(qs, now_ns);
 	more |= poll_later(qs, now_ns);
-	more |= poll_idle(qs, now_ns);
+	more |= idle_poll(qs, now_ns);
 	more |= poll_work(qs, now_ns);
+	if (qs->memory.trim_at_ns <= now_ns)
+		memory_trim(qs, now_ns);
 	return more;
 }
 
@@ -184,7 +188,7 @@ bool rp_queue_poll(struct rp_queues *qs, uint64_t now_ns)
 
 uint64_t rp_queue_next_deadline(const struct rp_queues *qs)
 {
-	uint64_t t = qs->peer_deadline_ns, idle;
+	uint64_t t = RP_MIN(qs->peer_deadline_ns, qs->memory.trim_at_ns), ends;
 
 	if (!rp_list_empty(&qs->work) || !rp_list_empty(&qs->rooms))
 		return 0;
@@ -193,7 +197,6 @@ uint64_t rp_queue_next_deadline(const struct rp_queues *qs)
 	t = RP_MIN(t, FIRST(&qs->stalled, struct consumer, ready, pause_until_ns));
 	t = RP_MIN(t, FIRST(&qs->suspended, struct consumer, ready, pause_until_ns));
 	t = RP_MIN(t, FIRST(&qs->doubted, struct consumer, ready, pause_until_ns));
-	t = RP_MIN(t, FIRST(&qs->resuming, struct host, timer, deadline_ns));
 	t = RP_MIN(t, FIRST(&qs->requests, struct request, timer, deadline_ns));
 	t = RP_MIN(t, FIRST(&qs->again, struct request, again, again_ns));
 	t = RP_MIN(t, move_next_ns(qs));
@@ -203,6 +206,7 @@ uint64_t rp_queue_next_deadline(const struct rp_queues *qs)
 	t = RP_MIN(t, FIRST(&qs->pins, struct queue_more, pin, pin_at_ns));
 	t = RP_MIN(t, FIRST(&qs->foreign, struct message, stay, stay_ns));
 	t = RP_MIN(t, FIRST(&qs->later, struct queue, work, more->later_ns));
-	idle = FIRST(&qs->idle, struct queue, idle, active_ns);
-	return RP_MIN(t, idle == RP_NEVER ? RP_NEVER : idle + qs->config.idle_ns);
+	ends = RP_MIN(idle_next_ns(qs), FIRST(&qs->resuming, struct host, timer, deadline_ns));
+	ends = RP_MAX(ends, qs->behind_until_ns);
+	return RP_MIN(t, ends);
 }

@@ -11,7 +11,7 @@
 
 void producer_free(struct rp_queues *qs, struct producer *p)
 {
-	struct producer **at = &p->q->producers;
+	struct producer **at = p->entry->dormant ? &p->entry->producers : &p->entry->q->producers;
 
 	while (*at != p)
 		at = &(*at)->next;
@@ -61,7 +61,7 @@ struct producer *producer_get(struct rp_queues *qs, struct queue *q, uint64_t no
 	}
 	p->node = node;
 	p->boot = boot;
-	p->q = q;
+	p->entry = q->entry;
 	p->next = q->producers;
 	q->producers = p;
 	rp_list_push_back(&qs->producers, &p->recent);

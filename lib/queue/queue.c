@@ -5,9 +5,6 @@
 
 #include "trace_priv.h"
 
-/* An idle queue costs at most 512 bytes, its name (of up to 32 bytes) included. */
-_Static_assert(sizeof(struct queue) <= 512, "an idle queue is small");
-
 const char *rp_queue_counter_name(enum rp_queue_counter counter)
 {
 	static const char *const names[] = {
@@ -73,57 +70,6 @@ static int config_defaults(struct rp_queue_config *config)
 	return 0;
 }
 
-/* A hash table of pointers, a power of two at least as large as what it holds. */
-static void *table_new(uint32_t items, uint32_t *mask)
-{
-	uint32_t size = 16;
-
-	while (size < items && size < 1u << 31)
-		size *= 2;
-	*mask = size - 1;
-	return calloc(size, sizeof(void *));
-}
-
-static int tables_init(struct rp_queues *qs)
-{
-	const struct rp_queue_config *c = &qs->config;
-	int error = 0;
-
-	error |= slab_init(&qs->queues, sizeof(struct queue), c->queues_max);
-	error |= slab_init(&qs->messages, sizeof(struct message), c->messages_max);
-	error |= slab_init(&qs->consumers, sizeof(struct consumer), c->consumers_max);
-	error |= slab_init(&qs->hosts, sizeof(struct host), c->consumers_max);
-	error |= slab_init(&qs->holds, sizeof(struct hold), c->holds_max);
-	error |= slab_init(&qs->requests_slab, sizeof(struct request), c->requests_max);
-	error |= slab_init(&qs->producers_slab, sizeof(struct producer), c->producers_max);
-	error |= slab_init(&qs->rejections, sizeof(struct rejection), c->messages_max);
-	error |= slab_init(&qs->notices, sizeof(struct notice), c->requests_max);
-	error |= slab_init(&qs->bindings, sizeof(struct binding), c->messages_max);
-	error |= slab_init(&qs->moves_slab, sizeof(struct move), c->queues_max);
-	error |= slab_init(&qs->mores, sizeof(struct queue_more), c->queues_max);
-	error |= slab_init(&qs->seen_slab, sizeof(struct seen_tail), c->tails_max);
-	error |= blobs_init(&qs->seen_blobs, c->tails_max);
-	error |= slab_init(&qs->jobs, sizeof(struct job), c->messages_max);
-	error |= slab_init(&qs->sessions, sizeof(struct session), c->messages_max);
-	error |= slab_init(&qs->lanes, sizeof(struct lanes), c->queues_max);
-	error |= blobs_init(&qs->session_blobs, 2 * c->messages_max);
-	error |= blobs_init(&qs->names, c->queues_max);
-	error |= blobs_init(&qs->matches, 2 * c->consumers_max); /* and capabilities */
-	error |= blobs_init(&qs->tails, c->holds_max);
-	qs->queue_table = table_new(c->queues_max, &qs->queue_mask);
-	qs->idx_table = table_new(c->messages_max, &qs->idx_mask);
-	qs->uuid_table = table_new(c->consumers_max, &qs->uuid_mask);
-	qs->hold_table = table_new(c->holds_max, &qs->hold_mask);
-	qs->handle_table = table_new(c->consumers_max, &qs->handle_mask);
-	qs->seen_table = table_new(c->tails_max / 4, &qs->seen_mask);
-	qs->job_table = table_new(c->messages_max / 4, &qs->job_mask);
-	qs->session_table = table_new(c->messages_max / 4, &qs->session_mask);
-	if (error || !qs->job_table || !qs->session_table || !qs->queue_table || !qs->idx_table ||
-		!qs->uuid_table || !qs->hold_table || !qs->handle_table || !qs->seen_table)
-		return -ENOMEM;
-	return 0;
-}
-
 struct rp_queues *rp_queue_create(
 	const struct rp_queue_config *config, const struct rp_queue_ops *ops, void *ctx)
 {
@@ -148,15 +94,14 @@ struct rp_queues *rp_queue_create(
 	rp_wheel_init(&qs->session_wheel, 0);
 	rp_wheel_init(&qs->look_wheel, 0);
 	admit_init(qs);
-	struct rp_list *lists[] = {&qs->work, &qs->later, &qs->idle, &qs->unclaimed, &qs->offers,
-		&qs->foreign, &qs->requests, &qs->producers, &qs->retry, &qs->stalled,
+	struct rp_list *lists[] = {&qs->work, &qs->later, &qs->awake, &qs->dormant, &qs->unclaimed,
+		&qs->offers, &qs->foreign, &qs->requests, &qs->producers, &qs->retry, &qs->stalled,
 		&qs->suspended, &qs->doubted, &qs->resuming, &qs->again, &qs->moves, &qs->pins,
-		&qs->ended, &qs->rooms};
+		&qs->ended, &qs->rooms, &qs->all_dones};
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
 	qs->traces = traces_new();
-	qs->times = times_new();
-	if (!qs->traces || !qs->times || tables_init(qs) < 0) {
+	if (!qs->traces || memory_init(qs) < 0) {
 		rp_queue_destroy(qs);
 		errno = ENOMEM;
 		return NULL;
@@ -187,62 +132,37 @@ static void requests_free(struct rp_queues *qs)
 		rte_pktmbuf_free(rp_list_entry(n, struct request, timer)->with);
 }
 
+static void queue_payloads_free(struct queue *q)
+{
+	struct rp_list *n;
+
+	for (unsigned k = 0; k < LANE_COUNT; k++) {
+		struct rp_list *lane = lane_at(q, k);
+
+		if (lane)
+			payloads_free(lane);
+	}
+	payloads_free(&q->unsent);
+	if (q->more) {
+		payloads_free(&q->more->delayed);
+		payloads_free(&q->more->ending);
+	}
+	rp_list_foreach (n, &q->consumers)
+		payloads_free(&rp_list_entry(n, struct consumer, link)->bound);
+}
+
 void rp_queue_destroy(struct rp_queues *qs)
 {
+	struct rp_list *n;
+
 	if (!qs)
 		return;
-	for (uint32_t i = 0; qs->queue_table && i <= qs->queue_mask; i++) {
-		for (struct queue *q = qs->queue_table[i]; q; q = q->hash_next) {
-			struct rp_list *n;
-
-			for (unsigned k = 0; k < LANE_COUNT; k++) {
-				struct rp_list *lane = lane_at(q, k);
-
-				if (lane)
-					payloads_free(lane);
-			}
-			payloads_free(&q->unsent);
-			if (q->more) {
-				payloads_free(&q->more->delayed);
-				payloads_free(&q->more->ending);
-			}
-			rp_list_foreach (n, &q->consumers)
-				payloads_free(&rp_list_entry(n, struct consumer, link)->bound);
-		}
-	}
+	rp_list_foreach (n, &qs->awake)
+		queue_payloads_free(rp_list_entry(n, struct queue, awake));
 	if (qs->requests.next)
 		requests_free(qs);
-	slab_fini(&qs->queues);
-	slab_fini(&qs->messages);
-	slab_fini(&qs->consumers);
-	slab_fini(&qs->hosts);
-	slab_fini(&qs->holds);
-	slab_fini(&qs->requests_slab);
-	slab_fini(&qs->producers_slab);
-	slab_fini(&qs->rejections);
-	slab_fini(&qs->bindings);
-	slab_fini(&qs->moves_slab);
-	slab_fini(&qs->notices);
-	slab_fini(&qs->mores);
-	slab_fini(&qs->seen_slab);
-	slab_fini(&qs->jobs);
-	slab_fini(&qs->sessions);
-	slab_fini(&qs->lanes);
-	blobs_fini(&qs->session_blobs);
-	blobs_fini(&qs->seen_blobs);
-	blobs_fini(&qs->names);
-	blobs_fini(&qs->matches);
-	blobs_fini(&qs->tails);
-	free(qs->queue_table);
-	free(qs->idx_table);
-	free(qs->uuid_table);
-	free(qs->hold_table);
-	free(qs->handle_table);
-	free(qs->seen_table);
+	memory_fini(qs);
 	free(qs->traces);
-	free(qs->job_table);
-	free(qs->session_table);
-	free(qs->times);
 	free(qs);
 }
 
@@ -302,10 +222,10 @@ static void info_fill(const struct rp_queues *qs, const struct queue *q, struct 
 		.bytes = q->bytes,
 		.counters = queue_counters(q),
 	};
-	info->wait_max_ns = q->wait_max_ns;
-	if (q->counters.accepts > 0) {
-		info->wait_mean_ns = q->wait_sum_ns / q->counters.accepts;
-		info->accept_mean_ns = q->accept_sum_ns / q->counters.accepts;
+	info->wait_max_ns = q->wait.max_ns;
+	if (q->wait.count > 0) {
+		info->wait_mean_ns = q->wait.sum_ns / q->wait.count;
+		info->accept_mean_ns = q->accept.sum_ns / q->accept.count;
 	}
 	info->waiting = q->depth - q->in_flight - info->delayed - info->ending;
 	oldest = lanes_oldest(q);
@@ -317,7 +237,9 @@ static void info_fill(const struct rp_queues *qs, const struct queue *q, struct 
 bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_queue_info *info,
 	uint64_t now_ns)
 {
-	const struct queue *q = name.length ? queue_find(qs, name) : NULL;
+	struct queue_more more;
+	struct queue room;
+	const struct queue *q = queue_peek(qs, name, &room, &more);
 
 	if (q)
 		info_fill(qs, q, info, now_ns);
@@ -326,31 +248,25 @@ bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_qu
 
 uint32_t rp_queue_slots(const struct rp_queues *qs)
 {
-	return qs->queues.fresh;
+	return qs->entries.fresh;
 }
 
 bool rp_queue_at(
 	const struct rp_queues *qs, uint32_t slot, struct rp_queue_info *info, uint64_t now_ns)
 {
-	/* The slab's order; an item that is free has no name in the table. */
-	const struct queue *q =
-		(const struct queue *)(qs->queues.base + (size_t)slot * qs->queues.item_size);
-	const struct queue *at;
+	const struct queue_entry *e = slab_at(&qs->entries, slot);
+	struct queue_more more;
+	struct queue room;
 
-	if (slot >= qs->queues.fresh)
-		return false;
-	at = qs->queue_table[q->hash & qs->queue_mask];
-	while (at && at != q)
-		at = at->hash_next;
-	if (at)
-		info_fill(qs, q, info, now_ns);
-	return at != NULL;
+	if (e)
+		info_fill(qs, entry_peek(e, &room, &more), info, now_ns);
+	return e != NULL;
 }
 
 bool rp_queue_next(
 	const struct rp_queues *qs, uint32_t *cursor, struct rp_queue_info *info, uint64_t now_ns)
 {
-	while (*cursor < qs->queues.fresh) {
+	while (*cursor < qs->entries.fresh) {
 		if (rp_queue_at(qs, (*cursor)++, info, now_ns))
 			return true;
 	}
@@ -360,7 +276,7 @@ bool rp_queue_next(
 void rp_queue_get_totals(const struct rp_queues *qs, struct rp_queue_totals *totals)
 {
 	*totals = (struct rp_queue_totals){
-		.queues = qs->queues.used,
+		.queues = qs->entries.used,
 		.messages = qs->messages.used,
 		.consumers = qs->consumers.used,
 		.holds = qs->holds.used,

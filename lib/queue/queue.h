@@ -22,7 +22,7 @@
  *
  * Callbacks are made from inside the calls of this header and must not call back into it. One lcore
  * owns the object. It reads no clock and allocates at creation only; its tables are bounded by the
- * configuration and cost memory when they are used.
+ * configuration and cost memory while they are used.
  *
  * Payload. A message is one mbuf chain: tail, then value; the tail lies in the first segment. The
  * dispatcher keeps it until it is acknowledged. What it hands out meanwhile (DELIVER, REPLY to a
@@ -308,6 +308,11 @@ struct rp_queue_ops {
 	int (*run_event)(void *ctx, const struct rp_queue_run_event *event);
 	/** The queue ended by itself: delete the record if it is still (this node, epoch). */
 	void (*released)(void *ctx, struct rp_span name, uint32_t epoch);
+	/**
+	 * Whether records are asked for faster than they are written. Then what no client paces
+	 * waits: ends of queues and of consumers, elections, hand-overs. NULL: they never are.
+	 */
+	bool (*behind)(void *ctx);
 };
 
 /** borrow: pools, ops, ctx for the object's life. NULL and errno: EINVAL, ENOMEM. */
@@ -549,7 +554,7 @@ bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_qu
 	uint64_t now_ns);
 /**
  * Of the offers that reached their client: how long their messages had waited, and how long they
- * took. False: nothing happened in the queue lately.
+ * took. False: there was none.
  */
 bool rp_queue_times_of(const struct rp_queues *qs, struct rp_span name, struct rp_queue_times *wait,
 	struct rp_queue_times *accept);

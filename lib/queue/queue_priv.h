@@ -20,10 +20,10 @@
  * lanes.c     what waits, by priority             job.c       process requests, at their dispatcher
  * session.c   and at their reply queue's          apart.c     nodes that a queue's keys do not go to
  * cancel.c    finds those that are to end         producer.c  forwards that were taken
- * asked.c     what is known where a consumer was
+ * asked.c     what is known where a consumer was  done.c      deliveries that are over, at their host
  *
  * More is declared in parts_priv.h; what is told to other nodes, by notice.c, order.c and apart.c,
- * in tell_priv.h.
+ * in tell_priv.h; what the tables cost, by memory.c and idle.c, in memory_priv.h.
  */
 /* clang-format on */
 
@@ -33,12 +33,11 @@
 #include <base/wheel.h>
 #include <queue/queue.h>
 
-#include "slab.h"
+#include "memory_priv.h"
 
 #define POLL_BUDGET 64 /* most entries of one kind that one poll handles */
 /* Forwards that a producer's node may have sent without an answer span at most half of it. */
 #define DEDUPE_WINDOW 1024
-#define DONE_SLOTS 128 /* acknowledged indexes that a host remembers for each consumer */
 /* A remote consumer that had no room says so when it has; this is for a lost notice. */
 #define STALL_RETRY_NS (100 * RP_NS_PER_MS)
 /* A newer dispatcher that refused a message handed over to it is asked again after this. */
@@ -118,7 +117,8 @@ struct message {
 	bool asked : 1;		       /**< bound: its consumer was at `target`, see asked.c */
 	bool repeat : 1;	       /**< forward: `target` may have it */
 	bool handed : 1;	       /**< forward: it was indexed here; q->handing counts them */
-	bool all_rejected : 1;	       /**< counted */
+	bool adopted : 1; /**< it came with its index, by which another node may have it still */
+	bool all_rejected : 1; /**< counted */
 };
 
 /* Why a consumer is not offered anything though it may have room; by which list its `ready` is on.
@@ -170,6 +170,9 @@ struct consumer {
 
 /* What a consumer's host remembers of deliveries that are over. */
 struct done {
+	struct rp_list link, all; /**< host->dones, qs->all_dones; the oldest first */
+	struct done *idx_next;
+	struct host *host;
 	uint64_t idx, alloc_node;
 	uint32_t attempt;  /**< returned: up to this one it is not shown any more */
 	uint16_t from;	   /**< returned: a digest of the dispatcher */
@@ -183,7 +186,7 @@ struct host {
 	struct host *handle_next;
 	struct consumer *c;
 	struct rp_list timer; /**< qs->resuming, while closed and not by the server */
-	struct rp_list holds;
+	struct rp_list holds, dones;
 	uint64_t handle;
 	uint64_t life, start_revision, last_revision;
 	uint64_t watch_life; /**< with which its watch began; `life` is newer since a fence */
@@ -191,13 +194,12 @@ struct host {
 	uint64_t fenced_node; /**< its dispatcher until that was lost; told when it is back */
 	/** A former dispatcher that was told to let go what it counts as held in that life here. */
 	uint64_t barred_node, barred_life;
-	uint32_t hold_count;
+	uint32_t hold_count, done_count;
 	bool open : 1;
 	bool stalled : 1;     /**< refuses offers until they begin again */
 	bool fenced_anew : 1; /**< its life is another one since fenced_node was lost */
 	bool room_due : 1;    /**< has to tell the dispatcher that there is room */
 	bool resume_due : 1;  /**< has to tell the dispatcher that it is there */
-	struct done done[DONE_SLOTS];
 };
 
 /* A delivery that a local client holds. */
@@ -225,7 +227,7 @@ struct hold {
 struct producer {
 	struct producer *next; /**< of the queue */
 	struct rp_list recent; /**< qs->producers */
-	struct queue *q;
+	struct queue_entry *entry;
 	uint64_t node, boot; /**< HANDED_BOOT and more: what `node` handed over as a dispatcher */
 	uint64_t high;
 	bool used;		/**< since it was put on `recent` */
@@ -331,7 +333,6 @@ struct queue_more {
 
 struct queue {
 	struct queue *hash_next;
-	struct rp_list idle;	     /**< qs->idle, longest untouched first, nearly */
 	struct rp_list work;	     /**< qs->work, qs->later or peer->blocked_queues */
 	struct rp_list at_node;	     /**< peer->queues of `dispatcher`, or qs->unclaimed */
 	struct rp_list waiting;	     /**< messages, ascending idx */
@@ -348,7 +349,7 @@ struct queue {
 	uint64_t order;	       /**< of the last forward, and identity of the last put */
 	uint64_t bytes;	       /**< of all messages, those on their way to the dispatcher too */
 	uint64_t active_ns;
-	uint32_t hash, listed; /**< the latter: active_ns, coarse, when it was put on `idle` */
+	uint32_t hash;
 	uint32_t depth, in_flight, unsent_count;
 	uint32_t handing; /**< of those unsent and sent, what was indexed here */
 	uint16_t sent_count;
@@ -361,19 +362,22 @@ struct queue {
 	uint32_t in_work : 1, traced : 1; /**< the latter: new messages are followed */
 	uint32_t resend : 1;		  /**< a consumer has to be sent again what it holds */
 	uint32_t in_later : 1;
-	uint32_t pinned : 1;		     /**< as the record says: nobody takes it over */
-	uint32_t pin_wanted : 1;	     /**< this node is to dispatch it, pinned */
-	uint32_t asking : 1;		     /**< a REQUEST_LEFT is on its way */
-	uint16_t policy;		     /**< of qs->policies; POLICY_NONE */
-	uint16_t policy_version, times_slot; /**< of qs, when it was looked for; of times.c, or 0 */
-	uint64_t wait_sum_ns, wait_max_ns, accept_sum_ns; /**< of accepts */
-	struct queue_more *more;			  /**< NULL: nothing of it is needed yet */
+	uint32_t pinned : 1;	 /**< as the record says: nobody takes it over */
+	uint32_t pin_wanted : 1; /**< this node is to dispatch it, pinned */
+	uint32_t asking : 1;	 /**< a REQUEST_LEFT is on its way */
+	uint16_t policy;	 /**< of qs->policies; POLICY_NONE */
+	uint16_t policy_version; /**< of qs, when it was looked for */
+	struct queue_more *more; /**< NULL: nothing of it is needed yet */
 	struct {
 #define X(name, text) uint64_t name;
 #define Y(name, text)
 #include <queue/queue_counters.def>
 #undef X
 	} counters;
+	struct rp_queue_times wait, accept;
+	struct queue_entry *entry;
+	struct rp_list awake; /**< qs->awake, by looked_ns */
+	uint64_t looked_ns;
 };
 
 struct peer {
@@ -401,7 +405,6 @@ struct rp_queues {
 	uint32_t epoch_floor;		 /**< newest epoch of the queues that ended here */
 	uint64_t order_floor;		 /**< last order of the queues that ended here */
 	struct queue_traces *traces;
-	struct queue_times_table *times;
 	uint32_t leave_cursor;	 /**< while leaving: buckets of queue_table that were looked at */
 	uint32_t leave_hosts;	 /**< while draining: hosts that were looked at */
 	uint64_t leave_again_ns; /**< while draining: both are looked at anew */
@@ -414,11 +417,11 @@ struct rp_queues {
 
 	struct slab queues, messages, consumers, hosts, holds, requests_slab, producers_slab;
 	struct slab rejections, notices, bindings, moves_slab, mores, seen_slab;
-	struct slab jobs, sessions, lanes;
-	struct blobs names, matches, tails, seen_blobs, session_blobs;
+	struct slab jobs, sessions, lanes, entries, dones;
+	struct blobs names, matches, tails, seen_blobs, session_blobs, packs;
 	const struct rp_queue_policy *policies;
 	uint32_t policy_count;
-	uint32_t listed_slack; /**< so much of struct queue's `listed` is no matter */
+	uint64_t look_ns; /**< of idle.c */
 	uint16_t policy_version;
 	struct rp_queue_times wait, accept;
 	struct rp_wheel wheel, tail_wheel; /**< of messages, of tails that were seen */
@@ -427,20 +430,24 @@ struct rp_queues {
 	uint32_t queue_mask, idx_mask, uuid_mask, hold_mask, handle_mask, seen_mask;
 	uint32_t job_mask, session_mask;
 	struct queue **queue_table;
+	struct queue_entry **dormant_table; /**< by queue_mask as well */
 	struct message **idx_table;
 	struct consumer **uuid_table;
 	struct hold **hold_table;
+	struct done **done_table; /**< by hold_mask as well */
 	struct host **handle_table;
 	struct seen_tail **seen_table;
 	struct job **job_table;
 	struct session **session_table;
 
-	struct rp_list work, later, idle, unclaimed;
+	struct rp_list work, later, awake, dormant, unclaimed;
 	struct rp_list offers, foreign, requests, again, producers, moves;
-	struct rp_list retry, stalled, suspended, doubted, resuming, pins;
+	struct rp_list retry, stalled, suspended, doubted, resuming, pins, all_dones;
 	struct rp_list ended; /**< sessions, the first that did so first */
 	struct rp_list rooms; /**< sessions whose requester reads again */
 	uint64_t peer_deadline_ns;
+	uint64_t behind_until_ns; /**< see records_are_behind() */
+	struct memory memory;
 	struct peer peers[RP_PEERS_MAX + 1]; /**< the first is this node */
 	struct rp_queue_counters counters;
 };
@@ -513,17 +520,18 @@ static inline struct rp_span queue_name(const struct queue *q)
 
 /* queue.c */
 struct rp_queue_counters queue_counters(const struct queue *q);
-struct queue *queue_find(const struct rp_queues *qs, struct rp_span name);
+/** For who asks of messages or consumers only: a dormant one has none. */
+struct queue *queue_find_awake(const struct rp_queues *qs, struct rp_span name);
+/** Wakes a dormant one. NULL: there is none, as of what is no name. */
+struct queue *queue_find(struct rp_queues *qs, struct rp_span name);
 /** Likewise, by a hash that is known. */
-struct queue *queue_find_by(const struct rp_queues *qs, struct rp_span name, uint32_t hash);
+struct queue *queue_find_by(struct rp_queues *qs, struct rp_span name, uint32_t hash);
 /** NULL: the name is no name, or a limit is reached. */
 struct queue *queue_get(struct rp_queues *qs, struct rp_span name, uint64_t now_ns);
 struct queue *queue_get_by(
 	struct rp_queues *qs, struct rp_span name, uint32_t hash, uint64_t now_ns);
-/** After so long without anything a queue ends. */
-void queue_set_idle(struct rp_queues *qs, uint64_t idle_ns);
 void queue_free(struct rp_queues *qs, struct queue *q);
-void queue_touch(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
+void queue_touch(struct queue *q, uint64_t now_ns);
 void queue_work(struct rp_queues *qs, struct queue *q);
 /** Off whatever list its work link is on. */
 void queue_unwork(struct queue *q);
@@ -537,8 +545,6 @@ struct message *message_find(
 	const struct rp_queues *qs, const struct queue *q, uint64_t idx, uint64_t alloc_node);
 struct consumer *consumer_find(
 	const struct rp_queues *qs, const struct queue *q, const uint8_t uuid[RP_UUID_BYTES]);
-/** False: the slot at that position is free. */
-bool consumer_is_live(const struct rp_queues *qs, const struct consumer *c);
 struct consumer *consumer_get(
 	struct rp_queues *qs, struct queue *q, const uint8_t uuid[RP_UUID_BYTES]);
 /** It holds nothing, is bound to nothing, and has no host part. */

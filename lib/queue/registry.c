@@ -11,18 +11,14 @@
 static void queue_set_dispatcher(
 	struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node, bool own)
 {
-	struct peer *p = peer_get(qs, node);
-
 	q->epoch = epoch;
 	q->epoch_seen = RP_MAX(q->epoch_seen, epoch);
 	q->dispatcher = node;
-	q->at = p;
 	qs->own_count += (uint32_t)own - q->own;
 	q->own = own;
 	q->pinned = false;
 	pin_forget(q);
-	rp_list_unlink(&q->at_node);
-	rp_list_push_back(p ? &p->queues : &qs->unclaimed, &q->at_node);
+	queue_place(qs, q);
 }
 
 bool queue_has_host(const struct queue *q)

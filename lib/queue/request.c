@@ -113,21 +113,15 @@ static void request_settle_hold(
 	if (!h) {
 		const struct consumer *c = consumer_find(qs, r->q, r->uuid);
 
-		if (c && c->host && s->deleted && !(r->flags & RP_QMSG_NO_HOLDER)) {
-			host_settled(c->host, r->idx, s->alloc_node);
-			host_acked(c->host, r->idx);
-		}
+		if (c && c->host && s->deleted && !(r->flags & RP_QMSG_NO_HOLDER))
+			done_add(qs, c->host, r->idx, s->alloc_node)->acked = true;
 		return;
 	}
 	if (r->alloc_node && h->alloc_node != r->alloc_node)
 		return;
 	if (s->status == RP_Q_OK || s->status == RP_Q_NOT_FOUND) {
-		struct host *host = h->host;
-
-		host->c->acks += r->kind == REQUEST_ACK && !is_self(qs, h->from);
-		hold_done(qs, h, false);
-		if (r->kind == REQUEST_ACK)
-			host_acked(host, r->idx);
+		h->host->c->acks += r->kind == REQUEST_ACK && !is_self(qs, h->from);
+		hold_done(qs, h, false)->acked = r->kind == REQUEST_ACK;
 	} else if (s->status == RP_Q_NOT_HOLDER)
 		hold_forget(qs, h);
 }
@@ -186,8 +180,9 @@ static uint64_t request_node(
 		return hold->from;
 	if (!hold && !(r->flags & RP_QMSG_NO_HOLDER)) {
 		const struct consumer *c = consumer_find(qs, r->q, r->uuid);
+		const struct done *d = c && c->host ? done_find(qs, c->host, r->idx, 0) : NULL;
 
-		if (c && c->host && host_was_fenced(c->host, r->idx)) {
+		if (d && d->fenced) {
 			COUNT(qs, r->q, acks_refused);
 			*status = RP_Q_NOT_HOLDER;
 			return 0;
@@ -408,11 +403,6 @@ void request_lost(struct rp_queues *qs, uint64_t token, uint64_t now_ns)
 		request_fail(qs, r, RP_Q_UNREACHABLE);
 }
 
-static struct queue *request_queue(const struct rp_queues *qs, struct rp_span name)
-{
-	return name.length && name.length <= RP_NAME_BYTES_MAX ? queue_find(qs, name) : NULL;
-}
-
 /*
  * Most acknowledges: of a plain message that this node dispatches, by who holds it here. It ends as
  * it does by request_here(), with nothing looked for twice. `accepts`: that its client has it is
@@ -446,7 +436,7 @@ static bool ack_here(
 void rp_queue_ack(struct rp_queues *qs, uint64_t token, struct rp_span name, uint64_t idx,
 	const uint8_t *uuid, uint8_t flags, struct rte_mbuf *last, uint64_t now_ns)
 {
-	struct queue *q = request_queue(qs, name);
+	struct queue *q = queue_find(qs, name);
 	const struct request r = {
 		.kind = REQUEST_ACK,
 		.flags = flags & (RP_QMSG_WANT_MESSAGE | RP_QMSG_NO_HOLDER),
@@ -489,7 +479,7 @@ void rp_queue_get(struct rp_queues *qs, uint64_t token, struct rp_span name, uin
 		.idx = idx,
 	};
 
-	request_start(qs, &r, request_queue(qs, name), uuid, now_ns);
+	request_start(qs, &r, queue_find(qs, name), uuid, now_ns);
 }
 
 void rp_queue_reject(struct rp_queues *qs, uint64_t token, struct rp_span name, uint64_t idx,
@@ -502,7 +492,7 @@ void rp_queue_reject(struct rp_queues *qs, uint64_t token, struct rp_span name, 
 		.idx = idx,
 	};
 
-	request_start(qs, &r, request_queue(qs, name), uuid, now_ns);
+	request_start(qs, &r, queue_find(qs, name), uuid, now_ns);
 }
 
 void rp_queue_fail(struct rp_queues *qs, uint64_t token, struct rp_span name, uint64_t idx,
@@ -510,5 +500,5 @@ void rp_queue_fail(struct rp_queues *qs, uint64_t token, struct rp_span name, ui
 {
 	const struct request r = {.kind = REQUEST_FAIL, .token = token, .idx = idx};
 
-	request_start(qs, &r, request_queue(qs, name), uuid, now_ns);
+	request_start(qs, &r, queue_find(qs, name), uuid, now_ns);
 }

@@ -417,8 +417,7 @@ void session_remove(struct rp_queues *qs, struct message *m)
 void rp_queue_run_read(struct rp_queues *qs, struct rp_span name, struct rp_span tail,
 	uint32_t bytes, uint64_t now_ns)
 {
-	struct queue *q =
-		name.length && name.length <= RP_NAME_BYTES_MAX ? queue_find(qs, name) : NULL;
+	struct queue *q = queue_find(qs, name);
 	struct session *s = q ? session_find(qs, q, tail) : NULL;
 
 	if (!s || !s->native)

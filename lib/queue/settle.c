@@ -107,17 +107,6 @@ static bool accept_is_late(struct message *msg, uint64_t mod_revision)
 	return mod_revision < msg->consumer->start_revision;
 }
 
-static void count_times(struct rp_queues *qs, const struct message *msg, uint64_t now_ns)
-{
-	uint64_t wait = age_ns(msg->since_ns, msg->bound_ns), took = age_ns(msg->bound_ns, now_ns);
-	struct queue *q = msg->q;
-
-	times_count(qs, q, wait, took);
-	q->wait_sum_ns += wait;
-	q->wait_max_ns = RP_MAX(q->wait_max_ns, wait);
-	q->accept_sum_ns += took;
-}
-
 /* Outputs need no acknowledge: the requester has it. */
 void output_read(struct rp_queues *qs, struct message *msg, uint64_t now_ns)
 {
@@ -127,7 +116,7 @@ void output_read(struct rp_queues *qs, struct message *msg, uint64_t now_ns)
 	message_unindexed(qs, msg);
 	message_free(qs, msg);
 	COUNT(qs, q, acks);
-	queue_touch(qs, q, now_ns);
+	queue_touch(q, now_ns);
 }
 
 /* It takes what it is offered: where that was a question, it may be ready again. */
@@ -166,7 +155,8 @@ static void message_accepted(struct rp_queues *qs, struct message *msg, uint64_t
 		c->unaccepted--;
 		rp_list_unlink(&msg->timer);
 		COUNT(qs, msg->q, accepts);
-		count_times(qs, msg, now_ns);
+		times_count(qs, msg->q, age_ns(msg->since_ns, msg->bound_ns),
+			age_ns(msg->bound_ns, now_ns));
 	}
 	if (begun)
 		msg->process.flags |= RP_PROCESS_BEGUN;
@@ -244,7 +234,7 @@ static void message_acked(struct rp_queues *qs, struct message *msg)
 /* A queue that waits to be empty is looked at when it is. */
 static void queue_drained(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 {
-	queue_touch(qs, q, now_ns);
+	queue_touch(q, now_ns);
 	if (q->depth == 0 && q->more && q->more->pin_node)
 		queue_work(qs, q);
 }
@@ -252,15 +242,17 @@ static void queue_drained(struct rp_queues *qs, struct queue *q, uint64_t now_ns
 void settle_ack_here(struct rp_queues *qs, struct message *msg, struct hold *h, uint64_t now_ns)
 {
 	struct consumer *c = msg->consumer;
-	struct host *host = h->host;
 	struct queue *q = msg->q;
-	uint64_t idx = msg->idx;
+	/* It has never left this node, so no copy of it can come. */
+	bool only_here = msg->sends == 0 && !msg->adopted;
 
 	trace_last(qs, msg, RP_QUEUE_STEP_ACKED, 0, "", now_ns);
 	c->acks++;
 	dispatch_unbind(qs, msg);
-	hold_done(qs, h, false);
-	host_acked(host, idx);
+	if (only_here && h->accepted)
+		hold_forget(qs, h);
+	else
+		hold_done(qs, h, false)->acked = true;
 	message_acked(qs, msg);
 	queue_drained(qs, q, now_ns);
 }

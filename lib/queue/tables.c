@@ -7,18 +7,7 @@
 
 #include "trace_priv.h"
 
-/** Of time, in struct queue's `listed`: a quarter of a second. */
-#define LISTED_SHIFT 28
-/** A queue's place on the list of the idle may be wrong by this part of idle_ns. */
-#define LISTED_PART 64
-
-void queue_set_idle(struct rp_queues *qs, uint64_t idle_ns)
-{
-	qs->config.idle_ns = idle_ns;
-	qs->listed_slack = (uint32_t)RP_MIN(idle_ns / LISTED_PART >> LISTED_SHIFT, 1024ull);
-}
-
-struct queue *queue_find_by(const struct rp_queues *qs, struct rp_span name, uint32_t hash)
+static struct queue *awake_find(const struct rp_queues *qs, struct rp_span name, uint32_t hash)
 {
 	struct queue *q = qs->queue_table[hash & qs->queue_mask];
 
@@ -28,26 +17,26 @@ struct queue *queue_find_by(const struct rp_queues *qs, struct rp_span name, uin
 	return q;
 }
 
-struct queue *queue_find(const struct rp_queues *qs, struct rp_span name)
+struct queue *queue_find_awake(const struct rp_queues *qs, struct rp_span name)
+{
+	return awake_find(qs, name, rp_queue_hash(name.data, name.length));
+}
+
+struct queue *queue_find_by(struct rp_queues *qs, struct rp_span name, uint32_t hash)
+{
+	struct queue *q = awake_find(qs, name, hash);
+	struct queue_entry *e = q ? NULL : dormant_find(qs, name, hash);
+
+	return e ? dormant_wake(qs, e) : q;
+}
+
+struct queue *queue_find(struct rp_queues *qs, struct rp_span name)
 {
 	return queue_find_by(qs, name, rp_queue_hash(name.data, name.length));
 }
 
-static struct queue *queue_new(
-	struct rp_queues *qs, struct rp_span name, uint32_t hash, uint64_t now_ns)
+void queue_init(struct queue *q)
 {
-	struct queue *q = slab_get(&qs->queues), **bucket;
-
-	if (!q)
-		return NULL;
-	q->name = blob_get(&qs->names, name.data, (uint32_t)name.length);
-	if (!q->name) {
-		slab_put(&qs->queues, q);
-		return NULL;
-	}
-	q->name_length = (uint8_t)name.length;
-	q->hash = hash;
-	rp_list_init(&q->idle);
 	rp_list_init(&q->work);
 	rp_list_init(&q->at_node);
 	rp_list_init(&q->waiting);
@@ -55,16 +44,52 @@ static struct queue *queue_new(
 	rp_list_init(&q->sent);
 	rp_list_init(&q->consumers);
 	rp_list_init(&q->ready);
-	/* Another node may remember the numbers of an earlier queue of that name. */
-	q->order = qs->order_floor;
 	q->scan = &q->waiting;
+}
+
+struct queue *queue_body_new(struct rp_queues *qs, struct queue_entry *e, uint32_t hash)
+{
+	struct queue *q = slab_get(&qs->queues), **bucket = &qs->queue_table[hash & qs->queue_mask];
+
+	RP_ASSERT(q != NULL); /* as many as entries */
+	queue_init(q);
+	e->q = q;
+	q->entry = e;
+	q->hash = hash;
 	q->policy = POLICY_NONE;
 	q->policy_version = (uint16_t)(qs->policy_version - 1);
-	rp_list_push_back(&qs->unclaimed, &q->at_node);
-	bucket = &qs->queue_table[q->hash & qs->queue_mask];
 	q->hash_next = *bucket;
 	*bucket = q;
-	queue_touch(qs, q, now_ns);
+	/* It was never looked at, so it is the next. */
+	rp_list_insert_between(&q->awake, &qs->awake, qs->awake.next);
+	return q;
+}
+
+void queue_place(struct rp_queues *qs, struct queue *q)
+{
+	struct peer *p = peer_get(qs, q->dispatcher);
+
+	q->at = p;
+	rp_list_unlink(&q->at_node);
+	rp_list_push_back(p ? &p->queues : &qs->unclaimed, &q->at_node);
+}
+
+static struct queue *queue_new(
+	struct rp_queues *qs, struct rp_span name, uint32_t hash, uint64_t now_ns)
+{
+	struct queue_entry *e = slab_get(&qs->entries);
+	struct queue *q;
+
+	if (!e)
+		return NULL;
+	q = queue_body_new(qs, e, hash);
+	q->name = blob_get(&qs->names, name.data, (uint32_t)name.length);
+	RP_ASSERT(q->name != NULL); /* as many as entries */
+	q->name_length = (uint8_t)name.length;
+	/* Another node may remember the numbers of an earlier queue of that name. */
+	q->order = qs->order_floor;
+	queue_place(qs, q);
+	queue_touch(q, now_ns);
 	return q;
 }
 
@@ -78,7 +103,7 @@ struct queue *queue_get_by(
 	q = queue_find_by(qs, name, hash);
 	if (!q)
 		return queue_new(qs, name, hash, now_ns);
-	queue_touch(qs, q, now_ns);
+	queue_touch(q, now_ns);
 	return q;
 }
 
@@ -87,7 +112,7 @@ struct queue *queue_get(struct rp_queues *qs, struct rp_span name, uint64_t now_
 	return queue_get_by(qs, name, rp_queue_hash(name.data, name.length), now_ns);
 }
 
-void queue_free(struct rp_queues *qs, struct queue *q)
+void queue_body_free(struct rp_queues *qs, struct queue *q)
 {
 	struct queue **at = &qs->queue_table[q->hash & qs->queue_mask];
 
@@ -95,25 +120,42 @@ void queue_free(struct rp_queues *qs, struct queue *q)
 	while (*at != q)
 		at = &(*at)->hash_next;
 	*at = q->hash_next;
-	while (q->producers)
-		producer_free(qs, q->producers);
-	qs->epoch_floor = RP_MAX(qs->epoch_floor, q->epoch_seen);
-	qs->order_floor = RP_MAX(qs->order_floor, q->order);
-	qs->own_count -= q->own;
-	rp_list_unlink(&q->idle);
+	rp_list_unlink(&q->awake);
 	rp_list_unlink(&q->work);
 	rp_list_unlink(&q->at_node);
 	move_end(qs, q);
 	pin_forget(q);
 	trace_disarm(qs, q);
 	sessions_free(qs, q);
-	if (q->more)
+	if (q->more) {
 		rp_wheel_del(&qs->look_wheel, &q->more->look);
-	times_forget(qs, q);
-	if (q->more)
 		slab_put(&qs->mores, q->more);
-	blob_put(&qs->names, q->name, q->name_length);
+	}
 	slab_put(&qs->queues, q);
+}
+
+void queue_free(struct rp_queues *qs, struct queue *q)
+{
+	while (q->producers)
+		producer_free(qs, q->producers);
+	qs->epoch_floor = RP_MAX(qs->epoch_floor, q->epoch_seen);
+	qs->order_floor = RP_MAX(qs->order_floor, q->order);
+	qs->own_count -= q->own;
+	blob_put(&qs->names, q->name, q->name_length);
+	slab_put(&qs->entries, q->entry);
+	queue_body_free(qs, q);
+}
+
+void queue_more_init(struct queue *q)
+{
+	q->more->q = q;
+	rp_list_init(&q->more->pin);
+	rp_list_init(&q->more->delayed);
+	rp_list_init(&q->more->ending);
+	rp_list_init(&q->more->tails);
+	rp_list_init(&q->more->jobs);
+	rp_list_init(&q->more->sessions);
+	rp_wheel_node_init(&q->more->look);
 }
 
 struct queue_more *queue_more(struct rp_queues *qs, struct queue *q)
@@ -121,29 +163,14 @@ struct queue_more *queue_more(struct rp_queues *qs, struct queue *q)
 	if (!q->more) {
 		q->more = slab_get(&qs->mores); /* as many as queues */
 		RP_ASSERT(q->more != NULL);
-		q->more->q = q;
-		rp_list_init(&q->more->pin);
-		rp_list_init(&q->more->delayed);
-		rp_list_init(&q->more->ending);
-		rp_list_init(&q->more->tails);
-		rp_list_init(&q->more->jobs);
-		rp_list_init(&q->more->sessions);
-		rp_wheel_node_init(&q->more->look);
+		queue_more_init(q);
 	}
 	return q->more;
 }
 
-void queue_touch(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
+void queue_touch(struct queue *q, uint64_t now_ns)
 {
-	uint32_t listed = (uint32_t)(now_ns >> LISTED_SHIFT);
-
 	q->active_ns = now_ns;
-	/* Its place is right still, but for a part of the time after which it ends. */
-	if (listed - q->listed < qs->listed_slack && !rp_list_empty(&q->idle))
-		return;
-	q->listed = listed;
-	rp_list_unlink(&q->idle);
-	rp_list_push_back(&qs->idle, &q->idle);
 }
 
 void queue_unwork(struct queue *q)
@@ -275,16 +302,6 @@ struct consumer *consumer_find(
 	while (c && !(c->q == q && memcmp(c->uuid, uuid, RP_UUID_BYTES) == 0))
 		c = c->uuid_next;
 	return c;
-}
-
-bool consumer_is_live(const struct rp_queues *qs, const struct consumer *c)
-{
-	/* What a freed item has left in it still leads to its bucket, where it is not. */
-	const struct consumer *at = c->q ? *uuid_bucket(qs, c->q, c->uuid) : NULL;
-
-	while (at && at != c)
-		at = at->uuid_next;
-	return at != NULL;
 }
 
 struct consumer *consumer_get(

@@ -23,11 +23,8 @@ void trace_gone(struct rp_queues *qs, struct message *m);
 void trace_disarm(struct rp_queues *qs, struct queue *q);
 
 /* times.c */
-struct queue_times_table *times_new(void);
 /** An offer of the queue reached its client. */
 void times_count(struct rp_queues *qs, struct queue *q, uint64_t wait_ns, uint64_t accept_ns);
-/** The queue is freed. */
-void times_forget(struct rp_queues *qs, struct queue *q);
 
 /** A step of a message; `c`: the consumer that it is about, or NULL. */
 static inline void trace_step(struct rp_queues *qs, const struct message *m,

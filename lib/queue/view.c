@@ -49,11 +49,9 @@ static const char *consumer_state(const struct rp_queues *qs, const struct consu
 bool rp_queue_consumer_at(const struct rp_queues *qs, uint32_t slot,
 	struct rp_queue_consumer_info *info, uint64_t now_ns)
 {
-	const struct consumer *c =
-		(const struct consumer *)(qs->consumers.base +
-					  (size_t)slot * qs->consumers.item_size);
+	const struct consumer *c = slab_at(&qs->consumers, slot);
 
-	if (slot >= qs->consumers.fresh || !consumer_is_live(qs, c))
+	if (!c)
 		return false;
 	*info = (struct rp_queue_consumer_info){
 		.name = queue_name(c->q),
@@ -94,7 +92,7 @@ static void place_add(struct rp_queue_place *places, uint32_t *count, uint32_t m
 uint32_t rp_queue_places(const struct rp_queues *qs, struct rp_span name,
 	struct rp_queue_place *places, uint32_t max)
 {
-	const struct queue *q = name.length ? queue_find(qs, name) : NULL;
+	const struct queue *q = queue_find_awake(qs, name);
 	uint32_t count = 0;
 	struct rp_list *n;
 

@@ -57,6 +57,13 @@ static int shard_post(void *ctx, unsigned to, const struct rp_xmsg *m)
 	return rp_xcore_post(s->end, to == RP_ENGINE_CONTROL ? RP_XCORE_CONTROL : to, m);
 }
 
+static bool shard_behind(void *ctx)
+{
+	struct rp_shard *s = ctx;
+
+	return rp_xcore_backlog(s->end, RP_XCORE_CONTROL) > 0;
+}
+
 static void shard_random(void *ctx, void *out, size_t length)
 {
 	uint8_t *p = out;
@@ -80,6 +87,7 @@ static int shard_tapped(void *ctx, struct rte_mbuf *block)
 
 static const struct rp_engine_ops shard_engine_ops = {
 	.post = shard_post,
+	.behind = shard_behind,
 	.random = shard_random,
 };
 

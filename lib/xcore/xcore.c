@@ -338,6 +338,11 @@ static void xcore_wait_for(struct xcore_pair *p)
 	__atomic_store_n(&p->starved, 1, __ATOMIC_RELAXED);
 }
 
+uint32_t rp_xcore_backlog(const struct rp_xcore_end *e, unsigned to)
+{
+	return e->out[to]->backlog.length;
+}
+
 uint32_t rp_xcore_tokens(struct rp_xcore_end *e, unsigned to, unsigned how)
 {
 	struct xcore_pair *p = e->out[to];

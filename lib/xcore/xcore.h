@@ -149,6 +149,9 @@ unsigned rp_xcore_recv(struct rp_xcore_end *e, unsigned from, struct rp_xmsg *ou
 unsigned rp_xcore_recv_any(
 	struct rp_xcore_end *e, struct rp_xmsg *out, uint8_t *from, unsigned max);
 
+/** How many messages to that end wait in the backlog. */
+uint32_t rp_xcore_backlog(const struct rp_xcore_end *e, unsigned to);
+
 /** Moves the backlog, rings sleepers. How many messages are still in the backlog. */
 uint32_t rp_xcore_flush(struct rp_xcore_end *e);
 

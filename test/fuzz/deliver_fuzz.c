@@ -13,11 +13,11 @@
 #include <stdint.h>
 #include <string.h>
 
-#include <rte_eal.h>
-
 #include <base/assert.h>
 #include <base/mbuf.h>
 #include <deliver/deliver.h>
+
+#include "../eal.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -107,10 +107,7 @@ static const struct rp_deliver_ops ops = {
 
 static void start(void)
 {
-	char *args[] = {"fuzz", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error"};
-
-	RP_ASSERT(rte_eal_init((int)RP_ARRAY_SIZE(args), args) >= 0);
+	RP_ASSERT(test_eal_init(64) >= 0);
 	pool = rte_pktmbuf_pool_create(
 		"fuzz", 4095, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY);
 	RP_ASSERT(pool);

@@ -12,13 +12,13 @@
 #include <stdint.h>
 #include <string.h>
 
-#include <rte_eal.h>
-
 #include <base/assert.h>
 #include <base/log.h>
 #include <base/mbuf.h>
 #include <base/rand.h>
 #include <link/link.h>
+
+#include "../eal.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -161,10 +161,7 @@ static const struct rp_links_ops ops = {
 
 static void start(void)
 {
-	char *args[] = {"fuzz", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error"};
-
-	RP_ASSERT(rte_eal_init((int)RP_ARRAY_SIZE(args), args) >= 0);
+	RP_ASSERT(test_eal_init(64) >= 0);
 	pool = rte_pktmbuf_pool_create(
 		"fuzz", 2047, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY);
 	RP_ASSERT(pool);

@@ -11,7 +11,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <rte_eal.h>
 #include <rte_mbuf.h>
 
 #include <base/assert.h>
@@ -19,6 +18,8 @@
 #include <base/mbuf.h>
 #include <net/csum.h>
 #include <net/net.h>
+
+#include "../eal.h"
 
 #define VLAN 7
 
@@ -30,10 +31,7 @@ static const uint8_t addr6[16] = {0xfd, [15] = 1};
 
 static void start(void)
 {
-	static char *argv[] = {"fuzz", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error", NULL};
-
-	RP_ASSERT(rte_eal_init(11, argv) >= 0);
+	RP_ASSERT(test_eal_init(64) >= 0);
 	pool = rte_pktmbuf_pool_create("net_fuzz", 1023, 0, 0, 512, SOCKET_ID_ANY);
 	RP_ASSERT(pool);
 }

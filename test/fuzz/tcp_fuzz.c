@@ -10,7 +10,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <rte_eal.h>
 #include <rte_mbuf.h>
 
 #include <base/assert.h>
@@ -18,6 +17,8 @@
 #include <base/mbuf.h>
 #include <net/csum.h>
 #include <tcp/tcp.h>
+
+#include "../eal.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -48,10 +49,7 @@ struct fuzz {
 
 static void start(void)
 {
-	static char *argv[] = {"fuzz", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error", NULL};
-
-	RP_ASSERT(rte_eal_init(11, argv) >= 0);
+	RP_ASSERT(test_eal_init(64) >= 0);
 	headers = rte_pktmbuf_pool_create("fuzz_h", 255, 0, 0, 384, SOCKET_ID_ANY);
 	payloads = rte_pktmbuf_pool_create("fuzz_p", 127, 0, 0, 2048, SOCKET_ID_ANY);
 	received = rte_pktmbuf_pool_create("fuzz_r", 1023, 0, 0, 2048, SOCKET_ID_ANY);

@@ -103,6 +103,22 @@ def stream(a, b, answers, jobs):
     print("  a stream of 51 outputs, in order; nothing behind its end")
 
 
+def comes_back(a, b, answers, jobs):
+    """What was in a connection that broke is shown again, from the start revision on."""
+    a.put("/q/work/p/back", envelope())
+    jobs.next()
+    for i in range(5):
+        b.put("/q/replies/p/back", json.dumps({"v": 1, "data": i, "final": i == 4}))
+    first = [answers.next() for _ in range(5)]
+    answers.stop()
+    answers.id = answers.client.add_watch_callback(answers.key, answers.take, start_revision=first[2][2].mod_revision)
+    for key, value, event in first[2:]:
+        again = answers.next()
+        assert (key, value, event.mod_revision) == (*again[:2], again[2].mod_revision), again
+    answers.none()
+    print("  a requester that comes back is shown the outputs and the end that it missed")
+
+
 def empty(a, b, answers, jobs):
     a.put("/q/work/p/r2", envelope())
     key, _, _ = jobs.next()
@@ -277,6 +293,7 @@ def main():
             consumers(n, "work", 1)
             consumers(n, "replies", 1)
         stream(a, b, answers, jobs)
+        comes_back(a, b, answers, jobs)
         empty(a, b, answers, jobs)
         time_is_over(a, answers, jobs)
         cancelled(a, b, answers, jobs)

@@ -33,3 +33,6 @@ links_load = executable('links_load', 'links_load.c', dependencies: [dep_base, d
 test('integ/perf/links', find_program('../../tools/bench-links'),
 	args: ['--build', meson.project_build_root(), '--smoke'],
 	depends: links_load, suite: ['integ', 'long'], timeout: 240)
+
+benchmark('queues/million', executable('many_queues', 'many_queues.c', dependencies: [dep_node]),
+	suite: 'long', timeout: 900, env: ['MALLOC_PERTURB_=0'])

@@ -4,13 +4,13 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <rte_eal.h>
 #include <rte_mbuf.h>
 
 #include <base/mbuf.h>
 #include <base/units.h>
 
 #include "rig.h"
+#include "../eal.h"
 
 #define RIG_BURST 32
 #define RIG_TURNS_MAX 100000 /* at one time: more is a loop */
@@ -20,12 +20,7 @@ static const uint8_t rig_peer_mac[6] = {0x02, 0, 0, 0, 0, 0x11};
 
 int rig_eal(unsigned megabytes)
 {
-	static char memory[16];
-	static char *argv[] = {"test", "--no-huge", "-m", memory, "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error", NULL};
-
-	snprintf(memory, sizeof(memory), "%u", megabytes);
-	return rte_eal_init(RP_ARRAY_SIZE(argv) - 1, argv) < 0 ? -1 : 0;
+	return test_eal_init(megabytes);
 }
 
 static struct rte_mempool *rig_pool(const char *name, uint32_t n, uint16_t room)

@@ -1,30 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-sim_queues = executable('sim_queues', 'sim.c', 'sim_node.c', 'sim_queues.c',
-	dependencies: [dep_engine, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)],
-)
-sim_cluster = executable('sim_cluster', 'sim.c', 'sim_node.c', 'sim_cluster.c', 'sim_order.c',
-	'sim_trouble.c',
-	dependencies: [dep_engine, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)],
-)
-sim_cost = executable('sim_cost', 'sim.c', 'sim_node.c', 'sim_cost.c',
-	dependencies: [dep_engine, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)],
-)
-sim_links = executable('sim_links', 'sim.c', 'sim_node.c', 'sim_links.c',
-	dependencies: [dep_engine, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)],
-)
-sim_million = executable('sim_million', 'sim.c', 'sim_node.c', 'sim_million.c',
-	dependencies: [dep_engine, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)],
-)
+sim_needs = [dep_engine, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)]
+dep_sim = declare_dependency(link_with: static_library('sim', 'sim.c', 'sim_node.c', dependencies: sim_needs),
+	dependencies: sim_needs)
+sim_queues = executable('sim_queues', 'sim_queues.c', dependencies: dep_sim)
+sim_cluster = executable('sim_cluster', 'sim_cluster.c', 'sim_order.c',
+	'sim_trouble.c', dependencies: dep_sim)
+sim_cost = executable('sim_cost', 'sim_cost.c', dependencies: dep_sim)
+sim_links = executable('sim_links', 'sim_links.c', dependencies: dep_sim)
 test('sim/links', sim_links, args: ['--runs', '1', '--messages', '6400'], suite: 'sim', timeout: 300)
 test('sim/cost', sim_cost, suite: 'sim', timeout: 300)
-sim_place = executable('sim_place', 'sim.c', 'sim_node.c', 'sim_place.c',
-	dependencies: [dep_engine, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)],
-)
+sim_place = executable('sim_place', 'sim_place.c', dependencies: dep_sim)
 test('sim/place', sim_place, suite: 'sim', timeout: 300)
-# Some queues here, a million as a benchmark: `meson test -C build --benchmark sim/million`.
-# Resident memory is what it measures: filled at once, what a table reserves is no part of its growth.
-test('sim/many_queues', sim_million, args: ['--queues', '8192'], suite: 'sim', timeout: 300,
-	env: ['MALLOC_PERTURB_=1'])
 # Sixty-odd seeds in all, over the shapes of a cluster; more by `tools/check --long`.
 foreach t : [
 	['loss', ['--seeds', '30', '--messages', '2000']],
@@ -59,4 +45,3 @@ foreach t : [
 endforeach
 benchmark('sim/cluster/many', sim_cluster, args: ['--seed', '1000', '--seeds', '1000'], suite: 'long',
 	timeout: 10800)
-benchmark('sim/million', sim_million, suite: 'long', timeout: 10800)

@@ -6,7 +6,6 @@
 #include <string.h>
 
 #include <rte_cycles.h>
-#include <rte_eal.h>
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
@@ -16,6 +15,7 @@
 #include <route/policy.h>
 
 #include "sim_priv.h"
+#include "../eal.h"
 
 #define BURST 32
 #define CYCLES_MAX 100000
@@ -45,53 +45,44 @@ struct rp_repl_now sim_now_of(const struct sim_node *n)
 
 /* ---- the event heap ---- */
 
-static bool earlier(const struct event *a, const struct event *b)
+static bool earlier(const struct due *a, const struct due *b)
 {
 	return a->at_ns != b->at_ns ? a->at_ns < b->at_ns : a->serial < b->serial;
 }
 
-static void swap(struct event *a, struct event *b)
-{
-	struct event t = *a;
-
-	*a = *b;
-	*b = t;
-}
-
 void sim_schedule(struct sim *s, struct event e)
 {
-	size_t i = s->count;
+	const struct due d = {e.at_ns, ++s->serial, malloc(sizeof(e))};
+	size_t i = s->count++;
 
-	if (s->count == s->size) {
+	if (i == s->size) {
 		s->size = s->size ? 2 * s->size : 4096;
 		s->heap = realloc(s->heap, s->size * sizeof(*s->heap));
-		RP_ASSERT(s->heap != NULL);
 	}
-	e.serial = ++s->serial;
-	e.life = s->nodes[e.node].life;
-	s->heap[s->count++] = e;
-	for (; i > 0 && earlier(&s->heap[i], &s->heap[(i - 1) / 2]); i = (i - 1) / 2)
-		swap(&s->heap[i], &s->heap[(i - 1) / 2]);
+	RP_ASSERT(s->heap && d.event);
+	*d.event = e;
+	d.event->life = s->nodes[e.node].life;
+	for (; i > 0 && earlier(&d, &s->heap[(i - 1) / 2]); i = (i - 1) / 2)
+		s->heap[i] = s->heap[(i - 1) / 2];
+	s->heap[i] = d;
 }
 
 static struct event pop(struct sim *s)
 {
-	struct event top = s->heap[0];
+	const struct event top = *s->heap[0].event;
+	const struct due last = s->heap[--s->count];
 	size_t i = 0;
 
-	s->heap[0] = s->heap[--s->count];
-	for (;;) {
-		size_t least = i, l = 2 * i + 1;
-
-		if (l < s->count && earlier(&s->heap[l], &s->heap[least]))
-			least = l;
-		if (l + 1 < s->count && earlier(&s->heap[l + 1], &s->heap[least]))
-			least = l + 1;
-		if (least == i)
-			return top;
-		swap(&s->heap[i], &s->heap[least]);
-		i = least;
+	free(s->heap[0].event);
+	for (size_t child = 1; child < s->count; child = 2 * i + 1) {
+		child += child + 1 < s->count && earlier(&s->heap[child + 1], &s->heap[child]);
+		if (earlier(&last, &s->heap[child]))
+			break;
+		s->heap[i] = s->heap[child];
+		i = child;
 	}
+	s->heap[i] = last;
+	return top;
 }
 
 void sim_wake_shard(struct sim_node *n, unsigned shard, uint64_t at_ns)
@@ -121,10 +112,7 @@ void sim_wake_control(struct sim_node *n, uint64_t at_ns)
 }
 void sim_eal_start(void)
 {
-	static char *argv[] = {"sim", "--no-huge", "-m", "512", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "*:error", NULL};
-
-	RP_ASSERT(rte_eal_init(RP_ARRAY_SIZE(argv) - 1, argv) >= 0);
+	RP_ASSERT(test_eal_init(512) >= 0);
 }
 
 struct sim *sim_create(const struct sim_options *options, const struct sim_hooks *hooks)
@@ -725,10 +713,12 @@ const char *sim_destroy(struct sim *s)
 {
 	static char fault[sizeof(s->fault)];
 
-	for (size_t i = 0; i < s->count; i++) {
-		rte_pktmbuf_free(s->heap[i].frame);
-		rp_xmsg_free(&s->heap[i].m);
-		free(s->heap[i].bytes);
+	while (s->count > 0) {
+		struct event e = pop(s);
+
+		rte_pktmbuf_free(e.frame);
+		rp_xmsg_free(&e.m);
+		free(e.bytes);
 	}
 	for (unsigned i = 0; i < s->options.nodes; i++) {
 		if (!s->nodes[i].down)

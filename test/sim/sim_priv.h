@@ -28,7 +28,7 @@ enum event_type {
 };
 
 struct event {
-	uint64_t at_ns, serial;
+	uint64_t at_ns;
 	enum event_type type;
 	unsigned node, shard, peer;
 	struct rte_mbuf *frame;
@@ -40,6 +40,12 @@ struct event {
 	bool failed;
 	uint8_t *bytes;
 	size_t length;
+};
+
+/* What the heap moves about of an event. */
+struct due {
+	uint64_t at_ns, serial;
+	struct event *event;
 };
 
 struct sim_shard {
@@ -89,7 +95,7 @@ struct sim {
 	struct sim_hooks hooks;
 	uint64_t now_ns, serial;
 	struct rp_rand rand;
-	struct event *heap;
+	struct due *heap;
 	size_t count, size;
 	struct sim_node nodes[SIM_NODES_MAX];
 	struct shard_ctx shard_ctx[SIM_NODES_MAX][SIM_SHARDS_MAX];

@@ -27,7 +27,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#include <rte_eal.h>
 #include <rte_mbuf.h>
 
 #include <base/impair.h>
@@ -35,6 +34,8 @@
 #include <base/units.h>
 #include <port/port.h>
 #include <tcp/tcp.h>
+
+#include "../../eal.h"
 
 #define BURST 32
 #define FRAME_MAX 2048
@@ -346,21 +347,30 @@ static bool told(bool *begun)
 	return true;
 }
 
+/* Until a frame comes, one is due, or a timer of ours: the CPUs are left to the two ends. */
+static void rest(void)
+{
+	struct pollfd fds[] = {{0, POLLIN}, {taps[0], POLLIN}, {taps[1], POLLIN}};
+	uint64_t now_ns = clock_ns(), at_ns = now_ns + 100 * RP_NS_PER_MS;
+
+	if (stack)
+		at_ns = RP_MIN(at_ns, rp_tcp_next_deadline(stack));
+	for (unsigned i = 0; i < 2; i++)
+		if (dirs[i].count > 0)
+			at_ns = RP_MIN(at_ns, dirs[i].heap[0].due_ns);
+	if (at_ns > now_ns)
+		ppoll(fds, RP_ARRAY_SIZE(fds),
+			&(struct timespec){.tv_nsec = (long)(at_ns - now_ns)}, NULL);
+}
+
 static void run(void)
 {
 	uint64_t end_ns = clock_ns() + opt.seconds * RP_NS_PER_S;
 	bool begun = false;
 
-	for (unsigned idle = 0, turns = 0; clock_ns() < end_ns && !closed; turns++) {
-		idle = turn() ? 0 : idle + 1;
-		if ((idle > 0 || turns % 1024 == 0) && !told(&begun))
-			return;
-		if (idle > 100) {
-			struct timespec ts = {.tv_nsec = 5000};
-
-			nanosleep(&ts, NULL);
-		}
-	}
+	while (clock_ns() < end_ns && !closed && told(&begun))
+		if (!turn())
+			rest();
 }
 
 static void report(void)
@@ -423,13 +433,10 @@ static void read_options(int argc, char **argv)
 
 int main(int argc, char **argv)
 {
-	static char *eal[] = {"links", "--no-huge", "-m", "256", "--no-pci", "--no-telemetry",
-		"--no-shconf", "--lcores", "0@(0-1)", "--log-level", "error", NULL};
-
 	char error[RP_PORT_ERROR_SIZE] = "";
 
 	read_options(argc, argv);
-	if (rte_eal_init(11, eal) < 0)
+	if (test_eal_init(256) < 0)
 		return 1;
 	prctl(PR_SET_TIMERSLACK, 1);
 	pool = rp_pool_create("frames", 65535, FRAME_MAX, 0, -1, error, sizeof(error));

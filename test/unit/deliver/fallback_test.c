@@ -28,7 +28,7 @@ static void a_stalled_stream_goes_by_unary_and_returns(void **state)
 	assert_int_equal(COUNTERS(0)->fallbacks[RP_DELIVER_FALLBACK_STALL], 1);
 	assert_int_equal(COUNTERS(0)->deliveries_unary, 20);
 	assert_true(COUNTERS(0)->repeats >= 20);
-	/* The link moves again: what it still had arrives late and is known; the next opens anew.
+	/* The link moves again: what it still had arrives late and is dropped; the next opens anew.
 	 */
 	wire_stuck = false;
 	streamed = COUNTERS(0)->deliveries_streamed;
@@ -39,6 +39,7 @@ static void a_stalled_stream_goes_by_unary_and_returns(void **state)
 	assert_int_equal(a->took, 40);
 	assert_int_equal(COUNTERS(0)->deliveries_streamed, streamed + 10);
 	assert_int_equal(COUNTERS(0)->deliveries_unary, 20);
+	assert_int_equal(COUNTERS(1)->received, 40);
 	assert_int_equal(COUNTERS(0)->streams_opened, 2);
 	/* The queue is told of each. */
 	assert_int_equal(a->notes[RP_DELIVER_NOTE_OPENED], 2);

@@ -15,11 +15,11 @@
 #include <stdlib.h>
 #include <cmocka.h>
 
-#include <rte_eal.h>
-
 #include <base/mbuf.h>
 #include <base/rand.h>
 #include <deliver/deliver.h>
+
+#include "../../eal.h"
 
 #define QUEUES 24
 #define WIRE_MAX 8192
@@ -87,14 +87,6 @@ static uint64_t now, seed = 1;
 static bool wire_up, wire_stuck, rpc_up, rpc_fails;
 static uint32_t bundle;
 static uint64_t failures; /* what an upcall found wrong: asserted by the test */
-
-static inline int test_eal_init(void)
-{
-	char *args[] = {"test", "--no-huge", "-m", "256", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error"};
-
-	return rte_eal_init((int)RP_ARRAY_SIZE(args), args);
-}
 
 static uint32_t size_of(const struct flow_model *f, uint64_t seq)
 {
@@ -610,7 +602,7 @@ static inline int world_setup(int argc, char **argv)
 	if (argc > 1)
 		seed = strtoull(argv[1], NULL, 0);
 	printf("seed %llu\n", (unsigned long long)seed);
-	if (test_eal_init() < 0)
+	if (test_eal_init(256) < 0)
 		return -1;
 	pool = rte_pktmbuf_pool_create(
 		"deliver", 32767, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY);

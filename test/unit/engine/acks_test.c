@@ -10,11 +10,11 @@
 #include <string.h>
 #include <cmocka.h>
 
-#include <rte_eal.h>
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
 #include "small.h"
+#include "../../eal.h"
 
 #define POOL_ROOM 2048
 #define MESSAGES 200
@@ -150,10 +150,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_together),
 	};
-	char *args[] = {"test", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error"};
 
-	if (rte_eal_init((int)(sizeof(args) / sizeof(args[0])), args) < 0)
+	if (test_eal_init(64) < 0)
 		return 1;
 	return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -13,13 +13,14 @@
 #include <stdio.h>
 #include <string.h>
 
-#include <rte_eal.h>
 #include <rte_mbuf.h>
 
 #include <base/bytes.h>
 #include <base/mbuf.h>
 #include <engine/control_engine.h>
 #include <process/meta.h>
+
+#include "../../eal.h"
 
 #define REQUEST 7777
 #define IDX 42
@@ -49,6 +50,8 @@ static struct world {
 	} answers[SENT_MAX];
 	unsigned answer_count;
 	uint64_t now_ns;
+	char shown[64]; /**< the first byte of each value */
+	bool no_room;
 } w;
 
 static struct rp_span span(const char *text)
@@ -95,6 +98,9 @@ static void queue_answer(void *ctx, uint64_t token, const struct rp_control_answ
 
 static int deliver(void *ctx, uint64_t consumer, const struct rp_control_delivery *d)
 {
+	if (w.no_room)
+		return -EAGAIN;
+	w.shown[strlen(w.shown)] = (char)d->value[0].data[0];
 	return 0;
 }
 
@@ -126,6 +132,7 @@ static int setup_of(uint64_t user)
 		.shards = 1,
 		.kv = {.initial_revision = 1},
 		.message_bytes = 4 << 20,
+		.replay_bytes = 16384,
 		.pool = w.pool,
 	};
 	struct rp_meta meta = {.reply_to = span(REPLY)};
@@ -437,11 +444,87 @@ static void test_closed_until_it_is(void **state)
 	assert_int_equal(outs(), 0);
 }
 
+/* ---- outputs for a requester whose connection broke ---- */
+
+#define REQUESTER 6
+
+static int requester_back(int64_t start_revision)
+{
+	const struct rp_xmsg opened = {.type = RP_XMSG_ANSWER, .token = REQUESTER | 1ull << 63};
+	int64_t revision;
+	int rc;
+
+	rp_control_consumer_close(w.c, REQUESTER, RP_QUEUE_CLOSE_ENDED);
+	memset(w.shown, 0, sizeof(w.shown));
+	rc = rp_control_consumer_open(
+		w.c, REQUESTER, span(REPLY), 0, uuid, start_revision, &revision, now());
+	rp_control_on_xmsg(w.c, 0, &opened, now());
+	return rc;
+}
+
+/* A letter is its index, its revision and the first of 1,000 bytes: three are kept. */
+static void outputs_come(const char *letters, bool written)
+{
+	for (; *letters; letters++) {
+		const struct rp_qmsg_process p = {.kind = RP_PROCESS_OUTPUT};
+		const uint8_t bytes[1000] = {'t', (uint8_t)*letters};
+		const struct rp_xmsg m = {.type = RP_XMSG_DELIVERY,
+			.token = REQUESTER | 1ull << 63,
+			.idx = bytes[1],
+			.revision = bytes[1],
+			.tail_length = 1,
+			.value = rp_xmsg_process(&p),
+			.m = rp_mbuf_from(w.pool, bytes, sizeof(bytes))};
+
+		rp_control_on_xmsg(w.c, 0, &m, now());
+		if (written)
+			rp_control_consumer_accepted(w.c, REQUESTER, m.idx);
+	}
+}
+
+static void back_is_shown(int64_t start_revision, const char *letters)
+{
+	assert_int_equal(requester_back(start_revision), 0);
+	assert_string_equal(w.shown, letters);
+}
+
+static void test_replay(void **state)
+{
+	back_is_shown(0, "");
+	outputs_come("ab", true);
+	/* What was not written is still the queue's. */
+	outputs_come("c", false);
+	back_is_shown('b', "b");
+	back_is_shown('a', "ab");
+	w.no_room = true;
+	outputs_come("d", false);
+	w.no_room = false;
+	rp_control_consumer_room(w.c, REQUESTER);
+	rp_control_consumer_accepted(w.c, REQUESTER, 'd');
+	back_is_shown('a', "abd");
+	back_is_shown('e', "");
+	back_is_shown(0, "");
+	back_is_shown('a', "");
+}
+
+static void test_replay_says_what_is_gone(void **state)
+{
+	back_is_shown(0, "");
+	outputs_come("abcde", true);
+	back_is_shown('c', "cde");
+	assert_int_equal(requester_back('b'), -ESTALE);
+	back_is_shown('b', "cde");
+	w.now_ns += 61 * RP_NS_PER_S;
+	back_is_shown('f', "");
+	outputs_come("f", true);
+	assert_int_equal(requester_back('e'), -ESTALE);
+}
+
 int main(void)
 {
-	char *args[] = {"test", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error"};
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test_setup_teardown(test_replay, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_replay_says_what_is_gone, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_several_under_way, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_bounds, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_refused_in_the_middle, setup, teardown),
@@ -452,7 +535,7 @@ int main(void)
 		cmocka_unit_test_setup_teardown(test_closed_until_it_is, setup, teardown),
 	};
 
-	if (rte_eal_init((int)RP_ARRAY_SIZE(args), args) < 0)
+	if (test_eal_init(64) < 0)
 		return 1;
 	w.pool = rte_pktmbuf_pool_create_by_ops(
 		"pool", 1023, 0, 0, RTE_PKTMBUF_HEADROOM + 2048, SOCKET_ID_ANY, "ring_mp_mc");

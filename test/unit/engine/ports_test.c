@@ -15,13 +15,14 @@
 #include <string.h>
 #include <cmocka.h>
 
-#include <rte_eal.h>
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
 #include <base/mbuf.h>
 #include <base/rand.h>
 #include <engine/shard_engine.h>
+
+#include "../../eal.h"
 
 #define SHARDS 3
 #define LINK_SHARD 2
@@ -287,10 +288,8 @@ int main(void)
 		cmocka_unit_test(a_link_without_a_queue),
 		cmocka_unit_test(rings_that_are_full),
 	};
-	char *args[] = {"test", "--no-huge", "-m", "128", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error"};
 
-	if (rte_eal_init((int)(sizeof(args) / sizeof(args[0])), args) < 0)
+	if (test_eal_init(128) < 0)
 		return 1;
 	return cmocka_run_group_tests(tests, NULL, NULL);
 }

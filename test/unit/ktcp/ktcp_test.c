@@ -13,13 +13,13 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include <rte_eal.h>
-
 #include <base/mbuf.h>
 #include <base/rand.h>
 #include <ktcp/ktcp.h>
 #include <link/frame.h>
 #include <link/link.h>
+
+#include "../../eal.h"
 
 /* Two transports over loopback, turned in one loop with bounds in turns and in time. */
 
@@ -622,8 +622,6 @@ static void links_over_sockets(void **state)
 
 int main(void)
 {
-	char *args[] = {"test", "--no-huge", "-m", "128", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error"};
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(bytes_both_ways),
 		cmocka_unit_test(both_see_the_same_ends),
@@ -637,7 +635,7 @@ int main(void)
 		cmocka_unit_test(refusals_over_sockets),
 	};
 
-	if (rte_eal_init((int)RP_ARRAY_SIZE(args), args) < 0)
+	if (test_eal_init(128) < 0)
 		return 1;
 	pool = rte_pktmbuf_pool_create(
 		"ktcp", 16383, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY);

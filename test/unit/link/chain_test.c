@@ -10,7 +10,7 @@
 #include <base/rand.h>
 
 #include <link/chain.h>
-#include "eal.h"
+#include "../../eal.h"
 
 static struct rte_mempool *pool;
 static unsigned pool_start;
@@ -131,7 +131,7 @@ int main(void)
 	};
 	struct rp_rand rand = {1};
 
-	if (test_eal_init() < 0)
+	if (test_eal_init(128) < 0)
 		return 1;
 	pool = rte_pktmbuf_pool_create(
 		"chain", 4095, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY);

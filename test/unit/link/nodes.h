@@ -15,7 +15,7 @@
 #include <link/frame.h>
 #include <link/link.h>
 
-#include "eal.h"
+#include "../../eal.h"
 #include "fake_transport.h"
 #include "hello_priv.h"
 
@@ -222,7 +222,7 @@ static inline void world_end(void)
 
 static inline int world_setup(void)
 {
-	if (test_eal_init() < 0)
+	if (test_eal_init(128) < 0)
 		return -1;
 	pool = rte_pktmbuf_pool_create(
 		"link", 8191, 0, 0, RTE_MBUF_DEFAULT_BUF_SIZE, SOCKET_ID_ANY);

@@ -3,19 +3,15 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include <rte_eal.h>
-
 #include "frames.h"
+#include "../../eal.h"
 
 const uint8_t our_mac[6] = {2, 0, 0, 0, 0, 1}, peer_mac[6] = {2, 0, 0, 0, 0, 2};
 const uint8_t our_ip[4] = {10, 0, 0, 1}, peer_ip[4] = {10, 0, 0, 2};
 
 int bench_eal(void)
 {
-	static char *argv[] = {"test", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error", NULL};
-
-	return rte_eal_init(11, argv) < 0 ? -1 : 0;
+	return test_eal_init(64);
 }
 
 static void on_neigh(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)

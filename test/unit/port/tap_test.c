@@ -9,7 +9,6 @@
 #include <string.h>
 
 #include <cmocka.h>
-#include <rte_eal.h>
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
@@ -17,6 +16,8 @@
 #include <base/units.h>
 #include <port/port.h>
 #include <port/tap.h>
+
+#include "../../eal.h"
 
 #define BLOCKS 4
 
@@ -389,11 +390,9 @@ static void a_busy_lcore_fills_blocks(void **state)
 
 static int start(void **state)
 {
-	char *argv[] = {"test", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error", NULL};
 	char error[RP_PORT_ERROR_SIZE];
 
-	if (rte_eal_init(11, argv) < 0)
+	if (test_eal_init(64) < 0)
 		return -1;
 	frames = rp_pool_create("frames", 256, 2048, 0, -1, error, sizeof(error));
 	blocks = rp_pool_create("blocks", BLOCKS, RP_TAP_BLOCK_ROOM, 0, -1, error, sizeof(error));

@@ -5,9 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <rte_eal.h>
-
 #include "cluster.h"
+#include "../../eal.h"
 
 struct rte_mempool *pool_queue, *pool_rx, *pool_tight;
 static unsigned pool_queue_start, pool_rx_start, pool_tight_start;
@@ -624,10 +623,7 @@ void cluster_run(struct cluster *c, uint64_t ns)
 
 int cluster_group_setup(void **state)
 {
-	char *args[] = {"test", "--no-huge", "-m", "192", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error"};
-
-	if (rte_eal_init((int)RP_ARRAY_SIZE(args), args) < 0)
+	if (test_eal_init(192) < 0)
 		return -1;
 	pool_queue = rte_pktmbuf_pool_create("queue", 65535, 0, 0, 640, -1);
 	pool_rx = rte_pktmbuf_pool_create("rx", 32767, 0, 0, 640, -1);

@@ -59,36 +59,7 @@ static bool chance(struct day *d, uint32_t in_thousand)
 
 /* ---- the gauges ---- */
 
-#define GAUGES(X)              \
-	X(queues.used)         \
-	X(messages.used)       \
-	X(consumers.used)      \
-	X(hosts.used)          \
-	X(holds.used)          \
-	X(requests_slab.used)  \
-	X(producers_slab.used) \
-	X(rejections.used)     \
-	X(notices.used)        \
-	X(bindings.used)       \
-	X(moves_slab.used)     \
-	X(mores.used)          \
-	X(seen_slab.used)      \
-	X(jobs.used)           \
-	X(sessions.used)       \
-	X(lanes.used)          \
-	X(own_count)           \
-	X(handing)             \
-	X(bytes)               \
-	X(foreign_buffers)
-
-static uint64_t blobs_used(const struct blobs *b)
-{
-	uint64_t used = 0;
-
-	for (unsigned i = 0; i < BLOB_CLASSES; i++)
-		used += b->slabs[i].used;
-	return used;
-}
+#define GAUGES(X) X(own_count) X(handing) X(bytes) X(foreign_buffers)
 
 static void gauge(unsigned node, const char *name, uint64_t is, uint64_t hour)
 {
@@ -105,11 +76,12 @@ static void gauges_are_zero(struct day *d, uint64_t hour)
 #define X(name) gauge(i, #name, qs->name, hour);
 		GAUGES(X)
 #undef X
-		gauge(i, "names", blobs_used(&qs->names), hour);
-		gauge(i, "matches", blobs_used(&qs->matches), hour);
-		gauge(i, "tails", blobs_used(&qs->tails), hour);
-		gauge(i, "seen_blobs", blobs_used(&qs->seen_blobs), hour);
-		gauge(i, "session_blobs", blobs_used(&qs->session_blobs), hour);
+		for (uint32_t k = 0; k < qs->memory.slab_count; k++) {
+			char name[48];
+
+			snprintf(name, sizeof(name), "slab %u of memory_init()", k);
+			gauge(i, name, qs->memory.slabs[k]->used, hour);
+		}
 		rp_queue_get_totals(qs, &t);
 		gauge(i, "totals",
 			t.queues + t.messages + t.consumers + t.holds + t.requests + t.producers +

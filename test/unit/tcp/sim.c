@@ -5,7 +5,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <rte_eal.h>
 #include <rte_errno.h>
 #include <rte_mbuf.h>
 
@@ -13,6 +12,7 @@
 #include <base/seq32.h>
 
 #include "sim.h"
+#include "../../eal.h"
 
 #define SIM_BURST 32
 
@@ -31,10 +31,7 @@ void sim_fail(const struct sim *s, const char *format, ...)
 
 int sim_eal(void)
 {
-	static char *argv[] = {"test", "--no-huge", "-m", "512", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "error", NULL};
-
-	return rte_eal_init(11, argv) < 0 ? -1 : 0;
+	return test_eal_init(512);
 }
 
 unsigned sim_family(void)
@@ -529,21 +526,25 @@ uint8_t app_byte(uint64_t pattern, uint64_t offset)
 }
 
 /* The bytes of the pattern from an offset on, a word at a time where that is whole. */
+static uint64_t app_word(uint64_t pattern, uint64_t offset)
+{
+	uint64_t x = (pattern + offset / 8) * 0x9e3779b97f4a7c15ull;
+
+	return x ^ x >> 29;
+}
+
 static void app_fill(uint64_t pattern, uint64_t offset, uint8_t *p, uint64_t n)
 {
 	while (n > 0) {
-		uint64_t x = (pattern + offset / 8) * 0x9e3779b97f4a7c15ull;
+		uint64_t words = offset % 8 == 0 ? n / 8 : 0, step = words > 0 ? 8 * words : 1;
 
-		x ^= x >> 29;
-		if (offset % 8 == 0 && n >= 8) {
-			memcpy(p, &x, 8); /* little-endian machines only, as the products */
-			offset += 8;
-			p += 8;
-			n -= 8;
-			continue;
-		}
-		*p++ = (uint8_t)(x >> (8 * (offset++ % 8)));
-		n--;
+		*p = (uint8_t)(app_word(pattern, offset) >> 8 * (offset % 8));
+		/* Little-endian machines only, as the products. */
+		for (uint64_t i = 0; i < words; i++)
+			memcpy(p + 8 * i, &(uint64_t){app_word(pattern + i, offset)}, 8);
+		offset += step;
+		p += step;
+		n -= step;
 	}
 }
 

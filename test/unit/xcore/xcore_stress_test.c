@@ -19,12 +19,12 @@
 
 #include <cmocka.h>
 
-#include <rte_eal.h>
-
 #include <base/assert.h>
 #include <base/rand.h>
 #include <xcore/xcore.h>
 #include <xcore/xcore_msg.h>
+
+#include "../../eal.h"
 
 #define PARTIES 3
 static const unsigned party_id[PARTIES] = {RP_XCORE_CONTROL, 0, 1};
@@ -251,12 +251,10 @@ int main(int argc, char **argv)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(no_message_and_no_wakeup_is_lost),
 	};
-	char *eal[] = {"xcore_stress_test", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "3", NULL};
 
 	if (argc > 1)
 		seed_from_args = strtoull(argv[1], NULL, 0);
-	if (rte_eal_init((int)RP_ARRAY_SIZE(eal) - 1, eal) < 0)
+	if (test_eal_init(64) < 0)
 		return 1;
 	alarm(100);
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -10,10 +10,10 @@
 
 #include <cmocka.h>
 
-#include <rte_eal.h>
-
 #include <xcore/xcore.h>
 #include <xcore/xcore_msg.h>
+
+#include "../../eal.h"
 
 /* n = 10, r = 2, a = 8 (of which NORMAL asks may hold 7). */
 static const struct rp_xcore_config small = {
@@ -336,10 +336,8 @@ int main(void)
 		cmocka_unit_test(types_have_a_way),
 		cmocka_unit_test(bad_configurations_are_refused),
 	};
-	char *eal[] = {"xcore_test", "--no-huge", "-m", "64", "--no-pci", "--no-telemetry",
-		"--no-shconf", "-l", "0", "--log-level", "3", NULL};
 
-	if (rte_eal_init((int)RP_ARRAY_SIZE(eal) - 1, eal) < 0)
+	if (test_eal_init(64) < 0)
 		return 1;
 	return cmocka_run_group_tests(tests, NULL, NULL);
 }
