@@ -92,6 +92,17 @@ static void cubic_friendly(struct tcp_conn *c, uint32_t acked)
 	q->w_est += (uint32_t)grow;
 }
 
+/*
+ * W_est is a real number, and whole segments go: always to round it down leaves half a segment
+ * unused, a tenth of the windows between appliances that lose frames. There the nearest counts.
+ */
+static uint32_t cubic_estimate(const struct tcp_conn *c)
+{
+	uint32_t w = c->cc_state.cubic.w_est;
+
+	return tcp_is_near(c) ? RP_MAX(w, (w + c->mss / 2) / c->mss * c->mss) : w;
+}
+
 static void cubic_on_ack(struct tcp_conn *c, uint32_t acked, uint64_t now_ns)
 {
 	struct tcp_cubic *q = &c->cc_state.cubic;
@@ -108,7 +119,7 @@ static void cubic_on_ack(struct tcp_conn *c, uint32_t acked, uint64_t now_ns)
 	q->last_ns = now_ns;
 	cubic_friendly(c, acked);
 	if (cubic_window(c, now_ns - q->epoch_ns) < q->w_est) {
-		c->cwnd = RP_MAX(c->cwnd, q->w_est);
+		c->cwnd = RP_MAX(c->cwnd, cubic_estimate(c));
 	} else {
 		/* 4.4, 4.5. */
 		target = cubic_window(c, now_ns - q->epoch_ns + c->srtt_ns);
@@ -131,6 +142,9 @@ static uint32_t cubic_reduce(struct tcp_conn *c, enum tcp_congestion why)
 
 	if (flight + c->mss > c->cwnd)
 		flight = c->cwnd;
+	/* What rounding has added is not kept. */
+	if (q->epoch_ns != 0 && flight == cubic_estimate(c))
+		flight = q->w_est;
 	window = RP_MAX(flight, 2u * c->mss);
 	if (!c->undo_chained) {
 		q->undo_w_max = q->w_max;

@@ -476,8 +476,12 @@ void tcp_loss_on_ack(struct tcp_conn *c, struct tcp_ack_result *r, uint64_t now_
 		c->reo_ns = RP_NEVER;
 	else
 		r->lost += tcp_rack_detect(c, now_ns);
-	if (c->lost_bytes > 0 && c->ca_state == TCP_CA_OPEN && tcp_synchronized(c))
+	if (c->lost_bytes > 0 && c->ca_state == TCP_CA_OPEN && tcp_synchronized(c)) {
+		/* What this ACK takes out was in flight when the loss happened. */
+		c->cc_acked = r->acked;
 		enter_recovery(c, r->delivered, now_ns);
+		c->cc_acked = 0;
+	}
 	if (c->ca_state == TCP_CA_RECOVERY) {
 		prr_update(c, r->delivered, r->acked > 0 && r->lost == 0);
 		/* RFC 6582 3.2 step 5: the hole behind a partial acknowledgement goes at once. */

@@ -35,6 +35,7 @@ static struct tcp_conn *conn_new(const struct tcp_cc_ops *ops, uint32_t cwnd, ui
 	c->ssthresh = UINT32_MAX / 2;
 	c->srtt_ns = srtt_ns;
 	c->rto_ns = 2 * srtt_ns;
+	c->peer_ack_delay_ns = 200 * MS;
 	c->cc = ops;
 	ops->init(c);
 	return c;
@@ -229,6 +230,19 @@ static void cubic_grows_by_parts(void **state)
 	c->cc->on_ack(c, 2 * MSS, now_ns);
 	/* 9/17 of a segment for a window. */
 	assert_in_range(c->cwnd, before + MSS / 4, before + MSS / 3);
+	conn_free(c);
+}
+
+static void cubic_rounds_between_appliances(void **state)
+{
+	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 5 * MSS, 50000);
+
+	c->peer_ack_delay_ns = MS;
+	congestion(c, TCP_CONGESTION_LOSS);
+	c->cc->on_ack(c, 2 * MSS, RP_NS_PER_S);
+	assert_int_equal(c->cwnd, 4 * MSS);
+	/* Seven tenths of 3.8, not of 4. */
+	assert_in_range(c->cc->reduce(c, TCP_CONGESTION_LOSS), 2640, 2680);
 	conn_free(c);
 }
 
@@ -516,6 +530,7 @@ int main(int argc, char **argv)
 		cmocka_unit_test(cubic_does_not_grow_by_waiting),
 		cmocka_unit_test(cubic_undo),
 		cmocka_unit_test(cubic_grows_by_parts),
+		cmocka_unit_test(cubic_rounds_between_appliances),
 		cmocka_unit_test(cubic_keeps_the_rest_of_a_segment),
 		cmocka_unit_test(reno_grows_and_halves),
 		cmocka_unit_test(dctcp_estimates_the_marks),

@@ -10,8 +10,7 @@
  * lost, a share held back by a part of the round trip. What there is, is the least of
  *
  *   the link's rate, times 1448/1514, less what is lost behind the bottleneck;
- *   the response function (RFC 9438 5.1, and that of Reno's region, 4.3) for the mean round trip;
- *   what the same window law gets on that link with an oracle for losses (see ideal()).
+ *   the response function (RFC 9438 5.1, and that of Reno's region, 4.3) for the mean round trip.
  *
  * A cell is the median of its runs (seeds N, N+1, ...): goodput at least 0.9 of what there is, less
  * than 1 % sent again for nothing, no timeout where the peer was heard of within a round trip or a
@@ -113,45 +112,6 @@ static double response_rate(const struct cell *c)
 		return INFINITY;
 	rtt = mean_rtt(c, response_window(c->loss, rtt_s(c)));
 	return response_window(c->loss, rtt) * MSS / rtt;
-}
-
-/*
- * The same window law with an oracle for losses, round trip by round trip: whole segments only, one
- * reduction for the losses of a round trip, the next round trip repairs them, and where there is
- * reordering a quarter of one passes before they are seen (RFC 8985 6.2); growth by 9/17 of a
- * segment a window delivered until the window is back, then by one (RFC 9438 4.3). A round trip
- * takes no less than its segments take on the link. Where a window is a few segments, or a few
- * segments fill the link, this is below both of the other two: a part of a segment cannot be sent,
- * and what the window is above the product fills a buffer and not the link.
- */
-static double ideal_rate(const struct cell *c)
-{
-	double window = 5, before = 0, seconds = 0, delivered = 0, least, frame = frame_s(c);
-	struct rp_rand rand = {12345};
-	bool repair = false;
-
-	if (c->loss < 0.01)
-		return INFINITY;
-	least = mean_rtt(c, response_window(c->loss, rtt_s(c)));
-	for (unsigned sent = 0; sent < 2000000;) {
-		unsigned n = (unsigned)window, lost = 0;
-
-		for (unsigned i = 0; i < n; i++)
-			lost += rp_rand_unit(&rand) < c->loss;
-		sent += n;
-		delivered += n - lost;
-		seconds += fmax(least, n * frame);
-		window += (window < before ? 9.0 / 17 : 1) * (n - lost) / window;
-		if (lost > 0 && !repair) {
-			seconds += c->share > 0 ? rtt_s(c) / 4 : 0;
-			before = window;
-			window = fmax(2, window * 0.7);
-			repair = true;
-		} else {
-			repair = false;
-		}
-	}
-	return delivered * MSS / seconds;
 }
 
 static double wanted(const struct cell *c)
@@ -315,7 +275,7 @@ static bool cell_run(const struct cell *c)
 {
 	struct result r[RUNS_MAX], m;
 	char name[160];
-	double part, of_ideal;
+	double part;
 	bool good;
 
 	snprintf(name, sizeof(name), "rtt=%gms rate=%uM loss=%g%% reorder=%g%% by=%g",
@@ -327,23 +287,21 @@ static bool cell_run(const struct cell *c)
 	qsort(r, opt.runs, sizeof(r[0]), by_goodput);
 	m = r[opt.runs / 2];
 	part = m.goodput / wanted(c);
-	of_ideal = m.goodput / fmin(wanted(c), ideal_rate(c));
 	cells++;
-	good = of_ideal >= 0.9 && m.spurious < 0.01 && m.rto <= RTO_MOST * (double)m.sent;
+	good = part >= 0.9 && m.spurious < 0.01 && m.rto <= RTO_MOST * (double)m.sent;
 	short_cells += !good;
 	if (opt.table) {
-		printf("| %g | %u | %g | %g | %g | %.2f | %.2f%s | %.2f | %" PRIu64 " | %" PRIu64
+		printf("| %g | %u | %g | %g | %g | %.2f | %.2f | %.2f | %" PRIu64 " | %" PRIu64
 		       " |%s\n",
 			rtt_s(c) * 1e3, c->mbps, c->loss * 100, c->share * 100, c->extent,
-			m.goodput / 1e6, part, part < 0.9 && good ? " \u2020" : "",
-			m.spurious * 100, m.rto, m.tlp, good ? "" : " **short**");
+			m.goodput / 1e6, part, m.spurious * 100, m.rto, m.tlp,
+			good ? "" : " **short**");
 	} else {
-		printf("%s %s goodput=%.4g MB/s part=%.3f of_ideal=%.3f spurious=%.2f%% "
+		printf("%s %s goodput=%.4g MB/s part=%.3f spurious=%.2f%% "
 		       "rto=%" PRIu64 " tlp=%" PRIu64 " undo=%" PRIu64 " rtx=%" PRIu64 "/%" PRIu64
 		       " overflow=%" PRIu64 " seconds=%.3g\n",
-			good ? "ok  " : "FAIL", name, m.goodput / 1e6, part, of_ideal,
-			m.spurious * 100, m.rto, m.tlp, m.undo, m.rtx, m.sent, m.dropped,
-			m.seconds);
+			good ? "ok  " : "FAIL", name, m.goodput / 1e6, part, m.spurious * 100,
+			m.rto, m.tlp, m.undo, m.rtx, m.sent, m.dropped, m.seconds);
 	}
 	fflush(stdout);
 	return good;
