@@ -19,7 +19,7 @@ static bool is_reachable(struct rp_queues *qs, uint64_t node)
 	return p && !p->lost && p->state == RP_NODE_ONLINE;
 }
 
-static void asked_send(struct rp_queues *qs, struct message *m, uint64_t now_ns)
+static void asked_send(struct rp_queues *qs, struct message *m, uint64_t node, uint64_t now_ns)
 {
 	struct rp_qmsg msg = qmsg_for(m->q, RP_QMSG_WITHDRAW);
 
@@ -27,9 +27,10 @@ static void asked_send(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	msg.alloc_node = m->alloc_node;
 	msg.attempt = m->attempt;
 	msg.status = RP_Q_STALL;
+	msg.token = m->asked ? 0 : m->consumer->life;
 	memcpy(msg.uuid, m->consumer->uuid, RP_UUID_BYTES);
 	/* Where it finds no room its timer repeats it. */
-	peer_send(qs, m->target, &msg, now_ns);
+	peer_send(qs, node, &msg, now_ns);
 }
 
 void asked_begin(struct rp_queues *qs, struct message *m, uint64_t node, uint64_t now_ns)
@@ -39,7 +40,7 @@ void asked_begin(struct rp_queues *qs, struct message *m, uint64_t node, uint64_
 	m->asked = true;
 	m->target = node;
 	COUNT(qs, m->q, hosts_asked);
-	asked_send(qs, m, now_ns);
+	asked_send(qs, m, m->target, now_ns);
 }
 
 bool asked_again(struct rp_queues *qs, struct message *m, uint64_t now_ns)
@@ -47,7 +48,7 @@ bool asked_again(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	if (!m->asked)
 		return false;
 	if (is_reachable(qs, m->target))
-		asked_send(qs, m, now_ns);
+		asked_send(qs, m, m->target, now_ns);
 	else
 		asked_end(qs, m);
 	return true;
@@ -75,6 +76,26 @@ void asked_lost(struct rp_queues *qs, uint64_t node)
 		if (m->asked && m->target == node)
 			asked_end(qs, m);
 	}
+}
+
+/* Time alone proves no death: its host says what its client has not, or has had the time to fence.
+ */
+void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
+{
+	const struct peer *p = peer_find(qs, c->node);
+	bool asks = !is_self(qs, c->node) && is_reachable(qs, c->node);
+	struct rp_list *n;
+
+	if (rp_list_empty(&c->bound) || !(asks || (p && p->lost && !p->offered))) {
+		consumer_gone(qs, c, false, now_ns);
+		return;
+	}
+	consumer_pause(qs, c, PAUSE_DOUBT, now_ns + STALL_RETRY_NS);
+	if (!asks)
+		return;
+	settle_verify(qs, c, now_ns);
+	rp_list_foreach (n, &c->bound)
+		asked_send(qs, rp_list_entry(n, struct message, link), c->node, now_ns);
 }
 
 /* ---- outputs, of which their host keeps no more than that they were read ---- */

@@ -111,7 +111,7 @@ void consumer_place(struct rp_queues *qs, struct consumer *c, uint64_t node, uin
 		rp_list_unlink(&c->ready);
 		c->pause = PAUSE_NONE;
 	}
-	c->away = c->probation = c->restart = false;
+	c->away = c->probation = c->restart = c->cut_off = false;
 	rp_list_unlink(&c->at_node);
 	c->node = p ? node : 0;
 	c->life = p ? life : 0;
@@ -353,6 +353,7 @@ static uint64_t message_cookie(struct rp_queues *qs, const struct message *m)
 	return slab_id(&qs->messages, m) | (uint64_t)m->sends << 48;
 }
 
+/* -EAGAIN: not now; -ESTALE: it was taken back from its client. */
 static int offer_local(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
 	struct consumer *c = m->consumer;
@@ -374,7 +375,7 @@ static int offer_local(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	if (status != RP_Q_OK)
 		rte_pktmbuf_free(o.payload);
 	if (status != RP_Q_OK && status != RP_Q_DUPLICATE)
-		return -EAGAIN;
+		return status == RP_Q_NOT_HOLDER ? -ESTALE : -EAGAIN;
 	if (!m->took) {
 		m->took = true;
 		c->untook--;
@@ -481,6 +482,10 @@ static bool consumer_send_again(struct rp_queues *qs, struct consumer *c, uint64
 			return false;
 		error = is_self(qs, c->node) ? offer_local(qs, m, now_ns)
 					     : offer_remote(qs, m, true, now_ns);
+		if (error == -ESTALE) {
+			job_release(qs, m, false, now_ns);
+			continue;
+		}
 		if (error) {
 			offer_failed(qs, m, error, now_ns);
 			if (c->pause)
@@ -512,6 +517,12 @@ static void dispatch_resend(struct rp_queues *qs, struct queue *q, uint64_t now_
 	}
 }
 
+/* Nothing new is bound while it changes its dispatcher, or what is older may yet come home. */
+static bool dispatch_waits(const struct queue *q)
+{
+	return q->handing > 0 || (q->move && (q->move->from || q->move->to));
+}
+
 bool dispatch_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 {
 	unsigned budget = POLL_BUDGET;
@@ -520,8 +531,7 @@ bool dispatch_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 
 	if (q->resend)
 		dispatch_resend(qs, q, now_ns);
-	/* While it changes its dispatcher, nothing new is bound. */
-	if (q->move && (q->move->from || q->move->to))
+	if (dispatch_waits(q))
 		return false;
 	while (!rp_list_empty(&q->ready) && (m = lanes_next(q, closed, now_ns))) {
 		struct consumer *c;
@@ -570,7 +580,7 @@ static struct consumer *dispatch_straight(
 	bool room;
 
 	if (m->process.kind != RP_PROCESS_PLAIN || rp_list_empty(&q->ready) || lanes_any(q) ||
-		q->resend || (q->move && (q->move->from || q->move->to)) || policy_of(qs, q))
+		q->resend || dispatch_waits(q) || policy_of(qs, q))
 		return NULL;
 	return dispatch_choose(qs, q, m, &room);
 }

@@ -442,12 +442,13 @@ static bool forward_step(struct rp_queues *qs, struct queue *q, struct message *
 	return false;
 }
 
-/* Who waits for another node's word lets pass what others may wait for. */
+/* A put that may wait for another node's word lets pass what others may wait for. */
 static struct message *forward_first(const struct queue *q)
 {
 	struct rp_list *n = q->unsent.next;
+	const struct message *first = rp_list_entry(n, struct message, link);
 
-	if (q->asking && q->handing > 0) {
+	if (q->handing > 0 && !first->repeat) {
 		while (n != &q->unsent && !rp_list_entry(n, struct message, link)->handed)
 			n = n->next;
 		if (n == &q->unsent)
@@ -547,15 +548,13 @@ static bool forward_is_repeated(
 	const struct producer *handed;
 
 	if (m->token == 0)
-		return producer_has(p, m->producer_seq) ||
-		       ((m->flags & RP_QMSG_REPEAT) && producer_leaves(q, m->producer_node,
-							       m->producer_boot, m->producer_seq));
+		return producer_has(p, m->producer_seq);
 	if (m->idx && message_find(qs, q, m->idx, m->alloc_node))
 		return true;
 	handed = producer_find(qs, q, from, handed_boot(m));
 	if (handed && m->token <= handed->high)
 		return true;
-	return p && m->producer_seq + DEDUPE_WINDOW > p->high && producer_has(p, m->producer_seq);
+	return producer_kept(p, m->producer_seq);
 }
 
 static void forward_remember(
@@ -598,6 +597,15 @@ static enum rp_qstatus forward_route(struct rp_queues *qs, struct queue *q, cons
 static enum rp_qstatus receive_admit(struct rp_queues *qs, struct queue *q, uint64_t from,
 	const struct rp_qmsg *m, bool *consumed, uint64_t now_ns)
 {
+	bool repeat = (m->flags & RP_QMSG_REPEAT) && m->process.kind <= RP_PROCESS_REQUEST;
+	const struct producer *p =
+		repeat ? producer_find(qs, q, m->producer_node, m->producer_boot) : NULL;
+
+	/* A later one was taken, so this was refused, and the word was lost: order keeps it so. */
+	if (p && m->producer_seq < p->high) {
+		COUNT(qs, q, refused_limit);
+		return RP_Q_LIMIT;
+	}
 	return new_admit(qs, q, from, &m->process, m->payload, m->tail_length,
 		m->flags & RP_QMSG_LETTER, m->payload->pkt_len, consumed, now_ns);
 }

@@ -49,6 +49,7 @@ struct done *hold_done(struct rp_queues *qs, struct hold *h, bool fenced)
 	struct done *d = done_add(qs, h->host, h->idx, h->alloc_node);
 
 	d->fenced = fenced;
+	d->attempt = h->attempt;
 	/* Acknowledged by what its client knew from before: it need not be shown again. */
 	if (!h->accepted && !fenced && h->host->open)
 		qs->ops.recall(qs->ctx, h->host->handle, h->idx);
@@ -313,6 +314,9 @@ static enum rp_qstatus host_check(
 			return RP_Q_STALL;
 	} else if (d && !d->fenced) {
 		return RP_Q_DUPLICATE;
+	} else if (d && o->mod_revision && o->attempt <= d->attempt) {
+		/* Who takes it for held has not heard that it was taken back. */
+		return RP_Q_NOT_HOLDER;
 	}
 	/* Its client resumed behind it, so it has it; only who dispatches is news. */
 	if (o->mod_revision && o->mod_revision < h->start_revision) {

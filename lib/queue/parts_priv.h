@@ -102,6 +102,8 @@ struct done *done_add(struct rp_queues *qs, struct host *h, uint64_t idx, uint64
 void done_forget(struct rp_queues *qs, struct done *d);
 
 /* asked.c */
+/** Its PAUSE_DOUBT is over: it is gone, and may be freed, or is doubted anew. */
+void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns);
 /** What is offered once more, and the client has or had. */
 void host_had(struct rp_queues *qs, struct host *h, const struct offer *o, uint64_t now_ns);
 /** A bound message of this node's own consumer, offered once more: it was an output, and read. */
@@ -169,8 +171,8 @@ void producer_add(struct producer *p, uint64_t seq);
 void producer_forget(struct rp_queues *qs, const struct message *m);
 /** It was to leave, was forgotten, and stays: its producer may repeat it still. */
 void producer_again(struct rp_queues *qs, const struct message *m);
-/** Whether what has that identity was indexed here, and is on its way to who dispatches next. */
-bool producer_leaves(const struct queue *q, uint64_t node, uint64_t boot, uint64_t seq);
+/** As producer_has(), within the window, and it was not handed over since. */
+bool producer_kept(const struct producer *p, uint64_t seq);
 /** A former dispatcher had taken it, could not say so, and has handed it over to this node. */
 bool producer_came_back(struct rp_queues *qs, const struct message *m);
 

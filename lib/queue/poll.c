@@ -83,7 +83,7 @@ static bool poll_doubted(struct rp_queues *qs, uint64_t now_ns)
 			return false;
 		if (i == POLL_BUDGET)
 			return true;
-		consumer_gone(qs, c, false, now_ns);
+		doubt_ends(qs, c, now_ns);
 	}
 	return false;
 }

@@ -74,7 +74,7 @@ bool producer_has(const struct producer *p, uint64_t seq)
 		return false;
 	if (p->high - seq >= DEDUPE_WINDOW)
 		return true;
-	return p->seen[seq % DEDUPE_WINDOW / 64] >> (seq % 64) & 1;
+	return p->seen[seq % DEDUPE_WINDOW / 64].ever >> (seq % 64) & 1;
 }
 
 void producer_add(struct producer *p, uint64_t seq)
@@ -84,11 +84,19 @@ void producer_add(struct producer *p, uint64_t seq)
 			memset(p->seen, 0, sizeof(p->seen));
 		else
 			for (uint64_t s = p->high + 1; s < seq; s++)
-				p->seen[s % DEDUPE_WINDOW / 64] &= ~(1ull << (s % 64));
+				p->seen[s % DEDUPE_WINDOW / 64].ever &= ~(1ull << (s % 64));
 		p->high = seq;
 	}
-	if (p->high - seq < DEDUPE_WINDOW)
-		p->seen[seq % DEDUPE_WINDOW / 64] |= 1ull << (seq % 64);
+	if (p->high - seq < DEDUPE_WINDOW) {
+		p->seen[seq % DEDUPE_WINDOW / 64].ever |= 1ull << (seq % 64);
+		p->seen[seq % DEDUPE_WINDOW / 64].here |= 1ull << (seq % 64);
+	}
+}
+
+bool producer_kept(const struct producer *p, uint64_t seq)
+{
+	return producer_has(p, seq) && p->high - seq < DEDUPE_WINDOW &&
+	       (p->seen[seq % DEDUPE_WINDOW / 64].here >> (seq % 64) & 1);
 }
 
 /* It leaves: should it come back, handed over from where it goes now, it is not a repetition. */
@@ -97,33 +105,13 @@ void producer_forget(struct rp_queues *qs, const struct message *m)
 	struct producer *p = producer_find(qs, m->q, m->origin_node, m->origin_boot);
 
 	if (p && m->origin_seq <= p->high && p->high - m->origin_seq < DEDUPE_WINDOW)
-		p->seen[m->origin_seq % DEDUPE_WINDOW / 64] &= ~(1ull << (m->origin_seq % 64));
+		p->seen[m->origin_seq % DEDUPE_WINDOW / 64].here &= ~(1ull << (m->origin_seq % 64));
 }
 
 void producer_again(struct rp_queues *qs, const struct message *m)
 {
 	if (!is_self(qs, m->origin_node))
 		producer_add(producer_get(qs, m->q, m->origin_node, m->origin_boot), m->origin_seq);
-}
-
-static bool list_hands(const struct rp_list *list, uint64_t node, uint64_t boot, uint64_t seq)
-{
-	const struct rp_list *n;
-
-	rp_list_foreach (n, list) {
-		const struct message *m = rp_list_entry(n, struct message, link);
-
-		if (m->handed && m->origin_seq == seq && m->origin_node == node &&
-			m->origin_boot == boot)
-			return true;
-	}
-	return false;
-}
-
-bool producer_leaves(const struct queue *q, uint64_t node, uint64_t boot, uint64_t seq)
-{
-	return q->handing > 0 &&
-	       (list_hands(&q->unsent, node, boot, seq) || list_hands(&q->sent, node, boot, seq));
 }
 
 bool producer_came_back(struct rp_queues *qs, const struct message *m)

@@ -165,6 +165,7 @@ struct consumer {
 	bool probation : 1; /**< was suspended: one unaccepted offer at a time */
 	bool recorded : 1;  /**< its record came after its word that it is there */
 	bool restart : 1;   /**< its host refused for want of room: say when offers begin again */
+	bool cut_off : 1;   /**< its host was lost for so long that it may have taken all back */
 	bool waited : 1;    /**< its time to come back is over: nobody waits for it again */
 };
 
@@ -174,7 +175,7 @@ struct done {
 	struct done *idx_next;
 	struct host *host;
 	uint64_t idx, alloc_node;
-	uint32_t attempt;  /**< returned: up to this one it is not shown any more */
+	uint32_t attempt;  /**< returned, fenced: the last that is meant */
 	uint16_t from;	   /**< returned: a digest of the dispatcher */
 	bool returned : 1; /**< that dispatcher was told that the client has not got it */
 	bool fenced : 1;   /**< taken back: its acknowledge is refused */
@@ -232,8 +233,11 @@ struct producer {
 	uint64_t high;
 	bool used;		/**< since it was put on `recent` */
 	uint64_t hole, hole_ns; /**< handed over: the first that was put off; 0 = none */
-	uint64_t seen[DEDUPE_WINDOW /
-		      64]; /**< bit (s % window): s was indexed, s in (high - window, high] */
+	/** Bit (s % window), s in (high - window, high]: s was indexed; and has not been handed
+	 * over. */
+	struct {
+		uint64_t ever, here;
+	} seen[DEDUPE_WINDOW / 64];
 };
 
 enum request_kind {

@@ -99,11 +99,12 @@ enum rp_dispatch queue_dispatch(
  * Two nodes that claim in the dark may take the same epoch. Their sequences start apart, so that
  * their indexes, and with them the keys of their deliveries, differ: an acknowledge that knows no
  * more than the key finds the right one. The upper 12 of 40 bits are the node's; what is left is
- * enough for an epoch, and when it is not, the next epoch begins.
+ * enough for an epoch, and when it is not, the next epoch begins. Two lives of one node may take
+ * the same epoch too, as that is the minute: the lower bits begin at the time within it.
  */
-static uint64_t first_sequence(uint64_t node)
+static uint64_t first_sequence(uint64_t node, uint64_t at_us)
 {
-	return (node * 0x9e3779b97f4a7c15ull >> 52) << 28;
+	return (node * 0x9e3779b97f4a7c15ull >> 52) << 28 | at_us % 60000000 * 2;
 }
 
 bool queue_claim(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
@@ -118,7 +119,7 @@ bool queue_claim(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 	if (q->dispatcher && !is_self(qs, q->dispatcher) && !(q->move && q->move->from))
 		queue_more(qs, q)->rival = q->dispatcher;
 	queue_set_dispatcher(qs, q, epoch, qs->config.node, true);
-	q->sequence = first_sequence(qs->config.node);
+	q->sequence = first_sequence(qs->config.node, wall_us(qs, now_ns));
 	COUNT(qs, q, claims);
 	q->pinned = q->pin_wanted;
 	q->pin_wanted = false;
@@ -258,7 +259,8 @@ static void queue_part(struct rp_queues *qs, struct queue *q)
 	uint64_t was = q->dispatcher;
 
 	queue_set_dispatcher(qs, q, 0, 0, false);
-	if (queue_is_unused(q)) {
+	/* Who took some of this node is asked of that, when they are together again. */
+	if (queue_is_unused(q) && !(q->more && q->more->took[0])) {
 		queue_free(qs, q);
 		return;
 	}
@@ -537,6 +539,8 @@ static void peer_offer(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
 
 bool peers_poll(struct rp_queues *qs, uint64_t now_ns)
 {
+	struct rp_list *n;
+
 	if (now_ns < qs->peer_deadline_ns)
 		return false;
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
@@ -546,6 +550,8 @@ bool peers_poll(struct rp_queues *qs, uint64_t now_ns)
 			p->fenced = true;
 			p->fence_ns = RP_NEVER;
 			host_fence(qs, p, now_ns);
+			rp_list_foreach (n, &p->consumers)
+				rp_list_entry(n, struct consumer, at_node)->cut_off = true;
 		}
 		if (p->offer_ns <= now_ns) {
 			p->offered = true;

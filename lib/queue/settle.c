@@ -407,7 +407,11 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 		return s;
 	COUNT(qs, q, returns);
 	c = msg->consumer;
-	dispatch_release(qs, msg, now_ns);
+	/* A host that has started again does not know what a worker has. */
+	if (c->pause == PAUSE_DOUBT)
+		job_release(qs, msg, false, now_ns);
+	else
+		dispatch_release(qs, msg, now_ns);
 	consumer_tidy(qs, c, now_ns);
 	return s;
 }
@@ -433,9 +437,17 @@ static void bound_resume(struct rp_queues *qs, struct consumer *c, uint64_t node
 	}
 }
 
+/* Unless its host knows that the client has it, it is shown as new. */
+static void message_anew(struct message *msg)
+{
+	msg->seen = false;
+	msg->mod_revision = 0;
+	msg->attempt++;
+}
+
 /*
- * A worker goes on elsewhere: its host there has to know what it holds, so that its outputs are
- * taken. Whether it has begun is not known for sure.
+ * It goes on elsewhere: its host there has to know what it holds, to take that back when this node
+ * is lost, and to take a worker's outputs. Whether that one has begun is not known for sure.
  */
 static void bound_go_on(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 {
@@ -444,11 +456,20 @@ static void bound_go_on(struct rp_queues *qs, struct consumer *c, uint64_t now_n
 	rp_list_foreach (n, &c->bound) {
 		struct message *msg = rp_list_entry(n, struct message, link);
 
-		if (msg->process.kind != RP_PROCESS_REQUEST)
-			continue;
-		msg->process.flags |= RP_PROCESS_BEGUN;
+		if (msg->process.kind == RP_PROCESS_REQUEST)
+			msg->process.flags |= RP_PROCESS_BEGUN;
+		else if (c->cut_off && msg->seen)
+			message_anew(msg);
 		message_lost(qs, msg, now_ns);
 	}
+}
+
+/* It tells who dispatches now where it is; what it holds of a former one follows its record. */
+static void consumer_follow(
+	struct rp_queues *qs, struct consumer *c, uint64_t life, uint64_t now_ns)
+{
+	bound_go_on(qs, c, now_ns);
+	consumer_place(qs, c, c->record_node, life);
 }
 
 /*
@@ -468,9 +489,7 @@ static void bound_let_go(struct rp_queues *qs, struct consumer *c, uint64_t now_
 			continue;
 		}
 		message_lost(qs, msg, now_ns);
-		msg->seen = false;
-		msg->mod_revision = 0;
-		msg->attempt++;
+		message_anew(msg);
 	}
 }
 
@@ -479,6 +498,8 @@ static void bound_keep(struct rp_queues *qs, struct consumer *c, uint64_t now_ns
 {
 	struct rp_list *n;
 
+	if (c->q->own)
+		dispatch_unsend(qs, c, now_ns);
 	rp_list_foreach (n, &c->bound) {
 		struct message *msg = rp_list_entry(n, struct message, link);
 
@@ -491,7 +512,7 @@ void settle_resume(struct rp_queues *qs, struct queue *q, struct consumer *c, ui
 	uint64_t life, uint64_t start_revision, bool keeps, uint64_t now_ns)
 {
 	if (c->node == node && c->life == life) {
-		c->away = false;
+		c->away = c->cut_off = false;
 		consumer_unpause(qs, c);
 		return;
 	}
@@ -544,6 +565,9 @@ void settle_said(struct rp_queues *qs, struct consumer *c, uint64_t node, const 
 
 void settle_recorded(struct rp_queues *qs, struct consumer *c, uint64_t node, uint64_t now_ns)
 {
+	bool moves = c->node == c->heard_node && c->node != node;
+	uint64_t life = c->life;
+
 	c->heard_node = node;
 	if (c->host && !is_self(qs, node) && is_self(qs, c->record_node)) {
 		/* Its record here was seen, so the other one is newer: it has moved. */
@@ -558,6 +582,8 @@ void settle_recorded(struct rp_queues *qs, struct consumer *c, uint64_t node, ui
 	if (!c->host && c->said_node && c->said_node == node) {
 		c->said_node = 0;
 		settle_resume(qs, c->q, c, node, c->said_life, c->said_revision, false, now_ns);
+	} else if (moves && !c->host && !c->q->own && !rp_list_empty(&c->bound)) {
+		consumer_follow(qs, c, life, now_ns);
 	}
 }
 
@@ -579,9 +605,8 @@ static bool settle_kept(
 
 	if (status != RP_Q_STALL && status != RP_Q_NO_CONSUMER)
 		return false;
-	/* It tells who dispatches now where it is, and not this node. */
 	if (status == RP_Q_NO_CONSUMER && !c->q->own && c->record_node && c->record_node != c->node)
-		consumer_place(qs, c, c->record_node, c->life);
+		consumer_follow(qs, c, c->life, now_ns);
 	else if (!c->pause)
 		consumer_pause(qs, c, status == RP_Q_STALL ? PAUSE_STALL : PAUSE_DOUBT, now_ns);
 	message_lost(qs, m, now_ns);
@@ -618,6 +643,10 @@ void settle_refused(
 		/* Until it says that it is there. */
 		c->away = true;
 		break;
+	case RP_Q_NOT_HOLDER:
+		job_release(qs, m, false, now_ns);
+		consumer_tidy(qs, c, now_ns);
+		return;
 	case RP_Q_DEADLINE:
 		if (m->process.kind == RP_PROCESS_REQUEST) {
 			job_fail(qs, m, RP_QUEUE_DEATH_DEADLINE, now_ns);
@@ -632,7 +661,6 @@ void settle_refused(
 	case RP_Q_INCAPABLE:
 	case RP_Q_REJECT:
 	case RP_Q_INVALID:
-	case RP_Q_NOT_HOLDER:
 	case RP_Q_NOT_FOUND:
 		message_reject(qs, m, c);
 		break;

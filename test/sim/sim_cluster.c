@@ -11,7 +11,8 @@
  *     closed, was ended, died with its node, was told that the message is taken back, or went on
  *     at a node that the dispatcher could not hear;
  *   - first deliveries to a consumer come in the order of each producer's node, see sim_order.c;
- *   - the nodes' stores are equal, no stream stays, no queue is wedged, no buffer is missing.
+ *   - the nodes' stores are equal, no stream stays, no queue is wedged, no buffer is missing;
+ *   - no node floods another with questions.
  *
  * One seed decides everything.
  */
@@ -27,6 +28,9 @@
 #include <base/log.h>
 
 #include "sim_cluster.h"
+
+/* Frames without a payload that a shard sends in a run; some thousands are what it takes. */
+#define CONTROLS_MAX 200000
 
 void fault(struct run *r, const char *format, ...)
 {
@@ -69,19 +73,18 @@ static void queue_name(unsigned queue, char out[16])
 
 /* ---- clients ---- */
 
-static void put(struct run *r)
+static void put(struct run *r, unsigned q)
 {
 	unsigned i = r->count;
 	struct message *m = &r->messages[i];
 	char queue[16], tail[16];
 	uint32_t value = i;
 
-	if (r->calm || r->count == MESSAGES_MAX)
+	if (r->calm || r->count == MESSAGES_MAX - QUEUES)
 		return;
 	m->put_ns = sim_now(r->sim);
-	m->queue = (unsigned)rp_rand_below(&r->rand, QUEUES);
+	m->queue = q;
 	m->node = (unsigned)rp_rand_below(&r->rand, r->nodes);
-	later(r, rp_rand_below(&r->rand, 100 * RP_NS_PER_MS), WHAT_PUT, 0);
 	queue_name(m->queue, queue);
 	snprintf(tail, sizeof(tail), "m%u", i);
 	m->put = sim_put(r->sim, m->node, queue, tail, &value, sizeof(value),
@@ -284,7 +287,12 @@ static void on_timer(void *ctx, uint64_t id)
 
 	switch ((enum what)(id >> 32)) {
 	case WHAT_PUT:
-		put(r);
+		put(r, (unsigned)rp_rand_below(&r->rand, QUEUES));
+		if (!r->calm)
+			later(r, rp_rand_below(&r->rand, 100 * RP_NS_PER_MS), WHAT_PUT, 0);
+		return;
+	case WHAT_BURST:
+		put(r, i);
 		return;
 	case WHAT_ACK:
 		acknowledge(r, i);
@@ -309,18 +317,16 @@ static bool joined(void *ctx)
 	return sim_joined(((struct run *)ctx)->sim);
 }
 
-static bool settled(void *ctx)
+static bool is_due(const struct message *m)
 {
-	struct run *r = ctx;
+	return m->accepted && !m->excused && !m->acked && !(m->over && m->maybe_acked);
+}
 
-	if (r->fault[0] != '\0')
-		return true;
-	for (unsigned i = 0; i < r->count; i++) {
-		const struct message *m = &r->messages[i];
-
-		if (m->accepted && !m->excused && !m->acked && !(m->over && m->maybe_acked))
-			return false;
-	}
+static bool settled(const struct run *r)
+{
+	for (unsigned i = 0; i < r->count; i++)
+		if (is_due(&r->messages[i]))
+			return r->fault[0] != '\0';
 	return true;
 }
 
@@ -331,7 +337,7 @@ static void check_end(struct run *r)
 	for (unsigned i = 0; i < r->count; i++) {
 		const struct message *m = &r->messages[i];
 
-		if (m->accepted && !m->excused && !m->acked && !(m->over && m->maybe_acked))
+		if (is_due(m))
 			fault(r, "message %u of q%u, accepted at node %u, %s", i, m->queue, m->node,
 				m->deliveries == 0 ? "was never delivered"
 				: m->over ? "was taken from its consumer and not delivered again"
@@ -356,6 +362,9 @@ static void check_end(struct run *r)
 			if (t.requests > 0)
 				fault(r, "node %u shard %u: %u requests are not answered", n, s,
 					t.requests);
+			if (rp_deliver_counters(rp_engine_deliver(e))->controls_framed >
+				CONTROLS_MAX)
+				fault(r, "node %u shard %u asks without a pause", n, s);
 			if (audit)
 				fault(r, "node %u shard %u: %s", n, s, audit);
 		}
@@ -414,7 +423,8 @@ static void drive(struct run *r, unsigned kinds)
 		fault(r, "the nodes did not join again within 120 s");
 	for (unsigned k = 0; k < CONSUMERS_MAX; k++)
 		open_consumer(r, k);
-	sim_run_until(r->sim, sim_now(r->sim) + 120 * RP_NS_PER_S, settled, r);
+	for (unsigned s = 0; s < 120 && !settled(r); s++)
+		sim_run_until(r->sim, sim_now(r->sim) + RP_NS_PER_S, NULL, NULL);
 	check_alive(r);
 	sim_run_until(r->sim, sim_now(r->sim) + 70 * RP_NS_PER_S, NULL, NULL);
 	check_end(r);
@@ -467,6 +477,7 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool verbose
 			seed, r->fault, seed, kinds);
 	else if (verbose)
 		printf("seed %" PRIu64 ": %u messages\n", seed, r->count);
+	fflush(stdout);
 	free(r);
 	return ok;
 }

@@ -15,12 +15,16 @@
 /* Queues below have one consumer, the others three. */
 #define SINGLE_QUEUES 4
 #define MESSAGES_MAX 4096
+/* Puts on one queue, within 6 ms, amid which each fault begins. */
+#define BURST_MESSAGES 300
+#define BURST_STEP_NS (20 * RP_NS_PER_US)
 #define FAULTS_MAX 64
 #define TROUBLE_NS (40 * RP_NS_PER_S)
 
 /* Timers and tokens: what they are for in the upper half, which one in the lower. */
 enum what {
 	WHAT_PUT = 1,
+	WHAT_BURST, /* a put of one, on that queue */
 	WHAT_ACK,
 	WHAT_OPEN,
 	WHAT_FAULT,

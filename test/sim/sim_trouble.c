@@ -21,11 +21,12 @@ enum kind {
 	FAULT_MEMBER, /* a new configuration: a node is no peer of the others */
 	FAULT_RETURN, /* a consumer's watch ends, and it is back at once */
 	FAULT_LABELS, /* a new configuration: two nodes are apart, and the others see both */
+	FAULT_DEAF,   /* frames one way, not calls: what arrives is not confirmed */
 	FAULT_KINDS,
 };
 
 static const char *const kind_names[] = {"crash", "partition", "cut", "one way", "half open",
-	"skew", "slow", "leave", "limits", "drain", "zone", "member", "return", "labels"};
+	"skew", "slow", "leave", "limits", "drain", "zone", "member", "return", "labels", "deaf"};
 
 /* What follows the letter that all names of queues and messages here begin with. */
 static unsigned number_of(const uint8_t *text, size_t length)
@@ -155,6 +156,9 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 		sim_cut(r->sim, f->a, f->b, on, false);
 		sim_cut(r->sim, f->b, f->a, on, false);
 		return;
+	case FAULT_DEAF:
+		sim_cut(r->sim, f->a, f->b, on, false);
+		return;
 	case FAULT_SKEW:
 		sim_set_skew(r->sim, f->a, on ? (int64_t)(f->b % 2 ? 1 : -1) * 300000000 : 0);
 		return;
@@ -253,6 +257,7 @@ void trouble_make(struct run *r, unsigned kinds)
 		struct fault *f = &r->faults[i];
 		uint64_t at = rp_rand_below(&r->rand, TROUBLE_NS);
 		uint64_t lasts = RP_NS_PER_S / 2 + rp_rand_below(&r->rand, 12 * RP_NS_PER_S);
+		unsigned queue = (unsigned)rp_rand_below(&r->rand, QUEUES);
 
 		do
 			f->kind = (unsigned)rp_rand_below(&r->rand, FAULT_KINDS);
@@ -260,9 +265,12 @@ void trouble_make(struct run *r, unsigned kinds)
 		f->a = (unsigned)rp_rand_below(&r->rand, r->nodes);
 		f->b = (f->a + 1 + (unsigned)rp_rand_below(&r->rand, r->nodes - 1)) % r->nodes;
 		if (f->kind == FAULT_LEAVE || f->kind == FAULT_RETURN) {
-			f->a = (unsigned)rp_rand_below(&r->rand, QUEUES);
+			f->a = queue;
 			f->b = (unsigned)rp_rand_below(&r->rand, 3);
 		}
+		for (unsigned k = 0; k < BURST_MESSAGES; k++)
+			later(r, at + k * BURST_STEP_NS, WHAT_BURST, queue);
+		at += BURST_MESSAGES / 2 * BURST_STEP_NS;
 		later(r, at, WHAT_FAULT, i);
 		later(r, at + lasts, WHAT_MEND, i);
 	}

@@ -499,7 +499,8 @@ static void return_within_resume(unsigned from, unsigned to)
 	assert_true(b->events[2].revision > b->events[1].revision);
 	/* The sixth was offered while the watch was away. */
 	assert_int_equal(totals_of(c, 0).redeliveries, from == 1);
-	assert_int_equal(totals_of(c, 0).resends, 2);
+	/* Another host is told of all that it holds. */
+	assert_int_equal(totals_of(c, 0).resends, from == to ? 2 : 5);
 	/* What it saw before is still its own. */
 	for (unsigned i = 0; i < 5; i++) {
 		t = ack(c, to, Q, 1, a->events[i].idx, 0);
