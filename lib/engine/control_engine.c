@@ -594,6 +594,8 @@ void rp_control_policy_changed(struct rp_control *c, struct rp_policy *policy)
 	/* Behind the rules, so that each queue is looked at with them. */
 	control_rules_changed(c);
 	control_publish_registry(c);
+	/* Zones that are joined have a dispatcher each until they hear of the other's. */
+	rp_repl_sync_now(c->repl);
 }
 
 void rp_control_set_names(

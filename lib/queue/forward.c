@@ -394,7 +394,8 @@ static bool forward_step(struct rp_queues *qs, struct queue *q, struct message *
 	 * of one that may be at a node which the queue's keys do not go to any more.
 	 */
 	if (p && !is_self(qs, p->node) &&
-		(p->state != RP_NODE_ONLINE || queue_is_apart(qs, q, p->node))) {
+		(p->state != RP_NODE_ONLINE || p->falls != m->falls ||
+			queue_is_apart(qs, q, p->node))) {
 		unsent_refuse(qs, m, RP_Q_UNREACHABLE);
 		return true;
 	}
@@ -426,9 +427,11 @@ static bool forward_step(struct rp_queues *qs, struct queue *q, struct message *
 		return true;
 	}
 	error = forward_send(qs, m, target, now_ns);
-	if (!error)
-		return true;
 	p = peer_find(qs, target);
+	if (!error) {
+		m->falls = p ? p->falls : 0;
+		return true;
+	}
 	if ((error == -EMSGSIZE || error == -EINVAL) && !m->answered) {
 		unsent_refuse(qs, m, error == -EMSGSIZE ? RP_Q_TOO_LARGE : RP_Q_INVALID);
 		return true;

@@ -400,7 +400,13 @@ void rp_queue_on_refused(struct rp_queues *qs, uint64_t node, const struct rp_qm
 	}
 	if (m->type == RP_QMSG_FORWARD) {
 		bool elsewhere = m->epoch != msg->q->epoch || m->dispatcher != msg->q->dispatcher;
+		const struct peer *p = peer_find(qs, node);
 
+		/* That it is not there may be the word of another life than the one that took it.
+		 */
+		if (status == RP_Q_MOVED && (m->flags & RP_QMSG_REPEAT) && !msg->answered && p &&
+			p->falls != msg->falls)
+			status = RP_Q_UNREACHABLE;
 		forward_refused(qs, msg, m->payload, status, elsewhere, now_ns);
 		return;
 	}

@@ -290,9 +290,12 @@ void move_receive(struct rp_queues *qs, struct queue *q, uint64_t from, const st
 			receive_end(qs, q, now_ns);
 		return;
 	}
-	if (q->dispatcher == from && !q->own && !is_leaving(qs) && m->epoch == q->epoch &&
-		qs->peers[0].state == RP_NODE_ONLINE && !queue_is_apart(qs, q, from) &&
-		!records_are_behind(qs, now_ns) && move_get(qs, q)) {
+	/* Not with a part of it on its way there: what came home would go before the part that
+	 * went. */
+	if (q->dispatcher == from && !q->own && q->handing == 0 && !is_leaving(qs) &&
+		m->epoch == q->epoch && qs->peers[0].state == RP_NODE_ONLINE &&
+		!queue_is_apart(qs, q, from) && !records_are_behind(qs, now_ns) &&
+		move_get(qs, q)) {
 		q->move->from = from;
 		q->move->to = q->move->claimer = 0;
 		q->move->claiming = false;

@@ -102,6 +102,7 @@ struct message {
 	uint32_t epoch;	 /**< forward: of the queue, when it was sent */
 	uint16_t tail_length;
 	uint16_t sends; /**< of this message, to tell an old answer from the last one's */
+	uint8_t falls;	/**< forward: of `target`, when it was sent */
 	uint8_t state;
 	uint8_t death;	      /**< ENDING: why */
 	uint16_t clear_round; /**< it was meant by that one; see struct queue_more */
@@ -387,6 +388,7 @@ struct queue {
 struct peer {
 	uint64_t node; /**< 0 = slot free */
 	enum rp_node_state state;
+	uint8_t falls;		     /**< times it ceased to be Online: it may have started again */
 	bool lost;		     /**< no path */
 	bool fenced;		     /**< its deliveries were taken back since the path was lost */
 	bool offered;		     /**< what its consumers held was released likewise */

@@ -439,6 +439,7 @@ void rp_queue_set_node(
 
 	if (!p || p->state == state)
 		return;
+	p->falls += p->state == RP_NODE_ONLINE;
 	p->state = state;
 	if (is_self(qs, node)) {
 		if (state != RP_NODE_ONLINE)

@@ -232,6 +232,9 @@ void repl_synced(struct rp_repl *r, struct repl_peer *p)
 	p->boot_open = false;
 	p->sync_at_ns = r->now.ns + r->config.sync_s * RP_NS_PER_S +
 			rp_rand_below(&r->rand, r->config.sync_s * RP_NS_PER_S / 8 + 1);
+	if (p->sync_again)
+		p->sync_at_ns = r->now.ns;
+	p->sync_again = false;
 	r->last_sync_wall_us = r->now.wall_us;
 	r->pulling = false;
 	repl_state_update(r, p);
@@ -484,6 +487,14 @@ void rp_repl_set_times(struct rp_repl *r, const struct rp_repl_times *times, str
 	latest_ns = now.ns + times->sync_s * RP_NS_PER_S;
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
 		p->sync_at_ns = RP_MIN(p->sync_at_ns, latest_ns);
+}
+
+void rp_repl_sync_now(struct rp_repl *r)
+{
+	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+		p->sync_at_ns = 0;
+		p->sync_again = p->run.active;
+	}
 }
 
 void rp_repl_start(struct rp_repl *r, struct rp_repl_now now)

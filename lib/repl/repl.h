@@ -175,6 +175,9 @@ struct rp_repl_times {
 /** In force from now on; a wait that has begun keeps its end. */
 void rp_repl_set_times(
 	struct rp_repl *r, const struct rp_repl_times *times, struct rp_repl_now now);
+/** ops->eligible() answers otherwise than before: all peers are compared with, from the next tick.
+ */
+void rp_repl_sync_now(struct rp_repl *r);
 void rp_repl_start(struct rp_repl *r, struct rp_repl_now now);
 
 /**

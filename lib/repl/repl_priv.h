@@ -207,7 +207,8 @@ struct repl_peer {
 	uint32_t queued_writes, queued_bytes; /**< queue and open calls together */
 	struct rp_list calls;
 	uint32_t apply_calls;
-	bool sync_call; /**< one Sync at a time */
+	bool sync_again; /**< the run that is under way began with other rules */
+	bool sync_call;	 /**< one Sync at a time */
 	struct repl_run run;
 };
 

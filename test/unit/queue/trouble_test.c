@@ -7,37 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "queue_priv.h"
-#include "rules.h"
-
-/* Node 1 dispatches from now on, by a claim that node 0 hears of. */
-static void taken_by_1(struct cluster *c)
-{
-	char text[64];
-
-	snprintf(text, sizeof(text), "102;epoch=%u", info_of(c, 0, Q).epoch + 1);
-	publish_record(c, Q, text);
-	cluster_run(c, MS);
-	assert_true(info_of(c, 1, Q).dispatching);
-	assert_false(info_of(c, 0, Q).dispatching);
-}
-
-static void shows(const struct client *cl, const uint64_t *values, unsigned count)
-{
-	unsigned n = 0;
-
-	for (unsigned i = 0; i < cl->event_count; i++) {
-		if (cl->events[i].deleted)
-			continue;
-		assert_true(n < count);
-		assert_int_equal(cl->events[i].value, values[n]);
-		n++;
-	}
-	assert_int_equal(n, count);
-}
-
-#define SHOWS(cl, ...) \
-	shows(cl, (const uint64_t[]){__VA_ARGS__}, sizeof((uint64_t[]){__VA_ARGS__}) / 8)
+#include "trouble.h"
 
 static void acked(struct cluster *c, unsigned node, unsigned uuid, uint64_t idx)
 {
@@ -625,47 +595,9 @@ static void test_repeated_when_it_stayed(void **state)
 	}
 }
 
-/* Confirmations were lost with a link, and the acknowledges are quicker than the repeats. */
-static void test_repeats_come_behind_their_acknowledges(void **state)
-{
-	struct cluster *c = cluster_new(2, 1, NULL);
-	struct rp_qmsg m;
-	struct client *cl;
-	struct queue *q;
-
-	open_consumer(c, 0, Q, 1, 0, ";match=none");
-	settle(c);
-	cl = open_consumer(c, 1, Q, 2, 0, NULL);
-	for (unsigned i = 0; i < 256; i++)
-		put(c, 0, Q, "t", i);
-	settle(c);
-	assert_int_equal(cl->event_count, 256);
-	for (unsigned i = 0; i < 256; i++)
-		ack(c, 1, Q, 2, cl->events[i].idx, 0);
-	settle(c);
-	q = queue_find(c->nodes[0].qs, span_of(Q));
-	assert_int_equal(q->depth, 0);
-	m = qmsg_for(q, RP_QMSG_DELIVER);
-	m.flags = RP_QMSG_REPEAT;
-	m.alloc_node = c->nodes[0].id;
-	m.token = consumer_find(c->nodes[0].qs, q, cl->uuid)->life;
-	m.attempt = m.tail_length = 1;
-	memcpy(m.uuid, cl->uuid, RP_UUID_BYTES);
-	for (unsigned i = 0; i < 256; i++) {
-		m.idx = cl->events[i].idx;
-		m.payload = payload_with("t", "", 0, i);
-		assert_int_equal(peer_send(c->nodes[0].qs, c->nodes[1].id, &m, c->now_ns), 0);
-	}
-	settle(c);
-	assert_int_equal(cl->event_count, 256);
-	assert_int_equal(totals_of(c, 1).deliveries_duplicate, 256);
-	cluster_free(c);
-}
-
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(test_repeats_come_behind_their_acknowledges),
 		cmocka_unit_test(test_put_of_unknown_outcome),
 		cmocka_unit_test(test_offers_to_a_life_that_is_over),
 		cmocka_unit_test(test_offers_of_one_that_leads_no_more),

@@ -1,0 +1,221 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Faults that meet messages on their way, or held (docs/results/sim_cluster.md). */
+
+#include <string.h>
+
+#include "queue_priv.h"
+#include "trouble.h"
+
+/* Confirmations were lost with a link, and the acknowledges are quicker than the repeats. */
+static void test_repeats_come_behind_their_acknowledges(void **state)
+{
+	struct cluster *c = cluster_new(2, 1, NULL);
+	struct rp_qmsg m;
+	struct client *cl;
+	struct queue *q;
+
+	open_consumer(c, 0, Q, 1, 0, ";match=none");
+	settle(c);
+	cl = open_consumer(c, 1, Q, 2, 0, NULL);
+	for (unsigned i = 0; i < 256; i++)
+		put(c, 0, Q, "t", i);
+	settle(c);
+	assert_int_equal(cl->event_count, 256);
+	for (unsigned i = 0; i < 256; i++)
+		ack(c, 1, Q, 2, cl->events[i].idx, 0);
+	settle(c);
+	q = queue_find(c->nodes[0].qs, span_of(Q));
+	assert_int_equal(q->depth, 0);
+	m = qmsg_for(q, RP_QMSG_DELIVER);
+	m.flags = RP_QMSG_REPEAT;
+	m.alloc_node = c->nodes[0].id;
+	m.token = consumer_find(c->nodes[0].qs, q, cl->uuid)->life;
+	m.attempt = m.tail_length = 1;
+	memcpy(m.uuid, cl->uuid, RP_UUID_BYTES);
+	for (unsigned i = 0; i < 256; i++) {
+		m.idx = cl->events[i].idx;
+		m.payload = payload_with("t", "", 0, i);
+		assert_int_equal(peer_send(c->nodes[0].qs, c->nodes[1].id, &m, c->now_ns), 0);
+	}
+	settle(c);
+	assert_int_equal(cl->event_count, 256);
+	assert_int_equal(totals_of(c, 1).deliveries_duplicate, 256);
+	cluster_free(c);
+}
+
+/* Node 0 dispatches; a consumer at node 1 holds one message. */
+static struct client *held_at_1(struct cluster *c)
+{
+	struct client *cl;
+
+	open_consumer(c, 0, Q, 1, 0, ";match=none");
+	settle(c);
+	cl = open_consumer(c, 1, Q, 2, 0, NULL);
+	put(c, 0, Q, "t", 1);
+	settle(c);
+	SHOWS(cl, 1);
+	return cl;
+}
+
+static struct client *goes_on_at_2(struct cluster *c, struct client *cl)
+{
+	close_consumer(c, cl, RP_QUEUE_CLOSE_SERVER);
+	cl = open_consumer(c, 2, Q, 2, cl->events[cl->event_count - 1].revision + 1, NULL);
+	settle(c);
+	return cl;
+}
+
+static void test_new_host_takes_back(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = goes_on_at_2(c, held_at_1(c));
+
+	cluster_cut(c, 0, 2);
+	cluster_run(c, 3100 * MS);
+	assert_int_equal(shown(cl, false), 0);
+	assert_int_equal(shown(cl, true), 1);
+	cluster_free(c);
+}
+
+static void test_taken_back_before_it_goes_on(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c);
+
+	cluster_cut(c, 0, 1);
+	cluster_run(c, 3100 * MS);
+	assert_int_equal(shown(cl, true), 1);
+	SHOWS(goes_on_at_2(c, cl), 1);
+	cluster_free(c);
+}
+
+static void test_former_dispatcher_follows_the_record(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c);
+
+	taken_by_1(c);
+	settle(c);
+	goes_on_at_2(c, cl);
+	cluster_cut(c, 0, 1);
+	cluster_run(c, 5 * SEC);
+	assert_int_equal(info_of(c, 0, Q).in_flight, 1);
+	cluster_free(c);
+}
+
+static void test_doubt_is_no_proof(void **state)
+{
+	struct cluster *c = cluster_new(2, 1, NULL);
+	struct client *cl = held_at_1(c);
+
+	rp_queue_set_consumer(c->nodes[0].qs, span_of(Q), cl->uuid, span_of(""), c->now_ns);
+	cluster_run(c, 1500 * MS);
+	assert_int_equal(info_of(c, 0, Q).in_flight, 1);
+	cluster_cut(c, 0, 1);
+	cluster_run(c, 3100 * MS);
+	assert_int_equal(info_of(c, 0, Q).in_flight, 1);
+	cluster_run(c, 1500 * MS);
+	assert_int_equal(info_of(c, 0, Q).in_flight, 0);
+	cluster_free(c);
+}
+
+static void test_second_life_has_other_indexes(void **state)
+{
+	struct cluster *c = cluster_new(1, 1, NULL);
+	unsigned first = put(c, 0, Q, "t", 1), second;
+
+	settle(c);
+	cluster_kill(c, 0);
+	cluster_restart(c, 0);
+	second = put(c, 0, Q, "t", 2);
+	settle(c);
+	assert_true(answer_of(c, second)->idx > answer_of(c, first)->idx);
+	cluster_free(c);
+}
+
+/* A put of node 2 has arrived at node 0, and what that says of it is lost. */
+static unsigned put_unconfirmed(struct cluster *c)
+{
+	unsigned t;
+
+	put(c, 0, Q, "t", 1);
+	settle(c);
+	t = put(c, 2, Q, "t", 2);
+	cluster_run(c, MS * 7 / 10);
+	assert_int_equal(info_of(c, 0, Q).depth, 2);
+	cluster_silence(c, 0, 2, true);
+	return t;
+}
+
+static void test_repeat_after_the_hand_over(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	unsigned t = put_unconfirmed(c);
+
+	taken_by_1(c);
+	settle(c);
+	cluster_silence(c, 0, 2, false);
+	settle(c);
+	ok(c, t);
+	assert_int_equal(totals_of(c, 0).forwards_duplicate, 1);
+	assert_int_equal(info_of(c, 1, Q).depth, 2);
+	cluster_free(c);
+}
+
+static void test_repeat_to_another_life(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	unsigned t = put_unconfirmed(c);
+
+	cluster_state(c, 0, RP_NODE_SPARE);
+	cluster_state(c, 0, RP_NODE_ONLINE);
+	cluster_silence(c, 0, 2, false);
+	settle(c);
+	status_is(c, t, RP_Q_UNREACHABLE);
+	cluster_free(c);
+}
+
+static void test_refused_stays_refused(void **state)
+{
+	struct cluster *c = cluster_new(2, 1, NULL);
+	struct rp_queue_limits limits = {.message_bytes_max = 20,
+		.queue_depth_max = 10,
+		.queue_bytes_max = 4096,
+		.resume_ns = SEC,
+		.idle_ns = 600 * SEC};
+	unsigned large, small;
+
+	put(c, 0, Q, "t", 1);
+	settle(c);
+	rp_queue_set_limits(c->nodes[0].qs, &limits);
+	large = put(c, 1, Q, "t", 39);
+	small = put(c, 1, Q, "t", 2);
+	cluster_run(c, MS * 7 / 10);
+	assert_int_equal(info_of(c, 0, Q).depth, 2);
+	cluster_silence(c, 0, 1, true);
+	limits.message_bytes_max = 4096;
+	rp_queue_set_limits(c->nodes[0].qs, &limits);
+	cluster_silence(c, 0, 1, false);
+	settle(c);
+	status_is(c, large, RP_Q_LIMIT);
+	ok(c, small);
+	cluster_free(c);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(test_repeats_come_behind_their_acknowledges),
+		cmocka_unit_test(test_new_host_takes_back),
+		cmocka_unit_test(test_taken_back_before_it_goes_on),
+		cmocka_unit_test(test_former_dispatcher_follows_the_record),
+		cmocka_unit_test(test_doubt_is_no_proof),
+		cmocka_unit_test(test_second_life_has_other_indexes),
+		cmocka_unit_test(test_repeat_after_the_hand_over),
+		cmocka_unit_test(test_repeat_to_another_life),
+		cmocka_unit_test(test_refused_stays_refused),
+	};
+
+	return cmocka_run_group_tests(tests, cluster_group_setup, NULL);
+}
