@@ -12,6 +12,7 @@
 
 #include <base/assert.h>
 #include <base/bytes.h>
+#include <base/fetch.h>
 #include <base/log.h>
 #include <ctl/ctl_priv.h>
 #include <gateway/gateway.h>
@@ -20,6 +21,7 @@
 #include <services.h>
 
 #define RING_BUDGET 256
+#define RING_AHEAD 4
 #define SUPERVISE_NS (100 * RP_NS_PER_MS)
 /** Longest wait for the links' FIN at the end. */
 #define LINK_CLOSE_NS (500 * RP_NS_PER_MS)
@@ -155,6 +157,11 @@ static void after_turn(struct rp_ctl *ctl)
 	rp_loop_timer_at(ctl->loop, &ctl->run_timer, etcd_ns);
 }
 
+static void payload_fetch(const struct rte_mbuf *m)
+{
+	rp_fetch(rte_pktmbuf_mtod(m, const void *), RP_MIN(m->data_len, 8 * RP_CACHE_LINE));
+}
+
 static bool drain_rings(struct rp_ctl *ctl)
 {
 	struct rp_xmsg m[RING_BUDGET];
@@ -165,8 +172,15 @@ static bool drain_rings(struct rp_ctl *ctl)
 	if (n == 0)
 		return false;
 	now = ctl_now(ctl);
-	for (unsigned i = 0; i < n; i++)
+	for (unsigned i = 0; i < n; i++) {
+		/* What has waited in a queue is in no cache: first the buffer's head, then its
+		 * bytes. */
+		if (i + 2 * RING_AHEAD < n)
+			rp_fetch(m[i + 2 * RING_AHEAD].m, sizeof(struct rte_mbuf));
+		if (i + RING_AHEAD < n && m[i + RING_AHEAD].m)
+			payload_fetch(m[i + RING_AHEAD].m);
 		rp_control_on_xmsg(ctl->control, from[i], &m[i], now);
+	}
 	ctl_kick(ctl);
 	return true;
 }

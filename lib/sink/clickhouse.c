@@ -345,7 +345,8 @@ static void batch_send(struct ch_batch *b)
 
 	b->state = CH_BATCH_SENDING;
 	b->sent = true;
-	ch_batch_token(b, token, sizeof(token));
+	if (c->has_token)
+		ch_batch_token(b, token, sizeof(token));
 	url = ch_insert_url(c, b->q->table, c->has_token ? token : NULL);
 	b->request = sink_http_post(c->http, url, c->user, c->password,
 		(struct rp_span){b->body, b->length}, c->timeout_ns / RP_NS_PER_MS, on_inserted, b);

@@ -2,6 +2,7 @@
 #include <sink/row_priv.h>
 
 #include <stdbool.h>
+#include <string.h>
 
 #ifdef __SSE2__
 #include <emmintrin.h>
@@ -153,6 +154,7 @@ enum sink_row sink_row_outline(struct rp_span value)
 {
 	const uint8_t *p = value.data;
 	size_t left = value.length;
+	uint8_t last[BLOCK];
 	struct outline o;
 
 	o.in_string = o.escaped = o.object = false;
@@ -160,7 +162,11 @@ enum sink_row sink_row_outline(struct rp_span value)
 	for (; left >= BLOCK; p += BLOCK, left -= BLOCK)
 		if (!outline_block(&o, p))
 			return SINK_ROW_BAD;
-	if (!outline_bytes(&o, p, left) || o.in_string || o.depth > 0)
+	/* Blanks behind the end change nothing. */
+	memset(last, ' ', BLOCK);
+	if (left > 0)
+		memcpy(last, p, left);
+	if (!outline_block(&o, last) || o.in_string || o.depth > 0)
 		return SINK_ROW_BAD;
 	return o.object ? SINK_ROW_OBJECT : SINK_ROW_EMPTY;
 }
