@@ -93,3 +93,12 @@ bool end_put(struct end *e, const char *queue, uint64_t token, const void *head,
 void end_load_begin(struct end *e);
 void end_load(const struct end *e, struct perf_load *load);
 void end_end(struct perf_run *r, uint64_t now_ns);
+
+/** Before each put, of who puts on `count` queues in turn: as a shard does with what its ring has.
+ */
+static inline void end_soon(struct end *e, const uint32_t *hashes, uint32_t turn, uint32_t count)
+{
+	if (count > RP_QUEUE_FETCH_MAX && turn % RP_QUEUE_FETCH_MAX == 0)
+		rp_engine_soon(e->engine, hashes + turn,
+			RP_MIN(count - turn, (uint32_t)RP_QUEUE_FETCH_MAX));
+}

@@ -53,10 +53,12 @@ struct slot {
  */
 struct window {
 	uint64_t run;
-	uint32_t size, first_free, turn;
+	uint32_t size, first_free;
+	uint32_t turn, round; /**< the next queue, of so many */
 	bool asked;
 	uint64_t asked_ns;
 	char (*names)[32];
+	uint32_t *hashes; /**< of the names */
 	struct slot slots[];
 };
 
@@ -228,14 +230,17 @@ static int deliver_begin(struct perf_run *r, uint64_t now_ns)
 	if (!w)
 		return -1;
 	e->mode = w;
-	*w = (struct window){.size = size, .run = now_ns | 1};
+	*w = (struct window){.size = size, .round = r->options->queues, .run = now_ns | 1};
 	for (uint32_t i = 0; i < size; i++)
 		w->slots[i].next = i + 1;
 	w->names = calloc(r->options->queues, sizeof(w->names[0]));
-	if (!w->names)
+	w->hashes = calloc(r->options->queues, sizeof(w->hashes[0]));
+	if (!w->names || !w->hashes)
 		return -1;
-	for (uint32_t q = 0; q < r->options->queues; q++)
+	for (uint32_t q = 0; q < r->options->queues; q++) {
 		end_dispatcher(e, queue_name(w->names[q], q), END_SERVER);
+		w->hashes[q] = rp_queue_hash(w->names[q], strlen(w->names[q]));
+	}
 	end_dispatcher(e, ASK_QUEUE, END_SERVER);
 	end_consume(e, TELL_QUEUE);
 	return 0;
@@ -253,9 +258,12 @@ static bool send_one(struct perf_run *r, struct end *e, uint64_t now_ns)
 	if (perf_pace_in_window(&r->pace, s->planned_ns))
 		h.planned_ns = s->planned_ns;
 	w->first_free = next;
+	end_soon(e, w->hashes, w->turn, w->round);
 	if (end_put(e, w->names[w->turn], i + END_TOKEN_MIN, &h,
 		    RP_MIN((uint32_t)sizeof(h), r->options->size), now_ns)) {
-		w->turn = w->turn + 1 < r->options->queues ? w->turn + 1 : 0;
+		w->turn = w->turn + 1 < w->round ? w->turn + 1 : 0;
+		if (w->turn == 0 && r->options->busy > 0)
+			w->round = RP_MIN(w->round, r->options->busy);
 		return true;
 	}
 	perf_pace_untake(&r->pace, s->planned_ns);
@@ -320,8 +328,10 @@ static void deliver_end(struct perf_run *r, uint64_t now_ns)
 {
 	struct end *e = r->state;
 
-	if (e && e->mode && !r->options->server)
+	if (e && e->mode && !r->options->server) {
 		free(((struct window *)e->mode)->names);
+		free(((struct window *)e->mode)->hashes);
+	}
 	end_end(r, now_ns);
 }
 

@@ -63,6 +63,7 @@ const char *const perf_transport_names[3] = {"tcp", "ktcp", "raw"};
 	X('l', "outputs", "NUMBER", "process --serve: of each job; 3")                             \
 	X('q', "queues", "NUMBER",                                                                 \
 		"deliver: over so many in turn, a stream each; at both ends; 1")                   \
+	X('b', "busy", "NUMBER", "deliver: after a message on each queue, over so many only; all") \
 	X('1', "tx-first", NULL, "io, echo: begin with a burst of our own")                        \
 	X('A', "auto-start", NULL, "shell: start at once")                                         \
 	X('U', "stats-period", "SECONDS", "shell: show port stats all so often")                   \
@@ -365,6 +366,10 @@ static bool set_run(int letter, char *text, struct perf_options *o, bool *ok)
 	case 'V':
 		*ok = number(text, 1, 100000, &value);
 		o->watchers = (uint32_t)value;
+		return true;
+	case 'b':
+		*ok = number(text, 1, 16384, &value);
+		o->busy = (uint32_t)value;
 		return true;
 	case 'q':
 		*ok = number(text, 1, 16384, &value);

@@ -86,6 +86,7 @@ struct perf_options {
 	uint32_t keys, watchers; /**< etcd */
 	uint32_t outputs;	 /**< process: of each job */
 	uint32_t queues;	 /**< deliver: in turn */
+	uint32_t busy;		 /**< of those, from the second round on; 0: all */
 	bool tx_first;
 	bool auto_start, keep_going;
 	uint32_t stats_period_s;

@@ -11,7 +11,7 @@
  * others wait in `needy`; so every announced message is completed in its turn, and what is held is
  * bounded by the budget of all peers + WHOLES_MAX messages.
  *
- * A share is the window, or less where many streams are open: an announced message costs a round
+ * A share is the window, or less where many streams are busy: an announced message costs a round
  * trip and two frames more, so that a little credit for each stream is worth far more than a window
  * for a few. Half of the budget is for shares, the rest for messages that need more than that. What
  * was promised cannot be taken back: a stream that has more than its share by now gives it up as it
@@ -78,14 +78,24 @@ static uint32_t rx_start(const struct dl_peer *p)
 void dl_credit_shares(struct dl_peer *p)
 {
 	struct rp_deliver *d = p->d;
-	uint32_t all = d->rxs.taken, budget = d->config.budget_bytes;
+	uint32_t all = d->rxs.taken - d->rx_quiet, budget = d->config.budget_bytes;
 
-	p->share = share_of(d, d->config.peer_budget_bytes, SHARE_PART, p->rx_count);
+	p->share = share_of(d, d->config.peer_budget_bytes, SHARE_PART, p->rx_count - p->rx_quiet);
 	d->share = budget ? share_of(d, budget, SHARE_PART, all) : d->config.window_bytes;
 	/* What a held stream has got is parked, and there is room for so many. */
 	d->share_messages = d->config.messages_max / 2 / RP_MAX(all, 1u);
 	d->share_messages = RP_MAX(d->share_messages, SHARE_MESSAGES_MIN);
 	d->share_messages = RP_MIN(d->share_messages, d->config.window_messages);
+}
+
+static void rx_set_quiet(struct dl_rx *rx, bool quiet)
+{
+	if (rx->quiet == quiet)
+		return;
+	rx->quiet = quiet;
+	rx->peer->rx_quiet += quiet ? 1 : -1u;
+	rx->peer->d->rx_quiet += quiet ? 1 : -1u;
+	dl_credit_shares(rx->peer);
 }
 
 static void whole_end(struct dl_rx *rx)
@@ -211,6 +221,7 @@ void dl_credit_announce(struct dl_rx *rx)
 	struct dl_peer *p = rx->peer;
 	uint64_t need = rx_need(rx);
 
+	rx_set_quiet(rx, false);
 	if (need > rx->reserved && rp_list_empty(&rx->needy)) {
 		if (!rp_list_empty(&rx->held)) {
 			if (rp_list_empty(&p->needy) && budget_take(p, need - rx->reserved))
@@ -264,4 +275,13 @@ void dl_credit_end(struct dl_rx *rx)
 	budget_return(p, rx->reserved);
 	rx->reserved = rx->base = 0;
 	whole_end(rx);
+	rx_set_quiet(rx, false);
+}
+
+void dl_credit_returned(struct dl_rx *rx)
+{
+	dl_credit_end(rx);
+	rx->bytes_limit = rx->bytes_received;
+	rx->msgs_limit = rx->seq_done + RP_MIN(rx->peer->d->share_messages, SHARE_MESSAGES_MIN);
+	rx_set_quiet(rx, true);
 }

@@ -234,6 +234,9 @@ void rp_deliver_destroy(struct rp_deliver *d);
  * -EMSGSIZE: larger than limits.message_bytes. -EINVAL: a name or tail that is too long.
  */
 int rp_deliver_send(struct rp_deliver *d, uint64_t node, const struct rp_qmsg *m, uint64_t now_ns);
+/** A hint: forwards of the queues with these hashes go to those nodes next; node 0: none. */
+void rp_deliver_fetch(
+	struct rp_deliver *d, const uint32_t *hashes, const uint64_t *nodes, unsigned n);
 /** Whether rp_deliver_send() would find a way to the node now. */
 bool rp_deliver_reachable(const struct rp_deliver *d, uint64_t node);
 /** Asks on_msg() again for what was held with RP_DELIVER_HOLD, on all streams. */

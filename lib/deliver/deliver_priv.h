@@ -144,6 +144,7 @@ enum dl_rx_want {
 struct dl_rx {
 	void *slab_next;
 	bool live, holding;
+	bool quiet; /* it has returned its credit, and brought nothing since: it has no share */
 	bool partial, discard;	     /* a message is incomplete; it is too large and thrown away */
 	bool resetting, peer_closed; /* we gave it up; its opener's CLOSE has come */
 	uint8_t wants;
@@ -202,7 +203,7 @@ struct dl_peer {
 	struct rp_list work;  /* in d->work while the pump has something to do */
 	struct rp_list gated; /* flows that may not begin a message: peer_frames_max */
 	struct rp_list flows, txs, rxs, ready, dirty_tx, dirty_rx, needy, partials;
-	uint32_t messages, tx_count, rx_count, partial_count;
+	uint32_t messages, tx_count, rx_count, rx_quiet, partial_count;
 	uint32_t tx_links[RP_SHARDS_MAX], rx_links[RP_SHARDS_MAX]; /* the same, by link */
 	uint32_t frames_open; /* of messages that are not answered */
 	uint64_t credit_given;
@@ -248,6 +249,7 @@ struct rp_deliver {
 	uint64_t credit_given;	 /* to all peers' streams */
 	uint32_t share;		 /* of budget_bytes, for a stream */
 	uint32_t share_messages; /* likewise, of what can be parked */
+	uint32_t rx_quiet;	 /* of all peers */
 	uint32_t wholes;	 /* peers with a `whole` */
 	bool budget_short;	 /* a stream waits for what another peer's has */
 	struct rp_deliver_counters counters;
@@ -332,6 +334,8 @@ void dl_tx_timers(struct rp_deliver *d, uint64_t now_ns);
 void dl_credit_begin(struct dl_rx *rx);
 /* What it has goes back. */
 void dl_credit_end(struct dl_rx *rx);
+/* Its opener has given its credit back. */
+void dl_credit_returned(struct dl_rx *rx);
 /* A stream of the peer came or went. */
 void dl_credit_shares(struct dl_peer *p);
 /* An incomplete message has to have what it needs. */

@@ -2,6 +2,7 @@
 #include <errno.h>
 
 #include <base/assert.h>
+#include <base/fetch.h>
 #include <base/mbuf.h>
 #include <base/seq32.h>
 
@@ -63,6 +64,27 @@ struct dl_flow *dl_flow_find(
 			return f;
 	}
 	return NULL;
+}
+
+void rp_deliver_fetch(
+	struct rp_deliver *d, const uint32_t *hashes, const uint64_t *nodes, unsigned n)
+{
+	struct dl_flow **heads[RP_LINK_BURST];
+	unsigned count = 0;
+
+	for (unsigned i = 0; i < n && count < RP_ARRAY_SIZE(heads); i++) {
+		const struct dl_peer *p = nodes[i] ? dl_peer_of(d, nodes[i]) : NULL;
+
+		if (!p)
+			continue;
+		heads[count] = &d->flow_heads[flow_slot(d, p, DL_FORWARD, hashes[i])];
+		rp_fetch(heads[count++], 1);
+	}
+	for (unsigned i = 0; i < count; i++)
+		rp_fetch(*heads[i], DL_FLOW_LINES * RP_CACHE_LINE);
+	for (unsigned i = 0; i < count; i++)
+		if (*heads[i])
+			rp_fetch((*heads[i])->tx, sizeof(struct dl_tx));
 }
 
 static void flow_unhash(struct dl_flow *f)

@@ -153,9 +153,7 @@ void dl_rx_return(struct dl_rx *rx)
 		dl_violation(rx->peer, RP_DELIVER_VIOLATION_ORDER);
 		return;
 	}
-	dl_credit_end(rx);
-	rx->bytes_limit = rx->bytes_received;
-	rx->msgs_limit = rx->seq_done + rx->peer->d->share_messages;
+	dl_credit_returned(rx);
 	rx->wants &= (uint8_t)~DL_RX_WANT_CREDIT;
 	dl_rx_want(rx, DL_RX_WANT_RETURNED);
 	dl_credit_serve(rx->peer);

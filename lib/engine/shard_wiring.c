@@ -78,7 +78,20 @@ static void deliver_on_soon(void *ctx, const uint32_t *hashes, unsigned n)
 {
 	struct rp_engine *e = ctx;
 
-	rp_queue_fetch(e->queues, hashes, n);
+	rp_queue_fetch(e->queues, hashes, n, NULL);
+}
+
+void rp_engine_soon(struct rp_engine *e, const uint32_t *hashes, unsigned n)
+{
+	uint64_t nodes[RP_QUEUE_FETCH_MAX];
+
+	for (unsigned at = 0; at < n; at += RP_QUEUE_FETCH_MAX) {
+		unsigned count = RP_MIN(n - at, (unsigned)RP_QUEUE_FETCH_MAX);
+
+		if (!rp_queue_fetch(e->queues, hashes + at, count, nodes))
+			return;
+		rp_deliver_fetch(e->deliver, hashes + at, nodes, count);
+	}
 }
 
 static void deliver_on_note(void *ctx, const uint8_t *name, size_t length,

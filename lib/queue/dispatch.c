@@ -544,6 +544,7 @@ bool dispatch_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 			message_end(qs, m, death_by_age(m), now_ns);
 			continue;
 		}
+		waiting_fetch(m);
 		c = dispatch_choose(qs, q, m, &room);
 		if (c) {
 			/* Unbound again when it cannot leave: then the scan stands at it still. */

@@ -20,32 +20,79 @@ static const struct consumer *first_consumer(const struct queue *q)
 		       : rp_list_entry(q->consumers.next, struct consumer, link);
 }
 
-void rp_queue_fetch(const struct rp_queues *qs, const uint32_t *hashes, unsigned n)
+/* What the next message of a queue that is dispatched here meets. */
+static void own_fetch(const struct rp_queues *qs, const struct queue *q)
+{
+	rp_fetch(idx_bucket(qs, q, rp_route_idx_pack(q->epoch, q->sequence + 1)), 1);
+	rp_fetch(&q->wait, sizeof(q->wait) + sizeof(q->accept));
+	rp_fetch(q->producers, offsetof(struct producer, seen));
+	rp_fetch(first_consumer(q), sizeof(struct consumer));
+}
+
+static void host_fetch(const struct rp_queues *qs, const struct queue *q, const struct host *h)
+{
+	rp_fetch(h, sizeof(*h));
+	rp_fetch(hold_bucket(qs, h, rp_route_idx_pack(q->epoch, q->sequence + 1)), 1);
+	if (q->producers)
+		rp_fetch(&q->producers->seen[q->producers->high % DEDUPE_WINDOW / 64], 1);
+}
+
+bool rp_queue_fetch(
+	const struct rp_queues *qs, const uint32_t *hashes, unsigned n, uint64_t *dispatchers)
 {
 	const struct queue *q[RP_QUEUE_FETCH_MAX];
+	const struct host *h[RP_QUEUE_FETCH_MAX];
 
 	if (qs->queues.used < FETCH_QUEUES_MIN)
-		return;
+		return false;
 	n = RP_MIN(n, (unsigned)RP_QUEUE_FETCH_MAX);
 	for (unsigned i = 0; i < n; i++)
 		__builtin_prefetch(&qs->queue_table[hashes[i] & qs->queue_mask]);
 	for (unsigned i = 0; i < n; i++) {
 		q[i] = qs->queue_table[hashes[i] & qs->queue_mask];
-		rp_fetch(q[i], sizeof(*q[i]));
+		rp_fetch(q[i], offsetof(struct queue, wait));
 	}
 	for (unsigned i = 0; i < n; i++) {
-		const struct consumer *c = q[i] ? first_consumer(q[i]) : NULL;
-
+		while (q[i] && q[i]->hash != hashes[i])
+			q[i] = q[i]->hash_next;
+		if (dispatchers)
+			dispatchers[i] = q[i] && !q[i]->own ? q[i]->dispatcher : 0;
 		if (!q[i])
 			continue;
 		rp_fetch(q[i]->name, 1);
-		rp_fetch(q[i]->producers, sizeof(*q[i]->producers));
-		rp_fetch(c, sizeof(*c));
+		if (q[i]->own)
+			own_fetch(qs, q[i]);
+		else if (q[i]->more)
+			rp_fetch(q[i]->more->took, 1);
 	}
 	for (unsigned i = 0; i < n; i++) {
 		const struct consumer *c = q[i] ? first_consumer(q[i]) : NULL;
 
-		if (c)
-			rp_fetch(c->host, sizeof(*c->host));
+		h[i] = c ? c->host : NULL;
+		if (h[i])
+			host_fetch(qs, q[i], h[i]);
+	}
+	for (unsigned i = 0; i < n; i++)
+		if (h[i])
+			rp_fetch(handle_bucket(qs, h[i]->handle), 1);
+	return true;
+}
+
+/* A backlog has left the caches likewise. Each step finds what the one before has asked for. */
+void waiting_fetch(const struct message *m)
+{
+	const struct rp_list *n = &m->link, *end = &m->q->waiting;
+
+	if (m->q->more && m->q->more->lanes)
+		return;
+	for (unsigned ahead = 1; ahead <= 6 && (n = n->next) != end; ahead++) {
+		const struct message *next = rp_list_entry(n, struct message, link);
+
+		if (ahead == 2)
+			rp_fetch(rte_pktmbuf_mtod(next->payload, const void *), 1);
+		else if (ahead == 4)
+			rp_fetch(next->payload, sizeof(*next->payload));
+		else if (ahead == 6)
+			rp_fetch(next, sizeof(*next));
 	}
 }

@@ -6,7 +6,7 @@
 
 #include "queue_priv.h"
 
-static struct hold **hold_bucket(const struct rp_queues *qs, const struct host *h, uint64_t idx)
+struct hold **hold_bucket(const struct rp_queues *qs, const struct host *h, uint64_t idx)
 {
 	return &qs->hold_table[idx_slot(slab_index(&qs->hosts, h), idx) & qs->hold_mask];
 }

@@ -13,7 +13,7 @@
 /* So many are told at once of what became of a consumer. */
 #define FORMERS_MAX 8
 
-static struct host **handle_bucket(const struct rp_queues *qs, uint64_t handle)
+struct host **handle_bucket(const struct rp_queues *qs, uint64_t handle)
 {
 	return &qs->handle_table[(handle * 0x9e3779b97f4a7c15ull >> 32) & qs->handle_mask];
 }

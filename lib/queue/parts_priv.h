@@ -92,6 +92,13 @@ bool records_are_behind(struct rp_queues *qs, uint64_t now_ns);
 /** The queue has nothing to do for now, and is looked at again after a while. */
 void queue_later(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
 
+/* fetch.c, and the chains of the tables that it asks for */
+struct message **idx_bucket(const struct rp_queues *qs, const struct queue *q, uint64_t idx);
+struct hold **hold_bucket(const struct rp_queues *qs, const struct host *h, uint64_t idx);
+struct host **handle_bucket(const struct rp_queues *qs, uint64_t handle);
+/** Those that wait behind it are offered next. */
+void waiting_fetch(const struct message *m);
+
 /* done.c */
 /** alloc_node 0: any. NULL: nothing is remembered. */
 struct done *done_find(

@@ -641,12 +641,14 @@ struct rp_queue_totals {
 };
 
 /** So many queues are fetched for in one go. */
-#define RP_QUEUE_FETCH_MAX 64
+#define RP_QUEUE_FETCH_MAX 32
 /**
  * Something is about to be done with the queues of these hashes, of which RP_QUEUE_FETCH_MAX count:
  * what that will touch is brought near. It changes nothing, and costs nothing where all is near.
- */
-void rp_queue_fetch(const struct rp_queues *qs, const uint32_t *hashes, unsigned n);
+ * `dispatchers`, unless NULL: where each is forwarded to, or 0. False: there are too few for that
+ * to pay, and nothing was done. */
+bool rp_queue_fetch(
+	const struct rp_queues *qs, const uint32_t *hashes, unsigned n, uint64_t *dispatchers);
 void rp_queue_get_totals(const struct rp_queues *qs, struct rp_queue_totals *totals);
 /** Checks the tables against each other; NULL, or what does not hold. For tests: it walks it all.
  */

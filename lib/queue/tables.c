@@ -234,7 +234,7 @@ void message_free(struct rp_queues *qs, struct message *m)
 	slab_put(&qs->messages, m);
 }
 
-static struct message **idx_bucket(const struct rp_queues *qs, const struct queue *q, uint64_t idx)
+struct message **idx_bucket(const struct rp_queues *qs, const struct queue *q, uint64_t idx)
 {
 	return &qs->idx_table[idx_slot(q->hash, idx) & qs->idx_mask];
 }

@@ -182,6 +182,18 @@ static void fill_snapshot(struct rp_shard *s, struct rp_engine_snapshot *snap)
 		memcpy(snap->ktcp, rp_ktcp_counters(s->ktcp), sizeof(struct rp_ktcp_counters));
 }
 
+static void rings_soon(struct rp_shard *s, const struct rp_xmsg *m, unsigned n)
+{
+	uint32_t hashes[XMSG_BUDGET];
+	unsigned count = 0;
+
+	for (unsigned i = 0; i < n; i++)
+		if (m[i].type == RP_XMSG_PUT || m[i].type == RP_XMSG_ACK)
+			hashes[count++] = m[i].hash;
+	if (count > 1)
+		rp_engine_soon(s->engine, hashes, count);
+}
+
 static bool turn_rings(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rp_xmsg m[XMSG_BUDGET];
@@ -190,6 +202,7 @@ static bool turn_rings(struct rp_shard *s, uint64_t now_ns)
 
 	if (n > 0)
 		shard_load_burst(&s->load, &s->load.loop.ring_bursts, n);
+	rings_soon(s, m, n);
 	for (unsigned i = 0; i < n; i++) {
 		if (m[i].type == RP_XMSG_IMPAIR) {
 			on_impair(s, &m[i]);

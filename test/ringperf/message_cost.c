@@ -5,6 +5,7 @@
  *
  *   message_cost deliver [MESSAGES]   64 bytes to a queue of the other end, 256 under way, consumed
  *                                     and acknowledged there
+ *   message_cost deliver MESSAGES QUEUES   over so many queues in turn
  *   message_cost rr [REQUESTS]        through a queue there, and its reply through one here
  *   message_cost deliver-alone, rr-alone   the same within one node, without links
  *
@@ -35,7 +36,10 @@ static struct perf_worker workers[2];
 static struct perf_run runs[2];
 static uint64_t wanted, asked, over_count, turn_count, now_ns = RP_NS_PER_S;
 static bool steps, rr;
-static const char *where_requests = "requests", *where_replies = "replies";
+static unsigned queues = 1, queue_turn;
+static uint32_t hashes[END_QUEUES_MAX];
+static char where_requests[END_QUEUES_MAX][20] = {"requests"};
+static const char *where_replies = "replies";
 
 static void die(const char *why)
 {
@@ -90,9 +94,11 @@ static void ask(struct end *e)
 	unsigned window = rr ? 1 : WINDOW;
 
 	while (asked < wanted && asked - over_count < window) {
-		if (!end_put(e, where_requests, END_TOKEN_MIN, "\0", 1, now_ns))
+		end_soon(e, hashes, queue_turn, queues);
+		if (!end_put(e, where_requests[queue_turn], END_TOKEN_MIN, "\0", 1, now_ns))
 			die("no buffer");
 		asked++;
+		queue_turn = queue_turn + 1 < queues ? queue_turn + 1 : 0;
 	}
 }
 
@@ -192,9 +198,15 @@ static void make_pair(void)
 		die(error);
 	for (unsigned i = 0; i < 2; i++)
 		make_end(i, ports[i]);
-	end_consume(runs[1].state, where_requests);
+	for (unsigned i = 0; i < queues; i++) {
+		if (i > 0)
+			snprintf(where_requests[i], sizeof(where_requests[i]), "q-%u", i);
+		hashes[i] = rp_queue_hash(where_requests[i], strlen(where_requests[i]));
+		end_consume(runs[1].state, where_requests[i]);
+		end_dispatcher(runs[0].state, where_requests[i], END_SERVER);
+		turn(1);
+	}
 	end_consume(runs[0].state, where_replies);
-	end_dispatcher(runs[0].state, where_requests, END_SERVER);
 	end_dispatcher(runs[1].state, where_replies, END_CLIENT);
 	while (!end_is_up(runs[0].state, now_ns) || !end_is_up(runs[1].state, now_ns)) {
 		turn(0);
@@ -221,25 +233,28 @@ int main(int argc, char **argv)
 		argc--;
 		argv++;
 	}
-	if (argc < 2 || argc > 3)
-		die("usage: message_cost [steps] deliver|rr|deliver-alone|rr-alone [COUNT]");
+	if (argc < 2 || argc > 4)
+		die("usage: message_cost [steps] deliver|rr|deliver-alone|rr-alone [COUNT [QUEUES]]");
 	rr = strncmp(argv[1], "rr", 2) == 0;
 	count = argc > 2 ? strtoull(argv[2], NULL, 10) : 200000;
-	if (count == 0 || (!rr && strncmp(argv[1], "deliver", 7) != 0) || start_eal() < 0)
+	if (argc > 3 && strcmp(argv[1], "deliver") == 0)
+		queues = (unsigned)atoi(argv[3]);
+	if (count == 0 || queues - 1 >= END_QUEUES_MAX ||
+		(!rr && strncmp(argv[1], "deliver", 7) != 0) || start_eal() < 0)
 		die("a mode and a count from 1 are wanted, and DPDK's environment");
 	now_ns = steps ? RP_NS_PER_S : clock_ns();
 	if (strstr(argv[1], "-alone")) {
 		ends = 1;
 		make_end(0, NULL);
-		end_consume(runs[0].state, where_requests);
+		end_consume(runs[0].state, where_requests[0]);
 		end_consume(runs[0].state, where_replies);
 	} else {
 		make_pair();
 	}
-	run_until(1000, ends);
+	run_until(RP_MAX(1000u, 10 * queues), ends);
 	turn_count = 0;
 	begin_ns = clock_ns();
-	run_until(1000 + count, ends);
+	run_until(wanted + count, ends);
 	printf("%s: %" PRIu64 ", %.0f ns each in %.2f turns, both ends in one thread\n", argv[1],
 		count, (double)(clock_ns() - begin_ns) / (double)count,
 		(double)turn_count / (double)count);

@@ -169,6 +169,11 @@ static void shares_grow_with_use_and_shrink_with_company(void **state)
 	world_run(200 * MS);
 	assert_true(info_of(1, 0).credit_given < 65536);
 	assert_int_equal(a->took, 3321 + QUEUES - 1);
+	/* The others fall quiet and stay open: all of it is this one's again. */
+	world_run(1500 * MS);
+	messages_through(a, &a->flows[0], 3000);
+	assert_int_equal(info_of(1, 0).streams_in, QUEUES);
+	assert_int_equal(info_of(1, 0).credit_given, 65536);
 	assert_int_equal(tnodes[0].violations + tnodes[1].violations, 0);
 	world_end();
 }
