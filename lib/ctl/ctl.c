@@ -173,8 +173,7 @@ static bool drain_rings(struct rp_ctl *ctl)
 		return false;
 	now = ctl_now(ctl);
 	for (unsigned i = 0; i < n; i++) {
-		/* What has waited in a queue is in no cache: first the buffer's head, then its
-		 * bytes. */
+		/* What has waited in a queue is in no cache: its mbuf first, then its bytes. */
 		if (i + 2 * RING_AHEAD < n)
 			rp_fetch(m[i + 2 * RING_AHEAD].m, sizeof(struct rte_mbuf));
 		if (i + RING_AHEAD < n && m[i + RING_AHEAD].m)

@@ -25,8 +25,8 @@ struct control_reader {
 	struct rp_list copies;		   /**< oldest first */
 	struct rp_list *written;	   /**< the last of them that is in its connection */
 	uint64_t bytes;
-	uint64_t written_revision,
-		lost_revision; /**< the last written; the last not kept any more */
+	uint64_t written_revision;
+	uint64_t lost_revision; /**< the last that is kept no more */
 	uint8_t uuid[RP_UUID_BYTES];
 	uint8_t name_length;
 	uint8_t name[];

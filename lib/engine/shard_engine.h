@@ -270,8 +270,7 @@ void rp_engine_set_wall_offset(struct rp_engine *e, int64_t wall_minus_now_ns);
 /** take: what the message holds. `from` is a shard, or RP_ENGINE_CONTROL. */
 void rp_engine_on_xmsg(
 	struct rp_engine *e, unsigned from, const struct rp_xmsg *m, uint64_t now_ns);
-/** A hint: operations on the queues with these hashes come next. Their state is fetched together.
- */
+/** A hint: operations on the queues with these hashes come next, so fetch their state. */
 void rp_engine_soon(struct rp_engine *e, const uint32_t *hashes, unsigned n);
 /** take: frames received on a port. */
 void rp_engine_rx(

@@ -22,8 +22,7 @@
  * cancel.c    finds those that are to end         producer.c  forwards that were taken
  * asked.c     what is known where a consumer was  done.c      deliveries that are over, at their host
  *
- * More is declared in parts_priv.h; what is told to other nodes, by notice.c, order.c and apart.c,
- * in tell_priv.h; what the tables cost, by memory.c and idle.c, in memory_priv.h.
+ * More is declared in parts_priv.h, tell_priv.h (to other nodes) and memory_priv.h (memory.c, idle.c).
  */
 /* clang-format on */
 
