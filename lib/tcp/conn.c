@@ -69,6 +69,7 @@ struct tcp_conn *tcp_conn_new(struct rp_tcp_stack *s, const struct flow_key *key
 	rp_list_init(&c->xmit);
 	rp_list_init(&c->lost);
 	rp_list_init(&c->ooo);
+	rp_list_init(&c->ooo_recent);
 	rp_list_init(&c->neigh_user);
 	rp_wheel_node_init(&c->wheel);
 	c->neigh = rp_neigh_ref(s->net, &key->remote, &c->neigh_user, now_ns);

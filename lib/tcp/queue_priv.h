@@ -74,8 +74,8 @@ struct tcp_chain {
 /** Bytes received out of order, without a hole: [start, end). */
 struct tcp_ooo {
 	struct rp_list link;
+	struct rp_list recent; /* what grew last is reported first (RFC 2018 4) */
 	uint32_t start, end;
-	uint32_t stamp; /* when it last grew: the most recent is reported first (RFC 2018 4) */
 	uint32_t collapse_at; /* so many mbufs are looked at whether they could be fewer */
 	struct tcp_chain chain;
 };

@@ -27,6 +27,7 @@ static void ooo_drop(struct tcp_conn *c, struct tcp_ooo *o)
 	ooo_mbufs_gone(c, o->chain.mbufs);
 	tcp_chain_free(&o->chain);
 	rp_list_unlink(&o->link);
+	rp_list_unlink(&o->recent);
 	rp_list_push_front(&s->ooo_free, &o->link);
 	s->ooo_count--;
 }
@@ -57,6 +58,7 @@ static struct tcp_ooo *ooo_new(struct tcp_conn *c, struct tcp_ooo *after)
 	ooo_of(l)->chain = (struct tcp_chain){0};
 	ooo_of(l)->collapse_at = TCP_COLLAPSE_MIN;
 	rp_list_push_front(after ? &after->link : &c->ooo, l);
+	rp_list_init(&ooo_of(l)->recent);
 	return ooo_of(l);
 }
 
@@ -67,11 +69,11 @@ static void ooo_merge(struct tcp_conn *c, struct tcp_ooo *a, struct tcp_ooo *b)
 
 	tcp_chain_join(&a->chain, &b->chain);
 	a->end = b->end;
-	a->stamp = RP_MAX(a->stamp, b->stamp);
 	a->collapse_at = RP_MAX(a->collapse_at, b->collapse_at);
 	c->ooo_count--;
 	s->ooo_count--;
 	rp_list_unlink(&b->link);
+	rp_list_unlink(&b->recent);
 	rp_list_push_front(&s->ooo_free, &b->link);
 }
 
@@ -114,7 +116,8 @@ static struct tcp_ooo *ooo_insert(
 	tcp_stack_of(c)->ooo_mbufs += o->chain.mbufs - mbufs;
 	c->ooo_bytes += bytes;
 	o->end += bytes;
-	o->stamp = ++c->ooo_stamp;
+	rp_list_unlink(&o->recent);
+	rp_list_push_front(&c->ooo_recent, &o->recent);
 	next = o->link.next == &c->ooo ? NULL : ooo_of(o->link.next);
 	if (next && next->start == o->end)
 		ooo_merge(c, o, next);
@@ -139,11 +142,10 @@ static bool ooo_add(struct tcp_conn *c, uint32_t start, struct rte_mbuf *m)
 	struct rp_list *l;
 	bool added = false;
 
-	rp_list_foreach (l, &c->ooo) {
-		if (rp_seq_gt(ooo_of(l)->start, start))
-			break;
-		prev = ooo_of(l);
-	}
+	/* From the end, where most arrive. */
+	for (l = c->ooo.prev; l != &c->ooo && !prev; l = l->prev)
+		if (!rp_seq_gt(ooo_of(l)->start, start))
+			prev = ooo_of(l);
 	while (m) {
 		uint32_t end = start + m->pkt_len, skip = 0, take;
 		struct rte_mbuf *piece = m;
@@ -343,26 +345,15 @@ void tcp_data(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 
 unsigned tcp_sack_blocks(const struct tcp_conn *c, struct tcp_range *out, unsigned max)
 {
-	uint32_t below = UINT32_MAX;
+	const struct rp_list *l = c->ooo_recent.next;
 	unsigned n = 0;
 
 	if (c->flags & TCPF_DSACK && max > 0)
 		out[n++] = c->dsack;
-	/* The most recent ones, by stamps that all differ. */
-	while (n < max) {
-		const struct tcp_ooo *best = NULL;
-		const struct rp_list *l;
+	for (; n < max && l != &c->ooo_recent; l = l->next) {
+		const struct tcp_ooo *o = rp_list_entry(l, struct tcp_ooo, recent);
 
-		rp_list_foreach (l, &c->ooo) {
-			const struct tcp_ooo *o = ooo_of(l);
-
-			if (o->stamp < below && (!best || o->stamp > best->stamp))
-				best = o;
-		}
-		if (!best)
-			break;
-		below = best->stamp;
-		out[n++] = (struct tcp_range){best->start, best->end};
+		out[n++] = (struct tcp_range){o->start, o->end};
 	}
 	return n;
 }

@@ -222,9 +222,9 @@ struct tcp_conn {
 	struct rp_list neigh_user;
 	struct tcp_listener *listener; /* while half open */
 	struct tcp_bucket challenge;
-	struct rp_list ooo;
+	struct rp_list ooo, ooo_recent;
 	struct tcp_range dsack;
-	uint32_t ooo_bytes, ooo_mbufs, ooo_stamp;
+	uint32_t ooo_bytes, ooo_mbufs;
 	uint8_t keepalive_probes, keepalive_sent;
 	uint8_t cc_wanted;				   /* enum rp_congestion */
 	bool ecn_insist;				   /* no fallback of a lost SYN */
