@@ -172,6 +172,7 @@ static bool drain_rings(struct rp_ctl *ctl)
 	if (n == 0)
 		return false;
 	now = ctl_now(ctl);
+	rp_control_burst(ctl->control, true);
 	for (unsigned i = 0; i < n; i++) {
 		/* What has waited in a queue is in no cache: its mbuf first, then its bytes. */
 		if (i + 2 * RING_AHEAD < n)
@@ -180,6 +181,7 @@ static bool drain_rings(struct rp_ctl *ctl)
 			payload_fetch(m[i + RING_AHEAD].m);
 		rp_control_on_xmsg(ctl->control, from[i], &m[i], now);
 	}
+	rp_control_burst(ctl->control, false);
 	ctl_kick(ctl);
 	return true;
 }

@@ -27,11 +27,29 @@ void control_send(struct rp_control *c, unsigned shard, const struct rp_xmsg *m)
 {
 	struct control_post *p;
 
+	control_accepted_send(c);
 	if (rp_list_empty(&c->posts[shard]) && c->ops->post(c->ctx, shard, m) == 0)
 		return;
 	p = control_alloc(sizeof(*p));
 	p->m = *m;
 	rp_list_push_back(&c->posts[shard], &p->node);
+}
+
+void control_accepted_send(struct rp_control *c)
+{
+	struct rp_xmsg m;
+
+	if (!c->accepted.token)
+		return;
+	m = c->accepted;
+	c->accepted.token = 0;
+	control_send(c, c->accepted_shard, &m);
+}
+
+void rp_control_burst(struct rp_control *c, bool begins)
+{
+	c->in_burst = begins;
+	control_accepted_send(c);
 }
 
 static bool posts_run(struct rp_control *c)

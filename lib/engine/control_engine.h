@@ -261,6 +261,8 @@ int rp_control_record_write(struct rp_control *c, const struct rp_route_key *key
 int rp_control_queue_link(
 	struct rp_control *c, struct rp_span request, struct rp_span reply, struct rp_repl_now now);
 
+/** Around a burst of rp_control_on_xmsg(): deliveries accepted in a row take one message back. */
+void rp_control_burst(struct rp_control *c, bool begins);
 /** take: what `m` holds. */
 void rp_control_on_xmsg(
 	struct rp_control *c, unsigned shard, const struct rp_xmsg *m, struct rp_repl_now now);

@@ -143,9 +143,12 @@ struct rp_control {
 	struct rp_list writes_done;
 	struct rp_list publish;		     /**< struct control_publish */
 	struct rp_list posts[RP_SHARDS_MAX]; /**< struct control_post */
-	uint32_t acks_open[RP_SHARDS_MAX];   /**< ACKS that are not answered */
-	struct rp_list early;		     /**< struct control_early */
-	struct rp_list states;		     /**< struct control_state */
+	struct rp_xmsg accepted;	     /**< a run that may grow yet; token 0: none */
+	unsigned accepted_shard;
+	bool in_burst;
+	uint32_t acks_open[RP_SHARDS_MAX]; /**< ACKS that are not answered */
+	struct rp_list early;		   /**< struct control_early */
+	struct rp_list states;		   /**< struct control_state */
 	bool ready_pending, ready_alone, stopping;
 	struct rp_policy *policy; /**< some keys may not leave for some nodes; NULL: all may */
 	uint64_t auto_compaction_ns, sample_at_ns;
@@ -164,6 +167,8 @@ struct rp_control {
 void *control_alloc(size_t size);
 /** Posts, or keeps it in order until there is a token. take. */
 void control_send(struct rp_control *c, unsigned shard, const struct rp_xmsg *m);
+/** The run of accepted deliveries goes now: before whatever else is said of them. */
+void control_accepted_send(struct rp_control *c);
 /** A chain of the given bytes in order; the first two parts lie in the first segment. NULL. */
 struct rte_mbuf *control_chain(struct rp_control *c, const struct rp_span *parts, unsigned count);
 struct control_consumer *control_consumer_find(struct rp_control *c, uint64_t handle);

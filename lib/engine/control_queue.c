@@ -87,6 +87,7 @@ int rp_control_queue_op(struct rp_control *c, const struct rp_control_queue_op *
 		c->ops->queue_answer(c->ctx, token, &no);
 		return 0;
 	}
+	control_accepted_send(c);
 	if (!rp_list_empty(&c->posts[shard]) || c->ops->tokens(c->ctx, shard, op->type) == 0)
 		goto wait;
 	if (op->type == RP_XMSG_ACKS && c->acks_open[shard] == RP_XMSG_ACKS_OPEN_MAX)
@@ -314,14 +315,21 @@ void rp_control_consumer_close(struct rp_control *c, uint64_t consumer, enum rp_
 void rp_control_consumer_accepted(struct rp_control *c, uint64_t consumer, uint64_t idx)
 {
 	struct control_consumer *k = control_consumer_find(c, consumer);
-	struct rp_xmsg m = {
-		.type = RP_XMSG_ACCEPTED, .token = consumer | CONTROL_CONSUMER_FLAG, .idx = idx};
+	uint64_t token = consumer | CONTROL_CONSUMER_FLAG;
 
 	if (!k)
 		return;
 	if (k->reader)
 		control_replay_written(k->reader, idx);
-	control_send(c, k->shard, &m);
+	if (c->accepted.token == token && c->accepted.idx + c->accepted.count + 1 == idx) {
+		c->accepted.count++;
+		return;
+	}
+	control_accepted_send(c);
+	c->accepted = (struct rp_xmsg){.type = RP_XMSG_ACCEPTED, .token = token, .idx = idx};
+	c->accepted_shard = k->shard;
+	if (!c->in_burst)
+		control_accepted_send(c);
 }
 
 static int show(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m,
@@ -577,6 +585,7 @@ int rp_control_unary_in(struct rp_control *c, uint64_t node, struct rp_span fram
 		c->counters.unary_malformed++;
 		return -EINVAL;
 	}
+	control_accepted_send(c);
 	if (!rp_list_empty(&c->posts[shard]) ||
 		c->ops->tokens(c->ctx, (unsigned)shard, RP_XMSG_UNARY_IN) == 0)
 		return -EAGAIN;

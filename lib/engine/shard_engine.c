@@ -580,7 +580,8 @@ void rp_engine_on_xmsg(struct rp_engine *e, unsigned from, const struct rp_xmsg 
 		rp_queue_consumer_close(e->queues, m->token, m->value, now_ns);
 		return;
 	case RP_XMSG_ACCEPTED:
-		rp_queue_consumer_accepted(e->queues, m->token, m->idx, now_ns);
+		for (uint64_t i = 0; i <= m->count; i++)
+			rp_queue_consumer_accepted(e->queues, m->token, m->idx + i, now_ns);
 		return;
 	case RP_XMSG_ACKED:
 		rp_queue_consumer_ack(e->queues, m->token, m->node, m->idx, now_ns);

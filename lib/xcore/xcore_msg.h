@@ -48,7 +48,7 @@ struct rte_mbuf;
 	X(CONSUMER_OPEN, N)  /* token = consumer, uuid, revision = start_revision; m = name, then  \
 	                        the `;field=` text of its record. Answered by ANSWER */            \
 	X(CONSUMER_CLOSE, R) /* token = consumer, value = enum rp_queue_close */                   \
-	X(ACCEPTED, R)       /* token = consumer, idx: the client has it */                        \
+	X(ACCEPTED, R)       /* token = consumer, idx: the client has it, and the next `count` */  \
 	X(ACKED, R)          /* token, node = consumer, idx: it has it, and is done with it.       \
 	                        Answered by ANSWER */                                              \
 	X(RETURNED, R)       /* token = consumer, idx: dropped before the client had it */         \

@@ -52,6 +52,7 @@ static struct world {
 	uint64_t now_ns;
 	char shown[64]; /**< the first byte of each value */
 	bool no_room;
+	char accepted[64]; /**< of each run, the low byte of its first and its last index */
 } w;
 
 static struct rp_span span(const char *text)
@@ -72,6 +73,10 @@ static int post(void *ctx, unsigned shard, const struct rp_xmsg *m)
 	size_t head = m->name_length;
 
 	rte_pktmbuf_free(m->m);
+	if (m->type == RP_XMSG_ACCEPTED) {
+		w.accepted[strlen(w.accepted)] = (char)m->idx;
+		w.accepted[strlen(w.accepted)] = (char)(m->idx + m->count);
+	}
 	if (m->type != RP_XMSG_PUT && m->type != RP_XMSG_ACK && m->type != RP_XMSG_BEGUN &&
 		m->type != RP_XMSG_FAIL && m->type != RP_XMSG_REJECT)
 		return 0;
@@ -488,6 +493,21 @@ static void back_is_shown(int64_t start_revision, const char *letters)
 	assert_string_equal(w.shown, letters);
 }
 
+static void test_accepted_in_runs(void **state)
+{
+	back_is_shown(0, "");
+	outputs_come("ab", true);
+	rp_control_burst(w.c, true);
+	outputs_come("cdegh", true);
+	assert_string_equal(w.accepted, "aabbce");
+	/* Nothing overtakes them. */
+	back_is_shown(0, "");
+	assert_string_equal(w.accepted, "aabbcegh");
+	outputs_come("ij", true);
+	rp_control_burst(w.c, false);
+	assert_string_equal(w.accepted, "aabbceghij");
+}
+
 static void test_replay(void **state)
 {
 	back_is_shown(0, "");
@@ -523,6 +543,7 @@ static void test_replay_says_what_is_gone(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test_setup_teardown(test_accepted_in_runs, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_replay, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_replay_says_what_is_gone, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_several_under_way, setup, teardown),
