@@ -24,6 +24,8 @@ add_project_arguments(cc.get_supported_arguments([
 	'-Wno-unused-parameter',
 	'-Wno-missing-field-initializers',
 	'-fno-common',
+	# gcc clears a struct of a hundred bytes by `rep stos`, whose start alone takes longer than memset.
+	'-mstringop-strategy=libcall',
 ]), language: 'c')
 add_project_arguments(
 	'-D_GNU_SOURCE',
