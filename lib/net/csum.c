@@ -49,6 +49,19 @@ CSUM_AVX2 static inline __m256i csum_pairs(const uint8_t *p)
 	return _mm256_madd_epi16(v, _mm256_set1_epi16(1));
 }
 
+/*
+ * gcc 12 leaves VZEROUPPER out where a call to a function of the same file follows. Then the next
+ * SSE instruction, and the next sum, each take longer than a whole segment does.
+ */
+CSUM_AVX2 static inline __m128i csum_narrow(__m256i v)
+{
+	__m128i low = _mm_add_epi32(_mm256_castsi256_si128(v), _mm256_extracti128_si256(v, 1));
+
+	__asm__ volatile("" : "+x"(low));
+	_mm256_zeroupper();
+	return low;
+}
+
 CSUM_AVX2 static uint64_t csum_by_32(const uint8_t *p, size_t length)
 {
 	size_t words = length / 32 * 16;
@@ -60,9 +73,7 @@ CSUM_AVX2 static uint64_t csum_by_32(const uint8_t *p, size_t length)
 	}
 	for (; length >= 32; p += 32, length -= 32)
 		a = _mm256_add_epi32(a, csum_pairs(p));
-	a = _mm256_add_epi32(a, b);
-	return csum_finish(_mm_add_epi32(_mm256_castsi256_si128(a), _mm256_extracti128_si256(a, 1)),
-		words, p, length);
+	return csum_finish(csum_narrow(_mm256_add_epi32(a, b)), words, p, length);
 }
 
 /*
@@ -83,7 +94,6 @@ CSUM_VNNI static uint64_t csum_by_masks(const uint8_t *p, size_t length)
 {
 	size_t words = (length + 31) / 32 * 16;
 	__m256i s[8] = {_mm256_setzero_si256()};
-	__m128i low;
 
 	for (unsigned i = 1; i < 8; i++)
 		s[i] = s[0];
@@ -104,8 +114,7 @@ CSUM_VNNI static uint64_t csum_by_masks(const uint8_t *p, size_t length)
 	for (unsigned i = 0; i < 4; i++)
 		s[i] = _mm256_add_epi32(s[i], s[i + 4]);
 	s[0] = _mm256_add_epi32(_mm256_add_epi32(s[0], s[1]), _mm256_add_epi32(s[2], s[3]));
-	low = _mm_add_epi32(_mm256_castsi256_si128(s[0]), _mm256_extracti128_si256(s[0], 1));
-	return csum_finish(low, words, p, 0);
+	return csum_finish(csum_narrow(s[0]), words, p, 0);
 }
 
 static bool csum_knows(enum csum_way way)

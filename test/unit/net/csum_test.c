@@ -125,9 +125,31 @@ static void chains(void **state)
 	}
 }
 
+/* Upper halves of vector registers that are left in use slow down all SSE code that follows. */
+static void vectors_are_left_clean(void **state)
+{
+#ifdef __x86_64__
+	static const uint8_t bytes[1448] = {1};
+
+	for (enum csum_way way = CSUM_BY_32; way <= CSUM_BY_MASKS; way++) {
+		uint64_t upper[2];
+		uint16_t sum;
+
+		if (!csum_by(way, bytes, sizeof(bytes), &sum))
+			continue;
+		__asm__ volatile("vpor %%ymm1, %%ymm2, %%ymm0; vextracti128 $1, %%ymm0, %0"
+				 : "=m"(upper)
+				 :
+				 : "xmm0");
+		assert_int_equal(upper[0] | upper[1], 0);
+	}
+#endif
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(vectors_are_left_clean),
 		cmocka_unit_test(every_length_and_alignment),
 		cmocka_unit_test(every_way),
 		cmocka_unit_test(carries_of_a_long_one),
