@@ -10,7 +10,7 @@ import tree
 
 PAGES = ("cluster.md", "sinks.md", "bus.md", "queues.md")
 HEADING = "## What holds, and which test shows it"
-ROOTS = ("unit/", "sim/", "integ/", "docs/", "lint/", "fuzz/", "process/")
+ROOTS = ("unit/", "sim/", "integ/", "docs/", "lint/", "fuzz/", "process/", "queues/")
 
 
 def names():
