@@ -60,7 +60,8 @@ def consumer_record(a, b):
     lease = grant(a, 60)
     a.etcdctl("put", key, ";prefetch=3", f"--lease={lease}")
     w = a.watch(key)
-    wait_until("B sees the record with its node", 10, lambda: value(b, key)[:1].isdigit())
+    # Until the watch is open the record names node 0.
+    wait_until("B sees the record with its node", 10, lambda: "1" <= value(b, key)[:1] <= "9")
     a.etcdctl("lease", "revoke", lease)
     wait_until("the record is gone", 10, lambda: not value(a, key) and not value(b, key))
     r = a.etcdctl("put", "/q/jobs", ";pinned", f"--lease={grant(a, 60)}", check=False)

@@ -11,7 +11,8 @@ tcp_cost = executable('tcp_cost', 'tcp_cost.c', dependencies: [dep_base, dep_tcp
 tcp_parts = executable('tcp_parts', 'tcp_parts.c', dependencies: [dep_base, dep_tcp])
 foreach t : [['stream', ['stream', '20000']], ['rr', ['rr', '20000']], ['many', ['many', '2000', '40000']],
 	['churn', ['churn', '20000']]]
-	test('unit/perf/tcp_cost/' + t[0], tcp_cost, args: t[1], suite: 'unit', timeout: 60)
+	# Alone: two that start together both count on the same free hugepages.
+	test('unit/perf/tcp_cost/' + t[0], tcp_cost, args: t[1], suite: 'unit', timeout: 60, is_parallel: false)
 endforeach
 valgrind = find_program('valgrind', required: false)
 if get_option('optimization') == '3' and get_option('b_sanitize') == 'none' and valgrind.found()
