@@ -477,7 +477,7 @@ def main():
         cluster.join()
         a, b, c = cluster.nodes
         if len(sys.argv) > 4 and sys.argv[3] == "beside":
-            beside(a, b, cluster.dir, int(sys.argv[4]))
+            beside(a, b, pathlib.Path(cluster.dir), int(sys.argv[4]))
             return
         if len(sys.argv) > 4:
             slow(a, b, c, 16 * int(sys.argv[4]))
