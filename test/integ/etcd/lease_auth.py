@@ -182,9 +182,11 @@ def services(server):
     time.sleep(0.3)
     equal(f"{server.name}: Lock waits", answers, [])
     short = call.future(lock(b"svc", 0), timeout=0.5)
+    # Where etcd's timer is quicker than the client's, it passes on its context's error as UNKNOWN.
     check(f"{server.name}: Lock with a deadline",
-          isinstance(short.exception(), basic.grpc.RpcError)
-          and short.code() == basic.grpc.StatusCode.DEADLINE_EXCEEDED)
+          short.code() == basic.grpc.StatusCode.DEADLINE_EXCEEDED
+          or (server.name == "etcd" and short.code() == basic.grpc.StatusCode.UNKNOWN
+              and "context" in short.details()), (short.code(), short.details()))
     check(f"{server.name}: its key goes", wait_for(
         lambda: server.kv.Range(basic.rpc_pb2.RangeRequest(
             key=b"svc/", range_end=b"svc0", count_only=True)).count == 2))
