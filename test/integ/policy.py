@@ -89,9 +89,9 @@ def local(a, b):
 def apart(a, b):
     print("a queue that was shared parts when the rule comes, and is one again when it goes")
     at_a = a.watch(f"/q/later/consumer/{uuid.uuid4()}")
-    wait_until("b knows a's consumer", 10,
-               lambda: "consumers: 0 here, 1 on other nodes" in b.ctl("route", "explain", "later")
-               or b.etcdctl("put", "/q/later/producer/0", "shared"))
+    # A put before that would make b the dispatcher.
+    wait_until("b knows a's claim and its consumer", 10, lambda: value(b, "/q/later") != ""
+               and "consumers: 0 here, 1 on other nodes" in b.ctl("route", "explain", "later"))
     b.etcdctl("put", "/q/later/producer/1", "before")
     at_a.wait("before")
     for n in (b, a):
