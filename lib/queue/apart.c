@@ -27,6 +27,12 @@ bool apart_look(const struct rp_queues *qs, struct rp_span name, uint64_t node)
 	return node && !is_self(qs, node) && qs->ops.apart && qs->ops.apart(qs->ctx, name, node);
 }
 
+bool peer_is_near(const struct rp_queues *qs, const struct queue *q, const struct peer *p)
+{
+	return p != &qs->peers[0] && p->state == RP_NODE_ONLINE && !p->lost &&
+	       !queue_is_apart(qs, q, p->node);
+}
+
 bool consumer_is_apart(const struct rp_queues *qs, const struct consumer *c)
 {
 	return !c->host && queue_is_apart(qs, c->q, c->life ? c->node : c->record_node);

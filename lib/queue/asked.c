@@ -86,7 +86,9 @@ void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 	bool asks = !is_self(qs, c->node) && is_reachable(qs, c->node);
 	struct rp_list *n;
 
-	if (rp_list_empty(&c->bound) || !(asks || (p && p->lost && !p->offered))) {
+	if (rp_list_empty(&c->bound) ||
+		!(asks || (p && !is_self(qs, p->node) && (p->lost || p->state != RP_NODE_GONE) &&
+				  !p->offered))) {
 		consumer_gone(qs, c, false, now_ns);
 		return;
 	}

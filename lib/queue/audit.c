@@ -89,8 +89,16 @@ static const char *audit_processes(const struct queue *q, struct audit *a)
 		const struct session *s = rp_list_entry(n, struct session, link);
 
 		HOLDS(s->q == q && rp_wheel_armed(&s->due));
-		HOLDS(rp_list_empty(&s->old) == !(s->ended && s->messages == 0));
+		HOLDS(!s->copy && (rp_list_empty(&s->old) || (s->over && s->messages == 0)));
+		HOLDS(!s->last || s->last->session == s);
 		HOLDS(s->messages > 0 || s->bytes == 0 || s->native);
+		sessions++;
+	}
+	rp_list_foreach (n, &q->more->copies) {
+		const struct session *s = rp_list_entry(n, struct session, link);
+
+		HOLDS(s->q == q && s->copy && !q->own && s->messages == 0 &&
+			!rp_list_empty(&s->old));
 		sessions++;
 	}
 	HOLDS(jobs == q->more->job_count && sessions == q->more->session_count);

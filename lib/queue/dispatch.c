@@ -512,7 +512,9 @@ static void dispatch_resend(struct rp_queues *qs, struct queue *q, uint64_t now_
 	rp_list_foreach_safe (n, next, &q->consumers) {
 		struct consumer *c = rp_list_entry(n, struct consumer, link);
 
-		if (c->resend && !c->pause && !c->away && c->life && !consumer_is_apart(qs, c))
+		/* That it is back it says only to who dispatches now. */
+		if (c->resend && !c->pause && !(c->away && q->own) && c->life &&
+			!consumer_is_apart(qs, c))
 			consumer_send_again(qs, c, now_ns);
 	}
 }
@@ -542,6 +544,13 @@ bool dispatch_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 		if (m->expires_ns <= now_ns || job_is_over(m, now_ns)) {
 			waiting_remove(qs, m);
 			message_end(qs, m, death_by_age(m), now_ns);
+			continue;
+		}
+		if (lane_class_of(m) == LANE_OUTPUT &&
+			session_is_past(qs, q, m->payload, m->tail_length, m->process.request, m)) {
+			COUNT(qs, q, outputs_past);
+			waiting_remove(qs, m);
+			message_acked(qs, m);
 			continue;
 		}
 		waiting_fetch(m);

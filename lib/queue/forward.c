@@ -65,9 +65,9 @@ void forward_hand_over(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	m->was_idx = m->idx;
 	m->was_alloc = m->alloc_node;
 	trace_last(qs, m, RP_QUEUE_STEP_HANDED, m->q->dispatcher, "", now_ns);
+	m->handed = true;
 	message_unindexed(qs, m);
 	producer_forget(qs, m);
-	m->handed = true;
 	m->q->handing++;
 	qs->handing++;
 	m->repeat = false;
@@ -202,7 +202,7 @@ static enum rp_qstatus new_admit(struct rp_queues *qs, struct queue *q, uint64_t
 		*consumed = false;
 		return admit_message(qs, q, bytes, now_ns);
 	}
-	status = session_admit(qs, q, p, payload, tail_length, consumed, now_ns);
+	status = session_admit(qs, q, from, p, payload, tail_length, consumed, now_ns);
 	if (status == RP_Q_BUSY)
 		session_waits(qs, q, payload, tail_length, from);
 	if (status == RP_Q_OK && *consumed)
@@ -409,7 +409,8 @@ static bool forward_step(struct rp_queues *qs, struct queue *q, struct message *
 		return false;
 	}
 	/* What was put before it has to arrive first, wherever it is. */
-	if (!m->answered && !m->repeat && !left_all(qs, q, target, now_ns)) {
+	if (queue_yields(q, now_ns) ||
+		(!m->answered && !m->repeat && !left_all(qs, q, target, now_ns))) {
 		queue_later(qs, q, now_ns);
 		return false;
 	}
@@ -487,10 +488,10 @@ static void sent_end(struct rp_queues *qs, struct message *m, enum rp_qstatus st
 void forward_took(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
 	queue_touch(m->q, now_ns);
-	if (!m->handed) {
+	if (!m->handed)
 		COUNT(qs, m->q, puts_remote);
+	if (is_self(qs, m->origin_node))
 		left_took(qs, m->q, m->target);
-	}
 	sent_end(qs, m, RP_Q_OK);
 }
 
@@ -531,13 +532,6 @@ void forward_lost(struct rp_queues *qs, struct message *m, struct rte_mbuf *payl
 }
 
 /* ---- arriving ---- */
-
-static bool is_too_large(const struct rp_queues *qs, const struct rte_mbuf *payload,
-	uint32_t head_bytes, bool letter)
-{
-	return payload->pkt_len - head_bytes >
-	       qs->config.message_bytes_max + (letter ? RP_LETTER_HEAD_BYTES_MAX : 0);
-}
 
 /*
  * What a dispatcher hands over is recognised by its own sequence, which comes in order. The
@@ -649,7 +643,7 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 		COUNT(qs, q, refused_stopping);
 		return rp_queue_is_moving(qs) ? RP_Q_STALL : RP_Q_STOPPING;
 	}
-	if (is_too_large(qs, m->payload, rp_qmsg_head_bytes(m), m->flags & RP_QMSG_LETTER)) {
+	if (put_is_too_large(qs, m->payload, rp_qmsg_head_bytes(m), m->flags & RP_QMSG_LETTER)) {
 		COUNT(qs, q, refused_too_large);
 		return RP_Q_TOO_LARGE;
 	}
@@ -697,104 +691,4 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 		dispatch_index(qs, msg, now_ns);
 	}
 	return RP_Q_OK;
-}
-
-/* ---- a put of this node ---- */
-
-/* A queue that nobody dispatches would begin here. */
-static bool is_new_work(struct rp_queues *qs, struct rp_span name, uint64_t now_ns)
-{
-	struct queue *q = queue_find(qs, name);
-
-	return !q || queue_elect(qs, q, RP_CLAIM_PRODUCER, now_ns) == RP_ELECT_CLAIM;
-}
-
-/* As is_new_work(), and nobody would get it: known before the queue exists. */
-static bool is_new_in_vain(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
-{
-	return policy_fails_fast(qs, q) &&
-	       queue_elect(qs, q, RP_CLAIM_PRODUCER, now_ns) == RP_ELECT_CLAIM;
-}
-
-static void queue_put(struct rp_queues *qs, uint64_t token, struct rp_span name,
-	uint16_t tail_length, const struct rp_qmsg_process *process, struct rte_mbuf *payload,
-	bool letter, uint64_t now_ns)
-{
-	uint32_t head_bytes = (uint32_t)tail_length + process->meta_length;
-	struct rp_queue_answer answer = {.status = RP_Q_OK};
-	struct queue *q = NULL;
-	struct message *m = NULL;
-
-	if (!payload || tail_length == 0 || tail_length > RP_TAIL_BYTES_MAX ||
-		tail_length > payload->data_len || name.length == 0 ||
-		name.length > RP_NAME_BYTES_MAX ||
-		!process_is_sound(process, payload, tail_length)) {
-		answer.status = RP_Q_INVALID;
-	} else if (is_too_large(qs, payload, head_bytes, letter)) {
-		/* At ingress, before the queue exists. */
-		COUNT_SHARD(qs, puts);
-		COUNT_SHARD(qs, refused_too_large);
-		answer.status = RP_Q_TOO_LARGE;
-	} else if ((qs->stopping && !process_ends(process)) ||
-		   (qs->draining && is_new_work(qs, name, now_ns))) {
-		COUNT_SHARD(qs, puts);
-		COUNT_SHARD(qs, refused_stopping);
-		answer.status = RP_Q_STOPPING;
-	} else if (!(q = queue_get(qs, name, now_ns))) {
-		COUNT_SHARD(qs, puts);
-		COUNT_SHARD(qs, refused_limit);
-		answer.status = RP_Q_LIMIT;
-	} else {
-		COUNT(qs, q, puts);
-		if (!letter && process->kind <= RP_PROCESS_REQUEST &&
-			is_new_in_vain(qs, q, now_ns)) {
-			COUNT(qs, q, refused_no_consumer);
-			answer.status = RP_Q_NO_CONSUMER;
-		} else if (process->kind <= RP_PROCESS_REQUEST ||
-			   process->kind == RP_PROCESS_OUTPUT) {
-			answer.status = admit_message(qs, q, payload->pkt_len, now_ns);
-		}
-	}
-	if (answer.status == RP_Q_OK) {
-		m = message_new(qs, q, payload, tail_length, now_ns);
-		if (!m) {
-			COUNT(qs, q, refused_limit);
-			answer.status = RP_Q_LIMIT;
-		}
-	}
-	if (!m) {
-		rte_pktmbuf_free(payload);
-		qs->ops.answer(qs->ctx, token, &answer);
-		return;
-	}
-	m->token = token;
-	m->letter = letter;
-	m->process = *process;
-	m->origin_node = qs->config.node;
-	m->origin_boot = qs->config.boot;
-	forward_put(qs, m, now_ns);
-	forward_pump(qs, q, now_ns);
-}
-
-void rp_queue_put(struct rp_queues *qs, uint64_t token, struct rp_span name, uint16_t tail_length,
-	struct rte_mbuf *payload, uint64_t now_ns)
-{
-	const struct rp_qmsg_process plain = {0};
-
-	queue_put(qs, token, name, tail_length, &plain, payload, false, now_ns);
-}
-
-void rp_queue_put_process(struct rp_queues *qs, uint64_t token, struct rp_span name,
-	uint16_t tail_length, const struct rp_qmsg_process *process, struct rte_mbuf *payload,
-	uint64_t now_ns)
-{
-	queue_put(qs, token, name, tail_length, process, payload, false, now_ns);
-}
-
-void rp_queue_put_letter(struct rp_queues *qs, uint64_t token, struct rp_span name,
-	uint16_t tail_length, struct rte_mbuf *payload, uint64_t now_ns)
-{
-	const struct rp_qmsg_process plain = {0};
-
-	queue_put(qs, token, name, tail_length, &plain, payload, true, now_ns);
 }

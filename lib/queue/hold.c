@@ -50,9 +50,9 @@ struct hold *hold_new(
 	hold->alloc_node = o->alloc_node;
 	hold->attempt = o->attempt;
 	hold->mod_revision = revision;
-	if (o->process.kind == RP_PROCESS_REQUEST)
+	if (o->process.kind == RP_PROCESS_REQUEST || o->process.kind == RP_PROCESS_END)
 		hold->request = o->process.request;
-	hold->output = o->process.kind != RP_PROCESS_PLAIN && !hold->request;
+	hold->output = o->process.kind > RP_PROCESS_REQUEST;
 	rp_list_init(&hold->link);
 	rp_list_init(&hold->at_node);
 	rp_list_push_back(&h->holds, &hold->link);
@@ -74,7 +74,7 @@ void hold_forget(struct rp_queues *qs, struct hold *h)
 	rp_list_unlink(&h->link);
 	h->host->hold_count--;
 	rp_list_unlink(&h->at_node);
-	if (h->request)
+	if (h->request && !h->output)
 		qs->ops.job_over(qs->ctx, h->request, h->idx);
 	if (h->tail_length > sizeof(h->tail.bytes))
 		blob_put(&qs->tails, h->tail.blob, h->tail_length);

@@ -77,7 +77,8 @@ void hold_withdraw(struct rp_queues *qs, struct hold *h, uint64_t now_ns)
 {
 	struct host *host = h->host;
 
-	if (!host->open)
+	/* An output that its client has is nothing that it holds. */
+	if (!host->open || (h->output && h->accepted))
 		return;
 	COUNT(qs, host->c->q, withdrawals);
 	qs->ops.withdraw(
@@ -124,6 +125,8 @@ void hold_report(struct rp_queues *qs, struct hold *h, uint64_t now_ns)
 	struct rp_qmsg msg;
 
 	h->report = false;
+	if (h->output && h->request && !returned)
+		session_shown(qs, q, hold_tail(h), h->request, now_ns);
 	if (is_self(qs, h->from) && !returned) {
 		settle_accept_here(qs, h, now_ns);
 		hold_read(qs, h);
@@ -298,8 +301,11 @@ static enum rp_qstatus host_check(
 	 */
 	if (hold && hold->alloc_node != o->alloc_node)
 		return RP_Q_STALL;
-	/* Its new dispatcher does not know yet what was taken back from it: first that. */
-	if (hold && hold->from != o->from && h->life != o->life)
+	/*
+	 * Its new dispatcher does not know yet what was taken back from it: first that. Or it is
+	 * the word of a former one, who may have handed it over since.
+	 */
+	if (hold && hold->from != o->from && (h->life != o->life || o->stale))
 		return RP_Q_STALL;
 	if (hold) {
 		hold->attempt = o->attempt;
@@ -318,13 +324,22 @@ static enum rp_qstatus host_check(
 		/* Who takes it for held has not heard that it was taken back. */
 		return RP_Q_NOT_HOLDER;
 	}
+	/* Its client has the end from a dispatcher that could not tell this one. */
+	if (o->process.kind > RP_PROCESS_REQUEST &&
+		session_is_past(
+			qs, h->c->q, o->payload, o->tail_length, o->process.request, NULL)) {
+		d = done_add(qs, h, o->idx, o->alloc_node);
+		d->acked = d->output = true;
+		COUNT(qs, h->c->q, outputs_past);
+		return RP_Q_DUPLICATE;
+	}
 	/* Its client resumed behind it, so it has it; only who dispatches is news. */
 	if (o->mod_revision && o->mod_revision < h->start_revision) {
 		hold = hold_new(qs, h, o, o->mod_revision);
 		if (!hold)
 			return RP_Q_STALL;
 		hold->accepted = true;
-		if (hold->request && !host_learn_job(qs, h, o, now_ns)) {
+		if (hold->request && !hold->output && !host_learn_job(qs, h, o, now_ns)) {
 			hold_forget(qs, hold);
 			return RP_Q_STALL;
 		}
@@ -450,7 +465,9 @@ void host_recall(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 		host_is_done(qs, q, m, done->acked, from, now_ns);
 		return;
 	}
-	if (c && c->host)
+	/* Without a life it only asks: it stays this consumer's, which may come back here for it.
+	 */
+	if (c && c->host && m->token)
 		host_returned(qs, c->host, m, from);
 	msg = qmsg_for(q, RP_QMSG_REJECTED);
 	msg.idx = m->idx;
@@ -458,6 +475,9 @@ void host_recall(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 	msg.attempt = m->attempt;
 	msg.status = RP_Q_STALL;
 	msg.mod_revision = m->token;
+	/* It has gone on elsewhere with what it had: its node there has to say. */
+	if (c && !c->host && !is_self(qs, c->record_node))
+		msg.holder_node = c->record_node;
 	memcpy(msg.uuid, m->uuid, RP_UUID_BYTES);
 	if (is_self(qs, from))
 		settle_reject(qs, q, &msg, from, now_ns);
@@ -535,7 +555,7 @@ static bool host_tell_begun(struct rp_queues *qs, struct host *h, uint64_t now_n
 static uint8_t host_leave_flags(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 {
 	return (uint8_t)((h->c->waited ? RP_QMSG_WAITED : 0) |
-			 (host_tell_begun(qs, h, now_ns) ? 0 : RP_QMSG_DOUBT));
+			 (host_tell_begun(qs, h, now_ns) && !h->sought_ns ? 0 : RP_QMSG_DOUBT));
 }
 
 void host_leave(struct rp_queues *qs, struct host *h, uint64_t now_ns)
@@ -556,6 +576,13 @@ void host_leave(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 		settle_leave(qs, c, c->node, c->life, !(flags & RP_QMSG_DOUBT), now_ns);
 	else
 		consumer_tidy(qs, c, now_ns);
+}
+
+void host_await(struct rp_queues *qs, struct host *h, uint64_t now_ns)
+{
+	h->deadline_ns = now_ns + qs->config.resume_ns;
+	rp_list_unlink(&h->timer);
+	rp_list_push_back(&qs->resuming, &h->timer);
 }
 
 void host_end(struct rp_queues *qs, struct host *h, bool waited, uint64_t now_ns)
@@ -607,6 +634,7 @@ static struct host *host_open(struct rp_queues *qs, struct consumer *c,
 	h->handle = open->handle;
 	c->waited = false;
 	h->open = true;
+	h->sought_ns = 0;
 	h->stalled = false;
 	h->life = RP_MAX(h->life + 1, wall_us(qs, now_ns));
 	h->start_revision = open->start_revision;
@@ -661,8 +689,7 @@ void rp_queue_consumer_close(
 	consumer_update(qs, h->c);
 	switch (how) {
 	case RP_QUEUE_CLOSE_ENDED:
-		h->deadline_ns = now_ns + qs->config.resume_ns;
-		rp_list_push_back(&qs->resuming, &h->timer);
+		host_await(qs, h, now_ns);
 		break;
 	case RP_QUEUE_CLOSE_LEFT:
 		host_end(qs, h, false, now_ns);

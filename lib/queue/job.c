@@ -389,7 +389,7 @@ void rp_queue_job_begun(struct rp_queues *qs, struct rp_span name, const uint8_t
 	struct consumer *c = q ? consumer_find(qs, q, uuid) : NULL;
 	struct hold *h = c && c->host ? hold_find(qs, c->host, idx) : NULL;
 
-	if (!h || !h->request || h->begun)
+	if (!h || !h->request || h->output || h->begun)
 		return;
 	h->begun = true;
 	/* Else it is in the report that is to come. */

@@ -22,18 +22,15 @@ void rp_queue_stop(struct rp_queues *qs, uint64_t now_ns)
 
 /*
  * Consumers of this node may claim again what they could not. One that was sent away and has not
- * come back, here or elsewhere, is waited for no longer than any other: nobody else has what it
- * holds.
+ * come back, here or elsewhere, is waited for as any other, once host_is_sought() is over.
  */
 static void hosts_recheck(struct rp_queues *qs, uint64_t now_ns)
 {
 	for (uint32_t i = 0; i < qs->hosts.fresh; i++) {
 		struct host *h = slab_at(&qs->hosts, i);
 
-		if (h && !h->open && rp_list_empty(&h->timer)) {
-			h->deadline_ns = now_ns + qs->config.resume_ns;
-			rp_list_push_back(&qs->resuming, &h->timer);
-		}
+		if (h && !h->open && rp_list_empty(&h->timer))
+			host_await(qs, h, now_ns);
 		if (!h || !h->open)
 			continue;
 		h->c->q->recheck = true;
@@ -82,13 +79,45 @@ static bool host_has_reported(const struct host *h)
 	return true;
 }
 
+/* In so long a node that is cut off is known to be, and one that is back has said who is there. */
+static void host_seek(const struct rp_queues *qs, struct host *h, uint64_t now_ns)
+{
+	h->sought_ns = now_ns + 2 * qs->config.dead_after_ns;
+}
+
+/* A request needs nobody to wait: it goes to no other worker on presumption. */
+static bool host_holds_plain(const struct host *h)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &h->holds) {
+		const struct hold *hold = rp_list_entry(n, struct hold, link);
+
+		if (!hold->request && !hold->output)
+			return true;
+	}
+	return false;
+}
+
+bool host_is_sought(struct rp_queues *qs, struct host *h, uint64_t now_ns)
+{
+	if (!h->sought_ns || !host_holds_plain(h))
+		return false;
+	for (unsigned i = 1; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
+		if (!peer_is_near(qs, h->c->q, &qs->peers[i]))
+			host_seek(qs, h, now_ns);
+	}
+	return now_ns < h->sought_ns;
+}
+
 /* By the server, so what they hold stays theirs. */
-static void host_send_away(struct rp_queues *qs, struct host *h)
+static void host_send_away(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 {
 	if (!h || !h->open || !host_has_reported(h))
 		return;
 	qs->ops.consumer_ended(qs->ctx, h->handle, RP_QUEUE_END_DRAINING);
 	h->open = false;
+	host_seek(qs, h, now_ns);
 	consumer_update(qs, h->c);
 }
 
@@ -105,7 +134,7 @@ void leave_step(struct rp_queues *qs, uint64_t now_ns)
 		}
 	}
 	for (unsigned i = 0; i < POLL_BUDGET && may_end_hosts(qs); i++)
-		host_send_away(qs, slab_at(&qs->hosts, qs->leave_hosts++));
+		host_send_away(qs, slab_at(&qs->hosts, qs->leave_hosts++), now_ns);
 	if (qs->draining && !qs->stopping && now_ns >= qs->leave_again_ns) {
 		qs->leave_again_ns = now_ns + DRAIN_AGAIN_NS;
 		qs->leave_cursor = qs->own_count > 0 ? 0 : qs->leave_cursor;

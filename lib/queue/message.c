@@ -142,8 +142,8 @@ static int on_deliver(struct rp_queues *qs, struct queue *q, uint64_t from, cons
 	 * What was bound before the move stays with its old dispatcher, and is sent again by it; it
 	 * may not know that the client has it, which it is told whoever dispatches now.
 	 */
-	if (m->mod_revision == 0 && !(c && c->host && host_has(qs, c->host, &o)) &&
-		rp_route_dispatcher_compare(m->epoch, m->dispatcher, q->epoch, q->dispatcher) < 0) {
+	o.stale = rp_route_dispatcher_compare(m->epoch, m->dispatcher, q->epoch, q->dispatcher) < 0;
+	if (o.stale && m->mod_revision == 0 && !(c && c->host && host_has(qs, c->host, &o))) {
 		COUNT(qs, q, moved);
 		*epoch = q->epoch;
 		*dispatcher = q->dispatcher;
@@ -221,11 +221,11 @@ static void on_withdraw(struct rp_queues *qs, struct queue *q, uint64_t from,
 }
 
 /* What a dispatcher that hands over remembers. */
-static void handed_receive(
-	struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m, uint64_t now_ns)
+static void handed_receive(struct rp_queues *qs, struct queue *q, uint64_t node, bool lost,
+	const struct rp_qmsg *m, uint64_t now_ns)
 {
 	if (m->flags & RP_QMSG_KEEPS)
-		sessions_receive(qs, q, m->payload, now_ns);
+		sessions_receive(qs, q, node, lost, m->payload, now_ns);
 	else
 		dedup_receive(qs, q, m->payload, now_ns);
 }
@@ -252,7 +252,7 @@ int rp_queue_on_msg(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m
 		return RP_Q_OK;
 	}
 	if (q && m->payload && m->type == RP_QMSG_HANDOVER) {
-		handed_receive(qs, q, m, now_ns);
+		handed_receive(qs, q, from, false, m, now_ns);
 		rte_pktmbuf_free(m->payload);
 		return RP_Q_OK;
 	}
@@ -461,7 +461,7 @@ static void lost_notice(
 	else if (m->type == RP_QMSG_REPLY)
 		reply_lost(qs, q, node, m, now_ns);
 	else if (q && m->type == RP_QMSG_HANDOVER && m->payload)
-		handed_receive(qs, q, m, now_ns);
+		handed_receive(qs, q, node, true, m, now_ns);
 	if (q && m->type == RP_QMSG_HANDOVER && (m->flags & RP_QMSG_RESUMES || m->payload) &&
 		!q->own && !(m->flags & RP_QMSG_KEEPS))
 		move_begin(qs, q, now_ns);

@@ -77,12 +77,6 @@ void move_end(struct rp_queues *qs, struct queue *q)
 
 /* ---- the old dispatcher ---- */
 
-static bool peer_can_take(const struct rp_queues *qs, const struct queue *q, const struct peer *p)
-{
-	return p != &qs->peers[0] && p->state == RP_NODE_ONLINE && !p->lost &&
-	       !queue_is_apart(qs, q, p->node);
-}
-
 /* The node that hosts most of its consumers; else any, but another at each attempt. */
 static uint64_t move_target(struct rp_queues *qs, struct queue *q)
 {
@@ -94,13 +88,13 @@ static uint64_t move_target(struct rp_queues *qs, struct queue *q)
 	if (q->move->claimer) {
 		const struct peer *p = peer_find(qs, q->move->claimer);
 
-		return p && peer_can_take(qs, q, p) && q->move->asks < MOVE_ASKS_MAX ? p->node : 0;
+		return p && peer_is_near(qs, q, p) && q->move->asks < MOVE_ASKS_MAX ? p->node : 0;
 	}
 	for (unsigned i = 1; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
 		struct rp_list *n;
 		uint32_t count = 0;
 
-		if (!peer_can_take(qs, q, &qs->peers[i]))
+		if (!peer_is_near(qs, q, &qs->peers[i]))
 			continue;
 		candidates++;
 		rp_list_foreach (n, &q->consumers) {
@@ -117,7 +111,7 @@ static uint64_t move_target(struct rp_queues *qs, struct queue *q)
 		return best;
 	wanted = (q->hash + q->move->asks) % candidates;
 	for (unsigned i = 1;; i++) {
-		if (peer_can_take(qs, q, &qs->peers[i]) && wanted-- == 0)
+		if (peer_is_near(qs, q, &qs->peers[i]) && wanted-- == 0)
 			return qs->peers[i].node;
 	}
 }

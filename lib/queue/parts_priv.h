@@ -13,6 +13,7 @@ struct offer {
 	uint16_t tail_length;
 	struct rp_qmsg_process process;
 	bool begins; /**< offers begin again after a stall */
+	bool stale;  /**< sent before its sender knew who dispatches now */
 	struct rte_mbuf *payload;
 };
 
@@ -71,7 +72,9 @@ void host_free(struct rp_queues *qs, struct host *h);
 void host_new_life(struct rp_queues *qs, struct host *h, uint64_t now_ns);
 void host_fence(struct rp_queues *qs, struct peer *p, uint64_t now_ns);
 void host_fence_lifted(struct rp_queues *qs, struct peer *p, uint64_t now_ns);
-/** Likewise, and its record goes. `waited`: resume_ms is over. */
+/** Its watch has ended: it has resume_ms from now to come back. */
+void host_await(struct rp_queues *qs, struct host *h, uint64_t now_ns);
+/** As host_leave(), and its record goes. `waited`: resume_ms is over. */
 void host_end(struct rp_queues *qs, struct host *h, bool waited, uint64_t now_ns);
 
 /* dedup.c */
@@ -176,7 +179,7 @@ bool producer_has(const struct producer *p, uint64_t seq);
 void producer_add(struct producer *p, uint64_t seq);
 /** It leaves: should it come back, handed over from where it goes now, it is not a repetition. */
 void producer_forget(struct rp_queues *qs, const struct message *m);
-/** It was to leave, was forgotten, and stays: its producer may repeat it still. */
+/** It was to leave, was forgotten, and stays: its producer may repeat it, or a copy come home. */
 void producer_again(struct rp_queues *qs, const struct message *m);
 /** As producer_has(), within the window, and it was not handed over since. */
 bool producer_kept(const struct producer *p, uint64_t seq);
@@ -284,50 +287,3 @@ bool job_fails_fast(struct rp_queues *qs, struct queue *q, const struct rp_qmsg_
 /** A consumer has left, or has other capabilities. */
 void jobs_missed(struct rp_queues *qs, struct queue *q, bool waited, uint64_t now_ns);
 bool jobs_poll(struct rp_queues *qs, uint64_t now_ns);
-
-/* session.c */
-
-/* A request that outputs are expected of, at its reply queue. */
-struct session {
-	struct rp_list link; /**< more->sessions */
-	struct rp_list old;  /**< qs->ended, when it has, and nothing of it is here */
-	struct rp_list room; /**< qs->rooms: `waiter` is to be told that there is some */
-	struct rp_wheel_node due;
-	struct session *hash_next;
-	struct queue *q;
-	uint64_t request;
-	uint64_t ends_ns; /**< its time, and some more for who has to tell of it */
-	uint64_t bytes;	  /**< of outputs that nobody has read */
-	uint64_t waiter;  /**< node of a worker that was refused one for want of room; 0 = none */
-	uint32_t stream, number; /**< of the last output that was taken; 0: it had none */
-	uint32_t messages;
-	uint8_t *tail, *name; /**< blobs; name: of the queue that it was put into */
-	uint8_t tail_length, name_length;
-	bool ended : 1;
-	bool cancelled : 1; /**< nobody listens */
-	bool native : 1;
-};
-
-/**
- * Whether the reply queue takes what came with that process part; *consumed: OK, and there is
- * nothing to be indexed. What is handed over is not asked for.
- */
-enum rp_qstatus session_admit(struct rp_queues *qs, struct queue *q,
-	const struct rp_qmsg_process *p, struct rte_mbuf *payload, uint16_t tail_length,
-	bool *consumed, uint64_t now_ns);
-/** An output, or the question for its room, was refused with BUSY: whose it was, `node`, is told.
- */
-void session_waits(struct rp_queues *qs, struct queue *q, const struct rte_mbuf *payload,
-	uint16_t tail_length, uint64_t node);
-/** An output was indexed, or is there no more. */
-void session_add(struct rp_queues *qs, struct message *m);
-void session_remove(struct rp_queues *qs, struct message *m);
-void sessions_look(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
-bool sessions_poll(struct rp_queues *qs, uint64_t now_ns);
-/** To the new dispatcher, a part at a time; true: all of it has. */
-bool sessions_hand_over(struct rp_queues *qs, struct queue *q, uint64_t to, uint64_t now_ns);
-/** HANDOVER of them. */
-void sessions_receive(
-	struct rp_queues *qs, struct queue *q, const struct rte_mbuf *payload, uint64_t now_ns);
-/** A queue ends. */
-void sessions_free(struct rp_queues *qs, struct queue *q);

@@ -24,7 +24,7 @@ static void queue_run(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 {
 	bool more;
 
-	if (q->recheck && records_are_behind(qs, now_ns)) {
+	if (q->recheck && (records_are_behind(qs, now_ns) || queue_yields(q, now_ns))) {
 		queue_later(qs, q, now_ns);
 		return;
 	}
@@ -97,7 +97,10 @@ static bool poll_resuming(struct rp_queues *qs, uint64_t now_ns)
 			return false;
 		if (i == POLL_BUDGET)
 			return true;
-		host_end(qs, h, true, now_ns);
+		if (host_is_sought(qs, h, now_ns))
+			host_await(qs, h, now_ns);
+		else
+			host_end(qs, h, true, now_ns);
 	}
 	return false;
 }
@@ -178,6 +181,7 @@ bool rp_queue_poll(struct rp_queues *qs, uint64_t now_ns)
 	more |= poll_later(qs, now_ns);
 	more |= idle_poll(qs, now_ns);
 	more |= poll_work(qs, now_ns);
+	more |= witnesses_poll(qs, now_ns);
 	if (qs->memory.trim_at_ns <= now_ns)
 		memory_trim(qs, now_ns);
 	return more;
@@ -190,8 +194,9 @@ uint64_t rp_queue_next_deadline(const struct rp_queues *qs)
 {
 	uint64_t t = RP_MIN(qs->peer_deadline_ns, qs->memory.trim_at_ns), ends;
 
-	if (!rp_list_empty(&qs->work) || !rp_list_empty(&qs->rooms))
+	if (!rp_list_empty(&qs->work) || !rp_list_empty(&qs->rooms) || !rp_list_empty(&qs->tells))
 		return 0;
+	t = RP_MIN(t, qs->witness_ns);
 	t = RP_MIN(t, FIRST(&qs->offers, struct message, timer, deadline_ns));
 	t = RP_MIN(t, FIRST(&qs->retry, struct consumer, ready, pause_until_ns));
 	t = RP_MIN(t, FIRST(&qs->stalled, struct consumer, ready, pause_until_ns));

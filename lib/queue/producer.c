@@ -110,7 +110,7 @@ void producer_forget(struct rp_queues *qs, const struct message *m)
 
 void producer_again(struct rp_queues *qs, const struct message *m)
 {
-	if (!is_self(qs, m->origin_node))
+	if (m->repeat || !is_self(qs, m->origin_node))
 		producer_add(producer_get(qs, m->q, m->origin_node, m->origin_boot), m->origin_seq);
 }
 

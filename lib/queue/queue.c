@@ -88,7 +88,8 @@ struct rp_queues *rp_queue_create(
 	qs->ops = *ops;
 	qs->ctx = ctx;
 	qs->parted = true;
-	qs->peer_deadline_ns = RP_NEVER;
+	qs->peer_deadline_ns = qs->witness_ns = RP_NEVER;
+	qs->witness_round = 1;
 	rp_wheel_init(&qs->wheel, 0);
 	rp_wheel_init(&qs->tail_wheel, 0);
 	rp_wheel_init(&qs->session_wheel, 0);
@@ -97,7 +98,7 @@ struct rp_queues *rp_queue_create(
 	struct rp_list *lists[] = {&qs->work, &qs->later, &qs->awake, &qs->dormant, &qs->unclaimed,
 		&qs->offers, &qs->foreign, &qs->requests, &qs->producers, &qs->retry, &qs->stalled,
 		&qs->suspended, &qs->doubted, &qs->resuming, &qs->again, &qs->moves, &qs->pins,
-		&qs->ended, &qs->rooms, &qs->all_dones};
+		&qs->ended, &qs->copies, &qs->tells, &qs->rooms, &qs->all_dones};
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
 	qs->traces = traces_new();

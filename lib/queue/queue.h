@@ -46,7 +46,8 @@
  * REJECTED  idx, alloc_node, uuid, attempt, status: REJECT, TOO_LARGE (an output; the request ends),
  *           STALL (came back unseen), NO_CONSUMER (idx 0: the consumer has left, flags WAITED:
  *           resume_ms ago); mod_revision = life of the consumer (STALL,
- *           NO_CONSUMER); token: 0, or a client's, answered by REPLY; flags NO_HOLDER
+ *           NO_CONSUMER); holder_node (STALL): the consumer has gone on there;
+ *           token: 0, or a client's, answered by REPLY; flags NO_HOLDER
  * QACK GET  idx, alloc_node (0 = not known), uuid, token, flags WANT_MESSAGE, NO_HOLDER
  *           GET of idx 0: has all that was taken there left it? REPLY: OK, MOVED, or STALL with
  *           count 1: it is on its way to the newer dispatcher, 0: to consumers

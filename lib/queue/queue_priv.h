@@ -21,8 +21,10 @@
  * session.c   and at their reply queue's          apart.c     nodes that a queue's keys do not go to
  * cancel.c    finds those that are to end         producer.c  forwards that were taken
  * asked.c     what is known where a consumer was  done.c      deliveries that are over, at their host
+ * put.c       a put at its ingress                fence.c     a host whose dispatcher is lost
+ * witness.c   sessions, between nodes
  *
- * More is declared in parts_priv.h, tell_priv.h (to other nodes) and memory_priv.h (memory.c, idle.c).
+ * More is declared in parts_priv.h, session_priv.h, tell_priv.h (to other nodes) and memory_priv.h.
  */
 /* clang-format on */
 
@@ -112,11 +114,12 @@ struct message {
 	bool accepted : 1, traced : 1; /**< the latter: trace.c follows it */
 	bool timed_out : 1;	       /**< not accepted in time: counted */
 	bool lost : 1;		       /**< to be sent again to the consumer that it is bound to */
-	bool kept : 1;		       /**< bound by a former dispatcher: its host may have it */
-	bool seen : 1;		       /**< its event exists: sent again with its mod_revision */
-	bool asked : 1;		       /**< bound: its consumer was at `target`, see asked.c */
-	bool repeat : 1;	       /**< forward: `target` may have it */
-	bool handed : 1;	       /**< forward: it was indexed here; q->handing counts them */
+	bool kept : 1; /**< its client may have it, unknown to its host, or from a former dispatcher
+			*/
+	bool seen : 1; /**< its event exists: sent again with its mod_revision */
+	bool asked : 1;	  /**< bound: its consumer was at `target`, see asked.c */
+	bool repeat : 1;  /**< forward: `target` may have it */
+	bool handed : 1;  /**< forward: it was indexed here; q->handing counts them */
 	bool adopted : 1; /**< it came with its index, by which another node may have it still */
 	bool all_rejected : 1; /**< counted */
 };
@@ -192,6 +195,7 @@ struct host {
 	uint64_t life, start_revision, last_revision;
 	uint64_t watch_life; /**< with which its watch began; `life` is newer since a fence */
 	uint64_t deadline_ns;
+	uint64_t sought_ns; /**< it was sent away: until then word may come of where it is; or 0 */
 	uint64_t fenced_node; /**< its dispatcher until that was lost; told when it is back */
 	/** A former dispatcher that was told to let go what it counts as held in that life here. */
 	uint64_t barred_node, barred_life;
@@ -215,7 +219,7 @@ struct hold {
 	union {
 		uint8_t bytes[24], *blob;
 	} tail;
-	uint64_t request; /**< it is a process request; 0: it is not */
+	uint64_t request; /**< it is that process request, or (output) its end; or 0 */
 	uint8_t tail_length;
 	bool output : 1; /**< of a request: nobody acknowledges it */
 	bool begun : 1;	 /**< the request's worker has begun to answer */
@@ -261,9 +265,10 @@ struct request {
 	uint8_t uuid[RP_UUID_BYTES];
 	uint32_t ended; /**< CANCEL: so many, so far */
 	uint8_t kind, flags, asked_count;
-	bool unsure;  /**< CANCEL: some node could not be asked */
-	bool retried; /**< sent on after MOVED, once */
-	bool moving;  /**< LEFT: what is left there is on its way to the newer dispatcher */
+	uint8_t parks, rests; /**< times it was put off; turns of qs->again that it sits out */
+	bool unsure;	      /**< CANCEL: some node could not be asked */
+	bool retried;	      /**< sent on after MOVED, once */
+	bool moving;	      /**< LEFT: what is left there is on its way to the newer dispatcher */
 };
 
 /* Something that a node is still to be told: see notice.c. */
@@ -309,6 +314,7 @@ struct queue_more {
 	struct rp_list pin; /**< qs->pins, by pin_at_ns */
 	uint64_t rival; /**< a node that dispatched it too, and may hold what it bound; 0 = none */
 	uint64_t later_ns;
+	uint64_t yield_ns;  /**< see queue_yields() */
 	uint64_t pin_node;  /**< where its only consumer is, so that it may go there; 0 = none */
 	uint64_t pin_at_ns; /**< when it may */
 	/* Nodes that took forwards of this node, latest first: each may have some that wait. */
@@ -316,12 +322,12 @@ struct queue_more {
 	struct rp_list delayed, ending; /**< messages */
 	struct lanes *lanes;		/**< NULL: all that waits is in `waiting` of the queue */
 	uint64_t age_ns;		/**< so much waiting counts as a step of priority, there */
-	struct rp_list jobs, sessions;
-	uint32_t job_count, session_count;
-	struct rp_wheel_node look; /**< who has left is missed by jobs or sessions */
-	uint64_t left_ns;	   /**< the last one left */
-	uint32_t look_left;	   /**< jobs that this look has not come to */
-	struct rp_list tails;	   /**< seen; the queue stays as long as there are some */
+	struct rp_list jobs, sessions, copies;
+	uint32_t job_count, session_count; /**< the latter with copies */
+	struct rp_wheel_node look;	   /**< who has left is missed by jobs or sessions */
+	uint64_t left_ns;		   /**< the last one left */
+	uint32_t look_left;		   /**< jobs that this look has not come to */
+	struct rp_list tails;		   /**< seen; the queue stays as long as there are some */
 	uint64_t ending_bytes;
 	uint64_t clear_token, clear_until; /**< until: the last idx of what is meant */
 	uint32_t delayed_count, ending_count, clear_count, clear_left;
@@ -448,7 +454,12 @@ struct rp_queues {
 	struct rp_list work, later, awake, dormant, unclaimed;
 	struct rp_list offers, foreign, requests, again, producers, moves;
 	struct rp_list retry, stalled, suspended, doubted, resuming, pins, all_dones;
-	struct rp_list ended; /**< sessions, the first that did so first */
+	struct rp_list ended;  /**< sessions, the first that did so first */
+	struct rp_list copies; /**< live sessions that this node is a witness of */
+	struct rp_list tells;  /**< sessions whose witnesses are to hear of them */
+	uint64_t witness_ns; /**< all sessions are looked at, from witness_cursor on; or RP_NEVER */
+	uint32_t witness_cursor, witness_round;
+	bool witness_again;   /**< and then once more, as some word did not go */
 	struct rp_list rooms; /**< sessions whose requester reads again */
 	uint64_t peer_deadline_ns;
 	uint64_t behind_until_ns; /**< see records_are_behind() */
@@ -571,6 +582,8 @@ enum rp_election_verdict queue_elect(
 bool queue_has_host(const struct queue *q);
 /** This node hosts a consumer of it, or it is to be pinned here: a reason to take it over. */
 bool queue_is_wanted(const struct queue *q);
+/** It was lost a moment ago to a node that is out of reach, and is not claimed back yet. */
+bool queue_yields(const struct queue *q, uint64_t now_ns);
 /** As queue_elect(), and claims when that is the verdict. */
 enum rp_dispatch queue_dispatch(
 	struct rp_queues *qs, struct queue *q, enum rp_claim claim, uint64_t now_ns);
@@ -688,6 +701,8 @@ struct settled {
 /** `from`: the node that reports it. */
 void settle_accept(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m, uint64_t from,
 	uint64_t now_ns);
+/** It was acknowledged, is on no list, and nobody is told of it any more. */
+void message_acked(struct rp_queues *qs, struct message *msg);
 /** A bound output is at its requester: that is all. */
 void output_read(struct rp_queues *qs, struct message *msg, uint64_t now_ns);
 /** `from`: the node of the client. uuid NULL: the holder is not checked. take: m->payload. */
@@ -716,8 +731,8 @@ void settle_took(struct rp_queues *qs, struct message *m, uint64_t now_ns);
 /** An offer that may not have arrived: to be sent again to the same consumer. */
 void settle_lost(struct rp_queues *qs, struct message *m, uint64_t now_ns);
 /**
- * Its node is lost. What a former dispatcher bound stays, as that node does not know this one, and
- * may reach the former: true. All else is released.
+ * Its node is lost. What that node does not know to be from here stays, as it cannot take that
+ * back from its client: true. All else is released.
  */
 bool settle_keep_kept(struct rp_queues *qs, struct consumer *c, uint64_t now_ns);
 /** Its host is asked, by offering it all once more, whether it has what it counts as holding. */
@@ -725,76 +740,5 @@ void settle_verify(struct rp_queues *qs, struct consumer *c, uint64_t now_ns);
 void settle_timeout(struct rp_queues *qs, struct message *m, uint64_t now_ns);
 
 #include "parts_priv.h"
-#include "tell_priv.h"
-/* forward.c */
-void forward_put(struct rp_queues *qs, struct message *m, uint64_t now_ns);
-/** An indexed message (unindexed by this) goes on to the newer dispatcher, which indexes it anew.
- */
-void forward_hand_over(struct rp_queues *qs, struct message *m, uint64_t now_ns);
-/**
- * Likewise, with its index and its holder if it has one (unbound by this). False: it stays, as
- * there is no room to note them.
- */
-bool forward_hand_over_as_is(struct rp_queues *qs, struct message *m, uint64_t now_ns);
-/** It is not on its way to a newer dispatcher any more; `back`: it is in the queue here again. */
-void message_unhand(struct rp_queues *qs, struct message *m, bool back);
-/** Puts that have not left, and wait here, go behind all that is to be handed over: they are newer.
- */
-void forward_behind(struct queue *q);
-bool forward_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
-enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m,
-	uint32_t *epoch, uint64_t *dispatcher, uint64_t now_ns);
-void forward_took(struct rp_queues *qs, struct message *m, uint64_t now_ns);
-/** `elsewhere`: another dispatcher or epoch is known by now than when it was sent. */
-void forward_refused(struct rp_queues *qs, struct message *m, struct rte_mbuf *payload,
-	enum rp_qstatus status, bool elsewhere, uint64_t now_ns);
-void forward_lost(struct rp_queues *qs, struct message *m, struct rte_mbuf *payload, bool repeat,
-	uint64_t now_ns);
-void put_answer(struct rp_queues *qs, struct message *m, enum rp_qstatus status);
-
-/* move.c */
-/** This node dispatches the queue, or holds messages of it, and wants to be rid of them. */
-void move_begin(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
-/** Another node has claimed it: all that is here goes there as it is. */
-void move_all(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
-/**
- * Likewise, but only what its consumer may not have got: it stays his, and the newer dispatcher
- * asks his host.
- */
-void move_untook(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
-void move_end(struct rp_queues *qs, struct queue *q);
-/** This node hosts consumers and would dispatch, if the dispatcher hosts none. */
-void move_claim(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
-/** CLAIM came. */
-void move_claimed(struct rp_queues *qs, struct queue *q, uint64_t from, uint64_t now_ns);
-/** It goes to that node, which hosts its only consumer. False: out of moves. */
-bool move_follow(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t now_ns);
-/** A consumer opens here: nobody else has a claim. */
-void move_keep(struct rp_queues *qs, struct queue *q);
-/** HANDOVER came. */
-void move_receive(struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m,
-	uint64_t now_ns);
-/** Something of the queue came from the node that hands it over. */
-void move_heard(struct rp_queues *qs, struct move *v, uint64_t now_ns);
-/** Indexes a message (on no list) that its holder keeps, under its old index. */
-void dispatch_index_bound(
-	struct rp_queues *qs, struct message *m, const struct binding *b, uint64_t now_ns);
-/** It is not here, but may be on its way here, or from here. */
-bool move_is_between(
-	const struct rp_queues *qs, const struct queue *q, uint64_t idx, uint64_t alloc_node);
-bool move_poll(struct rp_queues *qs, uint64_t now_ns);
-
-/* pin.c */
-/** Whether the queue has one consumer elsewhere, since when, and goes there when it is time. */
-void pin_look(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
-void pin_forget(struct queue *q);
-bool pin_poll(struct rp_queues *qs, uint64_t now_ns);
-
-/* leave.c */
-/** A step of what a node that leaves has to do, bounded; and when the next is due. */
-void leave_step(struct rp_queues *qs, uint64_t now_ns);
-uint64_t leave_next_ns(const struct rp_queues *qs);
-uint64_t move_next_ns(const struct rp_queues *qs);
-
-#include "parts_priv.h"
+#include "session_priv.h"
 #include "tell_priv.h"

@@ -8,6 +8,12 @@
 
 #include "queue_priv.h"
 
+/*
+ * Two nodes that are cut from each other hear of each other's claims through a third. Each has the
+ * queue for so long, or they would take it from each other as fast as frames go.
+ */
+#define YIELD_NS (200 * RP_NS_PER_MS)
+
 static void queue_set_dispatcher(
 	struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node, bool own)
 {
@@ -17,6 +23,8 @@ static void queue_set_dispatcher(
 	qs->own_count += (uint32_t)own - q->own;
 	q->own = own;
 	q->pinned = false;
+	if (q->more)
+		q->more->yield_ns = 0;
 	pin_forget(q);
 	queue_place(qs, q);
 }
@@ -76,6 +84,11 @@ enum rp_election_verdict queue_elect(
 	return rp_route_elect(&e, claim);
 }
 
+bool queue_yields(const struct queue *q, uint64_t now_ns)
+{
+	return q->more && now_ns < q->more->yield_ns;
+}
+
 enum rp_dispatch queue_dispatch(
 	struct rp_queues *qs, struct queue *q, enum rp_claim claim, uint64_t now_ns)
 {
@@ -88,6 +101,10 @@ enum rp_dispatch queue_dispatch(
 		!is_self(qs, q->dispatcher) && !queue_is_apart(qs, q, q->dispatcher))
 		return RP_DISPATCH_REMOTE;
 	v = queue_elect(qs, q, claim, now_ns);
+	if (v == RP_ELECT_CLAIM && queue_yields(q, now_ns)) {
+		q->recheck |= claim == RP_CLAIM_CONSUMER;
+		return RP_DISPATCH_REMOTE;
+	}
 	if (v == RP_ELECT_CLAIM && !queue_claim(qs, q, now_ns))
 		v = RP_ELECT_UNAVAILABLE;
 	if (v == RP_ELECT_TAKE_OVER)
@@ -131,6 +148,7 @@ bool queue_claim(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 			consumer_place(qs, c, qs->config.node, c->host->life);
 		consumer_update(qs, c);
 	}
+	sessions_follow(qs, q, now_ns);
 	queue_work(qs, q);
 	if (is_leaving(qs))
 		move_begin(qs, q, now_ns);
@@ -154,6 +172,8 @@ static void queue_lose(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 	struct rp_list *n;
 
 	COUNT(qs, q, losses);
+	if (queue_elect(qs, q, RP_CLAIM_PRODUCER, now_ns) == RP_ELECT_CLAIM)
+		queue_more(qs, q)->yield_ns = now_ns + YIELD_NS;
 	if (q->move && (q->move->to || is_leaving(qs)) && !q->move->from)
 		move_all(qs, q, now_ns);
 	else
@@ -173,8 +193,6 @@ static void queue_lose(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 			settle_verify(qs, c, now_ns);
 		consumer_update(qs, c);
 	}
-	if (!q->move && q->dispatcher)
-		sessions_hand_over(qs, q, q->dispatcher, now_ns);
 }
 
 static void queue_resume_hosts(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
@@ -221,6 +239,7 @@ bool queue_learn(
 	} else {
 		if (was_own)
 			queue_lose(qs, q, now_ns);
+		sessions_follow(qs, q, now_ns);
 		queue_resume_hosts(qs, q, now_ns);
 	}
 	queue_work(qs, q);
@@ -431,6 +450,21 @@ static void peer_unblock(struct rp_queues *qs, struct peer *p)
 		queue_work(qs, rp_list_entry(p->blocked_queues.next, struct queue, work));
 }
 
+/* It may have started again, or have taken back what it was delivered. */
+static void peer_verify(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &p->consumers) {
+		struct consumer *c = rp_list_entry(n, struct consumer, at_node);
+
+		/* Its host tells the dispatcher how it is; here is only what it held before. */
+		if (!c->q->own)
+			settle_verify(qs, c, now_ns);
+		consumer_update(qs, c);
+	}
+}
+
 void rp_queue_set_node(
 	struct rp_queues *qs, uint64_t node, enum rp_node_state state, uint64_t now_ns)
 {
@@ -441,6 +475,7 @@ void rp_queue_set_node(
 		return;
 	p->falls += p->state == RP_NODE_ONLINE;
 	p->state = state;
+	witnesses_doubt(qs);
 	if (is_self(qs, node)) {
 		if (state != RP_NODE_ONLINE)
 			return;
@@ -454,6 +489,8 @@ void rp_queue_set_node(
 	if (state != RP_NODE_ONLINE) {
 		queues_recheck(qs, &p->queues);
 		asked_lost(qs, node);
+	} else {
+		peer_verify(qs, p, now_ns);
 	}
 	rp_list_foreach (n, &p->consumers)
 		queue_work(qs, rp_list_entry(n, struct consumer, at_node)->q);
@@ -481,6 +518,8 @@ void rp_queue_peer_lost(struct rp_queues *qs, uint64_t node, uint64_t ping_sent_
 
 	if (!p)
 		return;
+	if (!p->lost)
+		witnesses_doubt(qs);
 	p->lost = true;
 	if (!p->fenced)
 		p->fence_ns = ping_sent_ns + dead;
@@ -500,15 +539,9 @@ void rp_queue_peer_back(struct rp_queues *qs, uint64_t node, uint64_t now_ns)
 	p->lost = p->fenced = p->offered = false;
 	p->fence_ns = p->offer_ns = RP_NEVER;
 	peers_deadline(qs);
+	witnesses_doubt(qs);
 	host_fence_lifted(qs, p, now_ns);
-	rp_list_foreach (n, &p->consumers) {
-		struct consumer *c = rp_list_entry(n, struct consumer, at_node);
-
-		/* Its host tells the dispatcher how it is; here is only what it held before. */
-		if (!c->q->own)
-			settle_verify(qs, c, now_ns);
-		consumer_update(qs, c);
-	}
+	peer_verify(qs, p, now_ns);
 	rp_list_foreach (n, &p->queues)
 		queue_resume_hosts(qs, rp_list_entry(n, struct queue, at_node), now_ns);
 	rp_queue_on_room(qs, node, now_ns);

@@ -28,14 +28,23 @@ static void request_answer(
 
 /* Asked again after so long, while the message is between two dispatchers. */
 #define REQUEST_AGAIN_NS (2 * RP_NS_PER_MS)
+/* Each time it waits once more for so long, up to so many. */
+#define REQUEST_RESTS_MAX 25
+
+static void request_rest(struct rp_queues *qs, struct request *r, uint64_t now_ns)
+{
+	r->again_ns = now_ns + REQUEST_AGAIN_NS;
+	rp_list_push_back(&qs->again, &r->again);
+}
 
 void request_park(struct rp_queues *qs, struct request *r, uint64_t now_ns)
 {
 	r->node = 0;
 	r->retried = false;
 	r->alloc_node = 0;
-	r->again_ns = now_ns + REQUEST_AGAIN_NS;
-	rp_list_push_back(&qs->again, &r->again);
+	r->rests = RP_MIN(r->parks, REQUEST_RESTS_MAX);
+	r->parks = (uint8_t)(r->rests + 1);
+	request_rest(qs, r, now_ns);
 }
 
 static void request_free(struct rp_queues *qs, struct request *r)
@@ -300,6 +309,11 @@ static void request_again(struct rp_queues *qs, struct request *r, uint64_t now_
 	uint64_t node;
 
 	rp_list_unlink(&r->again);
+	if (r->rests > 0) {
+		r->rests--;
+		request_rest(qs, r, now_ns);
+		return;
+	}
 	if (r->kind == REQUEST_CANCEL) {
 		cancel_step(qs, r, now_ns);
 		return;

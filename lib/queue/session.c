@@ -4,20 +4,19 @@
  * Process requests at the dispatcher of their reply queue. A session begins before its request is
  * put (OPEN), takes outputs in their order as long as its requester reads, and takes one end. Who
  * has ended stays known for a while, so that what comes late is refused. An end that nobody tells
- * of in time is told here.
+ * of in time is told here. What other nodes know of it is in witness.c.
  */
 
 #include <string.h>
 
-#include <base/bytes.h>
 #include <process/meta.h>
 
 #include "queue_priv.h"
 
-/* An end, or a cancel, that did not do it is asked for again after so long. */
-#define AGAIN_NS RP_NS_PER_S
 /* One that has ended is remembered for so long beyond its time. */
 #define MEMORY_NS (60 * RP_NS_PER_S)
+/* Hearsay that one lives is forgotten well before anybody forgets that it has ended. */
+#define HEARSAY_NS (MEMORY_NS / 2)
 
 static struct rp_span head_of(const struct rte_mbuf *payload, uint16_t tail_length)
 {
@@ -33,8 +32,7 @@ static struct session **session_bucket(
 	return &qs->session_table[(h >> 32) & qs->session_mask];
 }
 
-static struct session *session_find(
-	const struct rp_queues *qs, const struct queue *q, struct rp_span tail)
+struct session *session_find(const struct rp_queues *qs, const struct queue *q, struct rp_span tail)
 {
 	struct session *s;
 
@@ -63,7 +61,30 @@ static void session_arm(struct rp_queues *qs, struct session *s, uint64_t at_ns,
 	rp_wheel_add(&qs->session_wheel, &s->due, at_ns);
 }
 
-static void session_free(struct rp_queues *qs, struct session *s)
+static uint64_t session_due_ns(const struct session *s, uint64_t now_ns)
+{
+	if (!s->copy && !s->q->own)
+		return now_ns + SESSION_AGAIN_NS;
+	if (session_has_ended(s))
+		return RP_MAX(s->ends_ns, now_ns) + MEMORY_NS;
+	if (s->copy)
+		return s->ends_ns + HEARSAY_NS;
+	return s->cancelled ? RP_MIN(s->ends_ns, now_ns + SESSION_AGAIN_NS) : s->ends_ns;
+}
+
+void session_file(struct rp_queues *qs, struct session *s, uint64_t now_ns)
+{
+	rp_list_unlink(&s->link);
+	rp_list_push_back(s->copy ? &s->q->more->copies : &s->q->more->sessions, &s->link);
+	rp_list_unlink(&s->old);
+	if (s->over && s->messages == 0 && !session_has_witness(s))
+		rp_list_push_back(&qs->ended, &s->old);
+	else if (s->copy)
+		rp_list_push_back(&qs->copies, &s->old);
+	session_arm(qs, s, session_due_ns(s, now_ns), now_ns);
+}
+
+void session_free(struct rp_queues *qs, struct session *s)
 {
 	struct rp_span tail = {s->tail, s->tail_length};
 	struct session **at = session_bucket(qs, s->q, tail);
@@ -75,6 +96,7 @@ static void session_free(struct rp_queues *qs, struct session *s)
 	rp_list_unlink(&s->link);
 	rp_list_unlink(&s->old);
 	rp_list_unlink(&s->room);
+	rp_list_unlink(&s->tell);
 	rp_wheel_del(&qs->session_wheel, &s->due);
 	blob_put(&qs->session_blobs, s->tail, s->tail_length);
 	blob_put(&qs->session_blobs, s->name, s->name_length);
@@ -83,14 +105,15 @@ static void session_free(struct rp_queues *qs, struct session *s)
 	slab_put(&qs->sessions, s);
 }
 
-/* The one that ended first is forgotten before there is no room for another. */
+/* The one that ended first is forgotten before there is no room for another; else a copy. */
 static struct session *session_get(struct rp_queues *qs)
 {
 	struct session *s = slab_get(&qs->sessions);
+	const struct rp_list *old = rp_list_empty(&qs->ended) ? &qs->copies : &qs->ended;
 
-	if (s || rp_list_empty(&qs->ended))
+	if (s || rp_list_empty(old))
 		return s;
-	session_free(qs, rp_list_entry(qs->ended.next, struct session, old));
+	session_free(qs, rp_list_entry(old->next, struct session, old));
 	return slab_get(&qs->sessions);
 }
 
@@ -101,8 +124,7 @@ static uint64_t guarded_ns(const struct rp_queues *qs, uint64_t left_us, uint64_
 	       qs->config.guard_ns;
 }
 
-/* Begins; NULL: there is no room. */
-static struct session *session_new(struct rp_queues *qs, struct queue *q, struct rp_span tail,
+struct session *session_new(struct rp_queues *qs, struct queue *q, struct rp_span tail,
 	struct rp_span name, uint64_t request, uint64_t ends_ns, uint64_t now_ns)
 {
 	struct queue_more *more = queue_more(qs, q);
@@ -112,6 +134,7 @@ static struct session *session_new(struct rp_queues *qs, struct queue *q, struct
 		return NULL;
 	rp_list_init(&s->old);
 	rp_list_init(&s->room);
+	rp_list_init(&s->tell);
 	s->tail = blob_get(&qs->session_blobs, tail.data, (uint32_t)tail.length);
 	s->name = blob_get(&qs->session_blobs, name.data, (uint32_t)name.length);
 	if (!s->tail || !s->name) {
@@ -126,13 +149,13 @@ static struct session *session_new(struct rp_queues *qs, struct queue *q, struct
 	s->request = request;
 	s->ends_ns = ends_ns;
 	rp_list_init(&s->link);
-	rp_list_push_back(&more->sessions, &s->link);
 	rp_wheel_node_init(&s->due);
 	bucket = session_bucket(qs, q, tail);
 	s->hash_next = *bucket;
 	*bucket = s;
-	session_arm(qs, s, s->ends_ns, now_ns);
-	COUNT(qs, q, sessions);
+	session_file(qs, s, now_ns);
+	if (q->own)
+		COUNT(qs, q, sessions);
 	if (more->session_count++ == 0)
 		consumers_update(qs, q);
 	return s;
@@ -140,16 +163,61 @@ static struct session *session_new(struct rp_queues *qs, struct queue *q, struct
 
 void sessions_free(struct rp_queues *qs, struct queue *q)
 {
-	while (q->more && !rp_list_empty(&q->more->sessions))
+	if (!q->more)
+		return;
+	rp_list_splice_back(&q->more->sessions, &q->more->copies);
+	while (!rp_list_empty(&q->more->sessions))
 		session_free(qs, rp_list_entry(q->more->sessions.next, struct session, link));
 }
 
-static void session_end(struct rp_queues *qs, struct session *s, uint64_t now_ns)
+/*
+ * What is known of the tail, where word of that request comes. If that is nothing, or hearsay of an
+ * earlier one, the dispatcher that knew of it is dead: it begins here. NULL: there is no room.
+ */
+static struct session *session_need(struct rp_queues *qs, struct queue *q, struct rp_span tail,
+	uint64_t request, uint64_t left_us, uint64_t now_ns)
 {
-	s->ended = true;
-	if (s->messages == 0)
-		rp_list_push_back(&qs->ended, &s->old);
-	session_arm(qs, s, RP_MAX(s->ends_ns, now_ns) + MEMORY_NS, now_ns);
+	struct session *s = session_find(qs, q, tail);
+
+	if (s && (s->request == request || !s->hearsay || !s->over || s->messages > 0))
+		return s;
+	if (s)
+		session_free(qs, s);
+	s = session_new(
+		qs, q, tail, (struct rp_span){0}, request, guarded_ns(qs, left_us, now_ns), now_ns);
+	if (s)
+		witnesses_tell_soon(qs, s);
+	return s;
+}
+
+static void session_over(struct rp_queues *qs, struct session *s, uint64_t now_ns)
+{
+	s->over = true;
+	witnesses_tell(qs, s, now_ns);
+}
+
+void session_shown(struct rp_queues *qs, struct queue *q, struct rp_span tail, uint64_t request,
+	uint64_t now_ns)
+{
+	struct session *s = session_need(qs, q, tail, request, 0, now_ns);
+
+	if (!s || s->request != request)
+		return;
+	/* Its dispatcher hears of it by the report, and the next one by the copy. */
+	if (!q->own && s->name_length == 0 && s->messages == 0 && !session_has_witness(s))
+		s->copy = s->hearsay = true;
+	session_over(qs, s, now_ns);
+}
+
+bool session_is_past(const struct rp_queues *qs, const struct queue *q,
+	const struct rte_mbuf *payload, uint16_t tail_length, uint64_t request,
+	const struct message *m)
+{
+	const struct session *s = session_find(qs, q, head_of(payload, tail_length));
+
+	return s && s->request == request &&
+	       (s->over || (m && s->last && s->last != m &&
+				   (m->process.kind == RP_PROCESS_END || m->idx > s->last->idx)));
 }
 
 /* ---- what comes ---- */
@@ -167,7 +235,7 @@ static bool has_listener(const struct queue *q)
 	return false;
 }
 
-static enum rp_qstatus session_open(struct rp_queues *qs, struct queue *q,
+static enum rp_qstatus session_open(struct rp_queues *qs, struct queue *q, uint64_t from,
 	const struct rp_qmsg_process *p, const struct rte_mbuf *payload, uint16_t tail_length,
 	uint64_t now_ns)
 {
@@ -188,7 +256,7 @@ static enum rp_qstatus session_open(struct rp_queues *qs, struct queue *q,
 	}
 	if (s && s->request == p->request)
 		return RP_Q_OK;
-	if (s && (!s->ended || s->messages > 0)) {
+	if (s && (!s->over || s->messages > 0)) {
 		COUNT(qs, q, refused_exists);
 		return RP_Q_EXISTS;
 	}
@@ -202,6 +270,7 @@ static enum rp_qstatus session_open(struct rp_queues *qs, struct queue *q,
 		return RP_Q_LIMIT;
 	}
 	s->native = p->flags & RP_PROCESS_NATIVE;
+	witnesses_begin(qs, s, from, now_ns);
 	return RP_Q_OK;
 }
 
@@ -329,16 +398,16 @@ static enum rp_qstatus session_last(struct rp_queues *qs, struct session *s,
 		*consumed = true;
 		COUNT(qs, s->q, ends_unheard);
 	}
-	if (status == RP_Q_OK)
-		session_end(qs, s, now_ns);
+	if (status == RP_Q_OK && *consumed)
+		session_over(qs, s, now_ns);
 	return status;
 }
 
-enum rp_qstatus session_admit(struct rp_queues *qs, struct queue *q,
+enum rp_qstatus session_admit(struct rp_queues *qs, struct queue *q, uint64_t from,
 	const struct rp_qmsg_process *p, struct rte_mbuf *payload, uint16_t tail_length,
 	bool *consumed, uint64_t now_ns)
 {
-	struct rp_span tail = head_of(payload, tail_length), none = {0};
+	struct rp_span tail = head_of(payload, tail_length);
 	struct session *s;
 
 	*consumed = false;
@@ -346,7 +415,7 @@ enum rp_qstatus session_admit(struct rp_queues *qs, struct queue *q,
 		return RP_Q_OK;
 	if (p->kind == RP_PROCESS_OPEN) {
 		*consumed = true;
-		return session_open(qs, q, p, payload, tail_length, now_ns);
+		return session_open(qs, q, from, p, payload, tail_length, now_ns);
 	}
 	s = session_find(qs, q, tail);
 	/* Whoever does not hold the request has nothing to say in its name. */
@@ -359,43 +428,45 @@ enum rp_qstatus session_admit(struct rp_queues *qs, struct queue *q,
 	}
 	if (p->kind == RP_PROCESS_CLOSE) {
 		*consumed = true;
-		if (s && s->request == p->request && !s->ended && s->messages == 0)
-			session_free(qs, s);
+		s = session_need(qs, q, tail, p->request, p->left_us, now_ns);
+		if (s && s->request == p->request && s->messages == 0)
+			session_over(qs, s, now_ns);
 		return RP_Q_OK;
 	}
 	/* Whether it has ended is on its way here. */
-	if (!s && q->move && q->move->from) {
+	if ((!s || s->hearsay) && q->move && q->move->from) {
 		COUNT(qs, q, outputs_stalled);
 		return p->kind == RP_PROCESS_END ? RP_Q_STALL : RP_Q_BUSY;
 	}
-	/* The dispatcher that knew of it is dead. */
-	if (!s)
-		s = session_new(
-			qs, q, tail, none, p->request, guarded_ns(qs, p->left_us, now_ns), now_ns);
+	s = session_need(qs, q, tail, p->request, p->left_us, now_ns);
 	if (!s) {
 		COUNT(qs, q, refused_limit);
 		return RP_Q_LIMIT;
 	}
-	if (s->ended || s->request != p->request)
+	if (session_has_ended(s) || s->request != p->request)
 		return refuse(qs, q);
 	if (p->kind == RP_PROCESS_END)
 		return session_last(qs, s, p, payload, tail_length, consumed, now_ns);
 	return session_output(qs, s, p, payload, tail_length, consumed, now_ns);
 }
 
-void session_add(struct rp_queues *qs, struct message *m)
+void session_add(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
 	struct rp_span tail = head_of(m->payload, m->tail_length);
 	struct session *s;
 
 	if (lane_class_of(m) != LANE_OUTPUT)
 		return;
-	s = session_find(qs, m->q, tail);
+	s = m->process.kind == RP_PROCESS_END
+		    ? session_need(qs, m->q, tail, m->process.request, 0, now_ns)
+		    : session_find(qs, m->q, tail);
 	if (!s || s->request != m->process.request)
 		return;
 	m->session = s;
 	if (m->process.kind == RP_PROCESS_OUTPUT)
 		session_took(s, meta_of(m->payload, m->tail_length, m->process.meta_length));
+	else if (!s->last)
+		s->last = m;
 	s->messages++;
 	s->bytes += m->bytes;
 	rp_list_unlink(&s->old);
@@ -409,8 +480,13 @@ void session_remove(struct rp_queues *qs, struct message *m)
 		return;
 	m->session = NULL;
 	s->bytes -= m->bytes;
-	if (--s->messages == 0 && s->ended)
-		rp_list_push_back(&qs->ended, &s->old);
+	s->messages--;
+	if (s->last == m) {
+		s->last = NULL;
+		s->over |= !m->handed;
+	}
+	if (s->over || m->handed)
+		witnesses_tell_soon(qs, s);
 	session_look_for_room(qs, s);
 }
 
@@ -444,15 +520,16 @@ void sessions_look(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 	rp_list_foreach (n, &q->more->sessions) {
 		struct session *s = rp_list_entry(n, struct session, link);
 
-		if (s->ended || s->cancelled || s->native || s->name_length == 0)
+		if (session_has_ended(s) || s->cancelled || s->hearsay || s->native ||
+			s->name_length == 0)
 			continue;
 		session_cancel(qs, s);
-		session_arm(qs, s, RP_MIN(s->ends_ns, now_ns + AGAIN_NS), now_ns);
+		session_arm(qs, s, RP_MIN(s->ends_ns, now_ns + SESSION_AGAIN_NS), now_ns);
 	}
 }
 
 /* Nobody has told how it ended. */
-static void session_expire(struct rp_queues *qs, struct session *s, uint64_t now_ns)
+static void session_expire(struct rp_queues *qs, struct session *s)
 {
 	const struct rp_queue_process_end end = {
 		.name = {s->name, s->name_length},
@@ -464,31 +541,57 @@ static void session_expire(struct rp_queues *qs, struct session *s, uint64_t now
 
 	if (qs->ops.process_end(qs->ctx, 0, &end) == 0)
 		COUNT(qs, s->q, sessions_expired);
-	session_arm(qs, s, now_ns + AGAIN_NS, now_ns);
+}
+
+/* Somebody who would be shown its end is within reach. */
+static bool is_heard(struct rp_queues *qs, const struct session *s)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &s->q->consumers) {
+		const struct consumer *c = rp_list_entry(n, struct consumer, link);
+		const struct peer *p = peer_find(qs, c->node);
+
+		if (c->life && p && !p->lost && c->match_length <= s->tail_length &&
+			(c->match_length == 0 || memcmp(c->match, s->tail, c->match_length) == 0))
+			return true;
+	}
+	return false;
+}
+
+static bool is_forgotten(const struct session *s, uint64_t now_ns)
+{
+	if (s->messages > 0)
+		return false;
+	if (s->over)
+		return now_ns >= s->ends_ns + MEMORY_NS;
+	return s->hearsay && now_ns >= s->ends_ns + HEARSAY_NS;
 }
 
 static void session_due(struct rp_queues *qs, struct session *s, uint64_t now_ns)
 {
 	struct queue *q = s->q;
 
-	if (!q->own) {
-		session_arm(qs, s, now_ns + AGAIN_NS, now_ns);
-		if (q->dispatcher && !is_self(qs, q->dispatcher))
-			sessions_hand_over(qs, q, q->dispatcher, now_ns);
+	if (is_forgotten(s, now_ns)) {
+		if (q->own && !s->over)
+			COUNT(qs, q, ends_unheard);
+		session_free(qs, s);
 		return;
 	}
-	if (s->ended && s->messages == 0) {
-		session_free(qs, s);
-	} else if (s->ended) {
-		session_arm(qs, s, now_ns + AGAIN_NS, now_ns);
-	} else if (now_ns >= s->ends_ns) {
-		session_expire(qs, s, now_ns);
-	} else if (s->cancelled) {
-		session_cancel(qs, s);
-		session_arm(qs, s, RP_MIN(s->ends_ns, now_ns + AGAIN_NS), now_ns);
-	} else {
-		session_arm(qs, s, s->ends_ns, now_ns);
+	session_file(qs, s, now_ns);
+	if (!q->own && !s->copy && q->dispatcher && !is_self(qs, q->dispatcher))
+		sessions_hand_over(qs, q, q->dispatcher, now_ns);
+	if (!q->own || session_has_ended(s))
+		return;
+	if (now_ns < s->ends_ns) {
+		if (s->cancelled)
+			session_cancel(qs, s);
+		return;
 	}
+	/* Its requester may be behind a cut, with the node that had it, and have its answer. */
+	if (!s->hearsay || is_heard(qs, s))
+		session_expire(qs, s);
+	session_arm(qs, s, now_ns + SESSION_AGAIN_NS, now_ns);
 }
 
 bool sessions_poll(struct rp_queues *qs, uint64_t now_ns)
@@ -505,137 +608,4 @@ bool sessions_poll(struct rp_queues *qs, uint64_t now_ns)
 		session_due(qs, RP_CONTAINER_OF(n, struct session, due), now_ns);
 	}
 	return true;
-}
-
-/* ---- to another dispatcher ---- */
-
-/*
- * A HANDOVER with a payload and KEEPS: for each session the id of its request (8, little endian),
- * the ms that it is waited for (8), flags (1: it has ended, 2: nobody listens), then tail and queue
- * of the request, each a length (1) and its bytes.
- */
-#define SESSIONS_BYTES 8192
-#define SESSION_HEAD_BYTES 19
-#define SESSIONS_FRAMES 8
-#define SESSION_ENDED 0x01
-#define SESSION_CANCELLED 0x02
-
-/* How many fit: `taken`, which go. */
-static uint32_t sessions_pack(
-	const struct queue *q, struct rp_writer *w, struct session **taken, uint64_t now_ns)
-{
-	const struct rp_list *n;
-	uint32_t count = 0;
-
-	rp_list_foreach (n, &q->more->sessions) {
-		struct session *s = rp_list_entry(n, struct session, link);
-		uint64_t left = s->ends_ns > now_ns ? (s->ends_ns - now_ns) / RP_NS_PER_MS : 0;
-
-		/* Of what is here still it goes when that has gone. */
-		if (s->messages > 0)
-			continue;
-		if (w->end - w->pos < SESSION_HEAD_BYTES + s->tail_length + s->name_length)
-			break;
-		rp_write_le64(w, s->request);
-		rp_write_le64(w, left);
-		rp_write_u8(w, (uint8_t)((s->ended ? SESSION_ENDED : 0) |
-					 (s->cancelled ? SESSION_CANCELLED : 0)));
-		rp_write_u8(w, s->tail_length);
-		rp_write_bytes(w, s->tail, s->tail_length);
-		rp_write_u8(w, s->name_length);
-		rp_write_bytes(w, s->name, s->name_length);
-		taken[count++] = s;
-	}
-	return count;
-}
-
-/* A requester of this node hears of it from nobody any more. */
-static void session_abandon(struct rp_queues *qs, struct session *s)
-{
-	struct rp_queue_run_event e = {.request = s->request, .end = true};
-
-	if (s->native && !s->ended)
-		qs->ops.run_event(qs->ctx, &e);
-}
-
-bool sessions_hand_over(struct rp_queues *qs, struct queue *q, uint64_t to, uint64_t now_ns)
-{
-	struct session *taken[SESSIONS_BYTES / SESSION_HEAD_BYTES];
-
-	for (unsigned i = 0; q->more && !rp_list_empty(&q->more->sessions); i++) {
-		struct rp_qmsg m = qmsg_for(q, RP_QMSG_HANDOVER);
-		uint8_t bytes[SESSIONS_BYTES];
-		struct rp_writer w = rp_writer_of(bytes, sizeof(bytes));
-		uint32_t count = sessions_pack(q, &w, taken, now_ns);
-
-		if (count == 0 || i == SESSIONS_FRAMES)
-			return count == 0;
-		m.flags = RP_QMSG_KEEPS;
-		m.payload = rp_mbuf_from(qs->config.pool, bytes, (size_t)(w.pos - bytes));
-		if (!m.payload)
-			return false;
-		if (peer_send(qs, to, &m, now_ns) != 0) {
-			rte_pktmbuf_free(m.payload);
-			return false;
-		}
-		for (uint32_t k = 0; k < count; k++) {
-			session_abandon(qs, taken[k]);
-			session_free(qs, taken[k]);
-		}
-	}
-	return true;
-}
-
-static void session_take(struct rp_queues *qs, struct queue *q, struct rp_span tail,
-	struct rp_span name, uint64_t request, uint64_t left_ms, uint8_t flags, uint64_t now_ns)
-{
-	struct session *s = session_find(qs, q, tail);
-	uint64_t ends_ns = now_ns + RP_MIN(left_ms, RP_PROCESS_LEFT_US_MAX / 1000) * RP_NS_PER_MS;
-
-	if (s && s->request != request)
-		return;
-	if (!s)
-		s = session_new(qs, q, tail, name, request, ends_ns, now_ns);
-	if (!s)
-		return;
-	if (!s->ended && s->ends_ns < ends_ns) {
-		s->ends_ns = ends_ns;
-		session_arm(qs, s, ends_ns, now_ns);
-	}
-	/* One that an output made before it came does not know its queue. */
-	if (s->name_length == 0 && name.length > 0) {
-		uint8_t *copy = blob_get(&qs->session_blobs, name.data, (uint32_t)name.length);
-
-		if (copy) {
-			s->name = copy;
-			s->name_length = (uint8_t)name.length;
-		}
-	}
-	s->cancelled |= (flags & SESSION_CANCELLED) != 0;
-	if ((flags & SESSION_ENDED) && !s->ended)
-		session_end(qs, s, now_ns);
-	/* It came back, since it could not go. */
-	if (!q->own)
-		session_arm(qs, s, now_ns + AGAIN_NS, now_ns);
-}
-
-void sessions_receive(
-	struct rp_queues *qs, struct queue *q, const struct rte_mbuf *payload, uint64_t now_ns)
-{
-	uint8_t bytes[SESSIONS_BYTES];
-	struct rp_reader r =
-		rp_reader_of(bytes, rp_mbuf_copy_out(payload, 0, bytes, sizeof(bytes)));
-
-	while (!r.bad && r.pos < r.end) {
-		uint64_t request = rp_read_le64(&r), left_ms = rp_read_le64(&r);
-		uint8_t flags = rp_read_u8(&r);
-		struct rp_span tail, name;
-
-		tail.length = rp_read_u8(&r);
-		tail.data = rp_read_bytes(&r, tail.length);
-		name.length = rp_read_u8(&r);
-		name.data = rp_read_bytes(&r, name.length);
-		if (!r.bad && tail.length > 0 && request)
-			session_take(qs, q, tail, name, request, left_ms, flags, now_ns);
-	}
 }

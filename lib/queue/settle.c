@@ -113,9 +113,7 @@ void output_read(struct rp_queues *qs, struct message *msg, uint64_t now_ns)
 	struct queue *q = msg->q;
 
 	dispatch_unbind(qs, msg);
-	message_unindexed(qs, msg);
-	message_free(qs, msg);
-	COUNT(qs, q, acks);
+	message_acked(qs, msg);
 	queue_touch(q, now_ns);
 }
 
@@ -221,8 +219,7 @@ static void settle_tell_host(struct rp_queues *qs, struct queue *q, const struct
 	notice_settled(qs, q, c->node, &gone, now_ns);
 }
 
-/* It was acknowledged, is on no list, and nobody is told of it any more. */
-static void message_acked(struct rp_queues *qs, struct message *msg)
+void message_acked(struct rp_queues *qs, struct message *msg)
 {
 	struct queue *q = msg->q;
 
@@ -378,6 +375,42 @@ static struct settled settle_rejected(struct rp_queues *qs, struct queue *q,
 	return s;
 }
 
+/* Unless its host knows that the client has it, it is shown as new. */
+static void message_anew(struct message *msg)
+{
+	msg->seen = false;
+	msg->mod_revision = 0;
+	msg->attempt++;
+}
+
+/*
+ * It goes on elsewhere: its host there has to know what it holds, to take that back when this node
+ * is lost, and to take a worker's outputs. Whether that one has begun is not known for sure.
+ */
+static void bound_go_on(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
+{
+	struct rp_list *n;
+
+	rp_list_foreach (n, &c->bound) {
+		struct message *msg = rp_list_entry(n, struct message, link);
+
+		if (msg->process.kind == RP_PROCESS_REQUEST)
+			msg->process.flags |= RP_PROCESS_BEGUN;
+		else if (c->cut_off && msg->seen)
+			message_anew(msg);
+		msg->kept = true;
+		message_lost(qs, msg, now_ns);
+	}
+}
+
+/* It is at `node`, by its record or by the word of its last host, and has not said so here. */
+static void consumer_follow(
+	struct rp_queues *qs, struct consumer *c, uint64_t node, uint64_t life, uint64_t now_ns)
+{
+	bound_go_on(qs, c, now_ns);
+	consumer_place(qs, c, node, life);
+}
+
 struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 	uint64_t from, uint64_t now_ns)
 {
@@ -405,8 +438,12 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 	if (!msg || msg->accepted || msg->consumer->node != from ||
 		msg->consumer->life != m->mod_revision)
 		return s;
-	COUNT(qs, q, returns);
 	c = msg->consumer;
+	if (m->holder_node && !is_self(qs, m->holder_node)) {
+		consumer_follow(qs, c, m->holder_node, c->life, now_ns);
+		return s;
+	}
+	COUNT(qs, q, returns);
 	/* A host that has started again does not know what a worker has. */
 	if (c->pause == PAUSE_DOUBT)
 		job_release(qs, msg, false, now_ns);
@@ -435,41 +472,6 @@ static void bound_resume(struct rp_queues *qs, struct consumer *c, uint64_t node
 			asked_begin(qs, msg, c->node, now_ns);
 		message_lost(qs, msg, now_ns);
 	}
-}
-
-/* Unless its host knows that the client has it, it is shown as new. */
-static void message_anew(struct message *msg)
-{
-	msg->seen = false;
-	msg->mod_revision = 0;
-	msg->attempt++;
-}
-
-/*
- * It goes on elsewhere: its host there has to know what it holds, to take that back when this node
- * is lost, and to take a worker's outputs. Whether that one has begun is not known for sure.
- */
-static void bound_go_on(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
-{
-	struct rp_list *n;
-
-	rp_list_foreach (n, &c->bound) {
-		struct message *msg = rp_list_entry(n, struct message, link);
-
-		if (msg->process.kind == RP_PROCESS_REQUEST)
-			msg->process.flags |= RP_PROCESS_BEGUN;
-		else if (c->cut_off && msg->seen)
-			message_anew(msg);
-		message_lost(qs, msg, now_ns);
-	}
-}
-
-/* It tells who dispatches now where it is; what it holds of a former one follows its record. */
-static void consumer_follow(
-	struct rp_queues *qs, struct consumer *c, uint64_t life, uint64_t now_ns)
-{
-	bound_go_on(qs, c, now_ns);
-	consumer_place(qs, c, c->record_node, life);
 }
 
 /*
@@ -583,7 +585,7 @@ void settle_recorded(struct rp_queues *qs, struct consumer *c, uint64_t node, ui
 		c->said_node = 0;
 		settle_resume(qs, c->q, c, node, c->said_life, c->said_revision, false, now_ns);
 	} else if (moves && !c->host && !c->q->own && !rp_list_empty(&c->bound)) {
-		consumer_follow(qs, c, life, now_ns);
+		consumer_follow(qs, c, c->record_node, life, now_ns);
 	}
 }
 
@@ -606,7 +608,7 @@ static bool settle_kept(
 	if (status != RP_Q_STALL && status != RP_Q_NO_CONSUMER)
 		return false;
 	if (status == RP_Q_NO_CONSUMER && !c->q->own && c->record_node && c->record_node != c->node)
-		consumer_follow(qs, c, c->life, now_ns);
+		consumer_follow(qs, c, c->record_node, c->life, now_ns);
 	else if (!c->pause)
 		consumer_pause(qs, c, status == RP_Q_STALL ? PAUSE_STALL : PAUSE_DOUBT, now_ns);
 	message_lost(qs, m, now_ns);

@@ -155,6 +155,7 @@ void queue_more_init(struct queue *q)
 	rp_list_init(&q->more->tails);
 	rp_list_init(&q->more->jobs);
 	rp_list_init(&q->more->sessions);
+	rp_list_init(&q->more->copies);
 	rp_wheel_node_init(&q->more->look);
 }
 
@@ -244,7 +245,7 @@ void message_indexed(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	struct message **bucket = idx_bucket(qs, m->q, m->idx);
 
 	job_begin(qs, m, now_ns);
-	session_add(qs, m);
+	session_add(qs, m, now_ns);
 	m->idx_next = *bucket;
 	*bucket = m;
 	m->q->depth++;

@@ -6,6 +6,8 @@
 #include "queue_priv.h"
 
 /* apart.c */
+/** Another node, Online, that can be sent to, and that the keys of the queue go to. */
+bool peer_is_near(const struct rp_queues *qs, const struct queue *q, const struct peer *p);
 bool apart_look(const struct rp_queues *qs, struct rp_span name, uint64_t node);
 /** May keys of the queue of that name not go to the node? Never so of this one. */
 static inline bool name_is_apart(const struct rp_queues *qs, struct rp_span name, uint64_t node)
@@ -52,3 +54,80 @@ void left_forget_all(struct queue *q);
 enum rp_qstatus left_status(struct rp_queues *qs, const struct queue *q);
 /** Of what is left: it is on its way to the newer dispatcher, and not to a consumer. */
 bool left_is_moving(const struct queue *q);
+
+/* put.c */
+/** Its value, which is behind `head_bytes`, is over limits.message_bytes. */
+bool put_is_too_large(const struct rp_queues *qs, const struct rte_mbuf *payload,
+	uint32_t head_bytes, bool letter);
+
+/* forward.c */
+void forward_put(struct rp_queues *qs, struct message *m, uint64_t now_ns);
+/** An indexed message (unindexed by this) goes on to the newer dispatcher, which indexes it anew.
+ */
+void forward_hand_over(struct rp_queues *qs, struct message *m, uint64_t now_ns);
+/**
+ * Likewise, with its index and its holder if it has one (unbound by this). False: it stays, as
+ * there is no room to note them.
+ */
+bool forward_hand_over_as_is(struct rp_queues *qs, struct message *m, uint64_t now_ns);
+/** It is not on its way to a newer dispatcher any more; `back`: it is in the queue here again. */
+void message_unhand(struct rp_queues *qs, struct message *m, bool back);
+/** Puts that have not left, and wait here, go behind all that is to be handed over: they are newer.
+ */
+void forward_behind(struct queue *q);
+bool forward_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
+enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m,
+	uint32_t *epoch, uint64_t *dispatcher, uint64_t now_ns);
+void forward_took(struct rp_queues *qs, struct message *m, uint64_t now_ns);
+/** `elsewhere`: another dispatcher or epoch is known by now than when it was sent. */
+void forward_refused(struct rp_queues *qs, struct message *m, struct rte_mbuf *payload,
+	enum rp_qstatus status, bool elsewhere, uint64_t now_ns);
+void forward_lost(struct rp_queues *qs, struct message *m, struct rte_mbuf *payload, bool repeat,
+	uint64_t now_ns);
+void put_answer(struct rp_queues *qs, struct message *m, enum rp_qstatus status);
+
+/* move.c */
+/** This node dispatches the queue, or holds messages of it, and wants to be rid of them. */
+void move_begin(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
+/** Another node has claimed it: all that is here goes there as it is. */
+void move_all(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
+/**
+ * Likewise, but only what its consumer may not have got: it stays his, and the newer dispatcher
+ * asks his host.
+ */
+void move_untook(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
+void move_end(struct rp_queues *qs, struct queue *q);
+/** This node hosts consumers and would dispatch, if the dispatcher hosts none. */
+void move_claim(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
+/** CLAIM came. */
+void move_claimed(struct rp_queues *qs, struct queue *q, uint64_t from, uint64_t now_ns);
+/** It goes to that node, which hosts its only consumer. False: out of moves. */
+bool move_follow(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t now_ns);
+/** A consumer opens here: nobody else has a claim. */
+void move_keep(struct rp_queues *qs, struct queue *q);
+/** HANDOVER came. */
+void move_receive(struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m,
+	uint64_t now_ns);
+/** Something of the queue came from the node that hands it over. */
+void move_heard(struct rp_queues *qs, struct move *v, uint64_t now_ns);
+/** Indexes a message (on no list) that its holder keeps, under its old index. */
+void dispatch_index_bound(
+	struct rp_queues *qs, struct message *m, const struct binding *b, uint64_t now_ns);
+/** It is not here, but may be on its way here, or from here. */
+bool move_is_between(
+	const struct rp_queues *qs, const struct queue *q, uint64_t idx, uint64_t alloc_node);
+bool move_poll(struct rp_queues *qs, uint64_t now_ns);
+
+/* pin.c */
+/** Whether the queue has one consumer elsewhere, since when, and goes there when it is time. */
+void pin_look(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
+void pin_forget(struct queue *q);
+bool pin_poll(struct rp_queues *qs, uint64_t now_ns);
+
+/* leave.c */
+/** It was sent away with something, and may be working on that at a node that is not heard here. */
+bool host_is_sought(struct rp_queues *qs, struct host *h, uint64_t now_ns);
+/** A step of what a node that leaves has to do, bounded; and when the next is due. */
+void leave_step(struct rp_queues *qs, uint64_t now_ns);
+uint64_t leave_next_ns(const struct rp_queues *qs);
+uint64_t move_next_ns(const struct rp_queues *qs);

@@ -36,6 +36,9 @@ test('integ/policies', find_program('policies.py'),
 test('integ/requests', find_program('requests.py'),
 	args: [meson.project_build_root() / 'app', 'none'],
 	depends: [ringpostd, ringpostctl], suite: 'integ', timeout: 120)
+test('integ/witness', find_program('witness.py'),
+	args: [meson.project_build_root() / 'app', 'vhost'],
+	depends: [ringpostd, ringpostctl], suite: 'integ', timeout: 120)
 # It waits for the 30 s that a consumer has to stay; unit/queue/pin is the same on a clock that does not wait.
 test('integ/pin', find_program('pin.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: ['integ', 'long'], timeout: 240)

@@ -8,8 +8,7 @@
  *
  *   - no message that was accepted is lost, unless a node that held it crashed;
  *   - none is delivered to a second consumer while the first may still act on it: that one was
- *     closed, was ended, died with its node, was told that the message is taken back, or went on
- *     at a node that the dispatcher could not hear;
+ *     closed, was ended, died with its node, or was told that the message is taken back;
  *   - first deliveries to a consumer come in the order of each producer's node, see sim_order.c;
  *   - the nodes' stores are equal, no stream stays, no queue is wedged, no buffer is missing;
  *   - no node floods another with questions.
@@ -190,13 +189,12 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 static void check_second(struct run *r, unsigned i, unsigned k, uint32_t attempt)
 {
 	struct message *m = &r->messages[i];
-	uint64_t moved_ns = r->consumers[m->consumer].moved_ns;
 
 	if (m->deliveries == 0 || m->over)
 		return;
-	/* Where it went on could not tell in time that it is there. */
-	if (moved_ns > 0 && moved_ns <= r->together_ns &&
-		sim_now(r->sim) < moved_ns + 10 * RP_NS_PER_S)
+	/* The same one, at its next node: the one before could not tell what it had shown. */
+	if (k == m->consumer && m->shown_at != r->consumers[k].node &&
+		r->consumers[k].moved_ns <= r->together_ns)
 		return;
 	fault(r,
 		"message %u of q%u was delivered to consumer %u at node %u, then (attempt %u) to %u "
@@ -234,6 +232,7 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle,
 	m->deliveries++;
 	c->revision = d->revision;
 	m->consumer = k;
+	m->shown_at = node;
 	m->idx = d->idx;
 	m->over = false;
 	sim_consumer_accepted(r->sim, node, handle, d->idx);

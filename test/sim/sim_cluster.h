@@ -39,6 +39,7 @@ struct took {
 };
 
 struct message {
+	unsigned shown_at; /* the node of its last delivery */
 	unsigned queue, node;
 	bool put, accepted, answered, acked, excused;
 	bool maybe_acked; /* it was asked for, and nobody knows what came of it */

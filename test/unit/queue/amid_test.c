@@ -203,6 +203,87 @@ static void test_refused_stays_refused(void **state)
 	cluster_free(c);
 }
 
+/* Node 2, where it has gone on, cannot say so; another consumer is ready at the dispatcher. */
+static void stays_its_own(struct cluster *c, struct client *cl)
+{
+	struct client *other = open_consumer(c, 0, Q, 3, 0, NULL);
+
+	c->step_ns = MS;
+	cluster_run(c, 20 * SEC);
+	cluster_join(c, 0, 2);
+	cluster_join(c, 1, 2);
+	cluster_run(c, 8 * SEC);
+	assert_int_equal(other->event_count + cl->event_count, 0);
+	assert_int_equal(info_of(c, 0, Q).in_flight, 1);
+	cluster_free(c);
+}
+
+static void test_sent_away_to_a_node_that_nobody_hears(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c);
+
+	cluster_cut(c, 0, 2);
+	cluster_cut(c, 1, 2);
+	c->registry_ns = 25 * SEC;
+	rp_queue_drain(c->nodes[1].qs, true, c->now_ns);
+	settle(c);
+	rp_queue_drain(c->nodes[1].qs, false, c->now_ns);
+	stays_its_own(c, open_consumer(c, 2, Q, 2, cl->events[0].revision + 1, NULL));
+}
+
+static void test_last_host_says_where_it_went(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c);
+	struct rp_queues *qs = c->nodes[0].qs;
+
+	cluster_cut(c, 0, 2);
+	cl = goes_on_at_2(c, cl);
+	settle_verify(qs, consumer_find(qs, queue_find(qs, span_of(Q)), cl->uuid), c->now_ns);
+	stays_its_own(c, cl);
+}
+
+/* Each hears of the other's claims, as through a third node, and takes that one for dead. */
+static void test_claims_take_turns(void **state)
+{
+	struct cluster *c = cluster_new(2, 1, NULL);
+	unsigned tokens[1000];
+
+	held_at_1(c);
+	for (unsigned i = 0; i < 2; i++)
+		rp_queue_set_node(c->nodes[i].qs, c->nodes[1 - i].id, RP_NODE_GONE, c->now_ns);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(tokens); i++) {
+		tokens[i] = put(c, i % 2, Q, "t", i);
+		cluster_run(c, MS);
+	}
+	cluster_run(c, SEC);
+	assert_in_range(totals_of(c, 0).claims, 2, 10);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(tokens); i++)
+		assert_true(answer_of(c, tokens[i])->done &&
+			    answer_of(c, tokens[i])->status == RP_Q_OK);
+	cluster_free(c);
+}
+
+/* No way to it was ever known to be lost. */
+static void test_former_dispatcher_asks_a_host_that_started_again(void **state)
+{
+	struct cluster *c = cluster_new(2, 1, NULL);
+	struct client *cl = held_at_1(c);
+	struct rp_queues *qs = c->nodes[1].qs;
+
+	taken_by_1(c);
+	settle(c);
+	hold_forget(qs, hold_find(qs, host_find(qs, cl->handle), cl->events[0].idx));
+	qs = c->nodes[0].qs;
+	consumer_find(qs, queue_find(qs, span_of(Q)), cl->uuid)->away = true;
+	rp_queue_set_node(qs, c->nodes[1].id, RP_NODE_GONE, c->now_ns);
+	rp_queue_set_node(qs, c->nodes[1].id, RP_NODE_ONLINE, c->now_ns);
+	settle(c);
+	assert_int_equal(shown(cl, false), 2);
+	cluster_free(c);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -215,6 +296,10 @@ int main(void)
 		cmocka_unit_test(test_repeat_after_the_hand_over),
 		cmocka_unit_test(test_repeat_to_another_life),
 		cmocka_unit_test(test_refused_stays_refused),
+		cmocka_unit_test(test_sent_away_to_a_node_that_nobody_hears),
+		cmocka_unit_test(test_last_host_says_where_it_went),
+		cmocka_unit_test(test_claims_take_turns),
+		cmocka_unit_test(test_former_dispatcher_asks_a_host_that_started_again),
 	};
 
 	return cmocka_run_group_tests(tests, cluster_group_setup, NULL);

@@ -151,7 +151,7 @@ static void test_sent_away_for_good(void **state)
 	drain(c, 0);
 	assert_true(mine->ended);
 	other = open_consumer(c, 1, Q, 8, 0, "");
-	cluster_run(c, 3 * SEC);
+	cluster_run(c, 6 * SEC);
 	assert_int_equal(shown(other, false), 0);
 	rp_queue_drain(c->nodes[0].qs, false, c->now_ns);
 	cluster_run(c, 900 * MS);

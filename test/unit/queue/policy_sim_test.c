@@ -189,7 +189,9 @@ static void finish(struct run *r)
 		if (r->members[i] && r->members[i]->open && !r->members[i]->ended)
 			close_consumer(r->c, r->members[i], RP_QUEUE_CLOSE_ENDED);
 	}
-	cluster_run(r->c, 1400 * MS);
+	/* Who was sent away is waited for longest. */
+	r->c->step_ns = MS;
+	cluster_run(r->c, 7400 * MS);
 	look(r);
 	last = open_consumer(r->c, 1, Q, 240, 0, ";prefetch=1000");
 	for (unsigned i = 0; i < 12; i++) {

@@ -13,8 +13,9 @@
  *   - outputs come in order, and none behind the end
  *   - a worker whose last output was taken has answered; one whose was not has not
  *
- * Of a node that dies nobody knows what it showed to its clients in its last moments: that may be
- * shown again, and what lay in a queue that it dispatched is lost with it.
+ * That holds whichever node dies, with one limit, for the node that the requester itself is
+ * connected to: what that told its client while word of it was still on its way to other nodes,
+ * nobody knows.
  */
 
 #include <stdio.h>
@@ -28,18 +29,18 @@
 #define WORKERS 5
 /* Of a request that nobody tells of: its time, the guard of its reply queue, and some steps. */
 #define GUARD (3 * SEC)
-/* So long before a node's death it may have shown what it could not tell any more. */
-#define LAST_MOMENTS (30 * MS)
+/* A frame is on its way for less than that, and is lost if its sender dies meanwhile. */
+#define LAST_MOMENTS (3 * MS)
+/* Nodes die one by one: in so long what one knew is known at two again. */
+#define BETWEEN_DEATHS (20 * MS)
 #define SHOWN_LAST 16
-/* So long after it dispatched a reply queue a node has handed over what it knew of the requests. */
-#define HANDED_OVER (300 * MS)
 
 static uint64_t seed_first = 1, seed_count = 20;
 
 /* Over all runs: nodes that died, and those of them that dispatched the requests; nodes of
  * requesters that died; requesters that went elsewhere, and with something on its way to them; what
- * was shown again; ends that were lost with a node. */
-static unsigned deaths, dispatcher_deaths, falls, roams, roams_amid, shown_again, lost_ends;
+ * was shown again; ends that were lost with a node; requests. */
+static unsigned deaths, dispatcher_deaths, falls, roams, roams_amid, shown_again, lost_ends, taken;
 
 struct run_ask {
 	struct ask *a;
@@ -51,11 +52,10 @@ struct run_ask {
 	bool shown_untold[SHOWN_LAST], end_untold; /**< its node died just after it showed that */
 	unsigned shown_node[SHOWN_LAST], end_node;
 	unsigned shown_count;
-	uint64_t fell_ns; /**< the node of its requester died; 0: not while it lived */
-	bool unwatched;	  /**< its reply queue's dispatcher died: only the request's own tells */
-	bool exposed;	  /**< and that one as well, or it had ended */
-	bool answered;	  /**< a last output was taken */
-	int holder;	  /**< client that has it, as far as its requester could know; -1 */
+	bool untold;   /**< its node died just after it took it */
+	bool exposed;  /**< its answer may have lain in a node that died */
+	bool answered; /**< a last output was taken */
+	int holder;    /**< client that has it, as far as its requester could know; -1 */
 };
 
 struct put_output {
@@ -81,9 +81,8 @@ struct run {
 	unsigned output_count, uuids;
 	bool killed, dies, roams, falls;
 	int fallen; /**< node of a requester that is dead; -1 */
-	uint64_t fallen_until_ns;
-	unsigned gpu_percent;	    /**< of workers that have what some requests need */
-	uint64_t answers_ns[NODES]; /**< last seen with something of a reply queue */
+	uint64_t fallen_until_ns, spared_until_ns;
+	unsigned gpu_percent; /**< of workers that have what some requests need */
 };
 
 static const char *const replies[] = {"reply-0", "reply-1"};
@@ -278,7 +277,9 @@ static void look_at_answer(struct run *r, const struct event *e)
 		return;
 	/* In order, each once. */
 	assert_ptr_equal(x, &r->asks[ask_of(e->value)]);
-	assert_true(which_of(e->value) > x->seen);
+	if (which_of(e->value) <= x->seen)
+		fail_msg("request %s: output %u behind %u, at %llu ms", e->tail, which_of(e->value),
+			x->seen, (unsigned long long)(e->at_ns / MS));
 	x->seen = which_of(e->value);
 }
 
@@ -331,39 +332,6 @@ static void look(struct run *r)
 		work(r, &r->workers[i]);
 }
 
-/* What lies in a queue, and is known there, is lost with its dispatcher: ends as well. */
-static void look_for_answers(struct run *r)
-{
-	for (unsigned n = 0; n < 2 * NODES; n++) {
-		struct rp_queue_info i;
-
-		if (r->c->nodes[n / 2].dead)
-			continue;
-		i = info_of(r->c, n / 2, replies[n % 2]);
-		if (i.dispatching || i.depth > 0)
-			r->answers_ns[n / 2] = r->c->now_ns;
-	}
-}
-
-/* The request waits, or is held, at a node that lives on: it will tell how it ends. */
-static bool is_live(struct run *r, const struct run_ask *x, unsigned but)
-{
-	struct rp_queue_message_info found[ASKS];
-
-	for (unsigned n = 0; n < NODES; n++) {
-		uint32_t count = n == but || r->c->nodes[n].dead
-					 ? 0
-					 : rp_queue_messages(r->c->nodes[n].qs, span_of(Q), 0,
-						   found, ASKS, r->c->now_ns);
-
-		for (uint32_t i = 0; i < count; i++) {
-			if (found[i].process.request == x->a->request)
-				return true;
-		}
-	}
-	return false;
-}
-
 static void node_dies(struct run *r, unsigned node)
 {
 	for (unsigned q = 0; q < 2; q++) {
@@ -374,21 +342,20 @@ static void node_dies(struct run *r, unsigned node)
 	}
 	for (unsigned i = 0; i < r->ask_count; i++) {
 		struct run_ask *x = &r->asks[i];
-		unsigned q = x->requester;
+		struct rp_queue_info there = info_of(r->c, node, replies[x->requester]);
 
-		if (r->requesters[q]->node == node)
-			x->fell_ns = r->c->now_ns;
+		x->untold |= x->a->node == node && there.dispatching &&
+			     x->a->started_ns + LAST_MOMENTS > r->c->now_ns;
 		/* Wherever its requester is by now. */
 		x->end_untold |= x->ends > 0 && x->end_node == node &&
 				 x->end_ns + LAST_MOMENTS > r->c->now_ns;
 		for (unsigned k = 0; k < RP_MIN(x->shown_count, SHOWN_LAST); k++)
 			x->shown_untold[k] |= x->shown_node[k] == node &&
 					      x->shown_ns[k] + LAST_MOMENTS > r->c->now_ns;
-		/* What tells how it ended, or that nobody does, is there. */
-		if (r->c->now_ns - r->answers_ns[node] < HANDED_OVER)
-			x->unwatched = true;
-		x->exposed |= x->unwatched && !is_live(r, x, node);
+		x->exposed |= x->ends == 0 && there.depth + there.forwards > 0;
 	}
+	print_message("%llu ms: node %u dies\n", (unsigned long long)(r->c->now_ns / MS), node);
+	r->spared_until_ns = r->c->now_ns + BETWEEN_DEATHS;
 	cluster_kill(r->c, node);
 	cluster_state(r->c, node, RP_NODE_GONE);
 }
@@ -398,14 +365,12 @@ static void random_death(struct run *r)
 {
 	unsigned node = 2 + below(r, NODES - 2);
 
-	if (r->killed || r->c->nodes[2].dead || r->c->nodes[3].dead)
+	if (r->killed || r->c->nodes[2].dead || r->c->nodes[3].dead ||
+		r->c->now_ns < r->spared_until_ns)
 		return;
 	/* The worst of them, where there is a choice: who dispatches the requests. */
 	if (!r->c->nodes[5 - node].dead && info_of(r->c, 5 - node, Q).dispatching)
 		node = 5 - node;
-	/* It has handed over what it knew. */
-	if (r->c->now_ns - r->answers_ns[node] < HANDED_OVER)
-		return;
 	r->killed = true;
 	deaths++;
 	dispatcher_deaths += info_of(r->c, node, Q).dispatching;
@@ -417,7 +382,7 @@ static void random_fall(struct run *r)
 {
 	unsigned node = r->requesters[below(r, 2)]->node;
 
-	if (r->fallen >= 0 || r->c->nodes[node].dead)
+	if (r->fallen >= 0 || r->c->nodes[node].dead || r->c->now_ns < r->spared_until_ns)
 		return;
 	falls++;
 	r->killed |= info_of(r->c, node, Q).dispatching;
@@ -475,7 +440,8 @@ static void judge(struct run *r)
 			fail_msg("request %u: its put was not answered", i);
 		if (!x->a->done)
 			continue;
-		if (x->a->status == RP_Q_OK && x->ends == 0 && x->exposed) {
+		taken += x->a->status == RP_Q_OK;
+		if (x->a->status == RP_Q_OK && x->ends == 0 && x->untold) {
 			lost_ends++;
 			continue;
 		}
@@ -534,9 +500,10 @@ static void everything_happened(void **state)
 		RP_QUEUE_COUNTER_redeliveries, RP_QUEUE_COUNTER_handed_over,
 		RP_QUEUE_COUNTER_puts_remote};
 
-	print_message("%u nodes died, %u of them dispatched; %u of requesters, %u events shown "
-		      "again, %u ends lost; %u requesters moved, %u amid their answers\n",
-		deaths, dispatcher_deaths, falls, shown_again, lost_ends, roams, roams_amid);
+	print_message(
+		"%u requests; %u nodes died, %u of them dispatched; %u of requesters, %u events shown "
+		"again, %u ends lost; %u requesters moved, %u amid their answers\n",
+		taken, deaths, dispatcher_deaths, falls, shown_again, lost_ends, roams, roams_amid);
 	if (seed_count < 20)
 		return;
 	assert_true(deaths && dispatcher_deaths && falls && roams && roams_amid);
@@ -586,7 +553,6 @@ static void one(uint64_t seed)
 		rise(r);
 		cluster_run(r->c, MS);
 		look(r);
-		look_for_answers(r);
 		if (i % 64 == 0)
 			cluster_audit(r->c);
 	}
@@ -603,11 +569,19 @@ static void random_runs(void **state)
 		one(seed_first + s);
 }
 
+/* A requester went away and came back while its node was asked for an output, and never got that.
+ */
+static void there_and_back(void **state)
+{
+	one(1758);
+}
+
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(random_runs),
 		cmocka_unit_test(everything_happened),
+		cmocka_unit_test(there_and_back),
 	};
 
 	if (argc > 1)

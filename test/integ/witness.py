@@ -1,0 +1,36 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: Apache-2.0
+"""A node is killed that had requester, worker and both queues: witness.py BINARIES PORT"""
+import json
+import signal
+import sys
+import uuid
+
+from cluster import Cluster, need, wait_until
+
+
+def main():
+    need("etcdctl")
+    with Cluster(sys.argv[1], nodes=2, port=sys.argv[2]) as c:
+        c.join()
+        a, b = c.nodes
+        key = f"/q/replies/c/{uuid.uuid4()}"
+        answers, jobs = a.watch(key), a.watch(f"/q/work/c/{uuid.uuid4()}")
+        wait_until("b knows both consumers", 10,
+                   lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/").stdout.count("/c/") == 2)
+        for tail in ("answered", "open"):
+            request = json.dumps({"v": 1, "ttl_ms": 4000, "reply_to": "replies", "data": tail})
+            a.etcdctl("put", f"/q/work/p/{tail}", request)
+            jobs.wait(request)
+            if tail == "answered":
+                a.etcdctl("put", "/q/replies/p/answered", '{"v":1,"final":true}')
+                answers.wait('{"v":1,"final":true}')
+        a.stop(signal.SIGKILL)
+        answers = b.watch(key, "--rev", "1")
+        wait_until("an end", 20, lambda: any("DEADLINE_EXCEEDED" in line for line in answers.lines()))
+        # The other one's time was over before.
+        assert [line.split("/")[-1] for line in answers.lines() if line.startswith(key)] == ["open"]
+    print("the open request has ended, and the answered one not again")
+
+
+main()

@@ -1,0 +1,176 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* A request ends once at its requester, though the dispatcher of its reply queue dies. */
+
+#include "queue_priv.h"
+#include "requests.h"
+
+static const struct ask_options two_seconds = {.left_us = 2000000};
+
+static void dies(struct cluster *c, unsigned node)
+{
+	cluster_kill(c, node);
+	cluster_state(c, node, RP_NODE_GONE);
+}
+
+static void goes_on_at(struct world *w, unsigned node)
+{
+	w->requester = open_consumer(w->c, node, REPLY, 250, w->requester->open_revision + 1, NULL);
+	cluster_run(w->c, 8 * SEC);
+}
+
+static uint32_t sessions_at(const struct world *w, unsigned node)
+{
+	return w->c->nodes[node].qs->sessions.used;
+}
+
+/* Requester, worker and both queues are at node 0. */
+static struct world all_at_0(unsigned nodes, struct held_job *job)
+{
+	struct world w = world_new(nodes, NULL);
+
+	w.c->step_ns = MS;
+	open_consumer(w.c, 0, Q, 1, 0, NULL);
+	settle(w.c);
+	*job = *job_of(w.c, 0, asked(&w, "r", 1, &two_seconds)->request);
+	return w;
+}
+
+static void test_all_dies_with_one_node(void **state)
+{
+	for (unsigned next = 1; next <= 2; next++) {
+		struct held_job job;
+		struct world w = all_at_0(3, &job);
+
+		dies(w.c, 0);
+		goes_on_at(&w, next);
+		got(&w, 1, failed(RP_QUEUE_DEATH_DEADLINE));
+		over(&w);
+	}
+}
+
+static void test_answered_before(void **state)
+{
+	struct held_job job;
+	struct world w = all_at_0(3, &job);
+
+	last_output(w.c, 0, &job, 9);
+	settle(w.c);
+	got(&w, 1, 9);
+	assert_int_equal(totals_of(w.c, 0).witness_words, 2);
+	dies(w.c, 0);
+	goes_on_at(&w, 1);
+	got(&w, 0, 0);
+	over(&w);
+}
+
+static void test_answer_lay_there_unread(void **state)
+{
+	struct held_job job;
+	struct world w = all_at_0(2, &job);
+
+	w.requester->blocked = true;
+	last_output(w.c, 0, &job, 9);
+	settle(w.c);
+	dies(w.c, 0);
+	goes_on_at(&w, 1);
+	got(&w, 1, failed(RP_QUEUE_DEATH_DEADLINE));
+	over(&w);
+}
+
+static void test_witness_dies_first(void **state)
+{
+	struct held_job job;
+	struct world w = all_at_0(3, &job);
+	unsigned witness = sessions_at(&w, 1) ? 1 : 2;
+
+	dies(w.c, witness);
+	settle(w.c);
+	dies(w.c, 0);
+	goes_on_at(&w, 3 - witness);
+	got(&w, 1, failed(RP_QUEUE_DEATH_DEADLINE));
+	over(&w);
+}
+
+/* It dispatches the reply queue on its side, beyond the request's time. */
+static void test_witness_behind_a_cut(void **state)
+{
+	struct held_job job;
+	struct world w = all_at_0(2, &job);
+
+	cluster_cut(w.c, 0, 1);
+	rp_queue_set_node(w.c->nodes[1].qs, w.c->nodes[0].id, RP_NODE_GONE, w.c->now_ns);
+	last_output(w.c, 0, &job, 9);
+	cluster_run(w.c, 100 * MS);
+	open_consumer(w.c, 1, REPLY, 251, 0, ";match=other");
+	cluster_run(w.c, 8 * SEC);
+	assert_true(info_of(w.c, 1, REPLY).dispatching);
+	cluster_join(w.c, 0, 1);
+	cluster_state(w.c, 0, RP_NODE_ONLINE);
+	cluster_run(w.c, 8 * SEC);
+	got(&w, 1, 9);
+	over(&w);
+}
+
+/* Its dispatcher dies before it hears that the end was shown. */
+static void test_host_knows_what_it_showed(void **state)
+{
+	struct world w = {.c = cluster_new(3, 1, NULL)};
+	struct ask *a;
+
+	open_consumer(w.c, 2, REPLY, 251, 0, ";match=other");
+	settle(w.c);
+	w.requester = open_consumer(w.c, 0, REPLY, 250, 0, NULL);
+	open_consumer(w.c, 1, Q, 1, 0, NULL);
+	a = asked(&w, "r", 1, &two_seconds);
+	last_output(w.c, 1, job_of(w.c, 1, a->request), 9);
+	for (unsigned i = 0; i < 10000 && w.requester->event_count == 0; i++)
+		cluster_run(w.c, w.c->step_ns);
+	assert_int_equal(info_of(w.c, 2, REPLY).depth, 1);
+	dies(w.c, 2);
+	cluster_run(w.c, 8 * SEC);
+	got(&w, 1, 9);
+	over(&w);
+}
+
+static void test_tail_is_used_again(void **state)
+{
+	struct held_job job;
+	struct world w = all_at_0(3, &job);
+
+	last_output(w.c, 0, &job, 9);
+	settle(w.c);
+	assert_int_equal(asked(&w, "r", 2, &two_seconds)->status, RP_Q_OK);
+	dies(w.c, 0);
+	goes_on_at(&w, 1);
+	got(&w, 1, failed(RP_QUEUE_DEATH_DEADLINE));
+	over(&w);
+}
+
+static void test_nobody_comes_back(void **state)
+{
+	struct held_job job;
+	struct world w = all_at_0(2, &job);
+
+	dies(w.c, 0);
+	assert_int_equal(sessions_at(&w, 1), 1);
+	cluster_run(w.c, 40 * SEC);
+	assert_int_equal(sessions_at(&w, 1), 0);
+	over(&w);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(test_all_dies_with_one_node),
+		cmocka_unit_test(test_answered_before),
+		cmocka_unit_test(test_answer_lay_there_unread),
+		cmocka_unit_test(test_witness_dies_first),
+		cmocka_unit_test(test_witness_behind_a_cut),
+		cmocka_unit_test(test_host_knows_what_it_showed),
+		cmocka_unit_test(test_tail_is_used_again),
+		cmocka_unit_test(test_nobody_comes_back),
+	};
+
+	return cmocka_run_group_tests(tests, cluster_group_setup, NULL);
+}
