@@ -26,6 +26,10 @@ add_project_arguments(cc.get_supported_arguments([
 	'-fno-common',
 	# gcc clears a struct of a hundred bytes by `rep stos`, whose start alone takes longer than memset.
 	'-mstringop-strategy=libcall',
+	# It packs neighbouring fields and links of lists into vectors, and a load then waits for the stores before.
+	'-fno-tree-slp-vectorize',
+	'-fno-semantic-interposition',
+	'-fno-plt',
 ]), language: 'c')
 add_project_arguments(
 	'-D_GNU_SOURCE',

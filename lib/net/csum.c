@@ -14,18 +14,18 @@
  * Vectors have one instruction that multiplies and adds pairs of words, for signed ones. So each
  * word is taken 0x8000 less, which flipping its top bit does, and that is put right at the end.
  */
-__attribute__((always_inline)) static inline uint64_t csum_finish(
-	__m128i sums, size_t words, const uint8_t *rest, size_t length)
+__attribute__((always_inline)) static inline uint16_t csum_finish(
+	__m128i sums, size_t words, uint32_t rest)
 {
-	int64_t sum;
+	uint32_t sum;
 
 	sums = _mm_add_epi32(sums, _mm_shuffle_epi32(sums, 0x4e));
 	sums = _mm_add_epi32(sums, _mm_shuffle_epi32(sums, 0xb1));
-	sum = _mm_cvtsi128_si32(sums) + 0x8000 * (int64_t)words;
-	return rp_csum_add((uint64_t)sum, rp_csum_few(rest, length));
+	sum = (uint32_t)_mm_cvtsi128_si32(sums) + 0x8000 * (uint32_t)words + rest;
+	return (uint16_t)((sum + (sum << 16 | sum >> 16)) >> 16);
 }
 
-static uint64_t csum_by_16(const uint8_t *p, size_t length)
+static RP_APART uint16_t csum_by_16(const uint8_t *p, size_t length)
 {
 	const __m128i flip = _mm_set1_epi16(INT16_MIN), one = _mm_set1_epi16(1);
 	size_t words = length / 16 * 8;
@@ -36,17 +36,17 @@ static uint64_t csum_by_16(const uint8_t *p, size_t length)
 
 		sums = _mm_add_epi32(sums, _mm_madd_epi16(v, one));
 	}
-	return csum_finish(sums, words, p, length);
+	return csum_finish(sums, words, rp_csum_fold(csum_tail(p, length)));
 }
 
 #define CSUM_AVX2 __attribute__((target("avx2,tune=haswell")))
 
-CSUM_AVX2 static inline __m256i csum_pairs(const uint8_t *p)
+CSUM_AVX2 static inline __m256i csum_pairs(__m256i sum, __m256i v, __m256i flip, __m256i one)
 {
-	__m256i v = _mm256_loadu_si256((const __m256i *)p);
-
-	v = _mm256_xor_si256(v, _mm256_set1_epi16(INT16_MIN));
-	return _mm256_madd_epi16(v, _mm256_set1_epi16(1));
+	sum = _mm256_add_epi32(sum, _mm256_madd_epi16(_mm256_xor_si256(v, flip), one));
+	/* Or gcc keeps a second copy of the sum. */
+	__asm__("" : "+x"(sum));
+	return sum;
 }
 
 /*
@@ -62,18 +62,30 @@ CSUM_AVX2 static inline __m128i csum_narrow(__m256i v)
 	return low;
 }
 
-CSUM_AVX2 static uint64_t csum_by_32(const uint8_t *p, size_t length)
+/* Of 32 bytes or more. It begins with the last 32, of which a mask leaves what no other load has.
+ */
+CSUM_AVX2 static uint16_t csum_by_32(const uint8_t *p, size_t length)
 {
-	size_t words = length / 32 * 16;
-	__m256i a = _mm256_setzero_si256(), b = a;
+	static const uint8_t mask[64] __attribute__((aligned(64))) = {[32 ... 63] = 0xff};
+	const __m256i *v = (const __m256i *)p, *end = v + length / 32;
+	__m256i flip = _mm256_set1_epi16(INT16_MIN), one = _mm256_set1_epi16(1);
+	__m256i last = _mm256_loadu_si256((const __m256i *)(p + (length & ~1ul)) - 1);
+	__m256i a = _mm256_setzero_si256(), b;
 
-	for (; length >= 128; p += 128, length -= 128) {
-		a = _mm256_add_epi32(a, _mm256_add_epi32(csum_pairs(p), csum_pairs(p + 32)));
-		b = _mm256_add_epi32(b, _mm256_add_epi32(csum_pairs(p + 64), csum_pairs(p + 96)));
+	/* Or it makes these anew for each loop. */
+	__asm__("" : "+x"(flip), "+x"(one));
+	last = _mm256_and_si256(last, _mm256_loadu_si256((const __m256i *)(mask + (length & 30))));
+	b = csum_pairs(a, last, flip, one);
+	for (size_t n = length / 256; n > 0; n--) {
+		for (unsigned i = 0; i < 4; i++) {
+			a = csum_pairs(a, _mm256_loadu_si256(v++), flip, one);
+			b = csum_pairs(b, _mm256_loadu_si256(v++), flip, one);
+		}
 	}
-	for (; length >= 32; p += 32, length -= 32)
-		a = _mm256_add_epi32(a, csum_pairs(p));
-	return csum_finish(csum_narrow(_mm256_add_epi32(a, b)), words, p, length);
+	while (v < end)
+		a = csum_pairs(a, _mm256_loadu_si256(v++), flip, one);
+	return csum_finish(csum_narrow(_mm256_add_epi32(a, b)), length / 32 * 16 + 16,
+		length & 1 ? p[length - 1] : 0);
 }
 
 /*
@@ -90,7 +102,7 @@ CSUM_VNNI static inline __m256i csum_add_pairs(__m256i sum, __m256i v)
 	return _mm256_dpwssd_epi32(sum, v, _mm256_set1_epi16(1));
 }
 
-CSUM_VNNI static uint64_t csum_by_masks(const uint8_t *p, size_t length)
+CSUM_VNNI static uint16_t csum_by_masks(const uint8_t *p, size_t length)
 {
 	size_t words = (length + 31) / 32 * 16;
 	__m256i s[8] = {_mm256_setzero_si256()};
@@ -114,7 +126,7 @@ CSUM_VNNI static uint64_t csum_by_masks(const uint8_t *p, size_t length)
 	for (unsigned i = 0; i < 4; i++)
 		s[i] = _mm256_add_epi32(s[i], s[i + 4]);
 	s[0] = _mm256_add_epi32(_mm256_add_epi32(s[0], s[1]), _mm256_add_epi32(s[2], s[3]));
-	return csum_finish(csum_narrow(s[0]), words, p, 0);
+	return csum_finish(csum_narrow(s[0]), words, 0);
 }
 
 static bool csum_knows(enum csum_way way)
@@ -140,15 +152,17 @@ static uint64_t csum_pass_by(enum csum_way way, const uint8_t *p, size_t length)
 	case CSUM_BY_16:
 		return csum_by_16(p, length);
 	case CSUM_BY_32:
-		return csum_by_32(p, length);
+		return length < 32 ? csum_by_16(p, length) : csum_by_32(p, length);
 	case CSUM_BY_MASKS:
 		return csum_by_masks(p, length);
 	}
 	return rp_csum_few(p, length);
 }
 
-static uint64_t csum_pass(const uint8_t *p, size_t length)
+static uint16_t csum_pass(const uint8_t *p, size_t length)
 {
+	if (length < RP_CSUM_FEW)
+		return rp_csum_fold(rp_csum_few(p, length));
 	if (csum_knows(CSUM_BY_MASKS))
 		return csum_by_masks(p, length);
 	return csum_knows(CSUM_BY_32) ? csum_by_32(p, length) : csum_by_16(p, length);
@@ -164,9 +178,9 @@ static uint64_t csum_pass_by(enum csum_way way, const uint8_t *p, size_t length)
 	return rp_csum_few(p, length);
 }
 
-static uint64_t csum_pass(const uint8_t *p, size_t length)
+static uint16_t csum_pass(const uint8_t *p, size_t length)
 {
-	return rp_csum_few(p, length);
+	return rp_csum_fold(rp_csum_few(p, length));
 }
 #endif
 
@@ -178,16 +192,18 @@ bool csum_by(enum csum_way way, const void *data, size_t length, uint16_t *sum)
 	return true;
 }
 
-uint16_t rp_csum_bytes(const void *data, size_t length)
+static RP_APART uint16_t csum_passes(const uint8_t *p, size_t length)
 {
-	const uint8_t *p = data;
 	uint64_t sum = 0;
 
-	if (length < RP_CSUM_FEW)
-		return rp_csum_fold(rp_csum_few(p, length));
 	for (; length > CSUM_PASS_BYTES; p += CSUM_PASS_BYTES, length -= CSUM_PASS_BYTES)
 		sum = rp_csum_add(sum, csum_pass(p, CSUM_PASS_BYTES));
 	return rp_csum_fold(rp_csum_add(sum, csum_pass(p, length)));
+}
+
+uint16_t rp_csum_bytes(const void *data, size_t length)
+{
+	return length > CSUM_PASS_BYTES ? csum_passes(data, length) : csum_pass(data, length);
 }
 
 uint16_t csum_scattered(const struct rte_mbuf *m, size_t offset, size_t length)

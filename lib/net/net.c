@@ -493,12 +493,19 @@ bool rp_net_template_make(struct rp_net *net, const struct rp_neigh *neigh,
 	return true;
 }
 
-void rp_net_output_made(
-	struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m, uint64_t now_ns)
+void rp_net_output_made(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *const *packets,
+	unsigned count, uint64_t now_ns)
 {
-	net->counters->csum_sw_tx++;
+	uint64_t bytes = 0;
+
+	for (unsigned i = 0; i < count; i++) {
+		bytes += packets[i]->pkt_len;
+		net->front.frames[net->front.tail++ & net->front.mask] = packets[i];
+	}
+	net->counters->tx_packets += count;
+	net->counters->tx_bytes += bytes;
+	net->counters->csum_sw_tx += count;
 	neigh->used_ns = now_ns;
-	net_tx_push(net, m, true);
 }
 
 void rp_net_output_tcp(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,

@@ -342,9 +342,10 @@ struct rp_net_template {
  */
 bool rp_net_template_make(struct rp_net *net, const struct rp_neigh *neigh,
 	const struct rp_net_segment *segment, uint16_t length, struct rp_net_template *t);
-/** Sends a packet that is complete, by a template of the same turn. Take. */
-void rp_net_output_made(
-	struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m, uint64_t now_ns);
+/** Sends packets that are complete, by a template of the same turn; rp_net_tx_room() has room.
+ * Take. */
+void rp_net_output_made(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *const *packets,
+	unsigned count, uint64_t now_ns);
 
 /** True where the sum of TCP header and payload has to be given to rp_net_output_tcp(). */
 bool rp_net_needs_sum(const struct rp_net *net);

@@ -21,22 +21,6 @@ void tcp_rtt_sample(struct tcp_conn *c, uint64_t rtt_ns)
 	rtt_sample(c, rtt_ns);
 }
 
-/* It is long ago that the next segments were sent: their records and buffers are fetched meanwhile.
- */
-static inline void ack_prefetch(const struct tcp_conn *c, const struct tseg *t)
-{
-	const struct tseg *next;
-
-	if (t->link.next == &c->segs)
-		return;
-	next = tseg_of_link(t->link.next);
-	__builtin_prefetch(next->link.next);
-	if (next->payload) {
-		__builtin_prefetch(next->payload);
-		__builtin_prefetch((const uint8_t *)next->payload + RP_CACHE_LINE);
-	}
-}
-
 /* Buffers that an ACK frees, which go back to their pool together. */
 #define ACK_FREED 16
 struct ack_freed {
@@ -78,7 +62,7 @@ static inline uint32_t ack_take(struct tcp_conn *c, uint32_t ack, uint64_t *xmit
 
 		if ((t->flags & ~TSEG_SUM) != TSEG_SENT || rp_seq_gt(t->seq + t->length, ack))
 			break;
-		ack_prefetch(c, t);
+		tcp_tseg_fetch_next(c, t);
 		end = t->seq + t->length;
 		*xmit_ns = t->xmit_ns;
 		if (c->sack_hint == t)
@@ -129,7 +113,7 @@ static RP_APART void ack_rest(
 	while ((t = tcp_head(c)) && t->flags & TSEG_SENT && rp_seq_gt(ack, t->seq)) {
 		uint32_t span = tseg_span(t), n = RP_MIN(ack - t->seq, span);
 
-		ack_prefetch(c, t);
+		tcp_tseg_fetch_next(c, t);
 		if (!(t->flags & TSEG_SACKED)) {
 			r->delivered += n;
 			tcp_rack_delivered(c, t, r, now_ns);

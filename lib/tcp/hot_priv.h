@@ -66,10 +66,25 @@ static inline bool tcp_loss_calm(const struct tcp_conn *c, const struct tcp_ack_
 	       c->lost_bytes == 0 && tcp_rack_quiet(c);
 }
 
+/** The segments behind it have left the cache: their records and buffers are fetched meanwhile. */
+static inline void tcp_tseg_fetch_next(const struct tcp_conn *c, const struct tseg *t)
+{
+	const struct tseg *next;
+
+	if (t->link.next == &c->segs)
+		return;
+	next = tseg_of_link(t->link.next);
+	__builtin_prefetch(next->link.next);
+	if (next->payload) {
+		__builtin_prefetch(next->payload);
+		__builtin_prefetch((const uint8_t *)next->payload + RP_CACHE_LINE);
+	}
+}
+
 /** The sum of a payload, where it is not known and the device does not make it. */
 static inline void tcp_tseg_sum(const struct rp_tcp_stack *s, struct tseg *t)
 {
-	if (s->net_config.iface.tx_csum_tcp || t->flags & TSEG_SUM)
+	if (t->flags & TSEG_SUM || s->net_config.iface.tx_csum_tcp)
 		return;
 	t->sum = rp_csum_fold(rp_csum_chain(t->payload, t->offset, t->length));
 	t->flags |= TSEG_SUM;

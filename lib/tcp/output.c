@@ -112,23 +112,6 @@ bool tcp_send_control(struct tcp_conn *c, uint32_t seq, uint8_t flags, uint64_t 
 	return true;
 }
 
-void tcp_challenge_ack(struct tcp_conn *c, uint64_t now_ns)
-{
-	struct rp_tcp_stack *s = tcp_stack_of(c);
-
-	/*
-	 * RFC 5961 7: a connection's own limit first, so that one cannot use up the others'. The
-	 * common one is a little random: counting its answers would tell a stranger who else is
-	 * here.
-	 */
-	if (!tcp_bucket_take(&c->challenge, now_ns, 50 * RP_NS_PER_MS, 10) ||
-		!tcp_bucket_take(&s->challenge, now_ns,
-			RP_NS_PER_MS / 2 + rp_rand_below(&s->rand, RP_NS_PER_MS), 100))
-		return;
-	if (tcp_send_control(c, c->snd_nxt, TCP_ACK, now_ns))
-		s->counters->challenge_acks++;
-}
-
 /*
  * A segment that is one mbuf, nobody else's, goes out for the first time with its headers in the
  * headroom of that mbuf: one buffer and one descriptor less. From then on its payload begins behind
@@ -136,26 +119,32 @@ void tcp_challenge_ack(struct tcp_conn *c, uint64_t now_ns)
  * still. Not at an odd address, where the fields of a header cannot be stored. The packet without
  * its headers, or NULL: it does not go so.
  */
-static inline struct rte_mbuf *out_in_place(struct tcp_conn *c, struct tseg *t)
+static inline struct rte_mbuf *out_in_place_by(
+	const struct rp_tcp_stack *s, struct tseg *t, uint16_t headers, uint16_t more)
 {
-	struct rp_tcp_stack *s = tcp_stack_of(c);
 	struct rte_mbuf *p = t->payload;
-	uint16_t headers, more;
 
-	if (t->length <= TCP_COPY_MAX || t->offset != 0)
-		return NULL;
-	headers = TCP_OUT_HEADERS + (c->flags & TCPF_TS ? TCP_TS_BYTES : 0);
-	more = rp_net_headroom_more(&s->net_config.iface, &c->key.remote);
-	if (p->next || p->data_len != t->length || p->data_off & 1 || !RTE_MBUF_DIRECT(p) ||
-		rte_mbuf_refcnt_read(p) != 1 || rte_pktmbuf_headroom(p) < headers + more)
+	if (t->offset != 0 || p->next || p->data_len != t->length || p->data_off & 1 ||
+		!RTE_MBUF_DIRECT(p) || rte_mbuf_refcnt_read(p) != 1 ||
+		rte_pktmbuf_headroom(p) < headers + more)
 		return NULL;
 	tcp_tseg_sum(s, t);
 	p->data_off = (uint16_t)(p->data_off - headers);
 	p->data_len = (uint16_t)(p->data_len + headers);
 	p->pkt_len = p->data_len;
 	t->offset = (uint32_t)headers + more; /* the network layer adds more in front */
-	tcp_mbuf_ref(p);
+	rte_mbuf_refcnt_set(p, 2);
 	return p;
+}
+
+static inline struct rte_mbuf *out_in_place(struct tcp_conn *c, struct tseg *t)
+{
+	const struct rp_tcp_stack *s = tcp_stack_of(c);
+
+	if (t->length <= TCP_COPY_MAX)
+		return NULL;
+	return out_in_place_by(s, t, TCP_OUT_HEADERS + (c->flags & TCPF_TS ? TCP_TS_BYTES : 0),
+		rp_net_headroom_more(&s->net_config.iface, &c->key.remote));
 }
 
 /* A small payload that lies in one piece goes into the header's mbuf. False: it does not. */
@@ -219,15 +208,13 @@ static uint8_t out_flags(const struct tcp_conn *c, const struct tseg *t)
 
 /* What is sent for the first time moves on what is. */
 static inline void out_account_new(
-	struct tcp_conn *c, struct tseg *t, uint32_t span, uint64_t now_ns)
+	struct tcp_conn *c, struct tseg *next, uint32_t span, uint32_t bytes)
 {
-	t->flags |= TSEG_SENT;
-	c->snd_nxt = t->seq + span;
+	c->snd_nxt += span;
 	c->pipe += span;
-	c->next_unsent = t->link.next == &c->segs ? NULL : tseg_of_link(t->link.next);
-	c->tlp_start_ns = now_ns;
-	c->stat_sent += t->length;
-	tcp_stack_of(c)->counters->tx_bytes += t->length;
+	c->next_unsent = next;
+	c->stat_sent += bytes;
+	tcp_stack_of(c)->counters->tx_bytes += bytes;
 }
 
 static RP_APART void out_account_again(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
@@ -267,10 +254,15 @@ static inline void out_account(struct tcp_conn *c, struct tseg *t, uint32_t span
 	}
 	if (c->ca_state == TCP_CA_RECOVERY)
 		c->prr_out += span;
-	if (!(t->flags & TSEG_SENT))
-		out_account_new(c, t, span, now_ns);
-	else
+	if (!(t->flags & TSEG_SENT)) {
+		t->flags |= TSEG_SENT;
+		c->snd_nxt = t->seq;
+		c->tlp_start_ns = now_ns;
+		out_account_new(c, t->link.next == &c->segs ? NULL : tseg_of_link(t->link.next),
+			span, t->length);
+	} else {
 		out_account_again(c, t, now_ns);
+	}
 	rp_list_push_back(&c->xmit, &t->xmit);
 	t->xmit_ns = c->sent_ns = now_ns;
 }
@@ -358,10 +350,11 @@ static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
  * Segments that are full and follow each other in one turn differ in sequence number, checksum and
  * payload only. The first of them goes by out_plain(); for the others the headers are made once.
  */
+#define OUT_RUN_MAX 48
 struct out_run {
 	unsigned count, bytes; /* of segments that went; of the headers */
 	bool never;	       /* they cannot be made ahead */
-	uint64_t sum;	       /* raw, of all but sequence number and payload; bytes > 0 */
+	uint16_t sum;	       /* of all but sequence number and payload; bytes > 0 */
 	uint8_t headers[TCP_OUT_HEADERS + TCP_TS_BYTES];
 };
 
@@ -376,6 +369,7 @@ static RP_APART void out_run_make(struct tcp_conn *c, struct out_run *run, uint6
 		.ecn = c->ecn & TCP_ECN_ECT ? RP_NET_ECN_ECT0 : RP_NET_ECN_NONE,
 	};
 	struct rp_net_template t;
+	uint64_t sum = 0;
 
 	if (!rp_net_template_make(s->net, c->neigh, &segment,
 		    (uint16_t)(TCP_HEADER_BYTES + options + c->mss), &t)) {
@@ -383,45 +377,73 @@ static RP_APART void out_run_make(struct tcp_conn *c, struct out_run *run, uint6
 		return;
 	}
 	memcpy(run->headers, t.headers, RP_NET_HEADROOM);
-	run->sum = t.pseudo;
-	tcp_options_build_plain(c, run->headers + TCP_OUT_HEADERS, &run->sum, now_ns);
-	run->sum += out_header_at(run->headers + RP_NET_HEADROOM, &c->key, 0, c->rcv_nxt, flags,
+	tcp_options_build_plain(c, run->headers + TCP_OUT_HEADERS, &sum, now_ns);
+	sum += out_header_at(run->headers + RP_NET_HEADROOM, &c->key, 0, c->rcv_nxt, flags,
 		tcp_window_select(c), options);
+	run->sum = rp_csum_fold(rp_csum_add(sum, t.pseudo));
 	run->bytes = TCP_OUT_HEADERS + options;
 }
 
-/* One more of them. */
-static RP_APART bool out_run_one(
-	struct tcp_conn *c, struct out_run *run, struct tseg *t, uint64_t now_ns)
+/* Room for so many bytes of headers in an mbuf of their own, and the payload behind it; or NULL. */
+static RP_APART struct rte_mbuf *out_behind(struct tcp_conn *c, struct tseg *t, unsigned bytes)
 {
-	struct rp_tcp_stack *s = tcp_stack_of(c);
-	struct rte_mbuf *m = out_in_place(c, t);
-	uint16_t checksum;
-	uint64_t sum;
-	uint8_t *p;
+	struct rte_mbuf *m = tcp_header_mbuf(tcp_stack_of(c));
 
-	if (!m) {
-		m = tcp_header_mbuf(s);
-		if (!m)
-			return out_starved(s) != NULL;
-		m->data_len = (uint16_t)run->bytes;
-		m->pkt_len = m->data_len;
-		if (!out_payload(c, t, m)) {
-			rte_pktmbuf_free(m);
-			return false;
-		}
-	}
-	p = rte_pktmbuf_mtod(m, uint8_t *);
+	if (!m)
+		return out_starved(tcp_stack_of(c));
+	m->data_len = (uint16_t)bytes;
+	m->pkt_len = bytes;
+	if (out_payload(c, t, m))
+		return m;
+	rte_pktmbuf_free(m);
+	return NULL;
+}
+
+static inline void out_run_stamp(const struct out_run *run, const struct tseg *t, uint8_t *p)
+{
+	uint32_t sum = run->sum + t->sum;
+	uint16_t checksum;
+
 	memcpy(p, run->headers, TCP_OUT_HEADERS);
 	if (run->bytes > TCP_OUT_HEADERS)
 		memcpy(p + TCP_OUT_HEADERS, run->headers + TCP_OUT_HEADERS, TCP_TS_BYTES);
-	sum = rp_csum_add(run->sum + t->sum, tcp_store32(p + RP_NET_HEADROOM + 4, t->seq));
-	checksum = (uint16_t)~rp_csum_fold(sum);
+	checksum = (uint16_t)~rp_csum_fold(sum + tcp_store32(p + RP_NET_HEADROOM + 4, t->seq));
 	memcpy(p + RP_NET_HEADROOM + 16, &checksum, sizeof(checksum));
-	out_account(c, t, t->length, now_ns);
-	s->counters->tx_segments++;
-	rp_net_output_made(s->net, c->neigh, m, now_ns);
-	return true;
+}
+
+/* Sends `t`, and those like it that follow, within `room` bytes. They are counted as one. */
+static RP_APART bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct tseg *t,
+	uint32_t room, uint64_t now_ns)
+{
+	struct rp_tcp_stack *s = tcp_stack_of(c);
+	const uint32_t mss = c->mss;
+	uint32_t most = RP_MIN(rp_net_tx_room(s->net, false), (uint32_t)OUT_RUN_MAX), n = 0;
+	struct rte_mbuf *made[OUT_RUN_MAX];
+
+	room = RP_MIN(room, RP_MIN(c->cwnd - tcp_flight(c), c->snd_una + c->snd_wnd - c->snd_nxt));
+	most = RP_MIN(most, room / mss);
+	do {
+		struct rte_mbuf *m = out_in_place_by(s, t, (uint16_t)run->bytes, 0);
+
+		tcp_tseg_fetch_next(c, t);
+		if (!m && !(m = out_behind(c, t, run->bytes)))
+			break;
+		out_run_stamp(run, t, rte_pktmbuf_mtod(m, uint8_t *));
+		made[n++] = m;
+		t->flags |= TSEG_SENT;
+		t->xmit_ns = now_ns;
+		rp_list_push_back(&c->xmit, &t->xmit);
+		t = tseg_of_link(t->link.next);
+		/* The last that there is room for may be one to be pushed. */
+	} while (n + 1 < most && t->length == mss && !(t->flags & ~TSEG_SUM) &&
+		 t->link.next != &c->segs);
+	/* The times of the connection are those of the first of the run. */
+	out_account_new(c, t, n * mss, n * mss);
+	if (c->ca_state == TCP_CA_RECOVERY)
+		c->prr_out += n * mss;
+	s->counters->tx_segments += n;
+	rp_net_output_made(s->net, c->neigh, made, n, now_ns);
+	return n > 0;
 }
 
 /* Full, and not the last of a burst, which is pushed. */
@@ -432,13 +454,13 @@ static inline bool out_in_run(const struct tcp_conn *c, const struct tseg *t)
 }
 
 static inline bool out_next(
-	struct tcp_conn *c, struct out_run *run, struct tseg *t, uint64_t now_ns)
+	struct tcp_conn *c, struct out_run *run, struct tseg *t, uint32_t room, uint64_t now_ns)
 {
 	if (run->never || !out_in_run(c, t) || run->count++ == 0)
 		return out_plain(c, t, now_ns);
 	if (run->bytes == 0)
 		out_run_make(c, run, now_ns);
-	return run->never ? out_plain(c, t, now_ns) : out_run_one(c, run, t, now_ns);
+	return run->never ? out_plain(c, t, now_ns) : out_run_send(c, run, t, room, now_ns);
 }
 
 static inline bool out_is_plain(const struct tcp_conn *c, const struct tseg *t)
@@ -475,23 +497,6 @@ void tcp_send_reply(struct rp_tcp_stack *s, const struct tcp_reply *r, uint64_t 
 		out_segment(s, neigh, r->key, m, options, sum, RP_NET_ECN_NONE, now_ns);
 	}
 	rp_neigh_unref(s->net, neigh, &nobody);
-}
-
-void tcp_reset_unknown(struct rp_tcp_stack *s, const struct flow_key *key,
-	const struct tcp_segment_in *in, uint64_t now_ns)
-{
-	struct tcp_reply r = {.key = key, .flags = TCP_RST};
-
-	if (!tcp_bucket_take(&s->rst, now_ns, RP_NS_PER_MS, 200))
-		return;
-	if (in->flags & TCP_ACK) {
-		r.seq = in->ack;
-	} else {
-		r.flags |= TCP_ACK;
-		r.ack = tcp_seg_in_end(in);
-	}
-	s->counters->rst_sent++;
-	tcp_send_reply(s, &r, now_ns);
 }
 
 enum out_result { OUT_DONE, OUT_BLOCKED, OUT_MORE };
@@ -700,7 +705,6 @@ static enum out_result out_new(struct tcp_conn *c, uint64_t now_ns)
 		}
 		if (t->length > c->mss && !tcp_sendq_split(c, t, c->mss))
 			return OUT_BLOCKED;
-		span = tseg_span(t);
 		if (flight > 0 && flight + t->length > c->cwnd) {
 			c->flags &= ~TCPF_STALLED;
 			out_limited(c);
@@ -712,15 +716,16 @@ static enum out_result out_new(struct tcp_conn *c, uint64_t now_ns)
 		if (tso && t->length == c->mss &&
 			(super = out_super_count(c, t, flight, RP_MIN(quantum, room))) > 1) {
 			sent = out_super(c, t, super, flight, now_ns);
-			span = c->snd_nxt - t->seq;
 		} else {
 			c->burst_ends = quantum < TCP_QUANTUM_BYTES && out_burst_ends(c, t, flight);
-			sent = out_is_plain(c, t) ? out_next(c, &run, t, now_ns)
-						  : tcp_xmit(c, t, now_ns);
+			sent = out_is_plain(c, t)
+				       ? out_next(c, &run, t, RP_MIN(quantum, room), now_ns)
+				       : tcp_xmit(c, t, now_ns);
 		}
 		c->burst_ends = false;
 		if (!sent)
 			return OUT_BLOCKED;
+		span = c->snd_nxt - t->seq;
 		c->refill_room -= RP_MIN(span, c->refill_room);
 		if (span >= quantum)
 			return c->next_unsent ? OUT_MORE : OUT_DONE;

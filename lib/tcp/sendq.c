@@ -84,11 +84,19 @@ static RP_APART void sendq_sum_full(struct tcp_conn *c, struct tseg *t)
 		tcp_tseg_sum(s, t);
 }
 
+/* It may get its headers there, which lie in two lines. */
+static inline void sendq_fetch_headroom(const struct rte_mbuf *m)
+{
+	const uint8_t *data = rte_pktmbuf_mtod(m, const uint8_t *);
+
+	tcp_prefetch_write(data - 1);
+	tcp_prefetch_write(data - TCP_OUT_HEADERS - TCP_TS_BYTES);
+}
+
 static void sendq_link(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m)
 {
-	/* It may get its headers there. */
-	if (!t->payload && m->data_len > SENDQ_COPY_MAX)
-		tcp_prefetch_write(rte_pktmbuf_mtod_offset(m, uint8_t *, -TCP_OUT_HEADERS));
+	if (!t->payload && m->data_len > TCP_COPY_MAX)
+		sendq_fetch_headroom(m);
 	sendq_grow(c, t, m->data_len);
 	rp_mbuf_append(&t->payload, m);
 	if (t->length >= c->mss)
@@ -127,6 +135,20 @@ static bool sendq_whole(const struct tcp_conn *c, const struct rte_mbuf *chain)
 	for (; chain && whole < SENDQ_WHOLE_MIN; chain = chain->next)
 		whole += chain->data_len == c->mss;
 	return whole == SENDQ_WHOLE_MIN;
+}
+
+/* One mbuf that is a full segment. */
+static inline void sendq_push_full(struct tcp_conn *c, struct rte_mbuf *m, bool sums)
+{
+	struct tseg *t = sendq_new_tail(c);
+
+	t->payload = m;
+	sendq_grow(c, t, m->data_len);
+	sendq_fetch_headroom(m);
+	if (!sums)
+		return;
+	t->flags = TSEG_SUM;
+	t->sum = rp_csum_bytes(rte_pktmbuf_mtod(m, const void *), m->data_len);
 }
 
 /* Puts one single-segment mbuf into the queue, cut at the borders of segments. */
@@ -201,7 +223,7 @@ static RP_APART int sendq_push_chain(struct tcp_conn *c, struct rte_mbuf *chain)
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	uint32_t need = 2 + chain->pkt_len / c->mss + chain->nb_segs;
 	struct rte_mbuf *own;
-	bool whole;
+	bool whole, sums = !s->net_config.iface.tx_tso && !s->net_config.iface.tx_csum_tcp;
 
 	if (s->config.segments_max - s->tseg_count < need) {
 		s->starved = true;
@@ -223,7 +245,7 @@ static RP_APART int sendq_push_chain(struct tcp_conn *c, struct rte_mbuf *chain)
 		own->pkt_len = own->data_len;
 		own->ol_flags &= RTE_MBUF_F_INDIRECT | RTE_MBUF_F_EXTERNAL;
 		if (whole && own->data_len == c->mss)
-			sendq_link(c, sendq_new_tail(c), own);
+			sendq_push_full(c, own, sums);
 		else if (own->data_len > 0)
 			sendq_push_mbuf(c, own);
 		else

@@ -542,13 +542,8 @@ void tcp_output(struct tcp_conn *c, uint64_t now_ns);
 void tcp_block(struct tcp_conn *c);
 /** A segment without data: ACK, or RST|ACK, or a probe with an old sequence number. */
 bool tcp_send_control(struct tcp_conn *c, uint32_t seq, uint8_t flags, uint64_t now_ns);
-/** An ACK for something that is not as it should be (RFC 5961), its rate limited. */
-void tcp_challenge_ack(struct tcp_conn *c, uint64_t now_ns);
 /** Sends one segment of the queue, again or for the first time. False: no buffer or no room. */
 bool tcp_xmit(struct tcp_conn *c, struct tseg *t, uint64_t now_ns);
-/** Answers a segment that belongs to nothing (RFC 9293 3.10.7.1). */
-void tcp_reset_unknown(struct rp_tcp_stack *s, const struct flow_key *key,
-	const struct tcp_segment_in *in, uint64_t now_ns);
 struct tcp_reply {
 	const struct flow_key *key;
 	uint32_t seq, ack;
@@ -570,6 +565,14 @@ uint16_t tcp_window_select_any(struct tcp_conn *c, bool syn);
 void tcp_window_init(struct tcp_conn *c);
 /** Has the window opened so far that the peer must be told now? */
 bool tcp_window_update_due(const struct tcp_conn *c);
+
+/* refuse.c */
+
+/** An ACK for something that is not as it should be (RFC 5961), its rate limited. */
+void tcp_challenge_ack(struct tcp_conn *c, uint64_t now_ns);
+/** Answers a segment that belongs to nothing (RFC 9293 3.10.7.1). */
+void tcp_reset_unknown(struct rp_tcp_stack *s, const struct flow_key *key,
+	const struct tcp_segment_in *in, uint64_t now_ns);
 
 /* pmtu.c */
 
