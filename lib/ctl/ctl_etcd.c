@@ -214,9 +214,8 @@ static void backend_consumer_room(void *ctx, uint64_t consumer)
 	ctl_kick(ctl);
 }
 
-int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_control_delivery *d)
+static int watch_deliver(struct rp_ctl *ctl, uint64_t consumer, const struct rp_control_delivery *d)
 {
-	struct rp_ctl *ctl = ctx;
 	struct rp_etcd_delivery delivery = {
 		.idx = d->idx,
 		.tail = d->tail,
@@ -230,11 +229,14 @@ int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_control_delivery *
 		.max_bytes = d->max_bytes,
 	};
 
+	return rp_etcd_consumer_deliver(ctl->etcd, consumer, &delivery);
+}
+
+int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_control_delivery *d)
+{
 	int rc;
 
-	if (ctl_embed_deliver(ctl, consumer, d, &rc))
-		return rc;
-	return rp_etcd_consumer_deliver(ctl->etcd, consumer, &delivery);
+	return ctl_embed_deliver(ctx, consumer, d, &rc) ? rc : watch_deliver(ctx, consumer, d);
 }
 
 void ctl_withdraw(void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t revision)

@@ -17,7 +17,7 @@
 #define ACKS_FLAG (1ull << 55)
 #define CHUNK 32
 
-static void acks_less(struct rp_engine *e, struct engine_acks *g)
+static RP_APART void acks_tell(struct rp_engine *e, const struct engine_acks *g)
 {
 	const struct rp_xmsg m = {
 		.type = RP_XMSG_ANSWER,
@@ -27,9 +27,14 @@ static void acks_less(struct rp_engine *e, struct engine_acks *g)
 		.count = g->deleted,
 	};
 
+	engine_tell(e, &m);
+}
+
+static void acks_less(struct rp_engine *e, struct engine_acks *g)
+{
 	RP_ASSERT(g->open > 0);
 	if (--g->open == 0)
-		engine_tell(e, &m);
+		acks_tell(e, g);
 }
 
 void engine_on_acks(
@@ -49,9 +54,8 @@ void engine_on_acks(
 
 		rp_mbuf_copy_out(
 			m->m, m->name_length + i * sizeof(idx[0]), idx, n * sizeof(idx[0]));
-		for (uint32_t k = 0; k < n; k++)
-			rp_queue_ack(e->queues, ACKS_FLAG | (uint64_t)(g - e->acks), name, idx[k],
-				m->uuid, 0, NULL, now_ns);
+		rp_queue_acks(e->queues, ACKS_FLAG | (uint64_t)(g - e->acks), name, idx, n, m->uuid,
+			now_ns);
 	}
 	rte_pktmbuf_free(m->m);
 	acks_less(e, g);

@@ -144,7 +144,7 @@ bool engine_apart(void *ctx, struct rp_span name, uint64_t node)
 	return engine_rules_part(e->rules, name, node);
 }
 
-static void queue_answer(void *ctx, uint64_t token, const struct rp_queue_answer *a)
+static void answer_tell(struct rp_engine *e, uint64_t token, const struct rp_queue_answer *a)
 {
 	struct rp_xmsg m = {
 		.type = RP_XMSG_ANSWER,
@@ -159,8 +159,13 @@ static void queue_answer(void *ctx, uint64_t token, const struct rp_queue_answer
 		.m = a->payload,
 	};
 
+	engine_tell(e, &m);
+}
+
+static void queue_answer(void *ctx, uint64_t token, const struct rp_queue_answer *a)
+{
 	if (!engine_acks_answer(ctx, token, a))
-		engine_tell(ctx, &m);
+		answer_tell(ctx, token, a);
 }
 
 static struct rp_xmsg delivery_of(uint64_t consumer, const struct rp_queue_delivery *d)

@@ -96,3 +96,26 @@ void waiting_fetch(const struct message *m)
 			rp_fetch(next, sizeof(*next));
 	}
 }
+
+void bound_fetch(
+	const struct rp_queues *qs, const struct message *m, const struct hold *h, bool ends)
+{
+	const struct rp_list *n = &m->link, *k = &h->link;
+
+	/* Two lines of the tables ahead. */
+	if (m->idx % 8 == 0) {
+		rp_fetch(idx_bucket(qs, m->q, m->idx + 16), 1);
+		rp_fetch(hold_bucket(qs, h->host, m->idx + 16), 1);
+	}
+	for (unsigned ahead = 1; ahead <= 4; ahead++) {
+		n = n->next;
+		k = k->next;
+		if (n == &m->consumer->bound || k == &h->host->holds)
+			return;
+		if (ahead == 2 && ends)
+			rp_fetch(rp_list_entry(n, struct message, link)->payload,
+				sizeof(*m->payload));
+	}
+	rp_fetch(rp_list_entry(n, struct message, link), sizeof(*m));
+	rp_fetch(rp_list_entry(k, struct hold, link), sizeof(*h));
+}

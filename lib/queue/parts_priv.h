@@ -101,6 +101,11 @@ struct hold **hold_bucket(const struct rp_queues *qs, const struct host *h, uint
 struct host **handle_bucket(const struct rp_queues *qs, uint64_t handle);
 /** Those that wait behind it are offered next. */
 void waiting_fetch(const struct message *m);
+/** Of a consumer here that holds more than so many, the oldest have left the caches. */
+#define BOUND_NEAR_MAX 1024
+/** Those behind it are accepted next, or (`ends`) acknowledged. */
+void bound_fetch(
+	const struct rp_queues *qs, const struct message *m, const struct hold *h, bool ends);
 
 /* done.c */
 /** alloc_node 0: any. NULL: nothing is remembered. */

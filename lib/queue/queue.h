@@ -409,6 +409,9 @@ void rp_queue_put_process(struct rp_queues *qs, uint64_t token, struct rp_span n
  */
 void rp_queue_ack(struct rp_queues *qs, uint64_t token, struct rp_span name, uint64_t idx,
 	const uint8_t *uuid, uint8_t flags, struct rte_mbuf *last, uint64_t now_ns);
+/** As rp_queue_ack() of each, by that holder, without flags: ops->answer() comes `count` times. */
+void rp_queue_acks(struct rp_queues *qs, uint64_t token, struct rp_span name, const uint64_t *idx,
+	uint32_t count, const uint8_t uuid[RP_UUID_BYTES], uint64_t now_ns);
 /**
  * take: `tail`. All process requests with it end, or the one that `request` names, at whatever node
  * that dispatches the queue or did; answered with how many in `deleted`. UNREACHABLE: there was

@@ -107,21 +107,22 @@ struct message {
 	uint8_t state;
 	uint8_t death;	      /**< ENDING: why */
 	uint16_t clear_round; /**< it was meant by that one; see struct queue_more */
-	bool letter_sent : 1; /**< ENDING: the answer is to come */
-	bool letter : 1;      /**< a dead letter of another queue, which this node puts */
-	bool answered : 1;    /**< its client knows that it is indexed (or there is none) */
-	bool took : 1;	      /**< the consumer's node has it */
-	bool accepted : 1, traced : 1; /**< the latter: trace.c follows it */
-	bool timed_out : 1;	       /**< not accepted in time: counted */
-	bool lost : 1;		       /**< to be sent again to the consumer that it is bound to */
-	bool kept : 1; /**< its client may have it, unknown to its host, or from a former dispatcher
-			*/
-	bool seen : 1; /**< its event exists: sent again with its mod_revision */
-	bool asked : 1;	  /**< bound: its consumer was at `target`, see asked.c */
-	bool repeat : 1;  /**< forward: `target` may have it */
-	bool handed : 1;  /**< forward: it was indexed here; q->handing counts them */
-	bool adopted : 1; /**< it came with its index, by which another node may have it still */
-	bool all_rejected : 1; /**< counted */
+	/* No bit-fields: gcc stores one byte of them and loads two, which has to wait. */
+	bool letter_sent;      /**< ENDING: the answer is to come */
+	bool letter;	       /**< a dead letter of another queue, which this node puts */
+	bool answered;	       /**< its client knows that it is indexed (or there is none) */
+	bool took;	       /**< the consumer's node has it */
+	bool accepted, traced; /**< the latter: trace.c follows it */
+	bool timed_out;	       /**< not accepted in time: counted */
+	bool lost;	       /**< to be sent again to the consumer that it is bound to */
+	bool kept;    /**< its client may have it, unknown to its host, or from a former dispatcher
+		       */
+	bool seen;    /**< its event exists: sent again with its mod_revision */
+	bool asked;   /**< bound: its consumer was at `target`, see asked.c */
+	bool repeat;  /**< forward: `target` may have it */
+	bool handed;  /**< forward: it was indexed here; q->handing counts them */
+	bool adopted; /**< it came with its index, by which another node may have it still */
+	bool all_rejected; /**< counted */
 };
 
 /* Why a consumer is not offered anything though it may have room; by which list its `ready` is on.

@@ -447,10 +447,27 @@ static bool ack_here(
 	return true;
 }
 
+void rp_queue_acks(struct rp_queues *qs, uint64_t token, struct rp_span name, const uint64_t *idx,
+	uint32_t count, const uint8_t uuid[RP_UUID_BYTES], uint64_t now_ns)
+{
+	struct queue *q = queue_find(qs, name);
+	const struct consumer *c = q ? consumer_find(qs, q, uuid) : NULL;
+	const struct host *host = c ? c->host : NULL;
+
+	for (uint32_t i = 0; i < count; i++) {
+		struct hold *h = host ? hold_find(qs, host, idx[i]) : NULL;
+
+		if (!h || !ack_here(qs, token, h, false, now_ns))
+			request_start(qs,
+				&(struct request){
+					.kind = REQUEST_ACK, .token = token, .idx = idx[i]},
+				q, uuid, now_ns);
+	}
+}
+
 void rp_queue_ack(struct rp_queues *qs, uint64_t token, struct rp_span name, uint64_t idx,
 	const uint8_t *uuid, uint8_t flags, struct rte_mbuf *last, uint64_t now_ns)
 {
-	struct queue *q = queue_find(qs, name);
 	const struct request r = {
 		.kind = REQUEST_ACK,
 		.flags = flags & (RP_QMSG_WANT_MESSAGE | RP_QMSG_NO_HOLDER),
@@ -459,14 +476,10 @@ void rp_queue_ack(struct rp_queues *qs, uint64_t token, struct rp_span name, uin
 		.with = last,
 	};
 
-	if (q && uuid && !last && !r.flags) {
-		const struct consumer *c = consumer_find(qs, q, uuid);
-		struct hold *h = c && c->host ? hold_find(qs, c->host, idx) : NULL;
-
-		if (h && ack_here(qs, token, h, false, now_ns))
-			return;
-	}
-	request_start(qs, &r, q, uuid, now_ns);
+	if (uuid && !last && !r.flags)
+		rp_queue_acks(qs, token, name, &idx, 1, uuid, now_ns);
+	else
+		request_start(qs, &r, queue_find(qs, name), uuid, now_ns);
 }
 
 void rp_queue_consumer_ack(

@@ -195,9 +195,12 @@ void settle_accept_here(struct rp_queues *qs, const struct hold *h, uint64_t now
 	const struct consumer *c = h->host->c;
 	struct message *msg = message_find(qs, c->q, h->idx, h->alloc_node);
 
-	/* Else it is settled. */
-	if (msg && msg->consumer == c)
-		settle_accept_held(qs, msg, h, now_ns);
+	/* It may be settled. */
+	if (!msg || msg->consumer != c)
+		return;
+	if (c->outstanding > BOUND_NEAR_MAX)
+		bound_fetch(qs, msg, h, false);
+	settle_accept_held(qs, msg, h, now_ns);
 }
 
 /* The consumer's node holds a delivery that was settled from another node: it may forget it. */
@@ -243,6 +246,8 @@ void settle_ack_here(struct rp_queues *qs, struct message *msg, struct hold *h, 
 	/* It has never left this node, so no copy of it can come. */
 	bool only_here = msg->sends == 0 && !msg->adopted;
 
+	if (c->outstanding > BOUND_NEAR_MAX)
+		bound_fetch(qs, msg, h, true);
 	trace_last(qs, msg, RP_QUEUE_STEP_ACKED, 0, "", now_ns);
 	c->acks++;
 	dispatch_unbind(qs, msg);

@@ -163,6 +163,7 @@ static struct ch_batch *open_batch(struct ch_queue *q)
 			return b;
 	}
 	b = ch_batch_new(q);
+	ch_batch_reserve(b, q->last_count, q->last_length + q->last_length / 8);
 	b->first_ns = now_ns(q->c);
 	rp_list_push_back(&q->batches, &b->node);
 	return b;
@@ -345,6 +346,8 @@ static void batch_send(struct ch_batch *b)
 
 	b->state = CH_BATCH_SENDING;
 	b->sent = true;
+	b->q->last_count = b->count;
+	b->q->last_length = b->length;
 	if (c->has_token)
 		ch_batch_token(b, token, sizeof(token));
 	url = ch_insert_url(c, b->q->table, c->has_token ? token : NULL);
@@ -429,9 +432,10 @@ static bool probe(struct rp_clickhouse *c, uint64_t *next_ns)
 
 /* ---- the queues ---- */
 
+/* Inserts that run together end together: as many batches are ready to follow them. */
 static uint32_t prefetch_of(const struct rp_clickhouse *c)
 {
-	uint64_t rows = (uint64_t)c->limits.batch_rows * (c->limits.in_flight + 1ull);
+	uint64_t rows = (uint64_t)c->limits.batch_rows * 2 * c->limits.in_flight;
 
 	return (uint32_t)RP_MIN(rows, PREFETCH_MAX);
 }

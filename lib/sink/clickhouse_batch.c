@@ -26,6 +26,18 @@ static void *grow(void *p, size_t size)
 	return p;
 }
 
+void ch_batch_reserve(struct ch_batch *b, uint32_t rows, size_t bytes)
+{
+	if (rows > b->size) {
+		b->size = RP_MAX(rows, 2 * b->size);
+		b->rows = grow(b->rows, b->size * sizeof(*b->rows));
+	}
+	if (bytes > b->body_size) {
+		b->body_size = RP_MAX(bytes, 2 * b->body_size);
+		b->body = grow(b->body, b->body_size);
+	}
+}
+
 struct ch_batch *ch_batch_new(struct ch_queue *q)
 {
 	struct ch_batch *b = ch_alloc(sizeof(*b));
@@ -49,14 +61,7 @@ void ch_batch_add(struct ch_batch *b, uint64_t idx, struct rp_span value)
 {
 	size_t need = b->length + value.length + 1;
 
-	if (b->count == b->size) {
-		b->size = b->size ? 2 * b->size : 64;
-		b->rows = grow(b->rows, b->size * sizeof(*b->rows));
-	}
-	if (need > b->body_size) {
-		b->body_size = RP_MAX(need, 2 * b->body_size);
-		b->body = grow(b->body, b->body_size);
-	}
+	ch_batch_reserve(b, b->count + 1, need);
 	b->rows[b->count++] =
 		(struct ch_row){.idx = idx, .offset = b->length, .length = value.length + 1};
 	memcpy(b->body + b->length, value.data, value.length);

@@ -44,6 +44,8 @@ struct ch_queue {
 	struct rp_list batches; /**< struct ch_batch; what failed stands before what came later */
 	struct rp_list acks;	/**< struct ch_ack: under way */
 	struct rp_list again;	/**< struct ch_ack: to be said again, the first due first */
+	size_t last_length; /**< of the batch that was sent last: the next is given as much room */
+	uint32_t last_count;
 	uint32_t sending;
 	uint64_t held, held_bytes, refused;
 	uint32_t failures;
@@ -93,6 +95,8 @@ char *ch_probe_url(const struct rp_clickhouse *c);
 
 /* clickhouse_batch.c */
 struct ch_batch *ch_batch_new(struct ch_queue *q);
+/** Room for so much in all. */
+void ch_batch_reserve(struct ch_batch *b, uint32_t rows, size_t bytes);
 void ch_batch_free(struct ch_batch *b);
 void ch_batch_add(struct ch_batch *b, uint64_t idx, struct rp_span value);
 /** The second half of its rows goes into a new one, which stands behind it. */

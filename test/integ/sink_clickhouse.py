@@ -117,7 +117,7 @@ def sinks_record(node, writer):
         return [pair for pair in zip(lines[::2], lines[1::2]) if pair[1].split(";")[0] == me]
     wait_until("its record", 5, lambda: len(records()) == 1)
     key, value = records()[0]
-    assert value.split(";")[1] == "prefetch=50000", value
+    assert value.split(";")[1] == "prefetch=80000", value
     assert writer.etcdctl("get", key).stdout.splitlines()[1] == value
     for n in (node, writer):
         for command in (("put", key, ";prefetch=1"), ("del", key), ("watch", key)):

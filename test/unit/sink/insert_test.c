@@ -339,7 +339,7 @@ static void a_batch_is_full_by_rows_by_bytes_or_by_time(void **state)
 		(struct rp_clickhouse_limits){
 			.batch_rows = 3, .batch_bytes = 40, .batch_ms = 100, .in_flight = 4},
 		0);
-	assert_int_equal(r.prefetch, 15);
+	assert_int_equal(r.prefetch, 24);
 	for (uint64_t i = 1; i <= 4; i++)
 		message(&r, i, "{\"a\":1}");
 	wait_inserts(&r, 1, 90);
