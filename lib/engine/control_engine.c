@@ -265,8 +265,9 @@ struct rp_control *rp_control_create(
 	rp_list_init(&c->copies);
 	c->replay_bytes_max = config->replay_bytes ? config->replay_bytes : 32u << 20;
 	c->users = map_of(CONTROL_USER_BITS);
-	/* Streams of outputs of an earlier life are others. */
+	/* Requests and streams of outputs of an earlier life are others: nodes remember them. */
 	c->stream_last = (uint32_t)(config->self.boot * 0x9e3779b97f4a7c15ull >> 32);
+	c->process_last = c->stream_last;
 	c->runs = map_of(CONTROL_REQUEST_BITS);
 	c->run_requests = map_of(CONTROL_REQUEST_BITS);
 	rp_list_init(&c->jobs_waiting);

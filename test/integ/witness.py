@@ -8,6 +8,20 @@ import uuid
 
 from cluster import Cluster, need, wait_until
 
+FINAL = '{"v":1,"final":true}'
+
+
+def ask(node, jobs, tail):
+    request = json.dumps({"v": 1, "ttl_ms": 4000, "reply_to": "replies", "data": tail})
+    node.etcdctl("put", f"/q/work/p/{tail}", request)
+    jobs.wait(request)
+
+
+def answered(node, jobs, answers):
+    ask(node, jobs, "answered")
+    node.etcdctl("put", "/q/replies/p/answered", FINAL)
+    answers.wait(FINAL)
+
 
 def main():
     need("etcdctl")
@@ -18,19 +32,21 @@ def main():
         answers, jobs = a.watch(key), a.watch(f"/q/work/c/{uuid.uuid4()}")
         wait_until("b knows both consumers", 10,
                    lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/").stdout.count("/c/") == 2)
-        for tail in ("answered", "open"):
-            request = json.dumps({"v": 1, "ttl_ms": 4000, "reply_to": "replies", "data": tail})
-            a.etcdctl("put", f"/q/work/p/{tail}", request)
-            jobs.wait(request)
-            if tail == "answered":
-                a.etcdctl("put", "/q/replies/p/answered", '{"v":1,"final":true}')
-                answers.wait('{"v":1,"final":true}')
+        answered(a, jobs, answers)
+        ask(a, jobs, "open")
         a.stop(signal.SIGKILL)
+        answers.stop()
+        jobs.stop()
+
+        print("the open request ends, and the answered one, whose time was over before, not again")
         answers = b.watch(key, "--rev", "1")
         wait_until("an end", 20, lambda: any("DEADLINE_EXCEEDED" in line for line in answers.lines()))
-        # The other one's time was over before.
         assert [line.split("/")[-1] for line in answers.lines() if line.startswith(key)] == ["open"]
-    print("the open request has ended, and the answered one not again")
+
+        print("the first request of the node's next life is not taken for that of the last")
+        a.start()
+        c.join()
+        answered(a, a.watch(f"/q/work/c/{uuid.uuid4()}"), answers)
 
 
 main()
