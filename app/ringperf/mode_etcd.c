@@ -138,7 +138,29 @@ const struct perf_mode perf_mode_etcd_range = {
 struct watching {
 	bool asked;
 	unsigned created;
+	/* Of one answer: with malloc for each of its parts this client is slower than a server. */
+	size_t used;
+	max_align_t parts[1024];
 };
+
+static void *part_alloc(void *ctx, size_t size)
+{
+	struct watching *w = ctx;
+	size_t count = size / sizeof(w->parts[0]) + 1;
+
+	if (count > RP_ARRAY_SIZE(w->parts) - w->used)
+		return malloc(size);
+	w->used += count;
+	return &w->parts[w->used - count];
+}
+
+static void part_free(void *ctx, void *part)
+{
+	const struct watching *w = ctx;
+
+	if ((uintptr_t)part - (uintptr_t)w->parts >= sizeof(w->parts))
+		free(part);
+}
 
 /* A put is over for one watcher, and counts as a share of it: units are events. */
 static void watch_message(
@@ -146,12 +168,14 @@ static void watch_message(
 {
 	struct calls *c = ctx;
 	struct watching *w = c->mode;
-	Etcdserverpb__WatchResponse *m = etcdserverpb__watch_response__unpack(NULL, length, data);
+	ProtobufCAllocator parts = {part_alloc, part_free, w};
+	Etcdserverpb__WatchResponse *m = etcdserverpb__watch_response__unpack(&parts, length, data);
 	uint64_t now_ns = rp_loop_clock_ns(), planned_ns;
 
+	w->used = 0;
 	if (!m || m->canceled) {
 		calls_fail(c, m ? "a watch is cancelled" : "an answer is no message");
-		etcdserverpb__watch_response__free_unpacked(m, NULL);
+		etcdserverpb__watch_response__free_unpacked(m, &parts);
 		return;
 	}
 	w->created += m->created;
@@ -165,7 +189,7 @@ static void watch_message(
 		memcpy(&planned_ns, v->data, sizeof(planned_ns));
 		perf_pace_done(&c->run->pace, planned_ns, planned_ns, 1, now_ns);
 	}
-	etcdserverpb__watch_response__free_unpacked(m, NULL);
+	etcdserverpb__watch_response__free_unpacked(m, &parts);
 }
 
 static void watch_finish(
