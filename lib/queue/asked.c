@@ -84,11 +84,11 @@ void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 {
 	const struct peer *p = peer_find(qs, c->node);
 	bool asks = !is_self(qs, c->node) && is_reachable(qs, c->node);
+	bool fences =
+		p && !is_self(qs, p->node) && !p->offered && (p->lost || p->state != RP_NODE_GONE);
 	struct rp_list *n;
 
-	if (rp_list_empty(&c->bound) ||
-		!(asks || (p && !is_self(qs, p->node) && (p->lost || p->state != RP_NODE_GONE) &&
-				  !p->offered))) {
+	if (rp_list_empty(&c->bound) || !(asks || fences)) {
 		consumer_gone(qs, c, false, now_ns);
 		return;
 	}

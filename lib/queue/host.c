@@ -465,8 +465,7 @@ void host_recall(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 		host_is_done(qs, q, m, done->acked, from, now_ns);
 		return;
 	}
-	/* Without a life it only asks: it stays this consumer's, which may come back here for it.
-	 */
+	/* Without a life it only asks: the consumer may come back here for it. */
 	if (c && c->host && m->token)
 		host_returned(qs, c->host, m, from);
 	msg = qmsg_for(q, RP_QMSG_REJECTED);

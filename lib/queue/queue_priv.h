@@ -115,13 +115,12 @@ struct message {
 	bool accepted, traced; /**< the latter: trace.c follows it */
 	bool timed_out;	       /**< not accepted in time: counted */
 	bool lost;	       /**< to be sent again to the consumer that it is bound to */
-	bool kept;    /**< its client may have it, unknown to its host, or from a former dispatcher
-		       */
-	bool seen;    /**< its event exists: sent again with its mod_revision */
-	bool asked;   /**< bound: its consumer was at `target`, see asked.c */
-	bool repeat;  /**< forward: `target` may have it */
-	bool handed;  /**< forward: it was indexed here; q->handing counts them */
-	bool adopted; /**< it came with its index, by which another node may have it still */
+	bool kept;	       /**< its host may not know that its client has it from here */
+	bool seen;	       /**< its event exists: sent again with its mod_revision */
+	bool asked;	       /**< bound: its consumer was at `target`, see asked.c */
+	bool repeat;	       /**< forward: `target` may have it */
+	bool handed;	       /**< forward: it was indexed here; q->handing counts them */
+	bool adopted;	   /**< it came with its index, by which another node may have it still */
 	bool all_rejected; /**< counted */
 };
 

@@ -345,7 +345,7 @@ static void node_dies(struct run *r, unsigned node)
 		struct rp_queue_info there = info_of(r->c, node, replies[x->requester]);
 
 		x->untold |= x->a->node == node && there.dispatching &&
-			     x->a->started_ns + LAST_MOMENTS > r->c->now_ns;
+			     answer_of(r->c, x->a->open_token)->at_ns + LAST_MOMENTS > r->c->now_ns;
 		/* Wherever its requester is by now. */
 		x->end_untold |= x->ends > 0 && x->end_node == node &&
 				 x->end_ns + LAST_MOMENTS > r->c->now_ns;
