@@ -28,6 +28,8 @@ add_project_arguments(cc.get_supported_arguments([
 	'-mstringop-strategy=libcall',
 	# It packs neighbouring fields and links of lists into vectors, and a load then waits for the stores before.
 	'-fno-tree-slp-vectorize',
+	# It takes the smaller of two numbers in a vector register, which is a long way there and back.
+	'-mno-stv',
 	'-fno-semantic-interposition',
 	'-fno-plt',
 ]), language: 'c')

@@ -260,8 +260,7 @@ static bool transmit(struct end *e, uint64_t now_ns)
 		return false;
 	do {
 		n = rp_engine_tx(e->engine, 0, out, RP_MIN((unsigned)rp_port_tx_room(q), BURST));
-		for (unsigned i = 0; i < n; i++)
-			rp_port_tx(q, out[i], now_ns);
+		rp_port_tx_burst(q, out, n, now_ns);
 		total += n;
 	} while (n == BURST);
 	return total > 0;

@@ -384,8 +384,7 @@ static bool transmit(struct perf_worker *w, const struct perf_run *r, uint64_t n
 				(unsigned)rp_port_tx_room(w->queue), (unsigned)RP_PORT_BURST_MAX);
 
 			n = rp_tcp_tx(w->stack, burst, room);
-			for (unsigned i = 0; i < n; i++)
-				rp_port_tx(w->queue, burst[i], now_ns);
+			rp_port_tx_burst(w->queue, burst, n, now_ns);
 			worked |= n > 0;
 		} while (n == RP_PORT_BURST_MAX);
 	}

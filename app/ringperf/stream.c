@@ -319,8 +319,7 @@ static bool tx_port(struct perf_worker *w, uint64_t now_ns)
 	do {
 		room = RP_MIN((unsigned)rp_port_tx_room(w->queue), (unsigned)RP_PORT_BURST_MAX);
 		n = rp_tcp_tx(w->stack, burst, room);
-		for (unsigned i = 0; i < n; i++)
-			rp_port_tx(w->queue, burst[i], now_ns);
+		rp_port_tx_burst(w->queue, burst, n, now_ns);
 		total += n;
 	} while (n == RP_PORT_BURST_MAX);
 	rp_port_tx_flush(w->queue, now_ns);

@@ -33,6 +33,8 @@
 #define RP_SELDOM __attribute__((noinline, cold))
 /** Neither rare nor common: stays out of the way only. */
 #define RP_APART __attribute__((noinline))
+/** On the way of each segment or message: inlined, whatever its size. */
+#define RP_INLINE inline __attribute__((always_inline))
 
 /** Bytes somebody else owns, valid for the call. */
 struct rp_span {

@@ -60,7 +60,7 @@ static uint64_t wheel_find_next(const struct rp_wheel *w)
 
 /* Puts the node where its deadline says; returns the tick at which something is to be done for it.
  */
-static uint64_t wheel_place(struct rp_wheel *w, struct rp_wheel_node *n)
+static RP_INLINE uint64_t wheel_place(struct rp_wheel *w, struct rp_wheel_node *n)
 {
 	/* Rounded up: it must not fire early. */
 	uint64_t due = (n->deadline_ns >> RP_WHEEL_SHIFT) +
@@ -96,17 +96,6 @@ void rp_wheel_add(struct rp_wheel *w, struct rp_wheel_node *n, uint64_t deadline
 	at = wheel_place(w, n);
 	w->next_tick = RP_MIN(w->next_tick, at);
 	w->count++;
-}
-
-void rp_wheel_del(struct rp_wheel *w, struct rp_wheel_node *n)
-{
-	if (!rp_wheel_armed(n))
-		return;
-	rp_list_unlink(&n->link);
-	w->count--;
-	/* Of a node that is due its slot, where it is empty, has no bit any more. */
-	if (rp_list_empty(&w->slots[n->slot]))
-		w->bits[n->slot / 64] &= ~(1ull << (n->slot % 64));
 }
 
 static void wheel_empty_slot(struct rp_wheel *w, unsigned slot, struct rp_list *to)

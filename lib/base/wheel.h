@@ -40,8 +40,6 @@ void rp_wheel_init(struct rp_wheel *w, uint64_t now_ns);
 void rp_wheel_node_init(struct rp_wheel_node *n);
 /** The node is not in the wheel. */
 void rp_wheel_add(struct rp_wheel *w, struct rp_wheel_node *n, uint64_t deadline_ns);
-/** Harmless where the node is not in the wheel. */
-void rp_wheel_del(struct rp_wheel *w, struct rp_wheel_node *n);
 /** Moves what is due up to the tick `target`. */
 void rp_wheel_turn(struct rp_wheel *w, uint64_t target);
 static inline void rp_wheel_advance(struct rp_wheel *w, uint64_t now_ns)
@@ -67,4 +65,18 @@ uint64_t rp_wheel_next(const struct rp_wheel *w);
 static inline bool rp_wheel_armed(const struct rp_wheel_node *n)
 {
 	return !rp_list_empty(&n->link);
+}
+
+/** Harmless where the node is not in the wheel. */
+static inline void rp_wheel_del(struct rp_wheel *w, struct rp_wheel_node *n)
+{
+	bool last = n->link.next == n->link.prev;
+
+	if (!rp_wheel_armed(n))
+		return;
+	rp_list_unlink(&n->link);
+	w->count--;
+	/* Of a node that is due its slot, where it is empty, has no bit any more. */
+	if (last && rp_list_empty(&w->slots[n->slot]))
+		w->bits[n->slot / 64] &= ~(1ull << (n->slot % 64));
 }

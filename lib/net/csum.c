@@ -14,8 +14,7 @@
  * Vectors have one instruction that multiplies and adds pairs of words, for signed ones. So each
  * word is taken 0x8000 less, which flipping its top bit does, and that is put right at the end.
  */
-__attribute__((always_inline)) static inline uint16_t csum_finish(
-	__m128i sums, size_t words, uint32_t rest)
+static RP_INLINE uint16_t csum_finish(__m128i sums, size_t words, uint32_t rest)
 {
 	uint32_t sum;
 

@@ -37,21 +37,23 @@ static int ip_local(const struct rp_net *net, const uint8_t dst[4])
 	return -1;
 }
 
-__attribute__((always_inline)) static inline bool ip_csum_bad(
+static RP_INLINE bool ip_csum_bad(
 	struct rp_net *net, const struct rte_mbuf *m, const void *ip, unsigned ihl)
 {
 	uint64_t flag = m->ol_flags & RTE_MBUF_F_RX_IP_CKSUM_MASK;
 
-	if (flag == RTE_MBUF_F_RX_IP_CKSUM_BAD)
-		return true;
-	if (net->iface.rx_csum && flag != RTE_MBUF_F_RX_IP_CKSUM_UNKNOWN)
-		return false;
+	if (unlikely(flag != RTE_MBUF_F_RX_IP_CKSUM_UNKNOWN)) {
+		if (flag == RTE_MBUF_F_RX_IP_CKSUM_BAD)
+			return true;
+		if (net->iface.rx_csum)
+			return false;
+	}
 	return rp_csum_fold(ihl == sizeof(struct net_ip4) ? rp_csum_20(ip)
 							  : rp_csum_header(ip, ihl)) != 0xffff;
 }
 
-__attribute__((always_inline)) static inline bool ip_tcp_csum_bad(struct rp_net *net,
-	const struct rte_mbuf *m, uint64_t pseudo, uint16_t offset, uint16_t length)
+static bool ip_tcp_csum_bad(struct rp_net *net, const struct rte_mbuf *m, uint64_t pseudo,
+	uint16_t offset, uint16_t length)
 {
 	uint64_t flag = m->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_MASK;
 
@@ -63,32 +65,37 @@ __attribute__((always_inline)) static inline bool ip_tcp_csum_bad(struct rp_net 
 	return rp_csum_fold(rp_csum_add(pseudo, rp_csum_chain(m, offset, length))) != 0xffff;
 }
 
-/* `whole`: m is one mbuf. */
-__attribute__((always_inline)) static inline bool ip_tcp(struct rp_net *net, struct rte_mbuf *m,
-	uint16_t ihl, uint16_t length, uint64_t pseudo, struct rp_net_packet *out, bool whole)
+static inline void ip_tcp_found(struct rp_net *net, struct rte_mbuf *m, uint16_t ihl,
+	uint16_t length, struct rp_net_packet *out)
 {
-	uint16_t header;
-
-	if (length < TCP_HEADER_BYTES)
-		goto short_header;
-	if (!whole && !(m = net_pull(net, m, (uint32_t)ihl + TCP_HEADER_BYTES)))
-		return false;
-	header = (uint16_t)((*rte_pktmbuf_mtod_offset(m, uint8_t *, ihl + 12) >> 4) * 4);
-	if (header < TCP_HEADER_BYTES || header > length)
-		goto short_header;
-	if (!whole && !(m = net_pull(net, m, (uint32_t)ihl + header)))
-		return false;
-	if (ip_tcp_csum_bad(net, m, pseudo, ihl, length)) {
-		net->counters->drop_l4_csum++;
-		rte_pktmbuf_free(m);
-		return false;
-	}
 	net->counters->rx_tcp++;
 	out->kind = RP_NET_TCP;
 	out->handed_over = false;
 	out->m = m;
 	out->l4_offset = ihl;
 	out->l4_length = length;
+}
+
+bool ip_tcp_input(struct rp_net *net, struct rte_mbuf *m, uint16_t ihl, uint16_t length,
+	uint64_t pseudo, struct rp_net_packet *out)
+{
+	uint16_t header;
+
+	if (length < TCP_HEADER_BYTES)
+		goto short_header;
+	if (!(m = net_pull(net, m, (uint32_t)ihl + TCP_HEADER_BYTES)))
+		return false;
+	header = (uint16_t)((*rte_pktmbuf_mtod_offset(m, uint8_t *, ihl + 12) >> 4) * 4);
+	if (header < TCP_HEADER_BYTES || header > length)
+		goto short_header;
+	if (!(m = net_pull(net, m, (uint32_t)ihl + header)))
+		return false;
+	if (ip_tcp_csum_bad(net, m, pseudo, ihl, length)) {
+		net->counters->drop_l4_csum++;
+		rte_pktmbuf_free(m);
+		return false;
+	}
+	ip_tcp_found(net, m, ihl, length, out);
 	return true;
 
 short_header:
@@ -97,31 +104,10 @@ short_header:
 	return false;
 }
 
-bool ip_tcp_input(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, uint16_t length,
-	uint64_t pseudo, struct rp_net_packet *out)
-{
-	return ip_tcp(net, m, offset, length, pseudo, out, false);
-}
-
 /* Hash of an address into net->sources. */
 static uint32_t *ip_source_slot(struct rp_net *net, uint32_t src)
 {
 	return &net->sources[(src * 0x9e3779b1u) >> (32 - NET_SOURCES_BITS)];
-}
-
-/*
- * The common packet: no options, no fragment, TCP to our first address, from one whose packets were
- * looked at before. Whatever differs takes the long way, which knows what to count.
- */
-static inline bool ip_plain(struct rp_net *net, const struct rte_mbuf *m, const struct net_ip4 *ip)
-{
-	uint32_t src = net_load32(ip->src), total = rte_be_to_cpu_16(ip->total_length);
-
-	return ip->version_ihl == 0x45 && ip->protocol == NET_PROTO_TCP &&
-	       !(ip->fragment & RTE_BE16(IP_MF_AND_OFFSET)) && total >= sizeof(*ip) &&
-	       total + NET_ETH_BYTES <= m->data_len && src != 0 &&
-	       *ip_source_slot(net, src) == src && net_load32(ip->dst) == net->addr &&
-	       !ip_csum_bad(net, m, ip, sizeof(*ip));
 }
 
 /* What counts what is wrong with the header in `ip` of `available` bytes; NULL: nothing is. */
@@ -149,18 +135,17 @@ static uint64_t *ip_fault(struct rp_net *net, const struct rte_mbuf *m, const st
 }
 
 /* The IP part of a TCP packet is right: its TCP part. m begins with the IP header. */
-__attribute__((always_inline)) static inline bool ip_to_tcp(struct rp_net *net, struct rte_mbuf *m,
-	const struct net_ip4 *ip, uint16_t ihl, int local, struct rp_net_packet *out, bool whole)
+static bool ip_to_tcp(struct rp_net *net, struct rte_mbuf *m, const struct net_ip4 *ip,
+	uint16_t ihl, int local, struct rp_net_packet *out)
 {
 	uint16_t length = (uint16_t)(m->pkt_len - ihl);
 	uint32_t src = net_load32(ip->src);
-	uint64_t pseudo = (uint64_t)src + net_load32(ip->dst) + RTE_BE16(NET_PROTO_TCP) +
-			  rte_cpu_to_be_16(length);
+	uint64_t pseudo = ip_pseudo(src, net_load32(ip->dst), length);
 
 	out->ecn = ip->tos & RP_NET_ECN_CE;
 	out->remote = net_ip_from32(src);
 	out->local = (uint32_t)local;
-	return ip_tcp(net, m, ihl, length, pseudo, out, whole);
+	return ip_tcp_input(net, m, ihl, length, pseudo, out);
 }
 
 static RP_APART bool ip_input_other(
@@ -194,21 +179,54 @@ static RP_APART bool ip_input_other(
 		return icmp_input(net, m, ihl, (uint16_t)(m->pkt_len - ihl), (uint32_t)local,
 			net_load32(ip->src), out, now_ns);
 	*ip_source_slot(net, net_load32(ip->src)) = net_load32(ip->src);
-	return ip_to_tcp(net, m, ip, ihl, local, out, false);
+	return ip_to_tcp(net, m, ip, ihl, local, out);
 }
 
-__attribute__((always_inline)) inline bool ip_input_plain(
-	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
+/* No options, no fragment, TCP to our first address, from one whose packets were looked at before.
+ */
+static RP_INLINE bool ip_plain(
+	struct rp_net *net, const struct rte_mbuf *m, const struct net_ip4 *ip)
+{
+	uint32_t src = net_load32(ip->src);
+
+	return likely(ip->version_ihl == 0x45) && likely(ip->protocol == NET_PROTO_TCP) &&
+	       likely(!(ip->fragment & RTE_BE16(IP_MF_AND_OFFSET))) && likely(src != 0) &&
+	       likely(*ip_source_slot(net, src) == src) &&
+	       likely(net_load32(ip->dst) == net->addr) &&
+	       likely(!ip_csum_bad(net, m, ip, sizeof(*ip)));
+}
+
+RP_INLINE bool ip_input_plain(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
 {
 	const struct net_ip4 *ip =
 		rte_pktmbuf_mtod_offset(m, const struct net_ip4 *, NET_ETH_BYTES);
+	const uint8_t *tcp = (const uint8_t *)(ip + 1);
+	uint32_t total = rte_be_to_cpu_16(ip->total_length), header = (tcp[12] >> 4) * 4u;
+	uint32_t length = total - (uint32_t)sizeof(*ip);
+	uint64_t flag, sum;
 
-	if (!ip_plain(net, m, ip))
-		return ip_input_other(net, m, out, now_ns);
+	if (unlikely(header < TCP_HEADER_BYTES || header + sizeof(*ip) > total ||
+		     total + NET_ETH_BYTES > m->data_len) ||
+		!ip_plain(net, m, ip))
+		return false;
+	flag = m->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_MASK;
+	if (unlikely(flag == RTE_MBUF_F_RX_L4_CKSUM_BAD))
+		return false;
+	if (likely(flag == RTE_MBUF_F_RX_L4_CKSUM_UNKNOWN) || !net->iface.rx_csum) {
+		sum = likely(length < RP_CSUM_FEW) ? rp_csum_few(tcp, length)
+						   : rp_csum_bytes(tcp, length);
+		if (unlikely(rp_csum_fold(rp_csum_add(sum,
+				     ip_pseudo(net_load32(ip->src), net->addr, length))) != 0xffff))
+			return false;
+		net->counters->csum_sw_rx++;
+	}
+	out->ecn = ip->tos & RP_NET_ECN_CE;
+	out->remote = net_ip_from32(net_load32(ip->src));
+	out->local = 0;
+	ip_tcp_found(net, m, sizeof(*ip), (uint16_t)length, out);
 	m->data_off += NET_ETH_BYTES;
-	m->data_len = rte_be_to_cpu_16(ip->total_length); /* Ethernet pads short packets */
-	m->pkt_len = m->data_len;
-	return ip_to_tcp(net, m, ip, sizeof(*ip), 0, out, true);
+	m->pkt_len = m->data_len = (uint16_t)total; /* Ethernet pads short packets */
+	return true;
 }
 
 bool ip_input(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)

@@ -222,7 +222,7 @@ static void neigh_reachable(struct rp_net *net, struct rp_neigh *n, uint64_t now
 
 void rp_neigh_confirm(struct rp_net *net, struct rp_neigh *neigh, uint64_t now_ns)
 {
-	if (neigh->state == NEIGH_REACHABLE)
+	if (likely(neigh->state == NEIGH_REACHABLE))
 		neigh->confirmed_ns = now_ns;
 	else if (neigh->state == NEIGH_STALE || neigh->state == NEIGH_PROBE)
 		neigh_reachable(net, neigh, now_ns);

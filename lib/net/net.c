@@ -305,10 +305,32 @@ static RP_APART bool net_rx_other(
 	return false;
 }
 
-/* A frame that is not one mbuf with both headers. */
-static RP_APART bool net_rx_parts(
+/* One mbuf of untagged IPv4 for our hardware address, and so on: ip_input_plain(). */
+static RP_INLINE bool net_rx_plain(
+	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
+{
+	const struct net_eth *eth = rte_pktmbuf_mtod(m, const struct net_eth *);
+
+	if (unlikely(m->next || rte_mbuf_refcnt_read(m) != 1 || m->data_len < NET_PLAIN_BYTES ||
+		     m->ol_flags & RTE_MBUF_F_RX_VLAN_STRIPPED || !net->plain4 ||
+		     eth->type != RTE_BE16(NET_ETHERTYPE_IP4) ||
+		     net_load32(eth->dst) != net_load32(net->iface.mac) ||
+		     net_load32(eth->dst + 2) != net_load32(net->iface.mac + 2)))
+		return false;
+	return ip_input_plain(net, m, out);
+}
+
+/* Any frame: in parts, shared, short. */
+static RP_APART bool net_rx_any(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
+	if (m->next || rte_mbuf_refcnt_read(m) != 1) {
+		m = net_unshare(net, m);
+		if (!m)
+			return false;
+		if (net_rx_plain(net, m, out))
+			return true;
+	}
 	if (m->pkt_len < NET_ETH_BYTES) {
 		net->counters->drop_short++;
 		rte_pktmbuf_free(m);
@@ -318,46 +340,36 @@ static RP_APART bool net_rx_parts(
 	return m && net_rx_other(net, m, out, now_ns);
 }
 
-/* Untagged IPv4 for our hardware address. */
-static inline bool net_is_plain(const struct rp_net *net, const struct rte_mbuf *m)
-{
-	const struct net_eth *eth = rte_pktmbuf_mtod(m, const struct net_eth *);
-
-	return net->plain4 && eth->type == RTE_BE16(NET_ETHERTYPE_IP4) &&
-	       !(m->ol_flags & RTE_MBUF_F_RX_VLAN_STRIPPED) && !memcmp(eth->dst, net->iface.mac, 6);
-}
-
-static inline bool net_rx_frame(
+static RP_INLINE bool net_rx_frame(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
 	net->counters->rx_bytes += m->pkt_len;
-	if (m->next || rte_mbuf_refcnt_read(m) != 1) {
-		m = net_unshare(net, m);
-		if (!m)
-			return false;
-	}
-	if (m->next || m->data_len < NET_ETH_BYTES + sizeof(struct net_ip4))
-		return net_rx_parts(net, m, out, now_ns);
-	return net_is_plain(net, m) ? ip_input_plain(net, m, out, now_ns)
-				    : net_rx_other(net, m, out, now_ns);
+	return likely(net_rx_plain(net, m, out)) || net_rx_any(net, m, out, now_ns);
 }
 
-unsigned rp_net_rx(struct rp_net *net, struct rte_mbuf **frames, unsigned n,
+static RP_APART unsigned net_rx_burst(struct rp_net *net, struct rte_mbuf **frames, unsigned n,
 	struct rp_net_packet *out, uint64_t now_ns)
 {
 	unsigned k = 0;
 
 	RP_ASSERT(n <= RP_NET_BURST);
-	net->counters->rx_packets += n;
-	for (unsigned i = 0; n > 1 && i < n && i < NET_PREFETCH; i++)
+	for (unsigned i = 0; i < n && i < NET_PREFETCH; i++)
 		__builtin_prefetch(rte_pktmbuf_mtod(frames[i], void *));
 	for (unsigned i = 0; i < n; i++) {
 		if (i + NET_PREFETCH < n)
 			__builtin_prefetch(rte_pktmbuf_mtod(frames[i + NET_PREFETCH], void *));
-		if (net_rx_frame(net, frames[i], &out[k], now_ns))
-			k++;
+		k += net_rx_frame(net, frames[i], &out[k], now_ns);
 	}
 	return k;
+}
+
+unsigned rp_net_rx(struct rp_net *net, struct rte_mbuf **frames, unsigned n,
+	struct rp_net_packet *out, uint64_t now_ns)
+{
+	net->counters->rx_packets += n;
+	if (likely(n == 1))
+		return net_rx_frame(net, frames[0], out, now_ns);
+	return net_rx_burst(net, frames, n, out, now_ns);
 }
 
 bool rp_net_rx_handed(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
@@ -397,7 +409,7 @@ static inline uint8_t net_tos(const struct rp_net *net, const struct rp_net_segm
 	return (uint8_t)(net->iface.dscp << 2 | s->ecn);
 }
 
-static void net_output_tcp4(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,
+static RP_APART void net_output_tcp4(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,
 	const struct rp_net_segment *s, uint64_t now_ns)
 {
 	struct net_ip4 *ip = rte_pktmbuf_mtod_offset(m, struct net_ip4 *, NET_ETH_BYTES);
@@ -405,8 +417,7 @@ static void net_output_tcp4(struct rp_net *net, struct rp_neigh *neigh, struct r
 	uint16_t *checksum = (uint16_t *)(tcp + 16);
 	uint16_t l4_length = (uint16_t)(m->pkt_len - RP_NET_HEADROOM);
 	uint32_t src = net_ip4_of(&net->addrs[s->local].ip), dst = net_ip4_of(s->remote);
-	uint64_t pseudo =
-		(uint64_t)src + dst + RTE_BE16(NET_PROTO_TCP) + rte_cpu_to_be_16(l4_length);
+	uint64_t pseudo = ip_pseudo(src, dst, l4_length);
 
 	ip_fill(net, ip, NET_PROTO_TCP, net_tos(net, s), src, dst,
 		(uint16_t)(l4_length + sizeof(*ip)));
@@ -478,18 +489,32 @@ static RP_APART void net_output_tcp6(struct rp_net *net, struct rp_neigh *neigh,
 	neigh_output(net, neigh, m, true, now_ns);
 }
 
-bool rp_net_template_make(struct rp_net *net, const struct rp_neigh *neigh,
-	const struct rp_net_segment *s, uint16_t length, struct rp_net_template *t)
+/* Untagged IPv4 with sums of ours, to a neighbour that need not be asked. */
+static RP_INLINE bool net_goes_plain(
+	const struct rp_net *net, const struct rp_neigh *neigh, const struct rp_net_segment *s)
+{
+	return likely(neigh->state == NEIGH_REACHABLE && !net->iface.vlan &&
+		      !net->iface.tx_csum_ip && !net->iface.tx_csum_tcp && rp_ip_is4(s->remote));
+}
+
+/* Its headers in front of so many bytes of TCP; returns the sum of the pseudo header. */
+static RP_INLINE uint64_t net_plain_headers(const struct rp_net *net, const struct rp_neigh *neigh,
+	const struct rp_net_segment *s, uint32_t length, uint8_t *restrict to)
 {
 	uint32_t src = net_ip4_of(&net->addrs[s->local].ip), dst = net_ip4_of(s->remote);
 
-	if (neigh->state != NEIGH_REACHABLE || net->iface.vlan || net->iface.tx_csum_ip ||
-		net->iface.tx_csum_tcp || !rp_ip_is4(s->remote))
+	ip_fill(net, (struct net_ip4 *)(to + NET_ETH_BYTES), NET_PROTO_TCP, net_tos(net, s), src,
+		dst, (uint16_t)(length + sizeof(struct net_ip4)));
+	memcpy(to, &neigh->eth, NET_ETH_BYTES);
+	return ip_pseudo(src, dst, length);
+}
+
+bool rp_net_template_make(struct rp_net *net, const struct rp_neigh *neigh,
+	const struct rp_net_segment *s, uint16_t length, struct rp_net_template *t)
+{
+	if (!net_goes_plain(net, neigh, s))
 		return false;
-	memcpy(t->headers, &neigh->eth, NET_ETH_BYTES);
-	ip_fill(net, (struct net_ip4 *)(t->headers + NET_ETH_BYTES), NET_PROTO_TCP, net_tos(net, s),
-		src, dst, (uint16_t)(length + sizeof(struct net_ip4)));
-	t->pseudo = (uint64_t)src + dst + RTE_BE16(NET_PROTO_TCP) + rte_cpu_to_be_16(length);
+	t->pseudo = net_plain_headers(net, neigh, s, length, t->headers);
 	return true;
 }
 
@@ -511,10 +536,21 @@ void rp_net_output_made(struct rp_net *net, struct rp_neigh *neigh, struct rte_m
 void rp_net_output_tcp(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,
 	const struct rp_net_segment *segment, uint64_t now_ns)
 {
-	if (rp_ip_is4(segment->remote))
+	if (likely(net_goes_plain(net, neigh, segment) && !(m->ol_flags & RTE_MBUF_F_TX_TCP_SEG) &&
+		    rp_net_tx_room(net, true) > 0)) {
+		uint8_t *frame = rte_pktmbuf_mtod(m, uint8_t *);
+		uint64_t pseudo;
+
+		rp_net_output_made(net, neigh, &m, 1, now_ns);
+		pseudo =
+			net_plain_headers(net, neigh, segment, m->pkt_len - RP_NET_HEADROOM, frame);
+		*(uint16_t *)(frame + RP_NET_HEADROOM + 16) =
+			(uint16_t)~rp_csum_fold(rp_csum_add(pseudo, segment->sum));
+	} else if (rp_ip_is4(segment->remote)) {
 		net_output_tcp4(net, neigh, m, segment, now_ns);
-	else
+	} else {
 		net_output_tcp6(net, neigh, m, segment, now_ns);
+	}
 }
 
 void rp_net_poll_due(struct rp_net *net, uint64_t now_ns)

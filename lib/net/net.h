@@ -25,6 +25,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <rte_branch_prediction.h>
+
 #include <base/list.h>
 #include <base/rand.h>
 #include <base/transport.h>
@@ -75,7 +77,7 @@ static inline bool rp_ip_is_link_local(const union rp_ip *ip)
 
 static inline bool rp_ip_equal(const union rp_ip *a, const union rp_ip *b)
 {
-	return a->q[0] == b->q[0] && a->q[1] == b->q[1];
+	return ((a->q[0] ^ b->q[0]) | (a->q[1] ^ b->q[1])) == 0;
 }
 
 /** 4 bytes in network order. */
@@ -366,7 +368,7 @@ static inline void rp_net_poll(struct rp_net *net, uint64_t now_ns)
 {
 	const struct rp_net_front *f = (const struct rp_net_front *)net;
 
-	if (now_ns >= f->addr_due_ns || now_ns >= f->neigh_due_ns)
+	if (unlikely(now_ns >= f->addr_due_ns || now_ns >= f->neigh_due_ns))
 		rp_net_poll_due(net, now_ns);
 }
 /** RP_NEVER where nothing is due; a time in the past where frames wait to be taken. */

@@ -290,9 +290,17 @@ void arp_announce(struct rp_net *net, const union rp_ip *ip);
 
 /** Takes an IPv4 frame. True: *out is for the layer above. */
 bool ip_input(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns);
-/** The same of one mbuf, nobody else's, that holds both headers. */
-bool ip_input_plain(
-	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns);
+/**
+ * The common frame: one mbuf, nobody else's, of NET_PLAIN_BYTES or more. False: something differs,
+ * and it is as it was, for ip_input(), which knows what to count.
+ */
+bool ip_input_plain(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out);
+#define NET_PLAIN_BYTES (RP_NET_HEADROOM + 20)
+/** Raw sum of the pseudo header of so many bytes of TCP (RFC 9293 3.1). */
+static inline uint64_t ip_pseudo(uint32_t src, uint32_t dst, uint32_t length)
+{
+	return (uint64_t)src + dst + rte_cpu_to_be_32(NET_PROTO_TCP + length);
+}
 /**
  * Writes a header without options, its checksum made unless the device does. Whole words are
  * stored, and the sum is made of values: reading back what was just written in other sizes would
@@ -314,7 +322,7 @@ static inline void ip_fill(const struct rp_net *net, struct net_ip4 *ip, uint8_t
 	net_store32(p + 8, third);
 	net_store32(p + 12, src);
 	net_store32(p + 16, dst);
-	if (!net->iface.tx_csum_ip)
+	if (likely(!net->iface.tx_csum_ip))
 		ip->checksum = (uint16_t)~rp_csum_fold(sum);
 }
 /**

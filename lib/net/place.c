@@ -99,12 +99,12 @@ static uint32_t place_flip(const struct rp_place *p, unsigned at, unsigned bit)
 
 /* All that changes is in one word, so that a step is one exclusive-or: of the hashes no more than
  * the bits that a table looks at. */
-#define STATE_HASH(hash, end) ((uint64_t)((hash) & (RP_PLACE_TABLE_MAX - 1)) << 16 * (end))
+#define STATE_HASH(hash, place, end) ((uint64_t)((hash) & ((place)->table_size - 1)) << 16 * (end))
 #define STATE_PORT(port) ((uint64_t)(port) << 32)
 
 static inline uint32_t state_hash(uint64_t state, unsigned end)
 {
-	return (uint32_t)(state >> 16 * end);
+	return (uint16_t)(state >> 16 * end);
 }
 
 /* One end of the search; `at`: of the local port in what this end receives. */
@@ -120,10 +120,9 @@ static void search_end(struct rp_place_search *s, unsigned end, const struct rp_
 	}
 	s->table[end] = e->place->table;
 	s->shards[end] = e->shards;
-	s->table_mask[end] = e->place->table_size - 1;
-	s->state |= STATE_HASH(rp_place_hash(e->place, flow), end);
+	s->state |= STATE_HASH(rp_place_hash(e->place, flow), e->place, end);
 	for (unsigned i = 0; i < s->bits; i++)
-		s->flip[i] |= STATE_HASH(place_flip(e->place, at, s->bits - 1 - i), end);
+		s->flip[i] |= STATE_HASH(place_flip(e->place, at, s->bits - 1 - i), e->place, end);
 }
 
 void rp_place_search_begin(struct rp_place_search *s, const struct rp_place_search_config *c)
@@ -134,7 +133,7 @@ void rp_place_search_begin(struct rp_place_search *s, const struct rp_place_sear
 	uint32_t gray;
 	uint16_t port;
 
-	*s = (struct rp_place_search){.first = c->port_first, .last = c->port_last};
+	*s = (struct rp_place_search){.first = RP_MAX(c->port_first, 1), .last = c->port_last};
 	/* The bits that the first and the last port have in common stay; all else is walked. */
 	while ((uint32_t)(c->port_first ^ c->port_last) >> s->bits)
 		s->bits++;
@@ -164,59 +163,55 @@ void rp_place_search_begin(struct rp_place_search *s, const struct rp_place_sear
 
 static inline bool search_fits(const struct rp_place_search *s, unsigned end, uint64_t state)
 {
-	return s->shards[end] >> s->table[end][state_hash(state, end) & s->table_mask[end]] & 1;
+	return s->shards[end] >> s->table[end][state_hash(state, end)] & 1;
 }
 
-static inline bool search_fits_ends(const struct rp_place_search *s, bool both, uint64_t state)
+static RP_INLINE bool search_hit(const struct rp_place_search *s, bool both, uint64_t state)
 {
-	return search_fits(s, 0, state) & (!both || search_fits(s, 1, state));
+	return unlikely(search_fits(s, 0, state) & (!both || search_fits(s, 1, state))) &&
+	       state >> 32 >= s->first && state >> 32 <= s->last;
 }
 
-/*
- * Four steps at once, while none of them fits: of four only the last flips another bit than the
- * lowest two. From a step that is a multiple of four.
- */
-__attribute__((always_inline)) static inline void search_skip(
-	const struct rp_place_search *s, bool both, uint64_t *state, uint32_t *step, uint32_t *left)
+/* What is flipped on the way to that step; one beyond the last closes the circle. */
+static inline uint64_t search_flip(const struct rp_place_search *s, uint32_t step)
 {
-	const uint64_t flip0 = s->flip[0], flip1 = s->flip[1];
-	const uint32_t closes = 1u << s->bits;
+	return s->flip[__builtin_ctz(step | (s->mask + 1))];
+}
 
-	for (; *left >= 4; *left -= 4) {
-		uint64_t a = *state, b = a ^ flip0, c = b ^ flip1, d = c ^ flip0;
+static inline uint16_t search_found(struct rp_place_search *s, uint64_t state, uint32_t step)
+{
+	s->left -= step + 1 - s->step;
+	s->step = (step + 1) & s->mask;
+	s->state = state ^ search_flip(s, step + 1);
+	return (uint16_t)(state >> 32);
+}
 
-		if (search_fits_ends(s, both, a) | search_fits_ends(s, both, b) |
-			search_fits_ends(s, both, c) | search_fits_ends(s, both, d))
-			return;
-		*step = (*step + 4) & s->mask;
-		*state = d ^ s->flip[__builtin_ctz(*step | closes)];
+static RP_INLINE uint16_t search_walk(struct rp_place_search *s, bool both)
+{
+	const uint32_t end = s->step + s->left;
+	uint64_t state = s->state;
+	uint32_t step = s->step;
+
+	for (; step < end; state ^= search_flip(s, ++step)) {
+		/* From a multiple of eight on it is known what seven steps flip. */
+		if (step % 8 == 0 && end - step >= 8) {
+#pragma GCC unroll 7
+			for (unsigned i = 0; i < 7; i++) {
+				if (search_hit(s, both, state))
+					return search_found(s, state, step + i);
+				state ^= s->flip[__builtin_ctz(i + 1)];
+			}
+			step += 7;
+		}
+		if (search_hit(s, both, state))
+			return search_found(s, state, step);
 	}
+	s->step = end & s->mask;
+	s->left = 0;
+	return 0;
 }
 
 uint16_t rp_place_search_next(struct rp_place_search *s)
 {
-	const uint32_t closes = 1u << s->bits;
-	uint64_t state = s->state;
-	uint32_t step = s->step, left = s->left;
-	uint16_t found = 0;
-
-	for (; left > 0 && found == 0; left--) {
-		uint16_t port;
-
-		if (step % 4 == 0 && s->ends == 1)
-			search_skip(s, false, &state, &step, &left);
-		else if (step % 4 == 0)
-			search_skip(s, true, &state, &step, &left);
-		if (left == 0)
-			break;
-		port = (uint16_t)(state >> 32);
-		if (search_fits_ends(s, true, state) && port >= s->first && port <= s->last)
-			found = port;
-		step = (step + 1) & s->mask;
-		state ^= s->flip[__builtin_ctz(step | closes)]; /* 0 closes the circle */
-	}
-	s->state = state;
-	s->step = step;
-	s->left = left;
-	return found;
+	return s->ends == 1 ? search_walk(s, false) : search_walk(s, true);
 }

@@ -111,7 +111,6 @@ struct rp_place_search {
 	uint64_t state, flip[17];
 	const uint8_t *table[2];
 	uint64_t shards[2];
-	uint32_t table_mask[2];
 	uint32_t step, left, mask, bits;
 	uint32_t ends; /* so many have wishes, or the near one */
 	uint16_t first, last;

@@ -8,7 +8,7 @@
  *      device can do against its driver file (drivers-config/), and starts it.
  *   2. The control thread gives rp_port_queue(port, shard) to each shard. From then on that queue
  * is touched by that shard's lcore only; the lcore has joined rp_park (park.h).
- *   3. A shard's loop: rp_park_point(); rp_port_rx(); the stack calls rp_port_tx() for each frame;
+ *   3. A shard's loop: rp_park_point(); rp_port_rx(); rp_port_tx_burst() of the stack's frames;
  *      rp_port_tx_flush() at the end of the loop, in idle loops too (it retries, releases frames
  *      that the impairment holds, and reclaims sent mbufs).
  *   4. The control thread calls rp_port_supervise() about every 100 ms: link state, redial.
@@ -196,6 +196,13 @@ uint16_t rp_port_rx(
  * that cannot go is dropped and counted.
  */
 void rp_port_tx(struct rp_port_queue *queue, struct rte_mbuf *frame, uint64_t now_ns);
+
+/**
+ * The same for up to RP_PORT_BURST_MAX frames that the caller has gathered. Where none waits before
+ * them and the device takes them as they are, they go at once.
+ */
+void rp_port_tx_burst(
+	struct rp_port_queue *queue, struct rte_mbuf **frames, unsigned n, uint64_t now_ns);
 
 /** Polling lcore, once a loop. True when it did something (frames went out, or were reclaimed). */
 bool rp_port_tx_flush(struct rp_port_queue *queue, uint64_t now_ns);

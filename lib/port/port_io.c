@@ -17,14 +17,13 @@ _Static_assert((RP_PORT_TX_PENDING_MAX & PENDING_MASK) == 0, "a power of 2");
 
 static void count_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n)
 {
-	uint64_t bytes = 0, chains = 0;
+	uint64_t bytes = 0;
 
 	for (uint16_t i = 0; i < n; i++) {
 		bytes += burst[i]->pkt_len;
-		chains += burst[i]->nb_segs > 1;
+		if (unlikely(burst[i]->nb_segs > 1))
+			PORT_COUNT(&q->counters, rx_chains, 1);
 	}
-	if (chains > 0)
-		PORT_COUNT(&q->counters, rx_chains, chains);
 	PORT_COUNT(&q->counters, rx_packets, n);
 	PORT_COUNT(&q->counters, rx_bytes, bytes);
 }
@@ -48,7 +47,7 @@ uint16_t rp_port_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t m
 	uint16_t n = 0;
 
 	max = RP_MIN(max, RP_PORT_BURST_MAX);
-	if (q->running)
+	if (likely(q->running))
 		n = rte_eth_rx_burst(q->ethdev_id, q->index, burst, max);
 	PORT_COUNT(&q->counters, rx_polls, 1);
 	if (n == 0)
@@ -196,6 +195,57 @@ void rp_port_tx(struct rp_port_queue *q, struct rte_mbuf *frame, uint64_t now_ns
 		enqueue(q, frame);
 }
 
+static RP_APART void tx_each(
+	struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
+{
+	for (unsigned i = 0; i < n; i++)
+		rp_port_tx(q, frames[i], now_ns);
+}
+
+/* What the device left of a burst waits. Returns its bytes. */
+static RP_APART uint64_t tx_left(struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n)
+{
+	uint64_t bytes = 0;
+
+	PORT_COUNT(&q->counters, tx_full, 1);
+	q->stalled = true;
+	for (unsigned i = 0; i < n; i++) {
+		bytes += frames[i]->pkt_len;
+		enqueue_one(q, frames[i]);
+	}
+	return bytes;
+}
+
+void rp_port_tx_burst(
+	struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
+{
+	uint64_t bytes = 0;
+	unsigned sent;
+
+	if (unlikely(n == 0))
+		return;
+	if (unlikely(q->pending_count > 0 || !q->running || q->prepare || q->tx_hold.active))
+		goto each;
+	for (unsigned i = 0; i < n; i++) {
+		const struct rte_mbuf *m = frames[i];
+
+		if (unlikely(m->pkt_len > q->frame_bytes_max ||
+			     m->ol_flags & RTE_MBUF_F_TX_TCP_SEG) ||
+			(unlikely(m->nb_segs > 1) && !q->chains))
+			goto each;
+		bytes += m->pkt_len;
+	}
+
+	sent = rte_eth_tx_burst(q->ethdev_id, q->index, frames, (uint16_t)n);
+	if (unlikely(sent < n))
+		bytes -= tx_left(q, frames + sent, n - sent);
+	PORT_COUNT(&q->counters, tx_packets, sent);
+	PORT_COUNT(&q->counters, tx_bytes, bytes);
+	return;
+each:
+	tx_each(q, frames, n, now_ns);
+}
+
 static RP_SELDOM void drop_pending(struct rp_port_queue *q)
 {
 	PORT_COUNT(&q->counters, tx_down_drops, q->pending_count);
@@ -205,7 +255,7 @@ static RP_SELDOM void drop_pending(struct rp_port_queue *q)
 	}
 }
 
-bool rp_port_tx_flush(struct rp_port_queue *q, uint64_t now_ns)
+static RP_APART bool flush(struct rp_port_queue *q, uint64_t now_ns)
 {
 	bool worked = false;
 
@@ -232,6 +282,14 @@ bool rp_port_tx_flush(struct rp_port_queue *q, uint64_t now_ns)
 		worked = rte_eth_tx_done_cleanup(q->ethdev_id, q->index, 0) > 0;
 	}
 	return worked;
+}
+
+bool rp_port_tx_flush(struct rp_port_queue *q, uint64_t now_ns)
+{
+	if (likely(q->pending_count == 0 && !q->tx_hold.active &&
+		    (!q->cleanup || now_ns - q->cleaned_ns < CLEAN_NS)))
+		return false;
+	return flush(q, now_ns);
 }
 
 uint16_t rp_port_tx_room(const struct rp_port_queue *q)

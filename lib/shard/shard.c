@@ -262,8 +262,7 @@ static bool turn_transmit(struct rp_shard *s, uint64_t now_ns)
 
 			if (rp_tap_is_on(&s->tap))
 				rp_tap_frames(&s->tap, p, true, out, n, tap_now(s));
-			for (unsigned i = 0; i < n; i++)
-				rp_port_tx(s->ports[p], out[i], now_ns);
+			rp_port_tx_burst(s->ports[p], out, n, now_ns);
 			busy |= n > 0;
 			if (n < BURST)
 				break;

@@ -4,7 +4,7 @@
 static inline void rtt_sample(struct tcp_conn *c, uint64_t rtt_ns)
 {
 	c->rtt_min_ns = RP_MIN(c->rtt_min_ns, rtt_ns);
-	if (c->srtt_ns == 0) {
+	if (unlikely(c->srtt_ns == 0)) {
 		c->srtt_ns = rtt_ns;
 		c->rttvar_ns = rtt_ns / 2;
 	} else {
@@ -45,8 +45,14 @@ static inline void ack_free(struct ack_freed *f, struct rte_mbuf *m)
 	f->mbufs[f->count++] = m;
 }
 
+/* Sent once, nothing else known of it. */
+static inline bool ack_is_common(const struct tseg *t)
+{
+	return (t->flags & ~TSEG_SUM) == TSEG_SENT;
+}
+
 /*
- * Takes out the common segments at the head: sent once, nothing else known of them. Returns where
+ * Takes out the common segments at the head. Returns where
  * they end; *xmit_ns is when the last of them was sent.
  */
 static inline uint32_t ack_take(struct tcp_conn *c, uint32_t ack, uint64_t *xmit_ns)
@@ -60,7 +66,7 @@ static inline uint32_t ack_take(struct tcp_conn *c, uint32_t ack, uint64_t *xmit
 	for (l = first; l != &c->segs; l = l->next) {
 		struct tseg *t = tseg_of_link(l);
 
-		if ((t->flags & ~TSEG_SUM) != TSEG_SENT || rp_seq_gt(t->seq + t->length, ack))
+		if (!ack_is_common(t) || rp_seq_gt(t->seq + t->length, ack))
 			break;
 		tcp_tseg_fetch_next(c, t);
 		end = t->seq + t->length;
@@ -218,37 +224,73 @@ static RP_APART void ack_not_calm(struct tcp_conn *c, const struct tcp_segment_i
 	ack_follow(c, in, &r, now_ns);
 }
 
-/*
- * Most ACKs come while nothing is missing or in doubt and the window is no limit, and say no more
- * than up to where. Of ack_any() then little is left.
- */
-void tcp_ack(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
+/* All up to `end` is out of the queue, and nothing follows from it but new times. */
+static RP_INLINE void ack_calm(struct tcp_conn *c, uint32_t end, uint64_t xmit_ns, uint64_t now_ns)
 {
-	const uint32_t flags = TCPF_SACK | TCPF_TLP_OUT | TCPF_UNDO | TCPF_CWND_LIMITED |
-			       TCPF_FIN_PENDING | TCPF_STALLED;
-	uint32_t una = c->snd_una, end;
-	uint64_t xmit_ns = 0;
+	uint32_t acked = end - c->snd_una;
 
-	if ((c->flags & flags) != TCPF_SACK || c->ca_state != TCP_CA_OPEN || c->lost_bytes > 0 ||
-		in->opt.sack_count > 0 || in->flags & (TCP_SYN | TCP_ECE) ||
-		!rp_seq_gt(in->ack, una) || rp_seq_gt(c->rack_fack, una)) {
-		ack_any(c, in, now_ns);
-		return;
-	}
-	tcp_update_send_window(c, in);
-	end = ack_take(c, in->ack, &xmit_ns);
-	if (end != una)
-		tcp_rack_newest(c, end, xmit_ns, now_ns - xmit_ns);
-	if (end != in->ack || !tcp_rack_quiet(c)) {
-		ack_not_calm(c, in, una, end, xmit_ns, now_ns);
-		return;
-	}
 	c->snd_una = end;
 	c->probes = c->backoff = 0;
 	c->reo_ns = RP_NEVER;
 	c->progress_ns = c->rto_start_ns = c->tlp_start_ns = now_ns;
-	rp_neigh_confirm(tcp_stack_of(c)->net, c->neigh, now_ns);
 	rtt_sample(c, RP_MAX(now_ns - xmit_ns, 1u));
 	if (c->ecn && c->cc->on_marks)
-		c->cc->on_marks(c, end - una, false);
+		c->cc->on_marks(c, acked, false);
+	rp_neigh_confirm(tcp_stack_of(c)->net, c->neigh, now_ns);
+}
+
+static RP_APART void ack_several(
+	struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
+{
+	uint64_t xmit_ns = 0;
+	uint32_t una = c->snd_una, end = ack_take(c, in->ack, &xmit_ns);
+
+	if (end != una)
+		tcp_rack_newest(c, end, xmit_ns, now_ns - xmit_ns);
+	if (end != in->ack || !tcp_rack_quiet(c))
+		ack_not_calm(c, in, una, end, xmit_ns, now_ns);
+	else
+		ack_calm(c, end, xmit_ns, now_ns);
+}
+
+/* Of the one segment that was in flight, as a reply is of its request. */
+static RP_INLINE void ack_only(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
+{
+	struct rp_tcp_stack *s = tcp_stack_of(c);
+
+	rp_list_init(&c->xmit);
+	rp_list_remove(&t->link);
+	rp_list_push_front(&s->tseg_free, &t->link);
+	s->tseg_count--;
+	c->sack_hint = NULL;
+	c->pipe = 0;
+	tcp_rack_newest(c, c->snd_nxt, t->xmit_ns, now_ns - t->xmit_ns);
+	ack_calm(c, c->snd_nxt, t->xmit_ns, now_ns);
+	rp_mbuf_free(t->payload);
+}
+
+/*
+ * Most ACKs come while nothing is missing or in doubt and the window is no limit, and say no more
+ * than up to where. Of ack_any() then little is left.
+ */
+RP_INLINE void tcp_ack(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
+{
+	const uint32_t flags =
+		TCPF_SACK | TCPF_TLP_OUT | TCPF_CWND_LIMITED | TCPF_FIN_PENDING | TCPF_STALLED;
+	const uint32_t una = c->snd_una, ack = in->ack;
+	struct tseg *head;
+
+	if (unlikely((c->flags & flags) != TCPF_SACK || c->ca_state != TCP_CA_OPEN ||
+		     c->lost_bytes > 0 || in->opt.sack_count > 0 ||
+		     in->flags & (TCP_SYN | TCP_ECE) || !rp_seq_gt(ack, una) ||
+		     rp_seq_gt(c->rack_fack, una))) {
+		ack_any(c, in, now_ns);
+		return;
+	}
+	tcp_update_send_window(c, in);
+	head = tseg_of_link(c->segs.next);
+	if (likely(ack == c->snd_nxt && head->length == ack - una && ack_is_common(head)))
+		ack_only(c, head, now_ns);
+	else
+		ack_several(c, in, now_ns);
 }

@@ -123,7 +123,7 @@ static uint32_t api_piece(const struct rp_conn *conn)
 	return tcp_conn_of(conn)->mss;
 }
 
-bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
+RP_APART bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
 {
 	uint32_t queued = tcp_queued(c), unsent = c->queue_end - c->snd_nxt;
 
@@ -156,7 +156,7 @@ static int api_send(struct rp_conn *conn, struct rte_mbuf *chain, uint64_t now_n
 
 	if (c->state == TCPS_CLOSED || c->flags & TCPF_FIN_QUEUED)
 		return -EPIPE;
-	if (!send_has_room(c, bytes) && !tcp_send_fits(c, bytes))
+	if (unlikely(!send_has_room(c, bytes)) && !tcp_send_fits(c, bytes))
 		rc = -EAGAIN;
 	else
 		rc = tcp_sendq_push(c, chain);

@@ -27,27 +27,6 @@ void flow_free(struct flow_table *f)
 	f->slots = NULL;
 }
 
-static inline const struct flow_key *flow_key_of(const struct flow_table *f, uint32_t index)
-{
-	const uint8_t *p = index < f->split ? f->a + (size_t)index * f->a_stride
-					    : f->b + (size_t)(index - f->split) * f->b_stride;
-
-	return (const struct flow_key *)p;
-}
-
-uint32_t flow_find(const struct flow_table *f, const struct flow_key *key, uint32_t hash)
-{
-	/* Never full, so it ends at an empty slot. */
-	for (uint32_t i = hash & f->mask;; i = (i + 1) & f->mask) {
-		const struct flow_slot *s = &f->slots[i];
-
-		if (s->index == FLOW_NONE)
-			return FLOW_NONE;
-		if (s->tag == hash && flow_key_equal(flow_key_of(f, s->index), key))
-			return s->index;
-	}
-}
-
 void flow_insert(struct flow_table *f, uint32_t hash, uint32_t index)
 {
 	uint32_t i = hash & f->mask;

@@ -21,10 +21,15 @@ struct flow_key {
 };
 _Static_assert(sizeof(struct flow_key) == 24, "hashed as three words");
 
+/* Ports and local address. */
+static inline uint64_t flow_key_tail(const struct flow_key *key)
+{
+	return (uint64_t)key->local << 32 | (uint64_t)key->remote_port << 16 | key->local_port;
+}
+
 static inline bool flow_key_equal(const struct flow_key *a, const struct flow_key *b)
 {
-	return a->local_port == b->local_port && a->remote_port == b->remote_port &&
-	       rp_ip_equal(&a->remote, &b->remote) && a->local == b->local;
+	return flow_key_tail(a) == flow_key_tail(b) && rp_ip_equal(&a->remote, &b->remote);
 }
 
 struct flow_slot {
@@ -44,8 +49,6 @@ struct flow_table {
 /** `entries_max` is what it holds. 0 or -ENOMEM. The key is at the begin of each record. */
 int flow_init(struct flow_table *f, uint32_t entries_max, const uint64_t secret[2]);
 void flow_free(struct flow_table *f);
-/** FLOW_NONE: not there. */
-uint32_t flow_find(const struct flow_table *f, const struct flow_key *key, uint32_t hash);
 /** The key is not there yet, and there is room. */
 void flow_insert(struct flow_table *f, uint32_t hash, uint32_t index);
 /** `index` is there under `hash`. */
@@ -63,11 +66,9 @@ static inline uint64_t flow_mix(uint64_t a, uint64_t b)
 /** Keyed, so that a peer cannot aim at one slot. */
 static inline uint32_t flow_hash(const struct flow_table *f, const struct flow_key *key)
 {
-	uint64_t tail =
-		(uint64_t)key->local << 32 | (uint64_t)key->local_port << 16 | key->remote_port;
 	uint64_t h = flow_mix(key->remote.q[0] ^ f->secret[0], key->remote.q[1] ^ f->secret[1]);
 
-	h = flow_mix(h ^ f->secret[1], tail ^ f->secret[0]);
+	h = flow_mix(h ^ f->secret[1], flow_key_tail(key) ^ f->secret[0]);
 	return (uint32_t)(h ^ h >> 32);
 }
 
@@ -84,4 +85,28 @@ static inline void *flow_guess(const struct flow_table *f, uint32_t hash)
 	return s->tag == hash && s->index < f->split
 		       ? (void *)(uintptr_t)(f->a + (size_t)s->index * f->a_stride)
 		       : NULL;
+}
+
+static inline const struct flow_key *flow_key_of(const struct flow_table *f, uint32_t index)
+{
+	const uint8_t *p = likely(index < f->split)
+				   ? f->a + (size_t)index * f->a_stride
+				   : f->b + (size_t)(index - f->split) * f->b_stride;
+
+	return (const struct flow_key *)p;
+}
+
+/** FLOW_NONE: not there. */
+static inline uint32_t flow_find(
+	const struct flow_table *f, const struct flow_key *key, uint32_t hash)
+{
+	/* Never full, so it ends at an empty slot. */
+	for (uint32_t i = hash & f->mask;; i = (i + 1) & f->mask) {
+		const struct flow_slot *s = &f->slots[i];
+
+		if (unlikely(s->index == FLOW_NONE))
+			return FLOW_NONE;
+		if (likely(s->tag == hash && flow_key_equal(flow_key_of(f, s->index), key)))
+			return s->index;
+	}
 }

@@ -37,7 +37,7 @@ static inline void tcp_rack_newest(
 	struct tcp_conn *c, uint32_t end, uint64_t xmit_ns, uint64_t rtt_ns)
 {
 	c->rack_fack = rp_seq_max(c->rack_fack, end);
-	if (tcp_rack_sent_after(xmit_ns, end, c->rack_xmit_ns, c->rack_end)) {
+	if (likely(tcp_rack_sent_after(xmit_ns, end, c->rack_xmit_ns, c->rack_end))) {
 		c->rack_xmit_ns = xmit_ns;
 		c->rack_end = end;
 		c->rack_rtt_ns = rtt_ns;
@@ -59,8 +59,7 @@ static inline bool tcp_rack_quiet(const struct tcp_conn *c)
  */
 static inline bool tcp_loss_calm(const struct tcp_conn *c, const struct tcp_ack_result *r)
 {
-	const uint32_t flags =
-		TCPF_SACK | TCPF_TLP_OUT | TCPF_UNDO | TCPF_CWND_LIMITED | TCPF_STALLED;
+	const uint32_t flags = TCPF_SACK | TCPF_TLP_OUT | TCPF_CWND_LIMITED | TCPF_STALLED;
 
 	return r->acked > 0 && (c->flags & flags) == TCPF_SACK && c->ca_state == TCP_CA_OPEN &&
 	       c->lost_bytes == 0 && tcp_rack_quiet(c);
@@ -93,11 +92,11 @@ static inline void tcp_tseg_sum(const struct rp_tcp_stack *s, struct tseg *t)
 /** The window of a segment whose ACK is acceptable (RFC 9293 3.10.7.4). */
 static inline void tcp_update_send_window(struct tcp_conn *c, const struct tcp_segment_in *in)
 {
-	if (!(rp_seq_lt(c->snd_wl1, in->seq) ||
+	if (!(likely(rp_seq_lt(c->snd_wl1, in->seq)) ||
 		    (c->snd_wl1 == in->seq && rp_seq_leq(c->snd_wl2, in->ack))))
 		return;
 	/* The time for which it was closed is no standstill, unless the owner counts it as one. */
-	if (c->snd_wnd == 0 && in->window > 0 && !(c->flags & TCPF_OPTION_TIMEOUT))
+	if (unlikely(c->snd_wnd == 0) && in->window > 0 && !(c->flags & TCPF_OPTION_TIMEOUT))
 		c->progress_ns = c->heard_ns;
 	c->snd_wnd = (uint32_t)in->window << (in->flags & TCP_SYN ? 0 : c->snd_shift);
 	c->snd_wnd_max = RP_MAX(c->snd_wnd_max, c->snd_wnd);
@@ -108,7 +107,7 @@ static inline void tcp_update_send_window(struct tcp_conn *c, const struct tcp_s
 /** No window update is due, by the rule of tcp_window_update_due(): most of it is left. */
 static inline bool tcp_window_plenty(const struct tcp_conn *c)
 {
-	return (int32_t)(c->rcv_adv - c->rcv_nxt - c->window_plenty) >= 0;
+	return likely((int32_t)(c->rcv_adv - c->rcv_nxt - c->window_plenty) >= 0);
 }
 
 /** tcp_window_select_any() of an open connection; mostly all was consumed, and the edge stays. */
@@ -117,7 +116,7 @@ static inline uint16_t tcp_window_select(struct tcp_conn *c)
 	uint32_t told = c->rcv_adv - c->rcv_nxt, field;
 
 	/* Where it tells more than it could now, the difference is a large one. */
-	if (c->unconsumed + c->rx.bytes > 0 || c->window_full - told >= c->window_step)
+	if (unlikely(c->unconsumed + c->rx.bytes > 0 || c->window_full - told >= c->window_step))
 		return tcp_window_select_any(c, false);
 	/* Rounded up: the buffer has room for that. */
 	field = (told + (1u << c->rcv_shift) - 1) >> c->rcv_shift;
@@ -127,7 +126,7 @@ static inline uint16_t tcp_window_select(struct tcp_conn *c)
 
 static inline bool tcp_sack_owed(const struct tcp_conn *c)
 {
-	return (c->ooo_count > 0 || c->flags & TCPF_DSACK) && c->flags & TCPF_SACK;
+	return unlikely(c->ooo_count > 0 || c->flags & TCPF_DSACK) && c->flags & TCPF_SACK;
 }
 
 /** Stores a word in network order; returns what it adds to a checksum. */
@@ -154,7 +153,7 @@ static inline bool tcp_options_parse_plain(
 {
 	out->has_mss = out->has_shift = out->has_sack_permitted = out->has_ts = false;
 	out->sack_count = 0;
-	if (length != TCP_TS_BYTES || tcp_opt_load32(p) != TCP_OPT_TS_HEAD)
+	if (unlikely(length != TCP_TS_BYTES || tcp_opt_load32(p) != TCP_OPT_TS_HEAD))
 		return length == 0;
 	out->has_ts = true;
 	out->ts_value = tcp_opt_load32(p + 4);
@@ -176,7 +175,7 @@ static inline uint64_t tcp_options_put_ts(uint8_t *p, uint32_t value, uint32_t e
 static inline unsigned tcp_options_build_plain(
 	const struct tcp_conn *c, uint8_t *p, uint64_t *sum, uint64_t now_ns)
 {
-	if (!(c->flags & TCPF_TS))
+	if (unlikely(!(c->flags & TCPF_TS)))
 		return 0;
 	*sum += tcp_options_put_ts(p, tcp_ts_now(now_ns) + c->ts_offset, c->ts_recent);
 	return TCP_TS_BYTES;
@@ -193,12 +192,13 @@ static inline bool tcp_timer_stays(const struct tcp_conn *c, uint64_t now_ns)
 
 	if (c->pipe < 2u * c->mss)
 		least_ns += c->peer_ack_delay_ns;
-	return c->tlp_start_ns == now_ns && c->rto_start_ns == now_ns &&
-	       at_ns <= now_ns + RP_MIN(least_ns, c->rto_min_ns) && rp_wheel_armed(&c->wheel) &&
-	       c->snd_una != c->snd_nxt && (c->flags & (TCPF_TLP_OUT | TCPF_ACK_DELAYED)) == 0 &&
-	       c->ca_state == TCP_CA_OPEN && c->sacked_count == 0 && c->reo_ns == RP_NEVER &&
-	       at_ns <= c->life_ns && c->timer_ns != RP_NEVER && c->timer != TCP_TIMER_NONE &&
-	       at_ns <= c->progress_ns + c->user_timeout_ns;
+	return likely(c->tlp_start_ns == now_ns && c->rto_start_ns == now_ns &&
+		      at_ns <= now_ns + RP_MIN(least_ns, c->rto_min_ns) &&
+		      rp_wheel_armed(&c->wheel) && c->snd_una != c->snd_nxt &&
+		      (c->flags & (TCPF_TLP_OUT | TCPF_ACK_DELAYED)) == 0 &&
+		      c->ca_state == TCP_CA_OPEN && c->sacked_count == 0 && c->reo_ns == RP_NEVER &&
+		      at_ns <= c->life_ns && c->timer_ns != RP_NEVER &&
+		      c->timer != TCP_TIMER_NONE && at_ns <= c->progress_ns + c->user_timeout_ns);
 }
 
 /**
@@ -210,7 +210,7 @@ static inline struct rte_mbuf *tcp_header_mbuf(struct rp_tcp_stack *s)
 {
 	struct rte_mbuf *m;
 
-	if (s->header_count <= TCP_HEADERS_AHEAD / 2) {
+	if (unlikely(s->header_count <= TCP_HEADERS_AHEAD / 2)) {
 		tcp_headers_more(s);
 		if (s->header_count == 0)
 			return NULL;

@@ -3,7 +3,7 @@
 
 /* The events of RFC 9293 3.10.7: a segment arrives. */
 
-static inline bool input_parse(
+static RP_INLINE bool input_parse(
 	struct rp_tcp_stack *s, const struct rp_net_packet *p, struct tcp_segment_in *in)
 {
 	const struct tcp_header *h = tcp_header_of(p);
@@ -365,18 +365,18 @@ static RP_APART void input_conn(struct tcp_conn *c, struct tcp_segment_in *in, u
  * The common case: established, in sequence, nothing but ACK, nothing out of order. Header
  * prediction after Van Jacobson, without guessing the window.
  */
-static inline bool input_fast(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
+static RP_INLINE bool input_fast(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
-	if (c->state != TCPS_ESTABLISHED ||
-		(in->flags & ~(TCP_PSH | TCP_ECE | TCP_CWR)) != TCP_ACK || in->seq != c->rcv_nxt ||
-		c->ooo_count > 0 || c->flags & TCPF_FIN_SEEN ||
-		in->length > c->rcv_adv - c->rcv_nxt || rp_seq_lt(in->ack, c->snd_una) ||
-		rp_seq_gt(in->ack, c->snd_nxt))
+	if (unlikely(c->state != TCPS_ESTABLISHED ||
+		     (in->flags & ~(TCP_PSH | TCP_ECE | TCP_CWR)) != TCP_ACK ||
+		     in->seq != c->rcv_nxt || c->ooo_count > 0 || c->flags & TCPF_FIN_SEEN ||
+		     in->length > c->rcv_adv - c->rcv_nxt || rp_seq_lt(in->ack, c->snd_una) ||
+		     rp_seq_gt(in->ack, c->snd_nxt)))
 		return false;
-	if (c->flags & TCPF_TS && in->opt.has_ts) {
-		if (rp_seq_lt(in->opt.ts_value, c->ts_recent))
+	if (likely(c->flags & TCPF_TS && in->opt.has_ts)) {
+		if (unlikely(rp_seq_lt(in->opt.ts_value, c->ts_recent)))
 			return false;
-		if (in->seq == c->last_ack_sent || rp_seq_leq(in->seq, c->last_ack_sent)) {
+		if (likely(rp_seq_leq(in->seq, c->last_ack_sent))) {
 			c->ts_recent = in->opt.ts_value;
 			c->ts_recent_ns = now_ns;
 		}
@@ -442,16 +442,16 @@ static RP_APART void input_stranger(struct rp_tcp_stack *s, const struct flow_ke
 }
 
 /* Of a segment that has passed the parser. */
-static inline void input_known(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
+static RP_INLINE void input_known(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
 	if (!input_fast(c, in, now_ns))
 		input_conn(c, in, now_ns);
 	tcp_mark_dirty(c);
-	if (in->m)
-		rte_pktmbuf_free(in->m);
+	if (unlikely(in->m))
+		rp_mbuf_free(in->m);
 }
 
-__attribute__((always_inline)) static inline bool input_begin(
+static RP_INLINE bool input_begin(
 	struct rp_tcp_stack *s, const struct rp_net_packet *p, struct tcp_segment_in *in)
 {
 	s->counters->rx_segments++;
@@ -495,8 +495,8 @@ static inline bool input_is_of(const struct tcp_conn *c, const struct rp_net_pac
 	/* Their source is our remote port: in the order of the header it comes first. */
 	memcpy(&there, &h->src_port, sizeof(there));
 	there = rte_be_to_cpu_32(there);
-	return (there >> 16 | there << 16) == ports && rp_ip_equal(&c->key.remote, &p->remote) &&
-	       c->key.local == p->local;
+	return likely((there >> 16 | there << 16) == ports &&
+		      rp_ip_equal(&c->key.remote, &p->remote) && c->key.local == p->local);
 }
 
 void tcp_input(
@@ -504,7 +504,7 @@ void tcp_input(
 {
 	struct tcp_segment_in in;
 
-	if (!s->recent || !input_is_of(s->recent, p))
+	if (unlikely(!s->recent || !input_is_of(s->recent, p)))
 		input_look_up(s, p, hash, now_ns);
 	else if (input_begin(s, p, &in))
 		input_known(s->recent, &in, now_ns);

@@ -3,7 +3,7 @@
 # whole way of a segment, and inlines along it.
 lib_tcp = static_library('rp_tcp',
 	'ack.c', 'api.c', 'cc.c', 'cc_cubic.c', 'cc_dctcp.c', 'cc_reno.c', 'chain.c', 'conn.c', 'cookie.c',
-	'ecn.c', 'flow.c', 'headers.c', 'info.c', 'input.c', 'listen.c',
+	'control.c', 'ecn.c', 'flow.c', 'headers.c', 'info.c', 'input.c', 'listen.c',
 	'loss.c', 'options.c', 'output.c', 'pmtu.c', 'pressure.c', 'reass.c', 'refuse.c', 'route.c', 'sendq.c', 'socket.c', 'stack.c',
 	'timer.c', 'timewait.c', 'undo.c',
 	'window.c',

@@ -1,116 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include <tcp/hot_priv.h>
-
-/* The TCP header at `h`, in front of so many bytes of options. Returns its raw sum. */
-static inline uint64_t out_header_at(uint8_t *h, const struct flow_key *key, uint32_t seq,
-	uint32_t ack, uint8_t flags, uint16_t window, unsigned options)
-{
-	uint64_t sum = tcp_store32(h, (uint32_t)key->local_port << 16 | key->remote_port);
-
-	sum += tcp_store32(h + 4, seq);
-	sum += tcp_store32(h + 8, ack);
-	sum += tcp_store32(
-		h + 12, (TCP_HEADER_BYTES + options) / 4 << 28 | (uint32_t)flags << 16 | window);
-	tcp_store32(h + 16, 0); /* checksum, urgent pointer */
-	return sum;
-}
-
-/* That of a new packet. */
-static inline uint64_t out_header(struct rte_mbuf *m, const struct flow_key *key, uint32_t seq,
-	uint32_t ack, uint8_t flags, uint16_t window, unsigned options)
-{
-	return out_header_at(rte_pktmbuf_mtod_offset(m, uint8_t *, RP_NET_HEADROOM), key, seq, ack,
-		flags, window, options);
-}
-
-static RP_APART struct rte_mbuf *out_starved(struct rp_tcp_stack *s)
-{
-	s->counters->alloc_failed++;
-	s->blocked_until_ns = s->now_ns + TCP_RETRY_NS;
-	return NULL;
-}
-
-static struct rte_mbuf *out_alloc_control(struct rp_tcp_stack *s)
-{
-	struct rte_mbuf *m;
-
-	if (rp_net_tx_room(s->net, true) == 0)
-		return NULL;
-	m = rte_pktmbuf_alloc(s->net_config.control_pool);
-	return m ? m : out_starved(s);
-}
-
-static inline struct rte_mbuf *out_alloc(struct rp_tcp_stack *s)
-{
-	struct rte_mbuf *m;
-
-	if (rp_net_tx_room(s->net, false) == 0)
-		return NULL;
-	m = tcp_header_mbuf(s);
-	return m ? m : out_starved(s);
-}
-
-/* What the network layer adds: addresses, checksum, and the two bits for ECN. */
-static inline void out_segment(struct rp_tcp_stack *s, struct rp_neigh *neigh,
-	const struct flow_key *key, struct rte_mbuf *m, unsigned options, uint64_t sum, uint8_t ecn,
-	uint64_t now_ns)
-{
-	struct rp_net_segment segment = {
-		.remote = &key->remote,
-		.local = key->local,
-		.sum = sum,
-		.tcp_length = (uint16_t)(TCP_HEADER_BYTES + options),
-		.ecn = ecn,
-	};
-
-	s->counters->tx_segments++;
-	rp_net_output_tcp(s->net, neigh, m, &segment, now_ns);
-}
-
-static uint8_t *out_options(struct rte_mbuf *m)
-{
-	return rte_pktmbuf_mtod_offset(m, uint8_t *, TCP_OUT_HEADERS);
-}
-
-/* The acknowledgement is on its way, and all there is to report. */
-static inline void out_told(struct tcp_conn *c)
-{
-	c->last_ack_sent = c->rcv_nxt;
-	c->flags &= ~(TCPF_ACK_NOW | TCPF_ACK_DELAYED | TCPF_DSACK);
-}
-
-static void out_acked(struct tcp_conn *c, unsigned sacks)
-{
-	if (tcp_sack_owed(c) && sacks == 0)
-		c->last_ack_sent = c->rcv_nxt; /* a full segment had no room for it */
-	else
-		out_told(c);
-}
-
-bool tcp_send_control(struct tcp_conn *c, uint32_t seq, uint8_t flags, uint64_t now_ns)
-{
-	struct rp_tcp_stack *s = tcp_stack_of(c);
-	struct rte_mbuf *m = out_alloc_control(s);
-	unsigned options, sacks;
-	uint64_t sum;
-
-	if (!m)
-		return false;
-	if (c->ecn & TCP_ECN_ECHO && !(flags & TCP_RST))
-		flags |= TCP_ECE;
-	options = tcp_options_build(c, out_options(m), TCP_OPTIONS_MAX, &sacks, now_ns);
-	m->data_len = (uint16_t)(TCP_OUT_HEADERS + options);
-	m->pkt_len = m->data_len;
-	sum = rp_csum_header(out_options(m), options);
-	sum += out_header(m, &c->key, seq, c->rcv_nxt, flags, tcp_window_select(c), options);
-	out_acked(c, sacks);
-	if (flags & TCP_RST)
-		s->counters->rst_sent++;
-	else
-		s->counters->acks_sent++;
-	out_segment(s, c->neigh, &c->key, m, options, sum, RP_NET_ECN_NONE, now_ns);
-	return true;
-}
+#include <tcp/output_priv.h>
 
 /*
  * A segment that is one mbuf, nobody else's, goes out for the first time with its headers in the
@@ -141,7 +30,7 @@ static inline struct rte_mbuf *out_in_place(struct tcp_conn *c, struct tseg *t)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
 
-	if (t->length <= TCP_COPY_MAX)
+	if (likely(t->length <= TCP_COPY_MAX))
 		return NULL;
 	return out_in_place_by(s, t, TCP_OUT_HEADERS + (c->flags & TCPF_TS ? TCP_TS_BYTES : 0),
 		rp_net_headroom_more(&s->net_config.iface, &c->key.remote));
@@ -153,8 +42,8 @@ static inline bool out_copy(struct tseg *t, struct rte_mbuf *m)
 	const struct rte_mbuf *p = t->payload;
 	uint64_t sum;
 
-	if (t->length > TCP_COPY_MAX || t->offset + t->length > p->data_len ||
-		t->length > rte_pktmbuf_tailroom(m))
+	if (unlikely(t->length > TCP_COPY_MAX || t->offset + t->length > p->data_len ||
+		     t->length > rte_pktmbuf_tailroom(m)))
 		return false;
 	sum = rp_csum_copy(rte_pktmbuf_mtod_offset(m, uint8_t *, m->data_len),
 		rte_pktmbuf_mtod_offset(p, uint8_t *, t->offset), t->length);
@@ -245,16 +134,16 @@ static RP_APART void out_account_again(struct tcp_conn *c, struct tseg *t, uint6
 /* What the queue and the sums have to say of a transmission. */
 static inline void out_account(struct tcp_conn *c, struct tseg *t, uint32_t span, uint64_t now_ns)
 {
-	if (c->snd_una == c->snd_nxt) {
+	if (likely(c->snd_una == c->snd_nxt)) {
 		c->rto_start_ns = now_ns;
-		if (c->timer == TCP_TIMER_PERSIST) {
+		if (unlikely(c->timer == TCP_TIMER_PERSIST)) {
 			c->backoff = 0;
 			c->timer = TCP_TIMER_NONE;
 		}
 	}
-	if (c->ca_state == TCP_CA_RECOVERY)
+	if (unlikely(c->ca_state == TCP_CA_RECOVERY))
 		c->prr_out += span;
-	if (!(t->flags & TSEG_SENT)) {
+	if (likely(!(t->flags & TSEG_SENT))) {
 		t->flags |= TSEG_SENT;
 		c->snd_nxt = t->seq;
 		c->tlp_start_ns = now_ns;
@@ -315,18 +204,16 @@ bool tcp_xmit(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
+	const unsigned options = c->flags & TCPF_TS ? TCP_TS_BYTES : 0;
 	struct rte_mbuf *m = out_in_place(c, t);
-	uint8_t flags = TCP_ACK, ecn = RP_NET_ECN_NONE;
-	uint64_t sum = 0;
-	unsigned options;
+	uint8_t flags = TCP_ACK, ecn = RP_NET_ECN_NONE, *frame;
+	uint16_t window;
+	uint64_t sum;
 
-	if (m) {
-		options = tcp_options_build_plain(c, out_options(m), &sum, now_ns);
-	} else {
+	if (!m) {
 		m = tcp_header_mbuf(s);
-		if (!m)
+		if (unlikely(!m))
 			return out_starved(s) != NULL;
-		options = tcp_options_build_plain(c, out_options(m), &sum, now_ns);
 		m->data_len = (uint16_t)(TCP_OUT_HEADERS + options);
 		m->pkt_len = m->data_len;
 		if (!out_copy(t, m) && !out_payload(c, t, m)) {
@@ -334,12 +221,16 @@ static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 			return false;
 		}
 	}
-	if (t->link.next == &c->segs || c->burst_ends)
+	if (likely(t->link.next == &c->segs) || c->burst_ends)
 		flags |= TCP_PSH;
 	if (c->ecn)
 		ecn = tcp_ecn_output(c, t, &flags);
-	sum += t->sum;
-	sum += out_header(m, &c->key, t->seq, c->rcv_nxt, flags, tcp_window_select(c), options);
+	window = tcp_window_select(c);
+	frame = rte_pktmbuf_mtod(m, uint8_t *);
+	sum = t->sum;
+	sum += out_header_at(
+		frame + RP_NET_HEADROOM, &c->key, t->seq, c->rcv_nxt, flags, window, options);
+	tcp_options_build_plain(c, frame + TCP_OUT_HEADERS, &sum, now_ns);
 	out_account(c, t, t->length, now_ns);
 	out_told(c);
 	out_segment(s, c->neigh, &c->key, m, options, sum, ecn, now_ns);
@@ -439,7 +330,7 @@ static RP_APART bool out_run_send(struct tcp_conn *c, const struct out_run *run,
 		 t->link.next != &c->segs);
 	/* The times of the connection are those of the first of the run. */
 	out_account_new(c, t, n * mss, n * mss);
-	if (c->ca_state == TCP_CA_RECOVERY)
+	if (unlikely(c->ca_state == TCP_CA_RECOVERY))
 		c->prr_out += n * mss;
 	s->counters->tx_segments += n;
 	rp_net_output_made(s->net, c->neigh, made, n, now_ns);
@@ -465,38 +356,8 @@ static inline bool out_next(
 
 static inline bool out_is_plain(const struct tcp_conn *c, const struct tseg *t)
 {
-	return !(t->flags & ~TSEG_SUM) && !tcp_sack_owed(c) &&
-	       rp_net_tx_room(tcp_stack_of(c)->net, false) > 0;
-}
-
-void tcp_send_reply(struct rp_tcp_stack *s, const struct tcp_reply *r, uint64_t now_ns)
-{
-	struct rp_list nobody;
-	struct rp_neigh *neigh;
-	struct rte_mbuf *m;
-	unsigned options = 0;
-	uint64_t sum;
-
-	rp_list_init(&nobody);
-	neigh = rp_neigh_ref(s->net, &r->key->remote, &nobody, now_ns);
-	if (!neigh)
-		return;
-	m = out_alloc_control(s);
-	if (m) {
-		if (r->options_length > 0) {
-			memcpy(out_options(m), r->options, r->options_length);
-			options = r->options_length;
-		} else if (r->ts) {
-			tcp_options_put_ts(out_options(m), r->ts_value, r->ts_echo);
-			options = TCP_TS_BYTES;
-		}
-		m->data_len = (uint16_t)(TCP_OUT_HEADERS + options);
-		m->pkt_len = m->data_len;
-		sum = rp_csum_header(out_options(m), options);
-		sum += out_header(m, r->key, r->seq, r->ack, r->flags, r->window, options);
-		out_segment(s, neigh, r->key, m, options, sum, RP_NET_ECN_NONE, now_ns);
-	}
-	rp_neigh_unref(s->net, neigh, &nobody);
+	return likely(!(t->flags & ~TSEG_SUM) && !tcp_sack_owed(c) &&
+		      rp_net_tx_room(tcp_stack_of(c)->net, false) > 0);
 }
 
 enum out_result { OUT_DONE, OUT_BLOCKED, OUT_MORE };
@@ -748,7 +609,7 @@ void tcp_block(struct tcp_conn *c)
 	rp_list_push_back(&s->blocked, &c->dirty);
 }
 
-void tcp_output(struct tcp_conn *c, uint64_t now_ns)
+static RP_APART void out_all(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	enum out_result result;
@@ -772,5 +633,28 @@ void tcp_output(struct tcp_conn *c, uint64_t now_ns)
 	else if (result == OUT_MORE)
 		tcp_mark_dirty(c);
 	if (!tcp_timer_stays(c, now_ns))
+		tcp_arm(c, now_ns);
+}
+
+/*
+ * Is this segment all that there is to send, and far from any limit: of the peer's window, of cwnd,
+ * of an idle time? So is a request, or a reply.
+ */
+static RP_INLINE bool out_is_only(const struct tcp_conn *c, const struct tseg *t, uint64_t now_ns)
+{
+	return likely(t && t->link.next == &c->segs && c->state == TCPS_ESTABLISHED &&
+		      rp_list_empty(&c->lost) && !(c->flags & TCPF_STALLED) &&
+		      t->length <= c->mss && c->pipe + t->length <= c->cwnd / 2 &&
+		      rp_seq_leq(c->snd_nxt + t->length, c->snd_una + c->snd_wnd) &&
+		      now_ns - c->sent_ns < c->rto_min_ns && out_is_plain(c, t));
+}
+
+RP_INLINE void tcp_output(struct tcp_conn *c, uint64_t now_ns)
+{
+	struct tseg *t = c->next_unsent;
+
+	if (unlikely(!out_is_only(c, t, now_ns) || !out_plain(c, t, now_ns)))
+		out_all(c, now_ns);
+	else if (!tcp_timer_stays(c, now_ns))
 		tcp_arm(c, now_ns);
 }

@@ -260,7 +260,7 @@ static inline void data_ack(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->rcv_nxt - c->last_ack_sent >= 2u * c->rcv_mss) {
 		c->flags |= TCPF_ACK_NOW;
-	} else if (c->quick_acks > 0) {
+	} else if (unlikely(c->quick_acks > 0)) {
 		c->quick_acks--;
 		c->flags |= TCPF_ACK_NOW;
 	}
@@ -321,16 +321,16 @@ static RP_APART void data_other(
 	data_ack(c, now_ns);
 }
 
-void tcp_data(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
+RP_INLINE void tcp_data(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
 	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
 	struct rte_mbuf *m = in->m;
 
 	in->m = NULL;
-	if (in->length > c->rcv_mss)
+	if (unlikely(in->length > c->rcv_mss))
 		c->rcv_mss = (uint16_t)RP_MIN(in->length, config->net.iface.mtu - 40u);
-	if (in->seq != c->rcv_nxt || c->ooo_count > 0 || m->next ||
-		c->rx.mbufs >= UINT16_MAX - config->ooo_mbufs_max) {
+	if (unlikely(in->seq != c->rcv_nxt || c->ooo_count > 0 || m->next ||
+		     c->rx.mbufs >= UINT16_MAX - config->ooo_mbufs_max)) {
 		data_other(c, in, m, now_ns);
 		return;
 	}

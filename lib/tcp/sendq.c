@@ -53,14 +53,14 @@ static struct tseg *sendq_open_tail(struct tcp_conn *c)
 	return t;
 }
 
-static struct tseg *sendq_new_tail(struct tcp_conn *c)
+static RP_INLINE struct tseg *sendq_new_tail(struct tcp_conn *c)
 {
 	struct tseg *t = tseg_new(tcp_stack_of(c));
 
 	RP_ASSERT(t); /* counted before */
 	t->seq = c->queue_end;
 	rp_list_push_back(&c->segs, &t->link);
-	if (!c->next_unsent)
+	if (likely(!c->next_unsent))
 		c->next_unsent = t;
 	return t;
 }
@@ -206,15 +206,23 @@ static struct rte_mbuf *sendq_unshare(struct rp_tcp_stack *s, struct rte_mbuf *c
 }
 
 /* The common case: one mbuf, nobody else's, that begins a segment of its own. False: it is not. */
-static inline bool sendq_push_plain(struct tcp_conn *c, struct rte_mbuf *m)
+static RP_INLINE bool sendq_push_plain(struct tcp_conn *c, struct rte_mbuf *m)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
+	struct tseg *t;
 
-	if (m->next || rte_mbuf_refcnt_read(m) != 1 || m->data_len == 0 || m->data_len > c->mss ||
-		s->config.segments_max - s->tseg_count < 4 || sendq_open_tail(c))
+	if (unlikely(m->next || rte_mbuf_refcnt_read(m) != 1 || m->data_len == 0 ||
+		     m->data_len > c->mss || s->config.segments_max - s->tseg_count < 4 ||
+		     (unlikely(c->next_unsent) && sendq_open_tail(c))))
 		return false;
 	m->ol_flags &= RTE_MBUF_F_INDIRECT | RTE_MBUF_F_EXTERNAL;
-	sendq_link(c, sendq_new_tail(c), m);
+	t = sendq_new_tail(c);
+	t->payload = m;
+	sendq_grow(c, t, m->data_len);
+	if (t->length > TCP_COPY_MAX)
+		sendq_fetch_headroom(m);
+	if (unlikely(t->length == c->mss))
+		sendq_sum_full(c, t);
 	return true;
 }
 
@@ -255,7 +263,7 @@ static RP_APART int sendq_push_chain(struct tcp_conn *c, struct rte_mbuf *chain)
 	return 0;
 }
 
-int tcp_sendq_push(struct tcp_conn *c, struct rte_mbuf *chain)
+RP_INLINE int tcp_sendq_push(struct tcp_conn *c, struct rte_mbuf *chain)
 {
 	return sendq_push_plain(c, chain) ? 0 : sendq_push_chain(c, chain);
 }
@@ -279,7 +287,7 @@ void tcp_sendq_flag(struct tcp_conn *c, uint8_t flag)
 		*t = (struct tseg){.flags = TSEG_OWNED, .seq = c->queue_end};
 		rp_list_init(&t->xmit);
 		rp_list_push_back(&c->segs, &t->link);
-		if (!c->next_unsent)
+		if (likely(!c->next_unsent))
 			c->next_unsent = t;
 	}
 	t->flags |= flag;

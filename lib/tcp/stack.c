@@ -215,7 +215,7 @@ static void stack_fetch_acked(struct tcp_conn *const *conns, unsigned n)
  * at, so that no segment waits for the one before it. Segments of one connection mostly come in a
  * row, and it is fetched once.
  */
-static void stack_input_many(
+static RP_APART void stack_input_many(
 	struct rp_tcp_stack *s, struct rp_net_packet *packets, unsigned k, uint64_t now_ns)
 {
 	struct tcp_conn *conns[RP_NET_BURST];
@@ -244,7 +244,7 @@ static void stack_input_many(
 	}
 	stack_fetch_acked(conns, count);
 	for (unsigned i = 0; i < k; i++) {
-		if (packets[i].kind == RP_NET_TCP)
+		if (likely(packets[i].kind == RP_NET_TCP))
 			tcp_input(s, &packets[i], &hashes[i], now_ns);
 		else
 			tcp_icmp(s, &packets[i], now_ns);
@@ -255,12 +255,12 @@ static void stack_input_many(
 static void stack_input(
 	struct rp_tcp_stack *s, struct rp_net_packet *packets, unsigned k, uint64_t now_ns)
 {
-	if (s->conn_count > TCP_CONNS_NEAR) {
+	if (unlikely(s->conn_count > TCP_CONNS_NEAR)) {
 		stack_input_many(s, packets, k, now_ns);
 		return;
 	}
 	for (unsigned i = 0; i < k; i++) {
-		if (packets[i].kind == RP_NET_TCP)
+		if (likely(packets[i].kind == RP_NET_TCP))
 			tcp_input(s, &packets[i], NULL, now_ns);
 		else
 			tcp_icmp(s, &packets[i], now_ns);
@@ -273,7 +273,7 @@ void rp_tcp_rx(struct rp_tcp_stack *s, struct rte_mbuf **frames, unsigned n, uin
 	unsigned k;
 
 	s->now_ns = RP_MAX(s->now_ns, now_ns);
-	for (; n > RP_NET_BURST; frames += RP_NET_BURST, n -= RP_NET_BURST) {
+	for (; unlikely(n > RP_NET_BURST); frames += RP_NET_BURST, n -= RP_NET_BURST) {
 		k = rp_net_rx(s->net, frames, RP_NET_BURST, packets, now_ns);
 		stack_input(s, packets, k, now_ns);
 	}
@@ -388,21 +388,21 @@ static RP_APART bool serve_behind(struct tcp_conn *c, uint64_t now_ns)
 /* One turn of a connection: its events, in their order, then its output. */
 static inline void serve(struct tcp_conn *c, uint64_t now_ns)
 {
-	if (c->flags & TCPF_TURN_BEFORE && !serve_before(c, now_ns))
+	if (unlikely(c->flags & TCPF_TURN_BEFORE) && !serve_before(c, now_ns))
 		return;
 	if (c->rx.bytes > 0 && c->events) {
-		if (tcp_chain_sparse(&c->rx, c->rcv_mss))
+		if (unlikely(tcp_chain_sparse(&c->rx, c->rcv_mss)))
 			tcp_chain_collapse(&c->rx);
 		c->unconsumed += c->rx.bytes;
 		c->events->on_data(c->events_ctx, &c->base, tcp_chain_take(&c->rx), now_ns);
 	}
-	if (c->flags & TCPF_TURN_BEHIND && !serve_behind(c, now_ns))
+	if (unlikely(c->flags & TCPF_TURN_BEHIND) && !serve_behind(c, now_ns))
 		return;
 	/* What its own events asked for goes out now: one output is enough. */
 	if (!(c->flags & (TCPF_BLOCKED | TCPF_EV_FIN | TCPF_NEIGH_FAILED)))
 		rp_list_unlink(&c->dirty);
 	tcp_output(c, now_ns);
-	if (c->flags & TCPF_WANT_WRITE && is_writable(c))
+	if (unlikely(c->flags & TCPF_WANT_WRITE) && is_writable(c))
 		tcp_mark_dirty(c); /* it made room */
 }
 
@@ -445,17 +445,11 @@ static inline void stack_prefetch_owner(const struct tcp_conn *c)
 	}
 }
 
-unsigned rp_tcp_poll(struct rp_tcp_stack *s, uint64_t now_ns)
+static RP_APART unsigned stack_timers(struct rp_tcp_stack *s, uint64_t now_ns)
 {
-	unsigned served = 0, fired = 0;
 	struct rp_wheel_node *n;
-	struct rp_list *l;
+	unsigned fired = 0;
 
-	s->now_ns = RP_MAX(s->now_ns, now_ns);
-	rp_net_poll(s->net, now_ns);
-	if (now_ns >= s->pressure_due_ns)
-		tcp_pressure_poll(s, now_ns);
-	rp_wheel_advance(&s->wheel, now_ns);
 	while (fired < STACK_TIMER_BUDGET && (n = rp_wheel_pop(&s->wheel))) {
 		fired++;
 		if (!rp_list_empty(&s->wheel.due))
@@ -463,13 +457,28 @@ unsigned rp_tcp_poll(struct rp_tcp_stack *s, uint64_t now_ns)
 				rp_list_entry(s->wheel.due.next, struct tcp_conn, wheel.link));
 		tcp_timer_fired(RP_CONTAINER_OF(n, struct tcp_conn, wheel), now_ns);
 	}
-	if (s->starved)
+	return fired;
+}
+
+unsigned rp_tcp_poll(struct rp_tcp_stack *s, uint64_t now_ns)
+{
+	unsigned served = 0, fired = 0;
+	struct rp_list *l;
+
+	s->now_ns = RP_MAX(s->now_ns, now_ns);
+	rp_net_poll(s->net, now_ns);
+	if (unlikely(now_ns >= s->pressure_due_ns))
+		tcp_pressure_poll(s, now_ns);
+	rp_wheel_advance(&s->wheel, now_ns);
+	if (unlikely(!rp_list_empty(&s->wheel.due)))
+		fired = stack_timers(s, now_ns);
+	if (unlikely(s->starved))
 		stack_feed_starved(s);
-	if (!rp_list_empty(&s->blocked))
+	if (unlikely(!rp_list_empty(&s->blocked)))
 		stack_unblock(s, now_ns);
 	while (served < STACK_DIRTY_BUDGET && (l = rp_list_pop_front(&s->dirty))) {
 		served++;
-		if (!rp_list_empty(&s->dirty)) {
+		if (unlikely(!rp_list_empty(&s->dirty))) {
 			const struct tcp_conn *next =
 				rp_list_entry(s->dirty.next, struct tcp_conn, dirty);
 
@@ -478,9 +487,9 @@ unsigned rp_tcp_poll(struct rp_tcp_stack *s, uint64_t now_ns)
 		}
 		serve(rp_list_entry(l, struct tcp_conn, dirty), now_ns);
 	}
-	if (s->dead_count > 0)
+	if (unlikely(s->dead_count > 0))
 		tcp_conn_reap(s);
-	if (s->tw_count > 0)
+	if (unlikely(s->tw_count > 0))
 		tcp_tw_expire(s, now_ns);
 	return served + fired;
 }

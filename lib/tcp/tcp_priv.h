@@ -439,7 +439,8 @@ void tcp_chain_collapse(struct tcp_chain *chain);
  */
 static inline bool tcp_chain_sparse(const struct tcp_chain *chain, uint32_t full)
 {
-	return chain->mbufs >= TCP_COLLAPSE_MIN && (uint64_t)chain->mbufs * full > 2 * chain->bytes;
+	return unlikely(chain->mbufs >= TCP_COLLAPSE_MIN) &&
+	       (uint64_t)chain->mbufs * full > 2 * chain->bytes;
 }
 /** The chain as one packet; empties it. NULL where it was empty. */
 struct rte_mbuf *tcp_chain_take(struct tcp_chain *chain);
@@ -488,10 +489,10 @@ void tcp_conn_release(struct tcp_conn *c);
 /** What it waited for may be there: from the blocked ones to those that are served. */
 void tcp_unblock(struct tcp_conn *c);
 /** It is served in this turn, or with the next poll. */
-static inline void tcp_mark_dirty(struct tcp_conn *c)
+static RP_INLINE void tcp_mark_dirty(struct tcp_conn *c)
 {
-	if (!rp_list_empty(&c->dirty) || c->flags & TCPF_DEAD) {
-		if (c->flags & TCPF_BLOCKED)
+	if (unlikely(!rp_list_empty(&c->dirty) || c->flags & TCPF_DEAD)) {
+		if (unlikely(c->flags & TCPF_BLOCKED))
 			tcp_unblock(c);
 		return;
 	}

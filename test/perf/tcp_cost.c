@@ -205,8 +205,7 @@ static void tx_all(struct end *e, uint64_t now_ns)
 	do {
 		room = RP_MIN((unsigned)rp_port_tx_room(e->queue), (unsigned)BURST);
 		n = rp_tcp_tx(e->stack, burst, room);
-		for (unsigned i = 0; i < n; i++)
-			rp_port_tx(e->queue, burst[i], now_ns);
+		rp_port_tx_burst(e->queue, burst, n, now_ns);
 	} while (n == BURST);
 	rp_port_tx_flush(e->queue, now_ns);
 }

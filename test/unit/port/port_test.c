@@ -173,6 +173,37 @@ static void a_full_device_holds_back_then_drops(void **state)
 	drop_pair(ports);
 }
 
+/* Behind a frame that waits, with one that is too long, and into a device that takes a part. */
+static void bursts_keep_order_and_counts(void **state)
+{
+	struct rte_mbuf *burst[RP_PORT_BURST_MAX];
+	struct rp_port *ports[2];
+	struct rp_port_queue *a, *b;
+	uint32_t sent = 0, next = 0;
+
+	make_pair(ports, NULL, NULL);
+	a = rp_port_queue(ports[0], 0);
+	b = rp_port_queue(ports[1], 0);
+	for (unsigned round = 0; rp_port_tx_room(a) > RP_PORT_TX_PENDING_MAX / 2; round++) {
+		if (round == 1)
+			rp_port_tx(a, frame(sent++, 64, 1), 0);
+		for (unsigned i = 0; i < 13; i++)
+			burst[i] = round == 2 && i == 5 ? frame(0, 1519, 1) : frame(sent++, 64, 1);
+		rp_port_tx_burst(a, burst, 13, 0);
+		if (round == 0)
+			assert_int_equal(get(&a->counters.tx_packets), 13);
+		rp_port_tx_flush(a, 0);
+	}
+	for (uint16_t n; (n = rp_port_rx(b, burst, 64, 0)) > 0; rp_port_tx_flush(a, 0))
+		for (uint16_t i = 0; i < n; i++)
+			assert_int_equal(take(burst[i], 64), next++);
+	assert_int_equal(next, sent);
+	assert_int_equal(get(&a->counters.tx_size_drops), 1);
+	assert_int_equal(get(&a->counters.tx_packets), sent);
+	assert_int_equal(get(&a->counters.tx_bytes), 64 * sent);
+	drop_pair(ports);
+}
+
 static void a_frame_too_long_is_dropped(void **state)
 {
 	struct rp_port *ports[2];
@@ -637,6 +668,7 @@ int main(void)
 		cmocka_unit_test(pools_are_packed_and_refused),
 		cmocka_unit_test(a_pair_carries_frames),
 		cmocka_unit_test(a_full_device_holds_back_then_drops),
+		cmocka_unit_test(bursts_keep_order_and_counts),
 		cmocka_unit_test(a_frame_too_long_is_dropped),
 		cmocka_unit_test(a_port_goes_with_frames_in_it),
 		cmocka_unit_test(loss_is_counted_and_repeats),
