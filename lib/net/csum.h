@@ -129,7 +129,7 @@ static inline uint64_t rp_csum_few(const void *data, size_t length)
 	const uint8_t *p = data, *end = p + (length & ~(size_t)31);
 	uint64_t sum = 0, w[2];
 
-	for (; p < end; p += 32)
+	for (; p != end; p += 32)
 		sum = csum_32(sum, p);
 	if (length & 16) {
 		memcpy(w, p, 16);
@@ -141,16 +141,17 @@ static inline uint64_t rp_csum_few(const void *data, size_t length)
 /** Copies a few bytes and sums them, not folded. */
 static inline uint64_t rp_csum_copy(uint8_t *to, const uint8_t *p, size_t length)
 {
+	const size_t whole = length & ~(size_t)31;
 	uint64_t sum = 0;
 
-	for (; length >= 32; length -= 32, p += 32, to += 32) {
-		sum = csum_32(sum, p);
-		memcpy(to, p, 32);
+	for (size_t at = 0; at < whole; at += 32) {
+		sum = csum_32(sum, p + at);
+		memcpy(to + at, p + at, 32);
 	}
-	if (length == 0)
+	if (length == whole)
 		return sum;
-	memcpy(to, p, length);
-	return rp_csum_add(sum, rp_csum_few(p, length));
+	memcpy(to + whole, p + whole, length % 32);
+	return rp_csum_add(sum, rp_csum_few(p + whole, length % 32));
 }
 #define RP_CSUM_FEW 128u
 

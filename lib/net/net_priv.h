@@ -172,7 +172,9 @@ static inline bool net_in_prefix(const struct net_addr *a, const union rp_ip *ip
 
 static inline union rp_ip net_ip_from32(uint32_t addr)
 {
-	return (union rp_ip){.w = {0, 0, rte_cpu_to_be_32(0xffff), addr}};
+	/* Stored as it is compared: a load that spans two recent stores waits for them. */
+	return (union rp_ip){
+		.q = {0, rte_cpu_to_le_64((uint64_t)rte_le_to_cpu_32(addr) << 32 | 0xffff0000)}};
 }
 
 /* net.c */

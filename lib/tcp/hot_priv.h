@@ -8,7 +8,7 @@
 /** One mbuf without a next one, not empty (take). */
 static inline void tcp_chain_push(struct tcp_chain *chain, struct rte_mbuf *m)
 {
-	if (chain->tail)
+	if (unlikely(chain->tail))
 		chain->tail->next = m;
 	else
 		chain->head = m;

@@ -26,13 +26,13 @@ static inline struct rte_mbuf *out_in_place_by(
 	return p;
 }
 
-static inline struct rte_mbuf *out_in_place(struct tcp_conn *c, struct tseg *t)
+static inline struct rte_mbuf *out_in_place(struct tcp_conn *c, struct tseg *t, unsigned options)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
 
 	if (likely(t->length <= TCP_COPY_MAX))
 		return NULL;
-	return out_in_place_by(s, t, TCP_OUT_HEADERS + (c->flags & TCPF_TS ? TCP_TS_BYTES : 0),
+	return out_in_place_by(s, t, (uint16_t)(TCP_OUT_HEADERS + options),
 		rp_net_headroom_more(&s->net_config.iface, &c->key.remote));
 }
 
@@ -204,8 +204,8 @@ bool tcp_xmit(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
-	const unsigned options = c->flags & TCPF_TS ? TCP_TS_BYTES : 0;
-	struct rte_mbuf *m = out_in_place(c, t);
+	const unsigned options = (c->flags & TCPF_TS) / TCPF_TS * TCP_TS_BYTES;
+	struct rte_mbuf *m = out_in_place(c, t, options);
 	uint8_t flags = TCP_ACK, ecn = RP_NET_ECN_NONE, *frame;
 	uint16_t window;
 	uint64_t sum;

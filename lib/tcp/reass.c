@@ -258,13 +258,13 @@ static void data_gap(struct tcp_conn *c)
 /* rcv_nxt has moved: is an acknowledgement due, now or later? (RFC 5681 4.2) */
 static inline void data_ack(struct tcp_conn *c, uint64_t now_ns)
 {
-	if (c->rcv_nxt - c->last_ack_sent >= 2u * c->rcv_mss) {
+	if (unlikely(c->rcv_nxt - c->last_ack_sent >= 2u * c->rcv_mss)) {
 		c->flags |= TCPF_ACK_NOW;
 	} else if (unlikely(c->quick_acks > 0)) {
 		c->quick_acks--;
 		c->flags |= TCPF_ACK_NOW;
 	}
-	if (c->flags & TCPF_ACK_DELAYED) {
+	if (unlikely(c->flags & TCPF_ACK_DELAYED)) {
 		if (c->ack_second)
 			c->flags |= TCPF_ACK_NOW;
 	} else {

@@ -267,18 +267,26 @@ static void stack_input(
 	}
 }
 
-void rp_tcp_rx(struct rp_tcp_stack *s, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
+static RP_APART void stack_rx_bursts(
+	struct rp_tcp_stack *s, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
 	struct rp_net_packet packets[RP_NET_BURST];
-	unsigned k;
+
+	for (unsigned burst; n > 0; frames += burst, n -= burst) {
+		burst = RP_MIN(n, (unsigned)RP_NET_BURST);
+		stack_input(s, packets, rp_net_rx(s->net, frames, burst, packets, now_ns), now_ns);
+	}
+}
+
+void rp_tcp_rx(struct rp_tcp_stack *s, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
+{
+	struct rp_net_packet packet;
 
 	s->now_ns = RP_MAX(s->now_ns, now_ns);
-	for (; unlikely(n > RP_NET_BURST); frames += RP_NET_BURST, n -= RP_NET_BURST) {
-		k = rp_net_rx(s->net, frames, RP_NET_BURST, packets, now_ns);
-		stack_input(s, packets, k, now_ns);
-	}
-	k = rp_net_rx(s->net, frames, n, packets, now_ns);
-	stack_input(s, packets, k, now_ns);
+	if (unlikely(n != 1))
+		stack_rx_bursts(s, frames, n, now_ns);
+	else if (likely(rp_net_rx(s->net, frames, 1, &packet, now_ns)))
+		stack_input(s, &packet, 1, now_ns);
 }
 
 void rp_tcp_rx_packets(

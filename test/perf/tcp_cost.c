@@ -52,11 +52,12 @@ struct end {
 static struct end ends[2];
 static bool close_at_once;
 static double ns_per_tick;
-static uint64_t start_tick;
+static uint64_t start_tick, ns_per_tick_q32;
 
+/* In fixed point, as a shard's clock does. */
 static uint64_t tick_ns(uint64_t tick)
 {
-	return RP_NS_PER_S + (uint64_t)((double)(tick - start_tick) * ns_per_tick);
+	return RP_NS_PER_S + (uint64_t)((__uint128_t)(tick - start_tick) * ns_per_tick_q32 >> 32);
 }
 
 static uint64_t step_ticks; /* of a turn, where the time goes in steps; else 0 */
@@ -525,6 +526,7 @@ int main(int argc, char **argv)
 		ns_per_tick = 1;
 		step_ticks = RP_NS_PER_US;
 	}
+	ns_per_tick_q32 = (uint64_t)(ns_per_tick * 0x1p32);
 	start_tick = tick = rte_rdtsc();
 	make_ends();
 	if (strcmp(what, "stream") == 0) {

@@ -8,7 +8,8 @@
  *   ports    a candidate in the search for a local port, of one end; and a port right at both
  *   sum      the checksum of 1460 bytes
  *
- * Each figure is the least of many passes: what the processor does when it is left alone.
+ * Each figure is the least of many passes: what the processor does when it is left alone. They
+ * are spread over some seconds, since a core that is shared stays slow for that long.
  *
  *   tcp_parts [check]     check: status 1 where one is above 1.5 times the spec's
  */
@@ -27,6 +28,7 @@
 #include <tcp/flow.h>
 #include <base/wheel.h>
 
+#define ROUNDS 200
 #define PASSES 200
 #define BURST 32
 #define FLOWS 1024
@@ -40,17 +42,18 @@ struct record {
 	uint8_t rest[1152];
 } __attribute__((aligned(RP_CACHE_LINE)));
 
-static struct rp_rand rnd = {1};
-static bool too_slow;
+static struct rp_rand rnd;
 static volatile uint64_t sink;
+static struct figure {
+	const char *what;
+	double cycles, spec;
+} figures[5], *next;
 
 static void report(const char *what, double cycles, double spec)
 {
-	bool over = cycles > RATIO_MAX * spec;
-
-	printf("%-48s %7.1f cycles, spec %6.1f, ratio %.2f%s\n", what, cycles, spec, cycles / spec,
-		over ? ", too many" : "");
-	too_slow |= over;
+	if (!next->what || cycles < next->cycles)
+		*next = (struct figure){what, cycles, spec};
+	next++;
 }
 
 static void *take(size_t bytes)
@@ -238,9 +241,22 @@ static void measure_sum(void)
 
 int main(int argc, char **argv)
 {
-	measure_flow();
-	measure_wheel();
-	measure_ports();
-	measure_sum();
+	bool too_slow = false;
+
+	for (unsigned round = 0; round < ROUNDS; round++) {
+		rnd.state = 1;
+		next = figures;
+		measure_flow();
+		measure_wheel();
+		measure_ports();
+		measure_sum();
+	}
+	for (const struct figure *f = figures; f < next; f++) {
+		bool over = f->cycles > RATIO_MAX * f->spec;
+
+		printf("%-50s %7.1f cycles, spec %6.1f, ratio %.2f%s\n", f->what, f->cycles,
+			f->spec, f->cycles / f->spec, over ? ", too many" : "");
+		too_slow |= over;
+	}
 	return argc > 1 && strcmp(argv[1], "check") == 0 && too_slow;
 }
