@@ -205,9 +205,10 @@ static inline uint64_t rp_process_left_us(uint64_t left_us, uint64_t since_ns, u
 /** A message that names no consumer. */
 static inline bool rp_uuid_is_zero(const uint8_t uuid[RP_UUID_BYTES])
 {
-	static const uint8_t zero[RP_UUID_BYTES];
+	uint64_t half[2];
 
-	return memcmp(uuid, zero, RP_UUID_BYTES) == 0;
+	memcpy(half, uuid, sizeof(half));
+	return (half[0] | half[1]) == 0;
 }
 
 /** What rp_queue_hash() is, for any processor. */

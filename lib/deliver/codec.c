@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include <rte_branch_prediction.h>
+
 #include <base/assert.h>
 #include <base/bytes.h>
 
@@ -74,7 +76,7 @@ _Static_assert(FIELDS_BYTES_MAX + RP_NAME_BYTES_MAX <= RP_FRAME_FIELDS_BYTES_MAX
 static uint32_t fields_bytes(uint16_t f)
 {
 	/* What most messages have is known without a sum. */
-	if (f == FIELDS_PLAIN)
+	if (likely(f == FIELDS_PLAIN))
 		return FIELDS_PLAIN_BYTES;
 #undef X
 #define X(bit, name, bytes) +(f >> bit & 1) * (bytes)
@@ -153,7 +155,7 @@ static bool process_read(const uint8_t **at, struct rp_qmsg_process *p)
 static uint8_t *fields_write(
 	uint8_t *at, uint16_t f, const struct rp_qmsg *m, const struct dl_extra *extra)
 {
-	if (f == FIELDS_PLAIN) {
+	if (likely(f == FIELDS_PLAIN)) {
 		put_le64(&at, m->producer_node);
 		put_le64(&at, m->producer_boot);
 		put_le64(&at, m->producer_seq);
@@ -274,7 +276,7 @@ bool dl_decode(const struct rp_frame_header *header, struct rp_reader *r, struct
 	};
 	if (r->bad || rp_reader_left(r) < need)
 		return false;
-	if (f == FIELDS_PLAIN)
+	if (likely(f == FIELDS_PLAIN))
 		return plain_read(r, m, extra);
 	if (f & DL_FIELD_IDX)
 		m->idx = take_le64(&at);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include <rte_branch_prediction.h>
+
 #include <base/seq32.h>
 
 #include "deliver_priv.h"
@@ -111,7 +113,7 @@ static uint64_t rx_need(const struct dl_rx *rx)
 {
 	uint64_t window = rx->peer->d->config.window_bytes;
 
-	if (!rx->partial)
+	if (likely(!rx->partial))
 		return 0;
 	if (rx->discard)
 		return RP_MIN(window, rx->partial_end - rx->bytes_resolved);
@@ -156,7 +158,8 @@ static void rx_credit(struct dl_rx *rx)
 	uint32_t window = rx->peer->d->share_messages, messages = rx->seq_done + window;
 	bool stuck = rx->partial && rx->partial_end > rx->bytes_limit && bytes > rx->bytes_limit;
 
-	if (stuck || rx_is_used(rx) || rp_seq_geq(messages, rx->msgs_limit + (window + 1) / 2))
+	if (unlikely(stuck || rx_is_used(rx) ||
+		     rp_seq_geq(messages, rx->msgs_limit + (window + 1) / 2)))
 		dl_rx_want(rx, DL_RX_WANT_CREDIT);
 }
 
@@ -166,7 +169,7 @@ static void rx_grow(struct dl_rx *rx)
 	struct dl_peer *p = rx->peer;
 	uint64_t share = rx_share(p), more;
 
-	if (rx->base >= share || !rp_list_empty(&p->needy) || !rx_is_used(rx))
+	if (likely(rx->base >= share || !rp_list_empty(&p->needy) || !rx_is_used(rx)))
 		return;
 	more = RP_MIN(RP_MAX(rx->base, (uint64_t)SHARE_BYTES_MIN), share - rx->base);
 	if (!budget_take(p, more))
@@ -192,7 +195,7 @@ void dl_credit_serve(struct dl_peer *p)
 	struct rp_deliver *d = p->d;
 
 	peer_serve(p);
-	if (!d->budget_short)
+	if (likely(!d->budget_short))
 		return;
 	/* Whoever finds too little again says so again; not always the same one comes first. */
 	d->budget_short = false;
@@ -242,7 +245,7 @@ void dl_credit_release(struct dl_rx *rx)
 
 	rx->base = RP_MIN(rx->base, (uint64_t)rx_share(p));
 	keep = RP_MAX(rx->base, rx->bytes_limit - rx->bytes_resolved);
-	if (rx->partial)
+	if (unlikely(rx->partial))
 		keep = RP_MAX(keep, RP_MIN(rx->reserved, rx_need(rx)));
 	if (rx->reserved > keep) {
 		budget_return(p, rx->reserved - keep);

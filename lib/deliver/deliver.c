@@ -422,7 +422,7 @@ static void peer_send(struct dl_peer *p)
 
 	while (moved && left > 0 && !p->blocked && !p->gone) {
 		moved = false;
-		if (!rp_list_empty(&p->lane) && dl_lane_pump(p)) {
+		if (unlikely(!rp_list_empty(&p->lane) && dl_lane_pump(p))) {
 			moved = true;
 			left--;
 		}

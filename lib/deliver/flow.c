@@ -153,11 +153,11 @@ static void room_check(struct dl_flow *f)
 	struct dl_peer *p = f->peer;
 	const struct rp_deliver_config *config = &p->d->config;
 
-	if (f->room_wanted && f->count <= config->stream_messages_max / 2) {
+	if (unlikely(f->room_wanted && f->count <= config->stream_messages_max / 2)) {
 		f->room_wanted = false;
 		p->room_due = true;
 	}
-	if (p->room_wanted && p->messages <= config->peer_messages_max / 2) {
+	if (unlikely(p->room_wanted && p->messages <= config->peer_messages_max / 2)) {
 		p->room_wanted = false;
 		p->room_due = true;
 	}
@@ -575,7 +575,7 @@ int rp_deliver_send(struct rp_deliver *d, uint64_t node, const struct rp_qmsg *m
 
 	if (rc != 0)
 		return rc;
-	if (!p || (!p->up && !dl_peer_can_unary(p)))
+	if (unlikely(!p || (!p->up && !dl_peer_can_unary(p))))
 		return -ENETUNREACH;
 	f = flow_for(d, p, m);
 	if (!f) {

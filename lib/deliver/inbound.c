@@ -55,7 +55,7 @@ static void on_payload(struct dl_peer *p, const struct rp_frame_header *h, struc
 {
 	struct dl_rx *rx = h->handle & DL_SLOT_RX ? rx_of(p, h->handle) : NULL;
 
-	if (rx && rx->resetting && !rx->peer_closed) {
+	if (unlikely(rx && rx->resetting && !rx->peer_closed)) {
 		/* Sent before the opener knew; it sends all of it again. */
 		rte_pktmbuf_free(frame);
 		return;
@@ -291,7 +291,7 @@ static bool frame_check(struct dl_peer *p, const struct rp_frame_header *h, uint
 {
 	const struct rp_deliver_config *config = &p->d->config;
 
-	if (h->length != bytes - RP_FRAME_HEADER_BYTES) {
+	if (unlikely(h->length != bytes - RP_FRAME_HEADER_BYTES)) {
 		dl_violation(p, RP_DELIVER_VIOLATION_HEADER);
 		return false;
 	}
@@ -327,7 +327,7 @@ static void frame_take(struct dl_peer *p, struct rte_mbuf *frame, uint64_t now_n
 		return;
 	}
 	r = rp_reader_of(head + RP_FRAME_HEADER_BYTES, n - RP_FRAME_HEADER_BYTES);
-	if (h.type == RP_FRAME_FORWARD || h.type == RP_FRAME_DELIVER) {
+	if (likely(h.type == RP_FRAME_FORWARD || h.type == RP_FRAME_DELIVER)) {
 		on_payload(p, &h, &r, frame, now_ns);
 	} else if (dl_qmsg_type(h.type) != RP_QMSG_TYPE_COUNT) {
 		on_control(p, &h, &r, frame, now_ns);

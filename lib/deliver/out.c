@@ -280,7 +280,7 @@ bool dl_payload_gather(struct rp_deliver *d, struct rte_mbuf **payload, uint32_t
 {
 	struct rte_mbuf *head;
 
-	if (n == 0 || (*payload)->data_len >= n)
+	if (likely(n == 0 || (*payload)->data_len >= n))
 		return true;
 	head = rte_pktmbuf_alloc(d->config.payload_pool);
 	if (!head) {

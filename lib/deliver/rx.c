@@ -204,7 +204,7 @@ static bool rx_answer(struct dl_rx *rx, struct dl_msg *m, uint64_t now_ns)
 	struct dl_peer *p = rx->peer;
 	struct rp_deliver *d = p->d;
 
-	if (m->answer == DL_UNANSWERED) {
+	if (unlikely(m->answer == DL_UNANSWERED)) {
 		m->answer_epoch = m->q.epoch;
 		m->answer_dispatcher = m->q.dispatcher;
 		m->answer = d->ops.on_msg(
@@ -222,7 +222,7 @@ static bool rx_answer(struct dl_rx *rx, struct dl_msg *m, uint64_t now_ns)
 			rp_list_push_back(&d->holding, &rx->hold_entry);
 		return false;
 	}
-	if (m->answer != RP_Q_OK) {
+	if (unlikely(m->answer != RP_Q_OK)) {
 		if (!rx_emit_refused(rx, m)) {
 			dl_rx_want(rx, DL_RX_WANT_PROCESS);
 			return false;
@@ -269,10 +269,10 @@ static void rx_complete(struct dl_rx *rx, struct dl_msg *now, uint64_t now_ns)
 	struct rp_deliver *d = p->d;
 	struct dl_msg *m;
 
-	if (now->answer == DL_UNANSWERED &&
-		!dl_payload_gather(d, &now->q.payload, rp_qmsg_head_bytes(&now->q)))
+	if (unlikely(now->answer == DL_UNANSWERED &&
+		     !dl_payload_gather(d, &now->q.payload, rp_qmsg_head_bytes(&now->q))))
 		now->answer = RP_Q_LIMIT;
-	if (rp_list_empty(&rx->held) && !rx->holding && rx_answer(rx, now, now_ns)) {
+	if (likely(rp_list_empty(&rx->held) && !rx->holding && rx_answer(rx, now, now_ns))) {
 		dl_credit_release(rx);
 		return;
 	}
@@ -293,11 +293,11 @@ static void rx_complete(struct dl_rx *rx, struct dl_msg *now, uint64_t now_ns)
 static bool rx_head(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_reader *r,
 	struct rp_qmsg *q, struct dl_extra *extra)
 {
-	if (rx->partial) {
+	if (unlikely(rx->partial)) {
 		dl_violation(rx->peer, RP_DELIVER_VIOLATION_ORDER);
 		return false;
 	}
-	if (!dl_decode(h, r, q, extra) || q->name || extra->has_seq) {
+	if (unlikely(!dl_decode(h, r, q, extra) || q->name || extra->has_seq)) {
 		dl_violation(rx->peer, RP_DELIVER_VIOLATION_FIELDS);
 		return false;
 	}
@@ -338,8 +338,8 @@ static bool rx_begin(struct dl_rx *rx, const struct rp_frame_header *h, struct r
 static bool rx_count(struct dl_rx *rx, uint32_t n, uint64_t end, bool more)
 {
 	rx->bytes_received += n;
-	if (rx->bytes_received <= rx->bytes_limit && rx->bytes_received <= end &&
-		more == (rx->bytes_received < end))
+	if (likely(rx->bytes_received <= rx->bytes_limit && rx->bytes_received <= end &&
+		    more == (rx->bytes_received < end)))
 		return true;
 	dl_violation(rx->peer, rx->bytes_received > rx->bytes_limit ? RP_DELIVER_VIOLATION_CREDIT
 								    : RP_DELIVER_VIOLATION_LENGTH);
@@ -382,7 +382,7 @@ static void rx_whole(struct dl_rx *rx, const struct rp_frame_header *h, struct r
 	m.answer = DL_UNANSWERED;
 	m.answer_epoch = m.q.epoch;
 	m.answer_dispatcher = m.q.dispatcher;
-	if (is_too_large(rx, &m.q, extra.total)) {
+	if (unlikely(is_too_large(rx, &m.q, extra.total))) {
 		rx->bytes_resolved += n;
 		m.bytes = 0;
 		m.answer = RP_Q_TOO_LARGE;
@@ -416,7 +416,7 @@ void dl_rx_payload(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_
 	uint32_t n;
 	bool more = h->flags & RP_FRAME_MORE;
 
-	if (!(h->flags & (RP_FRAME_CONT | RP_FRAME_MORE))) {
+	if (likely(!(h->flags & (RP_FRAME_CONT | RP_FRAME_MORE)))) {
 		rx_whole(rx, h, r, frame, now_ns);
 		return;
 	}

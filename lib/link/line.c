@@ -201,9 +201,9 @@ struct line_burst {
  */
 static const uint8_t *next_head(const struct rte_mbuf *rx, uint8_t copy[HEARTBEAT_BYTES])
 {
-	if (!rx || rx->pkt_len < RP_FRAME_HEADER_BYTES)
+	if (unlikely(!rx || rx->pkt_len < RP_FRAME_HEADER_BYTES))
 		return NULL;
-	if (rx->data_len >= HEARTBEAT_BYTES)
+	if (likely(rx->data_len >= HEARTBEAT_BYTES))
 		return rte_pktmbuf_mtod(rx, const uint8_t *);
 	rp_mbuf_copy_out(rx, 0, copy, HEARTBEAT_BYTES);
 	return copy;
@@ -353,7 +353,7 @@ uint8_t *rp_links_append(
 
 	if (!line || bytes > LINE_APPEND_BYTES_MAX || line->waiting >= l->config.peer_queue_frames)
 		return NULL;
-	if ((!line->open || rte_pktmbuf_tailroom(line->open) < bytes) && !line_open(line))
+	if (unlikely((!line->open || rte_pktmbuf_tailroom(line->open) < bytes) && !line_open(line)))
 		return NULL;
 	m = line->open;
 	at = rte_pktmbuf_mtod_offset(m, uint8_t *, m->data_len);

@@ -32,7 +32,7 @@ void admit_init(struct rp_queues *qs)
 uint32_t admit_buffers_of(const struct rp_queues *qs, uint32_t bytes)
 {
 	/* Most fit one. */
-	if (bytes < qs->buffer_room)
+	if (likely(bytes < qs->buffer_room))
 		return 1;
 	return bytes / qs->buffer_room + 1;
 }

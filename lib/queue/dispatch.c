@@ -134,7 +134,8 @@ void consumer_tidy(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 
 bool consumer_wants(const struct consumer *c, const struct message *m)
 {
-	if (c->max_bytes && m->bytes - m->tail_length - m->process.meta_length > c->max_bytes)
+	if (unlikely(c->max_bytes &&
+		     m->bytes - m->tail_length - m->process.meta_length > c->max_bytes))
 		return false;
 	if (m->process.kind == RP_PROCESS_REQUEST && !job_is_met(m, c))
 		return false;
@@ -237,7 +238,7 @@ static void consumer_give(struct rp_queues *qs, struct consumer *c, const struct
 		c->outstanding--;
 		c->jobs -= class == LANE_JOB;
 	}
-	if (c->q->more && (c->q->more->lanes || c->q->more->session_count > 0)) {
+	if (unlikely(c->q->more && (c->q->more->lanes || c->q->more->session_count > 0))) {
 		lanes_rescan(c->q);
 		queue_work(qs, c->q);
 	}
@@ -445,7 +446,7 @@ static void dispatch_offer(
 
 	dispatch_bind(qs, m, c, now_ns);
 	error = local ? offer_local(qs, m, now_ns) : offer_remote(qs, m, false, now_ns);
-	if (error) {
+	if (unlikely(error)) {
 		offer_failed(qs, m, error, now_ns);
 		dispatch_bind_undo(qs, m, now_ns);
 		return;
@@ -458,7 +459,7 @@ static void dispatch_offer(
 		COUNT(qs, q, deliveries_remote);
 	if (m->attempt > 1)
 		COUNT(qs, q, redeliveries);
-	if (c->outstanding >= c->prefetch || c->probation || c->restart)
+	if (unlikely(c->outstanding >= c->prefetch || c->probation || c->restart))
 		consumer_update(qs, c);
 	/* Behind the others with as many outstanding. */
 	if (c->is_ready && c->ready.next != &q->ready) {
@@ -619,7 +620,7 @@ uint64_t dispatch_index(struct rp_queues *qs, struct message *m, uint64_t now_ns
 	else
 		policy_place(qs, m, now_ns);
 	/* Where it is with somebody, nothing else has become possible. */
-	if (!c || m->state != MESSAGE_BOUND)
+	if (unlikely(!c || m->state != MESSAGE_BOUND))
 		dispatch_pump(qs, q, now_ns);
 	queue_work(qs, q);
 	m = slab_find(&qs->messages, id);

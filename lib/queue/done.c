@@ -31,7 +31,7 @@ void done_forget(struct rp_queues *qs, struct done *d)
 {
 	struct done **at;
 
-	if (!d)
+	if (likely(!d))
 		return;
 	at = done_bucket(qs, d->host, d->idx);
 	while (*at != d)

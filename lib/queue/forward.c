@@ -50,7 +50,7 @@ void forward_put(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 
 void message_unhand(struct rp_queues *qs, struct message *m, bool back)
 {
-	if (!m->handed)
+	if (likely(!m->handed))
 		return;
 	m->handed = false;
 	if (back)
@@ -342,7 +342,7 @@ static int forward_send(struct rp_queues *qs, struct message *m, uint64_t node, 
 	msg.token = m->handed ? m->order : 0;
 	msg.attempt = m->handed ? m->attempt : 0;
 	msg.count = m->handed ? boot_digest(qs->config.boot) : 0;
-	if (m->binding)
+	if (unlikely(m->binding))
 		binding_write(&msg, m->binding);
 	msg.process = process_for(m, now_ns);
 	msg.payload = m->payload;
@@ -429,7 +429,7 @@ static bool forward_step(struct rp_queues *qs, struct queue *q, struct message *
 	}
 	error = forward_send(qs, m, target, now_ns);
 	p = peer_find(qs, target);
-	if (!error) {
+	if (likely(!error)) {
 		m->falls = p ? p->falls : 0;
 		return true;
 	}
@@ -452,7 +452,7 @@ static struct message *forward_first(const struct queue *q)
 	struct rp_list *n = q->unsent.next;
 	const struct message *first = rp_list_entry(n, struct message, link);
 
-	if (q->handing > 0 && !first->repeat) {
+	if (unlikely(q->handing > 0 && !first->repeat)) {
 		while (n != &q->unsent && !rp_list_entry(n, struct message, link)->handed)
 			n = n->next;
 		if (n == &q->unsent)
@@ -488,7 +488,7 @@ static void sent_end(struct rp_queues *qs, struct message *m, enum rp_qstatus st
 void forward_took(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
 	queue_touch(m->q, now_ns);
-	if (!m->handed)
+	if (likely(!m->handed))
 		COUNT(qs, m->q, puts_remote);
 	if (is_self(qs, m->origin_node))
 		left_took(qs, m->q, m->target);
@@ -544,7 +544,7 @@ static bool forward_is_repeated(
 	const struct producer *p = producer_find(qs, q, m->producer_node, m->producer_boot);
 	const struct producer *handed;
 
-	if (m->token == 0)
+	if (likely(m->token == 0))
 		return producer_has(p, m->producer_seq);
 	if (m->idx && message_find(qs, q, m->idx, m->alloc_node))
 		return true;
@@ -638,8 +638,8 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 	}
 	/* What is handed over goes on from here; what is new waits where it is, if it can go there.
 	 */
-	if (qs->stopping && !m->token && !process_ends(&m->process) &&
-		queue_dispatch(qs, q, RP_CLAIM_NONE, now_ns) != RP_DISPATCH_REMOTE) {
+	if (unlikely(qs->stopping && !m->token && !process_ends(&m->process) &&
+		     queue_dispatch(qs, q, RP_CLAIM_NONE, now_ns) != RP_DISPATCH_REMOTE)) {
 		COUNT(qs, q, refused_stopping);
 		return rp_queue_is_moving(qs) ? RP_Q_STALL : RP_Q_STOPPING;
 	}
@@ -651,12 +651,12 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 	if (status == RP_Q_NO_DISPATCHER)
 		COUNT(qs, q, refused_dispatcher);
 	/* What is handed over was let in before: only the buffers can be missing. */
-	if (status == RP_Q_OK && m->token)
+	if (unlikely(status == RP_Q_OK && m->token))
 		status = admit_handed(qs, q, producer_get(qs, q, from, handed_boot(m)), m->token,
 			m->payload->pkt_len, now_ns);
 	else if (status == RP_Q_OK)
 		status = receive_admit(qs, q, from, m, &consumed, now_ns);
-	if (status == RP_Q_DUPLICATE || (status == RP_Q_OK && consumed))
+	if (unlikely(status == RP_Q_DUPLICATE || (status == RP_Q_OK && consumed)))
 		forward_remember(qs, q, from, m);
 	if (status != RP_Q_OK)
 		return status;
@@ -673,7 +673,7 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 	msg->letter = m->flags & RP_QMSG_LETTER;
 	msg->process = m->process;
 	msg->process.left_ns = now_ns;
-	if (m->token && m->deliveries <= m->attempt)
+	if (unlikely(m->token && m->deliveries <= m->attempt))
 		msg->unseen = m->attempt - m->deliveries;
 	msg->origin_node = m->producer_node;
 	msg->origin_boot = m->producer_boot;
@@ -681,9 +681,9 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 	msg->answered = true;
 	msg->attempt = m->token ? m->attempt : 0;
 	forward_remember(qs, q, from, m);
-	if (q->move && q->move->from == from)
+	if (unlikely(q->move && q->move->from == from))
 		move_heard(qs, q->move, now_ns);
-	if (m->token && m->idx && m->alloc_node) {
+	if (unlikely(m->token && m->idx && m->alloc_node)) {
 		const struct binding b = binding_read(m);
 
 		dispatch_index_bound(qs, msg, &b, now_ns);

@@ -37,7 +37,7 @@ struct hold *hold_new(
 
 	if (!hold)
 		return NULL;
-	if (o->tail_length <= sizeof(hold->tail.bytes)) {
+	if (likely(o->tail_length <= sizeof(hold->tail.bytes))) {
 		memcpy(hold->tail.bytes, tail, o->tail_length);
 	} else if (!(hold->tail.blob = blob_get(&qs->tails, tail, o->tail_length))) {
 		slab_put(&qs->holds, hold);
@@ -74,9 +74,9 @@ void hold_forget(struct rp_queues *qs, struct hold *h)
 	rp_list_unlink(&h->link);
 	h->host->hold_count--;
 	rp_list_unlink(&h->at_node);
-	if (h->request && !h->output)
+	if (unlikely(h->request && !h->output))
 		qs->ops.job_over(qs->ctx, h->request, h->idx);
-	if (h->tail_length > sizeof(h->tail.bytes))
+	if (unlikely(h->tail_length > sizeof(h->tail.bytes)))
 		blob_put(&qs->tails, h->tail.blob, h->tail_length);
 	slab_put(&qs->holds, h);
 }

@@ -274,7 +274,7 @@ static struct rp_queue_delivery delivery_of(const struct offer *o, uint64_t now_
 		.payload = o->payload,
 	};
 
-	if (d.process.kind) {
+	if (unlikely(d.process.kind)) {
 		d.process.left_us = left_of(o, now_ns);
 		d.process.left_ns = now_ns;
 	}
@@ -334,7 +334,7 @@ static enum rp_qstatus host_check(
 		return RP_Q_DUPLICATE;
 	}
 	/* Its client resumed behind it, so it has it; only who dispatches is news. */
-	if (o->mod_revision && o->mod_revision < h->start_revision) {
+	if (unlikely(o->mod_revision && o->mod_revision < h->start_revision)) {
 		hold = hold_new(qs, h, o, o->mod_revision);
 		if (!hold)
 			return RP_Q_STALL;
@@ -347,15 +347,15 @@ static enum rp_qstatus host_check(
 		return RP_Q_DUPLICATE;
 	}
 	/* What its client had before the watch ended is still the consumer's; nothing new is. */
-	if (!h->open || h->life != o->life)
+	if (unlikely(!h->open || h->life != o->life))
 		return RP_Q_NO_CONSUMER;
 	/* It is about to be told that what it counts as held here is not, this one as well. */
 	if ((h->fenced_node == o->from && !h->fenced_anew) ||
 		(h->barred_node == o->from && h->barred_life == o->life))
 		return RP_Q_NO_CONSUMER;
-	if (h->stalled && !o->begins)
+	if (unlikely(h->stalled && !o->begins))
 		return RP_Q_STALL;
-	if (o->process.kind == RP_PROCESS_REQUEST && left_of(o, now_ns) == 0)
+	if (unlikely(o->process.kind == RP_PROCESS_REQUEST && left_of(o, now_ns) == 0))
 		return RP_Q_DEADLINE;
 	/* Offered anew after it was taken back: it may be acknowledged again. */
 	done_forget(qs, done_find(qs, h, o->idx, 0));

@@ -54,7 +54,7 @@ struct rp_qmsg_process process_for(const struct message *m, uint64_t now_ns)
 {
 	struct rp_qmsg_process p = m->process;
 
-	if (p.kind == RP_PROCESS_PLAIN)
+	if (likely(p.kind == RP_PROCESS_PLAIN))
 		return (struct rp_qmsg_process){0};
 	p.left_us = rp_process_left_us(p.left_us, p.left_ns, now_ns);
 	p.left_ns = now_ns;
@@ -178,7 +178,7 @@ void job_free(struct rp_queues *qs, struct message *m)
 {
 	struct job *job = m->job, **at;
 
-	if (!job)
+	if (likely(!job))
 		return;
 	at = job_bucket(qs, m->q, tail_hash_of(m));
 	while (*at != job)

@@ -258,8 +258,8 @@ bool process_look(
 static inline bool process_is_sound(
 	const struct rp_qmsg_process *p, const struct rte_mbuf *payload, uint16_t tail_length)
 {
-	if (p->kind == RP_PROCESS_PLAIN && p->meta_length == 0 && p->priority == 0 &&
-		p->left_us == 0)
+	if (likely(p->kind == RP_PROCESS_PLAIN && p->meta_length == 0 && p->priority == 0 &&
+		    p->left_us == 0))
 		return tail_length <= payload->data_len;
 	return process_look(p, payload, tail_length);
 }

@@ -78,9 +78,9 @@ void policy_begin(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 		return;
 	if (m->process.kind == RP_PROCESS_REQUEST)
 		m->expires_ns = job_ends_ns(m);
-	if (!(m->process.flags & RP_PROCESS_PRIORITY))
+	if (likely(!(m->process.flags & RP_PROCESS_PRIORITY)))
 		m->process.priority = p ? (uint8_t)p->priority : 0;
-	if (!p)
+	if (likely(!p))
 		return;
 	if (p->ttl_ns)
 		m->expires_ns =

@@ -70,7 +70,7 @@ struct producer *producer_get(struct rp_queues *qs, struct queue *q, uint64_t no
 
 bool producer_has(const struct producer *p, uint64_t seq)
 {
-	if (!p || seq > p->high)
+	if (likely(!p || seq > p->high))
 		return false;
 	if (p->high - seq >= DEDUPE_WINDOW)
 		return true;

@@ -35,18 +35,18 @@ static void queue_put(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	struct queue *q = NULL;
 	struct message *m = NULL;
 
-	if (!payload || tail_length == 0 || tail_length > RP_TAIL_BYTES_MAX ||
-		tail_length > payload->data_len || name.length == 0 ||
-		name.length > RP_NAME_BYTES_MAX ||
-		!process_is_sound(process, payload, tail_length)) {
+	if (unlikely(!payload || tail_length == 0 || tail_length > RP_TAIL_BYTES_MAX ||
+		     tail_length > payload->data_len || name.length == 0 ||
+		     name.length > RP_NAME_BYTES_MAX ||
+		     !process_is_sound(process, payload, tail_length))) {
 		answer.status = RP_Q_INVALID;
 	} else if (put_is_too_large(qs, payload, head_bytes, letter)) {
 		/* At ingress, before the queue exists. */
 		COUNT_SHARD(qs, puts);
 		COUNT_SHARD(qs, refused_too_large);
 		answer.status = RP_Q_TOO_LARGE;
-	} else if ((qs->stopping && !process_ends(process)) ||
-		   (qs->draining && is_new_work(qs, name, now_ns))) {
+	} else if (unlikely((qs->stopping && !process_ends(process)) ||
+			    (qs->draining && is_new_work(qs, name, now_ns)))) {
 		COUNT_SHARD(qs, puts);
 		COUNT_SHARD(qs, refused_stopping);
 		answer.status = RP_Q_STOPPING;

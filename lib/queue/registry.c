@@ -214,7 +214,7 @@ bool queue_learn(
 	int newer;
 
 	/* Most frames say what is known. */
-	if (node == q->dispatcher && epoch == q->epoch)
+	if (likely(node == q->dispatcher && epoch == q->epoch))
 		return false;
 	if (!node || epoch > RP_EPOCH_MAX)
 		return false;

@@ -429,7 +429,7 @@ static bool ack_here(
 	const struct consumer *c = h->host->c;
 	struct message *m;
 
-	if (!c->q->own || !is_self(qs, h->from) || !is_self(qs, c->node))
+	if (unlikely(!c->q->own || !is_self(qs, h->from) || !is_self(qs, c->node)))
 		return false;
 	m = message_find(qs, c->q, h->idx, h->alloc_node);
 	if (!m || m->consumer != c || m->process.kind != RP_PROCESS_PLAIN)

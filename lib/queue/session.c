@@ -476,7 +476,7 @@ void session_remove(struct rp_queues *qs, struct message *m)
 {
 	struct session *s = m->session;
 
-	if (!s)
+	if (likely(!s))
 		return;
 	m->session = NULL;
 	s->bytes -= m->bytes;

@@ -135,7 +135,7 @@ static void message_accepted(struct rp_queues *qs, struct message *msg, uint64_t
 {
 	struct consumer *c = msg->consumer;
 
-	if (from != c->node) {
+	if (unlikely(from != c->node)) {
 		bool has = accept_is_late(msg, mod_revision);
 
 		asked_end(qs, msg);
@@ -186,7 +186,7 @@ void settle_accept_held(
 	struct rp_queues *qs, struct message *msg, const struct hold *h, uint64_t now_ns)
 {
 	/* Else it was bound anew. */
-	if (!h->attempt || h->attempt == msg->attempt)
+	if (likely(!h->attempt || h->attempt == msg->attempt))
 		message_accepted(qs, msg, h->mod_revision, h->begun, qs->config.node, now_ns);
 }
 
@@ -235,7 +235,7 @@ void message_acked(struct rp_queues *qs, struct message *msg)
 static void queue_drained(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 {
 	queue_touch(q, now_ns);
-	if (q->depth == 0 && q->more && q->more->pin_node)
+	if (unlikely(q->depth == 0 && q->more && q->more->pin_node))
 		queue_work(qs, q);
 }
 

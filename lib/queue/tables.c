@@ -221,16 +221,16 @@ void message_free(struct rp_queues *qs, struct message *m)
 	rp_list_unlink(&m->timer);
 	rp_wheel_del(&qs->wheel, &m->due);
 	foreign_remove(qs, m);
-	while ((r = m->rejections)) {
+	while (unlikely(r = m->rejections)) {
 		m->rejections = r->next;
 		slab_put(&qs->rejections, r);
 	}
-	if (m->binding)
+	if (unlikely(m->binding))
 		slab_put(&qs->bindings, m->binding);
 	message_unhand(qs, m, false);
 	m->q->bytes -= m->bytes;
 	qs->bytes -= m->bytes;
-	if (m->payload)
+	if (likely(m->payload))
 		rp_mbuf_free(m->payload);
 	slab_put(&qs->messages, m);
 }

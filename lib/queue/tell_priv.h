@@ -12,7 +12,7 @@ bool apart_look(const struct rp_queues *qs, struct rp_span name, uint64_t node);
 /** May keys of the queue of that name not go to the node? Never so of this one. */
 static inline bool name_is_apart(const struct rp_queues *qs, struct rp_span name, uint64_t node)
 {
-	return qs->parted && apart_look(qs, name, node);
+	return unlikely(qs->parted) && apart_look(qs, name, node);
 }
 static inline bool queue_is_apart(const struct rp_queues *qs, const struct queue *q, uint64_t node)
 {

@@ -83,11 +83,13 @@ static __m128i equals(__m128i v, char c)
 	return _mm_cmpeq_epi8(v, _mm_set1_epi8(c));
 }
 
-static struct masks block_masks(const uint8_t *p)
+/* Of 16 bytes or more; the last 16 may overlap those before. */
+static inline struct masks block_masks(const uint8_t *p, unsigned length)
 {
 	struct masks m = {0};
 
-	for (unsigned at = 0; at < BLOCK; at += 16) {
+	for (unsigned next = 0; next < length; next += 16) {
+		unsigned at = RP_MIN(next, length - 16);
 		__m128i v = _mm_loadu_si128((const __m128i *)(p + at));
 		/* Brackets and braces are one bit apart. */
 		__m128i low = _mm_or_si128(v, _mm_set1_epi8(0x20));
@@ -118,15 +120,15 @@ static uint64_t between(unsigned from, unsigned to)
 	return from < 64 ? below & ~((1ull << from) - 1) : 0;
 }
 
-static bool outline_block(struct outline *o, const uint8_t *p)
+static RP_INLINE bool outline_block(struct outline *o, const uint8_t *p, unsigned length)
 {
-	struct masks m = block_masks(p);
+	struct masks m = block_masks(p, length);
 	uint64_t strings, marks;
 	unsigned from = 0;
 
 	/* What an escape stands for depends on what is before it, byte by byte. */
 	if (m.slashes != 0 || o->escaped)
-		return outline_bytes(o, p, BLOCK);
+		return outline_bytes(o, p, length);
 	strings = odd_up_to(m.quotes) ^ (o->in_string ? UINT64_MAX : 0);
 	for (marks = m.marks & ~strings; marks != 0; marks &= marks - 1) {
 		unsigned at = (unsigned)__builtin_ctzll(marks);
@@ -138,14 +140,14 @@ static bool outline_block(struct outline *o, const uint8_t *p)
 		from = at + 1;
 	}
 	o->in_string = strings >> 63;
-	return o->depth > 0 || (between(from, BLOCK) & ~m.blanks) == 0;
+	return o->depth > 0 || (between(from, length) & ~m.blanks) == 0;
 }
 
 #else
 
-static bool outline_block(struct outline *o, const uint8_t *p)
+static RP_INLINE bool outline_block(struct outline *o, const uint8_t *p, unsigned length)
 {
-	return outline_bytes(o, p, BLOCK);
+	return outline_bytes(o, p, length);
 }
 
 #endif
@@ -154,19 +156,15 @@ enum sink_row sink_row_outline(struct rp_span value)
 {
 	const uint8_t *p = value.data;
 	size_t left = value.length;
-	uint8_t last[BLOCK];
 	struct outline o;
 
 	o.in_string = o.escaped = o.object = false;
 	o.depth = 0;
 	for (; left >= BLOCK; p += BLOCK, left -= BLOCK)
-		if (!outline_block(&o, p))
+		if (!outline_block(&o, p, BLOCK))
 			return SINK_ROW_BAD;
-	/* Blanks behind the end change nothing. */
-	memset(last, ' ', BLOCK);
-	if (left > 0)
-		memcpy(last, p, left);
-	if (!outline_block(&o, last) || o.in_string || o.depth > 0)
+	if (!(left < 16 ? outline_bytes(&o, p, left) : outline_block(&o, p, (unsigned)left)) ||
+		o.in_string || o.depth > 0)
 		return SINK_ROW_BAD;
 	return o.object ? SINK_ROW_OBJECT : SINK_ROW_EMPTY;
 }

@@ -17,7 +17,8 @@ const char *rp_xmsg_type_name(enum rp_xmsg_type type)
 void rp_xmsg_free(const struct rp_xmsg *m)
 {
 	if (m->type != RP_XMSG_PACKETS_IN && m->type != RP_XMSG_PACKETS_OUT) {
-		rte_pktmbuf_free(m->m);
+		if (m->m)
+			rte_pktmbuf_free(m->m);
 		return;
 	}
 	for (uint32_t i = 0; i < m->count; i++)
