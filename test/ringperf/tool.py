@@ -213,7 +213,7 @@ def all_modes():
         if os.geteuid() == 0:
             # An end whose clock is another one, as on another host.
             both("deliver", folder, "memif", "--rate", "2000",
-                 inside=("unshare", "--time", "--monotonic", "1000", "--kill-child=TERM"))
+                 inside=("unshare", "--time", "--monotonic", "1000"))
 
 
 def shell_run(lines, *more, status=0):
