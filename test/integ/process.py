@@ -397,7 +397,7 @@ class Stuck:
         self.w, self.r, self.over, self.sent = Work(b, "much"), Run(a, read=False), False, 0
         self.r.job("much", b"x", ttl_ms=600000)
         self.job, _ = self.w.assigned(b"x")
-        self.thread = threading.Thread(target=self.pour)
+        self.thread = threading.Thread(target=self.pour, daemon=True)
         self.thread.start()
         last = -1
         while self.sent != last:
