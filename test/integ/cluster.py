@@ -9,12 +9,13 @@ import json
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 import uuid
+
+from ports import free_port
 
 SKIP = 77
 
@@ -28,12 +29,6 @@ def need(*programs):
     for p in programs:
         if not shutil.which(p):
             skip(f"{p} is not installed")
-
-
-def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
 
 
 def wait_until(what, seconds, fn):
@@ -241,7 +236,12 @@ class Cluster:
 
     def join(self, seconds=60):
         for n in self.nodes:
-            wait_until(f"node {n.index} answers: {n.log_text()[-2000:]}", seconds, n.ready)
+            try:
+                wait_until(f"node {n.index} answers", seconds, n.ready)
+            except AssertionError as e:
+                ends = "".join(f"\nnode {m.index}, status {m.process and m.process.poll()}: "
+                               + " | ".join(m.log_text().splitlines()[-4:]) for m in self.nodes)
+                raise AssertionError(f"{e}{ends}") from None
         others = len(self.nodes) - 1
         for n in self.nodes:
             wait_until(f"the links of node {n.index}", seconds,

@@ -24,6 +24,9 @@ import time
 import urllib.error
 import urllib.request
 
+sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), ".."))
+from ports import free_port  # noqa: E402
+
 try:
     import grpc
     import etcd3
@@ -81,12 +84,6 @@ class Server:
                            input=stdin, capture_output=True, timeout=timeout)
         errors = [l for l in p.stderr.splitlines() if l.startswith("Error:")]
         return p.returncode, p.stdout, "\n".join(errors)
-
-
-def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
 
 
 def start_ours(path):
