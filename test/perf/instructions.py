@@ -12,6 +12,7 @@ import json
 import re
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 STORED = Path(__file__).with_name('instructions.json')
@@ -56,7 +57,9 @@ def main():
         return 77
     measured, grown = {}, False
     for what, (mode, n) in MODES[args.of].items():
-        measured[what] = round((count(args.program, mode, 2 * n) - count(args.program, mode, n)) / n, 1)
+        with ThreadPoolExecutor(2) as pool:
+            once, twice = pool.map(count, [args.program] * 2, [mode] * 2, [n, 2 * n])
+        measured[what] = round((twice - once) / n, 1)
         if known and not args.update:
             over = measured[what] / known[what] - 1
             grown |= over > BOUND

@@ -45,7 +45,8 @@ foreach c : [
 ]
 	test('integ/kernel/interop-' + c[0], find_program('python3'),
 		args: [files('interop.py'), '--echo', kernel_echo] + c[1],
-		suite: 'integ', is_parallel: false, timeout: 240)
+		suite: c[0] in ['tap-ecn', 'packet', 'jumbo-packet'] ? 'integ' : ['integ', 'long'],
+		is_parallel: false, timeout: 240)
 endforeach
 test('integ/kernel/attacks', find_program('/usr/bin/python3', 'python3'),
 	args: [files('attacks.py'), '--echo', kernel_echo], suite: 'integ', is_parallel: false, timeout: 240)

@@ -12,7 +12,7 @@ foreach kind : ['memif', 'memif-abstract', 'vhost']
 			]
 			if kind != 'memif-abstract'
 				test(name, find_program('python3'), args: args + ['--times', '3'],
-					suite: 'integ', is_parallel: false, timeout: 300)
+					suite: signal == 'KILL' ? 'integ' : ['integ', 'long'], is_parallel: false, timeout: 300)
 			endif
 			benchmark(name + '-100', find_program('python3'), args: args + ['--times', '100'],
 				suite: 'long', timeout: 1800)
