@@ -102,7 +102,8 @@ void tcp_rack_delivered(
 				c, rtt_ns > c->rack_rtt_ns ? rtt_ns - c->rack_rtt_ns : 0, now_ns);
 		tcp_rack_rtt(r, t->xmit_ns, rtt_ns);
 	} else if (rtt_ns < c->rtt_min_ns ||
-		   (r->at_una && tcp_echo_before(c, r, tcp_ts_now(t->xmit_ns) + c->ts_offset))) {
+		   (r->at_una && tcp_echo_before(c, r,
+					 tcp_ts_now(t->xmit_ns - c->rtx_lag_ns) + c->ts_offset))) {
 		/* It answers an earlier transmission (RFC 8985 6.2 step 2). */
 		original_came(c, t, r, rtt_ns, now_ns);
 		return;
@@ -129,6 +130,27 @@ uint64_t tcp_reo_window_ns(const struct tcp_conn *c)
 	seen_ns += seen_ns / 8;
 	return RP_MAX(
 		window_ns, RP_MIN(seen_ns, RP_MAX(TCP_REO_SEEN_RTTS * c->srtt_ns, TCP_REO_CAP_NS)));
+}
+
+/*
+ * What fills a hole sets the peer's TS.Recent, and PAWS (RFC 7323 5.3) then drops all that it has
+ * overtaken: new holes, whose retransmissions do the same, with a reduction for each round. So on
+ * a path that reorders it looks as if it were one of the late ones itself. It passes PAWS all the
+ * same: TS.Recent is of what was sent before its original, or of an earlier retransmission.
+ * Appliances need none of this (input_paws()), and a second try has the true time.
+ */
+uint64_t tcp_rtx_stamp(struct tcp_conn *c, const struct tseg *t, uint64_t now_ns)
+{
+	uint64_t lag_ns = 0;
+
+	if ((c->reo_seen_ns > 0 || c->reo_seen_before_ns > 0) && !tcp_is_near(c) &&
+		c->ca_state == TCP_CA_RECOVERY && t->retransmits == 0) {
+		lag_ns = RP_MIN(tcp_reo_window_ns(c), c->rtt_min_ns);
+		lag_ns = RP_MIN(lag_ns, (now_ns - t->xmit_ns) / 2);
+	}
+	c->rtx_lag_ns = RP_MAX(c->rtx_lag_ns, lag_ns);
+	c->rtx_stamp_ns = RP_MAX(c->rtx_stamp_ns, now_ns - lag_ns);
+	return c->rtx_stamp_ns;
 }
 
 uint32_t tcp_rack_detect(struct tcp_conn *c, uint64_t now_ns)

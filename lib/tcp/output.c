@@ -123,7 +123,7 @@ static RP_APART void out_account_again(struct tcp_conn *c, struct tseg *t, uint6
 	t->flags |= TSEG_RTX;
 	t->retransmits = (uint8_t)RP_MIN(t->retransmits + 1, UINT8_MAX);
 	if (c->flags & TCPF_UNDO)
-		tcp_undo_retransmitted(c, t, now_ns);
+		tcp_undo_retransmitted(c, t);
 	if (t->retransmits == 1)
 		tcp_watch(c, t, now_ns);
 	c->stat_rtx++;
@@ -163,18 +163,19 @@ bool tcp_xmit(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 	struct rte_mbuf *m;
 	bool syn = t->flags & TSEG_SYN;
 	uint8_t flags, ecn = RP_NET_ECN_NONE;
-	uint64_t sum = 0;
+	uint64_t sum = 0, stamp_ns;
 
 	if (t->length > c->mss && !tcp_sendq_split(c, t, c->mss))
 		return false;
 	m = t->length > 0 ? out_alloc(s) : out_alloc_control(s);
 	if (!m)
 		return false;
+	stamp_ns = t->flags & TSEG_SENT ? tcp_rtx_stamp(c, t, now_ns) : now_ns;
 	if (syn)
 		options = tcp_options_build_syn(c, out_options(m), now_ns);
 	else
 		options = tcp_options_build(c, out_options(m),
-			RP_MIN((unsigned)(c->mss - t->length), TCP_OPTIONS_MAX), &sacks, now_ns);
+			RP_MIN((unsigned)(c->mss - t->length), TCP_OPTIONS_MAX), &sacks, stamp_ns);
 	m->data_len = (uint16_t)(TCP_OUT_HEADERS + options);
 	m->pkt_len = m->data_len;
 	if (t->length > 0) {

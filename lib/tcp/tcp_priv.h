@@ -205,6 +205,7 @@ struct tcp_conn {
 	uint8_t reo_mult;
 	bool undo_chained; /* undo_* are of an earlier reduction that may be taken back as well */
 	uint64_t undo_ns;  /* when the first of these was */
+	uint64_t rtx_stamp_ns, rtx_lag_ns; /* tcp_rtx_stamp(): the last; the most it was behind */
 	/* How late segments came that were not lost: the most, of now and of the spell before. */
 	uint64_t reo_seen_ns, reo_seen_before_ns, reo_spell_ns;
 	struct tcp_watched watched[TCP_WATCHED];
@@ -701,7 +702,9 @@ static inline bool tcp_echo_before(
 
 /** A reduction is about to follow: remembers what it takes away. */
 void tcp_undo_begin(struct tcp_conn *c, uint64_t now_ns);
-void tcp_undo_retransmitted(struct tcp_conn *c, const struct tseg *t, uint64_t now_ns);
+/** The time that the timestamp tells of `t`, which goes again now. */
+uint64_t tcp_rtx_stamp(struct tcp_conn *c, const struct tseg *t, uint64_t now_ns);
+void tcp_undo_retransmitted(struct tcp_conn *c, const struct tseg *t);
 /** It was for nothing. */
 void tcp_undo(struct tcp_conn *c);
 /** Was it? TCPF_UNDO is set. */

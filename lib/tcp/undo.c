@@ -2,10 +2,11 @@
 #include <tcp/tcp_priv.h>
 
 /*
- * Taking back what followed from a loss that was none. Three ways to know: the ACK of what was
- * retransmitted echoes a timestamp from before (Eifel, RFC 3522, with the response of RFC 4015);
- * after a timeout, an ACK takes with it what was sent before and never again (F-RTO, RFC 5682 3,
- * step 3b); every retransmission is reported as a duplicate (RFC 3708 over RFC 2883).
+ * Taking back what followed from a loss that was none. Four ways to know: it comes before it is
+ * sent again; the ACK of what was retransmitted echoes a timestamp from before (Eifel, RFC 3522,
+ * with the response of RFC 4015); after a timeout, an ACK takes with it what was sent before and
+ * never again (F-RTO, RFC 5682 3, step 3b); every retransmission is reported as a duplicate (RFC
+ * 3708 over RFC 2883).
  */
 
 /* So many round trips after the first of several reductions the later ones stand on their own. */
@@ -31,11 +32,11 @@ void tcp_undo_begin(struct tcp_conn *c, uint64_t now_ns)
 	c->undo_ssthresh = c->ssthresh;
 }
 
-void tcp_undo_retransmitted(struct tcp_conn *c, const struct tseg *t, uint64_t now_ns)
+void tcp_undo_retransmitted(struct tcp_conn *c, const struct tseg *t)
 {
 	if (c->undo_bytes == 0) {
 		c->undo_rtx_end = tseg_end(t);
-		c->undo_ts = tcp_ts_now(now_ns) + c->ts_offset;
+		c->undo_ts = tcp_ts_now(c->rtx_stamp_ns) + c->ts_offset;
 	}
 	c->undo_bytes += tseg_span(t);
 }
@@ -92,11 +93,19 @@ static bool undo_by_frto(const struct tcp_conn *c, const struct tcp_ack_result *
 	return c->frto_ns > 0 && r->rtt_ns > 0 && r->rtt_xmit_ns < c->frto_ns;
 }
 
+/* All that was thought lost has come before any of it went again: two ACKs of one burst. */
+static bool undo_by_arrival(const struct tcp_conn *c)
+{
+	return c->ca_state == TCP_CA_RECOVERY && c->undo_bytes == 0 && c->lost_bytes == 0;
+}
+
 void tcp_undo_on_ack(struct tcp_conn *c, const struct tcp_ack_result *r, uint64_t now_ns)
 {
 	bool timeout = c->ca_state == TCP_CA_LOSS;
 	uint32_t age_ms;
 
+	if (undo_by_arrival(c))
+		tcp_undo(c);
 	if (c->ca_state == TCP_CA_OPEN || r->acked == 0)
 		return;
 	if (!undo_by_timestamp(c, r) && !undo_by_frto(c, r)) {

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 
 # One line a target: its name, what it links. <name>_fuzz.c has LLVMFuzzerTestOneInput, corpus/<name>/
-# its inputs. Each is replayed with the unit tests and run at random for three seconds in suite fuzz
+# its inputs. Each is replayed with the unit tests and run at random for five seconds in suite fuzz
 # (RP_FUZZ_SECONDS says otherwise).
 fuzz_targets = {
 	'etcd_request': [dep_etcd_fakes],
@@ -28,6 +28,6 @@ foreach name, deps : fuzz_targets
 	fuzz_exe = executable(name + '_fuzz', name + '_fuzz.c', 'driver.c', dependencies: [dep_base] + deps)
 	fuzz_corpus = meson.current_source_dir() / 'corpus' / name
 	test('fuzz/' + name + '/replay', fuzz_exe, args: [fuzz_corpus], suite: 'unit')
-	test('fuzz/' + name, fuzz_exe, args: ['-seconds', '3', fuzz_corpus],
+	test('fuzz/' + name, fuzz_exe, args: ['-seconds', '5', fuzz_corpus],
 		suite: 'fuzz', timeout: 180)
 endforeach

@@ -19,7 +19,8 @@
  */
 
 static uint64_t base_seed = 1;
-static const struct sim_config plain = {.seed = 21, .rtt_ns = 1000};
+static const struct sim_config plain = {
+	.seed = 21, .rtt_ns = 1000, .header_mbufs = 1023, .payload_mbufs = 1023, .rx_mbufs = 1023};
 #define MSS 1460
 #define MS RP_NS_PER_MS
 #define S RP_NS_PER_S

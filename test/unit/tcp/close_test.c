@@ -45,6 +45,7 @@ static void pair_start(struct pair *p, uint64_t seed, double loss)
 		.impair = {
 			.drop = loss, .reorder = loss * 4, .reorder_ns = 30000, .duplicate = loss}};
 
+	c.header_mbufs = c.payload_mbufs = c.rx_mbufs = 1023; /* larger ones take long to make */
 	/* Five losses in a row after a lost SYN take longer than the default. */
 	c.tcp[0].fin_wait_ns = c.tcp[1].fin_wait_ns = 400 * RP_NS_PER_S;
 	p->sim = sim_new(&c);

@@ -64,8 +64,8 @@ static void ack(struct wire *w, uint32_t number, uint32_t echo, uint32_t from, u
 			     .options_length = n});
 }
 
-/* Accepts with SACK, and timestamps where `ts`; one round trip of 2 ms is measured. */
-static struct wire *start(bool ts)
+/* Accepts with SACK, and timestamps where `ts`; one round trip of 2 ms more is measured. */
+static struct wire *start_at(bool ts, uint64_t rtt_ns)
 {
 	static const uint8_t with[20] = {
 		2, 4, 0x05, 0xb4, 4, 2, 8, 10, 0, 0, 0, 100, 0, 0, 0, 0, 1, 3, 3, 7};
@@ -82,14 +82,20 @@ static struct wire *start(bool ts)
 	out = wire_take(w);
 	w->irs = out->seq;
 	w->ts = 100;
+	wire_wait(w, rtt_ns);
 	ack(w, 1, ts ? out->ts_value : 0, 0, 0);
 	SIM_CHECK(w->sim, w->app.opened);
 	more(w, MSS);
 	out = wire_take(w);
-	wire_wait(w, 2 * MS);
+	wire_wait(w, rtt_ns + 2 * MS);
 	w->out_next = w->out_count;
 	ack(w, 1 + MSS, ts ? out->ts_value : 0, 0, 0);
 	return w;
+}
+
+static struct wire *start(bool ts)
+{
+	return start_at(ts, 0);
 }
 
 #define FIRST (1 + MSS)
@@ -227,6 +233,59 @@ static void a_late_segment_with_timestamps(void **state)
 	wire_free(w);
 }
 
+static void found_before_it_went_again(void **state)
+{
+	struct wire *w = start(true);
+	uint32_t ts, ssthresh = info(w).ssthresh;
+
+	more(w, 9 * MSS);
+	ts = wire_take(w)->ts_value;
+	w->burst = true;
+	ack(w, FIRST, ts, FIRST + MSS, FIRST + 5 * MSS);
+	assert_true(info(w).recovery);
+	w->burst = false;
+	ack(w, FIRST + 5 * MSS, ts, 0, 0);
+	assert_false(info(w).recovery);
+	assert_int_equal(info(w).ssthresh, ssthresh);
+	wire_free(w);
+}
+
+/* A retransmission overtakes what is late, and must not have the peer's PAWS drop that. */
+static void a_retransmission_spares_the_late(void **state)
+{
+	struct wire *w = start_at(true, 50 * MS);
+	const uint32_t hole = FIRST + 2 * MSS;
+	uint32_t ts, late_ts;
+	struct wire_out *again;
+
+	more(w, 2 * MSS);
+	ts = wire_take(w)->ts_value;
+	wire_wait(w, 50 * MS);
+	ack(w, FIRST, ts, FIRST + MSS, hole);
+	wire_wait(w, 10 * MS);
+	ack(w, hole, ts, 0, 0);
+	w->out_next = w->out_count;
+	more(w, 4 * MSS);
+	ts = wire_take(w)->ts_value;
+	wire_wait(w, 50 * MS);
+	ack(w, hole, ts, hole + MSS, hole + 4 * MSS);
+	wire_wait(w, 3 * MS);
+	w->out_next = w->out_count;
+	more(w, MSS);
+	late_ts = wire_take(w)->ts_value;
+	wire_wait(w, 10 * MS);
+	again = wire_take(w);
+	assert_int_equal(again->seq, w->irs + hole);
+	assert_true((int32_t)(again->ts_value - ts) > 0);
+	assert_true((int32_t)(late_ts - again->ts_value) >= 0);
+	/* Its echo is not taken for the original's. */
+	wire_wait(w, 50 * MS);
+	ack(w, hole + 4 * MSS, again->ts_value, 0, 0);
+	assert_int_equal(info(w).undos, 0);
+	assert_true(info(w).reo_window_ns < 20 * MS);
+	wire_free(w);
+}
+
 /* An undo in the middle, with more to send again: no window without a bound comes of it. */
 static void an_undo_with_losses_left(void **state)
 {
@@ -282,6 +341,8 @@ int main(void)
 		cmocka_unit_test(nothing_to_go_by),
 		cmocka_unit_test(a_true_timeout_without_timestamps),
 		cmocka_unit_test(a_late_segment_with_timestamps),
+		cmocka_unit_test(found_before_it_went_again),
+		cmocka_unit_test(a_retransmission_spares_the_late),
 		cmocka_unit_test(an_undo_with_losses_left),
 		cmocka_unit_test(stalls_in_bulk),
 	};

@@ -137,7 +137,8 @@ void wire_ip(struct wire *w, const void *packet, uint32_t length)
 	}
 	memcpy(f + 14, packet, length);
 	sim_inject(w->sim, 0, f, 14 + length);
-	sim_turn(w->sim, 0);
+	if (!w->burst)
+		sim_turn(w->sim, 0);
 }
 
 /* An IP header between two hosts; returns its length. *sum: of the pseudo header. */

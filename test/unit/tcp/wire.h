@@ -47,6 +47,7 @@ struct wire {
 	struct wire_out *out;
 	unsigned out_count, out_next;
 	uint8_t arp_done;
+	bool burst; /* more follows in the same turn: it is not polled */
 };
 
 struct wire_segment {
