@@ -32,17 +32,17 @@ static const char *audit_lane(const struct rp_queues *qs, const struct queue *q,
 	const struct rp_list *list = lane_at(q, lane), *n;
 	const struct rp_list *scan = lane == 0 ? q->scan : q->more->lanes->scan[lane];
 	bool scan_seen = scan == list;
-	uint64_t idx = 0;
 
 	rp_list_foreach (n, list) {
 		const struct message *m = rp_list_entry(n, struct message, link);
 
-		HOLDS(m->state == MESSAGE_WAITING && m->q == q && m->idx > idx && !m->consumer);
+		HOLDS(m->state == MESSAGE_WAITING && m->q == q && m->idx && !m->consumer);
+		HOLDS(n->prev == list ||
+			waits_before(rp_list_entry(n->prev, struct message, link), m));
 		HOLDS(m->payload && m->payload->pkt_len == m->bytes && audit_payload(qs, m, a));
 		HOLDS(rp_list_empty(&m->timer) && m->answered);
 		HOLDS(rp_wheel_armed(&m->due) == (m->expires_ns != RP_NEVER));
 		HOLDS((unsigned)lane_class_of(m) * LANE_PRIORITIES + m->process.priority == lane);
-		idx = m->idx;
 		scan_seen |= scan == n;
 		(*indexed)++;
 		*bytes += m->bytes;

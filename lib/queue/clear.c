@@ -51,7 +51,7 @@ static struct message *clear_first(const struct queue *q, const struct rp_list *
 	rp_list_foreach (n, list) {
 		struct message *m = rp_list_entry(n, struct message, link);
 
-		if (m->idx > q->more->clear_until)
+		if (m->rank > q->more->clear_until)
 			break;
 		if (m->clear_round != q->more->clear_round)
 			return m;
@@ -66,7 +66,7 @@ static struct message *clear_next(const struct queue *q)
 	for (unsigned i = 0; i < LANE_COUNT; i++) {
 		struct message *m = clear_first(q, lane_at(q, i));
 
-		if (m && (!best || m->idx < best->idx))
+		if (m && (!best || waits_before(m, best)))
 			best = m;
 	}
 	return best ? best : clear_first(q, &q->more->delayed);

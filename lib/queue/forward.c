@@ -174,11 +174,13 @@ static uint64_t forward_target(
 
 static void forward_index_bound(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
+	uint64_t id = slab_id(&qs->messages, m);
 	struct binding b = *m->binding;
 
 	slab_put(&qs->bindings, m->binding);
 	m->binding = NULL;
 	dispatch_index_bound(qs, m, &b, now_ns);
+	waiting_mend(qs, id);
 }
 
 /* What the tail of a plain message is may be a reason against it. */
@@ -238,7 +240,7 @@ static enum rp_qstatus forward_admit(
 /* It was to leave, and did not: what came behind it is still behind it. */
 static uint64_t forward_index_again(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
-	uint64_t idx = m->was_idx;
+	uint64_t idx = m->was_idx, id = slab_id(&qs->messages, m);
 
 	m->idx = m->was_idx;
 	m->alloc_node = m->was_alloc;
@@ -250,6 +252,7 @@ static uint64_t forward_index_again(struct rp_queues *qs, struct message *m, uin
 	policy_begin(qs, m, now_ns);
 	foreign_check(qs, m, now_ns);
 	dispatch_return(qs, m, now_ns);
+	waiting_mend(qs, id);
 	return idx;
 }
 
@@ -613,6 +616,19 @@ static bool process_ends(const struct rp_qmsg_process *p)
 	return p->kind == RP_PROCESS_END || p->kind == RP_PROCESS_CLOSE;
 }
 
+static void receive_handed(
+	struct rp_queues *qs, struct message *msg, const struct rp_qmsg *m, uint64_t now_ns)
+{
+	const struct binding b = binding_read(m);
+	uint64_t id = slab_id(&qs->messages, msg);
+
+	if (b.idx && b.alloc_node)
+		dispatch_index_bound(qs, msg, &b, now_ns);
+	else
+		dispatch_index(qs, msg, now_ns);
+	waiting_mend(qs, id);
+}
+
 enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m,
 	uint32_t *epoch, uint64_t *dispatcher, uint64_t now_ns)
 {
@@ -683,12 +699,9 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 	forward_remember(qs, q, from, m);
 	if (unlikely(q->move && q->move->from == from))
 		move_heard(qs, q->move, now_ns);
-	if (unlikely(m->token && m->idx && m->alloc_node)) {
-		const struct binding b = binding_read(m);
-
-		dispatch_index_bound(qs, msg, &b, now_ns);
-	} else {
+	if (unlikely(m->token))
+		receive_handed(qs, msg, m, now_ns);
+	else
 		dispatch_index(qs, msg, now_ns);
-	}
 	return RP_Q_OK;
 }

@@ -30,6 +30,11 @@ bool lanes_any(const struct queue *q)
 	return !rp_list_empty(&q->waiting) || (q->more && q->more->lanes);
 }
 
+bool waits_before(const struct message *a, const struct message *b)
+{
+	return a->rank < b->rank || (a->rank == b->rank && a->origin_seq < b->origin_seq);
+}
+
 static struct message *first_of(const struct rp_list *list)
 {
 	return rp_list_empty(list) ? NULL : rp_list_entry(list->next, struct message, link);
@@ -42,7 +47,7 @@ struct message *lanes_oldest(const struct queue *q)
 	for (unsigned i = 1; i < LANE_COUNT && q->more && q->more->lanes; i++) {
 		struct message *m = first_of(&q->more->lanes->waiting[i]);
 
-		if (m && (!best || m->idx < best->idx))
+		if (m && (!best || waits_before(m, best)))
 			best = m;
 	}
 	return best;
@@ -71,7 +76,8 @@ struct message *lanes_next(const struct queue *q, const bool closed[LANE_CLASSES
 			continue;
 		m = rp_list_entry(*scan_at(q, i), struct message, link);
 		weight = weight_of(q, m, now_ns);
-		if (best && (weight < best_weight || (weight == best_weight && m->idx > best->idx)))
+		if (best &&
+			(weight < best_weight || (weight == best_weight && waits_before(best, m))))
 			continue;
 		best = m;
 		best_weight = weight;
@@ -141,12 +147,13 @@ void waiting_insert(struct rp_queues *qs, struct message *m)
 	scan = scan_at(q, lane);
 	n = list->next;
 	if (lane == 0 && q->move && q->move->behind && q->move->behind != list &&
-		rp_list_entry(q->move->behind, struct message, link)->idx < m->idx)
+		waits_before(rp_list_entry(q->move->behind, struct message, link), m))
 		n = q->move->behind->next;
 	/* Most come at the end, or back at the head. */
-	if (!rp_list_empty(list) && rp_list_entry(list->prev, struct message, link)->idx < m->idx)
+	if (!rp_list_empty(list) &&
+		waits_before(rp_list_entry(list->prev, struct message, link), m))
 		n = list;
-	while (n != list && rp_list_entry(n, struct message, link)->idx < m->idx)
+	while (n != list && waits_before(rp_list_entry(n, struct message, link), m))
 		n = n->next;
 	rp_list_insert_between(&m->link, n->prev, n);
 	m->state = MESSAGE_WAITING;
@@ -154,4 +161,63 @@ void waiting_insert(struct rp_queues *qs, struct message *m)
 		*scan = n == *scan ? &m->link : list->next;
 	if (lane > 0)
 		q->more->lanes->count++;
+}
+
+/* `other` waits in the same lane, and was put at the same node. */
+static bool is_sibling(const struct message *m, const struct message *other)
+{
+	return other && other != m && other->q == m->q && other->state == MESSAGE_WAITING &&
+	       !rp_list_empty(&other->link) && other->origin_node == m->origin_node &&
+	       other->origin_boot == m->origin_boot && lane_of(other) == lane_of(m);
+}
+
+/* It takes the rank of its sibling, and so comes to stand by that. */
+static void waiting_join(struct message *m, struct message *sibling)
+{
+	struct rp_list *list = lane_at(m->q, lane_of(m)), *n = &sibling->link;
+
+	rp_list_unlink(&m->link);
+	m->rank = sibling->rank;
+	while (n->prev != list && waits_before(m, rp_list_entry(n->prev, struct message, link)))
+		n = n->prev;
+	while (n != list && waits_before(rp_list_entry(n, struct message, link), m))
+		n = n->next;
+	rp_list_insert_between(&m->link, n->prev, n);
+	lanes_rescan(m->q);
+}
+
+/*
+ * A backlog whose taker was lost half way is in two parts, of which the older may be indexed later.
+ * Each part comes in order, so the place of one message is near that of the one before.
+ */
+void waiting_mend(struct rp_queues *qs, uint64_t id)
+{
+	struct message *m = slab_find(&qs->messages, id), *last, *before;
+	struct rp_list *list, *n;
+	struct mended *hint;
+	uint64_t hash;
+
+	if (!m || m->state != MESSAGE_WAITING || lane_class_of(m) == LANE_OUTPUT)
+		return;
+	hash = (m->origin_node + m->origin_boot + m->q->hash) * 0x9e3779b97f4a7c15ull >> 32;
+	hint = &qs->mended[(hash + lane_of(m)) % RP_ARRAY_SIZE(qs->mended)];
+	last = slab_find(&qs->messages, hint->last);
+	before = slab_find(&qs->messages, hint->before);
+	if (is_sibling(m, last) && last->origin_seq < m->origin_seq && waits_before(m, last))
+		waiting_join(m, last);
+	if (!is_sibling(m, before) || before->origin_seq < m->origin_seq || waits_before(m, before))
+		before = m;
+	list = lane_at(m->q, lane_of(m));
+	for (n = before->link.prev; n != list; n = n->prev) {
+		struct message *other = rp_list_entry(n, struct message, link);
+
+		if (!is_sibling(m, other))
+			continue;
+		if (other->origin_seq <= m->origin_seq)
+			break;
+		before = other;
+	}
+	if (before != m)
+		waiting_join(m, before);
+	*hint = (struct mended){id, slab_id(&qs->messages, before)};
 }

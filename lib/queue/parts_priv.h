@@ -235,6 +235,10 @@ struct message *lanes_next(const struct queue *q, const bool closed[LANE_CLASSES
 void lanes_skip(struct message *m);
 /** What waits is offered again from the first on. */
 void lanes_rescan(struct queue *q);
+/** The order within a lane. */
+bool waits_before(const struct message *a, const struct message *b);
+/** The message of that id was handed over, or has come home: if it waits, then in its turn. */
+void waiting_mend(struct rp_queues *qs, uint64_t id);
 
 /* job.c */
 struct job {

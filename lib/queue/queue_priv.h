@@ -87,7 +87,8 @@ struct message {
 	struct rte_mbuf *payload;
 	struct rp_qmsg_process process; /**< its left_us was so at left_ns, here */
 	uint64_t idx, alloc_node;	/**< 0: not indexed */
-	uint64_t was_idx, was_alloc;	/**< handed: what it was here, should it not leave */
+	uint64_t rank; /**< its place among those that wait: idx, but see waiting_mend() */
+	uint64_t was_idx, was_alloc; /**< handed: what it was here, should it not leave */
 	uint64_t origin_node, origin_boot, origin_seq;
 	uint64_t token; /**< of the client that waits for the put's answer */
 	/* Forward: the node that has or may have it; `asked`: where its consumer was. */
@@ -463,6 +464,10 @@ struct rp_queues {
 	struct rp_list rooms; /**< sessions whose requester reads again */
 	uint64_t peer_deadline_ns;
 	uint64_t behind_until_ns; /**< see records_are_behind() */
+	/* waiting_mend(): ids of what came last of a producer, and of what that was put before. */
+	struct mended {
+		uint64_t last, before;
+	} mended[256];
 	struct memory memory;
 	struct peer peers[RP_PEERS_MAX + 1]; /**< the first is this node */
 	struct rp_queue_counters counters;

@@ -244,6 +244,7 @@ void message_indexed(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
 	struct message **bucket = idx_bucket(qs, m->q, m->idx);
 
+	m->rank = m->idx;
 	job_begin(qs, m, now_ns);
 	session_add(qs, m, now_ns);
 	m->idx_next = *bucket;

@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "rules.h"
+#include "trouble.h"
 
 /*
  * Node 0 dispatched, and what its consumer on node 2 holds stays with it; node 1 dispatches since.
@@ -218,6 +218,42 @@ static void test_waiting_puts_go_behind(void **state)
 	cluster_free(c);
 }
 
+/* Its taker is cut off with the first part, and gives that back behind the rest. */
+static void test_backlog_in_two_parts(void **state)
+{
+	for (unsigned moves = 0; moves < 2; moves++) {
+		struct cluster *c =
+			cluster_new(2, 1, &(struct rp_queue_config){.forward_window = 4});
+		struct client *cl;
+		uint32_t there;
+
+		for (unsigned i = 1; i <= 200; i++)
+			put(c, 0, Q, "t", i);
+		settle(c);
+		taken_by_1(c);
+		for (unsigned i = 0; i < 1000 && info_of(c, 1, Q).depth < 20; i++)
+			cluster_run(c, c->step_ns);
+		cluster_cut(c, 0, 1);
+		there = info_of(c, 1, Q).depth;
+		assert_true(there > 4 && there < 200);
+		rp_queue_set_node(c->nodes[0].qs, c->nodes[1].id, RP_NODE_GONE, c->now_ns);
+		cluster_run(c, SEC);
+		assert_true(info_of(c, 0, Q).dispatching);
+		cluster_join(c, 0, 1);
+		cluster_state(c, 1, RP_NODE_ONLINE);
+		cluster_run(c, SEC);
+		rp_queue_drain(c->nodes[0].qs, moves, c->now_ns);
+		cluster_run(c, SEC);
+		cluster_audit(c);
+		cl = open_consumer(c, moves, Q, 1, 0, NULL);
+		cluster_run(c, SEC);
+		assert_int_equal(cl->event_count, 200);
+		for (unsigned i = 0; i < 200; i++)
+			assert_int_equal(cl->events[i].value, i + 1);
+		cluster_free(c);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -227,6 +263,7 @@ int main(void)
 		cmocka_unit_test(test_comes_back),
 		cmocka_unit_test(test_order_waits),
 		cmocka_unit_test(test_waiting_puts_go_behind),
+		cmocka_unit_test(test_backlog_in_two_parts),
 	};
 
 	return cmocka_run_group_tests(tests, cluster_group_setup, NULL);
