@@ -559,6 +559,8 @@ bool dispatch_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 		if (c) {
 			/* Unbound again when it cannot leave: then the scan stands at it still. */
 			dispatch_offer(qs, m, c, now_ns);
+			if (m->consumer && host_read_it(qs, m))
+				output_read(qs, m, now_ns);
 			continue;
 		}
 		if (!room) {

@@ -63,3 +63,10 @@ struct done *done_add(struct rp_queues *qs, struct host *h, uint64_t idx, uint64
 	h->done_count++;
 	return d;
 }
+
+void done_read(struct rp_queues *qs, struct host *h, uint64_t idx, uint64_t alloc_node)
+{
+	struct done *d = done_add(qs, h, idx, alloc_node);
+
+	d->acked = d->output = true;
+}

@@ -269,6 +269,8 @@ static void forward_index_here(struct rp_queues *qs, struct message *m, uint64_t
 		answer.status = forward_admit(qs, m, &consumed, now_ns);
 	m->answered = true;
 	if (consumed) {
+		if (m->process.kind == RP_PROCESS_OPEN && answer.status == RP_Q_OK && !answered)
+			answered = gate_open(qs, m, token, now_ns);
 		message_free(qs, m);
 	} else if (m->binding) {
 		producer_again(qs, m);

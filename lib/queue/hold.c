@@ -68,6 +68,8 @@ void hold_forget(struct rp_queues *qs, struct hold *h)
 {
 	struct hold **at = hold_bucket(qs, h->host, h->idx);
 
+	if (unlikely(h->gated))
+		gate_drop(qs, h);
 	while (*at != h)
 		at = &(*at)->idx_next;
 	*at = h->idx_next;

@@ -80,9 +80,13 @@ void hold_withdraw(struct rp_queues *qs, struct hold *h, uint64_t now_ns)
 	/* An output that its client has is nothing that it holds. */
 	if (!host->open || (h->output && h->accepted))
 		return;
+	gate_unshown(qs, h, now_ns);
+	if (gate_drop(qs, h))
+		return;
 	COUNT(qs, host->c->q, withdrawals);
 	qs->ops.withdraw(
 		qs->ctx, host->handle, h->idx, hold_tail(h), host_next_revision(qs, host, now_ns));
+	gate_overtaken(qs, host, now_ns);
 }
 
 /* ---- reports to the dispatcher ---- */
@@ -328,8 +332,7 @@ static enum rp_qstatus host_check(
 	if (o->process.kind > RP_PROCESS_REQUEST &&
 		session_is_past(
 			qs, h->c->q, o->payload, o->tail_length, o->process.request, NULL)) {
-		d = done_add(qs, h, o->idx, o->alloc_node);
-		d->acked = d->output = true;
+		done_read(qs, h, o->idx, o->alloc_node);
 		COUNT(qs, h->c->q, outputs_past);
 		return RP_Q_DUPLICATE;
 	}
@@ -362,6 +365,14 @@ static enum rp_qstatus host_check(
 	return RP_Q_OK;
 }
 
+static int hold_show(
+	struct rp_queues *qs, struct hold *hold, const struct rp_queue_delivery *d, uint64_t now_ns)
+{
+	if (unlikely(hold->output || !rp_list_empty(&hold->host->gated)))
+		return gate_deliver(qs, hold, d, now_ns);
+	return qs->ops.deliver(qs->ctx, hold->host->handle, d);
+}
+
 enum rp_qstatus host_take(
 	struct rp_queues *qs, struct consumer *c, const struct offer *o, uint64_t now_ns)
 {
@@ -382,7 +393,7 @@ enum rp_qstatus host_take(
 	d = delivery_of(o, now_ns);
 	d.mod_revision = o->mod_revision ? o->mod_revision : host_next_revision(qs, h, now_ns);
 	hold = hold_new(qs, h, o, d.mod_revision);
-	if (!hold || qs->ops.deliver(qs->ctx, h->handle, &d) < 0) {
+	if (!hold || hold_show(qs, hold, &d, now_ns) < 0) {
 		if (hold)
 			hold_forget(qs, hold);
 		h->last_revision = last;
@@ -451,6 +462,8 @@ void host_recall(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 		hold->attempt = m->attempt;
 		if (hold->accepted || hold->returned) {
 			hold_report(qs, hold, now_ns);
+		} else if (gate_drop(qs, hold)) {
+			rp_queue_consumer_returned(qs, c->host->handle, m->idx, now_ns);
 		} else if (c->host->open) {
 			qs->ops.recall(qs->ctx, c->host->handle, m->idx);
 		} else {
@@ -491,6 +504,7 @@ static void host_forget(struct rp_queues *qs, struct host *h, uint64_t start_rev
 {
 	struct rp_list *n, *next;
 
+	gate_close(qs, h);
 	rp_list_foreach_safe (n, next, &h->holds) {
 		struct hold *hold = rp_list_entry(n, struct hold, link);
 
@@ -627,6 +641,7 @@ static struct host *host_open(struct rp_queues *qs, struct consumer *c,
 		rp_list_init(&h->timer);
 		rp_list_init(&h->holds);
 		rp_list_init(&h->dones);
+		rp_list_init(&h->gated);
 		h->c = c;
 		c->host = h;
 	}
@@ -669,6 +684,8 @@ void rp_queue_consumer_open(
 	answer.mod_revision =
 		h->start_revision ? h->start_revision - 1 : host_next_revision(qs, h, now_ns);
 	qs->ops.answer(qs->ctx, consumer->handle, &answer);
+	h->floor = answer.mod_revision + 1;
+	gate_watch(qs, h, now_ns);
 	qs->ops.consumer_here(qs->ctx, queue_name(q), c->uuid, true);
 	settle_resume(qs, q, c, qs->config.node, h->life, h->start_revision, false, now_ns);
 	move_keep(qs, q);
@@ -721,8 +738,9 @@ void rp_queue_consumer_returned(
 	struct host *h = host_find(qs, handle);
 	struct hold *hold = h ? hold_find(qs, h, idx) : NULL;
 
-	if (!hold || hold->accepted)
+	if (!hold || hold->accepted || hold->gated)
 		return;
+	gate_unshown(qs, hold, now_ns);
 	hold->returned = true;
 	hold_report(qs, hold, now_ns);
 }

@@ -71,9 +71,12 @@ int memory_init(struct rp_queues *qs)
 	slab_reserve(m, &qs->seen_slab, sizeof(struct seen_tail), c->tails_max, false);
 	blobs_reserve(m, &qs->seen_blobs, c->tails_max);
 	slab_reserve(m, &qs->jobs, sizeof(struct job), c->messages_max, false);
-	slab_reserve(m, &qs->sessions, sizeof(struct session), c->messages_max, false);
+	slab_reserve(m, &qs->sessions, sizeof(struct session), c->messages_max, true);
+	slab_reserve(m, &qs->waits_slab, sizeof(struct gate_wait), c->holds_max, true);
+	slab_reserve(m, &qs->ledgers_slab, sizeof(struct ledger), c->consumers_max, false);
+	slab_reserve(m, &qs->ledger_entries, sizeof(struct ledger_entry), c->holds_max, false);
 	slab_reserve(m, &qs->lanes, sizeof(struct lanes), c->queues_max, false);
-	blobs_reserve(m, &qs->session_blobs, 2 * c->messages_max);
+	blobs_reserve(m, &qs->session_blobs, 2 * c->messages_max + c->holds_max);
 	blobs_reserve(m, &qs->names, c->queues_max);
 	blobs_reserve(m, &qs->matches, 2 * c->consumers_max); /* and capabilities */
 	blobs_reserve(m, &qs->tails, c->holds_max);
@@ -82,6 +85,7 @@ int memory_init(struct rp_queues *qs)
 	qs->queue_table = table_reserve(m, c->queues_max, &qs->queue_mask);
 	qs->idx_table = table_reserve(m, c->messages_max, &qs->idx_mask);
 	qs->uuid_table = table_reserve(m, c->consumers_max, &qs->uuid_mask);
+	qs->ledger_table = table_reserve(m, c->consumers_max, &qs->uuid_mask);
 	qs->hold_table = table_reserve(m, c->holds_max, &qs->hold_mask);
 	qs->done_table = table_reserve(m, c->holds_max, &qs->hold_mask);
 	qs->handle_table = table_reserve(m, c->consumers_max, &qs->handle_mask);

@@ -240,6 +240,11 @@ int rp_queue_on_msg(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m
 	*dispatcher = 0;
 	if (m->type == RP_QMSG_FORWARD)
 		return forward_receive(qs, from, m, epoch, dispatcher, now_ns);
+	if (m->type == RP_QMSG_HANDOVER && m->count != WORD_SESSIONS) {
+		ledger_receive(qs, from, m, now_ns);
+		rte_pktmbuf_free(m->payload);
+		return RP_Q_OK;
+	}
 	q = queue_find_by(qs, name, m->hash);
 	if (!q && (m->type == RP_QMSG_RESUME || m->type == RP_QMSG_HANDOVER))
 		q = queue_get(qs, name, now_ns);
@@ -253,6 +258,7 @@ int rp_queue_on_msg(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m
 	}
 	if (q && m->payload && m->type == RP_QMSG_HANDOVER) {
 		handed_receive(qs, q, from, false, m, now_ns);
+		ledger_confirm(qs, from, m, now_ns);
 		rte_pktmbuf_free(m->payload);
 		return RP_Q_OK;
 	}
@@ -501,8 +507,13 @@ void rp_queue_on_lost(struct rp_queues *qs, uint64_t node, const struct rp_qmsg 
 		break;
 	case RP_QMSG_WITHDRAW:
 	case RP_QMSG_REPLY:
-	case RP_QMSG_HANDOVER:
 		lost_notice(qs, node, m, now_ns);
+		break;
+	case RP_QMSG_HANDOVER:
+		if (m->count != WORD_NOTED)
+			gate_noted(qs, node, m, true, now_ns);
+		if (m->count == WORD_SESSIONS)
+			lost_notice(qs, node, m, now_ns);
 		break;
 	case RP_QMSG_MOVED:
 	case RP_QMSG_CLAIM: /* its timer repeats it */

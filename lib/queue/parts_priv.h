@@ -113,6 +113,8 @@ struct done *done_find(
 	const struct rp_queues *qs, const struct host *h, uint64_t idx, uint64_t alloc_node);
 /** Instead of what was remembered of that index; the caller says how it ended. */
 struct done *done_add(struct rp_queues *qs, struct host *h, uint64_t idx, uint64_t alloc_node);
+/** Likewise, of an output that its client has from elsewhere. */
+void done_read(struct rp_queues *qs, struct host *h, uint64_t idx, uint64_t alloc_node);
 /** NULL is fine. */
 void done_forget(struct rp_queues *qs, struct done *d);
 

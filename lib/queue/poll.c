@@ -182,6 +182,11 @@ bool rp_queue_poll(struct rp_queues *qs, uint64_t now_ns)
 	more |= idle_poll(qs, now_ns);
 	more |= poll_work(qs, now_ns);
 	more |= witnesses_poll(qs, now_ns);
+	ledgers_poll(qs, now_ns);
+	if (qs->gate_ns <= now_ns) {
+		gate_poll(qs, now_ns);
+		more = true;
+	}
 	if (qs->memory.trim_at_ns <= now_ns)
 		memory_trim(qs, now_ns);
 	return more;
@@ -196,7 +201,8 @@ uint64_t rp_queue_next_deadline(const struct rp_queues *qs)
 
 	if (!rp_list_empty(&qs->work) || !rp_list_empty(&qs->rooms) || !rp_list_empty(&qs->tells))
 		return 0;
-	t = RP_MIN(t, qs->witness_ns);
+	t = RP_MIN(t, RP_MIN(qs->witness_ns, qs->gate_ns));
+	t = RP_MIN(t, FIRST(&qs->ledgers, struct ledger, link, ends_ns));
 	t = RP_MIN(t, FIRST(&qs->offers, struct message, timer, deadline_ns));
 	t = RP_MIN(t, FIRST(&qs->retry, struct consumer, ready, pause_until_ns));
 	t = RP_MIN(t, FIRST(&qs->stalled, struct consumer, ready, pause_until_ns));

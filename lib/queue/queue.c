@@ -88,7 +88,7 @@ struct rp_queues *rp_queue_create(
 	qs->ops = *ops;
 	qs->ctx = ctx;
 	qs->parted = true;
-	qs->peer_deadline_ns = qs->witness_ns = RP_NEVER;
+	qs->peer_deadline_ns = qs->witness_ns = qs->gate_ns = RP_NEVER;
 	qs->witness_round = 1;
 	rp_wheel_init(&qs->wheel, 0);
 	rp_wheel_init(&qs->tail_wheel, 0);
@@ -98,7 +98,8 @@ struct rp_queues *rp_queue_create(
 	struct rp_list *lists[] = {&qs->work, &qs->later, &qs->awake, &qs->dormant, &qs->unclaimed,
 		&qs->offers, &qs->foreign, &qs->requests, &qs->producers, &qs->retry, &qs->stalled,
 		&qs->suspended, &qs->doubted, &qs->resuming, &qs->again, &qs->moves, &qs->pins,
-		&qs->ended, &qs->copies, &qs->tells, &qs->rooms, &qs->all_dones};
+		&qs->ended, &qs->copies, &qs->tells, &qs->rooms, &qs->all_dones, &qs->waits,
+		&qs->ledgers};
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
 	qs->traces = traces_new();
@@ -160,6 +161,8 @@ void rp_queue_destroy(struct rp_queues *qs)
 		return;
 	rp_list_foreach (n, &qs->awake)
 		queue_payloads_free(rp_list_entry(n, struct queue, awake));
+	rp_list_foreach (n, &qs->waits)
+		rte_pktmbuf_free(rp_list_entry(n, struct gate_wait, link)->delivery.payload);
 	if (qs->requests.next)
 		requests_free(qs);
 	memory_fini(qs);

@@ -22,9 +22,10 @@
  * cancel.c    finds those that are to end         producer.c  forwards that were taken
  * asked.c     what is known where a consumer was  done.c      deliveries that are over, at their host
  * put.c       a put at its ingress                fence.c     a host whose dispatcher is lost
- * witness.c   sessions, between nodes
+ * witness.c   sessions, between nodes             gate.c      what a requester is told after a witness
+ * ledger.c    what a requester has, at a witness
  *
- * More is declared in parts_priv.h, session_priv.h, tell_priv.h (to other nodes) and memory_priv.h.
+ * More is declared in parts_priv.h, session_priv.h, gate_priv.h, tell_priv.h and memory_priv.h.
  */
 /* clang-format on */
 
@@ -191,9 +192,10 @@ struct host {
 	struct host *handle_next;
 	struct consumer *c;
 	struct rp_list timer; /**< qs->resuming, while closed and not by the server */
-	struct rp_list holds, dones;
+	struct rp_list holds, dones, gated;
 	uint64_t handle;
 	uint64_t life, start_revision, last_revision;
+	uint64_t floor;	     /**< the first revision that its watch may be shown */
 	uint64_t watch_life; /**< with which its watch began; `life` is newer since a fence */
 	uint64_t deadline_ns;
 	uint64_t sought_ns; /**< it was sent away: until then word may come of where it is; or 0 */
@@ -225,8 +227,10 @@ struct hold {
 	bool output : 1; /**< of a request: nobody acknowledges it */
 	bool begun : 1;	 /**< the request's worker has begun to answer */
 	bool accepted : 1;
-	bool report : 1;   /**< the report to `from` is due */
-	bool returned : 1; /**< the client never had it: to be reported, then forgotten */
+	bool gated : 1;	    /**< it waits in gate.c */
+	bool witnessed : 1; /**< another node was told that it is shown */
+	bool report : 1;    /**< the report to `from` is due */
+	bool returned : 1;  /**< the client never had it: to be reported, then forgotten */
 };
 
 /* What is remembered of forwards from one life of a producer's node. */
@@ -396,6 +400,7 @@ struct peer {
 	enum rp_node_state state;
 	uint8_t falls;		     /**< times it ceased to be Online: it may have started again */
 	bool lost;		     /**< no path */
+	bool mute;		     /**< it has let a wait of gate.c run out */
 	bool fenced;		     /**< its deliveries were taken back since the path was lost */
 	bool offered;		     /**< what its consumers held was released likewise */
 	bool reports_due;	     /**< something in holds or queues waits for room */
@@ -429,7 +434,7 @@ struct rp_queues {
 
 	struct slab queues, messages, consumers, hosts, holds, requests_slab, producers_slab;
 	struct slab rejections, notices, bindings, moves_slab, mores, seen_slab;
-	struct slab jobs, sessions, lanes, entries, dones;
+	struct slab jobs, sessions, lanes, entries, dones, waits_slab, ledgers_slab, ledger_entries;
 	struct blobs names, matches, tails, seen_blobs, session_blobs, packs;
 	const struct rp_queue_policy *policies;
 	uint32_t policy_count;
@@ -451,6 +456,7 @@ struct rp_queues {
 	struct seen_tail **seen_table;
 	struct job **job_table;
 	struct session **session_table;
+	struct ledger **ledger_table; /**< by uuid_mask */
 
 	struct rp_list work, later, awake, dormant, unclaimed;
 	struct rp_list offers, foreign, requests, again, producers, moves;
@@ -462,6 +468,8 @@ struct rp_queues {
 	uint32_t witness_cursor, witness_round;
 	bool witness_again;   /**< and then once more, as some word did not go */
 	struct rp_list rooms; /**< sessions whose requester reads again */
+	struct rp_list waits, ledgers;
+	uint64_t gate_ns; /**< all waits are looked at; or RP_NEVER */
 	uint64_t peer_deadline_ns;
 	uint64_t behind_until_ns; /**< see records_are_behind() */
 	/* waiting_mend(): ids of what came last of a producer, and of what that was put before. */
@@ -744,6 +752,7 @@ bool settle_keep_kept(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 void settle_verify(struct rp_queues *qs, struct consumer *c, uint64_t now_ns);
 void settle_timeout(struct rp_queues *qs, struct message *m, uint64_t now_ns);
 
+#include "gate_priv.h"
 #include "parts_priv.h"
 #include "session_priv.h"
 #include "tell_priv.h"

@@ -81,6 +81,17 @@ void sessions_free(struct rp_queues *qs, struct queue *q);
 
 /* witness.c */
 bool session_has_witness(const struct session *s);
+/** `m`, with those bytes as its payload. False: not now. */
+bool witness_send(struct rp_queues *qs, uint64_t to, struct rp_qmsg *m, const uint8_t *bytes,
+	const uint8_t *end, uint64_t now_ns);
+/** Slot of one that is a witness of `s` (or NULL); else the same for a queue. 0: nobody is near. */
+unsigned witness_choose(const struct rp_queues *qs, const struct queue *q, const struct session *s);
+/** With a token it answers. False: not now. */
+bool witness_tell(
+	struct rp_queues *qs, struct session *s, unsigned slot, uint64_t token, uint64_t now_ns);
+/** Its requester has the end, by a ledger. */
+void session_heard_over(struct rp_queues *qs, struct queue *q, struct rp_span tail,
+	uint64_t request, uint64_t now_ns);
 /** A new one, put at `from`. If that is another node it is the witness, and so before it is
  * answered. */
 void witnesses_begin(struct rp_queues *qs, struct session *s, uint64_t from, uint64_t now_ns);

@@ -5,10 +5,11 @@
  * reply queue dies.
  *
  * That dispatcher tells one other node, a witness, that a request lives, and later that it is over.
- * Nobody waits for either word. A node that hands a session over stays its witness, and one whose
- * client is shown an end notes that. All these are copies, and do nothing. When the queue has
- * another dispatcher they are sent there, as hearsay: that it is over wins, and what lives ends by
- * its time, if by nothing else. A session that is over is kept until its witnesses know.
+ * The requester waits for the first (gate.c). A node that hands a session over stays its witness,
+ * and one whose client is shown an end notes that. All these are copies, and do nothing. When the
+ * queue has another dispatcher they are sent there, as hearsay: that it is over wins, and what
+ * lives ends by its time, if by nothing else. A session that is over is kept until its witnesses
+ * know.
  *
  * On the wire it is a HANDOVER with KEEPS and a payload, of which docs/protocol.md has the layout.
  */
@@ -66,17 +67,24 @@ static bool session_read(struct rp_reader *r, struct session_word *w, uint64_t n
 	return !r->bad && w->tail.length > 0 && w->request;
 }
 
-static bool sessions_send(struct rp_queues *qs, const struct queue *q, uint64_t to,
+bool witness_send(struct rp_queues *qs, uint64_t to, struct rp_qmsg *m, const uint8_t *bytes,
+	const uint8_t *end, uint64_t now_ns)
+{
+	m->payload = rp_mbuf_from(qs->config.pool, bytes, (size_t)(end - bytes));
+	if (m->payload && peer_send(qs, to, m, now_ns) == 0)
+		return true;
+	rte_pktmbuf_free(m->payload);
+	return false;
+}
+
+static bool sessions_send(struct rp_queues *qs, const struct queue *q, uint64_t to, uint64_t token,
 	const uint8_t *bytes, const uint8_t *end, uint64_t now_ns)
 {
 	struct rp_qmsg m = qmsg_for(q, RP_QMSG_HANDOVER);
 
 	m.flags = RP_QMSG_KEEPS;
-	m.payload = rp_mbuf_from(qs->config.pool, bytes, (size_t)(end - bytes));
-	if (m.payload && peer_send(qs, to, &m, now_ns) == 0)
-		return true;
-	rte_pktmbuf_free(m.payload);
-	return false;
+	m.token = token;
+	return witness_send(qs, to, &m, bytes, end, now_ns);
 }
 
 /* ---- to witnesses; `slot` is of qs->peers, from 1 ---- */
@@ -109,33 +117,34 @@ static void witnesses_later(struct rp_queues *qs, uint64_t now_ns)
 		qs->witness_again = true;
 }
 
-static void witness_tell(struct rp_queues *qs, struct session *s, unsigned slot, uint64_t now_ns)
+bool witness_tell(
+	struct rp_queues *qs, struct session *s, unsigned slot, uint64_t token, uint64_t now_ns)
 {
 	uint8_t bytes[SESSION_HEAD_BYTES + RP_TAIL_BYTES_MAX + RP_NAME_BYTES_MAX];
 	struct rp_writer w = rp_writer_of(bytes, sizeof(bytes));
 
 	session_write(&w, s, SESSION_COPY, now_ns);
-	if (!sessions_send(qs, s->q, qs->peers[slot].node, bytes, w.pos, now_ns)) {
+	if (!sessions_send(qs, s->q, qs->peers[slot].node, token, bytes, w.pos, now_ns)) {
 		witnesses_later(qs, now_ns);
-		return;
+		return false;
 	}
 	COUNT(qs, s->q, witness_words);
 	witness_set(s, slot, !s->over);
 	s->round = qs->witness_round;
+	return true;
 }
 
-/* One that is a witness already; else always the same for a queue. 0: nobody is near. */
-static unsigned witness_choose(const struct rp_queues *qs, const struct session *s)
+unsigned witness_choose(const struct rp_queues *qs, const struct queue *q, const struct session *s)
 {
 	uint64_t best_weight = 0;
 	unsigned best = 0;
 
 	for (unsigned i = 1; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
-		uint64_t weight = (qs->peers[i].node ^ s->q->hash) * 0x9e3779b97f4a7c15ull;
+		uint64_t weight = (qs->peers[i].node ^ q->hash) * 0x9e3779b97f4a7c15ull;
 
-		if (!peer_is_near(qs, s->q, &qs->peers[i]))
+		if (!peer_is_near(qs, q, &qs->peers[i]))
 			continue;
-		if (is_witness(s, i))
+		if (s && is_witness(s, i))
 			return i;
 		if (weight >= best_weight) {
 			best_weight = weight;
@@ -151,14 +160,14 @@ void witnesses_tell(struct rp_queues *qs, struct session *s, uint64_t now_ns)
 	if (s->over) {
 		for (unsigned i = 1; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
 			if (is_witness(s, i) && peer_is_near(qs, s->q, &qs->peers[i]))
-				witness_tell(qs, s, i, now_ns);
+				witness_tell(qs, s, i, 0, now_ns);
 		}
 	} else if (s->q->own && !s->native && s->round != qs->witness_round) {
 		/* A Run needs none: its call ends with this node. */
-		unsigned slot = witness_choose(qs, s);
+		unsigned slot = witness_choose(qs, s->q, s);
 
 		if (slot)
-			witness_tell(qs, s, slot, now_ns);
+			witness_tell(qs, s, slot, 0, now_ns);
 	}
 	session_file(qs, s, now_ns);
 }
@@ -167,6 +176,8 @@ void witnesses_begin(struct rp_queues *qs, struct session *s, uint64_t from, uin
 {
 	const struct peer *p = peer_find(qs, from);
 
+	if (is_self(qs, from))
+		return; /* gate_open() */
 	if (p && !s->native && peer_is_near(qs, s->q, p))
 		witness_set(s, (unsigned)(p - qs->peers), true);
 	witnesses_tell(qs, s, now_ns);
@@ -180,6 +191,8 @@ void witnesses_tell_soon(struct rp_queues *qs, struct session *s)
 
 void witnesses_doubt(struct rp_queues *qs)
 {
+	if (!rp_list_empty(&qs->waits))
+		qs->gate_ns = 0;
 	qs->witness_round++;
 	qs->witness_cursor = 0;
 	qs->witness_ns = qs->sessions.used > 0 ? 0 : RP_NEVER;
@@ -266,7 +279,7 @@ bool sessions_hand_over(struct rp_queues *qs, struct queue *q, uint64_t to, uint
 		count = sessions_pack(q, &w, taken, now_ns);
 		if (count == 0)
 			break;
-		if (!sessions_send(qs, q, to, bytes, w.pos, now_ns))
+		if (!sessions_send(qs, q, to, 0, bytes, w.pos, now_ns))
 			return false;
 		for (uint32_t k = 0; k < count; k++)
 			session_to_copy(qs, taken[k], now_ns);
@@ -370,6 +383,21 @@ static void session_take(struct rp_queues *qs, struct queue *q, unsigned slot,
 	session_file(qs, s, now_ns);
 }
 
+void session_heard_over(struct rp_queues *qs, struct queue *q, struct rp_span tail,
+	uint64_t request, uint64_t now_ns)
+{
+	const struct session_word w = {.request = request,
+		.ends_ns = now_ns,
+		.flags = SESSION_OVER | SESSION_HEARSAY,
+		.tail = tail};
+	struct session *s = session_find(qs, q, tail);
+
+	if ((s && s->over) || !(s = session_merge(qs, q, &w, now_ns)))
+		return;
+	s->copy = false;
+	witnesses_tell(qs, s, now_ns);
+}
+
 static void session_unsaid(struct rp_queues *qs, struct queue *q, unsigned slot,
 	const struct session_word *w, uint64_t now_ns)
 {
@@ -402,4 +430,8 @@ void sessions_receive(struct rp_queues *qs, struct queue *q, uint64_t node, bool
 		else
 			session_take(qs, q, (unsigned)(p - qs->peers), &w, now_ns);
 	}
+	/* Of a former dispatcher: the present one would not know whom to tell that it is over. */
+	if (!lost && !q->own && q->dispatcher != node && !is_self(qs, q->dispatcher) &&
+		q->dispatcher && (!q->move || q->move->claiming))
+		sessions_hand_over(qs, q, q->dispatcher, now_ns);
 }

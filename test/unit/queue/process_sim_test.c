@@ -13,9 +13,7 @@
  *   - outputs come in order, and none behind the end
  *   - a worker whose last output was taken has answered; one whose was not has not
  *
- * That holds whichever node dies, with one limit, for the node that the requester itself is
- * connected to: what that told its client while word of it was still on its way to other nodes,
- * nobody knows.
+ * That holds whichever node dies, the one that the requester is connected to as well.
  */
 
 #include <stdio.h>
@@ -29,30 +27,22 @@
 #define WORKERS 5
 /* Of a request that nobody tells of: its time, the guard of its reply queue, and some steps. */
 #define GUARD (3 * SEC)
-/* A frame is on its way for less than that, and is lost if its sender dies meanwhile. */
-#define LAST_MOMENTS (3 * MS)
 /* Nodes die one by one: in so long what one knew is known at two again. */
 #define BETWEEN_DEATHS (20 * MS)
-#define SHOWN_LAST 16
 
 static uint64_t seed_first = 1, seed_count = 20;
 
 /* Over all runs: nodes that died, and those of them that dispatched the requests; nodes of
- * requesters that died; requesters that went elsewhere, and with something on its way to them; what
- * was shown again; ends that were lost with a node; requests. */
-static unsigned deaths, dispatcher_deaths, falls, roams, roams_amid, shown_again, lost_ends, taken;
+ * requesters that died; requesters that went elsewhere, and with something on its way to them;
+ * requests. */
+static unsigned deaths, dispatcher_deaths, falls, roams, roams_amid, taken;
 
 struct run_ask {
 	struct ask *a;
 	unsigned requester;
 	unsigned outputs; /**< put, and taken */
 	unsigned seen, ends;
-	uint64_t end, end_ns;
-	uint64_t shown_idx[SHOWN_LAST], shown_ns[SHOWN_LAST]; /**< the last events */
-	bool shown_untold[SHOWN_LAST], end_untold; /**< its node died just after it showed that */
-	unsigned shown_node[SHOWN_LAST], end_node;
-	unsigned shown_count;
-	bool untold;   /**< its node died just after it took it */
+	uint64_t end;
 	bool exposed;  /**< its answer may have lain in a node that died */
 	bool answered; /**< a last output was taken */
 	int holder;    /**< client that has it, as far as its requester could know; -1 */
@@ -237,16 +227,6 @@ static void work(struct run *r, struct worker *w)
 	}
 }
 
-/* It was shown in the last moments of its requester's node, or how it ended was. */
-static bool is_shown_again(const struct run_ask *x, const struct event *e)
-{
-	for (unsigned i = 0; i < RP_MIN(x->shown_count, SHOWN_LAST); i++) {
-		if (x->shown_idx[i] == e->idx && x->shown_untold[i])
-			return true;
-	}
-	return e->process.kind == RP_PROCESS_END && x->ends == 1 && x->end_untold;
-}
-
 static void look_at_answer(struct run *r, const struct event *e)
 {
 	struct run_ask *x = NULL;
@@ -257,21 +237,11 @@ static void look_at_answer(struct run *r, const struct event *e)
 			x = &r->asks[i];
 	}
 	assert_non_null(x);
-	if (is_shown_again(x, e)) {
-		shown_again++;
-		return;
-	}
 	if (x->ends > 0)
 		fail_msg("request %s: an event behind its end", e->tail);
-	x->shown_idx[x->shown_count % SHOWN_LAST] = e->idx;
-	x->shown_untold[x->shown_count % SHOWN_LAST] = false;
-	x->shown_node[x->shown_count % SHOWN_LAST] = r->requesters[x->requester]->node;
-	x->shown_ns[x->shown_count++ % SHOWN_LAST] = e->at_ns;
 	if (e->process.kind == RP_PROCESS_END) {
 		x->ends++;
 		x->end = e->value;
-		x->end_ns = e->at_ns;
-		x->end_node = r->requesters[x->requester]->node;
 	}
 	if (e->value >= FAILED_BASE)
 		return;
@@ -344,14 +314,6 @@ static void node_dies(struct run *r, unsigned node)
 		struct run_ask *x = &r->asks[i];
 		struct rp_queue_info there = info_of(r->c, node, replies[x->requester]);
 
-		x->untold |= x->a->node == node && there.dispatching &&
-			     answer_of(r->c, x->a->open_token)->at_ns + LAST_MOMENTS > r->c->now_ns;
-		/* Wherever its requester is by now. */
-		x->end_untold |= x->ends > 0 && x->end_node == node &&
-				 x->end_ns + LAST_MOMENTS > r->c->now_ns;
-		for (unsigned k = 0; k < RP_MIN(x->shown_count, SHOWN_LAST); k++)
-			x->shown_untold[k] |= x->shown_node[k] == node &&
-					      x->shown_ns[k] + LAST_MOMENTS > r->c->now_ns;
 		x->exposed |= x->ends == 0 && there.depth + there.forwards > 0;
 	}
 	print_message("%llu ms: node %u dies\n", (unsigned long long)(r->c->now_ns / MS), node);
@@ -441,10 +403,6 @@ static void judge(struct run *r)
 		if (!x->a->done)
 			continue;
 		taken += x->a->status == RP_Q_OK;
-		if (x->a->status == RP_Q_OK && x->ends == 0 && x->untold) {
-			lost_ends++;
-			continue;
-		}
 		if (x->a->status == RP_Q_OK && x->ends != 1)
 			fail_msg("request %s of %s: %u ends", x->a->tail, x->a->reply, x->ends);
 		if (x->a->status != RP_Q_OK && x->a->status != RP_Q_UNREACHABLE && x->ends > 0)
@@ -500,10 +458,9 @@ static void everything_happened(void **state)
 		RP_QUEUE_COUNTER_redeliveries, RP_QUEUE_COUNTER_handed_over,
 		RP_QUEUE_COUNTER_puts_remote};
 
-	print_message(
-		"%u requests; %u nodes died, %u of them dispatched; %u of requesters, %u events shown "
-		"again, %u ends lost; %u requesters moved, %u amid their answers\n",
-		taken, deaths, dispatcher_deaths, falls, shown_again, lost_ends, roams, roams_amid);
+	print_message("%u requests; %u nodes died, %u of them dispatched; %u of requesters; "
+		      "%u requesters moved, %u amid their answers\n",
+		taken, deaths, dispatcher_deaths, falls, roams, roams_amid);
 	if (seed_count < 20)
 		return;
 	assert_true(deaths && dispatcher_deaths && falls && roams && roams_amid);
