@@ -5,12 +5,12 @@
  * with it. Three things wait here for another node's word:
  *
  *   - that a request is taken, until its witness has the session (witness.c);
- *   - an end, or an output that another node would send again, until a witness has its revision
- *     (ledger.c); and whatever comes behind it, as revisions grow;
+ *   - an output or an end, until a witness has its revision (ledger.c); and whatever comes behind
+ *     it, as revisions grow;
  *   - the outputs of a watch that resumes, until all nodes have said what its client has.
  *
  * Any number of them wait at the same time. A node that lets one wait in vain is not waited for
- * until it answers again.
+ * until it would be known to be dead.
  */
 
 #include <errno.h>
@@ -58,20 +58,24 @@ static bool watch_is_asking(const struct host *h)
 	return !rp_list_empty(&h->gated) && gated_of(h->gated.next)->kind == WAIT_WATCH;
 }
 
-/* NULL: it needs none, as what is this node's alone dies with it; or nobody is near. */
-static struct peer *event_witness(struct rp_queues *qs, const struct hold *hold)
+static bool is_mute(const struct peer *p, uint64_t now_ns)
 {
-	const struct queue *q = hold->host->c->q;
-	struct peer *from = peer_find(qs, hold->from);
-	unsigned slot;
+	return now_ns < p->mute_until_ns;
+}
 
-	if (!hold->output ||
-		(!hold->request && is_self(qs, hold->from) && is_self(qs, hold->alloc_node)))
+/* The same for all outputs of a consumer, while it serves. NULL: it is none, or nobody is near. */
+static struct peer *event_witness(struct rp_queues *qs, const struct hold *hold, uint64_t now_ns)
+{
+	struct host *h = hold->host;
+
+	if (!hold->output)
 		return NULL;
-	if (peer_is_near(qs, q, from))
-		return from;
-	slot = witness_choose(qs, q, NULL);
-	return slot ? &qs->peers[slot] : NULL;
+	if (!h->witness || !peer_is_near(qs, h->c->q, h->witness) || is_mute(h->witness, now_ns)) {
+		unsigned slot = witness_choose(qs, h->c->q, NULL, now_ns);
+
+		h->witness = slot ? &qs->peers[slot] : NULL;
+	}
+	return h->witness;
 }
 
 /* To who is to answer by now; w->peer is NULL where that is nobody. */
@@ -81,13 +85,14 @@ static void wait_send(struct rp_queues *qs, struct gate_wait *w, uint64_t now_ns
 
 	if (w->kind == WAIT_OPEN) {
 		struct session *s = slab_find(&qs->sessions, w->session);
-		unsigned slot = s ? witness_choose(qs, s->q, s) : 0;
+		unsigned slot = s ? witness_choose(qs, s->q, s, now_ns) : 0;
 
 		w->peer = slot ? &qs->peers[slot] : NULL;
 		w->sent = slot && witness_tell(qs, s, slot, token, now_ns);
 	} else if (w->kind == WAIT_EVENT) {
-		w->peer = event_witness(qs, w->hold);
-		w->sent = w->peer && ledger_tell(qs, w->hold, w->peer->node, token, now_ns);
+		w->peer = event_witness(qs, w->hold, now_ns);
+		w->sent = w->peer && !is_mute(w->peer, now_ns) &&
+			  ledger_tell(qs, w->hold, w->peer->node, token, now_ns);
 		w->hold->witnessed |= w->sent;
 	} else if (peer_is_near(qs, w->host->c->q, w->peer)) {
 		struct rp_qmsg m = ledger_word(w->host, WORD_WATCHES);
@@ -108,14 +113,15 @@ static void wait_step(struct rp_queues *qs, struct gate_wait *w, uint64_t now_ns
 		w->deadline_ns = now_ns + GATE_WAIT_NS;
 	if (!w->sent || w->peer->lost || w->peer->state != RP_NODE_ONLINE)
 		wait_send(qs, w, now_ns);
-	if (w->peer && !w->peer->mute && now_ns < w->deadline_ns) {
+	if (w->peer && !is_mute(w->peer, now_ns) && now_ns < w->deadline_ns) {
 		gate_due(qs, w->sent ? w->deadline_ns : now_ns + qs->config.retry_ns);
 		return;
 	}
 	w->passed = true;
 	if (!w->peer)
 		return;
-	w->peer->mute = true;
+	if (!is_mute(w->peer, now_ns))
+		w->peer->mute_until_ns = now_ns + qs->config.dead_after_ns;
 	COUNT_SHARD(qs, witness_timeouts);
 }
 
@@ -199,10 +205,7 @@ void gate_noted(
 	struct gate_wait *w = slab_find(&qs->waits_slab, m->token);
 	struct peer *p = peer_find(qs, node);
 
-	if (!p)
-		return;
-	p->mute &= lost;
-	if (!w || w->peer != p || rp_list_empty(&w->link) ||
+	if (!p || !w || w->peer != p || rp_list_empty(&w->link) ||
 		(w->hold && w->hold->mod_revision != m->mod_revision))
 		return;
 	if (lost) {
@@ -246,7 +249,7 @@ bool gate_open(struct rp_queues *qs, const struct message *open, uint64_t token,
 		(struct rp_span){rte_pktmbuf_mtod(open->payload, uint8_t *), open->tail_length});
 	struct gate_wait *w;
 
-	if (!s || s->native || !witness_choose(qs, s->q, s))
+	if (!s || s->native || !witness_choose(qs, s->q, s, now_ns))
 		return false;
 	w = wait_new(qs, WAIT_OPEN, NULL);
 	if (!w) {
@@ -264,14 +267,13 @@ void gate_watch(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 {
 	struct rp_qmsg m = ledger_word(h, WORD_WATCHES);
 
-	m.alloc_node = h->start_revision;
 	ledger_receive(qs, qs->config.node, &m, now_ns);
 	for (unsigned i = 1; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
 		struct gate_wait *w;
 
 		if (!peer_is_near(qs, h->c->q, &qs->peers[i]))
 			continue;
-		if (h->start_revision && (w = wait_new(qs, WAIT_WATCH, h))) {
+		if ((w = wait_new(qs, WAIT_WATCH, h))) {
 			w->peer = &qs->peers[i];
 			wait_begin(qs, w, now_ns);
 		} else {
@@ -288,7 +290,7 @@ RP_APART int gate_deliver(
 		     (!hold->output && gated_of(h->gated.prev)->kind == WAIT_WATCH);
 	struct gate_wait *w;
 
-	if (first && !event_witness(qs, hold))
+	if (first && !event_witness(qs, hold, now_ns))
 		return qs->ops.deliver(qs->ctx, h->handle, d);
 	w = wait_new(qs, WAIT_EVENT, h);
 	if (!w)

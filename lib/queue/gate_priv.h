@@ -11,7 +11,7 @@ enum witness_word {
 	WORD_NOTED,   /**< the answer to any other that has a token */
 	WORD_SHOWS,   /**< an event is about to be shown */
 	WORD_UNSHOWN, /**< and was not */
-	WORD_WATCHES, /**< a consumer has begun a watch */
+	WORD_WATCHES, /**< a consumer has resumed its watch */
 	WORD_SHOWN,   /**< what its client has, by that */
 };
 
@@ -38,7 +38,7 @@ struct gate_wait {
 
 /** A session was opened by a put of this node. True: `token` is answered later. */
 bool gate_open(struct rp_queues *qs, const struct message *open, uint64_t token, uint64_t now_ns);
-/** A watch has begun. */
+/** A watch has begun with a start revision. */
 void gate_watch(struct rp_queues *qs, struct host *h, uint64_t now_ns);
 /** As ops.deliver(), now or later: of an output, or where h->gated has something. */
 int gate_deliver(struct rp_queues *qs, struct hold *hold, const struct rp_queue_delivery *d,
@@ -65,9 +65,7 @@ struct ledger {
 	struct ledger *hash_next;
 	uint8_t uuid[RP_UUID_BYTES];
 	uint64_t ends_ns;
-	uint64_t floor;		  /**< the highest start revision that was heard of */
-	uint64_t life, last_life; /**< of watches with it: the newest, and the one heard last */
-	uint32_t hash, count;	  /**< of the queue's name; of entries */
+	uint32_t hash, count; /**< of the queue's name; of entries */
 };
 
 struct ledger_entry {
@@ -77,7 +75,7 @@ struct ledger_entry {
 	uint64_t floor, life; /**< of its watch */
 	uint8_t *tail;	      /**< blob */
 	uint8_t tail_length;
-	bool shown; /**< the next watch began behind it */
+	bool shown; /**< its client has it */
 };
 
 /** A word about that consumer, ready for its own fields. */

@@ -462,12 +462,15 @@ void host_recall(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 		hold->attempt = m->attempt;
 		if (hold->accepted || hold->returned) {
 			hold_report(qs, hold, now_ns);
-		} else if (gate_drop(qs, hold)) {
-			rp_queue_consumer_returned(qs, c->host->handle, m->idx, now_ns);
+		} else if (hold->gated && c->host->open) {
+			/* It is about to be shown, unless its consumer is elsewhere by now. */
+			if (!m->token && gate_drop(qs, hold))
+				rp_queue_consumer_returned(qs, c->host->handle, m->idx, now_ns);
 		} else if (c->host->open) {
 			qs->ops.recall(qs->ctx, c->host->handle, m->idx);
 		} else {
 			/* The watch ended before it was written. */
+			gate_drop(qs, hold);
 			hold->returned = true;
 			hold_report(qs, hold, now_ns);
 		}
@@ -684,8 +687,9 @@ void rp_queue_consumer_open(
 	answer.mod_revision =
 		h->start_revision ? h->start_revision - 1 : host_next_revision(qs, h, now_ns);
 	qs->ops.answer(qs->ctx, consumer->handle, &answer);
-	h->floor = answer.mod_revision + 1;
-	gate_watch(qs, h, now_ns);
+	h->floor = h->start_revision;
+	if (h->floor)
+		gate_watch(qs, h, now_ns);
 	qs->ops.consumer_here(qs->ctx, queue_name(q), c->uuid, true);
 	settle_resume(qs, q, c, qs->config.node, h->life, h->start_revision, false, now_ns);
 	move_keep(qs, q);

@@ -5,7 +5,8 @@
  *
  * That node told a witness of the event and its revision first (gate.c). Whether the event got out
  * only the client knows, and says by the start revision of its next watch, of which all nodes hear.
- * It has to be the next: a later one begins behind events that it never saw as well.
+ * That names the last event which it has, and so all before it of the same watch. That it is higher
+ * proves nothing: it may be of a later watch. In doubt an event is shown again.
  */
 
 #include <string.h>
@@ -18,7 +19,9 @@
 /* Entries beyond those that their host waits for: word that they were shown is on its way. */
 #define LEDGER_SPARE 256ull
 #define ENTRY_HEAD_BYTES 25
-#define SHOWN_BYTES 16384
+#define SHOWN_BYTES 4096u
+/* As many as a host remembers (done.c). */
+#define SHOWN_MAX 1024
 
 #define entry_of(l) rp_list_entry(l, struct ledger_entry, link)
 
@@ -173,13 +176,6 @@ void ledger_confirm(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m
 
 /* ---- the witness ---- */
 
-/* Another watch has taken the place of the word's. Lives are by the clocks of their nodes. */
-static bool word_is_late(const struct ledger *l, const struct rp_qmsg *m)
-{
-	return m->alloc_node < l->floor ||
-	       (m->alloc_node == l->floor && m->idx < l->life && m->idx != l->last_life);
-}
-
 static void on_shows(
 	struct rp_queues *qs, const struct rp_qmsg *m, struct rp_reader *r, uint64_t now_ns)
 {
@@ -188,7 +184,7 @@ static void on_shows(
 	struct event_word w;
 	uint8_t *tail;
 
-	if (!event_read(r, &w) || word_is_late(l, m))
+	if (!event_read(r, &w))
 		return;
 	while (l->count >= LEDGER_SPARE + m->attempt)
 		ledger_strike(qs, l, entry_of(l->entries.next));
@@ -226,21 +222,20 @@ static void on_unshown(struct rp_queues *qs, const struct rp_qmsg *m)
 /* A watch with that life has begun at that revision. */
 static void ledger_judge(struct rp_queues *qs, struct ledger *l, uint64_t floor, uint64_t life)
 {
-	struct rp_list *n, *next;
+	uint64_t seen_life = 0;
 
-	if (floor >= l->floor) {
-		l->life = floor > l->floor ? life : RP_MAX(l->life, life);
-		l->last_life = life;
-		l->floor = floor;
-	}
-	rp_list_foreach_safe (n, next, &l->entries) {
+	for (struct rp_list *n = l->entries.prev; n != &l->entries;) {
 		struct ledger_entry *e = entry_of(n);
 
-		if (e->shown || e->life == life || e->floor > floor)
+		n = n->prev;
+		/* Of that watch, or of a later one. */
+		if (e->life == life || e->floor > floor)
 			continue;
+		if (e->revision + 1 == floor)
+			seen_life = e->life;
 		if (e->revision < floor)
-			e->shown = true;
-		else
+			e->shown |= e->life == seen_life;
+		else if (!e->shown)
 			ledger_strike(qs, l, e);
 	}
 }
@@ -261,32 +256,43 @@ static void on_shown(
 	}
 }
 
-static void on_watches(
+/* False: not all of the answer has gone. */
+static bool on_watches(
 	struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m, uint64_t now_ns)
 {
-	struct ledger *l = ledger_get(qs, m, now_ns);
-	struct rp_qmsg shown = word_back(m, WORD_SHOWN);
-	uint8_t bytes[SHOWN_BYTES];
-	struct rp_writer w = rp_writer_of(bytes, sizeof(bytes));
-	struct rp_reader r;
+	const uint32_t room = RP_MAX(
+		qs->config.message_bytes_max, (uint32_t)ENTRY_HEAD_BYTES + RP_TAIL_BYTES_MAX);
+	struct ledger *l = *ledger_at(qs, m->hash, m->uuid);
+	unsigned count = 0;
 
+	if (!l)
+		return true;
 	ledger_judge(qs, l, m->alloc_node, m->idx);
 	/* The newest first: these are in doubt, and a tail may have been used again. */
-	for (struct rp_list *n = l->entries.prev; n != &l->entries; n = n->prev) {
-		const struct ledger_entry *e = entry_of(n);
+	for (struct rp_list *n = l->entries.prev;;) {
+		uint8_t bytes[SHOWN_BYTES];
+		struct rp_writer w = rp_writer_of(bytes, RP_MIN(room, SHOWN_BYTES));
+		struct rp_qmsg shown = word_back(m, WORD_SHOWN);
+		struct rp_reader r;
 
-		if (w.end - w.pos < ENTRY_HEAD_BYTES + e->tail_length)
-			break;
-		if (e->shown)
-			event_write(&w, &(struct event_word){e->idx, e->alloc_node, e->request,
-						{e->tail, e->tail_length}});
+		for (; n != &l->entries && count < SHOWN_MAX; n = n->prev) {
+			const struct ledger_entry *e = entry_of(n);
+			const struct event_word word = {
+				e->idx, e->alloc_node, e->request, {e->tail, e->tail_length}};
+
+			if (w.end - w.pos < ENTRY_HEAD_BYTES + e->tail_length)
+				break;
+			if (e->shown)
+				event_write(&w, &word);
+			count += e->shown;
+		}
+		if (w.pos == bytes)
+			return true;
+		r = rp_reader_of(bytes, (size_t)(w.pos - bytes));
+		on_shown(qs, m, &r, now_ns);
+		if (!is_self(qs, from) && !witness_send(qs, from, &shown, bytes, w.pos, now_ns))
+			return false;
 	}
-	if (w.pos == bytes)
-		return;
-	if (!is_self(qs, from))
-		witness_send(qs, from, &shown, bytes, w.pos, now_ns);
-	r = rp_reader_of(bytes, (size_t)(w.pos - bytes));
-	on_shown(qs, m, &r, now_ns);
 }
 
 void ledger_receive(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m, uint64_t now_ns)
@@ -306,10 +312,8 @@ void ledger_receive(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m
 		on_unshown(qs, m);
 		break;
 	case WORD_WATCHES:
-		if (m->alloc_node)
-			on_watches(qs, from, m, now_ns);
-		else
-			ledger_free(qs, *ledger_at(qs, m->hash, m->uuid));
+		if (!on_watches(qs, from, m, now_ns))
+			return;
 		break;
 	case WORD_SHOWN:
 		on_shown(qs, m, &r, now_ns);

@@ -195,8 +195,9 @@ struct host {
 	struct rp_list holds, dones, gated;
 	uint64_t handle;
 	uint64_t life, start_revision, last_revision;
-	uint64_t floor;	     /**< the first revision that its watch may be shown */
-	uint64_t watch_life; /**< with which its watch began; `life` is newer since a fence */
+	uint64_t floor;	      /**< start revision of its watch, whatever becomes of `life` */
+	struct peer *witness; /**< of the outputs that it is shown; NULL: none yet */
+	uint64_t watch_life;  /**< with which its watch began; `life` is newer since a fence */
 	uint64_t deadline_ns;
 	uint64_t sought_ns; /**< it was sent away: until then word may come of where it is; or 0 */
 	uint64_t fenced_node; /**< its dispatcher until that was lost; told when it is back */
@@ -400,10 +401,10 @@ struct peer {
 	enum rp_node_state state;
 	uint8_t falls;		     /**< times it ceased to be Online: it may have started again */
 	bool lost;		     /**< no path */
-	bool mute;		     /**< it has let a wait of gate.c run out */
 	bool fenced;		     /**< its deliveries were taken back since the path was lost */
 	bool offered;		     /**< what its consumers held was released likewise */
 	bool reports_due;	     /**< something in holds or queues waits for room */
+	uint64_t mute_until_ns;	     /**< it has let a wait of gate.c run out */
 	uint64_t fence_ns, offer_ns; /**< while lost */
 	struct rp_list queues;	     /**< dispatched there, as far as known */
 	struct rp_list consumers;    /**< that live there */

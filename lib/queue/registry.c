@@ -537,6 +537,7 @@ void rp_queue_peer_back(struct rp_queues *qs, uint64_t node, uint64_t now_ns)
 	if (!p)
 		return;
 	p->lost = p->fenced = p->offered = false;
+	p->mute_until_ns = 0;
 	p->fence_ns = p->offer_ns = RP_NEVER;
 	peers_deadline(qs);
 	witnesses_doubt(qs);

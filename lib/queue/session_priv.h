@@ -85,7 +85,8 @@ bool session_has_witness(const struct session *s);
 bool witness_send(struct rp_queues *qs, uint64_t to, struct rp_qmsg *m, const uint8_t *bytes,
 	const uint8_t *end, uint64_t now_ns);
 /** Slot of one that is a witness of `s` (or NULL); else the same for a queue. 0: nobody is near. */
-unsigned witness_choose(const struct rp_queues *qs, const struct queue *q, const struct session *s);
+unsigned witness_choose(const struct rp_queues *qs, const struct queue *q, const struct session *s,
+	uint64_t now_ns);
 /** With a token it answers. False: not now. */
 bool witness_tell(
 	struct rp_queues *qs, struct session *s, unsigned slot, uint64_t token, uint64_t now_ns);

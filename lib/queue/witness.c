@@ -134,7 +134,8 @@ bool witness_tell(
 	return true;
 }
 
-unsigned witness_choose(const struct rp_queues *qs, const struct queue *q, const struct session *s)
+unsigned witness_choose(
+	const struct rp_queues *qs, const struct queue *q, const struct session *s, uint64_t now_ns)
 {
 	uint64_t best_weight = 0;
 	unsigned best = 0;
@@ -146,6 +147,8 @@ unsigned witness_choose(const struct rp_queues *qs, const struct queue *q, const
 			continue;
 		if (s && is_witness(s, i))
 			return i;
+		if (now_ns < qs->peers[i].mute_until_ns)
+			weight = 0;
 		if (weight >= best_weight) {
 			best_weight = weight;
 			best = i;
@@ -164,7 +167,7 @@ void witnesses_tell(struct rp_queues *qs, struct session *s, uint64_t now_ns)
 		}
 	} else if (s->q->own && !s->native && s->round != qs->witness_round) {
 		/* A Run needs none: its call ends with this node. */
-		unsigned slot = witness_choose(qs, s->q, s);
+		unsigned slot = witness_choose(qs, s->q, s, now_ns);
 
 		if (slot)
 			witness_tell(qs, s, slot, 0, now_ns);

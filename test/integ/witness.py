@@ -23,6 +23,15 @@ def answered(node, jobs, answers):
     answers.wait(FINAL)
 
 
+def is_witnessed(node, jobs, answers):
+    before, tail = node.stats()["queue_witness_timeouts"], str(uuid.uuid4())
+    final = json.dumps({"v": 1, "final": True, "data": tail})
+    ask(node, jobs, tail)
+    node.etcdctl("put", f"/q/replies/p/{tail}", final)
+    answers.wait(final)
+    return node.stats()["queue_witness_timeouts"] == before
+
+
 def main():
     need("etcdctl")
     with Cluster(sys.argv[1], nodes=2, port=sys.argv[2]) as c:
@@ -32,6 +41,7 @@ def main():
         answers, jobs = a.watch(key), a.watch(f"/q/work/c/{uuid.uuid4()}")
         wait_until("b knows both consumers", 10,
                    lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/").stdout.count("/c/") == 2)
+        wait_until("b answers as a witness", 20, lambda: is_witnessed(a, jobs, answers))
         answered(a, jobs, answers)
         ask(a, jobs, "open")
         a.stop(signal.SIGKILL)

@@ -159,6 +159,103 @@ static void test_nobody_comes_back(void **state)
 	over(&w);
 }
 
+/* A requester with its worker at node 0, which dies after so many steps. */
+static struct ask *dies_after(struct world *w, unsigned steps)
+{
+	bool answered = false;
+	struct ask *a;
+
+	*w = world_new(3, NULL);
+	open_consumer(w->c, 0, Q, 1, 0, NULL);
+	settle(w->c);
+	a = ask(w->c, 0, Q, "r", 1, REPLY, &two_seconds);
+	for (unsigned i = 0; i < steps; i++) {
+		if (!answered && (answered = job_of(w->c, 0, a->request)))
+			last_output(w->c, 0, job_of(w->c, 0, a->request), 9);
+		cluster_run(w->c, w->c->step_ns);
+	}
+	dies(w->c, 0);
+	w->c->step_ns = MS;
+	return a;
+}
+
+static void test_dies_at_any_moment(void **state)
+{
+	unsigned answers = 0, errors = 0;
+
+	for (unsigned i = 0; i < 120; i++) {
+		struct world w;
+		const struct ask *a = dies_after(&w, i / 2);
+		unsigned had = w.requester->event_count;
+
+		if (had > 0)
+			w.requester->open_revision = w.requester->events[0].revision;
+		goes_on_at(&w, 1 + i % 2);
+		if (a->done)
+			got(&w, 1 - had, failed(RP_QUEUE_DEATH_DEADLINE));
+		answers += had;
+		errors += a->done && !had;
+		over(&w);
+	}
+	assert_true(answers > 20 && errors > 0);
+}
+
+/* It may be of a watch that the witness has not heard of. */
+static void test_a_higher_revision_proves_nothing(void **state)
+{
+	struct held_job job;
+	struct world w = all_at_0(2, &job);
+
+	w.requester->mute = true;
+	last_output(w.c, 0, &job, 9);
+	settle(w.c);
+	assert_int_equal(w.c->nodes[1].qs->ledger_entries.used, 1);
+	dies(w.c, 0);
+	w.requester->open_revision += 1000000000;
+	goes_on_at(&w, 1);
+	got(&w, 1, failed(RP_QUEUE_DEATH_DEADLINE));
+	cluster_run(w.c, 60 * SEC);
+	assert_int_equal(w.c->nodes[1].qs->ledgers_slab.used, 0);
+	over(&w);
+}
+
+static void test_a_silent_witness_delays_once(void **state)
+{
+	struct held_job job;
+	struct world w = all_at_0(2, &job);
+
+	cluster_silence(w.c, 0, 1, true);
+	output(w.c, 0, REPLY, &job, 1);
+	cluster_run(w.c, 90 * MS);
+	got(&w, 0, 0);
+	cluster_run(w.c, 20 * MS);
+	got(&w, 1, 1);
+	last_output(w.c, 0, &job, 9);
+	cluster_run(w.c, 10 * MS);
+	got(&w, 2, 9);
+	assert_int_equal(totals_of(w.c, 0).witness_timeouts, 2);
+	over(&w);
+}
+
+/* Its client is a worker on the same watch: revisions grow all the same. */
+static void test_a_cancel_overtakes(void **state)
+{
+	struct held_job job;
+	struct world w = all_at_0(2, &job);
+
+	ask(w.c, 0, REPLY, "other", 17, "elsewhere", NULL);
+	settle(w.c);
+	cluster_silence(w.c, 0, 1, true);
+	last_output(w.c, 0, &job, 9);
+	cluster_run(w.c, 10 * MS);
+	cancel(w.c, 0, REPLY, "other");
+	cluster_run(w.c, 200 * MS);
+	got(&w, 3, 9);
+	assert_true(w.requester->events[1].deleted);
+	assert_true(w.requester->events[1].revision < w.requester->events[2].revision);
+	over(&w);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -170,6 +267,10 @@ int main(void)
 		cmocka_unit_test(test_host_knows_what_it_showed),
 		cmocka_unit_test(test_tail_is_used_again),
 		cmocka_unit_test(test_nobody_comes_back),
+		cmocka_unit_test(test_dies_at_any_moment),
+		cmocka_unit_test(test_a_higher_revision_proves_nothing),
+		cmocka_unit_test(test_a_silent_witness_delays_once),
+		cmocka_unit_test(test_a_cancel_overtakes),
 	};
 
 	return cmocka_run_group_tests(tests, cluster_group_setup, NULL);
