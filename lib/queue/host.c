@@ -250,6 +250,12 @@ bool host_has(struct rp_queues *qs, struct host *h, const struct offer *o)
 	return (hold && hold->alloc_node == o->alloc_node) || (d && !d->fenced && !d->returned);
 }
 
+/* That node is about to be told that what it counts as held here is not. */
+static bool is_to_let_go(const struct host *h, uint64_t node)
+{
+	return h->fenced_node == node && !h->fenced_anew;
+}
+
 /* Another node dispatches it by now. */
 static bool hold_move(struct rp_queues *qs, struct hold *hold, uint64_t to)
 {
@@ -309,7 +315,8 @@ static enum rp_qstatus host_check(
 	 * Its new dispatcher does not know yet what was taken back from it: first that. Or it is
 	 * the word of a former one, who may have handed it over since.
 	 */
-	if (hold && hold->from != o->from && (h->life != o->life || o->stale))
+	if (hold && hold->from != o->from &&
+		(h->life != o->life || o->stale || is_to_let_go(h, o->from)))
 		return RP_Q_STALL;
 	if (hold) {
 		hold->attempt = o->attempt;
@@ -338,7 +345,7 @@ static enum rp_qstatus host_check(
 	}
 	/* Its client resumed behind it, so it has it; only who dispatches is news. */
 	if (unlikely(o->mod_revision && o->mod_revision < h->start_revision)) {
-		hold = hold_new(qs, h, o, o->mod_revision);
+		hold = is_to_let_go(h, o->from) ? NULL : hold_new(qs, h, o, o->mod_revision);
 		if (!hold)
 			return RP_Q_STALL;
 		hold->accepted = true;
@@ -352,9 +359,8 @@ static enum rp_qstatus host_check(
 	/* What its client had before the watch ended is still the consumer's; nothing new is. */
 	if (unlikely(!h->open || h->life != o->life))
 		return RP_Q_NO_CONSUMER;
-	/* It is about to be told that what it counts as held here is not, this one as well. */
-	if ((h->fenced_node == o->from && !h->fenced_anew) ||
-		(h->barred_node == o->from && h->barred_life == o->life))
+	/* It would let this one go as well. */
+	if (is_to_let_go(h, o->from) || (h->barred_node == o->from && h->barred_life == o->life))
 		return RP_Q_NO_CONSUMER;
 	if (unlikely(h->stalled && !o->begins))
 		return RP_Q_STALL;
@@ -433,6 +439,8 @@ static void host_tell_has(struct rp_queues *qs, struct hold *hold, const struct 
 {
 	struct rp_qmsg msg = hold_msg(hold, RP_QMSG_ACCEPTED);
 
+	if (is_to_let_go(hold->host, from))
+		return;
 	/* Else it does not know yet what was taken back from it. */
 	if (hold->host->life == m->token)
 		hold_move(qs, hold, from);
