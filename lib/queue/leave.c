@@ -67,13 +67,18 @@ static bool may_end_hosts(const struct rp_queues *qs)
 	       qs->leave_hosts < qs->hosts.fresh;
 }
 
-/* What its client was shown is known to the dispatcher, so that it is not shown again elsewhere. */
-static bool host_has_reported(const struct host *h)
+/*
+ * What its client was shown is known to the dispatcher, so that it is not shown again elsewhere;
+ * and nothing of a lost one is still to be taken back, which only this node would tell it.
+ */
+static bool host_may_go(struct rp_queues *qs, const struct host *h)
 {
 	const struct rp_list *n;
 
 	rp_list_foreach (n, &h->holds) {
-		if (rp_list_entry(n, struct hold, link)->report)
+		const struct hold *hold = rp_list_entry(n, struct hold, link);
+
+		if (hold->report || peer_find(qs, hold->from)->fence_ns != RP_NEVER)
 			return false;
 	}
 	return true;
@@ -113,7 +118,7 @@ bool host_is_sought(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 /* By the server, so what they hold stays theirs. */
 static void host_send_away(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 {
-	if (!h || !h->open || !host_has_reported(h))
+	if (!h || !h->open || !host_may_go(qs, h))
 		return;
 	qs->ops.consumer_ended(qs->ctx, h->handle, RP_QUEUE_END_DRAINING);
 	h->open = false;

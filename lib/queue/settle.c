@@ -448,6 +448,10 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 		consumer_follow(qs, c, m->holder_node, c->life, now_ns);
 		return s;
 	}
+	/* Its client may have it from another host: whoever dispatches now offers it there. */
+	if (!q->own && msg->kept && msg->process.kind == RP_PROCESS_PLAIN &&
+		forward_hand_over_as_is(qs, msg, now_ns))
+		return s;
 	COUNT(qs, q, returns);
 	/* A host that has started again does not know what a worker has. */
 	if (c->pause == PAUSE_DOUBT)

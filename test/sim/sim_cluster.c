@@ -194,7 +194,7 @@ static void check_second(struct run *r, unsigned i, unsigned k, uint32_t attempt
 		return;
 	/* The same one, at its next node: the one before could not tell what it had shown. */
 	if (k == m->consumer && m->shown_at != r->consumers[k].node &&
-		r->consumers[k].moved_ns <= r->together_ns)
+		(r->consumers[k].moved_ns <= r->together_ns || r->consumers[k].moved_cut))
 		return;
 	fault(r,
 		"message %u of q%u was delivered to consumer %u at node %u, then (attempt %u) to %u "
@@ -272,6 +272,7 @@ static void on_ended(void *ctx, unsigned node, uint64_t handle, const char *reas
 		r->consumers[k].handle = 0;
 		r->consumers[k].resumes = true;
 		r->consumers[k].moved_ns = sim_now(r->sim);
+		r->consumers[k].moved_cut = r->cut[node] != 0;
 		later(r, 50 * RP_NS_PER_MS, WHAT_OPEN, k);
 		return;
 	}

@@ -44,6 +44,7 @@ struct message {
 	bool put, accepted, answered, acked, excused;
 	bool maybe_acked; /* it was asked for, and nobody knows what came of it */
 	uint64_t put_ns;
+	unsigned boot; /* of its node */
 	struct took took_put, took_answer;
 	bool together; /* all nodes saw each other from before its put until its answer */
 	unsigned deliveries;
@@ -66,6 +67,7 @@ struct consumer {
 	bool resumes;	   /* at another node, behind its last event */
 	bool returns;	   /* likewise, where it was */
 	uint64_t moved_ns; /* when it was sent away by a node that drained; 0: never */
+	bool moved_cut;	   /* a way from that node was cut then, known to anybody or not */
 };
 
 /* The first delivery of `later` came before that of `earlier`, of the same producer's node. */
@@ -87,6 +89,8 @@ struct run {
 	uint64_t handles;
 	struct fault faults[FAULTS_MAX];
 	unsigned fault_count;
+	unsigned boots[SIM_NODES_MAX];
+	unsigned cut[SIM_NODES_MAX]; /* a bit for each node that it cannot reach at all */
 	bool apart[SIM_NODES_MAX][SIM_NODES_MAX]; /* by a rule */
 	uint64_t together_ns; /* since when all nodes see each other; RP_NEVER: they do not */
 	struct swapped swapped[MESSAGES_MAX];

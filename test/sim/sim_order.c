@@ -2,7 +2,7 @@
 
 /*
  * Order is promised for each producer's node (spec/queues.md): of two accepted messages of one
- * queue from one node, the one that was put first is shown first to whoever is shown both. Three
+ * queue from one node, the one that was put first is shown first to whoever is shown both. Four
  * things are no breach of it:
  *
  *   - what was offered before and comes again, of a queue with several consumers, or that another
@@ -10,7 +10,9 @@
  *   - a message of which the producer was told that nobody knows what became of it;
  *   - what a node held that others could not reach, when the newer message was accepted by another
  *     dispatcher meanwhile. That is: not all nodes saw each other then, and it was not the same
- *     dispatcher that accepted both.
+ *     dispatcher that accepted both;
+ *   - what two dispatchers accepted of two lives of a node: its producers are others, and it does
+ *     not know whom to ask for what is left.
  *
  * Whether a put succeeds is known later than its message is shown, so the end decides.
  */
@@ -43,6 +45,7 @@ static bool took_same(const struct took *a, const struct took *b)
 
 void order_put(struct run *r, unsigned i)
 {
+	r->messages[i].boot = r->boots[r->messages[i].node];
 	r->messages[i].took_put = took_now(r, &r->messages[i]);
 }
 
@@ -112,7 +115,8 @@ void order_check(struct run *r)
 
 		if (!a->accepted || !b->accepted)
 			continue;
-		if (!same_dispatcher(a, b) && (!b->together || a->first_attempt > 1))
+		if (!same_dispatcher(a, b) &&
+			(!b->together || a->first_attempt > 1 || a->boot != b->boot))
 			continue;
 		fault(r,
 			"message %u of q%u, put at node %u, came after %u at consumer %u, though %s",

@@ -91,6 +91,7 @@ static void crash(struct run *r, unsigned node)
 	if (sim_is_down(r->sim, node))
 		return;
 	excuse(r, node);
+	r->boots[node]++;
 	sim_crash(r->sim, node);
 	for (unsigned k = 0; k < CONSUMERS_MAX; k++)
 		if (r->consumers[k].node == node)
@@ -98,10 +99,16 @@ static void crash(struct run *r, unsigned node)
 	/* Puts there that nobody answers any more were not accepted. */
 }
 
+static void way_set(struct run *r, unsigned a, unsigned b, bool frames, bool calls)
+{
+	sim_cut(r->sim, a, b, frames, calls);
+	r->cut[a] = (r->cut[a] & ~(1u << b)) | (unsigned)(frames && calls) << b;
+}
+
 static void cut(struct run *r, unsigned a, unsigned b, bool on)
 {
-	sim_cut(r->sim, a, b, on, on);
-	sim_cut(r->sim, b, a, on, on);
+	way_set(r, a, b, on, on);
+	way_set(r, b, a, on, on);
 }
 
 /* Each node has a configuration of its own, as a file that is edited on one of them. */
@@ -150,14 +157,14 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 		cut(r, f->a, f->b, on);
 		return;
 	case FAULT_ONE_WAY:
-		sim_cut(r->sim, f->a, f->b, on, on);
+		way_set(r, f->a, f->b, on, on);
 		return;
 	case FAULT_HALF_OPEN:
-		sim_cut(r->sim, f->a, f->b, on, false);
-		sim_cut(r->sim, f->b, f->a, on, false);
+		way_set(r, f->a, f->b, on, false);
+		way_set(r, f->b, f->a, on, false);
 		return;
 	case FAULT_DEAF:
-		sim_cut(r->sim, f->a, f->b, on, false);
+		way_set(r, f->a, f->b, on, false);
 		return;
 	case FAULT_SKEW:
 		sim_set_skew(r->sim, f->a, on ? (int64_t)(f->b % 2 ? 1 : -1) * 300000000 : 0);
@@ -232,7 +239,7 @@ void trouble_end(struct run *r)
 {
 	for (unsigned a = 0; a < r->nodes; a++) {
 		for (unsigned b = 0; b < r->nodes; b++)
-			sim_cut(r->sim, a, b, false, false);
+			way_set(r, a, b, false, false);
 		sim_set_slow(r->sim, a, 0);
 		sim_set_skew(r->sim, a, 0);
 		if (sim_is_down(r->sim, a))
