@@ -88,6 +88,10 @@ void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 		p && !is_self(qs, p->node) && !p->offered && (p->lost || p->state != RP_NODE_GONE);
 	struct rp_list *n;
 
+	/* What it does not know to be from here it will not take back, however long it is lost. */
+	rp_list_foreach (n, &c->bound)
+		fences |= p && !is_self(qs, p->node) && p->state != RP_NODE_GONE &&
+			  rp_list_entry(n, struct message, link)->kept;
 	if (rp_list_empty(&c->bound) || !(asks || fences)) {
 		consumer_gone(qs, c, false, now_ns);
 		return;

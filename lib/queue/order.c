@@ -68,8 +68,8 @@ static bool offers_fly(struct rp_queues *qs, const struct queue *q)
 
 bool left_all(struct rp_queues *qs, struct queue *q, uint64_t target, uint64_t now_ns)
 {
-	/* Of what this node dispatched itself all else is in the order of what it sends. */
-	if (unlikely(!is_self(qs, target) && offers_fly(qs, q)))
+	/* Of what this node dispatched itself: what it hands over may be put off, and this not. */
+	if (unlikely(!is_self(qs, target) && (q->handing > 0 || offers_fly(qs, q))))
 		return false;
 	if (!q->more)
 		return true;
