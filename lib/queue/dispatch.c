@@ -391,7 +391,8 @@ static int offer_remote(struct rp_queues *qs, struct message *m, bool again, uin
 	int error;
 
 	m->sends++;
-	msg.flags = (c->restart ? RP_QMSG_RESUMES : 0) | (again ? RP_QMSG_REPEAT : 0);
+	msg.flags = (c->restart || c->restart_kept ? RP_QMSG_RESUMES : 0) |
+		    (again ? RP_QMSG_REPEAT : 0);
 	msg.idx = m->idx;
 	msg.alloc_node = m->alloc_node;
 	memcpy(msg.uuid, c->uuid, RP_UUID_BYTES);
@@ -407,7 +408,7 @@ static int offer_remote(struct rp_queues *qs, struct message *m, bool again, uin
 		rte_pktmbuf_free(msg.payload);
 		return error;
 	}
-	c->restart = false;
+	c->restart = c->restart_kept = false;
 	return 0;
 }
 

@@ -112,6 +112,14 @@ static void on_request(struct rp_queues *qs, struct queue *q, uint64_t from,
 		rte_pktmbuf_free(s.payload);
 }
 
+/* Who sends it again has not heard so, and would be refused for ever. */
+static bool was_returned(const struct rp_queues *qs, const struct host *h, const struct rp_qmsg *m)
+{
+	const struct done *d = done_find(qs, h, m->idx, m->alloc_node);
+
+	return d && d->returned && d->attempt == m->attempt && (m->flags & RP_QMSG_REPEAT);
+}
+
 static int on_deliver(struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m,
 	uint32_t *epoch, uint64_t *dispatcher, uint64_t now_ns)
 {
@@ -152,6 +160,8 @@ static int on_deliver(struct rp_queues *qs, struct queue *q, uint64_t from, cons
 	if (!c)
 		return RP_Q_NO_CONSUMER;
 	status = host_take(qs, c, &o, now_ns);
+	if (unlikely(status == RP_Q_STALL && was_returned(qs, c->host, m)))
+		host_recall(qs, q, m, from, now_ns);
 	if (status != RP_Q_DUPLICATE)
 		return status;
 	rte_pktmbuf_free(m->payload);

@@ -170,8 +170,9 @@ struct consumer {
 	bool probation : 1; /**< was suspended: one unaccepted offer at a time */
 	bool recorded : 1;  /**< its record came after its word that it is there */
 	bool restart : 1;   /**< its host refused for want of room: say when offers begin again */
-	bool cut_off : 1;   /**< its host was lost for so long that it may have taken all back */
-	bool waited : 1;    /**< its time to come back is over: nobody waits for it again */
+	bool restart_kept : 1; /**< likewise, but what was refused has stayed its own */
+	bool cut_off : 1;      /**< its host was lost for so long that it may have taken all back */
+	bool waited : 1;       /**< its time to come back is over: nobody waits for it again */
 };
 
 /* What a consumer's host remembers of deliveries that are over. */

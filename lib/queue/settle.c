@@ -616,6 +616,7 @@ static bool settle_kept(
 
 	if (status != RP_Q_STALL && status != RP_Q_NO_CONSUMER)
 		return false;
+	c->restart_kept |= status == RP_Q_STALL;
 	if (status == RP_Q_NO_CONSUMER && !c->q->own && c->record_node && c->record_node != c->node)
 		consumer_follow(qs, c, c->record_node, c->life, now_ns);
 	else if (!c->pause)

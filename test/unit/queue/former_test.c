@@ -239,6 +239,7 @@ static void test_backlog_in_two_parts(void **state)
 		rp_queue_set_node(c->nodes[0].qs, c->nodes[1].id, RP_NODE_GONE, c->now_ns);
 		cluster_run(c, SEC);
 		assert_true(info_of(c, 0, Q).dispatching);
+		assert_true(totals_of(c, 0).taken_back >= 200 - there);
 		cluster_join(c, 0, 1);
 		cluster_state(c, 1, RP_NODE_ONLINE);
 		cluster_run(c, SEC);
@@ -254,6 +255,22 @@ static void test_backlog_in_two_parts(void **state)
 	}
 }
 
+/* What is sent again finds no room at first. */
+static void test_comes_back_without_room(void **state)
+{
+	struct former f = former_new();
+	struct client *back;
+
+	close_consumer(f.c, f.holder, RP_QUEUE_CLOSE_ENDED);
+	back = open_consumer(f.c, 2, Q, 1, f.holder->events[0].revision, ";match=t");
+	back->blocked = true;
+	settle(f.c);
+	room(f.c, back);
+	cluster_run(f.c, SEC);
+	SHOWS(back, 1, 2);
+	cluster_free(f.c);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -263,6 +280,7 @@ int main(void)
 		cmocka_unit_test(test_comes_back),
 		cmocka_unit_test(test_order_waits),
 		cmocka_unit_test(test_waiting_puts_go_behind),
+		cmocka_unit_test(test_comes_back_without_room),
 		cmocka_unit_test(test_backlog_in_two_parts),
 	};
 
