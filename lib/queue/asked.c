@@ -28,6 +28,7 @@ static void asked_send(struct rp_queues *qs, struct message *m, uint64_t node, u
 	msg.attempt = m->attempt;
 	msg.status = RP_Q_STALL;
 	msg.token = m->asked ? 0 : m->consumer->life;
+	msg.mod_revision = m->seen ? m->mod_revision : 0;
 	memcpy(msg.uuid, m->consumer->uuid, RP_UUID_BYTES);
 	/* Where it finds no room its timer repeats it. */
 	peer_send(qs, node, &msg, now_ns);
@@ -93,7 +94,8 @@ void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 		fences |= p && !is_self(qs, p->node) && p->state != RP_NODE_GONE &&
 			  rp_list_entry(n, struct message, link)->kept;
 	if (rp_list_empty(&c->bound) || !(asks || fences)) {
-		consumer_gone(qs, c, false, now_ns);
+		if (rp_list_empty(&c->bound) || !settle_went(qs, c, now_ns))
+			consumer_gone(qs, c, false, now_ns);
 		return;
 	}
 	consumer_pause(qs, c, PAUSE_DOUBT, now_ns + STALL_RETRY_NS);
@@ -102,6 +104,25 @@ void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 	settle_verify(qs, c, now_ns);
 	rp_list_foreach (n, &c->bound)
 		asked_send(qs, rp_list_entry(n, struct message, link), c->node, now_ns);
+}
+
+void host_tell_went(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns)
+{
+	struct rp_qmsg msg = qmsg_for(h->c->q, RP_QMSG_REJECTED);
+	const struct rp_list *n;
+	uint64_t told = 0;
+
+	msg.status = RP_Q_STALL;
+	msg.mod_revision = h->life;
+	msg.holder_node = node;
+	memcpy(msg.uuid, h->c->uuid, RP_UUID_BYTES);
+	rp_list_foreach (n, &h->holds) {
+		uint64_t from = rp_list_entry(n, struct hold, link)->from;
+
+		if (from != told && from != node && !is_self(qs, from))
+			peer_send(qs, from, &msg, now_ns);
+		told = from;
+	}
 }
 
 /* ---- outputs, of which their host keeps no more than that they were read ---- */

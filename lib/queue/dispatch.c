@@ -112,6 +112,7 @@ void consumer_place(struct rp_queues *qs, struct consumer *c, uint64_t node, uin
 		c->pause = PAUSE_NONE;
 	}
 	c->away = c->probation = c->restart = c->cut_off = false;
+	c->went_to = 0;
 	rp_list_unlink(&c->at_node);
 	c->node = p ? node : 0;
 	c->life = p ? life : 0;

@@ -493,8 +493,12 @@ static void sent_end(struct rp_queues *qs, struct message *m, enum rp_qstatus st
 void forward_took(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
 	queue_touch(m->q, now_ns);
-	if (likely(!m->handed))
+	if (likely(!m->handed)) {
 		COUNT(qs, m->q, puts_remote);
+	} else {
+		queue_more(qs, m->q)->handed_to = m->target;
+		m->q->more->handed_epoch = m->epoch;
+	}
 	if (is_self(qs, m->origin_node))
 		left_took(qs, m->q, m->target);
 	sent_end(qs, m, RP_Q_OK);

@@ -489,6 +489,10 @@ void host_recall(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 		host_is_done(qs, q, m, done->acked, from, now_ns);
 		return;
 	}
+	/* Its client resumed behind it, so it has it: it is asked for until it can be sent here. */
+	if (c && c->host && !done && m->token && m->mod_revision &&
+		m->mod_revision < c->host->start_revision)
+		return;
 	/* Without a life it only asks: the consumer may come back here for it. */
 	if (c && c->host && m->token)
 		host_returned(qs, c->host, m, from);

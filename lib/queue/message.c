@@ -87,6 +87,10 @@ static void on_request(struct rp_queues *qs, struct queue *q, uint64_t from,
 		s.status = !q ? RP_Q_OK : q->own ? RP_Q_MOVED : left_status(qs, q);
 		s.alloc_node = q && q->own ? qs->config.node : 0;
 		s.deleted = s.status == RP_Q_STALL && left_is_moving(q);
+		if (s.status == RP_Q_OK && q && q->more) {
+			s.alloc_node = q->more->handed_to;
+			s.attempt = q->more->handed_epoch;
+		}
 	} else if (q && move_is_between(qs, q, m->idx, m->alloc_node)) {
 		s.status = RP_Q_STALL;
 	} else if (q && (is_elsewhere(qs, q, m) || (m->token && is_at_rival(qs, q, from, m)))) {

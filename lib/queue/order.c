@@ -29,6 +29,15 @@ void left_took(struct rp_queues *qs, struct queue *q, uint64_t node)
 	took[0] = node;
 }
 
+void left_follow(struct rp_queues *qs, struct queue *q, uint64_t node, uint32_t epoch)
+{
+	/* Two that have handed over to each other are not asked in turn for ever. */
+	if (!node || is_self(qs, node) || epoch <= queue_more(qs, q)->followed_epoch)
+		return;
+	q->more->followed_epoch = epoch;
+	left_took(qs, q, node);
+}
+
 static void left_forget(struct queue *q, uint64_t node)
 {
 	uint64_t *took = q->more->took;

@@ -68,6 +68,8 @@ void host_reports(struct rp_queues *qs, struct peer *p, uint64_t now_ns);
 void host_leave(struct rp_queues *qs, struct host *h, uint64_t now_ns);
 /** The host part is over; its consumer stays known to the dispatcher's role. */
 void host_free(struct rp_queues *qs, struct host *h);
+/** Its consumer goes on at `node`: those of whom it holds something may not hear that one. */
+void host_tell_went(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns);
 /** What the dispatcher still counts as held here belongs to a life that is over. */
 void host_new_life(struct rp_queues *qs, struct host *h, uint64_t now_ns);
 void host_fence(struct rp_queues *qs, struct peer *p, uint64_t now_ns);

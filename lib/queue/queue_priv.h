@@ -152,6 +152,7 @@ struct consumer {
 	uint64_t heard_node;	 /**< as its last record said, wherever it was then */
 	/* A word of another node that it is there, which its record has not confirmed yet. */
 	uint64_t said_node, said_life, said_revision;
+	uint64_t went_to; /**< where its host says that it has gone on; 0 = it has not said so */
 	uint64_t pause_until_ns;
 	uint64_t max_bytes, offers, acks; /**< the latter two: as struct rp_queue_consumer_info */
 	uint64_t output_bytes; /**< bound outputs of requests: they are in no other count */
@@ -320,6 +321,9 @@ struct queue_more {
 	struct queue *q;
 	struct rp_list pin; /**< qs->pins, by pin_at_ns */
 	uint64_t rival; /**< a node that dispatched it too, and may hold what it bound; 0 = none */
+	uint64_t
+		handed_to; /**< who took the last that was handed over, at handed_epoch; 0 = none */
+	uint32_t handed_epoch, followed_epoch; /**< the latter: see left_follow() */
 	uint64_t later_ns;
 	uint64_t yield_ns;  /**< see queue_yields() */
 	uint64_t pin_node;  /**< where its only consumer is, so that it may go there; 0 = none */
@@ -750,6 +754,8 @@ void settle_lost(struct rp_queues *qs, struct message *m, uint64_t now_ns);
  * back from its client: true. All else is released.
  */
 bool settle_keep_kept(struct rp_queues *qs, struct consumer *c, uint64_t now_ns);
+/** True: its last host has said where it went, and what it holds stays its own there. */
+bool settle_went(struct rp_queues *qs, struct consumer *c, uint64_t now_ns);
 /** Its host is asked, by offering it all once more, whether it has what it counts as holding. */
 void settle_verify(struct rp_queues *qs, struct consumer *c, uint64_t now_ns);
 void settle_timeout(struct rp_queues *qs, struct message *m, uint64_t now_ns);

@@ -567,7 +567,7 @@ static void peer_offer(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
 	rp_list_foreach_safe (n, next, &p->consumers) {
 		struct consumer *c = rp_list_entry(n, struct consumer, at_node);
 
-		if (!settle_keep_kept(qs, c, now_ns))
+		if (!settle_went(qs, c, now_ns) && !settle_keep_kept(qs, c, now_ns))
 			consumer_gone(qs, c, false, now_ns);
 	}
 }

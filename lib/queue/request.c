@@ -381,6 +381,8 @@ void request_reply(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m,
 	}
 	if (r->of) {
 		rte_pktmbuf_free(m->payload);
+		if (m->status == RP_Q_OK)
+			left_follow(qs, r->q, m->alloc_node, m->attempt);
 		request_fail(qs, r, m->status);
 		return;
 	}

@@ -416,6 +416,17 @@ static void consumer_follow(
 	consumer_place(qs, c, node, life);
 }
 
+bool settle_went(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
+{
+	const struct peer *p = c->went_to ? peer_find(qs, c->went_to) : NULL;
+
+	if (!p || p->state == RP_NODE_GONE || p->node == c->node)
+		return false;
+	c->cut_off = false; /* it had gone before its host took anything back */
+	consumer_follow(qs, c, p->node, c->life, now_ns);
+	return true;
+}
+
 struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 	uint64_t from, uint64_t now_ns)
 {
@@ -427,6 +438,12 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 		return settle_rejected(qs, q, m, from, now_ns);
 	if (m->idx == 0) {
 		c = consumer_find(qs, q, m->uuid);
+		if (c && m->holder_node) {
+			if (c->node == from && c->life == m->mod_revision &&
+				!is_self(qs, m->holder_node))
+				c->went_to = m->holder_node;
+			return s;
+		}
 		if (c)
 			c->waited = m->flags & RP_QMSG_WAITED;
 		if (c)
@@ -448,6 +465,8 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 		consumer_follow(qs, c, m->holder_node, c->life, now_ns);
 		return s;
 	}
+	if (settle_went(qs, c, now_ns))
+		return s;
 	/* Its client may have it from another host: whoever dispatches now offers it there. */
 	if (!q->own && msg->kept && msg->process.kind == RP_PROCESS_PLAIN &&
 		forward_hand_over_as_is(qs, msg, now_ns))
@@ -546,8 +565,10 @@ void settle_resume(struct rp_queues *qs, struct queue *q, struct consumer *c, ui
 	queue_work(qs, q);
 }
 
-static void consumer_replace(struct rp_queues *qs, struct consumer *c)
+static void consumer_replace(
+	struct rp_queues *qs, struct consumer *c, uint64_t node, uint64_t now_ns)
 {
+	host_tell_went(qs, c->host, node, now_ns);
 	if (c->host->open)
 		qs->ops.consumer_ended(qs->ctx, c->host->handle, RP_QUEUE_END_REPLACED);
 	host_free(qs, c->host);
@@ -570,7 +591,7 @@ void settle_said(struct rp_queues *qs, struct consumer *c, uint64_t node, const 
 	}
 	c->said_node = 0;
 	if (c->host)
-		consumer_replace(qs, c);
+		consumer_replace(qs, c, node, now_ns);
 	settle_resume(qs, c->q, c, node, life, start_revision, keeps, now_ns);
 }
 
@@ -582,7 +603,7 @@ void settle_recorded(struct rp_queues *qs, struct consumer *c, uint64_t node, ui
 	c->heard_node = node;
 	if (c->host && !is_self(qs, node) && is_self(qs, c->record_node)) {
 		/* Its record here was seen, so the other one is newer: it has moved. */
-		consumer_replace(qs, c);
+		consumer_replace(qs, c, node, now_ns);
 		consumer_place(qs, c, node, 0);
 	}
 	if (!c->host || is_self(qs, node))
@@ -722,6 +743,7 @@ void settle_timeout(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	msg.attempt = m->attempt;
 	msg.status = RP_Q_STALL;
 	msg.token = c->life;
+	msg.mod_revision = m->seen ? m->mod_revision : 0;
 	memcpy(msg.uuid, c->uuid, RP_UUID_BYTES);
 	if (is_self(qs, c->node))
 		host_recall(qs, m->q, &msg, qs->config.node, now_ns);

@@ -45,6 +45,8 @@ void notices_drop(struct rp_queues *qs, struct peer *p);
 /* order.c */
 /** A forward of this node's own was taken there. */
 void left_took(struct rp_queues *qs, struct queue *q, uint64_t node);
+/** One that took some has handed over to `node`, at that epoch; 0: to nobody. */
+void left_follow(struct rp_queues *qs, struct queue *q, uint64_t node, uint32_t epoch);
 /** Something newer may go to `target`: what was put before has arrived, or cannot be waited for. */
 bool left_all(struct rp_queues *qs, struct queue *q, uint64_t target, uint64_t now_ns);
 void left_answered(struct rp_queues *qs, struct queue *q, uint64_t node, enum rp_qstatus status);

@@ -37,6 +37,9 @@ test('sim/cluster/one_way', sim_cluster, args: ['--seed', '1', '--seeds', '12', 
 foreach seed : ['2874', '3121', '4280', '4526', '4702', '4997', '5130']
 	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed, '--kinds', '0x4f0d'], suite: 'sim')
 endforeach
+foreach seed : ['2345', '2559', '2762']
+	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed], suite: 'sim')
+endforeach
 # A benchmark to meson, since a plain `meson test` is not to take an hour.
 foreach t : [
 	['many', ['--seed', '1000', '--seeds', '1000', '--messages', '2000']],
