@@ -6,7 +6,7 @@ foreach t, more : {'amid': [], 'apart': [], 'cancel': [], 'choice': [], 'day': [
 	'sim': ['sim_clients.c', 'sim_faults.c']}
 	queue_test = executable('queue_' + t + '_test', t + '_test.c', more, link_with: lib_queue_cluster,
 		include_directories: include_directories('../../../lib/queue'),
-		dependencies: [dep_queue, dep_cmocka])
+		dependencies: [dep_queue_log, dep_cmocka])
 	test('unit/queue/' + t, queue_test, suite: 'unit', protocol: 'exitcode', timeout: 120)
 	# A thousand seeds, and a day whose hours are full of work: benchmarks to meson, which a plain `meson test` leaves out.
 	if t == 'process_sim'
