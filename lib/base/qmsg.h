@@ -44,7 +44,9 @@ struct rte_mbuf;
 	/* node that hosts consumers -> dispatcher: let me have the queue, if you host none */   \
 	X(CLAIM)                                                                                 \
 	/* any -> dispatcher: end the requests of that tail; answered by REPLY with the token */ \
-	X(CANCEL)
+	X(CANCEL)                                                                                \
+	/* dispatcher -> the next one: what you took is yours, or is not; and the question */    \
+	X(CONFIRM)
 
 enum rp_qmsg_type {
 #define X(name) RP_QMSG_##name,

@@ -59,7 +59,8 @@
 	X(OUT_END, 22, RESERVED)    \
 	X(OUT_CREDIT, 23, RESERVED) \
 	X(CLAIM, 24, HASH)          \
-	X(HANDOVER, 25, HASH)
+	X(HANDOVER, 25, HASH)       \
+	X(CONFIRM, 26, HASH)
 
 enum rp_frame_type {
 #define X(name, number, routing) RP_FRAME_##name = number,

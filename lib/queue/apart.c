@@ -50,6 +50,7 @@ static bool may_cross(const struct rp_qmsg *m)
 	case RP_QMSG_REPLY:
 	case RP_QMSG_WITHDRAW:
 	case RP_QMSG_RESUME:
+	case RP_QMSG_CONFIRM:
 		return true;
 	case RP_QMSG_FORWARD:
 		return m->token && (m->flags & RP_QMSG_REPEAT);

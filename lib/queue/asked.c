@@ -12,13 +12,6 @@
 
 #include "queue_priv.h"
 
-static bool is_reachable(struct rp_queues *qs, uint64_t node)
-{
-	const struct peer *p = peer_find(qs, node);
-
-	return p && !p->lost && p->state == RP_NODE_ONLINE;
-}
-
 static void asked_send(struct rp_queues *qs, struct message *m, uint64_t node, uint64_t now_ns)
 {
 	struct rp_qmsg msg = qmsg_for(m->q, RP_QMSG_WITHDRAW);
@@ -36,7 +29,7 @@ static void asked_send(struct rp_queues *qs, struct message *m, uint64_t node, u
 
 void asked_begin(struct rp_queues *qs, struct message *m, uint64_t node, uint64_t now_ns)
 {
-	if (m->accepted || m->seen || m->asked || is_self(qs, node) || !is_reachable(qs, node))
+	if (m->accepted || m->seen || m->asked || is_self(qs, node) || !node_is_reachable(qs, node))
 		return;
 	m->asked = true;
 	m->target = node;
@@ -48,7 +41,7 @@ bool asked_again(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
 	if (!m->asked)
 		return false;
-	if (is_reachable(qs, m->target))
+	if (node_is_reachable(qs, m->target))
 		asked_send(qs, m, m->target, now_ns);
 	else
 		asked_end(qs, m);
@@ -84,15 +77,15 @@ void asked_lost(struct rp_queues *qs, uint64_t node)
 void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 {
 	const struct peer *p = peer_find(qs, c->node);
-	bool asks = !is_self(qs, c->node) && is_reachable(qs, c->node);
+	bool asks = !is_self(qs, c->node) && node_is_reachable(qs, c->node);
 	bool fences =
 		p && !is_self(qs, p->node) && !p->offered && (p->lost || p->state != RP_NODE_GONE);
 	struct rp_list *n;
 
 	/* What it does not know to be from here it will not take back, however long it is lost. */
 	rp_list_foreach (n, &c->bound)
-		fences |= p && !is_self(qs, p->node) && p->state != RP_NODE_GONE &&
-			  rp_list_entry(n, struct message, link)->kept;
+		fences |= rp_list_entry(n, struct message, link)->kept && !is_self(qs, c->node) &&
+			  node_may_live(qs, c->node);
 	if (rp_list_empty(&c->bound) || !(asks || fences)) {
 		if (rp_list_empty(&c->bound) || !settle_went(qs, c, now_ns))
 			consumer_gone(qs, c, false, now_ns);

@@ -12,7 +12,7 @@
 
 struct audit {
 	uint32_t messages, consumers, holds, hosts, producers, queues, indexed, own, handing, tails;
-	uint32_t jobs, sessions, lanes;
+	uint32_t jobs, sessions, lanes, pending;
 	uint64_t bytes, foreign_buffers;
 };
 
@@ -146,13 +146,14 @@ static const char *audit_forwards(
 	const struct rp_queues *qs, const struct queue *q, struct audit *a, uint64_t *bytes)
 {
 	const struct rp_list *n;
-	uint32_t unsent = 0, sent = 0;
+	uint32_t unsent = 0, sent = 0, pending = 0;
 	uint64_t order = 0;
 
 	rp_list_foreach (n, &q->sent) {
 		const struct message *m = rp_list_entry(n, struct message, link);
 
-		HOLDS(m->state == MESSAGE_SENT && m->idx == 0 && !m->payload && m->target);
+		HOLDS(m->state == MESSAGE_SENT && m->idx == 0 && m->target);
+		HOLDS(!m->payload == (m->process.kind != RP_PROCESS_OPEN));
 		HOLDS(rp_list_empty(&m->stay));
 		sent++;
 		*bytes += m->bytes;
@@ -167,8 +168,18 @@ static const char *audit_forwards(
 		unsent++;
 		*bytes += m->bytes;
 	}
-	HOLDS(unsent == q->unsent_count && sent == q->sent_count);
-	a->messages += unsent + sent;
+	for (n = q->more ? q->more->pending.next : NULL; n && n != &q->more->pending; n = n->next) {
+		const struct message *m = rp_list_entry(n, struct message, link);
+
+		HOLDS(m->state == MESSAGE_PENDING && m->idx == 0 && m->binding && m->target);
+		HOLDS(audit_payload(qs, m, a));
+		pending++;
+		*bytes += m->bytes;
+	}
+	HOLDS(unsent == q->unsent_count && sent == q->sent_count && pending == q->pending);
+	HOLDS(pending > 0 ? q->in_work || q->in_later : !q->expects);
+	a->messages += unsent + sent + pending;
+	a->pending += pending;
 	return NULL;
 }
 
@@ -313,7 +324,7 @@ const char *rp_queue_audit(const struct rp_queues *qs)
 	HOLDS(a.producers == qs->producers_slab.used && a.queues == qs->queues.used);
 	HOLDS(a.bytes == qs->bytes && a.foreign_buffers == qs->foreign_buffers);
 	HOLDS(a.tails == qs->seen_slab.used && a.tails == qs->tail_wheel.count);
-	HOLDS(a.own == qs->own_count && a.handing == qs->handing);
+	HOLDS(a.own == qs->own_count && a.handing == qs->handing && a.pending == qs->pending);
 	HOLDS(a.jobs == qs->jobs.used && a.sessions == qs->sessions.used);
 	HOLDS(a.sessions == qs->session_wheel.count && a.lanes == qs->lanes.used);
 	return NULL;

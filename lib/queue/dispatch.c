@@ -525,7 +525,7 @@ static void dispatch_resend(struct rp_queues *qs, struct queue *q, uint64_t now_
 /* Nothing new is bound while it changes its dispatcher, or what is older may yet come home. */
 static bool dispatch_waits(const struct queue *q)
 {
-	return q->handing > 0 || (q->move && (q->move->from || q->move->to));
+	return q->handing > 0 || q->expects || (q->move && (q->move->from || q->move->to));
 }
 
 bool dispatch_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
@@ -600,6 +600,13 @@ static struct consumer *dispatch_straight(
 	return dispatch_choose(qs, q, m, &room);
 }
 
+uint64_t dispatch_next_idx(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
+{
+	if (q->sequence == RP_SEQUENCE_MAX)
+		queue_claim(qs, q, now_ns);
+	return rp_route_idx_pack(q->epoch, ++q->sequence);
+}
+
 uint64_t dispatch_index(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
 	uint64_t id = slab_id(&qs->messages, m), idx;
@@ -607,9 +614,7 @@ uint64_t dispatch_index(struct rp_queues *qs, struct message *m, uint64_t now_ns
 	struct consumer *c;
 
 	RP_ASSERT(q->own && rp_list_empty(&m->link) && m->idx == 0);
-	if (q->sequence == RP_SEQUENCE_MAX)
-		queue_claim(qs, q, now_ns);
-	m->idx = rp_route_idx_pack(q->epoch, ++q->sequence);
+	m->idx = dispatch_next_idx(qs, q, now_ns);
 	m->alloc_node = qs->config.node;
 	message_unhand(qs, m, true);
 	idx = m->idx;

@@ -6,23 +6,25 @@
 
 #include "queue_priv.h"
 
+void hold_fence(struct rp_queues *qs, struct hold *hold, uint64_t now_ns)
+{
+	struct host *h = hold->host;
+	uint64_t node = hold->from;
+
+	hold_withdraw(qs, hold, now_ns);
+	hold_done(qs, hold, true);
+	if (h->fenced_node == node)
+		return;
+	h->fenced_node = node;
+	h->fenced_anew = h->c->q->dispatcher == node;
+	if (h->fenced_anew)
+		host_new_life(qs, h, now_ns);
+}
+
 void host_fence(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
 {
-	struct rp_list *n, *next;
-
-	rp_list_foreach_safe (n, next, &p->holds) {
-		struct hold *hold = rp_list_entry(n, struct hold, at_node);
-		struct host *h = hold->host;
-
-		hold_withdraw(qs, hold, now_ns);
-		hold_done(qs, hold, true);
-		if (h->fenced_node == p->node)
-			continue;
-		h->fenced_node = p->node;
-		h->fenced_anew = h->c->q->dispatcher == p->node;
-		if (h->fenced_anew)
-			host_new_life(qs, h, now_ns);
-	}
+	while (!rp_list_empty(&p->holds))
+		hold_fence(qs, rp_list_entry(p->holds.next, struct hold, at_node), now_ns);
 }
 
 void host_fence_lifted(struct rp_queues *qs, struct peer *p, uint64_t now_ns)

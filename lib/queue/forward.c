@@ -111,6 +111,7 @@ static void unsent_return(
 
 	rp_list_unlink(&m->link);
 	q->sent_count--;
+	rte_pktmbuf_free(m->payload);
 	m->payload = payload;
 	m->state = MESSAGE_UNSENT;
 	m->sends++;
@@ -289,11 +290,6 @@ static void forward_index_here(struct rp_queues *qs, struct message *m, uint64_t
 }
 
 /* The sequence of a dispatcher that hands over begins anew with each of its lives. */
-static uint32_t boot_digest(uint64_t boot)
-{
-	return (uint32_t)(boot * 0x9e3779b97f4a7c15ull >> 32);
-}
-
 static uint64_t handed_boot(const struct rp_qmsg *m)
 {
 	return HANDED_BOOT | m->count;
@@ -309,7 +305,7 @@ static void binding_write(struct rp_qmsg *msg, const struct binding *b)
 	memcpy(msg->uuid, b->uuid, RP_UUID_BYTES);
 }
 
-static struct binding binding_read(const struct rp_qmsg *msg)
+struct binding binding_read(const struct rp_qmsg *msg)
 {
 	struct binding b = {
 		.idx = msg->idx,
@@ -334,6 +330,8 @@ static uint64_t forward_age_us(const struct message *m, uint64_t now_ns)
 static int forward_send(struct rp_queues *qs, struct message *m, uint64_t node, uint64_t now_ns)
 {
 	struct rp_qmsg msg = qmsg_for(m->q, RP_QMSG_FORWARD);
+	/* For witness_opened(). */
+	bool keeps = unlikely(m->process.kind == RP_PROCESS_OPEN);
 	int error;
 
 	m->sends++;
@@ -346,17 +344,20 @@ static int forward_send(struct rp_queues *qs, struct message *m, uint64_t node, 
 	msg.producer_seq = m->origin_seq;
 	msg.token = m->handed ? m->order : 0;
 	msg.attempt = m->handed ? m->attempt : 0;
-	msg.count = m->handed ? boot_digest(qs->config.boot) : 0;
+	msg.count = m->handed ? confirm_boot(qs) : 0;
 	if (unlikely(m->binding))
 		binding_write(&msg, m->binding);
 	msg.process = process_for(m, now_ns);
-	msg.payload = m->payload;
+	msg.payload = keeps ? payload_share(m->payload) : m->payload;
 	msg.cookie = slab_id(&qs->messages, m) | (uint64_t)m->sends << 48;
 	error = peer_send(qs, node, &msg, now_ns);
-	if (error)
+	if (unlikely(error)) {
+		rte_pktmbuf_free(keeps ? msg.payload : NULL);
 		return error;
+	}
 	foreign_remove(qs, m);
-	m->payload = NULL;
+	if (!keeps)
+		m->payload = NULL;
 	m->target = node;
 	m->epoch = m->q->epoch;
 	m->state = MESSAGE_SENT;
@@ -428,6 +429,11 @@ static bool forward_step(struct rp_queues *qs, struct queue *q, struct message *
 			m->order - first->order >= qs->config.forward_window)
 			return false;
 	}
+	if (unlikely(m->handed && m->target && m->target != target) &&
+		!confirm_take_back(qs, q, m->target)) {
+		queue_later(qs, q, now_ns);
+		return false;
+	}
 	if (is_self(qs, target)) {
 		forward_index_here(qs, m, now_ns);
 		return true;
@@ -495,9 +501,12 @@ void forward_took(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	queue_touch(m->q, now_ns);
 	if (likely(!m->handed)) {
 		COUNT(qs, m->q, puts_remote);
+		if (unlikely(m->payload))
+			witness_opened(qs, m, now_ns);
 	} else {
 		queue_more(qs, m->q)->handed_to = m->target;
 		m->q->more->handed_epoch = m->epoch;
+		notice_confirm(qs, m->q, m->target, m->order, m->order, RP_Q_OK);
 	}
 	if (is_self(qs, m->origin_node))
 		left_took(qs, m->q, m->target);
@@ -542,33 +551,54 @@ void forward_lost(struct rp_queues *qs, struct message *m, struct rte_mbuf *payl
 
 /* ---- arriving ---- */
 
-/*
- * What a dispatcher hands over is recognised by its own sequence, which comes in order. The
- * producer's identity counts besides, but only while it is inside of the window: the producer
- * itself repeats nothing older, and a backlog may well be.
- */
+/* What a dispatcher hands over is recognised by its own sequence, which comes in order. */
 static bool forward_is_repeated(
 	struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m)
 {
-	const struct producer *p = producer_find(qs, q, m->producer_node, m->producer_boot);
-	const struct producer *handed;
+	const struct producer *p;
 
 	if (likely(m->token == 0))
-		return producer_has(p, m->producer_seq);
-	if (m->idx && message_find(qs, q, m->idx, m->alloc_node))
-		return true;
-	handed = producer_find(qs, q, from, handed_boot(m));
-	if (handed && m->token <= handed->high)
-		return true;
-	return producer_kept(p, m->producer_seq);
+		return producer_has(
+			producer_find(qs, q, m->producer_node, m->producer_boot), m->producer_seq);
+	p = producer_find(qs, q, from, handed_boot(m));
+	return p && m->token <= p->high;
 }
 
 static void forward_remember(
 	struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m)
 {
-	producer_add(producer_get(qs, q, m->producer_node, m->producer_boot), m->producer_seq);
-	if (m->token)
+	if (unlikely(m->token))
 		producer_get(qs, q, from, handed_boot(m))->high = m->token;
+	else
+		producer_add(
+			producer_get(qs, q, m->producer_node, m->producer_boot), m->producer_seq);
+}
+
+/*
+ * A giver that has died may have left two copies. The producer's identity tells them, but only
+ * while it is inside of the window, which a backlog need not be.
+ */
+void forward_adopt(struct rp_queues *qs, struct message *m, uint64_t now_ns)
+{
+	struct queue *q = m->q;
+	struct producer *p = producer_get(qs, q, m->origin_node, m->origin_boot);
+
+	if (message_find(qs, q, m->binding->idx, m->binding->alloc_node) ||
+		producer_kept(p, m->origin_seq)) {
+		COUNT(qs, q, forwards_duplicate);
+		message_free(qs, m);
+		return;
+	}
+	producer_add(p, m->origin_seq);
+	if (q->own) {
+		forward_index_bound(qs, m, now_ns);
+		return;
+	}
+	m->idx = m->binding->idx;
+	m->alloc_node = m->binding->alloc_node;
+	message_indexed(qs, m, now_ns);
+	COUNT(qs, q, indexed);
+	forward_hand_over(qs, m, now_ns);
 }
 
 /* Whether this node dispatches the queue in the eyes of the sender too. */
@@ -620,19 +650,6 @@ static enum rp_qstatus receive_admit(struct rp_queues *qs, struct queue *q, uint
 static bool process_ends(const struct rp_qmsg_process *p)
 {
 	return p->kind == RP_PROCESS_END || p->kind == RP_PROCESS_CLOSE;
-}
-
-static void receive_handed(
-	struct rp_queues *qs, struct message *msg, const struct rp_qmsg *m, uint64_t now_ns)
-{
-	const struct binding b = binding_read(m);
-	uint64_t id = slab_id(&qs->messages, msg);
-
-	if (b.idx && b.alloc_node)
-		dispatch_index_bound(qs, msg, &b, now_ns);
-	else
-		dispatch_index(qs, msg, now_ns);
-	waiting_mend(qs, id);
 }
 
 enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m,
@@ -706,7 +723,7 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 	if (unlikely(q->move && q->move->from == from))
 		move_heard(qs, q->move, now_ns);
 	if (unlikely(m->token))
-		receive_handed(qs, msg, m, now_ns);
+		pending_add(qs, msg, from, m, now_ns);
 	else
 		dispatch_index(qs, msg, now_ns);
 	return RP_Q_OK;

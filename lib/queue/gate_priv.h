@@ -13,7 +13,11 @@ enum witness_word {
 	WORD_UNSHOWN, /**< and was not */
 	WORD_WATCHES, /**< a consumer has resumed its watch */
 	WORD_SHOWN,   /**< what its client has, by that */
+	WORD_HOLDS,   /**< what a consumer takes along: see carry.c */
 };
+
+/** Most bytes of a word's payload. */
+#define WORD_BYTES 4096u
 
 /* gate.c */
 
@@ -80,6 +84,8 @@ struct ledger_entry {
 
 /** A word about that consumer, ready for its own fields. */
 struct rp_qmsg ledger_word(const struct host *h, enum witness_word word);
+/** For a word's payload: as much as another node takes, and one entry in any case. */
+struct rp_writer ledger_writer(const struct rp_queues *qs, uint8_t bytes[WORD_BYTES]);
 /** WORD_SHOWS. False: not now. */
 bool ledger_tell(struct rp_queues *qs, const struct hold *hold, uint64_t node, uint64_t token,
 	uint64_t now_ns);

@@ -27,10 +27,9 @@ struct rp_span hold_tail(const struct hold *h)
 	return (struct rp_span){in_place ? h->tail.bytes : h->tail.blob, h->tail_length};
 }
 
-struct hold *hold_new(
-	struct rp_queues *qs, struct host *h, const struct offer *o, uint64_t revision)
+struct hold *hold_new(struct rp_queues *qs, struct host *h, const struct offer *o,
+	const uint8_t *tail, uint64_t revision)
 {
-	const uint8_t *tail = rte_pktmbuf_mtod(o->payload, const uint8_t *);
 	struct peer *p = peer_get(qs, o->from);
 	struct hold *hold = p ? slab_get(&qs->holds) : NULL;
 	struct hold **bucket;

@@ -264,9 +264,15 @@ static bool hold_move(struct rp_queues *qs, struct hold *hold, uint64_t to)
 	if (!p)
 		return false;
 	hold->from = to;
+	hold->carried = false;
 	rp_list_unlink(&hold->at_node);
 	rp_list_push_back(&p->holds, &hold->at_node);
 	return true;
+}
+
+static const uint8_t *offer_tail(const struct offer *o)
+{
+	return rte_pktmbuf_mtod(o->payload, const uint8_t *);
 }
 
 static uint64_t left_of(const struct offer *o, uint64_t now_ns)
@@ -320,6 +326,7 @@ static enum rp_qstatus host_check(
 		return RP_Q_STALL;
 	if (hold) {
 		hold->attempt = o->attempt;
+		hold->carried = false;
 		if (hold->from != o->from && !hold_move(qs, hold, o->from))
 			return RP_Q_LIMIT;
 		if (hold->accepted)
@@ -345,7 +352,9 @@ static enum rp_qstatus host_check(
 	}
 	/* Its client resumed behind it, so it has it; only who dispatches is news. */
 	if (unlikely(o->mod_revision && o->mod_revision < h->start_revision)) {
-		hold = is_to_let_go(h, o->from) ? NULL : hold_new(qs, h, o, o->mod_revision);
+		hold = is_to_let_go(h, o->from)
+			       ? NULL
+			       : hold_new(qs, h, o, offer_tail(o), o->mod_revision);
 		if (!hold)
 			return RP_Q_STALL;
 		hold->accepted = true;
@@ -398,7 +407,7 @@ enum rp_qstatus host_take(
 	last = h->last_revision;
 	d = delivery_of(o, now_ns);
 	d.mod_revision = o->mod_revision ? o->mod_revision : host_next_revision(qs, h, now_ns);
-	hold = hold_new(qs, h, o, d.mod_revision);
+	hold = hold_new(qs, h, o, offer_tail(o), d.mod_revision);
 	if (!hold || hold_show(qs, hold, &d, now_ns) < 0) {
 		if (hold)
 			hold_forget(qs, hold);
@@ -468,6 +477,7 @@ void host_recall(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 	}
 	if (hold && hold->alloc_node == m->alloc_node) {
 		hold->attempt = m->attempt;
+		hold->carried = false;
 		if (hold->accepted || hold->returned) {
 			hold_report(qs, hold, now_ns);
 		} else if (hold->gated && c->host->open) {
@@ -537,6 +547,7 @@ void host_free(struct rp_queues *qs, struct host *h)
 		done_forget(qs, rp_list_entry(h->dones.next, struct done, link));
 	host_unlink(qs, h);
 	rp_list_unlink(&h->timer);
+	rp_list_unlink(&h->carry);
 	h->c->host = NULL;
 	/* That it is elsewhere may have been heard before it was believed. */
 	h->c->record_node = is_self(qs, h->c->heard_node) ? 0 : h->c->heard_node;
@@ -657,6 +668,7 @@ static struct host *host_open(struct rp_queues *qs, struct consumer *c,
 		rp_list_init(&h->holds);
 		rp_list_init(&h->dones);
 		rp_list_init(&h->gated);
+		rp_list_init(&h->carry);
 		h->c = c;
 		c->host = h;
 	}
@@ -668,6 +680,8 @@ static struct host *host_open(struct rp_queues *qs, struct consumer *c,
 	h->life = RP_MAX(h->life + 1, wall_us(qs, now_ns));
 	h->start_revision = open->start_revision;
 	h->watch_life = h->life;
+	if (!qs->first_life)
+		qs->first_life = h->life;
 	if (open->start_revision)
 		h->last_revision = RP_MAX(h->last_revision, open->start_revision - 1);
 	bucket = handle_bucket(qs, h->handle);

@@ -104,10 +104,22 @@ static bool host_holds_plain(const struct host *h)
 	return false;
 }
 
+/* Some node was lost a moment ago, and is not taken for dead yet; or has only just come back. */
+static bool is_somebody_unheard(const struct rp_queues *qs, uint64_t now_ns)
+{
+	for (unsigned i = 1; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
+		if (qs->peers[i].offer_ns != RP_NEVER)
+			return true;
+	}
+	return now_ns < qs->heard_ns;
+}
+
 bool host_is_sought(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 {
-	if (!h->sought_ns || !host_holds_plain(h))
+	if (!host_holds_plain(h))
 		return false;
+	if (!h->sought_ns)
+		return is_somebody_unheard(qs, now_ns);
 	for (unsigned i = 1; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
 		if (!peer_is_near(qs, h->c->q, &qs->peers[i]))
 			host_seek(qs, h, now_ns);
@@ -134,7 +146,7 @@ void leave_step(struct rp_queues *qs, uint64_t now_ns)
 		while (qs->dormant_table[bucket])
 			dormant_wake(qs, qs->dormant_table[bucket]);
 		for (struct queue *q = qs->queue_table[bucket]; q; q = q->hash_next) {
-			if (q->own || (q->depth > 0 && q->dispatcher))
+			if (q->own || (q->depth + q->pending > 0 && q->dispatcher))
 				move_begin(qs, q, now_ns);
 		}
 	}

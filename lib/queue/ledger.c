@@ -19,7 +19,7 @@
 /* Entries beyond those that their host waits for: word that they were shown is on its way. */
 #define LEDGER_SPARE 256ull
 #define ENTRY_HEAD_BYTES 25
-#define SHOWN_BYTES 4096u
+#define WORD_BYTES_MIN 512u
 /* As many as a host remembers (done.c). */
 #define SHOWN_MAX 1024
 
@@ -143,6 +143,13 @@ struct rp_qmsg ledger_word(const struct host *h, enum witness_word word)
 	return m;
 }
 
+struct rp_writer ledger_writer(const struct rp_queues *qs, uint8_t bytes[WORD_BYTES])
+{
+	uint32_t room = RP_MAX(qs->config.message_bytes_max, WORD_BYTES_MIN);
+
+	return rp_writer_of(bytes, RP_MIN(room, WORD_BYTES));
+}
+
 static struct rp_qmsg word_back(const struct rp_qmsg *m, enum witness_word word)
 {
 	return word_of((struct rp_span){m->name, m->name_length}, m->hash, m->uuid, word);
@@ -260,8 +267,6 @@ static void on_shown(
 static bool on_watches(
 	struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m, uint64_t now_ns)
 {
-	const uint32_t room = RP_MAX(
-		qs->config.message_bytes_max, (uint32_t)ENTRY_HEAD_BYTES + RP_TAIL_BYTES_MAX);
 	struct ledger *l = *ledger_at(qs, m->hash, m->uuid);
 	unsigned count = 0;
 
@@ -270,8 +275,8 @@ static bool on_watches(
 	ledger_judge(qs, l, m->alloc_node, m->idx);
 	/* The newest first: these are in doubt, and a tail may have been used again. */
 	for (struct rp_list *n = l->entries.prev;;) {
-		uint8_t bytes[SHOWN_BYTES];
-		struct rp_writer w = rp_writer_of(bytes, RP_MIN(room, SHOWN_BYTES));
+		uint8_t bytes[WORD_BYTES];
+		struct rp_writer w = ledger_writer(qs, bytes);
 		struct rp_qmsg shown = word_back(m, WORD_SHOWN);
 		struct rp_reader r;
 
@@ -297,7 +302,7 @@ static bool on_watches(
 
 void ledger_receive(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m, uint64_t now_ns)
 {
-	uint8_t bytes[SHOWN_BYTES];
+	uint8_t bytes[WORD_BYTES];
 	struct rp_reader r = rp_reader_of(
 		bytes, m->payload ? rp_mbuf_copy_out(m->payload, 0, bytes, sizeof(bytes)) : 0);
 
@@ -317,6 +322,9 @@ void ledger_receive(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m
 		break;
 	case WORD_SHOWN:
 		on_shown(qs, m, &r, now_ns);
+		break;
+	case WORD_HOLDS:
+		carry_receive(qs, m, &r, now_ns);
 		break;
 	}
 	ledger_confirm(qs, from, m, now_ns);

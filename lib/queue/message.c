@@ -227,7 +227,9 @@ static void on_withdraw(struct rp_queues *qs, struct queue *q, uint64_t from,
 	/* What is taken back before it came is not shown when it comes. */
 	if (c && c->host && !hold && (m->status == RP_Q_NOT_FOUND || m->status == RP_Q_OK))
 		done_add(qs, c->host, m->idx, m->alloc_node);
-	if (!hold || hold->alloc_node != m->alloc_node || hold->from != from)
+	/* Who was handed it over may have settled it before this node heard of him. */
+	if (!hold || hold->alloc_node != m->alloc_node ||
+		(hold->from != from && m->attempt < hold->attempt))
 		return;
 	if (m->status == RP_Q_OK)
 		hold_withdraw(qs, hold, now_ns);
@@ -314,6 +316,9 @@ int rp_queue_on_msg(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m
 	case RP_QMSG_CLAIM:
 		if (q)
 			move_claimed(qs, q, from, now_ns);
+		break;
+	case RP_QMSG_CONFIRM:
+		confirm_receive(qs, q, from, m, now_ns);
 		break;
 	case RP_QMSG_MOVED: /* learned above */
 	case RP_QMSG_CANCEL:
@@ -470,8 +475,12 @@ static void lost_notice(
 	struct rp_queues *qs, uint64_t node, const struct rp_qmsg *m, uint64_t now_ns)
 {
 	const struct rp_span name = {m->name, m->name_length};
+	/* What a taker would be told otherwise, when it asks, is that it is its own. */
+	bool taken_back = m->type == RP_QMSG_CONFIRM && m->status == RP_Q_NOT_FOUND;
 	struct queue *q = queue_find_by(qs, name, m->hash);
 
+	if (q && taken_back)
+		notice_confirm(qs, q, node, m->idx, m->token, m->status);
 	/* A recall is repeated by its timer. */
 	if (q && m->type == RP_QMSG_REJECTED && m->status == RP_Q_NO_CONSUMER && !m->idx)
 		notice_left(qs, q, node, m->uuid, m->mod_revision, m->flags, now_ns);
@@ -521,6 +530,7 @@ void rp_queue_on_lost(struct rp_queues *qs, uint64_t node, const struct rp_qmsg 
 		break;
 	case RP_QMSG_WITHDRAW:
 	case RP_QMSG_REPLY:
+	case RP_QMSG_CONFIRM:
 		lost_notice(qs, node, m, now_ns);
 		break;
 	case RP_QMSG_HANDOVER:

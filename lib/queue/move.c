@@ -206,6 +206,13 @@ void move_untook(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 	}
 }
 
+/* All has left, and the taker was told that it is its own. */
+static bool is_handed_over(const struct rp_queues *qs, const struct queue *q)
+{
+	return q->depth == 0 && q->handing == 0 && !(qs->stopping ? q->pending > 0 : q->expects) &&
+	       (!q->at || rp_list_empty(&q->at->notices));
+}
+
 static void move_step_out(struct rp_queues *qs, struct move *v, uint64_t now_ns)
 {
 	struct queue *q = v->q;
@@ -232,7 +239,7 @@ static void move_step_out(struct rp_queues *qs, struct move *v, uint64_t now_ns)
 		return;
 	if (q->depth > 0)
 		move_all(qs, q, now_ns);
-	if (v->to && q->depth == 0 && q->handing == 0 && sessions_hand_over(qs, q, v->to, now_ns))
+	if (v->to && is_handed_over(qs, q) && sessions_hand_over(qs, q, v->to, now_ns))
 		handover_send(qs, q, v->to, true, now_ns);
 }
 
@@ -315,6 +322,13 @@ static struct consumer *bound_holder(
 	if (is_self(qs, b->node) && !c->host) {
 		uint64_t node = c->node ? c->node : c->record_node;
 
+		/* This node has started again since, which is no death: it has its time to come
+		 * back. */
+		if ((!node || is_self(qs, node)) && (!qs->first_life || b->life < qs->first_life)) {
+			consumer_place(qs, c, b->node, b->life);
+			consumer_pause(qs, c, PAUSE_DOUBT, now_ns);
+			return c;
+		}
 		/* It has left, and that was on its way to the old dispatcher. */
 		if (!node || is_self(qs, node)) {
 			consumer_tidy(qs, c, now_ns);
@@ -393,7 +407,9 @@ void dispatch_index_bound(
 bool move_is_between(
 	const struct rp_queues *qs, const struct queue *q, uint64_t idx, uint64_t alloc)
 {
-	return ((q->move && q->move->from) || q->handing > 0) && !message_find(qs, q, idx, alloc);
+	return ((q->move && q->move->from) || q->handing > 0 || q->expects ||
+		       pending_has(q, idx)) &&
+	       !message_find(qs, q, idx, alloc);
 }
 
 bool move_poll(struct rp_queues *qs, uint64_t now_ns)

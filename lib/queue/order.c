@@ -78,7 +78,7 @@ static bool offers_fly(struct rp_queues *qs, const struct queue *q)
 bool left_all(struct rp_queues *qs, struct queue *q, uint64_t target, uint64_t now_ns)
 {
 	/* Of what this node dispatched itself: what it hands over may be put off, and this not. */
-	if (unlikely(!is_self(qs, target) && (q->handing > 0 || offers_fly(qs, q))))
+	if (unlikely(!is_self(qs, target) && (q->handing > 0 || q->expects || offers_fly(qs, q))))
 		return false;
 	if (!q->more)
 		return true;
@@ -116,5 +116,5 @@ enum rp_qstatus left_status(struct rp_queues *qs, const struct queue *q)
 
 bool left_is_moving(const struct queue *q)
 {
-	return lanes_any(q) || q->handing > 0;
+	return lanes_any(q) || q->handing > 0 || q->expects;
 }

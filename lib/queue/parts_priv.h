@@ -37,8 +37,8 @@ void foreign_remove(struct rp_queues *qs, struct message *m);
 
 /* hold.c */
 /** NULL: there is no room. */
-struct hold *hold_new(
-	struct rp_queues *qs, struct host *h, const struct offer *o, uint64_t revision);
+struct hold *hold_new(struct rp_queues *qs, struct host *h, const struct offer *o,
+	const uint8_t *tail, uint64_t revision);
 struct rp_span hold_tail(const struct hold *h);
 /** Its client has it, which is told; an output of a request ends with that. */
 void hold_accepted(struct rp_queues *qs, struct hold *h, uint64_t now_ns);
@@ -72,12 +72,23 @@ void host_free(struct rp_queues *qs, struct host *h);
 void host_tell_went(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns);
 /** What the dispatcher still counts as held here belongs to a life that is over. */
 void host_new_life(struct rp_queues *qs, struct host *h, uint64_t now_ns);
+/** Its dispatcher is lost: it is taken back from its client, and freed. */
+void hold_fence(struct rp_queues *qs, struct hold *hold, uint64_t now_ns);
 void host_fence(struct rp_queues *qs, struct peer *p, uint64_t now_ns);
 void host_fence_lifted(struct rp_queues *qs, struct peer *p, uint64_t now_ns);
 /** Its watch has ended: it has resume_ms from now to come back. */
 void host_await(struct rp_queues *qs, struct host *h, uint64_t now_ns);
 /** As host_leave(), and its record goes. `waited`: resume_ms is over. */
 void host_end(struct rp_queues *qs, struct host *h, bool waited, uint64_t now_ns);
+
+/* carry.c */
+/** Its consumer goes on at `node`, which is told what it holds. */
+void carry_tell(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns);
+/** WORD_HOLDS came, with those bytes. */
+void carry_receive(
+	struct rp_queues *qs, const struct rp_qmsg *m, struct rp_reader *r, uint64_t now_ns);
+/** Of the first of qs->carrying; true: there may be more. */
+bool carry_poll(struct rp_queues *qs, uint64_t now_ns);
 
 /* dedup.c */
 /** Its tail was taken within dedup_s: it is counted, and not to be queued again. */

@@ -193,6 +193,7 @@ static void message_due(struct rp_queues *qs, struct message *m, uint64_t now_ns
 		break;
 	case MESSAGE_UNSENT:
 	case MESSAGE_SENT:
+	case MESSAGE_PENDING:
 		RP_ASSERT(!"a message without a timer");
 	}
 }

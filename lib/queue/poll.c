@@ -31,12 +31,16 @@ static void queue_run(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 	queue_unwork(q);
 	if (q->recheck)
 		queue_recheck(qs, q, now_ns);
+	if (unlikely(q->pending))
+		pending_look(qs, q, now_ns);
 	more = forward_pump(qs, q, now_ns);
 	more |= dispatch_pump(qs, q, now_ns);
 	more |= clear_step(qs, q, now_ns);
 	pin_look(qs, q, now_ns);
 	if (more)
 		queue_work(qs, q);
+	else if (unlikely(q->pending) && !q->in_work && !q->in_later)
+		queue_later(qs, q, now_ns);
 }
 
 static bool poll_work(struct rp_queues *qs, uint64_t now_ns)
@@ -172,6 +176,8 @@ bool rp_queue_poll(struct rp_queues *qs, uint64_t now_ns)
 	more |= poll_resuming(qs, now_ns);
 	more |= poll_requests(qs, now_ns);
 	more |= requests_again(qs, now_ns);
+	if (unlikely(qs->notices_due))
+		notices_poll(qs, now_ns);
 	more |= move_poll(qs, now_ns);
 	more |= policy_poll(qs, now_ns);
 	more |= jobs_poll(qs, now_ns);
@@ -181,6 +187,8 @@ bool rp_queue_poll(struct rp_queues *qs, uint64_t now_ns)
 	more |= poll_later(qs, now_ns);
 	more |= idle_poll(qs, now_ns);
 	more |= poll_work(qs, now_ns);
+	if (unlikely(!rp_list_empty(&qs->carrying)))
+		more |= carry_poll(qs, now_ns);
 	more |= witnesses_poll(qs, now_ns);
 	ledgers_poll(qs, now_ns);
 	if (qs->gate_ns <= now_ns) {
@@ -199,10 +207,12 @@ uint64_t rp_queue_next_deadline(const struct rp_queues *qs)
 {
 	uint64_t t = RP_MIN(qs->peer_deadline_ns, qs->memory.trim_at_ns), ends;
 
-	if (!rp_list_empty(&qs->work) || !rp_list_empty(&qs->rooms) || !rp_list_empty(&qs->tells))
+	if (!rp_list_empty(&qs->work) || !rp_list_empty(&qs->rooms) || !rp_list_empty(&qs->tells) ||
+		qs->notices_due)
 		return 0;
 	t = RP_MIN(t, RP_MIN(qs->witness_ns, qs->gate_ns));
 	t = RP_MIN(t, FIRST(&qs->ledgers, struct ledger, link, ends_ns));
+	t = RP_MIN(t, FIRST(&qs->carrying, struct host, carry, carry_ns));
 	t = RP_MIN(t, FIRST(&qs->offers, struct message, timer, deadline_ns));
 	t = RP_MIN(t, FIRST(&qs->retry, struct consumer, ready, pause_until_ns));
 	t = RP_MIN(t, FIRST(&qs->stalled, struct consumer, ready, pause_until_ns));

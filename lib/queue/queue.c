@@ -99,7 +99,7 @@ struct rp_queues *rp_queue_create(
 		&qs->offers, &qs->foreign, &qs->requests, &qs->producers, &qs->retry, &qs->stalled,
 		&qs->suspended, &qs->doubted, &qs->resuming, &qs->again, &qs->moves, &qs->pins,
 		&qs->ended, &qs->copies, &qs->tells, &qs->rooms, &qs->all_dones, &qs->waits,
-		&qs->ledgers};
+		&qs->ledgers, &qs->carrying};
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
 	qs->traces = traces_new();
@@ -145,9 +145,11 @@ static void queue_payloads_free(struct queue *q)
 			payloads_free(lane);
 	}
 	payloads_free(&q->unsent);
+	payloads_free(&q->sent);
 	if (q->more) {
 		payloads_free(&q->more->delayed);
 		payloads_free(&q->more->ending);
+		payloads_free(&q->more->pending);
 	}
 	rp_list_foreach (n, &q->consumers)
 		payloads_free(&rp_list_entry(n, struct consumer, link)->bound);
@@ -222,7 +224,7 @@ static void info_fill(const struct rp_queues *qs, const struct queue *q, struct 
 		.delayed = q->more ? q->more->delayed_count : 0,
 		.ending = q->more ? q->more->ending_count : 0,
 		.in_flight = q->in_flight,
-		.forwards = q->unsent_count + q->sent_count,
+		.forwards = q->unsent_count + q->sent_count + q->pending,
 		.bytes = q->bytes,
 		.counters = queue_counters(q),
 	};
@@ -288,7 +290,7 @@ void rp_queue_get_totals(const struct rp_queues *qs, struct rp_queue_totals *tot
 		.producers = qs->producers_slab.used,
 		.hosts = qs->hosts.used,
 		.held = (uint32_t)(qs->counters.indexed - counters_gone(&qs->counters)) +
-			qs->handing,
+			qs->handing + qs->pending,
 		.handing = qs->handing,
 		.dispatched = qs->own_count,
 		.bytes = qs->bytes,

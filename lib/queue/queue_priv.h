@@ -3,8 +3,8 @@
 /* clang-format off */
 /*
  * The tables of the engine. A message is on exactly one list: of its queue, those that wait, are
- * delayed, end, or are forwarded (unsent, sent); or the bound ones of a consumer. A consumer is known
- * by (queue, uuid) wherever it lives; one that lives here has a host part as well.
+ * delayed, end, are forwarded (unsent, sent) or pending; or the bound ones of a consumer. A consumer
+ * is known by (queue, uuid) wherever it lives; one that lives here has a host part as well.
  *
  * queue.c     creation, limits, insight           tables.c    queues, messages, consumers, nodes
  * registry.c  who dispatches; nodes that die      dispatch.c  the dispatcher: choose, bind, offer
@@ -23,13 +23,15 @@
  * asked.c     what is known where a consumer was  done.c      deliveries that are over, at their host
  * put.c       a put at its ingress                fence.c     a host whose dispatcher is lost
  * witness.c   sessions, between nodes             gate.c      what a requester is told after a witness
- * ledger.c    what a requester has, at a witness
+ * ledger.c    what a requester has, at a witness  confirm.c   whose is what was handed over
+ * carry.c     what a consumer takes along
  *
  * More is declared in parts_priv.h, session_priv.h, gate_priv.h, tell_priv.h and memory_priv.h.
  */
 /* clang-format on */
 
 #include <base/assert.h>
+#include <base/bytes.h>
 #include <base/list.h>
 #include <base/mbuf.h>
 #include <base/wheel.h>
@@ -70,7 +72,8 @@ enum message_state {
 	MESSAGE_DELAYED, /**< not to be offered yet; `due` is when it is */
 	MESSAGE_ENDING,	 /**< its dead letter is not taken yet */
 	MESSAGE_UNSENT,	 /**< a forward that has to be sent */
-	MESSAGE_SENT,	 /**< a forward that was; deliver has the payload */
+	MESSAGE_SENT,	 /**< a forward that was; deliver has the payload, of an OPEN a share */
+	MESSAGE_PENDING, /**< handed over by `target`, whose word is to come: see confirm.c */
 };
 
 struct message {
@@ -82,7 +85,7 @@ struct message {
 	struct queue *q;
 	struct consumer *consumer; /**< bound */
 	struct rejection *rejections;
-	struct binding *binding; /**< forward: it goes with it */
+	struct binding *binding; /**< forward, pending: it goes with it */
 	struct job *job;	 /**< indexed, and a process request */
 	struct session *session; /**< indexed, and an output of one */
 	struct rte_mbuf *payload;
@@ -94,7 +97,7 @@ struct message {
 	uint64_t token; /**< of the client that waits for the put's answer */
 	/* Forward: the node that has or may have it; `asked`: where its consumer was. */
 	uint64_t target;
-	uint64_t order;	       /**< forward: place in the order of sending */
+	uint64_t order;	       /**< forward: place in the order of sending; pending: its giver's */
 	uint64_t mod_revision; /**< of its event, once accepted */
 	uint64_t since_ns;     /**< put, as far as is known */
 	uint64_t expires_ns;   /**< RP_NEVER: by no policy */
@@ -102,7 +105,7 @@ struct message {
 	uint32_t bytes; /**< of the payload */
 	uint32_t attempt;
 	uint32_t unseen; /**< attempts that no client saw */
-	uint32_t epoch;	 /**< forward: of the queue, when it was sent */
+	uint32_t epoch;	 /**< forward: of the queue, when it was sent; pending: its giver's boot */
 	uint16_t tail_length;
 	uint16_t sends; /**< of this message, to tell an old answer from the last one's */
 	uint8_t falls;	/**< forward: of `target`, when it was sent */
@@ -205,6 +208,8 @@ struct host {
 	uint64_t fenced_node; /**< its dispatcher until that was lost; told when it is back */
 	/** A former dispatcher that was told to let go what it counts as held in that life here. */
 	uint64_t barred_node, barred_life;
+	struct rp_list carry; /**< qs->carrying, until carry_ns */
+	uint64_t carry_ns;
 	uint32_t hold_count, done_count;
 	bool open : 1;
 	bool stalled : 1;     /**< refuses offers until they begin again */
@@ -232,6 +237,7 @@ struct hold {
 	bool accepted : 1;
 	bool gated : 1;	    /**< it waits in gate.c */
 	bool witnessed : 1; /**< another node was told that it is shown */
+	bool carried : 1;   /**< known from its consumer's last host only: see carry.c */
 	bool report : 1;    /**< the report to `from` is due */
 	bool returned : 1;  /**< the client never had it: to be reported, then forgotten */
 };
@@ -284,11 +290,12 @@ struct notice {
 	struct rp_list link; /**< peer->notices */
 	struct queue *q;
 	uint64_t idx, alloc_node;		 /**< SETTLED */
+	uint64_t first, last;			 /**< CONFIRM: orders */
 	uint64_t life, was_life, start_revision; /**< LEFT: life; RESUMED */
 	uint32_t attempt;
 	uint8_t kind;
 	uint8_t uuid[RP_UUID_BYTES];
-	uint8_t status; /**< SETTLED: as WITHDRAW has it */
+	uint8_t status; /**< SETTLED, CONFIRM: as the frame has it */
 	uint8_t flags;	/**< LEFT: as REJECTED has it */
 };
 
@@ -330,9 +337,10 @@ struct queue_more {
 	uint64_t pin_at_ns; /**< when it may */
 	/* Nodes that took forwards of this node, latest first: each may have some that wait. */
 	uint64_t took[TOOK_MAX];
-	struct rp_list delayed, ending; /**< messages */
-	struct lanes *lanes;		/**< NULL: all that waits is in `waiting` of the queue */
-	uint64_t age_ns;		/**< so much waiting counts as a step of priority, there */
+	struct rp_list delayed, ending, pending; /**< messages */
+	uint64_t ask_ns;			 /**< givers of what is pending are asked */
+	struct lanes *lanes; /**< NULL: all that waits is in `waiting` of the queue */
+	uint64_t age_ns;     /**< so much waiting counts as a step of priority, there */
 	struct rp_list jobs, sessions, copies;
 	uint32_t job_count, session_count; /**< the latter with copies */
 	struct rp_wheel_node look;	   /**< who has left is missed by jobs or sessions */
@@ -373,6 +381,7 @@ struct queue {
 	uint32_t hash;
 	uint32_t depth, in_flight, unsent_count;
 	uint32_t handing; /**< of those unsent and sent, what was indexed here */
+	uint32_t pending; /**< messages that were handed over to this node, and not confirmed */
 	uint16_t sent_count;
 	uint16_t requests; /**< and notices: what still refers to it */
 	uint32_t epoch : 24;
@@ -386,6 +395,7 @@ struct queue {
 	uint32_t pinned : 1;	 /**< as the record says: nobody takes it over */
 	uint32_t pin_wanted : 1; /**< this node is to dispatch it, pinned */
 	uint32_t asking : 1;	 /**< a REQUEST_LEFT is on its way */
+	uint32_t expects : 1;	 /**< something is pending of a giver that can be reached */
 	uint16_t policy;	 /**< of qs->policies; POLICY_NONE */
 	uint16_t policy_version; /**< of qs, when it was looked for */
 	struct queue_more *more; /**< NULL: nothing of it is needed yet */
@@ -411,6 +421,7 @@ struct peer {
 	bool reports_due;	     /**< something in holds or queues waits for room */
 	uint64_t mute_until_ns;	     /**< it has let a wait of gate.c run out */
 	uint64_t fence_ns, offer_ns; /**< while lost */
+	uint64_t forget_ns;	     /**< it was removed, and may live until then; or RP_NEVER */
 	struct rp_list queues;	     /**< dispatched there, as far as known */
 	struct rp_list consumers;    /**< that live there */
 	struct rp_list holds;	     /**< that it delivered here */
@@ -432,8 +443,11 @@ struct rp_queues {
 	uint32_t leave_hosts;	 /**< while draining: hosts that were looked at */
 	uint64_t leave_again_ns; /**< while draining: both are looked at anew */
 	uint64_t bytes;
-	uint32_t own_count; /**< queues that this node dispatches */
-	uint32_t handing;   /**< messages that were indexed here and are on their way elsewhere */
+	uint32_t own_count;  /**< queues that this node dispatches */
+	uint32_t pending;    /**< of all queues */
+	bool notices_due;    /**< some were not tried yet */
+	uint64_t first_life; /**< of a consumer here, since the start; 0: there was none */
+	uint32_t handing;    /**< messages that were indexed here and are on their way elsewhere */
 	/* What messages may take of the pool's buffers. */
 	uint32_t buffer_room, sample_at; /**< bytes of one; of `unsampled`, see admit.c */
 	uint64_t foreign_buffers, room, unsampled;
@@ -466,7 +480,7 @@ struct rp_queues {
 
 	struct rp_list work, later, awake, dormant, unclaimed;
 	struct rp_list offers, foreign, requests, again, producers, moves;
-	struct rp_list retry, stalled, suspended, doubted, resuming, pins, all_dones;
+	struct rp_list retry, stalled, suspended, doubted, resuming, pins, all_dones, carrying;
 	struct rp_list ended;  /**< sessions, the first that did so first */
 	struct rp_list copies; /**< live sessions that this node is a witness of */
 	struct rp_list tells;  /**< sessions whose witnesses are to hear of them */
@@ -477,6 +491,7 @@ struct rp_queues {
 	struct rp_list waits, ledgers;
 	uint64_t gate_ns; /**< all waits are looked at; or RP_NEVER */
 	uint64_t peer_deadline_ns;
+	uint64_t heard_ns;	  /**< the last node that came back has said who is there */
 	uint64_t behind_until_ns; /**< see records_are_behind() */
 	/* waiting_mend(): ids of what came last of a producer, and of what that was put before. */
 	struct mended {
@@ -620,6 +635,10 @@ bool queue_is_unused(const struct queue *q);
  * live, out of reach, and work on.
  */
 void consumer_gone(struct rp_queues *qs, struct consumer *c, bool proven, uint64_t now_ns);
+/** Online, and there is a way. */
+bool node_is_reachable(struct rp_queues *qs, uint64_t node);
+/** It is a member, or was one a moment ago: its death is not proven. */
+bool node_may_live(struct rp_queues *qs, uint64_t node);
 bool peers_poll(struct rp_queues *qs, uint64_t now_ns);
 
 /* policy.c */
@@ -677,6 +696,8 @@ uint64_t counters_gone(const struct rp_queue_counters *k);
 /* dispatch.c */
 /** Indexes a message (on no list) and offers it; it may be gone after. Returns its idx. */
 uint64_t dispatch_index(struct rp_queues *qs, struct message *m, uint64_t now_ns);
+/** The next that this node gives, as the dispatcher. */
+uint64_t dispatch_next_idx(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
 bool dispatch_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
 /** Unbinds; back to its place among those that wait, or on to the newer dispatcher. */
 void dispatch_release(struct rp_queues *qs, struct message *m, uint64_t now_ns);

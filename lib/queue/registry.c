@@ -14,6 +14,12 @@
  */
 #define YIELD_NS (200 * RP_NS_PER_MS)
 
+/*
+ * A node's removal reaches the others one by one, and may be undone; it may work on meanwhile.
+ * After so long it stands for its death.
+ */
+#define REMOVED_NS (60 * RP_NS_PER_S)
+
 static void queue_set_dispatcher(
 	struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node, bool own)
 {
@@ -61,7 +67,7 @@ static bool queue_has_consumer_at(const struct queue *q, uint64_t node)
 bool queue_is_unused(const struct queue *q)
 {
 	return q->depth == 0 && q->unsent_count == 0 && q->sent_count == 0 && q->requests == 0 &&
-	       rp_list_empty(&q->consumers) &&
+	       q->pending == 0 && rp_list_empty(&q->consumers) &&
 	       !(q->more && (!rp_list_empty(&q->more->tails) || q->more->clearing ||
 				    q->more->session_count > 0));
 }
@@ -430,6 +436,31 @@ int rp_queue_set_consumer(struct rp_queues *qs, struct rp_span name,
 
 /* ---- nodes ---- */
 
+bool node_is_reachable(struct rp_queues *qs, uint64_t node)
+{
+	const struct peer *p = peer_find(qs, node);
+
+	return p && !p->lost && p->state == RP_NODE_ONLINE;
+}
+
+bool node_may_live(struct rp_queues *qs, uint64_t node)
+{
+	const struct peer *p = peer_find(qs, node);
+
+	return p && (p->state != RP_NODE_GONE || p->forget_ns != RP_NEVER);
+}
+
+static void peers_deadline(struct rp_queues *qs)
+{
+	qs->peer_deadline_ns = RP_NEVER;
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
+		const struct peer *p = &qs->peers[i];
+
+		qs->peer_deadline_ns = RP_MIN(RP_MIN(qs->peer_deadline_ns, p->forget_ns),
+			RP_MIN(p->fence_ns, p->offer_ns));
+	}
+}
+
 static void queues_recheck(struct rp_queues *qs, struct rp_list *list)
 {
 	struct rp_list *n;
@@ -494,20 +525,9 @@ void rp_queue_set_node(
 	}
 	rp_list_foreach (n, &p->consumers)
 		queue_work(qs, rp_list_entry(n, struct consumer, at_node)->q);
-	if (state == RP_NODE_GONE)
-		notices_drop(qs, p);
+	p->forget_ns = state == RP_NODE_GONE ? now_ns + REMOVED_NS : RP_NEVER;
+	peers_deadline(qs);
 	peer_unblock(qs, p);
-}
-
-static void peers_deadline(struct rp_queues *qs)
-{
-	qs->peer_deadline_ns = RP_NEVER;
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
-		const struct peer *p = &qs->peers[i];
-
-		qs->peer_deadline_ns =
-			RP_MIN(qs->peer_deadline_ns, RP_MIN(p->fence_ns, p->offer_ns));
-	}
 }
 
 void rp_queue_peer_lost(struct rp_queues *qs, uint64_t node, uint64_t ping_sent_ns,
@@ -536,6 +556,8 @@ void rp_queue_peer_back(struct rp_queues *qs, uint64_t node, uint64_t now_ns)
 
 	if (!p)
 		return;
+	if (p->offer_ns != RP_NEVER)
+		qs->heard_ns = now_ns + STALL_RETRY_NS;
 	p->lost = p->fenced = p->offered = false;
 	p->mute_until_ns = 0;
 	p->fence_ns = p->offer_ns = RP_NEVER;
@@ -592,6 +614,10 @@ bool peers_poll(struct rp_queues *qs, uint64_t now_ns)
 			p->offered = true;
 			p->offer_ns = RP_NEVER;
 			peer_offer(qs, p, now_ns);
+		}
+		if (p->forget_ns <= now_ns) {
+			p->forget_ns = RP_NEVER;
+			notices_drop(qs, p);
 		}
 	}
 	peers_deadline(qs);

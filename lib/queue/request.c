@@ -122,8 +122,14 @@ static void request_settle_hold(
 	if (!h) {
 		const struct consumer *c = consumer_find(qs, r->q, r->uuid);
 
-		if (c && c->host && s->deleted && !(r->flags & RP_QMSG_NO_HOLDER))
+		if (!c || !c->host || (r->flags & RP_QMSG_NO_HOLDER))
+			return;
+		if (s->deleted)
 			done_add(qs, c->host, r->idx, s->alloc_node)->acked = true;
+		/* Its client has let it go, whatever its last host is yet to say: any offer is new.
+		 */
+		else if (c->host->floor && !done_find(qs, c->host, r->idx, 0))
+			done_add(qs, c->host, r->idx, 0)->returned = true;
 		return;
 	}
 	if (r->alloc_node && h->alloc_node != r->alloc_node)

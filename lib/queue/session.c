@@ -117,8 +117,7 @@ static struct session *session_get(struct rp_queues *qs)
 	return slab_get(&qs->sessions);
 }
 
-/* Whoever decides how it ends has to tell by then. */
-static uint64_t guarded_ns(const struct rp_queues *qs, uint64_t left_us, uint64_t now_ns)
+uint64_t session_ends_ns(const struct rp_queues *qs, uint64_t left_us, uint64_t now_ns)
 {
 	return now_ns + RP_MIN(left_us, RP_PROCESS_LEFT_US_MAX) * RP_NS_PER_US +
 	       qs->config.guard_ns;
@@ -183,8 +182,8 @@ static struct session *session_need(struct rp_queues *qs, struct queue *q, struc
 		return s;
 	if (s)
 		session_free(qs, s);
-	s = session_new(
-		qs, q, tail, (struct rp_span){0}, request, guarded_ns(qs, left_us, now_ns), now_ns);
+	s = session_new(qs, q, tail, (struct rp_span){0}, request,
+		session_ends_ns(qs, left_us, now_ns), now_ns);
 	if (s)
 		witnesses_tell_soon(qs, s);
 	return s;
@@ -263,8 +262,8 @@ static enum rp_qstatus session_open(struct rp_queues *qs, struct queue *q, uint6
 	if (s)
 		session_free(qs, s);
 	rp_meta_read(&meta, bytes);
-	s = session_new(
-		qs, q, tail, meta.reply_to, p->request, guarded_ns(qs, p->left_us, now_ns), now_ns);
+	s = session_new(qs, q, tail, meta.reply_to, p->request,
+		session_ends_ns(qs, p->left_us, now_ns), now_ns);
 	if (!s) {
 		COUNT(qs, q, refused_limit);
 		return RP_Q_LIMIT;

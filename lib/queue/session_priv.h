@@ -43,6 +43,8 @@ static inline bool session_has_ended(const struct session *s)
 	return s->over || s->last;
 }
 
+/** Whoever decides how it ends has to tell by then. */
+uint64_t session_ends_ns(const struct rp_queues *qs, uint64_t left_us, uint64_t now_ns);
 /** Whichever request has that tail; NULL. */
 struct session *session_find(
 	const struct rp_queues *qs, const struct queue *q, struct rp_span tail);
@@ -96,6 +98,8 @@ void session_heard_over(struct rp_queues *qs, struct queue *q, struct rp_span ta
 /** A new one, put at `from`. If that is another node it is the witness, and so before it is
  * answered. */
 void witnesses_begin(struct rp_queues *qs, struct session *s, uint64_t from, uint64_t now_ns);
+/** Its OPEN, put here, was taken at `open->target`, which counts on this node as its witness. */
+void witness_opened(struct rp_queues *qs, const struct message *open, uint64_t now_ns);
 /** Of a live one some other node is to know, and all of those of one that is over. */
 void witnesses_tell(struct rp_queues *qs, struct session *s, uint64_t now_ns);
 /** The same with the next poll. */

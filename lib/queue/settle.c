@@ -418,12 +418,10 @@ static void consumer_follow(
 
 bool settle_went(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 {
-	const struct peer *p = c->went_to ? peer_find(qs, c->went_to) : NULL;
-
-	if (!p || p->state == RP_NODE_GONE || p->node == c->node)
+	if (!node_may_live(qs, c->went_to) || c->went_to == c->node)
 		return false;
 	c->cut_off = false; /* it had gone before its host took anything back */
-	consumer_follow(qs, c, p->node, c->life, now_ns);
+	consumer_follow(qs, c, c->went_to, c->life, now_ns);
 	return true;
 }
 
@@ -568,6 +566,7 @@ void settle_resume(struct rp_queues *qs, struct queue *q, struct consumer *c, ui
 static void consumer_replace(
 	struct rp_queues *qs, struct consumer *c, uint64_t node, uint64_t now_ns)
 {
+	carry_tell(qs, c->host, node, now_ns);
 	host_tell_went(qs, c->host, node, now_ns);
 	if (c->host->open)
 		qs->ops.consumer_ended(qs->ctx, c->host->handle, RP_QUEUE_END_REPLACED);

@@ -152,6 +152,7 @@ void queue_more_init(struct queue *q)
 	rp_list_init(&q->more->pin);
 	rp_list_init(&q->more->delayed);
 	rp_list_init(&q->more->ending);
+	rp_list_init(&q->more->pending);
 	rp_list_init(&q->more->tails);
 	rp_list_init(&q->more->jobs);
 	rp_list_init(&q->more->sessions);
@@ -419,7 +420,10 @@ struct peer *peer_get(struct rp_queues *qs, uint64_t node)
 				rp_list_empty(&p->consumers) && rp_list_empty(&p->holds) &&
 				rp_list_empty(&p->blocked_queues) && rp_list_empty(&p->notices)))
 			continue;
-		*p = (struct peer){.node = node, .fence_ns = RP_NEVER, .offer_ns = RP_NEVER};
+		*p = (struct peer){.node = node,
+			.fence_ns = RP_NEVER,
+			.offer_ns = RP_NEVER,
+			.forget_ns = RP_NEVER};
 		rp_list_init(&p->queues);
 		rp_list_init(&p->consumers);
 		rp_list_init(&p->holds);

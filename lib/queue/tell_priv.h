@@ -38,6 +38,13 @@ void notice_left(struct rp_queues *qs, struct queue *q, uint64_t node,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t life, uint8_t flags, uint64_t now_ns);
 /** Tells a former dispatcher likewise that the consumer has come back to a watch. */
 void notice_resumed(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns);
+/** Tells a taker likewise, with the next poll, whose those orders are: see confirm.c. */
+void notice_confirm(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t first,
+	uint64_t last, enum rp_qstatus status);
+/** There is room for so many more. */
+bool notices_fit(const struct rp_queues *qs, const struct queue *q, uint32_t count);
+/** To all nodes, what is due. */
+void notices_poll(struct rp_queues *qs, uint64_t now_ns);
 void notices_send(struct rp_queues *qs, struct peer *p, uint64_t now_ns);
 /** Nobody is there to be told any more. */
 void notices_drop(struct rp_queues *qs, struct peer *p);
@@ -88,6 +95,25 @@ void forward_lost(struct rp_queues *qs, struct message *m, struct rte_mbuf *payl
 	uint64_t now_ns);
 void put_answer(struct rp_queues *qs, struct message *m, enum rp_qstatus status);
 
+struct binding binding_read(const struct rp_qmsg *forward);
+/** What was pending, and is on no list, is this node's: indexed, or on to a newer dispatcher. */
+void forward_adopt(struct rp_queues *qs, struct message *m, uint64_t now_ns);
+
+/* confirm.c */
+/** What names this life of the node in what it hands over. */
+uint32_t confirm_boot(const struct rp_queues *qs);
+/** What may have arrived at `node`, and is unsent, goes elsewhere. False: not now. */
+bool confirm_take_back(struct rp_queues *qs, struct queue *q, uint64_t node);
+/** CONFIRM came. `q` may be NULL. */
+void confirm_receive(struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m,
+	uint64_t now_ns);
+/** A new message, on no list, that came by `forward` of a dispatcher that hands over. */
+void pending_add(struct rp_queues *qs, struct message *m, uint64_t from,
+	const struct rp_qmsg *forward, uint64_t now_ns);
+/** Of a queue that has some: their givers are asked, when it is time. */
+void pending_look(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
+bool pending_has(const struct queue *q, uint64_t idx);
+
 /* move.c */
 /** This node dispatches the queue, or holds messages of it, and wants to be rid of them. */
 void move_begin(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
@@ -127,7 +153,7 @@ void pin_forget(struct queue *q);
 bool pin_poll(struct rp_queues *qs, uint64_t now_ns);
 
 /* leave.c */
-/** It was sent away with something, and may be working on that at a node that is not heard here. */
+/** Its watch is over, and it may be working on what it holds at a node that is not heard here. */
 bool host_is_sought(struct rp_queues *qs, struct host *h, uint64_t now_ns);
 /** A step of what a node that leaves has to do, bounded; and when the next is due. */
 void leave_step(struct rp_queues *qs, uint64_t now_ns);

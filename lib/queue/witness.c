@@ -386,6 +386,23 @@ static void session_take(struct rp_queues *qs, struct queue *q, unsigned slot,
 	session_file(qs, s, now_ns);
 }
 
+/* The dispatcher's own word comes by another way, and may die with it. */
+void witness_opened(struct rp_queues *qs, const struct message *open, uint64_t now_ns)
+{
+	const struct session_word w = {
+		.request = open->process.request,
+		.ends_ns = session_ends_ns(qs, process_for(open, now_ns).left_us, now_ns),
+		.flags = SESSION_COPY,
+		.tail = {rte_pktmbuf_mtod(open->payload, const uint8_t *), open->tail_length},
+		.name = message_meta(open).reply_to,
+	};
+	const struct session *s = session_find(qs, open->q, w.tail);
+	const struct peer *p = peer_find(qs, open->target);
+
+	if (p && !(open->process.flags & RP_PROCESS_NATIVE) && !(s && s->request == w.request))
+		session_take(qs, open->q, (unsigned)(p - qs->peers), &w, now_ns);
+}
+
 void session_heard_over(struct rp_queues *qs, struct queue *q, struct rp_span tail,
 	uint64_t request, uint64_t now_ns)
 {

@@ -34,10 +34,10 @@ test('sim/cluster/all', sim_cluster, args: ['--seed', '1', '--seeds', '20'], sui
 test('sim/cluster/one_way', sim_cluster, args: ['--seed', '1', '--seeds', '12', '--kinds', '0x8'],
 	suite: 'sim', timeout: 600)
 # Seeds that have found something.
-foreach seed : ['2874', '3121', '4280', '4526', '4702', '4997', '5130']
+foreach seed : ['2874', '3121', '4280', '4526', '4702', '4858', '4997', '5130', '5700', '20356', '21517']
 	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed, '--kinds', '0x4f0d'], suite: 'sim')
 endforeach
-foreach seed : ['2345', '2559', '2762']
+foreach seed : ['2345', '2559', '2762', '2837']
 	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed], suite: 'sim')
 endforeach
 # A benchmark to meson, since a plain `meson test` is not to take an hour.

@@ -27,6 +27,7 @@ groups:
             - ringpost_queue_puts_remote_total
             - ringpost_queue_handed_over_total
             - ringpost_queue_forwards_moved_total
+            - ringpost_queue_forwards_withdrawn_total
             - ringpost_queue_forwards_duplicate_total
             - ringpost_queue_deduplicated_total
             - ringpost_queue_expired_total

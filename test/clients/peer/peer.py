@@ -18,7 +18,7 @@ from concurrent import futures
 import grpc
 
 TYPES = {"FORWARD": 9, "DELIVER": 10, "ACCEPTED": 11, "REJECTED": 12, "QACK": 13, "GET": 14, "REPLY": 15, "MOVED": 16,
-         "WITHDRAW": 17, "RESUME": 18, "CLAIM": 24, "HANDOVER": 25}
+         "WITHDRAW": 17, "RESUME": 18, "CLAIM": 24, "HANDOVER": 25, "CONFIRM": 26}
 NAMES = {v: k for k, v in TYPES.items()}
 OK, NOT_FOUND = 0, 7
 # Fields of a queue message by bit: name, struct.

@@ -55,7 +55,8 @@ static void every_frame_has_its_shard(void **state)
 		h.handle = 0;
 		if (type < RP_FRAME_OPEN ||
 			(type > RP_FRAME_RESUME && type != RP_FRAME_CANCEL &&
-				type != RP_FRAME_CLAIM && type != RP_FRAME_HANDOVER))
+				type != RP_FRAME_CLAIM && type != RP_FRAME_HANDOVER &&
+				type != RP_FRAME_CONFIRM))
 			assert_int_equal(rp_frame_shard(&h, 1), -EINVAL);
 		else
 			assert_int_equal(rp_frame_shard(&h, 1), 0);

@@ -239,9 +239,66 @@ static void test_last_host_says_where_it_went(void **state)
 	struct rp_queues *qs = c->nodes[0].qs;
 
 	cluster_cut(c, 0, 2);
+	cluster_cut(c, 1, 2);
 	cl = goes_on_at_2(c, cl);
 	settle_verify(qs, consumer_find(qs, queue_find(qs, span_of(Q)), cl->uuid), c->now_ns);
 	stays_its_own(c, cl);
+}
+
+/* Its dispatcher is cut off as it goes on: the node where it is by then takes back in time. */
+static void test_goes_on_as_its_dispatcher_is_cut_off(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c), *other = open_consumer(c, 0, Q, 3, 0, NULL);
+
+	cluster_cut(c, 0, 1);
+	cluster_cut(c, 0, 2);
+	c->apart[2][0] = true; /* no record crosses either */
+	cl = goes_on_at_2(c, cl);
+	c->step_ns = MS;
+	cluster_run(c, 6 * SEC);
+	SHOWS(other, 1);
+	assert_int_equal(shown(cl, true), 1);
+	assert_true(cl->events[0].at_ns < other->events[0].at_ns);
+	cluster_free(c);
+}
+
+/* Its last host had not heard that it is settled: the next one does not keep it for ever. */
+static void test_carries_what_is_settled(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c);
+	struct rp_queue_totals t;
+
+	cluster_cut(c, 0, 1);
+	deleted(c, ack(c, 0, Q, 2, cl->events[0].idx, 0), 1);
+	cl = goes_on_at_2(c, cl);
+	settle(c);
+	rp_queue_get_totals(c->nodes[2].qs, &t);
+	assert_int_equal(t.holds, 1);
+	c->step_ns = MS;
+	cluster_run(c, 10 * SEC);
+	rp_queue_get_totals(c->nodes[2].qs, &t);
+	assert_int_equal(t.holds + cl->event_count, 0);
+	cluster_free(c);
+}
+
+/* It is back in time, at a node that is heard a moment too late. */
+static void test_goes_on_behind_a_short_cut(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c), *other = open_consumer(c, 0, Q, 3, 0, NULL);
+
+	cluster_cut(c, 0, 2);
+	cluster_cut(c, 1, 2);
+	c->registry_ns = 2 * SEC;
+	cl = goes_on_at_2(c, cl);
+	cluster_run(c, 2 * SEC);
+	cluster_join(c, 0, 2);
+	cluster_join(c, 1, 2);
+	cluster_run(c, 3 * SEC);
+	assert_int_equal(other->event_count + cl->event_count, 0);
+	cluster_free(c);
 }
 
 /* Each hears of the other's claims, as through a third node, and takes that one for dead. */
@@ -298,6 +355,9 @@ int main(void)
 		cmocka_unit_test(test_refused_stays_refused),
 		cmocka_unit_test(test_sent_away_to_a_node_that_nobody_hears),
 		cmocka_unit_test(test_last_host_says_where_it_went),
+		cmocka_unit_test(test_goes_on_as_its_dispatcher_is_cut_off),
+		cmocka_unit_test(test_carries_what_is_settled),
+		cmocka_unit_test(test_goes_on_behind_a_short_cut),
 		cmocka_unit_test(test_claims_take_turns),
 		cmocka_unit_test(test_former_dispatcher_asks_a_host_that_started_again),
 	};

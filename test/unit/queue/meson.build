@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_queue_cluster = static_library('queue_cluster', 'cluster.c', 'cluster_letters.c', 'cluster_ops.c', 'cluster_process.c',
 	dependencies: [dep_queue, dep_cmocka])
-foreach t, more : {'amid': [], 'apart': [], 'cancel': [], 'choice': [], 'day': [], 'drain': [], 'former': [], 'faults': [], 'idle': [], 'move': [], 'pin': [], 'policy': [],
+foreach t, more : {'amid': [], 'apart': [], 'cancel': [], 'choice': [], 'confirm': [], 'day': [], 'drain': [], 'former': [], 'faults': [], 'idle': [], 'move': [], 'pin': [], 'policy': [],
 	'policy_sim': [], 'process': [], 'process_sim': [], 'rules': [], 'trouble': [], 'trace': [], 'witness': [],
 	'sim': ['sim_clients.c', 'sim_faults.c']}
 	queue_test = executable('queue_' + t + '_test', t + '_test.c', more, link_with: lib_queue_cluster,

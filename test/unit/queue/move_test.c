@@ -213,7 +213,7 @@ static void test_taker_dies(void **state)
 	c->delay_min_ns = c->delay_max_ns = 2 * MS;
 	put_many(c, 0, 0, MANY);
 	rp_queue_stop(c->nodes[0].qs, c->now_ns);
-	while (info_of(c, 1, Q).depth < 20)
+	while (info_of(c, 1, Q).forwards < 20)
 		cluster_run(c, MS / 10);
 	gone(c, 1);
 	settle(c);

@@ -533,12 +533,19 @@ static void there_and_back(void **state)
 	one(1758);
 }
 
+/* A reply queue's dispatcher died behind its TOOK, before the witness had its word. */
+static void word_dies_with_its_node(void **state)
+{
+	one(5319);
+}
+
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(random_runs),
 		cmocka_unit_test(everything_happened),
 		cmocka_unit_test(there_and_back),
+		cmocka_unit_test(word_dies_with_its_node),
 	};
 
 	if (argc > 1)

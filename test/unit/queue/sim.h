@@ -30,6 +30,7 @@ struct member {
 	unsigned queue, uuid, client;
 	uint64_t seen_revision, closed_ns;
 	bool open, dead;
+	bool holds; /**< some delivery of it may not be over */
 };
 
 struct pending_ack {

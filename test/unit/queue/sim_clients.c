@@ -38,6 +38,9 @@ bool sim_is_down(const struct sim *s, unsigned node)
 
 void sim_member_over(struct sim *s, unsigned member)
 {
+	if (!s->members[member].holds)
+		return;
+	s->members[member].holds = false;
 	for (unsigned i = 0; i < s->message_count; i++) {
 		struct message *m = &s->messages[i];
 
@@ -214,6 +217,7 @@ static void put_event(struct sim *s, unsigned client, unsigned event)
 				(unsigned)e->value, s->members[member].uuid,
 				s->members[s->owner[m->deliveries[d].client]].uuid);
 	}
+	s->members[member].holds = true;
 	if (!again) {
 		assert_true(m->delivery_count < DELIVERIES_MAX);
 		m->deliveries[m->delivery_count++] =
@@ -271,7 +275,10 @@ void sim_acks_step(struct sim *s)
 			if (sim_is_down(s, node) || (!a->home && sim_chance(s, 5)))
 				node = sim_alive(s);
 			a->home = node == s->c->clients[member->client].node;
-			if (a->home && s->c->clients[member->client].open && (a->idx & 1))
+			/* By its handle it says that it has it, which is not so of what is yet to
+			 * be shown. */
+			if (a->home && s->c->clients[member->client].open && (a->idx & 1) &&
+				rp_list_empty(&s->c->clients[member->client].buffer))
 				a->token = ack_by(s->c, &s->c->clients[member->client], a->idx);
 			else
 				a->token = ack(s->c, node, sim_queue_names[m->queue], member->uuid,
@@ -332,8 +339,7 @@ void sim_puts_step(struct sim *s, unsigned step)
 		m->node = sim_alive(s);
 		m->queue = (unsigned)sim_below(s, s->shape->queues);
 		m->serial = ++s->serials[m->node];
-		snprintf(tail, sizeof(tail), "n%u-%u", m->node, m->serial);
-		s->message_count++;
+		snprintf(tail, sizeof(tail), "m%u", ++s->message_count);
 		m->token = put(s->c, m->node, sim_queue_names[m->queue], tail, s->message_count);
 	}
 }

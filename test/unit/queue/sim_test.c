@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Random runs from seeds: `queue_sim_test [first seed [how many]]`. What must hold in each:
+ * Random runs from seeds: `queue_sim_test [first seed [how many [case]]]`. What must hold in each:
  *
  *   - an accepted put is delivered, unless a node died; an acknowledged message never again
  *   - a message is with one consumer at a time: another gets it only after the first left,
@@ -358,7 +358,8 @@ static void test_everything_happened(void **state)
 		RP_QUEUE_COUNTER_witness_words, RP_QUEUE_COUNTER_outputs_past,
 		RP_QUEUE_COUNTER_refused_exists, RP_QUEUE_COUNTER_refused_deadline,
 		/* Too rare for a few seeds: see former_test.c and witness_test.c. */
-		RP_QUEUE_COUNTER_taken_back, RP_QUEUE_COUNTER_witness_timeouts,
+		RP_QUEUE_COUNTER_taken_back, RP_QUEUE_COUNTER_forwards_withdrawn,
+		RP_QUEUE_COUNTER_witness_timeouts,
 		/* Nobody stays for 30 s here, and nothing is kept from a node: see apart_test.c. */
 		RP_QUEUE_COUNTER_pins, RP_QUEUE_COUNTER_kept_apart, RP_QUEUE_COUNTER_zones_disagree,
 		/* The network here has no streams: see rules_test.c. */
@@ -403,5 +404,7 @@ int main(int argc, char **argv)
 		seed_first = strtoull(argv[1], NULL, 10);
 	if (argc > 1)
 		seed_count = argc > 2 ? strtoull(argv[2], NULL, 10) : 1;
+	if (argc > 3)
+		cmocka_set_test_filter(argv[3]);
 	return cmocka_run_group_tests(tests, cluster_group_setup, NULL);
 }

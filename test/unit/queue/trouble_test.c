@@ -393,7 +393,7 @@ static void test_copy_of_what_is_over(void **state)
 	assert_int_equal(
 		rp_queue_on_msg(c->nodes[0].qs, c->nodes[2].id, &m, &epoch, &dispatcher, c->now_ns),
 		RP_Q_OK);
-	assert_int_equal(info_of(c, 0, Q).depth, 1);
+	assert_int_equal(info_of(c, 0, Q).forwards, 1);
 	put(c, 0, Q, "t", 2);
 	cluster_run(c, 20 * SEC);
 	cluster_audit(c);
@@ -473,6 +473,7 @@ static void test_goes_on_as_its_node_is_lost(void **state)
 	struct client *cl = two_on_their_way(c), *again;
 
 	cluster_run(c, 7 * MS);
+	cluster_cut(c, 1, 2);
 	again = goes_on_at_2(c, cl);
 	cluster_run(c, 2 * MS);
 	assert_int_equal(totals_of(c, 0).hosts_asked, 2);
