@@ -86,6 +86,7 @@ void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 	rp_list_foreach (n, &c->bound)
 		fences |= rp_list_entry(n, struct message, link)->kept && !is_self(qs, c->node) &&
 			  node_may_live(qs, c->node);
+	fences |= consumer_is_sought(qs, c, now_ns);
 	if (rp_list_empty(&c->bound) || !(asks || fences)) {
 		if (rp_list_empty(&c->bound) || !settle_went(qs, c, now_ns))
 			consumer_gone(qs, c, false, now_ns);

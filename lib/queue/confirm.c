@@ -90,6 +90,9 @@ void pending_add(struct rp_queues *qs, struct message *m, uint64_t from,
 	if (!forward->idx || !forward->alloc_node)
 		*m->binding = (struct binding){
 			.idx = dispatch_next_idx(qs, q, now_ns), .alloc_node = qs->config.node};
+	/* Its giver had claimed the same epoch in the dark: what is newer needs a higher index. */
+	else if (forward->idx > rp_route_idx_pack(q->epoch, q->sequence))
+		queue_claim(qs, q, now_ns);
 	m->state = MESSAGE_PENDING;
 	m->target = from;
 	m->order = forward->token;

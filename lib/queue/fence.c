@@ -6,6 +6,24 @@
 
 #include "queue_priv.h"
 
+bool fence_is_untold(const struct host *h, uint64_t node)
+{
+	return h->fenced_node == node && !h->fenced_anew;
+}
+
+/*
+ * A dispatcher that names another life has a word to come. A former one is told of no life, and may
+ * have been handed an old one.
+ */
+bool fence_lets_hold(const struct host *h, uint64_t node, uint64_t life, uint64_t now_ns)
+{
+	if (fence_is_untold(h, node))
+		return false;
+	if (node == h->c->q->dispatcher)
+		return life == h->life;
+	return node != h->barred_node || now_ns >= h->barred_ns;
+}
+
 void hold_fence(struct rp_queues *qs, struct hold *hold, uint64_t now_ns)
 {
 	struct host *h = hold->host;
@@ -54,6 +72,7 @@ void host_fence_lifted(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
 		if (h->c->q->dispatcher != p->node) {
 			h->barred_node = p->node;
 			h->barred_life = h->life;
+			h->barred_ns = now_ns + qs->config.dead_after_ns;
 		}
 	}
 }

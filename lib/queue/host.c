@@ -250,12 +250,6 @@ bool host_has(struct rp_queues *qs, struct host *h, const struct offer *o)
 	return (hold && hold->alloc_node == o->alloc_node) || (d && !d->fenced && !d->returned);
 }
 
-/* That node is about to be told that what it counts as held here is not. */
-static bool is_to_let_go(const struct host *h, uint64_t node)
-{
-	return h->fenced_node == node && !h->fenced_anew;
-}
-
 /* Another node dispatches it by now. */
 static bool hold_move(struct rp_queues *qs, struct hold *hold, uint64_t to)
 {
@@ -264,7 +258,7 @@ static bool hold_move(struct rp_queues *qs, struct hold *hold, uint64_t to)
 	if (!p)
 		return false;
 	hold->from = to;
-	hold->carried = false;
+	hold->carried = hold->warned = false;
 	rp_list_unlink(&hold->at_node);
 	rp_list_push_back(&p->holds, &hold->at_node);
 	return true;
@@ -322,7 +316,7 @@ static enum rp_qstatus host_check(
 	 * the word of a former one, who may have handed it over since.
 	 */
 	if (hold && hold->from != o->from &&
-		(h->life != o->life || o->stale || is_to_let_go(h, o->from)))
+		(o->stale || !fence_lets_hold(h, o->from, o->life, now_ns)))
 		return RP_Q_STALL;
 	if (hold) {
 		hold->attempt = o->attempt;
@@ -352,7 +346,7 @@ static enum rp_qstatus host_check(
 	}
 	/* Its client resumed behind it, so it has it; only who dispatches is news. */
 	if (unlikely(o->mod_revision && o->mod_revision < h->start_revision)) {
-		hold = is_to_let_go(h, o->from)
+		hold = fence_is_untold(h, o->from)
 			       ? NULL
 			       : hold_new(qs, h, o, offer_tail(o), o->mod_revision);
 		if (!hold)
@@ -369,7 +363,7 @@ static enum rp_qstatus host_check(
 	if (unlikely(!h->open || h->life != o->life))
 		return RP_Q_NO_CONSUMER;
 	/* It would let this one go as well. */
-	if (is_to_let_go(h, o->from) || (h->barred_node == o->from && h->barred_life == o->life))
+	if (fence_is_untold(h, o->from) || (h->barred_node == o->from && h->barred_life == o->life))
 		return RP_Q_NO_CONSUMER;
 	if (unlikely(h->stalled && !o->begins))
 		return RP_Q_STALL;
@@ -448,10 +442,10 @@ static void host_tell_has(struct rp_queues *qs, struct hold *hold, const struct 
 {
 	struct rp_qmsg msg = hold_msg(hold, RP_QMSG_ACCEPTED);
 
-	if (is_to_let_go(hold->host, from))
+	if (fence_is_untold(hold->host, from))
 		return;
 	/* Else it does not know yet what was taken back from it. */
-	if (hold->host->life == m->token)
+	if (m->token && fence_lets_hold(hold->host, from, m->token, now_ns))
 		hold_move(qs, hold, from);
 	if (!hold->accepted)
 		return;

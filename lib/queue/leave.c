@@ -28,10 +28,15 @@ static void hosts_recheck(struct rp_queues *qs, uint64_t now_ns)
 {
 	for (uint32_t i = 0; i < qs->hosts.fresh; i++) {
 		struct host *h = slab_at(&qs->hosts, i);
+		struct rp_list *n;
 
-		if (h && !h->open && rp_list_empty(&h->timer))
+		if (!h)
+			continue;
+		rp_list_foreach (n, &h->holds)
+			rp_list_entry(n, struct hold, link)->warned = false;
+		if (!h->open && rp_list_empty(&h->timer))
 			host_await(qs, h, now_ns);
-		if (!h || !h->open)
+		if (!h->open)
 			continue;
 		h->c->q->recheck = true;
 		queue_work(qs, h->c->q);
@@ -127,15 +132,63 @@ bool host_is_sought(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 	return now_ns < h->sought_ns;
 }
 
+bool consumer_is_sought(struct rp_queues *qs, const struct consumer *c, uint64_t now_ns)
+{
+	if (!c->went_to || c->went_to != c->node || rp_list_empty(&c->bound))
+		return false;
+	for (unsigned i = 1; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
+		const struct peer *p = &qs->peers[i];
+
+		if (p->node != c->node && node_may_live(qs, p->node) && !peer_is_near(qs, c->q, p))
+			return true;
+	}
+	return now_ns < qs->heard_ns;
+}
+
+/*
+ * A dispatcher that loses this node counts on it to take back what the client holds, which it
+ * cannot once that has gone. So each knows first. True: all do; else the next is being told.
+ */
+static bool host_warn(struct rp_queues *qs, const struct host *h, uint64_t now_ns)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &h->holds) {
+		const struct hold *hold = rp_list_entry(n, struct hold, link);
+
+		if (hold->warned || hold->request || hold->output || is_self(qs, hold->from))
+			continue;
+		request_warn(qs, h, hold->from, now_ns);
+		return false;
+	}
+	return true;
+}
+
 /* By the server, so what they hold stays theirs. */
 static void host_send_away(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 {
-	if (!h || !h->open || !host_may_go(qs, h))
+	if (!h || !host_may_go(qs, h) || !host_warn(qs, h, now_ns) || !h->open)
 		return;
 	qs->ops.consumer_ended(qs->ctx, h->handle, RP_QUEUE_END_DRAINING);
 	h->open = false;
 	host_seek(qs, h, now_ns);
 	consumer_update(qs, h->c);
+}
+
+void host_warned(
+	struct rp_queues *qs, struct queue *q, const uint8_t *uuid, uint64_t node, uint64_t now_ns)
+{
+	const struct consumer *c = consumer_find(qs, q, uuid);
+	struct rp_list *n;
+
+	if (!c || !c->host || !qs->draining)
+		return;
+	rp_list_foreach (n, &c->host->holds) {
+		struct hold *hold = rp_list_entry(n, struct hold, link);
+
+		hold->warned |= hold->from == node;
+	}
+	host_send_away(qs, c->host, now_ns);
 }
 
 void leave_step(struct rp_queues *qs, uint64_t now_ns)

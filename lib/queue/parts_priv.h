@@ -72,6 +72,10 @@ void host_free(struct rp_queues *qs, struct host *h);
 void host_tell_went(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns);
 /** What the dispatcher still counts as held here belongs to a life that is over. */
 void host_new_life(struct rp_queues *qs, struct host *h, uint64_t now_ns);
+/** That node is about to be told that what it counts as held here is not. */
+bool fence_is_untold(const struct host *h, uint64_t node);
+/** That node, which names that life, will not let go what it hears of now. */
+bool fence_lets_hold(const struct host *h, uint64_t node, uint64_t life, uint64_t now_ns);
 /** Its dispatcher is lost: it is taken back from its client, and freed. */
 void hold_fence(struct rp_queues *qs, struct hold *hold, uint64_t now_ns);
 void host_fence(struct rp_queues *qs, struct peer *p, uint64_t now_ns);
@@ -162,6 +166,8 @@ void settle_ack_here(struct rp_queues *qs, struct message *msg, struct hold *h, 
 /* request.c */
 /** Asks the node whether all that it took has left it; ends in left_answered(). */
 bool request_left(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t now_ns);
+/** Tells the node that the consumer is about to be sent away; an answer ends in host_warned(). */
+void request_warn(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns);
 void request_reply(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m, uint64_t now_ns);
 /** The queue's rival, when it can be asked; 0 = none. */
 uint64_t request_rival(struct rp_queues *qs, const struct queue *q);

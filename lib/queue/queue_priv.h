@@ -155,7 +155,9 @@ struct consumer {
 	uint64_t heard_node;	 /**< as its last record said, wherever it was then */
 	/* A word of another node that it is there, which its record has not confirmed yet. */
 	uint64_t said_node, said_life, said_revision;
-	uint64_t went_to; /**< where its host says that it has gone on; 0 = it has not said so */
+	/* Where its host says that it has gone on; `node`: that is not known yet; 0 = it is there.
+	 */
+	uint64_t went_to;
 	uint64_t pause_until_ns;
 	uint64_t max_bytes, offers, acks; /**< the latter two: as struct rp_queue_consumer_info */
 	uint64_t output_bytes; /**< bound outputs of requests: they are in no other count */
@@ -208,6 +210,7 @@ struct host {
 	uint64_t fenced_node; /**< its dispatcher until that was lost; told when it is back */
 	/** A former dispatcher that was told to let go what it counts as held in that life here. */
 	uint64_t barred_node, barred_life;
+	uint64_t barred_ns;   /**< by then it has heard that */
 	struct rp_list carry; /**< qs->carrying, until carry_ns */
 	uint64_t carry_ns;
 	uint32_t hold_count, done_count;
@@ -238,6 +241,7 @@ struct hold {
 	bool gated : 1;	    /**< it waits in gate.c */
 	bool witnessed : 1; /**< another node was told that it is shown */
 	bool carried : 1;   /**< known from its consumer's last host only: see carry.c */
+	bool warned : 1;    /**< `from` knows that its consumer is sent away */
 	bool report : 1;    /**< the report to `from` is due */
 	bool returned : 1;  /**< the client never had it: to be reported, then forgotten */
 };
@@ -265,6 +269,7 @@ enum request_kind {
 	REQUEST_FAIL,	/**< the holder's output broke a limit: its job ends with that */
 	REQUEST_CANCEL, /**< of all process requests with a tail */
 	REQUEST_LEFT,	/**< is anything left there of what that node took; no client's */
+	REQUEST_WARN,	/**< that consumer is about to be sent away; no client's */
 };
 
 struct request {
@@ -273,6 +278,7 @@ struct request {
 	struct queue *q;
 	uint64_t token, node, idx, alloc_node, deadline_ns, again_ns;
 	uint64_t of;				/**< LEFT: the node that is asked */
+	uint64_t holder_node;			/**< WARN: this node */
 	struct rte_mbuf *with;			/**< ACK: the last output; CANCEL: the tail */
 	uint64_t request;			/**< CANCEL: only that one; 0: all */
 	uint64_t asked[CANCEL_ASKED_MAX], hint; /**< CANCEL: nodes; one that may have some */

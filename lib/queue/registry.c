@@ -489,8 +489,9 @@ static void peer_verify(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
 	rp_list_foreach (n, &p->consumers) {
 		struct consumer *c = rp_list_entry(n, struct consumer, at_node);
 
-		/* Its host tells the dispatcher how it is; here is only what it held before. */
-		if (!c->q->own)
+		/* Its host tells its own side's dispatcher how it is; here is what it held before.
+		 */
+		if (!c->q->own || consumer_is_apart(qs, c))
 			settle_verify(qs, c, now_ns);
 		consumer_update(qs, c);
 	}
@@ -556,7 +557,7 @@ void rp_queue_peer_back(struct rp_queues *qs, uint64_t node, uint64_t now_ns)
 
 	if (!p)
 		return;
-	if (p->offer_ns != RP_NEVER)
+	if (p->lost)
 		qs->heard_ns = now_ns + STALL_RETRY_NS;
 	p->lost = p->fenced = p->offered = false;
 	p->mute_until_ns = 0;
@@ -589,7 +590,9 @@ static void peer_offer(struct rp_queues *qs, struct peer *p, uint64_t now_ns)
 	rp_list_foreach_safe (n, next, &p->consumers) {
 		struct consumer *c = rp_list_entry(n, struct consumer, at_node);
 
-		if (!settle_went(qs, c, now_ns) && !settle_keep_kept(qs, c, now_ns))
+		if (consumer_is_sought(qs, c, now_ns))
+			consumer_pause(qs, c, PAUSE_DOUBT, now_ns);
+		else if (!settle_went(qs, c, now_ns) && !settle_keep_kept(qs, c, now_ns))
 			consumer_gone(qs, c, false, now_ns);
 	}
 }

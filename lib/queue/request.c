@@ -70,6 +70,11 @@ void request_fail(struct rp_queues *qs, struct request *r, enum rp_qstatus statu
 	uint64_t of = r->of;
 	struct queue *q = r->q;
 
+	/* The drain tries again. */
+	if (r->kind == REQUEST_WARN) {
+		request_free(qs, r);
+		return;
+	}
 	if (!of) {
 		request_finish(qs, r, &s);
 		return;
@@ -86,6 +91,7 @@ static struct rp_qmsg request_msg(const struct request *r)
 		[REQUEST_REJECT] = RP_QMSG_REJECTED,
 		[REQUEST_FAIL] = RP_QMSG_REJECTED,
 		[REQUEST_LEFT] = RP_QMSG_GET,
+		[REQUEST_WARN] = RP_QMSG_REJECTED,
 	};
 	struct rp_qmsg m = qmsg_for(r->q, types[r->kind]);
 
@@ -94,7 +100,9 @@ static struct rp_qmsg request_msg(const struct request *r)
 	m.flags = r->flags;
 	m.status = r->kind == REQUEST_REJECT ? RP_Q_REJECT
 		   : r->kind == REQUEST_FAIL ? RP_Q_TOO_LARGE
+		   : r->kind == REQUEST_WARN ? RP_Q_STALL
 					     : RP_Q_OK;
+	m.holder_node = r->holder_node;
 	memcpy(m.uuid, r->uuid, RP_UUID_BYTES);
 	/* It may be asked for once more elsewhere. */
 	m.payload = r->with ? payload_share(r->with) : NULL;
@@ -158,6 +166,7 @@ static struct settled request_here(struct rp_queues *qs, const struct request *r
 		s = settle_reject(qs, r->q, &m, qs->config.node, now_ns);
 		break;
 	case REQUEST_LEFT: /* of another node */
+	case REQUEST_WARN:
 	case REQUEST_CANCEL:
 		break;
 	}
@@ -257,6 +266,20 @@ bool request_left(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t
 	r->of = node;
 	request_wait(qs, r, now_ns);
 	return request_send(qs, r, node, now_ns);
+}
+
+void request_warn(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns)
+{
+	struct request *r = slab_get(&qs->requests_slab);
+
+	if (!r)
+		return;
+	r->kind = REQUEST_WARN;
+	r->q = h->c->q;
+	r->holder_node = qs->config.node;
+	memcpy(r->uuid, h->c->uuid, RP_UUID_BYTES);
+	request_wait(qs, r, now_ns);
+	request_send(qs, r, node, now_ns);
 }
 
 /* What is asked for finds nothing. */
@@ -377,6 +400,12 @@ void request_reply(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m,
 	if (r->kind == REQUEST_CANCEL) {
 		rte_pktmbuf_free(m->payload);
 		cancel_answered(qs, r, m, now_ns);
+		return;
+	}
+	if (r->kind == REQUEST_WARN) {
+		rte_pktmbuf_free(m->payload);
+		host_warned(qs, r->q, r->uuid, from, now_ns);
+		request_free(qs, r);
 		return;
 	}
 	if (m->status == RP_Q_STALL) {

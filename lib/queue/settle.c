@@ -437,7 +437,8 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 	if (m->idx == 0) {
 		c = consumer_find(qs, q, m->uuid);
 		if (c && m->holder_node) {
-			if (c->node == from && c->life == m->mod_revision &&
+			if (c->node == from &&
+				(c->life == m->mod_revision || m->holder_node == from) &&
 				!is_self(qs, m->holder_node))
 				c->went_to = m->holder_node;
 			return s;
@@ -463,7 +464,7 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 		consumer_follow(qs, c, m->holder_node, c->life, now_ns);
 		return s;
 	}
-	if (settle_went(qs, c, now_ns))
+	if (settle_went(qs, c, now_ns) || (msg->seen && consumer_is_sought(qs, c, now_ns)))
 		return s;
 	/* Its client may have it from another host: whoever dispatches now offers it there. */
 	if (!q->own && msg->kept && msg->process.kind == RP_PROCESS_PLAIN &&
@@ -544,6 +545,8 @@ void settle_resume(struct rp_queues *qs, struct queue *q, struct consumer *c, ui
 		consumer_unpause(qs, c);
 		return;
 	}
+	/* What another node said before is of a life before this one. */
+	c->said_node = 0;
 	if (start_revision > 0) {
 		bound_resume(qs, c, node, start_revision, now_ns);
 		if (c->node && c->node != node)

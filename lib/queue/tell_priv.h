@@ -155,6 +155,11 @@ bool pin_poll(struct rp_queues *qs, uint64_t now_ns);
 /* leave.c */
 /** Its watch is over, and it may be working on what it holds at a node that is not heard here. */
 bool host_is_sought(struct rp_queues *qs, struct host *h, uint64_t now_ns);
+/** Likewise at a dispatcher, of one that its host has sent away. */
+bool consumer_is_sought(struct rp_queues *qs, const struct consumer *c, uint64_t now_ns);
+/** That node has answered request_warn(). */
+void host_warned(
+	struct rp_queues *qs, struct queue *q, const uint8_t *uuid, uint64_t node, uint64_t now_ns);
 /** A step of what a node that leaves has to do, bounded; and when the next is due. */
 void leave_step(struct rp_queues *qs, uint64_t now_ns);
 uint64_t leave_next_ns(const struct rp_queues *qs);

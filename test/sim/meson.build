@@ -40,6 +40,10 @@ endforeach
 foreach seed : ['2345', '2559', '2762', '2837']
 	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed], suite: 'sim')
 endforeach
+foreach seed : ['92', '666', '922', '1151', '1474']
+	test('sim/cluster/chained/' + seed, sim_cluster, args: ['--seed', seed, '--kinds', '0x4f0d', '--chained'],
+		suite: 'sim')
+endforeach
 # A benchmark to meson, since a plain `meson test` is not to take an hour.
 foreach t : [
 	['many', ['--seed', '1000', '--seeds', '1000', '--messages', '2000']],
@@ -52,3 +56,5 @@ foreach t : [
 endforeach
 benchmark('sim/cluster/many', sim_cluster, args: ['--seed', '1000', '--seeds', '1000'], suite: 'long',
 	timeout: 10800)
+benchmark('sim/cluster/chained', sim_cluster, args: ['--seed', '1', '--seeds', '1000', '--kinds', '0x4f0d', '--chained'],
+	suite: 'long', timeout: 10800)

@@ -430,7 +430,7 @@ static void drive(struct run *r, unsigned kinds)
 	check_end(r);
 }
 
-static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool verbose)
+static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained, bool verbose)
 {
 	struct run *r = calloc(1, sizeof(*r));
 	struct sim_options options = {
@@ -464,6 +464,7 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool verbose
 	r->links = options.links;
 	r->together_ns = RP_NEVER;
 	r->verbose = verbose;
+	r->chained = chained;
 	r->trace = trace;
 	r->sim = sim_create(&options, &hooks);
 	drive(r, kinds);
@@ -473,8 +474,8 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool verbose
 	ok = r->fault[0] == '\0';
 	if (!ok)
 		printf("FAILED seed %" PRIu64 ": %s\nreplay: sim_cluster --seed %" PRIu64
-		       " --kinds 0x%x --verbose\n",
-			seed, r->fault, seed, kinds);
+		       " --kinds 0x%x%s --verbose\n",
+			seed, r->fault, seed, kinds, chained ? " --chained" : "");
 	else if (verbose)
 		printf("seed %" PRIu64 ": %u messages\n", seed, r->count);
 	fflush(stdout);
@@ -487,13 +488,17 @@ int main(int argc, char **argv)
 	uint64_t seed = 1, seeds = 1, failed = 0;
 	unsigned kinds = trouble_kinds(UINT32_MAX);
 	unsigned trace = UINT32_MAX;
-	bool verbose = false;
+	bool chained = false, verbose = false;
 
 	for (int i = 1; i < argc; i++) {
 		const char *v = i + 1 < argc ? argv[i + 1] : "";
 
 		if (!strcmp(argv[i], "--verbose")) {
 			verbose = true;
+			continue;
+		}
+		if (!strcmp(argv[i], "--chained")) {
+			chained = true;
 			continue;
 		}
 		i++;
@@ -513,7 +518,7 @@ int main(int argc, char **argv)
 	rp_log_set_level(verbose ? RP_LOG_WARNING : RP_LOG_CRIT);
 	sim_eal_start();
 	for (uint64_t s = seed; s < seed + seeds; s++)
-		failed += !run_seed(s, kinds, trace, verbose);
+		failed += !run_seed(s, kinds, trace, chained, verbose);
 	printf("%" PRIu64 " passed, %" PRIu64 " failed\n", seeds - failed, failed);
 	return failed ? 1 : 0;
 }

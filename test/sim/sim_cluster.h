@@ -83,7 +83,8 @@ struct run {
 	struct sim *sim;
 	struct rp_rand rand;
 	unsigned nodes, shards, links, count, done;
-	bool calm; /* no more faults, no more puts */
+	bool chained; /* two of three faults begin just behind the begin or end of the one before */
+	bool calm;    /* no more faults, no more puts */
 	struct message messages[MESSAGES_MAX];
 	struct consumer consumers[CONSUMERS_MAX];
 	uint64_t handles;

@@ -257,8 +257,16 @@ void trouble_end(struct run *r)
 	}
 }
 
+/* Within microseconds to seconds of that moment, each order of magnitude as often. */
+static uint64_t soon_after(struct run *r, uint64_t at)
+{
+	return at + rp_rand_below(&r->rand, 100 * RP_NS_PER_US << rp_rand_below(&r->rand, 15));
+}
+
 void trouble_make(struct run *r, unsigned kinds)
 {
+	uint64_t began = 0, ended = 0;
+
 	r->fault_count = 2 + (unsigned)rp_rand_below(&r->rand, 8);
 	for (unsigned i = 0; i < r->fault_count; i++) {
 		struct fault *f = &r->faults[i];
@@ -266,6 +274,12 @@ void trouble_make(struct run *r, unsigned kinds)
 		uint64_t lasts = RP_NS_PER_S / 2 + rp_rand_below(&r->rand, 12 * RP_NS_PER_S);
 		unsigned queue = (unsigned)rp_rand_below(&r->rand, QUEUES);
 
+		if (r->chained && i % 3 > 0)
+			at = soon_after(r, ended < TROUBLE_NS && rp_rand_below(&r->rand, 3) == 0
+						   ? ended
+						   : began);
+		began = at;
+		ended = at + lasts;
 		do
 			f->kind = (unsigned)rp_rand_below(&r->rand, FAULT_KINDS);
 		while (!(kinds >> f->kind & 1));

@@ -263,6 +263,43 @@ static void test_goes_on_as_its_dispatcher_is_cut_off(void **state)
 	cluster_free(c);
 }
 
+/* The drain begins in a cut that nobody has noticed: it stays until its node has taken back. */
+static void test_not_sent_away_behind_its_dispatchers_back(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c);
+
+	cluster_silence(c, 0, 1, true);
+	rp_queue_drain(c->nodes[1].qs, true, c->now_ns);
+	c->step_ns = MS;
+	cluster_run(c, 2 * SEC);
+	assert_false(cl->ended);
+	cluster_silence(c, 0, 1, false);
+	cluster_run(c, 2 * SEC);
+	assert_true(cl->ended);
+	cluster_free(c);
+}
+
+/* It may be at node 2, of which nothing is heard, when the node that sent it away is lost. */
+static void test_sent_away_by_a_node_that_is_lost(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c), *other = open_consumer(c, 0, Q, 3, 0, NULL);
+
+	cluster_cut(c, 0, 2);
+	rp_queue_drain(c->nodes[1].qs, true, c->now_ns);
+	settle(c);
+	assert_true(cl->ended);
+	cluster_kill(c, 1);
+	c->step_ns = MS;
+	cluster_run(c, 20 * SEC);
+	assert_int_equal(other->event_count, 0);
+	cluster_join(c, 0, 2);
+	cluster_run(c, 3 * SEC);
+	SHOWS(other, 1);
+	cluster_free(c);
+}
+
 /* Its last host had not heard that it is settled: the next one does not keep it for ever. */
 static void test_carries_what_is_settled(void **state)
 {
@@ -356,6 +393,8 @@ int main(void)
 		cmocka_unit_test(test_sent_away_to_a_node_that_nobody_hears),
 		cmocka_unit_test(test_last_host_says_where_it_went),
 		cmocka_unit_test(test_goes_on_as_its_dispatcher_is_cut_off),
+		cmocka_unit_test(test_not_sent_away_behind_its_dispatchers_back),
+		cmocka_unit_test(test_sent_away_by_a_node_that_is_lost),
 		cmocka_unit_test(test_carries_what_is_settled),
 		cmocka_unit_test(test_goes_on_behind_a_short_cut),
 		cmocka_unit_test(test_claims_take_turns),

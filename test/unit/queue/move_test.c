@@ -34,7 +34,7 @@ static void stop(struct cluster *c, unsigned node)
 		assert_true(c->now_ns - start_ns < 5 * SEC);
 	}
 	/* What it says last is on its way. */
-	cluster_run(c, 2 * MS);
+	cluster_run(c, c->delay_max_ns + MS);
 	assert_int_equal(info_of(c, node, Q).depth, 0);
 }
 

@@ -128,6 +128,8 @@ static void check_end(struct sim *s)
 static void run(const struct shape *shape, uint64_t seed)
 {
 	const struct rp_queue_config config = {.pool = shape->tight ? pool_tight : NULL,
+		/* The nodes share that pool, and none sees what the others have yet to copy. */
+		.reserve = shape->tight ? 64 : 0,
 		.forward_window = 64 + seed % 3 * 200,
 		.accept_ns = shape->mutes ? 300 * MS : 0};
 	struct sim *s = calloc(1, sizeof(*s));
