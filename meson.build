@@ -92,7 +92,6 @@ endif
 if fs.is_file('docs/meson.build')
 	subdir('docs')
 endif
-subdir('test')
 foreach f : lib_folders
 	if fs.is_file('test/unit' / f / 'meson.build')
 		subdir('test/unit' / f)

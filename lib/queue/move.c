@@ -319,6 +319,7 @@ static struct consumer *bound_holder(
 
 	if (!c)
 		return NULL;
+	node_named(qs, b->node, now_ns);
 	if (is_self(qs, b->node) && !c->host) {
 		uint64_t node = c->node ? c->node : c->record_node;
 

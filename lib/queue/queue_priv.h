@@ -645,6 +645,8 @@ void consumer_gone(struct rp_queues *qs, struct consumer *c, bool proven, uint64
 bool node_is_reachable(struct rp_queues *qs, uint64_t node);
 /** It is a member, or was one a moment ago: its death is not proven. */
 bool node_may_live(struct rp_queues *qs, uint64_t node);
+/** Another node says that a consumer is there: removed or never heard of here, it may live. */
+void node_named(struct rp_queues *qs, uint64_t node, uint64_t now_ns);
 bool peers_poll(struct rp_queues *qs, uint64_t now_ns);
 
 /* policy.c */

@@ -461,6 +461,16 @@ static void peers_deadline(struct rp_queues *qs)
 	}
 }
 
+void node_named(struct rp_queues *qs, uint64_t node, uint64_t now_ns)
+{
+	struct peer *p = peer_get(qs, node);
+
+	if (!p || p->state != RP_NODE_GONE)
+		return;
+	p->forget_ns = now_ns + REMOVED_NS;
+	peers_deadline(qs);
+}
+
 static void queues_recheck(struct rp_queues *qs, struct rp_list *list)
 {
 	struct rp_list *n;

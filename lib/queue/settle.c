@@ -434,6 +434,7 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 
 	if (m->status == RP_Q_REJECT || (m->status == RP_Q_TOO_LARGE && m->idx))
 		return settle_rejected(qs, q, m, from, now_ns);
+	node_named(qs, m->holder_node, now_ns);
 	if (m->idx == 0) {
 		c = consumer_find(qs, q, m->uuid);
 		if (c && m->holder_node) {

@@ -1,4 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
+# What a simulation links to print the life of a queue: see log.c.
+queue_log_wraps = []
+foreach f : ['on_msg', 'on_took', 'on_refused', 'on_lost', 'set_node', 'peer_lost', 'peer_back', 'set_record',
+	'set_consumer', 'consumer_open', 'consumer_close', 'consumer_accepted', 'consumer_ack', 'ack', 'stop']
+	queue_log_wraps += '-Wl,--wrap=rp_queue_' + f
+endforeach
+dep_queue_log = declare_dependency(link_args: queue_log_wraps, dependencies: dep_queue,
+	link_whole: static_library('queue_log', 'log.c', include_directories: include_directories('../../../lib/queue'),
+		dependencies: dep_queue))
 lib_queue_cluster = static_library('queue_cluster', 'cluster.c', 'cluster_letters.c', 'cluster_ops.c', 'cluster_process.c',
 	dependencies: [dep_queue, dep_cmocka])
 foreach t, more : {'amid': [], 'apart': [], 'cancel': [], 'choice': [], 'confirm': [], 'day': [], 'drain': [], 'former': [], 'faults': [], 'idle': [], 'move': [], 'pin': [], 'policy': [],

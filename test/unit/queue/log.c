@@ -11,7 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../lib/queue/queue_priv.h"
+#include "queue_priv.h"
 
 #define WRAP(type, name, ...)                                         \
 	type __real_rp_queue_##name(struct rp_queues *, __VA_ARGS__); \
