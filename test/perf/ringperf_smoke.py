@@ -13,6 +13,9 @@ import subprocess
 import sys
 import tempfile
 
+sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), '../integ'))
+from ports import free_port  # noqa: E402
+
 DEVICES = {
     'memif': ('net_memif0,role=server,socket={}', 'net_memif0,role=client,socket={}'),
     'vhost': ('net_vhost0,iface={}', 'net_virtio_user0,path={}'),
@@ -83,7 +86,7 @@ def run_ports(args):
 
 
 def run_ktcp(args):
-    port = str(20000 + os.getpid() % 10000)
+    port = str(free_port())
     judge('ktcp', exchange(args, 'ktcp', ['--ipv4', '127.0.0.1', '--port', port],
                            ['--peer', '127.0.0.1', '--port', port]))
 

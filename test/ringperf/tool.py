@@ -21,8 +21,10 @@ import sys
 import tempfile
 import threading
 import time
+import urllib.request
 
 sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "../integ"))
+from cluster import wait_until  # noqa: E402
 from ports import free_port  # noqa: E402
 
 RINGPERF, SOURCE, BINARIES = [os.path.abspath(a) for a in sys.argv[1:4]]
@@ -68,12 +70,24 @@ class Stub:
 
 def run(*words, status=0, timeout=60):
     r = subprocess.run([RINGPERF, *words], capture_output=True, text=True, timeout=timeout, check=False)
-    assert r.returncode == status, (words, r.returncode, r.stdout, r.stderr)
+    assert status in (None, r.returncode), (words, r.returncode, r.stdout, r.stderr)
     return r
 
 
-def result(*words, **more):
-    value = json.loads(run(*words, "--json", **more).stdout)
+def check_verdict(r, v):
+    """Everything that was planned was answered, and verdict and status are those of the figures. Whether a given rate
+    is met is up to the machine: a stall of a hundredth of the run, at its end, is a miss."""
+    rate = v["rate"]
+    assert rate["open"] == rate["lost"] == rate["wrong"] == 0 and "ringperf: " not in r.stderr, (v, r.stderr)
+    assert rate["met"] == (rate["achieved"] >= 0.99 * rate["wanted"]), rate
+    assert v["good"] == rate["met"] and r.returncode == (0 if rate["met"] else 1), (r.returncode, v)
+
+
+def result(*words):
+    r = run(*words, "--json", status=None if "--rate" in words else 0)
+    assert r.stdout.startswith("{"), (words, r.returncode, r.stdout, r.stderr)
+    value = json.loads(r.stdout)
+    check_verdict(r, value)
     try:
         import jsonschema
         schema = json.loads((SOURCE / "docs" / "schema" / "ringperf.schema.json").read_text())
@@ -98,7 +112,7 @@ def latency():
         print(f"  a stall: corrected p99.9 {corrected['p99.9'] / 1e6:.2f} s, raw {raw['p99.9'] / 1e6:.3f} s")
         assert corrected["p99.9"] > 0.9e6 and corrected["p90"] > 0.3e6, corrected
         assert raw["p99.9"] < 0.5e6 and raw["max"] > 0.9e6, raw
-        assert v["rate"]["met"] and v["good"] and v["latency_us"]["of"] == "round trip", v
+        assert v["rate"]["done"] >= 0.99 * 1800 and v["latency_us"]["of"] == "round trip", v
         assert json.loads(pathlib.Path(files["json-file"]).read_text()) == v
         hgrm = pathlib.Path(files["hgrm"]).read_text()
         assert re.search(r"^ +Value +Percentile TotalCount 1/\(1-Percentile\)\n\n", hgrm), hgrm[:200]
@@ -111,7 +125,8 @@ def latency():
     stub = Stub(each_s=0.005)
     r = run(*against(stub.port, "--rate", "1000", "--seconds", "0.5"), status=1)
     assert "NOT MET" in r.stdout and "of 1000/s" in r.stdout, r.stdout
-    found = result(*against(stub.port, "--search", "2000", "--search-steps", "6", "--seconds", "0.3", "--warmup-ms", "50"))
+    # Four of its halves are within the stub's reach, and each is a whole number of requests in the time.
+    found = result(*against(stub.port, "--search", "640", "--search-steps", "6", "--seconds", "0.3", "--warmup-ms", "50"))
     assert len(found["search"]) == 6 and found["rate"]["met"], found
     print(f"  the search: {[round(t['rate']) for t in found['search']]}, {found['rate']['wanted']:.0f}/s")
     assert 20 <= found["rate"]["wanted"] <= 200, found["rate"]
@@ -179,7 +194,7 @@ def both(mode, folder, transport, *more, server_more=(), inside=()):
     with Server(mode, *ends[0], *server_more, inside=inside):
         v = result("run", mode, *ends[1], "--idle", "adaptive", "--hugepages", "off", "--seconds", "0.5", "--warmup-ms",
                    "100", "--connect-s", "20", *more)
-    assert v["good"] and v["rate"]["done"] > 10 and v["rate"]["wrong"] == 0, v
+    assert v["rate"]["done"] > 10, v
     if mode == "deliver":
         check_far(v, inside)
     print(f"  {mode} over {transport}: {v['rate']['achieved']:.0f}/s", end="")
@@ -220,34 +235,66 @@ def shell_run(lines, *more, status=0):
     return r.stdout
 
 
+class Shell:
+    """One that goes on, and what it has said so far."""
+
+    def __init__(self, *more):
+        self.p = subprocess.Popen([RINGPERF, "--idle", "adaptive", "--hugepages", "off", *more], stdin=subprocess.PIPE,
+                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        self.said = ""
+        self.reader = threading.Thread(target=self.read, daemon=True)
+        self.reader.start()
+
+    def read(self):
+        for line in self.p.stdout:
+            self.said += line
+
+    def type(self, *lines):
+        self.p.stdin.write("\n".join(lines) + "\n")
+        self.p.stdin.flush()
+
+    def has_link(self):
+        self.type("show port info all")
+        return "Link status: up" in self.said
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *exception):
+        self.p.terminate()
+        self.p.wait(timeout=20)
+        self.reader.join()
+        if exception[0]:
+            print("a shell:", self.said[-3000:])
+
+
 def shell():
     with tempfile.TemporaryDirectory(prefix="ringperf-") as folder:
         sock = os.path.join(folder, "sock")
         device = ["--device", f"net_memif0,role=%s,socket-abstract=no,socket={sock}"]
         file = os.path.join(folder, "commands")
         pathlib.Path(file).write_text("# the other end\nset fwd echo\nset burst 16\nstart\n")
-        echo = subprocess.Popen([RINGPERF, "--idle", "adaptive", "--hugepages", "off", device[0], device[1] % "server",
-                                 "--cmdline-file", file, "--stats-period", "1"], stdin=subprocess.DEVNULL,
-                                stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        try:
-            time.sleep(1.5)
-            out = shell_run(["help", "show port info all", "set fwd io", "show config", "start tx_first", "stop", "start",
-                             "start", "stop", "stop", "show fwd stats all", "show port stats all", "show port xstats all",
-                             "clear port stats all", "clear fwd stats all", "clear port xstats all", "set burst 0",
-                             "set fwd nothing", "set rate 10", "set peer 10.0.0.x", "quit"],
-                            device[0], device[1] % "client")
-        finally:
-            echo.terminate()
-            echoed, _ = echo.communicate(timeout=20)
+        with Shell(device[0], device[1] % "server", "--cmdline-file", file, "--stats-period", "1") as echo:
+            echo.p.stdin.close()
+            wait_until("the other end echoes", 30, lambda: "echo forwarding started" in echo.said)
+            with Shell(device[0], device[1] % "client") as client:
+                # The first burst is sent once: without a link it is lost.
+                wait_until("the link", 30, client.has_link)
+                client.type("help", "set fwd io", "show config", "start tx_first")
+                wait_until("a burst goes round", 20,
+                           lambda: max(int(n) for n in re.findall(r"RX-packets: (\d+)", echo.said)) >= 32)
+                client.type("stop", "start", "start", "stop", "stop", "show fwd stats all", "show port stats all",
+                            "show port xstats all", "clear port stats all", "clear fwd stats all", "clear port xstats all",
+                            "set burst 0", "set fwd nothing", "set rate 10", "set peer 10.0.0.x", "quit")
+                assert client.p.wait(timeout=60) == 0
+        out, echoed = client.said, echo.said
         for text in ("Infos for port 0", "Driver name: net_memif", "Set io packet forwarding mode", "fwd io, role client",
                      "io forwarding started", "Packet forwarding already started", "Packet forwarding not started",
                      "Forward statistics for port 0", "NIC statistics for port 0", "NIC extended statistics for port 0",
                      "ringpost_rx_packets", "burst cannot be 0", "Bad arguments", "10.0.0.x is no IPv4 address",
                      "show port info|stats|xstats all", "tcp-crr"):
             assert text in out, (text, out)
-        assert "echo forwarding started" in echoed and "NIC statistics for port 0" in echoed, echoed
-        # A burst went round until it was stopped: both ends saw frames.
-        assert max(int(n) for n in re.findall(r"RX-packets: (\d+)", echoed)) >= 32, echoed
+        assert "NIC statistics for port 0" in echoed, echoed
         bad = os.path.join(folder, "bad")
         pathlib.Path(bad).write_text("set burst 8\nset bursts 9\nset burst 7\n")
         out = shell_run(["quit"], "--cmdline-file", bad, status=1)
@@ -260,7 +307,10 @@ def shell():
         out = shell_run(["set fwd tcp-rr", "set peer 127.0.0.1", f"set tcp_port {stub.port}", "set rate 500",
                          "set seconds 0.3", "start"], "--auto-start", "--mode", "tcp-rr", "--peer", "127.0.0.1", "--port",
                         str(stub.port), "--rate", "500", "--seconds", "0.3")
-        assert "of 500/s: met" in out and "us of round trip" in out, out
+        # Which of the two it is, is up to the machine; the figure is rounded.
+        rate = re.search(r"(\d+)/s of 500/s: (met|NOT MET)", out)
+        assert rate and "us of round trip" in out, out
+        assert int(rate[1]) >= 495 if rate[2] == "met" else int(rate[1]) <= 495 or "not over" in out, out
     print("  the shell does what testpmd's does")
 
 
@@ -284,10 +334,12 @@ def etcd():
                                ("etcd-range", ["--keys", "100", "--window", "4"]),
                                ("etcd-watch", ["--watchers", "20", "--rate", "50"])):
                 v = result("run", mode, *to, *more)
-                assert v["good"] and v["rate"]["done"] > 20, v
+                assert v["rate"]["done"] > 20, v
                 print(f"  {mode}: {v['rate']['achieved']:.0f}/s, p50 {v['latency_us']['corrected']['p50']:.0f} us of "
                       f"{v['latency_us']['of']}")
-            assert v["units"]["of"] == "events" and abs(v["units"]["per_s"] / 1000 - 1) < 0.1, v["units"]
+            # 25 puts, each seen by 20 watchers.
+            assert v["units"]["of"] == "events" and v["rate"]["done"] == 500, v
+            assert abs(v["units"]["per_s"] - 20 * v["rate"]["achieved"]) < 1, (v["units"], v["rate"])
             worker = ["--peer", "127.0.0.1", "--port", str(port)]
             with Server("process", *worker, "--outputs", "5"):
                 v = result("run", "process", *to, "--window", "4")
@@ -301,13 +353,19 @@ def etcd():
         both("grpc", folder, "ktcp", "--window", "4")
 
 
+def subscribers(port):
+    """The connections of a nats-server that have subscribed."""
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/connz", timeout=10) as r:
+        return {c["cid"] for c in json.load(r)["connections"] or [] if c["subscriptions"] > 0}
+
+
 def nats():
     if not shutil.which("nats-server"):
         print("skipped: no nats-server")
         return 77
-    port = free_port()
+    port, monitor = free_port(), free_port()
     with tempfile.TemporaryDirectory(prefix="ringperf-") as folder:
-        server = subprocess.Popen(["nats-server", "-a", "127.0.0.1", "-p", str(port)], cwd=folder,
+        server = subprocess.Popen(["nats-server", "-a", "127.0.0.1", "-p", str(port), "-m", str(monitor)], cwd=folder,
                                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
             end = time.monotonic() + 20
@@ -319,8 +377,9 @@ def nats():
                     time.sleep(0.05)
             to = ["--peer", "127.0.0.1", "--port", str(port)]
             for mode in ("nats-rr", "nats"):
+                wait_until("nobody has subscribed", 20, lambda: not subscribers(monitor))
                 with Server(mode, *to):
-                    time.sleep(0.5)
+                    wait_until("the other end has subscribed", 20, lambda: subscribers(monitor))
                     v = result("run", mode, *to, "--idle", "adaptive", "--hugepages", "off", "--seconds", "0.3")
                 assert v["good"] and v["rate"]["done"] > 20, v
                 print(f"  {mode}: {v['rate']['achieved']:.0f}/s, p50 {v['latency_us']['corrected']['p50']:.0f} us of "
