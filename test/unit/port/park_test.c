@@ -301,7 +301,8 @@ static void callbacks_run_parked(void **state)
 	assert_int_equal(after.callbacks - before.callbacks, 20);
 	assert_int_equal(after.wrapped - before.wrapped, 1);
 	assert_int_equal(rte_intr_callback_unregister(source.handle, on_event, NULL), -ENOENT);
-	assert_int_equal(rte_intr_callback_unregister(source.handle, on_event, &source), 1);
+	/* The last call may not have returned yet. */
+	assert_int_equal(rte_intr_callback_unregister_sync(source.handle, on_event, &source), 1);
 	rp_park_stats(&after);
 	assert_int_equal(after.wrapped, before.wrapped);
 	close_source();
@@ -334,7 +335,7 @@ static void a_waiting_callback_is_cancelled(void **state)
 	assert_int_equal(rte_intr_callback_register(source.handle, on_event, &source), 0);
 	rp_park_all();
 	fire();
-	nap(50 * RP_NS_PER_MS); /* the interrupt thread is at the gate by now */
+	nap(500 * RP_NS_PER_MS); /* the interrupt thread is at the gate by now */
 	assert_int_equal(rte_intr_callback_unregister_sync(source.handle, on_event, (void *)-1), 1);
 	rp_park_release();
 	nap(20 * RP_NS_PER_MS);

@@ -274,14 +274,27 @@ static void pass(struct rig *r, unsigned ms)
 		turn(r);
 }
 
-/* Until so many inserts have come, which takes no longer than `ms`. */
-static void wait_inserts(struct rig *r, unsigned count, unsigned ms)
+/* Until a count has come to that. Turns are counted, of 1 ms at most: a stall uses up one. */
+static void wait_count(struct rig *r, const unsigned *counter, unsigned count, unsigned ms)
 {
 	uint64_t end_ns = rp_loop_clock_ns() + ms * RP_NS_PER_MS;
 
-	while (r->inserts < count && rp_loop_clock_ns() < end_ns)
+	for (unsigned i = 0; *counter < count && (i < ms || rp_loop_clock_ns() < end_ns); i++)
 		turn(r);
-	assert_int_equal(r->inserts, count);
+	assert_int_equal(*counter, count);
+}
+
+static void wait_inserts(struct rig *r, unsigned count, unsigned ms)
+{
+	wait_count(r, &r->inserts, count, ms);
+}
+
+/* And a little longer, in which no more may come. */
+static void wait_acked(struct rig *r, unsigned count)
+{
+	wait_count(r, &r->acked, count, 2000);
+	pass(r, 20);
+	assert_int_equal(r->acked, count);
 }
 
 static void begin(struct rig *r, struct rp_clickhouse_limits limits, uint64_t timeout_ms)
@@ -333,26 +346,29 @@ static void end(struct rig *r)
 
 static void a_batch_is_full_by_rows_by_bytes_or_by_time(void **state)
 {
+	const struct rp_clickhouse_limits patient = {
+		.batch_rows = 3, .batch_bytes = 40, .batch_ms = 60000, .in_flight = 4};
+	struct rp_clickhouse_limits hasty = patient;
 	struct rig r = {0};
 
-	begin(&r,
-		(struct rp_clickhouse_limits){
-			.batch_rows = 3, .batch_bytes = 40, .batch_ms = 100, .in_flight = 4},
-		0);
+	hasty.batch_ms = 100;
+	begin(&r, patient, 0);
 	assert_int_equal(r.prefetch, 24);
 	for (uint64_t i = 1; i <= 4; i++)
 		message(&r, i, "{\"a\":1}");
-	wait_inserts(&r, 1, 90);
+	wait_inserts(&r, 1, 500);
 	assert_string_equal(r.bodies[0], "{\"a\":1}\n{\"a\":1}\n{\"a\":1}\n");
+	rp_clickhouse_set_limits(r.c, &hasty);
 	wait_inserts(&r, 2, 500);
 	assert_string_equal(r.bodies[1], "{\"a\":1}\n");
+	rp_clickhouse_set_limits(r.c, &patient);
 	message(&r, 5, "{\"a\":\"twenty-eight bytes..\"}");
 	message(&r, 6, "{\"a\":\"twenty-eight bytes..\"}");
-	wait_inserts(&r, 3, 90);
+	wait_inserts(&r, 3, 500);
 	assert_string_equal(r.bodies[2], "{\"a\":\"twenty-eight bytes..\"}\n");
+	rp_clickhouse_set_limits(r.c, &hasty);
 	wait_inserts(&r, 4, 500);
-	pass(&r, 20);
-	assert_int_equal(r.acked, 6);
+	wait_acked(&r, 6);
 	assert_int_equal(r.acks[0], 1);
 	/* A batch is acknowledged together. */
 	assert_int_equal(r.ack_calls, 4);
@@ -383,8 +399,7 @@ static void no_more_inserts_than_allowed_are_under_way(void **state)
 			break;
 		}
 	wait_inserts(&r, 3, 500);
-	pass(&r, 20);
-	assert_int_equal(r.acked, 1);
+	wait_acked(&r, 1);
 	assert_int_equal(rp_clickhouse_in_flight(r.c), 2);
 	end(&r);
 }
@@ -424,8 +439,7 @@ static void a_lost_answer_sends_the_identical_block(void **state)
 	assert_string_equal(r.bodies[3], "{\"a\":3}\n");
 	assert_string_not_equal(token_of(r.urls[0]), "");
 	assert_string_not_equal(token_of(r.urls[3]), token_of(r.urls[0]));
-	pass(&r, 20);
-	assert_int_equal(r.acked, 3);
+	wait_acked(&r, 3);
 	assert_int_equal(rp_clickhouse_counters(r.c)->inserts_failed, 1);
 	/* What answers next may be another version: it was asked again. */
 	assert_int_equal(rp_clickhouse_counters(r.c)->probes, 2);
@@ -446,11 +460,12 @@ static void an_old_server_gets_no_token_and_no_answer_is_a_failure(void **state)
 	begin(&r,
 		(struct rp_clickhouse_limits){
 			.batch_rows = 1, .batch_bytes = 1000, .batch_ms = 10, .in_flight = 1},
-		100);
+		400);
 	message(&r, 1, "{}");
 	wait_inserts(&r, 1, 500);
 	assert_string_equal(token_of(r.urls[0]), "");
-	pass(&r, 200);
+	for (unsigned i = 0; i < 1000 && rp_clickhouse_counters(r.c)->inserts_failed == 0; i++)
+		turn(&r);
 	assert_int_equal(rp_clickhouse_counters(r.c)->inserts_failed, 1);
 	rp_clickhouse_each(r.c, failed_once, NULL);
 	assert_int_equal(r.inserts, 1);
@@ -501,11 +516,12 @@ static void acknowledges_that_fail_are_said_again(void **state)
 		0);
 	message(&r, 1, "{}");
 	message(&r, 2, "{}");
+	wait_count(&r, &r.ack_calls, 1, 500);
 	pass(&r, 200);
 	assert_int_equal(r.ack_calls, 1);
 	assert_int_equal(r.acked, 0);
-	pass(&r, 1000);
-	assert_int_equal(r.acked, 2);
+	wait_count(&r, &r.acked, 2, 1000);
+	pass(&r, 20);
 	/* They were written once. */
 	assert_int_equal(r.inserts, 1);
 	assert_int_equal(rp_clickhouse_counters(r.c)->acks_failed, 2);
@@ -526,8 +542,7 @@ static void what_is_taken_back_is_not_written(void **state)
 	r.ops.withdrawn(r.ops_ctx, 2);
 	wait_inserts(&r, 1, 500);
 	assert_string_equal(r.bodies[0], "{}\n{}\n");
-	pass(&r, 20);
-	assert_int_equal(r.acked, 2);
+	wait_acked(&r, 2);
 	assert_int_equal(rp_clickhouse_counters(r.c)->withdrawn, 1);
 	end(&r);
 }
@@ -552,8 +567,7 @@ static void a_consumer_that_ends_is_one_again_and_nothing_goes_twice(void **stat
 	message(&r, 2, "{\"a\":2}");
 	wait_inserts(&r, 2, 1500);
 	assert_string_equal(r.bodies[1], "{\"a\":2}\n");
-	pass(&r, 20);
-	assert_int_equal(r.acked, 1);
+	wait_acked(&r, 1);
 	assert_int_equal(r.acks[0], 2);
 	end(&r);
 }

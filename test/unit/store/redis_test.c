@@ -126,6 +126,14 @@ static void taking_through_restarts(void **state)
 	assert_string_equal(redis_server_ask(&r->server, "keys '*'"), "");
 }
 
+static void wait_answer(struct rig *r, const char *arguments, const char *answer)
+{
+	for (unsigned i = 0; i < 1000 && strcmp(redis_server_ask(&r->server, arguments), answer);
+		i++)
+		rig_pass(r, 1);
+	assert_string_equal(redis_server_ask(&r->server, arguments), answer);
+}
+
 static void what_was_held_comes_again(void **state)
 {
 	struct rig *r = *state;
@@ -138,7 +146,8 @@ static void what_was_held_comes_again(void **state)
 	rp_store_want(t, 3);
 	wait_count(r, &first, 3);
 	rp_store_settle(t, first.ids[0]);
-	rig_pass(r, 50);
+	wait_answer(
+		r, "eval \"return redis.call('llen', redis.call('keys', '*held*')[1])\" 0", "2");
 	/* The process dies, and another one of the same node begins. */
 	rig_restart(r);
 	t = rp_store_take(r->s, "msgbus.jobs", on_entry, &second);
@@ -150,8 +159,7 @@ static void what_was_held_comes_again(void **state)
 	assert_int_equal(rp_store_counters(r->s)->taken_again, 2);
 	for (unsigned i = 0; i < 3; i++)
 		rp_store_settle(t, second.ids[i]);
-	rig_pass(r, 50);
-	assert_string_equal(redis_server_ask(&r->server, "keys '*'"), "");
+	wait_answer(r, "keys '*'", "");
 }
 
 static void slow(void **state)
