@@ -50,8 +50,9 @@ def once(c, number):
     mine.wait("held by B")
     other = d.watch(f"/q/{queue}/consumer/{uuid.uuid4()}")
     wait_until("A knows D's consumer", 15, lambda: "1 here, 2 on other" in a.ctl("route", "explain", queue))
-    cut = time.time()
+    # Times count from when the command is done: how long it takes to start is not the nodes' doing.
     c.cut(b.index)
+    cut = time.time()
     wait_until("A's link to B ends", 15, lambda: logged(a, f"down: node {node_id(b)}", cut))
     down = logged(a, f"down: node {node_id(b)}", cut) - cut
     for i in range(4):
@@ -61,10 +62,11 @@ def once(c, number):
     # What B's consumer held is offered again once its node is surely dead.
     d.etcdctl("del", other.wait("held by B", 15))
     wait_until("nothing is left", 10, lambda: a.stats("ringpost_queue")["queue_messages"] == 0)
-    back = time.time()
+    since = time.time()
     c.cut(b.index, down=False)
-    wait_until("the link is back", 20, lambda: logged(a, f"up: node {node_id(b)}", back))
-    up = logged(a, f"up: node {node_id(b)}", back) - back
+    back = time.time()
+    wait_until("the link is back", 20, lambda: logged(a, f"up: node {node_id(b)}", since))
+    up = max(0.0, logged(a, f"up: node {node_id(b)}", since) - back)
     print(f"  down {down:.3f} s after the cut, up {up:.3f} s after its end", flush=True)
     mine.stop()
     other.stop()

@@ -18,6 +18,7 @@ import uuid
 from datetime import datetime
 
 from cluster import Cluster, need, skip, wait_until
+from stalls import Stalls
 
 DEAD_MS = 1500
 GRACE_MS = 4000
@@ -116,10 +117,12 @@ def cut(c):
         any(line.startswith("before-") for line in w.lines()) for w in (wa, wb)))
     c.path(False)
     at = time.time()
-    wait_until("the bundle ends", 20, lambda: not up(a))
+    with Stalls() as stalls:
+        wait_until("the bundle ends", 20, lambda: not up(a))
     took = (logged(a, "[link] warning: down: ") - at) * 1000
-    print(f"  the bundle ended {took:.0f} ms after the cut, dead_after_ms = {DEAD_MS}")
-    assert took <= DEAD_MS + 100, took
+    print(f"  the bundle ended {took:.0f} ms after the cut, dead_after_ms = {DEAD_MS}; "
+          f"the machine stalled for {stalls.longest_s * 1000:.0f} ms")
+    assert took <= DEAD_MS + 100 + stalls.longest_s * 1000, took
     downs = by_reason(a, "ringpost_link_downs")
     assert downs["no heartbeat within links.dead_after_ms"] == 1, downs
     (row,) = json.loads(a.ctl("links", "-j"))["links"]

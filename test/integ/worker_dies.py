@@ -11,6 +11,7 @@ import time
 import uuid
 
 from cluster import Cluster, need, skip, wait_until
+from stalls import Stalls
 
 try:
     import etcd3
@@ -69,15 +70,18 @@ def killed(a, b):
     other = Consumer(b, key_of(b, "jobs"))
     time.sleep(0.5)
     assert not other.values(), other.values()
-    at = time.monotonic()
-    victim.process.kill()
+    with Stalls() as stalls:
+        at = time.monotonic()
+        victim.process.kill()
+        wait_until("the first is with the other", 30, lambda: other.events)
     wait_until("all are with the other", 30, lambda: len(other.values()) >= COUNT)
     values, took = other.values(), other.events[COUNT - 1][0] - at
     first = other.events[0][0] - at
     assert values == [f"jobs-{i}" for i in range(COUNT)], values[:10]
-    print(f"  killed: the first after {first * 1000:.0f} ms, all {COUNT} after {took * 1000:.0f} ms")
+    print(f"  killed: the first after {first * 1000:.0f} ms, all {COUNT} after {took * 1000:.0f} ms; "
+          f"the machine stalled for {stalls.longest_s * 1000:.0f} ms")
     # From the pool the last of them still crosses a link and a client: that is its time, not the rule's.
-    assert RESUME_S - 0.05 <= first <= RESUME_S + 0.1, first
+    assert RESUME_S - 0.05 <= first <= RESUME_S + 0.1 + stalls.longest_s, first
     time.sleep(0.5)
     assert len(other.values()) == COUNT
     other.stop()

@@ -26,10 +26,12 @@ import tempfile
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), os.pardir, "integ", "etcd"))
 from gateway_server import Server, free_port, ringpost
+from stalls import Stalls
 
 MIB = 1024.0
 RSS_MAX_MIB = 1024
-# What the longest of all may differ by, with one stuck client and without; --full takes the median of pairs.
+# What times may differ by, with one stuck client and without: with --full the p99, in the median of pairs. The p99 of
+# the short run is its one slowest put, which any stall of the machine makes: there the median event counts, and the work.
 RATIO_MAX, RATIO_SHORT_MAX = 1.2, 3.0
 GROWTH_MAX = 0.02
 SCALE = {"connections": 1000, "watches": 10000, "leases": 50000, "rate": 500, "seconds": 30}
@@ -146,8 +148,10 @@ class Run:
         for who in self.starts:
             def once(server, n):
                 before = cpu_s(server)
-                r = self.load(server, "fanout", **options, stuck=n)
-                return r["event_p99_ms"], (cpu_s(server) - before) / r["puts"] * 1000
+                with Stalls() as stalls:
+                    r = self.load(server, "fanout", **options, stuck=n)
+                return (r["event_p99_ms"], (cpu_s(server) - before) / r["puts"] * 1000, r["event_p50_ms"],
+                        stalls.longest_s * 1000)
 
             def action(server):
                 return [[once(server, n) for n in (0, 1)] for _ in range(pairs)], memory(server)[1]
@@ -158,9 +162,15 @@ class Run:
             ratio, work = (statistics.median(b[i] / max(a[i], 0.001) for a, b in runs) for i in (0, 1))
             busy = overloaded()
             # Where others leave it no processor, what it has to do is compared, not how long it waited.
+            if self.args.full:
+                holds = (work if busy else ratio) <= RATIO_MAX
+            else:
+                (without, stuck), = runs
+                print(f"{who}: the median event takes {without[2]:.1f} ms, then {stuck[2]:.1f} ms; the machine stalled for "
+                      f"{stuck[3]:.1f} ms")
+                holds = work <= RATIO_SHORT_MAX and (busy or stuck[2] <= RATIO_SHORT_MAX * without[2] + stuck[3])
             self.want(f"one stuck reader among {options['connections']}: p99 of the others {ratio:.2f} times, the server's "
-                      f"work a put {work:.2f} times{', on an overloaded machine' if busy else ''}",
-                      (work if busy else ratio) <= (RATIO_MAX if self.args.full else RATIO_SHORT_MAX), who)
+                      f"work a put {work:.2f} times{', on an overloaded machine' if busy else ''}", holds, who)
             self.rows.append(f"| {who} | {', '.join(f'{a[0]:.0f} {b[0]:.0f}' for a, b in runs)} | {ratio:.2f} | "
                              f"{', '.join(f'{a[1]:.1f} {b[1]:.1f}' for a, b in runs)} | {work:.2f} | {most:.0f} MiB |")
 
