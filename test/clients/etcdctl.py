@@ -192,7 +192,8 @@ def lease_expiry(a):
         wait_for("the watch", lambda: ctl(a, "put", "lease_expiry", "0") and w.lines)
         id_ = grant(a, 2)
         ctl(a, "put", "lease_expiry", "1", f"--lease={id_}")
-        wait_for("the delete", lambda: "DELETE" in w.lines)
+        # An event is three lines, which come one by one.
+        wait_for("the delete", lambda: "DELETE" in w.lines[:-2])
         return [w.lines[-2:], ctl(a, "get", "lease_expiry"), ctl(a, "lease", "timetolive", id_).replace(id_, "ID")]
 
 

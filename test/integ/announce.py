@@ -32,7 +32,7 @@ def main():
             wait_until("the third is taken in", 30, lambda n=n: states(n).get("n2") == "online")
             assert members(n) == 3, n.etcdctl("member", "list").stdout
             assert "announced itself" in n.log_text(), "it was known before"
-        assert states(d) == {"n0": "online", "n1": "online", "n2": "online"}, states(d)
+        wait_until("and sees both", 30, lambda: states(d) == {"n0": "online", "n1": "online", "n2": "online"})
         w = d.watch(f"/q/jobs/consumer/{uuid.uuid4()}")
         wait_until("A knows the dispatcher", 10, lambda: a.etcdctl(
             "get", "--print-value-only", "/q/jobs").stdout.strip())

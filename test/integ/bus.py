@@ -188,7 +188,8 @@ def two_nodes(redis, binaries, config, source):
         explained(a, source, "redis", b)
         wa = a.watch("/q/calc.two/c/11111111-1111-4111-8111-111111111111")
         wb = b.watch("/q/calc.two/c/22222222-1111-4111-8111-111111111111")
-        time.sleep(0.5)
+        for n in (a, b):
+            wait_until("its consumer", 10, lambda n=n: route(n, source, "calc.two")["consumers_local"] == 1)
         for i in range(20):
             (a, b)[i % 2].etcdctl("put", f"/q/calc.two/p/{i}", f"value-{i}")
 

@@ -191,6 +191,21 @@ class Node:
             out[name.removeprefix("ringpost_")] = int(value) if value.isdigit() else float(value)
         return out
 
+    def wait_dispatcher(self, queue, seconds=10):
+        """Until it knows who dispatches the queue: a put before that would claim it for this node."""
+        wait_until(f"node {self.index} knows who dispatches {queue}", seconds,
+                   lambda: self.etcdctl("get", "--print-value-only", f"/q/{queue}").stdout.strip())
+
+    def wait_consumer(self, queue, who, seconds=10):
+        """Until this node, the queue's dispatcher, would offer to that consumer."""
+        wait_until(f"node {self.index} has consumer {who} of {queue}", seconds, lambda: any(
+            x["uuid"] == str(who) and x["state"] == "ready"
+            for x in json.loads(self.ctl("consumers", queue, "-x", "-j"))["consumers"]))
+
+    def revision(self):
+        """A watch from the next one on misses nothing, however long it takes to start."""
+        return json.loads(self.etcdctl("get", "none", "-w", "json").stdout)["header"]["revision"]
+
     def ready(self):
         """It takes writes: until then its status names no leader."""
         r = self.etcdctl("endpoint", "status", "-w", "json", check=False)

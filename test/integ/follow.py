@@ -88,9 +88,10 @@ def held(a, b, putter):
     for i in range(2):
         putter.put("far", f"job-{i}", f"walk {i}")
     wait_until("both are held", 10, lambda: ask(b, "queues", "queues", "far", "-x")["queues"][0]["in_flight"] == 2)
-    wait_until("a client has each", 10, lambda: v.lines() and w.lines())
+    wait_until("a client has each", 10, lambda: "PUT" in v.lines() and "PUT" in w.lines())
     rows = ask(b, "queue_peek", "queue", "peek", "far")["messages"]
     row, = [m for m in rows if m["holder"] == worker]
+    wait_until("B has heard of it", 10, lambda: "written" in words_of(ask(b, "trace", "trace", "far", row["idx"])["traces"][0]))
     shown = ask(b, "trace", "trace", "far", row["idx"])
     one, = shown["traces"]
     assert shown["queue"] == "far" and one["idx"] == row["idx"] and not one["ended"], shown
@@ -118,10 +119,16 @@ def held(a, b, putter):
         ask(b, "consumers", "consumers", "far", "-x")["consumers"]) == 1)
 
 
+def traces_answered(node):
+    return sum(int(line.rsplit(" ", 1)[1]) for line in node.ctl("stats", "grpc_server_handled").splitlines()
+               if 'grpc_method="Trace"' in line)
+
+
 def next_ones(a, b, putter):
     """Those that come: asked for before, told when they have ended."""
-    p = subprocess.Popen(program(b, "trace", "far", "-n", "2", "--seconds", "2", "-j"), stdout=subprocess.PIPE, text=True)
-    time.sleep(0.3)
+    before = traces_answered(b)
+    p = subprocess.Popen(program(b, "trace", "far", "-n", "2", "--seconds", "3", "-j"), stdout=subprocess.PIPE, text=True)
+    wait_until("they are asked for", 10, lambda: traces_answered(b) > before)
     for i in range(3):
         putter.put("far", f"next-{i}", f"next {i}")
     wait_until("they are held", 10, lambda: all(b.watches[0].key_of(f"next {i}") for i in range(3)))
@@ -157,8 +164,10 @@ def tops(a, b, putter):
         assert len(looks) == 3, looks
         for look in looks:
             row, = [q for q in look["queues"] if q["name"] == "busy"]
-            assert look["interval_s"] > 0 and row["puts_per_s"] > 5 and look["puts_per_s"] >= row["puts_per_s"], look
+            assert look["interval_s"] > 0 and look["puts_per_s"] >= row["puts_per_s"], look
             assert look["status"]["node"] == node_id(a) and not look["more"], look
+        # Who puts may stand still for all of one look.
+        assert max(q["puts_per_s"] for look in looks for q in look["queues"] if q["name"] == "busy") > 5, looks
         only, = [valid("top", line) for line in a.ctl("top", "fa", "-n", "1", "-d", "0.1", "-j").splitlines()]
         assert [q["name"] for q in only["queues"]] == ["far"], only
         text = a.ctl("top", "-n", "2", "-d", "0.1")

@@ -33,6 +33,7 @@ def main():
         idle = uuid.uuid4()
         a.etcdctl("put", f"/q/held/consumer/{idle}", ";match=nothing")
         wa = a.watch(f"/q/held/consumer/{idle}")
+        a.wait_consumer("held", idle)
         b.etcdctl("put", f"/q/held/consumer/{consumer}", f";prefetch={BOUND}")
         w = b.watch(f"/q/held/consumer/{consumer}")
         for i in range(1, BOUND + 5):
@@ -70,6 +71,8 @@ def take_over(a, b):
     a.start()
     wait_until("A is back", 30, lambda: b.stats("ringpost_link_bundles_up")["link_bundles_up"] == 1)
     put_many(b, "moves", 20)
+    wait_until("A takes writes", 30, a.ready)
+    a.wait_dispatcher("moves")
     consumer = uuid.uuid4()
     w = a.watch(f"/q/moves/consumer/{consumer}")
     w.wait("moves-19", 20)

@@ -19,7 +19,7 @@ def value(node, key):
 
 def ends_everywhere(a, b):
     print("a lease that ends at its owner takes its keys along at both nodes")
-    lease = grant(a, 2)
+    lease = grant(a, 4)  # it has to outlast half a dozen etcdctl
     wait_until("B knows the lease", 5, lambda: lease in b.etcdctl("lease", "list").stdout)
     a.etcdctl("put", "end/a", "1", f"--lease={lease}")
     b.etcdctl("put", "end/b", "2", f"--lease={lease}")

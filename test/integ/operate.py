@@ -160,6 +160,7 @@ def many_queues(a, c):
     assert one["messages"] == one["waiting"] == 1, one
     lines = a.ctl("queues").splitlines()
     assert len(lines) == MANY + 3, lines[:5]  # a head, jobs and answers
+    c.wait_dispatcher("many-1799")
     r = ask(c, "route", "explain", "many-1799")
     assert r["dispatcher"] == node_id(a) and r["cost_put"] == 1, r
 

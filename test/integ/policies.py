@@ -54,6 +54,7 @@ def life(a, b, dead):
     assert (head["queue"], head["tail"], head["reason"], head["deliveries"]) == ("short", "job-1", "expired", 0), head
     assert 700 <= head["age_ms"] < 5000, head
     w = b.watch(consumer("short"))
+    wait_until("the consumer", 10, lambda: a.etcdctl("get", "--prefix", "--keys-only", "/q/short/c/").stdout.strip())
     put(a, "short", "job-2", "in time")
     key = w.wait("in time")
     assert "too late" not in w.lines()
@@ -67,6 +68,7 @@ def life(a, b, dead):
 def delay(a, b):
     w = a.watch(consumer("late"))
     wait_until("the consumer", 10, lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/late/c/").stdout.strip())
+    b.wait_dispatcher("late")
     at = time.monotonic()
     put(b, "late", "job", "patience")
     w.wait("patience")
@@ -78,6 +80,7 @@ def delay(a, b):
 
 def dedup(a, b):
     w = a.watch(consumer("once"))
+    b.wait_dispatcher("once")
     put(a, "once", "order-1", "first")
     key = w.wait("first")
     assert a.etcdctl("del", key).stdout.strip() == "1"
@@ -95,12 +98,14 @@ def dedup(a, b):
 def overflow(a, b):
     for i in range(6):
         put(a, "newest", "t", f"newest-{i}")
+    b.wait_dispatcher("newest")
     w = b.watch(consumer("newest"))
     w.wait("newest-5")
     assert [x for x in w.lines() if x.startswith("newest-")] == [f"newest-{i}" for i in (3, 4, 5)], w.lines()
     w.stop()
     for i in range(2):
         put(a, "small", "t", f"small-{i}")
+    b.wait_dispatcher("small")
     r = put(b, "small", "t", "small-2", check=False)
     assert r.returncode != 0 and "queue is full" in r.stderr, r.stderr
     print("  depth_max: the oldest go, or the newest are refused:", r.stderr.splitlines()[-1])
@@ -119,6 +124,7 @@ def fail_fast(a):
 def poison(a, b, dead):
     """Two consumers die with it; it is kept from the third."""
     put(a, "poison", "job-9", "deadly")
+    b.wait_dispatcher("poison")
     for n in (a, b):
         w = n.watch(consumer("poison"))
         w.wait("deadly")
@@ -185,9 +191,14 @@ def operators(a, b):
     wait_until("three are back", 10, lambda: sum(x.startswith("again-") for x in w.lines()) == 3)
     assert ask(home, "clear", "dead-letters", "drop", "dead")["messages"] == 2
     assert ask(home, "queue_peek", "queue", "peek", "dead")["messages"] == []
-    held = ask(a if ask(a, "queue_show", "queue", "show", "short")["queue"]["here"] else b,
-               "queue_peek", "queue", "peek", "short")["messages"]
-    assert [m["state"] for m in held] == ["held"] * 3 and all(m["holder"] in w.process.args[-1] for m in held), held
+
+    def are_held():
+        """The queue may be on its way to its consumer's node just now."""
+        held = ask(a if ask(a, "queue_show", "queue", "show", "short", "-d", "0")["queue"]["here"] else b,
+                   "queue_peek", "queue", "peek", "short")["messages"]
+        assert [m["state"] for m in held] == ["held"] * 3 and all(m["holder"] in w.process.args[-1] for m in held), held
+        return True
+    wait_until("its consumer holds them", 10, are_held)
     w.stop()
     print("  dead letters: listed, sent back, dropped")
     raw(a)

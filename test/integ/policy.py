@@ -48,7 +48,7 @@ def denied(r, rule, key):
 
 def local(a, b):
     print("local_prefix: stays here, but for its exceptions; and what others send is not taken")
-    watch = a.watch("--prefix", "/")
+    watch = a.watch("--prefix", "/", f"--rev={a.revision() + 1}")
     for n in (a, b):
         said = reload(n, local_prefix="[/local/, /queue/mine/]", local_prefix_except="/local/shared/")
         assert "local_prefix: [] -> [/local/, /queue/mine/]" in said, said
@@ -144,13 +144,12 @@ def local_only(a, address):
 
     a.etcdctl("put", "/host/a", "seen")
     assert "seen" in remote("get", "/host/a").stdout
-    path = os.path.join(a.dir, "far-watch")
+    path, start = os.path.join(a.dir, "far-watch"), f"--rev={a.revision() + 1}"
     with open(path, "w", encoding="utf-8") as out:
-        watch = subprocess.Popen(["etcdctl", "--endpoints", far, "watch", "--prefix", "/host/"],
+        watch = subprocess.Popen(["etcdctl", "--endpoints", far, "watch", "--prefix", "/host/", start],
                                  stdout=out, stderr=out, stdin=subprocess.DEVNULL,
                                  env=dict(os.environ, ETCDCTL_API="3"))
-    near = a.watch("--prefix", "/host/")
-    time.sleep(0.5)
+    near = a.watch("--prefix", "/host/", start)
     a.etcdctl("put", "/host/a", "again")
     wait_until("the far watch", 10, lambda: "again" in open(path, encoding="utf-8").read())
     near.wait("again")

@@ -180,6 +180,7 @@ def there_and_back(a, b):
 
 def cancels(a, b):
     w = Work(b, "cancels", prefetch=5)
+    a.wait_dispatcher("cancels")
     r = Run(a)
     r.job("cancels", b"one", id=1)
     r.taken(1)
@@ -219,17 +220,18 @@ def cancels(a, b):
 
 def deadlines(a, b):
     w = Work(b, "slow", prefetch=5)
+    a.wait_dispatcher("slow")
     r = Run(a)
     begin = time.monotonic()
-    r.job("slow", b"x", ttl_ms=300)
+    r.job("slow", b"x", ttl_ms=800)
     r.taken()
     job, m = w.assigned(b"x")
-    assert 0 < m.left_us <= 300_000, m
+    assert 0 < m.left_us <= 800_000, m
     r.failed("DEADLINE_EXCEEDED")
-    assert 0.28 < time.monotonic() - begin < 1.5, time.monotonic() - begin
+    assert 0.78 < time.monotonic() - begin < 2, time.monotonic() - begin
     w.stop(job)
     # Where nobody takes it: in the queue.
-    r.job("nobody", b"x", ttl_ms=200)
+    r.job("nobody", b"x", ttl_ms=500)
     r.taken()
     r.failed("DEADLINE_EXCEEDED")
     r.job("nobody", b"x", fail_fast=True)
@@ -245,7 +247,13 @@ def deadlines(a, b):
 
 def workers(a, b, c):
     """Rejected, lost before and after it began, and one that returns."""
-    one, two = Work(b, "team", cap=["paint", "sing"]), Work(c, "team", cap=["sing"])
+    one = Work(b, "team", cap=["paint", "sing"])
+    for n in (a, c):
+        n.wait_dispatcher("team")
+    two = Work(c, "team", cap=["sing"])
+    # What a job needs is refused while its dispatcher knows nobody who has it.
+    for w in (one, two):
+        b.wait_consumer("team", w.uuid)
     r = Run(a)
     for i in range(2):
         r.job("team", b"sing", id=i, need=["sing"])

@@ -21,7 +21,8 @@ class Watch:
     """Events of a consumer key: (key, value, event); value None: a DELETE."""
 
     def __init__(self, node, name, cap="", **more):
-        self.key = f"/q/{name}/c/{uuid.uuid4()}"
+        self.uuid = uuid.uuid4()
+        self.key = f"/q/{name}/c/{self.uuid}"
         self.client = connect(node)
         if cap:
             self.client.put(self.key, cap)
@@ -66,7 +67,8 @@ def envelope(**fields):
 
 
 def consumers(node, name, count):
-    """Hosted ones: a record that its watch has not come for yet names no node."""
+    """Hosted ones: a record that its watch has not come for yet names no node. And their dispatcher."""
+    wait_until(f"the dispatcher of {name}", 10, lambda: node_client(node).get(f"/q/{name}")[0])
     wait_until(f"{count} consumers of {name}", 10, lambda: sum(
         not value.startswith(b";") for value, _ in node_client(node).get_prefix(f"/q/{name}/c/")) == count)
 
@@ -131,14 +133,14 @@ def empty(a, b, answers, jobs):
 
 def time_is_over(a, answers, jobs):
     at = time.monotonic()
-    a.put("/q/work/p/r3", envelope(ttl_ms=400))
+    a.put("/q/work/p/r3", envelope(ttl_ms=800))
     key, _, _ = jobs.next()
     failed(answers, "DEADLINE_EXCEEDED")
     took = time.monotonic() - at
-    assert 0.35 < took < 2, took
+    assert 0.75 < took < 2.4, took
     again, value, _ = jobs.next()
     assert again == key and value is None, (again, value)
-    print(f"  DEADLINE_EXCEEDED after {took * 1000:.0f} ms of 400, and its worker is told")
+    print(f"  DEADLINE_EXCEEDED after {took * 1000:.0f} ms of 800, and its worker is told")
 
 
 def cancelled(a, b, answers, jobs):
@@ -180,7 +182,7 @@ def refused(a, answers):
 def workers(a, b, nodes, answers, jobs):
     """Rejected by one it goes to another; by all, it is told; and lost workers."""
     other = Watch(nodes[0], "work", cap=";cap=gpu")
-    consumers(nodes[1], "work", 2)
+    nodes[1].wait_consumer("work", other.uuid)
     a.put("/q/work/p/r6", envelope(need=["gpu"]))
     key, _, _ = other.next()
     jobs.none()
@@ -193,7 +195,7 @@ def workers(a, b, nodes, answers, jobs):
     other.stop()
     failed(answers, "WORKER_LOST")
     other = Watch(nodes[0], "work", cap=";cap=gpu")
-    consumers(nodes[1], "work", 2)
+    nodes[1].wait_consumer("work", other.uuid)
     a.put("/q/work/p/r8", envelope(need=["gpu"]))
     other.next()
     other.stop()

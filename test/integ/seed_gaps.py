@@ -231,7 +231,8 @@ def slow_peer_recovers():
         state = {n["name"]: n["state"] for n in json.loads(a.ctl("nodes", "-j"))["nodes"]}
         assert state == {"n0": "online", "n1": "online"}, state
         want = a.etcdctl("get", "--print-value-only", "while-it-slept").stdout
-        assert b.etcdctl("get", "--print-value-only", "while-it-slept").stdout == want
+        wait_until("it has what it missed", 10, lambda: b.etcdctl(
+            "get", "--print-value-only", "while-it-slept").stdout == want)
 
 
 def first_node_alone():

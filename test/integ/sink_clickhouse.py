@@ -62,7 +62,7 @@ def no_table_yet(ch, node, producer):
     producer.put("ch:later", [("a", '{"id": 1}')])
     wait_until("a failed insert", 10, lambda: node.stats("ringpost_clickhouse_")
                ["clickhouse_inserts_failed"] > 0)
-    assert "ch:later: Code: 60" in node.log_text()
+    wait_until("its reason", 10, lambda: "ch:later: Code: 60" in node.log_text())
     ch.query("CREATE TABLE later (id UInt32) ENGINE = MergeTree ORDER BY id")
     wait_until("the row", 20, lambda: ch.query("SELECT count() FROM later") == "1")
 
@@ -85,6 +85,10 @@ def rows_of(ch, table):
     return lambda: tuple(map(int, ch.query(f"SELECT count(), uniqExact(id) FROM {table}").split()))
 
 
+def written(node):
+    return node.stats("ringpost_clickhouse_rows")["clickhouse_rows"]
+
+
 def who_writes(ch, binaries):
     """The node that has the URL gets the queue, whoever took the first message; and when it is gone, another."""
     ch.query("CREATE TABLE shared (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
@@ -96,15 +100,18 @@ def who_writes(ch, binaries):
         c.join()
         Producer(c.nodes[0]).put("ch:shared", [("a", '{"id": 1}')])
         wait_until("a row put where no sink is", 30, lambda: ch.query("SELECT count() FROM shared") == "1")
-        writer = next(n for n in c.nodes[1:] if n.stats("ringpost_clickhouse_rows")["clickhouse_rows"] == 1)
+        # A row is in the table before its writer has the answer.
+        wait_until("its writer counts it", 10, lambda: sum(written(n) for n in c.nodes[1:]) == 1)
+        writer = next(n for n in c.nodes[1:] if written(n) == 1)
         other = c.nodes[3 - writer.index]
         Producer(other).put("ch:shared", [("b", '{"id": 2}')])
         wait_until("a row put at the other node", 30, lambda: ch.query("SELECT count() FROM shared") == "2")
+        wait_until("it is acknowledged", 10, lambda: depth(writer, "ch:shared") == 0)
         writer.stop()
         Producer(c.nodes[0]).put("ch:shared", [("c", '{"id": 3}')])
         wait_until("a row after the writer's end", 30, lambda: ch.query("SELECT count() FROM shared") == "3")
         wait_until("all acknowledged", 10, lambda: depth(other, "ch:shared") == 0)
-        assert other.stats("ringpost_clickhouse_rows")["clickhouse_rows"] >= 1
+        wait_until("the other one has written it", 10, lambda: written(other) >= 1)
         sinks_record(c.nodes[0], other)
 
 

@@ -100,11 +100,12 @@ def ping(c):
     assert b.stop() == 0
     ip("addr", "add", "10.77.0.9/24", "dev", "data", ns=c.spaces[1])
     for size, sent in (("56", 20), ("1400", 20)):
-        r = subprocess.run([*b.prefix, "ping", "-c", str(sent), "-i", "0.05", "-s", size, "-W", "2",
+        # Without -w it waits no longer than an interval for the last answer; with it, it asks on until it has enough.
+        r = subprocess.run([*b.prefix, "ping", "-c", str(sent), "-i", "0.05", "-s", size, "-w", "10",
                             "10.77.0.1"], capture_output=True, text=True, check=False)
         print(r.stdout.strip().split("\n")[-2:])
-        got = int(re.search(r"(\d+) received", r.stdout).group(1))
-        assert got == sent, r.stdout
+        got = {int(n) for n in re.findall(r"bytes from .* icmp_seq=(\d+)", r.stdout)}
+        assert got >= set(range(1, sent + 1)), r.stdout
 
 
 def main():

@@ -72,9 +72,9 @@ def watches(c):
         c.put("watched", "1")
         c.put("watched", "2")
         c.delete("watched")
+    events, cancel = c.watch("watched")
     thread = threading.Thread(target=later)
     thread.start()
-    events, cancel = c.watch("watched")
     got = [next(events) for _ in range(3)]
     cancel()
     thread.join()

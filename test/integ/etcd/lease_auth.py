@@ -155,6 +155,7 @@ def elections(server):
     first = Background(server, "elect", "vote", "one")
     check(f"{server.name}: elected", wait_for(lambda: len(first.lines) >= 2))
     equal(f"{server.name}: value", first.lines[1:], ["one"])
+    check(f"{server.name}: the first is observed", wait_for(lambda: len(seen.lines) >= 2), seen.lines)
     second = Background(server, "elect", "vote", "two")
     time.sleep(0.5)
     equal(f"{server.name}: the second waits", second.lines, [])

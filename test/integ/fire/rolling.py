@@ -54,7 +54,7 @@ def upgrade(load, node, others):
         wait_until("all are online to each other", 60, lambda n=n: n.stats(
             "ringpost_repl_peers_online")["repl_peers_online"] == 2 and n.stats(
             "ringpost_link_bundles_up")["link_bundles_up"] == 2)
-    assert state_seen(others[0], node) == ("online", False)
+    wait_until("it drains no more", 10, lambda: state_seen(others[0], node) == ("online", False))
     traffic(load, [node, *others], 20)
     print(f"  node {node.index}: {dispatched} queues gone after {drained:.2f} s, back after "
           f"{time.monotonic() - begin:.1f} s {load.last}", flush=True)

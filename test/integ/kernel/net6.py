@@ -187,10 +187,13 @@ def relay(wire, plain, vlan):
 
 
 def ping(ns, address, size, count=10):
+    """Each of the first `count` is answered. Without -w ping waits no longer than an interval for
+    the last answer; with it, it asks on until it has enough."""
     text = subprocess.run(['ip', 'netns', 'exec', ns, 'ping', '-c', str(count), '-i', '0.05', '-s',
-                           str(size), '-W', '2', address], check=False, capture_output=True,
+                           str(size), '-w', '10', address], check=False, capture_output=True,
                           text=True).stdout
-    got = int((re.search(r'(\d+) received', text) or [0, 0])[1])
+    got = len({int(n) for n in re.findall(r'bytes from .* icmp_seq=(\d+)', text)} &
+              set(range(1, count + 1)))
     require(got == count, 'ping %s of %d bytes: %d of %d came back\n%s' %
             (address, size, got, count, text))
 
