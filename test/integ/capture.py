@@ -228,13 +228,14 @@ def last_ifdrop(file):
     return value
 
 
-def node_stops(node):
+def node_stops(node, reasons):
     print("a node stops in the middle of it")
     file = os.path.join(node.dir, "stopped.pcapng")
     p = capture(node, "-w", file)
     wait_until("the file begins", 10, lambda: begun(file))
     assert node.stop() == 0, node.log_text()[-2000:]
-    assert "server stopped" in p.communicate(timeout=20)[1].decode() and p.returncode == 1
+    said = p.communicate(timeout=20)[1].decode()
+    assert "UNAVAILABLE" in said and any(r in said for r in reasons) and p.returncode == 1, (p.returncode, said)
     assert tshark(file, "-Y", "_ws.malformed") == []
 
 
@@ -248,7 +249,9 @@ def main():
         filters(a, b, traffic, c.dir)
         slow_reader(a, b, traffic)
         dropped_are_counted(a, traffic)
-        node_stops(b)
+        # B hands megabytes over as it stops, and does not wait for a reader that is behind with them.
+        node_stops(b, ("server stopped", "closed by peer"))
+        node_stops(a, ("server stopped",))
     print("captures hold")
 
 
