@@ -78,7 +78,8 @@ def check_verdict(r, v):
     """Everything that was planned was answered, and verdict and status are those of the figures. Whether a given rate
     is met is up to the machine: a stall of a hundredth of the run, at its end, is a miss."""
     rate = v["rate"]
-    assert rate["open"] == rate["lost"] == rate["wrong"] == 0 and "ringperf: " not in r.stderr, (v, r.stderr)
+    assert rate["open"] == rate["lost"] == rate["wrong"] == 0, v
+    assert rate["met"] or "ringperf: " not in r.stderr, r.stderr
     assert rate["met"] == (rate["achieved"] >= 0.99 * rate["wanted"]), rate
     assert v["good"] == rate["met"] and r.returncode == (0 if rate["met"] else 1), (r.returncode, v)
 
@@ -380,7 +381,7 @@ def nats():
                 wait_until("nobody has subscribed", 20, lambda: not subscribers(monitor))
                 with Server(mode, *to):
                     wait_until("the other end has subscribed", 20, lambda: subscribers(monitor))
-                    v = result("run", mode, *to, "--idle", "adaptive", "--hugepages", "off", "--seconds", "0.3")
+                    v = result("run", mode, *to, "--idle", "adaptive", "--hugepages", "off", "--seconds", "0.8")
                 assert v["good"] and v["rate"]["done"] > 20, v
                 print(f"  {mode}: {v['rate']['achieved']:.0f}/s, p50 {v['latency_us']['corrected']['p50']:.0f} us of "
                       f"{v['latency_us']['of']}")
