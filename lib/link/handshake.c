@@ -284,6 +284,7 @@ static void on_open(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 	if (c->state != LINK_DIALING)
 		return;
 	c->conn = conn;
+	c->deadline_ns = now_ns + l->config.handshake_grace_ns;
 	c->hello = (struct link_hello){
 		.dialer = l->config.node,
 		.acceptor = c->line->peer->node,
@@ -421,8 +422,7 @@ static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, 
 		link_member_lost(c, down_of(why), now_ns);
 		break;
 	case LINK_DIALING:
-		c->links->counters.dials_failed++;
-		link_member_failed(c, RP_LINK_REFUSAL_NONE, now_ns);
+		link_member_unheard(c, now_ns);
 		break;
 	case LINK_PREAMBLE:
 	case LINK_HELLO:

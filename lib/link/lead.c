@@ -61,7 +61,7 @@ static void begin(struct link_peer *p, uint64_t epoch, uint64_t boot, uint64_t n
 static bool doubts_ecn(const struct link_lead *lead, uint64_t now_ns)
 {
 	return lead->dial_since_ns != 0 && now_ns - lead->dial_since_ns > ECN_DOUBT_NS &&
-	       lead->dials % 4 == 3;
+	       lead->dials % 16 == 15;
 }
 
 static void dial(struct link_peer *p, uint64_t now_ns)
@@ -183,6 +183,9 @@ static void on_failed(struct link_peer *p, const struct rp_link_msg *m, uint64_t
 			rp_link_refusal_text((enum rp_link_refusal)m->why));
 	if (m->why != RP_LINK_REFUSAL_NONE)
 		lead->last_refusal = (enum rp_link_refusal)m->why;
+	else
+		lead->redial_wait_ns = RP_MIN(lead->redial_wait_ns,
+			RP_MAX(LINK_REDIAL_NS_UNHEARD, p->links->config.redial_ns_min));
 	link_lead_down(p,
 		lead->state == LINK_LEAD_UP ? RP_LINK_DOWN_NETWORK : RP_LINK_DOWN_INCOMPLETE,
 		now_ns);

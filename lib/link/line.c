@@ -533,6 +533,8 @@ void link_line_poll(struct link_line *line, uint64_t now_ns)
 		heartbeat(line, now_ns);
 	else if (c->state == LINK_PROVEN)
 		return; /* the lead has a deadline for the whole bundle */
+	else if (c->deadline_ns <= now_ns && c->state == LINK_DIALING)
+		link_member_unheard(c, now_ns);
 	else if (c->deadline_ns <= now_ns)
 		link_handshake_fail(c, RP_LINK_REFUSAL_TIMEOUT, now_ns);
 	else

@@ -26,6 +26,14 @@
 #define LINK_BATCH_SEGMENTS_MAX 256
 #define LINK_REDIAL_NS_MIN (50 * RP_NS_PER_MS)
 #define LINK_REDIAL_NS_MAX (2 * RP_NS_PER_S)
+/* Of a peer that was not reached, and so has refused nothing: it is found soon after its return. */
+#define LINK_REDIAL_NS_UNHEARD (250 * RP_NS_PER_MS)
+/*
+ * A connection that is not open after so long, or a heartbeat if that is longer, is dialled anew:
+ * TCP alone would ask after 1, 2 and 4 s. One that may do without ECN has to see its second SYN.
+ */
+#define LINK_DIAL_NS (500 * RP_NS_PER_MS)
+#define LINK_DIAL_NS_ECN (750 * RP_NS_PER_MS)
 /* A shortage of mbufs is looked at again after this. */
 #define LINK_RETRY_NS (1 * RP_NS_PER_MS)
 
@@ -205,6 +213,8 @@ void link_member_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_
 void link_member_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns);
 /** Ends a handshake that we dialed. */
 void link_member_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns);
+/** Its dial has failed, or was not answered. */
+void link_member_unheard(struct link_conn *c, uint64_t now_ns);
 /** The handshake of a link that we dialed is over, well. */
 void link_member_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns);
 void link_member_ask(struct link_conn *c, uint64_t now_ns);

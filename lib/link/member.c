@@ -68,6 +68,12 @@ void link_member_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t 
 	tell_lead(l, &m, now_ns);
 }
 
+void link_member_unheard(struct link_conn *c, uint64_t now_ns)
+{
+	c->links->counters.dials_failed++;
+	link_member_failed(c, RP_LINK_REFUSAL_NONE, now_ns);
+}
+
 void link_member_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns)
 {
 	struct rp_link_msg m = {.type = LINK_MSG_PROVEN,
@@ -154,19 +160,22 @@ static void on_ask_open(struct rp_links *l, const struct rp_link_msg *m, uint64_
 	struct link_line *line = p && p->has_endpoint ? link_line_get(p, m->link) : NULL;
 	struct rp_conn_options options = link_conn_options(l);
 	struct link_conn *c = line && !l->stopping ? link_conn_new(l) : NULL;
+	uint64_t wait_ns = RP_MAX(LINK_DIAL_NS, l->config.heartbeat_ns);
 
 	l->counters.dials++;
 	if (!c) {
 		refuse_open(l, m, now_ns);
 		return;
 	}
-	if (options.ecn == RP_ECN_INSIST && (m->flags & LINK_MSG_ECN_ASK))
+	if (options.ecn == RP_ECN_INSIST && (m->flags & LINK_MSG_ECN_ASK)) {
 		options.ecn = RP_ECN_ASK;
+		wait_ns += LINK_DIAL_NS_ECN;
+	}
 	aim(p, m->link, &options);
 	link_line_attach(line, c, m->bundle, now_ns);
 	c->state = LINK_DIALING;
 	c->hello.epoch = m->epoch;
-	c->deadline_ns = now_ns + l->config.handshake_grace_ns;
+	c->deadline_ns = now_ns + RP_MIN(wait_ns, l->config.handshake_grace_ns);
 	c->aimed = options.far_place && !p->transport->lone;
 	c->conn = p->transport->ops->dial(
 		p->transport, &p->endpoint, &options, &link_events, c, now_ns);

@@ -14,6 +14,7 @@ import uuid
 
 from cluster import need, wait_until
 from spaces import SpaceCluster
+from stalls import Stalls
 
 DEAD_AFTER = 1.5
 TIMES = 3
@@ -65,15 +66,17 @@ def once(c, number):
     since = time.time()
     c.cut(b.index, down=False)
     back = time.time()
-    wait_until("the link is back", 20, lambda: logged(a, f"up: node {node_id(b)}", since))
+    with Stalls() as stalls:
+        wait_until("the link is back", 20, lambda: logged(a, f"up: node {node_id(b)}", since))
     up = max(0.0, logged(a, f"up: node {node_id(b)}", since) - back)
     print(f"  down {down:.3f} s after the cut, up {up:.3f} s after its end", flush=True)
+    assert up <= 1 + stalls.longest_s, (up, stalls.longest_s)
     mine.stop()
     other.stop()
     keep.stop()
     wait_until("all are online", 30, lambda: all(
         n.stats("ringpost_repl_peers_online")["repl_peers_online"] == 2 for n in c.nodes))
-    return down, up
+    return down
 
 
 def main():
@@ -83,9 +86,8 @@ def main():
         c.join()
         times = [once(c, i) for i in range(TIMES)]
         # The best of three: on a machine that others use a process may wait for its CPU.
-        assert min(d for d, _ in times) <= DEAD_AFTER + 0.1, times
-        assert max(d for d, _ in times) <= DEAD_AFTER + 1.5, times
-        assert min(u for _, u in times) <= 1, times
+        assert min(times) <= DEAD_AFTER + 0.1, times
+        assert max(times) <= DEAD_AFTER + 1.5, times
     print("holds")
 
 

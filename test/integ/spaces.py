@@ -14,6 +14,10 @@ def ip(*args, ns=None):
     subprocess.run([*prefix, "ip", *args], check=True, capture_output=True)
 
 
+def mac(index):
+    return f"02:00:00:00:00:{index + 1:02x}"
+
+
 class SpaceCluster(Cluster):
     def __init__(self, binary_dir, nodes, config=None):
         super().__init__(binary_dir, nodes=nodes, config=config)
@@ -34,11 +38,15 @@ class SpaceCluster(Cluster):
         ip("link", "add", "hub", "type", "bridge", ns=self.hub)
         ip("link", "set", "hub", "up", ns=self.hub)
         for i, ns in enumerate(self.spaces):
-            ip("link", "add", f"n{i}", "netns", self.hub, "type", "veth", "peer", "name", "eth", "netns", ns)
+            ip("link", "add", f"n{i}", "netns", self.hub, "type", "veth", "peer", "name", "eth", "address", mac(i),
+               "netns", ns)
             ip("link", "set", f"n{i}", "master", "hub", "up", ns=self.hub)
             ip("addr", "add", f"10.98.0.{i + 1}/24", "dev", "eth", ns=ns)
             ip("link", "set", "lo", "up", ns=ns)
             ip("link", "set", "eth", "up", ns=ns)
+            # The kernel asks for a neighbour once a second, which would be in every time that is taken of a node.
+            for other in set(range(len(self.spaces))) - {i}:
+                ip("neigh", "add", f"10.98.0.{other + 1}", "lladdr", mac(other), "dev", "eth", ns=ns)
         return super().__enter__()
 
     def cut(self, index, down=True):

@@ -173,7 +173,7 @@ static void counters_tell_what_went_by(void **state)
 	net.side[1].accept = rp_links_accept;
 	run_for(3 * RP_NS_PER_S);
 	assert_true(nodes[0].bundle && nodes[1].bundle);
-	assert_in_range(COUNTERS(0)->time_to_up_ns, RP_NS_PER_S, 4 * RP_NS_PER_S);
+	assert_in_range(COUNTERS(0)->time_to_up_ns, 900 * RP_NS_PER_MS, 1300 * RP_NS_PER_MS);
 	assert_int_equal(COUNTERS(1)->time_to_up_ns, 0);
 	for (uint32_t i = 0; i < 10; i++)
 		assert_int_equal(
@@ -369,6 +369,24 @@ static void ecn_is_doubted_after_a_while(void **state)
 	run_for(20 * RP_NS_PER_S);
 	assert_true(nodes[0].bundle && nodes[1].bundle);
 	world_end();
+}
+
+/* However long the path was away, and at whatever moment of a dial it returns. */
+static void redial_within_a_second(void **state)
+{
+	for (uint64_t away_ms = 4000; away_ms < 40000; away_ms += 1130) {
+		struct rp_links_config a = node_config(0), b = node_config(1);
+
+		world_start(&a, &b);
+		run_for(RP_NS_PER_S);
+		net.hole = true;
+		run_for(away_ms * RP_NS_PER_MS);
+		assert_false(nodes[0].bundle);
+		net.hole = false;
+		run_for(RP_NS_PER_S);
+		assert_true(nodes[0].bundle && nodes[1].bundle);
+		world_end();
+	}
 }
 
 static void full_queue_pushes_back(void **state)
@@ -593,6 +611,7 @@ int main(void)
 		cmocka_unit_test(wrong_cluster_is_told),
 		cmocka_unit_test(dead_peer_is_known_in_time),
 		cmocka_unit_test(ecn_is_doubted_after_a_while),
+		cmocka_unit_test(redial_within_a_second),
 		cmocka_unit_test(full_queue_pushes_back),
 		cmocka_unit_test(a_long_queue_is_no_dead_peer),
 		cmocka_unit_test(violation_closes_and_old_frames_are_refused),
