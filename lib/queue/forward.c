@@ -87,6 +87,7 @@ bool forward_hand_over_as_is(struct rp_queues *qs, struct message *m, uint64_t n
 	b->idx = m->idx;
 	b->alloc_node = m->alloc_node;
 	if (c) {
+		settle_doubt(qs, m, now_ns);
 		b->mod_revision = m->seen ? m->mod_revision : 0;
 		b->node = c->node;
 		b->life = c->life;
@@ -100,6 +101,21 @@ bool forward_hand_over_as_is(struct rp_queues *qs, struct message *m, uint64_t n
 	m->binding = b;
 	forward_hand_over(qs, m, now_ns);
 	return true;
+}
+
+void forward_follow(struct rp_queues *qs, const struct consumer *c, uint64_t node)
+{
+	struct rp_list *lists[] = {&c->q->sent, &c->q->unsent}, *n;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists) && c->q->handing > 0; i++) {
+		rp_list_foreach (n, lists[i]) {
+			struct binding *b = rp_list_entry(n, struct message, link)->binding;
+
+			if (b && is_self(qs, b->node) &&
+				memcmp(b->uuid, c->uuid, RP_UUID_BYTES) == 0)
+				b->node = node;
+		}
+	}
 }
 
 /* Back among the unsent, before what comes after it. */

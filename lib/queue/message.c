@@ -166,9 +166,8 @@ static int on_deliver(struct rp_queues *qs, struct queue *q, uint64_t from, cons
 	status = host_take(qs, c, &o, now_ns);
 	if (unlikely(status == RP_Q_STALL && was_returned(qs, c->host, m)))
 		host_recall(qs, q, m, from, now_ns);
-	/* It was handed a life that nobody has, or one by another node's clock, behind this one's
-	 * word. */
-	if (unlikely(status != RP_Q_OK && c->host && c->host->open && o.life > c->host->life &&
+	/* It may have heard of another life behind this one's word, and would wait for ever. */
+	if (unlikely(status != RP_Q_OK && c->host && c->host->open && o.life != c->host->life &&
 		     from == q->dispatcher))
 		host_resume(qs, c->host, now_ns);
 	if (status != RP_Q_DUPLICATE)

@@ -783,6 +783,8 @@ void settle_lost(struct rp_queues *qs, struct message *m, uint64_t now_ns);
  * back from its client: true. All else is released.
  */
 bool settle_keep_kept(struct rp_queues *qs, struct consumer *c, uint64_t now_ns);
+/** Where its host may have taken it back, which no other knows, it is shown anew unless held. */
+void settle_doubt(struct rp_queues *qs, struct message *msg, uint64_t now_ns);
 /** True: its last host has said where it went, and what it holds stays its own there. */
 bool settle_went(struct rp_queues *qs, struct consumer *c, uint64_t now_ns);
 /** Its host is asked, by offering it all once more, whether it has what it counts as holding. */

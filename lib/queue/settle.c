@@ -388,6 +388,20 @@ static void message_anew(struct message *msg)
 	msg->attempt++;
 }
 
+/* Its host's count of the time may have begun before this node's, or be of the dispatcher before.
+ */
+void settle_doubt(struct rp_queues *qs, struct message *msg, uint64_t now_ns)
+{
+	const struct peer *p = peer_find(qs, msg->consumer->node);
+	uint64_t half_ns = qs->config.dead_after_ns / 2;
+
+	if (msg->process.kind == RP_PROCESS_REQUEST || !msg->seen)
+		return;
+	if (msg->consumer->cut_off || (p && p->fence_ns <= now_ns + half_ns) ||
+		(msg->kept && msg->adopted && msg->bound_ns + half_ns <= now_ns))
+		message_anew(msg);
+}
+
 /*
  * It goes on elsewhere: its host there has to know what it holds, to take that back when this node
  * is lost, and to take a worker's outputs. Whether that one has begun is not known for sure.
@@ -401,8 +415,7 @@ static void bound_go_on(struct rp_queues *qs, struct consumer *c, uint64_t now_n
 
 		if (msg->process.kind == RP_PROCESS_REQUEST)
 			msg->process.flags |= RP_PROCESS_BEGUN;
-		else if (c->cut_off && msg->seen)
-			message_anew(msg);
+		settle_doubt(qs, msg, now_ns);
 		msg->kept = true;
 		message_lost(qs, msg, now_ns);
 	}
@@ -571,6 +584,7 @@ static void consumer_replace(
 	struct rp_queues *qs, struct consumer *c, uint64_t node, uint64_t now_ns)
 {
 	carry_tell(qs, c->host, node, now_ns);
+	forward_follow(qs, c, node);
 	host_tell_went(qs, c->host, node, now_ns);
 	if (c->host->open)
 		qs->ops.consumer_ended(qs->ctx, c->host->handle, RP_QUEUE_END_REPLACED);

@@ -95,6 +95,8 @@ void forward_lost(struct rp_queues *qs, struct message *m, struct rte_mbuf *payl
 	uint64_t now_ns);
 void put_answer(struct rp_queues *qs, struct message *m, enum rp_qstatus status);
 
+/** The consumer was here, and is at `node` now: so says what is handed over of it. */
+void forward_follow(struct rp_queues *qs, const struct consumer *c, uint64_t node);
 struct binding binding_read(const struct rp_qmsg *forward);
 /** What was pending, and is on no list, is this node's: indexed, or on to a newer dispatcher. */
 void forward_adopt(struct rp_queues *qs, struct message *m, uint64_t now_ns);

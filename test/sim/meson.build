@@ -40,7 +40,7 @@ endforeach
 foreach seed : ['2345', '2559', '2762', '2837']
 	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed], suite: 'sim')
 endforeach
-foreach seed : ['92', '666', '922', '1151', '1474', '1838', '2002']
+foreach seed : ['92', '666', '922', '1151', '1474', '1838', '2002', '2126', '2321', '2343', '2555', '2700']
 	test('sim/cluster/chained/' + seed, sim_cluster, args: ['--seed', seed, '--kinds', '0x4f0d', '--chained'],
 		suite: 'sim')
 endforeach
