@@ -32,6 +32,7 @@
 
 struct registration {
 	struct rp_list node; /* under table_lock */
+	unsigned references; /* likewise: the table's, and of each who has found it there */
 	int fd;
 	dev_t device; /* of the file behind fd, with its inode: numbers of descriptors come again */
 	ino_t inode;
@@ -95,13 +96,30 @@ static void leave_cancelled(struct registration *r)
 	park_count_cancelled();
 }
 
+static void put(struct registration *r)
+{
+	bool last;
+
+	pthread_mutex_lock(&table_lock);
+	last = --r->references == 0;
+	pthread_mutex_unlock(&table_lock);
+	if (last)
+		free(r);
+}
+
+/* The interrupt thread and one that unregisters may both come to it. */
 static void forget(struct registration *r)
 {
+	bool listed;
+
 	pthread_mutex_lock(&table_lock);
+	listed = !rp_list_empty(&r->node);
 	rp_list_unlink(&r->node);
 	pthread_mutex_unlock(&table_lock);
+	if (!listed)
+		return;
 	park_count_wrapped(-1);
-	free(r);
+	put(r);
 }
 
 static bool is_stale(const struct registration *r)
@@ -111,7 +129,7 @@ static bool is_stale(const struct registration *r)
 	return fstat(r->fd, &st) < 0 || st.st_dev != r->device || st.st_ino != r->inode;
 }
 
-/* The first registration whose file was closed without unregistering it, or NULL. */
+/* The first registration whose file was closed without unregistering it, to be put(); or NULL. */
 static struct registration *find_stale(void)
 {
 	struct registration *found = NULL;
@@ -123,6 +141,7 @@ static struct registration *find_stale(void)
 
 		if (is_stale(r)) {
 			found = r;
+			r->references++;
 			break;
 		}
 	}
@@ -143,9 +162,12 @@ static void remove_stale(void)
 
 	while (handle && (r = find_stale()) != NULL) {
 		rte_intr_fd_set(handle, r->fd);
-		if (eal.remove(handle, call_parked, r) == -EAGAIN)
+		if (eal.remove(handle, call_parked, r) == -EAGAIN) {
+			put(r);
 			break; /* it is the one that runs: EAL itself removes that when it fails */
+		}
 		forget(r);
+		put(r);
 		park_count_stale();
 	}
 	rte_intr_instance_free(handle);
@@ -202,7 +224,7 @@ static void unregistered(struct rte_intr_handle *handle, void *arg)
 	forget(r);
 }
 
-/* The first registration behind `after` (NULL: of all) that (fd, callback, arg) names. */
+/* The first registration that (fd, callback, arg) names, to be put(); or NULL. */
 static struct registration *find(int fd, rte_intr_callback_fn callback, void *arg)
 {
 	struct registration *found = NULL;
@@ -214,6 +236,7 @@ static struct registration *find(int fd, rte_intr_callback_fn callback, void *ar
 
 		if (r->fd == fd && r->callback == callback && (arg == ANY_ARG || r->arg == arg)) {
 			found = r;
+			r->references++;
 			break;
 		}
 	}
@@ -240,6 +263,7 @@ int rte_intr_callback_register(
 		r->device = st.st_dev;
 		r->inode = st.st_ino;
 	}
+	r->references = 1;
 	r->callback = cb;
 	r->arg = cb_arg;
 	pthread_mutex_lock(&table_lock);
@@ -293,9 +317,11 @@ int rte_intr_callback_unregister(
 		if (rc == -EAGAIN && park_gate_is_mine() && running == NULL)
 			rc = remove_waiting(handle, r);
 		/* EAL has forgotten the source already when its descriptor was closed. */
+		if (rc >= 0 || rc == -ENOENT)
+			forget(r);
+		put(r);
 		if (rc < 0 && rc != -ENOENT)
 			return rc;
-		forget(r);
 		if (rc > 0)
 			removed += rc;
 		if (cb_arg != ANY_ARG)
@@ -321,6 +347,7 @@ int rte_intr_callback_unregister_pending(const struct rte_intr_handle *handle,
 	rte_intr_callback_fn cb, void *cb_arg, rte_intr_unregister_callback_fn on_unregister)
 {
 	struct registration *r;
+	int rc;
 
 	if (park_intr_bind() < 0)
 		return -ENOSYS;
@@ -328,5 +355,7 @@ int rte_intr_callback_unregister_pending(const struct rte_intr_handle *handle,
 	if (!r)
 		return eal.remove_pending(handle, cb, cb_arg, on_unregister);
 	r->on_unregister = on_unregister;
-	return eal.remove_pending(handle, call_parked, r, unregistered);
+	rc = eal.remove_pending(handle, call_parked, r, unregistered);
+	put(r);
+	return rc;
 }

@@ -232,6 +232,8 @@ static void on_unregistered(struct rte_intr_handle *handle, void *arg)
 {
 	source.arg_seen = arg;
 	atomic_fetch_add(&source.unregistered, 1);
+	/* Who unregisters it meanwhile finds it still. */
+	nap(20 * RP_NS_PER_MS);
 }
 
 static void on_event(void *arg)
