@@ -3,7 +3,7 @@
 """Sums meson's JSON test logs up: summary.py [--failed-builds N] [--page FILE] NAME=LOG...
 
 Failed tests are printed with the end of their output, skipped ones with their reason. The last line is
-"N passed, N failed, N skipped". --page writes a Markdown page with every test.
+"N passed, N failed, N skipped"; the one before names what failed. --page writes a Markdown page with every test.
 """
 import argparse
 import datetime
@@ -65,6 +65,8 @@ def main():
     if args.page:
         page(args.page, tests)
         print(f"wrote {args.page}")
+    if failed:
+        print("failed: " + ", ".join(test["name"].split(" / ")[-1] for _, test in failed))
     bad = len(failed) + args.failed_builds
     print(f"{len(passed)} passed, {bad} failed, {len(skipped)} skipped")
     sys.exit(1 if bad or not passed else 0)

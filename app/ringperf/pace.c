@@ -112,6 +112,8 @@ void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v)
 	/* What was never begun, since those before it were not over, is as open as what was. */
 	unsigned fan_out = RP_MAX(p->config.fan_out, 1u);
 	uint64_t planned = p->planned * fan_out;
+	/* Of 7.5 in the time there may be 7 only. */
+	double whole = (double)(uint64_t)(p->config.rate * seconds) / seconds;
 
 	if (p->config.rate > 0)
 		planned =
@@ -121,6 +123,6 @@ void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v)
 		.achieved = (double)p->ended_in_window / seconds / fan_out,
 		.open = planned > p->done + p->lost ? planned - p->done - p->lost : 0,
 	};
-	v->met = v->achieved >= MET_SHARE * p->config.rate && v->open == 0 && p->lost == 0 &&
-		 p->done > 0;
+	v->met = v->achieved >= RP_MIN(MET_SHARE * p->config.rate, whole) && v->open == 0 &&
+		 p->lost == 0 && p->done > 0;
 }

@@ -78,7 +78,7 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	printf("%-22s %s\n", "bytes", text_bytes(text, q->bytes));
 	line_ns("oldest waiting", q->waiting_oldest_ns);
 	line_ns("longest held", q->in_flight_oldest_ns);
-	line_count("on their way elsewhere", q->forwards);
+	line_count("between nodes", q->forwards);
 	printf("%-22s %u here, %u on other nodes\n", "consumers", q->consumers_local,
 		q->consumers_remote);
 	line_count("taken in", q->indexed);

@@ -7,10 +7,10 @@
  * claims with the next epoch and offers nothing new either. The old dispatcher learns of the claim
  * and sends all it has as forwards: bound messages with index, attempt and holder, so that they
  * stay whose they are; the rest in order. First of all go the tails that it remembers for dedup_s
- * (HANDOVER with a payload). When all are taken it says so (HANDOVER with RESUMES), and the taker
- * begins. A taker that dies meanwhile is a dispatcher that died: what was not taken yet is
- * dispatched here again. An acknowledge that comes between the two is asked for again until the
- * message has arrived.
+ * (HANDOVER with a payload). When all are taken and confirmed (confirm.c) it says so (HANDOVER with
+ * RESUMES), and the taker begins. A taker that dies meanwhile is a dispatcher that died: what was
+ * not taken yet is dispatched here again. An acknowledge that comes between the two is asked for
+ * again until the message has arrived.
  *
  * A node that hosts consumers asks for a queue whose dispatcher hosts none (CLAIM). When none has
  * come there for resume_ms, it is handed over in the same way.

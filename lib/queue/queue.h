@@ -60,6 +60,8 @@
  *           with, flags RESUMES, or KEEPS: a life for another dispatcher's sake, all is kept
  * HANDOVER  flags RESUMES: all is handed over; payload: tails that are remembered for dedup_s, or
  *           with KEEPS the requests that outputs are expected of
+ * CONFIRM   idx to token: tokens of FORWARDs that were handed over, count as they had it; status OK:
+ *           they are the taker's, NOT_FOUND: they are not, STALL: the taker asks
  * CLAIM     nothing more
  * CANCEL    token, payload = tail, or none and idx = a digest of it where the tail may not be said,
  *           mod_revision = of one request, or 0; REPLY: OK, count, alloc_node = another node that may
@@ -544,8 +546,8 @@ struct rp_queue_info {
 	uint32_t in_flight; /**< bound to a consumer */
 	uint32_t delayed;   /**< not to be offered yet */
 	uint32_t ending;    /**< the dead-letter queue has not taken them yet */
-	uint32_t forwards;  /**< on their way to the dispatcher, answered or not */
-	uint64_t bytes;	    /**< of those in depth */
+	uint32_t forwards; /**< on their way to the dispatcher, answered or not; or pending there */
+	uint64_t bytes;	   /**< of those in depth */
 	uint32_t consumers_local, consumers_remote;
 	uint64_t waiting_oldest_ns, in_flight_oldest_ns; /**< ages; 0 = none */
 	/** Of offers that reached their client: from the put to the offer, and from there to it. */

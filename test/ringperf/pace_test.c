@@ -143,12 +143,25 @@ static void a_closed_loop_has_no_plan(void **state)
 	free(p);
 }
 
+static void few_are_counted_whole(void **state)
+{
+	const struct perf_pace_config few = {.rate = 25, .warmup_ns = 50 * MS, .run_ns = 300 * MS};
+	struct perf_pace *p = play(&few, MS, 0);
+	struct perf_verdict v;
+
+	perf_pace_verdict(p, &v);
+	assert_int_equal(p->done, 7);
+	assert_true(v.met);
+	free(p);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(steady_rate_is_met),
 		cmocka_unit_test(a_stall_shows_in_what_is_corrected_only),
 		cmocka_unit_test(a_rate_out_of_reach_is_not_met),
+		cmocka_unit_test(few_are_counted_whole),
 		cmocka_unit_test(what_is_lost_is_no_success),
 		cmocka_unit_test(what_was_not_begun_is_due_again),
 		cmocka_unit_test(a_closed_loop_has_no_plan),
