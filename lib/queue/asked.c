@@ -72,6 +72,15 @@ void asked_lost(struct rp_queues *qs, uint64_t node)
 	}
 }
 
+void asked_where(struct rp_queues *qs, const struct consumer *c, uint64_t node, uint64_t now_ns)
+{
+	struct rp_qmsg msg = qmsg_for(c->q, RP_QMSG_RESUME);
+
+	memcpy(msg.uuid, c->uuid, RP_UUID_BYTES);
+	/* Where there is no way, that node says it unasked when there is one again. */
+	peer_send(qs, node, &msg, now_ns);
+}
+
 /* Time alone proves no death: its host says what its client has not, or has had the time to fence.
  */
 void doubt_ends(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)

@@ -179,17 +179,22 @@ static int on_deliver(struct rp_queues *qs, struct queue *q, uint64_t from, cons
 static void on_resume(struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m,
 	uint64_t now_ns)
 {
-	struct consumer *c;
+	struct consumer *c = consumer_find(qs, q, m->uuid);
 
+	if (!m->token) {
+		if (c && c->host && c->host->open)
+			host_resume(qs, c->host, now_ns);
+		return;
+	}
 	/* To be asked for it is a reason to dispatch, when nobody else does. */
 	if (!q->own && (!q->dispatcher || is_self(qs, q->dispatcher)) &&
 		!queue_is_apart(qs, q, from))
 		queue_dispatch(qs, q, RP_CLAIM_PRODUCER, now_ns);
 	c = q->own ? consumer_get(qs, q, m->uuid) : consumer_find(qs, q, m->uuid);
-	if (c && m->token)
+	if (c) {
 		settle_said(qs, c, from, m, now_ns);
-	if (c)
 		consumer_tidy(qs, c, now_ns);
+	}
 	if (is_elsewhere(qs, q, m) && q->dispatcher != from)
 		send_moved(qs, q, from, now_ns);
 }
@@ -452,7 +457,7 @@ static void lost_report(
 	struct peer *p = peer_find(qs, node);
 	struct hold *hold;
 
-	if (!c || !c->host || !p)
+	if (!c || !c->host || !p || (m->type == RP_QMSG_RESUME && !m->token))
 		return;
 	if (m->type == RP_QMSG_RESUME && (m->flags & RP_QMSG_RESUMES) && q->dispatcher != node) {
 		if (m->token == c->host->life)

@@ -147,6 +147,9 @@ bool accept_goes_on(
 	struct rp_queues *qs, const struct queue *q, const struct rp_qmsg *m, uint64_t now_ns);
 /** Bound, and its consumer is not at `node` any more: was it shown there? */
 void asked_begin(struct rp_queues *qs, struct message *m, uint64_t node, uint64_t now_ns);
+/** Its record names `node`, whose word may have been overtaken by an older one: it says it again.
+ */
+void asked_where(struct rp_queues *qs, const struct consumer *c, uint64_t node, uint64_t now_ns);
 /** Its offer is late. False: nobody was asked. */
 bool asked_again(struct rp_queues *qs, struct message *m, uint64_t now_ns);
 /** It is known, or need not be. */

@@ -57,7 +57,8 @@
  * WITHDRAW  idx, alloc_node, uuid, attempt, status: OK = a DELETE event; STALL = drop it if it was not
  *           shown yet (token = life of the consumer); NOT_FOUND = it was settled elsewhere, forget it
  * RESUME    uuid, token = life, mod_revision = start_revision, idx = the life that its watch began
- *           with, flags RESUMES, or KEEPS: a life for another dispatcher's sake, all is kept
+ *           with, flags RESUMES, or KEEPS: a life for another dispatcher's sake, all is kept;
+ *           token 0: the dispatcher asks for it
  * HANDOVER  flags RESUMES: all is handed over; payload: tails that are remembered for dedup_s, or
  *           with KEEPS the requests that outputs are expected of
  * CONFIRM   idx to token: tokens of FORWARDs that were handed over, count as they had it; status OK:

@@ -633,6 +633,8 @@ void settle_recorded(struct rp_queues *qs, struct consumer *c, uint64_t node, ui
 		settle_resume(qs, c->q, c, node, c->said_life, c->said_revision, false, now_ns);
 	} else if (moves && !c->host && !c->q->own && !rp_list_empty(&c->bound)) {
 		consumer_follow(qs, c, c->record_node, life, now_ns);
+	} else if (moves && !c->host && c->q->own && !is_self(qs, node)) {
+		asked_where(qs, c, node, now_ns);
 	}
 }
 

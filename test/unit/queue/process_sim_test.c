@@ -539,6 +539,12 @@ static void word_dies_with_its_node(void **state)
 	one(5319);
 }
 
+/* The word of a requester's last node came behind that of its present one. */
+static void older_word_comes_last(void **state)
+{
+	one(10094);
+}
+
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
@@ -546,6 +552,7 @@ int main(int argc, char **argv)
 		cmocka_unit_test(everything_happened),
 		cmocka_unit_test(there_and_back),
 		cmocka_unit_test(word_dies_with_its_node),
+		cmocka_unit_test(older_word_comes_last),
 	};
 
 	if (argc > 1)
