@@ -445,8 +445,9 @@ static bool forward_step(struct rp_queues *qs, struct queue *q, struct message *
 			m->order - first->order >= qs->config.forward_window)
 			return false;
 	}
-	if (unlikely(m->handed && m->target && m->target != target) &&
-		!confirm_take_back(qs, q, m->target)) {
+	if (unlikely(m->handed && m->target != target) &&
+		(left_ahead(qs, q, target, now_ns) ||
+			(m->target && !confirm_take_back(qs, q, m->target)))) {
 		queue_later(qs, q, now_ns);
 		return false;
 	}
@@ -522,6 +523,7 @@ void forward_took(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	} else {
 		queue_more(qs, m->q)->handed_to = m->target;
 		m->q->more->handed_epoch = m->epoch;
+		m->q->more->ahead_ns = now_ns + qs->config.dead_after_ns;
 		notice_confirm(qs, m->q, m->target, m->order, m->order, RP_Q_OK);
 	}
 	if (is_self(qs, m->origin_node))

@@ -9,8 +9,8 @@
  * it has. A node that cannot be reached is not waited for, as the newer dispatcher is there to
  * serve meanwhile; when it comes back it is asked, before anything else leaves.
  *
- * Only what clients of this node put waits so: a message that is handed over, or that may have been
- * sent already, never waits for another one, so no two nodes wait for each other.
+ * Only what clients of this node put waits so for good. What is handed over waits for a former
+ * taker of a part of it, but two nodes may be that for each other, so not for long.
  */
 
 #include <string.h>
@@ -95,6 +95,17 @@ bool left_all(struct rp_queues *qs, struct queue *q, uint64_t target, uint64_t n
 	return true;
 }
 
+bool left_ahead(struct rp_queues *qs, struct queue *q, uint64_t target, uint64_t now_ns)
+{
+	const struct peer *p = q->more ? peer_find(qs, q->more->handed_to) : NULL;
+
+	if (!p || p->node == target || now_ns >= q->more->ahead_ns || !peer_is_near(qs, q, p))
+		return false;
+	if (!q->asking)
+		q->asking = request_left(qs, q, p->node, now_ns);
+	return true;
+}
+
 void left_answered(struct rp_queues *qs, struct queue *q, uint64_t node, enum rp_qstatus status)
 {
 	q->asking = false;
@@ -105,6 +116,8 @@ void left_answered(struct rp_queues *qs, struct queue *q, uint64_t node, enum rp
 	 */
 	if (!q->more || (status != RP_Q_OK && status != RP_Q_STALL))
 		return;
+	if (node == q->more->handed_to)
+		q->more->ahead_ns = 0;
 	left_forget(q, node);
 	queue_work(qs, q);
 }

@@ -338,6 +338,7 @@ struct queue_more {
 		handed_to; /**< who took the last that was handed over, at handed_epoch; 0 = none */
 	uint32_t handed_epoch, followed_epoch; /**< the latter: see left_follow() */
 	uint64_t later_ns;
+	uint64_t ahead_ns;  /**< until then `handed_to` is waited for: see left_ahead() */
 	uint64_t yield_ns;  /**< see queue_yields() */
 	uint64_t pin_node;  /**< where its only consumer is, so that it may go there; 0 = none */
 	uint64_t pin_at_ns; /**< when it may */

@@ -56,6 +56,8 @@ void left_took(struct rp_queues *qs, struct queue *q, uint64_t node);
 void left_follow(struct rp_queues *qs, struct queue *q, uint64_t node, uint32_t epoch);
 /** Something newer may go to `target`: what was put before has arrived, or cannot be waited for. */
 bool left_all(struct rp_queues *qs, struct queue *q, uint64_t target, uint64_t now_ns);
+/** Who took the first part of what is handed over has yet to pass it on to `target`. */
+bool left_ahead(struct rp_queues *qs, struct queue *q, uint64_t target, uint64_t now_ns);
 void left_answered(struct rp_queues *qs, struct queue *q, uint64_t node, enum rp_qstatus status);
 /** Nobody is asked about what was put before: it is another queue's. */
 void left_forget_all(struct queue *q);

@@ -37,7 +37,7 @@ test('sim/cluster/one_way', sim_cluster, args: ['--seed', '1', '--seeds', '12', 
 foreach seed : ['2874', '3121', '4280', '4526', '4702', '4858', '4997', '5130', '5700', '20356', '21517']
 	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed, '--kinds', '0x4f0d'], suite: 'sim')
 endforeach
-foreach seed : ['2345', '2559', '2762', '2837']
+foreach seed : ['1337', '2345', '2559', '2762', '2837']
 	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed], suite: 'sim')
 endforeach
 foreach seed : ['92', '666', '922', '1151', '1474', '1838', '2002', '2126', '2321', '2343', '2555', '2700']
