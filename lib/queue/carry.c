@@ -47,6 +47,13 @@ void carry_tell(struct rp_queues *qs, const struct host *h, uint64_t node, uint6
 	}
 }
 
+static void carry_arm(struct rp_queues *qs, struct host *h, uint64_t now_ns)
+{
+	h->carry_ns = now_ns + CARRY_LASTS * qs->config.dead_after_ns;
+	rp_list_unlink(&h->carry);
+	rp_list_push_back(&qs->carrying, &h->carry);
+}
+
 static bool carry_read(struct rp_reader *r, struct offer *o, const uint8_t **tail)
 {
 	o->from = rp_read_le64(r);
@@ -68,7 +75,8 @@ void carry_receive(
 	struct offer o = {0};
 	const uint8_t *tail;
 
-	while (h && carry_read(r, &o, &tail)) {
+	/* It has its prefetch of the dispatcher, and may have as much of a former one. */
+	while (h && h->hold_count < 2ull * c->prefetch && carry_read(r, &o, &tail)) {
 		const struct peer *p = is_self(qs, o.from) ? NULL : peer_find(qs, o.from);
 		struct hold *hold;
 
@@ -78,9 +86,7 @@ void carry_receive(
 			!(hold = hold_new(qs, h, &o, tail, o.mod_revision)))
 			continue;
 		hold->accepted = hold->carried = true;
-		h->carry_ns = now_ns + CARRY_LASTS * qs->config.dead_after_ns;
-		rp_list_unlink(&h->carry);
-		rp_list_push_back(&qs->carrying, &h->carry);
+		carry_arm(qs, h, now_ns);
 		if (p->fenced)
 			hold_fence(qs, hold, now_ns);
 	}
@@ -99,6 +105,8 @@ bool carry_poll(struct rp_queues *qs, uint64_t now_ns)
 
 		if (hold->carried && peer_find(qs, hold->from)->fence_ns == RP_NEVER)
 			hold_forget(qs, hold);
+		else if (hold->carried)
+			carry_arm(qs, h, now_ns);
 	}
 	return true;
 }

@@ -19,11 +19,19 @@
 
 #include "queue_priv.h"
 
+/* No producer's boot id has all of these set, but for one in 2^32. */
+#define HANDED_BOOT 0xffffffff00000000ull
+
 #define pending_of(l) rp_list_entry(l, struct message, link)
 
 uint32_t confirm_boot(const struct rp_queues *qs)
 {
 	return (uint32_t)(qs->config.boot * 0x9e3779b97f4a7c15ull >> 32);
+}
+
+uint64_t confirm_giver(const struct rp_qmsg *m)
+{
+	return HANDED_BOOT | m->count;
 }
 
 /* ---- the giver ---- */
@@ -55,12 +63,31 @@ bool confirm_take_back(struct rp_queues *qs, struct queue *q, uint64_t node)
 	return true;
 }
 
+/* The least order of what is handed over and not answered; or UINT64_MAX. */
+static uint64_t first_open(const struct queue *q)
+{
+	const struct rp_list *lists[] = {&q->sent, &q->unsent}, *n;
+	uint64_t least = UINT64_MAX;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists) && q->handing > 0; i++) {
+		rp_list_foreach (n, lists[i]) {
+			const struct message *m = rp_list_entry(n, struct message, link);
+
+			if (m->handed)
+				least = RP_MIN(least, m->order);
+			if (m->handed && lists[i] == &q->unsent)
+				break;
+		}
+	}
+	return least;
+}
+
 /* Whatever was taken back has been said, so the rest is the asker's. `q` may be NULL. */
 static void confirm_asked(struct rp_queues *qs, const struct queue *q, uint64_t from,
 	const struct rp_qmsg *m, uint64_t now_ns)
 {
 	const struct peer *p = peer_find(qs, from);
-	const struct rp_qmsg yours = {
+	struct rp_qmsg yours = {
 		.type = RP_QMSG_CONFIRM,
 		.name = m->name,
 		.name_length = m->name_length,
@@ -70,10 +97,14 @@ static void confirm_asked(struct rp_queues *qs, const struct queue *q, uint64_t 
 		.count = m->count,
 	};
 
-	if (m->count == confirm_boot(qs) &&
-		((q && q->handing > 0) || (p && !rp_list_empty(&p->notices))))
-		return;
-	peer_send(qs, from, &yours, now_ns);
+	if (m->count == confirm_boot(qs)) {
+		if (p && !rp_list_empty(&p->notices))
+			return;
+		if (q)
+			yours.token = RP_MIN(yours.token, first_open(q) - 1);
+	}
+	if (yours.idx <= yours.token)
+		peer_send(qs, from, &yours, now_ns);
 }
 
 /* ---- the taker ---- */
@@ -86,13 +117,15 @@ void pending_add(struct rp_queues *qs, struct message *m, uint64_t from,
 
 	m->binding = slab_get(&qs->bindings); /* as many as messages */
 	*m->binding = binding_read(forward);
-	/* Its place is that of its coming. */
-	if (!forward->idx || !forward->alloc_node)
+	if (!forward->idx || !forward->alloc_node) {
+		/* Its place is that of its coming. */
 		*m->binding = (struct binding){
 			.idx = dispatch_next_idx(qs, q, now_ns), .alloc_node = qs->config.node};
-	/* Its giver had claimed the same epoch in the dark: what is newer needs a higher index. */
-	else if (forward->idx > rp_route_idx_pack(q->epoch, q->sequence))
+	} else if (forward->idx > rp_route_idx_pack(q->epoch, q->sequence)) {
+		/* Its giver had claimed in the dark: what is newer needs a higher index. */
+		q->epoch_seen = RP_MAX(q->epoch_seen, rp_route_idx_epoch(forward->idx));
 		queue_claim(qs, q, now_ns);
+	}
 	m->state = MESSAGE_PENDING;
 	m->target = from;
 	m->order = forward->token;
@@ -103,6 +136,7 @@ void pending_add(struct rp_queues *qs, struct message *m, uint64_t from,
 	qs->pending++;
 	q->pending++;
 	q->expects = true;
+	more->expect_ns = now_ns + 2 * qs->config.dead_after_ns;
 	foreign_check(qs, m, now_ns);
 	queue_work(qs, q);
 }
@@ -124,14 +158,14 @@ static void pending_end(struct rp_queues *qs, struct message *m, bool confirmed,
 	message_free(qs, m);
 }
 
-/* What is older than all that waits is not waited for where its giver is out of reach. */
-static void expects_update(struct rp_queues *qs, struct queue *q)
+/* It is older than all that waits; but a giver that is out of reach, or silent, stops no queue. */
+static void expects_update(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 {
 	const struct rp_list *n = q->more->pending.next;
 
 	while (n != &q->more->pending && !node_is_reachable(qs, pending_of(n)->target))
 		n = n->next;
-	q->expects = n != &q->more->pending;
+	q->expects = n != &q->more->pending && now_ns < q->more->expect_ns;
 }
 
 void confirm_receive(struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m,
@@ -143,7 +177,16 @@ void confirm_receive(struct rp_queues *qs, struct queue *q, uint64_t from, const
 		confirm_asked(qs, q, from, m, now_ns);
 		return;
 	}
-	if (!q || !q->pending)
+	if (!q || (m->status != RP_Q_OK && m->status != RP_Q_NOT_FOUND))
+		return;
+	if (m->status == RP_Q_NOT_FOUND) {
+		struct producer *p = producer_get(qs, q, from, confirm_giver(m));
+
+		/* What is on its way still is not taken when it comes. */
+		for (uint64_t i = 0; i < DEDUPE_WINDOW && m->idx + i <= m->token; i++)
+			producer_add(p, m->idx + i);
+	}
+	if (!q->pending)
 		return;
 	rp_list_foreach_safe (n, next, &q->more->pending) {
 		struct message *msg = pending_of(n);
@@ -152,7 +195,7 @@ void confirm_receive(struct rp_queues *qs, struct queue *q, uint64_t from, const
 			msg->order <= m->token)
 			pending_end(qs, msg, m->status == RP_Q_OK, now_ns);
 	}
-	expects_update(qs, q);
+	expects_update(qs, q, now_ns);
 }
 
 /* Of those from `n` on that are of one life of a giver; returns what is behind them. */
@@ -167,8 +210,10 @@ static struct rp_list *pending_ask(
 	ask.count = first->epoch;
 	for (; n != &q->more->pending && pending_of(n)->target == first->target &&
 		pending_of(n)->epoch == first->epoch;
-		n = n->next)
-		ask.token = pending_of(n)->order;
+		n = n->next) {
+		ask.idx = RP_MIN(ask.idx, pending_of(n)->order);
+		ask.token = RP_MAX(ask.token, pending_of(n)->order);
+	}
 	if (node_is_reachable(qs, first->target))
 		peer_send(qs, first->target, &ask, now_ns);
 	return n;
@@ -193,7 +238,7 @@ void pending_look(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 		n = n->next;
 		pending_end(qs, m, true, now_ns);
 	}
-	expects_update(qs, q);
+	expects_update(qs, q, now_ns);
 }
 
 bool pending_has(const struct queue *q, uint64_t idx)

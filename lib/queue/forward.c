@@ -11,8 +11,6 @@
 
 #include "trace_priv.h"
 
-/* No producer's boot id has all of these set, but for one in 2^32. */
-#define HANDED_BOOT 0xffffffff00000000ull
 /* Ages of more than a thousand years are no ages. */
 #define AGE_MAX_US (1ull << 54)
 /* A put that waited for longer is forwarded with its age. */
@@ -305,12 +303,6 @@ static void forward_index_here(struct rp_queues *qs, struct message *m, uint64_t
 		qs->ops.answer(qs->ctx, token, &answer);
 }
 
-/* The sequence of a dispatcher that hands over begins anew with each of its lives. */
-static uint64_t handed_boot(const struct rp_qmsg *m)
-{
-	return HANDED_BOOT | m->count;
-}
-
 static void binding_write(struct rp_qmsg *msg, const struct binding *b)
 {
 	msg->idx = b->idx;
@@ -569,24 +561,21 @@ void forward_lost(struct rp_queues *qs, struct message *m, struct rte_mbuf *payl
 
 /* ---- arriving ---- */
 
-/* What a dispatcher hands over is recognised by its own sequence, which comes in order. */
+/* What a dispatcher hands over is recognised by its own sequence. */
 static bool forward_is_repeated(
 	struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m)
 {
-	const struct producer *p;
-
-	if (likely(m->token == 0))
-		return producer_has(
-			producer_find(qs, q, m->producer_node, m->producer_boot), m->producer_seq);
-	p = producer_find(qs, q, from, handed_boot(m));
-	return p && m->token <= p->high;
+	if (unlikely(m->token))
+		return producer_has(producer_find(qs, q, from, confirm_giver(m)), m->token);
+	return producer_has(
+		producer_find(qs, q, m->producer_node, m->producer_boot), m->producer_seq);
 }
 
 static void forward_remember(
 	struct rp_queues *qs, struct queue *q, uint64_t from, const struct rp_qmsg *m)
 {
 	if (unlikely(m->token))
-		producer_get(qs, q, from, handed_boot(m))->high = m->token;
+		producer_add(producer_get(qs, q, from, confirm_giver(m)), m->token);
 	else
 		producer_add(
 			producer_get(qs, q, m->producer_node, m->producer_boot), m->producer_seq);
@@ -700,7 +689,8 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 		COUNT(qs, q, refused_stopping);
 		return rp_queue_is_moving(qs) ? RP_Q_STALL : RP_Q_STOPPING;
 	}
-	if (put_is_too_large(qs, m->payload, rp_qmsg_head_bytes(m), m->flags & RP_QMSG_LETTER)) {
+	if (put_is_too_large(qs, m->payload, rp_qmsg_head_bytes(m), m->flags & RP_QMSG_LETTER) &&
+		!m->token) {
 		COUNT(qs, q, refused_too_large);
 		return RP_Q_TOO_LARGE;
 	}
@@ -709,7 +699,7 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 		COUNT(qs, q, refused_dispatcher);
 	/* What is handed over was let in before: only the buffers can be missing. */
 	if (unlikely(status == RP_Q_OK && m->token))
-		status = admit_handed(qs, q, producer_get(qs, q, from, handed_boot(m)), m->token,
+		status = admit_handed(qs, q, producer_get(qs, q, from, confirm_giver(m)), m->token,
 			m->payload->pkt_len, now_ns);
 	else if (status == RP_Q_OK)
 		status = receive_admit(qs, q, from, m, &consumed, now_ns);

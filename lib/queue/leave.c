@@ -134,7 +134,8 @@ bool host_is_sought(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 
 bool consumer_is_sought(struct rp_queues *qs, const struct consumer *c, uint64_t now_ns)
 {
-	if (!c->went_to || c->went_to != c->node || rp_list_empty(&c->bound))
+	if (!c->went_to || c->went_to != c->node || rp_list_empty(&c->bound) ||
+		now_ns >= c->sought_ns)
 		return false;
 	for (unsigned i = 1; i < RP_ARRAY_SIZE(qs->peers) && qs->peers[i].node; i++) {
 		const struct peer *p = &qs->peers[i];
@@ -199,7 +200,7 @@ void leave_step(struct rp_queues *qs, uint64_t now_ns)
 		while (qs->dormant_table[bucket])
 			dormant_wake(qs, qs->dormant_table[bucket]);
 		for (struct queue *q = qs->queue_table[bucket]; q; q = q->hash_next) {
-			if (q->own || (q->depth + q->pending > 0 && q->dispatcher))
+			if (q->own || (q->depth + q->pending + q->handing > 0 && q->dispatcher))
 				move_begin(qs, q, now_ns);
 		}
 	}

@@ -64,7 +64,8 @@ int memory_init(struct rp_queues *qs)
 	slab_reserve(m, &qs->requests_slab, sizeof(struct request), c->requests_max, true);
 	slab_reserve(m, &qs->producers_slab, sizeof(struct producer), c->producers_max, false);
 	slab_reserve(m, &qs->rejections, sizeof(struct rejection), c->messages_max, false);
-	slab_reserve(m, &qs->notices, sizeof(struct notice), c->requests_max, false);
+	slab_reserve(
+		m, &qs->notices, sizeof(struct notice), c->requests_max + c->messages_max, false);
 	slab_reserve(m, &qs->bindings, sizeof(struct binding), c->messages_max, false);
 	slab_reserve(m, &qs->moves_slab, sizeof(struct move), c->queues_max, false);
 	slab_reserve(m, &qs->mores, sizeof(struct queue_more), c->queues_max, false);

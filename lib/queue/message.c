@@ -484,11 +484,10 @@ static void lost_notice(
 	struct rp_queues *qs, uint64_t node, const struct rp_qmsg *m, uint64_t now_ns)
 {
 	const struct rp_span name = {m->name, m->name_length};
-	/* What a taker would be told otherwise, when it asks, is that it is its own. */
-	bool taken_back = m->type == RP_QMSG_CONFIRM && m->status == RP_Q_NOT_FOUND;
 	struct queue *q = queue_find_by(qs, name, m->hash);
 
-	if (q && taken_back)
+	if (q && m->type == RP_QMSG_CONFIRM && m->status != RP_Q_STALL &&
+		m->count == confirm_boot(qs))
 		notice_confirm(qs, q, node, m->idx, m->token, m->status);
 	/* A recall is repeated by its timer. */
 	if (q && m->type == RP_QMSG_REJECTED && m->status == RP_Q_NO_CONSUMER && !m->idx)

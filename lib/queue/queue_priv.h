@@ -26,7 +26,8 @@
  * ledger.c    what a requester has, at a witness  confirm.c   whose is what was handed over
  * carry.c     what a consumer takes along
  *
- * More is declared in parts_priv.h, session_priv.h, gate_priv.h, tell_priv.h and memory_priv.h.
+ * More is declared in parts_priv.h, policy_priv.h, session_priv.h, gate_priv.h, tell_priv.h and
+ * memory_priv.h.
  */
 /* clang-format on */
 
@@ -46,6 +47,9 @@
 #define STALL_RETRY_NS (100 * RP_NS_PER_MS)
 /* A newer dispatcher that refused a message handed over to it is asked again after this. */
 #define HANDOVER_RETRY_NS (100 * RP_NS_PER_MS)
+
+/* For so long a node that was removed, or a consumer that was sent away, may be at work unheard. */
+#define UNHEARD_NS (60 * RP_NS_PER_S)
 
 /* What a consumer's record says of its capabilities. */
 #define RP_CAP_BYTES_MAX 255
@@ -158,6 +162,7 @@ struct consumer {
 	/* Where its host says that it has gone on; `node`: that is not known yet; 0 = it is there.
 	 */
 	uint64_t went_to;
+	uint64_t sought_ns; /**< while that is not known, it is looked for until then */
 	uint64_t pause_until_ns;
 	uint64_t max_bytes, offers, acks; /**< the latter two: as struct rp_queue_consumer_info */
 	uint64_t output_bytes; /**< bound outputs of requests: they are in no other count */
@@ -251,7 +256,7 @@ struct producer {
 	struct producer *next; /**< of the queue */
 	struct rp_list recent; /**< qs->producers */
 	struct queue_entry *entry;
-	uint64_t node, boot; /**< HANDED_BOOT and more: what `node` handed over as a dispatcher */
+	uint64_t node, boot; /**< or confirm_giver(): what `node` handed over as a dispatcher */
 	uint64_t high;
 	bool used;		/**< since it was put on `recent` */
 	uint64_t hole, hole_ns; /**< handed over: the first that was put off; 0 = none */
@@ -345,6 +350,7 @@ struct queue_more {
 	/* Nodes that took forwards of this node, latest first: each may have some that wait. */
 	uint64_t took[TOOK_MAX];
 	struct rp_list delayed, ending, pending; /**< messages */
+	uint64_t expect_ns;			 /**< what is pending is waited for until then */
 	uint64_t ask_ns;			 /**< givers of what is pending are asked */
 	struct lanes *lanes; /**< NULL: all that waits is in `waiting` of the queue */
 	uint64_t age_ns;     /**< so much waiting counts as a step of priority, there */
@@ -650,58 +656,6 @@ bool node_may_live(struct rp_queues *qs, uint64_t node);
 void node_named(struct rp_queues *qs, uint64_t node, uint64_t now_ns);
 bool peers_poll(struct rp_queues *qs, uint64_t now_ns);
 
-/* policy.c */
-#define POLICY_NONE UINT16_MAX
-const struct rp_queue_policy *policy_look(struct rp_queues *qs, struct queue *q);
-/** The policy of the queue; NULL: none. */
-static inline const struct rp_queue_policy *policy_of(struct rp_queues *qs, struct queue *q)
-{
-	return qs->policy_count == 0 ? NULL : policy_look(qs, q);
-}
-uint32_t policy_depth_max(struct rp_queues *qs, struct queue *q);
-uint64_t policy_bytes_max(struct rp_queues *qs, struct queue *q);
-/** Whether a put is refused because nobody would get it. */
-bool policy_fails_fast(struct rp_queues *qs, struct queue *q);
-/**
- * An indexed message on no list waits, is set aside until it may be offered, or ends: by its age,
- * its deliveries, and what consumers said of it.
- */
-void policy_place(struct rp_queues *qs, struct message *m, uint64_t now_ns);
-/** Its end is a matter of time while it waits, and only then. */
-void policy_arm(struct rp_queues *qs, struct message *m, uint64_t now_ns);
-/** What a message whose time is over ends of. */
-enum rp_queue_death death_by_age(const struct message *m);
-/** When the message was indexed: its times, and its priority. */
-void policy_begin(struct rp_queues *qs, struct message *m, uint64_t now_ns);
-/** What the wheels have for now; true: there is more. */
-bool policy_poll(struct rp_queues *qs, uint64_t now_ns);
-uint64_t policy_next_ns(const struct rp_queues *qs);
-/** Attempts that a client saw. */
-uint32_t message_deliveries(const struct message *m);
-/** A message that is delayed or ending is on no list any more. */
-void aside_remove(struct rp_queues *qs, struct message *m);
-/** Each that is delayed or ending, but for those whose letter is on its way; until it says false.
- */
-void hand_over_aside(struct rp_queues *qs, struct queue *q, uint64_t now_ns,
-	bool (*hand_over)(struct rp_queues *qs, struct message *m, uint64_t now_ns));
-
-/* clear.c */
-/** A part of what an operator asked for; true: there is more. */
-bool clear_step(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
-
-/* death.c */
-/** The message, indexed and on no list, ends: dropped, or it becomes a dead letter. */
-void message_end(
-	struct rp_queues *qs, struct message *m, enum rp_queue_death death, uint64_t now_ns);
-/** Asks again whether the dead-letter queue takes it. */
-void letter_send(struct rp_queues *qs, struct message *m, uint64_t now_ns);
-/** The oldest that nobody holds makes room. False: there is none, or its letter would find none. */
-bool overflow_drop(struct rp_queues *qs, struct queue *q, uint64_t now_ns);
-/** Every consumer that could have it has rejected it, there is one, and somewhere for it to go. */
-bool message_dies_rejected(struct rp_queues *qs, const struct message *m);
-/** Of what was indexed, all that is not there any more. */
-uint64_t counters_gone(const struct rp_queue_counters *k);
-
 /* dispatch.c */
 /** Indexes a message (on no list) and offers it; it may be gone after. Returns its idx. */
 uint64_t dispatch_index(struct rp_queues *qs, struct message *m, uint64_t now_ns);
@@ -794,5 +748,6 @@ void settle_timeout(struct rp_queues *qs, struct message *m, uint64_t now_ns);
 
 #include "gate_priv.h"
 #include "parts_priv.h"
+#include "policy_priv.h"
 #include "session_priv.h"
 #include "tell_priv.h"

@@ -14,12 +14,6 @@
  */
 #define YIELD_NS (200 * RP_NS_PER_MS)
 
-/*
- * A node's removal reaches the others one by one, and may be undone; it may work on meanwhile.
- * After so long it stands for its death.
- */
-#define REMOVED_NS (60 * RP_NS_PER_S)
-
 static void queue_set_dispatcher(
 	struct rp_queues *qs, struct queue *q, uint32_t epoch, uint64_t node, bool own)
 {
@@ -467,7 +461,7 @@ void node_named(struct rp_queues *qs, uint64_t node, uint64_t now_ns)
 
 	if (!p || p->state != RP_NODE_GONE)
 		return;
-	p->forget_ns = now_ns + REMOVED_NS;
+	p->forget_ns = now_ns + UNHEARD_NS;
 	peers_deadline(qs);
 }
 
@@ -536,7 +530,8 @@ void rp_queue_set_node(
 	}
 	rp_list_foreach (n, &p->consumers)
 		queue_work(qs, rp_list_entry(n, struct consumer, at_node)->q);
-	p->forget_ns = state == RP_NODE_GONE ? now_ns + REMOVED_NS : RP_NEVER;
+	/* A removal reaches the nodes one by one, and may be undone. */
+	p->forget_ns = state == RP_NODE_GONE ? now_ns + UNHEARD_NS : RP_NEVER;
 	peers_deadline(qs);
 	peer_unblock(qs, p);
 }

@@ -123,6 +123,9 @@ static void consumer_proven(struct rp_queues *qs, struct consumer *c)
 	bool asked = c->probation || c->restart;
 
 	c->probation = false;
+	/* A former dispatcher asks for all of it, and hears nothing else. */
+	if (unlikely(c->cut_off) && !c->q->own && c->unaccepted == 0)
+		c->cut_off = false;
 	if (c->pause == PAUSE_SUSPENDED)
 		consumer_unpause(qs, c);
 	else if (asked)
@@ -438,6 +441,18 @@ bool settle_went(struct rp_queues *qs, struct consumer *c, uint64_t now_ns)
 	return true;
 }
 
+/* Its host says where it has gone on; or, naming itself, that it is about to send it away. */
+static void consumer_goes(struct rp_queues *qs, struct consumer *c, const struct rp_qmsg *m,
+	uint64_t from, uint64_t now_ns)
+{
+	if (c->node != from || is_self(qs, m->holder_node) ||
+		(c->life != m->mod_revision && m->holder_node != from))
+		return;
+	node_named(qs, m->holder_node, now_ns);
+	c->went_to = m->holder_node;
+	c->sought_ns = now_ns + UNHEARD_NS;
+}
+
 struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct rp_qmsg *m,
 	uint64_t from, uint64_t now_ns)
 {
@@ -447,14 +462,10 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 
 	if (m->status == RP_Q_REJECT || (m->status == RP_Q_TOO_LARGE && m->idx))
 		return settle_rejected(qs, q, m, from, now_ns);
-	node_named(qs, m->holder_node, now_ns);
 	if (m->idx == 0) {
 		c = consumer_find(qs, q, m->uuid);
 		if (c && m->holder_node) {
-			if (c->node == from &&
-				(c->life == m->mod_revision || m->holder_node == from) &&
-				!is_self(qs, m->holder_node))
-				c->went_to = m->holder_node;
+			consumer_goes(qs, c, m, from, now_ns);
 			return s;
 		}
 		if (c)
@@ -475,6 +486,7 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 		return s;
 	c = msg->consumer;
 	if (m->holder_node && !is_self(qs, m->holder_node)) {
+		node_named(qs, m->holder_node, now_ns);
 		consumer_follow(qs, c, m->holder_node, c->life, now_ns);
 		return s;
 	}

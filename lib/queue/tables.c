@@ -406,33 +406,46 @@ struct peer *peer_find(struct rp_queues *qs, uint64_t node)
 	return NULL;
 }
 
+/* A node that is gone leaves its slot when nothing here refers to it. */
+static bool peer_is_over(const struct peer *p)
+{
+	return p->state == RP_NODE_GONE && rp_list_empty(&p->queues) &&
+	       rp_list_empty(&p->consumers) && rp_list_empty(&p->holds) &&
+	       rp_list_empty(&p->blocked_queues) && rp_list_empty(&p->notices);
+}
+
+/* That of one which may live still is the last resort. */
+static struct peer *peer_slot(struct rp_queues *qs)
+{
+	struct peer *last_resort = NULL;
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(qs->peers); i++) {
+		struct peer *p = &qs->peers[i];
+
+		if (p->node && (i == 0 || !peer_is_over(p)))
+			continue;
+		if (!p->node || p->forget_ns == RP_NEVER)
+			return p;
+		last_resort = p;
+	}
+	return last_resort;
+}
+
 struct peer *peer_get(struct rp_queues *qs, uint64_t node)
 {
 	struct peer *p = peer_find(qs, node);
 
-	if (p || !node)
+	if (p || !node || !(p = peer_slot(qs)))
 		return p;
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(qs->peers); i++) {
-		p = &qs->peers[i];
-		/* A node that is gone leaves its slot when nothing here refers to it. */
-		if (p->node &&
-			!(p->state == RP_NODE_GONE && i > 0 && rp_list_empty(&p->queues) &&
-				rp_list_empty(&p->consumers) && rp_list_empty(&p->holds) &&
-				rp_list_empty(&p->blocked_queues) && rp_list_empty(&p->notices)))
-			continue;
-		*p = (struct peer){.node = node,
-			.fence_ns = RP_NEVER,
-			.offer_ns = RP_NEVER,
-			.forget_ns = RP_NEVER};
-		rp_list_init(&p->queues);
-		rp_list_init(&p->consumers);
-		rp_list_init(&p->holds);
-		rp_list_init(&p->blocked);
-		rp_list_init(&p->blocked_queues);
-		rp_list_init(&p->notices);
-		return p;
-	}
-	return NULL;
+	*p = (struct peer){
+		.node = node, .fence_ns = RP_NEVER, .offer_ns = RP_NEVER, .forget_ns = RP_NEVER};
+	rp_list_init(&p->queues);
+	rp_list_init(&p->consumers);
+	rp_list_init(&p->holds);
+	rp_list_init(&p->blocked);
+	rp_list_init(&p->blocked_queues);
+	rp_list_init(&p->notices);
+	return p;
 }
 
 struct rp_qmsg qmsg_for(const struct queue *q, enum rp_qmsg_type type)

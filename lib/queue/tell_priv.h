@@ -106,6 +106,8 @@ void forward_adopt(struct rp_queues *qs, struct message *m, uint64_t now_ns);
 /* confirm.c */
 /** What names this life of the node in what it hands over. */
 uint32_t confirm_boot(const struct rp_queues *qs);
+/** As whose boot a taker remembers the tokens of that FORWARD or CONFIRM: see struct producer. */
+uint64_t confirm_giver(const struct rp_qmsg *m);
 /** What may have arrived at `node`, and is unsent, goes elsewhere. False: not now. */
 bool confirm_take_back(struct rp_queues *qs, struct queue *q, uint64_t node);
 /** CONFIRM came. `q` may be NULL. */

@@ -44,6 +44,7 @@ foreach seed : ['92', '666', '922', '1151', '1474', '1838', '2002', '2126', '232
 	test('sim/cluster/chained/' + seed, sim_cluster, args: ['--seed', seed, '--kinds', '0x4f0d', '--chained'],
 		suite: 'sim')
 endforeach
+test('sim/cluster/chained/552', sim_cluster, args: ['--seed', '552', '--chained'], suite: 'sim')
 # A benchmark to meson, since a plain `meson test` is not to take an hour.
 foreach t : [
 	['many', ['--seed', '1000', '--seeds', '1000', '--messages', '2000']],

@@ -283,21 +283,24 @@ static void test_not_sent_away_behind_its_dispatchers_back(void **state)
 /* It may be at node 2, of which nothing is heard, when the node that sent it away is lost. */
 static void test_sent_away_by_a_node_that_is_lost(void **state)
 {
-	struct cluster *c = cluster_new(3, 1, NULL);
-	struct client *cl = held_at_1(c), *other = open_consumer(c, 0, Q, 3, 0, NULL);
+	for (unsigned heard = 0; heard < 2; heard++) {
+		struct cluster *c = cluster_new(3, 1, NULL);
+		struct client *cl = held_at_1(c), *other = open_consumer(c, 0, Q, 3, 0, NULL);
 
-	cluster_cut(c, 0, 2);
-	rp_queue_drain(c->nodes[1].qs, true, c->now_ns);
-	settle(c);
-	assert_true(cl->ended);
-	cluster_kill(c, 1);
-	c->step_ns = MS;
-	cluster_run(c, 20 * SEC);
-	assert_int_equal(other->event_count, 0);
-	cluster_join(c, 0, 2);
-	cluster_run(c, 3 * SEC);
-	SHOWS(other, 1);
-	cluster_free(c);
+		cluster_cut(c, 0, 2);
+		rp_queue_drain(c->nodes[1].qs, true, c->now_ns);
+		settle(c);
+		assert_true(cl->ended);
+		cluster_kill(c, 1);
+		c->step_ns = MS;
+		cluster_run(c, 20 * SEC);
+		assert_int_equal(other->event_count, 0);
+		if (heard)
+			cluster_join(c, 0, 2);
+		cluster_run(c, (heard ? 3 : 43) * SEC);
+		SHOWS(other, 1);
+		cluster_free(c);
+	}
 }
 
 /* Its last host had not heard that it is settled: the next one does not keep it for ever. */

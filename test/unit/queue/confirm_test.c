@@ -2,6 +2,7 @@
 
 /* What is handed over has one deliverable copy, whichever word is lost and whoever dies. */
 
+#include "queue_priv.h"
 #include "trouble.h"
 
 static void taken_by(struct cluster *c, unsigned node)
@@ -136,6 +137,8 @@ static void test_giver_is_removed(void **state)
 
 	cluster_kill(c, 0);
 	cluster_state(c, 0, RP_NODE_GONE);
+	/* Its replacement does not take its place in the tables. */
+	rp_queue_set_node(c->nodes[1].qs, 999, RP_NODE_SPARE, c->now_ns);
 	cluster_run(c, 59 * SEC);
 	assert_int_equal(cl->event_count, 0);
 	cluster_run(c, 2 * SEC);
@@ -173,6 +176,69 @@ static void test_taker_loses_the_queue(void **state)
 	cluster_free(c);
 }
 
+/* As node 0 would hand it over to node 1. */
+static int handed(struct cluster *c, uint64_t token)
+{
+	struct rp_qmsg m = qmsg_for(queue_find(c->nodes[1].qs, span_of(Q)), RP_QMSG_FORWARD);
+	uint64_t dispatcher;
+	uint32_t epoch;
+	int status;
+
+	m.producer_node = m.producer_boot = m.tail_length = 1;
+	m.producer_seq = m.token = token;
+	m.count = confirm_boot(c->nodes[0].qs);
+	m.payload = payload_with("t", "", 0, token);
+	status =
+		rp_queue_on_msg(c->nodes[1].qs, c->nodes[0].id, &m, &epoch, &dispatcher, c->now_ns);
+	if (status != RP_Q_OK)
+		rte_pktmbuf_free(m.payload);
+	return status;
+}
+
+/* One that was refused is no repeat, whatever was taken behind it. */
+static void test_overtaken(void **state)
+{
+	struct cluster *c = cluster_new(2, 1, NULL);
+	struct client *cl = open_consumer(c, 1, Q, 2, 0, NULL);
+
+	settle(c);
+	assert_int_equal(handed(c, 6), RP_Q_OK);
+	assert_int_equal(handed(c, 5), RP_Q_OK);
+	assert_int_equal(handed(c, 6), RP_Q_DUPLICATE);
+	cluster_run(c, SEC);
+	SHOWS(cl, 5, 6);
+	cluster_free(c);
+}
+
+static void test_comes_behind_its_withdrawal(void **state)
+{
+	struct cluster *c = cluster_new(2, 1, NULL);
+
+	open_consumer(c, 1, Q, 2, 0, NULL);
+	settle(c);
+	notice_confirm(c->nodes[0].qs, queue_find(c->nodes[0].qs, span_of(Q)), c->nodes[1].id, 5, 5,
+		RP_Q_NOT_FOUND);
+	settle(c);
+	assert_int_equal(handed(c, 5), RP_Q_DUPLICATE);
+	cluster_free(c);
+}
+
+/* It has lost the queue, and has nothing but what cannot leave just now. */
+static void test_giver_stops(void **state)
+{
+	struct cluster *c = arrived();
+
+	cluster_silence(c, 0, 1, true);
+	rp_queue_stop(c->nodes[0].qs, c->now_ns);
+	cluster_run(c, 500 * MS);
+	assert_true(rp_queue_is_moving(c->nodes[0].qs));
+	cluster_silence(c, 0, 1, false);
+	cluster_run(c, 500 * MS);
+	assert_false(rp_queue_is_moving(c->nodes[0].qs));
+	assert_int_equal(info_of(c, 1, Q).depth, 3);
+	cluster_free(c);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -182,6 +248,9 @@ int main(void)
 		cmocka_unit_test(test_word_is_lost),
 		cmocka_unit_test(test_giver_starts_again),
 		cmocka_unit_test(test_giver_is_removed),
+		cmocka_unit_test(test_overtaken),
+		cmocka_unit_test(test_comes_behind_its_withdrawal),
+		cmocka_unit_test(test_giver_stops),
 		cmocka_unit_test(test_taker_stops),
 		cmocka_unit_test(test_taker_loses_the_queue),
 	};
