@@ -70,6 +70,7 @@ void asked_lost(struct rp_queues *qs, uint64_t node)
 		if (m->asked && m->target == node)
 			asked_end(qs, m);
 	}
+	requests_left_lost(qs, node);
 }
 
 void asked_where(struct rp_queues *qs, const struct consumer *c, uint64_t node, uint64_t now_ns)

@@ -169,6 +169,8 @@ void settle_ack_here(struct rp_queues *qs, struct message *msg, struct hold *h, 
 /* request.c */
 /** Asks the node whether all that it took has left it; ends in left_answered(). */
 bool request_left(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t now_ns);
+/** The node is out of reach, and its answer would hold up the question to the next. */
+void requests_left_lost(struct rp_queues *qs, uint64_t node);
 /** Tells the node that the consumer is about to be sent away; an answer ends in host_warned(). */
 void request_warn(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns);
 void request_reply(struct rp_queues *qs, uint64_t from, const struct rp_qmsg *m, uint64_t now_ns);

@@ -268,6 +268,18 @@ bool request_left(struct rp_queues *qs, struct queue *q, uint64_t node, uint64_t
 	return request_send(qs, r, node, now_ns);
 }
 
+void requests_left_lost(struct rp_queues *qs, uint64_t node)
+{
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &qs->requests) {
+		struct request *r = rp_list_entry(n, struct request, timer);
+
+		if (r->of == node)
+			request_fail(qs, r, RP_Q_UNREACHABLE);
+	}
+}
+
 void request_warn(struct rp_queues *qs, const struct host *h, uint64_t node, uint64_t now_ns)
 {
 	struct request *r = slab_get(&qs->requests_slab);

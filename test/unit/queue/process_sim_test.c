@@ -545,6 +545,12 @@ static void older_word_comes_last(void **state)
 	one(10094);
 }
 
+/* A former dispatcher died with a question of order, and no put left for seconds. */
+static void question_dies_with_its_node(void **state)
+{
+	one(4206);
+}
+
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
@@ -553,6 +559,7 @@ int main(int argc, char **argv)
 		cmocka_unit_test(there_and_back),
 		cmocka_unit_test(word_dies_with_its_node),
 		cmocka_unit_test(older_word_comes_last),
+		cmocka_unit_test(question_dies_with_its_node),
 	};
 
 	if (argc > 1)
