@@ -7,7 +7,7 @@
  * The taker answers TOOK and keeps it pending: not indexed, and nobody's. The giver drops its own
  * copy at that answer, and then says CONFIRM. Where no answer came and the taker is out of reach,
  * the giver goes on with its copy, and says CONFIRM with NOT_FOUND as soon as it can. So a taker
- * that dies costs nothing, and one that is cut off delivers nothing a second time.
+ * that dies holds up nothing, and one that is cut off delivers nothing a second time.
  *
  * What is pending waits for that word. The taker asks for it, since a giver that has started again
  * does not know that it is due. Only the giver's death stands for it.
