@@ -18,6 +18,7 @@ fuzz_targets = {
 	'node_record': [dep_engine],
 	'port': [dep_port],
 	'process': [dep_etcd_fakes],
+	'queue_word': [dep_queue],
 	'repl': [dep_repl],
 	'route_key': [dep_route],
 	'route_record': [dep_route],
