@@ -61,13 +61,17 @@ static void man_option(const struct entry *o)
 void ctl_man(void)
 {
 	fputs("ringpostctl(1)\n\n# NAME\n\nringpostctl - asks a ringpostd how it is\n\n"
-	      "# SYNOPSIS\n\n*ringpostctl* [*--endpoint* _ADDRESS_] _COMMAND_\n\n"
+	      "# SYNOPSIS\n\n*ringpostctl* [*--endpoint* _ADDRESS_] [*--user* _NAME_[:_PASSWORD_]] _COMMAND_\n\n"
 	      "# DESCRIPTION\n\n"
-	      "Calls the node's service ringpost.v1.Admin, which it serves to callers on the same host only:\n"
-	      "on its client port, and on the unix socket of the knob admin\\_socket.\n\n"
+	      "Calls the node's service ringpost.v1.Admin. The unix socket of the option admin\\_socket needs no login.\n"
+	      "On a client port, the caller needs the role root if auth is on, and must be on the node's host if auth is off.\n\n"
 	      "# OPTIONS\n\n*--endpoint* _ADDRESS_\n"
 	      "\tHost:port or unix:/path of the node. The default is the socket of the systemd "
 	      "service, /run/ringpost/admin.sock, if it exists, and otherwise localhost:2379.\n\n"
+	      "*--user* _NAME_[:_PASSWORD_]\n"
+	      "\tLog in as this user. Without _PASSWORD_, the password comes from the environment variable RINGPOSTCTL\\_PASSWORD or from a prompt.\n\n"
+	      "*--cacert* _FILE_, *--cert* _FILE_, *--key* _FILE_\n"
+	      "\tFor an _ADDRESS_ that begins with https://: the CA that signed the node's certificate, and a client certificate with its key.\n\n"
 	      "*--version*, *--help*\n\tPrint it and end. After a command, *--help* is about that one.\n\n"
 	      "# COMMANDS\n",
 		stdout);
@@ -151,7 +155,7 @@ void ctl_bash(void)
 	      "# Completion of ringpostctl for bash, made from the table of its commands.\n\n"
 	      "_ringpostctl()\n{\n"
 	      "\tlocal cur=${COMP_WORDS[COMP_CWORD]} prev=${COMP_WORDS[COMP_CWORD-1]}\n"
-	      "\tlocal typed='' command='' options='--endpoint --help --version' argument=none values=' '\n"
+	      "\tlocal typed='' command='' options='--endpoint --user --cacert --cert --key --help --version' argument=none values=' '\n"
 	      "\tlocal i word kind offer=''\n",
 		stdout);
 	bash_commands();
@@ -159,7 +163,7 @@ void ctl_bash(void)
 	fputs("\tCOMPREPLY=()\n"
 	      "\tfor ((i = 1; i < COMP_CWORD; i++)); do\n"
 	      "\t\tword=${COMP_WORDS[i]}\n"
-	      "\t\tif [[ $word == --endpoint ]]; then\n"
+	      "\t\tif [[ $word =~ ^--(endpoint|user|cacert|cert|key)$ ]]; then\n"
 	      "\t\t\t((i++))\n"
 	      "\t\t\t# An address comes in pieces: bash parts words at colons.\n"
 	      "\t\t\twhile [[ ${COMP_WORDS[i+1]} == : ]]; do ((i += 2)); done\n"

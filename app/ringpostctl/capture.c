@@ -173,14 +173,15 @@ static int capture_run(struct client *c, struct capture *x)
 {
 	size_t length = ringpost__v1__capture_request__get_packed_size(&x->request);
 	uint8_t *data = malloc(length + 1);
+	struct rp_grpc_header token = {"token", c->token};
 	struct rp_grpc_client_call *rpc;
 	int rc = 0;
 
 	if (!data)
 		abort();
 	ringpost__v1__capture_request__pack(&x->request, data);
-	rpc = rp_grpc_channel_call(
-		c->channel, "/ringpost.v1.Admin/Capture", NULL, 0, RP_NEVER, &capture_ops, x);
+	rpc = rp_grpc_channel_call(c->channel, "/ringpost.v1.Admin/Capture", &token,
+		c->token ? 1 : 0, RP_NEVER, &capture_ops, x);
 	if (rpc) {
 		rp_grpc_client_call_send(rpc, data, length);
 		rp_grpc_client_call_half_close(rpc);

@@ -6,28 +6,39 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
 
 #include <protobuf-c/protobuf-c.h>
 
+#include <base/escape.h>
 #include <grpc/client.h>
 #include <grpc/loop.h>
 
 struct client {
 	struct rp_loop *loop;
 	struct rp_grpc_channel *channel;
+	struct rp_tls_config *tls; /**< NULL for a plaintext endpoint */
 	const char *endpoint;
+	char *user, *password; /**< NULL without --user */
+	char *token;	       /**< NULL until the login, and if the node has auth off */
+	bool logged_in;
 	bool ready, lost;
 	char reason[256];
 };
 
+/** Escapes a text from the node for the terminal. The result lives until the block ends. */
+#define ESCAPED(text) \
+	rp_escape((char[RP_ESCAPE_BYTES(512)]){0}, RP_ESCAPE_BYTES(512), text, strlen(text))
+
 struct answer {
 	bool done, failed;
+	enum rp_grpc_code code;
 	uint8_t *data; /**< to be freed, also after a failure */
 	size_t length;
 	char text[512]; /**< of a failure */
 };
 
-/** Waits for the connection. 0; else the failure is printed, and 1 comes back. */
+/** Waits for the connection and logs in. Returns 0, or prints the failure and returns 1. */
 int client_connect(struct client *c);
 /** 0 and the answer; else the failure is printed, and 1 comes back. */
 int call(struct client *c, const char *path, const ProtobufCMessage *request, struct answer *a);

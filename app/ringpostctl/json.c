@@ -8,11 +8,14 @@
 
 #include <base/assert.h>
 
+#include "client.h"
 #include "json.h"
 
 int json_print(json_t *root)
 {
-	int rc = root ? json_dumpf(root, stdout, JSON_INDENT(2) | JSON_REAL_PRECISION(17)) : -1;
+	int rc = root ? json_dumpf(root, stdout,
+				JSON_INDENT(2) | JSON_ENSURE_ASCII | JSON_REAL_PRECISION(17))
+		      : -1;
 
 	json_decref(root);
 	putchar('\n');
@@ -41,15 +44,8 @@ json_t *json_head(const char *kind, uint64_t node)
 json_t *json_text(const char *text)
 {
 	json_t *value = json_string(text);
-	char copy[512];
 
-	if (value)
-		return value;
-	snprintf(copy, sizeof(copy), "%s", text);
-	for (char *p = copy; *p; p++)
-		if ((unsigned char)*p >= 0x80)
-			*p = '?';
-	return json_string(copy);
+	return value ? value : json_string(ESCAPED(text));
 }
 
 /* As etcdctl -w json has values. */

@@ -9,9 +9,12 @@
 #include <string.h>
 #include <unistd.h>
 
+#include <etcdserverpb/auth.pb-c.h>
 #include <ringpost/v1/admin.pb-c.h>
 
 #include <base/units.h>
+#include <grpc/credentials.h>
+#include <tls/tls.h>
 
 #include "client.h"
 
@@ -46,7 +49,7 @@ static void usage(FILE *out, const struct entry *of)
 {
 	bool wanted = false;
 
-	fputs("usage: ringpostctl [--endpoint ADDRESS] COMMAND\n\n", out);
+	fputs("usage: ringpostctl [--endpoint ADDRESS] [--user NAME[:PASSWORD]] COMMAND\n\n", out);
 	for (const struct entry *e = table; e < table + RP_ARRAY_SIZE(table); e++) {
 		char text[80];
 
@@ -62,7 +65,10 @@ static void usage(FILE *out, const struct entry *of)
 			fprintf(out, "  %-27s %s\n", text, e->help);
 	}
 	fputs("\nADDRESS is host:port or unix:/path of the node. The default is the socket of the\n"
-	      "systemd service, " SERVICE_SOCKET ", if it exists, and otherwise localhost:2379.\n",
+	      "systemd service, " SERVICE_SOCKET ", if it exists, and otherwise localhost:2379.\n"
+	      "For https://host:port, give --cacert FILE, and --cert FILE and --key FILE if the node asks for them.\n"
+	      "When auth is on, use the node's admin_socket, or --user with a user that has the role root.\n"
+	      "Without PASSWORD, the password comes from $RINGPOSTCTL_PASSWORD or from a prompt.\n",
 		out);
 }
 
@@ -83,7 +89,8 @@ static void on_answer(
 
 	a->done = true;
 	a->failed = code != RP_GRPC_OK;
-	snprintf(a->text, sizeof(a->text), "%s: %s", rp_grpc_code_name(code), message);
+	a->code = code;
+	snprintf(a->text, sizeof(a->text), "%s: %s", rp_grpc_code_name(code), ESCAPED(message));
 	if (a->failed)
 		return;
 	a->data = malloc(length + 1);
@@ -93,21 +100,11 @@ static void on_answer(
 	a->length = length;
 }
 
-int client_connect(struct client *c)
+/* Makes one call and waits for its answer. Prints nothing. */
+static void call_once(
+	struct client *c, const char *path, const ProtobufCMessage *request, struct answer *a)
 {
-	int rc = 0;
-
-	while (!c->ready && !c->lost && rc >= 0)
-		rc = rp_loop_run_once(c->loop, TIMEOUT_NS);
-	if (c->ready)
-		return 0;
-	fprintf(stderr, "ringpostctl: cannot reach the node at %s: %s; --endpoint names another\n",
-		c->endpoint, c->reason);
-	return 1;
-}
-
-int call(struct client *c, const char *path, const ProtobufCMessage *request, struct answer *a)
-{
+	struct rp_grpc_header token = {"token", c->token};
 	size_t length = protobuf_c_message_get_packed_size(request);
 	uint8_t *data = malloc(length + 1);
 	int rc = 0;
@@ -115,18 +112,70 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
 	if (!data)
 		abort();
 	protobuf_c_message_pack(request, data);
-	if (client_connect(c) != 0) {
-		free(data);
-		return 1;
-	}
 	*a = (struct answer){0};
-	rp_grpc_channel_unary(c->channel, path, NULL, 0, rp_loop_now_ns(c->loop) + TIMEOUT_NS, data,
-		length, on_answer, a);
+	rp_grpc_channel_unary(c->channel, path, &token, c->token ? 1 : 0,
+		rp_loop_now_ns(c->loop) + TIMEOUT_NS, data, length, on_answer, a);
 	while (!a->done && rc >= 0)
 		rc = rp_loop_run_once(c->loop, TIMEOUT_NS);
 	free(data);
+}
+
+/* Gets a token for --user. Returns 0, or prints the failure and returns 1. */
+static int login(struct client *c)
+{
+	Etcdserverpb__AuthenticateRequest request = ETCDSERVERPB__AUTHENTICATE_REQUEST__INIT;
+	Etcdserverpb__AuthenticateResponse *response = NULL;
+	struct answer a;
+
+	free(c->token);
+	c->token = NULL;
+	request.name = c->user;
+	request.password = c->password;
+	call_once(c, "/etcdserverpb.Auth/Authenticate", &request.base, &a);
+	if (!a.failed)
+		response = etcdserverpb__authenticate_response__unpack(NULL, a.length, a.data);
+	free(a.data);
+	if (response) {
+		c->token = strdup(response->token);
+		etcdserverpb__authenticate_response__free_unpacked(response, NULL);
+	}
+	/* As etcdctl does, go on without a token if the node has auth off. */
+	c->logged_in = c->token || strstr(a.text, "authentication is not enabled");
+	if (!c->logged_in)
+		fprintf(stderr, "ringpostctl: cannot log in as %s: %s\n", c->user, a.text);
+	return c->logged_in ? 0 : 1;
+}
+
+int client_connect(struct client *c)
+{
+	int rc = 0;
+
+	while (!c->ready && !c->lost && rc >= 0)
+		rc = rp_loop_run_once(c->loop, TIMEOUT_NS);
+	if (c->ready)
+		return c->user && !c->logged_in ? login(c) : 0;
+	fprintf(stderr, "ringpostctl: cannot reach the node at %s: %s; --endpoint names another\n",
+		c->endpoint, c->reason);
+	return 1;
+}
+
+int call(struct client *c, const char *path, const ProtobufCMessage *request, struct answer *a)
+{
+	*a = (struct answer){0};
+	if (client_connect(c) != 0)
+		return 1;
+	call_once(c, path, request, a);
+	/* A token expires, and any change of users or roles makes a JWT invalid. */
+	if (c->token &&
+		(a->code == RP_GRPC_UNAUTHENTICATED || strstr(a->text, "auth store is old"))) {
+		if (login(c) != 0)
+			return 1;
+		call_once(c, path, request, a);
+	}
 	if (a->failed)
-		fprintf(stderr, "ringpostctl: %s\n", a->text);
+		fprintf(stderr, "ringpostctl: %s%s\n", a->text,
+			strstr(a->text, "user name is empty") ? "; auth is on, so give --user"
+							      : "");
 	return a->failed ? 1 : 0;
 }
 
@@ -282,30 +331,47 @@ static bool helped(int argc, char **argv)
 	return true;
 }
 
-/* Takes --endpoint out, wherever it stands. False: it has no value. */
-static bool endpoint_take(int *argc, char **argv, const char **endpoint)
+/* Removes `flag` and its value from the arguments. Returns false if the value is missing. */
+static bool option_take(int *argc, char **argv, const char *flag, char **value)
 {
-	static const char flag[] = "--endpoint";
-	size_t n = sizeof(flag) - 1;
+	size_t n = strlen(flag);
 	int kept = 1;
 
 	for (int i = 1; i < *argc; i++) {
 		if (!strncmp(argv[i], flag, n) && argv[i][n] == '=') {
-			*endpoint = argv[i] + n + 1;
+			*value = argv[i] + n + 1;
 		} else if (strcmp(argv[i], flag) != 0) {
 			argv[kept++] = argv[i];
 		} else if (i + 1 < *argc) {
-			*endpoint = argv[++i];
+			*value = argv[++i];
 		} else {
-			fprintf(stderr, "ringpostctl: --endpoint: a value is missing\n");
+			fprintf(stderr, "ringpostctl: %s: a value is missing\n", flag);
 			return false;
 		}
 	}
 	*argc = kept;
-	/* As URLs of clients are written. */
-	if (!strncmp(*endpoint, "http://", 7))
-		*endpoint += 7;
 	return true;
+}
+
+/* Returns a copy of the password for --user, or NULL after printing why there is none. */
+static char *password_take(char *user)
+{
+	char *colon = strchr(user, ':'), *copy;
+	char *password = colon ? colon + 1 : getenv("RINGPOSTCTL_PASSWORD");
+
+	if (!password && isatty(STDIN_FILENO))
+		password = getpass("Password: ");
+	if (!password) {
+		fputs("ringpostctl: --user: the password is missing; give NAME:PASSWORD or set "
+		      "RINGPOSTCTL_PASSWORD\n",
+			stderr);
+		return NULL;
+	}
+	copy = strdup(password);
+	/* Other accounts can read the arguments of a process. */
+	if (colon)
+		explicit_bzero(colon, strlen(colon));
+	return copy;
 }
 
 /* 0; or, when all is said, minus one minus the status. */
@@ -331,14 +397,35 @@ static int options(int argc, char **argv)
 	return -3;
 }
 
-static int bad_endpoint(const char *endpoint)
+/* Makes the channel for an endpoint, which may begin with http:// or https://. Returns 0 or 2. */
+static int channel_make(struct client *c, const struct rp_grpc_tls_files *files)
 {
-	fprintf(stderr, "ringpostctl: \"%s\" is no address: expected host:port or unix:/path%s\n",
-		endpoint,
-		strncmp(endpoint, "https://", 8) == 0
-			? "; where clients speak TLS, ask by the node's admin_socket"
-			: "");
-	return 2;
+	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
+	bool https = strncmp(c->endpoint, "https://", 8) == 0;
+	char error[256];
+
+	if (https && !files->ca)
+		return bad_usage(
+			"%s needs --cacert FILE, or ask by the node's admin_socket", c->endpoint);
+	if (!https && (files->ca || files->cert || files->key))
+		return bad_usage(
+			"--cacert, --cert and --key need an endpoint that begins with https://");
+	if (https) {
+		config.tls = c->tls = rp_grpc_tls_client(files, error, sizeof(error));
+		if (!c->tls)
+			return bad_usage("%s", error);
+	}
+	c->endpoint += https ? 8 : strncmp(c->endpoint, "http://", 7) == 0 ? 7 : 0;
+	config.on_state = on_state;
+	config.ctx = c;
+	config.message_bytes_max = 64u << 20;
+	c->loop = rp_loop_new();
+	c->channel = c->loop ? rp_grpc_channel_new(c->loop, c->endpoint, &config) : NULL;
+	if (!c->channel)
+		return bad_usage(
+			"\"%s\" is no address: expected host:port or unix:/path", c->endpoint);
+	rp_grpc_channel_connect(c->channel);
+	return 0;
 }
 
 /* The systemd service's runtime directory, and so its socket, exists only while the service runs.
@@ -350,29 +437,31 @@ static const char *default_endpoint(void)
 
 int main(int argc, char **argv)
 {
-	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
-	struct client c = {.endpoint = default_endpoint()};
+	char *endpoint = NULL, *ca = NULL, *cert = NULL, *key = NULL;
+	struct client c = {0};
 	int rc;
 
-	if (!endpoint_take(&argc, argv, &c.endpoint))
+	if (!option_take(&argc, argv, "--endpoint", &endpoint) ||
+		!option_take(&argc, argv, "--user", &c.user) ||
+		!option_take(&argc, argv, "--cacert", &ca) ||
+		!option_take(&argc, argv, "--cert", &cert) ||
+		!option_take(&argc, argv, "--key", &key))
 		return 2;
 	rc = options(argc, argv);
 	if (rc < 0)
 		return -rc - 1;
 	if (helped(argc - 1, argv + 1))
 		return 0;
-	config.on_state = on_state;
-	config.ctx = &c;
-	config.message_bytes_max = 64u << 20;
-	c.loop = rp_loop_new();
-	c.channel = c.loop ? rp_grpc_channel_new(c.loop, c.endpoint, &config) : NULL;
-	if (!c.channel) {
-		rp_loop_destroy(c.loop);
-		return bad_endpoint(c.endpoint);
-	}
-	rp_grpc_channel_connect(c.channel);
-	rc = run(&c, argc - 1, argv + 1);
+	if (c.user && !(c.password = password_take(c.user)))
+		return 2;
+	c.endpoint = endpoint ? endpoint : default_endpoint();
+	rc = channel_make(&c, &(struct rp_grpc_tls_files){.ca = ca, .cert = cert, .key = key});
+	if (rc == 0)
+		rc = run(&c, argc - 1, argv + 1);
 	rp_grpc_channel_destroy(c.channel);
 	rp_loop_destroy(c.loop);
+	rp_tls_config_unref(c.tls);
+	free(c.password);
+	free(c.token);
 	return rc;
 }

@@ -63,7 +63,7 @@ static void show_print(const Ringpost__V1__QueueView *q)
 {
 	char text[TABLE_CELL_SIZE];
 
-	printf("%-22s %s\n", "queue", q->name);
+	printf("%-22s %s\n", "queue", ESCAPED(q->name));
 	if (q->here)
 		printf("%-22s this node, epoch %u, shard %u\n", "dispatcher", q->epoch, q->shard);
 	else if (q->dispatcher)

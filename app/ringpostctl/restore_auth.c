@@ -157,8 +157,16 @@ static int restore_user(struct client *c, const Authpb__User *user)
 	return rc;
 }
 
-/* 1: it has users or roles; -1 after a failure. */
-static int has_auth(struct client *c)
+static bool is_root(ProtobufCBinaryData name)
+{
+	return name.len == strlen("root") && memcmp(name.data, "root", name.len) == 0;
+}
+
+/*
+ * Returns 1 if the node has roles, or users other than root; 0 if not; -1 after a failure.
+ * A node with auth.required always has the user root.
+ */
+static int has_auth(struct client *c, bool *has_root)
 {
 	Etcdserverpb__AuthUserListRequest users = ETCDSERVERPB__AUTH_USER_LIST_REQUEST__INIT;
 	Etcdserverpb__AuthRoleListRequest roles = ETCDSERVERPB__AUTH_ROLE_LIST_REQUEST__INIT;
@@ -166,8 +174,10 @@ static int has_auth(struct client *c)
 		&etcdserverpb__auth_user_list_response__descriptor);
 	Etcdserverpb__AuthRoleListResponse *r = ask(c, AUTH("RoleList"), &roles.base,
 		&etcdserverpb__auth_role_list_response__descriptor);
-	int has = u && r ? u->n_users + r->n_roles > 0 : -1;
+	int has;
 
+	*has_root = u && u->n_users == 1 && strcmp(u->users[0], "root") == 0;
+	has = u && r ? u->n_users + r->n_roles > (*has_root ? 1u : 0u) : -1;
 	if (u)
 		etcdserverpb__auth_user_list_response__free_unpacked(u, NULL);
 	if (r)
@@ -178,11 +188,13 @@ static int has_auth(struct client *c)
 int restore_auth(struct client *c, const struct restore_auth *a)
 {
 	Etcdserverpb__AuthEnableRequest enable = ETCDSERVERPB__AUTH_ENABLE_REQUEST__INIT;
+	size_t users = 0;
 	int has, rc = 0;
+	bool has_root;
 
 	if (a->user_count + a->role_count == 0)
 		return 0;
-	has = has_auth(c);
+	has = has_auth(c, &has_root);
 	if (has != 0) {
 		if (has > 0)
 			printf("left out %zu users and %zu roles: the node has its own\n",
@@ -191,12 +203,18 @@ int restore_auth(struct client *c, const struct restore_auth *a)
 	}
 	for (size_t i = 0; rc == 0 && i < a->role_count; i++)
 		rc = restore_role(c, a->roles[i]);
-	for (size_t i = 0; rc == 0 && i < a->user_count; i++)
+	for (size_t i = 0; rc == 0 && i < a->user_count; i++) {
+		if (has_root && is_root(a->users[i]->name)) {
+			puts("left out the user root: the node has its own");
+			continue;
+		}
 		rc = restore_user(c, a->users[i]);
+		users++;
+	}
 	if (rc == 0 && a->enabled)
 		rc = call_empty(c, AUTH("AuthEnable"), &enable.base);
 	if (rc == 0)
-		printf("restored %zu users and %zu roles; auth is %s\n", a->user_count,
-			a->role_count, a->enabled ? "on" : "off");
+		printf("restored %zu users and %zu roles; auth is %s\n", users, a->role_count,
+			a->enabled || c->token ? "on" : "off");
 	return rc;
 }

@@ -67,7 +67,7 @@ static json_t *labels_json(const char *labels)
 	json_t *o = json_object();
 
 	while (*labels) {
-		char name[64], text[600];
+		char name[64], text[RP_ESCAPE_BYTES(256)];
 		size_t n = strcspn(labels, "="), m = 0;
 
 		if (n >= sizeof(name) || labels[n] != '=' || labels[n + 1] != '"')
@@ -75,9 +75,11 @@ static json_t *labels_json(const char *labels)
 		memcpy(name, labels, n);
 		name[n] = '\0';
 		for (labels += n + 2; *labels && *labels != '"'; labels++) {
-			labels += *labels == '\\' && labels[1];
+			bool escaped = *labels == '\\' && labels[1];
+
+			labels += escaped;
 			if (m + 1 < sizeof(text))
-				text[m++] = *labels;
+				text[m++] = escaped && *labels == 'n' ? '\n' : *labels;
 		}
 		text[m] = '\0';
 		json_object_set_new(o, name, json_text(text));

@@ -139,7 +139,7 @@ static void place_print(const Ringpost__V1__RoutePlace *p)
 static void bus_print(const Ringpost__V1__RouteReply *r)
 {
 	printf("queue %s rides on the message bus (%s), which hands out: it has no dispatcher\n",
-		r->queue, r->bus);
+		ESCAPED(r->queue), r->bus);
 	printf("consumers: %u here, %u on other nodes\n", r->consumers_local, r->consumers_remote);
 	for (size_t i = 0; i < r->n_places; i++) {
 		const Ringpost__V1__RoutePlace *p = r->places[i];
@@ -159,7 +159,7 @@ static void route_print(const Ringpost__V1__RouteReply *r)
 		bus_print(r);
 		return;
 	}
-	printf("queue %s, shard %u\n", r->queue, r->shard);
+	printf("queue %s, shard %u\n", ESCAPED(r->queue), r->shard);
 	if (r->dispatcher == 0)
 		printf("dispatcher: none known here\n");
 	else
@@ -168,7 +168,7 @@ static void route_print(const Ringpost__V1__RouteReply *r)
 			r->dispatching_here ? ", this node" : "", r->epoch,
 			r->pinned ? ", pinned" : "");
 	if (r->reply_to[0])
-		printf("replies: queue %s, dispatcher: node %" PRIu64 "\n", r->reply_to,
+		printf("replies: queue %s, dispatcher: node %" PRIu64 "\n", ESCAPED(r->reply_to),
 			r->reply_dispatcher);
 	printf("consumers: %u here, %u on other nodes\n", r->consumers_local, r->consumers_remote);
 	for (size_t i = 0; i < r->n_places; i++)

@@ -8,6 +8,7 @@
 
 #include <base/units.h>
 
+#include "client.h"
 #include "table.h"
 
 #define GAP 2
@@ -53,7 +54,7 @@ void table_print(struct table *t)
 
 	for (size_t r = 0; r < t->rows; r++)
 		for (unsigned c = 0; c < t->columns; c++)
-			width[c] = RP_MAX(width[c], strlen(t->cells[r * t->columns + c]));
+			width[c] = RP_MAX(width[c], strlen(ESCAPED(t->cells[r * t->columns + c])));
 	for (; shown < t->columns; shown++) {
 		total += width[shown] + (shown > 0 ? GAP : 0);
 		if (total > width_max())
@@ -62,7 +63,7 @@ void table_print(struct table *t)
 	shown = RP_MAX(shown, 1u);
 	for (size_t r = 0; r < t->rows; r++) {
 		for (unsigned c = 0; c < shown; c++) {
-			const char *cell = t->cells[r * t->columns + c];
+			const char *cell = ESCAPED(t->cells[r * t->columns + c]);
 			int w = t->right >> c & 1 ? (int)width[c]
 				: c + 1 < shown	  ? -(int)width[c]
 						  : 0;

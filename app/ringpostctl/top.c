@@ -212,7 +212,7 @@ static int look_json(const struct top_look *l)
 	json_object_set_new(root, "more", json_boolean(l->more));
 	json_object_set_new(root, "queues", queues);
 	json_object_set_new(root, "consumers", consumers);
-	rc = json_dumpf(root, stdout, JSON_COMPACT | JSON_REAL_PRECISION(9));
+	rc = json_dumpf(root, stdout, JSON_COMPACT | JSON_ENSURE_ASCII | JSON_REAL_PRECISION(9));
 	json_decref(root);
 	putchar('\n');
 	return rc != 0 || fflush(stdout) != 0 ? 1 : 0;

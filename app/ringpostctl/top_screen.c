@@ -127,7 +127,7 @@ __attribute__((format(printf, 2, 3))) static void line(
 	va_start(args, format);
 	vsnprintf(text, sizeof(text), format, args);
 	va_end(args);
-	fprintf(p->out, "%.*s%s", p->width, text, p->end);
+	fprintf(p->out, "%.*s%s", p->width, ESCAPED(text), p->end);
 }
 
 static const char *text_rate(char text[TABLE_CELL_SIZE], double rate)

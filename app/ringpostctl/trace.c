@@ -37,7 +37,8 @@ static void trace_print(const Ringpost__V1__Trace *t)
 	struct table table;
 	uint64_t before_ns = 0;
 
-	printf("message %" PRIu64 ", tail %s, %" PRIu64 " bytes: ", t->idx, t->tail, t->size);
+	printf("message %" PRIu64 ", tail %s, %" PRIu64 " bytes: ", t->idx, ESCAPED(t->tail),
+		t->size);
 	printf(t->ended ? "ended %.1f us after its put\n" : "put %.1f us ago\n",
 		(double)t->age_ns / RP_NS_PER_US);
 	if (t->omitted)

@@ -103,7 +103,7 @@ static int answer(struct rp_conf *conf, struct rp_conf_report *report, int argc,
 		return report->exit_code;
 	rp_node_plan(conf, &plan, report);
 	if (report->request == RP_CONF_DUMP) {
-		rp_conf_dump(conf, stdout);
+		rp_conf_dump_hidden(conf, stdout);
 		return RP_EXIT_OK;
 	}
 	for (unsigned i = told; i < report->count; i++)

@@ -2,7 +2,9 @@
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdio.h>
+#include <string.h>
 
+#include <base/escape.h>
 #include <base/log.h>
 
 /* Written at start and on reload by the control thread, read by all. */
@@ -65,11 +67,13 @@ const char *rp_log_level_name(enum rp_log_level level)
 
 void rp_log(enum rp_log_subject subject, enum rp_log_level level, const char *format, ...)
 {
-	char text[1024];
+	char text[1024], escaped[RP_ESCAPE_BYTES(sizeof(text))];
 	va_list ap;
 
 	va_start(ap, format);
 	vsnprintf(text, sizeof(text), format, ap);
 	va_end(ap);
-	atomic_load (&current_sink)(subject, level, text);
+	/* Arguments can be names that a client chose, which must not forge a line. */
+	rp_escape(escaped, sizeof(escaped), text, strlen(text));
+	atomic_load (&current_sink)(subject, level, escaped);
 }

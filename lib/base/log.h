@@ -42,7 +42,7 @@ enum rp_log_subject {
 		RP_LOG_SUBJECT_COUNT,
 };
 
-/** Called with a finished text without newline; any thread. */
+/** Receives one line of printable UTF-8 (base/escape.h) without a line end. Any thread. */
 typedef void (*rp_log_sink_fn)(
 	enum rp_log_subject subject, enum rp_log_level level, const char *text);
 

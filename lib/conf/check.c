@@ -392,6 +392,62 @@ static void check_routes(const struct checker *c)
 	}
 }
 
+const char *rp_conf_peer_fault(const struct rp_conf *conf, const struct rp_conf_endpoint *peer)
+{
+	if (peer->tls && conf->tls.peer_ca_file[0] == '\0')
+		return "the peer's URL is https, but no CA verifies its certificate; set tls.peer_ca_file";
+	if (!peer->tls && conf->links.tls)
+		return "links.tls is on, but the peer's URL is plaintext and would expose keys and "
+		       "messages; use an https URL";
+	return NULL;
+}
+
+static void check_peer_tls(
+	const struct checker *c, const struct rp_conf_endpoint *peers, unsigned count)
+{
+	struct conf_at urls = at_knob("", "initial_advertise_peer_urls");
+	const struct rp_conf *conf = c->conf;
+	unsigned https = 0;
+
+	for (unsigned i = 0; i < count; i++) {
+		const char *fault = rp_conf_peer_fault(conf, &peers[i]);
+		char address[300];
+
+		https += peers[i].tls;
+		rp_conf_endpoint_format(&peers[i], address, sizeof(address));
+		if (fault)
+			say(c, RP_CONF_ERROR, urls, "%s: %s", address, fault);
+	}
+	if (conf->links.tls || conf->tls.peer_ca_file[0] == '\0')
+		return;
+	if (https < count)
+		say(c, RP_CONF_WARNING, urls,
+			"tls.peer_ca_file is set, but %u of %u peer URLs are plaintext; use https URLs",
+			count - https, count);
+	else if (count > 0)
+		say(c, RP_CONF_WARNING, at_knob("links", "tls"),
+			"the peer URLs are https, but links carry messages in plaintext; set links.tls to encrypt them");
+}
+
+static void check_auth(const struct checker *c)
+{
+	const struct rp_conf *conf = c->conf;
+	bool has_password = conf->auth.root_password_file[0] != '\0';
+
+	if (conf->auth.required && !has_password)
+		say(c, RP_CONF_ERROR, at_knob("auth", "required"),
+			"nobody could log in; set auth.root_password_file");
+	if (!conf->auth.required && has_password)
+		say(c, RP_CONF_ERROR, at_knob("auth", "root_password_file"),
+			"the node would start with authentication off; set auth.required, or remove this option");
+	if (conf->auth.required && conf->cluster[0] != '\0' && conf->links.secret_file[0] == '\0')
+		say(c, RP_CONF_ERROR, at_knob("auth", "required"),
+			"without a cluster secret, a stranger could join as a peer and add users; set links.secret_file");
+	if (conf->admin_socket[0] == '@')
+		say(c, RP_CONF_ERROR, at_knob("", "admin_socket"),
+			"an abstract socket has no file permissions, so every local account could use it; give a file path");
+}
+
 static void check_links(const struct checker *c)
 {
 	struct rp_conf_endpoint peers[RP_PEERS_MAX + 1];
@@ -419,6 +475,7 @@ static void check_links(const struct checker *c)
 				       !conf->tls.peer_ca_file[0]))
 		say(c, RP_CONF_ERROR, at_knob("links", "tls"),
 			"on, expected tls.peer_cert_file, peer_key_file and peer_ca_file");
+	check_peer_tls(c, peers, count);
 	if (count > 0 && conf->cluster[0] == '\0')
 		say(c, RP_CONF_WARNING, at_knob("", "cluster"),
 			"empty: this node peers with nobody, not even with the %u peers it is given",
@@ -499,6 +556,7 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	check_routes(&c);
 	check_links(&c);
 	check_tls(&c);
+	check_auth(&c);
 	if (rp_conf_message_bytes(conf) > conf->limits.queue_bytes)
 		say(&c, RP_CONF_ERROR, at_knob("limits", "queue_bytes"),
 			"%llu bytes, expected room for one message of %llu",

@@ -254,6 +254,18 @@ void rp_conf_uuid_format(const uint8_t uuid[RP_UUID_BYTES], char text[37]);
 int rp_conf_secret_read(
 	const char *path, uint8_t secret[RP_CONF_SECRET_BYTES_MAX], char *why, size_t why_size);
 
+/** The longest password. bcrypt ignores further bytes. */
+#define RP_CONF_PASSWORD_BYTES_MAX 72
+
+/**
+ * Reads a password from a regular file that only its owner may access. Blocks; any thread.
+ *
+ * @param password Receives the terminated text without trailing line ends. The caller wipes it.
+ * @return 0, or -EINVAL with the cause and the remedy in `why`.
+ */
+int rp_conf_password_read(const char *path, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+	char *why, size_t why_size);
+
 struct rp_conf_endpoint {
 	char host[256]; /**< name or address without brackets; the path of a unix socket */
 	uint16_t port;	/**< 0 for a unix socket */
@@ -278,6 +290,13 @@ bool rp_conf_endpoint_equal(const struct rp_conf_endpoint *a, const struct rp_co
  * listens on. Returns how many were written, at most `max`.
  */
 unsigned rp_conf_peers(const struct rp_conf *conf, struct rp_conf_endpoint *peers, unsigned max);
+
+/**
+ * Checks that the node can dial a peer with the protection that the configuration promises.
+ *
+ * @return NULL if it can; otherwise a static text with the cause and the remedy.
+ */
+const char *rp_conf_peer_fault(const struct rp_conf *conf, const struct rp_conf_endpoint *peer);
 
 /** "1-3,5" to CPUs in the order written. Returns how many or -EINVAL; more than `max` is -EINVAL.
  */

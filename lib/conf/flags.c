@@ -34,6 +34,15 @@ static void usage(struct conf_loader *l, const char *argument, const char *text,
 	l->report->exit_code = RP_EXIT_USAGE;
 }
 
+/* Reports an argument without its value, because a mistyped flag can still carry a password. */
+static void unknown(struct conf_loader *l, const char *argument, const char *text, const char *more)
+{
+	char name[128];
+
+	snprintf(name, sizeof(name), "%.*s", (int)strcspn(argument, "=:"), argument);
+	usage(l, name, text, more);
+}
+
 static void to_flag(const char *section, const char *name, char *text, size_t size)
 {
 	snprintf(text, size, "%s%s%s", section, section[0] ? "-" : "", name);
@@ -211,7 +220,7 @@ void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct
 		struct flag f;
 
 		if (strncmp(argv[i], "--", 2) != 0 || argv[i][2] == '\0') {
-			usage(l, argv[i], "unexpected argument, expected --flag or --flag=value",
+			unknown(l, argv[i], "unexpected argument, expected --flag or --flag=value",
 				"");
 			continue;
 		}
@@ -219,7 +228,7 @@ void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct
 		if (!scan_request(l, &f, argv[i], next, flags)) {
 			if (!find_knob(&f)) {
 				nearest_flag(&f, nearest, sizeof(nearest));
-				usage(l, argv[i], "unknown flag", nearest);
+				unknown(l, argv[i], "unknown flag", nearest);
 				/* Its value, if it has one, is not an error of its own. */
 				if (!f.value && next && next[0] != '-')
 					i++;

@@ -46,12 +46,14 @@ static void mark(struct conf_loader *l, struct conf_at at, struct conf_place pla
 static void say_bad_value(struct conf_loader *l, struct conf_at at, const char *text,
 	struct conf_place place, const char *why)
 {
+	/* In a URL, a password stands before the last '@'. */
+	const char *host = strrchr(text, '@');
 	char path[128], expected[256];
 
 	conf_path(at, path, sizeof(path));
 	conf_expected(at.entry, expected, sizeof(expected));
-	conf_say(l->report, RP_CONF_ERROR, place, path, "got \"%.64s\", expected %s%s%s", text,
-		expected, why[0] ? ": " : "", why);
+	conf_say(l->report, RP_CONF_ERROR, place, path, "got \"%s%.64s\", expected %s%s%s",
+		host ? "(hidden)" : "", host ? host : text, expected, why[0] ? ": " : "", why);
 	conf_origin(l->conf, at)->bad = true;
 }
 

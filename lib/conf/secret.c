@@ -25,8 +25,9 @@ static int read_all(int fd, uint8_t *to, size_t size)
 	return (int)length;
 }
 
-int rp_conf_secret_read(
-	const char *path, uint8_t secret[RP_CONF_SECRET_BYTES_MAX], char *why, size_t why_size)
+/* Reads a file of `min` to `max` bytes that only its owner may access. Returns the length. */
+static int private_file_read(
+	const char *path, uint8_t *secret, int min, int max, char *why, size_t why_size)
 {
 	/* Room to see that the file is longer, its line ends included. */
 	uint8_t bytes[RP_CONF_SECRET_BYTES_MAX + 8];
@@ -52,17 +53,40 @@ int rp_conf_secret_read(
 	close(fd);
 	while (length > 0 && (bytes[length - 1] == '\n' || bytes[length - 1] == '\r'))
 		length--;
-	if (length < RP_CONF_SECRET_BYTES_MIN || length > RP_CONF_SECRET_BYTES_MAX) {
+	if (length < min || length > max) {
 		if (length < 0)
 			snprintf(why, why_size, "%s cannot be read: %s", path, strerror(-length));
 		else
 			snprintf(why, why_size, "%s holds %s%d bytes, expected %d to %d", path,
-				length > RP_CONF_SECRET_BYTES_MAX ? "at least " : "", length,
-				RP_CONF_SECRET_BYTES_MIN, RP_CONF_SECRET_BYTES_MAX);
+				length > RP_CONF_SECRET_BYTES_MAX ? "at least " : "", length, min,
+				max);
 		explicit_bzero(bytes, sizeof(bytes));
 		return -EINVAL;
 	}
 	memcpy(secret, bytes, (size_t)length);
 	explicit_bzero(bytes, sizeof(bytes));
 	return length;
+}
+
+int rp_conf_secret_read(
+	const char *path, uint8_t secret[RP_CONF_SECRET_BYTES_MAX], char *why, size_t why_size)
+{
+	return private_file_read(
+		path, secret, RP_CONF_SECRET_BYTES_MIN, RP_CONF_SECRET_BYTES_MAX, why, why_size);
+}
+
+int rp_conf_password_read(
+	const char *path, char password[RP_CONF_PASSWORD_BYTES_MAX + 1], char *why, size_t why_size)
+{
+	int length = private_file_read(
+		path, (uint8_t *)password, 1, RP_CONF_PASSWORD_BYTES_MAX, why, why_size);
+
+	if (length < 0)
+		return length;
+	password[length] = '\0';
+	if (strlen(password) == (size_t)length)
+		return 0;
+	explicit_bzero(password, (size_t)length);
+	snprintf(why, why_size, "%s contains a zero byte, expected a password as text", path);
+	return -EINVAL;
 }

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/stat.h>
 #include <time.h>
 
 #include <rte_mbuf.h>
@@ -108,6 +109,7 @@ static const struct rp_control_ops ctl_control_ops = {
 	.peer_call = ctl_peer_call,
 	.dial = ctl_peer_dial,
 	.hangup = ctl_peer_hangup,
+	.writable = ctl_writable,
 	.eligible = ctl_eligible,
 	.same_zone = ctl_same_zone,
 	.rides = ctl_queue_rides,
@@ -493,6 +495,8 @@ struct rp_ctl *rp_ctl_create(const struct rp_ctl_config *config, char *error, si
 	if (rc == 0)
 		rc = create_server(ctl);
 	if (rc == 0)
+		rc = ctl_auth_create(ctl, error, error_size);
+	if (rc == 0)
 		rc = ctl_bus_create(ctl, error, error_size);
 	if (rc == 0)
 		rc = ctl_sinks_create(ctl, error, error_size);
@@ -594,15 +598,21 @@ int rp_ctl_listen(struct rp_ctl *ctl, char *error, size_t error_size)
 	}
 	if (ctl->conf->admin_socket[0] != '\0') {
 		char address[300];
+		mode_t mask;
 		int rc;
 
 		snprintf(address, sizeof(address), "unix:%s", ctl->conf->admin_socket);
+		/* Whoever can connect is an administrator, so other accounts never get access. */
+		mask = umask(0007);
+		umask(mask | 0007);
 		rc = rp_grpc_server_listen(ctl->server, address, NULL, NULL);
+		umask(mask);
 		if (rc < 0) {
 			snprintf(error, error_size, "admin_socket: cannot listen on %s: %s",
 				address, strerror(-rc));
 			return rc;
 		}
+		ctl->admin_listener = rc;
 	}
 	return ctl_metrics_listen(ctl, error, error_size);
 }

@@ -170,16 +170,6 @@ void ctl_admin_reply(struct rp_grpc_call *call, const ProtobufCMessage *message)
 	free(data);
 }
 
-/* Everything here is for callers on this host. */
-bool ctl_admin_admitted(struct rp_grpc_call *call)
-{
-	if (rp_grpc_conn_is_local(rp_grpc_call_conn(call)))
-		return true;
-	rp_grpc_call_finish(call, RP_GRPC_PERMISSION_DENIED,
-		"ringpost: Admin is served to callers on this host only");
-	return false;
-}
-
 static void stats_reply(struct rp_ctl *ctl, void *who)
 {
 	struct ctl_admin_call *a = who;
@@ -277,8 +267,7 @@ static void on_stats(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (ctl_admin_admitted(call))
-		ctl_admin_ask(ctx, call, q->prefix, NULL, stats_reply);
+	ctl_admin_ask(ctx, call, q->prefix, NULL, stats_reply);
 	ringpost__v1__stats_request__free_unpacked(q, NULL);
 }
 
@@ -324,8 +313,6 @@ static void on_impair(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (!ctl_admin_admitted(call))
-		goto out;
 	if (q->port >= ctl->config.port_count) {
 		rp_grpc_call_finish(call, RP_GRPC_NOT_FOUND, "ringpost: no such port");
 	} else if (rp_impair_parse(q->spec, &spec, error, sizeof(error)) != 0) {
@@ -337,7 +324,6 @@ static void on_impair(struct rp_grpc_call *call, const uint8_t *data, size_t len
 		ctl->impair_spec = spec;
 		impair_begin(ctl, call, q->port);
 	}
-out:
 	ringpost__v1__impair_request__free_unpacked(q, NULL);
 }
 
@@ -398,8 +384,6 @@ static void on_reload(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	struct rp_ctl *ctl = ctx;
 	struct ctl_reload r;
 
-	if (!ctl_admin_admitted(call))
-		return;
 	if (ctl->stop_phase > 0) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, "ringpost: the node is stopping");
 		return;
@@ -416,8 +400,6 @@ static void on_config(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	size_t size;
 	FILE *f;
 
-	if (!ctl_admin_admitted(call))
-		return;
 	f = open_memstream(&m.yaml, &size);
 	RP_ASSERT(f != NULL);
 	rp_conf_dump_hidden(ctl->conf, f);
@@ -435,6 +417,55 @@ static const struct rp_grpc_call_ops reload_ops = {
 	.on_message = on_reload, .on_cancel = ctl_admin_on_cancel};
 static const struct rp_grpc_call_ops config_ops = {
 	.on_message = on_config, .on_cancel = ctl_admin_on_cancel};
+
+/* ---- the check in front of every Admin method ---- */
+
+static bool gate_refuses(const struct ctl_admin_gate *gate, struct rp_grpc_call *call)
+{
+	const char *message = NULL;
+	int code = ctl_auth_check_admin(gate->ctl, call, NULL, &message);
+
+	if (code != RP_GRPC_OK)
+		rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
+	return code != RP_GRPC_OK;
+}
+
+/* Refuses a stranger before the node buffers the request. */
+static void gate_on_start(struct rp_grpc_call *call, void *ctx)
+{
+	gate_refuses(ctx, call);
+}
+
+/* Checks again, because a caller can delay the request until its role has been revoked. */
+static void gate_on_message(
+	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	const struct ctl_admin_gate *gate = ctx;
+
+	if (!gate_refuses(gate, call))
+		gate->ops->on_message(call, data, length, gate->ctl);
+}
+
+static void gate_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
+{
+	const struct ctl_admin_gate *gate = ctx;
+
+	if (gate->ops->on_cancel)
+		gate->ops->on_cancel(call, why, gate->ctl);
+}
+
+static void gate_on_room(struct rp_grpc_call *call, void *ctx)
+{
+	const struct ctl_admin_gate *gate = ctx;
+
+	if (gate->ops->on_room)
+		gate->ops->on_room(call, gate->ctl);
+}
+
+static const struct rp_grpc_call_ops gate_ops = {.on_start = gate_on_start,
+	.on_message = gate_on_message,
+	.on_cancel = gate_on_cancel,
+	.on_room = gate_on_room};
 
 int ctl_admin_create(struct rp_ctl *ctl)
 {
@@ -469,13 +500,15 @@ int ctl_admin_create(struct rp_ctl *ctl)
 
 	_Static_assert(RP_ARRAY_SIZE(methods) == CTL_ADMIN_METHODS, "as many as there is room for");
 	_Static_assert(RP_GRPC_UNARY == 0, "the kind where the table names none");
-	for (size_t i = 0; i < RP_ARRAY_SIZE(methods); i++)
+	for (size_t i = 0; i < RP_ARRAY_SIZE(methods); i++) {
+		ctl->admin_gates[i] = (struct ctl_admin_gate){.ctl = ctl, .ops = methods[i].ops};
 		ctl->admin_methods[i] = (struct rp_grpc_method){
 			.path = methods[i].path,
 			.kind = methods[i].kind,
-			.ops = methods[i].ops,
-			.ctx = ctl,
+			.ops = &gate_ops,
+			.ctx = &ctl->admin_gates[i],
 		};
+	}
 	ctl->metrics_handler = (struct rp_http_handler){
 		.path = "/metrics",
 		.on_request = on_metrics,

@@ -124,8 +124,6 @@ static void on_bus(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	if (ctl_admin_malformed(call, q))
 		return;
 	ringpost__v1__bus_request__free_unpacked(q, NULL);
-	if (!ctl_admin_admitted(call))
-		return;
 	a = calloc(1, sizeof(*a) + QUEUES_MAX * sizeof(a->rows[0]));
 	RP_ASSERT(a != NULL);
 	a->ctl = ctl;

@@ -238,12 +238,31 @@ void ctl_tapped(void *ctx, unsigned shard, struct rte_mbuf *block)
 	capture_pump(ctl);
 }
 
+/* Ends the call if its caller is not an administrator any more. Returns true if it did. */
+static bool caller_refused(struct rp_ctl *ctl)
+{
+	struct rp_grpc_call *call = ctl->capture.call;
+	const char *message = NULL;
+	int code =
+		call ? ctl_auth_check_admin(ctl, call, &ctl->capture.login, &message) : RP_GRPC_OK;
+
+	if (code == RP_GRPC_OK)
+		return false;
+	ctl->capture.call = NULL;
+	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
+	return true;
+}
+
 static void on_timer(void *ctx)
 {
 	struct rp_ctl *ctl = ctx;
 	struct ctl_capture *c = &ctl->capture;
 	uint64_t now_ns = rp_loop_now_ns(ctl->loop), seen = 0;
 
+	if (caller_refused(ctl)) {
+		capture_pump(ctl);
+		return;
+	}
 	if (now_ns >= c->end_ns) {
 		capture_stop(ctl);
 		return;
@@ -322,6 +341,9 @@ static void capture_start(
 		return;
 	memset(c->counters, 0, ctl->config.port_count * sizeof(*c->counters));
 	c->call = call;
+	c->login = (struct rp_etcd_login){0};
+	if (caller_refused(ctl))
+		return;
 	c->packets = 0;
 	c->packets_max = q->packets_max ? q->packets_max : UINT64_MAX;
 	c->end_ns = RP_NEVER;
@@ -342,8 +364,7 @@ static void on_capture(struct rp_grpc_call *call, const uint8_t *data, size_t le
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (ctl_admin_admitted(call))
-		capture_start(ctx, call, q);
+	capture_start(ctx, call, q);
 	ringpost__v1__capture_request__free_unpacked(q, NULL);
 }
 

@@ -129,8 +129,6 @@ static void on_drain(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (!ctl_admin_admitted(call))
-		goto out;
 	if (ctl->stop_phase > 0) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, "ringpost: the node is stopping");
 		goto out;

@@ -320,13 +320,25 @@ static uint32_t backend_members(void *ctx, const struct rp_etcd_member **members
 	return n;
 }
 
+/* Returns 0 if the node may dial this URL, or a gRPC status with a text in *message. */
+static int check_peer_url(struct rp_ctl *ctl, const char *url, const char **message)
+{
+	struct rp_conf_endpoint e;
+
+	if (rp_conf_endpoint_parse(url, 2379, &e) != 0) {
+		*message = "etcdserver: given member URLs are invalid";
+		return RP_GRPC_INVALID_ARGUMENT;
+	}
+	*message = ctl_auth_dial_refusal(ctl, &e);
+	return *message ? RP_GRPC_FAILED_PRECONDITION : RP_GRPC_OK;
+}
+
 static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t count,
 	bool is_learner, const struct rp_etcd_caller *caller, struct rp_etcd_member *member,
 	const char **message)
 {
 	struct rp_ctl *ctl = ctx;
 	struct rp_repl *repl = rp_control_repl(ctl->control);
-	struct rp_conf_endpoint e;
 	rp_repl_peer_id id;
 
 	if (!ctl->config.has_cluster) {
@@ -334,10 +346,10 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 		return RP_GRPC_FAILED_PRECONDITION;
 	}
 	for (uint32_t u = 0; u < count; u++) {
-		if (rp_conf_endpoint_parse(peer_urls[u], 2379, &e) != 0) {
-			*message = "etcdserver: given member URLs are invalid";
-			return RP_GRPC_INVALID_ARGUMENT;
-		}
+		int code = check_peer_url(ctl, peer_urls[u], message);
+
+		if (code != RP_GRPC_OK)
+			return code;
 		for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 			struct rp_repl_peer_info info;
 
@@ -418,6 +430,7 @@ static int backend_member_update(void *ctx, uint64_t id, const char *const *peer
 {
 	struct rp_ctl *ctl = ctx;
 	rp_repl_peer_id peer = peer_of_member(ctl, id);
+	int code;
 
 	/* Where peers find this node is theirs to know: here it is what the list shows. */
 	if (id == ctl->config.self.node) {
@@ -428,6 +441,9 @@ static int backend_member_update(void *ctx, uint64_t id, const char *const *peer
 		*message = "etcdserver: member not found";
 		return RP_GRPC_NOT_FOUND;
 	}
+	code = check_peer_url(ctl, peer_urls[0], message);
+	if (code != RP_GRPC_OK)
+		return code;
 	rp_control_peer_remove(ctl->control, peer, ctl_now(ctl));
 	if (ctl_peers_add(ctl, peer_urls[0], &peer) == 0) {
 		ctl->member_ids[peer] = id;
@@ -456,11 +472,6 @@ static void backend_status(void *ctx, struct rp_etcd_status *status)
 
 /* ---- broadcast mode ---- */
 
-static bool backend_has_peers(void *ctx)
-{
-	return ctl_has_peers(ctx);
-}
-
 static bool backend_coordination_unsafe(void *ctx, struct rp_span key, struct rp_span end)
 {
 	struct rp_ctl *ctl = ctx;
@@ -485,6 +496,21 @@ void ctl_broadcast_warn(struct rp_ctl *ctl)
 			  "revision compares must all connect to the same node"
 			: "locks, elections and revision compares are refused (see "
 			  "repl.single_endpoint)");
+}
+
+static bool backend_has_peers(void *ctx)
+{
+	struct rp_ctl *ctl = ctx;
+
+	/* A node that has connected to this one can replicate before it becomes a member. */
+	return ctl_has_peers(ctl) || ctl->proved_in_next > 0;
+}
+
+static bool backend_synced(void *ctx)
+{
+	struct rp_ctl *ctl = ctx;
+
+	return rp_repl_ready(rp_control_repl(ctl->control));
 }
 
 static uint64_t backend_now_ns(void *ctx)
@@ -514,6 +540,7 @@ void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend)
 		.status = backend_status,
 		.has_peers = backend_has_peers,
 		.coordination_unsafe = backend_coordination_unsafe,
+		.synced = backend_synced,
 		.now_ns = backend_now_ns,
 		.peer = &ctl->peer_backend,
 		.process = &ctl->process_backend,

@@ -192,8 +192,7 @@ static void links_reply(struct rp_ctl *ctl, void *who)
 
 static void on_links(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	if (ctl_admin_admitted(call))
-		ctl_admin_ask(ctx, call, "", NULL, links_reply);
+	ctl_admin_ask(ctx, call, "", NULL, links_reply);
 }
 
 const struct rp_grpc_call_ops ctl_links_ops = {

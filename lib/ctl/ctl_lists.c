@@ -52,8 +52,6 @@ void ctl_list_ask(struct rp_ctl *ctl, struct rp_grpc_call *call, const uint8_t *
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (!ctl_admin_admitted(call))
-		goto out;
 	if (!ctl_view_ask_queue(call, &ask, q->queue))
 		goto out;
 	ask.exact = q->exact;

@@ -119,8 +119,7 @@ static void status_reply(struct rp_ctl *ctl, void *who)
 
 static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	if (ctl_admin_admitted(call))
-		ctl_admin_ask(ctx, call, "", NULL, status_reply);
+	ctl_admin_ask(ctx, call, "", NULL, status_reply);
 }
 
 /* ---- nodes ---- */
@@ -215,8 +214,7 @@ static void nodes_reply(struct rp_ctl *ctl, void *who)
 
 static void on_nodes(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	if (ctl_admin_admitted(call))
-		ctl_admin_ask(ctx, call, "", NULL, nodes_reply);
+	ctl_admin_ask(ctx, call, "", NULL, nodes_reply);
 }
 
 /* ---- log ---- */
@@ -276,8 +274,6 @@ static void on_log(struct rp_grpc_call *call, const uint8_t *data, size_t length
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (!ctl_admin_admitted(call))
-		goto out;
 	for (size_t i = 0; i < q->n_set; i++) {
 		char text[200];
 

@@ -172,6 +172,7 @@ static void send_prove(
 		.node = p->ctl->config.self.node,
 		.cluster = {p->ctl->config.cluster_uuid, RP_UUID_BYTES},
 		.frame = {frame, frame_length},
+		.auth_required = p->ctl->conf->auth.required,
 	};
 	size_t length;
 	void *data = rp_etcd_peer_encode_prove(&prove, &length);
@@ -269,6 +270,7 @@ static void dial_now(struct ctl_peer *p)
 	struct rp_ctl *ctl = p->ctl;
 	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
 	struct rp_conf_endpoint e;
+	const char *refusal;
 	char address[280];
 
 	RP_ASSERT(!p->channel);
@@ -277,6 +279,18 @@ static void dial_now(struct ctl_peer *p)
 		peer_failed(p, "not an address");
 		return;
 	}
+	/* A reload can change the configuration under a member that a call has added. */
+	refusal = ctl_auth_dial_refusal(ctl, &e);
+	if (refusal) {
+		if (refusal != p->dial_refusal)
+			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR, "not dialing %s: %s", p->address,
+				refusal);
+		p->dial_refusal = refusal;
+		p->state = CTL_PEER_CONNECTING;
+		peer_failed(p, refusal);
+		return;
+	}
+	p->dial_refusal = NULL;
 	rp_conf_endpoint_format(&e, address, sizeof(address));
 	config.tls = e.tls ? ctl->tls.peer : NULL;
 	config.connect_timeout_ns = ctl->conf->election_timeout * RP_NS_PER_MS;
@@ -601,6 +615,7 @@ static void on_prove(
 	struct rp_etcd_peer_prove_reply reply = {
 		.node = ctl->config.self.node, .boot = ctl->config.self.boot, .proved = true};
 	struct ctl_proof *f = proof_find(ctl, connection);
+	const char *refusal = ctl_auth_prove_refusal(ctl, prove);
 
 	if (!ctl->config.has_cluster || prove->cluster.length != RP_UUID_BYTES ||
 		memcmp(prove->cluster.data, ctl->config.cluster_uuid, RP_UUID_BYTES) != 0) {
@@ -619,7 +634,9 @@ static void on_prove(
 			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: not a proof");
 		return;
 	}
-	if (!ctl->config.secret && is_peer_address(ctl, prove->address)) {
+	if (refusal) {
+		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED, refusal);
+	} else if (!ctl->config.secret && is_peer_address(ctl, prove->address)) {
 		ctl_announce_proved(ctl, prove->node);
 		rp_etcd_peer_proved(ctl->etcd, token, prove->node, &reply);
 	} else if (!ctl->config.secret) {

@@ -190,3 +190,11 @@ bool ctl_eligible(void *ctx, uint64_t node, struct rp_span key)
 	return rp_policy_may_leave(
 		ctl->policy, key, rp_policy_has_zones(ctl->policy) && ctl_same_zone(ctl, node));
 }
+
+bool ctl_writable(void *ctx, struct rp_span key)
+{
+	const struct rp_ctl *ctl = ctx;
+
+	return rp_policy_check(ctl->policy, true, key, (struct rp_span){0}, true) ==
+	       RP_POLICY_ALLOWED;
+}

@@ -75,6 +75,7 @@ struct ctl_peer {
 	struct rp_grpc_client_call *deliver;
 	struct rp_list deliver_open; /**< struct ctl_deliver: frames that are not answered */
 	bool no_deliver;	     /**< it serves DeliverOne only */
+	const char *dial_refusal;    /**< why the node does not dial the peer, as last logged */
 	char zones[480]; /**< where peer_zones and its own word differ, as last logged */
 };
 
@@ -156,8 +157,9 @@ enum ctl_capture_state {
 struct ctl_capture {
 	enum ctl_capture_state state;
 	uint32_t open; /**< shards that have not answered the last turn of the tap yet */
-	struct rp_grpc_call *call;	  /**< NULL when it has gone */
-	struct rp_tap_config tap;	  /**< the shard reads it */
+	struct rp_grpc_call *call;  /**< NULL when it has gone */
+	struct rp_etcd_login login; /**< the caller, who is checked again while the capture runs */
+	struct rp_tap_config tap;   /**< the shard reads it */
 	struct rp_tap_counters *counters; /**< by port; written by the shard */
 	struct rte_mbuf **blocks;	  /**< a ring, as large as the pool */
 	uint32_t block_first, block_count;
@@ -165,6 +167,12 @@ struct ctl_capture {
 	uint64_t start_wall_ns, end_ns; /**< loop time; RP_NEVER: no end */
 	uint64_t told_seen;		/**< by the statistics written last */
 	struct rp_loop_timer timer;
+};
+
+/** The context of an Admin method: the handlers that a call reaches once its caller is checked. */
+struct ctl_admin_gate {
+	struct rp_ctl *ctl;
+	const struct rp_grpc_call_ops *ops;
 };
 
 struct rp_ctl {
@@ -219,6 +227,8 @@ struct rp_ctl {
 	uint32_t impair_open;		  /**< shards that have not answered yet */
 	struct rp_grpc_call *impair_call; /**< waits for IMPAIR; NULL when it has gone */
 	struct rp_grpc_method admin_methods[CTL_ADMIN_METHODS];
+	struct ctl_admin_gate admin_gates[CTL_ADMIN_METHODS];
+	int admin_listener;    /**< the number of admin_socket's listener, if that option is set */
 	struct rp_list clears; /**< calls of Clear and Cancel that wait for their shard */
 	uint64_t clear_token_last;
 	struct rp_http_handler metrics_handler;
@@ -321,7 +331,7 @@ void ctl_prove_mac(const void *secret, size_t secret_length, const struct ctl_pr
 bool ctl_prove_equal(const uint8_t a[CTL_MAC_BYTES], const uint8_t b[CTL_MAC_BYTES]);
 
 /* ctl_etcd.c */
-#define CTL_TEXT_NOT_READY "etcdserver: not ready: the first sync with the peers is not done"
+#define CTL_TEXT_NOT_READY RP_ETCD_TEXT_NOT_READY
 #define CTL_TEXT_RESERVED "ringpost: keys under /_ringpost/ are written by the nodes only"
 /** Keys that the node itself writes; clients read them. */
 bool ctl_key_is_reserved(struct rp_span key);
@@ -356,8 +366,6 @@ struct ctl_admin_call {
 	struct ctl_view_ask ask;
 };
 
-/** Everything of Admin is for callers on this host: false, and the call is refused. */
-bool ctl_admin_admitted(struct rp_grpc_call *call);
 /** Into `ask`, or false: the name is too long, and the call is refused. */
 bool ctl_view_ask_queue(struct rp_grpc_call *call, struct ctl_view_ask *ask, const char *queue);
 /** True where `message`, an unpacked request, is NULL; the call is refused. */
@@ -481,6 +489,28 @@ void ctl_zones_look(struct rp_ctl *ctl);
 /** May the key go to that node, and come from it? The control engine's callback. */
 bool ctl_eligible(void *ctx, uint64_t node, struct rp_span key);
 bool ctl_same_zone(void *ctx, uint64_t node);
+/** Returns false if readonly_prefix covers the key. A callback of the control engine. */
+bool ctl_writable(void *ctx, struct rp_span key);
+
+/* ctl_auth.c */
+/** Turns auth on if auth.required is set. Returns 0, or -errno with a text in `error`. */
+int ctl_auth_create(struct rp_ctl *ctl, char *error, size_t error_size);
+/** Reads root's password for a reload; "" without auth.required. Returns 0 or -EINVAL. */
+int ctl_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+	struct rp_conf_report *report);
+/** Makes the result of ctl_auth_load() root's password, and notes a new one in `changes`. */
+void ctl_auth_use(struct rp_ctl *ctl, const struct rp_conf *next, const char *password,
+	struct rp_conf_changes *changes);
+/**
+ * Checks that the caller may use the Admin service. `login` is as for rp_etcd_auth_check_root().
+ * Returns 0, or a gRPC status with a static text in *message.
+ */
+int ctl_auth_check_admin(struct rp_ctl *ctl, struct rp_grpc_call *call, struct rp_etcd_login *login,
+	const char **message);
+/** Return NULL, or a static text that says why the node must not dial or accept this peer. */
+const char *ctl_auth_dial_refusal(const struct rp_ctl *ctl, const struct rp_conf_endpoint *peer);
+const char *ctl_auth_prove_refusal(
+	const struct rp_ctl *ctl, const struct rp_etcd_peer_prove *prove);
 
 /* ctl_secret.c */
 /** What the files of `c` hold now. 0, or -EINVAL with an error in the report. */
@@ -492,6 +522,9 @@ int ctl_secrets_load(
  */
 int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct rp_xmsg_secrets *s,
 	struct rp_conf_changes *changes);
+/** Notes that the file of an option has other contents, unless its path has changed as well. */
+void ctl_secret_note(
+	struct rp_conf_changes *changes, const char *knob, const char *was, const char *is);
 /** Of the start: config's are copied. */
 void ctl_secrets_create(struct rp_ctl *ctl);
 

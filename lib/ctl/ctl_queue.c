@@ -243,8 +243,7 @@ static void on_clear(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (ctl_admin_admitted(call))
-		clear_ask(ctx, call, q);
+	clear_ask(ctx, call, q);
 	ringpost__v1__clear_request__free_unpacked(q, NULL);
 }
 
@@ -280,8 +279,7 @@ static void on_cancel_job(struct rp_grpc_call *call, const uint8_t *data, size_t
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (ctl_admin_admitted(call))
-		cancel_ask(ctx, call, q);
+	cancel_ask(ctx, call, q);
 	ringpost__v1__cancel_request__free_unpacked(q, NULL);
 }
 

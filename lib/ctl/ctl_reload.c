@@ -97,7 +97,8 @@ static void use(struct rp_ctl *ctl, struct rp_conf *next)
 
 /* 0 with the certificates, and the secrets in force; or an error in the report. */
 static int read_all(struct rp_ctl *ctl, struct rp_conf *next, struct ctl_tls *tls,
-	struct rp_xmsg_secrets *secrets, struct ctl_reload *r)
+	struct rp_xmsg_secrets *secrets, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+	struct ctl_reload *r)
 {
 	char error[256] = "";
 	int rc;
@@ -110,6 +111,8 @@ static int read_all(struct rp_ctl *ctl, struct rp_conf *next, struct ctl_tls *tl
 	rc = rp_conf_reload(ctl->conf, &ctl->config.source, next, &r->report, &r->changes);
 	if (rc == -ENOMEM)
 		rp_conf_report_error(&r->report, "", "out of memory");
+	if (rc == 0)
+		rc = ctl_auth_load(next, password, &r->report);
 	if (rc != 0)
 		return rc;
 	rc = ctl_tls_load(next, ctl->config.self.shards, tls, error, sizeof(error));
@@ -168,13 +171,17 @@ void ctl_reload(struct rp_ctl *ctl, struct ctl_reload *r)
 {
 	struct rp_conf *next = calloc(1, sizeof(*next));
 	struct rp_xmsg_secrets secrets = {0};
+	char password[RP_CONF_PASSWORD_BYTES_MAX + 1];
 	struct ctl_tls tls = {0};
 
 	RP_ASSERT(next != NULL);
 	if (ctl->config.events.reloading)
 		ctl->config.events.reloading(ctl->config.events.ctx);
 	*r = (struct ctl_reload){0};
-	r->done = read_all(ctl, next, &tls, &secrets, r) == 0;
+	r->done = read_all(ctl, next, &tls, &secrets, password, r) == 0;
+	if (r->done)
+		ctl_auth_use(ctl, next, password, &r->changes);
+	explicit_bzero(password, sizeof(password));
 	explicit_bzero(&secrets, sizeof(secrets));
 	log_messages(&r->report);
 	if (r->done) {

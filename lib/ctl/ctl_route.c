@@ -212,9 +212,7 @@ static void on_route(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (!ctl_admin_admitted(call)) {
-		/* It has its answer. */
-	} else if (ctl_bus_rides(ctl, (struct rp_span){(uint8_t *)q->queue, strlen(q->queue)})) {
+	if (ctl_bus_rides(ctl, (struct rp_span){(uint8_t *)q->queue, strlen(q->queue)})) {
 		ctl_bus_route(ctl, call, q->queue);
 	} else {
 		snprintf(ask.name, sizeof(ask.name), "%s", q->queue);

@@ -76,7 +76,8 @@ void ctl_secrets_create(struct rp_ctl *ctl)
 	explicit_bzero(&s, sizeof(s));
 }
 
-static void note(struct rp_conf_changes *changes, const char *knob, const char *was, const char *is)
+void ctl_secret_note(
+	struct rp_conf_changes *changes, const char *knob, const char *was, const char *is)
 {
 	char before[300], after[300];
 
@@ -101,11 +102,11 @@ int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct
 	if (rp_control_set_secrets(ctl->control, s) != 0)
 		return -ENOBUFS;
 	if (secret)
-		note(changes, "links.secret_file", ctl->conf->links.secret_file,
+		ctl_secret_note(changes, "links.secret_file", ctl->conf->links.secret_file,
 			next->links.secret_file);
 	if (previous)
-		note(changes, "links.previous_secret_file", ctl->conf->links.previous_secret_file,
-			next->links.previous_secret_file);
+		ctl_secret_note(changes, "links.previous_secret_file",
+			ctl->conf->links.previous_secret_file, next->links.previous_secret_file);
 	take(ctl, s);
 	return 0;
 }

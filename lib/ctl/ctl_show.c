@@ -163,14 +163,12 @@ static void on_connections(struct rp_grpc_call *call, const uint8_t *data, size_
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (ctl_admin_admitted(call)) {
-		if (ctl_endpoint_filter(&e, q->endpoint) != 0)
-			rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
-				"ringpost: not an endpoint: expected ADDRESS, ADDRESS:PORT or "
-				"[ADDRESS]:PORT");
-		else
-			ctl_admin_ask(ctx, call, "", &e, connections_reply);
-	}
+	if (ctl_endpoint_filter(&e, q->endpoint) != 0)
+		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
+			"ringpost: not an endpoint: expected ADDRESS, ADDRESS:PORT or "
+			"[ADDRESS]:PORT");
+	else
+		ctl_admin_ask(ctx, call, "", &e, connections_reply);
 	ringpost__v1__connections_request__free_unpacked(q, NULL);
 }
 
@@ -285,8 +283,7 @@ static void neighbours_reply(struct rp_ctl *ctl, void *who)
 
 static void on_neighbours(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	if (ctl_admin_admitted(call))
-		ctl_admin_ask(ctx, call, "", NULL, neighbours_reply);
+	ctl_admin_ask(ctx, call, "", NULL, neighbours_reply);
 }
 
 const struct rp_grpc_call_ops ctl_connections_ops = {

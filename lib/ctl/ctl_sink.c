@@ -415,6 +415,12 @@ static int create_postgres(struct ctl_sinks *s, char *error, size_t error_size)
 	};
 	char why[300];
 
+	if (!rp_postgres_url_is_valid(c->postgres.url)) {
+		snprintf(error, error_size,
+			"postgres.url: not a connection string of libpq; in a URL, percent-encode "
+			"special characters of the password");
+		return -EINVAL;
+	}
 	s->postgres = rp_postgres_create(&config, why, sizeof(why));
 	if (s->postgres)
 		return 0;
@@ -500,7 +506,7 @@ bool ctl_sinks_busy(struct rp_ctl *ctl)
 
 static void label_of(char *label, size_t size, const char *name, struct rp_span value)
 {
-	char text[RP_NAME_BYTES_MAX + 1], escaped[2 * RP_NAME_BYTES_MAX + 2];
+	char text[RP_NAME_BYTES_MAX + 1], escaped[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX)];
 
 	snprintf(text, sizeof(text), "%.*s", (int)value.length, (const char *)value.data);
 	rp_metrics_label(escaped, sizeof(escaped), text);
@@ -509,7 +515,7 @@ static void label_of(char *label, size_t size, const char *name, struct rp_span 
 
 static void metrics_clickhouse(void *ctx, const struct rp_clickhouse_state *state)
 {
-	char label[2 * RP_NAME_BYTES_MAX + 32];
+	char label[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 32];
 
 	label_of(label, sizeof(label), "queue", state->queue);
 	rp_metrics_add(ctx, RP_METRIC_clickhouse_held, label, state->held);
@@ -519,7 +525,7 @@ static void metrics_clickhouse(void *ctx, const struct rp_clickhouse_state *stat
 
 static void metrics_postgres(void *ctx, const struct rp_postgres_state *state)
 {
-	char label[2 * RP_NAME_BYTES_MAX + 32];
+	char label[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 32];
 
 	label_of(label, sizeof(label), "event", state->event);
 	rp_metrics_add(ctx, RP_METRIC_postgres_held, label, state->held);

@@ -120,8 +120,6 @@ static void on_trace(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (ctl_admin_malformed(call, q))
 		return;
-	if (!ctl_admin_admitted(call))
-		goto out;
 	if (!ctl_view_ask_queue(call, &ask, q->queue))
 		goto out;
 	ask.shard =

@@ -77,6 +77,8 @@ struct rp_control_ops {
 		struct rp_span bytes, uint64_t token);
 	void (*dial)(void *ctx, rp_repl_peer_id peer, const char *address);
 	void (*hangup)(void *ctx, rp_repl_peer_id peer);
+	/** Returns false if the prefix policy forbids writing the key. NULL allows every key. */
+	bool (*writable)(void *ctx, struct rp_span key);
 	/** May the key leave for that node? NULL = yes. */
 	bool (*eligible)(void *ctx, uint64_t node, struct rp_span key);
 	/** Is the node known to be in this node's zone? NULL = none is. */

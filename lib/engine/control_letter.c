@@ -20,8 +20,9 @@
 #include <base/log.h>
 #include <base/mbuf.h>
 #include <engine/control_engine_priv.h>
+#include <process/letter.h>
+#include <route/key.h>
 
-#define HEAD_BEGINS "{\"v\":1,\"dead_letter\":{"
 /** A queue that takes no letters is told of so often. */
 #define SAY_NS (60 * RP_NS_PER_S)
 
@@ -54,12 +55,6 @@ static json_t *text_of(struct rp_span text)
 	return json_stringn(copy, n);
 }
 
-static bool has_head(struct rp_span value)
-{
-	return value.length > strlen(HEAD_BEGINS) &&
-	       memcmp(value.data, HEAD_BEGINS, strlen(HEAD_BEGINS)) == 0;
-}
-
 static size_t write_head(struct rp_control *c, const struct rp_xmsg *m, struct rp_span name,
 	struct rp_span tail, char head[RP_LETTER_HEAD_BYTES_MAX])
 {
@@ -80,31 +75,6 @@ static size_t write_head(struct rp_control *c, const struct rp_xmsg *m, struct r
 	json_decref(o);
 	head[n++] = '\n';
 	return n;
-}
-
-/* The queue that a letter was in, as its head says, and where its own value begins; 0 = no letter.
- */
-static size_t read_head(struct rp_span value, char *queue, size_t size)
-{
-	const uint8_t *end =
-		memchr(value.data, '\n', RP_MIN(value.length, RP_LETTER_HEAD_BYTES_MAX));
-	json_t *head, *letter, *name;
-	size_t length = 0;
-
-	if (!has_head(value) || !end)
-		return 0;
-	head = json_loadb((const char *)value.data, (size_t)(end - value.data), 0, NULL);
-	letter = json_object_get(head, "dead_letter");
-	name = json_object_get(letter, "queue");
-	/* Of a name that is no UTF-8 the head has not the bytes. */
-	if (!json_is_true(json_object_get(letter, "raw")) && json_is_string(name) &&
-		json_string_length(name) < size && json_string_length(name) > 0 &&
-		!memchr(json_string_value(name), '/', json_string_length(name))) {
-		memcpy(queue, json_string_value(name), json_string_length(name) + 1);
-		length = (size_t)(end - value.data) + 1;
-	}
-	json_decref(head);
-	return length;
 }
 
 /* ---- letters ---- */
@@ -158,6 +128,16 @@ static void letter_put(struct rp_control *c, unsigned shard, uint64_t token, str
 	control_send(c, rp_hash_pick(put.hash, c->shards), &put);
 }
 
+/* Returns false if readonly_prefix covers the key that a replayed message would be put on. */
+static bool replay_allowed(const struct rp_control *c, struct rp_span queue, struct rp_span tail)
+{
+	uint8_t key[RP_CANONICAL_BYTES_MAX];
+	int length = rp_route_key_produce(queue, tail, key, sizeof(key));
+
+	return length > 0 && (!c->ops->writable || c->ops->writable(c->ctx,
+							   (struct rp_span){key, (size_t)length}));
+}
+
 void control_on_dead_letter(struct rp_control *c, unsigned shard, const struct rp_xmsg *m)
 {
 	size_t names = m->name_length + m->hash, length = m->m->pkt_len - names;
@@ -173,14 +153,14 @@ void control_on_dead_letter(struct rp_control *c, unsigned shard, const struct r
 	rp_mbuf_copy_out(m->m, 0, bytes, names + length);
 	rte_pktmbuf_free(m->m);
 	if (replay) {
-		head_length = read_head(value, queue, sizeof(queue));
+		head_length = rp_letter_head_read(value, queue);
 		to = (struct rp_span){(const uint8_t *)queue, strlen(queue)};
 		value.data += head_length;
 		value.length -= head_length;
-	} else if (!has_head(value)) {
+	} else if (!rp_letter_has_head(value)) {
 		head_length = write_head(c, m, name, tail, head);
 	} /* else it has ended before, and keeps the word of its first end */
-	if (replay && head_length == 0) {
+	if (replay && (head_length == 0 || !replay_allowed(c, to, tail))) {
 		count(c, RP_Q_INVALID);
 		answer(c, shard, m->token, RP_Q_INVALID);
 	} else {

@@ -4,13 +4,17 @@
  * proposed at once, so nothing comes in between.
  */
 #include <inttypes.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
 #include <base/assert.h>
+#include <base/log.h>
 #include <etcdserverpb/auth.pb-c.h>
 
 #include "auth_service_priv.h"
+
+#define CHANGE_TEXT_BYTES 640
 
 /* All answers of changes are a header and nothing else: one descriptor stands for all. */
 static void change_done(
@@ -24,6 +28,8 @@ static void change_done(
 	} else if (r->error) {
 		etcd_call_fail(c, etcd_kv_code(r->error), rp_kv_error_text(r->error));
 	} else {
+		if (c->change)
+			RP_LOG(RP_LOG_ETCD, RP_LOG_INFO, "auth: %s %s", c->actor, c->change);
 		m.header = etcd_header_in(&c->arena, c->e, r->revision);
 		etcd_call_reply(c, &m.base);
 	}
@@ -77,11 +83,17 @@ void auth_change_role(struct auth_change *d, const Authpb__Role *m)
 	change_value(d, auth_change_add(d, "role/", etcd_span(m->name)), &m->base);
 }
 
-void auth_change_propose(struct auth_change *d, bool new_revision)
+void auth_change_propose(struct auth_change *d, bool new_revision, const char *format, ...)
 {
 	struct rp_etcd *e = d->c->e;
 	struct rp_kv_txn *t = etcd_arena_get(&d->c->arena, sizeof(*t));
+	char *change = etcd_arena_get(&d->c->arena, CHANGE_TEXT_BYTES);
+	va_list args;
 
+	va_start(args, format);
+	vsnprintf(change, CHANGE_TEXT_BYTES, format, args);
+	va_end(args);
+	d->c->change = change;
 	if (new_revision) {
 		struct rp_kv_system_op *op = auth_change_add(d, "revision", (struct rp_span){0});
 		char *text = etcd_arena_get(&d->c->arena, 24);
@@ -116,12 +128,17 @@ void auth_refuse(struct etcd_call *c, const char *text)
 struct etcd_call *auth_begin(struct rp_etcd *e, struct rp_grpc_call *call,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length, bool write)
 {
+	struct etcd_call *c;
 	ProtobufCMessage *m;
 
 	if (write && etcd_stopped(e, call))
 		return NULL;
 	m = etcd_unpack(e, call, d, data, length);
-	return m ? etcd_call_new(e, call, ETCD_CALL_AUTH, m) : NULL;
+	c = m ? etcd_call_new(e, call, ETCD_CALL_AUTH, m) : NULL;
+	/* The client may be gone by the time that the change is made. */
+	if (c && write)
+		c->actor = auth_log_actor(&c->arena, call, etcd_caller_of(e, call).user);
+	return c;
 }
 
 char *auth_name_in(struct etcd_arena *a, ProtobufCBinaryData name)

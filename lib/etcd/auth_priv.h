@@ -12,6 +12,7 @@
  *   auth_state.c    the view, and who may do what
  *   auth_token.c    tokens, and who a call is of
  *   auth_service.c  the RPCs
+ *   auth_log.c      the log of refusals
  *   jwt.c           sign and verify
  *   hasher.c        bcrypt on a thread of its own
  */
@@ -73,6 +74,11 @@ struct auth_hasher;
 struct etcd_auth {
 	struct rp_kv_hook hook;
 	bool enabled;
+	char *root_hash;     /**< set by rp_etcd_auth_require(); NULL if auth can be turned off */
+	bool recheck_due;    /**< the state has changed since the open streams were checked */
+	uint64_t log_second; /**< the second of the monotonic clock that log_count is about */
+	uint32_t log_count;  /**< refusals that were logged in that second */
+	uint64_t log_suppressed; /**< refusals that were not logged and not reported yet */
 	uint64_t revision;
 	uint64_t changes; /**< of users and roles */
 	struct auth_user **users;
@@ -92,6 +98,8 @@ bool auth_user_has_role(const struct auth_user *u, const char *role);
 /** May the user do that to the whole range? */
 bool auth_permitted(struct etcd_auth *a, struct auth_user *u, enum rp_etcd_access access,
 	struct rp_span key, struct rp_span end);
+/** Turns auth on for good, with this bcrypt hash as root's password. Copies `hash`. */
+void auth_state_require(struct etcd_auth *a, const char *hash);
 void auth_state_init(struct rp_etcd *e);
 void auth_state_free(struct rp_etcd *e);
 
@@ -100,6 +108,14 @@ void auth_state_free(struct rp_etcd *e);
 char *auth_token_new(struct rp_etcd *e, const struct auth_user *u);
 void auth_tokens_clear(struct etcd_auth *a);
 void auth_tokens_run(struct rp_etcd *e);
+
+/* auth_log.c */
+/** Describes the caller for the log, as 'user "alice" at 10.0.0.1:4711'. The text is in `arena`. */
+const char *auth_log_actor(struct etcd_arena *arena, struct rp_grpc_call *call, const char *user);
+/** Logs a refusal, unless too many were logged in this second. */
+void auth_log_refusal(struct rp_etcd *e, const char *what, const char *actor, const char *why);
+/** Reports refusals that were not logged. Returns true while such a report is pending. */
+bool auth_log_run(struct rp_etcd *e);
 
 /* jwt.c */
 struct auth_jwt *auth_jwt_new(const struct rp_etcd_config *config);
@@ -122,5 +138,9 @@ bool auth_hasher_make(struct auth_hasher *h, const char *password, uint32_t cost
 /** Does the password give that hash? */
 bool auth_hasher_check(struct auth_hasher *h, const char *password, const char *hash,
 	uint64_t token, auth_hashed_fn done);
+/** Hashes a password on the calling thread. Returns a malloc'd hash, or NULL if that fails. */
+char *auth_hash_make(const char *password, uint32_t cost);
+/** Checks a password against a hash on the calling thread. */
+bool auth_hash_matches(const char *password, const char *hash);
 /** Hands out what is done. True: something is still out. */
 bool auth_hasher_run(struct auth_hasher *h);

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Roles of the Auth service, and their permissions (spec/etcd-semantics.md section 11). */
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/escape.h>
 #include <etcdserverpb/auth.pb-c.h>
 
 #include "auth_service_priv.h"
@@ -20,7 +22,7 @@ AUTH_HANDLER(role_add, AuthRoleAddRequest, auth_role_add_request, true)
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		m.name = auth_text(r->name);
 		auth_change_role(&d, &m);
-		auth_change_propose(&d, true);
+		auth_change_propose(&d, true, "added the role \"%s\"", r->name);
 	}
 }
 
@@ -94,7 +96,7 @@ AUTH_HANDLER(role_delete, AuthRoleDeleteRequest, auth_role_delete_request, true)
 			m = auth_user_without(c, e->auth->users[i], r->role);
 			auth_change_user(&d, &m);
 		}
-		auth_change_propose(&d, true);
+		auth_change_propose(&d, true, "deleted the role \"%s\"", r->role);
 	}
 }
 
@@ -144,6 +146,29 @@ static Authpb__Permission **permissions_without(struct etcd_call *c, const Authp
 	return list;
 }
 
+static const char *access_name(const Authpb__Permission *p)
+{
+	if (p->permtype == AUTHPB__PERMISSION__TYPE__READ)
+		return "read";
+	return p->permtype == AUTHPB__PERMISSION__TYPE__WRITE ? "write" : "read and write";
+}
+
+/* Describes the keys of a permission for the log. The text is in the call's arena. */
+static const char *range_text(struct etcd_call *c, ProtobufCBinaryData key, ProtobufCBinaryData end)
+{
+	char from[160], to[160];
+	size_t size = sizeof(from) + sizeof(to) + 32;
+	char *text = etcd_arena_get(&c->arena, size);
+
+	rp_escape(from, sizeof(from), key.data, key.len);
+	rp_escape(to, sizeof(to), end.data, end.len);
+	if (end.len == 0)
+		snprintf(text, size, "the key \"%s\"", from);
+	else
+		snprintf(text, size, "the keys [\"%s\", \"%s\")", from, to);
+	return text;
+}
+
 AUTH_HANDLER(role_grant_permission, AuthRoleGrantPermissionRequest,
 	auth_role_grant_permission_request, true)
 {
@@ -167,7 +192,9 @@ AUTH_HANDLER(role_grant_permission, AuthRoleGrantPermissionRequest,
 		qsort(m.keypermission, m.n_keypermission, sizeof(m.keypermission[0]),
 			permission_order);
 		auth_change_role(&d, &m);
-		auth_change_propose(&d, true);
+		auth_change_propose(&d, true, "granted the role \"%s\" %s permission on %s",
+			r->name, access_name(r->perm),
+			range_text(c, r->perm->key, r->perm->range_end));
 	}
 }
 
@@ -191,5 +218,6 @@ AUTH_HANDLER(role_revoke_permission, AuthRoleRevokePermissionRequest,
 	}
 	d = auth_change_begin(c, AUTH_CHANGES_MAX);
 	auth_change_role(&d, &m);
-	auth_change_propose(&d, true);
+	auth_change_propose(&d, true, "revoked from the role \"%s\" its permission on %s", r->role,
+		range_text(c, r->key, r->range_end));
 }

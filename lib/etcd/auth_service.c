@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/log.h>
 #include <etcdserverpb/auth.pb-c.h>
 
 #include "auth_service_priv.h"
@@ -19,14 +20,19 @@ AUTH_HANDLER(auth_enable, AuthEnableRequest, auth_enable_request, true)
 
 	if (e->auth->enabled) {
 		auth_change_none(c);
+	} else if (e->backend->has_peers && e->backend->has_peers(e->backend->ctx)) {
+		auth_refuse(c, AUTH_TEXT_CLUSTER);
 	} else if (!root) {
 		auth_refuse(c, AUTH_TEXT_NO_ROOT);
 	} else if (!auth_user_has_role(root, AUTH_ROOT)) {
 		auth_refuse(c, AUTH_TEXT_NO_ROOT_ROLE);
 	} else {
+		RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING,
+			"auth: a restart of this node will turn auth off and forget all users; set "
+			"auth.required and auth.root_password_file to start with auth on");
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		auth_change_add(&d, "enabled", (struct rp_span){0})->type = RP_KV_SYSTEM_PUT;
-		auth_change_propose(&d, false);
+		auth_change_propose(&d, false, "enabled auth");
 	}
 }
 
@@ -34,13 +40,17 @@ AUTH_HANDLER(auth_disable, AuthDisableRequest, auth_disable_request, true)
 {
 	struct auth_change d;
 
+	if (e->auth->root_hash) {
+		auth_refuse(c, AUTH_TEXT_REQUIRED);
+		return;
+	}
 	if (!e->auth->enabled) {
 		auth_change_none(c);
 		return;
 	}
 	d = auth_change_begin(c, AUTH_CHANGES_MAX);
 	auth_change_add(&d, "enabled", (struct rp_span){0});
-	auth_change_propose(&d, true);
+	auth_change_propose(&d, true, "disabled auth");
 }
 
 AUTH_HANDLER(auth_status, AuthStatusRequest, auth_status_request, false)
@@ -54,6 +64,12 @@ AUTH_HANDLER(auth_status, AuthStatusRequest, auth_status_request, false)
 }
 
 /* ---- Authenticate ---- */
+
+static void login_failed(struct etcd_call *c, const char *why)
+{
+	c->e->stats.auth_failed++;
+	auth_log_refusal(c->e, "login failed", c->actor, why);
+}
 
 static void authenticate_checked(struct rp_etcd *e, uint64_t token, const char *hash, bool matches)
 {
@@ -70,7 +86,7 @@ static void authenticate_checked(struct rp_etcd *e, uint64_t token, const char *
 	/* The password may have been changed while it was looked at. */
 	if (!matches || !u || u->m->password.len != strlen(hash) ||
 		memcmp(u->m->password.data, hash, u->m->password.len) != 0) {
-		e->stats.auth_failed++;
+		login_failed(c, "the password is wrong");
 		auth_refuse(c, AUTH_TEXT_FAILED);
 		return;
 	}
@@ -93,13 +109,14 @@ AUTH_HANDLER(authenticate, AuthenticateRequest, authenticate_request, false)
 	char *hash;
 
 	u = auth_user_find(e->auth, r->name);
+	c->actor = auth_log_actor(&c->arena, c->call, r->name);
 	if (!e->auth->enabled) {
 		auth_refuse(c, AUTH_TEXT_OFF);
 	} else if (!u) {
-		e->stats.auth_failed++;
+		login_failed(c, "the user does not exist");
 		auth_refuse(c, AUTH_TEXT_FAILED);
 	} else if (u->m->options && u->m->options->no_password) {
-		e->stats.auth_failed++;
+		login_failed(c, "the user has no password");
 		etcd_call_fail(c, RP_GRPC_UNKNOWN, AUTH_TEXT_NO_PASSWORD);
 	} else {
 		hash = etcd_arena_get(&c->arena, u->m->password.len + 1);

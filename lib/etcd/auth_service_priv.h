@@ -26,6 +26,14 @@
 #define AUTH_TEXT_FAILED "etcdserver: authentication failed, invalid user ID or password"
 #define AUTH_TEXT_NO_PASSWORD "auth: authentication failed, password was given for no password user"
 #define AUTH_TEXT_TOO_MANY "etcdserver: too many requests"
+#define AUTH_TEXT_CLUSTER                                                                            \
+	"ringpost: auth cannot be enabled at run time in a cluster, because a restarted node would " \
+	"have it off; set auth.required and auth.root_password_file on every node"
+#define AUTH_TEXT_REQUIRED "ringpost: auth cannot be disabled, because auth.required is set"
+#define AUTH_TEXT_ROOT_PASSWORD                                                                    \
+	"ringpost: root's password comes from auth.root_password_file; change that file on every " \
+	"node and reload"
+#define AUTH_TEXT_USER_LONG "ringpost: the user name is longer than 255 bytes"
 
 /** Writes of one change. */
 #define AUTH_CHANGES_MAX 2
@@ -43,8 +51,12 @@ struct rp_kv_system_op *auth_change_add(
 	struct auth_change *d, const char *kind, struct rp_span name);
 void auth_change_user(struct auth_change *d, const Authpb__User *m);
 void auth_change_role(struct auth_change *d, const Authpb__Role *m);
-/** The writes of a change, with the next revision of the auth store; answers the call. */
-void auth_change_propose(struct auth_change *d, bool new_revision);
+/**
+ * Proposes the writes of a change and answers the call. The log gets the caller, followed by
+ * `format`, which must not contain a password or a hash.
+ */
+__attribute__((format(printf, 3, 4))) void auth_change_propose(
+	struct auth_change *d, bool new_revision, const char *format, ...);
 /** Nothing is to be changed: done already. */
 void auth_change_none(struct etcd_call *c);
 /** Answers with the text and its code. */

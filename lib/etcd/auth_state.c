@@ -165,6 +165,56 @@ static void role_set(struct etcd_auth *a, struct rp_span name, Authpb__Role *m)
 	a->role_count++;
 }
 
+/*
+ * Returns the user root as the configuration defines it: with the configured password and the role
+ * root. Only the further roles come from `stored`, which may be NULL.
+ */
+static Authpb__User *required_root(const struct etcd_auth *a, const Authpb__User *stored)
+{
+	size_t count = stored ? stored->n_roles : 0, length;
+	char **roles = calloc(count + 1, sizeof(roles[0]));
+	Authpb__User m = AUTHPB__USER__INIT, *copy;
+	bool has_root = false;
+	uint8_t *packed;
+
+	RP_ASSERT(roles != NULL);
+	m.name = etcd_bytes(span_of(AUTH_ROOT));
+	m.password = etcd_bytes(span_of(a->root_hash));
+	m.roles = roles;
+	for (; m.n_roles < count; m.n_roles++) {
+		roles[m.n_roles] = stored->roles[m.n_roles];
+		has_root |= strcmp(roles[m.n_roles], AUTH_ROOT) == 0;
+	}
+	if (!has_root)
+		roles[m.n_roles++] = (char *)AUTH_ROOT;
+	/* Packing and unpacking makes a copy that user_free() can free. */
+	packed = malloc(authpb__user__get_packed_size(&m));
+	RP_ASSERT(packed != NULL);
+	length = authpb__user__pack(&m, packed);
+	copy = authpb__user__unpack(NULL, length, packed);
+	RP_ASSERT(copy != NULL);
+	free(packed);
+	free(roles);
+	return copy;
+}
+
+static void root_require(struct etcd_auth *a)
+{
+	const struct auth_user *u = auth_user_find(a, AUTH_ROOT);
+
+	user_set(a, span_of(AUTH_ROOT), required_root(a, u ? u->m : NULL));
+}
+
+void auth_state_require(struct etcd_auth *a, const char *hash)
+{
+	free(a->root_hash);
+	a->root_hash = strdup(hash);
+	RP_ASSERT(a->root_hash != NULL);
+	root_require(a);
+	a->enabled = a->recheck_due = true;
+	a->changes++;
+}
+
 /* ---- records ---- */
 
 static bool begins(struct rp_span s, const char *with)
@@ -192,15 +242,18 @@ static void record_take(struct etcd_auth *a, struct rp_span key, bool deleted, s
 {
 	struct rp_span what = behind(key, AUTH_PREFIX_BYTES);
 
+	a->recheck_due = true;
 	if (span_compare(what, span_of("enabled")) == 0) {
-		a->enabled = !deleted;
-		if (deleted)
+		a->enabled = !deleted || a->root_hash;
+		if (!a->enabled)
 			auth_tokens_clear(a);
 	} else if (span_compare(what, span_of("revision")) == 0) {
 		a->revision = RP_MAX(deleted ? 0 : number_of(value), (uint64_t)1);
 	} else if (begins(what, USER_PREFIX)) {
 		user_set(a, behind(what, strlen(USER_PREFIX)),
 			deleted ? NULL : authpb__user__unpack(NULL, value.length, value.data));
+		if (a->root_hash && span_compare(what, span_of(USER_PREFIX AUTH_ROOT)) == 0)
+			root_require(a);
 		a->changes++;
 	} else if (begins(what, ROLE_PREFIX)) {
 		role_set(a, behind(what, strlen(ROLE_PREFIX)),
@@ -265,6 +318,7 @@ void auth_state_free(struct rp_etcd *e)
 		role_free(a->roles[i]);
 	free(a->users);
 	free(a->roles);
+	free(a->root_hash);
 }
 
 /* ---- permissions ---- */
@@ -282,12 +336,6 @@ static struct auth_interval interval_of(
 			memcpy(p, key.data, key.length);
 		v.start = (struct rp_span){.data = p, .length = key.length};
 		v.end = (struct rp_span){.data = p, .length = key.length + 1};
-		/* /queue/ is another name of /q/. */
-		if (begins(v.start, "/queue/")) {
-			memcpy(p + 4, "/q/", 3);
-			v.start = behind(v.start, 4);
-			v.end = behind(v.end, 4);
-		}
 		return v;
 	}
 	etcd_alias_range(a, &key, &end);
@@ -327,13 +375,47 @@ static void intervals_merge(struct auth_intervals *s)
 	s->count = kept;
 }
 
-static void intervals_add(
-	struct auth_user *u, enum rp_etcd_access access, const Authpb__Permission *p)
+static void interval_add(
+	struct auth_user *u, enum rp_etcd_access access, struct rp_span key, struct rp_span end)
 {
 	struct auth_intervals *s = &u->intervals[access];
 
 	s->at = etcd_grow(s->at, &s->size, (uint64_t)s->count + 1, sizeof(s->at[0]));
-	s->at[s->count++] = interval_of(&u->arena, etcd_span(p->key), etcd_span(p->range_end));
+	s->at[s->count++] = interval_of(&u->arena, key, end);
+}
+
+/* Returns the end of the range of all keys that begin with `prefix`, in the arena. */
+static struct rp_span prefix_end(struct etcd_arena *a, struct rp_span prefix)
+{
+	uint8_t *end = etcd_arena_get(a, prefix.length);
+	size_t length = prefix.length;
+
+	/* The prefix of a queue key begins with '/', so the loop ends. */
+	memcpy(end, prefix.data, length);
+	while (end[length - 1] == 0xff)
+		length--;
+	end[length - 1]++;
+	return (struct rp_span){.data = end, .length = length};
+}
+
+/* Adds a permission. One for a queue key or a prefix of queue keys covers its canonical form. */
+static void intervals_add(
+	struct auth_user *u, enum rp_etcd_access access, const Authpb__Permission *p)
+{
+	struct rp_span key = etcd_span(p->key), end = etcd_span(p->range_end), none = {0};
+	struct rp_span canonical, record;
+
+	interval_add(u, access, key, end);
+	if (!begins(key, "/q/") && !begins(key, "/queue/"))
+		return;
+	if (end.length > 0 && span_compare(end, prefix_end(&u->arena, key)) != 0)
+		return;
+	canonical = rp_route_rule_prefix(key, etcd_arena_get(&u->arena, RP_CANONICAL_BYTES_MAX));
+	record = rp_route_rule_record(canonical);
+	interval_add(
+		u, access, canonical, end.length > 0 ? prefix_end(&u->arena, canonical) : none);
+	if (record.length > 0)
+		interval_add(u, access, record, none);
 }
 
 static void user_build(struct etcd_auth *a, struct auth_user *u)
@@ -363,6 +445,7 @@ bool auth_permitted(struct etcd_auth *a, struct auth_user *u, enum rp_etcd_acces
 	struct rp_span key, struct rp_span end)
 {
 	const struct auth_intervals *s = &u->intervals[access];
+	uint8_t canonical[RP_CANONICAL_BYTES_MAX];
 	struct etcd_arena arena = {0};
 	struct auth_interval want;
 	uint32_t low = 0, high;
@@ -371,6 +454,7 @@ bool auth_permitted(struct etcd_auth *a, struct auth_user *u, enum rp_etcd_acces
 	user_build(a, u);
 	if (u->root)
 		return true;
+	rp_route_rule_target(&key, &end, canonical);
 	want = interval_of(&arena, key, end);
 	high = s->count;
 	while (low < high) {

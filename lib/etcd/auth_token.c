@@ -11,6 +11,7 @@
 #include <authpb/auth.pb-c.h>
 #include <base/assert.h>
 #include <base/fnv.h>
+#include <etcdserverpb/rpc.pb-c.h>
 #include <jansson.h>
 #include <kv/lease.h>
 
@@ -96,7 +97,7 @@ static uint64_t wall_s(void)
 char *auth_token_new(struct rp_etcd *e, const struct auth_user *u)
 {
 	struct etcd_auth *a = e->auth;
-	char text[LETTERS + 32], name[256];
+	char text[LETTERS + 32], name[RP_ETCD_USER_BYTES_MAX + 1];
 	uint8_t random[LETTERS];
 	struct auth_token *t;
 	int n;
@@ -211,6 +212,36 @@ void etcd_auth_identify(struct rp_etcd *e, struct rp_grpc_call *call, struct rp_
 	caller->auth_revision = t->revision;
 }
 
+void etcd_login_save(
+	struct rp_etcd *e, const struct rp_etcd_caller *caller, struct rp_etcd_login *login)
+{
+	const struct auth_user *u = caller->user ? auth_user_find(e->auth, caller->user) : NULL;
+
+	if (!u || caller->user == login->user)
+		return;
+	snprintf(login->user, sizeof(login->user), "%s", caller->user);
+	login->password_id = u->secret;
+}
+
+struct rp_etcd_caller etcd_login_caller(
+	struct rp_etcd *e, struct rp_grpc_call *call, const struct rp_etcd_login *login)
+{
+	struct rp_etcd_caller caller = {.loopback = rp_grpc_conn_is_local(rp_grpc_call_conn(call))};
+	const struct auth_user *u;
+
+	/* A stream from before auth was turned on may still have a client certificate. */
+	if (!e->auth->enabled || login->user[0] == '\0')
+		return etcd_caller_of(e, call);
+	u = auth_user_find(e->auth, login->user);
+	if (u && u->secret == login->password_id) {
+		caller.user = login->user;
+		caller.auth_revision = e->auth->revision;
+	} else {
+		caller.auth_code = RP_GRPC_UNAUTHENTICATED;
+	}
+	return caller;
+}
+
 /* ---- checks ---- */
 
 static int caller_user(struct rp_etcd *e, const struct rp_etcd_caller *caller,
@@ -236,7 +267,7 @@ static int caller_user(struct rp_etcd *e, const struct rp_etcd_caller *caller,
 	return RP_GRPC_PERMISSION_DENIED;
 }
 
-bool etcd_auth_is_on(const struct rp_etcd *e)
+bool rp_etcd_auth_is_on(const struct rp_etcd *e)
 {
 	return e->auth->enabled;
 }
@@ -247,7 +278,7 @@ int etcd_auth_check(struct rp_etcd *e, enum rp_etcd_access access, struct rp_spa
 	struct auth_user *u;
 	int code;
 
-	if (!e->auth->enabled || caller->peer)
+	if (!e->auth->enabled)
 		return RP_GRPC_OK;
 	code = caller_user(e, caller, &u, message);
 	if (code != RP_GRPC_OK || auth_permitted(e->auth, u, access, key, end))
@@ -263,7 +294,7 @@ int etcd_auth_require(
 	struct auth_user *u;
 	int code;
 
-	if (!e->auth->enabled || caller->peer)
+	if (!e->auth->enabled)
 		return RP_GRPC_OK;
 	code = caller_user(e, caller, &u, message);
 	if (code != RP_GRPC_OK || !root || auth_user_has_role(u, AUTH_ROOT))
@@ -271,6 +302,23 @@ int etcd_auth_require(
 	*message = AUTH_TEXT_DENIED;
 	e->stats.auth_denied++;
 	return RP_GRPC_PERMISSION_DENIED;
+}
+
+int rp_etcd_auth_check_root(struct rp_etcd *e, struct rp_grpc_call *call,
+	struct rp_etcd_login *login, const char **message)
+{
+	struct rp_etcd_caller caller =
+		login ? etcd_login_caller(e, call, login) : etcd_caller_of(e, call);
+	int code = etcd_auth_require(e, &caller, true, message);
+	struct etcd_arena arena = {0};
+
+	if (code != RP_GRPC_OK)
+		auth_log_refusal(e, "Admin call refused", auth_log_actor(&arena, call, caller.user),
+			*message);
+	else if (login)
+		etcd_login_save(e, &caller, login);
+	etcd_arena_free(&arena);
+	return code;
 }
 
 struct lease_check {
@@ -317,22 +365,51 @@ static bool alarm_is_get(const uint8_t *data, size_t length)
 	return action == 0;
 }
 
+/* Answers Maintenance.Status with the cluster id and the member id, and nothing else. */
+static void reply_with_ids(struct rp_etcd *e, struct rp_grpc_call *call)
+{
+	Etcdserverpb__StatusResponse m = ETCDSERVERPB__STATUS_RESPONSE__INIT;
+	Etcdserverpb__ResponseHeader header = etcd_header(e, 0);
+
+	m.header = &header;
+	etcd_reply(call, &m.base);
+}
+
+/*
+ * Refuses a client's call while the node may still lack users and roles. Peers must be able to
+ * connect during that time, and Status tells an operator what the node waits for.
+ */
+static bool refused_before_sync(const struct etcd_method *m, struct rp_grpc_call *call)
+{
+	const struct rp_etcd_backend *b = m->e->backend;
+
+	if (m->of_nodes || m->auth == ETCD_AUTH_STATUS || m->auth == ETCD_AUTH_JOIN || !b->synced ||
+		b->synced(b->ctx))
+		return false;
+	etcd_refuse(call, RP_GRPC_UNAVAILABLE, RP_ETCD_TEXT_NOT_READY);
+	return true;
+}
+
 static bool gate_refuses(struct rp_etcd *e, struct rp_grpc_call *call, enum etcd_auth_class class,
 	const uint8_t *data, size_t length)
 {
 	struct rp_etcd_caller caller;
 	const char *message = NULL;
-	bool root = class == ETCD_AUTH_ROOT;
+	bool root = class == ETCD_AUTH_ROOT || class == ETCD_AUTH_JOIN;
 	int code;
 
 	if (!e->auth->enabled || class == ETCD_AUTH_OPEN || class == ETCD_AUTH_SELF)
 		return false;
-	/* A node that dials asks for our ids before it can prove what it is. */
-	if (class == ETCD_AUTH_STATUS && rp_grpc_call_metadata(call, "x-peer", NULL))
-		return false;
+	/* A node that dials asks for our ids before it can prove that it is a peer. */
+	if (class == ETCD_AUTH_STATUS && rp_grpc_call_metadata(call, "x-peer", NULL)) {
+		reply_with_ids(e, call);
+		return true;
+	}
 	if (class == ETCD_AUTH_ALARM)
 		root = !alarm_is_get(data, length);
 	caller = etcd_caller_of(e, call);
+	if (class == ETCD_AUTH_JOIN && caller.peer)
+		return false;
 	code = etcd_auth_require(e, &caller, root, &message);
 	if (code != RP_GRPC_OK)
 		etcd_refuse(call, code, message);
@@ -405,6 +482,8 @@ static void gate_on_start(struct rp_grpc_call *call, void *ctx)
 	const struct etcd_method *m = ctx;
 
 	client_count(m, call);
+	if (refused_before_sync(m, call))
+		return;
 	if (m->kind == RP_GRPC_BIDI && version_refused(call))
 		return;
 	if (m->ops->on_start)
@@ -478,10 +557,32 @@ int etcd_auth_create(struct rp_etcd *e)
 	return e->auth->jwt ? 0 : -EINVAL;
 }
 
+int rp_etcd_auth_require(struct rp_etcd *e, const char *root_password)
+{
+	char *hash;
+
+	/* A new salt would log root out although the password is the same. */
+	if (e->auth->root_hash && auth_hash_matches(root_password, e->auth->root_hash))
+		return 0;
+	hash = auth_hash_make(
+		root_password, e->config.bcrypt_cost ? e->config.bcrypt_cost : AUTH_COST);
+	if (!hash)
+		return -EIO;
+	auth_state_require(e->auth, hash);
+	free(hash);
+	return 1;
+}
+
 bool etcd_auth_run(struct rp_etcd *e)
 {
+	bool busy = auth_hasher_run(e->auth->hasher);
+
 	auth_tokens_run(e);
-	return auth_hasher_run(e->auth->hasher);
+	if (e->auth->recheck_due) {
+		e->auth->recheck_due = false;
+		etcd_recheck(e);
+	}
+	return auth_log_run(e) || busy;
 }
 
 void etcd_auth_free(struct rp_etcd *e)

@@ -78,7 +78,7 @@ static void user_add(struct etcd_call *c)
 	if (c->hash)
 		m.password = auth_text(c->hash);
 	auth_change_user(&d, &m);
-	auth_change_propose(&d, true);
+	auth_change_propose(&d, true, "added the user \"%s\"", r->name);
 }
 
 static void user_add_hashed(struct rp_etcd *e, uint64_t token, const char *hash, bool matches)
@@ -93,6 +93,8 @@ AUTH_HANDLER(user_add, AuthUserAddRequest, auth_user_add_request, true)
 {
 	if (r->name[0] == '\0')
 		auth_refuse(c, AUTH_TEXT_USER_EMPTY);
+	else if (strlen(r->name) > RP_ETCD_USER_BYTES_MAX)
+		etcd_call_fail(c, RP_GRPC_INVALID_ARGUMENT, AUTH_TEXT_USER_LONG);
 	else if (auth_user_find(e->auth, r->name))
 		auth_refuse(c, AUTH_TEXT_USER_THERE);
 	else if (r->options && r->options->no_password)
@@ -117,7 +119,7 @@ static void user_change_password(struct etcd_call *c)
 	if (!m.options || !m.options->no_password)
 		m.password = auth_text(c->hash);
 	auth_change_user(&d, &m);
-	auth_change_propose(&d, true);
+	auth_change_propose(&d, true, "changed the password of the user \"%s\"", r->name);
 }
 
 static void password_hashed(struct rp_etcd *e, uint64_t token, const char *hash, bool matches)
@@ -133,6 +135,8 @@ AUTH_HANDLER(user_change_password, AuthUserChangePasswordRequest, auth_user_chan
 {
 	if (!auth_user_find(e->auth, r->name))
 		auth_refuse(c, AUTH_TEXT_USER_NONE);
+	else if (e->auth->root_hash && strcmp(r->name, AUTH_ROOT) == 0)
+		auth_refuse(c, AUTH_TEXT_ROOT_PASSWORD);
 	else
 		hash_then(c, r->password, r->hashedpassword, password_hashed, user_change_password);
 }
@@ -185,7 +189,7 @@ AUTH_HANDLER(user_delete, AuthUserDeleteRequest, auth_user_delete_request, true)
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		auth_change_add(&d, "user/", etcd_span(auth_text(r->name)));
-		auth_change_propose(&d, true);
+		auth_change_propose(&d, true, "deleted the user \"%s\"", r->name);
 	}
 }
 
@@ -216,7 +220,8 @@ AUTH_HANDLER(user_grant_role, AuthUserGrantRoleRequest, auth_user_grant_role_req
 		m.roles[m.n_roles++] = r->role;
 		qsort(m.roles, m.n_roles, sizeof(m.roles[0]), name_order);
 		auth_change_user(&d, &m);
-		auth_change_propose(&d, true);
+		auth_change_propose(
+			&d, true, "granted the role \"%s\" to the user \"%s\"", r->role, r->user);
 	}
 }
 
@@ -238,6 +243,7 @@ AUTH_HANDLER(user_revoke_role, AuthUserRevokeRoleRequest, auth_user_revoke_role_
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		m = auth_user_without(c, u, r->role);
 		auth_change_user(&d, &m);
-		auth_change_propose(&d, true);
+		auth_change_propose(
+			&d, true, "revoked the role \"%s\" from the user \"%s\"", r->role, r->name);
 	}
 }

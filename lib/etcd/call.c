@@ -116,7 +116,8 @@ struct rp_etcd_caller etcd_caller_of(struct rp_etcd *e, struct rp_grpc_call *cal
 		if (!caller.peer)
 			e->stats.peer_unproved++;
 	}
-	if (!caller.peer)
+	/* A peer's connection is never a user, whatever name its certificate has. */
+	if (!peer || !peer->proved)
 		etcd_auth_identify(e, call, &caller);
 	return caller;
 }

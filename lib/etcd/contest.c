@@ -66,22 +66,56 @@ struct rp_kv_version *etcd_contest_leader(struct rp_etcd *e, struct rp_span pref
 	return v;
 }
 
-bool etcd_contest_refused(struct rp_etcd *e, struct rp_grpc_call *call, enum rp_etcd_access access,
-	struct rp_span key, struct rp_span end)
+/* Refuses the call if this cluster does not offer the Lock and Election services. */
+static bool service_refused(struct rp_etcd *e, struct rp_grpc_call *call)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e, call);
-	struct rp_route_key parsed = {.kind = RP_KEY_ORDINARY};
 	const char *message = etcd_broadcast_service_refusal(e->backend);
 
-	if (message) {
+	if (message)
 		etcd_refuse(call, RP_GRPC_FAILED_PRECONDITION, message);
+	return message != NULL;
+}
+
+bool etcd_contest_read_refused(struct rp_etcd *e, struct rp_grpc_call *call, struct rp_span prefix,
+	struct rp_etcd_login *login)
+{
+	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	const char *message = NULL;
+	struct etcd_arena a = {0};
+	int code;
+
+	if (service_refused(e, call))
 		return true;
-	}
-	if (end.length == 0)
-		rp_route_key_parse(&parsed, key.data, key.length);
-	if (parsed.kind != RP_KEY_ORDINARY)
+	code = etcd_check(e, RP_ETCD_READ, prefix, etcd_contest_end(&a, prefix), &caller, &message);
+	etcd_arena_free(&a);
+	if (code != RP_GRPC_OK)
+		etcd_refuse(call, RP_GRPC_UNKNOWN, message);
+	else if (login)
+		etcd_login_save(e, &caller, login);
+	return code != RP_GRPC_OK;
+}
+
+bool etcd_contest_write_refused(
+	struct rp_etcd *e, struct rp_grpc_call *call, const struct rp_kv_txn *txn)
+{
+	const struct rp_kv_op *op = &txn->success[0];
+	bool put = op->type == RP_KV_OP_PUT;
+	struct rp_span key = put ? op->put.key : op->del.key;
+	enum rp_kv_error error = rp_kv_txn_check(txn, rp_kv_txn_ops_max(e->kv));
+	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	const char *message = NULL;
+	struct rp_route_key parsed;
+
+	if (service_refused(e, call))
+		return true;
+	rp_route_key_parse(&parsed, key.data, key.length);
+	if (error)
+		message = rp_kv_error_text(error);
+	else if (key.length + (put ? op->put.value.length : 0) > e->config.request_bytes_max)
+		message = "etcdserver: request is too large";
+	else if (parsed.kind != RP_KEY_ORDINARY)
 		message = "queue key: locks and elections have no place under /q/ and /queue/";
-	else if (etcd_check(e, access, key, end, &caller, &message) == RP_GRPC_OK)
+	else if (etcd_check_txn(e, txn, &caller, &message) == RP_GRPC_OK)
 		return false;
 	etcd_refuse(call, RP_GRPC_UNKNOWN, message);
 	return true;
@@ -201,6 +235,29 @@ static bool contest_holds_key(struct etcd_contest *c)
 	return holds;
 }
 
+/* Ends the call and deletes its key if the caller has lost a permission. Returns true if so. */
+static bool contest_revoked(struct etcd_contest *c)
+{
+	struct rp_etcd_caller caller = etcd_login_caller(c->e, c->call, &c->login);
+	struct rp_grpc_call *call = c->call;
+	const char *message = NULL;
+	struct etcd_arena a = {0};
+	int code = etcd_check(
+		c->e, RP_ETCD_READ, c->prefix, etcd_contest_end(&a, c->prefix), &caller, &message);
+
+	etcd_arena_free(&a);
+	if (code == RP_GRPC_OK)
+		code = etcd_check(
+			c->e, RP_ETCD_WRITE, c->key, (struct rp_span){0}, &caller, &message);
+	if (code == RP_GRPC_OK)
+		return false;
+	c->call = NULL;
+	rp_grpc_call_set_user(call, NULL);
+	etcd_refuse(call, RP_GRPC_UNKNOWN, message);
+	contest_leave(c);
+	return true;
+}
+
 /* Ours is the lowest, or the one before it is waited for. */
 static void contest_judge(struct etcd_contest *c)
 {
@@ -213,8 +270,11 @@ static void contest_judge(struct etcd_contest *c)
 	bool waited = c->state == ETCD_CONTEST_WAIT;
 	struct rp_kv_watch_options o = {
 		.filters = RP_KV_WATCH_NO_PUT, .ops = &before_ops, .ctx = c};
-	struct rp_kv_version *before = first_of(c->e, &r);
+	struct rp_kv_version *before;
 
+	if (contest_revoked(c))
+		return;
+	before = first_of(c->e, &r);
 	rp_kv_watcher_cancel(c->watcher);
 	c->watcher = NULL;
 	if (!before && waited && c->ops->lost_text) {
@@ -293,8 +353,6 @@ static void contest_enter(struct etcd_contest *c)
 		.failure = &c->other,
 		.failure_count = 1};
 	uint8_t *key = etcd_arena_get(&c->arena, c->prefix.length + 24);
-	struct rp_etcd_caller caller;
-	const char *message = NULL;
 	uint64_t magnitude = c->lease < 0 ? -(uint64_t)c->lease : (uint64_t)c->lease;
 
 	/* As Go prints %x of a signed number. */
@@ -302,21 +360,15 @@ static void contest_enter(struct etcd_contest *c)
 	c->key = (struct rp_span){.data = key, .length = c->prefix.length};
 	c->key.length += (size_t)snprintf((char *)key + c->prefix.length, 24, "%s%" PRIx64,
 		c->lease < 0 ? "-" : "", magnitude);
-	if (etcd_contest_refused(c->e, c->call, RP_ETCD_WRITE, c->key, (struct rp_span){0})) {
-		contest_free(c);
-		return;
-	}
-	caller = etcd_caller_of(c->e, c->call);
-	if (etcd_auth_check_lease(c->e, RP_ETCD_WRITE, c->lease, &caller, &message)) {
-		contest_fail(c, RP_GRPC_UNKNOWN, message);
-		return;
-	}
 	c->compare = (struct rp_kv_compare){
 		.result = RP_KV_EQUAL, .target = RP_KV_TARGET_CREATE, .key = c->key};
 	c->op = (struct rp_kv_op){
 		.type = RP_KV_OP_PUT, .put = {.key = c->key, .value = c->value, .lease = c->lease}};
 	c->other = (struct rp_kv_op){.type = RP_KV_OP_RANGE, .range = {.key = c->key}};
-	contest_propose(c, ETCD_CONTEST_ENTER, &txn, contest_entered);
+	if (etcd_contest_write_refused(c->e, c->call, &txn))
+		contest_free(c);
+	else
+		contest_propose(c, ETCD_CONTEST_ENTER, &txn, contest_entered);
 }
 
 static void contest_granted(
@@ -358,8 +410,7 @@ void etcd_contest_begin(struct rp_etcd *e, struct rp_grpc_call *call,
 	c->value = copy_in(&c->arena, value);
 	c->lease = lease;
 	rp_grpc_call_set_user(call, c);
-	if (etcd_contest_refused(
-		    e, call, RP_ETCD_READ, c->prefix, etcd_contest_end(&c->arena, c->prefix))) {
+	if (etcd_contest_read_refused(e, call, c->prefix, &c->login)) {
 		contest_free(c);
 		return;
 	}
@@ -398,6 +449,19 @@ void etcd_contests_run(struct rp_etcd *e)
 	rp_list_splice_back(&ready, &e->contests_ready);
 	while ((n = rp_list_pop_front(&ready)))
 		contest_judge(rp_list_entry(n, struct etcd_contest, ready_link));
+}
+
+void etcd_contests_recheck(struct rp_etcd *e)
+{
+	struct rp_list *n, *t;
+
+	/* A call whose write is under way is checked when that write is done. */
+	rp_list_foreach_safe (n, t, &e->contests) {
+		struct etcd_contest *c = rp_list_entry(n, struct etcd_contest, link);
+
+		if (c->state == ETCD_CONTEST_WAIT)
+			contest_revoked(c);
+	}
 }
 
 void etcd_contests_stop(struct rp_etcd *e)

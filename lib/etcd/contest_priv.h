@@ -47,6 +47,7 @@ struct etcd_contest {
 	enum etcd_contest_state state;
 	struct etcd_arena arena;
 	struct rp_span name, prefix, key, value; /**< in the arena */
+	struct rp_etcd_login login;
 	int64_t lease;
 	int64_t revision;	 /**< create_revision of our key */
 	int64_t header_revision; /**< of the answer */
@@ -71,6 +72,16 @@ struct rp_span etcd_contest_prefix(struct etcd_arena *a, struct rp_span name);
 struct rp_span etcd_contest_end(struct etcd_arena *a, struct rp_span prefix);
 /** The key with the lowest create_revision under the prefix: a reference, or NULL. */
 struct rp_kv_version *etcd_contest_leader(struct rp_etcd *e, struct rp_span prefix);
-/** Whether the caller may do that, and the key is an ordinary one; refuses with UNKNOWN. */
-bool etcd_contest_refused(struct rp_etcd *e, struct rp_grpc_call *call, enum rp_etcd_access access,
-	struct rp_span key, struct rp_span end);
+/**
+ * Checks that the caller may read the keys below `prefix`, and records the caller in `login` unless
+ * that is NULL. Returns true if the call was refused, with UNKNOWN.
+ */
+bool etcd_contest_read_refused(struct rp_etcd *e, struct rp_grpc_call *call, struct rp_span prefix,
+	struct rp_etcd_login *login);
+/**
+ * Applies the checks of KV.Txn to a txn that a service makes from a client's request. The first
+ * operation of `txn` is a put or a delete of one key, which must be an ordinary key.
+ * Returns true if the call was refused, with UNKNOWN.
+ */
+bool etcd_contest_write_refused(
+	struct rp_etcd *e, struct rp_grpc_call *call, const struct rp_kv_txn *txn);

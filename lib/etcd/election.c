@@ -66,7 +66,10 @@ static void leader_write(struct etcd_call *c, const V3electionpb__LeaderKey *lea
 	t->compare_count = 1;
 	t->success = ops;
 	t->success_count = 1;
-	c->e->backend->propose(c->e->backend->ctx, t, done, c);
+	if (etcd_contest_write_refused(c->e, c->call, t))
+		etcd_call_free(c);
+	else
+		c->e->backend->propose(c->e->backend->ctx, t, done, c);
 }
 
 static bool write_failed(
@@ -83,14 +86,9 @@ static bool write_failed(
 static struct etcd_call *leader_call(struct rp_etcd *e, struct rp_grpc_call *call,
 	const V3electionpb__LeaderKey *leader, ProtobufCMessage *request)
 {
-	struct rp_span key = leader ? etcd_span(leader->key) : (struct rp_span){0};
-
 	if (!leader)
 		etcd_refuse(call, RP_GRPC_UNKNOWN, TEXT_NO_LEADER_KEY);
-	else if (key.length == 0)
-		etcd_refuse(call, RP_GRPC_UNKNOWN, rp_kv_error_text(RP_KV_KEY_EMPTY));
-	else if (!etcd_stopped(e, call) &&
-		 !etcd_contest_refused(e, call, RP_ETCD_WRITE, key, (struct rp_span){0}))
+	else if (!etcd_stopped(e, call))
 		return etcd_call_new(e, call, ETCD_CALL_LEASE, request);
 	etcd_unpacked_free(request);
 	return NULL;
@@ -186,7 +184,7 @@ static void on_leader(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	if (!request)
 		return;
 	prefix = etcd_contest_prefix(&a, etcd_span(request->name));
-	if (!etcd_contest_refused(e, call, RP_ETCD_READ, prefix, etcd_contest_end(&a, prefix))) {
+	if (!etcd_contest_read_refused(e, call, prefix, NULL)) {
 		v = etcd_contest_leader(e, prefix);
 		if (v) {
 			leader_fill(&m, &h, &kv, v);
@@ -214,7 +212,8 @@ struct etcd_observer {
 	struct rp_etcd *e;
 	struct rp_grpc_call *call;
 	struct etcd_arena arena;
-	struct rp_span prefix;
+	struct rp_span prefix, end;
+	struct rp_etcd_login login;
 	struct rp_kv_watcher *watcher;
 	struct rp_kv_version *leader; /**< reference: as it was last sent; NULL = none */
 	int64_t seen;		      /**< changes up to this revision have been taken */
@@ -321,10 +320,8 @@ static const struct rp_kv_watch_ops observer_watch_ops = {
 
 static void observer_watch(struct etcd_observer *o)
 {
-	struct rp_kv_watch_options options = {.key = o->prefix,
-		.end = etcd_contest_end(&o->arena, o->prefix),
-		.ops = &observer_watch_ops,
-		.ctx = o};
+	struct rp_kv_watch_options options = {
+		.key = o->prefix, .end = o->end, .ops = &observer_watch_ops, .ctx = o};
 
 	o->blocked = false;
 	o->watcher = rp_kv_watch(o->e->kv, &options);
@@ -350,10 +347,10 @@ static void on_observe(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	o->e = e;
 	o->call = call;
 	o->prefix = etcd_contest_prefix(&o->arena, etcd_span(m->name));
+	o->end = etcd_contest_end(&o->arena, o->prefix);
 	etcd_unpacked_free(&m->base);
 	rp_list_push_back(&e->observers, &o->link);
-	if (etcd_contest_refused(
-		    e, call, RP_ETCD_READ, o->prefix, etcd_contest_end(&o->arena, o->prefix))) {
+	if (etcd_contest_read_refused(e, call, o->prefix, &o->login)) {
 		observer_free(o);
 		return;
 	}
@@ -383,19 +380,17 @@ static void observe_on_room(struct rp_grpc_call *call, void *ctx)
 const struct rp_grpc_call_ops etcd_observe_ops = {
 	.on_message = on_observe, .on_cancel = observe_on_cancel, .on_room = observe_on_room};
 
-void etcd_observers_policy(struct rp_etcd *e)
+void etcd_observers_recheck(struct rp_etcd *e)
 {
 	struct rp_list *n, *t;
 
 	rp_list_foreach_safe (n, t, &e->observers) {
 		struct etcd_observer *o = rp_list_entry(n, struct etcd_observer, link);
-		struct rp_etcd_caller caller = etcd_caller_of(e, o->call);
+		struct rp_etcd_caller caller = etcd_login_caller(e, o->call, &o->login);
 		struct rp_grpc_call *call = o->call;
 		const char *message = NULL;
 
-		if (etcd_policy_check(e, RP_ETCD_READ, o->prefix,
-			    etcd_contest_end(&o->arena, o->prefix), &caller,
-			    &message) == RP_GRPC_OK)
+		if (etcd_check(e, RP_ETCD_READ, o->prefix, o->end, &caller, &message) == RP_GRPC_OK)
 			continue;
 		rp_grpc_call_set_user(call, NULL);
 		observer_free(o);

@@ -44,7 +44,7 @@ static const struct service_method etcd_methods[] = {
 		ETCD_AUTH_SELF},
 	{"/v3electionpb.Election/Resign", RP_GRPC_UNARY, &etcd_resign_ops, true, ETCD_AUTH_SELF},
 	{"/etcdserverpb.Cluster/MemberAdd", RP_GRPC_UNARY, &etcd_member_add_ops, true,
-		ETCD_AUTH_ROOT},
+		ETCD_AUTH_JOIN},
 	{"/etcdserverpb.Cluster/MemberList", RP_GRPC_UNARY, &etcd_member_list_ops, true,
 		ETCD_AUTH_USER},
 	{"/etcdserverpb.Cluster/MemberRemove", RP_GRPC_UNARY, &etcd_member_remove_ops, true,

@@ -31,10 +31,14 @@
 #include <route/policy.h>
 
 struct rp_etcd;
+struct rp_grpc_call;
 struct rp_grpc_server;
 
 /** The version that clients are told: it decides which features they use. */
 #define RP_ETCD_VERSION "3.6.0"
+
+/** The text of UNAVAILABLE before the node's first sync. */
+#define RP_ETCD_TEXT_NOT_READY "etcdserver: not ready: the first sync with the peers is not done"
 
 /** What a caller is, as far as policy must know. */
 struct rp_etcd_caller {
@@ -44,6 +48,19 @@ struct rp_etcd_caller {
 	const char *user;
 	int auth_code;		/**< gRPC status: a token came, and is none */
 	uint64_t auth_revision; /**< of the auth store when the token was made */
+};
+
+/** The longest name of a user. */
+#define RP_ETCD_USER_BYTES_MAX 255
+
+/**
+ * The user that opened a stream. A stream can outlive its token, so later checks of the stream use
+ * this record. The record becomes invalid when the user is deleted or gets another password.
+ * A zeroed record names no user.
+ */
+struct rp_etcd_login {
+	uint64_t password_id;
+	char user[RP_ETCD_USER_BYTES_MAX + 1];
 };
 
 /** What Authenticate hands out. */
@@ -235,9 +252,13 @@ struct rp_etcd_backend {
 	int (*member_update)(void *ctx, uint64_t id, const char *const *peer_urls, uint32_t count,
 		const struct rp_etcd_caller *caller, const char **message);
 	void (*status)(void *ctx, struct rp_etcd_status *status);
-	/** Returns true if other nodes serve these keys with revisions of their own. NULL = false.
-	 */
+	/** Returns true if the node has peers. NULL means that the node is standalone. */
 	bool (*has_peers)(void *ctx);
+	/**
+	 * Returns true once the node has its peers' users and roles, or has started alone. Until
+	 * then, clients get UNAVAILABLE. NULL means that the store is complete from the start.
+	 */
+	bool (*synced)(void *ctx);
 	/**
 	 * Returns true if clients must not coordinate through the revisions of [key, end), because
 	 * another node could give another client the same answer. An empty key stands for the Lock
@@ -310,6 +331,26 @@ void rp_etcd_set_limits(struct rp_etcd *e, uint32_t request_bytes_max);
  * is allowed, which is how it begins.
  */
 void rp_etcd_set_policy(struct rp_etcd *e, const struct rp_policy *policy);
+/**
+ * Turns auth on for good, and gives the user root this password and the role root. No call and no
+ * peer can change these three things afterwards. Call it again to change the password.
+ * Control thread; blocks for up to two bcrypt hashes.
+ *
+ * @return 1 if the password is new, 0 if it is unchanged, -EIO if it cannot be hashed.
+ */
+int rp_etcd_auth_require(struct rp_etcd *e, const char *root_password);
+/** Returns true if auth is on. Control thread. */
+bool rp_etcd_auth_is_on(const struct rp_etcd *e);
+/**
+ * Checks that the caller has the role root, and logs a refusal. Every caller passes while auth is
+ * off. Control thread.
+ *
+ * @param login NULL for a unary call. A stream passes the same record to every check, zeroed at
+ *              first.
+ * @return 0, or a gRPC status with a static text in *message.
+ */
+int rp_etcd_auth_check_root(struct rp_etcd *e, struct rp_grpc_call *call,
+	struct rp_etcd_login *login, const char **message);
 /** Of tokens that are made, or of simple ones used, from now on. 0 = 300 s. */
 void rp_etcd_set_token_ttl(struct rp_etcd *e, uint64_t token_ttl_ns);
 

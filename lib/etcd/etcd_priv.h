@@ -77,7 +77,8 @@ enum etcd_auth_class {
 	ETCD_AUTH_USER, /**< any user */
 	ETCD_AUTH_ROOT,
 	ETCD_AUTH_ALARM,  /**< a GET any user, else root */
-	ETCD_AUTH_STATUS, /**< any user, and a node that dials */
+	ETCD_AUTH_STATUS, /**< any user; a node that dials gets the ids only */
+	ETCD_AUTH_JOIN,	  /**< root, or a peer that announces itself */
 };
 
 /** What the gate needs of a method. */
@@ -212,8 +213,10 @@ struct etcd_call {
 	struct rp_kv_result guard;     /**< QUEUE_TXN: of its compares and reads */
 	struct rp_etcd_queue_op *ops;  /**< QUEUE_*: in the arena */
 	uint32_t op_count;
-	int64_t lease;	  /**< LEASE */
-	const char *hash; /**< AUTH: of the password */
+	int64_t lease;	    /**< LEASE */
+	const char *hash;   /**< AUTH: of the password */
+	const char *actor;  /**< AUTH: the caller, for the log; in the arena */
+	const char *change; /**< AUTH: what the call changes, for the log; in the arena */
 	bool batch;
 	bool waits; /**< counted in waiting_count */
 };
@@ -292,6 +295,12 @@ int etcd_check(struct rp_etcd *e, enum rp_etcd_access access, struct rp_span key
 int etcd_check_txn(struct rp_etcd *e, const struct rp_kv_txn *t,
 	const struct rp_etcd_caller *caller, const char **message);
 
+/** Checks that the caller may consume with this consumer key, which needs READ and WRITE. */
+int etcd_check_consumer(struct rp_etcd *e, struct rp_span key, const struct rp_etcd_caller *caller,
+	const char **message);
+/** Ends the open streams and waiting calls that auth or the prefix policy would refuse now. */
+void etcd_recheck(struct rp_etcd *e);
+
 /** The prefix policy alone. */
 int etcd_policy_check(struct rp_etcd *e, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message);
@@ -336,10 +345,14 @@ void etcd_queue_get(struct rp_etcd *e, struct rp_grpc_call *call,
 int etcd_queue_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_op *op,
 	const struct rp_route_key *key, const struct rp_etcd_caller *caller, const char **message);
 /**
- * An envelope that is put says where the answers go: may the caller write there? 0, or a status and
- * *message.
+ * Checks that the caller may write to every queue that the node can later write to because of this
+ * put: the reply queue of a job, and the replay destination in the head of a dead letter.
+ * Returns 0, or a gRPC status with a text in *message.
  */
-int etcd_queue_check_reply(struct rp_etcd *e, const struct rp_etcd_queue_op *op,
+int etcd_queue_check_destinations(struct rp_etcd *e, const struct rp_etcd_queue_op *op,
+	const struct rp_etcd_caller *caller, const char **message);
+/** Checks that the caller may write to the reply queue that a put on a queue's record names. */
+int etcd_queue_check_record(struct rp_etcd *e, struct rp_span value,
 	const struct rp_etcd_caller *caller, const char **message);
 void etcd_qstatus_text(
 	const struct rp_etcd_queue_answer *answer, struct rp_span name, char *out, size_t size);
@@ -383,6 +396,7 @@ struct etcd_stream {
 	struct rp_list hungry;	   /**< struct etcd_watch: consumers refused a delivery */
 	struct rp_list parked;	   /**< struct etcd_parked */
 	struct rp_list accepts;	   /**< struct etcd_accept, in order of sending */
+	struct rp_etcd_login login;
 	int64_t id_next;
 	uint32_t consumer_count;
 	bool paused;
@@ -432,8 +446,8 @@ struct etcd_watch *etcd_watch_new(
 void etcd_watch_created(struct etcd_watch *w, int64_t revision);
 void etcd_streams_progress(struct rp_etcd *e);
 void etcd_streams_room(struct rp_etcd *e);
-/** Ends the watches that the policy refuses now. */
-void etcd_streams_policy(struct rp_etcd *e);
+/** Ends the watches that would be refused now. */
+void etcd_streams_recheck(struct rp_etcd *e);
 void etcd_streams_stop(struct rp_etcd *e);
 
 /* consumer.c */
@@ -471,13 +485,18 @@ extern const struct rp_grpc_call_ops etcd_auth_enable_ops, etcd_auth_disable_ops
 	etcd_role_list_ops, etcd_role_delete_ops, etcd_role_grant_permission_ops,
 	etcd_role_revoke_permission_ops;
 int etcd_auth_create(struct rp_etcd *e);
-/** True: a password is being hashed. */
+/** Re-checks open streams after a change. Returns true if it must run again soon. */
 bool etcd_auth_run(struct rp_etcd *e);
 void etcd_auth_free(struct rp_etcd *e);
 /** Fills the user in. */
 void etcd_auth_identify(
 	struct rp_etcd *e, struct rp_grpc_call *call, struct rp_etcd_caller *caller);
-bool etcd_auth_is_on(const struct rp_etcd *e);
+/** Records the user of a stream, after a check of `caller` has passed. */
+void etcd_login_save(
+	struct rp_etcd *e, const struct rp_etcd_caller *caller, struct rp_etcd_login *login);
+/** Returns the caller of an open stream, whose token may have expired. It borrows from `login`. */
+struct rp_etcd_caller etcd_login_caller(
+	struct rp_etcd *e, struct rp_grpc_call *call, const struct rp_etcd_login *login);
 /** 0, or a gRPC status and the text: a user that may do that to the range. */
 int etcd_auth_check(struct rp_etcd *e, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message);
@@ -496,8 +515,9 @@ extern const struct rp_grpc_call_ops etcd_lock_ops, etcd_unlock_ops, etcd_campai
 void etcd_contests_run(struct rp_etcd *e);
 void etcd_contests_stop(struct rp_etcd *e);
 void etcd_contests_free(struct rp_etcd *e);
-/** Ends those that the policy refuses now. */
-void etcd_observers_policy(struct rp_etcd *e);
+/** End the waiting Lock and Campaign calls, and the Observe streams, that would be refused now. */
+void etcd_contests_recheck(struct rp_etcd *e);
+void etcd_observers_recheck(struct rp_etcd *e);
 void etcd_observers_stop(struct rp_etcd *e);
 
 /* ---- the rest ---- */
@@ -532,8 +552,8 @@ int etcd_process_create(struct rp_etcd *e);
 void etcd_process_free(struct rp_etcd *e);
 /** True: something waits for a ring, or for a connection that took nothing. */
 bool etcd_process_run(struct rp_etcd *e);
-/** Ends the streams that the policy refuses now. */
-void etcd_process_policy(struct rp_etcd *e);
+/** Ends the streams that would be refused now. */
+void etcd_process_recheck(struct rp_etcd *e);
 void etcd_process_stop(struct rp_etcd *e);
 void etcd_process_on_room(struct rp_grpc_call *call, void *ctx);
 void etcd_process_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx);

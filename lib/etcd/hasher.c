@@ -194,3 +194,27 @@ bool auth_hasher_run(struct auth_hasher *h)
 	}
 	return h->count > 0;
 }
+
+char *auth_hash_make(const char *password, uint32_t cost)
+{
+	struct hasher_job *j = job_new(password, 0, NULL);
+	char *hash;
+
+	j->cost = cost;
+	job_hash(j);
+	hash = j->hash[0] != '\0' ? strdup(j->hash) : NULL;
+	job_free(j);
+	return hash;
+}
+
+bool auth_hash_matches(const char *password, const char *hash)
+{
+	struct hasher_job *j = job_new(password, 0, NULL);
+	bool matches;
+
+	memcpy(j->hash, hash, RP_MIN(strlen(hash), sizeof(j->hash) - 1));
+	job_hash(j);
+	matches = j->matches;
+	job_free(j);
+	return matches;
+}

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
+#include <sys/stat.h>
 
 #include <jansson.h>
 #include <mbedtls/base64.h>
@@ -21,6 +22,7 @@
 
 #define SIGNATURE_BYTES_MAX 1024
 #define KEY_BYTES_MAX 65536
+#define SHARED_KEY_BYTES_MIN 32 /* RFC 7518, section 3.2 */
 #define TOKEN_BYTES_MAX 16384
 
 struct auth_jwt {
@@ -96,6 +98,24 @@ static bool key_load(mbedtls_pk_context *key, const char *path, bool private)
 	return false;
 }
 
+/* Whoever can read or guess an HS256 key can sign a token for root. */
+static bool shared_key_is_safe(const char *path, size_t length)
+{
+	struct stat st;
+
+	if (length < SHARED_KEY_BYTES_MIN)
+		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+			"auth.jwt_private_key: %s holds %zu bytes, expected at least %d for HS256",
+			path, length, SHARED_KEY_BYTES_MIN);
+	else if (stat(path, &st) != 0 || (st.st_mode & 077) != 0)
+		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+			"auth.jwt_private_key: other accounts can access %s; run chmod 600 on it",
+			path);
+	else
+		return true;
+	return false;
+}
+
 struct auth_jwt *auth_jwt_new(const struct rp_etcd_config *config)
 {
 	struct auth_jwt *j = calloc(1, sizeof(*j));
@@ -116,7 +136,7 @@ struct auth_jwt *auth_jwt_new(const struct rp_etcd_config *config)
 						  : key_load(&j->verify_key, private, true));
 	} else {
 		j->secret = file_read(private, &j->secret_length);
-		good = j->secret != NULL;
+		good = j->secret && shared_key_is_safe(private, j->secret_length);
 	}
 	if (good)
 		return j;

@@ -4,11 +4,15 @@
 #include <stdio.h>
 #include <string.h>
 
-#include <base/bytes.h>
 #include <etcdserverpb/rpc.pb-c.h>
 #include <process/envelope.h>
+#include <process/letter.h>
+#include <route/record.h>
 
 #include "etcd_priv.h"
+
+/** Bounds the work of checking one put. The node itself writes one head, and a sink one more. */
+#define LETTER_HEADS_MAX 8
 
 int rp_etcd_qstatus_code(enum rp_qstatus status)
 {
@@ -148,47 +152,86 @@ int etcd_queue_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_op *op,
 	return RP_GRPC_INVALID_ARGUMENT;
 }
 
-/* Permissions are of spellings: one by which the caller could put there himself is enough. */
-static int check_reply_to(struct rp_etcd *e, struct rp_span queue, struct rp_span tail,
+/* Checks that the caller may put a message with this tail into the queue. */
+static int check_destination(struct rp_etcd *e, struct rp_span queue, struct rp_span tail,
 	const struct rp_etcd_caller *caller, const char **message)
 {
-	static const char *const words[] = {"/p/", "/producer/", "/i/", "/input/"};
-	uint8_t key[RP_NAME_BYTES_MAX + RP_TAIL_BYTES_MAX + 16];
-	int code = RP_GRPC_OK;
+	uint8_t key[RP_CANONICAL_BYTES_MAX];
+	int length = rp_route_key_produce(queue, tail, key, sizeof(key));
 
-	for (unsigned i = 0; i < RP_ARRAY_SIZE(words); i++) {
-		struct rp_writer w = rp_writer_of(key, sizeof(key));
-
-		rp_write_bytes(&w, "/q/", 3);
-		rp_write_bytes(&w, queue.data, queue.length);
-		rp_write_bytes(&w, words[i], strlen(words[i]));
-		rp_write_bytes(&w, tail.data, tail.length);
-		/* What is no name the node refuses, and says so. */
-		if (w.bad)
-			return RP_GRPC_OK;
-		code = etcd_check(e, RP_ETCD_WRITE, (struct rp_span){key, (size_t)(w.pos - key)},
-			(struct rp_span){0}, caller, message);
-		if (code == RP_GRPC_OK)
-			break;
+	if (queue.length == 0)
+		return RP_GRPC_OK;
+	if (length < 0) {
+		*message = rp_key_reason_text(RP_KEY_REASON_NAME_LONG);
+		return RP_GRPC_INVALID_ARGUMENT;
 	}
+	return etcd_check(e, RP_ETCD_WRITE, (struct rp_span){key, (size_t)length},
+		(struct rp_span){0}, caller, message);
+}
+
+/* Returns the reply queue in a queue's record, which is valid until the store changes. */
+static struct rp_span record_reply_to(struct rp_etcd *e, struct rp_span queue)
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int length = rp_route_key_dispatcher(queue, key, sizeof(key));
+	struct rp_dispatcher_record fields = {0};
+	struct rp_kv_record record;
+
+	if (length > 0 && rp_kv_record_get(e->kv, (struct rp_span){key, (size_t)length}, &record))
+		rp_route_dispatcher_parse(&fields, record.value.data, record.value.length);
+	return fields.reply_to;
+}
+
+int etcd_queue_check_destinations(struct rp_etcd *e, const struct rp_etcd_queue_op *op,
+	const struct rp_etcd_caller *caller, const char **message)
+{
+	struct rp_span value = op->value, queue = op->name;
+	char origin[RP_NAME_BYTES_MAX + 1];
+	struct rp_envelope envelope;
+	int code = RP_GRPC_OK;
+	const char *why;
+	size_t head;
+
+	if (op->type != RP_ETCD_QUEUE_PUT || !(rp_etcd_auth_is_on(e) || etcd_policy_limits(e)))
+		return RP_GRPC_OK;
+	/* A replay removes one head, which uncovers the next one for a later replay. */
+	for (unsigned count = 0; (head = rp_letter_head_read(value, origin)) > 0; count++) {
+		if (count == LETTER_HEADS_MAX) {
+			*message = "queue key: the value has too many nested dead-letter heads";
+			return RP_GRPC_INVALID_ARGUMENT;
+		}
+		queue = (struct rp_span){(const uint8_t *)origin, strlen(origin)};
+		code = check_destination(e, queue, op->tail, caller, message);
+		if (code != RP_GRPC_OK)
+			return code;
+		value = (struct rp_span){value.data + head, value.length - head};
+	}
+	if (rp_envelope_parse(&envelope, value, &why) != RP_ENVELOPE_OK)
+		return RP_GRPC_OK;
+	code = check_destination(e,
+		envelope.reply_to.length > 0 ? envelope.reply_to : record_reply_to(e, queue),
+		op->tail, caller, message);
+	rp_envelope_clear(&envelope);
 	return code;
 }
 
-int etcd_queue_check_reply(struct rp_etcd *e, const struct rp_etcd_queue_op *op,
+int etcd_queue_check_record(struct rp_etcd *e, struct rp_span value,
 	const struct rp_etcd_caller *caller, const char **message)
 {
-	struct rp_envelope envelope;
-	const char *why;
-	int code = RP_GRPC_OK;
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], end[RP_REGISTRY_KEY_BYTES_MAX];
+	struct rp_dispatcher_record fields;
+	size_t length;
 
-	if (op->type != RP_ETCD_QUEUE_PUT || !(etcd_auth_is_on(e) || etcd_policy_limits(e)) ||
-		rp_envelope_parse(&envelope, op->value, &why) != RP_ENVELOPE_OK)
+	rp_route_dispatcher_parse(&fields, value.data, value.length);
+	if (fields.reply_to.length == 0)
 		return RP_GRPC_OK;
-	/* The queue's own, by its record, is the choice of who wrote that. */
-	if (envelope.reply_to.length > 0)
-		code = check_reply_to(e, envelope.reply_to, op->tail, caller, message);
-	rp_envelope_clear(&envelope);
-	return code;
+	/* Replies can have any tail, so the caller needs all the producer keys. */
+	length = (size_t)rp_route_key_produce(
+		fields.reply_to, (struct rp_span){(const uint8_t *)"", 0}, key, sizeof(key));
+	memcpy(end, key, length);
+	end[length - 1]++;
+	return etcd_check(e, RP_ETCD_WRITE, (struct rp_span){key, length},
+		(struct rp_span){end, length}, caller, message);
 }
 
 static void count_op(struct rp_etcd *e, enum rp_etcd_queue_op_type type)
@@ -224,7 +267,7 @@ static void queue_one(struct rp_etcd *e, struct rp_grpc_call *call, ProtobufCMes
 	struct etcd_call *c;
 
 	if (code == RP_GRPC_OK)
-		code = etcd_queue_check_reply(e, &queue_op, &caller, &message);
+		code = etcd_queue_check_destinations(e, &queue_op, &caller, &message);
 	if (code != RP_GRPC_OK) {
 		etcd_unpacked_free(request);
 		etcd_refuse(call, code, message);

@@ -226,7 +226,15 @@ static void write_record(struct etcd_call *c, const struct rp_route_key *key, st
 	bool put = op.type == RP_KV_OP_PUT;
 	struct rp_etcd_caller caller = etcd_caller_of(c->e, c->call);
 	struct rp_span value = {0};
+	const char *message = NULL;
+	int code = RP_GRPC_OK;
 
+	if (put && key->kind == RP_KEY_DISPATCHER)
+		code = etcd_queue_check_record(c->e, op.put.value, &caller, &message);
+	if (code != RP_GRPC_OK) {
+		etcd_call_fail(c, code, message);
+		return;
+	}
 	c->key = put ? op.put.key : op.del.key;
 	if (b->record_write) {
 		if (put)

@@ -221,7 +221,8 @@ static void queue_txn(struct etcd_call *c)
 			continue;
 		code = etcd_queue_op_of(&c->ops[c->op_count], &ops[i], &k, &caller, &message);
 		if (code == RP_GRPC_OK)
-			code = etcd_queue_check_reply(e, &c->ops[c->op_count], &caller, &message);
+			code = etcd_queue_check_destinations(
+				e, &c->ops[c->op_count], &caller, &message);
 		c->op_count++;
 		if (code != RP_GRPC_OK) {
 			etcd_call_fail(c, code, message);

@@ -58,22 +58,22 @@ static void on_unlock(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 	if (!m)
 		return;
-	if (m->key.len == 0) {
-		etcd_refuse(call, RP_GRPC_UNKNOWN, rp_kv_error_text(RP_KV_KEY_EMPTY));
-	} else if (!etcd_stopped(e, call) && !etcd_contest_refused(e, call, RP_ETCD_WRITE,
-						     etcd_span(m->key), (struct rp_span){0})) {
-		c = etcd_call_new(e, call, ETCD_CALL_LEASE, &m->base);
-		if (!c)
-			return;
-		op = etcd_arena_get(&c->arena, sizeof(*op));
-		t = etcd_arena_get(&c->arena, sizeof(*t));
-		*op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = etcd_span(m->key)}};
-		t->success = op;
-		t->success_count = 1;
-		e->backend->propose(e->backend->ctx, t, unlock_done, c);
+	if (etcd_stopped(e, call)) {
+		etcd_unpacked_free(&m->base);
 		return;
 	}
-	etcd_unpacked_free(&m->base);
+	c = etcd_call_new(e, call, ETCD_CALL_LEASE, &m->base);
+	if (!c)
+		return;
+	op = etcd_arena_get(&c->arena, sizeof(*op));
+	t = etcd_arena_get(&c->arena, sizeof(*t));
+	*op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = etcd_span(m->key)}};
+	t->success = op;
+	t->success_count = 1;
+	if (etcd_contest_write_refused(e, call, t))
+		etcd_call_free(c);
+	else
+		e->backend->propose(e->backend->ctx, t, unlock_done, c);
 }
 
 const struct rp_grpc_call_ops etcd_unlock_ops = {

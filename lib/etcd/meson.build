@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Without lib/grpc, for tests that stand in for it; everybody else wants dep_etcd.
 lib_etcd = static_library('rp_etcd',
-	'auth_change.c', 'auth_role.c', 'auth_service.c', 'auth_state.c', 'auth_token.c', 'auth_user.c',
+	'auth_change.c', 'auth_log.c', 'auth_role.c', 'auth_service.c', 'auth_state.c', 'auth_token.c', 'auth_user.c',
 	'broadcast.c', 'call.c', 'cluster.c', 'consumer.c',
 	'contest.c', 'convert.c', 'election.c', 'etcd.c', 'hasher.c', 'http.c', 'jwt.c', 'keepalive.c',
 	'kv_queue.c', 'kv_service.c', 'kv_txn.c', 'lease.c', 'lock.c', 'maintenance.c', 'peer.c', 'peer_deliver.c',

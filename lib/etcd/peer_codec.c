@@ -26,6 +26,7 @@ void *rp_etcd_peer_encode_prove(const struct rp_etcd_peer_prove *prove, size_t *
 	m.node = prove->node;
 	m.cluster = etcd_bytes(prove->cluster);
 	m.frame = etcd_bytes(prove->frame);
+	m.auth_required = prove->auth_required;
 	return encode(&m.base, length);
 }
 
@@ -86,6 +87,8 @@ int rp_etcd_peer_decode_prove(struct rp_span data, struct rp_etcd_peer_prove *ou
 			out->cluster = f.bytes;
 		else if (f.number == 3 && f.type == 2)
 			out->frame = f.bytes;
+		else if (f.number == 4 && f.type == 0)
+			out->auth_required = f.value != 0;
 	}
 	return w.bad ? -EBADMSG : 0;
 }

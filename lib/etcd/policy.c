@@ -18,11 +18,17 @@ int etcd_policy_check(struct rp_etcd *e, enum rp_etcd_access access, struct rp_s
 void rp_etcd_set_policy(struct rp_etcd *e, const struct rp_policy *policy)
 {
 	e->policy = policy;
-	if (!etcd_policy_limits(e))
+	etcd_recheck(e);
+}
+
+void etcd_recheck(struct rp_etcd *e)
+{
+	if (!rp_etcd_auth_is_on(e) && !etcd_policy_limits(e))
 		return;
-	etcd_streams_policy(e);
-	etcd_observers_policy(e);
-	etcd_process_policy(e);
+	etcd_streams_recheck(e);
+	etcd_observers_recheck(e);
+	etcd_contests_recheck(e);
+	etcd_process_recheck(e);
 }
 
 int etcd_check(struct rp_etcd *e, enum rp_etcd_access access, struct rp_span key,
@@ -35,6 +41,15 @@ int etcd_check(struct rp_etcd *e, enum rp_etcd_access access, struct rp_span key
 	if (code != RP_GRPC_OK || !e->backend->check)
 		return code;
 	return e->backend->check(e->backend->ctx, access, key, end, caller, message);
+}
+
+int etcd_check_consumer(struct rp_etcd *e, struct rp_span key, const struct rp_etcd_caller *caller,
+	const char **message)
+{
+	struct rp_span none = {0};
+	int code = etcd_check(e, RP_ETCD_READ, key, none, caller, message);
+
+	return code != RP_GRPC_OK ? code : etcd_check(e, RP_ETCD_WRITE, key, none, caller, message);
 }
 
 static int check_op(struct rp_etcd *e, const struct rp_kv_op *op,

@@ -134,17 +134,25 @@ const char *process_name_fault(struct rp_span queue)
 	return NULL;
 }
 
-int process_check(struct process_stream *s, enum rp_etcd_access access, struct rp_span queue,
-	const char *rest, const char **message)
+int process_check(struct process_stream *s, const struct rp_etcd_caller *caller,
+	struct rp_span queue, const uint8_t *worker, const char **message)
 {
+	static const struct rp_span run = {(const uint8_t *)"run", 3};
+	uint8_t bytes[RP_CANONICAL_BYTES_MAX];
+	struct rp_span key = {bytes, 0};
 	struct rp_etcd *e = s->p->e;
-	struct rp_etcd_caller caller = etcd_caller_of(e, s->call);
-	char key[RP_NAME_BYTES_MAX + 128];
-	int length = snprintf(
-		key, sizeof(key), "/q/%.*s/%s", (int)queue.length, (const char *)queue.data, rest);
+	int code;
 
-	return etcd_check(e, access, (struct rp_span){(const uint8_t *)key, (size_t)length},
-		(struct rp_span){0}, &caller, message);
+	if (worker) {
+		key.length = (size_t)rp_route_key_consumer(queue, worker, bytes, sizeof(bytes));
+		code = etcd_check_consumer(e, key, caller, message);
+	} else {
+		key.length = (size_t)rp_route_key_produce(queue, run, bytes, sizeof(bytes));
+		code = etcd_check(e, RP_ETCD_WRITE, key, (struct rp_span){0}, caller, message);
+	}
+	if (code == RP_GRPC_OK)
+		etcd_login_save(e, caller, &s->login);
+	return code;
 }
 
 /* ---- callbacks of the calls ---- */
@@ -273,17 +281,18 @@ bool etcd_process_run(struct rp_etcd *e)
 	return waits;
 }
 
-void etcd_process_policy(struct rp_etcd *e)
+void etcd_process_recheck(struct rp_etcd *e)
 {
 	struct rp_list *n, *t;
 
 	rp_list_foreach_safe (n, t, &e->process->streams) {
 		struct process_stream *s = rp_list_entry(n, struct process_stream, link);
+		struct rp_etcd_caller caller = etcd_login_caller(e, s->call, &s->login);
 
 		if (s->is_work)
-			work_stream_policy(s);
+			work_stream_recheck(s, &caller);
 		else
-			run_stream_policy(s);
+			run_stream_recheck(s, &caller);
 	}
 }
 

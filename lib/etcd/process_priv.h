@@ -40,6 +40,7 @@ struct process_stream {
 	struct rp_grpc_call *call;
 	struct rp_list parked; /**< struct process_message: not given to the connection yet */
 	struct rp_list given;  /**< the same: not in the socket yet, in order */
+	struct rp_etcd_login login;
 	bool is_work;
 	bool half_closed;
 	bool stuck; /**< it fits, yet was not taken: tried again by etcd_process_run() */
@@ -68,9 +69,15 @@ void process_stream_clear(struct process_stream *s);
 /** The status of an answer as text, as etcd_qstatus_text() has it. */
 void process_status_text(
 	enum rp_qstatus status, const char *message, struct rp_span name, char *out, size_t size);
-/** 0, or a gRPC status and *message: may the caller use the queue that way? */
-int process_check(struct process_stream *s, enum rp_etcd_access access, struct rp_span queue,
-	const char *rest, const char **message);
+/**
+ * Checks that the caller may use the queue, and records the caller as the user of the stream.
+ *
+ * @param queue A name that process_name_fault() accepts.
+ * @param worker The uuid of a worker that consumes from the queue, or NULL to submit a job.
+ * @return 0, or a gRPC status with a text in *message.
+ */
+int process_check(struct process_stream *s, const struct rp_etcd_caller *caller,
+	struct rp_span queue, const uint8_t *worker, const char **message);
 /** NULL, or why it is no name of a queue. */
 const char *process_name_fault(struct rp_span queue);
 /** Malloc'ed. */
@@ -88,7 +95,7 @@ void run_on_written(struct process_stream *s, const struct process_message *m);
 /** When all is over and told, the call is finished. */
 void run_stream_look(struct process_stream *s);
 void run_stream_stop(struct process_stream *s, int code, const char *message);
-void run_stream_policy(struct process_stream *s);
+void run_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller);
 
 /* process_work.c */
 /** A WorkEvent. The stream may be over by this. */
@@ -100,7 +107,7 @@ void work_stream_look(struct process_stream *s);
 void work_on_written(struct process_stream *s, const struct process_message *m);
 void work_stream_room(struct process_stream *s);
 void work_stream_stop(struct process_stream *s, int code, const char *message);
-void work_stream_policy(struct process_stream *s);
+void work_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller);
 /** What was said and found no token is said again; true: some of it still waits. The stream may be
  * over by this. */
 bool work_stream_retry(struct process_stream *s);

@@ -252,6 +252,7 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 {
 	struct etcd_process *p = s->s.p;
 	struct rp_span queue = {(const uint8_t *)j->queue, strlen(j->queue)};
+	struct rp_etcd_caller caller = etcd_caller_of(p->e, s->s.call);
 	const char *message = job_fault(j);
 	struct rp_span value;
 	char *json;
@@ -262,7 +263,7 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 		send_refused(s, id, RP_GRPC_INVALID_ARGUMENT, message);
 		return;
 	}
-	code = process_check(&s->s, RP_ETCD_WRITE, queue, "producer/run", &message);
+	code = process_check(&s->s, &caller, queue, NULL, &message);
 	if (code != RP_GRPC_OK) {
 		send_refused(s, id, code, message);
 		return;
@@ -346,14 +347,14 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 		stream_free(stream_of(s));
 }
 
-void run_stream_policy(struct process_stream *s)
+void run_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller)
 {
 	struct rp_list *n;
 
 	rp_list_foreach (n, &stream_of(s)->runs) {
 		const struct run *r = rp_list_entry(n, struct run, link);
 		const char *message = NULL;
-		int code = process_check(s, RP_ETCD_WRITE, r->queue, "producer/run", &message);
+		int code = process_check(s, caller, r->queue, NULL, &message);
 
 		if (code != RP_GRPC_OK) {
 			run_stream_stop(s, code, message);

@@ -378,7 +378,7 @@ static int say_give(struct work_stream *s, const struct work_say *x, uint64_t to
 		.hash = s->hash,
 		.value = {x->value, x->length},
 		.idx = x->idx,
-		.caller = etcd_caller_of(e, s->s.call),
+		.caller = etcd_login_caller(e, s->s.call, &s->s.login),
 	};
 	struct rp_etcd_job_output output = {
 		.queue = s->queue,
@@ -589,7 +589,7 @@ static void work_open(struct work_stream *s)
 		.name = s->queue,
 		.hash = s->hash,
 		.start_revision = s->resume ? 1 : 0,
-		.caller = etcd_caller_of(p->e, s->s.call),
+		.caller = etcd_login_caller(p->e, s->s.call, &s->s.login),
 	};
 	const char *reason = "queue: consumers are not served here";
 	char uuid[RP_UUID_TEXT_BYTES + 1];
@@ -651,19 +651,9 @@ static void record_write(struct work_stream *s, const Ringpost__V1__Register *r)
 	b->record_write(b->ctx, &key, value, 0, false, &caller, on_recorded, s->opening);
 }
 
-static int work_check(struct process_stream *s, const char **message)
-{
-	const struct work_stream *w = stream_of(s);
-	char rest[32 + RP_UUID_TEXT_BYTES] = "consumer/";
-	int code;
-
-	rp_uuid_format(w->uuid, rest + strlen(rest));
-	code = process_check(s, RP_ETCD_READ, w->queue, rest, message);
-	return code == RP_GRPC_OK ? process_check(s, RP_ETCD_WRITE, w->queue, rest, message) : code;
-}
-
 static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 {
+	struct rp_etcd_caller caller = etcd_caller_of(s->s.p->e, s->s.call);
 	const char *message = register_fault(s, r);
 	size_t length = strlen(r->queue);
 	int code;
@@ -680,7 +670,7 @@ static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 	memcpy(s->name, r->queue, length);
 	s->queue = (struct rp_span){s->name, length};
 	s->hash = rp_queue_hash(r->queue, length);
-	code = work_check(&s->s, &message);
+	code = process_check(&s->s, &caller, s->queue, s->uuid, &message);
 	if (code != RP_GRPC_OK)
 		work_refuse(s, code, message);
 	else if (!s->s.p->e->backend->record_write)
@@ -748,13 +738,18 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 	stream_free(stream_of(s));
 }
 
-void work_stream_policy(struct process_stream *s)
+void work_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller)
 {
+	const struct work_stream *w = stream_of(s);
 	const char *message = NULL;
-	int code = stream_of(s)->registered ? work_check(s, &message) : RP_GRPC_OK;
+	int code =
+		w->registered ? process_check(s, caller, w->queue, w->uuid, &message) : RP_GRPC_OK;
 
-	if (code != RP_GRPC_OK)
-		work_stream_stop(s, code, message);
+	if (code == RP_GRPC_OK)
+		return;
+	/* A worker that is merely stopped would keep its unacked jobs. */
+	work_close(stream_of(s), RP_ETCD_CONSUMER_LOST, false);
+	stream_finish(stream_of(s), code, message);
 }
 
 const struct rp_grpc_call_ops etcd_work_ops = {

@@ -465,13 +465,16 @@ static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__Wat
 {
 	struct rp_etcd_caller caller = etcd_caller_of(s->e, s->call);
 	const char *message = NULL;
-	int code = etcd_check(
-		s->e, RP_ETCD_READ, etcd_span(r->key), etcd_span(r->range_end), &caller, &message);
+	int code = key->kind == RP_KEY_CONSUMER
+			   ? etcd_check_consumer(s->e, etcd_span(r->key), &caller, &message)
+			   : etcd_check(s->e, RP_ETCD_READ, etcd_span(r->key),
+				     etcd_span(r->range_end), &caller, &message);
 
 	if (code != RP_GRPC_OK) {
 		refusal_text(text, size, code, message);
 		return text;
 	}
+	etcd_login_save(s->e, &caller, &s->login);
 	if (r->start_revision < 0)
 		return rp_kv_error_text(RP_KV_COMPACTED);
 	if (range_empty(r))
@@ -707,41 +710,40 @@ void etcd_streams_progress(struct rp_etcd *e)
 	}
 }
 
-static void policy_look(struct etcd_node *n, void *ctx)
+static void watch_recheck(struct etcd_node *n, void *ctx)
 {
 	const struct rp_etcd_caller *caller = ctx;
 	struct etcd_watch *w = watch_of_node(n);
 	struct rp_span key = etcd_watch_spelled(w), end = {0};
 	const char *message = NULL;
 	char text[256];
+	int code;
 
 	if (w->kind == ETCD_WATCH_ENDED)
 		return;
-	if (w->kind == ETCD_WATCH_KEYS)
+	if (w->kind == ETCD_WATCH_KEYS) {
 		rp_kv_watcher_range(w->watcher, &key, &end);
-	if (etcd_policy_check(w->stream->e, RP_ETCD_READ, key, end, caller, &message) == RP_GRPC_OK)
+		code = etcd_check(w->stream->e, RP_ETCD_READ, key, end, caller, &message);
+	} else {
+		code = etcd_check_consumer(w->stream->e, key, caller, &message);
+	}
+	if (code == RP_GRPC_OK)
 		return;
-	refusal_text(text, sizeof(text), RP_GRPC_PERMISSION_DENIED, message);
-	if (w->kind == ETCD_WATCH_CONSUMER)
-		etcd_consumer_closed(w, RP_ETCD_CONSUMER_STOPPED);
-	else
-		rp_kv_watcher_cancel(w->watcher);
-	w->stream->e->stats.watches--;
-	w->watcher = NULL;
-	w->kind = ETCD_WATCH_ENDED;
-	rp_list_unlink(&w->link);
+	refusal_text(text, sizeof(text), code, message);
+	/* A consumer that is merely stopped would keep its unacked messages. */
+	watch_stop(w, RP_ETCD_CONSUMER_LOST);
 	etcd_watch_end(w, text, 0);
 }
 
-void etcd_streams_policy(struct rp_etcd *e)
+void etcd_streams_recheck(struct rp_etcd *e)
 {
 	struct rp_list *n, *t;
 
 	rp_list_foreach_safe (n, t, &e->streams) {
 		struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
-		struct rp_etcd_caller caller = etcd_caller_of(e, s->call);
+		struct rp_etcd_caller caller = etcd_login_caller(e, s->call, &s->login);
 
-		etcd_table_each(&s->watches, policy_look, &caller);
+		etcd_table_each(&s->watches, watch_recheck, &caller);
 	}
 }
 

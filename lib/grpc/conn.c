@@ -567,6 +567,11 @@ const char *rp_grpc_conn_peer(const struct rp_grpc_conn *conn)
 	return conn->peer;
 }
 
+bool rp_grpc_conn_is_tls(const struct rp_grpc_conn *conn)
+{
+	return conn->h2.wire.tls != NULL;
+}
+
 bool rp_grpc_conn_is_local(const struct rp_grpc_conn *conn)
 {
 	return conn->local;

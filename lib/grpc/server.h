@@ -301,6 +301,8 @@ const char *rp_grpc_conn_peer(const struct rp_grpc_conn *conn);
 /** Loopback address or unix socket: a caller on this host. */
 bool rp_grpc_conn_is_local(const struct rp_grpc_conn *conn);
 bool rp_grpc_conn_is_unix(const struct rp_grpc_conn *conn);
+/** Returns true if the connection uses TLS. */
+bool rp_grpc_conn_is_tls(const struct rp_grpc_conn *conn);
 /** Common name of the client certificate that TLS verified; NULL without one. */
 const char *rp_grpc_conn_peer_cn(const struct rp_grpc_conn *conn);
 /** Number of the listener it came from, -1 if attached. */

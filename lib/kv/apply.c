@@ -111,6 +111,9 @@ static enum rp_kv_error check_put(struct apply *a, const struct rp_kv_put *p)
 {
 	enum rp_kv_error lease = check_put_lease(a, p), exists = check_put_exists(a, p);
 
+	/* A peer would store this key as a hidden record, so no caller may bypass the check. */
+	if (rp_kv_is_hidden(p->key))
+		return RP_KV_KEY_RESERVED;
 	if (a->single)
 		return lease ? lease : exists;
 	return exists ? exists : lease;

@@ -177,6 +177,8 @@ bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, u
 /* The dialer is who it says; it may still be refused, and is told why. */
 static void proven(struct link_conn *c, uint64_t now_ns)
 {
+	if (c->refusal == RP_LINK_REFUSAL_NONE)
+		c->refusal = link_secure_check_name(c, link_peer_of(c->links, c->hello.dialer));
 	if (c->refusal != RP_LINK_REFUSAL_NONE)
 		link_handshake_verdict(c, c->refusal, now_ns);
 	else
@@ -266,9 +268,13 @@ static void secure_step(struct link_conn *c, uint64_t now_ns)
 	} else if (rc != 0) {
 		link_handshake_fail(c, RP_LINK_REFUSAL_TLS, now_ns);
 	} else if (c->state == LINK_SECURING && rp_tls_open(c->tls)) {
+		enum rp_link_refusal refusal = link_secure_check_name(c, c->line->peer);
+
 		c->state = LINK_CHALLENGE;
 		link_hello_write(&c->hello, out);
-		if (!link_secure_binding(c, c->hello.binding))
+		if (refusal != RP_LINK_REFUSAL_NONE)
+			link_handshake_fail(c, refusal, now_ns);
+		else if (!link_secure_binding(c, c->hello.binding))
 			link_handshake_fail(c, RP_LINK_REFUSAL_TLS, now_ns);
 		else if (!send_bytes(c, out, sizeof(out), now_ns))
 			link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);

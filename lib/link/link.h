@@ -66,23 +66,24 @@ enum rp_link_down {
 };
 
 /** Why a handshake was refused; the numbers are on the wire. */
-#define RP_LINK_REFUSALS(X)                                            \
-	X(NONE, 0, "accepted")                                         \
-	X(VERSION, 1, "unknown protocol version")                      \
-	X(CLUSTER, 2, "another cluster")                               \
-	X(DIRECTION, 3, "the node with the lower id dials")            \
-	X(K, 4, "links.per_peer differs")                              \
-	X(RANGE, 5, "link index out of range")                         \
-	X(MAC, 6, "the secret is wrong")                               \
-	X(UNKNOWN_PEER, 7, "the node is not a configured peer")        \
-	X(WRONG_NODE, 8, "another node was meant")                     \
-	X(OLD_EPOCH, 9, "the bundle's epoch is old")                   \
-	X(MODE, 10, "plain or TLS does not match links.tls")           \
-	X(MALFORMED, 11, "not a handshake")                            \
-	X(TIMEOUT, 12, "not finished within links.handshake_grace_ms") \
-	X(CAP, 13, "too many handshakes in flight")                    \
-	X(GONE, 14, "closed before the handshake was over")            \
-	X(TLS, 15, "TLS: no handshake, or no certificate of tls.peer_ca_file")
+#define RP_LINK_REFUSALS(X)                                                    \
+	X(NONE, 0, "accepted")                                                 \
+	X(VERSION, 1, "unknown protocol version")                              \
+	X(CLUSTER, 2, "another cluster")                                       \
+	X(DIRECTION, 3, "the node with the lower id dials")                    \
+	X(K, 4, "links.per_peer differs")                                      \
+	X(RANGE, 5, "link index out of range")                                 \
+	X(MAC, 6, "the secret is wrong")                                       \
+	X(UNKNOWN_PEER, 7, "the node is not a configured peer")                \
+	X(WRONG_NODE, 8, "another node was meant")                             \
+	X(OLD_EPOCH, 9, "the bundle's epoch is old")                           \
+	X(MODE, 10, "plain or TLS does not match links.tls")                   \
+	X(MALFORMED, 11, "not a handshake")                                    \
+	X(TIMEOUT, 12, "not finished within links.handshake_grace_ms")         \
+	X(CAP, 13, "too many handshakes in flight")                            \
+	X(GONE, 14, "closed before the handshake was over")                    \
+	X(TLS, 15, "TLS: no handshake, or no certificate of tls.peer_ca_file") \
+	X(NAME, 16, "TLS: the certificate does not name the node's link address")
 
 enum rp_link_refusal {
 #define X(name, number, text) RP_LINK_REFUSAL_##name = number,

@@ -229,6 +229,12 @@ bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, u
 /* secure.c */
 /** TLS from here on; the accepting side is in LINK_PREAMBLE. 0 or -ENOMEM. */
 int link_secure_begin(struct link_conn *c);
+/**
+ * Checks that the certificate names the link address of `peer`, which may be NULL. Without this
+ * check, any certificate of the CA could stand in for any node. A plaintext link passes.
+ */
+enum rp_link_refusal link_secure_check_name(
+	const struct link_conn *c, const struct link_peer *peer);
 void link_secure_end(struct link_conn *c);
 /** Decrypts what has come into c->rx. 0; -ENOBUFS: again later; -EPIPE: closed; else it failed. */
 int link_secure_pump(struct link_conn *c, uint64_t now_ns);

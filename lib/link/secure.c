@@ -31,6 +31,19 @@ int link_secure_begin(struct link_conn *c)
 	return 0;
 }
 
+enum rp_link_refusal link_secure_check_name(const struct link_conn *c, const struct link_peer *peer)
+{
+	struct rp_span address;
+
+	if (!c->tls)
+		return RP_LINK_REFUSAL_NONE;
+	if (!peer || !peer->has_endpoint)
+		return RP_LINK_REFUSAL_UNKNOWN_PEER;
+	address = (struct rp_span){peer->endpoint.addr, peer->endpoint.family == 4 ? 4 : 16};
+	return rp_tls_peer_has_address(c->tls, address) ? RP_LINK_REFUSAL_NONE
+							: RP_LINK_REFUSAL_NAME;
+}
+
 void link_secure_end(struct link_conn *c)
 {
 	rp_tls_session_destroy(c->tls);

@@ -133,6 +133,11 @@ static bool key_name(struct rp_route_key *out, struct rp_span name)
 		key_invalid(out, RP_KEY_REASON_NAME_LONG);
 		return false;
 	}
+	/* Metrics and Admin calls carry names as text, where a zero byte would merge two queues. */
+	if (memchr(name.data, 0, name.length)) {
+		key_invalid(out, RP_KEY_REASON_NAME_ZERO);
+		return false;
+	}
 	out->name = name;
 	if (span_starts(name, "ch:"))
 		prefix = 3;
@@ -263,6 +268,17 @@ int rp_route_key_dispatcher(struct rp_span name, void *out, size_t size)
 	return key_written(&w, out);
 }
 
+int rp_route_key_produce(struct rp_span name, struct rp_span tail, void *out, size_t size)
+{
+	struct rp_writer w = rp_writer_of(out, size);
+
+	rp_write_bytes(&w, "/q/", 3);
+	rp_write_bytes(&w, name.data, name.length);
+	rp_write_bytes(&w, "/p/", 3);
+	rp_write_bytes(&w, tail.data, tail.length);
+	return key_written(&w, out);
+}
+
 int rp_route_key_consumer(
 	struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], void *out, size_t size)
 {
@@ -305,6 +321,111 @@ int rp_route_key_delivered(
 	rp_write_bytes(&w, tail.data, tail.length);
 	return key_written(&w, out);
 }
+
+/* ---- canonical forms for access rules ---- */
+
+/* Returns the abbreviation of a producer or consumer segment, or NULL for another segment. */
+static const char *segment_canonical(struct rp_span segment, bool complete)
+{
+	static const char *const words[][2] = {
+		{"producer", "p/"}, {"input", "p/"}, {"consumer", "c/"}};
+
+	if (complete)
+		return key_is_producer(segment) ? "p/" : key_is_consumer(segment) ? "c/" : NULL;
+	for (unsigned i = 0; segment.length > 0 && i < RP_ARRAY_SIZE(words); i++)
+		if (segment.length <= strlen(words[i][0]) &&
+			memcmp(segment.data, words[i][0], segment.length) == 0)
+			return words[i][1];
+	return NULL;
+}
+
+/* Writes a uuid, or the beginning of one, in lower case with dashes. */
+static void uuid_prefix_write(struct rp_writer *w, struct rp_span text)
+{
+	unsigned digits = 0;
+
+	for (size_t i = 0; i < text.length; i++) {
+		uint8_t c = text.data[i];
+
+		if (c == '-')
+			continue;
+		if (digits == 8 || digits == 12 || digits == 16 || digits == 20)
+			rp_write_u8(w, '-');
+		rp_write_u8(w, c >= 'A' && c <= 'F' ? (uint8_t)(c - 'A' + 'a') : c);
+		digits++;
+	}
+	/* Text without any digit must not turn into the prefix of every uuid. */
+	if (digits == 0)
+		rp_write_bytes(w, text.data, text.length);
+}
+
+struct rp_span rp_route_rule_prefix(struct rp_span prefix, uint8_t buffer[RP_CANONICAL_BYTES_MAX])
+{
+	struct rp_writer w = rp_writer_of(buffer, RP_CANONICAL_BYTES_MAX);
+	const uint8_t *rest, *end = prefix.data + prefix.length;
+	size_t head = key_namespace(prefix);
+	struct rp_span parts[4]; /* name, producer or consumer segment, uuid or tail, remainder */
+	const char *segment;
+	unsigned count;
+
+	if (head == 0)
+		return prefix;
+	rest = prefix.data + head;
+	count = key_split(
+		(struct rp_span){rest, prefix.length - head}, parts, RP_ARRAY_SIZE(parts));
+	segment = count > 1 ? segment_canonical(parts[1], count > 2) : NULL;
+	rp_write_bytes(&w, "/q/", 3);
+	if (segment) {
+		rp_write_bytes(&w, parts[0].data, parts[0].length + 1);
+		rp_write_bytes(&w, segment, 2);
+		rest = count > 2 ? parts[2].data : end;
+	}
+	if (segment && segment[0] == 'c' && count > 2) {
+		uuid_prefix_write(&w, parts[2]);
+		rest += parts[2].length;
+	}
+	rp_write_bytes(&w, rest, (size_t)(end - rest));
+	return w.bad ? prefix : (struct rp_span){buffer, (size_t)(w.pos - buffer)};
+}
+
+struct rp_span rp_route_rule_record(struct rp_span prefix)
+{
+	struct rp_route_key k;
+
+	rp_route_key_parse(&k, prefix.data, prefix.length);
+	if (!rp_route_key_is_registry(&k) || prefix.data[prefix.length - 1] != '/')
+		return (struct rp_span){0};
+	return (struct rp_span){prefix.data, prefix.length - 1};
+}
+
+void rp_route_rule_target(
+	struct rp_span *key, struct rp_span *end, uint8_t buffer[RP_CANONICAL_BYTES_MAX])
+{
+	struct rp_route_key k;
+	size_t length;
+
+	if (end->length > 0)
+		return;
+	rp_route_key_parse(&k, key->data, key->length);
+	if (rp_route_key_is_registry(&k)) {
+		length = (size_t)rp_route_key_canonical(&k, buffer, RP_CANONICAL_BYTES_MAX);
+		*key = (struct rp_span){buffer, length};
+	} else if (k.kind == RP_KEY_DELIVERED_SHORT) {
+		_Static_assert(
+			2 * (RP_NAME_BYTES_MAX + 6) <= RP_CANONICAL_BYTES_MAX, "both bounds fit");
+		length =
+			(size_t)rp_route_key_dispatcher(k.name, buffer, RP_CANONICAL_BYTES_MAX) + 3;
+		memcpy(buffer + length - 3, "/c/", 3);
+		memcpy(buffer + length, buffer, length);
+		buffer[2 * length - 1]++;
+		*key = (struct rp_span){buffer, length};
+		*end = (struct rp_span){buffer + length, length};
+	} else {
+		*key = rp_route_rule_prefix(*key, buffer);
+	}
+}
+
+/* ---- ranges ---- */
 
 static int span_compare(struct rp_span a, struct rp_span b)
 {

@@ -52,6 +52,7 @@ enum rp_key_kind {
 	X(NONE, "valid")                                                                        \
 	X(NO_NAME, "queue key: the queue's name is empty")                                      \
 	X(NAME_LONG, "queue key: the queue's name is longer than 255 bytes")                    \
+	X(NAME_ZERO, "queue key: the queue's name contains a zero byte")                        \
 	X(SHAPE, "queue key: neither a record, a producer, a consumer nor a delivered message") \
 	X(NO_TAIL, "queue key: the message's tail is empty")                                    \
 	X(TAIL_LONG, "queue key: the message's tail is longer than 255 bytes")                  \
@@ -125,6 +126,8 @@ int rp_route_key_canonical(const struct rp_route_key *k, void *out, size_t size)
 
 /** The canonical dispatcher key of a queue; length or -ENOSPC, -EINVAL (name empty or too long). */
 int rp_route_key_dispatcher(struct rp_span name, void *out, size_t size);
+/** Writes the canonical key that enqueues a message. Returns its length or -ENOSPC. */
+int rp_route_key_produce(struct rp_span name, struct rp_span tail, void *out, size_t size);
 /** The canonical consumer key; as above. */
 int rp_route_key_consumer(
 	struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], void *out, size_t size);
@@ -153,6 +156,41 @@ enum rp_range_kind {
 /** `end` as etcd has it: empty = single, one zero byte = every key from `key` on. */
 enum rp_range_kind rp_route_range_classify(
 	const void *key, size_t key_length, const void *end, size_t end_length);
+
+/*
+ * Access rules (role permissions and prefix options) compare canonical forms only. The canonical
+ * form begins with /q/, abbreviates the producer and consumer segments to p and c, and has a uuid
+ * in lower case with dashes.
+ */
+
+/** A buffer of this size holds the canonical form of every queue key. */
+#define RP_CANONICAL_BYTES_MAX (RP_DELIVERED_KEY_BYTES_MAX + 8)
+
+/**
+ * Converts the key or key prefix of an access rule to its canonical form. A prefix that ends inside
+ * a producer or consumer segment, such as /q/jobs/prod, stands for the whole segment.
+ *
+ * @return A span of `buffer`, or `prefix` itself if no queue key begins with it.
+ */
+struct rp_span rp_route_rule_prefix(struct rp_span prefix, uint8_t buffer[RP_CANONICAL_BYTES_MAX]);
+
+/**
+ * Finds the record that a canonical prefix covers in addition to the keys that begin with it: the
+ * prefix /q/jobs/ covers /q/jobs, because a client may write that key with a trailing slash.
+ *
+ * @return A span of `prefix`, which is empty if there is no such record.
+ */
+struct rp_span rp_route_rule_record(struct rp_span prefix);
+
+/**
+ * Replaces the key of a request by what access rules are applied to. A queue key becomes its
+ * canonical form. The short form of a delivered key reaches the messages of every consumer, so it
+ * becomes the range of all the queue's consumer keys. Ranges and other keys are left unchanged.
+ *
+ * @param key, end In and out; they may point into `buffer` afterwards.
+ */
+void rp_route_rule_target(
+	struct rp_span *key, struct rp_span *end, uint8_t buffer[RP_CANONICAL_BYTES_MAX]);
 
 /** Characters of a formatted uuid, without a terminator. */
 #define RP_UUID_TEXT_BYTES 36

@@ -1,18 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Each prefix becomes the ranges of keys that it means, one for each spelling; the rest compares
- * bytes.
+ * Each prefix becomes ranges of keys. A prefix of queue keys and the key of a request are both
+ * converted to the canonical form (route/key.h) before their bytes are compared.
  */
 
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include <route/key.h>
 #include <route/policy.h>
-
-/** What a head and a word may add to what follows them in the configuration. */
-#define SPELLING_MORE 32
 
 /** Keys from `begin` on and below `end`; no end: to the last key. */
 struct range {
@@ -74,72 +72,28 @@ static bool range_new(struct ranges *r, const char *text, size_t length, bool ex
 	return true;
 }
 
-static bool begins(const char *text, const char *with)
+/* Adds a canonical queue key or prefix. A ranged request may name the same keys below /queue/. */
+static bool queue_range_new(struct ranges *r, struct rp_span key, bool exact)
 {
-	return strncmp(text, with, strlen(with)) == 0;
-}
+	char alias[RP_CANONICAL_BYTES_MAX + 8];
+	int length = snprintf(alias, sizeof(alias), "/queue/%.*s", (int)key.length - 3,
+		(const char *)key.data + 3);
 
-/*
- * What follows a queue's name: the spellings of `word` as a whole segment, or where the prefix ends
- * within the long one, that and all of the short one. Returns how many, 0 when it is another word.
- */
-static unsigned word_spellings(const char *text, const char *brief, const char *word,
-	const char *out[2], const char **rest)
-{
-	size_t b = strlen(brief), w = strlen(word);
-
-	*rest = "";
-	out[0] = brief;
-	out[1] = word;
-	if (begins(text, brief))
-		*rest = text + b;
-	else if (begins(text, word))
-		*rest = text + w;
-	else if (strlen(text) > 1 && strncmp(word, text, strlen(text)) == 0)
-		out[1] = text;
-	else
-		return 0;
-	return 2;
-}
-
-/* All spellings below one head ("/q/" or "/queue/") of what follows the head. */
-static bool queue_new(struct ranges *r, const char *head, const char *below)
-{
-	size_t size = strlen(below) + SPELLING_MORE;
-	char *text = malloc(size);
-	const char *slash = strchr(below, '/'), *words[2], *rest = "";
-	int name = slash ? (int)(slash - below) : 0;
-	unsigned n = 0;
-	bool ok = text != NULL;
-
-	if (slash) {
-		n = word_spellings(slash + 1, "p/", "producer/", words, &rest);
-		n = n ? n : word_spellings(slash + 1, "c/", "consumer/", words, &rest);
-	}
-	for (unsigned i = 0; ok && i < n; i++) {
-		snprintf(text, size, "%s%.*s/%s%s", head, name, below, words[i], rest);
-		ok = range_new(r, text, strlen(text), false);
-	}
-	if (ok && n == 0) {
-		snprintf(text, size, "%s%s", head, below);
-		ok = range_new(r, text, strlen(text), false);
-	}
-	/* "/q/jobs/": its record is /q/jobs. */
-	if (ok && slash && name > 0 && slash[1] == '\0')
-		ok = range_new(r, text, strlen(text) - 1, true);
-	free(text);
-	return ok;
+	return range_new(r, (const char *)key.data, key.length, exact) &&
+	       range_new(r, alias, (size_t)length, exact);
 }
 
 static bool prefix_add(struct ranges *r, const char *prefix)
 {
-	const char *below = begins(prefix, "/q/")	? prefix + 3
-			    : begins(prefix, "/queue/") ? prefix + 7
-							: NULL;
+	uint8_t buffer[RP_CANONICAL_BYTES_MAX];
 	size_t length = strlen(prefix);
+	struct rp_span canonical =
+		rp_route_rule_prefix((struct rp_span){(const uint8_t *)prefix, length}, buffer);
+	struct rp_span record = rp_route_rule_record(canonical);
 
-	if (below)
-		return queue_new(r, "/q/", below) && queue_new(r, "/queue/", below);
+	if (canonical.data == buffer)
+		return queue_range_new(r, canonical, false) &&
+		       (record.length == 0 || queue_range_new(r, record, true));
 	/* Within "/queue/" it means all queues, by either spelling. */
 	if (length > 2 && strncmp("/queue/", prefix, length) == 0 && !range_new(r, "/q/", 3, false))
 		return false;
@@ -276,6 +230,11 @@ static bool touches(const struct ranges *in, const struct ranges *except, struct
 enum rp_policy_verdict rp_policy_check(const struct rp_policy *p, bool write, struct rp_span key,
 	struct rp_span end, bool loopback)
 {
+	uint8_t buffer[RP_CANONICAL_BYTES_MAX];
+
+	if (!rp_policy_limits_calls(p))
+		return RP_POLICY_ALLOWED;
+	rp_route_rule_target(&key, &end, buffer);
 	if (!loopback && touches(&p->local_only, &p->local_only_except, key, end))
 		return RP_POLICY_LOCAL_ONLY;
 	if (write && touches(&p->readonly, NULL, key, end))
@@ -298,6 +257,11 @@ const char *rp_policy_text(enum rp_policy_verdict verdict)
 
 bool rp_policy_may_leave(const struct rp_policy *p, struct rp_span key, bool same_zone)
 {
+	uint8_t buffer[RP_CANONICAL_BYTES_MAX];
+
+	if (!rp_policy_limits_leaving(p))
+		return true;
+	key = rp_route_rule_prefix(key, buffer);
 	if (has_prefix_in(&p->local, key) && !has_prefix_in(&p->local_except, key))
 		return false;
 	return same_zone || !has_prefix_in(&p->zone, key);

@@ -92,3 +92,9 @@ struct rp_postgres_state {
 };
 void rp_postgres_each(struct rp_postgres *p,
 	void (*fn)(void *ctx, const struct rp_postgres_state *state), void *ctx);
+
+/**
+ * Checks the syntax of a connection string without connecting. libpq quotes a malformed string in
+ * its errors, password included, so only a string that passes may be given to rp_postgres_create().
+ */
+bool rp_postgres_url_is_valid(const char *url);

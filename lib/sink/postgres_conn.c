@@ -77,6 +77,22 @@ void pg_conn_drop(struct pg_entry *e)
 	columns_free(e);
 }
 
+bool rp_postgres_url_is_valid(const char *url)
+{
+	PQconninfoOption *options = PQconninfoParse(url, NULL);
+	bool valid = options != NULL;
+
+	/* With an unencoded '@' or '/' in it, a part of the password ends up in these fields. */
+	for (const PQconninfoOption *o = options; valid && o->keyword; o++) {
+		if (o->val && o->val[0] != '\0' && strcmp(o->keyword, "host") == 0)
+			valid = o->val[0] == '/' || strchr(o->val + 1, '@') == NULL;
+		else if (o->val && strcmp(o->keyword, "port") == 0)
+			valid = o->val[strspn(o->val, "0123456789,")] == '\0';
+	}
+	PQconninfoFree(options);
+	return valid;
+}
+
 static void lost(struct pg_entry *e)
 {
 	const char *text = e->conn ? PQerrorMessage(e->conn) : "";

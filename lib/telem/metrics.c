@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include <base/assert.h>
+#include <base/escape.h>
 #include <telem/metrics.h>
 
 void rp_metrics_init(struct rp_metrics *m)
@@ -52,14 +53,30 @@ void rp_metrics_add_histogram(struct rp_metrics *m, enum rp_metric_id id, const 
 
 void rp_metrics_label(char *out, size_t size, const char *value)
 {
-	size_t n = 0;
+	size_t left = strlen(value), used = 0;
 
-	for (; *value && n + 2 < size; value++) {
-		if (*value == '"' || *value == '\\' || *value == '\n')
-			out[n++] = '\\';
-		out[n++] = *value == '\n' ? 'n' : *value;
+	while (left > 0) {
+		size_t n = rp_escape_printable(value, left);
+		char part[8];
+		int length;
+
+		/* A literal \x is escaped too, so that two names never get the same label. */
+		if (*value == '\n')
+			length = snprintf(part, sizeof(part), "\\n");
+		else if (n == 0 || (value[0] == '\\' && value[1] == 'x'))
+			length = snprintf(part, sizeof(part), "\\\\x%02x", (unsigned char)*value);
+		else if (*value == '"' || *value == '\\')
+			length = snprintf(part, sizeof(part), "\\%c", *value);
+		else
+			length = snprintf(part, sizeof(part), "%.*s", (int)n, value);
+		if (used + (size_t)length >= size)
+			break;
+		memcpy(out + used, part, (size_t)length);
+		used += (size_t)length;
+		value += RP_MAX(n, (size_t)1);
+		left -= RP_MAX(n, (size_t)1);
 	}
-	out[n] = '\0';
+	out[used] = '\0';
 }
 
 /* ---- one shard ---- */
@@ -136,7 +153,7 @@ static void add_queue(struct rp_metrics *m, const char *labels, const struct rp_
 static void add_one_queue(
 	struct rp_metrics *m, unsigned shard, const struct rp_engine_queue_view *v)
 {
-	char name[2 * RP_NAME_BYTES_MAX + 2], labels[sizeof(name) + 64];
+	char name[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX)], labels[sizeof(name) + 64];
 	const struct rp_queue_info *i = &v->info;
 
 	rp_metrics_label(name, sizeof(name), v->name);

@@ -109,7 +109,12 @@ void rp_metrics_add(struct rp_metrics *m, enum rp_metric_id id, const char *labe
 /** Copied; bounds and sum are in parts of the metric's unit. */
 void rp_metrics_add_histogram(struct rp_metrics *m, enum rp_metric_id id, const char *labels,
 	const struct rp_metric_histogram *h);
-/** The text of a label's value: quotes, backslashes and ends of lines escaped. */
+/** The size of a buffer that holds the label value for a text of `length` bytes. */
+#define RP_METRICS_LABEL_BYTES(length) (5 * (length) + 1)
+/**
+ * Writes any text as a label value in the exposition format, without the quotes. A byte that is not
+ * printable UTF-8 reaches the scraper as \xNN. Text that does not fit in `size` bytes is cut.
+ */
 void rp_metrics_label(char *out, size_t size, const char *value);
 /** Everything in a shard's snapshot: engine, queues, deliver, links, tcp, net and the loop. */
 void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_engine_snapshot *s);

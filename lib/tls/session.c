@@ -197,12 +197,16 @@ static void session_read_cn(struct rp_tls_session *s, const mbedtls_x509_crt *cr
 	}
 }
 
-static bool session_has_address(const struct rp_tls_session *s, const mbedtls_x509_crt *crt)
+bool rp_tls_peer_has_address(const struct rp_tls_session *s, struct rp_span address)
 {
+	const mbedtls_x509_crt *crt = mbedtls_ssl_get_peer_cert(&s->ssl);
+
+	if (!crt)
+		return false;
 	for (const mbedtls_x509_sequence *n = &crt->subject_alt_names; n; n = n->next) {
 		if (n->buf.tag == (MBEDTLS_ASN1_CONTEXT_SPECIFIC | 7) &&
-			n->buf.len == s->address_length &&
-			memcmp(n->buf.p, s->address, s->address_length) == 0)
+			n->buf.len == address.length &&
+			memcmp(n->buf.p, address.data, address.length) == 0)
 			return true;
 	}
 	return false;
@@ -222,7 +226,8 @@ static int session_handshake(struct rp_tls_session *s)
 	if (ret != 0)
 		return session_fail(s, ret);
 	crt = mbedtls_ssl_get_peer_cert(&s->ssl);
-	if (s->config->verify && s->address_length > 0 && (!crt || !session_has_address(s, crt))) {
+	if (s->config->verify && s->address_length > 0 &&
+		!rp_tls_peer_has_address(s, (struct rp_span){s->address, s->address_length})) {
 		(void)mbedtls_ssl_send_alert_message(
 			&s->ssl, MBEDTLS_SSL_ALERT_LEVEL_FATAL, MBEDTLS_SSL_ALERT_MSG_BAD_CERT);
 		return session_fail(s, MBEDTLS_ERR_X509_CERT_VERIFY_FAILED);

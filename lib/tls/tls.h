@@ -102,6 +102,8 @@ bool rp_tls_open(const struct rp_tls_session *session);
 const char *rp_tls_alpn(const struct rp_tls_session *session);
 /** Common name of the verified peer certificate, NULL without one; borrowed. */
 const char *rp_tls_peer_cn(const struct rp_tls_session *session);
+/** Returns true if the peer's certificate has this IP address (4 or 16 bytes) among its names. */
+bool rp_tls_peer_has_address(const struct rp_tls_session *session, struct rp_span address);
 /** Returns the suite's name ("TLS-ECDHE-..." or "TLS1-3-..."), or NULL during the handshake. */
 const char *rp_tls_suite(const struct rp_tls_session *session);
 #define RP_TLS_BINDING_BYTES 32

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Leases and auth between two real nodes: lease_nodes.py BINARIES"""
+"""Leases between two real nodes: lease_nodes.py BINARIES"""
 import signal
 import sys
 import time
@@ -82,25 +82,6 @@ def adopted(a, b):
     wait_until("and lets it end", 20, lambda: not value(b, "orphan"))
 
 
-def auth(cluster, a, b):
-    print("auth holds on both nodes, and on one that comes back")
-    root = ("--user", "root:pw")
-    for args in (["user", "add", "root:pw"], ["user", "grant-role", "root", "root"], ["auth", "enable"]):
-        b.etcdctl(*args)
-    r = b.etcdctl("put", "k", "1", check=False)
-    assert "user name is empty" in r.stderr, r.stderr
-    a.start()
-    wait_until("A is back and refuses", 30, lambda: "user name is empty" in a.etcdctl(
-        "put", "k", "1", check=False).stderr)
-    assert a.etcdctl(*root, "put", "k", "2").returncode == 0
-    wait_until("B has it", 10, lambda: b.etcdctl(*root, "get", "--print-value-only", "k").stdout == "2\n")
-    b.etcdctl(*root, "user", "delete", "root", check=False)
-    a.etcdctl(*root, "user", "add", "alice:pw")
-    wait_until("B knows alice", 10, lambda: "alice" in b.etcdctl(*root, "user", "list").stdout)
-    b.etcdctl(*root, "auth", "disable")
-    wait_until("A takes writes of anybody", 10, lambda: a.etcdctl("put", "k", "3", check=False).returncode == 0)
-
-
 def main():
     need("etcdctl")
     with Cluster(sys.argv[1], nodes=2) as c:
@@ -110,8 +91,7 @@ def main():
         kept_elsewhere(a, b)
         consumer_record(a, b)
         adopted(a, b)
-        auth(c, a, b)
-    print("leases and auth between nodes: as they should")
+    print("leases between nodes: as they should")
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ import sys
 import uuid
 
 from cluster import Cluster, need, wait_until
-from trust import make_certificates
+from trust import make_certificates, peer_tls, secure_links
 
 SHARDS = 4
 SHORT = sys.argv[3:] == ["short"]
@@ -58,12 +58,7 @@ class SecureCluster(Cluster):
             path = os.path.join(self.dir, name)
             os.mkdir(path)
             make_certificates(path)
-        for n in self.nodes:
-            path = os.path.join(self.dir, "good")
-            # gRPC between them stays plain, so only links meet the other authority.
-            n.extra["tls"] = (f"{{peer_cert_file: {path}/node.pem, peer_key_file: {path}/node.key, "
-                              f"peer_ca_file: {path}/ca.pem}}")
-            n.extra["links"] = {**n.extra["links"], "tls": "on"}
+        secure_links(self, os.path.join(self.dir, "good"))
         return super().__enter__()
 
 
@@ -183,8 +178,8 @@ def another_authority(binaries, port):
     with SecureCluster(binaries, port=None if port == "none" else port, config=config(2)) as c:
         c.nodes[1].stop()
         path = os.path.join(c.dir, "bad")
-        c.nodes[1].extra["tls"] = (f"{{peer_cert_file: {path}/node.pem, peer_key_file: {path}/node.key, "
-                                   f"peer_ca_file: {path}/ca.pem}}")
+        # The listener keeps its good certificate, so only links meet the other authority.
+        c.nodes[1].extra["tls"] = peer_tls(os.path.join(c.dir, "good"), path)
         c.nodes[1].start()
         for n in c.nodes:
             wait_until("it answers", 60, n.ready)

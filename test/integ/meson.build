@@ -101,6 +101,14 @@ test('integ/cost', find_program('cost.py'), args: [meson.project_build_root() / 
 	depends: [ringpostd, ringpostctl], suite: 'integ', timeout: 240)
 test('integ/trust', find_program('trust.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integ', timeout: 240)
+# Each scenario is a row of docs/threat-model.md. Debian's own interpreter has gRPC.
+foreach name : ['required', 'restart_alone', 'cluster_enable', 'mixed_cluster', 'open_streams',
+	'long_streams', 'reply_to', 'dead_letters', 'elections', 'spellings', 'consumers', 'admin',
+	'peer_options', 'peer_identity', 'peer_names', 'output', 'redaction', 'audit_log']
+	test('integ/auth/' + name, find_program('/usr/bin/python3', 'python3'),
+		args: [files('auth.py'), meson.project_build_root() / 'app', meson.project_source_root(), name],
+		depends: [ringpostd, ringpostctl], suite: 'integ', timeout: 240)
+endforeach
 test('integ/policy', find_program('policy.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integ', timeout: 240)
 test('integ/reload', find_program('reload.py'),

@@ -149,6 +149,7 @@ ELSEWHERE = {
         "peer_key_file", "peer_ca_file")},
     "data_dir": "conf/golden: every value but the default is refused",
     "links.tls": "unit/conf/reload: it wants certificates", "auth.token": "unit/conf/reload: it wants keys",
+    "auth.required": "unit/conf/reload", "auth.root_password_file": "integ/auth/required",
 }
 
 

@@ -305,7 +305,10 @@ def main():
         deserted(a, c.nodes, jobs)
         answers.none()
         jobs.none()
-        users(c.nodes[1])
+    # A cluster refuses AuthEnable.
+    with Cluster(sys.argv[1], nodes=1, config={"shards": '{idle: adaptive, cpus: "0,1"}'}) as c:
+        wait_until("the node is ready", 60, c.nodes[0].ready)
+        users(c.nodes[0])
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@ node: 0123456789abcdef0123456789abcdee
 cluster: 11111111-2222-3333-4444-555555555555
 name: "Köln \"eins\"\n"
 readonly_prefix: [/of-the-file]
-initial_advertise_peer_urls: [10.0.0.1:2379, "[fd00::2]:2379"]
+initial_advertise_peer_urls: [https://10.0.0.1:2379, "https://[fd00::2]:2379"]
 log_levels: [queue=debug, tcp=trace]
 log_format: json
 admin_socket: /run/ringpost/admin.sock

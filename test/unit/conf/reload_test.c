@@ -205,6 +205,7 @@ static const struct {
 	{"links", "transport", "", "ktcp", "", "ports: [{device: a, ipv4: 10.0.0.1/24}]\n"},
 	{"links", "tls", "", "true", "",
 		"tls: {peer_cert_file: a, peer_key_file: b, peer_ca_file: c}\n"},
+	{"auth", "root_password_file", "a", "b", "required: true", ""},
 	{"tls", "client_cert_auth", "", "true", "cert_file: a, key_file: b, ca_file: c", ""},
 	{"tls", "cert_file", "a", "c", "key_file: b", ""},
 	{"tls", "key_file", "b", "c", "cert_file: a", ""},
@@ -323,8 +324,12 @@ static void test_each_knob(void **state)
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 
-		/* data_dir accepts only its default; conf/golden checks the refusal. */
-		if (e->kind != CONF_KNOB || strcmp(e->name, "data_dir") == 0)
+		/*
+		 * data_dir accepts only its default, and conf/golden checks the refusal. No valid
+		 * file differs from another in auth.required alone; see test_auth_required.
+		 */
+		if (e->kind != CONF_KNOB || strcmp(e->name, "data_dir") == 0 ||
+			strcmp(e->name, "required") == 0)
 			continue;
 		files_for(e, before, after, sizeof(after));
 		follows_the_table((struct conf_at){.entry = e}, before, after);
@@ -435,6 +440,22 @@ static void test_together(void **state)
 	assert_non_null(strstr(report.messages[report.count - 1].text, "limits.peers = 1"));
 }
 
+/* A reload that would turn auth on or off is refused as a whole. */
+static void test_auth_required(void **state)
+{
+	static const char *const files[] = {
+		"term: 1\n", "auth: {required: true, root_password_file: a}\n"};
+
+	for (int i = 0; i < 2; i++) {
+		assert_true(start_is(files[i], no_flags));
+		file_is(files[1 - i]);
+		assert_true(reload(no_flags) < 0);
+		assert_non_null(strstr(report.messages[report.count - 1].text, "cannot change"));
+		rp_conf_free(&running);
+		results_free();
+	}
+}
+
 static void test_file_gone(void **state)
 {
 	start_with("term: 3\n", no_flags);
@@ -479,6 +500,7 @@ int main(void)
 		cmocka_unit_test(test_flags_win),
 		cmocka_unit_test(test_errors),
 		cmocka_unit_test(test_together),
+		cmocka_unit_test(test_auth_required),
 		cmocka_unit_test(test_file_gone),
 		cmocka_unit_test(test_hidden),
 	};

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Auth: tokens, simple and JWT, and certificates; spec/etcd-semantics.md section 11. */
+#include <sys/stat.h>
+
 #include <sys/random.h>
 
 #include <mbedtls/pk.h>
@@ -91,6 +93,7 @@ static int setup_hs256(void **state)
 	FILE *f = fopen("etcd_auth_token_test.key", "w");
 
 	fputs("a secret that is long enough to be one", f);
+	fchmod(fileno(f), 0600);
 	fclose(f);
 	return setup_with(state, RP_ETCD_TOKEN_JWT_HS256, "etcd_auth_token_test.key");
 }

@@ -8,7 +8,9 @@
 
 #define COUNTERS(i) rp_links_counters(nodes[i].links)
 
-static struct test_cert ca, other_ca, cert_a, cert_b, cert_other;
+static struct test_cert ca, other_ca, cert_a, cert_b, cert_other, cert_elsewhere;
+/* nodes.h gives both nodes the first address. */
+static const uint8_t link_address[4] = {0}, other_address[4] = {10, 0, 0, 9};
 static struct rp_tls_config *made[16];
 static unsigned made_count;
 
@@ -115,6 +117,22 @@ static void bad_certificates_are_refused(void **state)
 		    0);
 	assert_int_equal(COUNTERS(1)->handshakes_done, 0);
 	secure_end();
+}
+
+/* The CA has signed the certificate, but for another host. Either end notices. */
+static void certificate_must_name_the_link_address(void **state)
+{
+	for (int i = 0; i < 2; i++) {
+		struct rp_links_config a = secure_config(0, i == 0 ? &cert_elsewhere : &cert_a);
+		struct rp_links_config b = secure_config(1, i == 1 ? &cert_elsewhere : &cert_b);
+
+		world_start(&a, &b);
+		run_for(RP_NS_PER_S);
+		assert_int_equal(nodes[0].ups + nodes[1].ups, 0);
+		assert_true(COUNTERS(0)->refused_out[RP_LINK_REFUSAL_NAME] > 0);
+		assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_NAME] > 0, i == 0);
+		secure_end();
+	}
 }
 
 /* Other certificates in running nodes: what stands stays, what comes shows the new ones. */
@@ -315,6 +333,7 @@ int main(void)
 		cmocka_unit_test(frames_cross),
 		cmocka_unit_test(heartbeats_and_cuts),
 		cmocka_unit_test(bad_certificates_are_refused),
+		cmocka_unit_test(certificate_must_name_the_link_address),
 		cmocka_unit_test(certificates_change_in_place),
 		cmocka_unit_test(plain_and_tls_do_not_mix),
 		cmocka_unit_test(another_channel_proves_nothing),
@@ -322,9 +341,10 @@ int main(void)
 
 	test_cert_make(&ca, NULL, "the cluster's authority", NULL, NULL);
 	test_cert_make(&other_ca, NULL, "another authority", NULL, NULL);
-	test_cert_make(&cert_a, &ca, "a", NULL, NULL);
-	test_cert_make(&cert_b, &ca, "b", NULL, NULL);
-	test_cert_make(&cert_other, &other_ca, "a", NULL, NULL);
+	test_cert_make(&cert_a, &ca, "a", NULL, link_address);
+	test_cert_make(&cert_b, &ca, "b", NULL, link_address);
+	test_cert_make(&cert_elsewhere, &ca, "c", NULL, other_address);
+	test_cert_make(&cert_other, &other_ca, "a", NULL, link_address);
 	if (world_setup() < 0)
 		return 1;
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -138,7 +138,14 @@ static void labels_are_escaped(void **state)
 	rp_metrics_label(text, sizeof(text), "a\"b\\c\nd");
 	assert_string_equal(text, "a\\\"b\\\\c\\nd");
 	rp_metrics_label(text, 4, "abcdef");
+	assert_string_equal(text, "abc");
+	rp_metrics_label(text, 4, "ab\"");
 	assert_string_equal(text, "ab");
+	rp_metrics_label(text, sizeof(text), "\xff\xc3\xa4");
+	assert_string_equal(text, "\\\\xff\xc3\xa4");
+	/* A name that spells out an escape gets another label than the byte does. */
+	rp_metrics_label(text, sizeof(text), "\\xff");
+	assert_string_equal(text, "\\\\x5cxff");
 }
 
 int main(void)
