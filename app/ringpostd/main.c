@@ -2,6 +2,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/resource.h>
 #include <time.h>
 
 #include <base/log.h>
@@ -49,6 +50,17 @@ static void set_levels(const struct rp_conf *conf)
 	rp_conf_levels_use(conf);
 }
 
+/* Raises the soft limit on open files to the hard limit. Every client needs a descriptor. */
+static void raise_file_limit(void)
+{
+	struct rlimit files;
+
+	if (getrlimit(RLIMIT_NOFILE, &files) != 0)
+		return;
+	files.rlim_cur = files.rlim_max;
+	(void)setrlimit(RLIMIT_NOFILE, &files);
+}
+
 static int serve(
 	const struct rp_conf *conf, const struct rp_conf_plan *plan, struct rp_conf_source source)
 {
@@ -64,6 +76,7 @@ static int serve(
 	int exit_code;
 
 	signal(SIGPIPE, SIG_IGN);
+	raise_file_limit();
 	node = rp_node_create(conf, plan, &process, &exit_code, error, sizeof(error));
 	if (!node) {
 		fprintf(stderr, "ringpostd: %s\n", error);

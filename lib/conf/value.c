@@ -125,6 +125,21 @@ bool conf_utf8_ok(const char *text)
 	return true;
 }
 
+static bool origin_ok(const char *text)
+{
+	const char *host = strstr(text, "://");
+
+	return host && host[3] != '\0' && !strpbrk(host + 3, "/* ") && strlen(text) <= 300;
+}
+
+static bool host_name_ok(const char *text)
+{
+	const char *colon = strchr(text, ':');
+
+	/* An IPv6 address has several colons, and a name with a port has one. */
+	return text[0] != '\0' && !strpbrk(text, "/* ") && (!colon || strchr(colon + 1, ':'));
+}
+
 static bool zone_ok(const char *text)
 {
 	const char *equal = strrchr(text, '=');
@@ -160,6 +175,10 @@ bool conf_value_item_ok(const struct conf_entry *e, const char *text)
 		return rp_conf_endpoint_parse(text, 2379, &endpoint) == 0;
 	if (e->type == CONF_T_ZONES)
 		return zone_ok(text);
+	if (e->type == CONF_T_ORIGINS)
+		return strcmp(text, "*") == 0 || origin_ok(text);
+	if (e->type == CONF_T_HOSTS)
+		return strcmp(text, "*") == 0 || host_name_ok(text);
 	if (e->type == CONF_T_LEVELS)
 		return rp_conf_level_parse(text, &subject, &level) == 0;
 	return text[0] != '\0';

@@ -371,13 +371,11 @@ static int create_server(struct rp_ctl *ctl)
 	/* Peers ping each links.heartbeat_ms. */
 	server.client_ping_min_ns = 0;
 	server.accept_gzip = true;
-	server.limits.connections = ctl->conf->limits.connections;
-	server.limits.streams = ctl->conf->limits.streams_per_connection;
+	server.limits = ctl_limits_of(ctl->conf);
 	ctl->server = rp_grpc_server_new(ctl->loop, &server);
 	if (!ctl->server)
 		return -errno;
-	rp_grpc_server_set_limits(ctl->server, server.limits.connections, server.limits.streams,
-		etcd.request_bytes_max + CTL_MESSAGE_OVERHEAD);
+	ctl_limits_allow_browsers(ctl->server, ctl->conf);
 	etcd.server = ctl->server;
 	ctl->peer_backend = ctl_peer_backend;
 	ctl->peer_backend.ctx = ctl;
@@ -393,8 +391,7 @@ static int create_server(struct rp_ctl *ctl)
 		return rc;
 	ctl->health = rp_health_new(ctl->server);
 	ctl->reflection = rp_reflection_new(ctl->server);
-	ctl->gateway = rp_gateway_new(
-		ctl->server, rp_proto_services, ctl->conf->limits.streams_per_connection);
+	ctl->gateway = rp_gateway_new(ctl->server, rp_proto_services);
 	if (!ctl->health || !ctl->reflection || !ctl->gateway)
 		return -errno;
 	ctl_telemetry_create(ctl);
@@ -613,6 +610,7 @@ int rp_ctl_listen(struct rp_ctl *ctl, char *error, size_t error_size)
 			return rc;
 		}
 		ctl->admin_listener = rc;
+		rp_grpc_server_trust_listener(ctl->server, rc);
 	}
 	return ctl_metrics_listen(ctl, error, error_size);
 }

@@ -63,6 +63,10 @@ static void round_end(struct rp_ctl *ctl)
 		w->fn(ctl, w->who);
 		free(w);
 	}
+	for (size_t i = 0; i < RP_ARRAY_SIZE(ctl->metrics_pages); i++) {
+		free(ctl->metrics_pages[i].text);
+		ctl->metrics_pages[i].text = NULL;
+	}
 }
 
 static void rounds_run(struct rp_ctl *ctl)
@@ -92,7 +96,8 @@ void ctl_snapshot_done(void *ctx, unsigned shard, uint64_t token)
 	}
 }
 
-static void snapshot_wait(struct rp_ctl *ctl, const struct ctl_view_ask *ask,
+/* Adds a waiter to the next round, which rounds_run() starts. */
+static struct ctl_wait *wait_add(struct rp_ctl *ctl, const struct ctl_view_ask *ask,
 	void (*fn)(struct rp_ctl *, void *), void *who)
 {
 	struct ctl_wait *w = calloc(1, sizeof(*w));
@@ -103,6 +108,13 @@ static void snapshot_wait(struct rp_ctl *ctl, const struct ctl_view_ask *ask,
 	if (ask)
 		w->ask = *ask;
 	rp_list_push_back(&ctl->waits_next, &w->node);
+	return w;
+}
+
+static void snapshot_wait(struct rp_ctl *ctl, const struct ctl_view_ask *ask,
+	void (*fn)(struct rp_ctl *, void *), void *who)
+{
+	wait_add(ctl, ask, fn, who);
 	rounds_run(ctl);
 }
 
@@ -132,29 +144,37 @@ static void wait_forget(struct rp_ctl *ctl, void *who)
 static void metrics_reply(struct rp_ctl *ctl, void *who)
 {
 	struct rp_http_request *request = who;
-	enum rp_metrics_format format;
-	struct rp_metrics m;
 	const char *type;
-	size_t length;
-	char *text;
+	enum rp_metrics_format format =
+		rp_metrics_format_of(rp_http_header(request, "accept"), &type);
+	struct ctl_metrics_page *page = &ctl->metrics_pages[format];
 
-	rp_metrics_init(&m);
-	ctl_metrics(ctl, &m);
-	format = rp_metrics_format_of(rp_http_header(request, "accept"), &type);
-	text = rp_metrics_text(&m, format, &length);
-	rp_http_reply(request, 200, type, text, length);
-	free(text);
-	rp_metrics_free(&m);
+	/* The request needs no login, so a flood must not cost one rendering for each request. */
+	if (!page->text) {
+		struct rp_metrics m;
+
+		rp_metrics_init(&m);
+		ctl_metrics(ctl, &m);
+		page->text = rp_metrics_text(&m, format, &page->length);
+		rp_metrics_free(&m);
+	}
+	rp_http_reply(request, 200, type, page->text, page->length);
 }
 
 static void on_metrics(struct rp_http_request *request, void *ctx)
 {
-	ctl_snapshot_wait(ctx, metrics_reply, request);
+	struct ctl_wait *w = wait_add(ctx, NULL, metrics_reply, request);
+
+	rp_http_set_user(request, w);
+	rounds_run(ctx);
 }
 
 static void on_metrics_cancel(struct rp_http_request *request, void *ctx)
 {
-	wait_forget(ctx, request);
+	struct ctl_wait *w = rp_http_user(request);
+
+	rp_list_unlink(&w->node);
+	free(w);
 }
 
 /* ---- Admin ---- */
@@ -514,6 +534,7 @@ int ctl_admin_create(struct rp_ctl *ctl)
 		.on_request = on_metrics,
 		.on_cancel = on_metrics_cancel,
 		.ctx = ctl,
+		.any_host = true,
 	};
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
 		struct rp_engine_snapshot *snap = &ctl->snapshots[s];

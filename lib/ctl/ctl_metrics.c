@@ -393,9 +393,11 @@ int ctl_metrics_listen(struct rp_ctl *ctl, char *error, size_t error_size)
 
 	if (address[0] == '\0')
 		return 0;
+	config.shares_limits_with = ctl->server;
 	ctl->metrics_server = rp_grpc_server_new(ctl->loop, &config);
 	if (!ctl->metrics_server)
 		return -errno;
+	ctl_limits_allow_browsers(ctl->metrics_server, ctl->conf);
 	ctl->metrics_own_handler = ctl->metrics_handler;
 	rc = rp_grpc_server_add_http(ctl->metrics_server, &ctl->metrics_own_handler, 1);
 	if (rc == 0)

@@ -124,6 +124,20 @@ struct ctl_wait {
 	void *who;
 };
 
+/** The text of /metrics in one format, which all requests of one snapshot round share. */
+struct ctl_metrics_page {
+	char *text; /**< NULL until a request needs it */
+	size_t length;
+};
+
+/**
+ * Returns the gRPC server's limits for a configuration. Logs a warning if the limit on open files
+ * does not allow limits.connections.
+ */
+struct rp_grpc_limits ctl_limits_of(const struct rp_conf *conf);
+/** Applies the options cors and host_whitelist to a server. Runs on the control thread. */
+void ctl_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf);
+
 /** Certificates, keys and authorities, loaded. */
 struct ctl_tls {
 	struct rp_tls_config *server, *peer; /**< NULL: not wanted */
@@ -234,6 +248,7 @@ struct rp_ctl {
 	struct rp_http_handler metrics_handler;
 	/* metrics.listen; NULL: none. */
 	struct rp_grpc_server *metrics_server;
+	struct ctl_metrics_page metrics_pages[RP_METRICS_OPENMETRICS + 1];
 	struct rp_http_handler metrics_own_handler;
 	struct ctl_capture capture;
 

@@ -37,6 +37,7 @@ void ctl_shard_limits_use(struct rp_ctl *ctl, const struct rp_conf *c)
 static void use_limits(struct rp_ctl *ctl, const struct rp_conf *c)
 {
 	uint32_t request_bytes = (uint32_t)c->max_request_bytes;
+	struct rp_grpc_limits limits = ctl_limits_of(c);
 	struct rp_repl_times times = {
 		.ack_ms = c->repl.ack_ms,
 		.sync_s = c->repl.sync_s,
@@ -49,9 +50,10 @@ static void use_limits(struct rp_ctl *ctl, const struct rp_conf *c)
 	rp_repl_set_times(rp_control_repl(ctl->control), &times, ctl_now(ctl));
 	rp_kv_set_limits(rp_control_kv(ctl->control), c->quota_backend_bytes, c->max_txn_ops);
 	rp_etcd_set_limits(ctl->etcd, request_bytes);
-	rp_grpc_server_set_limits(ctl->server, c->limits.connections,
-		c->limits.streams_per_connection, request_bytes + CTL_MESSAGE_OVERHEAD);
-	rp_gateway_set_calls_max(ctl->gateway, c->limits.streams_per_connection);
+	rp_grpc_server_set_limits(ctl->server, &limits);
+	ctl_limits_allow_browsers(ctl->server, c);
+	if (ctl->metrics_server)
+		ctl_limits_allow_browsers(ctl->metrics_server, c);
 }
 
 static void use_names(struct rp_ctl *ctl, const struct rp_conf *c)

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_ctl = static_library('rp_ctl',
-	'ctl.c', 'ctl_admin.c', 'ctl_announce.c', 'ctl_auth.c', 'ctl_bus.c', 'ctl_bus_admin.c', 'ctl_bus_route.c', 'ctl_capture.c', 'ctl_deliver.c', 'ctl_drain.c', 'ctl_embed.c', 'ctl_embed_node.c', 'ctl_etcd.c', 'ctl_link_tls.c', 'ctl_links.c', 'ctl_lists.c', 'ctl_metrics.c', 'ctl_nodes.c',
+	'ctl.c', 'ctl_admin.c', 'ctl_announce.c', 'ctl_auth.c', 'ctl_bus.c', 'ctl_bus_admin.c', 'ctl_bus_route.c', 'ctl_capture.c', 'ctl_deliver.c', 'ctl_drain.c', 'ctl_embed.c', 'ctl_embed_node.c', 'ctl_etcd.c', 'ctl_link_tls.c', 'ctl_limits.c', 'ctl_links.c', 'ctl_lists.c', 'ctl_metrics.c', 'ctl_nodes.c',
 	'ctl_health.c', 'ctl_obstacle.c', 'ctl_peers.c', 'ctl_policy.c',
 	'ctl_process.c', 'ctl_prove.c', 'ctl_queue.c', 'ctl_reload.c', 'ctl_route.c', 'ctl_secret.c', 'ctl_show.c', 'ctl_sink.c', 'ctl_telemetry.c', 'ctl_tls.c', 'ctl_trace.c',
 	include_directories: inc_lib,

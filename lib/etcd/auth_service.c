@@ -97,6 +97,8 @@ static void authenticate_checked(struct rp_etcd *e, uint64_t token, const char *
 		return;
 	}
 	e->stats.authenticated++;
+	if (c->call)
+		rp_grpc_conn_identify(rp_grpc_call_conn(c->call), RP_GRPC_CLIENT, request->name);
 	m.header = etcd_header_in(&c->arena, e, rp_kv_revision(e->kv));
 	m.token = text;
 	etcd_call_reply(c, &m.base);

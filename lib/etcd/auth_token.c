@@ -62,6 +62,31 @@ static struct auth_token *token_find(struct etcd_auth *a, const char *text, size
 	return NULL;
 }
 
+/*
+ * Makes space for a token of `user`. Once the table is half full, a user with many tokens replaces
+ * its own least recently used token, so that one user cannot log the others out.
+ */
+static void tokens_make_space(struct etcd_auth *a, const char *user)
+{
+	struct auth_token *oldest = NULL;
+	uint32_t own = 0;
+	struct rp_list *n;
+
+	if (a->tokens.count < AUTH_TOKENS_MAX / 2)
+		return;
+	rp_list_foreach (n, &a->by_use) {
+		if (strcmp(token_of(n)->user, user) != 0)
+			continue;
+		oldest = oldest ? oldest : token_of(n);
+		if (++own == AUTH_TOKENS_MAX / 16) {
+			token_drop(a, oldest);
+			return;
+		}
+	}
+	if (a->tokens.count >= AUTH_TOKENS_MAX)
+		token_drop(a, token_of(a->by_use.next));
+}
+
 static struct auth_token *token_add(
 	struct etcd_auth *a, const char *text, size_t length, const char *user)
 {
@@ -69,9 +94,7 @@ static struct auth_token *token_add(
 	struct auth_token *t = calloc(1, sizeof(*t) + length + 1 + user_length + 1);
 
 	RP_ASSERT(t != NULL);
-	/* The one that was used longest ago makes room. */
-	if (a->tokens.count >= AUTH_TOKENS_MAX)
-		token_drop(a, token_of(a->by_use.next));
+	tokens_make_space(a, user);
 	t->length = (uint32_t)length;
 	t->user = t->text + length + 1;
 	memcpy(t->text, text, length);
@@ -195,6 +218,7 @@ void etcd_auth_identify(struct rp_etcd *e, struct rp_grpc_call *call, struct rp_
 		if (cn) {
 			caller->user = cn;
 			caller->auth_revision = e->auth->revision;
+			rp_grpc_conn_identify(rp_grpc_call_conn(call), RP_GRPC_CLIENT, cn);
 		}
 		return;
 	}
@@ -208,6 +232,7 @@ void etcd_auth_identify(struct rp_etcd *e, struct rp_grpc_call *call, struct rp_
 		e->stats.auth_bad_tokens++;
 		return;
 	}
+	rp_grpc_conn_identify(rp_grpc_call_conn(call), RP_GRPC_CLIENT, t->user);
 	caller->user = t->user;
 	caller->auth_revision = t->revision;
 }
@@ -484,6 +509,7 @@ static void gate_on_start(struct rp_grpc_call *call, void *ctx)
 	client_count(m, call);
 	if (refused_before_sync(m, call))
 		return;
+	etcd_admit(m, call);
 	if (m->kind == RP_GRPC_BIDI && version_refused(call))
 		return;
 	if (m->ops->on_start)

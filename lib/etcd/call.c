@@ -12,12 +12,16 @@
 void etcd_reply(struct rp_grpc_call *call, const ProtobufCMessage *m)
 {
 	size_t length = protobuf_c_message_get_packed_size(m);
-	uint8_t *data = malloc(length > 0 ? length : 1);
+	uint8_t *data = NULL;
 
-	RP_ASSERT(data != NULL);
+	if (length <= rp_grpc_call_response_bytes_max(call))
+		data = malloc(length > 0 ? length : 1);
+	if (!data) {
+		etcd_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, RP_GRPC_TEXT_RESPONSE_TOO_LARGE);
+		return;
+	}
 	protobuf_c_message_pack(m, data);
-	rp_grpc_call_reply(call, data, length);
-	free(data);
+	rp_grpc_call_reply_take(call, data, length);
 }
 
 void etcd_refuse(struct rp_grpc_call *call, int code, const char *message)
@@ -44,6 +48,8 @@ int etcd_kv_code(enum rp_kv_error error)
 	case RP_KV_FUTURE_REVISION:
 		return RP_GRPC_OUT_OF_RANGE;
 	case RP_KV_NO_SPACE:
+	case RP_KV_TOO_LARGE:
+	case RP_KV_TOO_MANY_READS:
 		return RP_GRPC_RESOURCE_EXHAUSTED;
 	case RP_KV_CORRUPT:
 		return RP_GRPC_DATA_LOSS;
@@ -76,9 +82,12 @@ void etcd_refuse_malformed(struct rp_etcd *e, struct rp_grpc_call *call, const c
 void *etcd_unpack(struct rp_etcd *e, struct rp_grpc_call *call, const ProtobufCMessageDescriptor *d,
 	const uint8_t *data, size_t length)
 {
-	ProtobufCMessage *m = protobuf_c_message_unpack(d, NULL, length, data);
+	size_t bytes;
+	ProtobufCMessage *m = etcd_decode(e, d, data, length, &bytes);
 
-	if (!m)
+	if (m)
+		rp_grpc_call_charge(call, (ssize_t)bytes);
+	else
 		etcd_refuse_malformed(e, call, d->short_name);
 	return m;
 }
@@ -160,9 +169,8 @@ struct etcd_call *etcd_call_new(struct rp_etcd *e, struct rp_grpc_call *call,
 {
 	struct etcd_call *c;
 
-	if (e->calls.count >= e->config.waiting_calls_max) {
+	if (etcd_pool_refuses(e, call, e->calls.count)) {
 		etcd_unpacked_free(request);
-		etcd_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests");
 		return NULL;
 	}
 	c = calloc(1, sizeof(*c));
@@ -172,6 +180,8 @@ struct etcd_call *etcd_call_new(struct rp_etcd *e, struct rp_grpc_call *call,
 	c->call = call;
 	c->kind = kind;
 	c->request = request;
+	rp_grpc_hold_begin(&c->hold, call);
+	rp_grpc_call_charge(call, ETCD_ARENA_BLOCK_BYTES);
 	rp_grpc_call_set_user(call, c);
 	etcd_table_add(&e->calls, &c->node, ++e->token_last);
 	return c;
@@ -186,6 +196,7 @@ void etcd_call_free(struct etcd_call *c)
 	rp_kv_result_clear(&c->guard);
 	etcd_unpacked_free(c->request);
 	etcd_arena_free(&c->arena);
+	rp_grpc_hold_end(&c->hold);
 	free(c);
 }
 
@@ -205,9 +216,13 @@ void etcd_call_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, voi
 	if (!c)
 		return;
 	c->call = NULL;
+	c->conn = NULL;
 	/* What the backend has not heard of ends here; for the rest its answer is awaited. */
-	if (c->waits || c->kind == ETCD_CALL_COMPACT)
+	if (c->waits || c->kind == ETCD_CALL_COMPACT ||
+		(c->kind == ETCD_CALL_AUTH && etcd_auth_cancel(c)))
 		etcd_call_free(c);
+	else
+		rp_grpc_hold_inherit(&c->hold, call);
 }
 
 void etcd_call_fail(struct etcd_call *c, int code, const char *message)

@@ -127,6 +127,7 @@ static void contest_free(struct etcd_contest *c)
 	rp_list_unlink(&c->link);
 	rp_list_unlink(&c->ready_link);
 	c->e->stats.contests--;
+	rp_grpc_hold_end(&c->hold);
 	etcd_arena_free(&c->arena);
 	free(c);
 }
@@ -393,10 +394,8 @@ void etcd_contest_begin(struct rp_etcd *e, struct rp_grpc_call *call,
 
 	if (etcd_stopped(e, call))
 		return;
-	if (e->stats.contests >= e->config.waiting_calls_max) {
-		etcd_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests");
+	if (etcd_pool_refuses(e, call, e->stats.contests))
 		return;
-	}
 	c = calloc(1, sizeof(*c));
 	RP_ASSERT(c != NULL);
 	rp_list_init(&c->ready_link);
@@ -405,6 +404,10 @@ void etcd_contest_begin(struct rp_etcd *e, struct rp_grpc_call *call,
 	c->e = e;
 	c->call = call;
 	c->ops = ops;
+	rp_grpc_hold_begin(&c->hold, call);
+	/* The arena holds the name as a prefix, a range and a key, and the watcher holds a key. */
+	rp_grpc_call_charge(
+		call, (ssize_t)(ETCD_ARENA_BLOCK_BYTES + 6 * name.length + value.length));
 	c->name = copy_in(&c->arena, name);
 	c->prefix = etcd_contest_prefix(&c->arena, name);
 	c->value = copy_in(&c->arena, value);
@@ -432,6 +435,7 @@ void etcd_contest_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, 
 	if (!c)
 		return;
 	c->call = NULL;
+	rp_grpc_hold_inherit(&c->hold, call);
 	/* A write that is out is waited for; then our key goes. The server's end is not ours. */
 	if (c->state != ETCD_CONTEST_WAIT)
 		return;

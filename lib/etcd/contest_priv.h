@@ -43,6 +43,7 @@ struct etcd_contest {
 	struct rp_list ready_link; /**< on e->contests_ready: the key before ours has gone */
 	struct rp_etcd *e;
 	struct rp_grpc_call *call; /**< NULL: gone */
+	struct rp_grpc_hold hold;
 	const struct etcd_contest_ops *ops;
 	enum etcd_contest_state state;
 	struct etcd_arena arena;

@@ -8,8 +8,6 @@
 
 #include "etcd_priv.h"
 
-#define ARENA_BLOCK_BYTES 4096
-
 struct etcd_arena_block {
 	struct etcd_arena_block *next;
 	size_t used, size;
@@ -23,7 +21,7 @@ void *etcd_arena_get(struct etcd_arena *a, size_t bytes)
 
 	bytes = (bytes + 15) & ~(size_t)15;
 	if (!b || b->size - b->used < bytes) {
-		size_t size = RP_MAX(bytes, (size_t)ARENA_BLOCK_BYTES);
+		size_t size = RP_MAX(bytes, (size_t)ETCD_ARENA_BLOCK_BYTES);
 
 		b = calloc(1, sizeof(*b) + size);
 		RP_ASSERT(b != NULL);

@@ -348,6 +348,8 @@ static void on_observe(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	o->call = call;
 	o->prefix = etcd_contest_prefix(&o->arena, etcd_span(m->name));
 	o->end = etcd_contest_end(&o->arena, o->prefix);
+	/* The arena and the watcher each hold the prefix and the end of its range. */
+	rp_grpc_call_charge(call, (ssize_t)(ETCD_ARENA_BLOCK_BYTES + 4 * o->prefix.length));
 	etcd_unpacked_free(&m->base);
 	rp_list_push_back(&e->observers, &o->link);
 	if (etcd_contest_read_refused(e, call, o->prefix, &o->login)) {

@@ -60,6 +60,10 @@ typedef struct Mvccpb__KeyValue Mvccpb__KeyValue;
 #define ETCD_RESUME_BURST 16
 /** Txns in each other that are unpacked; etcd's limit of operations allows no more. */
 #define ETCD_TXN_DEPTH_MAX 128u
+/** A txn with all its nested txns has at most this many times max_txn_ops operations. */
+#define ETCD_TXN_TOTAL_FACTOR 8u
+/** The size of an arena's block, which is the least that a used arena takes. */
+#define ETCD_ARENA_BLOCK_BYTES 4096
 #define ETCD_VERSION RP_ETCD_VERSION
 #define ETCD_VERSION_CLUSTER RP_ETCD_VERSION
 
@@ -204,7 +208,8 @@ struct etcd_call {
 	struct rp_list link;   /**< on waiting or compactions */
 	struct rp_etcd *e;
 	struct rp_grpc_call *call; /**< NULL when the client is gone */
-	struct etcd_conn *conn;	   /**< of PROVE; NULL when it closed */
+	struct etcd_conn *conn;	   /**< of PROVE; NULL when the client is gone */
+	struct rp_grpc_hold hold;
 	enum etcd_call_kind kind;
 	ProtobufCMessage *request; /**< take */
 	struct etcd_arena arena;
@@ -255,6 +260,31 @@ struct rp_etcd_caller etcd_caller_of(struct rp_etcd *e, struct rp_grpc_call *cal
 uint64_t etcd_user_of(const struct rp_etcd_caller *caller);
 /** Grows scratch; as realloc, but for the check. */
 void *etcd_grow(void *array, uint32_t *size, uint64_t want, size_t item);
+
+/* ---- limits.c ---- */
+
+#define ETCD_TEXT_NOT_PROVED "peer: the connection has not proved the cluster secret"
+
+/**
+ * Puts the connection of a new call on its caller's account. If the caller has not logged in, the
+ * call accepts only small requests. Call it before the method's on_start().
+ */
+void etcd_admit(const struct etcd_method *m, struct rp_grpc_call *call);
+/**
+ * Refuses the call if a pool of waiting calls is full and the caller has more than a small share.
+ * @param used The entries in use, of waiting_calls_max.
+ * @return true if the call has been finished.
+ */
+bool etcd_pool_refuses(struct rp_etcd *e, struct rp_grpc_call *call, uint64_t used);
+/** Returns the most compares and operations that a txn and its nested txns may have together. */
+uint32_t etcd_txn_total_max(const struct rp_etcd *e);
+/**
+ * Decodes a request with bounded memory.
+ * @param bytes Receives the memory that the message takes. May be NULL.
+ * @return The message, for etcd_unpacked_free(), or NULL if it is malformed or takes too much.
+ */
+void *etcd_decode(const struct rp_etcd *e, const ProtobufCMessageDescriptor *d, const uint8_t *data,
+	size_t length, size_t *bytes);
 
 /* ---- conversion ---- */
 
@@ -416,6 +446,7 @@ struct etcd_watch {
 	int64_t last_revision; /**< CONSUMER: of the last header it was sent */
 	uint8_t uuid[RP_UUID_BYTES];
 	uint32_t name_length, spelled_length;
+	size_t charged_bytes; /**< what the stream's call is charged for the watch */
 	/** Queue name (CONSUMER), then the key as the client spelled it (CONSUMER, registry keys).
 	 */
 	uint8_t bytes[];
@@ -487,6 +518,8 @@ extern const struct rp_grpc_call_ops etcd_auth_enable_ops, etcd_auth_disable_ops
 int etcd_auth_create(struct rp_etcd *e);
 /** Re-checks open streams after a change. Returns true if it must run again soon. */
 bool etcd_auth_run(struct rp_etcd *e);
+/** Drops the password of a cancelled call from the queue. Returns false if it is not queued. */
+bool etcd_auth_cancel(struct etcd_call *c);
 void etcd_auth_free(struct rp_etcd *e);
 /** Fills the user in. */
 void etcd_auth_identify(

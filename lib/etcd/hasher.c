@@ -3,6 +3,9 @@
  * One bcrypt of cost 10 takes some 50 ms: on the control thread it would stall every client, so a
  * thread of its own does one after the other. It is started with the first job. Nothing but its two
  * lists is shared, under one mutex.
+ *
+ * The queue is fair. Callers take turns, and so do the connections of one caller. When the queue is
+ * full, the connection with the most jobs of the caller with the most jobs loses its newest job.
  */
 #include <crypt.h>
 #include <pthread.h>
@@ -12,12 +15,20 @@
 
 #include <base/assert.h>
 
-#include "auth_priv.h"
+#include "auth_service_priv.h"
 
 #define SALT_BYTES 16
 
+/* The place of a job among the queued jobs of its caller, or of its connection. */
+struct hasher_share {
+	const void *owner; /* only compared */
+	uint64_t served;   /* the hasher's clock when the owner last had a turn or began to wait */
+	uint32_t ahead;	   /* the owner's jobs that were queued when this job was added */
+};
+
 struct hasher_job {
 	struct rp_list link;
+	struct hasher_share caller, conn;
 	uint64_t token;
 	auth_hashed_fn done;
 	uint32_t cost; /* 0 = check */
@@ -34,6 +45,7 @@ struct auth_hasher {
 	pthread_mutex_t mutex;
 	pthread_cond_t wake;
 	struct rp_list todo, done; /* under the mutex */
+	uint64_t clock;		   /* under the mutex */
 	bool ending;		   /* under the mutex */
 };
 
@@ -63,6 +75,74 @@ static void job_hash(struct hasher_job *j)
 	free(data);
 }
 
+static struct hasher_job *job_of(struct rp_list *n)
+{
+	return rp_list_entry(n, struct hasher_job, link);
+}
+
+/* Removes and returns the job whose turn it is. The mutex is held, and the queue is not empty. */
+static struct hasher_job *queue_take(struct auth_hasher *h)
+{
+	struct hasher_job *next = job_of(h->todo.next);
+	struct rp_list *n;
+
+	rp_list_foreach (n, &h->todo) {
+		struct hasher_job *j = job_of(n);
+
+		if (j->caller.served < next->caller.served ||
+			(j->caller.served == next->caller.served &&
+				j->conn.served < next->conn.served))
+			next = j;
+	}
+	rp_list_unlink(&next->link);
+	h->clock++;
+	rp_list_foreach (n, &h->todo) {
+		if (job_of(n)->caller.owner == next->caller.owner)
+			job_of(n)->caller.served = h->clock;
+		if (job_of(n)->conn.owner == next->conn.owner)
+			job_of(n)->conn.served = h->clock;
+	}
+	return next;
+}
+
+static void share_follow(struct hasher_share *share, const struct hasher_share *earlier)
+{
+	if (share->owner != earlier->owner)
+		return;
+	share->served = earlier->served;
+	share->ahead++;
+}
+
+/* Appends a job to the queue. The mutex is held. */
+static void queue_add(struct auth_hasher *h, struct hasher_job *j)
+{
+	struct rp_list *n;
+
+	j->caller.served = j->conn.served = ++h->clock;
+	rp_list_foreach (n, &h->todo) {
+		share_follow(&j->caller, &job_of(n)->caller);
+		share_follow(&j->conn, &job_of(n)->conn);
+	}
+	rp_list_push_back(&h->todo, &j->link);
+}
+
+/* Removes and returns the job that a full queue loses. The mutex is held. */
+static struct hasher_job *queue_drop(struct auth_hasher *h)
+{
+	struct hasher_job *worst = job_of(h->todo.next);
+	struct rp_list *n;
+
+	rp_list_foreach (n, &h->todo)
+		if (job_of(n)->caller.ahead >= worst->caller.ahead)
+			worst = job_of(n);
+	rp_list_foreach (n, &h->todo)
+		if (job_of(n)->caller.owner == worst->caller.owner &&
+			job_of(n)->conn.ahead >= worst->conn.ahead)
+			worst = job_of(n);
+	rp_list_unlink(&worst->link);
+	return worst;
+}
+
 static void *hasher_main(void *arg)
 {
 	struct auth_hasher *h = arg;
@@ -76,7 +156,7 @@ static void *hasher_main(void *arg)
 			pthread_cond_wait(&h->wake, &h->mutex);
 		if (h->ending)
 			break;
-		j = rp_list_entry(rp_list_pop_front(&h->todo), struct hasher_job, link);
+		j = queue_take(h);
 		pthread_mutex_unlock(&h->mutex);
 		job_hash(j);
 		pthread_mutex_lock(&h->mutex);
@@ -125,22 +205,59 @@ void auth_hasher_free(struct auth_hasher *h)
 	free(h);
 }
 
+/* Queues the job of a call. Returns false if the job was dropped, and the call must be refused. */
 static bool hasher_add(struct auth_hasher *h, struct hasher_job *j)
 {
-	if (h->count >= AUTH_JOBS_MAX)
-		goto refuse;
-	if (!h->started && pthread_create(&h->thread, NULL, hasher_main, h) != 0)
-		goto refuse;
+	struct etcd_call *c = etcd_call_find(h->e, j->token);
+	struct hasher_job *dropped = NULL;
+	bool queued;
+
+	if (!h->started && pthread_create(&h->thread, NULL, hasher_main, h) != 0) {
+		job_free(j);
+		return false;
+	}
 	h->started = true;
-	h->count++;
+	j->caller.owner = c->hold.caller;
+	j->conn.owner = rp_grpc_call_conn(c->call);
+	rp_grpc_call_charge(c->call, (ssize_t)(sizeof(*j) + strlen(j->password)));
 	pthread_mutex_lock(&h->mutex);
-	rp_list_push_back(&h->todo, &j->link);
+	queue_add(h, j);
+	if (h->count < AUTH_JOBS_MAX)
+		h->count++;
+	else
+		dropped = queue_drop(h);
 	pthread_cond_signal(&h->wake);
 	pthread_mutex_unlock(&h->mutex);
+	if (!dropped)
+		return true;
+	queued = dropped != j;
+	if (queued)
+		etcd_call_fail(etcd_call_find(h->e, dropped->token), RP_GRPC_RESOURCE_EXHAUSTED,
+			AUTH_TEXT_TOO_MANY);
+	job_free(dropped);
+	return queued;
+}
+
+bool etcd_auth_cancel(struct etcd_call *c)
+{
+	struct auth_hasher *h = c->e->auth->hasher;
+	struct hasher_job *found = NULL;
+	struct rp_list *n;
+
+	pthread_mutex_lock(&h->mutex);
+	rp_list_foreach (n, &h->todo) {
+		if (job_of(n)->token == c->node.key) {
+			found = job_of(n);
+			rp_list_unlink(n);
+			break;
+		}
+	}
+	pthread_mutex_unlock(&h->mutex);
+	if (!found)
+		return false;
+	h->count--;
+	job_free(found);
 	return true;
-refuse:
-	job_free(j);
-	return false;
 }
 
 static struct hasher_job *job_new(const char *password, uint64_t token, auth_hashed_fn done)

@@ -162,10 +162,13 @@ static void on_version(struct rp_http_request *request, void *ctx)
 
 int etcd_http_register(struct rp_etcd *e)
 {
-	e->http[0] = (struct rp_http_handler){.path = "/health", .on_request = on_health, .ctx = e};
+	e->http[0] = (struct rp_http_handler){
+		.path = "/health", .on_request = on_health, .ctx = e, .any_host = true};
 	e->http[1] =
 		(struct rp_http_handler){.path = "/version", .on_request = on_version, .ctx = e};
-	e->http[2] = (struct rp_http_handler){.path = "/livez", .on_request = on_livez, .ctx = e};
-	e->http[3] = (struct rp_http_handler){.path = "/readyz", .on_request = on_readyz, .ctx = e};
+	e->http[2] = (struct rp_http_handler){
+		.path = "/livez", .on_request = on_livez, .ctx = e, .any_host = true};
+	e->http[3] = (struct rp_http_handler){
+		.path = "/readyz", .on_request = on_readyz, .ctx = e, .any_host = true};
 	return rp_grpc_server_add_http(e->config.server, e->http, RP_ARRAY_SIZE(e->http));
 }

@@ -75,6 +75,15 @@ static bool lease_refused(struct rp_etcd *e, struct rp_grpc_call *call, int64_t 
 
 /* ---- Range ---- */
 
+static uint64_t range_bytes(const struct rp_kv_range_result *result)
+{
+	uint64_t bytes = 0;
+
+	for (uint32_t i = 0; i < result->item_count; i++)
+		bytes += rp_kv_result_bytes(result->items[i], result->keys_only);
+	return bytes;
+}
+
 static void range_answer(
 	struct rp_etcd *e, struct rp_grpc_call *call, struct rp_kv_range *r, struct rp_span spelled)
 {
@@ -84,6 +93,10 @@ static void range_answer(
 	Etcdserverpb__RangeResponse *m;
 	enum rp_kv_error error = rp_kv_range(e->kv, r, &result);
 
+	if (!error && range_bytes(&result) > rp_grpc_call_response_bytes_max(call)) {
+		rp_kv_range_result_clear(&result);
+		error = RP_KV_TOO_LARGE;
+	}
 	if (error) {
 		etcd_refuse_kv(call, error);
 		etcd_arena_free(&a);
@@ -216,6 +229,7 @@ static void write_one(struct etcd_call *c, struct rp_kv_op op)
 	t->success = ops;
 	t->success_count = 1;
 	t->single = true;
+	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->call);
 	etcd_propose(c, etcd_txn_split(&c->arena, t));
 }
 

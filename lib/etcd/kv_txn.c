@@ -180,8 +180,9 @@ static struct rp_kv_op *only_ranges(
 /* Compares and reads, evaluated now: they decide the branch and answer their own part. */
 static enum rp_kv_error guard_run(struct etcd_call *c)
 {
-	struct rp_kv_txn guard = {
-		.compares = c->asked->compares, .compare_count = c->asked->compare_count};
+	struct rp_kv_txn guard = {.compares = c->asked->compares,
+		.compare_count = c->asked->compare_count,
+		.result_bytes_max = c->asked->result_bytes_max};
 	struct rp_kv_writer writer = {0};
 
 	guard.success = only_ranges(
@@ -377,6 +378,7 @@ static void txn_run(struct etcd_call *c, size_t length)
 	const char *message = NULL;
 	int code;
 
+	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->call);
 	if (error) {
 		etcd_call_fail(c, etcd_kv_code(error), rp_kv_error_text(error));
 	} else if (e->stopped && !read_only) {
@@ -405,16 +407,34 @@ static void txn_run(struct etcd_call *c, size_t length)
 	}
 }
 
+/* Refuses a caller who has not logged in. As in etcd, an empty txn needs no user. */
+static bool txn_needs_login(struct rp_etcd *e, struct rp_grpc_call *call, size_t length)
+{
+	const char *message = NULL;
+	struct rp_etcd_caller caller;
+	int code;
+
+	if (length == 0 || rp_grpc_conn_has_user(rp_grpc_call_conn(call)))
+		return false;
+	caller = etcd_caller_of(e, call);
+	code = etcd_auth_require(e, &caller, false, &message);
+	if (code != RP_GRPC_OK)
+		etcd_refuse(call, code, message);
+	return code != RP_GRPC_OK;
+}
+
 static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd *e = ctx;
-	uint32_t ops_max = rp_kv_txn_ops_max(e->kv);
+	uint32_t ops_max = rp_kv_txn_ops_max(e->kv), total = etcd_txn_total_max(e);
 	struct rp_span bytes = {.data = data, .length = length};
 	Etcdserverpb__TxnRequest *m;
 	struct etcd_call *c;
 
 	e->stats.txns++;
-	switch (etcd_wire_txn_shape(bytes, ops_max, RP_MIN(ops_max, ETCD_TXN_DEPTH_MAX))) {
+	if (txn_needs_login(e, call, length))
+		return;
+	switch (etcd_wire_txn_shape(bytes, ops_max, RP_MIN(ops_max, ETCD_TXN_DEPTH_MAX), &total)) {
 	case ETCD_TXN_FINE:
 		break;
 	case ETCD_TXN_MALFORMED:

@@ -14,14 +14,6 @@ static void on_conn_close(void *user)
 	struct etcd_conn *conn = user;
 	const struct rp_etcd_peer_backend *p = conn->e->backend->peer;
 
-	/* An answer to Prove that comes later finds no connection to mark. */
-	for (uint32_t i = 0; i < conn->e->calls.size; i++)
-		for (struct etcd_node *n = conn->e->calls.slots[i]; n; n = n->next) {
-			struct etcd_call *c = RP_CONTAINER_OF(n, struct etcd_call, node);
-
-			if (c->conn == conn)
-				c->conn = NULL;
-		}
 	if (p && p->connection_closed)
 		p->connection_closed(p->ctx, conn->id);
 	free(conn);
@@ -70,8 +62,7 @@ const struct etcd_conn *etcd_peer_is_proved(struct rp_etcd *e, struct rp_grpc_ca
 	if (conn && conn->proved)
 		return conn;
 	e->stats.peer_unproved++;
-	etcd_refuse(call, RP_GRPC_PERMISSION_DENIED,
-		"peer: the connection has not proved the cluster secret");
+	etcd_refuse(call, RP_GRPC_PERMISSION_DENIED, ETCD_TEXT_NOT_PROVED);
 	return NULL;
 }
 
@@ -244,6 +235,7 @@ void rp_etcd_peer_proved(struct rp_etcd *e, uint64_t token, uint64_t peer_node,
 	if (reply->proved && c->conn) {
 		c->conn->proved = true;
 		c->conn->node = peer_node;
+		rp_grpc_conn_identify(rp_grpc_call_conn(c->call), RP_GRPC_TRUSTED, NULL);
 	}
 	message = rp_etcd_peer_encode_prove_reply(reply, &length);
 	answer_bytes(c, message, length);

@@ -52,7 +52,26 @@ int etcd_check_consumer(struct rp_etcd *e, struct rp_span key, const struct rp_e
 	return code != RP_GRPC_OK ? code : etcd_check(e, RP_ETCD_WRITE, key, none, caller, message);
 }
 
-static int check_op(struct rp_etcd *e, const struct rp_kv_op *op,
+/* The leases whose keys a txn has checked. A lease can have many keys, so it is checked once. */
+struct checked_leases {
+	struct etcd_table ids;
+	struct etcd_arena arena;
+};
+
+static int check_lease(struct rp_etcd *e, int64_t lease, struct checked_leases *leases,
+	const struct rp_etcd_caller *caller, const char **message)
+{
+	if (lease == 0 || etcd_table_find(&leases->ids, (uint64_t)lease))
+		return RP_GRPC_OK;
+	etcd_table_add(&leases->ids, etcd_arena_get(&leases->arena, sizeof(struct etcd_node)),
+		(uint64_t)lease);
+	return etcd_auth_check_lease(e, RP_ETCD_WRITE, lease, caller, message);
+}
+
+static int check_txn(struct rp_etcd *e, const struct rp_kv_txn *t, struct checked_leases *leases,
+	const struct rp_etcd_caller *caller, const char **message);
+
+static int check_op(struct rp_etcd *e, const struct rp_kv_op *op, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	struct rp_span none = {0};
@@ -66,8 +85,7 @@ static int check_op(struct rp_etcd *e, const struct rp_kv_op *op,
 	case RP_KV_OP_PUT:
 		code = etcd_check(e, RP_ETCD_WRITE, op->put.key, none, caller, message);
 		if (code == RP_GRPC_OK)
-			code = etcd_auth_check_lease(
-				e, RP_ETCD_WRITE, op->put.lease, caller, message);
+			code = check_lease(e, op->put.lease, leases, caller, message);
 		if (code == RP_GRPC_OK && op->put.prev_kv)
 			code = etcd_check(e, RP_ETCD_READ, op->put.key, none, caller, message);
 		return code;
@@ -78,12 +96,12 @@ static int check_op(struct rp_etcd *e, const struct rp_kv_op *op,
 				e, RP_ETCD_READ, op->del.key, op->del.end, caller, message);
 		return code;
 	case RP_KV_OP_TXN:
-		return etcd_check_txn(e, op->txn, caller, message);
+		return check_txn(e, op->txn, leases, caller, message);
 	}
 	return RP_GRPC_OK;
 }
 
-int etcd_check_txn(struct rp_etcd *e, const struct rp_kv_txn *t,
+static int check_txn(struct rp_etcd *e, const struct rp_kv_txn *t, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	int code = caller->auth_code;
@@ -95,8 +113,21 @@ int etcd_check_txn(struct rp_etcd *e, const struct rp_kv_txn *t,
 		code = etcd_check(
 			e, RP_ETCD_READ, t->compares[i].key, t->compares[i].end, caller, message);
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->success_count; i++)
-		code = check_op(e, &t->success[i], caller, message);
+		code = check_op(e, &t->success[i], leases, caller, message);
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->failure_count; i++)
-		code = check_op(e, &t->failure[i], caller, message);
+		code = check_op(e, &t->failure[i], leases, caller, message);
+	return code;
+}
+
+int etcd_check_txn(struct rp_etcd *e, const struct rp_kv_txn *t,
+	const struct rp_etcd_caller *caller, const char **message)
+{
+	struct checked_leases leases = {0};
+	int code = check_txn(e, t, &leases, caller, message);
+
+	/* The table's nodes are in the arena. */
+	leases.ids.count = 0;
+	etcd_table_clear(&leases.ids);
+	etcd_arena_free(&leases.arena);
 	return code;
 }

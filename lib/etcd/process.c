@@ -9,6 +9,9 @@
 
 #include "process_priv.h"
 
+/* A process_message and the allocator's headers of its two blocks. */
+#define MESSAGE_STATE_BYTES (sizeof(struct process_message) + 32)
+
 /* ---- what goes out ---- */
 
 uint8_t *process_copy(const void *data, size_t length)
@@ -21,7 +24,8 @@ uint8_t *process_copy(const void *data, size_t length)
 	return copy;
 }
 
-static struct process_message *message_new(const ProtobufCMessage *m, uint64_t of, uint32_t bytes)
+static struct process_message *message_new(
+	struct process_stream *s, const ProtobufCMessage *m, uint64_t of, uint32_t bytes)
 {
 	struct process_message *x = calloc(1, sizeof(*x));
 
@@ -32,11 +36,13 @@ static struct process_message *message_new(const ProtobufCMessage *m, uint64_t o
 	x->data = malloc(x->length + 1);
 	RP_ASSERT(x->data != NULL);
 	protobuf_c_message_pack(m, x->data);
+	rp_grpc_call_charge(s->call, (ssize_t)(MESSAGE_STATE_BYTES + x->length));
 	return x;
 }
 
-static void message_free(struct process_message *x)
+static void message_free(struct process_stream *s, struct process_message *x)
 {
+	rp_grpc_call_charge(s->call, -(ssize_t)(MESSAGE_STATE_BYTES + (x->data ? x->length : 0)));
 	rp_list_unlink(&x->link);
 	free(x->data);
 	free(x);
@@ -52,6 +58,7 @@ static int message_give(struct process_stream *s, struct process_message *x)
 		s->stuck = true;
 		return -EAGAIN;
 	}
+	rp_grpc_call_charge(s->call, -(ssize_t)x->length);
 	free(x->data);
 	x->data = NULL;
 	rp_list_unlink(&x->link);
@@ -69,7 +76,7 @@ void process_pump(struct process_stream *s)
 
 void process_send(struct process_stream *s, const ProtobufCMessage *m, uint64_t of, uint32_t bytes)
 {
-	struct process_message *x = message_new(m, of, bytes);
+	struct process_message *x = message_new(s, m, of, bytes);
 
 	rp_list_push_back(&s->parked, &x->link);
 	process_pump(s);
@@ -82,12 +89,12 @@ int process_offer(struct process_stream *s, const ProtobufCMessage *m, uint64_t 
 
 	if (!rp_list_empty(&s->parked))
 		return -EAGAIN;
-	x = message_new(m, of, 0);
+	x = message_new(s, m, of, 0);
 	x->is_job = true;
 	rp_list_init(&x->link);
 	rc = message_give(s, x);
 	if (rc != 0)
-		message_free(x);
+		message_free(s, x);
 	return rc;
 }
 
@@ -109,7 +116,8 @@ void process_stream_clear(struct process_stream *s)
 
 	for (unsigned i = 0; i < 2; i++)
 		while (!rp_list_empty(lists[i]))
-			message_free(rp_list_entry(lists[i]->next, struct process_message, link));
+			message_free(
+				s, rp_list_entry(lists[i]->next, struct process_message, link));
 	rp_list_unlink(&s->link);
 }
 
@@ -185,7 +193,7 @@ void etcd_process_on_written(struct rp_grpc_call *call, uint64_t cookie, void *c
 			work_on_written(s, x);
 		else
 			run_on_written(s, x);
-		message_free(x);
+		message_free(s, x);
 	}
 }
 
@@ -212,7 +220,7 @@ void etcd_process_on_message(
 
 	if (!s)
 		return;
-	m = protobuf_c_message_unpack(d, NULL, length, data);
+	m = etcd_decode(s->p->e, d, data, length, NULL);
 	if (!m)
 		stream_malformed(s, d->short_name);
 	else if (s->is_work)

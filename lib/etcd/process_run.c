@@ -45,6 +45,7 @@ static void run_free(struct run *r)
 	etcd_table_remove(&r->stream->s.p->runs, &r->node);
 	rp_list_unlink(&r->link);
 	r->stream->run_count--;
+	rp_grpc_call_charge(r->stream->s.call, -(ssize_t)sizeof(*r));
 	free(r);
 }
 
@@ -60,6 +61,7 @@ static struct run *run_new(struct run_stream *s, uint64_t id, struct rp_span que
 	r->queue = (struct rp_span){r->name, queue.length};
 	rp_list_push_back(&s->runs, &r->link);
 	s->run_count++;
+	rp_grpc_call_charge(s->s.call, sizeof(*r));
 	etcd_table_add(&p->runs, &r->node, ++p->run_last);
 	return r;
 }

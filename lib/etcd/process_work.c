@@ -445,6 +445,7 @@ static void say(
 	j->over = kind != SAY_OUTPUT;
 	s->unanswered++;
 	s->unanswered_bytes += length;
+	rp_grpc_call_charge(s->s.call, (ssize_t)(sizeof(*x) + length));
 	rp_list_push_back(&s->unsent, &x->link);
 	work_throttle(s);
 	work_stream_retry(&s->s);
@@ -481,6 +482,7 @@ bool etcd_work_answer(struct rp_etcd *e, uint64_t token, const struct rp_etcd_qu
 	j = job_find(s, x->idx);
 	s->unanswered--;
 	s->unanswered_bytes -= x->length;
+	rp_grpc_call_charge(s->s.call, -(ssize_t)(sizeof(*x) + x->length));
 	if (answer->status != RP_Q_OK) {
 		e->stats.queue_refused++;
 		process_status_text(answer->status, answer->message, s->queue, text, sizeof(text));

@@ -19,6 +19,9 @@
 #include "broadcast.h"
 #include "etcd_priv.h"
 
+/* The memory that the store or the queue engine keeps for one watch, without its keys. */
+#define WATCH_STATE_BYTES 512
+
 static struct etcd_watch *watch_of_link(struct rp_list *n)
 {
 	return rp_list_entry(n, struct etcd_watch, link);
@@ -65,6 +68,7 @@ static void stream_park(struct etcd_stream *s, const uint8_t *data, size_t lengt
 	p->length = length;
 	memcpy(p->data, data, length);
 	rp_list_push_back(&s->parked, &p->link);
+	rp_grpc_call_charge(s->call, (ssize_t)(sizeof(*p) + length));
 }
 
 void etcd_stream_send(struct etcd_stream *s, const Etcdserverpb__WatchResponse *m)
@@ -101,6 +105,7 @@ static void stream_flush(struct etcd_stream *s)
 
 		if (rp_grpc_call_send(s->call, p->data, p->length, 0) != 0)
 			break;
+		rp_grpc_call_charge(s->call, -(ssize_t)(sizeof(*p) + p->length));
 		rp_list_unlink(&p->link);
 		free(p);
 	}
@@ -220,8 +225,15 @@ static void watch_stop(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 	w->stream->e->stats.watches--;
 }
 
+static void watch_charge(struct etcd_watch *w, size_t bytes)
+{
+	w->charged_bytes += bytes;
+	rp_grpc_call_charge(w->stream->call, (ssize_t)bytes);
+}
+
 void etcd_watch_free(struct etcd_watch *w)
 {
+	rp_grpc_call_charge(w->stream->call, -(ssize_t)w->charged_bytes);
 	etcd_table_remove(&w->stream->watches, &w->node);
 	free(w);
 }
@@ -253,6 +265,7 @@ struct etcd_watch *etcd_watch_new(
 		memcpy(w->bytes + name.length, spelled.data, spelled.length);
 	etcd_table_add(&s->watches, &w->node, (uint64_t)id);
 	s->e->stats.watches++;
+	watch_charge(w, sizeof(*w) + WATCH_STATE_BYTES + name.length + spelled.length);
 	return w;
 }
 
@@ -327,6 +340,16 @@ static void events_alias(struct rp_etcd *e, struct etcd_arena *a, uint32_t count
 	}
 }
 
+static uint64_t events_bytes(const struct rp_kv_event *events, uint32_t count)
+{
+	uint64_t bytes = 0;
+
+	for (uint32_t i = 0; i < count; i++)
+		bytes += rp_kv_result_bytes(events[i].kv, false) +
+			 (events[i].prev ? rp_kv_result_bytes(events[i].prev, false) : 0);
+	return bytes;
+}
+
 static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision,
 	const struct rp_kv_event *events, uint32_t count)
 {
@@ -339,6 +362,11 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 	struct etcd_arena a = {0};
 	int status;
 
+	if (events_bytes(events, count) > rp_grpc_call_response_bytes_max(s->call)) {
+		watch_stop(w, RP_ETCD_CONSUMER_STOPPED);
+		etcd_watch_end(w, RP_GRPC_TEXT_RESPONSE_TOO_LARGE, 0);
+		return true;
+	}
 	events_fill(e, events, count, etcd_watch_spelled(w));
 	if (w->alias)
 		events_alias(e, &a, count);
@@ -428,6 +456,7 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	w->fragment = r->fragment;
 	w->alias = etcd_alias_range(&a, &o.key, &o.end);
 	w->watcher = rp_kv_watch(kv, &o);
+	watch_charge(w, o.key.length + RP_MAX(o.key.length, o.end.length));
 	etcd_arena_free(&a);
 	/* create_refusal() has seen that the range is not empty. */
 	RP_ASSERT(w->watcher != NULL);
@@ -630,7 +659,8 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 {
 	struct rp_etcd *e = ctx;
 	struct etcd_stream *s = rp_grpc_call_user(call);
-	Etcdserverpb__WatchRequest *m = etcdserverpb__watch_request__unpack(NULL, length, data);
+	Etcdserverpb__WatchRequest *m =
+		etcd_decode(e, &etcdserverpb__watch_request__descriptor, data, length, NULL);
 
 	if (!m) {
 		stream_destroy(s, RP_ETCD_CONSUMER_LOST);

@@ -76,7 +76,8 @@ bool etcd_wire_next(struct etcd_wire *w, struct etcd_field *f)
 #define TXN_FAILURE 3
 #define OP_TXN 4
 
-static enum etcd_txn_shape op_shape(struct rp_span op, uint32_t ops_max, uint32_t depth_left)
+static enum etcd_txn_shape op_shape(
+	struct rp_span op, uint32_t ops_max, uint32_t depth_left, uint32_t *total_left)
 {
 	struct etcd_wire w = etcd_wire_of(op);
 	enum etcd_txn_shape shape = ETCD_TXN_FINE;
@@ -85,14 +86,14 @@ static enum etcd_txn_shape op_shape(struct rp_span op, uint32_t ops_max, uint32_
 	/* A field given twice is merged: each of them is looked at, and none may be too deep. */
 	while (shape == ETCD_TXN_FINE && etcd_wire_next(&w, &f))
 		if (f.number == OP_TXN && f.type == 2)
-			shape = depth_left == 0
-					? ETCD_TXN_TOO_MANY
-					: etcd_wire_txn_shape(f.bytes, ops_max, depth_left - 1);
+			shape = depth_left == 0 ? ETCD_TXN_TOO_MANY
+						: etcd_wire_txn_shape(f.bytes, ops_max,
+							  depth_left - 1, total_left);
 	return shape == ETCD_TXN_FINE && w.bad ? ETCD_TXN_MALFORMED : shape;
 }
 
 enum etcd_txn_shape etcd_wire_txn_shape(
-	struct rp_span request, uint32_t ops_max, uint32_t depth_max)
+	struct rp_span request, uint32_t ops_max, uint32_t depth_max, uint32_t *total_left)
 {
 	struct etcd_wire w = etcd_wire_of(request);
 	uint32_t counts[4] = {0};
@@ -103,10 +104,11 @@ enum etcd_txn_shape etcd_wire_txn_shape(
 
 		if (f.number > TXN_FAILURE || f.type != 2)
 			continue;
-		if (++counts[f.number] > ops_max)
+		if (++counts[f.number] > ops_max || *total_left == 0)
 			return ETCD_TXN_TOO_MANY;
+		--*total_left;
 		if (f.number != TXN_COMPARE)
-			shape = op_shape(f.bytes, ops_max, depth_max);
+			shape = op_shape(f.bytes, ops_max, depth_max, total_left);
 		if (shape != ETCD_TXN_FINE)
 			return shape;
 	}

@@ -35,9 +35,14 @@ bool etcd_wire_next(struct etcd_wire *w, struct etcd_field *f);
 enum etcd_txn_shape {
 	ETCD_TXN_FINE,
 	ETCD_TXN_MALFORMED,
-	ETCD_TXN_TOO_MANY, /**< operations in one list, or txns in each other */
+	ETCD_TXN_TOO_MANY, /**< operations in one list or in all, or txns in each other */
 };
 
-/** Whether a TxnRequest may be unpacked; `depth_max` txns may be nested in each other. */
+/**
+ * Checks whether a TxnRequest may be decoded.
+ * @param ops_max The most entries in one list of compares or operations.
+ * @param depth_max The most txns that may be nested in each other.
+ * @param total_left The most compares and operations of all txns together; it is counted down.
+ */
 enum etcd_txn_shape etcd_wire_txn_shape(
-	struct rp_span request, uint32_t ops_max, uint32_t depth_max);
+	struct rp_span request, uint32_t ops_max, uint32_t depth_max, uint32_t *total_left);

@@ -5,13 +5,14 @@
 #include <string.h>
 
 #include <base/assert.h>
-#include <base/list.h>
 #include <gateway/gateway.h>
 #include <grpc/bridge.h>
 
 #include <gateway/json.h>
 
 #define GATEWAY_TYPE "application/json"
+/* The most values in one request body. The parser needs up to 250 bytes for each value. */
+#define GATEWAY_VALUES_MAX 65536
 
 /* The paths of etcd's gateway. */
 static const struct {
@@ -83,23 +84,17 @@ struct rp_gateway {
 	struct rp_grpc_server *server;
 	struct rp_http_handler handlers[RP_ARRAY_SIZE(gateway_prefixes)];
 	struct gateway_route routes[RP_ARRAY_SIZE(gateway_paths)];
-	uint32_t calls, calls_max;
-	bool beginning;		/* waiting_begin() is on the stack */
-	struct rp_list waiting; /* struct gateway_call, for one of the others to end */
 };
 
 /* One request, until its answer is complete or its client is gone. */
 struct gateway_call {
-	struct rp_gateway *gateway;
-	struct rp_list node; /* on gateway->waiting */
 	const struct gateway_route *route;
 	struct rp_http_request *request; /* NULL: it is over */
 	struct rp_grpc_call *call;	 /* NULL: it has ended */
-	char *answer;			 /* of a unary method */
+	struct rp_gateway_bytes answer;	 /* of a unary method */
 	const char *body;		 /* of the request: what was not looked at yet */
 	size_t body_left;
 	bool streams, begun, first, told, busy;
-	bool counted; /* in gateway->calls */
 };
 
 /* ---- answers ---- */
@@ -143,81 +138,59 @@ static void reply_plain(struct rp_http_request *request, int status)
 	rp_http_reply(request, status, "text/plain; charset=utf-8", text, (size_t)n);
 }
 
-static void call_begin(struct gateway_call *g);
-
-/* A call that ends at once lets the next one begin: in a loop, since there may be many. */
-static void waiting_begin(struct rp_gateway *gateway)
-{
-	struct rp_list *n;
-
-	if (gateway->beginning)
-		return;
-	gateway->beginning = true;
-	while (gateway->calls < gateway->calls_max &&
-		(n = rp_list_pop_front(&gateway->waiting)) != NULL)
-		call_begin(rp_list_entry(n, struct gateway_call, node));
-	gateway->beginning = false;
-}
-
 static void call_free(struct gateway_call *g)
 {
-	struct rp_gateway *gateway = g->gateway;
-
 	if (g->busy || g->request || g->call)
 		return;
-	rp_list_unlink(&g->node);
-	gateway->calls -= g->counted;
-	free(g->answer);
+	rp_gateway_bytes_free(&g->answer);
 	free(g);
-	waiting_begin(gateway);
 }
 
-static void call_write_line(struct gateway_call *g, const char *text, uint64_t cookie, int *error)
+/* Ends `line` with a newline, writes it to the response, and frees it. Returns 0 or -errno. */
+static int call_write_line(struct gateway_call *g, struct rp_gateway_bytes *line, uint64_t cookie)
 {
-	size_t n = strlen(text);
-	char *line = malloc(n + 1);
+	int error = -ENOMEM;
 
-	if (!line) {
-		*error = -ENOMEM;
-		return;
-	}
+	rp_gateway_bytes_add(line, "\n", 1);
 	if (!g->begun)
 		rp_http_begin(g->request, 200, GATEWAY_TYPE);
 	g->begun = true;
-	memcpy(line, text, n);
-	line[n] = '\n';
-	*error = rp_http_write(g->request, line, n + 1, cookie);
-	free(line);
+	if (!line->bad)
+		error = rp_http_write(g->request, line->data, line->length, cookie);
+	rp_gateway_bytes_free(line);
+	return error;
 }
 
 static int on_answer(void *ctx, const uint8_t *data, size_t length, uint64_t cookie)
 {
+	static const char result[] = "{\"result\":";
 	struct gateway_call *g = ctx;
-	json_t *json = rp_gateway_json_out(g->route->output, data, length);
-	char *text;
-	int error = 0;
+	/* A stream's service cannot know the size as JSON, and would retry a refused message. */
+	size_t bytes_max = g->streams ? SIZE_MAX : rp_grpc_call_response_bytes_max(g->call);
+	struct rp_gateway_bytes text = {0};
+	int error;
 
-	if (json && g->streams)
-		json = json_pack("{s:o}", "result", json);
-	text = json ? json_dumps(json, JSON_COMPACT) : NULL;
-	json_decref(json);
-	if (!text)
-		return -ENOMEM;
-	if (g->streams) {
-		call_write_line(g, text, cookie, &error);
-		free(text);
-	} else {
-		free(g->answer);
-		g->answer = text;
+	if (g->streams)
+		rp_gateway_bytes_add(&text, result, strlen(result));
+	error = rp_gateway_json_out(&text, g->route->output, data, length, bytes_max);
+	if (error < 0) {
+		rp_gateway_bytes_free(&text);
+		return error;
 	}
-	return error;
+	if (g->streams) {
+		rp_gateway_bytes_add(&text, "}", 1);
+		return call_write_line(g, &text, cookie);
+	}
+	rp_gateway_bytes_free(&g->answer);
+	g->answer = text;
+	return 0;
 }
 
 static void finish_stream(struct gateway_call *g, enum rp_grpc_code code, const char *text)
 {
 	struct rp_http_request *request = g->request;
-	char *line = NULL;
-	int error;
+	struct rp_gateway_bytes line = {0};
+	char *error = NULL;
 
 	if (code != RP_GRPC_OK && !g->begun) {
 		reply_error(request, true, code, text);
@@ -227,10 +200,12 @@ static void finish_stream(struct gateway_call *g, enum rp_grpc_code code, const 
 		rp_http_begin(request, 200, GATEWAY_TYPE);
 	g->begun = true;
 	if (code != RP_GRPC_OK)
-		line = error_text(true, code, text);
-	if (line)
-		call_write_line(g, line, 0, &error);
-	free(line);
+		error = error_text(true, code, text);
+	if (error) {
+		rp_gateway_bytes_add(&line, error, strlen(error));
+		(void)call_write_line(g, &line, 0);
+	}
+	free(error);
 	rp_http_end(request);
 }
 
@@ -243,9 +218,10 @@ static void on_finish(void *ctx, enum rp_grpc_code code, const char *text)
 		finish_stream(g, code, text);
 	else if (code != RP_GRPC_OK)
 		reply_error(g->request, false, code, text);
+	else if (g->answer.length > 0)
+		rp_http_reply(g->request, 200, GATEWAY_TYPE, g->answer.data, g->answer.length);
 	else
-		rp_http_reply(g->request, 200, GATEWAY_TYPE, g->answer ? g->answer : "{}",
-			g->answer ? strlen(g->answer) : 2);
+		rp_http_reply(g->request, 200, GATEWAY_TYPE, "{}", 2);
 	g->request = NULL;
 	call_free(g);
 }
@@ -260,6 +236,23 @@ static void call_refuse(struct gateway_call *g, const char *why)
 	g->call = NULL;
 	rp_grpc_bridge_cancel(call);
 	on_finish(g, RP_GRPC_INVALID_ARGUMENT, why);
+}
+
+/* Returns whether JSON text has more values than the gateway parses. */
+static bool has_too_many_values(const char *text, size_t length)
+{
+	size_t count = 0;
+	bool quoted = false;
+
+	for (size_t i = 0; length > GATEWAY_VALUES_MAX && i < length; i++) {
+		if (text[i] == '"')
+			quoted = !quoted;
+		else if (quoted)
+			i += text[i] == '\\';
+		else
+			count += text[i] == ',' || text[i] == '{' || text[i] == '[';
+	}
+	return count > GATEWAY_VALUES_MAX;
 }
 
 /* The next value of the body; NULL: there is none, or it is bad (*why). */
@@ -346,11 +339,13 @@ static const struct gateway_route *route_of(const struct rp_gateway *gateway, co
 
 static void call_begin(struct gateway_call *g)
 {
-	g->gateway->calls++;
-	g->counted = true;
 	g->busy = true;
 	g->call = rp_grpc_bridge_open(g->request, g->route->method, &bridge_ops, g);
 	if (g->call) {
+		if (rp_grpc_bridge_admit(g->call, g->body_left) &&
+			has_too_many_values(g->body, g->body_left))
+			call_refuse(g, "json: the body has more than 65536 values; send several "
+				       "smaller requests, or use gRPC");
 		tell(g);
 		return;
 	}
@@ -363,8 +358,7 @@ static void call_begin(struct gateway_call *g)
 		call_free(g);
 }
 
-static void call_open(struct rp_gateway *gateway, struct rp_http_request *request,
-	const struct gateway_route *route)
+static void call_open(struct rp_http_request *request, const struct gateway_route *route)
 {
 	struct gateway_call *g = calloc(1, sizeof(*g));
 
@@ -372,8 +366,6 @@ static void call_open(struct rp_gateway *gateway, struct rp_http_request *reques
 		reply_error(request, false, RP_GRPC_RESOURCE_EXHAUSTED, "out of memory");
 		return;
 	}
-	rp_list_init(&g->node);
-	g->gateway = gateway;
 	g->route = route;
 	g->request = request;
 	g->first = true;
@@ -383,10 +375,7 @@ static void call_open(struct rp_gateway *gateway, struct rp_http_request *reques
 	rp_http_set_user(request, g);
 	if (g->streams)
 		rp_http_set_endless(request);
-	if (gateway->calls < gateway->calls_max)
-		call_begin(g);
-	else
-		rp_list_push_back(&gateway->waiting, &g->node);
+	call_begin(g);
 }
 
 static void on_request(struct rp_http_request *request, void *ctx)
@@ -401,7 +390,7 @@ static void on_request(struct rp_http_request *request, void *ctx)
 	else if (!route->method)
 		reply_error(request, false, RP_GRPC_UNIMPLEMENTED, "not served here");
 	else
-		call_open(gateway, request, route);
+		call_open(request, route);
 }
 
 static void on_cancel(struct rp_http_request *request, void *ctx)
@@ -457,8 +446,8 @@ static void route_fill(struct rp_gateway *gateway, struct gateway_route *route, 
 	}
 }
 
-struct rp_gateway *rp_gateway_new(struct rp_grpc_server *server,
-	const ProtobufCServiceDescriptor *const *services, uint32_t calls_max)
+struct rp_gateway *rp_gateway_new(
+	struct rp_grpc_server *server, const ProtobufCServiceDescriptor *const *services)
 {
 	struct rp_gateway *gateway = calloc(1, sizeof(*gateway));
 	int error;
@@ -466,8 +455,6 @@ struct rp_gateway *rp_gateway_new(struct rp_grpc_server *server,
 	if (!gateway)
 		return NULL;
 	gateway->server = server;
-	gateway->calls_max = calls_max;
-	rp_list_init(&gateway->waiting);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(gateway_paths); i++)
 		route_fill(gateway, &gateway->routes[i], gateway_paths[i].method, services);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(gateway_prefixes); i++)
@@ -486,12 +473,6 @@ struct rp_gateway *rp_gateway_new(struct rp_grpc_server *server,
 	free(gateway);
 	errno = -error;
 	return NULL;
-}
-
-void rp_gateway_set_calls_max(struct rp_gateway *gateway, uint32_t calls_max)
-{
-	gateway->calls_max = calls_max;
-	waiting_begin(gateway);
 }
 
 void rp_gateway_destroy(struct rp_gateway *gateway)

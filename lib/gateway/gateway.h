@@ -22,13 +22,10 @@ struct rp_grpc_server;
 
 /**
  * Borrows the server, and `services` (NULL at the end): where requests and answers of methods are
- * described. A path whose method the server does not have answers 501. Of calls, `calls_max` go on
- * at once, and further ones wait for their turn: to etcd all HTTP is one client's connection. NULL
- * and errno.
+ * described. A path whose method the server does not have answers 501. Returns NULL and sets
+ * errno on failure.
  */
-struct rp_gateway *rp_gateway_new(struct rp_grpc_server *server,
-	const ProtobufCServiceDescriptor *const *services, uint32_t calls_max);
-/** Those that go on above a smaller number end as they would; those that wait get a larger one. */
-void rp_gateway_set_calls_max(struct rp_gateway *gateway, uint32_t calls_max);
+struct rp_gateway *rp_gateway_new(
+	struct rp_grpc_server *server, const ProtobufCServiceDescriptor *const *services);
 /** NULL is fine. */
 void rp_gateway_destroy(struct rp_gateway *gateway);

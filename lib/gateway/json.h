@@ -38,6 +38,12 @@ bool rp_gateway_unbase64(struct rp_gateway_bytes *out, const char *text, size_t 
  */
 bool rp_gateway_json_in(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
 	const json_t *json, const char **why);
-/** A new object; NULL: the bytes are no such message, or there is no memory. */
-json_t *rp_gateway_json_out(
-	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length);
+/**
+ * Appends the JSON text of a protobuf message to `out`. The items of a repeated field must be
+ * adjacent in `data`, as every encoder writes them.
+ * @param bytes_max The most bytes that `out` may hold.
+ * @return 0, -EINVAL if `data` is not such a message, -E2BIG above `bytes_max`, or -ENOMEM. The
+ *         caller frees `out` in every case.
+ */
+int rp_gateway_json_out(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
+	const uint8_t *data, size_t length, size_t bytes_max);

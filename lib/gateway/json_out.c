@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -8,8 +9,34 @@
 
 #include "wire_priv.h"
 
-static json_t *out_message(
-	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length, unsigned depth);
+/* The text is written directly, because a tree of JSON values takes many times its size. */
+struct json_out {
+	struct rp_gateway_bytes *text;
+	size_t bytes_max;
+};
+
+static int out_message(const struct json_out *out, const ProtobufCMessageDescriptor *d,
+	const uint8_t *data, size_t length, unsigned depth);
+
+static void out_add(const struct json_out *out, const char *text)
+{
+	rp_gateway_bytes_add(out->text, text, strlen(text));
+}
+
+static int out_dump(const char *text, size_t length, void *bytes)
+{
+	rp_gateway_bytes_add(bytes, text, length);
+	return 0;
+}
+
+/* Writes and frees a string, a number or a boolean. Returns 0, or -EINVAL for NULL. */
+static int out_scalar(const struct json_out *out, json_t *value)
+{
+	int result = value ? json_dump_callback(value, out_dump, out->text, JSON_ENCODE_ANY) : -1;
+
+	json_decref(value);
+	return result == 0 ? 0 : -EINVAL;
+}
 
 /* A string that is no UTF-8 keeps what is ASCII in it. */
 static json_t *out_string(const struct gateway_field *f)
@@ -29,13 +56,17 @@ static json_t *out_string(const struct gateway_field *f)
 	return out;
 }
 
-static json_t *out_bytes(const struct gateway_field *f)
+static int out_bytes(const struct json_out *out, const struct gateway_field *f)
 {
 	char *text = rp_gateway_base64(f->data, f->length);
-	json_t *out = text ? json_string_nocheck(text) : NULL;
 
+	if (!text)
+		return -ENOMEM;
+	out_add(out, "\"");
+	out_add(out, text);
+	out_add(out, "\"");
 	free(text);
-	return out;
+	return 0;
 }
 
 static json_t *out_enum(const ProtobufCEnumDescriptor *d, int32_t value)
@@ -94,36 +125,20 @@ static json_t *out_number(const ProtobufCFieldDescriptor *f, uint64_t number)
 	return NULL;
 }
 
-static json_t *out_value(
-	const ProtobufCFieldDescriptor *d, const struct gateway_field *f, unsigned depth)
+static int out_value(const struct json_out *out, const ProtobufCFieldDescriptor *d,
+	const struct gateway_field *f, unsigned depth)
 {
 	bool long_type = d->type == PROTOBUF_C_TYPE_STRING || d->type == PROTOBUF_C_TYPE_BYTES ||
 			 d->type == PROTOBUF_C_TYPE_MESSAGE;
 
 	if (long_type != (f->type == 2))
-		return NULL;
+		return -EINVAL;
 	if (d->type == PROTOBUF_C_TYPE_MESSAGE)
-		return out_message(d->descriptor, f->data, f->length, depth + 1);
-	if (d->type == PROTOBUF_C_TYPE_STRING)
-		return out_string(f);
+		return out_message(out, d->descriptor, f->data, f->length, depth + 1);
 	if (d->type == PROTOBUF_C_TYPE_BYTES)
-		return out_bytes(f);
-	return out_number(d, f->number);
-}
-
-/* Adds to the list of that name; takes `value`. */
-static bool out_append(json_t *object, const char *name, json_t *value)
-{
-	json_t *list = json_object_get(object, name);
-
-	if (!list) {
-		list = json_array();
-		if (!list || json_object_set_new(object, name, list) < 0) {
-			json_decref(value);
-			return false;
-		}
-	}
-	return value && json_array_append_new(list, value) == 0;
+		return out_bytes(out, f);
+	return out_scalar(
+		out, d->type == PROTOBUF_C_TYPE_STRING ? out_string(f) : out_number(d, f->number));
 }
 
 static unsigned packed_type(const ProtobufCFieldDescriptor *d)
@@ -154,52 +169,72 @@ static unsigned packed_type(const ProtobufCFieldDescriptor *d)
 	return 0;
 }
 
-static bool out_packed(
-	json_t *object, const ProtobufCFieldDescriptor *d, const struct gateway_field *f)
+/* Writes a comma, unless the next value is the first one of its object or list. */
+static void out_separate(const struct json_out *out)
+{
+	const struct rp_gateway_bytes *text = out->text;
+
+	if (text->length > 0 && !strchr("{[:", text->data[text->length - 1]))
+		out_add(out, ",");
+}
+
+static int out_packed(const struct json_out *out, const ProtobufCFieldDescriptor *d,
+	const struct gateway_field *f)
 {
 	struct gateway_wire w = {.at = f->data, .end = f->data + f->length};
 	struct gateway_field item = {.type = packed_type(d)};
+	int error = 0;
 
-	while (w.at < w.end)
-		if (!gateway_wire_value(&w, item.type, &item) ||
-			!out_append(object, d->name, out_number(d, item.number)))
-			return false;
-	return true;
+	while (error == 0 && w.at < w.end) {
+		if (!gateway_wire_value(&w, item.type, &item))
+			return -EINVAL;
+		out_separate(out);
+		error = out_scalar(out, out_number(d, item.number));
+	}
+	return error;
 }
 
-static bool out_field(json_t *object, const ProtobufCFieldDescriptor *d,
-	const struct gateway_field *f, unsigned depth)
-{
-	if (d->label != PROTOBUF_C_LABEL_REPEATED)
-		return json_object_set_new(object, d->name, out_value(d, f, depth)) == 0;
-	if (f->type == 2 && packed_type(d) != 2)
-		return out_packed(object, d, f);
-	return out_append(object, d->name, out_value(d, f, depth));
-}
-
-static json_t *out_message(
-	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length, unsigned depth)
+static int out_message(const struct json_out *out, const ProtobufCMessageDescriptor *d,
+	const uint8_t *data, size_t length, unsigned depth)
 {
 	struct gateway_wire w = gateway_wire_of((struct rp_span){.data = data, .length = length});
-	json_t *out = depth < RP_GATEWAY_DEPTH_MAX ? json_object() : NULL;
-	bool good = out != NULL;
+	const ProtobufCFieldDescriptor *list = NULL; /* the repeated field whose list is open */
+	int error = depth < RP_GATEWAY_DEPTH_MAX ? 0 : -EINVAL;
 	struct gateway_field f;
 
-	while (good && gateway_wire_next(&w, &f)) {
+	out_add(out, "{");
+	while (error == 0 && gateway_wire_next(&w, &f)) {
 		const ProtobufCFieldDescriptor *field =
 			protobuf_c_message_descriptor_get_field(d, f.id);
 
-		if (field)
-			good = out_field(out, field, &f, depth);
+		if (!field)
+			continue;
+		if (field != list) {
+			out_add(out, list ? "]" : "");
+			list = field->label == PROTOBUF_C_LABEL_REPEATED ? field : NULL;
+			out_separate(out);
+			out_add(out, "\"");
+			out_add(out, field->name);
+			out_add(out, list ? "\":[" : "\":");
+		}
+		if (list && f.type == 2 && packed_type(field) != 2) {
+			error = out_packed(out, field, &f);
+		} else {
+			out_separate(out);
+			error = out_value(out, field, &f, depth);
+		}
+		if (out->text->length > out->bytes_max)
+			error = -E2BIG;
 	}
-	good = good && !w.bad;
-	if (good)
-		return out;
-	json_decref(out);
-	return NULL;
+	out_add(out, list ? "]}" : "}");
+	return error == 0 && w.bad ? -EINVAL : error;
 }
 
-json_t *rp_gateway_json_out(const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length)
+int rp_gateway_json_out(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
+	const uint8_t *data, size_t length, size_t bytes_max)
 {
-	return out_message(d, data, length, 0);
+	const struct json_out writer = {.text = out, .bytes_max = bytes_max};
+	int error = out_message(&writer, d, data, length, 0);
+
+	return out->bad ? -ENOMEM : error;
 }

@@ -12,7 +12,7 @@
 
 #include "wire_priv.h"
 
-#define REFLECTION_MESSAGE_BYTES 65536
+#define REFLECTION_MESSAGE_BYTES 4096
 #define FILES_MAX 64
 #define SERVICES_MAX 64
 #define DEPTH_MAX 16

@@ -17,11 +17,15 @@ static struct rp_grpc_conn *bridge_conn(const struct rp_grpc_call *call)
 
 static void bridge_free(struct rp_grpc_call *call)
 {
+	size_t *heap_bytes = &call->stream.h2->heap_bytes;
+
 	bridge_conn(call)->server->stats.calls_open--;
+	rp_list_unlink(&call->stream.postponed_node);
 	rp_loop_timer_cancel(&call->deadline);
 	rp_loop_task_cancel(&call->stream.resume_task);
 	grpc_headers_free(&call->headers);
-	free(call);
+	*heap_bytes -= call->charged_bytes;
+	grpc_heap_free(heap_bytes, call);
 }
 
 /* The server ends it: the service is told why, the request the rest. */
@@ -109,7 +113,7 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 	const struct rp_grpc_method *method, const struct rp_grpc_bridge_ops *ops, void *ctx)
 {
 	struct rp_grpc_server *server = r->conn->server;
-	struct rp_grpc_call *call = calloc(1, sizeof(*call));
+	struct rp_grpc_call *call = grpc_heap_zalloc(&r->conn->h2.heap_bytes, sizeof(*call));
 	bool gone = false;
 	int error;
 
@@ -119,7 +123,13 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 	}
 	server->stats.calls_open++;
 	call->stream.h2 = &r->conn->h2;
+	call->stream.message_bytes_max = method->message_bytes_max > 0
+						 ? method->message_bytes_max
+						 : server->config.limits.message_bytes;
+	call->headers.heap_bytes = &r->conn->h2.heap_bytes;
+	rp_grpc_call_charge(call, GRPC_SERVICE_BYTES);
 	rp_list_init(&call->stream.out);
+	rp_list_init(&call->stream.postponed_node);
 	rp_loop_task_setup(&call->stream.resume_task, bridge_on_resume, call);
 	rp_list_init(&call->due_node);
 	rp_loop_timer_setup(&call->deadline, bridge_on_deadline, call);
@@ -152,12 +162,21 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 	return call;
 }
 
+bool rp_grpc_bridge_admit(struct rp_grpc_call *call, size_t body_bytes)
+{
+	if (!call->restricted_message || body_bytes <= call->stream.message_bytes_max)
+		return true;
+	bridge_conn(call)->server->stats.calls_refused_size++;
+	bridge_abort(call, call->restricted_code, call->restricted_message, RP_GRPC_CANCEL_REFUSED);
+	return false;
+}
+
 void rp_grpc_bridge_message(struct rp_grpc_call *call, const uint8_t *data, size_t length)
 {
 	const struct rp_grpc_method *m = call->method;
 	struct rp_grpc_server *server = bridge_conn(call)->server;
-	size_t max = m->message_bytes_max > 0 ? m->message_bytes_max
-					      : server->config.limits.message_bytes;
+	struct grpc_h2 *h2 = call->stream.h2;
+	size_t max = call->stream.message_bytes_max;
 	char text[96];
 
 	if (length > max) {
@@ -169,8 +188,9 @@ void rp_grpc_bridge_message(struct rp_grpc_call *call, const uint8_t *data, size
 	}
 	server->stats.messages_in++;
 	call->counts->messages_in++;
-	if (m->ops->on_message)
+	if (m->ops->on_message && !h2->dead)
 		m->ops->on_message(call, data, length, m->ctx);
+	grpc_h2_check_time(h2);
 }
 
 void rp_grpc_bridge_half_close(struct rp_grpc_call *call)
@@ -181,9 +201,13 @@ void rp_grpc_bridge_half_close(struct rp_grpc_call *call)
 		m->ops->on_half_close(call, m->ctx);
 }
 
-bool rp_grpc_bridge_paused(const struct rp_grpc_call *call)
+bool rp_grpc_bridge_paused(struct rp_grpc_call *call)
 {
-	return call->stream.paused;
+	struct grpc_stream *s = &call->stream;
+
+	if (!s->paused && s->h2->out_of_time)
+		grpc_stream_postpone(s);
+	return s->paused || s->h2->out_of_time;
 }
 
 void rp_grpc_bridge_room(struct rp_grpc_call *call)

@@ -39,10 +39,16 @@ const struct rp_grpc_method *rp_grpc_server_find(
  */
 struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *request,
 	const struct rp_grpc_method *method, const struct rp_grpc_bridge_ops *ops, void *ctx);
+/**
+ * Checks the size of the request's body before the gateway parses it.
+ * @return false if the service has restricted the call to less. The call has ended then.
+ */
+bool rp_grpc_bridge_admit(struct rp_grpc_call *call, size_t body_bytes);
 /** May finish the call, as all of these. */
 void rp_grpc_bridge_message(struct rp_grpc_call *call, const uint8_t *data, size_t length);
 void rp_grpc_bridge_half_close(struct rp_grpc_call *call);
-bool rp_grpc_bridge_paused(const struct rp_grpc_call *call);
+/** Returns whether the next message must wait for resumed(). */
+bool rp_grpc_bridge_paused(struct rp_grpc_call *call);
 void rp_grpc_bridge_room(struct rp_grpc_call *call);
 void rp_grpc_bridge_written(struct rp_grpc_call *call, uint64_t cookie);
 /** The request is gone; finish() does not come, the handle is gone. */

@@ -42,12 +42,15 @@ static void call_on_deadline(void *ctx)
 
 struct rp_grpc_call *grpc_call_new(struct rp_grpc_conn *conn, int32_t id)
 {
-	struct rp_grpc_call *call = calloc(1, sizeof(*call));
+	struct rp_grpc_call *call = grpc_heap_zalloc(&conn->h2.heap_bytes, sizeof(*call));
 
 	if (!call)
 		return NULL;
 	grpc_stream_init(&call->stream, &conn->h2, id);
 	call->stream.message_bytes_max = conn->server->config.limits.message_bytes;
+	call->headers.heap_bytes = &conn->h2.heap_bytes;
+	call->charged_bytes = GRPC_SERVICE_BYTES;
+	conn->h2.heap_bytes += GRPC_SERVICE_BYTES;
 	call->id = ++conn->server->next_call_id;
 	call->deadline_ns = RP_NEVER;
 	call->reset_code = NGHTTP2_NO_ERROR;
@@ -59,14 +62,17 @@ struct rp_grpc_call *grpc_call_new(struct rp_grpc_conn *conn, int32_t id)
 
 void grpc_call_free(struct rp_grpc_call *call)
 {
+	size_t *heap_bytes = &call->stream.h2->heap_bytes;
+
 	call_conn(call)->server->stats.calls_open--;
 	grpc_http_free(call->http);
 	rp_loop_timer_cancel(&call->deadline);
 	rp_list_unlink(&call->due_node);
 	grpc_stream_release(&call->stream);
 	grpc_headers_free(&call->headers);
-	free(call->message);
-	free(call);
+	*heap_bytes -= call->charged_bytes;
+	grpc_heap_free(heap_bytes, call->message);
+	grpc_heap_free(heap_bytes, call);
 }
 
 /* Answers. */
@@ -169,6 +175,7 @@ static void call_end_output(struct rp_grpc_call *call, enum rp_grpc_code code, c
 	call->code = code;
 	/* Without memory for the text the code goes alone. */
 	call->message = message && message[0] ? strdup(message) : NULL;
+	s->h2->heap_bytes += grpc_heap_size(call->message);
 	grpc_call_submit_headers(call);
 	grpc_stream_end_output(s);
 }
@@ -387,7 +394,7 @@ static void call_message(struct rp_grpc_call *call, const uint8_t *data, size_t 
 	bool one = m->kind == RP_GRPC_UNARY || m->kind == RP_GRPC_SERVER_STREAM;
 
 	/* Of a method that takes one message, further ones are not looked at. */
-	if (one && call->got_message)
+	if ((one && call->got_message) || call->stream.h2->dead)
 		return;
 	call->got_message = true;
 	call->counts->messages_in++;
@@ -414,6 +421,11 @@ static void call_refuse_size(struct rp_grpc_call *call, size_t length, size_t ma
 	char text[96];
 
 	call_conn(call)->server->stats.calls_refused_size++;
+	if (call->restricted_message) {
+		grpc_call_abort(call, call->restricted_code, call->restricted_message,
+			RP_GRPC_CANCEL_REFUSED);
+		return;
+	}
 	snprintf(text, sizeof(text), "grpc: received message larger than max (%zu vs. %zu)", length,
 		max);
 	grpc_call_abort(call, RP_GRPC_RESOURCE_EXHAUSTED, text, RP_GRPC_CANCEL_REFUSED);
@@ -601,6 +613,12 @@ static int call_send(
 			free(data);
 		return error;
 	}
+	/* A connection that is about to be destroyed keeps no output. */
+	if (conn->h2.dead) {
+		if (take)
+			free(data);
+		return 0;
+	}
 	if ((streaming && s->out_bytes > 0 && s->out_bytes + length > limits->call_out_bytes) ||
 		(queued > 0 && queued + length > limits->conn_out_bytes)) {
 		conn->answers_full |= queued + length > limits->conn_out_bytes;
@@ -612,6 +630,7 @@ static int call_send(
 	if (error == 0) {
 		call->counts->messages_out++;
 		grpc_call_submit_headers(call);
+		grpc_account_update(conn);
 	}
 	return error;
 }
@@ -639,14 +658,24 @@ void rp_grpc_call_finish(struct rp_grpc_call *call, enum rp_grpc_code code, cons
 	call_end_output(call, code, message);
 }
 
-void rp_grpc_call_reply(struct rp_grpc_call *call, const void *data, size_t length)
+/* Ends a unary call whose response was queued with the result `error`. */
+static void call_finish_reply(struct rp_grpc_call *call, int error)
 {
-	int error = rp_grpc_call_send(call, data, length, 0);
-
 	if (error < 0)
-		rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED, CALL_TEXT_FULL);
+		rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED,
+			error == -E2BIG ? RP_GRPC_TEXT_RESPONSE_TOO_LARGE : CALL_TEXT_FULL);
 	else
 		rp_grpc_call_finish(call, RP_GRPC_OK, NULL);
+}
+
+void rp_grpc_call_reply(struct rp_grpc_call *call, const void *data, size_t length)
+{
+	call_finish_reply(call, rp_grpc_call_send(call, data, length, 0));
+}
+
+void rp_grpc_call_reply_take(struct rp_grpc_call *call, void *data, size_t length)
+{
+	call_finish_reply(call, rp_grpc_call_send_take(call, data, length, 0));
 }
 
 size_t rp_grpc_call_room(const struct rp_grpc_call *call)
@@ -661,7 +690,39 @@ bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length)
 	/* As JSON it grows: base64, names. */
 	if (call->bridge)
 		return rp_http_fits(call->bridge_request, length * 2);
-	return grpc_stream_fits(&call->stream, length);
+	return grpc_call_fits(call, length);
+}
+
+bool grpc_call_fits(struct rp_grpc_call *call, size_t length)
+{
+	if (!grpc_stream_fits(&call->stream, length))
+		return false;
+	if (grpc_account_has_memory(call_conn(call), length))
+		return true;
+	grpc_stream_wait_for_flush(&call->stream);
+	return false;
+}
+
+void rp_grpc_call_charge(struct rp_grpc_call *call, ssize_t bytes)
+{
+	call->charged_bytes += (size_t)bytes;
+	call->stream.h2->heap_bytes += (size_t)bytes;
+	grpc_account_update(call_conn(call));
+}
+
+size_t rp_grpc_call_response_bytes_max(const struct rp_grpc_call *call)
+{
+	return call_conn(call)->server->config.limits.conn_out_bytes;
+}
+
+void rp_grpc_call_restrict(
+	struct rp_grpc_call *call, size_t bytes_max, enum rp_grpc_code code, const char *message)
+{
+	if (bytes_max >= call->stream.message_bytes_max)
+		return;
+	call->stream.message_bytes_max = bytes_max;
+	call->restricted_code = code;
+	call->restricted_message = message;
 }
 
 size_t rp_grpc_call_queued_bytes(const struct rp_grpc_call *call)

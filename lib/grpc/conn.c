@@ -167,7 +167,9 @@ static int conn_on_frame_recv(nghttp2_session *session, const nghttp2_frame *fra
 	default:
 		break;
 	}
-	return 0;
+	/* A few bytes of compressed headers can stand for many, so every frame is accounted for. */
+	grpc_account_update(conn);
+	return conn->h2.dead ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
 }
 
 static int conn_on_frame_send(nghttp2_session *session, const nghttp2_frame *frame, void *user)
@@ -190,11 +192,35 @@ static int conn_on_frame_send(nghttp2_session *session, const nghttp2_frame *fra
 	return 0;
 }
 
+/* nghttp2 allocates through these functions, so its streams and queued frames are counted. */
+
+static void *conn_mem_malloc(size_t size, void *count)
+{
+	return grpc_heap_alloc(count, size);
+}
+
+static void conn_mem_free(void *p, void *count)
+{
+	grpc_heap_free(count, p);
+}
+
+static void *conn_mem_calloc(size_t items, size_t size, void *count)
+{
+	return size > 0 && items > SIZE_MAX / size ? NULL : grpc_heap_zalloc(count, items * size);
+}
+
+static void *conn_mem_realloc(void *p, size_t size, void *count)
+{
+	return grpc_heap_realloc(count, p, RP_MAX(size, (size_t)1));
+}
+
 static int conn_session_new(struct rp_grpc_conn *conn)
 {
 	const struct rp_grpc_limits *limits = &conn->server->config.limits;
 	nghttp2_session_callbacks *callbacks;
 	nghttp2_option *option;
+	nghttp2_mem mem = {&conn->h2.heap_bytes, conn_mem_malloc, conn_mem_free, conn_mem_calloc,
+		conn_mem_realloc};
 	int error;
 
 	if (nghttp2_option_new(&option) != 0)
@@ -214,7 +240,7 @@ static int conn_session_new(struct rp_grpc_conn *conn)
 	nghttp2_session_callbacks_set_on_header_callback(callbacks, conn_on_header);
 	nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, conn_on_frame_recv);
 	nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, conn_on_frame_send);
-	error = nghttp2_session_server_new2(&conn->h2.session, callbacks, &conn->h2, option);
+	error = nghttp2_session_server_new3(&conn->h2.session, callbacks, &conn->h2, option, &mem);
 	nghttp2_session_callbacks_del(callbacks);
 	nghttp2_option_del(option);
 	return error != 0 ? -ENOMEM : 0;
@@ -325,13 +351,20 @@ void grpc_conn_count(struct rp_grpc_conn *conn)
 	conn->out_reported = out;
 }
 
-static bool conn_admit(struct grpc_h2 *h2, size_t more)
+static bool conn_may_work(struct grpc_h2 *h2)
 {
-	struct rp_grpc_conn *conn = conn_of(h2);
-	struct rp_grpc_server *server = conn->server;
+	return grpc_account_may_work(conn_of(h2));
+}
 
-	return server->in_bytes - conn->in_reported + h2->in_bytes + more <=
-	       server->config.limits.in_bytes;
+static void conn_resume(struct grpc_h2 *h2)
+{
+	if (conn_of(h2)->http1)
+		grpc_http1_resume(conn_of(h2));
+}
+
+static void conn_worked(struct grpc_h2 *h2, uint64_t cost_ns)
+{
+	grpc_account_worked(conn_of(h2), cost_ns);
 }
 
 static void conn_before_flush(struct grpc_h2 *h2)
@@ -352,6 +385,7 @@ static void conn_after_flush(struct grpc_h2 *h2)
 	if (conn->mode == GRPC_CONN_HTTP1 && conn->http1)
 		grpc_http1_flushed(conn);
 	grpc_conn_count(conn);
+	grpc_account_update(conn);
 }
 
 static void conn_linger(struct grpc_h2 *h2)
@@ -395,7 +429,9 @@ const struct grpc_h2_ops grpc_conn_ops = {
 	.ended = conn_ended,
 	.linger = conn_linger,
 	.lost = conn_lost,
-	.admit = conn_admit,
+	.may_work = conn_may_work,
+	.resume = conn_resume,
+	.worked = conn_worked,
 };
 
 /* Life. */
@@ -478,6 +514,8 @@ int grpc_conn_new(struct rp_grpc_server *server, int fd, const struct grpc_addr 
 	server->stats.conns_accepted++;
 	server->stats.conns_open++;
 	rp_loop_timer_in(server->loop, &conn->timer, server->config.handshake_timeout_ns);
+	if (grpc_account_open(conn, peer, listener && listener->trusted) < 0)
+		grpc_h2_lost(&conn->h2, -ENOMEM, "no memory");
 	return 0;
 }
 
@@ -487,6 +525,7 @@ void grpc_conn_destroy(struct rp_grpc_conn *conn, enum rp_grpc_cancel why)
 
 	conn->cancel_why = why;
 	conn->h2.dead = true;
+	grpc_account_close(conn);
 	grpc_h2_close_streams(&conn->h2, NGHTTP2_CANCEL);
 	grpc_http1_close(conn);
 	grpc_conn_count(conn);
@@ -500,6 +539,17 @@ void grpc_conn_destroy(struct rp_grpc_conn *conn, enum rp_grpc_cancel why)
 		conn->on_close(conn->user);
 	free(conn);
 	grpc_server_conn_gone(server);
+}
+
+void grpc_conn_evict(struct rp_grpc_conn *conn)
+{
+	struct rp_list *n;
+
+	rp_grpc_conn_close(conn);
+	rp_list_foreach (n, &conn->h2.streams)
+		grpc_stream_drop_output(rp_list_entry(n, struct grpc_stream, node));
+	if (conn->http1)
+		grpc_http1_drop_output(conn);
 }
 
 void grpc_conn_finish(struct rp_grpc_conn *conn)

@@ -19,10 +19,13 @@ void grpc_h2_init(struct grpc_h2 *h2, struct rp_loop *loop, const struct grpc_h2
 	h2->wire.watch.fd = -1;
 	h2->heard_ns = rp_loop_now_ns(loop);
 	h2->read_bytes = GRPC_READ_BYTES_FIRST;
+	h2->turn_ns = GRPC_READ_NS;
 	rp_list_init(&h2->streams);
 	rp_list_init(&h2->room_waiters);
 	rp_list_init(&h2->unmarked);
 	rp_list_init(&h2->written);
+	rp_list_init(&h2->postponed);
+	h2->out_of_time = ops->may_work != NULL;
 	rp_loop_task_setup(&h2->flush_task, h2_flush_task, h2);
 	rp_loop_task_setup(&h2->read_task, h2_read_task, h2);
 }
@@ -199,7 +202,8 @@ static void h2_check_end(struct grpc_h2 *h2)
 
 		over = !writes && (over || !nghttp2_session_want_read(h2->session));
 	}
-	if (!over || h2->lingering || grpc_wire_left_bytes(&h2->wire) > 0)
+	if (!over || h2->lingering || grpc_wire_left_bytes(&h2->wire) > 0 ||
+		(!h2->session && h2->out_bytes > 0))
 		return;
 	h2->closing = true;
 	if (!h2->ops->linger) {
@@ -279,13 +283,18 @@ static uint64_t h2_measure(struct grpc_h2 *h2, size_t n, uint64_t before)
 	return now;
 }
 
-static void h2_pump(struct grpc_h2 *h2)
+void grpc_h2_post_work(struct grpc_h2 *h2)
+{
+	if (!h2->dead)
+		rp_loop_task_post_late(h2->loop, &h2->read_task);
+}
+
+/* Reads and processes input until the socket is empty or the turn is over. */
+static void h2_read(struct grpc_h2 *h2, uint64_t before)
 {
 	uint8_t buf[GRPC_READ_BYTES];
 
-	uint64_t begin = rp_loop_clock_ns(), before = begin;
-
-	for (int i = 0; i < GRPC_READS_MAX && before - begin < GRPC_READ_NS; i++) {
+	for (int i = 0; i < GRPC_READS_MAX && before < h2->deadline_ns; i++) {
 		ssize_t n = grpc_wire_read(&h2->wire, buf, h2->read_bytes);
 
 		/* A handshake goes on, or has ended and lets the session's frames out. */
@@ -319,17 +328,51 @@ static void h2_pump(struct grpc_h2 *h2)
 		before = h2_measure(h2, (size_t)n, before);
 	}
 	/* Bytes that TLS has decrypted already wake no epoll. */
-	rp_loop_task_post_late(h2->loop, &h2->read_task);
+	grpc_h2_post_work(h2);
+}
+
+/* Continues with the input that an earlier turn left. Returns the time afterwards. */
+static uint64_t h2_resume(struct grpc_h2 *h2, uint64_t now)
+{
+	struct rp_list *n;
+	bool resumed = false;
+
+	while (!h2->out_of_time && !h2->dead && (n = rp_list_pop_front(&h2->postponed))) {
+		struct grpc_stream *s = rp_list_entry(n, struct grpc_stream, postponed_node);
+
+		s->resume_task.fn(s->resume_task.ctx);
+		resumed = true;
+	}
+	if (h2->ops->resume && !h2->dead)
+		h2->ops->resume(h2);
+	return resumed ? rp_loop_clock_ns() : now;
+}
+
+void grpc_h2_work(struct grpc_h2 *h2)
+{
+	uint64_t begin = rp_loop_clock_ns(), now;
+
+	grpc_h2_enter(h2);
+	h2->deadline_ns = begin + h2->turn_ns;
+	h2->out_of_time = false;
+	now = h2_resume(h2, begin);
+	if (!h2->dead && !h2->out_of_time && !h2->wire.no_input)
+		h2_read(h2, now);
+	if (h2->out_of_time)
+		grpc_h2_post_work(h2);
+	if (h2->ops->may_work) {
+		h2->out_of_time = true;
+		h2->ops->worked(h2, rp_loop_clock_ns() - begin);
+	}
+	grpc_h2_leave(h2);
 }
 
 static void h2_read_task(void *ctx)
 {
 	struct grpc_h2 *h2 = ctx;
 
-	grpc_h2_enter(h2);
-	if (!h2->dead && !h2->wire.no_input)
-		h2_pump(h2);
-	grpc_h2_leave(h2);
+	if (!h2->dead && (!h2->ops->may_work || h2->ops->may_work(h2)))
+		grpc_h2_work(h2);
 }
 
 static void h2_on_events(struct grpc_h2 *h2, uint32_t events)
@@ -345,10 +388,10 @@ static void h2_on_events(struct grpc_h2 *h2, uint32_t events)
 		}
 		grpc_h2_post_flush(h2);
 	}
-	if (h2->wire.no_input && (events & (EPOLLERR | EPOLLHUP)))
+	if ((h2->wire.no_input || h2->wire.waiting) && (events & (EPOLLERR | EPOLLHUP)))
 		grpc_h2_lost(h2, -ECONNRESET, strerror(ECONNRESET));
 	else if (!h2->wire.no_input && (events & ~(uint32_t)EPOLLOUT))
-		h2_pump(h2);
+		h2_read_task(h2);
 }
 
 void grpc_h2_on_events(void *ctx, uint32_t events)

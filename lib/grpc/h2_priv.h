@@ -13,6 +13,7 @@
 #include <nghttp2/nghttp2.h>
 
 #include <base/list.h>
+#include "heap_priv.h"
 #include "wire_priv.h"
 
 #define GRPC_PREFIX_BYTES 5u
@@ -54,8 +55,9 @@ enum grpc_bad {
 };
 
 struct grpc_stream {
-	struct rp_list node;	  /* of the connection's streams */
-	struct rp_list room_node; /* of those that wait for room */
+	struct rp_list node;	       /* of the connection's streams */
+	struct rp_list room_node;      /* of those that wait for room */
+	struct rp_list postponed_node; /* in the connection's `postponed` */
 	struct grpc_h2 *h2;
 	int32_t id;
 	/* out */
@@ -113,8 +115,16 @@ struct grpc_h2_ops {
 	void (*lost)(struct grpc_h2 *h2, int error, const char *reason);
 	/** The outermost function of the connection returns, and orphan is set. */
 	void (*orphaned)(struct grpc_h2 *h2);
-	/** Whether the owner can hold `more` further bytes of incoming messages. */
-	bool (*admit)(struct grpc_h2 *h2, size_t more);
+	/**
+	 * Returns whether the connection may process input now. After false, the owner calls
+	 * grpc_h2_work() later. An owner that sets this function makes the connection preemptible,
+	 * and must set `resume` and `worked` too.
+	 */
+	bool (*may_work)(struct grpc_h2 *h2);
+	/** Continues with input that the owner has buffered itself. */
+	void (*resume)(struct grpc_h2 *h2);
+	/** Reports the time that one call of grpc_h2_work() took. */
+	void (*worked)(struct grpc_h2 *h2, uint64_t cost_ns);
 };
 
 struct grpc_h2 {
@@ -125,6 +135,11 @@ struct grpc_h2 {
 	struct rp_loop_task flush_task, read_task;
 	struct rp_list streams, room_waiters;
 	struct rp_list unmarked, written; /* messages with a cookie */
+	struct rp_list postponed; /* streams whose input waits for the connection's next turn */
+	uint64_t turn_ns;	  /* the length of the connection's next turn */
+	uint64_t deadline_ns;	  /* the end of the connection's current turn */
+	bool out_of_time;	  /* the connection's turn is over, so further requests wait */
+	size_t heap_bytes;	  /* the memory that the connection holds; see heap_priv.h */
 	size_t stream_count;
 	size_t fresh_bytes; /* queued since the last flush */
 	size_t out_bytes;   /* queued by all streams, not framed */
@@ -157,6 +172,16 @@ static inline void grpc_h2_enter(struct grpc_h2 *h2)
 void grpc_h2_leave(struct grpc_h2 *h2);
 /** Wire events: give it to rp_loop_fd. */
 void grpc_h2_on_events(void *ctx, uint32_t events);
+/** Gives the connection one turn: processes postponed input, then reads from the socket. */
+void grpc_h2_work(struct grpc_h2 *h2);
+/** Asks for a turn at the end of this loop iteration. */
+void grpc_h2_post_work(struct grpc_h2 *h2);
+/** Ends the turn of a preemptible connection if its time is up. Call it after each request. */
+static inline void grpc_h2_check_time(struct grpc_h2 *h2)
+{
+	if (h2->ops->may_work && rp_loop_clock_ns() >= h2->deadline_ns)
+		h2->out_of_time = true;
+}
 /** Feeds bytes to the session. */
 void grpc_h2_input(struct grpc_h2 *h2, const uint8_t *data, size_t length);
 /** Output leaves at the end of this turn. */
@@ -188,6 +213,10 @@ ssize_t grpc_stream_read(nghttp2_session *session, int32_t id, uint8_t *buf, siz
 	uint32_t *flags, nghttp2_data_source *source, void *user);
 size_t grpc_stream_room(const struct grpc_stream *s);
 bool grpc_stream_fits(struct grpc_stream *s, size_t length);
+/** Makes the connection's next flush report space to the stream, whatever its window is. */
+void grpc_stream_wait_for_flush(struct grpc_stream *s);
+/** Runs the stream's `resume_task` in the connection's next turn. */
+void grpc_stream_postpone(struct grpc_stream *s);
 void grpc_stream_pause(struct grpc_stream *s);
 void grpc_stream_resume(struct grpc_stream *s);
 /** What comes in is dropped from now on, and what is held is freed. */

@@ -7,6 +7,7 @@
 #include <base/assert.h>
 #include <base/units.h>
 #include "headers_priv.h"
+#include "heap_priv.h"
 
 #define HEADERS_OVERHEAD_BYTES 32u
 
@@ -14,7 +15,7 @@ static int headers_reserve(struct grpc_headers *h, size_t text)
 {
 	if (h->text_length + text > h->text_size) {
 		size_t size = RP_MAX(h->text_size * 2u, h->text_length + text);
-		char *grown = realloc(h->text, size = RP_MAX(size, 512u));
+		char *grown = grpc_heap_realloc(h->heap_bytes, h->text, size = RP_MAX(size, 512u));
 
 		if (!grown)
 			return -ENOMEM;
@@ -23,7 +24,8 @@ static int headers_reserve(struct grpc_headers *h, size_t text)
 	}
 	if (h->count == h->count_max) {
 		uint32_t max = RP_MAX(h->count_max * 2, 16u);
-		struct grpc_header_entry *grown = realloc(h->entries, max * sizeof(*grown));
+		struct grpc_header_entry *grown =
+			grpc_heap_realloc(h->heap_bytes, h->entries, max * sizeof(*grown));
 
 		if (!grown)
 			return -ENOMEM;
@@ -77,6 +79,15 @@ const char *grpc_headers_get(const struct grpc_headers *h, const char *name, siz
 		return h->text + e->value;
 	}
 	return NULL;
+}
+
+unsigned grpc_headers_count(const struct grpc_headers *h, const char *name)
+{
+	unsigned count = 0;
+
+	for (uint32_t i = 0; i < h->count; i++)
+		count += strcmp(h->text + h->entries[i].name, name) == 0;
+	return count;
 }
 
 /* Fields of one connection, which HTTP/2 has not (RFC 9113, 8.2.2). */
@@ -141,7 +152,7 @@ bool grpc_headers_check_request(const struct grpc_headers *h)
 
 void grpc_headers_free(struct grpc_headers *h)
 {
-	free(h->text);
-	free(h->entries);
-	*h = (struct grpc_headers){0};
+	grpc_heap_free(h->heap_bytes, h->text);
+	grpc_heap_free(h->heap_bytes, h->entries);
+	*h = (struct grpc_headers){.heap_bytes = h->heap_bytes};
 }

@@ -15,6 +15,7 @@ struct grpc_header_entry {
 };
 
 struct grpc_headers {
+	size_t *heap_bytes; /* the counter for heap_priv.h; the owner sets it */
 	char *text;
 	struct grpc_header_entry *entries;
 	uint32_t text_length, text_size;
@@ -27,6 +28,8 @@ int grpc_headers_add(struct grpc_headers *h, const char *name, size_t name_lengt
 	const char *value, size_t value_length, uint32_t bytes_max);
 /** First value of a name, NULL without. `length` may be NULL. */
 const char *grpc_headers_get(const struct grpc_headers *h, const char *name, size_t *length);
+/** Returns the number of fields that have the lower-case name `name`. */
+unsigned grpc_headers_count(const struct grpc_headers *h, const char *name);
 /** RFC 9113, 8.1.1: digits and no more, else false. RP_NEVER: there is none. */
 bool grpc_headers_content_length(const struct grpc_headers *h, uint64_t *out);
 /** Whether they are a request's (RFC 9113, 8.2.2 and 8.3.1); names and values were checked alone.

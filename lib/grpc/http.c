@@ -26,6 +26,7 @@ static const struct http_reason http_reasons[] = {
 	{409, "Conflict"},
 	{413, "Content Too Large"},
 	{415, "Unsupported Media Type"},
+	{421, "Misdirected Request"},
 	{429, "Too Many Requests"},
 	{431, "Request Header Fields Too Large"},
 	{499, "Client Closed Request"},
@@ -34,13 +35,6 @@ static const struct http_reason http_reasons[] = {
 	{503, "Service Unavailable"},
 	{504, "Gateway Timeout"},
 	{505, "HTTP Version Not Supported"},
-};
-
-/* What etcd sends with every answer, so that a browser's page may use the API. */
-static const char *const http_common[][2] = {
-	{"access-control-allow-origin", "*"},
-	{"access-control-allow-methods", "POST, GET, OPTIONS, PUT, DELETE"},
-	{"access-control-allow-headers", "accept, content-type, authorization"},
 };
 
 const char *rp_http_reason(int status)
@@ -52,28 +46,37 @@ const char *rp_http_reason(int status)
 	return "Unknown";
 }
 
-bool grpc_http_common_header(unsigned i, const char **name, const char **value)
+unsigned grpc_http_common_headers(
+	const struct rp_http_request *r, const char *out[GRPC_HTTP_COMMON_HEADERS_MAX][2])
 {
-	if (i >= RP_ARRAY_SIZE(http_common))
-		return false;
-	*name = http_common[i][0];
-	*value = http_common[i][1];
-	return true;
+	const char *const headers[GRPC_HTTP_COMMON_HEADERS_MAX][2] = {
+		{"access-control-allow-origin", grpc_browser_cors_origin(r)},
+		{"access-control-allow-methods", "POST, GET, OPTIONS, PUT, DELETE"},
+		{"access-control-allow-headers", "accept, content-type, authorization"},
+		{"vary", "origin"},
+	};
+
+	if (!headers[0][1])
+		return 0;
+	memcpy(out, headers, sizeof(headers));
+	return GRPC_HTTP_COMMON_HEADERS_MAX;
 }
 
 struct rp_http_request *grpc_http_new(struct rp_grpc_conn *conn, struct grpc_headers *headers,
 	const char *method, const char *target)
 {
-	struct rp_http_request *r = calloc(1, sizeof(*r));
+	size_t *heap_bytes = &conn->h2.heap_bytes;
+	struct rp_http_request *r = grpc_heap_zalloc(heap_bytes, sizeof(*r));
 	char *mark;
 
 	if (!r)
 		return NULL;
 	r->path = strdup(target);
 	if (!r->path) {
-		free(r);
+		grpc_heap_free(heap_bytes, r);
 		return NULL;
 	}
+	*heap_bytes += grpc_heap_size(r->path);
 	mark = strchr(r->path, '?');
 	if (mark)
 		*mark++ = 0;
@@ -95,9 +98,9 @@ void grpc_http_free(struct rp_http_request *r)
 		if (r->handler->on_cancel)
 			r->handler->on_cancel(r, r->handler->ctx);
 	}
-	free(r->path);
-	free(r->body);
-	free(r);
+	grpc_heap_free(&r->conn->h2.heap_bytes, r->path);
+	grpc_heap_free(&r->conn->h2.heap_bytes, r->body);
+	grpc_heap_free(&r->conn->h2.heap_bytes, r);
 }
 
 int grpc_http_add_body(struct rp_http_request *r, const uint8_t *data, size_t length)
@@ -108,7 +111,7 @@ int grpc_http_add_body(struct rp_http_request *r, const uint8_t *data, size_t le
 		return -E2BIG;
 	if (r->body_length + length > r->body_size) {
 		size_t size = RP_MAX(r->body_size * 2, r->body_length + length);
-		uint8_t *body = realloc(r->body, size);
+		uint8_t *body = grpc_heap_realloc(&r->conn->h2.heap_bytes, r->body, size);
 
 		if (!body)
 			return -ENOMEM;
@@ -129,13 +132,34 @@ void grpc_http_refuse(struct rp_http_request *r, int status)
 	rp_http_reply(r, status, "text/plain; charset=utf-8", text, (size_t)n);
 }
 
+static void http_reply_text(struct rp_http_request *r, int status, const char *text)
+{
+	rp_http_reply(r, status, "text/plain; charset=utf-8", text, strlen(text));
+}
+
 void grpc_http_dispatch(struct rp_http_request *r)
 {
+	struct rp_grpc_server *server = r->conn->server;
+
+	r->handler = grpc_server_http(server, r->path, strlen(r->path));
+	if (!(r->handler && r->handler->any_host) && !grpc_browser_host_allowed(r)) {
+		server->stats.http_refused_host++;
+		http_reply_text(r, 421,
+			"The Host of this request is not a name of this node. Use an IP address or "
+			"https, or add the name to the option host_whitelist.\n");
+		return;
+	}
+	if (!grpc_browser_origin_allowed(r)) {
+		server->stats.http_refused_origin++;
+		http_reply_text(r, 403,
+			"The Origin of this request is not allowed. Add the origin to the option "
+			"cors.\n");
+		return;
+	}
 	if (strcmp(r->method, "OPTIONS") == 0) {
 		rp_http_reply(r, 200, NULL, NULL, 0);
 		return;
 	}
-	r->handler = grpc_server_http(r->conn->server, r->path, strlen(r->path));
 	if (!r->handler) {
 		grpc_http_refuse(r, 404);
 		return;
@@ -161,7 +185,8 @@ static void http_h2_begin(
 	nghttp2_data_provider source = {
 		.source.ptr = &call->stream, .read_callback = grpc_stream_read};
 	nghttp2_nv nv[HTTP_HEADERS_MAX];
-	const char *name, *value;
+	const char *common[GRPC_HTTP_COMMON_HEADERS_MAX][2];
+	unsigned common_count = grpc_http_common_headers(r, common);
 	char code[16], size[24];
 	size_t n = 0;
 
@@ -172,8 +197,8 @@ static void http_h2_begin(
 		nv[n++] = http_nv("content-type", content_type);
 	if (length >= 0)
 		nv[n++] = http_nv("content-length", size);
-	for (unsigned i = 0; grpc_http_common_header(i, &name, &value); i++)
-		nv[n++] = http_nv(name, value);
+	for (unsigned i = 0; i < common_count; i++)
+		nv[n++] = http_nv(common[i][0], common[i][1]);
 	call->answered = true;
 	if (r->conn->h2.dead)
 		return;
@@ -211,11 +236,15 @@ static void http_begin(
 
 static int http_write(struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
 {
+	int error;
+
 	RP_ASSERT(r->begun && !r->done);
-	if (length == 0 || r->head_only)
+	if (length == 0 || r->head_only || r->conn->h2.dead)
 		return 0;
-	return r->call ? http_h2_write(r, data, length, cookie)
-		       : grpc_http1_write(r, data, length, cookie);
+	error = r->call ? http_h2_write(r, data, length, cookie)
+			: grpc_http1_write(r, data, length, cookie);
+	grpc_account_update(r->conn);
+	return error;
 }
 
 void rp_http_begin(struct rp_http_request *r, int status, const char *content_type)
@@ -245,7 +274,7 @@ size_t rp_http_room(const struct rp_http_request *r)
 
 bool rp_http_fits(struct rp_http_request *r, size_t length)
 {
-	return r->call ? grpc_stream_fits(&r->call->stream, length) : grpc_http1_fits(r, length);
+	return r->call ? grpc_call_fits(r->call, length) : grpc_http1_fits(r, length);
 }
 
 void rp_http_set_endless(struct rp_http_request *r)

@@ -9,9 +9,10 @@
  *   2. on_request() comes when the whole body is there. Answer with rp_http_reply(), now or later;
  *      or rp_http_begin(), rp_http_write()..., rp_http_end() for an answer of unknown length.
  *
- * A request is valid until rp_http_reply() or rp_http_end() returns, or on_cancel() returns. Every
- * answer carries the CORS headers of etcd; OPTIONS is answered by the server, as are 404 and bodies
- * over the limit (413). HEAD is handled as GET, without the body.
+ * A request is valid until rp_http_reply() or rp_http_end() returns, or on_cancel() returns. The
+ * server itself answers OPTIONS, unknown paths (404), bodies over the limit (413), and requests
+ * with a foreign Origin (403) or Host (421); see rp_grpc_server_allow_browsers(). HEAD is handled
+ * as GET, without the body.
  */
 
 #include <stdbool.h>
@@ -33,6 +34,8 @@ struct rp_http_handler {
 	 * NULL. */
 	void (*on_written)(struct rp_http_request *request, uint64_t cookie, void *ctx);
 	void *ctx;
+	/** The handler accepts every Host header. Set it for probes that reveal no keys. */
+	bool any_host;
 };
 
 /** "GET", "POST", ... */

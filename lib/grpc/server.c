@@ -15,6 +15,8 @@
 
 #define SERVER_BACKLOG 1024
 #define SERVER_ACCEPTS_MAX 64
+/* The time that one listener may spend accepting in one loop iteration. */
+#define SERVER_ACCEPT_NS (2 * RP_NS_PER_MS)
 /* With port 0 the second address of a name must find the first one's port free. */
 #define SERVER_PORT_TRIES_MAX 16
 #define SERVER_RETRY_NS (100 * RP_NS_PER_MS)
@@ -34,7 +36,7 @@ struct rp_grpc_server_config rp_grpc_server_config_default(void)
 				.stream_window_bytes = 1u << 20,
 				.conn_window_bytes = 16u << 20,
 				.conn_in_bytes = 256u << 20,
-				.in_bytes = 512u << 20,
+				.memory_bytes = 512u << 20,
 				.call_out_bytes = 4u << 20,
 				.conn_out_bytes = 128u << 20,
 				.stream_resets_burst = 100000,
@@ -79,23 +81,28 @@ struct rp_grpc_server *rp_grpc_server_new(
 
 	if (!server)
 		return NULL;
+	server->accounts = config->shares_limits_with
+				   ? grpc_accounts_ref(config->shares_limits_with->accounts)
+				   : grpc_accounts_new(loop);
+	if (!server->accounts) {
+		free(server);
+		return NULL;
+	}
 	server->loop = loop;
 	server->config = *config;
+	rp_grpc_server_set_limits(server, &config->limits);
 	rp_list_init(&server->conns);
 	rp_loop_timer_setup(&server->drain_timer, server_on_drain_timer, server);
 	rp_loop_task_setup(&server->drained_task, server_on_drained, server);
 	return server;
 }
 
-void rp_grpc_server_set_limits(struct rp_grpc_server *server, uint32_t connections,
-	uint32_t streams, uint32_t message_bytes)
+void rp_grpc_server_set_limits(struct rp_grpc_server *server, const struct rp_grpc_limits *limits)
 {
-	server->config.limits.connections = connections;
-	server->config.limits.streams = streams;
-	server->config.limits.message_bytes = message_bytes;
-	/* A JSON body carries the message in base64, which is a third larger. */
-	server->config.limits.http_body_bytes = RP_MAX(
-		rp_grpc_server_config_default().limits.http_body_bytes, message_bytes / 2 * 3);
+	server->config.limits = *limits;
+	if (!server->config.shares_limits_with)
+		grpc_accounts_set_limits(
+			server->accounts, limits->connections, limits->memory_bytes);
 }
 
 static void listener_destroy(struct grpc_listener *l)
@@ -129,6 +136,8 @@ void rp_grpc_server_destroy(struct rp_grpc_server *server)
 		free(server->listeners[i]);
 	free(server->listeners);
 	grpc_server_methods_free(server);
+	grpc_browser_free(server);
+	grpc_accounts_unref(server->accounts);
 	free(server->handlers);
 	free(server->drain_text);
 	free(server);
@@ -199,6 +208,7 @@ static void listener_pause(struct grpc_listener *l, int error)
 static void listener_accept(struct grpc_listener *l, int listen_fd)
 {
 	struct rp_grpc_server *server = l->server;
+	uint64_t deadline_ns = rp_loop_clock_ns() + SERVER_ACCEPT_NS;
 
 	for (int i = 0; i < SERVER_ACCEPTS_MAX && l->socket_count > 0; i++) {
 		struct grpc_addr peer = {.length = sizeof(peer.sa)};
@@ -213,13 +223,10 @@ static void listener_accept(struct grpc_listener *l, int listen_fd)
 				continue;
 			return;
 		}
-		if (server->stats.conns_open >= server->config.limits.connections) {
-			server->stats.conns_refused_limit++;
-			close(fd);
-			continue;
-		}
 		if (grpc_conn_new(server, fd, &peer, l, l->tls) < 0)
 			server->stats.conns_refused_limit++;
+		if (rp_loop_clock_ns() >= deadline_ns)
+			return;
 	}
 }
 
@@ -411,6 +418,11 @@ void rp_grpc_server_set_tls(struct rp_grpc_server *server, int listener, struct 
 	rp_tls_config_unref(old);
 }
 
+void rp_grpc_server_trust_listener(struct rp_grpc_server *server, int listener)
+{
+	server->listeners[listener]->trusted = true;
+}
+
 void rp_grpc_server_close_listeners(struct rp_grpc_server *server)
 {
 	for (int i = 0; i < server->listener_count; i++)
@@ -465,5 +477,6 @@ struct rp_grpc_server_stats rp_grpc_server_stats(const struct rp_grpc_server *se
 	struct rp_grpc_server_stats st = server->stats;
 
 	st.in_bytes_held = server->in_bytes;
+	st.client_memory_bytes = grpc_accounts_bytes(server->accounts);
 	return st;
 }

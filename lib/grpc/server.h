@@ -18,9 +18,12 @@
  * returns or on_cancel() returns, whichever is first; exactly one of the two happens, and no
  * callback comes after it. Each is allowed inside any callback of the call, and outside.
  *
- * Bounds. What a peer makes us hold is limited by rp_grpc_limits: incoming bytes per connection and
- * in all, outgoing bytes per call and per connection. Output of a whole turn of the loop leaves in
- * one write a connection.
+ * Limits. The server counts the memory of every connection against rp_grpc_limits.memory_bytes.
+ * When memory or connections run out, it closes connections of the caller that has the most. A
+ * service takes part in two ways: rp_grpc_conn_identify() tells the server who the caller is, and
+ * rp_grpc_call_charge() reports the service's own state for a call. See docs/limits.md.
+ *
+ * The output of one loop iteration leaves in one write for each connection.
  *
  * All functions belong to the loop's thread. A server is not destroyed from within a callback.
  * Spec page: etcd-semantics, sections 1 (transport level), 12 and 13.
@@ -35,9 +38,13 @@
 #include <grpc/loop.h>
 #include <grpc/status.h>
 
+#define RP_GRPC_TEXT_RESPONSE_TOO_LARGE \
+	"ringpost: the response is larger than a quarter of limits.client_memory_bytes; ask for fewer keys at a time, or raise the option"
+
 struct rp_grpc_server;
 struct rp_grpc_conn;
 struct rp_grpc_call;
+struct rp_grpc_caller;
 struct rp_http_handler;
 struct rp_tls_config;
 
@@ -55,6 +62,19 @@ enum rp_grpc_cancel {
 	RP_GRPC_CANCEL_DEADLINE, /* grpc-timeout; the client has been answered */
 	RP_GRPC_CANCEL_REFUSED,	 /* a limit or bad framing; the client has been answered */
 	RP_GRPC_CANCEL_STOPPED,	 /* the server ends; the client has been answered UNAVAILABLE */
+};
+
+/** The classes of callers, in the order in which they lose connections when a limit is reached. */
+enum rp_grpc_class {
+	RP_GRPC_ANONYMOUS, /* no service has identified the connection yet */
+	RP_GRPC_CLIENT,	   /* a user, or any source address while authentication is off */
+	RP_GRPC_TRUSTED,   /* a peer or the admin socket; exempt from the shared limits */
+};
+
+/** Keeps a request on its caller's account until the work ends, even if the call ends earlier. */
+struct rp_grpc_hold {
+	struct rp_grpc_caller *caller;
+	size_t bytes;
 };
 
 /** What happens to a call. Any member may be NULL. `ctx` is the method's. */
@@ -86,7 +106,7 @@ struct rp_grpc_method {
 };
 
 struct rp_grpc_limits {
-	uint32_t connections;	      /* further ones are closed at accept */
+	uint32_t connections;	      /* shared by all untrusted callers */
 	uint32_t streams;	      /* SETTINGS_MAX_CONCURRENT_STREAMS, per connection */
 	uint32_t header_bytes;	      /* header list of one request */
 	uint32_t message_bytes;	      /* one request message */
@@ -94,7 +114,7 @@ struct rp_grpc_limits {
 	uint32_t stream_window_bytes; /* receive window of a stream */
 	uint32_t conn_window_bytes;   /* receive window of a connection */
 	uint64_t conn_in_bytes;	      /* partial and unread messages of one connection */
-	uint64_t in_bytes;	      /* the same, of all connections */
+	uint64_t memory_bytes;	      /* all memory that untrusted callers hold */
 	uint64_t call_out_bytes;      /* queued by one streaming call, see rp_grpc_call_send() */
 	uint64_t conn_out_bytes;      /* queued by all calls of one connection */
 	uint32_t stream_resets_burst; /* RST_STREAMs of a client: burst and rate per second */
@@ -103,6 +123,8 @@ struct rp_grpc_limits {
 
 struct rp_grpc_server_config {
 	struct rp_grpc_limits limits;
+	/** A server on the same loop whose `connections` and `memory_bytes` are shared, or NULL. */
+	struct rp_grpc_server *shares_limits_with;
 	/** PING after this much silence (0: never), and the connection ends without an answer in
 	 * time. */
 	uint64_t ping_interval_ns;
@@ -125,6 +147,8 @@ struct rp_grpc_server_config {
 #define RP_GRPC_SERVER_COUNTERS(X)                                                        \
 	X(conns_accepted, "connections accepted")                                         \
 	X(conns_refused_limit, "connections refused: limits.connections are open")        \
+	X(conns_evicted_limit, "Connections closed to make space for another caller at limits.connections") \
+	X(conns_evicted_memory, "Connections closed because clients reached limits.client_memory_bytes") \
 	X(conns_closed_here, "connections closed by this node")                           \
 	X(conns_closed_peer, "connections closed by their client")                        \
 	X(conns_closed_protocol, "connections closed since the client broke HTTP")        \
@@ -141,6 +165,8 @@ struct rp_grpc_server_config {
 	X(calls_refused_memory, "calls for which there was no memory")                    \
 	X(calls_deadline, "calls whose deadline passed")                                  \
 	X(http_requests, "plain HTTP requests")                                           \
+	X(http_refused_origin, "HTTP requests refused because the option cors does not list their Origin") \
+	X(http_refused_host, "HTTP requests refused because the option host_whitelist does not list their Host") \
 	X(messages_in, "messages of clients")                                             \
 	X(messages_out, "messages to clients")                                            \
 	X(bytes_in, "bytes read from clients")                                            \
@@ -150,6 +176,7 @@ struct rp_grpc_server_config {
 #define RP_GRPC_SERVER_GAUGES(X)                                                          \
 	X(conns_open, "connections open")                                                 \
 	X(calls_open, "calls open")                                                       \
+	X(client_memory_bytes, "Memory that clients hold, which counts against limits.client_memory_bytes") \
 	X(in_bytes_held, "bytes of messages that are not whole yet")                      \
 	X(out_bytes_held, "bytes that wait for their client")
 #define RP_GRPC_SERVER_STATS(X)    \
@@ -173,11 +200,20 @@ struct rp_grpc_method_stats {
 struct rp_grpc_server_config rp_grpc_server_config_default(void);
 
 /**
- * New values of limits.connections, limits.streams and limits.message_bytes. Connections that are
- * open stay, and keep the number of streams that they were told.
+ * Replaces the limits. Open connections keep the number of streams that they were told, and stay
+ * open above a lower connection limit. A lower memory limit takes effect with the next request.
  */
-void rp_grpc_server_set_limits(struct rp_grpc_server *server, uint32_t connections,
-	uint32_t streams, uint32_t message_bytes);
+void rp_grpc_server_set_limits(struct rp_grpc_server *server, const struct rp_grpc_limits *limits);
+
+/**
+ * Sets which web pages may use the plain HTTP handlers. By default no foreign origin is allowed.
+ * @param origins Allowed values of the Origin header, or "*" for all. The server copies them.
+ * @param hosts Names allowed in the Host header of plaintext requests, or "*" for all. IP addresses
+ *              and "localhost" are always allowed. The server copies them.
+ * @return 0, or -ENOMEM, which restores the default.
+ */
+int rp_grpc_server_allow_browsers(struct rp_grpc_server *server, const char *const *origins,
+	size_t origin_count, const char *const *hosts, size_t host_count);
 
 /** Borrows `loop`; copies `config`. NULL and errno. */
 struct rp_grpc_server *rp_grpc_server_new(
@@ -205,6 +241,8 @@ int rp_grpc_server_listen(struct rp_grpc_server *server, const char *address,
 	struct rp_tls_config *tls, uint16_t *port);
 /** New connections of this listener use `tls` from now on; those open keep what they have. */
 void rp_grpc_server_set_tls(struct rp_grpc_server *server, int listener, struct rp_tls_config *tls);
+/** Puts the new connections of a listener into the class RP_GRPC_TRUSTED. */
+void rp_grpc_server_trust_listener(struct rp_grpc_server *server, int listener);
 /** Closes the listening sockets; connections stay. Unix paths are unlinked. */
 void rp_grpc_server_close_listeners(struct rp_grpc_server *server);
 /**
@@ -236,6 +274,7 @@ struct rp_grpc_server_stats rp_grpc_server_stats(const struct rp_grpc_server *se
  * Queues one message, copied. `cookie` other than 0 asks for on_written(). 0, or
  *   -ENOBUFS  over call_out_bytes (streaming calls) or conn_out_bytes: nothing was queued. A
  * message is always taken while nothing else is queued there, so the bound is limit + 1 message;
+ *   -E2BIG    for a call of the JSON gateway whose message is too large as JSON;
  *   -ENOMEM.
  */
 int rp_grpc_call_send(struct rp_grpc_call *call, const void *data, size_t length, uint64_t cookie);
@@ -249,6 +288,8 @@ void rp_grpc_call_finish(struct rp_grpc_call *call, enum rp_grpc_code code, cons
 /** send() of one message, then finish() OK; finishes with RESOURCE_EXHAUSTED when it cannot queue.
  */
 void rp_grpc_call_reply(struct rp_grpc_call *call, const void *data, size_t length);
+/** Works as rp_grpc_call_reply() without a copy. Takes `data`, which comes from malloc(3). */
+void rp_grpc_call_reply_take(struct rp_grpc_call *call, void *data, size_t length);
 
 /**
  * Bytes of messages (5 more each are framing) that can be written now without being parked: what is
@@ -264,6 +305,32 @@ size_t rp_grpc_call_room(const struct rp_grpc_call *call);
 bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length);
 /** Bytes queued and not yet given to the kernel's socket. */
 size_t rp_grpc_call_queued_bytes(const struct rp_grpc_call *call);
+
+/**
+ * Charges memory that a service holds for a call to the call's connection. The end of the call
+ * releases the whole charge. If the charge exceeds the budget, the connection may be evicted; the
+ * handle stays valid until on_cancel(), which never runs inside this function.
+ * @param bytes Bytes to add, or a negative number to release an earlier charge.
+ */
+void rp_grpc_call_charge(struct rp_grpc_call *call, ssize_t bytes);
+/** Returns the size in bytes of the largest response that a service should build for the call. */
+size_t rp_grpc_call_response_bytes_max(const struct rp_grpc_call *call);
+/**
+ * Lowers the size limit of the call's request messages. Call it in on_start(). The server ends the
+ * call with `code` and `message` as soon as a larger message is announced, without decoding it.
+ * @param message A string that outlives the call.
+ */
+void rp_grpc_call_restrict(
+	struct rp_grpc_call *call, size_t bytes_max, enum rp_grpc_code code, const char *message);
+
+/** Starts a hold for the caller of `call`. rp_grpc_hold_end() must follow. */
+void rp_grpc_hold_begin(struct rp_grpc_hold *hold, struct rp_grpc_call *call);
+/** Moves the charge of a call to the hold. Call it in on_cancel() when the work goes on. */
+void rp_grpc_hold_inherit(struct rp_grpc_hold *hold, struct rp_grpc_call *call);
+/** Ends a hold and releases its charge. The server may have been destroyed already. */
+void rp_grpc_hold_end(struct rp_grpc_hold *hold);
+/** Returns the number of holds that the caller of `call` has. */
+uint32_t rp_grpc_call_caller_holds(const struct rp_grpc_call *call);
 
 /** No on_message() until resume; the client's window is not renewed meanwhile. Does not nest. */
 void rp_grpc_call_pause_reading(struct rp_grpc_call *call);
@@ -296,6 +363,15 @@ ssize_t rp_grpc_call_metadata_bin(
 /** `on_close` (may be NULL) is called once with `user`, after the last on_cancel of its calls. */
 void rp_grpc_conn_set_user(struct rp_grpc_conn *conn, void *user, void (*on_close)(void *user));
 void *rp_grpc_conn_user(const struct rp_grpc_conn *conn);
+/**
+ * Moves a connection to the account of its caller. A connection never moves to a lower class, and
+ * it stays with the first user that it is identified as. The connection is closed at the end of the
+ * loop iteration if its caller has already used up its share of the connection limit.
+ * @param user The name of the user, or NULL to identify the caller by its source address.
+ */
+void rp_grpc_conn_identify(struct rp_grpc_conn *conn, enum rp_grpc_class class, const char *user);
+/** Returns whether the connection has been identified as a user. */
+bool rp_grpc_conn_has_user(const struct rp_grpc_conn *conn);
 /** "127.0.0.1:4711", "[::1]:4711", "unix"; borrowed. */
 const char *rp_grpc_conn_peer(const struct rp_grpc_conn *conn);
 /** Loopback address or unix socket: a caller on this host. */

@@ -4,9 +4,11 @@
 /*
  * The inside of the server: server.c owns listeners and connections, conn.c a connection's
  * protocol, call.c gRPC calls, http.c and http1.c plain HTTP, bridge.c gRPC calls out of it.
+ * account.c divides the shared limits among callers, and browser.c checks Origin and Host.
  */
 
 #include <base/list.h>
+#include "account_priv.h"
 #include "addr_priv.h"
 #include "h2_priv.h"
 #include "headers_priv.h"
@@ -18,11 +20,20 @@
 #define GRPC_MESSAGE_BYTES 6144
 #define GRPC_PREFACE "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 #define GRPC_PREFACE_BYTES 24
+/* Every call is charged this much for the fixed-size state that its service keeps. */
+#define GRPC_SERVICE_BYTES 1024
+#define GRPC_HTTP_COMMON_HEADERS_MAX 4
+
+struct grpc_names {
+	char **items;
+	size_t count;
+};
 
 struct grpc_listener {
 	struct rp_grpc_server *server;
 	struct rp_tls_config *tls;
 	int number;
+	bool trusted;
 	unsigned socket_count;
 	struct rp_loop_fd sockets[GRPC_ADDR_MAX];
 	struct rp_loop_timer retry; /* after running out of descriptors */
@@ -44,7 +55,9 @@ struct rp_grpc_server {
 	struct grpc_listener **listeners;
 	int listener_count;
 	struct rp_list conns;
-	uint64_t in_bytes; /* of all connections, as of their last flush */
+	struct grpc_accounts *accounts;
+	struct grpc_names origins, hosts; /* see rp_grpc_server_allow_browsers() */
+	uint64_t in_bytes;		  /* of all connections, as of their last flush */
 	uint64_t next_call_id;
 	struct rp_grpc_server_stats stats;
 	bool draining, stopped, drained;
@@ -67,6 +80,7 @@ struct rp_grpc_conn {
 	struct grpc_h2 h2; /* first */
 	struct rp_list node;
 	struct rp_grpc_server *server;
+	struct grpc_account account;
 	int listener;
 	enum grpc_conn_mode mode;
 	bool local, is_unix;
@@ -105,6 +119,10 @@ struct rp_grpc_call {
 	void *user;
 	enum rp_grpc_code code;
 	char *message;
+	size_t charged_bytes; /* the service's part of the connection's heap_bytes */
+	/* The status for a message above the size limit, after rp_grpc_call_restrict(). */
+	enum rp_grpc_code restricted_code;
+	const char *restricted_message;
 	uint32_t reset_code; /* of the RST_STREAM that follows an early end */
 	bool overflow, malformed;
 	bool visible;  /* the service has the handle */
@@ -129,6 +147,8 @@ void grpc_conn_destroy(struct rp_grpc_conn *conn, enum rp_grpc_cancel why);
 void grpc_conn_drain(struct rp_grpc_conn *conn);
 /** Ends every call with UNAVAILABLE, then the connection. */
 void grpc_conn_stop(struct rp_grpc_conn *conn, const char *text);
+/** Frees the queued output at once, and closes the connection later in this loop iteration. */
+void grpc_conn_evict(struct rp_grpc_conn *conn);
 void grpc_conn_count(struct rp_grpc_conn *conn);
 /** The connection ends when what is queued is written. */
 void grpc_conn_finish(struct rp_grpc_conn *conn);
@@ -157,6 +177,8 @@ void grpc_call_abort(struct rp_grpc_call *call, enum rp_grpc_code code, const ch
 bool grpc_call_length_wrong(const struct rp_grpc_call *call);
 /** Ends a request that was found malformed after it began (RFC 9113, 8.1.1). */
 void grpc_call_refuse_malformed(struct rp_grpc_call *call);
+/** Works as rp_grpc_call_fits() for the HTTP/2 stream of a gRPC call or a plain request. */
+bool grpc_call_fits(struct rp_grpc_call *call, size_t length);
 void grpc_call_submit_headers(struct rp_grpc_call *call);
 /** Resets the stream without an answer. */
 void grpc_call_reset(struct rp_grpc_call *call, uint32_t error_code);
@@ -174,6 +196,16 @@ void grpc_call_on_closed(struct grpc_stream *s, uint32_t error_code);
 
 /* bridge.c */
 void grpc_bridge_finish(struct rp_grpc_call *call, enum rp_grpc_code code, const char *text);
+
+/* browser.c */
+/** Frees the server's lists of origins and hosts. */
+void grpc_browser_free(struct rp_grpc_server *server);
+/** Returns whether the server accepts the Host of the request. */
+bool grpc_browser_host_allowed(const struct rp_http_request *request);
+/** Returns whether the server accepts the Origin of the request. */
+bool grpc_browser_origin_allowed(const struct rp_http_request *request);
+/** Returns the value of Access-Control-Allow-Origin for the response, or NULL to send none. */
+const char *grpc_browser_cors_origin(const struct rp_http_request *request);
 
 /* http.c */
 struct rp_http_request {
@@ -201,16 +233,21 @@ void grpc_http_dispatch(struct rp_http_request *request);
 void grpc_http_refuse(struct rp_http_request *request, int status);
 /** Tells the handler, when it has the request; frees it. free(NULL) is fine. */
 void grpc_http_free(struct rp_http_request *request);
-/** Name and value of the i-th header that every answer has, false past the last. */
 /** To the request's handler, while it has the request. */
 void grpc_http_room(struct rp_http_request *request);
 void grpc_http_written(struct rp_http_request *request, uint64_t cookie);
-bool grpc_http_common_header(unsigned i, const char **name, const char **value);
+/** Stores the names and values of the response's CORS headers in `out`, and returns their count. */
+unsigned grpc_http_common_headers(
+	const struct rp_http_request *request, const char *out[GRPC_HTTP_COMMON_HEADERS_MAX][2]);
 
 /* http1.c */
 int grpc_http1_open(struct rp_grpc_conn *conn);
 void grpc_http1_close(struct rp_grpc_conn *conn);
 void grpc_http1_input(struct rp_grpc_conn *conn, const uint8_t *data, size_t length);
+/** Continues with the requests that wait in the input buffer. */
+void grpc_http1_resume(struct rp_grpc_conn *conn);
+/** Frees the output that has not been written. */
+void grpc_http1_drop_output(struct rp_grpc_conn *conn);
 /** End of input; true when an answer is still to be given. */
 bool grpc_http1_ended(struct rp_grpc_conn *conn);
 void grpc_http1_flush(struct rp_grpc_conn *conn);

@@ -15,6 +15,7 @@ void grpc_stream_init(struct grpc_stream *s, struct grpc_h2 *h2, int32_t id)
 	s->id = id;
 	rp_list_init(&s->out);
 	rp_list_init(&s->room_node);
+	rp_list_init(&s->postponed_node);
 	rp_list_push_back(&h2->streams, &s->node);
 	h2->stream_count++;
 	rp_loop_task_setup(&s->resume_task, stream_resume_task, s);
@@ -22,9 +23,11 @@ void grpc_stream_init(struct grpc_stream *s, struct grpc_h2 *h2, int32_t id)
 
 void grpc_msg_free(struct grpc_msg *m)
 {
+	size_t *heap_bytes = &m->stream->h2->heap_bytes;
+
 	if (m->owned)
-		free(m->data);
-	free(m);
+		grpc_heap_free(heap_bytes, m->data);
+	grpc_heap_free(heap_bytes, m);
 }
 
 /* Messages of this stream on a list of the connection. */
@@ -46,7 +49,7 @@ static void stream_drop_listed(struct grpc_stream *s, struct rp_list *list)
 static void stream_free_held(struct grpc_stream *s)
 {
 	s->h2->in_bytes -= s->held_tail - s->held_head;
-	free(s->held);
+	grpc_heap_free(&s->h2->heap_bytes, s->held);
 	s->held = NULL;
 	s->held_head = s->held_tail = s->held_size = 0;
 }
@@ -54,7 +57,7 @@ static void stream_free_held(struct grpc_stream *s)
 static void stream_free_body(struct grpc_stream *s)
 {
 	s->h2->in_bytes -= s->body_have;
-	free(s->body);
+	grpc_heap_free(&s->h2->heap_bytes, s->body);
 	s->body = NULL;
 	s->body_have = s->body_size = 0;
 }
@@ -84,6 +87,7 @@ void grpc_stream_release(struct grpc_stream *s)
 	stream_repay(s);
 	rp_loop_task_cancel(&s->resume_task);
 	rp_list_unlink(&s->room_node);
+	rp_list_unlink(&s->postponed_node);
 	rp_list_unlink(&s->node);
 	h2->stream_count--;
 }
@@ -94,11 +98,11 @@ int grpc_stream_push(
 	struct grpc_stream *s, const void *data, size_t length, bool take, uint64_t cookie)
 {
 	struct grpc_h2 *h2 = s->h2;
-	struct grpc_msg *m = malloc(sizeof(*m) + (take ? 0 : length));
+	struct grpc_msg *m = grpc_heap_alloc(&h2->heap_bytes, sizeof(*m) + (take ? 0 : length));
 	size_t bytes = length + (s->raw ? 0 : GRPC_PREFIX_BYTES);
 
 	if (!m || length > UINT32_MAX) {
-		free(m);
+		grpc_heap_free(&h2->heap_bytes, m);
 		if (take)
 			free((void *)data);
 		return -ENOMEM;
@@ -109,7 +113,9 @@ int grpc_stream_push(
 	m->offset = s->raw ? GRPC_PREFIX_BYTES : 0;
 	m->owned = take;
 	m->data = take ? (uint8_t *)data : (uint8_t *)(m + 1);
-	if (!take && length > 0)
+	if (take)
+		h2->heap_bytes += grpc_heap_size(m->data);
+	else if (length > 0)
 		memcpy(m->data, data, length);
 	m->prefix[0] = s->compressed;
 	for (unsigned i = 0; i < 4; i++)
@@ -264,7 +270,21 @@ bool grpc_stream_fits(struct grpc_stream *s, size_t length)
 	return false;
 }
 
+void grpc_stream_wait_for_flush(struct grpc_stream *s)
+{
+	s->room_wanted = 1;
+	if (rp_list_empty(&s->room_node))
+		rp_list_push_back(&s->h2->room_waiters, &s->room_node);
+}
+
 /* Input. */
+
+void grpc_stream_postpone(struct grpc_stream *s)
+{
+	if (rp_list_empty(&s->postponed_node))
+		rp_list_push_back(&s->h2->postponed, &s->postponed_node);
+	grpc_h2_post_work(s->h2);
+}
 
 static void stream_bad(struct grpc_stream *s, enum grpc_bad why, size_t length)
 {
@@ -274,10 +294,7 @@ static void stream_bad(struct grpc_stream *s, enum grpc_bad why, size_t length)
 
 static bool stream_admit(struct grpc_stream *s, size_t more)
 {
-	struct grpc_h2 *h2 = s->h2;
-
-	return h2->in_bytes + more <= h2->in_bytes_max &&
-	       (!h2->ops->admit || h2->ops->admit(h2, more));
+	return s->h2->in_bytes + more <= s->h2->in_bytes_max;
 }
 
 static void stream_deliver(struct grpc_stream *s, const uint8_t *data, size_t length)
@@ -285,6 +302,7 @@ static void stream_deliver(struct grpc_stream *s, const uint8_t *data, size_t le
 	s->prefix_have = 0;
 	s->h2->messages_in++;
 	s->h2->ops->message(s, s->prefix[0] == 1, data, length);
+	grpc_h2_check_time(s->h2);
 }
 
 static bool stream_read_prefix(
@@ -316,7 +334,9 @@ static void stream_add_body(struct grpc_stream *s, const uint8_t *data, size_t l
 		uint8_t *body;
 
 		size = RP_MIN(RP_MAX(size, 1024u), s->body_length);
-		body = stream_admit(s, length) ? realloc(s->body, size) : NULL;
+		body = stream_admit(s, length)
+			       ? grpc_heap_realloc(&s->h2->heap_bytes, s->body, size)
+			       : NULL;
 		if (!body) {
 			stream_bad(s, GRPC_BAD_MEMORY, s->body_length);
 			return;
@@ -335,11 +355,14 @@ static void stream_add_body(struct grpc_stream *s, const uint8_t *data, size_t l
 		s->body = NULL;
 		s->body_have = s->body_size = 0;
 		stream_deliver(s, body, have);
-		free(body);
+		grpc_heap_free(&s->h2->heap_bytes, body);
 	}
 }
 
-/* Hands out what is whole; returns how much was used, less than `length` only when paused. */
+/*
+ * Delivers the complete messages, and returns the bytes used. Bytes are left over only when the
+ * stream is paused or the connection's turn is over.
+ */
 static size_t stream_deframe(struct grpc_stream *s, const uint8_t *data, size_t length)
 {
 	size_t used = 0;
@@ -347,6 +370,10 @@ static size_t stream_deframe(struct grpc_stream *s, const uint8_t *data, size_t 
 	while (used < length && !s->paused && !s->in_discard) {
 		size_t n;
 
+		if (s->h2->out_of_time) {
+			grpc_stream_postpone(s);
+			break;
+		}
 		if (s->prefix_have < GRPC_PREFIX_BYTES) {
 			(void)stream_read_prefix(s, data + used, length - used, &used);
 			continue;
@@ -367,7 +394,8 @@ static void stream_hold(struct grpc_stream *s, const uint8_t *data, size_t lengt
 
 	if (have + length > s->held_size) {
 		size_t size = RP_MAX(s->held_size * 2, have + length);
-		uint8_t *held = stream_admit(s, length) ? malloc(size) : NULL;
+		uint8_t *held =
+			stream_admit(s, length) ? grpc_heap_alloc(&s->h2->heap_bytes, size) : NULL;
 
 		if (!held) {
 			stream_bad(s, GRPC_BAD_MEMORY, length);
@@ -375,7 +403,7 @@ static void stream_hold(struct grpc_stream *s, const uint8_t *data, size_t lengt
 		}
 		if (have > 0)
 			memcpy(held, s->held + s->held_head, have);
-		free(s->held);
+		grpc_heap_free(&s->h2->heap_bytes, s->held);
 		s->held = held;
 		s->held_size = size;
 		s->held_head = 0;
@@ -426,11 +454,18 @@ static void stream_finish_input(struct grpc_stream *s)
 {
 	if (s->in_done || s->in_discard)
 		return;
+	/* The end of a raw stream starts the work on its request. */
+	if (s->raw && s->h2->out_of_time) {
+		grpc_stream_postpone(s);
+		return;
+	}
 	s->in_done = true;
 	if (s->prefix_have > 0 && !s->raw)
 		stream_bad(s, GRPC_BAD_TRUNCATED, s->body_length);
 	else
 		s->h2->ops->half_closed(s);
+	if (s->raw)
+		grpc_h2_check_time(s->h2);
 }
 
 void grpc_stream_input_end(struct grpc_stream *s)

@@ -43,7 +43,7 @@ void grpc_wire_close(struct grpc_wire *w)
 
 static void wire_watch(struct grpc_wire *w)
 {
-	uint32_t events = (w->no_input ? 0 : EPOLLIN) | (w->blocked ? EPOLLOUT : 0);
+	uint32_t events = (w->no_input || w->waiting ? 0 : EPOLLIN) | (w->blocked ? EPOLLOUT : 0);
 
 	rp_loop_fd_modify(&w->watch, events);
 }
@@ -53,6 +53,14 @@ void grpc_wire_hold_input(struct grpc_wire *w, bool hold)
 	if (w->no_input == hold || !w->watch.loop)
 		return;
 	w->no_input = hold;
+	wire_watch(w);
+}
+
+void grpc_wire_set_waiting(struct grpc_wire *w, bool waiting)
+{
+	if (w->waiting == waiting || !w->watch.loop)
+		return;
+	w->waiting = waiting;
 	wire_watch(w);
 }
 

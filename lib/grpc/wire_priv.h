@@ -18,6 +18,7 @@ struct grpc_wire {
 	size_t left_head, left_tail;
 	bool blocked;  /* the kernel takes no more until EPOLLOUT */
 	bool no_input; /* reading is held back */
+	bool waiting;  /* the connection waits for its turn to read */
 	uint64_t plain_total, plain_sent;
 	uint64_t bytes_in, bytes_out, writes;
 };
@@ -35,6 +36,8 @@ int grpc_wire_write(struct grpc_wire *w, const uint8_t *data, size_t length);
 int grpc_wire_flush(struct grpc_wire *w);
 /** Holds reading back, or goes on with it. */
 void grpc_wire_hold_input(struct grpc_wire *w, bool hold);
+/** Stops or resumes polling for input while the connection waits for its turn. */
+void grpc_wire_set_waiting(struct grpc_wire *w, bool waiting);
 /** Best effort at the end: close_notify, and no more output. */
 void grpc_wire_shutdown(struct grpc_wire *w);
 static inline size_t grpc_wire_left_bytes(const struct grpc_wire *w)

@@ -3,6 +3,9 @@
 
 #include "kv_priv.h"
 
+/* A limited txn may visit every key of the store twice, and this many keys besides. */
+#define APPLY_VISITS_BASE 262144
+
 /* A txn being carried out. */
 struct apply {
 	struct rp_kv *kv;
@@ -10,6 +13,7 @@ struct apply {
 	uint8_t *paths; /* 1 = success, of each txn met, in the order of the walk */
 	uint32_t path_count, path_size, path_next;
 	uint64_t stamp; /* of all its writes; 0 = none yet */
+	struct kv_read_budget budget;
 	bool single;
 };
 
@@ -53,17 +57,17 @@ static bool compare_holds(const struct rp_kv_compare *c, const struct rp_kv_vers
 	return true;
 }
 
-static bool compare_eval(const struct rp_kv *kv, const struct rp_kv_compare *c)
+static bool compare_eval(struct apply *a, const struct rp_kv_compare *c)
 {
 	struct kv_selector s = kv_selector_of(c->key, c->end);
-	struct rp_kv_key *k = kv_index_lower(kv, s.start, false);
+	struct rp_kv_key *k = kv_index_lower(a->kv, s.start, false);
 	bool any = false;
 
 	if (k && !k->live)
 		k = kv_index_next_live(k);
 	for (; k && kv_selector_below_end(&s, k); k = kv_index_next_live(k)) {
 		any = true;
-		if (!compare_holds(c, k->versions[k->version_count - 1]))
+		if (--a->budget.keys < 0 || !compare_holds(c, k->versions[k->version_count - 1]))
 			return false;
 	}
 	if (any)
@@ -80,7 +84,7 @@ static void apply_choose(struct apply *a, const struct rp_kv_txn *t)
 	bool success = true;
 
 	for (uint32_t i = 0; success && i < t->compare_count; i++)
-		success = compare_eval(a->kv, &t->compares[i]);
+		success = compare_eval(a, &t->compares[i]);
 	a->paths = kv_grow(a->paths, &a->path_size, (uint64_t)a->path_count + 1, 1);
 	a->paths[a->path_count++] = success;
 	ops = success ? t->success : t->failure;
@@ -150,6 +154,30 @@ static enum rp_kv_error apply_check(struct apply *a, const struct rp_kv_txn *t, 
 			return error;
 	}
 	return RP_KV_OK;
+}
+
+/* Subtracts the results of the chosen operations from the budget, before anything is written. */
+static void apply_measure(struct apply *a, const struct rp_kv_txn *t)
+{
+	bool success = a->paths[a->path_next++];
+	const struct rp_kv_op *ops = success ? t->success : t->failure;
+	uint32_t count = success ? t->success_count : t->failure_count;
+
+	for (uint32_t i = 0; i < count; i++) {
+		const struct rp_kv_op *op = &ops[i];
+
+		if (op->type == RP_KV_OP_TXN)
+			apply_measure(a, op->txn);
+		else if (op->type == RP_KV_OP_RANGE)
+			kv_range_measure(a->kv, &op->range, &a->budget);
+		else if (op->type == RP_KV_OP_PUT && op->put.prev_kv)
+			kv_range_measure(
+				a->kv, &(struct rp_kv_range){.key = op->put.key}, &a->budget);
+		else if (op->type == RP_KV_OP_DELETE && op->del.prev_kv)
+			kv_range_measure(a->kv,
+				&(struct rp_kv_range){.key = op->del.key, .end = op->del.end},
+				&a->budget);
+	}
 }
 
 static uint64_t apply_stamp(struct apply *a)
@@ -406,13 +434,26 @@ enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 		return out->error;
 	kv->stats.txns++;
 	rp_kv_set_now(kv, writer->now_ns);
+	a.budget.keys = INT64_MAX;
+	if (txn->result_bytes_max > 0)
+		a.budget = (struct kv_read_budget){
+			.keys = APPLY_VISITS_BASE + 2 * (int64_t)kv->stats.versions,
+			.bytes = (int64_t)txn->result_bytes_max};
 	apply_choose(&a, txn);
-	out->error = system_check(&a, txn);
+	out->error = a.budget.keys < 0 ? RP_KV_TOO_MANY_READS : system_check(&a, txn);
 	if (!out->error)
 		out->error = apply_check(&a, txn, true);
 	if (!out->error) {
 		a.path_next = 0;
 		out->error = apply_check(&a, txn, false);
+	}
+	if (!out->error && txn->result_bytes_max > 0) {
+		a.path_next = 0;
+		apply_measure(&a, txn);
+		if (a.budget.bytes < 0)
+			out->error = RP_KV_TOO_LARGE;
+		else if (a.budget.keys < 0)
+			out->error = RP_KV_TOO_MANY_READS;
 	}
 	if (!out->error) {
 		a.path_next = 0;

@@ -143,11 +143,25 @@ static bool key_sets_meet(const struct key_set *a, const struct key_set *b)
 	return false;
 }
 
+/* Merges the sorted set `from` into the sorted set `to`, in linear time. */
 static void key_set_join(struct key_set *to, const struct key_set *from)
 {
-	for (uint32_t i = 0; i < from->count; i++)
-		key_set_add(to, from->at[i]);
-	key_set_normalize(to);
+	struct key_set both = {0};
+	uint32_t i = 0, j = 0;
+
+	if (from->count == 0)
+		return;
+	while (i < to->count || j < from->count) {
+		int c = i == to->count	   ? 1
+			: j == from->count ? -1
+					   : span_compare(to->at[i], from->at[j]);
+
+		key_set_add(&both, c <= 0 ? to->at[i] : from->at[j]);
+		i += c <= 0;
+		j += c >= 0;
+	}
+	free(to->at);
+	*to = both;
 }
 
 static void interval_set_add(struct interval_set *s, struct interval v)
@@ -255,7 +269,8 @@ static bool branch_add_txn(struct branch_sets *out, const struct rp_kv_txn *t)
 			interval_set_add(&out->deletes, a.deletes.at[i]);
 		for (uint32_t i = 0; i < b.deletes.count; i++)
 			interval_set_add(&out->deletes, b.deletes.at[i]);
-		interval_set_normalize(&out->deletes);
+		if (a.deletes.count + b.deletes.count > 0)
+			interval_set_normalize(&out->deletes);
 	}
 	branch_sets_free(&a);
 	branch_sets_free(&b);

@@ -36,22 +36,26 @@ struct rp_kv;
 struct rp_kv_key;
 
 /** What can be wrong with an operation; the texts are etcd's, to the letter. */
-#define RP_KV_ERRORS(X)                                                                \
-	X(OK, "")                                                                      \
-	X(KEY_EMPTY, "etcdserver: key is not provided")                                \
-	X(KEY_NOT_FOUND, "etcdserver: key not found")                                  \
-	X(VALUE_PROVIDED, "etcdserver: value is provided")                             \
-	X(LEASE_PROVIDED, "etcdserver: lease is provided")                             \
-	X(LEASE_NOT_FOUND, "etcdserver: requested lease not found")                    \
-	X(TOO_MANY_OPS, "etcdserver: too many operations in txn request")              \
-	X(DUPLICATE_KEY, "etcdserver: duplicate key given in txn request")             \
-	X(INVALID_SORT, "etcdserver: invalid sort option")                             \
-	X(COMPACTED, "etcdserver: mvcc: required revision has been compacted")         \
-	X(FUTURE_REVISION, "etcdserver: mvcc: required revision is a future revision") \
-	X(NO_SPACE, "etcdserver: mvcc: database space exceeded")                       \
-	X(CORRUPT, "etcdserver: corrupt cluster")                                      \
-	X(LEASE_EXISTS, "etcdserver: lease already exists")                            \
-	X(LEASE_TTL_TOO_LARGE, "etcdserver: too large lease TTL")                      \
+#define RP_KV_ERRORS(X)                                                                                                                             \
+	X(OK, "")                                                                                                                                   \
+	X(KEY_EMPTY, "etcdserver: key is not provided")                                                                                             \
+	X(KEY_NOT_FOUND, "etcdserver: key not found")                                                                                               \
+	X(VALUE_PROVIDED, "etcdserver: value is provided")                                                                                          \
+	X(LEASE_PROVIDED, "etcdserver: lease is provided")                                                                                          \
+	X(LEASE_NOT_FOUND, "etcdserver: requested lease not found")                                                                                 \
+	X(TOO_MANY_OPS, "etcdserver: too many operations in txn request")                                                                           \
+	X(DUPLICATE_KEY, "etcdserver: duplicate key given in txn request")                                                                          \
+	X(INVALID_SORT, "etcdserver: invalid sort option")                                                                                          \
+	X(COMPACTED, "etcdserver: mvcc: required revision has been compacted")                                                                      \
+	X(FUTURE_REVISION, "etcdserver: mvcc: required revision is a future revision")                                                              \
+	X(NO_SPACE, "etcdserver: mvcc: database space exceeded")                                                                                    \
+	X(CORRUPT, "etcdserver: corrupt cluster")                                                                                                   \
+	X(LEASE_EXISTS, "etcdserver: lease already exists")                                                                                         \
+	X(LEASE_TTL_TOO_LARGE, "etcdserver: too large lease TTL")                                                                                   \
+	X(TOO_LARGE,                                                                                                                                \
+		"ringpost: the response is larger than a quarter of limits.client_memory_bytes; ask for fewer keys at a time, or raise the option") \
+	X(TOO_MANY_READS,                                                                                                                           \
+		"ringpost: the txn reads the same keys too many times; use fewer overlapping ranges")                                               \
 	X(KEY_RESERVED, "ringpost: the key is reserved for the server")
 
 enum rp_kv_error {
@@ -233,6 +237,12 @@ struct rp_kv_txn {
 	uint32_t system_count;
 	/** A single request, not a txn: etcd looks at a put's lease before the key's existence. */
 	bool single;
+	/**
+	 * If not 0, the txn is refused before it writes anything when its results would exceed
+	 * about this many bytes (RP_KV_TOO_LARGE), or when its ranges would visit far more keys
+	 * than the store has (RP_KV_TOO_MANY_READS). Only the outermost txn's value counts.
+	 */
+	uint64_t result_bytes_max;
 };
 
 /* ---- results ---- */
@@ -244,6 +254,12 @@ struct rp_kv_range_result {
 	uint32_t item_count;
 	struct rp_kv_version **items; /**< references, in the order asked for */
 };
+
+/** Estimates the bytes that a version takes in a response, with or without its value. */
+static inline uint64_t rp_kv_result_bytes(const struct rp_kv_version *v, bool keys_only)
+{
+	return 48 + rp_kv_version_key(v).length + (keys_only ? 0 : v->value_length);
+}
 
 struct rp_kv_txn_result;
 

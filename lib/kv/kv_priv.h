@@ -265,6 +265,14 @@ struct rp_kv_key **kv_lease_sorted(const struct kv_lease *l);
 enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int64_t current,
 	struct rp_kv_range_result *out);
 
+/** What a txn may still read. A negative value means that the txn has exceeded its limit. */
+struct kv_read_budget {
+	int64_t keys, bytes;
+};
+/** Subtracts the cost of a range from the budget without fetching it. Stops when none is left. */
+void kv_range_measure(
+	const struct rp_kv *kv, const struct rp_kv_range *r, struct kv_read_budget *budget);
+
 /* compact.c */
 /** The revision below which what is selected cannot be read any more. */
 int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s);

@@ -151,6 +151,45 @@ static bool range_is_of_nodes(const struct kv_selector *s)
 						     RP_KV_NODES_PREFIX_BYTES) <= 0));
 }
 
+/*
+ * Returns the most keys that a range fetches, or 0 for all. As in etcd, a sort order or a filter
+ * fetches the whole range, and a sort target alone sorts only what the limit lets through.
+ */
+static uint64_t range_fetch_max(const struct rp_kv_range *r)
+{
+	bool bounded = r->limit > 0 && r->limit < INT64_MAX && r->sort_order == RP_KV_SORT_NONE &&
+		       !range_filtered(r);
+
+	return bounded ? (uint64_t)r->limit + 1 : 0;
+}
+
+void kv_range_measure(
+	const struct rp_kv *kv, const struct rp_kv_range *r, struct kv_read_budget *budget)
+{
+	struct kv_selector s = kv_selector_of(r->key, r->end);
+	bool nodes = range_is_of_nodes(&s), past = r->revision > 0 && !nodes;
+	uint64_t fetch_max = past ? 0 : range_fetch_max(r), fetched = 0;
+	int64_t returned = 0;
+	struct rp_kv_key *k;
+
+	if (r->count_only && !past)
+		return;
+	k = kv_tree_lower(nodes ? &kv->hidden : &kv->index, s.start, false);
+	if (k && !k->live && !past)
+		k = kv_index_next_live(k);
+	for (; k && kv_selector_below_end(&s, k) && budget->bytes >= 0 && --budget->keys >= 0;
+		k = past ? kv_index_next(k) : kv_index_next_live(k)) {
+		const struct rp_kv_version *v =
+			past ? kv_key_at(k, r->revision) : k->versions[k->version_count - 1];
+
+		if (v && !r->count_only && range_passes(r, v) &&
+			(r->limit <= 0 || returned++ < r->limit))
+			budget->bytes -= (int64_t)rp_kv_result_bytes(v, r->keys_only);
+		if (++fetched == fetch_max)
+			break;
+	}
+}
+
 enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int64_t current,
 	struct rp_kv_range_result *out)
 {
@@ -164,13 +203,7 @@ enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int6
 		return RP_KV_FUTURE_REVISION;
 	if (revision < kv_compacted_for(kv, &s))
 		return RP_KV_COMPACTED;
-	/*
-	 * As etcd: a sort order or a filter fetches the whole range; a sort target alone sorts only
-	 * what the limit let through.
-	 */
-	if (r->limit > 0 && r->limit < INT64_MAX && r->sort_order == RP_KV_SORT_NONE &&
-		!range_filtered(r))
-		w.fetch_max = (uint64_t)r->limit + 1;
+	w.fetch_max = range_fetch_max(r);
 	kv->stats.ranges++;
 	/* Records of nodes have no history. */
 	if (revision == current || nodes)

@@ -4,6 +4,9 @@
 
 #include "kv_priv.h"
 
+/* The most pairs of an event and a watcher that one commit collects. */
+#define WATCH_HITS_MAX (1u << 18)
+
 static struct rp_kv_watcher *watcher_of(struct kv_node *n)
 {
 	return n ? RP_CONTAINER_OF(n, struct rp_kv_watcher, node) : NULL;
@@ -288,12 +291,29 @@ static const struct rp_kv_version *version_before(
 	return kv_key_at(v->key, v->mod_revision - 1);
 }
 
+/* Drops the collected hits. Their watchers read the revision from the history, in bounded steps. */
+static void hits_postpone(struct rp_kv *kv, int64_t revision)
+{
+	for (uint32_t t = 0; t < kv->touched_count; t++) {
+		struct rp_kv_watcher *w = kv->touched[t];
+
+		w->hit_first = w->hit_last = KV_HIT_NONE;
+		w->next_revision = revision;
+		watcher_set_state(w, KV_WATCH_UNSYNCED);
+	}
+	kv->hit_count = 0;
+	kv->touched_count = 0;
+}
+
 void kv_watch_show(struct rp_kv *kv, int64_t revision)
 {
 	kv->hit_count = 0;
 	kv->touched_count = 0;
-	for (uint32_t i = 0; i < kv->event_count; i++)
+	for (uint32_t i = 0; i < kv->event_count; i++) {
 		intervals_stab(kv, kv->intervals.root, i, revision);
+		if (kv->hit_count > WATCH_HITS_MAX)
+			hits_postpone(kv, revision);
+	}
 	dispatch_begin(kv);
 	for (uint32_t t = 0; t < kv->touched_count; t++) {
 		struct rp_kv_watcher *w = kv->touched[t];

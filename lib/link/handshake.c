@@ -456,6 +456,30 @@ const struct rp_conn_events link_events = {
 	.on_close = on_close,
 };
 
+/*
+ * Returns the handshake that makes space for a new one from `source`. An address that has a quarter
+ * of the handshakes replaces its own oldest, so that one host cannot displace those of others.
+ */
+static struct link_conn *handshake_to_drop(struct rp_links *l, const struct rp_endpoint *source)
+{
+	size_t length = source->family == 4 ? 4 : sizeof(source->addr);
+	struct link_conn *oldest = NULL;
+	uint32_t own = 0;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &l->handshakes) {
+		struct link_conn *c = rp_list_entry(n, struct link_conn, entry);
+
+		if (c->source.family != source->family ||
+			memcmp(c->source.addr, source->addr, length) != 0)
+			continue;
+		oldest = oldest ? oldest : c;
+		if (++own > l->config.handshakes_max / 4)
+			return oldest;
+	}
+	return rp_list_entry(l->handshakes.next, struct link_conn, entry);
+}
+
 int rp_links_accept(void *listen_ctx, struct rp_conn *conn, const struct rp_endpoint *peer,
 	const struct rp_conn_events **events, void **ctx, uint64_t now_ns)
 {
@@ -465,13 +489,13 @@ int rp_links_accept(void *listen_ctx, struct rp_conn *conn, const struct rp_endp
 	if (l->stopping)
 		return -ECONNREFUSED;
 	if (l->handshake_count >= l->config.handshakes_max)
-		link_handshake_fail(rp_list_entry(l->handshakes.next, struct link_conn, entry),
-			RP_LINK_REFUSAL_CAP, now_ns);
+		link_handshake_fail(handshake_to_drop(l, peer), RP_LINK_REFUSAL_CAP, now_ns);
 	c = link_conn_new(l);
 	if (!c)
 		return -ENOMEM;
 	l->counters.accepts++;
 	c->conn = conn;
+	c->source = *peer;
 	c->state = LINK_PREAMBLE;
 	c->deadline_ns = now_ns + l->config.handshake_grace_ns;
 	link_arm(l, c->deadline_ns);

@@ -82,6 +82,7 @@ struct link_conn {
 	uint32_t life;	/* which use of this slot it is: for tokens */
 	uint32_t bundle;
 	uint64_t deadline_ns;
+	struct rp_endpoint source;    /* of an accepted connection */
 	struct rte_mbuf *rx;	      /* received, not yet cut; plain */
 	struct rp_tls_session *tls;   /* NULL: not (yet) */
 	struct rte_mbuf *cipher;      /* received, not yet decrypted */

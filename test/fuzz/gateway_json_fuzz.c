@@ -21,10 +21,25 @@ static const ProtobufCMessageDescriptor *const messages[] = {
 	&etcdserverpb__status_response__descriptor,
 };
 
+/* Returns the JSON of a message as a tree, or NULL if the bytes are not such a message. */
+static json_t *json_of(const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length)
+{
+	struct rp_gateway_bytes text = {0};
+	json_t *json = NULL;
+
+	if (rp_gateway_json_out(&text, d, data, length, SIZE_MAX) == 0) {
+		json = json_loadb((const char *)text.data, text.length, JSON_ALLOW_NUL, NULL);
+		if (!json)
+			abort();
+	}
+	rp_gateway_bytes_free(&text);
+	return json;
+}
+
 /* What was made of JSON is a message, and its JSON makes the same message. */
 static void check(const ProtobufCMessageDescriptor *d, const struct rp_gateway_bytes *bytes)
 {
-	json_t *json = rp_gateway_json_out(d, bytes->data, bytes->length);
+	json_t *json = json_of(d, bytes->data, bytes->length);
 	ProtobufCMessage *m = protobuf_c_message_unpack(d, NULL, bytes->length, bytes->data);
 	struct rp_gateway_bytes again = {0};
 	const char *why;
@@ -32,7 +47,7 @@ static void check(const ProtobufCMessageDescriptor *d, const struct rp_gateway_b
 
 	if (!json || !m || !rp_gateway_json_in(&again, d, json, &why))
 		abort();
-	second = rp_gateway_json_out(d, again.data, again.length);
+	second = json_of(d, again.data, again.length);
 	if (!second || !json_equal(json, second))
 		abort();
 	json_decref(second);
@@ -55,7 +70,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	json = json_loadb((const char *)data + 1, size - 1,
 		JSON_DISABLE_EOF_CHECK | JSON_DECODE_ANY | JSON_ALLOW_NUL, &error);
 	if (!json)
-		json_decref(rp_gateway_json_out(d, data + 1, size - 1));
+		json_decref(json_of(d, data + 1, size - 1));
 	else if (rp_gateway_json_in(&bytes, d, json, &why))
 		check(d, &bytes);
 	json_decref(json);

@@ -12,6 +12,7 @@ fuzz_targets = {
 	'envelope': [dep_process],
 	'gateway_json': [dep_gateway],
 	'grpc_frame': [dep_grpc],
+	'http1': [dep_grpc],
 	'http2': [dep_grpc],
 	'link': [dep_link],
 	'net': [dep_net],

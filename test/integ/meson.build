@@ -3,6 +3,7 @@ subdir('port')
 subdir('kernel')
 subdir('etcd')
 subdir('fire')
+subdir('limits')
 subdir('embed')
 
 # Real nodes and real etcdctl.

@@ -139,7 +139,8 @@ def fixed(a):
 SAMPLES = {"STR": "other", "UUID": "00000000-0000-0000-0000-0000000000aa", "CPUS": '"0,1"', "LIST": "[/zz/]",
            "ZONES": "[h=z]", "LEVELS": "[tcp=error]", "LOGLEVEL": "warning", "ARGS": "[--single-file-segments]",
            "URLS": '["127.0.0.1:1"]', "ENDPOINT": '"127.0.0.1:1"', "SECRET": '"http://h:1"', "E_TRI": "auto",
-           "E_IDLE": "poll", "E_CONGESTION": "reno", "E_COOKIES": "always", "E_LOG_FORMAT": "json"}
+           "E_IDLE": "poll", "E_CONGESTION": "reno", "E_COOKIES": "always", "E_LOG_FORMAT": "json",
+           "ORIGINS": '["https://app.example"]', "HOSTS": "[api.example]"}
 # What other tests change, since it wants files or a second node.
 ELSEWHERE = {
     "initial_advertise_peer_urls": "peers()", "links.transport": "unit/conf/reload: this node has no port",

@@ -200,10 +200,10 @@ def plain(server):
     metrics(server)
     status, _, r = server.ask("GET", "/v3/kv/range")
     check("GET of a method", status == 405, status)
-    status, _, r = server.ask("OPTIONS", "/v3/kv/range", headers={"Origin": "http://x"})
+    status, _, r = server.ask("OPTIONS", "/v3/kv/range")
     check("OPTIONS", status == 200, status)
     status, _, r = server.ask("POST", "/v3/kv/range", b'{"key":"YQ=="}')
-    check("CORS", r.getheader("Access-Control-Allow-Origin") == "*", r.getheaders())
+    check("CORS", r.getheader("Access-Control-Allow-Origin") is None, r.getheaders())
     check("type", r.getheader("Content-Type") == "application/json", r.getheaders())
     status, data, _ = server.ask("POST", "/v3beta/kv/range", b'{"key":"YQ=="}')
     check("/v3beta", status == 200 and "header" in json.loads(data), data)
@@ -239,8 +239,8 @@ def metrics(server):
 def pipelined(server):
     with socket.create_connection(("127.0.0.1", server.port), timeout=WAIT_S) as s:
         body = b'{"key":"YQ=="}'
-        one = b"POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
-        s.sendall(one * 5 + b"GET /version HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+        one = b"POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(body) + body
+        s.sendall(one * 5 + b"GET /version HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         data = b""
         while True:
             got = s.recv(65536)
@@ -398,7 +398,7 @@ def slow_reader(server):
     s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
     s.settimeout(WAIT_S)
     s.connect(("127.0.0.1", server.port))
-    s.sendall(b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
+    s.sendall(b"POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
     r = http.client.HTTPResponse(s)
     r.begin()
     check("created", json.loads(r.readline())["result"].get("created") is True)
@@ -424,36 +424,6 @@ def resident(server):
         if line.startswith("process_resident_memory_bytes"):
             return int(line.split()[1])
     return 0
-
-
-def turns():
-    """Calls over the limit wait for others to end, each in its turn."""
-    server = ringpost(BINARIES, "--limits-streams-per-connection", "3")
-    try:
-        watches = [stream(server, "/v3/watch", {"create_request": {"key": b64("a")}}, 1)[0]
-                   for _ in range(3)]
-        waiting = [server.connect() for _ in range(200)]
-        for c in waiting:
-            c.request("POST", "/v3/kv/range", body=json.dumps({"key": b64("a")}))
-        gone = server.connect()
-        gone.request("POST", "/v3/kv/range", body=json.dumps({"key": b64("a")}))
-        gone.close()
-        waiting[0].sock.settimeout(1)
-        try:
-            waiting[0].getresponse()
-            check("a call waits", False)
-        except TimeoutError:
-            waiting[0].close()
-        # What is not the gateway's waits for nobody.
-        check("health", server.ask("GET", "/health")[0] == 200)
-        watches[0].close()
-        for c in waiting[1:]:
-            check("its turn", c.getresponse().status == 200)
-            c.close()
-        for c in watches[1:]:
-            c.close()
-    finally:
-        check("ringpostd with a limit ends well", server.stop() == 0)
 
 
 def grpc_over_http2(server):
@@ -485,7 +455,6 @@ def main():
         at_once(ours)
         consumer(ours)
         slow_reader(ours)
-        turns()
     finally:
         status = ours.stop()
         if theirs:

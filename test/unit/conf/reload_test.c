@@ -229,6 +229,8 @@ static const char *value_for(const struct conf_entry *e)
 		[CONF_T_LIST] = {"[/a]", "[/b]"},
 		[CONF_T_URLS] = {"[\"h:1\"]", "[\"h:2\"]"},
 		[CONF_T_ZONES] = {"[a=b]", ""},
+		[CONF_T_ORIGINS] = {"[\"http://a\"]", ""},
+		[CONF_T_HOSTS] = {"[a]", ""},
 		[CONF_T_LEVELS] = {"[tcp=error]", ""},
 		[CONF_T_ARGS] = {"[-d]", ""},
 		[CONF_T_LOGLEVEL] = {"error", "trace"},

@@ -39,6 +39,8 @@ static void make_value(struct rp_rand *r, const struct conf_entry *e, char *text
 		[CONF_T_LIST] = {"", "/a", "/a, /b/c"},
 		[CONF_T_URLS] = {"a:1", "http://b:2,[::1]:3", "unix:///x"},
 		[CONF_T_ZONES] = {"", "a=b", "a:1=b,c=d"},
+		[CONF_T_ORIGINS] = {"", "*", "http://a:1,https://b"},
+		[CONF_T_HOSTS] = {"", "*", "a,b.example"},
 		[CONF_T_LEVELS] = {"", "tcp=info", "queue=debug,link=error"},
 		[CONF_T_ARGS] = {"", "-d", "--vdev=a,b"},
 		[CONF_T_BOOL] = {"true", "off", "No"},

@@ -173,6 +173,54 @@ void rp_grpc_call_reply(struct rp_grpc_call *c, const void *data, size_t length)
 	rp_grpc_call_finish(c, RP_GRPC_OK, NULL);
 }
 
+void rp_grpc_call_reply_take(struct rp_grpc_call *c, void *data, size_t length)
+{
+	rp_grpc_call_reply(c, data, length);
+	free(data);
+}
+
+/* The fake server keeps no accounts. integ/limits tests them against the real server. */
+
+void rp_grpc_call_charge(struct rp_grpc_call *c, ssize_t bytes)
+{
+}
+
+size_t rp_grpc_call_response_bytes_max(const struct rp_grpc_call *c)
+{
+	return 128u << 20;
+}
+
+void rp_grpc_call_restrict(
+	struct rp_grpc_call *c, size_t bytes_max, enum rp_grpc_code code, const char *message)
+{
+}
+
+void rp_grpc_hold_begin(struct rp_grpc_hold *hold, struct rp_grpc_call *c)
+{
+}
+
+void rp_grpc_hold_inherit(struct rp_grpc_hold *hold, struct rp_grpc_call *c)
+{
+}
+
+void rp_grpc_hold_end(struct rp_grpc_hold *hold)
+{
+}
+
+uint32_t rp_grpc_call_caller_holds(const struct rp_grpc_call *c)
+{
+	return UINT32_MAX;
+}
+
+void rp_grpc_conn_identify(struct rp_grpc_conn *c, enum rp_grpc_class class, const char *user)
+{
+}
+
+bool rp_grpc_conn_has_user(const struct rp_grpc_conn *c)
+{
+	return false;
+}
+
 bool rp_grpc_call_fits(struct rp_grpc_call *c, size_t length)
 {
 	if (length <= c->window)

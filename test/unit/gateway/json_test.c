@@ -11,6 +11,21 @@
 
 #include <gateway/json.h>
 
+/* Returns the JSON of a message as a tree, or NULL if the bytes are not such a message. */
+static json_t *json_of(const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length)
+{
+	struct rp_gateway_bytes text = {0};
+	json_t *json = NULL;
+
+	if (rp_gateway_json_out(&text, d, data, length, SIZE_MAX) == 0) {
+		json = json_loadb((const char *)text.data, text.length, JSON_ALLOW_NUL, NULL);
+		if (!json)
+			abort();
+	}
+	rp_gateway_bytes_free(&text);
+	return json;
+}
+
 static bool in(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d, const char *text,
 	const char **why)
 {
@@ -158,7 +173,7 @@ static void answers(void **state)
 	m.errors = errors;
 	m.islearner = true;
 	length = protobuf_c_message_pack(&m.base, data);
-	json = rp_gateway_json_out(m.base.descriptor, data, length);
+	json = json_of(m.base.descriptor, data, length);
 	assert_non_null(json);
 	text = json_dumps(json, JSON_COMPACT);
 	assert_string_equal(text,
@@ -171,7 +186,7 @@ static void answers(void **state)
 		ProtobufCMessage *whole =
 			protobuf_c_message_unpack(m.base.descriptor, NULL, n, data);
 
-		json = rp_gateway_json_out(m.base.descriptor, data, n);
+		json = json_of(m.base.descriptor, data, n);
 		assert_true(!json == !whole);
 		json_decref(json);
 		if (whole)
@@ -194,7 +209,7 @@ static void events(void **state)
 	del.type = MVCCPB__EVENT__EVENT_TYPE__DELETE;
 	m.n_events = 2;
 	m.events = list;
-	json = rp_gateway_json_out(m.base.descriptor, data, protobuf_c_message_pack(&m.base, data));
+	json = json_of(m.base.descriptor, data, protobuf_c_message_pack(&m.base, data));
 	text = json_dumps(json, JSON_COMPACT);
 	assert_string_equal(text, "{\"events\":[{\"kv\":{\"key\":\"+/8B\"}},"
 				  "{\"type\":\"DELETE\",\"kv\":{\"key\":\"+/8B\"}}]}");

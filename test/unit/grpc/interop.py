@@ -226,7 +226,7 @@ def test_curl(server):
     base = f"http://127.0.0.1:{server.port}"
     for version in ("--http1.1", "--http1.0", "--http2-prior-knowledge"):
         head = curl(version, "-i", base + "/health").decode().lower()
-        assert "200" in head.splitlines()[0] and "access-control-allow-origin: *" in head
+        assert "200" in head.splitlines()[0] and "access-control-allow-origin" not in head
         assert head.endswith('{"health":"true"}')
         assert "404" in curl(version, "-i", base + "/nothing").decode().splitlines()[0]
         assert curl(version, base + "/pieces/a?q=1") == b"one\nq=1"

@@ -471,22 +471,16 @@ static void test_conn_limit(void **state)
 	char byte;
 	int fd;
 
-	config.limits.connections = 2; /* those of start() */
+	config.limits.connections = 2;
 	start();
 	assert_true(rp_grpc_server_listen(server, "127.0.0.1:0", NULL, &port) >= 0);
 	fd = connect_port(port);
 	for (int i = 0; i < 5; i++)
 		rp_loop_run_once(loop, 10 * RP_NS_PER_MS);
-	assert_int_equal(rp_grpc_server_stats(server).conns_refused_limit, 1);
-	assert_int_equal(recv(fd, &byte, 1, 0), 0);
-	close(fd);
-	disconnect(&client);
-	for (int i = 0; i < 5; i++)
-		rp_loop_run_once(loop, 0);
-	fd = connect_port(port);
-	for (int i = 0; i < 5; i++)
-		rp_loop_run_once(loop, 10 * RP_NS_PER_MS);
-	assert_int_equal(rp_grpc_server_stats(server).conns_refused_limit, 1);
+	/* The caller of start() has both connections, and loses the older one to the new caller. */
+	assert_int_equal(rp_grpc_server_stats(server).conns_evicted_limit, 1);
+	assert_int_equal(recv(client->fd, &byte, 1, 0), 0);
+	other_works();
 	assert_int_equal(rp_grpc_server_stats(server).conns_open, 2);
 	close(fd);
 	assert_int_equal(rp_grpc_server_listen(server, "127.0.0.1", NULL, NULL), -EINVAL);
@@ -675,37 +669,47 @@ static void test_http1(void **state)
 	config.limits.http_body_bytes = 100;
 	start();
 	expect_http("GET /echo?key=v HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK\r\n");
-	expect_http("\r\n\r\nGET /echo HTTP/1.1\r\n\r\n", "HTTP/1.1 200 OK\r\n");
+	expect_http("\r\n\r\nGET /echo HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK\r\n");
 	expect_http("GET http://host/echo HTTP/1.0\r\n\r\n", "HTTP/1.1 200 OK\r\n");
-	expect_http("GET /none HTTP/1.1\r\n\r\n", "HTTP/1.1 404 Not Found\r\n");
-	expect_http("OPTIONS * HTTP/1.1\r\n\r\n", "HTTP/1.1 200 OK\r\n");
+	expect_http("GET /none HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 404 Not Found\r\n");
+	expect_http("OPTIONS * HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK\r\n");
 	expect_http("GET /echo HTTP/1.1\r\nHost", "");
 	expect_http("GET /echo HTTP/3.0\r\n\r\n", "HTTP/1.1 505 ");
 	expect_http("GET /echo FTP/1.0\r\n\r\n", "HTTP/1.1 400 ");
 	expect_http("GET echo HTTP/1.1\r\n\r\n", "HTTP/1.1 400 ");
 	expect_http("GET /echo\r\n\r\n", "HTTP/1.1 400 ");
-	expect_http("GET /echo HTTP/1.1\r\nbad header\r\n\r\n", "HTTP/1.1 400 ");
-	expect_http("GET /echo HTTP/1.1\r\nbad : x\r\n\r\n", "HTTP/1.1 400 ");
+	expect_http("GET /echo HTTP/1.1\r\nHost: x\r\nbad header\r\n\r\n", "HTTP/1.1 400 ");
+	expect_http("GET /echo HTTP/1.1\r\nHost: x\r\nbad : x\r\n\r\n", "HTTP/1.1 400 ");
 	expect_http("\x16\x03\x01\x02", "HTTP/1.1 400 ");
 	expect_http("PRI * HTTP/2.0\r\n\r\nXX", "HTTP/1.1 505 ");
-	expect_http("POST /echo HTTP/1.1\r\nContent-Length: 5\r\n\r\nhello", "HTTP/1.1 200 OK\r\n");
-	expect_http("POST /echo HTTP/1.1\r\nContent-Length: 5\r\n\r\nhell", "");
-	expect_http("POST /echo HTTP/1.1\r\nContent-Length: 101\r\n\r\n", "HTTP/1.1 413 ");
-	expect_http("POST /echo HTTP/1.1\r\nContent-Length: -1\r\n\r\n", "HTTP/1.1 400 ");
+	expect_http("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello",
+		"HTTP/1.1 200 OK\r\n");
+	expect_http("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhell", "");
 	expect_http(
-		"POST /echo HTTP/1.1\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n",
+		"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 101\r\n\r\n", "HTTP/1.1 413 ");
+	expect_http(
+		"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: -1\r\n\r\n", "HTTP/1.1 400 ");
+	expect_http(
+		"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n",
 		"HTTP/1.1 400 ");
-	expect_http("POST /echo HTTP/1.1\r\nTransfer-Encoding: gzip\r\n\r\n", "HTTP/1.1 501 ");
-	expect_http("POST /echo HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n"
+	expect_http("POST /echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: gzip\r\n\r\n",
+		"HTTP/1.1 501 ");
+	expect_http("POST /echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
 		    "5;x=y\r\nhello\r\n1\r\n!\r\n0\r\nTrailer: x\r\n\r\n",
 		"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 6\r\n");
-	expect_http(
-		"POST /echo HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", "HTTP/1.1 400 ");
-	expect_http("POST /echo HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhelloX", "");
-	expect_http("POST /echo HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhelloX\r\n",
+	expect_http("POST /echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
 		"HTTP/1.1 400 ");
-	expect_http("POST /echo HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\nffffffffff\r\n", "");
-	expect_http("POST /echo HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n",
+	expect_http(
+		"POST /echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhelloX",
+		"");
+	expect_http(
+		"POST /echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhelloX\r\n",
+		"HTTP/1.1 400 ");
+	expect_http(
+		"POST /echo HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nffffffffff\r\n",
+		"");
+	expect_http(
+		"POST /echo HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n",
 		"HTTP/1.1 100 Continue\r\n\r\n");
 	other_works();
 }

@@ -204,7 +204,8 @@ static inline void fake_open(struct fake_net *net, struct fake_conn *c, uint64_t
 	o = fake_conn_new(t->other);
 	o->other = c;
 	c->other = o;
-	if (t->other->accept(t->other->listen_ctx, &o->conn, NULL, &o->events, &o->ctx, now) != 0) {
+	if (t->other->accept(t->other->listen_ctx, &o->conn, &(struct rp_endpoint){.family = 4},
+		    &o->events, &o->ctx, now) != 0) {
 		o->dead = true;
 		c->other = NULL;
 		fake_end(c, RP_CLOSE_RESET, now);

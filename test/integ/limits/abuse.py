@@ -1,0 +1,129 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: Apache-2.0
+"""Runs every kind of flood at once, without credentials, against one node of a cluster: abuse.py BINARIES [SECONDS]
+
+The test fails if the node's RSS grows by more than limits.client_memory_bytes, if the node and its peer lose
+each other, or if any call of a logged-in client fails. The floods come from the client's own address and from others.
+"""
+import itertools
+import os
+import resource
+import subprocess
+import sys
+import threading
+import time
+
+import attacks
+import floods
+from attacks import MIB, PASSWORD, WAIT_S, b64, connect, login, must, send
+from cluster import Cluster, wait_until
+
+import grpc
+from etcd3.etcdrpc import rpc_pb2, rpc_pb2_grpc
+
+BUDGET = 128 * MIB
+CONNECTIONS = 500
+CALL_S = 20
+
+
+def repeat(attack, port, source, keep, end):
+    """Runs an attack on one connection after another, and keeps the last `keep` of them open."""
+    held = []
+    while time.monotonic() < end:
+        try:
+            sock = connect(port, source)
+        except OSError:
+            continue
+        chunks = itertools.takewhile(lambda _: time.monotonic() < end, attack({}))
+        held = [*held[-keep:], send(sock, chunks, 64 * MIB, stall_s=0.5)]
+        time.sleep(0.001)
+
+
+def flood(port, link_port, seconds):
+    end = time.monotonic() + seconds
+    frames = [lambda headers, kind=kind: itertools.chain([attacks.HTTP2], kind()) for kind in floods.FLOODS]
+    jobs = [(attack, port, source, 8) for i, attack in enumerate(attacks.MEMORY + attacks.WORK + frames)
+            for source in ("127.0.0.1", f"127.0.1.{i + 1}")]
+    jobs += [(attacks.idle, port, source, CONNECTIONS) for source in ("127.0.0.1", "127.0.2.1")]
+    jobs += [(lambda headers: [], link_port, "127.0.2.2", 500)]
+    threads = [threading.Thread(target=repeat, args=(*job, end)) for job in jobs]
+    for t in threads:
+        t.start()
+    for t in threads:
+        t.join()
+
+
+def use(node, peer, token, peer_token, attacker):
+    """Uses keys, a watch, a lease, the gateway and the admin socket until the attacker ends. Returns the put times."""
+    options = {"timeout": CALL_S, "metadata": [("token", token)]}
+    took = []
+    with grpc.insecure_channel(node.client) as channel:
+        kv, leases = rpc_pb2_grpc.KVStub(channel), rpc_pb2_grpc.LeaseStub(channel)
+        create = rpc_pb2.WatchRequest(create_request=rpc_pb2.WatchCreateRequest(key=b"steady"))
+        watch = rpc_pb2_grpc.WatchStub(channel).Watch(iter([create]), metadata=options["metadata"])
+        assert next(watch).created
+        process = attacker()
+        try:
+            while process.poll() is None:
+                value = b"%d" % len(took)
+                start = time.monotonic()
+                kv.Put(rpc_pb2.PutRequest(key=b"steady", value=value), **options)
+                took.append(time.monotonic() - start)
+                assert next(watch).events[0].kv.value == value
+                assert len(kv.Range(rpc_pb2.RangeRequest(key=b"large"), **options).kvs[0].value) == MIB
+                lease = leases.LeaseGrant(rpc_pb2.LeaseGrantRequest(TTL=60), **options).ID
+                leases.LeaseRevoke(rpc_pb2.LeaseRevokeRequest(ID=lease), **options)
+                if len(took) % 10 == 1:
+                    # These calls open new connections, which are anonymous until their first request.
+                    must(node, "kv/range", {"key": b64("steady")}, token, source="127.0.3.1")
+                    login(node, "root", source="127.0.3.1")
+                    assert node.stats("ringpost_grpc_")["grpc_client_memory_bytes"] <= BUDGET
+                    wait_until("the peer has the last value", WAIT_S, lambda value=value: must(
+                        peer, "kv/range", {"key": b64("steady")}, peer_token)["kvs"][0]["value"] == b64(value))
+                time.sleep(0.02)
+        finally:
+            process.kill()
+        assert process.wait() == 0, "the attacker failed"
+    return sorted(took)
+
+
+def main(binaries, seconds):
+    cluster = Cluster(binaries, config={"limits": f"{{client_memory_bytes: {BUDGET}, connections: {CONNECTIONS}}}"})
+    password_file = os.path.join(cluster.dir, "password")
+    with open(os.open(password_file, os.O_CREAT | os.O_WRONLY, 0o600), "w", encoding="ascii") as f:
+        f.write(PASSWORD)
+    for n in cluster.nodes:
+        n.extra["auth"] = f"{{required: true, root_password_file: {password_file}}}"
+    with cluster:
+        node, peer = cluster.nodes
+        for n in cluster.nodes:
+            wait_until(f"node {n.index} has joined its peer", WAIT_S, lambda n=n: (
+                n.stats()["repl_peers_online"] == n.stats()["link_bundles_up"] == 1 and "ready:" in n.log_text()))
+        token, peer_token = login(node, "root"), login(peer, "root")
+        must(node, "kv/put", {"key": b64("large"), "value": b64(bytes(MIB))}, token)
+        assert all("[repl]" in n.log_text() and "[link]" in n.log_text() for n in cluster.nodes)
+        logs = [len(n.log_text()) for n in cluster.nodes]
+        start = attacks.reset_peak(node)
+        took = use(node, peer, token, peer_token, lambda: subprocess.Popen(
+            [sys.executable, __file__, "--flood", str(node.port), str(node.link_port), str(seconds)]))
+        grown, stats = attacks.memory(node, "VmHWM") - start, node.stats()
+        print(f"{len(took)} rounds; put median {took[len(took) // 2] * 1e3:.0f} ms, worst {took[-1] * 1e3:.0f} ms; "
+              f"RSS grew by {grown / MIB:.0f} of {BUDGET // MIB} MiB; {stats['grpc_bytes_in'] / MIB:.0f} MiB read on "
+              f"{stats['grpc_conns_accepted']} connections, of which {stats['grpc_conns_evicted_memory']} were evicted "
+              f"for memory and {stats['grpc_conns_evicted_limit']} for the connection limit")
+        assert stats["grpc_conns_evicted_memory"] > 0, "the floods never reached the budget"
+        assert grown <= BUDGET or attacks.has_sanitizer(binaries)
+        for n, offset in zip(cluster.nodes, logs):
+            # Replication and the links log every change of a peer's state.
+            news = [line for line in n.log_text()[offset:].splitlines()
+                    if "[repl]" in line or ("[link]" in line and "refused" not in line)]
+            assert not news, f"node {n.index} lost its peer: {news[:5]}"
+            assert n.stats()["repl_peers_online"] == n.stats()["link_bundles_up"] == 1
+
+
+if __name__ == "__main__":
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    if sys.argv[1] == "--flood":
+        flood(int(sys.argv[2]), int(sys.argv[3]), float(sys.argv[4]))
+    else:
+        main(sys.argv[1], float(sys.argv[2]) if len(sys.argv) > 2 else 60)
