@@ -22,6 +22,7 @@ struct client {
 	char *user, *password; /**< NULL without --user */
 	char *token;	       /**< NULL until the login, and if the node has auth off */
 	bool logged_in;
+	uint64_t timeout_ns; /**< of each call; 0 selects the default of 5 s */
 	bool ready, lost;
 	char reason[256];
 };

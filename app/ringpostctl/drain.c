@@ -2,9 +2,13 @@
 
 /* `drain` and `undrain`. */
 
+#include <errno.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/syscall.h>
+#include <unistd.h>
 
 #include <ringpost/v1/admin.pb-c.h>
 
@@ -15,6 +19,8 @@
 
 #define ASK_NS (200 * RP_NS_PER_MS)
 #define TELL_NS (2 * RP_NS_PER_S)
+/* The longest wait between the closing of a process's sockets and the end of that process. */
+#define REAP_MS 2000
 
 static void drain_print(FILE *out, const Ringpost__V1__DrainReply *r)
 {
@@ -35,12 +41,14 @@ static int drain_end(Ringpost__V1__DrainReply *r, bool json, int rc)
 	return rc;
 }
 
-static Ringpost__V1__DrainReply *drain_ask(struct client *c, const char *act, bool exit)
+static Ringpost__V1__DrainReply *drain_ask(
+	struct client *c, const char *act, bool exit, bool wait_for_exit)
 {
 	Ringpost__V1__DrainRequest q = RINGPOST__V1__DRAIN_REQUEST__INIT;
 
 	q.act = (char *)act;
 	q.exit = exit;
+	q.wait_for_exit = wait_for_exit;
 	return ask(c, "/ringpost.v1.Admin/Drain", &q.base, &ringpost__v1__drain_reply__descriptor);
 }
 
@@ -87,17 +95,57 @@ static bool is_empty(const Ringpost__V1__DrainReply *r)
 	return strcmp(r->state, "drained") == 0;
 }
 
-/* 0: empty; 1: not within that time. A node that stops by itself is gone once it was empty. */
+/* Discards what the node still sends. Returns false if the socket is open after `timeout_ns`. */
+static bool wait_for_close(int fd, uint64_t timeout_ns)
+{
+	struct pollfd p = {.fd = fd, .events = POLLIN};
+	char discarded[4096];
+
+	for (uint64_t waited_ns = 0; waited_ns < timeout_ns;) {
+		ssize_t n = read(fd, discarded, sizeof(discarded));
+
+		if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR))
+			return true;
+		if (poll(&p, 1, ASK_NS / RP_NS_PER_MS) == 0)
+			waited_ns += ASK_NS;
+	}
+	return false;
+}
+
+/*
+ * Waits until the node's process has exited. The node leaves this client's socket for the kernel
+ * to close, which also works from another host. On the node's own host, the process id covers the
+ * last moments of the exit. Elsewhere the id may belong to another process, so that wait is short.
+ */
+static bool wait_for_exit(struct client *c, uint32_t pid, uint64_t timeout_ns)
+{
+	struct pollfd process = {.events = POLLIN};
+
+	if (!wait_for_close(rp_grpc_channel_socket(c->channel), timeout_ns)) {
+		fprintf(stderr, "ringpostctl: the node is drained, but its process has not exited "
+				"within --seconds\n");
+		return false;
+	}
+	process.fd = (int)syscall(SYS_pidfd_open, pid, 0);
+	if (process.fd >= 0) {
+		(void)poll(&process, 1, REAP_MS);
+		close(process.fd);
+	}
+	return true;
+}
+
+/* Returns 0 when the node is empty and, with --exit, gone; 1 if that takes too long or fails. */
 int drain(struct client *c, int argc, char **argv)
 {
 	Ringpost__V1__DrainReply *r;
 	struct drain_options o;
-	uint64_t begin_ns, told_ns;
+	uint64_t begin_ns, told_ns, spent_ns;
+	bool done;
 
 	if (drain_options_take(&o, argc, argv) != 0)
 		return 2;
 	begin_ns = told_ns = rp_loop_now_ns(c->loop);
-	r = drain_ask(c, "begin", o.exit);
+	r = drain_ask(c, "begin", o.exit, o.exit && o.wait_ns > 0);
 	while (r && !is_empty(r) && rp_loop_now_ns(c->loop) - begin_ns < o.wait_ns) {
 		Ringpost__V1__DrainReply *next;
 
@@ -106,13 +154,17 @@ int drain(struct client *c, int argc, char **argv)
 			drain_print(stderr, r);
 			told_ns = rp_loop_now_ns(c->loop);
 		}
-		next = drain_ask(c, "ask", false);
+		next = drain_ask(c, "ask", false, false);
 		ringpost__v1__drain_reply__free_unpacked(r, NULL);
 		r = next;
 	}
 	if (!r)
 		return 1;
-	return drain_end(r, o.json, o.wait_ns == 0 || is_empty(r) ? 0 : 1);
+	done = o.wait_ns == 0 || is_empty(r);
+	spent_ns = RP_MIN(rp_loop_now_ns(c->loop) - begin_ns, o.wait_ns);
+	if (done && o.exit && o.wait_ns > 0)
+		done = wait_for_exit(c, r->pid, o.wait_ns - spent_ns);
+	return drain_end(r, o.json, done ? 0 : 1);
 }
 
 int undrain(struct client *c, int argc, char **argv)
@@ -122,7 +174,7 @@ int undrain(struct client *c, int argc, char **argv)
 
 	if (options_take(&o, "j", 0, 0, argc, argv) != 0)
 		return 2;
-	r = drain_ask(c, "end", false);
+	r = drain_ask(c, "end", false, false);
 	if (!r)
 		return 1;
 	if (o.json)

@@ -114,7 +114,8 @@ static void call_once(
 	protobuf_c_message_pack(request, data);
 	*a = (struct answer){0};
 	rp_grpc_channel_unary(c->channel, path, &token, c->token ? 1 : 0,
-		rp_loop_now_ns(c->loop) + TIMEOUT_NS, data, length, on_answer, a);
+		rp_loop_now_ns(c->loop) + (c->timeout_ns ? c->timeout_ns : TIMEOUT_NS), data,
+		length, on_answer, a);
 	while (!a->done && rc >= 0)
 		rc = rp_loop_run_once(c->loop, TIMEOUT_NS);
 	free(data);

@@ -19,6 +19,8 @@
 #define PEEK_COUNT 10
 #define RATES_S 0.5
 #define LETTERS_COUNT 100
+/** A replay is answered only when the destination of every message has answered. */
+#define CLEAR_TIMEOUT_NS (600 * RP_NS_PER_S)
 /** Of a value, in a table. */
 #define VALUE_SHOWN 60
 
@@ -531,6 +533,7 @@ static int clear_run(struct client *c, const char *act, const char *what, int ar
 	q.queue = o.argv[0];
 	q.act = (char *)act;
 	q.max = o.count;
+	c->timeout_ns = CLEAR_TIMEOUT_NS;
 	r = ask(c, "/ringpost.v1.Admin/Clear", &q.base, &ringpost__v1__clear_reply__descriptor);
 	if (!r)
 		return 1;
@@ -538,6 +541,11 @@ static int clear_run(struct client *c, const char *act, const char *what, int ar
 		rc = json_answer("ringpost.clear", &r->base);
 	else
 		printf("%u %s\n", r->messages, what);
+	if (r->kept > 0) {
+		fprintf(stderr, "ringpostctl: %u messages were not replayed and remain in %s: %s\n",
+			r->kept, o.argv[0], r->reason);
+		rc = 1;
+	}
 	ringpost__v1__clear_reply__free_unpacked(r, NULL);
 	return rc;
 }
@@ -549,7 +557,7 @@ int queue_purge(struct client *c, int argc, char **argv)
 
 int dead_letters_replay(struct client *c, int argc, char **argv)
 {
-	return clear_run(c, "replay", "messages on their way back", argc, argv);
+	return clear_run(c, "replay", "messages replayed", argc, argv);
 }
 
 int dead_letters_drop(struct client *c, int argc, char **argv)

@@ -68,6 +68,7 @@ static int serve(
 	const struct rp_node_process process = {
 		.source = source,
 		.reconfigured = set_levels,
+		.exits = true,
 		.drop_privileges = true,
 		.events = systemd_events(&systemd),
 	};

@@ -562,6 +562,11 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 			"%llu bytes, expected room for one message of %llu",
 			(unsigned long long)conf->limits.queue_bytes,
 			(unsigned long long)rp_conf_message_bytes(conf));
+	if (conf->keepalive.timeout_s != 0 &&
+		conf->keepalive.timeout_s < conf->keepalive.idle_s + 2)
+		say(&c, RP_CONF_ERROR, at_knob("keepalive", "timeout_s"),
+			"%u leaves no time for probes, expected 0 or at least keepalive.idle_s + 2 = %u",
+			conf->keepalive.timeout_s, conf->keepalive.idle_s + 2);
 	if (conf->repl.tombstone_max_s < conf->repl.tombstone_s)
 		say(&c, RP_CONF_ERROR, at_knob("repl", "tombstone_max_s"),
 			"%u, expected at least repl.tombstone_s = %u", conf->repl.tombstone_max_s,

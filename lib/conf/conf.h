@@ -26,14 +26,15 @@
 
 /** Statuses with which ringpostd ends. */
 enum rp_exit {
-	RP_EXIT_OK = 0,	     /**< ended by a signal, or a request that only prints */
-	RP_EXIT_USAGE = 2,   /**< a flag that does not exist, or has no or a bad value */
-	RP_EXIT_LISTEN = 10, /**< listener or signal set-up failed */
-	RP_EXIT_CONF = 11,   /**< configuration */
-	RP_EXIT_SERVE = 12,  /**< serving failed */
-	RP_EXIT_START = 13,  /**< start: peers, uuid */
-	RP_EXIT_HOST = 14,   /**< the host is not prepared: hugepages, cores */
-	RP_EXIT_PORT = 15,   /**< a port cannot be had */
+	RP_EXIT_OK = 0,		    /**< ended by a signal, or a request that only prints */
+	RP_EXIT_USAGE = 2,	    /**< a flag that does not exist, or has no or a bad value */
+	RP_EXIT_LISTEN = 10,	    /**< listener or signal set-up failed */
+	RP_EXIT_CONF = 11,	    /**< configuration */
+	RP_EXIT_SERVE = 12,	    /**< serving failed */
+	RP_EXIT_START = 13,	    /**< start: peers, uuid */
+	RP_EXIT_HOST = 14,	    /**< the host is not prepared: hugepages, cores */
+	RP_EXIT_PORT = 15,	    /**< a port cannot be had */
+	RP_EXIT_MESSAGES_LOST = 16, /**< the node stopped with messages that no other node took */
 };
 
 /* Choices: X(UPPER, the text of the file), the first is the zero value. */

@@ -21,7 +21,7 @@ static const struct {
 	int status;
 	const char *help, *remedy;
 } statuses[] = {
-	{RP_EXIT_OK, "ended by a signal, or a request that only prints", ""},
+	{RP_EXIT_OK, "a stop that lost no message, or a request that only prints", ""},
 	{RP_EXIT_USAGE, "usage: a flag that does not exist, or without a value that fits",
 		"--help lists them"},
 	{RP_EXIT_LISTEN, "a listener or a signal could not be set up",
@@ -32,6 +32,8 @@ static const struct {
 	{RP_EXIT_HOST, "the host is not prepared: hugepages, CPUs, memory",
 		"run the command that the error gives; ringpost-check-host checks the whole host"},
 	{RP_EXIT_PORT, "a port cannot be had", "the message names the port, and what DPDK said"},
+	{RP_EXIT_MESSAGES_LOST, "the node stopped and lost messages; the log says how many",
+		"empty the queues or run ringpostctl drain --exit before a stop"},
 };
 
 /* Calls `each` for every knob, item knobs at their list, with the help of section or list at its

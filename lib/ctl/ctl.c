@@ -370,6 +370,10 @@ static int create_server(struct rp_ctl *ctl)
 	etcd.client_cert_auth = ctl->conf->tls.client_cert_auth;
 	/* Peers ping each links.heartbeat_ms. */
 	server.client_ping_min_ns = 0;
+	server.keepalive_idle_ns = ctl->conf->keepalive.idle_s * RP_NS_PER_S;
+	server.keepalive_timeout_ns = ctl->conf->keepalive.timeout_s * RP_NS_PER_S;
+	server.ping_interval_ns = ctl->conf->keepalive.ping_interval_s * RP_NS_PER_S;
+	server.ping_timeout_ns = ctl->conf->keepalive.ping_timeout_s * RP_NS_PER_S;
 	server.accept_gzip = true;
 	server.limits = ctl_limits_of(ctl->conf);
 	ctl->server = rp_grpc_server_new(ctl->loop, &server);
@@ -560,6 +564,10 @@ void rp_ctl_destroy(struct rp_ctl *ctl)
 	rp_loop_destroy(ctl->loop);
 	ctl_reload_destroy(ctl);
 	rp_policy_destroy(ctl->policy);
+	/* If the process is about to exit, the kernel closes these sockets, which signals the exit.
+	 */
+	if (!ctl->config.process_exits)
+		ctl_exit_waiters_close(ctl);
 	explicit_bzero(&ctl->secrets, sizeof(ctl->secrets));
 	free(ctl);
 }
@@ -613,6 +621,11 @@ int rp_ctl_listen(struct rp_ctl *ctl, char *error, size_t error_size)
 		rp_grpc_server_trust_listener(ctl->server, rc);
 	}
 	return ctl_metrics_listen(ctl, error, error_size);
+}
+
+uint64_t rp_ctl_messages_in_memory(struct rp_ctl *ctl)
+{
+	return ctl_bus_messages_in_memory(ctl);
 }
 
 uint16_t rp_ctl_client_port(const struct rp_ctl *ctl)

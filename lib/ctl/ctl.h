@@ -47,7 +47,8 @@ struct rp_ctl_config {
 	struct rp_conf_source source;
 	/** A reload was done: what the process has of its own, as its log, follows. May be NULL. */
 	void (*reconfigured)(const struct rp_conf *conf);
-	bool no_signals; /**< the program keeps SIGTERM, SIGINT and SIGHUP for itself */
+	bool process_exits; /**< the process exits as soon as the node is destroyed */
+	bool no_signals;    /**< the program keeps SIGTERM, SIGINT and SIGHUP for itself */
 	struct rp_ctl_events events;
 	struct rp_node_record self; /**< node, boot, link endpoints, shards */
 	uint8_t cluster_uuid[RP_UUID_BYTES];
@@ -97,3 +98,9 @@ void rp_ctl_request_stop(struct rp_ctl *ctl);
 struct rp_loop *rp_ctl_loop(struct rp_ctl *ctl);
 /** For services of the program that has the node inside; before rp_ctl_run(). */
 struct rp_grpc_server *rp_ctl_server(struct rp_ctl *ctl);
+
+/**
+ * Returns the number of messages that the control thread stores in memory, and that a stop would
+ * lose. Messages in the shards are not included. Call it on the control thread.
+ */
+uint64_t rp_ctl_messages_in_memory(struct rp_ctl *ctl);

@@ -482,7 +482,7 @@ static void consumer_release(struct bus_consumer *k)
 	k->outstanding = 0;
 }
 
-static void consumer_free(struct bus_consumer *k)
+static void consumer_free(struct bus_consumer *k, enum rp_queue_presence presence)
 {
 	struct bus_queue *q = k->q;
 
@@ -490,7 +490,7 @@ static void consumer_free(struct bus_consumer *k)
 	if (!k->away)
 		rp_hmap_remove(&q->bus->consumers, &k->by_handle);
 	rp_control_consumer_here(q->bus->ctl->control, (struct rp_span){q->name, q->name_length},
-		k->uuid, false, ctl_now(q->bus->ctl));
+		k->uuid, presence, ctl_now(q->bus->ctl));
 	rp_loop_timer_cancel(&k->timer);
 	rp_list_unlink(&k->node);
 	free(k);
@@ -500,7 +500,7 @@ static void consumer_free(struct bus_consumer *k)
 /* It did not come back in time. */
 static void on_gone(void *ctx)
 {
-	consumer_free(ctx);
+	consumer_free(ctx, RP_QUEUE_CONSUMER_AWAY);
 }
 
 static struct bus_queue *queue_get(struct rp_ctl *ctl, struct rp_span name)
@@ -602,8 +602,8 @@ static int consumer_open(struct rp_ctl *ctl, uint64_t handle, struct rp_span nam
 
 		rp_hmap_remove(&ctl->bus->consumers, &k->by_handle);
 		k->away = true;
-		ctl_consumer_end(
-			ctl, old, "queue consumer: replaced by a later watch of the same uuid");
+		ctl_consumer_end(ctl, old,
+			"queue consumer: replaced by a later watch of the same uuid", false);
 	}
 	if (k) {
 		consumer_return(k, start_revision);
@@ -619,7 +619,7 @@ static int consumer_open(struct rp_ctl *ctl, uint64_t handle, struct rp_span nam
 	k->away = false;
 	k->prefetch = prefetch_of(ctl, name, uuid);
 	rp_hmap_insert(&ctl->bus->consumers, &k->by_handle, handle);
-	rp_control_consumer_here(ctl->control, name, uuid, true, ctl_now(ctl));
+	rp_control_consumer_here(ctl->control, name, uuid, RP_QUEUE_CONSUMER_HERE, ctl_now(ctl));
 	ctl_kick(ctl);
 	*revision = rp_revision_of_watch(start_revision, ctl_now(ctl).wall_us);
 	k->revision = RP_MAX(k->revision, *revision);
@@ -646,7 +646,8 @@ void ctl_consumer_close(struct rp_ctl *ctl, uint64_t handle, enum rp_queue_close
 		return;
 	}
 	if (how != RP_QUEUE_CLOSE_ENDED || ctl->conf->queues.resume_ms == 0) {
-		consumer_free(k);
+		consumer_free(k, how == RP_QUEUE_CLOSE_LEFT ? RP_QUEUE_CONSUMER_LEFT
+							    : RP_QUEUE_CONSUMER_AWAY);
 		return;
 	}
 	rp_hmap_remove(&ctl->bus->consumers, &k->by_handle);
@@ -680,9 +681,9 @@ void ctl_bus_end_all(struct rp_ctl *ctl, const char *reason)
 
 			/* With its last consumer the queue may go. */
 			last = q->consumers.next->next == &q->consumers;
-			consumer_free(k);
+			consumer_free(k, RP_QUEUE_CONSUMER_AWAY);
 			if (was)
-				ctl_consumer_end(ctl, handle, reason);
+				ctl_consumer_end(ctl, handle, reason, true);
 		}
 	}
 }
@@ -703,8 +704,6 @@ int ctl_bus_create(struct rp_ctl *ctl, char *error, size_t error_size)
 		.loop = ctl->loop,
 		.url = c->store.url,
 		.owner = bus->owner,
-		.commands_max = c->store.commands_max,
-		.cache_entries = c->store.cache_entries,
 		.timeout_ms = c->store.timeout_ms,
 		.memory_bytes_max = c->limits.queue_bytes,
 	};
@@ -772,8 +771,15 @@ void ctl_bus_destroy(struct rp_ctl *ctl)
 
 void ctl_bus_use(struct rp_ctl *ctl, const struct rp_conf *c)
 {
-	rp_store_set_limits(ctl->bus->store, c->store.commands_max, c->store.cache_entries,
-		c->store.timeout_ms);
+	rp_store_set_timeout(ctl->bus->store, c->store.timeout_ms);
+}
+
+uint64_t ctl_bus_messages_in_memory(struct rp_ctl *ctl)
+{
+	struct rp_store_state state;
+
+	rp_store_state_get(ctl->bus->store, &state);
+	return state.entries;
 }
 
 void ctl_bus_metrics(struct rp_ctl *ctl, struct rp_metrics *m)

@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <ringpost/v1/admin.pb-c.h>
 
@@ -19,6 +20,8 @@
 #define LOOK_NS (100 * RP_NS_PER_MS)
 /* A node that ends by itself stays so long, for those who wait to be told. */
 #define EXIT_AFTER_NS (1 * RP_NS_PER_S)
+/* The node stays this long for a client that waits for the exit but has not seen "drained". */
+#define EXIT_AFTER_UNTOLD_NS (5 * RP_NS_PER_S)
 
 const char *ctl_state_name(struct rp_ctl *ctl)
 {
@@ -43,6 +46,7 @@ static void count_left(struct rp_ctl *ctl, Ringpost__V1__DrainReply *r)
 		r->dispatched += snap->queue.dispatched;
 		r->messages += snap->queue.held;
 	}
+	r->messages += (uint32_t)ctl_bus_messages_in_memory(ctl);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
@@ -66,7 +70,8 @@ static void looked(struct rp_ctl *ctl, void *who)
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "drained: no queue, message or consumer is left");
 	}
 	if (ctl->drained && ctl->drain_exit &&
-		rp_loop_now_ns(ctl->loop) - ctl->drained_ns >= EXIT_AFTER_NS)
+		rp_loop_now_ns(ctl->loop) - ctl->drained_ns >=
+			(ctl->exit_waiter_untold ? EXIT_AFTER_UNTOLD_NS : EXIT_AFTER_NS))
 		rp_ctl_request_stop(ctl);
 	else
 		rp_loop_timer_in(ctl->loop, &ctl->drain_timer, LOOK_NS);
@@ -87,6 +92,29 @@ static void on_drain_timer(void *ctx)
 void ctl_drain_setup(struct rp_ctl *ctl)
 {
 	rp_loop_timer_setup(&ctl->drain_timer, on_drain_timer, ctl);
+}
+
+/* Keeps the caller's socket open beyond the end of the server, replacing the oldest if need be. */
+static int exit_waiter_add(struct rp_ctl *ctl, struct rp_grpc_call *call)
+{
+	int fd = rp_grpc_conn_dup_socket(rp_grpc_call_conn(call));
+	int *slot = &ctl->exit_waiters[ctl->exit_waiter_count % CTL_EXIT_WAITERS_MAX];
+
+	if (fd < 0)
+		return fd;
+	if (ctl->exit_waiter_count++ >= CTL_EXIT_WAITERS_MAX)
+		close(*slot);
+	*slot = fd;
+	ctl->exit_waiter_untold = true;
+	return 0;
+}
+
+void ctl_exit_waiters_close(struct rp_ctl *ctl)
+{
+	for (uint32_t i = 0; i < RP_MIN(ctl->exit_waiter_count, CTL_EXIT_WAITERS_MAX); i++)
+		close(ctl->exit_waiters[i]);
+	ctl->exit_waiter_count = 0;
+	ctl->exit_waiter_untold = false;
 }
 
 void ctl_drain(struct rp_ctl *ctl, bool on, bool exit)
@@ -118,6 +146,11 @@ static void drain_reply(struct rp_ctl *ctl, void *who)
 
 	count_left(ctl, &r);
 	r.state = (char *)ctl_state_name(ctl);
+	r.pid = (uint32_t)getpid();
+	if (ctl->drained && ctl->exit_waiter_untold) {
+		ctl->exit_waiter_untold = false;
+		ctl->drained_ns = rp_loop_now_ns(ctl->loop);
+	}
 	ctl_admin_reply(a->call, &r.base);
 	free(a);
 }
@@ -134,9 +167,15 @@ static void on_drain(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 		goto out;
 	}
 	if (strcmp(q->act, "begin") == 0) {
+		if (q->exit && q->wait_for_exit && exit_waiter_add(ctl, call) < 0) {
+			rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED,
+				"ringpost: the node has no free file descriptor; try again");
+			goto out;
+		}
 		ctl_drain(ctl, true, q->exit);
 	} else if (strcmp(q->act, "end") == 0) {
 		ctl_drain(ctl, false, false);
+		ctl_exit_waiters_close(ctl);
 	} else if (strcmp(q->act, "ask") != 0) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: act: expected begin, end or ask");

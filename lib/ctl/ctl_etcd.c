@@ -170,7 +170,12 @@ static int backend_consumer_open(void *ctx, const struct rp_etcd_consumer_open *
 
 	if (ctl->draining) {
 		*reason = RP_CONTROL_TEXT_DRAINING;
-		return -EBUSY;
+		return -EAGAIN;
+	}
+	/* Before the first sync, a new record would overwrite the settings that peers have kept. */
+	if (!rp_repl_ready(rp_control_repl(ctl->control))) {
+		*reason = CTL_TEXT_NOT_READY;
+		return -EAGAIN;
 	}
 	rc = ctl_consumer_open(
 		ctl, consumer, open->name, open->hash, open->uuid, open->start_revision, revision);
@@ -248,11 +253,15 @@ void ctl_withdraw(void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tai
 		rp_etcd_consumer_withdraw(ctl->etcd, consumer, idx, tail, revision);
 }
 
-void ctl_consumer_end(void *ctx, uint64_t consumer, const char *reason)
+void ctl_consumer_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect)
 {
 	struct rp_ctl *ctl = ctx;
 
-	if (!ctl_embed_end(ctl, consumer, reason))
+	if (ctl_embed_end(ctl, consumer, reason))
+		return;
+	if (reconnect)
+		rp_etcd_consumer_evict(ctl->etcd, consumer, reason);
+	else
 		rp_etcd_consumer_end(ctl->etcd, consumer, reason);
 }
 
@@ -462,6 +471,7 @@ static void backend_status(void *ctx, struct rp_etcd_status *status)
 	*status = (struct rp_etcd_status){
 		/* Every node takes writes: to its clients it is the leader. */
 		.leader = ready ? ctl->config.self.node : 0,
+		.starting = !ready,
 		.raft_index = revision,
 		.raft_applied_index = revision,
 		.unhealthy = ready ? NULL : "FIRST SYNC NOT DONE",

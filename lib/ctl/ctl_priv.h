@@ -189,6 +189,8 @@ struct ctl_admin_gate {
 	const struct rp_grpc_call_ops *ops;
 };
 
+#define CTL_EXIT_WAITERS_MAX 16u
+
 struct rp_ctl {
 	const struct rp_conf *conf;	/**< the one in force */
 	struct rp_conf *conf_loaded;	/**< the same, when it came by a reload; ours to free */
@@ -271,6 +273,9 @@ struct rp_ctl {
 	bool drain_waits;    /**< for the sinks; the shards do not know of it yet */
 	uint64_t drained_ns; /**< loop time */
 	struct rp_loop_timer drain_timer;
+	int exit_waiters[CTL_EXIT_WAITERS_MAX]; /**< sockets of the callers of `drain --exit` */
+	uint32_t exit_waiter_count;		/**< ever added; the array is a ring */
+	bool exit_waiter_untold; /**< no reply has said "drained" since the last one came */
 
 	/* The end. */
 	uint64_t stop_sinks_ns; /**< until then sinks are waited for; 0 = not asked to stop */
@@ -357,7 +362,7 @@ void ctl_queue_answer(void *ctx, uint64_t token, const struct rp_control_answer 
 int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_control_delivery *delivery);
 void ctl_withdraw(
 	void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t revision);
-void ctl_consumer_end(void *ctx, uint64_t consumer, const char *reason);
+void ctl_consumer_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect);
 void ctl_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result);
 void ctl_writes_free(struct rp_ctl *ctl);
 
@@ -457,6 +462,10 @@ extern const struct rp_grpc_call_ops ctl_links_ops;
 extern const struct rp_grpc_call_ops ctl_drain_ops;
 void ctl_drain_setup(struct rp_ctl *ctl);
 void ctl_drain(struct rp_ctl *ctl, bool on, bool exit);
+/** Closes the sockets of the clients that wait for the node to exit. */
+void ctl_exit_waiters_close(struct rp_ctl *ctl);
+/** Returns the number of messages of `backend: store` queues that exist only in this process. */
+uint64_t ctl_bus_messages_in_memory(struct rp_ctl *ctl);
 /** ready, degraded, unhealthy, not ready, draining, drained or stopping. */
 const char *ctl_state_name(struct rp_ctl *ctl);
 

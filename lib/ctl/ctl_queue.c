@@ -153,6 +153,17 @@ static void cancel_reply(
 	ctl_admin_reply(x->call, &r.base);
 }
 
+static const char *kept_reason(const struct rp_control_answer *answer)
+{
+	if (answer->kept == 0)
+		return "";
+	if (answer->refusal == RP_Q_OK)
+		return "the dead-letter queue moved to another node; repeat the command there";
+	if (answer->refusal == RP_Q_INVALID)
+		return "the message has no dead-letter header that names a valid queue";
+	return rp_qstatus_text(answer->refusal);
+}
+
 bool ctl_clear_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_control_answer *answer)
 {
 	Ringpost__V1__ClearReply r = RINGPOST__V1__CLEAR_REPLY__INIT;
@@ -178,6 +189,8 @@ bool ctl_clear_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_contro
 		r.queue = x->queue;
 		r.act = (char *)(x->replay ? "replay" : "purge");
 		r.messages = answer->deleted;
+		r.kept = answer->kept;
+		r.reason = (char *)kept_reason(answer);
 		ctl_admin_reply(x->call, &r.base);
 	}
 	clear_free(x);
@@ -230,6 +243,12 @@ static void clear_ask(
 	if (!replay && strcmp(q->act, "purge") != 0) {
 		rp_grpc_call_finish(
 			call, RP_GRPC_INVALID_ARGUMENT, "ringpost: act: expected purge or replay");
+		return;
+	}
+	if (ctl_bus_rides(ctl, name)) {
+		rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION,
+			"ringpost: a queue with backend: store cannot be purged or replayed; "
+			"change its list in Redis instead");
 		return;
 	}
 	x = clear_new(ctl, call, q->queue);

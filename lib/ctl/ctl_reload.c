@@ -22,7 +22,7 @@ void ctl_shard_limits_use(struct rp_ctl *ctl, const struct rp_conf *c)
 		.message_bytes = (uint32_t)rp_conf_message_bytes(c),
 		.queue_depth = c->limits.queue_depth,
 		.queue_bytes = c->limits.queue_bytes,
-		.resume_ns = c->queues.resume_ms * RP_NS_PER_MS,
+		.resume_ns = RP_MAX(c->queues.resume_ms, 1u) * RP_NS_PER_MS,
 		.idle_ns = c->queues.idle_s * RP_NS_PER_S,
 		.spin_ns = c->shards.idle_spin_us * RP_NS_PER_US,
 		.unary_fallback = c->deliver.unary_fallback,

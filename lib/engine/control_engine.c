@@ -276,7 +276,8 @@ struct rp_control *rp_control_create(
 	rp_list_init(&c->policies);
 	rp_list_init(&c->writes_done);
 	rp_list_init(&c->publish);
-	rp_list_init(&c->early);
+	rp_list_init(&c->settings);
+	c->settings_by_key = map_of(CONTROL_CONSUMER_BITS);
 	rp_list_init(&c->states);
 	for (unsigned s = 0; s < RP_SHARDS_MAX; s++)
 		rp_list_init(&c->posts[s]);
@@ -319,6 +320,7 @@ void rp_control_destroy(struct rp_control *c)
 		rp_kv_hook_remove(c->kv, &c->hook);
 	rp_kv_destroy(c->kv);
 	free(c->consumers.chains);
+	free(c->settings_by_key.chains);
 	free(c->writes.chains);
 	free(c->unaries.chains);
 	free(c->letters.chains);
@@ -533,7 +535,7 @@ uint64_t rp_control_run(struct rp_control *c, struct rp_repl_now now)
 	c->now = now;
 	if (rp_repl_next_ns(c->repl) <= now.ns)
 		rp_repl_tick(c->repl, now);
-	next_ns = RP_MIN(compaction_run(c), control_early_run(c));
+	next_ns = RP_MIN(compaction_run(c), control_settings_run(c));
 	next_ns = RP_MIN(next_ns, registry_compaction_run(c));
 	next_ns = RP_MIN(next_ns, control_leases_run(c));
 	next_ns = RP_MIN(next_ns, control_jobs_run(c));

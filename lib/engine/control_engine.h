@@ -45,6 +45,8 @@ struct rp_tls_config;
 struct rp_control_answer {
 	enum rp_qstatus status;
 	uint32_t deleted;
+	uint32_t kept;		 /**< of a replay: see struct rp_queue_answer */
+	enum rp_qstatus refusal; /**< likewise */
 	bool has_message;
 	struct rp_span tail, value; /**< borrow for the call */
 	uint64_t revision;
@@ -97,8 +99,11 @@ struct rp_control_ops {
 	/** A delivered message is taken back: DELETE event. */
 	void (*withdraw)(
 		void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t revision);
-	/** The consumer is over; its handle is dead. */
-	void (*consumer_end)(void *ctx, uint64_t consumer, const char *reason);
+	/**
+	 * Reports that the consumer has ended and its handle is invalid. `reconnect` is true if
+	 * the client should connect again, and false if the client must stop consuming.
+	 */
+	void (*consumer_end)(void *ctx, uint64_t consumer, const char *reason, bool reconnect);
 
 	/** A run lives (OK), or it is over. NULL, with run_event: there are none. */
 	void (*run_answer)(void *ctx, uint64_t run, enum rp_qstatus status, const char *message);
@@ -238,12 +243,9 @@ void rp_control_consumer_close(struct rp_control *c, uint64_t consumer, enum rp_
 void rp_control_consumer_accepted(struct rp_control *c, uint64_t consumer, uint64_t idx);
 void rp_control_consumer_room(struct rp_control *c, uint64_t consumer);
 
-/**
- * Of a consumer that no shard has: writes its record, with the fields that clients put, or deletes
- * it when it names this node.
- */
+/** Updates the record of a consumer that no shard hosts, as `presence` describes. */
 void rp_control_consumer_here(struct rp_control *c, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], bool here, struct rp_repl_now now);
+	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now);
 /**
  * A client's put or delete (`value.data` NULL) on a record's key: merged by the rules of
  * spec/queues.md "Records", then proposed; ends in ops->write_done(). 0; -EAGAIN as propose;

@@ -75,11 +75,11 @@ struct control_post {
 	struct rp_xmsg m;
 };
 
-/** A consumer record that a client put before its watch. */
-struct control_early {
-	struct rp_list node;
-	uint64_t until_ns;
-	uint64_t stamp;
+/** A consumer record that names no node. It only keeps settings, and expires. */
+struct control_settings {
+	struct rp_hmap_node by_key;
+	struct rp_list node; /**< on `settings`, in order of expiry */
+	uint64_t expires_ns;
 	uint16_t length;
 	uint8_t key[];
 };
@@ -147,8 +147,10 @@ struct rp_control {
 	unsigned accepted_shard;
 	bool in_burst;
 	uint32_t acks_open[RP_SHARDS_MAX]; /**< ACKS that are not answered */
-	struct rp_list early;		   /**< struct control_early */
-	struct rp_list states;		   /**< struct control_state */
+	struct rp_list settings;	   /**< struct control_settings */
+	struct rp_hmap settings_by_key;
+	char record_error[256]; /**< the text of the last refused record write */
+	struct rp_list states;	/**< struct control_state */
 	bool ready_pending, ready_alone, stopping;
 	struct rp_policy *policy; /**< some keys may not leave for some nodes; NULL: all may */
 	uint64_t auto_compaction_ns, sample_at_ns;
@@ -188,11 +190,11 @@ void control_publish_registry(struct rp_control *c);
 void control_publish_free(struct rp_control *c);
 void control_on_claimed(struct rp_control *c, struct rp_span name, uint32_t epoch, bool pinned);
 void control_on_released(struct rp_control *c, struct rp_span name, uint32_t epoch);
-void control_on_consumer_here(
-	struct rp_control *c, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], bool here);
+void control_on_consumer_here(struct rp_control *c, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence);
 void control_write_self(struct rp_control *c);
-/** Drops early consumer records whose watch did not come. Next time, or RP_NEVER. */
-uint64_t control_early_run(struct rp_control *c);
+/** Deletes the settings of consumers that have stayed away. Returns the next expiry or RP_NEVER. */
+uint64_t control_settings_run(struct rp_control *c);
 /** The `;field=` part of a consumer's record; empty when it has none. borrow. */
 struct rp_span control_consumer_fields(
 	struct rp_control *c, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);

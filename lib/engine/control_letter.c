@@ -107,12 +107,16 @@ uint64_t control_letter_new(struct rp_control *c, unsigned shard, uint64_t token
 }
 
 static void letter_put(struct rp_control *c, unsigned shard, uint64_t token, struct rp_span to,
-	const struct rp_span *rest, uint16_t tail_length, bool letter)
+	const struct rp_span *rest, uint16_t tail_length)
 {
 	const struct rp_span parts[4] = {to, rest[0], rest[1], rest[2]};
 	struct rp_xmsg put = {
 		.type = RP_XMSG_PUT,
-		.flags = letter,
+		/*
+		 * The flag exempts the put from dedup_s. A replayed message needs it too: its queue
+		 * has seen the key before, and would report success without enqueuing anything.
+		 */
+		.flags = true,
 		.name_length = (uint16_t)to.length,
 		.tail_length = tail_length,
 		.hash = rp_queue_hash(to.data, to.length),
@@ -167,7 +171,7 @@ void control_on_dead_letter(struct rp_control *c, unsigned shard, const struct r
 		struct rp_span rest[3] = {
 			tail, {(const uint8_t *)head, replay ? 0 : head_length}, value};
 
-		letter_put(c, shard, m->token, to, rest, m->tail_length, !replay);
+		letter_put(c, shard, m->token, to, rest, m->tail_length);
 	}
 	free(bytes);
 }
@@ -186,7 +190,7 @@ void control_letter_answered(struct rp_control *c, const struct rp_xmsg *m)
 	if (!l->process_end && m->status != RP_Q_OK && c->now.ns - c->letter_said_ns >= SAY_NS) {
 		c->letter_said_ns = c->now.ns;
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
-			"a dead-letter queue takes no message: %s; what ended waits for it",
+			"a dead letter was refused by its destination and stays where it is: %s",
 			rp_qstatus_text(m->status));
 	}
 	answer(c, l->shard, l->token, m->status);

@@ -161,6 +161,8 @@ static void on_answer(struct rp_control *c, const struct rp_xmsg *m)
 	struct rp_control_answer a = {
 		.status = m->status,
 		.deleted = m->count,
+		.kept = (uint32_t)m->node,
+		.refusal = m->epoch,
 		.revision = m->revision,
 		.attempt = m->attempt,
 		.has_message = m->m != NULL,
@@ -175,7 +177,7 @@ static void on_answer(struct rp_control *c, const struct rp_xmsg *m)
 			uint64_t handle = k->by_handle.key;
 
 			control_consumer_free(c, k);
-			c->ops->consumer_end(c->ctx, handle, rp_qstatus_text(m->status));
+			c->ops->consumer_end(c->ctx, handle, rp_qstatus_text(m->status), false);
 		} else if (k) {
 			/* What it has missed comes first. */
 			rp_control_consumer_room(c, k->by_handle.key);
@@ -518,7 +520,8 @@ static void on_consumer_ended(struct rp_control *c, const struct rp_xmsg *m)
 		return;
 	handle = k->by_handle.key;
 	control_consumer_free(c, k);
-	c->ops->consumer_end(c->ctx, handle, reasons[m->value]);
+	c->ops->consumer_end(c->ctx, handle, reasons[m->value],
+		m->value == RP_QUEUE_END_DRAINING || m->value == RP_QUEUE_END_STOPPING);
 }
 
 /* ---- the unary path ---- */
@@ -623,7 +626,7 @@ static void on_named(struct rp_control *c, const struct rp_xmsg *m)
 	else if (m->type == RP_XMSG_RELEASED)
 		control_on_released(c, name, m->epoch);
 	else
-		control_on_consumer_here(c, name, m->uuid, m->value != 0);
+		control_on_consumer_here(c, name, m->uuid, m->value);
 	rte_pktmbuf_free(m->m);
 }
 

@@ -3,6 +3,7 @@
 /* The registry: what the store's records say is told to the shards, and what shards decide is
  * written into the store. */
 
+#include <ctype.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -11,16 +12,98 @@
 
 #include <rte_mbuf.h>
 
+#include <base/fnv.h>
 #include <base/log.h>
 #include <engine/control_engine_priv.h>
 #include <route/key.h>
 
-/** How long a consumer record that came before its watch is kept (spec/queues.md, Records). */
-#define EARLY_NS (60 * RP_NS_PER_S)
+/** How long a consumer's settings are kept while the consumer is not connected. */
+#define SETTINGS_KEEP_NS (600 * RP_NS_PER_S)
+/** Each node waits up to this much longer, so that usually only one node deletes a record. */
+#define SETTINGS_SPREAD_S 60
+/** The most records that expire in one loop iteration. */
+#define SETTINGS_BUDGET 256
 
 static struct rp_span span_of(const char *text)
 {
 	return (struct rp_span){(const uint8_t *)text, strlen(text)};
+}
+
+/* ---- settings of consumers that are not connected ---- */
+
+static void settings_free(struct rp_control *c, struct control_settings *s)
+{
+	rp_hmap_remove(&c->settings_by_key, &s->by_key);
+	rp_list_unlink(&s->node);
+	free(s);
+}
+
+static struct control_settings *settings_find(
+	struct rp_control *c, struct rp_span key, uint64_t hash)
+{
+	for (struct rp_hmap_node *n = *rp_hmap_chain(&c->settings_by_key, hash); n; n = n->next) {
+		struct control_settings *s = RP_CONTAINER_OF(n, struct control_settings, by_key);
+
+		if (s->length == key.length && memcmp(s->key, key.data, key.length) == 0)
+			return s;
+	}
+	return NULL;
+}
+
+/*
+ * Restarts or cancels the expiry of a consumer record that has just changed. Every node tracks
+ * every record, so a record expires even if the node that wrote it is gone.
+ */
+static void settings_track(
+	struct rp_control *c, struct rp_span key, const struct rp_kv_version *version)
+{
+	uint64_t hash = rp_fnv1a(RP_FNV1A_BASIS ^ c->self.boot, key.data, key.length);
+	struct control_settings *s = settings_find(c, key, hash);
+	struct rp_consumer_record r;
+
+	if (s)
+		settings_free(c, s);
+	if (version->deleted ||
+		rp_route_consumer_parse(&r, version->value, version->value_length) == 0)
+		return;
+	s = control_alloc(sizeof(*s) + key.length);
+	s->expires_ns =
+		c->now.ns + SETTINGS_KEEP_NS + (1 + c->self.node % SETTINGS_SPREAD_S) * RP_NS_PER_S;
+	s->length = (uint16_t)key.length;
+	memcpy(s->key, key.data, key.length);
+	rp_hmap_insert(&c->settings_by_key, &s->by_key, hash);
+	rp_list_push_back(&c->settings, &s->node);
+}
+
+/*
+ * The tombstone's stamp is just above the record's stamp. If the consumer has reconnected at a
+ * node that is cut off from this one, the record written there therefore wins.
+ */
+static void settings_expire(struct rp_control *c, struct control_settings *s)
+{
+	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
+	struct rp_kv_record old,
+		tombstone = {.key = {bytes, s->length}, .deleted = true, .node = c->self.node};
+
+	memcpy(bytes, s->key, s->length);
+	settings_free(c, s);
+	if (!rp_kv_record_get(c->kv, tombstone.key, &old) || old.deleted)
+		return;
+	tombstone.stamp = old.stamp + 1;
+	rp_kv_apply_replicated(c->kv, &tombstone, 1, 0);
+}
+
+uint64_t control_settings_run(struct rp_control *c)
+{
+	for (unsigned i = 0; !rp_list_empty(&c->settings); i++) {
+		struct control_settings *s =
+			rp_list_entry(c->settings.next, struct control_settings, node);
+
+		if (s->expires_ns > c->now.ns || i == SETTINGS_BUDGET)
+			return RP_MAX(s->expires_ns, c->now.ns);
+		settings_expire(c, s);
+	}
+	return RP_NEVER;
 }
 
 /* ---- store -> shards ---- */
@@ -56,6 +139,8 @@ void control_on_commit(void *ctx, int64_t revision, const struct rp_kv_event *ev
 		if (k.kind != RP_KEY_DISPATCHER && k.kind != RP_KEY_CONSUMER &&
 			!has_prefix(key, RP_CONTROL_NODE_PREFIX))
 			continue;
+		if (k.kind == RP_KEY_CONSUMER)
+			settings_track(c, key, events[i].kv);
 		publish_later(c, key);
 	}
 }
@@ -203,8 +288,8 @@ void control_publish_free(struct rp_control *c)
 
 	while ((n = rp_list_pop_front(&c->publish)))
 		free(rp_list_entry(n, struct control_publish, node));
-	while ((n = rp_list_pop_front(&c->early)))
-		free(rp_list_entry(n, struct control_early, node));
+	while ((n = rp_list_pop_front(&c->settings)))
+		free(rp_list_entry(n, struct control_settings, node));
 }
 
 bool rp_control_node_get(struct rp_control *c, uint64_t node, struct rp_node_record *out)
@@ -302,12 +387,13 @@ void control_on_released(struct rp_control *c, struct rp_span name, uint32_t epo
 		write_key(c, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
 }
 
-void control_on_consumer_here(
-	struct rp_control *c, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], bool here)
+void control_on_consumer_here(struct rp_control *c, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
 	int key_length = rp_route_key_consumer(name, uuid, key, sizeof(key)), n;
 	struct rp_consumer_record r;
+	struct rp_route_key parsed;
 	struct rp_span value;
 
 	if (key_length < 0)
@@ -317,15 +403,20 @@ void control_on_consumer_here(
 	if (value.length > 0)
 		memcpy(old, value.data, value.length);
 	rp_route_consumer_parse(&r, old, value.length);
-	if (!here) {
-		if (value.length > 0 && r.node == c->self.node)
-			write_key(c, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0},
-				true);
+	rp_route_key_parse(&parsed, key, (size_t)key_length);
+	if (presence == RP_QUEUE_CONSUMER_HERE) {
+		if (r.node == c->self.node)
+			return;
+		r.node = c->self.node;
+	} else if (r.node != c->self.node) {
+		return;
+	} else if (presence == RP_QUEUE_CONSUMER_AWAY && rp_route_consumer_has_settings(&r) &&
+		   parsed.kind == RP_KEY_CONSUMER) {
+		r.node = 0;
+	} else {
+		write_key(c, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
 		return;
 	}
-	if (r.node == c->self.node)
-		return;
-	r.node = c->self.node;
 	n = rp_route_consumer_format(&r, text, sizeof(text));
 	if (n > 0)
 		write_key(c, (struct rp_span){key, (size_t)key_length},
@@ -333,10 +424,10 @@ void control_on_consumer_here(
 }
 
 void rp_control_consumer_here(struct rp_control *c, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], bool here, struct rp_repl_now now)
+	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now)
 {
 	c->now = now;
-	control_on_consumer_here(c, name, uuid, here);
+	control_on_consumer_here(c, name, uuid, presence);
 }
 
 struct rp_span control_consumer_fields(
@@ -358,64 +449,58 @@ struct rp_span control_consumer_fields(
 
 /* ---- clients' writes of records ---- */
 
-static void remember_early(struct rp_control *c, struct rp_span key)
+static const char *setting_error(
+	struct rp_control *c, const char *record, const struct rp_record_fault *fault)
 {
-	struct control_early *e = control_alloc(sizeof(*e) + key.length);
-	struct rp_kv_record r;
+	char name[65] = "";
 
-	e->until_ns = c->now.ns + EARLY_NS;
-	e->stamp = rp_kv_record_get(c->kv, key, &r) ? r.stamp : 0;
-	e->length = (uint16_t)key.length;
-	memcpy(e->key, key.data, key.length);
-	rp_list_push_back(&c->early, &e->node);
+	for (size_t i = 0; i < fault->name.length && i < sizeof(name) - 1; i++)
+		name[i] = isprint(fault->name.data[i]) ? (char)fault->name.data[i] : '?';
+	snprintf(c->record_error, sizeof(c->record_error), "%s record: setting \"%s\" %s", record,
+		name, fault->reason);
+	return c->record_error;
 }
 
-uint64_t control_early_run(struct rp_control *c)
+static int merge_dispatcher(struct rp_control *c, struct rp_span old, struct rp_span value,
+	uint8_t *text, const char **message)
 {
-	while (!rp_list_empty(&c->early)) {
-		struct control_early *e = rp_list_entry(c->early.next, struct control_early, node);
-		struct rp_span key = {e->key, e->length};
-		struct rp_kv_record r;
+	struct rp_dispatcher_record current, merged;
+	struct rp_record_fault fault;
+	int rc;
 
-		if (e->until_ns > c->now.ns)
-			return e->until_ns;
-		/* Still as it was put: no watch has come, nor a later put. */
-		if (rp_kv_record_get(c->kv, key, &r) && !r.deleted && r.stamp == e->stamp)
-			write_key(c, key, (struct rp_span){0}, true);
-		rp_list_unlink(&e->node);
-		free(e);
-	}
-	return RP_NEVER;
+	rp_route_dispatcher_parse(&current, old.data, old.length);
+	rc = rp_route_dispatcher_merge(&merged, &current, value.data, value.length, &fault);
+	if (fault.reason)
+		*message = setting_error(c, "dispatcher", &fault);
+	else if (rc == -EPERM)
+		*message = "dispatcher record: a client may change reply_to and pinned only";
+	else
+		*message = "dispatcher record: expected ;reply_to=<queue> and ;pinned";
+	return rc ? rc : rp_route_dispatcher_format(&merged, text, RP_RECORD_BYTES_MAX);
 }
 
-static int merge_record(const struct rp_route_key *key, struct rp_span old, struct rp_span value,
-	uint8_t *text, bool *early, const char **message)
+static int merge_consumer(struct rp_control *c, struct rp_span queue, struct rp_span old,
+	struct rp_span value, uint8_t *text, const char **message)
 {
-	int rc, n;
+	struct rp_consumer_record current, merged;
+	struct rp_record_fault fault;
+	int rc;
 
-	if (key->kind == RP_KEY_DISPATCHER) {
-		struct rp_dispatcher_record current, merged;
-
-		rp_route_dispatcher_parse(&current, old.data, old.length);
-		rc = rp_route_dispatcher_merge(&merged, &current, value.data, value.length);
-		n = rc ? rc : rp_route_dispatcher_format(&merged, text, RP_RECORD_BYTES_MAX);
-		*message =
-			rc == -EPERM
-				? "dispatcher record: a client may change reply_to and pinned only"
-				: "dispatcher record: expected ;reply_to=<queue> and ;pinned";
-	} else {
-		struct rp_consumer_record current, merged;
-
-		rp_route_consumer_parse(&current, old.data, old.length);
-		rc = rp_route_consumer_merge(&merged, &current, value.data, value.length);
-		n = rc ? rc : rp_route_consumer_format(&merged, text, RP_RECORD_BYTES_MAX);
-		*early = merged.node == 0;
-		*message =
-			rc == -EPERM
-				? "consumer record: the node is written by the server only"
-				: "consumer record: expected ;cap=..;max_bytes=..;prefetch=..;match=..";
+	rp_route_consumer_parse(&current, old.data, old.length);
+	rc = rp_route_consumer_merge(&merged, &current, value.data, value.length, &fault);
+	if (rc == 0 && (merged.cap.length || merged.match.length || merged.max_bytes) &&
+		c->ops->rides && c->ops->rides(c->ctx, queue)) {
+		*message = "consumer record: a queue with backend: store supports only prefetch";
+		return -EINVAL;
 	}
-	return n;
+	if (fault.reason)
+		*message = setting_error(c, "consumer", &fault);
+	else if (rc == -EPERM)
+		*message = "consumer record: the node is written by the server only; begin the "
+			   "settings with ';'";
+	else
+		*message = "consumer record: expected ;cap=..;max_bytes=..;prefetch=..;match=..";
+	return rc ? rc : rp_route_consumer_format(&merged, text, RP_RECORD_BYTES_MAX);
 }
 
 int rp_control_record_write(struct rp_control *c, const struct rp_route_key *key,
@@ -423,11 +508,10 @@ int rp_control_record_write(struct rp_control *c, const struct rp_route_key *key
 	struct rp_repl_now now)
 {
 	uint8_t canonical[RP_REGISTRY_KEY_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
-	int length = rp_route_key_canonical(key, canonical, sizeof(canonical)), n = 0, rc;
+	int length = rp_route_key_canonical(key, canonical, sizeof(canonical)), n;
 	struct rp_span at = {canonical, (size_t)length};
 	struct rp_kv_op op = {.type = RP_KV_OP_DELETE, .del = {.key = at, .prev_kv = prev_kv}};
 	struct rp_kv_txn txn = {.success = &op, .success_count = 1};
-	bool early = false;
 
 	c->now = now;
 	*message = "not a record";
@@ -438,7 +522,9 @@ int rp_control_record_write(struct rp_control *c, const struct rp_route_key *key
 		return -EINVAL;
 	}
 	if (value.data) {
-		n = merge_record(key, live_value(c, at), value, text, &early, message);
+		n = key->kind == RP_KEY_DISPATCHER
+			    ? merge_dispatcher(c, live_value(c, at), value, text, message)
+			    : merge_consumer(c, key->name, live_value(c, at), value, text, message);
 		if (n < 0)
 			return n == -EPERM ? -EPERM : -EINVAL;
 		op = (struct rp_kv_op){.type = RP_KV_OP_PUT,
@@ -447,10 +533,7 @@ int rp_control_record_write(struct rp_control *c, const struct rp_route_key *key
 				.lease = lease,
 				.prev_kv = prev_kv}};
 	}
-	rc = rp_control_propose(c, &txn, token, now);
-	if (rc == 0 && early)
-		remember_early(c, at);
-	return rc;
+	return rp_control_propose(c, &txn, token, now);
 }
 
 /* ---- pairs of queues ---- */

@@ -156,6 +156,8 @@ static void answer_tell(struct rp_engine *e, uint64_t token, const struct rp_que
 		.revision = a->mod_revision,
 		.tail_length = a->tail_length,
 		.value = a->meta_length,
+		.node = a->kept,
+		.epoch = a->refusal,
 		.m = a->payload,
 	};
 
@@ -273,10 +275,10 @@ static void queue_consumer_ended(void *ctx, uint64_t consumer, enum rp_queue_end
 		&(struct rp_xmsg){.type = RP_XMSG_CONSUMER_ENDED, .token = consumer, .value = why});
 }
 
-static void queue_consumer_here(
-	void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], bool here)
+static void queue_consumer_here(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
+	enum rp_queue_presence presence)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_CONSUMER_HERE, .value = here};
+	struct rp_xmsg m = {.type = RP_XMSG_CONSUMER_HERE, .value = presence};
 
 	memcpy(m.uuid, uuid, sizeof(m.uuid));
 	tell_text(ctx, &m, name, true);

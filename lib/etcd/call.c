@@ -253,8 +253,6 @@ static int call_try(struct etcd_call *c)
 	const struct rp_etcd_backend *b = c->e->backend;
 	uint64_t token = c->node.key;
 
-	if (c->batch)
-		return b->queue_batch(b->ctx, c->ops, c->op_count, token);
 	return b->queue_op(b->ctx, c->ops, token);
 }
 

@@ -14,6 +14,9 @@
 
 #include "etcd_priv.h"
 
+/* How long the end of a stream waits until its other consumers have been evicted too. */
+#define EVICT_WAIT_NS RP_NS_PER_S
+
 static struct etcd_watch *consumer_find(struct rp_etcd *e, uint64_t handle)
 {
 	struct etcd_node *n = etcd_table_find(&e->consumers, handle);
@@ -67,13 +70,18 @@ static void consumer_hook(struct etcd_watch *w)
 	e->stats.consumers++;
 }
 
+static void consumer_mark_ended(struct etcd_watch *w)
+{
+	consumer_unhook(w);
+	w->kind = ETCD_WATCH_ENDED;
+	w->stream->e->stats.watches--;
+}
+
 /* By the server: with a reason; the id stays known until its client cancels it. */
 static void consumer_end(struct etcd_watch *w, const char *reason)
 {
 	etcd_watch_end(w, reason, 0);
-	consumer_unhook(w);
-	w->kind = ETCD_WATCH_ENDED;
-	w->stream->e->stats.watches--;
+	consumer_mark_ended(w);
 }
 
 /* A second watch of the same uuid ends the first. */
@@ -112,6 +120,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	const char *reason = "queue: consumers are not served here";
 	struct etcd_watch *w;
 	int64_t revision = 0;
+	int rc = -ENOTSUP;
 
 	if (filters_puts(r)) {
 		etcd_stream_refuse(s, "queue: a consumer cannot filter puts out");
@@ -125,12 +134,16 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	w->progress_notify = r->progress_notify;
 	memcpy(w->uuid, key->uuid, sizeof(w->uuid));
 	consumer_hook(w);
-	if (!b->consumer_open ||
-		b->consumer_open(b->ctx, &open, w->handle.key, &revision, &reason)) {
+	if (b->consumer_open)
+		rc = b->consumer_open(b->ctx, &open, w->handle.key, &revision, &reason);
+	if (rc != 0) {
 		consumer_unhook(w);
 		e->stats.watches--;
 		etcd_watch_free(w);
-		etcd_stream_refuse(s, reason);
+		if (rc == -EAGAIN)
+			etcd_stream_end_in(s, ETCD_RETRY_DELAY_NS, reason);
+		else
+			etcd_stream_refuse(s, reason);
 		return;
 	}
 	w->last_revision = revision;
@@ -292,4 +305,17 @@ void rp_etcd_consumer_end(struct rp_etcd *e, uint64_t consumer, const char *reas
 		etcd_work_end(e, consumer, reason);
 	else if (w)
 		consumer_end(w, reason ? reason : "queue: the consumer was ended");
+}
+
+void rp_etcd_consumer_evict(struct rp_etcd *e, uint64_t consumer, const char *reason)
+{
+	struct etcd_watch *w = consumer_find(e, consumer);
+
+	if (consumer & RP_ETCD_PROCESS_FLAG) {
+		etcd_work_end(e, consumer, reason);
+	} else if (w) {
+		consumer_mark_ended(w);
+		etcd_stream_end_in(
+			w->stream, w->stream->consumer_count > 0 ? EVICT_WAIT_NS : 0, reason);
+	}
 }

@@ -274,7 +274,7 @@ static void compactions_run(struct rp_etcd *e)
 
 uint64_t rp_etcd_run(struct rp_etcd *e, uint64_t now_ns)
 {
-	uint64_t progress_ns;
+	uint64_t progress_ns, end_ns;
 	bool hashing, saying;
 
 	e->now_ns = now_ns;
@@ -291,6 +291,7 @@ uint64_t rp_etcd_run(struct rp_etcd *e, uint64_t now_ns)
 		etcd_streams_room(e);
 		etcd_keepalives_run(e);
 	}
+	end_ns = etcd_streams_end_due(e);
 	etcd_calls_run(e);
 	compactions_run(e);
 	etcd_contests_run(e);
@@ -302,7 +303,7 @@ uint64_t rp_etcd_run(struct rp_etcd *e, uint64_t now_ns)
 		!rp_list_empty(&e->rooms) || !rp_list_empty(&e->compactions))
 		return now_ns + RP_NS_PER_MS;
 	progress_ns = rp_list_empty(&e->streams) ? RP_NEVER : e->progress_next_ns;
-	return RP_MIN(progress_ns, etcd_keepalives_next_ns(e));
+	return RP_MIN(RP_MIN(progress_ns, end_ns), etcd_keepalives_next_ns(e));
 }
 
 void rp_etcd_stop(struct rp_etcd *e)

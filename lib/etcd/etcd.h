@@ -166,6 +166,7 @@ struct rp_etcd_condition {
 
 struct rp_etcd_status {
 	uint64_t leader; /**< a member id; 0 = none, which clients take as an outage */
+	bool starting;	 /**< the node has not finished its first sync */
 	uint64_t raft_index, raft_applied_index;
 	const char *const *errors; /**< extra lines for Status.errors; alarms are added here */
 	uint32_t error_count;
@@ -201,12 +202,6 @@ struct rp_etcd_backend {
 	 * ring has no room; the call waits and is tried again by rp_etcd_run().
 	 */
 	int (*queue_op)(void *ctx, const struct rp_etcd_queue_op *op, uint64_t token);
-	/**
-	 * Several operations on one queue, all or none; answered by rp_etcd_queue_batch_answer().
-	 * NULL: a txn with more than one queue operation is refused. As queue_op otherwise.
-	 */
-	int (*queue_batch)(
-		void *ctx, const struct rp_etcd_queue_op *ops, uint32_t count, uint64_t token);
 
 	/**
 	 * A client's write to a record key: value = its put, or data NULL = a delete. A consumer's
@@ -222,7 +217,8 @@ struct rp_etcd_backend {
 	/**
 	 * A consumer arrived. 0: it is open, *revision is its first header's: below every delivery
 	 * that follows, not below any that was before start_revision. Otherwise non-zero, and
-	 * *reason is the watch's cancel_reason. `consumer` names it from now on.
+	 * *reason is the watch's cancel_reason. `consumer` names it from now on. -EAGAIN means that
+	 * the refusal is temporary: the stream ends with UNAVAILABLE, so the client tries again.
 	 */
 	int (*consumer_open)(void *ctx, const struct rp_etcd_consumer_open *open, uint64_t consumer,
 		int64_t *revision, const char **reason);
@@ -375,9 +371,6 @@ int rp_etcd_qstatus_code(enum rp_qstatus status);
 /** Answers an operation; a token that is unknown (its call was cancelled) is counted. */
 void rp_etcd_queue_answer(
 	struct rp_etcd *e, uint64_t token, const struct rp_etcd_queue_answer *answer);
-/** One answer an operation, in order; `status` is OK or the refusal of the whole. */
-void rp_etcd_queue_batch_answer(struct rp_etcd *e, uint64_t token, enum rp_qstatus status,
-	const char *message, const struct rp_etcd_queue_answer *answers, uint32_t count);
 
 struct rp_etcd_delivery {
 	uint64_t idx;
@@ -406,3 +399,11 @@ int rp_etcd_consumer_withdraw(struct rp_etcd *e, uint64_t consumer, uint64_t idx
 	struct rp_span tail, int64_t mod_revision);
 /** Ends a consumer's watch from here with a cancel_reason; consumer_close() is not called. */
 void rp_etcd_consumer_end(struct rp_etcd *e, uint64_t consumer, const char *reason);
+/**
+ * Ends a consumer so that its client reconnects. etcd clients treat a cancelled watch as final, so
+ * a later rp_etcd_run() ends the consumer's whole stream with UNAVAILABLE instead.
+ * consumer_close() is not called for this consumer.
+ *
+ * @param reason The status message, which must outlive `e`.
+ */
+void rp_etcd_consumer_evict(struct rp_etcd *e, uint64_t consumer, const char *reason);

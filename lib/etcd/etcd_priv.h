@@ -139,6 +139,7 @@ struct rp_etcd {
 	struct rp_list compactions; /**< struct etcd_call: wait for memory to be freed */
 	uint32_t waiting_count;
 
+	uint64_t streams_end_ns; /**< when etcd_streams_end_due() has work; 0: never */
 	struct rp_list keepalives, keepalives_unsent,
 		keepalives_waiting;		 /**< struct etcd_keepalive */
 	struct rp_list contests, contests_ready; /**< struct etcd_contest */
@@ -222,8 +223,7 @@ struct etcd_call {
 	const char *hash;   /**< AUTH: of the password */
 	const char *actor;  /**< AUTH: the caller, for the log; in the arena */
 	const char *change; /**< AUTH: what the call changes, for the log; in the arena */
-	bool batch;
-	bool waits; /**< counted in waiting_count */
+	bool waits;	    /**< counted in waiting_count */
 };
 
 /** A call that waits; NULL: there are too many, and it has been refused. take: request. */
@@ -391,8 +391,8 @@ Mvccpb__KeyValue *etcd_queue_kv(
 	struct etcd_arena *a, const struct rp_etcd_queue_answer *answer, struct rp_span key);
 
 /* kv_txn.c */
-void etcd_queue_txn_answer(struct etcd_call *c, enum rp_qstatus status, const char *message,
-	const struct rp_etcd_queue_answer *answers, uint32_t count);
+/** Answers a txn. `answer` is that of its queue operation, or NULL if its branch has none. */
+void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queue_answer *answer);
 
 /* ---- watch service ---- */
 
@@ -428,6 +428,8 @@ struct etcd_stream {
 	struct rp_list accepts;	   /**< struct etcd_accept, in order of sending */
 	struct rp_etcd_login login;
 	int64_t id_next;
+	const char *end_reason; /**< not NULL: the stream ends with UNAVAILABLE at end_ns */
+	uint64_t end_ns;
 	uint32_t consumer_count;
 	bool paused;
 };
@@ -480,6 +482,15 @@ void etcd_streams_room(struct rp_etcd *e);
 /** Ends the watches that would be refused now. */
 void etcd_streams_recheck(struct rp_etcd *e);
 void etcd_streams_stop(struct rp_etcd *e);
+/** etcd clients open a new stream without any backoff, so the server delays a temporary refusal. */
+#define ETCD_RETRY_DELAY_NS (250 * RP_NS_PER_MS)
+/**
+ * Makes the stream ignore further requests and end with UNAVAILABLE after `delay_ns`. Of several
+ * calls the earliest deadline counts. `reason` must outlive the stream.
+ */
+void etcd_stream_end_in(struct etcd_stream *s, uint64_t delay_ns, const char *reason);
+/** Ends the streams that are due. Returns when to call it again, or RP_NEVER. */
+uint64_t etcd_streams_end_due(struct rp_etcd *e);
 
 /* consumer.c */
 /** A create request for a consumer key: created or refused. */

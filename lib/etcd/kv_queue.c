@@ -362,7 +362,7 @@ void rp_etcd_queue_answer(
 	if (!c)
 		return;
 	if (c->kind == ETCD_CALL_QUEUE_TXN) {
-		etcd_queue_txn_answer(c, RP_Q_OK, NULL, answer, 1);
+		etcd_queue_txn_answer(c, answer);
 		return;
 	}
 	/* A reject of a message that is not there any more is no success for who sent it. */
@@ -379,13 +379,4 @@ void rp_etcd_queue_answer(
 	} else {
 		answer_put(c);
 	}
-}
-
-void rp_etcd_queue_batch_answer(struct rp_etcd *e, uint64_t token, enum rp_qstatus status,
-	const char *message, const struct rp_etcd_queue_answer *answers, uint32_t count)
-{
-	struct etcd_call *c = etcd_call_find(e, token);
-
-	if (c)
-		etcd_queue_txn_answer(c, status, message, answers, count);
 }

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
  * KV.Txn: on keys it goes to the backend whole. With queue operations it is another thing: its
- * compares guard them, and the chosen branch's go to the dispatcher as one batch (spec/queues.md,
- * "Txn").
+ * compares guard them, and the chosen branch may contain only one (docs/queues.md).
  */
 #include <stdio.h>
 #include <string.h>
@@ -230,10 +229,9 @@ static void queue_txn(struct etcd_call *c)
 			return;
 		}
 	}
-	c->batch = c->op_count > 1;
 	if (c->op_count == 0)
-		etcd_queue_txn_answer(c, RP_Q_OK, NULL, NULL, 0);
-	else if (c->batch && !e->backend->queue_batch)
+		etcd_queue_txn_answer(c, NULL);
+	else if (c->op_count > 1)
 		etcd_call_fail(c, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: a txn with more than one queue operation is not supported");
 	else
@@ -289,25 +287,19 @@ static bool answer_refuses(enum rp_qstatus status)
 	return status != RP_Q_OK && status != RP_Q_NOT_FOUND;
 }
 
-void etcd_queue_txn_answer(struct etcd_call *c, enum rp_qstatus status, const char *message,
-	const struct rp_etcd_queue_answer *answers, uint32_t count)
+void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
 {
 	int64_t revision = rp_kv_revision(c->e->kv);
 	Etcdserverpb__TxnResponse *plain, *m = etcd_arena_get(&c->arena, sizeof(*m));
 	struct rp_kv_txn reads = {0};
-	uint32_t op_count, next_answer = 0, next_read = 0;
+	uint32_t op_count, next_read = 0;
 	const struct rp_kv_op *ops = chosen(c, &op_count);
-	struct rp_etcd_queue_answer refusal = {.status = status, .message = message};
 	char text[512];
 
-	for (uint32_t i = 0; !answer_refuses(refusal.status) && i < count; i++)
-		refusal = answers[i];
-	if (!answer_refuses(refusal.status) && count != c->op_count)
-		refusal.status = RP_Q_UNREACHABLE;
-	if (answer_refuses(refusal.status)) {
+	if (answer && answer_refuses(answer->status)) {
 		c->e->stats.queue_refused++;
-		etcd_qstatus_text(&refusal, c->ops[0].name, text, sizeof(text));
-		etcd_call_fail(c, rp_etcd_qstatus_code(refusal.status), text);
+		etcd_qstatus_text(answer, c->ops[0].name, text, sizeof(text));
+		etcd_call_fail(c, rp_etcd_qstatus_code(answer->status), text);
 		return;
 	}
 	reads.success = only_ranges(&c->arena, ops, op_count, &reads.success_count);
@@ -322,8 +314,8 @@ void etcd_queue_txn_answer(struct etcd_call *c, enum rp_qstatus status, const ch
 		struct rp_route_key k;
 
 		m->responses[m->n_responses++] =
-			is_queue_op(&ops[i], &k)
-				? queue_response(c, &ops[i], &answers[next_answer++], revision)
+			answer && is_queue_op(&ops[i], &k)
+				? queue_response(c, &ops[i], answer, revision)
 				: plain->responses[next_read++];
 	}
 	etcd_call_reply(c, &m->base);

@@ -570,13 +570,14 @@ static char *fields_of(const Ringpost__V1__Register *r, size_t *length)
 	FILE *f = open_memstream(&text, length);
 
 	RP_ASSERT(f != NULL);
+	/* Empty values clear what an earlier registration of the same uuid has left. */
+	fputs(";cap=", f);
 	for (size_t i = 0; i < r->n_cap; i++)
-		fprintf(f, "%s%s", i ? "," : ";cap=", r->cap[i]);
+		fprintf(f, "%s%s", i ? "," : "", r->cap[i]);
+	fputs(";max_bytes=", f);
 	if (r->max_bytes)
-		fprintf(f, ";max_bytes=%llu", (unsigned long long)r->max_bytes);
-	fprintf(f, ";prefetch=%u", r->prefetch ? r->prefetch : 1);
-	if (r->match[0])
-		fprintf(f, ";match=%s", r->match);
+		fprintf(f, "%llu", (unsigned long long)r->max_bytes);
+	fprintf(f, ";prefetch=%u;match=%s", r->prefetch ? r->prefetch : 1, r->match);
 	RP_ASSERT(fclose(f) == 0);
 	return text;
 }

@@ -21,6 +21,8 @@
 
 /* The memory that the store or the queue engine keeps for one watch, without its keys. */
 #define WATCH_STATE_BYTES 512
+/* The shortest time between two scans for streams that are due to end. */
+#define END_SCAN_NS (20 * RP_NS_PER_MS)
 
 static struct etcd_watch *watch_of_link(struct rp_list *n)
 {
@@ -598,13 +600,17 @@ static void on_progress_request(struct etcd_stream *s)
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
 	struct rp_etcd *e = ctx;
+	bool leader_missing = etcd_leader_missing(e, call);
+	struct rp_etcd_status status = {0};
 	struct etcd_stream *s;
 
 	if (e->stopped) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
 		return;
 	}
-	if (etcd_leader_missing(e, call)) {
+	if (leader_missing)
+		e->backend->status(e->backend->ctx, &status);
+	if (leader_missing && !status.starting) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, "etcdserver: no leader");
 		return;
 	}
@@ -620,6 +626,11 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	rp_list_push_back(&e->streams, &s->link);
 	e->stats.watch_streams++;
 	rp_grpc_call_set_user(call, s);
+	/* clientv3 gives up on "no leader", which would end its watches at every restart of a node.
+	 */
+	if (leader_missing)
+		etcd_stream_end_in(s, ETCD_RETRY_DELAY_NS,
+			"etcdserver: not ready: the first sync with the peers is not done");
 }
 
 struct stop_context {
@@ -659,9 +670,12 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 {
 	struct rp_etcd *e = ctx;
 	struct etcd_stream *s = rp_grpc_call_user(call);
-	Etcdserverpb__WatchRequest *m =
-		etcd_decode(e, &etcdserverpb__watch_request__descriptor, data, length, NULL);
+	Etcdserverpb__WatchRequest *m;
 
+	/* The client repeats unanswered requests on its next stream. */
+	if (s->end_reason)
+		return;
+	m = etcd_decode(e, &etcdserverpb__watch_request__descriptor, data, length, NULL);
 	if (!m) {
 		stream_destroy(s, RP_ETCD_CONSUMER_LOST);
 		etcd_refuse_malformed(e, call, "WatchRequest");
@@ -777,14 +791,52 @@ void etcd_streams_recheck(struct rp_etcd *e)
 	}
 }
 
+static void stream_end_unavailable(struct etcd_stream *s, const char *reason)
+{
+	struct rp_grpc_call *call = s->call;
+
+	stream_destroy(s, RP_ETCD_CONSUMER_STOPPED);
+	rp_grpc_call_set_user(call, NULL);
+	rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, reason);
+}
+
+static void end_scan_by(struct rp_etcd *e, uint64_t at_ns)
+{
+	at_ns = RP_MAX(at_ns, etcd_now_ns(e) + END_SCAN_NS);
+	if (e->streams_end_ns == 0 || at_ns < e->streams_end_ns)
+		e->streams_end_ns = at_ns;
+}
+
+void etcd_stream_end_in(struct etcd_stream *s, uint64_t delay_ns, const char *reason)
+{
+	uint64_t at_ns = etcd_now_ns(s->e) + delay_ns;
+
+	s->end_ns = s->end_reason ? RP_MIN(s->end_ns, at_ns) : at_ns;
+	s->end_reason = reason;
+	end_scan_by(s->e, s->end_ns);
+}
+
+uint64_t etcd_streams_end_due(struct rp_etcd *e)
+{
+	struct rp_list *n, *t;
+
+	if (e->streams_end_ns != 0 && e->streams_end_ns <= e->now_ns) {
+		e->streams_end_ns = 0;
+		rp_list_foreach_safe (n, t, &e->streams) {
+			struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
+
+			if (s->end_reason && s->end_ns <= e->now_ns)
+				stream_end_unavailable(s, s->end_reason);
+			else if (s->end_reason)
+				end_scan_by(e, s->end_ns);
+		}
+	}
+	return e->streams_end_ns ? e->streams_end_ns : RP_NEVER;
+}
+
 void etcd_streams_stop(struct rp_etcd *e)
 {
-	while (!rp_list_empty(&e->streams)) {
-		struct etcd_stream *s = rp_list_entry(e->streams.next, struct etcd_stream, link);
-		struct rp_grpc_call *call = s->call;
-
-		stream_destroy(s, RP_ETCD_CONSUMER_STOPPED);
-		rp_grpc_call_set_user(call, NULL);
-		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
-	}
+	while (!rp_list_empty(&e->streams))
+		stream_end_unavailable(rp_list_entry(e->streams.next, struct etcd_stream, link),
+			ETCD_TEXT_STOPPED);
 }

@@ -511,6 +511,11 @@ enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *c
 	return c->state;
 }
 
+int rp_grpc_channel_socket(const struct rp_grpc_channel *c)
+{
+	return c->h2.session ? c->h2.wire.watch.fd : -1;
+}
+
 uint64_t rp_grpc_channel_heard_ns(const struct rp_grpc_channel *c)
 {
 	return c->h2.session ? c->h2.heard_ns : 0;

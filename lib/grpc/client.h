@@ -97,6 +97,8 @@ void rp_grpc_channel_disconnect(struct rp_grpc_channel *channel);
 enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *channel);
 /** When the last byte came from the peer, loop time; 0: never. */
 uint64_t rp_grpc_channel_heard_ns(const struct rp_grpc_channel *channel);
+/** Returns the channel's socket, which the channel keeps, or -1 while it has none. */
+int rp_grpc_channel_socket(const struct rp_grpc_channel *channel);
 /** Bytes queued by all calls and not yet given to the kernel. */
 size_t rp_grpc_channel_queued_bytes(const struct rp_grpc_channel *channel);
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
+#include <fcntl.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stdlib.h>
@@ -10,6 +11,7 @@
 
 #include <base/assert.h>
 #include <base/log.h>
+#include "liveness_priv.h"
 #include "server_priv.h"
 
 /* A persistent HTTP/1.1 connection without a request. */
@@ -402,6 +404,8 @@ static void conn_lost(struct grpc_h2 *h2, int error, const char *reason)
 		st->conns_closed_tls++;
 	else if (error == -EPROTO)
 		st->conns_closed_protocol++;
+	else if (error == -EHOSTDOWN)
+		st->conns_closed_host_lost++;
 	else if (error == -ETIMEDOUT)
 		st->conns_closed_timeout++;
 	else if (conn->pinged_out)
@@ -470,6 +474,33 @@ static void conn_on_timer(void *ctx)
 	rp_loop_timer_in(conn->h2.loop, &conn->timer, config->ping_timeout_ns);
 }
 
+static void conn_on_liveness_timer(void *ctx)
+{
+	struct rp_grpc_conn *conn = ctx;
+	uint64_t timeout_ns = conn->server->config.keepalive_timeout_ns;
+	uint64_t next_ns = grpc_liveness_check(conn->h2.wire.watch.fd, timeout_ns);
+
+	if (next_ns > 0) {
+		rp_loop_timer_in(conn->h2.loop, &conn->liveness_timer, next_ns);
+		return;
+	}
+	RP_LOG(RP_LOG_GRPC, RP_LOG_INFO,
+		"client %s has not answered for %u s (keepalive.timeout_s); closing its connection",
+		conn->peer, (unsigned)(timeout_ns / RP_NS_PER_S));
+	grpc_h2_lost(&conn->h2, -EHOSTDOWN, "the client's host does not answer");
+}
+
+static void conn_start_liveness(struct rp_grpc_conn *conn, int fd)
+{
+	const struct rp_grpc_server_config *config = &conn->server->config;
+
+	rp_loop_timer_setup(&conn->liveness_timer, conn_on_liveness_timer, conn);
+	if (config->keepalive_timeout_ns > 0 && grpc_liveness_enable(fd, config->keepalive_idle_ns,
+							config->keepalive_timeout_ns) == 0)
+		rp_loop_timer_in(
+			conn->h2.loop, &conn->liveness_timer, config->keepalive_timeout_ns);
+}
+
 static void conn_on_close(void *ctx)
 {
 	grpc_conn_destroy(ctx, RP_GRPC_CANCEL_LOST);
@@ -510,6 +541,7 @@ int grpc_conn_new(struct rp_grpc_server *server, int fd, const struct grpc_addr 
 		free(conn);
 		return error;
 	}
+	conn_start_liveness(conn, fd);
 	rp_list_push_back(&server->conns, &conn->node);
 	server->stats.conns_accepted++;
 	server->stats.conns_open++;
@@ -532,6 +564,7 @@ void grpc_conn_destroy(struct rp_grpc_conn *conn, enum rp_grpc_cancel why)
 	grpc_h2_release(&conn->h2);
 	grpc_conn_count(conn); /* what was held is not any more */
 	rp_loop_timer_cancel(&conn->timer);
+	rp_loop_timer_cancel(&conn->liveness_timer);
 	rp_loop_task_cancel(&conn->close_task);
 	rp_list_unlink(&conn->node);
 	server->stats.conns_open--;
@@ -640,6 +673,16 @@ const char *rp_grpc_conn_peer_cn(const struct rp_grpc_conn *conn)
 int rp_grpc_conn_listener(const struct rp_grpc_conn *conn)
 {
 	return conn->listener;
+}
+
+int rp_grpc_conn_dup_socket(struct rp_grpc_conn *conn)
+{
+	int fd = fcntl(conn->h2.wire.watch.fd, F_DUPFD_CLOEXEC, 0);
+
+	if (fd < 0)
+		return -errno;
+	conn->h2.wire.shared = true;
+	return fd;
 }
 
 void rp_grpc_conn_close(struct rp_grpc_conn *conn)

@@ -129,6 +129,11 @@ struct rp_grpc_server_config {
 	 * time. */
 	uint64_t ping_interval_ns;
 	uint64_t ping_timeout_ns;
+	/** TCP keepalive probes begin after a client's host has been silent for this long. */
+	uint64_t keepalive_idle_ns;
+	/** A connection is closed when the client's host has been silent for this long; 0: never.
+	 */
+	uint64_t keepalive_timeout_ns;
 	/** Keepalive enforcement: client PINGs closer than this are strikes; 0: never a strike. */
 	uint64_t client_ping_min_ns;
 	/** Client PINGs without a call are strikes when closer than 2 h (etcd's strict rule). */
@@ -154,6 +159,7 @@ struct rp_grpc_server_config {
 	X(conns_closed_protocol, "connections closed since the client broke HTTP")        \
 	X(conns_closed_tls, "connections closed by a fault of TLS")                       \
 	X(conns_closed_timeout, "connections closed since an answer to a PING, or the preface, did not come in time") \
+	X(conns_closed_host_lost, "connections closed because the client's host did not answer for keepalive.timeout_s") \
 	X(conns_closed_pings, "connections closed for too many PINGs")                    \
 	X(calls_started, "calls that began")                                              \
 	X(calls_finished, "calls answered to their end")                                  \
@@ -385,3 +391,11 @@ const char *rp_grpc_conn_peer_cn(const struct rp_grpc_conn *conn);
 int rp_grpc_conn_listener(const struct rp_grpc_conn *conn);
 /** Closes it at the end of this turn; its calls get RP_GRPC_CANCEL_LOST. */
 void rp_grpc_conn_close(struct rp_grpc_conn *conn);
+
+/**
+ * Duplicates the connection's socket. The client then sees the end of the byte stream only when
+ * the duplicate is closed too, even if the server has closed the connection long before.
+ *
+ * @return A descriptor that the caller owns and must not read or write, or -errno.
+ */
+int rp_grpc_conn_dup_socket(struct rp_grpc_conn *conn);

@@ -92,8 +92,9 @@ struct rp_grpc_conn {
 	uint8_t sniff[GRPC_PREFACE_BYTES];
 	size_t sniff_have;
 	struct grpc_http1 *http1;
-	struct rp_list headers_due; /* streaming calls whose response HEADERS are to go */
-	struct rp_loop_timer timer; /* handshake, then keepalive or idleness */
+	struct rp_list headers_due;	     /* streaming calls whose response HEADERS are to go */
+	struct rp_loop_timer timer;	     /* handshake, then keepalive or idleness */
+	struct rp_loop_timer liveness_timer; /* see liveness_priv.h */
 	struct rp_loop_task close_task;
 	uint64_t ping_sent_ns; /* 0: none on its way */
 	uint64_t client_ping_ns;

@@ -204,7 +204,7 @@ ssize_t grpc_wire_read(struct grpc_wire *w, uint8_t *out, size_t size)
 
 void grpc_wire_shutdown(struct grpc_wire *w)
 {
-	if (w->watch.fd < 0)
+	if (w->watch.fd < 0 || w->shared)
 		return;
 	if (w->tls) {
 		rp_tls_close(w->tls);

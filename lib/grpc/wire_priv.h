@@ -19,6 +19,7 @@ struct grpc_wire {
 	bool blocked;  /* the kernel takes no more until EPOLLOUT */
 	bool no_input; /* reading is held back */
 	bool waiting;  /* the connection waits for its turn to read */
+	bool shared;   /* a duplicate descriptor decides when the peer sees the end of the stream */
 	uint64_t plain_total, plain_sent;
 	uint64_t bytes_in, bytes_out, writes;
 };

@@ -44,7 +44,7 @@ struct rp_node {
 	size_t secret_length, secret_previous_length;
 	/* Of links, one of each a shard. */
 	struct rp_ctl_link_tls tls;
-	bool eal_started, launched;
+	bool eal_started;
 	struct rte_mempool *queue_pool, *frame_pool, *control_pool, *tap_pool;
 	struct rp_port *ports[RP_ENGINE_PORTS_MAX];
 	struct rp_net_neighbour neighbours[RP_ENGINE_PORTS_MAX][64];
@@ -485,7 +485,7 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.queue_depth_max = c->limits.queue_depth,
 			.queue_bytes_max = c->limits.queue_bytes,
 			.queues_max = c->limits.queues / n->shards + 1,
-			.resume_ns = c->queues.resume_ms * RP_NS_PER_MS,
+			.resume_ns = RP_MAX(c->queues.resume_ms, 1u) * RP_NS_PER_MS,
 			.idle_ns = c->queues.idle_s * RP_NS_PER_S,
 			.dead_after_ns = c->links.dead_after_ms * RP_NS_PER_MS},
 	};
@@ -624,6 +624,7 @@ static int create_ctl(struct rp_node *n, const struct failure *f)
 		.source = n->process.source,
 		.reconfigured = n->process.reconfigured,
 		.no_signals = n->process.no_signals,
+		.process_exits = n->process.exits,
 		.events = n->process.events,
 		.has_cluster = n->conf->cluster[0] != '\0',
 		.secret = n->secret,
@@ -713,14 +714,28 @@ struct rp_node *rp_node_create(const struct rp_conf *conf, const struct rp_conf_
 	return NULL;
 }
 
+/* Stops the shards, and returns the number of messages that are lost with this node. */
+static uint64_t stop_shards(struct rp_node *n)
+{
+	uint64_t lost = rp_ctl_messages_in_memory(n->ctl);
+
+	for (uint32_t s = 0; s < n->shards; s++)
+		rp_shard_request_stop(n->shard[s]);
+	for (uint32_t s = 0; s < n->shards; s++) {
+		rte_eal_wait_lcore(rp_eal_shard_lcore(s));
+		lost += rp_shard_message_count(n->shard[s]);
+	}
+	return lost;
+}
+
 int rp_node_run(struct rp_node *n)
 {
+	uint64_t lost;
 	int rc;
 
 	for (uint32_t s = 0; s < n->shards; s++)
 		RP_ASSERT(rte_eal_remote_launch(
 				  rp_shard_main, n->shard[s], rp_eal_shard_lcore(s)) == 0);
-	n->launched = true;
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
 		"ringpostd " RP_VERSION ": node %" PRIu64 ", clients on port %u, %u shard%s, links "
 		"over %s",
@@ -729,7 +744,14 @@ int rp_node_run(struct rp_node *n)
 		: n->ktcp	  ? "ktcp"
 				  : "nothing");
 	rc = rp_ctl_run(n->ctl);
-	return rc;
+	lost = stop_shards(n);
+	if (lost == 0)
+		return rc;
+	RP_LOG(RP_LOG_QUEUE, RP_LOG_ERROR,
+		"%" PRIu64 " messages are lost: no other node took them before this node stopped; "
+		"empty the queues or run `ringpostctl drain --exit` before a stop",
+		lost);
+	return rc == RP_EXIT_OK ? RP_EXIT_MESSAGES_LOST : rc;
 }
 
 struct rp_ctl *rp_node_ctl(struct rp_node *n)
@@ -768,10 +790,6 @@ void rp_node_destroy(struct rp_node *n)
 {
 	if (!n)
 		return;
-	for (uint32_t s = 0; n->launched && s < n->shards; s++)
-		rp_shard_request_stop(n->shard[s]);
-	for (uint32_t s = 0; n->launched && s < n->shards; s++)
-		rte_eal_wait_lcore(rp_eal_shard_lcore(s));
 	rp_ctl_destroy(n->ctl);
 	drain_rings(n);
 	for (uint32_t s = 0; s < n->shards; s++)

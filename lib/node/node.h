@@ -28,6 +28,7 @@ struct rp_node_process {
 	struct rp_conf_source source; /**< borrow its texts for the node's life */
 	/** One is in force: what the process has of its own, as its log, follows. May be NULL. */
 	void (*reconfigured)(const struct rp_conf *conf);
+	bool exits;	      /**< the process exits as soon as the node is destroyed */
 	bool no_signals;      /**< the process keeps them for itself */
 	bool drop_privileges; /**< see node/privileges.h; the option `user` implies it */
 	struct rp_ctl_events events;

@@ -97,7 +97,10 @@ struct rp_ringpost_config {
  */
 struct rp_ringpost *rp_ringpost_create(
 	const struct rp_ringpost_config *config, int *status, char *error, size_t error_size);
-/** Until the node has stopped. An exit status of ringpostd, 0 in order. */
+/**
+ * Runs the node until it has stopped. Returns an exit status of ringpostd: 0 after an orderly stop,
+ * or 16 if the stop lost messages.
+ */
 int rp_ringpost_run(struct rp_ringpost *rp);
 /** As SIGTERM does. Any thread, and a signal handler. */
 void rp_ringpost_stop(struct rp_ringpost *rp);

@@ -6,9 +6,9 @@
 
 #include "trace_priv.h"
 
-static void clear_answer(struct rp_queues *qs, uint64_t token, enum rp_qstatus s, uint32_t count)
+static void clear_answer(struct rp_queues *qs, uint64_t token, enum rp_qstatus s)
 {
-	const struct rp_queue_answer answer = {.status = s, .deleted = count};
+	const struct rp_queue_answer answer = {.status = s};
 
 	qs->ops.answer(qs->ctx, token, &answer);
 }
@@ -20,11 +20,11 @@ void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	struct queue_more *more = q && q->own ? queue_more(qs, q) : NULL;
 
 	if (!q || (!q->own && (!q->dispatcher || is_self(qs, q->dispatcher)))) {
-		clear_answer(qs, token, RP_Q_OK, 0);
+		clear_answer(qs, token, RP_Q_OK);
 		return;
 	}
 	if (!more || more->clearing) {
-		clear_answer(qs, token, more ? RP_Q_STALL : RP_Q_NOT_HOLDER, 0);
+		clear_answer(qs, token, more ? RP_Q_STALL : RP_Q_NOT_HOLDER);
 		return;
 	}
 	more->clearing = true;
@@ -32,7 +32,8 @@ void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	more->clear_token = token;
 	more->clear_until = rp_route_idx_pack(q->epoch, q->sequence);
 	more->clear_left = max ? max : UINT32_MAX;
-	more->clear_count = 0;
+	more->clear_count = more->clear_kept = 0;
+	more->clear_refusal = RP_Q_OK;
 	more->clear_round++;
 	queue_touch(q, now_ns);
 	queue_work(qs, q);
@@ -81,9 +82,13 @@ static void clear_one(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	else
 		aside_remove(qs, m);
 	if (q->more->replays) {
+		/* rp_queue_dead_lettered() moves it to clear_count when its queue has taken it. */
+		q->more->clear_kept++;
+		q->more->replaying++;
 		message_end(qs, m, RP_QUEUE_DEATH_REPLAYED, now_ns);
 		return;
 	}
+	q->more->clear_count++;
 	if (job_reply_to(m).length > 0) {
 		message_end(qs, m, RP_QUEUE_DEATH_CANCELLED, now_ns);
 		return;
@@ -106,11 +111,17 @@ bool clear_step(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 			return true;
 		m->clear_round = more->clear_round;
 		more->clear_left--;
-		more->clear_count++;
 		clear_one(qs, m, now_ns);
 	}
+	more->clear_left = 0;
+	if (more->replaying > 0)
+		return false;
 	more->clearing = false;
-	clear_answer(qs, more->clear_token, RP_Q_OK, more->clear_count);
+	qs->ops.answer(qs->ctx, more->clear_token,
+		&(struct rp_queue_answer){.status = RP_Q_OK,
+			.deleted = more->clear_count,
+			.kept = more->clear_kept,
+			.refusal = more->clear_refusal});
 	return false;
 }
 

@@ -183,13 +183,19 @@ void rp_queue_dead_lettered(
 		return;
 	}
 	if (status == RP_Q_OK || status == RP_Q_DUPLICATE) {
-		if (m->death != RP_QUEUE_DEATH_REPLAYED)
+		if (m->death == RP_QUEUE_DEATH_REPLAYED) {
+			q->more->clear_kept--;
+			q->more->clear_count++;
+		} else {
 			COUNT(qs, q, dead_letters);
+		}
 		aside_remove(qs, m);
 		message_gone(qs, m, now_ns);
 		return;
 	}
 	COUNT(qs, m->q, dead_letter_waits);
+	if (m->death == RP_QUEUE_DEATH_REPLAYED)
+		q->more->clear_refusal = status;
 	if (m->q->own && m->death == RP_QUEUE_DEATH_REPLAYED) {
 		/* It was no letter, or its queue does not take it: it stays here. */
 		aside_remove(qs, m);

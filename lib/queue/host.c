@@ -623,7 +623,8 @@ void host_await(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 
 void host_end(struct rp_queues *qs, struct host *h, bool waited, uint64_t now_ns)
 {
-	qs->ops.consumer_here(qs->ctx, queue_name(h->c->q), h->c->uuid, false);
+	qs->ops.consumer_here(qs->ctx, queue_name(h->c->q), h->c->uuid,
+		waited ? RP_QUEUE_CONSUMER_AWAY : RP_QUEUE_CONSUMER_LEFT);
 	h->c->waited = waited;
 	host_leave(qs, h, now_ns);
 }
@@ -714,7 +715,7 @@ void rp_queue_consumer_open(
 	h->floor = h->start_revision;
 	if (h->floor)
 		gate_watch(qs, h, now_ns);
-	qs->ops.consumer_here(qs->ctx, queue_name(q), c->uuid, true);
+	qs->ops.consumer_here(qs->ctx, queue_name(q), c->uuid, RP_QUEUE_CONSUMER_HERE);
 	settle_resume(qs, q, c, qs->config.node, h->life, h->start_revision, false, now_ns);
 	move_keep(qs, q);
 	queue_dispatch(qs, q, RP_CLAIM_CONSUMER, now_ns);
@@ -739,6 +740,7 @@ void rp_queue_consumer_close(
 		host_end(qs, h, false, now_ns);
 		break;
 	case RP_QUEUE_CLOSE_SERVER:
+		host_evict(qs, h, now_ns);
 		break;
 	}
 }

@@ -20,11 +20,8 @@ void rp_queue_stop(struct rp_queues *qs, uint64_t now_ns)
 	qs->leave_cursor = 0;
 }
 
-/*
- * Consumers of this node may claim again what they could not. One that was sent away and has not
- * come back, here or elsewhere, is waited for as any other, once host_is_sought() is over.
- */
-static void hosts_recheck(struct rp_queues *qs, uint64_t now_ns)
+/* Lets the consumers of this node claim the queues that they could not claim during the drain. */
+static void hosts_recheck(struct rp_queues *qs)
 {
 	for (uint32_t i = 0; i < qs->hosts.fresh; i++) {
 		struct host *h = slab_at(&qs->hosts, i);
@@ -34,8 +31,6 @@ static void hosts_recheck(struct rp_queues *qs, uint64_t now_ns)
 			continue;
 		rp_list_foreach (n, &h->holds)
 			rp_list_entry(n, struct hold, link)->warned = false;
-		if (!h->open && rp_list_empty(&h->timer))
-			host_await(qs, h, now_ns);
 		if (!h->open)
 			continue;
 		h->c->q->recheck = true;
@@ -51,7 +46,7 @@ void rp_queue_drain(struct rp_queues *qs, bool on, uint64_t now_ns)
 	qs->leave_cursor = qs->leave_hosts = 0;
 	qs->leave_again_ns = now_ns + DRAIN_AGAIN_NS;
 	if (!on)
-		hosts_recheck(qs, now_ns);
+		hosts_recheck(qs);
 }
 
 bool rp_queue_is_moving(const struct rp_queues *qs)
@@ -92,7 +87,14 @@ static bool host_may_go(struct rp_queues *qs, const struct host *h)
 /* In so long a node that is cut off is known to be, and one that is back has said who is there. */
 static void host_seek(const struct rp_queues *qs, struct host *h, uint64_t now_ns)
 {
-	h->sought_ns = now_ns + 2 * qs->config.dead_after_ns;
+	h->sought_ns = RP_MIN(now_ns + 2 * qs->config.dead_after_ns, h->sought_until_ns);
+}
+
+void host_evict(struct rp_queues *qs, struct host *h, uint64_t now_ns)
+{
+	h->sought_until_ns = now_ns + UNHEARD_NS;
+	host_seek(qs, h, now_ns);
+	host_await(qs, h, now_ns);
 }
 
 /* A request needs nobody to wait: it goes to no other worker on presumption. */
@@ -172,7 +174,7 @@ static void host_send_away(struct rp_queues *qs, struct host *h, uint64_t now_ns
 		return;
 	qs->ops.consumer_ended(qs->ctx, h->handle, RP_QUEUE_END_DRAINING);
 	h->open = false;
-	host_seek(qs, h, now_ns);
+	host_evict(qs, h, now_ns);
 	consumer_update(qs, h->c);
 }
 

@@ -82,6 +82,12 @@ void host_fence(struct rp_queues *qs, struct peer *p, uint64_t now_ns);
 void host_fence_lifted(struct rp_queues *qs, struct peer *p, uint64_t now_ns);
 /** Its watch has ended: it has resume_ms from now to come back. */
 void host_await(struct rp_queues *qs, struct host *h, uint64_t now_ns);
+/**
+ * Starts the wait for a consumer whose watch the server has ended. The consumer may be working at
+ * another node, so it keeps its messages until that node would have reported it, and for
+ * UNHEARD_NS at most. The wait is never shorter than resume_ms.
+ */
+void host_evict(struct rp_queues *qs, struct host *h, uint64_t now_ns);
 /** As host_leave(), and its record goes. `waited`: resume_ms is over. */
 void host_end(struct rp_queues *qs, struct host *h, bool waited, uint64_t now_ns);
 

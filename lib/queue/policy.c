@@ -148,6 +148,8 @@ void aside_remove(struct rp_queues *qs, struct message *m)
 	RP_ASSERT(m->state == MESSAGE_ENDING);
 	more->ending_count--;
 	more->ending_bytes -= m->bytes;
+	if (m->death == RP_QUEUE_DEATH_REPLAYED && --more->replaying == 0)
+		queue_work(qs, m->q);
 }
 
 void hand_over_aside(struct rp_queues *qs, struct queue *q, uint64_t now_ns,

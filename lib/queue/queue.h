@@ -199,7 +199,7 @@ struct rp_queue_config {
 	uint32_t prefetch_default;  /**< [256] */
 	uint32_t output_credit;	    /**< bytes of outputs that a requester has not read [262144] */
 	uint32_t forward_window;    /**< un-TOOK FORWARDs of one queue, <= 512 [512] */
-	uint64_t resume_ns;	    /**< queues.resume_ms [1 s] */
+	uint64_t resume_ns;	    /**< queues.resume_ms; 1 s if 0 is given */
 	uint64_t idle_ns;	    /**< queues.idle_s [600 s] */
 	uint64_t accept_ns;	    /**< DISPATCH_TIMEOUT [5 s] */
 	uint64_t dead_after_ns;	    /**< links.dead_after_ms [3 s] */
@@ -214,9 +214,11 @@ struct rp_queue_config {
 /** Answer to a client's operation. */
 struct rp_queue_answer {
 	enum rp_qstatus status;
-	uint32_t deleted; /**< acknowledge: 1 or 0 */
-	uint32_t attempt; /**< of the message in `payload` */
-	uint64_t idx;	  /**< put: what the dispatcher gave it where it is this node, else 0 */
+	uint32_t deleted;	 /**< acknowledge: 1 or 0 */
+	uint32_t attempt;	 /**< of the message in `payload` */
+	uint32_t kept;		 /**< replay: dead letters that stay in the dead-letter queue */
+	enum rp_qstatus refusal; /**< replay: why the last of those was refused */
+	uint64_t idx; /**< put: what the dispatcher gave it where it is this node, else 0 */
 	uint64_t mod_revision; /**< of the message in `payload`; consumer_open: of the sequence */
 	uint16_t tail_length, meta_length; /**< of `payload`: what stands before the value */
 	struct rte_mbuf *payload; /**< take: get, and acknowledge with WANT_MESSAGE; else NULL */
@@ -244,7 +246,14 @@ enum rp_queue_end {
 enum rp_queue_close {
 	RP_QUEUE_CLOSE_ENDED,  /**< cancelled, or stream or connection gone: resume_ms begins */
 	RP_QUEUE_CLOSE_LEFT,   /**< an immediate leave; its record goes, if it has not */
-	RP_QUEUE_CLOSE_SERVER, /**< closed by the server: never a death; nothing is released */
+	RP_QUEUE_CLOSE_SERVER, /**< closed by the server: no proof of death; see host_evict() */
+};
+
+/** Says how a consumer's record must change. Only the node that the record names may end it. */
+enum rp_queue_presence {
+	RP_QUEUE_CONSUMER_LEFT, /**< the consumer has left for good: delete the record */
+	RP_QUEUE_CONSUMER_HERE, /**< this node hosts the consumer: name this node in the record */
+	RP_QUEUE_CONSUMER_AWAY, /**< the consumer did not reconnect in time: keep its settings */
 };
 
 struct rp_queue_ops {
@@ -276,12 +285,9 @@ struct rp_queue_ops {
 		uint64_t mod_revision);
 	/** The consumer is over: cancel its watch with that reason. The handle is dead. */
 	void (*consumer_ended)(void *ctx, uint64_t consumer, enum rp_queue_end why);
-	/**
-	 * The node hosts the consumer: write its record /q/{name}/c/{uuid} with the fields that
-	 * clients put; or (here = false) it has left: delete the record if it names this node.
-	 */
-	void (*consumer_here)(
-		void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], bool here);
+	/** Updates the consumer's record /q/{name}/c/{uuid}. */
+	void (*consumer_here)(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
+		enum rp_queue_presence presence);
 	/**
 	 * Write the dispatcher record (this node, epoch): keep reply_to; pinned as said. Of an
 	 * epoch that was claimed before: it is pinned now.
@@ -452,7 +458,8 @@ enum rp_queue_clearing {
 };
 /**
  * At most `max` of those that are there now, 0 = all. Answered OK with `deleted`, when all of them
- * have left or are on their way; NOT_HOLDER: another node dispatches; STALL: one is under way.
+ * have left; a replay waits for each destination, and sets `kept` and `refusal` for the dead
+ * letters that stay. NOT_HOLDER: another node dispatches; STALL: one is under way.
  */
 void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	enum rp_queue_clearing what, uint32_t max, uint64_t now_ns);

@@ -51,9 +51,6 @@
 /* For so long a node that was removed, or a consumer that was sent away, may be at work unheard. */
 #define UNHEARD_NS (60 * RP_NS_PER_S)
 
-/* What a consumer's record says of its capabilities. */
-#define RP_CAP_BYTES_MAX 255
-
 /* Former dispatchers that a producer's node remembers. */
 #define TOOK_MAX 4
 #define CANCEL_ASKED_MAX 12 /* nodes that one cancel asks */
@@ -203,7 +200,7 @@ struct done {
 struct host {
 	struct host *handle_next;
 	struct consumer *c;
-	struct rp_list timer; /**< qs->resuming, while closed and not by the server */
+	struct rp_list timer; /**< qs->resuming, while closed */
 	struct rp_list holds, dones, gated;
 	uint64_t handle;
 	uint64_t life, start_revision, last_revision;
@@ -212,7 +209,9 @@ struct host {
 	uint64_t watch_life;  /**< with which its watch began; `life` is newer since a fence */
 	uint64_t deadline_ns;
 	uint64_t sought_ns; /**< it was sent away: until then word may come of where it is; or 0 */
-	uint64_t fenced_node; /**< its dispatcher until that was lost; told when it is back */
+	uint64_t sought_until_ns; /**< the limit of sought_ns, however long other nodes stay silent
+				   */
+	uint64_t fenced_node;	  /**< its dispatcher until that was lost; told when it is back */
 	/** A former dispatcher that was told to let go what it counts as held in that life here. */
 	uint64_t barred_node, barred_life;
 	uint64_t barred_ns;   /**< by then it has heard that */
@@ -363,6 +362,9 @@ struct queue_more {
 	uint64_t ending_bytes;
 	uint64_t clear_token, clear_until; /**< until: the last idx of what is meant */
 	uint32_t delayed_count, ending_count, clear_count, clear_left;
+	uint32_t replaying;  /**< dead letters whose queue has not answered the replay yet */
+	uint32_t clear_kept; /**< dead letters of this replay that their queue has not taken */
+	enum rp_qstatus clear_refusal; /**< why the last one was refused */
 	uint16_t clear_round;
 	bool clearing : 1, replays : 1;
 	struct {

@@ -141,7 +141,7 @@ struct rp_repl_config {
 	X(records_rewound, "records that got a new stamp after the wall clock was corrected")                       \
 	X(records_invalid, "records of peers refused: a key that is never stored, or no stamp")                     \
 	X(records_policy, "records of peers refused: the key is not theirs to send")                                \
-	X(host_answered, "consumer records that name this node wrongly, answered by a tombstone")                   \
+	X(host_answered, "stale consumer records that named this node and that this node ended")                    \
 	X(host_restored, "consumer records of this node written again over an earlier life's")                      \
 	X(bad_messages, "malformed Apply or Sync messages")                                                         \
 	X(wrong_cluster, "peers refused: another cluster")                                                          \

@@ -112,16 +112,33 @@ static void repl_overrule(struct rp_repl *r, struct rp_kv_record record, uint64_
 	repl_broadcast_record(r, &record);
 }
 
+/* Ends a stale record that names this node. The consumer's settings stay, for its return. */
+static void repl_disown(struct rp_repl *r, const struct rp_kv_record *kv, enum rp_key_kind kind)
+{
+	struct rp_kv_record record = {.key = kv->key, .deleted = true};
+	uint8_t text[RP_RECORD_BYTES_MAX];
+	struct rp_consumer_record c;
+	int length;
+
+	rp_route_consumer_parse(&c, kv->value.data, kv->value.length);
+	c.node = 0;
+	length = rp_route_consumer_format(&c, text, sizeof(text));
+	if (kind == RP_KEY_CONSUMER && rp_route_consumer_has_settings(&c) && length > 0)
+		record = (struct rp_kv_record){
+			.key = kv->key, .value = {text, (size_t)length}, .lease = kv->lease};
+	repl_overrule(r, record, kv->stamp);
+}
+
 /**
  * Consumer records belong to the host that they name. True: the record was answered, not merged.
  *
  * One that names this node, of a consumer that is not here, is left from an earlier life, or was
- * written by somebody who did not know that it left: a tombstone above it ends it everywhere. One
+ * written by somebody who did not know that it left: repl_disown() ends it everywhere. One
  * that this node itself wrote in an earlier life says nothing of a consumer that is here now: the
  * record is written again above it.
  */
-static bool repl_merge_hosted(
-	struct rp_repl *r, const struct rp_kv_record *kv, const struct rp_kv_record *here)
+static bool repl_merge_hosted(struct rp_repl *r, const struct rp_kv_record *kv,
+	enum rp_key_kind kind, const struct rp_kv_record *here)
 {
 	bool hosted = here && repl_names_this_node(r, here);
 
@@ -138,7 +155,7 @@ static bool repl_merge_hosted(
 		return true;
 	}
 	if (!hosted && repl_names_this_node(r, kv)) {
-		repl_overrule(r, (struct rp_kv_record){.key = kv->key, .deleted = true}, kv->stamp);
+		repl_disown(r, kv, kind);
 		REPL_COUNT(r, host_answered, 1);
 		return true;
 	}
@@ -205,7 +222,7 @@ void repl_merge_add(struct repl_merge *m, const struct rp_kv_record *kv)
 		return;
 	}
 	if ((kind == RP_KEY_CONSUMER || kind == RP_KEY_SINK) &&
-		repl_merge_hosted(r, kv, known ? &here : NULL))
+		repl_merge_hosted(r, kv, kind, known ? &here : NULL))
 		return;
 	m->batch[m->count] = *kv;
 	m->batch[m->count].force = kind == RP_KEY_DISPATCHER;

@@ -151,27 +151,23 @@ static bool consumer_known(struct rp_span name)
 	       span_is(name, "match");
 }
 
-/* 0, or -EINVAL when the value of a known field is not one; the field stays as it was then. */
-static int consumer_field(struct rp_consumer_record *r, const struct record_field *f)
+/* Applies one field to the record. A value that does not parse leaves the record unchanged. */
+static void consumer_field(struct rp_consumer_record *r, const struct record_field *f)
 {
 	uint64_t value = 0;
 
 	if (span_is(f->name, "cap")) {
 		r->cap = f->value;
 	} else if (span_is(f->name, "match")) {
-		if (f->value.length > RP_TAIL_BYTES_MAX)
-			return -EINVAL;
-		r->match = f->value;
+		if (f->value.length <= RP_TAIL_BYTES_MAX)
+			r->match = f->value;
 	} else if (span_is(f->name, "max_bytes")) {
-		if (f->value.length && record_u64(f->value, UINT64_MAX, &value) < 0)
-			return -EINVAL;
-		r->max_bytes = value;
+		if (f->value.length == 0 || record_u64(f->value, UINT64_MAX, &value) == 0)
+			r->max_bytes = value;
 	} else if (span_is(f->name, "prefetch")) {
-		if (f->value.length && record_u64(f->value, UINT32_MAX, &value) < 0)
-			return -EINVAL;
-		r->prefetch = (uint32_t)value;
+		if (f->value.length == 0 || record_u64(f->value, UINT32_MAX, &value) == 0)
+			r->prefetch = (uint32_t)value;
 	}
-	return 0;
 }
 
 int rp_route_consumer_parse(struct rp_consumer_record *out, const void *text, size_t length)
@@ -194,15 +190,123 @@ static bool record_first(struct rp_span text, struct rp_span *first)
 	return record_cut(&text, ';', first) && first->length > 0;
 }
 
+static bool record_names(struct rp_span text, struct rp_span name)
+{
+	struct record_field field;
+	struct rp_span first;
+
+	if (text.length == 0 || !record_cut(&text, ';', &first))
+		return false;
+	while (record_next(&text, &field)) {
+		if (span_same(field.name, name))
+			return true;
+	}
+	return false;
+}
+
+static bool span_has(struct rp_span s, char c)
+{
+	return s.length > 0 && memchr(s.data, c, s.length);
+}
+
+static bool number_is_valid(struct rp_span text, uint64_t max)
+{
+	uint64_t value;
+
+	return text.length == 0 || (record_u64(text, max, &value) == 0 && value > 0);
+}
+
+static bool cap_is_valid(struct rp_span cap)
+{
+	struct rp_span word;
+
+	if (cap.length == 0)
+		return true;
+	if (cap.length > RP_CAP_BYTES_MAX)
+		return false;
+	while (record_cut(&cap, ',', &word)) {
+		if (word.length == 0 || span_has(word, ' ') || span_has(word, '\t'))
+			return false;
+	}
+	return true;
+}
+
+/* Returns why a client may not put this field of a consumer record, or NULL. */
+static const char *consumer_field_fault(const struct record_field *f)
+{
+	if (!consumer_known(f->name))
+		return "is unknown; the settings are cap, match, max_bytes and prefetch";
+	if (!f->has_value)
+		return "has no value; write name=value, or name= to clear it";
+	if (span_is(f->name, "cap") && !cap_is_valid(f->value))
+		return "must be a comma-separated list of words, at most 255 bytes in all";
+	if (span_is(f->name, "match") &&
+		(f->value.length > RP_TAIL_BYTES_MAX || span_has(f->value, '/')))
+		return "must be a prefix of a message key: at most 255 bytes, without '/'";
+	if (span_is(f->name, "max_bytes") && !number_is_valid(f->value, UINT64_MAX))
+		return "must be a positive number of bytes, or empty for no limit";
+	if (span_is(f->name, "prefetch") && !number_is_valid(f->value, UINT32_MAX))
+		return "must be a number from 1 to 4294967295, or empty for the default";
+	return NULL;
+}
+
+/* Returns why a client may not put this field of a dispatcher record, or NULL. */
+static const char *dispatcher_field_fault(const struct record_field *f)
+{
+	if (!dispatcher_known(f->name))
+		return "is unknown; the settings are reply_to and pinned";
+	if (span_is(f->name, "pinned"))
+		return !f->has_value || span_is(f->value, "1") || span_is(f->value, "true") ||
+				       span_is(f->value, "0") || span_is(f->value, "false")
+			       ? NULL
+			       : "must stand alone, or be 1, true, 0 or false";
+	if (!f->has_value)
+		return "has no value; write name=value, or name= to clear it";
+	if (span_is(f->name, "reply_to") &&
+		(f->value.length > RP_NAME_BYTES_MAX || span_has(f->value, '/')))
+		return "must be a queue name: at most 255 bytes, without '/'";
+	if (span_is(f->name, "epoch") && !number_is_valid(f->value, RP_EPOCH_MAX))
+		return "must be the queue's current epoch";
+	return NULL;
+}
+
+/*
+ * Checks the fields of a client's put. An unknown field that the stored record already has comes
+ * from a newer version of the server, so a client may write it back.
+ */
+static int fields_check(struct rp_span text, struct rp_span stored,
+	bool (*known)(struct rp_span name), const char *(*fault_of)(const struct record_field *f),
+	struct rp_record_fault *fault)
+{
+	struct record_field field;
+	struct rp_span first;
+
+	record_cut(&text, ';', &first);
+	while (record_next(&text, &field)) {
+		if (field.name.length == 0 && !field.has_value)
+			continue;
+		if (!known(field.name) && record_names(stored, field.name))
+			continue;
+		*fault = (struct rp_record_fault){.name = field.name, .reason = fault_of(&field)};
+		if (fault->reason)
+			return -EINVAL;
+	}
+	return 0;
+}
+
 int rp_route_dispatcher_merge(struct rp_dispatcher_record *out,
-	const struct rp_dispatcher_record *current, const void *text, size_t length)
+	const struct rp_dispatcher_record *current, const void *text, size_t length,
+	struct rp_record_fault *fault)
 {
 	struct rp_span rest = record_text(text, length), first;
 	struct rp_dispatcher_record put;
 	struct record_field field;
 	int known;
 
-	if (length == 0 || length > RP_RECORD_BYTES_MAX)
+	*fault = (struct rp_record_fault){0};
+	if (length == 0 || length > RP_RECORD_BYTES_MAX ||
+		fields_check(rest, current->texts[0], dispatcher_known, dispatcher_field_fault,
+			fault) < 0)
 		return -EINVAL;
 	known = rp_route_dispatcher_parse(&put, text, length);
 	*out = *current;
@@ -228,11 +332,13 @@ int rp_route_dispatcher_merge(struct rp_dispatcher_record *out,
 }
 
 int rp_route_consumer_merge(struct rp_consumer_record *out,
-	const struct rp_consumer_record *current, const void *text, size_t length)
+	const struct rp_consumer_record *current, const void *text, size_t length,
+	struct rp_record_fault *fault)
 {
 	struct rp_span rest = record_text(text, length), first;
 	struct record_field field;
 
+	*fault = (struct rp_record_fault){0};
 	if (length == 0 || length > RP_RECORD_BYTES_MAX)
 		return -EINVAL;
 	*out = *current;
@@ -240,12 +346,17 @@ int rp_route_consumer_merge(struct rp_consumer_record *out,
 	out->texts[1] = rest;
 	if (record_first(rest, &first))
 		return -EPERM;
+	if (fields_check(rest, current->texts[0], consumer_known, consumer_field_fault, fault) < 0)
+		return -EINVAL;
 	record_cut(&rest, ';', &first);
-	while (record_next(&rest, &field)) {
-		if (consumer_field(out, &field) < 0)
-			return -EINVAL;
-	}
+	while (record_next(&rest, &field))
+		consumer_field(out, &field);
 	return 0;
+}
+
+bool rp_route_consumer_has_settings(const struct rp_consumer_record *r)
+{
+	return r->cap.length > 0 || r->match.length > 0 || r->max_bytes > 0 || r->prefetch > 0;
 }
 
 /* ---- writing ---- */
@@ -272,20 +383,6 @@ static void write_field(struct rp_writer *w, const char *name, struct rp_span va
 		return;
 	write_text(w, name);
 	rp_write_bytes(w, value.data, value.length);
-}
-
-static bool record_names(struct rp_span text, struct rp_span name)
-{
-	struct record_field field;
-	struct rp_span first;
-
-	if (text.length == 0 || !record_cut(&text, ';', &first))
-		return false;
-	while (record_next(&text, &field)) {
-		if (span_same(field.name, name))
-			return true;
-	}
-	return false;
 }
 
 /* Unknown fields of both texts; of a name in both, those of the later text. */

@@ -23,6 +23,9 @@
 /** Longest value of a record that a client may put, and that format() is sure to fit. */
 #define RP_RECORD_BYTES_MAX 4096
 
+/** The longest `cap` list of a consumer. */
+#define RP_CAP_BYTES_MAX 255
+
 #define RP_EPOCH_BITS 24
 #define RP_EPOCH_MAX ((1u << RP_EPOCH_BITS) - 1)
 #define RP_SEQUENCE_BITS 40
@@ -38,7 +41,7 @@ struct rp_dispatcher_record {
 };
 
 struct rp_consumer_record {
-	uint64_t node;	      /**< 0 = not hosted: fields that a client put before its watch */
+	uint64_t node; /**< 0: the consumer is not connected, and the record only keeps settings */
 	uint64_t max_bytes;   /**< 0 = no limit of its own */
 	uint32_t prefetch;    /**< 0 = the node's default */
 	struct rp_span cap;   /**< comma list; length 0 = none */
@@ -57,22 +60,34 @@ int rp_route_consumer_parse(struct rp_consumer_record *out, const void *text, si
 int rp_route_dispatcher_format(const struct rp_dispatcher_record *r, void *out, size_t size);
 int rp_route_consumer_format(const struct rp_consumer_record *r, void *out, size_t size);
 
+/** Describes the setting for which a client's put was refused. */
+struct rp_record_fault {
+	struct rp_span name; /**< points into the client's text */
+	const char *reason;  /**< continues "setting NAME ..."; NULL if no setting is at fault */
+};
+
 /**
  * A client's put on /q/{name}: only reply_to and pinned change. A text without a node (";pinned")
  * changes the fields it names ("reply_to=" and "pinned=0" clear); a whole record replaces both, and
  * must name the same node and epoch as `current` (as parse() gave it). 0, -EPERM (node or epoch
- * differ), -EINVAL (too long, or neither form). On 0 *out borrows from both texts.
+ * differ), -EINVAL (too long, neither form, or an unknown or invalid setting, which *fault
+ * describes). On 0 *out borrows from both texts.
  */
 int rp_route_dispatcher_merge(struct rp_dispatcher_record *out,
-	const struct rp_dispatcher_record *current, const void *text, size_t length);
+	const struct rp_dispatcher_record *current, const void *text, size_t length,
+	struct rp_record_fault *fault);
 
 /**
  * A client's put on a consumer key: ";field=..." parts only, each replacing the field of `current`;
- * an empty value clears it. 0, -EPERM (it names a node), -EINVAL (too long, a number that does not
- * parse, a match longer than a tail can be). On 0 *out borrows from both texts.
+ * an empty value clears it. 0, -EPERM (it names a node), -EINVAL (too long, or an unknown or
+ * invalid setting, which *fault describes). On 0 *out borrows from both texts.
  */
 int rp_route_consumer_merge(struct rp_consumer_record *out,
-	const struct rp_consumer_record *current, const void *text, size_t length);
+	const struct rp_consumer_record *current, const void *text, size_t length,
+	struct rp_record_fault *fault);
+
+/** Returns true if the record sets cap, match, max_bytes or prefetch. */
+bool rp_route_consumer_has_settings(const struct rp_consumer_record *r);
 
 /** Dispatcher records merge by (epoch, node): <0, 0, >0 as `a` is older, the same, newer. */
 int rp_route_dispatcher_compare(

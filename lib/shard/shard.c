@@ -420,3 +420,11 @@ int rp_shard_main(void *arg)
 	s->park = NULL;
 	return 0;
 }
+
+uint64_t rp_shard_message_count(struct rp_shard *s)
+{
+	struct rp_queue_totals totals;
+
+	rp_queue_get_totals(rp_engine_queues(s->engine), &totals);
+	return totals.held;
+}

@@ -46,3 +46,5 @@ int rp_shard_main(void *arg);
 uint32_t rp_shard_turns(const struct rp_shard *s);
 /** Any thread: the loop ends with this turn. */
 void rp_shard_request_stop(struct rp_shard *s);
+/** Returns the number of messages in the shard's queues. Call it only after the loop has ended. */
+uint64_t rp_shard_message_count(struct rp_shard *s);

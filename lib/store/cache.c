@@ -62,12 +62,6 @@ static void trim(struct store_cache *c)
 		cached_free(c, rp_list_entry(c->order.next, struct cached, node));
 }
 
-void store_cache_set_max(struct store_cache *c, uint32_t entries_max)
-{
-	c->entries_max = entries_max;
-	trim(c);
-}
-
 static struct cached *cached_find(struct store_cache *c, const char *id)
 {
 	uint64_t hash = store_hash(id, strlen(id));

@@ -55,7 +55,7 @@ struct memory {
 	struct store_init init;
 	struct rp_hmap lists, values;
 	struct rp_list sweep, takers;
-	uint64_t bytes, id_last;
+	uint64_t bytes, items, id_last;
 	struct rp_loop_task task;
 };
 
@@ -103,6 +103,7 @@ static struct list *list_get(struct memory *m, const char *name)
 static void item_free(struct memory *m, struct item *i)
 {
 	m->bytes -= i->length + OVERHEAD;
+	m->items--;
 	free(i);
 }
 
@@ -123,6 +124,7 @@ static void list_add(struct memory *m, struct list *l, struct rp_span bytes)
 	if (bytes.length > 0)
 		memcpy(i->bytes, bytes.data, bytes.length);
 	m->bytes += i->length + OVERHEAD;
+	m->items++;
 	rp_list_push_back(&l->items, &i->node);
 	l->count++;
 }
@@ -429,6 +431,7 @@ static void memory_state(void *b, struct rp_store_state *state)
 	state->connected = true;
 	strcpy(state->address, "memory");
 	state->bytes = m->bytes;
+	state->entries = m->items;
 	rp_list_foreach (n, &m->takers) {
 		state->takers++;
 		rp_list_foreach (i, &rp_list_entry(n, struct taker, node)->held)

@@ -470,11 +470,8 @@ void rp_store_destroy(struct rp_store *s)
 	free(s);
 }
 
-void rp_store_set_limits(
-	struct rp_store *s, uint32_t commands_max, uint32_t cache_entries, uint32_t timeout_ms)
+void rp_store_set_timeout(struct rp_store *s, uint32_t timeout_ms)
 {
-	s->commands_max = commands_max;
-	store_cache_set_max(s->cache, cache_entries);
 	s->ops->set_timeout(s->backend, timeout_ms);
 }
 

@@ -108,9 +108,8 @@ struct rp_store_config {
 struct rp_store *rp_store_create(const struct rp_store_config *config);
 /** No callback after it. NULL is fine. */
 void rp_store_destroy(struct rp_store *s);
-/** From now on; the URL and the owner stay. */
-void rp_store_set_limits(
-	struct rp_store *s, uint32_t commands_max, uint32_t cache_entries, uint32_t timeout_ms);
+/** Sets how long later calls wait for Redis to answer. */
+void rp_store_set_timeout(struct rp_store *s, uint32_t timeout_ms);
 
 enum rp_store_kind {
 	RP_STORE_KIND_FORWARD, /**< to be sent to its one destination */
@@ -185,6 +184,7 @@ struct rp_store_state {
 	char address[300]; /**< without a password; "memory" */
 	char error[200];   /**< why it is not, or was not last; "" */
 	uint64_t bytes;	   /**< held in memory, of messages and entries taken */
+	uint64_t entries;  /**< in memory: list entries, whether waiting or taken */
 	uint32_t calls;	   /**< that wait for an answer */
 	uint32_t takers;
 	uint64_t held; /**< entries taken and not settled */

@@ -77,7 +77,6 @@ uint64_t store_hash(const void *data, size_t length);
 struct store_cache;
 struct store_cache *store_cache_new(uint32_t entries_max);
 void store_cache_free(struct store_cache *c);
-void store_cache_set_max(struct store_cache *c, uint32_t entries_max);
 /** Borrowed until the cache is changed; NULL: not there. It is the youngest from now on. */
 const struct rp_bus_message *store_cache_get(struct store_cache *c, const char *id);
 /** Copied. */

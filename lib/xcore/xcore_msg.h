@@ -41,7 +41,8 @@ struct rte_mbuf;
 	X(GET, N)            /* token, idx, uuid, flags; m = name. Answered by ANSWER */           \
 	X(REJECT, R)         /* token, idx, uuid, flags; m = name. Answered by ANSWER */           \
 	X(PURGE, N)          /* token, flags = enum rp_queue_clearing, idx = how many at most, 0 = \
-	                        all; m = name. Answered by ANSWER */                               \
+	                        all; m = name. Answered by ANSWER, in which node = dead letters    \
+	                        that a replay kept, and epoch = the last refusal */                \
 	X(LETTERED, R)       /* token of a DEAD_LETTER or PROCESS_END, status */                    \
 	X(SET_POLICIES, N)   /* pointer = struct rp_queue_policy, count of them; other = struct    \
 	                        engine_rules, NULL = none: borrow until the next. POLICIES_USED */ \
@@ -97,7 +98,7 @@ struct rte_mbuf;
 	X(POLICIES_USED, R)  /* pointer as in SET_POLICIES: the ones before are needed no more */   \
 	X(CLAIMED, R)        /* epoch, value = 1 pinned; m = name: write the dispatcher record */  \
 	X(RELEASED, R)       /* epoch; m = name: the queue ended, delete its record */             \
-	X(CONSUMER_HERE, R)  /* uuid, value = 1 here, 0 gone; m = name: write, delete its record */ \
+	X(CONSUMER_HERE, R)  /* uuid, value = enum rp_queue_presence; m = name: update its record */ \
 	X(UNARY_OUT, N)      /* token, node, hash; m = frame: call DeliverOne there */             \
 	X(UNARY_DONE, R)     /* token, value = 1 no frame; status, epoch, node = dispatcher */     \
 	X(LINK_STATE, R)     /* node, value = 1 up, 0 down */                                      \

@@ -255,7 +255,8 @@ def run_client(client, args):
                 made = counted(server.ask("GET", "/metrics")[1].decode())
         finally:
             status = server.stop()
-        if server.name == "ringpost" and status != 0:
+        # Status 16 says that a client has left messages in a queue.
+        if server.name == "ringpost" and status not in (0, 16):
             raise AssertionError(f"ringpostd ended with status {status}")
     theirs, mine = answers
     if args.verbose:

@@ -79,7 +79,8 @@ static void on_ended(void *ctx, uint64_t consumer, enum rp_queue_end why)
 {
 }
 
-static void on_here(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], bool here)
+static void on_here(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
+	enum rp_queue_presence presence)
 {
 }
 

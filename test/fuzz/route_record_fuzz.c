@@ -53,6 +53,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
 	struct rp_dispatcher_record d, d_put;
 	struct rp_consumer_record c, c_put;
+	struct rp_record_fault fault;
 	size_t half;
 
 	size = RP_MIN(size, (size_t)RP_RECORD_BYTES_MAX);
@@ -64,12 +65,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	rp_route_cap_has(c.cap, c.match);
 
 	rp_route_dispatcher_parse(&d, data, half);
-	if (rp_route_dispatcher_merge(&d_put, &d, data + half, size - half) == 0) {
+	if (rp_route_dispatcher_merge(&d_put, &d, data + half, size - half, &fault) == 0) {
 		RP_ASSERT(d_put.node == d.node && d_put.epoch == d.epoch);
 		check_dispatcher(&d_put);
 	}
 	rp_route_consumer_parse(&c, data, half);
-	if (rp_route_consumer_merge(&c_put, &c, data + half, size - half) == 0) {
+	if (rp_route_consumer_merge(&c_put, &c, data + half, size - half, &fault) == 0) {
 		RP_ASSERT(c_put.node == c.node);
 		check_consumer(&c_put);
 	}

@@ -106,9 +106,9 @@ def explained(node, source, storage, peer=None):
     node.etcdctl("del", delivered)
     w.stop()
     node.watches.remove(w)
-    wait_until("the record goes with it", 10, lambda: not node.etcdctl("get", key).stdout)
-    if peer:
-        wait_until("everywhere", 5, lambda: not peer.etcdctl("get", key).stdout)
+    for n in filter(None, (node, peer)):
+        wait_until("only its settings remain", 10,
+                   lambda n=n: n.etcdctl("get", key).stdout.split() == [key, "0;prefetch=3"])
 
 
 def ours_to_theirs(redis, node):

@@ -18,6 +18,7 @@ import uuid
 from ports import free_port
 
 SKIP = 77
+EXIT_MESSAGES_LOST = 16
 
 
 def skip(reason):
@@ -133,9 +134,11 @@ class Node:
         # meson sets it, and then every page of tables that are reserved for their bounds becomes real: over a
         # gigabyte a shard.
         env = {k: v for k, v in os.environ.items() if k != "MALLOC_PERTURB_"}
+        resume_ms = self.cluster.resume_ms
+        flags = [] if resume_ms is None else ["--queues-resume-ms", str(resume_ms)]
         self.process = subprocess.Popen(
             [*self.prefix, os.path.join(self.cluster.bin, "ringpostd", "ringpostd"), "--config",
-             "config.yml"],
+             "config.yml", *flags],
             cwd=self.dir, stdout=self.log, stderr=self.log, stdin=subprocess.DEVNULL, env=env)
 
     def log_text(self):
@@ -213,9 +216,13 @@ class Node:
 
 
 class Cluster:
-    """`port` is memif, vhost or None (kernel sockets)."""
+    """`port` is memif, vhost or None (kernel sockets).
 
-    def __init__(self, binary_dir, nodes=2, port=None, impair="", config=None):
+    `resume_ms` is shorter than the daemon's default so that tests wait less; None keeps the default.
+    """
+
+    def __init__(self, binary_dir, nodes=2, port=None, impair="", config=None, resume_ms=1000):
+        self.resume_ms = resume_ms
         self.bin = os.path.abspath(binary_dir)
         assert os.path.exists(os.path.join(self.bin, "ringpostd")), f"no ringpostd in {self.bin}"
         self.port, self.impair = port, impair
@@ -258,7 +265,7 @@ class Cluster:
                                + " | ".join(m.log_text().splitlines()[-4:]) for m in self.nodes)
                 raise AssertionError(f"{e}{ends}") from None
         others = len(self.nodes) - 1
-        for n in self.nodes:
+        for n in self.nodes if others else ():
             wait_until(f"the links of node {n.index}", seconds,
                        lambda n=n: n.stats("ringpost_link_bundles_up")["link_bundles_up"] == others)
             wait_until(f"node {n.index} sees all peers online", seconds,
@@ -272,7 +279,8 @@ class Cluster:
         for n in self.nodes:
             try:
                 status = n.stop()
-                if status not in (None, 0) and not failed:
+                # The last node to stop loses whatever the test has left in the queues.
+                if status not in (None, 0, EXIT_MESSAGES_LOST) and not failed:
                     failed = True
                     value = AssertionError(f"node {n.index} ended with status {status}")
             except subprocess.TimeoutExpired:

@@ -31,6 +31,11 @@ test('integ/handover', find_program('handover.py'),
 test('integ/worker_dies', find_program('worker_dies.py'),
 	args: [meson.project_build_root() / 'app', 'none'],
 	depends: [ringpostd, ringpostctl], suite: 'integ', is_parallel: false, timeout: 240)
+foreach scenario : ['vanished', 'settings', 'invalid_settings', 'drain', 'drain_exit', 'stop_status', 'replay', 'txn']
+	test('integ/consumers/' + scenario, find_program('consumers.py'),
+		args: [meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: 'integ', timeout: 300)
+endforeach
 test('integ/policies', find_program('policies.py'),
 	args: [meson.project_build_root() / 'app', 'none'],
 	depends: [ringpostd, ringpostctl], suite: ['integ', 'core'], timeout: 240)

@@ -11,7 +11,7 @@ import tempfile
 import time
 import uuid
 
-from cluster import Watch, free_port, need, wait_until
+from cluster import EXIT_MESSAGES_LOST, Watch, free_port, need, wait_until
 
 ringpostd = os.path.abspath(os.path.join(sys.argv[1], "ringpostd", "ringpostd"))
 # Half a second on a quiet machine; the bound leaves room for tests that run beside this one.
@@ -56,7 +56,7 @@ class Node:
         self.process.terminate()
         status = self.process.wait(timeout=20)
         self.log.close()
-        assert status == 0, f"status {status}"
+        return status
 
 
 def queue(node):
@@ -89,7 +89,8 @@ def main():
                 if len(taken) == 1:
                     queue(node)
             finally:
-                node.stop()
+                status = node.stop()
+            assert status == (EXIT_MESSAGES_LOST if len(taken) == 1 else 0), f"status {status}"
             with open(node.log.name, encoding="utf-8") as log:
                 said = "1 messages are lost" in log.read()
             assert said == (len(taken) == 1), "whoever stops it is told what is lost"

@@ -278,7 +278,7 @@ def tls():
 def main():
     need("etcdctl", "openssl")
     tls()
-    with Cluster(sys.argv[1], nodes=2) as c:
+    with Cluster(sys.argv[1], nodes=2, resume_ms=None) as c:
         c.join()
         a, b = c.nodes
         watch = a.watch("--prefix", "seen/")

@@ -70,7 +70,7 @@ def consumers(node, name, count):
     """Hosted ones: a record that its watch has not come for yet names no node. And their dispatcher."""
     wait_until(f"the dispatcher of {name}", 10, lambda: node_client(node).get(f"/q/{name}")[0])
     wait_until(f"{count} consumers of {name}", 10, lambda: sum(
-        not value.startswith(b";") for value, _ in node_client(node).get_prefix(f"/q/{name}/c/")) == count)
+        not value.startswith(b"0;") for value, _ in node_client(node).get_prefix(f"/q/{name}/c/")) == count)
 
 
 CLIENTS = {}

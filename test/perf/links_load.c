@@ -25,6 +25,7 @@
 #include <base/assert.h>
 #include <base/bytes.h>
 #include <base/units.h>
+#include <conf/conf.h>
 #include <node/ringpost.h>
 
 #define QUEUES_MAX 256
@@ -339,5 +340,6 @@ int main(int argc, char *argv[])
 	status = rp_ringpost_run(load.node);
 	rp_ringpost_destroy(load.node);
 	free(load.payload);
-	return status;
+	/* The load ends with messages in flight. */
+	return status == RP_EXIT_MESSAGES_LOST ? 0 : status;
 }

@@ -11,6 +11,8 @@ test('sim/links', sim_links, args: ['--runs', '1', '--messages', '6400'], suite:
 test('sim/cost', sim_cost, suite: 'sim', timeout: 300)
 sim_place = executable('sim_place', 'sim_place.c', dependencies: dep_sim)
 test('sim/place', sim_place, suite: 'sim', timeout: 300)
+test('sim/settings', executable('sim_settings', 'sim_settings.c', dependencies: dep_sim),
+	suite: 'sim', timeout: 300)
 # Sixty-odd seeds in all, over the shapes of a cluster; more by `tools/check --long`.
 foreach t : [
 	['loss', ['--seeds', '30', '--messages', '2000']],

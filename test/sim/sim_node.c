@@ -261,7 +261,7 @@ static void control_withdraw(
 		n->sim->hooks.withdrawn(n->sim->hooks.ctx, n->index, consumer, idx);
 }
 
-static void control_consumer_end(void *ctx, uint64_t consumer, const char *reason)
+static void control_consumer_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect)
 {
 	struct sim_node *n = ctx;
 

@@ -110,16 +110,19 @@ static bool is_at(struct run *r, const char *queue, unsigned node, bool pinned)
 	return true;
 }
 
-static void write_fields(struct run *r, unsigned node, const char *queue, const char *fields)
+/* Appends a field to a record, as a newer version of the server might. */
+static void add_future_field(struct run *r, unsigned node, const char *key)
 {
-	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
-	int length = rp_route_key_dispatcher(span_of(queue), key, sizeof(key));
-	struct rp_route_key k;
-	const char *message;
+	struct rp_control *c = sim_control(r->sim, node);
+	struct rp_kv_op op = {.type = RP_KV_OP_PUT, .put = {.key = span_of(key)}};
+	char text[RP_RECORD_BYTES_MAX];
+	struct rp_kv_record old;
 
-	rp_route_key_parse(&k, key, (size_t)length);
-	CHECK(r, rp_control_record_write(sim_control(r->sim, node), &k, span_of(fields), 0, false,
-			 1, &message, now_of(r)) == 0);
+	RP_ASSERT(rp_kv_record_get(rp_control_kv(c), op.put.key, &old));
+	snprintf(text, sizeof(text), "%.*s;future=kept", (int)old.value.length, old.value.data);
+	op.put.value = span_of(text);
+	CHECK(r, rp_control_propose(c, &(struct rp_kv_txn){.success = &op, .success_count = 1}, 1,
+			 now_of(r)) == 0);
 	wait(r, SEC / 10);
 }
 
@@ -158,7 +161,7 @@ static void play_link(struct run *r)
 	struct rp_dispatcher_record d;
 
 	put(r, 0, "ask", 1);
-	write_fields(r, 4, "ask", ";future=kept");
+	add_future_field(r, 4, "/q/ask");
 	CHECK(r, is_at(r, "ask", 0, false));
 	queue_link(r, 2, "ask", "tell");
 	CHECK(r, is_at(r, "tell", 2, true));

@@ -66,7 +66,9 @@ def undrain(node, others):
     r = node.etcdctl("put", "/q/new-work/producer/x", "y", check=False)
     assert r.returncode != 0 and "stopping or draining" in r.stderr, r
     w = node.watch("/q/new-work/consumer/00000000-0000-0000-0000-00000000000a")
-    wait_until("the refusal", 10, lambda: "draining" in "\n".join(w.lines()))
+    time.sleep(1)
+    assert w.process.poll() is None, "the client gave up instead of trying again"
+    assert left(node)["consumers"] == 0
     w.stop()
     assert json.loads(node.ctl("status", "-j"))["state"] == "drained"
     # What others dispatch it still forwards.

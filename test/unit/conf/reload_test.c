@@ -143,7 +143,7 @@ static void test_kinds(void **state)
 	assert_int_equal(reload(no_flags), 0);
 	assert_change("name", "a", "b", false);
 	assert_change("log_levels", "[\"tcp=debug\"]", "[]", false);
-	assert_change("queues.resume_ms", "1000", "5", false);
+	assert_change("queues.resume_ms", "5000", "5", false);
 	assert_change("limits.queue_bytes", "256 MiB", "64 MiB", false);
 	assert_change("links.listen", "7401", "7402", true);
 	assert_change("links.ecn", "true", "false", true);

@@ -233,7 +233,6 @@ static void test_queue_guarded(void **state)
 
 	add_get(a, "k");
 	add_put(a, "/q/jobs/p/t1", "one");
-	add_put(a, "/q/jobs/p/t2", "two");
 	add_get(b, "k");
 	m = run(r, a, b, &c);
 	assert_false(m->succeeded);
@@ -241,11 +240,10 @@ static void test_queue_guarded(void **state)
 	rig_put(r, "k", "go");
 	m = run(r, a, b, &c);
 	assert_true(m->succeeded);
-	assert_int_equal(r->node.batches, 1);
-	assert_int_equal(r->node.ops, 2);
-	assert_int_equal(m->n_responses, 3);
+	assert_int_equal(r->node.ops, 1);
+	assert_int_equal(m->n_responses, 2);
 	assert_true(b_is(m->responses[0]->response_range->kvs[0]->value, "go"));
-	assert_non_null(m->responses[2]->response_put->header);
+	assert_non_null(m->responses[1]->response_put->header);
 	assert_int_equal(rp_kv_revision(r->kv), 2); /* messages are not writes of the store */
 	free(a);
 }
@@ -344,7 +342,6 @@ static void test_queue_refused(void **state)
 	run(r, &a[4], NULL, NULL);
 	assert_refused(r, RP_GRPC_INVALID_ARGUMENT,
 		"queue key: a record is written by a put or delete alone, not in a txn");
-	r->node.backend.queue_batch = NULL;
 	add_put(&a[2], "/q/jobs/p/t2", "");
 	run(r, &a[2], NULL, NULL);
 	assert_refused(r, RP_GRPC_INVALID_ARGUMENT,

@@ -321,29 +321,6 @@ static int queue_op(void *ctx, const struct rp_etcd_queue_op *op, uint64_t token
 	return 0;
 }
 
-static int queue_batch(
-	void *ctx, const struct rp_etcd_queue_op *ops, uint32_t count, uint64_t token)
-{
-	struct fake_node *n = ctx;
-	struct rp_etcd_queue_answer answers[128];
-
-	n->batches++;
-	if (n->no_tokens)
-		return -EAGAIN;
-	for (uint32_t i = 0; i < count; i++) {
-		n->ops++;
-		queue_run(n, &ops[i], &answers[i]);
-		if (answers[i].status != RP_Q_OK) {
-			rp_etcd_queue_batch_answer(
-				n->etcd, token, answers[i].status, answers[i].message, NULL, 0);
-			return 0;
-		}
-	}
-	rp_etcd_queue_batch_answer(n->etcd, token, RP_Q_OK, NULL, answers, count);
-	fake_node_dispatch(n);
-	return 0;
-}
-
 static int consumer_open(void *ctx, const struct rp_etcd_consumer_open *open, uint64_t handle,
 	int64_t *revision, const char **reason)
 {
@@ -548,7 +525,6 @@ void fake_node_init(struct fake_node *n, int64_t initial_revision)
 		.lease_ask = lease_ask,
 		.check = check,
 		.queue_op = queue_op,
-		.queue_batch = queue_batch,
 		.record_write = record_write,
 		.consumer_open = consumer_open,
 		.consumer_close = consumer_close,

@@ -80,7 +80,7 @@ struct fake_node {
 	int64_t asked_lease;
 	uint32_t asked, asked_renew;
 	struct rp_etcd_queue_op last_op;
-	uint32_t ops, batches, closes, accepted, rooms, records;
+	uint32_t ops, closes, accepted, rooms, records;
 	enum rp_etcd_consumer_end last_close;
 	uint64_t last_accepted_idx;
 };

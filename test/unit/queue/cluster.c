@@ -289,10 +289,11 @@ static void spread(struct cluster *c, const struct update *u)
 	}
 }
 
-static void on_consumer_here(
-	void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], bool here)
+static void on_consumer_here(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
+	enum rp_queue_presence presence)
 {
 	struct node *n = ctx;
+	bool here = presence == RP_QUEUE_CONSUMER_HERE;
 	struct update u = {.consumer = true, .node = n->id, .end = !here};
 
 	u.queue = queue_index(n->c, name.data, name.length);

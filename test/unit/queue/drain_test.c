@@ -139,7 +139,7 @@ static void test_both_drain(void **state)
 	cluster_free(c);
 }
 
-/* Drained no more: who was sent away and does not come back holds nothing for ever. */
+/* An evicted consumer that does not return loses its messages, while the node is still drained. */
 static void test_sent_away_for_good(void **state)
 {
 	struct cluster *c = cluster_new(2, 1, NULL);
@@ -151,12 +151,28 @@ static void test_sent_away_for_good(void **state)
 	drain(c, 0);
 	assert_true(mine->ended);
 	other = open_consumer(c, 1, Q, 8, 0, "");
-	cluster_run(c, 6 * SEC);
+	cluster_run(c, 5 * SEC);
 	assert_int_equal(shown(other, false), 0);
-	rp_queue_drain(c->nodes[0].qs, false, c->now_ns);
-	cluster_run(c, 900 * MS);
+	cluster_run(c, 2 * SEC);
+	assert_int_equal(shown(other, false), 1);
+	cluster_free(c);
+}
+
+/* The consumer may be working at a node that cannot be heard, but the wait for it still ends. */
+static void test_sent_away_while_a_node_is_silent(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *mine = open_consumer(c, 0, Q, 7, 0, ""), *other;
+
+	settle(c);
+	assert_int_equal(put_status(c, 1, Q, 1), RP_Q_OK);
+	cluster_state(c, 2, RP_NODE_SPARE);
+	drain(c, 0);
+	assert_true(mine->ended);
+	other = open_consumer(c, 1, Q, 8, 0, "");
+	cluster_run(c, 55 * SEC);
 	assert_int_equal(shown(other, false), 0);
-	cluster_run(c, 200 * MS);
+	cluster_run(c, 10 * SEC);
 	assert_int_equal(shown(other, false), 1);
 	cluster_free(c);
 }
@@ -165,6 +181,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_sent_away_for_good),
+		cmocka_unit_test(test_sent_away_while_a_node_is_silent),
 		cmocka_unit_test(test_consumer_goes_on),
 		cmocka_unit_test(test_new_work),
 		cmocka_unit_test(test_nobody_takes),

@@ -513,14 +513,14 @@ static void replayed(void **state)
 	t = c->token_count++;
 	rp_queue_clear(c->nodes[0].qs, (1u << 20) + t, span_of(Q), RP_QUEUE_REPLAY, 100, c->now_ns);
 	settle(c);
-	deleted(c, t, 100);
+	deleted(c, t, 90);
 	assert_int_equal(shown(back, false), 90);
 	assert_int_equal(info_of(c, 0, Q).depth, 110);
 	assert_int_equal(info_of(c, 0, Q).ending, 0);
 	t = c->token_count++;
 	rp_queue_clear(c->nodes[0].qs, (1u << 20) + t, span_of(Q), RP_QUEUE_REPLAY, 0, c->now_ns);
 	settle(c);
-	deleted(c, t, 110);
+	deleted(c, t, 90);
 	assert_int_equal(shown(back, false), 180);
 	assert_int_equal(totals_of(c, 0).replayed, 180);
 	assert_int_equal(totals_of(c, 0).dead_letters, 0);

@@ -584,11 +584,15 @@ static void test_close_by_the_server_is_no_death(void **state)
 	assert_int_equal(a->event_count, 1);
 	close_consumer(c, a, RP_QUEUE_CLOSE_SERVER);
 	b = open_consumer(c, 0, Q, 2, 0, NULL);
-	cluster_run(c, 20 * SEC);
+	cluster_run(c, 4 * SEC);
 	assert_int_equal(b->event_count, 0);
 	d = open_consumer(c, 0, Q, 1, 1, NULL);
 	settle(c);
 	assert_int_equal(d->event_count, 1);
+	/* The wait for a consumer that does not return is bounded. */
+	close_consumer(c, d, RP_QUEUE_CLOSE_SERVER);
+	cluster_run(c, 20 * SEC);
+	assert_int_equal(b->event_count, 1);
 	cluster_free(c);
 }
 

@@ -165,13 +165,16 @@ static void check_consumers(struct model *m)
 {
 	for (unsigned node = 0; node < m->c.count; node++) {
 		for (unsigned k = 0; k < CONSUMERS; k++) {
-			char key[64];
+			char key[64], hosted[32];
+			const char *value;
 
 			consumer_key(key, sizeof(key), node, k);
+			value = cluster_get(&m->c, 0, key);
+			snprintf(hosted, sizeof(hosted), "%u;cap=x", 101 + node);
 			if (m->hosted[node][k])
-				assert_non_null(cluster_get(&m->c, 0, key));
-			else
-				assert_null(cluster_get(&m->c, 0, key));
+				assert_string_equal(value ? value : "", hosted);
+			else if (value) /* A restarted node keeps only the settings. */
+				assert_string_equal(value, "0;cap=x");
 		}
 	}
 }

@@ -474,14 +474,14 @@ static void consumer_records_belong_to_their_host(void **state)
 	cluster_put(&cl, 0, CONSUMER_KEY, "102;cap=a");
 	cluster_run(&cl, 50);
 	value_is(1, CONSUMER_KEY, "102;cap=a");
-	/* The host dies and comes back without the consumer: peers drop it. */
+	/* The host dies and comes back without the consumer: only its settings remain. */
 	cluster_down(&cl, 1);
 	cluster_run(&cl, 500);
 	value_is(0, CONSUMER_KEY, "102;cap=a");
 	cluster_up(&cl, 1);
 	cluster_run(&cl, 2000);
 	for (unsigned i = 0; i < 3; i++)
-		value_is(i, CONSUMER_KEY, NULL);
+		value_is(i, CONSUMER_KEY, "0;cap=a");
 	assert_true(stats(1)->host_answered >= 1);
 	/* It registers again, and a record of the earlier life turns up that is newer. */
 	cluster_put(&cl, 1, CONSUMER_KEY, "102;cap=b");
@@ -502,7 +502,7 @@ static void consumer_records_belong_to_their_host(void **state)
 	/* And who did not hear of it in time is answered. */
 	r = a_record(CONSUMER_KEY, "102;cap=c", rp_kv_stamp(cl.nodes[1].kv) + 1, 101);
 	send_record(0, 1, &r);
-	value_is(1, CONSUMER_KEY, NULL);
+	value_is(1, CONSUMER_KEY, "0;cap=c");
 	cluster_run(&cl, 50);
 	assert_true(cluster_equal(&cl, 0, 1));
 }

@@ -80,7 +80,14 @@ static void test_dispatcher_merge(void **state)
 		{"17;reply_to=r;pinned;epoch=5", ";reply_to=", 0, "17;pinned;epoch=5"},
 		{"17;reply_to=r;epoch=5", "17;pinned;epoch=5", 0, "17;pinned;epoch=5"},
 		{"17;epoch=5;zone=b", ";pinned", 0, "17;pinned;epoch=5;zone=b"},
-		{"17;epoch=5;zone=b", ";zone=c;k", 0, "17;epoch=5;zone=c;k"},
+		{"17;epoch=5;zone=b", ";zone=c", 0, "17;epoch=5;zone=c"},
+		{"17;epoch=5;zone=b", ";zone=c;k", -EINVAL, NULL},
+		{"17;epoch=5", ";pined", -EINVAL, NULL},
+		{"17;epoch=5", "17;epoch=5;replyto=r", -EINVAL, NULL},
+		{"17;epoch=5", ";pinned=no", -EINVAL, NULL},
+		{"17;epoch=5", ";reply_to=a/b", -EINVAL, NULL},
+		{"17;epoch=5", ";reply_to", -EINVAL, NULL},
+		{"17;epoch=5", ";epoch=x", -EINVAL, NULL},
 		{"", ";reply_to=r", 0, "0;reply_to=r"},
 		{"17;epoch=5", "18;epoch=5", -EPERM, NULL},
 		{"17;epoch=5", "17;epoch=6", -EPERM, NULL},
@@ -93,11 +100,12 @@ static void test_dispatcher_merge(void **state)
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(rows); i++) {
 		struct rp_dispatcher_record current, merged;
+		struct rp_record_fault fault;
 		int length;
 
 		rp_route_dispatcher_parse(&current, rows[i].current, strlen(rows[i].current));
-		assert_int_equal(rp_route_dispatcher_merge(
-					 &merged, &current, rows[i].put, strlen(rows[i].put)),
+		assert_int_equal(rp_route_dispatcher_merge(&merged, &current, rows[i].put,
+					 strlen(rows[i].put), &fault),
 			rows[i].result);
 		if (rows[i].result)
 			continue;
@@ -121,7 +129,15 @@ static void test_consumer(void **state)
 		{"9;prefetch=4", " ; prefetch = 7 ", 0, "9;prefetch=7"},
 		{"9", "9;cap=a", -EPERM, NULL},
 		{"9", "cap=a", -EPERM, NULL},
+		{"9", ";prefetch=4;", 0, "9;prefetch=4"},
 		{"9", ";prefetch=x", -EINVAL, NULL},
+		{"9", ";prefetch=0", -EINVAL, NULL},
+		{"9", ";prefetch", -EINVAL, NULL},
+		{"9", ";prefech=1", -EINVAL, NULL},
+		{"9", ";=1", -EINVAL, NULL},
+		{"9", ";cap=a,,b", -EINVAL, NULL},
+		{"9", ";cap=a b", -EINVAL, NULL},
+		{"9", ";match=a/b", -EINVAL, NULL},
 		{"9", ";prefetch=4294967296", -EINVAL, NULL},
 		{"9", ";max_bytes=-1", -EINVAL, NULL},
 		{"9", "", -EINVAL, NULL},
@@ -131,11 +147,12 @@ static void test_consumer(void **state)
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(rows); i++) {
 		struct rp_consumer_record merged;
+		struct rp_record_fault fault;
 		int length;
 
 		rp_route_consumer_parse(&r, rows[i].current, strlen(rows[i].current));
-		assert_int_equal(
-			rp_route_consumer_merge(&merged, &r, rows[i].put, strlen(rows[i].put)),
+		assert_int_equal(rp_route_consumer_merge(
+					 &merged, &r, rows[i].put, strlen(rows[i].put), &fault),
 			rows[i].result);
 		if (rows[i].result)
 			continue;

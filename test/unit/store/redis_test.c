@@ -170,7 +170,7 @@ static void slow(void **state)
 	struct outcome o;
 
 	assert_int_equal(rig_run(r, m, NULL), RP_STORE_OK);
-	rp_store_set_limits(r->s, 10, 4, 500);
+	rp_store_set_timeout(r->s, 500);
 	redis_server_signal(&r->server, SIGSTOP);
 	begin_ns = rp_loop_clock_ns();
 	assert_int_equal(rig_run(r, m, &o), RP_STORE_TIMEOUT);
@@ -178,7 +178,7 @@ static void slow(void **state)
 	assert_true(rp_loop_clock_ns() - begin_ns < 4000 * RP_NS_PER_MS);
 	assert_non_null(strstr(o.text, "no answer"));
 	redis_server_signal(&r->server, SIGCONT);
-	rp_store_set_limits(r->s, 10, 4, 5000);
+	rp_store_set_timeout(r->s, 5000);
 	wait_connected(r);
 	/* What was not answered has been done, as it may be. */
 	assert_int_equal(rig_run(r, m, NULL), RP_STORE_OK);
