@@ -76,50 +76,37 @@ dep_mbedtls = declare_dependency(dependencies: [
 
 inc_lib = include_directories('lib')
 
-if fs.is_file('proto/meson.build')
-	subdir('proto')
-endif
+subdir('proto')
 
-# One static library a folder, in the order of their layers: a folder may use
-# only what stands before it, and names it. docs/layers has the rule.
+# Each folder is one static library and may use only the folders before it. See docs/internals/layers.md.
 lib_folders = [
-	'base',
-	'conf', 'stats', 'route', 'bolt',
-	'net', 'tcp', 'tls', 'link', 'deliver', 'process', 'queue', 'kv', 'repl',
-	'port', 'xcore', 'ktcp', 'grpc',
-	'engine', 'etcd', 'gateway', 'store', 'sink',
-	'telem', 'shard', 'ctl',
-	'node',
+	'base/util', 'base/loop', 'base/stats', 'base/tls',
+	'model',
+	'net/ip', 'net/tcp', 'net/port', 'net/ktcp',
+	'kv/mvcc', 'kv/snapshot',
+	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast',
+	'queue',
+	'api/grpc', 'api/gateway', 'api/etcd',
+	'connector/redis', 'connector/sink',
+	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/control', 'node/embed',
 ]
 foreach f : lib_folders
-	if fs.is_file('lib' / f / 'meson.build')
-		subdir('lib' / f)
-	endif
+	subdir('lib' / f)
 endforeach
 foreach f : ['ringpostd', 'ringpostctl', 'ringperf', 'embed']
-	if fs.is_file('app' / f / 'meson.build')
-		subdir('app' / f)
-	endif
+	subdir('app' / f)
 endforeach
-if fs.is_file('drivers-config/meson.build')
-	subdir('drivers-config')
-endif
+subdir('drivers-config')
 subdir('tools')
-if fs.is_file('docs/meson.build')
-	subdir('docs')
-endif
+subdir('docs/reference/man')
 if not build_tests
 	subdir_done()
 endif
 
 dep_cmocka = dependency('cmocka')
 foreach f : lib_folders
-	if fs.is_file('test/unit' / f / 'meson.build')
-		subdir('test/unit' / f)
-	endif
+	subdir('test/unit' / f)
 endforeach
-foreach f : ['sim', 'fuzz', 'script', 'packetdrill', 'integ', 'clients', 'conf', 'perf', 'ringperf', 'nic', 'build', 'package', 'lint']
-	if fs.is_file('test' / f / 'meson.build')
-		subdir('test' / f)
-	endif
+foreach f : ['sim', 'fuzz', 'tcp/script', 'tcp/packetdrill', 'integration', 'clients', 'nic', 'lint']
+	subdir('test' / f)
 endforeach

@@ -6,8 +6,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include <conf/conf.h>
-#include <node/node_tcp.h>
+#include <node/conf/conf.h>
+#include <node/embed/node_tcp.h>
 
 /**
  * Returns what a node gives its TCP stack when its configuration file has one port and the YAML

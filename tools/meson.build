@@ -2,3 +2,4 @@
 foreach tool : ['bind-nic', 'check-host']
 	install_data(tool, rename: 'ringpost-' + tool, install_dir: get_option('bindir'), install_mode: 'rwxr-xr-x')
 endforeach
+subdir('docgen')

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-# The library that other programs link to embed a node, and an example. See docs/embedding.md.
+# The library that other programs link to embed a node, and an example. See docs/how-to/embedding.md.
 subdir('ringpost')
 
 # Before 1.0, every minor release may change the ABI.
 version_parts = meson.project_version().split('.')
 embed_library = shared_library('ringpost-node',
-	link_whole: [lib_node, lib_grpc],
-	dependencies: [dep_node],
+	link_whole: [lib_embed, lib_grpc],
+	dependencies: [dep_embed],
 	link_args: '-Wl,--version-script=' + embed_exports.full_path(),
 	link_depends: embed_exports,
 	version: meson.project_version(),

@@ -3,8 +3,8 @@
 
 /* Unary calls of gRPC at a pace, over some connections, so many under way on each. */
 
-#include <grpc/client.h>
-#include <grpc/loop.h>
+#include <api/grpc/client.h>
+#include <base/loop/loop.h>
 
 #include "mode.h"
 

@@ -8,8 +8,8 @@
 
 #include <rte_mbuf.h>
 
-#include <base/assert.h>
-#include <base/mbuf.h>
+#include <base/util/assert.h>
+#include <base/util/mbuf.h>
 
 #include "end.h"
 

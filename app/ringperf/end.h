@@ -2,10 +2,10 @@
 #pragma once
 
 /*
- * One end of two nodes whose data planes are real (lib/engine) and whose control planes are not:
- * this says to the engine what control would say, on the lcore itself, and answers what it asks.
- * Queues have the dispatchers that the modes give them, so that a message's way is the whole one of
- * a cluster, producer - link - dispatcher - consumer, without a client's connection.
+ * One end of two nodes whose data planes are real (lib/node/broker) and whose control planes are
+ * not: this says to the engine what control would say, on the lcore itself, and answers what it
+ * asks. Queues have the dispatchers that the modes give them, so that a message's way is the whole
+ * one of a cluster, producer - link - dispatcher - consumer, without a client's connection.
  *
  *   1. end_begin() makes an engine on the run's port or kernel sockets; the server is node 1, the
  *      client node 2, who dials.
@@ -16,7 +16,7 @@
 
 #include "mode.h"
 
-#include <engine/shard_engine.h>
+#include <node/shard/shard_engine.h>
 
 #define END_SERVER 1u
 #define END_CLIENT 2u

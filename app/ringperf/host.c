@@ -15,8 +15,8 @@
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
-#include <base/rand.h>
-#include <port/eal.h>
+#include <base/util/rand.h>
+#include <net/port/eal.h>
 
 #include "host.h"
 

@@ -6,7 +6,7 @@
 #include <string.h>
 #include <time.h>
 
-#include <base/units.h>
+#include <base/util/units.h>
 
 #include "line.h"
 

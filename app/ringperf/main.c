@@ -16,7 +16,7 @@
 #include <rte_launch.h>
 #include <rte_lcore.h>
 
-#include <base/log.h>
+#include <base/util/log.h>
 
 #include "host.h"
 #include "line.h"

@@ -1,14 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-if is_variable('dep_node')
-	ringperf_git = vcs_tag(command: ['git', 'describe', '--always', '--dirty', '--tags'], input: 'git.h.in',
-		output: 'git.h', fallback: meson.project_version())
-	ringperf = executable('ringperf',
-		'calls.c', 'conns.c', 'end.c', 'frames.c', 'host.c', 'line.c', 'main.c', 'mode.c', 'mode_deliver.c',
-		'mode_echo.c', 'mode_etcd.c', 'mode_grpc.c', 'mode_io.c', 'mode_nats.c', 'mode_process.c', 'mode_rr.c', 'mode_tcp_crr.c', 'mode_tcp_rr.c',
-		'mode_tcp_stream.c', 'options.c', 'pace.c', 'raw.c', 'report.c', 'result.c', 'result_json.c', 'runs.c',
-		'session.c', 'shell.c', 'shell_show.c', 'stream.c', 'turn.c', ringperf_git,
-		dependencies: [dep_base, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_xcore, dep_engine, dep_grpc, dep_proto,
-			dep_jansson, cc.find_library('m')],
-		install: true,
-	)
-endif
+ringperf_git = vcs_tag(command: ['git', 'describe', '--always', '--dirty', '--tags'], input: 'git.h.in',
+	output: 'git.h', fallback: meson.project_version())
+ringperf = executable('ringperf',
+	'calls.c', 'conns.c', 'end.c', 'frames.c', 'host.c', 'line.c', 'main.c', 'mode.c', 'mode_deliver.c',
+	'mode_echo.c', 'mode_etcd.c', 'mode_grpc.c', 'mode_io.c', 'mode_nats.c', 'mode_process.c', 'mode_rr.c', 'mode_tcp_crr.c', 'mode_tcp_rr.c',
+	'mode_tcp_stream.c', 'options.c', 'pace.c', 'raw.c', 'report.c', 'result.c', 'result_json.c', 'runs.c',
+	'session.c', 'shell.c', 'shell_show.c', 'stream.c', 'turn.c', ringperf_git,
+	dependencies: [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_broker, dep_shard, dep_grpc, dep_proto,
+		dep_jansson, cc.find_library('m')],
+	install: true,
+)

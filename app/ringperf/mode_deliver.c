@@ -12,7 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include <base/fnv.h>
+#include <base/util/fnv.h>
 
 #include "end.h"
 #include "result.h"

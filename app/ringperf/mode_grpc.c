@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include <grpc/server.h>
+#include <api/grpc/server.h>
 
 #include "calls.h"
 

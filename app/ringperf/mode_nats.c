@@ -14,7 +14,7 @@
 
 #include <rte_mbuf.h>
 
-#include <base/mbuf.h>
+#include <base/util/mbuf.h>
 
 #include "mode.h"
 

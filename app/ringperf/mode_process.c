@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Process requests through a ringpostd (docs/process-service.md): jobs, each answered by a stream
+ * Process requests through a ringpostd (docs/reference/job-api.md): jobs, each answered by a stream
  * of outputs and an end. The server's role is the worker; both call the ringpostd.
  */
 
@@ -11,14 +11,14 @@
 
 #include <ringpost/v1/process.pb-c.h>
 
-#include <base/assert.h>
+#include <base/util/assert.h>
 
 #include "calls.h"
 
 #define QUEUE "ringperf"
 #define JOB_TTL_MS 20000
 #define WORKER_PREFETCH 128u
-/** Jobs open on one stream, at most (docs/process-service.md). */
+/** Jobs open on one stream, at most (docs/reference/job-api.md). */
 #define JOBS_MAX 128u
 #define PERF_STREAMS_MAX 1024u
 

@@ -55,7 +55,8 @@ const char *const perf_transport_names[3] = {"tcp", "ktcp", "raw"};
 	X('f', "search-steps", "NUMBER", "runs of the search; 8")                                  \
 	X('G', "hgrm", "FILE", "run: percentiles, as HdrHistogram's plotter reads them")           \
 	X('Q', "csv", "FILE", "run: percentiles and time series")                                  \
-	X('J', "json-file", "FILE", "run: the result as JSON, docs/schema/ringperf.schema.json")   \
+	X('J', "json-file", "FILE",                                                                \
+		"run: the result as JSON, docs/reference/schema/ringperf.schema.json")             \
 	X('R', "serve", NULL, "run: the other end, until a signal")                                \
 	X('B', "burst", "NUMBER", "frames of a receive burst; 32")                                 \
 	X('K', "keys", "NUMBER", "etcd: over so many; 10000")                                      \

@@ -6,8 +6,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <base/transport.h>
-#include <port/port.h>
+#include <base/util/transport.h>
+#include <net/port/port.h>
 
 /** What may be measured. */
 #define PERF_TESTS(X)                                             \

@@ -19,8 +19,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <base/units.h>
-#include <stats/hist.h>
+#include <base/util/units.h>
+#include <base/stats/hist.h>
 
 /** Slots of the time series. */
 #define PERF_SERIES_MAX 600

@@ -86,7 +86,7 @@ static void json_tcp(const struct rp_tcp_counters *n)
 		printf("%s\"" #name "\":%" PRIu64, separator, n->name); \
 		separator = ",";                                        \
 	}
-#include <tcp/tcp_counters.def>
+#include <net/tcp/tcp_counters.def>
 #undef X
 	printf("}");
 }

@@ -5,5 +5,5 @@
 
 #include "result.h"
 
-/** By docs/schema/ringperf.schema.json. False: it could not be written. */
+/** By docs/reference/schema/ringperf.schema.json. False: it could not be written. */
 bool perf_json_write(FILE *f, const struct perf_result_set *s);

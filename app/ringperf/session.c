@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
 
-#include <base/mbuf.h>
+#include <base/util/mbuf.h>
 
 #include "session.h"
 

@@ -17,8 +17,8 @@
 
 #include <rte_mbuf.h>
 
-#include <stats/hist.h>
-#include <xcore/clock.h>
+#include <base/stats/hist.h>
+#include <node/ring/clock.h>
 
 #include "line.h"
 #include "options.h"

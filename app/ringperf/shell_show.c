@@ -15,7 +15,7 @@
 
 enum {
 #define RP_PORT_QUEUE_COUNTER(name, text) COUNTER_##name,
-#include <port/port_counters.def>
+#include <net/port/port_counters.def>
 	COUNTERS,
 };
 _Static_assert(COUNTERS <= 64, "they fit into what shell.h keeps of them");
@@ -29,7 +29,7 @@ static void counters_of(struct perf_shell *s, unsigned port, uint64_t out[COUNTE
 #define RP_PORT_QUEUE_COUNTER(name, text)                                            \
 	out[COUNTER_##name] = atomic_load_explicit(&q->name, memory_order_relaxed) - \
 			      s->cleared_port[port][COUNTER_##name];
-#include <port/port_counters.def>
+#include <net/port/port_counters.def>
 }
 
 static bool has_ports(struct perf_shell *s, struct cmdline *cl)
@@ -116,7 +116,7 @@ void shell_show_xstats(struct perf_shell *s, struct cmdline *cl)
 		counters_of(s, i, c);
 #define RP_PORT_QUEUE_COUNTER(name, text) \
 	SAY("ringpost_" #name ": %" PRIu64 "\n", c[COUNTER_##name]);
-#include <port/port_counters.def>
+#include <net/port/port_counters.def>
 	}
 }
 

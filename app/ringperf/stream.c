@@ -3,7 +3,7 @@
 #include <stdlib.h>
 #include <sys/prctl.h>
 
-#include <base/lines.h>
+#include <base/util/lines.h>
 
 #include "worker.h"
 

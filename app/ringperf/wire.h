@@ -16,7 +16,7 @@
 
 #include <rte_byteorder.h>
 
-#include <base/units.h>
+#include <base/util/units.h>
 
 #define PERF_MESSAGE_KINDS(X) \
 	X(START)              \

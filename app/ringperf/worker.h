@@ -8,11 +8,11 @@
 
 #include <stdatomic.h>
 
-#include <ktcp/ktcp.h>
-#include <port/park.h>
-#include <port/port.h>
-#include <tcp/tcp.h>
-#include <xcore/clock.h>
+#include <net/ktcp/ktcp.h>
+#include <net/port/park.h>
+#include <net/port/port.h>
+#include <net/tcp/tcp.h>
+#include <node/ring/clock.h>
 
 #include "session.h"
 

@@ -10,9 +10,9 @@
 
 #include <protobuf-c/protobuf-c.h>
 
-#include <base/escape.h>
-#include <grpc/client.h>
-#include <grpc/loop.h>
+#include <base/util/escape.h>
+#include <api/grpc/client.h>
+#include <base/loop/loop.h>
 
 struct client {
 	struct rp_loop *loop;

@@ -11,8 +11,8 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <base/units.h>
-#include <stats/drops.h>
+#include <base/util/units.h>
+#include <base/stats/drops.h>
 
 #include "client.h"
 #include "json.h"

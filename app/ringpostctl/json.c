@@ -6,7 +6,7 @@
 
 #include <mbedtls/base64.h>
 
-#include <base/assert.h>
+#include <base/util/assert.h>
 
 #include "client.h"
 #include "json.h"

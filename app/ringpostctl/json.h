@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * Answers as JSON, by the schemas in docs/schema/, whose `version` changes when a member goes or
- * changes its meaning; new members may come.
+ * Answers as JSON, by the schemas in docs/reference/schema/, whose `version` changes when a member
+ * goes or changes its meaning; new members may come.
  */
 
 #include <stdint.h>

@@ -12,9 +12,9 @@
 #include <etcdserverpb/auth.pb-c.h>
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <base/units.h>
-#include <grpc/credentials.h>
-#include <tls/tls.h>
+#include <base/util/units.h>
+#include <api/grpc/credentials.h>
+#include <base/tls/tls.h>
 
 #include "client.h"
 

@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/units.h>
+#include <base/util/units.h>
 
 #include "client.h"
 

@@ -10,7 +10,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <base/units.h>
+#include <base/util/units.h>
 
 #include "client.h"
 #include "json.h"

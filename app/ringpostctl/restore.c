@@ -17,8 +17,8 @@
 
 #include <mbedtls/md.h>
 
-#include <base/units.h>
-#include <bolt/bolt.h>
+#include <base/util/units.h>
+#include <kv/snapshot/bolt.h>
 #include <etcdserverpb/lease.pb-c.h>
 #include <etcdserverpb/rpc.pb-c.h>
 #include <leasepb/lease.pb-c.h>

@@ -3,7 +3,7 @@
 
 /* The part of `ringpostctl restore` that is about auth. */
 
-#include <bolt/bolt.h>
+#include <kv/snapshot/bolt.h>
 
 #include "client.h"
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * ringpostctl show tcp|neighbours: a table for people, or JSON by the schemas in docs/schema/,
- * whose `version` changes when a member goes or changes its meaning.
+ * ringpostctl show tcp|neighbours: a table for people, or JSON by the schemas in
+ * docs/reference/schema/, whose `version` changes when a member goes or changes its meaning.
  */
 
 #include <inttypes.h>
@@ -14,7 +14,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <base/units.h>
+#include <base/util/units.h>
 
 #include "client.h"
 #include "json.h"

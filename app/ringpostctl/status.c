@@ -9,7 +9,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include <base/units.h>
+#include <base/util/units.h>
 
 #include "client.h"
 #include "json.h"

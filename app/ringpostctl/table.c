@@ -6,7 +6,7 @@
 #include <sys/ioctl.h>
 #include <unistd.h>
 
-#include <base/units.h>
+#include <base/util/units.h>
 
 #include "client.h"
 #include "table.h"

@@ -9,7 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include <base/assert.h>
+#include <base/util/assert.h>
 
 #include "json.h"
 #include "top.h"

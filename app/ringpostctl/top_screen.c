@@ -13,7 +13,7 @@
 #include <termios.h>
 #include <unistd.h>
 
-#include <base/units.h>
+#include <base/util/units.h>
 
 #include "table.h"
 #include "top.h"

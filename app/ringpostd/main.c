@@ -5,9 +5,9 @@
 #include <sys/resource.h>
 #include <time.h>
 
-#include <base/log.h>
-#include <conf/conf.h>
-#include <node/node.h>
+#include <base/util/log.h>
+#include <node/conf/conf.h>
+#include <node/embed/node.h>
 
 #include "systemd.h"
 

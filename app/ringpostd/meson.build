@@ -1,3 +1,3 @@
 # SPDX-License-Identifier: Apache-2.0
 ringpostd = executable('ringpostd', 'main.c', 'systemd.c',
-	dependencies: [dep_node, dependency('libsystemd')], install: true)
+	dependencies: [dep_embed, dependency('libsystemd')], install: true)

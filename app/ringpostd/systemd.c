@@ -5,8 +5,8 @@
 
 #include <systemd/sd-daemon.h>
 
-#include <base/log.h>
-#include <base/units.h>
+#include <base/util/log.h>
+#include <base/util/units.h>
 
 #include "systemd.h"
 

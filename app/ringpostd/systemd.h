@@ -9,8 +9,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <grpc/loop.h>
-#include <node/node.h>
+#include <base/loop/loop.h>
+#include <node/embed/node.h>
 
 /** Zero the struct before its first use. */
 struct systemd {

@@ -10,7 +10,7 @@
  * settled it.
  */
 
-#include <base/bytes.h>
+#include <base/util/bytes.h>
 
 #include "queue_priv.h"
 

@@ -5,7 +5,7 @@
 
 #include <string.h>
 
-#include <base/bytes.h>
+#include <base/util/bytes.h>
 
 #include "queue_priv.h"
 

@@ -9,7 +9,7 @@
 
 #include "queue_priv.h"
 
-/* Messages of one stream that are not confirmed, at most (docs/protocol.md). */
+/* Messages of one stream that are not confirmed, at most (docs/reference/wire-protocol.md). */
 #define DONE_AHEAD_MAX 1024ull
 
 static struct done **done_bucket(const struct rp_queues *qs, const struct host *h, uint64_t idx)

@@ -6,7 +6,7 @@
  * all of them, so that they wait for memory once.
  */
 
-#include <base/fetch.h>
+#include <base/util/fetch.h>
 
 #include "queue_priv.h"
 

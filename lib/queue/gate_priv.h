@@ -5,7 +5,7 @@
 
 #include "queue_priv.h"
 
-/** `count` of a HANDOVER with KEEPS; docs/protocol.md has the layouts. */
+/** `count` of a HANDOVER with KEEPS; docs/reference/wire-protocol.md has the layouts. */
 enum witness_word {
 	WORD_SESSIONS,
 	WORD_NOTED,   /**< the answer to any other that has a token */

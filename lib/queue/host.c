@@ -8,7 +8,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include <base/revision.h>
+#include <base/util/revision.h>
 
 #include "queue_priv.h"
 

@@ -7,9 +7,9 @@
 
 #include <string.h>
 
-#include <process/meta.h>
+#include <model/meta.h>
 
-#include <base/fnv.h>
+#include <base/util/fnv.h>
 
 #include "queue_priv.h"
 

@@ -11,7 +11,7 @@
 
 #include <string.h>
 
-#include <base/bytes.h>
+#include <base/util/bytes.h>
 
 #include "queue_priv.h"
 

@@ -9,7 +9,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include <base/pages.h>
+#include <base/util/pages.h>
 
 #include "queue_priv.h"
 

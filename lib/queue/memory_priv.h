@@ -3,8 +3,8 @@
 
 /* What the tables cost: memory.c has their memory, idle.c the queues that nobody uses. */
 
-#include <base/list.h>
-#include <base/units.h>
+#include <base/util/list.h>
+#include <base/util/units.h>
 
 #include "slab.h"
 

@@ -6,9 +6,9 @@ lib_queue = static_library('rp_queue',
 	'order.c', 'pin.c', 'policy.c', 'poll.c', 'producer.c', 'put.c',
 	'queue.c', 'registry.c', 'request.c', 'session.c', 'settle.c', 'slab.c', 'tables.c', 'times.c', 'trace.c', 'view.c', 'witness.c',
 	include_directories: inc_lib,
-	dependencies: [dep_base, dep_stats, dep_route, dep_process, dep_dpdk],
+	dependencies: [dep_util, dep_stats, dep_model, dep_dpdk],
 	gnu_symbol_visibility: 'hidden',
 	override_options: ['unity=on', 'unity_size=100'],
 )
 dep_queue = declare_dependency(link_with: lib_queue, include_directories: inc_lib,
-	dependencies: [dep_base, dep_stats, dep_route, dep_process, dep_dpdk])
+	dependencies: [dep_util, dep_stats, dep_model, dep_dpdk])

@@ -2,7 +2,7 @@
 
 /* What the policy of a queue's name makes of its messages (spec/queues.md, "Dispatch"). */
 
-#include <base/glob.h>
+#include <base/util/glob.h>
 
 #include "queue_priv.h"
 

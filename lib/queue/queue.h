@@ -17,7 +17,7 @@
  *   2. Control publishes what it knows: rp_queue_set_node(), _set_record(), _set_consumer().
  *   3. Clients' operations come in with a token, and are answered by ops->answer() exactly once.
  *   4. Other nodes' messages come in by rp_queue_on_msg(); what became of ours by _on_took(),
- *      _on_refused(), _on_lost(), _on_room(): the upcalls of deliver/deliver.h, one to one.
+ *      _on_refused(), _on_lost(), _on_room(): the upcalls of cluster/stream/deliver.h, one to one.
  *   5. rp_queue_poll() each loop turn; rp_queue_next_deadline() says how long it may sleep.
  *
  * Callbacks are made from inside the calls of this header and must not call back into it. One lcore
@@ -77,9 +77,9 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <base/qmsg.h>
-#include <base/units.h>
-#include <route/record.h>
+#include <model/qmsg.h>
+#include <base/util/units.h>
+#include <model/record.h>
 
 struct rte_mbuf;
 struct rte_mempool;
@@ -93,7 +93,7 @@ enum rp_queue_overflow {
 
 /** Of the queues whose name matches; 0 or NULL in a field: nothing of it. */
 struct rp_queue_policy {
-	const char *match;	 /**< pattern, base/glob.h; the first that matches counts */
+	const char *match;	 /**< pattern, base/util/glob.h; the first that matches counts */
 	const char *dead_letter; /**< queue for what ends undelivered; empty: it is dropped */
 	uint32_t depth_max;	 /**< instead of limits.queue_depth */
 	uint64_t bytes_max;	 /**< instead of limits.queue_bytes */
@@ -538,7 +538,7 @@ uint64_t rp_queue_next_deadline(const struct rp_queues *qs);
 
 /**
  * How long something took: bucket i counts what is at most 4^i us, the last one the rest. Coarser
- * than stats/hist.h, since each bucket is a line of every scrape.
+ * than base/stats/hist.h, since each bucket is a line of every scrape.
  */
 #define RP_QUEUE_TIMES_BUCKETS 15
 struct rp_queue_times {

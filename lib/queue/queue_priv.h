@@ -31,11 +31,11 @@
  */
 /* clang-format on */
 
-#include <base/assert.h>
-#include <base/bytes.h>
-#include <base/list.h>
-#include <base/mbuf.h>
-#include <base/wheel.h>
+#include <base/util/assert.h>
+#include <base/util/bytes.h>
+#include <base/util/list.h>
+#include <base/util/mbuf.h>
+#include <base/util/wheel.h>
 #include <queue/queue.h>
 
 #include "memory_priv.h"

@@ -9,7 +9,7 @@
 
 #include <string.h>
 
-#include <process/meta.h>
+#include <model/meta.h>
 
 #include "queue_priv.h"
 

@@ -2,9 +2,9 @@
 #include <errno.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <base/pages.h>
-#include <base/units.h>
+#include <base/util/assert.h>
+#include <base/util/pages.h>
+#include <base/util/units.h>
 
 #include "slab.h"
 

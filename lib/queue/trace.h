@@ -20,8 +20,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <base/units.h>
-#include <route/record.h>
+#include <base/util/units.h>
+#include <model/record.h>
 
 struct rp_queues;
 

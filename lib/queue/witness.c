@@ -11,12 +11,13 @@
  * lives ends by its time, if by nothing else. A session that is over is kept until its witnesses
  * know.
  *
- * On the wire it is a HANDOVER with KEEPS and a payload, of which docs/protocol.md has the layout.
+ * On the wire it is a HANDOVER with KEEPS and a payload, of which docs/reference/wire-protocol.md
+ * has the layout.
  */
 
 #include <string.h>
 
-#include <base/bytes.h>
+#include <base/util/bytes.h>
 
 #include "queue_priv.h"
 

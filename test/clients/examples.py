@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The programs of docs/queues-by-etcd.md, each producing for each: examples.py BINARIES PAGE [--work FOLDER]
+"""The programs of docs/reference/keys.md, each producing for each: examples.py BINARIES PAGE [--work FOLDER]
 
 They are taken from the page as they stand. A language whose tools or libraries cannot be had is told and
 left out; status 77 when fewer than two are left.

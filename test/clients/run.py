@@ -7,7 +7,7 @@
 Each client program does the cases of cases.py once with either server. A case passes when it works with
 ringpostd and says the same there as with etcd; queue cases exist with ringpostd only. Which calls of the API
 that took is read from ringpostd's /metrics: each call that the library has must be among them. --page compares
-the client's columns of the matrices in docs/etcd-compat.md; with --write they are written anew, others stay.
+the client's columns of the matrices in docs/reference/etcd-compatibility.md; with --write they are written anew, others stay.
 --prepare only fetches and builds the client programs.
 What a client needs is fetched into the work folder, in the versions of its lock file. Where that cannot
 be had the client is skipped with the reason: status 77 when no client ran.
@@ -25,7 +25,7 @@ import time
 import uuid
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE), str(HERE.parent / "integ" / "etcd")]
+sys.path[:0] = [str(HERE), str(HERE.parent / "integration" / "etcd")]
 import calls
 import cases
 from gateway_server import Server, free_port, ringpost

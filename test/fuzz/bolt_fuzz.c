@@ -3,7 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <bolt/bolt.h>
+#include <kv/snapshot/bolt.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -10,9 +10,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <sink/postgres.h>
-#include <store/message.h>
+#include <base/util/assert.h>
+#include <connector/sink/postgres.h>
+#include <connector/redis/message.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

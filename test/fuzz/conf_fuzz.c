@@ -9,8 +9,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <conf/conf.h>
+#include <base/util/assert.h>
+#include <node/conf/conf.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

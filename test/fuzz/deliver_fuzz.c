@@ -13,9 +13,9 @@
 #include <stdint.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <base/mbuf.h>
-#include <deliver/deliver.h>
+#include <base/util/assert.h>
+#include <base/util/mbuf.h>
+#include <cluster/stream/deliver.h>
 
 #include "../eal.h"
 

@@ -22,7 +22,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include <base/rand.h>
+#include <base/util/rand.h>
 
 #define INPUT_BYTES_MAX 65536
 #define FILES_MAX 4096

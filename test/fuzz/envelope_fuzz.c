@@ -10,9 +10,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <process/envelope.h>
-#include <process/output.h>
+#include <base/util/assert.h>
+#include <model/envelope.h>
+#include <model/output.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

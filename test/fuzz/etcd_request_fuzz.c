@@ -7,8 +7,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/bytes.h>
-#include <etcd/etcd.h>
+#include <base/util/bytes.h>
+#include <api/etcd/etcd.h>
 
 #include "fake_grpc.h"
 #include "fake_node.h"

@@ -5,10 +5,10 @@
  */
 #include <stdlib.h>
 
-#include <base/units.h>
+#include <base/util/units.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
-#include <gateway/json.h>
+#include <api/gateway/json.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -12,8 +12,8 @@
 
 #include <nghttp2/nghttp2.h>
 
-#include <base/assert.h>
-#include <grpc/server.h>
+#include <base/util/assert.h>
+#include <api/grpc/server.h>
 
 #define MESSAGE_BYTES_MAX 1000u
 #define BYTES_MAX 65536u

@@ -14,10 +14,10 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include <base/assert.h>
-#include <base/fnv.h>
-#include <grpc/http.h>
-#include <grpc/server.h>
+#include <base/util/assert.h>
+#include <base/util/fnv.h>
+#include <api/grpc/http.h>
+#include <api/grpc/server.h>
 
 #define INPUT_BYTES_MAX 4096
 #define TURNS_MAX 100000

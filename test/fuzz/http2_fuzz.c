@@ -11,9 +11,9 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include <base/assert.h>
-#include <grpc/http.h>
-#include <grpc/server.h>
+#include <base/util/assert.h>
+#include <api/grpc/http.h>
+#include <api/grpc/server.h>
 
 #define TURNS_MAX 200
 #define HELD_MAX 16

@@ -12,11 +12,11 @@
 #include <stdint.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <base/log.h>
-#include <base/mbuf.h>
-#include <base/rand.h>
-#include <link/link.h>
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <base/util/mbuf.h>
+#include <base/util/rand.h>
+#include <cluster/link/link.h>
 
 #include "../eal.h"
 

@@ -5,29 +5,29 @@
 # (RP_FUZZ_SECONDS says otherwise).
 fuzz_targets = {
 	'etcd_request': [dep_etcd_fakes],
-	'bolt': [dep_bolt],
-	'bus': [dep_store, dep_sink],
+	'bolt': [dep_snapshot],
+	'bus': [dep_redis, dep_sink],
 	'conf': [dep_conf],
-	'deliver': [dep_deliver],
-	'envelope': [dep_process],
+	'deliver': [dep_stream],
+	'envelope': [dep_model],
 	'gateway_json': [dep_gateway],
 	'grpc_frame': [dep_grpc],
 	'http1': [dep_grpc],
 	'http2': [dep_grpc],
 	'link': [dep_link],
-	'net': [dep_net],
-	'node_record': [dep_engine],
+	'net': [dep_ip],
+	'node_record': [dep_broker],
 	'port': [dep_port],
 	'process': [dep_etcd_fakes],
 	'queue_word': [dep_queue],
-	'repl': [dep_repl],
-	'route_key': [dep_route],
-	'route_record': [dep_route],
+	'repl': [dep_broadcast],
+	'route_key': [dep_model],
+	'route_record': [dep_model],
 	'tcp': [dep_tcp],
 }
 
 foreach name, deps : fuzz_targets
-	fuzz_exe = executable(name + '_fuzz', name + '_fuzz.c', 'driver.c', dependencies: [dep_base] + deps)
+	fuzz_exe = executable(name + '_fuzz', name + '_fuzz.c', 'driver.c', dependencies: [dep_util] + deps)
 	fuzz_corpus = meson.current_source_dir() / 'corpus' / name
 	test('fuzz/' + name + '/replay', fuzz_exe, args: [fuzz_corpus], suite: 'unit')
 	test('fuzz/' + name, fuzz_exe, args: ['-seconds', '5', fuzz_corpus],

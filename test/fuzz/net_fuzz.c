@@ -13,11 +13,11 @@
 
 #include <rte_mbuf.h>
 
-#include <base/assert.h>
-#include <base/bytes.h>
-#include <base/mbuf.h>
-#include <net/csum.h>
-#include <net/net.h>
+#include <base/util/assert.h>
+#include <base/util/bytes.h>
+#include <base/util/mbuf.h>
+#include <net/ip/csum.h>
+#include <net/ip/net.h>
 
 #include "../eal.h"
 

@@ -10,9 +10,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <base/impair.h>
-#include <engine/node_record.h>
+#include <base/util/assert.h>
+#include <base/util/impair.h>
+#include <cluster/membership/node_record.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -13,8 +13,8 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include <base/assert.h>
-#include <port/port.h>
+#include <base/util/assert.h>
+#include <net/port/port.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

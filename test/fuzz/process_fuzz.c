@@ -8,10 +8,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <base/bytes.h>
-#include <etcd/etcd.h>
-#include <etcd/process.h>
+#include <base/util/assert.h>
+#include <base/util/bytes.h>
+#include <api/etcd/etcd.h>
+#include <api/etcd/process.h>
 
 #include "fake_grpc.h"
 #include "fake_node.h"

@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The payloads that the queue engine reads itself: those of HANDOVER (docs/protocol.md). An input
- * says whether the queue is this node's or its peer's (1), and has up to WORDS_MAX of them, each
- * behind its count (1), its options (1) and its length (2, little endian). They come from the peer,
- * to a node with a consumer that has resumed. The engine stays sound, and every buffer comes back.
+ * The payloads that the queue engine reads itself: those of HANDOVER
+ * (docs/reference/wire-protocol.md). An input says whether the queue is this node's or its peer's
+ * (1), and has up to WORDS_MAX of them, each behind its count (1), its options (1) and its length
+ * (2, little endian). They come from the peer, to a node with a consumer that has resumed. The
+ * engine stays sound, and every buffer comes back.
  */
 
 #include <errno.h>
 #include <stdlib.h>
 
-#include <base/bytes.h>
-#include <base/mbuf.h>
+#include <base/util/bytes.h>
+#include <base/util/mbuf.h>
 #include <queue/queue.h>
 
 #include "../eal.h"
@@ -19,7 +20,7 @@
 #define SELF 102
 #define PEER 101
 #define WORDS_MAX 8
-#define COUNTS 8 /* those of docs/protocol.md, and one that is none */
+#define COUNTS 8 /* those of docs/reference/wire-protocol.md, and one that is none */
 #define BUFFERS 1023
 #define RESUMED_AT (1ull << 60)
 #define SPAN(text) ((struct rp_span){(const uint8_t *)(text), sizeof(text) - 1})

@@ -9,9 +9,9 @@
 #include <stdint.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <base/log.h>
-#include <repl/repl.h>
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <cluster/broadcast/repl.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

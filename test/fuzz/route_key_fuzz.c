@@ -9,8 +9,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <route/key.h>
+#include <base/util/assert.h>
+#include <model/key.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

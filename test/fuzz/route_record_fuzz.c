@@ -8,8 +8,8 @@
 #include <errno.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <route/record.h>
+#include <base/util/assert.h>
+#include <model/record.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -12,11 +12,11 @@
 
 #include <rte_mbuf.h>
 
-#include <base/assert.h>
-#include <base/bytes.h>
-#include <base/mbuf.h>
-#include <net/csum.h>
-#include <tcp/tcp.h>
+#include <base/util/assert.h>
+#include <base/util/bytes.h>
+#include <base/util/mbuf.h>
+#include <net/ip/csum.h>
+#include <net/tcp/tcp.h>
 
 #include "../eal.h"
 

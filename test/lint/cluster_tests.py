@@ -1,22 +1,22 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """The pages that say which test shows what, against the tests: each test that they name is one of meson's, each case of
-one runs in it, and each row names some. docs/cluster.md is such a page as a whole, the others from a heading on."""
+one runs in it, and each row names some. docs/reference/guarantees.md is such a page as a whole, the others from a heading on."""
 import fnmatch
 import re
 import sys
 
 import tree
 
-PAGES = ("cluster.md", "sinks.md", "bus.md", "queues.md")
+PAGES = ("reference/guarantees.md", "how-to/sinks.md", "reference/redis-backend.md", "internals/queues.md")
 HEADING = "## What holds, and which test shows it"
-ROOTS = ("unit/", "sim/", "integ/", "docs/", "lint/", "fuzz/", "process/", "queues/")
+ROOTS = ("unit/", "sim/", "integration/", "docs/", "lint/", "fuzz/", "process/", "queues/")
 
 
 def names():
     """From the build files: literal names, and those that a loop puts together, with * for what the loop adds."""
     found = set()
-    for path in tree.files("meson.build", under=["test", "docs"]):
+    for path in tree.files("meson.build", under=["test", "tools"]):
         text = path.read_text()
         for a, b in re.findall(r"\b(?:test|benchmark)\('([^']+)'((?:\s*\+\s*[\w\[\]']+)*)", text):
             found.add(a + ("*" if b else ""))
@@ -25,8 +25,8 @@ def names():
 
 def cases_of(test):
     """Of a unit test with cmocka; of one whose source has another name, those of its folder. None: it has no cases."""
-    folder, stem = test.split("/")[1:3]
-    here = tree.ROOT / "test" / "unit" / folder
+    here = next(p for p in (tree.ROOT / "test" / test).parents if p.is_dir())
+    folder, stem = here.name, (tree.ROOT / "test" / test).relative_to(here).parts[0]
     paths = [p for p in (here / f"{stem}_test.c", here / f"{folder}_{stem}_test.c") if p.exists()]
     found = set()
     for path in paths or sorted(here.glob("*_test.c")):
@@ -37,7 +37,7 @@ def cases_of(test):
 
 def functions_of(test):
     """Of a test that is a script: what it defines, and has from others."""
-    path = tree.ROOT / "test" / "integ" / (test.removeprefix("integ/").replace("/", "_") + ".py")
+    path = tree.ROOT / "test/integration" / (test.removeprefix("integration/").replace("/", "_") + ".py")
     text = path.read_text() if path.exists() else ""
     return set(re.findall(r"^def (\w+)", text, re.M)) | set(
         re.findall(r"\w+", " ".join(re.findall(r"^from \w+ import (.*)$", text, re.M))))

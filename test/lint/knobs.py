@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Every option has an effect: code outside lib/conf reads it, or the node refuses every value but the default."""
+"""Every option has an effect: code outside lib/node/conf reads it, or the node refuses every value but the default."""
 import re
 
 import tree
 
-# Knobs that are read by a function of lib/conf for its callers.
+# Knobs that are read by a function of lib/node/conf for its callers.
 THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": "rp_conf_message_bytes",
            "cpus": "rp_conf_resolve", "memory_mib": "rp_conf_resolve", "control_cpu": "rp_conf_resolve",
            "hugepages": "rp_conf_resolve", "idle": "rp_conf_resolve", "transport": "rp_conf_resolve",
@@ -14,7 +14,7 @@ THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": 
 REFUSED = {"data_dir", "durability"}
 
 # A knob's name may be that of another folder's field, so only who has the configuration counts.
-HOLDERS = ("node", "ctl", "ringpostd")
+HOLDERS = ("embed", "control", "admin", "ringpostd")
 text = "\n".join(tree.without_comments(p.read_text()) for p in tree.files("*.c", "*.h", under=["lib", "app"])
                  if p.parts[-2] in HOLDERS)
 faults, checked = [], 0
@@ -22,7 +22,7 @@ if "rp_conf_load" not in text:
     # Nothing loads a configuration yet, so nothing can be said of any knob.
     print("skipped: no program loads a configuration")
     raise SystemExit(77)
-for line in (tree.LIB / "conf" / "knobs.def").read_text().splitlines():
+for line in (tree.LIB / "node/conf" / "knobs.def").read_text().splitlines():
     m = re.match(r"RP_(TOP|KNOB|ITEM)\(([^)]*?)\"", line)
     if not m or line.startswith("RP_LIST"):
         continue
@@ -34,5 +34,5 @@ for line in (tree.LIB / "conf" / "knobs.def").read_text().splitlines():
     read = read or name in THROUGH and THROUGH[name] in text
     checked += 1
     if not read and name not in REFUSED:
-        faults.append(f"lib/conf/knobs.def: nothing reads {where}{name}")
+        faults.append(f"lib/node/conf/knobs.def: nothing reads {where}{name}")
 tree.verdict("knobs", faults, checked=checked)

@@ -42,17 +42,17 @@ def assertions(folders):
 
 
 faults, checked = [], 0
-link = assertions(["test/unit/link", "test/unit/ktcp"])
-code = "\n".join(tree.without_comments(p.read_text()) for p in tree.files("*.c", under=["lib/link", "lib/ktcp"]))
+link = assertions(["test/unit/cluster/link", "test/unit/net/ktcp"])
+code = "\n".join(tree.without_comments(p.read_text()) for p in tree.files("*.c", under=["lib/cluster/link", "lib/net/ktcp"]))
 for kind, macro in (("DOWN", "RP_LINK_DOWNS"), ("REFUSAL", "RP_LINK_REFUSALS")):
-    for name in listed("lib/link/link.h", macro):
+    for name in listed("lib/cluster/link/link.h", macro):
         checked += 1
         whole = f"RP_LINK_{kind}_{name}"
         if not re.search(rf"\b{whole}\b", code):
-            faults.append(f"lib/link: nothing gives {whole}")
+            faults.append(f"lib/cluster/link: nothing gives {whole}")
         if f"{kind}_{name}" not in ELSEWHERE and not re.search(rf"\b{whole}\b", link):
-            faults.append(f"test/unit/link: no assertion names {whole}")
-for path, macro in (("lib/link/link.h", "RP_LINK_COUNTERS"), ("lib/ktcp/ktcp.h", "RP_KTCP_COUNTERS")):
+            faults.append(f"test/unit/cluster/link: no assertion names {whole}")
+for path, macro in (("lib/cluster/link/link.h", "RP_LINK_COUNTERS"), ("lib/net/ktcp/ktcp.h", "RP_KTCP_COUNTERS")):
     for name in listed(path, macro):
         checked += 1
         if not re.search(rf"counters\.{name}\b", code):
@@ -60,9 +60,9 @@ for path, macro in (("lib/link/link.h", "RP_LINK_COUNTERS"), ("lib/ktcp/ktcp.h",
         if not re.search(rf"(?:->|, ){name}\b", link):
             faults.append(f"test/unit: no assertion names the counter {name} of {path}")
 for program, texts in NODES.items():
-    path = tree.ROOT / "test" / "integ" / program
+    path = tree.ROOT / "test/integration" / program
     for text in texts:
         checked += 1
         if not path.exists() or text not in path.read_text():
-            faults.append(f"test/integ/{program}: does not look for {text!r}")
+            faults.append(f"test/integration/{program}: does not look for {text!r}")
 tree.verdict("link_tests", faults, checked=checked)

@@ -1,9 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 lint_libraries = []
 foreach f : lib_folders
-	if is_variable('lib_' + f)
-		lint_libraries += get_variable('lib_' + f)
-	endif
+	lint_libraries += get_variable('lib_' + f.split('/')[-1])
 endforeach
 lint_dpdk_flags = run_command('pkg-config', '--cflags', 'libdpdk', check: true).stdout().strip().split()
 

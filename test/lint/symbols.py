@@ -3,7 +3,7 @@
 """What the built sans-I/O libraries call and keep: symbols.py LIBRARY...
 
 Reads undefined symbols (a clock, a socket, a file, a ring) and writable data from each lib<x>.a whose folder
-docs/layers.md marks sans-I/O. Memory is taken in functions whose name says that they create.
+docs/internals/layers.md marks sans-I/O. Memory is taken in functions whose name says that they create.
 """
 import pathlib
 import re
@@ -61,12 +61,14 @@ def check_allocations(folder):
 
 
 for library in sys.argv[1:]:
-    folder = pathlib.Path(library).parent.name
+    folder = pathlib.Path(library).parent.as_posix().rpartition("lib/")[2]
     if folder not in table or not table[folder].sans_io:
         continue
     checked += 1
     constant = is_relro(library)
     for member, kind, symbol in nm(library):
+        if pathlib.Path(member).stem in table[folder].io_files:
+            continue
         # _FORTIFY_SOURCE turns read() into __read_chk() and open() into __open_2().
         if kind == "U" and FORBIDDEN.match(re.sub(r"^__(\w+)_(chk|2)$", r"\1", symbol)):
             faults.append(f"lib/{folder} {member}: calls {symbol}")

@@ -15,9 +15,9 @@ HEADER = ["Threat", "Defence", "Test"]
 
 known = {t["name"] for t in json.loads((pathlib.Path(sys.argv[1]) / "meson-info" / "intro-tests.json").read_text())}
 faults, checked, in_table = [], 0, False
-for number, line in enumerate((tree.ROOT / "docs" / "threat-model.md").read_text().splitlines(), 1):
+for number, line in enumerate((tree.ROOT / "docs/reference/threat-model.md").read_text().splitlines(), 1):
     cells = [c.strip() for c in line.strip().strip("|").split("|")]
-    where = f"docs/threat-model.md:{number}"
+    where = f"docs/reference/threat-model.md:{number}"
     if not line.startswith("|") or cells == HEADER:
         in_table = cells == HEADER
     elif in_table and set(line) - set("|- "):

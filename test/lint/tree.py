@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the lint tests share: the files of the tree, the table of docs/layers.md, the verdict."""
+"""What the lint tests share: the files of the tree, the table of docs/internals/layers.md, the verdict."""
 import pathlib
 import re
 import sys
@@ -22,19 +22,25 @@ def name(path):
 
 
 class Folder:
-    def __init__(self, layer, sans_io, allocates, edges):
-        self.layer, self.sans_io, self.allocates, self.edges = layer, sans_io, allocates, edges
+    """One row of the table in docs/internals/layers.md."""
+
+    def __init__(self, position, kind):
+        self.position = position
+        self.sans_io, self.allocates, self.no_dpdk = "sans-I/O" in kind, "allocates" in kind, "no DPDK" in kind
+        self.io_files = set(re.findall(r"`([\w.]+)`", kind))
 
 
 def layers():
-    """The table of docs/layers.md: name -> Folder."""
-    table = {}
-    for line in (ROOT / "docs" / "layers.md").read_text().splitlines():
-        cells = [c.strip() for c in line.strip().strip("|").split("|")]
-        if len(cells) == 5 and cells[1].isdigit():
-            table[cells[0]] = Folder(int(cells[1]), "sans-I/O" in cells[2], "allocates" in cells[2],
-                                     set(re.findall(r"\w+", cells[3])))
-    return table
+    """Returns the table of docs/internals/layers.md as a dictionary from the path below lib/ to its Folder."""
+    rows = re.findall(r"^\| ([a-z/]+) \|([^|]*)\|", (ROOT / "docs/internals/layers.md").read_text(), re.M)
+    return {folder: Folder(position, kind) for position, (folder, kind) in enumerate(rows[1:])}
+
+
+def counter_module(path):
+    """Returns the prefix of the counters that a file of lib/ defines."""
+    prefixes = {"ip": "net", "stream": "deliver", "broadcast": "repl", "ring": "xcore", "broker": "control",
+                "redis": "store", "shard": "engine"}
+    return prefixes.get(path.parent.name, path.parent.name)
 
 
 def without_comments(text):

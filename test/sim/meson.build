@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-sim_needs = [dep_engine, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)]
+sim_needs = [dep_broker, dep_shard, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)]
 dep_sim = declare_dependency(link_with: static_library('sim', 'sim.c', 'sim_node.c', dependencies: sim_needs),
 	dependencies: sim_needs)
 sim_queues = executable('sim_queues', 'sim_queues.c', dependencies: dep_sim)

@@ -9,10 +9,10 @@
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
-#include <base/assert.h>
-#include <base/list.h>
-#include <base/mbuf.h>
-#include <route/policy.h>
+#include <base/util/assert.h>
+#include <base/util/list.h>
+#include <base/util/mbuf.h>
+#include <model/policy.h>
 
 #include "sim_priv.h"
 #include "../eal.h"

@@ -3,7 +3,7 @@
 
 /*
  * A cluster in one process: N nodes of the real cores (tcp, link, deliver, queue, route, kv, repl,
- * wired by lib/engine) on a virtual clock, an impaired network between their ports, and calls
+ * wired by lib/node/broker) on a virtual clock, an impaired network between their ports, and calls
  * between their control engines. One seed decides everything, so a failing seed replays.
  *
  *   1. sim_create() with the options; sim_run_until() steps the clock.
@@ -14,9 +14,9 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <base/impair.h>
-#include <engine/control_engine.h>
-#include <engine/shard_engine.h>
+#include <base/util/impair.h>
+#include <node/broker/control_engine.h>
+#include <node/shard/shard_engine.h>
 
 #define SIM_NODES_MAX 9
 #define SIM_SHARDS_MAX 4

@@ -23,8 +23,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <base/log.h>
+#include <base/util/assert.h>
+#include <base/util/log.h>
 
 #include "sim_cluster.h"
 

@@ -18,8 +18,8 @@
 
 #include <rte_cycles.h>
 
-#include <base/assert.h>
-#include <base/log.h>
+#include <base/util/assert.h>
+#include <base/util/log.h>
 
 #include "sim.h"
 

@@ -8,9 +8,9 @@
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
-#include <base/assert.h>
-#include <base/list.h>
-#include <base/mbuf.h>
+#include <base/util/assert.h>
+#include <base/util/list.h>
+#include <base/util/mbuf.h>
 
 #include "sim_priv.h"
 

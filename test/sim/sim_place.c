@@ -11,9 +11,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <base/log.h>
-#include <route/key.h>
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <model/key.h>
 
 #include "sim.h"
 

@@ -6,8 +6,8 @@
  * from its creation to its crash, and what its engines ask for.
  */
 
-#include <base/list.h>
-#include <net/place.h>
+#include <base/util/list.h>
+#include <net/ip/place.h>
 
 #include "sim.h"
 

@@ -12,8 +12,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <base/log.h>
+#include <base/util/assert.h>
+#include <base/util/log.h>
 
 #include "sim.h"
 

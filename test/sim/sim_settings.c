@@ -5,8 +5,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#include <base/assert.h>
-#include <route/key.h>
+#include <base/util/assert.h>
+#include <model/key.h>
 
 #include "sim.h"
 

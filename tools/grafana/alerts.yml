@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 #
-# Alert rules for Prometheus (rule_files). The job is called ringpost, as in docs/monitoring.md.
+# Alert rules for Prometheus (rule_files). The job is called ringpost, as in docs/how-to/monitoring.md.
 groups:
   - name: ringpost
     rules:
@@ -15,7 +15,7 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} takes no writes: it has not synced with its peers"}
       - alert: RingpostMessagesUnaccounted
-        # in - delivered - passed on - reasons - held, docs/monitoring.md
+        # in - delivered - passed on - reasons - held, docs/how-to/monitoring.md
         expr: |
           abs(sum by (instance) (
               ringpost_queue_puts_total

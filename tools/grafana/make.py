@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
 """Writes tools/grafana/ringpost.json, a dashboard for Grafana 9 and later, from the rows below, and in alerts.yml the sum
-of what becomes of messages, from lib/stats/message_fate.def.
+of what becomes of messages, from lib/base/stats/message_fate.def.
 
 usage: tools/grafana/make.py [--check]     status 1 with --check where the file is not what would be written
 """
@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-FATES = HERE.parent.parent / 'lib' / 'stats' / 'message_fate.def'
+FATES = HERE.parent.parent / 'lib/base/stats/message_fate.def'
 
 R = '[$__rate_interval]'
 I = 'instance=~"$instance"'

@@ -3,8 +3,8 @@
 bundle = find_program('bundle.py')
 embed_headers = []
 foreach name, headers : {
-	'node.h': ['node/ringpost.h'],
-	'service.h': ['grpc/server.h', 'grpc/http.h'],
+	'node.h': ['node/embed/ringpost.h'],
+	'service.h': ['api/grpc/server.h', 'api/grpc/http.h'],
 }
 	inputs = []
 	foreach h : headers

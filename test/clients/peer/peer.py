@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node of a cluster that is no ringpostd: gRPC and dictionaries, by docs/protocol.md and proto/ringpost/v1 alone. It
+"""A node of a cluster that is no ringpostd: gRPC and dictionaries, by docs/reference/wire-protocol.md and proto/ringpost/v1 alone. It
 has no link: frames come and go by ringpost.v1.Peer's Deliver and DeliverOne.
 
     peer = Peer(protos, cluster_uuid, secret)      # protos: a folder with what protoc made
@@ -41,7 +41,7 @@ def node_id(u):
 
 
 class Message:
-    """One message, as one flat frame (docs/protocol.md, Unary)."""
+    """One message, as one flat frame (docs/reference/wire-protocol.md, Unary)."""
 
     def __init__(self, kind, name, epoch=0, dispatcher=0, flags=0, tail=b"", value=b"", **fields):
         self.kind, self.name, self.epoch, self.dispatcher, self.flags = kind, name, epoch, dispatcher, flags

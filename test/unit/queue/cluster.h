@@ -3,7 +3,7 @@
 
 /*
  * A cluster in one process for the queue engine alone: nodes with their engines, a registry that
- * spreads records after a while, clients, and a network that promises what deliver/deliver.h
+ * spreads records after a while, clients, and a network that promises what cluster/stream/deliver.h
  * promises and no more. Everything runs on a virtual clock, from one seed.
  */
 
@@ -13,9 +13,9 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include <base/list.h>
-#include <base/mbuf.h>
-#include <base/rand.h>
+#include <base/util/list.h>
+#include <base/util/mbuf.h>
+#include <base/util/rand.h>
 #include <queue/queue.h>
 
 #define NODES_MAX 4

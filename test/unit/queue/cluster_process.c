@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <process/meta.h>
+#include <model/meta.h>
 
 #include "cluster.h"
 

@@ -1,0 +1,25 @@
+# SPDX-License-Identifier: Apache-2.0
+
+# The man pages come from the tables of knobs, statuses and commands, where scdoc is installed.
+scdoc = find_program('scdoc', required: false)
+if scdoc.found()
+	foreach page, request : {'ringpostd.8': 'man', 'ringpostctl.1': 'ctl-man'}
+		source = custom_target(page + '.scd',
+			output: page + '.scd', command: [conf_docs, request], capture: true)
+		section = page.split('.')[1]
+		custom_target(page,
+			output: page, input: source, command: [scdoc], feed: true, capture: true,
+			build_by_default: true, install: true,
+			install_dir: get_option('mandir') / 'man' + section)
+	endforeach
+	foreach page : ['ringpost-bind-nic.8', 'ringpost-check-host.8']
+		custom_target(page,
+			output: page, input: page + '.scd', command: [scdoc], feed: true, capture: true,
+			build_by_default: true, install: true, install_dir: get_option('mandir') / 'man8')
+	endforeach
+endif
+if scdoc.found()
+	ringperf_scd = custom_target('ringperf.1.scd', output: 'ringperf.1.scd', command: [ringperf, 'man'], capture: true)
+	custom_target('ringperf.1', output: 'ringperf.1', input: ringperf_scd, command: [scdoc], feed: true, capture: true,
+		build_by_default: true, install: true, install_dir: get_option('mandir') / 'man1')
+endif

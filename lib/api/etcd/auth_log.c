@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Logs failed logins and refused Admin calls. Strangers can cause both, so the rate is limited. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include <base/util/log.h>
+
+#include "auth_priv.h"
+
+#define REFUSALS_PER_SECOND_MAX 10
+#define ACTOR_BYTES (RP_ETCD_USER_BYTES_MAX + 96)
+
+const char *auth_log_actor(struct etcd_arena *arena, struct rp_grpc_call *call, const char *user)
+{
+	const char *address = rp_grpc_conn_peer(rp_grpc_call_conn(call));
+	char *text = etcd_arena_get(arena, ACTOR_BYTES);
+
+	if (user)
+		snprintf(text, ACTOR_BYTES, "user \"%.*s\" at %s", RP_ETCD_USER_BYTES_MAX, user,
+			address);
+	else
+		snprintf(text, ACTOR_BYTES, "an anonymous caller at %s", address);
+	return text;
+}
+
+bool auth_log_run(struct rp_etcd *e)
+{
+	struct etcd_auth *a = e->auth;
+	uint64_t second = etcd_now_ns(e) / RP_NS_PER_S;
+
+	if (second == a->log_second)
+		return a->log_suppressed > 0;
+	if (a->log_suppressed > 0)
+		RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING,
+			"auth: %" PRIu64 " more failed logins or refused calls were not logged",
+			a->log_suppressed);
+	a->log_second = second;
+	a->log_count = 0;
+	a->log_suppressed = 0;
+	return false;
+}
+
+void auth_log_refusal(struct rp_etcd *e, const char *what, const char *actor, const char *why)
+{
+	auth_log_run(e);
+	if (e->auth->log_count == REFUSALS_PER_SECOND_MAX) {
+		e->auth->log_suppressed++;
+		return;
+	}
+	e->auth->log_count++;
+	RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING, "auth: %s for %s: %s", what, actor, why);
+}

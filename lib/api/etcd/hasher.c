@@ -1,0 +1,337 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/*
+ * One bcrypt of cost 10 takes some 50 ms: on the control thread it would stall every client, so a
+ * thread of its own does one after the other. It is started with the first job. Nothing but its two
+ * lists is shared, under one mutex.
+ *
+ * The queue is fair. Callers take turns, and so do the connections of one caller. When the queue is
+ * full, the connection with the most jobs of the caller with the most jobs loses its newest job.
+ */
+#include <crypt.h>
+#include <pthread.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+
+#include <base/util/assert.h>
+
+#include "auth_service_priv.h"
+
+#define SALT_BYTES 16
+
+/* The place of a job among the queued jobs of its caller, or of its connection. */
+struct hasher_share {
+	const void *owner; /* only compared */
+	uint64_t served;   /* the hasher's clock when the owner last had a turn or began to wait */
+	uint32_t ahead;	   /* the owner's jobs that were queued when this job was added */
+};
+
+struct hasher_job {
+	struct rp_list link;
+	struct hasher_share caller, conn;
+	uint64_t token;
+	auth_hashed_fn done;
+	uint32_t cost; /* 0 = check */
+	bool matches;
+	char hash[CRYPT_OUTPUT_SIZE];
+	char password[];
+};
+
+struct auth_hasher {
+	struct rp_etcd *e;
+	pthread_t thread;
+	bool started;
+	uint32_t count; /* control thread only: jobs that are out */
+	pthread_mutex_t mutex;
+	pthread_cond_t wake;
+	struct rp_list todo, done; /* under the mutex */
+	uint64_t clock;		   /* under the mutex */
+	bool ending;		   /* under the mutex */
+};
+
+static void job_hash(struct hasher_job *j)
+{
+	struct crypt_data *data = calloc(1, sizeof(*data));
+	char setting[CRYPT_GENSALT_OUTPUT_SIZE], salt[SALT_BYTES];
+	const char *out = NULL;
+
+	RP_ASSERT(data != NULL);
+	if (j->cost == 0) {
+		out = crypt_rn(j->password, j->hash, data, sizeof(*data));
+		j->matches = out && strcmp(out, j->hash) == 0;
+	} else {
+		j->hash[0] = '\0';
+		if (getrandom(salt, sizeof(salt), 0) == (ssize_t)sizeof(salt) &&
+			crypt_gensalt_rn(
+				"$2b$", j->cost, salt, sizeof(salt), setting, sizeof(setting)))
+			out = crypt_rn(j->password, setting, data, sizeof(*data));
+		/* Go's bcrypt writes 2a; for what crypt(3) makes the two are the same. */
+		if (out) {
+			memcpy(j->hash, out, strlen(out) + 1);
+			j->hash[2] = 'a';
+		}
+	}
+	explicit_bzero(data, sizeof(*data));
+	free(data);
+}
+
+static struct hasher_job *job_of(struct rp_list *n)
+{
+	return rp_list_entry(n, struct hasher_job, link);
+}
+
+/* Removes and returns the job whose turn it is. The mutex is held, and the queue is not empty. */
+static struct hasher_job *queue_take(struct auth_hasher *h)
+{
+	struct hasher_job *next = job_of(h->todo.next);
+	struct rp_list *n;
+
+	rp_list_foreach (n, &h->todo) {
+		struct hasher_job *j = job_of(n);
+
+		if (j->caller.served < next->caller.served ||
+			(j->caller.served == next->caller.served &&
+				j->conn.served < next->conn.served))
+			next = j;
+	}
+	rp_list_unlink(&next->link);
+	h->clock++;
+	rp_list_foreach (n, &h->todo) {
+		if (job_of(n)->caller.owner == next->caller.owner)
+			job_of(n)->caller.served = h->clock;
+		if (job_of(n)->conn.owner == next->conn.owner)
+			job_of(n)->conn.served = h->clock;
+	}
+	return next;
+}
+
+static void share_follow(struct hasher_share *share, const struct hasher_share *earlier)
+{
+	if (share->owner != earlier->owner)
+		return;
+	share->served = earlier->served;
+	share->ahead++;
+}
+
+/* Appends a job to the queue. The mutex is held. */
+static void queue_add(struct auth_hasher *h, struct hasher_job *j)
+{
+	struct rp_list *n;
+
+	j->caller.served = j->conn.served = ++h->clock;
+	rp_list_foreach (n, &h->todo) {
+		share_follow(&j->caller, &job_of(n)->caller);
+		share_follow(&j->conn, &job_of(n)->conn);
+	}
+	rp_list_push_back(&h->todo, &j->link);
+}
+
+/* Removes and returns the job that a full queue loses. The mutex is held. */
+static struct hasher_job *queue_drop(struct auth_hasher *h)
+{
+	struct hasher_job *worst = job_of(h->todo.next);
+	struct rp_list *n;
+
+	rp_list_foreach (n, &h->todo)
+		if (job_of(n)->caller.ahead >= worst->caller.ahead)
+			worst = job_of(n);
+	rp_list_foreach (n, &h->todo)
+		if (job_of(n)->caller.owner == worst->caller.owner &&
+			job_of(n)->conn.ahead >= worst->conn.ahead)
+			worst = job_of(n);
+	rp_list_unlink(&worst->link);
+	return worst;
+}
+
+static void *hasher_main(void *arg)
+{
+	struct auth_hasher *h = arg;
+
+	pthread_setname_np(pthread_self(), "rp-bcrypt");
+	pthread_mutex_lock(&h->mutex);
+	for (;;) {
+		struct hasher_job *j;
+
+		while (!h->ending && rp_list_empty(&h->todo))
+			pthread_cond_wait(&h->wake, &h->mutex);
+		if (h->ending)
+			break;
+		j = queue_take(h);
+		pthread_mutex_unlock(&h->mutex);
+		job_hash(j);
+		pthread_mutex_lock(&h->mutex);
+		rp_list_push_back(&h->done, &j->link);
+	}
+	pthread_mutex_unlock(&h->mutex);
+	return NULL;
+}
+
+struct auth_hasher *auth_hasher_new(struct rp_etcd *e)
+{
+	struct auth_hasher *h = calloc(1, sizeof(*h));
+
+	RP_ASSERT(h != NULL);
+	h->e = e;
+	pthread_mutex_init(&h->mutex, NULL);
+	pthread_cond_init(&h->wake, NULL);
+	rp_list_init(&h->todo);
+	rp_list_init(&h->done);
+	return h;
+}
+
+static void job_free(struct hasher_job *j)
+{
+	explicit_bzero(j->password, strlen(j->password));
+	free(j);
+}
+
+void auth_hasher_free(struct auth_hasher *h)
+{
+	struct rp_list *n;
+
+	if (!h)
+		return;
+	if (h->started) {
+		pthread_mutex_lock(&h->mutex);
+		h->ending = true;
+		pthread_cond_signal(&h->wake);
+		pthread_mutex_unlock(&h->mutex);
+		pthread_join(h->thread, NULL);
+	}
+	while ((n = rp_list_pop_front(&h->todo)) || (n = rp_list_pop_front(&h->done)))
+		job_free(rp_list_entry(n, struct hasher_job, link));
+	pthread_cond_destroy(&h->wake);
+	pthread_mutex_destroy(&h->mutex);
+	free(h);
+}
+
+/* Queues the job of a call. Returns false if the job was dropped, and the call must be refused. */
+static bool hasher_add(struct auth_hasher *h, struct hasher_job *j)
+{
+	struct etcd_call *c = etcd_call_find(h->e, j->token);
+	struct hasher_job *dropped = NULL;
+	bool queued;
+
+	if (!h->started && pthread_create(&h->thread, NULL, hasher_main, h) != 0) {
+		job_free(j);
+		return false;
+	}
+	h->started = true;
+	j->caller.owner = c->hold.caller;
+	j->conn.owner = rp_grpc_call_conn(c->call);
+	rp_grpc_call_charge(c->call, (ssize_t)(sizeof(*j) + strlen(j->password)));
+	pthread_mutex_lock(&h->mutex);
+	queue_add(h, j);
+	if (h->count < AUTH_JOBS_MAX)
+		h->count++;
+	else
+		dropped = queue_drop(h);
+	pthread_cond_signal(&h->wake);
+	pthread_mutex_unlock(&h->mutex);
+	if (!dropped)
+		return true;
+	queued = dropped != j;
+	if (queued)
+		etcd_call_fail(etcd_call_find(h->e, dropped->token), RP_GRPC_RESOURCE_EXHAUSTED,
+			AUTH_TEXT_TOO_MANY);
+	job_free(dropped);
+	return queued;
+}
+
+bool etcd_auth_cancel(struct etcd_call *c)
+{
+	struct auth_hasher *h = c->e->auth->hasher;
+	struct hasher_job *found = NULL;
+	struct rp_list *n;
+
+	pthread_mutex_lock(&h->mutex);
+	rp_list_foreach (n, &h->todo) {
+		if (job_of(n)->token == c->node.key) {
+			found = job_of(n);
+			rp_list_unlink(n);
+			break;
+		}
+	}
+	pthread_mutex_unlock(&h->mutex);
+	if (!found)
+		return false;
+	h->count--;
+	job_free(found);
+	return true;
+}
+
+static struct hasher_job *job_new(const char *password, uint64_t token, auth_hashed_fn done)
+{
+	size_t length = strlen(password);
+	struct hasher_job *j = calloc(1, sizeof(*j) + length + 1);
+
+	RP_ASSERT(j != NULL);
+	rp_list_init(&j->link);
+	j->token = token;
+	j->done = done;
+	memcpy(j->password, password, length + 1);
+	return j;
+}
+
+bool auth_hasher_make(struct auth_hasher *h, const char *password, uint32_t cost, uint64_t token,
+	auth_hashed_fn done)
+{
+	struct hasher_job *j = job_new(password, token, done);
+
+	j->cost = cost;
+	return hasher_add(h, j);
+}
+
+bool auth_hasher_check(struct auth_hasher *h, const char *password, const char *hash,
+	uint64_t token, auth_hashed_fn done)
+{
+	struct hasher_job *j = job_new(password, token, done);
+	size_t length = strlen(hash);
+
+	memcpy(j->hash, hash, RP_MIN(length, sizeof(j->hash) - 1));
+	return hasher_add(h, j);
+}
+
+bool auth_hasher_run(struct auth_hasher *h)
+{
+	struct rp_list done, *n;
+
+	if (h->count == 0)
+		return false;
+	rp_list_init(&done);
+	pthread_mutex_lock(&h->mutex);
+	rp_list_splice_back(&done, &h->done);
+	pthread_mutex_unlock(&h->mutex);
+	while ((n = rp_list_pop_front(&done))) {
+		struct hasher_job *j = rp_list_entry(n, struct hasher_job, link);
+
+		h->count--;
+		j->done(h->e, j->token, j->hash, j->matches);
+		job_free(j);
+	}
+	return h->count > 0;
+}
+
+char *auth_hash_make(const char *password, uint32_t cost)
+{
+	struct hasher_job *j = job_new(password, 0, NULL);
+	char *hash;
+
+	j->cost = cost;
+	job_hash(j);
+	hash = j->hash[0] != '\0' ? strdup(j->hash) : NULL;
+	job_free(j);
+	return hash;
+}
+
+bool auth_hash_matches(const char *password, const char *hash)
+{
+	struct hasher_job *j = job_new(password, 0, NULL);
+	bool matches;
+
+	memcpy(j->hash, hash, RP_MIN(strlen(hash), sizeof(j->hash) - 1));
+	job_hash(j);
+	matches = j->matches;
+	job_free(j);
+	return matches;
+}

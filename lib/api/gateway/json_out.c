@@ -1,0 +1,240 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <api/gateway/json.h>
+
+#include "wire_priv.h"
+
+/* The text is written directly, because a tree of JSON values takes many times its size. */
+struct json_out {
+	struct rp_gateway_bytes *text;
+	size_t bytes_max;
+};
+
+static int out_message(const struct json_out *out, const ProtobufCMessageDescriptor *d,
+	const uint8_t *data, size_t length, unsigned depth);
+
+static void out_add(const struct json_out *out, const char *text)
+{
+	rp_gateway_bytes_add(out->text, text, strlen(text));
+}
+
+static int out_dump(const char *text, size_t length, void *bytes)
+{
+	rp_gateway_bytes_add(bytes, text, length);
+	return 0;
+}
+
+/* Writes and frees a string, a number or a boolean. Returns 0, or -EINVAL for NULL. */
+static int out_scalar(const struct json_out *out, json_t *value)
+{
+	int result = value ? json_dump_callback(value, out_dump, out->text, JSON_ENCODE_ANY) : -1;
+
+	json_decref(value);
+	return result == 0 ? 0 : -EINVAL;
+}
+
+/* A string that is no UTF-8 keeps what is ASCII in it. */
+static json_t *out_string(const struct gateway_field *f)
+{
+	json_t *out = json_stringn((const char *)f->data, f->length);
+	char *text;
+
+	if (out)
+		return out;
+	text = malloc(f->length + 1);
+	if (!text)
+		return NULL;
+	for (size_t i = 0; i < f->length; i++)
+		text[i] = f->data[i] < 0x80 ? (char)f->data[i] : '?';
+	out = json_stringn(text, f->length);
+	free(text);
+	return out;
+}
+
+static int out_bytes(const struct json_out *out, const struct gateway_field *f)
+{
+	char *text = rp_gateway_base64(f->data, f->length);
+
+	if (!text)
+		return -ENOMEM;
+	out_add(out, "\"");
+	out_add(out, text);
+	out_add(out, "\"");
+	free(text);
+	return 0;
+}
+
+static json_t *out_enum(const ProtobufCEnumDescriptor *d, int32_t value)
+{
+	const ProtobufCEnumValue *v = protobuf_c_enum_descriptor_get_value(d, value);
+
+	return v ? json_string(v->name) : json_integer(value);
+}
+
+static json_t *out_text(const char *format, uint64_t value)
+{
+	char text[24];
+
+	snprintf(text, sizeof(text), format, value);
+	return json_string(text);
+}
+
+static json_t *out_number(const ProtobufCFieldDescriptor *f, uint64_t number)
+{
+	uint32_t low = (uint32_t)number;
+	double real;
+	float narrow;
+
+	switch (f->type) {
+	case PROTOBUF_C_TYPE_BOOL:
+		return json_boolean(number != 0);
+	case PROTOBUF_C_TYPE_ENUM:
+		return out_enum(f->descriptor, (int32_t)number);
+	case PROTOBUF_C_TYPE_INT32:
+	case PROTOBUF_C_TYPE_SFIXED32:
+		return json_integer((int32_t)low);
+	case PROTOBUF_C_TYPE_UINT32:
+	case PROTOBUF_C_TYPE_FIXED32:
+		return json_integer(low);
+	case PROTOBUF_C_TYPE_SINT32:
+		return json_integer((int32_t)(low >> 1 ^ (0u - (low & 1))));
+	case PROTOBUF_C_TYPE_SINT64:
+		return out_text("%" PRId64, number >> 1 ^ (0ull - (number & 1)));
+	case PROTOBUF_C_TYPE_INT64:
+	case PROTOBUF_C_TYPE_SFIXED64:
+		return out_text("%" PRId64, number);
+	case PROTOBUF_C_TYPE_UINT64:
+	case PROTOBUF_C_TYPE_FIXED64:
+		return out_text("%" PRIu64, number);
+	case PROTOBUF_C_TYPE_DOUBLE:
+		memcpy(&real, &number, sizeof(real));
+		return json_real(real);
+	case PROTOBUF_C_TYPE_FLOAT:
+		memcpy(&narrow, &low, sizeof(narrow));
+		return json_real((double)narrow);
+	case PROTOBUF_C_TYPE_STRING:
+	case PROTOBUF_C_TYPE_BYTES:
+	case PROTOBUF_C_TYPE_MESSAGE:
+		break;
+	}
+	return NULL;
+}
+
+static int out_value(const struct json_out *out, const ProtobufCFieldDescriptor *d,
+	const struct gateway_field *f, unsigned depth)
+{
+	bool long_type = d->type == PROTOBUF_C_TYPE_STRING || d->type == PROTOBUF_C_TYPE_BYTES ||
+			 d->type == PROTOBUF_C_TYPE_MESSAGE;
+
+	if (long_type != (f->type == 2))
+		return -EINVAL;
+	if (d->type == PROTOBUF_C_TYPE_MESSAGE)
+		return out_message(out, d->descriptor, f->data, f->length, depth + 1);
+	if (d->type == PROTOBUF_C_TYPE_BYTES)
+		return out_bytes(out, f);
+	return out_scalar(
+		out, d->type == PROTOBUF_C_TYPE_STRING ? out_string(f) : out_number(d, f->number));
+}
+
+static unsigned packed_type(const ProtobufCFieldDescriptor *d)
+{
+	switch (d->type) {
+	case PROTOBUF_C_TYPE_FIXED64:
+	case PROTOBUF_C_TYPE_SFIXED64:
+	case PROTOBUF_C_TYPE_DOUBLE:
+		return 1;
+	case PROTOBUF_C_TYPE_FIXED32:
+	case PROTOBUF_C_TYPE_SFIXED32:
+	case PROTOBUF_C_TYPE_FLOAT:
+		return 5;
+	case PROTOBUF_C_TYPE_STRING:
+	case PROTOBUF_C_TYPE_BYTES:
+	case PROTOBUF_C_TYPE_MESSAGE:
+		return 2;
+	case PROTOBUF_C_TYPE_INT32:
+	case PROTOBUF_C_TYPE_SINT32:
+	case PROTOBUF_C_TYPE_INT64:
+	case PROTOBUF_C_TYPE_SINT64:
+	case PROTOBUF_C_TYPE_UINT32:
+	case PROTOBUF_C_TYPE_UINT64:
+	case PROTOBUF_C_TYPE_BOOL:
+	case PROTOBUF_C_TYPE_ENUM:
+		break;
+	}
+	return 0;
+}
+
+/* Writes a comma, unless the next value is the first one of its object or list. */
+static void out_separate(const struct json_out *out)
+{
+	const struct rp_gateway_bytes *text = out->text;
+
+	if (text->length > 0 && !strchr("{[:", text->data[text->length - 1]))
+		out_add(out, ",");
+}
+
+static int out_packed(const struct json_out *out, const ProtobufCFieldDescriptor *d,
+	const struct gateway_field *f)
+{
+	struct gateway_wire w = {.at = f->data, .end = f->data + f->length};
+	struct gateway_field item = {.type = packed_type(d)};
+	int error = 0;
+
+	while (error == 0 && w.at < w.end) {
+		if (!gateway_wire_value(&w, item.type, &item))
+			return -EINVAL;
+		out_separate(out);
+		error = out_scalar(out, out_number(d, item.number));
+	}
+	return error;
+}
+
+static int out_message(const struct json_out *out, const ProtobufCMessageDescriptor *d,
+	const uint8_t *data, size_t length, unsigned depth)
+{
+	struct gateway_wire w = gateway_wire_of((struct rp_span){.data = data, .length = length});
+	const ProtobufCFieldDescriptor *list = NULL; /* the repeated field whose list is open */
+	int error = depth < RP_GATEWAY_DEPTH_MAX ? 0 : -EINVAL;
+	struct gateway_field f;
+
+	out_add(out, "{");
+	while (error == 0 && gateway_wire_next(&w, &f)) {
+		const ProtobufCFieldDescriptor *field =
+			protobuf_c_message_descriptor_get_field(d, f.id);
+
+		if (!field)
+			continue;
+		if (field != list) {
+			out_add(out, list ? "]" : "");
+			list = field->label == PROTOBUF_C_LABEL_REPEATED ? field : NULL;
+			out_separate(out);
+			out_add(out, "\"");
+			out_add(out, field->name);
+			out_add(out, list ? "\":[" : "\":");
+		}
+		if (list && f.type == 2 && packed_type(field) != 2) {
+			error = out_packed(out, field, &f);
+		} else {
+			out_separate(out);
+			error = out_value(out, field, &f, depth);
+		}
+		if (out->text->length > out->bytes_max)
+			error = -E2BIG;
+	}
+	out_add(out, list ? "]}" : "}");
+	return error == 0 && w.bad ? -EINVAL : error;
+}
+
+int rp_gateway_json_out(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
+	const uint8_t *data, size_t length, size_t bytes_max)
+{
+	const struct json_out writer = {.text = out, .bytes_max = bytes_max};
+	int error = out_message(&writer, d, data, length, 0);
+
+	return out->bad ? -ENOMEM : error;
+}

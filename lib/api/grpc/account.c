@@ -1,0 +1,625 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <errno.h>
+#include <netinet/in.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+
+#include <base/util/fnv.h>
+#include <base/util/hmap.h>
+#include <base/util/log.h>
+#include "server_priv.h"
+
+#define ACCOUNT_HASH_BITS 10
+/* A TLS session holds its own input buffer, mbedtls's two record buffers, and handshake state. */
+#define ACCOUNT_TLS_BYTES (RP_TLS_IN_BYTES + 2 * RP_TLS_RECORD_BYTES + (16u << 10))
+/* Eviction treats all connections below this size as equal, and chooses among them by age. */
+#define ACCOUNT_SMALL_CONN_BYTES (256u << 10)
+/* A stream message up to this size never waits for memory. */
+#define ACCOUNT_SMALL_MESSAGE_BYTES (16u << 10)
+#define ACCOUNT_MEMORY_RETRY_NS (10 * RP_NS_PER_MS)
+/* Connections are evicted when no waiting message could be queued for this long. */
+#define ACCOUNT_MEMORY_WAIT_NS RP_NS_PER_S
+/* A connection counts as busy when its last turn took longer than this. */
+#define ACCOUNT_BUSY_NS (RP_NS_PER_MS / 4)
+/* A value of `used_ns` that stops a class for the rest of the loop iteration. */
+#define ACCOUNT_PAUSED (UINT64_MAX / 2)
+#define ACCOUNT_LOG_INTERVAL_NS (10 * RP_NS_PER_S)
+
+/* The time that each class may spend on input in one loop iteration. */
+static const uint64_t class_slice_ns[] = {
+	[RP_GRPC_ANONYMOUS] = 4 * RP_NS_PER_MS,
+	[RP_GRPC_CLIENT] = 20 * RP_NS_PER_MS,
+};
+
+struct rp_grpc_caller {
+	struct rp_hmap_node by_key;
+	struct rp_list class_node;
+	struct rp_list wait_node; /* in the class's round, while a connection waits for its turn */
+	struct grpc_accounts *accounts;
+	enum rp_grpc_class class;
+	struct rp_list conns;
+	struct rp_list waiting[2]; /* connections that wait for their turn, indexed by `busy` */
+	bool busy_next;		   /* the queue that is served next */
+	uint64_t turn_ns;	   /* the time that the caller has used in its current turn */
+	uint32_t conn_count, hold_count;
+	uint64_t bytes;
+};
+
+struct caller_class {
+	struct rp_hmap by_key;
+	struct rp_hmap_node *chains[1u << ACCOUNT_HASH_BITS];
+	struct rp_list callers; /* oldest first */
+	struct rp_list round;	/* callers with a connection that waits for its turn */
+	uint32_t conn_count;
+	uint64_t bytes;
+	uint64_t iteration_ns; /* the start of the loop iteration that `used_ns` belongs to */
+	uint64_t used_ns;
+};
+
+struct grpc_accounts {
+	unsigned references; /* one for each server and one for each caller */
+	struct rp_loop *loop;
+	uint32_t conns_max;
+	uint64_t bytes_max;
+	uint64_t hash_seed;
+	struct caller_class classes[RP_GRPC_TRUSTED + 1];
+	struct rp_loop_timer round_timer, memory_timer, trim_timer;
+	uint64_t evicted_bytes; /* since the heap was last trimmed */
+	struct rp_list memory_waiters;
+	size_t memory_wanted;	  /* the size of the last message that had to wait */
+	uint64_t memory_short_ns; /* when messages began to wait without progress; 0 if none does */
+	uint64_t next_log_ns;
+};
+
+static struct rp_grpc_conn *conn_in_caller(struct rp_list *n)
+{
+	return rp_list_entry(n, struct rp_grpc_conn, account.caller_node);
+}
+
+/* ---- callers ---- */
+
+/* Finds or creates a caller. Returns NULL when memory runs out. */
+static struct rp_grpc_caller *caller_get(
+	struct grpc_accounts *a, enum rp_grpc_class class, uint64_t key)
+{
+	struct rp_hmap_node *n = rp_hmap_find(&a->classes[class].by_key, key);
+	struct rp_grpc_caller *c;
+
+	if (n)
+		return RP_CONTAINER_OF(n, struct rp_grpc_caller, by_key);
+	c = calloc(1, sizeof(*c));
+	if (!c)
+		return NULL;
+	c->accounts = grpc_accounts_ref(a);
+	c->class = class;
+	rp_list_init(&c->wait_node);
+	rp_list_init(&c->conns);
+	rp_list_init(&c->waiting[0]);
+	rp_list_init(&c->waiting[1]);
+	rp_hmap_insert(&a->classes[class].by_key, &c->by_key, key);
+	rp_list_push_back(&a->classes[class].callers, &c->class_node);
+	return c;
+}
+
+static struct caller_class *class_of(const struct rp_grpc_caller *c)
+{
+	return &c->accounts->classes[c->class];
+}
+
+static void caller_free_if_unused(struct rp_grpc_caller *c)
+{
+	struct grpc_accounts *a = c->accounts;
+
+	if (c->conn_count > 0 || c->hold_count > 0)
+		return;
+	rp_hmap_remove(&class_of(c)->by_key, &c->by_key);
+	rp_list_unlink(&c->class_node);
+	rp_list_unlink(&c->wait_node);
+	free(c);
+	grpc_accounts_unref(a);
+}
+
+/* Replaces a charge of `before` bytes with one of `after` bytes. */
+static void caller_charge(struct rp_grpc_caller *c, uint64_t before, uint64_t after)
+{
+	c->bytes += after - before;
+	class_of(c)->bytes += after - before;
+}
+
+static void caller_add(struct rp_grpc_caller *c, struct grpc_account *account)
+{
+	account->caller = c;
+	rp_list_push_back(&c->conns, &account->caller_node);
+	c->conn_count++;
+	class_of(c)->conn_count++;
+	caller_charge(c, 0, account->bytes);
+}
+
+static void caller_remove(struct grpc_account *account)
+{
+	struct rp_grpc_caller *c = account->caller;
+
+	account->caller = NULL;
+	rp_list_unlink(&account->caller_node);
+	rp_list_unlink(&account->wait_node);
+	c->conn_count--;
+	class_of(c)->conn_count--;
+	caller_charge(c, account->bytes, 0);
+	caller_free_if_unused(c);
+}
+
+/* Returns the caller that has the most bytes or connections, or NULL if no caller is connected. */
+static struct rp_grpc_caller *class_largest(struct caller_class *class, bool by_bytes)
+{
+	struct rp_grpc_caller *largest = NULL;
+	uint64_t most = 0;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &class->callers) {
+		struct rp_grpc_caller *c = rp_list_entry(n, struct rp_grpc_caller, class_node);
+		uint64_t amount =
+			by_bytes ? RP_MAX(c->bytes, ACCOUNT_SMALL_CONN_BYTES) : c->conn_count;
+
+		if (amount > most && (c->conn_count > 0 || c->bytes > ACCOUNT_SMALL_CONN_BYTES)) {
+			most = amount;
+			largest = c;
+		}
+	}
+	return largest;
+}
+
+/* ---- eviction ---- */
+
+static void account_evict(struct rp_grpc_conn *conn, uint64_t *counter, const char *option)
+{
+	struct grpc_accounts *a = conn->server->accounts;
+	uint64_t now = rp_loop_now_ns(a->loop);
+
+	if (!conn->h2.dead) {
+		++*counter;
+		if (now >= a->next_log_ns) {
+			a->next_log_ns = now + ACCOUNT_LOG_INTERVAL_NS;
+			RP_LOG(RP_LOG_GRPC, RP_LOG_WARNING,
+				"closing the connection of client %s because clients have reached "
+				"%s; raise the option if this load is legitimate",
+				conn->peer, option);
+		}
+	}
+	grpc_account_close(conn);
+	grpc_conn_evict(conn);
+}
+
+/*
+ * Returns the connection that a caller loses when its size does not decide. A client loses its
+ * newest connection. An anonymous caller loses its oldest, which has had the most time to log in,
+ * but keeps a quiet connection with unread input if another old connection can go.
+ */
+static struct rp_grpc_conn *caller_least_needed(struct rp_grpc_caller *c)
+{
+	struct rp_list *n = c->conns.next;
+
+	if (c->class != RP_GRPC_ANONYMOUS)
+		return conn_in_caller(c->conns.prev);
+	for (uint32_t i = 0; i < c->conn_count / 2; i++, n = n->next) {
+		const struct grpc_account *account = &conn_in_caller(n)->account;
+
+		if (account->busy || rp_list_empty(&account->wait_node))
+			return conn_in_caller(n);
+	}
+	return conn_in_caller(c->conns.next);
+}
+
+static struct rp_grpc_conn *caller_largest(struct rp_grpc_caller *c)
+{
+	struct rp_grpc_conn *largest = caller_least_needed(c);
+	uint64_t most = ACCOUNT_SMALL_CONN_BYTES;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &c->conns) {
+		if (conn_in_caller(n)->account.bytes > most) {
+			largest = conn_in_caller(n);
+			most = largest->account.bytes;
+		}
+	}
+	return largest;
+}
+
+uint64_t grpc_accounts_bytes(const struct grpc_accounts *a)
+{
+	return a->classes[RP_GRPC_ANONYMOUS].bytes + a->classes[RP_GRPC_CLIENT].bytes;
+}
+
+static bool accounts_exceed(const struct grpc_accounts *a, uint64_t bytes_max)
+{
+	return grpc_accounts_bytes(a) > bytes_max ||
+	       a->classes[RP_GRPC_ANONYMOUS].bytes > a->bytes_max / 3;
+}
+
+/* Returns the memory of evicted connections to the kernel, which free(3) alone does not do. */
+static void accounts_on_trim_timer(void *ctx)
+{
+	struct grpc_accounts *a = ctx;
+
+	a->evicted_bytes = 0;
+	malloc_trim(0);
+}
+
+/* Evicts connections until all callers together hold at most `bytes_max`. */
+static void accounts_reclaim(struct grpc_accounts *a, uint64_t bytes_max)
+{
+	while (accounts_exceed(a, bytes_max)) {
+		/* Anonymous callers keep a sixteenth, so that clients cannot prevent logins. */
+		bool anonymous = a->classes[RP_GRPC_ANONYMOUS].bytes > a->bytes_max / 16;
+		struct caller_class *class =
+			&a->classes[anonymous ? RP_GRPC_ANONYMOUS : RP_GRPC_CLIENT];
+		struct rp_grpc_caller *c = class_largest(class, true);
+		struct rp_grpc_conn *conn;
+
+		/* A caller without connections holds only requests that are about to finish. */
+		if (!c || c->conn_count == 0)
+			return;
+		conn = caller_largest(c);
+		a->evicted_bytes += conn->account.bytes;
+		if (a->evicted_bytes > a->bytes_max / 16 && !rp_loop_timer_armed(&a->trim_timer))
+			rp_loop_timer_in(a->loop, &a->trim_timer, 0);
+		account_evict(conn, &conn->server->stats.conns_evicted_memory,
+			"limits.client_memory_bytes");
+		/* The memory is freed at the end of this iteration. The class waits until then. */
+		class->iteration_ns = rp_loop_now_ns(a->loop);
+		class->used_ns = ACCOUNT_PAUSED;
+	}
+}
+
+/* Evicts anonymous connections above the limit. A few always fit, so that clients can log in. */
+static void accounts_limit_anonymous(struct grpc_accounts *a)
+{
+	struct caller_class *class = &a->classes[RP_GRPC_ANONYMOUS];
+	uint32_t clients = RP_MIN(a->classes[RP_GRPC_CLIENT].conn_count, a->conns_max);
+	uint32_t allowed = RP_MAX(a->conns_max - clients, a->conns_max / 64 + 2);
+	struct rp_grpc_caller *c;
+
+	if (class->conn_count > allowed && (c = class_largest(class, false)) && c->conn_count > 0) {
+		struct rp_grpc_conn *conn = caller_least_needed(c);
+
+		account_evict(conn, &conn->server->stats.conns_evicted_limit, "limits.connections");
+	}
+}
+
+/* Applies the connection limit after `conn` has joined the client class. */
+static void accounts_limit_clients(struct grpc_accounts *a, struct rp_grpc_conn *conn)
+{
+	struct caller_class *class = &a->classes[RP_GRPC_CLIENT];
+	struct rp_grpc_caller *c;
+
+	if (class->conn_count <= a->conns_max)
+		return;
+	c = class_largest(class, false);
+	if (c->conn_count > conn->account.caller->conn_count) {
+		conn = caller_least_needed(c);
+		account_evict(conn, &conn->server->stats.conns_evicted_limit, "limits.connections");
+	} else {
+		account_evict(conn, &conn->server->stats.conns_refused_limit, "limits.connections");
+	}
+}
+
+/* ---- connections ---- */
+
+static uint64_t address_key(const struct grpc_accounts *a, const struct grpc_addr *peer)
+{
+	const struct sockaddr_in *v4 = (const struct sockaddr_in *)&peer->sa;
+	const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)&peer->sa;
+
+	if (peer->sa.ss_family == AF_INET)
+		return rp_fnv1a(a->hash_seed, &v4->sin_addr, sizeof(v4->sin_addr));
+	if (peer->sa.ss_family == AF_INET6)
+		return rp_fnv1a(a->hash_seed, &v6->sin6_addr, sizeof(v6->sin6_addr));
+	return a->hash_seed;
+}
+
+int grpc_account_open(struct rp_grpc_conn *conn, const struct grpc_addr *peer, bool trusted)
+{
+	struct grpc_accounts *a = conn->server->accounts;
+	struct grpc_account *account = &conn->account;
+	struct rp_grpc_caller *c;
+
+	rp_list_init(&account->wait_node);
+	rp_list_init(&account->memory_node);
+	account->address_key = address_key(a, peer);
+	c = caller_get(a, trusted ? RP_GRPC_TRUSTED : RP_GRPC_ANONYMOUS, account->address_key);
+	if (!c)
+		return -ENOMEM;
+	/* The first turn is short, so that it costs little to learn whether a connection is busy.
+	 */
+	conn->h2.turn_ns = ACCOUNT_BUSY_NS;
+	conn->h2.read_bytes = GRPC_READ_BYTES_MIN;
+	caller_add(c, account);
+	accounts_limit_anonymous(a);
+	grpc_account_update(conn);
+	return 0;
+}
+
+void grpc_account_close(struct rp_grpc_conn *conn)
+{
+	if (!conn->account.caller)
+		return;
+	rp_list_unlink(&conn->account.memory_node);
+	caller_remove(&conn->account);
+}
+
+void rp_grpc_conn_identify(struct rp_grpc_conn *conn, enum rp_grpc_class class, const char *user)
+{
+	struct grpc_accounts *a = conn->server->accounts;
+	struct grpc_account *account = &conn->account;
+	struct rp_grpc_caller *c = account->caller;
+
+	if (!c || class < c->class || (class == c->class && (!user || account->is_user)))
+		return;
+	c = caller_get(a, class,
+		user ? rp_fnv1a(~a->hash_seed, user, strlen(user)) : account->address_key);
+	if (!c || c == account->caller)
+		return;
+	/* A connection that waits for its turn asks again as its new caller. */
+	if (!rp_list_empty(&account->wait_node)) {
+		grpc_wire_set_waiting(&conn->h2.wire, false);
+		grpc_h2_post_work(&conn->h2);
+	}
+	caller_remove(account);
+	caller_add(c, account);
+	account->is_user = user != NULL;
+	if (class == RP_GRPC_CLIENT)
+		accounts_limit_clients(a, conn);
+}
+
+bool rp_grpc_conn_has_user(const struct rp_grpc_conn *conn)
+{
+	return conn->account.is_user;
+}
+
+/* ---- memory ---- */
+
+void grpc_account_update(struct rp_grpc_conn *conn)
+{
+	struct grpc_account *account = &conn->account;
+	struct grpc_accounts *a = conn->server->accounts;
+	const struct grpc_wire *wire = &conn->h2.wire;
+	uint64_t bytes = sizeof(*conn) + conn->h2.heap_bytes;
+
+	if (!account->caller)
+		return;
+	bytes += wire->tls ? ACCOUNT_TLS_BYTES + rp_tls_pending(wire->tls).length : wire->left_tail;
+	caller_charge(account->caller, account->bytes, bytes);
+	account->bytes = bytes;
+	if (accounts_exceed(a, a->bytes_max))
+		accounts_reclaim(a, a->bytes_max);
+}
+
+/* Returns the most that callers may hold when a stream queues a message of `length` bytes. */
+static uint64_t accounts_stream_limit(const struct grpc_accounts *a, size_t length)
+{
+	return a->bytes_max / 4 * 3 - RP_MIN(length, a->bytes_max / 2);
+}
+
+bool grpc_account_has_memory(struct rp_grpc_conn *conn, size_t length)
+{
+	struct grpc_accounts *a = conn->server->accounts;
+	struct grpc_account *account = &conn->account;
+
+	if (length <= ACCOUNT_SMALL_MESSAGE_BYTES || !account->caller ||
+		account->caller->class == RP_GRPC_TRUSTED)
+		return true;
+	if (grpc_accounts_bytes(a) <= accounts_stream_limit(a, length)) {
+		a->memory_short_ns = 0;
+		return true;
+	}
+	a->memory_wanted = length;
+	if (a->memory_short_ns == 0)
+		a->memory_short_ns = rp_loop_now_ns(a->loop);
+	if (rp_list_empty(&account->memory_node))
+		rp_list_push_back(&a->memory_waiters, &account->memory_node);
+	if (!rp_loop_timer_armed(&a->memory_timer))
+		rp_loop_timer_in(a->loop, &a->memory_timer, ACCOUNT_MEMORY_RETRY_NS);
+	return false;
+}
+
+static void accounts_on_memory_timer(void *ctx)
+{
+	struct grpc_accounts *a = ctx;
+	struct rp_list *n;
+
+	if (rp_list_empty(&a->memory_waiters)) {
+		a->memory_short_ns = 0;
+		return;
+	}
+	if (a->memory_short_ns != 0 &&
+		rp_loop_now_ns(a->loop) - a->memory_short_ns >= ACCOUNT_MEMORY_WAIT_NS) {
+		a->memory_short_ns = 0;
+		accounts_reclaim(a, accounts_stream_limit(a, a->memory_wanted));
+	}
+	while ((n = rp_list_pop_front(&a->memory_waiters)))
+		grpc_h2_post_flush(&rp_list_entry(n, struct rp_grpc_conn, account.memory_node)->h2);
+	rp_loop_timer_in(a->loop, &a->memory_timer, ACCOUNT_MEMORY_RETRY_NS);
+}
+
+/* ---- holds ---- */
+
+void rp_grpc_hold_begin(struct rp_grpc_hold *hold, struct rp_grpc_call *call)
+{
+	*hold = (struct rp_grpc_hold){.caller = rp_grpc_call_conn(call)->account.caller};
+	if (hold->caller)
+		hold->caller->hold_count++;
+}
+
+void rp_grpc_hold_inherit(struct rp_grpc_hold *hold, struct rp_grpc_call *call)
+{
+	if (!hold->caller)
+		return;
+	caller_charge(hold->caller, 0, call->charged_bytes);
+	hold->bytes += call->charged_bytes;
+	call->stream.h2->heap_bytes -= call->charged_bytes;
+	call->charged_bytes = 0;
+}
+
+void rp_grpc_hold_end(struct rp_grpc_hold *hold)
+{
+	if (!hold->caller)
+		return;
+	caller_charge(hold->caller, hold->bytes, 0);
+	hold->caller->hold_count--;
+	caller_free_if_unused(hold->caller);
+	*hold = (struct rp_grpc_hold){0};
+}
+
+uint32_t rp_grpc_call_caller_holds(const struct rp_grpc_call *call)
+{
+	const struct rp_grpc_caller *c = rp_grpc_call_conn(call)->account.caller;
+
+	return c ? c->hold_count : UINT32_MAX;
+}
+
+/* ---- time ---- */
+
+static bool class_has_time(struct grpc_accounts *a, enum rp_grpc_class index)
+{
+	struct caller_class *class = &a->classes[index];
+
+	if (class->iteration_ns != rp_loop_now_ns(a->loop)) {
+		class->iteration_ns = rp_loop_now_ns(a->loop);
+		class->used_ns = 0;
+	}
+	return class->used_ns < class_slice_ns[index];
+}
+
+bool grpc_account_may_work(struct rp_grpc_conn *conn)
+{
+	struct grpc_accounts *a = conn->server->accounts;
+	struct grpc_account *account = &conn->account;
+	struct rp_grpc_caller *c = account->caller;
+
+	if (!c || !rp_list_empty(&account->wait_node))
+		return false;
+	if (c->class == RP_GRPC_TRUSTED ||
+		(class_has_time(a, c->class) &&
+			(!account->busy || rp_list_empty(&class_of(c)->round))))
+		return true;
+	/* The socket leaves the poll set, so that a crowd cannot delay the events of others. */
+	grpc_wire_set_waiting(&conn->h2.wire, true);
+	rp_list_push_back(&c->waiting[account->busy], &account->wait_node);
+	if (rp_list_empty(&c->wait_node))
+		rp_list_push_back(&class_of(c)->round, &c->wait_node);
+	if (!rp_loop_timer_armed(&a->round_timer))
+		rp_loop_timer_in(a->loop, &a->round_timer, 0);
+	return false;
+}
+
+void grpc_account_worked(struct rp_grpc_conn *conn, uint64_t cost_ns)
+{
+	struct rp_grpc_caller *c = conn->account.caller;
+
+	if (!c)
+		return;
+	conn->account.busy = cost_ns > ACCOUNT_BUSY_NS;
+	if (conn->account.busy || c->class != RP_GRPC_ANONYMOUS)
+		conn->h2.turn_ns = GRPC_READ_NS;
+	c->turn_ns += cost_ns;
+	class_of(c)->used_ns += cost_ns;
+	grpc_account_update(conn);
+}
+
+/*
+ * Takes the next connection from a class's round, or returns NULL. Callers get turns of equal time.
+ * A caller's turns go to its busy and its quiet connections alternately, so a flood delays a quiet
+ * connection from the same address only briefly.
+ */
+static struct rp_grpc_conn *class_next(struct caller_class *class)
+{
+	while (!rp_list_empty(&class->round)) {
+		struct rp_grpc_caller *c =
+			rp_list_entry(class->round.next, struct rp_grpc_caller, wait_node);
+		struct rp_list *n;
+
+		if (c->turn_ns >= GRPC_READ_NS) {
+			c->turn_ns = 0;
+			c->busy_next = !c->busy_next;
+			rp_list_unlink(&c->wait_node);
+			rp_list_push_back(&class->round, &c->wait_node);
+			continue;
+		}
+		n = rp_list_pop_front(&c->waiting[c->busy_next]);
+		if (!n)
+			n = rp_list_pop_front(&c->waiting[!c->busy_next]);
+		if (rp_list_empty(&c->waiting[0]) && rp_list_empty(&c->waiting[1]))
+			rp_list_unlink(&c->wait_node);
+		if (n)
+			return rp_list_entry(n, struct rp_grpc_conn, account.wait_node);
+	}
+	return NULL;
+}
+
+static void accounts_on_round_timer(void *ctx)
+{
+	struct grpc_accounts *a = ctx;
+
+	for (enum rp_grpc_class i = RP_GRPC_ANONYMOUS; i < RP_GRPC_TRUSTED; i++) {
+		struct rp_grpc_conn *conn;
+
+		/* The queue has a slice of its own, because quiet connections may bypass it. */
+		if (a->classes[i].used_ns < ACCOUNT_PAUSED)
+			a->classes[i].used_ns = 0;
+		while (class_has_time(a, i) && (conn = class_next(&a->classes[i]))) {
+			grpc_wire_set_waiting(&conn->h2.wire, false);
+			grpc_h2_work(&conn->h2);
+		}
+		if (!rp_list_empty(&a->classes[i].round))
+			rp_loop_timer_in(a->loop, &a->round_timer, 0);
+	}
+}
+
+/* ---- life cycle ---- */
+
+struct grpc_accounts *grpc_accounts_new(struct rp_loop *loop)
+{
+	struct grpc_accounts *a = calloc(1, sizeof(*a));
+
+	if (!a)
+		return NULL;
+	a->references = 1;
+	a->loop = loop;
+	if (getrandom(&a->hash_seed, sizeof(a->hash_seed), GRND_NONBLOCK) < 0)
+		a->hash_seed = rp_loop_clock_ns();
+	for (size_t i = 0; i < RP_ARRAY_SIZE(a->classes); i++) {
+		struct caller_class *class = &a->classes[i];
+
+		class->by_key =
+			(struct rp_hmap){.chains = class->chains, .bits = ACCOUNT_HASH_BITS};
+		rp_list_init(&class->callers);
+		rp_list_init(&class->round);
+	}
+	rp_list_init(&a->memory_waiters);
+	rp_loop_timer_setup(&a->round_timer, accounts_on_round_timer, a);
+	rp_loop_timer_setup(&a->memory_timer, accounts_on_memory_timer, a);
+	rp_loop_timer_setup(&a->trim_timer, accounts_on_trim_timer, a);
+	return a;
+}
+
+struct grpc_accounts *grpc_accounts_ref(struct grpc_accounts *a)
+{
+	a->references++;
+	return a;
+}
+
+void grpc_accounts_unref(struct grpc_accounts *a)
+{
+	if (--a->references > 0)
+		return;
+	rp_loop_timer_cancel(&a->round_timer);
+	rp_loop_timer_cancel(&a->memory_timer);
+	rp_loop_timer_cancel(&a->trim_timer);
+	free(a);
+}
+
+void grpc_accounts_set_limits(struct grpc_accounts *a, uint32_t connections, uint64_t bytes)
+{
+	a->conns_max = connections;
+	a->bytes_max = bytes;
+}

@@ -1,0 +1,670 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * HTTP/1.1 (RFC 9112) for plain requests: persistent connections, one request at a time, bodies by
+ * length or in chunks. What follows a request waits in the input buffer until it is answered.
+ *
+ * The parser is strict wherever a proxy could see the end of a request elsewhere (request
+ * smuggling). Lines end with CR LF only, and a request has at most one framing header. A request
+ * that breaks a rule ends the connection.
+ */
+
+#include <ctype.h>
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+
+#include <base/util/assert.h>
+#include "server_priv.h"
+
+/* Input read ahead of the request in work. */
+#define HTTP1_AHEAD_BYTES (64u << 10)
+/* The next request waits while more than this many bytes of responses are unread. */
+#define HTTP1_UNREAD_BYTES (64u << 10)
+#define HTTP1_CHUNK_LINE_BYTES 256
+#define HTTP1_HEX_DIGITS "0123456789abcdefABCDEF"
+
+enum http1_state {
+	HTTP1_REQUEST_LINE,
+	HTTP1_FIELDS,
+	HTTP1_BODY,	  /* `body_left` bytes */
+	HTTP1_CHUNK_SIZE, /* a line with the next chunk's size */
+	HTTP1_CHUNK,	  /* `body_left` bytes, then CR LF */
+	HTTP1_CHUNK_END,
+	HTTP1_TRAILERS,
+	HTTP1_ANSWER, /* the request is its handler's */
+	HTTP1_CLOSE,  /* nothing is read any more */
+};
+
+/* A piece of an answer whose way to the socket is asked for. */
+struct http1_mark {
+	struct rp_list node;
+	uint64_t cookie, position; /* among the plain bytes of the wire */
+};
+
+/* A queue of bytes. The bytes from `head` up to `tail` are valid. */
+struct http1_buffer {
+	uint8_t *data;
+	size_t head, tail, size;
+};
+
+struct grpc_http1 {
+	enum http1_state state;
+	struct http1_buffer in, out;
+	size_t scanned;	    /* bytes at the start of the input that contain no line end */
+	size_t field_bytes; /* the size of the request's head and trailers so far */
+	struct grpc_headers headers;
+	struct rp_http_request *request;
+	char method[24];
+	uint64_t body_left;
+	bool keep_alive, chunked_answer, http10, ended;
+	bool parsing;	      /* grpc_http1_resume() is on the stack */
+	bool backlogged;      /* the next request waits until the client has read its responses */
+	struct rp_list marks; /* of the request's answer */
+	size_t room_wanted;   /* 0: nobody waits for room */
+};
+
+static size_t buffer_length(const struct http1_buffer *b)
+{
+	return b->tail - b->head;
+}
+
+static void buffer_free(struct rp_grpc_conn *conn, struct http1_buffer *b)
+{
+	grpc_heap_free(&conn->h2.heap_bytes, b->data);
+	*b = (struct http1_buffer){0};
+}
+
+/* Appends bytes to a buffer. Returns 0 or -ENOMEM. */
+static int buffer_add(
+	struct rp_grpc_conn *conn, struct http1_buffer *b, const void *data, size_t length)
+{
+	size_t have = buffer_length(b);
+
+	if (b->tail + length > b->size) {
+		size_t size = have + RP_MAX(length, have) + 256;
+		uint8_t *grown = grpc_heap_alloc(&conn->h2.heap_bytes, size);
+
+		if (!grown)
+			return -ENOMEM;
+		if (have > 0)
+			memcpy(grown, b->data + b->head, have);
+		buffer_free(conn, b);
+		*b = (struct http1_buffer){.data = grown, .tail = have, .size = size};
+	}
+	memcpy(b->data + b->tail, data, length);
+	b->tail += length;
+	return 0;
+}
+
+int grpc_http1_open(struct rp_grpc_conn *conn)
+{
+	conn->http1 = grpc_heap_zalloc(&conn->h2.heap_bytes, sizeof(*conn->http1));
+	if (!conn->http1)
+		return -ENOMEM;
+	conn->http1->headers.heap_bytes = &conn->h2.heap_bytes;
+	rp_list_init(&conn->http1->marks);
+	return 0;
+}
+
+static void http1_forget_marks(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&h->marks)) != NULL)
+		grpc_heap_free(&conn->h2.heap_bytes, rp_list_entry(n, struct http1_mark, node));
+	h->room_wanted = 0;
+}
+
+void grpc_http1_close(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+
+	if (!h)
+		return;
+	grpc_http_free(h->request);
+	grpc_headers_free(&h->headers);
+	http1_forget_marks(conn);
+	buffer_free(conn, &h->in);
+	grpc_http1_drop_output(conn);
+	grpc_heap_free(&conn->h2.heap_bytes, h);
+	conn->http1 = NULL;
+}
+
+/* Output. */
+
+static int http1_out(struct rp_grpc_conn *conn, const void *data, size_t length)
+{
+	if (buffer_add(conn, &conn->http1->out, data, length) < 0)
+		return -ENOMEM;
+	conn->h2.out_bytes += length;
+	grpc_h2_post_flush(&conn->h2);
+	return 0;
+}
+
+void grpc_http1_drop_output(struct rp_grpc_conn *conn)
+{
+	conn->h2.out_bytes -= buffer_length(&conn->http1->out);
+	buffer_free(conn, &conn->http1->out);
+}
+
+void grpc_http1_flush(struct rp_grpc_conn *conn)
+{
+	struct http1_buffer *out = &conn->http1->out;
+
+	/* The wire copies what the kernel does not take, so it gets the output in pieces. */
+	while (buffer_length(out) > 0 && !conn->h2.wire.blocked) {
+		size_t n = RP_MIN(buffer_length(out), (size_t)GRPC_WRITE_BYTES);
+		int error = grpc_wire_write(&conn->h2.wire, out->data + out->head, n);
+
+		out->head += n;
+		conn->h2.out_bytes -= n;
+		if (error < 0) {
+			grpc_h2_lost(&conn->h2, error, strerror(-error));
+			return;
+		}
+	}
+	if (buffer_length(out) == 0)
+		buffer_free(conn, out);
+}
+
+bool grpc_http1_answering(const struct rp_grpc_conn *conn)
+{
+	return conn->http1->state == HTTP1_ANSWER;
+}
+
+bool grpc_http1_idle(const struct rp_grpc_conn *conn)
+{
+	const struct grpc_http1 *h = conn->http1;
+
+	return !h->request && buffer_length(&h->in) == 0;
+}
+
+void grpc_http1_begin(
+	struct rp_http_request *r, int status, const char *content_type, ssize_t length)
+{
+	struct grpc_http1 *h = r->conn->http1;
+	const char *common[GRPC_HTTP_COMMON_HEADERS_MAX][2];
+	unsigned common_count = grpc_http_common_headers(r, common);
+	char head[1024];
+	int n;
+
+	n = snprintf(head, sizeof(head), "HTTP/1.1 %d %s\r\n", status, rp_http_reason(status));
+	if (content_type)
+		n += snprintf(head + n, sizeof(head) - (size_t)n, "Content-Type: %.200s\r\n",
+			content_type);
+	h->chunked_answer = length < 0 && !h->http10;
+	if (length >= 0)
+		n += snprintf(
+			head + n, sizeof(head) - (size_t)n, "Content-Length: %zd\r\n", length);
+	else if (h->chunked_answer)
+		n += snprintf(head + n, sizeof(head) - (size_t)n, "Transfer-Encoding: chunked\r\n");
+	else
+		h->keep_alive = false; /* its end is the end of the connection */
+	for (unsigned i = 0; i < common_count; i++)
+		n += snprintf(head + n, sizeof(head) - (size_t)n, "%s: %.300s\r\n", common[i][0],
+			common[i][1]);
+	if (r->conn->server->draining)
+		h->keep_alive = false;
+	n += snprintf(head + n, sizeof(head) - (size_t)n, "%s\r\n",
+		h->keep_alive ? "" : "Connection: close\r\n");
+	if (http1_out(r->conn, head, (size_t)n) < 0)
+		rp_grpc_conn_close(r->conn);
+}
+
+static int http1_out_chunk(struct rp_grpc_conn *conn, const void *data, size_t length)
+{
+	char line[24];
+	int n, error;
+
+	if (!conn->http1->chunked_answer)
+		return http1_out(conn, data, length);
+	n = snprintf(line, sizeof(line), "%zx\r\n", length);
+	error = http1_out(conn, line, (size_t)n);
+	if (error == 0)
+		error = http1_out(conn, data, length);
+	return error < 0 ? error : http1_out(conn, "\r\n", 2);
+}
+
+size_t grpc_http1_queued_bytes(const struct rp_http_request *r)
+{
+	return grpc_h2_queued_bytes(&r->conn->h2);
+}
+
+int grpc_http1_write(struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
+{
+	struct rp_grpc_conn *conn = r->conn;
+	struct grpc_http1 *h = conn->http1;
+	size_t queued = grpc_http1_queued_bytes(r);
+	struct http1_mark *m = NULL;
+	int error;
+
+	/* The first piece of a response is always taken, also behind earlier responses. */
+	if (queued > HTTP1_UNREAD_BYTES + 2048 &&
+		queued + length > conn->server->config.limits.call_out_bytes)
+		return -ENOBUFS;
+	if (cookie != 0) {
+		m = grpc_heap_alloc(&conn->h2.heap_bytes, sizeof(*m));
+		if (!m)
+			return -ENOMEM;
+	}
+	error = http1_out_chunk(conn, data, length);
+	if (error < 0 || !m) {
+		grpc_heap_free(&conn->h2.heap_bytes, m);
+		return error;
+	}
+	m->cookie = cookie;
+	m->position = conn->h2.wire.plain_total + buffer_length(&h->out);
+	rp_list_init(&m->node);
+	rp_list_push_back(&h->marks, &m->node);
+	return 0;
+}
+
+bool grpc_http1_fits(struct rp_http_request *r, size_t length)
+{
+	struct grpc_http1 *h = r->conn->http1;
+	size_t wanted = RP_MAX(RP_MIN(length, (size_t)GRPC_ROOM_BYTES / 2), 1u);
+
+	if (rp_http_room(r) >= wanted && grpc_account_has_memory(r->conn, length)) {
+		h->room_wanted = 0;
+		return true;
+	}
+	h->room_wanted = wanted;
+	return false;
+}
+
+void grpc_http1_flushed(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+
+	while (!rp_list_empty(&h->marks)) {
+		struct http1_mark *m = rp_list_entry(h->marks.next, struct http1_mark, node);
+		uint64_t cookie = m->cookie;
+
+		if (m->position > conn->h2.wire.plain_sent)
+			break;
+		rp_list_unlink(&m->node);
+		grpc_heap_free(&conn->h2.heap_bytes, m);
+		grpc_http_written(h->request, cookie);
+	}
+	if (h->room_wanted > 0 && h->request && rp_http_room(h->request) >= h->room_wanted) {
+		h->room_wanted = 0;
+		grpc_http_room(h->request);
+	}
+	if (h->backlogged && grpc_h2_queued_bytes(&conn->h2) <= HTTP1_UNREAD_BYTES)
+		grpc_h2_post_work(&conn->h2);
+}
+
+void grpc_http1_end(struct rp_http_request *r)
+{
+	struct rp_grpc_conn *conn = r->conn;
+	struct grpc_http1 *h = conn->http1;
+
+	if (h->chunked_answer && !r->head_only)
+		(void)http1_out(conn, "0\r\n\r\n", 5);
+	h->request = NULL;
+	h->field_bytes = 0;
+	http1_forget_marks(conn);
+	grpc_http_free(r);
+	grpc_headers_free(&h->headers);
+	h->state = h->keep_alive ? HTTP1_REQUEST_LINE : HTTP1_CLOSE;
+	if (h->state == HTTP1_CLOSE)
+		grpc_conn_finish(conn);
+	else if (!h->parsing && (h->ended || buffer_length(&h->in) > 0))
+		grpc_h2_post_work(&conn->h2);
+}
+
+/* Input. */
+
+/* Answers that the request is bad and ends the connection: where the next one starts is unknown. */
+static void http1_refuse(struct rp_grpc_conn *conn, int status)
+{
+	struct grpc_http1 *h = conn->http1;
+
+	h->keep_alive = false;
+	if (!h->request)
+		h->request = grpc_http_new(conn, &h->headers, "GET", "");
+	if (!h->request) {
+		rp_grpc_conn_close(conn);
+		return;
+	}
+	conn->server->stats.calls_refused_header++;
+	grpc_http_refuse(h->request, status);
+}
+
+/*
+ * Takes the next line from the input. The only control character allowed in a line is a tab.
+ * @param bytes_max The longest line allowed, with its CR LF.
+ * @param line Receives the line as a string without its CR LF, or NULL if it is incomplete.
+ * @return 0, -E2BIG if the line is too long, or -EINVAL for a bare CR, LF or control character.
+ */
+static int http1_take_line(struct grpc_http1 *h, size_t bytes_max, char **line)
+{
+	size_t have = buffer_length(&h->in);
+
+	*line = NULL;
+	for (; h->scanned < have; h->scanned++) {
+		uint8_t *start = h->in.data + h->in.head, c = start[h->scanned];
+
+		if (h->scanned + 2 > bytes_max)
+			return -E2BIG;
+		if (c == '\t' || (c >= ' ' && c != 0x7f))
+			continue;
+		if (c == '\r' && h->scanned + 1 == have)
+			break;
+		if (c != '\r' || start[h->scanned + 1] != '\n')
+			return -EINVAL;
+		start[h->scanned] = '\0';
+		*line = (char *)start;
+		h->in.head += h->scanned + 2;
+		h->scanned = 0;
+		break;
+	}
+	return 0;
+}
+
+static bool http1_is_token(const char *text, size_t length)
+{
+	if (length == 0)
+		return false;
+	for (size_t i = 0; i < length; i++) {
+		if (!isalnum((unsigned char)text[i]) && !strchr("!#$%&'*+-.^_`|~", text[i]))
+			return false;
+	}
+	return true;
+}
+
+static bool http1_is_field(const char *line)
+{
+	const char *colon = strchr(line, ':');
+
+	return colon && http1_is_token(line, (size_t)(colon - line));
+}
+
+static int http1_add_header(struct rp_grpc_conn *conn, char *line)
+{
+	char *colon = strchr(line, ':'), *value, *end;
+
+	if (!http1_is_field(line))
+		return 400;
+	for (char *p = line; p < colon; p++)
+		*p = (char)tolower((unsigned char)*p);
+	value = colon + 1 + strspn(colon + 1, " \t");
+	end = value + strlen(value);
+	while (end > value && (end[-1] == ' ' || end[-1] == '\t'))
+		end--;
+	if (grpc_headers_add(&conn->http1->headers, line, (size_t)(colon - line), value,
+		    (size_t)(end - value), conn->server->config.limits.header_bytes) < 0)
+		return 431;
+	return 0;
+}
+
+/* Starts a request from a line such as "GET /path HTTP/1.1". Returns 0 or an HTTP status. */
+static int http1_request_line(struct rp_grpc_conn *conn, char *line)
+{
+	struct grpc_http1 *h = conn->http1;
+	char *space = strchr(line, ' '), *target, *version;
+
+	if (!space || !http1_is_token(line, (size_t)(space - line)) ||
+		(size_t)(space - line) >= sizeof(h->method) || strchr(line, '\t'))
+		return 400;
+	memcpy(h->method, line, (size_t)(space - line));
+	h->method[space - line] = 0;
+	target = space + 1;
+	version = strchr(target, ' ');
+	if (!version)
+		return 400;
+	*version++ = 0;
+	if (strcmp(version, "HTTP/1.1") != 0 && strcmp(version, "HTTP/1.0") != 0)
+		return strncmp(version, "HTTP/", 5) == 0 ? 505 : 400;
+	h->http10 = version[7] == '0';
+	/* The authority of an absolute target replaces the Host header (RFC 9112, 3.2.2). */
+	if (strncasecmp(target, "http://", 7) == 0) {
+		char *authority = target + 7;
+
+		target = strchr(authority, '/');
+		if (!target || grpc_headers_add(&h->headers, ":authority", 10, authority,
+				       (size_t)(target - authority),
+				       conn->server->config.limits.header_bytes) < 0)
+			return 400;
+	}
+	if (*target != '/' && strcmp(target, "*") != 0)
+		return 400;
+	h->request = grpc_http_new(conn, &h->headers, h->method, target);
+	h->state = HTTP1_FIELDS;
+	return h->request ? 0 : 500;
+}
+
+static bool http1_has_word(const char *list, const char *word)
+{
+	size_t n = strlen(word);
+
+	while (list && *list) {
+		list += strspn(list, " \t,");
+		if (strncasecmp(list, word, n) == 0 && strchr(" \t,;", list[n]))
+			return true;
+		list += strcspn(list, ",");
+	}
+	return false;
+}
+
+/* How the body comes. 0 or a status. */
+static int http1_body_kind(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+	const char *coding = grpc_headers_get(&h->headers, "transfer-encoding", NULL);
+	size_t length;
+	const char *size = grpc_headers_get(&h->headers, "content-length", &length);
+	const char *connection = grpc_headers_get(&h->headers, "connection", NULL);
+	unsigned hosts = grpc_headers_count(&h->headers, "host");
+	unsigned framing = grpc_headers_count(&h->headers, "transfer-encoding") +
+			   grpc_headers_count(&h->headers, "content-length");
+
+	h->keep_alive = h->http10 ? http1_has_word(connection, "keep-alive")
+				  : !http1_has_word(connection, "close");
+	h->body_left = 0;
+	/* RFC 9112, 3.2: a request has one Host, which only HTTP/1.0 may omit. */
+	if (hosts > 1 || (hosts == 0 && !h->http10))
+		return 400;
+	/* RFC 9112, 6.1 and 6.3: one header decides the length, and HTTP/1.0 has no chunks. */
+	if (framing > 1 || (coding && h->http10))
+		return 400;
+	if (coding) {
+		if (strcasecmp(coding, "chunked") != 0)
+			return 501;
+		h->state = HTTP1_CHUNK_SIZE;
+	} else {
+		if (size && (length == 0 || length > 15 || strspn(size, "0123456789") != length))
+			return 400;
+		h->body_left = size ? strtoull(size, NULL, 10) : 0;
+		h->state = HTTP1_BODY;
+	}
+	if (h->body_left > conn->server->config.limits.http_body_bytes)
+		return 413;
+	if ((coding || h->body_left > 0) && !h->http10 &&
+		http1_has_word(grpc_headers_get(&h->headers, "expect", NULL), "100-continue"))
+		(void)http1_out(conn, "HTTP/1.1 100 Continue\r\n\r\n", 25);
+	return 0;
+}
+
+/* Moves input into the request's body. Returns true when `body_left` bytes have been moved. */
+static bool http1_take_body(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+	size_t n = RP_MIN(h->body_left, buffer_length(&h->in));
+
+	if (n > 0 && grpc_http_add_body(h->request, h->in.data + h->in.head, n) < 0) {
+		http1_refuse(conn, 413);
+		return false;
+	}
+	h->in.head += n;
+	h->body_left -= n;
+	return h->body_left == 0;
+}
+
+static void http1_dispatch(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+
+	h->state = HTTP1_ANSWER;
+	grpc_http_dispatch(h->request);
+	grpc_h2_check_time(&conn->h2);
+}
+
+/* Parses the size of a chunk (RFC 9112, 7.1). Returns 0 or an HTTP status. */
+static int http1_chunk_size(struct grpc_http1 *h, const char *line)
+{
+	size_t digits = strspn(line, HTTP1_HEX_DIGITS);
+	const char *extension = line + digits + strspn(line + digits, " \t");
+	bool quoted = false;
+
+	if (digits == 0 || digits > 12 || (line[digits] && *extension != ';'))
+		return 400;
+	/* A proxy could let an open quotation continue past the end of the line. */
+	for (const char *p = extension; *p; p++) {
+		if (quoted && *p == '\\' && p[1])
+			p++;
+		else if (*p == '"')
+			quoted = !quoted;
+	}
+	if (quoted)
+		return 400;
+	h->body_left = strtoull(line, NULL, 16);
+	h->state = h->body_left > 0 ? HTTP1_CHUNK : HTTP1_TRAILERS;
+	return 0;
+}
+
+/* Handles one complete line. Returns 0 or an HTTP status. */
+static int http1_use_line(struct rp_grpc_conn *conn, char *line)
+{
+	struct grpc_http1 *h = conn->http1;
+
+	if (h->state == HTTP1_CHUNK_SIZE)
+		return http1_chunk_size(h, line);
+	if (h->state == HTTP1_CHUNK_END) {
+		h->state = HTTP1_CHUNK_SIZE;
+		return *line ? 400 : 0;
+	}
+	h->field_bytes += strlen(line) + 2;
+	/* Empty lines may precede a request (RFC 9112, 2.2). */
+	if (h->state == HTTP1_REQUEST_LINE)
+		return *line ? http1_request_line(conn, line) : 0;
+	if (h->state == HTTP1_FIELDS)
+		return *line ? http1_add_header(conn, line) : http1_body_kind(conn);
+	/* Trailer fields are checked and then ignored. */
+	if (*line)
+		return http1_is_field(line) ? 0 : 400;
+	http1_dispatch(conn);
+	return 0;
+}
+
+/* Parses the next line. Returns false if the line is incomplete or the request was refused. */
+static bool http1_line(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+	bool chunk = h->state == HTTP1_CHUNK_SIZE || h->state == HTTP1_CHUNK_END;
+	size_t header_bytes = conn->server->config.limits.header_bytes;
+	size_t bytes_max = chunk ? HTTP1_CHUNK_LINE_BYTES
+				 : header_bytes - RP_MIN(h->field_bytes, header_bytes);
+	char *line;
+	int error = http1_take_line(h, bytes_max, &line), status = 0;
+
+	if (error < 0)
+		status = error == -E2BIG && !chunk ? 431 : 400;
+	else if (line)
+		status = http1_use_line(conn, line);
+	if (status != 0)
+		http1_refuse(conn, status);
+	return line && status == 0;
+}
+
+/* One step; false: wait for input, for an answer, or for the end. */
+static bool http1_step(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+	uint8_t first;
+
+	switch (h->state) {
+	case HTTP1_REQUEST_LINE:
+		if (buffer_length(&h->in) == 0)
+			return false;
+		h->backlogged = grpc_h2_queued_bytes(&conn->h2) > HTTP1_UNREAD_BYTES;
+		if (h->backlogged)
+			return false;
+		/* Input that cannot start a method is another protocol, and is refused at once. */
+		first = h->in.data[h->in.head];
+		if (first != '\r' && !isupper(first)) {
+			http1_refuse(conn, 400);
+			return false;
+		}
+		return http1_line(conn);
+	case HTTP1_BODY:
+		if (!http1_take_body(conn))
+			return false;
+		http1_dispatch(conn);
+		return true;
+	case HTTP1_CHUNK:
+		if (!http1_take_body(conn))
+			return false;
+		h->state = HTTP1_CHUNK_END;
+		return true;
+	case HTTP1_FIELDS:
+	case HTTP1_CHUNK_SIZE:
+	case HTTP1_CHUNK_END:
+	case HTTP1_TRAILERS:
+		return http1_line(conn);
+	case HTTP1_ANSWER:
+	case HTTP1_CLOSE:
+		break;
+	}
+	return false;
+}
+
+void grpc_http1_resume(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+	struct grpc_h2 *h2 = &conn->h2;
+	bool stalled;
+
+	if (h2->closing)
+		return;
+	h->parsing = true;
+	while (!h2->dead && !h2->closing && !h2->out_of_time && http1_step(conn))
+		;
+	h->parsing = false;
+	if (buffer_length(&h->in) == 0)
+		buffer_free(conn, &h->in);
+	if (h2->dead || h2->closing)
+		return;
+	/* A stalled parser waits for something other than input, so the socket need not be read. */
+	stalled = h->state == HTTP1_ANSWER || h->backlogged || h2->out_of_time;
+	grpc_wire_hold_input(
+		&h2->wire, h->ended || (stalled && buffer_length(&h->in) > HTTP1_AHEAD_BYTES));
+	if (h->ended && !stalled)
+		grpc_conn_finish(conn);
+}
+
+void grpc_http1_input(struct rp_grpc_conn *conn, const uint8_t *data, size_t length)
+{
+	if (buffer_add(conn, &conn->http1->in, data, length) < 0)
+		grpc_h2_lost(&conn->h2, -ENOMEM, strerror(ENOMEM));
+	else
+		grpc_http1_resume(conn);
+}
+
+bool grpc_http1_ended(struct rp_grpc_conn *conn)
+{
+	struct grpc_http1 *h = conn->http1;
+	bool owed =
+		h->state == HTTP1_ANSWER || h->backlogged || grpc_h2_queued_bytes(&conn->h2) > 0;
+
+	if (!owed || (h->request && h->request->endless))
+		return false;
+	h->ended = true;
+	grpc_wire_hold_input(&conn->h2.wire, true);
+	grpc_http1_resume(conn);
+	return true;
+}

@@ -1,0 +1,231 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* What merges how: the rules of repl.h for each kind of key (spec/cluster.md, Replication;
+ * spec/queues.md, Records). */
+
+#include <inttypes.h>
+
+#include <base/util/log.h>
+#include <cluster/broadcast/repl_priv.h>
+#include <model/key.h>
+#include <model/record.h>
+
+#define REPL_SPAN_FMT "%.*s"
+#define REPL_SPAN_ARG(s) (int)RP_MIN((s).length, (size_t)200), (const char *)(s).data
+
+/* ---- ranks ---- */
+
+bool repl_key_is_dispatcher(struct rp_span key)
+{
+	struct rp_route_key parsed;
+
+	if (key.length < 4 || memcmp(key.data, "/q/", 3) != 0)
+		return false;
+	rp_route_key_parse(&parsed, key.data, key.length);
+	return parsed.kind == RP_KEY_DISPATCHER;
+}
+
+void repl_rank_of(struct rp_repl *r, const struct rp_kv_record *record, struct repl_rank *rank)
+{
+	struct rp_dispatcher_record d = {0};
+
+	*rank = (struct repl_rank){.stamp = record->stamp, .node = record->node};
+	if (!repl_key_is_dispatcher(record->key))
+		return;
+	if (record->deleted) {
+		rank->epoch = record->epoch;
+		rank->closes = true;
+		return;
+	}
+	rp_route_dispatcher_parse(&d, record->value.data, record->value.length);
+	rank->epoch = d.epoch;
+	rank->dispatcher = d.node;
+}
+
+static int repl_order(uint64_t a, uint64_t b)
+{
+	return a < b ? -1 : a > b;
+}
+
+int repl_rank_compare(const struct repl_rank *a, const struct repl_rank *b)
+{
+	int c = repl_order(a->epoch, b->epoch);
+
+	c = c ? c : repl_order(a->closes, b->closes);
+	c = c ? c : repl_order(a->dispatcher, b->dispatcher);
+	c = c ? c : repl_order(a->stamp, b->stamp);
+	return c ? c : repl_order(a->node, b->node);
+}
+
+/* ---- merging ---- */
+
+void repl_merge_begin(struct repl_merge *m, struct rp_repl *r, uint64_t from)
+{
+	m->r = r;
+	m->from = from;
+	m->count = m->taken = m->skewed = 0;
+}
+
+static void repl_merge_flush(struct repl_merge *m)
+{
+	uint32_t n;
+
+	if (m->count == 0)
+		return;
+	n = rp_kv_apply_replicated(m->r->kv, m->batch, m->count, REPL_ORIGIN_PEER);
+	m->taken += n;
+	REPL_COUNT(m->r, records_taken, n);
+	REPL_COUNT(m->r, records_stale, m->count - n);
+	m->count = 0;
+}
+
+void repl_merge_end(struct repl_merge *m)
+{
+	repl_merge_flush(m);
+}
+
+/** The rules of records look at what is here, so a batch may hold such a key only once. */
+static bool repl_merge_holds(const struct repl_merge *m, struct rp_span key)
+{
+	for (uint32_t i = 0; i < m->count; i++)
+		if (repl_span_compare(m->batch[i].key, key) == 0)
+			return true;
+	return false;
+}
+
+static bool repl_names_this_node(const struct rp_repl *r, const struct rp_kv_record *kv)
+{
+	struct rp_consumer_record c;
+
+	return !kv->deleted && rp_route_consumer_parse(&c, kv->value.data, kv->value.length) == 0 &&
+	       c.node == r->config.node;
+}
+
+/** Writes the state of a key above everything that is known of it, here and at all peers. */
+static void repl_overrule(struct rp_repl *r, struct rp_kv_record record, uint64_t stamp)
+{
+	uint64_t newest = RP_MAX(rp_kv_stamp(r->kv), RP_MAX(stamp, r->now.wall_us));
+
+	record.stamp = newest + 1;
+	record.node = r->config.node;
+	rp_kv_apply_replicated(r->kv, &record, 1, REPL_ORIGIN_PEER);
+	repl_broadcast_record(r, &record);
+}
+
+/* Ends a stale record that names this node. The consumer's settings stay, for its return. */
+static void repl_disown(struct rp_repl *r, const struct rp_kv_record *kv, enum rp_key_kind kind)
+{
+	struct rp_kv_record record = {.key = kv->key, .deleted = true};
+	uint8_t text[RP_RECORD_BYTES_MAX];
+	struct rp_consumer_record c;
+	int length;
+
+	rp_route_consumer_parse(&c, kv->value.data, kv->value.length);
+	c.node = 0;
+	length = rp_route_consumer_format(&c, text, sizeof(text));
+	if (kind == RP_KEY_CONSUMER && rp_route_consumer_has_settings(&c) && length > 0)
+		record = (struct rp_kv_record){
+			.key = kv->key, .value = {text, (size_t)length}, .lease = kv->lease};
+	repl_overrule(r, record, kv->stamp);
+}
+
+/**
+ * Consumer records belong to the host that they name. True: the record was answered, not merged.
+ *
+ * One that names this node, of a consumer that is not here, is left from an earlier life, or was
+ * written by somebody who did not know that it left: repl_disown() ends it everywhere. One
+ * that this node itself wrote in an earlier life says nothing of a consumer that is here now: the
+ * record is written again above it.
+ */
+static bool repl_merge_hosted(struct rp_repl *r, const struct rp_kv_record *kv,
+	enum rp_key_kind kind, const struct rp_kv_record *here)
+{
+	bool hosted = here && repl_names_this_node(r, here);
+
+	if (hosted && kv->node == r->config.node) {
+		struct repl_buf *value = &r->scratch[1];
+		struct rp_kv_record again = *here;
+
+		/* The value lies in the version that is being replaced. */
+		repl_buf_set(value, here->value);
+		again.value = repl_buf_span(value);
+		again.key = kv->key;
+		repl_overrule(r, again, kv->stamp);
+		REPL_COUNT(r, host_restored, 1);
+		return true;
+	}
+	if (!hosted && repl_names_this_node(r, kv)) {
+		repl_disown(r, kv, kind);
+		REPL_COUNT(r, host_answered, 1);
+		return true;
+	}
+	return false;
+}
+
+/** Kind of the key, or RP_KEY_INVALID when the record may not be stored. */
+static enum rp_key_kind repl_merge_check(struct repl_merge *m, const struct rp_kv_record *kv)
+{
+	struct rp_repl *r = m->r;
+	struct rp_route_key key;
+
+	rp_route_key_parse(&key, kv->key.data, kv->key.length);
+	if (kv->key.length == 0 || !rp_route_key_is_stored(&key) || kv->stamp == 0 ||
+		kv->node == 0) {
+		REPL_COUNT(r, records_invalid, 1);
+		return RP_KEY_INVALID;
+	}
+	if (!repl_eligible(r, m->from, kv->key)) {
+		REPL_COUNT(r, records_policy, 1);
+		return RP_KEY_INVALID;
+	}
+	if (kv->stamp > r->now.wall_us &&
+		kv->stamp - r->now.wall_us > r->config.max_skew_s * 1000000ull) {
+		struct repl_peer *p = repl_peer_by_node(r, m->from);
+
+		m->skewed++;
+		REPL_COUNT(r, records_skew, 1);
+		if (p && !p->skew_logged) {
+			p->skew_logged = true;
+			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR,
+				"node %" PRIu64 " (%s) sends stamps %" PRIu64
+				" s ahead of the clock here: refused; set the clocks",
+				m->from, p->address, (kv->stamp - r->now.wall_us) / 1000000);
+		}
+		return RP_KEY_INVALID;
+	}
+	return key.kind;
+}
+
+void repl_merge_add(struct repl_merge *m, const struct rp_kv_record *kv)
+{
+	struct rp_repl *r = m->r;
+	enum rp_key_kind kind = repl_merge_check(m, kv);
+	struct rp_kv_record here;
+	bool known;
+
+	if (kind == RP_KEY_INVALID)
+		return;
+	if (kind != RP_KEY_ORDINARY && repl_merge_holds(m, kv->key))
+		repl_merge_flush(m);
+	known = rp_kv_record_get(r->kv, kv->key, &here);
+	if (known) {
+		struct repl_rank mine, theirs;
+
+		repl_rank_of(r, &here, &mine);
+		repl_rank_of(r, kv, &theirs);
+		if (repl_rank_compare(&theirs, &mine) <= 0) {
+			REPL_COUNT(r, records_stale, 1);
+			return;
+		}
+	} else if (repl_expired(r, kv->deleted, kv->stamp)) {
+		REPL_COUNT(r, records_stale, 1);
+		return;
+	}
+	if ((kind == RP_KEY_CONSUMER || kind == RP_KEY_SINK) &&
+		repl_merge_hosted(r, kv, kind, known ? &here : NULL))
+		return;
+	m->batch[m->count] = *kv;
+	m->batch[m->count].force = kind == RP_KEY_DISPATCHER;
+	if (++m->count == RP_ARRAY_SIZE(m->batch))
+		repl_merge_flush(m);
+}

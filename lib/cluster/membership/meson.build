@@ -1,0 +1,7 @@
+# SPDX-License-Identifier: Apache-2.0
+lib_membership = static_library('rp_membership',
+	'node_record.c',
+	dependencies: [dep_util],
+)
+dep_membership = declare_dependency(link_with: lib_membership,
+	dependencies: [dep_util])

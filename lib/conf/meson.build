@@ -1,8 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-lib_conf = static_library('rp_conf',
-	'check.c', 'dump.c', 'flags.c', 'help.c', 'host.c', 'levels.c', 'load.c', 'memory.c',
-	'reload.c', 'report.c', 'resolve.c', 'secret.c', 'table.c', 'text.c', 'value.c', 'yaml.c',
-	include_directories: inc_lib,
-	dependencies: [dep_base, dep_yaml],
-)
-dep_conf = declare_dependency(link_with: lib_conf, dependencies: [dep_base])

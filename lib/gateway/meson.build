@@ -1,8 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-lib_gateway = static_library('rp_gateway',
-	'bytes.c', 'gateway.c', 'health.c', 'json_in.c', 'json_out.c', 'reflection.c', 'wire.c',
-	include_directories: inc_lib,
-	dependencies: [dep_base, dep_grpc, dep_proto, dep_jansson],
-)
-dep_gateway = declare_dependency(link_with: lib_gateway,
-	dependencies: [dep_base, dep_grpc, dep_proto, dep_jansson])

@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Reads the head of a dead letter: the line of JSON in front of the original value that names the
+ * queue where the message was (docs/reference/policies.md). A replay sends the message back to that
+ * queue.
+ */
+
+#include <stdbool.h>
+#include <stddef.h>
+
+#include <base/util/units.h>
+
+/** Returns true if `value` begins like the head of a dead letter. Any thread. */
+bool rp_letter_has_head(struct rp_span value);
+
+/**
+ * Parses the head of a dead letter. Any thread.
+ *
+ * @param queue Receives the terminated name of the queue that a replay would write to.
+ * @return The length of the head in bytes, including its line end; 0 if `value` has no head that
+ *         names a queue.
+ */
+size_t rp_letter_head_read(struct rp_span value, char queue[RP_NAME_BYTES_MAX + 1]);

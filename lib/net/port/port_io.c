@@ -1,0 +1,338 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The bursts: what a polling lcore does with a port. */
+#include <rte_ethdev.h>
+#include <rte_mbuf.h>
+#include <rte_ring.h>
+
+#include <base/util/assert.h>
+
+#include "port_priv.h"
+
+/** Frames that rp_port_tx() gathers before it bothers the device. */
+#define TX_BURST 32
+/** The bonding driver needs a transmit call at least every 100 ms to send its LACP frames. */
+#define LACP_INTERVAL_NS (10 * RP_NS_PER_MS)
+#define PENDING_MASK (RP_PORT_TX_PENDING_MAX - 1)
+
+_Static_assert((RP_PORT_TX_PENDING_MAX & PENDING_MASK) == 0, "a power of 2");
+
+static void count_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n)
+{
+	uint64_t bytes = 0;
+
+	for (uint16_t i = 0; i < n; i++) {
+		bytes += burst[i]->pkt_len;
+		if (unlikely(burst[i]->nb_segs > 1))
+			PORT_COUNT(&q->counters, rx_chains, 1);
+	}
+	PORT_COUNT(&q->counters, rx_packets, n);
+	PORT_COUNT(&q->counters, rx_bytes, bytes);
+}
+
+/* What came goes into the hold, what is due comes out. */
+static RP_SELDOM uint16_t impair_rx(
+	struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n, uint16_t max, uint64_t now_ns)
+{
+	for (uint16_t i = 0; i < n; i++)
+		port_hold_push(&q->rx_hold, burst[i], q->pool, &q->counters, true, now_ns);
+	for (n = 0; n < max; n++) {
+		burst[n] = port_hold_pop(&q->rx_hold, now_ns);
+		if (!burst[n])
+			break;
+	}
+	return n;
+}
+
+uint16_t rp_port_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t max, uint64_t now_ns)
+{
+	uint16_t n = 0;
+
+	max = RP_MIN(max, RP_PORT_BURST_MAX);
+	if (likely(q->running))
+		n = rte_eth_rx_burst(q->ethdev_id, q->index, burst, max);
+	if (unlikely(q->kernel_frames != NULL))
+		n += rte_ring_sc_dequeue_burst(q->kernel_frames, (void **)&burst[n], max - n, NULL);
+	PORT_COUNT(&q->counters, rx_polls, 1);
+	if (n == 0)
+		PORT_COUNT(&q->counters, rx_polls_empty, 1);
+	if (__builtin_expect(q->rx_hold.active, 0))
+		n = impair_rx(q, burst, n, max, now_ns);
+	if (n > 0)
+		count_rx(q, burst, n);
+	if (__builtin_expect(n > 0 && (q->to_check > 0 || q->distrust), 0))
+		port_check_rx(q, burst, n);
+	return n;
+}
+
+/* Sends what is pending until the device refuses. True when a frame went out. */
+static bool send_pending(struct rp_port_queue *q)
+{
+	bool sent_some = false;
+
+	while (q->pending_count > 0) {
+		struct rte_mbuf **burst = &q->pending[q->pending_head];
+		uint32_t n = RP_MIN(q->pending_count, RP_PORT_TX_PENDING_MAX - q->pending_head);
+		uint64_t bytes = 0;
+		uint16_t sent;
+
+		n = RP_MIN(n, (uint32_t)RP_PORT_BURST_MAX);
+		sent = rte_eth_tx_burst(q->ethdev_id, q->index, burst, (uint16_t)n);
+		for (uint32_t i = 0; i < sent; i++) {
+			bytes += q->pending_bytes[q->pending_head + i];
+			/* Few, mostly: what vectors take to begin would be most of it. */
+			__asm__("" : "+r"(bytes));
+		}
+		q->pending_head = (q->pending_head + sent) & PENDING_MASK;
+		q->pending_count -= sent;
+		PORT_COUNT(&q->counters, tx_packets, sent);
+		PORT_COUNT(&q->counters, tx_bytes, bytes);
+		sent_some |= sent > 0;
+		if (sent < n) {
+			PORT_COUNT(&q->counters, tx_full, 1);
+			q->stalled = true;
+			break;
+		}
+	}
+	return sent_some;
+}
+
+/* The frame in one buffer, or NULL (freed and counted). Offload flags go along. */
+static RP_APART struct rte_mbuf *linearise(struct rp_port_queue *q, struct rte_mbuf *frame)
+{
+	struct rte_mbuf *copy = rte_pktmbuf_copy(frame, q->linear_pool, 0, UINT32_MAX);
+
+	rte_pktmbuf_free(frame);
+	if (copy && copy->nb_segs == 1) {
+		PORT_COUNT(&q->counters, tx_linearised, 1);
+		return copy;
+	}
+	rte_pktmbuf_free(copy);
+	PORT_COUNT(&q->counters, tx_nomem_drops, 1);
+	return NULL;
+}
+
+static bool is_tso(const struct rte_mbuf *frame)
+{
+	return (frame->ol_flags & RTE_MBUF_F_TX_TCP_SEG) != 0;
+}
+
+/* Returns true if the device can take the frame without a copy or software segmentation. */
+static inline bool fits(const struct rp_port_queue *q, const struct rte_mbuf *frame)
+{
+	if (unlikely(is_tso(frame)))
+		return q->tso && port_tso_fits(frame, &q->limits);
+	return frame->pkt_len <= q->frame_bytes_max && frame->nb_segs <= q->limits.frame;
+}
+
+/* Lets the driver check one frame and prepare its offloads. A frame is prepared only once. */
+static bool prepare(struct rp_port_queue *q, struct rte_mbuf *frame)
+{
+	return !q->prepare || rte_eth_tx_prepare(q->ethdev_id, q->index, &frame, 1) == 1;
+}
+
+/* Appends a prepared frame to the pending array. */
+static void push(struct rp_port_queue *q, struct rte_mbuf *frame)
+{
+	uint32_t slot;
+
+	if (q->pending_count >= RP_PORT_TX_PENDING_MAX) {
+		PORT_COUNT(&q->counters, tx_full_drops, 1);
+		rte_pktmbuf_free(frame);
+		return;
+	}
+	/* The device may free a frame during the transmit call, so the length is saved here. */
+	slot = (q->pending_head + q->pending_count++) & PENDING_MASK;
+	q->pending[slot] = frame;
+	q->pending_bytes[slot] = frame->pkt_len;
+	/* After a refusal, the port tries again only in the next loop iteration. */
+	if (q->pending_count >= TX_BURST && !q->stalled)
+		send_pending(q);
+}
+
+/* Enqueues a frame without TSO. A chain that the device refuses is copied into one buffer. */
+static void enqueue_one(struct rp_port_queue *q, struct rte_mbuf *frame)
+{
+	if (frame->pkt_len > q->frame_bytes_max) {
+		PORT_COUNT(&q->counters, tx_size_drops, 1);
+		rte_pktmbuf_free(frame);
+		return;
+	}
+	while (frame->nb_segs > q->limits.frame || !prepare(q, frame)) {
+		if (frame->nb_segs == 1) {
+			PORT_COUNT(&q->counters, tx_refused_drops, 1);
+			rte_pktmbuf_free(frame);
+			return;
+		}
+		frame = linearise(q, frame);
+		if (!frame)
+			return;
+	}
+	push(q, frame);
+}
+
+/* Enqueues a TSO frame. A frame that the device refuses is segmented in software. */
+static void enqueue_tso(struct rp_port_queue *q, struct rte_mbuf *frame)
+{
+	struct rte_mbuf *out[PORT_GSO_SEGMENTS_MAX];
+	uint64_t keep = q->port->flags & RP_PORT_TX_TCP_CKSUM ? RTE_MBUF_F_TX_TCP_CKSUM : 0;
+	unsigned n;
+
+	if (fits(q, frame) && prepare(q, frame)) {
+		PORT_COUNT(&q->counters, tx_tso, 1);
+		push(q, frame);
+		return;
+	}
+	keep |= q->port->flags & RP_PORT_TX_IPV4_CKSUM ? RTE_MBUF_F_TX_IP_CKSUM : 0;
+	n = port_gso(q->gso_pool, frame, q->port->driver.chains, keep, out);
+	if (n == 0) {
+		PORT_COUNT(&q->counters, tx_nomem_drops, 1);
+		return;
+	}
+	PORT_COUNT(&q->counters, tx_gso, 1);
+	PORT_COUNT(&q->counters, tx_gso_segments, n);
+	for (unsigned i = 0; i < n; i++)
+		enqueue_one(q, out[i]);
+}
+
+static void enqueue(struct rp_port_queue *q, struct rte_mbuf *frame)
+{
+	if (!q->running) {
+		PORT_COUNT(&q->counters, tx_down_drops, 1);
+		rte_pktmbuf_free(frame);
+		return;
+	}
+	if (unlikely(is_tso(frame)))
+		enqueue_tso(q, frame);
+	else
+		enqueue_one(q, frame);
+}
+
+void rp_port_tx(struct rp_port_queue *q, struct rte_mbuf *frame, uint64_t now_ns)
+{
+	if (__builtin_expect(q->tx_hold.active, 0))
+		port_hold_push(&q->tx_hold, frame, q->pool, &q->counters, false, now_ns);
+	else
+		enqueue(q, frame);
+}
+
+static RP_APART void tx_each(
+	struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
+{
+	for (unsigned i = 0; i < n; i++)
+		rp_port_tx(q, frames[i], now_ns);
+}
+
+/* Keeps the prepared frames that the device did not take. Returns their bytes. */
+static RP_APART uint64_t tx_left(struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n)
+{
+	uint64_t bytes = 0;
+
+	PORT_COUNT(&q->counters, tx_full, 1);
+	q->stalled = true;
+	for (unsigned i = 0; i < n; i++) {
+		bytes += frames[i]->pkt_len;
+		push(q, frames[i]);
+	}
+	return bytes;
+}
+
+/* Prepares a burst and counts its TSO frames. Returns how many frames the driver accepted. */
+static RP_APART unsigned prepare_burst(
+	struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t *bytes)
+{
+	unsigned ready = rte_eth_tx_prepare(q->ethdev_id, q->index, frames, (uint16_t)n), tso = 0;
+
+	for (unsigned i = 0; i < ready; i++)
+		tso += is_tso(frames[i]);
+	for (unsigned i = ready; i < n; i++)
+		*bytes -= frames[i]->pkt_len;
+	PORT_COUNT(&q->counters, tx_tso, tso);
+	return ready;
+}
+
+void rp_port_tx_burst(
+	struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
+{
+	uint64_t bytes = 0;
+	unsigned ready = 0, sent;
+
+	if (unlikely(n == 0))
+		return;
+	/* The leading frames that need no work go to the device in one call. */
+	if (likely(q->pending_count == 0 && q->running && !q->tx_hold.active))
+		for (; ready < n && fits(q, frames[ready]); ready++)
+			bytes += frames[ready]->pkt_len;
+	if (q->prepare && ready > 0)
+		ready = prepare_burst(q, frames, ready, &bytes);
+	if (likely(ready > 0)) {
+		sent = rte_eth_tx_burst(q->ethdev_id, q->index, frames, (uint16_t)ready);
+		if (unlikely(sent < ready))
+			bytes -= tx_left(q, frames + sent, ready - sent);
+		PORT_COUNT(&q->counters, tx_packets, sent);
+		PORT_COUNT(&q->counters, tx_bytes, bytes);
+	}
+	if (unlikely(ready < n))
+		tx_each(q, frames + ready, n - ready, now_ns);
+}
+
+static RP_SELDOM void drop_pending(struct rp_port_queue *q)
+{
+	PORT_COUNT(&q->counters, tx_down_drops, q->pending_count);
+	for (; q->pending_count > 0; q->pending_count--) {
+		rte_pktmbuf_free(q->pending[q->pending_head]);
+		q->pending_head = (q->pending_head + 1) & PENDING_MASK;
+	}
+}
+
+static RP_APART bool flush(struct rp_port_queue *q, uint64_t now_ns)
+{
+	bool worked = false;
+
+	q->stalled = false;
+	if (__builtin_expect(q->tx_hold.active, 0)) {
+		struct rte_mbuf *frame;
+
+		for (unsigned i = 0; i < RP_PORT_TX_PENDING_MAX; i++) {
+			frame = port_hold_pop(&q->tx_hold, now_ns);
+			if (!frame)
+				break;
+			enqueue(q, frame);
+		}
+	}
+	if (q->pending_count > 0) {
+		worked = q->running && send_pending(q);
+		/* Frames to a peer that is away are of no use when it comes back. */
+		if (q->pending_count > 0 && !worked &&
+			(!q->running ||
+				!atomic_load_explicit(&q->port->link_up, memory_order_relaxed)))
+			drop_pending(q);
+	} else if (q->lacp && q->running && now_ns - q->lacp_sent_ns >= LACP_INTERVAL_NS) {
+		q->lacp_sent_ns = now_ns;
+		rte_eth_tx_burst(q->ethdev_id, q->index, q->pending, 0);
+	}
+	return worked;
+}
+
+bool rp_port_tx_flush(struct rp_port_queue *q, uint64_t now_ns)
+{
+	if (likely(q->pending_count == 0 && !q->tx_hold.active && !q->lacp))
+		return false;
+	return flush(q, now_ns);
+}
+
+uint16_t rp_port_tx_room(const struct rp_port_queue *q)
+{
+	return (uint16_t)(RP_PORT_TX_PENDING_MAX - q->pending_count);
+}
+
+uint64_t rp_port_next_ns(const struct rp_port_queue *q)
+{
+	if (q->pending_count > 0)
+		return 0;
+	return RP_MIN(port_hold_next_ns(&q->rx_hold), port_hold_next_ns(&q->tx_hold));
+}
+
+void rp_port_impair_set(struct rp_port_queue *q, bool rx, const struct rp_impair_spec *spec)
+{
+	port_hold_set(rx ? &q->rx_hold : &q->tx_hold, spec);
+}

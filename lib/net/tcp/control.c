@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <net/tcp/output_priv.h>
+
+/* Segments that are in no send queue: acknowledgements, resets, answers without a connection. */
+
+bool tcp_send_control(struct tcp_conn *c, uint32_t seq, uint8_t flags, uint64_t now_ns)
+{
+	struct rp_tcp_stack *s = tcp_stack_of(c);
+	struct rte_mbuf *m = out_alloc_control(s);
+	unsigned options, sacks;
+	uint64_t sum;
+
+	if (!m)
+		return false;
+	if (c->ecn & TCP_ECN_ECHO && !(flags & TCP_RST))
+		flags |= TCP_ECE;
+	options = tcp_options_build(c, out_options(m), TCP_OPTIONS_MAX, &sacks, now_ns);
+	m->data_len = (uint16_t)(TCP_OUT_HEADERS + options);
+	m->pkt_len = m->data_len;
+	sum = rp_csum_header(out_options(m), options);
+	sum += out_header(m, &c->key, seq, c->rcv_nxt, flags, tcp_window_select(c), options);
+	out_acked(c, sacks);
+	if (flags & TCP_RST)
+		s->counters->rst_sent++;
+	else
+		s->counters->acks_sent++;
+	out_segment(s, c->neigh, &c->key, m, options, sum, RP_NET_ECN_NONE, now_ns);
+	return true;
+}
+
+void tcp_send_reply(struct rp_tcp_stack *s, const struct tcp_reply *r, uint64_t now_ns)
+{
+	struct rp_list nobody;
+	struct rp_neigh *neigh;
+	struct rte_mbuf *m;
+	unsigned options = 0;
+	uint64_t sum;
+
+	rp_list_init(&nobody);
+	neigh = rp_neigh_ref(s->net, &r->key->remote, &nobody, now_ns);
+	if (!neigh)
+		return;
+	m = out_alloc_control(s);
+	if (m) {
+		if (r->options_length > 0) {
+			memcpy(out_options(m), r->options, r->options_length);
+			options = r->options_length;
+		} else if (r->ts) {
+			tcp_options_put_ts(out_options(m), r->ts_value, r->ts_echo);
+			options = TCP_TS_BYTES;
+		}
+		m->data_len = (uint16_t)(TCP_OUT_HEADERS + options);
+		m->pkt_len = m->data_len;
+		sum = rp_csum_header(out_options(m), options);
+		sum += out_header(m, r->key, r->seq, r->ack, r->flags, r->window, options);
+		out_segment(s, neigh, r->key, m, options, sum, RP_NET_ECN_NONE, now_ns);
+	}
+	rp_neigh_unref(s->net, neigh, &nobody);
+}

@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Answers to segments that are not taken, at a bounded rate. */
+
+#include <net/tcp/tcp_priv.h>
+
+void tcp_challenge_ack(struct tcp_conn *c, uint64_t now_ns)
+{
+	struct rp_tcp_stack *s = tcp_stack_of(c);
+
+	/*
+	 * RFC 5961 7: a connection's own limit first, so that one cannot use up the others'. The
+	 * common one is a little random: counting its answers would tell a stranger who else is
+	 * here.
+	 */
+	if (!tcp_bucket_take(&c->challenge, now_ns, 50 * RP_NS_PER_MS, 10) ||
+		!tcp_bucket_take(&s->challenge, now_ns,
+			RP_NS_PER_MS / 2 + rp_rand_below(&s->rand, RP_NS_PER_MS), 100))
+		return;
+	if (tcp_send_control(c, c->snd_nxt, TCP_ACK, now_ns))
+		s->counters->challenge_acks++;
+}
+
+void tcp_reset_unknown(struct rp_tcp_stack *s, const struct flow_key *key,
+	const struct tcp_segment_in *in, uint64_t now_ns)
+{
+	struct tcp_reply r = {.key = key, .flags = TCP_RST};
+
+	if (!tcp_bucket_take(&s->rst, now_ns, RP_NS_PER_MS, 200))
+		return;
+	if (in->flags & TCP_ACK) {
+		r.seq = in->ack;
+	} else {
+		r.flags |= TCP_ACK;
+		r.ack = tcp_seg_in_end(in);
+	}
+	s->counters->rst_sent++;
+	tcp_send_reply(s, &r, now_ns);
+}

@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The addresses that a node publishes to its peers and clients. None of them is a wildcard. */
+
+#include <base/util/transport.h>
+#include <node/conf/conf.h>
+
+struct node_advertise {
+	/** Comma-separated client URLs; empty if the node listens on unix sockets only. */
+	char client_urls[RP_CONF_ADVERTISE_BYTES_MAX];
+	/** The URL that this node announces to peers that do not know it yet. */
+	char peer_url[RP_CONF_ADVERTISE_BYTES_MAX];
+	/** Where links over kernel sockets listen. This address may be a wildcard. */
+	struct rp_endpoint link_listen;
+	/** Where peers dial links over kernel sockets. */
+	struct rp_endpoint link;
+};
+
+/**
+ * Chooses the addresses to advertise from the configuration and the host's routing table.
+ *
+ * The function may block while it resolves host names, so call it during startup only. It sends no
+ * packet to a peer. If no better address exists, the result is the loopback address.
+ *
+ * @param conf A configuration that has passed the checks.
+ * @param out Receives the addresses.
+ */
+void node_advertise_choose(const struct rp_conf *conf, struct node_advertise *out);

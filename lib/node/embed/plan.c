@@ -1,0 +1,144 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tells the host plan how much memory a node needs, and sizes the node's pools from the plan. */
+#include <node/embed/node.h>
+#include <net/port/eal.h>
+#include <net/port/tap.h>
+#include <node/ring/xcore.h>
+
+#include "node_priv.h"
+
+#define MIB (1ull << 20)
+/** DPDK's own structures and the tables of TCP, links and streams. */
+#define RESERVED_BYTES (46 * MIB)
+#define FRAME_MBUFS 32768
+/** A node with less memory than this gets a quarter of the frame buffers. */
+#define SMALL_NODE_MIB 192
+/** The capture blocks that can wait for a slow reader. */
+#define TAP_MBUFS 128
+#define QUEUE_MBUFS_MIN 4096
+/** The message pool leaves a tenth of its share to the allocator, whose heap is fragmented. */
+#define QUEUE_TENTHS 9
+
+static uint32_t frame_mbufs(const struct rp_conf *conf, unsigned shards)
+{
+	bool small = conf->dpdk.memory_mib == RP_CONF_AUTO_U32
+			     ? conf->ports_count == 0 && shards == 1
+			     : conf->dpdk.memory_mib < SMALL_NODE_MIB;
+
+	return small ? FRAME_MBUFS / 4 : FRAME_MBUFS;
+}
+
+/* Returns the bytes of the message pool's share that one buffer takes. */
+static uint64_t queue_mbuf_bytes(void)
+{
+	uint64_t bytes = rp_pool_bytes(20000, QUEUE_ROOM, 0) - rp_pool_bytes(10000, QUEUE_ROOM, 0);
+
+	return bytes / 10000 * 10 / QUEUE_TENTHS;
+}
+
+void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need *need)
+{
+	need->node_bytes = RESERVED_BYTES + rp_xcore_memory_bytes(shards) +
+			   rp_pool_bytes(frame_mbufs(conf, shards), FRAME_ROOM, 0) +
+			   rp_pool_bytes(CONTROL_MBUFS, FRAME_ROOM, 0) +
+			   rp_pool_bytes(0, QUEUE_ROOM, 0);
+	if (conf->ports_count > 0)
+		need->node_bytes += rp_pool_bytes(TAP_MBUFS, RP_TAP_BLOCK_ROOM, 0);
+	need->message_bytes_min = QUEUE_MBUFS_MIN * queue_mbuf_bytes();
+	for (unsigned i = 0; i < conf->ports_count; i++)
+		need->port_bytes[i] = node_port_bytes(conf, i, shards);
+}
+
+int rp_node_plan(struct rp_conf *conf, struct rp_conf_plan *plan, struct rp_conf_report *report)
+{
+	struct rp_conf_host host;
+
+	rp_conf_host_read(&host, conf);
+	return rp_conf_resolve(conf, &host, node_need, plan, report);
+}
+
+struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_plan *plan)
+{
+	uint64_t total = MIB * (plan->home_node == RP_NUMA_ANY ? plan->memory_mib
+							       : plan->numa_mib[plan->home_node]);
+	struct rp_conf_need need;
+	uint64_t used;
+
+	node_need(conf, plan->shards_count, &need);
+	used = need.node_bytes;
+	for (unsigned i = 0; i < conf->ports_count; i++)
+		if (plan->port_node[i] == plan->home_node)
+			used += need.port_bytes[i];
+	return (struct node_sizes){
+		.queue_mbufs = (uint32_t)((total - RP_MIN(used, total)) / queue_mbuf_bytes()),
+		.frame_mbufs = frame_mbufs(conf, plan->shards_count),
+		.tap_blocks = conf->ports_count > 0 ? TAP_MBUFS : 0,
+	};
+}
+
+static void print_cpus(const struct rp_conf_plan *plan, FILE *out)
+{
+	char list[1024];
+
+	fprintf(out, "shards          %u ", plan->shards_count);
+	if (CPU_COUNT(&plan->floating_cpus) > 0) {
+		rp_cpus_format(&plan->floating_cpus, list, sizeof(list));
+		fprintf(out, "floating over CPU %s", list);
+	} else {
+		for (unsigned i = 0; i < plan->shards_count; i++)
+			fprintf(out, "%s%u", i ? "," : "on CPU ", plan->shard_cpus[i]);
+	}
+	rp_cpus_format(&plan->control_cpus, list, sizeof(list));
+	fprintf(out, ", %s\ncontrol thread  on CPU %s\n", plan->poll ? "poll" : "adaptive", list);
+}
+
+static void print_numa_node(
+	const struct rp_conf *conf, const struct rp_conf_plan *plan, int node, FILE *out)
+{
+	const char *separator = plan->home_node == node ? ", " : " ";
+
+	fprintf(out, "NUMA node %-5d %u MiB for%s", node, plan->numa_mib[node],
+		plan->home_node == node ? " messages, rings" : "");
+	for (unsigned i = 0; i < conf->ports_count; i++) {
+		if (plan->port_node[i] == node) {
+			fprintf(out, "%sports[%u]", separator, i);
+			separator = ", ";
+		}
+	}
+	fprintf(out, "%s\n", separator[0] == ' ' ? " a bond member" : "");
+}
+
+void rp_node_plan_print(const struct rp_conf *conf, const struct rp_conf_plan *plan, FILE *out)
+{
+	struct node_sizes sizes;
+	uint64_t ports_bytes = 0;
+
+	if (plan->shards_count == 0)
+		return;
+	sizes = node_sizes(conf, plan);
+	print_cpus(plan, out);
+	fprintf(out, "memory          %u MiB %s\n", plan->memory_mib,
+		plan->hugepages ? "of hugepages" : "without hugepages");
+	for (int node = 0; node < RP_NUMA_NODES_MAX; node++)
+		if (plan->numa_mib[node] > 0)
+			print_numa_node(conf, plan, node, out);
+	for (unsigned i = 0; i < conf->ports_count; i++)
+		ports_bytes += node_port_bytes(conf, i, plan->shards_count);
+	fprintf(out, "ports           %u, %.1f MiB of receive buffers and devices\n",
+		conf->ports_count, (double)ports_bytes / MIB);
+	for (unsigned i = 0; i < plan->nics_count; i++) {
+		const struct rp_conf_nic *nic = &plan->nics[i];
+
+		fprintf(out, "NIC             %s of ports[%u], ", nic->name, nic->port);
+		if (nic->numa_node == RP_NUMA_ANY)
+			fprintf(out, "NUMA node not reported\n");
+		else
+			fprintf(out, "on NUMA node %d\n", nic->numa_node);
+	}
+	fprintf(out, "message buffers %u of %u bytes\n", sizes.queue_mbufs, QUEUE_ROOM);
+	fprintf(out, "frame buffers   %u of %u bytes\n", sizes.frame_mbufs, FRAME_ROOM);
+	if (sizes.tap_blocks > 0)
+		fprintf(out, "capture blocks  %u of 16384 bytes\n", sizes.tap_blocks);
+	fprintf(out, "links           over %s, port %u\n", plan->over_tcp ? "tcp" : "ktcp",
+		conf->links.listen);
+}

@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* Gives up the privileges that a started node does not need. See docs/how-to/operations.md. */
+
+#include <stddef.h>
+#include <stdint.h>
+
+struct rp_conf;
+struct rp_port;
+
+/**
+ * Changes to the user that the option `user` names, if any. Then sets no_new_privs and drops the
+ * capabilities that the node does not need, in every thread of the process.
+ *
+ * Call it once, on the control thread, after the ports and listeners are open. The function
+ * interrupts the other threads with SIGURG, so they must not block that signal.
+ *
+ * @param ports the node's ports, `port_count` of them; borrowed
+ * @return 0, or -errno with `error` filled. After an error the process must not serve.
+ */
+int rp_privileges_drop(const struct rp_conf *conf, struct rp_port *const *ports,
+	uint32_t port_count, char *error, size_t error_size);

@@ -1,7 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-lib_tls = static_library('rp_tls',
-	'config.c', 'session.c',
-	include_directories: inc_lib,
-	dependencies: [dep_base, dep_mbedtls],
-)
-dep_tls = declare_dependency(link_with: lib_tls, dependencies: [dep_base, dep_mbedtls])

@@ -1,0 +1,37 @@
+# SPDX-License-Identifier: Apache-2.0
+fire = executable('fire', 'fire.c', 'fire_put.c', 'fire_watch.c',
+	dependencies: [dep_grpc, dep_proto, dep_mbedtls, cc.find_library('m')])
+
+# Debian's own interpreter has prometheus_client.
+test('integration/telemetry', find_program('/usr/bin/python3', 'python3'),
+	args: [files('../telemetry.py'), meson.project_build_root() / 'app', meson.project_source_root(), fire],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 600)
+
+test('integration/rolling', find_program('rolling.py'), args: [meson.project_build_root() / 'app', fire],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+foreach port : ['none', 'vhost']
+	test('integration/rotate/' + port, find_program('rotate.py'), args: [meson.project_build_root() / 'app', fire, port],
+		depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 300)
+endforeach
+foreach port : ['memif', 'vhost']
+	args = [meson.project_build_root() / 'app', fire, port]
+	# `tools/check --full` runs the default port, and `--long` runs the other one.
+	suites = port == 'vhost' ? ['integration'] : ['integration', 'long']
+	test('integration/fire/' + port, find_program('fire.py'), args: args,
+		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
+	# Large ones at once: more than the receive buffers and the frames of a node hold.
+	test('integration/fire/large/' + port, find_program('fire.py'),
+		args: args + ['--messages', '300', '--large', '120', '--rate', '0', '--cut', '0',
+			'--in-flight', '100', '--fallback', 'off'],
+		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
+	test('integration/peer_loss/' + port, find_program('peer_loss.py'), args: args + ['--times', '1', '--signals', 'KILL'],
+		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
+	# Benchmarks to meson, since a plain `meson test` is not to take hours.
+	benchmark('integration/fire/full/' + port, find_program('fire.py'),
+		args: args + ['--messages', '200000', '--large', '100', '--rate', '9000', '--cut', '10',
+			'--timeout', '900'],
+		depends: [ringpostd, ringpostctl], suite: 'long', timeout: 3600)
+	benchmark('integration/peer_loss/full/' + port, find_program('peer_loss.py'),
+		args: args + ['--times', '100', '--hugepages', 'on'],
+		depends: [ringpostd, ringpostctl], suite: 'long', timeout: 10800)
+endforeach

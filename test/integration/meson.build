@@ -1,0 +1,167 @@
+# SPDX-License-Identifier: Apache-2.0
+subdir('port')
+subdir('kernel')
+subdir('etcd')
+subdir('fire')
+subdir('limits')
+subdir('embed')
+
+# Real nodes and real etcdctl.
+foreach name, args : {'memif': ['memif'], 'vhost': ['vhost'], 'none': ['none'], 'shards': ['vhost', '4']}
+	test('integration/acts/' + name, find_program('acts.py'),
+		args: [meson.project_build_root() / 'app'] + args,
+		depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 240)
+endforeach
+test('integration/links/short', find_program('links.py'),
+	args: [meson.project_build_root() / 'app', 'vhost', 'short'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 400)
+foreach port : ['memif', 'vhost', 'none']
+	test('integration/links/' + port, find_program('links.py'),
+		args: [meson.project_build_root() / 'app', port],
+		depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 400)
+endforeach
+foreach port : ['af_packet', 'none']
+	test('integration/links_cut/' + port, find_program('links_cut.py'),
+		args: [meson.project_build_root() / 'app', port], depends: [ringpostd, ringpostctl],
+		suite: port == 'none' ? ['integration', 'long'] : 'integration', is_parallel: false, timeout: 300)
+endforeach
+test('integration/handover', find_program('handover.py'),
+	args: [meson.project_build_root() / 'app', 'vhost'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+test('integration/worker_dies', find_program('worker_dies.py'),
+	args: [meson.project_build_root() / 'app', 'none'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', is_parallel: false, timeout: 240)
+foreach scenario : ['vanished', 'settings', 'invalid_settings', 'drain', 'drain_exit', 'stop_status', 'replay', 'txn']
+	test('integration/consumers/' + scenario, find_program('consumers.py'),
+		args: [meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+endforeach
+test('integration/policies', find_program('policies.py'),
+	args: [meson.project_build_root() / 'app', 'none'],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 240)
+test('integration/requests', find_program('requests.py'),
+	args: [meson.project_build_root() / 'app', 'none'],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 120)
+test('integration/witness', find_program('witness.py'),
+	args: [meson.project_build_root() / 'app', 'vhost'],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 120)
+# It waits for the 30 s that a consumer has to stay; unit/queue/pin is the same on a clock that does not wait.
+test('integration/pin', find_program('pin.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 240)
+test('integration/lease_nodes', find_program('lease_nodes.py'),
+	args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+test('integration/acts/memif6', find_program('acts.py'), args: [meson.project_build_root() / 'app', 'memif'],
+	env: ['RP_FAMILY=6'], depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+foreach name, env : {'memif': [], 'memif6': ['RP_FAMILY=6']}
+	test('integration/insight/' + name, find_program('insight.py'),
+		args: [meson.project_build_root() / 'app', meson.project_source_root(), 'memif'],
+		env: env, depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+endforeach
+foreach name, env : {'memif': [], 'memif6': ['RP_FAMILY=6']}
+	test('integration/capture/' + name, find_program('capture.py'),
+		args: [meson.project_build_root() / 'app', 'memif'],
+		env: env, depends: [ringpostd, ringpostctl],
+		suite: name == 'memif6' ? ['integration', 'long'] : 'integration', timeout: 300)
+endforeach
+test('integration/operate', find_program('operate.py'),
+	args: [meson.project_build_root() / 'app', meson.project_source_root(), ctl_bash],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+test('integration/follow', find_program('follow.py'),
+	args: [meson.project_build_root() / 'app', meson.project_source_root()],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+foreach t, args : {'process': [], 'process_slow': ['slow', '20'], 'process_slow_long': ['slow', '1024']}
+	test('integration/' + t, find_program('/usr/bin/python3', 'python3'),
+		args: [files('process.py'), meson.project_build_root() / 'app', meson.project_source_root(), args],
+		depends: [ringpostd, ringpostctl], suite: t == 'process_slow_long' ? ['integration', 'long'] : 'integration', timeout: 300)
+endforeach
+# On a machine that does nothing else: `meson test -C build --benchmark process/beside`.
+benchmark('process/beside', find_program('/usr/bin/python3', 'python3'),
+	args: [files('process.py'), meson.project_build_root() / 'app', meson.project_source_root(), 'beside', '10'],
+	depends: [ringpostd, ringpostctl, ringperf], suite: 'long', timeout: 900)
+# What the seed leaves broken, a test each; Debian's own interpreter has gRPC.
+foreach gap : ['forwarded_ack_on_dispatcher', 'consumer_dead_before_ack', 'registry_of_an_unreachable_node',
+	'ack_after_a_move', 'delete_that_looks_like_an_ack', 'forged_x_peer', 'hung_peer_and_a_put',
+	'slow_peer_recovers', 'first_node_alone']
+	test('integration/seed/' + gap, find_program('/usr/bin/python3', 'python3'),
+		args: [files('seed_gaps.py'), meson.project_build_root() / 'app', gap],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+endforeach
+test('integration/announce', find_program('announce.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+foreach scenario : ['no_link', 'cut_off', 'wrong_secret', 'duplicate_id']
+	test('integration/health/' + scenario, find_program('health.py'), args: [meson.project_build_root() / 'app', scenario],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+endforeach
+foreach name, offset_s : {'ahead': '7200', 'behind': '-7200'}
+	test('integration/clock_step/' + name, find_program('clock_step.py'), args: [meson.project_build_root() / 'app', offset_s],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+endforeach
+foreach name : ['advertise', 'broadcast']
+	test('integration/' + name, find_program(name + '.py'), args: [meson.project_build_root() / 'app'],
+		depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 240)
+endforeach
+test('integration/half_open', find_program('half_open.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+test('integration/cost', find_program('cost.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+test('integration/trust', find_program('trust.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+# Each scenario is a row of docs/reference/threat-model.md. Debian's own interpreter has gRPC.
+foreach name : ['required', 'restart_alone', 'cluster_enable', 'mixed_cluster', 'open_streams',
+	'long_streams', 'reply_to', 'dead_letters', 'elections', 'spellings', 'consumers', 'admin',
+	'peer_options', 'peer_identity', 'peer_names', 'output', 'redaction', 'audit_log']
+	test('integration/auth/' + name, find_program('/usr/bin/python3', 'python3'),
+		args: [files('auth.py'), meson.project_build_root() / 'app', meson.project_source_root(), name],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+endforeach
+test('integration/policy', find_program('policy.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
+test('integration/reload', find_program('reload.py'),
+	args: [meson.project_build_root() / 'app', meson.project_source_root()],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 240)
+test('integration/full', find_program('full.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 300)
+
+test('integration/quickstart', find_program('quickstart.py'),
+	args: [meson.project_source_root(), meson.project_build_root()],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+test('integration/veth', find_program('veth.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+foreach name : ['privileges', 'systemd']
+	test('integration/' + name, find_program(name + '.py'), args: [meson.project_build_root() / 'app'],
+		depends: [ringpostd, ringpostctl, embed_example], suite: 'integration', timeout: 300)
+endforeach
+test('integration/exit_codes', find_program('exit_codes.py'), args: [meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 300)
+# It measures a start, which wants the machine for itself.
+test('integration/no_config', find_program('no_config.py'), args: [meson.project_build_root() / 'app'],
+	depends: ringpostd, is_parallel: false, suite: 'integration', timeout: 300)
+# Debian's own interpreter has python3-etcd3.
+test('integration/bad_input', find_program('/usr/bin/python3', 'python3'),
+	args: [files('bad_input.py'), meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 300)
+foreach name, part : {'check_host': 'CheckHost', 'bind_nic': 'BindNic'}
+	test('integration/' + name, find_program('/usr/bin/python3', 'python3'),
+		args: [files('host_tools.py'), ringpostd, part], suite: 'integration', timeout: 300)
+endforeach
+test('integration/port_noise', find_program('/usr/bin/python3', 'python3'),
+	args: [files('port_noise.py'), meson.project_build_root() / 'app'],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+# Real servers, in folders of the tests; Debian's own interpreter has gRPC.
+sink_load = executable('sink_load', 'sink_load.c', dependencies: [dep_grpc, dep_proto])
+foreach sink : ['clickhouse', 'postgres']
+	test('integration/sink/' + sink, find_program('/usr/bin/python3', 'python3'),
+		args: [files('sink_' + sink + '.py'), meson.project_build_root() / 'app', sink_load],
+		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+	test('integration/sink/' + sink + '_minute', find_program('/usr/bin/python3', 'python3'),
+		args: [files('sink_' + sink + '.py'), meson.project_build_root() / 'app', sink_load, 'long'],
+		depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], is_parallel: false, timeout: 1200)
+endforeach
+test('integration/bus', find_program('/usr/bin/python3', 'python3'),
+	args: [files('bus.py'), meson.project_build_root() / 'app', meson.project_source_root(), store_bus],
+	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
+
+foreach f : ['conf', 'perf', 'ringperf', 'build', 'package']
+	subdir(f)
+endforeach

@@ -1,0 +1,273 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Very many queues on one real node, which runs in this process: what an idle one costs in resident
+ * memory, whether a message takes longer among many, and what is left when all have ended.
+ *
+ *   many_queues [COUNT]
+ *
+ * Each queue is given one message, which a consumer is shown and acknowledges, and is left. They
+ * stay as idle queues while the first two are measured; then `queues.idle_s` is lowered, and they
+ * end by themselves. Nothing here frees or trims for the node. Status 1 where a bound is missed.
+ */
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <time.h>
+#include <unistd.h>
+
+#include <base/util/assert.h>
+#include <base/util/units.h>
+#include <node/embed/ringpost.h>
+
+#define IDLE_BYTES_MAX 512
+#define LEFT_MAX 1.02
+#define SLOWER_MAX 1.5
+#define AT_ONCE 64
+#define PROBES 2001
+/* History of records lives 20 s at most, tombstones 1 s here, free memory 10 s. */
+#define QUIET_NS (35 * RP_NS_PER_S)
+
+static struct {
+	struct rp_ringpost *node;
+	char file[32];
+	unsigned count, made, used, probed;
+	struct rp_ringpost_consumer *probe;
+	rp_ringpost_fn after_probes;
+	uint64_t put_ns, took_ns[PROBES], one_ns, start_bytes;
+	bool failed;
+} run = {.file = "/tmp/many_queues.XXXXXX", .count = 1000000};
+
+static uint64_t now_ns(void)
+{
+	struct timespec t;
+
+	clock_gettime(CLOCK_MONOTONIC, &t);
+	return (uint64_t)t.tv_sec * RP_NS_PER_S + (uint64_t)t.tv_nsec;
+}
+
+static uint64_t resident(void)
+{
+	unsigned long pages = 0;
+	FILE *f = fopen("/proc/self/statm", "r");
+
+	RP_ASSERT(f && fscanf(f, "%*s %lu", &pages) == 1);
+	fclose(f);
+	return pages * (uint64_t)sysconf(_SC_PAGESIZE);
+}
+
+static void configure(unsigned idle_s)
+{
+	FILE *f = fopen(run.file, "w");
+
+	RP_ASSERT(f != NULL);
+	fprintf(f,
+		"listen_client_urls: http://127.0.0.1:%d\nrepl: {tombstone_s: 1}\nqueues: {idle_s: %u}\n",
+		20000 + getpid() % 10000, idle_s);
+	fclose(f);
+}
+
+static struct rp_ringpost_bytes name_of(unsigned n)
+{
+	static char name[32];
+
+	snprintf(name, sizeof(name), "queue-%u", n);
+	return rp_ringpost_text(name);
+}
+
+static void must_be_done(void *ctx, int status, const char *message, int64_t result)
+{
+	if (status != 0) {
+		fprintf(stderr, "status %d: %s\n", status, message);
+		exit(1);
+	}
+}
+
+static void put_at(unsigned n)
+{
+	rp_ringpost_send(run.node, name_of(n), rp_ringpost_text("t"), rp_ringpost_text("hello"),
+		must_be_done, NULL);
+}
+
+static struct rp_ringpost_consumer *consume(unsigned n,
+	void (*message)(void *, struct rp_ringpost_consumer *, const struct rp_ringpost_message *))
+{
+	const struct rp_ringpost_consumer_ops ops = {.message = message};
+	struct rp_ringpost_consumer *c =
+		rp_ringpost_consume(run.node, name_of(n), NULL, "", 0, &ops, NULL);
+
+	RP_ASSERT(c != NULL);
+	return c;
+}
+
+static void judge(const char *what, double figure, double most)
+{
+	printf("%s: %.3f, at most %g%s\n", what, figure, most, figure > most ? ": MISSED" : "");
+	fflush(stdout);
+	run.failed |= figure > most;
+}
+
+/* ---- from a put to its delivery, one at a time, each at another of the queues that there are ----
+ */
+
+static void probe_next(void);
+
+static unsigned probe_queue(void)
+{
+	return (unsigned)((uint64_t)run.probed * run.used / PROBES);
+}
+
+static void on_probe_acked(void *ctx, int status, const char *message, int64_t result)
+{
+	must_be_done(ctx, status, message, result);
+	rp_ringpost_consumer_close(run.probe, true);
+	if (++run.probed < PROBES)
+		probe_next();
+	else
+		run.after_probes(NULL);
+}
+
+static void on_probe(void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
+{
+	run.took_ns[run.probed] = now_ns() - run.put_ns;
+	rp_ringpost_ack(c, m->idx, on_probe_acked, NULL);
+}
+
+static void probe_put(void *ctx)
+{
+	run.put_ns = now_ns();
+	put_at(probe_queue());
+}
+
+static void probe_next(void)
+{
+	run.probe = consume(probe_queue(), on_probe);
+	rp_ringpost_after(run.node, RP_NS_PER_MS, probe_put, NULL);
+}
+
+static void probes_begin(rp_ringpost_fn after)
+{
+	run.probed = 0;
+	run.after_probes = after;
+	probe_next();
+}
+
+static int by_size(const void *a, const void *b)
+{
+	uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
+
+	return (x > y) - (x < y);
+}
+
+static uint64_t probes_median_ns(void)
+{
+	qsort(run.took_ns, PROBES, sizeof(run.took_ns[0]), by_size);
+	printf("put to delivery among %u: p50 %.1f us\n", RP_MAX(run.used, 1u),
+		(double)run.took_ns[PROBES / 2] / 1e3);
+	return run.took_ns[PROBES / 2];
+}
+
+/* ---- the steps, the last one first ---- */
+
+static bool count_on(void *ctx, const struct rp_ringpost_kv *kv)
+{
+	return true;
+}
+
+static void on_all_ended(void *ctx)
+{
+	uint64_t bytes = resident();
+
+	printf("resident: %.1f MiB when they have ended\n", (double)bytes / 1048576);
+	judge("resident at the end to the start", (double)bytes / (double)run.start_bytes,
+		LEFT_MAX);
+	judge("records left",
+		(double)rp_ringpost_prefix(run.node, rp_ringpost_text("/q/"), count_on, NULL), 0);
+	rp_ringpost_stop(run.node);
+}
+
+static void on_probed_many(void *ctx)
+{
+	char error[256];
+
+	judge("time among all to among one", (double)probes_median_ns() / (double)run.one_ns,
+		SLOWER_MAX);
+	configure(1);
+	RP_ASSERT(rp_ringpost_reload(run.node, error, sizeof(error)));
+	rp_ringpost_after(run.node, QUIET_NS + 10 * RP_NS_PER_S, on_all_ended, NULL);
+}
+
+static void on_all_idle(void *ctx)
+{
+	uint64_t bytes = resident();
+
+	printf("resident: %.1f MiB with %u idle queues\n", (double)bytes / 1048576, run.count);
+	judge("bytes of an idle queue with its record",
+		(double)(bytes - run.start_bytes) / run.count, IDLE_BYTES_MAX);
+	RP_ASSERT(
+		rp_ringpost_prefix(run.node, rp_ringpost_text("/q/"), count_on, NULL) == run.count);
+	probes_begin(on_probed_many);
+}
+
+static void use_next(void);
+
+static void on_acked(void *ctx, int status, const char *message, int64_t result)
+{
+	must_be_done(ctx, status, message, result);
+	rp_ringpost_consumer_close(ctx, true);
+	if (++run.used == run.count)
+		rp_ringpost_after(run.node, QUIET_NS, on_all_idle, NULL);
+	use_next();
+}
+
+static void on_message(
+	void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
+{
+	rp_ringpost_ack(c, m->idx, on_acked, c);
+}
+
+static void use_next(void)
+{
+	for (; run.made < run.count && run.made - run.used < AT_ONCE; run.made++) {
+		consume(run.made, on_message);
+		put_at(run.made);
+	}
+}
+
+static void on_probed_one(void *ctx)
+{
+	run.one_ns = probes_median_ns();
+	run.start_bytes = resident();
+	printf("resident: %.1f MiB at the start, with one queue\n",
+		(double)run.start_bytes / 1048576);
+	use_next();
+}
+
+static void on_ready(void *ctx, bool alone)
+{
+	probes_begin(on_probed_one);
+}
+
+int main(int argc, char **argv)
+{
+	const char *flags[] = {"--config", run.file};
+	const struct rp_ringpost_config config = {
+		.argc = 2, .argv = flags, .events = {.ready = on_ready}};
+	char error[1024];
+	int status;
+
+	if (argc > 1)
+		run.count = (unsigned)strtoul(argv[1], NULL, 10);
+	if (run.count < PROBES)
+		return fprintf(stderr, "many_queues [COUNT], at least %u\n", PROBES), 2;
+	close(mkstemp(run.file));
+	configure(86400);
+	run.node = rp_ringpost_create(&config, &status, error, sizeof(error));
+	if (run.node)
+		status = rp_ringpost_run(run.node);
+	else
+		fprintf(stderr, "%s\n", error);
+	rp_ringpost_destroy(run.node);
+	unlink(run.file);
+	return status != 0 || run.failed;
+}

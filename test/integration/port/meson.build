@@ -1,0 +1,37 @@
+# SPDX-License-Identifier: Apache-2.0
+port_peer = executable('port_peer', 'port_peer.c', dependencies: [dep_util, dep_port])
+
+# A few losses in the check; a hundred of each are run by `meson test --benchmark --suite long`.
+foreach kind : ['memif', 'memif-abstract', 'vhost']
+	foreach survivor : ['listener', 'dialer']
+		foreach signal : ['TERM', 'KILL']
+			name = 'integration/port/loss/' + kind + '-' + survivor + '-' + signal
+			args = [
+				files('peer_loss.py'), '--peer', port_peer,
+				'--kind', kind, '--survivor', survivor, '--signal', signal,
+			]
+			if kind != 'memif-abstract'
+				test(name, find_program('python3'), args: args + ['--times', '3'],
+					suite: signal == 'KILL' ? 'integration' : ['integration', 'long'], is_parallel: false, timeout: 300)
+			endif
+			benchmark(name + '-100', find_program('python3'), args: args + ['--times', '100'],
+				suite: 'long', timeout: 1800)
+		endforeach
+	endforeach
+endforeach
+
+foreach kind : ['memif', 'vhost']
+	test('integration/port/hasty/' + kind, find_program('python3'),
+		args: [files('peer_loss.py'), '--peer', port_peer, '--kind', kind, '--hasty', '500'],
+		suite: 'integration', is_parallel: false, timeout: 300)
+endforeach
+
+foreach kind : ['af_packet', 'af_xdp', 'tap']
+	test('integration/port/kernel/' + kind, find_program('python3'),
+		args: [files('kernel_devices.py'), '--peer', port_peer, '--kind', kind],
+		suite: 'integration', is_parallel: false, timeout: 300)
+endforeach
+
+flow_rules = shared_module('flow_rules', 'flow_rules.c', dependencies: dep_dpdk)
+test('integration/port/flow_isolation', find_program('flow_isolation.py'),
+	args: [meson.project_build_root() / 'app', flow_rules], depends: [ringpostd], suite: 'integration', timeout: 300)

@@ -1,0 +1,30 @@
+# SPDX-License-Identifier: Apache-2.0
+test('unit/ringperf/pace', executable('ringperf_pace_test', 'pace_test.c', '../../../app/ringperf/pace.c',
+	include_directories: include_directories('../../../app/ringperf'),
+	dependencies: [dep_util, dep_stats, dep_cmocka]), suite: 'unit')
+foreach part : ['latency', 'modes', 'all_modes', 'shell', 'etcd', 'nats']
+	test('integration/ringperf/' + part, find_program('tool.py'),
+		args: [ringperf, meson.project_source_root(), meson.project_build_root() / 'app', part],
+		depends: ringpostd, suite: part == 'all_modes' ? ['integration', 'long'] : 'integration', timeout: 240)
+endforeach
+# That the comparison runs; figures are not judged.
+foreach name, only : {'messages': ['--only', 'rr-memif,put-ringpost'], 'messages/all': []}
+	test('integration/bench/' + name, find_program('../../../tools/bench-messages'),
+		args: ['--smoke', '--ringperf', ringperf] + only, depends: ringpostd,
+		suite: only == [] ? ['integration', 'long'] : 'integration', is_parallel: false, timeout: 300)
+endforeach
+
+# What a message costs, in one thread: tools say where, and the count of instructions is held to what is stored.
+# MALLOC_PERTURB_ of meson would have malloc fill all memory first, for minutes.
+message_cost = executable('message_cost', 'message_cost.c', '../../../app/ringperf/end.c',
+	include_directories: include_directories('../../../app/ringperf'),
+	dependencies: [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_shard])
+foreach mode : ['deliver', 'rr', 'deliver-alone', 'rr-alone']
+	test('unit/ringperf/message_cost/' + mode, message_cost, args: [mode, '5000'], suite: 'unit', timeout: 60,
+		env: ['MALLOC_PERTURB_=0'])
+endforeach
+if get_option('optimization') == '3' and get_option('b_sanitize') == 'none' and valgrind.found()
+	test('unit/ringperf/instructions', find_program('../perf/instructions.py'),
+		args: [message_cost, cc.get_id() + ' ' + cc.version(), '--of', 'messages'], suite: 'unit', timeout: 300,
+		is_parallel: false, env: ['MALLOC_PERTURB_=0'])
+endif

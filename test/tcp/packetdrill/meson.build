@@ -1,0 +1,19 @@
+# SPDX-License-Identifier: Apache-2.0
+
+# The TCP stack as a shared object that a conformance tool loads (test/tcp/README.md).
+packetdrill_so = shared_library('ringpost_packetdrill',
+	'calls.c', 'clock.c', 'errqueue.c', 'info.c', 'init.c', 'io.c', 'knobs.c', 'option.c', 'poll.c', 'sock.c',
+	dependencies: [dep_tcp_rig, dep_threads],
+	gnu_symbol_visibility: 'hidden',
+	# EAL finds its pools' handler among what is loaded already.
+	link_args: ['-Wl,--no-as-needed', '-lrte_mempool_ring',
+		'-Wl,--version-script=' + meson.current_source_dir() / 'exports.map'],
+	link_depends: 'exports.map',
+)
+# The leak checker crashes on thread-local variables of objects that were loaded late.
+test('packetdrill/selftest',
+	executable('packetdrill_selftest', 'selftest.c', 'selftest_calls.c', 'selftest_errqueue.c',
+		'selftest_wire.c',
+		dependencies: [dep_cmocka, dep_threads, cc.find_library('dl', required: false)]),
+	args: [packetdrill_so], env: ['ASAN_OPTIONS=detect_leaks=0'],
+	suite: 'unit', protocol: 'exitcode', timeout: 60)

@@ -1,7 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-foreach t : ['escape', 'glob', 'impair', 'list', 'qmsg', 'wheel']
-	test('unit/base/' + t,
-		executable(t + '_test', t + '_test.c', dependencies: [dep_base, dep_cmocka],
-			c_args: host_machine.cpu_family() == 'x86_64' ? ['-msse4.2'] : []),
-		suite: 'unit', protocol: 'exitcode')
-endforeach

@@ -1,0 +1,13 @@
+# SPDX-License-Identifier: Apache-2.0
+foreach t : ['bundle', 'chain', 'frame', 'handshake', 'link']
+	test('unit/cluster/link/' + t,
+		executable('link_' + t + '_test', t + '_test.c',
+			include_directories: include_directories('../../../../lib/cluster/link'),
+			dependencies: [dep_link, dep_cmocka]),
+		suite: 'unit', protocol: 'exitcode')
+endforeach
+test('unit/cluster/link/secure',
+	executable('link_secure_test', 'secure_test.c', '../../base/tls/test_certs.c',
+		include_directories: include_directories('../../../../lib/cluster/link'),
+		dependencies: [dep_link, dep_tls, dep_cmocka]),
+	suite: 'unit', protocol: 'exitcode', timeout: 120)

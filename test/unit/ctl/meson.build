@@ -1,6 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-foreach t : ['endpoint', 'prove']
-	test('unit/ctl/' + t,
-		executable('ctl_' + t + '_test', t + '_test.c', dependencies: [dep_ctl, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
-endforeach

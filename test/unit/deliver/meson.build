@@ -1,8 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-foreach t : ['codec', 'deliver', 'fallback', 'soak', 'violation']
-	test('unit/deliver/' + t,
-		executable('deliver_' + t + '_test', t + '_test.c',
-			include_directories: include_directories('../../../lib/deliver'),
-			dependencies: [dep_deliver, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode', timeout: 120)
-endforeach

@@ -1,0 +1,7 @@
+# SPDX-License-Identifier: Apache-2.0
+foreach t : ['envelope', 'key', 'meta', 'output', 'policy', 'qmsg', 'record']
+	test('unit/model/' + t,
+		executable('model_' + t + '_test', t + '_test.c',
+			dependencies: [dep_model, dep_cmocka]),
+		suite: 'unit', protocol: 'exitcode')
+endforeach

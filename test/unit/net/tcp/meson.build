@@ -1,0 +1,35 @@
+# SPDX-License-Identifier: Apache-2.0
+lib_tcp_sim = static_library('tcp_sim', 'sim.c', 'wire.c', dependencies: [dep_util, dep_tcp, dep_dpdk])
+dep_tcp_sim = declare_dependency(
+	link_with: lib_tcp_sim,
+	include_directories: include_directories('.'),
+	dependencies: [dep_util, dep_tcp, dep_dpdk],
+)
+foreach t : ['cc', 'chain', 'classes', 'close', 'ecn', 'flow', 'identity', 'liveness', 'options', 'place', 'pmtu', 'recovery', 'route', 'segment', 'socket', 'transfer', 'tso', 'undo', 'window']
+	tcp_test = executable('tcp_' + t + '_test', t + '_test.c', dependencies: [dep_tcp_sim, dep_cmocka])
+	test('unit/net/tcp/' + t, tcp_test, suite: 'unit', protocol: 'exitcode', timeout: 120)
+	# The same over IPv6, where there are addresses in it.
+	if t in ['close', 'ecn', 'identity', 'liveness', 'place', 'pmtu', 'recovery', 'segment', 'transfer', 'tso', 'undo', 'window']
+		test('unit/net/tcp/' + t + '6', tcp_test, env: ['RP_FAMILY=6'],
+			suite: 'unit', protocol: 'exitcode', timeout: 120)
+	endif
+endforeach
+
+test('unit/net/tcp/path', executable('tcp_path_test', 'path_test.c', dependencies: [dep_tcp_sim, dep_embed, dep_cmocka]),
+	suite: 'unit', protocol: 'exitcode', timeout: 240)
+
+# One connection over emulated links; a part of the matrix in the check, the whole of it, which takes
+# a quarter of an hour, by `meson test --benchmark --suite long`.
+tcp_links = executable('tcp_links', 'links.c', dependencies: [dep_tcp_sim, dep_embed, cc.find_library('m')])
+# With the default, DCTCP, a loss halves the window, which can leave a short link idle (docs/internals/tcp.md).
+test('unit/net/tcp/links', tcp_links, args: ['--quick', '--least', '0.78'], suite: 'unit', protocol: 'exitcode', timeout: 240)
+test('unit/net/tcp/links/cubic', tcp_links, args: ['--quick', '--config', 'links: {congestion: cubic}'],
+	suite: 'unit', protocol: 'exitcode', timeout: 240)
+benchmark('unit/net/tcp/links/whole', tcp_links, args: ['--runs', '3', '--least', '0.65'], suite: 'long', timeout: 7200)
+benchmark('unit/net/tcp/links/whole-cubic', tcp_links, args: ['--runs', '3', '--config', 'links: {congestion: cubic}'],
+	suite: 'long', timeout: 7200)
+
+tcp_alloc_test = executable('tcp_alloc_test', 'alloc_test.c', dependencies: [dep_tcp_sim, dep_cmocka],
+	link_args: ['-Wl,--wrap=calloc,--wrap=malloc,--wrap=aligned_alloc,--wrap=free'])
+test('unit/net/tcp/alloc', tcp_alloc_test, suite: 'unit', protocol: 'exitcode', timeout: 600)
+test('unit/net/tcp/alloc6', tcp_alloc_test, env: ['RP_FAMILY=6'], suite: 'unit', protocol: 'exitcode', timeout: 600)

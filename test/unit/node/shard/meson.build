@@ -1,0 +1,7 @@
+# SPDX-License-Identifier: Apache-2.0
+foreach t : ['acks', 'load', 'ports', 'rest']
+	test('unit/node/shard/' + t,
+		executable('shard_' + t + '_test', t + '_test.c',
+			dependencies: [dep_shard, cc.find_library('rte_mempool_ring', required: false), dep_cmocka]),
+		suite: 'unit', protocol: 'exitcode')
+endforeach

@@ -1,8 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-foreach t : ['device', 'driver', 'nic', 'offload', 'park', 'port', 'tap']
-	test('unit/port/' + t,
-		executable('port_' + t + '_test', t + '_test.c',
-			c_args: '-DDRIVERS_FOLDER="@0@"'.format(meson.project_source_root() / 'drivers-config'),
-			dependencies: [dep_base, dep_port, dep_cmocka, cc.find_library('rte_gso')]),
-		suite: 'unit', protocol: 'exitcode')
-endforeach

@@ -1,6 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-foreach t : ['counters', 'hist']
-	test('unit/stats/' + t,
-		executable('stats_' + t + '_test', t + '_test.c', dependencies: [dep_stats, dep_cmocka]),
-		suite: 'unit')
-endforeach

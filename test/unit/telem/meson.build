@@ -1,6 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-foreach t : ['metrics', 'pcapng']
-	test('unit/telem/' + t,
-		executable('telem_' + t + '_test', t + '_test.c', dependencies: [dep_telem, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
-endforeach

@@ -1,7 +1,0 @@
-# SPDX-License-Identifier: Apache-2.0
-foreach t : ['clock', 'xcore', 'xcore_stress']
-	test('unit/xcore/' + t,
-		executable(t + '_test', t + '_test.c',
-			dependencies: [dep_xcore, dep_cmocka, dep_threads]),
-		suite: 'unit', protocol: 'exitcode', timeout: 600)
-endforeach

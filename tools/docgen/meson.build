@@ -1,0 +1,38 @@
+# SPDX-License-Identifier: Apache-2.0
+
+# Pages made from tables of the code. docs/reference/configuration.md is kept in the tree, and a test says when it is old:
+# write it again with <build>/tools/docgen/conf_docs markdown > docs/reference/configuration.md.
+conf_docs = executable('conf_docs', 'conf_docs.c', 'ctl_docs.c', dependencies: [dep_util, dep_conf])
+
+install_data('../grafana/alerts.yml', '../grafana/ringpost.json',
+	install_dir: get_option('datadir') / 'ringpost')
+
+# What bash completes of ringpostctl, from the table of its commands.
+ctl_bash = custom_target('ringpostctl.bash',
+	output: 'ringpostctl', command: [conf_docs, 'ctl-bash'], capture: true,
+	build_by_default: true, install: true,
+	install_dir: get_option('datadir') / 'bash-completion' / 'completions')
+
+if not build_tests
+	subdir_done()
+endif
+
+# docs/reference/drivers.md comes from drivers-config/. Debian's own interpreter has python3-yaml.
+test('docs/drivers', find_program('same.py'),
+	args: [files('../../docs/reference/drivers.md'), find_program('/usr/bin/python3', 'python3').full_path(),
+		files('drivers_docs.py'), meson.project_source_root() / 'drivers-config'],
+	suite: 'lint')
+
+test('docs/configuration', find_program('same.py'),
+	args: [files('../../docs/reference/configuration.md'), conf_docs, 'markdown'], suite: 'lint')
+
+# docs/reference/metrics.md likewise, from the list of metrics.
+counters_docs = executable('counters_docs', 'counters_docs.c', dependencies: [dep_util, dep_metrics])
+test('docs/metrics', find_program('same.py'),
+	args: [files('../../docs/reference/metrics.md'), counters_docs], suite: 'lint')
+
+# The bytes that docs/reference/wire-protocol.md explains, of two nodes that talk; written again likewise.
+protocol_capture = executable('protocol_capture', 'protocol_capture.c',
+	include_directories: include_directories('../../test/unit/cluster/link'), dependencies: [dep_stream])
+test('docs/wire-protocol-example', find_program('same.py'),
+	args: [files('../../docs/reference/wire-protocol-example.md'), protocol_capture], suite: 'lint')
