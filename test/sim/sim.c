@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
 #include <inttypes.h>
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -13,6 +14,8 @@
 #include <base/util/list.h>
 #include <base/util/mbuf.h>
 #include <model/policy.h>
+
+#include <base/util/fnv.h>
 
 #include "sim_priv.h"
 #include "../eal.h"
@@ -369,12 +372,22 @@ static void dispatch(struct sim *s, struct event *e)
 	free(e->bytes);
 }
 
+static void trace_event(struct sim *s, const struct event *e)
+{
+	uint64_t fields[] = {
+		e->at_ns, e->type, e->node, e->shard, e->length, e->frame ? e->frame->pkt_len : 0};
+
+	s->event_count++;
+	s->event_digest = rp_fnv1a(s->event_digest, fields, sizeof(fields));
+}
+
 bool sim_run_until(struct sim *s, uint64_t until_ns, bool (*done)(void *ctx), void *ctx)
 {
 	while (s->count > 0 && s->heap[0].at_ns <= until_ns) {
 		struct event e = pop(s);
 
 		s->now_ns = e.at_ns;
+		trace_event(s, &e);
 		dispatch(s, &e);
 		if (done && done(ctx))
 			return true;
@@ -713,6 +726,10 @@ const char *sim_destroy(struct sim *s)
 {
 	static char fault[sizeof(s->fault)];
 
+	/* A change that only restructures code must leave this line the same for every seed. */
+	if (getenv("RP_SIM_DIGEST"))
+		printf("trace: %" PRIu64 " events, digest %016" PRIx64 "\n", s->event_count,
+			s->event_digest);
 	while (s->count > 0) {
 		struct event e = pop(s);
 

@@ -103,6 +103,8 @@ struct sim {
 	/* One way each, from the first to the second. */
 	bool frames_cut[SIM_NODES_MAX][SIM_NODES_MAX], way_cut[SIM_NODES_MAX][SIM_NODES_MAX];
 	char fault[256];
+	/** The number of events so far, and a hash of their times, types, places and sizes. */
+	uint64_t event_count, event_digest;
 };
 
 /* sim.c */
