@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include <base/util/bytes.h>
-#include <api/etcd/etcd.h>
+#include <api/rpc/backend.h>
 
 #include "fake_grpc.h"
 #include "fake_node.h"

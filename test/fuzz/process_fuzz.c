@@ -10,8 +10,8 @@
 
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
-#include <api/etcd/etcd.h>
-#include <api/etcd/process.h>
+#include <api/rpc/backend.h>
+#include <api/job/job.h>
 
 #include "fake_grpc.h"
 #include "fake_node.h"

@@ -7,7 +7,7 @@
  * both grant one lock. All functions run on the control thread.
  */
 
-#include <api/etcd/etcd.h>
+#include <api/rpc/backend.h>
 
 /** Returns why the Lock and Election services are refused (FAILED_PRECONDITION), or NULL. */
 const char *etcd_broadcast_service_refusal(const struct rp_etcd_backend *backend);

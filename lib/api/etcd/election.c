@@ -8,7 +8,7 @@
 #include <mvccpb/kv.pb-c.h>
 #include <v3electionpb/v3election.pb-c.h>
 
-#include "contest_priv.h"
+#include "mutex_priv.h"
 
 #define TEXT_NO_LEADER_KEY "\"leader\" field must be provided"
 

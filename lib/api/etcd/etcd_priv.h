@@ -18,9 +18,9 @@
  */
 
 #include <base/util/list.h>
-#include <api/etcd/etcd.h>
-#include <api/etcd/peer.h>
-#include <api/etcd/process.h>
+#include <api/rpc/backend.h>
+#include <api/peer/peer.h>
+#include <api/job/job.h>
 #include <api/grpc/http.h>
 #include <api/grpc/server.h>
 #include <kv/mvcc/lease.h>

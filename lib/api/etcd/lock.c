@@ -2,7 +2,7 @@
 /* The Lock service (spec/etcd-semantics.md section 8). */
 #include <v3lockpb/v3lock.pb-c.h>
 
-#include "contest_priv.h"
+#include "mutex_priv.h"
 
 static void lock_won(struct etcd_contest *c)
 {

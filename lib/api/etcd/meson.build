@@ -1,12 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # Without lib/api/grpc, for tests that stand in for it; everybody else wants dep_etcd.
 lib_etcd = static_library('rp_etcd',
-	'auth_change.c', 'auth_log.c', 'auth_role.c', 'auth_service.c', 'auth_state.c', 'auth_token.c', 'auth_user.c',
-	'broadcast.c', 'call.c', 'cluster.c', 'consumer.c',
-	'contest.c', 'convert.c', 'election.c', 'etcd.c', 'hasher.c', 'http.c', 'jwt.c', 'keepalive.c',
-	'kv_queue.c', 'kv_service.c', 'kv_txn.c', 'lease.c', 'limits.c', 'lock.c', 'maintenance.c', 'peer.c', 'peer_deliver.c',
-	'peer_codec.c', 'policy.c', 'process.c', 'process_run.c', 'process_work.c', 'snapshot.c', 'table.c', 'watch.c', 'wire.c',
-	include_directories: inc_lib,
+	'broadcast.c', 'cluster.c', 'consumer.c', 'convert.c', 'election.c', 'etcd.c', 'health.c', 'keepalive.c', 'kv_queue.c', 'kv_service.c', 'kv_txn.c', 'lease.c', 'lock.c', 'maintenance.c', 'mutex.c', 'snapshot.c', 'table.c', 'watch.c', 'wire.c', '../rpc/call.c', '../rpc/limits.c', '../auth/access.c', '../auth/change.c', '../auth/hasher.c', '../auth/jwt.c', '../auth/log.c', '../auth/role.c', '../auth/service.c', '../auth/store.c', '../auth/token.c', '../auth/user.c', '../job/run.c', '../job/stream.c', '../job/work.c', '../peer/codec.c', '../peer/deliver.c', '../peer/peer.c',
+	include_directories: [inc_lib, include_directories('../auth')],
 	dependencies: [dep_util, dep_loop, dep_model, dep_mvcc, dep_snapshot, dep_proto, dep_mbedtls, dep_jansson,
 		dep_crypt, dep_threads],
 )

@@ -9,9 +9,9 @@
 #include <base/util/list.h>
 #include <node/control/ctl.h>
 #include <node/broker/control_engine.h>
-#include <api/etcd/etcd.h>
-#include <api/etcd/peer.h>
-#include <api/etcd/process.h>
+#include <api/rpc/backend.h>
+#include <api/peer/peer.h>
+#include <api/job/job.h>
 #include <api/grpc/client.h>
 #include <api/grpc/http.h>
 #include <base/loop/loop.h>

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include <node/control/ctl_priv.h>
-#include <api/etcd/process.h>
+#include <api/job/job.h>
 
 static void run_start(void *ctx, struct rp_span queue, struct rp_span value, uint64_t run)
 {

@@ -12,9 +12,9 @@
 #include <string.h>
 #include <cmocka.h>
 
-#include <api/etcd/etcd.h>
-#include <api/etcd/peer.h>
-#include <api/etcd/process.h>
+#include <api/rpc/backend.h>
+#include <api/peer/peer.h>
+#include <api/job/job.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "fake_grpc.h"

@@ -11,8 +11,8 @@
 #include <stdint.h>
 
 #include <base/util/list.h>
-#include <api/etcd/etcd.h>
-#include <api/etcd/peer.h>
+#include <api/rpc/backend.h>
+#include <api/peer/peer.h>
 #include <kv/mvcc/lease.h>
 
 #define FAKE_DEPTH_MAX 16 /* messages of one queue */

@@ -9,7 +9,7 @@
 #include <base/util/log.h>
 #include <etcdserverpb/auth.pb-c.h>
 
-#include "auth_service_priv.h"
+#include "service_priv.h"
 
 /* ---- enable, disable, status ---- */
 

@@ -12,7 +12,7 @@
 #include <base/util/log.h>
 #include <etcdserverpb/auth.pb-c.h>
 
-#include "auth_service_priv.h"
+#include "service_priv.h"
 
 #define CHANGE_TEXT_BYTES 640
 

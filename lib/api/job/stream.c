@@ -7,7 +7,7 @@
 #include <base/util/assert.h>
 #include <ringpost/v1/process.pb-c.h>
 
-#include "process_priv.h"
+#include "job_priv.h"
 
 /* A process_message and the allocator's headers of its two blocks. */
 #define MESSAGE_STATE_BYTES (sizeof(struct process_message) + 32)

@@ -6,7 +6,7 @@
 #include <mbedtls/base64.h>
 #include <etcdserverpb/auth.pb-c.h>
 
-#include "auth_service_priv.h"
+#include "service_priv.h"
 
 /* ---- passwords ---- */
 

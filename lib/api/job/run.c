@@ -11,7 +11,7 @@
 #include <model/envelope.h>
 #include <ringpost/v1/process.pb-c.h>
 
-#include "process_priv.h"
+#include "job_priv.h"
 
 struct run_stream {
 	struct process_stream s;

@@ -7,7 +7,7 @@
 #include <base/util/escape.h>
 #include <etcdserverpb/auth.pb-c.h>
 
-#include "auth_service_priv.h"
+#include "service_priv.h"
 
 AUTH_HANDLER(role_add, AuthRoleAddRequest, auth_role_add_request, true)
 {

@@ -15,7 +15,7 @@
 
 #include <base/util/assert.h>
 
-#include "auth_service_priv.h"
+#include "service_priv.h"
 
 #define SALT_BYTES 16
 

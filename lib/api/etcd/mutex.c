@@ -8,7 +8,7 @@
 #include <kv/mvcc/lease.h>
 
 #include "broadcast.h"
-#include "contest_priv.h"
+#include "mutex_priv.h"
 
 struct rp_span etcd_contest_prefix(struct etcd_arena *a, struct rp_span name)
 {

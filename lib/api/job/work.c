@@ -13,7 +13,7 @@
 #include <model/envelope.h>
 #include <ringpost/v1/process.pb-c.h>
 
-#include "process_priv.h"
+#include "job_priv.h"
 
 /** How the node says that the same uuid has come elsewhere. */
 #define TEXT_REPLACED "queue consumer: replaced"

@@ -9,7 +9,7 @@
  *   process_work.c  workers
  */
 
-#include <api/etcd/process.h>
+#include <api/job/job.h>
 
 #include "etcd_priv.h"
 
