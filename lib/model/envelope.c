@@ -7,7 +7,7 @@
 #include <model/envelope.h>
 #include <model/output.h>
 
-#include "job_priv.h"
+#include "process_priv.h"
 
 #define TTL "\"ttl_ms\""
 

@@ -9,7 +9,7 @@
 #include <base/util/assert.h>
 #include <model/output.h>
 
-#include "job_priv.h"
+#include "process_priv.h"
 
 #define FINAL "\"final\""
 #define DATA "\"data"
