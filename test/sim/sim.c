@@ -201,7 +201,7 @@ static void run_shard(struct sim_node *n, unsigned shard)
 
 static void run_control(struct sim_node *n)
 {
-	uint64_t begin = rte_rdtsc(), at_ns = rp_control_run(n->control, sim_now_of(n));
+	uint64_t begin = rte_rdtsc(), at_ns = rp_broker_run(n->control, sim_now_of(n));
 
 	spent(&n->control_cycles, begin);
 	sim_wake_control(n, RP_MAX(at_ns, n->sim->now_ns + 1000 + n->slow_ns));
@@ -213,7 +213,7 @@ static void on_ring(struct sim_node *n, const struct event *e)
 
 	if (e->shard == RP_ENGINE_CONTROL) {
 		n->to_control[e->from]--;
-		rp_control_on_xmsg(n->control, e->from, &e->m, sim_now_of(n));
+		rp_broker_on_xmsg(n->control, e->from, &e->m, sim_now_of(n));
 		spent(&n->control_cycles, begin);
 		sim_wake_control(n, n->sim->now_ns);
 		return;
@@ -236,7 +236,7 @@ static void on_request(struct sim_node *n, const struct event *e)
 		return;
 	}
 	if (e->kind >= 0) {
-		rc = rp_control_on_request(n->control, from, (enum rp_repl_kind)e->kind, bytes,
+		rc = rp_broker_on_request(n->control, from, (enum rp_repl_kind)e->kind, bytes,
 			&answer, sim_now_of(n));
 		sim_response(n, e->peer, e->kind, answer, e->token, rc != 0);
 	} else {
@@ -246,7 +246,7 @@ static void on_request(struct sim_node *n, const struct event *e)
 		*w = (struct unary_wait){
 			.id = ++n->unary_ids, .token = e->token, .caller = e->peer};
 		rp_list_push_back(&n->unary_waits, &w->node);
-		if (rp_control_unary_in(n->control, from, bytes, w->id) != 0) {
+		if (rp_broker_unary_in(n->control, from, bytes, w->id) != 0) {
 			rp_list_unlink(&w->node);
 			free(w);
 			sim_response(n, e->peer, -1, answer, e->token, true);
@@ -260,9 +260,9 @@ static void on_response(struct sim_node *n, const struct event *e)
 	struct rp_span answer = {e->bytes, e->length};
 
 	if (e->kind >= 0)
-		rp_control_peer_result(n->control, e->token, e->failed, answer, sim_now_of(n));
+		rp_broker_peer_result(n->control, e->token, e->failed, answer, sim_now_of(n));
 	else
-		rp_control_unary_result(n->control, e->token, e->failed, answer);
+		rp_broker_unary_result(n->control, e->token, e->failed, answer);
 	sim_wake_control(n, n->sim->now_ns);
 }
 
@@ -280,11 +280,11 @@ static void on_dialled(struct sim_node *n, const struct event *e)
 		return; /* it is none any more */
 	if (n->sim->calls_cut || is_apart(n->sim, n->index, e->peer)) {
 		/* Nobody answers there at all; behind a cut somebody may be. */
-		rp_control_peer_failed(n->control, n->peers[e->peer],
+		rp_broker_peer_failed(n->control, n->peers[e->peer],
 			n->sim->calls_cut || n->sim->nodes[e->peer].down, sim_now_of(n));
 	} else {
 		n->peer_open[e->peer] = true;
-		if (rp_control_peer_connected(n->control, n->peers[e->peer], sim_node_id(e->peer),
+		if (rp_broker_peer_connected(n->control, n->peers[e->peer], sim_node_id(e->peer),
 			    uuid, sim_now_of(n)) != 0)
 			n->peer_open[e->peer] = false;
 	}
@@ -427,7 +427,7 @@ void sim_crash(struct sim *s, unsigned node)
 			continue;
 		o->peer_open[node] = false;
 		/* Its host resets the connections, where it can. */
-		rp_control_peer_failed(o->control, o->peers[node], true, sim_now_of(o));
+		rp_broker_peer_failed(o->control, o->peers[node], true, sim_now_of(o));
 		sim_wake_control(o, s->now_ns);
 	}
 }
@@ -469,9 +469,9 @@ void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns)
 
 /* ---- an operator ---- */
 
-struct rp_control_limits sim_limits(const struct sim *s)
+struct rp_broker_limits sim_limits(const struct sim *s)
 {
-	return (struct rp_control_limits){
+	return (struct rp_broker_limits){
 		.message_bytes = s->options.message_bytes_max,
 		.queue_depth = 65536,
 		.queue_bytes = 256 << 20,
@@ -485,11 +485,11 @@ static void limits_use(struct sim_node *n)
 {
 	if (n->down)
 		return;
-	rp_control_set_limits(n->control, &n->limits);
+	rp_broker_set_limits(n->control, &n->limits);
 	sim_wake_control(n, n->sim->now_ns);
 }
 
-void sim_set_limits(struct sim *s, unsigned node, const struct rp_control_limits *limits)
+void sim_set_limits(struct sim *s, unsigned node, const struct rp_broker_limits *limits)
 {
 	struct sim_node *n = &s->nodes[node];
 	bool draining = n->limits.draining;
@@ -506,7 +506,7 @@ void sim_drain(struct sim *s, unsigned node, bool on)
 	n->limits.draining = on;
 	limits_use(n);
 	if (!n->down)
-		rp_control_set_draining(n->control, on, sim_now_of(n));
+		rp_broker_set_draining(n->control, on, sim_now_of(n));
 }
 
 void sim_policy_use(struct sim_node *n)
@@ -517,7 +517,7 @@ void sim_policy_use(struct sim_node *n)
 
 	for (unsigned i = 0; i < n->sim->options.nodes; i++)
 		any |= n->apart[i];
-	rp_control_policy_changed(n->control, any ? rp_policy_create(&config) : NULL);
+	rp_broker_policy_changed(n->control, any ? rp_policy_create(&config) : NULL);
 	sim_wake_control(n, n->sim->now_ns);
 }
 
@@ -539,7 +539,7 @@ void sim_set_peer(struct sim *s, unsigned node, unsigned other, bool is_peer)
 	if (is_peer) {
 		sim_peer_add(n, other);
 	} else {
-		rp_control_peer_remove(n->control, n->peers[other], sim_now_of(n));
+		rp_broker_peer_remove(n->control, n->peers[other], sim_now_of(n));
 		n->peers[other] = RP_REPL_NO_PEER;
 		n->peer_open[other] = false;
 	}
@@ -569,8 +569,8 @@ bool sim_stores_equal(struct sim *s, unsigned a, unsigned b, char *why, size_t s
 	for (;;) {
 		bool more[2];
 
-		more[0] = next_live(rp_control_kv(s->nodes[a].control), &r[0], at[0], &length[0]);
-		more[1] = next_live(rp_control_kv(s->nodes[b].control), &r[1], at[1], &length[1]);
+		more[0] = next_live(rp_broker_kv(s->nodes[a].control), &r[0], at[0], &length[0]);
+		more[1] = next_live(rp_broker_kv(s->nodes[b].control), &r[1], at[1], &length[1]);
 		if (!more[0] && !more[1])
 			return true;
 		if (more[0] && more[1] && r[0].key.length == r[1].key.length &&
@@ -595,10 +595,10 @@ static struct rp_span text(const char *t)
 }
 
 static int queue_op(
-	struct sim *s, unsigned node, const struct rp_control_queue_op *op, uint64_t token)
+	struct sim *s, unsigned node, const struct rp_broker_queue_op *op, uint64_t token)
 {
 	int rc = s->nodes[node].down ? -ENOTCONN
-				     : rp_control_queue_op(s->nodes[node].control, op, token,
+				     : rp_broker_queue_op(s->nodes[node].control, op, token,
 					       sim_now_of(&s->nodes[node]));
 
 	sim_wake_control(&s->nodes[node], s->now_ns);
@@ -608,7 +608,7 @@ static int queue_op(
 int sim_put(struct sim *s, unsigned node, const char *queue, const char *tail, const void *value,
 	size_t length, uint64_t token)
 {
-	struct rp_control_queue_op op = {
+	struct rp_broker_queue_op op = {
 		.type = RP_XMSG_PUT,
 		.hash = rp_queue_hash(queue, strlen(queue)),
 		.name = text(queue),
@@ -622,7 +622,7 @@ int sim_put(struct sim *s, unsigned node, const char *queue, const char *tail, c
 int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t idx,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t token)
 {
-	struct rp_control_queue_op op = {
+	struct rp_broker_queue_op op = {
 		.type = RP_XMSG_ACK,
 		.hash = rp_queue_hash(queue, strlen(queue)),
 		.name = text(queue),
@@ -648,7 +648,7 @@ int sim_consumer_resume(struct sim *s, unsigned node, const char *queue,
 
 	if (n->down || n->limits.draining)
 		return n->down ? -ENOTCONN : -EBUSY;
-	rc = rp_control_consumer_open(n->control, consumer, text(queue),
+	rc = rp_broker_consumer_open(n->control, consumer, text(queue),
 		rp_queue_hash(queue, strlen(queue)), uuid, start_revision, &revision,
 		sim_now_of(n));
 
@@ -660,7 +660,7 @@ void sim_consumer_close(struct sim *s, unsigned node, uint64_t consumer)
 {
 	if (s->nodes[node].down)
 		return;
-	rp_control_consumer_close(s->nodes[node].control, consumer, RP_QUEUE_CLOSE_ENDED);
+	rp_broker_consumer_close(s->nodes[node].control, consumer, RP_QUEUE_CLOSE_ENDED);
 	sim_wake_control(&s->nodes[node], s->now_ns);
 }
 
@@ -668,7 +668,7 @@ void sim_consumer_accepted(struct sim *s, unsigned node, uint64_t consumer, uint
 {
 	if (s->nodes[node].down)
 		return;
-	rp_control_consumer_accepted(s->nodes[node].control, consumer, idx);
+	rp_broker_consumer_accepted(s->nodes[node].control, consumer, idx);
 	sim_wake_control(&s->nodes[node], s->now_ns);
 }
 
@@ -683,7 +683,7 @@ void sim_calls_cut(struct sim *s, bool cut)
 	s->calls_cut = cut;
 }
 
-struct rp_control *sim_control(struct sim *s, unsigned node)
+struct rp_broker *sim_control(struct sim *s, unsigned node)
 {
 	return s->nodes[node].control;
 }
@@ -704,7 +704,7 @@ bool sim_joined(struct sim *s)
 			s->options.nodes - 1)
 			return false;
 		for (unsigned p = 0; p < s->options.nodes; p++)
-			if (rp_repl_state_of(rp_control_repl(n->control), sim_node_id(p)) !=
+			if (rp_repl_state_of(rp_broker_repl(n->control), sim_node_id(p)) !=
 				RP_REPL_ONLINE)
 				return false;
 	}

@@ -15,7 +15,7 @@
 #include <stdint.h>
 
 #include <base/util/impair.h>
-#include <node/broker/control_engine.h>
+#include <node/broker/broker.h>
 #include <node/shard/shard_engine.h>
 
 #define SIM_NODES_MAX 9
@@ -48,10 +48,10 @@ struct sim_options {
 struct sim_hooks {
 	void *ctx;
 	void (*answered)(
-		void *ctx, unsigned node, uint64_t token, const struct rp_control_answer *a);
+		void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a);
 	/** A delivery event reached the client of `consumer`. */
 	void (*delivered)(void *ctx, unsigned node, uint64_t consumer,
-		const struct rp_control_delivery *d, const uint8_t *value, size_t value_length);
+		const struct rp_broker_delivery *d, const uint8_t *value, size_t value_length);
 	void (*withdrawn)(void *ctx, unsigned node, uint64_t consumer, uint64_t idx);
 	void (*ended)(void *ctx, unsigned node, uint64_t consumer, const char *reason);
 	/** Called by sim_at(). */
@@ -103,10 +103,10 @@ void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns);
 
 /* What an operator does to a running node. */
 
-/** Its limits as struct rp_control_limits has them, but for draining. */
-void sim_set_limits(struct sim *s, unsigned node, const struct rp_control_limits *limits);
+/** Its limits as struct rp_broker_limits has them, but for draining. */
+void sim_set_limits(struct sim *s, unsigned node, const struct rp_broker_limits *limits);
 /** What a node begins with. */
-struct rp_control_limits sim_limits(const struct sim *s);
+struct rp_broker_limits sim_limits(const struct sim *s);
 /** It gives its queues away and takes no consumer. */
 void sim_drain(struct sim *s, unsigned node, bool on);
 /** Its rules keep the keys of queues from the other node, and do not. */
@@ -122,7 +122,7 @@ bool sim_stores_equal(struct sim *s, unsigned a, unsigned b, char *why, size_t s
  * the thread of this process that plays them all, and without what the simulation itself takes.
  */
 uint64_t sim_cycles(const struct sim *s, unsigned node, unsigned shard);
-struct rp_control *sim_control(struct sim *s, unsigned node);
+struct rp_broker *sim_control(struct sim *s, unsigned node);
 struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard);
 uint64_t sim_node_id(unsigned node);
 /** All nodes see each other Online and have their links up. */

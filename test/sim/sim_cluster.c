@@ -152,7 +152,7 @@ static void open_consumer(struct run *r, unsigned k)
 	later(r, (c->resumes ? 100 : 500) * RP_NS_PER_MS, WHAT_OPEN, k);
 }
 
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_control_answer *a)
+static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
 {
 	struct run *r = ctx;
 	unsigned i = (unsigned)token;
@@ -204,7 +204,7 @@ static void check_second(struct run *r, unsigned i, unsigned k, uint32_t attempt
 }
 
 static void on_delivered(void *ctx, unsigned node, uint64_t handle,
-	const struct rp_control_delivery *d, const uint8_t *value, size_t length)
+	const struct rp_broker_delivery *d, const uint8_t *value, size_t length)
 {
 	struct run *r = ctx;
 	unsigned k = (unsigned)(handle & 0xffff);
@@ -267,7 +267,7 @@ static void on_ended(void *ctx, unsigned node, uint64_t handle, const char *reas
 	if (r->consumers[k].handle != handle)
 		return;
 	say(r, "consumer %u at node %u was ended: %s", k, node, reason);
-	if (strcmp(reason, RP_CONTROL_TEXT_DRAINING) == 0 && r->consumers[k].revision > 0) {
+	if (strcmp(reason, RP_BROKER_TEXT_DRAINING) == 0 && r->consumers[k].revision > 0) {
 		/* What it holds stays its own, wherever it goes on. */
 		r->consumers[k].handle = 0;
 		r->consumers[k].resumes = true;

@@ -42,7 +42,7 @@ struct run {
 	uint64_t consumer_last, idx;
 };
 
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_control_answer *a)
+static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
 {
 	struct run *r = ctx;
 
@@ -52,7 +52,7 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 }
 
 static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
-	const struct rp_control_delivery *d, const uint8_t *value, size_t value_length)
+	const struct rp_broker_delivery *d, const uint8_t *value, size_t value_length)
 {
 	struct run *r = ctx;
 
@@ -126,7 +126,7 @@ static uint64_t consumer(struct run *r, unsigned node, const char *queue, const 
 	length = rp_route_key_consumer(name, uuid, key, sizeof(key));
 	rp_route_key_parse(&k, key, (size_t)length);
 	if (fields[0])
-		RP_ASSERT(rp_control_record_write(sim_control(r->sim, node), &k,
+		RP_ASSERT(rp_broker_record_write(sim_control(r->sim, node), &k,
 				  (struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0,
 				  false, 1, &message, now) == 0);
 	RP_ASSERT(sim_consumer_open(r->sim, node, queue, uuid, r->consumer_last) == 0);

@@ -71,7 +71,7 @@ static void feed(struct run *r)
 	}
 }
 
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_control_answer *a)
+static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
 {
 	struct run *r = ctx;
 
@@ -85,7 +85,7 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 }
 
 static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
-	const struct rp_control_delivery *d, const uint8_t *value, size_t length)
+	const struct rp_broker_delivery *d, const uint8_t *value, size_t length)
 {
 	struct run *r = ctx;
 	uint32_t number;

@@ -226,7 +226,7 @@ static void control_unary_answer(void *ctx, uint64_t token, struct rp_span answe
 
 /* ---- clients ---- */
 
-static void control_queue_answer(void *ctx, uint64_t token, const struct rp_control_answer *a)
+static void control_queue_answer(void *ctx, uint64_t token, const struct rp_broker_answer *a)
 {
 	struct sim_node *n = ctx;
 
@@ -234,7 +234,7 @@ static void control_queue_answer(void *ctx, uint64_t token, const struct rp_cont
 		n->sim->hooks.answered(n->sim->hooks.ctx, n->index, token, a);
 }
 
-static int control_deliver(void *ctx, uint64_t consumer, const struct rp_control_delivery *d)
+static int control_deliver(void *ctx, uint64_t consumer, const struct rp_broker_delivery *d)
 {
 	struct sim_node *n = ctx;
 	size_t length = 0, at = 0;
@@ -290,7 +290,7 @@ static void control_snapshot_done(void *ctx, unsigned shard, uint64_t token)
 {
 }
 
-static const struct rp_control_ops control_ops = {
+static const struct rp_broker_ops control_ops = {
 	.tokens = control_tokens,
 	.post = control_post,
 	.peer_call = control_peer_call,
@@ -437,7 +437,7 @@ void sim_node_new(struct sim *s, unsigned index)
 {
 	struct sim_node *n = &s->nodes[index];
 	unsigned buffers = s->options.buffers ? s->options.buffers : 16383;
-	struct rp_control_config c = {
+	struct rp_broker_config c = {
 		.transport_tcp = true,
 		.shards = s->options.shards,
 		.kv = {.initial_revision = 1},
@@ -467,7 +467,7 @@ void sim_node_new(struct sim *s, unsigned index)
 			  &n->place, rp_place_key_default, 64, stack_shards(&s->options)) == 0);
 	c.pool = n->queue_pool;
 	c.repl.seed = rp_rand_u64(&s->rand);
-	n->control = rp_control_create(&c, &control_ops, n);
+	n->control = rp_broker_create(&c, &control_ops, n);
 	RP_ASSERT(n->control != NULL);
 	for (unsigned i = 0; i < s->options.shards; i++)
 		shard_new(n, i);
@@ -478,7 +478,7 @@ void sim_peer_add(struct sim_node *n, unsigned other)
 	char address[64];
 
 	snprintf(address, sizeof(address), "http://10.0.0.%u:2379", other + 1);
-	n->peers[other] = rp_control_peer_add(n->control, address, sim_now_of(n));
+	n->peers[other] = rp_broker_peer_add(n->control, address, sim_now_of(n));
 }
 
 void sim_node_start(struct sim_node *n)
@@ -489,7 +489,7 @@ void sim_node_start(struct sim_node *n)
 		if (p != n->index)
 			sim_peer_add(n, p);
 	}
-	rp_control_start(n->control, sim_now_of(n));
+	rp_broker_start(n->control, sim_now_of(n));
 	sim_policy_use(n);
 	sim_wake_control(n, n->sim->now_ns);
 }
@@ -504,7 +504,7 @@ void sim_node_free(struct sim_node *n)
 		sim_response(n, w->caller, -1, (struct rp_span){0}, w->token, true);
 		free(w);
 	}
-	rp_control_destroy(n->control);
+	rp_broker_destroy(n->control);
 	for (unsigned k = 0; k < n->sim->options.shards; k++)
 		rp_engine_destroy(n->shards[k].engine);
 	memset(n->to_shard, 0, sizeof(n->to_shard));

@@ -56,7 +56,7 @@ static bool all_together(struct run *r)
 			return false;
 		for (unsigned b = 0; b < r->nodes; b++)
 			if (r->apart[a][b] ||
-				rp_repl_state_of(rp_control_repl(sim_control(r->sim, a)),
+				rp_repl_state_of(rp_broker_repl(sim_control(r->sim, a)),
 					sim_node_id(b)) != RP_REPL_ONLINE)
 				return false;
 	}

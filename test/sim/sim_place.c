@@ -34,7 +34,7 @@ struct run {
 				__LINE__, sim_now((r)->sim) / 1000000, #condition);             \
 	} while (0)
 
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_control_answer *a)
+static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
 {
 	struct run *r = ctx;
 
@@ -43,7 +43,7 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 }
 
 static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
-	const struct rp_control_delivery *d, const uint8_t *value, size_t value_length)
+	const struct rp_broker_delivery *d, const uint8_t *value, size_t value_length)
 {
 	struct run *r = ctx;
 
@@ -83,7 +83,7 @@ static struct rp_dispatcher_record record(
 	struct rp_kv_record k;
 
 	text[0] = '\0';
-	if (rp_kv_record_get(rp_control_kv(sim_control(r->sim, node)),
+	if (rp_kv_record_get(rp_broker_kv(sim_control(r->sim, node)),
 		    (struct rp_span){key, (size_t)length}, &k) &&
 		!k.deleted) {
 		memcpy(text, k.value.data, k.value.length);
@@ -113,15 +113,15 @@ static bool is_at(struct run *r, const char *queue, unsigned node, bool pinned)
 /* Appends a field to a record, as a newer version of the server might. */
 static void add_future_field(struct run *r, unsigned node, const char *key)
 {
-	struct rp_control *c = sim_control(r->sim, node);
+	struct rp_broker *c = sim_control(r->sim, node);
 	struct rp_kv_op op = {.type = RP_KV_OP_PUT, .put = {.key = span_of(key)}};
 	char text[RP_RECORD_BYTES_MAX];
 	struct rp_kv_record old;
 
-	RP_ASSERT(rp_kv_record_get(rp_control_kv(c), op.put.key, &old));
+	RP_ASSERT(rp_kv_record_get(rp_broker_kv(c), op.put.key, &old));
 	snprintf(text, sizeof(text), "%.*s;future=kept", (int)old.value.length, old.value.data);
 	op.put.value = span_of(text);
-	CHECK(r, rp_control_propose(c, &(struct rp_kv_txn){.success = &op, .success_count = 1}, 1,
+	CHECK(r, rp_broker_propose(c, &(struct rp_kv_txn){.success = &op, .success_count = 1}, 1,
 			 now_of(r)) == 0);
 	wait(r, SEC / 10);
 }
@@ -146,7 +146,7 @@ static uint64_t consumer(
 
 static void queue_link(struct run *r, unsigned node, const char *request, const char *reply)
 {
-	CHECK(r, rp_control_queue_link(sim_control(r->sim, node), span_of(request), span_of(reply),
+	CHECK(r, rp_broker_queue_link(sim_control(r->sim, node), span_of(request), span_of(reply),
 			 now_of(r)) == 0);
 	/* The tick of the control thread, which a call of the embedding program asks for. */
 	wait(r, 2 * SEC);

@@ -69,7 +69,7 @@ struct sim_node {
 	uint32_t life;	  /* how often it has started */
 	int64_t skew_us;  /* of its wall clock */
 	uint64_t slow_ns; /* what each of its frames, calls and turns takes more */
-	struct rp_control *control;
+	struct rp_broker *control;
 	uint64_t control_wake_ns, control_cycles;
 	struct sim_shard shards[SIM_SHARDS_MAX];
 	struct rte_mempool *queue_pool, *frame_pool;
@@ -80,7 +80,7 @@ struct sim_node {
 	rp_repl_peer_id peers[SIM_NODES_MAX];
 	bool peer_open[SIM_NODES_MAX];
 	bool apart[SIM_NODES_MAX]; /* queues' keys do not leave for it */
-	struct rp_control_limits limits;
+	struct rp_broker_limits limits;
 	struct rp_list unary_waits;
 	uint64_t unary_ids;
 };

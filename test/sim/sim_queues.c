@@ -122,7 +122,7 @@ static void ack(struct run *r, unsigned i)
 		sim_at(r->sim, sim_now(r->sim) + 100000, TIMER_ACK | i);
 }
 
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_control_answer *a)
+static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
 {
 	struct run *r = ctx;
 	unsigned i = (unsigned)(token & 0xffffffff);
@@ -154,7 +154,7 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 }
 
 static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
-	const struct rp_control_delivery *d, const uint8_t *value, size_t length)
+	const struct rp_broker_delivery *d, const uint8_t *value, size_t length)
 {
 	struct run *r = ctx;
 	struct consumer *k = &r->consumer[consumer - 1];

@@ -114,7 +114,7 @@ static void cut(struct run *r, unsigned a, unsigned b, bool on)
 /* Each node has a configuration of its own, as a file that is edited on one of them. */
 static void reconfigure(struct run *r, unsigned node, bool on)
 {
-	struct rp_control_limits l = sim_limits(r->sim);
+	struct rp_broker_limits l = sim_limits(r->sim);
 
 	if (on) {
 		l.unary_fallback = rp_rand_below(&r->rand, 2);

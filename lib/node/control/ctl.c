@@ -103,7 +103,7 @@ static void ctl_stopped(void *ctx, unsigned shard, uint32_t phase)
 		stop_next(ctl);
 }
 
-static const struct rp_control_ops ctl_control_ops = {
+static const struct rp_broker_ops ctl_control_ops = {
 	.tokens = ctl_tokens,
 	.post = ctl_post,
 	.peer_call = ctl_peer_call,
@@ -139,7 +139,7 @@ void ctl_kick(struct rp_ctl *ctl)
 static void on_run(void *ctx)
 {
 	struct rp_ctl *ctl = ctx;
-	uint64_t control_ns = rp_control_run(ctl->control, ctl_now(ctl));
+	uint64_t control_ns = rp_broker_run(ctl->control, ctl_now(ctl));
 	uint64_t etcd_ns = rp_etcd_run(ctl->etcd, rp_loop_now_ns(ctl->loop));
 
 	ctl->run_at_ns = RP_MIN(control_ns, etcd_ns);
@@ -154,7 +154,7 @@ static void after_turn(struct rp_ctl *ctl)
 {
 	uint64_t etcd_ns = rp_etcd_run(ctl->etcd, rp_loop_now_ns(ctl->loop));
 
-	if (rp_kv_step_wanted(rp_control_kv(ctl->control)))
+	if (rp_kv_step_wanted(rp_broker_kv(ctl->control)))
 		ctl_kick(ctl);
 	if (etcd_ns >= ctl->run_at_ns)
 		return;
@@ -177,16 +177,16 @@ static bool drain_rings(struct rp_ctl *ctl)
 	if (n == 0)
 		return false;
 	now = ctl_now(ctl);
-	rp_control_burst(ctl->control, true);
+	rp_broker_burst(ctl->control, true);
 	for (unsigned i = 0; i < n; i++) {
 		/* What has waited in a queue is in no cache: its mbuf first, then its bytes. */
 		if (i + 2 * RING_AHEAD < n)
 			rp_fetch(m[i + 2 * RING_AHEAD].m, sizeof(struct rte_mbuf));
 		if (i + RING_AHEAD < n && m[i + RING_AHEAD].m)
 			payload_fetch(m[i + RING_AHEAD].m);
-		rp_control_on_xmsg(ctl->control, from[i], &m[i], now);
+		rp_broker_on_xmsg(ctl->control, from[i], &m[i], now);
 	}
-	rp_control_burst(ctl->control, false);
+	rp_broker_burst(ctl->control, false);
 	ctl_kick(ctl);
 	return true;
 }
@@ -202,7 +202,7 @@ static void heap_trim(struct rp_ctl *ctl)
 	struct rp_kv_stats s;
 	bool settled;
 
-	rp_kv_stats_get(rp_control_kv(ctl->control), &s);
+	rp_kv_stats_get(rp_broker_kv(ctl->control), &s);
 	settled = s.bytes >= ctl->store_bytes;
 	ctl->store_bytes = s.bytes;
 	ctl->store_bytes_peak = RP_MAX(ctl->store_bytes_peak, s.bytes);
@@ -250,12 +250,12 @@ static void stop_next(struct rp_ctl *ctl)
 		ctl_health_publish(ctl);
 		ctl_bus_end_all(ctl, "etcdserver: server stopped");
 		rp_etcd_stop(ctl->etcd);
-		rp_control_stop(ctl->control, 1);
+		rp_broker_stop(ctl->control, 1);
 		rp_loop_timer_in(
 			ctl->loop, &ctl->stop_timer, ctl->conf->stop.grace_ms * RP_NS_PER_MS);
 	} else if (ctl->stop_phase == 2) {
 		rp_grpc_server_drain(ctl->server, 0, "etcdserver: server stopped", NULL, NULL);
-		rp_control_stop(ctl->control, 2);
+		rp_broker_stop(ctl->control, 2);
 		rp_loop_timer_in(ctl->loop, &ctl->stop_timer, LINK_CLOSE_NS);
 	} else {
 		ctl->ended = true;
@@ -312,7 +312,7 @@ void rp_ctl_request_stop(struct rp_ctl *ctl)
 int rp_ctl_run(struct rp_ctl *ctl)
 {
 	ctl->started_ns = rp_loop_now_ns(ctl->loop);
-	rp_control_start(ctl->control, ctl_now(ctl));
+	rp_broker_start(ctl->control, ctl_now(ctl));
 	ctl_kick(ctl);
 	while (!ctl->ended) {
 		bool busy = drain_rings(ctl), sleeping;
@@ -353,7 +353,7 @@ static int create_server(struct rp_ctl *ctl)
 {
 	struct rp_grpc_server_config server = rp_grpc_server_config_default();
 	struct rp_etcd_config etcd = {
-		.kv = rp_control_kv(ctl->control),
+		.kv = rp_broker_kv(ctl->control),
 		.backend = &ctl->backend,
 		.cluster_id = ctl->cluster_id,
 		.member_id = ctl->config.self.node,
@@ -405,7 +405,7 @@ static int create_server(struct rp_ctl *ctl)
 static int create_control(struct rp_ctl *ctl)
 {
 	const struct rp_conf *c = ctl->conf;
-	struct rp_control_config config = {
+	struct rp_broker_config config = {
 		.self = ctl->config.self,
 		.transport_tcp = ctl->config.transport_tcp,
 		.transport_ktcp = ctl->config.transport_ktcp,
@@ -430,7 +430,7 @@ static int create_control(struct rp_ctl *ctl)
 	memcpy(config.cluster_uuid, ctl->config.cluster_uuid, sizeof(config.cluster_uuid));
 	if (c->kv.initial_revision == RP_CONF_AUTO_U64)
 		config.kv.initial_revision = rp_revision_at(ctl_now(ctl).wall_us);
-	ctl->control = rp_control_create(&config, &ctl_control_ops, ctl);
+	ctl->control = rp_broker_create(&config, &ctl_control_ops, ctl);
 	return ctl->control ? 0 : -errno;
 }
 
@@ -541,7 +541,7 @@ void rp_ctl_destroy(struct rp_ctl *ctl)
 	/* What still lies in the rings holds buffers. */
 	while (rp_xcore_recv_any(ctl->end, &m, NULL, 1) == 1)
 		rte_pktmbuf_free(m.m);
-	rp_control_destroy(ctl->control);
+	rp_broker_destroy(ctl->control);
 	ctl_writes_free(ctl);
 	ctl_capture_destroy(ctl);
 	ctl_telemetry_destroy(ctl);

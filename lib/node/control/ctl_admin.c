@@ -44,7 +44,7 @@ static void round_begin(struct rp_ctl *ctl)
 	}
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
 		ctl->snapshots[s].view = first->ask.wanted && first->ask.shard == s ? v : NULL;
-		if (rp_control_snapshot(ctl->control, s, &ctl->snapshots[s], 1) == 0)
+		if (rp_broker_snapshot(ctl->control, s, &ctl->snapshots[s], 1) == 0)
 			ctl->snapshots_open++;
 	}
 	ctl_kick(ctl);
@@ -310,7 +310,7 @@ static void impair_begin(struct rp_ctl *ctl, struct rp_grpc_call *call, uint32_t
 
 	ctl->impair_open = 0;
 	for (uint64_t left = ctl->config.port_shards; left; left &= left - 1) {
-		if (rp_control_impair(ctl->control, (unsigned)__builtin_ctzll(left), port,
+		if (rp_broker_impair(ctl->control, (unsigned)__builtin_ctzll(left), port,
 			    &ctl->impair_spec, CTL_TOKEN_IMPAIR) == 0)
 			ctl->impair_open++;
 		else

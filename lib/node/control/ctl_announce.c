@@ -111,7 +111,7 @@ int ctl_announce_check(struct rp_ctl *ctl, const char *url, rp_repl_peer_id *pee
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (!rp_repl_peer_get(rp_control_repl(ctl->control), i, &info) ||
+		if (!rp_repl_peer_get(rp_broker_repl(ctl->control), i, &info) ||
 			!same_place(info.address, url))
 			continue;
 		*peer = i;

@@ -94,7 +94,7 @@ static void list_name(char list[BUS_LIST_SIZE], struct rp_span name)
 static void answer(struct rp_ctl *ctl, uint64_t token, enum rp_qstatus status, const char *text,
 	const struct bus_message *m, bool shown)
 {
-	struct rp_control_answer a = {.status = status, .deleted = m && status == RP_Q_OK};
+	struct rp_broker_answer a = {.status = status, .deleted = m && status == RP_Q_OK};
 	struct rp_etcd_queue_answer e = {.status = status, .message = text, .deleted = a.deleted};
 
 	if (m && shown) {
@@ -128,7 +128,7 @@ static void on_put(void *ctx, const struct rp_store_result *r)
 	free(p);
 }
 
-static void op_put(struct rp_ctl *ctl, const struct rp_control_queue_op *op, uint64_t token)
+static void op_put(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint64_t token)
 {
 	struct rp_bus_message *m = rp_bus_message_new();
 	struct bus_put *p;
@@ -233,7 +233,7 @@ static int show(struct bus_message *m)
 	struct bus_consumer *k = m->consumer;
 	struct rp_ctl *ctl = m->q->bus->ctl;
 	struct rp_span value = {m->bytes + m->tail_length, m->value_length};
-	struct rp_control_delivery d = {
+	struct rp_broker_delivery d = {
 		.idx = m->by_idx.key,
 		.tail = {m->bytes, m->tail_length},
 		.value = &value,
@@ -378,7 +378,7 @@ static void reject(struct bus_message *m)
 
 /* ---- operations ---- */
 
-static void op_on_message(struct rp_ctl *ctl, const struct rp_control_queue_op *op, uint64_t token)
+static void op_on_message(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint64_t token)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&ctl->bus->messages, op->idx);
 	struct bus_message *m = n ? RP_CONTAINER_OF(n, struct bus_message, by_idx) : NULL;
@@ -414,9 +414,9 @@ static void op_on_message(struct rp_ctl *ctl, const struct rp_control_queue_op *
 }
 
 /* Several at once, of one consumer: how many of them were its own is the answer. */
-static void op_acks(struct rp_ctl *ctl, const struct rp_control_queue_op *op, uint64_t token)
+static void op_acks(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint64_t token)
 {
-	struct rp_control_answer a = {.status = RP_Q_OK};
+	struct rp_broker_answer a = {.status = RP_Q_OK};
 	struct bus_queue *q = NULL;
 
 	for (size_t at = 0; at < op->value.length; at += sizeof(uint64_t)) {
@@ -439,7 +439,7 @@ static void op_acks(struct rp_ctl *ctl, const struct rp_control_queue_op *op, ui
 		queue_run(q);
 }
 
-int ctl_queue_op(struct rp_ctl *ctl, const struct rp_control_queue_op *op, uint64_t token)
+int ctl_queue_op(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint64_t token)
 {
 	/* max_request_bytes may admit a value that would not even fit in the message buffers. */
 	if (op->value.length > ctl->conf->limits.message_bytes) {
@@ -447,7 +447,7 @@ int ctl_queue_op(struct rp_ctl *ctl, const struct rp_control_queue_op *op, uint6
 		return 0;
 	}
 	if (!ctl_bus_rides(ctl, op->name))
-		return rp_control_queue_op(ctl->control, op, token, ctl_now(ctl));
+		return rp_broker_queue_op(ctl->control, op, token, ctl_now(ctl));
 	if (!name_ok(op->name))
 		answer(ctl, token, RP_Q_INVALID, "message bus: the name is the bus's own", NULL,
 			false);
@@ -489,7 +489,7 @@ static void consumer_free(struct bus_consumer *k, enum rp_queue_presence presenc
 	consumer_release(k);
 	if (!k->away)
 		rp_hmap_remove(&q->bus->consumers, &k->by_handle);
-	rp_control_consumer_here(q->bus->ctl->control, (struct rp_span){q->name, q->name_length},
+	rp_broker_consumer_here(q->bus->ctl->control, (struct rp_span){q->name, q->name_length},
 		k->uuid, presence, ctl_now(q->bus->ctl));
 	rp_loop_timer_cancel(&k->timer);
 	rp_list_unlink(&k->node);
@@ -534,7 +534,7 @@ static uint32_t prefetch_of(
 	struct rp_kv_record record;
 
 	if (length > 0 &&
-		rp_kv_record_get(rp_control_kv(ctl->control), (struct rp_span){key, (size_t)length},
+		rp_kv_record_get(rp_broker_kv(ctl->control), (struct rp_span){key, (size_t)length},
 			&record) &&
 		!record.deleted)
 		rp_route_consumer_parse(&r, record.value.data, record.value.length);
@@ -619,7 +619,7 @@ static int consumer_open(struct rp_ctl *ctl, uint64_t handle, struct rp_span nam
 	k->away = false;
 	k->prefetch = prefetch_of(ctl, name, uuid);
 	rp_hmap_insert(&ctl->bus->consumers, &k->by_handle, handle);
-	rp_control_consumer_here(ctl->control, name, uuid, RP_QUEUE_CONSUMER_HERE, ctl_now(ctl));
+	rp_broker_consumer_here(ctl->control, name, uuid, RP_QUEUE_CONSUMER_HERE, ctl_now(ctl));
 	ctl_kick(ctl);
 	*revision = rp_revision_of_watch(start_revision, ctl_now(ctl).wall_us);
 	k->revision = RP_MAX(k->revision, *revision);
@@ -633,7 +633,7 @@ int ctl_consumer_open(struct rp_ctl *ctl, uint64_t handle, struct rp_span name, 
 {
 	if (ctl_bus_rides(ctl, name))
 		return consumer_open(ctl, handle, name, uuid, start_revision, revision);
-	return rp_control_consumer_open(
+	return rp_broker_consumer_open(
 		ctl->control, handle, name, hash, uuid, start_revision, revision, ctl_now(ctl));
 }
 
@@ -642,7 +642,7 @@ void ctl_consumer_close(struct rp_ctl *ctl, uint64_t handle, enum rp_queue_close
 	struct bus_consumer *k = consumer_find(ctl, handle);
 
 	if (!k) {
-		rp_control_consumer_close(ctl->control, handle, how);
+		rp_broker_consumer_close(ctl->control, handle, how);
 		return;
 	}
 	if (how != RP_QUEUE_CLOSE_ENDED || ctl->conf->queues.resume_ms == 0) {
@@ -662,7 +662,7 @@ void ctl_consumer_room(struct rp_ctl *ctl, uint64_t handle)
 	if (k)
 		consumer_show(k);
 	else
-		rp_control_consumer_room(ctl->control, handle);
+		rp_broker_consumer_room(ctl->control, handle);
 }
 
 void ctl_bus_end_all(struct rp_ctl *ctl, const char *reason)

@@ -128,7 +128,7 @@ static void taps_turn(struct rp_ctl *ctl, struct rp_tap_config *config, uint64_t
 {
 	ctl->capture.open = (uint32_t)__builtin_popcountll(ctl->config.port_shards);
 	for (uint64_t left = ctl->config.port_shards; left; left &= left - 1)
-		rp_control_tap(ctl->control, (unsigned)__builtin_ctzll(left), config, token);
+		rp_broker_tap(ctl->control, (unsigned)__builtin_ctzll(left), config, token);
 	ctl_kick(ctl);
 }
 

@@ -25,7 +25,7 @@ static void one_end(struct ctl_peer *p, struct ctl_deliver *d, bool failed, stru
 
 	rp_list_unlink(&d->node);
 	free(d);
-	rp_control_unary_result(p->ctl->control, token, failed, answer);
+	rp_broker_unary_result(p->ctl->control, token, failed, answer);
 	ctl_kick(p->ctl);
 }
 

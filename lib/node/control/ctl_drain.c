@@ -29,7 +29,7 @@ const char *ctl_state_name(struct rp_ctl *ctl)
 		return "stopping";
 	if (ctl->draining)
 		return ctl->drained ? "drained" : "draining";
-	return rp_repl_ready(rp_control_repl(ctl->control)) ? ctl_health_state(ctl) : "not ready";
+	return rp_repl_ready(rp_broker_repl(ctl->control)) ? ctl_health_state(ctl) : "not ready";
 }
 
 /* From the newest snapshots. */
@@ -50,7 +50,7 @@ static void count_left(struct rp_ctl *ctl, Ringpost__V1__DrainReply *r)
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (rp_repl_peer_get(rp_control_repl(ctl->control), i, &info) && !info.self)
+		if (rp_repl_peer_get(rp_broker_repl(ctl->control), i, &info) && !info.self)
 			r->takers += info.state == RP_REPL_ONLINE;
 	}
 }
@@ -126,10 +126,10 @@ void ctl_drain(struct rp_ctl *ctl, bool on, bool exit)
 	ctl->drained = false;
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, on ? "draining" : "draining no more");
 	ctl_health_publish(ctl);
-	rp_control_set_draining(ctl->control, on, ctl_now(ctl));
+	rp_broker_set_draining(ctl->control, on, ctl_now(ctl));
 	ctl_sinks_pause(ctl, on);
 	if (on)
-		ctl_bus_end_all(ctl, RP_CONTROL_TEXT_DRAINING);
+		ctl_bus_end_all(ctl, RP_BROKER_TEXT_DRAINING);
 	ctl->drain_waits = on && ctl_sinks_busy(ctl);
 	ctl_shard_limits_use(ctl, ctl->conf);
 	if (on)

@@ -30,7 +30,7 @@ struct embed_call {
 	int status;
 	int64_t result;
 	char message[200];
-	struct rp_control_queue_op op;
+	struct rp_broker_queue_op op;
 	struct rp_kv_op kv_op;
 	struct rp_kv_txn txn;
 	uint8_t bytes[];
@@ -209,7 +209,7 @@ size_t rp_ctl_range(struct rp_ctl *ctl, struct rp_span key, struct rp_span end, 
 	size_t n = 0;
 	bool more = true;
 
-	if (rp_kv_range(rp_control_kv(ctl->control), &range, &r) != RP_KV_OK)
+	if (rp_kv_range(rp_broker_kv(ctl->control), &range, &r) != RP_KV_OK)
 		return 0;
 	while (more && n < r.item_count)
 		more = fn(ctx, r.items[n++]);
@@ -314,7 +314,7 @@ struct rp_ctl_watch *rp_ctl_watch(struct rp_ctl *ctl, struct rp_span key, struct
 	rp_list_init(&w->pending);
 	rp_loop_task_setup(&w->task, on_watch_task, w);
 	rp_list_push_back(&ctl->embed.watches, &w->node);
-	w->watcher = rp_kv_watch(rp_control_kv(ctl->control), &o);
+	w->watcher = rp_kv_watch(rp_broker_kv(ctl->control), &o);
 	if (w->watcher) {
 		ctl_kick(ctl);
 		return w;
@@ -337,7 +337,7 @@ static void op_start(struct embed_call *x)
 	struct ctl_embed *e = &ctl->embed;
 	uint64_t token = CTL_EMBED_FLAG | ++e->token_last;
 
-	if (!rp_repl_ready(rp_control_repl(ctl->control))) {
+	if (!rp_repl_ready(rp_broker_repl(ctl->control))) {
 		finish(x, RP_GRPC_UNAVAILABLE, CTL_TEXT_NOT_READY, 0);
 		return;
 	}
@@ -365,7 +365,7 @@ static void on_retry(void *ctx)
 	rp_list_splice_back(&e->waiting, &batch);
 }
 
-bool ctl_embed_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_control_answer *a)
+bool ctl_embed_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_broker_answer *a)
 {
 	struct rp_hmap_node *n;
 	struct embed_call *x;
@@ -391,7 +391,7 @@ void rp_ctl_send(struct rp_ctl *ctl, struct rp_span queue, struct rp_span tail,
 	struct embed_call *x = call_new(ctl, queue.length + tail.length + value.length, done, ctx);
 	uint8_t *at = x->bytes;
 
-	x->op = (struct rp_control_queue_op){
+	x->op = (struct rp_broker_queue_op){
 		.type = RP_XMSG_PUT,
 		.hash = rp_queue_hash(queue.data, queue.length),
 		.name = copy(&at, queue),
@@ -443,7 +443,7 @@ static int fields_put(struct rp_ctl *ctl, struct rp_ctl_consumer *k, const char 
 	if (!rp_route_key_is_registry(&key))
 		return -EINVAL;
 	/* Nobody waits for the majority's word on it. */
-	rc = rp_control_record_write(ctl->control, &key,
+	rc = rp_broker_record_write(ctl->control, &key,
 		(struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0, false,
 		CTL_EMBED_FLAG | ++ctl->embed.token_last, &message, ctl_now(ctl));
 	return rc == 0 || rc == -EAGAIN ? rc : -EINVAL;
@@ -463,7 +463,7 @@ struct rp_ctl_consumer *ctl_consume_own(struct rp_ctl *ctl, struct rp_span queue
 		errno = EINVAL;
 		return NULL;
 	}
-	if (ctl->draining || !rp_repl_ready(rp_control_repl(ctl->control))) {
+	if (ctl->draining || !rp_repl_ready(rp_broker_repl(ctl->control))) {
 		errno = ctl->draining ? EBUSY : EAGAIN;
 		return NULL;
 	}
@@ -521,7 +521,7 @@ void rp_ctl_consumer_ack(
 	struct embed_call *x = call_new(k->ctl, k->name_length, done, ctx);
 	uint8_t *at = x->bytes;
 
-	x->op = (struct rp_control_queue_op){
+	x->op = (struct rp_broker_queue_op){
 		.type = reject ? RP_XMSG_REJECT : RP_XMSG_ACK,
 		.hash = k->hash,
 		.name = copy(&at, (struct rp_span){k->name, k->name_length}),
@@ -539,7 +539,7 @@ void rp_ctl_consumer_acks(struct rp_ctl_consumer *k, const uint64_t *idx, unsign
 	uint8_t *at = x->bytes;
 
 	RP_ASSERT(count > 0 && count <= RP_XMSG_ACKS_MAX);
-	x->op = (struct rp_control_queue_op){
+	x->op = (struct rp_broker_queue_op){
 		.type = RP_XMSG_ACKS,
 		.hash = k->hash,
 		.name = copy(&at, (struct rp_span){k->name, k->name_length}),
@@ -549,7 +549,7 @@ void rp_ctl_consumer_acks(struct rp_ctl_consumer *k, const uint64_t *idx, unsign
 	op_start(x);
 }
 
-static void *value_join(const struct rp_control_delivery *d, size_t *length)
+static void *value_join(const struct rp_broker_delivery *d, size_t *length)
 {
 	uint8_t *value, *at;
 
@@ -563,7 +563,7 @@ static void *value_join(const struct rp_control_delivery *d, size_t *length)
 }
 
 bool ctl_embed_deliver(
-	struct rp_ctl *ctl, uint64_t handle, const struct rp_control_delivery *d, int *rc)
+	struct rp_ctl *ctl, uint64_t handle, const struct rp_broker_delivery *d, int *rc)
 {
 	struct rp_ctl_consumer *k;
 	struct rp_ctl_message m = {
@@ -577,7 +577,7 @@ bool ctl_embed_deliver(
 	if (!k)
 		return true;
 	/* It is the program's from here on: it may acknowledge at once. */
-	rp_control_consumer_accepted(ctl->control, handle, d->idx);
+	rp_broker_consumer_accepted(ctl->control, handle, d->idx);
 	if (d->value_count == 1) {
 		m.value = d->value[0];
 	} else if (d->value_count > 1) {

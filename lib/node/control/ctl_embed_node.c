@@ -116,7 +116,7 @@ int rp_ctl_queue_link(struct rp_ctl *ctl, struct rp_span request, struct rp_span
 
 	if (!name_ok(request) || !name_ok(reply))
 		return -EINVAL;
-	rc = rp_control_queue_link(ctl->control, request, reply, ctl_now(ctl));
+	rc = rp_broker_queue_link(ctl->control, request, reply, ctl_now(ctl));
 	ctl_kick(ctl);
 	return rc;
 }

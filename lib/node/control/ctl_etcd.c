@@ -39,9 +39,9 @@ static void write_fail(struct rp_ctl *ctl, struct ctl_write *w, int code, const 
  */
 bool ctl_key_is_reserved(struct rp_span key)
 {
-	size_t n = strlen(RP_CONTROL_PREFIX);
+	size_t n = strlen(RP_BROKER_PREFIX);
 
-	return key.length >= n && memcmp(key.data, RP_CONTROL_PREFIX, n) == 0;
+	return key.length >= n && memcmp(key.data, RP_BROKER_PREFIX, n) == 0;
 }
 
 static void backend_propose(
@@ -50,7 +50,7 @@ static void backend_propose(
 	struct rp_ctl *ctl = ctx;
 	struct ctl_write *w = write_new(ctl, done, done_ctx);
 
-	if (rp_control_propose(ctl->control, txn, w->by_token.key, ctl_now(ctl)) != 0)
+	if (rp_broker_propose(ctl->control, txn, w->by_token.key, ctl_now(ctl)) != 0)
 		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CTL_TEXT_NOT_READY);
 	ctl_kick(ctl);
 }
@@ -62,7 +62,7 @@ static void backend_record_write(void *ctx, const struct rp_route_key *key, stru
 	struct rp_ctl *ctl = ctx;
 	struct ctl_write *w = write_new(ctl, done, done_ctx);
 	const char *message = "";
-	int rc = rp_control_record_write(
+	int rc = rp_broker_record_write(
 		ctl->control, key, value, lease, prev_kv, w->by_token.key, &message, ctl_now(ctl));
 
 	if (rc == -EAGAIN)
@@ -122,7 +122,7 @@ static int backend_queue_op(void *ctx, const struct rp_etcd_queue_op *op, uint64
 		[RP_ETCD_QUEUE_CANCEL] = RP_XMSG_CANCEL,
 	};
 	struct rp_ctl *ctl = ctx;
-	struct rp_control_queue_op c = {
+	struct rp_broker_queue_op c = {
 		.hash = op->hash,
 		.name = op->name,
 		.tail = op->tail,
@@ -132,7 +132,7 @@ static int backend_queue_op(void *ctx, const struct rp_etcd_queue_op *op, uint64
 		.user = op->user,
 	};
 
-	if (!rp_repl_ready(rp_control_repl(ctl->control))) {
+	if (!rp_repl_ready(rp_broker_repl(ctl->control))) {
 		struct rp_etcd_queue_answer a = {
 			.status = RP_Q_NO_DISPATCHER, .message = CTL_TEXT_NOT_READY};
 
@@ -145,7 +145,7 @@ static int backend_queue_op(void *ctx, const struct rp_etcd_queue_op *op, uint64
 	return ctl_queue_op(ctl, &c, token);
 }
 
-void ctl_queue_answer(void *ctx, uint64_t token, const struct rp_control_answer *answer)
+void ctl_queue_answer(void *ctx, uint64_t token, const struct rp_broker_answer *answer)
 {
 	struct rp_ctl *ctl = ctx;
 	struct rp_etcd_queue_answer a = {
@@ -169,18 +169,18 @@ static int backend_consumer_open(void *ctx, const struct rp_etcd_consumer_open *
 	int rc;
 
 	if (ctl->draining) {
-		*reason = RP_CONTROL_TEXT_DRAINING;
+		*reason = RP_BROKER_TEXT_DRAINING;
 		return -EAGAIN;
 	}
 	/* Before the first sync, a new record would overwrite the settings that peers have kept. */
-	if (!rp_repl_ready(rp_control_repl(ctl->control))) {
+	if (!rp_repl_ready(rp_broker_repl(ctl->control))) {
 		*reason = CTL_TEXT_NOT_READY;
 		return -EAGAIN;
 	}
 	rc = ctl_consumer_open(
 		ctl, consumer, open->name, open->hash, open->uuid, open->start_revision, revision);
 	if (rc == 0)
-		rp_control_consumer_user(ctl->control, consumer, open->user);
+		rp_broker_consumer_user(ctl->control, consumer, open->user);
 	ctl_kick(ctl);
 	if (rc == -ENOSPC)
 		*reason = "queue consumer: too many consumers on this node";
@@ -208,7 +208,7 @@ static void backend_consumer_accepted(
 {
 	struct rp_ctl *ctl = ctx;
 
-	rp_control_consumer_accepted(ctl->control, consumer, idx);
+	rp_broker_consumer_accepted(ctl->control, consumer, idx);
 	ctl_kick(ctl);
 }
 
@@ -220,7 +220,7 @@ static void backend_consumer_room(void *ctx, uint64_t consumer)
 	ctl_kick(ctl);
 }
 
-static int watch_deliver(struct rp_ctl *ctl, uint64_t consumer, const struct rp_control_delivery *d)
+static int watch_deliver(struct rp_ctl *ctl, uint64_t consumer, const struct rp_broker_delivery *d)
 {
 	struct rp_etcd_delivery delivery = {
 		.idx = d->idx,
@@ -238,7 +238,7 @@ static int watch_deliver(struct rp_ctl *ctl, uint64_t consumer, const struct rp_
 	return rp_etcd_consumer_deliver(ctl->etcd, consumer, &delivery);
 }
 
-int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_control_delivery *d)
+int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_broker_delivery *d)
 {
 	int rc;
 
@@ -294,7 +294,7 @@ static void member_fill(
 	if (known)
 		r = ctl->config.self;
 	else
-		known = node != 0 && rp_control_node_get(ctl->control, node, &r);
+		known = node != 0 && rp_broker_node_get(ctl->control, node, &r);
 	snprintf(t->name, sizeof(t->name), "%s", known ? r.name : "");
 	snprintf(t->client_url, sizeof(t->client_url), "%s",
 		known && r.client_url[0] ? r.client_url : peer_url);
@@ -315,7 +315,7 @@ static void member_fill(
 static uint32_t backend_members(void *ctx, const struct rp_etcd_member **members)
 {
 	struct rp_ctl *ctl = ctx;
-	struct rp_repl *repl = rp_control_repl(ctl->control);
+	struct rp_repl *repl = rp_broker_repl(ctl->control);
 	uint32_t n = 0;
 
 	member_fill(ctl, n++, RP_PEERS_MAX, ctl->config.self.node, ctl_own_peer_url(ctl));
@@ -347,7 +347,7 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 	const char **message)
 {
 	struct rp_ctl *ctl = ctx;
-	struct rp_repl *repl = rp_control_repl(ctl->control);
+	struct rp_repl *repl = rp_broker_repl(ctl->control);
 	rp_repl_peer_id id;
 
 	if (!ctl->config.has_cluster) {
@@ -404,7 +404,7 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 /* The slot of a peer by the id that the member list shows; RP_REPL_NO_PEER for none. */
 static rp_repl_peer_id peer_of_member(struct rp_ctl *ctl, uint64_t id)
 {
-	struct rp_repl *repl = rp_control_repl(ctl->control);
+	struct rp_repl *repl = rp_broker_repl(ctl->control);
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
@@ -427,9 +427,9 @@ static int backend_member_remove(
 		*message = "etcdserver: member not found";
 		return RP_GRPC_NOT_FOUND;
 	}
-	rp_repl_peer_get(rp_control_repl(ctl->control), peer, &info);
+	rp_repl_peer_get(rp_broker_repl(ctl->control), peer, &info);
 	ctl_announce_removed(ctl, info.address, true);
-	rp_control_peer_remove(ctl->control, peer, ctl_now(ctl));
+	rp_broker_peer_remove(ctl->control, peer, ctl_now(ctl));
 	ctl_kick(ctl);
 	return RP_GRPC_OK;
 }
@@ -453,7 +453,7 @@ static int backend_member_update(void *ctx, uint64_t id, const char *const *peer
 	code = check_peer_url(ctl, peer_urls[0], message);
 	if (code != RP_GRPC_OK)
 		return code;
-	rp_control_peer_remove(ctl->control, peer, ctl_now(ctl));
+	rp_broker_peer_remove(ctl->control, peer, ctl_now(ctl));
 	if (ctl_peers_add(ctl, peer_urls[0], &peer) == 0) {
 		ctl->member_ids[peer] = id;
 		return RP_GRPC_OK;
@@ -465,8 +465,8 @@ static int backend_member_update(void *ctx, uint64_t id, const char *const *peer
 static void backend_status(void *ctx, struct rp_etcd_status *status)
 {
 	struct rp_ctl *ctl = ctx;
-	bool ready = rp_repl_ready(rp_control_repl(ctl->control));
-	uint64_t revision = (uint64_t)rp_kv_revision(rp_control_kv(ctl->control));
+	bool ready = rp_repl_ready(rp_broker_repl(ctl->control));
+	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->control));
 
 	*status = (struct rp_etcd_status){
 		/* Every node takes writes: to its clients it is the leader. */
@@ -494,7 +494,7 @@ static bool backend_coordination_unsafe(void *ctx, struct rp_span key, struct rp
 void ctl_broadcast_warn(struct rp_ctl *ctl)
 {
 	/* Before the first sync, an address of this node may still count as a peer. */
-	if (ctl->broadcast_warned || !rp_repl_ready(rp_control_repl(ctl->control)) ||
+	if (ctl->broadcast_warned || !rp_repl_ready(rp_broker_repl(ctl->control)) ||
 		!ctl_has_peers(ctl))
 		return;
 	ctl->broadcast_warned = true;
@@ -520,7 +520,7 @@ static bool backend_synced(void *ctx)
 {
 	struct rp_ctl *ctl = ctx;
 
-	return rp_repl_ready(rp_control_repl(ctl->control));
+	return rp_repl_ready(rp_broker_repl(ctl->control));
 }
 
 static uint64_t backend_now_ns(void *ctx)

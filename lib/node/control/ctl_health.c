@@ -155,7 +155,7 @@ static void check_disconnected(struct rp_ctl *ctl, const struct ctl_peer *p, boo
 /* Returns true if a peer is online. */
 static bool check_peers(struct rp_ctl *ctl)
 {
-	struct rp_repl *repl = rp_control_repl(ctl->control);
+	struct rp_repl *repl = rp_broker_repl(ctl->control);
 	bool connected = false, online = false;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
@@ -251,7 +251,7 @@ void ctl_health_check(struct rp_ctl *ctl)
 		return;
 	check_ports(ctl);
 	if (check_peers(ctl) && !h->snapshot_open) {
-		h->snapshot_open = rp_control_snapshot(ctl->control, ctl->config.link_shard,
+		h->snapshot_open = rp_broker_snapshot(ctl->control, ctl->config.link_shard,
 					   &h->snapshot, CTL_TOKEN_HEALTH) == 0;
 		ctl_kick(ctl);
 	}
@@ -284,7 +284,7 @@ void ctl_health_destroy(struct rp_ctl *ctl)
 
 void ctl_health_publish(struct rp_ctl *ctl)
 {
-	rp_health_set(ctl->health, rp_repl_ready(rp_control_repl(ctl->control)) && !ctl->draining &&
+	rp_health_set(ctl->health, rp_repl_ready(rp_broker_repl(ctl->control)) && !ctl->draining &&
 					   ctl->stop_phase == 0 &&
 					   !ctl->conditions->fails_readiness);
 }

@@ -87,7 +87,7 @@ static void metrics_process(struct rp_metrics *m)
 /* By etcd's names (spec/etcd-semantics.md 13). */
 static void metrics_mvcc(struct rp_ctl *ctl, struct rp_metrics *m)
 {
-	struct rp_kv *kv = rp_control_kv(ctl->control);
+	struct rp_kv *kv = rp_broker_kv(ctl->control);
 	int64_t compacted = rp_kv_compacted_revision(kv);
 	struct rp_kv_stats s;
 	struct rp_etcd_stats e;
@@ -112,7 +112,7 @@ static void metrics_mvcc(struct rp_ctl *ctl, struct rp_metrics *m)
 	ADD(lease_granted, s.leases_granted);
 	ADD(lease_revoked, s.leases_revoked);
 	ADD(lease_renewed, s.leases_renewed);
-	ADD(lease_expired, rp_control_counters(ctl->control)->leases_expired);
+	ADD(lease_expired, rp_broker_counters(ctl->control)->leases_expired);
 	ADD(leases, s.leases);
 	ADD(locks_waiting, e.contests);
 	ADD(auth_tokens, e.auth_tokens);
@@ -169,8 +169,8 @@ static void metrics_client(void *ctx, const char *version, bool stream, uint64_t
 static void metrics_etcd(struct rp_ctl *ctl, struct rp_metrics *m)
 {
 	struct rp_grpc_server_stats g = rp_grpc_server_stats(ctl->server);
-	uint64_t revision = (uint64_t)rp_kv_revision(rp_control_kv(ctl->control));
-	bool ready = rp_repl_ready(rp_control_repl(ctl->control));
+	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->control));
+	bool ready = rp_repl_ready(rp_broker_repl(ctl->control));
 	char labels[64];
 
 	metrics_process(m);
@@ -182,7 +182,7 @@ static void metrics_etcd(struct rp_ctl *ctl, struct rp_metrics *m)
 	ADD(server_applied, revision);
 	ADD(server_pending, ctl->writes.count);
 	ADD(server_failed, 0);
-	ADD(server_quota, rp_kv_quota_bytes(rp_control_kv(ctl->control)));
+	ADD(server_quota, rp_kv_quota_bytes(rp_broker_kv(ctl->control)));
 	ADD(network_received, g.bytes_in);
 	ADD(network_sent, g.bytes_out);
 	snprintf(labels, sizeof(labels), "server_version=\"%s\"", RP_ETCD_VERSION);
@@ -267,7 +267,7 @@ static void metrics_ports(struct rp_ctl *ctl, struct rp_metrics *m)
 
 static uint64_t peers_online(struct rp_ctl *ctl)
 {
-	struct rp_repl *repl = rp_control_repl(ctl->control);
+	struct rp_repl *repl = rp_broker_repl(ctl->control);
 	uint64_t n = 0;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
@@ -281,13 +281,13 @@ static uint64_t peers_online(struct rp_ctl *ctl)
 
 static void metrics_control(struct rp_ctl *ctl, struct rp_metrics *m)
 {
-	const struct rp_control_counters *c = rp_control_counters(ctl->control);
-	const struct rp_repl_stats *r = rp_repl_get_stats(rp_control_repl(ctl->control));
+	const struct rp_broker_counters *c = rp_broker_counters(ctl->control);
+	const struct rp_repl_stats *r = rp_repl_get_stats(rp_broker_repl(ctl->control));
 	struct rp_grpc_server_stats g = rp_grpc_server_stats(ctl->server);
 	struct rp_kv_stats kv;
 	struct rp_etcd_stats e;
 
-	rp_kv_stats_get(rp_control_kv(ctl->control), &kv);
+	rp_kv_stats_get(rp_broker_kv(ctl->control), &kv);
 	rp_etcd_stats_get(ctl->etcd, &e);
 #define X(field, text) rp_metrics_add(m, RP_METRIC_control_##field, "", c->field);
 	RP_CONTROL_COUNTERS(X)

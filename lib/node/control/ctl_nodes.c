@@ -22,7 +22,7 @@ void ctl_node_name(struct rp_ctl *ctl, uint64_t node, char *name, size_t size)
 
 	if (node == ctl->config.self.node)
 		snprintf(name, size, "%s", ctl->conf->name);
-	else if (node != 0 && rp_control_node_get(ctl->control, node, &r))
+	else if (node != 0 && rp_broker_node_get(ctl->control, node, &r))
 		snprintf(name, size, "%s", r.name);
 	else
 		name[0] = '\0';
@@ -35,7 +35,7 @@ static void status_peers(struct rp_ctl *ctl, Ringpost__V1__StatusReply *r)
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (!rp_repl_peer_get(rp_control_repl(ctl->control), i, &info) || info.self)
+		if (!rp_repl_peer_get(rp_broker_repl(ctl->control), i, &info) || info.self)
 			continue;
 		r->peers++;
 		r->peers_online += info.state == RP_REPL_ONLINE;
@@ -89,7 +89,7 @@ static void status_reply(struct rp_ctl *ctl, void *who)
 	Ringpost__V1__Condition *conditions = status_conditions(ctl, &r);
 	struct rp_kv_stats kv;
 
-	rp_kv_stats_get(rp_control_kv(ctl->control), &kv);
+	rp_kv_stats_get(rp_broker_kv(ctl->control), &kv);
 	if (c->has_cluster)
 		rp_uuid_format(c->cluster_uuid, cluster);
 	cluster[RP_UUID_TEXT_BYTES] = '\0';
@@ -106,7 +106,7 @@ static void status_reply(struct rp_ctl *ctl, void *who)
 	r.transport = (char *)(c->transport_tcp ? "tcp" : "ktcp");
 	r.connections = (uint32_t)rp_grpc_server_stats(ctl->server).conns_open;
 	r.keys = kv.keys;
-	r.revision = (uint64_t)rp_kv_revision(rp_control_kv(ctl->control));
+	r.revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->control));
 	r.buffers_free = rte_mempool_avail_count(c->pool);
 	r.buffers = c->pool->size;
 	status_peers(ctl, &r);
@@ -162,7 +162,7 @@ static void node_self(struct rp_ctl *ctl, struct node_item *x)
 	x->n.self = true;
 	x->n.draining = ctl->draining;
 	x->n.state = (char *)rp_repl_state_name(
-		rp_repl_state_of(rp_control_repl(ctl->control), x->n.node));
+		rp_repl_state_of(rp_broker_repl(ctl->control), x->n.node));
 	x->n.address = ctl->peer_url;
 }
 
@@ -171,7 +171,7 @@ static void node_peer(struct rp_ctl *ctl, struct node_item *x, const struct rp_r
 	uint64_t now_ns = rp_loop_now_ns(ctl->loop);
 
 	ringpost__v1__node_view__init(&x->n);
-	if (info->node != 0 && rp_control_node_get(ctl->control, info->node, &x->record))
+	if (info->node != 0 && rp_broker_node_get(ctl->control, info->node, &x->record))
 		node_record_fill(x);
 	snprintf(x->address, sizeof(x->address), "%s", info->address);
 	x->n.node = info->node;
@@ -199,7 +199,7 @@ static void nodes_reply(struct rp_ctl *ctl, void *who)
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (!rp_repl_peer_get(rp_control_repl(ctl->control), i, &info) || info.self)
+		if (!rp_repl_peer_get(rp_broker_repl(ctl->control), i, &info) || info.self)
 			continue;
 		node_peer(ctl, &items[r.n_nodes], &info);
 		list[r.n_nodes] = &items[r.n_nodes].n;

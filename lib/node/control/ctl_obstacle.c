@@ -58,7 +58,7 @@ void ctl_obstacle(struct rp_ctl *ctl, uint64_t node, char *text, size_t text_siz
 	struct rp_node_record r;
 
 	text[0] = '\0';
-	if (node == 0 || !rp_control_node_get(ctl->control, node, &r))
+	if (node == 0 || !rp_broker_node_get(ctl->control, node, &r))
 		return;
 	if (rings_differ(ctl, &r, text, text_size))
 		return;

@@ -66,7 +66,7 @@ static void peer_end(struct ctl_peer *p, enum ctl_dial_result result, const char
 	p->state = CTL_PEER_IDLE;
 	p->want_hangup = true;
 	rp_loop_task_post(ctl->loop, &ctl->peer_task);
-	rp_control_peer_failed(ctl->control, p->id, absent, ctl_now(ctl));
+	rp_broker_peer_failed(ctl->control, p->id, absent, ctl_now(ctl));
 	ctl_kick(ctl);
 }
 
@@ -96,7 +96,7 @@ static void peer_connected(struct ctl_peer *p, const uint8_t cluster_uuid[RP_UUI
 		return;
 	}
 	p->state = CTL_PEER_CONNECTED;
-	rc = rp_control_peer_connected(ctl->control, p->id, p->node, cluster_uuid, ctl_now(ctl));
+	rc = rp_broker_peer_connected(ctl->control, p->id, p->node, cluster_uuid, ctl_now(ctl));
 	p->dial_result = rc == -EPERM ? CTL_DIAL_REJECTED : CTL_DIAL_OK;
 	snprintf(p->dial_error, sizeof(p->dial_error), "%s",
 		rc == -EPERM ? "the cluster UUIDs differ" : "");
@@ -387,12 +387,12 @@ static void on_call_done(
 
 	call->peer->calls_open--;
 	if (!call->deliver) {
-		rp_control_peer_result(ctl->control, call->token, failed, answer, ctl_now(ctl));
+		rp_broker_peer_result(ctl->control, call->token, failed, answer, ctl_now(ctl));
 	} else {
 		struct rp_span frame = {0};
 
 		failed = failed || rp_etcd_peer_decode_frame(answer, &frame) != 0;
-		rp_control_unary_result(ctl->control, call->token, failed, frame);
+		rp_broker_unary_result(ctl->control, call->token, failed, frame);
 	}
 	free(call);
 	ctl_kick(ctl);
@@ -480,7 +480,7 @@ bool ctl_peer_is_foreign(struct ctl_peer *p)
 {
 	struct rp_node_record r;
 
-	return rp_control_node_get(p->ctl->control, p->node, &r) && r.tcp.family == 0 &&
+	return rp_broker_node_get(p->ctl->control, p->node, &r) && r.tcp.family == 0 &&
 	       r.ktcp.family == 0;
 }
 
@@ -598,7 +598,7 @@ static bool is_peer_address(struct rp_ctl *ctl, const char *address)
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (!rp_repl_peer_get(rp_control_repl(ctl->control), i, &info) ||
+		if (!rp_repl_peer_get(rp_broker_repl(ctl->control), i, &info) ||
 			rp_conf_endpoint_parse(info.address, 1, &peer) != 0)
 			continue;
 		peer.port = caller.port; /* it calls from a port of its kernel's choice */
@@ -663,7 +663,7 @@ static void on_repl_request(struct rp_ctl *ctl, uint64_t token, uint64_t node,
 	enum rp_repl_kind kind, struct rp_span message)
 {
 	struct rp_span answer;
-	int rc = rp_control_on_request(ctl->control, node, kind, message, &answer, ctl_now(ctl));
+	int rc = rp_broker_on_request(ctl->control, node, kind, message, &answer, ctl_now(ctl));
 
 	if (rc == 0)
 		rp_etcd_peer_answer(ctl->etcd, token, answer);
@@ -689,7 +689,7 @@ static void on_sync(void *ctx, uint64_t token, uint64_t node, struct rp_span mes
 static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_span frame)
 {
 	struct rp_ctl *ctl = ctx;
-	int rc = rp_control_unary_in(ctl->control, node, frame, token);
+	int rc = rp_broker_unary_in(ctl->control, node, frame, token);
 
 	if (rc == -EINVAL)
 		rp_etcd_peer_fail(
@@ -711,7 +711,7 @@ const struct rp_etcd_peer_backend ctl_peer_backend = {
 
 int ctl_peers_add(struct rp_ctl *ctl, const char *address, rp_repl_peer_id *id)
 {
-	*id = rp_control_peer_add(ctl->control, address, ctl_now(ctl));
+	*id = rp_broker_peer_add(ctl->control, address, ctl_now(ctl));
 	ctl_kick(ctl);
 	if (*id == RP_REPL_NO_PEER)
 		return -ENOSPC;
@@ -721,7 +721,7 @@ int ctl_peers_add(struct rp_ctl *ctl, const char *address, rp_repl_peer_id *id)
 
 bool ctl_has_peers(struct rp_ctl *ctl)
 {
-	return rp_repl_has_peers(rp_control_repl(ctl->control));
+	return rp_repl_has_peers(rp_broker_repl(ctl->control));
 }
 
 #define PEER_URL_BYTES 300
@@ -759,9 +759,9 @@ static void remove_url(struct rp_ctl *ctl, const char *url)
 	struct rp_repl_peer_info info;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
-		if (rp_repl_peer_get(rp_control_repl(ctl->control), i, &info) && !info.self &&
+		if (rp_repl_peer_get(rp_broker_repl(ctl->control), i, &info) && !info.self &&
 			strcmp(info.address, url) == 0)
-			rp_control_peer_remove(ctl->control, i, ctl_now(ctl));
+			rp_broker_peer_remove(ctl->control, i, ctl_now(ctl));
 }
 
 void ctl_peers_restart(struct rp_ctl *ctl)

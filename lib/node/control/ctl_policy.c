@@ -72,7 +72,7 @@ static bool zone_of_peer(
 	struct rp_node_record r;
 
 	text[0] = '\0';
-	if (p->node == 0 || !rp_control_node_get(p->ctl->control, p->node, &r) || r.zone[0] == '\0')
+	if (p->node == 0 || !rp_broker_node_get(p->ctl->control, p->node, &r) || r.zone[0] == '\0')
 		return inside;
 	/* Of what is too long for a record the beginning counts. */
 	agrees = strncmp(c->zone, r.zone, sizeof(r.zone) - 1) == 0;
@@ -104,7 +104,7 @@ bool ctl_zone_look(struct ctl_peer *p, const struct rp_conf *c)
 
 static void rules_use(struct rp_ctl *ctl)
 {
-	rp_control_policy_changed(ctl->control,
+	rp_broker_policy_changed(ctl->control,
 		rp_policy_limits_leaving(ctl->policy) ? rp_policy_ref(ctl->policy) : NULL);
 }
 
@@ -165,7 +165,7 @@ void ctl_queue_policies_use(struct rp_ctl *ctl, const struct rp_conf *c)
 			.fail_fast = p->fail_fast,
 		};
 	}
-	rp_control_set_policies(ctl->control, policies, c->queues.policies_count);
+	rp_broker_set_policies(ctl->control, policies, c->queues.policies_count);
 }
 
 /* Whose calls come before it was ever dialled has no label yet, and is outside. */
@@ -182,10 +182,10 @@ bool ctl_same_zone(void *ctx, uint64_t node)
 bool ctl_eligible(void *ctx, uint64_t node, struct rp_span key)
 {
 	struct rp_ctl *ctl = ctx;
-	const size_t own = sizeof(RP_CONTROL_PREFIX) - 1;
+	const size_t own = sizeof(RP_BROKER_PREFIX) - 1;
 
 	/* Records of nodes are how they find each other, whatever a prefix says. */
-	if (!ctl->policy || (key.length >= own && memcmp(key.data, RP_CONTROL_PREFIX, own) == 0))
+	if (!ctl->policy || (key.length >= own && memcmp(key.data, RP_BROKER_PREFIX, own) == 0))
 		return true;
 	return rp_policy_may_leave(
 		ctl->policy, key, rp_policy_has_zones(ctl->policy) && ctl_same_zone(ctl, node));

@@ -8,7 +8,7 @@
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <node/control/ctl.h>
-#include <node/broker/control_engine.h>
+#include <node/broker/broker.h>
 #include <api/rpc/backend.h>
 #include <api/peer/peer.h>
 #include <api/job/job.h>
@@ -215,7 +215,7 @@ struct rp_ctl {
 	struct rp_etcd_backend backend;
 	struct rp_etcd_peer_backend peer_backend;
 	struct rp_etcd_process_backend process_backend;
-	struct rp_control *control;
+	struct rp_broker *control;
 	struct ctl_tls tls;
 	struct rp_policy *policy;
 	int *tls_listeners; /**< as many as there are listen_client_urls */
@@ -335,7 +335,7 @@ int ctl_announce_check(struct rp_ctl *ctl, const char *url, rp_repl_peer_id *pee
 void ctl_announce_removed(struct rp_ctl *ctl, const char *url, bool removed);
 
 /* ctl_deliver.c */
-/** 0: rp_control_unary_result() follows. -ENOTSUP: DeliverOne is to be used. */
+/** 0: rp_broker_unary_result() follows. -ENOTSUP: DeliverOne is to be used. */
 int ctl_deliver_send(struct ctl_peer *p, struct rp_span frame, uint64_t token);
 /** The channel goes: what is not answered has failed. */
 void ctl_deliver_end(struct ctl_peer *p);
@@ -358,8 +358,8 @@ bool ctl_key_is_reserved(struct rp_span key);
 /** Logs how a cluster differs from etcd, once the node has peers. */
 void ctl_broadcast_warn(struct rp_ctl *ctl);
 void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend);
-void ctl_queue_answer(void *ctx, uint64_t token, const struct rp_control_answer *answer);
-int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_control_delivery *delivery);
+void ctl_queue_answer(void *ctx, uint64_t token, const struct rp_broker_answer *answer);
+int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_broker_delivery *delivery);
 void ctl_withdraw(
 	void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t revision);
 void ctl_consumer_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect);
@@ -369,7 +369,7 @@ void ctl_writes_free(struct rp_ctl *ctl);
 /* ctl_process.c */
 void ctl_process_backend(struct rp_ctl *ctl, struct rp_etcd_process_backend *backend);
 void ctl_run_answer(void *ctx, uint64_t run, enum rp_qstatus status, const char *message);
-void ctl_run_event(void *ctx, uint64_t run, const struct rp_control_run_event *event);
+void ctl_run_event(void *ctx, uint64_t run, const struct rp_broker_run_event *event);
 
 /* ctl_admin.c */
 int ctl_admin_create(struct rp_ctl *ctl);
@@ -412,7 +412,7 @@ void ctl_page_fill(
 
 /* ctl_queue.c */
 /** False: it is no answer to a Clear or a Cancel. */
-bool ctl_clear_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_control_answer *answer);
+bool ctl_clear_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_broker_answer *answer);
 void ctl_clears_free(struct rp_ctl *ctl);
 extern const struct rp_grpc_call_ops ctl_messages_ops, ctl_clear_ops, ctl_cancel_ops;
 /** Refuses the call: another node dispatches the queue. */
@@ -435,9 +435,9 @@ extern const struct rp_grpc_call_ops ctl_connections_ops, ctl_neighbours_ops;
 /* ctl_embed.c: true where it was about one of its own */
 void ctl_embed_create(struct rp_ctl *ctl);
 void ctl_embed_destroy(struct rp_ctl *ctl);
-bool ctl_embed_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_control_answer *a);
+bool ctl_embed_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_broker_answer *a);
 bool ctl_embed_deliver(
-	struct rp_ctl *ctl, uint64_t handle, const struct rp_control_delivery *d, int *rc);
+	struct rp_ctl *ctl, uint64_t handle, const struct rp_broker_delivery *d, int *rc);
 bool ctl_embed_withdraw(struct rp_ctl *ctl, uint64_t handle, uint64_t idx);
 bool ctl_embed_end(struct rp_ctl *ctl, uint64_t handle, const char *reason);
 struct rp_ctl_consumer_ops;
@@ -553,14 +553,14 @@ void ctl_secret_note(
 void ctl_secrets_create(struct rp_ctl *ctl);
 
 /* ctl_bus.c: what is asked of queues, wherever they are */
-int ctl_queue_op(struct rp_ctl *ctl, const struct rp_control_queue_op *op, uint64_t token);
+int ctl_queue_op(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint64_t token);
 int ctl_consumer_open(struct rp_ctl *ctl, uint64_t handle, struct rp_span name, uint32_t hash,
 	const uint8_t uuid[RP_UUID_BYTES], int64_t start_revision, int64_t *revision);
 void ctl_consumer_close(struct rp_ctl *ctl, uint64_t handle, enum rp_queue_close how);
 void ctl_consumer_room(struct rp_ctl *ctl, uint64_t handle);
 /** Whether the queue rides on the message bus. */
 bool ctl_bus_rides(struct rp_ctl *ctl, struct rp_span name);
-/** The same, as struct rp_control_ops has it. */
+/** The same, as struct rp_broker_ops has it. */
 bool ctl_queue_rides(void *ctx, struct rp_span name);
 /** 0, or -errno with `error` filled. */
 int ctl_bus_create(struct rp_ctl *ctl, char *error, size_t error_size);

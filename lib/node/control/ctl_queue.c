@@ -136,7 +136,7 @@ static void clear_free(struct ctl_clear *x)
 }
 
 static void cancel_reply(
-	struct rp_ctl *ctl, struct ctl_clear *x, const struct rp_control_answer *answer)
+	struct rp_ctl *ctl, struct ctl_clear *x, const struct rp_broker_answer *answer)
 {
 	Ringpost__V1__CancelReply r = RINGPOST__V1__CANCEL_REPLY__INIT;
 
@@ -153,7 +153,7 @@ static void cancel_reply(
 	ctl_admin_reply(x->call, &r.base);
 }
 
-static const char *kept_reason(const struct rp_control_answer *answer)
+static const char *kept_reason(const struct rp_broker_answer *answer)
 {
 	if (answer->kept == 0)
 		return "";
@@ -164,7 +164,7 @@ static const char *kept_reason(const struct rp_control_answer *answer)
 	return rp_qstatus_text(answer->refusal);
 }
 
-bool ctl_clear_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_control_answer *answer)
+bool ctl_clear_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_broker_answer *answer)
 {
 	Ringpost__V1__ClearReply r = RINGPOST__V1__CLEAR_REPLY__INIT;
 	struct ctl_clear *x;
@@ -210,10 +210,9 @@ static struct ctl_clear *clear_new(struct rp_ctl *ctl, struct rp_grpc_call *call
 	return x;
 }
 
-static void clear_send(
-	struct rp_ctl *ctl, struct ctl_clear *x, const struct rp_control_queue_op *op)
+static void clear_send(struct rp_ctl *ctl, struct ctl_clear *x, const struct rp_broker_queue_op *op)
 {
-	if (rp_control_queue_op(ctl->control, op, x->token, ctl_now(ctl)) != 0) {
+	if (rp_broker_queue_op(ctl->control, op, x->token, ctl_now(ctl)) != 0) {
 		rp_grpc_call_finish(x->call, RP_GRPC_UNAVAILABLE,
 			"ringpost: the shard's ring is full, ask again");
 		clear_free(x);
@@ -226,7 +225,7 @@ static void clear_ask(
 {
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
 	bool replay = strcmp(q->act, "replay") == 0;
-	struct rp_control_queue_op op = {
+	struct rp_broker_queue_op op = {
 		.type = RP_XMSG_PURGE,
 		.hash = rp_queue_hash(name.data, name.length),
 		.name = name,
@@ -271,7 +270,7 @@ static void cancel_ask(
 {
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
 	struct rp_span tail = {(const uint8_t *)q->tail, strlen(q->tail)};
-	struct rp_control_queue_op op = {
+	struct rp_broker_queue_op op = {
 		.type = RP_XMSG_CANCEL,
 		.hash = rp_queue_hash(name.data, name.length),
 		.name = name,

@@ -18,7 +18,7 @@
 
 void ctl_shard_limits_use(struct rp_ctl *ctl, const struct rp_conf *c)
 {
-	struct rp_control_limits limits = {
+	struct rp_broker_limits limits = {
 		.message_bytes = (uint32_t)rp_conf_message_bytes(c),
 		.queue_depth = c->limits.queue_depth,
 		.queue_bytes = c->limits.queue_bytes,
@@ -31,7 +31,7 @@ void ctl_shard_limits_use(struct rp_ctl *ctl, const struct rp_conf *c)
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
 	};
 
-	rp_control_set_limits(ctl->control, &limits);
+	rp_broker_set_limits(ctl->control, &limits);
 }
 
 static void use_limits(struct rp_ctl *ctl, const struct rp_conf *c)
@@ -47,8 +47,8 @@ static void use_limits(struct rp_ctl *ctl, const struct rp_conf *c)
 	};
 
 	ctl_shard_limits_use(ctl, c);
-	rp_repl_set_times(rp_control_repl(ctl->control), &times, ctl_now(ctl));
-	rp_kv_set_limits(rp_control_kv(ctl->control), c->quota_backend_bytes, c->max_txn_ops);
+	rp_repl_set_times(rp_broker_repl(ctl->control), &times, ctl_now(ctl));
+	rp_kv_set_limits(rp_broker_kv(ctl->control), c->quota_backend_bytes, c->max_txn_ops);
 	rp_etcd_set_limits(ctl->etcd, request_bytes);
 	rp_grpc_server_set_limits(ctl->server, &limits);
 	ctl_limits_allow_browsers(ctl->server, c);
@@ -65,7 +65,7 @@ static void use_names(struct rp_ctl *ctl, const struct rp_conf *c)
 		return;
 	snprintf(own->name, sizeof(own->name), "%s", c->name);
 	snprintf(own->zone, sizeof(own->zone), "%s", c->zone);
-	rp_control_set_names(ctl->control, own->name, own->zone, ctl_now(ctl));
+	rp_broker_set_names(ctl->control, own->name, own->zone, ctl_now(ctl));
 }
 
 /* take: `next`, which is in force from now on. What reads ctl->conf when it needs it (a dial, the

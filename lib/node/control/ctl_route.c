@@ -59,7 +59,7 @@ Ringpost__V1__RoutePlace *ctl_place_init(
 	x->p.node = node;
 	x->p.name = x->name;
 	x->p.state =
-		(char *)rp_repl_state_name(rp_repl_state_of(rp_control_repl(ctl->control), node));
+		(char *)rp_repl_state_name(rp_repl_state_of(rp_broker_repl(ctl->control), node));
 	x->p.hops = x->list;
 	return &x->p;
 }
@@ -111,7 +111,7 @@ struct rp_span ctl_dispatcher_record(struct rp_ctl *ctl, struct rp_span name)
 
 	if (length < 0 ||
 		!rp_kv_record_get(
-			rp_control_kv(ctl->control), (struct rp_span){key, (size_t)length}, &r) ||
+			rp_broker_kv(ctl->control), (struct rp_span){key, (size_t)length}, &r) ||
 		r.deleted)
 		return (struct rp_span){0};
 	return r.value;
@@ -152,7 +152,7 @@ static void queue_fill(struct rp_ctl *ctl, Ringpost__V1__RouteReply *r)
 	r->in_flight = q->in_flight;
 	if (q->dispatcher != 0)
 		r->state = (char *)rp_repl_state_name(
-			rp_repl_state_of(rp_control_repl(ctl->control), q->dispatcher));
+			rp_repl_state_of(rp_broker_repl(ctl->control), q->dispatcher));
 }
 
 static void places_fill(struct rp_ctl *ctl, Ringpost__V1__RouteReply *r, struct ctl_place *items)

@@ -99,7 +99,7 @@ int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct
 
 	if (!secret && !previous)
 		return 0;
-	if (rp_control_set_secrets(ctl->control, s) != 0)
+	if (rp_broker_set_secrets(ctl->control, s) != 0)
 		return -ENOBUFS;
 	if (secret)
 		ctl_secret_note(changes, "links.secret_file", ctl->conf->links.secret_file,

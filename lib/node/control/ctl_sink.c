@@ -146,7 +146,7 @@ static void host_send(void *ctx, struct rp_span queue, struct rp_span tail, stru
 
 static bool is_online(struct rp_ctl *ctl, uint64_t node)
 {
-	struct rp_repl *repl = rp_control_repl(ctl->control);
+	struct rp_repl *repl = rp_broker_repl(ctl->control);
 	rp_repl_peer_id peer = rp_repl_peer_of_node(repl, node);
 	struct rp_repl_peer_info info;
 
@@ -330,7 +330,7 @@ static void prefix_watch(struct sink_prefix *x)
 	while ((uint8_t)end[o.end.length - 1] == 0xff)
 		o.end.length--;
 	end[o.end.length - 1]++;
-	x->watcher = rp_kv_watch(rp_control_kv(x->ctl->control), &o);
+	x->watcher = rp_kv_watch(rp_broker_kv(x->ctl->control), &o);
 	free(end);
 	RP_ASSERT(x->watcher != NULL);
 }

@@ -115,7 +115,7 @@ void ctl_tls_use(struct rp_ctl *ctl, const struct ctl_tls *tls)
 	ctl->tls = *tls;
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++)
 		if (tls->links.client[s])
-			rp_control_set_link_tls(
+			rp_broker_set_link_tls(
 				ctl->control, s, tls->links.client[s], tls->links.server[s]);
 	ctl->tls.links = (struct rp_ctl_link_tls){0};
 }

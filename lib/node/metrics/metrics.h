@@ -18,7 +18,7 @@
 #include <stdint.h>
 #include <stdio.h>
 
-#include <node/broker/control_engine.h>
+#include <node/broker/broker.h>
 #include <node/shard/shard_engine.h>
 #include <api/grpc/server.h>
 #include <net/ktcp/ktcp.h>

@@ -17,7 +17,7 @@
 
 #include <base/util/bytes.h>
 #include <base/util/mbuf.h>
-#include <node/broker/control_engine.h>
+#include <node/broker/broker.h>
 #include <model/meta.h>
 
 #include "../../../eal.h"
@@ -41,7 +41,7 @@ struct sent {
 
 static struct world {
 	struct rte_mempool *pool;
-	struct rp_control *c;
+	struct rp_broker *c;
 	struct sent sent[SENT_MAX];
 	unsigned sent_count, answered;
 	struct {
@@ -94,14 +94,14 @@ static int post(void *ctx, unsigned shard, const struct rp_xmsg *m)
 	return 0;
 }
 
-static void queue_answer(void *ctx, uint64_t token, const struct rp_control_answer *a)
+static void queue_answer(void *ctx, uint64_t token, const struct rp_broker_answer *a)
 {
 	assert_true(w.answer_count < SENT_MAX);
 	w.answers[w.answer_count].token = token;
 	w.answers[w.answer_count++].status = a->status;
 }
 
-static int deliver(void *ctx, uint64_t consumer, const struct rp_control_delivery *d)
+static int deliver(void *ctx, uint64_t consumer, const struct rp_broker_delivery *d)
 {
 	if (w.no_room)
 		return -EAGAIN;
@@ -115,7 +115,7 @@ static int peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, st
 	return -1;
 }
 
-static const struct rp_control_ops ops = {
+static const struct rp_broker_ops ops = {
 	.tokens = tokens,
 	.post = post,
 	.queue_answer = queue_answer,
@@ -131,7 +131,7 @@ static struct rp_repl_now now(void)
 /* A consumer of that user holds a request. */
 static int setup_of(uint64_t user)
 {
-	struct rp_control_config config = {
+	struct rp_broker_config config = {
 		.self = {.node = 1, .boot = 9, .per_peer = 1, .shards = 1},
 		.cluster_uuid = "a cluster's uuid",
 		.shards = 1,
@@ -155,16 +155,16 @@ static int setup_of(uint64_t user)
 	int64_t revision;
 
 	w = (struct world){.pool = w.pool, .now_ns = RP_NS_PER_S};
-	w.c = rp_control_create(&config, &ops, NULL);
+	w.c = rp_broker_create(&config, &ops, NULL);
 	assert_non_null(w.c);
-	assert_int_equal(rp_control_consumer_open(w.c, CONSUMER, span(QUEUE),
+	assert_int_equal(rp_broker_consumer_open(w.c, CONSUMER, span(QUEUE),
 				 rp_queue_hash(QUEUE, strlen(QUEUE)), uuid, 0, &revision, now()),
 		0);
-	rp_control_consumer_user(w.c, CONSUMER, user);
+	rp_broker_consumer_user(w.c, CONSUMER, user);
 	p.meta_length = (uint16_t)rp_meta_write(&meta, bytes + 2);
 	m.value = rp_xmsg_process(&p);
 	m.m = rp_mbuf_from(w.pool, bytes, 2u + p.meta_length + 1);
-	rp_control_on_xmsg(w.c, 0, &m, now());
+	rp_broker_on_xmsg(w.c, 0, &m, now());
 	return 0;
 }
 
@@ -175,14 +175,14 @@ static int setup(void **state)
 
 static int teardown(void **state)
 {
-	rp_control_destroy(w.c);
+	rp_broker_destroy(w.c);
 	assert_int_equal(rte_mempool_avail_count(w.pool), w.pool->size);
 	return 0;
 }
 
 static void put_by(uint64_t user, uint64_t token, const char *value)
 {
-	const struct rp_control_queue_op op = {
+	const struct rp_broker_queue_op op = {
 		.type = RP_XMSG_PUT,
 		.hash = rp_queue_hash(REPLY, strlen(REPLY)),
 		.name = span(REPLY),
@@ -191,7 +191,7 @@ static void put_by(uint64_t user, uint64_t token, const char *value)
 		.user = user,
 	};
 
-	assert_int_equal(rp_control_queue_op(w.c, &op, token, now()), 0);
+	assert_int_equal(rp_broker_queue_op(w.c, &op, token, now()), 0);
 }
 
 static void put(uint64_t token, const char *value)
@@ -213,7 +213,7 @@ static struct sent *answer_next(enum rp_qstatus status)
 	assert_non_null(s);
 	s->answered = true;
 	m.token = s->m.token;
-	rp_control_on_xmsg(w.c, 0, &m, now());
+	rp_broker_on_xmsg(w.c, 0, &m, now());
 	return s;
 }
 
@@ -299,7 +299,7 @@ static void test_refused_in_the_middle(void **state)
 	assert_int_equal(outs(), 0);
 	assert_int_equal(w.answer_count, 1);
 	/* The requester reads again. */
-	rp_control_on_xmsg(w.c, 0,
+	rp_broker_on_xmsg(w.c, 0,
 		&(struct rp_xmsg){.type = RP_XMSG_OUTPUT_ROOM, .alloc_node = REQUEST}, now());
 	assert_int_equal(outs(), 3);
 	for (unsigned i = 0; i < 3; i++) {
@@ -323,10 +323,10 @@ static void test_asked_when_nothing_is_heard(void **state)
 	memset(large, 'y', sizeof(large) - 1);
 	put(1, large);
 	answer_next(RP_Q_BUSY);
-	rp_control_run(w.c, now());
+	rp_broker_run(w.c, now());
 	assert_int_equal(outs(), 0);
 	w.now_ns += 200 * RP_NS_PER_MS;
-	assert_true(rp_control_run(w.c, now()) > 0);
+	assert_true(rp_broker_run(w.c, now()) > 0);
 	assert_int_equal(outs(), 1);
 	assert_int_equal(w.sent[w.sent_count - 1].process.kind, RP_PROCESS_PROBE);
 	answer_next(RP_Q_OK);
@@ -346,7 +346,7 @@ static void test_unreachable(void **state)
 	assert_int_equal(outs(), 1);
 	answer_next(RP_Q_BUSY);
 	w.now_ns += 200 * RP_NS_PER_MS;
-	rp_control_run(w.c, now());
+	rp_broker_run(w.c, now());
 	assert_int_equal(outs(), 1);
 	assert_int_equal(w.sent[w.sent_count - 1].number, 1);
 	assert_int_equal(w.sent[w.sent_count - 1].value[0], 'b');
@@ -361,7 +361,7 @@ static void test_over(void **state)
 
 	for (unsigned i = 0; i < 66; i++)
 		put(1 + i, "x");
-	rp_control_on_xmsg(w.c, 0, &over, now());
+	rp_broker_on_xmsg(w.c, 0, &over, now());
 	assert_int_equal(w.answer_count, 2);
 	answered(0, 66, RP_Q_NOT_LIVE);
 	put(70, "late");
@@ -375,7 +375,7 @@ static void test_over(void **state)
 /* Of another user nobody acknowledges, rejects or answers here, whatever he may write. */
 static void test_users(void **state)
 {
-	struct rp_control_queue_op op = {
+	struct rp_broker_queue_op op = {
 		.type = RP_XMSG_ACK,
 		.hash = rp_queue_hash(QUEUE, strlen(QUEUE)),
 		.name = span(QUEUE),
@@ -384,21 +384,21 @@ static void test_users(void **state)
 	};
 
 	memcpy(op.uuid, uuid, sizeof(op.uuid));
-	rp_control_destroy(w.c);
+	rp_broker_destroy(w.c);
 	setup_of(100);
 	put_by(200, 1, "x");
 	answered(0, 1, RP_Q_NOT_HOLDER);
-	assert_int_equal(rp_control_queue_op(w.c, &op, 2, now()), 0);
+	assert_int_equal(rp_broker_queue_op(w.c, &op, 2, now()), 0);
 	answered(1, 2, RP_Q_NOT_HOLDER);
 	op.type = RP_XMSG_REJECT;
-	assert_int_equal(rp_control_queue_op(w.c, &op, 3, now()), 0);
+	assert_int_equal(rp_broker_queue_op(w.c, &op, 3, now()), 0);
 	answered(2, 3, RP_Q_NOT_HOLDER);
 	assert_int_equal(w.sent_count, 0);
 	/* The user, and where there is none to tell apart. */
 	op.user = 100;
-	assert_int_equal(rp_control_queue_op(w.c, &op, 4, now()), 0);
+	assert_int_equal(rp_broker_queue_op(w.c, &op, 4, now()), 0);
 	op.user = 0;
-	assert_int_equal(rp_control_queue_op(w.c, &op, 5, now()), 0);
+	assert_int_equal(rp_broker_queue_op(w.c, &op, 5, now()), 0);
 	assert_int_equal(w.sent_count, 2);
 	put_by(100, 6, "x");
 	put_by(0, 7, "x");
@@ -409,7 +409,7 @@ static void test_users(void **state)
 /* A request that was refused leaves nothing at its reply queue, however long that takes no word. */
 static void test_closed_until_it_is(void **state)
 {
-	const struct rp_control_queue_op op = {
+	const struct rp_broker_queue_op op = {
 		.type = RP_XMSG_PUT,
 		.hash = rp_queue_hash("asked", 5),
 		.name = span("asked"),
@@ -419,33 +419,33 @@ static void test_closed_until_it_is(void **state)
 	static const enum rp_process_kind kinds[] = {
 		RP_PROCESS_OPEN, RP_PROCESS_REQUEST, RP_PROCESS_CLOSE, RP_PROCESS_CLOSE};
 
-	assert_int_equal(rp_control_queue_op(w.c, &op, 1, now()), 0);
+	assert_int_equal(rp_broker_queue_op(w.c, &op, 1, now()), 0);
 	answer_next(RP_Q_OK);
 	answer_next(RP_Q_QUEUE_DEPTH);
 	answered(0, 1, RP_Q_QUEUE_DEPTH);
 	answer_next(RP_Q_STALL);
-	rp_control_run(w.c, now());
+	rp_broker_run(w.c, now());
 	assert_int_equal(w.sent_count, 3);
 	w.now_ns += 200 * RP_NS_PER_MS;
-	rp_control_run(w.c, now());
+	rp_broker_run(w.c, now());
 	assert_int_equal(w.sent_count, 4);
 	for (unsigned i = 0; i < 4; i++)
 		assert_int_equal(w.sent[i].process.kind, kinds[i]);
 	answer_next(RP_Q_OK);
 	w.now_ns += 200 * RP_NS_PER_MS;
-	rp_control_run(w.c, now());
+	rp_broker_run(w.c, now());
 	assert_int_equal(w.sent_count, 4);
 	assert_int_equal(w.answer_count, 1);
 	/* One that never is: its reply queue forgets it by itself. */
-	assert_int_equal(rp_control_queue_op(w.c, &op, 2, now()), 0);
+	assert_int_equal(rp_broker_queue_op(w.c, &op, 2, now()), 0);
 	answer_next(RP_Q_OK);
 	answer_next(RP_Q_QUEUE_DEPTH);
 	answer_next(RP_Q_STALL);
 	w.now_ns += 10 * RP_NS_PER_S;
-	rp_control_run(w.c, now());
+	rp_broker_run(w.c, now());
 	answer_next(RP_Q_STALL);
 	w.now_ns += RP_NS_PER_S;
-	rp_control_run(w.c, now());
+	rp_broker_run(w.c, now());
 	assert_int_equal(outs(), 0);
 }
 
@@ -459,11 +459,11 @@ static int requester_back(int64_t start_revision)
 	int64_t revision;
 	int rc;
 
-	rp_control_consumer_close(w.c, REQUESTER, RP_QUEUE_CLOSE_ENDED);
+	rp_broker_consumer_close(w.c, REQUESTER, RP_QUEUE_CLOSE_ENDED);
 	memset(w.shown, 0, sizeof(w.shown));
-	rc = rp_control_consumer_open(
+	rc = rp_broker_consumer_open(
 		w.c, REQUESTER, span(REPLY), 0, uuid, start_revision, &revision, now());
-	rp_control_on_xmsg(w.c, 0, &opened, now());
+	rp_broker_on_xmsg(w.c, 0, &opened, now());
 	return rc;
 }
 
@@ -481,9 +481,9 @@ static void outputs_come(const char *letters, bool written)
 			.value = rp_xmsg_process(&p),
 			.m = rp_mbuf_from(w.pool, bytes, sizeof(bytes))};
 
-		rp_control_on_xmsg(w.c, 0, &m, now());
+		rp_broker_on_xmsg(w.c, 0, &m, now());
 		if (written)
-			rp_control_consumer_accepted(w.c, REQUESTER, m.idx);
+			rp_broker_consumer_accepted(w.c, REQUESTER, m.idx);
 	}
 }
 
@@ -497,14 +497,14 @@ static void test_accepted_in_runs(void **state)
 {
 	back_is_shown(0, "");
 	outputs_come("ab", true);
-	rp_control_burst(w.c, true);
+	rp_broker_burst(w.c, true);
 	outputs_come("cdegh", true);
 	assert_string_equal(w.accepted, "aabbce");
 	/* Nothing overtakes them. */
 	back_is_shown(0, "");
 	assert_string_equal(w.accepted, "aabbcegh");
 	outputs_come("ij", true);
-	rp_control_burst(w.c, false);
+	rp_broker_burst(w.c, false);
 	assert_string_equal(w.accepted, "aabbceghij");
 }
 
@@ -519,8 +519,8 @@ static void test_replay(void **state)
 	w.no_room = true;
 	outputs_come("d", false);
 	w.no_room = false;
-	rp_control_consumer_room(w.c, REQUESTER);
-	rp_control_consumer_accepted(w.c, REQUESTER, 'd');
+	rp_broker_consumer_room(w.c, REQUESTER);
+	rp_broker_consumer_accepted(w.c, REQUESTER, 'd');
 	back_is_shown('a', "abd");
 	back_is_shown('e', "");
 	back_is_shown(0, "");

@@ -14,28 +14,28 @@
 
 #include <base/util/assert.h>
 #include <base/util/mbuf.h>
-#include <node/broker/control_process_priv.h>
+#include <node/broker/job_priv.h>
 
-void rp_control_run_queue(const struct rp_control *c, char name[32])
+void rp_broker_run_queue(const struct rp_broker *c, char name[32])
 {
 	snprintf(name, 32, "run:%016" PRIx64, c->self.node);
 }
 
-static struct control_run *run_find(struct rp_control *c, uint64_t run)
+static struct broker_run *run_find(struct rp_broker *c, uint64_t run)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&c->runs, run);
 
-	return n ? RP_CONTAINER_OF(n, struct control_run, by_run) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct broker_run, by_run) : NULL;
 }
 
-static struct control_run *run_of_request(struct rp_control *c, uint64_t request)
+static struct broker_run *run_of_request(struct rp_broker *c, uint64_t request)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&c->run_requests, request);
 
-	return n ? RP_CONTAINER_OF(n, struct control_run, by_request) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct broker_run, by_request) : NULL;
 }
 
-static void run_free(struct rp_control *c, struct control_run *r)
+static void run_free(struct rp_broker *c, struct broker_run *r)
 {
 	rp_hmap_remove(&c->runs, &r->by_run);
 	if (r->live)
@@ -44,7 +44,7 @@ static void run_free(struct rp_control *c, struct control_run *r)
 }
 
 /* The queue is this node's, before the first output comes for it. */
-static bool run_queue_ready(struct rp_control *c)
+static bool run_queue_ready(struct rp_broker *c)
 {
 	char name[32];
 	struct rp_span part = {(const uint8_t *)name, 0};
@@ -52,27 +52,27 @@ static bool run_queue_ready(struct rp_control *c)
 
 	if (c->run_pinned)
 		return true;
-	rp_control_run_queue(c, name);
+	rp_broker_run_queue(c, name);
 	part.length = strlen(name);
 	m.name_length = (uint16_t)part.length;
-	m.m = control_chain(c, &part, 1);
+	m.m = broker_chain(c, &part, 1);
 	if (!m.m)
 		return false;
-	control_send(c, rp_hash_pick(rp_queue_hash(part.data, part.length), c->shards), &m);
+	broker_send(c, rp_hash_pick(rp_queue_hash(part.data, part.length), c->shards), &m);
 	/* A queue that nobody uses ends: it is pinned anew when no run has lived for a while. */
 	c->run_pinned = true;
 	return true;
 }
 
-void rp_control_run_start(
-	struct rp_control *c, const struct rp_control_run *run, uint64_t id, struct rp_repl_now now)
+void rp_broker_run_start(
+	struct rp_broker *c, const struct rp_broker_run *run, uint64_t id, struct rp_repl_now now)
 {
-	struct control_run *r;
-	struct rp_control_queue_op op = {.type = RP_XMSG_PUT};
+	struct broker_run *r;
+	struct rp_broker_queue_op op = {.type = RP_XMSG_PUT};
 	char tail[24];
 
 	c->now = now;
-	RP_ASSERT(id != 0 && id < RP_CONTROL_OUTPUT_FLAG && !run_find(c, id));
+	RP_ASSERT(id != 0 && id < RP_BROKER_OUTPUT_FLAG && !run_find(c, id));
 	if (run->queue.length == 0 || run->queue.length > RP_NAME_BYTES_MAX ||
 		memchr(run->queue.data, '/', run->queue.length)) {
 		c->ops->run_answer(c->ctx, id, RP_Q_INVALID, "queue key: no name of a queue");
@@ -85,7 +85,7 @@ void rp_control_run_start(
 		return;
 	}
 	snprintf(tail, sizeof(tail), "%" PRIx64, ++c->run_tail_last);
-	r = control_alloc(sizeof(*r) + run->queue.length + strlen(tail) + run->value.length);
+	r = broker_alloc(sizeof(*r) + run->queue.length + strlen(tail) + run->value.length);
 	memcpy(r->bytes, run->queue.data, run->queue.length);
 	r->name = (struct rp_span){r->bytes, run->queue.length};
 	r->tail = (struct rp_span){r->bytes + r->name.length, strlen(tail)};
@@ -96,13 +96,13 @@ void rp_control_run_start(
 	op.name = r->name;
 	op.tail = r->tail;
 	rp_hmap_insert(&c->runs, &r->by_run, id);
-	control_request_start(c, &op, id);
+	broker_request_start(c, &op, id);
 }
 
-void control_run_answered(struct rp_control *c, uint64_t id, uint64_t request,
-	enum rp_qstatus status, const char *message)
+void broker_run_answered(struct rp_broker *c, uint64_t id, uint64_t request, enum rp_qstatus status,
+	const char *message)
 {
-	struct control_run *r = run_find(c, id);
+	struct broker_run *r = run_find(c, id);
 	bool dropped = r && r->dropped;
 
 	if (!r)
@@ -116,13 +116,13 @@ void control_run_answered(struct rp_control *c, uint64_t id, uint64_t request,
 	if (!dropped)
 		c->ops->run_answer(c->ctx, id, status, message);
 	else if (status == RP_Q_OK)
-		control_cancel(c, r->name, r->hash, r->tail, request);
+		broker_cancel(c, r->name, r->hash, r->tail, request);
 }
 
 static void run_event_out(
-	struct rp_control *c, struct control_run *r, struct rp_span value, bool end, bool lost)
+	struct rp_broker *c, struct broker_run *r, struct rp_span value, bool end, bool lost)
 {
-	struct rp_control_run_event e = {.kind = RP_CONTROL_RUN_OUTPUT, .value = value};
+	struct rp_broker_run_event e = {.kind = RP_BROKER_RUN_OUTPUT, .value = value};
 	uint64_t id = r->by_run.key;
 	struct rp_output out = {.code = RP_PROCESS_INTERNAL};
 	bool dropped = r->dropped;
@@ -130,7 +130,7 @@ static void run_event_out(
 	if (end) {
 		if (!lost)
 			rp_output_read(&out, value);
-		e.kind = lost || out.failed ? RP_CONTROL_RUN_FAILED : RP_CONTROL_RUN_FINAL;
+		e.kind = lost || out.failed ? RP_BROKER_RUN_FAILED : RP_BROKER_RUN_FINAL;
 		e.code = out.code;
 		e.reason = lost ? "the node that the request came in at gives its queues away"
 				: out.reason;
@@ -140,15 +140,15 @@ static void run_event_out(
 		c->ops->run_event(c->ctx, id, &e);
 }
 
-void control_on_run_event(struct rp_control *c, const struct rp_xmsg *m)
+void broker_on_run_event(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct control_run *r = run_of_request(c, m->idx);
+	struct broker_run *r = run_of_request(c, m->idx);
 	size_t head = (size_t)m->tail_length + m->value, length = 0;
 	uint8_t *bytes = NULL;
 
 	if (r && m->m) {
 		length = m->m->pkt_len - head;
-		bytes = control_alloc(length + 1);
+		bytes = broker_alloc(length + 1);
 		rp_mbuf_copy_out(m->m, head, bytes, length);
 	}
 	rte_pktmbuf_free(m->m);
@@ -157,48 +157,48 @@ void control_on_run_event(struct rp_control *c, const struct rp_xmsg *m)
 	free(bytes);
 }
 
-void rp_control_run_read(struct rp_control *c, uint64_t id, uint32_t bytes)
+void rp_broker_run_read(struct rp_broker *c, uint64_t id, uint32_t bytes)
 {
-	struct control_run *r = run_find(c, id);
+	struct broker_run *r = run_find(c, id);
 	char queue[32];
 	struct rp_span parts[2];
 	struct rp_xmsg m = {.type = RP_XMSG_RUN_READ, .count = bytes};
 
 	if (!r)
 		return;
-	rp_control_run_queue(c, queue);
+	rp_broker_run_queue(c, queue);
 	parts[0] = (struct rp_span){(const uint8_t *)queue, strlen(queue)};
 	parts[1] = r->tail;
 	m.name_length = (uint16_t)parts[0].length;
 	/* The session counts tails as well, which are short. */
 	m.count += (uint32_t)r->tail.length;
-	m.m = control_chain(c, parts, 2);
+	m.m = broker_chain(c, parts, 2);
 	if (m.m)
-		control_send(c,
+		broker_send(c,
 			rp_hash_pick(rp_queue_hash(parts[0].data, parts[0].length), c->shards), &m);
 }
 
-void rp_control_run_cancel(struct rp_control *c, uint64_t id)
+void rp_broker_run_cancel(struct rp_broker *c, uint64_t id)
 {
-	struct control_run *r = run_find(c, id);
+	struct broker_run *r = run_find(c, id);
 
 	if (r && r->live)
-		control_cancel(c, r->name, r->hash, r->tail, r->by_request.key);
+		broker_cancel(c, r->name, r->hash, r->tail, r->by_request.key);
 }
 
-void rp_control_run_drop(struct rp_control *c, uint64_t id)
+void rp_broker_run_drop(struct rp_broker *c, uint64_t id)
 {
-	struct control_run *r = run_find(c, id);
+	struct broker_run *r = run_find(c, id);
 
 	if (!r)
 		return;
-	rp_control_run_cancel(c, id);
+	rp_broker_run_cancel(c, id);
 	r->dropped = true;
 }
 
-void control_run_free_all(struct rp_control *c)
+void broker_run_free_all(struct rp_broker *c)
 {
-	for (size_t i = 0; i < 1u << CONTROL_REQUEST_BITS; i++)
+	for (size_t i = 0; i < 1u << BROKER_REQUEST_BITS; i++)
 		while (c->runs.chains[i])
-			run_free(c, RP_CONTAINER_OF(c->runs.chains[i], struct control_run, by_run));
+			run_free(c, RP_CONTAINER_OF(c->runs.chains[i], struct broker_run, by_run));
 }

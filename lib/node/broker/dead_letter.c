@@ -19,7 +19,7 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
-#include <node/broker/control_engine_priv.h>
+#include <node/broker/broker_priv.h>
 #include <model/letter.h>
 #include <model/key.h>
 
@@ -55,7 +55,7 @@ static json_t *text_of(struct rp_span text)
 	return json_stringn(copy, n);
 }
 
-static size_t write_head(struct rp_control *c, const struct rp_xmsg *m, struct rp_span name,
+static size_t write_head(struct rp_broker *c, const struct rp_xmsg *m, struct rp_span name,
 	struct rp_span tail, char head[RP_LETTER_HEAD_BYTES_MAX])
 {
 	char node[24];
@@ -79,7 +79,7 @@ static size_t write_head(struct rp_control *c, const struct rp_xmsg *m, struct r
 
 /* ---- letters ---- */
 
-static void count(struct rp_control *c, enum rp_qstatus status)
+static void count(struct rp_broker *c, enum rp_qstatus status)
 {
 	if (status == RP_Q_OK || status == RP_Q_DUPLICATE)
 		c->counters.dead_letters++;
@@ -87,17 +87,17 @@ static void count(struct rp_control *c, enum rp_qstatus status)
 		c->counters.dead_letters_refused++;
 }
 
-static void answer(struct rp_control *c, unsigned shard, uint64_t token, enum rp_qstatus status)
+static void answer(struct rp_broker *c, unsigned shard, uint64_t token, enum rp_qstatus status)
 {
 	const struct rp_xmsg m = {
 		.type = RP_XMSG_LETTERED, .token = token, .status = (uint16_t)status};
 
-	control_send(c, shard, &m);
+	broker_send(c, shard, &m);
 }
 
-uint64_t control_letter_new(struct rp_control *c, unsigned shard, uint64_t token, bool process_end)
+uint64_t broker_letter_new(struct rp_broker *c, unsigned shard, uint64_t token, bool process_end)
 {
-	struct control_letter *l = control_alloc(sizeof(*l));
+	struct broker_letter *l = broker_alloc(sizeof(*l));
 
 	l->shard = shard;
 	l->token = token;
@@ -106,7 +106,7 @@ uint64_t control_letter_new(struct rp_control *c, unsigned shard, uint64_t token
 	return c->letter_id_last;
 }
 
-static void letter_put(struct rp_control *c, unsigned shard, uint64_t token, struct rp_span to,
+static void letter_put(struct rp_broker *c, unsigned shard, uint64_t token, struct rp_span to,
 	const struct rp_span *rest, uint16_t tail_length)
 {
 	const struct rp_span parts[4] = {to, rest[0], rest[1], rest[2]};
@@ -120,7 +120,7 @@ static void letter_put(struct rp_control *c, unsigned shard, uint64_t token, str
 		.name_length = (uint16_t)to.length,
 		.tail_length = tail_length,
 		.hash = rp_queue_hash(to.data, to.length),
-		.m = control_chain(c, parts, 4),
+		.m = broker_chain(c, parts, 4),
 	};
 
 	if (!put.m) {
@@ -128,12 +128,12 @@ static void letter_put(struct rp_control *c, unsigned shard, uint64_t token, str
 		answer(c, shard, token, RP_Q_LIMIT);
 		return;
 	}
-	put.token = control_letter_new(c, shard, token, false) | CONTROL_LETTER_FLAG;
-	control_send(c, rp_hash_pick(put.hash, c->shards), &put);
+	put.token = broker_letter_new(c, shard, token, false) | BROKER_LETTER_FLAG;
+	broker_send(c, rp_hash_pick(put.hash, c->shards), &put);
 }
 
 /* Returns false if readonly_prefix covers the key that a replayed message would be put on. */
-static bool replay_allowed(const struct rp_control *c, struct rp_span queue, struct rp_span tail)
+static bool replay_allowed(const struct rp_broker *c, struct rp_span queue, struct rp_span tail)
 {
 	uint8_t key[RP_CANONICAL_BYTES_MAX];
 	int length = rp_route_key_produce(queue, tail, key, sizeof(key));
@@ -142,10 +142,10 @@ static bool replay_allowed(const struct rp_control *c, struct rp_span queue, str
 							   (struct rp_span){key, (size_t)length}));
 }
 
-void control_on_dead_letter(struct rp_control *c, unsigned shard, const struct rp_xmsg *m)
+void broker_on_dead_letter(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m)
 {
 	size_t names = m->name_length + m->hash, length = m->m->pkt_len - names;
-	uint8_t *bytes = control_alloc(names + length + 1);
+	uint8_t *bytes = broker_alloc(names + length + 1);
 	struct rp_span name = {bytes, m->name_length}, to = {bytes + m->name_length, m->hash};
 	struct rp_span tail = {bytes + names, m->tail_length};
 	size_t before = m->tail_length + m->idx; /* of a process request: its meta */
@@ -176,15 +176,15 @@ void control_on_dead_letter(struct rp_control *c, unsigned shard, const struct r
 	free(bytes);
 }
 
-void control_letter_answered(struct rp_control *c, const struct rp_xmsg *m)
+void broker_letter_answered(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&c->letters, m->token & ~CONTROL_LETTER_FLAG);
-	struct control_letter *l;
+	struct rp_hmap_node *n = rp_hmap_find(&c->letters, m->token & ~BROKER_LETTER_FLAG);
+	struct broker_letter *l;
 
 	rte_pktmbuf_free(m->m);
 	if (!n)
 		return;
-	l = RP_CONTAINER_OF(n, struct control_letter, by_id);
+	l = RP_CONTAINER_OF(n, struct broker_letter, by_id);
 	if (!l->process_end)
 		count(c, m->status);
 	if (!l->process_end && m->status != RP_Q_OK && c->now.ns - c->letter_said_ns >= SAY_NS) {
@@ -200,7 +200,7 @@ void control_letter_answered(struct rp_control *c, const struct rp_xmsg *m)
 
 /* ---- policies ---- */
 
-static void policies_free(struct control_policies *p)
+static void policies_free(struct broker_policies *p)
 {
 	rp_list_unlink(&p->node);
 	if (p->rules)
@@ -225,9 +225,9 @@ static size_t text_bytes(const char *text)
 	return text ? strlen(text) + 1 : 1;
 }
 
-static struct engine_rules *rules_of(struct rp_control *c)
+static struct engine_rules *rules_of(struct rp_broker *c)
 {
-	struct engine_rules *r = c->policy ? control_alloc(sizeof(*r)) : NULL;
+	struct engine_rules *r = c->policy ? broker_alloc(sizeof(*r)) : NULL;
 
 	if (!r)
 		return NULL;
@@ -242,17 +242,17 @@ static struct engine_rules *rules_of(struct rp_control *c)
 	return r;
 }
 
-void rp_control_set_policies(
-	struct rp_control *c, const struct rp_queue_policy *policies, uint32_t count)
+void rp_broker_set_policies(
+	struct rp_broker *c, const struct rp_queue_policy *policies, uint32_t count)
 {
-	struct control_policies *p = control_alloc(sizeof(*p) + count * sizeof(p->items[0]));
+	struct broker_policies *p = broker_alloc(sizeof(*p) + count * sizeof(p->items[0]));
 	struct rp_xmsg m = {.type = RP_XMSG_SET_POLICIES, .count = count, .pointer = p->items};
 	size_t bytes = 1;
 	char *at;
 
 	for (uint32_t i = 0; i < count; i++)
 		bytes += text_bytes(policies[i].match) + text_bytes(policies[i].dead_letter);
-	p->texts = at = control_alloc(bytes);
+	p->texts = at = broker_alloc(bytes);
 	p->count = count;
 	p->unused = c->shards;
 	m.other = p->rules = rules_of(c);
@@ -263,39 +263,39 @@ void rp_control_set_policies(
 	}
 	rp_list_push_back(&c->policies, &p->node);
 	for (uint32_t s = 0; s < c->shards; s++)
-		control_send(c, s, &m);
+		broker_send(c, s, &m);
 }
 
-void control_rules_changed(struct rp_control *c)
+void broker_rules_changed(struct rp_broker *c)
 {
-	const struct control_policies *last =
+	const struct broker_policies *last =
 		rp_list_empty(&c->policies)
 			? NULL
-			: rp_list_entry(c->policies.prev, struct control_policies, node);
+			: rp_list_entry(c->policies.prev, struct broker_policies, node);
 
-	rp_control_set_policies(c, last ? last->items : NULL, last ? last->count : 0);
+	rp_broker_set_policies(c, last ? last->items : NULL, last ? last->count : 0);
 }
 
-void control_on_policies_used(struct rp_control *c, const struct rp_xmsg *m)
+void broker_on_policies_used(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct control_policies *p =
-		RP_CONTAINER_OF((void *)m->pointer, struct control_policies, items);
+	struct broker_policies *p =
+		RP_CONTAINER_OF((void *)m->pointer, struct broker_policies, items);
 
 	RP_ASSERT(p->unused > 0);
 	if (--p->unused > 0)
 		return;
 	while (c->policies.next != &p->node)
-		policies_free(rp_list_entry(c->policies.next, struct control_policies, node));
+		policies_free(rp_list_entry(c->policies.next, struct broker_policies, node));
 }
 
-void control_letter_free(struct rp_control *c)
+void broker_letter_free(struct rp_broker *c)
 {
 	while (!rp_list_empty(&c->policies))
-		policies_free(rp_list_entry(c->policies.next, struct control_policies, node));
-	for (size_t i = 0; i < 1u << CONTROL_LETTER_BITS; i++)
+		policies_free(rp_list_entry(c->policies.next, struct broker_policies, node));
+	for (size_t i = 0; i < 1u << BROKER_LETTER_BITS; i++)
 		while (c->letters.chains[i]) {
-			struct control_letter *l =
-				RP_CONTAINER_OF(c->letters.chains[i], struct control_letter, by_id);
+			struct broker_letter *l =
+				RP_CONTAINER_OF(c->letters.chains[i], struct broker_letter, by_id);
 
 			rp_hmap_remove(&c->letters, &l->by_id);
 			free(l);

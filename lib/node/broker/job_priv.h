@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What control_request.c, control_job.c and control_run.c are to each other and to the rest. */
+/* What job_submit.c, job_output.c and job_run.c are to each other and to the rest. */
 
-#include <node/broker/control_engine_priv.h>
+#include <node/broker/broker_priv.h>
 #include <model/meta.h>
 
 /** A request on its way to its queue. */
-struct control_request {
+struct broker_request {
 	struct rp_hmap_node by_id;
 	uint64_t token; /**< of the caller; of a run: which */
 	bool is_run, opened;
@@ -23,13 +23,13 @@ struct control_request {
 	uint64_t again_ns;
 };
 
-struct control_job;
+struct broker_job;
 
 /** An output that is not answered yet. */
-struct control_output {
+struct broker_output {
 	struct rp_list node;
 	struct rp_hmap_node by_id;
-	struct control_job *job;
+	struct broker_job *job;
 	uint64_t token;
 	struct rp_span value; /**< borrow */
 	bool final, too_large;
@@ -37,11 +37,11 @@ struct control_output {
 };
 
 /** A process request that a consumer of this node holds. */
-struct control_job {
+struct broker_job {
 	struct rp_hmap_node by_request;
 	struct rp_hmap_node by_reply; /**< key: of reply queue and tail, together */
 	struct rp_list waits;	      /**< c->jobs_waiting */
-	struct rp_list pending;	      /**< struct control_output, oldest first */
+	struct rp_list pending;	      /**< struct broker_output, oldest first */
 	uint64_t idx, again_ns, backoff_ns;
 	uint64_t ends_ns;
 	uint64_t user; /**< who watches; 0: nobody is told apart */
@@ -60,7 +60,7 @@ struct control_job {
 };
 
 /** A native Run that lives. */
-struct control_run {
+struct broker_run {
 	struct rp_hmap_node by_run;
 	struct rp_hmap_node by_request;
 	bool dropped, live;
@@ -74,59 +74,58 @@ static inline bool span_equal(struct rp_span a, struct rp_span b)
 	return a.length == b.length && (a.length == 0 || memcmp(a.data, b.data, a.length) == 0);
 }
 
-/* control_request.c */
-/** A put; 1: it is a plain message. Else as rp_control_queue_op(). */
-int control_request_put(struct rp_control *c, const struct rp_control_queue_op *op, uint64_t token);
+/* job_submit.c */
+/** A put; 1: it is a plain message. Else as rp_broker_queue_op(). */
+int broker_request_put(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token);
 /** The same of a run, whose bytes `r` points to. */
-void control_request_start(
-	struct rp_control *c, const struct rp_control_queue_op *op, uint64_t run);
-void control_request_answered(struct rp_control *c, const struct rp_xmsg *m);
+void broker_request_start(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t run);
+void broker_request_answered(struct rp_broker *c, const struct rp_xmsg *m);
 /** PROCESS_END; take what it holds. */
-void control_on_process_end(struct rp_control *c, unsigned shard, const struct rp_xmsg *m);
+void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m);
 /** CANCEL_ASK; take. */
-void control_on_cancel_ask(struct rp_control *c, const struct rp_xmsg *m);
+void broker_on_cancel_ask(struct rp_broker *c, const struct rp_xmsg *m);
 /** To the shard of the queue: it ends, and nobody waits to hear how many. */
-void control_cancel(struct rp_control *c, struct rp_span name, uint32_t hash, struct rp_span tail,
+void broker_cancel(struct rp_broker *c, struct rp_span name, uint32_t hash, struct rp_span tail,
 	uint64_t request);
 /** Of a put of process kind: parts are name, tail, meta, value. */
-void control_put_process(struct rp_control *c, const struct rp_span parts[4], uint32_t hash,
+void broker_put_process(struct rp_broker *c, const struct rp_span parts[4], uint32_t hash,
 	const struct rp_qmsg_process *p, uint64_t token);
-void control_request_free_all(struct rp_control *c);
+void broker_request_free_all(struct rp_broker *c);
 /** Sessions that are to be closed still; next time, or RP_NEVER. */
-uint64_t control_requests_run(struct rp_control *c);
+uint64_t broker_requests_run(struct rp_broker *c);
 
-/* control_job.c */
+/* job_output.c */
 /** A delivery says that a consumer here holds it, or will. */
-void control_job_learn(struct rp_control *c, const struct control_consumer *k,
-	const struct rp_xmsg *m, const struct rp_qmsg_process *p);
-void control_on_job_over(struct rp_control *c, const struct rp_xmsg *m);
+void broker_job_learn(struct rp_broker *c, const struct broker_consumer *k, const struct rp_xmsg *m,
+	const struct rp_qmsg_process *p);
+void broker_on_job_over(struct rp_broker *c, const struct rp_xmsg *m);
 /** A put that is an output of a job here: 0, answered by ops->queue_answer(); 1: it is none. */
-int control_job_put(struct rp_control *c, const struct rp_control_queue_op *op, uint64_t token);
-void control_job_answered(struct rp_control *c, const struct rp_xmsg *m);
+int broker_job_put(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token);
+void broker_job_answered(struct rp_broker *c, const struct rp_xmsg *m);
 /** OUTPUT_ROOM: the requester reads again. */
-void control_on_output_room(struct rp_control *c, const struct rp_xmsg *m);
+void broker_on_output_room(struct rp_broker *c, const struct rp_xmsg *m);
 /** Outputs whose requester did not read; next time, or RP_NEVER. */
-uint64_t control_jobs_run(struct rp_control *c);
-void control_job_free_all(struct rp_control *c);
+uint64_t broker_jobs_run(struct rp_broker *c);
+void broker_job_free_all(struct rp_broker *c);
 
-/* control_run.c */
-void control_run_answered(struct rp_control *c, uint64_t run, uint64_t request,
+/* job_run.c */
+void broker_run_answered(struct rp_broker *c, uint64_t run, uint64_t request,
 	enum rp_qstatus status, const char *message);
 /** RUN_EVENT; take. */
-void control_on_run_event(struct rp_control *c, const struct rp_xmsg *m);
-void control_run_free_all(struct rp_control *c);
+void broker_on_run_event(struct rp_broker *c, const struct rp_xmsg *m);
+void broker_run_free_all(struct rp_broker *c);
 
-/* control_replay.c */
+/* output_replay.c */
 /** An output is about to be shown; all is copied. _written() follows, or at once _unshown(). */
-void control_replay_keep(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m,
+void broker_replay_keep(struct rp_broker *c, struct broker_consumer *k, const struct rp_xmsg *m,
 	struct rp_span head, const struct rp_span *value, unsigned value_count);
-void control_replay_written(struct control_reader *r, uint64_t idx);
-void control_replay_unshown(struct rp_control *c, struct control_reader *r, uint64_t idx);
+void broker_replay_written(struct broker_reader *r, uint64_t idx);
+void broker_replay_unshown(struct rp_broker *c, struct broker_reader *r, uint64_t idx);
 /** What a new watch has missed is held for it. -ESTALE, once: not all of that is kept. */
-int control_replay_open(struct rp_control *c, struct control_consumer *k, uint64_t start_revision);
+int broker_replay_open(struct rp_broker *c, struct broker_consumer *k, uint64_t start_revision);
 /** Its watch ends. */
-void control_replay_leave(struct rp_control *c, struct control_reader *r);
+void broker_replay_leave(struct rp_broker *c, struct broker_reader *r);
 /** Drops what is too old or too much. Next time, or RP_NEVER. */
-uint64_t control_replay_run(struct rp_control *c);
+uint64_t broker_replay_run(struct rp_broker *c);
 /** No consumer is left. */
-void control_replay_free_all(struct rp_control *c);
+void broker_replay_free_all(struct rp_broker *c);

@@ -6,7 +6,7 @@
  */
 
 #include <base/util/log.h>
-#include <node/broker/control_engine_priv.h>
+#include <node/broker/broker_priv.h>
 #include <kv/mvcc/lease.h>
 
 /** Leases revoked or taken in one turn: others want the thread too. */
@@ -14,7 +14,7 @@
 #define ORPHANS_NS RP_NS_PER_S
 #define STUCK_NS (500 * RP_NS_PER_MS)
 
-static bool lease_apply(struct rp_control *c, enum rp_kv_system_type type, int64_t id)
+static bool lease_apply(struct rp_broker *c, enum rp_kv_system_type type, int64_t id)
 {
 	struct rp_kv_system_op op = {.type = type, .lease = id};
 	struct rp_kv_txn txn = {.system = &op, .system_count = 1};
@@ -26,7 +26,7 @@ static bool lease_apply(struct rp_control *c, enum rp_kv_system_type type, int64
 	return done;
 }
 
-static uint64_t expire(struct rp_control *c)
+static uint64_t expire(struct rp_broker *c)
 {
 	int64_t id;
 
@@ -43,7 +43,7 @@ static uint64_t expire(struct rp_control *c)
 	return c->now.ns;
 }
 
-static bool is_lowest_online(const struct rp_control *c)
+static bool is_lowest_online(const struct rp_broker *c)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
@@ -56,7 +56,7 @@ static bool is_lowest_online(const struct rp_control *c)
 }
 
 /* Since when the node has been away, by what earlier scans saw; 0 = it is there. */
-static uint64_t lost_since(struct rp_control *c, uint64_t node)
+static uint64_t lost_since(struct rp_broker *c, uint64_t node)
 {
 	enum rp_repl_state state = rp_repl_state_of(c->repl, node);
 	bool there = state == RP_REPL_ONLINE || state == RP_REPL_IN_PROGRESS;
@@ -70,19 +70,19 @@ static uint64_t lost_since(struct rp_control *c, uint64_t node)
 		return 0;
 	if (i == c->lost_count)
 		c->lost[c->lost_count++] =
-			(struct control_lost){.node = node, .since_ns = RP_MAX(c->now.ns, 1u)};
+			(struct broker_lost){.node = node, .since_ns = RP_MAX(c->now.ns, 1u)};
 	return c->lost[i].since_ns;
 }
 
 static bool orphaned(void *ctx, uint64_t owner)
 {
-	struct rp_control *c = ctx;
+	struct rp_broker *c = ctx;
 	uint64_t since_ns = lost_since(c, owner);
 
 	return since_ns != 0 && c->now.ns - since_ns >= c->dead_after_ns;
 }
 
-static uint64_t adopt(struct rp_control *c)
+static uint64_t adopt(struct rp_broker *c)
 {
 	int64_t ids[LEASE_BURST];
 	uint32_t n;
@@ -106,7 +106,7 @@ static uint64_t adopt(struct rp_control *c)
 	return c->now.ns;
 }
 
-uint64_t control_leases_run(struct rp_control *c)
+uint64_t broker_leases_run(struct rp_broker *c)
 {
 	uint64_t expire_ns, adopt_ns;
 

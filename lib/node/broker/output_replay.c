@@ -12,18 +12,18 @@
 #include <string.h>
 
 #include <base/util/fnv.h>
-#include <node/broker/control_process_priv.h>
+#include <node/broker/job_priv.h>
 
 #define REPLAY_NS (60 * RP_NS_PER_S)
 /* One requester has at most this part of what all have. */
 #define READER_PART 4
 
 /* A consumer that was shown outputs, over all its watches. */
-struct control_reader {
+struct broker_reader {
 	struct rp_hmap_node by_identity;
-	struct control_consumer *consumer; /**< NULL: away; it ends with its last copy */
-	struct rp_list copies;		   /**< oldest first */
-	struct rp_list *written;	   /**< the last of them that is in its connection */
+	struct broker_consumer *consumer; /**< NULL: away; it ends with its last copy */
+	struct rp_list copies;		  /**< oldest first */
+	struct rp_list *written;	  /**< the last of them that is in its connection */
 	uint64_t bytes;
 	uint64_t written_revision;
 	uint64_t lost_revision; /**< the last that is kept no more */
@@ -34,7 +34,7 @@ struct control_reader {
 
 struct copy {
 	struct rp_list link, all; /**< reader->copies, c->copies */
-	struct control_reader *reader;
+	struct broker_reader *reader;
 	uint64_t until_ns;
 	struct rp_xmsg m; /**< revision 0: no output; it keeps a reader that went away */
 	size_t length;
@@ -43,15 +43,15 @@ struct copy {
 
 #define copy_of(n) rp_list_entry(n, struct copy, link)
 
-static uint64_t identity_of(const struct control_consumer *k)
+static uint64_t identity_of(const struct broker_consumer *k)
 {
 	return rp_fnv1a(rp_fnv1a(RP_FNV1A_BASIS, k->name, k->name_length), k->uuid, RP_UUID_BYTES);
 }
 
-static struct control_reader *reader_find(struct rp_control *c, const struct control_consumer *k)
+static struct broker_reader *reader_find(struct rp_broker *c, const struct broker_consumer *k)
 {
 	for (struct rp_hmap_node *n = *rp_hmap_chain(&c->readers, identity_of(k)); n; n = n->next) {
-		struct control_reader *r = RP_CONTAINER_OF(n, struct control_reader, by_identity);
+		struct broker_reader *r = RP_CONTAINER_OF(n, struct broker_reader, by_identity);
 
 		if (memcmp(r->uuid, k->uuid, RP_UUID_BYTES) == 0 &&
 			r->name_length == k->name_length &&
@@ -61,9 +61,9 @@ static struct control_reader *reader_find(struct rp_control *c, const struct con
 	return NULL;
 }
 
-static struct control_reader *reader_new(struct rp_control *c, struct control_consumer *k)
+static struct broker_reader *reader_new(struct rp_broker *c, struct broker_consumer *k)
 {
-	struct control_reader *r = control_alloc(sizeof(*r) + k->name_length);
+	struct broker_reader *r = broker_alloc(sizeof(*r) + k->name_length);
 
 	rp_list_init(&r->copies);
 	r->written = &r->copies;
@@ -75,9 +75,9 @@ static struct control_reader *reader_new(struct rp_control *c, struct control_co
 	return r;
 }
 
-static struct copy *copy_new(struct rp_control *c, struct control_reader *r, size_t length)
+static struct copy *copy_new(struct rp_broker *c, struct broker_reader *r, size_t length)
 {
-	struct copy *x = control_alloc(sizeof(*x) + length);
+	struct copy *x = broker_alloc(sizeof(*x) + length);
 
 	x->reader = r;
 	x->length = length;
@@ -89,9 +89,9 @@ static struct copy *copy_new(struct rp_control *c, struct control_reader *r, siz
 	return x;
 }
 
-static void copy_free(struct rp_control *c, struct copy *x)
+static void copy_free(struct rp_broker *c, struct copy *x)
 {
-	struct control_reader *r = x->reader;
+	struct broker_reader *r = x->reader;
 
 	if (r->written == &x->link)
 		r->written = x->link.prev;
@@ -106,20 +106,20 @@ static void copy_free(struct rp_control *c, struct copy *x)
 	}
 }
 
-static void copy_expire(struct rp_control *c, struct copy *x)
+static void copy_expire(struct rp_broker *c, struct copy *x)
 {
 	x->reader->lost_revision = RP_MAX(x->reader->lost_revision, x->m.revision);
 	copy_free(c, x);
 }
 
 /* The queue offers those again. */
-static void drop_unwritten(struct rp_control *c, struct control_reader *r)
+static void drop_unwritten(struct rp_broker *c, struct broker_reader *r)
 {
 	while (r->copies.prev != r->written)
 		copy_free(c, copy_of(r->copies.prev));
 }
 
-uint64_t control_replay_run(struct rp_control *c)
+uint64_t broker_replay_run(struct rp_broker *c)
 {
 	while (!rp_list_empty(&c->copies)) {
 		struct copy *x = rp_list_entry(c->copies.next, struct copy, all);
@@ -131,11 +131,11 @@ uint64_t control_replay_run(struct rp_control *c)
 	return RP_NEVER;
 }
 
-void control_replay_keep(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m,
+void broker_replay_keep(struct rp_broker *c, struct broker_consumer *k, const struct rp_xmsg *m,
 	struct rp_span head, const struct rp_span *value, unsigned value_count)
 {
 	size_t length = head.length;
-	struct control_reader *r;
+	struct broker_reader *r;
 	struct copy *x;
 	uint8_t *at;
 
@@ -155,10 +155,10 @@ void control_replay_keep(struct rp_control *c, struct control_consumer *k, const
 		at = mempcpy(at, value[i].data, value[i].length);
 	while (r->bytes > c->replay_bytes_max / READER_PART)
 		copy_expire(c, copy_of(r->copies.next));
-	control_replay_run(c);
+	broker_replay_run(c);
 }
 
-void control_replay_written(struct control_reader *r, uint64_t idx)
+void broker_replay_written(struct broker_reader *r, uint64_t idx)
 {
 	if (r->written->next == &r->copies || copy_of(r->written->next)->m.idx != idx)
 		return;
@@ -166,13 +166,13 @@ void control_replay_written(struct control_reader *r, uint64_t idx)
 	r->written_revision = copy_of(r->written)->m.revision;
 }
 
-void control_replay_unshown(struct rp_control *c, struct control_reader *r, uint64_t idx)
+void broker_replay_unshown(struct rp_broker *c, struct broker_reader *r, uint64_t idx)
 {
 	if (r->copies.prev != r->written && copy_of(r->copies.prev)->m.idx == idx)
 		copy_free(c, copy_of(r->copies.prev));
 }
 
-void control_replay_leave(struct rp_control *c, struct control_reader *r)
+void broker_replay_leave(struct rp_broker *c, struct broker_reader *r)
 {
 	drop_unwritten(c, r);
 	copy_new(c, r, 0);
@@ -180,9 +180,9 @@ void control_replay_leave(struct rp_control *c, struct control_reader *r)
 	r->consumer = NULL;
 }
 
-int control_replay_open(struct rp_control *c, struct control_consumer *k, uint64_t start_revision)
+int broker_replay_open(struct rp_broker *c, struct broker_consumer *k, uint64_t start_revision)
 {
-	struct control_reader *r = reader_find(c, k);
+	struct broker_reader *r = reader_find(c, k);
 	struct rp_list *n;
 
 	if (!r)
@@ -207,14 +207,14 @@ int control_replay_open(struct rp_control *c, struct control_consumer *k, uint64
 
 		if (x->m.revision < start_revision)
 			continue;
-		memcpy(control_hold(k, &x->m, x->length), x->bytes, x->length);
+		memcpy(broker_hold(k, &x->m, x->length), x->bytes, x->length);
 		c->counters.outputs_replayed++;
 	}
 	return 0;
 }
 
-void control_replay_free_all(struct rp_control *c)
+void broker_replay_free_all(struct rp_broker *c)
 {
 	c->replay_bytes_max = 0;
-	control_replay_run(c);
+	broker_replay_run(c);
 }

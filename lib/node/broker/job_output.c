@@ -17,7 +17,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/mbuf.h>
-#include <node/broker/control_process_priv.h>
+#include <node/broker/job_priv.h>
 #include <model/output.h>
 
 /** Should its word be lost, it is asked after this, then after twice as long, up to the last. */
@@ -29,17 +29,17 @@
 #define OUT_MAX 64
 #define OUT_BYTES_MAX (256u << 10)
 
-static struct rp_span job_name(const struct control_job *j)
+static struct rp_span job_name(const struct broker_job *j)
 {
 	return (struct rp_span){j->bytes, j->name_length};
 }
 
-static struct rp_span job_reply_queue(const struct control_job *j)
+static struct rp_span job_reply_queue(const struct broker_job *j)
 {
 	return (struct rp_span){j->bytes + j->name_length, j->reply_length};
 }
 
-static struct rp_span job_tail(const struct control_job *j)
+static struct rp_span job_tail(const struct broker_job *j)
 {
 	return (struct rp_span){j->bytes + j->name_length + j->reply_length, j->tail_length};
 }
@@ -49,21 +49,21 @@ static uint64_t reply_key(uint32_t hash, struct rp_span tail)
 	return (uint64_t)hash << 32 | rp_queue_hash(tail.data, tail.length);
 }
 
-static struct control_job *job_find(struct rp_control *c, uint64_t request)
+static struct broker_job *job_find(struct rp_broker *c, uint64_t request)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&c->jobs, request);
 
-	return n ? RP_CONTAINER_OF(n, struct control_job, by_request) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct broker_job, by_request) : NULL;
 }
 
-static struct control_job *job_of_reply(
-	struct rp_control *c, struct rp_span queue, uint32_t hash, struct rp_span tail)
+static struct broker_job *job_of_reply(
+	struct rp_broker *c, struct rp_span queue, uint32_t hash, struct rp_span tail)
 {
 	uint64_t key = reply_key(hash, tail);
 	struct rp_hmap_node *n = c->jobs.count > 0 ? *rp_hmap_chain(&c->job_replies, key) : NULL;
 
 	for (; n; n = n->next) {
-		struct control_job *j = RP_CONTAINER_OF(n, struct control_job, by_reply);
+		struct broker_job *j = RP_CONTAINER_OF(n, struct broker_job, by_reply);
 
 		if (n->key == key && span_equal(job_reply_queue(j), queue) &&
 			span_equal(job_tail(j), tail))
@@ -72,30 +72,30 @@ static struct control_job *job_of_reply(
 	return NULL;
 }
 
-static struct control_output *output_find(struct rp_control *c, uint64_t id)
+static struct broker_output *output_find(struct rp_broker *c, uint64_t id)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&c->outputs, id);
 
-	return n ? RP_CONTAINER_OF(n, struct control_output, by_id) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct broker_output, by_id) : NULL;
 }
 
-static void output_free(struct rp_control *c, struct control_output *o)
+static void output_free(struct rp_broker *c, struct broker_output *o)
 {
 	rp_list_unlink(&o->node);
 	rp_hmap_remove(&c->outputs, &o->by_id);
 	free(o);
 }
 
-static void output_answer(struct rp_control *c, struct control_output *o, enum rp_qstatus status)
+static void output_answer(struct rp_broker *c, struct broker_output *o, enum rp_qstatus status)
 {
-	const struct rp_control_answer a = {.status = status, .deleted = status == RP_Q_OK};
+	const struct rp_broker_answer a = {.status = status, .deleted = status == RP_Q_OK};
 	uint64_t token = o->token;
 
 	output_free(c, o);
 	c->ops->queue_answer(c->ctx, token, &a);
 }
 
-static void job_free(struct rp_control *c, struct control_job *j)
+static void job_free(struct rp_broker *c, struct broker_job *j)
 {
 	RP_ASSERT(rp_list_empty(&j->pending));
 	rp_list_unlink(&j->waits);
@@ -105,12 +105,12 @@ static void job_free(struct rp_control *c, struct control_job *j)
 }
 
 /* What waits behind those that are out has nobody to go to. `all`: nor have they. */
-static void job_end(struct rp_control *c, struct control_job *j, bool all)
+static void job_end(struct rp_broker *c, struct broker_job *j, bool all)
 {
 	j->over = true;
 	while (!rp_list_empty(&j->pending)) {
-		struct control_output *o =
-			rp_list_entry(j->pending.prev, struct control_output, node);
+		struct broker_output *o =
+			rp_list_entry(j->pending.prev, struct broker_output, node);
 
 		if (o->out && !all)
 			return;
@@ -119,11 +119,11 @@ static void job_end(struct rp_control *c, struct control_job *j, bool all)
 	job_free(c, j);
 }
 
-void control_job_learn(struct rp_control *c, const struct control_consumer *k,
-	const struct rp_xmsg *m, const struct rp_qmsg_process *p)
+void broker_job_learn(struct rp_broker *c, const struct broker_consumer *k, const struct rp_xmsg *m,
+	const struct rp_qmsg_process *p)
 {
 	const uint8_t *bytes = rte_pktmbuf_mtod(m->m, const uint8_t *);
-	struct control_job *j = job_find(c, m->alloc_node);
+	struct broker_job *j = job_find(c, m->alloc_node);
 	struct rp_meta meta;
 
 	if (!rp_meta_read(&meta, (struct rp_span){bytes + m->tail_length, p->meta_length}) ||
@@ -136,7 +136,7 @@ void control_job_learn(struct rp_control *c, const struct control_consumer *k,
 	/* What the one before has out comes too late, whatever is said to it. */
 	if (j)
 		job_end(c, j, true);
-	j = control_alloc(sizeof(*j) + k->name_length + meta.reply_to.length + m->tail_length);
+	j = broker_alloc(sizeof(*j) + k->name_length + meta.reply_to.length + m->tail_length);
 	rp_list_init(&j->waits);
 	rp_list_init(&j->pending);
 	j->idx = m->idx;
@@ -156,9 +156,9 @@ void control_job_learn(struct rp_control *c, const struct control_consumer *k,
 	rp_hmap_insert(&c->job_replies, &j->by_reply, reply_key(j->reply_hash, job_tail(j)));
 }
 
-void control_on_job_over(struct rp_control *c, const struct rp_xmsg *m)
+void broker_on_job_over(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct control_job *j = job_find(c, m->alloc_node);
+	struct broker_job *j = job_find(c, m->alloc_node);
 
 	if (j && j->idx == m->idx && !j->over)
 		job_end(c, j, false);
@@ -167,7 +167,7 @@ void control_on_job_over(struct rp_control *c, const struct rp_xmsg *m)
 /* ---- outputs ---- */
 
 /* About the job, to the shard of its queue; `last` goes with it. */
-static bool job_tell(struct rp_control *c, const struct control_job *j, enum rp_xmsg_type type,
+static bool job_tell(struct rp_broker *c, const struct broker_job *j, enum rp_xmsg_type type,
 	uint64_t token, struct rp_span last)
 {
 	const struct rp_span parts[2] = {job_name(j), last};
@@ -175,33 +175,33 @@ static bool job_tell(struct rp_control *c, const struct control_job *j, enum rp_
 		.type = (uint8_t)type,
 		.name_length = j->name_length,
 		.hash = j->hash,
-		.token = RP_CONTROL_OUTPUT_FLAG | token,
+		.token = RP_BROKER_OUTPUT_FLAG | token,
 		.idx = j->idx,
-		.m = control_chain(c, parts, 2),
+		.m = broker_chain(c, parts, 2),
 	};
 
 	if (!m.m)
 		return false;
 	memcpy(m.uuid, j->uuid, RP_UUID_BYTES);
-	control_send(c, rp_hash_pick(j->hash, c->shards), &m);
+	broker_send(c, rp_hash_pick(j->hash, c->shards), &m);
 	return true;
 }
 
-static void output_out(struct control_job *j, struct control_output *o)
+static void output_out(struct broker_job *j, struct broker_output *o)
 {
 	o->out = true;
 	j->out_count++;
 	j->out_bytes += o->value.length;
 }
 
-static void output_back(struct control_job *j, struct control_output *o)
+static void output_back(struct broker_job *j, struct broker_output *o)
 {
 	o->out = false;
 	j->out_count--;
 	j->out_bytes -= o->value.length;
 }
 
-static void job_wait(struct rp_control *c, struct control_job *j)
+static void job_wait(struct rp_broker *c, struct broker_job *j)
 {
 	j->backoff_ns = RP_MIN(RP_MAX(2 * j->backoff_ns, AGAIN_NS_MIN), AGAIN_NS_MAX);
 	j->again_ns = c->now.ns + j->backoff_ns;
@@ -211,7 +211,7 @@ static void job_wait(struct rp_control *c, struct control_job *j)
 }
 
 /* To the reply queue, with its number. */
-static void output_send(struct rp_control *c, struct control_job *j, struct control_output *o)
+static void output_send(struct rp_broker *c, struct broker_job *j, struct broker_output *o)
 {
 	bool probe = j->probing;
 	uint8_t meta[RP_META_BYTES_MAX];
@@ -231,11 +231,11 @@ static void output_send(struct rp_control *c, struct control_job *j, struct cont
 		parts[3] = o->value;
 	}
 	p.meta_length = (uint16_t)parts[2].length;
-	control_put_process(c, parts, j->reply_hash, &p, RP_CONTROL_OUTPUT_FLAG | o->by_id.key);
+	broker_put_process(c, parts, j->reply_hash, &p, RP_BROKER_OUTPUT_FLAG | o->by_id.key);
 }
 
 /* False: the pool is empty, and it is tried again. */
-static bool job_send(struct rp_control *c, struct control_job *j, struct control_output *o)
+static bool job_send(struct rp_broker *c, struct broker_job *j, struct broker_output *o)
 {
 	if (o->final && !j->probing) {
 		if (!job_tell(c, j, RP_XMSG_ACK, o->by_id.key, o->value))
@@ -252,18 +252,18 @@ static bool job_send(struct rp_control *c, struct control_job *j, struct control
 }
 
 /* The first that is not out; NULL: it has to wait for those that are, or there is none. */
-static struct control_output *job_next(const struct rp_control *c, struct control_job *j)
+static struct broker_output *job_next(const struct rp_broker *c, struct broker_job *j)
 {
-	struct control_output *o;
+	struct broker_output *o;
 	struct rp_list *n = j->pending.next;
 
 	if (j->over || j->refused || j->out_count >= OUT_MAX || !rp_list_empty(&j->waits))
 		return NULL;
-	while (n != &j->pending && rp_list_entry(n, struct control_output, node)->out)
+	while (n != &j->pending && rp_list_entry(n, struct broker_output, node)->out)
 		n = n->next;
 	if (n == &j->pending)
 		return NULL;
-	o = rp_list_entry(n, struct control_output, node);
+	o = rp_list_entry(n, struct broker_output, node);
 	o->too_large = (j->max_bytes > 0 && o->value.length > j->max_bytes) ||
 		       o->value.length > c->message_bytes;
 	if (j->out_count > 0 && (j->probing || o->final || o->too_large ||
@@ -272,9 +272,9 @@ static struct control_output *job_next(const struct rp_control *c, struct contro
 	return o;
 }
 
-static void job_step(struct rp_control *c, struct control_job *j)
+static void job_step(struct rp_broker *c, struct broker_job *j)
 {
-	struct control_output *o;
+	struct broker_output *o;
 
 	while ((o = job_next(c, j))) {
 		if (o->too_large) {
@@ -293,7 +293,7 @@ static bool is_to_wait(enum rp_qstatus status)
 }
 
 /* All that was out is back, some of it refused: from the first on they go again. */
-static void job_again(struct rp_control *c, struct control_job *j)
+static void job_again(struct rp_broker *c, struct broker_job *j)
 {
 	bool waits = j->is_to_wait;
 
@@ -301,14 +301,14 @@ static void job_again(struct rp_control *c, struct control_job *j)
 	j->number = 0;
 	if (waits && !rp_list_empty(&j->pending)) {
 		j->probing =
-			rp_list_entry(j->pending.next, struct control_output, node)->value.length >
+			rp_list_entry(j->pending.next, struct broker_output, node)->value.length >
 			PROBE_BYTES;
 		job_wait(c, j);
 	}
 	job_step(c, j);
 }
 
-static void output_answered(struct rp_control *c, struct control_job *j, struct control_output *o,
+static void output_answered(struct rp_broker *c, struct broker_job *j, struct broker_output *o,
 	enum rp_qstatus status, uint32_t count)
 {
 	bool probed = j->probing;
@@ -333,11 +333,11 @@ static void output_answered(struct rp_control *c, struct control_job *j, struct 
 	output_answer(c, o, is_to_wait(status) ? RP_Q_NOT_LIVE : status);
 }
 
-void control_job_answered(struct rp_control *c, const struct rp_xmsg *m)
+void broker_job_answered(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct control_output *o = output_find(c, m->token & ~RP_CONTROL_OUTPUT_FLAG);
+	struct broker_output *o = output_find(c, m->token & ~RP_BROKER_OUTPUT_FLAG);
 	uint64_t request;
-	struct control_job *j;
+	struct broker_job *j;
 
 	rte_pktmbuf_free(m->m);
 	if (!o || !o->out)
@@ -359,9 +359,9 @@ void control_job_answered(struct rp_control *c, const struct rp_xmsg *m)
 	}
 }
 
-void control_on_output_room(struct rp_control *c, const struct rp_xmsg *m)
+void broker_on_output_room(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct control_job *j = job_find(c, m->alloc_node);
+	struct broker_job *j = job_find(c, m->alloc_node);
 
 	if (!j || rp_list_empty(&j->waits))
 		return;
@@ -372,10 +372,10 @@ void control_on_output_room(struct rp_control *c, const struct rp_xmsg *m)
 	job_step(c, j);
 }
 
-static void job_add(struct rp_control *c, struct control_job *j, struct rp_span value, bool final,
-	uint64_t token)
+static void job_add(
+	struct rp_broker *c, struct broker_job *j, struct rp_span value, bool final, uint64_t token)
 {
-	struct control_output *o = control_alloc(sizeof(*o));
+	struct broker_output *o = broker_alloc(sizeof(*o));
 
 	o->token = token;
 	o->job = j;
@@ -386,17 +386,17 @@ static void job_add(struct rp_control *c, struct control_job *j, struct rp_span 
 	job_step(c, j);
 }
 
-static void output_refuse(struct rp_control *c, uint64_t token, enum rp_qstatus status)
+static void output_refuse(struct rp_broker *c, uint64_t token, enum rp_qstatus status)
 {
-	const struct rp_control_answer a = {.status = status};
+	const struct rp_broker_answer a = {.status = status};
 
 	c->counters.outputs_refused++;
 	c->ops->queue_answer(c->ctx, token, &a);
 }
 
-int control_job_put(struct rp_control *c, const struct rp_control_queue_op *op, uint64_t token)
+int broker_job_put(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token)
 {
-	struct control_job *j = job_of_reply(c, op->name, op->hash, op->tail);
+	struct broker_job *j = job_of_reply(c, op->name, op->hash, op->tail);
 	struct rp_output out;
 
 	if (!j)
@@ -414,10 +414,10 @@ int control_job_put(struct rp_control *c, const struct rp_control_queue_op *op, 
 	return 0;
 }
 
-int rp_control_job_output(struct rp_control *c, const struct rp_control_output *o, uint64_t token,
+int rp_broker_job_output(struct rp_broker *c, const struct rp_broker_output *o, uint64_t token,
 	struct rp_repl_now now)
 {
-	struct control_job *j = job_find(c, o->request);
+	struct broker_job *j = job_find(c, o->request);
 
 	c->now = now;
 	if (!j || j->over || j->idx != o->idx || memcmp(j->uuid, o->uuid, RP_UUID_BYTES) != 0) {
@@ -428,13 +428,13 @@ int rp_control_job_output(struct rp_control *c, const struct rp_control_output *
 	return 0;
 }
 
-uint64_t control_jobs_run(struct rp_control *c)
+uint64_t broker_jobs_run(struct rp_broker *c)
 {
 	uint64_t next_ns = RP_NEVER;
 	struct rp_list *n, *next;
 
 	rp_list_foreach_safe (n, next, &c->jobs_waiting) {
-		struct control_job *j = rp_list_entry(n, struct control_job, waits);
+		struct broker_job *j = rp_list_entry(n, struct broker_job, waits);
 
 		if (j->again_ns > c->now.ns) {
 			next_ns = RP_MIN(next_ns, j->again_ns);
@@ -446,16 +446,16 @@ uint64_t control_jobs_run(struct rp_control *c)
 	return next_ns;
 }
 
-void control_job_free_all(struct rp_control *c)
+void broker_job_free_all(struct rp_broker *c)
 {
-	for (size_t i = 0; i < 1u << CONTROL_JOB_BITS; i++)
+	for (size_t i = 0; i < 1u << BROKER_JOB_BITS; i++)
 		while (c->jobs.chains[i]) {
-			struct control_job *j =
-				RP_CONTAINER_OF(c->jobs.chains[i], struct control_job, by_request);
+			struct broker_job *j =
+				RP_CONTAINER_OF(c->jobs.chains[i], struct broker_job, by_request);
 
 			while (!rp_list_empty(&j->pending)) {
-				struct control_output *o =
-					rp_list_entry(j->pending.next, struct control_output, node);
+				struct broker_output *o =
+					rp_list_entry(j->pending.next, struct broker_output, node);
 
 				output_free(c, o);
 			}

@@ -14,7 +14,7 @@
 
 #include <base/util/fnv.h>
 #include <base/util/log.h>
-#include <node/broker/control_engine_priv.h>
+#include <node/broker/broker_priv.h>
 #include <model/key.h>
 
 /** How long a consumer's settings are kept while the consumer is not connected. */
@@ -31,18 +31,17 @@ static struct rp_span span_of(const char *text)
 
 /* ---- settings of consumers that are not connected ---- */
 
-static void settings_free(struct rp_control *c, struct control_settings *s)
+static void settings_free(struct rp_broker *c, struct broker_settings *s)
 {
 	rp_hmap_remove(&c->settings_by_key, &s->by_key);
 	rp_list_unlink(&s->node);
 	free(s);
 }
 
-static struct control_settings *settings_find(
-	struct rp_control *c, struct rp_span key, uint64_t hash)
+static struct broker_settings *settings_find(struct rp_broker *c, struct rp_span key, uint64_t hash)
 {
 	for (struct rp_hmap_node *n = *rp_hmap_chain(&c->settings_by_key, hash); n; n = n->next) {
-		struct control_settings *s = RP_CONTAINER_OF(n, struct control_settings, by_key);
+		struct broker_settings *s = RP_CONTAINER_OF(n, struct broker_settings, by_key);
 
 		if (s->length == key.length && memcmp(s->key, key.data, key.length) == 0)
 			return s;
@@ -55,10 +54,10 @@ static struct control_settings *settings_find(
  * every record, so a record expires even if the node that wrote it is gone.
  */
 static void settings_track(
-	struct rp_control *c, struct rp_span key, const struct rp_kv_version *version)
+	struct rp_broker *c, struct rp_span key, const struct rp_kv_version *version)
 {
 	uint64_t hash = rp_fnv1a(RP_FNV1A_BASIS ^ c->self.boot, key.data, key.length);
-	struct control_settings *s = settings_find(c, key, hash);
+	struct broker_settings *s = settings_find(c, key, hash);
 	struct rp_consumer_record r;
 
 	if (s)
@@ -66,7 +65,7 @@ static void settings_track(
 	if (version->deleted ||
 		rp_route_consumer_parse(&r, version->value, version->value_length) == 0)
 		return;
-	s = control_alloc(sizeof(*s) + key.length);
+	s = broker_alloc(sizeof(*s) + key.length);
 	s->expires_ns =
 		c->now.ns + SETTINGS_KEEP_NS + (1 + c->self.node % SETTINGS_SPREAD_S) * RP_NS_PER_S;
 	s->length = (uint16_t)key.length;
@@ -79,7 +78,7 @@ static void settings_track(
  * The tombstone's stamp is just above the record's stamp. If the consumer has reconnected at a
  * node that is cut off from this one, the record written there therefore wins.
  */
-static void settings_expire(struct rp_control *c, struct control_settings *s)
+static void settings_expire(struct rp_broker *c, struct broker_settings *s)
 {
 	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
 	struct rp_kv_record old,
@@ -93,11 +92,11 @@ static void settings_expire(struct rp_control *c, struct control_settings *s)
 	rp_kv_apply_replicated(c->kv, &tombstone, 1, 0);
 }
 
-uint64_t control_settings_run(struct rp_control *c)
+uint64_t broker_settings_run(struct rp_broker *c)
 {
 	for (unsigned i = 0; !rp_list_empty(&c->settings); i++) {
-		struct control_settings *s =
-			rp_list_entry(c->settings.next, struct control_settings, node);
+		struct broker_settings *s =
+			rp_list_entry(c->settings.next, struct broker_settings, node);
 
 		if (s->expires_ns > c->now.ns || i == SETTINGS_BUDGET)
 			return RP_MAX(s->expires_ns, c->now.ns);
@@ -115,19 +114,19 @@ static bool has_prefix(struct rp_span key, const char *prefix)
 	return key.length >= n && memcmp(key.data, prefix, n) == 0;
 }
 
-static void publish_later(struct rp_control *c, struct rp_span key)
+static void publish_later(struct rp_broker *c, struct rp_span key)
 {
-	struct control_publish *p = control_alloc(sizeof(*p) + key.length);
+	struct broker_publish *p = broker_alloc(sizeof(*p) + key.length);
 
 	p->length = (uint16_t)key.length;
 	memcpy(p->key, key.data, key.length);
 	rp_list_push_back(&c->publish, &p->node);
 }
 
-void control_on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events,
-	uint32_t count, uint64_t origin)
+void broker_on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
+	uint64_t origin)
 {
-	struct rp_control *c = ctx;
+	struct rp_broker *c = ctx;
 
 	for (uint32_t i = 0; i < count; i++) {
 		struct rp_span key = rp_kv_version_key(events[i].kv);
@@ -137,7 +136,7 @@ void control_on_commit(void *ctx, int64_t revision, const struct rp_kv_event *ev
 			continue;
 		rp_route_key_parse(&k, key.data, key.length);
 		if (k.kind != RP_KEY_DISPATCHER && k.kind != RP_KEY_CONSUMER &&
-			!has_prefix(key, RP_CONTROL_NODE_PREFIX))
+			!has_prefix(key, RP_BROKER_NODE_PREFIX))
 			continue;
 		if (k.kind == RP_KEY_CONSUMER)
 			settings_track(c, key, events[i].kv);
@@ -145,15 +144,15 @@ void control_on_commit(void *ctx, int64_t revision, const struct rp_kv_event *ev
 	}
 }
 
-void control_publish_node(struct rp_control *c, uint64_t node)
+void broker_publish_node(struct rp_broker *c, uint64_t node)
 {
 	char key[64];
 
-	snprintf(key, sizeof(key), RP_CONTROL_NODE_PREFIX "%" PRIu64, node);
+	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, node);
 	publish_later(c, span_of(key));
 }
 
-static struct rp_span live_value(struct rp_control *c, struct rp_span key)
+static struct rp_span live_value(struct rp_broker *c, struct rp_span key)
 {
 	struct rp_kv_record r;
 
@@ -162,7 +161,7 @@ static struct rp_span live_value(struct rp_control *c, struct rp_span key)
 	return r.value;
 }
 
-static int publish_record(struct rp_control *c, const struct rp_route_key *k, struct rp_span key)
+static int publish_record(struct rp_broker *c, const struct rp_route_key *k, struct rp_span key)
 {
 	unsigned shard = rp_hash_pick(rp_queue_hash(k->name.data, k->name.length), c->shards);
 	struct rp_xmsg m = {
@@ -180,10 +179,10 @@ static int publish_record(struct rp_control *c, const struct rp_route_key *k, st
 		return -EAGAIN;
 	parts[1].length = RP_MIN(parts[1].length, (size_t)RP_RECORD_BYTES_MAX);
 	memcpy(m.uuid, k->uuid, sizeof(m.uuid));
-	m.m = control_chain(c, parts, 2);
+	m.m = broker_chain(c, parts, 2);
 	if (!m.m)
 		return -EAGAIN;
-	control_send(c, shard, &m);
+	broker_send(c, shard, &m);
 	c->counters.records_published++;
 	return 0;
 }
@@ -196,17 +195,17 @@ static void endpoint_out(
 	memcpy(addr, e->addr, sizeof(e->addr));
 }
 
-static int publish_node(struct rp_control *c, uint64_t node)
+static int publish_node(struct rp_broker *c, uint64_t node)
 {
 	struct rp_node_record r;
 	struct rp_xmsg_peer peer = {0};
 	struct rp_span part = {(const uint8_t *)&peer, sizeof(peer)};
 
-	bool known = rp_control_node_get(c, node, &r);
+	bool known = rp_broker_node_get(c, node, &r);
 
 	/* A peer's rules took it for gone: it is ours to write. */
 	if (node == c->self.node && !known)
-		control_write_self(c);
+		broker_write_self(c);
 	if (node == c->self.node || !known)
 		return 0;
 	if (c->transport_tcp)
@@ -222,21 +221,21 @@ static int publish_node(struct rp_control *c, uint64_t node)
 	for (uint32_t s = 0; s < c->shards; s++) {
 		struct rp_xmsg m = {.type = RP_XMSG_SET_PEER, .node = node};
 
-		m.m = control_chain(c, &part, 1);
+		m.m = broker_chain(c, &part, 1);
 		if (!m.m)
 			return -EAGAIN;
-		control_send(c, s, &m);
+		broker_send(c, s, &m);
 	}
 	return 0;
 }
 
-static int publish_one(struct rp_control *c, struct rp_span key)
+static int publish_one(struct rp_broker *c, struct rp_span key)
 {
 	struct rp_route_key k;
 
-	if (has_prefix(key, RP_CONTROL_NODE_PREFIX)) {
+	if (has_prefix(key, RP_BROKER_NODE_PREFIX)) {
 		char digits[24] = "";
-		size_t n = strlen(RP_CONTROL_NODE_PREFIX);
+		size_t n = strlen(RP_BROKER_NODE_PREFIX);
 
 		if (key.length - n >= sizeof(digits))
 			return 0;
@@ -247,7 +246,7 @@ static int publish_one(struct rp_control *c, struct rp_span key)
 	return publish_record(c, &k, key);
 }
 
-void control_publish_registry(struct rp_control *c)
+void broker_publish_registry(struct rp_broker *c)
 {
 	struct rp_kv_record page[64];
 	struct rp_span at = span_of("/q/"), end = span_of("/q0");
@@ -265,14 +264,14 @@ void control_publish_registry(struct rp_control *c)
 	} while (n == RP_ARRAY_SIZE(page));
 }
 
-bool control_publish_run(struct rp_control *c)
+bool broker_publish_run(struct rp_broker *c)
 {
 	struct rp_list *n, *t;
 
 	/* A shard that is full keeps its own back, in order, and holds up those behind: bounded by
 	 * the time it takes to make room, and registry changes are rare. */
 	rp_list_foreach_safe (n, t, &c->publish) {
-		struct control_publish *p = rp_list_entry(n, struct control_publish, node);
+		struct broker_publish *p = rp_list_entry(n, struct broker_publish, node);
 
 		if (publish_one(c, (struct rp_span){p->key, p->length}) != 0)
 			return true;
@@ -282,22 +281,22 @@ bool control_publish_run(struct rp_control *c)
 	return false;
 }
 
-void control_publish_free(struct rp_control *c)
+void broker_publish_free(struct rp_broker *c)
 {
 	struct rp_list *n;
 
 	while ((n = rp_list_pop_front(&c->publish)))
-		free(rp_list_entry(n, struct control_publish, node));
+		free(rp_list_entry(n, struct broker_publish, node));
 	while ((n = rp_list_pop_front(&c->settings)))
-		free(rp_list_entry(n, struct control_settings, node));
+		free(rp_list_entry(n, struct broker_settings, node));
 }
 
-bool rp_control_node_get(struct rp_control *c, uint64_t node, struct rp_node_record *out)
+bool rp_broker_node_get(struct rp_broker *c, uint64_t node, struct rp_node_record *out)
 {
 	char key[64];
 	struct rp_span value;
 
-	snprintf(key, sizeof(key), RP_CONTROL_NODE_PREFIX "%" PRIu64, node);
+	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, node);
 	value = live_value(c, span_of(key));
 	out->node = node;
 	return value.length > 0 && rp_node_record_parse(out, value.data, value.length) == 0;
@@ -305,7 +304,7 @@ bool rp_control_node_get(struct rp_control *c, uint64_t node, struct rp_node_rec
 
 /* ---- the node's own writes ---- */
 
-static void write_txn(struct rp_control *c, const struct rp_kv_txn *txn)
+static void write_txn(struct rp_broker *c, const struct rp_kv_txn *txn)
 {
 	struct rp_kv_writer writer = {.wall_us = c->now.wall_us, .now_ns = c->now.ns};
 	struct rp_kv_result result = {0};
@@ -316,7 +315,7 @@ static void write_txn(struct rp_control *c, const struct rp_kv_txn *txn)
 	rp_kv_result_clear(&result);
 }
 
-static void write_key(struct rp_control *c, struct rp_span key, struct rp_span value, bool delete)
+static void write_key(struct rp_broker *c, struct rp_span key, struct rp_span value, bool delete)
 {
 	struct rp_kv_op op = {.type = RP_KV_OP_PUT, .put = {.key = key, .value = value}};
 	const struct rp_kv_txn txn = {.success = &op, .success_count = 1};
@@ -328,12 +327,12 @@ static void write_key(struct rp_control *c, struct rp_span key, struct rp_span v
 	write_txn(c, &txn);
 }
 
-void control_write_self(struct rp_control *c)
+void broker_write_self(struct rp_broker *c)
 {
 	char key[64], value[RP_NODE_RECORD_BYTES_MAX];
 	int n = rp_node_record_format(&c->self, value, sizeof(value));
 
-	snprintf(key, sizeof(key), RP_CONTROL_NODE_PREFIX "%" PRIu64, c->self.node);
+	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, c->self.node);
 	if (n > 0) {
 		const struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_PUT,
 			.key = span_of(key),
@@ -343,7 +342,7 @@ void control_write_self(struct rp_control *c)
 	}
 }
 
-void control_on_claimed(struct rp_control *c, struct rp_span name, uint32_t epoch, bool pinned)
+void broker_on_claimed(struct rp_broker *c, struct rp_span name, uint32_t epoch, bool pinned)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
 	int key_length = rp_route_key_dispatcher(name, key, sizeof(key)), n, newer;
@@ -372,7 +371,7 @@ void control_on_claimed(struct rp_control *c, struct rp_span name, uint32_t epoc
 	c->counters.claims_written++;
 }
 
-void control_on_released(struct rp_control *c, struct rp_span name, uint32_t epoch)
+void broker_on_released(struct rp_broker *c, struct rp_span name, uint32_t epoch)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int key_length = rp_route_key_dispatcher(name, key, sizeof(key));
@@ -387,7 +386,7 @@ void control_on_released(struct rp_control *c, struct rp_span name, uint32_t epo
 		write_key(c, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
 }
 
-void control_on_consumer_here(struct rp_control *c, struct rp_span name,
+void broker_on_consumer_here(struct rp_broker *c, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
@@ -423,15 +422,15 @@ void control_on_consumer_here(struct rp_control *c, struct rp_span name,
 			(struct rp_span){text, (size_t)n}, false);
 }
 
-void rp_control_consumer_here(struct rp_control *c, struct rp_span name,
+void rp_broker_consumer_here(struct rp_broker *c, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now)
 {
 	c->now = now;
-	control_on_consumer_here(c, name, uuid, presence);
+	broker_on_consumer_here(c, name, uuid, presence);
 }
 
-struct rp_span control_consumer_fields(
-	struct rp_control *c, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
+struct rp_span broker_consumer_fields(
+	struct rp_broker *c, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int key_length = rp_route_key_consumer(name, uuid, key, sizeof(key));
@@ -450,7 +449,7 @@ struct rp_span control_consumer_fields(
 /* ---- clients' writes of records ---- */
 
 static const char *setting_error(
-	struct rp_control *c, const char *record, const struct rp_record_fault *fault)
+	struct rp_broker *c, const char *record, const struct rp_record_fault *fault)
 {
 	char name[65] = "";
 
@@ -461,7 +460,7 @@ static const char *setting_error(
 	return c->record_error;
 }
 
-static int merge_dispatcher(struct rp_control *c, struct rp_span old, struct rp_span value,
+static int merge_dispatcher(struct rp_broker *c, struct rp_span old, struct rp_span value,
 	uint8_t *text, const char **message)
 {
 	struct rp_dispatcher_record current, merged;
@@ -479,7 +478,7 @@ static int merge_dispatcher(struct rp_control *c, struct rp_span old, struct rp_
 	return rc ? rc : rp_route_dispatcher_format(&merged, text, RP_RECORD_BYTES_MAX);
 }
 
-static int merge_consumer(struct rp_control *c, struct rp_span queue, struct rp_span old,
+static int merge_consumer(struct rp_broker *c, struct rp_span queue, struct rp_span old,
 	struct rp_span value, uint8_t *text, const char **message)
 {
 	struct rp_consumer_record current, merged;
@@ -503,7 +502,7 @@ static int merge_consumer(struct rp_control *c, struct rp_span queue, struct rp_
 	return rc ? rc : rp_route_consumer_format(&merged, text, RP_RECORD_BYTES_MAX);
 }
 
-int rp_control_record_write(struct rp_control *c, const struct rp_route_key *key,
+int rp_broker_record_write(struct rp_broker *c, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, uint64_t token, const char **message,
 	struct rp_repl_now now)
 {
@@ -533,13 +532,13 @@ int rp_control_record_write(struct rp_control *c, const struct rp_route_key *key
 				.lease = lease,
 				.prev_kv = prev_kv}};
 	}
-	return rp_control_propose(c, &txn, token, now);
+	return rp_broker_propose(c, &txn, token, now);
 }
 
 /* ---- pairs of queues ---- */
 
 static struct rp_dispatcher_record record_of(
-	struct rp_control *c, struct rp_span name, struct rp_span *key, uint8_t *key_bytes)
+	struct rp_broker *c, struct rp_span name, struct rp_span *key, uint8_t *key_bytes)
 {
 	struct rp_dispatcher_record r;
 	struct rp_span value;
@@ -552,7 +551,7 @@ static struct rp_dispatcher_record record_of(
 }
 
 static void record_put(
-	struct rp_control *c, struct rp_span key, const struct rp_dispatcher_record *r)
+	struct rp_broker *c, struct rp_span key, const struct rp_dispatcher_record *r)
 {
 	uint8_t text[RP_RECORD_BYTES_MAX];
 	int n = rp_route_dispatcher_format(r, text, sizeof(text));
@@ -561,8 +560,8 @@ static void record_put(
 		write_key(c, key, (struct rp_span){text, (size_t)n}, false);
 }
 
-int rp_control_queue_link(
-	struct rp_control *c, struct rp_span request, struct rp_span reply, struct rp_repl_now now)
+int rp_broker_queue_link(
+	struct rp_broker *c, struct rp_span request, struct rp_span reply, struct rp_repl_now now)
 {
 	uint32_t hash = rp_queue_hash(reply.data, reply.length);
 	struct rp_xmsg m = {.type = RP_XMSG_PIN, .name_length = (uint16_t)reply.length};
@@ -573,10 +572,10 @@ int rp_control_queue_link(
 	c->now = now;
 	if (!rp_repl_ready(c->repl))
 		return -EAGAIN;
-	m.m = control_chain(c, &reply, 1);
+	m.m = broker_chain(c, &reply, 1);
 	if (!m.m)
 		return -EAGAIN;
-	control_send(c, rp_hash_pick(hash, c->shards), &m);
+	broker_send(c, rp_hash_pick(hash, c->shards), &m);
 	r = record_of(c, request, &key, bytes);
 	r.reply_to = reply;
 	record_put(c, key, &r);

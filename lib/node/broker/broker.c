@@ -9,11 +9,11 @@
 #include <base/util/bytes.h>
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
-#include <node/broker/control_process_priv.h>
+#include <node/broker/job_priv.h>
 
 #define STEP_BUDGET 256
 
-void *control_alloc(size_t size)
+void *broker_alloc(size_t size)
 {
 	void *p = calloc(1, size);
 
@@ -23,19 +23,19 @@ void *control_alloc(size_t size)
 
 /* ---- rings ---- */
 
-void control_send(struct rp_control *c, unsigned shard, const struct rp_xmsg *m)
+void broker_send(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m)
 {
-	struct control_post *p;
+	struct broker_post *p;
 
-	control_accepted_send(c);
+	broker_accepted_send(c);
 	if (rp_list_empty(&c->posts[shard]) && c->ops->post(c->ctx, shard, m) == 0)
 		return;
-	p = control_alloc(sizeof(*p));
+	p = broker_alloc(sizeof(*p));
 	p->m = *m;
 	rp_list_push_back(&c->posts[shard], &p->node);
 }
 
-void control_accepted_send(struct rp_control *c)
+void broker_accepted_send(struct rp_broker *c)
 {
 	struct rp_xmsg m;
 
@@ -43,23 +43,23 @@ void control_accepted_send(struct rp_control *c)
 		return;
 	m = c->accepted;
 	c->accepted.token = 0;
-	control_send(c, c->accepted_shard, &m);
+	broker_send(c, c->accepted_shard, &m);
 }
 
-void rp_control_burst(struct rp_control *c, bool begins)
+void rp_broker_burst(struct rp_broker *c, bool begins)
 {
 	c->in_burst = begins;
-	control_accepted_send(c);
+	broker_accepted_send(c);
 }
 
-static bool posts_run(struct rp_control *c)
+static bool posts_run(struct rp_broker *c)
 {
 	bool left = false;
 
 	for (uint32_t s = 0; s < c->shards; s++) {
 		while (!rp_list_empty(&c->posts[s])) {
-			struct control_post *p =
-				rp_list_entry(c->posts[s].next, struct control_post, node);
+			struct broker_post *p =
+				rp_list_entry(c->posts[s].next, struct broker_post, node);
 
 			if (c->ops->post(c->ctx, s, &p->m) != 0) {
 				left = true;
@@ -72,20 +72,20 @@ static bool posts_run(struct rp_control *c)
 	return left;
 }
 
-static void posts_free(struct rp_control *c)
+static void posts_free(struct rp_broker *c)
 {
 	struct rp_list *n;
 
 	for (uint32_t s = 0; s < RP_SHARDS_MAX; s++)
 		while ((n = rp_list_pop_front(&c->posts[s]))) {
-			struct control_post *p = rp_list_entry(n, struct control_post, node);
+			struct broker_post *p = rp_list_entry(n, struct broker_post, node);
 
 			rte_pktmbuf_free(p->m.m);
 			free(p);
 		}
 }
 
-struct rte_mbuf *control_chain(struct rp_control *c, const struct rp_span *parts, unsigned count)
+struct rte_mbuf *broker_chain(struct rp_broker *c, const struct rp_span *parts, unsigned count)
 {
 	struct rte_mbuf *first = rte_pktmbuf_alloc(c->pool), *last = first;
 
@@ -119,26 +119,26 @@ struct rte_mbuf *control_chain(struct rp_control *c, const struct rp_span *parts
 	return first;
 }
 
-/* ---- replication's callbacks: record now, act in rp_control_run() ---- */
+/* ---- replication's callbacks: record now, act in rp_broker_run() ---- */
 
 static int repl_send(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
 	uint64_t token)
 {
-	struct rp_control *c = ctx;
+	struct rp_broker *c = ctx;
 
 	return c->ops->peer_call(c->ctx, peer, kind, bytes, token);
 }
 
 static void repl_dial(void *ctx, rp_repl_peer_id peer, const char *address)
 {
-	struct rp_control *c = ctx;
+	struct rp_broker *c = ctx;
 
 	c->ops->dial(c->ctx, peer, address);
 }
 
 static void repl_hangup(void *ctx, rp_repl_peer_id peer)
 {
-	struct rp_control *c = ctx;
+	struct rp_broker *c = ctx;
 
 	c->ops->hangup(c->ctx, peer);
 }
@@ -151,8 +151,8 @@ static void repl_node_state(void *ctx, uint64_t node, enum rp_repl_state state)
 		[RP_REPL_IN_PROGRESS] = RP_NODE_IN_PROGRESS,
 		[RP_REPL_ONLINE] = RP_NODE_ONLINE,
 	};
-	struct rp_control *c = ctx;
-	struct control_state *s = control_alloc(sizeof(*s));
+	struct rp_broker *c = ctx;
+	struct broker_state *s = broker_alloc(sizeof(*s));
 
 	s->id = node;
 	s->state = states[state];
@@ -161,20 +161,20 @@ static void repl_node_state(void *ctx, uint64_t node, enum rp_repl_state state)
 
 static void repl_write_done(void *ctx, uint64_t token, bool confirmed)
 {
-	struct rp_control *c = ctx;
+	struct rp_broker *c = ctx;
 	struct rp_hmap_node *n = rp_hmap_find(&c->writes, token);
-	struct control_write *w;
+	struct broker_write *w;
 
 	if (!n)
 		return;
-	w = RP_CONTAINER_OF(n, struct control_write, by_id);
+	w = RP_CONTAINER_OF(n, struct broker_write, by_id);
 	rp_list_unlink(&w->node);
 	rp_list_push_back(&c->writes_done, &w->node);
 }
 
 static void repl_ready(void *ctx, bool alone)
 {
-	struct rp_control *c = ctx;
+	struct rp_broker *c = ctx;
 
 	c->ready_pending = true;
 	c->ready_alone = alone;
@@ -182,12 +182,12 @@ static void repl_ready(void *ctx, bool alone)
 
 static bool repl_eligible(void *ctx, uint64_t node, struct rp_span key)
 {
-	struct rp_control *c = ctx;
+	struct rp_broker *c = ctx;
 
 	return !c->ops->eligible || c->ops->eligible(c->ctx, node, key);
 }
 
-static const struct rp_repl_ops control_repl_ops = {
+static const struct rp_repl_ops broker_repl_ops = {
 	.send = repl_send,
 	.dial = repl_dial,
 	.hangup = repl_hangup,
@@ -202,10 +202,10 @@ static const struct rp_repl_ops control_repl_ops = {
 static struct rp_hmap map_of(unsigned bits)
 {
 	return (struct rp_hmap){
-		.chains = control_alloc(sizeof(struct rp_hmap_node *) << bits), .bits = bits};
+		.chains = broker_alloc(sizeof(struct rp_hmap_node *) << bits), .bits = bits};
 }
 
-static int create_cores(struct rp_control *c, const struct rp_control_config *config)
+static int create_cores(struct rp_broker *c, const struct rp_broker_config *config)
 {
 	struct rp_kv_config kv = config->kv;
 	struct rp_repl_config repl = config->repl;
@@ -222,27 +222,27 @@ static int create_cores(struct rp_control *c, const struct rp_control_config *co
 	repl.node = c->self.node;
 	repl.cluster_high = rp_read_be64(&uuid);
 	repl.cluster_low = rp_read_be64(&uuid);
-	repl.ops = &control_repl_ops;
+	repl.ops = &broker_repl_ops;
 	repl.ctx = c;
 	c->repl = rp_repl_create(c->kv, &repl);
 	if (!c->repl)
 		return -errno;
-	c->hook = (struct rp_kv_hook){.on_commit = control_on_commit, .ctx = c};
+	c->hook = (struct rp_kv_hook){.on_commit = broker_on_commit, .ctx = c};
 	rp_kv_hook_add(c->kv, &c->hook);
 	return 0;
 }
 
-struct rp_control *rp_control_create(
-	const struct rp_control_config *config, const struct rp_control_ops *ops, void *ctx)
+struct rp_broker *rp_broker_create(
+	const struct rp_broker_config *config, const struct rp_broker_ops *ops, void *ctx)
 {
-	struct rp_control *c;
+	struct rp_broker *c;
 	int rc;
 
 	if (config->shards == 0 || config->shards > RP_SHARDS_MAX || config->self.node == 0) {
 		errno = EINVAL;
 		return NULL;
 	}
-	c = control_alloc(sizeof(*c));
+	c = broker_alloc(sizeof(*c));
 	c->ops = ops;
 	c->ctx = ctx;
 	c->self = config->self;
@@ -253,23 +253,23 @@ struct rp_control *rp_control_create(
 	c->pool = config->pool;
 	c->consumers_max = config->consumers_max ? config->consumers_max : 65536;
 	c->auto_compaction_ns = config->auto_compaction_ns;
-	c->consumers = map_of(CONTROL_CONSUMER_BITS);
-	c->writes = map_of(CONTROL_WRITE_BITS);
-	c->unaries = map_of(CONTROL_UNARY_BITS);
-	c->letters = map_of(CONTROL_LETTER_BITS);
-	c->requests = map_of(CONTROL_REQUEST_BITS);
-	c->jobs = map_of(CONTROL_JOB_BITS);
-	c->job_replies = map_of(CONTROL_JOB_BITS);
-	c->outputs = map_of(CONTROL_OUTPUT_BITS);
-	c->readers = map_of(CONTROL_CONSUMER_BITS);
+	c->consumers = map_of(BROKER_CONSUMER_BITS);
+	c->writes = map_of(BROKER_WRITE_BITS);
+	c->unaries = map_of(BROKER_UNARY_BITS);
+	c->letters = map_of(BROKER_LETTER_BITS);
+	c->requests = map_of(BROKER_REQUEST_BITS);
+	c->jobs = map_of(BROKER_JOB_BITS);
+	c->job_replies = map_of(BROKER_JOB_BITS);
+	c->outputs = map_of(BROKER_OUTPUT_BITS);
+	c->readers = map_of(BROKER_CONSUMER_BITS);
 	rp_list_init(&c->copies);
 	c->replay_bytes_max = config->replay_bytes ? config->replay_bytes : 32u << 20;
-	c->users = map_of(CONTROL_USER_BITS);
+	c->users = map_of(BROKER_USER_BITS);
 	/* Requests and streams of outputs of an earlier life are others: nodes remember them. */
 	c->stream_last = (uint32_t)(config->self.boot * 0x9e3779b97f4a7c15ull >> 32);
 	c->process_last = c->stream_last;
-	c->runs = map_of(CONTROL_REQUEST_BITS);
-	c->run_requests = map_of(CONTROL_REQUEST_BITS);
+	c->runs = map_of(BROKER_REQUEST_BITS);
+	c->run_requests = map_of(BROKER_REQUEST_BITS);
 	rp_list_init(&c->jobs_waiting);
 	rp_list_init(&c->requests_closing);
 	c->message_bytes = config->message_bytes ? config->message_bytes : 1572864;
@@ -277,24 +277,24 @@ struct rp_control *rp_control_create(
 	rp_list_init(&c->writes_done);
 	rp_list_init(&c->publish);
 	rp_list_init(&c->settings);
-	c->settings_by_key = map_of(CONTROL_CONSUMER_BITS);
+	c->settings_by_key = map_of(BROKER_CONSUMER_BITS);
 	rp_list_init(&c->states);
 	for (unsigned s = 0; s < RP_SHARDS_MAX; s++)
 		rp_list_init(&c->posts[s]);
 	rc = create_cores(c, config);
 	if (rc == 0)
 		return c;
-	rp_control_destroy(c);
+	rp_broker_destroy(c);
 	errno = -rc;
 	return NULL;
 }
 
-static void writes_free(struct rp_control *c)
+static void writes_free(struct rp_broker *c)
 {
-	for (size_t i = 0; i < 1u << CONTROL_WRITE_BITS; i++)
+	for (size_t i = 0; i < 1u << BROKER_WRITE_BITS; i++)
 		while (c->writes.chains[i]) {
-			struct control_write *w =
-				RP_CONTAINER_OF(c->writes.chains[i], struct control_write, by_id);
+			struct broker_write *w =
+				RP_CONTAINER_OF(c->writes.chains[i], struct broker_write, by_id);
 
 			rp_hmap_remove(&c->writes, &w->by_id);
 			rp_kv_result_clear(&w->result);
@@ -302,18 +302,18 @@ static void writes_free(struct rp_control *c)
 		}
 }
 
-void rp_control_destroy(struct rp_control *c)
+void rp_broker_destroy(struct rp_broker *c)
 {
 	struct rp_list *n;
 
 	if (!c)
 		return;
 	writes_free(c);
-	control_queue_free(c);
-	control_publish_free(c);
+	broker_queue_free(c);
+	broker_publish_free(c);
 	posts_free(c);
 	while ((n = rp_list_pop_front(&c->states)))
-		free(rp_list_entry(n, struct control_state, node));
+		free(rp_list_entry(n, struct broker_state, node));
 	rp_policy_destroy(c->policy);
 	rp_repl_destroy(c->repl);
 	if (c->kv && c->hook.on_commit)
@@ -335,44 +335,43 @@ void rp_control_destroy(struct rp_control *c)
 	free(c);
 }
 
-struct rp_kv *rp_control_kv(struct rp_control *c)
+struct rp_kv *rp_broker_kv(struct rp_broker *c)
 {
 	return c->kv;
 }
 
-struct rp_repl *rp_control_repl(struct rp_control *c)
+struct rp_repl *rp_broker_repl(struct rp_broker *c)
 {
 	return c->repl;
 }
 
-const struct rp_control_counters *rp_control_counters(const struct rp_control *c)
+const struct rp_broker_counters *rp_broker_counters(const struct rp_broker *c)
 {
 	return &c->counters;
 }
 
 /* ---- peers ---- */
 
-void rp_control_peer_remove(struct rp_control *c, rp_repl_peer_id peer, struct rp_repl_now now)
+void rp_broker_peer_remove(struct rp_broker *c, rp_repl_peer_id peer, struct rp_repl_now now)
 {
 	c->now = now;
 	rp_repl_peer_remove(c->repl, peer, now);
 }
 
-rp_repl_peer_id rp_control_peer_add(
-	struct rp_control *c, const char *address, struct rp_repl_now now)
+rp_repl_peer_id rp_broker_peer_add(struct rp_broker *c, const char *address, struct rp_repl_now now)
 {
 	c->now = now;
 	return rp_repl_peer_add(c->repl, address, now);
 }
 
-void rp_control_start(struct rp_control *c, struct rp_repl_now now)
+void rp_broker_start(struct rp_broker *c, struct rp_repl_now now)
 {
 	c->now = now;
-	control_write_self(c);
+	broker_write_self(c);
 	rp_repl_start(c->repl, now);
 }
 
-static void set_unary(struct rp_control *c, uint64_t node, bool up)
+static void set_unary(struct rp_broker *c, uint64_t node, bool up)
 {
 	struct rp_xmsg m = {.type = RP_XMSG_SET_UNARY,
 		.node = node,
@@ -381,10 +380,10 @@ static void set_unary(struct rp_control *c, uint64_t node, bool up)
 		.revision = c->now.ns};
 
 	for (uint32_t s = 0; s < c->shards; s++)
-		control_send(c, s, &m);
+		broker_send(c, s, &m);
 }
 
-int rp_control_peer_connected(struct rp_control *c, rp_repl_peer_id peer, uint64_t node,
+int rp_broker_peer_connected(struct rp_broker *c, rp_repl_peer_id peer, uint64_t node,
 	const uint8_t cluster_uuid[RP_UUID_BYTES], struct rp_repl_now now)
 {
 	struct rp_reader r = rp_reader_of(cluster_uuid, RP_UUID_BYTES);
@@ -398,8 +397,8 @@ int rp_control_peer_connected(struct rp_control *c, rp_repl_peer_id peer, uint64
 	return rc;
 }
 
-void rp_control_peer_failed(
-	struct rp_control *c, rp_repl_peer_id peer, bool absent, struct rp_repl_now now)
+void rp_broker_peer_failed(
+	struct rp_broker *c, rp_repl_peer_id peer, bool absent, struct rp_repl_now now)
 {
 	struct rp_repl_peer_info info;
 
@@ -409,15 +408,15 @@ void rp_control_peer_failed(
 	rp_repl_peer_failed(c->repl, peer, absent, now);
 }
 
-void rp_control_peer_result(struct rp_control *c, uint64_t token, bool failed,
-	struct rp_span answer, struct rp_repl_now now)
+void rp_broker_peer_result(struct rp_broker *c, uint64_t token, bool failed, struct rp_span answer,
+	struct rp_repl_now now)
 {
 	c->now = now;
 	rp_kv_set_now(c->kv, now.ns);
 	rp_repl_result(c->repl, token, failed, answer, now);
 }
 
-int rp_control_on_request(struct rp_control *c, uint64_t from, enum rp_repl_kind kind,
+int rp_broker_on_request(struct rp_broker *c, uint64_t from, enum rp_repl_kind kind,
 	struct rp_span bytes, struct rp_span *answer, struct rp_repl_now now)
 {
 	c->now = now;
@@ -427,10 +426,10 @@ int rp_control_on_request(struct rp_control *c, uint64_t from, enum rp_repl_kind
 
 /* ---- writes ---- */
 
-int rp_control_propose(
-	struct rp_control *c, const struct rp_kv_txn *txn, uint64_t token, struct rp_repl_now now)
+int rp_broker_propose(
+	struct rp_broker *c, const struct rp_kv_txn *txn, uint64_t token, struct rp_repl_now now)
 {
-	struct control_write *w = control_alloc(sizeof(*w));
+	struct broker_write *w = broker_alloc(sizeof(*w));
 
 	c->now = now;
 	w->token = token;
@@ -451,14 +450,14 @@ int rp_control_propose(
 	return -EINVAL;
 }
 
-static void writes_run(struct rp_control *c)
+static void writes_run(struct rp_broker *c)
 {
 	struct rp_list batch, *n;
 
 	rp_list_init(&batch);
 	rp_list_splice_back(&batch, &c->writes_done);
 	while ((n = rp_list_pop_front(&batch))) {
-		struct control_write *w = rp_list_entry(n, struct control_write, node);
+		struct broker_write *w = rp_list_entry(n, struct broker_write, node);
 
 		rp_hmap_remove(&c->writes, &w->by_id);
 		c->ops->write_done(c->ctx, w->token, &w->result);
@@ -469,24 +468,24 @@ static void writes_run(struct rp_control *c)
 
 /* ---- a turn ---- */
 
-static void states_run(struct rp_control *c)
+static void states_run(struct rp_broker *c)
 {
 	struct rp_list *n;
 
 	while ((n = rp_list_pop_front(&c->states))) {
-		struct control_state *s = rp_list_entry(n, struct control_state, node);
+		struct broker_state *s = rp_list_entry(n, struct broker_state, node);
 		struct rp_xmsg m = {
 			.type = RP_XMSG_SET_NODE, .node = s->id, .value = (uint32_t)s->state};
 
 		for (uint32_t i = 0; i < c->shards; i++)
-			control_send(c, i, &m);
+			broker_send(c, i, &m);
 		/* One that was gone is known to no shard: where its links listen is told anew. */
 		if (s->id != c->self.node && s->state == RP_NODE_IN_PROGRESS)
-			control_publish_node(c, s->id);
+			broker_publish_node(c, s->id);
 		/* Whether it is of this node's zone is known since it was dialled. */
 		if (c->policy && s->state == RP_NODE_IN_PROGRESS) {
-			control_rules_changed(c);
-			control_publish_registry(c);
+			broker_rules_changed(c);
+			broker_publish_registry(c);
 		}
 		/* A peer that fell away was hung up on, whoever began it. */
 		if (s->id != c->self.node && s->state < RP_NODE_IN_PROGRESS)
@@ -498,9 +497,9 @@ static void states_run(struct rp_control *c)
 }
 
 /* History older than the interval goes: the revision of the oldest sample, an eighth at a time. */
-static uint64_t compaction_run(struct rp_control *c)
+static uint64_t compaction_run(struct rp_broker *c)
 {
-	uint64_t period_ns = c->auto_compaction_ns / CONTROL_COMPACT_SAMPLES;
+	uint64_t period_ns = c->auto_compaction_ns / BROKER_COMPACT_SAMPLES;
 
 	if (c->auto_compaction_ns == 0)
 		return RP_NEVER;
@@ -509,25 +508,25 @@ static uint64_t compaction_run(struct rp_control *c)
 	if (c->now.ns < c->sample_at_ns)
 		return c->sample_at_ns;
 	c->sample_at_ns = c->now.ns + period_ns;
-	if (c->samples[CONTROL_COMPACT_SAMPLES - 1] > rp_kv_compacted_revision(c->kv))
-		rp_kv_compact(c->kv, c->samples[CONTROL_COMPACT_SAMPLES - 1]);
+	if (c->samples[BROKER_COMPACT_SAMPLES - 1] > rp_kv_compacted_revision(c->kv))
+		rp_kv_compact(c->kv, c->samples[BROKER_COMPACT_SAMPLES - 1]);
 	memmove(&c->samples[1], &c->samples[0], sizeof(c->samples) - sizeof(c->samples[0]));
 	c->samples[0] = rp_kv_revision(c->kv);
 	return c->sample_at_ns;
 }
 
 /* Records of queues keep their history for as long as it takes to list them and then watch. */
-static uint64_t registry_compaction_run(struct rp_control *c)
+static uint64_t registry_compaction_run(struct rp_broker *c)
 {
 	if (c->now.ns >= c->registry_sample_at_ns) {
 		rp_kv_compact_brief(c->kv, c->registry_sample);
 		c->registry_sample = rp_kv_revision(c->kv);
-		c->registry_sample_at_ns = c->now.ns + CONTROL_REGISTRY_HISTORY_NS;
+		c->registry_sample_at_ns = c->now.ns + BROKER_REGISTRY_HISTORY_NS;
 	}
 	return c->registry_sample_at_ns;
 }
 
-uint64_t rp_control_run(struct rp_control *c, struct rp_repl_now now)
+uint64_t rp_broker_run(struct rp_broker *c, struct rp_repl_now now)
 {
 	uint64_t next_ns;
 	bool more;
@@ -535,12 +534,12 @@ uint64_t rp_control_run(struct rp_control *c, struct rp_repl_now now)
 	c->now = now;
 	if (rp_repl_next_ns(c->repl) <= now.ns)
 		rp_repl_tick(c->repl, now);
-	next_ns = RP_MIN(compaction_run(c), control_settings_run(c));
+	next_ns = RP_MIN(compaction_run(c), broker_settings_run(c));
 	next_ns = RP_MIN(next_ns, registry_compaction_run(c));
-	next_ns = RP_MIN(next_ns, control_leases_run(c));
-	next_ns = RP_MIN(next_ns, control_jobs_run(c));
-	next_ns = RP_MIN(next_ns, control_requests_run(c));
-	next_ns = RP_MIN(next_ns, control_replay_run(c));
+	next_ns = RP_MIN(next_ns, broker_leases_run(c));
+	next_ns = RP_MIN(next_ns, broker_jobs_run(c));
+	next_ns = RP_MIN(next_ns, broker_requests_run(c));
+	next_ns = RP_MIN(next_ns, broker_replay_run(c));
 	more = rp_kv_step(c->kv, STEP_BUDGET);
 	states_run(c);
 	if (c->ready_pending) {
@@ -548,21 +547,21 @@ uint64_t rp_control_run(struct rp_control *c, struct rp_repl_now now)
 		c->ops->ready(c->ctx, c->ready_alone);
 	}
 	writes_run(c);
-	if (posts_run(c) || control_publish_run(c))
+	if (posts_run(c) || broker_publish_run(c))
 		next_ns = RP_MIN(next_ns, now.ns + RP_NS_PER_MS);
 	if (more || !rp_list_empty(&c->writes_done) || !rp_list_empty(&c->states))
 		next_ns = now.ns;
 	return RP_MIN(next_ns, rp_repl_next_ns(c->repl));
 }
 
-int rp_control_set_secrets(struct rp_control *c, const struct rp_xmsg_secrets *secrets)
+int rp_broker_set_secrets(struct rp_broker *c, const struct rp_xmsg_secrets *secrets)
 {
 	struct rp_span part = {(const uint8_t *)secrets, sizeof(*secrets)};
 	struct rp_xmsg m[RP_SHARDS_MAX];
 
 	for (uint32_t s = 0; s < c->shards; s++) {
 		m[s] = (struct rp_xmsg){
-			.type = RP_XMSG_SET_SECRETS, .m = control_chain(c, &part, 1)};
+			.type = RP_XMSG_SET_SECRETS, .m = broker_chain(c, &part, 1)};
 		if (m[s].m)
 			continue;
 		while (s-- > 0)
@@ -570,19 +569,19 @@ int rp_control_set_secrets(struct rp_control *c, const struct rp_xmsg_secrets *s
 		return -ENOBUFS;
 	}
 	for (uint32_t s = 0; s < c->shards; s++)
-		control_send(c, s, &m[s]);
+		broker_send(c, s, &m[s]);
 	return 0;
 }
 
-void rp_control_set_link_tls(struct rp_control *c, uint32_t shard, struct rp_tls_config *client,
+void rp_broker_set_link_tls(struct rp_broker *c, uint32_t shard, struct rp_tls_config *client,
 	struct rp_tls_config *server)
 {
 	struct rp_xmsg m = {.type = RP_XMSG_SET_TLS, .pointer = client, .other = server};
 
-	control_send(c, shard, &m);
+	broker_send(c, shard, &m);
 }
 
-void rp_control_set_limits(struct rp_control *c, const struct rp_control_limits *limits)
+void rp_broker_set_limits(struct rp_broker *c, const struct rp_broker_limits *limits)
 {
 	struct rp_xmsg m = {.type = RP_XMSG_SET_LIMITS,
 		.value = limits->message_bytes,
@@ -594,7 +593,7 @@ void rp_control_set_limits(struct rp_control *c, const struct rp_control_limits 
 		.flags = (uint8_t)(limits->unary_fallback | limits->draining << 1)};
 
 	for (uint32_t s = 0; s < c->shards; s++)
-		control_send(c, s, &m);
+		broker_send(c, s, &m);
 	c->message_bytes = limits->message_bytes;
 	if (limits->auto_compaction_ns == c->auto_compaction_ns)
 		return;
@@ -604,7 +603,7 @@ void rp_control_set_limits(struct rp_control *c, const struct rp_control_limits 
 	memset(c->samples, 0, sizeof(c->samples));
 }
 
-void rp_control_policy_changed(struct rp_control *c, struct rp_policy *policy)
+void rp_broker_policy_changed(struct rp_broker *c, struct rp_policy *policy)
 {
 	bool news = policy || c->policy;
 
@@ -613,52 +612,51 @@ void rp_control_policy_changed(struct rp_control *c, struct rp_policy *policy)
 	if (!news)
 		return;
 	/* Behind the rules, so that each queue is looked at with them. */
-	control_rules_changed(c);
-	control_publish_registry(c);
+	broker_rules_changed(c);
+	broker_publish_registry(c);
 	/* Zones that are joined have a dispatcher each until they hear of the other's. */
 	rp_repl_sync_now(c->repl);
 }
 
-void rp_control_set_names(
-	struct rp_control *c, const char *name, const char *zone, struct rp_repl_now now)
+void rp_broker_set_names(
+	struct rp_broker *c, const char *name, const char *zone, struct rp_repl_now now)
 {
 	c->now = now;
 	snprintf(c->self.name, sizeof(c->self.name), "%s", name);
 	snprintf(c->self.zone, sizeof(c->self.zone), "%s", zone);
-	control_write_self(c);
+	broker_write_self(c);
 }
 
-void rp_control_set_draining(struct rp_control *c, bool draining, struct rp_repl_now now)
+void rp_broker_set_draining(struct rp_broker *c, bool draining, struct rp_repl_now now)
 {
 	c->now = now;
 	c->self.draining = draining;
-	control_write_self(c);
+	broker_write_self(c);
 }
 
-void rp_control_stop(struct rp_control *c, uint32_t phase)
+void rp_broker_stop(struct rp_broker *c, uint32_t phase)
 {
 	struct rp_xmsg m = {.type = RP_XMSG_STOP, .value = phase};
 
 	for (uint32_t s = 0; s < c->shards; s++)
-		control_send(c, s, &m);
+		broker_send(c, s, &m);
 }
 
-int rp_control_snapshot(struct rp_control *c, unsigned shard, void *buffer, uint64_t token)
+int rp_broker_snapshot(struct rp_broker *c, unsigned shard, void *buffer, uint64_t token)
 {
 	struct rp_xmsg m = {.type = RP_XMSG_SNAPSHOT, .token = token, .pointer = buffer};
 
 	return c->ops->post(c->ctx, shard, &m);
 }
 
-void rp_control_tap(struct rp_control *c, unsigned shard, void *config, uint64_t token)
+void rp_broker_tap(struct rp_broker *c, unsigned shard, void *config, uint64_t token)
 {
 	struct rp_xmsg m = {.type = RP_XMSG_TAP, .token = token, .pointer = config};
 
-	control_send(c, shard, &m);
+	broker_send(c, shard, &m);
 }
 
-int rp_control_impair(
-	struct rp_control *c, unsigned shard, uint32_t port, void *spec, uint64_t token)
+int rp_broker_impair(struct rp_broker *c, unsigned shard, uint32_t port, void *spec, uint64_t token)
 {
 	struct rp_xmsg m = {.type = RP_XMSG_IMPAIR, .token = token, .value = port, .pointer = spec};
 

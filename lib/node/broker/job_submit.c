@@ -13,7 +13,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/mbuf.h>
-#include <node/broker/control_process_priv.h>
+#include <node/broker/job_priv.h>
 #include <model/envelope.h>
 #include <model/output.h>
 #include <model/key.h>
@@ -25,7 +25,7 @@
 
 /* ---- what control knows of a queue ---- */
 
-static struct rp_span record_value(struct rp_control *c, const void *key, int length)
+static struct rp_span record_value(struct rp_broker *c, const void *key, int length)
 {
 	struct rp_kv_record r;
 
@@ -35,7 +35,7 @@ static struct rp_span record_value(struct rp_control *c, const void *key, int le
 	return r.value;
 }
 
-static struct rp_span record_reply_to(struct rp_control *c, struct rp_span name)
+static struct rp_span record_reply_to(struct rp_broker *c, struct rp_span name)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	struct rp_span value =
@@ -48,7 +48,7 @@ static struct rp_span record_reply_to(struct rp_control *c, struct rp_span name)
 
 /* Some consumer, on whatever node, has what is needed. */
 static bool is_capable(
-	struct rp_control *c, struct rp_span name, const struct rp_meta *meta, bool *anyone)
+	struct rp_broker *c, struct rp_span name, const struct rp_meta *meta, bool *anyone)
 {
 	uint8_t from[RP_NAME_BYTES_MAX + 8], to[RP_NAME_BYTES_MAX + 8];
 	struct rp_span at = {from, name.length + 6}, end = {to, name.length + 6};
@@ -83,7 +83,7 @@ static bool is_capable(
 
 /* ---- on its way ---- */
 
-void control_put_process(struct rp_control *c, const struct rp_span parts[4], uint32_t hash,
+void broker_put_process(struct rp_broker *c, const struct rp_span parts[4], uint32_t hash,
 	const struct rp_qmsg_process *p, uint64_t token)
 {
 	struct rp_xmsg m = {
@@ -96,36 +96,36 @@ void control_put_process(struct rp_control *c, const struct rp_span parts[4], ui
 		.idx = p->request,
 		.revision = p->left_us,
 		.node = p->left_ns,
-		.m = control_chain(c, parts, 4),
+		.m = broker_chain(c, parts, 4),
 	};
 	struct rp_xmsg refused = {
 		.type = RP_XMSG_ANSWER, .token = token, .status = RP_Q_QUEUE_BUFFERS};
 
 	RP_ASSERT(p->meta_length == parts[2].length);
 	if (m.m)
-		control_send(c, rp_hash_pick(hash, c->shards), &m);
-	else if (token & RP_CONTROL_OUTPUT_FLAG)
-		control_job_answered(c, &refused);
-	else if (token & RP_CONTROL_REQUEST_FLAG)
-		control_request_answered(c, &refused);
+		broker_send(c, rp_hash_pick(hash, c->shards), &m);
+	else if (token & RP_BROKER_OUTPUT_FLAG)
+		broker_job_answered(c, &refused);
+	else if (token & RP_BROKER_REQUEST_FLAG)
+		broker_request_answered(c, &refused);
 	else
-		control_letter_answered(c, &refused);
+		broker_letter_answered(c, &refused);
 }
 
-static void request_answer(struct rp_control *c, const struct control_request *r,
+static void request_answer(struct rp_broker *c, const struct broker_request *r,
 	enum rp_qstatus status, const char *message)
 {
-	const struct rp_control_answer a = {.status = status, .message = message};
+	const struct rp_broker_answer a = {.status = status, .message = message};
 
 	if (r->is_run)
-		control_run_answered(c, r->token, r->process.request, status, message);
+		broker_run_answered(c, r->token, r->process.request, status, message);
 	else
 		c->ops->queue_answer(c->ctx, r->token, &a);
 }
 
 /* To its reply queue: OPEN, which has the queue's name as its meta, or CLOSE. */
 static void request_session(
-	struct rp_control *c, struct control_request *r, enum rp_process_kind kind)
+	struct rp_broker *c, struct broker_request *r, enum rp_process_kind kind)
 {
 	const struct rp_meta meta = {.reply_to = r->name};
 	uint8_t bytes[RP_META_BYTES_MAX];
@@ -137,16 +137,16 @@ static void request_session(
 	p.kind = kind;
 	p.priority = 0;
 	p.flags = r->is_run ? RP_PROCESS_NATIVE : 0;
-	control_put_process(c, parts, r->reply_hash, &p, RP_CONTROL_REQUEST_FLAG | r->by_id.key);
+	broker_put_process(c, parts, r->reply_hash, &p, RP_BROKER_REQUEST_FLAG | r->by_id.key);
 }
 
-static void request_send(struct rp_control *c, struct control_request *r)
+static void request_send(struct rp_broker *c, struct broker_request *r)
 {
 	const struct rp_span parts[4] = {
 		r->name, r->tail, {r->meta, r->process.meta_length}, r->value};
 
 	r->opened = true;
-	control_put_process(c, parts, r->hash, &r->process, RP_CONTROL_REQUEST_FLAG | r->by_id.key);
+	broker_put_process(c, parts, r->hash, &r->process, RP_BROKER_REQUEST_FLAG | r->by_id.key);
 	c->counters.queue_puts++;
 }
 
@@ -156,7 +156,7 @@ static bool is_ambiguous(enum rp_qstatus status)
 	return status == RP_Q_UNREACHABLE || status == RP_Q_MOVED || status == RP_Q_STALL;
 }
 
-static void request_free(struct rp_control *c, struct control_request *r)
+static void request_free(struct rp_broker *c, struct broker_request *r)
 {
 	rp_hmap_remove(&c->requests, &r->by_id);
 	rp_list_unlink(&r->closing);
@@ -165,16 +165,16 @@ static void request_free(struct rp_control *c, struct control_request *r)
 }
 
 /* A reply queue between two dispatchers takes no word: it is told again, while it may matter. */
-static void request_close_again(struct rp_control *c, struct control_request *r)
+static void request_close_again(struct rp_broker *c, struct broker_request *r)
 {
 	r->again_ns = c->now.ns + CLOSE_AGAIN_NS;
 	rp_list_push_back(&c->requests_closing, &r->closing);
 }
 
 /* From here on it is its session's alone. */
-static void request_close(struct rp_control *c, struct control_request *r)
+static void request_close(struct rp_broker *c, struct broker_request *r)
 {
-	uint8_t *copy = control_alloc(r->name.length + r->tail.length);
+	uint8_t *copy = broker_alloc(r->name.length + r->tail.length);
 
 	memcpy(copy, r->name.data, r->name.length);
 	memcpy(copy + r->name.length, r->tail.data, r->tail.length);
@@ -187,7 +187,7 @@ static void request_close(struct rp_control *c, struct control_request *r)
 	request_session(c, r, RP_PROCESS_CLOSE);
 }
 
-static void request_closed(struct rp_control *c, struct control_request *r, enum rp_qstatus status)
+static void request_closed(struct rp_broker *c, struct broker_request *r, enum rp_qstatus status)
 {
 	bool over = rp_process_left_us(r->process.left_us, r->process.left_ns, c->now.ns) == 0;
 
@@ -197,11 +197,11 @@ static void request_closed(struct rp_control *c, struct control_request *r, enum
 		request_close_again(c, r);
 }
 
-uint64_t control_requests_run(struct rp_control *c)
+uint64_t broker_requests_run(struct rp_broker *c)
 {
 	while (!rp_list_empty(&c->requests_closing)) {
-		struct control_request *r =
-			rp_list_entry(c->requests_closing.next, struct control_request, closing);
+		struct broker_request *r =
+			rp_list_entry(c->requests_closing.next, struct broker_request, closing);
 
 		if (r->again_ns > c->now.ns)
 			return r->again_ns;
@@ -211,15 +211,15 @@ uint64_t control_requests_run(struct rp_control *c)
 	return RP_NEVER;
 }
 
-void control_request_answered(struct rp_control *c, const struct rp_xmsg *m)
+void broker_request_answered(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&c->requests, m->token & ~RP_CONTROL_REQUEST_FLAG);
-	struct control_request *r;
+	struct rp_hmap_node *n = rp_hmap_find(&c->requests, m->token & ~RP_BROKER_REQUEST_FLAG);
+	struct broker_request *r;
 
 	rte_pktmbuf_free(m->m);
 	if (!n)
 		return;
-	r = RP_CONTAINER_OF(n, struct control_request, by_id);
+	r = RP_CONTAINER_OF(n, struct broker_request, by_id);
 	if (r->closes) {
 		request_closed(c, r, m->status);
 		return;
@@ -234,7 +234,7 @@ void control_request_answered(struct rp_control *c, const struct rp_xmsg *m)
 		c->counters.requests_refused++;
 	if (m->status != RP_Q_OK && r->opened && r->reply_length > 0 && !is_ambiguous(m->status)) {
 		/* Its name and tail are the caller's until he is answered. */
-		struct control_request told = *r;
+		struct broker_request told = *r;
 
 		request_close(c, r);
 		request_answer(c, &told, m->status, NULL);
@@ -244,10 +244,10 @@ void control_request_answered(struct rp_control *c, const struct rp_xmsg *m)
 	request_free(c, r);
 }
 
-static struct control_request *request_new(
-	struct rp_control *c, const struct rp_control_queue_op *op, uint64_t token, bool is_run)
+static struct broker_request *request_new(
+	struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token, bool is_run)
 {
-	struct control_request *r = control_alloc(sizeof(*r));
+	struct broker_request *r = broker_alloc(sizeof(*r));
 
 	rp_list_init(&r->closing);
 	r->token = token;
@@ -260,12 +260,12 @@ static struct control_request *request_new(
 	/* Some bits of the node's id, and a count: unlike any other that lives. */
 	r->process.request = ((c->self.node * 0x9e3779b97f4a7c15ull >> 40) << 31 |
 				     (++c->process_last & 0x7fffffff)) &
-			     (RP_CONTROL_OUTPUT_FLAG - 1);
+			     (RP_BROKER_OUTPUT_FLAG - 1);
 	return r;
 }
 
 static void request_fill(
-	struct control_request *r, const struct rp_envelope *e, struct rp_span reply_to)
+	struct broker_request *r, const struct rp_envelope *e, struct rp_span reply_to)
 {
 	struct rp_meta meta = rp_envelope_meta(e);
 
@@ -283,7 +283,7 @@ static void request_fill(
 }
 
 /* NULL: it may go; else *status, and why if the status does not say it. */
-static bool request_check(struct rp_control *c, const struct control_request *r,
+static bool request_check(struct rp_broker *c, const struct broker_request *r,
 	const struct rp_envelope *e, enum rp_qstatus *status, const char **message)
 {
 	struct rp_meta meta = rp_envelope_meta(e);
@@ -301,7 +301,7 @@ static bool request_check(struct rp_control *c, const struct control_request *r,
 	return false;
 }
 
-static void request_begin(struct rp_control *c, struct control_request *r, struct rp_envelope *e,
+static void request_begin(struct rp_broker *c, struct broker_request *r, struct rp_envelope *e,
 	struct rp_span reply_to)
 {
 	const struct rp_envelope_limits limits = {.output_bytes = c->message_bytes};
@@ -324,9 +324,9 @@ static void request_begin(struct rp_control *c, struct control_request *r, struc
 		request_send(c, r);
 }
 
-int control_request_put(struct rp_control *c, const struct rp_control_queue_op *op, uint64_t token)
+int broker_request_put(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token)
 {
-	struct rp_control_answer a = {.status = RP_Q_INVALID};
+	struct rp_broker_answer a = {.status = RP_Q_INVALID};
 	struct rp_envelope e;
 	struct rp_span reply_to;
 
@@ -346,9 +346,9 @@ int control_request_put(struct rp_control *c, const struct rp_control_queue_op *
 	return 0;
 }
 
-void control_request_start(struct rp_control *c, const struct rp_control_queue_op *op, uint64_t run)
+void broker_request_start(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t run)
 {
-	struct control_request *r = request_new(c, op, run, true);
+	struct broker_request *r = request_new(c, op, run, true);
 	const char *why = NULL;
 	struct rp_envelope e;
 	char queue[32];
@@ -360,7 +360,7 @@ void control_request_start(struct rp_control *c, const struct rp_control_queue_o
 		free(r);
 		return;
 	}
-	rp_control_run_queue(c, queue);
+	rp_broker_run_queue(c, queue);
 	request_begin(c, r, &e, (struct rp_span){(const uint8_t *)queue, strlen(queue)});
 	rp_envelope_clear(&e);
 }
@@ -394,11 +394,11 @@ static enum rp_process_code code_of(enum rp_queue_death death)
 	return RP_PROCESS_INTERNAL;
 }
 
-void control_on_process_end(struct rp_control *c, unsigned shard, const struct rp_xmsg *m)
+void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m)
 {
 	size_t head = (size_t)m->name_length + m->hash + m->tail_length;
 	size_t length = m->m->pkt_len;
-	uint8_t *bytes = control_alloc(length + 1);
+	uint8_t *bytes = broker_alloc(length + 1);
 	struct rp_span last = {bytes + head, length - head};
 	struct rp_span parts[4] = {{bytes + m->name_length, m->hash},
 		{bytes + m->name_length + m->hash, m->tail_length}};
@@ -418,15 +418,15 @@ void control_on_process_end(struct rp_control *c, unsigned shard, const struct r
 		last.data = (const uint8_t *)text;
 	parts[3] = last;
 	c->counters.request_ends++;
-	control_put_process(c, parts, rp_queue_hash(parts[0].data, parts[0].length), &p,
-		CONTROL_LETTER_FLAG | control_letter_new(c, shard, m->token, true));
+	broker_put_process(c, parts, rp_queue_hash(parts[0].data, parts[0].length), &p,
+		BROKER_LETTER_FLAG | broker_letter_new(c, shard, m->token, true));
 	free(text);
 	free(bytes);
 }
 
 /* ---- cancels ---- */
 
-void control_cancel(struct rp_control *c, struct rp_span name, uint32_t hash, struct rp_span tail,
+void broker_cancel(struct rp_broker *c, struct rp_span name, uint32_t hash, struct rp_span tail,
 	uint64_t request)
 {
 	const struct rp_span parts[2] = {name, tail};
@@ -434,30 +434,30 @@ void control_cancel(struct rp_control *c, struct rp_span name, uint32_t hash, st
 		.type = RP_XMSG_CANCEL,
 		.name_length = (uint16_t)name.length,
 		.hash = hash,
-		.token = RP_CONTROL_REQUEST_FLAG,
+		.token = RP_BROKER_REQUEST_FLAG,
 		.idx = request,
-		.m = control_chain(c, parts, 2),
+		.m = broker_chain(c, parts, 2),
 	};
 
 	if (m.m)
-		control_send(c, rp_hash_pick(hash, c->shards), &m);
+		broker_send(c, rp_hash_pick(hash, c->shards), &m);
 }
 
-void control_on_cancel_ask(struct rp_control *c, const struct rp_xmsg *m)
+void broker_on_cancel_ask(struct rp_broker *c, const struct rp_xmsg *m)
 {
 	struct rp_span name = {rte_pktmbuf_mtod(m->m, const uint8_t *), m->name_length};
 	struct rp_span tail = {name.data + name.length, m->tail_length};
 
-	control_cancel(c, name, rp_queue_hash(name.data, name.length), tail, m->idx);
+	broker_cancel(c, name, rp_queue_hash(name.data, name.length), tail, m->idx);
 	rte_pktmbuf_free(m->m);
 }
 
-void control_request_free_all(struct rp_control *c)
+void broker_request_free_all(struct rp_broker *c)
 {
-	for (size_t i = 0; i < 1u << CONTROL_REQUEST_BITS; i++)
+	for (size_t i = 0; i < 1u << BROKER_REQUEST_BITS; i++)
 		while (c->requests.chains[i]) {
-			struct control_request *r = RP_CONTAINER_OF(
-				c->requests.chains[i], struct control_request, by_id);
+			struct broker_request *r = RP_CONTAINER_OF(
+				c->requests.chains[i], struct broker_request, by_id);
 
 			request_free(c, r);
 		}

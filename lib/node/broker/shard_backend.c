@@ -14,16 +14,16 @@
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
 #include <cluster/stream/deliver.h>
-#include <node/broker/control_process_priv.h>
+#include <node/broker/job_priv.h>
 
 /** status u32, epoch u32, dispatcher u64, little-endian: what DeliverOne answers. */
 #define UNARY_ANSWER_BYTES 16
 /** Pieces of a value that one delivery hands on without a copy. */
 #define PIECES_MAX 64
 /** A put takes none of the pool's last part: half of what lib/node/embed keeps for operations. */
-#define CONTROL_RESERVE_PART 32
+#define BROKER_RESERVE_PART 32
 
-#define ENGINE_TOKENS (RP_CONTROL_REQUEST_FLAG | RP_CONTROL_OUTPUT_FLAG)
+#define ENGINE_TOKENS (RP_BROKER_REQUEST_FLAG | RP_BROKER_OUTPUT_FLAG)
 
 /* ---- operations ---- */
 
@@ -45,7 +45,7 @@ static uint64_t user_key(uint32_t hash, const uint8_t uuid[RP_UUID_BYTES])
 }
 
 /* The consumer that it names is here, and somebody else's. */
-static bool is_of_another(struct rp_control *c, const struct rp_control_queue_op *op)
+static bool is_of_another(struct rp_broker *c, const struct rp_broker_queue_op *op)
 {
 	uint64_t key = user_key(op->hash, op->uuid);
 	struct rp_hmap_node *n;
@@ -54,8 +54,8 @@ static bool is_of_another(struct rp_control *c, const struct rp_control_queue_op
 		(op->type != RP_XMSG_ACK && op->type != RP_XMSG_REJECT))
 		return false;
 	for (n = *rp_hmap_chain(&c->users, key); n; n = n->next) {
-		const struct control_consumer *k =
-			RP_CONTAINER_OF(n, struct control_consumer, by_uuid);
+		const struct broker_consumer *k =
+			RP_CONTAINER_OF(n, struct broker_consumer, by_uuid);
 
 		if (n->key == key && memcmp(k->uuid, op->uuid, RP_UUID_BYTES) == 0 &&
 			span_equal((struct rp_span){k->name, k->name_length}, op->name))
@@ -64,7 +64,7 @@ static bool is_of_another(struct rp_control *c, const struct rp_control_queue_op
 	return false;
 }
 
-int rp_control_queue_op(struct rp_control *c, const struct rp_control_queue_op *op, uint64_t token,
+int rp_broker_queue_op(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token,
 	struct rp_repl_now now)
 {
 	unsigned shard = rp_hash_pick(op->hash, c->shards);
@@ -79,26 +79,26 @@ int rp_control_queue_op(struct rp_control *c, const struct rp_control_queue_op *
 	};
 
 	c->now = now;
-	RP_ASSERT(!(token & (CONTROL_CONSUMER_FLAG | CONTROL_LETTER_FLAG | RP_CONTROL_REQUEST_FLAG |
-				    RP_CONTROL_OUTPUT_FLAG)));
+	RP_ASSERT(!(token & (BROKER_CONSUMER_FLAG | BROKER_LETTER_FLAG | RP_BROKER_REQUEST_FLAG |
+				    RP_BROKER_OUTPUT_FLAG)));
 	RP_ASSERT(op->name.length <= RP_NAME_BYTES_MAX);
 	if (is_of_another(c, op)) {
-		const struct rp_control_answer no = {.status = RP_Q_NOT_HOLDER};
+		const struct rp_broker_answer no = {.status = RP_Q_NOT_HOLDER};
 
 		c->ops->queue_answer(c->ctx, token, &no);
 		return 0;
 	}
-	control_accepted_send(c);
+	broker_accepted_send(c);
 	if (!rp_list_empty(&c->posts[shard]) || c->ops->tokens(c->ctx, shard, op->type) == 0)
 		goto wait;
 	if (op->type == RP_XMSG_ACKS && c->acks_open[shard] == RP_XMSG_ACKS_OPEN_MAX)
 		goto wait;
 	/* What is left is for those who empty the pool; and puts on their way give back theirs. */
 	if (op->type == RP_XMSG_PUT &&
-		rte_mempool_avail_count(c->pool) < c->pool->size / CONTROL_RESERVE_PART)
+		rte_mempool_avail_count(c->pool) < c->pool->size / BROKER_RESERVE_PART)
 		goto wait;
 	if (op->type == RP_XMSG_PUT &&
-		(control_job_put(c, op, token) == 0 || control_request_put(c, op, token) == 0))
+		(broker_job_put(c, op, token) == 0 || broker_request_put(c, op, token) == 0))
 		return 0;
 	memcpy(m.uuid, op->uuid, sizeof(m.uuid));
 	if (op->type == RP_XMSG_PUT)
@@ -107,7 +107,7 @@ int rp_control_queue_op(struct rp_control *c, const struct rp_control_queue_op *
 		m.count = (uint32_t)(op->value.length / sizeof(uint64_t));
 		RP_ASSERT(m.count > 0 && m.count <= RP_XMSG_ACKS_MAX);
 	}
-	m.m = control_chain(c, parts, op_parts(op->type));
+	m.m = broker_chain(c, parts, op_parts(op->type));
 	if (!m.m)
 		goto wait;
 	if (c->ops->post(c->ctx, shard, &m) != 0) {
@@ -143,7 +143,7 @@ static unsigned value_pieces(
 
 	*copy = NULL;
 	if (m->nb_segs > PIECES_MAX) {
-		*copy = control_alloc(length + 1);
+		*copy = broker_alloc(length + 1);
 		pieces[0] = (struct rp_span){*copy, length};
 		rp_mbuf_copy_out(m, head_length, *copy, length);
 		return 1;
@@ -156,9 +156,9 @@ static unsigned value_pieces(
 	return n;
 }
 
-static void on_answer(struct rp_control *c, const struct rp_xmsg *m)
+static void on_answer(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct rp_control_answer a = {
+	struct rp_broker_answer a = {
 		.status = m->status,
 		.deleted = m->count,
 		.kept = (uint32_t)m->node,
@@ -169,40 +169,40 @@ static void on_answer(struct rp_control *c, const struct rp_xmsg *m)
 	};
 	void *copy = NULL;
 
-	if (m->token & CONTROL_CONSUMER_FLAG) {
-		struct control_consumer *k =
-			control_consumer_find(c, m->token & ~CONTROL_CONSUMER_FLAG);
+	if (m->token & BROKER_CONSUMER_FLAG) {
+		struct broker_consumer *k =
+			broker_consumer_find(c, m->token & ~BROKER_CONSUMER_FLAG);
 
 		if (k && m->status != RP_Q_OK) {
 			uint64_t handle = k->by_handle.key;
 
-			control_consumer_free(c, k);
+			broker_consumer_free(c, k);
 			c->ops->consumer_end(c->ctx, handle, rp_qstatus_text(m->status), false);
 		} else if (k) {
 			/* What it has missed comes first. */
-			rp_control_consumer_room(c, k->by_handle.key);
+			rp_broker_consumer_room(c, k->by_handle.key);
 		}
 		rte_pktmbuf_free(m->m);
 		return;
 	}
-	if (m->token & CONTROL_LETTER_FLAG) {
-		control_letter_answered(c, m);
+	if (m->token & BROKER_LETTER_FLAG) {
+		broker_letter_answered(c, m);
 		return;
 	}
 	/* Embedders' and services' tokens have bits of their own above these. */
-	if ((m->token & ENGINE_TOKENS) == RP_CONTROL_REQUEST_FLAG) {
-		control_request_answered(c, m);
+	if ((m->token & ENGINE_TOKENS) == RP_BROKER_REQUEST_FLAG) {
+		broker_request_answered(c, m);
 		return;
 	}
-	if ((m->token & ENGINE_TOKENS) == RP_CONTROL_OUTPUT_FLAG) {
-		control_job_answered(c, m);
+	if ((m->token & ENGINE_TOKENS) == RP_BROKER_OUTPUT_FLAG) {
+		broker_job_answered(c, m);
 		return;
 	}
 	if (m->m) {
 		size_t head = (size_t)m->tail_length + m->value;
 		size_t length = m->m->pkt_len - head;
 
-		copy = control_alloc(length + 1);
+		copy = broker_alloc(length + 1);
 		rp_mbuf_copy_out(m->m, head, copy, length);
 		a.tail = (struct rp_span){rte_pktmbuf_mtod(m->m, const uint8_t *), m->tail_length};
 		a.value = (struct rp_span){copy, length};
@@ -214,34 +214,34 @@ static void on_answer(struct rp_control *c, const struct rp_xmsg *m)
 
 /* ---- consumers ---- */
 
-struct control_consumer *control_consumer_find(struct rp_control *c, uint64_t handle)
+struct broker_consumer *broker_consumer_find(struct rp_broker *c, uint64_t handle)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&c->consumers, handle);
 
-	return n ? RP_CONTAINER_OF(n, struct control_consumer, by_handle) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct broker_consumer, by_handle) : NULL;
 }
 
-static void held_free(struct control_held *h)
+static void held_free(struct broker_held *h)
 {
 	rp_list_unlink(&h->node);
 	free(h);
 }
 
-void control_consumer_free(struct rp_control *c, struct control_consumer *k)
+void broker_consumer_free(struct rp_broker *c, struct broker_consumer *k)
 {
 	while (!rp_list_empty(&k->held))
-		held_free(rp_list_entry(k->held.next, struct control_held, node));
+		held_free(rp_list_entry(k->held.next, struct broker_held, node));
 	if (k->reader)
-		control_replay_leave(c, k->reader);
+		broker_replay_leave(c, k->reader);
 	rp_hmap_remove(&c->consumers, &k->by_handle);
 	if (k->user)
 		rp_hmap_remove(&c->users, &k->by_uuid);
 	free(k);
 }
 
-void rp_control_consumer_user(struct rp_control *c, uint64_t consumer, uint64_t user)
+void rp_broker_consumer_user(struct rp_broker *c, uint64_t consumer, uint64_t user)
 {
-	struct control_consumer *k = control_consumer_find(c, consumer);
+	struct broker_consumer *k = broker_consumer_find(c, consumer);
 
 	if (!k || k->user || !user)
 		return;
@@ -250,7 +250,7 @@ void rp_control_consumer_user(struct rp_control *c, uint64_t consumer, uint64_t 
 		&c->users, &k->by_uuid, user_key(rp_queue_hash(k->name, k->name_length), k->uuid));
 }
 
-int rp_control_consumer_open(struct rp_control *c, uint64_t consumer, struct rp_span name,
+int rp_broker_consumer_open(struct rp_broker *c, uint64_t consumer, struct rp_span name,
 	uint32_t hash, const uint8_t uuid[RP_UUID_BYTES], int64_t start_revision, int64_t *revision,
 	struct rp_repl_now now)
 {
@@ -259,85 +259,85 @@ int rp_control_consumer_open(struct rp_control *c, uint64_t consumer, struct rp_
 		.type = RP_XMSG_CONSUMER_OPEN,
 		.name_length = (uint16_t)name.length,
 		.hash = hash,
-		.token = consumer | CONTROL_CONSUMER_FLAG,
+		.token = consumer | BROKER_CONSUMER_FLAG,
 		.revision = start_revision > 0 ? (uint64_t)start_revision : 0,
 		.idx = (uint64_t)rp_revision_of_watch(start_revision, now.wall_us),
 	};
-	struct rp_span parts[2] = {name, control_consumer_fields(c, name, uuid)};
-	struct control_consumer *k;
+	struct rp_span parts[2] = {name, broker_consumer_fields(c, name, uuid)};
+	struct broker_consumer *k;
 
 	c->now = now;
-	RP_ASSERT(!(consumer & CONTROL_CONSUMER_FLAG));
+	RP_ASSERT(!(consumer & BROKER_CONSUMER_FLAG));
 	if (c->consumers.count >= c->consumers_max)
 		return -ENOSPC;
 	memcpy(m.uuid, uuid, sizeof(m.uuid));
-	m.m = control_chain(c, parts, 2);
+	m.m = broker_chain(c, parts, 2);
 	if (!m.m)
 		return -EAGAIN;
-	k = control_alloc(sizeof(*k) + name.length);
+	k = broker_alloc(sizeof(*k) + name.length);
 	k->shard = shard;
 	memcpy(k->uuid, uuid, RP_UUID_BYTES);
 	k->name_length = (uint8_t)name.length;
 	memcpy(k->name, name.data, name.length);
 	rp_list_init(&k->held);
-	if (control_replay_open(c, k, m.revision) < 0) {
+	if (broker_replay_open(c, k, m.revision) < 0) {
 		rte_pktmbuf_free(m.m);
 		free(k);
 		return -ESTALE;
 	}
 	rp_hmap_insert(&c->consumers, &k->by_handle, consumer);
-	control_send(c, shard, &m);
+	broker_send(c, shard, &m);
 	/* Below every delivery to come: those of before are sent again from start_revision on. */
 	*revision = (int64_t)m.idx;
 	c->counters.consumers_opened++;
 	return 0;
 }
 
-void rp_control_consumer_close(struct rp_control *c, uint64_t consumer, enum rp_queue_close how)
+void rp_broker_consumer_close(struct rp_broker *c, uint64_t consumer, enum rp_queue_close how)
 {
-	struct control_consumer *k = control_consumer_find(c, consumer);
+	struct broker_consumer *k = broker_consumer_find(c, consumer);
 	struct rp_xmsg m = {.type = RP_XMSG_CONSUMER_CLOSE,
-		.token = consumer | CONTROL_CONSUMER_FLAG,
+		.token = consumer | BROKER_CONSUMER_FLAG,
 		.value = how};
 
 	if (!k)
 		return;
 	/* What no client saw goes back first, so that it is free for another consumer at once. */
 	while (!rp_list_empty(&k->held)) {
-		struct control_held *h = rp_list_entry(k->held.next, struct control_held, node);
+		struct broker_held *h = rp_list_entry(k->held.next, struct broker_held, node);
 		struct rp_xmsg back = {.type = RP_XMSG_RETURNED, .token = m.token, .idx = h->m.idx};
 
-		control_send(c, k->shard, &back);
+		broker_send(c, k->shard, &back);
 		held_free(h);
 	}
-	control_send(c, k->shard, &m);
-	control_consumer_free(c, k);
+	broker_send(c, k->shard, &m);
+	broker_consumer_free(c, k);
 }
 
-void rp_control_consumer_accepted(struct rp_control *c, uint64_t consumer, uint64_t idx)
+void rp_broker_consumer_accepted(struct rp_broker *c, uint64_t consumer, uint64_t idx)
 {
-	struct control_consumer *k = control_consumer_find(c, consumer);
-	uint64_t token = consumer | CONTROL_CONSUMER_FLAG;
+	struct broker_consumer *k = broker_consumer_find(c, consumer);
+	uint64_t token = consumer | BROKER_CONSUMER_FLAG;
 
 	if (!k)
 		return;
 	if (k->reader)
-		control_replay_written(k->reader, idx);
+		broker_replay_written(k->reader, idx);
 	if (c->accepted.token == token && c->accepted.idx + c->accepted.count + 1 == idx) {
 		c->accepted.count++;
 		return;
 	}
-	control_accepted_send(c);
+	broker_accepted_send(c);
 	c->accepted = (struct rp_xmsg){.type = RP_XMSG_ACCEPTED, .token = token, .idx = idx};
 	c->accepted_shard = k->shard;
 	if (!c->in_burst)
-		control_accepted_send(c);
+		broker_accepted_send(c);
 }
 
-static int show(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m,
+static int show(struct rp_broker *c, struct broker_consumer *k, const struct rp_xmsg *m,
 	const uint8_t *tail, const struct rp_span *value, unsigned value_count)
 {
-	struct rp_control_delivery d = {
+	struct rp_broker_delivery d = {
 		.idx = m->idx,
 		.tail = {tail, m->tail_length},
 		.value = value,
@@ -359,7 +359,7 @@ static int show(struct rp_control *c, struct control_consumer *k, const struct r
 		d.reply_to = meta.reply_to;
 	}
 	if (p.kind == RP_PROCESS_OUTPUT || p.kind == RP_PROCESS_END)
-		control_replay_keep(c, k, m,
+		broker_replay_keep(c, k, m,
 			(struct rp_span){tail, (size_t)m->tail_length + p.meta_length}, value,
 			value_count);
 	/* Who takes it may close the consumer at once. */
@@ -367,19 +367,19 @@ static int show(struct rp_control *c, struct control_consumer *k, const struct r
 	if (rc == 0)
 		c->counters.deliveries++;
 	else if (k->reader)
-		control_replay_unshown(c, k->reader, m->idx);
+		broker_replay_unshown(c, k->reader, m->idx);
 	return rc;
 }
 
 /* What cannot be shown at all goes back; -EAGAIN: it waits. */
-static int shown(struct rp_control *c, unsigned shard, const struct rp_xmsg *m, int rc)
+static int shown(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m, int rc)
 {
 	struct rp_xmsg back = {.type = RP_XMSG_RETURNED, .token = m->token, .idx = m->idx};
 
 	if (rc == 0 || rc == -EAGAIN)
 		return rc;
 	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING, "a delivery could not be shown: %s", strerror(-rc));
-	control_send(c, shard, &back);
+	broker_send(c, shard, &back);
 	return 0;
 }
 
@@ -392,7 +392,7 @@ static uint32_t head_length(const struct rp_xmsg *m)
 	return (uint32_t)m->tail_length + p.meta_length;
 }
 
-static int show_mbuf(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m)
+static int show_mbuf(struct rp_broker *c, struct broker_consumer *k, const struct rp_xmsg *m)
 {
 	struct rp_span pieces[PIECES_MAX];
 	unsigned shard = k->shard;
@@ -404,7 +404,7 @@ static int show_mbuf(struct rp_control *c, struct control_consumer *k, const str
 	return shown(c, shard, m, rc);
 }
 
-static int show_held(struct rp_control *c, struct control_consumer *k, const struct control_held *h)
+static int show_held(struct rp_broker *c, struct broker_consumer *k, const struct broker_held *h)
 {
 	uint32_t head = head_length(&h->m);
 	struct rp_span value = {h->bytes + head, h->length - head};
@@ -413,9 +413,9 @@ static int show_held(struct rp_control *c, struct control_consumer *k, const str
 	return shown(c, shard, &h->m, show(c, k, &h->m, h->bytes, &value, 1));
 }
 
-uint8_t *control_hold(struct control_consumer *k, const struct rp_xmsg *m, size_t length)
+uint8_t *broker_hold(struct broker_consumer *k, const struct rp_xmsg *m, size_t length)
 {
-	struct control_held *h = control_alloc(sizeof(*h) + length);
+	struct broker_held *h = broker_alloc(sizeof(*h) + length);
 
 	h->m = *m;
 	h->m.m = NULL;
@@ -424,20 +424,20 @@ uint8_t *control_hold(struct control_consumer *k, const struct rp_xmsg *m, size_
 	return h->bytes;
 }
 
-static void hold(struct rp_control *c, struct control_consumer *k, const struct rp_xmsg *m)
+static void hold(struct rp_broker *c, struct broker_consumer *k, const struct rp_xmsg *m)
 {
-	rp_mbuf_copy_out(m->m, 0, control_hold(k, m, m->m->pkt_len), m->m->pkt_len);
+	rp_mbuf_copy_out(m->m, 0, broker_hold(k, m, m->m->pkt_len), m->m->pkt_len);
 	c->counters.deliveries_held++;
 }
 
-static void on_delivery(struct rp_control *c, const struct rp_xmsg *m)
+static void on_delivery(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct control_consumer *k = control_consumer_find(c, m->token & ~CONTROL_CONSUMER_FLAG);
+	struct broker_consumer *k = broker_consumer_find(c, m->token & ~BROKER_CONSUMER_FLAG);
 	struct rp_qmsg_process p;
 
 	rp_xmsg_process_read(m->value, &p);
 	if (k && p.kind == RP_PROCESS_REQUEST)
-		control_job_learn(c, k, m, &p);
+		broker_job_learn(c, k, m, &p);
 	if (m->flags & 1)
 		/* Its client has it. */
 		;
@@ -449,13 +449,13 @@ static void on_delivery(struct rp_control *c, const struct rp_xmsg *m)
 	rte_pktmbuf_free(m->m);
 }
 
-void rp_control_consumer_room(struct rp_control *c, uint64_t consumer)
+void rp_broker_consumer_room(struct rp_broker *c, uint64_t consumer)
 {
-	struct control_consumer *k;
+	struct broker_consumer *k;
 
-	while ((k = control_consumer_find(c, consumer)) && !rp_list_empty(&k->held)) {
-		struct control_held *h =
-			rp_list_entry(rp_list_pop_front(&k->held), struct control_held, node);
+	while ((k = broker_consumer_find(c, consumer)) && !rp_list_empty(&k->held)) {
+		struct broker_held *h =
+			rp_list_entry(rp_list_pop_front(&k->held), struct broker_held, node);
 
 		if (show_held(c, k, h) != 0) {
 			rp_list_push_front(&k->held, &h->node);
@@ -465,12 +465,12 @@ void rp_control_consumer_room(struct rp_control *c, uint64_t consumer)
 	}
 }
 
-static struct control_held *held_find(struct control_consumer *k, uint64_t idx)
+static struct broker_held *held_find(struct broker_consumer *k, uint64_t idx)
 {
 	struct rp_list *n;
 
 	rp_list_foreach (n, &k->held) {
-		struct control_held *h = rp_list_entry(n, struct control_held, node);
+		struct broker_held *h = rp_list_entry(n, struct broker_held, node);
 
 		if (h->m.idx == idx)
 			return h;
@@ -478,22 +478,22 @@ static struct control_held *held_find(struct control_consumer *k, uint64_t idx)
 	return NULL;
 }
 
-static void on_recall(struct rp_control *c, const struct rp_xmsg *m)
+static void on_recall(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct control_consumer *k = control_consumer_find(c, m->token & ~CONTROL_CONSUMER_FLAG);
-	struct control_held *h = k ? held_find(k, m->idx) : NULL;
+	struct broker_consumer *k = broker_consumer_find(c, m->token & ~BROKER_CONSUMER_FLAG);
+	struct broker_held *h = k ? held_find(k, m->idx) : NULL;
 	struct rp_xmsg back = {.type = RP_XMSG_RETURNED, .token = m->token, .idx = m->idx};
 
 	if (!h)
 		return;
 	held_free(h);
-	control_send(c, k->shard, &back);
+	broker_send(c, k->shard, &back);
 }
 
-static void on_withdraw(struct rp_control *c, const struct rp_xmsg *m)
+static void on_withdraw(struct rp_broker *c, const struct rp_xmsg *m)
 {
-	struct control_consumer *k = control_consumer_find(c, m->token & ~CONTROL_CONSUMER_FLAG);
-	struct control_held *h = k ? held_find(k, m->idx) : NULL;
+	struct broker_consumer *k = broker_consumer_find(c, m->token & ~BROKER_CONSUMER_FLAG);
+	struct broker_held *h = k ? held_find(k, m->idx) : NULL;
 	struct rp_span tail = {rte_pktmbuf_mtod(m->m, const uint8_t *), m->tail_length};
 
 	if (h)
@@ -504,41 +504,41 @@ static void on_withdraw(struct rp_control *c, const struct rp_xmsg *m)
 	rte_pktmbuf_free(m->m);
 }
 
-static void on_consumer_ended(struct rp_control *c, const struct rp_xmsg *m)
+static void on_consumer_ended(struct rp_broker *c, const struct rp_xmsg *m)
 {
 	static const char *const reasons[] = {
 		[RP_QUEUE_END_REPLACED] =
 			"queue consumer: replaced by a later watch of the same uuid",
 		[RP_QUEUE_END_REMOVED] = "queue consumer: its registration was deleted",
 		[RP_QUEUE_END_STOPPING] = "etcdserver: server stopped",
-		[RP_QUEUE_END_DRAINING] = RP_CONTROL_TEXT_DRAINING,
+		[RP_QUEUE_END_DRAINING] = RP_BROKER_TEXT_DRAINING,
 	};
-	struct control_consumer *k = control_consumer_find(c, m->token & ~CONTROL_CONSUMER_FLAG);
+	struct broker_consumer *k = broker_consumer_find(c, m->token & ~BROKER_CONSUMER_FLAG);
 	uint64_t handle;
 
 	if (!k)
 		return;
 	handle = k->by_handle.key;
-	control_consumer_free(c, k);
+	broker_consumer_free(c, k);
 	c->ops->consumer_end(c->ctx, handle, reasons[m->value],
 		m->value == RP_QUEUE_END_DRAINING || m->value == RP_QUEUE_END_STOPPING);
 }
 
 /* ---- the unary path ---- */
 
-static void unary_failed(struct rp_control *c, unsigned shard, uint64_t token)
+static void unary_failed(struct rp_broker *c, unsigned shard, uint64_t token)
 {
 	struct rp_xmsg m = {.type = RP_XMSG_UNARY_RESULT, .token = token, .value = 1};
 
 	c->counters.unary_failed++;
-	control_send(c, shard, &m);
+	broker_send(c, shard, &m);
 }
 
-static void on_unary_out(struct rp_control *c, unsigned shard, const struct rp_xmsg *m)
+static void on_unary_out(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m)
 {
-	struct control_unary *u = control_alloc(sizeof(*u));
+	struct broker_unary *u = broker_alloc(sizeof(*u));
 	size_t length = m->m->pkt_len;
-	uint8_t *frame = control_alloc(length);
+	uint8_t *frame = broker_alloc(length);
 
 	u->shard = shard;
 	u->token = m->token;
@@ -554,18 +554,17 @@ static void on_unary_out(struct rp_control *c, unsigned shard, const struct rp_x
 	free(frame);
 }
 
-void rp_control_unary_result(
-	struct rp_control *c, uint64_t token, bool failed, struct rp_span answer)
+void rp_broker_unary_result(struct rp_broker *c, uint64_t token, bool failed, struct rp_span answer)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&c->unaries, token);
 	struct rp_reader r = rp_reader_of(answer.data, answer.length);
 	struct rp_xmsg m = {.type = RP_XMSG_UNARY_RESULT};
-	struct control_unary *u;
+	struct broker_unary *u;
 	uint32_t status;
 
 	if (!n)
 		return;
-	u = RP_CONTAINER_OF(n, struct control_unary, by_id);
+	u = RP_CONTAINER_OF(n, struct broker_unary, by_id);
 	m.token = u->token;
 	status = rp_read_le32(&r);
 	m.epoch = rp_read_le32(&r);
@@ -574,12 +573,12 @@ void rp_control_unary_result(
 	if (failed || r.bad || status >= RP_QSTATUS_COUNT)
 		unary_failed(c, u->shard, u->token);
 	else
-		control_send(c, u->shard, &m);
+		broker_send(c, u->shard, &m);
 	rp_hmap_remove(&c->unaries, &u->by_id);
 	free(u);
 }
 
-int rp_control_unary_in(struct rp_control *c, uint64_t node, struct rp_span frame, uint64_t token)
+int rp_broker_unary_in(struct rp_broker *c, uint64_t node, struct rp_span frame, uint64_t token)
 {
 	int shard = rp_deliver_unary_shard(frame.data, frame.length, c->shards);
 	struct rp_xmsg m = {.type = RP_XMSG_UNARY_IN, .node = node, .token = token};
@@ -588,11 +587,11 @@ int rp_control_unary_in(struct rp_control *c, uint64_t node, struct rp_span fram
 		c->counters.unary_malformed++;
 		return -EINVAL;
 	}
-	control_accepted_send(c);
+	broker_accepted_send(c);
 	if (!rp_list_empty(&c->posts[shard]) ||
 		c->ops->tokens(c->ctx, (unsigned)shard, RP_XMSG_UNARY_IN) == 0)
 		return -EAGAIN;
-	m.m = control_chain(c, &frame, 1);
+	m.m = broker_chain(c, &frame, 1);
 	if (!m.m)
 		return -EAGAIN;
 	if (c->ops->post(c->ctx, (unsigned)shard, &m) != 0) {
@@ -603,7 +602,7 @@ int rp_control_unary_in(struct rp_control *c, uint64_t node, struct rp_span fram
 	return 0;
 }
 
-static void on_unary_done(struct rp_control *c, const struct rp_xmsg *m)
+static void on_unary_done(struct rp_broker *c, const struct rp_xmsg *m)
 {
 	uint8_t bytes[UNARY_ANSWER_BYTES];
 	struct rp_writer w = rp_writer_of(bytes, sizeof(bytes));
@@ -617,21 +616,21 @@ static void on_unary_done(struct rp_control *c, const struct rp_xmsg *m)
 
 /* ---- what the rings bring ---- */
 
-static void on_named(struct rp_control *c, const struct rp_xmsg *m)
+static void on_named(struct rp_broker *c, const struct rp_xmsg *m)
 {
 	struct rp_span name = {rte_pktmbuf_mtod(m->m, const uint8_t *), m->name_length};
 
 	if (m->type == RP_XMSG_CLAIMED)
-		control_on_claimed(c, name, m->epoch, m->value != 0);
+		broker_on_claimed(c, name, m->epoch, m->value != 0);
 	else if (m->type == RP_XMSG_RELEASED)
-		control_on_released(c, name, m->epoch);
+		broker_on_released(c, name, m->epoch);
 	else
-		control_on_consumer_here(c, name, m->uuid, m->value);
+		broker_on_consumer_here(c, name, m->uuid, m->value);
 	rte_pktmbuf_free(m->m);
 }
 
-void rp_control_on_xmsg(
-	struct rp_control *c, unsigned shard, const struct rp_xmsg *m, struct rp_repl_now now)
+void rp_broker_on_xmsg(
+	struct rp_broker *c, unsigned shard, const struct rp_xmsg *m, struct rp_repl_now now)
 {
 	c->now = now;
 	switch ((enum rp_xmsg_type)m->type) {
@@ -674,25 +673,25 @@ void rp_control_on_xmsg(
 		c->ops->stopped(c->ctx, shard, m->value);
 		return;
 	case RP_XMSG_DEAD_LETTER:
-		control_on_dead_letter(c, shard, m);
+		broker_on_dead_letter(c, shard, m);
 		return;
 	case RP_XMSG_POLICIES_USED:
-		control_on_policies_used(c, m);
+		broker_on_policies_used(c, m);
 		return;
 	case RP_XMSG_PROCESS_END:
-		control_on_process_end(c, shard, m);
+		broker_on_process_end(c, shard, m);
 		return;
 	case RP_XMSG_CANCEL_ASK:
-		control_on_cancel_ask(c, m);
+		broker_on_cancel_ask(c, m);
 		return;
 	case RP_XMSG_JOB_OVER:
-		control_on_job_over(c, m);
+		broker_on_job_over(c, m);
 		return;
 	case RP_XMSG_OUTPUT_ROOM:
-		control_on_output_room(c, m);
+		broker_on_output_room(c, m);
 		return;
 	case RP_XMSG_RUN_EVENT:
-		control_on_run_event(c, m);
+		broker_on_run_event(c, m);
 		return;
 	case RP_XMSG_PUT:
 	case RP_XMSG_ACK:
@@ -739,21 +738,21 @@ void rp_control_on_xmsg(
 	RP_ASSERT(!"a message that control is never sent");
 }
 
-void control_queue_free(struct rp_control *c)
+void broker_queue_free(struct rp_broker *c)
 {
-	control_letter_free(c);
-	control_request_free_all(c);
-	control_job_free_all(c);
-	control_run_free_all(c);
-	for (size_t i = 0; i < 1u << CONTROL_CONSUMER_BITS; i++)
+	broker_letter_free(c);
+	broker_request_free_all(c);
+	broker_job_free_all(c);
+	broker_run_free_all(c);
+	for (size_t i = 0; i < 1u << BROKER_CONSUMER_BITS; i++)
 		while (c->consumers.chains[i])
-			control_consumer_free(c, RP_CONTAINER_OF(c->consumers.chains[i],
-							 struct control_consumer, by_handle));
-	control_replay_free_all(c);
-	for (size_t i = 0; i < 1u << CONTROL_UNARY_BITS; i++)
+			broker_consumer_free(c, RP_CONTAINER_OF(c->consumers.chains[i],
+							struct broker_consumer, by_handle));
+	broker_replay_free_all(c);
+	for (size_t i = 0; i < 1u << BROKER_UNARY_BITS; i++)
 		while (c->unaries.chains[i]) {
-			struct control_unary *u =
-				RP_CONTAINER_OF(c->unaries.chains[i], struct control_unary, by_id);
+			struct broker_unary *u =
+				RP_CONTAINER_OF(c->unaries.chains[i], struct broker_unary, by_id);
 
 			rp_hmap_remove(&c->unaries, &u->by_id);
 			free(u);
