@@ -370,7 +370,7 @@ def mixed_cluster():
 
 def open_streams():
     """Every kind of open stream ends when its user loses the permission, at whichever node that happens."""
-    with make_cluster(nodes=2) as c:
+    with make_cluster(nodes=2, repl="{single_endpoint: true}") as c:
         a, b = c.nodes
         wait_joined(c)
         root = Client(a, "root")

@@ -12,7 +12,7 @@ import sys
 import time
 import uuid
 
-from cluster import Cluster, need, wait_until
+from cluster import EXIT_MESSAGES_LOST, Cluster, need, wait_until
 
 
 def capture(node, *args, **kwargs):
@@ -233,7 +233,8 @@ def node_stops(node, reasons):
     file = os.path.join(node.dir, "stopped.pcapng")
     p = capture(node, "-w", file)
     wait_until("the file begins", 10, lambda: begun(file))
-    assert node.stop() == 0, node.log_text()[-2000:]
+    # The test leaves messages unconsumed, and the stop reports those that it cannot transfer.
+    assert node.stop() in (0, EXIT_MESSAGES_LOST), node.log_text()[-2000:]
     said = p.communicate(timeout=20)[1].decode()
     assert "UNAVAILABLE" in said and any(r in said for r in reasons) and p.returncode == 1, (p.returncode, said)
     assert tshark(file, "-Y", "_ws.malformed") == []

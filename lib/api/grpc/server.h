@@ -375,7 +375,7 @@ void *rp_grpc_conn_user(const struct rp_grpc_conn *conn);
  * loop iteration if its caller has already used up its share of the connection limit.
  * @param user The name of the user, or NULL to identify the caller by its source address.
  */
-void rp_grpc_conn_identify(struct rp_grpc_conn *conn, enum rp_grpc_class class, const char *user);
+void rp_grpc_conn_identify(struct rp_grpc_conn *conn, enum rp_grpc_class kind, const char *user);
 /** Returns whether the connection has been identified as a user. */
 bool rp_grpc_conn_has_user(const struct rp_grpc_conn *conn);
 /** "127.0.0.1:4711", "[::1]:4711", "unix"; borrowed. */
