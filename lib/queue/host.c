@@ -363,7 +363,7 @@ static enum rp_qstatus host_check(
 		return RP_Q_DUPLICATE;
 	}
 	/* What its client had before the watch ended is still the consumer's; nothing new is. */
-	if (unlikely(!h->open || h->life != o->life))
+	if (unlikely(!h->open || h->flush_until_ns || h->life != o->life))
 		return RP_Q_NO_CONSUMER;
 	/* It would let this one go as well. */
 	if (fence_is_untold(h, o->from) || (h->barred_node == o->from && h->barred_life == o->life))
@@ -673,7 +673,7 @@ static struct host *host_open(struct rp_queues *qs, struct consumer *c,
 	h->handle = open->handle;
 	c->waited = false;
 	h->open = true;
-	h->sought_ns = 0;
+	h->sought_ns = h->flush_until_ns = 0;
 	h->stalled = false;
 	h->life = RP_MAX(h->life + 1, wall_us(qs, now_ns));
 	h->start_revision = open->start_revision;
@@ -760,6 +760,8 @@ void rp_queue_consumer_accepted(
 
 	if (hold && !hold->accepted)
 		hold_accepted(qs, hold, now_ns);
+	if (unlikely(hold && h->flush_until_ns))
+		host_send_away(qs, h, now_ns);
 }
 
 void rp_queue_consumer_returned(

@@ -13,6 +13,8 @@
 #define MOVES_AT_ONCE 256
 /* Queues that nobody took are looked at again after this. */
 #define DRAIN_AGAIN_NS (1 * RP_NS_PER_S)
+/* How long an eviction waits for deliveries to be written to the client's socket. */
+#define FLUSH_NS (1 * RP_NS_PER_S)
 
 void rp_queue_stop(struct rp_queues *qs, uint64_t now_ns)
 {
@@ -20,8 +22,17 @@ void rp_queue_stop(struct rp_queues *qs, uint64_t now_ns)
 	qs->leave_cursor = 0;
 }
 
+static void host_close_evicted(struct rp_queues *qs, struct host *h, uint64_t now_ns)
+{
+	qs->ops.consumer_ended(qs->ctx, h->handle, RP_QUEUE_END_DRAINING);
+	h->open = false;
+	h->flush_until_ns = 0;
+	host_evict(qs, h, now_ns);
+	consumer_update(qs, h->c);
+}
+
 /* Lets the consumers of this node claim the queues that they could not claim during the drain. */
-static void hosts_recheck(struct rp_queues *qs)
+static void hosts_recheck(struct rp_queues *qs, uint64_t now_ns)
 {
 	for (uint32_t i = 0; i < qs->hosts.fresh; i++) {
 		struct host *h = slab_at(&qs->hosts, i);
@@ -31,6 +42,8 @@ static void hosts_recheck(struct rp_queues *qs)
 			continue;
 		rp_list_foreach (n, &h->holds)
 			rp_list_entry(n, struct hold, link)->warned = false;
+		if (h->open && h->flush_until_ns)
+			host_close_evicted(qs, h, now_ns);
 		if (!h->open)
 			continue;
 		h->c->q->recheck = true;
@@ -46,7 +59,7 @@ void rp_queue_drain(struct rp_queues *qs, bool on, uint64_t now_ns)
 	qs->leave_cursor = qs->leave_hosts = 0;
 	qs->leave_again_ns = now_ns + DRAIN_AGAIN_NS;
 	if (!on)
-		hosts_recheck(qs);
+		hosts_recheck(qs, now_ns);
 }
 
 bool rp_queue_is_moving(const struct rp_queues *qs)
@@ -167,15 +180,34 @@ static bool host_warn(struct rp_queues *qs, const struct host *h, uint64_t now_n
 	return true;
 }
 
-/* By the server, so what they hold stays theirs. */
-static void host_send_away(struct rp_queues *qs, struct host *h, uint64_t now_ns)
+static bool host_is_writing(const struct host *h)
+{
+	const struct rp_list *n;
+
+	rp_list_foreach (n, &h->holds) {
+		const struct hold *hold = rp_list_entry(n, struct hold, link);
+
+		if (!hold->accepted && !hold->gated && !hold->returned)
+			return true;
+	}
+	return false;
+}
+
+/*
+ * Evicts a consumer, which keeps its unacked messages.
+ *
+ * A delivery that is still on its way to the client's socket would arrive without being reported,
+ * and the consumer's next node would deliver the message again. The consumer therefore takes no
+ * new deliveries, and its stream ends when the pending ones are written or FLUSH_NS has passed.
+ */
+void host_send_away(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 {
 	if (!h || !host_may_go(qs, h) || !host_warn(qs, h, now_ns) || !h->open)
 		return;
-	qs->ops.consumer_ended(qs->ctx, h->handle, RP_QUEUE_END_DRAINING);
-	h->open = false;
-	host_evict(qs, h, now_ns);
-	consumer_update(qs, h->c);
+	if (!h->flush_until_ns)
+		h->flush_until_ns = now_ns + FLUSH_NS;
+	if (now_ns >= h->flush_until_ns || !host_is_writing(h))
+		host_close_evicted(qs, h, now_ns);
 }
 
 void host_warned(

@@ -88,6 +88,8 @@ void host_await(struct rp_queues *qs, struct host *h, uint64_t now_ns);
  * UNHEARD_NS at most. The wait is never shorter than resume_ms.
  */
 void host_evict(struct rp_queues *qs, struct host *h, uint64_t now_ns);
+/** Evicts a consumer from a draining node, or takes the next step towards that. */
+void host_send_away(struct rp_queues *qs, struct host *h, uint64_t now_ns);
 /** As host_leave(), and its record goes. `waited`: resume_ms is over. */
 void host_end(struct rp_queues *qs, struct host *h, bool waited, uint64_t now_ns);
 

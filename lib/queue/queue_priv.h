@@ -208,6 +208,7 @@ struct host {
 	struct peer *witness; /**< of the outputs that it is shown; NULL: none yet */
 	uint64_t watch_life;  /**< with which its watch began; `life` is newer since a fence */
 	uint64_t deadline_ns;
+	uint64_t flush_until_ns; /**< not 0 while an eviction waits; see host_send_away() */
 	uint64_t sought_ns; /**< it was sent away: until then word may come of where it is; or 0 */
 	uint64_t sought_until_ns; /**< the limit of sought_ns, however long other nodes stay silent
 				   */

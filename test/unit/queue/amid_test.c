@@ -245,6 +245,31 @@ static void test_last_host_says_where_it_went(void **state)
 	stays_its_own(c, cl);
 }
 
+/* A delivery that the old node wrote without reporting it would be repeated at the new node. */
+static void test_eviction_waits_for_pending_writes(void **state)
+{
+	struct cluster *c = cluster_new(3, 1, NULL);
+	struct client *cl = held_at_1(c);
+
+	cl->mute = true;
+	ok(c, put(c, 0, Q, "t", 2));
+	settle(c);
+	rp_queue_drain(c->nodes[1].qs, true, c->now_ns);
+	settle(c);
+	ok(c, put(c, 0, Q, "t", 3));
+	settle(c);
+	assert_false(cl->ended);
+
+	cl->mute = false;
+	settle(c);
+	SHOWS(cl, 1, 2);
+	assert_true(cl->ended);
+	cl = open_consumer(c, 2, Q, 2, cl->events[1].revision + 1, NULL);
+	cluster_run(c, SEC);
+	SHOWS(cl, 3);
+	cluster_free(c);
+}
+
 /* Its dispatcher is cut off as it goes on: the node where it is by then takes back in time. */
 static void test_goes_on_as_its_dispatcher_is_cut_off(void **state)
 {
@@ -395,6 +420,7 @@ int main(void)
 		cmocka_unit_test(test_refused_stays_refused),
 		cmocka_unit_test(test_sent_away_to_a_node_that_nobody_hears),
 		cmocka_unit_test(test_last_host_says_where_it_went),
+		cmocka_unit_test(test_eviction_waits_for_pending_writes),
 		cmocka_unit_test(test_goes_on_as_its_dispatcher_is_cut_off),
 		cmocka_unit_test(test_not_sent_away_behind_its_dispatchers_back),
 		cmocka_unit_test(test_sent_away_by_a_node_that_is_lost),
