@@ -33,14 +33,14 @@ static bool is_server(const struct end *e)
 
 /* ---- what the engine says ---- */
 
-static int end_post(void *ctx, unsigned to, const struct rp_xmsg *m)
+static int end_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
 	struct end *e = ctx;
 
 	RP_ASSERT(to == RP_ENGINE_CONTROL);
 	/* The half is for answers, which may not be refused. */
 	if (e->box_tail - e->box_head >=
-		(rp_xmsg_class_of(m->type) == RP_XMSG_CLASS_N ? BOX_SLOTS / 2 : BOX_SLOTS))
+		(rp_ring_msg_is_new_work(m->type) ? BOX_SLOTS / 2 : BOX_SLOTS))
 		return -EAGAIN;
 	e->box[e->box_tail++ % BOX_SLOTS] = *m;
 	return 0;
@@ -55,9 +55,9 @@ static const struct rp_engine_ops engine_ops = {.post = end_post, .random = end_
 
 /* ---- what it is told ---- */
 
-static void tell(struct end *e, const struct rp_xmsg *m)
+static void tell(struct end *e, const struct rp_ring_msg *m)
 {
-	rp_engine_on_xmsg(e->engine, RP_ENGINE_CONTROL, m, e->now_ns);
+	rp_engine_on_message(e->engine, RP_ENGINE_CONTROL, m, e->now_ns);
 }
 
 /* A message's buffer with two texts in it; without one the run has failed. */
@@ -78,20 +78,21 @@ static struct rte_mbuf *texts(struct end *e, const char *name, const void *more,
 }
 
 static void tell_text(
-	struct end *e, struct rp_xmsg *m, const char *name, const void *more, size_t length)
+	struct end *e, struct rp_ring_msg *m, const char *name, const void *more, size_t length)
 {
-	m->m = texts(e, name, more, length);
+	m->mbuf = texts(e, name, more, length);
 	m->name_length = (uint16_t)strlen(name);
-	if (m->m)
+	if (m->mbuf)
 		tell(e, m);
 }
 
 void end_consume(struct end *e, const char *queue)
 {
 	static const char fields[] = ";prefetch=1024";
-	struct rp_xmsg m = {.type = RP_XMSG_CONSUMER_OPEN, .token = e->consumers + 1};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_CONSUMER_OPEN, .consumer_open.consumer = e->consumers + 1};
 
-	uuid_of(m.token, m.uuid);
+	uuid_of(m.consumer_open.consumer, m.consumer_open.consumer_uuid);
 	e->consumers++;
 	tell_text(e, &m, queue, fields, sizeof(fields) - 1);
 }
@@ -99,93 +100,96 @@ void end_consume(struct end *e, const char *queue)
 /* An old claim: what the other node answers says the newer one. */
 void end_dispatcher(struct end *e, const char *queue, uint64_t node)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_SET_RECORD};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_DISPATCHER};
 	char text[64];
 
 	snprintf(text, sizeof(text), "%" PRIu64 ";epoch=1", node);
 	tell_text(e, &m, queue, text, strlen(text));
 }
 
-static void on_claimed(struct end *e, const struct rp_xmsg *claimed)
+static void on_claimed(struct end *e, const struct rp_ring_msg *claimed)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_SET_RECORD};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_DISPATCHER};
 	char text[64], name[RP_NAME_BYTES_MAX + 1] = "";
 
-	memcpy(name, rte_pktmbuf_mtod(claimed->m, const void *), claimed->name_length);
+	memcpy(name, rte_pktmbuf_mtod(claimed->mbuf, const void *), claimed->name_length);
 	snprintf(text, sizeof(text), "%u;epoch=%u", is_server(e) ? END_SERVER : END_CLIENT,
-		claimed->epoch);
+		claimed->claimed.epoch);
 	tell_text(e, &m, name, text, strlen(text));
 }
 
 /* ---- messages ---- */
 
-static void on_delivery(struct end *e, const struct rp_xmsg *d)
+static void on_delivery(struct end *e, const struct rp_ring_msg *d)
 {
 	uint8_t copy[END_HEAD_BYTES];
 	struct end_message m = {
-		.consumer = d->token,
-		.length = d->m->pkt_len - d->tail_length,
-		.value = rte_pktmbuf_mtod_offset(d->m, const uint8_t *, d->tail_length),
+		.consumer = d->delivery.consumer,
+		.length = d->mbuf->pkt_len - d->delivery.key_length,
+		.value = rte_pktmbuf_mtod_offset(d->mbuf, const uint8_t *, d->delivery.key_length),
 	};
 
 	e->received++;
-	if (d->m->data_len < d->tail_length + RP_MIN(m.length, (uint32_t)END_HEAD_BYTES)) {
-		rp_mbuf_copy_out(d->m, d->tail_length, copy, sizeof(copy));
+	if (d->mbuf->data_len <
+		d->delivery.key_length + RP_MIN(m.length, (uint32_t)END_HEAD_BYTES)) {
+		rp_mbuf_copy_out(d->mbuf, d->delivery.key_length, copy, sizeof(copy));
 		m.value = copy;
 	}
 	if (m.length < e->run->options->size)
 		e->run->faults++;
 	else
 		e->ops->message(e, &m, e->now_ns);
-	e->acks[e->ack_count++] = (struct end_ack){d->token, d->idx};
+	e->acks[e->ack_count++] = (struct end_ack){d->delivery.consumer, d->delivery.message_id};
 }
 
 static void acknowledge(struct end *e)
 {
 	for (unsigned i = 0; i < e->ack_count; i++) {
 		const struct end_ack *a = &e->acks[i];
-		const struct rp_xmsg ack = {.type = RP_XMSG_ACKED,
-			.token = a->consumer,
-			.node = a->consumer,
-			.idx = a->idx};
+		const struct rp_ring_msg ack = {
+			.type = RP_RING_MSG_CONSUMER_ACK,
+			.consumer_ack = {.token = a->consumer,
+				.consumer = a->consumer,
+				.message_id = a->idx},
+		};
 
 		tell(e, &ack);
 	}
 	e->ack_count = 0;
 }
 
-static void on_answer(struct end *e, const struct rp_xmsg *a)
+static void on_answer(struct end *e, const struct rp_ring_msg *a)
 {
 	/* Of an acknowledge, or of the consumer's opening. */
-	if (a->token < END_TOKEN_MIN) {
-		e->run->faults += a->status != RP_Q_OK;
+	if (a->response.token < END_TOKEN_MIN) {
+		e->run->faults += a->response.status != RP_Q_OK;
 		return;
 	}
 	e->open--;
 	e->answered++;
-	e->ops->answered(e, a->token, a->status == RP_Q_OK, e->now_ns);
+	e->ops->answered(e, a->response.token, a->response.status == RP_Q_OK, e->now_ns);
 }
 
-static void on_link(struct end *e, const struct rp_xmsg *m)
+static void on_link(struct end *e, const struct rp_ring_msg *m)
 {
-	e->up = m->value == 1;
+	e->up = m->link_state.up;
 	if (!e->up && !is_server(e) && e->put > 0) {
 		e->run->why = "the link went down";
 		e->run->finished = true;
 	}
 }
 
-static void on_one(struct end *e, struct rp_xmsg *m)
+static void on_one(struct end *e, struct rp_ring_msg *m)
 {
-	if (m->type == RP_XMSG_DELIVERY && !e->stopping)
+	if (m->type == RP_RING_MSG_DELIVERY && !e->stopping)
 		on_delivery(e, m);
-	else if (m->type == RP_XMSG_ANSWER && !e->stopping)
+	else if (m->type == RP_RING_MSG_RESPONSE && !e->stopping)
 		on_answer(e, m);
-	else if (m->type == RP_XMSG_CLAIMED)
+	else if (m->type == RP_RING_MSG_CLAIMED)
 		on_claimed(e, m);
-	else if (m->type == RP_XMSG_LINK_STATE)
+	else if (m->type == RP_RING_MSG_LINK_STATE)
 		on_link(e, m);
-	rp_xmsg_free(m);
+	rp_ring_msg_free(m);
 }
 
 bool end_put(struct end *e, const char *queue, uint64_t token, const void *head,
@@ -195,33 +199,33 @@ bool end_put(struct end *e, const char *queue, uint64_t token, const void *head,
 	uint32_t room = (uint32_t)rte_pktmbuf_data_room_size(pool) - RTE_PKTMBUF_HEADROOM;
 	uint32_t size = RP_MAX(e->run->options->size, head_bytes), left;
 	uint32_t name = (uint32_t)strlen(queue);
-	struct rp_xmsg m = {.type = RP_XMSG_PUT, .token = token, .tail_length = 1};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_PUT, .put = {.token = token, .key_length = 1}};
 	struct rte_mbuf *last = rte_pktmbuf_alloc(pool);
 	uint8_t *p;
 
 	if (!last)
 		return false;
-	m.m = last;
+	m.mbuf = last;
 	m.name_length = (uint16_t)name;
 	p = rte_pktmbuf_mtod(last, uint8_t *);
 	memcpy(p, queue, name);
 	p[name] = 'x';
 	memcpy(p + name + 1, head, head_bytes);
 	last->data_len = (uint16_t)RP_MIN(name + 1 + size, room);
-	m.m->pkt_len = name + 1 + size;
-	for (left = m.m->pkt_len - last->data_len; left > 0; left -= last->data_len) {
+	m.mbuf->pkt_len = name + 1 + size;
+	for (left = m.mbuf->pkt_len - last->data_len; left > 0; left -= last->data_len) {
 		last->next = rte_pktmbuf_alloc(pool);
 		if (!last->next) {
-			rte_pktmbuf_free(m.m);
+			rte_pktmbuf_free(m.mbuf);
 			return false;
 		}
 		last = last->next;
-		m.m->nb_segs++;
+		m.mbuf->nb_segs++;
 		last->data_len = (uint16_t)RP_MIN(left, room);
 	}
 	e->open++;
 	e->put++;
-	rp_engine_on_xmsg(e->engine, RP_ENGINE_CONTROL, &m, now_ns);
+	rp_engine_on_message(e->engine, RP_ENGINE_CONTROL, &m, now_ns);
 	return true;
 }
 
@@ -412,8 +416,7 @@ static void fill(struct end *e, struct rp_engine_config *c)
 static void tell_peer(struct end *e)
 {
 	const struct perf_options *o = e->run->options;
-	struct rp_xmsg m = {.type = RP_XMSG_SET_PEER, .node = o->server ? END_CLIENT : END_SERVER};
-	struct rp_xmsg_peer p = {0};
+	struct rp_ring_set_peer p = {.node = o->server ? END_CLIENT : END_SERVER};
 
 	if (e->run->worker->port) {
 		p.tcp_family = o->has_peer ? 4 : 0;
@@ -424,9 +427,7 @@ static void tell_peer(struct end *e)
 		p.ktcp_port = e->run->options->tcp_port;
 		memcpy(p.ktcp_addr, o->peer, sizeof(o->peer));
 	}
-	m.m = texts(e, "", &p, sizeof(p));
-	if (m.m)
-		tell(e, &m);
+	tell(e, &(struct rp_ring_msg){.type = RP_RING_MSG_SET_PEER, .set_peer = p});
 }
 
 int end_begin(struct perf_run *r, const struct end_ops *ops, uint64_t now_ns)
@@ -457,8 +458,8 @@ int end_begin(struct perf_run *r, const struct end_ops *ops, uint64_t now_ns)
 	e->wall_offset_ns = r->worker->reader.wall_offset_ns;
 	rp_engine_set_wall_offset(e->engine, e->wall_offset_ns);
 	for (uint64_t node = END_SERVER; node <= END_CLIENT; node++)
-		tell(e, &(struct rp_xmsg){
-				.type = RP_XMSG_SET_NODE, .node = node, .value = RP_NODE_ONLINE});
+		tell(e, &(struct rp_ring_msg){.type = RP_RING_MSG_SET_NODE,
+				.set_node = {.node = node, .state = RP_NODE_ONLINE}});
 	tell_peer(e);
 	return 0;
 }

@@ -64,7 +64,7 @@ struct end {
 	uint64_t put, answered, received;
 	unsigned consumers; /**< queues consumed here */
 	/* What the engine said, until the turn is over: its callbacks may not call back. */
-	struct rp_xmsg *box;
+	struct rp_ring_msg *box;
 	unsigned box_head, box_tail;
 	struct end_ack *acks; /**< of the turn */
 	unsigned ack_count;

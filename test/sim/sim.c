@@ -213,14 +213,14 @@ static void on_ring(struct sim_node *n, const struct event *e)
 
 	if (e->shard == RP_ENGINE_CONTROL) {
 		n->to_control[e->from]--;
-		rp_broker_on_xmsg(n->control, e->from, &e->m, sim_now_of(n));
+		rp_broker_on_message(n->control, e->from, &e->m, sim_now_of(n));
 		spent(&n->control_cycles, begin);
 		sim_wake_control(n, n->sim->now_ns);
 		return;
 	}
 	if (e->from == RP_ENGINE_CONTROL)
 		n->to_shard[e->shard]--;
-	rp_engine_on_xmsg(n->shards[e->shard].engine, e->from, &e->m, n->sim->now_ns);
+	rp_engine_on_message(n->shards[e->shard].engine, e->from, &e->m, n->sim->now_ns);
 	spent(&n->shards[e->shard].cycles, begin);
 	sim_wake_shard(n, e->shard, n->sim->now_ns);
 }
@@ -318,7 +318,7 @@ static bool is_for_nobody(struct sim *s, struct event *e)
 	if (e->type == EVENT_REQUEST)
 		sim_response(n, e->peer, e->kind, (struct rp_span){0}, e->token, true);
 	rte_pktmbuf_free(e->frame);
-	rp_xmsg_free(&e->m);
+	rp_ring_msg_free(&e->m);
 	free(e->bytes);
 	return true;
 }
@@ -609,7 +609,7 @@ int sim_put(struct sim *s, unsigned node, const char *queue, const char *tail, c
 	size_t length, uint64_t token)
 {
 	struct rp_broker_queue_op op = {
-		.type = RP_XMSG_PUT,
+		.type = RP_RING_MSG_PUT,
 		.hash = rp_queue_hash(queue, strlen(queue)),
 		.name = text(queue),
 		.tail = text(tail),
@@ -623,7 +623,7 @@ int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t idx,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t token)
 {
 	struct rp_broker_queue_op op = {
-		.type = RP_XMSG_ACK,
+		.type = RP_RING_MSG_ACK,
 		.hash = rp_queue_hash(queue, strlen(queue)),
 		.name = text(queue),
 		.idx = idx,
@@ -734,7 +734,7 @@ const char *sim_destroy(struct sim *s)
 		struct event e = pop(s);
 
 		rte_pktmbuf_free(e.frame);
-		rp_xmsg_free(&e.m);
+		rp_ring_msg_free(&e.m);
 		free(e.bytes);
 	}
 	for (unsigned i = 0; i < s->options.nodes; i++) {

@@ -19,11 +19,11 @@
 
 /* ---- rings ---- */
 
-static int shard_post(void *ctx, unsigned to, const struct rp_xmsg *m)
+static int shard_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
 	struct shard_ctx *c = ctx;
 	struct sim_node *n = c->node;
-	bool reserve = rp_xmsg_class_of(m->type) == RP_XMSG_CLASS_R;
+	bool reserve = !rp_ring_msg_is_new_work(m->type);
 
 	if (to == RP_ENGINE_CONTROL) {
 		if (!reserve && n->to_control[c->shard] >= RING_SLOTS - RING_RESERVE)
@@ -50,16 +50,15 @@ static void shard_random(void *ctx, void *out, size_t length)
 
 static const struct rp_engine_ops engine_ops = {.post = shard_post, .random = shard_random};
 
-static uint32_t control_tokens(void *ctx, unsigned shard, enum rp_xmsg_type type)
+static uint32_t control_tokens(void *ctx, unsigned shard, enum rp_ring_msg_type type)
 {
 	struct sim_node *n = ctx;
-	uint32_t slots =
-		rp_xmsg_class_of(type) == RP_XMSG_CLASS_R ? RING_SLOTS : RING_SLOTS - RING_RESERVE;
+	uint32_t slots = rp_ring_msg_is_new_work(type) ? RING_SLOTS - RING_RESERVE : RING_SLOTS;
 
 	return n->to_shard[shard] < slots ? slots - n->to_shard[shard] : 0;
 }
 
-static int control_post(void *ctx, unsigned shard, const struct rp_xmsg *m)
+static int control_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct sim_node *n = ctx;
 

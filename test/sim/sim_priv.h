@@ -32,7 +32,7 @@ struct event {
 	enum event_type type;
 	unsigned node, shard, peer;
 	struct rte_mbuf *frame;
-	struct rp_xmsg m;
+	struct rp_ring_msg m;
 	unsigned from;
 	uint32_t life; /* of the node that it is for: one that died since gets nothing */
 	uint64_t token;

@@ -23,7 +23,7 @@ void *broker_alloc(size_t size)
 
 /* ---- rings ---- */
 
-void broker_send(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m)
+void broker_send(struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct broker_post *p;
 
@@ -37,12 +37,12 @@ void broker_send(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m)
 
 void broker_accepted_send(struct rp_broker *c)
 {
-	struct rp_xmsg m;
+	struct rp_ring_msg m;
 
-	if (!c->accepted.token)
+	if (!c->accepted.written.consumer)
 		return;
 	m = c->accepted;
-	c->accepted.token = 0;
+	c->accepted.written.consumer = 0;
 	broker_send(c, c->accepted_shard, &m);
 }
 
@@ -80,7 +80,7 @@ static void posts_free(struct rp_broker *c)
 		while ((n = rp_list_pop_front(&c->posts[s]))) {
 			struct broker_post *p = rp_list_entry(n, struct broker_post, node);
 
-			rte_pktmbuf_free(p->m.m);
+			rte_pktmbuf_free(p->m.mbuf);
 			free(p);
 		}
 }
@@ -373,11 +373,10 @@ void rp_broker_start(struct rp_broker *c, struct rp_repl_now now)
 
 static void set_unary(struct rp_broker *c, uint64_t node, bool up)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_SET_UNARY,
-		.node = node,
-		.value = up,
-		.idx = c->now.ns,
-		.revision = c->now.ns};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_SET_FALLBACK,
+		.set_fallback = {.node = node, .up = up, .last_contact_ns = c->now.ns},
+	};
 
 	for (uint32_t s = 0; s < c->shards; s++)
 		broker_send(c, s, &m);
@@ -474,8 +473,10 @@ static void states_run(struct rp_broker *c)
 
 	while ((n = rp_list_pop_front(&c->states))) {
 		struct broker_state *s = rp_list_entry(n, struct broker_state, node);
-		struct rp_xmsg m = {
-			.type = RP_XMSG_SET_NODE, .node = s->id, .value = (uint32_t)s->state};
+		struct rp_ring_msg m = {
+			.type = RP_RING_MSG_SET_NODE,
+			.set_node = {.node = s->id, .state = s->state},
+		};
 
 		for (uint32_t i = 0; i < c->shards; i++)
 			broker_send(c, i, &m);
@@ -554,18 +555,18 @@ uint64_t rp_broker_run(struct rp_broker *c, struct rp_repl_now now)
 	return RP_MIN(next_ns, rp_repl_next_ns(c->repl));
 }
 
-int rp_broker_set_secrets(struct rp_broker *c, const struct rp_xmsg_secrets *secrets)
+int rp_broker_set_secrets(struct rp_broker *c, const struct rp_ring_secrets *secrets)
 {
 	struct rp_span part = {(const uint8_t *)secrets, sizeof(*secrets)};
-	struct rp_xmsg m[RP_SHARDS_MAX];
+	struct rp_ring_msg m[RP_SHARDS_MAX];
 
 	for (uint32_t s = 0; s < c->shards; s++) {
-		m[s] = (struct rp_xmsg){
-			.type = RP_XMSG_SET_SECRETS, .m = broker_chain(c, &part, 1)};
-		if (m[s].m)
+		m[s] = (struct rp_ring_msg){
+			.type = RP_RING_MSG_SET_SECRETS, .mbuf = broker_chain(c, &part, 1)};
+		if (m[s].mbuf)
 			continue;
 		while (s-- > 0)
-			rp_xmsg_free(&m[s]);
+			rp_ring_msg_free(&m[s]);
 		return -ENOBUFS;
 	}
 	for (uint32_t s = 0; s < c->shards; s++)
@@ -576,21 +577,25 @@ int rp_broker_set_secrets(struct rp_broker *c, const struct rp_xmsg_secrets *sec
 void rp_broker_set_link_tls(struct rp_broker *c, uint32_t shard, struct rp_tls_config *client,
 	struct rp_tls_config *server)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_SET_TLS, .pointer = client, .other = server};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_SET_TLS, .set_tls = {.client = client, .server = server}};
 
 	broker_send(c, shard, &m);
 }
 
 void rp_broker_set_limits(struct rp_broker *c, const struct rp_broker_limits *limits)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_SET_LIMITS,
-		.value = limits->message_bytes,
-		.count = limits->queue_depth,
-		.idx = limits->queue_bytes,
-		.revision = limits->resume_ns,
-		.token = limits->idle_ns,
-		.node = limits->spin_ns,
-		.flags = (uint8_t)(limits->unary_fallback | limits->draining << 1)};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_SET_LIMITS,
+		.set_limits = {.queue = {.message_bytes_max = limits->message_bytes,
+				       .queue_depth_max = limits->queue_depth,
+				       .queue_bytes_max = limits->queue_bytes,
+				       .resume_ns = limits->resume_ns,
+				       .idle_ns = limits->idle_ns},
+			.idle_spin_ns = limits->spin_ns,
+			.fallback_enabled = limits->unary_fallback,
+			.draining = limits->draining},
+	};
 
 	for (uint32_t s = 0; s < c->shards; s++)
 		broker_send(c, s, &m);
@@ -636,7 +641,7 @@ void rp_broker_set_draining(struct rp_broker *c, bool draining, struct rp_repl_n
 
 void rp_broker_stop(struct rp_broker *c, uint32_t phase)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_STOP, .value = phase};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_STOP, .stop.phase = phase};
 
 	for (uint32_t s = 0; s < c->shards; s++)
 		broker_send(c, s, &m);
@@ -644,21 +649,23 @@ void rp_broker_stop(struct rp_broker *c, uint32_t phase)
 
 int rp_broker_snapshot(struct rp_broker *c, unsigned shard, void *buffer, uint64_t token)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_SNAPSHOT, .token = token, .pointer = buffer};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_SNAPSHOT, .snapshot = {.token = token, .buffer = buffer}};
 
 	return c->ops->post(c->ctx, shard, &m);
 }
 
 void rp_broker_tap(struct rp_broker *c, unsigned shard, void *config, uint64_t token)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_TAP, .token = token, .pointer = config};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_TAP, .tap = {.token = token, .config = config}};
 
 	broker_send(c, shard, &m);
 }
 
 int rp_broker_impair(struct rp_broker *c, unsigned shard, uint32_t port, void *spec, uint64_t token)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_IMPAIR, .token = token, .value = port, .pointer = spec};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_IMPAIR, .impair = {.token = token, .port = port, .spec = spec}};
 
 	return c->ops->post(c->ctx, shard, &m);
 }

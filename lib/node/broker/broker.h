@@ -8,7 +8,7 @@
  *
  *   1. rp_broker_create(), rp_broker_peer_add() for each configured peer, rp_broker_start().
  *   2. Inputs: queue operations, consumers, writes (all with a token or handle of the caller's),
- *      messages of the shards (rp_broker_on_xmsg), results of calls to peers and calls of peers.
+ *      messages of the shards (rp_broker_on_message), results of calls to peers and calls of peers.
  *   3. rp_broker_run() after a turn's inputs: it does what callbacks could not do at once,
  * publishes the registry to the shards, and says when it wants to run again.
  *
@@ -28,7 +28,7 @@
 #include <queue/queue.h>
 #include <cluster/broadcast/repl.h>
 #include <model/record.h>
-#include <node/ring/xcore_msg.h>
+#include <node/ring/message.h>
 
 struct rte_mempool;
 struct rp_broker;
@@ -71,9 +71,9 @@ struct rp_broker_delivery {
 
 struct rp_broker_ops {
 	/** Messages of that type that post() would take to the shard now. */
-	uint32_t (*tokens)(void *ctx, unsigned shard, enum rp_xmsg_type type);
+	uint32_t (*tokens)(void *ctx, unsigned shard, enum rp_ring_msg_type type);
 	/** take on 0; -EAGAIN: out of tokens, not taken. */
-	int (*post)(void *ctx, unsigned shard, const struct rp_xmsg *m);
+	int (*post)(void *ctx, unsigned shard, const struct rp_ring_msg *m);
 
 	/** As struct rp_repl_ops has them; they may answer later only. */
 	int (*peer_call)(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind,
@@ -176,7 +176,7 @@ int rp_broker_propose(
  * consumer here holds. Spans are borrowed until it is answered.
  */
 struct rp_broker_queue_op {
-	enum rp_xmsg_type type;
+	enum rp_ring_msg_type type;
 	uint32_t hash;
 	struct rp_span name, tail, value; /**< ACKS: the numbers, 8 bytes each, are the value */
 	uint64_t idx;
@@ -227,11 +227,11 @@ int rp_broker_record_write(struct rp_broker *c, const struct rp_route_key *key,
 int rp_broker_queue_link(
 	struct rp_broker *c, struct rp_span request, struct rp_span reply, struct rp_repl_now now);
 
-/** Around a burst of rp_broker_on_xmsg(): deliveries accepted in a row take one message back. */
+/** Around a burst of rp_broker_on_message(): deliveries accepted in a row take one message back. */
 void rp_broker_burst(struct rp_broker *c, bool begins);
 /** take: what `m` holds. */
-void rp_broker_on_xmsg(
-	struct rp_broker *c, unsigned shard, const struct rp_xmsg *m, struct rp_repl_now now);
+void rp_broker_on_message(
+	struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m, struct rp_repl_now now);
 
 /** Result of ops->unary_call(). `answer` is what the peer's unary_answer() said. */
 void rp_broker_unary_result(
@@ -264,7 +264,7 @@ void rp_broker_set_limits(struct rp_broker *c, const struct rp_broker_limits *li
  * Likewise: what links prove from now on; those that stand stay. 0; -ENOBUFS: no buffers, nobody
  * was told.
  */
-int rp_broker_set_secrets(struct rp_broker *c, const struct rp_xmsg_secrets *secrets);
+int rp_broker_set_secrets(struct rp_broker *c, const struct rp_ring_secrets *secrets);
 /** take: what the links of the shard show and ask for from now on, as rp_links_set_tls(). */
 void rp_broker_set_link_tls(struct rp_broker *c, uint32_t shard, struct rp_tls_config *client,
 	struct rp_tls_config *server);

@@ -29,7 +29,7 @@
 /** A delivery that waits until its client has room. */
 struct broker_held {
 	struct rp_list node;
-	struct rp_xmsg
+	struct rp_ring_msg
 		m; /**< without its buffers: a client that does not read keeps none of them */
 	size_t length;
 	uint8_t bytes[]; /**< tail and value */
@@ -72,7 +72,7 @@ struct broker_publish {
 /** A message that waits for a token of its ring. */
 struct broker_post {
 	struct rp_list node;
-	struct rp_xmsg m;
+	struct rp_ring_msg m;
 };
 
 /** A consumer record that names no node. It only keeps settings, and expires. */
@@ -143,7 +143,7 @@ struct rp_broker {
 	struct rp_list writes_done;
 	struct rp_list publish;		     /**< struct broker_publish */
 	struct rp_list posts[RP_SHARDS_MAX]; /**< struct broker_post */
-	struct rp_xmsg accepted;	     /**< a run that may grow yet; token 0: none */
+	struct rp_ring_msg accepted;	     /**< a run that may grow yet; token 0: none */
 	unsigned accepted_shard;
 	bool in_burst;
 	uint32_t acks_open[RP_SHARDS_MAX]; /**< ACKS that are not answered */
@@ -168,14 +168,14 @@ struct rp_broker {
 /** calloc that ends the process when memory is gone, as the store does. */
 void *broker_alloc(size_t size);
 /** Posts, or keeps it in order until there is a token. take. */
-void broker_send(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m);
+void broker_send(struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m);
 /** The run of accepted deliveries goes now: before whatever else is said of them. */
 void broker_accepted_send(struct rp_broker *c);
 /** A chain of the given bytes in order; the first two parts lie in the first segment. NULL. */
 struct rte_mbuf *broker_chain(struct rp_broker *c, const struct rp_span *parts, unsigned count);
 struct broker_consumer *broker_consumer_find(struct rp_broker *c, uint64_t handle);
 /** The delivery waits for the consumer; the caller fills in its `length` bytes. */
-uint8_t *broker_hold(struct broker_consumer *k, const struct rp_xmsg *m, size_t length);
+uint8_t *broker_hold(struct broker_consumer *k, const struct rp_ring_msg *m, size_t length);
 void broker_consumer_free(struct rp_broker *c, struct broker_consumer *k);
 
 /* registry.c */
@@ -210,11 +210,11 @@ void broker_queue_free(struct rp_broker *c);
 /** Whom to answer when it was put; the id. */
 uint64_t broker_letter_new(struct rp_broker *c, unsigned shard, uint64_t token, bool process_end);
 /** DEAD_LETTER; take what it holds. */
-void broker_on_dead_letter(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m);
+void broker_on_dead_letter(struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m);
 /** ANSWER to the put of one. */
-void broker_letter_answered(struct rp_broker *c, const struct rp_xmsg *m);
+void broker_letter_answered(struct rp_broker *c, const struct rp_ring_msg *m);
 /** Tells the shards of the rules anew: they, or the zones of nodes, are others. */
 void broker_rules_changed(struct rp_broker *c);
 /** POLICIES_USED. */
-void broker_on_policies_used(struct rp_broker *c, const struct rp_xmsg *m);
+void broker_on_policies_used(struct rp_broker *c, const struct rp_ring_msg *m);
 void broker_letter_free(struct rp_broker *c);

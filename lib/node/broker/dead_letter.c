@@ -55,7 +55,7 @@ static json_t *text_of(struct rp_span text)
 	return json_stringn(copy, n);
 }
 
-static size_t write_head(struct rp_broker *c, const struct rp_xmsg *m, struct rp_span name,
+static size_t write_head(struct rp_broker *c, const struct rp_ring_msg *m, struct rp_span name,
 	struct rp_span tail, char head[RP_LETTER_HEAD_BYTES_MAX])
 {
 	char node[24];
@@ -64,9 +64,10 @@ static size_t write_head(struct rp_broker *c, const struct rp_xmsg *m, struct rp
 
 	snprintf(node, sizeof(node), "%" PRIu64, c->self.node);
 	o = json_pack("{s:i, s:{s:o, s:o, s:s, s:I, s:I, s:s}}", "v", 1, "dead_letter", "queue",
-		text_of(name), "tail", text_of(tail), "reason", rp_queue_death_word(m->value),
-		"age_ms", (json_int_t)(m->revision / 1000), "deliveries", (json_int_t)m->count,
-		"node", node);
+		text_of(name), "tail", text_of(tail), "reason",
+		rp_queue_death_word(m->dead_letter.reason), "age_ms",
+		(json_int_t)(m->dead_letter.age_us / 1000), "deliveries",
+		(json_int_t)m->dead_letter.deliveries, "node", node);
 	RP_ASSERT(o != NULL);
 	if (!is_utf8(name))
 		json_object_set_new(json_object_get(o, "dead_letter"), "raw", json_true());
@@ -89,8 +90,8 @@ static void count(struct rp_broker *c, enum rp_qstatus status)
 
 static void answer(struct rp_broker *c, unsigned shard, uint64_t token, enum rp_qstatus status)
 {
-	const struct rp_xmsg m = {
-		.type = RP_XMSG_LETTERED, .token = token, .status = (uint16_t)status};
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_DEAD_LETTER_DONE,
+		.dead_letter_done = {.token = token, .status = status}};
 
 	broker_send(c, shard, &m);
 }
@@ -110,25 +111,26 @@ static void letter_put(struct rp_broker *c, unsigned shard, uint64_t token, stru
 	const struct rp_span *rest, uint16_t tail_length)
 {
 	const struct rp_span parts[4] = {to, rest[0], rest[1], rest[2]};
-	struct rp_xmsg put = {
-		.type = RP_XMSG_PUT,
+	struct rp_ring_msg put = {
+		.type = RP_RING_MSG_PUT,
 		/*
 		 * The flag exempts the put from dedup_s. A replayed message needs it too: its queue
 		 * has seen the key before, and would report success without enqueuing anything.
 		 */
-		.flags = true,
+		.put.dead_letter = true,
+		.put.key_length = tail_length,
 		.name_length = (uint16_t)to.length,
-		.tail_length = tail_length,
+
 		.hash = rp_queue_hash(to.data, to.length),
-		.m = broker_chain(c, parts, 4),
+		.mbuf = broker_chain(c, parts, 4),
 	};
 
-	if (!put.m) {
+	if (!put.mbuf) {
 		count(c, RP_Q_LIMIT);
 		answer(c, shard, token, RP_Q_LIMIT);
 		return;
 	}
-	put.token = broker_letter_new(c, shard, token, false) | BROKER_LETTER_FLAG;
+	put.put.token = broker_letter_new(c, shard, token, false) | BROKER_LETTER_FLAG;
 	broker_send(c, rp_hash_pick(put.hash, c->shards), &put);
 }
 
@@ -142,20 +144,23 @@ static bool replay_allowed(const struct rp_broker *c, struct rp_span queue, stru
 							   (struct rp_span){key, (size_t)length}));
 }
 
-void broker_on_dead_letter(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m)
+void broker_on_dead_letter(struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m)
 {
-	size_t names = m->name_length + m->hash, length = m->m->pkt_len - names;
+	size_t names = m->name_length + m->dead_letter.target_length,
+	       length = m->mbuf->pkt_len - names;
 	uint8_t *bytes = broker_alloc(names + length + 1);
-	struct rp_span name = {bytes, m->name_length}, to = {bytes + m->name_length, m->hash};
-	struct rp_span tail = {bytes + names, m->tail_length};
-	size_t before = m->tail_length + m->idx; /* of a process request: its meta */
+	struct rp_span name = {bytes, m->name_length},
+		       to = {bytes + m->name_length, m->dead_letter.target_length};
+	struct rp_span tail = {bytes + names, m->dead_letter.key_length};
+	size_t before = m->dead_letter.key_length +
+			m->dead_letter.meta_length; /* of a process request: its meta */
 	struct rp_span value = {bytes + names + before, length - before};
-	bool replay = m->value == RP_QUEUE_DEATH_REPLAYED;
+	bool replay = m->dead_letter.reason == RP_QUEUE_DEATH_REPLAYED;
 	char head[RP_LETTER_HEAD_BYTES_MAX], queue[RP_NAME_BYTES_MAX + 1] = "";
 	size_t head_length = 0;
 
-	rp_mbuf_copy_out(m->m, 0, bytes, names + length);
-	rte_pktmbuf_free(m->m);
+	rp_mbuf_copy_out(m->mbuf, 0, bytes, names + length);
+	rte_pktmbuf_free(m->mbuf);
 	if (replay) {
 		head_length = rp_letter_head_read(value, queue);
 		to = (struct rp_span){(const uint8_t *)queue, strlen(queue)};
@@ -166,34 +171,35 @@ void broker_on_dead_letter(struct rp_broker *c, unsigned shard, const struct rp_
 	} /* else it has ended before, and keeps the word of its first end */
 	if (replay && (head_length == 0 || !replay_allowed(c, to, tail))) {
 		count(c, RP_Q_INVALID);
-		answer(c, shard, m->token, RP_Q_INVALID);
+		answer(c, shard, m->dead_letter.token, RP_Q_INVALID);
 	} else {
 		struct rp_span rest[3] = {
 			tail, {(const uint8_t *)head, replay ? 0 : head_length}, value};
 
-		letter_put(c, shard, m->token, to, rest, m->tail_length);
+		letter_put(c, shard, m->dead_letter.token, to, rest, m->dead_letter.key_length);
 	}
 	free(bytes);
 }
 
-void broker_letter_answered(struct rp_broker *c, const struct rp_xmsg *m)
+void broker_letter_answered(struct rp_broker *c, const struct rp_ring_msg *m)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&c->letters, m->token & ~BROKER_LETTER_FLAG);
+	struct rp_hmap_node *n = rp_hmap_find(&c->letters, m->response.token & ~BROKER_LETTER_FLAG);
 	struct broker_letter *l;
 
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 	if (!n)
 		return;
 	l = RP_CONTAINER_OF(n, struct broker_letter, by_id);
 	if (!l->process_end)
-		count(c, m->status);
-	if (!l->process_end && m->status != RP_Q_OK && c->now.ns - c->letter_said_ns >= SAY_NS) {
+		count(c, m->response.status);
+	if (!l->process_end && m->response.status != RP_Q_OK &&
+		c->now.ns - c->letter_said_ns >= SAY_NS) {
 		c->letter_said_ns = c->now.ns;
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 			"a dead letter was refused by its destination and stays where it is: %s",
-			rp_qstatus_text(m->status));
+			rp_qstatus_text(m->response.status));
 	}
-	answer(c, l->shard, l->token, m->status);
+	answer(c, l->shard, l->token, m->response.status);
 	rp_hmap_remove(&c->letters, &l->by_id);
 	free(l);
 }
@@ -246,7 +252,8 @@ void rp_broker_set_policies(
 	struct rp_broker *c, const struct rp_queue_policy *policies, uint32_t count)
 {
 	struct broker_policies *p = broker_alloc(sizeof(*p) + count * sizeof(p->items[0]));
-	struct rp_xmsg m = {.type = RP_XMSG_SET_POLICIES, .count = count, .pointer = p->items};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_POLICIES,
+		.set_policies = {.policies = p->items, .count = count}};
 	size_t bytes = 1;
 	char *at;
 
@@ -255,7 +262,7 @@ void rp_broker_set_policies(
 	p->texts = at = broker_alloc(bytes);
 	p->count = count;
 	p->unused = c->shards;
-	m.other = p->rules = rules_of(c);
+	m.set_policies.zone_rules = p->rules = rules_of(c);
 	for (uint32_t i = 0; i < count; i++) {
 		p->items[i] = policies[i];
 		p->items[i].match = keep(&at, policies[i].match);
@@ -276,10 +283,10 @@ void broker_rules_changed(struct rp_broker *c)
 	rp_broker_set_policies(c, last ? last->items : NULL, last ? last->count : 0);
 }
 
-void broker_on_policies_used(struct rp_broker *c, const struct rp_xmsg *m)
+void broker_on_policies_used(struct rp_broker *c, const struct rp_ring_msg *m)
 {
-	struct broker_policies *p =
-		RP_CONTAINER_OF((void *)m->pointer, struct broker_policies, items);
+	struct broker_policies *p = RP_CONTAINER_OF(
+		(void *)m->policies_applied.policies, struct broker_policies, items);
 
 	RP_ASSERT(p->unused > 0);
 	if (--p->unused > 0)

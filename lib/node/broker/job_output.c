@@ -119,70 +119,80 @@ static void job_end(struct rp_broker *c, struct broker_job *j, bool all)
 	job_free(c, j);
 }
 
-void broker_job_learn(struct rp_broker *c, const struct broker_consumer *k, const struct rp_xmsg *m,
-	const struct rp_qmsg_process *p)
+void broker_job_learn(struct rp_broker *c, const struct broker_consumer *k,
+	const struct rp_ring_msg *m, const struct rp_qmsg_process *p)
 {
-	const uint8_t *bytes = rte_pktmbuf_mtod(m->m, const uint8_t *);
-	struct broker_job *j = job_find(c, m->alloc_node);
+	const uint8_t *bytes = rte_pktmbuf_mtod(m->mbuf, const uint8_t *);
+	struct broker_job *j = job_find(c, m->delivery.job.request);
 	struct rp_meta meta;
 
-	if (!rp_meta_read(&meta, (struct rp_span){bytes + m->tail_length, p->meta_length}) ||
+	if (!rp_meta_read(
+		    &meta, (struct rp_span){bytes + m->delivery.key_length, p->meta_length}) ||
 		meta.reply_to.length == 0)
 		return;
-	if (j && !j->over && j->idx == m->idx && memcmp(j->uuid, k->uuid, RP_UUID_BYTES) == 0) {
+	if (j && !j->over && j->idx == m->delivery.message_id &&
+		memcmp(j->uuid, k->uuid, RP_UUID_BYTES) == 0) {
 		j->user = k->user;
 		return;
 	}
 	/* What the one before has out comes too late, whatever is said to it. */
 	if (j)
 		job_end(c, j, true);
-	j = broker_alloc(sizeof(*j) + k->name_length + meta.reply_to.length + m->tail_length);
+	j = broker_alloc(
+		sizeof(*j) + k->name_length + meta.reply_to.length + m->delivery.key_length);
 	rp_list_init(&j->waits);
 	rp_list_init(&j->pending);
-	j->idx = m->idx;
-	j->ends_ns = m->node;
+	j->idx = m->delivery.message_id;
+	j->ends_ns = rp_ring_delivery_deadline_ns(&m->delivery);
 	j->max_bytes = meta.max_bytes;
 	j->user = k->user;
 	memcpy(j->uuid, k->uuid, RP_UUID_BYTES);
 	j->name_length = k->name_length;
 	j->reply_length = (uint8_t)meta.reply_to.length;
-	j->tail_length = (uint8_t)m->tail_length;
+	j->tail_length = (uint8_t)m->delivery.key_length;
 	memcpy(j->bytes, k->name, k->name_length);
 	memcpy(j->bytes + j->name_length, meta.reply_to.data, meta.reply_to.length);
-	memcpy(j->bytes + j->name_length + j->reply_length, bytes, m->tail_length);
+	memcpy(j->bytes + j->name_length + j->reply_length, bytes, m->delivery.key_length);
 	j->hash = rp_queue_hash(k->name, k->name_length);
 	j->reply_hash = rp_queue_hash(meta.reply_to.data, meta.reply_to.length);
-	rp_hmap_insert(&c->jobs, &j->by_request, m->alloc_node);
+	rp_hmap_insert(&c->jobs, &j->by_request, m->delivery.job.request);
 	rp_hmap_insert(&c->job_replies, &j->by_reply, reply_key(j->reply_hash, job_tail(j)));
 }
 
-void broker_on_job_over(struct rp_broker *c, const struct rp_xmsg *m)
+void broker_on_job_over(struct rp_broker *c, const struct rp_ring_msg *m)
 {
-	struct broker_job *j = job_find(c, m->alloc_node);
+	struct broker_job *j = job_find(c, m->job_released.job_id);
 
-	if (j && j->idx == m->idx && !j->over)
+	if (j && j->idx == m->job_released.message_id && !j->over)
 		job_end(c, j, false);
 }
 
 /* ---- outputs ---- */
 
 /* About the job, to the shard of its queue; `last` goes with it. */
-static bool job_tell(struct rp_broker *c, const struct broker_job *j, enum rp_xmsg_type type,
+static bool job_tell(struct rp_broker *c, const struct broker_job *j, enum rp_ring_msg_type type,
 	uint64_t token, struct rp_span last)
 {
 	const struct rp_span parts[2] = {job_name(j), last};
-	struct rp_xmsg m = {
+	struct rp_ring_msg m = {
 		.type = (uint8_t)type,
 		.name_length = j->name_length,
 		.hash = j->hash,
-		.token = RP_BROKER_OUTPUT_FLAG | token,
-		.idx = j->idx,
-		.m = broker_chain(c, parts, 2),
-	};
 
-	if (!m.m)
+		.mbuf = broker_chain(c, parts, 2),
+	};
+	struct rp_ring_message_op op = {
+		.token = RP_BROKER_OUTPUT_FLAG | token, .message_id = j->idx};
+
+	if (!m.mbuf)
 		return false;
-	memcpy(m.uuid, j->uuid, RP_UUID_BYTES);
+	memcpy(op.consumer_uuid, j->uuid, RP_UUID_BYTES);
+	if (type == RP_RING_MSG_ACK)
+		m.ack = op;
+	else if (type == RP_RING_MSG_JOB_BEGUN)
+		m.job_begun = op;
+	else
+		m.job_fail = op;
 	broker_send(c, rp_hash_pick(j->hash, c->shards), &m);
 	return true;
 }
@@ -238,13 +248,13 @@ static void output_send(struct rp_broker *c, struct broker_job *j, struct broker
 static bool job_send(struct rp_broker *c, struct broker_job *j, struct broker_output *o)
 {
 	if (o->final && !j->probing) {
-		if (!job_tell(c, j, RP_XMSG_ACK, o->by_id.key, o->value))
+		if (!job_tell(c, j, RP_RING_MSG_ACK, o->by_id.key, o->value))
 			return false;
 		output_out(j, o);
 		return true;
 	}
 	/* Before the first of them leaves: it is not to be given to another worker any more. */
-	if (!j->begun && !job_tell(c, j, RP_XMSG_BEGUN, 0, (struct rp_span){0}))
+	if (!j->begun && !job_tell(c, j, RP_RING_MSG_JOB_BEGUN, 0, (struct rp_span){0}))
 		return false;
 	j->begun = true;
 	output_send(c, j, o);
@@ -278,7 +288,7 @@ static void job_step(struct rp_broker *c, struct broker_job *j)
 
 	while ((o = job_next(c, j))) {
 		if (o->too_large) {
-			job_tell(c, j, RP_XMSG_FAIL, 0, (struct rp_span){0});
+			job_tell(c, j, RP_RING_MSG_JOB_FAIL, 0, (struct rp_span){0});
 			output_answer(c, o, RP_Q_TOO_LARGE);
 		} else if (!job_send(c, j, o)) {
 			job_wait(c, j);
@@ -333,19 +343,19 @@ static void output_answered(struct rp_broker *c, struct broker_job *j, struct br
 	output_answer(c, o, is_to_wait(status) ? RP_Q_NOT_LIVE : status);
 }
 
-void broker_job_answered(struct rp_broker *c, const struct rp_xmsg *m)
+void broker_job_answered(struct rp_broker *c, const struct rp_ring_msg *m)
 {
-	struct broker_output *o = output_find(c, m->token & ~RP_BROKER_OUTPUT_FLAG);
+	struct broker_output *o = output_find(c, m->response.token & ~RP_BROKER_OUTPUT_FLAG);
 	uint64_t request;
 	struct broker_job *j;
 
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 	if (!o || !o->out)
 		return;
 	j = o->job;
 	request = j->by_request.key;
 	output_back(j, o);
-	output_answered(c, j, o, m->status, m->count);
+	output_answered(c, j, o, m->response.status, m->response.deleted);
 	/* Whoever was told may have ended it. */
 	if (job_find(c, request) != j)
 		return;
@@ -359,9 +369,9 @@ void broker_job_answered(struct rp_broker *c, const struct rp_xmsg *m)
 	}
 }
 
-void broker_on_output_room(struct rp_broker *c, const struct rp_xmsg *m)
+void broker_on_output_room(struct rp_broker *c, const struct rp_ring_msg *m)
 {
-	struct broker_job *j = job_find(c, m->alloc_node);
+	struct broker_job *j = job_find(c, m->reply_credit.job_id);
 
 	if (!j || rp_list_empty(&j->waits))
 		return;

@@ -79,11 +79,11 @@ static inline bool span_equal(struct rp_span a, struct rp_span b)
 int broker_request_put(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token);
 /** The same of a run, whose bytes `r` points to. */
 void broker_request_start(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t run);
-void broker_request_answered(struct rp_broker *c, const struct rp_xmsg *m);
+void broker_request_answered(struct rp_broker *c, const struct rp_ring_msg *m);
 /** PROCESS_END; take what it holds. */
-void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m);
+void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m);
 /** CANCEL_ASK; take. */
-void broker_on_cancel_ask(struct rp_broker *c, const struct rp_xmsg *m);
+void broker_on_cancel_ask(struct rp_broker *c, const struct rp_ring_msg *m);
 /** To the shard of the queue: it ends, and nobody waits to hear how many. */
 void broker_cancel(struct rp_broker *c, struct rp_span name, uint32_t hash, struct rp_span tail,
 	uint64_t request);
@@ -96,14 +96,14 @@ uint64_t broker_requests_run(struct rp_broker *c);
 
 /* job_output.c */
 /** A delivery says that a consumer here holds it, or will. */
-void broker_job_learn(struct rp_broker *c, const struct broker_consumer *k, const struct rp_xmsg *m,
-	const struct rp_qmsg_process *p);
-void broker_on_job_over(struct rp_broker *c, const struct rp_xmsg *m);
+void broker_job_learn(struct rp_broker *c, const struct broker_consumer *k,
+	const struct rp_ring_msg *m, const struct rp_qmsg_process *p);
+void broker_on_job_over(struct rp_broker *c, const struct rp_ring_msg *m);
 /** A put that is an output of a job here: 0, answered by ops->queue_answer(); 1: it is none. */
 int broker_job_put(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token);
-void broker_job_answered(struct rp_broker *c, const struct rp_xmsg *m);
+void broker_job_answered(struct rp_broker *c, const struct rp_ring_msg *m);
 /** OUTPUT_ROOM: the requester reads again. */
-void broker_on_output_room(struct rp_broker *c, const struct rp_xmsg *m);
+void broker_on_output_room(struct rp_broker *c, const struct rp_ring_msg *m);
 /** Outputs whose requester did not read; next time, or RP_NEVER. */
 uint64_t broker_jobs_run(struct rp_broker *c);
 void broker_job_free_all(struct rp_broker *c);
@@ -112,12 +112,12 @@ void broker_job_free_all(struct rp_broker *c);
 void broker_run_answered(struct rp_broker *c, uint64_t run, uint64_t request,
 	enum rp_qstatus status, const char *message);
 /** RUN_EVENT; take. */
-void broker_on_run_event(struct rp_broker *c, const struct rp_xmsg *m);
+void broker_on_run_event(struct rp_broker *c, const struct rp_ring_msg *m);
 void broker_run_free_all(struct rp_broker *c);
 
 /* output_replay.c */
 /** An output is about to be shown; all is copied. _written() follows, or at once _unshown(). */
-void broker_replay_keep(struct rp_broker *c, struct broker_consumer *k, const struct rp_xmsg *m,
+void broker_replay_keep(struct rp_broker *c, struct broker_consumer *k, const struct rp_ring_msg *m,
 	struct rp_span head, const struct rp_span *value, unsigned value_count);
 void broker_replay_written(struct broker_reader *r, uint64_t idx);
 void broker_replay_unshown(struct rp_broker *c, struct broker_reader *r, uint64_t idx);

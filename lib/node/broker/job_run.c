@@ -48,15 +48,15 @@ static bool run_queue_ready(struct rp_broker *c)
 {
 	char name[32];
 	struct rp_span part = {(const uint8_t *)name, 0};
-	struct rp_xmsg m = {.type = RP_XMSG_PIN};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_PIN};
 
 	if (c->run_pinned)
 		return true;
 	rp_broker_run_queue(c, name);
 	part.length = strlen(name);
 	m.name_length = (uint16_t)part.length;
-	m.m = broker_chain(c, &part, 1);
-	if (!m.m)
+	m.mbuf = broker_chain(c, &part, 1);
+	if (!m.mbuf)
 		return false;
 	broker_send(c, rp_hash_pick(rp_queue_hash(part.data, part.length), c->shards), &m);
 	/* A queue that nobody uses ends: it is pinned anew when no run has lived for a while. */
@@ -68,7 +68,7 @@ void rp_broker_run_start(
 	struct rp_broker *c, const struct rp_broker_run *run, uint64_t id, struct rp_repl_now now)
 {
 	struct broker_run *r;
-	struct rp_broker_queue_op op = {.type = RP_XMSG_PUT};
+	struct rp_broker_queue_op op = {.type = RP_RING_MSG_PUT};
 	char tail[24];
 
 	c->now = now;
@@ -140,20 +140,21 @@ static void run_event_out(
 		c->ops->run_event(c->ctx, id, &e);
 }
 
-void broker_on_run_event(struct rp_broker *c, const struct rp_xmsg *m)
+void broker_on_run_event(struct rp_broker *c, const struct rp_ring_msg *m)
 {
-	struct broker_run *r = run_of_request(c, m->idx);
-	size_t head = (size_t)m->tail_length + m->value, length = 0;
+	struct broker_run *r = run_of_request(c, m->reply_chunk.job_id);
+	size_t head = (size_t)m->reply_chunk.key_length + m->reply_chunk.meta_length, length = 0;
 	uint8_t *bytes = NULL;
 
-	if (r && m->m) {
-		length = m->m->pkt_len - head;
+	if (r && m->mbuf) {
+		length = m->mbuf->pkt_len - head;
 		bytes = broker_alloc(length + 1);
-		rp_mbuf_copy_out(m->m, head, bytes, length);
+		rp_mbuf_copy_out(m->mbuf, head, bytes, length);
 	}
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 	if (r)
-		run_event_out(c, r, (struct rp_span){bytes, length}, m->flags & 1, bytes == NULL);
+		run_event_out(
+			c, r, (struct rp_span){bytes, length}, m->reply_chunk.last, bytes == NULL);
 	free(bytes);
 }
 
@@ -162,7 +163,7 @@ void rp_broker_run_read(struct rp_broker *c, uint64_t id, uint32_t bytes)
 	struct broker_run *r = run_find(c, id);
 	char queue[32];
 	struct rp_span parts[2];
-	struct rp_xmsg m = {.type = RP_XMSG_RUN_READ, .count = bytes};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_REPLY_READ, .reply_read.bytes = bytes};
 
 	if (!r)
 		return;
@@ -171,9 +172,9 @@ void rp_broker_run_read(struct rp_broker *c, uint64_t id, uint32_t bytes)
 	parts[1] = r->tail;
 	m.name_length = (uint16_t)parts[0].length;
 	/* The session counts tails as well, which are short. */
-	m.count += (uint32_t)r->tail.length;
-	m.m = broker_chain(c, parts, 2);
-	if (m.m)
+	m.reply_read.bytes += (uint32_t)r->tail.length;
+	m.mbuf = broker_chain(c, parts, 2);
+	if (m.mbuf)
 		broker_send(c,
 			rp_hash_pick(rp_queue_hash(parts[0].data, parts[0].length), c->shards), &m);
 }

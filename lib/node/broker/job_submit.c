@@ -86,23 +86,19 @@ static bool is_capable(
 void broker_put_process(struct rp_broker *c, const struct rp_span parts[4], uint32_t hash,
 	const struct rp_qmsg_process *p, uint64_t token)
 {
-	struct rp_xmsg m = {
-		.type = RP_XMSG_PUT,
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_PUT,
 		.name_length = (uint16_t)parts[0].length,
-		.tail_length = (uint16_t)parts[1].length,
+
 		.hash = hash,
-		.token = token,
-		.value = rp_xmsg_process(p),
-		.idx = p->request,
-		.revision = p->left_us,
-		.node = p->left_ns,
-		.m = broker_chain(c, parts, 4),
+		.put = {.token = token, .key_length = (uint16_t)parts[1].length, .job = *p},
+		.mbuf = broker_chain(c, parts, 4),
 	};
-	struct rp_xmsg refused = {
-		.type = RP_XMSG_ANSWER, .token = token, .status = RP_Q_QUEUE_BUFFERS};
+	struct rp_ring_msg refused = {.type = RP_RING_MSG_RESPONSE,
+		.response = {.token = token, .status = RP_Q_QUEUE_BUFFERS}};
 
 	RP_ASSERT(p->meta_length == parts[2].length);
-	if (m.m)
+	if (m.mbuf)
 		broker_send(c, rp_hash_pick(hash, c->shards), &m);
 	else if (token & RP_BROKER_OUTPUT_FLAG)
 		broker_job_answered(c, &refused);
@@ -211,36 +207,38 @@ uint64_t broker_requests_run(struct rp_broker *c)
 	return RP_NEVER;
 }
 
-void broker_request_answered(struct rp_broker *c, const struct rp_xmsg *m)
+void broker_request_answered(struct rp_broker *c, const struct rp_ring_msg *m)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&c->requests, m->token & ~RP_BROKER_REQUEST_FLAG);
+	struct rp_hmap_node *n =
+		rp_hmap_find(&c->requests, m->response.token & ~RP_BROKER_REQUEST_FLAG);
 	struct broker_request *r;
 
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 	if (!n)
 		return;
 	r = RP_CONTAINER_OF(n, struct broker_request, by_id);
 	if (r->closes) {
-		request_closed(c, r, m->status);
+		request_closed(c, r, m->response.status);
 		return;
 	}
-	if (m->status == RP_Q_OK && !r->opened) {
+	if (m->response.status == RP_Q_OK && !r->opened) {
 		request_send(c, r);
 		return;
 	}
-	if (m->status == RP_Q_OK)
+	if (m->response.status == RP_Q_OK)
 		c->counters.requests++;
 	else
 		c->counters.requests_refused++;
-	if (m->status != RP_Q_OK && r->opened && r->reply_length > 0 && !is_ambiguous(m->status)) {
+	if (m->response.status != RP_Q_OK && r->opened && r->reply_length > 0 &&
+		!is_ambiguous(m->response.status)) {
 		/* Its name and tail are the caller's until he is answered. */
 		struct broker_request told = *r;
 
 		request_close(c, r);
-		request_answer(c, &told, m->status, NULL);
+		request_answer(c, &told, m->response.status, NULL);
 		return;
 	}
-	request_answer(c, r, m->status, NULL);
+	request_answer(c, r, m->response.status, NULL);
 	request_free(c, r);
 }
 
@@ -394,24 +392,24 @@ static enum rp_process_code code_of(enum rp_queue_death death)
 	return RP_PROCESS_INTERNAL;
 }
 
-void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_xmsg *m)
+void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m)
 {
-	size_t head = (size_t)m->name_length + m->hash + m->tail_length;
-	size_t length = m->m->pkt_len;
+	size_t head = (size_t)m->name_length + m->job_end.reply_to_length + m->job_end.key_length;
+	size_t length = m->mbuf->pkt_len;
 	uint8_t *bytes = broker_alloc(length + 1);
 	struct rp_span last = {bytes + head, length - head};
-	struct rp_span parts[4] = {{bytes + m->name_length, m->hash},
-		{bytes + m->name_length + m->hash, m->tail_length}};
+	struct rp_span parts[4] = {{bytes + m->name_length, m->job_end.reply_to_length},
+		{bytes + m->name_length + m->job_end.reply_to_length, m->job_end.key_length}};
 	const struct rp_qmsg_process p = {.kind = RP_PROCESS_END,
-		.request = m->idx,
+		.request = m->job_end.job_id,
 		.left_us = END_LEFT_US,
 		.left_ns = c->now.ns};
 	char *text = NULL;
 
-	rp_mbuf_copy_out(m->m, 0, bytes, length);
-	rte_pktmbuf_free(m->m);
-	if (m->value != RP_QUEUE_DEATH_COMPLETED)
-		text = rp_failure_write(code_of(m->value), NULL, &last.length);
+	rp_mbuf_copy_out(m->mbuf, 0, bytes, length);
+	rte_pktmbuf_free(m->mbuf);
+	if (m->job_end.outcome != RP_QUEUE_DEATH_COMPLETED)
+		text = rp_failure_write(code_of(m->job_end.outcome), NULL, &last.length);
 	else if (last.length == 0)
 		text = rp_output_write((struct rp_span){0}, true, &last.length);
 	if (text)
@@ -419,7 +417,7 @@ void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_
 	parts[3] = last;
 	c->counters.request_ends++;
 	broker_put_process(c, parts, rp_queue_hash(parts[0].data, parts[0].length), &p,
-		BROKER_LETTER_FLAG | broker_letter_new(c, shard, m->token, true));
+		BROKER_LETTER_FLAG | broker_letter_new(c, shard, m->job_end.token, true));
 	free(text);
 	free(bytes);
 }
@@ -430,26 +428,26 @@ void broker_cancel(struct rp_broker *c, struct rp_span name, uint32_t hash, stru
 	uint64_t request)
 {
 	const struct rp_span parts[2] = {name, tail};
-	struct rp_xmsg m = {
-		.type = RP_XMSG_CANCEL,
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_JOB_CANCEL,
 		.name_length = (uint16_t)name.length,
 		.hash = hash,
-		.token = RP_BROKER_REQUEST_FLAG,
-		.idx = request,
-		.m = broker_chain(c, parts, 2),
+		.job_cancel = {.token = RP_BROKER_REQUEST_FLAG, .job_id = request},
+		.mbuf = broker_chain(c, parts, 2),
 	};
 
-	if (m.m)
+	if (m.mbuf)
 		broker_send(c, rp_hash_pick(hash, c->shards), &m);
 }
 
-void broker_on_cancel_ask(struct rp_broker *c, const struct rp_xmsg *m)
+void broker_on_cancel_ask(struct rp_broker *c, const struct rp_ring_msg *m)
 {
-	struct rp_span name = {rte_pktmbuf_mtod(m->m, const uint8_t *), m->name_length};
-	struct rp_span tail = {name.data + name.length, m->tail_length};
+	struct rp_span name = {rte_pktmbuf_mtod(m->mbuf, const uint8_t *), m->name_length};
+	struct rp_span tail = {name.data + name.length, m->job_abandoned.key_length};
 
-	broker_cancel(c, name, rp_queue_hash(name.data, name.length), tail, m->idx);
-	rte_pktmbuf_free(m->m);
+	broker_cancel(
+		c, name, rp_queue_hash(name.data, name.length), tail, m->job_abandoned.job_id);
+	rte_pktmbuf_free(m->mbuf);
 }
 
 void broker_request_free_all(struct rp_broker *c)

@@ -36,7 +36,7 @@ struct copy {
 	struct rp_list link, all; /**< reader->copies, c->copies */
 	struct broker_reader *reader;
 	uint64_t until_ns;
-	struct rp_xmsg m; /**< revision 0: no output; it keeps a reader that went away */
+	struct rp_ring_msg m; /**< revision 0: no output; it keeps a reader that went away */
 	size_t length;
 	uint8_t bytes[];
 };
@@ -108,7 +108,7 @@ static void copy_free(struct rp_broker *c, struct copy *x)
 
 static void copy_expire(struct rp_broker *c, struct copy *x)
 {
-	x->reader->lost_revision = RP_MAX(x->reader->lost_revision, x->m.revision);
+	x->reader->lost_revision = RP_MAX(x->reader->lost_revision, x->m.delivery.revision);
 	copy_free(c, x);
 }
 
@@ -131,7 +131,7 @@ uint64_t broker_replay_run(struct rp_broker *c)
 	return RP_NEVER;
 }
 
-void broker_replay_keep(struct rp_broker *c, struct broker_consumer *k, const struct rp_xmsg *m,
+void broker_replay_keep(struct rp_broker *c, struct broker_consumer *k, const struct rp_ring_msg *m,
 	struct rp_span head, const struct rp_span *value, unsigned value_count)
 {
 	size_t length = head.length;
@@ -143,13 +143,13 @@ void broker_replay_keep(struct rp_broker *c, struct broker_consumer *k, const st
 		k->reader = reader_new(c, k);
 	r = k->reader;
 	/* It is being shown again. */
-	if (m->revision <= r->written_revision)
+	if (m->delivery.revision <= r->written_revision)
 		return;
 	for (unsigned i = 0; i < value_count; i++)
 		length += value[i].length;
 	x = copy_new(c, r, length);
 	x->m = *m;
-	x->m.m = NULL;
+	x->m.mbuf = NULL;
 	at = mempcpy(x->bytes, head.data, head.length);
 	for (unsigned i = 0; i < value_count; i++)
 		at = mempcpy(at, value[i].data, value[i].length);
@@ -160,15 +160,16 @@ void broker_replay_keep(struct rp_broker *c, struct broker_consumer *k, const st
 
 void broker_replay_written(struct broker_reader *r, uint64_t idx)
 {
-	if (r->written->next == &r->copies || copy_of(r->written->next)->m.idx != idx)
+	if (r->written->next == &r->copies ||
+		copy_of(r->written->next)->m.delivery.message_id != idx)
 		return;
 	r->written = r->written->next;
-	r->written_revision = copy_of(r->written)->m.revision;
+	r->written_revision = copy_of(r->written)->m.delivery.revision;
 }
 
 void broker_replay_unshown(struct rp_broker *c, struct broker_reader *r, uint64_t idx)
 {
-	if (r->copies.prev != r->written && copy_of(r->copies.prev)->m.idx == idx)
+	if (r->copies.prev != r->written && copy_of(r->copies.prev)->m.delivery.message_id == idx)
 		copy_free(c, copy_of(r->copies.prev));
 }
 
@@ -205,7 +206,7 @@ int broker_replay_open(struct rp_broker *c, struct broker_consumer *k, uint64_t 
 	rp_list_foreach (n, &r->copies) {
 		const struct copy *x = copy_of(n);
 
-		if (x->m.revision < start_revision)
+		if (x->m.delivery.revision < start_revision)
 			continue;
 		memcpy(broker_hold(k, &x->m, x->length), x->bytes, x->length);
 		c->counters.outputs_replayed++;

@@ -164,8 +164,9 @@ static struct rp_span live_value(struct rp_broker *c, struct rp_span key)
 static int publish_record(struct rp_broker *c, const struct rp_route_key *k, struct rp_span key)
 {
 	unsigned shard = rp_hash_pick(rp_queue_hash(k->name.data, k->name.length), c->shards);
-	struct rp_xmsg m = {
-		.type = k->kind == RP_KEY_DISPATCHER ? RP_XMSG_SET_RECORD : RP_XMSG_SET_CONSUMER,
+	struct rp_ring_msg m = {
+		.type = k->kind == RP_KEY_DISPATCHER ? RP_RING_MSG_SET_DISPATCHER
+						     : RP_RING_MSG_SET_CONSUMER,
 		.name_length = (uint16_t)k->name.length,
 	};
 	struct rp_span parts[2] = {k->name, live_value(c, key)};
@@ -178,9 +179,10 @@ static int publish_record(struct rp_broker *c, const struct rp_route_key *k, str
 	if (c->ops->tokens(c->ctx, shard, m.type) == 0 || !rp_list_empty(&c->posts[shard]))
 		return -EAGAIN;
 	parts[1].length = RP_MIN(parts[1].length, (size_t)RP_RECORD_BYTES_MAX);
-	memcpy(m.uuid, k->uuid, sizeof(m.uuid));
-	m.m = broker_chain(c, parts, 2);
-	if (!m.m)
+	if (k->kind == RP_KEY_CONSUMER)
+		memcpy(m.set_consumer.consumer_uuid, k->uuid, RP_UUID_BYTES);
+	m.mbuf = broker_chain(c, parts, 2);
+	if (!m.mbuf)
 		return -EAGAIN;
 	broker_send(c, shard, &m);
 	c->counters.records_published++;
@@ -198,8 +200,7 @@ static void endpoint_out(
 static int publish_node(struct rp_broker *c, uint64_t node)
 {
 	struct rp_node_record r;
-	struct rp_xmsg_peer peer = {0};
-	struct rp_span part = {(const uint8_t *)&peer, sizeof(peer)};
+	struct rp_ring_set_peer peer = {.node = node};
 
 	bool known = rp_broker_node_get(c, node, &r);
 
@@ -218,14 +219,9 @@ static int publish_node(struct rp_broker *c, uint64_t node)
 	}
 	if (c->transport_ktcp)
 		endpoint_out(&r.ktcp, &peer.ktcp_family, &peer.ktcp_port, peer.ktcp_addr);
-	for (uint32_t s = 0; s < c->shards; s++) {
-		struct rp_xmsg m = {.type = RP_XMSG_SET_PEER, .node = node};
-
-		m.m = broker_chain(c, &part, 1);
-		if (!m.m)
-			return -EAGAIN;
-		broker_send(c, s, &m);
-	}
+	for (uint32_t s = 0; s < c->shards; s++)
+		broker_send(c, s,
+			&(struct rp_ring_msg){.type = RP_RING_MSG_SET_PEER, .set_peer = peer});
 	return 0;
 }
 
@@ -564,7 +560,7 @@ int rp_broker_queue_link(
 	struct rp_broker *c, struct rp_span request, struct rp_span reply, struct rp_repl_now now)
 {
 	uint32_t hash = rp_queue_hash(reply.data, reply.length);
-	struct rp_xmsg m = {.type = RP_XMSG_PIN, .name_length = (uint16_t)reply.length};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_PIN, .name_length = (uint16_t)reply.length};
 	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
 	struct rp_dispatcher_record r;
 	struct rp_span key;
@@ -572,8 +568,8 @@ int rp_broker_queue_link(
 	c->now = now;
 	if (!rp_repl_ready(c->repl))
 		return -EAGAIN;
-	m.m = broker_chain(c, &reply, 1);
-	if (!m.m)
+	m.mbuf = broker_chain(c, &reply, 1);
+	if (!m.mbuf)
 		return -EAGAIN;
 	broker_send(c, rp_hash_pick(hash, c->shards), &m);
 	r = record_of(c, request, &key, bytes);

@@ -45,18 +45,18 @@ struct rp_repl_now ctl_now(const struct rp_ctl *ctl)
 
 /* ---- the control engine's callbacks ---- */
 
-static uint32_t ctl_tokens(void *ctx, unsigned shard, enum rp_xmsg_type type)
+static uint32_t ctl_tokens(void *ctx, unsigned shard, enum rp_ring_msg_type type)
 {
 	struct rp_ctl *ctl = ctx;
 
-	return rp_xcore_tokens(ctl->end, shard, rp_xcore_how_of(type));
+	return rp_ring_space(ctl->end, shard, rp_ring_msg_send_flags(type));
 }
 
-static int ctl_post(void *ctx, unsigned shard, const struct rp_xmsg *m)
+static int ctl_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct rp_ctl *ctl = ctx;
 
-	return rp_xcore_post(ctl->end, shard, m);
+	return rp_ring_post(ctl->end, shard, m);
 }
 
 static void ctl_unary_answer(void *ctx, uint64_t token, struct rp_span answer)
@@ -169,9 +169,9 @@ static void payload_fetch(const struct rte_mbuf *m)
 
 static bool drain_rings(struct rp_ctl *ctl)
 {
-	struct rp_xmsg m[RING_BUDGET];
+	struct rp_ring_msg m[RING_BUDGET];
 	uint8_t from[RING_BUDGET];
-	unsigned n = rp_xcore_recv_any(ctl->end, m, from, RING_BUDGET);
+	unsigned n = rp_ring_recv_any(ctl->end, m, from, RING_BUDGET);
 	struct rp_repl_now now;
 
 	if (n == 0)
@@ -181,10 +181,10 @@ static bool drain_rings(struct rp_ctl *ctl)
 	for (unsigned i = 0; i < n; i++) {
 		/* What has waited in a queue is in no cache: its mbuf first, then its bytes. */
 		if (i + 2 * RING_AHEAD < n)
-			rp_fetch(m[i + 2 * RING_AHEAD].m, sizeof(struct rte_mbuf));
-		if (i + RING_AHEAD < n && m[i + RING_AHEAD].m)
-			payload_fetch(m[i + RING_AHEAD].m);
-		rp_broker_on_xmsg(ctl->control, from[i], &m[i], now);
+			rp_fetch(m[i + 2 * RING_AHEAD].mbuf, sizeof(struct rte_mbuf));
+		if (i + RING_AHEAD < n && m[i + RING_AHEAD].mbuf)
+			payload_fetch(m[i + RING_AHEAD].mbuf);
+		rp_broker_on_message(ctl->control, from[i], &m[i], now);
 	}
 	rp_broker_burst(ctl->control, false);
 	ctl_kick(ctl);
@@ -323,17 +323,17 @@ int rp_ctl_run(struct rp_ctl *ctl)
 		if (atomic_exchange(&ctl->woken, false) && ctl->wake_fn)
 			ctl->wake_fn(ctl->wake_ctx);
 		ctl_telemetry_turn(ctl);
-		rp_xcore_flush(ctl->end);
-		sleeping = !busy && rp_xcore_sleep_begin(ctl->end);
+		rp_ring_flush(ctl->end);
+		sleeping = !busy && rp_ring_sleep_begin(ctl->end);
 		rc = rp_loop_run_once(ctl->loop, sleeping ? RP_NEVER : 0);
-		rp_xcore_sleep_end(ctl->end);
+		rp_ring_sleep_end(ctl->end);
 		if (rc < 0) {
 			RP_LOG(RP_LOG_NODE, RP_LOG_CRIT, "epoll: %s", strerror(-rc));
 			return RP_EXIT_SERVE;
 		}
 		if (rc > 0)
 			after_turn(ctl);
-		rp_xcore_flush(ctl->end);
+		rp_ring_flush(ctl->end);
 	}
 	return ctl->exit_code;
 }
@@ -449,7 +449,7 @@ static int create_loop(struct rp_ctl *ctl)
 	rp_loop_timer_setup(&ctl->stop_timer, on_stop_timer, ctl);
 	ctl_drain_setup(ctl);
 	rp_loop_fd_setup(&ctl->ring_watch, on_ring, ctl);
-	rc = rp_loop_fd_add(ctl->loop, &ctl->ring_watch, rp_xcore_fd(ctl->end), EPOLLIN);
+	rc = rp_loop_fd_add(ctl->loop, &ctl->ring_watch, rp_ring_fd(ctl->end), EPOLLIN);
 	if (rc)
 		return rc;
 	sigemptyset(&set);
@@ -479,7 +479,7 @@ struct rp_ctl *rp_ctl_create(const struct rp_ctl_config *config, char *error, si
 	ctl_secrets_create(ctl);
 	ctl->cluster_id = rp_read_be64(&uuid);
 	ctl->cluster_id ^= rp_read_be64(&uuid);
-	ctl->end = rp_xcore_end(config->xcore, RP_XCORE_CONTROL);
+	ctl->end = rp_ring_endpoint(config->rings, RP_RING_CONTROL);
 	rp_list_init(&ctl->waits_now);
 	rp_list_init(&ctl->waits_next);
 	ctl->proofs = map_new(CTL_PENDING_BITS);
@@ -524,7 +524,7 @@ static void proofs_free(struct rp_ctl *ctl)
 
 void rp_ctl_destroy(struct rp_ctl *ctl)
 {
-	struct rp_xmsg m;
+	struct rp_ring_msg m;
 
 	if (!ctl)
 		return;
@@ -539,8 +539,8 @@ void rp_ctl_destroy(struct rp_ctl *ctl)
 	rp_reflection_destroy(ctl->reflection);
 	rp_etcd_destroy(ctl->etcd);
 	/* What still lies in the rings holds buffers. */
-	while (rp_xcore_recv_any(ctl->end, &m, NULL, 1) == 1)
-		rte_pktmbuf_free(m.m);
+	while (rp_ring_recv_any(ctl->end, &m, NULL, 1) == 1)
+		rte_pktmbuf_free(m.mbuf);
 	rp_broker_destroy(ctl->control);
 	ctl_writes_free(ctl);
 	ctl_capture_destroy(ctl);

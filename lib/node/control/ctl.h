@@ -22,7 +22,7 @@
 #include <net/port/port.h>
 #include <model/record.h>
 #include <node/ring/clock.h>
-#include <node/ring/xcore.h>
+#include <node/ring/ring.h>
 
 struct rp_ctl;
 struct rp_loop;
@@ -58,7 +58,7 @@ struct rp_ctl_config {
 	/** Of flows on shards, for people, of all ports together and of each: borrow */
 	const char *placement, *port_placement[RP_ENGINE_PORTS_MAX];
 	bool transport_tcp, transport_ktcp;
-	struct rp_xcore *xcore;		/**< borrow */
+	struct rp_ring_set *rings;	/**< borrow */
 	struct rp_clock *clock;		/**< borrow; published from here */
 	struct rte_mempool *pool;	/**< borrow: of messages */
 	struct rte_mempool *frame_pool; /**< borrow: of headers; only its gauges */

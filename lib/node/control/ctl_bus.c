@@ -388,11 +388,11 @@ static void op_on_message(struct rp_ctl *ctl, const struct rp_broker_queue_op *o
 			 memcmp(m->q->name, op->name.data, op->name.length) != 0 || !m->consumer))
 		m = NULL;
 	if (!m) {
-		answer(ctl, token, op->type == RP_XMSG_ACK ? RP_Q_OK : RP_Q_NOT_FOUND, NULL, NULL,
-			false);
+		answer(ctl, token, op->type == RP_RING_MSG_ACK ? RP_Q_OK : RP_Q_NOT_FOUND, NULL,
+			NULL, false);
 		return;
 	}
-	if (op->type == RP_XMSG_GET) {
+	if (op->type == RP_RING_MSG_GET) {
 		answer(ctl, token, RP_Q_OK, NULL, m, true);
 		return;
 	}
@@ -401,7 +401,7 @@ static void op_on_message(struct rp_ctl *ctl, const struct rp_broker_queue_op *o
 		answer(ctl, token, RP_Q_NOT_HOLDER, NULL, NULL, false);
 		return;
 	}
-	if (op->type == RP_XMSG_REJECT) {
+	if (op->type == RP_RING_MSG_REJECT) {
 		answer(ctl, token, RP_Q_OK, NULL, NULL, false);
 		reject(m);
 		return;
@@ -451,11 +451,11 @@ int ctl_queue_op(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint64
 	if (!name_ok(op->name))
 		answer(ctl, token, RP_Q_INVALID, "message bus: the name is the bus's own", NULL,
 			false);
-	else if (op->type == RP_XMSG_PUT && (ctl->draining || ctl->stop_phase > 0))
+	else if (op->type == RP_RING_MSG_PUT && (ctl->draining || ctl->stop_phase > 0))
 		answer(ctl, token, RP_Q_STOPPING, NULL, NULL, false);
-	else if (op->type == RP_XMSG_PUT)
+	else if (op->type == RP_RING_MSG_PUT)
 		op_put(ctl, op, token);
-	else if (op->type == RP_XMSG_ACKS)
+	else if (op->type == RP_RING_MSG_ACK_BATCH)
 		op_acks(ctl, op, token);
 	else
 		op_on_message(ctl, op, token);

@@ -392,7 +392,7 @@ void rp_ctl_send(struct rp_ctl *ctl, struct rp_span queue, struct rp_span tail,
 	uint8_t *at = x->bytes;
 
 	x->op = (struct rp_broker_queue_op){
-		.type = RP_XMSG_PUT,
+		.type = RP_RING_MSG_PUT,
 		.hash = rp_queue_hash(queue.data, queue.length),
 		.name = copy(&at, queue),
 		.tail = copy(&at, tail),
@@ -522,7 +522,7 @@ void rp_ctl_consumer_ack(
 	uint8_t *at = x->bytes;
 
 	x->op = (struct rp_broker_queue_op){
-		.type = reject ? RP_XMSG_REJECT : RP_XMSG_ACK,
+		.type = reject ? RP_RING_MSG_REJECT : RP_RING_MSG_ACK,
 		.hash = k->hash,
 		.name = copy(&at, (struct rp_span){k->name, k->name_length}),
 		.idx = idx,
@@ -538,9 +538,9 @@ void rp_ctl_consumer_acks(struct rp_ctl_consumer *k, const uint64_t *idx, unsign
 	struct embed_call *x = call_new(k->ctl, k->name_length + numbers.length, done, ctx);
 	uint8_t *at = x->bytes;
 
-	RP_ASSERT(count > 0 && count <= RP_XMSG_ACKS_MAX);
+	RP_ASSERT(count > 0 && count <= RP_RING_ACK_BATCH_MAX);
 	x->op = (struct rp_broker_queue_op){
-		.type = RP_XMSG_ACKS,
+		.type = RP_RING_MSG_ACK_BATCH,
 		.hash = k->hash,
 		.name = copy(&at, (struct rp_span){k->name, k->name_length}),
 		.value = copy(&at, numbers),

@@ -114,12 +114,12 @@ static int backend_check(void *ctx, enum rp_etcd_access access, struct rp_span k
 
 static int backend_queue_op(void *ctx, const struct rp_etcd_queue_op *op, uint64_t token)
 {
-	static const enum rp_xmsg_type types[] = {
-		[RP_ETCD_QUEUE_PUT] = RP_XMSG_PUT,
-		[RP_ETCD_QUEUE_ACK] = RP_XMSG_ACK,
-		[RP_ETCD_QUEUE_GET] = RP_XMSG_GET,
-		[RP_ETCD_QUEUE_REJECT] = RP_XMSG_REJECT,
-		[RP_ETCD_QUEUE_CANCEL] = RP_XMSG_CANCEL,
+	static const enum rp_ring_msg_type types[] = {
+		[RP_ETCD_QUEUE_PUT] = RP_RING_MSG_PUT,
+		[RP_ETCD_QUEUE_ACK] = RP_RING_MSG_ACK,
+		[RP_ETCD_QUEUE_GET] = RP_RING_MSG_GET,
+		[RP_ETCD_QUEUE_REJECT] = RP_RING_MSG_REJECT,
+		[RP_ETCD_QUEUE_CANCEL] = RP_RING_MSG_JOB_CANCEL,
 	};
 	struct rp_ctl *ctl = ctx;
 	struct rp_broker_queue_op c = {

@@ -325,7 +325,7 @@ static void metrics_pool(struct rp_metrics *m, const struct rte_mempool *pool, c
 
 static const char *end_name(unsigned end, char text[16])
 {
-	if (end == RP_XCORE_CONTROL)
+	if (end == RP_RING_CONTROL)
 		return "control";
 	snprintf(text, 16, "%u", end);
 	return text;
@@ -336,7 +336,7 @@ static void metrics_ring(struct rp_ctl *ctl, struct rp_metrics *m, unsigned from
 	char a[16], b[16], labels[64];
 	uint32_t used, size;
 
-	rp_xcore_ring(ctl->config.xcore, from, to, &used, &size);
+	rp_ring_usage(ctl->config.rings, from, to, &used, &size);
 	if (size == 0)
 		return;
 	snprintf(labels, sizeof(labels), "from=\"%s\",to=\"%s\"", end_name(from, a),
@@ -351,16 +351,16 @@ static void metrics_rings(struct rp_ctl *ctl, struct rp_metrics *m)
 	unsigned ends = ctl->config.self.shards + 1;
 
 	for (unsigned i = 0; i < ends; i++) {
-		unsigned from = i + 1 < ends ? i : RP_XCORE_CONTROL;
-		struct rp_xcore_stats s;
+		unsigned from = i + 1 < ends ? i : RP_RING_CONTROL;
+		struct rp_ring_stats s;
 		char text[16], labels[32];
 
 		for (unsigned k = 0; k < ends; k++)
-			metrics_ring(ctl, m, from, k + 1 < ends ? k : RP_XCORE_CONTROL);
-		rp_xcore_get_stats(rp_xcore_end(ctl->config.xcore, from), &s);
+			metrics_ring(ctl, m, from, k + 1 < ends ? k : RP_RING_CONTROL);
+		rp_ring_get_stats(rp_ring_endpoint(ctl->config.rings, from), &s);
 		snprintf(labels, sizeof(labels), "end=\"%s\"", end_name(from, text));
-#define X(field, help) rp_metrics_add(m, RP_METRIC_xcore_##field, labels, s.field);
-		RP_XCORE_COUNTERS(X)
+#define X(field, help) rp_metrics_add(m, RP_METRIC_ring_end_##field, labels, s.field);
+		RP_RING_COUNTERS(X)
 #undef X
 	}
 }

@@ -195,7 +195,7 @@ struct rp_ctl {
 	const struct rp_conf *conf;	/**< the one in force */
 	struct rp_conf *conf_loaded;	/**< the same, when it came by a reload; ours to free */
 	struct rp_ctl_config config;	/**< pointers borrowed, but for those of the secrets */
-	struct rp_xmsg_secrets secrets; /**< in force; config points into it */
+	struct rp_ring_secrets secrets; /**< in force; config points into it */
 	uint64_t cluster_id;
 	struct rp_loop *loop;
 	struct rp_loop_task run_task;
@@ -204,7 +204,7 @@ struct rp_ctl {
 	uint64_t store_bytes, store_bytes_peak; /**< a second ago; since the heap was trimmed */
 	struct rp_loop_fd ring_watch;
 	struct rp_loop_signals signals;
-	struct rp_xcore_end *end;
+	struct rp_ring_endpoint *end;
 	struct rp_grpc_server *server;
 	struct rp_etcd *etcd;
 	struct rp_gateway *gateway;
@@ -539,12 +539,12 @@ const char *ctl_auth_prove_refusal(
 /* ctl_secret.c */
 /** What the files of `c` hold now. 0, or -EINVAL with an error in the report. */
 int ctl_secrets_load(
-	const struct rp_conf *c, struct rp_xmsg_secrets *s, struct rp_conf_report *report);
+	const struct rp_conf *c, struct rp_ring_secrets *s, struct rp_conf_report *report);
 /**
  * In force from now on, here and on the shards. What differs in a file of the same name is noted in
  * `changes`. 0; -ENOBUFS: no buffers to tell the shards with, nothing has changed.
  */
-int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct rp_xmsg_secrets *s,
+int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct rp_ring_secrets *s,
 	struct rp_conf_changes *changes);
 /** Notes that the file of an option has other contents, unless its path has changed as well. */
 void ctl_secret_note(

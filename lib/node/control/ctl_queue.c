@@ -226,7 +226,7 @@ static void clear_ask(
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
 	bool replay = strcmp(q->act, "replay") == 0;
 	struct rp_broker_queue_op op = {
-		.type = RP_XMSG_PURGE,
+		.type = RP_RING_MSG_PURGE,
 		.hash = rp_queue_hash(name.data, name.length),
 		.name = name,
 		.flags = replay ? RP_QUEUE_REPLAY : RP_QUEUE_PURGE,
@@ -271,7 +271,7 @@ static void cancel_ask(
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
 	struct rp_span tail = {(const uint8_t *)q->tail, strlen(q->tail)};
 	struct rp_broker_queue_op op = {
-		.type = RP_XMSG_CANCEL,
+		.type = RP_RING_MSG_JOB_CANCEL,
 		.hash = rp_queue_hash(name.data, name.length),
 		.name = name,
 		.tail = tail,

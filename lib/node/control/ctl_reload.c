@@ -99,7 +99,7 @@ static void use(struct rp_ctl *ctl, struct rp_conf *next)
 
 /* 0 with the certificates, and the secrets in force; or an error in the report. */
 static int read_all(struct rp_ctl *ctl, struct rp_conf *next, struct ctl_tls *tls,
-	struct rp_xmsg_secrets *secrets, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+	struct rp_ring_secrets *secrets, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	struct ctl_reload *r)
 {
 	char error[256] = "";
@@ -172,7 +172,7 @@ static void log_outcome(const struct ctl_reload *r)
 void ctl_reload(struct rp_ctl *ctl, struct ctl_reload *r)
 {
 	struct rp_conf *next = calloc(1, sizeof(*next));
-	struct rp_xmsg_secrets secrets = {0};
+	struct rp_ring_secrets secrets = {0};
 	char password[RP_CONF_PASSWORD_BYTES_MAX + 1];
 	struct ctl_tls tls = {0};
 

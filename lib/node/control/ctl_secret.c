@@ -14,7 +14,7 @@
 #include <base/util/log.h>
 #include <node/control/ctl_priv.h>
 
-_Static_assert(RP_XMSG_SECRET_BYTES_MAX == RP_CONF_SECRET_BYTES_MAX, "one bound");
+_Static_assert(RP_RING_SECRET_BYTES_MAX == RP_CONF_SECRET_BYTES_MAX, "one bound");
 
 static int file_load(const char *path, const char *knob, uint8_t *secret, uint16_t *length,
 	struct rp_conf_report *report)
@@ -34,7 +34,7 @@ static int file_load(const char *path, const char *knob, uint8_t *secret, uint16
 }
 
 int ctl_secrets_load(
-	const struct rp_conf *c, struct rp_xmsg_secrets *s, struct rp_conf_report *report)
+	const struct rp_conf *c, struct rp_ring_secrets *s, struct rp_conf_report *report)
 {
 	int rc, rc_previous;
 
@@ -45,9 +45,9 @@ int ctl_secrets_load(
 	return rc ? rc : rc_previous;
 }
 
-static void take(struct rp_ctl *ctl, const struct rp_xmsg_secrets *s)
+static void take(struct rp_ctl *ctl, const struct rp_ring_secrets *s)
 {
-	struct rp_xmsg_secrets *own = &ctl->secrets;
+	struct rp_ring_secrets *own = &ctl->secrets;
 	struct rp_ctl_config *config = &ctl->config;
 
 	*own = *s;
@@ -60,7 +60,7 @@ static void take(struct rp_ctl *ctl, const struct rp_xmsg_secrets *s)
 void ctl_secrets_create(struct rp_ctl *ctl)
 {
 	const struct rp_ctl_config *config = &ctl->config;
-	struct rp_xmsg_secrets s = {0};
+	struct rp_ring_secrets s = {0};
 
 	RP_ASSERT(config->secret_length <= sizeof(s.secret) &&
 		  config->secret_previous_length <= sizeof(s.previous));
@@ -89,10 +89,10 @@ void ctl_secret_note(
 	rp_conf_changes_note(changes, knob, before, after);
 }
 
-int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct rp_xmsg_secrets *s,
+int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct rp_ring_secrets *s,
 	struct rp_conf_changes *changes)
 {
-	const struct rp_xmsg_secrets *own = &ctl->secrets;
+	const struct rp_ring_secrets *own = &ctl->secrets;
 	bool secret = own->length != s->length || memcmp(own->secret, s->secret, s->length) != 0;
 	bool previous = own->previous_length != s->previous_length ||
 			memcmp(own->previous, s->previous, s->previous_length) != 0;

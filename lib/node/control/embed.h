@@ -59,7 +59,7 @@ void rp_ctl_consumer_close(struct rp_ctl_consumer *k, bool left);
 void rp_ctl_consumer_ack(
 	struct rp_ctl_consumer *k, uint64_t idx, bool reject, rp_ctl_done_fn done, void *ctx);
 
-/** So many plain messages at once, RP_XMSG_ACKS_MAX at most; `result` is how many went. */
+/** So many plain messages at once, RP_RING_ACK_BATCH_MAX at most; `result` is how many went. */
 void rp_ctl_consumer_acks(struct rp_ctl_consumer *k, const uint64_t *idx, unsigned count,
 	rp_ctl_done_fn done, void *ctx);
 

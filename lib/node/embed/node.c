@@ -51,7 +51,7 @@ struct rp_node {
 	struct rp_place *place[RP_ENGINE_PORTS_MAX];
 	uint32_t port_count, shards, link_shard;
 	struct rp_clock clock;
-	struct rp_xcore *xcore;
+	struct rp_ring_set *rings;
 	struct rp_ktcp *ktcp;
 	struct rp_shard *shard[RP_SHARDS_MAX];
 	struct rp_ctl *ctl;
@@ -528,7 +528,7 @@ static int create_shards(struct rp_node *n, const struct failure *f)
 {
 	for (uint32_t s = 0; s < n->shards; s++) {
 		struct rp_shard_config c = {
-			.xcore = n->xcore,
+			.rings = n->rings,
 			.clock = &n->clock,
 			.poll = n->plan.poll,
 			.idle_spin_ns = n->conf->shards.idle_spin_us * RP_NS_PER_US,
@@ -556,13 +556,13 @@ static int create_shards(struct rp_node *n, const struct failure *f)
 
 static int create_rings(struct rp_node *n, const struct failure *f)
 {
-	struct rp_xcore_config c = {.shard_count = n->shards, .control_socket = n->plan.home_node};
+	struct rp_ring_config c = {.shard_count = n->shards, .control_socket = n->plan.home_node};
 
 	for (uint32_t s = 0; s < n->shards; s++)
 		c.shard_socket[s] = n->plan.home_node;
 	c.control_backlog_slots = 65536;
-	n->xcore = rp_xcore_create(&c);
-	return n->xcore ? 0 : fail(f, RP_EXIT_HOST, "dpdk.memory_mib: no memory for the rings");
+	n->rings = rp_ring_set_create(&c);
+	return n->rings ? 0 : fail(f, RP_EXIT_HOST, "dpdk.memory_mib: no memory for the rings");
 }
 
 static void fill_record(struct rp_node *n)
@@ -633,7 +633,7 @@ static int create_ctl(struct rp_node *n, const struct failure *f)
 		.secret_previous_length = n->secret_previous_length,
 		.transport_tcp = n->port_count > 0,
 		.transport_ktcp = n->ktcp != NULL,
-		.xcore = n->xcore,
+		.rings = n->rings,
 		.clock = &n->clock,
 		.pool = n->queue_pool,
 		.frame_pool = n->frame_pool,
@@ -779,11 +779,11 @@ void rp_node_request_stop(struct rp_node *n)
 /* What lies in a shard's rings when its loop has ended. */
 static void drain_rings(struct rp_node *n)
 {
-	struct rp_xmsg m;
+	struct rp_ring_msg m;
 
-	for (uint32_t s = 0; n->xcore && s < n->shards; s++)
-		while (rp_xcore_recv_any(rp_xcore_end(n->xcore, s), &m, NULL, 1) == 1)
-			rp_xmsg_free(&m);
+	for (uint32_t s = 0; n->rings && s < n->shards; s++)
+		while (rp_ring_recv_any(rp_ring_endpoint(n->rings, s), &m, NULL, 1) == 1)
+			rp_ring_msg_free(&m);
 }
 
 void rp_node_destroy(struct rp_node *n)
@@ -799,7 +799,7 @@ void rp_node_destroy(struct rp_node *n)
 		rp_port_destroy(n->ports[p]);
 	for (uint32_t p = 0; p < n->port_count; p++)
 		free(n->place[p]);
-	rp_xcore_destroy(n->xcore);
+	rp_ring_set_destroy(n->rings);
 	rte_mempool_free(n->queue_pool);
 	rte_mempool_free(n->frame_pool);
 	rte_mempool_free(n->control_pool);

@@ -3,7 +3,7 @@
 #include <node/embed/node.h>
 #include <net/port/eal.h>
 #include <net/port/tap.h>
-#include <node/ring/xcore.h>
+#include <node/ring/ring.h>
 
 #include "node_priv.h"
 
@@ -38,7 +38,7 @@ static uint64_t queue_mbuf_bytes(void)
 
 void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need *need)
 {
-	need->node_bytes = RESERVED_BYTES + rp_xcore_memory_bytes(shards) +
+	need->node_bytes = RESERVED_BYTES + rp_ring_memory_bytes(shards) +
 			   rp_pool_bytes(frame_mbufs(conf, shards), FRAME_ROOM, 0) +
 			   rp_pool_bytes(CONTROL_MBUFS, FRAME_ROOM, 0) +
 			   rp_pool_bytes(0, QUEUE_ROOM, 0);

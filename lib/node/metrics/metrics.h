@@ -27,7 +27,7 @@
 #include <connector/sink/clickhouse.h>
 #include <connector/sink/postgres.h>
 #include <connector/redis/store.h>
-#include <node/ring/xcore.h>
+#include <node/ring/ring.h>
 
 /** X(name, unit of OpenMetrics, how many of what is given are one of them) */
 #define RP_METRIC_UNITS(X)           \

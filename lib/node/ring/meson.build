@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_ring = static_library('rp_ring',
-	'clock.c', 'xcore.c', 'xcore_msg.c',
+	'clock.c', 'message.c', 'ring.c',
 	include_directories: inc_lib,
-	dependencies: [dep_util, dep_model, dep_dpdk],
+	dependencies: [dep_util, dep_model, dep_ip, dep_link, dep_queue, dep_dpdk],
 )
-dep_ring = declare_dependency(link_with: lib_ring, dependencies: [dep_util, dep_model, dep_dpdk])
+dep_ring = declare_dependency(link_with: lib_ring,
+	dependencies: [dep_util, dep_model, dep_ip, dep_link, dep_queue, dep_dpdk])

@@ -19,7 +19,7 @@
 
 #define BURST 32
 /** Messages of the rings in one turn. */
-#define XMSG_BUDGET 64
+#define RING_BUDGET 64
 /** Bursts that one port may bring in one turn, before the others have theirs. */
 #define RX_BURSTS_MAX 4
 /** Floor of retransmission towards appliances, and how long a loop gap is remembered. */
@@ -29,7 +29,7 @@
 
 struct rp_shard {
 	struct rp_engine *engine;
-	struct rp_xcore_end *end;
+	struct rp_ring_endpoint *end;
 	struct rp_clock_reader clock;
 	struct rp_port_queue *ports[RP_ENGINE_PORTS_MAX]; /* NULL: another shard's queue is used */
 	uint32_t port_count;
@@ -46,23 +46,23 @@ struct rp_shard {
 	_Atomic uint32_t turns; /* written by the shard, read by any thread */
 	/* Written by any thread. */
 	_Alignas(RP_CACHE_LINE) atomic_bool stop;
-	struct rp_xcore *xcore;
+	struct rp_ring_set *rings;
 };
 
 /* ---- the engine's callbacks ---- */
 
-static int shard_post(void *ctx, unsigned to, const struct rp_xmsg *m)
+static int shard_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
 	struct rp_shard *s = ctx;
 
-	return rp_xcore_post(s->end, to == RP_ENGINE_CONTROL ? RP_XCORE_CONTROL : to, m);
+	return rp_ring_post(s->end, to == RP_ENGINE_CONTROL ? RP_RING_CONTROL : to, m);
 }
 
 static bool shard_behind(void *ctx)
 {
 	struct rp_shard *s = ctx;
 
-	return rp_xcore_backlog(s->end, RP_XCORE_CONTROL) > 0;
+	return rp_ring_backlog(s->end, RP_RING_CONTROL) > 0;
 }
 
 static void shard_random(void *ctx, void *out, size_t length)
@@ -81,7 +81,7 @@ static void shard_random(void *ctx, void *out, size_t length)
 
 static int shard_tapped(void *ctx, struct rte_mbuf *block)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_TAPPED, .m = block};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_CAPTURE, .mbuf = block};
 
 	return shard_post(ctx, RP_ENGINE_CONTROL, &m);
 }
@@ -102,12 +102,12 @@ struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 	if (!s)
 		return NULL;
 	*s = (struct rp_shard){
-		.end = rp_xcore_end(config->xcore, engine.shard),
+		.end = rp_ring_endpoint(config->rings, engine.shard),
 		.port_count = engine.port_count,
 		.ktcp = config->ktcp,
 		.poll = config->poll,
 		.idle_spin_ns = config->idle_spin_ns,
-		.xcore = config->xcore,
+		.rings = config->rings,
 	};
 	s->tap = (struct rp_tap){.post = shard_tapped, .ctx = s};
 	rp_clock_reader_init(&s->clock, config->clock);
@@ -143,28 +143,30 @@ uint32_t rp_shard_turns(const struct rp_shard *s)
 void rp_shard_request_stop(struct rp_shard *s)
 {
 	atomic_store(&s->stop, true);
-	rp_xcore_wake(s->xcore, rp_xcore_end_id(s->end));
+	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->end));
 }
 
 /* ---- one turn ---- */
 
-static void on_impair(struct rp_shard *s, const struct rp_xmsg *m)
+static void on_impair(struct rp_shard *s, const struct rp_ring_msg *m)
 {
-	struct rp_xmsg done = {.type = RP_XMSG_SNAPSHOT_DONE, .token = m->token};
-	const struct rp_impair_spec *spec = m->pointer;
+	struct rp_ring_msg done = {
+		.type = RP_RING_MSG_COMMAND_DONE, .command_done.token = m->impair.token};
+	const struct rp_impair_spec *spec = m->impair.spec;
 
-	if (m->value < s->port_count && s->ports[m->value])
-		rp_port_impair_set(s->ports[m->value], true, spec);
+	if (m->impair.port < s->port_count && s->ports[m->impair.port])
+		rp_port_impair_set(s->ports[m->impair.port], true, spec);
 	shard_post(s, RP_ENGINE_CONTROL, &done);
 }
 
 /* Its last block goes before the answer: control has all of it then. */
-static void on_tap(struct rp_shard *s, const struct rp_xmsg *m)
+static void on_tap(struct rp_shard *s, const struct rp_ring_msg *m)
 {
-	struct rp_xmsg done = {.type = RP_XMSG_SNAPSHOT_DONE, .token = m->token};
+	struct rp_ring_msg done = {
+		.type = RP_RING_MSG_COMMAND_DONE, .command_done.token = m->tap.token};
 
-	if (m->pointer)
-		rp_tap_start(&s->tap, m->pointer);
+	if (m->tap.config)
+		rp_tap_start(&s->tap, m->tap.config);
 	else
 		rp_tap_stop(&s->tap);
 	shard_post(s, RP_ENGINE_CONTROL, &done);
@@ -188,13 +190,13 @@ static void fill_snapshot(struct rp_shard *s, struct rp_engine_snapshot *snap)
 		memcpy(snap->ktcp, rp_ktcp_counters(s->ktcp), sizeof(struct rp_ktcp_counters));
 }
 
-static void rings_soon(struct rp_shard *s, const struct rp_xmsg *m, unsigned n)
+static void rings_soon(struct rp_shard *s, const struct rp_ring_msg *m, unsigned n)
 {
-	uint32_t hashes[XMSG_BUDGET];
+	uint32_t hashes[RING_BUDGET];
 	unsigned count = 0;
 
 	for (unsigned i = 0; i < n; i++)
-		if (m[i].type == RP_XMSG_PUT || m[i].type == RP_XMSG_ACK)
+		if (m[i].type == RP_RING_MSG_PUT || m[i].type == RP_RING_MSG_ACK)
 			hashes[count++] = m[i].hash;
 	if (count > 1)
 		rp_engine_soon(s->engine, hashes, count);
@@ -202,28 +204,28 @@ static void rings_soon(struct rp_shard *s, const struct rp_xmsg *m, unsigned n)
 
 static bool turn_rings(struct rp_shard *s, uint64_t now_ns)
 {
-	struct rp_xmsg m[XMSG_BUDGET];
-	uint8_t from[XMSG_BUDGET];
-	unsigned n = rp_xcore_recv_any(s->end, m, from, XMSG_BUDGET);
+	struct rp_ring_msg m[RING_BUDGET];
+	uint8_t from[RING_BUDGET];
+	unsigned n = rp_ring_recv_any(s->end, m, from, RING_BUDGET);
 
 	if (n > 0)
 		shard_load_burst(&s->load, &s->load.loop.ring_bursts, n);
 	rings_soon(s, m, n);
 	for (unsigned i = 0; i < n; i++) {
-		if (m[i].type == RP_XMSG_IMPAIR) {
+		if (m[i].type == RP_RING_MSG_IMPAIR) {
 			on_impair(s, &m[i]);
 			continue;
 		}
-		if (m[i].type == RP_XMSG_TAP) {
+		if (m[i].type == RP_RING_MSG_TAP) {
 			on_tap(s, &m[i]);
 			continue;
 		}
-		if (m[i].type == RP_XMSG_SNAPSHOT)
-			fill_snapshot(s, m[i].pointer);
-		if (m[i].type == RP_XMSG_SET_LIMITS)
-			s->idle_spin_ns = m[i].node;
-		rp_engine_on_xmsg(s->engine,
-			from[i] == RP_XCORE_CONTROL ? RP_ENGINE_CONTROL : from[i], &m[i], now_ns);
+		if (m[i].type == RP_RING_MSG_SNAPSHOT)
+			fill_snapshot(s, m[i].snapshot.buffer);
+		if (m[i].type == RP_RING_MSG_SET_LIMITS)
+			s->idle_spin_ns = m[i].set_limits.idle_spin_ns;
+		rp_engine_on_message(s->engine,
+			from[i] == RP_RING_CONTROL ? RP_ENGINE_CONTROL : from[i], &m[i], now_ns);
 	}
 	return n > 0;
 }
@@ -299,7 +301,7 @@ static bool turn(struct rp_shard *s, uint64_t now_ns)
 	busy |= turn_transmit(s, now_ns);
 	if (rp_tap_is_on(&s->tap))
 		rp_tap_flush(&s->tap, !busy, tap_now(s));
-	busy |= rp_xcore_flush(s->end) > 0;
+	busy |= rp_ring_flush(s->end) > 0;
 	return busy;
 }
 
@@ -355,14 +357,14 @@ static bool is_full(const struct rp_shard *s)
 static void rest(struct rp_shard *s, uint64_t now_ns)
 {
 	uint64_t sleep_ns = shard_rest_ns(wake_at(s), now_ns, s->polls, is_full(s));
-	struct pollfd fds[2] = {{.fd = rp_xcore_fd(s->end), .events = POLLIN}};
+	struct pollfd fds[2] = {{.fd = rp_ring_fd(s->end), .events = POLLIN}};
 	struct timespec ts;
 
 	if (sleep_ns == 0 || (s->ktcp && rp_ktcp_pending(s->ktcp)))
 		return;
 	if (s->ktcp)
 		fds[1] = (struct pollfd){.fd = rp_ktcp_fd(s->ktcp), .events = POLLIN};
-	if (!rp_xcore_sleep_begin(s->end))
+	if (!rp_ring_sleep_begin(s->end))
 		return;
 	ts = (struct timespec){.tv_sec = (time_t)(sleep_ns / RP_NS_PER_S),
 		.tv_nsec = (long)(sleep_ns % RP_NS_PER_S)};
@@ -372,7 +374,7 @@ static void rest(struct rp_shard *s, uint64_t now_ns)
 	ppoll(fds, s->ktcp ? 2 : 1, &ts, NULL);
 	if (s->park)
 		rp_park_rest_end(s->park);
-	rp_xcore_sleep_end(s->end);
+	rp_ring_sleep_end(s->end);
 }
 
 /* What was put here, or sent here to be dispatched. */

@@ -6,7 +6,8 @@
  *
  *   1. The control thread fills struct rp_shard_config and calls rp_shard_create().
  *   2. rte_eal_remote_launch(rp_shard_main, shard, lcore).
- *   3. RP_XMSG_STOP with phases 1 and 2 over the rings; then rp_shard_request_stop() ends the loop.
+ *   3. RP_RING_MSG_STOP with phases 1 and 2 over the rings; then rp_shard_request_stop() ends the
+ * loop.
  *   4. rte_eal_wait_lcore(), then rp_shard_destroy().
  */
 
@@ -18,13 +19,13 @@
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
 #include <node/ring/clock.h>
-#include <node/ring/xcore.h>
+#include <node/ring/ring.h>
 
 struct rp_shard;
 
 struct rp_shard_config {
 	struct rp_engine_config engine; /**< `ktcp` in it is set from `ktcp` below */
-	struct rp_xcore *xcore;		/**< borrow */
+	struct rp_ring_set *rings;	/**< borrow */
 	const struct rp_clock *clock;	/**< borrow */
 	/**
 	 * borrow; engine.port_count of them. NULL: this shard polls none, and sends by that of

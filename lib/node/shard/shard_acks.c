@@ -19,12 +19,12 @@
 
 static RP_APART void acks_tell(struct rp_engine *e, const struct engine_acks *g)
 {
-	const struct rp_xmsg m = {
-		.type = RP_XMSG_ANSWER,
-		.flags = 1,
-		.token = g->token,
-		.status = (uint16_t)g->status,
-		.count = g->deleted,
+	const struct rp_ring_msg m = {
+		.type = RP_RING_MSG_RESPONSE,
+		.response = {.token = g->token,
+			.status = g->status,
+			.deleted = g->deleted,
+			.ack_batch = true},
 	};
 
 	engine_tell(e, &m);
@@ -38,26 +38,27 @@ static void acks_less(struct rp_engine *e, struct engine_acks *g)
 }
 
 void engine_on_acks(
-	struct rp_engine *e, const struct rp_xmsg *m, struct rp_span name, uint64_t now_ns)
+	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns)
 {
 	struct engine_acks *g = e->acks;
 	uint64_t idx[CHUNK];
 
 	while (g->open > 0)
-		RP_ASSERT(++g < e->acks + RP_XMSG_ACKS_OPEN_MAX);
-	RP_ASSERT(m->count <= RP_XMSG_ACKS_MAX &&
-		  m->m->pkt_len == m->name_length + m->count * sizeof(idx[0]));
+		RP_ASSERT(++g < e->acks + RP_RING_ACK_BATCHES_PENDING_MAX);
+	RP_ASSERT(m->ack_batch.count <= RP_RING_ACK_BATCH_MAX &&
+		  m->mbuf->pkt_len == m->name_length + m->ack_batch.count * sizeof(idx[0]));
 	/* One more than there are, so that it is not over while they are begun. */
-	*g = (struct engine_acks){.token = m->token, .open = m->count + 1, .status = RP_Q_OK};
-	for (uint32_t i = 0; i < m->count; i += CHUNK) {
-		uint32_t n = RP_MIN(m->count - i, (uint32_t)CHUNK);
+	*g = (struct engine_acks){
+		.token = m->ack_batch.token, .open = m->ack_batch.count + 1, .status = RP_Q_OK};
+	for (uint32_t i = 0; i < m->ack_batch.count; i += CHUNK) {
+		uint32_t n = RP_MIN(m->ack_batch.count - i, (uint32_t)CHUNK);
 
 		rp_mbuf_copy_out(
-			m->m, m->name_length + i * sizeof(idx[0]), idx, n * sizeof(idx[0]));
-		rp_queue_acks(e->queues, ACKS_FLAG | (uint64_t)(g - e->acks), name, idx, n, m->uuid,
-			now_ns);
+			m->mbuf, m->name_length + i * sizeof(idx[0]), idx, n * sizeof(idx[0]));
+		rp_queue_acks(e->queues, ACKS_FLAG | (uint64_t)(g - e->acks), name, idx, n,
+			m->ack_batch.consumer_uuid, now_ns);
 	}
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 	acks_less(e, g);
 }
 
@@ -65,7 +66,7 @@ bool engine_acks_answer(struct rp_engine *e, uint64_t token, const struct rp_que
 {
 	struct engine_acks *g;
 
-	if (token - ACKS_FLAG >= RP_XMSG_ACKS_OPEN_MAX)
+	if (token - ACKS_FLAG >= RP_RING_ACK_BATCHES_PENDING_MAX)
 		return false;
 	g = &e->acks[token - ACKS_FLAG];
 	if (a->status == RP_Q_OK)

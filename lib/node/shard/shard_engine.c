@@ -45,14 +45,14 @@ struct engine_peer *engine_peer_get(struct rp_engine *e, uint64_t node)
 	return p;
 }
 
-void engine_tell(struct rp_engine *e, const struct rp_xmsg *m)
+void engine_tell(struct rp_engine *e, const struct rp_ring_msg *m)
 {
 	if (e->ops->post(e->ctx, RP_ENGINE_CONTROL, m) == 0)
 		return;
 	e->counters.posts_lost++;
 	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "shard %u: a message %s to control found no room",
-		e->shard, rp_xmsg_type_name(m->type));
-	rte_pktmbuf_free(m->m);
+		e->shard, rp_ring_msg_type_name(m->type));
+	rte_pktmbuf_free(m->mbuf);
 }
 
 /* ---- creation ---- */
@@ -199,52 +199,49 @@ void engine_peer_unary(struct rp_engine *e, uint64_t node, bool available, uint6
 
 /* ---- what the rings bring ---- */
 
-static struct rp_span name_of(const struct rp_xmsg *m)
+static struct rp_span name_of(const struct rp_ring_msg *m)
 {
-	return (struct rp_span){rte_pktmbuf_mtod(m->m, const uint8_t *), m->name_length};
+	return (struct rp_span){rte_pktmbuf_mtod(m->mbuf, const uint8_t *), m->name_length};
 }
 
 /*
  * The name stays readable in the buffer after it was cut off the chain's front: adj moves only the
  * start of the data.
  */
-static struct rp_span cut_name(const struct rp_xmsg *m)
+static struct rp_span cut_name(const struct rp_ring_msg *m)
 {
 	struct rp_span name = name_of(m);
 
-	rte_pktmbuf_adj(m->m, m->name_length);
+	rte_pktmbuf_adj(m->mbuf, m->name_length);
 	return name;
 }
 
 /* The text behind the name, made contiguous in `buffer` when it is not. */
-static struct rp_span text_of(const struct rp_xmsg *m, uint8_t buffer[RP_RECORD_BYTES_MAX])
+static struct rp_span text_of(const struct rp_ring_msg *m, uint8_t buffer[RP_RECORD_BYTES_MAX])
 {
-	size_t length = m->m->pkt_len - m->name_length;
+	size_t length = m->mbuf->pkt_len - m->name_length;
 
 	length = RP_MIN(length, (size_t)RP_RECORD_BYTES_MAX);
-	rp_mbuf_copy_out(m->m, m->name_length, buffer, length);
+	rp_mbuf_copy_out(m->mbuf, m->name_length, buffer, length);
 	return (struct rp_span){buffer, length};
 }
 
 static void put_process(
-	struct rp_engine *e, const struct rp_xmsg *m, struct rp_span name, uint64_t now_ns)
+	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns)
 {
 	/* On the ring it has waited, too. */
-	struct rp_qmsg_process p = {
-		.request = m->idx,
-		.left_us = rp_process_left_us(m->revision, m->node, now_ns),
-		.left_ns = now_ns,
-	};
+	struct rp_qmsg_process p = m->put.job;
 
-	rp_xmsg_process_read(m->value, &p);
-	rp_queue_put_process(e->queues, m->token, name, m->tail_length, &p, m->m, now_ns);
+	p.left_us = rp_process_left_us(p.left_us, p.left_ns, now_ns);
+	p.left_ns = now_ns;
+	rp_queue_put_process(e->queues, m->put.token, name, m->put.key_length, &p, m->mbuf, now_ns);
 }
 
 /* What goes with it stays when the name is cut off; NULL: nothing does. */
 static void on_settling(
-	struct rp_engine *e, const struct rp_xmsg *m, struct rp_span name, uint64_t now_ns)
+	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns)
 {
-	struct rte_mbuf *rest = m->m;
+	struct rte_mbuf *rest = m->mbuf;
 
 	if (rest->pkt_len == m->name_length) {
 		rte_pktmbuf_free(rest);
@@ -252,32 +249,35 @@ static void on_settling(
 	} else {
 		cut_name(m);
 	}
-	if (m->type == RP_XMSG_CANCEL)
-		rp_queue_cancel(e->queues, m->token, name, rest, m->idx, now_ns);
+	if (m->type == RP_RING_MSG_JOB_CANCEL)
+		rp_queue_cancel(
+			e->queues, m->job_cancel.token, name, rest, m->job_cancel.job_id, now_ns);
 	else
-		rp_queue_ack(e->queues, m->token, name, m->idx, m->uuid, m->flags, rest, now_ns);
+		rp_queue_ack(e->queues, m->ack.token, name, m->ack.message_id, m->ack.consumer_uuid,
+			m->ack.flags, rest, now_ns);
 }
 
-static struct rp_span rest_of(const struct rp_xmsg *m)
+static struct rp_span rest_of(const struct rp_ring_msg *m)
 {
-	return (struct rp_span){rte_pktmbuf_mtod_offset(m->m, const uint8_t *, m->name_length),
-		(size_t)m->m->data_len - m->name_length};
+	return (struct rp_span){rte_pktmbuf_mtod_offset(m->mbuf, const uint8_t *, m->name_length),
+		(size_t)m->mbuf->data_len - m->name_length};
 }
 
 /* A plain put: the queues read the name before they do anything with the payload. */
-static void on_put(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_put(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	rp_queue_put(e->queues, m->token, cut_name(m), m->tail_length, m->m, now_ns);
+	rp_queue_put(e->queues, m->put.token, cut_name(m), m->put.key_length, m->mbuf, now_ns);
 }
 
 /* With nothing behind the name, which is read before it goes. */
-static void on_ack(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_ack(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	rp_queue_ack(e->queues, m->token, name_of(m), m->idx, m->uuid, m->flags, NULL, now_ns);
-	rp_mbuf_free(m->m);
+	rp_queue_ack(e->queues, m->ack.token, name_of(m), m->ack.message_id, m->ack.consumer_uuid,
+		m->ack.flags, NULL, now_ns);
+	rp_mbuf_free(m->mbuf);
 }
 
-static void on_operation(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_operation(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	/* The name must be read before the payload can go. */
 	uint8_t name_bytes[RP_NAME_BYTES_MAX];
@@ -286,71 +286,76 @@ static void on_operation(struct rp_engine *e, const struct rp_xmsg *m, uint64_t 
 	RP_ASSERT(m->name_length <= RP_NAME_BYTES_MAX);
 	memcpy(name_bytes, name.data, name.length);
 	name.data = name_bytes;
-	if (m->type == RP_XMSG_PUT) {
+	if (m->type == RP_RING_MSG_PUT) {
 		cut_name(m);
-		if (m->value)
+		if (m->put.job.kind != RP_PROCESS_PLAIN)
 			put_process(e, m, name, now_ns);
 		else
 			rp_queue_put_letter(
-				e->queues, m->token, name, m->tail_length, m->m, now_ns);
+				e->queues, m->put.token, name, m->put.key_length, m->mbuf, now_ns);
 		return;
 	}
-	if (m->type == RP_XMSG_ACK || m->type == RP_XMSG_CANCEL) {
+	if (m->type == RP_RING_MSG_ACK || m->type == RP_RING_MSG_JOB_CANCEL) {
 		on_settling(e, m, name, now_ns);
 		return;
 	}
-	if (m->type == RP_XMSG_ACKS) {
+	if (m->type == RP_RING_MSG_ACK_BATCH) {
 		engine_on_acks(e, m, name, now_ns);
 		return;
 	}
-	if (m->type == RP_XMSG_FAIL)
-		rp_queue_fail(e->queues, m->token, name, m->idx, m->uuid, now_ns);
-	else if (m->type == RP_XMSG_BEGUN)
-		rp_queue_job_begun(e->queues, name, m->uuid, m->idx, now_ns);
-	else if (m->type == RP_XMSG_RUN_READ)
-		rp_queue_run_read(e->queues, name, rest_of(m), m->count, now_ns);
-	else if (m->type == RP_XMSG_GET)
-		rp_queue_get(e->queues, m->token, name, m->idx, m->uuid, m->flags, now_ns);
-	else if (m->type == RP_XMSG_PURGE)
-		rp_queue_clear(e->queues, m->token, name, m->flags, (uint32_t)m->idx, now_ns);
+	if (m->type == RP_RING_MSG_JOB_FAIL)
+		rp_queue_fail(e->queues, m->job_fail.token, name, m->job_fail.message_id,
+			m->job_fail.consumer_uuid, now_ns);
+	else if (m->type == RP_RING_MSG_JOB_BEGUN)
+		rp_queue_job_begun(e->queues, name, m->job_begun.consumer_uuid,
+			m->job_begun.message_id, now_ns);
+	else if (m->type == RP_RING_MSG_REPLY_READ)
+		rp_queue_run_read(e->queues, name, rest_of(m), m->reply_read.bytes, now_ns);
+	else if (m->type == RP_RING_MSG_GET)
+		rp_queue_get(e->queues, m->get.token, name, m->get.message_id, m->get.consumer_uuid,
+			m->get.flags, now_ns);
+	else if (m->type == RP_RING_MSG_PURGE)
+		rp_queue_clear(e->queues, m->purge.token, name, m->purge.action,
+			m->purge.messages_max, now_ns);
 	else
-		rp_queue_reject(e->queues, m->token, name, m->idx, m->uuid, m->flags, now_ns);
-	rte_pktmbuf_free(m->m);
+		rp_queue_reject(e->queues, m->reject.token, name, m->reject.message_id,
+			m->reject.consumer_uuid, m->reject.flags, now_ns);
+	rte_pktmbuf_free(m->mbuf);
 }
 
-static void on_consumer_open(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_consumer_open(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	uint8_t text[RP_RECORD_BYTES_MAX];
 	struct rp_queue_consumer c = {
-		.handle = m->token,
+		.handle = m->consumer_open.consumer,
 		.name = name_of(m),
-		.start_revision = m->revision,
-		.created_revision = m->idx,
+		.start_revision = m->consumer_open.start_revision,
+		.created_revision = m->consumer_open.created_revision,
 		.fields = text_of(m, text),
 	};
 
-	memcpy(c.uuid, m->uuid, sizeof(c.uuid));
+	memcpy(c.uuid, m->consumer_open.consumer_uuid, sizeof(c.uuid));
 	rp_queue_consumer_open(e->queues, &c, now_ns);
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 }
 
-static void on_pin(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_pin(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	rp_queue_pin(e->queues, name_of(m), now_ns);
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 }
 
-static void on_record(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_record(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	uint8_t text[RP_RECORD_BYTES_MAX];
 
-	if (m->type == RP_XMSG_SET_RECORD)
+	if (m->type == RP_RING_MSG_SET_DISPATCHER)
 		rp_queue_set_record(e->queues, name_of(m), text_of(m, text), now_ns);
-	else if (rp_queue_set_consumer(e->queues, name_of(m), m->uuid, text_of(m, text), now_ns) !=
-		 0)
+	else if (rp_queue_set_consumer(e->queues, name_of(m), m->set_consumer.consumer_uuid,
+			 text_of(m, text), now_ns) != 0)
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
 			"shard %u: too many consumers, one is not known", e->shard);
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 }
 
 /* The stack whose prefix the address is in, else the first with a gateway of its family. */
@@ -374,7 +379,7 @@ static struct rp_transport *tcp_towards(struct rp_engine *e, const struct rp_end
 }
 
 /* The peer's spread of flows, kept for as long as the shard runs. */
-static void place_peer(struct rp_engine *e, uint64_t node, const struct rp_xmsg_peer *peer)
+static void place_peer(struct rp_engine *e, uint64_t node, const struct rp_ring_set_peer *peer)
 {
 	struct engine_peer *p = engine_peer_get(e, node);
 	struct rp_place *place = p && e->far_places ? &e->far_places[p - e->peer_slots] : NULL;
@@ -385,273 +390,279 @@ static void place_peer(struct rp_engine *e, uint64_t node, const struct rp_xmsg_
 	rp_links_place_peer(e->links, node, place, peer->shards, peer->owners);
 }
 
-static void on_set_peer(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_set_peer(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_xmsg_peer peer;
+	const struct rp_ring_set_peer *peer = &m->set_peer;
 	struct rp_transport *t;
 	struct rp_endpoint at;
 
-	RP_ASSERT(rte_pktmbuf_data_len(m->m) == sizeof(peer));
-	memcpy(&peer, rte_pktmbuf_mtod(m->m, const void *), sizeof(peer));
-	rte_pktmbuf_free(m->m);
 	if (!e->links)
 		return;
 	if (!(e->link_shards >> e->shard & 1)) {
-		rp_links_add_peer(e->links, m->node, NULL, NULL, now_ns);
+		rp_links_add_peer(e->links, peer->node, NULL, NULL, now_ns);
 		return;
 	}
-	at = (struct rp_endpoint){.family = peer.tcp_family, .port = peer.tcp_port};
-	memcpy(at.addr, peer.tcp_addr, sizeof(at.addr));
+	at = (struct rp_endpoint){.family = peer->tcp_family, .port = peer->tcp_port};
+	memcpy(at.addr, peer->tcp_addr, sizeof(at.addr));
 	t = tcp_towards(e, &at);
-	if (!t && peer.ktcp_family != 0 && e->ktcp) {
+	if (!t && peer->ktcp_family != 0 && e->ktcp) {
 		t = e->ktcp;
-		at = (struct rp_endpoint){.family = peer.ktcp_family, .port = peer.ktcp_port};
-		memcpy(at.addr, peer.ktcp_addr, sizeof(at.addr));
+		at = (struct rp_endpoint){.family = peer->ktcp_family, .port = peer->ktcp_port};
+		memcpy(at.addr, peer->ktcp_addr, sizeof(at.addr));
 	}
-	if (rp_links_add_peer(e->links, m->node, t, t ? &at : NULL, now_ns) == -ENOSPC)
+	if (rp_links_add_peer(e->links, peer->node, t, t ? &at : NULL, now_ns) == -ENOSPC)
 		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR, "more peers than limits.peers; one gets no link");
-	place_peer(e, m->node, &peer);
+	place_peer(e, peer->node, peer);
 	if (!t && e->shard == e->link_shard)
 		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
 			"no transport in common with node %lu: no link, only the unary path",
-			(unsigned long)m->node);
+			(unsigned long)peer->node);
 }
 
-static void on_set_node(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_set_node(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	rp_queue_set_node(e->queues, m->node, m->value, now_ns);
-	if (m->value != RP_NODE_GONE)
+	rp_queue_set_node(e->queues, m->set_node.node, m->set_node.state, now_ns);
+	if (m->set_node.state != RP_NODE_GONE)
 		return;
 	if (e->links)
-		rp_links_remove_peer(e->links, m->node, now_ns);
-	rp_deliver_peer_remove(e->deliver, m->node, now_ns);
+		rp_links_remove_peer(e->links, m->set_node.node, now_ns);
+	rp_deliver_peer_remove(e->deliver, m->set_node.node, now_ns);
 }
 
-static void on_set_unary(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_set_unary(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct engine_peer *p = engine_peer_get(e, m->node);
+	struct engine_peer *p = engine_peer_get(e, m->set_fallback.node);
 
-	if (p && m->value == 0) {
-		p->ping_sent_ns = RP_MAX(p->ping_sent_ns, m->idx);
-		p->ping_answered_ns = RP_MAX(p->ping_answered_ns, m->revision);
+	if (p && !m->set_fallback.up) {
+		p->ping_sent_ns = RP_MAX(p->ping_sent_ns, m->set_fallback.last_contact_ns);
+		p->ping_answered_ns = RP_MAX(p->ping_answered_ns, m->set_fallback.last_contact_ns);
 	}
-	engine_peer_unary(e, m->node, m->value != 0, now_ns);
+	engine_peer_unary(e, m->set_fallback.node, m->set_fallback.up, now_ns);
 }
 
-static void on_unary_in(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_unary_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	struct rp_deliver_answer answer = {0};
-	struct rp_xmsg done = {.type = RP_XMSG_UNARY_DONE, .token = m->token};
+	int rc = rp_deliver_on_unary(e->deliver, m->fallback_in.node, m->mbuf, &answer, now_ns);
+	const struct rp_ring_msg done = {
+		.type = RP_RING_MSG_FALLBACK_IN_DONE,
+		.fallback_in_done = {.token = m->fallback_in.token,
+			.failed = rc != 0,
+			.status = answer.status,
+			.epoch = answer.epoch,
+			.dispatcher = answer.dispatcher},
+	};
 
-	if (rp_deliver_on_unary(e->deliver, m->node, m->m, &answer, now_ns) != 0)
-		done.value = 1;
-	done.status = (uint16_t)answer.status;
-	done.epoch = answer.epoch;
-	done.node = answer.dispatcher;
 	e->counters.answers_unary++;
 	engine_tell(e, &done);
 }
 
-static void on_unary_result(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_unary_result(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_deliver_answer answer = {
-		.status = m->status, .epoch = m->epoch, .dispatcher = m->node};
+	struct rp_deliver_answer answer = {.status = m->fallback_out_done.status,
+		.epoch = m->fallback_out_done.epoch,
+		.dispatcher = m->fallback_out_done.dispatcher};
 
-	rp_deliver_unary_result(e->deliver, m->token, m->value ? -EIO : 0, &answer, now_ns);
+	rp_deliver_unary_result(e->deliver, m->fallback_out_done.token,
+		m->fallback_out_done.failed ? -EIO : 0, &answer, now_ns);
 }
 
-static void on_set_limits(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_set_limits(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_queue_limits limits = {
-		.message_bytes_max = m->value,
-		.queue_depth_max = m->count,
-		.queue_bytes_max = m->idx,
-		.resume_ns = m->revision,
-		.idle_ns = m->token,
-	};
+	const struct rp_ring_set_limits *limits = &m->set_limits;
 
-	rp_queue_set_limits(e->queues, &limits);
-	rp_deliver_raise_message_bytes(e->deliver, m->value + RP_LETTER_HEAD_BYTES_MAX);
-	rp_deliver_set_fallback(e->deliver, m->flags & 1, now_ns);
-	rp_queue_drain(e->queues, m->flags & 2, now_ns);
+	rp_queue_set_limits(e->queues, &limits->queue);
+	rp_deliver_raise_message_bytes(
+		e->deliver, limits->queue.message_bytes_max + RP_LETTER_HEAD_BYTES_MAX);
+	rp_deliver_set_fallback(e->deliver, limits->fallback_enabled, now_ns);
+	rp_queue_drain(e->queues, limits->draining, now_ns);
 }
 
-static void on_set_secrets(struct rp_engine *e, const struct rp_xmsg *m)
+static void on_set_secrets(struct rp_engine *e, const struct rp_ring_msg *m)
 {
-	struct rp_xmsg_secrets *s = rte_pktmbuf_mtod(m->m, struct rp_xmsg_secrets *);
+	struct rp_ring_secrets *s = rte_pktmbuf_mtod(m->mbuf, struct rp_ring_secrets *);
 
-	RP_ASSERT(rte_pktmbuf_data_len(m->m) == sizeof(*s));
+	RP_ASSERT(rte_pktmbuf_data_len(m->mbuf) == sizeof(*s));
 	if (e->links)
 		rp_links_set_secrets(
 			e->links, s->secret, s->length, s->previous, s->previous_length);
 	explicit_bzero(s, sizeof(*s));
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 }
 
-static void on_set_policies(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_set_policies(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_xmsg used = {.type = RP_XMSG_POLICIES_USED, .pointer = m->pointer};
+	struct rp_ring_msg used = {.type = RP_RING_MSG_POLICIES_APPLIED,
+		.policies_applied.policies = m->set_policies.policies};
 
-	e->rules = m->other;
+	e->rules = m->set_policies.zone_rules;
 	rp_queue_set_parted(e->queues, e->rules && e->rules->count > 0);
-	rp_queue_set_policies(e->queues, m->pointer, m->count);
+	rp_queue_set_policies(e->queues, m->set_policies.policies, m->set_policies.count);
 	rp_deliver_part(e->deliver, engine_apart, e, now_ns);
 	engine_tell(e, &used);
 }
 
-static void on_set_tls(struct rp_engine *e, const struct rp_xmsg *m)
+static void on_set_tls(struct rp_engine *e, const struct rp_ring_msg *m)
 {
 	if (e->links) {
-		rp_links_set_tls(e->links, m->pointer, m->other);
+		rp_links_set_tls(e->links, m->set_tls.client, m->set_tls.server);
 		return;
 	}
-	rp_tls_config_unref(m->pointer);
-	rp_tls_config_unref(m->other);
+	rp_tls_config_unref(m->set_tls.client);
+	rp_tls_config_unref(m->set_tls.server);
 }
 
-static void on_snapshot(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_snapshot(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_xmsg done = {.type = RP_XMSG_SNAPSHOT_DONE, .token = m->token};
+	struct rp_ring_msg done = {
+		.type = RP_RING_MSG_COMMAND_DONE, .command_done.token = m->snapshot.token};
 
-	rp_engine_snapshot(e, m->pointer, now_ns);
+	rp_engine_snapshot(e, m->snapshot.buffer, now_ns);
 	engine_tell(e, &done);
 }
 
-static void on_stop(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_stop(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	if (e->stop_phase != 0)
-		engine_tell(e, &(struct rp_xmsg){.type = RP_XMSG_STOPPED, .value = e->stop_phase});
-	e->stop_phase = m->value;
-	if (m->value == 1)
+	if (e->stop_phase != RP_RING_STOP_NONE)
+		engine_tell(e, &(struct rp_ring_msg){.type = RP_RING_MSG_STOPPED,
+				       .stopped.phase = e->stop_phase});
+	e->stop_phase = m->stop.phase;
+	if (m->stop.phase == RP_RING_STOP_QUEUES)
 		rp_queue_stop(e->queues, now_ns);
-	if (m->value == 2 && e->links)
+	if (m->stop.phase == RP_RING_STOP_LINKS && e->links)
 		rp_links_stop(e->links, now_ns);
 }
 
-void rp_engine_on_xmsg(struct rp_engine *e, unsigned from, const struct rp_xmsg *m, uint64_t now_ns)
+void rp_engine_on_message(
+	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	e->now_ns = now_ns;
-	switch ((enum rp_xmsg_type)m->type) {
-	case RP_XMSG_PUT:
-		if (m->value || m->flags)
+	switch ((enum rp_ring_msg_type)m->type) {
+	case RP_RING_MSG_PUT:
+		if (m->put.job.kind != RP_PROCESS_PLAIN || m->put.dead_letter)
 			on_operation(e, m, now_ns);
 		else
 			on_put(e, m, now_ns);
 		return;
-	case RP_XMSG_ACK:
-		if (m->m->pkt_len == m->name_length)
+	case RP_RING_MSG_ACK:
+		if (m->mbuf->pkt_len == m->name_length)
 			on_ack(e, m, now_ns);
 		else
 			on_operation(e, m, now_ns);
 		return;
-	case RP_XMSG_ACKS:
-	case RP_XMSG_GET:
-	case RP_XMSG_REJECT:
-	case RP_XMSG_PURGE:
-	case RP_XMSG_CANCEL:
-	case RP_XMSG_FAIL:
-	case RP_XMSG_BEGUN:
-	case RP_XMSG_RUN_READ:
+	case RP_RING_MSG_ACK_BATCH:
+	case RP_RING_MSG_GET:
+	case RP_RING_MSG_REJECT:
+	case RP_RING_MSG_PURGE:
+	case RP_RING_MSG_JOB_CANCEL:
+	case RP_RING_MSG_JOB_FAIL:
+	case RP_RING_MSG_JOB_BEGUN:
+	case RP_RING_MSG_REPLY_READ:
 		on_operation(e, m, now_ns);
 		return;
-	case RP_XMSG_LETTERED:
-		rp_queue_dead_lettered(e->queues, m->token, m->status, now_ns);
+	case RP_RING_MSG_DEAD_LETTER_DONE:
+		rp_queue_dead_lettered(
+			e->queues, m->dead_letter_done.token, m->dead_letter_done.status, now_ns);
 		return;
-	case RP_XMSG_SET_POLICIES:
+	case RP_RING_MSG_SET_POLICIES:
 		on_set_policies(e, m, now_ns);
 		return;
-	case RP_XMSG_CONSUMER_OPEN:
+	case RP_RING_MSG_CONSUMER_OPEN:
 		on_consumer_open(e, m, now_ns);
 		return;
-	case RP_XMSG_CONSUMER_CLOSE:
-		rp_queue_consumer_close(e->queues, m->token, m->value, now_ns);
+	case RP_RING_MSG_CONSUMER_CLOSE:
+		rp_queue_consumer_close(
+			e->queues, m->consumer_close.consumer, m->consumer_close.reason, now_ns);
 		return;
-	case RP_XMSG_ACCEPTED:
-		for (uint64_t i = 0; i <= m->count; i++)
-			rp_queue_consumer_accepted(e->queues, m->token, m->idx + i, now_ns);
+	case RP_RING_MSG_WRITTEN:
+		for (uint64_t i = 0; i < m->written.count; i++)
+			rp_queue_consumer_accepted(
+				e->queues, m->written.consumer, m->written.first_id + i, now_ns);
 		return;
-	case RP_XMSG_ACKED:
-		rp_queue_consumer_ack(e->queues, m->token, m->node, m->idx, now_ns);
+	case RP_RING_MSG_CONSUMER_ACK:
+		rp_queue_consumer_ack(e->queues, m->consumer_ack.token, m->consumer_ack.consumer,
+			m->consumer_ack.message_id, now_ns);
 		return;
-	case RP_XMSG_RETURNED:
-		rp_queue_consumer_returned(e->queues, m->token, m->idx, now_ns);
+	case RP_RING_MSG_RETURNED:
+		rp_queue_consumer_returned(
+			e->queues, m->returned.consumer, m->returned.message_id, now_ns);
 		return;
-	case RP_XMSG_SET_RECORD:
-	case RP_XMSG_SET_CONSUMER:
+	case RP_RING_MSG_SET_DISPATCHER:
+	case RP_RING_MSG_SET_CONSUMER:
 		on_record(e, m, now_ns);
 		return;
-	case RP_XMSG_PIN:
+	case RP_RING_MSG_PIN:
 		on_pin(e, m, now_ns);
 		return;
-	case RP_XMSG_SET_NODE:
+	case RP_RING_MSG_SET_NODE:
 		on_set_node(e, m, now_ns);
 		return;
-	case RP_XMSG_SET_PEER:
+	case RP_RING_MSG_SET_PEER:
 		on_set_peer(e, m, now_ns);
 		return;
-	case RP_XMSG_SET_UNARY:
+	case RP_RING_MSG_SET_FALLBACK:
 		on_set_unary(e, m, now_ns);
 		return;
-	case RP_XMSG_UNARY_IN:
+	case RP_RING_MSG_FALLBACK_IN:
 		on_unary_in(e, m, now_ns);
 		return;
-	case RP_XMSG_UNARY_RESULT:
+	case RP_RING_MSG_FALLBACK_OUT_DONE:
 		on_unary_result(e, m, now_ns);
 		return;
-	case RP_XMSG_SNAPSHOT:
+	case RP_RING_MSG_SNAPSHOT:
 		on_snapshot(e, m, now_ns);
 		return;
-	case RP_XMSG_SET_LIMITS:
+	case RP_RING_MSG_SET_LIMITS:
 		on_set_limits(e, m, now_ns);
 		return;
-	case RP_XMSG_SET_SECRETS:
+	case RP_RING_MSG_SET_SECRETS:
 		on_set_secrets(e, m);
 		return;
-	case RP_XMSG_SET_TLS:
+	case RP_RING_MSG_SET_TLS:
 		on_set_tls(e, m);
 		return;
-	case RP_XMSG_STOP:
+	case RP_RING_MSG_STOP:
 		on_stop(e, m, now_ns);
 		return;
-	case RP_XMSG_FRAME_OUT:
+	case RP_RING_MSG_FRAME_OUT:
 		engine_on_frame_out(e, m, now_ns);
 		return;
-	case RP_XMSG_FRAME_IN:
+	case RP_RING_MSG_FRAME_IN:
 		engine_on_frame_in(e, m, now_ns);
 		return;
-	case RP_XMSG_NEIGH:
-	case RP_XMSG_PACKETS_IN:
-	case RP_XMSG_PACKETS_OUT:
-	case RP_XMSG_ICMP_IN:
+	case RP_RING_MSG_NEIGH:
+	case RP_RING_MSG_PACKETS_IN:
+	case RP_RING_MSG_PACKETS_OUT:
+	case RP_RING_MSG_ICMP_IN:
 		engine_ports_message(e, m, now_ns);
 		return;
-	case RP_XMSG_LINK:
+	case RP_RING_MSG_LINK:
 		engine_on_link(e, from, m, now_ns);
 		return;
-	case RP_XMSG_IMPAIR: /* lib/node/shard's own, as is TAP: there is no port here */
-	case RP_XMSG_TAP:
-	case RP_XMSG_TAPPED:
-	case RP_XMSG_JOB_OVER:
-	case RP_XMSG_OUTPUT_ROOM:
-	case RP_XMSG_PROCESS_END:
-	case RP_XMSG_CANCEL_ASK:
-	case RP_XMSG_RUN_EVENT:
-	case RP_XMSG_ANSWER:
-	case RP_XMSG_DELIVERY:
-	case RP_XMSG_RECALL:
-	case RP_XMSG_WITHDRAW:
-	case RP_XMSG_CONSUMER_ENDED:
-	case RP_XMSG_DEAD_LETTER:
-	case RP_XMSG_POLICIES_USED:
-	case RP_XMSG_CLAIMED:
-	case RP_XMSG_RELEASED:
-	case RP_XMSG_CONSUMER_HERE:
-	case RP_XMSG_UNARY_OUT:
-	case RP_XMSG_UNARY_DONE:
-	case RP_XMSG_LINK_STATE:
-	case RP_XMSG_SNAPSHOT_DONE:
-	case RP_XMSG_STOPPED:
-	case RP_XMSG_TYPE_COUNT:
+	case RP_RING_MSG_IMPAIR: /* lib/node/shard's own, as is TAP: there is no port here */
+	case RP_RING_MSG_TAP:
+	case RP_RING_MSG_CAPTURE:
+	case RP_RING_MSG_JOB_RELEASED:
+	case RP_RING_MSG_REPLY_CREDIT:
+	case RP_RING_MSG_JOB_END:
+	case RP_RING_MSG_JOB_ABANDONED:
+	case RP_RING_MSG_REPLY_CHUNK:
+	case RP_RING_MSG_RESPONSE:
+	case RP_RING_MSG_DELIVERY:
+	case RP_RING_MSG_RECALL:
+	case RP_RING_MSG_WITHDRAW:
+	case RP_RING_MSG_CONSUMER_ENDED:
+	case RP_RING_MSG_DEAD_LETTER:
+	case RP_RING_MSG_POLICIES_APPLIED:
+	case RP_RING_MSG_CLAIMED:
+	case RP_RING_MSG_RELEASED:
+	case RP_RING_MSG_CONSUMER_PRESENCE:
+	case RP_RING_MSG_FALLBACK_OUT:
+	case RP_RING_MSG_FALLBACK_IN_DONE:
+	case RP_RING_MSG_LINK_STATE:
+	case RP_RING_MSG_COMMAND_DONE:
+	case RP_RING_MSG_STOPPED:
+	case RP_RING_MSG_TYPE_COUNT:
 		break;
 	}
 	RP_ASSERT(!"a message that a shard is never sent");
@@ -665,15 +676,17 @@ static void stop_check(struct rp_engine *e)
 {
 	struct rp_deliver_info info;
 
-	if (e->stop_phase == 0)
+	if (e->stop_phase == RP_RING_STOP_NONE)
 		return;
 	rp_deliver_info(e->deliver, 0, &info);
-	if (e->stop_phase == 1 && (info.messages > 0 || rp_queue_is_moving(e->queues)))
+	if (e->stop_phase == RP_RING_STOP_QUEUES &&
+		(info.messages > 0 || rp_queue_is_moving(e->queues)))
 		return;
-	if (e->stop_phase == 2 && e->links && rp_links_up_count(e->links) > 0)
+	if (e->stop_phase == RP_RING_STOP_LINKS && e->links && rp_links_up_count(e->links) > 0)
 		return;
-	engine_tell(e, &(struct rp_xmsg){.type = RP_XMSG_STOPPED, .value = e->stop_phase});
-	e->stop_phase = 0;
+	engine_tell(e,
+		&(struct rp_ring_msg){.type = RP_RING_MSG_STOPPED, .stopped.phase = e->stop_phase});
+	e->stop_phase = RP_RING_STOP_NONE;
 }
 
 static void unblock(struct rp_engine *e, uint64_t now_ns)

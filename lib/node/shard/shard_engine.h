@@ -9,7 +9,7 @@
  *      through its owner, by FRAME_OUT and FRAME_IN, and `link_shard` leads them. A shard may have
  *      a stack of its own on each port, with a queue of the port that its lcore polls, or without:
  *      then another one's is used.
- *   2. Each loop turn: rp_engine_on_xmsg() for what the rings brought, rp_engine_rx() for each
+ *   2. Each loop turn: rp_engine_on_message() for what the rings brought, rp_engine_rx() for each
  *      port's burst, then rp_engine_poll(), then rp_engine_tx() of each port until it is empty.
  *   3. rp_engine_next_deadline() says how long the loop may sleep.
  *
@@ -26,7 +26,7 @@
 #include <queue/queue.h>
 #include <queue/trace.h>
 #include <net/tcp/tcp.h>
-#include <node/ring/xcore_msg.h>
+#include <node/ring/message.h>
 
 struct rp_engine;
 
@@ -38,7 +38,7 @@ struct rp_engine_ops {
 	 * -ENOBUFS: not taken; a class R message to control is refused only when its sender's
 	 * backlog is full.
 	 */
-	int (*post)(void *ctx, unsigned to, const struct rp_xmsg *m);
+	int (*post)(void *ctx, unsigned to, const struct rp_ring_msg *m);
 	/** Whether messages to control wait in that backlog. NULL: they never do. */
 	bool (*behind)(void *ctx);
 	/** Bytes nobody can guess. */
@@ -268,8 +268,8 @@ void rp_engine_destroy(struct rp_engine *e);
 void rp_engine_set_wall_offset(struct rp_engine *e, int64_t wall_minus_now_ns);
 
 /** take: what the message holds. `from` is a shard, or RP_ENGINE_CONTROL. */
-void rp_engine_on_xmsg(
-	struct rp_engine *e, unsigned from, const struct rp_xmsg *m, uint64_t now_ns);
+void rp_engine_on_message(
+	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
 /** A hint: operations on the queues with these hashes come next, so fetch their state. */
 void rp_engine_soon(struct rp_engine *e, const uint32_t *hashes, unsigned n);
 /** take: frames received on a port. */

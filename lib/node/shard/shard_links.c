@@ -22,14 +22,14 @@
  * Frames may find a ring full: they are held, or their bundle starts anew. News of bundles may not
  * be lost, nor may a frame overtake it: it waits here, and the ring counts as full meanwhile.
  */
-int engine_post_shard(struct rp_engine *e, unsigned to, const struct rp_xmsg *m)
+int engine_post_shard(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 {
 	if (e->outbox_pending[to] > 0)
 		return -ENOBUFS;
 	return e->ops->post(e->ctx, to, m);
 }
 
-static void post_sure(struct rp_engine *e, unsigned to, const struct rp_xmsg *m)
+static void post_sure(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 {
 	struct engine_outbox *o;
 
@@ -38,7 +38,7 @@ static void post_sure(struct rp_engine *e, unsigned to, const struct rp_xmsg *m)
 	if (e->outbox_tail - e->outbox_head == ENGINE_OUTBOX) {
 		e->counters.posts_lost++;
 		RP_LOG(RP_LOG_LINK, RP_LOG_CRIT, "shard %u: a message %s to shard %u found no room",
-			e->shard, rp_xmsg_type_name(m->type), to);
+			e->shard, rp_ring_msg_type_name(m->type), to);
 		return;
 	}
 	o = &e->outbox[e->outbox_tail++ % ENGINE_OUTBOX];
@@ -65,44 +65,17 @@ void engine_outbox_flush(struct rp_engine *e)
 
 static void links_post(void *ctx, unsigned shard, const struct rp_link_msg *l)
 {
-	struct rp_xmsg m = {
-		.type = RP_XMSG_LINK,
-		.flags = l->flags,
-		.status = l->type,
-		.name_length = l->link,
-		.tail_length = l->why,
-		.value = l->bundle,
-		.token = l->token,
-		.node = l->node,
-		.idx = l->epoch,
-		.alloc_node = l->boot,
-		.revision = l->sent_ns,
-		.answered = l->answered_ns,
-	};
+	const struct rp_ring_msg m = {.type = RP_RING_MSG_LINK, .link = *l};
 
-	memcpy(m.owners, l->owners, sizeof(m.owners));
 	post_sure(ctx, shard, &m);
 }
 
-void engine_on_link(struct rp_engine *e, unsigned from, const struct rp_xmsg *m, uint64_t now_ns)
+void engine_on_link(
+	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_link_msg l = {
-		.type = (uint8_t)m->status,
-		.link = (uint8_t)m->name_length,
-		.why = (uint8_t)m->tail_length,
-		.flags = m->flags,
-		.bundle = m->value,
-		.token = (uint32_t)m->token,
-		.node = m->node,
-		.epoch = m->idx,
-		.boot = m->alloc_node,
-		.sent_ns = m->revision,
-		.answered_ns = m->answered,
-	};
 
-	memcpy(l.owners, m->owners, sizeof(l.owners));
 	if (e->links)
-		rp_links_on_msg(e->links, from, &l, now_ns);
+		rp_links_on_msg(e->links, from, &m->link, now_ns);
 }
 
 /* ---- links ---- */
@@ -115,9 +88,10 @@ static void links_random(void *ctx, void *out, size_t length)
 }
 
 /* Of the shards, one tells control. */
-static void tell_state(struct rp_engine *e, uint64_t node, uint32_t value)
+static void tell_state(struct rp_engine *e, uint64_t node, bool up)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_LINK_STATE, .node = node, .value = value};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_LINK_STATE, .link_state = {.node = node, .up = up}};
 
 	if (e->shard == e->link_shard)
 		engine_tell(e, &m);
@@ -126,13 +100,13 @@ static void tell_state(struct rp_engine *e, uint64_t node, uint32_t value)
 static void links_on_up(void *ctx, uint64_t node, uint32_t bundle, uint64_t boot, uint64_t now_ns)
 {
 	engine_peer_link(ctx, node, bundle, now_ns);
-	tell_state(ctx, node, 1);
+	tell_state(ctx, node, true);
 }
 
 static void links_on_down(void *ctx, uint64_t node, enum rp_link_down why, uint64_t now_ns)
 {
 	engine_peer_link(ctx, node, 0, now_ns);
-	tell_state(ctx, node, 0);
+	tell_state(ctx, node, false);
 }
 
 static int frame_shard(const struct rp_engine *e, const struct rte_mbuf *frame)
@@ -150,8 +124,11 @@ static bool frame_reroute(
 	struct engine_peer *p = engine_peer_get(e, node);
 
 	if (shard >= 0 && p) {
-		struct rp_xmsg m = {
-			.type = RP_XMSG_FRAME_IN, .node = node, .value = p->bundle, .m = frame};
+		struct rp_ring_msg m = {
+			.type = RP_RING_MSG_FRAME_IN,
+			.mbuf = frame,
+			.frame_in = {.node = node, .bundle = p->bundle},
+		};
 
 		if (engine_post_shard(e, (unsigned)shard, &m) == 0) {
 			e->counters.frames_rerouted++;
@@ -232,8 +209,12 @@ const struct rp_links_ops engine_links_ops = {
 static int frame_post(struct rp_engine *e, unsigned owner, uint64_t node, uint32_t bundle,
 	uint32_t hash, struct rte_mbuf *frame)
 {
-	const struct rp_xmsg m = {
-		.type = RP_XMSG_FRAME_OUT, .node = node, .value = bundle, .hash = hash, .m = frame};
+	const struct rp_ring_msg m = {
+		.type = RP_RING_MSG_FRAME_OUT,
+		.hash = hash,
+		.mbuf = frame,
+		.frame_out = {.node = node, .bundle = bundle},
+	};
 
 	if (engine_post_shard(e, owner, &m) == 0) {
 		e->counters.frames_rerouted++;
@@ -263,32 +244,33 @@ uint8_t *engine_frame_room(void *ctx, uint64_t node, uint32_t bundle, uint32_t h
 	return e->links ? rp_links_append(e->links, node, bundle, hash, bytes) : NULL;
 }
 
-void engine_on_frame_out(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+void engine_on_frame_out(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	int rc = e->links ? rp_links_send_posted(e->links, m->node, m->value, m->hash, m->m)
+	int rc = e->links ? rp_links_send_posted(e->links, m->frame_out.node, m->frame_out.bundle,
+				    m->hash, m->mbuf)
 			  : -ENOTCONN;
 
 	if (rc == 0)
 		return;
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 	if (rc == -EAGAIN) {
 		/* A hole in an ordered stream: the bundle starts anew, and what was lost is
 		 * repeated. */
 		e->counters.frames_overrun++;
-		rp_links_violation(e->links, m->node, now_ns);
+		rp_links_violation(e->links, m->frame_out.node, now_ns);
 	}
 }
 
-void engine_on_frame_in(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+void engine_on_frame_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct engine_peer *p = engine_peer_get(e, m->node);
+	struct engine_peer *p = engine_peer_get(e, m->frame_in.node);
 
-	if (p && p->bundle == m->value && p->broken != m->value) {
-		rp_deliver_on_frame(e->deliver, m->node, m->m, now_ns);
+	if (p && p->bundle == m->frame_in.bundle && p->broken != m->frame_in.bundle) {
+		rp_deliver_on_frame(e->deliver, m->frame_in.node, m->mbuf, now_ns);
 		return;
 	}
 	e->counters.frames_broken++;
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 }
 
 void engine_violation(void *ctx, uint64_t node, enum rp_deliver_violation why)

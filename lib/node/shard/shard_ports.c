@@ -19,55 +19,59 @@ static void on_neigh(void *ctx, const union rp_ip *ip, const uint8_t mac[6], boo
 {
 	const struct engine_port *p = ctx;
 	struct rp_engine *e = p->engine;
-	struct rp_xmsg m = {.type = RP_XMSG_NEIGH, .value = p->port, .flags = confirmed};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_NEIGH,
+		.neigh = {.port = p->port, .ip = *ip, .confirmed = confirmed},
+	};
 
-	memcpy(m.uuid, ip, sizeof(*ip));
-	memcpy(&m.idx, mac, 6);
+	memcpy(m.neigh.mac, mac, sizeof(m.neigh.mac));
 	for (unsigned s = 0; s < e->shards; s++)
 		if (s != e->shard && e->stack_shards >> s & 1 && e->ops->post(e->ctx, s, &m) != 0)
 			e->counters.neighbours_untold++;
 }
 
-static void on_neigh_told(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static struct rp_tcp_stack *stack_of(const struct rp_engine *e, uint32_t port)
 {
-	union rp_ip ip;
-	uint8_t mac[6];
+	RP_ASSERT(port < e->port_count);
+	return e->tcp[port];
+}
 
-	memcpy(&ip, m->uuid, sizeof(ip));
-	memcpy(mac, &m->idx, 6);
-	rp_net_neigh_learn(rp_tcp_net(e->tcp[m->value]), &ip, mac, m->flags & 1, now_ns);
+static void on_neigh_told(struct rp_engine *e, const struct rp_ring_neigh *n, uint64_t now_ns)
+{
+	rp_net_neigh_learn(rp_tcp_net(stack_of(e, n->port)), &n->ip, n->mac, n->confirmed, now_ns);
 }
 
 /* ---- packets of another shard's flows ---- */
 
 static void post_packets_in(struct rp_engine *e, unsigned shard)
 {
-	struct rp_xmsg *m = &e->packets_in[shard];
+	struct rp_ring_msg *m = &e->packets_in[shard];
 
-	if (m->count == 0)
+	if (m->packets.count == 0)
 		return;
-	e->counters.packets_handed += m->count;
+	e->counters.packets_handed += m->packets.count;
 	if (e->ops->post(e->ctx, shard, m) != 0) {
-		e->counters.packets_dropped += m->count;
-		rp_xmsg_free(m);
+		e->counters.packets_dropped += m->packets.count;
+		rp_ring_msg_free(m);
 	}
-	m->count = 0;
+	m->packets.count = 0;
 }
 
 static void hand_over_error(
 	struct rp_engine *e, uint32_t port, uint32_t shard, const struct rp_net_packet *packet)
 {
-	struct rp_xmsg m = {
-		.type = RP_XMSG_ICMP_IN,
-		.value = port,
-		.hash = packet->local,
-		.epoch = packet->seq,
-		.count = packet->error,
-		.attempt = packet->mtu,
-		.idx = (uint64_t)packet->local_port << 16 | packet->remote_port,
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_ICMP_IN,
+		.icmp_in = {.port = port,
+			.local_address = packet->local,
+			.remote = packet->remote,
+			.local_port = packet->local_port,
+			.remote_port = packet->remote_port,
+			.seq = packet->seq,
+			.error = packet->error,
+			.mtu = packet->mtu},
 	};
 
-	memcpy(m.uuid, &packet->remote, sizeof(packet->remote));
 	e->counters.packets_handed++;
 	if (e->ops->post(e->ctx, shard, &m) != 0)
 		e->counters.packets_dropped++;
@@ -78,45 +82,45 @@ static void hand_over(void *ctx, uint32_t shard, const struct rp_net_packet *pac
 {
 	const struct engine_port *p = ctx;
 	struct rp_engine *e = p->engine;
-	struct rp_xmsg *m = &e->packets_in[shard];
+	struct rp_ring_msg *m = &e->packets_in[shard];
 
 	if (packet->kind == RP_NET_ICMP_ERROR) {
 		hand_over_error(e, p->port, shard, packet);
 		return;
 	}
-	m->type = RP_XMSG_PACKETS_IN;
-	m->value = p->port;
-	m->packets[m->count++] = packet->m;
-	if (m->count == RP_XMSG_PACKETS_MAX)
+	m->type = RP_RING_MSG_PACKETS_IN;
+	m->packets.port = p->port;
+	m->packets.mbufs[m->packets.count++] = packet->m;
+	if (m->packets.count == RP_RING_PACKETS_MAX)
 		post_packets_in(e, shard);
 }
 
-static void on_icmp(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+static void on_icmp(struct rp_engine *e, const struct rp_ring_icmp *icmp, uint64_t now_ns)
 {
 	struct rp_net_packet packet = {
 		.kind = RP_NET_ICMP_ERROR,
-		.local = m->hash,
-		.seq = m->epoch,
-		.error = m->count,
-		.mtu = (uint16_t)m->attempt,
-		.local_port = (uint16_t)(m->idx >> 16),
-		.remote_port = (uint16_t)m->idx,
+		.local = icmp->local_address,
+		.remote = icmp->remote,
+		.local_port = icmp->local_port,
+		.remote_port = icmp->remote_port,
+		.seq = icmp->seq,
+		.error = icmp->error,
+		.mtu = icmp->mtu,
 	};
 
-	memcpy(&packet.remote, m->uuid, sizeof(packet.remote));
-	rp_tcp_rx_error(e->tcp[m->value], &packet, now_ns);
+	rp_tcp_rx_error(stack_of(e, icmp->port), &packet, now_ns);
 }
 
 /* ---- frames that leave by another shard's queue ---- */
 
 static bool post_packets_out(struct rp_engine *e, struct engine_port *p)
 {
-	if (p->out.count == 0)
+	if (p->out.packets.count == 0)
 		return true;
 	if (e->ops->post(e->ctx, p->queue_shard, &p->out) != 0)
 		return false; /* they wait here, and the stack's own queue fills up behind them */
-	e->counters.packets_out += p->out.count;
-	p->out.count = 0;
+	e->counters.packets_out += p->out.packets.count;
+	p->out.packets.count = 0;
 	return true;
 }
 
@@ -130,10 +134,11 @@ bool engine_ports_send(struct rp_engine *e)
 		if (p->queue_shard == e->shard)
 			continue;
 		while (post_packets_out(e, p)) {
-			p->out.type = RP_XMSG_PACKETS_OUT;
-			p->out.value = i;
-			p->out.count = rp_tcp_tx(e->tcp[i], p->out.packets, RP_XMSG_PACKETS_MAX);
-			if (p->out.count == 0)
+			p->out.type = RP_RING_MSG_PACKETS_OUT;
+			p->out.packets.port = i;
+			p->out.packets.count =
+				rp_tcp_tx(e->tcp[i], p->out.packets.mbufs, RP_RING_PACKETS_MAX);
+			if (p->out.packets.count == 0)
 				break;
 			sent = true;
 		}
@@ -144,42 +149,43 @@ bool engine_ports_send(struct rp_engine *e)
 bool engine_ports_waiting(const struct rp_engine *e)
 {
 	for (uint32_t i = 0; i < e->port_count; i++)
-		if (e->port[i].out.count > 0 || e->port[i].forward_head != e->port[i].forward_tail)
+		if (e->port[i].out.packets.count > 0 ||
+			e->port[i].forward_head != e->port[i].forward_tail)
 			return true;
 	return false;
 }
 
-static void on_packets_out(struct rp_engine *e, const struct rp_xmsg *m)
+static void on_packets_out(struct rp_engine *e, const struct rp_ring_msg *m)
 {
-	struct engine_port *p = &e->port[m->value];
+	struct engine_port *p = &e->port[m->packets.port];
 
-	for (uint32_t i = 0; i < m->count; i++) {
+	RP_ASSERT(m->packets.port < e->port_count);
+	for (uint32_t i = 0; i < m->packets.count; i++) {
 		if (!p->forward || p->forward_tail - p->forward_head == ENGINE_FORWARD_MAX) {
 			e->counters.packets_out_dropped++;
-			rte_pktmbuf_free(m->packets[i]);
+			rte_pktmbuf_free(m->packets.mbufs[i]);
 			continue;
 		}
-		p->forward[p->forward_tail++ % ENGINE_FORWARD_MAX] = m->packets[i];
+		p->forward[p->forward_tail++ % ENGINE_FORWARD_MAX] = m->packets.mbufs[i];
 	}
 }
 
-void engine_ports_message(struct rp_engine *e, const struct rp_xmsg *m, uint64_t now_ns)
+void engine_ports_message(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	/* A shard tells those that have stacks on the port, and there it is. */
-	RP_ASSERT(m->value < e->port_count);
+
 	switch (m->type) {
-	case RP_XMSG_PACKETS_IN:
-		rp_tcp_rx_packets(
-			e->tcp[m->value], (struct rte_mbuf **)m->packets, m->count, now_ns);
+	case RP_RING_MSG_PACKETS_IN:
+		rp_tcp_rx_packets(stack_of(e, m->packets.port),
+			(struct rte_mbuf **)m->packets.mbufs, m->packets.count, now_ns);
 		return;
-	case RP_XMSG_PACKETS_OUT:
+	case RP_RING_MSG_PACKETS_OUT:
 		on_packets_out(e, m);
 		return;
-	case RP_XMSG_ICMP_IN:
-		on_icmp(e, m, now_ns);
+	case RP_RING_MSG_ICMP_IN:
+		on_icmp(e, &m->icmp_in, now_ns);
 		return;
 	default:
-		on_neigh_told(e, m, now_ns);
+		on_neigh_told(e, &m->neigh, now_ns);
 	}
 }
 
@@ -257,8 +263,8 @@ void engine_ports_destroy(struct rp_engine *e)
 	for (uint32_t i = 0; i < e->port_count; i++) {
 		struct engine_port *p = &e->port[i];
 
-		if (p->out.count > 0)
-			rp_xmsg_free(&p->out);
+		if (p->out.packets.count > 0)
+			rp_ring_msg_free(&p->out);
 		for (; p->forward_head != p->forward_tail; p->forward_head++)
 			rte_pktmbuf_free(p->forward[p->forward_head % ENGINE_FORWARD_MAX]);
 		free(p->forward);

@@ -31,8 +31,12 @@ static int deliver_unary_send(
 	void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame, uint64_t token)
 {
 	struct rp_engine *e = ctx;
-	struct rp_xmsg m = {
-		.type = RP_XMSG_UNARY_OUT, .node = node, .hash = hash, .token = token, .m = frame};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_FALLBACK_OUT,
+		.hash = hash,
+		.mbuf = frame,
+		.fallback_out = {.token = token, .node = node},
+	};
 
 	return e->ops->post(e->ctx, RP_ENGINE_CONTROL, &m);
 }
@@ -146,19 +150,18 @@ bool engine_apart(void *ctx, struct rp_span name, uint64_t node)
 
 static void answer_tell(struct rp_engine *e, uint64_t token, const struct rp_queue_answer *a)
 {
-	struct rp_xmsg m = {
-		.type = RP_XMSG_ANSWER,
-		.token = token,
-		.status = (uint16_t)a->status,
-		.count = a->deleted,
-		.attempt = a->attempt,
-		.idx = a->idx,
-		.revision = a->mod_revision,
-		.tail_length = a->tail_length,
-		.value = a->meta_length,
-		.node = a->kept,
-		.epoch = a->refusal,
-		.m = a->payload,
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_RESPONSE,
+		.mbuf = a->payload,
+		.response = {.token = token,
+			.revision = a->mod_revision,
+			.status = a->status,
+			.deleted = a->deleted,
+			.attempt = a->attempt,
+			.kept = a->kept,
+			.refusal = a->refusal,
+			.key_length = a->tail_length,
+			.meta_length = a->meta_length},
 	};
 
 	engine_tell(e, &m);
@@ -170,26 +173,24 @@ static void queue_answer(void *ctx, uint64_t token, const struct rp_queue_answer
 		answer_tell(ctx, token, a);
 }
 
-static struct rp_xmsg delivery_of(uint64_t consumer, const struct rp_queue_delivery *d)
+static struct rp_ring_msg delivery_of(uint64_t consumer, const struct rp_queue_delivery *d)
 {
-	return (struct rp_xmsg){
-		.type = RP_XMSG_DELIVERY,
-		.token = consumer,
-		.idx = d->idx,
-		.revision = d->mod_revision,
-		.attempt = d->attempt,
-		.tail_length = d->tail_length,
-		.value = rp_xmsg_process(&d->process),
-		.alloc_node = d->process.request,
-		.node = d->process.left_ns + d->process.left_us * RP_NS_PER_US,
-		.m = d->payload,
+	return (struct rp_ring_msg){
+		.type = RP_RING_MSG_DELIVERY,
+		.mbuf = d->payload,
+		.delivery = {.consumer = consumer,
+			.message_id = d->idx,
+			.revision = d->mod_revision,
+			.attempt = d->attempt,
+			.key_length = d->tail_length,
+			.job = d->process},
 	};
 }
 
 static int queue_deliver(void *ctx, uint64_t consumer, const struct rp_queue_delivery *d)
 {
 	struct rp_engine *e = ctx;
-	struct rp_xmsg m = delivery_of(consumer, d);
+	struct rp_ring_msg m = delivery_of(consumer, d);
 
 	return e->ops->post(e->ctx, RP_ENGINE_CONTROL, &m) == 0 ? 0 : -EAGAIN;
 }
@@ -198,41 +199,42 @@ static int queue_deliver(void *ctx, uint64_t consumer, const struct rp_queue_del
 static int queue_job_here(void *ctx, uint64_t consumer, const struct rp_queue_delivery *d)
 {
 	struct rp_engine *e = ctx;
-	struct rp_xmsg m = delivery_of(consumer, d);
+	struct rp_ring_msg m = delivery_of(consumer, d);
 	struct rp_span head = {rte_pktmbuf_mtod(d->payload, const uint8_t *),
 		(size_t)d->tail_length + d->process.meta_length};
 
-	m.flags = 1;
-	m.m = engine_text(e, head, (struct rp_span){0});
-	if (!m.m)
+	m.delivery.already_written = true;
+	m.mbuf = engine_text(e, head, (struct rp_span){0});
+	if (!m.mbuf)
 		return -EAGAIN;
 	if (e->ops->post(e->ctx, RP_ENGINE_CONTROL, &m) == 0)
 		return 0;
-	rte_pktmbuf_free(m.m);
+	rte_pktmbuf_free(m.mbuf);
 	return -EAGAIN;
 }
 
 static void queue_job_over(void *ctx, uint64_t request, uint64_t idx)
 {
-	engine_tell(ctx,
-		&(struct rp_xmsg){.type = RP_XMSG_JOB_OVER, .idx = idx, .alloc_node = request});
+	engine_tell(ctx, &(struct rp_ring_msg){.type = RP_RING_MSG_JOB_RELEASED,
+				 .job_released = {.job_id = request, .message_id = idx}});
 }
 
 static void queue_output_room(void *ctx, uint64_t request)
 {
-	engine_tell(ctx, &(struct rp_xmsg){.type = RP_XMSG_OUTPUT_ROOM, .alloc_node = request});
+	engine_tell(ctx, &(struct rp_ring_msg){
+				 .type = RP_RING_MSG_REPLY_CREDIT, .reply_credit.job_id = request});
 }
 
 static int queue_run_event(void *ctx, const struct rp_queue_run_event *event)
 {
 	struct rp_engine *e = ctx;
-	const struct rp_xmsg m = {
-		.type = RP_XMSG_RUN_EVENT,
-		.flags = event->end,
-		.idx = event->request,
-		.value = event->meta_length,
-		.tail_length = event->tail_length,
-		.m = event->payload,
+	const struct rp_ring_msg m = {
+		.type = RP_RING_MSG_REPLY_CHUNK,
+		.mbuf = event->payload,
+		.reply_chunk = {.job_id = event->request,
+			.key_length = event->tail_length,
+			.meta_length = event->meta_length,
+			.last = event->end},
 	};
 
 	return e->ops->post(e->ctx, RP_ENGINE_CONTROL, &m) == 0 ? 0 : -EAGAIN;
@@ -240,96 +242,107 @@ static int queue_run_event(void *ctx, const struct rp_queue_run_event *event)
 
 static void queue_recall(void *ctx, uint64_t consumer, uint64_t idx)
 {
-	engine_tell(ctx, &(struct rp_xmsg){.type = RP_XMSG_RECALL, .token = consumer, .idx = idx});
+	engine_tell(ctx, &(struct rp_ring_msg){.type = RP_RING_MSG_RECALL,
+				 .recall = {.consumer = consumer, .message_id = idx}});
 }
 
 /* Tells control something with a text; without a buffer it cannot be said, which is counted. */
-static void tell_text(struct rp_engine *e, struct rp_xmsg *m, struct rp_span text, bool is_name)
+static void tell_text(struct rp_engine *e, struct rp_ring_msg *m, struct rp_span text)
 {
-	m->m = engine_text(e, text, (struct rp_span){0});
-	if (!m->m) {
+	m->mbuf = engine_text(e, text, (struct rp_span){0});
+	if (!m->mbuf) {
 		e->counters.posts_lost++;
 		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "shard %u: no buffer for a message %s", e->shard,
-			rp_xmsg_type_name(m->type));
+			rp_ring_msg_type_name(m->type));
 		return;
 	}
-	if (is_name)
-		m->name_length = (uint16_t)text.length;
-	else
-		m->tail_length = (uint16_t)text.length;
+
 	engine_tell(e, m);
 }
 
 static void queue_withdraw(
 	void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, uint64_t mod_revision)
 {
-	struct rp_xmsg m = {
-		.type = RP_XMSG_WITHDRAW, .token = consumer, .idx = idx, .revision = mod_revision};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_WITHDRAW,
+		.withdraw = {.consumer = consumer,
+			.message_id = idx,
+			.revision = mod_revision,
+			.key_length = (uint16_t)tail.length},
+	};
 
-	tell_text(ctx, &m, tail, false);
+	tell_text(ctx, &m, tail);
 }
 
 static void queue_consumer_ended(void *ctx, uint64_t consumer, enum rp_queue_end why)
 {
-	engine_tell(ctx,
-		&(struct rp_xmsg){.type = RP_XMSG_CONSUMER_ENDED, .token = consumer, .value = why});
+	engine_tell(ctx, &(struct rp_ring_msg){.type = RP_RING_MSG_CONSUMER_ENDED,
+				 .consumer_ended = {.consumer = consumer, .reason = why}});
 }
 
 static void queue_consumer_here(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
 	enum rp_queue_presence presence)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_CONSUMER_HERE, .value = presence};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_CONSUMER_PRESENCE,
+		.name_length = (uint16_t)name.length,
+		.consumer_presence.presence = presence,
+	};
 
-	memcpy(m.uuid, uuid, sizeof(m.uuid));
-	tell_text(ctx, &m, name, true);
+	memcpy(m.consumer_presence.consumer_uuid, uuid, RP_UUID_BYTES);
+	tell_text(ctx, &m, name);
 }
 
 static void queue_claimed(void *ctx, struct rp_span name, uint32_t epoch, bool pinned)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_CLAIMED, .epoch = epoch, .value = pinned};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_CLAIMED,
+		.name_length = (uint16_t)name.length,
+		.claimed = {.epoch = epoch, .pinned = pinned},
+	};
 
-	tell_text(ctx, &m, name, true);
+	tell_text(ctx, &m, name);
 }
 
-/* Puts `payload` (shared) behind `m->m`, and posts it; 0 or -EAGAIN: nothing is taken. */
-static int post_behind(struct rp_engine *e, struct rp_xmsg *m, struct rte_mbuf *payload)
+/* Puts `payload` (shared) behind `m->mbuf`, and posts it; 0 or -EAGAIN: nothing is taken. */
+static int post_behind(struct rp_engine *e, struct rp_ring_msg *m, struct rte_mbuf *payload)
 {
-	struct rte_mbuf *last = rte_pktmbuf_lastseg(m->m);
+	struct rte_mbuf *last = rte_pktmbuf_lastseg(m->mbuf);
 
 	/* Not rte_pktmbuf_chain(), which writes into the payload: that is shared. */
 	if (payload) {
 		last->next = payload;
-		m->m->nb_segs += payload->nb_segs;
-		m->m->pkt_len += payload->pkt_len;
+		m->mbuf->nb_segs += payload->nb_segs;
+		m->mbuf->pkt_len += payload->pkt_len;
 	}
 	if (e->ops->post(e->ctx, RP_ENGINE_CONTROL, m) == 0)
 		return 0;
 	last->next = NULL;
 	if (payload) {
-		m->m->nb_segs -= payload->nb_segs;
-		m->m->pkt_len -= payload->pkt_len;
+		m->mbuf->nb_segs -= payload->nb_segs;
+		m->mbuf->pkt_len -= payload->pkt_len;
 	}
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 	return -EAGAIN;
 }
 
 static int queue_process_end(void *ctx, uint64_t token, const struct rp_queue_process_end *end)
 {
 	struct rp_engine *e = ctx;
-	struct rp_xmsg m = {
-		.type = RP_XMSG_PROCESS_END,
-		.token = token,
-		.value = end->death,
-		.idx = end->request,
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_JOB_END,
 		.name_length = (uint16_t)end->name.length,
-		.tail_length = (uint16_t)end->tail.length,
-		.hash = (uint32_t)end->reply_to.length,
+		.job_end = {.token = token,
+			.job_id = end->request,
+			.outcome = end->death,
+			.reply_to_length = (uint16_t)end->reply_to.length,
+			.key_length = (uint16_t)end->tail.length},
 	};
 
-	m.m = engine_text(e, end->name, end->reply_to);
-	if (!m.m)
+	m.mbuf = engine_text(e, end->name, end->reply_to);
+	if (!m.mbuf)
 		return -EAGAIN;
-	memcpy(rte_pktmbuf_append(m.m, (uint16_t)end->tail.length), end->tail.data,
+	memcpy(rte_pktmbuf_append(m.mbuf, (uint16_t)end->tail.length), end->tail.data,
 		end->tail.length);
 	return post_behind(e, &m, end->payload);
 }
@@ -337,16 +350,15 @@ static int queue_process_end(void *ctx, uint64_t token, const struct rp_queue_pr
 static void queue_cancel(void *ctx, struct rp_span name, struct rp_span tail, uint64_t request)
 {
 	struct rp_engine *e = ctx;
-	struct rp_xmsg m = {
-		.type = RP_XMSG_CANCEL_ASK,
-		.idx = request,
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_JOB_ABANDONED,
 		.name_length = (uint16_t)name.length,
-		.tail_length = (uint16_t)tail.length,
-		.m = engine_text(e, name, tail),
+		.mbuf = engine_text(e, name, tail),
+		.job_abandoned = {.job_id = request, .key_length = (uint16_t)tail.length},
 	};
 
 	/* Asked again in a while. */
-	if (m.m)
+	if (m.mbuf)
 		engine_tell(e, &m);
 }
 
@@ -354,27 +366,31 @@ static int queue_dead_letter(void *ctx, uint64_t token, const struct rp_queue_le
 {
 	const struct rp_span to = {(const uint8_t *)letter->to, strlen(letter->to)};
 	struct rp_engine *e = ctx;
-	struct rp_xmsg m = {
-		.type = RP_XMSG_DEAD_LETTER,
-		.token = token,
-		.value = letter->death,
-		.count = letter->deliveries,
-		.revision = letter->age_ns / RP_NS_PER_US,
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_DEAD_LETTER,
 		.name_length = (uint16_t)letter->name.length,
-		.tail_length = letter->tail_length,
-		.hash = (uint32_t)to.length,
+		.dead_letter = {.token = token,
+			.age_us = letter->age_ns / RP_NS_PER_US,
+			.reason = letter->death,
+			.deliveries = letter->deliveries,
+			.target_length = (uint16_t)to.length,
+			.key_length = letter->tail_length,
+			.meta_length = letter->process.meta_length},
 	};
 
-	m.idx = letter->process.meta_length;
-	m.m = engine_text(e, letter->name, to);
-	return m.m ? post_behind(e, &m, letter->payload) : -EAGAIN;
+	m.mbuf = engine_text(e, letter->name, to);
+	return m.mbuf ? post_behind(e, &m, letter->payload) : -EAGAIN;
 }
 
 static void queue_released(void *ctx, struct rp_span name, uint32_t epoch)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_RELEASED, .epoch = epoch};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_RELEASED,
+		.name_length = (uint16_t)name.length,
+		.released.epoch = epoch,
+	};
 
-	tell_text(ctx, &m, name, true);
+	tell_text(ctx, &m, name);
 }
 
 static bool queue_behind(void *ctx)

@@ -32,7 +32,7 @@
 static const uint8_t uuid[RP_UUID_BYTES] = {1, 2, 3, 4, 5, 6, 7, 8, 9};
 
 struct sent {
-	struct rp_xmsg m;
+	struct rp_ring_msg m;
 	struct rp_qmsg_process process;
 	uint32_t stream, number;
 	char value[16]; /**< its beginning */
@@ -60,31 +60,32 @@ static struct rp_span span(const char *text)
 	return (struct rp_span){(const uint8_t *)text, strlen(text)};
 }
 
-static uint32_t tokens(void *ctx, unsigned shard, enum rp_xmsg_type type)
+static uint32_t tokens(void *ctx, unsigned shard, enum rp_ring_msg_type type)
 {
 	return 1000;
 }
 
-static int post(void *ctx, unsigned shard, const struct rp_xmsg *m)
+static int post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 {
 	struct sent *s = &w.sent[w.sent_count];
 	uint8_t bytes[1024];
-	size_t length = m->m ? rp_mbuf_copy_out(m->m, 0, bytes, sizeof(bytes)) : 0;
+	size_t length = m->mbuf ? rp_mbuf_copy_out(m->mbuf, 0, bytes, sizeof(bytes)) : 0;
 	size_t head = m->name_length;
 
-	rte_pktmbuf_free(m->m);
-	if (m->type == RP_XMSG_ACCEPTED) {
-		w.accepted[strlen(w.accepted)] = (char)m->idx;
-		w.accepted[strlen(w.accepted)] = (char)(m->idx + m->count);
+	rte_pktmbuf_free(m->mbuf);
+	if (m->type == RP_RING_MSG_WRITTEN) {
+		w.accepted[strlen(w.accepted)] = (char)m->written.first_id;
+		w.accepted[strlen(w.accepted)] = (char)(m->written.first_id + m->written.count - 1);
 	}
-	if (m->type != RP_XMSG_PUT && m->type != RP_XMSG_ACK && m->type != RP_XMSG_BEGUN &&
-		m->type != RP_XMSG_FAIL && m->type != RP_XMSG_REJECT)
+	if (m->type != RP_RING_MSG_PUT && m->type != RP_RING_MSG_ACK &&
+		m->type != RP_RING_MSG_JOB_BEGUN && m->type != RP_RING_MSG_JOB_FAIL &&
+		m->type != RP_RING_MSG_REJECT)
 		return 0;
 	assert_true(w.sent_count < SENT_MAX);
 	*s = (struct sent){.m = *m};
-	if (m->type == RP_XMSG_PUT) {
-		rp_xmsg_process_read(m->value, &s->process);
-		head += m->tail_length;
+	if (m->type == RP_RING_MSG_PUT) {
+		s->process = m->put.job;
+		head += m->put.key_length;
 		rp_meta_number_read((struct rp_span){bytes + head, s->process.meta_length},
 			&s->stream, &s->number);
 		head += s->process.meta_length;
@@ -141,16 +142,15 @@ static int setup_of(uint64_t user)
 		.pool = w.pool,
 	};
 	struct rp_meta meta = {.reply_to = span(REPLY)};
-	struct rp_qmsg_process p = {.kind = RP_PROCESS_REQUEST, .request = REQUEST};
+	struct rp_qmsg_process p = {
+		.kind = RP_PROCESS_REQUEST, .request = REQUEST, .left_ns = 60 * RP_NS_PER_S};
 	uint8_t bytes[1024] = "t1";
-	struct rp_xmsg m = {
-		.type = RP_XMSG_DELIVERY,
-		.token = CONSUMER | 1ull << 63,
-		.idx = IDX,
-		.alloc_node = REQUEST,
-		.tail_length = 2,
-		.revision = 5,
-		.node = 60 * RP_NS_PER_S,
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_DELIVERY,
+		.delivery = {.consumer = CONSUMER | 1ull << 63,
+			.message_id = IDX,
+			.key_length = 2,
+			.revision = 5},
 	};
 	int64_t revision;
 
@@ -162,9 +162,9 @@ static int setup_of(uint64_t user)
 		0);
 	rp_broker_consumer_user(w.c, CONSUMER, user);
 	p.meta_length = (uint16_t)rp_meta_write(&meta, bytes + 2);
-	m.value = rp_xmsg_process(&p);
-	m.m = rp_mbuf_from(w.pool, bytes, 2u + p.meta_length + 1);
-	rp_broker_on_xmsg(w.c, 0, &m, now());
+	m.delivery.job = p;
+	m.mbuf = rp_mbuf_from(w.pool, bytes, 2u + p.meta_length + 1);
+	rp_broker_on_message(w.c, 0, &m, now());
 	return 0;
 }
 
@@ -183,7 +183,7 @@ static int teardown(void **state)
 static void put_by(uint64_t user, uint64_t token, const char *value)
 {
 	const struct rp_broker_queue_op op = {
-		.type = RP_XMSG_PUT,
+		.type = RP_RING_MSG_PUT,
 		.hash = rp_queue_hash(REPLY, strlen(REPLY)),
 		.name = span(REPLY),
 		.tail = span("t1"),
@@ -203,17 +203,22 @@ static void put(uint64_t token, const char *value)
 static struct sent *answer_next(enum rp_qstatus status)
 {
 	struct sent *s = NULL;
-	struct rp_xmsg m = {.type = RP_XMSG_ANSWER, .status = (uint16_t)status, .count = 1};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_RESPONSE, .response = {.status = status, .deleted = 1}};
 
 	for (unsigned i = 0; i < w.sent_count && !s; i++) {
-		if (!w.sent[i].answered && w.sent[i].m.type != RP_XMSG_BEGUN &&
-			w.sent[i].m.type != RP_XMSG_FAIL)
+		if (!w.sent[i].answered && w.sent[i].m.type != RP_RING_MSG_JOB_BEGUN &&
+			w.sent[i].m.type != RP_RING_MSG_JOB_FAIL)
 			s = &w.sent[i];
 	}
 	assert_non_null(s);
 	s->answered = true;
-	m.token = s->m.token;
-	rp_broker_on_xmsg(w.c, 0, &m, now());
+	if (s->m.type == RP_RING_MSG_PUT)
+		m.response.token = s->m.put.token;
+	else
+		m.response.token =
+			s->m.type == RP_RING_MSG_ACK ? s->m.ack.token : s->m.reject.token;
+	rp_broker_on_message(w.c, 0, &m, now());
 	return s;
 }
 
@@ -222,7 +227,7 @@ static unsigned outs(void)
 	unsigned n = 0;
 
 	for (unsigned i = 0; i < w.sent_count; i++)
-		n += !w.sent[i].answered && w.sent[i].m.type == RP_XMSG_PUT;
+		n += !w.sent[i].answered && w.sent[i].m.type == RP_RING_MSG_PUT;
 	return n;
 }
 
@@ -241,7 +246,7 @@ static void test_several_under_way(void **state)
 	put(3, "c");
 	put(4, "{\"v\":1,\"final\":true}");
 	assert_int_equal(w.sent_count, 4); /* that it has begun, and three outputs */
-	assert_int_equal(w.sent[0].m.type, RP_XMSG_BEGUN);
+	assert_int_equal(w.sent[0].m.type, RP_RING_MSG_JOB_BEGUN);
 	for (unsigned i = 1; i <= 3; i++) {
 		assert_int_equal(w.sent[i].process.kind, RP_PROCESS_OUTPUT);
 		assert_int_equal(w.sent[i].number, i);
@@ -253,7 +258,7 @@ static void test_several_under_way(void **state)
 	assert_int_equal(w.sent_count, 4);
 	answer_next(RP_Q_OK);
 	assert_int_equal(w.sent_count, 5);
-	assert_int_equal(w.sent[4].m.type, RP_XMSG_ACK);
+	assert_int_equal(w.sent[4].m.type, RP_RING_MSG_ACK);
 	answer_next(RP_Q_OK);
 	for (unsigned i = 0; i < 4; i++)
 		answered(i, i + 1, RP_Q_OK);
@@ -299,8 +304,10 @@ static void test_refused_in_the_middle(void **state)
 	assert_int_equal(outs(), 0);
 	assert_int_equal(w.answer_count, 1);
 	/* The requester reads again. */
-	rp_broker_on_xmsg(w.c, 0,
-		&(struct rp_xmsg){.type = RP_XMSG_OUTPUT_ROOM, .alloc_node = REQUEST}, now());
+	rp_broker_on_message(w.c, 0,
+		&(struct rp_ring_msg){
+			.type = RP_RING_MSG_REPLY_CREDIT, .reply_credit.job_id = REQUEST},
+		now());
 	assert_int_equal(outs(), 3);
 	for (unsigned i = 0; i < 3; i++) {
 		const struct sent *s = &w.sent[w.sent_count - 3 + i];
@@ -357,11 +364,12 @@ static void test_unreachable(void **state)
 /* It is taken back: what is not out is refused at once, what is out by its answer. */
 static void test_over(void **state)
 {
-	const struct rp_xmsg over = {.type = RP_XMSG_JOB_OVER, .idx = IDX, .alloc_node = REQUEST};
+	const struct rp_ring_msg over = {.type = RP_RING_MSG_JOB_RELEASED,
+		.job_released = {.job_id = REQUEST, .message_id = IDX}};
 
 	for (unsigned i = 0; i < 66; i++)
 		put(1 + i, "x");
-	rp_broker_on_xmsg(w.c, 0, &over, now());
+	rp_broker_on_message(w.c, 0, &over, now());
 	assert_int_equal(w.answer_count, 2);
 	answered(0, 66, RP_Q_NOT_LIVE);
 	put(70, "late");
@@ -376,7 +384,7 @@ static void test_over(void **state)
 static void test_users(void **state)
 {
 	struct rp_broker_queue_op op = {
-		.type = RP_XMSG_ACK,
+		.type = RP_RING_MSG_ACK,
 		.hash = rp_queue_hash(QUEUE, strlen(QUEUE)),
 		.name = span(QUEUE),
 		.idx = IDX,
@@ -390,7 +398,7 @@ static void test_users(void **state)
 	answered(0, 1, RP_Q_NOT_HOLDER);
 	assert_int_equal(rp_broker_queue_op(w.c, &op, 2, now()), 0);
 	answered(1, 2, RP_Q_NOT_HOLDER);
-	op.type = RP_XMSG_REJECT;
+	op.type = RP_RING_MSG_REJECT;
 	assert_int_equal(rp_broker_queue_op(w.c, &op, 3, now()), 0);
 	answered(2, 3, RP_Q_NOT_HOLDER);
 	assert_int_equal(w.sent_count, 0);
@@ -410,7 +418,7 @@ static void test_users(void **state)
 static void test_closed_until_it_is(void **state)
 {
 	const struct rp_broker_queue_op op = {
-		.type = RP_XMSG_PUT,
+		.type = RP_RING_MSG_PUT,
 		.hash = rp_queue_hash("asked", 5),
 		.name = span("asked"),
 		.tail = span("t9"),
@@ -455,7 +463,8 @@ static void test_closed_until_it_is(void **state)
 
 static int requester_back(int64_t start_revision)
 {
-	const struct rp_xmsg opened = {.type = RP_XMSG_ANSWER, .token = REQUESTER | 1ull << 63};
+	const struct rp_ring_msg opened = {
+		.type = RP_RING_MSG_RESPONSE, .response.token = REQUESTER | 1ull << 63};
 	int64_t revision;
 	int rc;
 
@@ -463,7 +472,7 @@ static int requester_back(int64_t start_revision)
 	memset(w.shown, 0, sizeof(w.shown));
 	rc = rp_broker_consumer_open(
 		w.c, REQUESTER, span(REPLY), 0, uuid, start_revision, &revision, now());
-	rp_broker_on_xmsg(w.c, 0, &opened, now());
+	rp_broker_on_message(w.c, 0, &opened, now());
 	return rc;
 }
 
@@ -473,17 +482,17 @@ static void outputs_come(const char *letters, bool written)
 	for (; *letters; letters++) {
 		const struct rp_qmsg_process p = {.kind = RP_PROCESS_OUTPUT};
 		const uint8_t bytes[1000] = {'t', (uint8_t)*letters};
-		const struct rp_xmsg m = {.type = RP_XMSG_DELIVERY,
-			.token = REQUESTER | 1ull << 63,
-			.idx = bytes[1],
-			.revision = bytes[1],
-			.tail_length = 1,
-			.value = rp_xmsg_process(&p),
-			.m = rp_mbuf_from(w.pool, bytes, sizeof(bytes))};
+		const struct rp_ring_msg m = {.type = RP_RING_MSG_DELIVERY,
+			.delivery = {.consumer = REQUESTER | 1ull << 63,
+				.message_id = bytes[1],
+				.revision = bytes[1],
+				.key_length = 1,
+				.job = p},
+			.mbuf = rp_mbuf_from(w.pool, bytes, sizeof(bytes))};
 
-		rp_broker_on_xmsg(w.c, 0, &m, now());
+		rp_broker_on_message(w.c, 0, &m, now());
 		if (written)
-			rp_broker_consumer_accepted(w.c, REQUESTER, m.idx);
+			rp_broker_consumer_accepted(w.c, REQUESTER, m.delivery.message_id);
 	}
 }
 

@@ -16,9 +16,9 @@
 
 #define POOL_ROOM 2048
 
-static int post(void *ctx, unsigned to, const struct rp_xmsg *m)
+static int post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 	return 0;
 }
 
@@ -28,11 +28,20 @@ static void no_random(void *ctx, void *out, size_t length)
 
 static const struct rp_engine_ops ops = {.post = post, .random = no_random};
 
-static void say(struct rp_engine *e, enum rp_xmsg_type type, uint64_t node, uint32_t value)
+static void set_fallback(struct rp_engine *e, uint64_t node, bool up)
 {
-	struct rp_xmsg m = {.type = (uint8_t)type, .node = node, .value = value};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_SET_FALLBACK, .set_fallback = {.node = node, .up = up}};
 
-	rp_engine_on_xmsg(e, RP_ENGINE_CONTROL, &m, 1000);
+	rp_engine_on_message(e, RP_ENGINE_CONTROL, &m, 1000);
+}
+
+static void set_node(struct rp_engine *e, uint64_t node, enum rp_node_state state)
+{
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_SET_NODE, .set_node = {.node = node, .state = state}};
+
+	rp_engine_on_message(e, RP_ENGINE_CONTROL, &m, 1000);
 }
 
 static void test_come_and_go(void **state)
@@ -47,12 +56,12 @@ static void test_come_and_go(void **state)
 	assert_non_null(e);
 	/* As control tells it: a way to the node, then it is none of ours any more. */
 	for (uint64_t node = 2; node < 2 * RP_PEERS_MAX; node++) {
-		say(e, RP_XMSG_SET_UNARY, node, 1);
+		set_fallback(e, node, true);
 		assert_true(engine_peer_get(e, node)->unary);
 		assert_true(rp_deliver_reachable(e->deliver, node));
-		say(e, RP_XMSG_SET_NODE, node, RP_NODE_ONLINE);
-		say(e, RP_XMSG_SET_NODE, node, RP_NODE_GONE);
-		say(e, RP_XMSG_SET_UNARY, node, 0);
+		set_node(e, node, RP_NODE_ONLINE);
+		set_node(e, node, RP_NODE_GONE);
+		set_fallback(e, node, false);
 		assert_false(rp_deliver_reachable(e->deliver, node));
 	}
 	/* Those that are there keep their places, and one too many gets none. */

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach t : ['clock', 'xcore', 'xcore_stress']
+foreach t : ['clock', 'ring', 'ring_stress']
 	test('unit/node/ring/' + t,
 		executable(t + '_test', t + '_test.c',
 			dependencies: [dep_ring, dep_cmocka, dep_threads]),

@@ -24,17 +24,17 @@
 static struct rte_mempool *pool;
 static uint64_t delivered[MESSAGES];
 static unsigned delivered_count, answers;
-static struct rp_xmsg answer;
+static struct rp_ring_response answer;
 
-static int post(void *ctx, unsigned to, const struct rp_xmsg *m)
+static int post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
-	if (m->type == RP_XMSG_DELIVERY)
-		delivered[delivered_count++] = m->idx;
-	if (m->type == RP_XMSG_ANSWER) {
-		answer = *m;
+	if (m->type == RP_RING_MSG_DELIVERY)
+		delivered[delivered_count++] = m->delivery.message_id;
+	if (m->type == RP_RING_MSG_RESPONSE) {
+		answer = m->response;
 		answers++;
 	}
-	rte_pktmbuf_free(m->m);
+	rte_pktmbuf_free(m->mbuf);
 	return 0;
 }
 
@@ -56,27 +56,28 @@ static struct rte_mbuf *chain(const void *data, size_t length)
 	return m;
 }
 
-static void say(struct rp_engine *e, struct rp_xmsg m, const void *data, size_t length)
+static void say(struct rp_engine *e, struct rp_ring_msg m, const void *data, size_t length)
 {
 	m.name_length = strlen(NAME);
 	m.hash = rp_queue_hash((const uint8_t *)NAME, strlen(NAME));
-	m.m = chain(data, length);
-	rp_engine_on_xmsg(e, RP_ENGINE_CONTROL, &m, 2000);
+	m.mbuf = chain(data, length);
+	rp_engine_on_message(e, RP_ENGINE_CONTROL, &m, 2000);
 	for (unsigned i = 0; i < 100 && rp_engine_poll(e, 2000); i++)
 		;
 }
 
 static void acks(struct rp_engine *e, const uint64_t *idx, unsigned count, uint8_t who)
 {
-	struct rp_xmsg m = {.type = RP_XMSG_ACKS, .token = 99, .count = count};
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_ACK_BATCH, .ack_batch = {.token = 99, .count = count}};
 
-	memset(m.uuid, who, sizeof(m.uuid));
+	memset(m.ack_batch.consumer_uuid, who, RP_UUID_BYTES);
 	answers = 0;
 	say(e, m, idx, count * sizeof(*idx));
 	assert_int_equal(answers, 1);
 	assert_int_equal(answer.token, 99);
-	assert_int_equal(answer.flags, 1);
-	for (unsigned i = 0; i < RP_XMSG_ACKS_OPEN_MAX; i++)
+	assert_true(answer.ack_batch);
+	for (unsigned i = 0; i < RP_RING_ACK_BATCHES_PENDING_MAX; i++)
 		assert_int_equal(e->acks[i].open, 0);
 }
 
@@ -94,15 +95,17 @@ static struct rp_engine *engine_create(void)
 	struct rp_engine *e = rp_engine_create(&c, &ops, NULL, 0);
 
 	assert_non_null(e);
-	rp_engine_on_xmsg(e, RP_ENGINE_CONTROL,
-		&(struct rp_xmsg){.type = RP_XMSG_SET_NODE, .node = 1, .value = RP_NODE_ONLINE},
+	rp_engine_on_message(e, RP_ENGINE_CONTROL,
+		&(struct rp_ring_msg){.type = RP_RING_MSG_SET_NODE,
+			.set_node = {.node = 1, .state = RP_NODE_ONLINE}},
 		1000);
 	return e;
 }
 
 static void test_together(void **state)
 {
-	struct rp_xmsg open = {.type = RP_XMSG_CONSUMER_OPEN, .token = CONSUMER};
+	struct rp_ring_msg open = {
+		.type = RP_RING_MSG_CONSUMER_OPEN, .consumer_open.consumer = CONSUMER};
 	struct rp_engine *e;
 	uint64_t some[4];
 	char tail[16];
@@ -111,13 +114,13 @@ static void test_together(void **state)
 		"pool", 1023, 0, 0, RTE_PKTMBUF_HEADROOM + POOL_ROOM, SOCKET_ID_ANY, "ring_mp_mc");
 	assert_non_null(pool);
 	e = engine_create();
-	memset(open.uuid, 3, sizeof(open.uuid));
+	memset(open.consumer_open.consumer_uuid, 3, RP_UUID_BYTES);
 	say(e, open, ";prefetch=250", 13);
 	for (unsigned i = 0; i < MESSAGES; i++) {
-		struct rp_xmsg put = {.type = RP_XMSG_PUT, .token = 1000 + i};
+		struct rp_ring_msg put = {.type = RP_RING_MSG_PUT, .put.token = 1000 + i};
 
-		put.tail_length = (uint16_t)snprintf(tail, sizeof(tail), "t%u", i);
-		say(e, put, tail, put.tail_length);
+		put.put.key_length = (uint16_t)snprintf(tail, sizeof(tail), "t%u", i);
+		say(e, put, tail, put.put.key_length);
 	}
 	assert_int_equal(delivered_count, MESSAGES);
 	assert_int_equal(held(e), MESSAGES);
@@ -125,7 +128,7 @@ static void test_together(void **state)
 	/* Another one's: refused, and nothing goes. */
 	acks(e, delivered, 4, 4);
 	assert_int_equal(answer.status, RP_Q_NOT_HOLDER);
-	assert_int_equal(answer.count, 0);
+	assert_int_equal(answer.deleted, 0);
 	assert_int_equal(held(e), MESSAGES);
 	/* What is unknown is none; what is said twice went once. */
 	some[0] = some[3] = delivered[0];
@@ -133,12 +136,12 @@ static void test_together(void **state)
 	some[2] = delivered[MESSAGES - 1] + 1000;
 	acks(e, some, 4, 3);
 	assert_int_equal(answer.status, RP_Q_OK);
-	assert_int_equal(answer.count, 2);
+	assert_int_equal(answer.deleted, 2);
 	assert_int_equal(held(e), MESSAGES - 2);
 	/* As many as one carries, and the rest. */
-	acks(e, delivered + 1, RP_XMSG_ACKS_MAX, 3);
-	assert_int_equal(answer.count, RP_XMSG_ACKS_MAX);
-	acks(e, delivered + 1 + RP_XMSG_ACKS_MAX, MESSAGES - 2 - RP_XMSG_ACKS_MAX, 3);
+	acks(e, delivered + 1, RP_RING_ACK_BATCH_MAX, 3);
+	assert_int_equal(answer.deleted, RP_RING_ACK_BATCH_MAX);
+	acks(e, delivered + 1 + RP_RING_ACK_BATCH_MAX, MESSAGES - 2 - RP_RING_ACK_BATCH_MAX, 3);
 	assert_int_equal(held(e), 0);
 	rp_engine_destroy(e);
 	assert_int_equal(rte_mempool_avail_count(pool), 1023);

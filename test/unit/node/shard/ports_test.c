@@ -35,7 +35,7 @@ struct shard {
 	struct node *node;
 	unsigned index;
 	struct rp_engine *engine;
-	struct rp_xmsg ring[RING];
+	struct rp_ring_msg ring[RING];
 	uint8_t from[RING];
 	unsigned head, tail;
 };
@@ -53,18 +53,18 @@ static struct rp_rand chance;
 static unsigned lose_percent; /* of messages between shards, as a full ring refuses them */
 static uint64_t now = 1000 * RP_NS_PER_S;
 
-static int post(void *ctx, unsigned to, const struct rp_xmsg *m)
+static int post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
 	struct shard *s = ctx, *target;
 
 	if (to == RP_ENGINE_CONTROL) {
-		if (m->type == RP_XMSG_LINK_STATE)
-			s->node->links_up = m->value;
-		rp_xmsg_free(m);
+		if (m->type == RP_RING_MSG_LINK_STATE)
+			s->node->links_up = m->link_state.up;
+		rp_ring_msg_free(m);
 		return 0;
 	}
 	target = &s->node->shard[to];
-	if (rp_xmsg_class_of(m->type) == RP_XMSG_CLASS_N &&
+	if (rp_ring_msg_is_new_work(m->type) &&
 		(target->tail - target->head == RING || rp_rand_below(&chance, 100) < lose_percent))
 		return -ENOBUFS;
 	assert_true(target->tail - target->head < RING);
@@ -171,13 +171,13 @@ static void node_new(unsigned index)
 
 static void add_peer(struct node *n)
 {
-	struct rp_xmsg_peer peer = {
-		.tcp_family = 4, .tcp_port = 7400, .tcp_addr = {10, 0, 0, (uint8_t)(2 - n->index)}};
-	struct rp_xmsg m = {.type = RP_XMSG_SET_PEER,
-		.node = 2 - n->index,
-		.m = rp_mbuf_from(n->pool, &peer, sizeof(peer))};
+	struct rp_ring_set_peer peer = {.node = 2 - n->index,
+		.tcp_family = 4,
+		.tcp_port = 7400,
+		.tcp_addr = {10, 0, 0, (uint8_t)(2 - n->index)}};
+	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_PEER, .set_peer = peer};
 
-	rp_engine_on_xmsg(n->shard[LINK_SHARD].engine, RP_ENGINE_CONTROL, &m, now);
+	rp_engine_on_message(n->shard[LINK_SHARD].engine, RP_ENGINE_CONTROL, &m, now);
 }
 
 static void turn(struct shard *s)
@@ -186,9 +186,9 @@ static void turn(struct shard *s)
 	unsigned n;
 
 	while (s->head != s->tail) {
-		struct rp_xmsg m = s->ring[s->head % RING];
+		struct rp_ring_msg m = s->ring[s->head % RING];
 
-		rp_engine_on_xmsg(s->engine, s->from[s->head++ % RING], &m, now);
+		rp_engine_on_message(s->engine, s->from[s->head++ % RING], &m, now);
 	}
 	rp_engine_poll(s->engine, now);
 	if (s->index != 0)
@@ -222,7 +222,7 @@ static void nodes_free(void)
 			struct shard *k = &n->shard[s];
 
 			for (; k->head != k->tail; k->head++)
-				rp_xmsg_free(&k->ring[k->head % RING]);
+				rp_ring_msg_free(&k->ring[k->head % RING]);
 			rp_engine_destroy(k->engine);
 		}
 		free(n->place);

@@ -3,19 +3,19 @@
 
 /*
  * The rings between the planes: one single-producer single-consumer rte_ring per ordered pair
- * (shard to shard, control to shard, shard to control) that carries struct rp_xmsg by value
- * (design 2.3). What the messages mean is in xcore_msg.h; this file only moves them.
+ * (shard to shard, control to shard, shard to control) that carries struct rp_ring_msg by value
+ * (design 2.3). What the messages mean is in message.h; this file only moves them.
  *
- *   1. rp_xcore_create() on the control thread after EAL's start, before any shard runs.
- *   2. Each side takes its end: rp_xcore_end(x, shard) or rp_xcore_end(x, RP_XCORE_CONTROL). An end
- *      is used by one thread only.
- *   3. A turn of either loop: rp_xcore_recv() until it gives nothing or the turn's budget is used,
- *      work, rp_xcore_send(), and once at the turn's end rp_xcore_flush(): it moves the backlog and
+ *   1. rp_ring_set_create() on the control thread after EAL's start, before any shard runs.
+ *   2. Each side takes its end: rp_ring_endpoint(x, shard) or rp_ring_endpoint(x, RP_RING_CONTROL).
+ * An end is used by one thread only.
+ *   3. A turn of either loop: rp_ring_recv() until it gives nothing or the turn's budget is used,
+ *      work, rp_ring_send(), and once at the turn's end rp_ring_flush(): it moves the backlog and
  *      rings whoever sleeps. Without the flush a sleeper may not learn of what was sent to it.
- *   4. To sleep: rp_xcore_sleep() (shard), or rp_xcore_sleep_begin(), epoll on rp_xcore_fd(),
- *      rp_xcore_sleep_end() (control).
+ *   4. To sleep: rp_ring_sleep() (shard), or rp_ring_sleep_begin(), epoll on rp_ring_fd(),
+ *      rp_ring_sleep_end() (control).
  *   5. After the threads have stopped: recv on every end frees what the messages hold, then
- *      rp_xcore_destroy().
+ *      rp_ring_set_destroy().
  *
  * Token rule of the control<->shard rings. A ring of N usable slots is cut in three parts, normal,
  * reserve and answers: N = n + r + a. The producer knows the class of each message that it has in
@@ -27,10 +27,10 @@
  *   - Class RESERVE (acknowledges, cancels, withdrawals) needs the second only. Past it the message
  *     waits in a bounded backlog of the sender, in order, and NORMAL ones are refused meanwhile;
  *     -EAGAIN only when the backlog is full too.
- *   - A message that wants an answer is sent with RP_XCORE_ASKS. It also takes one of the `a`
+ *   - A message that wants an answer is sent with RP_RING_REQUEST. It also takes one of the `a`
  *     answer slots of the ring that comes back, and holds it until the answer has been received
  *     here; NORMAL asks may hold all but an eighth of them, RESERVE asks all.
- *   - Class ANSWER answers one message received with RP_XCORE_ASKS, exactly one for each.
+ *   - Class ANSWER answers one message received with RP_RING_REQUEST, exactly one for each.
  *
  * Answers always fit. At any moment the answers that lie in a ring were each asked for by a message
  * whose answer slot is still held by the asker, so there are at most a of them; NORMAL and RESERVE
@@ -55,28 +55,17 @@
 #include <stdint.h>
 
 #include <base/util/units.h>
+#include <node/ring/message.h>
 
-struct rp_xcore;
-struct rp_xcore_end;
-struct rp_xmsg;
+struct rp_ring_set;
+struct rp_ring_endpoint;
 
 /** The control thread's end; shards are 0 .. shard_count - 1. */
-#define RP_XCORE_CONTROL RP_SHARDS_MAX
-#define RP_XCORE_ENDS_MAX (RP_SHARDS_MAX + 1)
-
-/** How a message is sent: one class, and RP_XCORE_ASKS where an answer is wanted. */
-enum rp_xcore_how {
-	RP_XCORE_NORMAL = 0,
-	RP_XCORE_RESERVE = 1,
-	RP_XCORE_ANSWER = 2,
-	RP_XCORE_CLASS_MASK = 3,
-	/** Holds an answer slot until the answer is received. Control<->shard, NORMAL and RESERVE.
-	 */
-	RP_XCORE_ASKS = 4,
-};
+#define RP_RING_CONTROL RP_SHARDS_MAX
+#define RP_RING_ENDPOINTS_MAX (RP_SHARDS_MAX + 1)
 
 /** Counters of an end; any thread may read them, relaxed. */
-#define RP_XCORE_COUNTERS(X)                                                           \
+#define RP_RING_COUNTERS(X)                                                            \
 	X(sent, "messages put into a ring")                                            \
 	X(received, "messages taken out of a ring")                                    \
 	X(no_token, "sends refused for want of a token; the caller holds the message") \
@@ -85,13 +74,13 @@ enum rp_xcore_how {
 	X(rings, "wake-ups written to the eventfd of another end")                     \
 	X(sleeps, "times that this end slept")
 
-struct rp_xcore_stats {
+struct rp_ring_stats {
 #define X(name, text) uint64_t name;
-	RP_XCORE_COUNTERS(X)
+	RP_RING_COUNTERS(X)
 #undef X
 };
 
-struct rp_xcore_config {
+struct rp_ring_config {
 	unsigned shard_count;		 /**< 1 .. RP_SHARDS_MAX */
 	int control_socket;		 /**< NUMA socket, or SOCKET_ID_ANY (-1) */
 	int shard_socket[RP_SHARDS_MAX]; /**< of the rings that the shard reads */
@@ -105,89 +94,85 @@ struct rp_xcore_config {
 };
 
 /** Returns the bytes of DPDK memory that the rings of `shards` shards take at default sizes. */
-uint64_t rp_xcore_memory_bytes(unsigned shards);
+uint64_t rp_ring_memory_bytes(unsigned shards);
 
 /** NULL and errno: EINVAL, ENOMEM, EMFILE. Control thread, EAL running. */
-struct rp_xcore *rp_xcore_create(const struct rp_xcore_config *config);
+struct rp_ring_set *rp_ring_set_create(const struct rp_ring_config *config);
 /** NULL is fine. Messages still inside are forgotten, not freed: drain first. */
-void rp_xcore_destroy(struct rp_xcore *x);
+void rp_ring_set_destroy(struct rp_ring_set *x);
 
 /** borrow, valid until destroy; RP_ASSERT on an id that does not exist. */
-struct rp_xcore_end *rp_xcore_end(struct rp_xcore *x, unsigned id);
-unsigned rp_xcore_end_id(const struct rp_xcore_end *e);
-unsigned rp_xcore_shard_count(const struct rp_xcore *x);
+struct rp_ring_endpoint *rp_ring_endpoint(struct rp_ring_set *x, unsigned id);
+unsigned rp_ring_endpoint_id(const struct rp_ring_endpoint *e);
+unsigned rp_ring_shard_count(const struct rp_ring_set *x);
 
 /**
  * Copies *m into the ring to `to` (not this end itself). take on 0: what the message holds (mbufs)
- * is the receiver's. -EAGAIN: out of tokens, hold it and try again when rp_xcore_tokens() is not 0
+ * is the receiver's. -EAGAIN: out of tokens, hold it and try again when rp_ring_space() is not 0
  * (the end is woken for that); -ENOBUFS: shard->shard, ring and backlog full. `how` is an
- * enum rp_xcore_how; between shards it must be RP_XCORE_NORMAL.
+ * enum rp_ring_how; between shards it must be RP_RING_NORMAL.
  */
-int rp_xcore_send(struct rp_xcore_end *e, unsigned to, const struct rp_xmsg *m, unsigned how);
+int rp_ring_send(
+	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned how);
 
-/**
- * The `how` of a message's type, by the table in xcore_msg.h: answered types ask, their answers
- * answer, class R uses the reserve.
- */
-unsigned rp_xcore_how_of(unsigned type);
-
-/** rp_xcore_send() with the `how` of m->type (between shards: NORMAL). */
-int rp_xcore_post(struct rp_xcore_end *e, unsigned to, const struct rp_xmsg *m);
+/** rp_ring_send() with the `how` of m->type (between shards: NORMAL). */
+int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m);
 
 /**
  * How many messages sent with `how` would be taken now; UINT32_MAX is never returned. For ANSWER:
  * how many answers are owed to `to`. 0 also marks the end as one that waits for tokens, so that it
  * is woken when there are some.
  */
-uint32_t rp_xcore_tokens(struct rp_xcore_end *e, unsigned to, unsigned how);
+uint32_t rp_ring_space(struct rp_ring_endpoint *e, unsigned to, unsigned how);
 
 /** Up to `max` messages of one sender, oldest first. take: what they hold is the caller's. */
-unsigned rp_xcore_recv(struct rp_xcore_end *e, unsigned from, struct rp_xmsg *out, unsigned max);
+unsigned rp_ring_recv(
+	struct rp_ring_endpoint *e, unsigned from, struct rp_ring_msg *out, unsigned max);
 
 /**
  * Up to `max` messages from whoever has some, each sender's in order, the senders in turn: the next
  * call begins behind the one that this call ended with. `from` (may be NULL) gets the sender of
  * each.
  */
-unsigned rp_xcore_recv_any(
-	struct rp_xcore_end *e, struct rp_xmsg *out, uint8_t *from, unsigned max);
+unsigned rp_ring_recv_any(
+	struct rp_ring_endpoint *e, struct rp_ring_msg *out, uint8_t *from, unsigned max);
 
 /** How many messages to that end wait in the backlog. */
-uint32_t rp_xcore_backlog(const struct rp_xcore_end *e, unsigned to);
+uint32_t rp_ring_backlog(const struct rp_ring_endpoint *e, unsigned to);
 
 /** Moves the backlog, rings sleepers. How many messages are still in the backlog. */
-uint32_t rp_xcore_flush(struct rp_xcore_end *e);
+uint32_t rp_ring_flush(struct rp_ring_endpoint *e);
 
 /**
  * Is there something to receive, or did the receiver of a backlog or of a refused message take
  * something out? The latter is told once: then try again.
  */
-bool rp_xcore_pending(struct rp_xcore_end *e);
+bool rp_ring_pending(struct rp_ring_endpoint *e);
 
 /** The eventfd of this end (borrow), for epoll; readable when it was rung. */
-int rp_xcore_fd(const struct rp_xcore_end *e);
+int rp_ring_fd(const struct rp_ring_endpoint *e);
 
 /**
  * Declares this end asleep. False: there is work, do not sleep (and the end is awake again). True:
- * now block on rp_xcore_fd(), then rp_xcore_sleep_end(). Flushes first.
+ * now block on rp_ring_fd(), then rp_ring_sleep_end(). Flushes first.
  */
-bool rp_xcore_sleep_begin(struct rp_xcore_end *e);
+bool rp_ring_sleep_begin(struct rp_ring_endpoint *e);
 /** Declares this end awake and clears its eventfd. Harmless when it did not sleep. */
-void rp_xcore_sleep_end(struct rp_xcore_end *e);
+void rp_ring_sleep_end(struct rp_ring_endpoint *e);
 
 /**
  * Both in one for a thread that has nothing else to wait for: sleeps until rung or for `timeout_ns`
  * (RP_NEVER: until rung). True when there is something to do. The caller sets its timer slack.
  */
-bool rp_xcore_sleep(struct rp_xcore_end *e, uint64_t timeout_ns);
+bool rp_ring_sleep(struct rp_ring_endpoint *e, uint64_t timeout_ns);
 
 /** Wakes end `to`, asleep or not (a stop, a signal). Any thread. */
-void rp_xcore_wake(struct rp_xcore *x, unsigned to);
+void rp_ring_wake(struct rp_ring_set *x, unsigned to);
 
 /** Messages in the ring between two ends, and how many it takes; 0, 0: there is none. Any thread.
  */
-void rp_xcore_ring(
-	const struct rp_xcore *x, unsigned from, unsigned to, uint32_t *used, uint32_t *size);
+void rp_ring_usage(
+	const struct rp_ring_set *x, unsigned from, unsigned to, uint32_t *used, uint32_t *size);
 
 /** A copy of the counters. Any thread. */
-void rp_xcore_get_stats(const struct rp_xcore_end *e, struct rp_xcore_stats *out);
+void rp_ring_get_stats(const struct rp_ring_endpoint *e, struct rp_ring_stats *out);

@@ -21,13 +21,13 @@
 
 #include <base/util/assert.h>
 #include <base/util/rand.h>
-#include <node/ring/xcore.h>
-#include <node/ring/xcore_msg.h>
+#include <node/ring/ring.h>
+#include <node/ring/message.h>
 
 #include "../../../eal.h"
 
 #define PARTIES 3
-static const unsigned party_id[PARTIES] = {RP_XCORE_CONTROL, 0, 1};
+static const unsigned party_id[PARTIES] = {RP_RING_CONTROL, 0, 1};
 
 struct lane {
 	uint64_t sent[2], got[2]; /**< one-way, by class */
@@ -37,7 +37,7 @@ struct lane {
 };
 
 struct party {
-	struct rp_xcore *x;
+	struct rp_ring_set *x;
 	unsigned index;
 	uint64_t per_lane, seed;
 	struct lane lane[PARTIES];
@@ -50,23 +50,23 @@ static bool between_shards(unsigned a, unsigned b)
 	return a != 0 && b != 0;
 }
 
-static void party_receive(struct party *p, unsigned other, const struct rp_xmsg *m)
+static void party_receive(struct party *p, unsigned other, const struct rp_ring_msg *m)
 {
 	struct lane *l = &p->lane[other];
 
 	switch (m->type) {
 	case KIND_NORMAL:
 	case KIND_RESERVE:
-		RP_ASSERT(m->token == l->got[m->type]);
+		RP_ASSERT(m->put.token == l->got[m->type]);
 		l->got[m->type]++;
 		break;
 	case KIND_ASK:
 		l->asks_got++;
 		RP_ASSERT(l->owed_count < RP_ARRAY_SIZE(l->owed));
-		l->owed[l->owed_count++] = m->token;
+		l->owed[l->owed_count++] = m->put.token;
 		break;
 	case KIND_ANSWER:
-		RP_ASSERT(m->token < l->asked);
+		RP_ASSERT(m->put.token < l->asked);
 		l->answers_got++;
 		break;
 	default:
@@ -74,23 +74,23 @@ static void party_receive(struct party *p, unsigned other, const struct rp_xmsg 
 	}
 }
 
-static bool party_send(struct party *p, struct rp_xcore_end *e, unsigned other, unsigned kind,
+static bool party_send(struct party *p, struct rp_ring_endpoint *e, unsigned other, unsigned kind,
 	uint64_t token, unsigned how)
 {
-	struct rp_xmsg m = {.type = (uint8_t)kind, .token = token, .node = p->index};
+	struct rp_ring_msg m = {.type = (uint8_t)kind, .put.token = token};
 
-	return rp_xcore_send(e, party_id[other], &m, how) == 0;
+	return rp_ring_send(e, party_id[other], &m, how) == 0;
 }
 
 /** True when something was sent. */
 static bool party_work(
-	struct party *p, struct rp_xcore_end *e, unsigned other, struct rp_rand *rand)
+	struct party *p, struct rp_ring_endpoint *e, unsigned other, struct rp_rand *rand)
 {
 	struct lane *l = &p->lane[other];
 	bool shards = between_shards(p->index, other), moved = false;
 
 	for (unsigned k = 0; k < 2; k++) {
-		unsigned how = shards ? RP_XCORE_NORMAL : k;
+		unsigned how = shards ? RP_RING_NORMAL : k;
 
 		while (l->sent[k] < p->per_lane && rp_rand_below(rand, 8) != 0 &&
 			party_send(p, e, other, k, l->sent[k], how)) {
@@ -101,16 +101,16 @@ static bool party_work(
 	if (shards)
 		return moved;
 	while (l->asked < p->per_lane && rp_rand_below(rand, 4) != 0) {
-		unsigned class = rp_rand_below(rand, 8) ? RP_XCORE_NORMAL : RP_XCORE_RESERVE;
+		unsigned class = rp_rand_below(rand, 8) ? RP_RING_NORMAL : RP_RING_RESERVE;
 
-		if (!party_send(p, e, other, KIND_ASK, l->asked, class | RP_XCORE_ASKS))
+		if (!party_send(p, e, other, KIND_ASK, l->asked, class | RP_RING_REQUEST))
 			break;
 		l->asked++;
 		moved = true;
 	}
 	while (l->owed_count > 0 && rp_rand_below(rand, 4) != 0) {
 		RP_ASSERT(party_send(
-			p, e, other, KIND_ANSWER, l->owed[--l->owed_count], RP_XCORE_ANSWER));
+			p, e, other, KIND_ANSWER, l->owed[--l->owed_count], RP_RING_RESPONSE));
 		l->answered++;
 		moved = true;
 	}
@@ -129,7 +129,7 @@ static bool lane_done(const struct party *p, unsigned other)
 }
 
 /** Is there something that this party would do without any event? */
-static bool lane_busy(const struct party *p, struct rp_xcore_end *e, unsigned other)
+static bool lane_busy(const struct party *p, struct rp_ring_endpoint *e, unsigned other)
 {
 	const struct lane *l = &p->lane[other];
 	unsigned to = party_id[other];
@@ -137,20 +137,20 @@ static bool lane_busy(const struct party *p, struct rp_xcore_end *e, unsigned ot
 
 	for (unsigned k = 0; k < 2; k++)
 		if (l->sent[k] < p->per_lane &&
-			rp_xcore_tokens(e, to, shards ? RP_XCORE_NORMAL : k) > 0)
+			rp_ring_space(e, to, shards ? RP_RING_NORMAL : k) > 0)
 			return true;
 	if (shards)
 		return false;
 	return l->owed_count > 0 ||
 	       (l->asked < p->per_lane &&
-		       (rp_xcore_tokens(e, to, RP_XCORE_NORMAL | RP_XCORE_ASKS) > 0 ||
-			       rp_xcore_tokens(e, to, RP_XCORE_RESERVE | RP_XCORE_ASKS) > 0));
+		       (rp_ring_space(e, to, RP_RING_NORMAL | RP_RING_REQUEST) > 0 ||
+			       rp_ring_space(e, to, RP_RING_RESERVE | RP_RING_REQUEST) > 0));
 }
 
 static void *party_run(void *arg)
 {
 	struct party *p = arg;
-	struct rp_xcore_end *e = rp_xcore_end(p->x, party_id[p->index]);
+	struct rp_ring_endpoint *e = rp_ring_endpoint(p->x, party_id[p->index]);
 	struct rp_rand rand = {.state = p->seed + p->index};
 	cpu_set_t all;
 
@@ -158,7 +158,7 @@ static void *party_run(void *arg)
 	memset(&all, 0xff, sizeof(all));
 	pthread_setaffinity_np(pthread_self(), sizeof(all), &all);
 	for (;;) {
-		struct rp_xmsg m[8];
+		struct rp_ring_msg m[8];
 		bool done = true, busy = false;
 
 		for (unsigned other = 0; other < PARTIES; other++) {
@@ -166,7 +166,7 @@ static void *party_run(void *arg)
 
 			if (other == p->index)
 				continue;
-			n = rp_xcore_recv(
+			n = rp_ring_recv(
 				e, party_id[other], m, 1 + (unsigned)rp_rand_below(&rand, 8));
 			for (unsigned i = 0; i < n; i++)
 				party_receive(p, other, &m[i]);
@@ -174,18 +174,18 @@ static void *party_run(void *arg)
 				busy = true;
 			done = done && lane_done(p, other);
 		}
-		if (rp_xcore_flush(e) == 0 && done)
+		if (rp_ring_flush(e) == 0 && done)
 			return NULL;
 		for (unsigned other = 0; other < PARTIES && !busy; other++)
 			busy = other != p->index && lane_busy(p, e, other);
 		if (!busy)
-			rp_xcore_sleep(e, RP_NEVER);
+			rp_ring_sleep(e, RP_NEVER);
 	}
 }
 
 static void run(unsigned control_slots, uint64_t per_lane, uint64_t seed)
 {
-	struct rp_xcore_config c = {
+	struct rp_ring_config c = {
 		.shard_count = 2,
 		.control_socket = -1,
 		.shard_socket = {-1, -1},
@@ -196,10 +196,10 @@ static void run(unsigned control_slots, uint64_t per_lane, uint64_t seed)
 		.shard_slots = 4,
 		.shard_backlog_slots = 3,
 	};
-	struct rp_xcore *x = rp_xcore_create(&c);
+	struct rp_ring_set *x = rp_ring_set_create(&c);
 	struct party p[PARTIES];
 	pthread_t t[PARTIES];
-	struct rp_xcore_stats total = {0};
+	struct rp_ring_stats total = {0};
 
 	assert_non_null(x);
 	for (unsigned i = 0; i < PARTIES; i++) {
@@ -213,9 +213,9 @@ static void run(unsigned control_slots, uint64_t per_lane, uint64_t seed)
 	for (unsigned i = 0; i < PARTIES; i++)
 		assert_int_equal(pthread_join(t[i], NULL), 0);
 	for (unsigned i = 0; i < PARTIES; i++) {
-		struct rp_xcore_stats s;
+		struct rp_ring_stats s;
 
-		rp_xcore_get_stats(rp_xcore_end(x, party_id[i]), &s);
+		rp_ring_get_stats(rp_ring_endpoint(x, party_id[i]), &s);
 		total.sent += s.sent;
 		total.received += s.received;
 		total.no_token += s.no_token;
@@ -232,7 +232,7 @@ static void run(unsigned control_slots, uint64_t per_lane, uint64_t seed)
 	printf("slots %u: %llu messages, %llu without token, %llu sleeps, %llu rings\n",
 		control_slots, (unsigned long long)total.sent, (unsigned long long)total.no_token,
 		(unsigned long long)total.sleeps, (unsigned long long)total.rings);
-	rp_xcore_destroy(x);
+	rp_ring_set_destroy(x);
 }
 
 static uint64_t seed_from_args = 1;

@@ -1,0 +1,690 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Every user of these rings is in this file, so the choice of their memory model is made here: C11
+ * atomics, which the thread sanitizer can follow. */
+#ifndef RTE_USE_C11_MEM_MODEL
+#define RTE_USE_C11_MEM_MODEL
+#endif
+
+#include <errno.h>
+#include <poll.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/eventfd.h>
+#include <time.h>
+#include <unistd.h>
+
+#include <rte_atomic.h>
+#include <rte_errno.h>
+#include <rte_ring.h>
+#include <rte_ring_elem.h>
+
+#include <base/util/assert.h>
+#include <node/ring/ring.h>
+#include <node/ring/message.h>
+
+#define RING_CONTROL_SLOTS 8191u
+#define RING_CONTROL_BACKLOG 4096u
+#define RING_SHARD_SLOTS 1023u
+#define RING_SHARD_BACKLOG 1024u
+#define RING_SLOTS_MAX (1u << 20)
+
+struct ring_backlog {
+	struct rp_ring_msg *slots;
+	uint8_t *how;
+	uint32_t size, first, length;
+};
+
+/** One direction between two ends. */
+struct ring_pair {
+	/* Set at creation, read by both. */
+	struct rte_ring *ring;
+	/** Per slot of the ring, how its message was sent; NULL between shards. Written before the
+	 * enqueue, read before the dequeue, ordered by the ring's own tails. */
+	uint8_t *how;
+	uint32_t normal_slots, reserve_slots, answer_slots;
+
+	/* Producer only. */
+	uint32_t in_ring[3] __rte_cache_aligned; /**< by class, as of `seen_tail` */
+	uint32_t seen_tail;			 /**< the consumer's tail that is accounted for */
+	uint32_t asked;				 /**< answers that this side waits for */
+	uint32_t owed;				 /**< answers that this side owes */
+	bool waits;				 /**< something was refused or is in the backlog */
+	uint32_t waits_tail;			 /**< the consumer's tail when that was found */
+	struct ring_backlog backlog;
+
+	/* Producer sets, consumer clears. */
+	uint32_t starved __rte_cache_aligned;
+};
+
+struct rp_ring_endpoint {
+	/* Set at creation. */
+	struct rp_ring_set *x;
+	unsigned id;
+	int fd;
+	struct ring_pair *out[RP_RING_ENDPOINTS_MAX]; /**< NULL where there is no such pair */
+	struct ring_pair *in[RP_RING_ENDPOINTS_MAX];
+
+	/* Owner only. */
+	uint64_t sent_to __rte_cache_aligned; /**< ends to look after at the next flush */
+	uint64_t taken_from;
+	uint64_t backlog_to;
+	unsigned next_from;
+
+	/* Owner writes, any thread reads. */
+	struct rp_ring_stats stats;
+
+	/* Owner sets, whoever rings clears. */
+	uint32_t sleeping __rte_cache_aligned;
+};
+
+struct rp_ring_set {
+	unsigned shard_count;
+	uint32_t instance;
+	struct rp_ring_endpoint *ends[RP_RING_ENDPOINTS_MAX];
+};
+
+#define RING_BIT(id) (UINT64_C(1) << (id))
+
+/** Only the owner of a counter writes it, so no read-modify-write is needed. */
+static void ring_count(uint64_t *counter, uint64_t n)
+{
+	__atomic_store_n(counter, __atomic_load_n(counter, __ATOMIC_RELAXED) + n, __ATOMIC_RELAXED);
+}
+
+/* ---- creation ---- */
+
+static void *ring_zalloc(size_t size)
+{
+	void *p = NULL;
+
+	size = (size + RP_CACHE_LINE - 1) / RP_CACHE_LINE * RP_CACHE_LINE;
+	if (posix_memalign(&p, RP_CACHE_LINE, size) != 0)
+		return NULL;
+	memset(p, 0, size);
+	return p;
+}
+
+static void ring_pair_free(struct ring_pair *p)
+{
+	if (!p)
+		return;
+	rte_ring_free(p->ring);
+	free(p->how);
+	free(p->backlog.slots);
+	free(p->backlog.how);
+	free(p);
+}
+
+static struct ring_pair *ring_pair_create(
+	const struct rp_ring_set *x, const struct rp_ring_config *c, unsigned from, unsigned to)
+{
+	bool control = from == RP_RING_CONTROL || to == RP_RING_CONTROL;
+	uint32_t slots = control ? c->control_slots : c->shard_slots;
+	struct ring_pair *p = ring_zalloc(sizeof(*p));
+	char name[RTE_RING_NAMESIZE];
+
+	if (!p)
+		return NULL;
+	snprintf(name, sizeof(name), "xc%u_%u_%u", x->instance, from, to);
+	p->ring = rte_ring_create_elem(name, sizeof(struct rp_ring_msg), slots,
+		to == RP_RING_CONTROL ? c->control_socket : c->shard_socket[to],
+		RING_F_SP_ENQ | RING_F_SC_DEQ | RING_F_EXACT_SZ);
+	if (!p->ring)
+		goto fail;
+	if (control) {
+		p->answer_slots = c->control_answer_slots;
+		p->reserve_slots = c->control_reserve_slots;
+		p->normal_slots = slots - p->answer_slots - p->reserve_slots;
+		p->how = ring_zalloc(p->ring->size);
+		if (!p->how)
+			goto fail;
+	}
+	p->backlog.size = control ? c->control_backlog_slots : c->shard_backlog_slots;
+	p->backlog.slots = ring_zalloc(p->backlog.size * sizeof(struct rp_ring_msg));
+	p->backlog.how = ring_zalloc(p->backlog.size);
+	if (!p->backlog.slots || !p->backlog.how)
+		goto fail;
+	return p;
+fail:
+	ring_pair_free(p);
+	return NULL;
+}
+
+static struct rp_ring_endpoint *ring_end_create(struct rp_ring_set *x, unsigned id)
+{
+	struct rp_ring_endpoint *e = ring_zalloc(sizeof(*e));
+
+	if (!e)
+		return NULL;
+	e->x = x;
+	e->id = id;
+	e->fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
+	if (e->fd < 0) {
+		free(e);
+		return NULL;
+	}
+	return e;
+}
+
+static int ring_config_complete(struct rp_ring_config *c)
+{
+	if (c->shard_count < 1 || c->shard_count > RP_SHARDS_MAX)
+		return -EINVAL;
+	if (c->control_slots == 0)
+		c->control_slots = RING_CONTROL_SLOTS;
+	if (c->control_reserve_slots == 0)
+		c->control_reserve_slots = RP_MAX(c->control_slots / 8, 1u);
+	if (c->control_answer_slots == 0)
+		c->control_answer_slots = RP_MAX(c->control_slots / 2, 1u);
+	if (c->control_backlog_slots == 0)
+		c->control_backlog_slots = RING_CONTROL_BACKLOG;
+	if (c->shard_slots == 0)
+		c->shard_slots = RING_SHARD_SLOTS;
+	if (c->shard_backlog_slots == 0)
+		c->shard_backlog_slots = RING_SHARD_BACKLOG;
+	if (c->control_slots > RING_SLOTS_MAX || c->shard_slots > RING_SLOTS_MAX ||
+		c->control_backlog_slots > RING_SLOTS_MAX ||
+		c->shard_backlog_slots > RING_SLOTS_MAX)
+		return -EINVAL;
+	if ((uint64_t)c->control_reserve_slots + c->control_answer_slots >= c->control_slots)
+		return -EINVAL;
+	return 0;
+}
+
+static int ring_connect(struct rp_ring_set *x, const struct rp_ring_config *c)
+{
+	for (unsigned from = 0; from < RP_RING_ENDPOINTS_MAX; from++) {
+		for (unsigned to = 0; to < RP_RING_ENDPOINTS_MAX; to++) {
+			struct ring_pair *p;
+
+			if (from == to || !x->ends[from] || !x->ends[to])
+				continue;
+			p = ring_pair_create(x, c, from, to);
+			if (!p)
+				return -ENOMEM;
+			x->ends[from]->out[to] = p;
+			x->ends[to]->in[from] = p;
+		}
+	}
+	return 0;
+}
+
+uint64_t rp_ring_memory_bytes(unsigned shards)
+{
+	uint64_t slots = 2 * (RING_CONTROL_SLOTS + 1) + (shards - 1) * (RING_SHARD_SLOTS + 1);
+
+	return shards * slots * sizeof(struct rp_ring_msg);
+}
+
+struct rp_ring_set *rp_ring_set_create(const struct rp_ring_config *config)
+{
+	/* Names of rings are per process; several instances may live in one. */
+	static uint32_t instances;
+	struct rp_ring_config c = *config;
+	struct rp_ring_set *x;
+	int error = ring_config_complete(&c);
+
+	if (error) {
+		errno = -error;
+		return NULL;
+	}
+	x = calloc(1, sizeof(*x));
+	if (!x)
+		return NULL;
+	x->shard_count = c.shard_count;
+	x->instance = __atomic_fetch_add(&instances, 1, __ATOMIC_RELAXED);
+	for (unsigned id = 0; id < RP_RING_ENDPOINTS_MAX && !error; id++) {
+		if (id >= c.shard_count && id != RP_RING_CONTROL)
+			continue;
+		x->ends[id] = ring_end_create(x, id);
+		if (!x->ends[id])
+			error = errno == EMFILE ? -EMFILE : -ENOMEM;
+	}
+	if (!error)
+		error = ring_connect(x, &c);
+	if (error) {
+		rp_ring_set_destroy(x);
+		errno = -error;
+		return NULL;
+	}
+	return x;
+}
+
+void rp_ring_set_destroy(struct rp_ring_set *x)
+{
+	if (!x)
+		return;
+	for (unsigned id = 0; id < RP_RING_ENDPOINTS_MAX; id++) {
+		struct rp_ring_endpoint *e = x->ends[id];
+
+		if (!e)
+			continue;
+		for (unsigned to = 0; to < RP_RING_ENDPOINTS_MAX; to++)
+			ring_pair_free(e->out[to]);
+		close(e->fd);
+		free(e);
+	}
+	free(x);
+}
+
+struct rp_ring_endpoint *rp_ring_endpoint(struct rp_ring_set *x, unsigned id)
+{
+	RP_ASSERT(id < RP_RING_ENDPOINTS_MAX && x->ends[id]);
+	return x->ends[id];
+}
+
+unsigned rp_ring_endpoint_id(const struct rp_ring_endpoint *e)
+{
+	return e->id;
+}
+
+unsigned rp_ring_shard_count(const struct rp_ring_set *x)
+{
+	return x->shard_count;
+}
+
+/* ---- tokens ---- */
+
+static uint32_t ring_consumer_tail(const struct ring_pair *p)
+{
+	return __atomic_load_n(&p->ring->cons.tail, __ATOMIC_ACQUIRE);
+}
+
+/** Looks at how far the consumer is, and gives back the tokens of what it has taken out. */
+static void ring_reclaim(struct ring_pair *p)
+{
+	uint32_t tail = ring_consumer_tail(p);
+
+	if (!p->how) {
+		p->seen_tail = tail;
+		return;
+	}
+	for (; p->seen_tail != tail; p->seen_tail++) {
+		unsigned class = p->how[p->seen_tail & p->ring->mask] & RP_RING_CLASS_MASK;
+
+		RP_ASSERT(p->in_ring[class] > 0);
+		p->in_ring[class]--;
+	}
+}
+
+/** Slots of the ring that a message of this class may take, as of the last look. */
+static uint32_t ring_slots(const struct ring_pair *p, unsigned class)
+{
+	uint32_t both, left;
+
+	if (!p->how)
+		return p->ring->capacity - (p->ring->prod.head - p->seen_tail);
+	both = p->in_ring[RP_RING_NORMAL] + p->in_ring[RP_RING_RESERVE];
+	left = p->normal_slots + p->reserve_slots - both;
+	if (class == RP_RING_NORMAL)
+		left = RP_MIN(left, p->normal_slots - p->in_ring[RP_RING_NORMAL]);
+	return left;
+}
+
+/** Answer slots of the ring that comes back which a message of this class may hold in addition. */
+static uint32_t ring_ask_budget(const struct rp_ring_endpoint *e, unsigned to, unsigned class)
+{
+	const struct ring_pair *p = e->out[to];
+	uint32_t most = e->in[to]->answer_slots;
+
+	if (class == RP_RING_NORMAL)
+		most -= most / 8;
+	return p->asked < most ? most - p->asked : 0;
+}
+
+/**
+ * Marks the pair as one that waits until the consumer takes something out: anything past the look
+ * on which the refusal rests, or what it took out meanwhile would be missed.
+ */
+static void ring_wait_for(struct ring_pair *p)
+{
+	p->waits = true;
+	p->waits_tail = p->seen_tail;
+	__atomic_store_n(&p->starved, 1, __ATOMIC_RELAXED);
+}
+
+uint32_t rp_ring_backlog(const struct rp_ring_endpoint *e, unsigned to)
+{
+	return e->out[to]->backlog.length;
+}
+
+uint32_t rp_ring_space(struct rp_ring_endpoint *e, unsigned to, unsigned how)
+{
+	struct ring_pair *p = e->out[to];
+	unsigned class = how & RP_RING_CLASS_MASK;
+	uint32_t n = 0;
+
+	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && p);
+	if (class == RP_RING_RESPONSE)
+		return p->owed;
+	ring_reclaim(p);
+	if (p->backlog.length == 0)
+		n = ring_slots(p, class);
+	if (!p->how || class == RP_RING_RESERVE)
+		n += p->backlog.size - p->backlog.length;
+	if (n == 0)
+		ring_wait_for(p);
+	if (how & RP_RING_REQUEST)
+		n = RP_MIN(n, ring_ask_budget(e, to, class));
+	return n;
+}
+
+/* ---- sending ---- */
+
+static void ring_enqueue(
+	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned how)
+{
+	struct ring_pair *p = e->out[to];
+
+	if (p->how) {
+		p->how[p->ring->prod.head & p->ring->mask] = (uint8_t)how;
+		p->in_ring[how & RP_RING_CLASS_MASK]++;
+	}
+	RP_ASSERT(rte_ring_sp_enqueue_bulk_elem(p->ring, m, sizeof(*m), 1, NULL) == 1);
+	e->sent_to |= RING_BIT(to);
+	ring_count(&e->stats.sent, 1);
+}
+
+/** Moves what fits from the backlog into the ring. */
+static void ring_backlog_move(struct rp_ring_endpoint *e, unsigned to)
+{
+	struct ring_pair *p = e->out[to];
+	struct ring_backlog *b = &p->backlog;
+	uint32_t room;
+
+	ring_reclaim(p);
+	room = ring_slots(p, RP_RING_RESERVE);
+	for (; b->length > 0 && room > 0; room--) {
+		ring_enqueue(e, to, &b->slots[b->first], b->how[b->first]);
+		b->first = (b->first + 1) % b->size;
+		b->length--;
+	}
+	if (b->length > 0)
+		ring_wait_for(p);
+	else
+		e->backlog_to &= ~RING_BIT(to);
+}
+
+static bool ring_backlog_push(
+	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned how)
+{
+	struct ring_pair *p = e->out[to];
+	struct ring_backlog *b = &p->backlog;
+	uint32_t at;
+
+	ring_wait_for(p);
+	if (b->length == b->size)
+		return false;
+	at = (b->first + b->length++) % b->size;
+	b->slots[at] = *m;
+	b->how[at] = (uint8_t)how;
+	e->backlog_to |= RING_BIT(to);
+	ring_count(&e->stats.backlogged, 1);
+	return true;
+}
+
+static int ring_send_shard(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
+{
+	struct ring_pair *p = e->out[to];
+
+	if (p->backlog.length == 0 && ring_slots(p, RP_RING_NORMAL) > 0) {
+		ring_enqueue(e, to, m, RP_RING_NORMAL);
+		return 0;
+	}
+	if (ring_backlog_push(e, to, m, RP_RING_NORMAL))
+		return 0;
+	ring_count(&e->stats.backlog_full, 1);
+	return -ENOBUFS;
+}
+
+int rp_ring_send(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned how)
+{
+	struct ring_pair *p = e->out[to];
+	unsigned class = how & RP_RING_CLASS_MASK;
+
+	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && p && class <= RP_RING_RESPONSE);
+	if (p->backlog.length > 0)
+		ring_backlog_move(e, to);
+	else
+		ring_reclaim(p);
+	if (!p->how) {
+		RP_ASSERT(how == RP_RING_NORMAL);
+		return ring_send_shard(e, to, m);
+	}
+	if (class == RP_RING_RESPONSE) {
+		RP_ASSERT(!(how & RP_RING_REQUEST) && p->owed > 0);
+		p->owed--;
+		ring_enqueue(e, to, m, how);
+		return 0;
+	}
+	if ((how & RP_RING_REQUEST) && ring_ask_budget(e, to, class) == 0)
+		goto refused;
+	if (p->backlog.length == 0 && ring_slots(p, class) > 0) {
+		ring_enqueue(e, to, m, how);
+	} else if (class == RP_RING_NORMAL) {
+		ring_wait_for(p);
+		goto refused;
+	} else if (!ring_backlog_push(e, to, m, how)) {
+		goto refused;
+	}
+	if (how & RP_RING_REQUEST)
+		p->asked++;
+	return 0;
+refused:
+	ring_count(&e->stats.no_token, 1);
+	return -EAGAIN;
+}
+
+int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m)
+{
+	bool control = e->id == RP_RING_CONTROL || to == RP_RING_CONTROL;
+
+	return rp_ring_send(e, to, m, control ? rp_ring_msg_send_flags(m->type) : RP_RING_NORMAL);
+}
+
+/* ---- receiving ---- */
+
+static uint32_t ring_waiting_in(const struct ring_pair *p)
+{
+	return __atomic_load_n(&p->ring->prod.tail, __ATOMIC_ACQUIRE) - p->ring->cons.head;
+}
+
+unsigned rp_ring_recv(
+	struct rp_ring_endpoint *e, unsigned from, struct rp_ring_msg *out, unsigned max)
+{
+	struct ring_pair *p = e->in[from], *back = e->out[from];
+	uint32_t n;
+
+	RP_ASSERT(from < RP_RING_ENDPOINTS_MAX && p);
+	/* Read once: the producer goes on meanwhile. */
+	n = ring_waiting_in(p);
+	n = RP_MIN(n, max);
+	if (n == 0)
+		return 0;
+	for (uint32_t i = 0; p->how && i < n; i++) {
+		unsigned how = p->how[(p->ring->cons.head + i) & p->ring->mask];
+
+		if ((how & RP_RING_CLASS_MASK) == RP_RING_RESPONSE) {
+			RP_ASSERT(back->asked > 0);
+			back->asked--;
+		}
+		if (how & RP_RING_REQUEST)
+			back->owed++;
+	}
+	RP_ASSERT(rte_ring_sc_dequeue_bulk_elem(p->ring, out, sizeof(*out), n, NULL) == n);
+	e->taken_from |= RING_BIT(from);
+	ring_count(&e->stats.received, n);
+	return n;
+}
+
+unsigned rp_ring_recv_any(
+	struct rp_ring_endpoint *e, struct rp_ring_msg *out, uint8_t *from, unsigned max)
+{
+	unsigned done = 0;
+
+	for (unsigned i = 0; i < RP_RING_ENDPOINTS_MAX && done < max; i++) {
+		unsigned id = e->next_from, n;
+
+		e->next_from = (id + 1) % RP_RING_ENDPOINTS_MAX;
+		if (!e->in[id])
+			continue;
+		n = rp_ring_recv(e, id, out + done, max - done);
+		if (from)
+			memset(from + done, (int)id, n);
+		done += n;
+	}
+	return done;
+}
+
+/* ---- wake-ups ---- */
+
+static void ring_ring(struct rp_ring_endpoint *e, struct rp_ring_endpoint *sleeper)
+{
+	uint64_t one = 1;
+
+	if (__atomic_load_n(&sleeper->sleeping, __ATOMIC_SEQ_CST) == 0)
+		return;
+	/* Of several senders one rings. */
+	if (__atomic_exchange_n(&sleeper->sleeping, 0, __ATOMIC_SEQ_CST) == 0)
+		return;
+	RP_ASSERT(write(sleeper->fd, &one, sizeof(one)) == sizeof(one));
+	ring_count(&e->stats.rings, 1);
+}
+
+uint32_t rp_ring_flush(struct rp_ring_endpoint *e)
+{
+	uint32_t left = 0;
+
+	for (uint64_t m = e->backlog_to; m != 0; m &= m - 1) {
+		unsigned to = (unsigned)__builtin_ctzll(m);
+
+		ring_backlog_move(e, to);
+		left += e->out[to]->backlog.length;
+	}
+	if ((e->sent_to | e->taken_from) == 0)
+		return left;
+	/* What was put into and taken out of the rings is visible before `sleeping` and `starved`
+	 * are read: the other half of the handshake in rp_ring_sleep_begin(). */
+	rte_smp_mb();
+	for (uint64_t m = e->sent_to; m != 0; m &= m - 1)
+		ring_ring(e, e->x->ends[__builtin_ctzll(m)]);
+	for (uint64_t m = e->taken_from; m != 0; m &= m - 1) {
+		unsigned from = (unsigned)__builtin_ctzll(m);
+		struct ring_pair *p = e->in[from];
+
+		if (__atomic_load_n(&p->starved, __ATOMIC_RELAXED) == 0)
+			continue;
+		/* Cleared before `sleeping` is read: the other half of ring_starve(). */
+		__atomic_exchange_n(&p->starved, 0, __ATOMIC_SEQ_CST);
+		ring_ring(e, e->x->ends[from]);
+	}
+	e->sent_to = e->taken_from = 0;
+	return left;
+}
+
+bool rp_ring_pending(struct rp_ring_endpoint *e)
+{
+	bool found = false;
+
+	for (unsigned id = 0; id < RP_RING_ENDPOINTS_MAX; id++) {
+		struct ring_pair *p = e->out[id];
+
+		if (!p)
+			continue;
+		if (ring_waiting_in(e->in[id]) > 0)
+			found = true;
+		if (p->waits && ring_consumer_tail(p) != p->waits_tail) {
+			p->waits = false;
+			found = true;
+		}
+	}
+	return found;
+}
+
+int rp_ring_fd(const struct rp_ring_endpoint *e)
+{
+	return e->fd;
+}
+
+/**
+ * Says again which pairs wait, once `sleeping` is set. A consumer that took something out before
+ * the look on which a refusal rests may have found the flag after it: it cleared it and rang
+ * nobody, as this end was awake, and would not ring for what it takes out next.
+ */
+static void ring_starve(struct rp_ring_endpoint *e)
+{
+	for (unsigned id = 0; id < RP_RING_ENDPOINTS_MAX; id++)
+		if (e->out[id] && e->out[id]->waits)
+			__atomic_store_n(&e->out[id]->starved, 1, __ATOMIC_SEQ_CST);
+}
+
+bool rp_ring_sleep_begin(struct rp_ring_endpoint *e)
+{
+	rp_ring_flush(e);
+	__atomic_store_n(&e->sleeping, 1, __ATOMIC_SEQ_CST);
+	ring_starve(e);
+	rte_smp_mb();
+	if (rp_ring_pending(e)) {
+		__atomic_store_n(&e->sleeping, 0, __ATOMIC_SEQ_CST);
+		return false;
+	}
+	ring_count(&e->stats.sleeps, 1);
+	return true;
+}
+
+void rp_ring_sleep_end(struct rp_ring_endpoint *e)
+{
+	uint64_t value;
+
+	__atomic_store_n(&e->sleeping, 0, __ATOMIC_SEQ_CST);
+	/* Non-blocking; nothing to read is as good. */
+	if (read(e->fd, &value, sizeof(value)) < 0)
+		RP_ASSERT(errno == EAGAIN || errno == EINTR);
+}
+
+bool rp_ring_sleep(struct rp_ring_endpoint *e, uint64_t timeout_ns)
+{
+	struct pollfd pfd = {.fd = e->fd, .events = POLLIN};
+	struct timespec ts = {
+		.tv_sec = (time_t)(timeout_ns / RP_NS_PER_S),
+		.tv_nsec = (long)(timeout_ns % RP_NS_PER_S),
+	};
+	int n;
+
+	if (!rp_ring_sleep_begin(e))
+		return true;
+	n = ppoll(&pfd, 1, timeout_ns == RP_NEVER ? NULL : &ts, NULL);
+	rp_ring_sleep_end(e);
+	return n > 0 || rp_ring_pending(e);
+}
+
+void rp_ring_wake(struct rp_ring_set *x, unsigned to)
+{
+	uint64_t one = 1;
+	ssize_t n;
+
+	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && x->ends[to]);
+	do {
+		n = write(x->ends[to]->fd, &one, sizeof(one));
+	} while (n < 0 && errno == EINTR);
+}
+
+void rp_ring_get_stats(const struct rp_ring_endpoint *e, struct rp_ring_stats *out)
+{
+#define X(name, text) out->name = __atomic_load_n(&e->stats.name, __ATOMIC_RELAXED);
+	RP_RING_COUNTERS(X)
+#undef X
+}
+
+void rp_ring_usage(
+	const struct rp_ring_set *x, unsigned from, unsigned to, uint32_t *used, uint32_t *size)
+{
+	const struct rp_ring_endpoint *e =
+		from < RP_RING_ENDPOINTS_MAX && to < RP_RING_ENDPOINTS_MAX ? x->ends[from] : NULL;
+	const struct ring_pair *p = e ? e->out[to] : NULL;
+
+	*used = p ? rte_ring_count(p->ring) : 0;
+	*size = p ? rte_ring_get_capacity(p->ring) : 0;
+}

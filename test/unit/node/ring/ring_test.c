@@ -1,0 +1,342 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+#include <errno.h>
+#include <poll.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <cmocka.h>
+
+#include <node/ring/ring.h>
+#include <node/ring/message.h>
+
+#include "../../../eal.h"
+
+/* n = 10, r = 2, a = 8 (of which NORMAL asks may hold 7). */
+static const struct rp_ring_config small = {
+	.shard_count = 2,
+	.control_socket = -1,
+	.shard_socket = {-1, -1},
+	.control_slots = 20,
+	.control_reserve_slots = 2,
+	.control_answer_slots = 8,
+	.control_backlog_slots = 3,
+	.shard_slots = 4,
+	.shard_backlog_slots = 3,
+};
+
+static struct rp_ring_msg message(uint64_t token)
+{
+	return (struct rp_ring_msg){
+		.type = RP_RING_MSG_ACK, .ack = {.token = token, .message_id = ~token}};
+}
+
+static int setup(void **state)
+{
+	*state = rp_ring_set_create(&small);
+	assert_non_null(*state);
+	return 0;
+}
+
+static int teardown(void **state)
+{
+	rp_ring_set_destroy(*state);
+	return 0;
+}
+
+static int send_token(struct rp_ring_endpoint *e, unsigned to, uint64_t token, unsigned how)
+{
+	struct rp_ring_msg m = message(token);
+
+	return rp_ring_send(e, to, &m, how);
+}
+
+static void expect(struct rp_ring_endpoint *e, unsigned from, uint64_t token)
+{
+	struct rp_ring_msg m;
+
+	assert_int_equal(rp_ring_recv(e, from, &m, 1), 1);
+	assert_int_equal(m.ack.token, token);
+	assert_int_equal(m.ack.message_id, ~token);
+}
+
+static void classes_have_their_slots(void **state)
+{
+	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
+	struct rp_ring_endpoint *s = rp_ring_endpoint(*state, 0);
+	struct rp_ring_stats stats;
+
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL), 10);
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL | RP_RING_REQUEST), 7);
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_RESERVE | RP_RING_REQUEST), 8);
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_RESERVE), 12 + 3);
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_RESPONSE), 0);
+	for (uint64_t i = 0; i < 10; i++)
+		assert_int_equal(send_token(c, 0, i, RP_RING_NORMAL), 0);
+	assert_int_equal(send_token(c, 0, 99, RP_RING_NORMAL), -EAGAIN);
+	/* Two slots of the reserve, three of the backlog. */
+	for (uint64_t i = 10; i < 15; i++)
+		assert_int_equal(send_token(c, 0, i, RP_RING_RESERVE), 0);
+	assert_int_equal(send_token(c, 0, 99, RP_RING_RESERVE), -EAGAIN);
+	rp_ring_get_stats(c, &stats);
+	assert_int_equal(stats.sent, 12);
+	assert_int_equal(stats.backlogged, 3);
+	assert_int_equal(stats.no_token, 2);
+	/* A normal one must not overtake the backlog. */
+	expect(s, RP_RING_CONTROL, 0);
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL), 0);
+	assert_int_equal(send_token(c, 0, 15, RP_RING_NORMAL), -EAGAIN);
+	for (uint64_t i = 1; i < 12; i++)
+		expect(s, RP_RING_CONTROL, i);
+	assert_int_equal(rp_ring_flush(c), 0);
+	assert_int_equal(send_token(c, 0, 15, RP_RING_NORMAL), 0);
+	for (uint64_t i = 12; i < 16; i++)
+		expect(s, RP_RING_CONTROL, i);
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL), 10);
+}
+
+/** Both sides ask all they may and fill both rings; then every answer still fits. */
+static void answers_always_fit(void **state)
+{
+	struct rp_ring_endpoint *e[2] = {
+		rp_ring_endpoint(*state, RP_RING_CONTROL), rp_ring_endpoint(*state, 1)};
+	unsigned other[2] = {1, RP_RING_CONTROL};
+
+	for (unsigned round = 0; round < 50; round++) {
+		unsigned asks[2] = {0, 0}, filled[2] = {0, 0}, answers[2] = {0, 0};
+		struct rp_ring_msg got[32];
+
+		for (unsigned k = 0; k < 2; k++) {
+			while (send_token(e[k], other[k], asks[k],
+				       RP_RING_NORMAL | RP_RING_REQUEST) == 0)
+				asks[k]++;
+			assert_int_equal(asks[k], 7);
+			assert_int_equal(send_token(e[k], other[k], asks[k]++,
+						 RP_RING_RESERVE | RP_RING_REQUEST),
+				0);
+			assert_int_equal(
+				send_token(e[k], other[k], 9, RP_RING_RESERVE | RP_RING_REQUEST),
+				-EAGAIN);
+		}
+		/* Each takes the asks out, and the rings are filled up again by others. */
+		for (unsigned k = 0; k < 2; k++)
+			assert_int_equal(rp_ring_recv(e[k], other[k], got, 32), 8);
+		for (unsigned k = 0; k < 2; k++) {
+			while (send_token(e[k], other[k], 0, RP_RING_NORMAL) == 0)
+				filled[k]++;
+			while (send_token(e[k], other[k], 0, RP_RING_RESERVE) == 0)
+				filled[k]++;
+			assert_int_equal(filled[k], 12 + 3);
+			assert_int_equal(rp_ring_space(e[k], other[k], RP_RING_RESPONSE), 8);
+		}
+		for (unsigned k = 0; k < 2; k++)
+			for (; answers[k] < 8; answers[k]++)
+				assert_int_equal(
+					send_token(e[k], other[k], 100, RP_RING_RESPONSE), 0);
+		for (unsigned k = 0; k < 2; k++) {
+			assert_int_equal(rp_ring_recv(e[k], other[k], got, 32), 20);
+			assert_int_equal(got[19].ack.token, 100);
+		}
+		for (unsigned k = 0; k < 2; k++)
+			assert_int_equal(rp_ring_flush(e[k]), 0);
+		for (unsigned k = 0; k < 2; k++)
+			assert_int_equal(rp_ring_recv(e[k], other[k], got, 32), 3);
+	}
+}
+
+static void ask_budget_returns_with_the_answer(void **state)
+{
+	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
+	struct rp_ring_endpoint *s = rp_ring_endpoint(*state, 0);
+
+	for (uint64_t i = 0; i < 7; i++)
+		assert_int_equal(send_token(c, 0, i, RP_RING_NORMAL | RP_RING_REQUEST), 0);
+	for (uint64_t i = 0; i < 7; i++)
+		expect(s, RP_RING_CONTROL, i);
+	/* Taking the ask out gives its slot back, not its answer slot. */
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL), 10);
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL | RP_RING_REQUEST), 0);
+	assert_int_equal(send_token(s, RP_RING_CONTROL, 70, RP_RING_RESPONSE), 0);
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL | RP_RING_REQUEST), 0);
+	expect(c, 0, 70);
+	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL | RP_RING_REQUEST), 1);
+}
+
+static void full_shard_ring_waits_in_the_backlog(void **state)
+{
+	struct rp_ring_endpoint *a = rp_ring_endpoint(*state, 0), *b = rp_ring_endpoint(*state, 1);
+	struct rp_ring_stats stats;
+	uint64_t got = 0;
+
+	for (uint64_t i = 0; i < 7; i++)
+		assert_int_equal(send_token(a, 1, i, RP_RING_NORMAL), 0);
+	assert_int_equal(send_token(a, 1, 99, RP_RING_NORMAL), -ENOBUFS);
+	/* With its output stuck, it goes on draining its input. */
+	assert_int_equal(send_token(b, 0, 50, RP_RING_NORMAL), 0);
+	expect(a, 1, 50);
+	assert_int_equal(rp_ring_flush(a), 3);
+	expect(b, 0, got++);
+	assert_int_equal(rp_ring_flush(a), 2);
+	assert_int_equal(send_token(a, 1, 7, RP_RING_NORMAL), 0);
+	for (; got < 8; got++) {
+		expect(b, 0, got);
+		rp_ring_flush(a);
+	}
+	rp_ring_get_stats(a, &stats);
+	assert_int_equal(stats.backlog_full, 1);
+	assert_int_equal(stats.backlogged, 4);
+	assert_int_equal(stats.sent, 8);
+}
+
+static void senders_are_served_in_turn(void **state)
+{
+	struct rp_ring_endpoint *s0 = rp_ring_endpoint(*state, 0),
+				*s1 = rp_ring_endpoint(*state, 1);
+	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
+	struct rp_ring_msg m[4];
+	uint8_t from[4];
+
+	for (uint64_t i = 0; i < 4; i++) {
+		assert_int_equal(send_token(s1, 0, i, RP_RING_NORMAL), 0);
+		assert_int_equal(send_token(c, 0, 10 + i, RP_RING_NORMAL), 0);
+	}
+	assert_int_equal(rp_ring_recv_any(s0, m, from, 3), 3);
+	assert_int_equal(from[0], 1);
+	assert_int_equal(from[2], 1);
+	/* The first sender has one left, yet the other is next. */
+	assert_int_equal(rp_ring_recv_any(s0, m, from, 1), 1);
+	assert_int_equal(from[0], RP_RING_CONTROL);
+	assert_int_equal(m[0].ack.token, 10);
+	assert_int_equal(rp_ring_recv_any(s0, m, from, 4), 4);
+	assert_int_equal(from[0], 1);
+	assert_int_equal(m[0].ack.token, 3);
+	assert_int_equal(from[3], RP_RING_CONTROL);
+	assert_int_equal(rp_ring_recv_any(s0, m, from, 4), 0);
+}
+
+static bool rung(struct rp_ring_endpoint *e)
+{
+	struct pollfd p = {.fd = rp_ring_fd(e), .events = POLLIN};
+
+	return poll(&p, 1, 0) == 1;
+}
+
+static void only_sleepers_are_rung(void **state)
+{
+	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
+	struct rp_ring_endpoint *s = rp_ring_endpoint(*state, 0);
+	struct rp_ring_msg m[16];
+
+	assert_int_equal(send_token(s, RP_RING_CONTROL, 1, RP_RING_NORMAL), 0);
+	rp_ring_flush(s);
+	assert_false(rung(c));
+	assert_false(rp_ring_sleep_begin(c));
+	expect(c, 0, 1);
+	assert_true(rp_ring_sleep_begin(c));
+	assert_int_equal(send_token(s, RP_RING_CONTROL, 2, RP_RING_NORMAL), 0);
+	assert_false(rung(c));
+	rp_ring_flush(s);
+	assert_true(rung(c));
+	rp_ring_sleep_end(c);
+	assert_false(rung(c));
+	expect(c, 0, 2);
+	/* Out of tokens: woken when the other side takes something out. */
+	while (send_token(s, RP_RING_CONTROL, 3, RP_RING_NORMAL) == 0)
+		;
+	assert_true(rp_ring_sleep_begin(s));
+	assert_int_equal(rp_ring_recv(c, 0, m, 16), 10);
+	rp_ring_flush(c);
+	assert_true(rung(s));
+	rp_ring_sleep_end(s);
+	assert_int_equal(rp_ring_space(s, RP_RING_CONTROL, RP_RING_NORMAL), 10);
+	/* Told once: a caller that has nothing left to send may sleep. */
+	assert_true(rp_ring_pending(s));
+	assert_false(rp_ring_pending(s));
+	assert_true(rp_ring_sleep_begin(s));
+	rp_ring_wake(*state, 0);
+	assert_true(rung(s));
+	rp_ring_sleep_end(s);
+	assert_false(rp_ring_sleep(s, 1000));
+}
+
+/** The consumer is between taking something out and telling so when a refusal marks the pair. */
+static void a_sleeper_waits_also_when_it_was_told_too_early(void **state)
+{
+	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
+	struct rp_ring_endpoint *s = rp_ring_endpoint(*state, 0);
+	struct rp_ring_msg m[4];
+
+	while (send_token(s, RP_RING_CONTROL, 3, RP_RING_NORMAL) == 0)
+		;
+	assert_int_equal(rp_ring_recv(c, 0, m, 2), 2);
+	while (send_token(s, RP_RING_CONTROL, 3, RP_RING_NORMAL) == 0)
+		;
+	rp_ring_flush(c);
+	assert_true(rp_ring_sleep_begin(s));
+	assert_false(rung(s));
+	assert_int_equal(rp_ring_recv(c, 0, m, 1), 1);
+	rp_ring_flush(c);
+	assert_true(rung(s));
+	rp_ring_sleep_end(s);
+	assert_int_equal(rp_ring_space(s, RP_RING_CONTROL, RP_RING_NORMAL), 1);
+}
+
+static void types_have_a_way(void **state)
+{
+	unsigned asks = 0, answers = 0;
+
+	(void)state;
+	for (unsigned t = 0; t < RP_RING_MSG_TYPE_COUNT; t++) {
+		unsigned how = rp_ring_msg_send_flags(t), class = how & RP_RING_CLASS_MASK;
+
+		assert_int_equal(rp_ring_msg_is_new_work(t), class == RP_RING_NORMAL);
+		assert_int_not_equal(how, RP_RING_RESPONSE | RP_RING_REQUEST);
+		asks += (how & RP_RING_REQUEST) != 0;
+		answers += class == RP_RING_RESPONSE;
+	}
+	assert_int_equal(asks, 19);
+	assert_int_equal(answers, 7);
+}
+
+static void bad_configurations_are_refused(void **state)
+{
+	struct rp_ring_config c = small;
+
+	(void)state;
+	c.shard_count = 0;
+	assert_null(rp_ring_set_create(&c));
+	assert_int_equal(errno, EINVAL);
+	c = small;
+	c.shard_count = RP_SHARDS_MAX + 1;
+	assert_null(rp_ring_set_create(&c));
+	c = small;
+	c.control_reserve_slots = 12;
+	assert_null(rp_ring_set_create(&c));
+	assert_int_equal(errno, EINVAL);
+	rp_ring_set_destroy(NULL);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test_setup_teardown(classes_have_their_slots, setup, teardown),
+		cmocka_unit_test_setup_teardown(answers_always_fit, setup, teardown),
+		cmocka_unit_test_setup_teardown(
+			ask_budget_returns_with_the_answer, setup, teardown),
+		cmocka_unit_test_setup_teardown(
+			full_shard_ring_waits_in_the_backlog, setup, teardown),
+		cmocka_unit_test_setup_teardown(senders_are_served_in_turn, setup, teardown),
+		cmocka_unit_test_setup_teardown(only_sleepers_are_rung, setup, teardown),
+		cmocka_unit_test_setup_teardown(
+			a_sleeper_waits_also_when_it_was_told_too_early, setup, teardown),
+		cmocka_unit_test(types_have_a_way),
+		cmocka_unit_test(bad_configurations_are_refused),
+	};
+
+	if (test_eal_init(64) < 0)
+		return 1;
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
