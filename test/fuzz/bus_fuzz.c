@@ -26,12 +26,12 @@ static void check_entries(const uint8_t *data, size_t size)
 	free(text);
 }
 
-static void check_life(const struct rp_bus_message *m)
+static void check_life(const struct rp_msgbus_message *m)
 {
 	uint64_t before = UINT64_MAX, ttl;
 
 	for (uint64_t wall_ms = 0; wall_ms < 1ull << 50; wall_ms = wall_ms * 3 + 1) {
-		if (!rp_bus_message_ttl(m, wall_ms, &ttl))
+		if (!rp_msgbus_message_ttl(m, wall_ms, &ttl))
 			return;
 		RP_ASSERT(ttl <= before && ttl <= (uint64_t)m->expiration * 1000);
 		before = ttl;
@@ -40,7 +40,7 @@ static void check_life(const struct rp_bus_message *m)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-	struct rp_bus_message *m, *again;
+	struct rp_msgbus_message *m, *again;
 	struct rp_span json;
 	char *text, *back;
 	size_t length;
@@ -49,21 +49,21 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		check_entries(data + 1, size - 1);
 		return 0;
 	}
-	m = rp_bus_message_parse((struct rp_span){data, size});
+	m = rp_msgbus_message_parse((struct rp_span){data, size});
 	if (!m)
 		return 0;
 	check_life(m);
-	free(rp_bus_message_data(m, &length));
-	text = rp_bus_message_format(m, &json.length);
+	free(rp_msgbus_message_data(m, &length));
+	text = rp_msgbus_message_format(m, &json.length);
 	RP_ASSERT(text != NULL);
 	json.data = (const uint8_t *)text;
-	again = rp_bus_message_parse(json);
+	again = rp_msgbus_message_parse(json);
 	RP_ASSERT(again != NULL);
-	back = rp_bus_message_format(again, NULL);
+	back = rp_msgbus_message_format(again, NULL);
 	RP_ASSERT(back != NULL && strcmp(text, back) == 0);
 	free(text);
 	free(back);
-	rp_bus_message_free(again);
-	rp_bus_message_free(m);
+	rp_msgbus_message_free(again);
+	rp_msgbus_message_free(m);
 	return 0;
 }

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_redis = static_library('rp_redis',
-	'cache.c', 'memory.c', 'message.c', 'redis.c', 'redis_link.c', 'redis_take.c', 'store.c', 'turns.c',
+	'client.c', 'connection.c', 'driver_memory.c', 'driver_server.c', 'message.c', 'msgbus.c',
+	'msgbus_cache.c', 'server_reader.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_loop, dep_jansson, dep_mbedtls, dep_hiredis],
 )

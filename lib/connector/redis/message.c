@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Parses and formats msgbus messages with jansson (see message.h). */
+
 #include <connector/redis/message.h>
 
 #include <stdio.h>
@@ -11,7 +14,7 @@
 
 #include <base/util/assert.h>
 
-/** A life that does not fit into milliseconds is as good as none. */
+/** A larger expiration would overflow in milliseconds, and counts as unlimited. */
 #define EXPIRATION_MAX_S (INT64_MAX / 4000)
 
 static void *alloc(size_t size)
@@ -30,7 +33,7 @@ static char *text_new(const char *text, size_t length)
 	return copy;
 }
 
-void rp_bus_text_set(char **field, const char *text)
+void rp_msgbus_text_set(char **field, const char *text)
 {
 	char *copy = text_new(text, strlen(text));
 
@@ -38,9 +41,9 @@ void rp_bus_text_set(char **field, const char *text)
 	*field = copy;
 }
 
-struct rp_bus_message *rp_bus_message_new(void)
+struct rp_msgbus_message *rp_msgbus_message_new(void)
 {
-	struct rp_bus_message *m = alloc(sizeof(*m));
+	struct rp_msgbus_message *m = alloc(sizeof(*m));
 	char **texts[] = {&m->id, &m->command, &m->data, &m->tag, &m->reply, &m->schema, &m->error};
 
 	m->version = 1;
@@ -49,7 +52,7 @@ struct rp_bus_message *rp_bus_message_new(void)
 	return m;
 }
 
-void rp_bus_message_free(struct rp_bus_message *m)
+void rp_msgbus_message_free(struct rp_msgbus_message *m)
 {
 	if (!m)
 		return;
@@ -65,9 +68,9 @@ void rp_bus_message_free(struct rp_bus_message *m)
 	free(m);
 }
 
-struct rp_bus_message *rp_bus_message_copy(const struct rp_bus_message *m)
+struct rp_msgbus_message *rp_msgbus_message_copy(const struct rp_msgbus_message *m)
 {
-	struct rp_bus_message *c = alloc(sizeof(*c));
+	struct rp_msgbus_message *c = alloc(sizeof(*c));
 
 	*c = *m;
 	c->id = text_new(m->id, strlen(m->id));
@@ -84,7 +87,7 @@ struct rp_bus_message *rp_bus_message_copy(const struct rp_bus_message *m)
 	return c;
 }
 
-void rp_bus_message_set_destination(struct rp_bus_message *m, uint32_t destination)
+void rp_msgbus_message_set_destination(struct rp_msgbus_message *m, uint32_t destination)
 {
 	free(m->destinations);
 	m->destinations = alloc(sizeof(uint32_t));
@@ -92,7 +95,7 @@ void rp_bus_message_set_destination(struct rp_bus_message *m, uint32_t destinati
 	m->destination_count = 1;
 }
 
-void rp_bus_message_set_data(struct rp_bus_message *m, struct rp_span bytes)
+void rp_msgbus_message_set_data(struct rp_msgbus_message *m, struct rp_span bytes)
 {
 	size_t size = (bytes.length + 2) / 3 * 4 + 1, length;
 	char *text = alloc(size);
@@ -104,7 +107,7 @@ void rp_bus_message_set_data(struct rp_bus_message *m, struct rp_span bytes)
 	m->data = text;
 }
 
-uint8_t *rp_bus_message_data(const struct rp_bus_message *m, size_t *length)
+uint8_t *rp_msgbus_message_data(const struct rp_msgbus_message *m, size_t *length)
 {
 	size_t n = strlen(m->data), size = n / 4 * 3 + 4;
 	uint8_t *bytes = alloc(size);
@@ -119,8 +122,8 @@ uint8_t *rp_bus_message_data(const struct rp_bus_message *m, size_t *length)
 
 /* ---- JSON ---- */
 
-/* Takes a field out of what is left; *bad where it is there and of another type. */
-static void take_text(json_t *o, const char *name, char **field, bool *bad)
+/* Moves a string field out of the object. Sets *bad if the field has another type. */
+static void read_string(json_t *o, const char *name, char **field, bool *bad)
 {
 	json_t *v = json_object_get(o, name);
 
@@ -133,7 +136,7 @@ static void take_text(json_t *o, const char *name, char **field, bool *bad)
 	json_object_del(o, name);
 }
 
-static void take_number(json_t *o, const char *name, int64_t *field, bool *bad)
+static void read_number(json_t *o, const char *name, int64_t *field, bool *bad)
 {
 	json_t *v = json_object_get(o, name);
 
@@ -152,7 +155,7 @@ static bool is_u32(const json_t *v)
 	       json_integer_value(v) <= UINT32_MAX;
 }
 
-static void take_destinations(json_t *o, struct rp_bus_message *m, bool *bad)
+static void read_destinations(json_t *o, struct rp_msgbus_message *m, bool *bad)
 {
 	json_t *list = json_object_get(o, "dst"), *v;
 	size_t i;
@@ -171,10 +174,10 @@ static void take_destinations(json_t *o, struct rp_bus_message *m, bool *bad)
 	json_object_del(o, "dst");
 }
 
-struct rp_bus_message *rp_bus_message_parse(struct rp_span json)
+struct rp_msgbus_message *rp_msgbus_message_parse(struct rp_span json)
 {
 	json_t *o = json_loadb((const char *)json.data, json.length, 0, NULL);
-	struct rp_bus_message *m;
+	struct rp_msgbus_message *m;
 	int64_t source = 0;
 	bool bad = false;
 
@@ -182,20 +185,20 @@ struct rp_bus_message *rp_bus_message_parse(struct rp_span json)
 		json_decref(o);
 		return NULL;
 	}
-	m = rp_bus_message_new();
-	take_number(o, "ver", &m->version, &bad);
-	take_text(o, "uid", &m->id, &bad);
-	take_text(o, "cmd", &m->command, &bad);
-	take_number(o, "exp", &m->expiration, &bad);
-	take_number(o, "try", &m->retry, &bad);
-	take_text(o, "dat", &m->data, &bad);
-	take_text(o, "tag", &m->tag, &bad);
-	take_number(o, "src", &source, &bad);
-	take_destinations(o, m, &bad);
-	take_text(o, "ret", &m->reply, &bad);
-	take_text(o, "shm", &m->schema, &bad);
-	take_number(o, "now", &m->now, &bad);
-	take_text(o, "err", &m->error, &bad);
+	m = rp_msgbus_message_new();
+	read_number(o, "ver", &m->version, &bad);
+	read_string(o, "uid", &m->id, &bad);
+	read_string(o, "cmd", &m->command, &bad);
+	read_number(o, "exp", &m->expiration, &bad);
+	read_number(o, "try", &m->retry, &bad);
+	read_string(o, "dat", &m->data, &bad);
+	read_string(o, "tag", &m->tag, &bad);
+	read_number(o, "src", &source, &bad);
+	read_destinations(o, m, &bad);
+	read_string(o, "ret", &m->reply, &bad);
+	read_string(o, "shm", &m->schema, &bad);
+	read_number(o, "now", &m->now, &bad);
+	read_string(o, "err", &m->error, &bad);
 	m->source = (uint32_t)source;
 	if (json_object_size(o) > 0)
 		m->rest = o;
@@ -203,11 +206,11 @@ struct rp_bus_message *rp_bus_message_parse(struct rp_span json)
 		json_decref(o);
 	if (!bad && source >= 0 && source <= UINT32_MAX)
 		return m;
-	rp_bus_message_free(m);
+	rp_msgbus_message_free(m);
 	return NULL;
 }
 
-char *rp_bus_message_format(const struct rp_bus_message *m, size_t *length)
+char *rp_msgbus_message_format(const struct rp_msgbus_message *m, size_t *length)
 {
 	json_t *destinations = json_array(), *o;
 	char *text;
@@ -228,9 +231,9 @@ char *rp_bus_message_format(const struct rp_bus_message *m, size_t *length)
 	return text;
 }
 
-/* ---- time ---- */
+/* ---- expiry ---- */
 
-bool rp_bus_message_ttl(const struct rp_bus_message *m, uint64_t wall_ms, uint64_t *ttl_ms)
+bool rp_msgbus_message_ttl(const struct rp_msgbus_message *m, uint64_t wall_ms, uint64_t *ttl_ms)
 {
 	int64_t life_ms, spent_ms = 0;
 
@@ -238,7 +241,7 @@ bool rp_bus_message_ttl(const struct rp_bus_message *m, uint64_t wall_ms, uint64
 	if (m->expiration <= 0 || m->expiration > EXPIRATION_MAX_S)
 		return false;
 	life_ms = m->expiration * 1000;
-	/* What seems to come from the future has spent nothing yet. */
+	/* A creation time in the future counts as an age of zero. */
 	if (m->now > 0 && m->now <= EXPIRATION_MAX_S)
 		spent_ms = RP_MAX((int64_t)wall_ms - m->now * 1000, 0);
 	*ttl_ms = spent_ms < life_ms ? (uint64_t)(life_ms - spent_ms) : 0;
@@ -247,7 +250,7 @@ bool rp_bus_message_ttl(const struct rp_bus_message *m, uint64_t wall_ms, uint64
 
 /* ---- ids ---- */
 
-void rp_bus_id_format(const uint8_t random[RP_UUID_BYTES], char id[RP_BUS_ID_SIZE])
+void rp_msgbus_id_format(const uint8_t random[RP_UUID_BYTES], char id[RP_MSGBUS_ID_SIZE])
 {
 	static const char digits[] = "0123456789abcdef";
 	char *at = id;
@@ -267,11 +270,26 @@ void rp_bus_id_format(const uint8_t random[RP_UUID_BYTES], char id[RP_BUS_ID_SIZ
 	*at = '\0';
 }
 
-void rp_bus_id_new(char id[RP_BUS_ID_SIZE])
+void rp_msgbus_id_new(char id[RP_MSGBUS_ID_SIZE])
 {
 	uint8_t random[RP_UUID_BYTES];
 
 	while (getrandom(random, sizeof(random), 0) != (ssize_t)sizeof(random))
 		;
-	rp_bus_id_format(random, id);
+	rp_msgbus_id_format(random, id);
+}
+
+/* ---- command names ---- */
+
+bool rp_msgbus_command_valid(struct rp_span command)
+{
+	static const char *const reserved[] = {"system.", "backlog.", "sender.", "held."};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(reserved); i++) {
+		size_t length = strlen(reserved[i]);
+
+		if (command.length >= length && memcmp(command.data, reserved[i], length) == 0)
+			return false;
+	}
+	return command.length > 0 && !memchr(command.data, 0, command.length);
 }

@@ -85,7 +85,7 @@ static bool name_ok(struct rp_span name)
 
 static void list_name(char list[BUS_LIST_SIZE], struct rp_span name)
 {
-	snprintf(list, BUS_LIST_SIZE, RP_STORE_PREFIX "%.*s", (int)name.length,
+	snprintf(list, BUS_LIST_SIZE, RP_MSGBUS_PREFIX "%.*s", (int)name.length,
 		(const char *)name.data);
 }
 
@@ -112,15 +112,15 @@ static void answer(struct rp_ctl *ctl, uint64_t token, enum rp_qstatus status, c
 
 /* ---- puts ---- */
 
-static void on_put(void *ctx, const struct rp_store_result *r)
+static void on_put(void *ctx, const struct rp_redis_result *r)
 {
 	struct bus_put *p = ctx;
 	char text[320];
 
 	snprintf(text, sizeof(text), "message bus: %s", r->text);
-	if (r->status == RP_STORE_OK)
+	if (r->status == RP_REDIS_OK)
 		answer(p->ctl, p->token, RP_Q_OK, NULL, NULL, false);
-	else if (r->status == RP_STORE_FULL)
+	else if (r->status == RP_REDIS_FULL)
 		answer(p->ctl, p->token, RP_Q_QUEUE_DEPTH, text, NULL, false);
 	else
 		answer(p->ctl, p->token, RP_Q_NO_DISPATCHER, text, NULL, false);
@@ -130,22 +130,22 @@ static void on_put(void *ctx, const struct rp_store_result *r)
 
 static void op_put(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint64_t token)
 {
-	struct rp_bus_message *m = rp_bus_message_new();
+	struct rp_msgbus_message *m = rp_msgbus_message_new();
 	struct bus_put *p;
-	char id[RP_BUS_ID_SIZE], list[BUS_LIST_SIZE], text[RP_TAIL_BYTES_MAX + 1];
+	char id[RP_MSGBUS_ID_SIZE], list[BUS_LIST_SIZE], text[RP_TAIL_BYTES_MAX + 1];
 	struct rp_span json;
 	char *formatted;
 
-	rp_bus_id_new(id);
-	rp_bus_text_set(&m->id, id);
+	rp_msgbus_id_new(id);
+	rp_msgbus_text_set(&m->id, id);
 	snprintf(text, sizeof(text), "%.*s", (int)op->name.length, (const char *)op->name.data);
-	rp_bus_text_set(&m->command, text);
+	rp_msgbus_text_set(&m->command, text);
 	snprintf(text, sizeof(text), "%.*s", (int)op->tail.length, (const char *)op->tail.data);
-	rp_bus_text_set(&m->tag, text);
-	rp_bus_message_set_data(m, op->value);
+	rp_msgbus_text_set(&m->tag, text);
+	rp_msgbus_message_set_data(m, op->value);
 	m->now = (int64_t)time(NULL);
-	formatted = rp_bus_message_format(m, &json.length);
-	rp_bus_message_free(m);
+	formatted = rp_msgbus_message_format(m, &json.length);
+	rp_msgbus_message_free(m);
 	if (!formatted) {
 		answer(ctl, token, RP_Q_INVALID,
 			"message bus: name and tail of a message have to be UTF-8", NULL, false);
@@ -157,7 +157,7 @@ static void op_put(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint
 	rp_list_push_back(&ctl->bus->puts, &p->node);
 	list_name(list, op->name);
 	json.data = (const uint8_t *)formatted;
-	rp_store_push(ctl->bus->store, list, json, depth_max(ctl, op->name), on_put, p);
+	rp_redis_push(ctl->bus->store, list, json, depth_max(ctl, op->name), on_put, p);
 	ctl->bus->puts_count++;
 	free(formatted);
 }
@@ -173,7 +173,7 @@ static void message_free(struct bus_message *m)
 
 static void message_settle(struct bus_message *m)
 {
-	rp_store_settle(m->q->taker, m->entry);
+	rp_redis_reader_ack(m->q->taker, m->entry);
 	m->q->bus->acks_count++;
 	message_free(m);
 }
@@ -189,16 +189,16 @@ static void message_give_back(struct bus_message *m)
 {
 	struct bus_queue *q = m->q;
 
-	rp_store_give_back(q->taker, m->entry);
+	rp_redis_reader_requeue(q->taker, m->entry);
 	q->bus->returned_count++;
 	message_free(m);
 }
 
 static struct bus_message *message_parse(struct bus_queue *q, uint64_t entry, struct rp_span json)
 {
-	struct rp_bus_message *parsed = rp_bus_message_parse(json);
+	struct rp_msgbus_message *parsed = rp_msgbus_message_parse(json);
 	size_t length = json.length, tail_length;
-	uint8_t *data = parsed ? rp_bus_message_data(parsed, &length) : NULL;
+	uint8_t *data = parsed ? rp_msgbus_message_data(parsed, &length) : NULL;
 	const char *tail = parsed ? parsed->tag : "";
 	struct bus_message *m;
 
@@ -222,7 +222,7 @@ static struct bus_message *message_parse(struct bus_queue *q, uint64_t entry, st
 	rp_list_init(&m->node);
 	rp_hmap_insert(&q->bus->messages, &m->by_idx, ++q->bus->idx_last);
 	free(data);
-	rp_bus_message_free(parsed);
+	rp_msgbus_message_free(parsed);
 	return m;
 }
 
@@ -293,7 +293,7 @@ static void on_entry(void *ctx, uint64_t id, struct rp_span entry)
 	q->wanted -= q->wanted > 0;
 	q->bus->taken_count++;
 	if (!k) {
-		rp_store_give_back(q->taker, id);
+		rp_redis_reader_requeue(q->taker, id);
 		return;
 	}
 	m = message_parse(q, id, entry);
@@ -317,17 +317,17 @@ static void queue_run(struct bus_queue *q)
 			room += k->prefetch - RP_MIN(k->outstanding, k->prefetch);
 	}
 	if (rp_list_empty(&q->consumers) && rp_list_empty(&q->rejected)) {
-		rp_store_take_end(q->taker);
+		rp_redis_reader_close(q->taker);
 		q->taker = NULL;
 		q->wanted = 0;
 		return;
 	}
 	if (!q->taker) {
 		list_name(list, (struct rp_span){q->name, q->name_length});
-		q->taker = rp_store_take(q->bus->store, list, on_entry, q);
+		q->taker = rp_redis_reader_open(q->bus->store, list, on_entry, q);
 	}
 	if (room > q->wanted) {
-		rp_store_want(q->taker, room - q->wanted);
+		rp_redis_reader_grant(q->taker, room - q->wanted);
 		q->wanted = room;
 	}
 }
@@ -700,7 +700,7 @@ int ctl_bus_create(struct rp_ctl *ctl, char *error, size_t error_size)
 {
 	const struct rp_conf *c = ctl->conf;
 	struct ctl_bus *bus = alloc(sizeof(*bus));
-	struct rp_store_config config = {
+	struct rp_redis_config config = {
 		.loop = ctl->loop,
 		.url = c->store.url,
 		.owner = bus->owner,
@@ -720,7 +720,7 @@ int ctl_bus_create(struct rp_ctl *ctl, char *error, size_t error_size)
 	rp_list_init(&bus->routes);
 	rp_loop_task_setup(&bus->task, on_open_task, bus);
 	ctl->bus = bus;
-	bus->store = rp_store_create(&config);
+	bus->store = rp_redis_create(&config);
 	if (bus->store)
 		return 0;
 	snprintf(error, error_size,
@@ -738,7 +738,7 @@ void ctl_bus_destroy(struct rp_ctl *ctl)
 		return;
 	rp_loop_task_cancel(&bus->task);
 	/* What is held is found again by this node's next life. */
-	rp_store_destroy(bus->store);
+	rp_redis_destroy(bus->store);
 	ctl_bus_asks_free(bus);
 	ctl_bus_routes_free(bus);
 	while ((n = rp_list_pop_front(&bus->puts)))
@@ -771,23 +771,23 @@ void ctl_bus_destroy(struct rp_ctl *ctl)
 
 void ctl_bus_use(struct rp_ctl *ctl, const struct rp_conf *c)
 {
-	rp_store_set_timeout(ctl->bus->store, c->store.timeout_ms);
+	rp_redis_set_timeout(ctl->bus->store, c->store.timeout_ms);
 }
 
 uint64_t ctl_bus_messages_in_memory(struct rp_ctl *ctl)
 {
-	struct rp_store_state state;
+	struct rp_redis_state state;
 
-	rp_store_state_get(ctl->bus->store, &state);
+	rp_redis_state_get(ctl->bus->store, &state);
 	return state.entries;
 }
 
 void ctl_bus_metrics(struct rp_ctl *ctl, struct rp_metrics *m)
 {
-	const struct rp_store_counters *c = rp_store_counters(ctl->bus->store);
-	struct rp_store_state state;
+	const struct rp_redis_counters *c = rp_redis_counters(ctl->bus->store);
+	struct rp_redis_state state;
 
-	rp_store_state_get(ctl->bus->store, &state);
+	rp_redis_state_get(ctl->bus->store, &state);
 #define X(field, text) rp_metrics_add(m, RP_METRIC_store_##field, "", c->field);
 	RP_STORE_COUNTERS(X)
 #undef X

@@ -35,10 +35,10 @@ static void reply(struct bus_ask *a)
 	Ringpost__V1__BusReply r = RINGPOST__V1__BUS_REPLY__INIT;
 	Ringpost__V1__BusQueue **queues = calloc(a->count, sizeof(*queues));
 	struct ctl_bus *bus = a->ctl->bus;
-	struct rp_store_state state;
+	struct rp_redis_state state;
 
 	RP_ASSERT(queues != NULL);
-	rp_store_state_get(bus->store, &state);
+	rp_redis_state_get(bus->store, &state);
 	for (unsigned i = 0; i < a->count; i++)
 		queues[i] = &a->rows[i].view;
 	r.node = a->ctl->config.self.node;
@@ -61,13 +61,13 @@ static void reply(struct bus_ask *a)
 	free(queues);
 }
 
-static void on_length(void *ctx, const struct rp_store_result *r)
+static void on_length(void *ctx, const struct rp_redis_result *r)
 {
 	struct bus_row *row = ctx;
 	struct bus_ask *a = row->ask;
 
-	row->view.waiting = r->status == RP_STORE_OK ? r->count : 0;
-	if (r->status != RP_STORE_OK && !a->error[0])
+	row->view.waiting = r->status == RP_REDIS_OK ? r->count : 0;
+	if (r->status != RP_REDIS_OK && !a->error[0])
 		snprintf(a->error, sizeof(a->error), "%s", r->text);
 	if (--a->open > 0)
 		return;
@@ -89,7 +89,7 @@ static struct bus_row *row_add(struct bus_ask *a, const char *name)
 
 static void rows_fill(struct bus_ask *a)
 {
-	static const char *const own[] = {RP_STORE_LOCAL, RP_STORE_FORWARD, RP_STORE_REPLY};
+	static const char *const own[] = {RP_MSGBUS_LOCAL, RP_MSGBUS_FORWARD, RP_MSGBUS_REPLY};
 	struct rp_list *n, *i;
 
 	for (size_t k = 0; k < RP_ARRAY_SIZE(own); k++)
@@ -101,7 +101,7 @@ static void rows_fill(struct bus_ask *a)
 
 		if (a->count == QUEUES_MAX)
 			return;
-		snprintf(name, sizeof(name), RP_STORE_PREFIX "%.*s", (int)q->name_length,
+		snprintf(name, sizeof(name), RP_MSGBUS_PREFIX "%.*s", (int)q->name_length,
 			(const char *)q->name);
 		row = row_add(a, name);
 		rp_list_foreach (i, &q->consumers) {
@@ -133,7 +133,7 @@ static void on_bus(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	rows_fill(a);
 	a->open = a->count;
 	for (unsigned i = 0; i < a->count; i++)
-		rp_store_length(ctl->bus->store, a->rows[i].name, on_length, &a->rows[i]);
+		rp_redis_length(ctl->bus->store, a->rows[i].name, on_length, &a->rows[i]);
 }
 
 static void on_bus_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)

@@ -4,16 +4,16 @@
 /* Queues on the message bus: what ctl_bus.c and ctl_bus_admin.c share. */
 
 #include <node/control/ctl_priv.h>
-#include <connector/redis/store.h>
+#include <connector/redis/client.h>
 
-#define BUS_LIST_SIZE (sizeof(RP_STORE_PREFIX) + RP_NAME_BYTES_MAX)
+#define BUS_LIST_SIZE (sizeof(RP_MSGBUS_PREFIX) + RP_NAME_BYTES_MAX)
 
 /** A queue of which this node has consumers. */
 struct bus_queue {
 	struct rp_list node; /**< bus->queues */
 	struct ctl_bus *bus;
-	struct rp_store_taker *taker; /**< NULL: nothing is taken */
-	uint32_t wanted;	      /**< entries that were asked for and did not come yet */
+	struct rp_redis_reader *taker; /**< NULL: nothing is taken */
+	uint32_t wanted;	       /**< entries that were asked for and did not come yet */
 	struct rp_list consumers;
 	struct rp_list rejected; /**< struct bus_message, by until_ns */
 	struct rp_loop_timer timer;
@@ -52,7 +52,7 @@ void ctl_bus_routes_free(struct ctl_bus *bus);
 
 struct ctl_bus {
 	struct rp_ctl *ctl;
-	struct rp_store *store;
+	struct rp_redis *store;
 	char owner[24];
 	struct rp_hmap consumers, messages;
 	uint64_t idx_last;

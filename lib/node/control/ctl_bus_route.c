@@ -103,9 +103,9 @@ static void reply(struct bus_route *r, uint64_t waiting)
 	Ringpost__V1__RouteReply m = RINGPOST__V1__ROUTE_REPLY__INIT;
 	struct places places = {.ctl = r->ctl, .items = ctl_places_new()};
 	uint64_t self = r->ctl->config.self.node;
-	struct rp_store_state state;
+	struct rp_redis_state state;
 
-	rp_store_state_get(r->ctl->bus->store, &state);
+	rp_redis_state_get(r->ctl->bus->store, &state);
 	places.way = state.connected ? "bus" : "none";
 	places_find(&places, r->queue);
 	for (uint32_t i = 0; i < places.count; i++) {
@@ -128,12 +128,12 @@ static void reply(struct bus_route *r, uint64_t waiting)
 	free(places.items);
 }
 
-static void on_length(void *ctx, const struct rp_store_result *result)
+static void on_length(void *ctx, const struct rp_redis_result *result)
 {
 	struct bus_route *r = ctx;
 
 	if (r->call)
-		reply(r, result->status == RP_STORE_OK ? result->count : 0);
+		reply(r, result->status == RP_REDIS_OK ? result->count : 0);
 	rp_list_unlink(&r->node);
 	free(r);
 }
@@ -147,9 +147,9 @@ void ctl_bus_route(struct rp_ctl *ctl, struct rp_grpc_call *call, const char *qu
 	r->ctl = ctl;
 	r->call = call;
 	snprintf(r->queue, sizeof(r->queue), "%s", queue);
-	snprintf(list, sizeof(list), RP_STORE_PREFIX "%s", r->queue);
+	snprintf(list, sizeof(list), RP_MSGBUS_PREFIX "%s", r->queue);
 	rp_list_push_back(&ctl->bus->routes, &r->node);
-	rp_store_length(ctl->bus->store, list, on_length, r);
+	rp_redis_length(ctl->bus->store, list, on_length, r);
 }
 
 bool ctl_bus_route_cancel(struct rp_ctl *ctl, const struct rp_grpc_call *call)

@@ -26,7 +26,7 @@
 #include <cluster/broadcast/repl.h>
 #include <connector/sink/clickhouse.h>
 #include <connector/sink/postgres.h>
-#include <connector/redis/store.h>
+#include <connector/redis/client.h>
 #include <node/ring/ring.h>
 
 /** X(name, unit of OpenMetrics, how many of what is given are one of them) */

@@ -6,16 +6,16 @@ dep_store_rig = declare_dependency(link_with: lib_store_rig, include_directories
 test('unit/connector/redis/message',
 	executable('store_message_test', 'message_test.c', dependencies: [dep_store_rig]),
 	suite: 'unit', protocol: 'exitcode')
-# One suite on both storages; the real server is the test's own.
-store_test = executable('store_test', 'store_test.c', dependencies: [dep_store_rig])
+# The same suite runs on both drivers. The test starts its own redis-server.
+store_test = executable('store_test', 'client_test.c', dependencies: [dep_store_rig])
 test('unit/connector/redis/memory', store_test, args: ['memory'], suite: 'unit', protocol: 'exitcode')
 test('unit/connector/redis/redis', store_test, args: ['redis'], suite: 'unit', protocol: 'exitcode', timeout: 120)
 test('unit/connector/redis/redis_faults',
-	executable('store_redis_test', 'redis_test.c', dependencies: [dep_store_rig]),
+	executable('store_redis_test', 'faults_test.c', dependencies: [dep_store_rig]),
 	suite: 'unit', protocol: 'exitcode', timeout: 120)
 store_sim = executable('store_sim_test', 'sim_test.c', dependencies: [dep_store_rig])
 test('unit/connector/redis/sim', store_sim, args: ['50'], suite: 'unit', protocol: 'exitcode')
 test('unit/connector/redis/sim_1000', store_sim, args: ['1000', '1000'], suite: ['unit', 'long'], protocol: 'exitcode',
 	timeout: 600)
 # Driven by test/integration/bus.py.
-store_bus = executable('store_bus', 'bus_main.c', dependencies: [dep_redis])
+store_bus = executable('store_bus', 'msgbus_main.c', dependencies: [dep_redis])

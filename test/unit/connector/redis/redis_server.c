@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Starts and stops a redis-server for a test (see redis_server.h). */
+
 #include "redis_server.h"
 
 #include <fcntl.h>
@@ -57,7 +60,7 @@ void redis_server_start(struct redis_server *s, const char *const *extra)
 	s->pid = fork();
 	RP_ASSERT(s->pid >= 0);
 	if (s->pid == 0) {
-		/* It ends with the test, however that ends, and says nothing on its output. */
+		/* The server dies with the test, and must not write to the test's output. */
 		prctl(PR_SET_PDEATHSIG, SIGKILL);
 		dup2(open("/dev/null", O_RDWR | O_CLOEXEC), STDOUT_FILENO);
 		execv(PROGRAM, (char *const *)argv);

@@ -1,25 +1,36 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* A redis-server of the test's own: its folder, its socket, stopped by its pid. */
+/* Runs a private redis-server for a test, on a Unix socket in a temporary directory. */
 
 #include <stdbool.h>
 #include <sys/types.h>
 
 struct redis_server {
 	char dir[64], socket[96], url[128];
-	pid_t pid; /* 0: not running */
+	pid_t pid; /* 0 while the server is not running */
 };
 
-/* False: redis-server is not installed. */
+/* Returns true if the redis-server program is installed. */
 bool redis_server_installed(void);
+
+/** Creates the temporary directory and chooses the socket path. */
 void redis_server_create(struct redis_server *s);
-/* Up and answering; `extra`: further arguments, NULL at their end. */
+
+/*
+ * Starts the server and waits until it responds. `extra` is NULL or a NULL-terminated list of
+ * further arguments.
+ */
 void redis_server_start(struct redis_server *s, const char *const *extra);
+
+/** Sends a signal to the running server. */
 void redis_server_signal(struct redis_server *s, int signal);
-/* Waits for its end. */
+
+/* Kills the server with SIGKILL and waits until it has exited. */
 void redis_server_kill(struct redis_server *s);
-/* Kills it and removes the folder. */
+
+/* Kills the server and removes its directory. */
 void redis_server_destroy(struct redis_server *s);
-/* One command by redis-cli; what it printed, of which the first 4095 bytes, borrowed. */
+
+/* Runs one command with redis-cli and returns up to 4095 bytes of output in a static buffer. */
 const char *redis_server_ask(struct redis_server *s, const char *arguments);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Implements the fixture of the Redis tests (see rig.h). */
+
 #include "rig.h"
 
 #include <signal.h>
@@ -14,37 +17,40 @@ static uint64_t wall_ms(void *ctx)
 
 void rig_create(struct rig *r, bool redis)
 {
-	signal(SIGPIPE, SIG_IGN); /* as the node does */
+	signal(SIGPIPE, SIG_IGN); /* as ringpostd does */
 	*r = (struct rig){.redis = redis, .wall_ms = 1700000000000ull};
 	r->loop = rp_loop_new();
 	if (redis) {
 		redis_server_create(&r->server);
 		redis_server_start(&r->server, NULL);
 	}
-	r->config = (struct rp_store_config){
+	r->bus_config = (struct rp_msgbus_config){.commands_max = 10, .cache_entries = 4};
+	r->config = (struct rp_redis_config){
 		.loop = r->loop,
 		.url = redis ? r->server.url : "",
 		.owner = "11",
-		.commands_max = 10,
-		.cache_entries = 4,
 		.timeout_ms = 5000,
 		.wall_ms = wall_ms,
 		.ctx = r,
 	};
-	r->s = rp_store_create(&r->config);
+	r->s = rp_redis_create(&r->config);
 	assert_non_null(r->s);
+	r->bus = rp_msgbus_create(r->s, &r->bus_config);
 }
 
 void rig_restart(struct rig *r)
 {
-	rp_store_destroy(r->s);
-	r->s = rp_store_create(&r->config);
+	rp_redis_destroy(r->s);
+	rp_msgbus_destroy(r->bus);
+	r->s = rp_redis_create(&r->config);
 	assert_non_null(r->s);
+	r->bus = rp_msgbus_create(r->s, &r->bus_config);
 }
 
 void rig_destroy(struct rig *r)
 {
-	rp_store_destroy(r->s);
+	rp_redis_destroy(r->s);
+	rp_msgbus_destroy(r->bus);
 	rp_loop_destroy(r->loop);
 	if (r->redis)
 		redis_server_destroy(&r->server);
@@ -64,14 +70,14 @@ void rig_pass(struct rig *r, unsigned ms)
 	bool never = false;
 
 	r->wall_ms += ms;
-	/* In memory nothing takes longer than a few turns. */
+	/* The in-memory driver finishes any operation within a few loop iterations. */
 	for (unsigned i = 0; !r->redis && i < 4; i++)
 		assert_true(rp_loop_run_once(r->loop, 0) >= 0);
 	if (r->redis)
 		rig_wait(r, &never, ms);
 }
 
-void rig_done(void *ctx, const struct rp_store_result *result)
+void rig_done(void *ctx, const struct rp_redis_result *result)
 {
 	struct outcome *o = ctx;
 
@@ -81,21 +87,21 @@ void rig_done(void *ctx, const struct rp_store_result *result)
 	o->kind = result->kind;
 	o->count = result->count;
 	snprintf(o->text, sizeof(o->text), "%s", result->text);
-	o->message = result->message ? rp_bus_message_copy(result->message) : NULL;
+	o->message = result->message ? rp_msgbus_message_copy(result->message) : NULL;
 }
 
 void outcome_clear(struct outcome *o)
 {
-	rp_bus_message_free(o->message);
+	rp_msgbus_message_free(o->message);
 	*o = (struct outcome){0};
 }
 
-static enum rp_store_status finish(struct rig *r, struct outcome *mine, struct outcome *o)
+static enum rp_redis_status finish(struct rig *r, struct outcome *mine, struct outcome *o)
 {
-	enum rp_store_status status;
+	enum rp_redis_status status;
 
 	if (!rig_wait(r, &mine->done, WAIT_MS))
-		fail_msg("a call was not answered");
+		fail_msg("a call did not complete");
 	status = mine->status;
 	if (o)
 		*o = *mine;
@@ -104,47 +110,48 @@ static enum rp_store_status finish(struct rig *r, struct outcome *mine, struct o
 	return status;
 }
 
-enum rp_store_status rig_get(struct rig *r, const char *id, struct outcome *o)
+enum rp_redis_status rig_get(struct rig *r, const char *id, struct outcome *o)
 {
 	struct outcome mine = {0};
 
-	rp_store_get(r->s, id, rig_done, &mine);
+	rp_msgbus_get(r->bus, id, rig_done, &mine);
 	assert_false(mine.done);
 	return finish(r, &mine, o);
 }
 
-enum rp_store_status rig_run(struct rig *r, const struct rp_bus_message *m, struct outcome *o)
+enum rp_redis_status rig_run(struct rig *r, const struct rp_msgbus_message *m, struct outcome *o)
 {
 	struct outcome mine = {0};
 
-	rp_store_run(r->s, m, rig_done, &mine);
+	rp_msgbus_run(r->bus, m, rig_done, &mine);
 	assert_false(mine.done);
 	return finish(r, &mine, o);
 }
 
-enum rp_store_status rig_forward(struct rig *r, const struct rp_bus_message *m, struct outcome *o)
+enum rp_redis_status rig_forward(
+	struct rig *r, const struct rp_msgbus_message *m, struct outcome *o)
 {
 	struct outcome mine = {0};
 
-	rp_store_forward(r->s, m, rig_done, &mine);
+	rp_msgbus_forward(r->bus, m, rig_done, &mine);
 	assert_false(mine.done);
 	return finish(r, &mine, o);
 }
 
-enum rp_store_status rig_reply(struct rig *r, const struct rp_bus_message *m, struct outcome *o)
+enum rp_redis_status rig_reply(struct rig *r, const struct rp_msgbus_message *m, struct outcome *o)
 {
 	struct outcome mine = {0};
 
-	rp_store_reply(r->s, m, rig_done, &mine);
+	rp_msgbus_reply(r->bus, m, rig_done, &mine);
 	assert_false(mine.done);
 	return finish(r, &mine, o);
 }
 
-enum rp_store_status rig_push(struct rig *r, const char *queue, const char *entry, uint32_t max)
+enum rp_redis_status rig_push(struct rig *r, const char *queue, const char *entry, uint32_t max)
 {
 	struct outcome mine = {0};
 
-	rp_store_push(r->s, queue, (struct rp_span){(const uint8_t *)entry, strlen(entry)}, max,
+	rp_redis_push(r->s, queue, (struct rp_span){(const uint8_t *)entry, strlen(entry)}, max,
 		rig_done, &mine);
 	return finish(r, &mine, NULL);
 }
@@ -153,8 +160,8 @@ uint64_t rig_length(struct rig *r, const char *queue)
 {
 	struct outcome mine = {0}, o;
 
-	rp_store_length(r->s, queue, rig_done, &mine);
-	assert_int_equal(finish(r, &mine, &o), RP_STORE_OK);
+	rp_redis_length(r->s, queue, rig_done, &mine);
+	assert_int_equal(finish(r, &mine, &o), RP_REDIS_OK);
 	return o.count;
 }
 
@@ -176,23 +183,26 @@ static void on_popped(void *ctx, uint64_t id, struct rp_span entry)
 const char *rig_pop(struct rig *r, const char *queue)
 {
 	static struct popped p;
-	struct rp_store_taker *t;
+	struct rp_redis_reader *t;
 
 	p = (struct popped){0};
 	if (rig_length(r, queue) == 0)
 		return "";
-	t = rp_store_take(r->s, queue, on_popped, &p);
-	rp_store_want(t, 1);
+	t = rp_redis_reader_open(r->s, queue, on_popped, &p);
+	rp_redis_reader_grant(t, 1);
 	if (rig_wait(r, &p.done, WAIT_MS))
-		rp_store_settle(t, p.id);
-	rp_store_take_end(t);
+		rp_redis_reader_ack(t, p.id);
+	rp_redis_reader_close(t);
 	return p.text;
 }
 
-struct rp_bus_message *rig_message(struct rig *r, const char *id, uint64_t ttl_ms)
+struct rp_msgbus_message *rig_message(struct rig *r, const char *id, uint64_t ttl_ms)
 {
-	struct rp_bus_message *m = rp_bus_message_new();
-	/* Its life ends at a whole second and some: `now` has seconds only. */
+	struct rp_msgbus_message *m = rp_msgbus_message_new();
+	/*
+	 * `now` and `exp` have a resolution of one second, so the test clock advances until the
+	 * expiry falls on a whole second.
+	 */
 	uint64_t life_s = ttl_ms / 1000 + 1000;
 	uint64_t end_ms = r->wall_ms + ttl_ms;
 
@@ -200,11 +210,11 @@ struct rp_bus_message *rig_message(struct rig *r, const char *id, uint64_t ttl_m
 	end_ms = r->wall_ms + ttl_ms;
 	m->expiration = (int64_t)life_s;
 	m->now = (int64_t)(end_ms / 1000 - life_s);
-	rp_bus_text_set(&m->id, id);
-	rp_bus_text_set(&m->command, "calc.add");
-	rp_bus_text_set(&m->reply, "answers");
-	rp_bus_message_set_data(m, (struct rp_span){(const uint8_t *)"hello", 5});
-	rp_bus_message_set_destination(m, 7);
+	rp_msgbus_text_set(&m->id, id);
+	rp_msgbus_text_set(&m->command, "calc.add");
+	rp_msgbus_text_set(&m->reply, "answers");
+	rp_msgbus_message_set_data(m, (struct rp_span){(const uint8_t *)"hello", 5});
+	rp_msgbus_message_set_destination(m, 7);
 	m->source = 3;
 	return m;
 }

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The bus in memory under a clock of the test's, from seeds: messages that expire before each step,
- * floods of one queue, readers that lag. sim_test [seeds [first]].
+ * A randomized test of the msgbus operations on the in-memory driver. Each seed mixes expiring
+ * messages, floods of one list and slow readers. Usage: sim_test [SEEDS [FIRST_SEED]].
  *
- * What must hold: each (id, destination) that was taken comes once, or its time was over and its
- * sender was told; an answer comes once, in order; while both queues have some, neither waits for
- * more than a few turns of the other; get and run know only what is not over; local messages come
- * once, in order.
+ * The test checks these invariants:
+ * - Each destination of a forwarded message is delivered once, or is dropped as expired.
+ * - Replies and local messages are delivered once and in order.
+ * - Neither the forward list nor the reply list starves the other.
+ * - rp_msgbus_get() and rp_msgbus_run() accept only messages that have not expired.
  */
 
 #include "rig.h"
@@ -19,7 +20,7 @@
 
 #define STEPS 600
 #define MESSAGES 400
-/** Those that were taken ahead of their turn, and one. */
+/** The most deliveries that may pass a non-empty list. The bound allows for prefetched entries. */
 #define LAG_MAX 20
 
 static unsigned seeds = 50;
@@ -30,28 +31,29 @@ struct sim {
 	struct rp_rand rand;
 	unsigned forwarded, expected, forwards, replies_sent, replies, expired_calls;
 	unsigned locals_sent, locals, locals_wanted;
-	unsigned since_forward, since_reply; /* turns of the other while there were some */
-	unsigned waiting;		     /* for queued */
+	/* deliveries from the other list since this one was served */
+	unsigned since_forward, since_reply;
+	unsigned waiting; /* pending calls of rp_msgbus_queued() */
 	uint8_t seen[MESSAGES][4];
 	uint64_t end_ms[MESSAGES];
 	uint64_t dropped;
 	uint64_t turn_ms; /* the clock when the step began */
 };
 
-static void on_plain(void *ctx, const struct rp_store_result *r)
+static void on_plain(void *ctx, const struct rp_redis_result *r)
 {
-	enum rp_store_status *status = ctx;
+	enum rp_redis_status *status = ctx;
 
 	*status = r->status;
 }
 
-static void take_forward(struct sim *s, const struct rp_store_result *r)
+static void take_forward(struct sim *s, const struct rp_redis_result *r)
 {
 	unsigned n = (unsigned)atoi(r->message->id + 1), d = r->message->destinations[0];
 
 	assert_true(n < MESSAGES && d < 4);
-	assert_int_equal(s->seen[n][d], 1); /* was forwarded, and did not come before */
-	/* Its time was not over when its turn came, which was in this step. */
+	assert_int_equal(s->seen[n][d], 1); /* forwarded, and not delivered before */
+	/* The message had not expired at the start of this step. */
 	assert_true(s->turn_ms < s->end_ms[n]);
 	s->seen[n][d] = 2;
 	s->forwards++;
@@ -59,7 +61,7 @@ static void take_forward(struct sim *s, const struct rp_store_result *r)
 	s->since_reply++;
 }
 
-static void take_reply(struct sim *s, const struct rp_store_result *r)
+static void take_reply(struct sim *s, const struct rp_redis_result *r)
 {
 	assert_int_equal(atoi(r->message->id + 1), s->replies);
 	s->replies++;
@@ -67,13 +69,13 @@ static void take_reply(struct sim *s, const struct rp_store_result *r)
 	s->since_forward++;
 }
 
-static void on_queued(void *ctx, const struct rp_store_result *r)
+static void on_queued(void *ctx, const struct rp_redis_result *r)
 {
 	struct sim *s = ctx;
 
-	assert_int_equal(r->status, RP_STORE_OK);
+	assert_int_equal(r->status, RP_REDIS_OK);
 	s->waiting--;
-	if (r->kind == RP_STORE_KIND_FORWARD)
+	if (r->kind == RP_MSGBUS_KIND_FORWARD)
 		take_forward(s, r);
 	else
 		take_reply(s, r);
@@ -87,10 +89,10 @@ static uint64_t length(struct sim *s, const char *queue)
 static void forward(struct sim *s)
 {
 	uint64_t ttl = 1 + rp_rand_below(&s->rand, 3) * rp_rand_below(&s->rand, 400);
-	struct rp_bus_message *m;
+	struct rp_msgbus_message *m;
 	unsigned n = s->forwarded, count = 1 + (unsigned)rp_rand_below(&s->rand, 3);
 	char id[16];
-	enum rp_store_status status;
+	enum rp_redis_status status;
 
 	if (n == MESSAGES)
 		return;
@@ -102,22 +104,22 @@ static void forward(struct sim *s)
 	m->destination_count = count;
 	for (unsigned i = 0; i < count; i++)
 		m->destinations[i] = i;
-	/* Its time may be over between its making and this step. */
+	/* Sometimes the message expires before it is forwarded. */
 	if (rp_rand_below(&s->rand, 8) == 0)
 		s->r.wall_ms += ttl;
-	/* It may come before the call is answered. */
+	/* The delivery can precede the completion of the call. */
 	for (unsigned i = 0; s->r.wall_ms < s->end_ms[n] && i < count; i++)
 		s->seen[n][i] = 1;
 	status = rig_forward(&s->r, m, NULL);
 	if (s->r.wall_ms < s->end_ms[n]) {
-		assert_int_equal(status, RP_STORE_OK);
+		assert_int_equal(status, RP_REDIS_OK);
 		s->expected += count;
 	} else {
-		assert_int_equal(status, RP_STORE_EXPIRED);
+		assert_int_equal(status, RP_REDIS_EXPIRED);
 		s->expired_calls++;
 	}
 	s->forwarded++;
-	rp_bus_message_free(m);
+	rp_msgbus_message_free(m);
 }
 
 static void reply(struct sim *s)
@@ -125,27 +127,27 @@ static void reply(struct sim *s)
 	char json[64];
 
 	snprintf(json, sizeof(json), "{\"uid\":\"r%u\",\"cmd\":\"a\"}", s->replies_sent++);
-	assert_int_equal(rig_push(&s->r, RP_STORE_REPLY, json, 0), RP_STORE_OK);
+	assert_int_equal(rig_push(&s->r, RP_MSGBUS_REPLY, json, 0), RP_REDIS_OK);
 }
 
 static void run(struct sim *s)
 {
 	uint64_t ttl = 1 + rp_rand_below(&s->rand, 400);
-	struct rp_bus_message *m = rig_message(&s->r, "run", ttl);
+	struct rp_msgbus_message *m = rig_message(&s->r, "run", ttl);
 	bool over = rp_rand_below(&s->rand, 4) == 0;
-	enum rp_store_status status;
+	enum rp_redis_status status;
 
 	if (over)
 		s->r.wall_ms += ttl;
-	rp_store_run(s->r.s, m, on_plain, &status);
+	rp_msgbus_run(s->r.bus, m, on_plain, &status);
 	rig_pass(&s->r, 0);
-	assert_int_equal(status, over ? RP_STORE_EXPIRED : RP_STORE_OK);
+	assert_int_equal(status, over ? RP_REDIS_EXPIRED : RP_REDIS_OK);
 	s->expired_calls += over;
-	assert_true(length(s, "msgbus.calc.add") <= s->r.config.commands_max);
-	rp_bus_message_free(m);
+	assert_true(length(s, "msgbus.calc.add") <= s->r.bus_config.commands_max);
+	rp_msgbus_message_free(m);
 }
 
-/* Of what was ever forwarded: it is there for as long as it lives, whether it was taken or not. */
+/* Checks that a forwarded message is readable until it expires, even after its delivery. */
 static void get(struct sim *s)
 {
 	struct outcome o = {0};
@@ -158,17 +160,17 @@ static void get(struct sim *s)
 	n = (unsigned)rp_rand_below(&s->rand, s->forwarded);
 	snprintf(id, sizeof(id), "m%u", n);
 	lives = s->r.wall_ms < s->end_ms[n];
-	assert_int_equal(rig_get(&s->r, id, &o), lives ? RP_STORE_OK : RP_STORE_NONE);
+	assert_int_equal(rig_get(&s->r, id, &o), lives ? RP_REDIS_OK : RP_REDIS_NOT_FOUND);
 	if (lives)
 		assert_string_equal(o.message->id, id);
 	outcome_clear(&o);
 }
 
-static void on_local(void *ctx, const struct rp_store_result *r)
+static void on_local(void *ctx, const struct rp_redis_result *r)
 {
 	struct sim *s = ctx;
 
-	assert_int_equal(r->status, RP_STORE_OK);
+	assert_int_equal(r->status, RP_REDIS_OK);
 	assert_int_equal(atoi(r->message->id + 1), s->locals);
 	s->locals++;
 	s->locals_wanted--;
@@ -180,10 +182,10 @@ static void local(struct sim *s)
 
 	if (rp_rand_below(&s->rand, 2) == 0) {
 		snprintf(json, sizeof(json), "{\"uid\":\"l%u\",\"cmd\":\"a\"}", s->locals_sent++);
-		assert_int_equal(rig_push(&s->r, RP_STORE_LOCAL, json, 0), RP_STORE_OK);
+		assert_int_equal(rig_push(&s->r, RP_MSGBUS_LOCAL, json, 0), RP_REDIS_OK);
 	} else if (s->locals_wanted < 8) {
 		s->locals_wanted++;
-		rp_store_local(s->r.s, on_local, s);
+		rp_msgbus_local(s->r.bus, on_local, s);
 	}
 }
 
@@ -206,25 +208,24 @@ static void step(struct sim *s, unsigned flood)
 		local(s);
 	else if (s->waiting < 8) {
 		s->waiting++;
-		rp_store_queued(s->r.s, on_queued, s);
+		rp_msgbus_queued(s->r.bus, on_queued, s);
 	}
 	if (rp_rand_below(&s->rand, 3) == 0)
 		rig_pass(&s->r, (unsigned)rp_rand_below(&s->rand, 3));
-	/* Only where there are some can they be made to wait; one whose time was over had its turn.
-	 */
-	if (length(s, RP_STORE_FORWARD) == 0 ||
-		rp_store_counters(s->r.s)->forwards_expired_dropped != s->dropped)
+	/* An empty list cannot starve, and dropping an expired entry counts as serving the list. */
+	if (length(s, RP_MSGBUS_FORWARD) == 0 ||
+		rp_redis_counters(s->r.s)->forwards_expired_dropped != s->dropped)
 		s->since_forward = 0;
-	s->dropped = rp_store_counters(s->r.s)->forwards_expired_dropped;
-	if (length(s, RP_STORE_REPLY) == 0)
+	s->dropped = rp_redis_counters(s->r.s)->forwards_expired_dropped;
+	if (length(s, RP_MSGBUS_REPLY) == 0)
 		s->since_reply = 0;
 	assert_true(s->since_forward <= LAG_MAX && s->since_reply <= LAG_MAX);
 }
 
-/* What is left comes, or is over. */
+/* Drains all lists and checks that every message was delivered or has expired. */
 static void finish(struct sim *s)
 {
-	const struct rp_store_counters *c = rp_store_counters(s->r.s);
+	const struct rp_redis_counters *c = rp_redis_counters(s->r.s);
 
 	s->turn_ms = s->r.wall_ms;
 	for (unsigned i = 0; i < 20000; i++) {
@@ -233,11 +234,11 @@ static void finish(struct sim *s)
 			break;
 		if (s->locals_wanted < 8 && s->locals < s->locals_sent) {
 			s->locals_wanted++;
-			rp_store_local(s->r.s, on_local, s);
+			rp_msgbus_local(s->r.bus, on_local, s);
 		}
 		if (s->waiting < 8) {
 			s->waiting++;
-			rp_store_queued(s->r.s, on_queued, s);
+			rp_msgbus_queued(s->r.bus, on_queued, s);
 		}
 		rp_loop_run_once(s->r.loop, 0);
 	}
@@ -248,7 +249,10 @@ static void finish(struct sim *s)
 	for (unsigned i = 0; i < 50 && c->senders_told < c->forwards_expired_dropped; i++)
 		rp_loop_run_once(s->r.loop, 0);
 	assert_int_equal(length(s, "answers"), c->senders_told);
-	/* A sender is forgotten a minute after its message's end. */
+	/*
+	 * Some senders are not notified, because a sender record expires a minute after its
+	 * message.
+	 */
 	assert_true(c->senders_told <= c->forwards_expired_dropped);
 	assert_int_equal(c->malformed_dropped, 0);
 }

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Connections: hiredis on the loop, attempts with back-off, time limits. */
+/*
+ * A Redis connection (see connection_priv.h): URL parsing, the adapter between hiredis and the
+ * event loop, command timeouts, and reconnecting with backoff.
+ */
 
 #include <arpa/inet.h>
 #include <errno.h>
@@ -14,44 +17,48 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <connector/redis/redis_priv.h>
-#include <connector/redis/store_priv.h>
+#include <connector/redis/connection_priv.h>
+#include <connector/redis/util_priv.h>
 
 #define BACKOFF_NS (50 * RP_NS_PER_MS)
 #define BACKOFF_MAX_NS (2 * RP_NS_PER_S)
-/** Commands of one connection that are not answered: beyond, they fail at once. */
+/** The most commands that a connection keeps without a reply. Further commands fail. */
 #define COMMANDS_MAX 65536
 
-/** What hiredis has of a command; it ends it whatever becomes of the command. */
+/**
+ * The private data that hiredis keeps for a sent command. hiredis can call back after the command
+ * has failed and been freed, so this small object has its own lifetime.
+ */
 struct redis_sent {
-	struct redis_command *command; /**< NULL: it has failed meanwhile */
+	struct redis_command *command; /**< NULL if the command has already failed */
 };
 
+/* A command that waits to be sent or waits for its reply. */
 struct redis_command {
 	struct rp_list node;
-	struct redis_link *link;
-	struct redis_sent *sent; /**< NULL: it was not */
+	struct redis_connection *connection;
+	struct redis_sent *sent; /**< NULL until the command is sent */
 	redis_reply_fn fn;
 	void *ctx;
 	uint64_t since_ns;
 	unsigned count;
-	struct rp_span *arguments; /**< copies, until it is sent */
+	struct rp_span *arguments; /**< copies, freed when the command is sent */
 };
 
-/** What belongs to one connection; freed by hiredis' last call. */
+/** The state of one socket. cleanup() frees the struct when hiredis frees its context. */
 struct redis_io {
-	struct redis_link *link; /**< NULL: given up */
+	struct redis_connection *connection; /**< NULL once the socket has been abandoned */
 	redisAsyncContext *ac;
 	struct rp_loop *loop;
 	struct rp_loop_fd watch;
 	uint32_t events;
 };
 
-static void link_down(struct redis_link *l, const char *error);
+static void connection_down(struct redis_connection *l, const char *error);
 
 /* ---- addresses ---- */
 
-static int parse_rest(struct redis_address *a, const char *text)
+static int parse_database(struct redis_address *a, const char *text)
 {
 	char *end;
 
@@ -121,7 +128,7 @@ static int parse_tcp(struct redis_address *a, const char *text)
 	}
 	if (parse_host(a, text, n) != 0)
 		return -EINVAL;
-	return slash ? parse_rest(a, slash + 1) : 0;
+	return slash ? parse_database(a, slash + 1) : 0;
 }
 
 int redis_address_parse(struct redis_address *a, const char *url)
@@ -137,7 +144,7 @@ int redis_address_parse(struct redis_address *a, const char *url)
 
 		if (n > 0 && n < 108 && path[0] == '/') {
 			memcpy(a->host, path, n);
-			rc = query ? parse_rest(a, query + 4) : 0;
+			rc = query ? parse_database(a, query + 4) : 0;
 		}
 	}
 	if (rc != 0)
@@ -158,10 +165,10 @@ void redis_address_free(struct redis_address *a)
 static void on_event(void *ctx, uint32_t events)
 {
 	struct redis_io *io = ctx;
-	bool ended = events & (EPOLLERR | EPOLLHUP);
+	bool hangup = events & (EPOLLERR | EPOLLHUP);
 
-	/* The last call of hiredis frees io: it must not be looked at behind the first. */
-	if ((events & EPOLLOUT || (ended && !(events & EPOLLIN))) && io->events & EPOLLOUT)
+	/* Either handler may free `io`, so only one of them runs for each event. */
+	if ((events & EPOLLOUT || (hangup && !(events & EPOLLIN))) && io->events & EPOLLOUT)
 		redisAsyncHandleWrite(io->ac);
 	else
 		redisAsyncHandleRead(io->ac);
@@ -211,9 +218,9 @@ static void cleanup(void *p)
 	rp_loop_fd_remove(&io->watch);
 	io->ac->ev.data = NULL;
 	io->ac->data = NULL;
-	if (io->link) {
-		io->link->io = NULL;
-		link_down(io->link,
+	if (io->connection) {
+		io->connection->io = NULL;
+		connection_down(io->connection,
 			io->ac->errstr && io->ac->errstr[0] ? io->ac->errstr : "connection closed");
 	}
 	free(io);
@@ -232,7 +239,7 @@ static void command_free(struct redis_command *c)
 	free(c);
 }
 
-static void arm_watchdog(struct redis_link *l)
+static void arm_watchdog(struct redis_connection *l)
 {
 	uint64_t first_ns = RP_NEVER;
 
@@ -253,16 +260,16 @@ static void on_reply(redisAsyncContext *ac, void *reply, void *privdata)
 {
 	struct redis_sent *sent = privdata;
 	struct redis_command *c = sent->command;
-	struct redis_link *l;
+	struct redis_connection *l;
 
 	free(sent);
 	if (!c)
 		return;
 	c->sent = NULL;
-	/* Those of a connection that ends fail together, when it has ended. */
+	/* The socket is closing. connection_down() fails all its commands together. */
 	if (!reply)
 		return;
-	l = c->link;
+	l = c->connection;
 	l->progress_ns = rp_loop_now_ns(l->loop);
 	rp_list_unlink(&c->node);
 	l->count--;
@@ -271,11 +278,11 @@ static void on_reply(redisAsyncContext *ac, void *reply, void *privdata)
 	command_free(c);
 }
 
-static int command_send(struct redis_link *l, struct redis_command *c)
+static int command_send(struct redis_connection *l, struct redis_command *c)
 {
-	struct redis_sent *sent = store_alloc(sizeof(*sent));
-	const char **argv = store_alloc(c->count * sizeof(*argv));
-	size_t *lengths = store_alloc(c->count * sizeof(*lengths));
+	struct redis_sent *sent = redis_alloc(sizeof(*sent));
+	const char **argv = redis_alloc(c->count * sizeof(*argv));
+	size_t *lengths = redis_alloc(c->count * sizeof(*lengths));
 	int rc;
 
 	sent->command = c;
@@ -300,19 +307,19 @@ static int command_send(struct redis_link *l, struct redis_command *c)
 	return 0;
 }
 
-void redis_link_command(struct redis_link *l, redis_reply_fn fn, void *ctx, unsigned count,
-	const struct rp_span *arguments)
+void redis_connection_command(struct redis_connection *l, redis_reply_fn fn, void *ctx,
+	unsigned count, const struct rp_span *arguments)
 {
-	struct redis_command *c = store_alloc(sizeof(*c));
+	struct redis_command *c = redis_alloc(sizeof(*c));
 
-	c->link = l;
+	c->connection = l;
 	c->fn = fn;
 	c->ctx = ctx;
 	c->since_ns = rp_loop_now_ns(l->loop);
 	c->count = count;
-	c->arguments = store_alloc(count * sizeof(*arguments));
+	c->arguments = redis_alloc(count * sizeof(*arguments));
 	for (unsigned i = 0; i < count; i++) {
-		uint8_t *copy = store_alloc(arguments[i].length + 1);
+		uint8_t *copy = redis_alloc(arguments[i].length + 1);
 
 		if (arguments[i].length > 0)
 			memcpy(copy, arguments[i].data, arguments[i].length);
@@ -320,16 +327,19 @@ void redis_link_command(struct redis_link *l, redis_reply_fn fn, void *ctx, unsi
 	}
 	rp_list_push_back(&l->waiting, &c->node);
 	l->count++;
-	if (l->state == REDIS_LINK_UP && l->count <= COMMANDS_MAX)
+	if (l->state == REDIS_CONNECTION_UP && l->count <= COMMANDS_MAX)
 		(void)command_send(l, c);
-	/* While it is idle there is an error to be told: at once, but not from in here. */
-	if (l->state == REDIS_LINK_IDLE || l->count > COMMANDS_MAX)
+	/*
+	 * The command must fail, but not inside this call. An expired start time makes the watchdog
+	 * fail it.
+	 */
+	if (l->state == REDIS_CONNECTION_IDLE || l->count > COMMANDS_MAX)
 		c->since_ns = 0;
 	arm_watchdog(l);
 }
 
-/* The commands that waited or were sent: not done, or not known. */
-static void fail_list(struct redis_link *l, struct rp_list *list)
+/* Fails every command in the list by calling its callback with a NULL reply. */
+static void fail_list(struct redis_connection *l, struct rp_list *list)
 {
 	struct rp_list batch, *n;
 
@@ -344,21 +354,22 @@ static void fail_list(struct redis_link *l, struct rp_list *list)
 	}
 }
 
-/* ---- up and down ---- */
+/* ---- connecting and disconnecting ---- */
 
 static void on_retry(void *ctx)
 {
-	redis_link_start(ctx);
+	redis_connection_start(ctx);
 }
 
-static void link_down(struct redis_link *l, const char *error)
+static void connection_down(struct redis_connection *l, const char *error)
 {
-	bool was_up = l->state == REDIS_LINK_UP;
+	bool was_up = l->state == REDIS_CONNECTION_UP;
 
 	if (was_up || !l->error[0])
-		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "redis %s: %s", l->address->host, error);
+		RP_LOG(RP_LOG_NODE, RP_LOG_WARNING, "Redis at %s is unreachable, reconnecting: %s",
+			l->address->host, error);
 	snprintf(l->error, sizeof(l->error), "%s", error);
-	l->state = REDIS_LINK_IDLE;
+	l->state = REDIS_CONNECTION_IDLE;
 	if (l->disconnects)
 		*l->disconnects += was_up;
 	l->backoff_ns = was_up ? BACKOFF_NS : RP_MIN(l->backoff_ns * 2, BACKOFF_MAX_NS);
@@ -374,8 +385,11 @@ static void link_down(struct redis_link *l, const char *error)
 		l->down(l->ctx);
 }
 
-/* The connection is given up; hiredis frees it, at the latest when its callback returns. */
-static void link_drop(struct redis_link *l, const char *error)
+/*
+ * Abandons the socket. With an `error`, the commands fail and a reconnect is scheduled. Inside a
+ * hiredis callback, hiredis delays freeing its context until the callback returns.
+ */
+static void connection_drop(struct redis_connection *l, const char *error)
 {
 	struct redis_io *io = l->io;
 	struct rp_list *n;
@@ -389,76 +403,76 @@ static void link_drop(struct redis_link *l, const char *error)
 		c->sent = NULL;
 	}
 	if (io) {
-		io->link = NULL;
+		io->connection = NULL;
 		redisAsyncFree(io->ac);
 	}
 	if (error)
-		link_down(l, error);
+		connection_down(l, error);
 }
 
 static void on_watchdog(void *ctx)
 {
-	struct redis_link *l = ctx;
+	struct redis_connection *l = ctx;
 	char text[80];
 
-	if (l->state == REDIS_LINK_IDLE) {
+	if (l->state == REDIS_CONNECTION_IDLE) {
 		fail_list(l, &l->waiting);
 		return;
 	}
-	if (rp_list_empty(&l->pending) && l->state == REDIS_LINK_UP) {
-		fail_list(l, &l->waiting); /* too many at once */
+	if (rp_list_empty(&l->pending) && l->state == REDIS_CONNECTION_UP) {
+		fail_list(l, &l->waiting); /* beyond COMMANDS_MAX */
 		return;
 	}
 	snprintf(text, sizeof(text), "no answer for %llu ms",
 		(unsigned long long)(l->timeout_ns / RP_NS_PER_MS));
 	l->timed_out = true;
-	link_drop(l, text);
+	connection_drop(l, text);
 }
 
-static void link_up(struct redis_link *l)
+static void connection_up(struct redis_connection *l)
 {
 	struct rp_list *n;
 
-	l->state = REDIS_LINK_UP;
+	l->state = REDIS_CONNECTION_UP;
 	l->backoff_ns = BACKOFF_NS;
 	if (l->error[0])
-		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "redis %s: connected", l->address->host);
+		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "connected to Redis at %s", l->address->host);
 	l->error[0] = '\0';
 	if (l->connects)
 		++*l->connects;
 	rp_loop_timer_cancel(&l->watchdog);
 	if (l->up)
 		l->up(l->ctx);
-	while (l->state == REDIS_LINK_UP && (n = l->waiting.next) != &l->waiting)
+	while (l->state == REDIS_CONNECTION_UP && (n = l->waiting.next) != &l->waiting)
 		if (command_send(l, rp_list_entry(n, struct redis_command, node)) != 0)
 			break;
 	arm_watchdog(l);
 }
 
-/* AUTH and SELECT: what follows waits for the last of them. */
+/* Handles the replies to AUTH and SELECT. Only SELECT, the last one, has `privdata`. */
 static void on_greeting(redisAsyncContext *ac, void *r, void *privdata)
 {
 	struct redis_io *io = ac->data;
 	const redisReply *reply = r;
 
-	if (!io || !io->link || !reply)
+	if (!io || !io->connection || !reply)
 		return;
 	if (reply->type == REDIS_REPLY_ERROR)
-		link_drop(io->link, reply->str);
+		connection_drop(io->connection, reply->str);
 	else if (privdata)
-		link_up(io->link);
+		connection_up(io->connection);
 }
 
 static void on_connect(const redisAsyncContext *ac, int status)
 {
 	struct redis_io *io = ac->data;
-	struct redis_link *l = io ? io->link : NULL;
+	struct redis_connection *l = io ? io->connection : NULL;
 	const char *select = "SELECT";
 	char database[16];
 	const char *password;
 
 	if (!l || status != REDIS_OK)
-		return; /* cleanup() follows */
+		return; /* hiredis calls cleanup() next */
 	password = l->address->password;
 	if (password) {
 		const char *argv[2] = {"AUTH", password};
@@ -469,7 +483,7 @@ static void on_connect(const redisAsyncContext *ac, int status)
 	redisAsyncCommandArgv(io->ac, on_greeting, io, 2, (const char *[]){select, database}, NULL);
 }
 
-void redis_link_start(struct redis_link *l)
+void redis_connection_start(struct redis_connection *l)
 {
 	const struct redis_address *a = l->address;
 	redisAsyncContext *ac;
@@ -490,11 +504,11 @@ void redis_link_start(struct redis_link *l)
 
 		snprintf(error, sizeof(error), "%s", ac->errstr);
 		redisAsyncFree(ac);
-		link_down(l, error);
+		connection_down(l, error);
 		return;
 	}
-	io = store_alloc(sizeof(*io));
-	io->link = l;
+	io = redis_alloc(sizeof(*io));
+	io->connection = l;
 	io->ac = ac;
 	io->loop = l->loop;
 	rp_loop_fd_setup(&io->watch, on_event, io);
@@ -506,32 +520,32 @@ void redis_link_start(struct redis_link *l)
 	ac->ev.delWrite = del_write;
 	ac->ev.cleanup = cleanup;
 	l->io = io;
-	l->state = REDIS_LINK_CONNECTING;
+	l->state = REDIS_CONNECTION_CONNECTING;
 	if (a->port)
 		redisEnableKeepAlive(&ac->c);
 	redisAsyncSetConnectCallback(ac, on_connect);
-	/* A connect that hangs ends by the same limit as a call. */
+	/* The command timeout also limits the connection attempt. */
 	rp_loop_timer_in(l->loop, &l->watchdog, l->timeout_ns);
 }
 
-void redis_link_stop(struct redis_link *l)
+void redis_connection_stop(struct redis_connection *l)
 {
 	if (!l->waiting.next)
 		return;
 	rp_loop_timer_cancel(&l->retry);
 	rp_loop_timer_cancel(&l->watchdog);
-	link_drop(l, NULL);
+	connection_drop(l, NULL);
 	while (!rp_list_empty(&l->waiting))
 		command_free(rp_list_entry(l->waiting.next, struct redis_command, node));
 	while (!rp_list_empty(&l->pending))
 		command_free(rp_list_entry(l->pending.next, struct redis_command, node));
 	l->count = 0;
-	l->state = REDIS_LINK_IDLE;
+	l->state = REDIS_CONNECTION_IDLE;
 }
 
-const char *redis_link_error(const struct redis_link *l)
+const char *redis_connection_error(const struct redis_connection *l)
 {
 	if (l->error[0])
 		return l->error;
-	return l->state == REDIS_LINK_UP ? "too many calls at once" : "not connected";
+	return l->state == REDIS_CONNECTION_UP ? "too many commands in flight" : "not connected";
 }

@@ -1,38 +1,45 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The storage in memory: of this process, and gone with it. */
+/*
+ * The in-memory driver of the Redis client (see driver_priv.h). The driver emulates the lists and
+ * expiring values of Redis inside the process, and is used when store.url is empty. Its contents
+ * are lost when the process exits.
+ */
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <base/util/hmap.h>
-#include <connector/redis/store_priv.h>
+#include <connector/redis/driver_priv.h>
 
 #define MEMORY_BITS 12
-/** What an item costs besides its bytes. */
+/** The bytes charged for each list item or value in addition to its data. */
 #define OVERHEAD 96
-/** Values whose time is over are looked for so many at each new one. */
+/** How many values each forward checks for expiry. */
 #define SWEEP 4
 
+/* An entry of a list. */
 struct item {
 	struct rp_list node;
-	uint64_t id; /**< of one that is held */
+	uint64_t id; /**< assigned when a reader receives the item */
 	size_t length;
 	uint8_t bytes[];
 };
 
+/* A named list. The list exists while it has items or readers. */
 struct list {
 	struct rp_hmap_node by_name;
 	char *name;
 	struct rp_list items; /**< struct item, oldest first */
 	uint64_t count;
-	uint32_t takers;
+	uint32_t readers;
 };
 
+/* A string key with an expiry time. */
 struct value {
 	struct rp_hmap_node by_key;
-	struct rp_list node; /**< memory->sweep */
+	struct rp_list node; /**< in memory.sweep */
 	char *key;
 	uint64_t end_ms;
 	size_t length;
@@ -41,33 +48,34 @@ struct value {
 
 struct memory;
 
-struct taker {
-	struct rp_list node; /**< memory->takers, the one served last at the back */
+struct reader {
+	struct rp_list node; /**< in memory.readers, most recently served last */
 	struct memory *m;
 	struct list *list;
-	struct rp_list held; /**< struct item */
-	uint32_t want;
-	rp_store_entry_fn entry;
+	struct rp_list unacked; /**< delivered items (struct item), oldest first */
+	uint32_t credit;
+	rp_redis_entry_fn entry;
 	void *ctx;
 };
 
+/* The state of the driver. */
 struct memory {
-	struct store_init init;
+	struct driver_config init;
 	struct rp_hmap lists, values;
-	struct rp_list sweep, takers;
+	struct rp_list sweep, readers;
 	uint64_t bytes, items, id_last;
 	struct rp_loop_task task;
 };
 
 static struct rp_hmap map_new(void)
 {
-	return (struct rp_hmap){.chains = store_alloc(sizeof(struct rp_hmap_node *) << MEMORY_BITS),
+	return (struct rp_hmap){.chains = redis_alloc(sizeof(struct rp_hmap_node *) << MEMORY_BITS),
 		.bits = MEMORY_BITS};
 }
 
-static void answer(store_done_fn done, void *ctx, enum rp_store_status status, uint64_t count)
+static void complete(driver_done_fn done, void *ctx, enum rp_redis_status status, uint64_t count)
 {
-	const struct store_answer a = {.status = status, .text = "", .count = count};
+	const struct driver_reply a = {.status = status, .text = "", .count = count};
 
 	done(ctx, &a);
 }
@@ -76,7 +84,7 @@ static void answer(store_done_fn done, void *ctx, enum rp_store_status status, u
 
 static struct list *list_find(struct memory *m, const char *name)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&m->lists, store_hash(name, strlen(name)));
+	struct rp_hmap_node *n = rp_hmap_find(&m->lists, redis_hash(name, strlen(name)));
 
 	for (; n; n = n->next) {
 		struct list *l = RP_CONTAINER_OF(n, struct list, by_name);
@@ -93,10 +101,10 @@ static struct list *list_get(struct memory *m, const char *name)
 
 	if (l)
 		return l;
-	l = store_alloc(sizeof(*l));
-	l->name = store_text("%s", name);
+	l = redis_alloc(sizeof(*l));
+	l->name = redis_format("%s", name);
 	rp_list_init(&l->items);
-	rp_hmap_insert(&m->lists, &l->by_name, store_hash(name, strlen(name)));
+	rp_hmap_insert(&m->lists, &l->by_name, redis_hash(name, strlen(name)));
 	return l;
 }
 
@@ -107,9 +115,9 @@ static void item_free(struct memory *m, struct item *i)
 	free(i);
 }
 
-static void list_tidy(struct memory *m, struct list *l)
+static void list_free_if_unused(struct memory *m, struct list *l)
 {
-	if (l->count > 0 || l->takers > 0)
+	if (l->count > 0 || l->readers > 0)
 		return;
 	rp_hmap_remove(&m->lists, &l->by_name);
 	free(l->name);
@@ -118,7 +126,7 @@ static void list_tidy(struct memory *m, struct list *l)
 
 static void list_add(struct memory *m, struct list *l, struct rp_span bytes)
 {
-	struct item *i = store_alloc(sizeof(*i) + bytes.length);
+	struct item *i = redis_alloc(sizeof(*i) + bytes.length);
 
 	i->length = bytes.length;
 	if (bytes.length > 0)
@@ -142,36 +150,36 @@ static uint64_t list_trim(struct memory *m, struct list *l, uint32_t max)
 	return gone;
 }
 
-static bool has_room(const struct memory *m, size_t length)
+static bool has_space(const struct memory *m, size_t length)
 {
 	return m->bytes + length + OVERHEAD <= m->init.memory_bytes_max;
 }
 
 static void memory_push(void *b, const char *name, struct rp_span value, uint32_t max,
-	enum store_full full, store_done_fn done, void *ctx)
+	enum driver_overflow full, driver_done_fn done, void *ctx)
 {
 	struct memory *m = b;
 	struct list *l = list_find(m, name);
 	uint64_t gone = 0;
 
-	if (!has_room(m, value.length) ||
-		(l && max > 0 && full == STORE_FULL_REFUSE && l->count >= max)) {
-		answer(done, ctx, RP_STORE_FULL, 0);
+	if (!has_space(m, value.length) ||
+		(l && max > 0 && full == DRIVER_OVERFLOW_REFUSE && l->count >= max)) {
+		complete(done, ctx, RP_REDIS_FULL, 0);
 		return;
 	}
 	l = list_get(m, name);
 	list_add(m, l, value);
-	if (full == STORE_FULL_TRIM && max > 0)
+	if (full == DRIVER_OVERFLOW_TRIM && max > 0)
 		gone = list_trim(m, l, max);
 	rp_loop_task_post(m->init.loop, &m->task);
-	answer(done, ctx, RP_STORE_OK, gone);
+	complete(done, ctx, RP_REDIS_OK, gone);
 }
 
-static void memory_length(void *b, const char *name, store_done_fn done, void *ctx)
+static void memory_length(void *b, const char *name, driver_done_fn done, void *ctx)
 {
 	struct list *l = list_find(b, name);
 
-	answer(done, ctx, RP_STORE_OK, l ? l->count : 0);
+	complete(done, ctx, RP_REDIS_OK, l ? l->count : 0);
 }
 
 /* ---- values ---- */
@@ -187,7 +195,7 @@ static void value_free(struct memory *m, struct value *v)
 
 static struct value *value_find(struct memory *m, const char *key)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&m->values, store_hash(key, strlen(key)));
+	struct rp_hmap_node *n = rp_hmap_find(&m->values, redis_hash(key, strlen(key)));
 
 	for (; n; n = n->next) {
 		struct value *v = RP_CONTAINER_OF(n, struct value, by_key);
@@ -198,7 +206,7 @@ static struct value *value_find(struct memory *m, const char *key)
 	return NULL;
 }
 
-/* Round by round through all: each new value pays for the end of some old ones. */
+/* Checks the next few values in round-robin order and frees the expired ones. */
 static void sweep(struct memory *m)
 {
 	uint64_t now_ms = m->init.wall_ms(m->init.ctx);
@@ -221,35 +229,35 @@ static void value_set(struct memory *m, const char *key, struct rp_span bytes, u
 
 	if (v)
 		value_free(m, v);
-	v = store_alloc(sizeof(*v) + bytes.length);
-	v->key = store_text("%s", key);
+	v = redis_alloc(sizeof(*v) + bytes.length);
+	v->key = redis_format("%s", key);
 	v->end_ms = end_ms;
 	v->length = bytes.length;
 	memcpy(v->bytes, bytes.data, bytes.length);
 	m->bytes += v->length + OVERHEAD;
-	rp_hmap_insert(&m->values, &v->by_key, store_hash(key, strlen(key)));
+	rp_hmap_insert(&m->values, &v->by_key, redis_hash(key, strlen(key)));
 	rp_list_push_back(&m->sweep, &v->node);
 }
 
-static void memory_get(void *b, const char *key, store_done_fn done, void *ctx)
+static void memory_get(void *b, const char *key, driver_done_fn done, void *ctx)
 {
 	struct memory *m = b;
 	struct value *v = value_find(m, key);
-	struct store_answer a = {.status = RP_STORE_OK, .text = ""};
+	struct driver_reply a = {.status = RP_REDIS_OK, .text = ""};
 
 	if (v && v->end_ms <= m->init.wall_ms(m->init.ctx)) {
 		value_free(m, v);
 		v = NULL;
 	}
 	if (!v) {
-		answer(done, ctx, RP_STORE_NONE, 0);
+		complete(done, ctx, RP_REDIS_NOT_FOUND, 0);
 		return;
 	}
 	a.value = (struct rp_span){v->bytes, v->length};
 	done(ctx, &a);
 }
 
-static void memory_forward(void *b, const struct store_forward *f, store_done_fn done, void *ctx)
+static void memory_forward(void *b, const struct driver_forward *f, driver_done_fn done, void *ctx)
 {
 	struct memory *m = b;
 	uint64_t now_ms = m->init.wall_ms(m->init.ctx);
@@ -259,8 +267,8 @@ static void memory_forward(void *b, const struct store_forward *f, store_done_fn
 	sweep(m);
 	for (uint32_t i = 0; i < f->entry_count; i++)
 		bytes += strlen(f->entries[i]) + OVERHEAD;
-	if (!has_room(m, bytes)) {
-		answer(done, ctx, RP_STORE_FULL, 0);
+	if (!has_space(m, bytes)) {
+		complete(done, ctx, RP_REDIS_FULL, 0);
 		return;
 	}
 	value_set(m, f->key, f->value, now_ms + f->ttl_ms);
@@ -270,81 +278,82 @@ static void memory_forward(void *b, const struct store_forward *f, store_done_fn
 		list_add(m, l,
 			(struct rp_span){(const uint8_t *)f->entries[i], strlen(f->entries[i])});
 	rp_loop_task_post(m->init.loop, &m->task);
-	answer(done, ctx, RP_STORE_OK, 0);
+	complete(done, ctx, RP_REDIS_OK, 0);
 }
 
-/* ---- takers ---- */
+/* ---- readers ---- */
 
-static struct taker *taker_with_work(struct memory *m)
+static struct reader *reader_with_work(struct memory *m)
 {
 	struct rp_list *n;
 
-	rp_list_foreach (n, &m->takers) {
-		struct taker *t = rp_list_entry(n, struct taker, node);
+	rp_list_foreach (n, &m->readers) {
+		struct reader *t = rp_list_entry(n, struct reader, node);
 
-		if (t->want > 0 && t->list->count > 0)
+		if (t->credit > 0 && t->list->count > 0)
 			return t;
 	}
 	return NULL;
 }
 
+/* Delivers items to the readers that have credit, in round-robin order. */
 static void on_task(void *ctx)
 {
 	struct memory *m = ctx;
-	struct taker *t;
+	struct reader *t;
 
-	while ((t = taker_with_work(m))) {
+	while ((t = reader_with_work(m))) {
 		struct item *i =
 			rp_list_entry(rp_list_pop_front(&t->list->items), struct item, node);
 
 		t->list->count--;
-		t->want--;
+		t->credit--;
 		i->id = ++m->id_last;
-		rp_list_push_back(&t->held, &i->node);
+		rp_list_push_back(&t->unacked, &i->node);
 		rp_list_unlink(&t->node);
-		rp_list_push_back(&m->takers, &t->node);
+		rp_list_push_back(&m->readers, &t->node);
 		t->entry(t->ctx, i->id, (struct rp_span){i->bytes, i->length});
 	}
 }
 
-static void *memory_take(
-	void *b, const char *name, const char *held, rp_store_entry_fn entry, void *ctx)
+static void *memory_reader_open(
+	void *b, const char *name, const char *unacked_key, rp_redis_entry_fn entry, void *ctx)
 {
 	struct memory *m = b;
-	struct taker *t = store_alloc(sizeof(*t));
+	struct reader *t = redis_alloc(sizeof(*t));
 
 	t->m = m;
 	t->list = list_get(m, name);
-	t->list->takers++;
+	t->list->readers++;
 	t->entry = entry;
 	t->ctx = ctx;
-	rp_list_init(&t->held);
-	rp_list_push_back(&m->takers, &t->node);
+	rp_list_init(&t->unacked);
+	rp_list_push_back(&m->readers, &t->node);
 	return t;
 }
 
-static void memory_want(void *taker, uint32_t more)
+static void memory_grant(void *reader, uint32_t more)
 {
-	struct taker *t = taker;
+	struct reader *t = reader;
 
-	t->want += more;
+	t->credit += more;
 	rp_loop_task_post(t->m->init.loop, &t->m->task);
 }
 
-static struct item *held_find(struct taker *t, uint64_t id)
+static struct item *unacked_find(struct reader *t, uint64_t id)
 {
 	struct rp_list *n;
 
-	rp_list_foreach (n, &t->held)
+	rp_list_foreach (n, &t->unacked)
 		if (rp_list_entry(n, struct item, node)->id == id)
 			return rp_list_entry(n, struct item, node);
 	return NULL;
 }
 
-static void memory_settle(void *taker, uint64_t id)
+static void memory_ack(void *reader, uint64_t id)
 {
-	struct taker *t = taker;
-	struct item *i = held_find(t, id);
+	struct reader *t = reader;
+	struct item *i = unacked_find(t, id);
 
 	if (!i)
 		return;
@@ -352,7 +361,7 @@ static void memory_settle(void *taker, uint64_t id)
 	item_free(t->m, i);
 }
 
-static void back(struct taker *t, struct item *i)
+static void requeue_item(struct reader *t, struct item *i)
 {
 	rp_list_unlink(&i->node);
 	rp_list_push_front(&t->list->items, &i->node);
@@ -360,39 +369,39 @@ static void back(struct taker *t, struct item *i)
 	rp_loop_task_post(t->m->init.loop, &t->m->task);
 }
 
-static void memory_give_back(void *taker, uint64_t id)
+static void memory_requeue(void *reader, uint64_t id)
 {
-	struct taker *t = taker;
-	struct item *i = held_find(t, id);
+	struct reader *t = reader;
+	struct item *i = unacked_find(t, id);
 
 	if (i)
-		back(t, i);
+		requeue_item(t, i);
 }
 
-static void memory_take_end(void *taker)
+static void memory_reader_close(void *reader)
 {
-	struct taker *t = taker;
+	struct reader *t = reader;
 
-	/* From the youngest on, so that the oldest is at the head again. */
-	while (!rp_list_empty(&t->held))
-		back(t, rp_list_entry(t->held.prev, struct item, node));
+	/* Requeue the newest item first, so that the oldest ends up at the head. */
+	while (!rp_list_empty(&t->unacked))
+		requeue_item(t, rp_list_entry(t->unacked.prev, struct item, node));
 	rp_list_unlink(&t->node);
-	t->list->takers--;
-	list_tidy(t->m, t->list);
+	t->list->readers--;
+	list_free_if_unused(t->m, t->list);
 	free(t);
 }
 
 /* ---- creation ---- */
 
-void *store_memory_new(const struct store_init *init)
+void *redis_memory_create(const struct driver_config *init)
 {
-	struct memory *m = store_alloc(sizeof(*m));
+	struct memory *m = redis_alloc(sizeof(*m));
 
 	m->init = *init;
 	m->lists = map_new();
 	m->values = map_new();
 	rp_list_init(&m->sweep);
-	rp_list_init(&m->takers);
+	rp_list_init(&m->readers);
 	rp_loop_task_setup(&m->task, on_task, m);
 	return m;
 }
@@ -402,8 +411,8 @@ static void memory_destroy(void *b)
 	struct memory *m = b;
 
 	rp_loop_task_cancel(&m->task);
-	while (!rp_list_empty(&m->takers))
-		memory_take_end(rp_list_entry(m->takers.next, struct taker, node));
+	while (!rp_list_empty(&m->readers))
+		memory_reader_close(rp_list_entry(m->readers.next, struct reader, node));
 	rp_loop_task_cancel(&m->task);
 	while (!rp_list_empty(&m->sweep))
 		value_free(m, rp_list_entry(m->sweep.next, struct value, node));
@@ -412,7 +421,7 @@ static void memory_destroy(void *b)
 			struct list *l = RP_CONTAINER_OF(m->lists.chains[i], struct list, by_name);
 
 			list_trim(m, l, 0);
-			list_tidy(m, l);
+			list_free_if_unused(m, l);
 		}
 	free(m->lists.chains);
 	free(m->values.chains);
@@ -423,7 +432,7 @@ static void memory_set_timeout(void *b, uint32_t timeout_ms)
 {
 }
 
-static void memory_state(void *b, struct rp_store_state *state)
+static void memory_state(void *b, struct rp_redis_state *state)
 {
 	struct memory *m = b;
 	struct rp_list *n, *i;
@@ -432,24 +441,24 @@ static void memory_state(void *b, struct rp_store_state *state)
 	strcpy(state->address, "memory");
 	state->bytes = m->bytes;
 	state->entries = m->items;
-	rp_list_foreach (n, &m->takers) {
-		state->takers++;
-		rp_list_foreach (i, &rp_list_entry(n, struct taker, node)->held)
+	rp_list_foreach (n, &m->readers) {
+		state->readers++;
+		rp_list_foreach (i, &rp_list_entry(n, struct reader, node)->unacked)
 			state->held++;
 	}
 }
 
-const struct store_backend store_memory = {
+const struct redis_driver redis_memory_driver = {
 	.destroy = memory_destroy,
 	.set_timeout = memory_set_timeout,
 	.get = memory_get,
 	.push = memory_push,
 	.forward = memory_forward,
 	.length = memory_length,
-	.take = memory_take,
-	.want = memory_want,
-	.settle = memory_settle,
-	.give_back = memory_give_back,
-	.take_end = memory_take_end,
+	.reader_open = memory_reader_open,
+	.grant = memory_grant,
+	.ack = memory_ack,
+	.requeue = memory_requeue,
+	.reader_close = memory_reader_close,
 	.state = memory_state,
 };
