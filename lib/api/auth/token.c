@@ -380,12 +380,12 @@ int etcd_auth_check_lease(struct rp_etcd *e, enum rp_etcd_access access, int64_t
 
 static bool alarm_is_get(const uint8_t *data, size_t length)
 {
-	struct etcd_wire w = etcd_wire_of((struct rp_span){.data = data, .length = length});
+	struct rp_reader w = rp_pb_reader((struct rp_span){.data = data, .length = length});
 	uint64_t action = 0;
-	struct etcd_field f;
+	struct rp_pb_field f;
 
-	while (etcd_wire_next(&w, &f))
-		if (f.number == ALARM_ACTION && f.type == 0)
+	while (rp_pb_next(&w, &f))
+		if (f.number == ALARM_ACTION && f.type == RP_PB_VARINT)
 			action = f.value;
 	return action == 0;
 }

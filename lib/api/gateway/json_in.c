@@ -4,14 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/protobuf.h>
 #include <api/gateway/json.h>
-
-enum wire_type {
-	WIRE_VARINT = 0,
-	WIRE_64 = 1,
-	WIRE_BYTES = 2,
-	WIRE_32 = 5,
-};
 
 struct json_in {
 	const char *why;
@@ -25,7 +19,7 @@ static bool in_fail(struct json_in *in, const char *why)
 }
 
 static void in_tag(
-	struct rp_gateway_bytes *out, const ProtobufCFieldDescriptor *f, enum wire_type t)
+	struct rp_gateway_bytes *out, const ProtobufCFieldDescriptor *f, enum rp_pb_type t)
 {
 	rp_gateway_bytes_varint(out, (uint64_t)f->id << 3 | t);
 }
@@ -133,7 +127,7 @@ static bool in_bytes(struct json_in *in, struct rp_gateway_bytes *out,
 			in_fail(in, "json: illegal base64 data");
 	}
 	if (good) {
-		in_tag(out, f, WIRE_BYTES);
+		in_tag(out, f, RP_PB_BYTES);
 		rp_gateway_bytes_varint(out, inner.length);
 		rp_gateway_bytes_add(out, inner.data, inner.length);
 		out->bad |= inner.bad;
@@ -208,7 +202,7 @@ static bool in_fixed(struct json_in *in, struct rp_gateway_bytes *out,
 	} else if (!in_varint(in, f, v, &bits)) {
 		return false;
 	}
-	in_tag(out, f, wide ? WIRE_64 : WIRE_32);
+	in_tag(out, f, wide ? RP_PB_FIXED64 : RP_PB_FIXED32);
 	rp_gateway_bytes_add(out, &bits, wide ? 8 : 4);
 	return true;
 }
@@ -242,7 +236,7 @@ static bool in_value(struct json_in *in, struct rp_gateway_bytes *out,
 	}
 	if (!in_varint(in, f, v, &number))
 		return false;
-	in_tag(out, f, WIRE_VARINT);
+	in_tag(out, f, RP_PB_VARINT);
 	rp_gateway_bytes_varint(out, number);
 	return true;
 }

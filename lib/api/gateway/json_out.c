@@ -5,9 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/protobuf.h>
 #include <api/gateway/json.h>
-
-#include "wire_priv.h"
 
 /* The text is written directly, because a tree of JSON values takes many times its size. */
 struct json_out {
@@ -39,26 +38,26 @@ static int out_scalar(const struct json_out *out, json_t *value)
 }
 
 /* A string that is no UTF-8 keeps what is ASCII in it. */
-static json_t *out_string(const struct gateway_field *f)
+static json_t *out_string(const struct rp_pb_field *f)
 {
-	json_t *out = json_stringn((const char *)f->data, f->length);
+	json_t *out = json_stringn((const char *)f->bytes.data, f->bytes.length);
 	char *text;
 
 	if (out)
 		return out;
-	text = malloc(f->length + 1);
+	text = malloc(f->bytes.length + 1);
 	if (!text)
 		return NULL;
-	for (size_t i = 0; i < f->length; i++)
-		text[i] = f->data[i] < 0x80 ? (char)f->data[i] : '?';
-	out = json_stringn(text, f->length);
+	for (size_t i = 0; i < f->bytes.length; i++)
+		text[i] = f->bytes.data[i] < 0x80 ? (char)f->bytes.data[i] : '?';
+	out = json_stringn(text, f->bytes.length);
 	free(text);
 	return out;
 }
 
-static int out_bytes(const struct json_out *out, const struct gateway_field *f)
+static int out_bytes(const struct json_out *out, const struct rp_pb_field *f)
 {
-	char *text = rp_gateway_base64(f->data, f->length);
+	char *text = rp_gateway_base64(f->bytes.data, f->bytes.length);
 
 	if (!text)
 		return -ENOMEM;
@@ -126,36 +125,36 @@ static json_t *out_number(const ProtobufCFieldDescriptor *f, uint64_t number)
 }
 
 static int out_value(const struct json_out *out, const ProtobufCFieldDescriptor *d,
-	const struct gateway_field *f, unsigned depth)
+	const struct rp_pb_field *f, unsigned depth)
 {
 	bool long_type = d->type == PROTOBUF_C_TYPE_STRING || d->type == PROTOBUF_C_TYPE_BYTES ||
 			 d->type == PROTOBUF_C_TYPE_MESSAGE;
 
-	if (long_type != (f->type == 2))
+	if (long_type != (f->type == RP_PB_BYTES))
 		return -EINVAL;
 	if (d->type == PROTOBUF_C_TYPE_MESSAGE)
-		return out_message(out, d->descriptor, f->data, f->length, depth + 1);
+		return out_message(out, d->descriptor, f->bytes.data, f->bytes.length, depth + 1);
 	if (d->type == PROTOBUF_C_TYPE_BYTES)
 		return out_bytes(out, f);
 	return out_scalar(
-		out, d->type == PROTOBUF_C_TYPE_STRING ? out_string(f) : out_number(d, f->number));
+		out, d->type == PROTOBUF_C_TYPE_STRING ? out_string(f) : out_number(d, f->value));
 }
 
-static unsigned packed_type(const ProtobufCFieldDescriptor *d)
+static enum rp_pb_type packed_type(const ProtobufCFieldDescriptor *d)
 {
 	switch (d->type) {
 	case PROTOBUF_C_TYPE_FIXED64:
 	case PROTOBUF_C_TYPE_SFIXED64:
 	case PROTOBUF_C_TYPE_DOUBLE:
-		return 1;
+		return RP_PB_FIXED64;
 	case PROTOBUF_C_TYPE_FIXED32:
 	case PROTOBUF_C_TYPE_SFIXED32:
 	case PROTOBUF_C_TYPE_FLOAT:
-		return 5;
+		return RP_PB_FIXED32;
 	case PROTOBUF_C_TYPE_STRING:
 	case PROTOBUF_C_TYPE_BYTES:
 	case PROTOBUF_C_TYPE_MESSAGE:
-		return 2;
+		return RP_PB_BYTES;
 	case PROTOBUF_C_TYPE_INT32:
 	case PROTOBUF_C_TYPE_SINT32:
 	case PROTOBUF_C_TYPE_INT64:
@@ -166,7 +165,7 @@ static unsigned packed_type(const ProtobufCFieldDescriptor *d)
 	case PROTOBUF_C_TYPE_ENUM:
 		break;
 	}
-	return 0;
+	return RP_PB_VARINT;
 }
 
 /* Writes a comma, unless the next value is the first one of its object or list. */
@@ -178,18 +177,18 @@ static void out_separate(const struct json_out *out)
 		out_add(out, ",");
 }
 
-static int out_packed(const struct json_out *out, const ProtobufCFieldDescriptor *d,
-	const struct gateway_field *f)
+static int out_packed(
+	const struct json_out *out, const ProtobufCFieldDescriptor *d, const struct rp_pb_field *f)
 {
-	struct gateway_wire w = {.at = f->data, .end = f->data + f->length};
-	struct gateway_field item = {.type = packed_type(d)};
+	struct rp_reader w = rp_pb_reader(f->bytes);
+	struct rp_pb_field item = {.type = packed_type(d)};
 	int error = 0;
 
-	while (error == 0 && w.at < w.end) {
-		if (!gateway_wire_value(&w, item.type, &item))
+	while (error == 0 && w.pos < w.end) {
+		if (!rp_pb_read_value(&w, &item))
 			return -EINVAL;
 		out_separate(out);
-		error = out_scalar(out, out_number(d, item.number));
+		error = out_scalar(out, out_number(d, item.value));
 	}
 	return error;
 }
@@ -197,15 +196,15 @@ static int out_packed(const struct json_out *out, const ProtobufCFieldDescriptor
 static int out_message(const struct json_out *out, const ProtobufCMessageDescriptor *d,
 	const uint8_t *data, size_t length, unsigned depth)
 {
-	struct gateway_wire w = gateway_wire_of((struct rp_span){.data = data, .length = length});
+	struct rp_reader w = rp_pb_reader((struct rp_span){.data = data, .length = length});
 	const ProtobufCFieldDescriptor *list = NULL; /* the repeated field whose list is open */
 	int error = depth < RP_GATEWAY_DEPTH_MAX ? 0 : -EINVAL;
-	struct gateway_field f;
+	struct rp_pb_field f;
 
 	out_add(out, "{");
-	while (error == 0 && gateway_wire_next(&w, &f)) {
+	while (error == 0 && rp_pb_next(&w, &f)) {
 		const ProtobufCFieldDescriptor *field =
-			protobuf_c_message_descriptor_get_field(d, f.id);
+			protobuf_c_message_descriptor_get_field(d, f.number);
 
 		if (!field)
 			continue;
@@ -217,7 +216,7 @@ static int out_message(const struct json_out *out, const ProtobufCMessageDescrip
 			out_add(out, field->name);
 			out_add(out, list ? "\":[" : "\":");
 		}
-		if (list && f.type == 2 && packed_type(field) != 2) {
+		if (list && f.type == RP_PB_BYTES && packed_type(field) != RP_PB_BYTES) {
 			error = out_packed(out, field, &f);
 		} else {
 			out_separate(out);

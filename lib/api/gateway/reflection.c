@@ -5,12 +5,11 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/protobuf.h>
 #include <api/gateway/reflection.h>
 #include <api/grpc/bridge.h>
 #include <grpc/reflection/v1/reflection.pb-c.h>
 #include <services.h>
-
-#include "wire_priv.h"
 
 #define REFLECTION_MESSAGE_BYTES 4096
 #define FILES_MAX 64
@@ -44,19 +43,14 @@ struct rp_reflection {
 
 /* ---- descriptors ---- */
 
-static struct rp_span field_bytes(const struct gateway_field *f)
-{
-	return (struct rp_span){.data = f->data, .length = f->length};
-}
-
 static struct rp_span first_field(struct rp_span message, uint32_t id)
 {
-	struct gateway_wire w = gateway_wire_of(message);
-	struct gateway_field f;
+	struct rp_reader w = rp_pb_reader(message);
+	struct rp_pb_field f;
 
-	while (gateway_wire_next(&w, &f))
-		if (f.id == id && f.type == 2)
-			return field_bytes(&f);
+	while (rp_pb_next(&w, &f))
+		if (f.number == id && f.type == RP_PB_BYTES)
+			return f.bytes;
 	return (struct rp_span){0};
 }
 
@@ -78,14 +72,14 @@ static int path_take(struct rp_span name, const char **path)
 
 static bool has_child(struct rp_span parent, uint32_t id, const char *path)
 {
-	struct gateway_wire w = gateway_wire_of(parent);
-	struct gateway_field f;
+	struct rp_reader w = rp_pb_reader(parent);
+	struct rp_pb_field f;
 
-	while (gateway_wire_next(&w, &f)) {
+	while (rp_pb_next(&w, &f)) {
 		const char *rest = path;
 
-		if (f.id == id && f.type == 2 &&
-			path_take(first_field(field_bytes(&f), ANY_NAME), &rest) == 1)
+		if (f.number == id && f.type == RP_PB_BYTES &&
+			path_take(first_field(f.bytes, ANY_NAME), &rest) == 1)
 			return true;
 	}
 	return false;
@@ -95,14 +89,14 @@ static bool has_child(struct rp_span parent, uint32_t id, const char *path)
 static bool message_has(struct rp_span message, const char *path, unsigned depth)
 {
 	int taken = path_take(first_field(message, ANY_NAME), &path);
-	struct gateway_wire w = gateway_wire_of(message);
-	struct gateway_field f;
+	struct rp_reader w = rp_pb_reader(message);
+	struct rp_pb_field f;
 
 	if (taken != 0 || depth == DEPTH_MAX)
 		return taken == 1;
-	while (gateway_wire_next(&w, &f))
-		if (f.id == MESSAGE_NESTED && f.type == 2 &&
-			message_has(field_bytes(&f), path, depth + 1))
+	while (rp_pb_next(&w, &f))
+		if (f.number == MESSAGE_NESTED && f.type == RP_PB_BYTES &&
+			message_has(f.bytes, path, depth + 1))
 			return true;
 	return has_child(message, MESSAGE_ENUM, path);
 }
@@ -117,19 +111,19 @@ static bool service_has(struct rp_span service, const char *path)
 static bool file_has(struct rp_span file, const char *symbol)
 {
 	struct rp_span package = first_field(file, FILE_PACKAGE);
-	struct gateway_wire w = gateway_wire_of(file);
-	struct gateway_field f;
+	struct rp_reader w = rp_pb_reader(file);
+	struct rp_pb_field f;
 
 	if (strlen(symbol) <= package.length || memcmp(symbol, package.data, package.length) != 0 ||
 		symbol[package.length] != '.')
 		return false;
 	symbol += package.length + 1;
-	while (gateway_wire_next(&w, &f)) {
-		if (f.type != 2)
+	while (rp_pb_next(&w, &f)) {
+		if (f.type != RP_PB_BYTES)
 			continue;
-		if (f.id == FILE_MESSAGE && message_has(field_bytes(&f), symbol, 0))
+		if (f.number == FILE_MESSAGE && message_has(f.bytes, symbol, 0))
 			return true;
-		if (f.id == FILE_SERVICE && service_has(field_bytes(&f), symbol))
+		if (f.number == FILE_SERVICE && service_has(f.bytes, symbol))
 			return true;
 	}
 	return has_child(file, FILE_ENUM, symbol);
@@ -147,19 +141,19 @@ static int file_of_name(const struct rp_reflection *r, const char *name, size_t 
 static void files_add(const struct rp_reflection *r, int file, bool *seen, ProtobufCBinaryData *out,
 	size_t *count)
 {
-	struct gateway_wire w;
-	struct gateway_field f;
+	struct rp_reader w;
+	struct rp_pb_field f;
 
 	if (file < 0 || seen[file])
 		return;
 	seen[file] = true;
-	w = gateway_wire_of(r->files[file]);
+	w = rp_pb_reader(r->files[file]);
 	out[(*count)++] = (ProtobufCBinaryData){
 		.data = (uint8_t *)r->files[file].data, .len = r->files[file].length};
-	while (gateway_wire_next(&w, &f))
-		if (f.id == FILE_DEPENDENCY && f.type == 2)
-			files_add(r, file_of_name(r, (const char *)f.data, f.length), seen, out,
-				count);
+	while (rp_pb_next(&w, &f))
+		if (f.number == FILE_DEPENDENCY && f.type == RP_PB_BYTES)
+			files_add(r, file_of_name(r, (const char *)f.bytes.data, f.bytes.length),
+				seen, out, count);
 }
 
 /* ---- the service ---- */
@@ -339,18 +333,18 @@ struct rp_reflection *rp_reflection_new(struct rp_grpc_server *server)
 		"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
 		"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"};
 	struct rp_reflection *r = calloc(1, sizeof(*r));
-	struct gateway_wire w = gateway_wire_of(
+	struct rp_reader w = rp_pb_reader(
 		(struct rp_span){.data = rp_proto_files, .length = rp_proto_files_length});
-	struct gateway_field f;
+	struct rp_pb_field f;
 	int error;
 
 	if (!r)
 		return NULL;
 	r->server = server;
-	while (gateway_wire_next(&w, &f)) {
+	while (rp_pb_next(&w, &f)) {
 		RP_ASSERT(r->file_count < FILES_MAX);
-		if (f.id == SET_FILE && f.type == 2)
-			r->files[r->file_count++] = field_bytes(&f);
+		if (f.number == SET_FILE && f.type == RP_PB_BYTES)
+			r->files[r->file_count++] = f.bytes;
 	}
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(paths); i++)
 		r->methods[i] = (struct rp_grpc_method){.path = paths[i],

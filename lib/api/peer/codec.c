@@ -76,18 +76,18 @@ int rp_etcd_peer_decode_lease_time(struct rp_span data, struct rp_etcd_lease_tim
 
 int rp_etcd_peer_decode_prove(struct rp_span data, struct rp_etcd_peer_prove *out)
 {
-	struct etcd_wire w = etcd_wire_of(data);
-	struct etcd_field f;
+	struct rp_reader w = rp_pb_reader(data);
+	struct rp_pb_field f;
 
 	*out = (struct rp_etcd_peer_prove){0};
-	while (etcd_wire_next(&w, &f)) {
-		if (f.number == 1 && f.type == 1)
+	while (rp_pb_next(&w, &f)) {
+		if (f.number == 1 && f.type == RP_PB_FIXED64)
 			out->node = f.value;
-		else if (f.number == 2 && f.type == 2)
+		else if (f.number == 2 && f.type == RP_PB_BYTES)
 			out->cluster = f.bytes;
-		else if (f.number == 3 && f.type == 2)
+		else if (f.number == 3 && f.type == RP_PB_BYTES)
 			out->frame = f.bytes;
-		else if (f.number == 4 && f.type == 0)
+		else if (f.number == 4 && f.type == RP_PB_VARINT)
 			out->auth_required = f.value != 0;
 	}
 	return w.bad ? -EBADMSG : 0;
@@ -95,18 +95,18 @@ int rp_etcd_peer_decode_prove(struct rp_span data, struct rp_etcd_peer_prove *ou
 
 int rp_etcd_peer_decode_prove_reply(struct rp_span data, struct rp_etcd_peer_prove_reply *out)
 {
-	struct etcd_wire w = etcd_wire_of(data);
-	struct etcd_field f;
+	struct rp_reader w = rp_pb_reader(data);
+	struct rp_pb_field f;
 
 	*out = (struct rp_etcd_peer_prove_reply){0};
-	while (etcd_wire_next(&w, &f)) {
-		if (f.number == 1 && f.type == 2)
+	while (rp_pb_next(&w, &f)) {
+		if (f.number == 1 && f.type == RP_PB_BYTES)
 			out->frame = f.bytes;
-		else if (f.number == 2 && f.type == 0)
+		else if (f.number == 2 && f.type == RP_PB_VARINT)
 			out->proved = f.value != 0;
-		else if (f.number == 3 && f.type == 1)
+		else if (f.number == 3 && f.type == RP_PB_FIXED64)
 			out->node = f.value;
-		else if (f.number == 4 && f.type == 1)
+		else if (f.number == 4 && f.type == RP_PB_FIXED64)
 			out->boot = f.value;
 	}
 	return w.bad ? -EBADMSG : 0;
@@ -114,29 +114,29 @@ int rp_etcd_peer_decode_prove_reply(struct rp_span data, struct rp_etcd_peer_pro
 
 int rp_etcd_peer_decode_frame(struct rp_span data, struct rp_span *frame)
 {
-	struct etcd_wire w = etcd_wire_of(data);
-	struct etcd_field f;
+	struct rp_reader w = rp_pb_reader(data);
+	struct rp_pb_field f;
 
 	*frame = (struct rp_span){0};
-	while (etcd_wire_next(&w, &f))
-		if (f.number == 1 && f.type == 2)
+	while (rp_pb_next(&w, &f))
+		if (f.number == 1 && f.type == RP_PB_BYTES)
 			*frame = f.bytes;
 	return w.bad ? -EBADMSG : 0;
 }
 
 int rp_etcd_peer_decode_status(struct rp_span data, uint64_t *member_id, uint64_t *cluster_id)
 {
-	struct etcd_wire w = etcd_wire_of(data), header = {0};
-	struct etcd_field f;
+	struct rp_reader w = rp_pb_reader(data), header = {0};
+	struct rp_pb_field f;
 
 	*member_id = *cluster_id = 0;
-	while (etcd_wire_next(&w, &f))
-		if (f.number == 1 && f.type == 2)
-			header = etcd_wire_of(f.bytes);
-	while (etcd_wire_next(&header, &f)) {
-		if (f.number == 1 && f.type == 0)
+	while (rp_pb_next(&w, &f))
+		if (f.number == 1 && f.type == RP_PB_BYTES)
+			header = rp_pb_reader(f.bytes);
+	while (rp_pb_next(&header, &f)) {
+		if (f.number == 1 && f.type == RP_PB_VARINT)
 			*cluster_id = f.value;
-		else if (f.number == 2 && f.type == 0)
+		else if (f.number == 2 && f.type == RP_PB_VARINT)
 			*member_id = f.value;
 	}
 	return w.bad || header.bad ? -EBADMSG : 0;

@@ -352,10 +352,10 @@ static struct repl_call *repl_call_find(struct repl_peer *p, uint64_t token)
 static bool repl_answer_skewed(struct rp_span answer)
 {
 	struct rp_reader reader = rp_reader_of(answer.data, answer.length);
-	struct repl_field f;
+	struct rp_pb_field f;
 
-	while (repl_field_next(&reader, &f))
-		if (f.number == REPL_F_APPLIED_SKEWED && f.type == REPL_WIRE_VARINT && f.value > 0)
+	while (rp_pb_next(&reader, &f))
+		if (f.number == REPL_F_APPLIED_SKEWED && f.type == RP_PB_VARINT && f.value > 0)
 			return true;
 	return false;
 }
@@ -365,11 +365,11 @@ static int repl_answer_hello(struct rp_repl *r, struct repl_peer *p, struct rp_s
 {
 	struct rp_reader reader = rp_reader_of(answer.data, answer.length);
 	struct repl_hello hello = {0};
-	struct repl_field f;
+	struct rp_pb_field f;
 
-	while (repl_field_next(&reader, &f))
+	while (rp_pb_next(&reader, &f))
 		if (f.number == REPL_F_HELLO &&
-			(f.type != REPL_WIRE_BYTES || !repl_get_hello(f.bytes, &hello)))
+			(f.type != RP_PB_BYTES || !repl_get_hello(f.bytes, &hello)))
 			return -EINVAL;
 	if (reader.bad || hello.node != p->node)
 		return -EINVAL;

@@ -12,11 +12,11 @@ static int repl_request_hello(struct rp_repl *r, uint64_t from, struct rp_span b
 {
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
 	struct repl_hello hello;
-	struct repl_field f;
+	struct rp_pb_field f;
 	bool found = false;
 
-	while (repl_field_next(&reader, &f)) {
-		if (f.number != REPL_F_HELLO || f.type != REPL_WIRE_BYTES)
+	while (rp_pb_next(&reader, &f)) {
+		if (f.number != REPL_F_HELLO || f.type != RP_PB_BYTES)
 			continue;
 		if (!repl_get_hello(f.bytes, &hello))
 			return -EINVAL;
@@ -41,19 +41,19 @@ int repl_answer_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
 	struct repl_merge m;
 	struct rp_kv_record record;
-	struct repl_field f;
+	struct rp_pb_field f;
 	int error = repl_request_hello(r, from, bytes);
 
 	if (error)
 		return error;
 	/* All of it is looked at before any of it is taken. */
-	while (repl_field_next(&reader, &f))
+	while (rp_pb_next(&reader, &f))
 		if (f.number == REPL_F_APPLY_RECORDS &&
-			(f.type != REPL_WIRE_BYTES || !repl_get_record(f.bytes, &record)))
+			(f.type != RP_PB_BYTES || !repl_get_record(f.bytes, &record)))
 			return -EINVAL;
 	reader = rp_reader_of(bytes.data, bytes.length);
 	repl_merge_begin(&m, r, from);
-	while (repl_field_next(&reader, &f))
+	while (rp_pb_next(&reader, &f))
 		if (f.number == REPL_F_APPLY_RECORDS && repl_get_record(f.bytes, &record))
 			repl_merge_add(&m, &record);
 	repl_merge_end(&m);
@@ -97,15 +97,15 @@ static int repl_answer_digests(struct rp_repl *r, uint64_t from, struct rp_span 
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
 	uint32_t number = 0, budget = REPL_ANSWER_KEYS;
 	struct repl_buf *differ = &r->scratch[0];
-	struct repl_field f;
+	struct rp_pb_field f;
 
 	differ->length = 0;
-	while (repl_field_next(&reader, &f)) {
+	while (rp_pb_next(&reader, &f)) {
 		struct repl_range range;
 
 		if (f.number != REPL_F_SYNC_RANGES)
 			continue;
-		if (f.type != REPL_WIRE_BYTES || !repl_get_range(f.bytes, &range) || number == 64)
+		if (f.type != RP_PB_BYTES || !repl_get_range(f.bytes, &range) || number == 64)
 			return -EINVAL;
 		if (range.end.length > 0 && repl_span_compare(range.begin, range.end) >= 0)
 			return -EINVAL;
@@ -129,11 +129,11 @@ struct repl_list_reader {
 
 static void repl_list_next(struct repl_list_reader *l)
 {
-	struct repl_field f;
+	struct rp_pb_field f;
 
 	l->index += l->valid;
 	l->valid = false;
-	while (!l->valid && repl_field_next(&l->reader, &f))
+	while (!l->valid && rp_pb_next(&l->reader, &f))
 		if (f.number == REPL_F_SYNC_LIST)
 			l->valid = repl_get_meta(f.bytes, &l->meta);
 }
@@ -149,19 +149,19 @@ static int repl_list_check_order(struct rp_span bytes, struct repl_range *listed
 {
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
 	struct rp_span last = {0};
-	struct repl_field f;
+	struct rp_pb_field f;
 	uint32_t count = 0;
 
 	*found = false;
-	while (repl_field_next(&reader, &f)) {
+	while (rp_pb_next(&reader, &f)) {
 		struct repl_meta meta;
 
 		if (f.number == REPL_F_SYNC_LISTED) {
-			if (f.type != REPL_WIRE_BYTES || !repl_get_range(f.bytes, listed))
+			if (f.type != RP_PB_BYTES || !repl_get_range(f.bytes, listed))
 				return -EINVAL;
 			*found = true;
 		} else if (f.number == REPL_F_SYNC_LIST) {
-			if (f.type != REPL_WIRE_BYTES || !repl_get_meta(f.bytes, &meta) ||
+			if (f.type != RP_PB_BYTES || !repl_get_meta(f.bytes, &meta) ||
 				(count > 0 && repl_span_compare(meta.key, last) <= 0))
 				return -EINVAL;
 			last = meta.key;

@@ -8,6 +8,7 @@
  */
 
 #include <base/util/bytes.h>
+#include <base/util/protobuf.h>
 #include <base/util/list.h>
 #include <base/util/rand.h>
 #include <base/util/units.h>
@@ -49,21 +50,6 @@ void repl_put_bytes(struct repl_buf *b, uint32_t field, struct rp_span s);
 /** Begins a message field; its end puts the length in. */
 size_t repl_put_begin(struct repl_buf *b, uint32_t field);
 void repl_put_end(struct repl_buf *b, size_t mark);
-
-/** One field as it came; `bytes` for strings and messages, `value` for numbers. */
-struct repl_field {
-	uint32_t number;
-	uint32_t type;
-	uint64_t value;
-	struct rp_span bytes;
-};
-/** False at the end, or when the rest is malformed (then r->bad). */
-bool repl_field_next(struct rp_reader *r, struct repl_field *f);
-
-#define REPL_WIRE_VARINT 0
-#define REPL_WIRE_FIXED64 1
-#define REPL_WIRE_BYTES 2
-#define REPL_WIRE_FIXED32 5
 
 struct repl_hello {
 	uint64_t node, cluster_high, cluster_low, wall_us;

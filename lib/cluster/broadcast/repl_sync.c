@@ -173,19 +173,14 @@ static void repl_send_list(struct rp_repl *r, struct repl_peer *p)
 /** One key of a packed list of keys; false at its end. */
 static bool repl_key_next(const struct repl_buf *b, size_t *at, struct rp_span *key)
 {
-	uint64_t length = 0;
+	struct rp_reader r;
 
 	if (*at >= b->length)
 		return false;
-	for (unsigned shift = 0;; shift += 7) {
-		uint8_t byte = b->data[(*at)++];
-
-		length |= (uint64_t)(byte & 0x7f) << shift;
-		if (byte < 0x80)
-			break;
-	}
-	*key = (struct rp_span){.data = b->data + *at, .length = length};
-	*at += length;
+	r = rp_reader_of(b->data + *at, b->length - *at);
+	key->length = rp_pb_read_varint(&r);
+	key->data = rp_read_bytes(&r, key->length);
+	*at = (size_t)(r.pos - b->data);
 	return true;
 }
 
@@ -233,52 +228,35 @@ void repl_run_step(struct rp_repl *r, struct repl_peer *p)
 
 /* ---- answers ---- */
 
-/** Next number of a repeated uint32 that may come packed or not. */
-static bool repl_packed_next(struct rp_reader *packed, uint64_t *v)
-{
-	unsigned shift = 0;
-
-	if (packed->bad || rp_reader_left(packed) == 0)
-		return false;
-	for (*v = 0; shift < 64; shift += 7) {
-		uint8_t byte = rp_read_u8(packed);
-
-		*v |= (uint64_t)(byte & 0x7f) << shift;
-		if (packed->bad || byte < 0x80)
-			return !packed->bad;
-	}
-	packed->bad = true;
-	return false;
-}
-
 /** Sets the bits that a repeated uint32 names; false when one is not below `limit`. */
-static bool repl_bits_take(uint64_t *bits, uint32_t limit, const struct repl_field *f)
+static bool repl_bits_take(uint64_t *bits, uint32_t limit, const struct rp_pb_field *f)
 {
 	struct rp_reader packed = rp_reader_of(f->bytes.data, f->bytes.length);
 	uint64_t v = f->value;
 
-	if (f->type == REPL_WIRE_VARINT) {
+	if (f->type == RP_PB_VARINT) {
 		if (v >= limit)
 			return false;
 		bits[v / 64] |= 1ull << (v % 64);
 		return true;
 	}
-	while (repl_packed_next(&packed, &v)) {
-		if (v >= limit)
+	while (rp_reader_left(&packed) > 0) {
+		v = rp_pb_read_varint(&packed);
+		if (packed.bad || v >= limit)
 			return false;
 		bits[v / 64] |= 1ull << (v % 64);
 	}
-	return !packed.bad && f->type == REPL_WIRE_BYTES;
+	return f->type == RP_PB_BYTES;
 }
 
 static int repl_digests_answered(struct rp_repl *r, struct repl_peer *p, struct rp_span answer)
 {
 	struct rp_reader reader = rp_reader_of(answer.data, answer.length);
 	struct repl_run *run = &p->run;
-	struct repl_field f;
+	struct rp_pb_field f;
 	uint64_t bits[1] = {0};
 
-	while (repl_field_next(&reader, &f))
+	while (rp_pb_next(&reader, &f))
 		if (f.number == REPL_F_REPLY_DIFFER && !repl_bits_take(bits, run->range_count, &f))
 			return -EINVAL;
 	if (reader.bad)
@@ -299,10 +277,10 @@ struct repl_list_answer {
 static bool repl_list_check(struct rp_span answer, struct repl_list_answer *a)
 {
 	struct rp_reader reader = rp_reader_of(answer.data, answer.length);
-	struct repl_field f;
+	struct rp_pb_field f;
 
 	*a = (struct repl_list_answer){0};
-	while (repl_field_next(&reader, &f)) {
+	while (rp_pb_next(&reader, &f)) {
 		struct rp_kv_record record;
 
 		if (f.number == REPL_F_REPLY_WANTED) {
@@ -316,7 +294,7 @@ static bool repl_list_check(struct rp_span answer, struct repl_list_answer *a)
 		} else if (f.number == REPL_F_REPLY_RESUME) {
 			a->resume = f.bytes;
 		} else if (f.number == REPL_F_REPLY_NEWER) {
-			if (f.type != REPL_WIRE_BYTES || !repl_get_record(f.bytes, &record))
+			if (f.type != RP_PB_BYTES || !repl_get_record(f.bytes, &record))
 				return false;
 		}
 	}
@@ -377,7 +355,7 @@ static int repl_list_answered(struct rp_repl *r, struct repl_peer *p, struct rp_
 	struct rp_reader reader = rp_reader_of(answer.data, answer.length);
 	struct rp_span end = repl_buf_span(&run->list_end);
 	struct repl_merge m;
-	struct repl_field f;
+	struct rp_pb_field f;
 
 	if (!repl_list_check(answer, &a))
 		return -EINVAL;
@@ -386,7 +364,7 @@ static int repl_list_answered(struct rp_repl *r, struct repl_peer *p, struct rp_
 			      (end.length > 0 && repl_span_compare(a.resume, end) >= 0)))
 		return -EINVAL;
 	repl_merge_begin(&m, r, p->node);
-	while (repl_field_next(&reader, &f)) {
+	while (rp_pb_next(&reader, &f)) {
 		struct rp_kv_record record;
 
 		if (f.number == REPL_F_REPLY_NEWER && repl_get_record(f.bytes, &record))

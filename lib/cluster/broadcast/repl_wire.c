@@ -71,7 +71,7 @@ void repl_put_uint(struct repl_buf *b, uint32_t field, uint64_t v)
 {
 	if (v == 0)
 		return;
-	repl_put_tag(b, field, REPL_WIRE_VARINT);
+	repl_put_tag(b, field, RP_PB_VARINT);
 	repl_put_varint(b, v);
 }
 
@@ -83,7 +83,7 @@ void repl_put_fixed64(struct repl_buf *b, uint32_t field, uint64_t v)
 	if (v == 0)
 		return;
 	rp_write_le64(&w, v);
-	repl_put_tag(b, field, REPL_WIRE_FIXED64);
+	repl_put_tag(b, field, RP_PB_FIXED64);
 	repl_buf_append(b, bytes, sizeof(bytes));
 }
 
@@ -91,14 +91,14 @@ void repl_put_bytes(struct repl_buf *b, uint32_t field, struct rp_span s)
 {
 	if (s.length == 0)
 		return;
-	repl_put_tag(b, field, REPL_WIRE_BYTES);
+	repl_put_tag(b, field, RP_PB_BYTES);
 	repl_put_varint(b, s.length);
 	repl_buf_append(b, s.data, s.length);
 }
 
 size_t repl_put_begin(struct repl_buf *b, uint32_t field)
 {
-	repl_put_tag(b, field, REPL_WIRE_BYTES);
+	repl_put_tag(b, field, RP_PB_BYTES);
 	return b->length;
 }
 
@@ -112,51 +112,6 @@ void repl_put_end(struct repl_buf *b, size_t mark)
 	memmove(b->data + mark + n, b->data + mark, length);
 	memcpy(b->data + mark, bytes, n);
 	b->length += n;
-}
-
-static uint64_t repl_get_varint(struct rp_reader *r)
-{
-	uint64_t v = 0;
-
-	for (unsigned shift = 0; shift < 64; shift += 7) {
-		uint8_t byte = rp_read_u8(r);
-
-		v |= (uint64_t)(byte & 0x7f) << shift;
-		if (r->bad || byte < 0x80)
-			return v;
-	}
-	r->bad = true;
-	return 0;
-}
-
-bool repl_field_next(struct rp_reader *r, struct repl_field *f)
-{
-	uint64_t tag;
-
-	if (r->bad || rp_reader_left(r) == 0)
-		return false;
-	tag = repl_get_varint(r);
-	*f = (struct repl_field){.number = (uint32_t)(tag >> 3), .type = (uint32_t)(tag & 7)};
-	if (tag >> 3 == 0 || tag >> 32 != 0)
-		r->bad = true;
-	switch (f->type) {
-	case REPL_WIRE_VARINT:
-		f->value = repl_get_varint(r);
-		break;
-	case REPL_WIRE_FIXED64:
-		f->value = rp_read_le64(r);
-		break;
-	case REPL_WIRE_BYTES:
-		f->bytes.length = repl_get_varint(r);
-		f->bytes.data = rp_read_bytes(r, f->bytes.length);
-		break;
-	case REPL_WIRE_FIXED32:
-		f->value = rp_read_le32(r);
-		break;
-	default:
-		r->bad = true;
-	}
-	return !r->bad;
 }
 
 void repl_put_record(struct repl_buf *b, uint32_t field, const struct rp_kv_record *record)
@@ -181,30 +136,30 @@ void repl_put_record(struct repl_buf *b, uint32_t field, const struct rp_kv_reco
 bool repl_get_record(struct rp_span bytes, struct rp_kv_record *record)
 {
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
-	struct repl_field f;
+	struct rp_pb_field f;
 
 	*record = (struct rp_kv_record){0};
-	while (repl_field_next(&r, &f)) {
+	while (rp_pb_next(&r, &f)) {
 		switch (REPL_FIELD_KEY(&f)) {
-		case REPL_KEY(1, REPL_WIRE_BYTES):
+		case REPL_KEY(1, RP_PB_BYTES):
 			record->key = f.bytes;
 			break;
-		case REPL_KEY(2, REPL_WIRE_BYTES):
+		case REPL_KEY(2, RP_PB_BYTES):
 			record->value = f.bytes;
 			break;
-		case REPL_KEY(3, REPL_WIRE_VARINT):
+		case REPL_KEY(3, RP_PB_VARINT):
 			record->deleted = f.value != 0;
 			break;
-		case REPL_KEY(4, REPL_WIRE_VARINT):
+		case REPL_KEY(4, RP_PB_VARINT):
 			record->lease = (int64_t)f.value;
 			break;
-		case REPL_KEY(5, REPL_WIRE_FIXED64):
+		case REPL_KEY(5, RP_PB_FIXED64):
 			record->stamp = f.value;
 			break;
-		case REPL_KEY(6, REPL_WIRE_FIXED64):
+		case REPL_KEY(6, RP_PB_FIXED64):
 			record->node = f.value;
 			break;
-		case REPL_KEY(7, REPL_WIRE_VARINT):
+		case REPL_KEY(7, RP_PB_VARINT):
 			record->epoch = (uint32_t)f.value;
 			break;
 		default:
@@ -233,24 +188,24 @@ void repl_put_hello(struct repl_buf *b, uint32_t field, const struct repl_hello 
 bool repl_get_hello(struct rp_span bytes, struct repl_hello *hello)
 {
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
-	struct repl_field f;
+	struct rp_pb_field f;
 
 	*hello = (struct repl_hello){0};
-	while (repl_field_next(&r, &f)) {
+	while (rp_pb_next(&r, &f)) {
 		switch (REPL_FIELD_KEY(&f)) {
-		case REPL_KEY(1, REPL_WIRE_FIXED64):
+		case REPL_KEY(1, RP_PB_FIXED64):
 			hello->node = f.value;
 			break;
-		case REPL_KEY(2, REPL_WIRE_FIXED64):
+		case REPL_KEY(2, RP_PB_FIXED64):
 			hello->cluster_high = f.value;
 			break;
-		case REPL_KEY(3, REPL_WIRE_FIXED64):
+		case REPL_KEY(3, RP_PB_FIXED64):
 			hello->cluster_low = f.value;
 			break;
-		case REPL_KEY(4, REPL_WIRE_VARINT):
+		case REPL_KEY(4, RP_PB_VARINT):
 			hello->ready = f.value != 0;
 			break;
-		case REPL_KEY(5, REPL_WIRE_FIXED64):
+		case REPL_KEY(5, RP_PB_FIXED64):
 			hello->wall_us = f.value;
 			break;
 		default:
@@ -274,21 +229,21 @@ void repl_put_range(struct repl_buf *b, uint32_t field, const struct repl_range 
 bool repl_get_range(struct rp_span bytes, struct repl_range *range)
 {
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
-	struct repl_field f;
+	struct rp_pb_field f;
 
 	*range = (struct repl_range){0};
-	while (repl_field_next(&r, &f)) {
+	while (rp_pb_next(&r, &f)) {
 		switch (REPL_FIELD_KEY(&f)) {
-		case REPL_KEY(1, REPL_WIRE_BYTES):
+		case REPL_KEY(1, RP_PB_BYTES):
 			range->begin = f.bytes;
 			break;
-		case REPL_KEY(2, REPL_WIRE_BYTES):
+		case REPL_KEY(2, RP_PB_BYTES):
 			range->end = f.bytes;
 			break;
-		case REPL_KEY(3, REPL_WIRE_VARINT):
+		case REPL_KEY(3, RP_PB_VARINT):
 			range->count = (uint32_t)f.value;
 			break;
-		case REPL_KEY(4, REPL_WIRE_FIXED64):
+		case REPL_KEY(4, RP_PB_FIXED64):
 			range->digest = f.value;
 			break;
 		default:
@@ -314,27 +269,27 @@ void repl_put_meta(struct repl_buf *b, uint32_t field, const struct repl_meta *m
 bool repl_get_meta(struct rp_span bytes, struct repl_meta *meta)
 {
 	struct rp_reader r = rp_reader_of(bytes.data, bytes.length);
-	struct repl_field f;
+	struct rp_pb_field f;
 
 	*meta = (struct repl_meta){0};
-	while (repl_field_next(&r, &f)) {
+	while (rp_pb_next(&r, &f)) {
 		switch (REPL_FIELD_KEY(&f)) {
-		case REPL_KEY(1, REPL_WIRE_BYTES):
+		case REPL_KEY(1, RP_PB_BYTES):
 			meta->key = f.bytes;
 			break;
-		case REPL_KEY(2, REPL_WIRE_FIXED64):
+		case REPL_KEY(2, RP_PB_FIXED64):
 			meta->rank.stamp = f.value;
 			break;
-		case REPL_KEY(3, REPL_WIRE_FIXED64):
+		case REPL_KEY(3, RP_PB_FIXED64):
 			meta->rank.node = f.value;
 			break;
-		case REPL_KEY(4, REPL_WIRE_VARINT):
+		case REPL_KEY(4, RP_PB_VARINT):
 			meta->deleted = f.value != 0;
 			break;
-		case REPL_KEY(5, REPL_WIRE_VARINT):
+		case REPL_KEY(5, RP_PB_VARINT):
 			meta->rank.epoch = (uint32_t)f.value;
 			break;
-		case REPL_KEY(6, REPL_WIRE_FIXED64):
+		case REPL_KEY(6, RP_PB_FIXED64):
 			meta->rank.dispatcher = f.value;
 			break;
 		default:

@@ -3,7 +3,6 @@
 #include <errno.h>
 
 #include "../../../../lib/api/etcd/table_priv.h"
-#include "../../../../lib/api/etcd/wire_priv.h"
 #include "etcd_test_util.h"
 
 static void test_members(void **state)
@@ -433,34 +432,6 @@ static void test_decode_status(void **state)
 	fake_call_free(c);
 }
 
-static void test_wire(void **state)
-{
-	struct rp_span good = {
-		.data = (const uint8_t *)"\x08\x96\x01\x12\x01z\x1d\1\0\0\0", .length = 11};
-	struct etcd_wire w = etcd_wire_of(good);
-	struct etcd_field f;
-
-	assert_true(etcd_wire_next(&w, &f));
-	assert_int_equal(f.value, 150);
-	assert_true(etcd_wire_next(&w, &f));
-	assert_int_equal(f.bytes.length, 1);
-	assert_true(etcd_wire_next(&w, &f));
-	assert_int_equal(f.value, 1);
-	assert_false(etcd_wire_next(&w, &f));
-	assert_false(w.bad);
-	for (size_t cut = 1; cut < 11; cut++) {
-		w = etcd_wire_of((struct rp_span){.data = good.data, .length = cut});
-		while (etcd_wire_next(&w, &f))
-			;
-		assert_int_equal(w.bad, cut != 3 && cut != 6);
-	}
-	w = etcd_wire_of((struct rp_span){
-		.data = (const uint8_t *)"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff",
-		.length = 11});
-	assert_false(etcd_wire_next(&w, &f));
-	assert_true(w.bad);
-}
-
 static void test_table(void **state)
 {
 	struct etcd_table t = {0};
@@ -504,7 +475,6 @@ int main(void)
 		T(test_peer),
 		T(test_peer_mark),
 		T(test_decode_status),
-		cmocka_unit_test(test_wire),
 		cmocka_unit_test(test_table),
 		cmocka_unit_test(test_config),
 	};

@@ -291,7 +291,7 @@ static void what_is_too_far_ahead_is_not_wanted(void **state)
 		const struct repl_range all = {.count = 1};
 		struct repl_buf b = {0};
 		struct rp_reader reader;
-		struct repl_field field;
+		struct rp_pb_field field;
 		struct rp_span answer;
 		size_t wanted = 0;
 
@@ -302,7 +302,7 @@ static void what_is_too_far_ahead_is_not_wanted(void **state)
 					 f->r, 2, RP_REPL_SYNC, repl_buf_span(&b), &answer, f->now),
 			0);
 		reader = rp_reader_of(answer.data, answer.length);
-		while (repl_field_next(&reader, &field))
+		while (rp_pb_next(&reader, &field))
 			if (field.number == REPL_F_REPLY_WANTED)
 				wanted = field.bytes.length;
 		assert_int_equal(wanted, !ahead);

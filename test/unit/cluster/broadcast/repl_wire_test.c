@@ -113,7 +113,7 @@ static void messages_of_protobuf_are_read(void **state)
 		struct repl_meta got_meta = {0};
 		uint8_t bytes[2048];
 		struct rp_reader r;
-		struct repl_field f;
+		struct rp_pb_field f;
 		unsigned fields = 0;
 
 		meta.key = theirs(key);
@@ -130,7 +130,7 @@ static void messages_of_protobuf_are_read(void **state)
 		sync.n_list = 1;
 		sync.list = metas;
 		r = rp_reader_of(bytes, ringpost__v1__repl_sync__pack(&sync, bytes));
-		while (repl_field_next(&r, &f)) {
+		while (rp_pb_next(&r, &f)) {
 			fields++;
 			if (f.number == REPL_F_SYNC_LISTED)
 				assert_true(repl_get_range(f.bytes, &got_range));
@@ -171,9 +171,9 @@ static void malformed_bytes_are_seen(void **state)
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++) {
 		struct rp_reader r = rp_reader_of(bad[i].bytes, bad[i].length);
 		struct rp_kv_record record;
-		struct repl_field f;
+		struct rp_pb_field f;
 
-		while (repl_field_next(&r, &f))
+		while (rp_pb_next(&r, &f))
 			;
 		assert_true(r.bad);
 		assert_false(repl_get_record((struct rp_span){.data = (const uint8_t *)bad[i].bytes,
