@@ -54,16 +54,16 @@ int etcd_check_consumer(struct rp_etcd *e, struct rp_span key, const struct rp_e
 
 /* The leases whose keys a txn has checked. A lease can have many keys, so it is checked once. */
 struct checked_leases {
-	struct etcd_table ids;
+	struct rp_hmap ids;
 	struct etcd_arena arena;
 };
 
 static int check_lease(struct rp_etcd *e, int64_t lease, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message)
 {
-	if (lease == 0 || etcd_table_find(&leases->ids, (uint64_t)lease))
+	if (lease == 0 || rp_hmap_find(&leases->ids, (uint64_t)lease))
 		return RP_GRPC_OK;
-	etcd_table_add(&leases->ids, etcd_arena_get(&leases->arena, sizeof(struct etcd_node)),
+	rp_hmap_add(&leases->ids, etcd_arena_get(&leases->arena, sizeof(struct rp_hmap_node)),
 		(uint64_t)lease);
 	return etcd_auth_check_lease(e, RP_ETCD_WRITE, lease, caller, message);
 }
@@ -127,7 +127,7 @@ int etcd_check_txn(struct rp_etcd *e, const struct rp_kv_txn *t,
 
 	/* The table's nodes are in the arena. */
 	leases.ids.count = 0;
-	etcd_table_clear(&leases.ids);
+	rp_hmap_free(&leases.ids);
 	etcd_arena_free(&leases.arena);
 	return code;
 }

@@ -59,8 +59,8 @@ struct auth_role {
 };
 
 struct auth_token {
-	struct etcd_node node; /**< by hash */
-	struct rp_list link;   /**< on tokens, by last use */
+	struct rp_hmap_node node; /**< by hash */
+	struct rp_list link;	  /**< on tokens, by last use */
 	uint64_t expiry_ns, secret, revision;
 	bool jwt; /**< does not live longer by being used */
 	uint32_t length;
@@ -84,7 +84,7 @@ struct etcd_auth {
 	struct auth_user **users;
 	struct auth_role **roles;
 	uint32_t user_count, user_size, role_count, role_size;
-	struct etcd_table tokens;
+	struct rp_hmap tokens;
 	struct rp_list by_use;
 	uint64_t token_last;
 	struct auth_jwt *jwt; /**< NULL: simple tokens */

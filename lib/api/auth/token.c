@@ -36,7 +36,7 @@ static struct auth_token *token_of(struct rp_list *n)
 
 static void token_drop(struct etcd_auth *a, struct auth_token *t)
 {
-	etcd_table_remove(&a->tokens, &t->node);
+	rp_hmap_remove(&a->tokens, &t->node);
 	rp_list_unlink(&t->link);
 	explicit_bzero(t->text, t->length);
 	free(t);
@@ -51,7 +51,7 @@ void auth_tokens_clear(struct etcd_auth *a)
 static struct auth_token *token_find(struct etcd_auth *a, const char *text, size_t length)
 {
 	uint64_t hash = text_hash(text, length);
-	struct etcd_node *n = etcd_table_find(&a->tokens, hash);
+	struct rp_hmap_node *n = rp_hmap_find(&a->tokens, hash);
 
 	for (; n; n = n->next) {
 		struct auth_token *t = RP_CONTAINER_OF(n, struct auth_token, node);
@@ -99,7 +99,7 @@ static struct auth_token *token_add(
 	t->user = t->text + length + 1;
 	memcpy(t->text, text, length);
 	memcpy(t->user, user, user_length);
-	etcd_table_add(&a->tokens, &t->node, text_hash(text, length));
+	rp_hmap_add(&a->tokens, &t->node, text_hash(text, length));
 	rp_list_push_back(&a->by_use, &t->link);
 	return t;
 }
@@ -617,7 +617,7 @@ void etcd_auth_free(struct rp_etcd *e)
 		return;
 	auth_hasher_free(e->auth->hasher);
 	auth_tokens_clear(e->auth);
-	etcd_table_clear(&e->auth->tokens);
+	rp_hmap_free(&e->auth->tokens);
 	auth_state_free(e);
 	auth_jwt_free(e->auth->jwt);
 	free(e->auth);

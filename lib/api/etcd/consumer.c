@@ -19,7 +19,7 @@
 
 static struct etcd_watch *consumer_find(struct rp_etcd *e, uint64_t handle)
 {
-	struct etcd_node *n = etcd_table_find(&e->consumers, handle);
+	struct rp_hmap_node *n = rp_hmap_find(&e->consumers, handle);
 
 	return n ? RP_CONTAINER_OF(n, struct etcd_watch, handle) : NULL;
 }
@@ -34,7 +34,7 @@ static struct etcd_watch *identity_find(
 	struct rp_etcd *e, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
 	uint64_t hash = identity_hash(name, uuid);
-	struct etcd_node *n = etcd_table_find(&e->identities, hash);
+	struct rp_hmap_node *n = rp_hmap_find(&e->identities, hash);
 
 	for (; n; n = n->next) {
 		struct etcd_watch *w = RP_CONTAINER_OF(n, struct etcd_watch, identity);
@@ -53,8 +53,8 @@ static void consumer_unhook(struct etcd_watch *w)
 	struct rp_etcd *e = w->stream->e;
 
 	rp_list_unlink(&w->link);
-	etcd_table_remove(&e->consumers, &w->handle);
-	etcd_table_remove(&e->identities, &w->identity);
+	rp_hmap_remove(&e->consumers, &w->handle);
+	rp_hmap_remove(&e->identities, &w->identity);
 	w->stream->consumer_count--;
 	e->stats.consumers--;
 }
@@ -64,8 +64,8 @@ static void consumer_hook(struct etcd_watch *w)
 	struct rp_etcd *e = w->stream->e;
 	struct rp_span name = {.data = w->bytes, .length = w->name_length};
 
-	etcd_table_add(&e->consumers, &w->handle, ++e->consumer_last);
-	etcd_table_add(&e->identities, &w->identity, identity_hash(name, w->uuid));
+	rp_hmap_add(&e->consumers, &w->handle, ++e->consumer_last);
+	rp_hmap_add(&e->identities, &w->identity, identity_hash(name, w->uuid));
 	w->stream->consumer_count++;
 	e->stats.consumers++;
 }

@@ -214,24 +214,24 @@ struct rp_etcd *rp_etcd_create(const struct rp_etcd_config *config)
 
 void rp_etcd_destroy(struct rp_etcd *e)
 {
-	struct etcd_node *n;
+	struct rp_hmap_node *n;
 
 	if (!e)
 		return;
 	/* The server has cancelled streams and calls; only calls that the backend still has are
 	 * left. */
 	RP_ASSERT(rp_list_empty(&e->streams));
-	while ((n = etcd_table_any(&e->calls)))
+	while ((n = rp_hmap_any(&e->calls)))
 		etcd_call_free(RP_CONTAINER_OF(n, struct etcd_call, node));
 	RP_ASSERT(rp_list_empty(&e->observers));
 	etcd_keepalives_free(e);
 	etcd_contests_free(e);
 	etcd_auth_free(e);
 	etcd_process_free(e);
-	etcd_table_clear(&e->calls);
-	etcd_table_clear(&e->delivers);
-	etcd_table_clear(&e->consumers);
-	etcd_table_clear(&e->identities);
+	rp_hmap_free(&e->calls);
+	rp_hmap_free(&e->delivers);
+	rp_hmap_free(&e->consumers);
+	rp_hmap_free(&e->identities);
 	free(e->kvs);
 	free(e->events);
 	free(e->event_pointers);

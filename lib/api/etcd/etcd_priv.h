@@ -17,6 +17,7 @@
  * until its answer came even when the client is gone (then `call` is NULL).
  */
 
+#include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <api/rpc/backend.h>
 #include <api/peer/peer.h>
@@ -28,7 +29,6 @@
 
 #include <protobuf-c/protobuf-c.h>
 
-#include "table_priv.h"
 #include "wire_priv.h"
 
 /* The generated headers are included where they are used. */
@@ -132,8 +132,8 @@ struct rp_etcd {
 	struct rp_http_handler http[4]; /**< borrowed by the server */
 
 	uint64_t token_last;
-	struct etcd_table calls;    /**< struct etcd_call by token */
-	struct etcd_table delivers; /**< frames of Deliver that are not answered */
+	struct rp_hmap calls;	 /**< struct etcd_call by token */
+	struct rp_hmap delivers; /**< frames of Deliver that are not answered */
 	uint64_t deliver_last;
 	struct rp_list waiting;	    /**< struct etcd_call: the ring had no room */
 	struct rp_list compactions; /**< struct etcd_call: wait for memory to be freed */
@@ -146,9 +146,9 @@ struct rp_etcd {
 	struct rp_list observers;		 /**< struct etcd_observer */
 
 	struct rp_list streams;
-	struct etcd_table consumers;  /**< struct etcd_watch by handle */
-	struct etcd_table identities; /**< the same, by a hash of queue and uuid */
-	struct rp_list rooms; /**< struct etcd_stream: to be told of room by rp_etcd_run() */
+	struct rp_hmap consumers;  /**< struct etcd_watch by handle */
+	struct rp_hmap identities; /**< the same, by a hash of queue and uuid */
+	struct rp_list rooms;	   /**< struct etcd_stream: to be told of room by rp_etcd_run() */
 	uint64_t consumer_last;
 	uint64_t progress_next_ns;
 
@@ -205,8 +205,8 @@ enum etcd_call_kind {
 };
 
 struct etcd_call {
-	struct etcd_node node; /**< in e->calls by token */
-	struct rp_list link;   /**< on waiting or compactions */
+	struct rp_hmap_node node; /**< in e->calls by token */
+	struct rp_list link;	  /**< on waiting or compactions */
 	struct rp_etcd *e;
 	struct rp_grpc_call *call; /**< NULL when the client is gone */
 	struct etcd_conn *conn;	   /**< of PROVE; NULL when the client is gone */
@@ -421,11 +421,11 @@ struct etcd_stream {
 	struct rp_list room_link; /**< on e->rooms */
 	struct rp_etcd *e;
 	struct rp_grpc_call *call;
-	struct etcd_table watches; /**< struct etcd_watch by id */
-	struct rp_list blocked;	   /**< struct etcd_watch: key watches without room */
-	struct rp_list hungry;	   /**< struct etcd_watch: consumers refused a delivery */
-	struct rp_list parked;	   /**< struct etcd_parked */
-	struct rp_list accepts;	   /**< struct etcd_accept, in order of sending */
+	struct rp_hmap watches; /**< struct etcd_watch by id */
+	struct rp_list blocked; /**< struct etcd_watch: key watches without room */
+	struct rp_list hungry;	/**< struct etcd_watch: consumers refused a delivery */
+	struct rp_list parked;	/**< struct etcd_parked */
+	struct rp_list accepts; /**< struct etcd_accept, in order of sending */
 	struct rp_etcd_login login;
 	int64_t id_next;
 	const char *end_reason; /**< not NULL: the stream ends with UNAVAILABLE at end_ns */
@@ -435,10 +435,10 @@ struct etcd_stream {
 };
 
 struct etcd_watch {
-	struct etcd_node node;	   /**< in stream->watches by id */
-	struct etcd_node handle;   /**< in e->consumers */
-	struct etcd_node identity; /**< in e->identities */
-	struct rp_list link;	   /**< on blocked or hungry */
+	struct rp_hmap_node node;     /**< in stream->watches by id */
+	struct rp_hmap_node handle;   /**< in e->consumers */
+	struct rp_hmap_node identity; /**< in e->identities */
+	struct rp_list link;	      /**< on blocked or hungry */
 	struct etcd_stream *stream;
 	enum etcd_watch_kind kind;
 	struct rp_kv_watcher *watcher; /**< KEYS */

@@ -29,7 +29,7 @@ static struct etcd_watch *watch_of_link(struct rp_list *n)
 	return rp_list_entry(n, struct etcd_watch, link);
 }
 
-static struct etcd_watch *watch_of_node(struct etcd_node *n)
+static struct etcd_watch *watch_of_node(struct rp_hmap_node *n)
 {
 	return RP_CONTAINER_OF(n, struct etcd_watch, node);
 }
@@ -236,7 +236,7 @@ static void watch_charge(struct etcd_watch *w, size_t bytes)
 void etcd_watch_free(struct etcd_watch *w)
 {
 	rp_grpc_call_charge(w->stream->call, -(ssize_t)w->charged_bytes);
-	etcd_table_remove(&w->stream->watches, &w->node);
+	rp_hmap_remove(&w->stream->watches, &w->node);
 	free(w);
 }
 
@@ -265,7 +265,7 @@ struct etcd_watch *etcd_watch_new(
 		memcpy(w->bytes, name.data, name.length);
 	if (spelled.length > 0)
 		memcpy(w->bytes + name.length, spelled.data, spelled.length);
-	etcd_table_add(&s->watches, &w->node, (uint64_t)id);
+	rp_hmap_add(&s->watches, &w->node, (uint64_t)id);
 	s->e->stats.watches++;
 	watch_charge(w, sizeof(*w) + WATCH_STATE_BYTES + name.length + spelled.length);
 	return w;
@@ -411,9 +411,9 @@ static int id_choose(struct etcd_stream *s, int64_t asked, int64_t *id)
 {
 	if (asked != 0) {
 		*id = asked;
-		return etcd_table_find(&s->watches, (uint64_t)asked) ? -EEXIST : 0;
+		return rp_hmap_find(&s->watches, (uint64_t)asked) ? -EEXIST : 0;
 	}
-	while (etcd_table_find(&s->watches, (uint64_t)s->id_next))
+	while (rp_hmap_find(&s->watches, (uint64_t)s->id_next))
 		s->id_next++;
 	*id = s->id_next++;
 	return 0;
@@ -544,7 +544,7 @@ static void on_create(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequ
 
 static void on_cancel_request(struct etcd_stream *s, int64_t id)
 {
-	struct etcd_node *n = etcd_table_find(&s->watches, (uint64_t)id);
+	struct rp_hmap_node *n = rp_hmap_find(&s->watches, (uint64_t)id);
 	struct etcd_watch *w;
 	int64_t revision;
 
@@ -562,7 +562,7 @@ static void on_cancel_request(struct etcd_stream *s, int64_t id)
 	etcd_watch_free(w);
 }
 
-static void progress_check(struct etcd_node *n, void *ctx)
+static void progress_check(struct rp_hmap_node *n, void *ctx)
 {
 	struct etcd_watch *w = watch_of_node(n);
 	bool *synced = ctx;
@@ -571,7 +571,7 @@ static void progress_check(struct etcd_node *n, void *ctx)
 		*synced = false;
 }
 
-static void progress_each(struct etcd_node *n, void *ctx)
+static void progress_each(struct rp_hmap_node *n, void *ctx)
 {
 	struct etcd_watch *w = watch_of_node(n);
 
@@ -587,10 +587,10 @@ static void on_progress_request(struct etcd_stream *s)
 
 	/* A consumer's sequence is its own: one revision for the whole stream would be a lie. */
 	if (s->consumer_count > 0) {
-		etcd_table_each(&s->watches, progress_each, NULL);
+		rp_hmap_each(&s->watches, progress_each, NULL);
 		return;
 	}
-	etcd_table_each(&s->watches, progress_check, &synced);
+	rp_hmap_each(&s->watches, progress_check, &synced);
 	if (synced)
 		stream_say(s, &m, -1, rp_kv_revision(s->e->kv));
 }
@@ -637,7 +637,7 @@ struct stop_context {
 	enum rp_etcd_consumer_end why;
 };
 
-static void stop_each(struct etcd_node *n, void *ctx)
+static void stop_each(struct rp_hmap_node *n, void *ctx)
 {
 	struct etcd_watch *w = watch_of_node(n);
 	struct stop_context *stop = ctx;
@@ -654,8 +654,8 @@ static void stream_destroy(struct etcd_stream *s, enum rp_etcd_consumer_end why)
 	/* Nothing of it is to be resumed any more. */
 	while (rp_list_pop_front(&s->blocked))
 		;
-	etcd_table_each(&s->watches, stop_each, &stop);
-	etcd_table_clear(&s->watches);
+	rp_hmap_each(&s->watches, stop_each, &stop);
+	rp_hmap_free(&s->watches);
 	while ((n = rp_list_pop_front(&s->parked)))
 		free(rp_list_entry(n, struct etcd_parked, link));
 	while ((n = rp_list_pop_front(&s->accepts)))
@@ -730,7 +730,7 @@ const struct rp_grpc_call_ops etcd_watch_stream_ops = {
 
 /* ---- all streams ---- */
 
-static void progress_tick(struct etcd_node *n, void *ctx)
+static void progress_tick(struct rp_hmap_node *n, void *ctx)
 {
 	struct etcd_watch *w = watch_of_node(n);
 	bool synced = w->kind == ETCD_WATCH_CONSUMER ||
@@ -750,11 +750,11 @@ void etcd_streams_progress(struct rp_etcd *e)
 
 		/* A client that does not read needs no news. */
 		if (rp_list_empty(&s->parked))
-			etcd_table_each(&s->watches, progress_tick, NULL);
+			rp_hmap_each(&s->watches, progress_tick, NULL);
 	}
 }
 
-static void watch_recheck(struct etcd_node *n, void *ctx)
+static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 {
 	const struct rp_etcd_caller *caller = ctx;
 	struct etcd_watch *w = watch_of_node(n);
@@ -787,7 +787,7 @@ void etcd_streams_recheck(struct rp_etcd *e)
 		struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
 		struct rp_etcd_caller caller = etcd_login_caller(e, s->call, &s->login);
 
-		etcd_table_each(&s->watches, watch_recheck, &caller);
+		rp_hmap_each(&s->watches, watch_recheck, &caller);
 	}
 }
 

@@ -27,9 +27,9 @@ struct etcd_process {
 	const struct rp_etcd_process_backend *backend;
 	struct rp_list streams;	 /**< struct process_stream */
 	struct rp_list openings; /**< struct work_opening */
-	struct etcd_table runs;	 /**< struct run by handle */
-	struct etcd_table works; /**< struct work_stream by its consumer's handle */
-	struct etcd_table says;	 /**< struct work_say by token */
+	struct rp_hmap runs;	 /**< struct run by handle */
+	struct rp_hmap works;	 /**< struct work_stream by its consumer's handle */
+	struct rp_hmap says;	 /**< struct work_say by token */
 	uint64_t run_last, handle_last;
 };
 

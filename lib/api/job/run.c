@@ -20,7 +20,7 @@ struct run_stream {
 };
 
 struct run {
-	struct etcd_node node; /**< p->runs, by its handle */
+	struct rp_hmap_node node; /**< p->runs, by its handle */
 	struct rp_list link;
 	struct run_stream *stream;
 	uint64_t id; /**< the client's */
@@ -35,14 +35,14 @@ static struct run_stream *stream_of(struct process_stream *s)
 
 static struct run *run_find(struct etcd_process *p, uint64_t handle)
 {
-	struct etcd_node *n = etcd_table_find(&p->runs, handle);
+	struct rp_hmap_node *n = rp_hmap_find(&p->runs, handle);
 
 	return n ? RP_CONTAINER_OF(n, struct run, node) : NULL;
 }
 
 static void run_free(struct run *r)
 {
-	etcd_table_remove(&r->stream->s.p->runs, &r->node);
+	rp_hmap_remove(&r->stream->s.p->runs, &r->node);
 	rp_list_unlink(&r->link);
 	r->stream->run_count--;
 	rp_grpc_call_charge(r->stream->s.call, -(ssize_t)sizeof(*r));
@@ -62,7 +62,7 @@ static struct run *run_new(struct run_stream *s, uint64_t id, struct rp_span que
 	rp_list_push_back(&s->runs, &r->link);
 	s->run_count++;
 	rp_grpc_call_charge(s->s.call, sizeof(*r));
-	etcd_table_add(&p->runs, &r->node, ++p->run_last);
+	rp_hmap_add(&p->runs, &r->node, ++p->run_last);
 	return r;
 }
 

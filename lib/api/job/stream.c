@@ -262,9 +262,9 @@ void etcd_process_free(struct rp_etcd *e)
 		return;
 	RP_ASSERT(rp_list_empty(&e->process->streams));
 	work_says_free(e->process);
-	etcd_table_clear(&e->process->runs);
-	etcd_table_clear(&e->process->works);
-	etcd_table_clear(&e->process->says);
+	rp_hmap_free(&e->process->runs);
+	rp_hmap_free(&e->process->works);
+	rp_hmap_free(&e->process->says);
 	free(e->process);
 }
 

@@ -26,17 +26,17 @@ struct work_opening {
 };
 
 struct job {
-	struct etcd_node node; /**< of the stream, by its index */
-	uint64_t request;      /**< 0: a plain message */
+	struct rp_hmap_node node; /**< of the stream, by its index */
+	uint64_t request;	  /**< 0: a plain message */
 	int64_t revision;
 	bool over; /**< its end or reject is on its way */
 };
 
 struct work_stream {
 	struct process_stream s;
-	struct etcd_node node; /**< p->works, while it is a consumer */
+	struct rp_hmap_node node; /**< p->works, while it is a consumer */
 	struct work_opening *opening;
-	struct etcd_table jobs;
+	struct rp_hmap jobs;
 	struct rp_list unsent, sent; /**< struct work_say */
 	uint32_t unanswered;
 	size_t unanswered_bytes;
@@ -57,7 +57,7 @@ enum say_kind {
 
 /** What a worker said of a job, until it is answered. */
 struct work_say {
-	struct etcd_node node; /**< p->says, by its token, while the node has it */
+	struct rp_hmap_node node; /**< p->says, by its token, while the node has it */
 	struct rp_list link;
 	struct work_stream *s; /**< NULL: the worker has gone */
 	enum say_kind kind;
@@ -73,7 +73,7 @@ static struct work_stream *stream_of(struct process_stream *s)
 
 static struct work_stream *work_find(struct etcd_process *p, uint64_t handle)
 {
-	struct etcd_node *n = etcd_table_find(&p->works, handle);
+	struct rp_hmap_node *n = rp_hmap_find(&p->works, handle);
 
 	return n ? RP_CONTAINER_OF(n, struct work_stream, node) : NULL;
 }
@@ -82,7 +82,7 @@ static struct work_stream *work_find(struct etcd_process *p, uint64_t handle)
 
 static struct job *job_find(const struct work_stream *s, uint64_t idx)
 {
-	struct etcd_node *n = etcd_table_find(&s->jobs, idx);
+	struct rp_hmap_node *n = rp_hmap_find(&s->jobs, idx);
 
 	return n ? RP_CONTAINER_OF(n, struct job, node) : NULL;
 }
@@ -91,7 +91,7 @@ static void job_free(struct work_stream *s, struct job *j)
 {
 	if (!j)
 		return;
-	etcd_table_remove(&s->jobs, &j->node);
+	rp_hmap_remove(&s->jobs, &j->node);
 	free(j);
 }
 
@@ -104,7 +104,7 @@ static struct job *job_get(struct work_stream *s, uint64_t idx)
 		return j;
 	j = calloc(1, sizeof(*j));
 	RP_ASSERT(j != NULL);
-	etcd_table_add(&s->jobs, &j->node, idx);
+	rp_hmap_add(&s->jobs, &j->node, idx);
 	return j;
 }
 
@@ -126,13 +126,13 @@ static void opening_free(struct work_opening *o)
 
 void work_says_free(struct etcd_process *p)
 {
-	struct etcd_node *n;
+	struct rp_hmap_node *n;
 
 	while (!rp_list_empty(&p->openings))
 		opening_free(rp_list_entry(p->openings.next, struct work_opening, link));
 
-	while ((n = etcd_table_any(&p->says))) {
-		etcd_table_remove(&p->says, n);
+	while ((n = rp_hmap_any(&p->says))) {
+		rp_hmap_remove(&p->says, n);
 		say_free(RP_CONTAINER_OF(n, struct work_say, node));
 	}
 }
@@ -143,7 +143,7 @@ static void work_unhook(struct work_stream *s)
 	if (!s->hooked)
 		return;
 	s->hooked = false;
-	etcd_table_remove(&s->s.p->works, &s->node);
+	rp_hmap_remove(&s->s.p->works, &s->node);
 	s->s.p->e->stats.workers--;
 }
 
@@ -162,7 +162,7 @@ static void work_close(struct work_stream *s, enum rp_etcd_consumer_end why, boo
 		b->consumer_close(b->ctx, handle, why);
 }
 
-static void job_drop(struct etcd_node *n, void *ctx)
+static void job_drop(struct rp_hmap_node *n, void *ctx)
 {
 	job_free(ctx, RP_CONTAINER_OF(n, struct job, node));
 }
@@ -174,8 +174,8 @@ static void stream_free(struct work_stream *s)
 	RP_ASSERT(!s->hooked);
 	if (s->opening)
 		s->opening->s = NULL;
-	etcd_table_each(&s->jobs, job_drop, s);
-	etcd_table_clear(&s->jobs);
+	rp_hmap_each(&s->jobs, job_drop, s);
+	rp_hmap_free(&s->jobs);
 	while (!rp_list_empty(&s->unsent))
 		say_free(rp_list_entry(s->unsent.next, struct work_say, link));
 	/* What they borrow stays until they are answered. */
@@ -406,10 +406,10 @@ static bool say_first(struct work_stream *s)
 
 	rp_list_unlink(&x->link);
 	rp_list_push_back(&s->sent, &x->link);
-	etcd_table_add(&p->says, &x->node, token);
+	rp_hmap_add(&p->says, &x->node, token);
 	if (say_give(s, x, token) != -EAGAIN)
 		return true;
-	etcd_table_remove(&p->says, &x->node);
+	rp_hmap_remove(&p->says, &x->node);
 	rp_list_unlink(&x->link);
 	rp_list_push_front(&s->unsent, &x->link);
 	return false;
@@ -461,7 +461,7 @@ static bool is_lost(enum rp_qstatus status)
 bool etcd_work_answer(struct rp_etcd *e, uint64_t token, const struct rp_etcd_queue_answer *answer)
 {
 	struct etcd_process *p = e->process;
-	struct etcd_node *n;
+	struct rp_hmap_node *n;
 	struct work_stream *s;
 	struct work_say *x;
 	struct job *j;
@@ -469,11 +469,11 @@ bool etcd_work_answer(struct rp_etcd *e, uint64_t token, const struct rp_etcd_qu
 
 	if (!(token & RP_ETCD_PROCESS_FLAG))
 		return false;
-	n = etcd_table_find(&p->says, token);
+	n = rp_hmap_find(&p->says, token);
 	if (!n)
 		return true;
 	x = RP_CONTAINER_OF(n, struct work_say, node);
-	etcd_table_remove(&p->says, n);
+	rp_hmap_remove(&p->says, n);
 	s = x->s;
 	if (!s) {
 		say_free(x);
@@ -600,7 +600,7 @@ static void work_open(struct work_stream *s)
 
 	memcpy(open.uuid, s->uuid, sizeof(open.uuid));
 	open.user = etcd_user_of(&open.caller);
-	etcd_table_add(&p->works, &s->node, RP_ETCD_PROCESS_FLAG | ++p->handle_last);
+	rp_hmap_add(&p->works, &s->node, RP_ETCD_PROCESS_FLAG | ++p->handle_last);
 	s->hooked = true;
 	p->e->stats.workers++;
 	if (!b->consumer_open || b->consumer_open(b->ctx, &open, s->node.key, &revision, &reason)) {

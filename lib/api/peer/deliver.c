@@ -24,8 +24,8 @@ struct deliver_stream {
 };
 
 struct deliver_item {
-	struct etcd_node node; /**< e->delivers, by its token */
-	struct rp_list link;   /**< of the stream */
+	struct rp_hmap_node node; /**< e->delivers, by its token */
+	struct rp_list link;	  /**< of the stream */
 	struct deliver_stream *stream;
 	uint64_t id;
 };
@@ -34,7 +34,7 @@ static void item_free(struct deliver_item *x)
 {
 	x->stream->open--;
 	rp_list_unlink(&x->link);
-	etcd_table_remove(&x->stream->e->delivers, &x->node);
+	rp_hmap_remove(&x->stream->e->delivers, &x->node);
 	free(x);
 }
 
@@ -92,7 +92,7 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 		x->id = m->id;
 		s->open++;
 		rp_list_push_back(&s->items, &x->link);
-		etcd_table_add(&s->e->delivers, &x->node, ETCD_DELIVER_FLAG | ++s->e->deliver_last);
+		rp_hmap_add(&s->e->delivers, &x->node, ETCD_DELIVER_FLAG | ++s->e->deliver_last);
 		p->deliver_one(p->ctx, x->node.key, s->node,
 			(struct rp_span){m->frame.data, m->frame.len});
 	}
@@ -120,7 +120,7 @@ bool etcd_deliver_answer(
 	struct rp_etcd *e, uint64_t token, struct rp_span answer, int status, const char *text)
 {
 	Ringpost__V1__Frame m = RINGPOST__V1__FRAME__INIT;
-	struct etcd_node *n;
+	struct rp_hmap_node *n;
 	struct deliver_stream *s;
 	struct deliver_item *x;
 	uint8_t *data;
@@ -128,7 +128,7 @@ bool etcd_deliver_answer(
 
 	if (!(token & ETCD_DELIVER_FLAG))
 		return false;
-	n = etcd_table_find(&e->delivers, token);
+	n = rp_hmap_find(&e->delivers, token);
 	if (!n) {
 		e->stats.answers_dropped++;
 		return true;

@@ -183,13 +183,13 @@ struct etcd_call *etcd_call_new(struct rp_etcd *e, struct rp_grpc_call *call,
 	rp_grpc_hold_begin(&c->hold, call);
 	rp_grpc_call_charge(call, ETCD_ARENA_BLOCK_BYTES);
 	rp_grpc_call_set_user(call, c);
-	etcd_table_add(&e->calls, &c->node, ++e->token_last);
+	rp_hmap_add(&e->calls, &c->node, ++e->token_last);
 	return c;
 }
 
 void etcd_call_free(struct etcd_call *c)
 {
-	etcd_table_remove(&c->e->calls, &c->node);
+	rp_hmap_remove(&c->e->calls, &c->node);
 	if (c->waits)
 		c->e->waiting_count--;
 	rp_list_unlink(&c->link);
@@ -202,7 +202,7 @@ void etcd_call_free(struct etcd_call *c)
 
 struct etcd_call *etcd_call_find(struct rp_etcd *e, uint64_t token)
 {
-	struct etcd_node *n = etcd_table_find(&e->calls, token);
+	struct rp_hmap_node *n = rp_hmap_find(&e->calls, token);
 
 	if (!n)
 		e->stats.answers_dropped++;

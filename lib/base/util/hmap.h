@@ -2,40 +2,58 @@
 #pragma once
 
 /*
- * Intrusive hash map of u64 keys with a fixed number of chains, chosen at creation. The owner
- * embeds a struct rp_hmap_node and keeps the memory of its items; nothing is allocated here.
+ * An intrusive, chained hash table with 64-bit keys.
+ *
+ * An item embeds a struct rp_hmap_node, and RP_CONTAINER_OF() leads from the node back to the item.
+ * The table never owns its items. To index by a string, use a hash of the string as the key and
+ * compare the strings while following `next` from the node that rp_hmap_find() returns.
+ *
+ * A table is used in one of two ways:
+ * - Fixed size. The owner provides `chains` and `bits` and inserts with rp_hmap_insert(). The table
+ *   never allocates, so the data plane can use it.
+ * - Growing. The owner starts with a zeroed struct, inserts with rp_hmap_add() and finally calls
+ *   rp_hmap_free().
+ *
+ * A table is not thread-safe.
  */
 
 #include <stdint.h>
 
 #include <base/util/units.h>
 
+/** The part of an item that links the item into one table. */
 struct rp_hmap_node {
-	struct rp_hmap_node *next;
+	struct rp_hmap_node *next; /**< The next node in the chain; its key may differ. */
 	uint64_t key;
 };
 
 struct rp_hmap {
-	struct rp_hmap_node **chains; /**< borrow: 1 << bits pointers, zeroed at the start */
+	struct rp_hmap_node **chains; /**< An array of 1 << bits chain heads, initially NULL. */
 	unsigned bits;
-	uint32_t count;
+	uint32_t count; /**< The number of items in the table. */
 };
 
+/** Returns the head of the chain for `key`, chosen by Fibonacci hashing. `chains` must exist. */
 static inline struct rp_hmap_node **rp_hmap_chain(const struct rp_hmap *h, uint64_t key)
 {
 	return &h->chains[h->bits ? (key * 0x9e3779b97f4a7c15ull) >> (64 - h->bits) : 0];
 }
 
+/** Returns a node whose key is `key`, or NULL if the table has no such node. */
 static inline struct rp_hmap_node *rp_hmap_find(const struct rp_hmap *h, uint64_t key)
 {
-	struct rp_hmap_node *n = *rp_hmap_chain(h, key);
+	struct rp_hmap_node *n;
 
+	/* A growing table has no chains before the first insertion. */
+	if (h->bits == 0 && !h->chains)
+		return NULL;
+	n = *rp_hmap_chain(h, key);
 	while (n && n->key != key)
 		n = n->next;
 	return n;
 }
 
-/** The key must not be in the map. */
+/** Inserts node `n` under `key` without resizing the table. Duplicate keys are not detected. */
 static inline void rp_hmap_insert(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key)
 {
 	struct rp_hmap_node **chain = rp_hmap_chain(h, key);
@@ -46,7 +64,7 @@ static inline void rp_hmap_insert(struct rp_hmap *h, struct rp_hmap_node *n, uin
 	h->count++;
 }
 
-/** Takes `n` out; it must be in the map. */
+/** Removes node `n`, which must be in the table. The caller still owns the item. */
 static inline void rp_hmap_remove(struct rp_hmap *h, struct rp_hmap_node *n)
 {
 	struct rp_hmap_node **p = rp_hmap_chain(h, n->key);
@@ -56,3 +74,22 @@ static inline void rp_hmap_remove(struct rp_hmap *h, struct rp_hmap_node *n)
 	*p = n->next;
 	h->count--;
 }
+
+/**
+ * Inserts node `n` under `key` into a growing table. The number of chains doubles when the table
+ * has as many items as chains. The process aborts if memory runs out.
+ */
+void rp_hmap_add(struct rp_hmap *h, struct rp_hmap_node *n, uint64_t key);
+
+/** Returns an arbitrary node, or NULL if the table is empty. The cost is linear in the chains. */
+struct rp_hmap_node *rp_hmap_any(const struct rp_hmap *h);
+
+/**
+ * Calls `fn` for every node, in no particular order.
+ * @param fn May remove and free the node that it receives, but must not add or remove other nodes.
+ * @param ctx Passed to `fn`.
+ */
+void rp_hmap_each(struct rp_hmap *h, void (*fn)(struct rp_hmap_node *n, void *ctx), void *ctx);
+
+/** Frees the chains of a growing table, which must be empty. The table can then be used again. */
+void rp_hmap_free(struct rp_hmap *h);

@@ -47,11 +47,11 @@ static bool tables_create(struct rp_links *l)
 
 	while (slots < 2 * l->config.peers_max)
 		slots *= 2;
-	l->map_mask = slots - 1;
+	l->by_node.bits = (unsigned)__builtin_ctz(slots);
 	l->peers = calloc(l->config.peers_max, sizeof(struct link_peer *));
-	l->map = calloc(slots, sizeof(l->map[0]));
+	l->by_node.chains = calloc(slots, sizeof(l->by_node.chains[0]));
 	l->conns = calloc(conns, sizeof(l->conns[0]));
-	if (!l->peers || !l->map || !l->conns)
+	if (!l->peers || !l->by_node.chains || !l->conns)
 		return false;
 	l->conn_count = conns;
 	for (uint32_t i = 0; i < conns; i++) {
@@ -173,7 +173,7 @@ void rp_links_destroy(struct rp_links *l)
 		free(l->peers[i]);
 	}
 	free(l->peers);
-	free(l->map);
+	free(l->by_node.chains);
 	free(l->conns);
 	rp_tls_config_unref(l->config.tls_client);
 	rp_tls_config_unref(l->config.tls_server);
@@ -182,38 +182,11 @@ void rp_links_destroy(struct rp_links *l)
 	free(l);
 }
 
-static uint32_t map_slot(const struct rp_links *l, uint64_t node)
-{
-	return (uint32_t)((node * 0x9e3779b97f4a7c15ull) >> 40) & l->map_mask;
-}
-
-static void map_insert(struct rp_links *l, uint32_t index)
-{
-	uint32_t slot = map_slot(l, l->peers[index]->node);
-
-	while (l->map[slot] != 0)
-		slot = (slot + 1) & l->map_mask;
-	l->map[slot] = (uint16_t)(index + 1);
-}
-
-static void map_rebuild(struct rp_links *l)
-{
-	memset(l->map, 0, (l->map_mask + 1) * sizeof(l->map[0]));
-	for (uint32_t i = 0; i < l->peer_count; i++)
-		map_insert(l, i);
-}
-
 struct link_peer *link_peer_of(const struct rp_links *l, uint64_t node)
 {
-	uint32_t slot = map_slot(l, node);
+	struct rp_hmap_node *n = rp_hmap_find(&l->by_node, node);
 
-	for (; l->map[slot] != 0; slot = (slot + 1) & l->map_mask) {
-		struct link_peer *p = l->peers[l->map[slot] - 1];
-
-		if (p->node == node)
-			return p;
-	}
-	return NULL;
+	return n ? RP_CONTAINER_OF(n, struct link_peer, by_node) : NULL;
 }
 
 void link_arm(struct rp_links *l, uint64_t deadline_ns)
@@ -233,7 +206,7 @@ static bool peer_evict(struct rp_links *l)
 		if (used)
 			continue;
 		l->peers[i] = l->peers[--l->peer_count];
-		map_rebuild(l);
+		rp_hmap_remove(&l->by_node, &p->by_node);
 		lines_free(p);
 		free(p);
 		return true;
@@ -252,7 +225,7 @@ static struct link_peer *peer_create(struct rp_links *l, uint64_t node)
 	p->lead.redial_at_ns = p->lead.deadline_ns = RP_NEVER;
 	p->lead.redial_wait_ns = l->config.redial_ns_min;
 	l->peers[l->peer_count++] = p;
-	map_insert(l, l->peer_count - 1);
+	rp_hmap_insert(&l->by_node, &p->by_node, node);
 	return p;
 }
 

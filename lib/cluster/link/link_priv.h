@@ -14,6 +14,7 @@
  *   view.c       bundles and links, for people
  */
 
+#include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <cluster/link/frame.h>
 #include <cluster/link/link.h>
@@ -138,6 +139,7 @@ struct link_lead {
 struct link_peer {
 	struct rp_links *links;
 	uint64_t node;
+	struct rp_hmap_node by_node; /* The entry in rp_links.by_node. */
 	bool added; /* known by rp_links_add_peer(); else only a trace of messages */
 	struct rp_transport *transport;
 	struct rp_endpoint endpoint;
@@ -162,8 +164,7 @@ struct rp_links {
 	uint8_t secret[RP_LINK_SECRET_BYTES_MAX], secret_previous[RP_LINK_SECRET_BYTES_MAX];
 	struct link_peer **peers; /* peer_count of them, unordered */
 	uint32_t peer_count;
-	uint16_t *map; /* open addressing by node: index + 1 */
-	uint32_t map_mask;
+	struct rp_hmap by_node; /* The same peers, indexed by node id. */
 	struct link_conn *conns;
 	uint32_t conn_count;
 	struct rp_list conns_free, handshakes, closing, dirty;

@@ -2,7 +2,6 @@
 /* Cluster, Maintenance, HTTP and Peer. */
 #include <errno.h>
 
-#include "../../../../lib/api/etcd/table_priv.h"
 #include "etcd_test_util.h"
 
 static void test_members(void **state)
@@ -432,23 +431,6 @@ static void test_decode_status(void **state)
 	fake_call_free(c);
 }
 
-static void test_table(void **state)
-{
-	struct etcd_table t = {0};
-	static struct etcd_node nodes[1000];
-
-	for (uint64_t i = 0; i < 1000; i++)
-		etcd_table_add(&t, &nodes[i], i * 64);
-	for (uint64_t i = 0; i < 1000; i += 2)
-		etcd_table_remove(&t, &nodes[i]);
-	for (uint64_t i = 0; i < 1000; i++)
-		assert_ptr_equal(etcd_table_find(&t, i * 64), i % 2 ? &nodes[i] : NULL);
-	assert_int_equal(t.count, 500);
-	while (t.count > 0)
-		etcd_table_remove(&t, etcd_table_any(&t));
-	etcd_table_clear(&t);
-}
-
 static void test_config(void **state)
 {
 	struct rp_etcd_config config = {.cluster_id = 1, .member_id = 0, .raft_term = 1};
@@ -475,7 +457,6 @@ int main(void)
 		T(test_peer),
 		T(test_peer_mark),
 		T(test_decode_status),
-		cmocka_unit_test(test_table),
 		cmocka_unit_test(test_config),
 	};
 
