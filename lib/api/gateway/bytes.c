@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <stdlib.h>
 #include <string.h>
+#include <sys/types.h>
+
+#include <mbedtls/base64.h>
 
 #include <base/util/units.h>
 #include <api/gateway/json.h>
@@ -47,87 +50,59 @@ void rp_gateway_bytes_free(struct rp_gateway_bytes *b)
 
 char *rp_gateway_base64(const uint8_t *data, size_t length)
 {
-	static const char digits[] =
-		"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-	char *out = malloc((length + 2) / 3 * 4 + 1), *p = out;
+	size_t size = (length + 2) / 3 * 4 + 1, written = 0;
+	char *text = malloc(size);
 
-	if (!out)
+	if (!text)
 		return NULL;
-	for (size_t i = 0; i < length; i += 3) {
-		size_t n = RP_MIN(length - i, (size_t)3);
-		uint32_t v = (uint32_t)data[i] << 16 | (n > 1 ? (uint32_t)data[i + 1] << 8 : 0) |
-			     (n > 2 ? data[i + 2] : 0);
-
-		*p++ = digits[v >> 18];
-		*p++ = digits[v >> 12 & 63];
-		*p++ = n > 1 ? digits[v >> 6 & 63] : '=';
-		*p++ = n > 2 ? digits[v & 63] : '=';
-	}
-	*p = 0;
-	return out;
+	mbedtls_base64_encode((unsigned char *)text, size, &written, data, length);
+	text[written] = '\0';
+	return text;
 }
 
-static int base64_value(char c)
+/*
+ * Rewrites base64 text into the only form that mbedtls decodes correctly: the standard alphabet,
+ * with padding. Line breaks are dropped, as in Go's decoder and therefore in etcd. `out` must have
+ * space for `length` + 2 bytes. Returns the new length, or -1 if the text cannot be base64.
+ */
+static ssize_t base64_normalize(unsigned char *out, const char *text, size_t length)
 {
-	if (c >= 'A' && c <= 'Z')
-		return c - 'A';
-	if (c >= 'a' && c <= 'z')
-		return c - 'a' + 26;
-	if (c >= '0' && c <= '9')
-		return c - '0' + 52;
-	if (c == '+' || c == '-')
-		return 62;
-	return c == '/' || c == '_' ? 63 : -1;
-}
+	size_t n = 0;
 
-static bool unbase64(struct rp_gateway_bytes *out, const char *text, size_t length)
-{
-	size_t padding = 0;
+	for (size_t i = 0; i < length; i++) {
+		char c = text[i];
 
-	while (padding < 2 && length > 0 && text[length - 1] == '=') {
-		length--;
-		padding++;
+		/* mbedtls would skip trailing spaces, which etcd rejects. */
+		if (c == ' ')
+			return -1;
+		if (c != '\n' && c != '\r')
+			out[n++] = c == '-' ? '+' : c == '_' ? '/' : c;
 	}
-	if (length % 4 == 1 || (padding > 0 && (length + padding) % 4 != 0))
-		return false;
-	for (size_t i = 0; i < length; i += 4) {
-		size_t n = RP_MIN(length - i, (size_t)4);
-		uint32_t v = 0;
-		uint8_t bytes[3];
-
-		for (size_t j = 0; j < 4; j++) {
-			int digit = j < n ? base64_value(text[i + j]) : 0;
-
-			if (digit < 0)
-				return false;
-			v = v << 6 | (uint32_t)digit;
-		}
-		bytes[0] = (uint8_t)(v >> 16);
-		bytes[1] = (uint8_t)(v >> 8);
-		bytes[2] = (uint8_t)v;
-		rp_gateway_bytes_add(out, bytes, n - 1);
-	}
-	return true;
+	/* Padding is optional, but partial padding is an error. */
+	if (n % 4 == 1 || (n % 4 != 0 && out[n - 1] == '='))
+		return -1;
+	while (n % 4 != 0)
+		out[n++] = '=';
+	return (ssize_t)n;
 }
 
 bool rp_gateway_unbase64(struct rp_gateway_bytes *out, const char *text, size_t length)
 {
-	char *joined;
-	size_t n = 0;
-	bool good;
+	/* One allocation holds the normalized text and, behind that text, the decoded bytes. */
+	size_t size = length + 2, decoded = 0;
+	unsigned char *scratch = malloc(2 * size);
+	ssize_t n;
+	bool valid;
 
-	if (!memchr(text, '\n', length) && !memchr(text, '\r', length))
-		return unbase64(out, text, length);
-	/* Many encoders break their lines: Go's decoder, and so etcd, leaves that out. */
-	joined = malloc(length);
-	if (!joined) {
+	if (!scratch) {
 		out->bad = true;
 		return true;
 	}
-	for (size_t i = 0; i < length; i++)
-		if (text[i] != '\n' && text[i] != '\r')
-			joined[n++] = text[i];
-	good = unbase64(out, joined, n);
-	free(joined);
-	return good;
+	n = base64_normalize(scratch, text, length);
+	valid = n >= 0 &&
+		mbedtls_base64_decode(scratch + size, size, &decoded, scratch, (size_t)n) == 0;
+	if (valid)
+		rp_gateway_bytes_add(out, scratch + size, decoded);
+	free(scratch);
+	return valid;
 }

@@ -2,7 +2,7 @@
 lib_gateway = static_library('rp_gateway',
 	'bytes.c', 'gateway.c', 'health.c', 'json_in.c', 'json_out.c', 'reflection.c',
 	include_directories: inc_lib,
-	dependencies: [dep_util, dep_grpc, dep_proto, dep_jansson],
+	dependencies: [dep_util, dep_grpc, dep_proto, dep_jansson, dep_mbedtls],
 )
 dep_gateway = declare_dependency(link_with: lib_gateway,
-	dependencies: [dep_util, dep_grpc, dep_proto, dep_jansson])
+	dependencies: [dep_util, dep_grpc, dep_proto, dep_jansson, dep_mbedtls])
