@@ -4,9 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <mbedtls/base64.h>
-
 #include <base/util/assert.h>
+#include <api/gateway/json.h>
 
 #include "client.h"
 #include "json.h"
@@ -48,67 +47,24 @@ json_t *json_text(const char *text)
 	return value ? value : json_string(ESCAPED(text));
 }
 
-/* As etcdctl -w json has values. */
-static json_t *json_base64(const ProtobufCBinaryData *bytes)
-{
-	size_t size = (bytes->len + 2) / 3 * 4 + 1, length;
-	unsigned char *text = malloc(size);
-	json_t *value;
-
-	RP_ASSERT(text && mbedtls_base64_encode(text, size, &length, bytes->data, bytes->len) == 0);
-	value = json_stringn((const char *)text, length);
-	free(text);
-	return value;
-}
-
-/* Of the types that Admin uses. */
-static json_t *json_value(const ProtobufCFieldDescriptor *f, const void *at)
-{
-	if (f->type == PROTOBUF_C_TYPE_BOOL)
-		return json_boolean(*(const protobuf_c_boolean *)at);
-	if (f->type == PROTOBUF_C_TYPE_UINT32)
-		return json_integer((json_int_t)(*(const uint32_t *)at));
-	if (f->type == PROTOBUF_C_TYPE_UINT64)
-		return json_integer((json_int_t)(*(const uint64_t *)at));
-	if (f->type == PROTOBUF_C_TYPE_FIXED64)
-		return json_id(*(const uint64_t *)at);
-	if (f->type == PROTOBUF_C_TYPE_BYTES)
-		return json_base64(at);
-	if (f->type == PROTOBUF_C_TYPE_STRING)
-		return json_text(*(char *const *)at);
-	RP_ASSERT(f->type == PROTOBUF_C_TYPE_MESSAGE);
-	return json_message(*(ProtobufCMessage *const *)at);
-}
-
-static json_t *json_field(const ProtobufCFieldDescriptor *f, const ProtobufCMessage *m)
-{
-	const char *base = (const char *)m;
-	const char *items;
-	json_t *list;
-	size_t size = f->type == PROTOBUF_C_TYPE_UINT32 ? sizeof(uint32_t) : sizeof(void *);
-
-	if (f->label != PROTOBUF_C_LABEL_REPEATED)
-		return json_value(f, base + f->offset);
-	/* Lists are of numbers, and of messages and texts, which are pointers. */
-	items = *(const char *const *)(base + f->offset);
-	list = json_array();
-	for (size_t i = 0; i < *(const size_t *)(base + f->quantifier_offset); i++)
-		json_array_append_new(list, json_value(f, items + i * size));
-	return list;
-}
-
 json_t *json_message(const ProtobufCMessage *message)
 {
-	json_t *o = json_object();
+	/* The "page" field is a cursor that only ringpostctl and the node use. */
+	static const struct rp_gateway_json_style style = {
+		.defaults = true, .uint64_as_number = true, .escape_invalid = true, .omit = "page"};
+	uint8_t *packed = malloc(protobuf_c_message_get_packed_size(message) + 1);
+	struct rp_gateway_bytes text = {0};
+	json_t *value = NULL;
+	size_t length;
 
-	for (unsigned i = 0; i < message->descriptor->n_fields; i++) {
-		const ProtobufCFieldDescriptor *f = &message->descriptor->fields[i];
-
-		/* Where a page ends is between the node and ringpostctl. */
-		if (strcmp(f->name, "page") != 0)
-			json_object_set_new(o, f->name, json_field(f, message));
-	}
-	return o;
+	RP_ASSERT(packed != NULL);
+	length = protobuf_c_message_pack(message, packed);
+	if (rp_gateway_json_out(&text, message->descriptor, packed, length, &style, SIZE_MAX) == 0)
+		value = json_loadb((const char *)text.data, text.length, 0, NULL);
+	RP_ASSERT(value != NULL);
+	rp_gateway_bytes_free(&text);
+	free(packed);
+	return value;
 }
 
 int json_answer(const char *kind, const ProtobufCMessage *message)

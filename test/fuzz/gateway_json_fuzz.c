@@ -27,7 +27,7 @@ static json_t *json_of(const ProtobufCMessageDescriptor *d, const uint8_t *data,
 	struct rp_gateway_bytes text = {0};
 	json_t *json = NULL;
 
-	if (rp_gateway_json_out(&text, d, data, length, SIZE_MAX) == 0) {
+	if (rp_gateway_json_out(&text, d, data, length, NULL, SIZE_MAX) == 0) {
 		json = json_loadb((const char *)text.data, text.length, JSON_ALLOW_NUL, NULL);
 		if (!json)
 			abort();

@@ -172,7 +172,7 @@ static int on_answer(void *ctx, const uint8_t *data, size_t length, uint64_t coo
 
 	if (g->streams)
 		rp_gateway_bytes_add(&text, result, strlen(result));
-	error = rp_gateway_json_out(&text, g->route->output, data, length, bytes_max);
+	error = rp_gateway_json_out(&text, g->route->output, data, length, NULL, bytes_max);
 	if (error < 0) {
 		rp_gateway_bytes_free(&text);
 		return error;

@@ -38,12 +38,27 @@ bool rp_gateway_unbase64(struct rp_gateway_bytes *out, const char *text, size_t 
  */
 bool rp_gateway_json_in(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
 	const json_t *json, const char **why);
+
+/** Deviations from the proto3 JSON mapping. A zeroed struct selects the mapping that etcd uses. */
+struct rp_gateway_json_style {
+	/** Also write absent scalar fields with their default values, and empty lists. */
+	bool defaults;
+	/** Write uint64 fields as JSON numbers. Other 64-bit types, such as ids, remain strings. */
+	bool uint64_as_number;
+	/** Write invalid UTF-8 as rp_escape() does, instead of replacing non-ASCII bytes by '?'. */
+	bool escape_invalid;
+	/** Omit the fields with this name, at any depth. May be NULL. */
+	const char *omit;
+};
+
 /**
  * Appends the JSON text of a protobuf message to `out`. The items of a repeated field must be
  * adjacent in `data`, as every encoder writes them.
+ * @param style NULL selects the mapping that etcd uses.
  * @param bytes_max The most bytes that `out` may hold.
  * @return 0, -EINVAL if `data` is not such a message, -E2BIG above `bytes_max`, or -ENOMEM. The
  *         caller frees `out` in every case.
  */
 int rp_gateway_json_out(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
-	const uint8_t *data, size_t length, size_t bytes_max);
+	const uint8_t *data, size_t length, const struct rp_gateway_json_style *style,
+	size_t bytes_max);

@@ -5,12 +5,14 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/escape.h>
 #include <base/util/protobuf.h>
 #include <api/gateway/json.h>
 
 /* The text is written directly, because a tree of JSON values takes many times its size. */
 struct json_out {
 	struct rp_gateway_bytes *text;
+	struct rp_gateway_json_style style;
 	size_t bytes_max;
 };
 
@@ -37,22 +39,28 @@ static int out_scalar(const struct json_out *out, json_t *value)
 	return result == 0 ? 0 : -EINVAL;
 }
 
-/* A string that is no UTF-8 keeps what is ASCII in it. */
-static json_t *out_string(const struct rp_pb_field *f)
+/* Converts a string field. JSON requires UTF-8, so the style decides how other bytes appear. */
+static json_t *out_string(const struct json_out *out, const struct rp_pb_field *f)
 {
-	json_t *out = json_stringn((const char *)f->bytes.data, f->bytes.length);
+	struct rp_span s = f->bytes;
+	json_t *value = json_stringn((const char *)s.data, s.length);
+	size_t size = out->style.escape_invalid ? RP_ESCAPE_BYTES(s.length) : s.length + 1;
 	char *text;
 
-	if (out)
-		return out;
-	text = malloc(f->bytes.length + 1);
+	if (value)
+		return value;
+	text = malloc(size);
 	if (!text)
 		return NULL;
-	for (size_t i = 0; i < f->bytes.length; i++)
-		text[i] = f->bytes.data[i] < 0x80 ? (char)f->bytes.data[i] : '?';
-	out = json_stringn(text, f->bytes.length);
+	if (out->style.escape_invalid) {
+		value = json_string(rp_escape(text, size, s.data, s.length));
+	} else {
+		for (size_t i = 0; i < s.length; i++)
+			text[i] = s.data[i] < 0x80 ? (char)s.data[i] : '?';
+		value = json_stringn(text, s.length);
+	}
 	free(text);
-	return out;
+	return value;
 }
 
 static int out_bytes(const struct json_out *out, const struct rp_pb_field *f)
@@ -83,12 +91,15 @@ static json_t *out_text(const char *format, uint64_t value)
 	return json_string(text);
 }
 
-static json_t *out_number(const ProtobufCFieldDescriptor *f, uint64_t number)
+static json_t *out_number(
+	const struct json_out *out, const ProtobufCFieldDescriptor *f, uint64_t number)
 {
 	uint32_t low = (uint32_t)number;
 	double real;
 	float narrow;
 
+	if (f->type == PROTOBUF_C_TYPE_UINT64 && out->style.uint64_as_number)
+		return json_integer((json_int_t)number);
 	switch (f->type) {
 	case PROTOBUF_C_TYPE_BOOL:
 		return json_boolean(number != 0);
@@ -136,8 +147,8 @@ static int out_value(const struct json_out *out, const ProtobufCFieldDescriptor 
 		return out_message(out, d->descriptor, f->bytes.data, f->bytes.length, depth + 1);
 	if (d->type == PROTOBUF_C_TYPE_BYTES)
 		return out_bytes(out, f);
-	return out_scalar(
-		out, d->type == PROTOBUF_C_TYPE_STRING ? out_string(f) : out_number(d, f->value));
+	return out_scalar(out, d->type == PROTOBUF_C_TYPE_STRING ? out_string(out, f)
+								 : out_number(out, d, f->value));
 }
 
 static enum rp_pb_type packed_type(const ProtobufCFieldDescriptor *d)
@@ -188,7 +199,48 @@ static int out_packed(
 		if (!rp_pb_read_value(&w, &item))
 			return -EINVAL;
 		out_separate(out);
-		error = out_scalar(out, out_number(d, item.value));
+		error = out_scalar(out, out_number(out, d, item.value));
+	}
+	return error;
+}
+
+static bool is_omitted(const struct json_out *out, const ProtobufCFieldDescriptor *field)
+{
+	return out->style.omit && strcmp(field->name, out->style.omit) == 0;
+}
+
+/* Writes the name of a member and, for a repeated field, opens the list. */
+static void out_name(const struct json_out *out, const ProtobufCFieldDescriptor *field)
+{
+	out_separate(out);
+	out_add(out, "\"");
+	out_add(out, field->name);
+	out_add(out, field->label == PROTOBUF_C_LABEL_REPEATED ? "\":[" : "\":");
+}
+
+/*
+ * Writes the default values of the absent fields from `first` up to, but not including, `end`.
+ * Descriptors and encoded messages both list their fields in the order of the field numbers.
+ */
+static int out_defaults(const struct json_out *out, const ProtobufCFieldDescriptor *first,
+	const ProtobufCFieldDescriptor *end)
+{
+	int error = 0;
+
+	for (const ProtobufCFieldDescriptor *d = first;
+		out->style.defaults && error == 0 && d < end; d++) {
+		struct rp_pb_field zero = {
+			.type = packed_type(d), .bytes.data = (const uint8_t *)""};
+
+		if (is_omitted(out, d))
+			continue;
+		if (d->label == PROTOBUF_C_LABEL_REPEATED) {
+			out_name(out, d);
+			out_add(out, "]");
+		} else if (d->type != PROTOBUF_C_TYPE_MESSAGE) {
+			out_name(out, d);
+			error = out_value(out, d, &zero, 0);
+		}
 	}
 	return error;
 }
@@ -198,6 +250,7 @@ static int out_message(const struct json_out *out, const ProtobufCMessageDescrip
 {
 	struct rp_reader w = rp_pb_reader((struct rp_span){.data = data, .length = length});
 	const ProtobufCFieldDescriptor *list = NULL; /* the repeated field whose list is open */
+	const ProtobufCFieldDescriptor *unwritten = d->fields;
 	int error = depth < RP_GATEWAY_DEPTH_MAX ? 0 : -EINVAL;
 	struct rp_pb_field f;
 
@@ -206,15 +259,16 @@ static int out_message(const struct json_out *out, const ProtobufCMessageDescrip
 		const ProtobufCFieldDescriptor *field =
 			protobuf_c_message_descriptor_get_field(d, f.number);
 
-		if (!field)
+		if (!field || is_omitted(out, field))
 			continue;
 		if (field != list) {
 			out_add(out, list ? "]" : "");
 			list = field->label == PROTOBUF_C_LABEL_REPEATED ? field : NULL;
-			out_separate(out);
-			out_add(out, "\"");
-			out_add(out, field->name);
-			out_add(out, list ? "\":[" : "\":");
+			error = out_defaults(out, unwritten, field);
+			if (error != 0)
+				return error;
+			unwritten = field + 1;
+			out_name(out, field);
 		}
 		if (list && f.type == RP_PB_BYTES && packed_type(field) != RP_PB_BYTES) {
 			error = out_packed(out, field, &f);
@@ -225,14 +279,20 @@ static int out_message(const struct json_out *out, const ProtobufCMessageDescrip
 		if (out->text->length > out->bytes_max)
 			error = -E2BIG;
 	}
-	out_add(out, list ? "]}" : "}");
+	out_add(out, list ? "]" : "");
+	if (error == 0 && d->n_fields > 0)
+		error = out_defaults(out, unwritten, d->fields + d->n_fields);
+	out_add(out, "}");
 	return error == 0 && w.bad ? -EINVAL : error;
 }
 
 int rp_gateway_json_out(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
-	const uint8_t *data, size_t length, size_t bytes_max)
+	const uint8_t *data, size_t length, const struct rp_gateway_json_style *style,
+	size_t bytes_max)
 {
-	const struct json_out writer = {.text = out, .bytes_max = bytes_max};
+	const struct json_out writer = {.text = out,
+		.style = style ? *style : (struct rp_gateway_json_style){0},
+		.bytes_max = bytes_max};
 	int error = out_message(&writer, d, data, length, 0);
 
 	return out->bad ? -ENOMEM : error;

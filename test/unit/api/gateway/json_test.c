@@ -17,7 +17,7 @@ static json_t *json_of(const ProtobufCMessageDescriptor *d, const uint8_t *data,
 	struct rp_gateway_bytes text = {0};
 	json_t *json = NULL;
 
-	if (rp_gateway_json_out(&text, d, data, length, SIZE_MAX) == 0) {
+	if (rp_gateway_json_out(&text, d, data, length, NULL, SIZE_MAX) == 0) {
 		json = json_loadb((const char *)text.data, text.length, JSON_ALLOW_NUL, NULL);
 		if (!json)
 			abort();
@@ -217,6 +217,28 @@ static void events(void **state)
 	json_decref(json);
 }
 
+/* ringpostctl's style writes every field, in the order of the .proto file. */
+static void style_with_defaults(void **state)
+{
+	static const struct rp_gateway_json_style style = {.defaults = true,
+		.uint64_as_number = true,
+		.escape_invalid = true,
+		.omit = "clientURLs"};
+	Etcdserverpb__Member m = ETCDSERVERPB__MEMBER__INIT;
+	struct rp_gateway_bytes text = {0};
+	uint8_t data[64];
+	size_t length;
+
+	m.name = (char *)"a\xff";
+	length = protobuf_c_message_pack(&m.base, data);
+	assert_int_equal(
+		rp_gateway_json_out(&text, m.base.descriptor, data, length, &style, SIZE_MAX), 0);
+	rp_gateway_bytes_add(&text, "", 1);
+	assert_string_equal((const char *)text.data,
+		"{\"ID\":0,\"name\":\"a\\\\xff\",\"peerURLs\":[],\"isLearner\":false}");
+	rp_gateway_bytes_free(&text);
+}
+
 static void base64(void **state)
 {
 	for (size_t n = 0; n < 40; n++) {
@@ -245,6 +267,7 @@ int main(void)
 		cmocka_unit_test(depth),
 		cmocka_unit_test(answers),
 		cmocka_unit_test(events),
+		cmocka_unit_test(style_with_defaults),
 		cmocka_unit_test(base64),
 	};
 
