@@ -387,7 +387,8 @@ static bool alarm_is_get(const uint8_t *data, size_t length)
 	while (rp_pb_next(&w, &f))
 		if (f.number == ALARM_ACTION && f.type == RP_PB_VARINT)
 			action = f.value;
-	return action == 0;
+	/* protobuf-c skips some malformed fields, and would then read an action that follows. */
+	return !w.bad && action == 0;
 }
 
 /* Answers Maintenance.Status with the cluster id and the member id, and nothing else. */

@@ -293,6 +293,11 @@ static void test_methods(void **state)
 	alarm.action = ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__ACTIVATE;
 	CALL(r, "/etcdserverpb.Maintenance/Alarm", &alarm, alarm_response);
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, DENIED);
+	/* protobuf-c skips a field with the number 0, so this request also activates an alarm. */
+	c = fake_call_new(r->server, "/etcdserverpb.Maintenance/Alarm", NULL);
+	fake_call_send(c, "\x80\x00\x00\x08\x01\x18\x01", 7);
+	assert_int_equal(c->code, RP_GRPC_PERMISSION_DENIED);
+	fake_call_free(c);
 	/* Of herself she may know. */
 	assert_non_null(user_get(r, "alice"));
 	user_get(r, "root");
