@@ -1,15 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The pages that say which test shows what, against the tests: each test that they name is one of meson's, each case of
-one runs in it, and each row names some. docs/reference/guarantees.md is such a page as a whole, the others from a heading on."""
+"""Checks the tables in test/rules: every row names a test, meson has each named test, and each named case runs."""
 import fnmatch
 import re
 import sys
 
 import tree
 
-PAGES = ("reference/guarantees.md", "how-to/sinks.md", "reference/redis-backend.md", "internals/queues.md")
-HEADING = "## What holds, and which test shows it"
+PAGES = ("cluster.md", "queues.md", "redis.md", "sinks.md")
 ROOTS = ("unit/", "sim/", "integration/", "docs/", "lint/", "fuzz/", "process/", "queues/")
 
 
@@ -44,14 +42,13 @@ def functions_of(test):
 
 
 def rows():
-    """(where, what shows it)"""
+    """Yields the location and the list of tests of each row."""
     for page in PAGES:
-        lines = (tree.ROOT / "docs" / page).read_text().splitlines()
-        first = lines.index(HEADING) if HEADING in lines else 0
-        for number, line in enumerate(lines[first:], first + 1):
+        lines = (tree.ROOT / "test/rules" / page).read_text().splitlines()
+        for number, line in enumerate(lines, 1):
             cells = [c.strip() for c in line.strip().strip("|").split("|")]
-            if line.startswith("|") and len(cells) == 2 and cells[1] not in ("shown by", "---", ""):
-                yield f"docs/{page}:{number}", cells[1]
+            if line.startswith("|") and len(cells) == 2 and cells[1] not in ("tests", "---", ""):
+                yield f"test/rules/{page}:{number}", cells[1]
 
 
 faults, checked, known = [], 0, names()

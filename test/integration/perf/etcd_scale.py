@@ -226,7 +226,7 @@ class Run:
                                 capture_output=True, text=True, check=False).stdout.strip()
         head = ["# Many etcd clients", "",
                 "What one `ringpostd` without a port carries, beside etcd 3.4.23 with its files on tmpfs; clients on the same host.",
-                "", "    test/integration/perf/etcd_scale.py build/app build/test/integration/perf/etcd_load --full --page docs/results/etcd_scale.md", "",
+                "", "    test/integration/perf/etcd_scale.py build/app build/test/integration/perf/etcd_load --full --page FILE", "",
                 f"{datetime.date.today()}, commit {commit or 'unknown'}, {os.cpu_count()} CPUs, {platform.system()} "
                 f"{'.'.join(platform.release().split('.')[:2])}, load average {os.getloadavg()[1]:.1f} of other work besides."]
         with open(path, "w", encoding="utf-8") as f:

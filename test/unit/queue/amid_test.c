@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Faults that meet messages on their way, or held (docs/results/sim_cluster.md). */
+/* Faults that meet messages on their way, or held. */
 
 #include <string.h>
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * What clusters in trouble found (docs/results/sim_cluster.md), each in as few steps as it takes.
+ * What clusters in trouble found, each in as few steps as it takes.
  */
 
 #include <stdio.h>

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The table of calls in docs/reference/etcd-compatibility.md: calls_test.py SOURCES
+"""The table of calls in test/rules/etcd.md: calls_test.py SOURCES
 
 Each call of the .proto files has a row, each row is such a call, and each test of a row names the call: by its
 path, or by a function or macro of the tests' headers that has the path. The matrix of clients has the same calls.
@@ -63,7 +63,7 @@ def main():
     tests, faults = texts(ROOT / "test"), []
     headers = "".join(t for p, t in tests.items() if p.suffix == ".h" and p.parent.name == "etcd")
     known = helpers(headers)
-    rows = rows_of(page, BEGIN, END)
+    rows = rows_of((ROOT / "test/rules/etcd.md").read_text(), BEGIN, END)
     for name in sorted(set(wanted) - {r[0] for r in rows}):
         faults.append(f"{name}: is not in the table of calls")
     for name, where in rows:

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The table of errors in docs/reference/etcd-compatibility.md: errors_test.py SOURCES
+"""The table of errors in test/rules/etcd.md: errors_test.py SOURCES
 
 Each text is in the sources of lib and in a test that the row names, or in neither and the row says why; each
 text of etcd's in the sources is in the table.
@@ -36,7 +36,7 @@ def test_files(where, tests):
 
 def main():
     root = pathlib.Path(sys.argv[1])
-    page = (root / "docs/reference/etcd-compatibility.md").read_text()
+    page = (root / "test/rules/etcd.md").read_text()
     rows = [[c.strip() for c in line.strip("|").split("|")]
             for line in page[page.index(BEGIN):page.index(END)].splitlines() if line.startswith("| ")][1:]
     lib, tests, faults = texts(root / "lib"), texts(root / "test"), []
