@@ -123,6 +123,11 @@ test('integration/reload', find_program('reload.py'),
 test('integration/full', find_program('full.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 300)
 
+foreach page : ['first-queue', 'cluster', 'streamed-job']
+	test('integration/tutorial/' + page, find_program('tutorial.py'),
+		args: [meson.project_build_root() / 'app', meson.project_source_root() / 'docs/tutorial' / page + '.md'],
+		depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 300)
+endforeach
 test('integration/quickstart', find_program('quickstart.py'),
 	args: [meson.project_source_root(), meson.project_build_root()],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
