@@ -16,7 +16,7 @@
 
 #include "mode.h"
 
-#include <node/shard/shard_engine.h>
+#include <node/shard/engine.h>
 
 #define END_SERVER 1u
 #define END_CLIENT 2u
@@ -99,6 +99,6 @@ void end_end(struct perf_run *r, uint64_t now_ns);
 static inline void end_soon(struct end *e, const uint32_t *hashes, uint32_t turn, uint32_t count)
 {
 	if (count > RP_QUEUE_FETCH_MAX && turn % RP_QUEUE_FETCH_MAX == 0)
-		rp_engine_soon(e->engine, hashes + turn,
+		rp_engine_prefetch(e->engine, hashes + turn,
 			RP_MIN(count - turn, (uint32_t)RP_QUEUE_FETCH_MAX));
 }

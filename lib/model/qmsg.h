@@ -183,7 +183,7 @@ struct rp_qmsg {
 	uint32_t count;	       /**< REPLY: deleted */
 	struct rp_qmsg_process process;
 	struct rte_mbuf *payload; /**< tail, then value; NULL where the type has none */
-	uint64_t cookie;	  /**< the sender's own; comes back with on_took and the like */
+	uint64_t cookie;	  /**< the sender's own; comes back with on_hop_ack and the like */
 };
 
 /** What stands before the value in the payload, all of it in the first segment. */

@@ -39,7 +39,7 @@ static int frame_out(
 	return 0;
 }
 
-static int unary_send(
+static int fallback_send(
 	void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame, uint64_t token)
 {
 	return -ENOTCONN;
@@ -65,14 +65,14 @@ static int on_msg(void *ctx, uint64_t node, const struct rp_qmsg *m, uint32_t *e
 	RP_ASSERT(length == 0 || m->tail_length <= m->payload->data_len);
 	n->messages++;
 	if (stream && n->messages % 5 == 3)
-		return RP_DELIVER_HOLD;
+		return RP_DELIVER_PAUSE;
 	if (stream && n->messages % 5 == 4)
 		return RP_Q_MOVED;
 	rte_pktmbuf_free(m->payload);
 	return RP_Q_OK;
 }
 
-static void on_took(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t now)
+static void on_hop_ack(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t now)
 {
 	((struct node *)ctx)->ended++;
 }
@@ -90,19 +90,19 @@ static void on_lost(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t 
 	rte_pktmbuf_free(m->payload);
 }
 
-static void on_room(void *ctx, uint64_t node, uint64_t now)
+static void on_space(void *ctx, uint64_t node, uint64_t now)
 {
 }
 
 static const struct rp_deliver_ops ops = {
 	.frame_out = frame_out,
-	.unary_send = unary_send,
+	.fallback_send = fallback_send,
 	.violation = violation,
 	.on_msg = on_msg,
-	.on_took = on_took,
+	.on_hop_ack = on_hop_ack,
 	.on_refused = on_refused,
 	.on_lost = on_lost,
-	.on_room = on_room,
+	.on_space = on_space,
 };
 
 static void start(void)
@@ -134,7 +134,7 @@ static void send_one(struct node *n, enum rp_qmsg_type type, uint32_t bytes)
 static void feed(struct node *n, const uint8_t *data, size_t length, bool rpc)
 {
 	uint8_t bytes[4096];
-	struct rp_deliver_answer answer;
+	struct rp_deliver_response answer;
 	struct rte_mbuf *m;
 	uint32_t fits = length >= 24 ? (uint32_t)length - 24 : 0;
 
@@ -145,8 +145,8 @@ static void feed(struct node *n, const uint8_t *data, size_t length, bool rpc)
 	RP_ASSERT(m);
 	if (!rpc) {
 		rp_deliver_on_frame(n->d, PEER, m, n->now);
-	} else if (rp_deliver_unary_shard(bytes, length, 1) == 0) {
-		if (rp_deliver_on_unary(n->d, PEER, m, &answer, n->now) == 0)
+	} else if (rp_deliver_fallback_shard(bytes, length, 1) == 0) {
+		if (rp_deliver_on_fallback_frame(n->d, PEER, m, &answer, n->now) == 0)
 			RP_ASSERT(answer.status < RP_QSTATUS_COUNT);
 	} else {
 		rte_pktmbuf_free(m);

@@ -16,7 +16,7 @@
 
 #include <base/util/impair.h>
 #include <node/broker/broker.h>
-#include <node/shard/shard_engine.h>
+#include <node/shard/engine.h>
 
 #define SIM_NODES_MAX 9
 #define SIM_SHARDS_MAX 4

@@ -265,7 +265,7 @@ static void on_frames(void *ctx, uint64_t node, struct rte_mbuf **frames, unsign
 	rp_deliver_on_frames(((struct node *)ctx)->deliver, node, frames, n, t);
 }
 
-static void on_room(void *ctx, uint64_t node, uint64_t t)
+static void on_space(void *ctx, uint64_t node, uint64_t t)
 {
 }
 
@@ -275,7 +275,7 @@ static int frame_out(
 	return rp_links_send(((struct node *)ctx)->links, node, bundle, hash, frame);
 }
 
-static int unary_send(
+static int fallback_send(
 	void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame, uint64_t token)
 {
 	return -ENOTCONN;
@@ -294,7 +294,7 @@ static int on_msg(void *ctx, uint64_t node, const struct rp_qmsg *m, uint32_t *e
 	return RP_Q_OK;
 }
 
-static void on_took(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t t)
+static void on_hop_ack(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t t)
 {
 }
 
@@ -314,18 +314,18 @@ static const struct rp_links_ops links_ops = {
 	.on_up = on_up,
 	.on_down = on_down,
 	.on_frames = on_frames,
-	.on_room = on_room,
+	.on_room = on_space,
 };
 
 static const struct rp_deliver_ops deliver_ops = {
 	.frame_out = frame_out,
-	.unary_send = unary_send,
+	.fallback_send = fallback_send,
 	.violation = violation,
 	.on_msg = on_msg,
-	.on_took = on_took,
+	.on_hop_ack = on_hop_ack,
 	.on_refused = on_refused,
 	.on_lost = on_lost,
-	.on_room = on_room,
+	.on_space = on_space,
 };
 
 static void node_start(struct node *n, int side)

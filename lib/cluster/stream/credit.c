@@ -9,9 +9,9 @@
  * Credit. A stream may have sent us bytes up to bytes_limit = bytes_resolved + reserved at the time
  * it was told. `reserved` is what the stream has of the peer's budget: `base` (its share, or 0
  * while the budget was exhausted), raised to what an announced message needs. When the budget
- * cannot give that, one stream a peer gets it all the same (`whole`), of WHOLES_MAX peers, and the
- * others wait in `needy`; so every announced message is completed in its turn, and what is held is
- * bounded by the budget of all peers + WHOLES_MAX messages.
+ * cannot give that, one stream a peer gets it all the same (`overdraft`), of OVERDRAFTS_MAX peers,
+ * and the others wait in `credit_wait`; so every announced message is completed in its turn, and
+ * what is backlog_messages is bounded by the budget of all peers + OVERDRAFTS_MAX messages.
  *
  * A share is the window, or less where many streams are busy: an announced message costs a round
  * trip and two frames more, so that a little credit for each stream is worth far more than a window
@@ -20,7 +20,7 @@
  * uses it. So a stream starts with a quarter of a share; that many streams come one after the other
  * then takes of the budget a logarithm of their number.
  */
-#define WHOLES_MAX 4
+#define OVERDRAFTS_MAX 4
 #define SHARE_PART 2u
 #define START_PART 8u
 /* Less than this is not worth a share; some small messages. */
@@ -84,7 +84,7 @@ void dl_credit_shares(struct dl_peer *p)
 
 	p->share = share_of(d, d->config.peer_budget_bytes, SHARE_PART, p->rx_count - p->rx_quiet);
 	d->share = budget ? share_of(d, budget, SHARE_PART, all) : d->config.window_bytes;
-	/* What a held stream has got is parked, and there is room for so many. */
+	/* What a backlog_messages stream has got is parked, and there is space for so many. */
 	d->share_messages = d->config.messages_max / 2 / RP_MAX(all, 1u);
 	d->share_messages = RP_MAX(d->share_messages, SHARE_MESSAGES_MIN);
 	d->share_messages = RP_MIN(d->share_messages, d->config.window_messages);
@@ -100,12 +100,12 @@ static void rx_set_quiet(struct dl_rx *rx, bool quiet)
 	dl_credit_shares(rx->peer);
 }
 
-static void whole_end(struct dl_rx *rx)
+static void overdraft_end(struct dl_rx *rx)
 {
-	if (rx->peer->whole != rx)
+	if (rx->peer->overdraft != rx)
 		return;
-	rx->peer->whole = NULL;
-	rx->peer->d->wholes--;
+	rx->peer->overdraft = NULL;
+	rx->peer->d->overdrafts--;
 }
 
 /* What the announced message needs of the budget; 0: nothing is announced. */
@@ -130,13 +130,13 @@ static bool rx_reserve(struct dl_rx *rx)
 	if (need <= rx->reserved)
 		return true;
 	if (!budget_take(p, need - rx->reserved)) {
-		if (p->whole || p->d->wholes >= WHOLES_MAX) {
-			p->d->budget_short |= !p->whole;
+		if (p->overdraft || p->d->overdrafts >= OVERDRAFTS_MAX) {
+			p->d->budget_short |= !p->overdraft;
 			return false;
 		}
-		p->whole = rx;
-		p->d->wholes++;
-		rx->whole_end = rx->partial_end;
+		p->overdraft = rx;
+		p->d->overdrafts++;
+		rx->overdraft_end = rx->partial_end;
 		budget_charge(p, need - rx->reserved);
 	}
 	rx->reserved = need;
@@ -169,7 +169,7 @@ static void rx_grow(struct dl_rx *rx)
 	struct dl_peer *p = rx->peer;
 	uint64_t share = rx_share(p), more;
 
-	if (likely(rx->base >= share || !rp_list_empty(&p->needy) || !rx_is_used(rx)))
+	if (likely(rx->base >= share || !rp_list_empty(&p->credit_wait) || !rx_is_used(rx)))
 		return;
 	more = RP_MIN(RP_MAX(rx->base, (uint64_t)SHARE_BYTES_MIN), share - rx->base);
 	if (!budget_take(p, more))
@@ -180,12 +180,12 @@ static void rx_grow(struct dl_rx *rx)
 
 static void peer_serve(struct dl_peer *p)
 {
-	while (!rp_list_empty(&p->needy)) {
-		struct dl_rx *rx = rp_list_entry(p->needy.next, struct dl_rx, needy);
+	while (!rp_list_empty(&p->credit_wait)) {
+		struct dl_rx *rx = rp_list_entry(p->credit_wait.next, struct dl_rx, credit_wait);
 
 		if (!rx_reserve(rx))
 			return;
-		rp_list_unlink(&rx->needy);
+		rp_list_unlink(&rx->credit_wait);
 		rx_credit(rx);
 	}
 }
@@ -207,17 +207,17 @@ void dl_credit_serve(struct dl_peer *p)
 	}
 }
 
-/* The one that has the grant and is held must not keep the others from coming. */
-void dl_credit_held(struct dl_peer *p)
+/* The one that has the grant and is backlog_messages must not keep the others from coming. */
+void dl_credit_check_paused(struct dl_peer *p)
 {
-	if (p->whole && p->whole->holding && !rp_list_empty(&p->needy))
-		dl_rx_want(p->whole, DL_RX_WANT_PROCESS);
+	if (p->overdraft && p->overdraft->paused && !rp_list_empty(&p->credit_wait))
+		dl_rx_want(p->overdraft, DL_RX_WANT_PROCESS);
 }
 
 /*
  * Asks for what the incomplete message needs, and queues for it when there is none to be had. With
- * messages held before it only the budget gives: what is beyond it is for one message, not for a
- * row of them. It asks again when they are resolved.
+ * messages backlog_messages before it only the budget gives: what is beyond it is for one message,
+ * not for a row of them. It asks again when they are resolved.
  */
 void dl_credit_announce(struct dl_rx *rx)
 {
@@ -225,13 +225,13 @@ void dl_credit_announce(struct dl_rx *rx)
 	uint64_t need = rx_need(rx);
 
 	rx_set_quiet(rx, false);
-	if (need > rx->reserved && rp_list_empty(&rx->needy)) {
-		if (!rp_list_empty(&rx->held)) {
-			if (rp_list_empty(&p->needy) && budget_take(p, need - rx->reserved))
+	if (need > rx->reserved && rp_list_empty(&rx->credit_wait)) {
+		if (!rp_list_empty(&rx->backlog_messages)) {
+			if (rp_list_empty(&p->credit_wait) && budget_take(p, need - rx->reserved))
 				rx->reserved = need;
-		} else if (!rp_list_empty(&p->needy) || !rx_reserve(rx)) {
-			rp_list_push_back(&p->needy, &rx->needy);
-			dl_credit_held(p);
+		} else if (!rp_list_empty(&p->credit_wait) || !rx_reserve(rx)) {
+			rp_list_push_back(&p->credit_wait, &rx->credit_wait);
+			dl_credit_check_paused(p);
 		}
 	}
 	rx_credit(rx);
@@ -251,8 +251,8 @@ void dl_credit_release(struct dl_rx *rx)
 		budget_return(p, rx->reserved - keep);
 		rx->reserved = keep;
 	}
-	if (rx->bytes_resolved >= rx->whole_end)
-		whole_end(rx);
+	if (rx->bytes_resolved >= rx->overdraft_end)
+		overdraft_end(rx);
 	dl_credit_serve(p);
 	rx_grow(rx);
 	dl_credit_announce(rx);
@@ -266,7 +266,7 @@ void dl_credit_begin(struct dl_rx *rx)
 	dl_credit_shares(p);
 	rx->msgs_limit = p->d->share_messages;
 	start = rx_start(p);
-	if (rp_list_empty(&p->needy) && budget_take(p, start))
+	if (rp_list_empty(&p->credit_wait) && budget_take(p, start))
 		rx->base = rx->reserved = rx->bytes_limit = start;
 }
 
@@ -274,10 +274,10 @@ void dl_credit_end(struct dl_rx *rx)
 {
 	struct dl_peer *p = rx->peer;
 
-	rp_list_unlink(&rx->needy);
+	rp_list_unlink(&rx->credit_wait);
 	budget_return(p, rx->reserved);
 	rx->reserved = rx->base = 0;
-	whole_end(rx);
+	overdraft_end(rx);
 	rx_set_quiet(rx, false);
 }
 

@@ -67,7 +67,7 @@ static void config_defaults(struct rp_deliver_config *c)
 		c->stream_messages_max ? c->stream_messages_max : DL_STREAM_MESSAGES;
 	c->credit_idle_ns = c->credit_idle_ns ? c->credit_idle_ns : DL_CREDIT_IDLE_NS;
 	c->stall_ns = c->stall_ns ? c->stall_ns : DL_STALL_NS;
-	c->unary_window = c->unary_window ? c->unary_window : DL_UNARY_WINDOW;
+	c->unary_window = c->unary_window ? c->unary_window : DL_FALLBACK_WINDOW;
 	c->payload_pool = c->payload_pool ? c->payload_pool : c->pool;
 }
 
@@ -118,7 +118,7 @@ struct rp_deliver *rp_deliver_create(
 	d->ctx = ctx;
 	d->retry_at_ns = RP_NEVER;
 	rp_list_init(&d->work);
-	rp_list_init(&d->holding);
+	rp_list_init(&d->paused);
 	rp_list_init(&d->busy);
 	rp_list_init(&d->quiet);
 	rp_list_init(&d->idle);
@@ -183,13 +183,13 @@ struct dl_peer *dl_peer_of(const struct rp_deliver *d, uint64_t node)
 	return NULL;
 }
 
-void dl_peer_mark(struct dl_peer *p)
+void dl_peer_schedule(struct dl_peer *p)
 {
 	if (rp_list_empty(&p->work))
 		rp_list_push_back(&p->d->work, &p->work);
 }
 
-bool dl_peer_can_unary(const struct dl_peer *p)
+bool dl_peer_can_fall_back(const struct dl_peer *p)
 {
 	return p->unary && p->d->config.unary_fallback;
 }
@@ -231,18 +231,18 @@ static struct dl_peer *peer_get(struct rp_deliver *d, uint64_t node)
 	rp_list_init(&p->gated);
 	rp_list_init(&p->dirty_tx);
 	rp_list_init(&p->dirty_rx);
-	rp_list_init(&p->needy);
+	rp_list_init(&p->credit_wait);
 	rp_list_init(&p->partials);
-	rp_list_init(&p->lane);
-	rp_list_init(&p->unary_ready);
+	rp_list_init(&p->control_queue);
+	rp_list_init(&p->fallback_ready);
 	return p;
 }
 
-static void peer_room(struct dl_peer *p)
+static void peer_notify_space(struct dl_peer *p)
 {
-	p->room_wanted = false;
-	p->room_due = true;
-	dl_peer_mark(p);
+	p->space_wanted = false;
+	p->space_due = true;
+	dl_peer_schedule(p);
 }
 
 int rp_deliver_peer_up(struct rp_deliver *d, uint64_t node, uint32_t bundle, uint64_t now_ns)
@@ -264,12 +264,12 @@ int rp_deliver_peer_up(struct rp_deliver *d, uint64_t node, uint32_t bundle, uin
 		if (!f->unary)
 			continue;
 		f->reopen = true;
-		f->unary_left = 0;
+		f->fallback_left = 0;
 		f->retry_ns = 0;
-		if (!f->unary_busy)
-			dl_unary_next(f, now_ns);
+		if (!f->call_pending)
+			dl_fallback_next(f, now_ns);
 	}
-	peer_room(p);
+	peer_notify_space(p);
 	return 0;
 }
 
@@ -282,8 +282,8 @@ void rp_deliver_peer_down(struct rp_deliver *d, uint64_t node, uint64_t now_ns)
 		return;
 	p->up = false;
 	peer_drop_streams(p);
-	if (!dl_peer_can_unary(p)) {
-		dl_peer_lose(p, false, now_ns);
+	if (!dl_peer_can_fall_back(p)) {
+		dl_peer_return_messages(p, false, now_ns);
 		return;
 	}
 	rp_list_foreach_safe (n, t, &p->flows) {
@@ -293,34 +293,35 @@ void rp_deliver_peer_down(struct rp_deliver *d, uint64_t node, uint64_t now_ns)
 		if (f->count == 0) {
 			dl_flow_release(f);
 		} else if (!f->unary) {
-			rp_list_unlink(&f->unary_entry);
+			rp_list_unlink(&f->wait_entry);
 			dl_flow_fall_back(f, RP_DELIVER_FALLBACK_LINK_DOWN, now_ns);
 		}
 	}
 }
 
-static void peer_unary_changed(struct dl_peer *p, uint64_t now_ns)
+static void peer_fallback_changed(struct dl_peer *p, uint64_t now_ns)
 {
 	struct rp_list *n, *t;
 
-	if (dl_peer_can_unary(p)) {
-		p->unary_backoff_ns = p->unary_retry_at_ns = 0;
-		peer_room(p);
+	if (dl_peer_can_fall_back(p)) {
+		p->call_backoff_ns = p->call_retry_at_ns = 0;
+		peer_notify_space(p);
 		return;
 	}
 	if (!p->up) {
-		dl_peer_lose(p, false, now_ns);
+		dl_peer_return_messages(p, false, now_ns);
 		return;
 	}
 	rp_list_foreach_safe (n, t, &p->flows) {
 		struct dl_flow *f = rp_list_entry(n, struct dl_flow, in_peer);
 
-		if (f->unary && !f->unary_busy)
-			dl_unary_next(f, now_ns);
+		if (f->unary && !f->call_pending)
+			dl_fallback_next(f, now_ns);
 	}
 }
 
-int rp_deliver_set_unary(struct rp_deliver *d, uint64_t node, bool available, uint64_t now_ns)
+int rp_deliver_peer_set_fallback(
+	struct rp_deliver *d, uint64_t node, bool available, uint64_t now_ns)
 {
 	struct dl_peer *p = dl_peer_of(d, node);
 
@@ -333,18 +334,18 @@ int rp_deliver_set_unary(struct rp_deliver *d, uint64_t node, bool available, ui
 	if (p->unary == available)
 		return 0;
 	p->unary = available;
-	peer_unary_changed(p, now_ns);
+	peer_fallback_changed(p, now_ns);
 	return 0;
 }
 
-void rp_deliver_set_fallback(struct rp_deliver *d, bool on, uint64_t now_ns)
+void rp_deliver_enable_fallback(struct rp_deliver *d, bool on, uint64_t now_ns)
 {
 	if (d->config.unary_fallback == on)
 		return;
 	d->config.unary_fallback = on;
 	for (uint32_t i = 0; i < d->peer_count; i++) {
 		if (d->peers[i].node != 0 && d->peers[i].unary)
-			peer_unary_changed(&d->peers[i], now_ns);
+			peer_fallback_changed(&d->peers[i], now_ns);
 	}
 }
 
@@ -361,7 +362,7 @@ void rp_deliver_peer_remove(struct rp_deliver *d, uint64_t node, uint64_t now_ns
 		return;
 	p->up = p->unary = false;
 	peer_drop_streams(p);
-	dl_peer_lose(p, true, now_ns);
+	dl_peer_return_messages(p, true, now_ns);
 	rp_list_unlink(&p->work);
 	p->node = 0;
 }
@@ -370,15 +371,15 @@ bool rp_deliver_reachable(const struct rp_deliver *d, uint64_t node)
 {
 	const struct dl_peer *p = dl_peer_of(d, node);
 
-	return p && (p->up || dl_peer_can_unary(p));
+	return p && (p->up || dl_peer_can_fall_back(p));
 }
 
-void rp_deliver_on_room(struct rp_deliver *d, uint64_t node, uint64_t now_ns)
+void rp_deliver_on_link_space(struct rp_deliver *d, uint64_t node, uint64_t now_ns)
 {
 	struct dl_peer *p = dl_peer_of(d, node);
 
 	if (p && p->up)
-		dl_peer_mark(p);
+		dl_peer_schedule(p);
 }
 
 void rp_deliver_resume(struct rp_deliver *d, uint64_t now_ns)
@@ -386,11 +387,11 @@ void rp_deliver_resume(struct rp_deliver *d, uint64_t now_ns)
 	struct rp_list again;
 
 	rp_list_init(&again);
-	rp_list_splice_back(&again, &d->holding);
+	rp_list_splice_back(&again, &d->paused);
 	while (!rp_list_empty(&again)) {
-		struct dl_rx *rx = rp_list_entry(again.next, struct dl_rx, hold_entry);
+		struct dl_rx *rx = rp_list_entry(again.next, struct dl_rx, paused_entry);
 
-		rp_list_unlink(&rx->hold_entry);
+		rp_list_unlink(&rx->paused_entry);
 		dl_rx_process(rx, now_ns);
 	}
 }
@@ -422,7 +423,7 @@ static void peer_send(struct dl_peer *p)
 
 	while (moved && left > 0 && !p->blocked && !p->gone) {
 		moved = false;
-		if (unlikely(!rp_list_empty(&p->lane) && dl_lane_pump(p))) {
+		if (unlikely(!rp_list_empty(&p->control_queue) && dl_control_pump(p))) {
 			moved = true;
 			left--;
 		}
@@ -444,7 +445,7 @@ static bool peer_has_work(const struct dl_peer *p)
 {
 	return !rp_list_empty(&p->dirty_rx) || !rp_list_empty(&p->dirty_tx) ||
 	       !rp_list_empty(&p->ready) || dl_acks_pending(p) ||
-	       (!rp_list_empty(&p->lane) && (p->lane_started || dl_head_allowed(p)));
+	       (!rp_list_empty(&p->control_queue) && (p->control_started || dl_head_allowed(p)));
 }
 
 static void peer_pump(struct dl_peer *p, uint64_t now_ns)
@@ -458,13 +459,13 @@ static void peer_pump(struct dl_peer *p, uint64_t now_ns)
 		peer_service(p, now_ns);
 		peer_send(p);
 	}
-	dl_unary_pump(p, now_ns);
-	if (p->room_due) {
-		p->room_due = false;
-		d->ops.on_room(d->ctx, p->node, now_ns);
+	dl_fallback_pump(p, now_ns);
+	if (p->space_due) {
+		p->space_due = false;
+		d->ops.on_space(d->ctx, p->node, now_ns);
 	}
 	if (p->up && !p->blocked && !p->gone && peer_has_work(p))
-		dl_peer_mark(p);
+		dl_peer_schedule(p);
 }
 
 /*
@@ -486,7 +487,7 @@ bool rp_deliver_poll(struct rp_deliver *d, uint64_t now_ns)
 
 	d->now_ns = now_ns;
 	dl_tx_timers(d, now_ns);
-	dl_unary_timers(d, now_ns);
+	dl_fallback_timers(d, now_ns);
 	if (!rp_list_empty(&d->work))
 		d->frames_spare = frames_spare(d);
 	rp_list_init(&work);
@@ -500,7 +501,7 @@ static uint64_t list_deadline(const struct rp_list *list, uint64_t after_ns)
 {
 	if (rp_list_empty(list))
 		return RP_NEVER;
-	return rp_list_entry(list->next, struct dl_flow, timer)->stamp + after_ns;
+	return rp_list_entry(list->next, struct dl_flow, timer)->progress_ns + after_ns;
 }
 
 uint64_t rp_deliver_next_deadline(const struct rp_deliver *d)
@@ -513,8 +514,7 @@ uint64_t rp_deliver_next_deadline(const struct rp_deliver *d)
 	t = RP_MIN(t, list_deadline(&d->quiet, d->config.credit_idle_ns));
 	t = RP_MIN(t, list_deadline(&d->idle, d->config.idle_ns));
 	if (!rp_list_empty(&d->waiting))
-		t = RP_MIN(
-			t, rp_list_entry(d->waiting.next, struct dl_flow, unary_entry)->retry_ns);
+		t = RP_MIN(t, rp_list_entry(d->waiting.next, struct dl_flow, wait_entry)->retry_ns);
 	return t;
 }
 

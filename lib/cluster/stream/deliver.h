@@ -10,17 +10,17 @@
  *   1. rp_deliver_create() on each queue shard. Below it the engine moves frames: frame_out() gives
  *      a frame for a peer's link, rp_deliver_on_frame() takes one. rp_frame_shard() of
  * cluster/link/frame.h says which shard a received frame belongs to. rp_deliver_peer_up()/_down()
- * follow the bundle, rp_deliver_set_unary() says whether a gRPC channel to the peer stands.
+ * follow the bundle, rp_deliver_peer_set_fallback() says whether a gRPC channel to the peer stands.
  *   2. rp_deliver_send() takes a message for a node. What becomes of a FORWARD or DELIVER is told
- * by exactly one of on_took, on_refused, on_lost; of any other type only on_lost is told.
- *   3. on_msg() brings what other nodes sent; its result is the answer for FORWARD and DELIVER.
- *   4. rp_deliver_poll(now) each loop turn sends what the turn has gathered and runs the timers.
+ * by exactly one of on_hop_ack, on_refused, on_lost; of any other type only on_lost is told.
+ *   3. on_msg() brings event other nodes sent; its result is the response for FORWARD and DELIVER.
+ *   4. rp_deliver_poll(now) each loop turn sends event the turn has gathered and runs the timers.
  *
  * Promises. For one (queue, node, type) order is the order of rp_deliver_send(), over stream and
  * unary and the changes between them; control types of one (queue, node) keep their order among
  * themselves likewise. A message is given up only through on_lost or on_refused. After a lost
- * stream, what may have arrived is sent again first, in order, with RP_QMSG_REPEAT: the receiving
- * queue recognises it. Nothing is promised between types: a WITHDRAW is sent after on_took. A
+ * stream, event may have arrived is sent again first, in order, with RP_QMSG_REPEAT: the receiving
+ * queue recognises it. Nothing is promised between types: a WITHDRAW is sent after on_hop_ack. A
  * payload of no bytes arrives as NULL.
  *
  * Upcalls come from inside the calls of this header (never from rp_deliver_send()) and may call
@@ -44,7 +44,7 @@ struct rp_deliver;
  * behind it on this stream wait, their credit is withheld, and on_msg() is asked again after
  * rp_deliver_resume(). By unary it is answered STALL, which the sender tries again.
  */
-#define RP_DELIVER_HOLD RP_QSTATUS_COUNT
+#define RP_DELIVER_PAUSE RP_QSTATUS_COUNT
 
 /** Why a queue's messages for a node went from the stream to unary. */
 #define RP_DELIVER_FALLBACKS(X)                        \
@@ -61,11 +61,11 @@ enum rp_deliver_fallback {
 };
 
 /** What becomes of a queue's way to a node, of its FORWARDs or its DELIVERs. */
-enum rp_deliver_note {
-	RP_DELIVER_NOTE_OPENED,	   /**< a stream was asked for */
-	RP_DELIVER_NOTE_IDLE,	   /**< its stream ends, as it carries nothing */
-	RP_DELIVER_NOTE_FALL_BACK, /**< it goes on by unary */
-	RP_DELIVER_NOTE_UNARY,	   /**< a message was taken there by unary */
+enum rp_deliver_event {
+	RP_DELIVER_EVENT_OPENED,	 /**< a stream was asked for */
+	RP_DELIVER_EVENT_IDLE,		 /**< its stream ends, as it carries nothing */
+	RP_DELIVER_EVENT_FALL_BACK,	 /**< it goes on by unary */
+	RP_DELIVER_EVENT_FALLBACK_ACKED, /**< a message was taken there by unary */
 };
 
 /** What a peer can do wrong on a link; each closes the bundle. */
@@ -131,10 +131,10 @@ struct rp_deliver_counters {
 
 struct rp_deliver_ops {
 	/**
-	 * A frame of the queue of `hash`, for the peer's link of that hash; `bundle` is what
+	 * A frame of the queue of `hash`, for the peer's link of that hash; `bundle` is event
 	 * rp_deliver_peer_up() said. 0: taken.
-	 * -EAGAIN: not taken, rp_deliver_on_room() follows. -ENOTCONN: the bundle is gone, not
-	 * taken.
+	 * -EAGAIN: not taken, rp_deliver_on_link_space() follows. -ENOTCONN: the bundle is gone,
+	 * not taken.
 	 */
 	int (*frame_out)(
 		void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
@@ -142,18 +142,18 @@ struct rp_deliver_ops {
 	 * Room for a small frame that goes as by frame_out(): all of its `bytes` are written before
 	 * anything else is called. NULL: it goes by frame_out(). May be NULL itself.
 	 */
-	uint8_t *(*frame_room)(
+	uint8_t *(*frame_append)(
 		void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes);
 	/**
-	 * Messages, or answers to them, of the queues of these hashes are about to be told: what
+	 * Messages, or answers to them, of the queues of these hashes are about to be told: event
 	 * they will touch may be fetched. May be NULL.
 	 */
-	void (*on_soon)(void *ctx, const uint32_t *hashes, unsigned n);
+	void (*on_prefetch)(void *ctx, const uint32_t *hashes, unsigned n);
 	/**
-	 * Sends `frame` (take) to the node by RPC for the queue of `hash`; the answer comes to
-	 * rp_deliver_unary_result() with `token`. 0, or -errno (not taken): not now.
+	 * Sends `frame` (take) to the node by RPC for the queue of `hash`; the response comes to
+	 * rp_deliver_fallback_result() with `token`. 0, or -errno (not taken): not now.
 	 */
-	int (*unary_send)(
+	int (*fallback_send)(
 		void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame, uint64_t token);
 	/** The peer broke the protocol: close its bundle; rp_deliver_peer_down() is expected to
 	 * follow. */
@@ -162,13 +162,13 @@ struct rp_deliver_ops {
 	/**
 	 * A message from `node`. FORWARD and DELIVER: RP_Q_OK = taken, the payload with it; any
 	 * other status refuses it (payload not taken; RP_Q_MOVED: *epoch and *dispatcher say the
-	 * current one); or RP_DELIVER_HOLD. Other types: the payload is the callee's (take), the
+	 * current one); or RP_DELIVER_PAUSE. Other types: the payload is the callee's (take), the
 	 * result unused. All of `m` but the payload is borrowed.
 	 */
 	int (*on_msg)(void *ctx, uint64_t node, const struct rp_qmsg *m, uint32_t *epoch,
 		uint64_t *dispatcher, uint64_t now_ns);
 	/** The node has it (FORWARD: indexed there). */
-	void (*on_took)(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t now_ns);
+	void (*on_hop_ack)(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t now_ns);
 	/** Refused by the node; for MOVED with the current (epoch, dispatcher). take: m->payload.
 	 */
 	void (*on_refused)(void *ctx, uint64_t node, const struct rp_qmsg *m,
@@ -179,9 +179,9 @@ struct rp_deliver_ops {
 	 */
 	void (*on_lost)(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t now_ns);
 	/** There is room again after an -ENOBUFS, or a way again after an -ENETUNREACH. */
-	void (*on_room)(void *ctx, uint64_t node, uint64_t now_ns);
+	void (*on_space)(void *ctx, uint64_t node, uint64_t now_ns);
 	/** NULL: not told. `why` of FALL_BACK only. Rare: not of a message on its stream. */
-	void (*on_note)(void *ctx, const uint8_t *name, size_t length, enum rp_deliver_note what,
+	void (*on_event)(void *ctx, const uint8_t *name, size_t length, enum rp_deliver_event event,
 		enum rp_deliver_fallback why);
 };
 
@@ -195,7 +195,7 @@ struct rp_deliver_config {
 				       there are many */
 	uint32_t window_messages;   /**< the same in messages; 0 = 512 */
 	uint32_t peer_budget_bytes; /**< credit given to one peer's streams together */
-	uint32_t budget_bytes;	    /**< the same over all peers: what payload_pool has for it; 0 =
+	uint32_t budget_bytes;	    /**< the same over all peers: event payload_pool has for it; 0 =
 				       no bound but each peer's */
 	uint32_t streams_max;	    /**< each way */
 	uint32_t peers_max;
@@ -207,7 +207,7 @@ struct rp_deliver_config {
 	/**
 	 * Messages are begun while fewer frames than this are out for a node and not answered; 0 =
 	 * no bound. For a shard that posts its frames to another one, which cannot refuse them;
-	 * what comes on top is bounded by peer_budget_bytes and by what the node itself has
+	 * event comes on top is bounded by peer_budget_bytes and by event the node itself has
 	 * outstanding.
 	 */
 	uint32_t peer_frames_max;
@@ -230,39 +230,42 @@ void rp_deliver_destroy(struct rp_deliver *d);
 /**
  * Sends one message. 0: taken, m->payload with it (all else of `m` was copied; `cookie` comes back
  * in the upcalls). Else nothing was taken: -ENOBUFS: too many wait for this queue or node,
- * on_room() follows. -ENETUNREACH: neither the link nor (with the fallback on) unary is there.
+ * on_space() follows. -ENETUNREACH: neither the link nor (with the fallback on) unary is there.
  * -EMSGSIZE: larger than limits.message_bytes. -EINVAL: a name or tail that is too long.
  */
 int rp_deliver_send(struct rp_deliver *d, uint64_t node, const struct rp_qmsg *m, uint64_t now_ns);
 /** A hint: forwards of the queues with these hashes go to those nodes next; node 0: none. */
-void rp_deliver_fetch(
+void rp_deliver_prefetch(
 	struct rp_deliver *d, const uint32_t *hashes, const uint64_t *nodes, unsigned n);
 /** Whether rp_deliver_send() would find a way to the node now. */
 bool rp_deliver_reachable(const struct rp_deliver *d, uint64_t node);
-/** Asks on_msg() again for what was held with RP_DELIVER_HOLD, on all streams. */
+/** Asks on_msg() again for event was held with RP_DELIVER_PAUSE, on all streams. */
 void rp_deliver_resume(struct rp_deliver *d, uint64_t now_ns);
 
 /** The bundle `bundle` (not 0) to the node is up. -ENOSPC: more nodes than peers_max. */
 int rp_deliver_peer_up(struct rp_deliver *d, uint64_t node, uint32_t bundle, uint64_t now_ns);
 /**
- * It is down: streams of the peer to us end, what they held is dropped (the peer sends it again).
+ * It is down: streams of the peer to us end, event they held is dropped (the peer sends it again).
  * Ours go on by unary, or are handed back by on_lost, in order, before this returns.
  */
 void rp_deliver_peer_down(struct rp_deliver *d, uint64_t node, uint64_t now_ns);
-/** Whether unary_send() can reach the node. When neither way is left: on_lost for all that waits.
+/** Whether fallback_send() can reach the node. When neither way is left: on_lost for all that
+ * waits.
  */
-int rp_deliver_set_unary(struct rp_deliver *d, uint64_t node, bool available, uint64_t now_ns);
+int rp_deliver_peer_set_fallback(
+	struct rp_deliver *d, uint64_t node, bool available, uint64_t now_ns);
 /**
- * Rules of who may be sent what changed: streams of queues whose keys may not go to the node are
- * closed, and what waits for them or is not answered comes back by on_lost. What is to be said of
+ * Rules of who may be sent event changed: streams of queues whose keys may not go to the node are
+ * closed, and event waits for them or is not answered comes back by on_lost. What is to be said of
  * earlier messages goes on its way.
  */
-void rp_deliver_part(struct rp_deliver *d,
-	bool (*apart)(void *ctx, struct rp_span name, uint64_t node), void *ctx, uint64_t now_ns);
+void rp_deliver_isolate(struct rp_deliver *d,
+	bool (*is_isolated)(void *ctx, struct rp_span name, uint64_t node), void *ctx,
+	uint64_t now_ns);
 /** deliver.unary_fallback changed. */
-void rp_deliver_set_fallback(struct rp_deliver *d, bool on, uint64_t now_ns);
+void rp_deliver_enable_fallback(struct rp_deliver *d, bool on, uint64_t now_ns);
 /**
- * limits.message_bytes rose. A smaller value changes nothing: what was taken under the old limit
+ * limits.message_bytes rose. A smaller value changes nothing: event was taken under the old limit
  * must still reach its consumer, and new messages are measured where they come in.
  */
 void rp_deliver_raise_message_bytes(struct rp_deliver *d, uint32_t message_bytes_max);
@@ -280,30 +283,31 @@ bool rp_deliver_on_frames(
 void rp_deliver_on_frame(
 	struct rp_deliver *d, uint64_t node, struct rte_mbuf *frame, uint64_t now_ns);
 /** The link takes frames again after frame_out() said -EAGAIN. */
-void rp_deliver_on_room(struct rp_deliver *d, uint64_t node, uint64_t now_ns);
+void rp_deliver_on_link_space(struct rp_deliver *d, uint64_t node, uint64_t now_ns);
 
-/** Answer to an inbound unary message, and what rp_deliver_unary_result() is given at the sender.
+/** Answer to an inbound unary message, and event rp_deliver_fallback_result() is given at the
+ * sender.
  */
-struct rp_deliver_answer {
+struct rp_deliver_response {
 	enum rp_qstatus status;
 	uint32_t epoch; /**< MOVED: the current one */
 	uint64_t dispatcher;
 };
 
 /**
- * take: one flat frame that came by RPC from `node`. 0: *answer is to be sent back. -EINVAL: not a
- * frame (counted as a violation, the bundle is left alone). rp_deliver_unary_shard() says which
- * shard it goes to.
+ * take: one flat frame that came by RPC from `node`. 0: *response is to be sent back. -EINVAL: not
+ * a frame (counted as a violation, the bundle is left alone). rp_deliver_fallback_shard() says
+ * which shard it goes to.
  */
-int rp_deliver_on_unary(struct rp_deliver *d, uint64_t node, struct rte_mbuf *frame,
-	struct rp_deliver_answer *answer, uint64_t now_ns);
+int rp_deliver_on_fallback_frame(struct rp_deliver *d, uint64_t node, struct rte_mbuf *frame,
+	struct rp_deliver_response *response, uint64_t now_ns);
 /** Shard of `shards` for a flat frame of `length` bytes at hand; -EINVAL: not a frame. */
-int rp_deliver_unary_shard(const void *frame, size_t length, uint32_t shards);
-/** `error` 0: the node answered `answer`; -errno: the call failed. Unknown tokens are ignored. */
-void rp_deliver_unary_result(struct rp_deliver *d, uint64_t token, int error,
-	const struct rp_deliver_answer *answer, uint64_t now_ns);
+int rp_deliver_fallback_shard(const void *frame, size_t length, uint32_t shards);
+/** `error` 0: the node answered `response`; -errno: the call failed. Unknown tokens are ignored. */
+void rp_deliver_fallback_result(struct rp_deliver *d, uint64_t token, int error,
+	const struct rp_deliver_response *response, uint64_t now_ns);
 
-/** Sends what is due (bounded) and runs idle closes, stalls and retries. True: more is to be done.
+/** Sends event is due (bounded) and runs idle closes, stalls and retries. True: more is to be done.
  */
 bool rp_deliver_poll(struct rp_deliver *d, uint64_t now_ns);
 /** When rp_deliver_poll() next has something to do; RP_NEVER when nothing. */
@@ -323,7 +327,7 @@ void rp_deliver_info(const struct rp_deliver *d, uint64_t node, struct rp_delive
 void rp_deliver_link_streams(
 	const struct rp_deliver *d, uint64_t node, uint32_t link, uint32_t *out, uint32_t *in);
 
-/** Messages of one queue to or from one node: a stream, or what goes by unary for want of one. */
+/** Messages of one queue to or from one node: a stream, or event goes by unary for want of one. */
 struct rp_deliver_stream_info {
 	uint64_t node;
 	struct rp_span name;	/**< of the queue; borrow: valid until the next call */

@@ -29,14 +29,14 @@
 #define DL_STREAM_MESSAGES 1024
 #define DL_CREDIT_IDLE_NS (1 * RP_NS_PER_S)
 #define DL_STALL_NS (5 * RP_NS_PER_S)
-#define DL_UNARY_WINDOW 64
-#define DL_UNARY_BACKOFF_NS_MIN (50 * RP_NS_PER_MS)
-#define DL_UNARY_BACKOFF_NS_MAX (2 * RP_NS_PER_S)
+#define DL_FALLBACK_WINDOW 64
+#define DL_FALLBACK_BACKOFF_NS_MIN (50 * RP_NS_PER_MS)
+#define DL_FALLBACK_BACKOFF_NS_MAX (2 * RP_NS_PER_S)
 /* A flow that was answered STALL by unary, or got no stream, is tried again after this. */
 #define DL_WAIT_NS (200 * RP_NS_PER_MS)
 /* Frames a peer is given in one poll. */
 #define DL_PUMP_FRAMES 256
-/* Frames that were built when the link had no room. */
+/* Frames that were built when the link had no space. */
 /* Messages on streams leave this part of the pool of frames. */
 #define DL_POOL_LEFT_PART 4
 #define DL_BACKLOG_FRAMES 64
@@ -63,21 +63,21 @@ struct dl_cursor {
 };
 
 struct dl_msg {
-	struct rp_list entry; /* flow->messages, or rx->held */
-	struct rp_list lane;  /* peer->lane: control, not sent */
+	struct rp_list entry;	      /* flow->messages, or rx->backlog_messages */
+	struct rp_list control_queue; /* peer->control_queue: control, not sent */
 	struct dl_flow *flow;
 	struct rp_qmsg q; /* q.name lies in the flow or the rx */
 	uint32_t bytes;	  /* of the payload */
 	uint32_t frames;  /* sent, and not answered */
 	uint32_t seq;	  /* control */
 	bool sent;	  /* at least in part */
-	/* Towards us: the result of on_msg(), DL_UNANSWERED before. */
-	int answer;
-	uint32_t answer_epoch;
-	uint64_t answer_dispatcher;
+	/* Towards us: the result of on_msg(), DL_NO_RESPONSE before. */
+	int response;
+	uint32_t response_epoch;
+	uint64_t response_dispatcher;
 };
 
-#define DL_UNANSWERED (-1)
+#define DL_NO_RESPONSE (-1)
 
 enum dl_tx_state {
 	DL_TX_OPENING,
@@ -102,7 +102,7 @@ struct dl_tx {
 	struct dl_peer *peer;
 	struct dl_flow *flow; /* NULL: orphaned */
 	uint32_t hash, remote;
-	uint32_t seq_sent, seq_complete, seq_took, msgs_limit;
+	uint32_t seq_sent, seq_complete, seq_acked, msgs_limit;
 	uint64_t bytes_sent, bytes_limit;
 	struct rp_list in_peer, dirty;
 };
@@ -110,22 +110,22 @@ struct dl_tx {
 
 struct dl_flow {
 	void *slab_next;
-	bool live, room_wanted;
+	bool live, space_wanted;
 	bool started; /* `next` is sent in part */
-	bool unary, unary_busy, reopen;
+	bool unary, call_pending, reopen;
 	enum dl_kind kind;
 	uint8_t name_length;
-	uint32_t hash, count, unary_left, unary_gen;
+	uint32_t hash, count, fallback_left, call_generation;
 	struct dl_peer *peer;
 	struct dl_flow *hash_next;
-	struct rp_list in_peer, ready, timer, unary_entry;
+	struct rp_list in_peer, ready, timer, wait_entry;
 	struct rp_list messages;
 	struct dl_msg *next; /* first that is not wholly sent on the stream */
 	struct dl_cursor cursor;
 	struct dl_tx *tx;
-	uint64_t stamp;	    /* last progress */
-	uint64_t retry_ns;  /* while it is in d->waiting */
-	uint64_t reopen_ns; /* no stream is asked for before */
+	uint64_t progress_ns; /* last progress */
+	uint64_t retry_ns;    /* while it is in d->waiting */
+	uint64_t reopen_ns;   /* no stream is asked for before */
 	uint32_t epoch;
 	uint64_t dispatcher;
 	uint8_t name[RP_NAME_BYTES_MAX];
@@ -143,7 +143,7 @@ enum dl_rx_want {
 /* A stream of the peer towards us. What a small message touches comes first. */
 struct dl_rx {
 	void *slab_next;
-	bool live, holding;
+	bool live, paused;
 	bool quiet; /* it has returned its credit, and brought nothing since: it has no share */
 	bool partial, discard;	     /* a message is incomplete; it is too large and thrown away */
 	bool resetting, peer_closed; /* we gave it up; its opener's CLOSE has come */
@@ -152,15 +152,15 @@ struct dl_rx {
 	uint8_t name_length;
 	struct dl_peer *peer;
 	struct rp_list dirty;
-	struct rp_list held; /* complete, not resolved */
+	struct rp_list backlog_messages; /* complete, not resolved */
 	uint32_t hash, remote;
-	uint32_t seq_head, seq_done, took, took_sent, msgs_limit;
+	uint32_t seq_head, seq_done, acked, acked_sent, msgs_limit;
 	uint32_t epoch;
 	uint64_t dispatcher;
 	uint64_t bytes_received, bytes_resolved, bytes_limit, reserved, base;
-	uint64_t partial_end; /* bytes_received when the message is complete */
-	uint64_t whole_end;   /* the message that has the peer's whole grant ends here */
-	struct rp_list needy, hold_entry;
+	uint64_t partial_end;	/* bytes_received when the message is complete */
+	uint64_t overdraft_end; /* the message that has the peer's overdraft grant ends here */
+	struct rp_list credit_wait, paused_entry;
 	uint8_t name[RP_NAME_BYTES_MAX];
 	/* Seldom, or of a message in parts. */
 	struct rp_list in_peer;
@@ -189,7 +189,7 @@ struct dl_acks {
 	uint32_t seq[RP_SHARDS_MAX], hash[RP_SHARDS_MAX];
 };
 
-struct dl_held_frame {
+struct dl_backlog_frame {
 	struct rte_mbuf *frame;
 	uint32_t hash;
 };
@@ -199,30 +199,30 @@ struct dl_peer {
 	uint64_t node;
 	uint32_t bundle;
 	bool up, unary, blocked, gone;
-	bool room_wanted, room_due;
+	bool space_wanted, space_due;
 	struct rp_list work;  /* in d->work while the pump has something to do */
 	struct rp_list gated; /* flows that may not begin a message: peer_frames_max */
-	struct rp_list flows, txs, rxs, ready, dirty_tx, dirty_rx, needy, partials;
+	struct rp_list flows, txs, rxs, ready, dirty_tx, dirty_rx, credit_wait, partials;
 	uint32_t messages, tx_count, rx_count, rx_quiet, partial_count;
 	uint32_t tx_links[RP_SHARDS_MAX], rx_links[RP_SHARDS_MAX]; /* the same, by link */
 	uint32_t frames_open; /* of messages that are not answered */
 	uint64_t credit_given;
-	uint32_t share;	     /* of peer_budget_bytes, for a stream of the peer */
-	struct dl_rx *whole; /* has the credit for one whole message beyond the budget */
+	uint32_t share;		 /* of peer_budget_bytes, for a stream of the peer */
+	struct dl_rx *overdraft; /* has the credit for one overdraft message beyond the budget */
 
-	struct rp_list lane; /* control messages to be sent */
-	bool lane_started;
-	struct dl_cursor lane_cursor;
+	struct rp_list control_queue; /* control messages to be sent */
+	bool control_started;
+	struct dl_cursor control_cursor;
 	struct dl_msg **ring; /* control messages sent and not confirmed, by sequence */
 	uint32_t ring_head, ring_tail;
 
 	struct dl_acks acks[DL_LINKS_OF_SHARD];
 
-	struct rp_list unary_ready;
-	uint32_t unary_outstanding;
-	uint64_t unary_retry_at_ns, unary_backoff_ns;
+	struct rp_list fallback_ready;
+	uint32_t calls_pending;
+	uint64_t call_retry_at_ns, call_backoff_ns;
 
-	struct dl_held_frame backlog[DL_BACKLOG_FRAMES + DL_BACKLOG_SLACK];
+	struct dl_backlog_frame backlog[DL_BACKLOG_FRAMES + DL_BACKLOG_SLACK];
 	uint32_t backlog_count;
 };
 
@@ -240,7 +240,7 @@ struct rp_deliver {
 	uint32_t peer_count;
 	struct dl_msg **rings;
 	uint32_t ring_mask;
-	struct rp_list work, holding;
+	struct rp_list work, paused;
 	/* Flows with a stream by the time of their last progress: with messages, without, and
 	 * without for so long that the credit went back. */
 	struct rp_list busy, quiet, idle;
@@ -250,7 +250,7 @@ struct rp_deliver {
 	uint32_t share;		 /* of budget_bytes, for a stream */
 	uint32_t share_messages; /* likewise, of what can be parked */
 	uint32_t rx_quiet;	 /* of all peers */
-	uint32_t wholes;	 /* peers with a `whole` */
+	uint32_t overdrafts;	 /* peers with a `overdraft` */
 	bool budget_short;	 /* a stream waits for what another peer's has */
 	struct rp_deliver_counters counters;
 };
@@ -261,13 +261,13 @@ void dl_slab_put(struct dl_slab *s, void *object);
 void *dl_slab_at(const struct dl_slab *s, uint32_t index);
 uint32_t dl_slab_index(const struct dl_slab *s, const void *object);
 struct dl_peer *dl_peer_of(const struct rp_deliver *d, uint64_t node);
-void dl_peer_mark(struct dl_peer *p);
+void dl_peer_schedule(struct dl_peer *p);
 /* The link of its bundle that a queue's frames go by. */
 static inline uint32_t dl_link_of(const struct rp_deliver *d, uint32_t hash)
 {
 	return rp_hash_pick(hash, RP_MAX(d->config.links, 1u));
 }
-bool dl_peer_can_unary(const struct dl_peer *p);
+bool dl_peer_can_fall_back(const struct dl_peer *p);
 /* Counts, and has the bundle closed. The caller returns at once: everything may be gone. */
 void dl_violation(struct dl_peer *p, enum rp_deliver_violation why);
 
@@ -302,8 +302,9 @@ void dl_flow_update(struct dl_flow *f);
 struct dl_msg *dl_flow_pop(struct dl_flow *f);
 void dl_msg_free(struct rp_deliver *d, struct dl_msg *m);
 void dl_flow_fall_back(struct dl_flow *f, enum rp_deliver_fallback why, uint64_t now_ns);
-/** ops->on_note(), but of what is about messages. */
-void dl_flow_note(const struct dl_flow *f, enum rp_deliver_note what, enum rp_deliver_fallback why);
+/** ops->on_event(), but of what is about messages. */
+void dl_flow_event(
+	const struct dl_flow *f, enum rp_deliver_event what, enum rp_deliver_fallback why);
 void dl_flow_to_stream(struct dl_flow *f, uint64_t now_ns);
 /* Everything that is not taken goes again; `repeat`: it may have been taken. */
 void dl_flow_rewind(struct dl_flow *f, bool repeat);
@@ -311,11 +312,11 @@ void dl_flow_park(struct dl_flow *f, uint64_t now_ns);
 /* Nothing but a refusal is left for what the flow has: on_refused for all. */
 void dl_flow_refuse(struct dl_flow *f, enum rp_qstatus status, uint64_t now_ns);
 /* Hands back everything for the peer that is not waiting for an RPC (or that, too). */
-void dl_peer_lose(struct dl_peer *p, bool with_busy, uint64_t now_ns);
+void dl_peer_return_messages(struct dl_peer *p, bool with_busy, uint64_t now_ns);
 /* Whether a message may begin now: peer_frames_max. */
 bool dl_head_allowed(const struct dl_peer *p);
 bool dl_flow_pump(struct dl_flow *f);
-bool dl_lane_pump(struct dl_peer *p);
+bool dl_control_pump(struct dl_peer *p);
 void dl_control_confirm(struct dl_peer *p, const struct dl_control_took *t);
 void dl_control_reset(struct dl_peer *p);
 
@@ -344,8 +345,8 @@ void dl_credit_announce(struct dl_rx *rx);
 void dl_credit_release(struct dl_rx *rx);
 /* Those that wait get what there is. */
 void dl_credit_serve(struct dl_peer *p);
-/* A message is held by its queue, or another one waits for credit. */
-void dl_credit_held(struct dl_peer *p);
+/* A message is backlog_messages by its queue, or another one waits for credit. */
+void dl_credit_check_paused(struct dl_peer *p);
 
 /* rx.c */
 void dl_rx_open(struct dl_peer *p, const struct rp_frame_header *h, const struct dl_open *o);
@@ -359,7 +360,7 @@ void dl_rx_payload(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_
 	struct rte_mbuf *frame, uint64_t now_ns);
 /* A repeat came by unary: the peer has given up its stream, whose rest is not taken any more. */
 void dl_rx_supersede(struct dl_peer *p, const struct rp_qmsg *m);
-/* Answers what is complete, in order; stops at a hold or when the link has no room. */
+/* Answers what is complete, in order; stops at a hold or when the link has no space. */
 void dl_rx_process(struct dl_rx *rx, uint64_t now_ns);
 void dl_rx_service(struct dl_rx *rx, uint64_t now_ns);
 void dl_rx_want(struct dl_rx *rx, uint8_t want);
@@ -374,6 +375,6 @@ void dl_partials_drop(struct dl_peer *p);
 
 /* unary.c */
 /* The flow, which no RPC is out for, goes on: to the stream, to the next RPC, or is handed back. */
-void dl_unary_next(struct dl_flow *f, uint64_t now_ns);
-void dl_unary_pump(struct dl_peer *p, uint64_t now_ns);
-void dl_unary_timers(struct rp_deliver *d, uint64_t now_ns);
+void dl_fallback_next(struct dl_flow *f, uint64_t now_ns);
+void dl_fallback_pump(struct dl_peer *p, uint64_t now_ns);
+void dl_fallback_timers(struct rp_deliver *d, uint64_t now_ns);

@@ -31,15 +31,16 @@ static struct dl_flow *flow_create(
 
 	if (!f)
 		return NULL;
-	gen = f->unary_gen;
+	gen = f->call_generation;
 	*f = (struct dl_flow){
 		.live = true,
 		.kind = kind,
 		.peer = p,
 		.hash = m->hash,
 		.name_length = (uint8_t)m->name_length,
-		/* Never twice the same for one place, so that a late answer finds no other flow. */
-		.unary_gen = gen,
+		/* Never twice the same for one place, so that a late response finds no other flow.
+		 */
+		.call_generation = gen,
 		.hash_next = d->flow_heads[slot],
 	};
 	memcpy(f->name, m->name, m->name_length);
@@ -47,7 +48,7 @@ static struct dl_flow *flow_create(
 	rp_list_init(&f->in_peer);
 	rp_list_init(&f->ready);
 	rp_list_init(&f->timer);
-	rp_list_init(&f->unary_entry);
+	rp_list_init(&f->wait_entry);
 	rp_list_init(&f->messages);
 	rp_list_push_back(&p->flows, &f->in_peer);
 	return f;
@@ -66,7 +67,7 @@ struct dl_flow *dl_flow_find(
 	return NULL;
 }
 
-void rp_deliver_fetch(
+void rp_deliver_prefetch(
 	struct rp_deliver *d, const uint32_t *hashes, const uint64_t *nodes, unsigned n)
 {
 	struct dl_flow **heads[RP_LINK_BURST];
@@ -104,14 +105,14 @@ static void flow_free(struct dl_flow *f)
 	rp_list_unlink(&f->in_peer);
 	rp_list_unlink(&f->ready);
 	rp_list_unlink(&f->timer);
-	rp_list_unlink(&f->unary_entry);
+	rp_list_unlink(&f->wait_entry);
 	f->live = false;
 	dl_slab_put(&f->peer->d->flows, f);
 }
 
 void dl_flow_release(struct dl_flow *f)
 {
-	if (f->count > 0 || f->tx || f->unary_busy)
+	if (f->count > 0 || f->tx || f->call_pending)
 		return;
 	flow_unhash(f);
 	flow_free(f);
@@ -136,10 +137,10 @@ static void frames_done(struct dl_peer *p, struct dl_msg *m)
 {
 	p->frames_open -= m->frames;
 	m->frames = 0;
-	if (!dl_head_allowed(p) || (rp_list_empty(&p->gated) && rp_list_empty(&p->lane)))
+	if (!dl_head_allowed(p) || (rp_list_empty(&p->gated) && rp_list_empty(&p->control_queue)))
 		return;
 	rp_list_splice_back(&p->ready, &p->gated);
-	dl_peer_mark(p);
+	dl_peer_schedule(p);
 }
 
 void dl_msg_free(struct rp_deliver *d, struct dl_msg *m)
@@ -148,21 +149,21 @@ void dl_msg_free(struct rp_deliver *d, struct dl_msg *m)
 	dl_slab_put(&d->messages, m);
 }
 
-static void room_check(struct dl_flow *f)
+static void space_check(struct dl_flow *f)
 {
 	struct dl_peer *p = f->peer;
 	const struct rp_deliver_config *config = &p->d->config;
 
-	if (unlikely(f->room_wanted && f->count <= config->stream_messages_max / 2)) {
-		f->room_wanted = false;
-		p->room_due = true;
+	if (unlikely(f->space_wanted && f->count <= config->stream_messages_max / 2)) {
+		f->space_wanted = false;
+		p->space_due = true;
 	}
-	if (unlikely(p->room_wanted && p->messages <= config->peer_messages_max / 2)) {
-		p->room_wanted = false;
-		p->room_due = true;
+	if (unlikely(p->space_wanted && p->messages <= config->peer_messages_max / 2)) {
+		p->space_wanted = false;
+		p->space_due = true;
 	}
-	if (p->room_due)
-		dl_peer_mark(p);
+	if (p->space_due)
+		dl_peer_schedule(p);
 }
 
 struct dl_msg *dl_flow_pop(struct dl_flow *f)
@@ -173,7 +174,7 @@ struct dl_msg *dl_flow_pop(struct dl_flow *f)
 	if (!n)
 		return NULL;
 	m = rp_list_entry(n, struct dl_msg, entry);
-	rp_list_unlink(&m->lane);
+	rp_list_unlink(&m->control_queue);
 	if (f->next == m) {
 		f->next = NULL;
 		f->started = false;
@@ -181,7 +182,7 @@ struct dl_msg *dl_flow_pop(struct dl_flow *f)
 	f->count--;
 	f->peer->messages--;
 	frames_done(f->peer, m);
-	room_check(f);
+	space_check(f);
 	return m;
 }
 
@@ -190,7 +191,7 @@ void dl_flow_touch(struct dl_flow *f, uint64_t now_ns)
 	struct rp_deliver *d = f->peer->d;
 
 	rp_list_unlink(&f->timer);
-	f->stamp = now_ns;
+	f->progress_ns = now_ns;
 	if (!f->tx)
 		return;
 	rp_list_push_back(f->count > 0 ? &d->busy : &d->quiet, &f->timer);
@@ -212,7 +213,7 @@ void dl_flow_update(struct dl_flow *f)
 	if (!flow_sendable(f) || !rp_list_empty(&f->ready))
 		return;
 	rp_list_push_back(&f->peer->ready, &f->ready);
-	dl_peer_mark(f->peer);
+	dl_peer_schedule(f->peer);
 }
 
 void dl_flow_rewind(struct dl_flow *f, bool repeat)
@@ -228,7 +229,7 @@ void dl_flow_rewind(struct dl_flow *f, bool repeat)
 		}
 		m->sent = false;
 		frames_done(f->peer, m);
-		rp_list_unlink(&m->lane);
+		rp_list_unlink(&m->control_queue);
 	}
 	f->next = NULL;
 	f->started = false;
@@ -236,12 +237,13 @@ void dl_flow_rewind(struct dl_flow *f, bool repeat)
 	rp_list_unlink(&f->timer);
 }
 
-void dl_flow_note(const struct dl_flow *f, enum rp_deliver_note what, enum rp_deliver_fallback why)
+void dl_flow_event(
+	const struct dl_flow *f, enum rp_deliver_event what, enum rp_deliver_fallback why)
 {
 	const struct rp_deliver *d = f->peer->d;
 
-	if (d->ops.on_note && f->kind != DL_CONTROL)
-		d->ops.on_note(d->ctx, f->name, f->name_length, what, why);
+	if (d->ops.on_event && f->kind != DL_CONTROL)
+		d->ops.on_event(d->ctx, f->name, f->name_length, what, why);
 }
 
 void dl_flow_fall_back(struct dl_flow *f, enum rp_deliver_fallback why, uint64_t now_ns)
@@ -252,10 +254,10 @@ void dl_flow_fall_back(struct dl_flow *f, enum rp_deliver_fallback why, uint64_t
 	dl_flow_rewind(f, true);
 	f->unary = true;
 	f->reopen = false;
-	f->unary_left = f->count;
+	f->fallback_left = f->count;
 	f->peer->d->counters.fallbacks[why]++;
-	dl_flow_note(f, RP_DELIVER_NOTE_FALL_BACK, why);
-	dl_unary_next(f, now_ns);
+	dl_flow_event(f, RP_DELIVER_EVENT_FALL_BACK, why);
+	dl_fallback_next(f, now_ns);
 }
 
 void dl_flow_to_stream(struct dl_flow *f, uint64_t now_ns)
@@ -265,11 +267,12 @@ void dl_flow_to_stream(struct dl_flow *f, uint64_t now_ns)
 
 	f->unary = false;
 	f->reopen = false;
-	rp_list_unlink(&f->unary_entry);
+	rp_list_unlink(&f->wait_entry);
 	if (f->kind == DL_CONTROL) {
 		rp_list_foreach (n, &f->messages)
-			rp_list_push_back(&p->lane, &rp_list_entry(n, struct dl_msg, entry)->lane);
-		dl_peer_mark(p);
+			rp_list_push_back(&p->control_queue,
+				&rp_list_entry(n, struct dl_msg, entry)->control_queue);
+		dl_peer_schedule(p);
 		return;
 	}
 	f->next = rp_list_entry(f->messages.next, struct dl_msg, entry);
@@ -278,7 +281,7 @@ void dl_flow_to_stream(struct dl_flow *f, uint64_t now_ns)
 		f->tx = dl_tx_new(f);
 	if (f->tx)
 		dl_flow_touch(f, now_ns);
-	else if (dl_peer_can_unary(p))
+	else if (dl_peer_can_fall_back(p))
 		dl_flow_fall_back(f, RP_DELIVER_FALLBACK_NO_STREAM, now_ns);
 	else
 		dl_flow_park(f, now_ns);
@@ -286,9 +289,9 @@ void dl_flow_to_stream(struct dl_flow *f, uint64_t now_ns)
 
 void dl_flow_park(struct dl_flow *f, uint64_t now_ns)
 {
-	rp_list_unlink(&f->unary_entry);
+	rp_list_unlink(&f->wait_entry);
 	f->retry_ns = now_ns + DL_WAIT_NS;
-	rp_list_push_back(&f->peer->d->waiting, &f->unary_entry);
+	rp_list_push_back(&f->peer->d->waiting, &f->wait_entry);
 }
 
 void dl_flow_refuse(struct dl_flow *f, enum rp_qstatus status, uint64_t now_ns)
@@ -313,20 +316,20 @@ void dl_flow_refuse(struct dl_flow *f, enum rp_qstatus status, uint64_t now_ns)
 /* Out of the table first: an upcall may send again, and must not find it. */
 static void flow_take_out(struct dl_flow *f, struct rp_list *gone)
 {
-	if (f->unary_busy)
-		f->peer->unary_outstanding--;
-	f->unary_busy = false;
-	f->unary_gen++;
+	if (f->call_pending)
+		f->peer->calls_pending--;
+	f->call_pending = false;
+	f->call_generation++;
 	if (f->tx)
 		dl_tx_orphan(f->tx);
 	dl_flow_rewind(f, true);
-	rp_list_unlink(&f->unary_entry);
+	rp_list_unlink(&f->wait_entry);
 	flow_unhash(f);
 	rp_list_unlink(&f->in_peer);
 	rp_list_push_back(gone, &f->in_peer);
 }
 
-static void flows_lose(struct dl_peer *p, struct rp_list *gone, uint64_t now_ns)
+static void flows_return_messages(struct dl_peer *p, struct rp_list *gone, uint64_t now_ns)
 {
 	struct rp_deliver *d = p->d;
 	struct rp_list *n;
@@ -345,7 +348,7 @@ static void flows_lose(struct dl_peer *p, struct rp_list *gone, uint64_t now_ns)
 	}
 }
 
-void dl_peer_lose(struct dl_peer *p, bool with_busy, uint64_t now_ns)
+void dl_peer_return_messages(struct dl_peer *p, bool with_busy, uint64_t now_ns)
 {
 	struct rp_list gone, *n, *t;
 
@@ -353,14 +356,15 @@ void dl_peer_lose(struct dl_peer *p, bool with_busy, uint64_t now_ns)
 	rp_list_foreach_safe (n, t, &p->flows) {
 		struct dl_flow *f = rp_list_entry(n, struct dl_flow, in_peer);
 
-		if (!f->unary_busy || with_busy)
+		if (!f->call_pending || with_busy)
 			flow_take_out(f, &gone);
 	}
-	flows_lose(p, &gone, now_ns);
+	flows_return_messages(p, &gone, now_ns);
 }
 
-void rp_deliver_part(struct rp_deliver *d,
-	bool (*apart)(void *ctx, struct rp_span name, uint64_t node), void *ctx, uint64_t now_ns)
+void rp_deliver_isolate(struct rp_deliver *d,
+	bool (*is_isolated)(void *ctx, struct rp_span name, uint64_t node), void *ctx,
+	uint64_t now_ns)
 {
 	for (uint32_t i = 0; i < d->peer_count; i++) {
 		struct dl_peer *p = &d->peers[i];
@@ -371,10 +375,11 @@ void rp_deliver_part(struct rp_deliver *d,
 			struct dl_flow *f = rp_list_entry(n, struct dl_flow, in_peer);
 
 			if (f->kind != DL_CONTROL &&
-				apart(ctx, (struct rp_span){f->name, f->name_length}, p->node))
+				is_isolated(
+					ctx, (struct rp_span){f->name, f->name_length}, p->node))
 				flow_take_out(f, &gone);
 		}
-		flows_lose(p, &gone, now_ns);
+		flows_return_messages(p, &gone, now_ns);
 	}
 }
 
@@ -424,11 +429,11 @@ bool dl_flow_pump(struct dl_flow *f)
 	return true;
 }
 
-/* One frame of the control message at the head of the lane. */
-bool dl_lane_pump(struct dl_peer *p)
+/* One frame of the control message at the head of the control_queue. */
+bool dl_control_pump(struct dl_peer *p)
 {
 	struct rp_deliver *d = p->d;
-	struct dl_msg *m = rp_list_entry(p->lane.next, struct dl_msg, lane);
+	struct dl_msg *m = rp_list_entry(p->control_queue.next, struct dl_msg, control_queue);
 	struct dl_extra extra = {
 		.has_total = m->bytes > 0,
 		.total = m->bytes,
@@ -437,13 +442,13 @@ bool dl_lane_pump(struct dl_peer *p)
 		.seq = p->ring_tail,
 	};
 	struct rp_frame_header h = {.handle = m->q.hash};
-	bool head = !p->lane_started;
+	bool head = !p->control_started;
 	uint32_t n;
 
 	if (head && (p->ring_tail - p->ring_head > d->ring_mask || !dl_head_allowed(p)))
 		return false;
-	n = RP_MIN(head ? m->bytes : p->lane_cursor.left, (uint32_t)RP_FRAME_CHUNK_BYTES);
-	if (!dl_frame_send(p, m, &h, &p->lane_cursor, &p->lane_started, n, &extra, true))
+	n = RP_MIN(head ? m->bytes : p->control_cursor.left, (uint32_t)RP_FRAME_CHUNK_BYTES);
+	if (!dl_frame_send(p, m, &h, &p->control_cursor, &p->control_started, n, &extra, true))
 		return false;
 	if (head) {
 		m->sent = true;
@@ -451,9 +456,9 @@ bool dl_lane_pump(struct dl_peer *p)
 		p->ring[p->ring_tail++ & d->ring_mask] = m;
 	}
 	frame_count(p, m);
-	if (p->lane_cursor.left == 0) {
-		p->lane_started = false;
-		rp_list_unlink(&m->lane);
+	if (p->control_cursor.left == 0) {
+		p->control_started = false;
+		rp_list_unlink(&m->control_queue);
 		d->counters.controls_framed++;
 	}
 	return true;
@@ -473,7 +478,8 @@ void dl_control_confirm(struct dl_peer *p, const struct dl_control_took *t)
 
 		/* The message whose chunks are still going out cannot have been taken. */
 		if (!m || rp_hash_pick(m->q.hash, t->shards) != t->shard ||
-			rp_hash_pick(m->q.hash, t->links) != t->link || !rp_list_empty(&m->lane))
+			rp_hash_pick(m->q.hash, t->links) != t->link ||
+			!rp_list_empty(&m->control_queue))
 			continue;
 		f = m->flow;
 		*at = NULL;
@@ -481,7 +487,7 @@ void dl_control_confirm(struct dl_peer *p, const struct dl_control_took *t)
 		f->count--;
 		p->messages--;
 		frames_done(p, m);
-		room_check(f);
+		space_check(f);
 		dl_msg_free(d, m);
 		dl_flow_release(f);
 	}
@@ -493,7 +499,7 @@ void dl_control_reset(struct dl_peer *p)
 {
 	for (; p->ring_head != p->ring_tail; p->ring_head++)
 		p->ring[p->ring_head & p->d->ring_mask] = NULL;
-	p->lane_started = false;
+	p->control_started = false;
 	/* Sequences begin anew with each bundle, as the peer's memory of them does. */
 	p->ring_head = p->ring_tail = 1;
 }
@@ -509,36 +515,37 @@ static int send_check(struct rp_deliver *d, const struct rp_qmsg *m)
 	return bytes - rp_qmsg_head_bytes(m) > d->config.message_bytes_max ? -EMSGSIZE : 0;
 }
 
-/* The flow for a message that is about to be sent; NULL: there is no room. */
+/* The flow for a message that is about to be sent; NULL: there is no space. */
 static struct dl_flow *flow_for(struct rp_deliver *d, struct dl_peer *p, const struct rp_qmsg *m)
 {
 	enum dl_kind kind = kind_of(m->type);
 	struct dl_flow *f = dl_flow_find(d, p, kind, m);
 
 	if (p->messages >= d->config.peer_messages_max || d->messages.taken == d->messages.count) {
-		p->room_wanted = true;
+		p->space_wanted = true;
 		return NULL;
 	}
 	if (f && f->count >= d->config.stream_messages_max) {
-		f->room_wanted = true;
+		f->space_wanted = true;
 		return NULL;
 	}
 	if (f)
 		return f;
 	/* No stream to be had, and no other way: say so before anything is taken. */
-	if (kind != DL_CONTROL && p->up && !dl_peer_can_unary(p) && d->txs.taken == d->txs.count) {
-		p->room_wanted = true;
+	if (kind != DL_CONTROL && p->up && !dl_peer_can_fall_back(p) &&
+		d->txs.taken == d->txs.count) {
+		p->space_wanted = true;
 		return NULL;
 	}
 	f = flow_create(d, p, kind, m);
 	if (!f) {
-		p->room_wanted = true;
+		p->space_wanted = true;
 		return NULL;
 	}
 	if (!p->up) {
 		f->unary = true;
 		d->counters.fallbacks[RP_DELIVER_FALLBACK_LINK_DOWN]++;
-		dl_flow_note(f, RP_DELIVER_NOTE_FALL_BACK, RP_DELIVER_FALLBACK_LINK_DOWN);
+		dl_flow_event(f, RP_DELIVER_EVENT_FALL_BACK, RP_DELIVER_FALLBACK_LINK_DOWN);
 	}
 	return f;
 }
@@ -552,12 +559,12 @@ static struct dl_msg *flow_append(struct rp_deliver *d, struct dl_flow *f, const
 		.flow = f,
 		.q = *m,
 		.bytes = m->payload ? m->payload->pkt_len : 0,
-		.answer = DL_UNANSWERED,
+		.response = DL_NO_RESPONSE,
 	};
 	e->q.name = f->name;
 	f->epoch = m->epoch;
 	f->dispatcher = m->dispatcher;
-	rp_list_init(&e->lane);
+	rp_list_init(&e->control_queue);
 	rp_list_push_back(&f->messages, &e->entry);
 	f->count++;
 	f->peer->messages++;
@@ -575,7 +582,7 @@ int rp_deliver_send(struct rp_deliver *d, uint64_t node, const struct rp_qmsg *m
 
 	if (rc != 0)
 		return rc;
-	if (unlikely(!p || (!p->up && !dl_peer_can_unary(p))))
+	if (unlikely(!p || (!p->up && !dl_peer_can_fall_back(p))))
 		return -ENETUNREACH;
 	f = flow_for(d, p, m);
 	if (!f) {
@@ -586,17 +593,17 @@ int rp_deliver_send(struct rp_deliver *d, uint64_t node, const struct rp_qmsg *m
 	if (f->unary) {
 		if (p->up && now_ns >= f->reopen_ns)
 			f->reopen = true;
-		if (!f->unary_busy)
-			dl_unary_next(f, now_ns);
+		if (!f->call_pending)
+			dl_fallback_next(f, now_ns);
 		return 0;
 	}
 	if (f->kind == DL_CONTROL) {
-		rp_list_push_back(&p->lane, &e->lane);
-		dl_peer_mark(p);
+		rp_list_push_back(&p->control_queue, &e->control_queue);
+		dl_peer_schedule(p);
 		return 0;
 	}
 	/* A parked flow waits its time out. */
-	if (!f->tx && !rp_list_empty(&f->unary_entry))
+	if (!f->tx && !rp_list_empty(&f->wait_entry))
 		return 0;
 	if (!f->next)
 		f->next = e;

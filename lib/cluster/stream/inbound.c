@@ -116,7 +116,7 @@ static void control_done(
 	acks->pending |= 1u << extra->seq_shard;
 	acks->seq[extra->seq_shard] = extra->seq;
 	acks->hash[extra->seq_shard] = m->hash;
-	dl_peer_mark(p);
+	dl_peer_schedule(p);
 	d->counters.received_control++;
 	d->ops.on_msg(d->ctx, p->node, m, &epoch, &dispatcher, now_ns);
 }
@@ -266,7 +266,7 @@ void dl_acks_pump(struct dl_peer *p)
 		acks_pump(p, &p->acks[i]);
 }
 
-static void on_control_took(struct dl_peer *p, struct rp_reader *r)
+static void on_control_hop_ack(struct dl_peer *p, struct rp_reader *r)
 {
 	struct dl_control_took t;
 
@@ -280,7 +280,7 @@ static void on_stream_frame(
 	struct dl_peer *p, const struct rp_frame_header *h, struct rp_reader *r, uint64_t now_ns)
 {
 	if (h->type == RP_FRAME_TOOK && (h->handle & 0xffffff) == DL_SLOT_CONTROL)
-		on_control_took(p, r);
+		on_control_hop_ack(p, r);
 	else if (h->handle & DL_SLOT_RX)
 		on_rx_frame(p, h, r);
 	else
@@ -346,7 +346,7 @@ static void frame_take(struct dl_peer *p, struct rte_mbuf *frame, uint64_t now_n
 #define FETCH_STREAMS_MIN 64
 
 /* What begins a frame says which stream it is of. */
-static void stream_fetch(const struct rp_deliver *d, const struct rte_mbuf *frame)
+static void stream_prefetch(const struct rp_deliver *d, const struct rte_mbuf *frame)
 {
 	const uint8_t *head = rte_pktmbuf_mtod(frame, const uint8_t *);
 	struct rp_reader r = rp_reader_of(head + 4, 4);
@@ -361,7 +361,7 @@ static void stream_fetch(const struct rp_deliver *d, const struct rte_mbuf *fram
 }
 
 /* The stream is near by now: what it leads to. */
-static void flow_fetch(
+static void flow_prefetch(
 	const struct rp_deliver *d, const struct rte_mbuf *frame, uint32_t *hashes, unsigned *n)
 {
 	const uint8_t *head = rte_pktmbuf_mtod(frame, const uint8_t *);
@@ -390,17 +390,17 @@ static void flow_fetch(
 	rp_fetch(tx->flow, DL_FLOW_LINES * RP_CACHE_LINE);
 }
 
-static void frames_fetch(struct rp_deliver *d, struct rte_mbuf *const *frames, unsigned n)
+static void frames_prefetch(struct rp_deliver *d, struct rte_mbuf *const *frames, unsigned n)
 {
 	uint32_t hashes[RP_LINK_BURST];
 	unsigned count = 0;
 
 	for (unsigned i = 0; i < n; i++)
-		stream_fetch(d, frames[i]);
+		stream_prefetch(d, frames[i]);
 	for (unsigned i = 0; i < n; i++)
-		flow_fetch(d, frames[i], hashes, &count);
-	if (d->ops.on_soon && count > 0)
-		d->ops.on_soon(d->ctx, hashes, count);
+		flow_prefetch(d, frames[i], hashes, &count);
+	if (d->ops.on_prefetch && count > 0)
+		d->ops.on_prefetch(d->ctx, hashes, count);
 }
 
 bool rp_deliver_on_frames(
@@ -412,7 +412,7 @@ bool rp_deliver_on_frames(
 
 	RP_ASSERT(n <= RP_LINK_BURST);
 	if (n > 1 && d->rxs.taken + d->txs.taken >= FETCH_STREAMS_MIN)
-		frames_fetch(d, frames, n);
+		frames_prefetch(d, frames, n);
 	/* What is behind one that breaks the rules is of a bundle that is over. */
 	while (i < n && p && p->up && d->violation_count == violations)
 		frame_take(p, frames[i++], now_ns);

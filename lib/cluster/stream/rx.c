@@ -11,7 +11,7 @@ void dl_rx_want(struct dl_rx *rx, uint8_t want)
 	rx->wants |= want;
 	if (rp_list_empty(&rx->dirty))
 		rp_list_push_back(&rx->peer->dirty_rx, &rx->dirty);
-	dl_peer_mark(rx->peer);
+	dl_peer_schedule(rx->peer);
 }
 
 static uint32_t rx_handle(const struct dl_rx *rx)
@@ -62,9 +62,9 @@ void dl_rx_open(struct dl_peer *p, const struct rp_frame_header *h, const struct
 	};
 	memcpy(rx->name, o->name, o->name_length);
 	rp_list_init(&rx->dirty);
-	rp_list_init(&rx->needy);
-	rp_list_init(&rx->hold_entry);
-	rp_list_init(&rx->held);
+	rp_list_init(&rx->credit_wait);
+	rp_list_init(&rx->paused_entry);
+	rp_list_init(&rx->backlog_messages);
 	rp_list_push_back(&p->rxs, &rx->in_peer);
 	p->rx_count++;
 	p->rx_links[dl_link_of(d, rx->hash)]++;
@@ -83,9 +83,9 @@ static void rx_drop_messages(struct dl_rx *rx)
 	rte_pktmbuf_free(rx->q.payload);
 	rx->q.payload = NULL;
 	rx->partial = false;
-	rx->holding = false;
-	rp_list_unlink(&rx->hold_entry);
-	while ((n = rp_list_pop_front(&rx->held)) != NULL) {
+	rx->paused = false;
+	rp_list_unlink(&rx->paused_entry);
+	while ((n = rp_list_pop_front(&rx->backlog_messages)) != NULL) {
 		struct dl_msg *m = rp_list_entry(n, struct dl_msg, entry);
 
 		rte_pktmbuf_free(m->q.payload);
@@ -119,7 +119,8 @@ void dl_rx_close(struct dl_rx *rx, const struct rp_frame_header *h)
 		return;
 	}
 	if ((rx->wants & DL_RX_WANT_CLOSE) ||
-		(!(h->flags & RP_FRAME_RESET) && (rx->partial || !rp_list_empty(&rx->held)))) {
+		(!(h->flags & RP_FRAME_RESET) &&
+			(rx->partial || !rp_list_empty(&rx->backlog_messages)))) {
 		dl_violation(p, RP_DELIVER_VIOLATION_ORDER);
 		return;
 	}
@@ -149,7 +150,7 @@ void dl_rx_return(struct dl_rx *rx)
 	if (rx->resetting)
 		return;
 	if ((rx->wants & (DL_RX_WANT_CLOSE | DL_RX_WANT_RETURNED)) || rx->partial ||
-		!rp_list_empty(&rx->held)) {
+		!rp_list_empty(&rx->backlog_messages)) {
 		dl_violation(rx->peer, RP_DELIVER_VIOLATION_ORDER);
 		return;
 	}
@@ -159,7 +160,7 @@ void dl_rx_return(struct dl_rx *rx)
 	dl_credit_serve(rx->peer);
 }
 
-static bool rx_emit_took(struct dl_rx *rx)
+static bool rx_emit_hop_ack(struct dl_rx *rx)
 {
 	uint8_t body[DL_TOOK_BYTES];
 	struct rp_frame_header h = {
@@ -169,12 +170,12 @@ static bool rx_emit_took(struct dl_rx *rx)
 		.dispatcher = rx->dispatcher,
 	};
 
-	if (rx->took == rx->took_sent)
+	if (rx->acked == rx->acked_sent)
 		return true;
 	if (rx->peer->blocked ||
-		!dl_emit_small(rx->peer, rx->hash, &h, body, dl_took_write(rx->took, body)))
+		!dl_emit_small(rx->peer, rx->hash, &h, body, dl_took_write(rx->acked, body)))
 		return false;
-	rx->took_sent = rx->took;
+	rx->acked_sent = rx->acked;
 	return true;
 }
 
@@ -184,51 +185,52 @@ static bool rx_emit_refused(struct dl_rx *rx, const struct dl_msg *m)
 	struct rp_frame_header h = {
 		.type = RP_FRAME_REFUSED,
 		.handle = rx->remote,
-		.epoch = m->answer_epoch,
-		.dispatcher = m->answer_dispatcher,
+		.epoch = m->response_epoch,
+		.dispatcher = m->response_dispatcher,
 	};
-	const struct dl_refused f = {.seq = rx->seq_done + 1, .status = (uint8_t)m->answer};
+	const struct dl_refused f = {.seq = rx->seq_done + 1, .status = (uint8_t)m->response};
 
-	if (!rx_emit_took(rx) || rx->peer->blocked ||
+	if (!rx_emit_hop_ack(rx) || rx->peer->blocked ||
 		!dl_emit_small(rx->peer, rx->hash, &h, body, dl_refused_write(&f, body)))
 		return false;
 	/* Whatever was taken before is answered too; a later TOOK counts from here. */
-	rx->took = rx->took_sent = f.seq;
-	rx->peer->d->counters.refused_here[m->answer]++;
+	rx->acked = rx->acked_sent = f.seq;
+	rx->peer->d->counters.refused_here[m->response]++;
 	return true;
 }
 
-/* The answer to one message; false: it has to wait (held, or the link has no room). */
-static bool rx_answer(struct dl_rx *rx, struct dl_msg *m, uint64_t now_ns)
+/* The response to one message; false: it has to wait (backlog_messages, or the link has no space).
+ */
+static bool rx_respond(struct dl_rx *rx, struct dl_msg *m, uint64_t now_ns)
 {
 	struct dl_peer *p = rx->peer;
 	struct rp_deliver *d = p->d;
 
-	if (unlikely(m->answer == DL_UNANSWERED)) {
-		m->answer_epoch = m->q.epoch;
-		m->answer_dispatcher = m->q.dispatcher;
-		m->answer = d->ops.on_msg(
-			d->ctx, p->node, &m->q, &m->answer_epoch, &m->answer_dispatcher, now_ns);
-		if (m->answer == RP_Q_OK)
+	if (unlikely(m->response == DL_NO_RESPONSE)) {
+		m->response_epoch = m->q.epoch;
+		m->response_dispatcher = m->q.dispatcher;
+		m->response = d->ops.on_msg(d->ctx, p->node, &m->q, &m->response_epoch,
+			&m->response_dispatcher, now_ns);
+		if (m->response == RP_Q_OK)
 			m->q.payload = NULL;
-		if (m->answer < 0 || m->answer > RP_DELIVER_HOLD)
-			m->answer = RP_Q_INVALID;
+		if (m->response < 0 || m->response > RP_DELIVER_PAUSE)
+			m->response = RP_Q_INVALID;
 	}
-	if (m->answer == RP_DELIVER_HOLD) {
+	if (m->response == RP_DELIVER_PAUSE) {
 		d->counters.held++;
-		m->answer = DL_UNANSWERED;
-		rx->holding = true;
-		if (rp_list_empty(&rx->hold_entry))
-			rp_list_push_back(&d->holding, &rx->hold_entry);
+		m->response = DL_NO_RESPONSE;
+		rx->paused = true;
+		if (rp_list_empty(&rx->paused_entry))
+			rp_list_push_back(&d->paused, &rx->paused_entry);
 		return false;
 	}
-	if (unlikely(m->answer != RP_Q_OK)) {
+	if (unlikely(m->response != RP_Q_OK)) {
 		if (!rx_emit_refused(rx, m)) {
 			dl_rx_want(rx, DL_RX_WANT_PROCESS);
 			return false;
 		}
 	} else {
-		rx->took = rx->seq_done + 1;
+		rx->acked = rx->seq_done + 1;
 		d->counters.received++;
 		dl_rx_want(rx, 0);
 	}
@@ -244,12 +246,12 @@ void dl_rx_process(struct dl_rx *rx, uint64_t now_ns)
 	struct rp_deliver *d = rx->peer->d;
 	bool done = false;
 
-	rx->holding = false;
-	rp_list_unlink(&rx->hold_entry);
-	while (!rp_list_empty(&rx->held)) {
-		struct dl_msg *m = rp_list_entry(rx->held.next, struct dl_msg, entry);
+	rx->paused = false;
+	rp_list_unlink(&rx->paused_entry);
+	while (!rp_list_empty(&rx->backlog_messages)) {
+		struct dl_msg *m = rp_list_entry(rx->backlog_messages.next, struct dl_msg, entry);
 
-		if (!rx_answer(rx, m, now_ns))
+		if (!rx_respond(rx, m, now_ns))
 			break;
 		rp_list_unlink(&m->entry);
 		dl_slab_put(&d->parked, m);
@@ -257,36 +259,38 @@ void dl_rx_process(struct dl_rx *rx, uint64_t now_ns)
 	}
 	if (done)
 		dl_credit_release(rx);
-	/* Asked once more and still held: it is given up for those that wait for its grant. */
-	if (rx->holding && rx->peer->whole == rx && !rp_list_empty(&rx->peer->needy))
+	/* Asked once more and still backlog_messages: it is given up for those that wait for its
+	 * grant. */
+	if (rx->paused && rx->peer->overdraft == rx && !rp_list_empty(&rx->peer->credit_wait))
 		dl_rx_reset(rx);
 }
 
-/* A message is whole. The common case is answered on the spot and never parked. */
+/* A message is overdraft. The common case is answered on the spot and never parked. */
 static void rx_complete(struct dl_rx *rx, struct dl_msg *now, uint64_t now_ns)
 {
 	struct dl_peer *p = rx->peer;
 	struct rp_deliver *d = p->d;
 	struct dl_msg *m;
 
-	if (unlikely(now->answer == DL_UNANSWERED &&
+	if (unlikely(now->response == DL_NO_RESPONSE &&
 		     !dl_payload_gather(d, &now->q.payload, rp_qmsg_head_bytes(&now->q))))
-		now->answer = RP_Q_LIMIT;
-	if (likely(rp_list_empty(&rx->held) && !rx->holding && rx_answer(rx, now, now_ns))) {
+		now->response = RP_Q_LIMIT;
+	if (likely(rp_list_empty(&rx->backlog_messages) && !rx->paused &&
+		    rx_respond(rx, now, now_ns))) {
 		dl_credit_release(rx);
 		return;
 	}
 	m = dl_slab_get(&d->parked);
 	if (!m) {
-		/* Only a peer that gets far more held than it may is met by this. */
+		/* Only a peer that gets far more backlog_messages than it may is met by this. */
 		rte_pktmbuf_free(now->q.payload);
 		dl_violation(p, RP_DELIVER_VIOLATION_CREDIT);
 		return;
 	}
 	*m = *now;
-	rp_list_init(&m->lane);
-	rp_list_push_back(&rx->held, &m->entry);
-	dl_credit_held(p);
+	rp_list_init(&m->control_queue);
+	rp_list_push_back(&rx->backlog_messages, &m->entry);
+	dl_credit_check_paused(p);
 }
 
 /* Fields and sequence of a message's first frame, into `q`; false: it broke the rules. */
@@ -358,7 +362,7 @@ static struct rte_mbuf *frame_trim(struct rte_mbuf *frame, uint32_t bytes)
 }
 
 /* A message in one frame, as most are: it never lies in the stream. */
-static void rx_whole(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_reader *r,
+static void rx_single_frame(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_reader *r,
 	struct rte_mbuf *frame, uint64_t now_ns)
 {
 	const uint8_t *fields = r->pos;
@@ -379,13 +383,13 @@ static void rx_whole(struct dl_rx *rx, const struct rp_frame_header *h, struct r
 	m.frames = m.seq = 0;
 	m.sent = false;
 	m.bytes = n;
-	m.answer = DL_UNANSWERED;
-	m.answer_epoch = m.q.epoch;
-	m.answer_dispatcher = m.q.dispatcher;
+	m.response = DL_NO_RESPONSE;
+	m.response_epoch = m.q.epoch;
+	m.response_dispatcher = m.q.dispatcher;
 	if (unlikely(is_too_large(rx, &m.q, extra.total))) {
 		rx->bytes_resolved += n;
 		m.bytes = 0;
-		m.answer = RP_Q_TOO_LARGE;
+		m.response = RP_Q_TOO_LARGE;
 		rte_pktmbuf_free(frame);
 	} else {
 		m.q.payload = frame_trim(frame, h->length - n + RP_FRAME_HEADER_BYTES);
@@ -398,9 +402,9 @@ static void rx_parts_complete(struct dl_rx *rx, uint64_t now_ns)
 	struct dl_msg now = {
 		.q = rx->q,
 		.bytes = rx->discard ? 0 : rx->partial_bytes,
-		.answer = rx->discard ? RP_Q_TOO_LARGE : DL_UNANSWERED,
-		.answer_epoch = rx->q.epoch,
-		.answer_dispatcher = rx->q.dispatcher,
+		.response = rx->discard ? RP_Q_TOO_LARGE : DL_NO_RESPONSE,
+		.response_epoch = rx->q.epoch,
+		.response_dispatcher = rx->q.dispatcher,
 	};
 
 	rx->q.payload = NULL;
@@ -417,7 +421,7 @@ void dl_rx_payload(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_
 	bool more = h->flags & RP_FRAME_MORE;
 
 	if (likely(!(h->flags & (RP_FRAME_CONT | RP_FRAME_MORE)))) {
-		rx_whole(rx, h, r, frame, now_ns);
+		rx_single_frame(rx, h, r, frame, now_ns);
 		return;
 	}
 	if (h->flags & RP_FRAME_CONT) {
@@ -529,7 +533,7 @@ void dl_rx_service(struct dl_rx *rx, uint64_t now_ns)
 		dl_rx_process(rx, now_ns);
 		ok = !(rx->wants & DL_RX_WANT_PROCESS);
 	}
-	ok = ok && rx_emit_took(rx);
+	ok = ok && rx_emit_hop_ack(rx);
 	if (ok && (rx->wants & DL_RX_WANT_RETURNED)) {
 		ok = rx_emit_credit(rx, RP_FRAME_RETURN);
 		if (ok)

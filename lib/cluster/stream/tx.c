@@ -52,7 +52,7 @@ void dl_tx_want(struct dl_tx *tx, uint8_t want)
 	tx->wants |= want;
 	if (rp_list_empty(&tx->dirty))
 		rp_list_push_back(&tx->peer->dirty_tx, &tx->dirty);
-	dl_peer_mark(tx->peer);
+	dl_peer_schedule(tx->peer);
 }
 
 /* The stream is given up by its flow, and closed as soon as the peer's handle is known. */
@@ -122,7 +122,7 @@ void dl_tx_service(struct dl_tx *tx)
 		tx->wants &= (uint8_t)~DL_TX_WANT_OPEN;
 		tx->peer->d->counters.streams_opened++;
 		if (tx->flow)
-			dl_flow_note(tx->flow, RP_DELIVER_NOTE_OPENED, 0);
+			dl_flow_event(tx->flow, RP_DELIVER_EVENT_OPENED, 0);
 	}
 	if ((tx->wants & DL_TX_WANT_RETURN) && tx_emit_return(tx))
 		tx->wants &= (uint8_t)~DL_TX_WANT_RETURN;
@@ -152,7 +152,7 @@ static void tx_on_opened(struct dl_tx *tx, const struct dl_opened *o, uint64_t n
 			return;
 		/* The stream is not asked for again with every message. */
 		f->reopen_ns = now_ns + p->d->config.credit_idle_ns;
-		if (dl_peer_can_unary(p))
+		if (dl_peer_can_fall_back(p))
 			dl_flow_fall_back(f, RP_DELIVER_FALLBACK_OPEN_REFUSED, now_ns);
 		else
 			dl_flow_refuse(f, (enum rp_qstatus)o->status, now_ns);
@@ -172,27 +172,27 @@ static void tx_on_opened(struct dl_tx *tx, const struct dl_opened *o, uint64_t n
 	dl_flow_update(f);
 }
 
-static void tx_on_took(struct dl_tx *tx, uint32_t seq, uint64_t now_ns)
+static void tx_on_hop_ack(struct dl_tx *tx, uint32_t seq, uint64_t now_ns)
 {
 	struct dl_peer *p = tx->peer;
 	struct rp_deliver *d = p->d;
 	struct dl_flow *f = tx->flow;
 
-	if (rp_seq_leq(seq, tx->seq_took) || rp_seq_gt(seq, tx->seq_complete)) {
+	if (rp_seq_leq(seq, tx->seq_acked) || rp_seq_gt(seq, tx->seq_complete)) {
 		dl_violation(p, RP_DELIVER_VIOLATION_SEQUENCE);
 		return;
 	}
 	if (!f) {
-		tx->seq_took = seq;
+		tx->seq_acked = seq;
 		return;
 	}
-	while (tx->seq_took != seq) {
+	while (tx->seq_acked != seq) {
 		struct dl_msg *m = dl_flow_pop(f);
 
 		RP_ASSERT(m);
-		tx->seq_took++;
+		tx->seq_acked++;
 		d->counters.took++;
-		d->ops.on_took(d->ctx, p->node, &m->q, now_ns);
+		d->ops.on_hop_ack(d->ctx, p->node, &m->q, now_ns);
 		dl_msg_free(d, m);
 	}
 	dl_flow_touch(f, now_ns);
@@ -207,11 +207,11 @@ static void tx_on_refused(struct dl_tx *tx, const struct rp_frame_header *h,
 	struct dl_flow *f = tx->flow;
 	struct dl_msg *m;
 
-	if (r->seq != tx->seq_took + 1 || rp_seq_gt(r->seq, tx->seq_complete)) {
+	if (r->seq != tx->seq_acked + 1 || rp_seq_gt(r->seq, tx->seq_complete)) {
 		dl_violation(p, RP_DELIVER_VIOLATION_SEQUENCE);
 		return;
 	}
-	tx->seq_took++;
+	tx->seq_acked++;
 	if (!f)
 		return;
 	m = dl_flow_pop(f);
@@ -317,7 +317,7 @@ void dl_tx_on_frame(
 	if (h->type == RP_FRAME_OPENED && dl_opened_read(&opened, r))
 		tx_on_opened(tx, &opened, now_ns);
 	else if (h->type == RP_FRAME_TOOK && dl_took_read(&seq, r))
-		tx_on_took(tx, seq, now_ns);
+		tx_on_hop_ack(tx, seq, now_ns);
 	else if (h->type == RP_FRAME_REFUSED && dl_refused_read(&refused, r))
 		tx_on_refused(tx, h, &refused, now_ns);
 	else if (h->type == RP_FRAME_CREDIT && dl_credit_read(&credit, r))
@@ -335,7 +335,7 @@ static struct dl_flow *timer_due(struct rp_list *list, uint64_t after_ns, uint64
 	if (rp_list_empty(list))
 		return NULL;
 	f = rp_list_entry(list->next, struct dl_flow, timer);
-	return f->stamp + after_ns <= now_ns ? f : NULL;
+	return f->progress_ns + after_ns <= now_ns ? f : NULL;
 }
 
 static void flow_quiet(struct dl_flow *f)
@@ -361,7 +361,7 @@ static void flow_idle(struct dl_flow *f)
 	tx->state = DL_TX_CLOSING;
 	dl_tx_want(tx, DL_TX_WANT_CLOSE);
 	f->peer->d->counters.idle_closes++;
-	dl_flow_note(f, RP_DELIVER_NOTE_IDLE, 0);
+	dl_flow_event(f, RP_DELIVER_EVENT_IDLE, 0);
 }
 
 void dl_tx_timers(struct rp_deliver *d, uint64_t now_ns)
@@ -370,7 +370,7 @@ void dl_tx_timers(struct rp_deliver *d, uint64_t now_ns)
 
 	while ((f = timer_due(&d->busy, d->config.stall_ns, now_ns)) != NULL) {
 		/* With no other way there is nothing better than to wait. */
-		if (dl_peer_can_unary(f->peer))
+		if (dl_peer_can_fall_back(f->peer))
 			dl_flow_fall_back(f, RP_DELIVER_FALLBACK_STALL, now_ns);
 		else
 			dl_flow_touch(f, now_ns);

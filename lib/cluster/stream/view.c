@@ -12,7 +12,7 @@ uint32_t rp_deliver_stream_slots(const struct rp_deliver *d)
 static const char *flow_state(const struct dl_flow *f)
 {
 	if (f->unary)
-		return f->unary_busy ? "unary, call open" : "unary";
+		return f->call_pending ? "fallback, call pending" : "fallback";
 	if (!f->tx)
 		return "waiting";
 	switch (f->tx->state) {
@@ -39,10 +39,10 @@ static bool flow_info(const struct dl_flow *f, struct rp_deliver_stream_info *in
 		.type = f->kind == DL_FORWARD ? RP_QMSG_FORWARD : RP_QMSG_DELIVER,
 		.state = flow_state(f),
 		.messages = f->count,
-		.done = tx ? tx->seq_took : 0,
+		.done = tx ? tx->seq_acked : 0,
 		.credit_messages = tx ? tx->msgs_limit - tx->seq_sent : 0,
 		.credit_bytes = tx ? tx->bytes_limit - tx->bytes_sent : 0,
-		.quiet_ns = now_ns - RP_MIN(f->stamp, now_ns),
+		.quiet_ns = now_ns - RP_MIN(f->progress_ns, now_ns),
 	};
 	return true;
 }
@@ -56,7 +56,7 @@ static bool rx_info(const struct dl_rx *rx, struct rp_deliver_stream_info *info)
 		.name = {rx->name, rx->name_length},
 		.type = rx->kind == RP_FRAME_FORWARD ? RP_QMSG_FORWARD : RP_QMSG_DELIVER,
 		.state = rx->resetting ? "closing"
-			 : rx->holding ? "held"
+			 : rx->paused  ? "paused"
 				       : "open",
 		.messages = rx->seq_head - rx->seq_done,
 		.done = rx->seq_done,

@@ -623,7 +623,7 @@ void rp_broker_unary_result(struct rp_broker *c, uint64_t token, bool failed, st
 
 int rp_broker_unary_in(struct rp_broker *c, uint64_t node, struct rp_span frame, uint64_t token)
 {
-	int shard = rp_deliver_unary_shard(frame.data, frame.length, c->shards);
+	int shard = rp_deliver_fallback_shard(frame.data, frame.length, c->shards);
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_FALLBACK_IN, .fallback_in = {.token = token, .node = node}};
 

@@ -18,7 +18,7 @@
 
 #include <node/conf/conf.h>
 #include <cluster/membership/node_record.h>
-#include <node/shard/shard_engine.h>
+#include <node/shard/engine.h>
 #include <net/port/port.h>
 #include <model/record.h>
 #include <node/ring/clock.h>

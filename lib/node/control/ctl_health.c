@@ -45,7 +45,7 @@ struct ctl_health {
 	/* The link shard fills this snapshot, which leaves out the queues and is therefore cheap.
 	 */
 	struct rp_engine_snapshot snapshot;
-	struct rp_engine_link_view links[RP_PEERS_MAX];
+	struct rp_engine_peer_view links[RP_PEERS_MAX];
 	bool snapshot_open;
 	uint64_t linked[RP_PEERS_MAX]; /**< nodes whose link was up in the last snapshot */
 	uint32_t linked_count;

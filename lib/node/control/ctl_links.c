@@ -28,7 +28,7 @@ static void link_sum(struct rp_ctl *ctl, struct link_item *x, uint64_t *answered
 {
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
 		for (uint32_t i = 0; i < ctl->snapshots[s].link_count; i++) {
-			const struct rp_engine_link_view *v = &ctl->snapshots[s].links_known[i];
+			const struct rp_engine_peer_view *v = &ctl->snapshots[s].links_known[i];
 
 			if (v->node != x->l.node)
 				continue;
@@ -47,7 +47,7 @@ static void line_streams(struct rp_ctl *ctl, uint64_t node, Ringpost__V1__Bundle
 {
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
 		for (uint32_t i = 0; i < ctl->snapshots[s].link_count; i++) {
-			const struct rp_engine_link_view *v = &ctl->snapshots[s].links_known[i];
+			const struct rp_engine_peer_view *v = &ctl->snapshots[s].links_known[i];
 
 			if (v->node != node)
 				continue;
@@ -122,7 +122,7 @@ static size_t lines_fill(struct rp_ctl *ctl, struct link_item *x, struct line_it
 }
 
 static void link_fill(struct rp_ctl *ctl, struct link_item *x, uint32_t shard,
-	const struct rp_engine_link_view *v)
+	const struct rp_engine_peer_view *v)
 {
 	uint64_t now_ns = ctl->snapshots[shard].now_ns, answered_ns = 0;
 

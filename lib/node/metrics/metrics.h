@@ -19,7 +19,7 @@
 #include <stdio.h>
 
 #include <node/broker/broker.h>
-#include <node/shard/shard_engine.h>
+#include <node/shard/engine.h>
 #include <api/grpc/server.h>
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>

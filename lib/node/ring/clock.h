@@ -48,11 +48,6 @@ void rp_clock_publish(struct rp_clock *c);
 void rp_clock_reader_init(struct rp_clock_reader *r, const struct rp_clock *c);
 /** Now, in ns; never less than the last reading. The reader's lcore. */
 uint64_t rp_clock_now(struct rp_clock_reader *r);
-/** Wall-clock microseconds since 1970 that belong to `now_ns`. The reader's lcore. */
-static inline uint64_t rp_clock_wall_us(const struct rp_clock_reader *r, uint64_t now_ns)
-{
-	return (uint64_t)((int64_t)now_ns + r->wall_offset_ns) / RP_NS_PER_US;
-}
 
 /*
  * Pure part, for the tests: the rate that brings a clock which stands `error_ns` behind (positive)

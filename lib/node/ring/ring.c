@@ -7,12 +7,10 @@
 #endif
 
 #include <errno.h>
-#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
-#include <time.h>
 #include <unistd.h>
 
 #include <rte_atomic.h>
@@ -32,30 +30,30 @@
 
 struct ring_backlog {
 	struct rp_ring_msg *slots;
-	uint8_t *how;
+	uint8_t *flags;
 	uint32_t size, first, length;
 };
 
-/** One direction between two ends. */
+/** One direction between two endpoints. */
 struct ring_pair {
 	/* Set at creation, read by both. */
 	struct rte_ring *ring;
-	/** Per slot of the ring, how its message was sent; NULL between shards. Written before the
-	 * enqueue, read before the dequeue, ordered by the ring's own tails. */
-	uint8_t *how;
-	uint32_t normal_slots, reserve_slots, answer_slots;
+	/** Per slot of the ring, flags its message was sent; NULL between shards. Written before
+	 * the enqueue, read before the dequeue, ordered by the ring's own tails. */
+	uint8_t *flags;
+	uint32_t normal_slots, reserve_slots, response_slots;
 
 	/* Producer only. */
 	uint32_t in_ring[3] __rte_cache_aligned; /**< by class, as of `seen_tail` */
 	uint32_t seen_tail;			 /**< the consumer's tail that is accounted for */
-	uint32_t asked;				 /**< answers that this side waits for */
-	uint32_t owed;				 /**< answers that this side owes */
+	uint32_t requests_pending;		 /**< answers that this side waits for */
+	uint32_t responses_owed;		 /**< answers that this side owes */
 	bool waits;				 /**< something was refused or is in the backlog */
 	uint32_t waits_tail;			 /**< the consumer's tail when that was found */
 	struct ring_backlog backlog;
 
 	/* Producer sets, consumer clears. */
-	uint32_t starved __rte_cache_aligned;
+	uint32_t wants_space __rte_cache_aligned;
 };
 
 struct rp_ring_endpoint {
@@ -67,7 +65,7 @@ struct rp_ring_endpoint {
 	struct ring_pair *in[RP_RING_ENDPOINTS_MAX];
 
 	/* Owner only. */
-	uint64_t sent_to __rte_cache_aligned; /**< ends to look after at the next flush */
+	uint64_t sent_to __rte_cache_aligned; /**< endpoints to look after at the next flush */
 	uint64_t taken_from;
 	uint64_t backlog_to;
 	unsigned next_from;
@@ -80,9 +78,8 @@ struct rp_ring_endpoint {
 };
 
 struct rp_ring_set {
-	unsigned shard_count;
 	uint32_t instance;
-	struct rp_ring_endpoint *ends[RP_RING_ENDPOINTS_MAX];
+	struct rp_ring_endpoint *endpoints[RP_RING_ENDPOINTS_MAX];
 };
 
 #define RING_BIT(id) (UINT64_C(1) << (id))
@@ -111,9 +108,9 @@ static void ring_pair_free(struct ring_pair *p)
 	if (!p)
 		return;
 	rte_ring_free(p->ring);
-	free(p->how);
+	free(p->flags);
 	free(p->backlog.slots);
-	free(p->backlog.how);
+	free(p->backlog.flags);
 	free(p);
 }
 
@@ -134,17 +131,17 @@ static struct ring_pair *ring_pair_create(
 	if (!p->ring)
 		goto fail;
 	if (control) {
-		p->answer_slots = c->control_answer_slots;
+		p->response_slots = c->control_response_slots;
 		p->reserve_slots = c->control_reserve_slots;
-		p->normal_slots = slots - p->answer_slots - p->reserve_slots;
-		p->how = ring_zalloc(p->ring->size);
-		if (!p->how)
+		p->normal_slots = slots - p->response_slots - p->reserve_slots;
+		p->flags = ring_zalloc(p->ring->size);
+		if (!p->flags)
 			goto fail;
 	}
 	p->backlog.size = control ? c->control_backlog_slots : c->shard_backlog_slots;
 	p->backlog.slots = ring_zalloc(p->backlog.size * sizeof(struct rp_ring_msg));
-	p->backlog.how = ring_zalloc(p->backlog.size);
-	if (!p->backlog.slots || !p->backlog.how)
+	p->backlog.flags = ring_zalloc(p->backlog.size);
+	if (!p->backlog.slots || !p->backlog.flags)
 		goto fail;
 	return p;
 fail:
@@ -152,7 +149,7 @@ fail:
 	return NULL;
 }
 
-static struct rp_ring_endpoint *ring_end_create(struct rp_ring_set *x, unsigned id)
+static struct rp_ring_endpoint *endpoint_create(struct rp_ring_set *x, unsigned id)
 {
 	struct rp_ring_endpoint *e = ring_zalloc(sizeof(*e));
 
@@ -176,8 +173,8 @@ static int ring_config_complete(struct rp_ring_config *c)
 		c->control_slots = RING_CONTROL_SLOTS;
 	if (c->control_reserve_slots == 0)
 		c->control_reserve_slots = RP_MAX(c->control_slots / 8, 1u);
-	if (c->control_answer_slots == 0)
-		c->control_answer_slots = RP_MAX(c->control_slots / 2, 1u);
+	if (c->control_response_slots == 0)
+		c->control_response_slots = RP_MAX(c->control_slots / 2, 1u);
 	if (c->control_backlog_slots == 0)
 		c->control_backlog_slots = RING_CONTROL_BACKLOG;
 	if (c->shard_slots == 0)
@@ -188,7 +185,7 @@ static int ring_config_complete(struct rp_ring_config *c)
 		c->control_backlog_slots > RING_SLOTS_MAX ||
 		c->shard_backlog_slots > RING_SLOTS_MAX)
 		return -EINVAL;
-	if ((uint64_t)c->control_reserve_slots + c->control_answer_slots >= c->control_slots)
+	if ((uint64_t)c->control_reserve_slots + c->control_response_slots >= c->control_slots)
 		return -EINVAL;
 	return 0;
 }
@@ -199,13 +196,13 @@ static int ring_connect(struct rp_ring_set *x, const struct rp_ring_config *c)
 		for (unsigned to = 0; to < RP_RING_ENDPOINTS_MAX; to++) {
 			struct ring_pair *p;
 
-			if (from == to || !x->ends[from] || !x->ends[to])
+			if (from == to || !x->endpoints[from] || !x->endpoints[to])
 				continue;
 			p = ring_pair_create(x, c, from, to);
 			if (!p)
 				return -ENOMEM;
-			x->ends[from]->out[to] = p;
-			x->ends[to]->in[from] = p;
+			x->endpoints[from]->out[to] = p;
+			x->endpoints[to]->in[from] = p;
 		}
 	}
 	return 0;
@@ -233,13 +230,12 @@ struct rp_ring_set *rp_ring_set_create(const struct rp_ring_config *config)
 	x = calloc(1, sizeof(*x));
 	if (!x)
 		return NULL;
-	x->shard_count = c.shard_count;
 	x->instance = __atomic_fetch_add(&instances, 1, __ATOMIC_RELAXED);
 	for (unsigned id = 0; id < RP_RING_ENDPOINTS_MAX && !error; id++) {
 		if (id >= c.shard_count && id != RP_RING_CONTROL)
 			continue;
-		x->ends[id] = ring_end_create(x, id);
-		if (!x->ends[id])
+		x->endpoints[id] = endpoint_create(x, id);
+		if (!x->endpoints[id])
 			error = errno == EMFILE ? -EMFILE : -ENOMEM;
 	}
 	if (!error)
@@ -257,7 +253,7 @@ void rp_ring_set_destroy(struct rp_ring_set *x)
 	if (!x)
 		return;
 	for (unsigned id = 0; id < RP_RING_ENDPOINTS_MAX; id++) {
-		struct rp_ring_endpoint *e = x->ends[id];
+		struct rp_ring_endpoint *e = x->endpoints[id];
 
 		if (!e)
 			continue;
@@ -271,18 +267,13 @@ void rp_ring_set_destroy(struct rp_ring_set *x)
 
 struct rp_ring_endpoint *rp_ring_endpoint(struct rp_ring_set *x, unsigned id)
 {
-	RP_ASSERT(id < RP_RING_ENDPOINTS_MAX && x->ends[id]);
-	return x->ends[id];
+	RP_ASSERT(id < RP_RING_ENDPOINTS_MAX && x->endpoints[id]);
+	return x->endpoints[id];
 }
 
 unsigned rp_ring_endpoint_id(const struct rp_ring_endpoint *e)
 {
 	return e->id;
-}
-
-unsigned rp_ring_shard_count(const struct rp_ring_set *x)
-{
-	return x->shard_count;
 }
 
 /* ---- tokens ---- */
@@ -292,17 +283,17 @@ static uint32_t ring_consumer_tail(const struct ring_pair *p)
 	return __atomic_load_n(&p->ring->cons.tail, __ATOMIC_ACQUIRE);
 }
 
-/** Looks at how far the consumer is, and gives back the tokens of what it has taken out. */
+/** Looks at flags far the consumer is, and gives back the tokens of what it has taken out. */
 static void ring_reclaim(struct ring_pair *p)
 {
 	uint32_t tail = ring_consumer_tail(p);
 
-	if (!p->how) {
+	if (!p->flags) {
 		p->seen_tail = tail;
 		return;
 	}
 	for (; p->seen_tail != tail; p->seen_tail++) {
-		unsigned class = p->how[p->seen_tail & p->ring->mask] & RP_RING_CLASS_MASK;
+		unsigned class = p->flags[p->seen_tail & p->ring->mask] & RP_RING_CLASS_MASK;
 
 		RP_ASSERT(p->in_ring[class] > 0);
 		p->in_ring[class]--;
@@ -314,7 +305,7 @@ static uint32_t ring_slots(const struct ring_pair *p, unsigned class)
 {
 	uint32_t both, left;
 
-	if (!p->how)
+	if (!p->flags)
 		return p->ring->capacity - (p->ring->prod.head - p->seen_tail);
 	both = p->in_ring[RP_RING_NORMAL] + p->in_ring[RP_RING_RESERVE];
 	left = p->normal_slots + p->reserve_slots - both;
@@ -324,14 +315,14 @@ static uint32_t ring_slots(const struct ring_pair *p, unsigned class)
 }
 
 /** Answer slots of the ring that comes back which a message of this class may hold in addition. */
-static uint32_t ring_ask_budget(const struct rp_ring_endpoint *e, unsigned to, unsigned class)
+static uint32_t request_budget(const struct rp_ring_endpoint *e, unsigned to, unsigned class)
 {
 	const struct ring_pair *p = e->out[to];
-	uint32_t most = e->in[to]->answer_slots;
+	uint32_t most = e->in[to]->response_slots;
 
 	if (class == RP_RING_NORMAL)
 		most -= most / 8;
-	return p->asked < most ? most - p->asked : 0;
+	return p->requests_pending < most ? most - p->requests_pending : 0;
 }
 
 /**
@@ -342,7 +333,7 @@ static void ring_wait_for(struct ring_pair *p)
 {
 	p->waits = true;
 	p->waits_tail = p->seen_tail;
-	__atomic_store_n(&p->starved, 1, __ATOMIC_RELAXED);
+	__atomic_store_n(&p->wants_space, 1, __ATOMIC_RELAXED);
 }
 
 uint32_t rp_ring_backlog(const struct rp_ring_endpoint *e, unsigned to)
@@ -350,37 +341,37 @@ uint32_t rp_ring_backlog(const struct rp_ring_endpoint *e, unsigned to)
 	return e->out[to]->backlog.length;
 }
 
-uint32_t rp_ring_space(struct rp_ring_endpoint *e, unsigned to, unsigned how)
+uint32_t rp_ring_space(struct rp_ring_endpoint *e, unsigned to, unsigned flags)
 {
 	struct ring_pair *p = e->out[to];
-	unsigned class = how & RP_RING_CLASS_MASK;
+	unsigned class = flags & RP_RING_CLASS_MASK;
 	uint32_t n = 0;
 
 	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && p);
 	if (class == RP_RING_RESPONSE)
-		return p->owed;
+		return p->responses_owed;
 	ring_reclaim(p);
 	if (p->backlog.length == 0)
 		n = ring_slots(p, class);
-	if (!p->how || class == RP_RING_RESERVE)
+	if (!p->flags || class == RP_RING_RESERVE)
 		n += p->backlog.size - p->backlog.length;
 	if (n == 0)
 		ring_wait_for(p);
-	if (how & RP_RING_REQUEST)
-		n = RP_MIN(n, ring_ask_budget(e, to, class));
+	if (flags & RP_RING_REQUEST)
+		n = RP_MIN(n, request_budget(e, to, class));
 	return n;
 }
 
 /* ---- sending ---- */
 
 static void ring_enqueue(
-	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned how)
+	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned flags)
 {
 	struct ring_pair *p = e->out[to];
 
-	if (p->how) {
-		p->how[p->ring->prod.head & p->ring->mask] = (uint8_t)how;
-		p->in_ring[how & RP_RING_CLASS_MASK]++;
+	if (p->flags) {
+		p->flags[p->ring->prod.head & p->ring->mask] = (uint8_t)flags;
+		p->in_ring[flags & RP_RING_CLASS_MASK]++;
 	}
 	RP_ASSERT(rte_ring_sp_enqueue_bulk_elem(p->ring, m, sizeof(*m), 1, NULL) == 1);
 	e->sent_to |= RING_BIT(to);
@@ -392,12 +383,12 @@ static void ring_backlog_move(struct rp_ring_endpoint *e, unsigned to)
 {
 	struct ring_pair *p = e->out[to];
 	struct ring_backlog *b = &p->backlog;
-	uint32_t room;
+	uint32_t space;
 
 	ring_reclaim(p);
-	room = ring_slots(p, RP_RING_RESERVE);
-	for (; b->length > 0 && room > 0; room--) {
-		ring_enqueue(e, to, &b->slots[b->first], b->how[b->first]);
+	space = ring_slots(p, RP_RING_RESERVE);
+	for (; b->length > 0 && space > 0; space--) {
+		ring_enqueue(e, to, &b->slots[b->first], b->flags[b->first]);
 		b->first = (b->first + 1) % b->size;
 		b->length--;
 	}
@@ -408,7 +399,7 @@ static void ring_backlog_move(struct rp_ring_endpoint *e, unsigned to)
 }
 
 static bool ring_backlog_push(
-	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned how)
+	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned flags)
 {
 	struct ring_pair *p = e->out[to];
 	struct ring_backlog *b = &p->backlog;
@@ -419,7 +410,7 @@ static bool ring_backlog_push(
 		return false;
 	at = (b->first + b->length++) % b->size;
 	b->slots[at] = *m;
-	b->how[at] = (uint8_t)how;
+	b->flags[at] = (uint8_t)flags;
 	e->backlog_to |= RING_BIT(to);
 	ring_count(&e->stats.backlogged, 1);
 	return true;
@@ -439,38 +430,39 @@ static int ring_send_shard(struct rp_ring_endpoint *e, unsigned to, const struct
 	return -ENOBUFS;
 }
 
-int rp_ring_send(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned how)
+int rp_ring_send(
+	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned flags)
 {
 	struct ring_pair *p = e->out[to];
-	unsigned class = how & RP_RING_CLASS_MASK;
+	unsigned class = flags & RP_RING_CLASS_MASK;
 
 	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && p && class <= RP_RING_RESPONSE);
 	if (p->backlog.length > 0)
 		ring_backlog_move(e, to);
 	else
 		ring_reclaim(p);
-	if (!p->how) {
-		RP_ASSERT(how == RP_RING_NORMAL);
+	if (!p->flags) {
+		RP_ASSERT(flags == RP_RING_NORMAL);
 		return ring_send_shard(e, to, m);
 	}
 	if (class == RP_RING_RESPONSE) {
-		RP_ASSERT(!(how & RP_RING_REQUEST) && p->owed > 0);
-		p->owed--;
-		ring_enqueue(e, to, m, how);
+		RP_ASSERT(!(flags & RP_RING_REQUEST) && p->responses_owed > 0);
+		p->responses_owed--;
+		ring_enqueue(e, to, m, flags);
 		return 0;
 	}
-	if ((how & RP_RING_REQUEST) && ring_ask_budget(e, to, class) == 0)
+	if ((flags & RP_RING_REQUEST) && request_budget(e, to, class) == 0)
 		goto refused;
 	if (p->backlog.length == 0 && ring_slots(p, class) > 0) {
-		ring_enqueue(e, to, m, how);
+		ring_enqueue(e, to, m, flags);
 	} else if (class == RP_RING_NORMAL) {
 		ring_wait_for(p);
 		goto refused;
-	} else if (!ring_backlog_push(e, to, m, how)) {
+	} else if (!ring_backlog_push(e, to, m, flags)) {
 		goto refused;
 	}
-	if (how & RP_RING_REQUEST)
-		p->asked++;
+	if (flags & RP_RING_REQUEST)
+		p->requests_pending++;
 	return 0;
 refused:
 	ring_count(&e->stats.no_token, 1);
@@ -486,7 +478,7 @@ int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_m
 
 /* ---- receiving ---- */
 
-static uint32_t ring_waiting_in(const struct ring_pair *p)
+static uint32_t ring_unread(const struct ring_pair *p)
 {
 	return __atomic_load_n(&p->ring->prod.tail, __ATOMIC_ACQUIRE) - p->ring->cons.head;
 }
@@ -499,19 +491,19 @@ unsigned rp_ring_recv(
 
 	RP_ASSERT(from < RP_RING_ENDPOINTS_MAX && p);
 	/* Read once: the producer goes on meanwhile. */
-	n = ring_waiting_in(p);
+	n = ring_unread(p);
 	n = RP_MIN(n, max);
 	if (n == 0)
 		return 0;
-	for (uint32_t i = 0; p->how && i < n; i++) {
-		unsigned how = p->how[(p->ring->cons.head + i) & p->ring->mask];
+	for (uint32_t i = 0; p->flags && i < n; i++) {
+		unsigned flags = p->flags[(p->ring->cons.head + i) & p->ring->mask];
 
-		if ((how & RP_RING_CLASS_MASK) == RP_RING_RESPONSE) {
-			RP_ASSERT(back->asked > 0);
-			back->asked--;
+		if ((flags & RP_RING_CLASS_MASK) == RP_RING_RESPONSE) {
+			RP_ASSERT(back->requests_pending > 0);
+			back->requests_pending--;
 		}
-		if (how & RP_RING_REQUEST)
-			back->owed++;
+		if (flags & RP_RING_REQUEST)
+			back->responses_owed++;
 	}
 	RP_ASSERT(rte_ring_sc_dequeue_bulk_elem(p->ring, out, sizeof(*out), n, NULL) == n);
 	e->taken_from |= RING_BIT(from);
@@ -540,7 +532,7 @@ unsigned rp_ring_recv_any(
 
 /* ---- wake-ups ---- */
 
-static void ring_ring(struct rp_ring_endpoint *e, struct rp_ring_endpoint *sleeper)
+static void wake_if_sleeping(struct rp_ring_endpoint *e, struct rp_ring_endpoint *sleeper)
 {
 	uint64_t one = 1;
 
@@ -565,20 +557,20 @@ uint32_t rp_ring_flush(struct rp_ring_endpoint *e)
 	}
 	if ((e->sent_to | e->taken_from) == 0)
 		return left;
-	/* What was put into and taken out of the rings is visible before `sleeping` and `starved`
-	 * are read: the other half of the handshake in rp_ring_sleep_begin(). */
+	/* What was put into and taken out of the rings is visible before `sleeping` and
+	 * `wants_space` are read: the other half of the handshake in rp_ring_sleep_begin(). */
 	rte_smp_mb();
 	for (uint64_t m = e->sent_to; m != 0; m &= m - 1)
-		ring_ring(e, e->x->ends[__builtin_ctzll(m)]);
+		wake_if_sleeping(e, e->x->endpoints[__builtin_ctzll(m)]);
 	for (uint64_t m = e->taken_from; m != 0; m &= m - 1) {
 		unsigned from = (unsigned)__builtin_ctzll(m);
 		struct ring_pair *p = e->in[from];
 
-		if (__atomic_load_n(&p->starved, __ATOMIC_RELAXED) == 0)
+		if (__atomic_load_n(&p->wants_space, __ATOMIC_RELAXED) == 0)
 			continue;
-		/* Cleared before `sleeping` is read: the other half of ring_starve(). */
-		__atomic_exchange_n(&p->starved, 0, __ATOMIC_SEQ_CST);
-		ring_ring(e, e->x->ends[from]);
+		/* Cleared before `sleeping` is read: the other half of rearm_space_wakeups(). */
+		__atomic_exchange_n(&p->wants_space, 0, __ATOMIC_SEQ_CST);
+		wake_if_sleeping(e, e->x->endpoints[from]);
 	}
 	e->sent_to = e->taken_from = 0;
 	return left;
@@ -593,7 +585,7 @@ bool rp_ring_pending(struct rp_ring_endpoint *e)
 
 		if (!p)
 			continue;
-		if (ring_waiting_in(e->in[id]) > 0)
+		if (ring_unread(e->in[id]) > 0)
 			found = true;
 		if (p->waits && ring_consumer_tail(p) != p->waits_tail) {
 			p->waits = false;
@@ -613,18 +605,18 @@ int rp_ring_fd(const struct rp_ring_endpoint *e)
  * the look on which a refusal rests may have found the flag after it: it cleared it and rang
  * nobody, as this end was awake, and would not ring for what it takes out next.
  */
-static void ring_starve(struct rp_ring_endpoint *e)
+static void rearm_space_wakeups(struct rp_ring_endpoint *e)
 {
 	for (unsigned id = 0; id < RP_RING_ENDPOINTS_MAX; id++)
 		if (e->out[id] && e->out[id]->waits)
-			__atomic_store_n(&e->out[id]->starved, 1, __ATOMIC_SEQ_CST);
+			__atomic_store_n(&e->out[id]->wants_space, 1, __ATOMIC_SEQ_CST);
 }
 
 bool rp_ring_sleep_begin(struct rp_ring_endpoint *e)
 {
 	rp_ring_flush(e);
 	__atomic_store_n(&e->sleeping, 1, __ATOMIC_SEQ_CST);
-	ring_starve(e);
+	rearm_space_wakeups(e);
 	rte_smp_mb();
 	if (rp_ring_pending(e)) {
 		__atomic_store_n(&e->sleeping, 0, __ATOMIC_SEQ_CST);
@@ -644,30 +636,14 @@ void rp_ring_sleep_end(struct rp_ring_endpoint *e)
 		RP_ASSERT(errno == EAGAIN || errno == EINTR);
 }
 
-bool rp_ring_sleep(struct rp_ring_endpoint *e, uint64_t timeout_ns)
-{
-	struct pollfd pfd = {.fd = e->fd, .events = POLLIN};
-	struct timespec ts = {
-		.tv_sec = (time_t)(timeout_ns / RP_NS_PER_S),
-		.tv_nsec = (long)(timeout_ns % RP_NS_PER_S),
-	};
-	int n;
-
-	if (!rp_ring_sleep_begin(e))
-		return true;
-	n = ppoll(&pfd, 1, timeout_ns == RP_NEVER ? NULL : &ts, NULL);
-	rp_ring_sleep_end(e);
-	return n > 0 || rp_ring_pending(e);
-}
-
 void rp_ring_wake(struct rp_ring_set *x, unsigned to)
 {
 	uint64_t one = 1;
 	ssize_t n;
 
-	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && x->ends[to]);
+	RP_ASSERT(to < RP_RING_ENDPOINTS_MAX && x->endpoints[to]);
 	do {
-		n = write(x->ends[to]->fd, &one, sizeof(one));
+		n = write(x->endpoints[to]->fd, &one, sizeof(one));
 	} while (n < 0 && errno == EINTR);
 }
 
@@ -682,7 +658,8 @@ void rp_ring_usage(
 	const struct rp_ring_set *x, unsigned from, unsigned to, uint32_t *used, uint32_t *size)
 {
 	const struct rp_ring_endpoint *e =
-		from < RP_RING_ENDPOINTS_MAX && to < RP_RING_ENDPOINTS_MAX ? x->ends[from] : NULL;
+		from < RP_RING_ENDPOINTS_MAX && to < RP_RING_ENDPOINTS_MAX ? x->endpoints[from]
+									   : NULL;
 	const struct ring_pair *p = e ? e->out[to] : NULL;
 
 	*used = p ? rte_ring_count(p->ring) : 0;

@@ -32,12 +32,12 @@
  *     here; NORMAL asks may hold all but an eighth of them, RESERVE asks all.
  *   - Class ANSWER answers one message received with RP_RING_REQUEST, exactly one for each.
  *
- * Answers always fit. At any moment the answers that lie in a ring were each asked for by a message
- * whose answer slot is still held by the asker, so there are at most a of them; NORMAL and RESERVE
- * together are at most n + r by the first rule; a + n + r = N. So send() of an ANSWER never fails,
- * no side ever waits with an answer in its hand, and both sides can always go on draining what
- * comes in: there is no cycle of waits. RP_ASSERT holds the callers to "exactly one answer for each
- * ask".
+ * Answers always fit. At any moment the answers that lie in a ring were each requests_pending for
+ * by a message whose answer slot is still held by the asker, so there are at most a of them; NORMAL
+ * and RESERVE together are at most n + r by the first rule; a + n + r = N. So send() of an ANSWER
+ * never fails, no side ever waits with an answer in its hand, and both sides can always go on
+ * draining what comes in: there is no cycle of waits. RP_ASSERT holds the callers to "exactly one
+ * answer for each ask".
  *
  * Shard<->shard rings have no classes. When the ring is full, send() puts the message into a
  * bounded backlog of the sender, in order; flush() moves it on; the sender goes on draining its own
@@ -86,11 +86,11 @@ struct rp_ring_config {
 	int shard_socket[RP_SHARDS_MAX]; /**< of the rings that the shard reads */
 	uint32_t control_slots; /**< N of each control<->shard ring; 0 = 8191 (2^n - 1 wastes none)
 				 */
-	uint32_t control_reserve_slots; /**< r; 0 = N / 8 */
-	uint32_t control_answer_slots;	/**< a; 0 = N / 2; n = N - r - a must be >= 1 */
-	uint32_t control_backlog_slots; /**< for RESERVE messages of either side; 0 = 4096 */
-	uint32_t shard_slots;		/**< of each shard->shard ring; 0 = 1023 */
-	uint32_t shard_backlog_slots;	/**< of each shard->shard backlog; 0 = 1024 */
+	uint32_t control_reserve_slots;	 /**< r; 0 = N / 8 */
+	uint32_t control_response_slots; /**< a; 0 = N / 2; n = N - r - a must be >= 1 */
+	uint32_t control_backlog_slots;	 /**< for RESERVE messages of either side; 0 = 4096 */
+	uint32_t shard_slots;		 /**< of each shard->shard ring; 0 = 1023 */
+	uint32_t shard_backlog_slots;	 /**< of each shard->shard backlog; 0 = 1024 */
 };
 
 /** Returns the bytes of DPDK memory that the rings of `shards` shards take at default sizes. */
@@ -104,26 +104,25 @@ void rp_ring_set_destroy(struct rp_ring_set *x);
 /** borrow, valid until destroy; RP_ASSERT on an id that does not exist. */
 struct rp_ring_endpoint *rp_ring_endpoint(struct rp_ring_set *x, unsigned id);
 unsigned rp_ring_endpoint_id(const struct rp_ring_endpoint *e);
-unsigned rp_ring_shard_count(const struct rp_ring_set *x);
 
 /**
  * Copies *m into the ring to `to` (not this end itself). take on 0: what the message holds (mbufs)
  * is the receiver's. -EAGAIN: out of tokens, hold it and try again when rp_ring_space() is not 0
- * (the end is woken for that); -ENOBUFS: shard->shard, ring and backlog full. `how` is an
+ * (the end is woken for that); -ENOBUFS: shard->shard, ring and backlog full. `flags` is an
  * enum rp_ring_how; between shards it must be RP_RING_NORMAL.
  */
 int rp_ring_send(
-	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned how);
+	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned flags);
 
-/** rp_ring_send() with the `how` of m->type (between shards: NORMAL). */
+/** rp_ring_send() with the `flags` of m->type (between shards: NORMAL). */
 int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m);
 
 /**
- * How many messages sent with `how` would be taken now; UINT32_MAX is never returned. For ANSWER:
- * how many answers are owed to `to`. 0 also marks the end as one that waits for tokens, so that it
- * is woken when there are some.
+ * How many messages sent with `flags` would be taken now; UINT32_MAX is never returned. For ANSWER:
+ * flags many answers are responses_owed to `to`. 0 also marks the end as one that waits for tokens,
+ * so that it is woken when there are some.
  */
-uint32_t rp_ring_space(struct rp_ring_endpoint *e, unsigned to, unsigned how);
+uint32_t rp_ring_space(struct rp_ring_endpoint *e, unsigned to, unsigned flags);
 
 /** Up to `max` messages of one sender, oldest first. take: what they hold is the caller's. */
 unsigned rp_ring_recv(
@@ -149,7 +148,7 @@ uint32_t rp_ring_flush(struct rp_ring_endpoint *e);
  */
 bool rp_ring_pending(struct rp_ring_endpoint *e);
 
-/** The eventfd of this end (borrow), for epoll; readable when it was rung. */
+/** The eventfd of this end (borrow), for epoll; readable when it was is_woken. */
 int rp_ring_fd(const struct rp_ring_endpoint *e);
 
 /**
@@ -160,16 +159,11 @@ bool rp_ring_sleep_begin(struct rp_ring_endpoint *e);
 /** Declares this end awake and clears its eventfd. Harmless when it did not sleep. */
 void rp_ring_sleep_end(struct rp_ring_endpoint *e);
 
-/**
- * Both in one for a thread that has nothing else to wait for: sleeps until rung or for `timeout_ns`
- * (RP_NEVER: until rung). True when there is something to do. The caller sets its timer slack.
- */
-bool rp_ring_sleep(struct rp_ring_endpoint *e, uint64_t timeout_ns);
-
 /** Wakes end `to`, asleep or not (a stop, a signal). Any thread. */
 void rp_ring_wake(struct rp_ring_set *x, unsigned to);
 
-/** Messages in the ring between two ends, and how many it takes; 0, 0: there is none. Any thread.
+/** Messages in the ring between two endpoints, and flags many it takes; 0, 0: there is none. Any
+ * thread.
  */
 void rp_ring_usage(
 	const struct rp_ring_set *x, unsigned from, unsigned to, uint32_t *used, uint32_t *size);

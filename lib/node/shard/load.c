@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "load_priv.h"
 
-/** A turn that took longer was held up: it has a bound on its work. */
+/** A iterate that took longer was held up: it has a bound on its work. */
 #define SLOW_NS RP_NS_PER_MS
 
 void shard_load_init(struct shard_load *l, uint64_t tsc_hz, uint64_t now_ns)
@@ -9,7 +9,7 @@ void shard_load_init(struct shard_load *l, uint64_t tsc_hz, uint64_t now_ns)
 	*l = (struct shard_load){.tsc_hz = tsc_hz, .begin_ns = now_ns};
 }
 
-void shard_load_turn(struct shard_load *l, bool busy, uint64_t took_ns)
+void shard_load_iteration(struct shard_load *l, bool busy, uint64_t took_ns)
 {
 	l->loop.loops++;
 	l->loop.slow_loops += took_ns > SLOW_NS;
@@ -21,7 +21,7 @@ void shard_load_turn(struct shard_load *l, bool busy, uint64_t took_ns)
 	}
 }
 
-void shard_load_second(struct shard_load *l, uint64_t messages, uint64_t now_ns)
+void shard_load_sample(struct shard_load *l, uint64_t messages, uint64_t now_ns)
 {
 	uint64_t took_ns = now_ns - l->begin_ns, busy_ns = l->loop.busy_ns - l->busy_ns;
 	uint64_t items = l->loop.items - l->items;

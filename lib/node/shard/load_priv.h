@@ -3,13 +3,13 @@
 
 /*
  * How busy the loop is, and with what. The shard's lcore alone; what is kept by the second is made
- * once a second, so that a turn adds to counters only.
+ * once a second, so that a iterate adds to counters only.
  */
 
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <node/shard/shard_engine.h>
+#include <node/shard/engine.h>
 
 struct shard_load {
 	struct rp_engine_loop loop;
@@ -19,15 +19,15 @@ struct shard_load {
 };
 
 void shard_load_init(struct shard_load *l, uint64_t tsc_hz, uint64_t now_ns);
-/** A turn ended that took so long. */
-void shard_load_turn(struct shard_load *l, bool busy, uint64_t took_ns);
+/** A iterate ended that took so long. */
+void shard_load_iteration(struct shard_load *l, bool busy, uint64_t took_ns);
 /** The second is over. */
 static inline bool shard_load_due(const struct shard_load *l, uint64_t now_ns)
 {
 	return now_ns - l->begin_ns >= RP_NS_PER_S;
 }
-/** Ends it, between turns: `messages` were put or sent here since the start. */
-void shard_load_second(struct shard_load *l, uint64_t messages, uint64_t now_ns);
+/** Ends it, between iterations: `messages` were put or sent here since the start. */
+void shard_load_sample(struct shard_load *l, uint64_t messages, uint64_t now_ns);
 
 /** A burst that had some. */
 static inline void shard_load_burst(struct shard_load *l, struct rp_engine_bursts *b, unsigned n)

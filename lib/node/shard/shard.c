@@ -15,12 +15,12 @@
 #include <node/shard/shard.h>
 
 #include "load_priv.h"
-#include "rest_priv.h"
+#include "sleep_priv.h"
 
 #define BURST 32
-/** Messages of the rings in one turn. */
+/** Messages of the rings in one iterate. */
 #define RING_BUDGET 64
-/** Bursts that one port may bring in one turn, before the others have theirs. */
+/** Bursts that one port may bring in one iterate, before the others have theirs. */
 #define RX_BURSTS_MAX 4
 /** Floor of retransmission towards appliances, and how long a loop gap is remembered. */
 #define RTO_FLOOR_NS (5 * RP_NS_PER_MS)
@@ -29,7 +29,7 @@
 
 struct rp_shard {
 	struct rp_engine *engine;
-	struct rp_ring_endpoint *end;
+	struct rp_ring_endpoint *endpoint;
 	struct rp_clock_reader clock;
 	struct rp_port_queue *ports[RP_ENGINE_PORTS_MAX]; /* NULL: another shard's queue is used */
 	uint32_t port_count;
@@ -43,7 +43,7 @@ struct rp_shard {
 	/* Loop gaps: two windows, so that the worst of the last ten seconds is always known. */
 	uint64_t gap_ns_max[2], gap_window_ns, rto_floor_ns;
 	struct shard_load load;
-	_Atomic uint32_t turns; /* written by the shard, read by any thread */
+	_Atomic uint32_t iterations; /* written by the shard, read by any thread */
 	/* Written by any thread. */
 	_Alignas(RP_CACHE_LINE) atomic_bool stop;
 	struct rp_ring_set *rings;
@@ -55,14 +55,14 @@ static int shard_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
 	struct rp_shard *s = ctx;
 
-	return rp_ring_post(s->end, to == RP_ENGINE_CONTROL ? RP_RING_CONTROL : to, m);
+	return rp_ring_post(s->endpoint, to == RP_ENGINE_CONTROL ? RP_RING_CONTROL : to, m);
 }
 
-static bool shard_behind(void *ctx)
+static bool shard_congested(void *ctx)
 {
 	struct rp_shard *s = ctx;
 
-	return rp_ring_backlog(s->end, RP_RING_CONTROL) > 0;
+	return rp_ring_backlog(s->endpoint, RP_RING_CONTROL) > 0;
 }
 
 static void shard_random(void *ctx, void *out, size_t length)
@@ -79,7 +79,7 @@ static void shard_random(void *ctx, void *out, size_t length)
 	}
 }
 
-static int shard_tapped(void *ctx, struct rte_mbuf *block)
+static int shard_send_capture(void *ctx, struct rte_mbuf *block)
 {
 	struct rp_ring_msg m = {.type = RP_RING_MSG_CAPTURE, .mbuf = block};
 
@@ -88,7 +88,7 @@ static int shard_tapped(void *ctx, struct rte_mbuf *block)
 
 static const struct rp_engine_ops shard_engine_ops = {
 	.post = shard_post,
-	.behind = shard_behind,
+	.behind = shard_congested,
 	.random = shard_random,
 };
 
@@ -102,14 +102,14 @@ struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 	if (!s)
 		return NULL;
 	*s = (struct rp_shard){
-		.end = rp_ring_endpoint(config->rings, engine.shard),
+		.endpoint = rp_ring_endpoint(config->rings, engine.shard),
 		.port_count = engine.port_count,
 		.ktcp = config->ktcp,
 		.poll = config->poll,
 		.idle_spin_ns = config->idle_spin_ns,
 		.rings = config->rings,
 	};
-	s->tap = (struct rp_tap){.post = shard_tapped, .ctx = s};
+	s->tap = (struct rp_tap){.post = shard_send_capture, .ctx = s};
 	rp_clock_reader_init(&s->clock, config->clock);
 	engine.ports_foreign = 0;
 	for (uint32_t i = 0; i < s->port_count; i++) {
@@ -135,18 +135,18 @@ void rp_shard_destroy(struct rp_shard *s)
 	free(s);
 }
 
-uint32_t rp_shard_turns(const struct rp_shard *s)
+uint32_t rp_shard_iterations(const struct rp_shard *s)
 {
-	return atomic_load_explicit(&s->turns, memory_order_relaxed);
+	return atomic_load_explicit(&s->iterations, memory_order_relaxed);
 }
 
 void rp_shard_request_stop(struct rp_shard *s)
 {
 	atomic_store(&s->stop, true);
-	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->end));
+	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->endpoint));
 }
 
-/* ---- one turn ---- */
+/* ---- one iterate ---- */
 
 static void on_impair(struct rp_shard *s, const struct rp_ring_msg *m)
 {
@@ -172,7 +172,7 @@ static void on_tap(struct rp_shard *s, const struct rp_ring_msg *m)
 	shard_post(s, RP_ENGINE_CONTROL, &done);
 }
 
-/* Frames of one turn differ in time, which a capture is read for. */
+/* Frames of one iterate differ in time, which a capture is read for. */
 static uint64_t tap_now(struct rp_shard *s)
 {
 	uint64_t now_ns = rp_clock_now(&s->clock);
@@ -190,7 +190,7 @@ static void fill_snapshot(struct rp_shard *s, struct rp_engine_snapshot *snap)
 		memcpy(snap->ktcp, rp_ktcp_counters(s->ktcp), sizeof(struct rp_ktcp_counters));
 }
 
-static void rings_soon(struct rp_shard *s, const struct rp_ring_msg *m, unsigned n)
+static void prefetch_queues(struct rp_shard *s, const struct rp_ring_msg *m, unsigned n)
 {
 	uint32_t hashes[RING_BUDGET];
 	unsigned count = 0;
@@ -199,18 +199,18 @@ static void rings_soon(struct rp_shard *s, const struct rp_ring_msg *m, unsigned
 		if (m[i].type == RP_RING_MSG_PUT || m[i].type == RP_RING_MSG_ACK)
 			hashes[count++] = m[i].hash;
 	if (count > 1)
-		rp_engine_soon(s->engine, hashes, count);
+		rp_engine_prefetch(s->engine, hashes, count);
 }
 
-static bool turn_rings(struct rp_shard *s, uint64_t now_ns)
+static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rp_ring_msg m[RING_BUDGET];
 	uint8_t from[RING_BUDGET];
-	unsigned n = rp_ring_recv_any(s->end, m, from, RING_BUDGET);
+	unsigned n = rp_ring_recv_any(s->endpoint, m, from, RING_BUDGET);
 
 	if (n > 0)
 		shard_load_burst(&s->load, &s->load.loop.ring_bursts, n);
-	rings_soon(s, m, n);
+	prefetch_queues(s, m, n);
 	for (unsigned i = 0; i < n; i++) {
 		if (m[i].type == RP_RING_MSG_IMPAIR) {
 			on_impair(s, &m[i]);
@@ -240,7 +240,7 @@ static void follow_link(struct rp_shard *s, uint32_t port, uint64_t now_ns)
 		rp_net_announce(rp_tcp_net(rp_engine_tcp(s->engine, port)), now_ns);
 }
 
-static bool turn_receive(struct rp_shard *s, uint64_t now_ns)
+static bool poll_receive(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rte_mbuf *burst[BURST];
 	bool busy = false;
@@ -267,8 +267,9 @@ static bool turn_receive(struct rp_shard *s, uint64_t now_ns)
 	return busy;
 }
 
-/* Frames stay with the stack while the port has no room, so that none is dropped for want of it. */
-static bool turn_transmit(struct rp_shard *s, uint64_t now_ns)
+/* Frames stay with the stack while the port has no space, so that none is dropped for want of it.
+ */
+static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rte_mbuf *out[BURST];
 	bool busy = false;
@@ -277,8 +278,8 @@ static bool turn_transmit(struct rp_shard *s, uint64_t now_ns)
 		if (!s->ports[p])
 			continue;
 		for (;;) {
-			unsigned room = rp_port_tx_room(s->ports[p]);
-			unsigned n = rp_engine_tx(s->engine, p, out, RP_MIN(room, BURST));
+			unsigned space = rp_port_tx_room(s->ports[p]);
+			unsigned n = rp_engine_tx(s->engine, p, out, RP_MIN(space, BURST));
 
 			if (rp_tap_is_on(&s->tap))
 				rp_tap_frames(&s->tap, p, true, out, n, tap_now(s));
@@ -292,20 +293,20 @@ static bool turn_transmit(struct rp_shard *s, uint64_t now_ns)
 	return busy;
 }
 
-static bool turn(struct rp_shard *s, uint64_t now_ns)
+static bool iterate(struct rp_shard *s, uint64_t now_ns)
 {
-	bool busy = turn_rings(s, now_ns);
+	bool busy = poll_rings(s, now_ns);
 
-	busy |= turn_receive(s, now_ns);
+	busy |= poll_receive(s, now_ns);
 	busy |= rp_engine_poll(s->engine, now_ns);
-	busy |= turn_transmit(s, now_ns);
+	busy |= poll_transmit(s, now_ns);
 	if (rp_tap_is_on(&s->tap))
 		rp_tap_flush(&s->tap, !busy, tap_now(s));
-	busy |= rp_ring_flush(s->end) > 0;
+	busy |= rp_ring_flush(s->endpoint) > 0;
 	return busy;
 }
 
-/* ---- between turns ---- */
+/* ---- between iterations ---- */
 
 static void follow_wall_clock(struct rp_shard *s)
 {
@@ -316,7 +317,7 @@ static void follow_wall_clock(struct rp_shard *s)
 }
 
 /* A loop that was held up for g ns cannot acknowledge for as long: no timer may be shorter. */
-static void note_gap(struct rp_shard *s, uint64_t gap_ns, uint64_t now_ns)
+static void record_gap(struct rp_shard *s, uint64_t gap_ns, uint64_t now_ns)
 {
 	uint64_t floor_ns;
 
@@ -354,17 +355,17 @@ static bool is_full(const struct rp_shard *s)
 	return false;
 }
 
-static void rest(struct rp_shard *s, uint64_t now_ns)
+static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
 {
-	uint64_t sleep_ns = shard_rest_ns(wake_at(s), now_ns, s->polls, is_full(s));
-	struct pollfd fds[2] = {{.fd = rp_ring_fd(s->end), .events = POLLIN}};
+	uint64_t sleep_ns = shard_sleep_ns(wake_at(s), now_ns, s->polls, is_full(s));
+	struct pollfd fds[2] = {{.fd = rp_ring_fd(s->endpoint), .events = POLLIN}};
 	struct timespec ts;
 
 	if (sleep_ns == 0 || (s->ktcp && rp_ktcp_pending(s->ktcp)))
 		return;
 	if (s->ktcp)
 		fds[1] = (struct pollfd){.fd = rp_ktcp_fd(s->ktcp), .events = POLLIN};
-	if (!rp_ring_sleep_begin(s->end))
+	if (!rp_ring_sleep_begin(s->endpoint))
 		return;
 	ts = (struct timespec){.tv_sec = (time_t)(sleep_ns / RP_NS_PER_S),
 		.tv_nsec = (long)(sleep_ns % RP_NS_PER_S)};
@@ -374,7 +375,7 @@ static void rest(struct rp_shard *s, uint64_t now_ns)
 	ppoll(fds, s->ktcp ? 2 : 1, &ts, NULL);
 	if (s->park)
 		rp_park_rest_end(s->park);
-	rp_ring_sleep_end(s->end);
+	rp_ring_sleep_end(s->endpoint);
 }
 
 /* What was put here, or sent here to be dispatched. */
@@ -399,20 +400,21 @@ int rp_shard_main(void *arg)
 		bool busy;
 
 		follow_wall_clock(s);
-		busy = turn(s, now_ns);
-		atomic_store_explicit(&s->turns, rp_shard_turns(s) + 1, memory_order_relaxed);
+		busy = iterate(s, now_ns);
+		atomic_store_explicit(
+			&s->iterations, rp_shard_iterations(s) + 1, memory_order_relaxed);
 		if (s->park)
 			rp_park_point(s->park);
 		next_ns = rp_clock_now(&s->clock);
-		note_gap(s, next_ns - now_ns, next_ns);
-		shard_load_turn(&s->load, busy, next_ns - now_ns);
+		record_gap(s, next_ns - now_ns, next_ns);
+		shard_load_iteration(&s->load, busy, next_ns - now_ns);
 		if (shard_load_due(&s->load, next_ns))
-			shard_load_second(&s->load, messages_of(s), next_ns);
+			shard_load_sample(&s->load, messages_of(s), next_ns);
 		now_ns = next_ns;
 		if (busy) {
 			s->idle_since_ns = now_ns;
 		} else if (!s->poll && now_ns - s->idle_since_ns >= s->idle_spin_ns) {
-			rest(s, now_ns);
+			idle_sleep(s, now_ns);
 			next_ns = rp_clock_now(&s->clock);
 			s->load.loop.idle_ns += next_ns - now_ns;
 			now_ns = next_ns;

@@ -15,7 +15,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <node/shard/shard_engine.h>
+#include <node/shard/engine.h>
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
 #include <node/ring/clock.h>
@@ -44,8 +44,8 @@ void rp_shard_destroy(struct rp_shard *s);
 /** The lcore's function; `arg` is the shard. Returns 0. */
 int rp_shard_main(void *arg);
 /** Returns the number of loop iterations so far, modulo 2^32. Any thread may call it. */
-uint32_t rp_shard_turns(const struct rp_shard *s);
-/** Any thread: the loop ends with this turn. */
+uint32_t rp_shard_iterations(const struct rp_shard *s);
+/** Any thread: the loop ends with this iterate. */
 void rp_shard_request_stop(struct rp_shard *s);
 /** Returns the number of messages in the shard's queues. Call it only after the loop has ended. */
 uint64_t rp_shard_message_count(struct rp_shard *s);

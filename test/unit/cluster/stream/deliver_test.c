@@ -512,7 +512,7 @@ static void a_queue_is_parted(void **state)
 				assert_int_equal(flow_send(a, &a->flows[q]), 0);
 		}
 		world_turn(2);
-		rp_deliver_part(a->d[0], is_queue_0, NULL, now);
+		rp_deliver_isolate(a->d[0], is_queue_0, NULL, now);
 		assert_true(a->lost > 0);
 		assert_int_equal(a->flows[0].answered + a->flows[1].answered + a->lost, 400);
 		world_run(3 * RP_NS_PER_S);

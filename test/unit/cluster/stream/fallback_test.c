@@ -42,10 +42,10 @@ static void a_stalled_stream_goes_by_unary_and_returns(void **state)
 	assert_int_equal(COUNTERS(1)->received, 40);
 	assert_int_equal(COUNTERS(0)->streams_opened, 2);
 	/* The queue is told of each. */
-	assert_int_equal(a->notes[RP_DELIVER_NOTE_OPENED], 2);
-	assert_int_equal(a->notes[RP_DELIVER_NOTE_FALL_BACK], 1);
+	assert_int_equal(a->notes[RP_DELIVER_EVENT_OPENED], 2);
+	assert_int_equal(a->notes[RP_DELIVER_EVENT_FALL_BACK], 1);
 	assert_int_equal(a->fallbacks, 1);
-	assert_int_equal(a->notes[RP_DELIVER_NOTE_UNARY], 20);
+	assert_int_equal(a->notes[RP_DELIVER_EVENT_FALLBACK_ACKED], 20);
 	assert_int_equal(tnodes[0].violations + tnodes[1].violations, 0);
 	world_end();
 }
@@ -137,11 +137,11 @@ static void fallback_switched_off_hands_back(void **state)
 	world_rpc(true);
 	for (int i = 0; i < 5; i++)
 		assert_int_equal(flow_send(a, &a->flows[0]), 0);
-	rp_deliver_set_fallback(a->d[0], false, now);
+	rp_deliver_enable_fallback(a->d[0], false, now);
 	assert_int_equal(a->lost, 5);
 	assert_int_equal(flow_send(a, &a->flows[0]), -ENETUNREACH);
 	a->room = false;
-	rp_deliver_set_fallback(a->d[0], true, now);
+	rp_deliver_enable_fallback(a->d[0], true, now);
 	world_turn(1);
 	assert_true(a->room);
 	for (int i = 0; i < 5; i++)
@@ -154,18 +154,18 @@ static void fallback_switched_off_hands_back(void **state)
 static void what_is_no_frame_is_refused(void **state)
 {
 	struct rp_deliver_config c = world_config();
-	struct rp_deliver_answer answer;
+	struct rp_deliver_response answer;
 	struct rp_rand r = {seed};
 	uint8_t bytes[200];
 
 	world_start(&c, 1, 1);
-	assert_int_equal(rp_deliver_unary_shard(bytes, 23, 4), -EINVAL);
+	assert_int_equal(rp_deliver_fallback_shard(bytes, 23, 4), -EINVAL);
 	for (int i = 0; i < 2000; i++) {
 		for (size_t j = 0; j < sizeof(bytes); j++)
 			bytes[j] = (uint8_t)rp_rand_u64(&r);
 		bytes[0] = (uint8_t)(9 + i % 10);
 		assert_int_equal(
-			rp_deliver_on_unary(tnodes[1].d[0], 100,
+			rp_deliver_on_fallback_frame(tnodes[1].d[0], 100,
 				rp_mbuf_from(pool, bytes, (size_t)i % sizeof(bytes)), &answer, now),
 			-EINVAL);
 	}

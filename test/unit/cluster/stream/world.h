@@ -168,7 +168,7 @@ static int frame_out(void *ctx, uint64_t node, uint32_t b, uint32_t hash, struct
 	return 0;
 }
 
-static int unary_send(
+static int fallback_send(
 	void *ctx, uint64_t node, uint32_t hash, struct rte_mbuf *frame, uint64_t token)
 {
 	struct tnode *t = ctx;
@@ -232,9 +232,9 @@ static int on_msg(void *ctx, uint64_t node, const struct rp_qmsg *m, uint32_t *e
 		return RP_Q_INVALID;
 	}
 	if (t->hold_queue >= 0 && f == &t->other->flows[t->hold_queue])
-		return RP_DELIVER_HOLD;
+		return RP_DELIVER_PAUSE;
 	if (t->hold_random && rp_rand_below(&rnd, t->hold_random) == 0)
-		return RP_DELIVER_HOLD;
+		return RP_DELIVER_PAUSE;
 	if (t->answer != RP_Q_OK) {
 		*epoch = 77;
 		*dispatcher = 7777;
@@ -255,7 +255,7 @@ static int on_msg(void *ctx, uint64_t node, const struct rp_qmsg *m, uint32_t *e
 	return RP_Q_OK;
 }
 
-static void on_took(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t t_ns)
+static void on_hop_ack(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t t_ns)
 {
 	struct tnode *t = ctx;
 	struct flow_model *f = model_of(t, m);
@@ -304,7 +304,7 @@ static void on_lost(void *ctx, uint64_t node, const struct rp_qmsg *m, uint64_t 
 	f->again_repeat[at % 4096] = m->flags & RP_QMSG_REPEAT;
 }
 
-static void on_room(void *ctx, uint64_t node, uint64_t t_ns)
+static void on_space(void *ctx, uint64_t node, uint64_t t_ns)
 {
 	struct tnode *t = ctx;
 
@@ -312,26 +312,26 @@ static void on_room(void *ctx, uint64_t node, uint64_t t_ns)
 	t->rooms++;
 }
 
-static void on_note(void *ctx, const uint8_t *name, size_t length, enum rp_deliver_note what,
+static void on_event(void *ctx, const uint8_t *name, size_t length, enum rp_deliver_event what,
 	enum rp_deliver_fallback why)
 {
 	struct tnode *t = ctx;
 
 	assert_true(length > 0);
 	t->notes[what]++;
-	t->fallbacks += what == RP_DELIVER_NOTE_FALL_BACK && why == RP_DELIVER_FALLBACK_STALL;
+	t->fallbacks += what == RP_DELIVER_EVENT_FALL_BACK && why == RP_DELIVER_FALLBACK_STALL;
 }
 
 static const struct rp_deliver_ops world_ops = {
 	.frame_out = frame_out,
-	.unary_send = unary_send,
+	.fallback_send = fallback_send,
 	.violation = violation,
 	.on_msg = on_msg,
-	.on_took = on_took,
+	.on_hop_ack = on_hop_ack,
 	.on_refused = on_refused,
 	.on_lost = on_lost,
-	.on_room = on_room,
-	.on_note = on_note,
+	.on_space = on_space,
+	.on_event = on_event,
 };
 
 static struct rp_deliver_config world_config(void)
@@ -389,7 +389,7 @@ static inline void world_rpc(bool up)
 	rpc_up = up;
 	for (int i = 0; i < 2; i++) {
 		for (uint32_t s = 0; s < tnodes[i].shards; s++)
-			rp_deliver_set_unary(tnodes[i].d[s], tnodes[i].other->id, up, now);
+			rp_deliver_peer_set_fallback(tnodes[i].d[s], tnodes[i].other->id, up, now);
 	}
 }
 
@@ -527,7 +527,7 @@ static uint32_t wire_move(struct tnode *t, uint32_t max)
 	if (w->refused && w->tail - w->head <= w->cap / 2) {
 		w->refused = false;
 		for (uint32_t s = 0; s < t->shards; s++)
-			rp_deliver_on_room(t->d[s], t->other->id, now);
+			rp_deliver_on_link_space(t->d[s], t->other->id, now);
 	}
 	return n;
 }
@@ -536,7 +536,7 @@ static void calls_move(struct tnode *t)
 {
 	for (int i = 0; i < CALLS_MAX; i++) {
 		struct call *c = &t->calls[i];
-		struct rp_deliver_answer answer;
+		struct rp_deliver_response answer;
 		struct rp_frame_header h;
 		uint8_t head[RP_FRAME_HEADER_BYTES];
 		int error = 0;
@@ -550,10 +550,10 @@ static void calls_move(struct tnode *t)
 			rte_pktmbuf_free(c->frame);
 			error = -EPIPE;
 		} else {
-			int shard = rp_deliver_unary_shard(head, sizeof(head), t->other->shards);
+			int shard = rp_deliver_fallback_shard(head, sizeof(head), t->other->shards);
 
 			assert_true(shard >= 0);
-			assert_int_equal(rp_deliver_on_unary(
+			assert_int_equal(rp_deliver_on_fallback_frame(
 						 t->other->d[shard], t->id, c->frame, &answer, now),
 				0);
 			/* The answer may be lost on its way back. */
@@ -562,7 +562,7 @@ static void calls_move(struct tnode *t)
 		}
 		for (uint32_t s = 0; s < t->shards; s++) {
 			if (rp_hash_pick(h.handle, t->shards) == s)
-				rp_deliver_unary_result(t->d[s], c->token, error, &answer, now);
+				rp_deliver_fallback_result(t->d[s], c->token, error, &answer, now);
 		}
 	}
 }

@@ -35,7 +35,8 @@ static void follows_the_monotonic_clock(void **state)
 		seen = rp_clock_now(&r);
 		high = mono_ns();
 		assert_true(seen >= last);
-		/* 5 ms of measuring are good for 100 ppm at least; 1 ms leaves room for a stall. */
+		/* 5 ms of measuring are good for 100 ppm at least; 1 ms leaves space for a stall.
+		 */
 		assert_true(seen + RP_NS_PER_MS > low && seen < high + RP_NS_PER_MS);
 		last = seen;
 	}

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Three threads on tiny rings, full nearly all the time: the control end and two shards. Each asks,
- * answers and sends one-way messages as fast as tokens allow, and sleeps without a time-out when it
- * has nothing to do; a lost wake-up therefore hangs the test, and the watchdog fails it.
+ * Three threads on tiny rings, full nearly all the time: the control end and two shards. Each
+ * requests, responses and sends one-way messages as fast as tokens allow, and sleeps without a
+ * time-out when it has nothing to do; a lost wake-up therefore hangs the test, and the watchdog
+ * fails it.
  */
 
+#include <poll.h>
 #include <pthread.h>
 #include <sched.h>
 #include <setjmp.h>
@@ -29,21 +31,21 @@
 #define PARTIES 3
 static const unsigned party_id[PARTIES] = {RP_RING_CONTROL, 0, 1};
 
-struct lane {
+struct channel {
 	uint64_t sent[2], got[2]; /**< one-way, by class */
-	uint64_t asked, answered, answers_got, asks_got;
-	uint64_t owed[64]; /**< tokens of asks received and not answered yet */
+	uint64_t requests_pending, responded, responses_received, requests_received;
+	uint64_t responses_owed[64]; /**< tokens of requests received and not responded yet */
 	unsigned owed_count;
 };
 
 struct party {
 	struct rp_ring_set *x;
 	unsigned index;
-	uint64_t per_lane, seed;
-	struct lane lane[PARTIES];
+	uint64_t per_channel, seed;
+	struct channel channel[PARTIES];
 };
 
-enum { KIND_NORMAL, KIND_RESERVE, KIND_ASK, KIND_ANSWER };
+enum { KIND_NORMAL, KIND_RESERVE, KIND_REQUEST, KIND_RESPONSE };
 
 static bool between_shards(unsigned a, unsigned b)
 {
@@ -52,7 +54,7 @@ static bool between_shards(unsigned a, unsigned b)
 
 static void party_receive(struct party *p, unsigned other, const struct rp_ring_msg *m)
 {
-	struct lane *l = &p->lane[other];
+	struct channel *l = &p->channel[other];
 
 	switch (m->type) {
 	case KIND_NORMAL:
@@ -60,14 +62,14 @@ static void party_receive(struct party *p, unsigned other, const struct rp_ring_
 		RP_ASSERT(m->put.token == l->got[m->type]);
 		l->got[m->type]++;
 		break;
-	case KIND_ASK:
-		l->asks_got++;
-		RP_ASSERT(l->owed_count < RP_ARRAY_SIZE(l->owed));
-		l->owed[l->owed_count++] = m->put.token;
+	case KIND_REQUEST:
+		l->requests_received++;
+		RP_ASSERT(l->owed_count < RP_ARRAY_SIZE(l->responses_owed));
+		l->responses_owed[l->owed_count++] = m->put.token;
 		break;
-	case KIND_ANSWER:
-		RP_ASSERT(m->put.token < l->asked);
-		l->answers_got++;
+	case KIND_RESPONSE:
+		RP_ASSERT(m->put.token < l->requests_pending);
+		l->responses_received++;
 		break;
 	default:
 		RP_ASSERT(false);
@@ -75,76 +77,89 @@ static void party_receive(struct party *p, unsigned other, const struct rp_ring_
 }
 
 static bool party_send(struct party *p, struct rp_ring_endpoint *e, unsigned other, unsigned kind,
-	uint64_t token, unsigned how)
+	uint64_t token, unsigned flags)
 {
 	struct rp_ring_msg m = {.type = (uint8_t)kind, .put.token = token};
 
-	return rp_ring_send(e, party_id[other], &m, how) == 0;
+	return rp_ring_send(e, party_id[other], &m, flags) == 0;
 }
 
 /** True when something was sent. */
 static bool party_work(
 	struct party *p, struct rp_ring_endpoint *e, unsigned other, struct rp_rand *rand)
 {
-	struct lane *l = &p->lane[other];
+	struct channel *l = &p->channel[other];
 	bool shards = between_shards(p->index, other), moved = false;
 
 	for (unsigned k = 0; k < 2; k++) {
-		unsigned how = shards ? RP_RING_NORMAL : k;
+		unsigned flags = shards ? RP_RING_NORMAL : k;
 
-		while (l->sent[k] < p->per_lane && rp_rand_below(rand, 8) != 0 &&
-			party_send(p, e, other, k, l->sent[k], how)) {
+		while (l->sent[k] < p->per_channel && rp_rand_below(rand, 8) != 0 &&
+			party_send(p, e, other, k, l->sent[k], flags)) {
 			l->sent[k]++;
 			moved = true;
 		}
 	}
 	if (shards)
 		return moved;
-	while (l->asked < p->per_lane && rp_rand_below(rand, 4) != 0) {
+	while (l->requests_pending < p->per_channel && rp_rand_below(rand, 4) != 0) {
 		unsigned class = rp_rand_below(rand, 8) ? RP_RING_NORMAL : RP_RING_RESERVE;
 
-		if (!party_send(p, e, other, KIND_ASK, l->asked, class | RP_RING_REQUEST))
+		if (!party_send(p, e, other, KIND_REQUEST, l->requests_pending,
+			    class | RP_RING_REQUEST))
 			break;
-		l->asked++;
+		l->requests_pending++;
 		moved = true;
 	}
 	while (l->owed_count > 0 && rp_rand_below(rand, 4) != 0) {
-		RP_ASSERT(party_send(
-			p, e, other, KIND_ANSWER, l->owed[--l->owed_count], RP_RING_RESPONSE));
-		l->answered++;
+		RP_ASSERT(party_send(p, e, other, KIND_RESPONSE, l->responses_owed[--l->owed_count],
+			RP_RING_RESPONSE));
+		l->responded++;
 		moved = true;
 	}
 	return moved;
 }
 
-static bool lane_done(const struct party *p, unsigned other)
+static bool channel_done(const struct party *p, unsigned other)
 {
-	const struct lane *l = &p->lane[other];
+	const struct channel *l = &p->channel[other];
 	bool shards = between_shards(p->index, other);
 
 	for (unsigned k = 0; k < 2; k++)
-		if (l->sent[k] < p->per_lane || l->got[k] < p->per_lane)
+		if (l->sent[k] < p->per_channel || l->got[k] < p->per_channel)
 			return false;
-	return shards || (l->answers_got == p->per_lane && l->answered == p->per_lane);
+	return shards ||
+	       (l->responses_received == p->per_channel && l->responded == p->per_channel);
 }
 
 /** Is there something that this party would do without any event? */
-static bool lane_busy(const struct party *p, struct rp_ring_endpoint *e, unsigned other)
+static bool channel_busy(const struct party *p, struct rp_ring_endpoint *e, unsigned other)
 {
-	const struct lane *l = &p->lane[other];
+	const struct channel *l = &p->channel[other];
 	unsigned to = party_id[other];
 	bool shards = between_shards(p->index, other);
 
 	for (unsigned k = 0; k < 2; k++)
-		if (l->sent[k] < p->per_lane &&
+		if (l->sent[k] < p->per_channel &&
 			rp_ring_space(e, to, shards ? RP_RING_NORMAL : k) > 0)
 			return true;
 	if (shards)
 		return false;
 	return l->owed_count > 0 ||
-	       (l->asked < p->per_lane &&
+	       (l->requests_pending < p->per_channel &&
 		       (rp_ring_space(e, to, RP_RING_NORMAL | RP_RING_REQUEST) > 0 ||
 			       rp_ring_space(e, to, RP_RING_RESERVE | RP_RING_REQUEST) > 0));
+}
+
+/* Sleeps without a timeout, so that a lost wakeup hangs the test. */
+static void sleep_until_woken(struct rp_ring_endpoint *e)
+{
+	struct pollfd p = {.fd = rp_ring_fd(e), .events = POLLIN};
+
+	if (!rp_ring_sleep_begin(e))
+		return;
+	poll(&p, 1, -1);
+	rp_ring_sleep_end(e);
 }
 
 static void *party_run(void *arg)
@@ -172,18 +187,18 @@ static void *party_run(void *arg)
 				party_receive(p, other, &m[i]);
 			if (party_work(p, e, other, &rand) || n > 0)
 				busy = true;
-			done = done && lane_done(p, other);
+			done = done && channel_done(p, other);
 		}
 		if (rp_ring_flush(e) == 0 && done)
 			return NULL;
 		for (unsigned other = 0; other < PARTIES && !busy; other++)
-			busy = other != p->index && lane_busy(p, e, other);
+			busy = other != p->index && channel_busy(p, e, other);
 		if (!busy)
-			rp_ring_sleep(e, RP_NEVER);
+			sleep_until_woken(e);
 	}
 }
 
-static void run(unsigned control_slots, uint64_t per_lane, uint64_t seed)
+static void run(unsigned control_slots, uint64_t per_channel, uint64_t seed)
 {
 	struct rp_ring_config c = {
 		.shard_count = 2,
@@ -191,7 +206,7 @@ static void run(unsigned control_slots, uint64_t per_lane, uint64_t seed)
 		.shard_socket = {-1, -1},
 		.control_slots = control_slots,
 		.control_reserve_slots = control_slots / 4,
-		.control_answer_slots = control_slots / 2,
+		.control_response_slots = control_slots / 2,
 		.control_backlog_slots = 2,
 		.shard_slots = 4,
 		.shard_backlog_slots = 3,
@@ -206,7 +221,7 @@ static void run(unsigned control_slots, uint64_t per_lane, uint64_t seed)
 		memset(&p[i], 0, sizeof(p[i]));
 		p[i].x = x;
 		p[i].index = i;
-		p[i].per_lane = per_lane;
+		p[i].per_channel = per_channel;
 		p[i].seed = seed;
 		assert_int_equal(pthread_create(&t[i], NULL, party_run, &p[i]), 0);
 	}
@@ -224,7 +239,7 @@ static void run(unsigned control_slots, uint64_t per_lane, uint64_t seed)
 		total.backlogged += s.backlogged;
 	}
 	/* Four control lanes with four kinds, two between shards with two. */
-	assert_int_equal(total.sent, per_lane * (4 * 4 + 2 * 2));
+	assert_int_equal(total.sent, per_channel * (4 * 4 + 2 * 2));
 	assert_int_equal(total.received, total.sent);
 	assert_true(total.no_token > 0);
 	assert_true(total.backlogged > 0);

@@ -15,14 +15,14 @@
 
 #include "../../../eal.h"
 
-/* n = 10, r = 2, a = 8 (of which NORMAL asks may hold 7). */
+/* n = 10, r = 2, a = 8 (of which NORMAL requests may hold 7). */
 static const struct rp_ring_config small = {
 	.shard_count = 2,
 	.control_socket = -1,
 	.shard_socket = {-1, -1},
 	.control_slots = 20,
 	.control_reserve_slots = 2,
-	.control_answer_slots = 8,
+	.control_response_slots = 8,
 	.control_backlog_slots = 3,
 	.shard_slots = 4,
 	.shard_backlog_slots = 3,
@@ -47,11 +47,11 @@ static int teardown(void **state)
 	return 0;
 }
 
-static int send_token(struct rp_ring_endpoint *e, unsigned to, uint64_t token, unsigned how)
+static int send_token(struct rp_ring_endpoint *e, unsigned to, uint64_t token, unsigned flags)
 {
 	struct rp_ring_msg m = message(token);
 
-	return rp_ring_send(e, to, &m, how);
+	return rp_ring_send(e, to, &m, flags);
 }
 
 static void expect(struct rp_ring_endpoint *e, unsigned from, uint64_t token)
@@ -63,7 +63,7 @@ static void expect(struct rp_ring_endpoint *e, unsigned from, uint64_t token)
 	assert_int_equal(m.ack.message_id, ~token);
 }
 
-static void classes_have_their_slots(void **state)
+static void each_class_is_limited_to_its_slots(void **state)
 {
 	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
 	struct rp_ring_endpoint *s = rp_ring_endpoint(*state, 0);
@@ -99,29 +99,29 @@ static void classes_have_their_slots(void **state)
 }
 
 /** Both sides ask all they may and fill both rings; then every answer still fits. */
-static void answers_always_fit(void **state)
+static void responses_always_fit(void **state)
 {
 	struct rp_ring_endpoint *e[2] = {
 		rp_ring_endpoint(*state, RP_RING_CONTROL), rp_ring_endpoint(*state, 1)};
 	unsigned other[2] = {1, RP_RING_CONTROL};
 
 	for (unsigned round = 0; round < 50; round++) {
-		unsigned asks[2] = {0, 0}, filled[2] = {0, 0}, answers[2] = {0, 0};
+		unsigned requests[2] = {0, 0}, filled[2] = {0, 0}, responses[2] = {0, 0};
 		struct rp_ring_msg got[32];
 
 		for (unsigned k = 0; k < 2; k++) {
-			while (send_token(e[k], other[k], asks[k],
+			while (send_token(e[k], other[k], requests[k],
 				       RP_RING_NORMAL | RP_RING_REQUEST) == 0)
-				asks[k]++;
-			assert_int_equal(asks[k], 7);
-			assert_int_equal(send_token(e[k], other[k], asks[k]++,
+				requests[k]++;
+			assert_int_equal(requests[k], 7);
+			assert_int_equal(send_token(e[k], other[k], requests[k]++,
 						 RP_RING_RESERVE | RP_RING_REQUEST),
 				0);
 			assert_int_equal(
 				send_token(e[k], other[k], 9, RP_RING_RESERVE | RP_RING_REQUEST),
 				-EAGAIN);
 		}
-		/* Each takes the asks out, and the rings are filled up again by others. */
+		/* Each takes the requests out, and the rings are filled up again by others. */
 		for (unsigned k = 0; k < 2; k++)
 			assert_int_equal(rp_ring_recv(e[k], other[k], got, 32), 8);
 		for (unsigned k = 0; k < 2; k++) {
@@ -133,7 +133,7 @@ static void answers_always_fit(void **state)
 			assert_int_equal(rp_ring_space(e[k], other[k], RP_RING_RESPONSE), 8);
 		}
 		for (unsigned k = 0; k < 2; k++)
-			for (; answers[k] < 8; answers[k]++)
+			for (; responses[k] < 8; responses[k]++)
 				assert_int_equal(
 					send_token(e[k], other[k], 100, RP_RING_RESPONSE), 0);
 		for (unsigned k = 0; k < 2; k++) {
@@ -147,7 +147,7 @@ static void answers_always_fit(void **state)
 	}
 }
 
-static void ask_budget_returns_with_the_answer(void **state)
+static void response_returns_the_request_budget(void **state)
 {
 	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
 	struct rp_ring_endpoint *s = rp_ring_endpoint(*state, 0);
@@ -191,7 +191,7 @@ static void full_shard_ring_waits_in_the_backlog(void **state)
 	assert_int_equal(stats.sent, 8);
 }
 
-static void senders_are_served_in_turn(void **state)
+static void senders_are_served_round_robin(void **state)
 {
 	struct rp_ring_endpoint *s0 = rp_ring_endpoint(*state, 0),
 				*s1 = rp_ring_endpoint(*state, 1);
@@ -217,14 +217,14 @@ static void senders_are_served_in_turn(void **state)
 	assert_int_equal(rp_ring_recv_any(s0, m, from, 4), 0);
 }
 
-static bool rung(struct rp_ring_endpoint *e)
+static bool is_woken(struct rp_ring_endpoint *e)
 {
 	struct pollfd p = {.fd = rp_ring_fd(e), .events = POLLIN};
 
 	return poll(&p, 1, 0) == 1;
 }
 
-static void only_sleepers_are_rung(void **state)
+static void only_sleeping_endpoints_are_woken(void **state)
 {
 	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
 	struct rp_ring_endpoint *s = rp_ring_endpoint(*state, 0);
@@ -232,16 +232,16 @@ static void only_sleepers_are_rung(void **state)
 
 	assert_int_equal(send_token(s, RP_RING_CONTROL, 1, RP_RING_NORMAL), 0);
 	rp_ring_flush(s);
-	assert_false(rung(c));
+	assert_false(is_woken(c));
 	assert_false(rp_ring_sleep_begin(c));
 	expect(c, 0, 1);
 	assert_true(rp_ring_sleep_begin(c));
 	assert_int_equal(send_token(s, RP_RING_CONTROL, 2, RP_RING_NORMAL), 0);
-	assert_false(rung(c));
+	assert_false(is_woken(c));
 	rp_ring_flush(s);
-	assert_true(rung(c));
+	assert_true(is_woken(c));
 	rp_ring_sleep_end(c);
-	assert_false(rung(c));
+	assert_false(is_woken(c));
 	expect(c, 0, 2);
 	/* Out of tokens: woken when the other side takes something out. */
 	while (send_token(s, RP_RING_CONTROL, 3, RP_RING_NORMAL) == 0)
@@ -249,7 +249,7 @@ static void only_sleepers_are_rung(void **state)
 	assert_true(rp_ring_sleep_begin(s));
 	assert_int_equal(rp_ring_recv(c, 0, m, 16), 10);
 	rp_ring_flush(c);
-	assert_true(rung(s));
+	assert_true(is_woken(s));
 	rp_ring_sleep_end(s);
 	assert_int_equal(rp_ring_space(s, RP_RING_CONTROL, RP_RING_NORMAL), 10);
 	/* Told once: a caller that has nothing left to send may sleep. */
@@ -257,13 +257,14 @@ static void only_sleepers_are_rung(void **state)
 	assert_false(rp_ring_pending(s));
 	assert_true(rp_ring_sleep_begin(s));
 	rp_ring_wake(*state, 0);
-	assert_true(rung(s));
+	assert_true(is_woken(s));
 	rp_ring_sleep_end(s);
-	assert_false(rp_ring_sleep(s, 1000));
+	assert_false(is_woken(s));
+	assert_false(rp_ring_pending(s));
 }
 
 /** The consumer is between taking something out and telling so when a refusal marks the pair. */
-static void a_sleeper_waits_also_when_it_was_told_too_early(void **state)
+static void early_space_notification_does_not_lose_a_wakeup(void **state)
 {
 	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);
 	struct rp_ring_endpoint *s = rp_ring_endpoint(*state, 0);
@@ -276,29 +277,29 @@ static void a_sleeper_waits_also_when_it_was_told_too_early(void **state)
 		;
 	rp_ring_flush(c);
 	assert_true(rp_ring_sleep_begin(s));
-	assert_false(rung(s));
+	assert_false(is_woken(s));
 	assert_int_equal(rp_ring_recv(c, 0, m, 1), 1);
 	rp_ring_flush(c);
-	assert_true(rung(s));
+	assert_true(is_woken(s));
 	rp_ring_sleep_end(s);
 	assert_int_equal(rp_ring_space(s, RP_RING_CONTROL, RP_RING_NORMAL), 1);
 }
 
-static void types_have_a_way(void **state)
+static void every_type_has_consistent_flags(void **state)
 {
-	unsigned asks = 0, answers = 0;
+	unsigned requests = 0, responses = 0;
 
 	(void)state;
 	for (unsigned t = 0; t < RP_RING_MSG_TYPE_COUNT; t++) {
-		unsigned how = rp_ring_msg_send_flags(t), class = how & RP_RING_CLASS_MASK;
+		unsigned flags = rp_ring_msg_send_flags(t), class = flags & RP_RING_CLASS_MASK;
 
 		assert_int_equal(rp_ring_msg_is_new_work(t), class == RP_RING_NORMAL);
-		assert_int_not_equal(how, RP_RING_RESPONSE | RP_RING_REQUEST);
-		asks += (how & RP_RING_REQUEST) != 0;
-		answers += class == RP_RING_RESPONSE;
+		assert_int_not_equal(flags, RP_RING_RESPONSE | RP_RING_REQUEST);
+		requests += (flags & RP_RING_REQUEST) != 0;
+		responses += class == RP_RING_RESPONSE;
 	}
-	assert_int_equal(asks, 19);
-	assert_int_equal(answers, 7);
+	assert_int_equal(requests, 19);
+	assert_int_equal(responses, 7);
 }
 
 static void bad_configurations_are_refused(void **state)
@@ -322,17 +323,18 @@ static void bad_configurations_are_refused(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test_setup_teardown(classes_have_their_slots, setup, teardown),
-		cmocka_unit_test_setup_teardown(answers_always_fit, setup, teardown),
 		cmocka_unit_test_setup_teardown(
-			ask_budget_returns_with_the_answer, setup, teardown),
+			each_class_is_limited_to_its_slots, setup, teardown),
+		cmocka_unit_test_setup_teardown(responses_always_fit, setup, teardown),
+		cmocka_unit_test_setup_teardown(
+			response_returns_the_request_budget, setup, teardown),
 		cmocka_unit_test_setup_teardown(
 			full_shard_ring_waits_in_the_backlog, setup, teardown),
-		cmocka_unit_test_setup_teardown(senders_are_served_in_turn, setup, teardown),
-		cmocka_unit_test_setup_teardown(only_sleepers_are_rung, setup, teardown),
+		cmocka_unit_test_setup_teardown(senders_are_served_round_robin, setup, teardown),
+		cmocka_unit_test_setup_teardown(only_sleeping_endpoints_are_woken, setup, teardown),
 		cmocka_unit_test_setup_teardown(
-			a_sleeper_waits_also_when_it_was_told_too_early, setup, teardown),
-		cmocka_unit_test(types_have_a_way),
+			early_space_notification_does_not_lose_a_wakeup, setup, teardown),
+		cmocka_unit_test(every_type_has_consistent_flags),
 		cmocka_unit_test(bad_configurations_are_refused),
 	};
 

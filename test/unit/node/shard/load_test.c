@@ -11,7 +11,7 @@
 
 #define GHZ 1000000000ull
 
-static void bursts_have_their_buckets(void **state)
+static void bursts_are_counted_in_their_buckets(void **state)
 {
 	static const struct {
 		unsigned n, bucket;
@@ -33,20 +33,20 @@ static void bursts_have_their_buckets(void **state)
 	assert_int_equal(l.loop.ring_bursts.sum, 0);
 }
 
-static void a_second_has_shares_and_cycles(void **state)
+static void sample_computes_utilisation_and_cycles(void **state)
 {
 	struct shard_load l;
 
 	shard_load_init(&l, 2 * GHZ, 5 * RP_NS_PER_S);
-	/* A quarter of the second busy, a turn of it slow. */
-	shard_load_turn(&l, true, 240 * RP_NS_PER_MS);
+	/* A quarter of the second busy, a iterate of it slow. */
+	shard_load_iteration(&l, true, 240 * RP_NS_PER_MS);
 	for (unsigned i = 0; i < 10; i++)
-		shard_load_turn(&l, true, RP_NS_PER_MS);
-	shard_load_turn(&l, false, 750 * RP_NS_PER_MS);
+		shard_load_iteration(&l, true, RP_NS_PER_MS);
+	shard_load_iteration(&l, false, 750 * RP_NS_PER_MS);
 	shard_load_burst(&l, &l.loop.ring_bursts, 1000);
 	assert_false(shard_load_due(&l, 6 * RP_NS_PER_S - 1));
 	assert_true(shard_load_due(&l, 6 * RP_NS_PER_S));
-	shard_load_second(&l, 100, 6 * RP_NS_PER_S);
+	shard_load_sample(&l, 100, 6 * RP_NS_PER_S);
 	assert_int_equal(l.loop.loops, 12);
 	assert_int_equal(l.loop.busy_loops, 11);
 	assert_int_equal(l.loop.slow_loops, 2);
@@ -54,8 +54,8 @@ static void a_second_has_shares_and_cycles(void **state)
 	assert_int_equal(l.loop.item_cycles, 500000000 / 1000);
 	assert_int_equal(l.loop.message_cycles, 500000000 / 100);
 	/* Only what is of this second counts; without any, what was known stays. */
-	shard_load_turn(&l, true, 10 * RP_NS_PER_MS);
-	shard_load_second(&l, 150, 7 * RP_NS_PER_S);
+	shard_load_iteration(&l, true, 10 * RP_NS_PER_MS);
+	shard_load_sample(&l, 150, 7 * RP_NS_PER_S);
 	assert_int_equal(l.loop.busy_ppm, 10000);
 	assert_int_equal(l.loop.item_cycles, 500000000 / 1000);
 	assert_int_equal(l.loop.message_cycles, 20000000 / 50);
@@ -64,8 +64,8 @@ static void a_second_has_shares_and_cycles(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(bursts_have_their_buckets),
-		cmocka_unit_test(a_second_has_shares_and_cycles),
+		cmocka_unit_test(bursts_are_counted_in_their_buckets),
+		cmocka_unit_test(sample_computes_utilisation_and_cycles),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

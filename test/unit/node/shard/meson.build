@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach t : ['acks', 'load', 'ports', 'rest']
+foreach t : ['ack_batch', 'load', 'peers', 'ports', 'sleep']
 	test('unit/node/shard/' + t,
 		executable('shard_' + t + '_test', t + '_test.c',
 			dependencies: [dep_shard, cc.find_library('rte_mempool_ring', required: false), dep_cmocka]),

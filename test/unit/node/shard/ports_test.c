@@ -20,7 +20,7 @@
 
 #include <base/util/mbuf.h>
 #include <base/util/rand.h>
-#include <node/shard/shard_engine.h>
+#include <node/shard/engine.h>
 
 #include "../../../eal.h"
 
@@ -180,7 +180,7 @@ static void add_peer(struct node *n)
 	rp_engine_on_message(n->shard[LINK_SHARD].engine, RP_ENGINE_CONTROL, &m, now);
 }
 
-static void turn(struct shard *s)
+static void iterate(struct shard *s)
 {
 	struct rte_mbuf *out[32];
 	unsigned n;
@@ -210,7 +210,7 @@ static void run(uint64_t ns)
 	for (uint64_t until = now + ns; now < until; now += MS / 10)
 		for (unsigned n = 0; n < 2; n++)
 			for (unsigned s = 0; s < SHARDS; s++)
-				turn(&nodes[n].shard[s]);
+				iterate(&nodes[n].shard[s]);
 }
 
 static void nodes_free(void)
@@ -237,7 +237,7 @@ static void snapshot(struct shard *s, struct rp_engine_snapshot *snap)
 	rp_engine_snapshot(s->engine, snap, now);
 }
 
-static void a_link_without_a_queue(void **state)
+static void link_works_on_a_shard_without_a_port_queue(void **state)
 {
 	struct rp_engine_snapshot snap;
 
@@ -263,7 +263,7 @@ static void a_link_without_a_queue(void **state)
 }
 
 /* Rings that refuse what they are given: the link comes up all the same, and nothing leaks. */
-static void rings_that_are_full(void **state)
+static void full_rings_leak_no_mbufs(void **state)
 {
 	struct rp_engine_snapshot snap;
 
@@ -285,8 +285,8 @@ static void rings_that_are_full(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(a_link_without_a_queue),
-		cmocka_unit_test(rings_that_are_full),
+		cmocka_unit_test(link_works_on_a_shard_without_a_port_queue),
+		cmocka_unit_test(full_rings_leak_no_mbufs),
 	};
 
 	if (test_eal_init(128) < 0)

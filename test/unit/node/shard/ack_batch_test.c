@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Acknowledges that come together: each is settled as one alone would be, and one answer does. */
+/* Acknowledges that come together: each is settled as one alone would be, and one response does. */
 
 #include <stdarg.h>
 #include <stddef.h>
@@ -13,7 +13,7 @@
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
-#include "small.h"
+#include "fixture.h"
 #include "../../../eal.h"
 
 #define POOL_ROOM 2048
@@ -23,16 +23,16 @@
 
 static struct rte_mempool *pool;
 static uint64_t delivered[MESSAGES];
-static unsigned delivered_count, answers;
-static struct rp_ring_response answer;
+static unsigned delivered_count, responses;
+static struct rp_ring_response response;
 
 static int post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
 	if (m->type == RP_RING_MSG_DELIVERY)
 		delivered[delivered_count++] = m->delivery.message_id;
 	if (m->type == RP_RING_MSG_RESPONSE) {
-		answer = m->response;
-		answers++;
+		response = m->response;
+		responses++;
 	}
 	rte_pktmbuf_free(m->mbuf);
 	return 0;
@@ -56,7 +56,8 @@ static struct rte_mbuf *chain(const void *data, size_t length)
 	return m;
 }
 
-static void say(struct rp_engine *e, struct rp_ring_msg m, const void *data, size_t length)
+static void send_to_engine(
+	struct rp_engine *e, struct rp_ring_msg m, const void *data, size_t length)
 {
 	m.name_length = strlen(NAME);
 	m.hash = rp_queue_hash((const uint8_t *)NAME, strlen(NAME));
@@ -66,22 +67,22 @@ static void say(struct rp_engine *e, struct rp_ring_msg m, const void *data, siz
 		;
 }
 
-static void acks(struct rp_engine *e, const uint64_t *idx, unsigned count, uint8_t who)
+static void acks(struct rp_engine *e, const uint64_t *idx, unsigned count, uint8_t consumer_byte)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_ACK_BATCH, .ack_batch = {.token = 99, .count = count}};
 
-	memset(m.ack_batch.consumer_uuid, who, RP_UUID_BYTES);
-	answers = 0;
-	say(e, m, idx, count * sizeof(*idx));
-	assert_int_equal(answers, 1);
-	assert_int_equal(answer.token, 99);
-	assert_true(answer.ack_batch);
+	memset(m.ack_batch.consumer_uuid, consumer_byte, RP_UUID_BYTES);
+	responses = 0;
+	send_to_engine(e, m, idx, count * sizeof(*idx));
+	assert_int_equal(responses, 1);
+	assert_int_equal(response.token, 99);
+	assert_true(response.ack_batch);
 	for (unsigned i = 0; i < RP_RING_ACK_BATCHES_PENDING_MAX; i++)
 		assert_int_equal(e->acks[i].open, 0);
 }
 
-static uint32_t held(struct rp_engine *e)
+static uint32_t message_count(struct rp_engine *e)
 {
 	struct rp_queue_totals t;
 
@@ -91,7 +92,7 @@ static uint32_t held(struct rp_engine *e)
 
 static struct rp_engine *engine_create(void)
 {
-	struct rp_engine_config c = engine_small(pool, 512);
+	struct rp_engine_config c = small_engine_config(pool, 512);
 	struct rp_engine *e = rp_engine_create(&c, &ops, NULL, 0);
 
 	assert_non_null(e);
@@ -102,7 +103,7 @@ static struct rp_engine *engine_create(void)
 	return e;
 }
 
-static void test_together(void **state)
+static void batch_has_one_response(void **state)
 {
 	struct rp_ring_msg open = {
 		.type = RP_RING_MSG_CONSUMER_OPEN, .consumer_open.consumer = CONSUMER};
@@ -115,34 +116,34 @@ static void test_together(void **state)
 	assert_non_null(pool);
 	e = engine_create();
 	memset(open.consumer_open.consumer_uuid, 3, RP_UUID_BYTES);
-	say(e, open, ";prefetch=250", 13);
+	send_to_engine(e, open, ";prefetch=250", 13);
 	for (unsigned i = 0; i < MESSAGES; i++) {
 		struct rp_ring_msg put = {.type = RP_RING_MSG_PUT, .put.token = 1000 + i};
 
 		put.put.key_length = (uint16_t)snprintf(tail, sizeof(tail), "t%u", i);
-		say(e, put, tail, put.put.key_length);
+		send_to_engine(e, put, tail, put.put.key_length);
 	}
 	assert_int_equal(delivered_count, MESSAGES);
-	assert_int_equal(held(e), MESSAGES);
+	assert_int_equal(message_count(e), MESSAGES);
 
 	/* Another one's: refused, and nothing goes. */
 	acks(e, delivered, 4, 4);
-	assert_int_equal(answer.status, RP_Q_NOT_HOLDER);
-	assert_int_equal(answer.deleted, 0);
-	assert_int_equal(held(e), MESSAGES);
+	assert_int_equal(response.status, RP_Q_NOT_HOLDER);
+	assert_int_equal(response.deleted, 0);
+	assert_int_equal(message_count(e), MESSAGES);
 	/* What is unknown is none; what is said twice went once. */
 	some[0] = some[3] = delivered[0];
 	some[1] = delivered[MESSAGES - 1];
 	some[2] = delivered[MESSAGES - 1] + 1000;
 	acks(e, some, 4, 3);
-	assert_int_equal(answer.status, RP_Q_OK);
-	assert_int_equal(answer.deleted, 2);
-	assert_int_equal(held(e), MESSAGES - 2);
+	assert_int_equal(response.status, RP_Q_OK);
+	assert_int_equal(response.deleted, 2);
+	assert_int_equal(message_count(e), MESSAGES - 2);
 	/* As many as one carries, and the rest. */
 	acks(e, delivered + 1, RP_RING_ACK_BATCH_MAX, 3);
-	assert_int_equal(answer.deleted, RP_RING_ACK_BATCH_MAX);
+	assert_int_equal(response.deleted, RP_RING_ACK_BATCH_MAX);
 	acks(e, delivered + 1 + RP_RING_ACK_BATCH_MAX, MESSAGES - 2 - RP_RING_ACK_BATCH_MAX, 3);
-	assert_int_equal(held(e), 0);
+	assert_int_equal(message_count(e), 0);
 	rp_engine_destroy(e);
 	assert_int_equal(rte_mempool_avail_count(pool), 1023);
 	rte_mempool_free(pool);
@@ -151,7 +152,7 @@ static void test_together(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(test_together),
+		cmocka_unit_test(batch_has_one_response),
 	};
 
 	if (test_eal_init(64) < 0)

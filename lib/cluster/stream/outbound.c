@@ -33,7 +33,7 @@ void dl_emit(struct dl_peer *p, uint32_t hash, struct rte_mbuf *frame)
 		return;
 	p->blocked = true;
 	RP_ASSERT(p->backlog_count < RP_ARRAY_SIZE(p->backlog));
-	p->backlog[p->backlog_count++] = (struct dl_held_frame){frame, hash};
+	p->backlog[p->backlog_count++] = (struct dl_backlog_frame){frame, hash};
 }
 
 void dl_backlog_flush(struct dl_peer *p)
@@ -57,31 +57,31 @@ void dl_backlog_drop(struct dl_peer *p)
 }
 
 /* Where a small frame may be written for the link; NULL: it goes as an mbuf of its own. */
-static uint8_t *frame_room(struct dl_peer *p, uint32_t hash, uint32_t bytes)
+static uint8_t *frame_append(struct dl_peer *p, uint32_t hash, uint32_t bytes)
 {
 	struct rp_deliver *d = p->d;
-	uint8_t *room;
+	uint8_t *space;
 
-	if (!d->ops.frame_room || p->blocked || !p->up || p->gone)
+	if (!d->ops.frame_append || p->blocked || !p->up || p->gone)
 		return NULL;
-	room = d->ops.frame_room(d->ctx, p->node, p->bundle, hash, bytes);
-	d->counters.frames_out += room != NULL;
-	return room;
+	space = d->ops.frame_append(d->ctx, p->node, p->bundle, hash, bytes);
+	d->counters.frames_out += space != NULL;
+	return space;
 }
 
 bool dl_emit_small(struct dl_peer *p, uint32_t hash, struct rp_frame_header *h, const void *body,
 	uint32_t length)
 {
-	uint8_t bytes[DL_HEAD_BYTES_MAX], *room;
+	uint8_t bytes[DL_HEAD_BYTES_MAX], *space;
 	struct rte_mbuf *frame;
 
 	RP_ASSERT(length <= RP_FRAME_FIELDS_BYTES_MAX);
 	h->length = length;
-	room = frame_room(p, hash, RP_FRAME_HEADER_BYTES + length);
-	if (room) {
-		rp_frame_header_write(h, room);
+	space = frame_append(p, hash, RP_FRAME_HEADER_BYTES + length);
+	if (space) {
+		rp_frame_header_write(h, space);
 		if (length > 0)
-			memcpy(room + RP_FRAME_HEADER_BYTES, body, length);
+			memcpy(space + RP_FRAME_HEADER_BYTES, body, length);
 		return true;
 	}
 	rp_frame_header_write(h, bytes);
@@ -223,16 +223,16 @@ bool dl_frame_send(struct dl_peer *p, const struct dl_msg *m, struct rp_frame_he
 	struct dl_cursor *cursor, bool *started, uint32_t n, const struct dl_extra *extra,
 	bool with_name)
 {
-	uint8_t head[DL_HEAD_BYTES_MAX], *room = NULL;
+	uint8_t head[DL_HEAD_BYTES_MAX], *space = NULL;
 	struct dl_cursor c = cursor_of(m, cursor, *started);
 	uint32_t length = head_write(p->d, m, h, *started, n, c.left, extra, with_name, head);
 	struct rte_mbuf *frame;
 
 	if (n <= DL_COPY_BYTES_MAX)
-		room = frame_room(p, m->q.hash, length + n);
-	if (room) {
-		memcpy(room, head, length);
-		cursor_copy(&c, room + length, n);
+		space = frame_append(p, m->q.hash, length + n);
+	if (space) {
+		memcpy(space, head, length);
+		cursor_copy(&c, space + length, n);
 	} else {
 		frame = dl_frame_build(p->d, head, length, &c, n);
 		if (!frame)

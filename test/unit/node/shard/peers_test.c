@@ -11,7 +11,7 @@
 #include <rte_mbuf.h>
 #include <rte_mempool.h>
 
-#include "../shard/small.h"
+#include "fixture.h"
 #include "../../../eal.h"
 
 #define POOL_ROOM 2048
@@ -44,11 +44,11 @@ static void set_node(struct rp_engine *e, uint64_t node, enum rp_node_state stat
 	rp_engine_on_message(e, RP_ENGINE_CONTROL, &m, 1000);
 }
 
-static void test_come_and_go(void **state)
+static void slots_of_removed_peers_are_reused(void **state)
 {
 	struct rte_mempool *pool = rte_pktmbuf_pool_create_by_ops(
 		"pool", 1023, 0, 0, RTE_PKTMBUF_HEADROOM + POOL_ROOM, SOCKET_ID_ANY, "ring_mp_mc");
-	struct rp_engine_config c = engine_small(pool, 16);
+	struct rp_engine_config c = small_engine_config(pool, 16);
 	struct rp_engine *e;
 
 	assert_non_null(pool);
@@ -66,7 +66,7 @@ static void test_come_and_go(void **state)
 	}
 	/* Those that are there keep their places, and one too many gets none. */
 	for (uint64_t node = 10000; node < 10000 + RP_PEERS_MAX; node++)
-		engine_peer_get(e, node)->lost = false;
+		engine_peer_get(e, node)->unreachable = false;
 	assert_null(engine_peer_get(e, 9999));
 	assert_non_null(engine_peer_get(e, 10000));
 	rp_engine_destroy(e);
@@ -77,7 +77,7 @@ static void test_come_and_go(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(test_come_and_go),
+		cmocka_unit_test(slots_of_removed_peers_are_reused),
 	};
 
 	if (test_eal_init(64) < 0)

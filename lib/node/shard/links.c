@@ -14,60 +14,13 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
-#include <node/shard/shard_engine_priv.h>
-
-/* ---- rings ---- */
-
-/*
- * Frames may find a ring full: they are held, or their bundle starts anew. News of bundles may not
- * be lost, nor may a frame overtake it: it waits here, and the ring counts as full meanwhile.
- */
-int engine_post_shard(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
-{
-	if (e->outbox_pending[to] > 0)
-		return -ENOBUFS;
-	return e->ops->post(e->ctx, to, m);
-}
-
-static void post_sure(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
-{
-	struct engine_outbox *o;
-
-	if (engine_post_shard(e, to, m) == 0)
-		return;
-	if (e->outbox_tail - e->outbox_head == ENGINE_OUTBOX) {
-		e->counters.posts_lost++;
-		RP_LOG(RP_LOG_LINK, RP_LOG_CRIT, "shard %u: a message %s to shard %u found no room",
-			e->shard, rp_ring_msg_type_name(m->type), to);
-		return;
-	}
-	o = &e->outbox[e->outbox_tail++ % ENGINE_OUTBOX];
-	*o = (struct engine_outbox){.to = (uint8_t)to, .m = *m};
-	e->outbox_pending[to]++;
-}
-
-void engine_outbox_flush(struct rp_engine *e)
-{
-	uint32_t full = 0;
-
-	for (uint32_t n = e->outbox_tail - e->outbox_head; n > 0; n--) {
-		struct engine_outbox o = e->outbox[e->outbox_head++ % ENGINE_OUTBOX];
-
-		if (!(full >> o.to & 1) && e->ops->post(e->ctx, o.to, &o.m) == 0) {
-			e->outbox_pending[o.to]--;
-			continue;
-		}
-		/* The order of those to one shard stays: all that follow wait as well. */
-		full |= 1u << o.to;
-		e->outbox[e->outbox_tail++ % ENGINE_OUTBOX] = o;
-	}
-}
+#include <node/shard/engine_priv.h>
 
 static void links_post(void *ctx, unsigned shard, const struct rp_link_msg *l)
 {
 	const struct rp_ring_msg m = {.type = RP_RING_MSG_LINK, .link = *l};
 
-	post_sure(ctx, shard, &m);
+	engine_send_shard_reliably(ctx, shard, &m);
 }
 
 void engine_on_link(
@@ -88,25 +41,25 @@ static void links_random(void *ctx, void *out, size_t length)
 }
 
 /* Of the shards, one tells control. */
-static void tell_state(struct rp_engine *e, uint64_t node, bool up)
+static void send_link_state(struct rp_engine *e, uint64_t node, bool up)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_LINK_STATE, .link_state = {.node = node, .up = up}};
 
 	if (e->shard == e->link_shard)
-		engine_tell(e, &m);
+		engine_send_control(e, &m);
 }
 
 static void links_on_up(void *ctx, uint64_t node, uint32_t bundle, uint64_t boot, uint64_t now_ns)
 {
-	engine_peer_link(ctx, node, bundle, now_ns);
-	tell_state(ctx, node, true);
+	engine_peer_set_bundle(ctx, node, bundle, now_ns);
+	send_link_state(ctx, node, true);
 }
 
 static void links_on_down(void *ctx, uint64_t node, enum rp_link_down why, uint64_t now_ns)
 {
-	engine_peer_link(ctx, node, 0, now_ns);
-	tell_state(ctx, node, false);
+	engine_peer_set_bundle(ctx, node, 0, now_ns);
+	send_link_state(ctx, node, false);
 }
 
 static int frame_shard(const struct rp_engine *e, const struct rte_mbuf *frame)
@@ -117,7 +70,7 @@ static int frame_shard(const struct rp_engine *e, const struct rte_mbuf *frame)
 	return rp_frame_shard(&h, e->shards);
 }
 
-/* A frame for another shard, or for none. False: it is lost, and its bundle with it. */
+/* A frame for another shard, or for none. False: it is unreachable, and its bundle with it. */
 static bool frame_reroute(
 	struct rp_engine *e, uint64_t node, int shard, struct rte_mbuf *frame, uint64_t now_ns)
 {
@@ -130,7 +83,7 @@ static bool frame_reroute(
 			.frame_in = {.node = node, .bundle = p->bundle},
 		};
 
-		if (engine_post_shard(e, (unsigned)shard, &m) == 0) {
+		if (engine_send_shard(e, (unsigned)shard, &m) == 0) {
 			e->counters.frames_rerouted++;
 			return true;
 		}
@@ -138,7 +91,8 @@ static bool frame_reroute(
 	} else {
 		e->counters.frames_misrouted++;
 	}
-	/* A hole in an ordered stream: the bundle starts anew, and what was lost is repeated. */
+	/* A hole in an ordered stream: the bundle starts anew, and what was unreachable is
+	 * repeated. */
 	rte_pktmbuf_free(frame);
 	rp_links_violation(e->links, node, now_ns);
 	return false;
@@ -149,20 +103,20 @@ static void links_on_frames(
 	void *ctx, uint64_t node, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
 	struct rp_engine *e = ctx;
-	bool sound = true;
+	bool intact = true;
 	unsigned i = 0;
 
-	while (i < n && sound) {
+	while (i < n && intact) {
 		int shard = frame_shard(e, frames[i]);
 		unsigned end = i + 1;
 
 		if (shard != (int)e->shard) {
-			sound = frame_reroute(e, node, shard, frames[i++], now_ns);
+			intact = frame_reroute(e, node, shard, frames[i++], now_ns);
 			continue;
 		}
 		while (end < n && frame_shard(e, frames[end]) == shard)
 			end++;
-		sound = rp_deliver_on_frames(e->deliver, node, frames + i, end - i, now_ns);
+		intact = rp_deliver_on_frames(e->deliver, node, frames + i, end - i, now_ns);
 		i = end;
 	}
 	e->counters.frames_broken += n - i;
@@ -173,7 +127,7 @@ static void links_on_room(void *ctx, uint64_t node, uint64_t now_ns)
 {
 	struct rp_engine *e = ctx;
 
-	rp_deliver_on_room(e->deliver, node, now_ns);
+	rp_deliver_on_link_space(e->deliver, node, now_ns);
 }
 
 static void links_on_answered(void *ctx, uint64_t node, uint64_t sent_ns, uint64_t now_ns)
@@ -216,7 +170,7 @@ static int frame_post(struct rp_engine *e, unsigned owner, uint64_t node, uint32
 		.frame_out = {.node = node, .bundle = bundle},
 	};
 
-	if (engine_post_shard(e, owner, &m) == 0) {
+	if (engine_send_shard(e, owner, &m) == 0) {
 		e->counters.frames_rerouted++;
 		return 0;
 	}
@@ -237,7 +191,8 @@ int engine_frame_out(
 	return frame_post(e, (unsigned)owner, node, bundle, hash, frame);
 }
 
-uint8_t *engine_frame_room(void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes)
+uint8_t *engine_frame_append(
+	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes)
 {
 	struct rp_engine *e = ctx;
 
@@ -254,7 +209,7 @@ void engine_on_frame_out(struct rp_engine *e, const struct rp_ring_msg *m, uint6
 		return;
 	rte_pktmbuf_free(m->mbuf);
 	if (rc == -EAGAIN) {
-		/* A hole in an ordered stream: the bundle starts anew, and what was lost is
+		/* A hole in an ordered stream: the bundle starts anew, and what was unreachable is
 		 * repeated. */
 		e->counters.frames_overrun++;
 		rp_links_violation(e->links, m->frame_out.node, now_ns);

@@ -11,13 +11,13 @@
 
 #include <base/util/assert.h>
 #include <base/util/mbuf.h>
-#include <node/shard/shard_engine_priv.h>
+#include <node/shard/engine_priv.h>
 
 /** In the tokens of single ones; control's have bits above it, or are far below. */
-#define ACKS_FLAG (1ull << 55)
+#define BATCH_TOKEN_FLAG (1ull << 55)
 #define CHUNK 32
 
-static RP_APART void acks_tell(struct rp_engine *e, const struct engine_acks *g)
+static RP_APART void send_response(struct rp_engine *e, const struct engine_ack_batch *g)
 {
 	const struct rp_ring_msg m = {
 		.type = RP_RING_MSG_RESPONSE,
@@ -27,53 +27,53 @@ static RP_APART void acks_tell(struct rp_engine *e, const struct engine_acks *g)
 			.ack_batch = true},
 	};
 
-	engine_tell(e, &m);
+	engine_send_control(e, &m);
 }
 
-static void acks_less(struct rp_engine *e, struct engine_acks *g)
+static void release_batch(struct rp_engine *e, struct engine_ack_batch *g)
 {
 	RP_ASSERT(g->open > 0);
 	if (--g->open == 0)
-		acks_tell(e, g);
+		send_response(e, g);
 }
 
-void engine_on_acks(
+void engine_on_ack_batch(
 	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns)
 {
-	struct engine_acks *g = e->acks;
+	struct engine_ack_batch *g = e->acks;
 	uint64_t idx[CHUNK];
 
 	while (g->open > 0)
 		RP_ASSERT(++g < e->acks + RP_RING_ACK_BATCHES_PENDING_MAX);
 	RP_ASSERT(m->ack_batch.count <= RP_RING_ACK_BATCH_MAX &&
 		  m->mbuf->pkt_len == m->name_length + m->ack_batch.count * sizeof(idx[0]));
-	/* One more than there are, so that it is not over while they are begun. */
-	*g = (struct engine_acks){
+	/* One more than found are, so that it is not over while they are begun. */
+	*g = (struct engine_ack_batch){
 		.token = m->ack_batch.token, .open = m->ack_batch.count + 1, .status = RP_Q_OK};
 	for (uint32_t i = 0; i < m->ack_batch.count; i += CHUNK) {
 		uint32_t n = RP_MIN(m->ack_batch.count - i, (uint32_t)CHUNK);
 
 		rp_mbuf_copy_out(
 			m->mbuf, m->name_length + i * sizeof(idx[0]), idx, n * sizeof(idx[0]));
-		rp_queue_acks(e->queues, ACKS_FLAG | (uint64_t)(g - e->acks), name, idx, n,
+		rp_queue_acks(e->queues, BATCH_TOKEN_FLAG | (uint64_t)(g - e->acks), name, idx, n,
 			m->ack_batch.consumer_uuid, now_ns);
 	}
 	rte_pktmbuf_free(m->mbuf);
-	acks_less(e, g);
+	release_batch(e, g);
 }
 
-bool engine_acks_answer(struct rp_engine *e, uint64_t token, const struct rp_queue_answer *a)
+bool engine_ack_batch_complete(struct rp_engine *e, uint64_t token, const struct rp_queue_answer *a)
 {
-	struct engine_acks *g;
+	struct engine_ack_batch *g;
 
-	if (token - ACKS_FLAG >= RP_RING_ACK_BATCHES_PENDING_MAX)
+	if (token - BATCH_TOKEN_FLAG >= RP_RING_ACK_BATCHES_PENDING_MAX)
 		return false;
-	g = &e->acks[token - ACKS_FLAG];
+	g = &e->acks[token - BATCH_TOKEN_FLAG];
 	if (a->status == RP_Q_OK)
 		g->deleted += a->deleted;
 	else
 		g->status = a->status;
 	rte_pktmbuf_free(a->payload);
-	acks_less(e, g);
+	release_batch(e, g);
 	return true;
 }

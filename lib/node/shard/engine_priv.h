@@ -2,7 +2,7 @@
 #pragma once
 
 #include <base/util/hmap.h>
-#include <node/shard/shard_engine.h>
+#include <node/shard/engine.h>
 
 #include <model/zone_rules.h>
 
@@ -11,10 +11,10 @@
 /** What a shard knows of another node. */
 struct engine_peer {
 	struct rp_hmap_node by_node;
-	uint32_t bundle; /**< 0 = no link */
-	uint32_t broken; /**< the bundle of which no more frames are taken */
-	bool unary;	 /**< the gRPC path is there */
-	bool lost;	 /**< the queues were told that no way is left */
+	uint32_t bundle;  /**< 0 = no link */
+	uint32_t broken;  /**< the bundle of which no more frames are taken */
+	bool unary;	  /**< the gRPC path is found */
+	bool unreachable; /**< the queues were told that no way is left */
 	uint64_t ping_sent_ns,
 		ping_answered_ns; /**< of the last PING answered, see rp_queue_peer_lost() */
 };
@@ -27,7 +27,7 @@ struct engine_outbox {
 };
 
 /** Acknowledges that came together, until the last of them is answered. */
-struct engine_acks {
+struct engine_ack_batch {
 	uint64_t token;
 	uint32_t open; /**< not answered; 0 = the slot is free */
 	uint32_t deleted;
@@ -44,7 +44,7 @@ struct engine_port {
 	unsigned queue_shard;
 	/** To that shard: count is 0 where nothing waits. */
 	struct rp_ring_msg out;
-	/** From other shards, where the queue is ours; NULL: there are none. */
+	/** From other shards, where the queue is ours; NULL: found are none. */
 	struct rte_mbuf **forward;
 	uint32_t forward_head, forward_tail;
 };
@@ -67,70 +67,85 @@ struct rp_engine {
 	struct rp_hmap peers;
 	struct rp_hmap_node *peer_chains[1u << ENGINE_PEER_BITS];
 	struct engine_peer peer_slots[RP_PEERS_MAX];
-	struct rp_place *far_places; /**< RP_PEERS_MAX of them, by slot; NULL without stacks */
+	struct rp_place *peer_places; /**< RP_PEERS_MAX of them, by slot; NULL without stacks */
 	uint32_t peer_count;
-	bool out_blocked;		    /**< a frame for the link shard found no room */
+	bool out_blocked;		    /**< a frame for the link shard found no space */
 	enum rp_ring_stop_phase stop_phase; /**< asked for and not answered yet; 0 = none */
 	struct rp_engine_counters counters;
-	struct engine_acks acks[RP_RING_ACK_BATCHES_PENDING_MAX];
+	struct engine_ack_batch acks[RP_RING_ACK_BATCHES_PENDING_MAX];
 	/* News of bundles that found a ring full, oldest first. */
 	struct engine_outbox outbox[ENGINE_OUTBOX];
 	uint32_t outbox_head, outbox_tail, outbox_pending[RP_SHARDS_MAX];
 	uint64_t now_ns; /**< of the call that is running, for callbacks without one */
 };
 
-/** The peer's slot, made on first sight; NULL when the table is full. */
+/* ---- outbox.c ---- */
+
+void engine_send_control(struct rp_engine *e, const struct rp_ring_msg *m);
+
+int engine_send_shard(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
+
+void engine_send_shard_reliably(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
+
+void engine_outbox_flush(struct rp_engine *e);
+
+/* ---- peers.c ---- */
+
 struct engine_peer *engine_peer_get(struct rp_engine *e, uint64_t node);
-/** Way to the peer changed: tells deliver and queues. */
-void engine_peer_link(struct rp_engine *e, uint64_t node, uint32_t bundle, uint64_t now_ns);
-void engine_peer_unary(struct rp_engine *e, uint64_t node, bool available, uint64_t now_ns);
-void engine_peer_way_changed(struct rp_engine *e, struct engine_peer *p, uint64_t now_ns);
 
-/** Posts to control; class R and answers, so a refusal is a fault that is counted. */
-void engine_tell(struct rp_engine *e, const struct rp_ring_msg *m);
-/** A chain of a name, or a name and a text, from the queue pool; NULL when empty. */
-struct rte_mbuf *engine_text(struct rp_engine *e, struct rp_span a, struct rp_span b);
+void engine_peer_set_bundle(struct rp_engine *e, uint64_t node, uint32_t bundle, uint64_t now_ns);
 
-/** May the queue's keys not go to the node? */
-bool engine_apart(void *ctx, struct rp_span name, uint64_t node);
-/** One page of what the view asks for. */
-void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns);
+void engine_peer_set_fallback(struct rp_engine *e, uint64_t node, bool available, uint64_t now_ns);
 
-/* shard_acks.c */
+/* ---- ports.c ---- */
 
-/** ACKS; `name` is a copy. */
-void engine_on_acks(
-	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns);
-/** True: the answer was to one of those. */
-bool engine_acks_answer(struct rp_engine *e, uint64_t token, const struct rp_queue_answer *a);
-
-/* shard_ports.c */
-
-/** The stacks of the ports; 0 or -errno. */
 int engine_ports_create(struct rp_engine *e, const struct rp_engine_config *c, uint64_t now_ns);
+
 void engine_ports_destroy(struct rp_engine *e);
-/** PACKETS_IN, PACKETS_OUT, ICMP_IN, NEIGH. */
+
 void engine_ports_message(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
-/** Frames of stacks without a queue go to who has one. True: some did. */
+
 bool engine_ports_send(struct rp_engine *e);
-/** Frames wait that could not go yet. */
+
 bool engine_ports_waiting(const struct rp_engine *e);
 
-/* shard_links.c */
-/** To another shard; -ENOBUFS: no room now. */
-int engine_post_shard(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
-void engine_outbox_flush(struct rp_engine *e);
-void engine_on_link(
-	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
-int engine_frame_out(
-	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
-/** Room for it in the link, where that is of this shard; else NULL. */
-uint8_t *engine_frame_room(
-	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes);
-void engine_on_frame_out(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
-void engine_on_frame_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
-void engine_violation(void *ctx, uint64_t node, enum rp_deliver_violation why);
+/* ---- links.c ---- */
 
 extern const struct rp_links_ops engine_links_ops;
-extern const struct rp_deliver_ops engine_deliver_ops;
+
+void engine_on_link(
+	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
+
+int engine_frame_out(
+	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
+
+uint8_t *engine_frame_append(
+	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes);
+
+void engine_on_frame_out(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
+
+void engine_on_frame_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
+
+void engine_violation(void *ctx, uint64_t node, enum rp_deliver_violation why);
+
+/* ---- ack_batch.c ---- */
+
+void engine_on_ack_batch(
+	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns);
+
+bool engine_ack_batch_complete(
+	struct rp_engine *e, uint64_t token, const struct rp_queue_answer *a);
+
+/* ---- stream_ops.c ---- */
+
+extern const struct rp_deliver_ops engine_stream_ops;
+
+/* ---- queue_ops.c ---- */
+
 extern const struct rp_queue_ops engine_queue_ops;
+
+bool engine_is_zone_isolated(void *ctx, struct rp_span name, uint64_t node);
+
+/* ---- view.c ---- */
+
+void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns);

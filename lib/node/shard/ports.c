@@ -12,10 +12,10 @@
 #include <rte_mbuf.h>
 
 #include <base/util/assert.h>
-#include <node/shard/shard_engine_priv.h>
+#include <node/shard/engine_priv.h>
 
 /* A stack learned of a neighbour: its copies on other shards follow. */
-static void on_neigh(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
+static void on_neigh_learned(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
 {
 	const struct engine_port *p = ctx;
 	struct rp_engine *e = p->engine;
@@ -36,7 +36,7 @@ static struct rp_tcp_stack *stack_of(const struct rp_engine *e, uint32_t port)
 	return e->tcp[port];
 }
 
-static void on_neigh_told(struct rp_engine *e, const struct rp_ring_neigh *n, uint64_t now_ns)
+static void on_neigh_message(struct rp_engine *e, const struct rp_ring_neigh *n, uint64_t now_ns)
 {
 	rp_net_neigh_learn(rp_tcp_net(stack_of(e, n->port)), &n->ip, n->mac, n->confirmed, now_ns);
 }
@@ -57,7 +57,7 @@ static void post_packets_in(struct rp_engine *e, unsigned shard)
 	m->packets.count = 0;
 }
 
-static void hand_over_error(
+static void redirect_icmp(
 	struct rp_engine *e, uint32_t port, uint32_t shard, const struct rp_net_packet *packet)
 {
 	struct rp_ring_msg m = {
@@ -78,14 +78,14 @@ static void hand_over_error(
 }
 
 /* rp_tcp_config.hand_over */
-static void hand_over(void *ctx, uint32_t shard, const struct rp_net_packet *packet)
+static void redirect_packet(void *ctx, uint32_t shard, const struct rp_net_packet *packet)
 {
 	const struct engine_port *p = ctx;
 	struct rp_engine *e = p->engine;
 	struct rp_ring_msg *m = &e->packets_in[shard];
 
 	if (packet->kind == RP_NET_ICMP_ERROR) {
-		hand_over_error(e, p->port, shard, packet);
+		redirect_icmp(e, p->port, shard, packet);
 		return;
 	}
 	m->type = RP_RING_MSG_PACKETS_IN;
@@ -185,7 +185,7 @@ void engine_ports_message(struct rp_engine *e, const struct rp_ring_msg *m, uint
 		on_icmp(e, &m->icmp_in, now_ns);
 		return;
 	default:
-		on_neigh_told(e, &m->neigh, now_ns);
+		on_neigh_message(e, &m->neigh, now_ns);
 	}
 }
 
@@ -229,11 +229,11 @@ static int create_stack(
 	if (p->queue_shard != e->shard && !(c->stack_shards >> p->queue_shard & 1))
 		return -EINVAL;
 	if (c->stack_shards & ~(1ull << e->shard)) {
-		t.net.on_neigh = on_neigh;
+		t.net.on_neigh = on_neigh_learned;
 		t.net.ctx = p;
 		t.place = c->place[port];
 		t.shard = e->shard;
-		t.hand_over = hand_over;
+		t.hand_over = redirect_packet;
 		t.place_ctx = p;
 		if (p->queue_shard == e->shard)
 			p->forward = calloc(ENGINE_FORWARD_MAX, sizeof(struct rte_mbuf *));

@@ -9,7 +9,7 @@
 
 static uint64_t token_of(const struct dl_flow *f)
 {
-	return (uint64_t)f->unary_gen << 32 | (dl_slab_index(&f->peer->d->flows, f) + 1);
+	return (uint64_t)f->call_generation << 32 | (dl_slab_index(&f->peer->d->flows, f) + 1);
 }
 
 static struct dl_flow *flow_of(struct rp_deliver *d, uint64_t token)
@@ -17,37 +17,37 @@ static struct dl_flow *flow_of(struct rp_deliver *d, uint64_t token)
 	uint32_t index = (uint32_t)token;
 	struct dl_flow *f = index > 0 ? dl_slab_at(&d->flows, index - 1) : NULL;
 
-	return f && f->live && f->unary_busy && f->unary_gen == token >> 32 ? f : NULL;
+	return f && f->live && f->call_pending && f->call_generation == token >> 32 ? f : NULL;
 }
 
-void dl_unary_next(struct dl_flow *f, uint64_t now_ns)
+void dl_fallback_next(struct dl_flow *f, uint64_t now_ns)
 {
 	struct dl_peer *p = f->peer;
 
-	RP_ASSERT(f->unary && !f->unary_busy);
+	RP_ASSERT(f->unary && !f->call_pending);
 	if (f->count == 0) {
 		dl_flow_release(f);
 		return;
 	}
 	/* Waiting out a STALL keeps its time, whatever comes in behind. */
-	if (f->retry_ns > now_ns && !rp_list_empty(&f->unary_entry) && dl_peer_can_unary(p))
+	if (f->retry_ns > now_ns && !rp_list_empty(&f->wait_entry) && dl_peer_can_fall_back(p))
 		return;
-	if (p->up && ((f->reopen && f->unary_left == 0) || !dl_peer_can_unary(p))) {
+	if (p->up && ((f->reopen && f->fallback_left == 0) || !dl_peer_can_fall_back(p))) {
 		dl_flow_to_stream(f, now_ns);
 		return;
 	}
-	if (dl_peer_can_unary(p) && rp_list_empty(&f->unary_entry)) {
-		rp_list_push_back(&p->unary_ready, &f->unary_entry);
-		dl_peer_mark(p);
+	if (dl_peer_can_fall_back(p) && rp_list_empty(&f->wait_entry)) {
+		rp_list_push_back(&p->fallback_ready, &f->wait_entry);
+		dl_peer_schedule(p);
 	}
 }
 
 static void peer_back_off(struct dl_peer *p, uint64_t now_ns)
 {
-	p->unary_backoff_ns = RP_MIN(
-		RP_MAX(2 * p->unary_backoff_ns, DL_UNARY_BACKOFF_NS_MIN), DL_UNARY_BACKOFF_NS_MAX);
-	p->unary_retry_at_ns = now_ns + p->unary_backoff_ns;
-	p->d->retry_at_ns = RP_MIN(p->d->retry_at_ns, p->unary_retry_at_ns);
+	p->call_backoff_ns = RP_MIN(RP_MAX(2 * p->call_backoff_ns, DL_FALLBACK_BACKOFF_NS_MIN),
+		DL_FALLBACK_BACKOFF_NS_MAX);
+	p->call_retry_at_ns = now_ns + p->call_backoff_ns;
+	p->d->retry_at_ns = RP_MIN(p->d->retry_at_ns, p->call_retry_at_ns);
 }
 
 static struct rte_mbuf *flat_frame(struct rp_deliver *d, const struct dl_msg *m)
@@ -73,38 +73,38 @@ static bool flow_call(struct dl_flow *f, uint64_t now_ns)
 	struct dl_msg *m = rp_list_entry(f->messages.next, struct dl_msg, entry);
 	struct rte_mbuf *frame = flat_frame(d, m);
 
-	f->unary_gen++;
+	f->call_generation++;
 	if (!frame)
 		return false;
-	/* Before the call: its answer may come from inside of it. */
-	f->unary_busy = true;
-	p->unary_outstanding++;
+	/* Before the call: its response may come from inside of it. */
+	f->call_pending = true;
+	p->calls_pending++;
 	m->sent = true;
-	if (d->ops.unary_send(d->ctx, p->node, f->hash, frame, token_of(f)) == 0)
+	if (d->ops.fallback_send(d->ctx, p->node, f->hash, frame, token_of(f)) == 0)
 		return true;
 	rte_pktmbuf_free(frame);
-	f->unary_busy = false;
+	f->call_pending = false;
 	m->sent = false;
-	p->unary_outstanding--;
+	p->calls_pending--;
 	return false;
 }
 
-void dl_unary_pump(struct dl_peer *p, uint64_t now_ns)
+void dl_fallback_pump(struct dl_peer *p, uint64_t now_ns)
 {
-	while (!rp_list_empty(&p->unary_ready) && dl_peer_can_unary(p) &&
-		p->unary_outstanding < p->d->config.unary_window &&
-		now_ns >= p->unary_retry_at_ns) {
-		struct dl_flow *f = rp_list_entry(p->unary_ready.next, struct dl_flow, unary_entry);
+	while (!rp_list_empty(&p->fallback_ready) && dl_peer_can_fall_back(p) &&
+		p->calls_pending < p->d->config.unary_window && now_ns >= p->call_retry_at_ns) {
+		struct dl_flow *f =
+			rp_list_entry(p->fallback_ready.next, struct dl_flow, wait_entry);
 
-		rp_list_unlink(&f->unary_entry);
+		rp_list_unlink(&f->wait_entry);
 		if (!flow_call(f, now_ns)) {
-			rp_list_push_front(&p->unary_ready, &f->unary_entry);
+			rp_list_push_front(&p->fallback_ready, &f->wait_entry);
 			peer_back_off(p, now_ns);
 		}
 	}
 }
 
-static void unary_failed(struct dl_flow *f, uint64_t now_ns)
+static void call_failed(struct dl_flow *f, uint64_t now_ns)
 {
 	struct dl_peer *p = f->peer;
 	struct dl_msg *m = rp_list_entry(f->messages.next, struct dl_msg, entry);
@@ -115,16 +115,16 @@ static void unary_failed(struct dl_flow *f, uint64_t now_ns)
 		p->d->counters.repeats++;
 	m->q.flags |= RP_QMSG_REPEAT;
 	m->sent = false;
-	f->unary_busy = false;
+	f->call_pending = false;
 	peer_back_off(p, now_ns);
-	if (!p->up && !dl_peer_can_unary(p))
-		dl_peer_lose(p, false, now_ns);
+	if (!p->up && !dl_peer_can_fall_back(p))
+		dl_peer_return_messages(p, false, now_ns);
 	else
-		dl_unary_next(f, now_ns);
+		dl_fallback_next(f, now_ns);
 }
 
-static void unary_answered(
-	struct dl_flow *f, const struct rp_deliver_answer *answer, uint64_t now_ns)
+static void call_completed(
+	struct dl_flow *f, const struct rp_deliver_response *response, uint64_t now_ns)
 {
 	struct dl_peer *p = f->peer;
 	struct rp_deliver *d = p->d;
@@ -132,33 +132,33 @@ static void unary_answered(
 
 	if (f->kind == DL_CONTROL) {
 		d->counters.controls_unary++;
-	} else if (answer->status == RP_Q_OK) {
+	} else if (response->status == RP_Q_OK) {
 		if (f->kind == DL_FORWARD)
 			d->counters.forwards_unary++;
 		else
 			d->counters.deliveries_unary++;
 		d->counters.took++;
-		dl_flow_note(f, RP_DELIVER_NOTE_UNARY, 0);
-		d->ops.on_took(d->ctx, p->node, &m->q, now_ns);
+		dl_flow_event(f, RP_DELIVER_EVENT_FALLBACK_ACKED, 0);
+		d->ops.on_hop_ack(d->ctx, p->node, &m->q, now_ns);
 	} else {
-		d->counters.refused[answer->status]++;
-		d->ops.on_refused(d->ctx, p->node, &m->q, answer->status, answer->epoch,
-			answer->dispatcher, now_ns);
+		d->counters.refused[response->status]++;
+		d->ops.on_refused(d->ctx, p->node, &m->q, response->status, response->epoch,
+			response->dispatcher, now_ns);
 		m->q.payload = NULL;
 	}
 	dl_msg_free(d, m);
 	/* Only now: what the upcall sent must not have started the flow again. */
-	f->unary_busy = false;
-	if (f->unary_left > 0)
-		f->unary_left--;
-	if (!p->up && !dl_peer_can_unary(p))
-		dl_peer_lose(p, false, now_ns);
+	f->call_pending = false;
+	if (f->fallback_left > 0)
+		f->fallback_left--;
+	if (!p->up && !dl_peer_can_fall_back(p))
+		dl_peer_return_messages(p, false, now_ns);
 	else
-		dl_unary_next(f, now_ns);
+		dl_fallback_next(f, now_ns);
 }
 
-void rp_deliver_unary_result(struct rp_deliver *d, uint64_t token, int error,
-	const struct rp_deliver_answer *answer, uint64_t now_ns)
+void rp_deliver_fallback_result(struct rp_deliver *d, uint64_t token, int error,
+	const struct rp_deliver_response *response, uint64_t now_ns)
 {
 	struct dl_flow *f = flow_of(d, token);
 	struct dl_peer *p;
@@ -166,32 +166,32 @@ void rp_deliver_unary_result(struct rp_deliver *d, uint64_t token, int error,
 	if (!f)
 		return;
 	p = f->peer;
-	p->unary_outstanding--;
-	dl_peer_mark(p);
-	if (error != 0 || (unsigned)answer->status >= RP_QSTATUS_COUNT) {
-		unary_failed(f, now_ns);
+	p->calls_pending--;
+	dl_peer_schedule(p);
+	if (error != 0 || (unsigned)response->status >= RP_QSTATUS_COUNT) {
+		call_failed(f, now_ns);
 		return;
 	}
-	p->unary_backoff_ns = p->unary_retry_at_ns = 0;
-	if (answer->status == RP_Q_STALL && dl_peer_can_unary(p)) {
-		f->unary_busy = false;
+	p->call_backoff_ns = p->call_retry_at_ns = 0;
+	if (response->status == RP_Q_STALL && dl_peer_can_fall_back(p)) {
+		f->call_pending = false;
 		rp_list_entry(f->messages.next, struct dl_msg, entry)->sent = false;
 		dl_flow_park(f, now_ns);
 		return;
 	}
-	unary_answered(f, answer, now_ns);
+	call_completed(f, response, now_ns);
 }
 
-void dl_unary_timers(struct rp_deliver *d, uint64_t now_ns)
+void dl_fallback_timers(struct rp_deliver *d, uint64_t now_ns)
 {
 	while (!rp_list_empty(&d->waiting)) {
-		struct dl_flow *f = rp_list_entry(d->waiting.next, struct dl_flow, unary_entry);
+		struct dl_flow *f = rp_list_entry(d->waiting.next, struct dl_flow, wait_entry);
 
 		if (f->retry_ns > now_ns)
 			break;
-		rp_list_unlink(&f->unary_entry);
+		rp_list_unlink(&f->wait_entry);
 		if (f->unary) {
-			dl_unary_next(f, now_ns);
+			dl_fallback_next(f, now_ns);
 			continue;
 		}
 		if (f->count == 0)
@@ -206,17 +206,17 @@ void dl_unary_timers(struct rp_deliver *d, uint64_t now_ns)
 		for (uint32_t i = 0; i < d->peer_count; i++) {
 			struct dl_peer *p = &d->peers[i];
 
-			if (rp_list_empty(&p->unary_ready))
+			if (rp_list_empty(&p->fallback_ready))
 				continue;
-			if (p->unary_retry_at_ns <= now_ns)
-				dl_peer_mark(p);
+			if (p->call_retry_at_ns <= now_ns)
+				dl_peer_schedule(p);
 			else
-				d->retry_at_ns = RP_MIN(d->retry_at_ns, p->unary_retry_at_ns);
+				d->retry_at_ns = RP_MIN(d->retry_at_ns, p->call_retry_at_ns);
 		}
 	}
 }
 
-int rp_deliver_unary_shard(const void *frame, size_t length, uint32_t shards)
+int rp_deliver_fallback_shard(const void *frame, size_t length, uint32_t shards)
 {
 	struct rp_frame_header h;
 
@@ -256,8 +256,8 @@ static bool flat_decode(struct rp_deliver *d, const struct rte_mbuf *frame, stru
 	return true;
 }
 
-int rp_deliver_on_unary(struct rp_deliver *d, uint64_t node, struct rte_mbuf *frame,
-	struct rp_deliver_answer *answer, uint64_t now_ns)
+int rp_deliver_on_fallback_frame(struct rp_deliver *d, uint64_t node, struct rte_mbuf *frame,
+	struct rp_deliver_response *response, uint64_t now_ns)
 {
 	struct dl_peer *p = dl_peer_of(d, node);
 	uint8_t name[RP_NAME_BYTES_MAX];
@@ -270,7 +270,7 @@ int rp_deliver_on_unary(struct rp_deliver *d, uint64_t node, struct rte_mbuf *fr
 		rte_pktmbuf_free(frame);
 		return -EINVAL;
 	}
-	*answer = (struct rp_deliver_answer){
+	*response = (struct rp_deliver_response){
 		.status = RP_Q_OK, .epoch = m.epoch, .dispatcher = m.dispatcher};
 	if (head_length > 0) {
 		rp_chain_skip(&frame, head_length);
@@ -280,13 +280,13 @@ int rp_deliver_on_unary(struct rp_deliver *d, uint64_t node, struct rte_mbuf *fr
 	}
 	if (m.payload && !dl_payload_gather(d, &m.payload, rp_qmsg_head_bytes(&m))) {
 		rte_pktmbuf_free(m.payload);
-		answer->status = RP_Q_STALL;
+		response->status = RP_Q_STALL;
 		return 0;
 	}
 	if (m.type != RP_QMSG_FORWARD && m.type != RP_QMSG_DELIVER) {
 		d->counters.received_control++;
 		d->counters.received_unary++;
-		d->ops.on_msg(d->ctx, node, &m, &answer->epoch, &answer->dispatcher, now_ns);
+		d->ops.on_msg(d->ctx, node, &m, &response->epoch, &response->dispatcher, now_ns);
 		return 0;
 	}
 	if ((m.flags & RP_QMSG_REPEAT) && p)
@@ -294,8 +294,9 @@ int rp_deliver_on_unary(struct rp_deliver *d, uint64_t node, struct rte_mbuf *fr
 	if (m.payload && m.payload->pkt_len - rp_qmsg_head_bytes(&m) > d->config.message_bytes_max)
 		rc = RP_Q_TOO_LARGE;
 	else
-		rc = d->ops.on_msg(d->ctx, node, &m, &answer->epoch, &answer->dispatcher, now_ns);
-	if (rc == RP_DELIVER_HOLD) {
+		rc = d->ops.on_msg(
+			d->ctx, node, &m, &response->epoch, &response->dispatcher, now_ns);
+	if (rc == RP_DELIVER_PAUSE) {
 		d->counters.held++;
 		rc = RP_Q_STALL;
 	}
@@ -307,6 +308,6 @@ int rp_deliver_on_unary(struct rp_deliver *d, uint64_t node, struct rte_mbuf *fr
 		d->counters.refused_here[rc]++;
 		rte_pktmbuf_free(m.payload);
 	}
-	answer->status = (enum rp_qstatus)rc;
+	response->status = (enum rp_qstatus)rc;
 	return 0;
 }

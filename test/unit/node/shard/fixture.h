@@ -3,9 +3,10 @@
 
 /* An engine of one shard without links, small, for the tests of what it does with its control. */
 
-#include <node/shard/shard_engine_priv.h>
+#include <node/shard/engine_priv.h>
 
-static inline struct rp_engine_config engine_small(struct rte_mempool *pool, uint32_t messages_max)
+static inline struct rp_engine_config small_engine_config(
+	struct rte_mempool *pool, uint32_t messages_max)
 {
 	return (struct rp_engine_config){
 		.shards = 1,

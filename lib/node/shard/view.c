@@ -5,9 +5,9 @@
 #include <string.h>
 
 #include <base/util/mbuf.h>
-#include <node/shard/shard_engine_priv.h>
+#include <node/shard/engine_priv.h>
 
-static bool name_fits(const struct rp_engine_view *v, struct rp_span name)
+static bool name_matches(const struct rp_engine_view *v, struct rp_span name)
 {
 	size_t length = strlen(v->name);
 
@@ -43,27 +43,27 @@ static bool row_fill(struct rp_engine *e, const struct rp_engine_view *v, uint32
 	struct rp_engine_view_row *row, uint64_t now_ns)
 {
 	struct rp_span name = {0}, match = {0};
-	bool there = false;
+	bool found = false;
 
 	switch (v->kind) {
 	case RP_ENGINE_VIEW_QUEUES:
-		there = rp_queue_at(e->queues, slot, &row->queue, now_ns);
+		found = rp_queue_at(e->queues, slot, &row->queue, now_ns);
 		name = row->queue.name;
 		break;
 	case RP_ENGINE_VIEW_CONSUMERS:
-		there = rp_queue_consumer_at(e->queues, slot, &row->consumer, now_ns);
+		found = rp_queue_consumer_at(e->queues, slot, &row->consumer, now_ns);
 		name = row->consumer.name;
 		match = row->consumer.match;
 		break;
 	case RP_ENGINE_VIEW_STREAMS:
-		there = rp_deliver_stream_at(e->deliver, slot, &row->stream, now_ns);
+		found = rp_deliver_stream_at(e->deliver, slot, &row->stream, now_ns);
 		name = row->stream.name;
 		break;
 	case RP_ENGINE_VIEW_MESSAGES:
 	case RP_ENGINE_VIEW_TRACES:
 		break;
 	}
-	if (!there || !name_fits(v, name))
+	if (!found || !name_matches(v, name))
 		return false;
 	text_of(row->name, name);
 	text_of(row->match, match);

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* x */
+
 #include <errno.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include <rte_mbuf.h>
@@ -8,196 +10,7 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
-#include <node/shard/shard_engine_priv.h>
-
-/*
- * Nodes come and go, with every reload and every start without a uuid of their own: one that no way
- * leads to gives its slot to the next.
- */
-static struct engine_peer *peer_lost_take(struct rp_engine *e)
-{
-	for (uint32_t i = 0; i < e->peer_count; i++) {
-		struct engine_peer *p = &e->peer_slots[i];
-
-		if (!p->lost)
-			continue;
-		rp_hmap_remove(&e->peers, &p->by_node);
-		return p;
-	}
-	return NULL;
-}
-
-struct engine_peer *engine_peer_get(struct rp_engine *e, uint64_t node)
-{
-	struct rp_hmap_node *n = rp_hmap_find(&e->peers, node);
-	struct engine_peer *p;
-
-	if (n)
-		return RP_CONTAINER_OF(n, struct engine_peer, by_node);
-	if (e->peer_count < RP_PEERS_MAX)
-		p = &e->peer_slots[e->peer_count++];
-	else
-		p = peer_lost_take(e);
-	if (!p)
-		return NULL;
-	*p = (struct engine_peer){.lost = true};
-	rp_hmap_insert(&e->peers, &p->by_node, node);
-	return p;
-}
-
-void engine_tell(struct rp_engine *e, const struct rp_ring_msg *m)
-{
-	if (e->ops->post(e->ctx, RP_ENGINE_CONTROL, m) == 0)
-		return;
-	e->counters.posts_lost++;
-	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "shard %u: a message %s to control found no room",
-		e->shard, rp_ring_msg_type_name(m->type));
-	rte_pktmbuf_free(m->mbuf);
-}
-
-/* ---- creation ---- */
-
-static int listen_links(struct rp_engine *e, const struct rp_engine_config *c)
-{
-	e->ktcp = c->ktcp;
-	for (uint32_t i = 0; i < c->port_count; i++) {
-		int rc = rp_links_listen(e->links, rp_tcp_transport(e->tcp[i]), c->listen_port);
-
-		if (rc)
-			return rc;
-	}
-	return c->ktcp ? rp_links_listen(e->links, c->ktcp, c->listen_port) : 0;
-}
-
-/* Every shard has links, to know of them; those of link_shards carry some. */
-static int create_links(struct rp_engine *e, const struct rp_engine_config *c)
-{
-	struct rp_links_config links = c->links;
-
-	if (c->link_shards == 0)
-		return 0;
-	links.shard = (uint8_t)e->shard;
-	links.shards = (uint8_t)e->shards;
-	links.lead = (uint8_t)e->link_shard;
-	links.owner_shards = c->link_shards;
-	e->link_shards = c->link_shards;
-	e->links = rp_links_create(&links, &engine_links_ops, e);
-	if (!e->links)
-		return -errno;
-	if (c->port_count > 0) {
-		e->far_places = calloc(RP_PEERS_MAX, sizeof(*e->far_places));
-		if (!e->far_places)
-			return -ENOMEM;
-	}
-	return c->link_shards >> e->shard & 1 ? listen_links(e, c) : 0;
-}
-
-struct rp_engine *rp_engine_create(const struct rp_engine_config *config,
-	const struct rp_engine_ops *ops, void *ctx, uint64_t now_ns)
-{
-	struct rp_engine *e;
-	int rc = 0;
-
-	if (config->shards == 0 || config->shards > RP_SHARDS_MAX ||
-		config->shard >= config->shards || config->link_shard >= config->shards ||
-		config->port_count > RP_ENGINE_PORTS_MAX ||
-		(config->link_shards != 0 && !(config->link_shards >> config->link_shard & 1))) {
-		errno = EINVAL;
-		return NULL;
-	}
-	e = calloc(1, sizeof(*e));
-	if (!e)
-		return NULL;
-	e->shard = config->shard;
-	e->shards = config->shards;
-	e->link_shard = config->link_shard;
-	e->ops = ops;
-	e->ctx = ctx;
-	e->now_ns = now_ns;
-	e->pool = config->queue.pool;
-	e->peers = (struct rp_hmap){.chains = e->peer_chains, .bits = ENGINE_PEER_BITS};
-	e->deliver = rp_deliver_create(&config->deliver, &engine_deliver_ops, e);
-	e->queues = e->deliver ? rp_queue_create(&config->queue, &engine_queue_ops, e) : NULL;
-	if (!e->queues)
-		rc = -errno;
-	else
-		rp_queue_set_parted(e->queues, false);
-	if (rc == 0)
-		rc = engine_ports_create(e, config, now_ns);
-	if (rc == 0)
-		rc = create_links(e, config);
-	if (rc == 0)
-		return e;
-	rp_engine_destroy(e);
-	errno = -rc;
-	return NULL;
-}
-
-void rp_engine_destroy(struct rp_engine *e)
-{
-	if (!e)
-		return;
-	rp_links_destroy(e->links);
-	rp_deliver_destroy(e->deliver);
-	rp_queue_destroy(e->queues);
-	engine_ports_destroy(e);
-	free(e->far_places);
-	free(e);
-}
-
-void rp_engine_set_wall_offset(struct rp_engine *e, int64_t wall_minus_now_ns)
-{
-	rp_queue_set_wall_offset(e->queues, wall_minus_now_ns);
-}
-
-void rp_engine_set_rto_floor(struct rp_engine *e, uint64_t rto_min_ns)
-{
-	for (uint32_t i = 0; i < e->port_count; i++)
-		rp_tcp_set_rto_floor(e->tcp[i], rto_min_ns);
-}
-
-/* ---- the ways to a peer ---- */
-
-void engine_peer_way_changed(struct rp_engine *e, struct engine_peer *p, uint64_t now_ns)
-{
-	bool lost = p->bundle == 0 && !p->unary;
-
-	if (lost == p->lost)
-		return;
-	p->lost = lost;
-	if (lost)
-		rp_queue_peer_lost(
-			e->queues, p->by_node.key, p->ping_sent_ns, p->ping_answered_ns, now_ns);
-	else
-		rp_queue_peer_back(e->queues, p->by_node.key, now_ns);
-}
-
-void engine_peer_link(struct rp_engine *e, uint64_t node, uint32_t bundle, uint64_t now_ns)
-{
-	struct engine_peer *p = engine_peer_get(e, node);
-
-	if (!p || p->bundle == bundle)
-		return;
-	if (p->bundle != 0)
-		rp_deliver_peer_down(e->deliver, node, now_ns);
-	p->bundle = bundle;
-	p->broken = 0;
-	if (bundle != 0 && rp_deliver_peer_up(e->deliver, node, bundle, now_ns) != 0)
-		p->bundle = 0;
-	engine_peer_way_changed(e, p, now_ns);
-}
-
-void engine_peer_unary(struct rp_engine *e, uint64_t node, bool available, uint64_t now_ns)
-{
-	struct engine_peer *p = engine_peer_get(e, node);
-
-	if (!p || p->unary == available)
-		return;
-	p->unary = rp_deliver_set_unary(e->deliver, node, available, now_ns) == 0 && available;
-	engine_peer_way_changed(e, p, now_ns);
-}
-
-/* ---- what the rings bring ---- */
+#include <node/shard/engine_priv.h>
 
 static struct rp_span name_of(const struct rp_ring_msg *m)
 {
@@ -226,7 +39,7 @@ static struct rp_span text_of(const struct rp_ring_msg *m, uint8_t buffer[RP_REC
 	return (struct rp_span){buffer, length};
 }
 
-static void put_process(
+static void put_job(
 	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns)
 {
 	/* On the ring it has waited, too. */
@@ -238,7 +51,7 @@ static void put_process(
 }
 
 /* What goes with it stays when the name is cut off; NULL: nothing does. */
-static void on_settling(
+static void on_ack_or_cancel(
 	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns)
 {
 	struct rte_mbuf *rest = m->mbuf;
@@ -257,7 +70,7 @@ static void on_settling(
 			m->ack.flags, rest, now_ns);
 }
 
-static struct rp_span rest_of(const struct rp_ring_msg *m)
+static struct rp_span span_after_name(const struct rp_ring_msg *m)
 {
 	return (struct rp_span){rte_pktmbuf_mtod_offset(m->mbuf, const uint8_t *, m->name_length),
 		(size_t)m->mbuf->data_len - m->name_length};
@@ -289,18 +102,18 @@ static void on_operation(struct rp_engine *e, const struct rp_ring_msg *m, uint6
 	if (m->type == RP_RING_MSG_PUT) {
 		cut_name(m);
 		if (m->put.job.kind != RP_PROCESS_PLAIN)
-			put_process(e, m, name, now_ns);
+			put_job(e, m, name, now_ns);
 		else
 			rp_queue_put_letter(
 				e->queues, m->put.token, name, m->put.key_length, m->mbuf, now_ns);
 		return;
 	}
 	if (m->type == RP_RING_MSG_ACK || m->type == RP_RING_MSG_JOB_CANCEL) {
-		on_settling(e, m, name, now_ns);
+		on_ack_or_cancel(e, m, name, now_ns);
 		return;
 	}
 	if (m->type == RP_RING_MSG_ACK_BATCH) {
-		engine_on_acks(e, m, name, now_ns);
+		engine_on_ack_batch(e, m, name, now_ns);
 		return;
 	}
 	if (m->type == RP_RING_MSG_JOB_FAIL)
@@ -310,7 +123,7 @@ static void on_operation(struct rp_engine *e, const struct rp_ring_msg *m, uint6
 		rp_queue_job_begun(e->queues, name, m->job_begun.consumer_uuid,
 			m->job_begun.message_id, now_ns);
 	else if (m->type == RP_RING_MSG_REPLY_READ)
-		rp_queue_run_read(e->queues, name, rest_of(m), m->reply_read.bytes, now_ns);
+		rp_queue_run_read(e->queues, name, span_after_name(m), m->reply_read.bytes, now_ns);
 	else if (m->type == RP_RING_MSG_GET)
 		rp_queue_get(e->queues, m->get.token, name, m->get.message_id, m->get.consumer_uuid,
 			m->get.flags, now_ns);
@@ -382,7 +195,7 @@ static struct rp_transport *tcp_towards(struct rp_engine *e, const struct rp_end
 static void place_peer(struct rp_engine *e, uint64_t node, const struct rp_ring_set_peer *peer)
 {
 	struct engine_peer *p = engine_peer_get(e, node);
-	struct rp_place *place = p && e->far_places ? &e->far_places[p - e->peer_slots] : NULL;
+	struct rp_place *place = p && e->peer_places ? &e->peer_places[p - e->peer_slots] : NULL;
 
 	if (!place || peer->table_size == 0 || peer->owners == 0 ||
 		rp_place_init_spread(place, peer->rss_key, peer->table_size, peer->owners) != 0)
@@ -429,7 +242,7 @@ static void on_set_node(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 	rp_deliver_peer_remove(e->deliver, m->set_node.node, now_ns);
 }
 
-static void on_set_unary(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
+static void on_set_fallback(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	struct engine_peer *p = engine_peer_get(e, m->set_fallback.node);
 
@@ -437,13 +250,14 @@ static void on_set_unary(struct rp_engine *e, const struct rp_ring_msg *m, uint6
 		p->ping_sent_ns = RP_MAX(p->ping_sent_ns, m->set_fallback.last_contact_ns);
 		p->ping_answered_ns = RP_MAX(p->ping_answered_ns, m->set_fallback.last_contact_ns);
 	}
-	engine_peer_unary(e, m->set_fallback.node, m->set_fallback.up, now_ns);
+	engine_peer_set_fallback(e, m->set_fallback.node, m->set_fallback.up, now_ns);
 }
 
-static void on_unary_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
+static void on_fallback_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_deliver_answer answer = {0};
-	int rc = rp_deliver_on_unary(e->deliver, m->fallback_in.node, m->mbuf, &answer, now_ns);
+	struct rp_deliver_response answer = {0};
+	int rc = rp_deliver_on_fallback_frame(
+		e->deliver, m->fallback_in.node, m->mbuf, &answer, now_ns);
 	const struct rp_ring_msg done = {
 		.type = RP_RING_MSG_FALLBACK_IN_DONE,
 		.fallback_in_done = {.token = m->fallback_in.token,
@@ -454,16 +268,16 @@ static void on_unary_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 	};
 
 	e->counters.answers_unary++;
-	engine_tell(e, &done);
+	engine_send_control(e, &done);
 }
 
-static void on_unary_result(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
+static void on_fallback_out_done(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	struct rp_deliver_answer answer = {.status = m->fallback_out_done.status,
+	struct rp_deliver_response answer = {.status = m->fallback_out_done.status,
 		.epoch = m->fallback_out_done.epoch,
 		.dispatcher = m->fallback_out_done.dispatcher};
 
-	rp_deliver_unary_result(e->deliver, m->fallback_out_done.token,
+	rp_deliver_fallback_result(e->deliver, m->fallback_out_done.token,
 		m->fallback_out_done.failed ? -EIO : 0, &answer, now_ns);
 }
 
@@ -474,7 +288,7 @@ static void on_set_limits(struct rp_engine *e, const struct rp_ring_msg *m, uint
 	rp_queue_set_limits(e->queues, &limits->queue);
 	rp_deliver_raise_message_bytes(
 		e->deliver, limits->queue.message_bytes_max + RP_LETTER_HEAD_BYTES_MAX);
-	rp_deliver_set_fallback(e->deliver, limits->fallback_enabled, now_ns);
+	rp_deliver_enable_fallback(e->deliver, limits->fallback_enabled, now_ns);
 	rp_queue_drain(e->queues, limits->draining, now_ns);
 }
 
@@ -498,8 +312,8 @@ static void on_set_policies(struct rp_engine *e, const struct rp_ring_msg *m, ui
 	e->rules = m->set_policies.zone_rules;
 	rp_queue_set_parted(e->queues, e->rules && e->rules->count > 0);
 	rp_queue_set_policies(e->queues, m->set_policies.policies, m->set_policies.count);
-	rp_deliver_part(e->deliver, engine_apart, e, now_ns);
-	engine_tell(e, &used);
+	rp_deliver_isolate(e->deliver, engine_is_zone_isolated, e, now_ns);
+	engine_send_control(e, &used);
 }
 
 static void on_set_tls(struct rp_engine *e, const struct rp_ring_msg *m)
@@ -518,14 +332,14 @@ static void on_snapshot(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 		.type = RP_RING_MSG_COMMAND_DONE, .command_done.token = m->snapshot.token};
 
 	rp_engine_snapshot(e, m->snapshot.buffer, now_ns);
-	engine_tell(e, &done);
+	engine_send_control(e, &done);
 }
 
 static void on_stop(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	if (e->stop_phase != RP_RING_STOP_NONE)
-		engine_tell(e, &(struct rp_ring_msg){.type = RP_RING_MSG_STOPPED,
-				       .stopped.phase = e->stop_phase});
+		engine_send_control(e, &(struct rp_ring_msg){.type = RP_RING_MSG_STOPPED,
+					       .stopped.phase = e->stop_phase});
 	e->stop_phase = m->stop.phase;
 	if (m->stop.phase == RP_RING_STOP_QUEUES)
 		rp_queue_stop(e->queues, now_ns);
@@ -601,13 +415,13 @@ void rp_engine_on_message(
 		on_set_peer(e, m, now_ns);
 		return;
 	case RP_RING_MSG_SET_FALLBACK:
-		on_set_unary(e, m, now_ns);
+		on_set_fallback(e, m, now_ns);
 		return;
 	case RP_RING_MSG_FALLBACK_IN:
-		on_unary_in(e, m, now_ns);
+		on_fallback_in(e, m, now_ns);
 		return;
 	case RP_RING_MSG_FALLBACK_OUT_DONE:
-		on_unary_result(e, m, now_ns);
+		on_fallback_out_done(e, m, now_ns);
 		return;
 	case RP_RING_MSG_SNAPSHOT:
 		on_snapshot(e, m, now_ns);
@@ -639,7 +453,7 @@ void rp_engine_on_message(
 	case RP_RING_MSG_LINK:
 		engine_on_link(e, from, m, now_ns);
 		return;
-	case RP_RING_MSG_IMPAIR: /* lib/node/shard's own, as is TAP: there is no port here */
+	case RP_RING_MSG_IMPAIR: /* lib/node/shard's own, as is TAP: found is no port here */
 	case RP_RING_MSG_TAP:
 	case RP_RING_MSG_CAPTURE:
 	case RP_RING_MSG_JOB_RELEASED:
@@ -668,105 +482,15 @@ void rp_engine_on_message(
 	RP_ASSERT(!"a message that a shard is never sent");
 }
 
-/* ---- a turn ---- */
-
-/* Phase 1 is over when nothing is to go to another node, or on its way there; phase 2 when no link
- * is up. */
-static void stop_check(struct rp_engine *e)
+void rp_engine_prefetch(struct rp_engine *e, const uint32_t *hashes, unsigned n)
 {
-	struct rp_deliver_info info;
+	uint64_t nodes[RP_QUEUE_FETCH_MAX];
 
-	if (e->stop_phase == RP_RING_STOP_NONE)
-		return;
-	rp_deliver_info(e->deliver, 0, &info);
-	if (e->stop_phase == RP_RING_STOP_QUEUES &&
-		(info.messages > 0 || rp_queue_is_moving(e->queues)))
-		return;
-	if (e->stop_phase == RP_RING_STOP_LINKS && e->links && rp_links_up_count(e->links) > 0)
-		return;
-	engine_tell(e,
-		&(struct rp_ring_msg){.type = RP_RING_MSG_STOPPED, .stopped.phase = e->stop_phase});
-	e->stop_phase = RP_RING_STOP_NONE;
-}
+	for (unsigned at = 0; at < n; at += RP_QUEUE_FETCH_MAX) {
+		unsigned count = RP_MIN(n - at, (unsigned)RP_QUEUE_FETCH_MAX);
 
-static void unblock(struct rp_engine *e, uint64_t now_ns)
-{
-	e->out_blocked = false;
-	for (uint32_t i = 0; i < e->peer_count; i++)
-		if (e->peer_slots[i].bundle != 0)
-			rp_deliver_on_room(e->deliver, e->peer_slots[i].by_node.key, now_ns);
-}
-
-bool rp_engine_poll_in(struct rp_engine *e, uint64_t now_ns)
-{
-	bool busy = false;
-
-	e->now_ns = now_ns;
-	for (uint32_t i = 0; i < e->port_count; i++)
-		busy |= rp_tcp_poll(e->tcp[i], now_ns) > 0;
-	if (e->out_blocked)
-		unblock(e, now_ns);
-	if (e->links)
-		rp_links_poll(e->links, now_ns);
-	if (e->outbox_head != e->outbox_tail)
-		engine_outbox_flush(e);
-	return busy | rp_queue_poll(e->queues, now_ns);
-}
-
-bool rp_engine_poll_out(struct rp_engine *e, uint64_t now_ns)
-{
-	bool busy;
-
-	e->now_ns = now_ns;
-	busy = rp_deliver_poll(e->deliver, now_ns);
-	if (e->links)
-		rp_links_flush(e->links, now_ns);
-	for (uint32_t i = 0; i < e->port_count; i++)
-		busy |= rp_tcp_poll(e->tcp[i], now_ns) > 0;
-	busy |= engine_ports_send(e);
-	stop_check(e);
-	return busy;
-}
-
-bool rp_engine_poll(struct rp_engine *e, uint64_t now_ns)
-{
-	bool busy = rp_engine_poll_in(e, now_ns);
-
-	return busy | rp_engine_poll_out(e, now_ns);
-}
-
-uint64_t rp_engine_next_deadline(const struct rp_engine *e)
-{
-	uint64_t at =
-		RP_MIN(rp_queue_next_deadline(e->queues), rp_deliver_next_deadline(e->deliver));
-
-	if (engine_ports_waiting(e))
-		return 0;
-	if (e->outbox_head != e->outbox_tail)
-		return 0;
-	if (e->links)
-		at = RP_MIN(at, rp_links_next_deadline(e->links));
-	for (uint32_t i = 0; i < e->port_count; i++)
-		at = RP_MIN(at, rp_tcp_next_deadline(e->tcp[i]));
-	return at;
-}
-
-struct rp_queues *rp_engine_queues(struct rp_engine *e)
-{
-	return e->queues;
-}
-
-struct rp_links *rp_engine_links(struct rp_engine *e)
-{
-	return e->links;
-}
-
-struct rp_deliver *rp_engine_deliver(struct rp_engine *e)
-{
-	return e->deliver;
-}
-
-struct rp_tcp_stack *rp_engine_tcp(struct rp_engine *e, uint32_t port)
-{
-	return e->tcp[port];
+		if (!rp_queue_fetch(e->queues, hashes + at, count, nodes))
+			return;
+		rp_deliver_prefetch(e->deliver, hashes + at, nodes, count);
+	}
 }

@@ -1,0 +1,212 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* x */
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <node/shard/engine_priv.h>
+
+/* ---- creation ---- */
+
+static int listen_links(struct rp_engine *e, const struct rp_engine_config *c)
+{
+	e->ktcp = c->ktcp;
+	for (uint32_t i = 0; i < c->port_count; i++) {
+		int rc = rp_links_listen(e->links, rp_tcp_transport(e->tcp[i]), c->listen_port);
+
+		if (rc)
+			return rc;
+	}
+	return c->ktcp ? rp_links_listen(e->links, c->ktcp, c->listen_port) : 0;
+}
+
+/* Every shard has links, to know of them; those of link_shards carry some. */
+static int create_links(struct rp_engine *e, const struct rp_engine_config *c)
+{
+	struct rp_links_config links = c->links;
+
+	if (c->link_shards == 0)
+		return 0;
+	links.shard = (uint8_t)e->shard;
+	links.shards = (uint8_t)e->shards;
+	links.lead = (uint8_t)e->link_shard;
+	links.owner_shards = c->link_shards;
+	e->link_shards = c->link_shards;
+	e->links = rp_links_create(&links, &engine_links_ops, e);
+	if (!e->links)
+		return -errno;
+	if (c->port_count > 0) {
+		e->peer_places = calloc(RP_PEERS_MAX, sizeof(*e->peer_places));
+		if (!e->peer_places)
+			return -ENOMEM;
+	}
+	return c->link_shards >> e->shard & 1 ? listen_links(e, c) : 0;
+}
+
+struct rp_engine *rp_engine_create(const struct rp_engine_config *config,
+	const struct rp_engine_ops *ops, void *ctx, uint64_t now_ns)
+{
+	struct rp_engine *e;
+	int rc = 0;
+
+	if (config->shards == 0 || config->shards > RP_SHARDS_MAX ||
+		config->shard >= config->shards || config->link_shard >= config->shards ||
+		config->port_count > RP_ENGINE_PORTS_MAX ||
+		(config->link_shards != 0 && !(config->link_shards >> config->link_shard & 1))) {
+		errno = EINVAL;
+		return NULL;
+	}
+	e = calloc(1, sizeof(*e));
+	if (!e)
+		return NULL;
+	e->shard = config->shard;
+	e->shards = config->shards;
+	e->link_shard = config->link_shard;
+	e->ops = ops;
+	e->ctx = ctx;
+	e->now_ns = now_ns;
+	e->pool = config->queue.pool;
+	e->peers = (struct rp_hmap){.chains = e->peer_chains, .bits = ENGINE_PEER_BITS};
+	e->deliver = rp_deliver_create(&config->deliver, &engine_stream_ops, e);
+	e->queues = e->deliver ? rp_queue_create(&config->queue, &engine_queue_ops, e) : NULL;
+	if (!e->queues)
+		rc = -errno;
+	else
+		rp_queue_set_parted(e->queues, false);
+	if (rc == 0)
+		rc = engine_ports_create(e, config, now_ns);
+	if (rc == 0)
+		rc = create_links(e, config);
+	if (rc == 0)
+		return e;
+	rp_engine_destroy(e);
+	errno = -rc;
+	return NULL;
+}
+
+void rp_engine_destroy(struct rp_engine *e)
+{
+	if (!e)
+		return;
+	rp_links_destroy(e->links);
+	rp_deliver_destroy(e->deliver);
+	rp_queue_destroy(e->queues);
+	engine_ports_destroy(e);
+	free(e->peer_places);
+	free(e);
+}
+
+void rp_engine_set_wall_offset(struct rp_engine *e, int64_t wall_minus_now_ns)
+{
+	rp_queue_set_wall_offset(e->queues, wall_minus_now_ns);
+}
+
+void rp_engine_set_rto_floor(struct rp_engine *e, uint64_t rto_min_ns)
+{
+	for (uint32_t i = 0; i < e->port_count; i++)
+		rp_tcp_set_rto_floor(e->tcp[i], rto_min_ns);
+}
+
+/* ---- a iterate ---- */
+
+/* Phase 1 is over when nothing is to go to another node, or on its way found; phase 2 when no link
+ * is up. */
+static void stop_check(struct rp_engine *e)
+{
+	struct rp_deliver_info info;
+
+	if (e->stop_phase == RP_RING_STOP_NONE)
+		return;
+	rp_deliver_info(e->deliver, 0, &info);
+	if (e->stop_phase == RP_RING_STOP_QUEUES &&
+		(info.messages > 0 || rp_queue_is_moving(e->queues)))
+		return;
+	if (e->stop_phase == RP_RING_STOP_LINKS && e->links && rp_links_up_count(e->links) > 0)
+		return;
+	engine_send_control(e,
+		&(struct rp_ring_msg){.type = RP_RING_MSG_STOPPED, .stopped.phase = e->stop_phase});
+	e->stop_phase = RP_RING_STOP_NONE;
+}
+
+static void unblock(struct rp_engine *e, uint64_t now_ns)
+{
+	e->out_blocked = false;
+	for (uint32_t i = 0; i < e->peer_count; i++)
+		if (e->peer_slots[i].bundle != 0)
+			rp_deliver_on_link_space(e->deliver, e->peer_slots[i].by_node.key, now_ns);
+}
+
+bool rp_engine_poll_in(struct rp_engine *e, uint64_t now_ns)
+{
+	bool busy = false;
+
+	e->now_ns = now_ns;
+	for (uint32_t i = 0; i < e->port_count; i++)
+		busy |= rp_tcp_poll(e->tcp[i], now_ns) > 0;
+	if (e->out_blocked)
+		unblock(e, now_ns);
+	if (e->links)
+		rp_links_poll(e->links, now_ns);
+	if (e->outbox_head != e->outbox_tail)
+		engine_outbox_flush(e);
+	return busy | rp_queue_poll(e->queues, now_ns);
+}
+
+bool rp_engine_poll_out(struct rp_engine *e, uint64_t now_ns)
+{
+	bool busy;
+
+	e->now_ns = now_ns;
+	busy = rp_deliver_poll(e->deliver, now_ns);
+	if (e->links)
+		rp_links_flush(e->links, now_ns);
+	for (uint32_t i = 0; i < e->port_count; i++)
+		busy |= rp_tcp_poll(e->tcp[i], now_ns) > 0;
+	busy |= engine_ports_send(e);
+	stop_check(e);
+	return busy;
+}
+
+bool rp_engine_poll(struct rp_engine *e, uint64_t now_ns)
+{
+	bool busy = rp_engine_poll_in(e, now_ns);
+
+	return busy | rp_engine_poll_out(e, now_ns);
+}
+
+uint64_t rp_engine_next_deadline(const struct rp_engine *e)
+{
+	uint64_t at =
+		RP_MIN(rp_queue_next_deadline(e->queues), rp_deliver_next_deadline(e->deliver));
+
+	if (engine_ports_waiting(e))
+		return 0;
+	if (e->outbox_head != e->outbox_tail)
+		return 0;
+	if (e->links)
+		at = RP_MIN(at, rp_links_next_deadline(e->links));
+	for (uint32_t i = 0; i < e->port_count; i++)
+		at = RP_MIN(at, rp_tcp_next_deadline(e->tcp[i]));
+	return at;
+}
+
+struct rp_queues *rp_engine_queues(struct rp_engine *e)
+{
+	return e->queues;
+}
+
+struct rp_links *rp_engine_links(struct rp_engine *e)
+{
+	return e->links;
+}
+
+struct rp_deliver *rp_engine_deliver(struct rp_engine *e)
+{
+	return e->deliver;
+}
+
+struct rp_tcp_stack *rp_engine_tcp(struct rp_engine *e, uint32_t port)
+{
+	return e->tcp[port];
+}

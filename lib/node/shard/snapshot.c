@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* x */
+
+#include <string.h>
+
+#include <node/shard/engine_priv.h>
+
+static void add_counters(void *sum, const void *part, size_t size)
+{
+	uint64_t *s = sum;
+	const uint64_t *p = part;
+
+	for (size_t i = 0; i < size / sizeof(*s); i++)
+		s[i] += p[i];
+}
+
+/** A snapshot under way, and the port that it is at. */
+struct view_filler {
+	struct rp_engine *e;
+	struct rp_engine_snapshot *s;
+	uint32_t port;
+};
+
+static void add_connection(void *ctx, const struct rp_tcp_info *info)
+{
+	struct view_filler *f = ctx;
+	struct rp_engine_snapshot *s = f->s;
+
+	if (s->connection_count < s->connections_max)
+		s->connections[s->connection_count++] =
+			(struct rp_engine_connection_view){.port = f->port, .info = *info};
+	else
+		s->connections_omitted++;
+}
+
+static void add_neighbour(void *ctx, const struct rp_neigh_info *info)
+{
+	struct view_filler *f = ctx;
+	struct rp_engine_snapshot *s = f->s;
+
+	if (s->neighbour_count < s->neighbours_max)
+		s->neighbours[s->neighbour_count++] =
+			(struct rp_engine_neighbour_view){.port = f->port, .info = *info};
+	else
+		s->neighbours_omitted++;
+}
+
+static void add_address(void *ctx, const struct rp_net_address_info *info)
+{
+	struct view_filler *f = ctx;
+	struct rp_engine_snapshot *s = f->s;
+
+	if (s->addresses && s->address_count < RP_ENGINE_ADDRESSES_MAX)
+		s->addresses[s->address_count++] =
+			(struct rp_engine_address_view){.port = f->port, .info = *info};
+}
+
+static void snapshot_tcp(struct rp_engine *e, struct rp_engine_snapshot *s)
+{
+	memset(&s->tcp, 0, sizeof(s->tcp));
+	memset(&s->net, 0, sizeof(s->net));
+	memset(&s->tcp_usage, 0, sizeof(s->tcp_usage));
+	for (uint32_t i = 0; i < e->port_count; i++) {
+		struct view_filler f = {.s = s, .port = i};
+		const struct rp_net *net = rp_tcp_net(e->tcp[i]);
+		struct rp_tcp_usage u;
+
+		add_counters(&s->tcp, rp_tcp_counters(e->tcp[i]), sizeof(s->tcp));
+		add_counters(&s->net, rp_net_counters(net), sizeof(s->net));
+		rp_tcp_usage(e->tcp[i], &u);
+		s->tcp_usage.connections += u.connections;
+		s->tcp_usage.half_open += u.half_open;
+		s->tcp_usage.time_wait += u.time_wait;
+		s->tcp_usage.segments += u.segments;
+		s->tcp_usage.ranges += u.ranges;
+		s->tcp_usage.timers += u.timers;
+		rp_tcp_foreach(e->tcp[i], add_connection, &f);
+		rp_net_neigh_foreach(net, add_neighbour, &f);
+		rp_net_address_foreach(net, add_address, &f);
+	}
+}
+
+/* k times the peers is bounded, so found is space for all (links.md, "Placement"). */
+static void add_line(void *ctx, const struct rp_link_line_info *info)
+{
+	struct view_filler *f = ctx;
+	struct rp_engine_line_view *v = &f->s->lines[f->s->line_count];
+
+	if (f->s->line_count == RP_PEERS_MAX)
+		return;
+	f->s->line_count++;
+	*v = (struct rp_engine_line_view){.port = RP_ENGINE_NO_PORT, .info = *info};
+	for (uint32_t i = 0; i < f->e->port_count; i++)
+		if (info->transport == rp_tcp_transport(f->e->tcp[i]))
+			v->port = i;
+}
+
+/* Streams of this shard's queues go by links of any shard. */
+static void link_streams(struct rp_engine *e, struct rp_engine_peer_view *v)
+{
+	memset(v->streams_out, 0, sizeof(v->streams_out));
+	memset(v->streams_in, 0, sizeof(v->streams_in));
+	for (uint32_t j = 0; j < v->info.per_peer; j++)
+		rp_deliver_link_streams(
+			e->deliver, v->node, j, &v->streams_out[j], &v->streams_in[j]);
+}
+
+static void snapshot_links(struct rp_engine *e, struct rp_engine_snapshot *s)
+{
+	struct view_filler f = {.e = e, .s = s};
+
+	s->link_count = s->line_count = 0;
+	for (uint32_t i = 0; s->links_known && i < e->peer_count; i++) {
+		const struct engine_peer *p = &e->peer_slots[i];
+		struct rp_engine_peer_view *v = &s->links_known[s->link_count];
+
+		v->node = p->by_node.key;
+		v->info = (struct rp_link_info){0};
+		v->linked = e->links && rp_links_info(e->links, v->node, &v->info) == 0 &&
+			    e->shard == e->link_shard;
+		v->unary = p->unary;
+		rp_deliver_info(e->deliver, v->node, &v->deliver);
+		link_streams(e, v);
+		if (e->links && s->lines)
+			rp_links_lines(e->links, v->node, add_line, &f);
+		s->link_count++;
+	}
+}
+
+void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint64_t now_ns)
+{
+	struct rp_queue_info info;
+	uint32_t cursor = 0;
+
+	s->now_ns = now_ns;
+	s->queue_count = s->connection_count = s->neighbour_count = s->address_count = 0;
+	s->connections_omitted = s->neighbours_omitted = 0;
+	while (s->queue_count < s->queues_max && rp_queue_next(e->queues, &cursor, &info, now_ns)) {
+		struct rp_engine_queue_view *v = &s->queues[s->queue_count++];
+
+		memcpy(v->name, info.name.data, info.name.length);
+		v->name[info.name.length] = '\0';
+		v->info = info;
+		v->info.name = (struct rp_span){0};
+	}
+	s->engine = e->counters;
+	rp_queue_get_totals(e->queues, &s->queue);
+	s->deliver = *rp_deliver_counters(e->deliver);
+	rp_deliver_info(e->deliver, 0, &s->deliver_info);
+	s->has_links = e->links && e->link_shards >> e->shard & 1;
+	if (e->links) {
+		s->links = *rp_links_counters(e->links);
+		s->links_up = e->shard == e->link_shard ? rp_links_up_count(e->links) : 0;
+	}
+	s->has_tcp = e->port_count > 0;
+	snapshot_tcp(e, s);
+	snapshot_links(e, s);
+	if (s->view)
+		engine_view_fill(e, s->view, now_ns);
+}
