@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 sim_needs = [dep_broker, dep_shard, dep_dpdk, cc.find_library('rte_mempool_ring', required: false)]
-dep_sim = declare_dependency(link_with: static_library('sim', 'sim.c', 'sim_node.c', dependencies: sim_needs),
+dep_sim = declare_dependency(link_with: static_library('sim', 'events.c', 'node.c', 'sim.c', dependencies: sim_needs),
 	dependencies: sim_needs)
 sim_queues = executable('sim_queues', 'sim_queues.c', dependencies: dep_sim)
-sim_cluster = executable('sim_cluster', 'sim_cluster.c', 'sim_order.c',
-	'sim_trouble.c', dependencies: [dep_sim, dep_queue_log])
+sim_cluster = executable('sim_cluster', 'sim_cluster.c', 'cluster_faults.c', 'cluster_order.c',
+	'cluster_run.c', dependencies: [dep_sim, dep_queue_log])
 sim_cost = executable('sim_cost', 'sim_cost.c', dependencies: dep_sim)
 sim_links = executable('sim_links', 'sim_links.c', dependencies: dep_sim)
 test('sim/links', sim_links, args: ['--runs', '1', '--messages', '6400'], suite: 'sim', timeout: 300)
@@ -20,7 +20,7 @@ foreach t : [
 	['links', ['--seed', '150', '--seeds', '5', '--messages', '2000', '--shards', '4', '--links', '2',
 		'--stacks', 'rss']],
 	['links4', ['--seed', '160', '--seeds', '5', '--messages', '2000', '--shards', '4', '--links', '4',
-		'--stacks', 'hand-over']],
+		'--stacks', 'redirect']],
 	['links-odd', ['--seed', '170', '--seeds', '5', '--messages', '2000', '--shards', '3', '--links', '2',
 		'--cut-ms', '10000', '--no-fallback']],
 	['cut', ['--seed', '200', '--seeds', '5', '--messages', '2000', '--cut-ms', '10000',

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
 #include <inttypes.h>
-#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,11 +10,9 @@
 #include <rte_mempool.h>
 
 #include <base/util/assert.h>
+#include <base/util/fnv.h>
 #include <base/util/list.h>
 #include <base/util/mbuf.h>
-#include <model/policy.h>
-
-#include <base/util/fnv.h>
 
 #include "sim_priv.h"
 #include "../eal.h"
@@ -23,96 +20,11 @@
 #define BURST 32
 #define CYCLES_MAX 100000
 
-uint64_t sim_now(const struct sim *s)
-{
-	return s->now_ns;
-}
-
 struct rp_rand *sim_rand(struct sim *s)
 {
 	return &s->rand;
 }
 
-uint64_t sim_node_id(unsigned node)
-{
-	return 1000 + node;
-}
-
-struct rp_repl_now sim_now_of(const struct sim_node *n)
-{
-	uint64_t ns = n->sim->now_ns;
-
-	return (struct rp_repl_now){
-		.ns = ns, .wall_us = WALL_US + (uint64_t)((int64_t)(ns / 1000) + n->skew_us)};
-}
-
-/* ---- the event heap ---- */
-
-static bool earlier(const struct due *a, const struct due *b)
-{
-	return a->at_ns != b->at_ns ? a->at_ns < b->at_ns : a->serial < b->serial;
-}
-
-void sim_schedule(struct sim *s, struct event e)
-{
-	const struct due d = {e.at_ns, ++s->serial, malloc(sizeof(e))};
-	size_t i = s->count++;
-
-	if (i == s->size) {
-		s->size = s->size ? 2 * s->size : 4096;
-		s->heap = realloc(s->heap, s->size * sizeof(*s->heap));
-	}
-	RP_ASSERT(s->heap && d.event);
-	*d.event = e;
-	d.event->life = s->nodes[e.node].life;
-	for (; i > 0 && earlier(&d, &s->heap[(i - 1) / 2]); i = (i - 1) / 2)
-		s->heap[i] = s->heap[(i - 1) / 2];
-	s->heap[i] = d;
-}
-
-static struct event pop(struct sim *s)
-{
-	const struct event top = *s->heap[0].event;
-	const struct due last = s->heap[--s->count];
-	size_t i = 0;
-
-	free(s->heap[0].event);
-	for (size_t child = 1; child < s->count; child = 2 * i + 1) {
-		child += child + 1 < s->count && earlier(&s->heap[child + 1], &s->heap[child]);
-		if (earlier(&last, &s->heap[child]))
-			break;
-		s->heap[i] = s->heap[child];
-		i = child;
-	}
-	s->heap[i] = last;
-	return top;
-}
-
-void sim_wake_shard(struct sim_node *n, unsigned shard, uint64_t at_ns)
-{
-	struct sim *s = n->sim;
-
-	at_ns = RP_MAX(at_ns, s->now_ns);
-	if (at_ns >= n->shards[shard].wake_ns)
-		return;
-	n->shards[shard].wake_ns = at_ns;
-	sim_schedule(s, (struct event){.at_ns = at_ns,
-				.type = EVENT_WAKE_SHARD,
-				.node = n->index,
-				.shard = shard});
-}
-
-void sim_wake_control(struct sim_node *n, uint64_t at_ns)
-{
-	struct sim *s = n->sim;
-
-	at_ns = RP_MAX(at_ns, s->now_ns);
-	if (at_ns >= n->control_wake_ns)
-		return;
-	n->control_wake_ns = at_ns;
-	sim_schedule(
-		s, (struct event){.at_ns = at_ns, .type = EVENT_WAKE_CONTROL, .node = n->index});
-}
 void sim_eal_start(void)
 {
 	RP_ASSERT(test_eal_init(512) >= 0);
@@ -166,8 +78,8 @@ static void transmit(struct sim_node *n, struct rte_mbuf *frame)
 	rte_pktmbuf_free(frame);
 }
 
-/* What is out of all proportion was not spent here: the CPU was another's meanwhile. */
-static void spent(uint64_t *cycles, uint64_t begin)
+/* What is out of all proportion was not add_cycles here: the CPU was another's meanwhile. */
+static void add_cycles(uint64_t *cycles, uint64_t begin)
 {
 	uint64_t took = rte_rdtsc() - begin;
 
@@ -182,14 +94,14 @@ static void run_shard(struct sim_node *n, unsigned shard)
 	unsigned got;
 	bool busy = rp_engine_poll(e, n->sim->now_ns);
 
-	spent(&n->shards[shard].cycles, begin);
+	add_cycles(&n->shards[shard].cycles, begin);
 
-	if (rp_engine_tcp(e, 0) && (n->sim->options.stacks != SIM_STACKS_HAND_OVER ||
+	if (rp_engine_tcp(e, 0) && (n->sim->options.stacks != SIM_STACKS_REDIRECT ||
 					   shard == sim_link_shard(&n->sim->options))) {
 		do {
 			begin = rte_rdtsc();
 			got = rp_engine_tx(e, 0, out, BURST);
-			spent(&n->shards[shard].cycles, begin);
+			add_cycles(&n->shards[shard].cycles, begin);
 			for (unsigned i = 0; i < got; i++)
 				transmit(n, out[i]);
 		} while (got > 0);
@@ -203,7 +115,7 @@ static void run_control(struct sim_node *n)
 {
 	uint64_t begin = rte_rdtsc(), at_ns = rp_broker_run(n->control, sim_now_of(n));
 
-	spent(&n->control_cycles, begin);
+	add_cycles(&n->control_cycles, begin);
 	sim_wake_control(n, RP_MAX(at_ns, n->sim->now_ns + 1000 + n->slow_ns));
 }
 
@@ -214,14 +126,14 @@ static void on_ring(struct sim_node *n, const struct event *e)
 	if (e->shard == RP_ENGINE_CONTROL) {
 		n->to_control[e->from]--;
 		rp_broker_on_message(n->control, e->from, &e->m, sim_now_of(n));
-		spent(&n->control_cycles, begin);
+		add_cycles(&n->control_cycles, begin);
 		sim_wake_control(n, n->sim->now_ns);
 		return;
 	}
 	if (e->from == RP_ENGINE_CONTROL)
 		n->to_shard[e->shard]--;
 	rp_engine_on_message(n->shards[e->shard].engine, e->from, &e->m, n->sim->now_ns);
-	spent(&n->shards[e->shard].cycles, begin);
+	add_cycles(&n->shards[e->shard].cycles, begin);
 	sim_wake_shard(n, e->shard, n->sim->now_ns);
 }
 
@@ -240,12 +152,12 @@ static void on_request(struct sim_node *n, const struct event *e)
 			&answer, sim_now_of(n));
 		sim_response(n, e->peer, e->kind, answer, e->token, rc != 0);
 	} else {
-		struct unary_wait *w = calloc(1, sizeof(*w));
+		struct fallback_call *w = calloc(1, sizeof(*w));
 
 		RP_ASSERT(w != NULL);
-		*w = (struct unary_wait){
-			.id = ++n->unary_ids, .token = e->token, .caller = e->peer};
-		rp_list_push_back(&n->unary_waits, &w->node);
+		*w = (struct fallback_call){
+			.id = ++n->fallback_call_id_last, .token = e->token, .caller = e->peer};
+		rp_list_push_back(&n->fallback_calls, &w->node);
 		if (rp_broker_unary_in(n->control, from, bytes, w->id) != 0) {
 			rp_list_unlink(&w->node);
 			free(w);
@@ -267,18 +179,19 @@ static void on_response(struct sim_node *n, const struct event *e)
 }
 
 /* A connection needs both ways. */
-static bool is_apart(const struct sim *s, unsigned a, unsigned b)
+static bool is_disconnected(const struct sim *s, unsigned a, unsigned b)
 {
-	return s->nodes[a].down || s->nodes[b].down || s->way_cut[a][b] || s->way_cut[b][a];
+	return s->nodes[a].down || s->nodes[b].down || s->calls_cut_from[a][b] ||
+	       s->calls_cut_from[b][a];
 }
 
-static void on_dialled(struct sim_node *n, const struct event *e)
+static void on_dialed(struct sim_node *n, const struct event *e)
 {
 	static const uint8_t uuid[RP_UUID_BYTES] = "a cluster's uuid";
 
 	if (n->peers[e->peer] == RP_REPL_NO_PEER)
 		return; /* it is none any more */
-	if (n->sim->calls_cut || is_apart(n->sim, n->index, e->peer)) {
+	if (n->sim->calls_cut || is_disconnected(n->sim, n->index, e->peer)) {
 		/* Nobody answers there at all; behind a cut somebody may be. */
 		rp_broker_peer_failed(n->control, n->peers[e->peer],
 			n->sim->calls_cut || n->sim->nodes[e->peer].down, sim_now_of(n));
@@ -309,11 +222,11 @@ static unsigned queue_of(const struct sim_node *n, const struct rte_mbuf *frame)
 }
 
 /* The node died on the way: what was for it is gone, and who called hears so. */
-static bool is_for_nobody(struct sim *s, struct event *e)
+static bool drop_if_node_crashed(struct sim *s, struct event *e)
 {
 	struct sim_node *n = &s->nodes[e->node];
 
-	if (e->type == EVENT_TIMER || (!n->down && e->life == n->life))
+	if (e->type == EVENT_TIMER || (!n->down && e->incarnation == n->incarnation))
 		return false;
 	if (e->type == EVENT_REQUEST)
 		sim_response(n, e->peer, e->kind, (struct rp_span){0}, e->token, true);
@@ -327,7 +240,7 @@ static void dispatch(struct sim *s, struct event *e)
 {
 	struct sim_node *n = &s->nodes[e->node];
 
-	if (is_for_nobody(s, e))
+	if (drop_if_node_crashed(s, e))
 		return;
 
 	switch (e->type) {
@@ -349,15 +262,15 @@ static void dispatch(struct sim *s, struct event *e)
 		uint64_t begin = rte_rdtsc();
 
 		rp_engine_rx(n->shards[shard].engine, 0, &e->frame, 1, s->now_ns);
-		spent(&n->shards[shard].cycles, begin);
+		add_cycles(&n->shards[shard].cycles, begin);
 		sim_wake_shard(n, shard, s->now_ns);
 		break;
 	}
 	case EVENT_RING:
 		on_ring(n, e);
 		break;
-	case EVENT_DIALLED:
-		on_dialled(n, e);
+	case EVENT_DIALED:
+		on_dialed(n, e);
 		break;
 	case EVENT_REQUEST:
 		on_request(n, e);
@@ -384,7 +297,7 @@ static void trace_event(struct sim *s, const struct event *e)
 bool sim_run_until(struct sim *s, uint64_t until_ns, bool (*done)(void *ctx), void *ctx)
 {
 	while (s->count > 0 && s->heap[0].at_ns <= until_ns) {
-		struct event e = pop(s);
+		struct event e = sim_next_event(s);
 
 		s->now_ns = e.at_ns;
 		trace_event(s, &e);
@@ -419,7 +332,7 @@ void sim_crash(struct sim *s, unsigned node)
 	RP_ASSERT(!n->down);
 	sim_node_free(n);
 	n->down = true;
-	n->life++;
+	n->incarnation++;
 	for (unsigned i = 0; i < s->options.nodes; i++) {
 		struct sim_node *o = &s->nodes[i];
 
@@ -450,7 +363,7 @@ bool sim_is_down(const struct sim *s, unsigned node)
 void sim_cut(struct sim *s, unsigned from, unsigned to, bool frames, bool calls)
 {
 	s->frames_cut[from][to] = frames;
-	s->way_cut[from][to] = calls;
+	s->calls_cut_from[from][to] = calls;
 }
 
 void sim_set_skew(struct sim *s, unsigned node, int64_t skew_us)
@@ -469,19 +382,7 @@ void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns)
 
 /* ---- an operator ---- */
 
-struct rp_broker_limits sim_limits(const struct sim *s)
-{
-	return (struct rp_broker_limits){
-		.message_bytes = s->options.message_bytes_max,
-		.queue_depth = 65536,
-		.queue_bytes = 256 << 20,
-		.resume_ns = RP_NS_PER_S,
-		.idle_ns = 600 * RP_NS_PER_S,
-		.unary_fallback = s->options.unary_fallback,
-	};
-}
-
-static void limits_use(struct sim_node *n)
+static void apply_limits(struct sim_node *n)
 {
 	if (n->down)
 		return;
@@ -496,7 +397,7 @@ void sim_set_limits(struct sim *s, unsigned node, const struct rp_broker_limits 
 
 	n->limits = *limits;
 	n->limits.draining = draining;
-	limits_use(n);
+	apply_limits(n);
 }
 
 void sim_drain(struct sim *s, unsigned node, bool on)
@@ -504,30 +405,18 @@ void sim_drain(struct sim *s, unsigned node, bool on)
 	struct sim_node *n = &s->nodes[node];
 
 	n->limits.draining = on;
-	limits_use(n);
+	apply_limits(n);
 	if (!n->down)
 		rp_broker_set_draining(n->control, on, sim_now_of(n));
 }
 
-void sim_policy_use(struct sim_node *n)
-{
-	static const char *const queues[] = {"/q/"};
-	const struct rp_policy_config config = {.zone = {queues, 1}};
-	bool any = false;
-
-	for (unsigned i = 0; i < n->sim->options.nodes; i++)
-		any |= n->apart[i];
-	rp_broker_policy_changed(n->control, any ? rp_policy_create(&config) : NULL);
-	sim_wake_control(n, n->sim->now_ns);
-}
-
-void sim_set_apart(struct sim *s, unsigned node, unsigned other, bool apart)
+void sim_set_zone_isolated(struct sim *s, unsigned node, unsigned other, bool isolated)
 {
 	struct sim_node *n = &s->nodes[node];
 
-	n->apart[other] = apart;
+	n->isolated[other] = isolated;
 	if (!n->down)
-		sim_policy_use(n);
+		sim_apply_zone_rules(n);
 }
 
 void sim_set_peer(struct sim *s, unsigned node, unsigned other, bool is_peer)
@@ -664,7 +553,7 @@ void sim_consumer_close(struct sim *s, unsigned node, uint64_t consumer)
 	sim_wake_control(&s->nodes[node], s->now_ns);
 }
 
-void sim_consumer_accepted(struct sim *s, unsigned node, uint64_t consumer, uint64_t idx)
+void sim_consumer_written(struct sim *s, unsigned node, uint64_t consumer, uint64_t idx)
 {
 	if (s->nodes[node].down)
 		return;
@@ -683,7 +572,7 @@ void sim_calls_cut(struct sim *s, bool cut)
 	s->calls_cut = cut;
 }
 
-struct rp_broker *sim_control(struct sim *s, unsigned node)
+struct rp_broker *sim_broker(struct sim *s, unsigned node)
 {
 	return s->nodes[node].control;
 }
@@ -693,7 +582,7 @@ struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard)
 	return s->nodes[node].shards[shard].engine;
 }
 
-bool sim_joined(struct sim *s)
+bool sim_is_joined(struct sim *s)
 {
 	unsigned link_shard = s->options.shards > 1 ? 1 : 0;
 
@@ -731,7 +620,7 @@ const char *sim_destroy(struct sim *s)
 		printf("trace: %" PRIu64 " events, digest %016" PRIx64 "\n", s->event_count,
 			s->event_digest);
 	while (s->count > 0) {
-		struct event e = pop(s);
+		struct event e = sim_next_event(s);
 
 		rte_pktmbuf_free(e.frame);
 		rp_ring_msg_free(&e.m);

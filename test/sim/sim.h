@@ -26,9 +26,9 @@ struct sim_node;
 
 /** Which shards have stacks, and how packets come to them. */
 enum sim_stacks {
-	SIM_STACKS_ONE,	      /**< one shard has them all */
-	SIM_STACKS_RSS,	      /**< all shards, and the device spreads flows over them */
-	SIM_STACKS_HAND_OVER, /**< all shards, but one polls the device */
+	SIM_STACKS_ONE,	     /**< one shard has them all */
+	SIM_STACKS_RSS,	     /**< all shards, and the device spreads flows over them */
+	SIM_STACKS_REDIRECT, /**< all shards, but one polls the device */
 };
 
 struct sim_options {
@@ -82,7 +82,7 @@ int sim_consumer_open(struct sim *s, unsigned node, const char *queue,
 int sim_consumer_resume(struct sim *s, unsigned node, const char *queue,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t consumer, int64_t start_revision);
 void sim_consumer_close(struct sim *s, unsigned node, uint64_t consumer);
-void sim_consumer_accepted(struct sim *s, unsigned node, uint64_t consumer, uint64_t idx);
+void sim_consumer_written(struct sim *s, unsigned node, uint64_t consumer, uint64_t idx);
 
 /** The network between the ports of two nodes; both ways. */
 void sim_network(struct sim *s, const struct rp_impair_spec *spec);
@@ -110,7 +110,7 @@ struct rp_broker_limits sim_limits(const struct sim *s);
 /** It gives its queues away and takes no consumer. */
 void sim_drain(struct sim *s, unsigned node, bool on);
 /** Its rules keep the keys of queues from the other node, and do not. */
-void sim_set_apart(struct sim *s, unsigned node, unsigned other, bool apart);
+void sim_set_zone_isolated(struct sim *s, unsigned node, unsigned other, bool apart);
 /** The other node is a peer by its configuration, or not. */
 void sim_set_peer(struct sim *s, unsigned node, unsigned other, bool is_peer);
 
@@ -122,8 +122,8 @@ bool sim_stores_equal(struct sim *s, unsigned a, unsigned b, char *why, size_t s
  * the thread of this process that plays them all, and without what the simulation itself takes.
  */
 uint64_t sim_cycles(const struct sim *s, unsigned node, unsigned shard);
-struct rp_broker *sim_control(struct sim *s, unsigned node);
+struct rp_broker *sim_broker(struct sim *s, unsigned node);
 struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard);
 uint64_t sim_node_id(unsigned node);
 /** All nodes see each other Online and have their links up. */
-bool sim_joined(struct sim *s);
+bool sim_is_joined(struct sim *s);

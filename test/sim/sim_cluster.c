@@ -28,42 +28,8 @@
 
 #include "sim_cluster.h"
 
-/* Frames without a payload that a shard sends in a run; some thousands are what it takes. */
+/* Frames without a payload that a shard sends in a run; some thousands are action it takes. */
 #define CONTROLS_MAX 200000
-
-void fault(struct run *r, const char *format, ...)
-{
-	va_list ap;
-
-	if (r->fault[0] != '\0')
-		return;
-	va_start(ap, format);
-	vsnprintf(r->fault, sizeof(r->fault), format, ap);
-	va_end(ap);
-}
-
-void say(struct run *r, const char *format, ...)
-{
-	va_list ap;
-
-	if (!r->verbose)
-		return;
-	va_start(ap, format);
-	printf("%8" PRIu64 " ms: ", sim_now(r->sim) / 1000000);
-	vprintf(format, ap);
-	printf("\n");
-	va_end(ap);
-}
-
-static uint64_t token_of(enum what what, unsigned i)
-{
-	return (uint64_t)what << 32 | i;
-}
-
-void later(struct run *r, uint64_t ns, enum what what, unsigned i)
-{
-	sim_at(r->sim, sim_now(r->sim) + ns, token_of(what, i));
-}
 
 static void queue_name(unsigned queue, char out[16])
 {
@@ -79,7 +45,7 @@ static void put(struct run *r, unsigned q)
 	char queue[16], tail[16];
 	uint32_t value = i;
 
-	if (r->calm || r->count == MESSAGES_MAX - QUEUES)
+	if (r->faults_ended || r->count == MESSAGES_MAX - QUEUES)
 		return;
 	m->put_ns = sim_now(r->sim);
 	m->queue = q;
@@ -87,7 +53,7 @@ static void put(struct run *r, unsigned q)
 	queue_name(m->queue, queue);
 	snprintf(tail, sizeof(tail), "m%u", i);
 	m->put = sim_put(r->sim, m->node, queue, tail, &value, sizeof(value),
-			 token_of(WHAT_PUT, i)) == 0;
+			 token_of(ACTION_PUT, i)) == 0;
 	if (!m->put)
 		return;
 	order_put(r, i);
@@ -100,27 +66,18 @@ static void acknowledge(struct run *r, unsigned i)
 	struct consumer *c = &r->consumers[m->consumer];
 	char queue[16];
 
-	if (m->acked || m->over)
+	if (m->acked || m->released)
 		return;
 	if (c->handle == 0) {
 		/* It goes on, here or elsewhere, in a moment. */
 		if (c->resumes || c->returns)
-			later(r, 200 * RP_NS_PER_MS, WHAT_ACK, i);
+			run_schedule(r, 200 * RP_NS_PER_MS, ACTION_ACK, i);
 		return;
 	}
 	queue_name(m->queue, queue);
 	m->maybe_acked = true;
-	if (sim_ack(r->sim, c->node, queue, m->idx, c->uuid, token_of(WHAT_ACK, i)) != 0)
-		later(r, 200 * RP_NS_PER_MS, WHAT_ACK, i);
-}
-
-void consumer_is_over(struct run *r, unsigned k)
-{
-	r->consumers[k].handle = 0;
-	r->consumers[k].resumes = r->consumers[k].returns = false;
-	for (unsigned i = 0; i < r->count; i++)
-		if (r->messages[i].deliveries > 0 && r->messages[i].consumer == k)
-			r->messages[i].over = true;
+	if (sim_ack(r->sim, c->node, queue, m->idx, c->uuid, token_of(ACTION_ACK, i)) != 0)
+		run_schedule(r, 200 * RP_NS_PER_MS, ACTION_ACK, i);
 }
 
 static void open_consumer(struct run *r, unsigned k)
@@ -134,22 +91,22 @@ static void open_consumer(struct run *r, unsigned k)
 		c->node = (c->node + 1) % r->nodes;
 	if (sim_is_down(r->sim, c->node)) {
 		if (c->resumes)
-			later(r, 100 * RP_NS_PER_MS, WHAT_OPEN, k);
+			run_schedule(r, 100 * RP_NS_PER_MS, ACTION_OPEN, k);
 		return;
 	}
 	queue_name(c->queue, queue);
 	c->handle = ++r->handles << 16 | k;
 	if (sim_consumer_resume(r->sim, c->node, queue, c->uuid, c->handle,
 		    c->resumes || c->returns ? c->revision + 1 : 0) == 0) {
-		c->life += !c->resumes && !c->returns;
+		c->generation += !c->resumes && !c->returns;
 		c->resumes = c->returns = false;
 		return;
 	}
 	/* It could not come back in time. */
 	if (c->returns)
-		consumer_is_over(r, k);
+		consumer_release(r, k);
 	c->handle = 0;
-	later(r, (c->resumes ? 100 : 500) * RP_NS_PER_MS, WHAT_OPEN, k);
+	run_schedule(r, (c->resumes ? 100 : 500) * RP_NS_PER_MS, ACTION_OPEN, k);
 }
 
 static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
@@ -158,45 +115,46 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 	unsigned i = (unsigned)token;
 	struct message *m = &r->messages[i];
 
-	if (token >> 32 == WHAT_PUT) {
+	if (token >> 32 == ACTION_PUT) {
 		if (i == r->trace)
-			say(r, "message %u: put at node %u: %s", i, node,
+			run_log(r, "message %u: put at node %u: %s", i, node,
 				rp_qstatus_name(a->status));
 		m->answered = true;
 		m->accepted = a->status == RP_Q_OK;
-		order_answered(r, i);
+		order_put_completed(r, i);
 		return;
 	}
 	if (i == r->trace)
-		say(r, "message %u: acknowledge at node %u: %s, deleted %u", i, node,
+		run_log(r, "message %u: acknowledge at node %u: %s, deleted %u", i, node,
 			rp_qstatus_name(a->status), a->deleted);
-	if (m->over)
+	if (m->released)
 		return;
 	if (a->status == RP_Q_OK) {
 		/* With nothing deleted its client knows that it is not, or no longer, its own. */
 		m->acked = a->deleted > 0;
-		m->over = !m->acked;
+		m->released = !m->acked;
 		return;
 	}
 	/* Refused is final; all else is tried again. */
 	if (a->status == RP_Q_UNREACHABLE || a->status == RP_Q_NO_DISPATCHER ||
 		a->status == RP_Q_STOPPING)
-		later(r, 300 * RP_NS_PER_MS, WHAT_ACK, i);
+		run_schedule(r, 300 * RP_NS_PER_MS, ACTION_ACK, i);
 	else
-		say(r, "acknowledge of %u at node %u: %s", i, node, rp_qstatus_name(a->status));
+		run_log(r, "acknowledge of %u at node %u: %s", i, node, rp_qstatus_name(a->status));
 }
 
 static void check_second(struct run *r, unsigned i, unsigned k, uint32_t attempt)
 {
 	struct message *m = &r->messages[i];
 
-	if (m->deliveries == 0 || m->over)
+	if (m->deliveries == 0 || m->released)
 		return;
-	/* The same one, at its next node: the one before could not tell what it had shown. */
-	if (k == m->consumer && m->shown_at != r->consumers[k].node &&
-		(r->consumers[k].moved_ns <= r->together_ns || r->consumers[k].moved_cut))
+	/* The same one, at its next node: the one before could not tell action it had shown. */
+	if (k == m->consumer && m->delivered_at != r->consumers[k].node &&
+		(r->consumers[k].evicted_ns <= r->connected_since_ns ||
+			r->consumers[k].evicted_while_cut))
 		return;
-	fault(r,
+	fail(r,
 		"message %u of q%u was delivered to consumer %u at node %u, then (attempt %u) to %u "
 		"at node %u, while the first had it still%s",
 		i, m->queue, m->consumer, r->consumers[m->consumer].node, attempt, k,
@@ -215,32 +173,32 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle,
 	if (c->handle != handle)
 		return; /* the watch was closed while it was on its way */
 	if (length != sizeof(i) || (memcpy(&i, value, sizeof(i)), i >= r->count)) {
-		fault(r, "a delivery of nothing that was put");
+		fail(r, "a delivery of nothing that was put");
 		return;
 	}
 	m = &r->messages[i];
 	if (i == r->trace)
-		say(r,
+		run_log(r,
 			"message %u: delivered at node %u to consumer %u, idx %" PRIx64
 			", attempt %u",
 			i, node, k, d->idx, d->attempt);
 	if (m->queue != c->queue)
-		fault(r, "message %u of q%u at a consumer of q%u", i, m->queue, c->queue);
+		fail(r, "message %u of q%u at a consumer of q%u", i, m->queue, c->queue);
 	check_second(r, i, k, d->attempt);
 	if (m->deliveries == 0)
 		order_delivered(r, i, k, d->attempt);
 	m->deliveries++;
 	c->revision = d->revision;
 	m->consumer = k;
-	m->shown_at = node;
+	m->delivered_at = node;
 	m->idx = d->idx;
-	m->over = false;
-	sim_consumer_accepted(r->sim, node, handle, d->idx);
+	m->released = false;
+	sim_consumer_written(r->sim, node, handle, d->idx);
 	/* Some take their time, so that a fault finds messages with their consumers. */
-	later(r,
+	run_schedule(r,
 		rp_rand_below(&r->rand,
 			rp_rand_below(&r->rand, 8) == 0 ? 8 * RP_NS_PER_S : 20 * RP_NS_PER_MS),
-		WHAT_ACK, i);
+		ACTION_ACK, i);
 }
 
 static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t idx)
@@ -253,9 +211,9 @@ static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t idx
 
 		if (m->deliveries == 0 || m->consumer != k || m->idx != idx)
 			continue;
-		m->over = true;
+		m->released = true;
 		if (i == r->trace)
-			say(r, "message %u: taken back from consumer %u", i, k);
+			run_log(r, "message %u: taken back from consumer %u", i, k);
 	}
 }
 
@@ -266,18 +224,18 @@ static void on_ended(void *ctx, unsigned node, uint64_t handle, const char *reas
 
 	if (r->consumers[k].handle != handle)
 		return;
-	say(r, "consumer %u at node %u was ended: %s", k, node, reason);
+	run_log(r, "consumer %u at node %u was ended: %s", k, node, reason);
 	if (strcmp(reason, RP_BROKER_TEXT_DRAINING) == 0 && r->consumers[k].revision > 0) {
 		/* What it holds stays its own, wherever it goes on. */
 		r->consumers[k].handle = 0;
 		r->consumers[k].resumes = true;
-		r->consumers[k].moved_ns = sim_now(r->sim);
-		r->consumers[k].moved_cut = r->cut[node] != 0;
-		later(r, 50 * RP_NS_PER_MS, WHAT_OPEN, k);
+		r->consumers[k].evicted_ns = sim_now(r->sim);
+		r->consumers[k].evicted_while_cut = r->cut[node] != 0;
+		run_schedule(r, 50 * RP_NS_PER_MS, ACTION_OPEN, k);
 		return;
 	}
-	consumer_is_over(r, k);
-	later(r, RP_NS_PER_S, WHAT_OPEN, k);
+	consumer_release(r, k);
+	run_schedule(r, RP_NS_PER_S, ACTION_OPEN, k);
 }
 
 static void on_timer(void *ctx, uint64_t id)
@@ -285,27 +243,27 @@ static void on_timer(void *ctx, uint64_t id)
 	struct run *r = ctx;
 	unsigned i = (unsigned)id;
 
-	switch ((enum what)(id >> 32)) {
-	case WHAT_PUT:
+	switch ((enum action)(id >> 32)) {
+	case ACTION_PUT:
 		put(r, (unsigned)rp_rand_below(&r->rand, QUEUES));
-		if (!r->calm)
-			later(r, rp_rand_below(&r->rand, 100 * RP_NS_PER_MS), WHAT_PUT, 0);
+		if (!r->faults_ended)
+			run_schedule(r, rp_rand_below(&r->rand, 100 * RP_NS_PER_MS), ACTION_PUT, 0);
 		return;
-	case WHAT_BURST:
+	case ACTION_BURST:
 		put(r, i);
 		return;
-	case WHAT_ACK:
+	case ACTION_ACK:
 		acknowledge(r, i);
 		return;
-	case WHAT_OPEN:
+	case ACTION_OPEN:
 		open_consumer(r, i);
 		return;
-	case WHAT_FAULT:
-	case WHAT_MEND:
-		trouble_set(r, i, id >> 32 == WHAT_FAULT);
+	case ACTION_FAULT_BEGIN:
+	case ACTION_FAULT_END:
+		faults_set(r, i, id >> 32 == ACTION_FAULT_BEGIN);
 		return;
-	case WHAT_WATCH:
-		order_watch(r);
+	case ACTION_CHECK_MEMBERSHIP:
+		order_check_membership(r);
 		return;
 	}
 }
@@ -314,18 +272,18 @@ static void on_timer(void *ctx, uint64_t id)
 
 static bool joined(void *ctx)
 {
-	return sim_joined(((struct run *)ctx)->sim);
+	return sim_is_joined(((struct run *)ctx)->sim);
 }
 
-static bool is_due(const struct message *m)
+static bool is_outstanding(const struct message *m)
 {
-	return m->accepted && !m->excused && !m->acked && !(m->over && m->maybe_acked);
+	return m->accepted && !m->excused && !m->acked && !(m->released && m->maybe_acked);
 }
 
 static bool settled(const struct run *r)
 {
 	for (unsigned i = 0; i < r->count; i++)
-		if (is_due(&r->messages[i]))
+		if (is_outstanding(&r->messages[i]))
 			return r->fault[0] != '\0';
 	return true;
 }
@@ -337,16 +295,17 @@ static void check_end(struct run *r)
 	for (unsigned i = 0; i < r->count; i++) {
 		const struct message *m = &r->messages[i];
 
-		if (is_due(m))
-			fault(r, "message %u of q%u, accepted at node %u, %s", i, m->queue, m->node,
+		if (is_outstanding(m))
+			fail(r, "message %u of q%u, accepted at node %u, %s", i, m->queue, m->node,
 				m->deliveries == 0 ? "was never delivered"
-				: m->over ? "was taken from its consumer and not delivered again"
-					  : "could not be acknowledged");
+				: m->released
+					? "was taken from its consumer and not delivered again"
+					: "could not be acknowledged");
 	}
 	order_check(r);
 	for (unsigned n = 1; n < r->nodes; n++)
 		if (!sim_stores_equal(r->sim, 0, n, why, sizeof(why)))
-			fault(r, "stores differ: %s", why);
+			fail(r, "stores differ: %s", why);
 	for (unsigned n = 0; n < r->nodes; n++)
 		for (unsigned s = 0; s < r->shards; s++) {
 			struct rp_engine *e = sim_engine(r->sim, n, s);
@@ -357,16 +316,16 @@ static void check_end(struct run *r)
 			rp_deliver_info(rp_engine_deliver(e), 0, &info);
 			rp_queue_get_totals(rp_engine_queues(e), &t);
 			if (info.streams_out > 0 || info.streams_in > 0 || info.messages > 0)
-				fault(r, "node %u shard %u has %u+%u streams, %u messages on them",
+				fail(r, "node %u shard %u has %u+%u streams, %u messages on them",
 					n, s, info.streams_out, info.streams_in, info.messages);
 			if (t.requests > 0)
-				fault(r, "node %u shard %u: %u requests are not answered", n, s,
+				fail(r, "node %u shard %u: %u requests are not answered", n, s,
 					t.requests);
 			if (rp_deliver_counters(rp_engine_deliver(e))->controls_framed >
 				CONTROLS_MAX)
-				fault(r, "node %u shard %u asks without a pause", n, s);
+				fail(r, "node %u shard %u asks without a pause", n, s);
 			if (audit)
-				fault(r, "node %u shard %u: %s", n, s, audit);
+				fail(r, "node %u shard %u: %s", n, s, audit);
 		}
 }
 
@@ -383,15 +342,15 @@ static void check_alive(struct run *r)
 		*m = (struct message){.queue = q, .node = q % r->nodes, .put_ns = sim_now(r->sim)};
 		queue_name(q, queue);
 		if (sim_put(r->sim, m->node, queue, "last", &value, sizeof(value),
-			    token_of(WHAT_PUT, r->count)) != 0)
-			fault(r, "a put at node %u is not taken after all has healed", m->node);
+			    token_of(ACTION_PUT, r->count)) != 0)
+			fail(r, "a put at node %u is not taken after all has healed", m->node);
 		order_put(r, r->count);
 		r->count++;
 	}
 	sim_run_until(r->sim, sim_now(r->sim) + 20 * RP_NS_PER_S, NULL, NULL);
 	for (unsigned i = first; i < r->count; i++)
 		if (!r->messages[i].accepted || !r->messages[i].acked)
-			fault(r, "q%u is wedged: a message at node %u is %s", r->messages[i].queue,
+			fail(r, "q%u is wedged: a message at node %u is %s", r->messages[i].queue,
 				r->messages[i].node,
 				!r->messages[i].answered   ? "not answered"
 				: !r->messages[i].accepted ? "refused"
@@ -401,10 +360,10 @@ static void check_alive(struct run *r)
 static void drive(struct run *r, unsigned kinds)
 {
 	if (!sim_run_until(r->sim, sim_now(r->sim) + 30 * RP_NS_PER_S, joined, r)) {
-		fault(r, "the nodes did not join within 30 s");
+		fail(r, "the nodes did not join within 30 s");
 		return;
 	}
-	order_watch(r);
+	order_check_membership(r);
 	for (unsigned k = 0; k < CONSUMERS_MAX; k++) {
 		struct consumer *c = &r->consumers[k];
 
@@ -414,13 +373,13 @@ static void drive(struct run *r, unsigned kinds)
 			c->uuid[b] = (uint8_t)rp_rand_u64(&r->rand);
 		open_consumer(r, k);
 	}
-	trouble_make(r, kinds);
-	later(r, 0, WHAT_PUT, 0);
-	sim_run_until(r->sim, sim_now(r->sim) + TROUBLE_NS + 14 * RP_NS_PER_S, NULL, NULL);
-	r->calm = true;
-	trouble_end(r);
+	faults_schedule(r, kinds);
+	run_schedule(r, 0, ACTION_PUT, 0);
+	sim_run_until(r->sim, sim_now(r->sim) + FAULT_PERIOD_NS + 14 * RP_NS_PER_S, NULL, NULL);
+	r->faults_ended = true;
+	faults_clear(r);
 	if (!sim_run_until(r->sim, sim_now(r->sim) + 120 * RP_NS_PER_S, joined, r))
-		fault(r, "the nodes did not join again within 120 s");
+		fail(r, "the nodes did not join again within 120 s");
 	for (unsigned k = 0; k < CONSUMERS_MAX; k++)
 		open_consumer(r, k);
 	for (unsigned s = 0; s < 120 && !settled(r); s++)
@@ -462,7 +421,7 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained
 	r->nodes = options.nodes;
 	r->shards = options.shards;
 	r->links = options.links;
-	r->together_ns = RP_NEVER;
+	r->connected_since_ns = RP_NEVER;
 	r->verbose = verbose;
 	r->chained = chained;
 	r->trace = trace;
@@ -470,7 +429,7 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained
 	drive(r, kinds);
 	leak = sim_destroy(r->sim);
 	if (leak)
-		fault(r, "%s", leak);
+		fail(r, "%s", leak);
 	ok = r->fault[0] == '\0';
 	if (!ok)
 		printf("FAILED seed %" PRIu64 ": %s\nreplay: sim_cluster --seed %" PRIu64
@@ -486,7 +445,7 @@ static bool run_seed(uint64_t seed, unsigned kinds, unsigned trace, bool chained
 int main(int argc, char **argv)
 {
 	uint64_t seed = 1, seeds = 1, failed = 0;
-	unsigned kinds = trouble_kinds(UINT32_MAX);
+	unsigned kinds = faults_valid_kinds(UINT32_MAX);
 	unsigned trace = UINT32_MAX;
 	bool chained = false, verbose = false;
 
@@ -509,7 +468,7 @@ int main(int argc, char **argv)
 		else if (!strcmp(argv[i - 1], "--trace"))
 			trace = (unsigned)strtoul(v, NULL, 10);
 		else if (!strcmp(argv[i - 1], "--kinds"))
-			kinds = trouble_kinds((unsigned)strtoul(v, NULL, 0));
+			kinds = faults_valid_kinds((unsigned)strtoul(v, NULL, 0));
 		else
 			return fprintf(stderr, "unknown argument %s\n", argv[i - 1]), 2;
 	}

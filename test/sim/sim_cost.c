@@ -58,12 +58,12 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
 
 	r->delivered++;
 	r->idx = d->idx;
-	sim_consumer_accepted(r->sim, node, consumer, d->idx);
+	sim_consumer_written(r->sim, node, consumer, d->idx);
 }
 
 static bool is_joined(void *ctx)
 {
-	return sim_joined(((struct run *)ctx)->sim);
+	return sim_is_joined(((struct run *)ctx)->sim);
 }
 
 static bool never(void *ctx)
@@ -126,7 +126,7 @@ static uint64_t consumer(struct run *r, unsigned node, const char *queue, const 
 	length = rp_route_key_consumer(name, uuid, key, sizeof(key));
 	rp_route_key_parse(&k, key, (size_t)length);
 	if (fields[0])
-		RP_ASSERT(rp_broker_record_write(sim_control(r->sim, node), &k,
+		RP_ASSERT(rp_broker_record_write(sim_broker(r->sim, node), &k,
 				  (struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0,
 				  false, 1, &message, now) == 0);
 	RP_ASSERT(sim_consumer_open(r->sim, node, queue, uuid, r->consumer_last) == 0);
@@ -165,10 +165,10 @@ static uint64_t acknowledge(struct run *r, unsigned node, const char *queue, uin
 	return (controls(r) - before) / 2;
 }
 
-static bool play(struct run *r, const struct row *w, unsigned number)
+static bool run_scenario(struct run *r, const struct row *w, unsigned number)
 {
 	char ask[16], tell[16];
-	uint64_t before[NODES], heard[NODES], trip = 0, acks = 0, worker, requester;
+	uint64_t before[NODES], received_before[NODES], trip = 0, acks = 0, worker, requester;
 	bool good = true;
 
 	snprintf(ask, sizeof(ask), "ask%u", number);
@@ -177,7 +177,7 @@ static bool play(struct run *r, const struct row *w, unsigned number)
 	requester = place(r, tell, w->reply_at, w->requester);
 	for (unsigned i = 0; i < NODES; i++) {
 		before[i] = payloads(r, i);
-		heard[i] = received(r, i);
+		received_before[i] = received(r, i);
 	}
 	for (unsigned i = 0; i < TRIPS; i++) {
 		one_way(r, w->requester, ask);
@@ -190,7 +190,7 @@ static bool play(struct run *r, const struct row *w, unsigned number)
 			     i == w->reply_at;
 
 		trip += payloads(r, i) - before[i];
-		good = good && (named || received(r, i) == heard[i]);
+		good = good && (named || received(r, i) == received_before[i]);
 	}
 	good = good && trip == (uint64_t)w->trip * TRIPS && acks == (uint64_t)w->acks * TRIPS;
 	good = good &&
@@ -225,7 +225,7 @@ int main(int argc, char **argv)
 	r.sim = sim_create(&options, &hooks);
 	RP_ASSERT(sim_run_until(r.sim, 60 * SEC, is_joined, &r));
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(rows); i++)
-		good = play(&r, &rows[i], i) && good;
+		good = run_scenario(&r, &rows[i], i) && good;
 	/* Broadcast is in the model only: 2(N - 1). */
 	good = good && rp_route_cost_round_trip(NODES, 1, 2, 0, 0) == 16;
 	left = sim_destroy(r.sim);

@@ -98,7 +98,7 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
 	memcpy(&number, value, sizeof(number));
 	if (number != r->expected[q]++)
 		r->fault = "a message came twice, or not in order";
-	sim_consumer_accepted(r->sim, node, consumer, d->idx);
+	sim_consumer_written(r->sim, node, consumer, d->idx);
 	r->acks[r->ack_last % ACKS].idx = d->idx;
 	r->acks[r->ack_last % ACKS].queue = q;
 	sim_at(r->sim, sim_now(r->sim), r->ack_last++);
@@ -121,7 +121,7 @@ static void on_timer(void *ctx, uint64_t id)
 
 static bool joined(void *ctx)
 {
-	return sim_joined(((struct run *)ctx)->sim);
+	return sim_is_joined(((struct run *)ctx)->sim);
 }
 
 static bool finished(void *ctx)

@@ -49,12 +49,12 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
 
 	r->delivered++;
 	r->idx = d->idx;
-	sim_consumer_accepted(r->sim, node, consumer, d->idx);
+	sim_consumer_written(r->sim, node, consumer, d->idx);
 }
 
 static bool is_joined(void *ctx)
 {
-	return sim_joined(((struct run *)ctx)->sim);
+	return sim_is_joined(((struct run *)ctx)->sim);
 }
 
 static void wait(struct run *r, uint64_t ns)
@@ -83,7 +83,7 @@ static struct rp_dispatcher_record record(
 	struct rp_kv_record k;
 
 	text[0] = '\0';
-	if (rp_kv_record_get(rp_broker_kv(sim_control(r->sim, node)),
+	if (rp_kv_record_get(rp_broker_kv(sim_broker(r->sim, node)),
 		    (struct rp_span){key, (size_t)length}, &k) &&
 		!k.deleted) {
 		memcpy(text, k.value.data, k.value.length);
@@ -113,7 +113,7 @@ static bool is_at(struct run *r, const char *queue, unsigned node, bool pinned)
 /* Appends a field to a record, as a newer version of the server might. */
 static void add_future_field(struct run *r, unsigned node, const char *key)
 {
-	struct rp_broker *c = sim_control(r->sim, node);
+	struct rp_broker *c = sim_broker(r->sim, node);
 	struct rp_kv_op op = {.type = RP_KV_OP_PUT, .put = {.key = span_of(key)}};
 	char text[RP_RECORD_BYTES_MAX];
 	struct rp_kv_record old;
@@ -146,14 +146,14 @@ static uint64_t consumer(
 
 static void queue_link(struct run *r, unsigned node, const char *request, const char *reply)
 {
-	CHECK(r, rp_broker_queue_link(sim_control(r->sim, node), span_of(request), span_of(reply),
+	CHECK(r, rp_broker_queue_link(sim_broker(r->sim, node), span_of(request), span_of(reply),
 			 now_of(r)) == 0);
 	/* The tick of the control thread, which a call of the embedding program asks for. */
 	wait(r, 2 * SEC);
 }
 
 /* What nobody dispatches is claimed, and what one without consumers does is taken over. */
-static void play_link(struct run *r)
+static void test_queue_link(struct run *r)
 {
 	char text[RP_RECORD_BYTES_MAX + 1];
 	uint8_t uuid[RP_UUID_BYTES];
@@ -183,7 +183,7 @@ static void play_link(struct run *r)
 }
 
 /* The consumer of the pair's reply queue goes elsewhere. */
-static void play_pin(struct run *r)
+static void test_pin(struct run *r)
 {
 	uint8_t uuid[RP_UUID_BYTES];
 	uint64_t handle = consumer(r, 6, "tell", uuid);
@@ -203,7 +203,7 @@ static void play_pin(struct run *r)
 }
 
 /* Its node dies: elected anew, at a higher epoch; what clients wrote stays. */
-static void play_election(struct run *r)
+static void test_election(struct run *r)
 {
 	char text[RP_RECORD_BYTES_MAX + 1];
 	struct rp_dispatcher_record d = record(r, 1, "ask", text);
@@ -240,9 +240,9 @@ int main(int argc, char **argv)
 	rp_log_set_level(RP_LOG_ERROR);
 	r.sim = sim_create(&options, &hooks);
 	RP_ASSERT(sim_run_until(r.sim, 60 * SEC, is_joined, &r));
-	play_link(&r);
-	play_pin(&r);
-	play_election(&r);
+	test_queue_link(&r);
+	test_pin(&r);
+	test_election(&r);
 	left = sim_destroy(r.sim);
 	if (left || r.fault[0])
 		printf("%s\n", left ? left : r.fault);

@@ -21,7 +21,7 @@ enum event_type {
 	EVENT_WAKE_CONTROL,
 	EVENT_FRAME,
 	EVENT_RING,
-	EVENT_DIALLED,
+	EVENT_DIALED,
 	EVENT_REQUEST,	/* at the called node */
 	EVENT_RESPONSE, /* at the caller */
 	EVENT_TIMER,
@@ -34,7 +34,7 @@ struct event {
 	struct rte_mbuf *frame;
 	struct rp_ring_msg m;
 	unsigned from;
-	uint32_t life; /* of the node that it is for: one that died since gets nothing */
+	uint32_t incarnation; /* of the node that it is for: one that died since gets nothing */
 	uint64_t token;
 	int kind; /* rp_repl_kind, or -1: DeliverOne */
 	bool failed;
@@ -43,7 +43,7 @@ struct event {
 };
 
 /* What the heap moves about of an event. */
-struct due {
+struct heap_entry {
 	uint64_t at_ns, serial;
 	struct event *event;
 };
@@ -55,7 +55,7 @@ struct sim_shard {
 };
 
 /** A DeliverOne call that waits at the called node. */
-struct unary_wait {
+struct fallback_call {
 	struct rp_list node;
 	uint64_t id, token;
 	unsigned caller;
@@ -66,9 +66,9 @@ struct sim_node {
 	unsigned index;
 	uint64_t id;
 	bool down;
-	uint32_t life;	  /* how often it has started */
-	int64_t skew_us;  /* of its wall clock */
-	uint64_t slow_ns; /* what each of its frames, calls and turns takes more */
+	uint32_t incarnation; /* how often it has started */
+	int64_t skew_us;      /* of its wall clock */
+	uint64_t slow_ns;     /* what each of its frames, calls and turns takes more */
 	struct rp_broker *control;
 	uint64_t control_wake_ns, control_cycles;
 	struct sim_shard shards[SIM_SHARDS_MAX];
@@ -79,10 +79,10 @@ struct sim_node {
 	uint32_t to_shard[SIM_SHARDS_MAX], to_control[SIM_SHARDS_MAX];
 	rp_repl_peer_id peers[SIM_NODES_MAX];
 	bool peer_open[SIM_NODES_MAX];
-	bool apart[SIM_NODES_MAX]; /* queues' keys do not leave for it */
+	bool isolated[SIM_NODES_MAX]; /* queues' keys do not leave for it */
 	struct rp_broker_limits limits;
-	struct rp_list unary_waits;
-	uint64_t unary_ids;
+	struct rp_list fallback_calls;
+	uint64_t fallback_call_id_last;
 };
 
 struct shard_ctx {
@@ -95,23 +95,23 @@ struct sim {
 	struct sim_hooks hooks;
 	uint64_t now_ns, serial;
 	struct rp_rand rand;
-	struct due *heap;
+	struct heap_entry *heap;
 	size_t count, size;
 	struct sim_node nodes[SIM_NODES_MAX];
 	struct shard_ctx shard_ctx[SIM_NODES_MAX][SIM_SHARDS_MAX];
 	bool calls_cut;
 	/* One way each, from the first to the second. */
-	bool frames_cut[SIM_NODES_MAX][SIM_NODES_MAX], way_cut[SIM_NODES_MAX][SIM_NODES_MAX];
+	bool frames_cut[SIM_NODES_MAX][SIM_NODES_MAX], calls_cut_from[SIM_NODES_MAX][SIM_NODES_MAX];
 	char fault[256];
 	/** The number of events so far, and a hash of their times, types, places and sizes. */
 	uint64_t event_count, event_digest;
 };
 
 /* sim.c */
-/** By whom its queues' keys are kept from, which outlives a crash: it is in its file. */
-void sim_policy_use(struct sim_node *n);
+
 struct rp_repl_now sim_now_of(const struct sim_node *n);
 void sim_schedule(struct sim *s, struct event e);
+struct event sim_next_event(struct sim *s);
 void sim_wake_shard(struct sim_node *n, unsigned shard, uint64_t at_ns);
 void sim_wake_control(struct sim_node *n, uint64_t at_ns);
 
@@ -122,6 +122,7 @@ void sim_node_new(struct sim *s, unsigned index);
 void sim_peer_add(struct sim_node *n, unsigned other);
 /** Adds the peers and begins. */
 void sim_node_start(struct sim_node *n);
+void sim_apply_zone_rules(struct sim_node *n);
 void sim_node_free(struct sim_node *n);
 void sim_response(struct sim_node *n, unsigned caller, int kind, struct rp_span bytes,
 	uint64_t token, bool failed);

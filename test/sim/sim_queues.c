@@ -57,7 +57,7 @@ struct parameters {
 	enum sim_stacks stacks;
 };
 
-__attribute__((format(printf, 2, 3))) static void fault(struct run *r, const char *format, ...)
+__attribute__((format(printf, 2, 3))) static void fail(struct run *r, const char *format, ...)
 {
 	va_list ap;
 
@@ -130,10 +130,10 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 
 	if (!(token & TOKEN_ACK)) {
 		if (a->status != RP_Q_OK)
-			fault(r, "put of message %u at node %u: %s", i, node,
+			fail(r, "put of message %u at node %u: %s", i, node,
 				rp_qstatus_name(a->status));
 		if (m->answered)
-			fault(r, "put of message %u was answered twice", i);
+			fail(r, "put of message %u was answered twice", i);
 		m->answered = true;
 		return;
 	}
@@ -143,10 +143,10 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 		return;
 	}
 	if (a->status != RP_Q_OK || (a->deleted != 1 && !m->ack_retried))
-		fault(r, "acknowledge of message %u at node %u: %s, deleted %u", i, node,
+		fail(r, "acknowledge of message %u at node %u: %s, deleted %u", i, node,
 			rp_qstatus_name(a->status), a->deleted);
 	if (m->acked)
-		fault(r, "message %u was acknowledged twice", i);
+		fail(r, "message %u was acknowledged twice", i);
 	m->acked = true;
 	r->done++;
 	r->in_flight--;
@@ -166,21 +166,21 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
 	memcpy(tail, d->tail.data, RP_MIN(d->tail.length, sizeof(tail) - 1));
 	i = (unsigned)strtoul(tail + 1, NULL, 10);
 	if (i >= r->count) {
-		fault(r, "a delivery of nothing that was put: tail %s", tail);
+		fail(r, "a delivery of nothing that was put: tail %s", tail);
 		return;
 	}
 	m = &r->messages[i];
 	value_fill(i, m->length, expected);
 	if (length != m->length || memcmp(value, expected, length) != 0)
-		fault(r, "message %u arrived changed: %zu bytes for %u", i, length, m->length);
+		fail(r, "message %u arrived changed: %zu bytes for %u", i, length, m->length);
 	if (++m->delivered > 1)
-		fault(r, "message %u was delivered %u times (attempt %u)", i, m->delivered,
+		fail(r, "message %u was delivered %u times (attempt %u)", i, m->delivered,
 			d->attempt);
 	if (m->queue != k->queue)
-		fault(r, "message %u of queue %u reached a consumer of queue %u", i, m->queue,
+		fail(r, "message %u of queue %u reached a consumer of queue %u", i, m->queue,
 			k->queue);
 	if (i < k->last[m->node])
-		fault(r, "message %u of node %u came after %u at consumer %" PRIu64, i, m->node,
+		fail(r, "message %u of node %u came after %u at consumer %" PRIu64, i, m->node,
 			k->last[m->node] - 1, consumer);
 	k->last[m->node] = i + 1;
 	m->idx = d->idx;
@@ -189,7 +189,7 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
 	m->ack_node = rp_rand_below(sim_rand(r->sim), 8) == 0
 			      ? (unsigned)rp_rand_below(sim_rand(r->sim), r->nodes)
 			      : k->node;
-	sim_consumer_accepted(r->sim, node, consumer, d->idx);
+	sim_consumer_written(r->sim, node, consumer, d->idx);
 	sim_at(r->sim, sim_now(r->sim) + rp_rand_below(sim_rand(r->sim), 3 * RP_NS_PER_MS),
 		TIMER_ACK | i);
 }
@@ -198,7 +198,7 @@ static void on_withdrawn(void *ctx, unsigned node, uint64_t consumer, uint64_t i
 {
 	struct run *r = ctx;
 
-	fault(r, "a delivery (idx %" PRIu64 ") was taken back from consumer %" PRIu64, idx,
+	fail(r, "a delivery (idx %" PRIu64 ") was taken back from consumer %" PRIu64, idx,
 		consumer);
 }
 
@@ -206,7 +206,7 @@ static void on_ended(void *ctx, unsigned node, uint64_t consumer, const char *re
 {
 	struct run *r = ctx;
 
-	fault(r, "consumer %" PRIu64 " was ended: %s", consumer, reason);
+	fail(r, "consumer %" PRIu64 " was ended: %s", consumer, reason);
 }
 
 static void on_timer(void *ctx, uint64_t id)
@@ -226,7 +226,7 @@ static bool joined(void *ctx)
 {
 	struct run *r = ctx;
 
-	return sim_joined(r->sim);
+	return sim_is_joined(r->sim);
 }
 
 static bool finished(void *ctx)
@@ -273,7 +273,7 @@ static void open_consumers(struct run *r)
 		queue_name(r->consumer[c].queue, queue);
 		if (sim_consumer_open(
 			    r->sim, r->consumer[c].node, queue, r->consumer[c].uuid, c + 1) != 0)
-			fault(r, "consumer %u could not be opened", c + 1);
+			fail(r, "consumer %u could not be opened", c + 1);
 	}
 }
 
@@ -287,19 +287,19 @@ static void check_idle(struct run *r, const struct parameters *p)
 
 			rp_queue_get_totals(q, &t);
 			if (t.messages > 0 || t.holds > 0 || t.requests > 0)
-				fault(r,
+				fail(r,
 					"node %u shard %u holds %u messages, %u deliveries, %u requests at "
 					"the end",
 					n, s, t.messages, t.holds, t.requests);
 			if (audit)
-				fault(r, "node %u shard %u: %s", n, s, audit);
+				fail(r, "node %u shard %u: %s", n, s, audit);
 		}
 }
 
 static void drive(struct run *r, const struct parameters *p)
 {
 	if (!sim_run_until(r->sim, sim_now(r->sim) + 30 * RP_NS_PER_S, joined, r)) {
-		fault(r, "the nodes did not join within 30 s");
+		fail(r, "the nodes did not join within 30 s");
 		return;
 	}
 	open_consumers(r);
@@ -315,7 +315,7 @@ static void drive(struct run *r, const struct parameters *p)
 		sim_network(r->sim, &usual);
 	}
 	if (!sim_run_until(r->sim, sim_now(r->sim) + 600 * RP_NS_PER_S, finished, r))
-		fault(r, "after 600 s %u of %u messages are done", r->done, r->count);
+		fail(r, "after 600 s %u of %u messages are done", r->done, r->count);
 	/* What is on its way at the end may land. */
 	sim_run_until(r->sim, sim_now(r->sim) + RP_NS_PER_S, NULL, NULL);
 	check_idle(r, p);
@@ -367,7 +367,7 @@ static bool run_seed(uint64_t seed, const struct parameters *p)
 			sim_now(r->sim) / 1000000);
 	leak = sim_destroy(r->sim);
 	if (leak)
-		fault(r, "%s", leak);
+		fail(r, "%s", leak);
 	ok = r->fault[0] == '\0';
 	if (!ok)
 		printf("FAILED seed %" PRIu64 ": %s\nreplay: sim_queues --seed %" PRIu64
@@ -416,9 +416,9 @@ int main(int argc, char **argv)
 		else if (!strcmp(argv[i - 1], "--links"))
 			p.links = (unsigned)strtoul(v, NULL, 10);
 		else if (!strcmp(argv[i - 1], "--stacks"))
-			p.stacks = !strcmp(v, "rss")	     ? SIM_STACKS_RSS
-				   : !strcmp(v, "hand-over") ? SIM_STACKS_HAND_OVER
-							     : SIM_STACKS_ONE;
+			p.stacks = !strcmp(v, "rss")	    ? SIM_STACKS_RSS
+				   : !strcmp(v, "redirect") ? SIM_STACKS_REDIRECT
+							    : SIM_STACKS_ONE;
 		else if (!strcmp(argv[i - 1], "--messages"))
 			p.messages = (unsigned)strtoul(v, NULL, 10);
 		else if (!strcmp(argv[i - 1], "--queues"))

@@ -22,7 +22,7 @@ static void run_for(uint64_t ns)
 
 static bool is_joined(void *ctx)
 {
-	return sim_joined(sim);
+	return sim_is_joined(sim);
 }
 
 static struct rp_span key_of(const uint8_t uuid[RP_UUID_BYTES])
@@ -44,7 +44,7 @@ static void put_settings(unsigned node, const uint8_t uuid[RP_UUID_BYTES])
 
 	rp_route_key_parse(&parsed, key.data, key.length);
 	RP_ASSERT(rp_broker_record_write(
-			  sim_control(sim, node), &parsed, value, 0, false, 1, &message, now) == 0);
+			  sim_broker(sim, node), &parsed, value, 0, false, 1, &message, now) == 0);
 	run_for(SEC);
 }
 
@@ -53,7 +53,7 @@ static bool has_settings(unsigned node, const uint8_t uuid[RP_UUID_BYTES])
 	struct rp_consumer_record r;
 	struct rp_kv_record stored;
 
-	if (!rp_kv_record_get(rp_broker_kv(sim_control(sim, node)), key_of(uuid), &stored))
+	if (!rp_kv_record_get(rp_broker_kv(sim_broker(sim, node)), key_of(uuid), &stored))
 		return false;
 	rp_route_consumer_parse(&r, stored.value.data, stored.value.length);
 	return r.prefetch == 7;

@@ -11,11 +11,41 @@
 #include <base/util/assert.h>
 #include <base/util/list.h>
 #include <base/util/mbuf.h>
+#include <model/policy.h>
 
 #include "sim_priv.h"
 
 #define RING_SLOTS 1024
 #define RING_RESERVE 512
+
+uint64_t sim_node_id(unsigned node)
+{
+	return 1000 + node;
+}
+
+struct rp_broker_limits sim_limits(const struct sim *s)
+{
+	return (struct rp_broker_limits){
+		.message_bytes = s->options.message_bytes_max,
+		.queue_depth = 65536,
+		.queue_bytes = 256 << 20,
+		.resume_ns = RP_NS_PER_S,
+		.idle_ns = 600 * RP_NS_PER_S,
+		.unary_fallback = s->options.unary_fallback,
+	};
+}
+
+void sim_apply_zone_rules(struct sim_node *n)
+{
+	static const char *const queues[] = {"/q/"};
+	const struct rp_policy_config config = {.zone = {queues, 1}};
+	bool any = false;
+
+	for (unsigned i = 0; i < n->sim->options.nodes; i++)
+		any |= n->isolated[i];
+	rp_broker_policy_changed(n->control, any ? rp_policy_create(&config) : NULL);
+	sim_wake_control(n, n->sim->now_ns);
+}
 
 /* ---- rings ---- */
 
@@ -91,7 +121,7 @@ static void control_dial(void *ctx, rp_repl_peer_id peer, const char *address)
 	struct sim_node *n = ctx;
 
 	sim_schedule(n->sim, (struct event){.at_ns = n->sim->now_ns + n->sim->options.call_delay_ns,
-				     .type = EVENT_DIALLED,
+				     .type = EVENT_DIALED,
 				     .node = n->index,
 				     .peer = node_of_peer(n, peer)});
 }
@@ -108,7 +138,7 @@ static uint64_t call_at(const struct sim_node *from, unsigned to, bool *failed)
 {
 	const struct sim *s = from->sim;
 
-	if (!s->way_cut[from->index][to])
+	if (!s->calls_cut_from[from->index][to])
 		return s->now_ns + s->options.call_delay_ns + from->slow_ns + s->nodes[to].slow_ns;
 	*failed = true;
 	return s->now_ns + CALL_TIMEOUT_NS;
@@ -182,7 +212,7 @@ static bool control_eligible(void *ctx, uint64_t node, struct rp_span key)
 	const struct sim_node *n = ctx;
 	unsigned to = (unsigned)(node - sim_node_id(0));
 
-	return to >= n->sim->options.nodes || !n->apart[to] || key.length < 3 ||
+	return to >= n->sim->options.nodes || !n->isolated[to] || key.length < 3 ||
 	       memcmp(key.data, "/q/", 3) != 0;
 }
 
@@ -191,7 +221,7 @@ static bool control_same_zone(void *ctx, uint64_t node)
 	const struct sim_node *n = ctx;
 	unsigned to = (unsigned)(node - sim_node_id(0));
 
-	return to < n->sim->options.nodes && !n->apart[to];
+	return to < n->sim->options.nodes && !n->isolated[to];
 }
 
 static int control_unary_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token)
@@ -210,8 +240,8 @@ static void control_unary_answer(void *ctx, uint64_t token, struct rp_span answe
 	struct sim_node *n = ctx;
 	struct rp_list *l;
 
-	rp_list_foreach (l, &n->unary_waits) {
-		struct unary_wait *w = rp_list_entry(l, struct unary_wait, node);
+	rp_list_foreach (l, &n->fallback_calls) {
+		struct fallback_call *w = rp_list_entry(l, struct fallback_call, node);
 
 		if (w->id != token)
 			continue;
@@ -361,7 +391,7 @@ static void shard_new(struct sim_node *n, unsigned shard)
 {
 	static const uint8_t secret[32] = "thirty-two bytes of a secret...";
 	const struct sim_options *o = &n->sim->options;
-	uint64_t boot = 77 + n->index + 100 * n->life;
+	uint64_t boot = 77 + n->index + 100 * n->incarnation;
 	struct rp_engine_config c = {
 		.shard = shard,
 		.shards = o->shards,
@@ -414,7 +444,7 @@ static void shard_new(struct sim_node *n, unsigned shard)
 
 	if (c.link_shards >> shard & 1) {
 		c.port_count = 1;
-		if (o->stacks == SIM_STACKS_HAND_OVER && shard != c.link_shard) {
+		if (o->stacks == SIM_STACKS_REDIRECT && shard != c.link_shard) {
 			c.ports_foreign = 1;
 			c.queue_shard[0] = (uint8_t)c.link_shard;
 		}
@@ -447,7 +477,7 @@ void sim_node_new(struct sim *s, unsigned index)
 	n->index = index;
 	n->id = sim_node_id(index);
 	n->control_wake_ns = RP_NEVER;
-	rp_list_init(&n->unary_waits);
+	rp_list_init(&n->fallback_calls);
 	n->limits = sim_limits(s);
 	if (!n->queue_pool) {
 		n->queue_pool = pool_new("queue", index, buffers, 2048);
@@ -455,7 +485,7 @@ void sim_node_new(struct sim *s, unsigned index)
 	}
 	rp_impair_init(&n->impair, &s->options.network, rp_rand_u64(&s->rand));
 	c.self = (struct rp_node_record){.node = n->id,
-		.boot = 77 + index + 100 * n->life,
+		.boot = 77 + index + 100 * n->incarnation,
 		.per_peer = s->options.links ? s->options.links : 1,
 		.shards = s->options.shards,
 		.tcp = {.family = 4, .port = 7400, .addr = {10, 0, 0, (uint8_t)(index + 1)}}};
@@ -489,7 +519,7 @@ void sim_node_start(struct sim_node *n)
 			sim_peer_add(n, p);
 	}
 	rp_broker_start(n->control, sim_now_of(n));
-	sim_policy_use(n);
+	sim_apply_zone_rules(n);
 	sim_wake_control(n, n->sim->now_ns);
 }
 
@@ -497,8 +527,8 @@ void sim_node_free(struct sim_node *n)
 {
 	struct rp_list *l;
 
-	while ((l = rp_list_pop_front(&n->unary_waits))) {
-		struct unary_wait *w = rp_list_entry(l, struct unary_wait, node);
+	while ((l = rp_list_pop_front(&n->fallback_calls))) {
+		struct fallback_call *w = rp_list_entry(l, struct fallback_call, node);
 
 		sim_response(n, w->caller, -1, (struct rp_span){0}, w->token, true);
 		free(w);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* What befalls the nodes of a sim_cluster: faults, and what an operator does meanwhile. */
+/* What befalls the nodes of a sim_cluster: faults, and action an operator does meanwhile. */
 
 #include <rte_mbuf.h>
 
@@ -14,14 +14,14 @@ enum kind {
 	FAULT_HALF_OPEN, /* a pair: frames, not calls */
 	FAULT_SKEW,
 	FAULT_SLOW,
-	FAULT_LEAVE,  /* a consumer closes its watch */
-	FAULT_LIMITS, /* a new configuration: limits, times, the fallback */
-	FAULT_DRAIN,  /* a node is drained, and is to serve again */
-	FAULT_ZONE,   /* a new configuration: a node is in a zone of its own */
-	FAULT_MEMBER, /* a new configuration: a node is no peer of the others */
-	FAULT_RETURN, /* a consumer's watch ends, and it is back at once */
-	FAULT_LABELS, /* a new configuration: two nodes are apart, and the others see both */
-	FAULT_DEAF,   /* frames one way, not calls: what arrives is not confirmed */
+	FAULT_LEAVE,	 /* a consumer closes its watch */
+	FAULT_LIMITS,	 /* a new configuration: limits, times, the fallback */
+	FAULT_DRAIN,	 /* a node is drained, and is to serve again */
+	FAULT_ZONE,	 /* a new configuration: a node is in a zone of its own */
+	FAULT_MEMBER,	 /* a new configuration: a node is no peer of the others */
+	FAULT_RECONNECT, /* a consumer's watch ends, and it is back at once */
+	FAULT_ZONE_PAIR, /* a new configuration: two nodes are isolated, and the others see both */
+	FAULT_ONE_WAY_FRAMES, /* frames one way, not calls: action arrives is not confirmed */
 	FAULT_KINDS,
 };
 
@@ -46,7 +46,7 @@ static void excuse_queue(struct run *r, unsigned queue)
 }
 
 /* Those that are in the queue there. */
-static void excuse_indexed(struct run *r, struct rp_queues *qs, struct rp_span name)
+static void excuse_enqueued(struct run *r, struct rp_queues *qs, struct rp_span name)
 {
 	struct rp_queue_message_info infos[32];
 	uint32_t n, skip = 0;
@@ -81,7 +81,7 @@ static void excuse(struct run *r, unsigned node)
 			if (info.forwards > 0)
 				excuse_queue(r, number_of(info.name.data, info.name.length));
 			else if (info.depth > 0)
-				excuse_indexed(r, qs, info.name);
+				excuse_enqueued(r, qs, info.name);
 		}
 	}
 }
@@ -91,15 +91,15 @@ static void crash(struct run *r, unsigned node)
 	if (sim_is_down(r->sim, node))
 		return;
 	excuse(r, node);
-	r->boots[node]++;
+	r->incarnations[node]++;
 	sim_crash(r->sim, node);
 	for (unsigned k = 0; k < CONSUMERS_MAX; k++)
 		if (r->consumers[k].node == node)
-			consumer_is_over(r, k);
+			consumer_release(r, k);
 	/* Puts there that nobody answers any more were not accepted. */
 }
 
-static void way_set(struct run *r, unsigned a, unsigned b, bool frames, bool calls)
+static void set_path(struct run *r, unsigned a, unsigned b, bool frames, bool calls)
 {
 	sim_cut(r->sim, a, b, frames, calls);
 	r->cut[a] = (r->cut[a] & ~(1u << b)) | (unsigned)(frames && calls) << b;
@@ -107,8 +107,8 @@ static void way_set(struct run *r, unsigned a, unsigned b, bool frames, bool cal
 
 static void cut(struct run *r, unsigned a, unsigned b, bool on)
 {
-	way_set(r, a, b, on, on);
-	way_set(r, b, a, on, on);
+	set_path(r, a, b, on, on);
+	set_path(r, b, a, on, on);
 }
 
 /* Each node has a configuration of its own, as a file that is edited on one of them. */
@@ -127,12 +127,12 @@ static void reconfigure(struct run *r, unsigned node, bool on)
 	sim_set_limits(r->sim, node, &l);
 }
 
-/* Both nodes' files say so. */
-static void apart_set(struct run *r, unsigned a, unsigned b, bool apart)
+/* Both nodes' files run_log so. */
+static void set_isolated(struct run *r, unsigned a, unsigned b, bool isolated)
 {
-	r->apart[a][b] = r->apart[b][a] = apart;
-	sim_set_apart(r->sim, a, b, apart);
-	sim_set_apart(r->sim, b, a, apart);
+	r->isolated[a][b] = r->isolated[b][a] = isolated;
+	sim_set_zone_isolated(r->sim, a, b, isolated);
+	sim_set_zone_isolated(r->sim, b, a, isolated);
 }
 
 static void set_fault(struct run *r, const struct fault *f, bool on)
@@ -145,7 +145,7 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 			sim_restart(r->sim, f->a);
 			for (unsigned k = 0; k < CONSUMERS_MAX; k++)
 				if (r->consumers[k].node == f->a)
-					later(r, 2 * RP_NS_PER_S, WHAT_OPEN, k);
+					run_schedule(r, 2 * RP_NS_PER_S, ACTION_OPEN, k);
 		}
 		return;
 	case FAULT_PARTITION:
@@ -157,14 +157,14 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 		cut(r, f->a, f->b, on);
 		return;
 	case FAULT_ONE_WAY:
-		way_set(r, f->a, f->b, on, on);
+		set_path(r, f->a, f->b, on, on);
 		return;
 	case FAULT_HALF_OPEN:
-		way_set(r, f->a, f->b, on, false);
-		way_set(r, f->b, f->a, on, false);
+		set_path(r, f->a, f->b, on, false);
+		set_path(r, f->b, f->a, on, false);
 		return;
-	case FAULT_DEAF:
-		way_set(r, f->a, f->b, on, false);
+	case FAULT_ONE_WAY_FRAMES:
+		set_path(r, f->a, f->b, on, false);
 		return;
 	case FAULT_SKEW:
 		sim_set_skew(r->sim, f->a, on ? (int64_t)(f->b % 2 ? 1 : -1) * 300000000 : 0);
@@ -177,12 +177,12 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 			unsigned k = f->a * 3 + f->b;
 			uint64_t handle = r->consumers[k].handle;
 
-			consumer_is_over(r, k);
+			consumer_release(r, k);
 			sim_consumer_close(r->sim, r->consumers[k].node, handle);
-			later(r, 3 * RP_NS_PER_S, WHAT_OPEN, k);
+			run_schedule(r, 3 * RP_NS_PER_S, ACTION_OPEN, k);
 		}
 		return;
-	case FAULT_RETURN:
+	case FAULT_RECONNECT:
 		if (on && r->consumers[f->a * 3 + f->b].handle != 0 &&
 			r->consumers[f->a * 3 + f->b].revision > 0) {
 			struct consumer *c = &r->consumers[f->a * 3 + f->b];
@@ -192,7 +192,7 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 			c->returns = true;
 			sim_consumer_close(r->sim, c->node, handle);
 			/* Less than the least queues.resume_ms. */
-			later(r, 20 * RP_NS_PER_MS, WHAT_OPEN, f->a * 3 + f->b);
+			run_schedule(r, 20 * RP_NS_PER_MS, ACTION_OPEN, f->a * 3 + f->b);
 		}
 		return;
 	case FAULT_LIMITS:
@@ -204,10 +204,10 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 	case FAULT_ZONE:
 		for (unsigned i = 0; i < r->nodes; i++)
 			if (i != f->a)
-				apart_set(r, f->a, i, on);
+				set_isolated(r, f->a, i, on);
 		return;
-	case FAULT_LABELS:
-		apart_set(r, f->a, f->b, on);
+	case FAULT_ZONE_PAIR:
+		set_isolated(r, f->a, f->b, on);
 		return;
 	case FAULT_MEMBER:
 		for (unsigned i = 0; i < r->nodes; i++) {
@@ -222,24 +222,24 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 	}
 }
 
-unsigned trouble_kinds(unsigned kinds)
+unsigned faults_valid_kinds(unsigned kinds)
 {
 	return kinds & ((1u << FAULT_KINDS) - 1);
 }
 
-void trouble_set(struct run *r, unsigned i, bool on)
+void faults_set(struct run *r, unsigned i, bool on)
 {
 	const struct fault *f = &r->faults[i];
 
-	say(r, "%s %s: %u %u", on ? "begins" : "ends", kind_names[f->kind], f->a, f->b);
+	run_log(r, "%s %s: %u %u", on ? "begins" : "ends", kind_names[f->kind], f->a, f->b);
 	set_fault(r, f, on);
 }
 
-void trouble_end(struct run *r)
+void faults_clear(struct run *r)
 {
 	for (unsigned a = 0; a < r->nodes; a++) {
 		for (unsigned b = 0; b < r->nodes; b++)
-			way_set(r, a, b, false, false);
+			set_path(r, a, b, false, false);
 		sim_set_slow(r->sim, a, 0);
 		sim_set_skew(r->sim, a, 0);
 		if (sim_is_down(r->sim, a))
@@ -251,7 +251,7 @@ void trouble_end(struct run *r)
 		for (unsigned b = 0; b < r->nodes; b++) {
 			if (a == b)
 				continue;
-			apart_set(r, a, b, false);
+			set_isolated(r, a, b, false);
 			sim_set_peer(r->sim, a, b, true);
 		}
 	}
@@ -263,21 +263,21 @@ static uint64_t soon_after(struct run *r, uint64_t at)
 	return at + rp_rand_below(&r->rand, 100 * RP_NS_PER_US << rp_rand_below(&r->rand, 15));
 }
 
-void trouble_make(struct run *r, unsigned kinds)
+void faults_schedule(struct run *r, unsigned kinds)
 {
 	uint64_t began = 0, ended = 0;
 
 	r->fault_count = 2 + (unsigned)rp_rand_below(&r->rand, 8);
 	for (unsigned i = 0; i < r->fault_count; i++) {
 		struct fault *f = &r->faults[i];
-		uint64_t at = rp_rand_below(&r->rand, TROUBLE_NS);
+		uint64_t at = rp_rand_below(&r->rand, FAULT_PERIOD_NS);
 		uint64_t lasts = RP_NS_PER_S / 2 + rp_rand_below(&r->rand, 12 * RP_NS_PER_S);
 		unsigned queue = (unsigned)rp_rand_below(&r->rand, QUEUES);
 
 		if (r->chained && i % 3 > 0)
-			at = soon_after(r, ended < TROUBLE_NS && rp_rand_below(&r->rand, 3) == 0
-						   ? ended
-						   : began);
+			at = soon_after(r,
+				ended < FAULT_PERIOD_NS && rp_rand_below(&r->rand, 3) == 0 ? ended
+											   : began);
 		began = at;
 		ended = at + lasts;
 		do
@@ -285,14 +285,14 @@ void trouble_make(struct run *r, unsigned kinds)
 		while (!(kinds >> f->kind & 1));
 		f->a = (unsigned)rp_rand_below(&r->rand, r->nodes);
 		f->b = (f->a + 1 + (unsigned)rp_rand_below(&r->rand, r->nodes - 1)) % r->nodes;
-		if (f->kind == FAULT_LEAVE || f->kind == FAULT_RETURN) {
+		if (f->kind == FAULT_LEAVE || f->kind == FAULT_RECONNECT) {
 			f->a = queue;
 			f->b = (unsigned)rp_rand_below(&r->rand, 3);
 		}
 		for (unsigned k = 0; k < BURST_MESSAGES; k++)
-			later(r, at + k * BURST_STEP_NS, WHAT_BURST, queue);
+			run_schedule(r, at + k * BURST_STEP_NS, ACTION_BURST, queue);
 		at += BURST_MESSAGES / 2 * BURST_STEP_NS;
-		later(r, at, WHAT_FAULT, i);
-		later(r, at + lasts, WHAT_MEND, i);
+		run_schedule(r, at, ACTION_FAULT_BEGIN, i);
+		run_schedule(r, at + lasts, ACTION_FAULT_END, i);
 	}
 }
