@@ -86,7 +86,7 @@ lib_folders = [
 	'kv/mvcc', 'kv/snapshot',
 	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast',
 	'queue',
-	'api/grpc', 'api/gateway', 'api/etcd',
+	'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services',
 	'connector/redis', 'connector/sink',
 	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/control', 'node/embed',
 ]
@@ -104,6 +104,7 @@ if not build_tests
 endif
 
 dep_cmocka = dependency('cmocka')
+subdir('test/unit/api/rig')
 foreach f : lib_folders
 	subdir('test/unit' / f)
 endforeach

@@ -4,7 +4,7 @@
 # its inputs. Each is replayed with the unit tests and run at random for five seconds in suite fuzz
 # (RP_FUZZ_SECONDS says otherwise).
 fuzz_targets = {
-	'etcd_request': [dep_etcd_fakes],
+	'etcd_request': [dep_api_fakes],
 	'bolt': [dep_snapshot],
 	'bus': [dep_redis, dep_sink],
 	'conf': [dep_conf],
@@ -18,7 +18,7 @@ fuzz_targets = {
 	'net': [dep_ip],
 	'node_record': [dep_broker],
 	'port': [dep_port],
-	'process': [dep_etcd_fakes],
+	'process': [dep_api_fakes],
 	'queue_word': [dep_queue],
 	'repl': [dep_broadcast],
 	'route_key': [dep_model],

@@ -1,55 +1,157 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include "etcd_priv.h"
+#include <kv/mvcc/lease.h>
 
-int etcd_policy_check(struct rp_etcd *e, enum rp_etcd_access access, struct rp_span key,
+#include "auth_priv.h"
+
+bool etcd_policy_limits(const struct rp_auth *auth)
+{
+	return auth->policy && rp_policy_limits_calls(auth->policy);
+}
+
+int etcd_policy_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
 {
 	enum rp_policy_verdict v = RP_POLICY_ALLOWED;
 
-	if (e->policy)
-		v = rp_policy_check(e->policy, access == RP_ETCD_WRITE, key, end, caller->loopback);
+	if (auth->policy)
+		v = rp_policy_check(
+			auth->policy, access == RP_ETCD_WRITE, key, end, caller->loopback);
 	if (v == RP_POLICY_ALLOWED)
 		return RP_GRPC_OK;
-	e->stats.policy_refused++;
+	auth->rpc->stats.policy_refused++;
 	*message = rp_policy_text(v);
 	return RP_GRPC_PERMISSION_DENIED;
 }
 
-void rp_etcd_set_policy(struct rp_etcd *e, const struct rp_policy *policy)
+static int caller_user(struct rp_auth *auth, const struct rp_etcd_caller *caller,
+	struct auth_user **user, const char **message)
 {
-	e->policy = policy;
-	etcd_recheck(e);
+	*user = NULL;
+	if (caller->auth_code != RP_GRPC_OK) {
+		*message = AUTH_TEXT_BAD_TOKEN;
+		return caller->auth_code;
+	}
+	if (!caller->user || caller->user[0] == '\0') {
+		*message = AUTH_TEXT_USER_EMPTY;
+		return RP_GRPC_INVALID_ARGUMENT;
+	}
+	if (caller->auth_revision < auth->revision) {
+		*message = AUTH_TEXT_OLD;
+		return RP_GRPC_INVALID_ARGUMENT;
+	}
+	*user = auth_user_find(auth, caller->user);
+	if (*user)
+		return RP_GRPC_OK;
+	*message = AUTH_TEXT_DENIED;
+	return RP_GRPC_PERMISSION_DENIED;
 }
 
-void etcd_recheck(struct rp_etcd *e)
+bool rp_auth_is_enabled(const struct rp_auth *auth)
 {
-	if (!rp_etcd_auth_is_on(e) && !etcd_policy_limits(e))
-		return;
-	etcd_streams_recheck(e);
-	etcd_observers_recheck(e);
-	etcd_contests_recheck(e);
-	etcd_process_recheck(e);
+	return auth->enabled;
 }
 
-int etcd_check(struct rp_etcd *e, enum rp_etcd_access access, struct rp_span key,
+static int etcd_auth_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
 {
-	int code = etcd_auth_check(e, access, key, end, caller, message);
+	struct auth_user *u;
+	int code;
 
-	if (code == RP_GRPC_OK)
-		code = etcd_policy_check(e, access, key, end, caller, message);
-	if (code != RP_GRPC_OK || !e->backend->check)
+	if (!auth->enabled)
+		return RP_GRPC_OK;
+	code = caller_user(auth, caller, &u, message);
+	if (code != RP_GRPC_OK || auth_permitted(auth, u, access, key, end))
 		return code;
-	return e->backend->check(e->backend->ctx, access, key, end, caller, message);
+	*message = AUTH_TEXT_DENIED;
+	auth->rpc->stats.auth_denied++;
+	return RP_GRPC_PERMISSION_DENIED;
 }
 
-int etcd_check_consumer(struct rp_etcd *e, struct rp_span key, const struct rp_etcd_caller *caller,
-	const char **message)
+int etcd_auth_require(
+	struct rp_auth *auth, const struct rp_etcd_caller *caller, bool root, const char **message)
+{
+	struct auth_user *u;
+	int code;
+
+	if (!auth->enabled)
+		return RP_GRPC_OK;
+	code = caller_user(auth, caller, &u, message);
+	if (code != RP_GRPC_OK || !root || auth_user_has_role(u, AUTH_ROOT))
+		return code;
+	*message = AUTH_TEXT_DENIED;
+	auth->rpc->stats.auth_denied++;
+	return RP_GRPC_PERMISSION_DENIED;
+}
+
+int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call,
+	struct rp_etcd_login *login, const char **message)
+{
+	struct rp_etcd_caller caller =
+		login ? etcd_login_caller(auth, call, login) : etcd_caller_of(auth, call);
+	int code = etcd_auth_require(auth, &caller, true, message);
+	struct etcd_arena arena = {0};
+
+	if (code != RP_GRPC_OK)
+		auth_log_refusal(auth, "Admin call refused",
+			auth_log_actor(&arena, call, caller.user), *message);
+	else if (login)
+		etcd_login_save(auth, &caller, login);
+	etcd_arena_free(&arena);
+	return code;
+}
+
+struct lease_check {
+	struct rp_auth *auth;
+	const struct rp_etcd_caller *caller;
+	enum rp_etcd_access access;
+	int code;
+	const char **message;
+};
+
+static void lease_check_key(void *ctx, struct rp_span key)
+{
+	struct lease_check *l = ctx;
+
+	if (l->code == RP_GRPC_OK)
+		l->code = etcd_auth_check(
+			l->auth, l->access, key, (struct rp_span){0}, l->caller, l->message);
+	if (l->code == RP_GRPC_OK)
+		l->code = etcd_policy_check(
+			l->auth, l->access, key, (struct rp_span){0}, l->caller, l->message);
+}
+
+int etcd_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_t lease,
+	const struct rp_etcd_caller *caller, const char **message)
+{
+	struct lease_check l = {
+		.auth = auth, .caller = caller, .access = access, .message = message};
+
+	if ((auth->enabled || etcd_policy_limits(auth)) && lease != 0)
+		rp_kv_lease_keys(auth->rpc->kv, lease, lease_check_key, &l);
+	return l.code;
+}
+
+int etcd_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
+	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
+{
+	int code = etcd_auth_check(auth, access, key, end, caller, message);
+
+	if (code == RP_GRPC_OK)
+		code = etcd_policy_check(auth, access, key, end, caller, message);
+	if (code != RP_GRPC_OK || !auth->rpc->backend->check)
+		return code;
+	return auth->rpc->backend->check(
+		auth->rpc->backend->ctx, access, key, end, caller, message);
+}
+
+int etcd_check_consumer(struct rp_auth *auth, struct rp_span key,
+	const struct rp_etcd_caller *caller, const char **message)
 {
 	struct rp_span none = {0};
-	int code = etcd_check(e, RP_ETCD_READ, key, none, caller, message);
+	int code = etcd_check(auth, RP_ETCD_READ, key, none, caller, message);
 
-	return code != RP_GRPC_OK ? code : etcd_check(e, RP_ETCD_WRITE, key, none, caller, message);
+	return code != RP_GRPC_OK ? code
+				  : etcd_check(auth, RP_ETCD_WRITE, key, none, caller, message);
 }
 
 /* The leases whose keys a txn has checked. A lease can have many keys, so it is checked once. */
@@ -58,20 +160,20 @@ struct checked_leases {
 	struct etcd_arena arena;
 };
 
-static int check_lease(struct rp_etcd *e, int64_t lease, struct checked_leases *leases,
+static int check_lease(struct rp_auth *auth, int64_t lease, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	if (lease == 0 || rp_hmap_find(&leases->ids, (uint64_t)lease))
 		return RP_GRPC_OK;
 	rp_hmap_add(&leases->ids, etcd_arena_get(&leases->arena, sizeof(struct rp_hmap_node)),
 		(uint64_t)lease);
-	return etcd_auth_check_lease(e, RP_ETCD_WRITE, lease, caller, message);
+	return etcd_auth_check_lease(auth, RP_ETCD_WRITE, lease, caller, message);
 }
 
-static int check_txn(struct rp_etcd *e, const struct rp_kv_txn *t, struct checked_leases *leases,
+static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message);
 
-static int check_op(struct rp_etcd *e, const struct rp_kv_op *op, struct checked_leases *leases,
+static int check_op(struct rp_auth *auth, const struct rp_kv_op *op, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	struct rp_span none = {0};
@@ -81,27 +183,28 @@ static int check_op(struct rp_etcd *e, const struct rp_kv_op *op, struct checked
 	case RP_KV_OP_NONE:
 		break;
 	case RP_KV_OP_RANGE:
-		return etcd_check(e, RP_ETCD_READ, op->range.key, op->range.end, caller, message);
+		return etcd_check(
+			auth, RP_ETCD_READ, op->range.key, op->range.end, caller, message);
 	case RP_KV_OP_PUT:
-		code = etcd_check(e, RP_ETCD_WRITE, op->put.key, none, caller, message);
+		code = etcd_check(auth, RP_ETCD_WRITE, op->put.key, none, caller, message);
 		if (code == RP_GRPC_OK)
-			code = check_lease(e, op->put.lease, leases, caller, message);
+			code = check_lease(auth, op->put.lease, leases, caller, message);
 		if (code == RP_GRPC_OK && op->put.prev_kv)
-			code = etcd_check(e, RP_ETCD_READ, op->put.key, none, caller, message);
+			code = etcd_check(auth, RP_ETCD_READ, op->put.key, none, caller, message);
 		return code;
 	case RP_KV_OP_DELETE:
-		code = etcd_check(e, RP_ETCD_WRITE, op->del.key, op->del.end, caller, message);
+		code = etcd_check(auth, RP_ETCD_WRITE, op->del.key, op->del.end, caller, message);
 		if (code == RP_GRPC_OK && op->del.prev_kv)
 			code = etcd_check(
-				e, RP_ETCD_READ, op->del.key, op->del.end, caller, message);
+				auth, RP_ETCD_READ, op->del.key, op->del.end, caller, message);
 		return code;
 	case RP_KV_OP_TXN:
-		return check_txn(e, op->txn, leases, caller, message);
+		return check_txn(auth, op->txn, leases, caller, message);
 	}
 	return RP_GRPC_OK;
 }
 
-static int check_txn(struct rp_etcd *e, const struct rp_kv_txn *t, struct checked_leases *leases,
+static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	int code = caller->auth_code;
@@ -110,20 +213,20 @@ static int check_txn(struct rp_etcd *e, const struct rp_kv_txn *t, struct checke
 	if (code != RP_GRPC_OK)
 		*message = "etcdserver: invalid auth token";
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->compare_count; i++)
-		code = etcd_check(
-			e, RP_ETCD_READ, t->compares[i].key, t->compares[i].end, caller, message);
+		code = etcd_check(auth, RP_ETCD_READ, t->compares[i].key, t->compares[i].end,
+			caller, message);
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->success_count; i++)
-		code = check_op(e, &t->success[i], leases, caller, message);
+		code = check_op(auth, &t->success[i], leases, caller, message);
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->failure_count; i++)
-		code = check_op(e, &t->failure[i], leases, caller, message);
+		code = check_op(auth, &t->failure[i], leases, caller, message);
 	return code;
 }
 
-int etcd_check_txn(struct rp_etcd *e, const struct rp_kv_txn *t,
+int etcd_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	struct checked_leases leases = {0};
-	int code = check_txn(e, t, &leases, caller, message);
+	int code = check_txn(auth, t, &leases, caller, message);
 
 	/* The table's nodes are in the arena. */
 	leases.ids.count = 0;

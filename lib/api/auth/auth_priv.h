@@ -17,7 +17,10 @@
  *   hasher.c        bcrypt on a thread of its own
  */
 
-#include "etcd_priv.h"
+#include <string.h>
+
+#include <api/auth/auth.h>
+#include <api/rpc/call.h>
 
 typedef struct Authpb__Role Authpb__Role;
 typedef struct Authpb__User Authpb__User;
@@ -26,7 +29,6 @@ typedef struct Authpb__User Authpb__User;
 #define AUTH_PREFIX_BYTES (RP_KV_HIDDEN_PREFIX_BYTES + 5)
 #define AUTH_ROOT "root"
 #define AUTH_TOKENS_MAX 65536u
-#define AUTH_JOBS_MAX 1024u
 #define AUTH_COST 10
 #define AUTH_TOKEN_TTL_NS (300 * RP_NS_PER_S)
 
@@ -71,7 +73,12 @@ struct auth_token {
 struct auth_jwt;
 struct auth_hasher;
 
-struct etcd_auth {
+struct rp_auth {
+	struct rp_rpc *rpc;
+	const struct rp_policy *policy; /**< NULL: all is allowed */
+	void (*recheck)(void *ctx);
+	void *recheck_ctx;
+	void (*on_disabled)(struct rp_auth *auth);
 	struct rp_kv_hook hook;
 	bool enabled;
 	char *root_hash;     /**< set by rp_etcd_auth_require(); NULL if auth can be turned off */
@@ -91,31 +98,52 @@ struct etcd_auth {
 	struct auth_hasher *hasher;
 };
 
-/* auth_state.c */
-struct auth_user *auth_user_find(const struct etcd_auth *a, const char *name);
-struct auth_role *auth_role_find(const struct etcd_auth *a, const char *name);
+static inline int span_compare(struct rp_span a, struct rp_span b)
+{
+	size_t n = RP_MIN(a.length, b.length);
+	int c = n > 0 ? memcmp(a.data, b.data, n) : 0;
+
+	return c != 0 ? c : (a.length > b.length) - (a.length < b.length);
+}
+
+static inline bool begins(struct rp_span s, const char *with)
+{
+	size_t n = strlen(with);
+
+	return s.length >= n && memcmp(s.data, with, n) == 0;
+}
+
+/* store.c */
+void intervals_clear(struct auth_user *u);
+struct auth_user *auth_user_find(const struct rp_auth *auth, const char *name);
+struct auth_role *auth_role_find(const struct rp_auth *auth, const char *name);
 bool auth_user_has_role(const struct auth_user *u, const char *role);
 /** May the user do that to the whole range? */
-bool auth_permitted(struct etcd_auth *a, struct auth_user *u, enum rp_etcd_access access,
+bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_access access,
 	struct rp_span key, struct rp_span end);
 /** Turns auth on for good, with this bcrypt hash as root's password. Copies `hash`. */
-void auth_state_require(struct etcd_auth *a, const char *hash);
-void auth_state_init(struct rp_etcd *e);
-void auth_state_free(struct rp_etcd *e);
+void auth_state_require(struct rp_auth *auth, const char *hash);
+void auth_state_init(struct rp_auth *auth, void (*on_disabled)(struct rp_auth *));
+void auth_state_free(struct rp_auth *auth);
 
 /* auth_token.c */
 /** A new token of the user, malloc'd; NULL when it could not be made. */
-char *auth_token_new(struct rp_etcd *e, const struct auth_user *u);
-void auth_tokens_clear(struct etcd_auth *a);
-void auth_tokens_run(struct rp_etcd *e);
+char *auth_token_new(struct rp_auth *auth, const struct auth_user *u);
+void auth_tokens_clear(struct rp_auth *auth);
+void auth_tokens_run(struct rp_auth *auth);
+struct auth_token *auth_token_check(struct rp_auth *auth, const char *text, size_t length);
+
+/* caller.c */
+void etcd_auth_identify(
+	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_etcd_caller *caller);
 
 /* auth_log.c */
 /** Describes the caller for the log, as 'user "alice" at 10.0.0.1:4711'. The text is in `arena`. */
 const char *auth_log_actor(struct etcd_arena *arena, struct rp_grpc_call *call, const char *user);
 /** Logs a refusal, unless too many were logged in this second. */
-void auth_log_refusal(struct rp_etcd *e, const char *what, const char *actor, const char *why);
+void auth_log_refusal(struct rp_auth *auth, const char *what, const char *actor, const char *why);
 /** Reports refusals that were not logged. Returns true while such a report is pending. */
-bool auth_log_run(struct rp_etcd *e);
+bool auth_log_run(struct rp_auth *auth);
 
 /* jwt.c */
 struct auth_jwt *auth_jwt_new(const struct rp_etcd_config *config);
@@ -125,22 +153,3 @@ char *auth_jwt_sign(struct auth_jwt *j, const char *user, uint64_t revision, uin
 /** `user` is malloc'd. False: not ours, or its time is over at wall time `now_s`. */
 bool auth_jwt_verify(struct auth_jwt *j, const char *token, size_t length, uint64_t now_s,
 	char **user, uint64_t *revision, uint64_t *expiry_s);
-
-/* hasher.c */
-/** Called by auth_hasher_run() on the control thread. `hash` is empty when it could not be made. */
-typedef void (*auth_hashed_fn)(struct rp_etcd *e, uint64_t token, const char *hash, bool matches);
-struct auth_hasher *auth_hasher_new(struct rp_etcd *e);
-/** Waits for the job that runs; the others are dropped. */
-void auth_hasher_free(struct auth_hasher *h);
-/** A hash of the password with the cost. False: too many wait. Copies. */
-bool auth_hasher_make(struct auth_hasher *h, const char *password, uint32_t cost, uint64_t token,
-	auth_hashed_fn done);
-/** Does the password give that hash? */
-bool auth_hasher_check(struct auth_hasher *h, const char *password, const char *hash,
-	uint64_t token, auth_hashed_fn done);
-/** Hashes a password on the calling thread. Returns a malloc'd hash, or NULL if that fails. */
-char *auth_hash_make(const char *password, uint32_t cost);
-/** Checks a password against a hash on the calling thread. */
-bool auth_hash_matches(const char *password, const char *hash);
-/** Hands out what is done. True: something is still out. */
-bool auth_hasher_run(struct auth_hasher *h);

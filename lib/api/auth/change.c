@@ -20,25 +20,25 @@
 static void change_done(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct etcd_call *c = done_ctx;
+	struct auth_call *c = done_ctx;
 	Etcdserverpb__AuthEnableResponse m = ETCDSERVERPB__AUTH_ENABLE_RESPONSE__INIT;
 
 	if (status != RP_GRPC_OK) {
-		etcd_call_fail(c, status, message);
+		rp_call_fail(&c->base, status, message);
 	} else if (r->error) {
-		etcd_call_fail(c, etcd_kv_code(r->error), rp_kv_error_text(r->error));
+		rp_call_fail(&c->base, etcd_kv_code(r->error), rp_kv_error_text(r->error));
 	} else {
 		if (c->change)
 			RP_LOG(RP_LOG_ETCD, RP_LOG_INFO, "auth: %s %s", c->actor, c->change);
-		m.header = etcd_header_in(&c->arena, c->e, r->revision);
-		etcd_call_reply(c, &m.base);
+		m.header = etcd_header_in(&c->base.arena, c->auth->rpc, r->revision);
+		rp_call_reply(&c->base, &m.base);
 	}
 }
 
 struct rp_kv_system_op *auth_change_add(
 	struct auth_change *d, const char *kind, struct rp_span name)
 {
-	struct etcd_arena *a = &d->c->arena;
+	struct etcd_arena *a = &d->c->base.arena;
 	size_t kind_length = strlen(kind);
 	uint8_t *key = etcd_arena_get(a, AUTH_PREFIX_BYTES + kind_length + name.length);
 	struct rp_kv_system_op *op = &d->ops[d->count++];
@@ -58,18 +58,18 @@ static void change_value(
 	struct auth_change *d, struct rp_kv_system_op *op, const ProtobufCMessage *m)
 {
 	size_t length = protobuf_c_message_get_packed_size(m);
-	uint8_t *value = etcd_arena_get(&d->c->arena, length + 1);
+	uint8_t *value = etcd_arena_get(&d->c->base.arena, length + 1);
 
 	protobuf_c_message_pack(m, value);
 	op->type = RP_KV_SYSTEM_PUT;
 	op->value = (struct rp_span){.data = value, .length = length};
 }
 
-struct auth_change auth_change_begin(struct etcd_call *c, uint32_t size)
+struct auth_change auth_change_begin(struct auth_call *c, uint32_t size)
 {
 	struct auth_change d = {.c = c, .size = size};
 
-	d.ops = etcd_arena_get(&c->arena, size * sizeof(d.ops[0]));
+	d.ops = etcd_arena_get(&c->base.arena, size * sizeof(d.ops[0]));
 	return d;
 }
 
@@ -85,9 +85,9 @@ void auth_change_role(struct auth_change *d, const Authpb__Role *m)
 
 void auth_change_propose(struct auth_change *d, bool new_revision, const char *format, ...)
 {
-	struct rp_etcd *e = d->c->e;
-	struct rp_kv_txn *t = etcd_arena_get(&d->c->arena, sizeof(*t));
-	char *change = etcd_arena_get(&d->c->arena, CHANGE_TEXT_BYTES);
+	struct rp_auth *auth = d->c->auth;
+	struct rp_kv_txn *t = etcd_arena_get(&d->c->base.arena, sizeof(*t));
+	char *change = etcd_arena_get(&d->c->base.arena, CHANGE_TEXT_BYTES);
 	va_list args;
 
 	va_start(args, format);
@@ -96,25 +96,25 @@ void auth_change_propose(struct auth_change *d, bool new_revision, const char *f
 	d->c->change = change;
 	if (new_revision) {
 		struct rp_kv_system_op *op = auth_change_add(d, "revision", (struct rp_span){0});
-		char *text = etcd_arena_get(&d->c->arena, 24);
+		char *text = etcd_arena_get(&d->c->base.arena, 24);
 
 		op->type = RP_KV_SYSTEM_PUT;
 		op->value.data = (uint8_t *)text;
-		op->value.length = (size_t)snprintf(text, 24, "%" PRIu64, e->auth->revision + 1);
+		op->value.length = (size_t)snprintf(text, 24, "%" PRIu64, auth->revision + 1);
 	}
 	t->system = d->ops;
 	t->system_count = d->count;
-	e->backend->propose(e->backend->ctx, t, change_done, d->c);
+	auth->rpc->backend->propose(auth->rpc->backend->ctx, t, change_done, d->c);
 }
 
-void auth_change_none(struct etcd_call *c)
+void auth_change_none(struct auth_call *c)
 {
-	struct rp_kv_result r = {.revision = rp_kv_revision(c->e->kv)};
+	struct rp_kv_result r = {.revision = rp_kv_revision(c->auth->rpc->kv)};
 
 	change_done(c, RP_GRPC_OK, NULL, &r);
 }
 
-void auth_refuse(struct etcd_call *c, const char *text)
+void auth_refuse(struct auth_call *c, const char *text)
 {
 	bool argument = strcmp(text, AUTH_TEXT_USER_EMPTY) == 0 ||
 			strcmp(text, AUTH_TEXT_ROLE_EMPTY) == 0 ||
@@ -122,22 +122,35 @@ void auth_refuse(struct etcd_call *c, const char *text)
 			strcmp(text, AUTH_TEXT_MANAGEMENT) == 0 ||
 			strcmp(text, AUTH_TEXT_FAILED) == 0;
 
-	etcd_call_fail(c, argument ? RP_GRPC_INVALID_ARGUMENT : RP_GRPC_FAILED_PRECONDITION, text);
+	rp_call_fail(
+		&c->base, argument ? RP_GRPC_INVALID_ARGUMENT : RP_GRPC_FAILED_PRECONDITION, text);
 }
 
-struct etcd_call *auth_begin(struct rp_etcd *e, struct rp_grpc_call *call,
+static bool call_withdraw(struct rp_call *base)
+{
+	return auth_hasher_cancel(
+		RP_CONTAINER_OF(base, struct auth_call, base)->auth->hasher, base);
+}
+
+static const struct rp_call_type call_type = {
+	.bytes = sizeof(struct auth_call), .withdraw = call_withdraw};
+
+struct auth_call *auth_begin(struct rp_auth *auth, struct rp_grpc_call *call,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length, bool write)
 {
-	struct etcd_call *c;
+	struct auth_call *c;
 	ProtobufCMessage *m;
 
-	if (write && etcd_stopped(e, call))
+	if (write && etcd_stopped(auth->rpc, call))
 		return NULL;
-	m = etcd_unpack(e, call, d, data, length);
-	c = m ? etcd_call_new(e, call, ETCD_CALL_AUTH, m) : NULL;
+	m = etcd_unpack(auth->rpc, call, d, data, length);
+	c = m ? rp_call_new(auth->rpc, call, &call_type, m) : NULL;
+	if (!c)
+		return NULL;
+	c->auth = auth;
 	/* The client may be gone by the time that the change is made. */
-	if (c && write)
-		c->actor = auth_log_actor(&c->arena, call, etcd_caller_of(e, call).user);
+	if (write)
+		c->actor = auth_log_actor(&c->base.arena, call, etcd_caller_of(auth, call).user);
 	return c;
 }
 
@@ -150,11 +163,11 @@ char *auth_name_in(struct etcd_arena *a, ProtobufCBinaryData name)
 	return text;
 }
 
-Authpb__User auth_user_without(struct etcd_call *c, const struct auth_user *u, const char *role)
+Authpb__User auth_user_without(struct auth_call *c, const struct auth_user *u, const char *role)
 {
 	Authpb__User m = *u->m;
 
-	m.roles = etcd_arena_get(&c->arena, u->m->n_roles * sizeof(m.roles[0]));
+	m.roles = etcd_arena_get(&c->base.arena, u->m->n_roles * sizeof(m.roles[0]));
 	m.n_roles = 0;
 	for (size_t i = 0; i < u->m->n_roles; i++)
 		if (strcmp(u->m->roles[i], role) != 0)

@@ -15,7 +15,7 @@
 
 #include <base/util/assert.h>
 
-#include "service_priv.h"
+#include "hasher_priv.h"
 
 #define SALT_BYTES 16
 
@@ -29,7 +29,7 @@ struct hasher_share {
 struct hasher_job {
 	struct rp_list link;
 	struct hasher_share caller, conn;
-	uint64_t token;
+	struct rp_call *call;
 	auth_hashed_fn done;
 	uint32_t cost; /* 0 = check */
 	bool matches;
@@ -38,7 +38,6 @@ struct hasher_job {
 };
 
 struct auth_hasher {
-	struct rp_etcd *e;
 	pthread_t thread;
 	bool started;
 	uint32_t count; /* control thread only: jobs that are out */
@@ -166,12 +165,11 @@ static void *hasher_main(void *arg)
 	return NULL;
 }
 
-struct auth_hasher *auth_hasher_new(struct rp_etcd *e)
+struct auth_hasher *auth_hasher_new(void)
 {
 	struct auth_hasher *h = calloc(1, sizeof(*h));
 
 	RP_ASSERT(h != NULL);
-	h->e = e;
 	pthread_mutex_init(&h->mutex, NULL);
 	pthread_cond_init(&h->wake, NULL);
 	rp_list_init(&h->todo);
@@ -208,7 +206,7 @@ void auth_hasher_free(struct auth_hasher *h)
 /* Queues the job of a call. Returns false if the job was dropped, and the call must be refused. */
 static bool hasher_add(struct auth_hasher *h, struct hasher_job *j)
 {
-	struct etcd_call *c = etcd_call_find(h->e, j->token);
+	struct rp_call *c = j->call;
 	struct hasher_job *dropped = NULL;
 	bool queued;
 
@@ -232,21 +230,19 @@ static bool hasher_add(struct auth_hasher *h, struct hasher_job *j)
 		return true;
 	queued = dropped != j;
 	if (queued)
-		etcd_call_fail(etcd_call_find(h->e, dropped->token), RP_GRPC_RESOURCE_EXHAUSTED,
-			AUTH_TEXT_TOO_MANY);
+		rp_call_fail(dropped->call, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
 	job_free(dropped);
 	return queued;
 }
 
-bool etcd_auth_cancel(struct etcd_call *c)
+bool auth_hasher_cancel(struct auth_hasher *h, const struct rp_call *c)
 {
-	struct auth_hasher *h = c->e->auth->hasher;
 	struct hasher_job *found = NULL;
 	struct rp_list *n;
 
 	pthread_mutex_lock(&h->mutex);
 	rp_list_foreach (n, &h->todo) {
-		if (job_of(n)->token == c->node.key) {
+		if (job_of(n)->call == c) {
 			found = job_of(n);
 			rp_list_unlink(n);
 			break;
@@ -260,32 +256,32 @@ bool etcd_auth_cancel(struct etcd_call *c)
 	return true;
 }
 
-static struct hasher_job *job_new(const char *password, uint64_t token, auth_hashed_fn done)
+static struct hasher_job *job_new(const char *password, struct rp_call *c, auth_hashed_fn done)
 {
 	size_t length = strlen(password);
 	struct hasher_job *j = calloc(1, sizeof(*j) + length + 1);
 
 	RP_ASSERT(j != NULL);
 	rp_list_init(&j->link);
-	j->token = token;
+	j->call = c;
 	j->done = done;
 	memcpy(j->password, password, length + 1);
 	return j;
 }
 
-bool auth_hasher_make(struct auth_hasher *h, const char *password, uint32_t cost, uint64_t token,
+bool auth_hasher_make(struct auth_hasher *h, const char *password, uint32_t cost, struct rp_call *c,
 	auth_hashed_fn done)
 {
-	struct hasher_job *j = job_new(password, token, done);
+	struct hasher_job *j = job_new(password, c, done);
 
 	j->cost = cost;
 	return hasher_add(h, j);
 }
 
 bool auth_hasher_check(struct auth_hasher *h, const char *password, const char *hash,
-	uint64_t token, auth_hashed_fn done)
+	struct rp_call *c, auth_hashed_fn done)
 {
-	struct hasher_job *j = job_new(password, token, done);
+	struct hasher_job *j = job_new(password, c, done);
 	size_t length = strlen(hash);
 
 	memcpy(j->hash, hash, RP_MIN(length, sizeof(j->hash) - 1));
@@ -306,7 +302,7 @@ bool auth_hasher_run(struct auth_hasher *h)
 		struct hasher_job *j = rp_list_entry(n, struct hasher_job, link);
 
 		h->count--;
-		j->done(h->e, j->token, j->hash, j->matches);
+		j->done(j->call, j->hash, j->matches);
 		job_free(j);
 	}
 	return h->count > 0;
@@ -314,7 +310,7 @@ bool auth_hasher_run(struct auth_hasher *h)
 
 char *auth_hash_make(const char *password, uint32_t cost)
 {
-	struct hasher_job *j = job_new(password, 0, NULL);
+	struct hasher_job *j = job_new(password, NULL, NULL);
 	char *hash;
 
 	j->cost = cost;
@@ -326,7 +322,7 @@ char *auth_hash_make(const char *password, uint32_t cost)
 
 bool auth_hash_matches(const char *password, const char *hash)
 {
-	struct hasher_job *j = job_new(password, 0, NULL);
+	struct hasher_job *j = job_new(password, NULL, NULL);
 	bool matches;
 
 	memcpy(j->hash, hash, RP_MIN(strlen(hash), sizeof(j->hash) - 1));

@@ -23,30 +23,29 @@ const char *auth_log_actor(struct etcd_arena *arena, struct rp_grpc_call *call, 
 	return text;
 }
 
-bool auth_log_run(struct rp_etcd *e)
+bool auth_log_run(struct rp_auth *auth)
 {
-	struct etcd_auth *a = e->auth;
-	uint64_t second = etcd_now_ns(e) / RP_NS_PER_S;
+	uint64_t second = etcd_now_ns(auth->rpc) / RP_NS_PER_S;
 
-	if (second == a->log_second)
-		return a->log_suppressed > 0;
-	if (a->log_suppressed > 0)
+	if (second == auth->log_second)
+		return auth->log_suppressed > 0;
+	if (auth->log_suppressed > 0)
 		RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING,
 			"auth: %" PRIu64 " more failed logins or refused calls were not logged",
-			a->log_suppressed);
-	a->log_second = second;
-	a->log_count = 0;
-	a->log_suppressed = 0;
+			auth->log_suppressed);
+	auth->log_second = second;
+	auth->log_count = 0;
+	auth->log_suppressed = 0;
 	return false;
 }
 
-void auth_log_refusal(struct rp_etcd *e, const char *what, const char *actor, const char *why)
+void auth_log_refusal(struct rp_auth *auth, const char *what, const char *actor, const char *why)
 {
-	auth_log_run(e);
-	if (e->auth->log_count == REFUSALS_PER_SECOND_MAX) {
-		e->auth->log_suppressed++;
+	auth_log_run(auth);
+	if (auth->log_count == REFUSALS_PER_SECOND_MAX) {
+		auth->log_suppressed++;
 		return;
 	}
-	e->auth->log_count++;
+	auth->log_count++;
 	RP_LOG(RP_LOG_ETCD, RP_LOG_WARNING, "auth: %s for %s: %s", what, actor, why);
 }

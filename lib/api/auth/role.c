@@ -16,7 +16,7 @@ AUTH_HANDLER(role_add, AuthRoleAddRequest, auth_role_add_request, true)
 
 	if (r->name[0] == '\0') {
 		auth_refuse(c, AUTH_TEXT_ROLE_EMPTY);
-	} else if (auth_role_find(e->auth, r->name)) {
+	} else if (auth_role_find(auth, r->name)) {
 		auth_refuse(c, AUTH_TEXT_ROLE_THERE);
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
@@ -27,9 +27,9 @@ AUTH_HANDLER(role_add, AuthRoleAddRequest, auth_role_add_request, true)
 }
 
 static bool caller_has_role(
-	struct rp_etcd *e, const struct rp_etcd_caller *caller, const char *role)
+	struct rp_auth *auth, const struct rp_etcd_caller *caller, const char *role)
 {
-	struct auth_user *u = caller->user ? auth_user_find(e->auth, caller->user) : NULL;
+	struct auth_user *u = caller->user ? auth_user_find(auth, caller->user) : NULL;
 
 	return u && auth_user_has_role(u, role);
 }
@@ -43,17 +43,17 @@ AUTH_HANDLER(role_get, AuthRoleGetRequest, auth_role_get_request, false)
 	struct auth_role *role;
 	int code;
 
-	caller = etcd_caller_of(e, c->call);
-	code = etcd_auth_require(e, &caller, true, &message);
-	role = auth_role_find(e->auth, r->role);
-	if (code == RP_GRPC_PERMISSION_DENIED && caller_has_role(e, &caller, r->role))
+	caller = etcd_caller_of(auth, c->base.call);
+	code = etcd_auth_require(auth, &caller, true, &message);
+	role = auth_role_find(auth, r->role);
+	if (code == RP_GRPC_PERMISSION_DENIED && caller_has_role(auth, &caller, r->role))
 		code = RP_GRPC_OK;
 	if (code != RP_GRPC_OK) {
-		etcd_call_fail(c, code, message);
+		rp_call_fail(&c->base, code, message);
 	} else if (!role) {
 		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
 	} else {
-		m.header = etcd_header_in(&c->arena, e, rp_kv_revision(e->kv));
+		m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 		m.perm = role->m->keypermission;
 		m.n_perm = role->m->n_keypermission;
 		if (strcmp(r->role, AUTH_ROOT) == 0) {
@@ -62,7 +62,7 @@ AUTH_HANDLER(role_get, AuthRoleGetRequest, auth_role_get_request, false)
 			m.perm = list;
 			m.n_perm = 1;
 		}
-		etcd_call_reply(c, &m.base);
+		rp_call_reply(&c->base, &m.base);
 	}
 }
 
@@ -70,30 +70,30 @@ AUTH_HANDLER(role_list, AuthRoleListRequest, auth_role_list_request, false)
 {
 	Etcdserverpb__AuthRoleListResponse m = ETCDSERVERPB__AUTH_ROLE_LIST_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->arena, e, rp_kv_revision(e->kv));
-	m.roles = etcd_arena_get(&c->arena, e->auth->role_count * sizeof(m.roles[0]));
-	for (uint32_t i = 0; i < e->auth->role_count; i++)
-		m.roles[m.n_roles++] = auth_name_in(&c->arena, e->auth->roles[i]->m->name);
-	etcd_call_reply(c, &m.base);
+	m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
+	m.roles = etcd_arena_get(&c->base.arena, auth->role_count * sizeof(m.roles[0]));
+	for (uint32_t i = 0; i < auth->role_count; i++)
+		m.roles[m.n_roles++] = auth_name_in(&c->base.arena, auth->roles[i]->m->name);
+	rp_call_reply(&c->base, &m.base);
 }
 
 AUTH_HANDLER(role_delete, AuthRoleDeleteRequest, auth_role_delete_request, true)
 {
 	struct auth_change d;
 
-	if (e->auth->enabled && strcmp(r->role, AUTH_ROOT) == 0) {
+	if (auth->enabled && strcmp(r->role, AUTH_ROOT) == 0) {
 		auth_refuse(c, AUTH_TEXT_MANAGEMENT);
-	} else if (!auth_role_find(e->auth, r->role)) {
+	} else if (!auth_role_find(auth, r->role)) {
 		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
 	} else {
-		d = auth_change_begin(c, AUTH_CHANGES_MAX + e->auth->user_count);
+		d = auth_change_begin(c, AUTH_CHANGES_MAX + auth->user_count);
 		auth_change_add(&d, "role/", etcd_span(auth_text(r->role)));
-		for (uint32_t i = 0; i < e->auth->user_count; i++) {
+		for (uint32_t i = 0; i < auth->user_count; i++) {
 			Authpb__User m;
 
-			if (!auth_user_has_role(e->auth->users[i], r->role))
+			if (!auth_user_has_role(auth->users[i], r->role))
 				continue;
-			m = auth_user_without(c, e->auth->users[i], r->role);
+			m = auth_user_without(c, auth->users[i], r->role);
 			auth_change_user(&d, &m);
 		}
 		auth_change_propose(&d, true, "deleted the role \"%s\"", r->role);
@@ -132,11 +132,11 @@ static bool permission_valid(const Authpb__Permission *p)
 }
 
 /* The role's permissions without that of the range, and how many are left. */
-static Authpb__Permission **permissions_without(struct etcd_call *c, const Authpb__Role *role,
+static Authpb__Permission **permissions_without(struct auth_call *c, const Authpb__Role *role,
 	ProtobufCBinaryData key, ProtobufCBinaryData end, size_t *count)
 {
 	Authpb__Permission **list =
-		etcd_arena_get(&c->arena, (role->n_keypermission + 1) * sizeof(list[0]));
+		etcd_arena_get(&c->base.arena, (role->n_keypermission + 1) * sizeof(list[0]));
 
 	*count = 0;
 	for (size_t i = 0; i < role->n_keypermission; i++)
@@ -154,11 +154,11 @@ static const char *access_name(const Authpb__Permission *p)
 }
 
 /* Describes the keys of a permission for the log. The text is in the call's arena. */
-static const char *range_text(struct etcd_call *c, ProtobufCBinaryData key, ProtobufCBinaryData end)
+static const char *range_text(struct auth_call *c, ProtobufCBinaryData key, ProtobufCBinaryData end)
 {
 	char from[160], to[160];
 	size_t size = sizeof(from) + sizeof(to) + 32;
-	char *text = etcd_arena_get(&c->arena, size);
+	char *text = etcd_arena_get(&c->base.arena, size);
 
 	rp_escape(from, sizeof(from), key.data, key.len);
 	rp_escape(to, sizeof(to), end.data, end.len);
@@ -176,7 +176,7 @@ AUTH_HANDLER(role_grant_permission, AuthRoleGrantPermissionRequest,
 	Authpb__Role m;
 	struct auth_change d;
 
-	role = auth_role_find(e->auth, r->name);
+	role = auth_role_find(auth, r->name);
 	if (!r->perm) {
 		auth_refuse(c, AUTH_TEXT_PERMISSION_NONE);
 	} else if (!permission_valid(r->perm)) {
@@ -205,7 +205,7 @@ AUTH_HANDLER(role_revoke_permission, AuthRoleRevokePermissionRequest,
 	Authpb__Role m;
 	struct auth_change d;
 
-	role = auth_role_find(e->auth, r->role);
+	role = auth_role_find(auth, r->role);
 	if (!role) {
 		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
 		return;

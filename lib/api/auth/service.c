@@ -15,12 +15,13 @@
 
 AUTH_HANDLER(auth_enable, AuthEnableRequest, auth_enable_request, true)
 {
-	struct auth_user *root = auth_user_find(e->auth, AUTH_ROOT);
+	struct auth_user *root = auth_user_find(auth, AUTH_ROOT);
 	struct auth_change d;
 
-	if (e->auth->enabled) {
+	if (auth->enabled) {
 		auth_change_none(c);
-	} else if (e->backend->has_peers && e->backend->has_peers(e->backend->ctx)) {
+	} else if (auth->rpc->backend->has_peers &&
+		   auth->rpc->backend->has_peers(auth->rpc->backend->ctx)) {
 		auth_refuse(c, AUTH_TEXT_CLUSTER);
 	} else if (!root) {
 		auth_refuse(c, AUTH_TEXT_NO_ROOT);
@@ -40,11 +41,11 @@ AUTH_HANDLER(auth_disable, AuthDisableRequest, auth_disable_request, true)
 {
 	struct auth_change d;
 
-	if (e->auth->root_hash) {
+	if (auth->root_hash) {
 		auth_refuse(c, AUTH_TEXT_REQUIRED);
 		return;
 	}
-	if (!e->auth->enabled) {
+	if (!auth->enabled) {
 		auth_change_none(c);
 		return;
 	}
@@ -57,32 +58,31 @@ AUTH_HANDLER(auth_status, AuthStatusRequest, auth_status_request, false)
 {
 	Etcdserverpb__AuthStatusResponse m = ETCDSERVERPB__AUTH_STATUS_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->arena, e, rp_kv_revision(e->kv));
-	m.enabled = e->auth->enabled;
-	m.authrevision = e->auth->revision;
-	etcd_call_reply(c, &m.base);
+	m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
+	m.enabled = auth->enabled;
+	m.authrevision = auth->revision;
+	rp_call_reply(&c->base, &m.base);
 }
 
 /* ---- Authenticate ---- */
 
-static void login_failed(struct etcd_call *c, const char *why)
+static void login_failed(struct auth_call *c, const char *why)
 {
-	c->e->stats.auth_failed++;
-	auth_log_refusal(c->e, "login failed", c->actor, why);
+	c->auth->rpc->stats.auth_failed++;
+	auth_log_refusal(c->auth, "login failed", c->actor, why);
 }
 
-static void authenticate_checked(struct rp_etcd *e, uint64_t token, const char *hash, bool matches)
+static void authenticate_checked(struct rp_call *base, const char *hash, bool matches)
 {
 	Etcdserverpb__AuthenticateResponse m = ETCDSERVERPB__AUTHENTICATE_RESPONSE__INIT;
-	struct etcd_call *c = etcd_call_find(e, token);
+	struct auth_call *c = RP_CONTAINER_OF(base, struct auth_call, base);
+	struct rp_auth *auth = c->auth;
 	const Etcdserverpb__AuthenticateRequest *request;
 	struct auth_user *u;
 	char *text;
 
-	if (!c)
-		return;
-	request = (const void *)c->request;
-	u = auth_user_find(e->auth, request->name);
+	request = (const void *)c->base.request;
+	u = auth_user_find(auth, request->name);
 	/* The password may have been changed while it was looked at. */
 	if (!matches || !u || u->m->password.len != strlen(hash) ||
 		memcmp(u->m->password.data, hash, u->m->password.len) != 0) {
@@ -90,18 +90,19 @@ static void authenticate_checked(struct rp_etcd *e, uint64_t token, const char *
 		auth_refuse(c, AUTH_TEXT_FAILED);
 		return;
 	}
-	text = e->auth->enabled ? auth_token_new(e, u) : NULL;
+	text = auth->enabled ? auth_token_new(auth, u) : NULL;
 	if (!text) {
-		auth_refuse(c, e->auth->enabled ? "etcdserver: no key to sign a token with"
-						: AUTH_TEXT_OFF);
+		auth_refuse(c,
+			auth->enabled ? "etcdserver: no key to sign a token with" : AUTH_TEXT_OFF);
 		return;
 	}
-	e->stats.authenticated++;
-	if (c->call)
-		rp_grpc_conn_identify(rp_grpc_call_conn(c->call), RP_GRPC_CLIENT, request->name);
-	m.header = etcd_header_in(&c->arena, e, rp_kv_revision(e->kv));
+	auth->rpc->stats.authenticated++;
+	if (c->base.call)
+		rp_grpc_conn_identify(
+			rp_grpc_call_conn(c->base.call), RP_GRPC_CLIENT, request->name);
+	m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 	m.token = text;
-	etcd_call_reply(c, &m.base);
+	rp_call_reply(&c->base, &m.base);
 	free(text);
 }
 
@@ -110,21 +111,21 @@ AUTH_HANDLER(authenticate, AuthenticateRequest, authenticate_request, false)
 	struct auth_user *u;
 	char *hash;
 
-	u = auth_user_find(e->auth, r->name);
-	c->actor = auth_log_actor(&c->arena, c->call, r->name);
-	if (!e->auth->enabled) {
+	u = auth_user_find(auth, r->name);
+	c->actor = auth_log_actor(&c->base.arena, c->base.call, r->name);
+	if (!auth->enabled) {
 		auth_refuse(c, AUTH_TEXT_OFF);
 	} else if (!u) {
 		login_failed(c, "the user does not exist");
 		auth_refuse(c, AUTH_TEXT_FAILED);
 	} else if (u->m->options && u->m->options->no_password) {
 		login_failed(c, "the user has no password");
-		etcd_call_fail(c, RP_GRPC_UNKNOWN, AUTH_TEXT_NO_PASSWORD);
+		rp_call_fail(&c->base, RP_GRPC_UNKNOWN, AUTH_TEXT_NO_PASSWORD);
 	} else {
-		hash = etcd_arena_get(&c->arena, u->m->password.len + 1);
+		hash = etcd_arena_get(&c->base.arena, u->m->password.len + 1);
 		memcpy(hash, u->m->password.data, u->m->password.len);
 		if (!auth_hasher_check(
-			    e->auth->hasher, r->password, hash, c->node.key, authenticate_checked))
-			etcd_call_fail(c, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
+			    auth->hasher, r->password, hash, &c->base, authenticate_checked))
+			rp_call_fail(&c->base, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
 	}
 }

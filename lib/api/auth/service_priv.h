@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "auth_priv.h"
+#include "hasher_priv.h"
 
 #define AUTH_TEXT_ROLE_EMPTY "etcdserver: role name is empty"
 #define AUTH_TEXT_USER_THERE "etcdserver: user name already exists"
@@ -25,7 +26,6 @@
 #define AUTH_TEXT_OFF "etcdserver: authentication is not enabled"
 #define AUTH_TEXT_FAILED "etcdserver: authentication failed, invalid user ID or password"
 #define AUTH_TEXT_NO_PASSWORD "auth: authentication failed, password was given for no password user"
-#define AUTH_TEXT_TOO_MANY "etcdserver: too many requests"
 #define AUTH_TEXT_CLUSTER                                                                            \
 	"ringpost: auth cannot be enabled at run time in a cluster, because a restarted node would " \
 	"have it off; set auth.required and auth.root_password_file on every node"
@@ -38,14 +38,22 @@
 /** Writes of one change. */
 #define AUTH_CHANGES_MAX 2
 
+struct auth_call {
+	struct rp_call base;
+	struct rp_auth *auth;
+	const char *hash;
+	const char *actor;
+	const char *change;
+};
+
 struct auth_change {
-	struct etcd_call *c;
+	struct auth_call *c;
 	struct rp_kv_system_op *ops;
 	uint32_t count, size;
 };
 
 /** `size`: writes there may be, that of the revision included. */
-struct auth_change auth_change_begin(struct etcd_call *c, uint32_t size);
+struct auth_change auth_change_begin(struct auth_call *c, uint32_t size);
 /** A delete of that record, to be made a put; the name is copied. */
 struct rp_kv_system_op *auth_change_add(
 	struct auth_change *d, const char *kind, struct rp_span name);
@@ -58,14 +66,14 @@ void auth_change_role(struct auth_change *d, const Authpb__Role *m);
 __attribute__((format(printf, 3, 4))) void auth_change_propose(
 	struct auth_change *d, bool new_revision, const char *format, ...);
 /** Nothing is to be changed: done already. */
-void auth_change_none(struct etcd_call *c);
+void auth_change_none(struct auth_call *c);
 /** Answers with the text and its code. */
-void auth_refuse(struct etcd_call *c, const char *text);
+void auth_refuse(struct auth_call *c, const char *text);
 /** Unpacks and makes the call; NULL: answered. `write`: it changes something. */
-struct etcd_call *auth_begin(struct rp_etcd *e, struct rp_grpc_call *call,
+struct auth_call *auth_begin(struct rp_auth *auth, struct rp_grpc_call *call,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length, bool write);
 /** The user without the role, in the call's arena. */
-Authpb__User auth_user_without(struct etcd_call *c, const struct auth_user *u, const char *role);
+Authpb__User auth_user_without(struct auth_call *c, const struct auth_user *u, const char *role);
 /** The name, terminated. */
 char *auth_name_in(struct etcd_arena *a, ProtobufCBinaryData name);
 
@@ -78,18 +86,26 @@ static inline ProtobufCBinaryData auth_text(const char *text)
  * A method: its etcd_NAME_ops, and behind the macro the body of a function of `e`, the call `c` and
  * its request `r`.
  */
-#define AUTH_HANDLER(name, type, descriptor, write)                                       \
-	static void do_##name(                                                            \
-		struct rp_etcd *e, struct etcd_call *c, const Etcdserverpb__##type *r);   \
-	static void on_##name(                                                            \
-		struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx) \
-	{                                                                                 \
-		struct etcd_call *c = auth_begin(ctx, call,                               \
-			&etcdserverpb__##descriptor##__descriptor, data, length, write);  \
-                                                                                          \
-		if (c)                                                                    \
-			do_##name(ctx, c, (const void *)c->request);                      \
-	}                                                                                 \
-	const struct rp_grpc_call_ops etcd_##name##_ops = {                               \
-		.on_message = on_##name, .on_cancel = etcd_call_on_cancel};               \
-	static void do_##name(struct rp_etcd *e, struct etcd_call *c, const Etcdserverpb__##type *r)
+#define AUTH_HANDLER(name, type, descriptor, write)                                        \
+	static void do_##name(                                                             \
+		struct rp_auth *auth, struct auth_call *c, const Etcdserverpb__##type *r); \
+	static void on_##name(                                                             \
+		struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)  \
+	{                                                                                  \
+		struct auth_call *c = auth_begin(ctx, call,                                \
+			&etcdserverpb__##descriptor##__descriptor, data, length, write);   \
+                                                                                           \
+		if (c)                                                                     \
+			do_##name(ctx, c, (const void *)c->base.request);                  \
+	}                                                                                  \
+	const struct rp_grpc_call_ops etcd_##name##_ops = {                                \
+		.on_message = on_##name, .on_cancel = rp_call_on_cancel};                  \
+	static void do_##name(                                                             \
+		struct rp_auth *auth, struct auth_call *c, const Etcdserverpb__##type *r)
+
+extern const struct rp_grpc_call_ops etcd_auth_enable_ops, etcd_auth_disable_ops,
+	etcd_auth_status_ops, etcd_authenticate_ops, etcd_user_add_ops, etcd_user_get_ops,
+	etcd_user_list_ops, etcd_user_delete_ops, etcd_user_change_password_ops,
+	etcd_user_grant_role_ops, etcd_user_revoke_role_ops, etcd_role_add_ops, etcd_role_get_ops,
+	etcd_role_list_ops, etcd_role_delete_ops, etcd_role_grant_permission_ops,
+	etcd_role_revoke_permission_ops;

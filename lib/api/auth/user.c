@@ -11,10 +11,10 @@
 /* ---- passwords ---- */
 
 /* A hash that came from the client, base64 of what bcrypt gives; NULL when it is none. */
-static const char *hash_given(struct etcd_call *c, const char *base64)
+static const char *hash_given(struct auth_call *c, const char *base64)
 {
 	size_t length = strlen(base64), n = 0;
-	char *hash = etcd_arena_get(&c->arena, length + 1);
+	char *hash = etcd_arena_get(&c->base.arena, length + 1);
 
 	if (mbedtls_base64_decode((unsigned char *)hash, length, &n, (const unsigned char *)base64,
 		    length) != 0 ||
@@ -24,37 +24,36 @@ static const char *hash_given(struct etcd_call *c, const char *base64)
 }
 
 /* Ends in `done` with c->hash set; or in an error. */
-static void hash_then(struct etcd_call *c, const char *password, const char *given,
-	auth_hashed_fn hashed, void (*go)(struct etcd_call *c))
+static void hash_then(struct auth_call *c, const char *password, const char *given,
+	auth_hashed_fn hashed, void (*go)(struct auth_call *c))
 {
-	struct rp_etcd *e = c->e;
-	uint32_t cost = e->config.bcrypt_cost ? e->config.bcrypt_cost : AUTH_COST;
+	struct rp_auth *auth = c->auth;
+	uint32_t cost = auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_COST;
 
 	if (password[0] == '\0' && given[0] != '\0') {
 		c->hash = hash_given(c, given);
 		if (c->hash)
 			go(c);
 		else
-			etcd_call_fail(c, RP_GRPC_INVALID_ARGUMENT,
+			rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT,
 				"etcdserver: hashedPassword is not the base64 of a bcrypt hash");
-	} else if (!auth_hasher_make(e->auth->hasher, password, cost, c->node.key, hashed)) {
-		etcd_call_fail(c, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
+	} else if (!auth_hasher_make(auth->hasher, password, cost, &c->base, hashed)) {
+		rp_call_fail(&c->base, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
 	}
 }
 
 /* The call that waited for its hash, or NULL. */
-static struct etcd_call *hashed_call(struct rp_etcd *e, uint64_t token, const char *hash)
+static struct auth_call *hashed_call(struct rp_call *base, const char *hash)
 {
-	struct etcd_call *c = etcd_call_find(e, token);
+	struct auth_call *c = RP_CONTAINER_OF(base, struct auth_call, base);
 	char *copy;
 
-	if (!c)
-		return NULL;
 	if (hash[0] == '\0') {
-		etcd_call_fail(c, RP_GRPC_INTERNAL, "etcdserver: the password cannot be hashed");
+		rp_call_fail(
+			&c->base, RP_GRPC_INTERNAL, "etcdserver: the password cannot be hashed");
 		return NULL;
 	}
-	copy = etcd_arena_get(&c->arena, strlen(hash) + 1);
+	copy = etcd_arena_get(&c->base.arena, strlen(hash) + 1);
 	memcpy(copy, hash, strlen(hash));
 	c->hash = copy;
 	return c;
@@ -62,13 +61,13 @@ static struct etcd_call *hashed_call(struct rp_etcd *e, uint64_t token, const ch
 
 /* ---- users ---- */
 
-static void user_add(struct etcd_call *c)
+static void user_add(struct auth_call *c)
 {
-	const Etcdserverpb__AuthUserAddRequest *r = (const void *)c->request;
+	const Etcdserverpb__AuthUserAddRequest *r = (const void *)c->base.request;
 	Authpb__User m = AUTHPB__USER__INIT;
 	struct auth_change d;
 
-	if (auth_user_find(c->e->auth, r->name)) {
+	if (auth_user_find(c->auth, r->name)) {
 		auth_refuse(c, AUTH_TEXT_USER_THERE);
 		return;
 	}
@@ -81,9 +80,9 @@ static void user_add(struct etcd_call *c)
 	auth_change_propose(&d, true, "added the user \"%s\"", r->name);
 }
 
-static void user_add_hashed(struct rp_etcd *e, uint64_t token, const char *hash, bool matches)
+static void user_add_hashed(struct rp_call *base, const char *hash, bool matches)
 {
-	struct etcd_call *c = hashed_call(e, token, hash);
+	struct auth_call *c = hashed_call(base, hash);
 
 	if (c)
 		user_add(c);
@@ -94,8 +93,8 @@ AUTH_HANDLER(user_add, AuthUserAddRequest, auth_user_add_request, true)
 	if (r->name[0] == '\0')
 		auth_refuse(c, AUTH_TEXT_USER_EMPTY);
 	else if (strlen(r->name) > RP_ETCD_USER_BYTES_MAX)
-		etcd_call_fail(c, RP_GRPC_INVALID_ARGUMENT, AUTH_TEXT_USER_LONG);
-	else if (auth_user_find(e->auth, r->name))
+		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, AUTH_TEXT_USER_LONG);
+	else if (auth_user_find(auth, r->name))
 		auth_refuse(c, AUTH_TEXT_USER_THERE);
 	else if (r->options && r->options->no_password)
 		user_add(c);
@@ -103,10 +102,10 @@ AUTH_HANDLER(user_add, AuthUserAddRequest, auth_user_add_request, true)
 		hash_then(c, r->password, r->hashedpassword, user_add_hashed, user_add);
 }
 
-static void user_change_password(struct etcd_call *c)
+static void user_change_password(struct auth_call *c)
 {
-	const Etcdserverpb__AuthUserChangePasswordRequest *r = (const void *)c->request;
-	struct auth_user *u = auth_user_find(c->e->auth, r->name);
+	const Etcdserverpb__AuthUserChangePasswordRequest *r = (const void *)c->base.request;
+	struct auth_user *u = auth_user_find(c->auth, r->name);
 	Authpb__User m;
 	struct auth_change d;
 
@@ -122,9 +121,9 @@ static void user_change_password(struct etcd_call *c)
 	auth_change_propose(&d, true, "changed the password of the user \"%s\"", r->name);
 }
 
-static void password_hashed(struct rp_etcd *e, uint64_t token, const char *hash, bool matches)
+static void password_hashed(struct rp_call *base, const char *hash, bool matches)
 {
-	struct etcd_call *c = hashed_call(e, token, hash);
+	struct auth_call *c = hashed_call(base, hash);
 
 	if (c)
 		user_change_password(c);
@@ -133,9 +132,9 @@ static void password_hashed(struct rp_etcd *e, uint64_t token, const char *hash,
 AUTH_HANDLER(user_change_password, AuthUserChangePasswordRequest, auth_user_change_password_request,
 	true)
 {
-	if (!auth_user_find(e->auth, r->name))
+	if (!auth_user_find(auth, r->name))
 		auth_refuse(c, AUTH_TEXT_USER_NONE);
-	else if (e->auth->root_hash && strcmp(r->name, AUTH_ROOT) == 0)
+	else if (auth->root_hash && strcmp(r->name, AUTH_ROOT) == 0)
 		auth_refuse(c, AUTH_TEXT_ROOT_PASSWORD);
 	else
 		hash_then(c, r->password, r->hashedpassword, password_hashed, user_change_password);
@@ -149,21 +148,21 @@ AUTH_HANDLER(user_get, AuthUserGetRequest, auth_user_get_request, false)
 	struct auth_user *u;
 	int code;
 
-	caller = etcd_caller_of(e, c->call);
-	code = etcd_auth_require(e, &caller, true, &message);
-	u = auth_user_find(e->auth, r->name);
+	caller = etcd_caller_of(auth, c->base.call);
+	code = etcd_auth_require(auth, &caller, true, &message);
+	u = auth_user_find(auth, r->name);
 	/* Everybody may look at himself. */
 	if (code == RP_GRPC_PERMISSION_DENIED && caller.user && strcmp(caller.user, r->name) == 0)
 		code = RP_GRPC_OK;
 	if (code != RP_GRPC_OK) {
-		etcd_call_fail(c, code, message);
+		rp_call_fail(&c->base, code, message);
 	} else if (!u) {
 		auth_refuse(c, AUTH_TEXT_USER_NONE);
 	} else {
-		m.header = etcd_header_in(&c->arena, e, rp_kv_revision(e->kv));
+		m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 		m.roles = u->m->roles;
 		m.n_roles = u->m->n_roles;
-		etcd_call_reply(c, &m.base);
+		rp_call_reply(&c->base, &m.base);
 	}
 }
 
@@ -171,20 +170,20 @@ AUTH_HANDLER(user_list, AuthUserListRequest, auth_user_list_request, false)
 {
 	Etcdserverpb__AuthUserListResponse m = ETCDSERVERPB__AUTH_USER_LIST_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->arena, e, rp_kv_revision(e->kv));
-	m.users = etcd_arena_get(&c->arena, e->auth->user_count * sizeof(m.users[0]));
-	for (uint32_t i = 0; i < e->auth->user_count; i++)
-		m.users[m.n_users++] = auth_name_in(&c->arena, e->auth->users[i]->m->name);
-	etcd_call_reply(c, &m.base);
+	m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
+	m.users = etcd_arena_get(&c->base.arena, auth->user_count * sizeof(m.users[0]));
+	for (uint32_t i = 0; i < auth->user_count; i++)
+		m.users[m.n_users++] = auth_name_in(&c->base.arena, auth->users[i]->m->name);
+	rp_call_reply(&c->base, &m.base);
 }
 
 AUTH_HANDLER(user_delete, AuthUserDeleteRequest, auth_user_delete_request, true)
 {
 	struct auth_change d;
 
-	if (e->auth->enabled && strcmp(r->name, AUTH_ROOT) == 0) {
+	if (auth->enabled && strcmp(r->name, AUTH_ROOT) == 0) {
 		auth_refuse(c, AUTH_TEXT_MANAGEMENT);
-	} else if (!auth_user_find(e->auth, r->name)) {
+	} else if (!auth_user_find(auth, r->name)) {
 		auth_refuse(c, AUTH_TEXT_USER_NONE);
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
@@ -204,17 +203,17 @@ AUTH_HANDLER(user_grant_role, AuthUserGrantRoleRequest, auth_user_grant_role_req
 	Authpb__User m;
 	struct auth_change d;
 
-	u = auth_user_find(e->auth, r->user);
+	u = auth_user_find(auth, r->user);
 	if (!u) {
 		auth_refuse(c, AUTH_TEXT_USER_NONE);
-	} else if (strcmp(r->role, AUTH_ROOT) != 0 && !auth_role_find(e->auth, r->role)) {
+	} else if (strcmp(r->role, AUTH_ROOT) != 0 && !auth_role_find(auth, r->role)) {
 		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
 	} else if (auth_user_has_role(u, r->role)) {
 		auth_change_none(c);
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		m = *u->m;
-		m.roles = etcd_arena_get(&c->arena, (u->m->n_roles + 1) * sizeof(m.roles[0]));
+		m.roles = etcd_arena_get(&c->base.arena, (u->m->n_roles + 1) * sizeof(m.roles[0]));
 		for (size_t i = 0; i < u->m->n_roles; i++)
 			m.roles[i] = u->m->roles[i];
 		m.roles[m.n_roles++] = r->role;
@@ -231,9 +230,8 @@ AUTH_HANDLER(user_revoke_role, AuthUserRevokeRoleRequest, auth_user_revoke_role_
 	Authpb__User m;
 	struct auth_change d;
 
-	u = auth_user_find(e->auth, r->name);
-	if (e->auth->enabled && strcmp(r->name, AUTH_ROOT) == 0 &&
-		strcmp(r->role, AUTH_ROOT) == 0) {
+	u = auth_user_find(auth, r->name);
+	if (auth->enabled && strcmp(r->name, AUTH_ROOT) == 0 && strcmp(r->role, AUTH_ROOT) == 0) {
 		auth_refuse(c, AUTH_TEXT_MANAGEMENT);
 	} else if (!u) {
 		auth_refuse(c, AUTH_TEXT_USER_NONE);

@@ -30,7 +30,8 @@ static int member_order(const void *a, const void *b)
 	return (x > y) - (x < y);
 }
 
-static Etcdserverpb__Member **members_in(struct rp_etcd *e, struct etcd_arena *a, size_t *count)
+static Etcdserverpb__Member **members_in(
+	struct rp_etcd_service *e, struct etcd_arena *a, size_t *count)
 {
 	const struct rp_etcd_member *members = NULL;
 	Etcdserverpb__Member **out;
@@ -46,15 +47,15 @@ static Etcdserverpb__Member **members_in(struct rp_etcd *e, struct etcd_arena *a
 
 static void on_member_list(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	Etcdserverpb__MemberListRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__member_list_request__descriptor, data, length);
+	struct rp_etcd_service *e = ctx;
+	Etcdserverpb__MemberListRequest *request = etcd_unpack(
+		e->rpc, call, &etcdserverpb__member_list_request__descriptor, data, length);
 	Etcdserverpb__MemberListResponse m = ETCDSERVERPB__MEMBER_LIST_RESPONSE__INIT;
 	struct etcd_arena a = {0};
 
 	if (!request)
 		return;
-	m.header = etcd_header_in(&a, e, 0);
+	m.header = etcd_header_in(&a, e->rpc, 0);
 	m.members = members_in(e, &a, &m.n_members);
 	etcd_reply(call, &m.base);
 	etcd_arena_free(&a);
@@ -84,7 +85,7 @@ static bool url_valid(const char *url)
 }
 
 /* A member other than `but` has one of them. */
-static bool urls_known(struct rp_etcd *e, char *const *urls, size_t url_count, uint64_t but)
+static bool urls_known(struct rp_etcd_service *e, char *const *urls, size_t url_count, uint64_t but)
 {
 	const struct rp_etcd_member *members = NULL;
 	uint32_t count = e->backend->members(e->backend->ctx, &members);
@@ -97,7 +98,7 @@ static bool urls_known(struct rp_etcd *e, char *const *urls, size_t url_count, u
 	return false;
 }
 
-static const struct rp_etcd_member *member_of(struct rp_etcd *e, uint64_t id)
+static const struct rp_etcd_member *member_of(struct rp_etcd_service *e, uint64_t id)
 {
 	const struct rp_etcd_member *members = NULL;
 	uint32_t count = e->backend->members(e->backend->ctx, &members);
@@ -109,8 +110,8 @@ static const struct rp_etcd_member *member_of(struct rp_etcd *e, uint64_t id)
 }
 
 /* Refuses the call unless the URLs may become those of the member `id` (0: of a new one). */
-static bool urls_refused(
-	struct rp_etcd *e, struct rp_grpc_call *call, char *const *urls, size_t count, uint64_t id)
+static bool urls_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, char *const *urls,
+	size_t count, uint64_t id)
 {
 	bool valid = count > 0;
 
@@ -127,11 +128,11 @@ static bool urls_refused(
 	return true;
 }
 
-static void member_add(
-	struct rp_etcd *e, struct rp_grpc_call *call, const Etcdserverpb__MemberAddRequest *r)
+static void member_add(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	const Etcdserverpb__MemberAddRequest *r)
 {
 	const struct rp_etcd_backend *b = e->backend;
-	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	Etcdserverpb__MemberAddResponse m = ETCDSERVERPB__MEMBER_ADD_RESPONSE__INIT;
 	struct rp_etcd_member member = {0};
 	const char *message = NULL;
@@ -151,7 +152,7 @@ static void member_add(
 		return;
 	}
 	/* The member's own texts may be the request's; the list is the backend's. */
-	m.header = etcd_header_in(&a, e, 0);
+	m.header = etcd_header_in(&a, e->rpc, 0);
 	m.member = member_in(&a, &member);
 	m.members = members_in(e, &a, &m.n_members);
 	etcd_reply(call, &m.base);
@@ -160,9 +161,9 @@ static void member_add(
 
 static void on_member_add(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	Etcdserverpb__MemberAddRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__member_add_request__descriptor, data, length);
+	struct rp_etcd_service *e = ctx;
+	Etcdserverpb__MemberAddRequest *request = etcd_unpack(
+		e->rpc, call, &etcdserverpb__member_add_request__descriptor, data, length);
 
 	if (!request)
 		return;
@@ -173,12 +174,12 @@ static void on_member_add(struct rp_grpc_call *call, const uint8_t *data, size_t
 static void on_member_remove(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	const struct rp_etcd_backend *b = e->backend;
 	Etcdserverpb__MemberRemoveRequest *request = etcd_unpack(
-		e, call, &etcdserverpb__member_remove_request__descriptor, data, length);
+		e->rpc, call, &etcdserverpb__member_remove_request__descriptor, data, length);
 	Etcdserverpb__MemberRemoveResponse m = ETCDSERVERPB__MEMBER_REMOVE_RESPONSE__INIT;
-	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	const char *message = "";
 	struct etcd_arena a = {0};
 	int code = RP_GRPC_OK;
@@ -188,7 +189,7 @@ static void on_member_remove(
 	if (!member_of(e, request->id)) {
 		code = RP_GRPC_NOT_FOUND;
 		message = "etcdserver: member not found";
-	} else if (request->id == e->config.member_id) {
+	} else if (request->id == e->rpc->config.member_id) {
 		/* A node that takes itself out would serve on, as a cluster of its own. */
 		code = RP_GRPC_FAILED_PRECONDITION;
 		message = "etcdserver: re-configuration failed due to not enough started members";
@@ -199,7 +200,7 @@ static void on_member_remove(
 		code = b->member_remove(b->ctx, request->id, &caller, &message);
 	}
 	if (code == RP_GRPC_OK) {
-		m.header = etcd_header_in(&a, e, 0);
+		m.header = etcd_header_in(&a, e->rpc, 0);
 		m.members = members_in(e, &a, &m.n_members);
 		etcd_reply(call, &m.base);
 	} else {
@@ -209,12 +210,12 @@ static void on_member_remove(
 	etcd_unpacked_free(&request->base);
 }
 
-static void member_update(
-	struct rp_etcd *e, struct rp_grpc_call *call, const Etcdserverpb__MemberUpdateRequest *r)
+static void member_update(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	const Etcdserverpb__MemberUpdateRequest *r)
 {
 	const struct rp_etcd_backend *b = e->backend;
 	Etcdserverpb__MemberUpdateResponse m = ETCDSERVERPB__MEMBER_UPDATE_RESPONSE__INIT;
-	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	const char *message = "";
 	struct etcd_arena a = {0};
 	int code = RP_GRPC_UNIMPLEMENTED;
@@ -234,7 +235,7 @@ static void member_update(
 		etcd_refuse(call, code, message);
 		return;
 	}
-	m.header = etcd_header_in(&a, e, 0);
+	m.header = etcd_header_in(&a, e->rpc, 0);
 	m.members = members_in(e, &a, &m.n_members);
 	etcd_reply(call, &m.base);
 	etcd_arena_free(&a);
@@ -243,9 +244,9 @@ static void member_update(
 static void on_member_update(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__MemberUpdateRequest *request = etcd_unpack(
-		e, call, &etcdserverpb__member_update_request__descriptor, data, length);
+		e->rpc, call, &etcdserverpb__member_update_request__descriptor, data, length);
 
 	if (!request)
 		return;
@@ -257,9 +258,9 @@ static void on_member_update(
 static void on_member_promote(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__MemberPromoteRequest *request = etcd_unpack(
-		e, call, &etcdserverpb__member_promote_request__descriptor, data, length);
+		e->rpc, call, &etcdserverpb__member_promote_request__descriptor, data, length);
 
 	if (!request)
 		return;
@@ -272,12 +273,12 @@ static void on_member_promote(
 }
 
 const struct rp_grpc_call_ops etcd_member_remove_ops = {
-	.on_message = on_member_remove, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_member_remove, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_member_update_ops = {
-	.on_message = on_member_update, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_member_update, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_member_promote_ops = {
-	.on_message = on_member_promote, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_member_promote, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_member_list_ops = {
-	.on_message = on_member_list, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_member_list, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_member_add_ops = {
-	.on_message = on_member_add, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_member_add, .on_cancel = rp_call_on_cancel};

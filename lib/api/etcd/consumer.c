@@ -17,7 +17,7 @@
 /* How long the end of a stream waits until its other consumers have been evicted too. */
 #define EVICT_WAIT_NS RP_NS_PER_S
 
-static struct etcd_watch *consumer_find(struct rp_etcd *e, uint64_t handle)
+static struct etcd_watch *consumer_find(struct rp_etcd_service *e, uint64_t handle)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&e->consumers, handle);
 
@@ -31,7 +31,7 @@ static uint64_t identity_hash(struct rp_span name, const uint8_t uuid[RP_UUID_BY
 }
 
 static struct etcd_watch *identity_find(
-	struct rp_etcd *e, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
+	struct rp_etcd_service *e, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
 	uint64_t hash = identity_hash(name, uuid);
 	struct rp_hmap_node *n = rp_hmap_find(&e->identities, hash);
@@ -50,31 +50,31 @@ static struct etcd_watch *identity_find(
 /* No consumer any more: its watch is known to its stream only. */
 static void consumer_unhook(struct etcd_watch *w)
 {
-	struct rp_etcd *e = w->stream->e;
+	struct rp_etcd_service *e = w->stream->e;
 
 	rp_list_unlink(&w->link);
 	rp_hmap_remove(&e->consumers, &w->handle);
 	rp_hmap_remove(&e->identities, &w->identity);
 	w->stream->consumer_count--;
-	e->stats.consumers--;
+	e->rpc->stats.consumers--;
 }
 
 static void consumer_hook(struct etcd_watch *w)
 {
-	struct rp_etcd *e = w->stream->e;
+	struct rp_etcd_service *e = w->stream->e;
 	struct rp_span name = {.data = w->bytes, .length = w->name_length};
 
 	rp_hmap_add(&e->consumers, &w->handle, ++e->consumer_last);
 	rp_hmap_add(&e->identities, &w->identity, identity_hash(name, w->uuid));
 	w->stream->consumer_count++;
-	e->stats.consumers++;
+	e->rpc->stats.consumers++;
 }
 
 static void consumer_mark_ended(struct etcd_watch *w)
 {
 	consumer_unhook(w);
 	w->kind = ETCD_WATCH_ENDED;
-	w->stream->e->stats.watches--;
+	w->stream->e->rpc->stats.watches--;
 }
 
 /* By the server: with a reason; the id stays known until its client cancels it. */
@@ -85,7 +85,7 @@ static void consumer_end(struct etcd_watch *w, const char *reason)
 }
 
 /* A second watch of the same uuid ends the first. */
-static void replace_first(struct rp_etcd *e, const struct rp_route_key *key)
+static void replace_first(struct rp_etcd_service *e, const struct rp_route_key *key)
 {
 	struct etcd_watch *first = identity_find(e, key->name, key->uuid);
 	uint64_t handle;
@@ -108,14 +108,14 @@ static bool filters_puts(const Etcdserverpb__WatchCreateRequest *r)
 void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r,
 	int64_t id, const struct rp_route_key *key)
 {
-	struct rp_etcd *e = s->e;
+	struct rp_etcd_service *e = s->e;
 	const struct rp_etcd_backend *b = e->backend;
 	struct rp_etcd_consumer_open open = {
 		.name = key->name,
 		.hash = rp_queue_hash(key->name.data, key->name.length),
 		.watched_key = key->consumer,
 		.start_revision = r->start_revision,
-		.caller = etcd_caller_of(e, s->call),
+		.caller = etcd_caller_of(e->auth, s->call),
 	};
 	const char *reason = "queue: consumers are not served here";
 	struct etcd_watch *w;
@@ -138,7 +138,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 		rc = b->consumer_open(b->ctx, &open, w->handle.key, &revision, &reason);
 	if (rc != 0) {
 		consumer_unhook(w);
-		e->stats.watches--;
+		e->rpc->stats.watches--;
 		etcd_watch_free(w);
 		if (rc == -EAGAIN)
 			etcd_stream_end_in(s, ETCD_RETRY_DELAY_NS, reason);
@@ -152,7 +152,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 
 void etcd_consumer_closed(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 {
-	struct rp_etcd *e = w->stream->e;
+	struct rp_etcd_service *e = w->stream->e;
 	uint64_t handle = w->handle.key;
 
 	consumer_unhook(w);
@@ -161,14 +161,14 @@ void etcd_consumer_closed(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 
 void etcd_consumer_room(struct etcd_watch *w)
 {
-	struct rp_etcd *e = w->stream->e;
+	struct rp_etcd_service *e = w->stream->e;
 
 	e->backend->consumer_room(e->backend->ctx, w->handle.key);
 }
 
 void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 {
-	struct rp_etcd *e = s->e;
+	struct rp_etcd_service *e = s->e;
 	struct rp_list *n;
 
 	/* Messages of a stream leave in order: all before this one have left too. */
@@ -225,7 +225,7 @@ static int event_of(struct consumer_event *m, const struct etcd_watch *w, uint64
 	mvccpb__event__init(&m->event);
 	m->event.kv = &m->kv;
 	m->events[0] = &m->event;
-	m->header = etcd_header(w->stream->e, mod_revision);
+	m->header = etcd_header(w->stream->e->rpc, mod_revision);
 	etcdserverpb__watch_response__init(&m->message);
 	m->message.header = &m->header;
 	m->message.watch_id = etcd_watch_id(w);
@@ -234,7 +234,8 @@ static int event_of(struct consumer_event *m, const struct etcd_watch *w, uint64
 	return 0;
 }
 
-int rp_etcd_consumer_deliver(struct rp_etcd *e, uint64_t consumer, const struct rp_etcd_delivery *d)
+int rp_etcd_service_deliver(
+	struct rp_etcd_service *e, uint64_t consumer, const struct rp_etcd_delivery *d)
 {
 	struct etcd_watch *w = consumer_find(e, consumer);
 	struct consumer_event m;
@@ -243,8 +244,6 @@ int rp_etcd_consumer_deliver(struct rp_etcd *e, uint64_t consumer, const struct 
 	size_t length;
 	int status;
 
-	if (consumer & RP_ETCD_PROCESS_FLAG)
-		return etcd_work_deliver(e, consumer, d);
 	if (!w)
 		return -ENOENT;
 	status = event_of(&m, w, d->idx, d->tail, d->mod_revision);
@@ -264,26 +263,24 @@ int rp_etcd_consumer_deliver(struct rp_etcd *e, uint64_t consumer, const struct 
 	if (status != 0) {
 		rp_list_unlink(&a->link);
 		free(a);
-		e->stats.deliveries_no_room++;
+		e->rpc->stats.deliveries_no_room++;
 		if (rp_list_empty(&w->link))
 			rp_list_push_back(&w->stream->hungry, &w->link);
 		return -EAGAIN;
 	}
 	w->last_revision = d->mod_revision;
 	w->sent = true;
-	e->stats.deliveries_sent++;
+	e->rpc->stats.deliveries_sent++;
 	return 0;
 }
 
-int rp_etcd_consumer_withdraw(struct rp_etcd *e, uint64_t consumer, uint64_t idx,
+int rp_etcd_service_withdraw(struct rp_etcd_service *e, uint64_t consumer, uint64_t idx,
 	struct rp_span tail, int64_t mod_revision)
 {
 	struct etcd_watch *w = consumer_find(e, consumer);
 	struct consumer_event m;
 	int status;
 
-	if (consumer & RP_ETCD_PROCESS_FLAG)
-		return etcd_work_withdraw(e, consumer, idx);
 	if (!w)
 		return -ENOENT;
 	status = event_of(&m, w, idx, tail, mod_revision);
@@ -293,27 +290,23 @@ int rp_etcd_consumer_withdraw(struct rp_etcd *e, uint64_t consumer, uint64_t idx
 	etcd_stream_send(w->stream, &m.message);
 	w->last_revision = mod_revision;
 	w->sent = true;
-	e->stats.withdrawals_sent++;
+	e->rpc->stats.withdrawals_sent++;
 	return 0;
 }
 
-void rp_etcd_consumer_end(struct rp_etcd *e, uint64_t consumer, const char *reason)
+void rp_etcd_service_end(struct rp_etcd_service *e, uint64_t consumer, const char *reason)
 {
 	struct etcd_watch *w = consumer_find(e, consumer);
 
-	if (consumer & RP_ETCD_PROCESS_FLAG)
-		etcd_work_end(e, consumer, reason);
-	else if (w)
+	if (w)
 		consumer_end(w, reason ? reason : "queue: the consumer was ended");
 }
 
-void rp_etcd_consumer_evict(struct rp_etcd *e, uint64_t consumer, const char *reason)
+void rp_etcd_service_evict(struct rp_etcd_service *e, uint64_t consumer, const char *reason)
 {
 	struct etcd_watch *w = consumer_find(e, consumer);
 
-	if (consumer & RP_ETCD_PROCESS_FLAG) {
-		etcd_work_end(e, consumer, reason);
-	} else if (w) {
+	if (w) {
 		consumer_mark_ended(w);
 		etcd_stream_end_in(
 			w->stream, w->stream->consumer_count > 0 ? EVICT_WAIT_NS : 0, reason);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include <stdlib.h>
+#include <stdio.h>
 #include <string.h>
 
 #include <base/util/assert.h>
@@ -7,42 +7,6 @@
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "etcd_priv.h"
-
-struct etcd_arena_block {
-	struct etcd_arena_block *next;
-	size_t used, size;
-	_Alignas(16) uint8_t data[];
-};
-
-void *etcd_arena_get(struct etcd_arena *a, size_t bytes)
-{
-	struct etcd_arena_block *b = a->blocks;
-	void *p;
-
-	bytes = (bytes + 15) & ~(size_t)15;
-	if (!b || b->size - b->used < bytes) {
-		size_t size = RP_MAX(bytes, (size_t)ETCD_ARENA_BLOCK_BYTES);
-
-		b = calloc(1, sizeof(*b) + size);
-		RP_ASSERT(b != NULL);
-		b->size = size;
-		b->next = a->blocks;
-		a->blocks = b;
-	}
-	p = b->data + b->used;
-	b->used += bytes;
-	return p;
-}
-
-void etcd_arena_free(struct etcd_arena *a)
-{
-	while (a->blocks) {
-		struct etcd_arena_block *b = a->blocks;
-
-		a->blocks = b->next;
-		free(b);
-	}
-}
 
 struct rp_kv_range etcd_range_of(const Etcdserverpb__RangeRequest *r)
 {
@@ -167,26 +131,6 @@ struct rp_kv_txn *etcd_txn_of(struct etcd_arena *a, const Etcdserverpb__TxnReque
 	t->failure = ops_of(a, r->failure, r->n_failure);
 	t->failure_count = (uint32_t)r->n_failure;
 	return t;
-}
-
-Etcdserverpb__ResponseHeader etcd_header(const struct rp_etcd *e, int64_t revision)
-{
-	Etcdserverpb__ResponseHeader h = ETCDSERVERPB__RESPONSE_HEADER__INIT;
-
-	h.cluster_id = e->config.cluster_id;
-	h.member_id = e->config.member_id;
-	h.revision = revision;
-	h.raft_term = e->config.raft_term;
-	return h;
-}
-
-Etcdserverpb__ResponseHeader *etcd_header_in(
-	struct etcd_arena *a, const struct rp_etcd *e, int64_t revision)
-{
-	Etcdserverpb__ResponseHeader *h = etcd_arena_get(a, sizeof(*h));
-
-	*h = etcd_header(e, revision);
-	return h;
 }
 
 Etcdserverpb__ResponseHeader *etcd_header_part(struct etcd_arena *a, int64_t revision)
@@ -329,144 +273,19 @@ Etcdserverpb__TxnResponse *etcd_txn_response(
 	return out;
 }
 
-/* What a ranged delete must leave alone: registry keys, which go only one by one. */
-static const struct {
-	struct rp_span start, end;
-} kept_ranges[] = {
-	{{(const uint8_t *)"/q/", 3}, {(const uint8_t *)"/q0", 3}},
-	{{(const uint8_t *)"/queue/", 7}, {(const uint8_t *)"/queue0", 7}},
-};
-
-static int span_compare(struct rp_span a, struct rp_span b)
+void etcd_key_reason(const struct rp_route_key *k, char *out, size_t size)
 {
-	size_t n = RP_MIN(a.length, b.length);
-	int c = n > 0 ? memcmp(a.data, b.data, n) : 0;
-
-	return c != 0 ? c : (a.length > b.length) - (a.length < b.length);
+	snprintf(out, size,
+		"%s; expected /q/{queue}, /q/{queue}/p/{tail}, /q/{queue}/c/{uuid} or the key of "
+		"a delivered message",
+		rp_key_reason_text(
+			k->kind == RP_KEY_SINK ? RP_KEY_REASON_CLICKHOUSE_CONSUMER : k->reason));
 }
 
-static bool delete_meets_kept(const struct rp_kv_op *op)
+struct rp_span etcd_canonical(struct etcd_arena *a, const struct rp_route_key *k)
 {
-	struct rp_span key = op->del.key, end = op->del.end;
-	bool endless = end.length == 1 && end.data[0] == 0;
+	uint8_t *key = etcd_arena_get(a, RP_REGISTRY_KEY_BYTES_MAX);
+	int length = rp_route_key_canonical(k, key, RP_REGISTRY_KEY_BYTES_MAX);
 
-	if (op->type != RP_KV_OP_DELETE || end.length == 0)
-		return false;
-	for (size_t i = 0; i < RP_ARRAY_SIZE(kept_ranges); i++)
-		if (span_compare(key, kept_ranges[i].start) < 0 &&
-			(endless || span_compare(end, kept_ranges[i].start) > 0))
-			return true;
-	/* It may begin inside one, and end behind it. */
-	return rp_route_range_classify(key.data, key.length, end.data, end.length) ==
-	       RP_RANGE_OVERLAPS;
-}
-
-static struct rp_kv_op delete_split(struct etcd_arena *a, const struct rp_kv_op *op)
-{
-	struct rp_kv_op *parts =
-		etcd_arena_get(a, (RP_ARRAY_SIZE(kept_ranges) + 1) * sizeof(parts[0]));
-	struct rp_kv_txn *t = etcd_arena_get(a, sizeof(*t));
-	struct rp_span at = op->del.key, end = op->del.end;
-	bool endless = end.length == 1 && end.data[0] == 0;
-	uint32_t count = 0;
-
-	for (size_t i = 0; i <= RP_ARRAY_SIZE(kept_ranges); i++) {
-		bool last = i == RP_ARRAY_SIZE(kept_ranges);
-		struct rp_span until = last ? end : kept_ranges[i].start;
-
-		if (!last && !endless && span_compare(until, end) > 0)
-			until = end;
-		if ((last && endless) || span_compare(at, until) < 0) {
-			parts[count] = *op;
-			parts[count].del.key = at;
-			parts[count++].del.end = until;
-		}
-		if (!last && span_compare(at, kept_ranges[i].end) < 0)
-			at = kept_ranges[i].end;
-	}
-	t->success = parts;
-	t->success_count = count;
-	return (struct rp_kv_op){.type = RP_KV_OP_TXN, .txn = t};
-}
-
-static bool ops_need_split(const struct rp_kv_op *ops, uint32_t count)
-{
-	for (uint32_t i = 0; i < count; i++) {
-		const struct rp_kv_txn *t = ops[i].txn;
-
-		if (delete_meets_kept(&ops[i]))
-			return true;
-		if (ops[i].type == RP_KV_OP_TXN &&
-			(ops_need_split(t->success, t->success_count) ||
-				ops_need_split(t->failure, t->failure_count)))
-			return true;
-	}
-	return false;
-}
-
-static struct rp_kv_op *ops_split(struct etcd_arena *a, const struct rp_kv_op *ops, uint32_t count)
-{
-	struct rp_kv_op *out = etcd_arena_get(a, count * sizeof(out[0]));
-
-	for (uint32_t i = 0; i < count; i++) {
-		out[i] = ops[i];
-		if (delete_meets_kept(&ops[i]))
-			out[i] = delete_split(a, &ops[i]);
-		else if (ops[i].type == RP_KV_OP_TXN)
-			out[i].txn = etcd_txn_split(a, ops[i].txn);
-	}
-	return out;
-}
-
-const struct rp_kv_txn *etcd_txn_split(struct etcd_arena *a, const struct rp_kv_txn *t)
-{
-	struct rp_kv_txn *out;
-
-	if (!ops_need_split(t->success, t->success_count) &&
-		!ops_need_split(t->failure, t->failure_count))
-		return t;
-	out = etcd_arena_get(a, sizeof(*out));
-	*out = *t;
-	out->success = ops_split(a, t->success, t->success_count);
-	out->failure = ops_split(a, t->failure, t->failure_count);
-	return out;
-}
-
-#define STORED "/q/"
-#define SPELLED "/queue/"
-
-static bool starts_with(struct rp_span s, const char *text)
-{
-	return s.length >= strlen(text) && memcmp(s.data, text, strlen(text)) == 0;
-}
-
-/* `s` with its first `cut` bytes replaced. */
-static struct rp_span respell(struct etcd_arena *a, struct rp_span s, size_t cut, const char *head)
-{
-	size_t n = strlen(head);
-	uint8_t *out = etcd_arena_get(a, n + s.length - cut);
-
-	memcpy(out, head, n);
-	memcpy(out + n, s.data + cut, s.length - cut);
-	return (struct rp_span){.data = out, .length = n + s.length - cut};
-}
-
-bool etcd_alias_range(struct etcd_arena *a, struct rp_span *key, struct rp_span *end)
-{
-	if (!starts_with(*key, SPELLED) || rp_route_range_classify(key->data, key->length,
-						   end->data, end->length) != RP_RANGE_INSIDE)
-		return false;
-	*key = respell(a, *key, strlen(SPELLED), STORED);
-	/* Inside, the end is below /queue/ too, or is the end of all that is. */
-	if (starts_with(*end, SPELLED))
-		*end = respell(a, *end, strlen(SPELLED), STORED);
-	else
-		*end = (struct rp_span){.data = (const uint8_t *)"/q0", .length = 3};
-	return true;
-}
-
-void etcd_alias_key(struct etcd_arena *a, ProtobufCBinaryData *key)
-{
-	if (starts_with(etcd_span(*key), STORED))
-		*key = etcd_bytes(respell(a, etcd_span(*key), strlen(STORED), SPELLED));
+	return (struct rp_span){.data = key, .length = length > 0 ? (size_t)length : 0};
 }

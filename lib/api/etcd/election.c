@@ -23,7 +23,7 @@ static void campaign_won(struct etcd_contest *c)
 	leader.key = etcd_bytes(c->key);
 	leader.rev = c->revision;
 	leader.lease = c->lease;
-	m.header = etcd_header_in(&c->arena, c->e, c->header_revision);
+	m.header = etcd_header_in(&c->arena, c->e->rpc, c->header_revision);
 	m.leader = &leader;
 	etcd_contest_reply(c, &m.base);
 }
@@ -32,13 +32,13 @@ static const struct etcd_contest_ops campaign_ops = {.won = campaign_won, .procl
 
 static void on_campaign(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	V3electionpb__CampaignRequest *m =
-		etcd_unpack(e, call, &v3electionpb__campaign_request__descriptor, data, length);
+	struct rp_etcd_service *e = ctx;
+	V3electionpb__CampaignRequest *m = etcd_unpack(
+		e->rpc, call, &v3electionpb__campaign_request__descriptor, data, length);
 
 	if (!m)
 		return;
-	e->stats.campaigns++;
+	e->rpc->stats.campaigns++;
 	etcd_contest_begin(
 		e, call, &campaign_ops, etcd_span(m->name), etcd_span(m->value), m->lease);
 	etcd_unpacked_free(&m->base);
@@ -50,8 +50,8 @@ const struct rp_grpc_call_ops etcd_campaign_ops = {
 /* ---- Proclaim, Resign ---- */
 
 /* A txn on the leader's key, while it is the leader's. */
-static void leader_write(struct etcd_call *c, const V3electionpb__LeaderKey *leader,
-	struct rp_kv_op op, rp_etcd_done_fn done)
+static void leader_write(struct rp_etcd_service *e, struct rp_call *c,
+	const V3electionpb__LeaderKey *leader, struct rp_kv_op op, rp_etcd_done_fn done)
 {
 	struct rp_kv_compare *compare = etcd_arena_get(&c->arena, sizeof(*compare));
 	struct rp_kv_op *ops = etcd_arena_get(&c->arena, sizeof(*ops));
@@ -66,30 +66,30 @@ static void leader_write(struct etcd_call *c, const V3electionpb__LeaderKey *lea
 	t->compare_count = 1;
 	t->success = ops;
 	t->success_count = 1;
-	if (etcd_contest_write_refused(c->e, c->call, t))
-		etcd_call_free(c);
+	if (etcd_contest_write_refused(e, c->call, t))
+		rp_call_free(c);
 	else
-		c->e->backend->propose(c->e->backend->ctx, t, done, c);
+		e->backend->propose(e->backend->ctx, t, done, c);
 }
 
 static bool write_failed(
-	struct etcd_call *c, int status, const char *message, const struct rp_kv_result *r)
+	struct rp_call *c, int status, const char *message, const struct rp_kv_result *r)
 {
 	if (status == RP_GRPC_OK && !r->error)
 		return false;
-	etcd_call_fail(
+	rp_call_fail(
 		c, RP_GRPC_UNKNOWN, status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
 	return true;
 }
 
 /* The call that waits for the write, or NULL: refused, and the request freed. */
-static struct etcd_call *leader_call(struct rp_etcd *e, struct rp_grpc_call *call,
+static struct rp_call *leader_call(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const V3electionpb__LeaderKey *leader, ProtobufCMessage *request)
 {
 	if (!leader)
 		etcd_refuse(call, RP_GRPC_UNKNOWN, TEXT_NO_LEADER_KEY);
-	else if (!etcd_stopped(e, call))
-		return etcd_call_new(e, call, ETCD_CALL_LEASE, request);
+	else if (!etcd_stopped(e->rpc, call))
+		return rp_call_new(e->rpc, call, &rp_call_plain, request);
 	etcd_unpacked_free(request);
 	return NULL;
 }
@@ -97,28 +97,28 @@ static struct etcd_call *leader_call(struct rp_etcd *e, struct rp_grpc_call *cal
 static void proclaim_done(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct etcd_call *c = done_ctx;
+	struct rp_call *c = done_ctx;
 	V3electionpb__ProclaimResponse m = V3ELECTIONPB__PROCLAIM_RESPONSE__INIT;
 
 	if (write_failed(c, status, message, r))
 		return;
 	if (!r->txn.succeeded) {
-		etcd_call_fail(c, RP_GRPC_UNKNOWN, "election: not leader");
+		rp_call_fail(c, RP_GRPC_UNKNOWN, "election: not leader");
 		return;
 	}
-	m.header = etcd_header_in(&c->arena, c->e, r->revision);
-	etcd_call_reply(c, &m.base);
+	m.header = etcd_header_in(&c->arena, c->rpc, r->revision);
+	rp_call_reply(c, &m.base);
 }
 
 static void on_proclaim(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	V3electionpb__ProclaimRequest *m =
-		etcd_unpack(e, call, &v3electionpb__proclaim_request__descriptor, data, length);
-	struct etcd_call *c = m ? leader_call(e, call, m->leader, &m->base) : NULL;
+	struct rp_etcd_service *e = ctx;
+	V3electionpb__ProclaimRequest *m = etcd_unpack(
+		e->rpc, call, &v3electionpb__proclaim_request__descriptor, data, length);
+	struct rp_call *c = m ? leader_call(e, call, m->leader, &m->base) : NULL;
 
 	if (c)
-		leader_write(c, m->leader,
+		leader_write(e, c, m->leader,
 			(struct rp_kv_op){.type = RP_KV_OP_PUT,
 				.put = {.key = etcd_span(m->leader->key),
 					.value = etcd_span(m->value),
@@ -127,36 +127,36 @@ static void on_proclaim(struct rp_grpc_call *call, const uint8_t *data, size_t l
 }
 
 const struct rp_grpc_call_ops etcd_proclaim_ops = {
-	.on_message = on_proclaim, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_proclaim, .on_cancel = rp_call_on_cancel};
 
 static void resign_done(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct etcd_call *c = done_ctx;
+	struct rp_call *c = done_ctx;
 	V3electionpb__ResignResponse m = V3ELECTIONPB__RESIGN_RESPONSE__INIT;
 
 	if (write_failed(c, status, message, r))
 		return;
-	m.header = etcd_header_in(&c->arena, c->e, r->revision);
-	etcd_call_reply(c, &m.base);
+	m.header = etcd_header_in(&c->arena, c->rpc, r->revision);
+	rp_call_reply(c, &m.base);
 }
 
 static void on_resign(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	V3electionpb__ResignRequest *m =
-		etcd_unpack(e, call, &v3electionpb__resign_request__descriptor, data, length);
-	struct etcd_call *c = m ? leader_call(e, call, m->leader, &m->base) : NULL;
+		etcd_unpack(e->rpc, call, &v3electionpb__resign_request__descriptor, data, length);
+	struct rp_call *c = m ? leader_call(e, call, m->leader, &m->base) : NULL;
 
 	if (c)
-		leader_write(c, m->leader,
+		leader_write(e, c, m->leader,
 			(struct rp_kv_op){
 				.type = RP_KV_OP_DELETE, .del = {.key = etcd_span(m->leader->key)}},
 			resign_done);
 }
 
 const struct rp_grpc_call_ops etcd_resign_ops = {
-	.on_message = on_resign, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_resign, .on_cancel = rp_call_on_cancel};
 
 /* ---- Leader ---- */
 
@@ -171,10 +171,10 @@ static void leader_fill(V3electionpb__LeaderResponse *m, Etcdserverpb__ResponseH
 
 static void on_leader(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	V3electionpb__LeaderRequest *request =
-		etcd_unpack(e, call, &v3electionpb__leader_request__descriptor, data, length);
-	Etcdserverpb__ResponseHeader h = etcd_header(e, rp_kv_revision(e->kv));
+		etcd_unpack(e->rpc, call, &v3electionpb__leader_request__descriptor, data, length);
+	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
 	V3electionpb__LeaderResponse m;
 	struct rp_kv_version *v;
 	struct etcd_arena a = {0};
@@ -199,7 +199,7 @@ static void on_leader(struct rp_grpc_call *call, const uint8_t *data, size_t len
 }
 
 const struct rp_grpc_call_ops etcd_leader_ops = {
-	.on_message = on_leader, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_leader, .on_cancel = rp_call_on_cancel};
 
 /* ---- Observe ---- */
 
@@ -209,7 +209,7 @@ const struct rp_grpc_call_ops etcd_leader_ops = {
  */
 struct etcd_observer {
 	struct rp_list link; /**< on e->observers */
-	struct rp_etcd *e;
+	struct rp_etcd_service *e;
 	struct rp_grpc_call *call;
 	struct etcd_arena arena;
 	struct rp_span prefix, end;
@@ -244,7 +244,7 @@ static size_t leader_bytes(const struct rp_kv_version *v)
 
 static void observer_send(struct etcd_observer *o, int64_t revision)
 {
-	Etcdserverpb__ResponseHeader h = etcd_header(o->e, revision);
+	Etcdserverpb__ResponseHeader h = etcd_header(o->e->rpc, revision);
 	V3electionpb__LeaderResponse m;
 	Mvccpb__KeyValue kv;
 	uint8_t *data;
@@ -258,7 +258,7 @@ static void observer_send(struct etcd_observer *o, int64_t revision)
 	/* There was room for it; what a connection's other calls took meanwhile is made up for by
 	 * the next change. */
 	if (rp_grpc_call_send_take(o->call, data, length, 0) != 0)
-		o->e->stats.answers_dropped++;
+		o->e->rpc->stats.answers_dropped++;
 }
 
 /* Who leads now, of the store's present. */
@@ -329,17 +329,17 @@ static void observer_watch(struct etcd_observer *o)
 
 static void on_observe(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	V3electionpb__LeaderRequest *m;
 	struct etcd_observer *o;
 
-	if (etcd_stopped(e, call))
+	if (etcd_stopped(e->rpc, call))
 		return;
-	if (etcd_leader_missing(e, call)) {
+	if (etcd_leader_missing(e->rpc, call)) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, "etcdserver: no leader");
 		return;
 	}
-	m = etcd_unpack(e, call, &v3electionpb__leader_request__descriptor, data, length);
+	m = etcd_unpack(e->rpc, call, &v3electionpb__leader_request__descriptor, data, length);
 	if (!m)
 		return;
 	o = calloc(1, sizeof(*o));
@@ -382,17 +382,18 @@ static void observe_on_room(struct rp_grpc_call *call, void *ctx)
 const struct rp_grpc_call_ops etcd_observe_ops = {
 	.on_message = on_observe, .on_cancel = observe_on_cancel, .on_room = observe_on_room};
 
-void etcd_observers_recheck(struct rp_etcd *e)
+void etcd_observers_recheck(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
 	rp_list_foreach_safe (n, t, &e->observers) {
 		struct etcd_observer *o = rp_list_entry(n, struct etcd_observer, link);
-		struct rp_etcd_caller caller = etcd_login_caller(e, o->call, &o->login);
+		struct rp_etcd_caller caller = etcd_login_caller(e->auth, o->call, &o->login);
 		struct rp_grpc_call *call = o->call;
 		const char *message = NULL;
 
-		if (etcd_check(e, RP_ETCD_READ, o->prefix, o->end, &caller, &message) == RP_GRPC_OK)
+		if (etcd_check(e->auth, RP_ETCD_READ, o->prefix, o->end, &caller, &message) ==
+			RP_GRPC_OK)
 			continue;
 		rp_grpc_call_set_user(call, NULL);
 		observer_free(o);
@@ -400,7 +401,7 @@ void etcd_observers_recheck(struct rp_etcd *e)
 	}
 }
 
-void etcd_observers_stop(struct rp_etcd *e)
+void etcd_observers_stop(struct rp_etcd_service *e)
 {
 	while (!rp_list_empty(&e->observers)) {
 		struct etcd_observer *o =

@@ -53,7 +53,7 @@ static bool only_get(struct rp_http_request *request)
 
 static void on_health(struct rp_http_request *request, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	struct rp_etcd_status status = {0};
 	const char *reason = NULL;
 	struct body body = {0};
@@ -124,7 +124,7 @@ static void on_livez(struct rp_http_request *request, void *ctx)
 
 static void on_readyz(struct rp_http_request *request, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	struct rp_etcd_status status = {0};
 	struct probe probe = {0};
 
@@ -160,7 +160,7 @@ static void on_version(struct rp_http_request *request, void *ctx)
 		rp_http_reply(request, 200, "application/json", body, sizeof(body) - 1);
 }
 
-int etcd_http_register(struct rp_etcd *e)
+int rp_etcd_service_add_http(struct rp_etcd_service *e)
 {
 	e->http[0] = (struct rp_http_handler){
 		.path = "/health", .on_request = on_health, .ctx = e, .any_host = true};
@@ -170,5 +170,5 @@ int etcd_http_register(struct rp_etcd *e)
 		.path = "/livez", .on_request = on_livez, .ctx = e, .any_host = true};
 	e->http[3] = (struct rp_http_handler){
 		.path = "/readyz", .on_request = on_readyz, .ctx = e, .any_host = true};
-	return rp_grpc_server_add_http(e->config.server, e->http, RP_ARRAY_SIZE(e->http));
+	return rp_grpc_server_add_http(e->rpc->config.server, e->http, RP_ARRAY_SIZE(e->http));
 }

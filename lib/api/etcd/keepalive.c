@@ -22,7 +22,7 @@ struct etcd_keepalive {
 	struct rp_list link;	    /**< on e->keepalives */
 	struct rp_list unsent_link; /**< on e->keepalives_unsent: the answer found no room */
 	struct rp_list wait_link;   /**< on e->keepalives_waiting: no node could be asked */
-	struct rp_etcd *e;
+	struct rp_etcd_service *e;
 	struct rp_grpc_call *call; /**< NULL: gone, and a write or a question is still out */
 	int64_t id, ttl, revision; /**< of the request in hand */
 	uint64_t until_ns;	   /**< and how long it may take */
@@ -38,7 +38,7 @@ static void keepalive_free(struct etcd_keepalive *k)
 	rp_list_unlink(&k->link);
 	rp_list_unlink(&k->unsent_link);
 	rp_list_unlink(&k->wait_link);
-	k->e->stats.lease_streams--;
+	k->e->rpc->stats.lease_streams--;
 	free(k);
 }
 
@@ -57,7 +57,7 @@ static void keepalive_finish(struct etcd_keepalive *k, int code, const char *mes
 static bool keepalive_send(struct etcd_keepalive *k)
 {
 	Etcdserverpb__LeaseKeepAliveResponse m = ETCDSERVERPB__LEASE_KEEP_ALIVE_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(k->e, k->revision);
+	Etcdserverpb__ResponseHeader h = etcd_header(k->e->rpc, k->revision);
 	uint8_t data[128];
 	size_t length;
 
@@ -116,7 +116,7 @@ static void keepalive_revoke(struct etcd_keepalive *k)
  */
 static void keepalive_wait(struct etcd_keepalive *k)
 {
-	uint64_t now_ns = etcd_now_ns(k->e);
+	uint64_t now_ns = etcd_now_ns(k->e->rpc);
 
 	if (now_ns >= k->until_ns) {
 		keepalive_finish(k, RP_GRPC_UNAVAILABLE, ETCD_TEXT_TIMED_OUT);
@@ -153,11 +153,11 @@ static void keepalive_told(void *done_ctx, const struct rp_etcd_lease_time *t)
 
 static void keepalive_run(struct etcd_keepalive *k)
 {
-	struct rp_etcd *e = k->e;
+	struct rp_etcd_service *e = k->e;
 	struct rp_kv_lease lease;
 
 	k->revision = rp_kv_revision(e->kv);
-	switch (rp_kv_lease_keepalive(e->kv, k->id, etcd_now_ns(e))) {
+	switch (rp_kv_lease_keepalive(e->kv, k->id, etcd_now_ns(e->rpc))) {
 	case RP_KV_LEASE_NONE:
 		keepalive_answer(k, 0);
 		break;
@@ -179,12 +179,12 @@ static void keepalive_run(struct etcd_keepalive *k)
 
 static void keepalive_start(struct rp_grpc_call *call, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	struct etcd_keepalive *k;
 
-	if (etcd_stopped(e, call))
+	if (etcd_stopped(e->rpc, call))
 		return;
-	if (etcd_leader_missing(e, call)) {
+	if (etcd_leader_missing(e->rpc, call)) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, "etcdserver: no leader");
 		return;
 	}
@@ -195,14 +195,14 @@ static void keepalive_start(struct rp_grpc_call *call, void *ctx)
 	rp_list_init(&k->unsent_link);
 	rp_list_init(&k->wait_link);
 	rp_list_push_back(&e->keepalives, &k->link);
-	e->stats.lease_streams++;
+	e->rpc->stats.lease_streams++;
 	rp_grpc_call_set_user(call, k);
 }
 
 static void keepalive_message(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	struct etcd_keepalive *k = rp_grpc_call_user(call);
 	Etcdserverpb__LeaseKeepAliveRequest *m =
 		etcdserverpb__lease_keep_alive_request__unpack(NULL, length, data);
@@ -211,19 +211,19 @@ static void keepalive_message(
 	int code;
 
 	if (!m) {
-		e->stats.malformed++;
+		e->rpc->stats.malformed++;
 		keepalive_finish(k, RP_GRPC_INTERNAL,
 			"grpc: error unmarshalling request: LeaseKeepAliveRequest does not decode");
 		return;
 	}
-	e->stats.lease_keepalives++;
+	e->rpc->stats.lease_keepalives++;
 	k->id = m->id;
-	k->until_ns = etcd_now_ns(e) + KEEPALIVE_MAX_NS;
+	k->until_ns = etcd_now_ns(e->rpc) + KEEPALIVE_MAX_NS;
 	etcd_unpacked_free(&m->base);
-	caller = etcd_caller_of(e, call);
-	code = etcd_auth_require(e, &caller, false, &message);
+	caller = etcd_caller_of(e->auth, call);
+	code = etcd_auth_require(e->auth, &caller, false, &message);
 	if (code == RP_GRPC_OK)
-		code = etcd_auth_check_lease(e, RP_ETCD_WRITE, k->id, &caller, &message);
+		code = etcd_auth_check_lease(e->auth, RP_ETCD_WRITE, k->id, &caller, &message);
 	if (code != RP_GRPC_OK)
 		keepalive_finish(k, code, message);
 	else
@@ -261,7 +261,7 @@ const struct rp_grpc_call_ops etcd_lease_keepalive_ops = {
 	.on_cancel = keepalive_cancel,
 };
 
-static void keepalives_ask_again(struct rp_etcd *e)
+static void keepalives_ask_again(struct rp_etcd_service *e)
 {
 	struct rp_list waiting, *n;
 
@@ -270,7 +270,7 @@ static void keepalives_ask_again(struct rp_etcd *e)
 	while ((n = rp_list_pop_front(&waiting))) {
 		struct etcd_keepalive *k = rp_list_entry(n, struct etcd_keepalive, wait_link);
 
-		if (k->again_ns > e->now_ns) {
+		if (k->again_ns > e->rpc->now_ns) {
 			rp_list_push_back(&e->keepalives_waiting, n);
 			continue;
 		}
@@ -279,7 +279,7 @@ static void keepalives_ask_again(struct rp_etcd *e)
 	}
 }
 
-uint64_t etcd_keepalives_next_ns(const struct rp_etcd *e)
+uint64_t etcd_keepalives_next_ns(const struct rp_etcd_service *e)
 {
 	/* All wait equally long, so the first is the first. */
 	return rp_list_empty(&e->keepalives_waiting)
@@ -288,7 +288,7 @@ uint64_t etcd_keepalives_next_ns(const struct rp_etcd *e)
 				 ->again_ns;
 }
 
-void etcd_keepalives_run(struct rp_etcd *e)
+void etcd_keepalives_run(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
@@ -305,7 +305,7 @@ void etcd_keepalives_run(struct rp_etcd *e)
 	}
 }
 
-void etcd_keepalives_stop(struct rp_etcd *e)
+void etcd_keepalives_stop(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
@@ -317,7 +317,7 @@ void etcd_keepalives_stop(struct rp_etcd *e)
 	}
 }
 
-void etcd_keepalives_free(struct rp_etcd *e)
+void etcd_keepalives_free(struct rp_etcd_service *e)
 {
 	struct rp_list *n;
 

@@ -14,57 +14,6 @@
 /** Bounds the work of checking one put. The node itself writes one head, and a sink one more. */
 #define LETTER_HEADS_MAX 8
 
-int rp_etcd_qstatus_code(enum rp_qstatus status)
-{
-	switch (status) {
-	case RP_Q_OK:
-	case RP_Q_NOT_FOUND:
-		return RP_GRPC_OK;
-	case RP_Q_DEADLINE:
-		return RP_GRPC_DEADLINE_EXCEEDED;
-	case RP_Q_TOO_LARGE:
-	case RP_Q_INVALID:
-		return RP_GRPC_INVALID_ARGUMENT;
-	case RP_Q_QUEUE_DEPTH:
-	case RP_Q_QUEUE_BYTES:
-	case RP_Q_QUEUE_BUFFERS:
-	case RP_Q_LIMIT:
-		return RP_GRPC_RESOURCE_EXHAUSTED;
-	case RP_Q_NO_CONSUMER:
-	case RP_Q_INCAPABLE:
-	case RP_Q_NOT_LIVE:
-	case RP_Q_NOT_HOLDER:
-	case RP_Q_REJECT:
-		return RP_GRPC_FAILED_PRECONDITION;
-	case RP_Q_DUPLICATE:
-	case RP_Q_EXISTS:
-		return RP_GRPC_ALREADY_EXISTS;
-	case RP_Q_NO_DISPATCHER:
-	case RP_Q_BUSY:
-	case RP_Q_MOVED:
-	case RP_Q_STALL:
-	case RP_Q_STOPPING:
-	case RP_Q_UNREACHABLE:
-	case RP_Q_APART:
-		return RP_GRPC_UNAVAILABLE;
-	case RP_QSTATUS_COUNT:
-		break;
-	}
-	return RP_GRPC_UNKNOWN;
-}
-
-void etcd_qstatus_text(
-	const struct rp_etcd_queue_answer *answer, struct rp_span name, char *out, size_t size)
-{
-	if (answer->message)
-		snprintf(out, size, "%s", answer->message);
-	else if (answer->status == RP_Q_TOO_LARGE)
-		snprintf(out, size, "%s", rp_qstatus_text(answer->status));
-	else
-		snprintf(out, size, "queue \"%.*s\": %s", (int)name.length, (const char *)name.data,
-			rp_qstatus_text(answer->status));
-}
-
 Mvccpb__KeyValue *etcd_queue_kv(
 	struct etcd_arena *a, const struct rp_etcd_queue_answer *answer, struct rp_span key)
 {
@@ -153,7 +102,7 @@ int etcd_queue_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_op *op,
 }
 
 /* Checks that the caller may put a message with this tail into the queue. */
-static int check_destination(struct rp_etcd *e, struct rp_span queue, struct rp_span tail,
+static int check_destination(struct rp_etcd_service *e, struct rp_span queue, struct rp_span tail,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	uint8_t key[RP_CANONICAL_BYTES_MAX];
@@ -165,12 +114,12 @@ static int check_destination(struct rp_etcd *e, struct rp_span queue, struct rp_
 		*message = rp_key_reason_text(RP_KEY_REASON_NAME_LONG);
 		return RP_GRPC_INVALID_ARGUMENT;
 	}
-	return etcd_check(e, RP_ETCD_WRITE, (struct rp_span){key, (size_t)length},
+	return etcd_check(e->auth, RP_ETCD_WRITE, (struct rp_span){key, (size_t)length},
 		(struct rp_span){0}, caller, message);
 }
 
 /* Returns the reply queue in a queue's record, which is valid until the store changes. */
-static struct rp_span record_reply_to(struct rp_etcd *e, struct rp_span queue)
+static struct rp_span record_reply_to(struct rp_etcd_service *e, struct rp_span queue)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_dispatcher(queue, key, sizeof(key));
@@ -182,7 +131,7 @@ static struct rp_span record_reply_to(struct rp_etcd *e, struct rp_span queue)
 	return fields.reply_to;
 }
 
-int etcd_queue_check_destinations(struct rp_etcd *e, const struct rp_etcd_queue_op *op,
+int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_etcd_queue_op *op,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	struct rp_span value = op->value, queue = op->name;
@@ -192,7 +141,8 @@ int etcd_queue_check_destinations(struct rp_etcd *e, const struct rp_etcd_queue_
 	const char *why;
 	size_t head;
 
-	if (op->type != RP_ETCD_QUEUE_PUT || !(rp_etcd_auth_is_on(e) || etcd_policy_limits(e)))
+	if (op->type != RP_ETCD_QUEUE_PUT ||
+		!(rp_auth_is_enabled(e->auth) || etcd_policy_limits(e->auth)))
 		return RP_GRPC_OK;
 	/* A replay removes one head, which uncovers the next one for a later replay. */
 	for (unsigned count = 0; (head = rp_letter_head_read(value, origin)) > 0; count++) {
@@ -215,7 +165,7 @@ int etcd_queue_check_destinations(struct rp_etcd *e, const struct rp_etcd_queue_
 	return code;
 }
 
-int etcd_queue_check_record(struct rp_etcd *e, struct rp_span value,
+int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], end[RP_REGISTRY_KEY_BYTES_MAX];
@@ -230,37 +180,37 @@ int etcd_queue_check_record(struct rp_etcd *e, struct rp_span value,
 		fields.reply_to, (struct rp_span){(const uint8_t *)"", 0}, key, sizeof(key));
 	memcpy(end, key, length);
 	end[length - 1]++;
-	return etcd_check(e, RP_ETCD_WRITE, (struct rp_span){key, length},
+	return etcd_check(e->auth, RP_ETCD_WRITE, (struct rp_span){key, length},
 		(struct rp_span){end, length}, caller, message);
 }
 
-static void count_op(struct rp_etcd *e, enum rp_etcd_queue_op_type type)
+static void count_op(struct rp_etcd_service *e, enum rp_etcd_queue_op_type type)
 {
 	switch (type) {
 	case RP_ETCD_QUEUE_PUT:
-		e->stats.queue_puts++;
+		e->rpc->stats.queue_puts++;
 		break;
 	case RP_ETCD_QUEUE_ACK:
-		e->stats.queue_acks++;
+		e->rpc->stats.queue_acks++;
 		break;
 	case RP_ETCD_QUEUE_GET:
-		e->stats.queue_gets++;
+		e->rpc->stats.queue_gets++;
 		break;
 	case RP_ETCD_QUEUE_REJECT:
-		e->stats.queue_rejects++;
+		e->rpc->stats.queue_rejects++;
 		break;
 	case RP_ETCD_QUEUE_CANCEL:
-		e->stats.queue_cancels++;
+		e->rpc->stats.queue_cancels++;
 		break;
 	}
 }
 
 /* take: request. */
-static void queue_one(struct rp_etcd *e, struct rp_grpc_call *call, ProtobufCMessage *request,
-	enum etcd_call_kind kind, const struct rp_kv_op *op, const struct rp_route_key *key,
-	struct rp_span spelled)
+static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	ProtobufCMessage *request, enum etcd_call_kind kind, const struct rp_kv_op *op,
+	const struct rp_route_key *key, struct rp_span spelled)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	struct rp_etcd_queue_op queue_op;
 	const char *message;
 	int code = etcd_queue_op_of(&queue_op, op, key, &caller, &message);
@@ -278,21 +228,21 @@ static void queue_one(struct rp_etcd *e, struct rp_grpc_call *call, ProtobufCMes
 	if (!c)
 		return;
 	c->key = spelled;
-	c->ops = etcd_arena_get(&c->arena, sizeof(c->ops[0]));
+	c->ops = etcd_arena_get(&c->base.arena, sizeof(c->ops[0]));
 	*c->ops = queue_op;
 	c->op_count = 1;
 	etcd_call_queue(c);
 }
 
-void etcd_queue_put(struct rp_etcd *e, struct rp_grpc_call *call, Etcdserverpb__PutRequest *request,
-	const struct rp_route_key *key)
+void etcd_queue_put(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	Etcdserverpb__PutRequest *request, const struct rp_route_key *key)
 {
 	struct rp_kv_op op = {.type = RP_KV_OP_PUT, .put = etcd_put_of(request)};
 
 	queue_one(e, call, &request->base, ETCD_CALL_QUEUE_PUT, &op, key, op.put.key);
 }
 
-void etcd_queue_delete(struct rp_etcd *e, struct rp_grpc_call *call,
+void etcd_queue_delete(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__DeleteRangeRequest *request, const struct rp_route_key *key)
 {
 	struct rp_kv_op op = {.type = RP_KV_OP_DELETE, .del = etcd_delete_of(request)};
@@ -300,7 +250,7 @@ void etcd_queue_delete(struct rp_etcd *e, struct rp_grpc_call *call,
 	queue_one(e, call, &request->base, ETCD_CALL_QUEUE_ACK, &op, key, op.del.key);
 }
 
-void etcd_queue_get(struct rp_etcd *e, struct rp_grpc_call *call,
+void etcd_queue_get(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__RangeRequest *request, const struct rp_route_key *key)
 {
 	struct rp_kv_op op = {.type = RP_KV_OP_RANGE, .range = etcd_range_of(request)};
@@ -310,20 +260,21 @@ void etcd_queue_get(struct rp_etcd *e, struct rp_grpc_call *call,
 
 static void answer_get(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
 {
-	const Etcdserverpb__RangeRequest *request = (const Etcdserverpb__RangeRequest *)c->request;
+	const Etcdserverpb__RangeRequest *request =
+		(const Etcdserverpb__RangeRequest *)c->base.request;
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
 
-	m.header = etcd_header_in(&c->arena, c->e, rp_kv_revision(c->e->kv));
+	m.header = etcd_header_in(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
 	if (answer->has_message) {
 		m.count = 1;
-		kv = etcd_queue_kv(&c->arena, answer, c->key);
+		kv = etcd_queue_kv(&c->base.arena, answer, c->key);
 		if (request->keys_only)
 			kv->value = (ProtobufCBinaryData){0};
 		m.kvs = &kv;
 		m.n_kvs = !request->count_only;
 	}
-	etcd_call_reply(c, &m.base);
+	rp_call_reply(&c->base, &m.base);
 }
 
 static void answer_ack(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
@@ -331,47 +282,45 @@ static void answer_ack(struct etcd_call *c, const struct rp_etcd_queue_answer *a
 	Etcdserverpb__DeleteRangeResponse m = ETCDSERVERPB__DELETE_RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
 
-	m.header = etcd_header_in(&c->arena, c->e, rp_kv_revision(c->e->kv));
+	m.header = etcd_header_in(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
 	m.deleted = answer->deleted;
 	if (answer->has_message) {
-		kv = etcd_queue_kv(&c->arena, answer, c->key);
+		kv = etcd_queue_kv(&c->base.arena, answer, c->key);
 		m.prev_kvs = &kv;
 		m.n_prev_kvs = 1;
 	}
-	etcd_call_reply(c, &m.base);
+	rp_call_reply(&c->base, &m.base);
 }
 
 static void answer_put(struct etcd_call *c)
 {
 	Etcdserverpb__PutResponse m = ETCDSERVERPB__PUT_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->arena, c->e, rp_kv_revision(c->e->kv));
-	etcd_call_reply(c, &m.base);
+	m.header = etcd_header_in(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
+	rp_call_reply(&c->base, &m.base);
 }
 
-void rp_etcd_queue_answer(
-	struct rp_etcd *e, uint64_t token, const struct rp_etcd_queue_answer *answer)
+void rp_etcd_service_answer(
+	struct rp_etcd_service *e, uint64_t token, const struct rp_etcd_queue_answer *answer)
 {
 	struct etcd_call *c;
 	int code = rp_etcd_qstatus_code(answer->status);
 	char text[512];
 
-	if (etcd_work_answer(e, token, answer))
-		return;
 	c = etcd_call_find(e, token);
 	if (!c)
 		return;
-	if (c->kind == ETCD_CALL_QUEUE_TXN) {
-		etcd_queue_txn_answer(c, answer);
+	if (c->on_answer) {
+		c->on_answer(c, answer);
 		return;
 	}
 	/* A reject of a message that is not there any more is no success for who sent it. */
 	if (answer->status == RP_Q_NOT_FOUND && c->kind == ETCD_CALL_QUEUE_PUT)
 		code = RP_GRPC_NOT_FOUND;
 	if (code != RP_GRPC_OK) {
-		e->stats.queue_refused++;
+		e->rpc->stats.queue_refused++;
 		etcd_qstatus_text(answer, c->ops[0].name, text, sizeof(text));
-		etcd_call_fail(c, code, text);
+		rp_call_fail(&c->base, code, text);
 	} else if (c->kind == ETCD_CALL_QUEUE_GET) {
 		answer_get(c, answer);
 	} else if (c->kind == ETCD_CALL_QUEUE_ACK) {

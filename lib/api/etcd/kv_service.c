@@ -9,15 +9,6 @@
 
 #define TEXT_TOO_LARGE "etcdserver: request is too large"
 
-void etcd_key_reason(const struct rp_route_key *k, char *out, size_t size)
-{
-	snprintf(out, size,
-		"%s; expected /q/{queue}, /q/{queue}/p/{tail}, /q/{queue}/c/{uuid} or the key of "
-		"a delivered message",
-		rp_key_reason_text(
-			k->kind == RP_KEY_SINK ? RP_KEY_REASON_CLICKHOUSE_CONSUMER : k->reason));
-}
-
 static void refuse_key(struct rp_grpc_call *call, const struct rp_route_key *k)
 {
 	char text[256];
@@ -26,47 +17,39 @@ static void refuse_key(struct rp_grpc_call *call, const struct rp_route_key *k)
 	etcd_refuse(call, RP_GRPC_INVALID_ARGUMENT, text);
 }
 
-struct rp_span etcd_canonical(struct etcd_arena *a, const struct rp_route_key *k)
-{
-	uint8_t *key = etcd_arena_get(a, RP_REGISTRY_KEY_BYTES_MAX);
-	int length = rp_route_key_canonical(k, key, RP_REGISTRY_KEY_BYTES_MAX);
-
-	return (struct rp_span){.data = key, .length = length > 0 ? (size_t)length : 0};
-}
-
 static void parse(struct rp_route_key *k, struct rp_span key)
 {
 	rp_route_key_parse(k, key.data, key.length);
 }
 
 /* A write may be too large, or come too late. */
-static bool write_refused(struct rp_etcd *e, struct rp_grpc_call *call, size_t length)
+static bool write_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, size_t length)
 {
-	if (etcd_stopped(e, call))
+	if (etcd_stopped(e->rpc, call))
 		return true;
-	if (length <= e->config.request_bytes_max)
+	if (length <= e->rpc->config.request_bytes_max)
 		return false;
 	etcd_refuse(call, RP_GRPC_INVALID_ARGUMENT, TEXT_TOO_LARGE);
 	return true;
 }
 
-static bool access_refused(struct rp_etcd *e, struct rp_grpc_call *call, enum rp_etcd_access access,
-	struct rp_span key, struct rp_span end)
+static bool access_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	enum rp_etcd_access access, struct rp_span key, struct rp_span end)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	const char *message = NULL;
-	int code = etcd_check(e, access, key, end, &caller, &message);
+	int code = etcd_check(e->auth, access, key, end, &caller, &message);
 
 	if (code != RP_GRPC_OK)
 		etcd_refuse(call, code, message);
 	return code != RP_GRPC_OK;
 }
 
-static bool lease_refused(struct rp_etcd *e, struct rp_grpc_call *call, int64_t lease)
+static bool lease_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, int64_t lease)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	const char *message = NULL;
-	int code = etcd_auth_check_lease(e, RP_ETCD_WRITE, lease, &caller, &message);
+	int code = etcd_auth_check_lease(e->auth, RP_ETCD_WRITE, lease, &caller, &message);
 
 	if (code != RP_GRPC_OK)
 		etcd_refuse(call, code, message);
@@ -84,8 +67,8 @@ static uint64_t range_bytes(const struct rp_kv_range_result *result)
 	return bytes;
 }
 
-static void range_answer(
-	struct rp_etcd *e, struct rp_grpc_call *call, struct rp_kv_range *r, struct rp_span spelled)
+static void range_answer(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	struct rp_kv_range *r, struct rp_span spelled)
 {
 	struct etcd_arena a = {0};
 	bool alias = etcd_alias_range(&a, &r->key, &r->end);
@@ -105,24 +88,24 @@ static void range_answer(
 	m = etcd_range_response(&a, &result, spelled);
 	for (size_t i = 0; alias && i < m->n_kvs; i++)
 		etcd_alias_key(&a, &m->kvs[i]->key);
-	m->header = etcd_header_in(&a, e, rp_kv_revision(e->kv));
+	m->header = etcd_header_in(&a, e->rpc, rp_kv_revision(e->kv));
 	etcd_reply(call, &m->base);
 	etcd_arena_free(&a);
 	rp_kv_range_result_clear(&result);
 }
 
 /* Messages are never stored under the key that produces them: there is nothing to see. */
-static void range_nothing(struct rp_etcd *e, struct rp_grpc_call *call)
+static void range_nothing(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(e, rp_kv_revision(e->kv));
+	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
 
 	m.header = &h;
 	etcd_reply(call, &m.base);
 }
 
 /* True when the request now belongs to a queue operation. */
-static bool range_dispatch(struct rp_etcd *e, struct rp_grpc_call *call,
+static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__RangeRequest *request, struct rp_kv_range *r)
 {
 	struct rp_span spelled = {0};
@@ -161,15 +144,15 @@ static bool range_dispatch(struct rp_etcd *e, struct rp_grpc_call *call,
 
 static void on_range(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__RangeRequest *m =
-		etcd_unpack(e, call, &etcdserverpb__range_request__descriptor, data, length);
+		etcd_unpack(e->rpc, call, &etcdserverpb__range_request__descriptor, data, length);
 	struct rp_kv_range r;
 	enum rp_kv_error error;
 
 	if (!m)
 		return;
-	e->stats.ranges++;
+	e->rpc->stats.ranges++;
 	r = etcd_range_of(m);
 	error = rp_kv_range_check(&r);
 	if (error)
@@ -181,56 +164,22 @@ static void on_range(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 }
 
 const struct rp_grpc_call_ops etcd_range_ops = {
-	.on_message = on_range, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_range, .on_cancel = rp_call_on_cancel};
 
 /* ---- writes ---- */
-
-static void propose_done(
-	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
-{
-	struct etcd_call *c = done_ctx;
-	struct rp_etcd *e = c->e;
-	Etcdserverpb__PutResponse *put;
-	Etcdserverpb__DeleteRangeResponse *del;
-	Etcdserverpb__TxnResponse *txn;
-
-	if (status != RP_GRPC_OK) {
-		etcd_call_fail(c, status, message);
-	} else if (r->error) {
-		etcd_call_fail(c, etcd_kv_code(r->error), rp_kv_error_text(r->error));
-	} else if (c->kind == ETCD_CALL_PUT) {
-		put = etcd_put_response(
-			&c->arena, r->txn.op_count > 0 ? r->txn.ops[0].put.prev : NULL, c->key);
-		put->header = etcd_header_in(&c->arena, e, r->revision);
-		etcd_call_reply(c, &put->base);
-	} else if (c->kind == ETCD_CALL_DELETE) {
-		del = etcd_delete_response(&c->arena, &r->txn.ops[0], c->key);
-		del->header = etcd_header_in(&c->arena, e, r->revision);
-		etcd_call_reply(c, &del->base);
-	} else {
-		txn = etcd_txn_response(&c->arena, &r->txn, c->asked);
-		txn->header = etcd_header_in(&c->arena, e, r->revision);
-		etcd_call_reply(c, &txn->base);
-	}
-}
-
-void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn)
-{
-	c->e->backend->propose(c->e->backend->ctx, txn, propose_done, c);
-}
 
 /* One operation of the store, on its own. */
 static void write_one(struct etcd_call *c, struct rp_kv_op op)
 {
-	struct rp_kv_op *ops = etcd_arena_get(&c->arena, sizeof(ops[0]));
-	struct rp_kv_txn *t = etcd_arena_get(&c->arena, sizeof(*t));
+	struct rp_kv_op *ops = etcd_arena_get(&c->base.arena, sizeof(ops[0]));
+	struct rp_kv_txn *t = etcd_arena_get(&c->base.arena, sizeof(*t));
 
 	*ops = op;
 	t->success = ops;
 	t->success_count = 1;
 	t->single = true;
-	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->call);
-	etcd_propose(c, etcd_txn_split(&c->arena, t));
+	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->base.call);
+	etcd_propose(c, etcd_txn_split(&c->base.arena, t));
 }
 
 /* A put or delete of a record's key; `value.data` NULL deletes. */
@@ -238,7 +187,7 @@ static void write_record(struct etcd_call *c, const struct rp_route_key *key, st
 {
 	const struct rp_etcd_backend *b = c->e->backend;
 	bool put = op.type == RP_KV_OP_PUT;
-	struct rp_etcd_caller caller = etcd_caller_of(c->e, c->call);
+	struct rp_etcd_caller caller = etcd_caller_of(c->e->auth, c->base.call);
 	struct rp_span value = {0};
 	const char *message = NULL;
 	int code = RP_GRPC_OK;
@@ -246,7 +195,7 @@ static void write_record(struct etcd_call *c, const struct rp_route_key *key, st
 	if (put && key->kind == RP_KEY_DISPATCHER)
 		code = etcd_queue_check_record(c->e, op.put.value, &caller, &message);
 	if (code != RP_GRPC_OK) {
-		etcd_call_fail(c, code, message);
+		rp_call_fail(&c->base, code, message);
 		return;
 	}
 	c->key = put ? op.put.key : op.del.key;
@@ -256,19 +205,19 @@ static void write_record(struct etcd_call *c, const struct rp_route_key *key, st
 				.data = op.put.value.data ? op.put.value.data : (const uint8_t *)"",
 				.length = op.put.value.length};
 		b->record_write(b->ctx, key, value, put ? op.put.lease : 0,
-			put ? op.put.prev_kv : op.del.prev_kv, &caller, propose_done, c);
+			put ? op.put.prev_kv : op.del.prev_kv, &caller, etcd_write_done, c);
 		return;
 	}
 	if (put)
-		op.put.key = etcd_canonical(&c->arena, key);
+		op.put.key = etcd_canonical(&c->base.arena, key);
 	else
-		op.del.key = etcd_canonical(&c->arena, key);
+		op.del.key = etcd_canonical(&c->base.arena, key);
 	write_one(c, op);
 }
 
 /* take: the request, which becomes the call's or a queue operation's. */
-static void write_dispatch(
-	struct rp_etcd *e, struct rp_grpc_call *call, ProtobufCMessage *request, struct rp_kv_op op)
+static void write_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	ProtobufCMessage *request, struct rp_kv_op op)
 {
 	bool put = op.type == RP_KV_OP_PUT;
 	struct rp_route_key key = {.kind = RP_KEY_ORDINARY};
@@ -306,15 +255,15 @@ static void write_dispatch(
 
 static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__PutRequest *m =
-		etcd_unpack(e, call, &etcdserverpb__put_request__descriptor, data, length);
+		etcd_unpack(e->rpc, call, &etcdserverpb__put_request__descriptor, data, length);
 	struct rp_kv_put p;
 	enum rp_kv_error error;
 
 	if (!m)
 		return;
-	e->stats.puts++;
+	e->rpc->stats.puts++;
 	p = etcd_put_of(m);
 	error = rp_kv_put_check(&p);
 	if (error) {
@@ -331,20 +280,19 @@ static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	etcd_unpacked_free(&m->base);
 }
 
-const struct rp_grpc_call_ops etcd_put_ops = {
-	.on_message = on_put, .on_cancel = etcd_call_on_cancel};
+const struct rp_grpc_call_ops etcd_put_ops = {.on_message = on_put, .on_cancel = rp_call_on_cancel};
 
 static void on_delete(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	Etcdserverpb__DeleteRangeRequest *m =
-		etcd_unpack(e, call, &etcdserverpb__delete_range_request__descriptor, data, length);
+	struct rp_etcd_service *e = ctx;
+	Etcdserverpb__DeleteRangeRequest *m = etcd_unpack(
+		e->rpc, call, &etcdserverpb__delete_range_request__descriptor, data, length);
 	struct rp_kv_delete d;
 	enum rp_kv_error error;
 
 	if (!m)
 		return;
-	e->stats.deletes++;
+	e->rpc->stats.deletes++;
 	d = etcd_delete_of(m);
 	error = rp_kv_delete_check(&d);
 	if (error) {
@@ -364,14 +312,14 @@ static void on_delete(struct rp_grpc_call *call, const uint8_t *data, size_t len
 }
 
 const struct rp_grpc_call_ops etcd_delete_ops = {
-	.on_message = on_delete, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_delete, .on_cancel = rp_call_on_cancel};
 
 /* ---- Compact ---- */
 
-static void compact_answer(struct rp_etcd *e, struct rp_grpc_call *call)
+static void compact_answer(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	Etcdserverpb__CompactionResponse m = ETCDSERVERPB__COMPACTION_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(e, rp_kv_revision(e->kv));
+	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
 
 	m.header = &h;
 	etcd_reply(call, &m.base);
@@ -379,15 +327,15 @@ static void compact_answer(struct rp_etcd *e, struct rp_grpc_call *call)
 
 static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	Etcdserverpb__CompactionRequest *m =
-		etcd_unpack(e, call, &etcdserverpb__compaction_request__descriptor, data, length);
+	struct rp_etcd_service *e = ctx;
+	Etcdserverpb__CompactionRequest *m = etcd_unpack(
+		e->rpc, call, &etcdserverpb__compaction_request__descriptor, data, length);
 	enum rp_kv_error error;
 	struct etcd_call *c;
 
 	if (!m)
 		return;
-	e->stats.compactions++;
+	e->rpc->stats.compactions++;
 	error = rp_kv_alarm_active(e->kv, RP_KV_ALARM_CORRUPT) ? RP_KV_CORRUPT
 							       : rp_kv_compact(e->kv, m->revision);
 	if (error) {
@@ -403,4 +351,19 @@ static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t le
 }
 
 const struct rp_grpc_call_ops etcd_compact_ops = {
-	.on_message = on_compact, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_compact, .on_cancel = rp_call_on_cancel};
+
+void etcd_compactions_run(struct rp_etcd_service *e)
+{
+	struct rp_list *n;
+
+	if (rp_list_empty(&e->compactions) || !rp_kv_compact_done(e->kv))
+		return;
+	while ((n = rp_list_pop_front(&e->compactions))) {
+		struct etcd_call *c = rp_list_entry(n, struct etcd_call, link);
+		Etcdserverpb__CompactionResponse m = ETCDSERVERPB__COMPACTION_RESPONSE__INIT;
+
+		m.header = etcd_header_in(&c->base.arena, e->rpc, rp_kv_revision(e->kv));
+		rp_call_reply(&c->base, &m.base);
+	}
+}

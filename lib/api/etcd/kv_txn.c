@@ -13,7 +13,7 @@
 
 /* What a txn's keys are. */
 struct txn_scan {
-	struct rp_etcd *e;
+	struct rp_etcd_service *e;
 	struct etcd_arena *arena;
 	struct rp_span queue; /* name of the first queue met */
 	bool has_queue, has_write;
@@ -185,9 +185,9 @@ static enum rp_kv_error guard_run(struct etcd_call *c)
 	struct rp_kv_writer writer = {0};
 
 	guard.success = only_ranges(
-		&c->arena, c->asked->success, c->asked->success_count, &guard.success_count);
+		&c->base.arena, c->asked->success, c->asked->success_count, &guard.success_count);
 	guard.failure = only_ranges(
-		&c->arena, c->asked->failure, c->asked->failure_count, &guard.failure_count);
+		&c->base.arena, c->asked->failure, c->asked->failure_count, &guard.failure_count);
 	return rp_kv_apply(c->e->kv, &guard, &writer, &c->guard);
 }
 
@@ -199,49 +199,10 @@ static bool is_queue_op(const struct rp_kv_op *op, struct rp_route_key *k)
 	return rp_route_key_is_traffic(k);
 }
 
-static void queue_txn(struct etcd_call *c)
-{
-	struct rp_etcd *e = c->e;
-	struct rp_etcd_caller caller = etcd_caller_of(e, c->call);
-	enum rp_kv_error error = guard_run(c);
-	const struct rp_kv_op *ops;
-	struct rp_route_key k;
-	const char *message;
-	uint32_t count;
-	int code;
-
-	if (error) {
-		etcd_call_fail(c, etcd_kv_code(error), rp_kv_error_text(error));
-		return;
-	}
-	ops = chosen(c, &count);
-	c->ops = etcd_arena_get(&c->arena, count * sizeof(c->ops[0]));
-	for (uint32_t i = 0; i < count; i++) {
-		if (!is_queue_op(&ops[i], &k))
-			continue;
-		code = etcd_queue_op_of(&c->ops[c->op_count], &ops[i], &k, &caller, &message);
-		if (code == RP_GRPC_OK)
-			code = etcd_queue_check_destinations(
-				e, &c->ops[c->op_count], &caller, &message);
-		c->op_count++;
-		if (code != RP_GRPC_OK) {
-			etcd_call_fail(c, code, message);
-			return;
-		}
-	}
-	if (c->op_count == 0)
-		etcd_queue_txn_answer(c, NULL);
-	else if (c->op_count > 1)
-		etcd_call_fail(c, RP_GRPC_INVALID_ARGUMENT,
-			"queue key: a txn with more than one queue operation is not supported");
-	else
-		etcd_call_queue(c);
-}
-
 static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struct rp_kv_op *op,
 	const struct rp_etcd_queue_answer *answer, int64_t revision)
 {
-	Etcdserverpb__ResponseOp *out = etcd_arena_get(&c->arena, sizeof(*out));
+	Etcdserverpb__ResponseOp *out = etcd_arena_get(&c->base.arena, sizeof(*out));
 	struct rp_kv_range_result none = {0};
 	struct rp_kv_op_result deleted = {.type = RP_KV_OP_DELETE};
 	Mvccpb__KeyValue *kv = NULL;
@@ -249,29 +210,29 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 
 	etcdserverpb__response_op__init(out);
 	if (answer->has_message)
-		kv = etcd_queue_kv(&c->arena, answer, key);
+		kv = etcd_queue_kv(&c->base.arena, answer, key);
 	if (op->type == RP_KV_OP_PUT) {
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_PUT;
-		out->response_put = etcd_put_response(&c->arena, NULL, key);
-		out->response_put->header = etcd_header_part(&c->arena, revision);
+		out->response_put = etcd_put_response(&c->base.arena, NULL, key);
+		out->response_put->header = etcd_header_part(&c->base.arena, revision);
 	} else if (op->type == RP_KV_OP_DELETE) {
 		Etcdserverpb__DeleteRangeResponse *m;
 
 		deleted.del.deleted = answer->deleted;
-		m = etcd_delete_response(&c->arena, &deleted, key);
-		m->header = etcd_header_part(&c->arena, revision);
+		m = etcd_delete_response(&c->base.arena, &deleted, key);
+		m->header = etcd_header_part(&c->base.arena, revision);
 		if (kv) {
-			m->prev_kvs = etcd_arena_get(&c->arena, sizeof(m->prev_kvs[0]));
+			m->prev_kvs = etcd_arena_get(&c->base.arena, sizeof(m->prev_kvs[0]));
 			m->prev_kvs[m->n_prev_kvs++] = kv;
 		}
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_DELETE_RANGE;
 		out->response_delete_range = m;
 	} else {
-		Etcdserverpb__RangeResponse *m = etcd_range_response(&c->arena, &none, key);
+		Etcdserverpb__RangeResponse *m = etcd_range_response(&c->base.arena, &none, key);
 
-		m->header = etcd_header_part(&c->arena, revision);
+		m->header = etcd_header_part(&c->base.arena, revision);
 		if (kv) {
-			m->kvs = etcd_arena_get(&c->arena, sizeof(m->kvs[0]));
+			m->kvs = etcd_arena_get(&c->base.arena, sizeof(m->kvs[0]));
 			m->kvs[m->n_kvs++] = kv;
 			m->count = 1;
 		}
@@ -287,29 +248,29 @@ static bool answer_refuses(enum rp_qstatus status)
 	return status != RP_Q_OK && status != RP_Q_NOT_FOUND;
 }
 
-void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
+static void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
 {
 	int64_t revision = rp_kv_revision(c->e->kv);
-	Etcdserverpb__TxnResponse *plain, *m = etcd_arena_get(&c->arena, sizeof(*m));
+	Etcdserverpb__TxnResponse *plain, *m = etcd_arena_get(&c->base.arena, sizeof(*m));
 	struct rp_kv_txn reads = {0};
 	uint32_t op_count, next_read = 0;
 	const struct rp_kv_op *ops = chosen(c, &op_count);
 	char text[512];
 
 	if (answer && answer_refuses(answer->status)) {
-		c->e->stats.queue_refused++;
+		c->e->rpc->stats.queue_refused++;
 		etcd_qstatus_text(answer, c->ops[0].name, text, sizeof(text));
-		etcd_call_fail(c, rp_etcd_qstatus_code(answer->status), text);
+		rp_call_fail(&c->base, rp_etcd_qstatus_code(answer->status), text);
 		return;
 	}
-	reads.success = only_ranges(&c->arena, ops, op_count, &reads.success_count);
+	reads.success = only_ranges(&c->base.arena, ops, op_count, &reads.success_count);
 	reads.failure = reads.success;
 	reads.failure_count = reads.success_count;
-	plain = etcd_txn_response(&c->arena, &c->guard.txn, &reads);
+	plain = etcd_txn_response(&c->base.arena, &c->guard.txn, &reads);
 	etcdserverpb__txn_response__init(m);
-	m->header = etcd_header_in(&c->arena, c->e, revision);
+	m->header = etcd_header_in(&c->base.arena, c->e->rpc, revision);
 	m->succeeded = c->guard.txn.succeeded;
-	m->responses = etcd_arena_get(&c->arena, op_count * sizeof(m->responses[0]));
+	m->responses = etcd_arena_get(&c->base.arena, op_count * sizeof(m->responses[0]));
 	for (uint32_t i = 0; i < op_count; i++) {
 		struct rp_route_key k;
 
@@ -318,20 +279,60 @@ void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queue_answe
 				? queue_response(c, &ops[i], answer, revision)
 				: plain->responses[next_read++];
 	}
-	etcd_call_reply(c, &m->base);
+	rp_call_reply(&c->base, &m->base);
+}
+
+static void queue_txn(struct etcd_call *c)
+{
+	struct rp_etcd_service *e = c->e;
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, c->base.call);
+	enum rp_kv_error error = guard_run(c);
+	const struct rp_kv_op *ops;
+	struct rp_route_key k;
+	const char *message;
+	uint32_t count;
+	int code;
+
+	if (error) {
+		rp_call_fail(&c->base, etcd_kv_code(error), rp_kv_error_text(error));
+		return;
+	}
+	ops = chosen(c, &count);
+	c->ops = etcd_arena_get(&c->base.arena, count * sizeof(c->ops[0]));
+	for (uint32_t i = 0; i < count; i++) {
+		if (!is_queue_op(&ops[i], &k))
+			continue;
+		code = etcd_queue_op_of(&c->ops[c->op_count], &ops[i], &k, &caller, &message);
+		if (code == RP_GRPC_OK)
+			code = etcd_queue_check_destinations(
+				e, &c->ops[c->op_count], &caller, &message);
+		c->op_count++;
+		if (code != RP_GRPC_OK) {
+			rp_call_fail(&c->base, code, message);
+			return;
+		}
+	}
+	c->on_answer = etcd_queue_txn_answer;
+	if (c->op_count == 0)
+		etcd_queue_txn_answer(c, NULL);
+	else if (c->op_count > 1)
+		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT,
+			"queue key: a txn with more than one queue operation is not supported");
+	else
+		etcd_call_queue(c);
 }
 
 /* ---- Txn ---- */
 
 static void txn_dispatch(struct etcd_call *c, struct rp_kv_txn *t)
 {
-	struct txn_scan s = {.e = c->e, .arena = &c->arena};
+	struct txn_scan s = {.e = c->e, .arena = &c->base.arena};
 
 	scan_txn(&s, t, 0);
 	if (!s.fault && s.has_queue && s.has_write)
 		s.fault = "queue key: a txn cannot mix queue operations with writes of keys";
 	if (s.fault) {
-		etcd_call_fail(c, RP_GRPC_INVALID_ARGUMENT, s.fault);
+		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, s.fault);
 		return;
 	}
 	c->asked = t;
@@ -339,7 +340,7 @@ static void txn_dispatch(struct etcd_call *c, struct rp_kv_txn *t)
 		c->kind = ETCD_CALL_QUEUE_TXN;
 		queue_txn(c);
 	} else {
-		etcd_propose(c, etcd_txn_split(&c->arena, t));
+		etcd_propose(c, etcd_txn_split(&c->base.arena, t));
 	}
 }
 
@@ -351,43 +352,45 @@ static void txn_read_only(struct etcd_call *c, const struct rp_kv_txn *t)
 	Etcdserverpb__TxnResponse *m;
 
 	if (error) {
-		etcd_call_fail(c, etcd_kv_code(error), rp_kv_error_text(error));
+		rp_call_fail(&c->base, etcd_kv_code(error), rp_kv_error_text(error));
 		return;
 	}
-	m = etcd_txn_response(&c->arena, &r.txn, t);
-	m->header = etcd_header_in(&c->arena, c->e, r.revision);
-	etcd_call_reply(c, &m->base);
+	m = etcd_txn_response(&c->base.arena, &r.txn, t);
+	m->header = etcd_header_in(&c->base.arena, c->e->rpc, r.revision);
+	rp_call_reply(&c->base, &m->base);
 	rp_kv_result_clear(&r);
 }
 
 static void txn_run(struct etcd_call *c, size_t length)
 {
-	struct rp_etcd *e = c->e;
-	struct rp_etcd_caller caller = etcd_caller_of(e, c->call);
-	struct rp_kv_txn *t = etcd_txn_of(&c->arena, (const Etcdserverpb__TxnRequest *)c->request);
+	struct rp_etcd_service *e = c->e;
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, c->base.call);
+	struct rp_kv_txn *t =
+		etcd_txn_of(&c->base.arena, (const Etcdserverpb__TxnRequest *)c->base.request);
 	enum rp_kv_error error = rp_kv_txn_check(t, rp_kv_txn_ops_max(e->kv));
 	bool read_only = !error && rp_kv_txn_is_read_only(t);
 	const char *message = NULL;
 	int code;
 
-	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->call);
+	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->base.call);
 	if (error) {
-		etcd_call_fail(c, etcd_kv_code(error), rp_kv_error_text(error));
-	} else if (e->stopped && !read_only) {
-		etcd_call_fail(c, RP_GRPC_UNAVAILABLE, "etcdserver: server stopped");
-	} else if (length > e->config.request_bytes_max && !read_only) {
-		etcd_call_fail(c, RP_GRPC_INVALID_ARGUMENT, "etcdserver: request is too large");
-	} else if ((code = etcd_check_txn(e, t, &caller, &message)) != RP_GRPC_OK) {
-		etcd_call_fail(c, code, message);
+		rp_call_fail(&c->base, etcd_kv_code(error), rp_kv_error_text(error));
+	} else if (e->rpc->stopped && !read_only) {
+		rp_call_fail(&c->base, RP_GRPC_UNAVAILABLE, "etcdserver: server stopped");
+	} else if (length > e->rpc->config.request_bytes_max && !read_only) {
+		rp_call_fail(
+			&c->base, RP_GRPC_INVALID_ARGUMENT, "etcdserver: request is too large");
+	} else if ((code = etcd_check_txn(e->auth, t, &caller, &message)) != RP_GRPC_OK) {
+		rp_call_fail(&c->base, code, message);
 	} else if ((message = etcd_broadcast_txn_refusal(e->backend, t))) {
-		etcd_call_fail(c, RP_GRPC_FAILED_PRECONDITION, message);
+		rp_call_fail(&c->base, RP_GRPC_FAILED_PRECONDITION, message);
 	} else if (read_only) {
-		struct txn_scan s = {.e = e, .arena = &c->arena};
+		struct txn_scan s = {.e = e, .arena = &c->base.arena};
 
 		scan_txn(&s, t, 0);
 		c->asked = t;
 		if (s.fault) {
-			etcd_call_fail(c, RP_GRPC_INVALID_ARGUMENT, s.fault);
+			rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, s.fault);
 		} else if (s.has_queue) {
 			c->kind = ETCD_CALL_QUEUE_TXN;
 			queue_txn(c);
@@ -400,7 +403,7 @@ static void txn_run(struct etcd_call *c, size_t length)
 }
 
 /* Refuses a caller who has not logged in. As in etcd, an empty txn needs no user. */
-static bool txn_needs_login(struct rp_etcd *e, struct rp_grpc_call *call, size_t length)
+static bool txn_needs_login(struct rp_etcd_service *e, struct rp_grpc_call *call, size_t length)
 {
 	const char *message = NULL;
 	struct rp_etcd_caller caller;
@@ -408,8 +411,8 @@ static bool txn_needs_login(struct rp_etcd *e, struct rp_grpc_call *call, size_t
 
 	if (length == 0 || rp_grpc_conn_has_user(rp_grpc_call_conn(call)))
 		return false;
-	caller = etcd_caller_of(e, call);
-	code = etcd_auth_require(e, &caller, false, &message);
+	caller = etcd_caller_of(e->auth, call);
+	code = etcd_auth_require(e->auth, &caller, false, &message);
 	if (code != RP_GRPC_OK)
 		etcd_refuse(call, code, message);
 	return code != RP_GRPC_OK;
@@ -417,26 +420,26 @@ static bool txn_needs_login(struct rp_etcd *e, struct rp_grpc_call *call, size_t
 
 static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	uint32_t ops_max = rp_kv_txn_ops_max(e->kv), total = etcd_txn_total_max(e);
+	struct rp_etcd_service *e = ctx;
+	uint32_t ops_max = rp_kv_txn_ops_max(e->kv), total = etcd_txn_total_max(e->rpc);
 	struct rp_span bytes = {.data = data, .length = length};
 	Etcdserverpb__TxnRequest *m;
 	struct etcd_call *c;
 
-	e->stats.txns++;
+	e->rpc->stats.txns++;
 	if (txn_needs_login(e, call, length))
 		return;
 	switch (etcd_wire_txn_shape(bytes, ops_max, RP_MIN(ops_max, ETCD_TXN_DEPTH_MAX), &total)) {
 	case ETCD_TXN_FINE:
 		break;
 	case ETCD_TXN_MALFORMED:
-		etcd_refuse_malformed(e, call, "TxnRequest");
+		etcd_refuse_malformed(e->rpc, call, "TxnRequest");
 		return;
 	case ETCD_TXN_TOO_MANY:
 		etcd_refuse_kv(call, RP_KV_TOO_MANY_OPS);
 		return;
 	}
-	m = etcd_unpack(e, call, &etcdserverpb__txn_request__descriptor, data, length);
+	m = etcd_unpack(e->rpc, call, &etcdserverpb__txn_request__descriptor, data, length);
 	if (!m)
 		return;
 	c = etcd_call_new(e, call, ETCD_CALL_TXN, &m->base);
@@ -444,5 +447,4 @@ static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length
 		txn_run(c, length);
 }
 
-const struct rp_grpc_call_ops etcd_txn_ops = {
-	.on_message = on_txn, .on_cancel = etcd_call_on_cancel};
+const struct rp_grpc_call_ops etcd_txn_ops = {.on_message = on_txn, .on_cancel = rp_call_on_cancel};

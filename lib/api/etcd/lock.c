@@ -8,7 +8,7 @@ static void lock_won(struct etcd_contest *c)
 {
 	V3lockpb__LockResponse m = V3LOCKPB__LOCK_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->arena, c->e, c->header_revision);
+	m.header = etcd_header_in(&c->arena, c->e->rpc, c->header_revision);
 	m.key = etcd_bytes(c->key);
 	etcd_contest_reply(c, &m.base);
 }
@@ -18,13 +18,13 @@ static const struct etcd_contest_ops lock_ops = {
 
 static void on_lock(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	V3lockpb__LockRequest *m =
-		etcd_unpack(e, call, &v3lockpb__lock_request__descriptor, data, length);
+		etcd_unpack(e->rpc, call, &v3lockpb__lock_request__descriptor, data, length);
 
 	if (!m)
 		return;
-	e->stats.locks++;
+	e->rpc->stats.locks++;
 	etcd_contest_begin(e, call, &lock_ops, etcd_span(m->name), (struct rp_span){0}, m->lease);
 	etcd_unpacked_free(&m->base);
 }
@@ -35,34 +35,34 @@ const struct rp_grpc_call_ops etcd_lock_ops = {
 static void unlock_done(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct etcd_call *c = done_ctx;
+	struct rp_call *c = done_ctx;
 	V3lockpb__UnlockResponse m = V3LOCKPB__UNLOCK_RESPONSE__INIT;
 
 	if (status != RP_GRPC_OK || r->error) {
-		etcd_call_fail(c, RP_GRPC_UNKNOWN,
+		rp_call_fail(c, RP_GRPC_UNKNOWN,
 			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
 		return;
 	}
-	m.header = etcd_header_in(&c->arena, c->e, r->revision);
-	etcd_call_reply(c, &m.base);
+	m.header = etcd_header_in(&c->arena, c->rpc, r->revision);
+	rp_call_reply(c, &m.base);
 }
 
 static void on_unlock(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	V3lockpb__UnlockRequest *m =
-		etcd_unpack(e, call, &v3lockpb__unlock_request__descriptor, data, length);
+		etcd_unpack(e->rpc, call, &v3lockpb__unlock_request__descriptor, data, length);
 	struct rp_kv_txn *t;
 	struct rp_kv_op *op;
-	struct etcd_call *c;
+	struct rp_call *c;
 
 	if (!m)
 		return;
-	if (etcd_stopped(e, call)) {
+	if (etcd_stopped(e->rpc, call)) {
 		etcd_unpacked_free(&m->base);
 		return;
 	}
-	c = etcd_call_new(e, call, ETCD_CALL_LEASE, &m->base);
+	c = rp_call_new(e->rpc, call, &rp_call_plain, &m->base);
 	if (!c)
 		return;
 	op = etcd_arena_get(&c->arena, sizeof(*op));
@@ -71,10 +71,10 @@ static void on_unlock(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	t->success = op;
 	t->success_count = 1;
 	if (etcd_contest_write_refused(e, call, t))
-		etcd_call_free(c);
+		rp_call_free(c);
 	else
 		e->backend->propose(e->backend->ctx, t, unlock_done, c);
 }
 
 const struct rp_grpc_call_ops etcd_unlock_ops = {
-	.on_message = on_unlock, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_unlock, .on_cancel = rp_call_on_cancel};

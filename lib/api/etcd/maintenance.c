@@ -22,7 +22,7 @@ static const struct {
  * one flag for all members. While other members have an alarm, whether this node has it is in
  * `own`.
  */
-static bool alarm_is_own(const struct rp_etcd *e, size_t i)
+static bool alarm_is_own(const struct rp_etcd_service *e, size_t i)
 {
 	return e->alarms[i].count > 0 ? e->alarms[i].own
 				      : rp_kv_alarm_active(e->kv, alarms[i].alarm);
@@ -38,12 +38,12 @@ static uint32_t alarm_find(const struct etcd_alarm *a, uint64_t member)
 }
 
 /* False: there is no room for one more. */
-static bool alarm_activate(struct rp_etcd *e, size_t i, uint64_t member)
+static bool alarm_activate(struct rp_etcd_service *e, size_t i, uint64_t member)
 {
 	struct etcd_alarm *a = &e->alarms[i];
 	uint32_t at = alarm_find(a, member);
 
-	if (member == e->config.member_id) {
+	if (member == e->rpc->config.member_id) {
 		a->own = true;
 	} else if (at == a->count) {
 		if (a->count == ETCD_ALARM_MEMBERS_MAX)
@@ -57,15 +57,15 @@ static bool alarm_activate(struct rp_etcd *e, size_t i, uint64_t member)
 }
 
 /* False: the member has no such alarm. */
-static bool alarm_deactivate(struct rp_etcd *e, size_t i, uint64_t member)
+static bool alarm_deactivate(struct rp_etcd_service *e, size_t i, uint64_t member)
 {
 	struct etcd_alarm *a = &e->alarms[i];
 	uint32_t at = alarm_find(a, member);
-	bool was = member == e->config.member_id ? alarm_is_own(e, i) : at < a->count;
+	bool was = member == e->rpc->config.member_id ? alarm_is_own(e, i) : at < a->count;
 
 	if (!was)
 		return false;
-	if (member == e->config.member_id)
+	if (member == e->rpc->config.member_id)
 		a->own = false;
 	else
 		memmove(&a->members[at], &a->members[at + 1],
@@ -87,7 +87,7 @@ static void alarm_add(
 }
 
 /* All that are active, of one kind or of each. */
-static void alarms_list(const struct rp_etcd *e, struct etcd_arena *a,
+static void alarms_list(const struct rp_etcd_service *e, struct etcd_arena *a,
 	Etcdserverpb__AlarmResponse *m, enum rp_kv_alarm kind)
 {
 	m->alarms = etcd_arena_get(
@@ -96,13 +96,13 @@ static void alarms_list(const struct rp_etcd *e, struct etcd_arena *a,
 		if (kind != RP_KV_ALARM_NONE && kind != alarms[i].alarm)
 			continue;
 		if (alarm_is_own(e, i))
-			alarm_add(a, m, e->config.member_id, alarms[i].alarm);
+			alarm_add(a, m, e->rpc->config.member_id, alarms[i].alarm);
 		for (uint32_t n = 0; n < e->alarms[i].count; n++)
 			alarm_add(a, m, e->alarms[i].members[n], alarms[i].alarm);
 	}
 }
 
-static void status_errors(struct rp_etcd *e, struct etcd_arena *a,
+static void status_errors(struct rp_etcd_service *e, struct etcd_arena *a,
 	const struct rp_etcd_status *status, Etcdserverpb__StatusResponse *m)
 {
 	Etcdserverpb__AlarmResponse active = ETCDSERVERPB__ALARM_RESPONSE__INIT;
@@ -130,9 +130,9 @@ static void status_errors(struct rp_etcd *e, struct etcd_arena *a,
 
 static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__StatusRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__status_request__descriptor, data, length);
+		etcd_unpack(e->rpc, call, &etcdserverpb__status_request__descriptor, data, length);
 	Etcdserverpb__StatusResponse m = ETCDSERVERPB__STATUS_RESPONSE__INIT;
 	Etcdserverpb__DowngradeInfo downgrade = ETCDSERVERPB__DOWNGRADE_INFO__INIT;
 	int64_t revision = rp_kv_revision(e->kv);
@@ -144,7 +144,7 @@ static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t len
 		return;
 	e->backend->status(e->backend->ctx, &status);
 	rp_kv_stats_get(e->kv, &stats);
-	m.header = etcd_header_in(&a, e, revision);
+	m.header = etcd_header_in(&a, e->rpc, revision);
 	m.version = (char *)ETCD_VERSION;
 	m.storageversion = (char *)ETCD_VERSION_CLUSTER;
 	m.dbsize = (int64_t)RP_MAX(stats.bytes, (uint64_t)DB_BYTES_MIN);
@@ -154,7 +154,7 @@ static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	m.raftindex = status.raft_index > 0 ? status.raft_index : (uint64_t)revision;
 	m.raftappliedindex =
 		status.raft_applied_index > 0 ? status.raft_applied_index : m.raftindex;
-	m.raftterm = e->config.raft_term;
+	m.raftterm = e->rpc->config.raft_term;
 	m.dbsizequota = (int64_t)RP_MIN(rp_kv_quota_bytes(e->kv), (uint64_t)INT64_MAX);
 	downgrade.enabled = e->downgrade_target[0] != '\0';
 	downgrade.targetversion = e->downgrade_target;
@@ -165,8 +165,8 @@ static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	etcd_unpacked_free(&request->base);
 }
 
-static bool alarm_run(struct rp_etcd *e, struct etcd_arena *a, const Etcdserverpb__AlarmRequest *r,
-	Etcdserverpb__AlarmResponse *m)
+static bool alarm_run(struct rp_etcd_service *e, struct etcd_arena *a,
+	const Etcdserverpb__AlarmRequest *r, Etcdserverpb__AlarmResponse *m)
 {
 	enum rp_kv_alarm alarm = (enum rp_kv_alarm)r->alarm;
 	bool activate = r->action == ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__ACTIVATE;
@@ -190,15 +190,15 @@ static bool alarm_run(struct rp_etcd *e, struct etcd_arena *a, const Etcdserverp
 
 static void on_alarm(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__AlarmRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__alarm_request__descriptor, data, length);
+		etcd_unpack(e->rpc, call, &etcdserverpb__alarm_request__descriptor, data, length);
 	Etcdserverpb__AlarmResponse m = ETCDSERVERPB__ALARM_RESPONSE__INIT;
 	struct etcd_arena a = {0};
 
 	if (!request)
 		return;
-	m.header = etcd_header_in(&a, e, rp_kv_revision(e->kv));
+	m.header = etcd_header_in(&a, e->rpc, rp_kv_revision(e->kv));
 	if (alarm_run(e, &a, request, &m))
 		etcd_reply(call, &m.base);
 	else
@@ -209,11 +209,11 @@ static void on_alarm(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 static void on_hash(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__HashRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__hash_request__descriptor, data, length);
+		etcd_unpack(e->rpc, call, &etcdserverpb__hash_request__descriptor, data, length);
 	Etcdserverpb__HashResponse m = ETCDSERVERPB__HASH_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(e, rp_kv_revision(e->kv));
+	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
 
 	if (!request)
 		return;
@@ -225,12 +225,12 @@ static void on_hash(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 
 static void on_hash_kv(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__HashKVRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__hash_kvrequest__descriptor, data, length);
+		etcd_unpack(e->rpc, call, &etcdserverpb__hash_kvrequest__descriptor, data, length);
 	Etcdserverpb__HashKVResponse m = ETCDSERVERPB__HASH_KVRESPONSE__INIT;
 	int64_t revision = rp_kv_revision(e->kv);
-	Etcdserverpb__ResponseHeader h = etcd_header(e, revision);
+	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, revision);
 	enum rp_kv_error error;
 
 	if (!request)
@@ -249,9 +249,9 @@ static void on_hash_kv(struct rp_grpc_call *call, const uint8_t *data, size_t le
 /* Memory that the store has freed goes back to the system. */
 static void on_defragment(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	Etcdserverpb__DefragmentRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__defragment_request__descriptor, data, length);
+	struct rp_etcd_service *e = ctx;
+	Etcdserverpb__DefragmentRequest *request = etcd_unpack(
+		e->rpc, call, &etcdserverpb__defragment_request__descriptor, data, length);
 	Etcdserverpb__DefragmentResponse m = ETCDSERVERPB__DEFRAGMENT_RESPONSE__INIT;
 
 	if (!request)
@@ -264,14 +264,14 @@ static void on_defragment(struct rp_grpc_call *call, const uint8_t *data, size_t
 /* Every node is the leader of what is written at it: there is nothing to hand over. */
 static void on_move_leader(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	Etcdserverpb__MoveLeaderRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__move_leader_request__descriptor, data, length);
+	struct rp_etcd_service *e = ctx;
+	Etcdserverpb__MoveLeaderRequest *request = etcd_unpack(
+		e->rpc, call, &etcdserverpb__move_leader_request__descriptor, data, length);
 	Etcdserverpb__MoveLeaderResponse m = ETCDSERVERPB__MOVE_LEADER_RESPONSE__INIT;
 
 	if (!request)
 		return;
-	if (request->targetid == e->config.member_id)
+	if (request->targetid == e->rpc->config.member_id)
 		etcd_reply(call, &m.base);
 	else
 		etcd_refuse(call, RP_GRPC_FAILED_PRECONDITION, "etcdserver: bad leader transferee");
@@ -292,8 +292,8 @@ static bool version_read(const char *text, unsigned out[3])
 }
 
 /* 0, or a status and *message. */
-static int downgrade_check(
-	const struct rp_etcd *e, const char *text, unsigned version[3], const char **message)
+static int downgrade_check(const struct rp_etcd_service *e, const char *text, unsigned version[3],
+	const char **message)
 {
 	unsigned own[3];
 
@@ -314,7 +314,7 @@ static int downgrade_check(
 }
 
 static int downgrade_run(
-	struct rp_etcd *e, const Etcdserverpb__DowngradeRequest *r, const char **message)
+	struct rp_etcd_service *e, const Etcdserverpb__DowngradeRequest *r, const char **message)
 {
 	unsigned version[3];
 	int code;
@@ -346,11 +346,11 @@ static int downgrade_run(
  */
 static void on_downgrade(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	Etcdserverpb__DowngradeRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__downgrade_request__descriptor, data, length);
+	struct rp_etcd_service *e = ctx;
+	Etcdserverpb__DowngradeRequest *request = etcd_unpack(
+		e->rpc, call, &etcdserverpb__downgrade_request__descriptor, data, length);
 	Etcdserverpb__DowngradeResponse m = ETCDSERVERPB__DOWNGRADE_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(e, rp_kv_revision(e->kv));
+	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
 	const char *message = "";
 	int code;
 
@@ -367,16 +367,16 @@ static void on_downgrade(struct rp_grpc_call *call, const uint8_t *data, size_t 
 }
 
 const struct rp_grpc_call_ops etcd_defragment_ops = {
-	.on_message = on_defragment, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_defragment, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_move_leader_ops = {
-	.on_message = on_move_leader, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_move_leader, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_downgrade_ops = {
-	.on_message = on_downgrade, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_downgrade, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_status_ops = {
-	.on_message = on_status, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_status, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_alarm_ops = {
-	.on_message = on_alarm, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_alarm, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_hash_ops = {
-	.on_message = on_hash, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_hash, .on_cancel = rp_call_on_cancel};
 const struct rp_grpc_call_ops etcd_hash_kv_ops = {
-	.on_message = on_hash_kv, .on_cancel = etcd_call_on_cancel};
+	.on_message = on_hash_kv, .on_cancel = rp_call_on_cancel};

@@ -39,7 +39,7 @@ static struct rp_span copy_in(struct etcd_arena *a, struct rp_span s)
 	return (struct rp_span){.data = p, .length = s.length};
 }
 
-static struct rp_kv_version *first_of(struct rp_etcd *e, const struct rp_kv_range *r)
+static struct rp_kv_version *first_of(struct rp_etcd_service *e, const struct rp_kv_range *r)
 {
 	struct rp_kv_range_result result;
 	struct rp_kv_version *v = NULL;
@@ -52,7 +52,7 @@ static struct rp_kv_version *first_of(struct rp_etcd *e, const struct rp_kv_rang
 	return v;
 }
 
-struct rp_kv_version *etcd_contest_leader(struct rp_etcd *e, struct rp_span prefix)
+struct rp_kv_version *etcd_contest_leader(struct rp_etcd_service *e, struct rp_span prefix)
 {
 	struct etcd_arena a = {0};
 	struct rp_kv_range r = {.key = prefix,
@@ -67,7 +67,7 @@ struct rp_kv_version *etcd_contest_leader(struct rp_etcd *e, struct rp_span pref
 }
 
 /* Refuses the call if this cluster does not offer the Lock and Election services. */
-static bool service_refused(struct rp_etcd *e, struct rp_grpc_call *call)
+static bool service_refused(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	const char *message = etcd_broadcast_service_refusal(e->backend);
 
@@ -76,33 +76,34 @@ static bool service_refused(struct rp_etcd *e, struct rp_grpc_call *call)
 	return message != NULL;
 }
 
-bool etcd_contest_read_refused(struct rp_etcd *e, struct rp_grpc_call *call, struct rp_span prefix,
-	struct rp_etcd_login *login)
+bool etcd_contest_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	struct rp_span prefix, struct rp_etcd_login *login)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	const char *message = NULL;
 	struct etcd_arena a = {0};
 	int code;
 
 	if (service_refused(e, call))
 		return true;
-	code = etcd_check(e, RP_ETCD_READ, prefix, etcd_contest_end(&a, prefix), &caller, &message);
+	code = etcd_check(
+		e->auth, RP_ETCD_READ, prefix, etcd_contest_end(&a, prefix), &caller, &message);
 	etcd_arena_free(&a);
 	if (code != RP_GRPC_OK)
 		etcd_refuse(call, RP_GRPC_UNKNOWN, message);
 	else if (login)
-		etcd_login_save(e, &caller, login);
+		etcd_login_save(e->auth, &caller, login);
 	return code != RP_GRPC_OK;
 }
 
 bool etcd_contest_write_refused(
-	struct rp_etcd *e, struct rp_grpc_call *call, const struct rp_kv_txn *txn)
+	struct rp_etcd_service *e, struct rp_grpc_call *call, const struct rp_kv_txn *txn)
 {
 	const struct rp_kv_op *op = &txn->success[0];
 	bool put = op->type == RP_KV_OP_PUT;
 	struct rp_span key = put ? op->put.key : op->del.key;
 	enum rp_kv_error error = rp_kv_txn_check(txn, rp_kv_txn_ops_max(e->kv));
-	struct rp_etcd_caller caller = etcd_caller_of(e, call);
+	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	const char *message = NULL;
 	struct rp_route_key parsed;
 
@@ -111,11 +112,11 @@ bool etcd_contest_write_refused(
 	rp_route_key_parse(&parsed, key.data, key.length);
 	if (error)
 		message = rp_kv_error_text(error);
-	else if (key.length + (put ? op->put.value.length : 0) > e->config.request_bytes_max)
+	else if (key.length + (put ? op->put.value.length : 0) > e->rpc->config.request_bytes_max)
 		message = "etcdserver: request is too large";
 	else if (parsed.kind != RP_KEY_ORDINARY)
 		message = "queue key: locks and elections have no place under /q/ and /queue/";
-	else if (etcd_check_txn(e, txn, &caller, &message) == RP_GRPC_OK)
+	else if (etcd_check_txn(e->auth, txn, &caller, &message) == RP_GRPC_OK)
 		return false;
 	etcd_refuse(call, RP_GRPC_UNKNOWN, message);
 	return true;
@@ -126,7 +127,7 @@ static void contest_free(struct etcd_contest *c)
 	rp_kv_watcher_cancel(c->watcher);
 	rp_list_unlink(&c->link);
 	rp_list_unlink(&c->ready_link);
-	c->e->stats.contests--;
+	c->e->rpc->stats.contests--;
 	rp_grpc_hold_end(&c->hold);
 	etcd_arena_free(&c->arena);
 	free(c);
@@ -239,17 +240,17 @@ static bool contest_holds_key(struct etcd_contest *c)
 /* Ends the call and deletes its key if the caller has lost a permission. Returns true if so. */
 static bool contest_revoked(struct etcd_contest *c)
 {
-	struct rp_etcd_caller caller = etcd_login_caller(c->e, c->call, &c->login);
+	struct rp_etcd_caller caller = etcd_login_caller(c->e->auth, c->call, &c->login);
 	struct rp_grpc_call *call = c->call;
 	const char *message = NULL;
 	struct etcd_arena a = {0};
-	int code = etcd_check(
-		c->e, RP_ETCD_READ, c->prefix, etcd_contest_end(&a, c->prefix), &caller, &message);
+	int code = etcd_check(c->e->auth, RP_ETCD_READ, c->prefix, etcd_contest_end(&a, c->prefix),
+		&caller, &message);
 
 	etcd_arena_free(&a);
 	if (code == RP_GRPC_OK)
 		code = etcd_check(
-			c->e, RP_ETCD_WRITE, c->key, (struct rp_span){0}, &caller, &message);
+			c->e->auth, RP_ETCD_WRITE, c->key, (struct rp_span){0}, &caller, &message);
 	if (code == RP_GRPC_OK)
 		return false;
 	c->call = NULL;
@@ -385,22 +386,22 @@ static void contest_granted(
 		contest_free(c); /* the lease ends by itself */
 }
 
-void etcd_contest_begin(struct rp_etcd *e, struct rp_grpc_call *call,
+void etcd_contest_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const struct etcd_contest_ops *ops, struct rp_span name, struct rp_span value,
 	int64_t lease)
 {
 	struct rp_kv_txn txn = {.system_count = 1};
 	struct etcd_contest *c;
 
-	if (etcd_stopped(e, call))
+	if (etcd_stopped(e->rpc, call))
 		return;
-	if (etcd_pool_refuses(e, call, e->stats.contests))
+	if (etcd_pool_refuses(e->rpc, call, e->rpc->stats.contests))
 		return;
 	c = calloc(1, sizeof(*c));
 	RP_ASSERT(c != NULL);
 	rp_list_init(&c->ready_link);
 	rp_list_push_back(&e->contests, &c->link);
-	e->stats.contests++;
+	e->rpc->stats.contests++;
 	c->e = e;
 	c->call = call;
 	c->ops = ops;
@@ -439,13 +440,13 @@ void etcd_contest_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, 
 	/* A write that is out is waited for; then our key goes. The server's end is not ours. */
 	if (c->state != ETCD_CONTEST_WAIT)
 		return;
-	if (why == RP_GRPC_CANCEL_STOPPED || c->e->stopped)
+	if (why == RP_GRPC_CANCEL_STOPPED || c->e->rpc->stopped)
 		contest_free(c);
 	else
 		contest_leave(c);
 }
 
-void etcd_contests_run(struct rp_etcd *e)
+void etcd_contests_run(struct rp_etcd_service *e)
 {
 	struct rp_list ready, *n;
 
@@ -455,7 +456,7 @@ void etcd_contests_run(struct rp_etcd *e)
 		contest_judge(rp_list_entry(n, struct etcd_contest, ready_link));
 }
 
-void etcd_contests_recheck(struct rp_etcd *e)
+void etcd_contests_recheck(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
@@ -468,7 +469,7 @@ void etcd_contests_recheck(struct rp_etcd *e)
 	}
 }
 
-void etcd_contests_stop(struct rp_etcd *e)
+void etcd_contests_stop(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
@@ -480,7 +481,7 @@ void etcd_contests_stop(struct rp_etcd *e)
 	}
 }
 
-void etcd_contests_free(struct rp_etcd *e)
+void etcd_contests_free(struct rp_etcd_service *e)
 {
 	while (!rp_list_empty(&e->contests))
 		contest_free(rp_list_entry(e->contests.next, struct etcd_contest, link));

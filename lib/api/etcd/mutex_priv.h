@@ -41,7 +41,7 @@ struct etcd_contest_ops {
 struct etcd_contest {
 	struct rp_list link;	   /**< on e->contests */
 	struct rp_list ready_link; /**< on e->contests_ready: the key before ours has gone */
-	struct rp_etcd *e;
+	struct rp_etcd_service *e;
 	struct rp_grpc_call *call; /**< NULL: gone */
 	struct rp_grpc_hold hold;
 	const struct etcd_contest_ops *ops;
@@ -60,7 +60,7 @@ struct etcd_contest {
 };
 
 /** Begins; the call is answered by ops->won() or an error. Spans are copied. */
-void etcd_contest_begin(struct rp_etcd *e, struct rp_grpc_call *call,
+void etcd_contest_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const struct etcd_contest_ops *ops, struct rp_span name, struct rp_span value,
 	int64_t lease);
 /** Answers with `m` and ends. */
@@ -72,17 +72,17 @@ struct rp_span etcd_contest_prefix(struct etcd_arena *a, struct rp_span name);
 /** The end of the range of a prefix, in the arena. */
 struct rp_span etcd_contest_end(struct etcd_arena *a, struct rp_span prefix);
 /** The key with the lowest create_revision under the prefix: a reference, or NULL. */
-struct rp_kv_version *etcd_contest_leader(struct rp_etcd *e, struct rp_span prefix);
+struct rp_kv_version *etcd_contest_leader(struct rp_etcd_service *e, struct rp_span prefix);
 /**
  * Checks that the caller may read the keys below `prefix`, and records the caller in `login` unless
  * that is NULL. Returns true if the call was refused, with UNKNOWN.
  */
-bool etcd_contest_read_refused(struct rp_etcd *e, struct rp_grpc_call *call, struct rp_span prefix,
-	struct rp_etcd_login *login);
+bool etcd_contest_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	struct rp_span prefix, struct rp_etcd_login *login);
 /**
  * Applies the checks of KV.Txn to a txn that a service makes from a client's request. The first
  * operation of `txn` is a put or a delete of one key, which must be an ordinary key.
  * Returns true if the call was refused, with UNKNOWN.
  */
 bool etcd_contest_write_refused(
-	struct rp_etcd *e, struct rp_grpc_call *call, const struct rp_kv_txn *txn);
+	struct rp_etcd_service *e, struct rp_grpc_call *call, const struct rp_kv_txn *txn);

@@ -9,7 +9,6 @@
 
 #include <mbedtls/md.h>
 
-#include <authpb/auth.pb-c.h>
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <kv/snapshot/bolt.h>
@@ -17,7 +16,6 @@
 #include <kv/mvcc/lease.h>
 #include <leasepb/lease.pb-c.h>
 
-#include "auth_priv.h"
 #include "etcd_priv.h"
 
 #define SNAPSHOT_CHUNK_BYTES 32768u
@@ -49,7 +47,7 @@ struct snapshot_pairs {
 };
 
 struct etcd_snapshot {
-	struct rp_etcd *e;
+	struct rp_etcd_service *e;
 	struct rp_grpc_call *call;
 	struct rp_kv_dump dump;
 	struct etcd_arena arena; /* of the pairs */
@@ -182,7 +180,7 @@ static void leases_add(struct etcd_snapshot *s)
 		uint8_t key[8];
 		struct rp_writer w = rp_writer_of(key, sizeof(key));
 
-		if (!rp_kv_lease_get(s->e->kv, ids[i], s->e->now_ns, &l))
+		if (!rp_kv_lease_get(s->e->kv, ids[i], s->e->rpc->now_ns, &l))
 			continue;
 		m.id = l.id;
 		m.ttl = l.ttl_s;
@@ -192,23 +190,20 @@ static void leases_add(struct etcd_snapshot *s)
 	free(ids);
 }
 
+static void auth_record_add(void *ctx, bool is_role, struct rp_span name, const ProtobufCMessage *m)
+{
+	message_add(
+		ctx, is_role ? BUCKET_AUTH_ROLES : BUCKET_AUTH_USERS, name.data, name.length, m);
+}
+
 /* Users with the hashes of their passwords, as etcd's snapshots have them. */
 static void auth_add(struct etcd_snapshot *s)
 {
-	const struct etcd_auth *a = s->e->auth;
+	const struct rp_auth *auth = s->e->auth;
 
-	*pair_add(s, BUCKET_AUTH, "authEnabled", 11, 1) = a->enabled;
-	number_add(s, BUCKET_AUTH, "authRevision", a->revision);
-	for (uint32_t i = 0; i < a->user_count; i++) {
-		const Authpb__User *m = a->users[i]->m;
-
-		message_add(s, BUCKET_AUTH_USERS, m->name.data, m->name.len, &m->base);
-	}
-	for (uint32_t i = 0; i < a->role_count; i++) {
-		const Authpb__Role *m = a->roles[i]->m;
-
-		message_add(s, BUCKET_AUTH_ROLES, m->name.data, m->name.len, &m->base);
-	}
+	*pair_add(s, BUCKET_AUTH, "authEnabled", 11, 1) = rp_auth_is_enabled(auth);
+	number_add(s, BUCKET_AUTH, "authRevision", rp_auth_revision(auth));
+	rp_auth_export(auth, auth_record_add, s);
 }
 
 /* The index of the log that all of it is in, and how far it is compacted. */
@@ -321,9 +316,9 @@ static void snapshot_pump(struct etcd_snapshot *s)
 
 static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	Etcdserverpb__SnapshotRequest *request =
-		etcd_unpack(e, call, &etcdserverpb__snapshot_request__descriptor, data, length);
+	struct rp_etcd_service *e = ctx;
+	Etcdserverpb__SnapshotRequest *request = etcd_unpack(
+		e->rpc, call, &etcdserverpb__snapshot_request__descriptor, data, length);
 	const struct rp_span zero = {.data = (const uint8_t *)"", .length = 1};
 	struct rp_etcd_caller caller;
 	const char *message = NULL;
@@ -332,9 +327,9 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	if (!request)
 		return;
 	etcd_unpacked_free(&request->base);
-	caller = etcd_caller_of(e, call);
+	caller = etcd_caller_of(e->auth, call);
 	/* All keys from the first to the last, as a Range of them. */
-	if (etcd_policy_check(e, RP_ETCD_READ, zero, zero, &caller, &message) != RP_GRPC_OK) {
+	if (etcd_policy_check(e->auth, RP_ETCD_READ, zero, zero, &caller, &message) != RP_GRPC_OK) {
 		etcd_refuse(call, RP_GRPC_PERMISSION_DENIED, message);
 		return;
 	}

@@ -19,11 +19,6 @@
 #include "broadcast.h"
 #include "etcd_priv.h"
 
-/* The memory that the store or the queue engine keeps for one watch, without its keys. */
-#define WATCH_STATE_BYTES 512
-/* The shortest time between two scans for streams that are due to end. */
-#define END_SCAN_NS (20 * RP_NS_PER_MS)
-
 static struct etcd_watch *watch_of_link(struct rp_list *n)
 {
 	return rp_list_entry(n, struct etcd_watch, link);
@@ -35,84 +30,6 @@ static struct etcd_watch *watch_of_node(struct rp_hmap_node *n)
 }
 
 /* ---- output ---- */
-
-static uint8_t *pack(const Etcdserverpb__WatchResponse *m, size_t length)
-{
-	uint8_t *data = malloc(length > 0 ? length : 1);
-
-	RP_ASSERT(data != NULL);
-	etcdserverpb__watch_response__pack(m, data);
-	return data;
-}
-
-/* Reading stops while much is on its way out; asking for room makes on_room() come. */
-static void stream_throttle(struct etcd_stream *s)
-{
-	bool full = !rp_list_empty(&s->parked) ||
-		    rp_grpc_call_queued_bytes(s->call) > ETCD_STREAM_OUT_BYTES;
-
-	if (full && !s->paused) {
-		s->paused = true;
-		rp_grpc_call_pause_reading(s->call);
-	} else if (!full && s->paused) {
-		s->paused = false;
-		rp_grpc_call_resume_reading(s->call);
-	}
-	if (full && rp_grpc_call_fits(s->call, 1) && s->room_link.next == &s->room_link)
-		rp_list_push_back(&s->e->rooms, &s->room_link);
-}
-
-static void stream_park(struct etcd_stream *s, const uint8_t *data, size_t length)
-{
-	struct etcd_parked *p = malloc(sizeof(*p) + length);
-
-	RP_ASSERT(p != NULL);
-	p->length = length;
-	memcpy(p->data, data, length);
-	rp_list_push_back(&s->parked, &p->link);
-	rp_grpc_call_charge(s->call, (ssize_t)(sizeof(*p) + length));
-}
-
-void etcd_stream_send(struct etcd_stream *s, const Etcdserverpb__WatchResponse *m)
-{
-	size_t length = etcdserverpb__watch_response__get_packed_size(m);
-	uint8_t *data = pack(m, length);
-
-	if (!rp_list_empty(&s->parked) || rp_grpc_call_send(s->call, data, length, 0) != 0)
-		stream_park(s, data, length);
-	free(data);
-	stream_throttle(s);
-}
-
-int etcd_stream_offer(struct etcd_stream *s, const Etcdserverpb__WatchResponse *m, uint64_t cookie)
-{
-	size_t length = etcdserverpb__watch_response__get_packed_size(m);
-	int status;
-
-	if (!rp_list_empty(&s->parked) || !rp_grpc_call_fits(s->call, length))
-		return -EAGAIN;
-	status = rp_grpc_call_send_take(s->call, pack(m, length), length, cookie);
-	if (status == 0)
-		return 0;
-	/* It fits, yet is not taken: no on_room() comes, so rp_etcd_run() tries again. */
-	if (s->room_link.next == &s->room_link)
-		rp_list_push_back(&s->e->rooms, &s->room_link);
-	return -EAGAIN;
-}
-
-static void stream_flush(struct etcd_stream *s)
-{
-	while (!rp_list_empty(&s->parked)) {
-		struct etcd_parked *p = rp_list_entry(s->parked.next, struct etcd_parked, link);
-
-		if (rp_grpc_call_send(s->call, p->data, p->length, 0) != 0)
-			break;
-		rp_grpc_call_charge(s->call, -(ssize_t)(sizeof(*p) + p->length));
-		rp_list_unlink(&p->link);
-		free(p);
-	}
-	stream_throttle(s);
-}
 
 /* One more of the blocked watches is led through the history. */
 static void stream_resume_one(struct etcd_stream *s)
@@ -128,7 +45,7 @@ static void stream_room(struct etcd_stream *s)
 	struct rp_list hungry, *n;
 
 	rp_list_unlink(&s->room_link);
-	stream_flush(s);
+	etcd_stream_flush(s);
 	if (!rp_list_empty(&s->parked))
 		return;
 	for (int i = 0; i < ETCD_RESUME_BURST; i++)
@@ -148,7 +65,7 @@ static void on_room(struct rp_grpc_call *call, void *ctx)
 		stream_room(s);
 }
 
-void etcd_streams_room(struct rp_etcd *e)
+void etcd_streams_room(struct rp_etcd_service *e)
 {
 	struct rp_list rooms, *n;
 
@@ -160,45 +77,11 @@ void etcd_streams_room(struct rp_etcd *e)
 
 /* ---- answers without events ---- */
 
-static void stream_say(
-	struct etcd_stream *s, Etcdserverpb__WatchResponse *m, int64_t id, int64_t revision)
-{
-	Etcdserverpb__ResponseHeader h = etcd_header(s->e, revision);
-
-	m->header = &h;
-	m->watch_id = id;
-	etcd_stream_send(s, m);
-}
-
-void etcd_stream_refuse(struct etcd_stream *s, const char *reason)
-{
-	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
-
-	s->e->stats.watch_refusals++;
-	m.created = m.canceled = 1;
-	m.cancel_reason = (char *)reason;
-	stream_say(s, &m, -1, rp_kv_revision(s->e->kv));
-}
-
-void etcd_watch_created(struct etcd_watch *w, int64_t revision)
-{
-	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
-
-	m.created = 1;
-	stream_say(w->stream, &m, etcd_watch_id(w), revision);
-}
-
-/* Revision of a header that tells of no event. */
-static int64_t watch_revision(const struct etcd_watch *w)
-{
-	return w->kind == ETCD_WATCH_CONSUMER ? w->last_revision : rp_kv_revision(w->stream->e->kv);
-}
-
 static void watch_progress(struct etcd_watch *w)
 {
 	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
 
-	stream_say(w->stream, &m, etcd_watch_id(w), watch_revision(w));
+	etcd_stream_say(w->stream, &m, etcd_watch_id(w), etcd_watch_revision(w));
 }
 
 /* ---- watches ---- */
@@ -224,57 +107,13 @@ static void watch_stop(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 		return;
 	}
 	w->kind = ETCD_WATCH_ENDED;
-	w->stream->e->stats.watches--;
-}
-
-static void watch_charge(struct etcd_watch *w, size_t bytes)
-{
-	w->charged_bytes += bytes;
-	rp_grpc_call_charge(w->stream->call, (ssize_t)bytes);
-}
-
-void etcd_watch_free(struct etcd_watch *w)
-{
-	rp_grpc_call_charge(w->stream->call, -(ssize_t)w->charged_bytes);
-	rp_hmap_remove(&w->stream->watches, &w->node);
-	free(w);
-}
-
-void etcd_watch_end(struct etcd_watch *w, const char *reason, int64_t compact_revision)
-{
-	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
-
-	m.canceled = 1;
-	m.compact_revision = compact_revision;
-	if (reason)
-		m.cancel_reason = (char *)reason;
-	stream_say(w->stream, &m, etcd_watch_id(w), reason ? watch_revision(w) : 0);
-}
-
-struct etcd_watch *etcd_watch_new(
-	struct etcd_stream *s, int64_t id, struct rp_span name, struct rp_span spelled)
-{
-	struct etcd_watch *w = calloc(1, sizeof(*w) + name.length + spelled.length);
-
-	RP_ASSERT(w != NULL);
-	rp_list_init(&w->link);
-	w->stream = s;
-	w->name_length = (uint32_t)name.length;
-	w->spelled_length = (uint32_t)spelled.length;
-	if (name.length > 0)
-		memcpy(w->bytes, name.data, name.length);
-	if (spelled.length > 0)
-		memcpy(w->bytes + name.length, spelled.data, spelled.length);
-	rp_hmap_add(&s->watches, &w->node, (uint64_t)id);
-	s->e->stats.watches++;
-	watch_charge(w, sizeof(*w) + WATCH_STATE_BYTES + name.length + spelled.length);
-	return w;
+	w->stream->e->rpc->stats.watches--;
 }
 
 /* ---- events of keys ---- */
 
-static void event_fill(
-	struct rp_etcd *e, uint32_t i, const struct rp_kv_event *event, struct rp_span spelled)
+static void event_fill(struct rp_etcd_service *e, uint32_t i, const struct rp_kv_event *event,
+	struct rp_span spelled)
 {
 	Mvccpb__KeyValue *kv = &e->kvs[2 * i], *prev = kv + 1;
 	Mvccpb__Event *out = &e->events[i];
@@ -295,8 +134,8 @@ static void event_fill(
 	e->event_pointers[i] = out;
 }
 
-static void events_fill(
-	struct rp_etcd *e, const struct rp_kv_event *events, uint32_t count, struct rp_span spelled)
+static void events_fill(struct rp_etcd_service *e, const struct rp_kv_event *events, uint32_t count,
+	struct rp_span spelled)
 {
 	e->kvs = etcd_grow(e->kvs, &e->kvs_size, 2 * (uint64_t)count, sizeof(e->kvs[0]));
 	e->events = etcd_grow(e->events, &e->events_size, count, sizeof(e->events[0]));
@@ -333,7 +172,7 @@ static int send_fragments(struct etcd_watch *w, Etcdserverpb__WatchResponse *m, 
 	return 0;
 }
 
-static void events_alias(struct rp_etcd *e, struct etcd_arena *a, uint32_t count)
+static void events_alias(struct rp_etcd_service *e, struct etcd_arena *a, uint32_t count)
 {
 	for (uint32_t i = 0; i < count; i++) {
 		etcd_alias_key(a, &e->events[i].kv->key);
@@ -357,9 +196,9 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 {
 	struct etcd_watch *w = ctx;
 	struct etcd_stream *s = w->stream;
-	struct rp_etcd *e = s->e;
-	size_t limit = (size_t)e->config.request_bytes_max + ETCD_REQUEST_OVERHEAD;
-	Etcdserverpb__ResponseHeader h = etcd_header(e, revision);
+	struct rp_etcd_service *e = s->e;
+	size_t limit = (size_t)e->rpc->config.request_bytes_max + ETCD_REQUEST_OVERHEAD;
+	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, revision);
 	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
 	struct etcd_arena a = {0};
 	int status;
@@ -396,7 +235,7 @@ static void on_compacted(void *ctx, struct rp_kv_watcher *watcher, int64_t compa
 
 	w->watcher = NULL;
 	w->kind = ETCD_WATCH_ENDED;
-	w->stream->e->stats.watches--;
+	w->stream->e->rpc->stats.watches--;
 	etcd_watch_end(w, NULL, compacted_revision);
 	stream_resume_one(w->stream);
 }
@@ -458,7 +297,7 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	w->fragment = r->fragment;
 	w->alias = etcd_alias_range(&a, &o.key, &o.end);
 	w->watcher = rp_kv_watch(kv, &o);
-	watch_charge(w, o.key.length + RP_MAX(o.key.length, o.end.length));
+	etcd_watch_charge(w, o.key.length + RP_MAX(o.key.length, o.end.length));
 	etcd_arena_free(&a);
 	/* create_refusal() has seen that the range is not empty. */
 	RP_ASSERT(w->watcher != NULL);
@@ -494,23 +333,23 @@ static void refusal_text(char *text, size_t size, int code, const char *message)
 static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r,
 	const struct rp_route_key *key, char *text, size_t size)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(s->e, s->call);
+	struct rp_etcd_caller caller = etcd_caller_of(s->e->auth, s->call);
 	const char *message = NULL;
 	int code = key->kind == RP_KEY_CONSUMER
-			   ? etcd_check_consumer(s->e, etcd_span(r->key), &caller, &message)
-			   : etcd_check(s->e, RP_ETCD_READ, etcd_span(r->key),
+			   ? etcd_check_consumer(s->e->auth, etcd_span(r->key), &caller, &message)
+			   : etcd_check(s->e->auth, RP_ETCD_READ, etcd_span(r->key),
 				     etcd_span(r->range_end), &caller, &message);
 
 	if (code != RP_GRPC_OK) {
 		refusal_text(text, size, code, message);
 		return text;
 	}
-	etcd_login_save(s->e, &caller, &s->login);
+	etcd_login_save(s->e->auth, &caller, &s->login);
 	if (r->start_revision < 0)
 		return rp_kv_error_text(RP_KV_COMPACTED);
 	if (range_empty(r))
 		return "mvcc: watcher range is empty";
-	if (s->watches.count >= s->e->config.watches_per_stream_max)
+	if (s->watches.count >= s->e->rpc->config.watches_per_stream_max)
 		return "etcdserver: too many requests";
 	if (key->kind == RP_KEY_INVALID || key->kind == RP_KEY_SINK) {
 		etcd_key_reason(key, text, size);
@@ -528,7 +367,7 @@ static void on_create(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequ
 	char text[512];
 	int64_t id;
 
-	s->e->stats.watch_creates++;
+	s->e->rpc->stats.watch_creates++;
 	if (r->range_end.len == 0)
 		rp_route_key_parse(&key, r->key.data, r->key.len);
 	refusal = create_refusal(s, r, &key, text, sizeof(text));
@@ -551,13 +390,13 @@ static void on_cancel_request(struct etcd_stream *s, int64_t id)
 	if (!n)
 		return;
 	w = watch_of_node(n);
-	revision = watch_revision(w);
+	revision = etcd_watch_revision(w);
 	watch_stop(w, RP_ETCD_CONSUMER_CANCELLED);
 	{
 		Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
 
 		m.canceled = 1;
-		stream_say(s, &m, id, revision);
+		etcd_stream_say(s, &m, id, revision);
 	}
 	etcd_watch_free(w);
 }
@@ -592,19 +431,19 @@ static void on_progress_request(struct etcd_stream *s)
 	}
 	rp_hmap_each(&s->watches, progress_check, &synced);
 	if (synced)
-		stream_say(s, &m, -1, rp_kv_revision(s->e->kv));
+		etcd_stream_say(s, &m, -1, rp_kv_revision(s->e->kv));
 }
 
 /* ---- the stream ---- */
 
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	bool leader_missing = etcd_leader_missing(e, call);
+	struct rp_etcd_service *e = ctx;
+	bool leader_missing = etcd_leader_missing(e->rpc, call);
 	struct rp_etcd_status status = {0};
 	struct etcd_stream *s;
 
-	if (e->stopped) {
+	if (e->rpc->stopped) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
 		return;
 	}
@@ -624,7 +463,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	rp_list_init(&s->parked);
 	rp_list_init(&s->accepts);
 	rp_list_push_back(&e->streams, &s->link);
-	e->stats.watch_streams++;
+	e->rpc->stats.watch_streams++;
 	rp_grpc_call_set_user(call, s);
 	/* clientv3 gives up on "no leader", which would end its watches at every restart of a node.
 	 */
@@ -662,23 +501,23 @@ static void stream_destroy(struct etcd_stream *s, enum rp_etcd_consumer_end why)
 		free(rp_list_entry(n, struct etcd_accept, link));
 	rp_list_unlink(&s->link);
 	rp_list_unlink(&s->room_link);
-	s->e->stats.watch_streams--;
+	s->e->rpc->stats.watch_streams--;
 	free(s);
 }
 
 static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_etcd *e = ctx;
+	struct rp_etcd_service *e = ctx;
 	struct etcd_stream *s = rp_grpc_call_user(call);
 	Etcdserverpb__WatchRequest *m;
 
 	/* The client repeats unanswered requests on its next stream. */
 	if (s->end_reason)
 		return;
-	m = etcd_decode(e, &etcdserverpb__watch_request__descriptor, data, length, NULL);
+	m = etcd_decode(e->rpc, &etcdserverpb__watch_request__descriptor, data, length, NULL);
 	if (!m) {
 		stream_destroy(s, RP_ETCD_CONSUMER_LOST);
-		etcd_refuse_malformed(e, call, "WatchRequest");
+		etcd_refuse_malformed(e->rpc, call, "WatchRequest");
 		return;
 	}
 	switch (m->request_union_case) {
@@ -741,7 +580,7 @@ static void progress_tick(struct rp_hmap_node *n, void *ctx)
 	w->sent = false;
 }
 
-void etcd_streams_progress(struct rp_etcd *e)
+void etcd_streams_progress(struct rp_etcd_service *e)
 {
 	struct rp_list *n;
 
@@ -767,9 +606,9 @@ static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 		return;
 	if (w->kind == ETCD_WATCH_KEYS) {
 		rp_kv_watcher_range(w->watcher, &key, &end);
-		code = etcd_check(w->stream->e, RP_ETCD_READ, key, end, caller, &message);
+		code = etcd_check(w->stream->e->auth, RP_ETCD_READ, key, end, caller, &message);
 	} else {
-		code = etcd_check_consumer(w->stream->e, key, caller, &message);
+		code = etcd_check_consumer(w->stream->e->auth, key, caller, &message);
 	}
 	if (code == RP_GRPC_OK)
 		return;
@@ -779,13 +618,13 @@ static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 	etcd_watch_end(w, text, 0);
 }
 
-void etcd_streams_recheck(struct rp_etcd *e)
+void etcd_streams_recheck(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
 	rp_list_foreach_safe (n, t, &e->streams) {
 		struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
-		struct rp_etcd_caller caller = etcd_login_caller(e, s->call, &s->login);
+		struct rp_etcd_caller caller = etcd_login_caller(e->auth, s->call, &s->login);
 
 		rp_hmap_each(&s->watches, watch_recheck, &caller);
 	}
@@ -800,41 +639,24 @@ static void stream_end_unavailable(struct etcd_stream *s, const char *reason)
 	rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, reason);
 }
 
-static void end_scan_by(struct rp_etcd *e, uint64_t at_ns)
-{
-	at_ns = RP_MAX(at_ns, etcd_now_ns(e) + END_SCAN_NS);
-	if (e->streams_end_ns == 0 || at_ns < e->streams_end_ns)
-		e->streams_end_ns = at_ns;
-}
-
-void etcd_stream_end_in(struct etcd_stream *s, uint64_t delay_ns, const char *reason)
-{
-	uint64_t at_ns = etcd_now_ns(s->e) + delay_ns;
-
-	s->end_ns = s->end_reason ? RP_MIN(s->end_ns, at_ns) : at_ns;
-	s->end_reason = reason;
-	end_scan_by(s->e, s->end_ns);
-}
-
-uint64_t etcd_streams_end_due(struct rp_etcd *e)
+void etcd_streams_end_due(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
-	if (e->streams_end_ns != 0 && e->streams_end_ns <= e->now_ns) {
+	if (e->streams_end_ns != 0 && e->streams_end_ns <= e->rpc->now_ns) {
 		e->streams_end_ns = 0;
 		rp_list_foreach_safe (n, t, &e->streams) {
 			struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
 
-			if (s->end_reason && s->end_ns <= e->now_ns)
+			if (s->end_reason && s->end_ns <= e->rpc->now_ns)
 				stream_end_unavailable(s, s->end_reason);
 			else if (s->end_reason)
-				end_scan_by(e, s->end_ns);
+				etcd_end_scan_by(e, s->end_ns);
 		}
 	}
-	return e->streams_end_ns ? e->streams_end_ns : RP_NEVER;
 }
 
-void etcd_streams_stop(struct rp_etcd *e)
+void etcd_streams_stop(struct rp_etcd_service *e)
 {
 	while (!rp_list_empty(&e->streams))
 		stream_end_unavailable(rp_list_entry(e->streams.next, struct etcd_stream, link),

@@ -9,9 +9,8 @@
  *   process_work.c  workers
  */
 
-#include <api/job/job.h>
-
-#include "etcd_priv.h"
+#include <api/job/service.h>
+#include <base/util/list.h>
 
 /** Requests of one stream at a time; each may have so much unread as the engine lets it. */
 #define PROCESS_RUNS_MAX 128
@@ -19,11 +18,24 @@
 #define PROCESS_UNANSWERED_BYTES (256u << 10)
 #define PROCESS_UNANSWERED_MAX 64u
 
-struct run_stream;
-struct work_stream;
+struct process_message;
+struct process_stream;
+
+struct process_stream_ops {
+	const ProtobufCMessageDescriptor *request;
+	void (*on_message)(struct process_stream *s, const ProtobufCMessage *m);
+	void (*on_half_close)(struct process_stream *s);
+	void (*on_space)(struct process_stream *s);
+	void (*on_written)(struct process_stream *s, const struct process_message *m);
+	void (*refuse)(struct process_stream *s, int code, const char *message);
+	void (*stop)(struct process_stream *s, int code, const char *message);
+	void (*recheck)(struct process_stream *s, const struct rp_etcd_caller *caller);
+	bool (*retry)(struct process_stream *s);
+};
 
 struct etcd_process {
-	struct rp_etcd *e;
+	struct rp_rpc *rpc;
+	struct rp_auth *auth;
 	const struct rp_etcd_process_backend *backend;
 	struct rp_list streams;	 /**< struct process_stream */
 	struct rp_list openings; /**< struct work_opening */
@@ -37,11 +49,11 @@ struct etcd_process {
 struct process_stream {
 	struct rp_list link;
 	struct etcd_process *p;
+	const struct process_stream_ops *ops;
 	struct rp_grpc_call *call;
 	struct rp_list parked; /**< struct process_message: not given to the connection yet */
 	struct rp_list given;  /**< the same: not in the socket yet, in order */
 	struct rp_etcd_login login;
-	bool is_work;
 	bool half_closed;
 	bool stuck; /**< it fits, yet was not taken: tried again by etcd_process_run() */
 };
@@ -62,8 +74,8 @@ void process_send(struct process_stream *s, const ProtobufCMessage *m, uint64_t 
 int process_offer(struct process_stream *s, const ProtobufCMessage *m, uint64_t of);
 /** What was parked, as far as there is room. */
 void process_pump(struct process_stream *s);
-void process_stream_begin(
-	struct process_stream *s, struct etcd_process *p, struct rp_grpc_call *call, bool is_work);
+void process_stream_begin(struct process_stream *s, struct etcd_process *p,
+	struct rp_grpc_call *call, const struct process_stream_ops *ops);
 /** Frees what is on its way; the call is the caller's. */
 void process_stream_clear(struct process_stream *s);
 /** The status of an answer as text, as etcd_qstatus_text() has it. */
@@ -87,29 +99,10 @@ uint8_t *process_copy(const void *data, size_t length);
 void etcd_process_on_message(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx);
 void etcd_process_on_half_close(struct rp_grpc_call *call, void *ctx);
+void etcd_process_on_room(struct rp_grpc_call *call, void *ctx);
+void etcd_process_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx);
 
-/* process_run.c */
-/** A RunRequest. The stream may be over by this. */
-void run_stream_message(struct process_stream *s, const ProtobufCMessage *message);
-void run_on_written(struct process_stream *s, const struct process_message *m);
-/** When all is over and told, the call is finished. */
-void run_stream_look(struct process_stream *s);
-void run_stream_stop(struct process_stream *s, int code, const char *message);
-void run_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller);
+extern const struct rp_grpc_call_ops etcd_run_ops, etcd_work_ops;
 
-/* process_work.c */
-/** A WorkEvent. The stream may be over by this. */
-void work_stream_message(struct process_stream *s, const ProtobufCMessage *message);
-/** A fault of its client's: it is over, and the worker has left. */
-void work_stream_refuse(struct process_stream *s, int code, const char *message);
-/** When all is said and answered, the worker has left. */
-void work_stream_look(struct process_stream *s);
-void work_on_written(struct process_stream *s, const struct process_message *m);
-void work_stream_room(struct process_stream *s);
-void work_stream_stop(struct process_stream *s, int code, const char *message);
-void work_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller);
-/** What was said and found no token is said again; true: some of it still waits. The stream may be
- * over by this. */
-bool work_stream_retry(struct process_stream *s);
 /** At the end: what the backend never answered. */
 void work_says_free(struct etcd_process *p);

@@ -81,7 +81,7 @@ static void stream_free(struct run_stream *s)
 	free(s);
 }
 
-void run_stream_stop(struct process_stream *s, int code, const char *message)
+static void run_stream_stop(struct process_stream *s, int code, const char *message)
 {
 	struct rp_grpc_call *call = s->call;
 
@@ -90,13 +90,13 @@ void run_stream_stop(struct process_stream *s, int code, const char *message)
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
 }
 
-void run_stream_look(struct process_stream *s)
+static void run_stream_look(struct process_stream *s)
 {
 	if (s->half_closed && stream_of(s)->run_count == 0 && rp_list_empty(&s->parked))
 		run_stream_stop(s, RP_GRPC_OK, "");
 }
 
-void run_on_written(struct process_stream *s, const struct process_message *m)
+static void run_on_written(struct process_stream *s, const struct process_message *m)
 {
 	struct etcd_process *p = s->p;
 
@@ -121,16 +121,16 @@ static void send_failed(struct run_stream *s, uint64_t id, const char *code, con
 
 static void send_refused(struct run_stream *s, uint64_t id, int code, const char *reason)
 {
-	s->s.p->e->stats.runs_refused++;
+	s->s.p->rpc->stats.runs_refused++;
 	send_failed(s, id, rp_grpc_code_name((enum rp_grpc_code)code), reason);
 }
 
-void rp_etcd_run_answer(
-	struct rp_etcd *e, uint64_t handle, enum rp_qstatus status, const char *message)
+void rp_job_enqueued(
+	struct etcd_process *p, uint64_t handle, enum rp_qstatus status, const char *message)
 {
 	Ringpost__V1__RunEvent m = RINGPOST__V1__RUN_EVENT__INIT;
 	Ringpost__V1__Taken taken = RINGPOST__V1__TAKEN__INIT;
-	struct run *r = run_find(e->process, handle);
+	struct run *r = run_find(p, handle);
 	struct run_stream *s;
 	char text[512];
 
@@ -178,9 +178,9 @@ static void send_value(struct run *r, const struct rp_etcd_run_event *event)
 	free(copy);
 }
 
-void rp_etcd_run_event(struct rp_etcd *e, uint64_t handle, const struct rp_etcd_run_event *event)
+void rp_job_notify(struct etcd_process *p, uint64_t handle, const struct rp_etcd_run_event *event)
 {
-	struct run *r = run_find(e->process, handle);
+	struct run *r = run_find(p, handle);
 	struct run_stream *s;
 
 	if (!r)
@@ -188,14 +188,14 @@ void rp_etcd_run_event(struct rp_etcd *e, uint64_t handle, const struct rp_etcd_
 	s = r->stream;
 	switch (event->kind) {
 	case RP_ETCD_RUN_OUTPUT:
-		e->stats.run_outputs++;
+		p->rpc->stats.run_outputs++;
 		send_value(r, event);
 		return;
 	case RP_ETCD_RUN_FINAL:
 		send_value(r, event);
 		break;
 	case RP_ETCD_RUN_FAILED:
-		e->stats.runs_failed++;
+		p->rpc->stats.runs_failed++;
 		send_failed(s, r->id, rp_process_code_name(event->code),
 			event->reason ? event->reason : rp_process_code_text(event->code));
 		break;
@@ -254,13 +254,13 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 {
 	struct etcd_process *p = s->s.p;
 	struct rp_span queue = {(const uint8_t *)j->queue, strlen(j->queue)};
-	struct rp_etcd_caller caller = etcd_caller_of(p->e, s->s.call);
+	struct rp_etcd_caller caller = etcd_caller_of(p->auth, s->s.call);
 	const char *message = job_fault(j);
 	struct rp_span value;
 	char *json;
 	int code;
 
-	p->e->stats.runs++;
+	p->rpc->stats.runs++;
 	if (message) {
 		send_refused(s, id, RP_GRPC_INVALID_ARGUMENT, message);
 		return;
@@ -299,7 +299,7 @@ static struct run *run_of_id(const struct run_stream *s, uint64_t id)
 	return NULL;
 }
 
-void run_stream_message(struct process_stream *stream, const ProtobufCMessage *message)
+static void run_stream_message(struct process_stream *stream, const ProtobufCMessage *message)
 {
 	const Ringpost__V1__RunRequest *m = (const Ringpost__V1__RunRequest *)message;
 	struct run_stream *s = stream_of(stream);
@@ -328,19 +328,6 @@ void run_stream_message(struct process_stream *stream, const ProtobufCMessage *m
 
 /* ---- the call ---- */
 
-static void on_start(struct rp_grpc_call *call, void *ctx)
-{
-	struct rp_etcd *e = ctx;
-	struct run_stream *s;
-
-	if (etcd_stopped(e, call))
-		return;
-	s = calloc(1, sizeof(*s));
-	RP_ASSERT(s != NULL);
-	rp_list_init(&s->runs);
-	process_stream_begin(&s->s, e->process, call, false);
-}
-
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
 	struct process_stream *s = rp_grpc_call_user(call);
@@ -349,7 +336,7 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 		stream_free(stream_of(s));
 }
 
-void run_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller)
+static void run_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller)
 {
 	struct rp_list *n;
 
@@ -363,6 +350,30 @@ void run_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *c
 			return;
 		}
 	}
+}
+
+static const struct process_stream_ops stream_ops = {
+	.request = &ringpost__v1__run_request__descriptor,
+	.on_message = run_stream_message,
+	.on_half_close = run_stream_look,
+	.on_space = run_stream_look,
+	.on_written = run_on_written,
+	.refuse = run_stream_stop,
+	.stop = run_stream_stop,
+	.recheck = run_stream_recheck,
+};
+
+static void on_start(struct rp_grpc_call *call, void *ctx)
+{
+	struct etcd_process *p = ctx;
+	struct run_stream *s;
+
+	if (etcd_stopped(p->rpc, call))
+		return;
+	s = calloc(1, sizeof(*s));
+	RP_ASSERT(s != NULL);
+	rp_list_init(&s->runs);
+	process_stream_begin(&s->s, p, call, &stream_ops);
 }
 
 const struct rp_grpc_call_ops etcd_run_ops = {

@@ -4,8 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <api/rpc/queue_status.h>
 #include <base/util/assert.h>
-#include <ringpost/v1/process.pb-c.h>
 
 #include "job_priv.h"
 
@@ -98,12 +98,12 @@ int process_offer(struct process_stream *s, const ProtobufCMessage *m, uint64_t 
 	return rc;
 }
 
-void process_stream_begin(
-	struct process_stream *s, struct etcd_process *p, struct rp_grpc_call *call, bool is_work)
+void process_stream_begin(struct process_stream *s, struct etcd_process *p,
+	struct rp_grpc_call *call, const struct process_stream_ops *ops)
 {
 	s->p = p;
 	s->call = call;
-	s->is_work = is_work;
+	s->ops = ops;
 	rp_list_init(&s->parked);
 	rp_list_init(&s->given);
 	rp_list_push_back(&p->streams, &s->link);
@@ -148,18 +148,18 @@ int process_check(struct process_stream *s, const struct rp_etcd_caller *caller,
 	static const struct rp_span run = {(const uint8_t *)"run", 3};
 	uint8_t bytes[RP_CANONICAL_BYTES_MAX];
 	struct rp_span key = {bytes, 0};
-	struct rp_etcd *e = s->p->e;
 	int code;
 
 	if (worker) {
 		key.length = (size_t)rp_route_key_consumer(queue, worker, bytes, sizeof(bytes));
-		code = etcd_check_consumer(e, key, caller, message);
+		code = etcd_check_consumer(s->p->auth, key, caller, message);
 	} else {
 		key.length = (size_t)rp_route_key_produce(queue, run, bytes, sizeof(bytes));
-		code = etcd_check(e, RP_ETCD_WRITE, key, (struct rp_span){0}, caller, message);
+		code = etcd_check(
+			s->p->auth, RP_ETCD_WRITE, key, (struct rp_span){0}, caller, message);
 	}
 	if (code == RP_GRPC_OK)
-		etcd_login_save(e, caller, &s->login);
+		etcd_login_save(s->p->auth, caller, &s->login);
 	return code;
 }
 
@@ -172,10 +172,7 @@ void etcd_process_on_room(struct rp_grpc_call *call, void *ctx)
 	if (!s)
 		return;
 	process_pump(s);
-	if (s->is_work)
-		work_stream_room(s);
-	else
-		run_stream_look(s);
+	s->ops->on_space(s);
 }
 
 void etcd_process_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)
@@ -189,10 +186,7 @@ void etcd_process_on_written(struct rp_grpc_call *call, uint64_t cookie, void *c
 			rp_list_entry(s->given.next, struct process_message, link);
 
 		last = (uint64_t)(uintptr_t)&x->link == cookie;
-		if (s->is_work)
-			work_on_written(s, x);
-		else
-			run_on_written(s, x);
+		s->ops->on_written(s, x);
 		message_free(s, x);
 	}
 }
@@ -201,32 +195,24 @@ static void stream_malformed(struct process_stream *s, const char *name)
 {
 	char text[128];
 
-	s->p->e->stats.malformed++;
+	s->p->rpc->stats.malformed++;
 	snprintf(text, sizeof(text), "grpc: error unmarshalling request: %s does not decode", name);
-	if (s->is_work)
-		work_stream_refuse(s, RP_GRPC_INTERNAL, text);
-	else
-		run_stream_stop(s, RP_GRPC_INTERNAL, text);
+	s->ops->refuse(s, RP_GRPC_INTERNAL, text);
 }
 
 void etcd_process_on_message(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct process_stream *s = rp_grpc_call_user(call);
-	const ProtobufCMessageDescriptor *d = s && s->is_work
-						      ? &ringpost__v1__work_event__descriptor
-						      : &ringpost__v1__run_request__descriptor;
 	ProtobufCMessage *m;
 
 	if (!s)
 		return;
-	m = etcd_decode(s->p->e, d, data, length, NULL);
+	m = etcd_decode(s->p->rpc, s->ops->request, data, length, NULL);
 	if (!m)
-		stream_malformed(s, d->short_name);
-	else if (s->is_work)
-		work_stream_message(s, m);
+		stream_malformed(s, s->ops->request->short_name);
 	else
-		run_stream_message(s, m);
+		s->ops->on_message(s, m);
 	etcd_unpacked_free(m);
 }
 
@@ -237,82 +223,5 @@ void etcd_process_on_half_close(struct rp_grpc_call *call, void *ctx)
 	if (!s)
 		return;
 	s->half_closed = true;
-	if (s->is_work)
-		work_stream_look(s);
-	else
-		run_stream_look(s);
-}
-
-/* ---- all streams ---- */
-
-int etcd_process_create(struct rp_etcd *e)
-{
-	e->process = calloc(1, sizeof(*e->process));
-	RP_ASSERT(e->process != NULL);
-	e->process->e = e;
-	e->process->backend = e->backend->process;
-	rp_list_init(&e->process->streams);
-	rp_list_init(&e->process->openings);
-	return 0;
-}
-
-void etcd_process_free(struct rp_etcd *e)
-{
-	if (!e->process)
-		return;
-	RP_ASSERT(rp_list_empty(&e->process->streams));
-	work_says_free(e->process);
-	rp_hmap_free(&e->process->runs);
-	rp_hmap_free(&e->process->works);
-	rp_hmap_free(&e->process->says);
-	free(e->process);
-}
-
-bool etcd_process_run(struct rp_etcd *e)
-{
-	struct rp_list *n, *t;
-	bool waits = false;
-
-	rp_list_foreach_safe (n, t, &e->process->streams) {
-		struct process_stream *s = rp_list_entry(n, struct process_stream, link);
-
-		if (s->stuck)
-			etcd_process_on_room(s->call, e);
-	}
-	rp_list_foreach_safe (n, t, &e->process->streams) {
-		struct process_stream *s = rp_list_entry(n, struct process_stream, link);
-
-		waits |= s->stuck;
-		if (s->is_work)
-			waits |= work_stream_retry(s);
-	}
-	return waits;
-}
-
-void etcd_process_recheck(struct rp_etcd *e)
-{
-	struct rp_list *n, *t;
-
-	rp_list_foreach_safe (n, t, &e->process->streams) {
-		struct process_stream *s = rp_list_entry(n, struct process_stream, link);
-		struct rp_etcd_caller caller = etcd_login_caller(e, s->call, &s->login);
-
-		if (s->is_work)
-			work_stream_recheck(s, &caller);
-		else
-			run_stream_recheck(s, &caller);
-	}
-}
-
-void etcd_process_stop(struct rp_etcd *e)
-{
-	while (!rp_list_empty(&e->process->streams)) {
-		struct process_stream *s =
-			rp_list_entry(e->process->streams.next, struct process_stream, link);
-
-		if (s->is_work)
-			work_stream_stop(s, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
-		else
-			run_stream_stop(s, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
-	}
+	s->ops->on_half_close(s);
 }

@@ -144,13 +144,13 @@ static void work_unhook(struct work_stream *s)
 		return;
 	s->hooked = false;
 	rp_hmap_remove(&s->s.p->works, &s->node);
-	s->s.p->e->stats.workers--;
+	s->s.p->rpc->stats.workers--;
 }
 
 /* Nobody returns as a worker whose name was made here. */
 static void work_close(struct work_stream *s, enum rp_etcd_consumer_end why, bool left)
 {
-	const struct rp_etcd_backend *b = s->s.p->e->backend;
+	const struct rp_etcd_backend *b = s->s.p->rpc->backend;
 	uint64_t handle = s->node.key;
 
 	if (!s->hooked)
@@ -194,7 +194,7 @@ static void stream_finish(struct work_stream *s, int code, const char *message)
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
 }
 
-void work_stream_stop(struct process_stream *s, int code, const char *message)
+static void work_stream_stop(struct process_stream *s, int code, const char *message)
 {
 	work_close(stream_of(s), RP_ETCD_CONSUMER_STOPPED, false);
 	stream_finish(stream_of(s), code, message);
@@ -207,7 +207,7 @@ static void work_refuse(struct work_stream *s, int code, const char *message)
 	stream_finish(s, code, message);
 }
 
-void work_stream_refuse(struct process_stream *s, int code, const char *message)
+static void work_stream_refuse(struct process_stream *s, int code, const char *message)
 {
 	work_refuse(stream_of(s), code, message);
 }
@@ -222,7 +222,7 @@ static void work_look(struct work_stream *s)
 	stream_finish(s, RP_GRPC_OK, "");
 }
 
-void work_stream_look(struct process_stream *s)
+static void work_stream_look(struct process_stream *s)
 {
 	work_look(stream_of(s));
 }
@@ -260,9 +260,9 @@ static uint8_t *value_join(const struct rp_etcd_delivery *d, size_t *length)
 	return value;
 }
 
-int etcd_work_deliver(struct rp_etcd *e, uint64_t handle, const struct rp_etcd_delivery *d)
+int etcd_work_deliver(struct etcd_process *p, uint64_t handle, const struct rp_etcd_delivery *d)
 {
-	struct work_stream *s = work_find(e->process, handle);
+	struct work_stream *s = work_find(p, handle);
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Assigned assigned = RINGPOST__V1__ASSIGNED__INIT;
 	uint8_t *value, *data = NULL;
@@ -288,30 +288,30 @@ int etcd_work_deliver(struct rp_etcd *e, uint64_t handle, const struct rp_etcd_d
 	free(value);
 	free(data);
 	if (rc != 0) {
-		e->stats.deliveries_no_room++;
+		p->rpc->stats.deliveries_no_room++;
 		s->hungry = true;
 		return rc;
 	}
 	j = job_get(s, d->idx);
 	j->request = d->request;
 	j->revision = d->mod_revision;
-	e->stats.deliveries_sent++;
+	p->rpc->stats.deliveries_sent++;
 	return 0;
 }
 
-void work_on_written(struct process_stream *p, const struct process_message *m)
+static void work_on_written(struct process_stream *p, const struct process_message *m)
 {
 	struct work_stream *s = stream_of(p);
-	const struct rp_etcd_backend *b = p->p->e->backend;
+	const struct rp_etcd_backend *b = p->p->rpc->backend;
 	const struct job *j = m->is_job && s->hooked ? job_find(s, m->of) : NULL;
 
 	if (j && b->consumer_accepted)
 		b->consumer_accepted(b->ctx, s->node.key, m->of, j->revision);
 }
 
-int etcd_work_withdraw(struct rp_etcd *e, uint64_t handle, uint64_t idx)
+int etcd_work_withdraw(struct etcd_process *p, uint64_t handle, uint64_t idx)
 {
-	struct work_stream *s = work_find(e->process, handle);
+	struct work_stream *s = work_find(p, handle);
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Stop stop = RINGPOST__V1__STOP__INIT;
 
@@ -322,13 +322,13 @@ int etcd_work_withdraw(struct rp_etcd *e, uint64_t handle, uint64_t idx)
 	m.stop = &stop;
 	job_free(s, job_find(s, idx));
 	process_send(&s->s, &m.base, 0, 0);
-	e->stats.withdrawals_sent++;
+	p->rpc->stats.withdrawals_sent++;
 	return 0;
 }
 
-void etcd_work_end(struct rp_etcd *e, uint64_t handle, const char *reason)
+void etcd_work_end(struct etcd_process *p, uint64_t handle, const char *reason)
 {
-	struct work_stream *s = work_find(e->process, handle);
+	struct work_stream *s = work_find(p, handle);
 	bool replaced = reason && strncmp(reason, TEXT_REPLACED, sizeof(TEXT_REPLACED) - 1) == 0;
 
 	if (!s)
@@ -338,10 +338,10 @@ void etcd_work_end(struct rp_etcd *e, uint64_t handle, const char *reason)
 		reason ? reason : "queue: the consumer was ended");
 }
 
-void work_stream_room(struct process_stream *p)
+static void work_stream_room(struct process_stream *p)
 {
 	struct work_stream *s = stream_of(p);
-	const struct rp_etcd_backend *b = p->p->e->backend;
+	const struct rp_etcd_backend *b = p->p->rpc->backend;
 
 	if (s->hooked && s->hungry && rp_list_empty(&p->parked)) {
 		s->hungry = false;
@@ -370,7 +370,7 @@ static void work_throttle(struct work_stream *s)
 
 static int say_give(struct work_stream *s, const struct work_say *x, uint64_t token)
 {
-	struct rp_etcd *e = s->s.p->e;
+	struct etcd_process *p = s->s.p;
 	const struct rp_etcd_process_backend *b = s->s.p->backend;
 	struct rp_etcd_queue_op op = {
 		.type = x->kind == SAY_ACK ? RP_ETCD_QUEUE_ACK : RP_ETCD_QUEUE_REJECT,
@@ -378,7 +378,7 @@ static int say_give(struct work_stream *s, const struct work_say *x, uint64_t to
 		.hash = s->hash,
 		.value = {x->value, x->length},
 		.idx = x->idx,
-		.caller = etcd_login_caller(e, s->s.call, &s->s.login),
+		.caller = etcd_login_caller(p->auth, s->s.call, &s->s.login),
 	};
 	struct rp_etcd_job_output output = {
 		.queue = s->queue,
@@ -394,7 +394,7 @@ static int say_give(struct work_stream *s, const struct work_say *x, uint64_t to
 	memcpy(output.uuid, s->uuid, sizeof(output.uuid));
 	if (x->kind == SAY_OUTPUT || x->kind == SAY_END)
 		return b->job_output(b->ctx, &output, token);
-	return e->backend->queue_op(e->backend->ctx, &op, token);
+	return p->rpc->backend->queue_op(p->rpc->backend->ctx, &op, token);
 }
 
 /* The first of those that wait. False: not now. It may be answered, and gone, on return. */
@@ -415,7 +415,7 @@ static bool say_first(struct work_stream *s)
 	return false;
 }
 
-bool work_stream_retry(struct process_stream *p)
+static bool work_stream_retry(struct process_stream *p)
 {
 	struct work_stream *s = stream_of(p);
 	bool waits;
@@ -458,9 +458,9 @@ static bool is_lost(enum rp_qstatus status)
 	       status == RP_Q_TOO_LARGE;
 }
 
-bool etcd_work_answer(struct rp_etcd *e, uint64_t token, const struct rp_etcd_queue_answer *answer)
+bool etcd_work_answer(
+	struct etcd_process *p, uint64_t token, const struct rp_etcd_queue_answer *answer)
 {
-	struct etcd_process *p = e->process;
 	struct rp_hmap_node *n;
 	struct work_stream *s;
 	struct work_say *x;
@@ -484,7 +484,7 @@ bool etcd_work_answer(struct rp_etcd *e, uint64_t token, const struct rp_etcd_qu
 	s->unanswered_bytes -= x->length;
 	rp_grpc_call_charge(s->s.call, -(ssize_t)(sizeof(*x) + x->length));
 	if (answer->status != RP_Q_OK) {
-		e->stats.queue_refused++;
+		p->rpc->stats.queue_refused++;
 		process_status_text(answer->status, answer->message, s->queue, text, sizeof(text));
 	}
 	if (answer->status != RP_Q_OK || x->kind != SAY_OUTPUT)
@@ -585,14 +585,14 @@ static char *fields_of(const Ringpost__V1__Register *r, size_t *length)
 static void work_open(struct work_stream *s)
 {
 	struct etcd_process *p = s->s.p;
-	const struct rp_etcd_backend *b = p->e->backend;
+	const struct rp_etcd_backend *b = p->rpc->backend;
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Registered registered = RINGPOST__V1__REGISTERED__INIT;
 	struct rp_etcd_consumer_open open = {
 		.name = s->queue,
 		.hash = s->hash,
 		.start_revision = s->resume ? 1 : 0,
-		.caller = etcd_login_caller(p->e, s->s.call, &s->s.login),
+		.caller = etcd_login_caller(p->auth, s->s.call, &s->s.login),
 	};
 	const char *reason = "queue: consumers are not served here";
 	char uuid[RP_UUID_TEXT_BYTES + 1];
@@ -602,7 +602,7 @@ static void work_open(struct work_stream *s)
 	open.user = etcd_user_of(&open.caller);
 	rp_hmap_add(&p->works, &s->node, RP_ETCD_PROCESS_FLAG | ++p->handle_last);
 	s->hooked = true;
-	p->e->stats.workers++;
+	p->rpc->stats.workers++;
 	if (!b->consumer_open || b->consumer_open(b->ctx, &open, s->node.key, &revision, &reason)) {
 		work_unhook(s);
 		stream_finish(s, RP_GRPC_UNAVAILABLE, reason);
@@ -636,8 +636,8 @@ static void on_recorded(void *ctx, int status, const char *message, const struct
 
 static void record_write(struct work_stream *s, const Ringpost__V1__Register *r)
 {
-	const struct rp_etcd_backend *b = s->s.p->e->backend;
-	struct rp_etcd_caller caller = etcd_caller_of(s->s.p->e, s->s.call);
+	const struct rp_etcd_backend *b = s->s.p->rpc->backend;
+	struct rp_etcd_caller caller = etcd_caller_of(s->s.p->auth, s->s.call);
 	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_consumer(s->queue, s->uuid, text, sizeof(text));
 	struct rp_route_key key;
@@ -656,7 +656,7 @@ static void record_write(struct work_stream *s, const Ringpost__V1__Register *r)
 
 static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(s->s.p->e, s->s.call);
+	struct rp_etcd_caller caller = etcd_caller_of(s->s.p->auth, s->s.call);
 	const char *message = register_fault(s, r);
 	size_t length = strlen(r->queue);
 	int code;
@@ -676,7 +676,7 @@ static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 	code = process_check(&s->s, &caller, s->queue, s->uuid, &message);
 	if (code != RP_GRPC_OK)
 		work_refuse(s, code, message);
-	else if (!s->s.p->e->backend->record_write)
+	else if (!s->s.p->rpc->backend->record_write)
 		work_refuse(s, RP_GRPC_UNIMPLEMENTED, "process: workers are not served here");
 	else
 		record_write(s, r);
@@ -684,21 +684,7 @@ static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 
 /* ---- the call ---- */
 
-static void on_start(struct rp_grpc_call *call, void *ctx)
-{
-	struct rp_etcd *e = ctx;
-	struct work_stream *s;
-
-	if (etcd_stopped(e, call))
-		return;
-	s = calloc(1, sizeof(*s));
-	RP_ASSERT(s != NULL);
-	rp_list_init(&s->unsent);
-	rp_list_init(&s->sent);
-	process_stream_begin(&s->s, e->process, call, true);
-}
-
-void work_stream_message(struct process_stream *stream, const ProtobufCMessage *message)
+static void work_stream_message(struct process_stream *stream, const ProtobufCMessage *message)
 {
 	const Ringpost__V1__WorkEvent *m = (const Ringpost__V1__WorkEvent *)message;
 	struct work_stream *s = stream_of(stream);
@@ -741,7 +727,7 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 	stream_free(stream_of(s));
 }
 
-void work_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller)
+static void work_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller)
 {
 	const struct work_stream *w = stream_of(s);
 	const char *message = NULL;
@@ -753,6 +739,32 @@ void work_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *
 	/* A worker that is merely stopped would keep its unacked jobs. */
 	work_close(stream_of(s), RP_ETCD_CONSUMER_LOST, false);
 	stream_finish(stream_of(s), code, message);
+}
+
+static const struct process_stream_ops stream_ops = {
+	.request = &ringpost__v1__work_event__descriptor,
+	.on_message = work_stream_message,
+	.on_half_close = work_stream_look,
+	.on_space = work_stream_room,
+	.on_written = work_on_written,
+	.refuse = work_stream_refuse,
+	.stop = work_stream_stop,
+	.recheck = work_stream_recheck,
+	.retry = work_stream_retry,
+};
+
+static void on_start(struct rp_grpc_call *call, void *ctx)
+{
+	struct etcd_process *p = ctx;
+	struct work_stream *s;
+
+	if (etcd_stopped(p->rpc, call))
+		return;
+	s = calloc(1, sizeof(*s));
+	RP_ASSERT(s != NULL);
+	rp_list_init(&s->unsent);
+	rp_list_init(&s->sent);
+	process_stream_begin(&s->s, p, call, &stream_ops);
 }
 
 const struct rp_grpc_call_ops etcd_work_ops = {

@@ -3,10 +3,12 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
+#include <base/util/protobuf.h>
 
 #include <ringpost/v1/peer.pb-c.h>
 
-#include "etcd_priv.h"
+#include <api/peer/peer.h>
+#include <api/rpc/rpc.h>
 
 static void *encode(const ProtobufCMessage *m, size_t *length)
 {

@@ -9,13 +9,13 @@
 #include <base/util/assert.h>
 #include <ringpost/v1/peer.pb-c.h>
 
-#include "etcd_priv.h"
+#include "peer_priv.h"
 
 /** Frames of one stream that are not answered; more is too fast for this node. */
 #define OPEN_MAX 4096
 
 struct deliver_stream {
-	struct rp_etcd *e;
+	struct rp_peer_service *service;
 	struct rp_grpc_call *call;
 	struct rp_list items;
 	uint64_t node;
@@ -24,7 +24,7 @@ struct deliver_stream {
 };
 
 struct deliver_item {
-	struct rp_hmap_node node; /**< e->delivers, by its token */
+	struct rp_hmap_node node; /**< service->delivers, by its token */
 	struct rp_list link;	  /**< of the stream */
 	struct deliver_stream *stream;
 	uint64_t id;
@@ -34,7 +34,7 @@ static void item_free(struct deliver_item *x)
 {
 	x->stream->open--;
 	rp_list_unlink(&x->link);
-	rp_hmap_remove(&x->stream->e->delivers, &x->node);
+	rp_hmap_remove(&x->stream->service->delivers, &x->node);
 	free(x);
 }
 
@@ -47,15 +47,15 @@ static void stream_free(struct deliver_stream *s)
 
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
-	struct rp_etcd *e = ctx;
-	const struct etcd_conn *conn = etcd_peer_is_proved(e, call);
+	struct rp_peer_service *service = ctx;
+	const struct etcd_conn *conn = etcd_peer_is_proved(service, call);
 	struct deliver_stream *s;
 
 	if (!conn)
 		return;
 	s = calloc(1, sizeof(*s));
 	RP_ASSERT(s != NULL);
-	s->e = e;
+	s->service = service;
 	s->call = call;
 	s->node = conn->node;
 	rp_list_init(&s->items);
@@ -74,12 +74,12 @@ static void stream_end(struct deliver_stream *s, int code, const char *text)
 static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct deliver_stream *s = rp_grpc_call_user(call);
-	const struct rp_etcd_peer_backend *p = s->e->backend->peer;
+	const struct rp_etcd_peer_backend *p = s->service->rpc->backend->peer;
 	Ringpost__V1__Frame *m = ringpost__v1__frame__unpack(NULL, length, data);
 	struct deliver_item *x;
 
 	if (!m) {
-		s->e->stats.malformed++;
+		s->service->rpc->stats.malformed++;
 		stream_end(s, RP_GRPC_INTERNAL, "peer: Frame does not decode");
 		return;
 	}
@@ -92,7 +92,8 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 		x->id = m->id;
 		s->open++;
 		rp_list_push_back(&s->items, &x->link);
-		rp_hmap_add(&s->e->delivers, &x->node, ETCD_DELIVER_FLAG | ++s->e->deliver_last);
+		rp_hmap_add(&s->service->delivers, &x->node,
+			ETCD_DELIVER_FLAG | ++s->service->deliver_last);
 		p->deliver_one(p->ctx, x->node.key, s->node,
 			(struct rp_span){m->frame.data, m->frame.len});
 	}
@@ -116,8 +117,8 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 		stream_free(s);
 }
 
-bool etcd_deliver_answer(
-	struct rp_etcd *e, uint64_t token, struct rp_span answer, int status, const char *text)
+bool etcd_deliver_answer(struct rp_peer_service *service, uint64_t token, struct rp_span answer,
+	int status, const char *text)
 {
 	Ringpost__V1__Frame m = RINGPOST__V1__FRAME__INIT;
 	struct rp_hmap_node *n;
@@ -128,9 +129,9 @@ bool etcd_deliver_answer(
 
 	if (!(token & ETCD_DELIVER_FLAG))
 		return false;
-	n = rp_hmap_find(&e->delivers, token);
+	n = rp_hmap_find(&service->delivers, token);
 	if (!n) {
-		e->stats.answers_dropped++;
+		service->rpc->stats.answers_dropped++;
 		return true;
 	}
 	x = RP_CONTAINER_OF(n, struct deliver_item, node);

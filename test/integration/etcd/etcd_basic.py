@@ -4,7 +4,7 @@
 
     etcd_basic.py --server PATH [--seed N] [--ops N]
 
-PATH is test/unit/api/etcd/etcd_server: store and services on real gRPC, with queues of a fake node
+PATH is test/unit/api/rig/etcd_server: store and services on real gRPC, with queues of a fake node
 behind them. What both can do is also asked of a real etcd, and the answers are compared field by
 field, but for the ids in headers. Status 77 when a client is missing.
 """

@@ -17,11 +17,9 @@ from errors_test import test_files, texts
 BEGIN, END = "<!-- begin calls -->", "<!-- end calls -->"
 CLIENTS_BEGIN, CLIENTS_END = "<!-- begin client calls:", "<!-- end client calls -->"
 
-
 def rows_of(page, begin, end):
     lines = page[page.index(begin):page.index(end)].splitlines()
     return [[c.strip() for c in line.strip("|").split("|")] for line in lines if line.startswith("| ")][1:]
-
 
 def paths(text, prefixes):
     """The calls that a text names: whole, or as PREFIX("Method")."""
@@ -30,10 +28,8 @@ def paths(text, prefixes):
         out |= {f"{service}{method}" for method in re.findall(rf'\b{prefix}\("(\w+)"\)', text)}
     return out
 
-
 def prefixes_of(text):
     return dict(re.findall(r'#define (\w+)\(name\) "(/[\w.]+/)" name', text))
-
 
 def helpers(headers):
     """{name: calls} of the headers' macros and functions."""
@@ -47,7 +43,6 @@ def helpers(headers):
             out[name] = out.get(name, set()) | paths(body, prefixes) | used
     return {name: found for name, found in out.items() if found}
 
-
 def named(text, headers, known):
     """The calls that a test names; a function of the headers has the rig as its first argument."""
     out = paths(text, {**prefixes_of(headers), **prefixes_of(text)})
@@ -56,12 +51,11 @@ def named(text, headers, known):
             out |= found
     return out
 
-
 def main():
     page = (ROOT / "docs/reference/etcd-compatibility.md").read_text()
     wanted = {short(c): c for c in calls(ROOT, ETCD + BESIDES)}
     tests, faults = texts(ROOT / "test"), []
-    headers = "".join(t for p, t in tests.items() if p.suffix == ".h" and p.parent.name == "etcd")
+    headers = "".join(t for p, t in tests.items() if p.suffix == ".h" and p.name.endswith("rig.h") and "api" in p.parts)
     known = helpers(headers)
     rows = rows_of((ROOT / "test/rules/etcd.md").read_text(), BEGIN, END)
     for name in sorted(set(wanted) - {r[0] for r in rows}):
@@ -83,7 +77,6 @@ def main():
         print(f"FAIL {fault}")
     print(f"{len(rows)} calls, {len(faults)} faults")
     return 1 if faults or len(rows) < 50 else 0
-
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -15,7 +15,6 @@ NOT_ERRORS = ("etcdserver: the password cannot be hashed", "etcdserver: hashedPa
               "etcdserver: no key to sign a token with", "etcdserver: unknown downgrade action",
               "etcdserver: not ready: the first sync with the peers is not done", "etcdserver: unknown error")
 
-
 def texts(folder):
     """File: its string constants, joined where C joins them."""
     out = {}
@@ -25,7 +24,6 @@ def texts(folder):
             out[path] = re.sub(r'"\s*\n\s*"', "", text).replace('\\"', '"')
     return out
 
-
 def test_files(where, tests):
     """The sources of "unit/api/etcd/kv, txn"."""
     folder, _, first = where.rpartition("/")
@@ -33,14 +31,13 @@ def test_files(where, tests):
         wanted = {f"{folder.split('/')[-1]}_{name}_test.c", f"{name}_test.c", f"{name}.py"}
         yield name, [p for p in tests if p.name in wanted and folder in str(p)]
 
-
 def main():
     root = pathlib.Path(sys.argv[1])
     page = (root / "test/rules/etcd.md").read_text()
     rows = [[c.strip() for c in line.strip("|").split("|")]
             for line in page[page.index(BEGIN):page.index(END)].splitlines() if line.startswith("| ")][1:]
     lib, tests, faults = texts(root / "lib"), texts(root / "test"), []
-    helpers = "".join(t for p, t in tests.items() if p.name == "etcd_auth_rig.h")
+    helpers = "".join(t for p, t in tests.items() if p.name == "auth_rig.h")
     known = set()
     for code, text, where in rows:
         text = text.strip("`")
@@ -71,7 +68,6 @@ def main():
         print(f"FAIL {fault}")
     print(f"{len(rows)} errors, {len(faults)} faults")
     return 1 if faults or len(rows) < 60 else 0
-
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -1,0 +1,119 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Life cycle. */
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+
+#include "service_priv.h"
+
+static const struct rp_rpc_method methods[] = {
+	{"/etcdserverpb.Auth/AuthEnable", RP_GRPC_UNARY, &etcd_auth_enable_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/AuthDisable", RP_GRPC_UNARY, &etcd_auth_disable_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/AuthStatus", RP_GRPC_UNARY, &etcd_auth_status_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/Authenticate", RP_GRPC_UNARY, &etcd_authenticate_ops, true,
+		ETCD_AUTH_OPEN},
+	{"/etcdserverpb.Auth/UserAdd", RP_GRPC_UNARY, &etcd_user_add_ops, true, ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/UserGet", RP_GRPC_UNARY, &etcd_user_get_ops, true, ETCD_AUTH_SELF},
+	{"/etcdserverpb.Auth/UserList", RP_GRPC_UNARY, &etcd_user_list_ops, true, ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/UserDelete", RP_GRPC_UNARY, &etcd_user_delete_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/UserChangePassword", RP_GRPC_UNARY, &etcd_user_change_password_ops,
+		true, ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/UserGrantRole", RP_GRPC_UNARY, &etcd_user_grant_role_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/UserRevokeRole", RP_GRPC_UNARY, &etcd_user_revoke_role_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/RoleAdd", RP_GRPC_UNARY, &etcd_role_add_ops, true, ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/RoleGet", RP_GRPC_UNARY, &etcd_role_get_ops, true, ETCD_AUTH_SELF},
+	{"/etcdserverpb.Auth/RoleList", RP_GRPC_UNARY, &etcd_role_list_ops, true, ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/RoleDelete", RP_GRPC_UNARY, &etcd_role_delete_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/RoleGrantPermission", RP_GRPC_UNARY, &etcd_role_grant_permission_ops,
+		true, ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Auth/RoleRevokePermission", RP_GRPC_UNARY, &etcd_role_revoke_permission_ops,
+		true, ETCD_AUTH_ROOT},
+};
+
+struct rp_rpc_service rp_auth_methods(struct rp_auth *auth)
+{
+	return (struct rp_rpc_service){
+		.methods = methods, .count = RP_ARRAY_SIZE(methods), .ctx = auth};
+}
+
+struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), void *ctx)
+{
+	struct rp_auth *auth = calloc(1, sizeof(*auth));
+
+	RP_ASSERT(auth != NULL);
+	auth->rpc = rpc;
+	auth->recheck = recheck;
+	auth->recheck_ctx = ctx;
+	rp_list_init(&auth->by_use);
+	auth->hasher = auth_hasher_new();
+	auth_state_init(auth, auth_tokens_clear);
+	if (rpc->config.token == RP_ETCD_TOKEN_SIMPLE)
+		return auth;
+	auth->jwt = auth_jwt_new(&rpc->config);
+	if (auth->jwt)
+		return auth;
+	rp_auth_destroy(auth);
+	errno = EINVAL;
+	return NULL;
+}
+
+void rp_auth_set_policy(struct rp_auth *auth, const struct rp_policy *policy)
+{
+	auth->policy = policy;
+	auth->recheck(auth->recheck_ctx);
+}
+
+uint32_t rp_auth_token_count(const struct rp_auth *auth)
+{
+	return auth->tokens.count;
+}
+
+int rp_auth_enforce(struct rp_auth *auth, const char *root_password)
+{
+	char *hash;
+
+	/* A new salt would log root out although the password is the same. */
+	if (auth->root_hash && auth_hash_matches(root_password, auth->root_hash))
+		return 0;
+	hash = auth_hash_make(root_password,
+		auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_COST);
+	if (!hash)
+		return -EIO;
+	auth_state_require(auth, hash);
+	free(hash);
+	return 1;
+}
+
+bool rp_auth_run(struct rp_auth *auth)
+{
+	bool busy = auth_hasher_run(auth->hasher);
+
+	auth_tokens_run(auth);
+	if (auth->recheck_due) {
+		auth->recheck_due = false;
+		auth->recheck(auth->recheck_ctx);
+	}
+	return auth_log_run(auth) || busy;
+}
+
+void rp_auth_destroy(struct rp_auth *auth)
+{
+	if (!auth)
+		return;
+	auth_hasher_free(auth->hasher);
+	auth_tokens_clear(auth);
+	rp_hmap_free(&auth->tokens);
+	auth_state_free(auth);
+	auth_jwt_free(auth->jwt);
+	free(auth);
+}

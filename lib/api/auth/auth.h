@@ -1,0 +1,162 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Authentication and access control, compatible with etcd's (docs/reference/threat-model.md).
+ *
+ * This module keeps the users, roles and tokens, and serves the etcd Auth service. The other
+ * services use the module in two steps:
+ *
+ *   1. etcd_caller_of() identifies the caller by token or by client certificate.
+ *   2. etcd_check() or a related function decides whether the caller may access a key.
+ *
+ * A check combines the permissions of the caller's roles, which apply only while authentication is
+ * enabled, with the prefix policy of the configuration, which always applies. Every check returns
+ * RP_GRPC_OK, or a gRPC status code together with a static text in `*message`.
+ *
+ * A stream can outlive its token and its permissions. A service therefore records the user of each
+ * stream in a struct rp_etcd_login, and checks all open streams again after a change.
+ *
+ * All functions run on the control thread.
+ */
+
+#include <api/rpc/method.h>
+#include <api/rpc/rpc.h>
+
+struct rp_auth;
+
+/**
+ * Creates the module and loads the users and roles from the store.
+ *
+ * @param rpc The shared context, which must outlive the module.
+ * @param recheck Called with `ctx` when open streams may have lost a permission.
+ * @return The module, or NULL with errno set to EINVAL if a JWT key is unusable. The reason is
+ *   logged.
+ */
+struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), void *ctx);
+
+/** Stops the hashing thread and frees the module. `auth` may be NULL. */
+void rp_auth_destroy(struct rp_auth *auth);
+
+/** Returns the methods of the etcd Auth service, for the interceptor. */
+struct rp_rpc_service rp_auth_methods(struct rp_auth *auth);
+
+/**
+ * Completes the calls whose password has been hashed, expires tokens, and calls `recheck` if users
+ * or roles have changed. Call this function once in every loop iteration.
+ *
+ * @return true if work is outstanding, and the function must be called again soon.
+ */
+bool rp_auth_run(struct rp_auth *auth);
+
+/** Returns true if authentication is enabled. */
+bool rp_auth_is_enabled(const struct rp_auth *auth);
+
+/**
+ * Enables authentication permanently, and gives the user root this password and the role root. No
+ * client and no peer can undo these settings. Call the function again to change the password. The
+ * function blocks for up to two bcrypt hashes.
+ *
+ * @return 1 if the password is new, 0 if the password is unchanged, or -EIO if hashing fails.
+ */
+int rp_auth_enforce(struct rp_auth *auth, const char *root_password);
+
+/**
+ * Replaces the prefix policy, and ends the open streams that the new policy refuses.
+ *
+ * @param policy Borrowed until the next call. NULL, the initial value, allows everything.
+ */
+void rp_auth_set_policy(struct rp_auth *auth, const struct rp_policy *policy);
+
+/** Returns true if the prefix policy can refuse a call. */
+bool etcd_policy_limits(const struct rp_auth *auth);
+
+/** Returns the number of tokens that this node currently keeps. */
+uint32_t rp_auth_token_count(const struct rp_auth *auth);
+
+/** Returns the auth revision, which grows with every change to a user or a role. */
+uint64_t rp_auth_revision(const struct rp_auth *auth);
+
+/**
+ * Calls `fn` for every user and then for every role, for a snapshot. A user's record includes the
+ * password hash.
+ *
+ * @param fn Receives the name and an authpb.User or authpb.Role, both borrowed for the call.
+ */
+void rp_auth_export(const struct rp_auth *auth,
+	void (*fn)(void *ctx, bool is_role, struct rp_span name, const ProtobufCMessage *record),
+	void *ctx);
+
+/**
+ * Identifies the caller from the connection and from the metadata of the call. Using a simple token
+ * extends the life of that token.
+ *
+ * @return The caller. An invalid token is recorded in `auth_code`, and every later check fails.
+ */
+struct rp_etcd_caller etcd_caller_of(struct rp_auth *auth, struct rp_grpc_call *call);
+
+/** Returns a non-zero hash of the caller's user name, or 0 for an anonymous caller. */
+uint64_t etcd_user_of(const struct rp_etcd_caller *caller);
+
+/**
+ * Records the user of a stream. Call this function only after `caller` has passed a check.
+ *
+ * @param login Stays unchanged if the caller is anonymous.
+ */
+void etcd_login_save(
+	struct rp_auth *auth, const struct rp_etcd_caller *caller, struct rp_etcd_login *login);
+
+/**
+ * Identifies the caller of an open stream, whose token may have expired since the stream began.
+ *
+ * @return The caller, which borrows the user name from `login`. The caller is unauthenticated if
+ *   the user has been deleted or has a new password.
+ */
+struct rp_etcd_caller etcd_login_caller(
+	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_etcd_login *login);
+
+/**
+ * Checks access to a key or range against the caller's roles, the prefix policy and the backend.
+ *
+ * @param key,end A range in etcd's notation; an empty `end` means the single key.
+ */
+int etcd_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
+	struct rp_span end, const struct rp_etcd_caller *caller, const char **message);
+
+/** Checks access like etcd_check(), but against the prefix policy only. */
+int etcd_policy_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
+	struct rp_span end, const struct rp_etcd_caller *caller, const char **message);
+
+/** Checks every compare and operation in both branches of a txn, including nested txns. */
+int etcd_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
+	const struct rp_etcd_caller *caller, const char **message);
+
+/** Checks that the caller may consume with a consumer key, which needs read and write access. */
+int etcd_check_consumer(struct rp_auth *auth, struct rp_span key,
+	const struct rp_etcd_caller *caller, const char **message);
+
+/**
+ * Checks access to every key that is attached to a lease.
+ *
+ * @param lease The lease id. The check passes for 0 and for a lease without keys.
+ */
+int etcd_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_t lease,
+	const struct rp_etcd_caller *caller, const char **message);
+
+/**
+ * Checks that the caller is a known user. Every caller passes while authentication is disabled.
+ *
+ * @param root If true, the user must also have the role root.
+ */
+int etcd_auth_require(
+	struct rp_auth *auth, const struct rp_etcd_caller *caller, bool root, const char **message);
+
+/**
+ * Checks that the caller of an Admin method has the role root, and logs a refusal. Every caller
+ * passes while authentication is disabled.
+ *
+ * @param login NULL for a unary call. A stream passes the same record to every check, and zeroes
+ *   the record before the first check.
+ */
+int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call,
+	struct rp_etcd_login *login, const char **message);

@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Identifies the caller. */
+
+#include <stdio.h>
+#include <string.h>
+#include <strings.h>
+
+#include <base/util/fnv.h>
+
+#include "auth_priv.h"
+
+#define BEARER "Bearer "
+
+void etcd_auth_identify(
+	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_etcd_caller *caller)
+{
+	const char *text, *cn;
+	struct auth_token *t;
+	size_t length;
+
+	if (!auth->enabled)
+		return;
+	text = rp_grpc_call_metadata(call, "token", &length);
+	if (!text)
+		text = rp_grpc_call_metadata(call, "authorization", &length);
+	if (!text) {
+		cn = auth->rpc->config.client_cert_auth ? rp_grpc_call_peer_cn(call) : NULL;
+		if (cn) {
+			caller->user = cn;
+			caller->auth_revision = auth->revision;
+			rp_grpc_conn_identify(rp_grpc_call_conn(call), RP_GRPC_CLIENT, cn);
+		}
+		return;
+	}
+	if (length >= strlen(BEARER) && strncasecmp(text, BEARER, strlen(BEARER)) == 0) {
+		text += strlen(BEARER);
+		length -= strlen(BEARER);
+	}
+	t = auth_token_check(auth, text, length);
+	if (!t) {
+		caller->auth_code = RP_GRPC_UNAUTHENTICATED;
+		auth->rpc->stats.auth_bad_tokens++;
+		return;
+	}
+	rp_grpc_conn_identify(rp_grpc_call_conn(call), RP_GRPC_CLIENT, t->user);
+	caller->user = t->user;
+	caller->auth_revision = t->revision;
+}
+
+struct rp_etcd_caller etcd_caller_of(struct rp_auth *auth, struct rp_grpc_call *call)
+{
+	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
+	struct etcd_conn *peer = rp_grpc_conn_user(conn);
+	struct rp_etcd_caller caller = {.loopback = rp_grpc_conn_is_local(conn)};
+
+	/* The mark alone means nothing: a client can send it too. */
+	if (rp_grpc_call_metadata(call, "x-peer", NULL)) {
+		caller.peer = peer && peer->proved;
+		if (!caller.peer)
+			auth->rpc->stats.peer_unproved++;
+	}
+	/* A peer's connection is never a user, whatever name its certificate has. */
+	if (!peer || !peer->proved)
+		etcd_auth_identify(auth, call, &caller);
+	return caller;
+}
+
+uint64_t etcd_user_of(const struct rp_etcd_caller *caller)
+{
+	uint64_t h;
+
+	if (!caller->user || !caller->user[0])
+		return 0;
+	h = rp_fnv1a(RP_FNV1A_BASIS, caller->user, strlen(caller->user));
+	return h ? h : 1;
+}
+
+void etcd_login_save(
+	struct rp_auth *auth, const struct rp_etcd_caller *caller, struct rp_etcd_login *login)
+{
+	const struct auth_user *u = caller->user ? auth_user_find(auth, caller->user) : NULL;
+
+	if (!u || caller->user == login->user)
+		return;
+	snprintf(login->user, sizeof(login->user), "%s", caller->user);
+	login->password_id = u->secret;
+}
+
+struct rp_etcd_caller etcd_login_caller(
+	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_etcd_login *login)
+{
+	struct rp_etcd_caller caller = {.loopback = rp_grpc_conn_is_local(rp_grpc_call_conn(call))};
+	const struct auth_user *u;
+
+	/* A stream from before auth was turned on may still have a client certificate. */
+	if (!auth->enabled || login->user[0] == '\0')
+		return etcd_caller_of(auth, call);
+	u = auth_user_find(auth, login->user);
+	if (u && u->secret == login->password_id) {
+		caller.user = login->user;
+		caller.auth_revision = auth->revision;
+	} else {
+		caller.auth_code = RP_GRPC_UNAUTHENTICATED;
+	}
+	return caller;
+}

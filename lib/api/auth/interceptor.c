@@ -1,0 +1,346 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Interceptor. */
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <jansson.h>
+
+#include <api/auth/interceptor.h>
+#include <base/util/assert.h>
+#include <base/util/protobuf.h>
+#include <etcdserverpb/rpc.pb-c.h>
+
+#include "auth_priv.h"
+
+/* The largest request that the node decodes for a caller who has not logged in. */
+#define ANONYMOUS_REQUEST_BYTES 8192
+
+/** Small requests, of Cluster and Maintenance. */
+#define ETCD_SMALL_MESSAGE_BYTES 65536u
+#define ETCD_CLIENT_VERSIONS_MAX 16
+#define ETCD_CLIENT_VERSION_BYTES 24
+
+#define ALARM_ACTION 1
+
+/** Calls of clients of one version. */
+struct etcd_client {
+	char version[ETCD_CLIENT_VERSION_BYTES];
+	uint64_t unary, streams;
+};
+
+struct etcd_method {
+	struct rp_interceptor *ic;
+	const struct rp_grpc_call_ops *ops;
+	void *ctx;
+	enum rp_grpc_kind kind;
+	enum etcd_auth_class access;
+	bool small;
+	bool peers_only;
+};
+
+struct rp_interceptor {
+	struct rp_auth *auth;
+	struct rp_grpc_method *registered;
+	struct etcd_method *methods;
+	uint32_t method_count;
+	uint32_t client_count;
+	struct etcd_client clients[ETCD_CLIENT_VERSIONS_MAX];
+};
+
+static void etcd_admit(const struct etcd_method *m, struct rp_grpc_call *call)
+{
+	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
+	const struct etcd_conn *peer = rp_grpc_conn_user(conn);
+	struct rp_etcd_caller caller = {0};
+
+	if (peer && peer->proved)
+		return;
+	if (m->peers_only) {
+		rp_grpc_call_restrict(call, ANONYMOUS_REQUEST_BYTES, RP_GRPC_PERMISSION_DENIED,
+			ETCD_TEXT_NOT_PROVED);
+	} else if (!m->ic->auth->enabled) {
+		rp_grpc_conn_identify(conn, RP_GRPC_CLIENT, NULL);
+	} else if (!rp_grpc_conn_has_user(conn)) {
+		/* A valid token or certificate identifies the connection as a side effect. */
+		etcd_auth_identify(m->ic->auth, call, &caller);
+		if (caller.auth_code != RP_GRPC_OK)
+			rp_grpc_call_restrict(call, ANONYMOUS_REQUEST_BYTES,
+				RP_GRPC_UNAUTHENTICATED, AUTH_TEXT_BAD_TOKEN);
+		else if (!caller.user)
+			rp_grpc_call_restrict(call, ANONYMOUS_REQUEST_BYTES,
+				RP_GRPC_INVALID_ARGUMENT,
+				m->access == ETCD_AUTH_OPEN ? "etcdserver: request is too large"
+							    : AUTH_TEXT_USER_EMPTY);
+	}
+}
+
+static bool alarm_is_get(const uint8_t *data, size_t length)
+{
+	struct rp_reader w = rp_pb_reader((struct rp_span){.data = data, .length = length});
+	uint64_t action = 0;
+	struct rp_pb_field f;
+
+	while (rp_pb_next(&w, &f))
+		if (f.number == ALARM_ACTION && f.type == RP_PB_VARINT)
+			action = f.value;
+	/* protobuf-c skips some malformed fields, and would then read an action that follows. */
+	return !w.bad && action == 0;
+}
+
+/* Answers Maintenance.Status with the cluster id and the member id, and nothing else. */
+static void reply_with_ids(struct rp_auth *auth, struct rp_grpc_call *call)
+{
+	Etcdserverpb__StatusResponse m = ETCDSERVERPB__STATUS_RESPONSE__INIT;
+	Etcdserverpb__ResponseHeader header = etcd_header(auth->rpc, 0);
+
+	m.header = &header;
+	etcd_reply(call, &m.base);
+}
+
+/*
+ * Refuses a client's call while the node may still lack users and roles. Peers must be able to
+ * connect during that time, and Status tells an operator what the node waits for.
+ */
+static bool refused_before_sync(const struct etcd_method *m, struct rp_grpc_call *call)
+{
+	const struct rp_etcd_backend *b = m->ic->auth->rpc->backend;
+
+	if (m->peers_only || m->access == ETCD_AUTH_STATUS || m->access == ETCD_AUTH_JOIN ||
+		!b->synced || b->synced(b->ctx))
+		return false;
+	etcd_refuse(call, RP_GRPC_UNAVAILABLE, RP_ETCD_TEXT_NOT_READY);
+	return true;
+}
+
+static bool gate_refuses(struct rp_auth *auth, struct rp_grpc_call *call,
+	enum etcd_auth_class class, const uint8_t *data, size_t length)
+{
+	struct rp_etcd_caller caller;
+	const char *message = NULL;
+	bool root = class == ETCD_AUTH_ROOT || class == ETCD_AUTH_JOIN;
+	int code;
+
+	if (!auth->enabled || class == ETCD_AUTH_OPEN || class == ETCD_AUTH_SELF)
+		return false;
+	/* A node that dials asks for our ids before it can prove that it is a peer. */
+	if (class == ETCD_AUTH_STATUS && rp_grpc_call_metadata(call, "x-peer", NULL)) {
+		reply_with_ids(auth, call);
+		return true;
+	}
+	if (class == ETCD_AUTH_ALARM)
+		root = !alarm_is_get(data, length);
+	caller = etcd_caller_of(auth, call);
+	if (class == ETCD_AUTH_JOIN && caller.peer)
+		return false;
+	code = etcd_auth_require(auth, &caller, root, &message);
+	if (code != RP_GRPC_OK)
+		etcd_refuse(call, code, message);
+	return code != RP_GRPC_OK;
+}
+
+/* Clients tell their version; one that is no text is refused, as etcd does since 3.5. */
+static bool version_refused(struct rp_grpc_call *call)
+{
+	size_t length = 0;
+	const char *version = rp_grpc_call_metadata(call, "client-api-version", &length);
+	json_t *text;
+
+	if (!version)
+		return false;
+	text = json_stringn(version, length); /* NULL for what is no UTF-8 */
+	json_decref(text);
+	if (text)
+		return false;
+	etcd_refuse(call, RP_GRPC_INVALID_ARGUMENT, "etcdserver: invalid client api version");
+	return true;
+}
+
+/* The version a client says, as the label of a metric: what is not a version's is left out. */
+static void version_label(const char *text, size_t length, char out[ETCD_CLIENT_VERSION_BYTES])
+{
+	static const char good[] = "0123456789abcdefghijklmnopqrstuvwxyz"
+				   "ABCDEFGHIJKLMNOPQRSTUVWXYZ._-+";
+	size_t n = 0;
+
+	for (size_t i = 0; i < length && n < ETCD_CLIENT_VERSION_BYTES - 1; i++)
+		if (memchr(good, text[i], sizeof(good) - 1))
+			out[n++] = text[i];
+	out[n] = '\0';
+	if (n == 0)
+		snprintf(out, ETCD_CLIENT_VERSION_BYTES, "unknown");
+}
+
+static void client_count(const struct etcd_method *m, struct rp_grpc_call *call)
+{
+	struct rp_interceptor *ic = m->ic;
+	size_t length = 0;
+	const char *text = rp_grpc_call_metadata(call, "client-api-version", &length);
+	char version[ETCD_CLIENT_VERSION_BYTES];
+	struct etcd_client *c;
+	uint32_t i = 0;
+
+	if (m->peers_only)
+		return;
+	version_label(text, text ? length : 0, version);
+	while (i < ic->client_count && strcmp(ic->clients[i].version, version) != 0)
+		i++;
+	/* Clients could say anything: what comes last is one for all. */
+	i = RP_MIN(i, (uint32_t)ETCD_CLIENT_VERSIONS_MAX - 1);
+	c = &ic->clients[i];
+	if (i == ic->client_count) {
+		ic->client_count++;
+		memcpy(c->version, version, sizeof(version));
+		if (i == ETCD_CLIENT_VERSIONS_MAX - 1)
+			snprintf(c->version, sizeof(c->version), "other");
+	}
+	if (m->kind == RP_GRPC_UNARY)
+		c->unary++;
+	else
+		c->streams++;
+}
+
+static void gate_on_start(struct rp_grpc_call *call, void *ctx)
+{
+	const struct etcd_method *m = ctx;
+
+	client_count(m, call);
+	if (refused_before_sync(m, call))
+		return;
+	etcd_admit(m, call);
+	if (m->kind == RP_GRPC_BIDI && version_refused(call))
+		return;
+	if (m->ops->on_start)
+		m->ops->on_start(call, m->ctx);
+}
+
+static void gate_on_message(
+	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	const struct etcd_method *m = ctx;
+
+	if (m->kind != RP_GRPC_BIDI && version_refused(call))
+		return;
+	if (!gate_refuses(m->ic->auth, call, m->access, data, length))
+		m->ops->on_message(call, data, length, m->ctx);
+}
+
+static void gate_on_half_close(struct rp_grpc_call *call, void *ctx)
+{
+	const struct etcd_method *m = ctx;
+
+	if (m->ops->on_half_close)
+		m->ops->on_half_close(call, m->ctx);
+}
+
+static void gate_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
+{
+	const struct etcd_method *m = ctx;
+
+	if (m->ops->on_cancel)
+		m->ops->on_cancel(call, why, m->ctx);
+}
+
+static void gate_on_room(struct rp_grpc_call *call, void *ctx)
+{
+	const struct etcd_method *m = ctx;
+
+	if (m->ops->on_room)
+		m->ops->on_room(call, m->ctx);
+}
+
+static void gate_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)
+{
+	const struct etcd_method *m = ctx;
+
+	if (m->ops->on_written)
+		m->ops->on_written(call, cookie, m->ctx);
+}
+
+static const struct rp_grpc_call_ops etcd_gate_ops = {
+	.on_start = gate_on_start,
+	.on_message = gate_on_message,
+	.on_half_close = gate_on_half_close,
+	.on_cancel = gate_on_cancel,
+	.on_room = gate_on_room,
+	.on_written = gate_on_written,
+};
+
+void rp_interceptor_update_limits(struct rp_interceptor *ic)
+{
+	size_t large = (size_t)ic->auth->rpc->config.request_bytes_max + ETCD_REQUEST_OVERHEAD;
+
+	for (uint32_t i = 0; i < ic->method_count; i++)
+		ic->registered[i].message_bytes_max =
+			ic->methods[i].small ? ETCD_SMALL_MESSAGE_BYTES : large;
+}
+
+static void service_add(struct rp_interceptor *ic, const struct rp_rpc_service *service)
+{
+	for (uint32_t i = 0; i < service->count; i++) {
+		const struct rp_rpc_method *m = &service->methods[i];
+		uint32_t at = ic->method_count++;
+
+		ic->methods[at] = (struct etcd_method){.ic = ic,
+			.ops = m->ops,
+			.ctx = service->ctx,
+			.kind = m->kind,
+			.access = m->auth,
+			.small = m->small,
+			.peers_only = service->peers_only};
+		ic->registered[at] = (struct rp_grpc_method){.path = m->path,
+			.kind = m->kind,
+			.ops = &etcd_gate_ops,
+			.ctx = &ic->methods[at]};
+	}
+}
+
+struct rp_interceptor *rp_interceptor_create(
+	struct rp_auth *auth, const struct rp_rpc_service *services, uint32_t count)
+{
+	struct rp_interceptor *ic = calloc(1, sizeof(*ic));
+	uint32_t total = 0;
+	int status;
+
+	RP_ASSERT(ic != NULL);
+	for (uint32_t i = 0; i < count; i++)
+		total += services[i].count;
+	ic->auth = auth;
+	ic->methods = calloc(total, sizeof(ic->methods[0]));
+	ic->registered = calloc(total, sizeof(ic->registered[0]));
+	RP_ASSERT(ic->methods != NULL && ic->registered != NULL);
+	for (uint32_t i = 0; i < count; i++)
+		service_add(ic, &services[i]);
+	rp_interceptor_update_limits(ic);
+	status = rp_grpc_server_add_methods(auth->rpc->config.server, ic->registered, total);
+	if (status == 0)
+		return ic;
+	rp_interceptor_destroy(ic);
+	errno = -status;
+	return NULL;
+}
+
+void rp_interceptor_destroy(struct rp_interceptor *ic)
+{
+	if (!ic)
+		return;
+	free(ic->registered);
+	free(ic->methods);
+	free(ic);
+}
+
+void rp_interceptor_each_client(const struct rp_interceptor *ic,
+	void (*fn)(void *ctx, const char *version, bool stream, uint64_t requests), void *ctx)
+{
+	for (uint32_t i = 0; i < ic->client_count; i++) {
+		const struct etcd_client *c = &ic->clients[i];
+
+		if (c->unary > 0)
+			fn(ctx, c->version, false, c->unary);
+		if (c->streams > 0)
+			fn(ctx, c->version, true, c->streams);
+	}
+}

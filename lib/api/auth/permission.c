@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Permissions. */
+
+#include <stdlib.h>
+#include <string.h>
+
+#include <api/rpc/alias.h>
+#include <authpb/auth.pb-c.h>
+
+#include "auth_priv.h"
+
+/* The range as an interval. A single key ends behind itself. */
+static struct auth_interval interval_of(
+	struct etcd_arena *a, struct rp_span key, struct rp_span end)
+{
+	struct auth_interval v;
+	uint8_t *p;
+
+	if (end.length == 0) {
+		p = etcd_arena_get(a, key.length + 1);
+		if (key.length > 0)
+			memcpy(p, key.data, key.length);
+		v.start = (struct rp_span){.data = p, .length = key.length};
+		v.end = (struct rp_span){.data = p, .length = key.length + 1};
+		return v;
+	}
+	etcd_alias_range(a, &key, &end);
+	v = (struct auth_interval){.start = key, .end = end};
+	if (end.length == 1 && end.data[0] == 0)
+		v.end.length = 0;
+	return v;
+}
+
+static int interval_order(const void *x, const void *y)
+{
+	return span_compare(
+		((const struct auth_interval *)x)->start, ((const struct auth_interval *)y)->start);
+}
+
+static bool ends_before(const struct auth_interval *a, struct rp_span end)
+{
+	if (a->end.length == 0)
+		return false;
+	return end.length == 0 || span_compare(a->end, end) < 0;
+}
+
+static void intervals_merge(struct auth_intervals *s)
+{
+	uint32_t kept = 0;
+
+	if (s->count > 1)
+		qsort(s->at, s->count, sizeof(s->at[0]), interval_order);
+	for (uint32_t i = 0; i < s->count; i++) {
+		struct auth_interval *last = kept > 0 ? &s->at[kept - 1] : NULL;
+
+		if (!last || (last->end.length > 0 && span_compare(last->end, s->at[i].start) < 0))
+			s->at[kept++] = s->at[i];
+		else if (ends_before(last, s->at[i].end))
+			last->end = s->at[i].end;
+	}
+	s->count = kept;
+}
+
+static void interval_add(
+	struct auth_user *u, enum rp_etcd_access access, struct rp_span key, struct rp_span end)
+{
+	struct auth_intervals *s = &u->intervals[access];
+
+	s->at = etcd_grow(s->at, &s->size, (uint64_t)s->count + 1, sizeof(s->at[0]));
+	s->at[s->count++] = interval_of(&u->arena, key, end);
+}
+
+/* Returns the end of the range of all keys that begin with `prefix`, in the arena. */
+static struct rp_span prefix_end(struct etcd_arena *a, struct rp_span prefix)
+{
+	uint8_t *end = etcd_arena_get(a, prefix.length);
+	size_t length = prefix.length;
+
+	/* The prefix of a queue key begins with '/', so the loop ends. */
+	memcpy(end, prefix.data, length);
+	while (end[length - 1] == 0xff)
+		length--;
+	end[length - 1]++;
+	return (struct rp_span){.data = end, .length = length};
+}
+
+/* Adds a permission. One for a queue key or a prefix of queue keys covers its canonical form. */
+static void intervals_add(
+	struct auth_user *u, enum rp_etcd_access access, const Authpb__Permission *p)
+{
+	struct rp_span key = etcd_span(p->key), end = etcd_span(p->range_end), none = {0};
+	struct rp_span canonical, record;
+
+	interval_add(u, access, key, end);
+	if (!begins(key, "/q/") && !begins(key, "/queue/"))
+		return;
+	if (end.length > 0 && span_compare(end, prefix_end(&u->arena, key)) != 0)
+		return;
+	canonical = rp_route_rule_prefix(key, etcd_arena_get(&u->arena, RP_CANONICAL_BYTES_MAX));
+	record = rp_route_rule_record(canonical);
+	interval_add(
+		u, access, canonical, end.length > 0 ? prefix_end(&u->arena, canonical) : none);
+	if (record.length > 0)
+		interval_add(u, access, record, none);
+}
+
+static void user_build(struct rp_auth *auth, struct auth_user *u)
+{
+	if (u->built == auth->changes)
+		return;
+	intervals_clear(u);
+	u->built = auth->changes;
+	u->root = auth_user_has_role(u, AUTH_ROOT);
+	for (size_t i = 0; i < u->m->n_roles; i++) {
+		const struct auth_role *r = auth_role_find(auth, u->m->roles[i]);
+
+		for (size_t j = 0; r && j < r->m->n_keypermission; j++) {
+			const Authpb__Permission *p = r->m->keypermission[j];
+
+			if (p->permtype != AUTHPB__PERMISSION__TYPE__WRITE)
+				intervals_add(u, RP_ETCD_READ, p);
+			if (p->permtype != AUTHPB__PERMISSION__TYPE__READ)
+				intervals_add(u, RP_ETCD_WRITE, p);
+		}
+	}
+	intervals_merge(&u->intervals[RP_ETCD_READ]);
+	intervals_merge(&u->intervals[RP_ETCD_WRITE]);
+}
+
+bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_access access,
+	struct rp_span key, struct rp_span end)
+{
+	const struct auth_intervals *s = &u->intervals[access];
+	uint8_t canonical[RP_CANONICAL_BYTES_MAX];
+	struct etcd_arena arena = {0};
+	struct auth_interval want;
+	uint32_t low = 0, high;
+	bool permitted = false;
+
+	user_build(auth, u);
+	if (u->root)
+		return true;
+	rp_route_rule_target(&key, &end, canonical);
+	want = interval_of(&arena, key, end);
+	high = s->count;
+	while (low < high) {
+		uint32_t mid = low + (high - low) / 2;
+
+		if (span_compare(s->at[mid].start, want.start) <= 0)
+			low = mid + 1;
+		else
+			high = mid;
+	}
+	/* An empty range asks for nothing that lies outside its start. */
+	if (low > 0 && !ends_before(&s->at[low - 1], want.end))
+		permitted = s->at[low - 1].end.length == 0 ||
+			    span_compare(want.start, s->at[low - 1].end) < 0;
+	etcd_arena_free(&arena);
+	return permitted;
+}

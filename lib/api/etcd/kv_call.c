@@ -1,0 +1,121 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* KV calls. */
+
+#include <errno.h>
+
+#include <base/util/assert.h>
+#include <etcdserverpb/rpc.pb-c.h>
+
+#include "etcd_priv.h"
+
+static bool call_withdraw(struct rp_call *base)
+{
+	const struct etcd_call *c = RP_CONTAINER_OF(base, struct etcd_call, base);
+
+	return c->waits || c->kind == ETCD_CALL_COMPACT;
+}
+
+static void call_release(struct rp_call *base)
+{
+	struct etcd_call *c = RP_CONTAINER_OF(base, struct etcd_call, base);
+
+	if (c->waits)
+		c->e->waiting_count--;
+	rp_list_unlink(&c->link);
+	rp_kv_result_clear(&c->guard);
+}
+
+static const struct rp_call_type call_type = {
+	.bytes = sizeof(struct etcd_call), .withdraw = call_withdraw, .release = call_release};
+
+struct etcd_call *etcd_call_new(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	enum etcd_call_kind kind, ProtobufCMessage *request)
+{
+	struct etcd_call *c = rp_call_new(e->rpc, call, &call_type, request);
+
+	if (!c)
+		return NULL;
+	rp_list_init(&c->link);
+	c->e = e;
+	c->kind = kind;
+	return c;
+}
+
+struct etcd_call *etcd_call_find(struct rp_etcd_service *e, uint64_t token)
+{
+	return rp_call_find(e->rpc, token, &call_type);
+}
+
+void etcd_write_done(void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
+{
+	struct etcd_call *c = done_ctx;
+	struct rp_etcd_service *e = c->e;
+	Etcdserverpb__PutResponse *put;
+	Etcdserverpb__DeleteRangeResponse *del;
+	Etcdserverpb__TxnResponse *txn;
+
+	if (status != RP_GRPC_OK) {
+		rp_call_fail(&c->base, status, message);
+	} else if (r->error) {
+		rp_call_fail(&c->base, etcd_kv_code(r->error), rp_kv_error_text(r->error));
+	} else if (c->kind == ETCD_CALL_PUT) {
+		put = etcd_put_response(&c->base.arena,
+			r->txn.op_count > 0 ? r->txn.ops[0].put.prev : NULL, c->key);
+		put->header = etcd_header_in(&c->base.arena, e->rpc, r->revision);
+		rp_call_reply(&c->base, &put->base);
+	} else if (c->kind == ETCD_CALL_DELETE) {
+		del = etcd_delete_response(&c->base.arena, &r->txn.ops[0], c->key);
+		del->header = etcd_header_in(&c->base.arena, e->rpc, r->revision);
+		rp_call_reply(&c->base, &del->base);
+	} else {
+		txn = etcd_txn_response(&c->base.arena, &r->txn, c->asked);
+		txn->header = etcd_header_in(&c->base.arena, e->rpc, r->revision);
+		rp_call_reply(&c->base, &txn->base);
+	}
+}
+
+void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn)
+{
+	c->e->backend->propose(c->e->backend->ctx, txn, etcd_write_done, c);
+}
+
+/* 0: the answer follows, and the call may be gone already. */
+static int call_try(struct etcd_call *c)
+{
+	const struct rp_etcd_backend *b = c->e->backend;
+	uint64_t token = c->base.node.key;
+
+	return b->queue_op(b->ctx, c->ops, token);
+}
+
+void etcd_call_queue(struct etcd_call *c)
+{
+	struct rp_etcd_service *e = c->e;
+
+	/* Those that wait already go first. */
+	if (e->waiting_count > 0 || call_try(c) == -EAGAIN) {
+		c->waits = true;
+		e->waiting_count++;
+		rp_list_push_back(&e->waiting, &c->link);
+	}
+}
+
+void etcd_calls_run(struct rp_etcd_service *e)
+{
+	uint32_t tries = e->waiting_count;
+
+	/* Queues of one shard must not wait for another's ring: each gets its try. */
+	while (tries-- > 0 && !rp_list_empty(&e->waiting)) {
+		struct etcd_call *c = rp_list_entry(e->waiting.next, struct etcd_call, link);
+
+		rp_list_unlink(&c->link);
+		c->waits = false;
+		e->waiting_count--;
+		if (call_try(c) == -EAGAIN) {
+			c->waits = true;
+			e->waiting_count++;
+			rp_list_push_back(&e->waiting, &c->link);
+		}
+	}
+}

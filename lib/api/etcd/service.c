@@ -1,0 +1,154 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+
+#include "etcd_priv.h"
+
+static const struct rp_rpc_method methods[] = {
+	{"/etcdserverpb.KV/Range", RP_GRPC_UNARY, &etcd_range_ops, false, ETCD_AUTH_SELF},
+	{"/etcdserverpb.KV/Put", RP_GRPC_UNARY, &etcd_put_ops, false, ETCD_AUTH_SELF},
+	{"/etcdserverpb.KV/DeleteRange", RP_GRPC_UNARY, &etcd_delete_ops, false, ETCD_AUTH_SELF},
+	{"/etcdserverpb.KV/Txn", RP_GRPC_UNARY, &etcd_txn_ops, false, ETCD_AUTH_SELF},
+	{"/etcdserverpb.KV/Compact", RP_GRPC_UNARY, &etcd_compact_ops, true, ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Watch/Watch", RP_GRPC_BIDI, &etcd_watch_stream_ops, false, ETCD_AUTH_SELF},
+	{"/etcdserverpb.Lease/LeaseGrant", RP_GRPC_UNARY, &etcd_lease_grant_ops, true,
+		ETCD_AUTH_USER},
+	{"/etcdserverpb.Lease/LeaseRevoke", RP_GRPC_UNARY, &etcd_lease_revoke_ops, true,
+		ETCD_AUTH_USER},
+	{"/etcdserverpb.Lease/LeaseKeepAlive", RP_GRPC_BIDI, &etcd_lease_keepalive_ops, true,
+		ETCD_AUTH_SELF},
+	{"/etcdserverpb.Lease/LeaseTimeToLive", RP_GRPC_UNARY, &etcd_lease_time_to_live_ops, true,
+		ETCD_AUTH_USER},
+	{"/etcdserverpb.Lease/LeaseLeases", RP_GRPC_UNARY, &etcd_lease_leases_ops, true,
+		ETCD_AUTH_USER},
+	{"/v3lockpb.Lock/Lock", RP_GRPC_UNARY, &etcd_lock_ops, true, ETCD_AUTH_SELF},
+	{"/v3lockpb.Lock/Unlock", RP_GRPC_UNARY, &etcd_unlock_ops, true, ETCD_AUTH_SELF},
+	{"/v3electionpb.Election/Campaign", RP_GRPC_UNARY, &etcd_campaign_ops, false,
+		ETCD_AUTH_SELF},
+	{"/v3electionpb.Election/Proclaim", RP_GRPC_UNARY, &etcd_proclaim_ops, false,
+		ETCD_AUTH_SELF},
+	{"/v3electionpb.Election/Leader", RP_GRPC_UNARY, &etcd_leader_ops, true, ETCD_AUTH_SELF},
+	{"/v3electionpb.Election/Observe", RP_GRPC_SERVER_STREAM, &etcd_observe_ops, true,
+		ETCD_AUTH_SELF},
+	{"/v3electionpb.Election/Resign", RP_GRPC_UNARY, &etcd_resign_ops, true, ETCD_AUTH_SELF},
+	{"/etcdserverpb.Cluster/MemberAdd", RP_GRPC_UNARY, &etcd_member_add_ops, true,
+		ETCD_AUTH_JOIN},
+	{"/etcdserverpb.Cluster/MemberList", RP_GRPC_UNARY, &etcd_member_list_ops, true,
+		ETCD_AUTH_USER},
+	{"/etcdserverpb.Cluster/MemberRemove", RP_GRPC_UNARY, &etcd_member_remove_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Cluster/MemberUpdate", RP_GRPC_UNARY, &etcd_member_update_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Cluster/MemberPromote", RP_GRPC_UNARY, &etcd_member_promote_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Maintenance/Alarm", RP_GRPC_UNARY, &etcd_alarm_ops, true, ETCD_AUTH_ALARM},
+	{"/etcdserverpb.Maintenance/Status", RP_GRPC_UNARY, &etcd_status_ops, true,
+		ETCD_AUTH_STATUS},
+	{"/etcdserverpb.Maintenance/Hash", RP_GRPC_UNARY, &etcd_hash_ops, true, ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Maintenance/HashKV", RP_GRPC_UNARY, &etcd_hash_kv_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Maintenance/Defragment", RP_GRPC_UNARY, &etcd_defragment_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Maintenance/Snapshot", RP_GRPC_SERVER_STREAM, &etcd_snapshot_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Maintenance/MoveLeader", RP_GRPC_UNARY, &etcd_move_leader_ops, true,
+		ETCD_AUTH_ROOT},
+	{"/etcdserverpb.Maintenance/Downgrade", RP_GRPC_UNARY, &etcd_downgrade_ops, true,
+		ETCD_AUTH_ROOT},
+};
+
+struct rp_rpc_service rp_etcd_service_methods(struct rp_etcd_service *e)
+{
+	return (struct rp_rpc_service){
+		.methods = methods, .count = RP_ARRAY_SIZE(methods), .ctx = e};
+}
+
+struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_auth *auth)
+{
+	struct rp_etcd_service *e = calloc(1, sizeof(*e));
+
+	RP_ASSERT(e != NULL);
+	e->rpc = rpc;
+	e->auth = auth;
+	e->backend = rpc->backend;
+	e->kv = rpc->kv;
+	rp_list_init(&e->waiting);
+	rp_list_init(&e->compactions);
+	rp_list_init(&e->streams);
+	rp_list_init(&e->keepalives);
+	rp_list_init(&e->keepalives_unsent);
+	rp_list_init(&e->keepalives_waiting);
+	rp_list_init(&e->contests);
+	rp_list_init(&e->contests_ready);
+	rp_list_init(&e->observers);
+	rp_list_init(&e->rooms);
+	return e;
+}
+
+void rp_etcd_service_destroy(struct rp_etcd_service *e)
+{
+	if (!e)
+		return;
+	RP_ASSERT(rp_list_empty(&e->streams));
+	RP_ASSERT(rp_list_empty(&e->observers));
+	etcd_keepalives_free(e);
+	etcd_contests_free(e);
+	rp_hmap_free(&e->consumers);
+	rp_hmap_free(&e->identities);
+	free(e->kvs);
+	free(e->events);
+	free(e->event_pointers);
+	free(e);
+}
+
+void rp_etcd_service_run(struct rp_etcd_service *e)
+{
+	uint64_t now_ns = e->rpc->now_ns;
+
+	if (e->progress_next_ns == 0)
+		e->progress_next_ns = now_ns + e->rpc->config.progress_interval_ns;
+	if (now_ns >= e->progress_next_ns) {
+		e->progress_next_ns = now_ns + e->rpc->config.progress_interval_ns;
+		etcd_streams_progress(e);
+	}
+	/* There may be many slow clients, so they are retried at most once in a millisecond. */
+	if (now_ns - e->retried_ns >= RP_NS_PER_MS) {
+		e->retried_ns = now_ns;
+		etcd_streams_room(e);
+		etcd_keepalives_run(e);
+	}
+	etcd_streams_end_due(e);
+	etcd_calls_run(e);
+	etcd_compactions_run(e);
+	etcd_contests_run(e);
+}
+
+uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
+{
+	uint64_t progress_ns = rp_list_empty(&e->streams) ? RP_NEVER : e->progress_next_ns;
+	uint64_t end_ns = e->streams_end_ns ? e->streams_end_ns : RP_NEVER;
+
+	/* No event wakes the loop for the work on these lists, so the lists are polled. */
+	if (!rp_list_empty(&e->keepalives_unsent) || !rp_list_empty(&e->contests_ready) ||
+		e->waiting_count > 0 || !rp_list_empty(&e->rooms) ||
+		!rp_list_empty(&e->compactions))
+		return e->rpc->now_ns + RP_NS_PER_MS;
+	return RP_MIN(RP_MIN(progress_ns, end_ns), etcd_keepalives_next_ns(e));
+}
+
+void rp_etcd_service_recheck(struct rp_etcd_service *e)
+{
+	etcd_streams_recheck(e);
+	etcd_observers_recheck(e);
+	etcd_contests_recheck(e);
+}
+
+void rp_etcd_service_stop(struct rp_etcd_service *e)
+{
+	etcd_streams_stop(e);
+	etcd_keepalives_stop(e);
+	etcd_contests_stop(e);
+	etcd_observers_stop(e);
+}

@@ -1,0 +1,72 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The etcd v3 services KV, Watch, Lease, Lock, Election, Cluster and Maintenance, and etcd's HTTP
+ * health endpoints (docs/reference/etcd-compatibility.md). The Auth service is in api/auth.
+ *
+ * Reads go directly to the key-value store. A write becomes a transaction that the backend applies
+ * and replicates. Keys below /q/ and /queue/ are special (docs/reference/keys.md): a put, get or
+ * delete of a message key becomes a queue operation, and a watch on a consumer key opens a
+ * consumer.
+ *
+ * The node uses this module through api/services. All functions run on the control thread.
+ */
+
+#include <api/auth/auth.h>
+
+struct rp_etcd_service;
+
+/**
+ * Creates the services.
+ *
+ * @param rpc,auth Borrowed; both must outlive the services.
+ * @return The services; never NULL.
+ */
+struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_auth *auth);
+
+/**
+ * Frees the services; `e` may be NULL. The gRPC server must have been destroyed, and
+ * rp_call_free_all() must have been called.
+ */
+void rp_etcd_service_destroy(struct rp_etcd_service *e);
+
+/** Returns the gRPC methods of the services, for the interceptor. */
+struct rp_rpc_service rp_etcd_service_methods(struct rp_etcd_service *e);
+
+/**
+ * Registers /health, /livez, /readyz and /version with the server.
+ *
+ * @return 0, or a negative errno from the server.
+ */
+int rp_etcd_service_add_http(struct rp_etcd_service *e);
+
+/** Runs the timers and retries blocked work. Call this function once in every loop iteration. */
+void rp_etcd_service_run(struct rp_etcd_service *e);
+
+/** Returns the monotonic time at which rp_etcd_service_run() is next needed, or RP_NEVER. */
+uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e);
+
+/** Ends the watches, Observe streams and waiting locks whose caller has lost a permission. */
+void rp_etcd_service_recheck(struct rp_etcd_service *e);
+
+/** Ends all streams and waiting locks with UNAVAILABLE, because the node is shutting down. */
+void rp_etcd_service_stop(struct rp_etcd_service *e);
+
+/** Completes the KV call that waits for the queue operation `token`; see rp_etcd_queue_answer(). */
+void rp_etcd_service_answer(
+	struct rp_etcd_service *e, uint64_t token, const struct rp_etcd_queue_answer *answer);
+
+/** Sends a message to a consumer's watch as a PUT event; see rp_etcd_consumer_deliver(). */
+int rp_etcd_service_deliver(
+	struct rp_etcd_service *e, uint64_t consumer, const struct rp_etcd_delivery *d);
+
+/** Sends a DELETE event for a delivered message; see rp_etcd_consumer_withdraw(). */
+int rp_etcd_service_withdraw(struct rp_etcd_service *e, uint64_t consumer, uint64_t idx,
+	struct rp_span tail, int64_t mod_revision);
+
+/** Cancels a consumer's watch permanently; see rp_etcd_consumer_end(). */
+void rp_etcd_service_end(struct rp_etcd_service *e, uint64_t consumer, const char *reason);
+
+/** Ends a consumer's stream so that the client reconnects; see rp_etcd_consumer_evict(). */
+void rp_etcd_service_evict(struct rp_etcd_service *e, uint64_t consumer, const char *reason);

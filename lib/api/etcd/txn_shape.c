@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "txn_shape_priv.h"
+
+#define TXN_COMPARE 1
+#define TXN_SUCCESS 2
+#define TXN_FAILURE 3
+#define OP_TXN 4
+
+static enum etcd_txn_shape op_shape(
+	struct rp_span op, uint32_t ops_max, uint32_t depth_left, uint32_t *total_left)
+{
+	struct rp_reader w = rp_pb_reader(op);
+	enum etcd_txn_shape shape = ETCD_TXN_FINE;
+	struct rp_pb_field f;
+
+	/* A field given twice is merged: each of them is looked at, and none may be too deep. */
+	while (shape == ETCD_TXN_FINE && rp_pb_next(&w, &f))
+		if (f.number == OP_TXN && f.type == RP_PB_BYTES)
+			shape = depth_left == 0 ? ETCD_TXN_TOO_MANY
+						: etcd_wire_txn_shape(f.bytes, ops_max,
+							  depth_left - 1, total_left);
+	return shape == ETCD_TXN_FINE && w.bad ? ETCD_TXN_MALFORMED : shape;
+}
+
+enum etcd_txn_shape etcd_wire_txn_shape(
+	struct rp_span request, uint32_t ops_max, uint32_t depth_max, uint32_t *total_left)
+{
+	struct rp_reader w = rp_pb_reader(request);
+	uint32_t counts[4] = {0};
+	struct rp_pb_field f;
+
+	while (rp_pb_next(&w, &f)) {
+		enum etcd_txn_shape shape = ETCD_TXN_FINE;
+
+		if (f.number > TXN_FAILURE || f.type != RP_PB_BYTES)
+			continue;
+		if (++counts[f.number] > ops_max || *total_left == 0)
+			return ETCD_TXN_TOO_MANY;
+		--*total_left;
+		if (f.number != TXN_COMPARE)
+			shape = op_shape(f.bytes, ops_max, depth_max, total_left);
+		if (shape != ETCD_TXN_FINE)
+			return shape;
+	}
+	return w.bad ? ETCD_TXN_MALFORMED : ETCD_TXN_FINE;
+}

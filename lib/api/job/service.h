@@ -1,0 +1,95 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The job service, ringpost.v1.Process (docs/reference/job-api.md).
+ *
+ * A job is a message whose producer waits for a streamed response. A requester submits jobs on a
+ * Run stream. A worker registers on a Work stream and receives jobs there. To the node a worker is
+ * an ordinary consumer, so workers share the consumer callbacks of api/rpc/backend.h. The callbacks
+ * that only jobs need are in job.h.
+ *
+ * The node uses this module through api/services. All functions run on the control thread.
+ */
+
+#include <api/auth/auth.h>
+#include <api/job/job.h>
+
+struct etcd_process;
+
+/**
+ * Creates the service.
+ *
+ * @param rpc,auth Borrowed; both must outlive the service.
+ * @return The service; never NULL.
+ */
+struct etcd_process *etcd_process_create(struct rp_rpc *rpc, struct rp_auth *auth);
+
+/** Frees the service; `p` may be NULL. The gRPC server must have been destroyed before. */
+void etcd_process_free(struct etcd_process *p);
+
+/** Returns the methods for the interceptor. The table is empty if the node has no job backend. */
+struct rp_rpc_service rp_job_service_methods(struct etcd_process *p);
+
+/**
+ * Retries the messages that a connection or the backend refused. Call this function once in every
+ * loop iteration.
+ *
+ * @return true if some messages still wait, and the function must be called again soon.
+ */
+bool etcd_process_run(struct etcd_process *p);
+
+/** Ends the streams whose caller has lost the permission for a queue in use. */
+void etcd_process_recheck(struct etcd_process *p);
+
+/** Ends all streams with UNAVAILABLE, because the node is shutting down. */
+void etcd_process_stop(struct etcd_process *p);
+
+/**
+ * Reports whether a job from run_start() was enqueued. An unknown job is ignored.
+ *
+ * @param handle The handle that run_start() received.
+ * @param status RP_Q_OK if the job was enqueued and events will follow. Any other status ends the
+ *   job.
+ * @param message The error text for the requester, or NULL for the default text of `status`.
+ */
+void rp_job_enqueued(
+	struct etcd_process *p, uint64_t handle, enum rp_qstatus status, const char *message);
+
+/**
+ * Sends a response chunk or the outcome of a job to the requester. An unknown job is ignored.
+ *
+ * @param handle The handle that run_start() received.
+ * @param event Borrowed for the call. A final chunk or a failure ends the job.
+ */
+void rp_job_notify(struct etcd_process *p, uint64_t handle, const struct rp_etcd_run_event *event);
+
+/**
+ * Completes a worker's chunk, ack or reject; see rp_etcd_queue_answer().
+ *
+ * @return false if the token does not belong to this service.
+ */
+bool etcd_work_answer(
+	struct etcd_process *p, uint64_t token, const struct rp_etcd_queue_answer *answer);
+
+/**
+ * Sends a job or a plain message to a worker; see rp_etcd_consumer_deliver().
+ *
+ * @return 0, -EAGAIN if the stream has no space, or -ENOENT if the worker has gone.
+ */
+int etcd_work_deliver(struct etcd_process *p, uint64_t handle, const struct rp_etcd_delivery *d);
+
+/**
+ * Tells a worker to stop working on a message; see rp_etcd_consumer_withdraw().
+ *
+ * @return 0, or -ENOENT if the worker has gone.
+ */
+int etcd_work_withdraw(struct etcd_process *p, uint64_t handle, uint64_t idx);
+
+/**
+ * Ends a worker's stream without calling consumer_close(). The status is ABORTED if another worker
+ * with the same UUID has replaced this worker, and UNAVAILABLE otherwise.
+ *
+ * @param reason The status message, or NULL for a generic text.
+ */
+void etcd_work_end(struct etcd_process *p, uint64_t handle, const char *reason);

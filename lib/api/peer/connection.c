@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Connections. */
+
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+
+#include "peer_priv.h"
+
+static void on_conn_close(void *user)
+{
+	struct etcd_conn *conn = user;
+	const struct rp_etcd_peer_backend *p = conn->rpc->backend->peer;
+
+	if (p && p->connection_closed)
+		p->connection_closed(p->ctx, conn->id);
+	free(conn);
+}
+
+struct etcd_conn *peer_conn_get(struct rp_peer_service *service, struct rp_grpc_call *call)
+{
+	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
+	struct etcd_conn *c = rp_grpc_conn_user(conn);
+
+	if (c)
+		return c;
+	c = calloc(1, sizeof(*c));
+	RP_ASSERT(c != NULL);
+	c->rpc = service->rpc;
+	c->id = ++service->connection_last;
+	rp_grpc_conn_set_user(conn, c, on_conn_close);
+	return c;
+}
+
+/* The connection has proved itself; NULL: refused. */
+const struct etcd_conn *etcd_peer_is_proved(
+	struct rp_peer_service *service, struct rp_grpc_call *call)
+{
+	struct etcd_conn *conn = rp_grpc_conn_user(rp_grpc_call_conn(call));
+
+	if (conn && conn->proved)
+		return conn;
+	service->rpc->stats.peer_unproved++;
+	etcd_refuse(call, RP_GRPC_PERMISSION_DENIED, ETCD_TEXT_NOT_PROVED);
+	return NULL;
+}

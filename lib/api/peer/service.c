@@ -1,0 +1,244 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* ringpost.v1.Peer, server side. */
+#include <errno.h>
+#include <stdlib.h>
+
+#include <api/rpc/call.h>
+#include <base/util/assert.h>
+#include <kv/mvcc/lease.h>
+#include <ringpost/v1/peer.pb-c.h>
+
+#include "peer_priv.h"
+
+struct peer_call {
+	struct rp_call base;
+	bool wrap_frame;
+};
+
+static const struct rp_call_type call_type = {.bytes = sizeof(struct peer_call)};
+
+static void on_prove(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	struct rp_peer_service *service = ctx;
+	const struct rp_etcd_peer_backend *p = service->rpc->backend->peer;
+	struct rp_etcd_peer_prove prove;
+	struct peer_call *c;
+
+	if (rp_etcd_peer_decode_prove((struct rp_span){.data = data, .length = length}, &prove)) {
+		etcd_refuse_malformed(service->rpc, call, "ProveRequest");
+		return;
+	}
+	c = rp_call_new(service->rpc, call, &call_type, NULL);
+	if (!c)
+		return;
+	prove.address = rp_grpc_conn_peer(rp_grpc_call_conn(call));
+	prove.tls = rp_grpc_conn_is_tls(rp_grpc_call_conn(call));
+	p->prove(p->ctx, c->base.node.key, peer_conn_get(service, call)->id, &prove);
+}
+
+static struct peer_call *peer_call_new(
+	struct rp_peer_service *service, struct rp_grpc_call *call, uint64_t *node)
+{
+	const struct etcd_conn *conn = etcd_peer_is_proved(service, call);
+
+	if (!conn)
+		return NULL;
+	*node = conn->node;
+	return rp_call_new(service->rpc, call, &call_type, NULL);
+}
+
+static void on_apply(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	struct rp_peer_service *service = ctx;
+	const struct rp_etcd_peer_backend *p = service->rpc->backend->peer;
+	uint64_t node;
+	struct peer_call *c = peer_call_new(service, call, &node);
+
+	if (c)
+		p->apply(p->ctx, c->base.node.key, node,
+			(struct rp_span){.data = data, .length = length});
+}
+
+static void on_sync(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	struct rp_peer_service *service = ctx;
+	const struct rp_etcd_peer_backend *p = service->rpc->backend->peer;
+	uint64_t node;
+	struct peer_call *c = peer_call_new(service, call, &node);
+
+	if (c)
+		p->sync(p->ctx, c->base.node.key, node,
+			(struct rp_span){.data = data, .length = length});
+}
+
+static void on_deliver_one(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	struct rp_peer_service *service = ctx;
+	const struct rp_etcd_peer_backend *p = service->rpc->backend->peer;
+	struct rp_span frame;
+	struct peer_call *c;
+	uint64_t node;
+
+	if (rp_etcd_peer_decode_frame((struct rp_span){.data = data, .length = length}, &frame)) {
+		etcd_refuse_malformed(service->rpc, call, "Frame");
+		return;
+	}
+	c = peer_call_new(service, call, &node);
+	if (!c)
+		return;
+	c->wrap_frame = true;
+	p->deliver_one(p->ctx, c->base.node.key, node, frame);
+}
+
+/* What is counted here, in the enum's terms. */
+static struct rp_etcd_lease_time lease_time(struct rp_peer_service *service, int64_t id, bool renew)
+{
+	struct rp_etcd_lease_time t = {.state = RP_ETCD_LEASE_NONE};
+	uint64_t now_ns = etcd_now_ns(service->rpc);
+	struct rp_kv_lease l;
+
+	if (rp_kv_lease_get(service->rpc->kv, id, 0, &l)) {
+		if (l.expiry_ns == RP_NEVER)
+			t.state = RP_ETCD_LEASE_MOVED;
+		else if (l.expiry_ns <= now_ns)
+			t.state = RP_ETCD_LEASE_OVER;
+		else
+			t.state = RP_ETCD_LEASE_COUNTED;
+	}
+	if (t.state != RP_ETCD_LEASE_COUNTED)
+		return t;
+	if (renew)
+		(void)rp_kv_lease_keepalive(service->rpc->kv, id, now_ns);
+	if (rp_kv_lease_get(service->rpc->kv, id, now_ns, &l)) {
+		t.ttl_s = l.ttl_s;
+		t.left_s = l.left_s;
+	}
+	return t;
+}
+
+static void on_lease(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	struct rp_peer_service *service = ctx;
+	Ringpost__V1__LeaseTime answer = RINGPOST__V1__LEASE_TIME__INIT;
+	Ringpost__V1__LeaseAsk *m =
+		etcd_unpack(service->rpc, call, &ringpost__v1__lease_ask__descriptor, data, length);
+	struct rp_etcd_lease_time t;
+
+	if (!m)
+		return;
+	if (etcd_peer_is_proved(service, call)) {
+		t = lease_time(service, m->lease, m->renew);
+		answer.state = (Ringpost__V1__LeaseState)t.state;
+		answer.ttl_s = t.ttl_s;
+		answer.left_s = t.left_s;
+		etcd_reply(call, &answer.base);
+	}
+	etcd_unpacked_free(&m->base);
+}
+
+static const struct rp_grpc_call_ops etcd_prove_ops = {
+	.on_message = on_prove, .on_cancel = rp_call_on_cancel};
+static const struct rp_grpc_call_ops etcd_apply_ops = {
+	.on_message = on_apply, .on_cancel = rp_call_on_cancel};
+static const struct rp_grpc_call_ops etcd_sync_ops = {
+	.on_message = on_sync, .on_cancel = rp_call_on_cancel};
+static const struct rp_grpc_call_ops etcd_deliver_one_ops = {
+	.on_message = on_deliver_one, .on_cancel = rp_call_on_cancel};
+static const struct rp_grpc_call_ops etcd_peer_lease_ops = {.on_message = on_lease};
+
+/* The answer goes out as it is. */
+static void answer_bytes(struct peer_call *c, const void *data, size_t length)
+{
+	if (c->base.call)
+		rp_grpc_call_reply(c->base.call, data, length);
+	else
+		c->base.rpc->stats.answers_dropped++;
+	rp_call_free(&c->base);
+}
+
+void rp_peer_reply(struct rp_peer_service *service, uint64_t token, struct rp_span answer)
+{
+	struct peer_call *c;
+	size_t length;
+	void *message;
+
+	if (etcd_deliver_answer(service, token, answer, 0, ""))
+		return;
+	c = rp_call_find(service->rpc, token, &call_type);
+	if (!c)
+		return;
+	if (!c->wrap_frame) {
+		answer_bytes(c, answer.data, answer.length);
+		return;
+	}
+	message = rp_etcd_peer_encode_frame(answer, &length);
+	answer_bytes(c, message, length);
+	free(message);
+}
+
+void rp_peer_fail(
+	struct rp_peer_service *service, uint64_t token, int grpc_status, const char *text)
+{
+	struct peer_call *c;
+
+	if (etcd_deliver_answer(service, token, (struct rp_span){0}, grpc_status, text))
+		return;
+	c = rp_call_find(service->rpc, token, &call_type);
+	if (c)
+		rp_call_fail(&c->base, grpc_status, text);
+}
+
+void rp_peer_reply_prove(struct rp_peer_service *service, uint64_t token, uint64_t peer_node,
+	const struct rp_etcd_peer_prove_reply *reply)
+{
+	struct peer_call *c = rp_call_find(service->rpc, token, &call_type);
+	size_t length;
+	void *message;
+
+	if (!c)
+		return;
+	if (reply->proved && c->base.call) {
+		struct etcd_conn *conn = peer_conn_get(service, c->base.call);
+
+		conn->proved = true;
+		conn->node = peer_node;
+		rp_grpc_conn_identify(rp_grpc_call_conn(c->base.call), RP_GRPC_TRUSTED, NULL);
+	}
+	message = rp_etcd_peer_encode_prove_reply(reply, &length);
+	answer_bytes(c, message, length);
+	free(message);
+}
+
+static const struct rp_rpc_method methods[] = {
+	{RP_ETCD_PEER_PATH_PROVE, RP_GRPC_UNARY, &etcd_prove_ops, true},
+	{RP_ETCD_PEER_PATH_APPLY, RP_GRPC_UNARY, &etcd_apply_ops, false},
+	{RP_ETCD_PEER_PATH_SYNC, RP_GRPC_UNARY, &etcd_sync_ops, false},
+	{RP_ETCD_PEER_PATH_DELIVER_ONE, RP_GRPC_UNARY, &etcd_deliver_one_ops, false},
+	{RP_ETCD_PEER_PATH_DELIVER, RP_GRPC_BIDI, &etcd_deliver_ops, false},
+	{RP_ETCD_PEER_PATH_LEASE, RP_GRPC_UNARY, &etcd_peer_lease_ops, true},
+};
+
+struct rp_rpc_service rp_peer_service_methods(struct rp_peer_service *service)
+{
+	return (struct rp_rpc_service){.methods = methods,
+		.count = service->rpc->backend->peer ? RP_ARRAY_SIZE(methods) : 0,
+		.ctx = service,
+		.peers_only = true};
+}
+
+struct rp_peer_service *rp_peer_service_create(struct rp_rpc *rpc)
+{
+	struct rp_peer_service *service = calloc(1, sizeof(*service));
+
+	RP_ASSERT(service != NULL);
+	service->rpc = rpc;
+	return service;
+}
+
+void rp_peer_service_destroy(struct rp_peer_service *service)
+{
+	if (!service)
+		return;
+	rp_hmap_free(&service->delivers);
+	free(service);
+}

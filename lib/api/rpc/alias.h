@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Translation between the two spellings of queue keys. Clients may write either /queue/NAME or
+ * /q/NAME, but the store keeps records only under /q/. Range requests, watches and permissions are
+ * therefore translated to /q/, and the keys in a response are translated back. See
+ * docs/reference/keys.md.
+ */
+
+#include <stdbool.h>
+
+#include <protobuf-c/protobuf-c.h>
+
+#include <api/rpc/arena.h>
+#include <base/util/units.h>
+
+/**
+ * Rewrites a range that lies entirely inside /queue/ to the same range inside /q/.
+ *
+ * @param a The arena that receives the rewritten keys.
+ * @param key,end The range; both spans are replaced if the range is rewritten.
+ * @return true if the range was rewritten. The caller then applies etcd_alias_key() to results.
+ */
+bool etcd_alias_range(struct etcd_arena *a, struct rp_span *key, struct rp_span *end);
+
+/**
+ * Rewrites a stored key that begins with /q/ to begin with /queue/. Other keys stay unchanged.
+ *
+ * @param a The arena that receives the rewritten key.
+ */
+void etcd_alias_key(struct etcd_arena *a, ProtobufCBinaryData *key);

@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The request arena and growing arrays. See arena.h. */
+
+#include <stdlib.h>
+
+#include <api/rpc/arena.h>
+#include <base/util/assert.h>
+#include <base/util/units.h>
+
+struct etcd_arena_block {
+	struct etcd_arena_block *next;
+	size_t used, size;
+	_Alignas(16) uint8_t data[];
+};
+
+void *etcd_arena_get(struct etcd_arena *a, size_t bytes)
+{
+	struct etcd_arena_block *b = a->blocks;
+	void *p;
+
+	bytes = (bytes + 15) & ~(size_t)15;
+	if (!b || b->size - b->used < bytes) {
+		size_t size = RP_MAX(bytes, (size_t)ETCD_ARENA_BLOCK_BYTES);
+
+		b = calloc(1, sizeof(*b) + size);
+		RP_ASSERT(b != NULL);
+		b->size = size;
+		b->next = a->blocks;
+		a->blocks = b;
+	}
+	p = b->data + b->used;
+	b->used += bytes;
+	return p;
+}
+
+void etcd_arena_free(struct etcd_arena *a)
+{
+	while (a->blocks) {
+		struct etcd_arena_block *b = a->blocks;
+
+		a->blocks = b->next;
+		free(b);
+	}
+}
+
+void *etcd_grow(void *array, uint32_t *size, uint64_t want, size_t item)
+{
+	uint64_t n = *size > 0 ? *size : 16;
+
+	if (want <= *size)
+		return array;
+	while (n < want)
+		n *= 2;
+	RP_ASSERT(n <= UINT32_MAX);
+	array = realloc(array, n * item);
+	RP_ASSERT(array != NULL);
+	*size = (uint32_t)n;
+	return array;
+}

@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* gRPC status codes and messages for the results of queue operations. */
+
+#include <stdio.h>
+
+#include <api/grpc/status.h>
+#include <api/rpc/queue_status.h>
+
+int rp_etcd_qstatus_code(enum rp_qstatus status)
+{
+	switch (status) {
+	case RP_Q_OK:
+	case RP_Q_NOT_FOUND:
+		return RP_GRPC_OK;
+	case RP_Q_DEADLINE:
+		return RP_GRPC_DEADLINE_EXCEEDED;
+	case RP_Q_TOO_LARGE:
+	case RP_Q_INVALID:
+		return RP_GRPC_INVALID_ARGUMENT;
+	case RP_Q_QUEUE_DEPTH:
+	case RP_Q_QUEUE_BYTES:
+	case RP_Q_QUEUE_BUFFERS:
+	case RP_Q_LIMIT:
+		return RP_GRPC_RESOURCE_EXHAUSTED;
+	case RP_Q_NO_CONSUMER:
+	case RP_Q_INCAPABLE:
+	case RP_Q_NOT_LIVE:
+	case RP_Q_NOT_HOLDER:
+	case RP_Q_REJECT:
+		return RP_GRPC_FAILED_PRECONDITION;
+	case RP_Q_DUPLICATE:
+	case RP_Q_EXISTS:
+		return RP_GRPC_ALREADY_EXISTS;
+	case RP_Q_NO_DISPATCHER:
+	case RP_Q_BUSY:
+	case RP_Q_MOVED:
+	case RP_Q_STALL:
+	case RP_Q_STOPPING:
+	case RP_Q_UNREACHABLE:
+	case RP_Q_APART:
+		return RP_GRPC_UNAVAILABLE;
+	case RP_QSTATUS_COUNT:
+		break;
+	}
+	return RP_GRPC_UNKNOWN;
+}
+
+void etcd_qstatus_text(
+	const struct rp_etcd_queue_answer *answer, struct rp_span name, char *out, size_t size)
+{
+	if (answer->message)
+		snprintf(out, size, "%s", answer->message);
+	else if (answer->status == RP_Q_TOO_LARGE)
+		snprintf(out, size, "%s", rp_qstatus_text(answer->status));
+	else
+		snprintf(out, size, "queue \"%.*s\": %s", (int)name.length, (const char *)name.data,
+			rp_qstatus_text(answer->status));
+}

@@ -1,0 +1,19 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Translation of the status of a queue operation into a gRPC error. The KV service and the job
+ * service both use these functions, so that both report the same errors (docs/reference/errors.md).
+ */
+
+#include <api/rpc/backend.h>
+
+/**
+ * Formats the gRPC status message for a failed queue operation.
+ *
+ * @param answer The result of the operation. A message in the result replaces the default text.
+ * @param name The name of the queue.
+ * @param out,size The buffer for the text, which is truncated if necessary and always terminated.
+ */
+void etcd_qstatus_text(
+	const struct rp_etcd_queue_answer *answer, struct rp_span name, char *out, size_t size);

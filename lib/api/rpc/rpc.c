@@ -1,0 +1,163 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <api/rpc/rpc.h>
+#include <etcdserverpb/rpc.pb-c.h>
+
+#define DEFAULT_REQUEST_BYTES 1572864u
+#define DEFAULT_WATCHES_PER_STREAM 65536u
+#define DEFAULT_WAITING_CALLS 65536u
+#define DEFAULT_PROGRESS_NS (600 * RP_NS_PER_S)
+
+void rp_rpc_set_request_limit(struct rp_rpc *rpc, uint32_t request_bytes_max)
+{
+	rpc->config.request_bytes_max =
+		request_bytes_max > 0 ? request_bytes_max : DEFAULT_REQUEST_BYTES;
+}
+
+void rp_rpc_init(struct rp_rpc *rpc, const struct rp_etcd_config *config)
+{
+	*rpc = (struct rp_rpc){.config = *config, .backend = config->backend, .kv = config->kv};
+	rp_rpc_set_request_limit(rpc, config->request_bytes_max);
+	if (config->watches_per_stream_max == 0)
+		rpc->config.watches_per_stream_max = DEFAULT_WATCHES_PER_STREAM;
+	if (config->waiting_calls_max == 0)
+		rpc->config.waiting_calls_max = DEFAULT_WAITING_CALLS;
+	if (config->progress_interval_ns == 0)
+		rpc->config.progress_interval_ns = DEFAULT_PROGRESS_NS;
+}
+
+void etcd_reply(struct rp_grpc_call *call, const ProtobufCMessage *m)
+{
+	size_t length = protobuf_c_message_get_packed_size(m);
+	uint8_t *data = NULL;
+
+	if (length <= rp_grpc_call_response_bytes_max(call))
+		data = malloc(length > 0 ? length : 1);
+	if (!data) {
+		etcd_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, RP_GRPC_TEXT_RESPONSE_TOO_LARGE);
+		return;
+	}
+	protobuf_c_message_pack(m, data);
+	rp_grpc_call_reply_take(call, data, length);
+}
+
+void etcd_refuse(struct rp_grpc_call *call, int code, const char *message)
+{
+	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
+}
+
+int etcd_kv_code(enum rp_kv_error error)
+{
+	switch (error) {
+	case RP_KV_OK:
+		return RP_GRPC_OK;
+	case RP_KV_KEY_EMPTY:
+	case RP_KV_KEY_NOT_FOUND:
+	case RP_KV_VALUE_PROVIDED:
+	case RP_KV_LEASE_PROVIDED:
+	case RP_KV_TOO_MANY_OPS:
+	case RP_KV_DUPLICATE_KEY:
+	case RP_KV_INVALID_SORT:
+		return RP_GRPC_INVALID_ARGUMENT;
+	case RP_KV_LEASE_NOT_FOUND:
+		return RP_GRPC_NOT_FOUND;
+	case RP_KV_COMPACTED:
+	case RP_KV_FUTURE_REVISION:
+		return RP_GRPC_OUT_OF_RANGE;
+	case RP_KV_NO_SPACE:
+	case RP_KV_TOO_LARGE:
+	case RP_KV_TOO_MANY_READS:
+		return RP_GRPC_RESOURCE_EXHAUSTED;
+	case RP_KV_CORRUPT:
+		return RP_GRPC_DATA_LOSS;
+	case RP_KV_LEASE_EXISTS:
+		return RP_GRPC_FAILED_PRECONDITION;
+	case RP_KV_LEASE_TTL_TOO_LARGE:
+		return RP_GRPC_OUT_OF_RANGE;
+	case RP_KV_KEY_RESERVED:
+		return RP_GRPC_PERMISSION_DENIED;
+	case RP_KV_ERROR_COUNT:
+		break;
+	}
+	return RP_GRPC_UNKNOWN;
+}
+
+void etcd_refuse_kv(struct rp_grpc_call *call, enum rp_kv_error error)
+{
+	etcd_refuse(call, etcd_kv_code(error), rp_kv_error_text(error));
+}
+
+void etcd_refuse_malformed(struct rp_rpc *rpc, struct rp_grpc_call *call, const char *name)
+{
+	char text[128];
+
+	rpc->stats.malformed++;
+	snprintf(text, sizeof(text), "grpc: error unmarshalling request: %s does not decode", name);
+	etcd_refuse(call, RP_GRPC_INTERNAL, text);
+}
+
+void *etcd_unpack(struct rp_rpc *rpc, struct rp_grpc_call *call,
+	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length)
+{
+	size_t bytes;
+	ProtobufCMessage *m = etcd_decode(rpc, d, data, length, &bytes);
+
+	if (m)
+		rp_grpc_call_charge(call, (ssize_t)bytes);
+	else
+		etcd_refuse_malformed(rpc, call, d->short_name);
+	return m;
+}
+
+void etcd_unpacked_free(ProtobufCMessage *m)
+{
+	if (m)
+		protobuf_c_message_free_unpacked(m, NULL);
+}
+
+uint64_t etcd_now_ns(const struct rp_rpc *rpc)
+{
+	return rpc->backend->now_ns ? rpc->backend->now_ns(rpc->backend->ctx) : rpc->now_ns;
+}
+
+bool etcd_leader_missing(struct rp_rpc *rpc, struct rp_grpc_call *call)
+{
+	const char *asked = rp_grpc_call_metadata(call, "hasleader", NULL);
+	struct rp_etcd_status status = {0};
+
+	if (!asked || strcmp(asked, "true") != 0)
+		return false;
+	rpc->backend->status(rpc->backend->ctx, &status);
+	return status.leader == 0;
+}
+
+bool etcd_stopped(struct rp_rpc *rpc, struct rp_grpc_call *call)
+{
+	if (rpc->stopped)
+		etcd_refuse(call, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
+	return rpc->stopped;
+}
+
+Etcdserverpb__ResponseHeader etcd_header(const struct rp_rpc *rpc, int64_t revision)
+{
+	Etcdserverpb__ResponseHeader h = ETCDSERVERPB__RESPONSE_HEADER__INIT;
+
+	h.cluster_id = rpc->config.cluster_id;
+	h.member_id = rpc->config.member_id;
+	h.revision = revision;
+	h.raft_term = rpc->config.raft_term;
+	return h;
+}
+
+Etcdserverpb__ResponseHeader *etcd_header_in(
+	struct etcd_arena *a, const struct rp_rpc *rpc, int64_t revision)
+{
+	Etcdserverpb__ResponseHeader *h = etcd_arena_get(a, sizeof(*h));
+
+	*h = etcd_header(rpc, revision);
+	return h;
+}

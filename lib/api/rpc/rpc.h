@@ -1,0 +1,159 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The state and the helpers that all gRPC services of a node share.
+ *
+ * struct rp_rpc gives a service access to the key-value store, the node (backend.h), the limits and
+ * the counters. The functions here decode a request with bounded memory, and send the response or
+ * the error of a unary call. A call that cannot finish at once needs call.h as well.
+ *
+ * All functions run on the control thread.
+ */
+
+#include <protobuf-c/protobuf-c.h>
+
+#include <api/grpc/server.h>
+#include <api/rpc/arena.h>
+#include <api/rpc/backend.h>
+#include <base/util/hmap.h>
+
+typedef struct Etcdserverpb__ResponseHeader Etcdserverpb__ResponseHeader;
+
+/** The bytes that a gRPC message may have beyond the request limit, as in etcd. */
+#define ETCD_REQUEST_OVERHEAD 524288u
+
+#define ETCD_TEXT_STOPPED "etcdserver: server stopped"
+#define ETCD_TEXT_TIMED_OUT "etcdserver: request timed out"
+#define ETCD_TEXT_NOT_PROVED "peer: the connection has not proved the cluster secret"
+
+/** The context that all services of one node share. */
+struct rp_rpc {
+	struct rp_etcd_config config; /**< A copy, with defaults filled in for the limits. */
+	const struct rp_etcd_backend *backend;
+	struct rp_kv *kv;
+	uint64_t now_ns; /**< The monotonic time of the latest rp_etcd_run(). */
+	bool stopped;	 /**< The node is shutting down and refuses new writes and streams. */
+
+	struct rp_hmap calls; /**< The pending unary calls (struct rp_call), by token. */
+	uint64_t token_last;  /**< The token of the newest pending call. */
+
+	struct rp_etcd_stats stats;
+};
+
+/**
+ * The state of a connection that has called Peer.Prove. The Peer service stores this struct as the
+ * user pointer of the gRPC connection, and authentication reads the struct to recognise peers.
+ */
+struct etcd_conn {
+	struct rp_rpc *rpc;
+	uint64_t id;   /**< Identifies the connection to the backend; never 0. */
+	bool proved;   /**< The other side has proved that it knows the cluster secret. */
+	uint64_t node; /**< The id of the peer; valid only if `proved` is set. */
+};
+
+/**
+ * Initialises the shared context and replaces each limit that is 0 with its default.
+ *
+ * @param config Copied. The objects that `config` points to must outlive `rpc`.
+ */
+void rp_rpc_init(struct rp_rpc *rpc, const struct rp_etcd_config *config);
+
+/**
+ * Sets the size limit of a write request.
+ *
+ * @param request_bytes_max The limit in bytes, or 0 for etcd's default of 1.5 MiB.
+ */
+void rp_rpc_set_request_limit(struct rp_rpc *rpc, uint32_t request_bytes_max);
+
+/** Returns the monotonic time of the current loop iteration, in nanoseconds. */
+uint64_t etcd_now_ns(const struct rp_rpc *rpc);
+
+/**
+ * Checks for a client that requires a leader (clientv3's WithRequireLeader) while none exists.
+ *
+ * @return true if the caller of this function should refuse the stream.
+ */
+bool etcd_leader_missing(struct rp_rpc *rpc, struct rp_grpc_call *call);
+
+/**
+ * Refuses a call with UNAVAILABLE if the node is shutting down.
+ *
+ * @return true if the call has been finished.
+ */
+bool etcd_stopped(struct rp_rpc *rpc, struct rp_grpc_call *call);
+
+/** Returns the most compares and operations that a txn and its nested txns may have together. */
+uint32_t etcd_txn_total_max(const struct rp_rpc *rpc);
+
+/**
+ * Decodes a protobuf message with bounded memory (docs/reference/limits.md).
+ *
+ * @param d The type of the message.
+ * @param data,length The encoded message.
+ * @param bytes Receives the memory that the decoded message occupies. May be NULL.
+ * @return A message to free with etcd_unpacked_free(), or NULL if the input is malformed or needs
+ *   too much memory.
+ */
+void *etcd_decode(const struct rp_rpc *rpc, const ProtobufCMessageDescriptor *d,
+	const uint8_t *data, size_t length, size_t *bytes);
+
+/**
+ * Decodes the request of a call like etcd_decode(), and charges the memory to the call.
+ *
+ * @return A message to free with etcd_unpacked_free(), or NULL if decoding failed. In that case the
+ *   call has been finished with INTERNAL.
+ */
+void *etcd_unpack(struct rp_rpc *rpc, struct rp_grpc_call *call,
+	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length);
+
+/** Frees a message from etcd_decode() or etcd_unpack(). `m` may be NULL. */
+void etcd_unpacked_free(ProtobufCMessage *m);
+
+/**
+ * Encodes and sends the response of a unary call, and finishes the call. A response above the
+ * caller's size limit finishes the call with RESOURCE_EXHAUSTED instead.
+ *
+ * @param m The response; the caller keeps ownership.
+ */
+void etcd_reply(struct rp_grpc_call *call, const ProtobufCMessage *m);
+
+/**
+ * Finishes a call with an error.
+ *
+ * @param code A gRPC status code.
+ * @param message The status message, which is copied.
+ */
+void etcd_refuse(struct rp_grpc_call *call, int code, const char *message);
+
+/** Finishes a call with the status code and the text that etcd uses for an error of the store. */
+void etcd_refuse_kv(struct rp_grpc_call *call, enum rp_kv_error error);
+
+/**
+ * Counts a request that cannot be decoded, and finishes the call with INTERNAL.
+ *
+ * @param name The name of the expected message type, for the status message.
+ */
+void etcd_refuse_malformed(struct rp_rpc *rpc, struct rp_grpc_call *call, const char *name);
+
+/** Returns the gRPC status code that etcd uses for an error of the store. */
+int etcd_kv_code(enum rp_kv_error error);
+
+/** Returns a response header with this node's ids and term, and with the given revision. */
+Etcdserverpb__ResponseHeader etcd_header(const struct rp_rpc *rpc, int64_t revision);
+
+/** Builds a response header like etcd_header(), in memory that belongs to the arena `a`. */
+Etcdserverpb__ResponseHeader *etcd_header_in(
+	struct etcd_arena *a, const struct rp_rpc *rpc, int64_t revision);
+
+/** Converts a protobuf bytes field to a span, without copying the bytes. */
+static inline struct rp_span etcd_span(ProtobufCBinaryData b)
+{
+	return (struct rp_span){.data = b.data, .length = b.len};
+}
+
+/** Converts a span to a protobuf bytes field, without copying the bytes. */
+static inline ProtobufCBinaryData etcd_bytes(struct rp_span s)
+{
+	return (ProtobufCBinaryData){.data = (uint8_t *)s.data, .len = s.length};
+}

@@ -1,0 +1,230 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Creates the gRPC services of a node, drives them together, and routes each delivery or result
+ * from the node to the service that owns the consumer or the token.
+ */
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <api/auth/interceptor.h>
+#include <api/etcd/service.h>
+#include <api/job/service.h>
+#include <api/peer/service.h>
+#include <api/rpc/call.h>
+#include <base/util/assert.h>
+
+struct rp_etcd {
+	struct rp_rpc rpc;
+	struct rp_auth *auth;
+	struct rp_etcd_service *etcd;
+	struct etcd_process *jobs;
+	struct rp_peer_service *peer;
+	struct rp_interceptor *interceptor;
+};
+
+/* Ends the open streams and waiting calls that the current roles or prefix policy would refuse. */
+static void recheck(void *ctx)
+{
+	struct rp_etcd *api = ctx;
+
+	if (!rp_auth_is_enabled(api->auth) && !etcd_policy_limits(api->auth))
+		return;
+	rp_etcd_service_recheck(api->etcd);
+	etcd_process_recheck(api->jobs);
+}
+
+/* Registers the gRPC methods and the HTTP handlers. Returns 0 or a negative errno. */
+static int register_services(struct rp_etcd *api)
+{
+	const struct rp_rpc_service services[] = {
+		rp_etcd_service_methods(api->etcd),
+		rp_auth_methods(api->auth),
+		rp_job_service_methods(api->jobs),
+		rp_peer_service_methods(api->peer),
+	};
+
+	api->interceptor = rp_interceptor_create(api->auth, services, RP_ARRAY_SIZE(services));
+	return api->interceptor ? rp_etcd_service_add_http(api->etcd) : -errno;
+}
+
+struct rp_etcd *rp_etcd_create(const struct rp_etcd_config *config)
+{
+	struct rp_etcd *api;
+	int status = -EINVAL;
+
+	if (config->cluster_id == 0 || config->member_id == 0 || config->raft_term == 0) {
+		errno = EINVAL;
+		return NULL;
+	}
+	api = calloc(1, sizeof(*api));
+	RP_ASSERT(api != NULL);
+	rp_rpc_init(&api->rpc, config);
+	api->auth = rp_auth_create(&api->rpc, recheck, api);
+	if (api->auth) {
+		api->etcd = rp_etcd_service_create(&api->rpc, api->auth);
+		api->jobs = etcd_process_create(&api->rpc, api->auth);
+		api->peer = rp_peer_service_create(&api->rpc);
+		status = register_services(api);
+	}
+	if (status != 0) {
+		rp_etcd_destroy(api);
+		errno = -status;
+		return NULL;
+	}
+	return api;
+}
+
+void rp_etcd_destroy(struct rp_etcd *api)
+{
+	if (!api)
+		return;
+	/* The server has cancelled every call. Only calls that wait for the backend remain. */
+	rp_call_free_all(&api->rpc);
+	rp_etcd_service_destroy(api->etcd);
+	etcd_process_free(api->jobs);
+	rp_peer_service_destroy(api->peer);
+	rp_interceptor_destroy(api->interceptor);
+	rp_auth_destroy(api->auth);
+	free(api);
+}
+
+uint64_t rp_etcd_run(struct rp_etcd *api, uint64_t now_ns)
+{
+	bool busy;
+
+	api->rpc.now_ns = now_ns;
+	rp_etcd_service_run(api->etcd);
+	busy = rp_auth_run(api->auth);
+	busy |= etcd_process_run(api->jobs);
+	/* Neither the hashing thread nor a full ring wakes the loop, so both are polled. */
+	return busy ? now_ns + RP_NS_PER_MS : rp_etcd_service_next_ns(api->etcd);
+}
+
+void rp_etcd_stop(struct rp_etcd *api)
+{
+	if (api->rpc.stopped)
+		return;
+	api->rpc.stopped = true;
+	rp_etcd_service_stop(api->etcd);
+	etcd_process_stop(api->jobs);
+}
+
+void rp_etcd_set_term(struct rp_etcd *api, uint64_t raft_term)
+{
+	api->rpc.config.raft_term = raft_term;
+}
+
+void rp_etcd_set_limits(struct rp_etcd *api, uint32_t request_bytes_max)
+{
+	rp_rpc_set_request_limit(&api->rpc, request_bytes_max);
+	rp_interceptor_update_limits(api->interceptor);
+}
+
+void rp_etcd_set_token_ttl(struct rp_etcd *api, uint64_t token_ttl_ns)
+{
+	api->rpc.config.token_ttl_ns = token_ttl_ns;
+}
+
+void rp_etcd_stats_get(const struct rp_etcd *api, struct rp_etcd_stats *stats)
+{
+	*stats = api->rpc.stats;
+	stats->calls_waiting = api->rpc.calls.count;
+	stats->auth_tokens = rp_auth_token_count(api->auth);
+}
+
+void rp_etcd_each_client(const struct rp_etcd *api,
+	void (*fn)(void *ctx, const char *version, bool stream, uint64_t requests), void *ctx)
+{
+	rp_interceptor_each_client(api->interceptor, fn, ctx);
+}
+
+void rp_etcd_queue_answer(
+	struct rp_etcd *api, uint64_t token, const struct rp_etcd_queue_answer *answer)
+{
+	if (!etcd_work_answer(api->jobs, token, answer))
+		rp_etcd_service_answer(api->etcd, token, answer);
+}
+
+int rp_etcd_consumer_deliver(
+	struct rp_etcd *api, uint64_t consumer, const struct rp_etcd_delivery *delivery)
+{
+	if (consumer & RP_ETCD_PROCESS_FLAG)
+		return etcd_work_deliver(api->jobs, consumer, delivery);
+	return rp_etcd_service_deliver(api->etcd, consumer, delivery);
+}
+
+int rp_etcd_consumer_withdraw(struct rp_etcd *api, uint64_t consumer, uint64_t idx,
+	struct rp_span tail, int64_t mod_revision)
+{
+	if (consumer & RP_ETCD_PROCESS_FLAG)
+		return etcd_work_withdraw(api->jobs, consumer, idx);
+	return rp_etcd_service_withdraw(api->etcd, consumer, idx, tail, mod_revision);
+}
+
+void rp_etcd_consumer_end(struct rp_etcd *api, uint64_t consumer, const char *reason)
+{
+	if (consumer & RP_ETCD_PROCESS_FLAG)
+		etcd_work_end(api->jobs, consumer, reason);
+	else
+		rp_etcd_service_end(api->etcd, consumer, reason);
+}
+
+void rp_etcd_consumer_evict(struct rp_etcd *api, uint64_t consumer, const char *reason)
+{
+	if (consumer & RP_ETCD_PROCESS_FLAG)
+		etcd_work_end(api->jobs, consumer, reason);
+	else
+		rp_etcd_service_evict(api->etcd, consumer, reason);
+}
+
+/* ---- forwarders ---- */
+
+void rp_etcd_set_policy(struct rp_etcd *api, const struct rp_policy *policy)
+{
+	rp_auth_set_policy(api->auth, policy);
+}
+
+int rp_etcd_auth_require(struct rp_etcd *api, const char *root_password)
+{
+	return rp_auth_enforce(api->auth, root_password);
+}
+
+bool rp_etcd_auth_is_on(const struct rp_etcd *api)
+{
+	return rp_auth_is_enabled(api->auth);
+}
+
+int rp_etcd_auth_check_root(struct rp_etcd *api, struct rp_grpc_call *call,
+	struct rp_etcd_login *login, const char **message)
+{
+	return rp_auth_check_admin(api->auth, call, login, message);
+}
+
+void rp_etcd_run_answer(
+	struct rp_etcd *api, uint64_t run, enum rp_qstatus status, const char *message)
+{
+	rp_job_enqueued(api->jobs, run, status, message);
+}
+
+void rp_etcd_run_event(struct rp_etcd *api, uint64_t run, const struct rp_etcd_run_event *event)
+{
+	rp_job_notify(api->jobs, run, event);
+}
+
+void rp_etcd_peer_answer(struct rp_etcd *api, uint64_t token, struct rp_span answer)
+{
+	rp_peer_reply(api->peer, token, answer);
+}
+
+void rp_etcd_peer_fail(struct rp_etcd *api, uint64_t token, int grpc_status, const char *text)
+{
+	rp_peer_fail(api->peer, token, grpc_status, text);
+}
+
+void rp_etcd_peer_proved(struct rp_etcd *api, uint64_t token, uint64_t peer_node,
+	const struct rp_etcd_peer_prove_reply *reply)
+{
+	rp_peer_reply_prove(api->peer, token, peer_node, reply);
+}

@@ -1,0 +1,11 @@
+# SPDX-License-Identifier: Apache-2.0
+# The fixture of the auth, etcd, job and peer tests: the real services between a fake gRPC server
+# and a fake node.
+api_fakes = static_library('api_fakes', 'fake_grpc.c', 'fake_node.c', '../../../../lib/api/grpc/status.c',
+	dependencies: [dep_services_alone])
+dep_api_fakes = declare_dependency(link_with: [api_fakes, lib_services],
+	include_directories: include_directories('.'), dependencies: [dep_services_alone])
+
+# The services and the fake node behind the real gRPC server, for test/integration/etcd/etcd_basic.py.
+etcd_server = executable('etcd_server', 'etcd_server_main.c', 'fake_node.c',
+	dependencies: [dep_services])
