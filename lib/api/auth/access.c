@@ -89,14 +89,14 @@ int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call,
 	struct rp_etcd_caller caller =
 		login ? etcd_login_caller(auth, call, login) : etcd_caller_of(auth, call);
 	int code = etcd_auth_require(auth, &caller, true, message);
-	struct etcd_arena arena = {0};
+	struct rp_arena arena = {0};
 
 	if (code != RP_GRPC_OK)
 		auth_log_refusal(auth, "Admin call refused",
 			auth_log_actor(&arena, call, caller.user), *message);
 	else if (login)
 		etcd_login_save(auth, &caller, login);
-	etcd_arena_free(&arena);
+	rp_arena_free(&arena);
 	return code;
 }
 
@@ -157,7 +157,7 @@ int etcd_check_consumer(struct rp_auth *auth, struct rp_span key,
 /* The leases whose keys a txn has checked. A lease can have many keys, so it is checked once. */
 struct checked_leases {
 	struct rp_hmap ids;
-	struct etcd_arena arena;
+	struct rp_arena arena;
 };
 
 static int check_lease(struct rp_auth *auth, int64_t lease, struct checked_leases *leases,
@@ -165,7 +165,7 @@ static int check_lease(struct rp_auth *auth, int64_t lease, struct checked_lease
 {
 	if (lease == 0 || rp_hmap_find(&leases->ids, (uint64_t)lease))
 		return RP_GRPC_OK;
-	rp_hmap_add(&leases->ids, etcd_arena_get(&leases->arena, sizeof(struct rp_hmap_node)),
+	rp_hmap_add(&leases->ids, rp_arena_alloc(&leases->arena, sizeof(struct rp_hmap_node)),
 		(uint64_t)lease);
 	return etcd_auth_check_lease(auth, RP_ETCD_WRITE, lease, caller, message);
 }
@@ -231,6 +231,6 @@ int etcd_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
 	/* The table's nodes are in the arena. */
 	leases.ids.count = 0;
 	rp_hmap_free(&leases.ids);
-	etcd_arena_free(&leases.arena);
+	rp_arena_free(&leases.arena);
 	return code;
 }

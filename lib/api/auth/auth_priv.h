@@ -53,7 +53,7 @@ struct auth_user {
 	uint64_t built;	 /**< state.changes when the intervals were made; 0 = never */
 	bool root;
 	struct auth_intervals intervals[2]; /**< by enum rp_etcd_access */
-	struct etcd_arena arena;	    /**< of the intervals' keys */
+	struct rp_arena arena;		    /**< of the intervals' keys */
 };
 
 struct auth_role {
@@ -139,7 +139,7 @@ void etcd_auth_identify(
 
 /* auth_log.c */
 /** Describes the caller for the log, as 'user "alice" at 10.0.0.1:4711'. The text is in `arena`. */
-const char *auth_log_actor(struct etcd_arena *arena, struct rp_grpc_call *call, const char *user);
+const char *auth_log_actor(struct rp_arena *arena, struct rp_grpc_call *call, const char *user);
 /** Logs a refusal, unless too many were logged in this second. */
 void auth_log_refusal(struct rp_auth *auth, const char *what, const char *actor, const char *why);
 /** Reports refusals that were not logged. Returns true while such a report is pending. */

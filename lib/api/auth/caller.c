@@ -51,7 +51,7 @@ void etcd_auth_identify(
 struct rp_etcd_caller etcd_caller_of(struct rp_auth *auth, struct rp_grpc_call *call)
 {
 	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
-	struct etcd_conn *peer = rp_grpc_conn_user(conn);
+	struct rp_rpc_peer_conn *peer = rp_grpc_conn_user(conn);
 	struct rp_etcd_caller caller = {.loopback = rp_grpc_conn_is_local(conn)};
 
 	/* The mark alone means nothing: a client can send it too. */

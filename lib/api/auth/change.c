@@ -26,11 +26,11 @@ static void change_done(
 	if (status != RP_GRPC_OK) {
 		rp_call_fail(&c->base, status, message);
 	} else if (r->error) {
-		rp_call_fail(&c->base, etcd_kv_code(r->error), rp_kv_error_text(r->error));
+		rp_call_fail(&c->base, rp_rpc_kv_code(r->error), rp_kv_error_text(r->error));
 	} else {
 		if (c->change)
 			RP_LOG(RP_LOG_ETCD, RP_LOG_INFO, "auth: %s %s", c->actor, c->change);
-		m.header = etcd_header_in(&c->base.arena, c->auth->rpc, r->revision);
+		m.header = rp_rpc_header_new(&c->base.arena, c->auth->rpc, r->revision);
 		rp_call_reply(&c->base, &m.base);
 	}
 }
@@ -38,9 +38,9 @@ static void change_done(
 struct rp_kv_system_op *auth_change_add(
 	struct auth_change *d, const char *kind, struct rp_span name)
 {
-	struct etcd_arena *a = &d->c->base.arena;
+	struct rp_arena *a = &d->c->base.arena;
 	size_t kind_length = strlen(kind);
-	uint8_t *key = etcd_arena_get(a, AUTH_PREFIX_BYTES + kind_length + name.length);
+	uint8_t *key = rp_arena_alloc(a, AUTH_PREFIX_BYTES + kind_length + name.length);
 	struct rp_kv_system_op *op = &d->ops[d->count++];
 
 	RP_ASSERT(d->count <= d->size);
@@ -58,7 +58,7 @@ static void change_value(
 	struct auth_change *d, struct rp_kv_system_op *op, const ProtobufCMessage *m)
 {
 	size_t length = protobuf_c_message_get_packed_size(m);
-	uint8_t *value = etcd_arena_get(&d->c->base.arena, length + 1);
+	uint8_t *value = rp_arena_alloc(&d->c->base.arena, length + 1);
 
 	protobuf_c_message_pack(m, value);
 	op->type = RP_KV_SYSTEM_PUT;
@@ -69,25 +69,25 @@ struct auth_change auth_change_begin(struct auth_call *c, uint32_t size)
 {
 	struct auth_change d = {.c = c, .size = size};
 
-	d.ops = etcd_arena_get(&c->base.arena, size * sizeof(d.ops[0]));
+	d.ops = rp_arena_alloc(&c->base.arena, size * sizeof(d.ops[0]));
 	return d;
 }
 
 void auth_change_user(struct auth_change *d, const Authpb__User *m)
 {
-	change_value(d, auth_change_add(d, "user/", etcd_span(m->name)), &m->base);
+	change_value(d, auth_change_add(d, "user/", rp_rpc_span(m->name)), &m->base);
 }
 
 void auth_change_role(struct auth_change *d, const Authpb__Role *m)
 {
-	change_value(d, auth_change_add(d, "role/", etcd_span(m->name)), &m->base);
+	change_value(d, auth_change_add(d, "role/", rp_rpc_span(m->name)), &m->base);
 }
 
 void auth_change_propose(struct auth_change *d, bool new_revision, const char *format, ...)
 {
 	struct rp_auth *auth = d->c->auth;
-	struct rp_kv_txn *t = etcd_arena_get(&d->c->base.arena, sizeof(*t));
-	char *change = etcd_arena_get(&d->c->base.arena, CHANGE_TEXT_BYTES);
+	struct rp_kv_txn *t = rp_arena_alloc(&d->c->base.arena, sizeof(*t));
+	char *change = rp_arena_alloc(&d->c->base.arena, CHANGE_TEXT_BYTES);
 	va_list args;
 
 	va_start(args, format);
@@ -96,7 +96,7 @@ void auth_change_propose(struct auth_change *d, bool new_revision, const char *f
 	d->c->change = change;
 	if (new_revision) {
 		struct rp_kv_system_op *op = auth_change_add(d, "revision", (struct rp_span){0});
-		char *text = etcd_arena_get(&d->c->base.arena, 24);
+		char *text = rp_arena_alloc(&d->c->base.arena, 24);
 
 		op->type = RP_KV_SYSTEM_PUT;
 		op->value.data = (uint8_t *)text;
@@ -141,9 +141,9 @@ struct auth_call *auth_begin(struct rp_auth *auth, struct rp_grpc_call *call,
 	struct auth_call *c;
 	ProtobufCMessage *m;
 
-	if (write && etcd_stopped(auth->rpc, call))
+	if (write && rp_rpc_refuse_if_stopped(auth->rpc, call))
 		return NULL;
-	m = etcd_unpack(auth->rpc, call, d, data, length);
+	m = rp_rpc_unpack(auth->rpc, call, d, data, length);
 	c = m ? rp_call_new(auth->rpc, call, &call_type, m) : NULL;
 	if (!c)
 		return NULL;
@@ -154,9 +154,9 @@ struct auth_call *auth_begin(struct rp_auth *auth, struct rp_grpc_call *call,
 	return c;
 }
 
-char *auth_name_in(struct etcd_arena *a, ProtobufCBinaryData name)
+char *auth_name_in(struct rp_arena *a, ProtobufCBinaryData name)
 {
-	char *text = etcd_arena_get(a, name.len + 1);
+	char *text = rp_arena_alloc(a, name.len + 1);
 
 	if (name.len > 0)
 		memcpy(text, name.data, name.len);
@@ -167,7 +167,7 @@ Authpb__User auth_user_without(struct auth_call *c, const struct auth_user *u, c
 {
 	Authpb__User m = *u->m;
 
-	m.roles = etcd_arena_get(&c->base.arena, u->m->n_roles * sizeof(m.roles[0]));
+	m.roles = rp_arena_alloc(&c->base.arena, u->m->n_roles * sizeof(m.roles[0]));
 	m.n_roles = 0;
 	for (size_t i = 0; i < u->m->n_roles; i++)
 		if (strcmp(u->m->roles[i], role) != 0)

@@ -37,7 +37,7 @@ struct etcd_method {
 	const struct rp_grpc_call_ops *ops;
 	void *ctx;
 	enum rp_grpc_kind kind;
-	enum etcd_auth_class access;
+	enum rp_rpc_access access;
 	bool small;
 	bool peers_only;
 };
@@ -54,14 +54,14 @@ struct rp_interceptor {
 static void etcd_admit(const struct etcd_method *m, struct rp_grpc_call *call)
 {
 	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
-	const struct etcd_conn *peer = rp_grpc_conn_user(conn);
+	const struct rp_rpc_peer_conn *peer = rp_grpc_conn_user(conn);
 	struct rp_etcd_caller caller = {0};
 
 	if (peer && peer->proved)
 		return;
 	if (m->peers_only) {
 		rp_grpc_call_restrict(call, ANONYMOUS_REQUEST_BYTES, RP_GRPC_PERMISSION_DENIED,
-			ETCD_TEXT_NOT_PROVED);
+			RP_RPC_TEXT_NOT_PROVED);
 	} else if (!m->ic->auth->enabled) {
 		rp_grpc_conn_identify(conn, RP_GRPC_CLIENT, NULL);
 	} else if (!rp_grpc_conn_has_user(conn)) {
@@ -73,8 +73,9 @@ static void etcd_admit(const struct etcd_method *m, struct rp_grpc_call *call)
 		else if (!caller.user)
 			rp_grpc_call_restrict(call, ANONYMOUS_REQUEST_BYTES,
 				RP_GRPC_INVALID_ARGUMENT,
-				m->access == ETCD_AUTH_OPEN ? "etcdserver: request is too large"
-							    : AUTH_TEXT_USER_EMPTY);
+				m->access == RP_RPC_ACCESS_ANYONE
+					? "etcdserver: request is too large"
+					: AUTH_TEXT_USER_EMPTY);
 	}
 }
 
@@ -95,10 +96,10 @@ static bool alarm_is_get(const uint8_t *data, size_t length)
 static void reply_with_ids(struct rp_auth *auth, struct rp_grpc_call *call)
 {
 	Etcdserverpb__StatusResponse m = ETCDSERVERPB__STATUS_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader header = etcd_header(auth->rpc, 0);
+	Etcdserverpb__ResponseHeader header = rp_rpc_header(auth->rpc, 0);
 
 	m.header = &header;
-	etcd_reply(call, &m.base);
+	rp_rpc_reply(call, &m.base);
 }
 
 /*
@@ -109,36 +110,36 @@ static bool refused_before_sync(const struct etcd_method *m, struct rp_grpc_call
 {
 	const struct rp_etcd_backend *b = m->ic->auth->rpc->backend;
 
-	if (m->peers_only || m->access == ETCD_AUTH_STATUS || m->access == ETCD_AUTH_JOIN ||
+	if (m->peers_only || m->access == RP_RPC_ACCESS_STATUS || m->access == RP_RPC_ACCESS_JOIN ||
 		!b->synced || b->synced(b->ctx))
 		return false;
-	etcd_refuse(call, RP_GRPC_UNAVAILABLE, RP_ETCD_TEXT_NOT_READY);
+	rp_rpc_refuse(call, RP_GRPC_UNAVAILABLE, RP_ETCD_TEXT_NOT_READY);
 	return true;
 }
 
-static bool gate_refuses(struct rp_auth *auth, struct rp_grpc_call *call,
-	enum etcd_auth_class class, const uint8_t *data, size_t length)
+static bool gate_refuses(struct rp_auth *auth, struct rp_grpc_call *call, enum rp_rpc_access class,
+	const uint8_t *data, size_t length)
 {
 	struct rp_etcd_caller caller;
 	const char *message = NULL;
-	bool root = class == ETCD_AUTH_ROOT || class == ETCD_AUTH_JOIN;
+	bool root = class == RP_RPC_ACCESS_ROOT || class == RP_RPC_ACCESS_JOIN;
 	int code;
 
-	if (!auth->enabled || class == ETCD_AUTH_OPEN || class == ETCD_AUTH_SELF)
+	if (!auth->enabled || class == RP_RPC_ACCESS_ANYONE || class == RP_RPC_ACCESS_HANDLER)
 		return false;
 	/* A node that dials asks for our ids before it can prove that it is a peer. */
-	if (class == ETCD_AUTH_STATUS && rp_grpc_call_metadata(call, "x-peer", NULL)) {
+	if (class == RP_RPC_ACCESS_STATUS && rp_grpc_call_metadata(call, "x-peer", NULL)) {
 		reply_with_ids(auth, call);
 		return true;
 	}
-	if (class == ETCD_AUTH_ALARM)
+	if (class == RP_RPC_ACCESS_ALARM)
 		root = !alarm_is_get(data, length);
 	caller = etcd_caller_of(auth, call);
-	if (class == ETCD_AUTH_JOIN && caller.peer)
+	if (class == RP_RPC_ACCESS_JOIN && caller.peer)
 		return false;
 	code = etcd_auth_require(auth, &caller, root, &message);
 	if (code != RP_GRPC_OK)
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 	return code != RP_GRPC_OK;
 }
 
@@ -155,7 +156,7 @@ static bool version_refused(struct rp_grpc_call *call)
 	json_decref(text);
 	if (text)
 		return false;
-	etcd_refuse(call, RP_GRPC_INVALID_ARGUMENT, "etcdserver: invalid client api version");
+	rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT, "etcdserver: invalid client api version");
 	return true;
 }
 
@@ -271,7 +272,8 @@ static const struct rp_grpc_call_ops etcd_gate_ops = {
 
 void rp_interceptor_update_limits(struct rp_interceptor *ic)
 {
-	size_t large = (size_t)ic->auth->rpc->config.request_bytes_max + ETCD_REQUEST_OVERHEAD;
+	size_t large =
+		(size_t)ic->auth->rpc->config.request_bytes_max + RP_RPC_REQUEST_OVERHEAD_BYTES;
 
 	for (uint32_t i = 0; i < ic->method_count; i++)
 		ic->registered[i].message_bytes_max =

@@ -10,7 +10,7 @@
  *   1. Counts the call by the client's API version.
  *   2. Refuses a client until the node has received the users and roles from its peers.
  *   3. Restricts a caller who has not logged in to small requests.
- *   4. Applies the access class of the method (enum etcd_auth_class).
+ *   4. Applies the access class of the method (enum rp_rpc_access).
  *
  * All functions run on the control thread.
  */

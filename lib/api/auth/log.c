@@ -10,10 +10,10 @@
 #define REFUSALS_PER_SECOND_MAX 10
 #define ACTOR_BYTES (RP_ETCD_USER_BYTES_MAX + 96)
 
-const char *auth_log_actor(struct etcd_arena *arena, struct rp_grpc_call *call, const char *user)
+const char *auth_log_actor(struct rp_arena *arena, struct rp_grpc_call *call, const char *user)
 {
 	const char *address = rp_grpc_conn_peer(rp_grpc_call_conn(call));
-	char *text = etcd_arena_get(arena, ACTOR_BYTES);
+	char *text = rp_arena_alloc(arena, ACTOR_BYTES);
 
 	if (user)
 		snprintf(text, ACTOR_BYTES, "user \"%.*s\" at %s", RP_ETCD_USER_BYTES_MAX, user,
@@ -25,7 +25,7 @@ const char *auth_log_actor(struct etcd_arena *arena, struct rp_grpc_call *call, 
 
 bool auth_log_run(struct rp_auth *auth)
 {
-	uint64_t second = etcd_now_ns(auth->rpc) / RP_NS_PER_S;
+	uint64_t second = rp_rpc_now_ns(auth->rpc) / RP_NS_PER_S;
 
 	if (second == auth->log_second)
 		return auth->log_suppressed > 0;

@@ -11,21 +11,20 @@
 #include "auth_priv.h"
 
 /* The range as an interval. A single key ends behind itself. */
-static struct auth_interval interval_of(
-	struct etcd_arena *a, struct rp_span key, struct rp_span end)
+static struct auth_interval interval_of(struct rp_arena *a, struct rp_span key, struct rp_span end)
 {
 	struct auth_interval v;
 	uint8_t *p;
 
 	if (end.length == 0) {
-		p = etcd_arena_get(a, key.length + 1);
+		p = rp_arena_alloc(a, key.length + 1);
 		if (key.length > 0)
 			memcpy(p, key.data, key.length);
 		v.start = (struct rp_span){.data = p, .length = key.length};
 		v.end = (struct rp_span){.data = p, .length = key.length + 1};
 		return v;
 	}
-	etcd_alias_range(a, &key, &end);
+	rp_alias_range(a, &key, &end);
 	v = (struct auth_interval){.start = key, .end = end};
 	if (end.length == 1 && end.data[0] == 0)
 		v.end.length = 0;
@@ -67,14 +66,14 @@ static void interval_add(
 {
 	struct auth_intervals *s = &u->intervals[access];
 
-	s->at = etcd_grow(s->at, &s->size, (uint64_t)s->count + 1, sizeof(s->at[0]));
+	s->at = rp_array_grow(s->at, &s->size, (uint64_t)s->count + 1, sizeof(s->at[0]));
 	s->at[s->count++] = interval_of(&u->arena, key, end);
 }
 
 /* Returns the end of the range of all keys that begin with `prefix`, in the arena. */
-static struct rp_span prefix_end(struct etcd_arena *a, struct rp_span prefix)
+static struct rp_span prefix_end(struct rp_arena *a, struct rp_span prefix)
 {
-	uint8_t *end = etcd_arena_get(a, prefix.length);
+	uint8_t *end = rp_arena_alloc(a, prefix.length);
 	size_t length = prefix.length;
 
 	/* The prefix of a queue key begins with '/', so the loop ends. */
@@ -89,7 +88,7 @@ static struct rp_span prefix_end(struct etcd_arena *a, struct rp_span prefix)
 static void intervals_add(
 	struct auth_user *u, enum rp_etcd_access access, const Authpb__Permission *p)
 {
-	struct rp_span key = etcd_span(p->key), end = etcd_span(p->range_end), none = {0};
+	struct rp_span key = rp_rpc_span(p->key), end = rp_rpc_span(p->range_end), none = {0};
 	struct rp_span canonical, record;
 
 	interval_add(u, access, key, end);
@@ -97,7 +96,7 @@ static void intervals_add(
 		return;
 	if (end.length > 0 && span_compare(end, prefix_end(&u->arena, key)) != 0)
 		return;
-	canonical = rp_route_rule_prefix(key, etcd_arena_get(&u->arena, RP_CANONICAL_BYTES_MAX));
+	canonical = rp_route_rule_prefix(key, rp_arena_alloc(&u->arena, RP_CANONICAL_BYTES_MAX));
 	record = rp_route_rule_record(canonical);
 	interval_add(
 		u, access, canonical, end.length > 0 ? prefix_end(&u->arena, canonical) : none);
@@ -133,7 +132,7 @@ bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_acce
 {
 	const struct auth_intervals *s = &u->intervals[access];
 	uint8_t canonical[RP_CANONICAL_BYTES_MAX];
-	struct etcd_arena arena = {0};
+	struct rp_arena arena = {0};
 	struct auth_interval want;
 	uint32_t low = 0, high;
 	bool permitted = false;
@@ -156,6 +155,6 @@ bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_acce
 	if (low > 0 && !ends_before(&s->at[low - 1], want.end))
 		permitted = s->at[low - 1].end.length == 0 ||
 			    span_compare(want.start, s->at[low - 1].end) < 0;
-	etcd_arena_free(&arena);
+	rp_arena_free(&arena);
 	return permitted;
 }

@@ -53,7 +53,8 @@ AUTH_HANDLER(role_get, AuthRoleGetRequest, auth_role_get_request, false)
 	} else if (!role) {
 		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
 	} else {
-		m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
+		m.header =
+			rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 		m.perm = role->m->keypermission;
 		m.n_perm = role->m->n_keypermission;
 		if (strcmp(r->role, AUTH_ROOT) == 0) {
@@ -70,8 +71,8 @@ AUTH_HANDLER(role_list, AuthRoleListRequest, auth_role_list_request, false)
 {
 	Etcdserverpb__AuthRoleListResponse m = ETCDSERVERPB__AUTH_ROLE_LIST_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
-	m.roles = etcd_arena_get(&c->base.arena, auth->role_count * sizeof(m.roles[0]));
+	m.header = rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
+	m.roles = rp_arena_alloc(&c->base.arena, auth->role_count * sizeof(m.roles[0]));
 	for (uint32_t i = 0; i < auth->role_count; i++)
 		m.roles[m.n_roles++] = auth_name_in(&c->base.arena, auth->roles[i]->m->name);
 	rp_call_reply(&c->base, &m.base);
@@ -87,7 +88,7 @@ AUTH_HANDLER(role_delete, AuthRoleDeleteRequest, auth_role_delete_request, true)
 		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX + auth->user_count);
-		auth_change_add(&d, "role/", etcd_span(auth_text(r->role)));
+		auth_change_add(&d, "role/", rp_rpc_span(auth_text(r->role)));
 		for (uint32_t i = 0; i < auth->user_count; i++) {
 			Authpb__User m;
 
@@ -136,7 +137,7 @@ static Authpb__Permission **permissions_without(struct auth_call *c, const Authp
 	ProtobufCBinaryData key, ProtobufCBinaryData end, size_t *count)
 {
 	Authpb__Permission **list =
-		etcd_arena_get(&c->base.arena, (role->n_keypermission + 1) * sizeof(list[0]));
+		rp_arena_alloc(&c->base.arena, (role->n_keypermission + 1) * sizeof(list[0]));
 
 	*count = 0;
 	for (size_t i = 0; i < role->n_keypermission; i++)
@@ -158,7 +159,7 @@ static const char *range_text(struct auth_call *c, ProtobufCBinaryData key, Prot
 {
 	char from[160], to[160];
 	size_t size = sizeof(from) + sizeof(to) + 32;
-	char *text = etcd_arena_get(&c->base.arena, size);
+	char *text = rp_arena_alloc(&c->base.arena, size);
 
 	rp_escape(from, sizeof(from), key.data, key.len);
 	rp_escape(to, sizeof(to), end.data, end.len);

@@ -58,7 +58,7 @@ AUTH_HANDLER(auth_status, AuthStatusRequest, auth_status_request, false)
 {
 	Etcdserverpb__AuthStatusResponse m = ETCDSERVERPB__AUTH_STATUS_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
+	m.header = rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 	m.enabled = auth->enabled;
 	m.authrevision = auth->revision;
 	rp_call_reply(&c->base, &m.base);
@@ -100,7 +100,7 @@ static void authenticate_checked(struct rp_call *base, const char *hash, bool ma
 	if (c->base.call)
 		rp_grpc_conn_identify(
 			rp_grpc_call_conn(c->base.call), RP_GRPC_CLIENT, request->name);
-	m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
+	m.header = rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 	m.token = text;
 	rp_call_reply(&c->base, &m.base);
 	free(text);
@@ -122,7 +122,7 @@ AUTH_HANDLER(authenticate, AuthenticateRequest, authenticate_request, false)
 		login_failed(c, "the user has no password");
 		rp_call_fail(&c->base, RP_GRPC_UNKNOWN, AUTH_TEXT_NO_PASSWORD);
 	} else {
-		hash = etcd_arena_get(&c->base.arena, u->m->password.len + 1);
+		hash = rp_arena_alloc(&c->base.arena, u->m->password.len + 1);
 		memcpy(hash, u->m->password.data, u->m->password.len);
 		if (!auth_hasher_check(
 			    auth->hasher, r->password, hash, &c->base, authenticate_checked))

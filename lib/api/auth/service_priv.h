@@ -75,7 +75,7 @@ struct auth_call *auth_begin(struct rp_auth *auth, struct rp_grpc_call *call,
 /** The user without the role, in the call's arena. */
 Authpb__User auth_user_without(struct auth_call *c, const struct auth_user *u, const char *role);
 /** The name, terminated. */
-char *auth_name_in(struct etcd_arena *a, ProtobufCBinaryData name);
+char *auth_name_in(struct rp_arena *a, ProtobufCBinaryData name);
 
 static inline ProtobufCBinaryData auth_text(const char *text)
 {

@@ -26,13 +26,13 @@ static uint32_t user_place(const struct rp_auth *auth, struct rp_span name, bool
 	while (low < high) {
 		uint32_t mid = low + (high - low) / 2;
 
-		if (span_compare(etcd_span(auth->users[mid]->m->name), name) < 0)
+		if (span_compare(rp_rpc_span(auth->users[mid]->m->name), name) < 0)
 			low = mid + 1;
 		else
 			high = mid;
 	}
 	*there = low < auth->user_count &&
-		 span_compare(etcd_span(auth->users[low]->m->name), name) == 0;
+		 span_compare(rp_rpc_span(auth->users[low]->m->name), name) == 0;
 	return low;
 }
 
@@ -43,13 +43,13 @@ static uint32_t role_place(const struct rp_auth *auth, struct rp_span name, bool
 	while (low < high) {
 		uint32_t mid = low + (high - low) / 2;
 
-		if (span_compare(etcd_span(auth->roles[mid]->m->name), name) < 0)
+		if (span_compare(rp_rpc_span(auth->roles[mid]->m->name), name) < 0)
 			low = mid + 1;
 		else
 			high = mid;
 	}
 	*there = low < auth->role_count &&
-		 span_compare(etcd_span(auth->roles[low]->m->name), name) == 0;
+		 span_compare(rp_rpc_span(auth->roles[low]->m->name), name) == 0;
 	return low;
 }
 
@@ -83,8 +83,8 @@ void intervals_clear(struct auth_user *u)
 		free(u->intervals[i].at);
 		u->intervals[i] = (struct auth_intervals){0};
 	}
-	etcd_arena_free(&u->arena);
-	u->arena = (struct etcd_arena){0};
+	rp_arena_free(&u->arena);
+	u->arena = (struct rp_arena){0};
 }
 
 static void user_free(struct auth_user *u)
@@ -117,13 +117,13 @@ static void user_set(struct rp_auth *auth, struct rp_span name, Authpb__User *m)
 			(auth->user_count - i - 1) * sizeof(auth->users[0]));
 		auth->user_count--;
 	}
-	if (m && span_compare(etcd_span(m->name), name) != 0) {
+	if (m && span_compare(rp_rpc_span(m->name), name) != 0) {
 		authpb__user__free_unpacked(m, NULL);
 		return;
 	}
 	if (!m)
 		return;
-	auth->users = etcd_grow(auth->users, &auth->user_size, (uint64_t)auth->user_count + 1,
+	auth->users = rp_array_grow(auth->users, &auth->user_size, (uint64_t)auth->user_count + 1,
 		sizeof(auth->users[0]));
 	memmove(auth->users + i + 1, auth->users + i,
 		(auth->user_count - i) * sizeof(auth->users[0]));
@@ -145,13 +145,13 @@ static void role_set(struct rp_auth *auth, struct rp_span name, Authpb__Role *m)
 			(auth->role_count - i - 1) * sizeof(auth->roles[0]));
 		auth->role_count--;
 	}
-	if (m && span_compare(etcd_span(m->name), name) != 0) {
+	if (m && span_compare(rp_rpc_span(m->name), name) != 0) {
 		authpb__role__free_unpacked(m, NULL);
 		return;
 	}
 	if (!m)
 		return;
-	auth->roles = etcd_grow(auth->roles, &auth->role_size, (uint64_t)auth->role_count + 1,
+	auth->roles = rp_array_grow(auth->roles, &auth->role_size, (uint64_t)auth->role_count + 1,
 		sizeof(auth->roles[0]));
 	memmove(auth->roles + i + 1, auth->roles + i,
 		(auth->role_count - i) * sizeof(auth->roles[0]));
@@ -174,8 +174,8 @@ static Authpb__User *required_root(const struct rp_auth *auth, const Authpb__Use
 	uint8_t *packed;
 
 	RP_ASSERT(roles != NULL);
-	m.name = etcd_bytes(span_of(AUTH_ROOT));
-	m.password = etcd_bytes(span_of(auth->root_hash));
+	m.name = rp_rpc_bytes(span_of(AUTH_ROOT));
+	m.password = rp_rpc_bytes(span_of(auth->root_hash));
 	m.roles = roles;
 	for (; m.n_roles < count; m.n_roles++) {
 		roles[m.n_roles] = stored->roles[m.n_roles];
@@ -319,7 +319,7 @@ void rp_auth_export(const struct rp_auth *auth,
 	void *ctx)
 {
 	for (uint32_t i = 0; i < auth->user_count; i++)
-		fn(ctx, false, etcd_span(auth->users[i]->m->name), &auth->users[i]->m->base);
+		fn(ctx, false, rp_rpc_span(auth->users[i]->m->name), &auth->users[i]->m->base);
 	for (uint32_t i = 0; i < auth->role_count; i++)
-		fn(ctx, true, etcd_span(auth->roles[i]->m->name), &auth->roles[i]->m->base);
+		fn(ctx, true, rp_rpc_span(auth->roles[i]->m->name), &auth->roles[i]->m->base);
 }

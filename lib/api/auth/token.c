@@ -133,13 +133,13 @@ char *auth_token_new(struct rp_auth *auth, const struct auth_user *u)
 		(uint64_t)rp_kv_revision(auth->rpc->kv) + auth->token_last++);
 	t = token_add(auth, text, LETTERS + (size_t)n, name);
 	t->secret = u->secret;
-	t->expiry_ns = etcd_now_ns(auth->rpc) + ttl_ns(auth);
+	t->expiry_ns = rp_rpc_now_ns(auth->rpc) + ttl_ns(auth);
 	return strdup(text);
 }
 
 void auth_tokens_run(struct rp_auth *auth)
 {
-	uint64_t now_ns = etcd_now_ns(auth->rpc);
+	uint64_t now_ns = rp_rpc_now_ns(auth->rpc);
 
 	/* By last use, so by expiry; a JWT that ends in between is found when it is shown. */
 	while (!rp_list_empty(&auth->by_use) && token_of(auth->by_use.next)->expiry_ns <= now_ns)
@@ -160,8 +160,8 @@ static struct auth_token *token_check_jwt(struct rp_auth *auth, const char *text
 	t = token_add(auth, text, length, user);
 	t->jwt = true;
 	t->revision = revision;
-	t->expiry_ns =
-		etcd_now_ns(auth->rpc) + RP_MIN(expiry_s - now_s, (uint64_t)1000000) * RP_NS_PER_S;
+	t->expiry_ns = rp_rpc_now_ns(auth->rpc) +
+		       RP_MIN(expiry_s - now_s, (uint64_t)1000000) * RP_NS_PER_S;
 	free(user);
 	return t;
 }
@@ -169,7 +169,7 @@ static struct auth_token *token_check_jwt(struct rp_auth *auth, const char *text
 struct auth_token *auth_token_check(struct rp_auth *auth, const char *text, size_t length)
 {
 	struct auth_token *t = token_find(auth, text, length);
-	uint64_t now_ns = etcd_now_ns(auth->rpc);
+	uint64_t now_ns = rp_rpc_now_ns(auth->rpc);
 	const struct auth_user *u;
 
 	if (t && t->expiry_ns <= now_ns) {

@@ -14,7 +14,7 @@
 static const char *hash_given(struct auth_call *c, const char *base64)
 {
 	size_t length = strlen(base64), n = 0;
-	char *hash = etcd_arena_get(&c->base.arena, length + 1);
+	char *hash = rp_arena_alloc(&c->base.arena, length + 1);
 
 	if (mbedtls_base64_decode((unsigned char *)hash, length, &n, (const unsigned char *)base64,
 		    length) != 0 ||
@@ -53,7 +53,7 @@ static struct auth_call *hashed_call(struct rp_call *base, const char *hash)
 			&c->base, RP_GRPC_INTERNAL, "etcdserver: the password cannot be hashed");
 		return NULL;
 	}
-	copy = etcd_arena_get(&c->base.arena, strlen(hash) + 1);
+	copy = rp_arena_alloc(&c->base.arena, strlen(hash) + 1);
 	memcpy(copy, hash, strlen(hash));
 	c->hash = copy;
 	return c;
@@ -159,7 +159,8 @@ AUTH_HANDLER(user_get, AuthUserGetRequest, auth_user_get_request, false)
 	} else if (!u) {
 		auth_refuse(c, AUTH_TEXT_USER_NONE);
 	} else {
-		m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
+		m.header =
+			rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 		m.roles = u->m->roles;
 		m.n_roles = u->m->n_roles;
 		rp_call_reply(&c->base, &m.base);
@@ -170,8 +171,8 @@ AUTH_HANDLER(user_list, AuthUserListRequest, auth_user_list_request, false)
 {
 	Etcdserverpb__AuthUserListResponse m = ETCDSERVERPB__AUTH_USER_LIST_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
-	m.users = etcd_arena_get(&c->base.arena, auth->user_count * sizeof(m.users[0]));
+	m.header = rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
+	m.users = rp_arena_alloc(&c->base.arena, auth->user_count * sizeof(m.users[0]));
 	for (uint32_t i = 0; i < auth->user_count; i++)
 		m.users[m.n_users++] = auth_name_in(&c->base.arena, auth->users[i]->m->name);
 	rp_call_reply(&c->base, &m.base);
@@ -187,7 +188,7 @@ AUTH_HANDLER(user_delete, AuthUserDeleteRequest, auth_user_delete_request, true)
 		auth_refuse(c, AUTH_TEXT_USER_NONE);
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
-		auth_change_add(&d, "user/", etcd_span(auth_text(r->name)));
+		auth_change_add(&d, "user/", rp_rpc_span(auth_text(r->name)));
 		auth_change_propose(&d, true, "deleted the user \"%s\"", r->name);
 	}
 }
@@ -213,7 +214,7 @@ AUTH_HANDLER(user_grant_role, AuthUserGrantRoleRequest, auth_user_grant_role_req
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		m = *u->m;
-		m.roles = etcd_arena_get(&c->base.arena, (u->m->n_roles + 1) * sizeof(m.roles[0]));
+		m.roles = rp_arena_alloc(&c->base.arena, (u->m->n_roles + 1) * sizeof(m.roles[0]));
 		for (size_t i = 0; i < u->m->n_roles; i++)
 			m.roles[i] = u->m->roles[i];
 		m.roles[m.n_roles++] = r->role;

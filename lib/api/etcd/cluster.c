@@ -7,9 +7,9 @@
 
 #include "etcd_priv.h"
 
-static Etcdserverpb__Member *member_in(struct etcd_arena *a, const struct rp_etcd_member *member)
+static Etcdserverpb__Member *member_in(struct rp_arena *a, const struct rp_etcd_member *member)
 {
-	Etcdserverpb__Member *m = etcd_arena_get(a, sizeof(*m));
+	Etcdserverpb__Member *m = rp_arena_alloc(a, sizeof(*m));
 
 	etcdserverpb__member__init(m);
 	m->id = member->id;
@@ -31,13 +31,13 @@ static int member_order(const void *a, const void *b)
 }
 
 static Etcdserverpb__Member **members_in(
-	struct rp_etcd_service *e, struct etcd_arena *a, size_t *count)
+	struct rp_etcd_service *e, struct rp_arena *a, size_t *count)
 {
 	const struct rp_etcd_member *members = NULL;
 	Etcdserverpb__Member **out;
 
 	*count = e->backend->members(e->backend->ctx, &members);
-	out = etcd_arena_get(a, *count * sizeof(out[0]));
+	out = rp_arena_alloc(a, *count * sizeof(out[0]));
 	for (size_t i = 0; i < *count; i++)
 		out[i] = member_in(a, &members[i]);
 	if (*count > 1)
@@ -48,18 +48,18 @@ static Etcdserverpb__Member **members_in(
 static void on_member_list(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__MemberListRequest *request = etcd_unpack(
+	Etcdserverpb__MemberListRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__member_list_request__descriptor, data, length);
 	Etcdserverpb__MemberListResponse m = ETCDSERVERPB__MEMBER_LIST_RESPONSE__INIT;
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 
 	if (!request)
 		return;
-	m.header = etcd_header_in(&a, e->rpc, 0);
+	m.header = rp_rpc_header_new(&a, e->rpc, 0);
 	m.members = members_in(e, &a, &m.n_members);
-	etcd_reply(call, &m.base);
-	etcd_arena_free(&a);
-	etcd_unpacked_free(&request->base);
+	rp_rpc_reply(call, &m.base);
+	rp_arena_free(&a);
+	rp_rpc_message_free(&request->base);
 }
 
 /* As etcd's types.NewURLs: a scheme it knows, a host with a port, no path. */
@@ -118,10 +118,10 @@ static bool urls_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, c
 	for (size_t i = 0; i < count; i++)
 		valid = valid && url_valid(urls[i]);
 	if (!valid)
-		etcd_refuse(call, RP_GRPC_INVALID_ARGUMENT,
+		rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT,
 			"etcdserver: given member URLs are invalid");
 	else if (urls_known(e, urls, count, id))
-		etcd_refuse(
+		rp_rpc_refuse(
 			call, RP_GRPC_FAILED_PRECONDITION, "etcdserver: Peer URLs already exists");
 	else
 		return false;
@@ -136,39 +136,39 @@ static void member_add(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__MemberAddResponse m = ETCDSERVERPB__MEMBER_ADD_RESPONSE__INIT;
 	struct rp_etcd_member member = {0};
 	const char *message = NULL;
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	int code;
 
 	if (urls_refused(e, call, r->peerurls, r->n_peerurls, 0))
 		return;
 	if (!b->member_add) {
-		etcd_refuse(call, RP_GRPC_UNIMPLEMENTED, "members cannot be added here");
+		rp_rpc_refuse(call, RP_GRPC_UNIMPLEMENTED, "members cannot be added here");
 		return;
 	}
 	code = b->member_add(b->ctx, (const char *const *)r->peerurls, (uint32_t)r->n_peerurls,
 		r->islearner, &caller, &member, &message);
 	if (code != RP_GRPC_OK) {
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 		return;
 	}
 	/* The member's own texts may be the request's; the list is the backend's. */
-	m.header = etcd_header_in(&a, e->rpc, 0);
+	m.header = rp_rpc_header_new(&a, e->rpc, 0);
 	m.member = member_in(&a, &member);
 	m.members = members_in(e, &a, &m.n_members);
-	etcd_reply(call, &m.base);
-	etcd_arena_free(&a);
+	rp_rpc_reply(call, &m.base);
+	rp_arena_free(&a);
 }
 
 static void on_member_add(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__MemberAddRequest *request = etcd_unpack(
+	Etcdserverpb__MemberAddRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__member_add_request__descriptor, data, length);
 
 	if (!request)
 		return;
 	member_add(e, call, request);
-	etcd_unpacked_free(&request->base);
+	rp_rpc_message_free(&request->base);
 }
 
 static void on_member_remove(
@@ -176,12 +176,12 @@ static void on_member_remove(
 {
 	struct rp_etcd_service *e = ctx;
 	const struct rp_etcd_backend *b = e->backend;
-	Etcdserverpb__MemberRemoveRequest *request = etcd_unpack(
+	Etcdserverpb__MemberRemoveRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__member_remove_request__descriptor, data, length);
 	Etcdserverpb__MemberRemoveResponse m = ETCDSERVERPB__MEMBER_REMOVE_RESPONSE__INIT;
 	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	const char *message = "";
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	int code = RP_GRPC_OK;
 
 	if (!request)
@@ -200,14 +200,14 @@ static void on_member_remove(
 		code = b->member_remove(b->ctx, request->id, &caller, &message);
 	}
 	if (code == RP_GRPC_OK) {
-		m.header = etcd_header_in(&a, e->rpc, 0);
+		m.header = rp_rpc_header_new(&a, e->rpc, 0);
 		m.members = members_in(e, &a, &m.n_members);
-		etcd_reply(call, &m.base);
+		rp_rpc_reply(call, &m.base);
 	} else {
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 	}
-	etcd_arena_free(&a);
-	etcd_unpacked_free(&request->base);
+	rp_arena_free(&a);
+	rp_rpc_message_free(&request->base);
 }
 
 static void member_update(struct rp_etcd_service *e, struct rp_grpc_call *call,
@@ -217,11 +217,11 @@ static void member_update(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__MemberUpdateResponse m = ETCDSERVERPB__MEMBER_UPDATE_RESPONSE__INIT;
 	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	const char *message = "";
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	int code = RP_GRPC_UNIMPLEMENTED;
 
 	if (!member_of(e, r->id)) {
-		etcd_refuse(call, RP_GRPC_NOT_FOUND, "etcdserver: member not found");
+		rp_rpc_refuse(call, RP_GRPC_NOT_FOUND, "etcdserver: member not found");
 		return;
 	}
 	if (urls_refused(e, call, r->peerurls, r->n_peerurls, r->id))
@@ -232,26 +232,26 @@ static void member_update(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	else
 		message = "members cannot be changed here";
 	if (code != RP_GRPC_OK) {
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 		return;
 	}
-	m.header = etcd_header_in(&a, e->rpc, 0);
+	m.header = rp_rpc_header_new(&a, e->rpc, 0);
 	m.members = members_in(e, &a, &m.n_members);
-	etcd_reply(call, &m.base);
-	etcd_arena_free(&a);
+	rp_rpc_reply(call, &m.base);
+	rp_arena_free(&a);
 }
 
 static void on_member_update(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__MemberUpdateRequest *request = etcd_unpack(
+	Etcdserverpb__MemberUpdateRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__member_update_request__descriptor, data, length);
 
 	if (!request)
 		return;
 	member_update(e, call, request);
-	etcd_unpacked_free(&request->base);
+	rp_rpc_message_free(&request->base);
 }
 
 /* There are no learners: every member takes writes. */
@@ -259,17 +259,17 @@ static void on_member_promote(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__MemberPromoteRequest *request = etcd_unpack(
+	Etcdserverpb__MemberPromoteRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__member_promote_request__descriptor, data, length);
 
 	if (!request)
 		return;
 	if (!member_of(e, request->id))
-		etcd_refuse(call, RP_GRPC_NOT_FOUND, "etcdserver: member not found");
+		rp_rpc_refuse(call, RP_GRPC_NOT_FOUND, "etcdserver: member not found");
 	else
-		etcd_refuse(call, RP_GRPC_FAILED_PRECONDITION,
+		rp_rpc_refuse(call, RP_GRPC_FAILED_PRECONDITION,
 			"etcdserver: can only promote a learner member");
-	etcd_unpacked_free(&request->base);
+	rp_rpc_message_free(&request->base);
 }
 
 const struct rp_grpc_call_ops etcd_member_remove_ops = {

@@ -225,7 +225,7 @@ static int event_of(struct consumer_event *m, const struct etcd_watch *w, uint64
 	mvccpb__event__init(&m->event);
 	m->event.kv = &m->kv;
 	m->events[0] = &m->event;
-	m->header = etcd_header(w->stream->e->rpc, mod_revision);
+	m->header = rp_rpc_header(w->stream->e->rpc, mod_revision);
 	etcdserverpb__watch_response__init(&m->message);
 	m->message.header = &m->header;
 	m->message.watch_id = etcd_watch_id(w);

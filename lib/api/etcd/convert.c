@@ -11,8 +11,8 @@
 struct rp_kv_range etcd_range_of(const Etcdserverpb__RangeRequest *r)
 {
 	return (struct rp_kv_range){
-		.key = etcd_span(r->key),
-		.end = etcd_span(r->range_end),
+		.key = rp_rpc_span(r->key),
+		.end = rp_rpc_span(r->range_end),
 		.limit = r->limit,
 		.revision = r->revision,
 		.sort_order = (int32_t)r->sort_order,
@@ -30,8 +30,8 @@ struct rp_kv_range etcd_range_of(const Etcdserverpb__RangeRequest *r)
 struct rp_kv_put etcd_put_of(const Etcdserverpb__PutRequest *p)
 {
 	return (struct rp_kv_put){
-		.key = etcd_span(p->key),
-		.value = etcd_span(p->value),
+		.key = rp_rpc_span(p->key),
+		.value = rp_rpc_span(p->value),
 		.lease = p->lease,
 		.prev_kv = p->prev_kv,
 		.ignore_value = p->ignore_value,
@@ -42,8 +42,8 @@ struct rp_kv_put etcd_put_of(const Etcdserverpb__PutRequest *p)
 struct rp_kv_delete etcd_delete_of(const Etcdserverpb__DeleteRangeRequest *d)
 {
 	return (struct rp_kv_delete){
-		.key = etcd_span(d->key),
-		.end = etcd_span(d->range_end),
+		.key = rp_rpc_span(d->key),
+		.end = rp_rpc_span(d->range_end),
 		.prev_kv = d->prev_kv,
 	};
 }
@@ -54,8 +54,8 @@ static struct rp_kv_compare compare_of(const Etcdserverpb__Compare *c)
 	struct rp_kv_compare out = {
 		.result = (int32_t)c->result,
 		.target = (int32_t)c->target,
-		.key = etcd_span(c->key),
-		.end = etcd_span(c->range_end),
+		.key = rp_rpc_span(c->key),
+		.end = rp_rpc_span(c->range_end),
 	};
 
 	switch ((int)c->target) {
@@ -73,7 +73,7 @@ static struct rp_kv_compare compare_of(const Etcdserverpb__Compare *c)
 		break;
 	case RP_KV_TARGET_VALUE:
 		if (c->target_union_case == ETCDSERVERPB__COMPARE__TARGET_UNION_VALUE)
-			out.value = etcd_span(c->value);
+			out.value = rp_rpc_span(c->value);
 		break;
 	case RP_KV_TARGET_LEASE:
 		if (c->target_union_case == ETCDSERVERPB__COMPARE__TARGET_UNION_LEASE)
@@ -84,9 +84,9 @@ static struct rp_kv_compare compare_of(const Etcdserverpb__Compare *c)
 }
 
 static struct rp_kv_op *ops_of(
-	struct etcd_arena *a, Etcdserverpb__RequestOp *const *requests, size_t count)
+	struct rp_arena *a, Etcdserverpb__RequestOp *const *requests, size_t count)
 {
-	struct rp_kv_op *ops = etcd_arena_get(a, count * sizeof(ops[0]));
+	struct rp_kv_op *ops = rp_arena_alloc(a, count * sizeof(ops[0]));
 
 	for (size_t i = 0; i < count; i++) {
 		const Etcdserverpb__RequestOp *r = requests[i];
@@ -116,11 +116,11 @@ static struct rp_kv_op *ops_of(
 	return ops;
 }
 
-struct rp_kv_txn *etcd_txn_of(struct etcd_arena *a, const Etcdserverpb__TxnRequest *r)
+struct rp_kv_txn *etcd_txn_of(struct rp_arena *a, const Etcdserverpb__TxnRequest *r)
 {
-	struct rp_kv_txn *t = etcd_arena_get(a, sizeof(*t));
+	struct rp_kv_txn *t = rp_arena_alloc(a, sizeof(*t));
 	struct rp_kv_compare *compares =
-		etcd_arena_get(a, r->n_compare * sizeof(struct rp_kv_compare));
+		rp_arena_alloc(a, r->n_compare * sizeof(struct rp_kv_compare));
 
 	for (size_t i = 0; i < r->n_compare; i++)
 		compares[i] = compare_of(r->compare[i]);
@@ -133,9 +133,9 @@ struct rp_kv_txn *etcd_txn_of(struct etcd_arena *a, const Etcdserverpb__TxnReque
 	return t;
 }
 
-Etcdserverpb__ResponseHeader *etcd_header_part(struct etcd_arena *a, int64_t revision)
+Etcdserverpb__ResponseHeader *etcd_header_part(struct rp_arena *a, int64_t revision)
 {
-	Etcdserverpb__ResponseHeader *h = etcd_arena_get(a, sizeof(*h));
+	Etcdserverpb__ResponseHeader *h = rp_arena_alloc(a, sizeof(*h));
 
 	etcdserverpb__response_header__init(h);
 	h->revision = revision;
@@ -145,7 +145,7 @@ Etcdserverpb__ResponseHeader *etcd_header_part(struct etcd_arena *a, int64_t rev
 void etcd_kv_fill(Mvccpb__KeyValue *kv, const struct rp_kv_version *v, bool keys_only)
 {
 	mvccpb__key_value__init(kv);
-	kv->key = etcd_bytes(rp_kv_version_key(v));
+	kv->key = rp_rpc_bytes(rp_kv_version_key(v));
 	kv->mod_revision = v->mod_revision;
 	if (v->deleted)
 		return;
@@ -153,44 +153,44 @@ void etcd_kv_fill(Mvccpb__KeyValue *kv, const struct rp_kv_version *v, bool keys
 	kv->version = v->version;
 	kv->lease = v->lease;
 	if (!keys_only)
-		kv->value = etcd_bytes(rp_kv_version_value(v));
+		kv->value = rp_rpc_bytes(rp_kv_version_value(v));
 }
 
 static Mvccpb__KeyValue *kv_in(
-	struct etcd_arena *a, const struct rp_kv_version *v, struct rp_span spelled)
+	struct rp_arena *a, const struct rp_kv_version *v, struct rp_span spelled)
 {
-	Mvccpb__KeyValue *kv = etcd_arena_get(a, sizeof(*kv));
+	Mvccpb__KeyValue *kv = rp_arena_alloc(a, sizeof(*kv));
 
 	etcd_kv_fill(kv, v, false);
 	if (spelled.length > 0)
-		kv->key = etcd_bytes(spelled);
+		kv->key = rp_rpc_bytes(spelled);
 	return kv;
 }
 
 Etcdserverpb__RangeResponse *etcd_range_response(
-	struct etcd_arena *a, const struct rp_kv_range_result *r, struct rp_span spelled)
+	struct rp_arena *a, const struct rp_kv_range_result *r, struct rp_span spelled)
 {
-	Etcdserverpb__RangeResponse *out = etcd_arena_get(a, sizeof(*out));
-	Mvccpb__KeyValue *kvs = etcd_arena_get(a, r->item_count * sizeof(kvs[0]));
+	Etcdserverpb__RangeResponse *out = rp_arena_alloc(a, sizeof(*out));
+	Mvccpb__KeyValue *kvs = rp_arena_alloc(a, r->item_count * sizeof(kvs[0]));
 
 	etcdserverpb__range_response__init(out);
 	out->count = r->count;
 	out->more = r->more;
 	out->n_kvs = r->item_count;
-	out->kvs = etcd_arena_get(a, r->item_count * sizeof(out->kvs[0]));
+	out->kvs = rp_arena_alloc(a, r->item_count * sizeof(out->kvs[0]));
 	for (uint32_t i = 0; i < r->item_count; i++) {
 		etcd_kv_fill(&kvs[i], r->items[i], r->keys_only);
 		if (spelled.length > 0)
-			kvs[i].key = etcd_bytes(spelled);
+			kvs[i].key = rp_rpc_bytes(spelled);
 		out->kvs[i] = &kvs[i];
 	}
 	return out;
 }
 
 Etcdserverpb__PutResponse *etcd_put_response(
-	struct etcd_arena *a, const struct rp_kv_version *prev, struct rp_span spelled)
+	struct rp_arena *a, const struct rp_kv_version *prev, struct rp_span spelled)
 {
-	Etcdserverpb__PutResponse *out = etcd_arena_get(a, sizeof(*out));
+	Etcdserverpb__PutResponse *out = rp_arena_alloc(a, sizeof(*out));
 
 	etcdserverpb__put_response__init(out);
 	if (prev)
@@ -206,9 +206,9 @@ static const struct rp_kv_op_result *delete_parts(const struct rp_kv_op_result *
 }
 
 Etcdserverpb__DeleteRangeResponse *etcd_delete_response(
-	struct etcd_arena *a, const struct rp_kv_op_result *r, struct rp_span spelled)
+	struct rp_arena *a, const struct rp_kv_op_result *r, struct rp_span spelled)
 {
-	Etcdserverpb__DeleteRangeResponse *out = etcd_arena_get(a, sizeof(*out));
+	Etcdserverpb__DeleteRangeResponse *out = rp_arena_alloc(a, sizeof(*out));
 	uint32_t count, prevs = 0;
 	const struct rp_kv_op_result *parts = delete_parts(r, &count);
 
@@ -217,7 +217,7 @@ Etcdserverpb__DeleteRangeResponse *etcd_delete_response(
 		out->deleted += parts[i].del.deleted;
 		prevs += parts[i].del.prev_count;
 	}
-	out->prev_kvs = etcd_arena_get(a, prevs * sizeof(out->prev_kvs[0]));
+	out->prev_kvs = rp_arena_alloc(a, prevs * sizeof(out->prev_kvs[0]));
 	for (uint32_t i = 0; i < count; i++)
 		for (uint32_t j = 0; j < parts[i].del.prev_count; j++)
 			out->prev_kvs[out->n_prev_kvs++] = kv_in(a, parts[i].del.prevs[j], spelled);
@@ -225,9 +225,9 @@ Etcdserverpb__DeleteRangeResponse *etcd_delete_response(
 }
 
 static Etcdserverpb__ResponseOp *op_response(
-	struct etcd_arena *a, const struct rp_kv_op_result *r, const struct rp_kv_op *asked)
+	struct rp_arena *a, const struct rp_kv_op_result *r, const struct rp_kv_op *asked)
 {
-	Etcdserverpb__ResponseOp *out = etcd_arena_get(a, sizeof(*out));
+	Etcdserverpb__ResponseOp *out = rp_arena_alloc(a, sizeof(*out));
 	struct rp_span as_stored = {0};
 
 	etcdserverpb__response_op__init(out);
@@ -259,15 +259,15 @@ static Etcdserverpb__ResponseOp *op_response(
 }
 
 Etcdserverpb__TxnResponse *etcd_txn_response(
-	struct etcd_arena *a, const struct rp_kv_txn_result *r, const struct rp_kv_txn *asked)
+	struct rp_arena *a, const struct rp_kv_txn_result *r, const struct rp_kv_txn *asked)
 {
 	const struct rp_kv_op *ops = r->succeeded ? asked->success : asked->failure;
-	Etcdserverpb__TxnResponse *out = etcd_arena_get(a, sizeof(*out));
+	Etcdserverpb__TxnResponse *out = rp_arena_alloc(a, sizeof(*out));
 
 	etcdserverpb__txn_response__init(out);
 	out->succeeded = r->succeeded;
 	out->n_responses = r->op_count;
-	out->responses = etcd_arena_get(a, r->op_count * sizeof(out->responses[0]));
+	out->responses = rp_arena_alloc(a, r->op_count * sizeof(out->responses[0]));
 	for (uint32_t i = 0; i < r->op_count; i++)
 		out->responses[i] = op_response(a, &r->ops[i], &ops[i]);
 	return out;
@@ -282,9 +282,9 @@ void etcd_key_reason(const struct rp_route_key *k, char *out, size_t size)
 			k->kind == RP_KEY_SINK ? RP_KEY_REASON_CLICKHOUSE_CONSUMER : k->reason));
 }
 
-struct rp_span etcd_canonical(struct etcd_arena *a, const struct rp_route_key *k)
+struct rp_span etcd_canonical(struct rp_arena *a, const struct rp_route_key *k)
 {
-	uint8_t *key = etcd_arena_get(a, RP_REGISTRY_KEY_BYTES_MAX);
+	uint8_t *key = rp_arena_alloc(a, RP_REGISTRY_KEY_BYTES_MAX);
 	int length = rp_route_key_canonical(k, key, RP_REGISTRY_KEY_BYTES_MAX);
 
 	return (struct rp_span){.data = key, .length = length > 0 ? (size_t)length : 0};

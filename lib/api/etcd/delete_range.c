@@ -38,11 +38,11 @@ static bool delete_meets_kept(const struct rp_kv_op *op)
 	       RP_RANGE_OVERLAPS;
 }
 
-static struct rp_kv_op delete_split(struct etcd_arena *a, const struct rp_kv_op *op)
+static struct rp_kv_op delete_split(struct rp_arena *a, const struct rp_kv_op *op)
 {
 	struct rp_kv_op *parts =
-		etcd_arena_get(a, (RP_ARRAY_SIZE(kept_ranges) + 1) * sizeof(parts[0]));
-	struct rp_kv_txn *t = etcd_arena_get(a, sizeof(*t));
+		rp_arena_alloc(a, (RP_ARRAY_SIZE(kept_ranges) + 1) * sizeof(parts[0]));
+	struct rp_kv_txn *t = rp_arena_alloc(a, sizeof(*t));
 	struct rp_span at = op->del.key, end = op->del.end;
 	bool endless = end.length == 1 && end.data[0] == 0;
 	uint32_t count = 0;
@@ -81,9 +81,9 @@ static bool ops_need_split(const struct rp_kv_op *ops, uint32_t count)
 	return false;
 }
 
-static struct rp_kv_op *ops_split(struct etcd_arena *a, const struct rp_kv_op *ops, uint32_t count)
+static struct rp_kv_op *ops_split(struct rp_arena *a, const struct rp_kv_op *ops, uint32_t count)
 {
-	struct rp_kv_op *out = etcd_arena_get(a, count * sizeof(out[0]));
+	struct rp_kv_op *out = rp_arena_alloc(a, count * sizeof(out[0]));
 
 	for (uint32_t i = 0; i < count; i++) {
 		out[i] = ops[i];
@@ -95,14 +95,14 @@ static struct rp_kv_op *ops_split(struct etcd_arena *a, const struct rp_kv_op *o
 	return out;
 }
 
-const struct rp_kv_txn *etcd_txn_split(struct etcd_arena *a, const struct rp_kv_txn *t)
+const struct rp_kv_txn *etcd_txn_split(struct rp_arena *a, const struct rp_kv_txn *t)
 {
 	struct rp_kv_txn *out;
 
 	if (!ops_need_split(t->success, t->success_count) &&
 		!ops_need_split(t->failure, t->failure_count))
 		return t;
-	out = etcd_arena_get(a, sizeof(*out));
+	out = rp_arena_alloc(a, sizeof(*out));
 	*out = *t;
 	out->success = ops_split(a, t->success, t->success_count);
 	out->failure = ops_split(a, t->failure, t->failure_count);

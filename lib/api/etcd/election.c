@@ -19,11 +19,11 @@ static void campaign_won(struct etcd_contest *c)
 	V3electionpb__CampaignResponse m = V3ELECTIONPB__CAMPAIGN_RESPONSE__INIT;
 	V3electionpb__LeaderKey leader = V3ELECTIONPB__LEADER_KEY__INIT;
 
-	leader.name = etcd_bytes(c->name);
-	leader.key = etcd_bytes(c->key);
+	leader.name = rp_rpc_bytes(c->name);
+	leader.key = rp_rpc_bytes(c->key);
 	leader.rev = c->revision;
 	leader.lease = c->lease;
-	m.header = etcd_header_in(&c->arena, c->e->rpc, c->header_revision);
+	m.header = rp_rpc_header_new(&c->arena, c->e->rpc, c->header_revision);
 	m.leader = &leader;
 	etcd_contest_reply(c, &m.base);
 }
@@ -33,15 +33,15 @@ static const struct etcd_contest_ops campaign_ops = {.won = campaign_won, .procl
 static void on_campaign(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	V3electionpb__CampaignRequest *m = etcd_unpack(
+	V3electionpb__CampaignRequest *m = rp_rpc_unpack(
 		e->rpc, call, &v3electionpb__campaign_request__descriptor, data, length);
 
 	if (!m)
 		return;
 	e->rpc->stats.campaigns++;
 	etcd_contest_begin(
-		e, call, &campaign_ops, etcd_span(m->name), etcd_span(m->value), m->lease);
-	etcd_unpacked_free(&m->base);
+		e, call, &campaign_ops, rp_rpc_span(m->name), rp_rpc_span(m->value), m->lease);
+	rp_rpc_message_free(&m->base);
 }
 
 const struct rp_grpc_call_ops etcd_campaign_ops = {
@@ -53,13 +53,13 @@ const struct rp_grpc_call_ops etcd_campaign_ops = {
 static void leader_write(struct rp_etcd_service *e, struct rp_call *c,
 	const V3electionpb__LeaderKey *leader, struct rp_kv_op op, rp_etcd_done_fn done)
 {
-	struct rp_kv_compare *compare = etcd_arena_get(&c->arena, sizeof(*compare));
-	struct rp_kv_op *ops = etcd_arena_get(&c->arena, sizeof(*ops));
-	struct rp_kv_txn *t = etcd_arena_get(&c->arena, sizeof(*t));
+	struct rp_kv_compare *compare = rp_arena_alloc(&c->arena, sizeof(*compare));
+	struct rp_kv_op *ops = rp_arena_alloc(&c->arena, sizeof(*ops));
+	struct rp_kv_txn *t = rp_arena_alloc(&c->arena, sizeof(*t));
 
 	*compare = (struct rp_kv_compare){.result = RP_KV_EQUAL,
 		.target = RP_KV_TARGET_CREATE,
-		.key = etcd_span(leader->key),
+		.key = rp_rpc_span(leader->key),
 		.number = leader->rev};
 	*ops = op;
 	t->compares = compare;
@@ -87,10 +87,10 @@ static struct rp_call *leader_call(struct rp_etcd_service *e, struct rp_grpc_cal
 	const V3electionpb__LeaderKey *leader, ProtobufCMessage *request)
 {
 	if (!leader)
-		etcd_refuse(call, RP_GRPC_UNKNOWN, TEXT_NO_LEADER_KEY);
-	else if (!etcd_stopped(e->rpc, call))
+		rp_rpc_refuse(call, RP_GRPC_UNKNOWN, TEXT_NO_LEADER_KEY);
+	else if (!rp_rpc_refuse_if_stopped(e->rpc, call))
 		return rp_call_new(e->rpc, call, &rp_call_plain, request);
-	etcd_unpacked_free(request);
+	rp_rpc_message_free(request);
 	return NULL;
 }
 
@@ -106,22 +106,22 @@ static void proclaim_done(
 		rp_call_fail(c, RP_GRPC_UNKNOWN, "election: not leader");
 		return;
 	}
-	m.header = etcd_header_in(&c->arena, c->rpc, r->revision);
+	m.header = rp_rpc_header_new(&c->arena, c->rpc, r->revision);
 	rp_call_reply(c, &m.base);
 }
 
 static void on_proclaim(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	V3electionpb__ProclaimRequest *m = etcd_unpack(
+	V3electionpb__ProclaimRequest *m = rp_rpc_unpack(
 		e->rpc, call, &v3electionpb__proclaim_request__descriptor, data, length);
 	struct rp_call *c = m ? leader_call(e, call, m->leader, &m->base) : NULL;
 
 	if (c)
 		leader_write(e, c, m->leader,
 			(struct rp_kv_op){.type = RP_KV_OP_PUT,
-				.put = {.key = etcd_span(m->leader->key),
-					.value = etcd_span(m->value),
+				.put = {.key = rp_rpc_span(m->leader->key),
+					.value = rp_rpc_span(m->value),
 					.lease = m->leader->lease}},
 			proclaim_done);
 }
@@ -137,21 +137,21 @@ static void resign_done(
 
 	if (write_failed(c, status, message, r))
 		return;
-	m.header = etcd_header_in(&c->arena, c->rpc, r->revision);
+	m.header = rp_rpc_header_new(&c->arena, c->rpc, r->revision);
 	rp_call_reply(c, &m.base);
 }
 
 static void on_resign(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	V3electionpb__ResignRequest *m =
-		etcd_unpack(e->rpc, call, &v3electionpb__resign_request__descriptor, data, length);
+	V3electionpb__ResignRequest *m = rp_rpc_unpack(
+		e->rpc, call, &v3electionpb__resign_request__descriptor, data, length);
 	struct rp_call *c = m ? leader_call(e, call, m->leader, &m->base) : NULL;
 
 	if (c)
 		leader_write(e, c, m->leader,
-			(struct rp_kv_op){
-				.type = RP_KV_OP_DELETE, .del = {.key = etcd_span(m->leader->key)}},
+			(struct rp_kv_op){.type = RP_KV_OP_DELETE,
+				.del = {.key = rp_rpc_span(m->leader->key)}},
 			resign_done);
 }
 
@@ -172,30 +172,30 @@ static void leader_fill(V3electionpb__LeaderResponse *m, Etcdserverpb__ResponseH
 static void on_leader(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	V3electionpb__LeaderRequest *request =
-		etcd_unpack(e->rpc, call, &v3electionpb__leader_request__descriptor, data, length);
-	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
+	V3electionpb__LeaderRequest *request = rp_rpc_unpack(
+		e->rpc, call, &v3electionpb__leader_request__descriptor, data, length);
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
 	V3electionpb__LeaderResponse m;
 	struct rp_kv_version *v;
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	struct rp_span prefix;
 	Mvccpb__KeyValue kv;
 
 	if (!request)
 		return;
-	prefix = etcd_contest_prefix(&a, etcd_span(request->name));
+	prefix = etcd_contest_prefix(&a, rp_rpc_span(request->name));
 	if (!etcd_contest_read_refused(e, call, prefix, NULL)) {
 		v = etcd_contest_leader(e, prefix);
 		if (v) {
 			leader_fill(&m, &h, &kv, v);
-			etcd_reply(call, &m.base);
+			rp_rpc_reply(call, &m.base);
 			rp_kv_version_unref(v);
 		} else {
-			etcd_refuse(call, RP_GRPC_UNKNOWN, "election: no leader");
+			rp_rpc_refuse(call, RP_GRPC_UNKNOWN, "election: no leader");
 		}
 	}
-	etcd_arena_free(&a);
-	etcd_unpacked_free(&request->base);
+	rp_arena_free(&a);
+	rp_rpc_message_free(&request->base);
 }
 
 const struct rp_grpc_call_ops etcd_leader_ops = {
@@ -211,7 +211,7 @@ struct etcd_observer {
 	struct rp_list link; /**< on e->observers */
 	struct rp_etcd_service *e;
 	struct rp_grpc_call *call;
-	struct etcd_arena arena;
+	struct rp_arena arena;
 	struct rp_span prefix, end;
 	struct rp_etcd_login login;
 	struct rp_kv_watcher *watcher;
@@ -226,7 +226,7 @@ static void observer_free(struct etcd_observer *o)
 	if (o->leader)
 		rp_kv_version_unref(o->leader);
 	rp_list_unlink(&o->link);
-	etcd_arena_free(&o->arena);
+	rp_arena_free(&o->arena);
 	free(o);
 }
 
@@ -244,7 +244,7 @@ static size_t leader_bytes(const struct rp_kv_version *v)
 
 static void observer_send(struct etcd_observer *o, int64_t revision)
 {
-	Etcdserverpb__ResponseHeader h = etcd_header(o->e->rpc, revision);
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(o->e->rpc, revision);
 	V3electionpb__LeaderResponse m;
 	Mvccpb__KeyValue kv;
 	uint8_t *data;
@@ -333,24 +333,24 @@ static void on_observe(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	V3electionpb__LeaderRequest *m;
 	struct etcd_observer *o;
 
-	if (etcd_stopped(e->rpc, call))
+	if (rp_rpc_refuse_if_stopped(e->rpc, call))
 		return;
-	if (etcd_leader_missing(e->rpc, call)) {
+	if (rp_rpc_leader_missing(e->rpc, call)) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, "etcdserver: no leader");
 		return;
 	}
-	m = etcd_unpack(e->rpc, call, &v3electionpb__leader_request__descriptor, data, length);
+	m = rp_rpc_unpack(e->rpc, call, &v3electionpb__leader_request__descriptor, data, length);
 	if (!m)
 		return;
 	o = calloc(1, sizeof(*o));
 	RP_ASSERT(o != NULL);
 	o->e = e;
 	o->call = call;
-	o->prefix = etcd_contest_prefix(&o->arena, etcd_span(m->name));
+	o->prefix = etcd_contest_prefix(&o->arena, rp_rpc_span(m->name));
 	o->end = etcd_contest_end(&o->arena, o->prefix);
 	/* The arena and the watcher each hold the prefix and the end of its range. */
-	rp_grpc_call_charge(call, (ssize_t)(ETCD_ARENA_BLOCK_BYTES + 4 * o->prefix.length));
-	etcd_unpacked_free(&m->base);
+	rp_grpc_call_charge(call, (ssize_t)(RP_ARENA_BLOCK_BYTES + 4 * o->prefix.length));
+	rp_rpc_message_free(&m->base);
 	rp_list_push_back(&e->observers, &o->link);
 	if (etcd_contest_read_refused(e, call, o->prefix, &o->login)) {
 		observer_free(o);
@@ -397,7 +397,7 @@ void etcd_observers_recheck(struct rp_etcd_service *e)
 			continue;
 		rp_grpc_call_set_user(call, NULL);
 		observer_free(o);
-		etcd_refuse(call, RP_GRPC_UNKNOWN, message);
+		rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
 	}
 }
 
@@ -410,6 +410,6 @@ void etcd_observers_stop(struct rp_etcd_service *e)
 
 		observer_free(o);
 		rp_grpc_call_set_user(call, NULL);
-		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
 	}
 }

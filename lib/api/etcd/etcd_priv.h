@@ -143,20 +143,20 @@ struct rp_kv_range etcd_range_of(const Etcdserverpb__RangeRequest *r);
 struct rp_kv_put etcd_put_of(const Etcdserverpb__PutRequest *p);
 struct rp_kv_delete etcd_delete_of(const Etcdserverpb__DeleteRangeRequest *d);
 /** The txn, and all it refers to, in the arena; bytes stay the request's. */
-struct rp_kv_txn *etcd_txn_of(struct etcd_arena *a, const Etcdserverpb__TxnRequest *t);
+struct rp_kv_txn *etcd_txn_of(struct rp_arena *a, const Etcdserverpb__TxnRequest *t);
 void etcd_kv_fill(Mvccpb__KeyValue *kv, const struct rp_kv_version *v, bool keys_only);
 /** Answers in the arena. `spelled`: the key to show instead of the stored one, unless empty. */
 Etcdserverpb__RangeResponse *etcd_range_response(
-	struct etcd_arena *a, const struct rp_kv_range_result *r, struct rp_span spelled);
+	struct rp_arena *a, const struct rp_kv_range_result *r, struct rp_span spelled);
 Etcdserverpb__PutResponse *etcd_put_response(
-	struct etcd_arena *a, const struct rp_kv_version *prev, struct rp_span spelled);
+	struct rp_arena *a, const struct rp_kv_version *prev, struct rp_span spelled);
 /** Also of a delete that became a txn of several (etcd_txn_split()). */
 Etcdserverpb__DeleteRangeResponse *etcd_delete_response(
-	struct etcd_arena *a, const struct rp_kv_op_result *r, struct rp_span spelled);
+	struct rp_arena *a, const struct rp_kv_op_result *r, struct rp_span spelled);
 /** `asked` is the txn before etcd_txn_split(). */
 Etcdserverpb__TxnResponse *etcd_txn_response(
-	struct etcd_arena *a, const struct rp_kv_txn_result *r, const struct rp_kv_txn *asked);
-Etcdserverpb__ResponseHeader *etcd_header_part(struct etcd_arena *a, int64_t revision);
+	struct rp_arena *a, const struct rp_kv_txn_result *r, const struct rp_kv_txn *asked);
+Etcdserverpb__ResponseHeader *etcd_header_part(struct rp_arena *a, int64_t revision);
 
 /* ---- KV service ---- */
 
@@ -172,9 +172,9 @@ void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn);
  * The txn with each ranged delete that meets keys below /q/ or /queue/ turned into a nested txn of
  * up to three deletes around them; the same txn when there is none.
  */
-const struct rp_kv_txn *etcd_txn_split(struct etcd_arena *a, const struct rp_kv_txn *t);
+const struct rp_kv_txn *etcd_txn_split(struct rp_arena *a, const struct rp_kv_txn *t);
 /** The canonical spelling of a registry key, in the arena. */
-struct rp_span etcd_canonical(struct etcd_arena *a, const struct rp_route_key *k);
+struct rp_span etcd_canonical(struct rp_arena *a, const struct rp_route_key *k);
 
 /* kv_queue.c; the request is taken, the call answered now or later. */
 void etcd_queue_put(struct rp_etcd_service *e, struct rp_grpc_call *call,
@@ -198,7 +198,7 @@ int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
 	const struct rp_etcd_caller *caller, const char **message);
 /** The message of an answer as a KeyValue under the key that the client named. */
 Mvccpb__KeyValue *etcd_queue_kv(
-	struct etcd_arena *a, const struct rp_etcd_queue_answer *answer, struct rp_span key);
+	struct rp_arena *a, const struct rp_etcd_queue_answer *answer, struct rp_span key);
 
 /* ---- watch service ---- */
 

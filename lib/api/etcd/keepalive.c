@@ -57,7 +57,7 @@ static void keepalive_finish(struct etcd_keepalive *k, int code, const char *mes
 static bool keepalive_send(struct etcd_keepalive *k)
 {
 	Etcdserverpb__LeaseKeepAliveResponse m = ETCDSERVERPB__LEASE_KEEP_ALIVE_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(k->e->rpc, k->revision);
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(k->e->rpc, k->revision);
 	uint8_t data[128];
 	size_t length;
 
@@ -116,10 +116,10 @@ static void keepalive_revoke(struct etcd_keepalive *k)
  */
 static void keepalive_wait(struct etcd_keepalive *k)
 {
-	uint64_t now_ns = etcd_now_ns(k->e->rpc);
+	uint64_t now_ns = rp_rpc_now_ns(k->e->rpc);
 
 	if (now_ns >= k->until_ns) {
-		keepalive_finish(k, RP_GRPC_UNAVAILABLE, ETCD_TEXT_TIMED_OUT);
+		keepalive_finish(k, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_TIMED_OUT);
 		return;
 	}
 	k->again_ns = now_ns + KEEPALIVE_AGAIN_NS;
@@ -157,7 +157,7 @@ static void keepalive_run(struct etcd_keepalive *k)
 	struct rp_kv_lease lease;
 
 	k->revision = rp_kv_revision(e->kv);
-	switch (rp_kv_lease_keepalive(e->kv, k->id, etcd_now_ns(e->rpc))) {
+	switch (rp_kv_lease_keepalive(e->kv, k->id, rp_rpc_now_ns(e->rpc))) {
 	case RP_KV_LEASE_NONE:
 		keepalive_answer(k, 0);
 		break;
@@ -182,9 +182,9 @@ static void keepalive_start(struct rp_grpc_call *call, void *ctx)
 	struct rp_etcd_service *e = ctx;
 	struct etcd_keepalive *k;
 
-	if (etcd_stopped(e->rpc, call))
+	if (rp_rpc_refuse_if_stopped(e->rpc, call))
 		return;
-	if (etcd_leader_missing(e->rpc, call)) {
+	if (rp_rpc_leader_missing(e->rpc, call)) {
 		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, "etcdserver: no leader");
 		return;
 	}
@@ -218,8 +218,8 @@ static void keepalive_message(
 	}
 	e->rpc->stats.lease_keepalives++;
 	k->id = m->id;
-	k->until_ns = etcd_now_ns(e->rpc) + KEEPALIVE_MAX_NS;
-	etcd_unpacked_free(&m->base);
+	k->until_ns = rp_rpc_now_ns(e->rpc) + KEEPALIVE_MAX_NS;
+	rp_rpc_message_free(&m->base);
 	caller = etcd_caller_of(e->auth, call);
 	code = etcd_auth_require(e->auth, &caller, false, &message);
 	if (code == RP_GRPC_OK)
@@ -313,7 +313,7 @@ void etcd_keepalives_stop(struct rp_etcd_service *e)
 		struct etcd_keepalive *k = rp_list_entry(n, struct etcd_keepalive, link);
 
 		if (k->call)
-			keepalive_finish(k, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
+			keepalive_finish(k, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
 	}
 }
 

@@ -58,19 +58,19 @@ void etcd_write_done(void *done_ctx, int status, const char *message, const stru
 	if (status != RP_GRPC_OK) {
 		rp_call_fail(&c->base, status, message);
 	} else if (r->error) {
-		rp_call_fail(&c->base, etcd_kv_code(r->error), rp_kv_error_text(r->error));
+		rp_call_fail(&c->base, rp_rpc_kv_code(r->error), rp_kv_error_text(r->error));
 	} else if (c->kind == ETCD_CALL_PUT) {
 		put = etcd_put_response(&c->base.arena,
 			r->txn.op_count > 0 ? r->txn.ops[0].put.prev : NULL, c->key);
-		put->header = etcd_header_in(&c->base.arena, e->rpc, r->revision);
+		put->header = rp_rpc_header_new(&c->base.arena, e->rpc, r->revision);
 		rp_call_reply(&c->base, &put->base);
 	} else if (c->kind == ETCD_CALL_DELETE) {
 		del = etcd_delete_response(&c->base.arena, &r->txn.ops[0], c->key);
-		del->header = etcd_header_in(&c->base.arena, e->rpc, r->revision);
+		del->header = rp_rpc_header_new(&c->base.arena, e->rpc, r->revision);
 		rp_call_reply(&c->base, &del->base);
 	} else {
 		txn = etcd_txn_response(&c->base.arena, &r->txn, c->asked);
-		txn->header = etcd_header_in(&c->base.arena, e->rpc, r->revision);
+		txn->header = rp_rpc_header_new(&c->base.arena, e->rpc, r->revision);
 		rp_call_reply(&c->base, &txn->base);
 	}
 }

@@ -15,13 +15,13 @@
 #define LETTER_HEADS_MAX 8
 
 Mvccpb__KeyValue *etcd_queue_kv(
-	struct etcd_arena *a, const struct rp_etcd_queue_answer *answer, struct rp_span key)
+	struct rp_arena *a, const struct rp_etcd_queue_answer *answer, struct rp_span key)
 {
-	Mvccpb__KeyValue *kv = etcd_arena_get(a, sizeof(*kv));
+	Mvccpb__KeyValue *kv = rp_arena_alloc(a, sizeof(*kv));
 
 	mvccpb__key_value__init(kv);
-	kv->key = etcd_bytes(key);
-	kv->value = etcd_bytes(answer->value);
+	kv->key = rp_rpc_bytes(key);
+	kv->value = rp_rpc_bytes(answer->value);
 	kv->mod_revision = kv->create_revision = (int64_t)answer->mod_revision;
 	kv->version = answer->attempt;
 	return kv;
@@ -219,8 +219,8 @@ static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	if (code == RP_GRPC_OK)
 		code = etcd_queue_check_destinations(e, &queue_op, &caller, &message);
 	if (code != RP_GRPC_OK) {
-		etcd_unpacked_free(request);
-		etcd_refuse(call, code, message);
+		rp_rpc_message_free(request);
+		rp_rpc_refuse(call, code, message);
 		return;
 	}
 	count_op(e, queue_op.type);
@@ -228,7 +228,7 @@ static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	if (!c)
 		return;
 	c->key = spelled;
-	c->ops = etcd_arena_get(&c->base.arena, sizeof(c->ops[0]));
+	c->ops = rp_arena_alloc(&c->base.arena, sizeof(c->ops[0]));
 	*c->ops = queue_op;
 	c->op_count = 1;
 	etcd_call_queue(c);
@@ -265,7 +265,7 @@ static void answer_get(struct etcd_call *c, const struct rp_etcd_queue_answer *a
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
 
-	m.header = etcd_header_in(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
+	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
 	if (answer->has_message) {
 		m.count = 1;
 		kv = etcd_queue_kv(&c->base.arena, answer, c->key);
@@ -282,7 +282,7 @@ static void answer_ack(struct etcd_call *c, const struct rp_etcd_queue_answer *a
 	Etcdserverpb__DeleteRangeResponse m = ETCDSERVERPB__DELETE_RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
 
-	m.header = etcd_header_in(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
+	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
 	m.deleted = answer->deleted;
 	if (answer->has_message) {
 		kv = etcd_queue_kv(&c->base.arena, answer, c->key);
@@ -296,7 +296,7 @@ static void answer_put(struct etcd_call *c)
 {
 	Etcdserverpb__PutResponse m = ETCDSERVERPB__PUT_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
+	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
 	rp_call_reply(&c->base, &m.base);
 }
 
@@ -319,7 +319,7 @@ void rp_etcd_service_answer(
 		code = RP_GRPC_NOT_FOUND;
 	if (code != RP_GRPC_OK) {
 		e->rpc->stats.queue_refused++;
-		etcd_qstatus_text(answer, c->ops[0].name, text, sizeof(text));
+		rp_rpc_queue_status_text(answer, c->ops[0].name, text, sizeof(text));
 		rp_call_fail(&c->base, code, text);
 	} else if (c->kind == ETCD_CALL_QUEUE_GET) {
 		answer_get(c, answer);

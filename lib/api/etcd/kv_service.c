@@ -14,7 +14,7 @@ static void refuse_key(struct rp_grpc_call *call, const struct rp_route_key *k)
 	char text[256];
 
 	etcd_key_reason(k, text, sizeof(text));
-	etcd_refuse(call, RP_GRPC_INVALID_ARGUMENT, text);
+	rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT, text);
 }
 
 static void parse(struct rp_route_key *k, struct rp_span key)
@@ -25,11 +25,11 @@ static void parse(struct rp_route_key *k, struct rp_span key)
 /* A write may be too large, or come too late. */
 static bool write_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, size_t length)
 {
-	if (etcd_stopped(e->rpc, call))
+	if (rp_rpc_refuse_if_stopped(e->rpc, call))
 		return true;
 	if (length <= e->rpc->config.request_bytes_max)
 		return false;
-	etcd_refuse(call, RP_GRPC_INVALID_ARGUMENT, TEXT_TOO_LARGE);
+	rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT, TEXT_TOO_LARGE);
 	return true;
 }
 
@@ -41,7 +41,7 @@ static bool access_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	int code = etcd_check(e->auth, access, key, end, &caller, &message);
 
 	if (code != RP_GRPC_OK)
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 	return code != RP_GRPC_OK;
 }
 
@@ -52,7 +52,7 @@ static bool lease_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, 
 	int code = etcd_auth_check_lease(e->auth, RP_ETCD_WRITE, lease, &caller, &message);
 
 	if (code != RP_GRPC_OK)
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 	return code != RP_GRPC_OK;
 }
 
@@ -70,8 +70,8 @@ static uint64_t range_bytes(const struct rp_kv_range_result *result)
 static void range_answer(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	struct rp_kv_range *r, struct rp_span spelled)
 {
-	struct etcd_arena a = {0};
-	bool alias = etcd_alias_range(&a, &r->key, &r->end);
+	struct rp_arena a = {0};
+	bool alias = rp_alias_range(&a, &r->key, &r->end);
 	struct rp_kv_range_result result;
 	Etcdserverpb__RangeResponse *m;
 	enum rp_kv_error error = rp_kv_range(e->kv, r, &result);
@@ -81,16 +81,16 @@ static void range_answer(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		error = RP_KV_TOO_LARGE;
 	}
 	if (error) {
-		etcd_refuse_kv(call, error);
-		etcd_arena_free(&a);
+		rp_rpc_refuse_kv(call, error);
+		rp_arena_free(&a);
 		return;
 	}
 	m = etcd_range_response(&a, &result, spelled);
 	for (size_t i = 0; alias && i < m->n_kvs; i++)
-		etcd_alias_key(&a, &m->kvs[i]->key);
-	m->header = etcd_header_in(&a, e->rpc, rp_kv_revision(e->kv));
-	etcd_reply(call, &m->base);
-	etcd_arena_free(&a);
+		rp_alias_key(&a, &m->kvs[i]->key);
+	m->header = rp_rpc_header_new(&a, e->rpc, rp_kv_revision(e->kv));
+	rp_rpc_reply(call, &m->base);
+	rp_arena_free(&a);
 	rp_kv_range_result_clear(&result);
 }
 
@@ -98,10 +98,10 @@ static void range_answer(struct rp_etcd_service *e, struct rp_grpc_call *call,
 static void range_nothing(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
 
 	m.header = &h;
-	etcd_reply(call, &m.base);
+	rp_rpc_reply(call, &m.base);
 }
 
 /* True when the request now belongs to a queue operation. */
@@ -109,7 +109,7 @@ static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__RangeRequest *request, struct rp_kv_range *r)
 {
 	struct rp_span spelled = {0};
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	struct rp_route_key key = {.kind = RP_KEY_ORDINARY};
 	bool taken = false;
 
@@ -138,7 +138,7 @@ static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		refuse_key(call, &key);
 		break;
 	}
-	etcd_arena_free(&a);
+	rp_arena_free(&a);
 	return taken;
 }
 
@@ -146,7 +146,7 @@ static void on_range(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 {
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__RangeRequest *m =
-		etcd_unpack(e->rpc, call, &etcdserverpb__range_request__descriptor, data, length);
+		rp_rpc_unpack(e->rpc, call, &etcdserverpb__range_request__descriptor, data, length);
 	struct rp_kv_range r;
 	enum rp_kv_error error;
 
@@ -156,11 +156,11 @@ static void on_range(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	r = etcd_range_of(m);
 	error = rp_kv_range_check(&r);
 	if (error)
-		etcd_refuse_kv(call, error);
+		rp_rpc_refuse_kv(call, error);
 	else if (!access_refused(e, call, RP_ETCD_READ, r.key, r.end) &&
 		 range_dispatch(e, call, m, &r))
 		return;
-	etcd_unpacked_free(&m->base);
+	rp_rpc_message_free(&m->base);
 }
 
 const struct rp_grpc_call_ops etcd_range_ops = {
@@ -171,8 +171,8 @@ const struct rp_grpc_call_ops etcd_range_ops = {
 /* One operation of the store, on its own. */
 static void write_one(struct etcd_call *c, struct rp_kv_op op)
 {
-	struct rp_kv_op *ops = etcd_arena_get(&c->base.arena, sizeof(ops[0]));
-	struct rp_kv_txn *t = etcd_arena_get(&c->base.arena, sizeof(*t));
+	struct rp_kv_op *ops = rp_arena_alloc(&c->base.arena, sizeof(ops[0]));
+	struct rp_kv_txn *t = rp_arena_alloc(&c->base.arena, sizeof(*t));
 
 	*ops = op;
 	t->success = ops;
@@ -248,7 +248,7 @@ static void write_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	case RP_KEY_SINK:
 	case RP_KEY_INVALID:
 		refuse_key(call, &key);
-		etcd_unpacked_free(request);
+		rp_rpc_message_free(request);
 		break;
 	}
 }
@@ -257,7 +257,7 @@ static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length
 {
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__PutRequest *m =
-		etcd_unpack(e->rpc, call, &etcdserverpb__put_request__descriptor, data, length);
+		rp_rpc_unpack(e->rpc, call, &etcdserverpb__put_request__descriptor, data, length);
 	struct rp_kv_put p;
 	enum rp_kv_error error;
 
@@ -267,7 +267,7 @@ static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	p = etcd_put_of(m);
 	error = rp_kv_put_check(&p);
 	if (error) {
-		etcd_refuse_kv(call, error);
+		rp_rpc_refuse_kv(call, error);
 	} else if (!write_refused(e, call, length) &&
 		   !access_refused(e, call, RP_ETCD_WRITE, p.key, (struct rp_span){0}) &&
 		   !(p.lease != 0 && lease_refused(e, call, p.lease)) &&
@@ -277,7 +277,7 @@ static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length
 			e, call, &m->base, (struct rp_kv_op){.type = RP_KV_OP_PUT, .put = p});
 		return;
 	}
-	etcd_unpacked_free(&m->base);
+	rp_rpc_message_free(&m->base);
 }
 
 const struct rp_grpc_call_ops etcd_put_ops = {.on_message = on_put, .on_cancel = rp_call_on_cancel};
@@ -285,7 +285,7 @@ const struct rp_grpc_call_ops etcd_put_ops = {.on_message = on_put, .on_cancel =
 static void on_delete(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__DeleteRangeRequest *m = etcd_unpack(
+	Etcdserverpb__DeleteRangeRequest *m = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__delete_range_request__descriptor, data, length);
 	struct rp_kv_delete d;
 	enum rp_kv_error error;
@@ -296,10 +296,10 @@ static void on_delete(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	d = etcd_delete_of(m);
 	error = rp_kv_delete_check(&d);
 	if (error) {
-		etcd_refuse_kv(call, error);
+		rp_rpc_refuse_kv(call, error);
 	} else if (rp_route_range_classify(d.key.data, d.key.length, d.end.data, d.end.length) ==
 		   RP_RANGE_INSIDE) {
-		etcd_refuse(call, RP_GRPC_INVALID_ARGUMENT,
+		rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: messages and records are deleted one by one, not by range");
 	} else if (!write_refused(e, call, length) &&
 		   !access_refused(e, call, RP_ETCD_WRITE, d.key, d.end) &&
@@ -308,7 +308,7 @@ static void on_delete(struct rp_grpc_call *call, const uint8_t *data, size_t len
 			e, call, &m->base, (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = d});
 		return;
 	}
-	etcd_unpacked_free(&m->base);
+	rp_rpc_message_free(&m->base);
 }
 
 const struct rp_grpc_call_ops etcd_delete_ops = {
@@ -319,16 +319,16 @@ const struct rp_grpc_call_ops etcd_delete_ops = {
 static void compact_answer(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	Etcdserverpb__CompactionResponse m = ETCDSERVERPB__COMPACTION_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
 
 	m.header = &h;
-	etcd_reply(call, &m.base);
+	rp_rpc_reply(call, &m.base);
 }
 
 static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__CompactionRequest *m = etcd_unpack(
+	Etcdserverpb__CompactionRequest *m = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__compaction_request__descriptor, data, length);
 	enum rp_kv_error error;
 	struct etcd_call *c;
@@ -339,7 +339,7 @@ static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	error = rp_kv_alarm_active(e->kv, RP_KV_ALARM_CORRUPT) ? RP_KV_CORRUPT
 							       : rp_kv_compact(e->kv, m->revision);
 	if (error) {
-		etcd_refuse_kv(call, error);
+		rp_rpc_refuse_kv(call, error);
 	} else if (m->physical && !rp_kv_compact_done(e->kv)) {
 		c = etcd_call_new(e, call, ETCD_CALL_COMPACT, NULL);
 		if (c)
@@ -347,7 +347,7 @@ static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	} else {
 		compact_answer(e, call);
 	}
-	etcd_unpacked_free(&m->base);
+	rp_rpc_message_free(&m->base);
 }
 
 const struct rp_grpc_call_ops etcd_compact_ops = {
@@ -363,7 +363,7 @@ void etcd_compactions_run(struct rp_etcd_service *e)
 		struct etcd_call *c = rp_list_entry(n, struct etcd_call, link);
 		Etcdserverpb__CompactionResponse m = ETCDSERVERPB__COMPACTION_RESPONSE__INIT;
 
-		m.header = etcd_header_in(&c->base.arena, e->rpc, rp_kv_revision(e->kv));
+		m.header = rp_rpc_header_new(&c->base.arena, e->rpc, rp_kv_revision(e->kv));
 		rp_call_reply(&c->base, &m.base);
 	}
 }

@@ -14,7 +14,7 @@
 /* What a txn's keys are. */
 struct txn_scan {
 	struct rp_etcd_service *e;
-	struct etcd_arena *arena;
+	struct rp_arena *arena;
 	struct rp_span queue; /* name of the first queue met */
 	bool has_queue, has_write;
 	const char *fault; /* INVALID_ARGUMENT */
@@ -161,9 +161,9 @@ static const struct rp_kv_op *chosen(const struct etcd_call *c, uint32_t *count)
 }
 
 static struct rp_kv_op *only_ranges(
-	struct etcd_arena *a, const struct rp_kv_op *ops, uint32_t count, uint32_t *kept)
+	struct rp_arena *a, const struct rp_kv_op *ops, uint32_t count, uint32_t *kept)
 {
-	struct rp_kv_op *out = etcd_arena_get(a, count * sizeof(out[0]));
+	struct rp_kv_op *out = rp_arena_alloc(a, count * sizeof(out[0]));
 	struct rp_route_key k;
 
 	*kept = 0;
@@ -202,7 +202,7 @@ static bool is_queue_op(const struct rp_kv_op *op, struct rp_route_key *k)
 static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struct rp_kv_op *op,
 	const struct rp_etcd_queue_answer *answer, int64_t revision)
 {
-	Etcdserverpb__ResponseOp *out = etcd_arena_get(&c->base.arena, sizeof(*out));
+	Etcdserverpb__ResponseOp *out = rp_arena_alloc(&c->base.arena, sizeof(*out));
 	struct rp_kv_range_result none = {0};
 	struct rp_kv_op_result deleted = {.type = RP_KV_OP_DELETE};
 	Mvccpb__KeyValue *kv = NULL;
@@ -222,7 +222,7 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 		m = etcd_delete_response(&c->base.arena, &deleted, key);
 		m->header = etcd_header_part(&c->base.arena, revision);
 		if (kv) {
-			m->prev_kvs = etcd_arena_get(&c->base.arena, sizeof(m->prev_kvs[0]));
+			m->prev_kvs = rp_arena_alloc(&c->base.arena, sizeof(m->prev_kvs[0]));
 			m->prev_kvs[m->n_prev_kvs++] = kv;
 		}
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_DELETE_RANGE;
@@ -232,7 +232,7 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 
 		m->header = etcd_header_part(&c->base.arena, revision);
 		if (kv) {
-			m->kvs = etcd_arena_get(&c->base.arena, sizeof(m->kvs[0]));
+			m->kvs = rp_arena_alloc(&c->base.arena, sizeof(m->kvs[0]));
 			m->kvs[m->n_kvs++] = kv;
 			m->count = 1;
 		}
@@ -251,7 +251,7 @@ static bool answer_refuses(enum rp_qstatus status)
 static void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
 {
 	int64_t revision = rp_kv_revision(c->e->kv);
-	Etcdserverpb__TxnResponse *plain, *m = etcd_arena_get(&c->base.arena, sizeof(*m));
+	Etcdserverpb__TxnResponse *plain, *m = rp_arena_alloc(&c->base.arena, sizeof(*m));
 	struct rp_kv_txn reads = {0};
 	uint32_t op_count, next_read = 0;
 	const struct rp_kv_op *ops = chosen(c, &op_count);
@@ -259,7 +259,7 @@ static void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queu
 
 	if (answer && answer_refuses(answer->status)) {
 		c->e->rpc->stats.queue_refused++;
-		etcd_qstatus_text(answer, c->ops[0].name, text, sizeof(text));
+		rp_rpc_queue_status_text(answer, c->ops[0].name, text, sizeof(text));
 		rp_call_fail(&c->base, rp_etcd_qstatus_code(answer->status), text);
 		return;
 	}
@@ -268,9 +268,9 @@ static void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queu
 	reads.failure_count = reads.success_count;
 	plain = etcd_txn_response(&c->base.arena, &c->guard.txn, &reads);
 	etcdserverpb__txn_response__init(m);
-	m->header = etcd_header_in(&c->base.arena, c->e->rpc, revision);
+	m->header = rp_rpc_header_new(&c->base.arena, c->e->rpc, revision);
 	m->succeeded = c->guard.txn.succeeded;
-	m->responses = etcd_arena_get(&c->base.arena, op_count * sizeof(m->responses[0]));
+	m->responses = rp_arena_alloc(&c->base.arena, op_count * sizeof(m->responses[0]));
 	for (uint32_t i = 0; i < op_count; i++) {
 		struct rp_route_key k;
 
@@ -294,11 +294,11 @@ static void queue_txn(struct etcd_call *c)
 	int code;
 
 	if (error) {
-		rp_call_fail(&c->base, etcd_kv_code(error), rp_kv_error_text(error));
+		rp_call_fail(&c->base, rp_rpc_kv_code(error), rp_kv_error_text(error));
 		return;
 	}
 	ops = chosen(c, &count);
-	c->ops = etcd_arena_get(&c->base.arena, count * sizeof(c->ops[0]));
+	c->ops = rp_arena_alloc(&c->base.arena, count * sizeof(c->ops[0]));
 	for (uint32_t i = 0; i < count; i++) {
 		if (!is_queue_op(&ops[i], &k))
 			continue;
@@ -352,11 +352,11 @@ static void txn_read_only(struct etcd_call *c, const struct rp_kv_txn *t)
 	Etcdserverpb__TxnResponse *m;
 
 	if (error) {
-		rp_call_fail(&c->base, etcd_kv_code(error), rp_kv_error_text(error));
+		rp_call_fail(&c->base, rp_rpc_kv_code(error), rp_kv_error_text(error));
 		return;
 	}
 	m = etcd_txn_response(&c->base.arena, &r.txn, t);
-	m->header = etcd_header_in(&c->base.arena, c->e->rpc, r.revision);
+	m->header = rp_rpc_header_new(&c->base.arena, c->e->rpc, r.revision);
 	rp_call_reply(&c->base, &m->base);
 	rp_kv_result_clear(&r);
 }
@@ -374,7 +374,7 @@ static void txn_run(struct etcd_call *c, size_t length)
 
 	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->base.call);
 	if (error) {
-		rp_call_fail(&c->base, etcd_kv_code(error), rp_kv_error_text(error));
+		rp_call_fail(&c->base, rp_rpc_kv_code(error), rp_kv_error_text(error));
 	} else if (e->rpc->stopped && !read_only) {
 		rp_call_fail(&c->base, RP_GRPC_UNAVAILABLE, "etcdserver: server stopped");
 	} else if (length > e->rpc->config.request_bytes_max && !read_only) {
@@ -414,14 +414,14 @@ static bool txn_needs_login(struct rp_etcd_service *e, struct rp_grpc_call *call
 	caller = etcd_caller_of(e->auth, call);
 	code = etcd_auth_require(e->auth, &caller, false, &message);
 	if (code != RP_GRPC_OK)
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 	return code != RP_GRPC_OK;
 }
 
 static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	uint32_t ops_max = rp_kv_txn_ops_max(e->kv), total = etcd_txn_total_max(e->rpc);
+	uint32_t ops_max = rp_kv_txn_ops_max(e->kv), total = rp_rpc_txn_total_max(e->rpc);
 	struct rp_span bytes = {.data = data, .length = length};
 	Etcdserverpb__TxnRequest *m;
 	struct etcd_call *c;
@@ -433,13 +433,13 @@ static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	case ETCD_TXN_FINE:
 		break;
 	case ETCD_TXN_MALFORMED:
-		etcd_refuse_malformed(e->rpc, call, "TxnRequest");
+		rp_rpc_refuse_malformed(e->rpc, call, "TxnRequest");
 		return;
 	case ETCD_TXN_TOO_MANY:
-		etcd_refuse_kv(call, RP_KV_TOO_MANY_OPS);
+		rp_rpc_refuse_kv(call, RP_KV_TOO_MANY_OPS);
 		return;
 	}
-	m = etcd_unpack(e->rpc, call, &etcdserverpb__txn_request__descriptor, data, length);
+	m = rp_rpc_unpack(e->rpc, call, &etcdserverpb__txn_request__descriptor, data, length);
 	if (!m)
 		return;
 	c = etcd_call_new(e, call, ETCD_CALL_TXN, &m->base);

@@ -14,8 +14,8 @@
 
 static void etcd_propose_system(struct rp_call *c, struct rp_kv_system_op op, rp_etcd_done_fn done)
 {
-	struct rp_kv_system_op *ops = etcd_arena_get(&c->arena, sizeof(*ops));
-	struct rp_kv_txn *t = etcd_arena_get(&c->arena, sizeof(*t));
+	struct rp_kv_system_op *ops = rp_arena_alloc(&c->arena, sizeof(*ops));
+	struct rp_kv_txn *t = rp_arena_alloc(&c->arena, sizeof(*t));
 
 	*ops = op;
 	t->system = ops;
@@ -30,7 +30,7 @@ static bool write_failed(
 	if (status != RP_GRPC_OK)
 		rp_call_fail(c, status, message);
 	else if (r->error)
-		rp_call_fail(c, etcd_kv_code(r->error), rp_kv_error_text(r->error));
+		rp_call_fail(c, rp_rpc_kv_code(r->error), rp_kv_error_text(r->error));
 	else
 		return false;
 	return true;
@@ -47,7 +47,7 @@ static void grant_done(
 
 	if (write_failed(c, status, message, r))
 		return;
-	m.header = etcd_header_in(&c->arena, c->rpc, r->revision);
+	m.header = rp_rpc_header_new(&c->arena, c->rpc, r->revision);
 	m.id = request->id;
 	m.ttl = RP_MAX(request->ttl, (int64_t)RP_KV_LEASE_TTL_MIN_S);
 	rp_call_reply(c, &m.base);
@@ -56,15 +56,15 @@ static void grant_done(
 static void on_grant(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__LeaseGrantRequest *m = etcd_unpack(
+	Etcdserverpb__LeaseGrantRequest *m = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__lease_grant_request__descriptor, data, length);
 	struct rp_call *c;
 
 	if (!m)
 		return;
 	e->rpc->stats.lease_grants++;
-	if (etcd_stopped(e->rpc, call)) {
-		etcd_unpacked_free(&m->base);
+	if (rp_rpc_refuse_if_stopped(e->rpc, call)) {
+		rp_rpc_message_free(&m->base);
 		return;
 	}
 	c = rp_call_new(e->rpc, call, &rp_call_plain, &m->base);
@@ -100,14 +100,14 @@ static void revoke_done(
 
 	if (write_failed(c, status, message, r))
 		return;
-	m.header = etcd_header_in(&c->arena, c->rpc, r->revision);
+	m.header = rp_rpc_header_new(&c->arena, c->rpc, r->revision);
 	rp_call_reply(c, &m.base);
 }
 
 static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__LeaseRevokeRequest *m = etcd_unpack(
+	Etcdserverpb__LeaseRevokeRequest *m = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__lease_revoke_request__descriptor, data, length);
 	const char *message = NULL;
 	struct rp_kv_lease lease;
@@ -117,8 +117,8 @@ static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	if (!m)
 		return;
 	e->rpc->stats.lease_revokes++;
-	if (etcd_stopped(e->rpc, call)) {
-		etcd_unpacked_free(&m->base);
+	if (rp_rpc_refuse_if_stopped(e->rpc, call)) {
+		rp_rpc_message_free(&m->base);
 		return;
 	}
 	c = rp_call_new(e->rpc, call, &rp_call_plain, &m->base);
@@ -131,7 +131,7 @@ static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	}
 	/* Keys whose lease has no record are no lease that a client can name. */
 	if (!rp_kv_lease_get(e->kv, m->id, 0, &lease)) {
-		rp_call_fail(c, etcd_kv_code(RP_KV_LEASE_NOT_FOUND),
+		rp_call_fail(c, rp_rpc_kv_code(RP_KV_LEASE_NOT_FOUND),
 			rp_kv_error_text(RP_KV_LEASE_NOT_FOUND));
 		return;
 	}
@@ -145,7 +145,7 @@ const struct rp_grpc_call_ops etcd_lease_revoke_ops = {
 /* ---- LeaseTimeToLive, LeaseLeases ---- */
 
 struct key_list {
-	struct etcd_arena *arena;
+	struct rp_arena *arena;
 	ProtobufCBinaryData *keys;
 	size_t count;
 };
@@ -154,7 +154,7 @@ static void key_list_add(void *ctx, struct rp_span key)
 {
 	struct key_list *l = ctx;
 
-	l->keys[l->count++] = etcd_bytes(key);
+	l->keys[l->count++] = rp_rpc_bytes(key);
 }
 
 void etcd_lease_ask(struct rp_etcd_service *e, const struct rp_kv_lease *lease, bool renew,
@@ -176,13 +176,13 @@ static void time_reply(struct rp_call *c, bool there, int64_t ttl_s, int64_t lef
 	struct key_list keys = {.arena = &c->arena};
 	struct rp_kv_lease lease;
 
-	m.header = etcd_header_in(&c->arena, c->rpc, rp_kv_revision(c->rpc->kv));
+	m.header = rp_rpc_header_new(&c->arena, c->rpc, rp_kv_revision(c->rpc->kv));
 	m.id = request->id;
 	m.ttl = there ? left_s : -1;
 	m.grantedttl = there ? ttl_s : 0;
 	if (there && request->keys && rp_kv_lease_get(c->rpc->kv, request->id, 0, &lease) &&
 		lease.key_count > 0) {
-		keys.keys = etcd_arena_get(&c->arena, lease.key_count * sizeof(keys.keys[0]));
+		keys.keys = rp_arena_alloc(&c->arena, lease.key_count * sizeof(keys.keys[0]));
 		rp_kv_lease_keys(c->rpc->kv, request->id, key_list_add, &keys);
 		m.keys = keys.keys;
 		m.n_keys = keys.count;
@@ -204,7 +204,7 @@ static void time_told(void *done_ctx, const struct rp_etcd_lease_time *t)
 		break;
 	case RP_ETCD_LEASE_MOVED:
 	case RP_ETCD_LEASE_NO_ANSWER:
-		rp_call_fail(c, RP_GRPC_UNAVAILABLE, ETCD_TEXT_TIMED_OUT);
+		rp_call_fail(c, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_TIMED_OUT);
 		break;
 	}
 }
@@ -213,7 +213,7 @@ static void on_time_to_live(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__LeaseTimeToLiveRequest *request = etcd_unpack(
+	Etcdserverpb__LeaseTimeToLiveRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__lease_time_to_live_request__descriptor, data, length);
 	const char *message = NULL;
 	struct rp_kv_lease lease;
@@ -228,7 +228,7 @@ static void on_time_to_live(
 	code = request->keys ? lease_access(e, call, RP_ETCD_READ, request->id, &message) : 0;
 	if (code != RP_GRPC_OK)
 		rp_call_fail(c, code, message);
-	else if (!rp_kv_lease_get(e->kv, request->id, etcd_now_ns(e->rpc), &lease))
+	else if (!rp_kv_lease_get(e->kv, request->id, rp_rpc_now_ns(e->rpc), &lease))
 		time_reply(c, false, 0, 0);
 	else if (lease.expiry_ns == RP_NEVER)
 		etcd_lease_ask(e, &lease, false, time_told, c);
@@ -242,12 +242,12 @@ const struct rp_grpc_call_ops etcd_lease_time_to_live_ops = {
 static void on_leases(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__LeaseLeasesRequest *request = etcd_unpack(
+	Etcdserverpb__LeaseLeasesRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__lease_leases_request__descriptor, data, length);
 	Etcdserverpb__LeaseLeasesResponse m = ETCDSERVERPB__LEASE_LEASES_RESPONSE__INIT;
 	Etcdserverpb__LeaseStatus *list;
 	const char *message = NULL;
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	int code = RP_GRPC_OK;
 	uint32_t count;
 	int64_t *ids;
@@ -258,23 +258,23 @@ static void on_leases(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < count; i++)
 		code = lease_access(e, call, RP_ETCD_READ, ids[i], &message);
 	if (code != RP_GRPC_OK) {
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 		free(ids);
-		etcd_unpacked_free(&request->base);
+		rp_rpc_message_free(&request->base);
 		return;
 	}
-	m.header = etcd_header_in(&a, e->rpc, rp_kv_revision(e->kv));
-	m.leases = etcd_arena_get(&a, count * sizeof(m.leases[0]));
-	list = etcd_arena_get(&a, count * sizeof(list[0]));
+	m.header = rp_rpc_header_new(&a, e->rpc, rp_kv_revision(e->kv));
+	m.leases = rp_arena_alloc(&a, count * sizeof(m.leases[0]));
+	list = rp_arena_alloc(&a, count * sizeof(list[0]));
 	for (uint32_t i = 0; i < count; i++) {
 		etcdserverpb__lease_status__init(&list[i]);
 		list[i].id = ids[i];
 		m.leases[m.n_leases++] = &list[i];
 	}
-	etcd_reply(call, &m.base);
+	rp_rpc_reply(call, &m.base);
 	free(ids);
-	etcd_arena_free(&a);
-	etcd_unpacked_free(&request->base);
+	rp_arena_free(&a);
+	rp_rpc_message_free(&request->base);
 }
 
 const struct rp_grpc_call_ops etcd_lease_leases_ops = {

@@ -8,8 +8,8 @@ static void lock_won(struct etcd_contest *c)
 {
 	V3lockpb__LockResponse m = V3LOCKPB__LOCK_RESPONSE__INIT;
 
-	m.header = etcd_header_in(&c->arena, c->e->rpc, c->header_revision);
-	m.key = etcd_bytes(c->key);
+	m.header = rp_rpc_header_new(&c->arena, c->e->rpc, c->header_revision);
+	m.key = rp_rpc_bytes(c->key);
 	etcd_contest_reply(c, &m.base);
 }
 
@@ -20,13 +20,13 @@ static void on_lock(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 {
 	struct rp_etcd_service *e = ctx;
 	V3lockpb__LockRequest *m =
-		etcd_unpack(e->rpc, call, &v3lockpb__lock_request__descriptor, data, length);
+		rp_rpc_unpack(e->rpc, call, &v3lockpb__lock_request__descriptor, data, length);
 
 	if (!m)
 		return;
 	e->rpc->stats.locks++;
-	etcd_contest_begin(e, call, &lock_ops, etcd_span(m->name), (struct rp_span){0}, m->lease);
-	etcd_unpacked_free(&m->base);
+	etcd_contest_begin(e, call, &lock_ops, rp_rpc_span(m->name), (struct rp_span){0}, m->lease);
+	rp_rpc_message_free(&m->base);
 }
 
 const struct rp_grpc_call_ops etcd_lock_ops = {
@@ -43,7 +43,7 @@ static void unlock_done(
 			status != RP_GRPC_OK ? message : rp_kv_error_text(r->error));
 		return;
 	}
-	m.header = etcd_header_in(&c->arena, c->rpc, r->revision);
+	m.header = rp_rpc_header_new(&c->arena, c->rpc, r->revision);
 	rp_call_reply(c, &m.base);
 }
 
@@ -51,23 +51,23 @@ static void on_unlock(struct rp_grpc_call *call, const uint8_t *data, size_t len
 {
 	struct rp_etcd_service *e = ctx;
 	V3lockpb__UnlockRequest *m =
-		etcd_unpack(e->rpc, call, &v3lockpb__unlock_request__descriptor, data, length);
+		rp_rpc_unpack(e->rpc, call, &v3lockpb__unlock_request__descriptor, data, length);
 	struct rp_kv_txn *t;
 	struct rp_kv_op *op;
 	struct rp_call *c;
 
 	if (!m)
 		return;
-	if (etcd_stopped(e->rpc, call)) {
-		etcd_unpacked_free(&m->base);
+	if (rp_rpc_refuse_if_stopped(e->rpc, call)) {
+		rp_rpc_message_free(&m->base);
 		return;
 	}
 	c = rp_call_new(e->rpc, call, &rp_call_plain, &m->base);
 	if (!c)
 		return;
-	op = etcd_arena_get(&c->arena, sizeof(*op));
-	t = etcd_arena_get(&c->arena, sizeof(*t));
-	*op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = etcd_span(m->key)}};
+	op = rp_arena_alloc(&c->arena, sizeof(*op));
+	t = rp_arena_alloc(&c->arena, sizeof(*t));
+	*op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = rp_rpc_span(m->key)}};
 	t->success = op;
 	t->success_count = 1;
 	if (etcd_contest_write_refused(e, call, t))

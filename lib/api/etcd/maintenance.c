@@ -76,9 +76,9 @@ static bool alarm_deactivate(struct rp_etcd_service *e, size_t i, uint64_t membe
 }
 
 static void alarm_add(
-	struct etcd_arena *a, Etcdserverpb__AlarmResponse *m, uint64_t id, enum rp_kv_alarm alarm)
+	struct rp_arena *a, Etcdserverpb__AlarmResponse *m, uint64_t id, enum rp_kv_alarm alarm)
 {
-	Etcdserverpb__AlarmMember *member = etcd_arena_get(a, sizeof(*member));
+	Etcdserverpb__AlarmMember *member = rp_arena_alloc(a, sizeof(*member));
 
 	etcdserverpb__alarm_member__init(member);
 	member->memberid = id;
@@ -87,10 +87,10 @@ static void alarm_add(
 }
 
 /* All that are active, of one kind or of each. */
-static void alarms_list(const struct rp_etcd_service *e, struct etcd_arena *a,
+static void alarms_list(const struct rp_etcd_service *e, struct rp_arena *a,
 	Etcdserverpb__AlarmResponse *m, enum rp_kv_alarm kind)
 {
-	m->alarms = etcd_arena_get(
+	m->alarms = rp_arena_alloc(
 		a, ETCD_ALARMS * (ETCD_ALARM_MEMBERS_MAX + 1) * sizeof(m->alarms[0]));
 	for (size_t i = 0; i < ETCD_ALARMS; i++) {
 		if (kind != RP_KV_ALARM_NONE && kind != alarms[i].alarm)
@@ -102,13 +102,13 @@ static void alarms_list(const struct rp_etcd_service *e, struct etcd_arena *a,
 	}
 }
 
-static void status_errors(struct rp_etcd_service *e, struct etcd_arena *a,
+static void status_errors(struct rp_etcd_service *e, struct rp_arena *a,
 	const struct rp_etcd_status *status, Etcdserverpb__StatusResponse *m)
 {
 	Etcdserverpb__AlarmResponse active = ETCDSERVERPB__ALARM_RESPONSE__INIT;
 
 	alarms_list(e, a, &active, RP_KV_ALARM_NONE);
-	m->errors = etcd_arena_get(
+	m->errors = rp_arena_alloc(
 		a, (status->error_count + active.n_alarms + 1) * sizeof(m->errors[0]));
 	if (status->leader == 0)
 		m->errors[m->n_errors++] = (char *)"etcdserver: no leader";
@@ -117,7 +117,7 @@ static void status_errors(struct rp_etcd_service *e, struct etcd_arena *a,
 	/* As protobuf for Go prints the message. */
 	for (size_t i = 0; i < active.n_alarms; i++) {
 		const Etcdserverpb__AlarmMember *member = active.alarms[i];
-		char *text = etcd_arena_get(a, 64);
+		char *text = rp_arena_alloc(a, 64);
 		size_t n = 0;
 
 		if (member->memberid != 0)
@@ -131,20 +131,20 @@ static void status_errors(struct rp_etcd_service *e, struct etcd_arena *a,
 static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__StatusRequest *request =
-		etcd_unpack(e->rpc, call, &etcdserverpb__status_request__descriptor, data, length);
+	Etcdserverpb__StatusRequest *request = rp_rpc_unpack(
+		e->rpc, call, &etcdserverpb__status_request__descriptor, data, length);
 	Etcdserverpb__StatusResponse m = ETCDSERVERPB__STATUS_RESPONSE__INIT;
 	Etcdserverpb__DowngradeInfo downgrade = ETCDSERVERPB__DOWNGRADE_INFO__INIT;
 	int64_t revision = rp_kv_revision(e->kv);
 	struct rp_etcd_status status = {0};
 	struct rp_kv_stats stats;
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 
 	if (!request)
 		return;
 	e->backend->status(e->backend->ctx, &status);
 	rp_kv_stats_get(e->kv, &stats);
-	m.header = etcd_header_in(&a, e->rpc, revision);
+	m.header = rp_rpc_header_new(&a, e->rpc, revision);
 	m.version = (char *)ETCD_VERSION;
 	m.storageversion = (char *)ETCD_VERSION_CLUSTER;
 	m.dbsize = (int64_t)RP_MAX(stats.bytes, (uint64_t)DB_BYTES_MIN);
@@ -160,12 +160,12 @@ static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	downgrade.targetversion = e->downgrade_target;
 	m.downgradeinfo = &downgrade;
 	status_errors(e, &a, &status, &m);
-	etcd_reply(call, &m.base);
-	etcd_arena_free(&a);
-	etcd_unpacked_free(&request->base);
+	rp_rpc_reply(call, &m.base);
+	rp_arena_free(&a);
+	rp_rpc_message_free(&request->base);
 }
 
-static bool alarm_run(struct rp_etcd_service *e, struct etcd_arena *a,
+static bool alarm_run(struct rp_etcd_service *e, struct rp_arena *a,
 	const Etcdserverpb__AlarmRequest *r, Etcdserverpb__AlarmResponse *m)
 {
 	enum rp_kv_alarm alarm = (enum rp_kv_alarm)r->alarm;
@@ -176,7 +176,7 @@ static bool alarm_run(struct rp_etcd_service *e, struct etcd_arena *a,
 		alarms_list(e, a, m, alarm);
 		return true;
 	}
-	m->alarms = etcd_arena_get(a, sizeof(m->alarms[0]));
+	m->alarms = rp_arena_alloc(a, sizeof(m->alarms[0]));
 	for (size_t i = 0; i < ETCD_ALARMS; i++) {
 		if (alarms[i].alarm != alarm)
 			continue;
@@ -192,45 +192,45 @@ static void on_alarm(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 {
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__AlarmRequest *request =
-		etcd_unpack(e->rpc, call, &etcdserverpb__alarm_request__descriptor, data, length);
+		rp_rpc_unpack(e->rpc, call, &etcdserverpb__alarm_request__descriptor, data, length);
 	Etcdserverpb__AlarmResponse m = ETCDSERVERPB__ALARM_RESPONSE__INIT;
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 
 	if (!request)
 		return;
-	m.header = etcd_header_in(&a, e->rpc, rp_kv_revision(e->kv));
+	m.header = rp_rpc_header_new(&a, e->rpc, rp_kv_revision(e->kv));
 	if (alarm_run(e, &a, request, &m))
-		etcd_reply(call, &m.base);
+		rp_rpc_reply(call, &m.base);
 	else
-		etcd_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "alarms of too many members");
-	etcd_arena_free(&a);
-	etcd_unpacked_free(&request->base);
+		rp_rpc_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "alarms of too many members");
+	rp_arena_free(&a);
+	rp_rpc_message_free(&request->base);
 }
 
 static void on_hash(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
 	Etcdserverpb__HashRequest *request =
-		etcd_unpack(e->rpc, call, &etcdserverpb__hash_request__descriptor, data, length);
+		rp_rpc_unpack(e->rpc, call, &etcdserverpb__hash_request__descriptor, data, length);
 	Etcdserverpb__HashResponse m = ETCDSERVERPB__HASH_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
 
 	if (!request)
 		return;
 	m.header = &h;
 	rp_kv_hash(e->kv, 0, &m.hash);
-	etcd_reply(call, &m.base);
-	etcd_unpacked_free(&request->base);
+	rp_rpc_reply(call, &m.base);
+	rp_rpc_message_free(&request->base);
 }
 
 static void on_hash_kv(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__HashKVRequest *request =
-		etcd_unpack(e->rpc, call, &etcdserverpb__hash_kvrequest__descriptor, data, length);
+	Etcdserverpb__HashKVRequest *request = rp_rpc_unpack(
+		e->rpc, call, &etcdserverpb__hash_kvrequest__descriptor, data, length);
 	Etcdserverpb__HashKVResponse m = ETCDSERVERPB__HASH_KVRESPONSE__INIT;
 	int64_t revision = rp_kv_revision(e->kv);
-	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, revision);
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, revision);
 	enum rp_kv_error error;
 
 	if (!request)
@@ -240,42 +240,43 @@ static void on_hash_kv(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	m.compact_revision = rp_kv_compacted_revision(e->kv);
 	m.hash_revision = request->revision > 0 ? request->revision : revision;
 	if (error)
-		etcd_refuse_kv(call, error);
+		rp_rpc_refuse_kv(call, error);
 	else
-		etcd_reply(call, &m.base);
-	etcd_unpacked_free(&request->base);
+		rp_rpc_reply(call, &m.base);
+	rp_rpc_message_free(&request->base);
 }
 
 /* Memory that the store has freed goes back to the system. */
 static void on_defragment(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__DefragmentRequest *request = etcd_unpack(
+	Etcdserverpb__DefragmentRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__defragment_request__descriptor, data, length);
 	Etcdserverpb__DefragmentResponse m = ETCDSERVERPB__DEFRAGMENT_RESPONSE__INIT;
 
 	if (!request)
 		return;
 	malloc_trim(0);
-	etcd_reply(call, &m.base);
-	etcd_unpacked_free(&request->base);
+	rp_rpc_reply(call, &m.base);
+	rp_rpc_message_free(&request->base);
 }
 
 /* Every node is the leader of what is written at it: there is nothing to hand over. */
 static void on_move_leader(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__MoveLeaderRequest *request = etcd_unpack(
+	Etcdserverpb__MoveLeaderRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__move_leader_request__descriptor, data, length);
 	Etcdserverpb__MoveLeaderResponse m = ETCDSERVERPB__MOVE_LEADER_RESPONSE__INIT;
 
 	if (!request)
 		return;
 	if (request->targetid == e->rpc->config.member_id)
-		etcd_reply(call, &m.base);
+		rp_rpc_reply(call, &m.base);
 	else
-		etcd_refuse(call, RP_GRPC_FAILED_PRECONDITION, "etcdserver: bad leader transferee");
-	etcd_unpacked_free(&request->base);
+		rp_rpc_refuse(
+			call, RP_GRPC_FAILED_PRECONDITION, "etcdserver: bad leader transferee");
+	rp_rpc_message_free(&request->base);
 }
 
 /* "3.5" or "3.5.0" as "3.5.0". False: no version. */
@@ -347,10 +348,10 @@ static int downgrade_run(
 static void on_downgrade(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__DowngradeRequest *request = etcd_unpack(
+	Etcdserverpb__DowngradeRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__downgrade_request__descriptor, data, length);
 	Etcdserverpb__DowngradeResponse m = ETCDSERVERPB__DOWNGRADE_RESPONSE__INIT;
-	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, rp_kv_revision(e->kv));
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
 	const char *message = "";
 	int code;
 
@@ -360,10 +361,10 @@ static void on_downgrade(struct rp_grpc_call *call, const uint8_t *data, size_t 
 	m.header = &h;
 	m.version = (char *)ETCD_VERSION_CLUSTER;
 	if (code != 0)
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 	else
-		etcd_reply(call, &m.base);
-	etcd_unpacked_free(&request->base);
+		rp_rpc_reply(call, &m.base);
+	rp_rpc_message_free(&request->base);
 }
 
 const struct rp_grpc_call_ops etcd_defragment_ops = {

@@ -10,9 +10,9 @@
 #include "broadcast.h"
 #include "mutex_priv.h"
 
-struct rp_span etcd_contest_prefix(struct etcd_arena *a, struct rp_span name)
+struct rp_span etcd_contest_prefix(struct rp_arena *a, struct rp_span name)
 {
-	uint8_t *p = etcd_arena_get(a, name.length + 1);
+	uint8_t *p = rp_arena_alloc(a, name.length + 1);
 
 	if (name.length > 0)
 		memcpy(p, name.data, name.length);
@@ -20,9 +20,9 @@ struct rp_span etcd_contest_prefix(struct etcd_arena *a, struct rp_span name)
 	return (struct rp_span){.data = p, .length = name.length + 1};
 }
 
-struct rp_span etcd_contest_end(struct etcd_arena *a, struct rp_span prefix)
+struct rp_span etcd_contest_end(struct rp_arena *a, struct rp_span prefix)
 {
-	uint8_t *p = etcd_arena_get(a, prefix.length);
+	uint8_t *p = rp_arena_alloc(a, prefix.length);
 
 	/* Its last byte is '/', which has a successor. */
 	memcpy(p, prefix.data, prefix.length);
@@ -30,9 +30,9 @@ struct rp_span etcd_contest_end(struct etcd_arena *a, struct rp_span prefix)
 	return (struct rp_span){.data = p, .length = prefix.length};
 }
 
-static struct rp_span copy_in(struct etcd_arena *a, struct rp_span s)
+static struct rp_span copy_in(struct rp_arena *a, struct rp_span s)
 {
-	uint8_t *p = etcd_arena_get(a, s.length + 1);
+	uint8_t *p = rp_arena_alloc(a, s.length + 1);
 
 	if (s.length > 0)
 		memcpy(p, s.data, s.length);
@@ -54,7 +54,7 @@ static struct rp_kv_version *first_of(struct rp_etcd_service *e, const struct rp
 
 struct rp_kv_version *etcd_contest_leader(struct rp_etcd_service *e, struct rp_span prefix)
 {
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	struct rp_kv_range r = {.key = prefix,
 		.end = etcd_contest_end(&a, prefix),
 		.limit = 1,
@@ -62,7 +62,7 @@ struct rp_kv_version *etcd_contest_leader(struct rp_etcd_service *e, struct rp_s
 		.sort_target = RP_KV_SORT_CREATE};
 	struct rp_kv_version *v = first_of(e, &r);
 
-	etcd_arena_free(&a);
+	rp_arena_free(&a);
 	return v;
 }
 
@@ -72,7 +72,7 @@ static bool service_refused(struct rp_etcd_service *e, struct rp_grpc_call *call
 	const char *message = etcd_broadcast_service_refusal(e->backend);
 
 	if (message)
-		etcd_refuse(call, RP_GRPC_FAILED_PRECONDITION, message);
+		rp_rpc_refuse(call, RP_GRPC_FAILED_PRECONDITION, message);
 	return message != NULL;
 }
 
@@ -81,16 +81,16 @@ bool etcd_contest_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *c
 {
 	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
 	const char *message = NULL;
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	int code;
 
 	if (service_refused(e, call))
 		return true;
 	code = etcd_check(
 		e->auth, RP_ETCD_READ, prefix, etcd_contest_end(&a, prefix), &caller, &message);
-	etcd_arena_free(&a);
+	rp_arena_free(&a);
 	if (code != RP_GRPC_OK)
-		etcd_refuse(call, RP_GRPC_UNKNOWN, message);
+		rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
 	else if (login)
 		etcd_login_save(e->auth, &caller, login);
 	return code != RP_GRPC_OK;
@@ -118,7 +118,7 @@ bool etcd_contest_write_refused(
 		message = "queue key: locks and elections have no place under /q/ and /queue/";
 	else if (etcd_check_txn(e->auth, txn, &caller, &message) == RP_GRPC_OK)
 		return false;
-	etcd_refuse(call, RP_GRPC_UNKNOWN, message);
+	rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
 	return true;
 }
 
@@ -129,7 +129,7 @@ static void contest_free(struct etcd_contest *c)
 	rp_list_unlink(&c->ready_link);
 	c->e->rpc->stats.contests--;
 	rp_grpc_hold_end(&c->hold);
-	etcd_arena_free(&c->arena);
+	rp_arena_free(&c->arena);
 	free(c);
 }
 
@@ -139,7 +139,7 @@ static void contest_fail(struct etcd_contest *c, int code, const char *message)
 
 	if (call) {
 		rp_grpc_call_set_user(call, NULL);
-		etcd_refuse(call, code, message);
+		rp_rpc_refuse(call, code, message);
 	}
 	contest_free(c);
 }
@@ -149,7 +149,7 @@ void etcd_contest_reply(struct etcd_contest *c, const ProtobufCMessage *m)
 	struct rp_grpc_call *call = c->call;
 
 	rp_grpc_call_set_user(call, NULL);
-	etcd_reply(call, m);
+	rp_rpc_reply(call, m);
 	contest_free(c);
 }
 
@@ -243,11 +243,11 @@ static bool contest_revoked(struct etcd_contest *c)
 	struct rp_etcd_caller caller = etcd_login_caller(c->e->auth, c->call, &c->login);
 	struct rp_grpc_call *call = c->call;
 	const char *message = NULL;
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	int code = etcd_check(c->e->auth, RP_ETCD_READ, c->prefix, etcd_contest_end(&a, c->prefix),
 		&caller, &message);
 
-	etcd_arena_free(&a);
+	rp_arena_free(&a);
 	if (code == RP_GRPC_OK)
 		code = etcd_check(
 			c->e->auth, RP_ETCD_WRITE, c->key, (struct rp_span){0}, &caller, &message);
@@ -255,7 +255,7 @@ static bool contest_revoked(struct etcd_contest *c)
 		return false;
 	c->call = NULL;
 	rp_grpc_call_set_user(call, NULL);
-	etcd_refuse(call, RP_GRPC_UNKNOWN, message);
+	rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
 	contest_leave(c);
 	return true;
 }
@@ -354,7 +354,7 @@ static void contest_enter(struct etcd_contest *c)
 		.success_count = 1,
 		.failure = &c->other,
 		.failure_count = 1};
-	uint8_t *key = etcd_arena_get(&c->arena, c->prefix.length + 24);
+	uint8_t *key = rp_arena_alloc(&c->arena, c->prefix.length + 24);
 	uint64_t magnitude = c->lease < 0 ? -(uint64_t)c->lease : (uint64_t)c->lease;
 
 	/* As Go prints %x of a signed number. */
@@ -393,9 +393,9 @@ void etcd_contest_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	struct rp_kv_txn txn = {.system_count = 1};
 	struct etcd_contest *c;
 
-	if (etcd_stopped(e->rpc, call))
+	if (rp_rpc_refuse_if_stopped(e->rpc, call))
 		return;
-	if (etcd_pool_refuses(e->rpc, call, e->rpc->stats.contests))
+	if (rp_call_refuse_if_full(e->rpc, call, e->rpc->stats.contests))
 		return;
 	c = calloc(1, sizeof(*c));
 	RP_ASSERT(c != NULL);
@@ -407,8 +407,7 @@ void etcd_contest_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	c->ops = ops;
 	rp_grpc_hold_begin(&c->hold, call);
 	/* The arena holds the name as a prefix, a range and a key, and the watcher holds a key. */
-	rp_grpc_call_charge(
-		call, (ssize_t)(ETCD_ARENA_BLOCK_BYTES + 6 * name.length + value.length));
+	rp_grpc_call_charge(call, (ssize_t)(RP_ARENA_BLOCK_BYTES + 6 * name.length + value.length));
 	c->name = copy_in(&c->arena, name);
 	c->prefix = etcd_contest_prefix(&c->arena, name);
 	c->value = copy_in(&c->arena, value);
@@ -477,7 +476,7 @@ void etcd_contests_stop(struct rp_etcd_service *e)
 		struct etcd_contest *c = rp_list_entry(n, struct etcd_contest, link);
 
 		if (c->state == ETCD_CONTEST_WAIT)
-			contest_fail(c, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
+			contest_fail(c, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
 	}
 }
 

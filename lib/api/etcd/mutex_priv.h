@@ -46,7 +46,7 @@ struct etcd_contest {
 	struct rp_grpc_hold hold;
 	const struct etcd_contest_ops *ops;
 	enum etcd_contest_state state;
-	struct etcd_arena arena;
+	struct rp_arena arena;
 	struct rp_span name, prefix, key, value; /**< in the arena */
 	struct rp_etcd_login login;
 	int64_t lease;
@@ -68,9 +68,9 @@ void etcd_contest_reply(struct etcd_contest *c, const ProtobufCMessage *m);
 void etcd_contest_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
 
 /** name + "/", in the arena. */
-struct rp_span etcd_contest_prefix(struct etcd_arena *a, struct rp_span name);
+struct rp_span etcd_contest_prefix(struct rp_arena *a, struct rp_span name);
 /** The end of the range of a prefix, in the arena. */
-struct rp_span etcd_contest_end(struct etcd_arena *a, struct rp_span prefix);
+struct rp_span etcd_contest_end(struct rp_arena *a, struct rp_span prefix);
 /** The key with the lowest create_revision under the prefix: a reference, or NULL. */
 struct rp_kv_version *etcd_contest_leader(struct rp_etcd_service *e, struct rp_span prefix);
 /**

@@ -50,7 +50,7 @@ struct etcd_snapshot {
 	struct rp_etcd_service *e;
 	struct rp_grpc_call *call;
 	struct rp_kv_dump dump;
-	struct etcd_arena arena; /* of the pairs */
+	struct rp_arena arena; /* of the pairs */
 	struct snapshot_pairs pairs[BUCKET_COUNT];
 	struct rp_bolt_bucket buckets[BUCKET_COUNT];
 	struct rp_bolt_writer *writer;
@@ -146,9 +146,9 @@ static uint8_t *pair_add(struct etcd_snapshot *s, unsigned bucket, const void *k
 	size_t key_length, size_t value_length)
 {
 	struct snapshot_pairs *p = &s->pairs[bucket];
-	uint8_t *data = etcd_arena_get(&s->arena, key_length + value_length);
+	uint8_t *data = rp_arena_alloc(&s->arena, key_length + value_length);
 
-	p->at = etcd_grow(p->at, &p->size, (uint64_t)p->count + 1, sizeof(p->at[0]));
+	p->at = rp_array_grow(p->at, &p->size, (uint64_t)p->count + 1, sizeof(p->at[0]));
 	memcpy(data, key, key_length);
 	p->at[p->count++] = (struct snapshot_pair){.key = {.data = data, .length = key_length},
 		.value = {.data = data + key_length, .length = value_length}};
@@ -258,7 +258,7 @@ static void snapshot_free(struct etcd_snapshot *s)
 	rp_kv_dump_clear(&s->dump);
 	for (unsigned i = 0; i < BUCKET_COUNT; i++)
 		free(s->pairs[i].at);
-	etcd_arena_free(&s->arena);
+	rp_arena_free(&s->arena);
 	free(s);
 }
 
@@ -317,7 +317,7 @@ static void snapshot_pump(struct etcd_snapshot *s)
 static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	Etcdserverpb__SnapshotRequest *request = etcd_unpack(
+	Etcdserverpb__SnapshotRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__snapshot_request__descriptor, data, length);
 	const struct rp_span zero = {.data = (const uint8_t *)"", .length = 1};
 	struct rp_etcd_caller caller;
@@ -326,15 +326,15 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 
 	if (!request)
 		return;
-	etcd_unpacked_free(&request->base);
+	rp_rpc_message_free(&request->base);
 	caller = etcd_caller_of(e->auth, call);
 	/* All keys from the first to the last, as a Range of them. */
 	if (etcd_policy_check(e->auth, RP_ETCD_READ, zero, zero, &caller, &message) != RP_GRPC_OK) {
-		etcd_refuse(call, RP_GRPC_PERMISSION_DENIED, message);
+		rp_rpc_refuse(call, RP_GRPC_PERMISSION_DENIED, message);
 		return;
 	}
 	if (e->snapshots >= SNAPSHOTS_MAX) {
-		etcd_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests");
+		rp_rpc_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests");
 		return;
 	}
 	s = calloc(1, sizeof(*s));

@@ -127,7 +127,7 @@ static void event_fill(struct rp_etcd_service *e, uint32_t i, const struct rp_kv
 		out->prev_kv = prev;
 	}
 	if (spelled.length > 0) {
-		kv->key = etcd_bytes(spelled);
+		kv->key = rp_rpc_bytes(spelled);
 		prev->key = kv->key;
 	}
 	out->kv = kv;
@@ -137,9 +137,9 @@ static void event_fill(struct rp_etcd_service *e, uint32_t i, const struct rp_kv
 static void events_fill(struct rp_etcd_service *e, const struct rp_kv_event *events, uint32_t count,
 	struct rp_span spelled)
 {
-	e->kvs = etcd_grow(e->kvs, &e->kvs_size, 2 * (uint64_t)count, sizeof(e->kvs[0]));
-	e->events = etcd_grow(e->events, &e->events_size, count, sizeof(e->events[0]));
-	e->event_pointers = etcd_grow(
+	e->kvs = rp_array_grow(e->kvs, &e->kvs_size, 2 * (uint64_t)count, sizeof(e->kvs[0]));
+	e->events = rp_array_grow(e->events, &e->events_size, count, sizeof(e->events[0]));
+	e->event_pointers = rp_array_grow(
 		e->event_pointers, &e->event_pointers_size, count, sizeof(e->event_pointers[0]));
 	for (uint32_t i = 0; i < count; i++)
 		event_fill(e, i, &events[i], spelled);
@@ -172,10 +172,10 @@ static int send_fragments(struct etcd_watch *w, Etcdserverpb__WatchResponse *m, 
 	return 0;
 }
 
-static void events_alias(struct rp_etcd_service *e, struct etcd_arena *a, uint32_t count)
+static void events_alias(struct rp_etcd_service *e, struct rp_arena *a, uint32_t count)
 {
 	for (uint32_t i = 0; i < count; i++) {
-		etcd_alias_key(a, &e->events[i].kv->key);
+		rp_alias_key(a, &e->events[i].kv->key);
 		if (e->events[i].prev_kv)
 			e->events[i].prev_kv->key = e->events[i].kv->key;
 	}
@@ -197,10 +197,10 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 	struct etcd_watch *w = ctx;
 	struct etcd_stream *s = w->stream;
 	struct rp_etcd_service *e = s->e;
-	size_t limit = (size_t)e->rpc->config.request_bytes_max + ETCD_REQUEST_OVERHEAD;
-	Etcdserverpb__ResponseHeader h = etcd_header(e->rpc, revision);
+	size_t limit = (size_t)e->rpc->config.request_bytes_max + RP_RPC_REQUEST_OVERHEAD_BYTES;
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, revision);
 	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	int status;
 
 	if (events_bytes(events, count) > rp_grpc_call_response_bytes_max(s->call)) {
@@ -219,7 +219,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 		status = send_fragments(w, &m, limit);
 	else
 		status = etcd_stream_offer(s, &m, 0);
-	etcd_arena_free(&a);
+	rp_arena_free(&a);
 	if (status != 0) {
 		rp_list_push_back(&s->blocked, &w->link);
 		return false;
@@ -276,10 +276,10 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 {
 	struct rp_kv *kv = s->e->kv;
 	struct rp_span spelled = {0};
-	struct etcd_arena a = {0};
+	struct rp_arena a = {0};
 	struct rp_kv_watch_options o = {
-		.key = etcd_span(r->key),
-		.end = etcd_span(r->range_end),
+		.key = rp_rpc_span(r->key),
+		.end = rp_rpc_span(r->range_end),
 		.start_revision = r->start_revision,
 		.filters = filters_of(r),
 		.prev_kv = r->prev_kv,
@@ -295,10 +295,10 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	o.ctx = w;
 	w->progress_notify = r->progress_notify;
 	w->fragment = r->fragment;
-	w->alias = etcd_alias_range(&a, &o.key, &o.end);
+	w->alias = rp_alias_range(&a, &o.key, &o.end);
 	w->watcher = rp_kv_watch(kv, &o);
 	etcd_watch_charge(w, o.key.length + RP_MAX(o.key.length, o.end.length));
-	etcd_arena_free(&a);
+	rp_arena_free(&a);
 	/* create_refusal() has seen that the range is not empty. */
 	RP_ASSERT(w->watcher != NULL);
 	etcd_watch_created(w, rp_kv_revision(kv));
@@ -336,9 +336,9 @@ static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__Wat
 	struct rp_etcd_caller caller = etcd_caller_of(s->e->auth, s->call);
 	const char *message = NULL;
 	int code = key->kind == RP_KEY_CONSUMER
-			   ? etcd_check_consumer(s->e->auth, etcd_span(r->key), &caller, &message)
-			   : etcd_check(s->e->auth, RP_ETCD_READ, etcd_span(r->key),
-				     etcd_span(r->range_end), &caller, &message);
+			   ? etcd_check_consumer(s->e->auth, rp_rpc_span(r->key), &caller, &message)
+			   : etcd_check(s->e->auth, RP_ETCD_READ, rp_rpc_span(r->key),
+				     rp_rpc_span(r->range_end), &caller, &message);
 
 	if (code != RP_GRPC_OK) {
 		refusal_text(text, size, code, message);
@@ -439,12 +439,12 @@ static void on_progress_request(struct etcd_stream *s)
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	bool leader_missing = etcd_leader_missing(e->rpc, call);
+	bool leader_missing = rp_rpc_leader_missing(e->rpc, call);
 	struct rp_etcd_status status = {0};
 	struct etcd_stream *s;
 
 	if (e->rpc->stopped) {
-		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
 		return;
 	}
 	if (leader_missing)
@@ -514,10 +514,10 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	/* The client repeats unanswered requests on its next stream. */
 	if (s->end_reason)
 		return;
-	m = etcd_decode(e->rpc, &etcdserverpb__watch_request__descriptor, data, length, NULL);
+	m = rp_rpc_decode(e->rpc, &etcdserverpb__watch_request__descriptor, data, length, NULL);
 	if (!m) {
 		stream_destroy(s, RP_ETCD_CONSUMER_LOST);
-		etcd_refuse_malformed(e->rpc, call, "WatchRequest");
+		rp_rpc_refuse_malformed(e->rpc, call, "WatchRequest");
 		return;
 	}
 	switch (m->request_union_case) {
@@ -660,5 +660,5 @@ void etcd_streams_stop(struct rp_etcd_service *e)
 {
 	while (!rp_list_empty(&e->streams))
 		stream_end_unavailable(rp_list_entry(e->streams.next, struct etcd_stream, link),
-			ETCD_TEXT_STOPPED);
+			RP_RPC_TEXT_STOPPED);
 }

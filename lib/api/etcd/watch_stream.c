@@ -97,7 +97,7 @@ void etcd_stream_flush(struct etcd_stream *s)
 void etcd_stream_say(
 	struct etcd_stream *s, Etcdserverpb__WatchResponse *m, int64_t id, int64_t revision)
 {
-	Etcdserverpb__ResponseHeader h = etcd_header(s->e->rpc, revision);
+	Etcdserverpb__ResponseHeader h = rp_rpc_header(s->e->rpc, revision);
 
 	m->header = &h;
 	m->watch_id = id;
@@ -116,14 +116,14 @@ void etcd_stream_refuse(struct etcd_stream *s, const char *reason)
 
 void etcd_end_scan_by(struct rp_etcd_service *e, uint64_t at_ns)
 {
-	at_ns = RP_MAX(at_ns, etcd_now_ns(e->rpc) + END_SCAN_NS);
+	at_ns = RP_MAX(at_ns, rp_rpc_now_ns(e->rpc) + END_SCAN_NS);
 	if (e->streams_end_ns == 0 || at_ns < e->streams_end_ns)
 		e->streams_end_ns = at_ns;
 }
 
 void etcd_stream_end_in(struct etcd_stream *s, uint64_t delay_ns, const char *reason)
 {
-	uint64_t at_ns = etcd_now_ns(s->e->rpc) + delay_ns;
+	uint64_t at_ns = rp_rpc_now_ns(s->e->rpc) + delay_ns;
 
 	s->end_ns = s->end_reason ? RP_MIN(s->end_ns, at_ns) : at_ns;
 	s->end_reason = reason;

@@ -78,7 +78,7 @@ void process_stream_begin(struct process_stream *s, struct etcd_process *p,
 	struct rp_grpc_call *call, const struct process_stream_ops *ops);
 /** Frees what is on its way; the call is the caller's. */
 void process_stream_clear(struct process_stream *s);
-/** The status of an answer as text, as etcd_qstatus_text() has it. */
+/** The status of an answer as text, as rp_rpc_queue_status_text() has it. */
 void process_status_text(
 	enum rp_qstatus status, const char *message, struct rp_span name, char *out, size_t size);
 /**

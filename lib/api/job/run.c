@@ -156,7 +156,7 @@ static void send_value(struct run *r, const struct rp_etcd_run_event *event)
 	Ringpost__V1__RunEvent m = RINGPOST__V1__RUN_EVENT__INIT;
 	Ringpost__V1__Output output = RINGPOST__V1__OUTPUT__INIT;
 	Ringpost__V1__End end = RINGPOST__V1__END__INIT;
-	ProtobufCBinaryData data = etcd_bytes(event->value);
+	ProtobufCBinaryData data = rp_rpc_bytes(event->value);
 	uint8_t *copy = NULL;
 	size_t length;
 
@@ -247,7 +247,7 @@ static char *envelope_of(
 		x.priority = (uint8_t)j->priority;
 	for (size_t i = 0; i < j->n_need; i++)
 		x.need[i] = (struct rp_span){(const uint8_t *)j->need[i], strlen(j->need[i])};
-	return rp_envelope_write(&x, etcd_span(j->data), length);
+	return rp_envelope_write(&x, rp_rpc_span(j->data), length);
 }
 
 static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j)
@@ -368,7 +368,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	struct etcd_process *p = ctx;
 	struct run_stream *s;
 
-	if (etcd_stopped(p->rpc, call))
+	if (rp_rpc_refuse_if_stopped(p->rpc, call))
 		return;
 	s = calloc(1, sizeof(*s));
 	RP_ASSERT(s != NULL);

@@ -9,8 +9,8 @@
 #include "job_priv.h"
 
 static const struct rp_rpc_method methods[] = {
-	{"/ringpost.v1.Process/Run", RP_GRPC_BIDI, &etcd_run_ops, false, ETCD_AUTH_SELF},
-	{"/ringpost.v1.Process/Work", RP_GRPC_BIDI, &etcd_work_ops, false, ETCD_AUTH_SELF},
+	{"/ringpost.v1.Process/Run", RP_GRPC_BIDI, &etcd_run_ops, false, RP_RPC_ACCESS_HANDLER},
+	{"/ringpost.v1.Process/Work", RP_GRPC_BIDI, &etcd_work_ops, false, RP_RPC_ACCESS_HANDLER},
 };
 
 struct rp_rpc_service rp_job_service_methods(struct etcd_process *p)
@@ -84,6 +84,6 @@ void etcd_process_stop(struct etcd_process *p)
 		struct process_stream *s =
 			rp_list_entry(p->streams.next, struct process_stream, link);
 
-		s->ops->stop(s, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
+		s->ops->stop(s, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
 	}
 }

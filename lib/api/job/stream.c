@@ -128,7 +128,7 @@ void process_status_text(
 {
 	const struct rp_etcd_queue_answer answer = {.status = status, .message = message};
 
-	etcd_qstatus_text(&answer, name, out, size);
+	rp_rpc_queue_status_text(&answer, name, out, size);
 }
 
 const char *process_name_fault(struct rp_span queue)
@@ -208,12 +208,12 @@ void etcd_process_on_message(
 
 	if (!s)
 		return;
-	m = etcd_decode(s->p->rpc, s->ops->request, data, length, NULL);
+	m = rp_rpc_decode(s->p->rpc, s->ops->request, data, length, NULL);
 	if (!m)
 		stream_malformed(s, s->ops->request->short_name);
 	else
 		s->ops->on_message(s, m);
-	etcd_unpacked_free(m);
+	rp_rpc_message_free(m);
 }
 
 void etcd_process_on_half_close(struct rp_grpc_call *call, void *ctx)

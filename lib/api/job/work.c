@@ -280,7 +280,7 @@ int etcd_work_deliver(struct etcd_process *p, uint64_t handle, const struct rp_e
 	assigned.attempt = d->attempt;
 	assigned.priority = d->priority;
 	assigned.max_bytes = d->max_bytes;
-	assigned.tail = etcd_bytes(d->tail);
+	assigned.tail = rp_rpc_bytes(d->tail);
 	m.job = d->idx;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_ASSIGNED;
 	m.assigned = &assigned;
@@ -629,7 +629,7 @@ static void on_recorded(void *ctx, int status, const char *message, const struct
 	if (status != RP_GRPC_OK)
 		stream_finish(s, status, message);
 	else if (r->error != RP_KV_OK)
-		stream_finish(s, etcd_kv_code(r->error), rp_kv_error_text(r->error));
+		stream_finish(s, rp_rpc_kv_code(r->error), rp_kv_error_text(r->error));
 	else
 		work_open(s);
 }
@@ -758,7 +758,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	struct etcd_process *p = ctx;
 	struct work_stream *s;
 
-	if (etcd_stopped(p->rpc, call))
+	if (rp_rpc_refuse_if_stopped(p->rpc, call))
 		return;
 	s = calloc(1, sizeof(*s));
 	RP_ASSERT(s != NULL);

@@ -26,8 +26,8 @@ void *rp_etcd_peer_encode_prove(const struct rp_etcd_peer_prove *prove, size_t *
 	Ringpost__V1__ProveRequest m = RINGPOST__V1__PROVE_REQUEST__INIT;
 
 	m.node = prove->node;
-	m.cluster = etcd_bytes(prove->cluster);
-	m.frame = etcd_bytes(prove->frame);
+	m.cluster = rp_rpc_bytes(prove->cluster);
+	m.frame = rp_rpc_bytes(prove->frame);
 	m.auth_required = prove->auth_required;
 	return encode(&m.base, length);
 }
@@ -36,7 +36,7 @@ void *rp_etcd_peer_encode_prove_reply(const struct rp_etcd_peer_prove_reply *rep
 {
 	Ringpost__V1__ProveReply m = RINGPOST__V1__PROVE_REPLY__INIT;
 
-	m.frame = etcd_bytes(reply->frame);
+	m.frame = rp_rpc_bytes(reply->frame);
 	m.proved = reply->proved;
 	m.node = reply->node;
 	m.boot = reply->boot;
@@ -47,7 +47,7 @@ void *rp_etcd_peer_encode_frame(struct rp_span frame, size_t *length)
 {
 	Ringpost__V1__Frame m = RINGPOST__V1__FRAME__INIT;
 
-	m.frame = etcd_bytes(frame);
+	m.frame = rp_rpc_bytes(frame);
 	return encode(&m.base, length);
 }
 

@@ -10,7 +10,7 @@
 
 static void on_conn_close(void *user)
 {
-	struct etcd_conn *conn = user;
+	struct rp_rpc_peer_conn *conn = user;
 	const struct rp_etcd_peer_backend *p = conn->rpc->backend->peer;
 
 	if (p && p->connection_closed)
@@ -18,10 +18,10 @@ static void on_conn_close(void *user)
 	free(conn);
 }
 
-struct etcd_conn *peer_conn_get(struct rp_peer_service *service, struct rp_grpc_call *call)
+struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct rp_grpc_call *call)
 {
 	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
-	struct etcd_conn *c = rp_grpc_conn_user(conn);
+	struct rp_rpc_peer_conn *c = rp_grpc_conn_user(conn);
 
 	if (c)
 		return c;
@@ -34,14 +34,14 @@ struct etcd_conn *peer_conn_get(struct rp_peer_service *service, struct rp_grpc_
 }
 
 /* The connection has proved itself; NULL: refused. */
-const struct etcd_conn *etcd_peer_is_proved(
+const struct rp_rpc_peer_conn *etcd_peer_is_proved(
 	struct rp_peer_service *service, struct rp_grpc_call *call)
 {
-	struct etcd_conn *conn = rp_grpc_conn_user(rp_grpc_call_conn(call));
+	struct rp_rpc_peer_conn *conn = rp_grpc_conn_user(rp_grpc_call_conn(call));
 
 	if (conn && conn->proved)
 		return conn;
 	service->rpc->stats.peer_unproved++;
-	etcd_refuse(call, RP_GRPC_PERMISSION_DENIED, ETCD_TEXT_NOT_PROVED);
+	rp_rpc_refuse(call, RP_GRPC_PERMISSION_DENIED, RP_RPC_TEXT_NOT_PROVED);
 	return NULL;
 }

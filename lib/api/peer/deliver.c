@@ -48,7 +48,7 @@ static void stream_free(struct deliver_stream *s)
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
 	struct rp_peer_service *service = ctx;
-	const struct etcd_conn *conn = etcd_peer_is_proved(service, call);
+	const struct rp_rpc_peer_conn *conn = etcd_peer_is_proved(service, call);
 	struct deliver_stream *s;
 
 	if (!conn)
@@ -137,7 +137,7 @@ bool etcd_deliver_answer(struct rp_peer_service *service, uint64_t token, struct
 	x = RP_CONTAINER_OF(n, struct deliver_item, node);
 	s = x->stream;
 	m.id = x->id;
-	m.frame = etcd_bytes(answer);
+	m.frame = rp_rpc_bytes(answer);
 	m.status = (uint32_t)status;
 	m.message = (char *)text;
 	item_free(x);

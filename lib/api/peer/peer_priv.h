@@ -23,14 +23,14 @@ struct rp_peer_service {
 extern const struct rp_grpc_call_ops etcd_deliver_ops;
 
 /** Returns the peer state of the call's connection, and creates the state on first use. */
-struct etcd_conn *peer_conn_get(struct rp_peer_service *service, struct rp_grpc_call *call);
+struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct rp_grpc_call *call);
 
 /**
  * Checks that the call's connection has completed the Prove handshake.
  *
  * @return The state of the connection, or NULL if the call was finished with PERMISSION_DENIED.
  */
-const struct etcd_conn *etcd_peer_is_proved(
+const struct rp_rpc_peer_conn *etcd_peer_is_proved(
 	struct rp_peer_service *service, struct rp_grpc_call *call);
 
 /**

@@ -25,7 +25,7 @@ static void on_prove(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	struct peer_call *c;
 
 	if (rp_etcd_peer_decode_prove((struct rp_span){.data = data, .length = length}, &prove)) {
-		etcd_refuse_malformed(service->rpc, call, "ProveRequest");
+		rp_rpc_refuse_malformed(service->rpc, call, "ProveRequest");
 		return;
 	}
 	c = rp_call_new(service->rpc, call, &call_type, NULL);
@@ -39,7 +39,7 @@ static void on_prove(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 static struct peer_call *peer_call_new(
 	struct rp_peer_service *service, struct rp_grpc_call *call, uint64_t *node)
 {
-	const struct etcd_conn *conn = etcd_peer_is_proved(service, call);
+	const struct rp_rpc_peer_conn *conn = etcd_peer_is_proved(service, call);
 
 	if (!conn)
 		return NULL;
@@ -80,7 +80,7 @@ static void on_deliver_one(struct rp_grpc_call *call, const uint8_t *data, size_
 	uint64_t node;
 
 	if (rp_etcd_peer_decode_frame((struct rp_span){.data = data, .length = length}, &frame)) {
-		etcd_refuse_malformed(service->rpc, call, "Frame");
+		rp_rpc_refuse_malformed(service->rpc, call, "Frame");
 		return;
 	}
 	c = peer_call_new(service, call, &node);
@@ -94,7 +94,7 @@ static void on_deliver_one(struct rp_grpc_call *call, const uint8_t *data, size_
 static struct rp_etcd_lease_time lease_time(struct rp_peer_service *service, int64_t id, bool renew)
 {
 	struct rp_etcd_lease_time t = {.state = RP_ETCD_LEASE_NONE};
-	uint64_t now_ns = etcd_now_ns(service->rpc);
+	uint64_t now_ns = rp_rpc_now_ns(service->rpc);
 	struct rp_kv_lease l;
 
 	if (rp_kv_lease_get(service->rpc->kv, id, 0, &l)) {
@@ -120,8 +120,8 @@ static void on_lease(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 {
 	struct rp_peer_service *service = ctx;
 	Ringpost__V1__LeaseTime answer = RINGPOST__V1__LEASE_TIME__INIT;
-	Ringpost__V1__LeaseAsk *m =
-		etcd_unpack(service->rpc, call, &ringpost__v1__lease_ask__descriptor, data, length);
+	Ringpost__V1__LeaseAsk *m = rp_rpc_unpack(
+		service->rpc, call, &ringpost__v1__lease_ask__descriptor, data, length);
 	struct rp_etcd_lease_time t;
 
 	if (!m)
@@ -131,9 +131,9 @@ static void on_lease(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 		answer.state = (Ringpost__V1__LeaseState)t.state;
 		answer.ttl_s = t.ttl_s;
 		answer.left_s = t.left_s;
-		etcd_reply(call, &answer.base);
+		rp_rpc_reply(call, &answer.base);
 	}
-	etcd_unpacked_free(&m->base);
+	rp_rpc_message_free(&m->base);
 }
 
 static const struct rp_grpc_call_ops etcd_prove_ops = {
@@ -198,7 +198,7 @@ void rp_peer_reply_prove(struct rp_peer_service *service, uint64_t token, uint64
 	if (!c)
 		return;
 	if (reply->proved && c->base.call) {
-		struct etcd_conn *conn = peer_conn_get(service, c->base.call);
+		struct rp_rpc_peer_conn *conn = peer_conn_get(service, c->base.call);
 
 		conn->proved = true;
 		conn->node = peer_node;

@@ -17,17 +17,17 @@ static bool starts_with(struct rp_span s, const char *text)
 }
 
 /* `s` with its first `cut` bytes replaced. */
-static struct rp_span respell(struct etcd_arena *a, struct rp_span s, size_t cut, const char *head)
+static struct rp_span respell(struct rp_arena *a, struct rp_span s, size_t cut, const char *head)
 {
 	size_t n = strlen(head);
-	uint8_t *out = etcd_arena_get(a, n + s.length - cut);
+	uint8_t *out = rp_arena_alloc(a, n + s.length - cut);
 
 	memcpy(out, head, n);
 	memcpy(out + n, s.data + cut, s.length - cut);
 	return (struct rp_span){.data = out, .length = n + s.length - cut};
 }
 
-bool etcd_alias_range(struct etcd_arena *a, struct rp_span *key, struct rp_span *end)
+bool rp_alias_range(struct rp_arena *a, struct rp_span *key, struct rp_span *end)
 {
 	if (!starts_with(*key, SPELLED) || rp_route_range_classify(key->data, key->length,
 						   end->data, end->length) != RP_RANGE_INSIDE)
@@ -41,8 +41,8 @@ bool etcd_alias_range(struct etcd_arena *a, struct rp_span *key, struct rp_span 
 	return true;
 }
 
-void etcd_alias_key(struct etcd_arena *a, ProtobufCBinaryData *key)
+void rp_alias_key(struct rp_arena *a, ProtobufCBinaryData *key)
 {
-	if (starts_with(etcd_span(*key), STORED))
-		*key = etcd_bytes(respell(a, etcd_span(*key), strlen(STORED), SPELLED));
+	if (starts_with(rp_rpc_span(*key), STORED))
+		*key = rp_rpc_bytes(respell(a, rp_rpc_span(*key), strlen(STORED), SPELLED));
 }

@@ -20,13 +20,13 @@
  *
  * @param a The arena that receives the rewritten keys.
  * @param key,end The range; both spans are replaced if the range is rewritten.
- * @return true if the range was rewritten. The caller then applies etcd_alias_key() to results.
+ * @return true if the range was rewritten. The caller then applies rp_alias_key() to results.
  */
-bool etcd_alias_range(struct etcd_arena *a, struct rp_span *key, struct rp_span *end);
+bool rp_alias_range(struct rp_arena *a, struct rp_span *key, struct rp_span *end);
 
 /**
  * Rewrites a stored key that begins with /q/ to begin with /queue/. Other keys stay unchanged.
  *
  * @param a The arena that receives the rewritten key.
  */
-void etcd_alias_key(struct etcd_arena *a, ProtobufCBinaryData *key);
+void rp_alias_key(struct rp_arena *a, ProtobufCBinaryData *key);

@@ -8,20 +8,20 @@
 #include <base/util/assert.h>
 #include <base/util/units.h>
 
-struct etcd_arena_block {
-	struct etcd_arena_block *next;
+struct rp_arena_block {
+	struct rp_arena_block *next;
 	size_t used, size;
 	_Alignas(16) uint8_t data[];
 };
 
-void *etcd_arena_get(struct etcd_arena *a, size_t bytes)
+void *rp_arena_alloc(struct rp_arena *a, size_t bytes)
 {
-	struct etcd_arena_block *b = a->blocks;
+	struct rp_arena_block *b = a->blocks;
 	void *p;
 
 	bytes = (bytes + 15) & ~(size_t)15;
 	if (!b || b->size - b->used < bytes) {
-		size_t size = RP_MAX(bytes, (size_t)ETCD_ARENA_BLOCK_BYTES);
+		size_t size = RP_MAX(bytes, (size_t)RP_ARENA_BLOCK_BYTES);
 
 		b = calloc(1, sizeof(*b) + size);
 		RP_ASSERT(b != NULL);
@@ -34,17 +34,17 @@ void *etcd_arena_get(struct etcd_arena *a, size_t bytes)
 	return p;
 }
 
-void etcd_arena_free(struct etcd_arena *a)
+void rp_arena_free(struct rp_arena *a)
 {
 	while (a->blocks) {
-		struct etcd_arena_block *b = a->blocks;
+		struct rp_arena_block *b = a->blocks;
 
 		a->blocks = b->next;
 		free(b);
 	}
 }
 
-void *etcd_grow(void *array, uint32_t *size, uint64_t want, size_t item)
+void *rp_array_grow(void *array, uint32_t *size, uint64_t want, size_t item)
 {
 	uint64_t n = *size > 0 ? *size : 16;
 

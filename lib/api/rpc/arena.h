@@ -11,25 +11,25 @@
 #include <stdint.h>
 
 /** The smallest block that an arena allocates, and so the minimum cost of an arena in use. */
-#define ETCD_ARENA_BLOCK_BYTES 4096
+#define RP_ARENA_BLOCK_BYTES 4096
 
-struct etcd_arena_block;
+struct rp_arena_block;
 
 /** A set of allocations that are freed together. A zeroed struct is an empty arena. */
-struct etcd_arena {
-	struct etcd_arena_block *blocks; /**< The newest block comes first. */
+struct rp_arena {
+	struct rp_arena_block *blocks; /**< The newest block comes first. */
 };
 
 /**
  * Allocates zeroed memory, aligned to 16 bytes.
  *
  * @param bytes The size, which may be 0.
- * @return Memory that stays valid until etcd_arena_free(); never NULL.
+ * @return Memory that stays valid until rp_arena_free(); never NULL.
  */
-void *etcd_arena_get(struct etcd_arena *a, size_t bytes);
+void *rp_arena_alloc(struct rp_arena *a, size_t bytes);
 
 /** Frees every allocation of the arena. The arena is empty afterwards and can be used again. */
-void etcd_arena_free(struct etcd_arena *a);
+void rp_arena_free(struct rp_arena *a);
 
 /**
  * Grows a heap array by doubling until the array can hold `want` items.
@@ -39,4 +39,4 @@ void etcd_arena_free(struct etcd_arena *a);
  * @param item The size of one item in bytes.
  * @return The array, which may have moved. New items are not initialised.
  */
-void *etcd_grow(void *array, uint32_t *size, uint64_t want, size_t item);
+void *rp_array_grow(void *array, uint32_t *size, uint64_t want, size_t item);

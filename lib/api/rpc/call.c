@@ -12,13 +12,13 @@
 
 const struct rp_call_type rp_call_plain = {.bytes = sizeof(struct rp_call)};
 
-bool etcd_pool_refuses(struct rp_rpc *rpc, struct rp_grpc_call *call, uint64_t used)
+bool rp_call_refuse_if_full(struct rp_rpc *rpc, struct rp_grpc_call *call, uint64_t used)
 {
 	uint32_t size = rpc->config.waiting_calls_max;
 
 	if (used < size || rp_grpc_call_caller_holds(call) <= size / POOL_SHARES)
 		return false;
-	etcd_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests");
+	rp_rpc_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "etcdserver: too many requests");
 	return true;
 }
 
@@ -27,8 +27,8 @@ void *rp_call_new(struct rp_rpc *rpc, struct rp_grpc_call *call, const struct rp
 {
 	struct rp_call *c;
 
-	if (etcd_pool_refuses(rpc, call, rpc->calls.count)) {
-		etcd_unpacked_free(request);
+	if (rp_call_refuse_if_full(rpc, call, rpc->calls.count)) {
+		rp_rpc_message_free(request);
 		return NULL;
 	}
 	c = calloc(1, type->bytes);
@@ -38,7 +38,7 @@ void *rp_call_new(struct rp_rpc *rpc, struct rp_grpc_call *call, const struct rp
 	c->call = call;
 	c->request = request;
 	rp_grpc_hold_begin(&c->hold, call);
-	rp_grpc_call_charge(call, ETCD_ARENA_BLOCK_BYTES);
+	rp_grpc_call_charge(call, RP_ARENA_BLOCK_BYTES);
 	rp_grpc_call_set_user(call, c);
 	rp_hmap_add(&rpc->calls, &c->node, ++rpc->token_last);
 	return c;
@@ -49,8 +49,8 @@ void rp_call_free(struct rp_call *c)
 	rp_hmap_remove(&c->rpc->calls, &c->node);
 	if (c->type->release)
 		c->type->release(c);
-	etcd_unpacked_free(c->request);
-	etcd_arena_free(&c->arena);
+	rp_rpc_message_free(c->request);
+	rp_arena_free(&c->arena);
 	rp_grpc_hold_end(&c->hold);
 	free(c);
 }
@@ -95,7 +95,7 @@ void rp_call_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void 
 void rp_call_fail(struct rp_call *c, int code, const char *message)
 {
 	if (c->call)
-		etcd_refuse(c->call, code, message);
+		rp_rpc_refuse(c->call, code, message);
 	else
 		c->rpc->stats.answers_dropped++;
 	rp_call_free(c);
@@ -104,7 +104,7 @@ void rp_call_fail(struct rp_call *c, int code, const char *message)
 void rp_call_reply(struct rp_call *c, const ProtobufCMessage *m)
 {
 	if (c->call)
-		etcd_reply(c->call, m);
+		rp_rpc_reply(c->call, m);
 	else
 		c->rpc->stats.answers_dropped++;
 	rp_call_free(c);

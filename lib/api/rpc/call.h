@@ -38,7 +38,7 @@ struct rp_call {
 	struct rp_grpc_call *call; /**< NULL once the client has gone. */
 	struct rp_grpc_hold hold;  /**< Charges the memory to the caller until the call is freed. */
 	ProtobufCMessage *request; /**< The decoded request, owned by the call; may be NULL. */
-	struct etcd_arena arena;   /**< Memory that lives as long as the call. */
+	struct rp_arena arena;	   /**< Memory that lives as long as the call. */
 };
 
 /** The type of a pending call that needs no state beyond struct rp_call. */
@@ -51,7 +51,7 @@ extern const struct rp_call_type rp_call_plain;
  * @param used The number of entries in use; the size of the pool is `waiting_calls_max`.
  * @return true if the call has been finished.
  */
-bool etcd_pool_refuses(struct rp_rpc *rpc, struct rp_grpc_call *call, uint64_t used);
+bool rp_call_refuse_if_full(struct rp_rpc *rpc, struct rp_grpc_call *call, uint64_t used);
 
 /**
  * Creates a pending call and stores the pending call as the user pointer of the gRPC call.

@@ -10,7 +10,7 @@
 #include <api/rpc/rpc.h>
 
 /* A txn with all its nested txns has at most this many times max_txn_ops operations. */
-#define ETCD_TXN_TOTAL_FACTOR 8u
+#define TXN_TOTAL_FACTOR 8u
 
 /* The cost of one allocation beyond its size: the allocator's header and the converted form. */
 #define DECODE_BLOCK_BYTES 128
@@ -18,9 +18,9 @@
 #define DECODE_BASE_BYTES (1u << 20)
 #define DECODE_OP_BYTES 2048
 
-uint32_t etcd_txn_total_max(const struct rp_rpc *rpc)
+uint32_t rp_rpc_txn_total_max(const struct rp_rpc *rpc)
 {
-	return rp_kv_txn_ops_max(rpc->kv) * ETCD_TXN_TOTAL_FACTOR;
+	return rp_kv_txn_ops_max(rpc->kv) * TXN_TOTAL_FACTOR;
 }
 
 /* Frees are not subtracted, so the limit also bounds the copying that merged fields cause. */
@@ -41,11 +41,12 @@ static void decode_free(void *ctx, void *p)
 	free(p);
 }
 
-void *etcd_decode(const struct rp_rpc *rpc, const ProtobufCMessageDescriptor *d,
+void *rp_rpc_decode(const struct rp_rpc *rpc, const ProtobufCMessageDescriptor *d,
 	const uint8_t *data, size_t length, size_t *bytes)
 {
-	struct decode_budget budget = {.limit = 2 * length + DECODE_BASE_BYTES +
-						(size_t)etcd_txn_total_max(rpc) * DECODE_OP_BYTES};
+	struct decode_budget budget = {
+		.limit = 2 * length + DECODE_BASE_BYTES +
+			 (size_t)rp_rpc_txn_total_max(rpc) * DECODE_OP_BYTES};
 	ProtobufCAllocator allocator = {decode_alloc, decode_free, &budget};
 	ProtobufCMessage *m = protobuf_c_message_unpack(d, &allocator, length, data);
 

@@ -12,14 +12,14 @@
 #include <api/grpc/server.h>
 
 /** The check that the interceptor applies to a method while authentication is enabled. */
-enum etcd_auth_class {
-	ETCD_AUTH_SELF,	  /**< No check; the handler checks the caller, usually key by key. */
-	ETCD_AUTH_OPEN,	  /**< Anyone may call, even without a token. */
-	ETCD_AUTH_USER,	  /**< Any authenticated user may call. */
-	ETCD_AUTH_ROOT,	  /**< The caller needs the role root. */
-	ETCD_AUTH_ALARM,  /**< Any user may list alarms; other actions need the role root. */
-	ETCD_AUTH_STATUS, /**< Any user may call; a dialling node receives only the ids. */
-	ETCD_AUTH_JOIN,	  /**< The caller is root, or a verified peer that announces itself. */
+enum rp_rpc_access {
+	RP_RPC_ACCESS_HANDLER, /**< No check; the handler checks the caller, usually key by key. */
+	RP_RPC_ACCESS_ANYONE,  /**< Anyone may call, even without a token. */
+	RP_RPC_ACCESS_USER,    /**< Any authenticated user may call. */
+	RP_RPC_ACCESS_ROOT,    /**< The caller needs the role root. */
+	RP_RPC_ACCESS_ALARM,   /**< Any user may list alarms; other actions need the role root. */
+	RP_RPC_ACCESS_STATUS,  /**< Any user may call; a dialling node receives only the ids. */
+	RP_RPC_ACCESS_JOIN,    /**< The caller is root, or a verified peer that announces itself. */
 };
 
 /** One gRPC method. */
@@ -28,7 +28,7 @@ struct rp_rpc_method {
 	enum rp_grpc_kind kind;
 	const struct rp_grpc_call_ops *ops; /**< The handler. */
 	bool small; /**< Requests are limited to 64 KiB instead of the configured request size. */
-	enum etcd_auth_class auth;
+	enum rp_rpc_access auth;
 };
 
 /** A table of methods that share one handler context. */

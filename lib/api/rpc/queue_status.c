@@ -46,7 +46,7 @@ int rp_etcd_qstatus_code(enum rp_qstatus status)
 	return RP_GRPC_UNKNOWN;
 }
 
-void etcd_qstatus_text(
+void rp_rpc_queue_status_text(
 	const struct rp_etcd_queue_answer *answer, struct rp_span name, char *out, size_t size)
 {
 	if (answer->message)

@@ -15,5 +15,5 @@
  * @param name The name of the queue.
  * @param out,size The buffer for the text, which is truncated if necessary and always terminated.
  */
-void etcd_qstatus_text(
+void rp_rpc_queue_status_text(
 	const struct rp_etcd_queue_answer *answer, struct rp_span name, char *out, size_t size);

@@ -30,7 +30,7 @@ void rp_rpc_init(struct rp_rpc *rpc, const struct rp_etcd_config *config)
 		rpc->config.progress_interval_ns = DEFAULT_PROGRESS_NS;
 }
 
-void etcd_reply(struct rp_grpc_call *call, const ProtobufCMessage *m)
+void rp_rpc_reply(struct rp_grpc_call *call, const ProtobufCMessage *m)
 {
 	size_t length = protobuf_c_message_get_packed_size(m);
 	uint8_t *data = NULL;
@@ -38,19 +38,19 @@ void etcd_reply(struct rp_grpc_call *call, const ProtobufCMessage *m)
 	if (length <= rp_grpc_call_response_bytes_max(call))
 		data = malloc(length > 0 ? length : 1);
 	if (!data) {
-		etcd_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, RP_GRPC_TEXT_RESPONSE_TOO_LARGE);
+		rp_rpc_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, RP_GRPC_TEXT_RESPONSE_TOO_LARGE);
 		return;
 	}
 	protobuf_c_message_pack(m, data);
 	rp_grpc_call_reply_take(call, data, length);
 }
 
-void etcd_refuse(struct rp_grpc_call *call, int code, const char *message)
+void rp_rpc_refuse(struct rp_grpc_call *call, int code, const char *message)
 {
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
 }
 
-int etcd_kv_code(enum rp_kv_error error)
+int rp_rpc_kv_code(enum rp_kv_error error)
 {
 	switch (error) {
 	case RP_KV_OK:
@@ -86,45 +86,45 @@ int etcd_kv_code(enum rp_kv_error error)
 	return RP_GRPC_UNKNOWN;
 }
 
-void etcd_refuse_kv(struct rp_grpc_call *call, enum rp_kv_error error)
+void rp_rpc_refuse_kv(struct rp_grpc_call *call, enum rp_kv_error error)
 {
-	etcd_refuse(call, etcd_kv_code(error), rp_kv_error_text(error));
+	rp_rpc_refuse(call, rp_rpc_kv_code(error), rp_kv_error_text(error));
 }
 
-void etcd_refuse_malformed(struct rp_rpc *rpc, struct rp_grpc_call *call, const char *name)
+void rp_rpc_refuse_malformed(struct rp_rpc *rpc, struct rp_grpc_call *call, const char *name)
 {
 	char text[128];
 
 	rpc->stats.malformed++;
 	snprintf(text, sizeof(text), "grpc: error unmarshalling request: %s does not decode", name);
-	etcd_refuse(call, RP_GRPC_INTERNAL, text);
+	rp_rpc_refuse(call, RP_GRPC_INTERNAL, text);
 }
 
-void *etcd_unpack(struct rp_rpc *rpc, struct rp_grpc_call *call,
+void *rp_rpc_unpack(struct rp_rpc *rpc, struct rp_grpc_call *call,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length)
 {
 	size_t bytes;
-	ProtobufCMessage *m = etcd_decode(rpc, d, data, length, &bytes);
+	ProtobufCMessage *m = rp_rpc_decode(rpc, d, data, length, &bytes);
 
 	if (m)
 		rp_grpc_call_charge(call, (ssize_t)bytes);
 	else
-		etcd_refuse_malformed(rpc, call, d->short_name);
+		rp_rpc_refuse_malformed(rpc, call, d->short_name);
 	return m;
 }
 
-void etcd_unpacked_free(ProtobufCMessage *m)
+void rp_rpc_message_free(ProtobufCMessage *m)
 {
 	if (m)
 		protobuf_c_message_free_unpacked(m, NULL);
 }
 
-uint64_t etcd_now_ns(const struct rp_rpc *rpc)
+uint64_t rp_rpc_now_ns(const struct rp_rpc *rpc)
 {
 	return rpc->backend->now_ns ? rpc->backend->now_ns(rpc->backend->ctx) : rpc->now_ns;
 }
 
-bool etcd_leader_missing(struct rp_rpc *rpc, struct rp_grpc_call *call)
+bool rp_rpc_leader_missing(struct rp_rpc *rpc, struct rp_grpc_call *call)
 {
 	const char *asked = rp_grpc_call_metadata(call, "hasleader", NULL);
 	struct rp_etcd_status status = {0};
@@ -135,14 +135,14 @@ bool etcd_leader_missing(struct rp_rpc *rpc, struct rp_grpc_call *call)
 	return status.leader == 0;
 }
 
-bool etcd_stopped(struct rp_rpc *rpc, struct rp_grpc_call *call)
+bool rp_rpc_refuse_if_stopped(struct rp_rpc *rpc, struct rp_grpc_call *call)
 {
 	if (rpc->stopped)
-		etcd_refuse(call, RP_GRPC_UNAVAILABLE, ETCD_TEXT_STOPPED);
+		rp_rpc_refuse(call, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
 	return rpc->stopped;
 }
 
-Etcdserverpb__ResponseHeader etcd_header(const struct rp_rpc *rpc, int64_t revision)
+Etcdserverpb__ResponseHeader rp_rpc_header(const struct rp_rpc *rpc, int64_t revision)
 {
 	Etcdserverpb__ResponseHeader h = ETCDSERVERPB__RESPONSE_HEADER__INIT;
 
@@ -153,11 +153,11 @@ Etcdserverpb__ResponseHeader etcd_header(const struct rp_rpc *rpc, int64_t revis
 	return h;
 }
 
-Etcdserverpb__ResponseHeader *etcd_header_in(
-	struct etcd_arena *a, const struct rp_rpc *rpc, int64_t revision)
+Etcdserverpb__ResponseHeader *rp_rpc_header_new(
+	struct rp_arena *a, const struct rp_rpc *rpc, int64_t revision)
 {
-	Etcdserverpb__ResponseHeader *h = etcd_arena_get(a, sizeof(*h));
+	Etcdserverpb__ResponseHeader *h = rp_arena_alloc(a, sizeof(*h));
 
-	*h = etcd_header(rpc, revision);
+	*h = rp_rpc_header(rpc, revision);
 	return h;
 }

@@ -21,11 +21,11 @@
 typedef struct Etcdserverpb__ResponseHeader Etcdserverpb__ResponseHeader;
 
 /** The bytes that a gRPC message may have beyond the request limit, as in etcd. */
-#define ETCD_REQUEST_OVERHEAD 524288u
+#define RP_RPC_REQUEST_OVERHEAD_BYTES 524288u
 
-#define ETCD_TEXT_STOPPED "etcdserver: server stopped"
-#define ETCD_TEXT_TIMED_OUT "etcdserver: request timed out"
-#define ETCD_TEXT_NOT_PROVED "peer: the connection has not proved the cluster secret"
+#define RP_RPC_TEXT_STOPPED "etcdserver: server stopped"
+#define RP_RPC_TEXT_TIMED_OUT "etcdserver: request timed out"
+#define RP_RPC_TEXT_NOT_PROVED "peer: the connection has not proved the cluster secret"
 
 /** The context that all services of one node share. */
 struct rp_rpc {
@@ -45,7 +45,7 @@ struct rp_rpc {
  * The state of a connection that has called Peer.Prove. The Peer service stores this struct as the
  * user pointer of the gRPC connection, and authentication reads the struct to recognise peers.
  */
-struct etcd_conn {
+struct rp_rpc_peer_conn {
 	struct rp_rpc *rpc;
 	uint64_t id;   /**< Identifies the connection to the backend; never 0. */
 	bool proved;   /**< The other side has proved that it knows the cluster secret. */
@@ -67,24 +67,24 @@ void rp_rpc_init(struct rp_rpc *rpc, const struct rp_etcd_config *config);
 void rp_rpc_set_request_limit(struct rp_rpc *rpc, uint32_t request_bytes_max);
 
 /** Returns the monotonic time of the current loop iteration, in nanoseconds. */
-uint64_t etcd_now_ns(const struct rp_rpc *rpc);
+uint64_t rp_rpc_now_ns(const struct rp_rpc *rpc);
 
 /**
  * Checks for a client that requires a leader (clientv3's WithRequireLeader) while none exists.
  *
  * @return true if the caller of this function should refuse the stream.
  */
-bool etcd_leader_missing(struct rp_rpc *rpc, struct rp_grpc_call *call);
+bool rp_rpc_leader_missing(struct rp_rpc *rpc, struct rp_grpc_call *call);
 
 /**
  * Refuses a call with UNAVAILABLE if the node is shutting down.
  *
  * @return true if the call has been finished.
  */
-bool etcd_stopped(struct rp_rpc *rpc, struct rp_grpc_call *call);
+bool rp_rpc_refuse_if_stopped(struct rp_rpc *rpc, struct rp_grpc_call *call);
 
 /** Returns the most compares and operations that a txn and its nested txns may have together. */
-uint32_t etcd_txn_total_max(const struct rp_rpc *rpc);
+uint32_t rp_rpc_txn_total_max(const struct rp_rpc *rpc);
 
 /**
  * Decodes a protobuf message with bounded memory (docs/reference/limits.md).
@@ -92,23 +92,23 @@ uint32_t etcd_txn_total_max(const struct rp_rpc *rpc);
  * @param d The type of the message.
  * @param data,length The encoded message.
  * @param bytes Receives the memory that the decoded message occupies. May be NULL.
- * @return A message to free with etcd_unpacked_free(), or NULL if the input is malformed or needs
+ * @return A message to free with rp_rpc_message_free(), or NULL if the input is malformed or needs
  *   too much memory.
  */
-void *etcd_decode(const struct rp_rpc *rpc, const ProtobufCMessageDescriptor *d,
+void *rp_rpc_decode(const struct rp_rpc *rpc, const ProtobufCMessageDescriptor *d,
 	const uint8_t *data, size_t length, size_t *bytes);
 
 /**
- * Decodes the request of a call like etcd_decode(), and charges the memory to the call.
+ * Decodes the request of a call like rp_rpc_decode(), and charges the memory to the call.
  *
- * @return A message to free with etcd_unpacked_free(), or NULL if decoding failed. In that case the
- *   call has been finished with INTERNAL.
+ * @return A message to free with rp_rpc_message_free(), or NULL if decoding failed. In that case
+ * the call has been finished with INTERNAL.
  */
-void *etcd_unpack(struct rp_rpc *rpc, struct rp_grpc_call *call,
+void *rp_rpc_unpack(struct rp_rpc *rpc, struct rp_grpc_call *call,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length);
 
-/** Frees a message from etcd_decode() or etcd_unpack(). `m` may be NULL. */
-void etcd_unpacked_free(ProtobufCMessage *m);
+/** Frees a message from rp_rpc_decode() or rp_rpc_unpack(). `m` may be NULL. */
+void rp_rpc_message_free(ProtobufCMessage *m);
 
 /**
  * Encodes and sends the response of a unary call, and finishes the call. A response above the
@@ -116,7 +116,7 @@ void etcd_unpacked_free(ProtobufCMessage *m);
  *
  * @param m The response; the caller keeps ownership.
  */
-void etcd_reply(struct rp_grpc_call *call, const ProtobufCMessage *m);
+void rp_rpc_reply(struct rp_grpc_call *call, const ProtobufCMessage *m);
 
 /**
  * Finishes a call with an error.
@@ -124,36 +124,36 @@ void etcd_reply(struct rp_grpc_call *call, const ProtobufCMessage *m);
  * @param code A gRPC status code.
  * @param message The status message, which is copied.
  */
-void etcd_refuse(struct rp_grpc_call *call, int code, const char *message);
+void rp_rpc_refuse(struct rp_grpc_call *call, int code, const char *message);
 
 /** Finishes a call with the status code and the text that etcd uses for an error of the store. */
-void etcd_refuse_kv(struct rp_grpc_call *call, enum rp_kv_error error);
+void rp_rpc_refuse_kv(struct rp_grpc_call *call, enum rp_kv_error error);
 
 /**
  * Counts a request that cannot be decoded, and finishes the call with INTERNAL.
  *
  * @param name The name of the expected message type, for the status message.
  */
-void etcd_refuse_malformed(struct rp_rpc *rpc, struct rp_grpc_call *call, const char *name);
+void rp_rpc_refuse_malformed(struct rp_rpc *rpc, struct rp_grpc_call *call, const char *name);
 
 /** Returns the gRPC status code that etcd uses for an error of the store. */
-int etcd_kv_code(enum rp_kv_error error);
+int rp_rpc_kv_code(enum rp_kv_error error);
 
 /** Returns a response header with this node's ids and term, and with the given revision. */
-Etcdserverpb__ResponseHeader etcd_header(const struct rp_rpc *rpc, int64_t revision);
+Etcdserverpb__ResponseHeader rp_rpc_header(const struct rp_rpc *rpc, int64_t revision);
 
-/** Builds a response header like etcd_header(), in memory that belongs to the arena `a`. */
-Etcdserverpb__ResponseHeader *etcd_header_in(
-	struct etcd_arena *a, const struct rp_rpc *rpc, int64_t revision);
+/** Builds a response header like rp_rpc_header(), in memory that belongs to the arena `a`. */
+Etcdserverpb__ResponseHeader *rp_rpc_header_new(
+	struct rp_arena *a, const struct rp_rpc *rpc, int64_t revision);
 
 /** Converts a protobuf bytes field to a span, without copying the bytes. */
-static inline struct rp_span etcd_span(ProtobufCBinaryData b)
+static inline struct rp_span rp_rpc_span(ProtobufCBinaryData b)
 {
 	return (struct rp_span){.data = b.data, .length = b.len};
 }
 
 /** Converts a span to a protobuf bytes field, without copying the bytes. */
-static inline ProtobufCBinaryData etcd_bytes(struct rp_span s)
+static inline ProtobufCBinaryData rp_rpc_bytes(struct rp_span s)
 {
 	return (ProtobufCBinaryData){.data = (uint8_t *)s.data, .len = s.length};
 }
