@@ -3,12 +3,12 @@
 
 #include "auth_priv.h"
 
-bool etcd_policy_limits(const struct rp_auth *auth)
+bool rp_auth_policy_is_active(const struct rp_auth *auth)
 {
 	return auth->policy && rp_policy_limits_calls(auth->policy);
 }
 
-int etcd_policy_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
+int rp_auth_check_policy(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
 {
 	enum rp_policy_verdict v = RP_POLICY_ALLOWED;
@@ -51,7 +51,7 @@ bool rp_auth_is_enabled(const struct rp_auth *auth)
 	return auth->enabled;
 }
 
-static int etcd_auth_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
+static int check_roles(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
 {
 	struct auth_user *u;
@@ -67,7 +67,7 @@ static int etcd_auth_check(struct rp_auth *auth, enum rp_etcd_access access, str
 	return RP_GRPC_PERMISSION_DENIED;
 }
 
-int etcd_auth_require(
+int rp_auth_check_user(
 	struct rp_auth *auth, const struct rp_etcd_caller *caller, bool root, const char **message)
 {
 	struct auth_user *u;
@@ -87,15 +87,15 @@ int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call,
 	struct rp_etcd_login *login, const char **message)
 {
 	struct rp_etcd_caller caller =
-		login ? etcd_login_caller(auth, call, login) : etcd_caller_of(auth, call);
-	int code = etcd_auth_require(auth, &caller, true, message);
+		login ? rp_auth_login_caller(auth, call, login) : rp_auth_identify(auth, call);
+	int code = rp_auth_check_user(auth, &caller, true, message);
 	struct rp_arena arena = {0};
 
 	if (code != RP_GRPC_OK)
 		auth_log_refusal(auth, "Admin call refused",
 			auth_log_actor(&arena, call, caller.user), *message);
 	else if (login)
-		etcd_login_save(auth, &caller, login);
+		rp_auth_login_save(auth, &caller, login);
 	rp_arena_free(&arena);
 	return code;
 }
@@ -113,45 +113,45 @@ static void lease_check_key(void *ctx, struct rp_span key)
 	struct lease_check *l = ctx;
 
 	if (l->code == RP_GRPC_OK)
-		l->code = etcd_auth_check(
+		l->code = check_roles(
 			l->auth, l->access, key, (struct rp_span){0}, l->caller, l->message);
 	if (l->code == RP_GRPC_OK)
-		l->code = etcd_policy_check(
+		l->code = rp_auth_check_policy(
 			l->auth, l->access, key, (struct rp_span){0}, l->caller, l->message);
 }
 
-int etcd_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_t lease,
+int rp_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_t lease,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	struct lease_check l = {
 		.auth = auth, .caller = caller, .access = access, .message = message};
 
-	if ((auth->enabled || etcd_policy_limits(auth)) && lease != 0)
+	if ((auth->enabled || rp_auth_policy_is_active(auth)) && lease != 0)
 		rp_kv_lease_keys(auth->rpc->kv, lease, lease_check_key, &l);
 	return l.code;
 }
 
-int etcd_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
+int rp_auth_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
 {
-	int code = etcd_auth_check(auth, access, key, end, caller, message);
+	int code = check_roles(auth, access, key, end, caller, message);
 
 	if (code == RP_GRPC_OK)
-		code = etcd_policy_check(auth, access, key, end, caller, message);
+		code = rp_auth_check_policy(auth, access, key, end, caller, message);
 	if (code != RP_GRPC_OK || !auth->rpc->backend->check)
 		return code;
 	return auth->rpc->backend->check(
 		auth->rpc->backend->ctx, access, key, end, caller, message);
 }
 
-int etcd_check_consumer(struct rp_auth *auth, struct rp_span key,
+int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	struct rp_span none = {0};
-	int code = etcd_check(auth, RP_ETCD_READ, key, none, caller, message);
+	int code = rp_auth_check(auth, RP_ETCD_READ, key, none, caller, message);
 
 	return code != RP_GRPC_OK ? code
-				  : etcd_check(auth, RP_ETCD_WRITE, key, none, caller, message);
+				  : rp_auth_check(auth, RP_ETCD_WRITE, key, none, caller, message);
 }
 
 /* The leases whose keys a txn has checked. A lease can have many keys, so it is checked once. */
@@ -167,7 +167,7 @@ static int check_lease(struct rp_auth *auth, int64_t lease, struct checked_lease
 		return RP_GRPC_OK;
 	rp_hmap_add(&leases->ids, rp_arena_alloc(&leases->arena, sizeof(struct rp_hmap_node)),
 		(uint64_t)lease);
-	return etcd_auth_check_lease(auth, RP_ETCD_WRITE, lease, caller, message);
+	return rp_auth_check_lease(auth, RP_ETCD_WRITE, lease, caller, message);
 }
 
 static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct checked_leases *leases,
@@ -183,19 +183,21 @@ static int check_op(struct rp_auth *auth, const struct rp_kv_op *op, struct chec
 	case RP_KV_OP_NONE:
 		break;
 	case RP_KV_OP_RANGE:
-		return etcd_check(
+		return rp_auth_check(
 			auth, RP_ETCD_READ, op->range.key, op->range.end, caller, message);
 	case RP_KV_OP_PUT:
-		code = etcd_check(auth, RP_ETCD_WRITE, op->put.key, none, caller, message);
+		code = rp_auth_check(auth, RP_ETCD_WRITE, op->put.key, none, caller, message);
 		if (code == RP_GRPC_OK)
 			code = check_lease(auth, op->put.lease, leases, caller, message);
 		if (code == RP_GRPC_OK && op->put.prev_kv)
-			code = etcd_check(auth, RP_ETCD_READ, op->put.key, none, caller, message);
+			code = rp_auth_check(
+				auth, RP_ETCD_READ, op->put.key, none, caller, message);
 		return code;
 	case RP_KV_OP_DELETE:
-		code = etcd_check(auth, RP_ETCD_WRITE, op->del.key, op->del.end, caller, message);
+		code = rp_auth_check(
+			auth, RP_ETCD_WRITE, op->del.key, op->del.end, caller, message);
 		if (code == RP_GRPC_OK && op->del.prev_kv)
-			code = etcd_check(
+			code = rp_auth_check(
 				auth, RP_ETCD_READ, op->del.key, op->del.end, caller, message);
 		return code;
 	case RP_KV_OP_TXN:
@@ -213,7 +215,7 @@ static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct che
 	if (code != RP_GRPC_OK)
 		*message = "etcdserver: invalid auth token";
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->compare_count; i++)
-		code = etcd_check(auth, RP_ETCD_READ, t->compares[i].key, t->compares[i].end,
+		code = rp_auth_check(auth, RP_ETCD_READ, t->compares[i].key, t->compares[i].end,
 			caller, message);
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->success_count; i++)
 		code = check_op(auth, &t->success[i], leases, caller, message);
@@ -222,7 +224,7 @@ static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct che
 	return code;
 }
 
-int etcd_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
+int rp_auth_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	struct checked_leases leases = {0};

@@ -60,7 +60,7 @@ struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), v
 	auth->recheck_ctx = ctx;
 	rp_list_init(&auth->by_use);
 	auth->hasher = auth_hasher_new();
-	auth_state_init(auth, auth_tokens_clear);
+	auth_store_init(auth, auth_tokens_clear);
 	if (rpc->config.token == RP_ETCD_TOKEN_SIMPLE)
 		return auth;
 	auth->jwt = auth_jwt_new(&rpc->config);
@@ -93,7 +93,7 @@ int rp_auth_enforce(struct rp_auth *auth, const char *root_password)
 		auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_COST);
 	if (!hash)
 		return -EIO;
-	auth_state_require(auth, hash);
+	auth_store_enforce(auth, hash);
 	free(hash);
 	return 1;
 }
@@ -102,7 +102,7 @@ bool rp_auth_run(struct rp_auth *auth)
 {
 	bool busy = auth_hasher_run(auth->hasher);
 
-	auth_tokens_run(auth);
+	auth_tokens_expire(auth);
 	if (auth->recheck_due) {
 		auth->recheck_due = false;
 		auth->recheck(auth->recheck_ctx);
@@ -117,7 +117,7 @@ void rp_auth_destroy(struct rp_auth *auth)
 	auth_hasher_free(auth->hasher);
 	auth_tokens_clear(auth);
 	rp_hmap_free(&auth->tokens);
-	auth_state_free(auth);
+	auth_store_free(auth);
 	auth_jwt_free(auth->jwt);
 	free(auth);
 }

@@ -7,8 +7,8 @@
  * This module keeps the users, roles and tokens, and serves the etcd Auth service. The other
  * services use the module in two steps:
  *
- *   1. etcd_caller_of() identifies the caller by token or by client certificate.
- *   2. etcd_check() or a related function decides whether the caller may access a key.
+ *   1. rp_auth_identify() identifies the caller by token or by client certificate.
+ *   2. rp_auth_check() or a related function decides whether the caller may access a key.
  *
  * A check combines the permissions of the caller's roles, which apply only while authentication is
  * enabled, with the prefix policy of the configuration, which always applies. Every check returns
@@ -69,7 +69,7 @@ int rp_auth_enforce(struct rp_auth *auth, const char *root_password);
 void rp_auth_set_policy(struct rp_auth *auth, const struct rp_policy *policy);
 
 /** Returns true if the prefix policy can refuse a call. */
-bool etcd_policy_limits(const struct rp_auth *auth);
+bool rp_auth_policy_is_active(const struct rp_auth *auth);
 
 /** Returns the number of tokens that this node currently keeps. */
 uint32_t rp_auth_token_count(const struct rp_auth *auth);
@@ -93,17 +93,17 @@ void rp_auth_export(const struct rp_auth *auth,
  *
  * @return The caller. An invalid token is recorded in `auth_code`, and every later check fails.
  */
-struct rp_etcd_caller etcd_caller_of(struct rp_auth *auth, struct rp_grpc_call *call);
+struct rp_etcd_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call *call);
 
 /** Returns a non-zero hash of the caller's user name, or 0 for an anonymous caller. */
-uint64_t etcd_user_of(const struct rp_etcd_caller *caller);
+uint64_t rp_auth_user_hash(const struct rp_etcd_caller *caller);
 
 /**
  * Records the user of a stream. Call this function only after `caller` has passed a check.
  *
  * @param login Stays unchanged if the caller is anonymous.
  */
-void etcd_login_save(
+void rp_auth_login_save(
 	struct rp_auth *auth, const struct rp_etcd_caller *caller, struct rp_etcd_login *login);
 
 /**
@@ -112,7 +112,7 @@ void etcd_login_save(
  * @return The caller, which borrows the user name from `login`. The caller is unauthenticated if
  *   the user has been deleted or has a new password.
  */
-struct rp_etcd_caller etcd_login_caller(
+struct rp_etcd_caller rp_auth_login_caller(
 	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_etcd_login *login);
 
 /**
@@ -120,19 +120,19 @@ struct rp_etcd_caller etcd_login_caller(
  *
  * @param key,end A range in etcd's notation; an empty `end` means the single key.
  */
-int etcd_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
+int rp_auth_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message);
 
-/** Checks access like etcd_check(), but against the prefix policy only. */
-int etcd_policy_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
+/** Checks access like rp_auth_check(), but against the prefix policy only. */
+int rp_auth_check_policy(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message);
 
 /** Checks every compare and operation in both branches of a txn, including nested txns. */
-int etcd_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
+int rp_auth_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
 	const struct rp_etcd_caller *caller, const char **message);
 
 /** Checks that the caller may consume with a consumer key, which needs read and write access. */
-int etcd_check_consumer(struct rp_auth *auth, struct rp_span key,
+int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
 	const struct rp_etcd_caller *caller, const char **message);
 
 /**
@@ -140,7 +140,7 @@ int etcd_check_consumer(struct rp_auth *auth, struct rp_span key,
  *
  * @param lease The lease id. The check passes for 0 and for a lease without keys.
  */
-int etcd_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_t lease,
+int rp_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_t lease,
 	const struct rp_etcd_caller *caller, const char **message);
 
 /**
@@ -148,7 +148,7 @@ int etcd_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int6
  *
  * @param root If true, the user must also have the role root.
  */
-int etcd_auth_require(
+int rp_auth_check_user(
 	struct rp_auth *auth, const struct rp_etcd_caller *caller, bool root, const char **message);
 
 /**

@@ -114,7 +114,7 @@ static inline bool begins(struct rp_span s, const char *with)
 }
 
 /* store.c */
-void intervals_clear(struct auth_user *u);
+void auth_user_clear_intervals(struct auth_user *u);
 struct auth_user *auth_user_find(const struct rp_auth *auth, const char *name);
 struct auth_role *auth_role_find(const struct rp_auth *auth, const char *name);
 bool auth_user_has_role(const struct auth_user *u, const char *role);
@@ -122,19 +122,19 @@ bool auth_user_has_role(const struct auth_user *u, const char *role);
 bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_access access,
 	struct rp_span key, struct rp_span end);
 /** Turns auth on for good, with this bcrypt hash as root's password. Copies `hash`. */
-void auth_state_require(struct rp_auth *auth, const char *hash);
-void auth_state_init(struct rp_auth *auth, void (*on_disabled)(struct rp_auth *));
-void auth_state_free(struct rp_auth *auth);
+void auth_store_enforce(struct rp_auth *auth, const char *hash);
+void auth_store_init(struct rp_auth *auth, void (*on_disabled)(struct rp_auth *));
+void auth_store_free(struct rp_auth *auth);
 
 /* auth_token.c */
 /** A new token of the user, malloc'd; NULL when it could not be made. */
 char *auth_token_new(struct rp_auth *auth, const struct auth_user *u);
 void auth_tokens_clear(struct rp_auth *auth);
-void auth_tokens_run(struct rp_auth *auth);
+void auth_tokens_expire(struct rp_auth *auth);
 struct auth_token *auth_token_check(struct rp_auth *auth, const char *text, size_t length);
 
 /* caller.c */
-void etcd_auth_identify(
+void auth_identify_user(
 	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_etcd_caller *caller);
 
 /* auth_log.c */

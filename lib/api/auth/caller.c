@@ -12,7 +12,7 @@
 
 #define BEARER "Bearer "
 
-void etcd_auth_identify(
+void auth_identify_user(
 	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_etcd_caller *caller)
 {
 	const char *text, *cn;
@@ -48,7 +48,7 @@ void etcd_auth_identify(
 	caller->auth_revision = t->revision;
 }
 
-struct rp_etcd_caller etcd_caller_of(struct rp_auth *auth, struct rp_grpc_call *call)
+struct rp_etcd_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call *call)
 {
 	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
 	struct rp_rpc_peer_conn *peer = rp_grpc_conn_user(conn);
@@ -62,11 +62,11 @@ struct rp_etcd_caller etcd_caller_of(struct rp_auth *auth, struct rp_grpc_call *
 	}
 	/* A peer's connection is never a user, whatever name its certificate has. */
 	if (!peer || !peer->proved)
-		etcd_auth_identify(auth, call, &caller);
+		auth_identify_user(auth, call, &caller);
 	return caller;
 }
 
-uint64_t etcd_user_of(const struct rp_etcd_caller *caller)
+uint64_t rp_auth_user_hash(const struct rp_etcd_caller *caller)
 {
 	uint64_t h;
 
@@ -76,7 +76,7 @@ uint64_t etcd_user_of(const struct rp_etcd_caller *caller)
 	return h ? h : 1;
 }
 
-void etcd_login_save(
+void rp_auth_login_save(
 	struct rp_auth *auth, const struct rp_etcd_caller *caller, struct rp_etcd_login *login)
 {
 	const struct auth_user *u = caller->user ? auth_user_find(auth, caller->user) : NULL;
@@ -87,7 +87,7 @@ void etcd_login_save(
 	login->password_id = u->secret;
 }
 
-struct rp_etcd_caller etcd_login_caller(
+struct rp_etcd_caller rp_auth_login_caller(
 	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_etcd_login *login)
 {
 	struct rp_etcd_caller caller = {.loopback = rp_grpc_conn_is_local(rp_grpc_call_conn(call))};
@@ -95,7 +95,7 @@ struct rp_etcd_caller etcd_login_caller(
 
 	/* A stream from before auth was turned on may still have a client certificate. */
 	if (!auth->enabled || login->user[0] == '\0')
-		return etcd_caller_of(auth, call);
+		return rp_auth_identify(auth, call);
 	u = auth_user_find(auth, login->user);
 	if (u && u->secret == login->password_id) {
 		caller.user = login->user;

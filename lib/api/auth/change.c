@@ -150,7 +150,7 @@ struct auth_call *auth_begin(struct rp_auth *auth, struct rp_grpc_call *call,
 	c->auth = auth;
 	/* The client may be gone by the time that the change is made. */
 	if (write)
-		c->actor = auth_log_actor(&c->base.arena, call, etcd_caller_of(auth, call).user);
+		c->actor = auth_log_actor(&c->base.arena, call, rp_auth_identify(auth, call).user);
 	return c;
 }
 

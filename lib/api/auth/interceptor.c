@@ -66,7 +66,7 @@ static void etcd_admit(const struct etcd_method *m, struct rp_grpc_call *call)
 		rp_grpc_conn_identify(conn, RP_GRPC_CLIENT, NULL);
 	} else if (!rp_grpc_conn_has_user(conn)) {
 		/* A valid token or certificate identifies the connection as a side effect. */
-		etcd_auth_identify(m->ic->auth, call, &caller);
+		auth_identify_user(m->ic->auth, call, &caller);
 		if (caller.auth_code != RP_GRPC_OK)
 			rp_grpc_call_restrict(call, ANONYMOUS_REQUEST_BYTES,
 				RP_GRPC_UNAUTHENTICATED, AUTH_TEXT_BAD_TOKEN);
@@ -134,10 +134,10 @@ static bool gate_refuses(struct rp_auth *auth, struct rp_grpc_call *call, enum r
 	}
 	if (class == RP_RPC_ACCESS_ALARM)
 		root = !alarm_is_get(data, length);
-	caller = etcd_caller_of(auth, call);
+	caller = rp_auth_identify(auth, call);
 	if (class == RP_RPC_ACCESS_JOIN && caller.peer)
 		return false;
-	code = etcd_auth_require(auth, &caller, root, &message);
+	code = rp_auth_check_user(auth, &caller, root, &message);
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, code, message);
 	return code != RP_GRPC_OK;

@@ -108,7 +108,7 @@ static void user_build(struct rp_auth *auth, struct auth_user *u)
 {
 	if (u->built == auth->changes)
 		return;
-	intervals_clear(u);
+	auth_user_clear_intervals(u);
 	u->built = auth->changes;
 	u->root = auth_user_has_role(u, AUTH_ROOT);
 	for (size_t i = 0; i < u->m->n_roles; i++) {

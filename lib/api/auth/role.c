@@ -43,8 +43,8 @@ AUTH_HANDLER(role_get, AuthRoleGetRequest, auth_role_get_request, false)
 	struct auth_role *role;
 	int code;
 
-	caller = etcd_caller_of(auth, c->base.call);
-	code = etcd_auth_require(auth, &caller, true, &message);
+	caller = rp_auth_identify(auth, c->base.call);
+	code = rp_auth_check_user(auth, &caller, true, &message);
 	role = auth_role_find(auth, r->role);
 	if (code == RP_GRPC_PERMISSION_DENIED && caller_has_role(auth, &caller, r->role))
 		code = RP_GRPC_OK;

@@ -77,7 +77,7 @@ bool auth_user_has_role(const struct auth_user *u, const char *role)
 	return false;
 }
 
-void intervals_clear(struct auth_user *u)
+void auth_user_clear_intervals(struct auth_user *u)
 {
 	for (int i = 0; i < 2; i++) {
 		free(u->intervals[i].at);
@@ -89,7 +89,7 @@ void intervals_clear(struct auth_user *u)
 
 static void user_free(struct auth_user *u)
 {
-	intervals_clear(u);
+	auth_user_clear_intervals(u);
 	authpb__user__free_unpacked(u->m, NULL);
 	free(u);
 }
@@ -201,7 +201,7 @@ static void root_require(struct rp_auth *auth)
 	user_set(auth, span_of(AUTH_ROOT), required_root(auth, u ? u->m : NULL));
 }
 
-void auth_state_require(struct rp_auth *auth, const char *hash)
+void auth_store_enforce(struct rp_auth *auth, const char *hash)
 {
 	free(auth->root_hash);
 	auth->root_hash = strdup(hash);
@@ -272,7 +272,7 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	}
 }
 
-void auth_state_init(struct rp_auth *auth, void (*on_disabled)(struct rp_auth *))
+void auth_store_init(struct rp_auth *auth, void (*on_disabled)(struct rp_auth *))
 {
 	struct rp_span at = span_of(""), end;
 	struct rp_kv_record records[PAGE];
@@ -297,7 +297,7 @@ void auth_state_init(struct rp_auth *auth, void (*on_disabled)(struct rp_auth *)
 	rp_kv_hook_add(auth->rpc->kv, &auth->hook);
 }
 
-void auth_state_free(struct rp_auth *auth)
+void auth_store_free(struct rp_auth *auth)
 {
 	rp_kv_hook_remove(auth->rpc->kv, &auth->hook);
 	for (uint32_t i = 0; i < auth->user_count; i++)

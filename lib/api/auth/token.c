@@ -137,7 +137,7 @@ char *auth_token_new(struct rp_auth *auth, const struct auth_user *u)
 	return strdup(text);
 }
 
-void auth_tokens_run(struct rp_auth *auth)
+void auth_tokens_expire(struct rp_auth *auth)
 {
 	uint64_t now_ns = rp_rpc_now_ns(auth->rpc);
 

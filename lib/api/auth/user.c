@@ -148,8 +148,8 @@ AUTH_HANDLER(user_get, AuthUserGetRequest, auth_user_get_request, false)
 	struct auth_user *u;
 	int code;
 
-	caller = etcd_caller_of(auth, c->base.call);
-	code = etcd_auth_require(auth, &caller, true, &message);
+	caller = rp_auth_identify(auth, c->base.call);
+	code = rp_auth_check_user(auth, &caller, true, &message);
 	u = auth_user_find(auth, r->name);
 	/* Everybody may look at himself. */
 	if (code == RP_GRPC_PERMISSION_DENIED && caller.user && strcmp(caller.user, r->name) == 0)

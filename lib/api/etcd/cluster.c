@@ -132,7 +132,7 @@ static void member_add(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const Etcdserverpb__MemberAddRequest *r)
 {
 	const struct rp_etcd_backend *b = e->backend;
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 	Etcdserverpb__MemberAddResponse m = ETCDSERVERPB__MEMBER_ADD_RESPONSE__INIT;
 	struct rp_etcd_member member = {0};
 	const char *message = NULL;
@@ -179,7 +179,7 @@ static void on_member_remove(
 	Etcdserverpb__MemberRemoveRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__member_remove_request__descriptor, data, length);
 	Etcdserverpb__MemberRemoveResponse m = ETCDSERVERPB__MEMBER_REMOVE_RESPONSE__INIT;
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = "";
 	struct rp_arena a = {0};
 	int code = RP_GRPC_OK;
@@ -215,7 +215,7 @@ static void member_update(struct rp_etcd_service *e, struct rp_grpc_call *call,
 {
 	const struct rp_etcd_backend *b = e->backend;
 	Etcdserverpb__MemberUpdateResponse m = ETCDSERVERPB__MEMBER_UPDATE_RESPONSE__INIT;
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = "";
 	struct rp_arena a = {0};
 	int code = RP_GRPC_UNIMPLEMENTED;

@@ -115,7 +115,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 		.hash = rp_queue_hash(key->name.data, key->name.length),
 		.watched_key = key->consumer,
 		.start_revision = r->start_revision,
-		.caller = etcd_caller_of(e->auth, s->call),
+		.caller = rp_auth_identify(e->auth, s->call),
 	};
 	const char *reason = "queue: consumers are not served here";
 	struct etcd_watch *w;
@@ -127,7 +127,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 		return;
 	}
 	memcpy(open.uuid, key->uuid, sizeof(open.uuid));
-	open.user = etcd_user_of(&open.caller);
+	open.user = rp_auth_user_hash(&open.caller);
 	replace_first(e, key);
 	w = etcd_watch_new(s, id, key->name, key->consumer);
 	w->kind = ETCD_WATCH_CONSUMER;

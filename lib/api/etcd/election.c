@@ -388,11 +388,11 @@ void etcd_observers_recheck(struct rp_etcd_service *e)
 
 	rp_list_foreach_safe (n, t, &e->observers) {
 		struct etcd_observer *o = rp_list_entry(n, struct etcd_observer, link);
-		struct rp_etcd_caller caller = etcd_login_caller(e->auth, o->call, &o->login);
+		struct rp_etcd_caller caller = rp_auth_login_caller(e->auth, o->call, &o->login);
 		struct rp_grpc_call *call = o->call;
 		const char *message = NULL;
 
-		if (etcd_check(e->auth, RP_ETCD_READ, o->prefix, o->end, &caller, &message) ==
+		if (rp_auth_check(e->auth, RP_ETCD_READ, o->prefix, o->end, &caller, &message) ==
 			RP_GRPC_OK)
 			continue;
 		rp_grpc_call_set_user(call, NULL);

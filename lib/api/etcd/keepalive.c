@@ -220,10 +220,10 @@ static void keepalive_message(
 	k->id = m->id;
 	k->until_ns = rp_rpc_now_ns(e->rpc) + KEEPALIVE_MAX_NS;
 	rp_rpc_message_free(&m->base);
-	caller = etcd_caller_of(e->auth, call);
-	code = etcd_auth_require(e->auth, &caller, false, &message);
+	caller = rp_auth_identify(e->auth, call);
+	code = rp_auth_check_user(e->auth, &caller, false, &message);
 	if (code == RP_GRPC_OK)
-		code = etcd_auth_check_lease(e->auth, RP_ETCD_WRITE, k->id, &caller, &message);
+		code = rp_auth_check_lease(e->auth, RP_ETCD_WRITE, k->id, &caller, &message);
 	if (code != RP_GRPC_OK)
 		keepalive_finish(k, code, message);
 	else

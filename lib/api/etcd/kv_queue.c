@@ -74,7 +74,7 @@ int etcd_queue_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_op *op,
 		.tail = key->tail,
 		.idx = key->idx,
 		.caller = *caller,
-		.user = etcd_user_of(caller),
+		.user = rp_auth_user_hash(caller),
 	};
 	memcpy(out->uuid, key->uuid, sizeof(out->uuid));
 	if (key->kind == RP_KEY_DELIVERED_SHORT)
@@ -114,7 +114,7 @@ static int check_destination(struct rp_etcd_service *e, struct rp_span queue, st
 		*message = rp_key_reason_text(RP_KEY_REASON_NAME_LONG);
 		return RP_GRPC_INVALID_ARGUMENT;
 	}
-	return etcd_check(e->auth, RP_ETCD_WRITE, (struct rp_span){key, (size_t)length},
+	return rp_auth_check(e->auth, RP_ETCD_WRITE, (struct rp_span){key, (size_t)length},
 		(struct rp_span){0}, caller, message);
 }
 
@@ -142,7 +142,7 @@ int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_etc
 	size_t head;
 
 	if (op->type != RP_ETCD_QUEUE_PUT ||
-		!(rp_auth_is_enabled(e->auth) || etcd_policy_limits(e->auth)))
+		!(rp_auth_is_enabled(e->auth) || rp_auth_policy_is_active(e->auth)))
 		return RP_GRPC_OK;
 	/* A replay removes one head, which uncovers the next one for a later replay. */
 	for (unsigned count = 0; (head = rp_letter_head_read(value, origin)) > 0; count++) {
@@ -180,7 +180,7 @@ int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
 		fields.reply_to, (struct rp_span){(const uint8_t *)"", 0}, key, sizeof(key));
 	memcpy(end, key, length);
 	end[length - 1]++;
-	return etcd_check(e->auth, RP_ETCD_WRITE, (struct rp_span){key, length},
+	return rp_auth_check(e->auth, RP_ETCD_WRITE, (struct rp_span){key, length},
 		(struct rp_span){end, length}, caller, message);
 }
 
@@ -210,7 +210,7 @@ static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	ProtobufCMessage *request, enum etcd_call_kind kind, const struct rp_kv_op *op,
 	const struct rp_route_key *key, struct rp_span spelled)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 	struct rp_etcd_queue_op queue_op;
 	const char *message;
 	int code = etcd_queue_op_of(&queue_op, op, key, &caller, &message);

@@ -36,9 +36,9 @@ static bool write_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, 
 static bool access_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	enum rp_etcd_access access, struct rp_span key, struct rp_span end)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = NULL;
-	int code = etcd_check(e->auth, access, key, end, &caller, &message);
+	int code = rp_auth_check(e->auth, access, key, end, &caller, &message);
 
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, code, message);
@@ -47,9 +47,9 @@ static bool access_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 
 static bool lease_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, int64_t lease)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = NULL;
-	int code = etcd_auth_check_lease(e->auth, RP_ETCD_WRITE, lease, &caller, &message);
+	int code = rp_auth_check_lease(e->auth, RP_ETCD_WRITE, lease, &caller, &message);
 
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, code, message);
@@ -187,7 +187,7 @@ static void write_record(struct etcd_call *c, const struct rp_route_key *key, st
 {
 	const struct rp_etcd_backend *b = c->e->backend;
 	bool put = op.type == RP_KV_OP_PUT;
-	struct rp_etcd_caller caller = etcd_caller_of(c->e->auth, c->base.call);
+	struct rp_etcd_caller caller = rp_auth_identify(c->e->auth, c->base.call);
 	struct rp_span value = {0};
 	const char *message = NULL;
 	int code = RP_GRPC_OK;

@@ -285,7 +285,7 @@ static void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queu
 static void queue_txn(struct etcd_call *c)
 {
 	struct rp_etcd_service *e = c->e;
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, c->base.call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, c->base.call);
 	enum rp_kv_error error = guard_run(c);
 	const struct rp_kv_op *ops;
 	struct rp_route_key k;
@@ -364,7 +364,7 @@ static void txn_read_only(struct etcd_call *c, const struct rp_kv_txn *t)
 static void txn_run(struct etcd_call *c, size_t length)
 {
 	struct rp_etcd_service *e = c->e;
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, c->base.call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, c->base.call);
 	struct rp_kv_txn *t =
 		etcd_txn_of(&c->base.arena, (const Etcdserverpb__TxnRequest *)c->base.request);
 	enum rp_kv_error error = rp_kv_txn_check(t, rp_kv_txn_ops_max(e->kv));
@@ -380,7 +380,7 @@ static void txn_run(struct etcd_call *c, size_t length)
 	} else if (length > e->rpc->config.request_bytes_max && !read_only) {
 		rp_call_fail(
 			&c->base, RP_GRPC_INVALID_ARGUMENT, "etcdserver: request is too large");
-	} else if ((code = etcd_check_txn(e->auth, t, &caller, &message)) != RP_GRPC_OK) {
+	} else if ((code = rp_auth_check_txn(e->auth, t, &caller, &message)) != RP_GRPC_OK) {
 		rp_call_fail(&c->base, code, message);
 	} else if ((message = etcd_broadcast_txn_refusal(e->backend, t))) {
 		rp_call_fail(&c->base, RP_GRPC_FAILED_PRECONDITION, message);
@@ -411,8 +411,8 @@ static bool txn_needs_login(struct rp_etcd_service *e, struct rp_grpc_call *call
 
 	if (length == 0 || rp_grpc_conn_has_user(rp_grpc_call_conn(call)))
 		return false;
-	caller = etcd_caller_of(e->auth, call);
-	code = etcd_auth_require(e->auth, &caller, false, &message);
+	caller = rp_auth_identify(e->auth, call);
+	code = rp_auth_check_user(e->auth, &caller, false, &message);
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, code, message);
 	return code != RP_GRPC_OK;

@@ -85,9 +85,9 @@ const struct rp_grpc_call_ops etcd_lease_grant_ops = {
 static int lease_access(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	enum rp_etcd_access access, int64_t id, const char **message)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 
-	return etcd_auth_check_lease(e->auth, access, id, &caller, message);
+	return rp_auth_check_lease(e->auth, access, id, &caller, message);
 }
 
 /* ---- LeaseRevoke ---- */

@@ -79,20 +79,20 @@ static bool service_refused(struct rp_etcd_service *e, struct rp_grpc_call *call
 bool etcd_contest_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	struct rp_span prefix, struct rp_etcd_login *login)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = NULL;
 	struct rp_arena a = {0};
 	int code;
 
 	if (service_refused(e, call))
 		return true;
-	code = etcd_check(
+	code = rp_auth_check(
 		e->auth, RP_ETCD_READ, prefix, etcd_contest_end(&a, prefix), &caller, &message);
 	rp_arena_free(&a);
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
 	else if (login)
-		etcd_login_save(e->auth, &caller, login);
+		rp_auth_login_save(e->auth, &caller, login);
 	return code != RP_GRPC_OK;
 }
 
@@ -103,7 +103,7 @@ bool etcd_contest_write_refused(
 	bool put = op->type == RP_KV_OP_PUT;
 	struct rp_span key = put ? op->put.key : op->del.key;
 	enum rp_kv_error error = rp_kv_txn_check(txn, rp_kv_txn_ops_max(e->kv));
-	struct rp_etcd_caller caller = etcd_caller_of(e->auth, call);
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = NULL;
 	struct rp_route_key parsed;
 
@@ -116,7 +116,7 @@ bool etcd_contest_write_refused(
 		message = "etcdserver: request is too large";
 	else if (parsed.kind != RP_KEY_ORDINARY)
 		message = "queue key: locks and elections have no place under /q/ and /queue/";
-	else if (etcd_check_txn(e->auth, txn, &caller, &message) == RP_GRPC_OK)
+	else if (rp_auth_check_txn(e->auth, txn, &caller, &message) == RP_GRPC_OK)
 		return false;
 	rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
 	return true;
@@ -240,16 +240,16 @@ static bool contest_holds_key(struct etcd_contest *c)
 /* Ends the call and deletes its key if the caller has lost a permission. Returns true if so. */
 static bool contest_revoked(struct etcd_contest *c)
 {
-	struct rp_etcd_caller caller = etcd_login_caller(c->e->auth, c->call, &c->login);
+	struct rp_etcd_caller caller = rp_auth_login_caller(c->e->auth, c->call, &c->login);
 	struct rp_grpc_call *call = c->call;
 	const char *message = NULL;
 	struct rp_arena a = {0};
-	int code = etcd_check(c->e->auth, RP_ETCD_READ, c->prefix, etcd_contest_end(&a, c->prefix),
-		&caller, &message);
+	int code = rp_auth_check(c->e->auth, RP_ETCD_READ, c->prefix,
+		etcd_contest_end(&a, c->prefix), &caller, &message);
 
 	rp_arena_free(&a);
 	if (code == RP_GRPC_OK)
-		code = etcd_check(
+		code = rp_auth_check(
 			c->e->auth, RP_ETCD_WRITE, c->key, (struct rp_span){0}, &caller, &message);
 	if (code == RP_GRPC_OK)
 		return false;

@@ -327,9 +327,10 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	if (!request)
 		return;
 	rp_rpc_message_free(&request->base);
-	caller = etcd_caller_of(e->auth, call);
+	caller = rp_auth_identify(e->auth, call);
 	/* All keys from the first to the last, as a Range of them. */
-	if (etcd_policy_check(e->auth, RP_ETCD_READ, zero, zero, &caller, &message) != RP_GRPC_OK) {
+	if (rp_auth_check_policy(e->auth, RP_ETCD_READ, zero, zero, &caller, &message) !=
+		RP_GRPC_OK) {
 		rp_rpc_refuse(call, RP_GRPC_PERMISSION_DENIED, message);
 		return;
 	}

@@ -333,18 +333,19 @@ static void refusal_text(char *text, size_t size, int code, const char *message)
 static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r,
 	const struct rp_route_key *key, char *text, size_t size)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(s->e->auth, s->call);
+	struct rp_etcd_caller caller = rp_auth_identify(s->e->auth, s->call);
 	const char *message = NULL;
-	int code = key->kind == RP_KEY_CONSUMER
-			   ? etcd_check_consumer(s->e->auth, rp_rpc_span(r->key), &caller, &message)
-			   : etcd_check(s->e->auth, RP_ETCD_READ, rp_rpc_span(r->key),
-				     rp_rpc_span(r->range_end), &caller, &message);
+	int code =
+		key->kind == RP_KEY_CONSUMER
+			? rp_auth_check_consumer(s->e->auth, rp_rpc_span(r->key), &caller, &message)
+			: rp_auth_check(s->e->auth, RP_ETCD_READ, rp_rpc_span(r->key),
+				  rp_rpc_span(r->range_end), &caller, &message);
 
 	if (code != RP_GRPC_OK) {
 		refusal_text(text, size, code, message);
 		return text;
 	}
-	etcd_login_save(s->e->auth, &caller, &s->login);
+	rp_auth_login_save(s->e->auth, &caller, &s->login);
 	if (r->start_revision < 0)
 		return rp_kv_error_text(RP_KV_COMPACTED);
 	if (range_empty(r))
@@ -606,9 +607,9 @@ static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 		return;
 	if (w->kind == ETCD_WATCH_KEYS) {
 		rp_kv_watcher_range(w->watcher, &key, &end);
-		code = etcd_check(w->stream->e->auth, RP_ETCD_READ, key, end, caller, &message);
+		code = rp_auth_check(w->stream->e->auth, RP_ETCD_READ, key, end, caller, &message);
 	} else {
-		code = etcd_check_consumer(w->stream->e->auth, key, caller, &message);
+		code = rp_auth_check_consumer(w->stream->e->auth, key, caller, &message);
 	}
 	if (code == RP_GRPC_OK)
 		return;
@@ -624,7 +625,7 @@ void etcd_streams_recheck(struct rp_etcd_service *e)
 
 	rp_list_foreach_safe (n, t, &e->streams) {
 		struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
-		struct rp_etcd_caller caller = etcd_login_caller(e->auth, s->call, &s->login);
+		struct rp_etcd_caller caller = rp_auth_login_caller(e->auth, s->call, &s->login);
 
 		rp_hmap_each(&s->watches, watch_recheck, &caller);
 	}

@@ -254,7 +254,7 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 {
 	struct etcd_process *p = s->s.p;
 	struct rp_span queue = {(const uint8_t *)j->queue, strlen(j->queue)};
-	struct rp_etcd_caller caller = etcd_caller_of(p->auth, s->s.call);
+	struct rp_etcd_caller caller = rp_auth_identify(p->auth, s->s.call);
 	const char *message = job_fault(j);
 	struct rp_span value;
 	char *json;

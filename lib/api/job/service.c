@@ -72,7 +72,7 @@ void etcd_process_recheck(struct etcd_process *p)
 
 	rp_list_foreach_safe (n, t, &p->streams) {
 		struct process_stream *s = rp_list_entry(n, struct process_stream, link);
-		struct rp_etcd_caller caller = etcd_login_caller(p->auth, s->call, &s->login);
+		struct rp_etcd_caller caller = rp_auth_login_caller(p->auth, s->call, &s->login);
 
 		s->ops->recheck(s, &caller);
 	}

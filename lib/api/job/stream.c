@@ -152,14 +152,14 @@ int process_check(struct process_stream *s, const struct rp_etcd_caller *caller,
 
 	if (worker) {
 		key.length = (size_t)rp_route_key_consumer(queue, worker, bytes, sizeof(bytes));
-		code = etcd_check_consumer(s->p->auth, key, caller, message);
+		code = rp_auth_check_consumer(s->p->auth, key, caller, message);
 	} else {
 		key.length = (size_t)rp_route_key_produce(queue, run, bytes, sizeof(bytes));
-		code = etcd_check(
+		code = rp_auth_check(
 			s->p->auth, RP_ETCD_WRITE, key, (struct rp_span){0}, caller, message);
 	}
 	if (code == RP_GRPC_OK)
-		etcd_login_save(s->p->auth, caller, &s->login);
+		rp_auth_login_save(s->p->auth, caller, &s->login);
 	return code;
 }
 

@@ -378,7 +378,7 @@ static int say_give(struct work_stream *s, const struct work_say *x, uint64_t to
 		.hash = s->hash,
 		.value = {x->value, x->length},
 		.idx = x->idx,
-		.caller = etcd_login_caller(p->auth, s->s.call, &s->s.login),
+		.caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login),
 	};
 	struct rp_etcd_job_output output = {
 		.queue = s->queue,
@@ -390,7 +390,7 @@ static int say_give(struct work_stream *s, const struct work_say *x, uint64_t to
 	};
 
 	memcpy(op.uuid, s->uuid, sizeof(op.uuid));
-	op.user = etcd_user_of(&op.caller);
+	op.user = rp_auth_user_hash(&op.caller);
 	memcpy(output.uuid, s->uuid, sizeof(output.uuid));
 	if (x->kind == SAY_OUTPUT || x->kind == SAY_END)
 		return b->job_output(b->ctx, &output, token);
@@ -592,14 +592,14 @@ static void work_open(struct work_stream *s)
 		.name = s->queue,
 		.hash = s->hash,
 		.start_revision = s->resume ? 1 : 0,
-		.caller = etcd_login_caller(p->auth, s->s.call, &s->s.login),
+		.caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login),
 	};
 	const char *reason = "queue: consumers are not served here";
 	char uuid[RP_UUID_TEXT_BYTES + 1];
 	int64_t revision;
 
 	memcpy(open.uuid, s->uuid, sizeof(open.uuid));
-	open.user = etcd_user_of(&open.caller);
+	open.user = rp_auth_user_hash(&open.caller);
 	rp_hmap_add(&p->works, &s->node, RP_ETCD_PROCESS_FLAG | ++p->handle_last);
 	s->hooked = true;
 	p->rpc->stats.workers++;
@@ -637,7 +637,7 @@ static void on_recorded(void *ctx, int status, const char *message, const struct
 static void record_write(struct work_stream *s, const Ringpost__V1__Register *r)
 {
 	const struct rp_etcd_backend *b = s->s.p->rpc->backend;
-	struct rp_etcd_caller caller = etcd_caller_of(s->s.p->auth, s->s.call);
+	struct rp_etcd_caller caller = rp_auth_identify(s->s.p->auth, s->s.call);
 	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_consumer(s->queue, s->uuid, text, sizeof(text));
 	struct rp_route_key key;
@@ -656,7 +656,7 @@ static void record_write(struct work_stream *s, const Ringpost__V1__Register *r)
 
 static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 {
-	struct rp_etcd_caller caller = etcd_caller_of(s->s.p->auth, s->s.call);
+	struct rp_etcd_caller caller = rp_auth_identify(s->s.p->auth, s->s.call);
 	const char *message = register_fault(s, r);
 	size_t length = strlen(r->queue);
 	int code;

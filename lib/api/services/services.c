@@ -29,7 +29,7 @@ static void recheck(void *ctx)
 {
 	struct rp_etcd *api = ctx;
 
-	if (!rp_auth_is_enabled(api->auth) && !etcd_policy_limits(api->auth))
+	if (!rp_auth_is_enabled(api->auth) && !rp_auth_policy_is_active(api->auth))
 		return;
 	rp_etcd_service_recheck(api->etcd);
 	etcd_process_recheck(api->jobs);
