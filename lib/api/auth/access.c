@@ -36,7 +36,7 @@ static int caller_user(struct rp_auth *auth, const struct rp_etcd_caller *caller
 		return RP_GRPC_INVALID_ARGUMENT;
 	}
 	if (caller->auth_revision < auth->revision) {
-		*message = AUTH_TEXT_OLD;
+		*message = AUTH_TEXT_OLD_REVISION;
 		return RP_GRPC_INVALID_ARGUMENT;
 	}
 	*user = auth_user_find(auth, caller->user);

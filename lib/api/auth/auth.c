@@ -10,37 +10,37 @@
 #include "service_priv.h"
 
 static const struct rp_rpc_method methods[] = {
-	{"/etcdserverpb.Auth/AuthEnable", RP_GRPC_UNARY, &etcd_auth_enable_ops, true,
+	{"/etcdserverpb.Auth/AuthEnable", RP_GRPC_UNARY, &auth_enable_ops, true,
 		RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/AuthDisable", RP_GRPC_UNARY, &etcd_auth_disable_ops, true,
+	{"/etcdserverpb.Auth/AuthDisable", RP_GRPC_UNARY, &auth_disable_ops, true,
 		RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/AuthStatus", RP_GRPC_UNARY, &etcd_auth_status_ops, true,
+	{"/etcdserverpb.Auth/AuthStatus", RP_GRPC_UNARY, &auth_status_ops, true,
 		RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/Authenticate", RP_GRPC_UNARY, &etcd_authenticate_ops, true,
+	{"/etcdserverpb.Auth/Authenticate", RP_GRPC_UNARY, &auth_authenticate_ops, true,
 		RP_RPC_ACCESS_ANYONE},
-	{"/etcdserverpb.Auth/UserAdd", RP_GRPC_UNARY, &etcd_user_add_ops, true, RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/UserGet", RP_GRPC_UNARY, &etcd_user_get_ops, true,
+	{"/etcdserverpb.Auth/UserAdd", RP_GRPC_UNARY, &auth_user_add_ops, true, RP_RPC_ACCESS_ROOT},
+	{"/etcdserverpb.Auth/UserGet", RP_GRPC_UNARY, &auth_user_get_ops, true,
 		RP_RPC_ACCESS_HANDLER},
-	{"/etcdserverpb.Auth/UserList", RP_GRPC_UNARY, &etcd_user_list_ops, true,
+	{"/etcdserverpb.Auth/UserList", RP_GRPC_UNARY, &auth_user_list_ops, true,
 		RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/UserDelete", RP_GRPC_UNARY, &etcd_user_delete_ops, true,
+	{"/etcdserverpb.Auth/UserDelete", RP_GRPC_UNARY, &auth_user_delete_ops, true,
 		RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/UserChangePassword", RP_GRPC_UNARY, &etcd_user_change_password_ops,
+	{"/etcdserverpb.Auth/UserChangePassword", RP_GRPC_UNARY, &auth_user_change_password_ops,
 		true, RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/UserGrantRole", RP_GRPC_UNARY, &etcd_user_grant_role_ops, true,
+	{"/etcdserverpb.Auth/UserGrantRole", RP_GRPC_UNARY, &auth_user_grant_role_ops, true,
 		RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/UserRevokeRole", RP_GRPC_UNARY, &etcd_user_revoke_role_ops, true,
+	{"/etcdserverpb.Auth/UserRevokeRole", RP_GRPC_UNARY, &auth_user_revoke_role_ops, true,
 		RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/RoleAdd", RP_GRPC_UNARY, &etcd_role_add_ops, true, RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/RoleGet", RP_GRPC_UNARY, &etcd_role_get_ops, true,
+	{"/etcdserverpb.Auth/RoleAdd", RP_GRPC_UNARY, &auth_role_add_ops, true, RP_RPC_ACCESS_ROOT},
+	{"/etcdserverpb.Auth/RoleGet", RP_GRPC_UNARY, &auth_role_get_ops, true,
 		RP_RPC_ACCESS_HANDLER},
-	{"/etcdserverpb.Auth/RoleList", RP_GRPC_UNARY, &etcd_role_list_ops, true,
+	{"/etcdserverpb.Auth/RoleList", RP_GRPC_UNARY, &auth_role_list_ops, true,
 		RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/RoleDelete", RP_GRPC_UNARY, &etcd_role_delete_ops, true,
+	{"/etcdserverpb.Auth/RoleDelete", RP_GRPC_UNARY, &auth_role_delete_ops, true,
 		RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/RoleGrantPermission", RP_GRPC_UNARY, &etcd_role_grant_permission_ops,
+	{"/etcdserverpb.Auth/RoleGrantPermission", RP_GRPC_UNARY, &auth_role_grant_permission_ops,
 		true, RP_RPC_ACCESS_ROOT},
-	{"/etcdserverpb.Auth/RoleRevokePermission", RP_GRPC_UNARY, &etcd_role_revoke_permission_ops,
+	{"/etcdserverpb.Auth/RoleRevokePermission", RP_GRPC_UNARY, &auth_role_revoke_permission_ops,
 		true, RP_RPC_ACCESS_ROOT},
 };
 
@@ -90,7 +90,7 @@ int rp_auth_enforce(struct rp_auth *auth, const char *root_password)
 	if (auth->root_hash && auth_hash_matches(root_password, auth->root_hash))
 		return 0;
 	hash = auth_hash_make(root_password,
-		auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_COST);
+		auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_BCRYPT_COST);
 	if (!hash)
 		return -EIO;
 	auth_store_enforce(auth, hash);

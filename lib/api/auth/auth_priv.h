@@ -29,13 +29,13 @@ typedef struct Authpb__User Authpb__User;
 #define AUTH_PREFIX_BYTES (RP_KV_HIDDEN_PREFIX_BYTES + 5)
 #define AUTH_ROOT "root"
 #define AUTH_TOKENS_MAX 65536u
-#define AUTH_COST 10
+#define AUTH_BCRYPT_COST 10
 #define AUTH_TOKEN_TTL_NS (300 * RP_NS_PER_S)
 
 #define AUTH_TEXT_USER_EMPTY "etcdserver: user name is empty"
 #define AUTH_TEXT_DENIED "etcdserver: permission denied"
 #define AUTH_TEXT_BAD_TOKEN "etcdserver: invalid auth token"
-#define AUTH_TEXT_OLD "etcdserver: revision of auth store is old"
+#define AUTH_TEXT_OLD_REVISION "etcdserver: revision of auth store is old"
 
 /** Keys of one kind of access, sorted, not touching. `end` empty: to the end of all keys. */
 struct auth_interval {
@@ -48,9 +48,9 @@ struct auth_intervals {
 };
 
 struct auth_user {
-	Authpb__User *m; /**< take */
-	uint64_t secret; /**< changes with the password: tokens from before are void */
-	uint64_t built;	 /**< state.changes when the intervals were made; 0 = never */
+	Authpb__User *m;      /**< take */
+	uint64_t password_id; /**< changes with the password: tokens from before are void */
+	uint64_t built;	      /**< state.changes when the intervals were made; 0 = never */
 	bool root;
 	struct auth_intervals intervals[2]; /**< by enum rp_etcd_access */
 	struct rp_arena arena;		    /**< of the intervals' keys */
@@ -63,10 +63,10 @@ struct auth_role {
 struct auth_token {
 	struct rp_hmap_node node; /**< by hash */
 	struct rp_list link;	  /**< on tokens, by last use */
-	uint64_t expiry_ns, secret, revision;
+	uint64_t expiry_ns, password_id, revision;
 	bool jwt; /**< does not live longer by being used */
 	uint32_t length;
-	char *user; /**< behind the text */
+	char *user; /**< span_skip the text */
 	char text[];
 };
 
@@ -106,7 +106,7 @@ static inline int span_compare(struct rp_span a, struct rp_span b)
 	return c != 0 ? c : (a.length > b.length) - (a.length < b.length);
 }
 
-static inline bool begins(struct rp_span s, const char *with)
+static inline bool span_starts_with(struct rp_span s, const char *with)
 {
 	size_t n = strlen(with);
 

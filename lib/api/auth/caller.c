@@ -84,7 +84,7 @@ void rp_auth_login_save(
 	if (!u || caller->user == login->user)
 		return;
 	snprintf(login->user, sizeof(login->user), "%s", caller->user);
-	login->password_id = u->secret;
+	login->password_id = u->password_id;
 }
 
 struct rp_etcd_caller rp_auth_login_caller(
@@ -97,7 +97,7 @@ struct rp_etcd_caller rp_auth_login_caller(
 	if (!auth->enabled || login->user[0] == '\0')
 		return rp_auth_identify(auth, call);
 	u = auth_user_find(auth, login->user);
-	if (u && u->secret == login->password_id) {
+	if (u && u->password_id == login->password_id) {
 		caller.user = login->user;
 		caller.auth_revision = auth->revision;
 	} else {

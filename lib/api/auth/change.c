@@ -118,7 +118,7 @@ void auth_refuse(struct auth_call *c, const char *text)
 {
 	bool argument = strcmp(text, AUTH_TEXT_USER_EMPTY) == 0 ||
 			strcmp(text, AUTH_TEXT_ROLE_EMPTY) == 0 ||
-			strcmp(text, AUTH_TEXT_PERMISSION_NONE) == 0 ||
+			strcmp(text, AUTH_TEXT_PERMISSION_MISSING) == 0 ||
 			strcmp(text, AUTH_TEXT_MANAGEMENT) == 0 ||
 			strcmp(text, AUTH_TEXT_FAILED) == 0;
 
@@ -135,7 +135,7 @@ static bool call_withdraw(struct rp_call *base)
 static const struct rp_call_type call_type = {
 	.bytes = sizeof(struct auth_call), .withdraw = call_withdraw};
 
-struct auth_call *auth_begin(struct rp_auth *auth, struct rp_grpc_call *call,
+struct auth_call *auth_call_new(struct rp_auth *auth, struct rp_grpc_call *call,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length, bool write)
 {
 	struct auth_call *c;
@@ -154,7 +154,7 @@ struct auth_call *auth_begin(struct rp_auth *auth, struct rp_grpc_call *call,
 	return c;
 }
 
-char *auth_name_in(struct rp_arena *a, ProtobufCBinaryData name)
+char *auth_name_copy(struct rp_arena *a, ProtobufCBinaryData name)
 {
 	char *text = rp_arena_alloc(a, name.len + 1);
 

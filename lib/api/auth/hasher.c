@@ -26,7 +26,7 @@ struct hasher_share {
 	uint32_t ahead;	   /* the owner's jobs that were queued when this job was added */
 };
 
-struct hasher_job {
+struct hash_task {
 	struct rp_list link;
 	struct hasher_share caller, conn;
 	struct rp_call *call;
@@ -45,10 +45,10 @@ struct auth_hasher {
 	pthread_cond_t wake;
 	struct rp_list todo, done; /* under the mutex */
 	uint64_t clock;		   /* under the mutex */
-	bool ending;		   /* under the mutex */
+	bool stopping;		   /* under the mutex */
 };
 
-static void job_hash(struct hasher_job *j)
+static void task_hash(struct hash_task *j)
 {
 	struct crypt_data *data = calloc(1, sizeof(*data));
 	char setting[CRYPT_GENSALT_OUTPUT_SIZE], salt[SALT_BYTES];
@@ -74,19 +74,19 @@ static void job_hash(struct hasher_job *j)
 	free(data);
 }
 
-static struct hasher_job *job_of(struct rp_list *n)
+static struct hash_task *task_of(struct rp_list *n)
 {
-	return rp_list_entry(n, struct hasher_job, link);
+	return rp_list_entry(n, struct hash_task, link);
 }
 
 /* Removes and returns the job whose turn it is. The mutex is held, and the queue is not empty. */
-static struct hasher_job *queue_take(struct auth_hasher *h)
+static struct hash_task *queue_pop(struct auth_hasher *h)
 {
-	struct hasher_job *next = job_of(h->todo.next);
+	struct hash_task *next = task_of(h->todo.next);
 	struct rp_list *n;
 
 	rp_list_foreach (n, &h->todo) {
-		struct hasher_job *j = job_of(n);
+		struct hash_task *j = task_of(n);
 
 		if (j->caller.served < next->caller.served ||
 			(j->caller.served == next->caller.served &&
@@ -96,10 +96,10 @@ static struct hasher_job *queue_take(struct auth_hasher *h)
 	rp_list_unlink(&next->link);
 	h->clock++;
 	rp_list_foreach (n, &h->todo) {
-		if (job_of(n)->caller.owner == next->caller.owner)
-			job_of(n)->caller.served = h->clock;
-		if (job_of(n)->conn.owner == next->conn.owner)
-			job_of(n)->conn.served = h->clock;
+		if (task_of(n)->caller.owner == next->caller.owner)
+			task_of(n)->caller.served = h->clock;
+		if (task_of(n)->conn.owner == next->conn.owner)
+			task_of(n)->conn.served = h->clock;
 	}
 	return next;
 }
@@ -113,31 +113,31 @@ static void share_follow(struct hasher_share *share, const struct hasher_share *
 }
 
 /* Appends a job to the queue. The mutex is held. */
-static void queue_add(struct auth_hasher *h, struct hasher_job *j)
+static void queue_add(struct auth_hasher *h, struct hash_task *j)
 {
 	struct rp_list *n;
 
 	j->caller.served = j->conn.served = ++h->clock;
 	rp_list_foreach (n, &h->todo) {
-		share_follow(&j->caller, &job_of(n)->caller);
-		share_follow(&j->conn, &job_of(n)->conn);
+		share_follow(&j->caller, &task_of(n)->caller);
+		share_follow(&j->conn, &task_of(n)->conn);
 	}
 	rp_list_push_back(&h->todo, &j->link);
 }
 
 /* Removes and returns the job that a full queue loses. The mutex is held. */
-static struct hasher_job *queue_drop(struct auth_hasher *h)
+static struct hash_task *queue_drop(struct auth_hasher *h)
 {
-	struct hasher_job *worst = job_of(h->todo.next);
+	struct hash_task *worst = task_of(h->todo.next);
 	struct rp_list *n;
 
 	rp_list_foreach (n, &h->todo)
-		if (job_of(n)->caller.ahead >= worst->caller.ahead)
-			worst = job_of(n);
+		if (task_of(n)->caller.ahead >= worst->caller.ahead)
+			worst = task_of(n);
 	rp_list_foreach (n, &h->todo)
-		if (job_of(n)->caller.owner == worst->caller.owner &&
-			job_of(n)->conn.ahead >= worst->conn.ahead)
-			worst = job_of(n);
+		if (task_of(n)->caller.owner == worst->caller.owner &&
+			task_of(n)->conn.ahead >= worst->conn.ahead)
+			worst = task_of(n);
 	rp_list_unlink(&worst->link);
 	return worst;
 }
@@ -149,15 +149,15 @@ static void *hasher_main(void *arg)
 	pthread_setname_np(pthread_self(), "rp-bcrypt");
 	pthread_mutex_lock(&h->mutex);
 	for (;;) {
-		struct hasher_job *j;
+		struct hash_task *j;
 
-		while (!h->ending && rp_list_empty(&h->todo))
+		while (!h->stopping && rp_list_empty(&h->todo))
 			pthread_cond_wait(&h->wake, &h->mutex);
-		if (h->ending)
+		if (h->stopping)
 			break;
-		j = queue_take(h);
+		j = queue_pop(h);
 		pthread_mutex_unlock(&h->mutex);
-		job_hash(j);
+		task_hash(j);
 		pthread_mutex_lock(&h->mutex);
 		rp_list_push_back(&h->done, &j->link);
 	}
@@ -177,7 +177,7 @@ struct auth_hasher *auth_hasher_new(void)
 	return h;
 }
 
-static void job_free(struct hasher_job *j)
+static void task_free(struct hash_task *j)
 {
 	explicit_bzero(j->password, strlen(j->password));
 	free(j);
@@ -191,27 +191,27 @@ void auth_hasher_free(struct auth_hasher *h)
 		return;
 	if (h->started) {
 		pthread_mutex_lock(&h->mutex);
-		h->ending = true;
+		h->stopping = true;
 		pthread_cond_signal(&h->wake);
 		pthread_mutex_unlock(&h->mutex);
 		pthread_join(h->thread, NULL);
 	}
 	while ((n = rp_list_pop_front(&h->todo)) || (n = rp_list_pop_front(&h->done)))
-		job_free(rp_list_entry(n, struct hasher_job, link));
+		task_free(rp_list_entry(n, struct hash_task, link));
 	pthread_cond_destroy(&h->wake);
 	pthread_mutex_destroy(&h->mutex);
 	free(h);
 }
 
 /* Queues the job of a call. Returns false if the job was dropped, and the call must be refused. */
-static bool hasher_add(struct auth_hasher *h, struct hasher_job *j)
+static bool hasher_add(struct auth_hasher *h, struct hash_task *j)
 {
 	struct rp_call *c = j->call;
-	struct hasher_job *dropped = NULL;
+	struct hash_task *dropped = NULL;
 	bool queued;
 
 	if (!h->started && pthread_create(&h->thread, NULL, hasher_main, h) != 0) {
-		job_free(j);
+		task_free(j);
 		return false;
 	}
 	h->started = true;
@@ -220,7 +220,7 @@ static bool hasher_add(struct auth_hasher *h, struct hasher_job *j)
 	rp_grpc_call_charge(c->call, (ssize_t)(sizeof(*j) + strlen(j->password)));
 	pthread_mutex_lock(&h->mutex);
 	queue_add(h, j);
-	if (h->count < AUTH_JOBS_MAX)
+	if (h->count < AUTH_HASHER_QUEUE_MAX)
 		h->count++;
 	else
 		dropped = queue_drop(h);
@@ -231,19 +231,19 @@ static bool hasher_add(struct auth_hasher *h, struct hasher_job *j)
 	queued = dropped != j;
 	if (queued)
 		rp_call_fail(dropped->call, RP_GRPC_RESOURCE_EXHAUSTED, AUTH_TEXT_TOO_MANY);
-	job_free(dropped);
+	task_free(dropped);
 	return queued;
 }
 
 bool auth_hasher_cancel(struct auth_hasher *h, const struct rp_call *c)
 {
-	struct hasher_job *found = NULL;
+	struct hash_task *found = NULL;
 	struct rp_list *n;
 
 	pthread_mutex_lock(&h->mutex);
 	rp_list_foreach (n, &h->todo) {
-		if (job_of(n)->call == c) {
-			found = job_of(n);
+		if (task_of(n)->call == c) {
+			found = task_of(n);
 			rp_list_unlink(n);
 			break;
 		}
@@ -252,14 +252,14 @@ bool auth_hasher_cancel(struct auth_hasher *h, const struct rp_call *c)
 	if (!found)
 		return false;
 	h->count--;
-	job_free(found);
+	task_free(found);
 	return true;
 }
 
-static struct hasher_job *job_new(const char *password, struct rp_call *c, auth_hashed_fn done)
+static struct hash_task *task_new(const char *password, struct rp_call *c, auth_hashed_fn done)
 {
 	size_t length = strlen(password);
-	struct hasher_job *j = calloc(1, sizeof(*j) + length + 1);
+	struct hash_task *j = calloc(1, sizeof(*j) + length + 1);
 
 	RP_ASSERT(j != NULL);
 	rp_list_init(&j->link);
@@ -272,7 +272,7 @@ static struct hasher_job *job_new(const char *password, struct rp_call *c, auth_
 bool auth_hasher_make(struct auth_hasher *h, const char *password, uint32_t cost, struct rp_call *c,
 	auth_hashed_fn done)
 {
-	struct hasher_job *j = job_new(password, c, done);
+	struct hash_task *j = task_new(password, c, done);
 
 	j->cost = cost;
 	return hasher_add(h, j);
@@ -281,7 +281,7 @@ bool auth_hasher_make(struct auth_hasher *h, const char *password, uint32_t cost
 bool auth_hasher_check(struct auth_hasher *h, const char *password, const char *hash,
 	struct rp_call *c, auth_hashed_fn done)
 {
-	struct hasher_job *j = job_new(password, c, done);
+	struct hash_task *j = task_new(password, c, done);
 	size_t length = strlen(hash);
 
 	memcpy(j->hash, hash, RP_MIN(length, sizeof(j->hash) - 1));
@@ -299,35 +299,35 @@ bool auth_hasher_run(struct auth_hasher *h)
 	rp_list_splice_back(&done, &h->done);
 	pthread_mutex_unlock(&h->mutex);
 	while ((n = rp_list_pop_front(&done))) {
-		struct hasher_job *j = rp_list_entry(n, struct hasher_job, link);
+		struct hash_task *j = rp_list_entry(n, struct hash_task, link);
 
 		h->count--;
 		j->done(j->call, j->hash, j->matches);
-		job_free(j);
+		task_free(j);
 	}
 	return h->count > 0;
 }
 
 char *auth_hash_make(const char *password, uint32_t cost)
 {
-	struct hasher_job *j = job_new(password, NULL, NULL);
+	struct hash_task *j = task_new(password, NULL, NULL);
 	char *hash;
 
 	j->cost = cost;
-	job_hash(j);
+	task_hash(j);
 	hash = j->hash[0] != '\0' ? strdup(j->hash) : NULL;
-	job_free(j);
+	task_free(j);
 	return hash;
 }
 
 bool auth_hash_matches(const char *password, const char *hash)
 {
-	struct hasher_job *j = job_new(password, NULL, NULL);
+	struct hash_task *j = task_new(password, NULL, NULL);
 	bool matches;
 
 	memcpy(j->hash, hash, RP_MIN(strlen(hash), sizeof(j->hash) - 1));
-	job_hash(j);
+	task_hash(j);
 	matches = j->matches;
-	job_free(j);
+	task_free(j);
 	return matches;
 }

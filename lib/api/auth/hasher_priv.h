@@ -5,7 +5,7 @@
 
 #include <api/rpc/call.h>
 
-#define AUTH_JOBS_MAX 1024u
+#define AUTH_HASHER_QUEUE_MAX 1024u
 #define AUTH_TEXT_TOO_MANY "etcdserver: too many requests"
 
 struct auth_hasher;

@@ -20,19 +20,19 @@
 #define ANONYMOUS_REQUEST_BYTES 8192
 
 /** Small requests, of Cluster and Maintenance. */
-#define ETCD_SMALL_MESSAGE_BYTES 65536u
-#define ETCD_CLIENT_VERSIONS_MAX 16
-#define ETCD_CLIENT_VERSION_BYTES 24
+#define SMALL_MESSAGE_BYTES 65536u
+#define CLIENT_VERSIONS_MAX 16
+#define CLIENT_VERSION_BYTES 24
 
 #define ALARM_ACTION 1
 
 /** Calls of clients of one version. */
-struct etcd_client {
-	char version[ETCD_CLIENT_VERSION_BYTES];
+struct client_version {
+	char version[CLIENT_VERSION_BYTES];
 	uint64_t unary, streams;
 };
 
-struct etcd_method {
+struct method {
 	struct rp_interceptor *ic;
 	const struct rp_grpc_call_ops *ops;
 	void *ctx;
@@ -45,13 +45,13 @@ struct etcd_method {
 struct rp_interceptor {
 	struct rp_auth *auth;
 	struct rp_grpc_method *registered;
-	struct etcd_method *methods;
+	struct method *methods;
 	uint32_t method_count;
 	uint32_t client_count;
-	struct etcd_client clients[ETCD_CLIENT_VERSIONS_MAX];
+	struct client_version clients[CLIENT_VERSIONS_MAX];
 };
 
-static void etcd_admit(const struct etcd_method *m, struct rp_grpc_call *call)
+static void admit(const struct method *m, struct rp_grpc_call *call)
 {
 	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
 	const struct rp_rpc_peer_conn *peer = rp_grpc_conn_user(conn);
@@ -106,7 +106,7 @@ static void reply_with_ids(struct rp_auth *auth, struct rp_grpc_call *call)
  * Refuses a client's call while the node may still lack users and roles. Peers must be able to
  * connect during that time, and Status tells an operator what the node waits for.
  */
-static bool refused_before_sync(const struct etcd_method *m, struct rp_grpc_call *call)
+static bool refused_before_sync(const struct method *m, struct rp_grpc_call *call)
 {
 	const struct rp_etcd_backend *b = m->ic->auth->rpc->backend;
 
@@ -117,8 +117,8 @@ static bool refused_before_sync(const struct etcd_method *m, struct rp_grpc_call
 	return true;
 }
 
-static bool gate_refuses(struct rp_auth *auth, struct rp_grpc_call *call, enum rp_rpc_access class,
-	const uint8_t *data, size_t length)
+static bool access_refused(struct rp_auth *auth, struct rp_grpc_call *call,
+	enum rp_rpc_access class, const uint8_t *data, size_t length)
 {
 	struct rp_etcd_caller caller;
 	const char *message = NULL;
@@ -161,27 +161,27 @@ static bool version_refused(struct rp_grpc_call *call)
 }
 
 /* The version a client says, as the label of a metric: what is not a version's is left out. */
-static void version_label(const char *text, size_t length, char out[ETCD_CLIENT_VERSION_BYTES])
+static void version_label(const char *text, size_t length, char out[CLIENT_VERSION_BYTES])
 {
 	static const char good[] = "0123456789abcdefghijklmnopqrstuvwxyz"
 				   "ABCDEFGHIJKLMNOPQRSTUVWXYZ._-+";
 	size_t n = 0;
 
-	for (size_t i = 0; i < length && n < ETCD_CLIENT_VERSION_BYTES - 1; i++)
+	for (size_t i = 0; i < length && n < CLIENT_VERSION_BYTES - 1; i++)
 		if (memchr(good, text[i], sizeof(good) - 1))
 			out[n++] = text[i];
 	out[n] = '\0';
 	if (n == 0)
-		snprintf(out, ETCD_CLIENT_VERSION_BYTES, "unknown");
+		snprintf(out, CLIENT_VERSION_BYTES, "unknown");
 }
 
-static void client_count(const struct etcd_method *m, struct rp_grpc_call *call)
+static void client_count(const struct method *m, struct rp_grpc_call *call)
 {
 	struct rp_interceptor *ic = m->ic;
 	size_t length = 0;
 	const char *text = rp_grpc_call_metadata(call, "client-api-version", &length);
-	char version[ETCD_CLIENT_VERSION_BYTES];
-	struct etcd_client *c;
+	char version[CLIENT_VERSION_BYTES];
+	struct client_version *c;
 	uint32_t i = 0;
 
 	if (m->peers_only)
@@ -190,12 +190,12 @@ static void client_count(const struct etcd_method *m, struct rp_grpc_call *call)
 	while (i < ic->client_count && strcmp(ic->clients[i].version, version) != 0)
 		i++;
 	/* Clients could say anything: what comes last is one for all. */
-	i = RP_MIN(i, (uint32_t)ETCD_CLIENT_VERSIONS_MAX - 1);
+	i = RP_MIN(i, (uint32_t)CLIENT_VERSIONS_MAX - 1);
 	c = &ic->clients[i];
 	if (i == ic->client_count) {
 		ic->client_count++;
 		memcpy(c->version, version, sizeof(version));
-		if (i == ETCD_CLIENT_VERSIONS_MAX - 1)
+		if (i == CLIENT_VERSIONS_MAX - 1)
 			snprintf(c->version, sizeof(c->version), "other");
 	}
 	if (m->kind == RP_GRPC_UNARY)
@@ -204,70 +204,69 @@ static void client_count(const struct etcd_method *m, struct rp_grpc_call *call)
 		c->streams++;
 }
 
-static void gate_on_start(struct rp_grpc_call *call, void *ctx)
+static void on_start(struct rp_grpc_call *call, void *ctx)
 {
-	const struct etcd_method *m = ctx;
+	const struct method *m = ctx;
 
 	client_count(m, call);
 	if (refused_before_sync(m, call))
 		return;
-	etcd_admit(m, call);
+	admit(m, call);
 	if (m->kind == RP_GRPC_BIDI && version_refused(call))
 		return;
 	if (m->ops->on_start)
 		m->ops->on_start(call, m->ctx);
 }
 
-static void gate_on_message(
-	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	const struct etcd_method *m = ctx;
+	const struct method *m = ctx;
 
 	if (m->kind != RP_GRPC_BIDI && version_refused(call))
 		return;
-	if (!gate_refuses(m->ic->auth, call, m->access, data, length))
+	if (!access_refused(m->ic->auth, call, m->access, data, length))
 		m->ops->on_message(call, data, length, m->ctx);
 }
 
-static void gate_on_half_close(struct rp_grpc_call *call, void *ctx)
+static void on_half_close(struct rp_grpc_call *call, void *ctx)
 {
-	const struct etcd_method *m = ctx;
+	const struct method *m = ctx;
 
 	if (m->ops->on_half_close)
 		m->ops->on_half_close(call, m->ctx);
 }
 
-static void gate_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
+static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
-	const struct etcd_method *m = ctx;
+	const struct method *m = ctx;
 
 	if (m->ops->on_cancel)
 		m->ops->on_cancel(call, why, m->ctx);
 }
 
-static void gate_on_room(struct rp_grpc_call *call, void *ctx)
+static void on_room(struct rp_grpc_call *call, void *ctx)
 {
-	const struct etcd_method *m = ctx;
+	const struct method *m = ctx;
 
 	if (m->ops->on_room)
 		m->ops->on_room(call, m->ctx);
 }
 
-static void gate_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)
+static void on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)
 {
-	const struct etcd_method *m = ctx;
+	const struct method *m = ctx;
 
 	if (m->ops->on_written)
 		m->ops->on_written(call, cookie, m->ctx);
 }
 
-static const struct rp_grpc_call_ops etcd_gate_ops = {
-	.on_start = gate_on_start,
-	.on_message = gate_on_message,
-	.on_half_close = gate_on_half_close,
-	.on_cancel = gate_on_cancel,
-	.on_room = gate_on_room,
-	.on_written = gate_on_written,
+static const struct rp_grpc_call_ops interceptor_ops = {
+	.on_start = on_start,
+	.on_message = on_message,
+	.on_half_close = on_half_close,
+	.on_cancel = on_cancel,
+	.on_room = on_room,
+	.on_written = on_written,
 };
 
 void rp_interceptor_update_limits(struct rp_interceptor *ic)
@@ -277,7 +276,7 @@ void rp_interceptor_update_limits(struct rp_interceptor *ic)
 
 	for (uint32_t i = 0; i < ic->method_count; i++)
 		ic->registered[i].message_bytes_max =
-			ic->methods[i].small ? ETCD_SMALL_MESSAGE_BYTES : large;
+			ic->methods[i].small ? SMALL_MESSAGE_BYTES : large;
 }
 
 static void service_add(struct rp_interceptor *ic, const struct rp_rpc_service *service)
@@ -286,7 +285,7 @@ static void service_add(struct rp_interceptor *ic, const struct rp_rpc_service *
 		const struct rp_rpc_method *m = &service->methods[i];
 		uint32_t at = ic->method_count++;
 
-		ic->methods[at] = (struct etcd_method){.ic = ic,
+		ic->methods[at] = (struct method){.ic = ic,
 			.ops = m->ops,
 			.ctx = service->ctx,
 			.kind = m->kind,
@@ -295,7 +294,7 @@ static void service_add(struct rp_interceptor *ic, const struct rp_rpc_service *
 			.peers_only = service->peers_only};
 		ic->registered[at] = (struct rp_grpc_method){.path = m->path,
 			.kind = m->kind,
-			.ops = &etcd_gate_ops,
+			.ops = &interceptor_ops,
 			.ctx = &ic->methods[at]};
 	}
 }
@@ -338,7 +337,7 @@ void rp_interceptor_each_client(const struct rp_interceptor *ic,
 	void (*fn)(void *ctx, const char *version, bool stream, uint64_t requests), void *ctx)
 {
 	for (uint32_t i = 0; i < ic->client_count; i++) {
-		const struct etcd_client *c = &ic->clients[i];
+		const struct client_version *c = &ic->clients[i];
 
 		if (c->unary > 0)
 			fn(ctx, c->version, false, c->unary);

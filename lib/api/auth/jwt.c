@@ -212,7 +212,7 @@ static size_t signature_make(struct auth_jwt *j, const char *text, size_t length
 	return n;
 }
 
-static bool signature_good(struct auth_jwt *j, const char *text, size_t length,
+static bool signature_is_valid(struct auth_jwt *j, const char *text, size_t length,
 	const uint8_t *signature, size_t signature_length)
 {
 	uint8_t hash[32], differ = 0;
@@ -270,7 +270,7 @@ char *auth_jwt_sign(struct auth_jwt *j, const char *user, uint64_t revision, uin
 	return token;
 }
 
-static bool claims_take(
+static bool claims_parse(
 	json_t *o, uint64_t now_s, char **user, uint64_t *revision, uint64_t *expiry_s)
 {
 	const char *name = json_string_value(json_object_get(o, "username"));
@@ -303,7 +303,7 @@ bool auth_jwt_verify(struct auth_jwt *j, const char *token, size_t length, uint6
 		return false;
 	n = url_decode(
 		signature, sizeof(signature), second + 1, length - (size_t)(second + 1 - token));
-	if (n == 0 || !signature_good(j, token, (size_t)(second - token), signature, n))
+	if (n == 0 || !signature_is_valid(j, token, (size_t)(second - token), signature, n))
 		return false;
 	/* What is signed is ours; yet another algorithm than the one meant is refused. */
 	text = calloc(1, length + 1);
@@ -315,7 +315,7 @@ bool auth_jwt_verify(struct auth_jwt *j, const char *token, size_t length, uint6
 	json_decref(o);
 	n = good ? url_decode(text, length, dot + 1, (size_t)(second - dot - 1)) : 0;
 	o = good ? json_loadb((char *)text, n, 0, NULL) : NULL;
-	good = o && claims_take(o, now_s, user, revision, expiry_s);
+	good = o && claims_parse(o, now_s, user, revision, expiry_s);
 	json_decref(o);
 	free(text);
 	return good;

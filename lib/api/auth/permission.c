@@ -10,7 +10,7 @@
 
 #include "auth_priv.h"
 
-/* The range as an interval. A single key ends behind itself. */
+/* The range as an interval. A single key ends span_skip itself. */
 static struct auth_interval interval_of(struct rp_arena *a, struct rp_span key, struct rp_span end)
 {
 	struct auth_interval v;
@@ -76,7 +76,7 @@ static struct rp_span prefix_end(struct rp_arena *a, struct rp_span prefix)
 	uint8_t *end = rp_arena_alloc(a, prefix.length);
 	size_t length = prefix.length;
 
-	/* The prefix of a queue key begins with '/', so the loop ends. */
+	/* The prefix of a queue key span_starts_with with '/', so the loop ends. */
 	memcpy(end, prefix.data, length);
 	while (end[length - 1] == 0xff)
 		length--;
@@ -92,7 +92,7 @@ static void intervals_add(
 	struct rp_span canonical, record;
 
 	interval_add(u, access, key, end);
-	if (!begins(key, "/q/") && !begins(key, "/queue/"))
+	if (!span_starts_with(key, "/q/") && !span_starts_with(key, "/queue/"))
 		return;
 	if (end.length > 0 && span_compare(end, prefix_end(&u->arena, key)) != 0)
 		return;
@@ -104,7 +104,7 @@ static void intervals_add(
 		interval_add(u, access, record, none);
 }
 
-static void user_build(struct rp_auth *auth, struct auth_user *u)
+static void user_build_intervals(struct rp_auth *auth, struct auth_user *u)
 {
 	if (u->built == auth->changes)
 		return;
@@ -137,7 +137,7 @@ bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_acce
 	uint32_t low = 0, high;
 	bool permitted = false;
 
-	user_build(auth, u);
+	user_build_intervals(auth, u);
 	if (u->root)
 		return true;
 	rp_route_rule_target(&key, &end, canonical);

@@ -17,7 +17,7 @@ AUTH_HANDLER(role_add, AuthRoleAddRequest, auth_role_add_request, true)
 	if (r->name[0] == '\0') {
 		auth_refuse(c, AUTH_TEXT_ROLE_EMPTY);
 	} else if (auth_role_find(auth, r->name)) {
-		auth_refuse(c, AUTH_TEXT_ROLE_THERE);
+		auth_refuse(c, AUTH_TEXT_ROLE_EXISTS);
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		m.name = auth_text(r->name);
@@ -51,7 +51,7 @@ AUTH_HANDLER(role_get, AuthRoleGetRequest, auth_role_get_request, false)
 	if (code != RP_GRPC_OK) {
 		rp_call_fail(&c->base, code, message);
 	} else if (!role) {
-		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
+		auth_refuse(c, AUTH_TEXT_ROLE_NOT_FOUND);
 	} else {
 		m.header =
 			rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
@@ -74,7 +74,7 @@ AUTH_HANDLER(role_list, AuthRoleListRequest, auth_role_list_request, false)
 	m.header = rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 	m.roles = rp_arena_alloc(&c->base.arena, auth->role_count * sizeof(m.roles[0]));
 	for (uint32_t i = 0; i < auth->role_count; i++)
-		m.roles[m.n_roles++] = auth_name_in(&c->base.arena, auth->roles[i]->m->name);
+		m.roles[m.n_roles++] = auth_name_copy(&c->base.arena, auth->roles[i]->m->name);
 	rp_call_reply(&c->base, &m.base);
 }
 
@@ -85,7 +85,7 @@ AUTH_HANDLER(role_delete, AuthRoleDeleteRequest, auth_role_delete_request, true)
 	if (auth->enabled && strcmp(r->role, AUTH_ROOT) == 0) {
 		auth_refuse(c, AUTH_TEXT_MANAGEMENT);
 	} else if (!auth_role_find(auth, r->role)) {
-		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
+		auth_refuse(c, AUTH_TEXT_ROLE_NOT_FOUND);
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX + auth->user_count);
 		auth_change_add(&d, "role/", rp_rpc_span(auth_text(r->role)));
@@ -179,11 +179,11 @@ AUTH_HANDLER(role_grant_permission, AuthRoleGrantPermissionRequest,
 
 	role = auth_role_find(auth, r->name);
 	if (!r->perm) {
-		auth_refuse(c, AUTH_TEXT_PERMISSION_NONE);
+		auth_refuse(c, AUTH_TEXT_PERMISSION_MISSING);
 	} else if (!permission_valid(r->perm)) {
 		auth_refuse(c, AUTH_TEXT_MANAGEMENT);
 	} else if (!role) {
-		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
+		auth_refuse(c, AUTH_TEXT_ROLE_NOT_FOUND);
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		m = *role->m;
@@ -208,7 +208,7 @@ AUTH_HANDLER(role_revoke_permission, AuthRoleRevokePermissionRequest,
 
 	role = auth_role_find(auth, r->role);
 	if (!role) {
-		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
+		auth_refuse(c, AUTH_TEXT_ROLE_NOT_FOUND);
 		return;
 	}
 	m = *role->m;

@@ -13,7 +13,7 @@
 
 /* ---- enable, disable, status ---- */
 
-AUTH_HANDLER(auth_enable, AuthEnableRequest, auth_enable_request, true)
+AUTH_HANDLER(enable, AuthEnableRequest, auth_enable_request, true)
 {
 	struct auth_user *root = auth_user_find(auth, AUTH_ROOT);
 	struct auth_change d;
@@ -37,7 +37,7 @@ AUTH_HANDLER(auth_enable, AuthEnableRequest, auth_enable_request, true)
 	}
 }
 
-AUTH_HANDLER(auth_disable, AuthDisableRequest, auth_disable_request, true)
+AUTH_HANDLER(disable, AuthDisableRequest, auth_disable_request, true)
 {
 	struct auth_change d;
 
@@ -54,7 +54,7 @@ AUTH_HANDLER(auth_disable, AuthDisableRequest, auth_disable_request, true)
 	auth_change_propose(&d, true, "disabled auth");
 }
 
-AUTH_HANDLER(auth_status, AuthStatusRequest, auth_status_request, false)
+AUTH_HANDLER(status, AuthStatusRequest, auth_status_request, false)
 {
 	Etcdserverpb__AuthStatusResponse m = ETCDSERVERPB__AUTH_STATUS_RESPONSE__INIT;
 

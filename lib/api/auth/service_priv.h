@@ -13,13 +13,13 @@
 #include "hasher_priv.h"
 
 #define AUTH_TEXT_ROLE_EMPTY "etcdserver: role name is empty"
-#define AUTH_TEXT_USER_THERE "etcdserver: user name already exists"
-#define AUTH_TEXT_USER_NONE "etcdserver: user name not found"
-#define AUTH_TEXT_ROLE_THERE "etcdserver: role name already exists"
-#define AUTH_TEXT_ROLE_NONE "etcdserver: role name not found"
+#define AUTH_TEXT_USER_EXISTS "etcdserver: user name already exists"
+#define AUTH_TEXT_USER_NOT_FOUND "etcdserver: user name not found"
+#define AUTH_TEXT_ROLE_EXISTS "etcdserver: role name already exists"
+#define AUTH_TEXT_ROLE_NOT_FOUND "etcdserver: role name not found"
 #define AUTH_TEXT_ROLE_NOT_GRANTED "etcdserver: role is not granted to the user"
 #define AUTH_TEXT_PERMISSION_NOT_GRANTED "etcdserver: permission is not granted to the role"
-#define AUTH_TEXT_PERMISSION_NONE "etcdserver: permission not given"
+#define AUTH_TEXT_PERMISSION_MISSING "etcdserver: permission not given"
 #define AUTH_TEXT_MANAGEMENT "etcdserver: invalid auth management"
 #define AUTH_TEXT_NO_ROOT "etcdserver: root user does not exist"
 #define AUTH_TEXT_NO_ROOT_ROLE "etcdserver: root user does not have root role"
@@ -52,7 +52,7 @@ struct auth_change {
 	uint32_t count, size;
 };
 
-/** `size`: writes there may be, that of the revision included. */
+/** `size`: writes found may be, that of the revision included. */
 struct auth_change auth_change_begin(struct auth_call *c, uint32_t size);
 /** A delete of that record, to be made a put; the name is copied. */
 struct rp_kv_system_op *auth_change_add(
@@ -70,12 +70,12 @@ void auth_change_none(struct auth_call *c);
 /** Answers with the text and its code. */
 void auth_refuse(struct auth_call *c, const char *text);
 /** Unpacks and makes the call; NULL: answered. `write`: it changes something. */
-struct auth_call *auth_begin(struct rp_auth *auth, struct rp_grpc_call *call,
+struct auth_call *auth_call_new(struct rp_auth *auth, struct rp_grpc_call *call,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length, bool write);
 /** The user without the role, in the call's arena. */
 Authpb__User auth_user_without(struct auth_call *c, const struct auth_user *u, const char *role);
 /** The name, terminated. */
-char *auth_name_in(struct rp_arena *a, ProtobufCBinaryData name);
+char *auth_name_copy(struct rp_arena *a, ProtobufCBinaryData name);
 
 static inline ProtobufCBinaryData auth_text(const char *text)
 {
@@ -83,8 +83,8 @@ static inline ProtobufCBinaryData auth_text(const char *text)
 }
 
 /**
- * A method: its etcd_NAME_ops, and behind the macro the body of a function of `e`, the call `c` and
- * its request `r`.
+ * A method: its etcd_NAME_ops, and span_skip the macro the body of a function of `e`, the call `c`
+ * and its request `r`.
  */
 #define AUTH_HANDLER(name, type, descriptor, write)                                        \
 	static void do_##name(                                                             \
@@ -92,20 +92,19 @@ static inline ProtobufCBinaryData auth_text(const char *text)
 	static void on_##name(                                                             \
 		struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)  \
 	{                                                                                  \
-		struct auth_call *c = auth_begin(ctx, call,                                \
+		struct auth_call *c = auth_call_new(ctx, call,                             \
 			&etcdserverpb__##descriptor##__descriptor, data, length, write);   \
                                                                                            \
 		if (c)                                                                     \
 			do_##name(ctx, c, (const void *)c->base.request);                  \
 	}                                                                                  \
-	const struct rp_grpc_call_ops etcd_##name##_ops = {                                \
+	const struct rp_grpc_call_ops auth_##name##_ops = {                                \
 		.on_message = on_##name, .on_cancel = rp_call_on_cancel};                  \
 	static void do_##name(                                                             \
 		struct rp_auth *auth, struct auth_call *c, const Etcdserverpb__##type *r)
 
-extern const struct rp_grpc_call_ops etcd_auth_enable_ops, etcd_auth_disable_ops,
-	etcd_auth_status_ops, etcd_authenticate_ops, etcd_user_add_ops, etcd_user_get_ops,
-	etcd_user_list_ops, etcd_user_delete_ops, etcd_user_change_password_ops,
-	etcd_user_grant_role_ops, etcd_user_revoke_role_ops, etcd_role_add_ops, etcd_role_get_ops,
-	etcd_role_list_ops, etcd_role_delete_ops, etcd_role_grant_permission_ops,
-	etcd_role_revoke_permission_ops;
+extern const struct rp_grpc_call_ops auth_enable_ops, auth_disable_ops, auth_status_ops,
+	auth_authenticate_ops, auth_user_add_ops, auth_user_get_ops, auth_user_list_ops,
+	auth_user_delete_ops, auth_user_change_password_ops, auth_user_grant_role_ops,
+	auth_user_revoke_role_ops, auth_role_add_ops, auth_role_get_ops, auth_role_list_ops,
+	auth_role_delete_ops, auth_role_grant_permission_ops, auth_role_revoke_permission_ops;

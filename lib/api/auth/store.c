@@ -19,7 +19,7 @@ static struct rp_span span_of(const char *text)
 
 /* ---- users and roles, sorted by name ---- */
 
-static uint32_t user_place(const struct rp_auth *auth, struct rp_span name, bool *there)
+static uint32_t user_search(const struct rp_auth *auth, struct rp_span name, bool *found)
 {
 	uint32_t low = 0, high = auth->user_count;
 
@@ -31,12 +31,12 @@ static uint32_t user_place(const struct rp_auth *auth, struct rp_span name, bool
 		else
 			high = mid;
 	}
-	*there = low < auth->user_count &&
+	*found = low < auth->user_count &&
 		 span_compare(rp_rpc_span(auth->users[low]->m->name), name) == 0;
 	return low;
 }
 
-static uint32_t role_place(const struct rp_auth *auth, struct rp_span name, bool *there)
+static uint32_t role_search(const struct rp_auth *auth, struct rp_span name, bool *found)
 {
 	uint32_t low = 0, high = auth->role_count;
 
@@ -48,25 +48,25 @@ static uint32_t role_place(const struct rp_auth *auth, struct rp_span name, bool
 		else
 			high = mid;
 	}
-	*there = low < auth->role_count &&
+	*found = low < auth->role_count &&
 		 span_compare(rp_rpc_span(auth->roles[low]->m->name), name) == 0;
 	return low;
 }
 
 struct auth_user *auth_user_find(const struct rp_auth *auth, const char *name)
 {
-	bool there;
-	uint32_t i = user_place(auth, span_of(name), &there);
+	bool found;
+	uint32_t i = user_search(auth, span_of(name), &found);
 
-	return there ? auth->users[i] : NULL;
+	return found ? auth->users[i] : NULL;
 }
 
 struct auth_role *auth_role_find(const struct rp_auth *auth, const char *name)
 {
-	bool there;
-	uint32_t i = role_place(auth, span_of(name), &there);
+	bool found;
+	uint32_t i = role_search(auth, span_of(name), &found);
 
-	return there ? auth->roles[i] : NULL;
+	return found ? auth->roles[i] : NULL;
 }
 
 bool auth_user_has_role(const struct auth_user *u, const char *role)
@@ -100,7 +100,7 @@ static void role_free(struct auth_role *r)
 	free(r);
 }
 
-static uint64_t secret_of(const Authpb__User *m)
+static uint64_t password_id_of(const Authpb__User *m)
 {
 	return rp_fnv1a(RP_FNV1A_BASIS, m->password.data, m->password.len);
 }
@@ -108,10 +108,10 @@ static uint64_t secret_of(const Authpb__User *m)
 /* `m` NULL: the user is gone. A record that does not say its own name is none. */
 static void user_set(struct rp_auth *auth, struct rp_span name, Authpb__User *m)
 {
-	bool there;
-	uint32_t i = user_place(auth, name, &there);
+	bool found;
+	uint32_t i = user_search(auth, name, &found);
 
-	if (there) {
+	if (found) {
 		user_free(auth->users[i]);
 		memmove(auth->users + i, auth->users + i + 1,
 			(auth->user_count - i - 1) * sizeof(auth->users[0]));
@@ -130,16 +130,16 @@ static void user_set(struct rp_auth *auth, struct rp_span name, Authpb__User *m)
 	auth->users[i] = calloc(1, sizeof(struct auth_user));
 	RP_ASSERT(auth->users[i] != NULL);
 	auth->users[i]->m = m;
-	auth->users[i]->secret = secret_of(m);
+	auth->users[i]->password_id = password_id_of(m);
 	auth->user_count++;
 }
 
 static void role_set(struct rp_auth *auth, struct rp_span name, Authpb__Role *m)
 {
-	bool there;
-	uint32_t i = role_place(auth, name, &there);
+	bool found;
+	uint32_t i = role_search(auth, name, &found);
 
-	if (there) {
+	if (found) {
 		role_free(auth->roles[i]);
 		memmove(auth->roles + i, auth->roles + i + 1,
 			(auth->role_count - i - 1) * sizeof(auth->roles[0]));
@@ -213,12 +213,12 @@ void auth_store_enforce(struct rp_auth *auth, const char *hash)
 
 /* ---- records ---- */
 
-static struct rp_span behind(struct rp_span s, size_t n)
+static struct rp_span span_skip(struct rp_span s, size_t n)
 {
 	return (struct rp_span){.data = s.data + n, .length = s.length - n};
 }
 
-static uint64_t number_of(struct rp_span s)
+static uint64_t parse_decimal(struct rp_span s)
 {
 	uint64_t n = 0;
 
@@ -227,10 +227,10 @@ static uint64_t number_of(struct rp_span s)
 	return n;
 }
 
-static void record_take(
+static void record_apply(
 	struct rp_auth *auth, struct rp_span key, bool deleted, struct rp_span value)
 {
-	struct rp_span what = behind(key, AUTH_PREFIX_BYTES);
+	struct rp_span what = span_skip(key, AUTH_PREFIX_BYTES);
 
 	auth->recheck_due = true;
 	if (span_compare(what, span_of("enabled")) == 0) {
@@ -238,21 +238,21 @@ static void record_take(
 		if (!auth->enabled)
 			auth->on_disabled(auth);
 	} else if (span_compare(what, span_of("revision")) == 0) {
-		auth->revision = RP_MAX(deleted ? 0 : number_of(value), (uint64_t)1);
-	} else if (begins(what, USER_PREFIX)) {
-		user_set(auth, behind(what, strlen(USER_PREFIX)),
+		auth->revision = RP_MAX(deleted ? 0 : parse_decimal(value), (uint64_t)1);
+	} else if (span_starts_with(what, USER_PREFIX)) {
+		user_set(auth, span_skip(what, strlen(USER_PREFIX)),
 			deleted ? NULL : authpb__user__unpack(NULL, value.length, value.data));
 		if (auth->root_hash && span_compare(what, span_of(USER_PREFIX AUTH_ROOT)) == 0)
 			root_require(auth);
 		auth->changes++;
-	} else if (begins(what, ROLE_PREFIX)) {
-		role_set(auth, behind(what, strlen(ROLE_PREFIX)),
+	} else if (span_starts_with(what, ROLE_PREFIX)) {
+		role_set(auth, span_skip(what, strlen(ROLE_PREFIX)),
 			deleted ? NULL : authpb__role__unpack(NULL, value.length, value.data));
 		auth->changes++;
 	}
 }
 
-static bool is_auth(struct rp_span key)
+static bool is_auth_record(struct rp_span key)
 {
 	return key.length > AUTH_PREFIX_BYTES &&
 	       memcmp(key.data, AUTH_PREFIX, AUTH_PREFIX_BYTES) == 0;
@@ -266,8 +266,8 @@ static void on_commit(void *ctx, int64_t revision, const struct rp_kv_event *eve
 	for (uint32_t i = 0; i < count; i++) {
 		struct rp_span key = rp_kv_version_key(events[i].kv);
 
-		if (is_auth(key))
-			record_take(auth, key, events[i].kv->deleted,
+		if (is_auth_record(key))
+			record_apply(auth, key, events[i].kv->deleted,
 				rp_kv_version_value(events[i].kv));
 	}
 }
@@ -289,7 +289,7 @@ void auth_store_init(struct rp_auth *auth, void (*on_disabled)(struct rp_auth *)
 	do {
 		n = rp_kv_record_page(auth->rpc->kv, at, true, end, records, PAGE);
 		for (uint32_t i = 0; i < n; i++)
-			record_take(auth, records[i].key, records[i].deleted, records[i].value);
+			record_apply(auth, records[i].key, records[i].deleted, records[i].value);
 		if (n > 0)
 			at = records[n - 1].key;
 	} while (n == PAGE);

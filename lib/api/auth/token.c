@@ -132,7 +132,7 @@ char *auth_token_new(struct rp_auth *auth, const struct auth_user *u)
 	n = snprintf(text + LETTERS, sizeof(text) - LETTERS, ".%" PRIu64,
 		(uint64_t)rp_kv_revision(auth->rpc->kv) + auth->token_last++);
 	t = token_add(auth, text, LETTERS + (size_t)n, name);
-	t->secret = u->secret;
+	t->password_id = u->password_id;
 	t->expiry_ns = rp_rpc_now_ns(auth->rpc) + ttl_ns(auth);
 	return strdup(text);
 }
@@ -184,7 +184,7 @@ struct auth_token *auth_token_check(struct rp_auth *auth, const char *text, size
 		return t;
 	/* A user that is gone or has another password: the token is of somebody else. */
 	u = auth_user_find(auth, t->user);
-	if (!u || u->secret != t->secret) {
+	if (!u || u->password_id != t->password_id) {
 		token_drop(auth, t);
 		return NULL;
 	}

@@ -11,7 +11,7 @@
 /* ---- passwords ---- */
 
 /* A hash that came from the client, base64 of what bcrypt gives; NULL when it is none. */
-static const char *hash_given(struct auth_call *c, const char *base64)
+static const char *decode_client_hash(struct auth_call *c, const char *base64)
 {
 	size_t length = strlen(base64), n = 0;
 	char *hash = rp_arena_alloc(&c->base.arena, length + 1);
@@ -24,16 +24,17 @@ static const char *hash_given(struct auth_call *c, const char *base64)
 }
 
 /* Ends in `done` with c->hash set; or in an error. */
-static void hash_then(struct auth_call *c, const char *password, const char *given,
-	auth_hashed_fn hashed, void (*go)(struct auth_call *c))
+static void hash_password(struct auth_call *c, const char *password, const char *given,
+	auth_hashed_fn hashed, void (*proceed)(struct auth_call *c))
 {
 	struct rp_auth *auth = c->auth;
-	uint32_t cost = auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_COST;
+	uint32_t cost =
+		auth->rpc->config.bcrypt_cost ? auth->rpc->config.bcrypt_cost : AUTH_BCRYPT_COST;
 
 	if (password[0] == '\0' && given[0] != '\0') {
-		c->hash = hash_given(c, given);
+		c->hash = decode_client_hash(c, given);
 		if (c->hash)
-			go(c);
+			proceed(c);
 		else
 			rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT,
 				"etcdserver: hashedPassword is not the base64 of a bcrypt hash");
@@ -43,7 +44,7 @@ static void hash_then(struct auth_call *c, const char *password, const char *giv
 }
 
 /* The call that waited for its hash, or NULL. */
-static struct auth_call *hashed_call(struct rp_call *base, const char *hash)
+static struct auth_call *store_hash(struct rp_call *base, const char *hash)
 {
 	struct auth_call *c = RP_CONTAINER_OF(base, struct auth_call, base);
 	char *copy;
@@ -68,7 +69,7 @@ static void user_add(struct auth_call *c)
 	struct auth_change d;
 
 	if (auth_user_find(c->auth, r->name)) {
-		auth_refuse(c, AUTH_TEXT_USER_THERE);
+		auth_refuse(c, AUTH_TEXT_USER_EXISTS);
 		return;
 	}
 	d = auth_change_begin(c, AUTH_CHANGES_MAX);
@@ -82,7 +83,7 @@ static void user_add(struct auth_call *c)
 
 static void user_add_hashed(struct rp_call *base, const char *hash, bool matches)
 {
-	struct auth_call *c = hashed_call(base, hash);
+	struct auth_call *c = store_hash(base, hash);
 
 	if (c)
 		user_add(c);
@@ -95,11 +96,11 @@ AUTH_HANDLER(user_add, AuthUserAddRequest, auth_user_add_request, true)
 	else if (strlen(r->name) > RP_ETCD_USER_BYTES_MAX)
 		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, AUTH_TEXT_USER_LONG);
 	else if (auth_user_find(auth, r->name))
-		auth_refuse(c, AUTH_TEXT_USER_THERE);
+		auth_refuse(c, AUTH_TEXT_USER_EXISTS);
 	else if (r->options && r->options->no_password)
 		user_add(c);
 	else
-		hash_then(c, r->password, r->hashedpassword, user_add_hashed, user_add);
+		hash_password(c, r->password, r->hashedpassword, user_add_hashed, user_add);
 }
 
 static void user_change_password(struct auth_call *c)
@@ -110,7 +111,7 @@ static void user_change_password(struct auth_call *c)
 	struct auth_change d;
 
 	if (!u) {
-		auth_refuse(c, AUTH_TEXT_USER_NONE);
+		auth_refuse(c, AUTH_TEXT_USER_NOT_FOUND);
 		return;
 	}
 	d = auth_change_begin(c, AUTH_CHANGES_MAX);
@@ -123,7 +124,7 @@ static void user_change_password(struct auth_call *c)
 
 static void password_hashed(struct rp_call *base, const char *hash, bool matches)
 {
-	struct auth_call *c = hashed_call(base, hash);
+	struct auth_call *c = store_hash(base, hash);
 
 	if (c)
 		user_change_password(c);
@@ -133,11 +134,12 @@ AUTH_HANDLER(user_change_password, AuthUserChangePasswordRequest, auth_user_chan
 	true)
 {
 	if (!auth_user_find(auth, r->name))
-		auth_refuse(c, AUTH_TEXT_USER_NONE);
+		auth_refuse(c, AUTH_TEXT_USER_NOT_FOUND);
 	else if (auth->root_hash && strcmp(r->name, AUTH_ROOT) == 0)
 		auth_refuse(c, AUTH_TEXT_ROOT_PASSWORD);
 	else
-		hash_then(c, r->password, r->hashedpassword, password_hashed, user_change_password);
+		hash_password(
+			c, r->password, r->hashedpassword, password_hashed, user_change_password);
 }
 
 AUTH_HANDLER(user_get, AuthUserGetRequest, auth_user_get_request, false)
@@ -157,7 +159,7 @@ AUTH_HANDLER(user_get, AuthUserGetRequest, auth_user_get_request, false)
 	if (code != RP_GRPC_OK) {
 		rp_call_fail(&c->base, code, message);
 	} else if (!u) {
-		auth_refuse(c, AUTH_TEXT_USER_NONE);
+		auth_refuse(c, AUTH_TEXT_USER_NOT_FOUND);
 	} else {
 		m.header =
 			rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
@@ -174,7 +176,7 @@ AUTH_HANDLER(user_list, AuthUserListRequest, auth_user_list_request, false)
 	m.header = rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 	m.users = rp_arena_alloc(&c->base.arena, auth->user_count * sizeof(m.users[0]));
 	for (uint32_t i = 0; i < auth->user_count; i++)
-		m.users[m.n_users++] = auth_name_in(&c->base.arena, auth->users[i]->m->name);
+		m.users[m.n_users++] = auth_name_copy(&c->base.arena, auth->users[i]->m->name);
 	rp_call_reply(&c->base, &m.base);
 }
 
@@ -185,7 +187,7 @@ AUTH_HANDLER(user_delete, AuthUserDeleteRequest, auth_user_delete_request, true)
 	if (auth->enabled && strcmp(r->name, AUTH_ROOT) == 0) {
 		auth_refuse(c, AUTH_TEXT_MANAGEMENT);
 	} else if (!auth_user_find(auth, r->name)) {
-		auth_refuse(c, AUTH_TEXT_USER_NONE);
+		auth_refuse(c, AUTH_TEXT_USER_NOT_FOUND);
 	} else {
 		d = auth_change_begin(c, AUTH_CHANGES_MAX);
 		auth_change_add(&d, "user/", rp_rpc_span(auth_text(r->name)));
@@ -206,9 +208,9 @@ AUTH_HANDLER(user_grant_role, AuthUserGrantRoleRequest, auth_user_grant_role_req
 
 	u = auth_user_find(auth, r->user);
 	if (!u) {
-		auth_refuse(c, AUTH_TEXT_USER_NONE);
+		auth_refuse(c, AUTH_TEXT_USER_NOT_FOUND);
 	} else if (strcmp(r->role, AUTH_ROOT) != 0 && !auth_role_find(auth, r->role)) {
-		auth_refuse(c, AUTH_TEXT_ROLE_NONE);
+		auth_refuse(c, AUTH_TEXT_ROLE_NOT_FOUND);
 	} else if (auth_user_has_role(u, r->role)) {
 		auth_change_none(c);
 	} else {
@@ -235,7 +237,7 @@ AUTH_HANDLER(user_revoke_role, AuthUserRevokeRoleRequest, auth_user_revoke_role_
 	if (auth->enabled && strcmp(r->name, AUTH_ROOT) == 0 && strcmp(r->role, AUTH_ROOT) == 0) {
 		auth_refuse(c, AUTH_TEXT_MANAGEMENT);
 	} else if (!u) {
-		auth_refuse(c, AUTH_TEXT_USER_NONE);
+		auth_refuse(c, AUTH_TEXT_USER_NOT_FOUND);
 	} else if (!auth_user_has_role(u, r->role)) {
 		auth_refuse(c, AUTH_TEXT_ROLE_NOT_GRANTED);
 	} else {
