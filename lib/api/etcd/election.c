@@ -14,7 +14,7 @@
 
 /* ---- Campaign ---- */
 
-static void campaign_won(struct etcd_contest *c)
+static void campaign_elected(struct etcd_mutex *c)
 {
 	V3electionpb__CampaignResponse m = V3ELECTIONPB__CAMPAIGN_RESPONSE__INIT;
 	V3electionpb__LeaderKey leader = V3ELECTIONPB__LEADER_KEY__INIT;
@@ -25,10 +25,10 @@ static void campaign_won(struct etcd_contest *c)
 	leader.lease = c->lease;
 	m.header = rp_rpc_header_new(&c->arena, c->e->rpc, c->header_revision);
 	m.leader = &leader;
-	etcd_contest_reply(c, &m.base);
+	etcd_mutex_reply(c, &m.base);
 }
 
-static const struct etcd_contest_ops campaign_ops = {.won = campaign_won, .proclaims = true};
+static const struct etcd_mutex_ops campaign_ops = {.acquired = campaign_elected, .proclaims = true};
 
 static void on_campaign(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
@@ -39,13 +39,13 @@ static void on_campaign(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	if (!m)
 		return;
 	e->rpc->stats.campaigns++;
-	etcd_contest_begin(
+	etcd_mutex_begin(
 		e, call, &campaign_ops, rp_rpc_span(m->name), rp_rpc_span(m->value), m->lease);
 	rp_rpc_message_free(&m->base);
 }
 
 const struct rp_grpc_call_ops etcd_campaign_ops = {
-	.on_message = on_campaign, .on_cancel = etcd_contest_on_cancel};
+	.on_message = on_campaign, .on_cancel = etcd_mutex_on_cancel};
 
 /* ---- Proclaim, Resign ---- */
 
@@ -66,7 +66,7 @@ static void leader_write(struct rp_etcd_service *e, struct rp_call *c,
 	t->compare_count = 1;
 	t->success = ops;
 	t->success_count = 1;
-	if (etcd_contest_write_refused(e, c->call, t))
+	if (etcd_mutex_write_refused(e, c->call, t))
 		rp_call_free(c);
 	else
 		e->backend->propose(e->backend->ctx, t, done, c);
@@ -183,9 +183,9 @@ static void on_leader(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 	if (!request)
 		return;
-	prefix = etcd_contest_prefix(&a, rp_rpc_span(request->name));
-	if (!etcd_contest_read_refused(e, call, prefix, NULL)) {
-		v = etcd_contest_leader(e, prefix);
+	prefix = etcd_mutex_prefix(&a, rp_rpc_span(request->name));
+	if (!etcd_mutex_read_refused(e, call, prefix, NULL)) {
+		v = etcd_mutex_owner(e, prefix);
 		if (v) {
 			leader_fill(&m, &h, &kv, v);
 			rp_rpc_reply(call, &m.base);
@@ -262,10 +262,10 @@ static void observer_send(struct etcd_observer *o, int64_t revision)
 }
 
 /* Who leads now, of the store's present. */
-static void observer_look(struct etcd_observer *o)
+static void observer_refresh(struct etcd_observer *o)
 {
 	o->seen = rp_kv_revision(o->e->kv);
-	observer_set(o, etcd_contest_leader(o->e, o->prefix));
+	observer_set(o, etcd_mutex_owner(o->e, o->prefix));
 	if (o->leader)
 		observer_send(o, o->seen);
 }
@@ -295,7 +295,7 @@ static bool observer_on_events(void *ctx, struct rp_kv_watcher *w, int64_t revis
 		if (v->mod_revision <= o->seen)
 			continue;
 		if (!o->leader || (is_leader(o, v) && v->deleted)) {
-			observer_look(o);
+			observer_refresh(o);
 		} else if (is_leader(o, v)) {
 			observer_set(o, rp_kv_version_ref((struct rp_kv_version *)v));
 			observer_send(o, v->mod_revision);
@@ -312,7 +312,7 @@ static void observer_on_compacted(void *ctx, struct rp_kv_watcher *w, int64_t co
 
 	/* It was blocked for long: from the present on, then. */
 	observer_watch(o);
-	observer_look(o);
+	observer_refresh(o);
 }
 
 static const struct rp_kv_watch_ops observer_watch_ops = {
@@ -346,19 +346,19 @@ static void on_observe(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	RP_ASSERT(o != NULL);
 	o->e = e;
 	o->call = call;
-	o->prefix = etcd_contest_prefix(&o->arena, rp_rpc_span(m->name));
-	o->end = etcd_contest_end(&o->arena, o->prefix);
+	o->prefix = etcd_mutex_prefix(&o->arena, rp_rpc_span(m->name));
+	o->end = etcd_mutex_range_end(&o->arena, o->prefix);
 	/* The arena and the watcher each hold the prefix and the end of its range. */
 	rp_grpc_call_charge(call, (ssize_t)(RP_ARENA_BLOCK_BYTES + 4 * o->prefix.length));
 	rp_rpc_message_free(&m->base);
 	rp_list_push_back(&e->observers, &o->link);
-	if (etcd_contest_read_refused(e, call, o->prefix, &o->login)) {
+	if (etcd_mutex_read_refused(e, call, o->prefix, &o->login)) {
 		observer_free(o);
 		return;
 	}
 	rp_grpc_call_set_user(call, o);
 	observer_watch(o);
-	observer_look(o);
+	observer_refresh(o);
 }
 
 static void observe_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)

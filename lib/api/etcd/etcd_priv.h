@@ -79,7 +79,7 @@ struct rp_etcd_service {
 	uint64_t streams_end_ns; /**< when etcd_streams_end_due() has work; 0: never */
 	struct rp_list keepalives, keepalives_unsent,
 		keepalives_waiting;		 /**< struct etcd_keepalive */
-	struct rp_list contests, contests_ready; /**< struct etcd_contest */
+	struct rp_list mutexes, mutexes_ready; /**< struct etcd_mutex */
 	struct rp_list observers;		 /**< struct etcd_observer */
 
 	struct rp_list streams;
@@ -327,16 +327,16 @@ uint64_t etcd_keepalives_next_ns(const struct rp_etcd_service *e);
 void etcd_keepalives_stop(struct rp_etcd_service *e);
 void etcd_keepalives_free(struct rp_etcd_service *e);
 
-/* ---- contest.c, lock.c, election.c ---- */
+/* ---- mutex.c, lock.c, election.c ---- */
 
 extern const struct rp_grpc_call_ops etcd_lock_ops, etcd_unlock_ops, etcd_campaign_ops,
 	etcd_proclaim_ops, etcd_leader_ops, etcd_observe_ops, etcd_resign_ops;
 /** Those whose predecessor has gone. */
-void etcd_contests_run(struct rp_etcd_service *e);
-void etcd_contests_stop(struct rp_etcd_service *e);
-void etcd_contests_free(struct rp_etcd_service *e);
+void etcd_mutexes_run(struct rp_etcd_service *e);
+void etcd_mutexes_stop(struct rp_etcd_service *e);
+void etcd_mutexes_free(struct rp_etcd_service *e);
 /** End the waiting Lock and Campaign calls, and the Observe streams, that would be refused now. */
-void etcd_contests_recheck(struct rp_etcd_service *e);
+void etcd_mutexes_recheck(struct rp_etcd_service *e);
 void etcd_observers_recheck(struct rp_etcd_service *e);
 void etcd_observers_stop(struct rp_etcd_service *e);
 

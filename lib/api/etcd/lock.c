@@ -4,17 +4,17 @@
 
 #include "mutex_priv.h"
 
-static void lock_won(struct etcd_contest *c)
+static void lock_acquired(struct etcd_mutex *c)
 {
 	V3lockpb__LockResponse m = V3LOCKPB__LOCK_RESPONSE__INIT;
 
 	m.header = rp_rpc_header_new(&c->arena, c->e->rpc, c->header_revision);
 	m.key = rp_rpc_bytes(c->key);
-	etcd_contest_reply(c, &m.base);
+	etcd_mutex_reply(c, &m.base);
 }
 
-static const struct etcd_contest_ops lock_ops = {
-	.won = lock_won, .lost_text = "mutex: session is expired"};
+static const struct etcd_mutex_ops lock_ops = {
+	.acquired = lock_acquired, .lost_text = "mutex: session is expired"};
 
 static void on_lock(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
@@ -25,12 +25,12 @@ static void on_lock(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 	if (!m)
 		return;
 	e->rpc->stats.locks++;
-	etcd_contest_begin(e, call, &lock_ops, rp_rpc_span(m->name), (struct rp_span){0}, m->lease);
+	etcd_mutex_begin(e, call, &lock_ops, rp_rpc_span(m->name), (struct rp_span){0}, m->lease);
 	rp_rpc_message_free(&m->base);
 }
 
 const struct rp_grpc_call_ops etcd_lock_ops = {
-	.on_message = on_lock, .on_cancel = etcd_contest_on_cancel};
+	.on_message = on_lock, .on_cancel = etcd_mutex_on_cancel};
 
 static void unlock_done(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
@@ -70,7 +70,7 @@ static void on_unlock(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	*op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = rp_rpc_span(m->key)}};
 	t->success = op;
 	t->success_count = 1;
-	if (etcd_contest_write_refused(e, call, t))
+	if (etcd_mutex_write_refused(e, call, t))
 		rp_call_free(c);
 	else
 		e->backend->propose(e->backend->ctx, t, unlock_done, c);

@@ -10,7 +10,7 @@
 #include "broadcast.h"
 #include "mutex_priv.h"
 
-struct rp_span etcd_contest_prefix(struct rp_arena *a, struct rp_span name)
+struct rp_span etcd_mutex_prefix(struct rp_arena *a, struct rp_span name)
 {
 	uint8_t *p = rp_arena_alloc(a, name.length + 1);
 
@@ -20,7 +20,7 @@ struct rp_span etcd_contest_prefix(struct rp_arena *a, struct rp_span name)
 	return (struct rp_span){.data = p, .length = name.length + 1};
 }
 
-struct rp_span etcd_contest_end(struct rp_arena *a, struct rp_span prefix)
+struct rp_span etcd_mutex_range_end(struct rp_arena *a, struct rp_span prefix)
 {
 	uint8_t *p = rp_arena_alloc(a, prefix.length);
 
@@ -30,7 +30,7 @@ struct rp_span etcd_contest_end(struct rp_arena *a, struct rp_span prefix)
 	return (struct rp_span){.data = p, .length = prefix.length};
 }
 
-static struct rp_span copy_in(struct rp_arena *a, struct rp_span s)
+static struct rp_span span_copy(struct rp_arena *a, struct rp_span s)
 {
 	uint8_t *p = rp_arena_alloc(a, s.length + 1);
 
@@ -52,11 +52,11 @@ static struct rp_kv_version *first_of(struct rp_etcd_service *e, const struct rp
 	return v;
 }
 
-struct rp_kv_version *etcd_contest_leader(struct rp_etcd_service *e, struct rp_span prefix)
+struct rp_kv_version *etcd_mutex_owner(struct rp_etcd_service *e, struct rp_span prefix)
 {
 	struct rp_arena a = {0};
 	struct rp_kv_range r = {.key = prefix,
-		.end = etcd_contest_end(&a, prefix),
+		.end = etcd_mutex_range_end(&a, prefix),
 		.limit = 1,
 		.sort_order = RP_KV_SORT_ASCEND,
 		.sort_target = RP_KV_SORT_CREATE};
@@ -76,7 +76,7 @@ static bool service_refused(struct rp_etcd_service *e, struct rp_grpc_call *call
 	return message != NULL;
 }
 
-bool etcd_contest_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
+bool etcd_mutex_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	struct rp_span prefix, struct rp_etcd_login *login)
 {
 	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
@@ -87,7 +87,7 @@ bool etcd_contest_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *c
 	if (service_refused(e, call))
 		return true;
 	code = rp_auth_check(
-		e->auth, RP_ETCD_READ, prefix, etcd_contest_end(&a, prefix), &caller, &message);
+		e->auth, RP_ETCD_READ, prefix, etcd_mutex_range_end(&a, prefix), &caller, &message);
 	rp_arena_free(&a);
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
@@ -96,7 +96,7 @@ bool etcd_contest_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *c
 	return code != RP_GRPC_OK;
 }
 
-bool etcd_contest_write_refused(
+bool etcd_mutex_write_refused(
 	struct rp_etcd_service *e, struct rp_grpc_call *call, const struct rp_kv_txn *txn)
 {
 	const struct rp_kv_op *op = &txn->success[0];
@@ -122,7 +122,7 @@ bool etcd_contest_write_refused(
 	return true;
 }
 
-static void contest_free(struct etcd_contest *c)
+static void mutex_free(struct etcd_mutex *c)
 {
 	rp_kv_watcher_cancel(c->watcher);
 	rp_list_unlink(&c->link);
@@ -133,7 +133,7 @@ static void contest_free(struct etcd_contest *c)
 	free(c);
 }
 
-static void contest_fail(struct etcd_contest *c, int code, const char *message)
+static void mutex_fail(struct etcd_mutex *c, int code, const char *message)
 {
 	struct rp_grpc_call *call = c->call;
 
@@ -141,21 +141,21 @@ static void contest_fail(struct etcd_contest *c, int code, const char *message)
 		rp_grpc_call_set_user(call, NULL);
 		rp_rpc_refuse(call, code, message);
 	}
-	contest_free(c);
+	mutex_free(c);
 }
 
-void etcd_contest_reply(struct etcd_contest *c, const ProtobufCMessage *m)
+void etcd_mutex_reply(struct etcd_mutex *c, const ProtobufCMessage *m)
 {
 	struct rp_grpc_call *call = c->call;
 
 	rp_grpc_call_set_user(call, NULL);
 	rp_rpc_reply(call, m);
-	contest_free(c);
+	mutex_free(c);
 }
 
 /* ---- steps ---- */
 
-static void contest_propose(struct etcd_contest *c, enum etcd_contest_state state,
+static void mutex_propose(struct etcd_mutex *c, enum etcd_mutex_state state,
 	const struct rp_kv_txn *txn, rp_etcd_done_fn done)
 {
 	c->state = state;
@@ -164,25 +164,25 @@ static void contest_propose(struct etcd_contest *c, enum etcd_contest_state stat
 }
 
 /* True: it failed, or nobody waits for it any more; `c` has been dealt with. */
-static bool contest_over(
-	struct etcd_contest *c, int status, const char *message, const struct rp_kv_result *r)
+static bool mutex_failed_write(
+	struct etcd_mutex *c, int status, const char *message, const struct rp_kv_result *r)
 {
 	if (status != RP_GRPC_OK)
-		contest_fail(c, RP_GRPC_UNKNOWN, message);
+		mutex_fail(c, RP_GRPC_UNKNOWN, message);
 	else if (r->error)
-		contest_fail(c, RP_GRPC_UNKNOWN, rp_kv_error_text(r->error));
+		mutex_fail(c, RP_GRPC_UNKNOWN, rp_kv_error_text(r->error));
 	else
 		return false;
 	return true;
 }
 
-static void contest_left(
+static void mutex_left(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	contest_free(done_ctx);
+	mutex_free(done_ctx);
 }
 
-static void contest_compare_own(struct etcd_contest *c)
+static void mutex_compare_own_key(struct etcd_mutex *c)
 {
 	c->compare = (struct rp_kv_compare){.result = RP_KV_EQUAL,
 		.target = RP_KV_TARGET_CREATE,
@@ -191,7 +191,7 @@ static void contest_compare_own(struct etcd_contest *c)
 }
 
 /* Our key goes, unless it is another's by now. */
-static void contest_leave(struct etcd_contest *c)
+static void mutex_leave(struct etcd_mutex *c)
 {
 	struct rp_kv_txn txn = {
 		.compares = &c->compare, .compare_count = 1, .success = &c->op, .success_count = 1};
@@ -199,34 +199,34 @@ static void contest_leave(struct etcd_contest *c)
 	rp_kv_watcher_cancel(c->watcher);
 	c->watcher = NULL;
 	rp_list_unlink(&c->ready_link);
-	contest_compare_own(c);
+	mutex_compare_own_key(c);
 	c->op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = c->key}};
-	contest_propose(c, ETCD_CONTEST_LEAVE, &txn, contest_left);
+	mutex_propose(c, ETCD_MUTEX_LEAVE, &txn, mutex_left);
 }
 
-static bool before_on_events(void *ctx, struct rp_kv_watcher *w, int64_t revision,
+static bool predecessor_on_events(void *ctx, struct rp_kv_watcher *w, int64_t revision,
 	const struct rp_kv_event *events, uint32_t count)
 {
-	struct etcd_contest *c = ctx;
+	struct etcd_mutex *c = ctx;
 
 	/* The store is in the middle of a commit: the next run goes on. */
 	if (rp_list_empty(&c->ready_link))
-		rp_list_push_back(&c->e->contests_ready, &c->ready_link);
+		rp_list_push_back(&c->e->mutexes_ready, &c->ready_link);
 	return true;
 }
 
-static void before_on_compacted(void *ctx, struct rp_kv_watcher *w, int64_t compacted)
+static void predecessor_on_compacted(void *ctx, struct rp_kv_watcher *w, int64_t compacted)
 {
-	struct etcd_contest *c = ctx;
+	struct etcd_mutex *c = ctx;
 
 	c->watcher = NULL;
-	before_on_events(ctx, w, compacted, NULL, 0);
+	predecessor_on_events(ctx, w, compacted, NULL, 0);
 }
 
-static const struct rp_kv_watch_ops before_ops = {
-	.on_events = before_on_events, .on_compacted = before_on_compacted};
+static const struct rp_kv_watch_ops predecessor_ops = {
+	.on_events = predecessor_on_events, .on_compacted = predecessor_on_compacted};
 
-static bool contest_holds_key(struct etcd_contest *c)
+static bool mutex_holds_key(struct etcd_mutex *c)
 {
 	struct rp_kv_range r = {.key = c->key};
 	struct rp_kv_version *v = first_of(c->e, &r);
@@ -238,14 +238,14 @@ static bool contest_holds_key(struct etcd_contest *c)
 }
 
 /* Ends the call and deletes its key if the caller has lost a permission. Returns true if so. */
-static bool contest_revoked(struct etcd_contest *c)
+static bool mutex_revoked(struct etcd_mutex *c)
 {
 	struct rp_etcd_caller caller = rp_auth_login_caller(c->e->auth, c->call, &c->login);
 	struct rp_grpc_call *call = c->call;
 	const char *message = NULL;
 	struct rp_arena a = {0};
 	int code = rp_auth_check(c->e->auth, RP_ETCD_READ, c->prefix,
-		etcd_contest_end(&a, c->prefix), &caller, &message);
+		etcd_mutex_range_end(&a, c->prefix), &caller, &message);
 
 	rp_arena_free(&a);
 	if (code == RP_GRPC_OK)
@@ -256,79 +256,79 @@ static bool contest_revoked(struct etcd_contest *c)
 	c->call = NULL;
 	rp_grpc_call_set_user(call, NULL);
 	rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
-	contest_leave(c);
+	mutex_leave(c);
 	return true;
 }
 
 /* Ours is the lowest, or the one before it is waited for. */
-static void contest_judge(struct etcd_contest *c)
+static void mutex_try_acquire(struct etcd_mutex *c)
 {
 	struct rp_kv_range r = {.key = c->prefix,
-		.end = etcd_contest_end(&c->arena, c->prefix),
+		.end = etcd_mutex_range_end(&c->arena, c->prefix),
 		.limit = 1,
 		.sort_order = RP_KV_SORT_DESCEND,
 		.sort_target = RP_KV_SORT_CREATE,
 		.max_create_revision = c->revision - 1};
-	bool waited = c->state == ETCD_CONTEST_WAIT;
+	bool waited = c->state == ETCD_MUTEX_WAIT;
 	struct rp_kv_watch_options o = {
-		.filters = RP_KV_WATCH_NO_PUT, .ops = &before_ops, .ctx = c};
+		.filters = RP_KV_WATCH_NO_PUT, .ops = &predecessor_ops, .ctx = c};
 	struct rp_kv_version *before;
 
-	if (contest_revoked(c))
+	if (mutex_revoked(c))
 		return;
 	before = first_of(c->e, &r);
 	rp_kv_watcher_cancel(c->watcher);
 	c->watcher = NULL;
 	if (!before && waited && c->ops->lost_text) {
 		c->header_revision = rp_kv_revision(c->e->kv);
-		if (!contest_holds_key(c)) {
-			contest_fail(c, RP_GRPC_UNKNOWN, c->ops->lost_text);
+		if (!mutex_holds_key(c)) {
+			mutex_fail(c, RP_GRPC_UNKNOWN, c->ops->lost_text);
 			return;
 		}
 	}
 	if (!before) {
-		c->ops->won(c);
+		c->ops->acquired(c);
 		return;
 	}
-	c->state = ETCD_CONTEST_WAIT;
+	c->state = ETCD_MUTEX_WAIT;
 	o.key = rp_kv_version_key(before);
 	c->watcher = rp_kv_watch(c->e->kv, &o);
 	rp_kv_version_unref(before);
 }
 
-static void contest_proclaimed(
+static void mutex_proclaimed(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct etcd_contest *c = done_ctx;
+	struct etcd_mutex *c = done_ctx;
 
-	if (contest_over(c, status, message, r))
+	if (mutex_failed_write(c, status, message, r))
 		return;
 	if (!c->call)
-		contest_leave(c);
+		mutex_leave(c);
 	else if (!r->txn.succeeded)
-		contest_fail(c, RP_GRPC_UNKNOWN, "election: not leader");
+		mutex_fail(c, RP_GRPC_UNKNOWN, "election: not leader");
 	else
-		contest_judge(c);
+		mutex_try_acquire(c);
 }
 
-static void contest_proclaim(struct etcd_contest *c)
+static void mutex_proclaim(struct etcd_mutex *c)
 {
 	struct rp_kv_txn txn = {
 		.compares = &c->compare, .compare_count = 1, .success = &c->op, .success_count = 1};
 
-	contest_compare_own(c);
+	mutex_compare_own_key(c);
 	c->op = (struct rp_kv_op){
 		.type = RP_KV_OP_PUT, .put = {.key = c->key, .value = c->value, .lease = c->lease}};
-	contest_propose(c, ETCD_CONTEST_PROCLAIM, &txn, contest_proclaimed);
+	mutex_propose(c, ETCD_MUTEX_PROCLAIM, &txn, mutex_proclaimed);
 }
 
-static void contest_entered(
+static void mutex_entered(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct etcd_contest *c = done_ctx;
+	struct etcd_mutex *c = done_ctx;
 	const struct rp_kv_version *there = NULL;
 
-	if (contest_over(c, status, message, r))
+	if (mutex_failed_write(c, status, message, r))
 		return;
 	c->revision = c->header_revision = r->revision;
 	if (!r->txn.succeeded) {
@@ -337,16 +337,16 @@ static void contest_entered(
 		c->revision = there->create_revision;
 	}
 	if (!c->call)
-		contest_leave(c);
+		mutex_leave(c);
 	else if (there && c->ops->proclaims &&
 		 (there->value_length != c->value.length ||
 			 memcmp(there->value, c->value.data, c->value.length) != 0))
-		contest_proclaim(c);
+		mutex_proclaim(c);
 	else
-		contest_judge(c);
+		mutex_try_acquire(c);
 }
 
-static void contest_enter(struct etcd_contest *c)
+static void mutex_enter(struct etcd_mutex *c)
 {
 	struct rp_kv_txn txn = {.compares = &c->compare,
 		.compare_count = 1,
@@ -367,31 +367,30 @@ static void contest_enter(struct etcd_contest *c)
 	c->op = (struct rp_kv_op){
 		.type = RP_KV_OP_PUT, .put = {.key = c->key, .value = c->value, .lease = c->lease}};
 	c->other = (struct rp_kv_op){.type = RP_KV_OP_RANGE, .range = {.key = c->key}};
-	if (etcd_contest_write_refused(c->e, c->call, &txn))
-		contest_free(c);
+	if (etcd_mutex_write_refused(c->e, c->call, &txn))
+		mutex_free(c);
 	else
-		contest_propose(c, ETCD_CONTEST_ENTER, &txn, contest_entered);
+		mutex_propose(c, ETCD_MUTEX_ENTER, &txn, mutex_entered);
 }
 
-static void contest_granted(
+static void mutex_granted(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct etcd_contest *c = done_ctx;
+	struct etcd_mutex *c = done_ctx;
 
-	if (contest_over(c, status, message, r))
+	if (mutex_failed_write(c, status, message, r))
 		return;
 	if (c->call)
-		contest_enter(c);
+		mutex_enter(c);
 	else
-		contest_free(c); /* the lease ends by itself */
+		mutex_free(c); /* the lease ends by itself */
 }
 
-void etcd_contest_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
-	const struct etcd_contest_ops *ops, struct rp_span name, struct rp_span value,
-	int64_t lease)
+void etcd_mutex_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	const struct etcd_mutex_ops *ops, struct rp_span name, struct rp_span value, int64_t lease)
 {
 	struct rp_kv_txn txn = {.system_count = 1};
-	struct etcd_contest *c;
+	struct etcd_mutex *c;
 
 	if (rp_rpc_refuse_if_stopped(e->rpc, call))
 		return;
@@ -400,7 +399,7 @@ void etcd_contest_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	c = calloc(1, sizeof(*c));
 	RP_ASSERT(c != NULL);
 	rp_list_init(&c->ready_link);
-	rp_list_push_back(&e->contests, &c->link);
+	rp_list_push_back(&e->mutexes, &c->link);
 	e->rpc->stats.contests++;
 	c->e = e;
 	c->call = call;
@@ -408,80 +407,80 @@ void etcd_contest_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	rp_grpc_hold_begin(&c->hold, call);
 	/* The arena holds the name as a prefix, a range and a key, and the watcher holds a key. */
 	rp_grpc_call_charge(call, (ssize_t)(RP_ARENA_BLOCK_BYTES + 6 * name.length + value.length));
-	c->name = copy_in(&c->arena, name);
-	c->prefix = etcd_contest_prefix(&c->arena, name);
-	c->value = copy_in(&c->arena, value);
+	c->name = span_copy(&c->arena, name);
+	c->prefix = etcd_mutex_prefix(&c->arena, name);
+	c->value = span_copy(&c->arena, value);
 	c->lease = lease;
 	rp_grpc_call_set_user(call, c);
-	if (etcd_contest_read_refused(e, call, c->prefix, &c->login)) {
-		contest_free(c);
+	if (etcd_mutex_read_refused(e, call, c->prefix, &c->login)) {
+		mutex_free(c);
 		return;
 	}
 	if (lease != 0) {
-		contest_enter(c);
+		mutex_enter(c);
 		return;
 	}
 	c->lease = rp_kv_lease_id_new(e->kv);
 	c->system = (struct rp_kv_system_op){
-		.type = RP_KV_SYSTEM_GRANT, .lease = c->lease, .ttl_s = ETCD_CONTEST_TTL_S};
+		.type = RP_KV_SYSTEM_GRANT, .lease = c->lease, .ttl_s = ETCD_MUTEX_TTL_S};
 	txn.system = &c->system;
-	contest_propose(c, ETCD_CONTEST_GRANT, &txn, contest_granted);
+	mutex_propose(c, ETCD_MUTEX_GRANT, &txn, mutex_granted);
 }
 
-void etcd_contest_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
+void etcd_mutex_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
-	struct etcd_contest *c = rp_grpc_call_user(call);
+	struct etcd_mutex *c = rp_grpc_call_user(call);
 
 	if (!c)
 		return;
 	c->call = NULL;
 	rp_grpc_hold_inherit(&c->hold, call);
 	/* A write that is out is waited for; then our key goes. The server's end is not ours. */
-	if (c->state != ETCD_CONTEST_WAIT)
+	if (c->state != ETCD_MUTEX_WAIT)
 		return;
 	if (why == RP_GRPC_CANCEL_STOPPED || c->e->rpc->stopped)
-		contest_free(c);
+		mutex_free(c);
 	else
-		contest_leave(c);
+		mutex_leave(c);
 }
 
-void etcd_contests_run(struct rp_etcd_service *e)
+void etcd_mutexes_run(struct rp_etcd_service *e)
 {
 	struct rp_list ready, *n;
 
 	rp_list_init(&ready);
-	rp_list_splice_back(&ready, &e->contests_ready);
+	rp_list_splice_back(&ready, &e->mutexes_ready);
 	while ((n = rp_list_pop_front(&ready)))
-		contest_judge(rp_list_entry(n, struct etcd_contest, ready_link));
+		mutex_try_acquire(rp_list_entry(n, struct etcd_mutex, ready_link));
 }
 
-void etcd_contests_recheck(struct rp_etcd_service *e)
+void etcd_mutexes_recheck(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
 	/* A call whose write is under way is checked when that write is done. */
-	rp_list_foreach_safe (n, t, &e->contests) {
-		struct etcd_contest *c = rp_list_entry(n, struct etcd_contest, link);
+	rp_list_foreach_safe (n, t, &e->mutexes) {
+		struct etcd_mutex *c = rp_list_entry(n, struct etcd_mutex, link);
 
-		if (c->state == ETCD_CONTEST_WAIT)
-			contest_revoked(c);
+		if (c->state == ETCD_MUTEX_WAIT)
+			mutex_revoked(c);
 	}
 }
 
-void etcd_contests_stop(struct rp_etcd_service *e)
+void etcd_mutexes_stop(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
-	rp_list_foreach_safe (n, t, &e->contests) {
-		struct etcd_contest *c = rp_list_entry(n, struct etcd_contest, link);
+	rp_list_foreach_safe (n, t, &e->mutexes) {
+		struct etcd_mutex *c = rp_list_entry(n, struct etcd_mutex, link);
 
-		if (c->state == ETCD_CONTEST_WAIT)
-			contest_fail(c, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
+		if (c->state == ETCD_MUTEX_WAIT)
+			mutex_fail(c, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
 	}
 }
 
-void etcd_contests_free(struct rp_etcd_service *e)
+void etcd_mutexes_free(struct rp_etcd_service *e)
 {
-	while (!rp_list_empty(&e->contests))
-		contest_free(rp_list_entry(e->contests.next, struct etcd_contest, link));
+	while (!rp_list_empty(&e->mutexes))
+		mutex_free(rp_list_entry(e->mutexes.next, struct etcd_mutex, link));
 }

@@ -17,35 +17,35 @@
 
 #include "etcd_priv.h"
 
-#define ETCD_CONTEST_TTL_S 60
+#define ETCD_MUTEX_TTL_S 60
 
-enum etcd_contest_state {
-	ETCD_CONTEST_GRANT,
-	ETCD_CONTEST_ENTER,
-	ETCD_CONTEST_PROCLAIM,
-	ETCD_CONTEST_WAIT,
-	ETCD_CONTEST_LEAVE,
+enum etcd_mutex_state {
+	ETCD_MUTEX_GRANT,
+	ETCD_MUTEX_ENTER,
+	ETCD_MUTEX_PROCLAIM,
+	ETCD_MUTEX_WAIT,
+	ETCD_MUTEX_LEAVE,
 };
 
-struct etcd_contest;
+struct etcd_mutex;
 
-struct etcd_contest_ops {
+struct etcd_mutex_ops {
 	/** Won: answer the call. */
-	void (*won)(struct etcd_contest *c);
+	void (*acquired)(struct etcd_mutex *c);
 	/** Set for a campaign: another value in a key that is there is replaced. */
 	bool proclaims;
 	/** Set for a lock: our key must still be there when we have waited. */
 	const char *lost_text;
 };
 
-struct etcd_contest {
-	struct rp_list link;	   /**< on e->contests */
-	struct rp_list ready_link; /**< on e->contests_ready: the key before ours has gone */
+struct etcd_mutex {
+	struct rp_list link;	   /**< on e->mutexes */
+	struct rp_list ready_link; /**< on e->mutexes_ready: the key before ours has gone */
 	struct rp_etcd_service *e;
 	struct rp_grpc_call *call; /**< NULL: gone */
 	struct rp_grpc_hold hold;
-	const struct etcd_contest_ops *ops;
-	enum etcd_contest_state state;
+	const struct etcd_mutex_ops *ops;
+	enum etcd_mutex_state state;
 	struct rp_arena arena;
 	struct rp_span name, prefix, key, value; /**< in the arena */
 	struct rp_etcd_login login;
@@ -59,30 +59,29 @@ struct etcd_contest {
 	struct rp_kv_txn txn;
 };
 
-/** Begins; the call is answered by ops->won() or an error. Spans are copied. */
-void etcd_contest_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
-	const struct etcd_contest_ops *ops, struct rp_span name, struct rp_span value,
-	int64_t lease);
+/** Begins; the call is answered by ops->acquired() or an error. Spans are copied. */
+void etcd_mutex_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
+	const struct etcd_mutex_ops *ops, struct rp_span name, struct rp_span value, int64_t lease);
 /** Answers with `m` and ends. */
-void etcd_contest_reply(struct etcd_contest *c, const ProtobufCMessage *m);
-void etcd_contest_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
+void etcd_mutex_reply(struct etcd_mutex *c, const ProtobufCMessage *m);
+void etcd_mutex_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
 
 /** name + "/", in the arena. */
-struct rp_span etcd_contest_prefix(struct rp_arena *a, struct rp_span name);
+struct rp_span etcd_mutex_prefix(struct rp_arena *a, struct rp_span name);
 /** The end of the range of a prefix, in the arena. */
-struct rp_span etcd_contest_end(struct rp_arena *a, struct rp_span prefix);
+struct rp_span etcd_mutex_range_end(struct rp_arena *a, struct rp_span prefix);
 /** The key with the lowest create_revision under the prefix: a reference, or NULL. */
-struct rp_kv_version *etcd_contest_leader(struct rp_etcd_service *e, struct rp_span prefix);
+struct rp_kv_version *etcd_mutex_owner(struct rp_etcd_service *e, struct rp_span prefix);
 /**
  * Checks that the caller may read the keys below `prefix`, and records the caller in `login` unless
  * that is NULL. Returns true if the call was refused, with UNKNOWN.
  */
-bool etcd_contest_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
+bool etcd_mutex_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	struct rp_span prefix, struct rp_etcd_login *login);
 /**
  * Applies the checks of KV.Txn to a txn that a service makes from a client's request. The first
  * operation of `txn` is a put or a delete of one key, which must be an ordinary key.
  * Returns true if the call was refused, with UNKNOWN.
  */
-bool etcd_contest_write_refused(
+bool etcd_mutex_write_refused(
 	struct rp_etcd_service *e, struct rp_grpc_call *call, const struct rp_kv_txn *txn);

@@ -85,8 +85,8 @@ struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_aut
 	rp_list_init(&e->keepalives);
 	rp_list_init(&e->keepalives_unsent);
 	rp_list_init(&e->keepalives_waiting);
-	rp_list_init(&e->contests);
-	rp_list_init(&e->contests_ready);
+	rp_list_init(&e->mutexes);
+	rp_list_init(&e->mutexes_ready);
 	rp_list_init(&e->observers);
 	rp_list_init(&e->rooms);
 	return e;
@@ -99,7 +99,7 @@ void rp_etcd_service_destroy(struct rp_etcd_service *e)
 	RP_ASSERT(rp_list_empty(&e->streams));
 	RP_ASSERT(rp_list_empty(&e->observers));
 	etcd_keepalives_free(e);
-	etcd_contests_free(e);
+	etcd_mutexes_free(e);
 	rp_hmap_free(&e->consumers);
 	rp_hmap_free(&e->identities);
 	free(e->kvs);
@@ -127,7 +127,7 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 	etcd_streams_end_due(e);
 	etcd_calls_run(e);
 	etcd_compactions_run(e);
-	etcd_contests_run(e);
+	etcd_mutexes_run(e);
 }
 
 uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
@@ -136,7 +136,7 @@ uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
 	uint64_t end_ns = e->streams_end_ns ? e->streams_end_ns : RP_NEVER;
 
 	/* No event wakes the loop for the work on these lists, so the lists are polled. */
-	if (!rp_list_empty(&e->keepalives_unsent) || !rp_list_empty(&e->contests_ready) ||
+	if (!rp_list_empty(&e->keepalives_unsent) || !rp_list_empty(&e->mutexes_ready) ||
 		e->waiting_count > 0 || !rp_list_empty(&e->rooms) ||
 		!rp_list_empty(&e->compactions))
 		return e->rpc->now_ns + RP_NS_PER_MS;
@@ -147,13 +147,13 @@ void rp_etcd_service_recheck(struct rp_etcd_service *e)
 {
 	etcd_streams_recheck(e);
 	etcd_observers_recheck(e);
-	etcd_contests_recheck(e);
+	etcd_mutexes_recheck(e);
 }
 
 void rp_etcd_service_stop(struct rp_etcd_service *e)
 {
 	etcd_streams_stop(e);
 	etcd_keepalives_stop(e);
-	etcd_contests_stop(e);
+	etcd_mutexes_stop(e);
 	etcd_observers_stop(e);
 }
