@@ -7,7 +7,7 @@
 
 #include "etcd_priv.h"
 
-static Etcdserverpb__Member *member_in(struct rp_arena *a, const struct rp_etcd_member *member)
+static Etcdserverpb__Member *member_new(struct rp_arena *a, const struct rp_etcd_member *member)
 {
 	Etcdserverpb__Member *m = rp_arena_alloc(a, sizeof(*m));
 
@@ -30,7 +30,7 @@ static int member_order(const void *a, const void *b)
 	return (x > y) - (x < y);
 }
 
-static Etcdserverpb__Member **members_in(
+static Etcdserverpb__Member **members_new(
 	struct rp_etcd_service *e, struct rp_arena *a, size_t *count)
 {
 	const struct rp_etcd_member *members = NULL;
@@ -39,7 +39,7 @@ static Etcdserverpb__Member **members_in(
 	*count = e->backend->members(e->backend->ctx, &members);
 	out = rp_arena_alloc(a, *count * sizeof(out[0]));
 	for (size_t i = 0; i < *count; i++)
-		out[i] = member_in(a, &members[i]);
+		out[i] = member_new(a, &members[i]);
 	if (*count > 1)
 		qsort(out, *count, sizeof(out[0]), member_order);
 	return out;
@@ -56,7 +56,7 @@ static void on_member_list(struct rp_grpc_call *call, const uint8_t *data, size_
 	if (!request)
 		return;
 	m.header = rp_rpc_header_new(&a, e->rpc, 0);
-	m.members = members_in(e, &a, &m.n_members);
+	m.members = members_new(e, &a, &m.n_members);
 	rp_rpc_reply(call, &m.base);
 	rp_arena_free(&a);
 	rp_rpc_message_free(&request->base);
@@ -85,13 +85,13 @@ static bool url_valid(const char *url)
 }
 
 /* A member other than `but` has one of them. */
-static bool urls_known(struct rp_etcd_service *e, char *const *urls, size_t url_count, uint64_t but)
+static bool urls_known(struct rp_etcd_service *e, char *const *urls, size_t url_count, uint64_t except_id)
 {
 	const struct rp_etcd_member *members = NULL;
 	uint32_t count = e->backend->members(e->backend->ctx, &members);
 
 	for (uint32_t i = 0; i < count; i++)
-		for (uint32_t j = 0; members[i].id != but && j < members[i].peer_url_count; j++)
+		for (uint32_t j = 0; members[i].id != except_id && j < members[i].peer_url_count; j++)
 			for (size_t k = 0; k < url_count; k++)
 				if (strcmp(members[i].peer_urls[j], urls[k]) == 0)
 					return true;
@@ -153,8 +153,8 @@ static void member_add(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	}
 	/* The member's own texts may be the request's; the list is the backend's. */
 	m.header = rp_rpc_header_new(&a, e->rpc, 0);
-	m.member = member_in(&a, &member);
-	m.members = members_in(e, &a, &m.n_members);
+	m.member = member_new(&a, &member);
+	m.members = members_new(e, &a, &m.n_members);
 	rp_rpc_reply(call, &m.base);
 	rp_arena_free(&a);
 }
@@ -201,7 +201,7 @@ static void on_member_remove(
 	}
 	if (code == RP_GRPC_OK) {
 		m.header = rp_rpc_header_new(&a, e->rpc, 0);
-		m.members = members_in(e, &a, &m.n_members);
+		m.members = members_new(e, &a, &m.n_members);
 		rp_rpc_reply(call, &m.base);
 	} else {
 		rp_rpc_refuse(call, code, message);
@@ -236,7 +236,7 @@ static void member_update(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		return;
 	}
 	m.header = rp_rpc_header_new(&a, e->rpc, 0);
-	m.members = members_in(e, &a, &m.n_members);
+	m.members = members_new(e, &a, &m.n_members);
 	rp_rpc_reply(call, &m.base);
 	rp_arena_free(&a);
 }

@@ -48,7 +48,7 @@ static struct etcd_watch *identity_find(
 }
 
 /* No consumer any more: its watch is known to its stream only. */
-static void consumer_unhook(struct etcd_watch *w)
+static void consumer_unregister(struct etcd_watch *w)
 {
 	struct rp_etcd_service *e = w->stream->e;
 
@@ -59,7 +59,7 @@ static void consumer_unhook(struct etcd_watch *w)
 	e->rpc->stats.consumers--;
 }
 
-static void consumer_hook(struct etcd_watch *w)
+static void consumer_register(struct etcd_watch *w)
 {
 	struct rp_etcd_service *e = w->stream->e;
 	struct rp_span name = {.data = w->bytes, .length = w->name_length};
@@ -72,7 +72,7 @@ static void consumer_hook(struct etcd_watch *w)
 
 static void consumer_mark_ended(struct etcd_watch *w)
 {
-	consumer_unhook(w);
+	consumer_unregister(w);
 	w->kind = ETCD_WATCH_ENDED;
 	w->stream->e->rpc->stats.watches--;
 }
@@ -85,7 +85,7 @@ static void consumer_end(struct etcd_watch *w, const char *reason)
 }
 
 /* A second watch of the same uuid ends the first. */
-static void replace_first(struct rp_etcd_service *e, const struct rp_route_key *key)
+static void replace_previous(struct rp_etcd_service *e, const struct rp_route_key *key)
 {
 	struct etcd_watch *first = identity_find(e, key->name, key->uuid);
 	uint64_t handle;
@@ -128,16 +128,16 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	}
 	memcpy(open.uuid, key->uuid, sizeof(open.uuid));
 	open.user = rp_auth_user_hash(&open.caller);
-	replace_first(e, key);
+	replace_previous(e, key);
 	w = etcd_watch_new(s, id, key->name, key->consumer);
 	w->kind = ETCD_WATCH_CONSUMER;
 	w->progress_notify = r->progress_notify;
 	memcpy(w->uuid, key->uuid, sizeof(w->uuid));
-	consumer_hook(w);
+	consumer_register(w);
 	if (b->consumer_open)
 		rc = b->consumer_open(b->ctx, &open, w->handle.key, &revision, &reason);
 	if (rc != 0) {
-		consumer_unhook(w);
+		consumer_unregister(w);
 		e->rpc->stats.watches--;
 		etcd_watch_free(w);
 		if (rc == -EAGAIN)
@@ -150,16 +150,16 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	etcd_watch_created(w, revision);
 }
 
-void etcd_consumer_closed(struct etcd_watch *w, enum rp_etcd_consumer_end why)
+void etcd_consumer_close(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 {
 	struct rp_etcd_service *e = w->stream->e;
 	uint64_t handle = w->handle.key;
 
-	consumer_unhook(w);
+	consumer_unregister(w);
 	e->backend->consumer_close(e->backend->ctx, handle, why);
 }
 
-void etcd_consumer_room(struct etcd_watch *w)
+void etcd_consumer_notify_space(struct etcd_watch *w)
 {
 	struct rp_etcd_service *e = w->stream->e;
 
@@ -172,11 +172,11 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 	struct rp_list *n;
 
 	/* Messages of a stream leave in order: all before this one have left too. */
-	while ((n = rp_list_pop_front(&s->accepts))) {
-		struct etcd_accept a = *rp_list_entry(n, struct etcd_accept, link);
+	while ((n = rp_list_pop_front(&s->unwritten))) {
+		struct etcd_unwritten a = *rp_list_entry(n, struct etcd_unwritten, link);
 		bool last = (uint64_t)(uintptr_t)n == cookie;
 
-		free(rp_list_entry(n, struct etcd_accept, link));
+		free(rp_list_entry(n, struct etcd_unwritten, link));
 		if (e->backend->consumer_accepted && consumer_find(e, a.consumer))
 			e->backend->consumer_accepted(
 				e->backend->ctx, a.consumer, a.idx, a.mod_revision);
@@ -215,7 +215,7 @@ static int event_of(struct consumer_event *m, const struct etcd_watch *w, uint64
 	struct rp_span tail, int64_t mod_revision)
 {
 	int length =
-		rp_route_key_delivered(etcd_watch_spelled(w), idx, tail, m->key, sizeof(m->key));
+		rp_route_key_delivered(etcd_watch_client_key(w), idx, tail, m->key, sizeof(m->key));
 
 	if (length < 0 || mod_revision <= w->last_revision)
 		return -EINVAL;
@@ -239,7 +239,7 @@ int rp_etcd_service_deliver(
 {
 	struct etcd_watch *w = consumer_find(e, consumer);
 	struct consumer_event m;
-	struct etcd_accept *a;
+	struct etcd_unwritten *a;
 	uint8_t *value;
 	size_t length;
 	int status;
@@ -255,17 +255,17 @@ int rp_etcd_service_deliver(
 	m.kv.version = d->attempt;
 	a = malloc(sizeof(*a));
 	RP_ASSERT(a != NULL);
-	*a = (struct etcd_accept){
+	*a = (struct etcd_unwritten){
 		.consumer = consumer, .idx = d->idx, .mod_revision = d->mod_revision};
-	rp_list_push_back(&w->stream->accepts, &a->link);
-	status = etcd_stream_offer(w->stream, &m.message, (uint64_t)(uintptr_t)&a->link);
+	rp_list_push_back(&w->stream->unwritten, &a->link);
+	status = etcd_stream_try_send(w->stream, &m.message, (uint64_t)(uintptr_t)&a->link);
 	free(value);
 	if (status != 0) {
 		rp_list_unlink(&a->link);
 		free(a);
 		e->rpc->stats.deliveries_no_room++;
 		if (rp_list_empty(&w->link))
-			rp_list_push_back(&w->stream->hungry, &w->link);
+			rp_list_push_back(&w->stream->starved, &w->link);
 		return -EAGAIN;
 	}
 	w->last_revision = d->mod_revision;

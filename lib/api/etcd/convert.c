@@ -133,7 +133,7 @@ struct rp_kv_txn *etcd_txn_of(struct rp_arena *a, const Etcdserverpb__TxnRequest
 	return t;
 }
 
-Etcdserverpb__ResponseHeader *etcd_header_part(struct rp_arena *a, int64_t revision)
+Etcdserverpb__ResponseHeader *etcd_nested_header(struct rp_arena *a, int64_t revision)
 {
 	Etcdserverpb__ResponseHeader *h = rp_arena_alloc(a, sizeof(*h));
 
@@ -156,19 +156,19 @@ void etcd_kv_fill(Mvccpb__KeyValue *kv, const struct rp_kv_version *v, bool keys
 		kv->value = rp_rpc_bytes(rp_kv_version_value(v));
 }
 
-static Mvccpb__KeyValue *kv_in(
-	struct rp_arena *a, const struct rp_kv_version *v, struct rp_span spelled)
+static Mvccpb__KeyValue *kv_new(
+	struct rp_arena *a, const struct rp_kv_version *v, struct rp_span client_key)
 {
 	Mvccpb__KeyValue *kv = rp_arena_alloc(a, sizeof(*kv));
 
 	etcd_kv_fill(kv, v, false);
-	if (spelled.length > 0)
-		kv->key = rp_rpc_bytes(spelled);
+	if (client_key.length > 0)
+		kv->key = rp_rpc_bytes(client_key);
 	return kv;
 }
 
 Etcdserverpb__RangeResponse *etcd_range_response(
-	struct rp_arena *a, const struct rp_kv_range_result *r, struct rp_span spelled)
+	struct rp_arena *a, const struct rp_kv_range_result *r, struct rp_span client_key)
 {
 	Etcdserverpb__RangeResponse *out = rp_arena_alloc(a, sizeof(*out));
 	Mvccpb__KeyValue *kvs = rp_arena_alloc(a, r->item_count * sizeof(kvs[0]));
@@ -180,21 +180,21 @@ Etcdserverpb__RangeResponse *etcd_range_response(
 	out->kvs = rp_arena_alloc(a, r->item_count * sizeof(out->kvs[0]));
 	for (uint32_t i = 0; i < r->item_count; i++) {
 		etcd_kv_fill(&kvs[i], r->items[i], r->keys_only);
-		if (spelled.length > 0)
-			kvs[i].key = rp_rpc_bytes(spelled);
+		if (client_key.length > 0)
+			kvs[i].key = rp_rpc_bytes(client_key);
 		out->kvs[i] = &kvs[i];
 	}
 	return out;
 }
 
 Etcdserverpb__PutResponse *etcd_put_response(
-	struct rp_arena *a, const struct rp_kv_version *prev, struct rp_span spelled)
+	struct rp_arena *a, const struct rp_kv_version *prev, struct rp_span client_key)
 {
 	Etcdserverpb__PutResponse *out = rp_arena_alloc(a, sizeof(*out));
 
 	etcdserverpb__put_response__init(out);
 	if (prev)
-		out->prev_kv = kv_in(a, prev, spelled);
+		out->prev_kv = kv_new(a, prev, client_key);
 	return out;
 }
 
@@ -206,7 +206,7 @@ static const struct rp_kv_op_result *delete_parts(const struct rp_kv_op_result *
 }
 
 Etcdserverpb__DeleteRangeResponse *etcd_delete_response(
-	struct rp_arena *a, const struct rp_kv_op_result *r, struct rp_span spelled)
+	struct rp_arena *a, const struct rp_kv_op_result *r, struct rp_span client_key)
 {
 	Etcdserverpb__DeleteRangeResponse *out = rp_arena_alloc(a, sizeof(*out));
 	uint32_t count, prevs = 0;
@@ -220,7 +220,8 @@ Etcdserverpb__DeleteRangeResponse *etcd_delete_response(
 	out->prev_kvs = rp_arena_alloc(a, prevs * sizeof(out->prev_kvs[0]));
 	for (uint32_t i = 0; i < count; i++)
 		for (uint32_t j = 0; j < parts[i].del.prev_count; j++)
-			out->prev_kvs[out->n_prev_kvs++] = kv_in(a, parts[i].del.prevs[j], spelled);
+			out->prev_kvs[out->n_prev_kvs++] =
+				kv_new(a, parts[i].del.prevs[j], client_key);
 	return out;
 }
 
@@ -237,22 +238,22 @@ static Etcdserverpb__ResponseOp *op_response(
 	case RP_KV_OP_RANGE:
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_RANGE;
 		out->response_range = etcd_range_response(a, &r->range, as_stored);
-		out->response_range->header = etcd_header_part(a, r->revision);
+		out->response_range->header = etcd_nested_header(a, r->revision);
 		break;
 	case RP_KV_OP_PUT:
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_PUT;
 		out->response_put = etcd_put_response(a, r->put.prev, as_stored);
-		out->response_put->header = etcd_header_part(a, r->revision);
+		out->response_put->header = etcd_nested_header(a, r->revision);
 		break;
 	case RP_KV_OP_DELETE:
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_DELETE_RANGE;
 		out->response_delete_range = etcd_delete_response(a, r, as_stored);
-		out->response_delete_range->header = etcd_header_part(a, r->revision);
+		out->response_delete_range->header = etcd_nested_header(a, r->revision);
 		break;
 	case RP_KV_OP_TXN:
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_TXN;
 		out->response_txn = etcd_txn_response(a, r->txn, asked->txn);
-		out->response_txn->header = etcd_header_part(a, 0);
+		out->response_txn->header = etcd_nested_header(a, 0);
 		break;
 	}
 	return out;
@@ -273,7 +274,7 @@ Etcdserverpb__TxnResponse *etcd_txn_response(
 	return out;
 }
 
-void etcd_key_reason(const struct rp_route_key *k, char *out, size_t size)
+void etcd_key_error_text(const struct rp_route_key *k, char *out, size_t size)
 {
 	snprintf(out, size,
 		"%s; expected /q/{queue}, /q/{queue}/p/{tail}, /q/{queue}/c/{uuid} or the key of "

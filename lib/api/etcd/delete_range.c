@@ -9,7 +9,7 @@
 /* What a ranged delete must leave alone: registry keys, which go only one by one. */
 static const struct {
 	struct rp_span start, end;
-} kept_ranges[] = {
+} protected_ranges[] = {
 	{{(const uint8_t *)"/q/", 3}, {(const uint8_t *)"/q0", 3}},
 	{{(const uint8_t *)"/queue/", 7}, {(const uint8_t *)"/queue0", 7}},
 };
@@ -22,16 +22,16 @@ static int span_compare(struct rp_span a, struct rp_span b)
 	return c != 0 ? c : (a.length > b.length) - (a.length < b.length);
 }
 
-static bool delete_meets_kept(const struct rp_kv_op *op)
+static bool delete_overlaps_protected(const struct rp_kv_op *op)
 {
 	struct rp_span key = op->del.key, end = op->del.end;
 	bool endless = end.length == 1 && end.data[0] == 0;
 
 	if (op->type != RP_KV_OP_DELETE || end.length == 0)
 		return false;
-	for (size_t i = 0; i < RP_ARRAY_SIZE(kept_ranges); i++)
-		if (span_compare(key, kept_ranges[i].start) < 0 &&
-			(endless || span_compare(end, kept_ranges[i].start) > 0))
+	for (size_t i = 0; i < RP_ARRAY_SIZE(protected_ranges); i++)
+		if (span_compare(key, protected_ranges[i].start) < 0 &&
+			(endless || span_compare(end, protected_ranges[i].start) > 0))
 			return true;
 	/* It may begin inside one, and end behind it. */
 	return rp_route_range_classify(key.data, key.length, end.data, end.length) ==
@@ -41,15 +41,15 @@ static bool delete_meets_kept(const struct rp_kv_op *op)
 static struct rp_kv_op delete_split(struct rp_arena *a, const struct rp_kv_op *op)
 {
 	struct rp_kv_op *parts =
-		rp_arena_alloc(a, (RP_ARRAY_SIZE(kept_ranges) + 1) * sizeof(parts[0]));
+		rp_arena_alloc(a, (RP_ARRAY_SIZE(protected_ranges) + 1) * sizeof(parts[0]));
 	struct rp_kv_txn *t = rp_arena_alloc(a, sizeof(*t));
 	struct rp_span at = op->del.key, end = op->del.end;
 	bool endless = end.length == 1 && end.data[0] == 0;
 	uint32_t count = 0;
 
-	for (size_t i = 0; i <= RP_ARRAY_SIZE(kept_ranges); i++) {
-		bool last = i == RP_ARRAY_SIZE(kept_ranges);
-		struct rp_span until = last ? end : kept_ranges[i].start;
+	for (size_t i = 0; i <= RP_ARRAY_SIZE(protected_ranges); i++) {
+		bool last = i == RP_ARRAY_SIZE(protected_ranges);
+		struct rp_span until = last ? end : protected_ranges[i].start;
 
 		if (!last && !endless && span_compare(until, end) > 0)
 			until = end;
@@ -58,8 +58,8 @@ static struct rp_kv_op delete_split(struct rp_arena *a, const struct rp_kv_op *o
 			parts[count].del.key = at;
 			parts[count++].del.end = until;
 		}
-		if (!last && span_compare(at, kept_ranges[i].end) < 0)
-			at = kept_ranges[i].end;
+		if (!last && span_compare(at, protected_ranges[i].end) < 0)
+			at = protected_ranges[i].end;
 	}
 	t->success = parts;
 	t->success_count = count;
@@ -71,7 +71,7 @@ static bool ops_need_split(const struct rp_kv_op *ops, uint32_t count)
 	for (uint32_t i = 0; i < count; i++) {
 		const struct rp_kv_txn *t = ops[i].txn;
 
-		if (delete_meets_kept(&ops[i]))
+		if (delete_overlaps_protected(&ops[i]))
 			return true;
 		if (ops[i].type == RP_KV_OP_TXN &&
 			(ops_need_split(t->success, t->success_count) ||
@@ -87,15 +87,15 @@ static struct rp_kv_op *ops_split(struct rp_arena *a, const struct rp_kv_op *ops
 
 	for (uint32_t i = 0; i < count; i++) {
 		out[i] = ops[i];
-		if (delete_meets_kept(&ops[i]))
+		if (delete_overlaps_protected(&ops[i]))
 			out[i] = delete_split(a, &ops[i]);
 		else if (ops[i].type == RP_KV_OP_TXN)
-			out[i].txn = etcd_txn_split(a, ops[i].txn);
+			out[i].txn = etcd_txn_split_deletes(a, ops[i].txn);
 	}
 	return out;
 }
 
-const struct rp_kv_txn *etcd_txn_split(struct rp_arena *a, const struct rp_kv_txn *t)
+const struct rp_kv_txn *etcd_txn_split_deletes(struct rp_arena *a, const struct rp_kv_txn *t)
 {
 	struct rp_kv_txn *out;
 

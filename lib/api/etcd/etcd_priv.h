@@ -78,14 +78,15 @@ struct rp_etcd_service {
 
 	uint64_t streams_end_ns; /**< when etcd_streams_end_due() has work; 0: never */
 	struct rp_list keepalives, keepalives_unsent,
-		keepalives_waiting;		 /**< struct etcd_keepalive */
+		keepalives_waiting;	       /**< struct etcd_keepalive */
 	struct rp_list mutexes, mutexes_ready; /**< struct etcd_mutex */
-	struct rp_list observers;		 /**< struct etcd_observer */
+	struct rp_list observers;	       /**< struct etcd_observer */
 
 	struct rp_list streams;
 	struct rp_hmap consumers;  /**< struct etcd_watch by handle */
 	struct rp_hmap identities; /**< the same, by a hash of queue and uuid */
-	struct rp_list rooms;	   /**< struct etcd_stream: to be told of room by rp_etcd_run() */
+	struct rp_list
+		retry_streams; /**< struct etcd_stream: to be told of room by rp_etcd_run() */
 	uint64_t consumer_last;
 	uint64_t progress_next_ns;
 
@@ -118,8 +119,8 @@ struct etcd_call {
 	struct rp_list link;
 	struct rp_etcd_service *e;
 	enum etcd_call_kind kind;
-	struct rp_span key;	       /**< as the client spelled it: for the answer */
-	const struct rp_kv_txn *asked; /**< TXN, QUEUE_TXN: as the client sent it */
+	struct rp_span key;	       /**< as the client client_key it: for the answer */
+	const struct rp_kv_txn *txn; /**< TXN, QUEUE_TXN: as the client sent it */
 	struct rp_kv_result guard;     /**< QUEUE_TXN: of its compares and reads */
 	struct rp_etcd_queue_op *ops;  /**< QUEUE_*: in the arena */
 	uint32_t op_count;
@@ -145,18 +146,18 @@ struct rp_kv_delete etcd_delete_of(const Etcdserverpb__DeleteRangeRequest *d);
 /** The txn, and all it refers to, in the arena; bytes stay the request's. */
 struct rp_kv_txn *etcd_txn_of(struct rp_arena *a, const Etcdserverpb__TxnRequest *t);
 void etcd_kv_fill(Mvccpb__KeyValue *kv, const struct rp_kv_version *v, bool keys_only);
-/** Answers in the arena. `spelled`: the key to show instead of the stored one, unless empty. */
+/** Answers in the arena. `client_key`: the key to show instead of the stored one, unless empty. */
 Etcdserverpb__RangeResponse *etcd_range_response(
-	struct rp_arena *a, const struct rp_kv_range_result *r, struct rp_span spelled);
+	struct rp_arena *a, const struct rp_kv_range_result *r, struct rp_span client_key);
 Etcdserverpb__PutResponse *etcd_put_response(
-	struct rp_arena *a, const struct rp_kv_version *prev, struct rp_span spelled);
-/** Also of a delete that became a txn of several (etcd_txn_split()). */
+	struct rp_arena *a, const struct rp_kv_version *prev, struct rp_span client_key);
+/** Also of a delete that became a txn of several (etcd_txn_split_deletes()). */
 Etcdserverpb__DeleteRangeResponse *etcd_delete_response(
-	struct rp_arena *a, const struct rp_kv_op_result *r, struct rp_span spelled);
-/** `asked` is the txn before etcd_txn_split(). */
+	struct rp_arena *a, const struct rp_kv_op_result *r, struct rp_span client_key);
+/** `asked` is the txn before etcd_txn_split_deletes(). */
 Etcdserverpb__TxnResponse *etcd_txn_response(
 	struct rp_arena *a, const struct rp_kv_txn_result *r, const struct rp_kv_txn *asked);
-Etcdserverpb__ResponseHeader *etcd_header_part(struct rp_arena *a, int64_t revision);
+Etcdserverpb__ResponseHeader *etcd_nested_header(struct rp_arena *a, int64_t revision);
 
 /* ---- KV service ---- */
 
@@ -165,14 +166,14 @@ extern const struct rp_grpc_call_ops etcd_range_ops, etcd_put_ops, etcd_delete_o
 
 /** Text for a key that is RP_KEY_INVALID, or a SINK where no client may: why, and what was
  * expected. */
-void etcd_key_reason(const struct rp_route_key *k, char *out, size_t size);
+void etcd_key_error_text(const struct rp_route_key *k, char *out, size_t size);
 /** Gives the txn to backend->propose(); the call is answered by its kind. */
 void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn);
 /**
  * The txn with each ranged delete that meets keys below /q/ or /queue/ turned into a nested txn of
  * up to three deletes around them; the same txn when there is none.
  */
-const struct rp_kv_txn *etcd_txn_split(struct rp_arena *a, const struct rp_kv_txn *t);
+const struct rp_kv_txn *etcd_txn_split_deletes(struct rp_arena *a, const struct rp_kv_txn *t);
 /** The canonical spelling of a registry key, in the arena. */
 struct rp_span etcd_canonical(struct rp_arena *a, const struct rp_route_key *k);
 
@@ -209,29 +210,29 @@ enum etcd_watch_kind {
 };
 
 /** A message that could not be queued. */
-struct etcd_parked {
+struct etcd_backlog_entry {
 	struct rp_list link;
 	size_t length;
 	uint8_t data[];
 };
 
 /** A delivery on its way to the socket. */
-struct etcd_accept {
+struct etcd_unwritten {
 	struct rp_list link;
 	uint64_t consumer, idx;
 	int64_t mod_revision;
 };
 
 struct etcd_stream {
-	struct rp_list link;	  /**< on e->streams */
-	struct rp_list room_link; /**< on e->rooms */
+	struct rp_list link;	   /**< on e->streams */
+	struct rp_list retry_link; /**< on e->retry_streams */
 	struct rp_etcd_service *e;
 	struct rp_grpc_call *call;
-	struct rp_hmap watches; /**< struct etcd_watch by id */
-	struct rp_list blocked; /**< struct etcd_watch: key watches without room */
-	struct rp_list hungry;	/**< struct etcd_watch: consumers refused a delivery */
-	struct rp_list parked;	/**< struct etcd_parked */
-	struct rp_list accepts; /**< struct etcd_accept, in order of sending */
+	struct rp_hmap watches;	  /**< struct etcd_watch by id */
+	struct rp_list blocked;	  /**< struct etcd_watch: key watches without room */
+	struct rp_list starved;	  /**< struct etcd_watch: consumers refused a delivery */
+	struct rp_list backlog;	  /**< struct etcd_backlog_entry */
+	struct rp_list unwritten; /**< struct etcd_unwritten, in order of sending */
 	struct rp_etcd_login login;
 	int64_t id_next;
 	const char *end_reason; /**< not NULL: the stream ends with UNAVAILABLE at end_ns */
@@ -244,7 +245,7 @@ struct etcd_watch {
 	struct rp_hmap_node node;     /**< in stream->watches by id */
 	struct rp_hmap_node handle;   /**< in e->consumers */
 	struct rp_hmap_node identity; /**< in e->identities */
-	struct rp_list link;	      /**< on blocked or hungry */
+	struct rp_list link;	      /**< on blocked or starved */
 	struct etcd_stream *stream;
 	enum etcd_watch_kind kind;
 	struct rp_kv_watcher *watcher; /**< KEYS */
@@ -253,9 +254,10 @@ struct etcd_watch {
 	bool sent;	       /**< something since the last progress tick */
 	int64_t last_revision; /**< CONSUMER: of the last header it was sent */
 	uint8_t uuid[RP_UUID_BYTES];
-	uint32_t name_length, spelled_length;
+	uint32_t name_length, client_key_length;
 	size_t charged_bytes; /**< what the stream's call is charged for the watch */
-	/** Queue name (CONSUMER), then the key as the client spelled it (CONSUMER, registry keys).
+	/** Queue name (CONSUMER), then the key as the client client_key it (CONSUMER, registry
+	 * keys).
 	 */
 	uint8_t bytes[];
 };
@@ -266,14 +268,15 @@ static inline int64_t etcd_watch_id(const struct etcd_watch *w)
 {
 	return (int64_t)w->node.key;
 }
-static inline struct rp_span etcd_watch_spelled(const struct etcd_watch *w)
+static inline struct rp_span etcd_watch_client_key(const struct etcd_watch *w)
 {
-	return (struct rp_span){.data = w->bytes + w->name_length, .length = w->spelled_length};
+	return (struct rp_span){.data = w->bytes + w->name_length, .length = w->client_key_length};
 }
 /** Sends now, or parks until there is room; for what must not be lost. */
 void etcd_stream_send(struct etcd_stream *s, const Etcdserverpb__WatchResponse *m);
 /** Sends only with room to spare: 0 or -EAGAIN, and `room` comes by etcd_stream_room(). */
-int etcd_stream_offer(struct etcd_stream *s, const Etcdserverpb__WatchResponse *m, uint64_t cookie);
+int etcd_stream_try_send(
+	struct etcd_stream *s, const Etcdserverpb__WatchResponse *m, uint64_t cookie);
 void etcd_stream_refuse(struct etcd_stream *s, const char *reason);
 /** Takes the watch out of its stream and frees it. */
 void etcd_watch_free(struct etcd_watch *w);
@@ -281,16 +284,16 @@ void etcd_watch_free(struct etcd_watch *w);
 void etcd_watch_end(struct etcd_watch *w, const char *reason, int64_t compact_revision);
 /** Allocated with an id, in the stream. */
 struct etcd_watch *etcd_watch_new(
-	struct etcd_stream *s, int64_t id, struct rp_span name, struct rp_span spelled);
+	struct etcd_stream *s, int64_t id, struct rp_span name, struct rp_span client_key);
 void etcd_watch_created(struct etcd_watch *w, int64_t revision);
 void etcd_stream_flush(struct etcd_stream *s);
-void etcd_stream_say(
+void etcd_stream_respond(
 	struct etcd_stream *s, Etcdserverpb__WatchResponse *m, int64_t id, int64_t revision);
-void etcd_end_scan_by(struct rp_etcd_service *e, uint64_t at_ns);
+void etcd_streams_schedule_end(struct rp_etcd_service *e, uint64_t at_ns);
 void etcd_watch_charge(struct etcd_watch *w, size_t bytes);
 int64_t etcd_watch_revision(const struct etcd_watch *w);
 void etcd_streams_progress(struct rp_etcd_service *e);
-void etcd_streams_room(struct rp_etcd_service *e);
+void etcd_streams_retry(struct rp_etcd_service *e);
 /** Ends the watches that would be refused now. */
 void etcd_streams_recheck(struct rp_etcd_service *e);
 void etcd_streams_stop(struct rp_etcd_service *e);
@@ -309,8 +312,8 @@ void etcd_streams_end_due(struct rp_etcd_service *e);
 void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r,
 	int64_t id, const struct rp_route_key *key);
 /** The consumer is over; tells the backend and unhooks. The watch stays its stream's. */
-void etcd_consumer_closed(struct etcd_watch *w, enum rp_etcd_consumer_end why);
-void etcd_consumer_room(struct etcd_watch *w);
+void etcd_consumer_close(struct etcd_watch *w, enum rp_etcd_consumer_end why);
+void etcd_consumer_notify_space(struct etcd_watch *w);
 void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie);
 
 /* ---- lease.c, keepalive.c ---- */
@@ -318,7 +321,7 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie);
 extern const struct rp_grpc_call_ops etcd_lease_grant_ops, etcd_lease_revoke_ops,
 	etcd_lease_keepalive_ops, etcd_lease_time_to_live_ops, etcd_lease_leases_ops;
 /** Asks the node that counts it; `done` exactly once. */
-void etcd_lease_ask(struct rp_etcd_service *e, const struct rp_kv_lease *lease, bool renew,
+void etcd_lease_query_owner(struct rp_etcd_service *e, const struct rp_kv_lease *lease, bool renew,
 	rp_etcd_lease_fn done, void *done_ctx);
 /** Answers that found no room are tried again, and nodes that gave none are asked again. */
 void etcd_keepalives_run(struct rp_etcd_service *e);

@@ -90,12 +90,12 @@ struct probe {
 	bool failed;
 };
 
-/* Adds the result of one check. `fault` is NULL if the check has passed. */
-static void probe_add(struct probe *p, const char *name, const char *fault)
+/* Adds the result of one check. `error_text` is NULL if the check has passed. */
+static void probe_add(struct probe *p, const char *name, const char *error_text)
 {
-	p->failed |= fault != NULL;
-	if (fault)
-		body_add(&p->body, "[-]%s failed: %.100s\n", name, fault);
+	p->failed |= error_text != NULL;
+	if (error_text)
+		body_add(&p->body, "[-]%s failed: %.100s\n", name, error_text);
 	else
 		body_add(&p->body, "[+]%s ok\n", name);
 }

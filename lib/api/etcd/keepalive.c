@@ -16,7 +16,7 @@
 
 /* etcd's bound of a request (section 0): longer than it takes to adopt a dead node's leases. */
 #define KEEPALIVE_MAX_NS (7 * RP_NS_PER_S)
-#define KEEPALIVE_AGAIN_NS (200 * RP_NS_PER_MS)
+#define KEEPALIVE_RETRY_NS (200 * RP_NS_PER_MS)
 
 struct etcd_keepalive {
 	struct rp_list link;	    /**< on e->keepalives */
@@ -25,9 +25,9 @@ struct etcd_keepalive {
 	struct rp_etcd_service *e;
 	struct rp_grpc_call *call; /**< NULL: gone, and a write or a question is still out */
 	int64_t id, ttl, revision; /**< of the request in hand */
-	uint64_t until_ns;	   /**< and how long it may take */
-	uint64_t again_ns;	   /**< waiting: when the node is asked again */
-	bool out;		   /**< a write or a question is out */
+	uint64_t deadline_ns;	   /**< and how long it may take */
+	uint64_t retry_ns;	   /**< waiting: when the node is asked again */
+	bool in_flight;		   /**< a write or a question is out */
 	bool half_closed;
 	struct rp_kv_system_op op; /**< of that write */
 	struct rp_kv_txn txn;
@@ -48,7 +48,7 @@ static void keepalive_finish(struct etcd_keepalive *k, int code, const char *mes
 
 	rp_grpc_call_set_user(call, NULL);
 	k->call = NULL;
-	if (!k->out)
+	if (!k->in_flight)
 		keepalive_free(k);
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
 }
@@ -72,7 +72,7 @@ static bool keepalive_send(struct etcd_keepalive *k)
 }
 
 /* May end the stream, and free `k`. */
-static void keepalive_answer(struct etcd_keepalive *k, int64_t ttl)
+static void keepalive_respond(struct etcd_keepalive *k, int64_t ttl)
 {
 	k->ttl = ttl;
 	if (!keepalive_send(k)) {
@@ -88,7 +88,7 @@ static void keepalive_written(
 {
 	struct etcd_keepalive *k = done_ctx;
 
-	k->out = false;
+	k->in_flight = false;
 	if (!k->call) {
 		keepalive_free(k);
 	} else if (status != RP_GRPC_OK) {
@@ -96,7 +96,7 @@ static void keepalive_written(
 	} else {
 		/* Revoked now, or by another before. */
 		rp_grpc_call_resume_reading(k->call);
-		keepalive_answer(k, 0);
+		keepalive_respond(k, 0);
 	}
 }
 
@@ -105,7 +105,7 @@ static void keepalive_revoke(struct etcd_keepalive *k)
 {
 	k->op = (struct rp_kv_system_op){.type = RP_KV_SYSTEM_REVOKE, .lease = k->id};
 	k->txn = (struct rp_kv_txn){.system = &k->op, .system_count = 1};
-	k->out = true;
+	k->in_flight = true;
 	rp_grpc_call_pause_reading(k->call);
 	k->e->backend->propose(k->e->backend->ctx, &k->txn, keepalive_written, k);
 }
@@ -118,19 +118,19 @@ static void keepalive_wait(struct etcd_keepalive *k)
 {
 	uint64_t now_ns = rp_rpc_now_ns(k->e->rpc);
 
-	if (now_ns >= k->until_ns) {
+	if (now_ns >= k->deadline_ns) {
 		keepalive_finish(k, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_TIMED_OUT);
 		return;
 	}
-	k->again_ns = now_ns + KEEPALIVE_AGAIN_NS;
+	k->retry_ns = now_ns + KEEPALIVE_RETRY_NS;
 	rp_list_push_back(&k->e->keepalives_waiting, &k->wait_link);
 }
 
-static void keepalive_told(void *done_ctx, const struct rp_etcd_lease_time *t)
+static void keepalive_on_owner_response(void *done_ctx, const struct rp_etcd_lease_time *t)
 {
 	struct etcd_keepalive *k = done_ctx;
 
-	k->out = false;
+	k->in_flight = false;
 	if (!k->call) {
 		keepalive_free(k);
 		return;
@@ -139,7 +139,7 @@ static void keepalive_told(void *done_ctx, const struct rp_etcd_lease_time *t)
 	case RP_ETCD_LEASE_COUNTED:
 	case RP_ETCD_LEASE_NONE:
 		rp_grpc_call_resume_reading(k->call);
-		keepalive_answer(k, t->state == RP_ETCD_LEASE_COUNTED ? t->ttl_s : 0);
+		keepalive_respond(k, t->state == RP_ETCD_LEASE_COUNTED ? t->ttl_s : 0);
 		break;
 	case RP_ETCD_LEASE_OVER:
 		keepalive_revoke(k);
@@ -159,20 +159,20 @@ static void keepalive_run(struct etcd_keepalive *k)
 	k->revision = rp_kv_revision(e->kv);
 	switch (rp_kv_lease_keepalive(e->kv, k->id, rp_rpc_now_ns(e->rpc))) {
 	case RP_KV_LEASE_NONE:
-		keepalive_answer(k, 0);
+		keepalive_respond(k, 0);
 		break;
 	case RP_KV_LEASE_RENEWED:
 		rp_kv_lease_get(e->kv, k->id, 0, &lease);
-		keepalive_answer(k, lease.ttl_s);
+		keepalive_respond(k, lease.ttl_s);
 		break;
 	case RP_KV_LEASE_OVER:
 		keepalive_revoke(k);
 		break;
 	case RP_KV_LEASE_ELSEWHERE:
 		rp_kv_lease_get(e->kv, k->id, 0, &lease);
-		k->out = true;
+		k->in_flight = true;
 		rp_grpc_call_pause_reading(k->call);
-		etcd_lease_ask(e, &lease, true, keepalive_told, k);
+		etcd_lease_query_owner(e, &lease, true, keepalive_on_owner_response, k);
 		break;
 	}
 }
@@ -218,7 +218,7 @@ static void keepalive_message(
 	}
 	e->rpc->stats.lease_keepalives++;
 	k->id = m->id;
-	k->until_ns = rp_rpc_now_ns(e->rpc) + KEEPALIVE_MAX_NS;
+	k->deadline_ns = rp_rpc_now_ns(e->rpc) + KEEPALIVE_MAX_NS;
 	rp_rpc_message_free(&m->base);
 	caller = rp_auth_identify(e->auth, call);
 	code = rp_auth_check_user(e->auth, &caller, false, &message);
@@ -237,7 +237,7 @@ static void keepalive_half_close(struct rp_grpc_call *call, void *ctx)
 	if (!k)
 		return;
 	k->half_closed = true;
-	if (!k->out && rp_list_empty(&k->unsent_link) && rp_list_empty(&k->wait_link))
+	if (!k->in_flight && rp_list_empty(&k->unsent_link) && rp_list_empty(&k->wait_link))
 		keepalive_finish(k, RP_GRPC_OK, NULL);
 }
 
@@ -250,7 +250,7 @@ static void keepalive_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why,
 	k->call = NULL;
 	rp_list_unlink(&k->unsent_link);
 	rp_list_unlink(&k->wait_link);
-	if (!k->out)
+	if (!k->in_flight)
 		keepalive_free(k);
 }
 
@@ -261,7 +261,7 @@ const struct rp_grpc_call_ops etcd_lease_keepalive_ops = {
 	.on_cancel = keepalive_cancel,
 };
 
-static void keepalives_ask_again(struct rp_etcd_service *e)
+static void keepalives_retry_owner(struct rp_etcd_service *e)
 {
 	struct rp_list waiting, *n;
 
@@ -270,7 +270,7 @@ static void keepalives_ask_again(struct rp_etcd_service *e)
 	while ((n = rp_list_pop_front(&waiting))) {
 		struct etcd_keepalive *k = rp_list_entry(n, struct etcd_keepalive, wait_link);
 
-		if (k->again_ns > e->rpc->now_ns) {
+		if (k->retry_ns > e->rpc->now_ns) {
 			rp_list_push_back(&e->keepalives_waiting, n);
 			continue;
 		}
@@ -285,14 +285,14 @@ uint64_t etcd_keepalives_next_ns(const struct rp_etcd_service *e)
 	return rp_list_empty(&e->keepalives_waiting)
 		       ? RP_NEVER
 		       : rp_list_entry(e->keepalives_waiting.next, struct etcd_keepalive, wait_link)
-				 ->again_ns;
+				 ->retry_ns;
 }
 
 void etcd_keepalives_run(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
-	keepalives_ask_again(e);
+	keepalives_retry_owner(e);
 	rp_list_foreach_safe (n, t, &e->keepalives_unsent) {
 		struct etcd_keepalive *k = rp_list_entry(n, struct etcd_keepalive, unsent_link);
 

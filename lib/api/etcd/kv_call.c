@@ -69,7 +69,7 @@ void etcd_write_done(void *done_ctx, int status, const char *message, const stru
 		del->header = rp_rpc_header_new(&c->base.arena, e->rpc, r->revision);
 		rp_call_reply(&c->base, &del->base);
 	} else {
-		txn = etcd_txn_response(&c->base.arena, &r->txn, c->asked);
+		txn = etcd_txn_response(&c->base.arena, &r->txn, c->txn);
 		txn->header = rp_rpc_header_new(&c->base.arena, e->rpc, r->revision);
 		rp_call_reply(&c->base, &txn->base);
 	}

@@ -208,7 +208,7 @@ static void count_op(struct rp_etcd_service *e, enum rp_etcd_queue_op_type type)
 /* take: request. */
 static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	ProtobufCMessage *request, enum etcd_call_kind kind, const struct rp_kv_op *op,
-	const struct rp_route_key *key, struct rp_span spelled)
+	const struct rp_route_key *key, struct rp_span client_key)
 {
 	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
 	struct rp_etcd_queue_op queue_op;
@@ -227,7 +227,7 @@ static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	c = etcd_call_new(e, call, kind, request);
 	if (!c)
 		return;
-	c->key = spelled;
+	c->key = client_key;
 	c->ops = rp_arena_alloc(&c->base.arena, sizeof(c->ops[0]));
 	*c->ops = queue_op;
 	c->op_count = 1;
@@ -258,7 +258,7 @@ void etcd_queue_get(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	queue_one(e, call, &request->base, ETCD_CALL_QUEUE_GET, &op, key, op.range.key);
 }
 
-static void answer_get(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
+static void reply_get(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
 {
 	const Etcdserverpb__RangeRequest *request =
 		(const Etcdserverpb__RangeRequest *)c->base.request;
@@ -277,7 +277,7 @@ static void answer_get(struct etcd_call *c, const struct rp_etcd_queue_answer *a
 	rp_call_reply(&c->base, &m.base);
 }
 
-static void answer_ack(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
+static void reply_ack(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
 {
 	Etcdserverpb__DeleteRangeResponse m = ETCDSERVERPB__DELETE_RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
@@ -292,7 +292,7 @@ static void answer_ack(struct etcd_call *c, const struct rp_etcd_queue_answer *a
 	rp_call_reply(&c->base, &m.base);
 }
 
-static void answer_put(struct etcd_call *c)
+static void reply_put(struct etcd_call *c)
 {
 	Etcdserverpb__PutResponse m = ETCDSERVERPB__PUT_RESPONSE__INIT;
 
@@ -322,10 +322,10 @@ void rp_etcd_service_answer(
 		rp_rpc_queue_status_text(answer, c->ops[0].name, text, sizeof(text));
 		rp_call_fail(&c->base, code, text);
 	} else if (c->kind == ETCD_CALL_QUEUE_GET) {
-		answer_get(c, answer);
+		reply_get(c, answer);
 	} else if (c->kind == ETCD_CALL_QUEUE_ACK) {
-		answer_ack(c, answer);
+		reply_ack(c, answer);
 	} else {
-		answer_put(c);
+		reply_put(c);
 	}
 }

@@ -13,7 +13,7 @@ static void refuse_key(struct rp_grpc_call *call, const struct rp_route_key *k)
 {
 	char text[256];
 
-	etcd_key_reason(k, text, sizeof(text));
+	etcd_key_error_text(k, text, sizeof(text));
 	rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT, text);
 }
 
@@ -67,8 +67,8 @@ static uint64_t range_bytes(const struct rp_kv_range_result *result)
 	return bytes;
 }
 
-static void range_answer(struct rp_etcd_service *e, struct rp_grpc_call *call,
-	struct rp_kv_range *r, struct rp_span spelled)
+static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call, struct rp_kv_range *r,
+	struct rp_span client_key)
 {
 	struct rp_arena a = {0};
 	bool alias = rp_alias_range(&a, &r->key, &r->end);
@@ -85,7 +85,7 @@ static void range_answer(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		rp_arena_free(&a);
 		return;
 	}
-	m = etcd_range_response(&a, &result, spelled);
+	m = etcd_range_response(&a, &result, client_key);
 	for (size_t i = 0; alias && i < m->n_kvs; i++)
 		rp_alias_key(&a, &m->kvs[i]->key);
 	m->header = rp_rpc_header_new(&a, e->rpc, rp_kv_revision(e->kv));
@@ -95,7 +95,7 @@ static void range_answer(struct rp_etcd_service *e, struct rp_grpc_call *call,
 }
 
 /* Messages are never stored under the key that produces them: there is nothing to see. */
-static void range_nothing(struct rp_etcd_service *e, struct rp_grpc_call *call)
+static void range_reply_empty(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
 	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
@@ -108,7 +108,7 @@ static void range_nothing(struct rp_etcd_service *e, struct rp_grpc_call *call)
 static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__RangeRequest *request, struct rp_kv_range *r)
 {
-	struct rp_span spelled = {0};
+	struct rp_span client_key = {0};
 	struct rp_arena a = {0};
 	struct rp_route_key key = {.kind = RP_KEY_ORDINARY};
 	bool taken = false;
@@ -119,15 +119,15 @@ static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	case RP_KEY_DISPATCHER:
 	case RP_KEY_CONSUMER:
 	case RP_KEY_SINK:
-		spelled = r->key;
+		client_key = r->key;
 		r->key = etcd_canonical(&a, &key);
-		range_answer(e, call, r, spelled);
+		range_reply(e, call, r, client_key);
 		break;
 	case RP_KEY_ORDINARY:
-		range_answer(e, call, r, spelled);
+		range_reply(e, call, r, client_key);
 		break;
 	case RP_KEY_PRODUCE:
-		range_nothing(e, call);
+		range_reply_empty(e, call);
 		break;
 	case RP_KEY_DELIVERED:
 	case RP_KEY_DELIVERED_SHORT:
@@ -179,7 +179,7 @@ static void write_one(struct etcd_call *c, struct rp_kv_op op)
 	t->success_count = 1;
 	t->single = true;
 	t->result_bytes_max = rp_grpc_call_response_bytes_max(c->base.call);
-	etcd_propose(c, etcd_txn_split(&c->base.arena, t));
+	etcd_propose(c, etcd_txn_split_deletes(&c->base.arena, t));
 }
 
 /* A put or delete of a record's key; `value.data` NULL deletes. */
@@ -316,7 +316,7 @@ const struct rp_grpc_call_ops etcd_delete_ops = {
 
 /* ---- Compact ---- */
 
-static void compact_answer(struct rp_etcd_service *e, struct rp_grpc_call *call)
+static void compact_reply(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	Etcdserverpb__CompactionResponse m = ETCDSERVERPB__COMPACTION_RESPONSE__INIT;
 	Etcdserverpb__ResponseHeader h = rp_rpc_header(e->rpc, rp_kv_revision(e->kv));
@@ -345,7 +345,7 @@ static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t le
 		if (c)
 			rp_list_push_back(&e->compactions, &c->link);
 	} else {
-		compact_answer(e, call);
+		compact_reply(e, call);
 	}
 	rp_rpc_message_free(&m->base);
 }

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
  * KV.Txn: on keys it goes to the backend whole. With queue operations it is another thing: its
- * compares guard them, and the chosen branch may contain only one (docs/internals/queues.md).
+ * compares guard them, and the chosen_branch branch may contain only one
+ * (docs/internals/queues.md).
  */
 #include <stdio.h>
 #include <string.h>
@@ -17,7 +18,7 @@ struct txn_scan {
 	struct rp_arena *arena;
 	struct rp_span queue; /* name of the first queue met */
 	bool has_queue, has_write;
-	const char *fault; /* INVALID_ARGUMENT */
+	const char *error_text; /* INVALID_ARGUMENT */
 	char text[256];
 };
 
@@ -53,10 +54,10 @@ static void op_parse(struct rp_route_key *k, const struct rp_kv_op *op)
 static void scan_queue(struct txn_scan *s, const struct rp_route_key *k, uint32_t depth)
 {
 	if (depth > 0)
-		s->fault = "queue key: queue operations cannot be in a nested txn";
+		s->error_text = "queue key: queue operations cannot be in a nested txn";
 	else if (s->has_queue && (s->queue.length != k->name.length ||
 					 memcmp(s->queue.data, k->name.data, k->name.length) != 0))
-		s->fault = "queue key: a txn can touch one queue only";
+		s->error_text = "queue key: a txn can touch one queue only";
 	s->has_queue = true;
 	s->queue = k->name;
 }
@@ -68,7 +69,8 @@ static void scan_record(struct txn_scan *s, struct rp_kv_op *op, const struct rp
 		return;
 	}
 	if (s->e->backend->record_write) {
-		s->fault = "queue key: a record is written by a put or delete alone, not in a txn";
+		s->error_text =
+			"queue key: a record is written by a put or delete alone, not in a txn";
 		return;
 	}
 	s->has_write = true;
@@ -94,8 +96,9 @@ static void scan_op(struct txn_scan *s, struct rp_kv_op *op, uint32_t depth)
 		if (op->type == RP_KV_OP_DELETE &&
 			rp_route_range_classify(op->del.key.data, op->del.key.length,
 				op->del.end.data, op->del.end.length) == RP_RANGE_INSIDE)
-			s->fault = "queue key: messages and records are deleted one by one, not "
-				   "by range";
+			s->error_text =
+				"queue key: messages and records are deleted one by one, not "
+				"by range";
 		s->has_write |= op->type != RP_KV_OP_RANGE;
 		break;
 	case RP_KEY_DISPATCHER:
@@ -107,8 +110,8 @@ static void scan_op(struct txn_scan *s, struct rp_kv_op *op, uint32_t depth)
 			scan_record(s, op, &k);
 			break;
 		}
-		etcd_key_reason(&k, s->text, sizeof(s->text));
-		s->fault = s->text;
+		etcd_key_error_text(&k, s->text, sizeof(s->text));
+		s->error_text = s->text;
 		break;
 	case RP_KEY_PRODUCE:
 	case RP_KEY_DELIVERED:
@@ -116,8 +119,8 @@ static void scan_op(struct txn_scan *s, struct rp_kv_op *op, uint32_t depth)
 		scan_queue(s, &k, depth);
 		break;
 	case RP_KEY_INVALID:
-		etcd_key_reason(&k, s->text, sizeof(s->text));
-		s->fault = s->text;
+		etcd_key_error_text(&k, s->text, sizeof(s->text));
+		s->error_text = s->text;
 		break;
 	}
 }
@@ -132,35 +135,35 @@ static void scan_compare(struct txn_scan *s, struct rp_kv_compare *c)
 	if (rp_route_key_is_registry(&k)) {
 		c->key = etcd_canonical(s->arena, &k);
 	} else if (k.kind == RP_KEY_INVALID) {
-		etcd_key_reason(&k, s->text, sizeof(s->text));
-		s->fault = s->text;
+		etcd_key_error_text(&k, s->text, sizeof(s->text));
+		s->error_text = s->text;
 	} else if (k.kind != RP_KEY_ORDINARY) {
-		s->fault = "queue key: a message cannot be compared";
+		s->error_text = "queue key: a message cannot be compared";
 	}
 }
 
 /* The txn is ours, made by etcd_txn_of(): records get their canonical keys in place. */
 static void scan_txn(struct txn_scan *s, const struct rp_kv_txn *t, uint32_t depth)
 {
-	for (uint32_t i = 0; !s->fault && i < t->compare_count; i++)
+	for (uint32_t i = 0; !s->error_text && i < t->compare_count; i++)
 		scan_compare(s, (struct rp_kv_compare *)&t->compares[i]);
-	for (uint32_t i = 0; !s->fault && i < t->success_count; i++)
+	for (uint32_t i = 0; !s->error_text && i < t->success_count; i++)
 		scan_op(s, (struct rp_kv_op *)&t->success[i], depth);
-	for (uint32_t i = 0; !s->fault && i < t->failure_count; i++)
+	for (uint32_t i = 0; !s->error_text && i < t->failure_count; i++)
 		scan_op(s, (struct rp_kv_op *)&t->failure[i], depth);
 }
 
 /* ---- txns with queue operations ---- */
 
-static const struct rp_kv_op *chosen(const struct etcd_call *c, uint32_t *count)
+static const struct rp_kv_op *chosen_branch(const struct etcd_call *c, uint32_t *count)
 {
 	bool success = c->guard.txn.succeeded;
 
-	*count = success ? c->asked->success_count : c->asked->failure_count;
-	return success ? c->asked->success : c->asked->failure;
+	*count = success ? c->txn->success_count : c->txn->failure_count;
+	return success ? c->txn->success : c->txn->failure;
 }
 
-static struct rp_kv_op *only_ranges(
+static struct rp_kv_op *keep_reads(
 	struct rp_arena *a, const struct rp_kv_op *ops, uint32_t count, uint32_t *kept)
 {
 	struct rp_kv_op *out = rp_arena_alloc(a, count * sizeof(out[0]));
@@ -179,15 +182,15 @@ static struct rp_kv_op *only_ranges(
 /* Compares and reads, evaluated now: they decide the branch and answer their own part. */
 static enum rp_kv_error guard_run(struct etcd_call *c)
 {
-	struct rp_kv_txn guard = {.compares = c->asked->compares,
-		.compare_count = c->asked->compare_count,
-		.result_bytes_max = c->asked->result_bytes_max};
+	struct rp_kv_txn guard = {.compares = c->txn->compares,
+		.compare_count = c->txn->compare_count,
+		.result_bytes_max = c->txn->result_bytes_max};
 	struct rp_kv_writer writer = {0};
 
-	guard.success = only_ranges(
-		&c->base.arena, c->asked->success, c->asked->success_count, &guard.success_count);
-	guard.failure = only_ranges(
-		&c->base.arena, c->asked->failure, c->asked->failure_count, &guard.failure_count);
+	guard.success = keep_reads(
+		&c->base.arena, c->txn->success, c->txn->success_count, &guard.success_count);
+	guard.failure = keep_reads(
+		&c->base.arena, c->txn->failure, c->txn->failure_count, &guard.failure_count);
 	return rp_kv_apply(c->e->kv, &guard, &writer, &c->guard);
 }
 
@@ -214,13 +217,13 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 	if (op->type == RP_KV_OP_PUT) {
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_PUT;
 		out->response_put = etcd_put_response(&c->base.arena, NULL, key);
-		out->response_put->header = etcd_header_part(&c->base.arena, revision);
+		out->response_put->header = etcd_nested_header(&c->base.arena, revision);
 	} else if (op->type == RP_KV_OP_DELETE) {
 		Etcdserverpb__DeleteRangeResponse *m;
 
 		deleted.del.deleted = answer->deleted;
 		m = etcd_delete_response(&c->base.arena, &deleted, key);
-		m->header = etcd_header_part(&c->base.arena, revision);
+		m->header = etcd_nested_header(&c->base.arena, revision);
 		if (kv) {
 			m->prev_kvs = rp_arena_alloc(&c->base.arena, sizeof(m->prev_kvs[0]));
 			m->prev_kvs[m->n_prev_kvs++] = kv;
@@ -230,7 +233,7 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 	} else {
 		Etcdserverpb__RangeResponse *m = etcd_range_response(&c->base.arena, &none, key);
 
-		m->header = etcd_header_part(&c->base.arena, revision);
+		m->header = etcd_nested_header(&c->base.arena, revision);
 		if (kv) {
 			m->kvs = rp_arena_alloc(&c->base.arena, sizeof(m->kvs[0]));
 			m->kvs[m->n_kvs++] = kv;
@@ -248,13 +251,13 @@ static bool answer_refuses(enum rp_qstatus status)
 	return status != RP_Q_OK && status != RP_Q_NOT_FOUND;
 }
 
-static void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
+static void queue_txn_reply(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
 {
 	int64_t revision = rp_kv_revision(c->e->kv);
 	Etcdserverpb__TxnResponse *plain, *m = rp_arena_alloc(&c->base.arena, sizeof(*m));
 	struct rp_kv_txn reads = {0};
 	uint32_t op_count, next_read = 0;
-	const struct rp_kv_op *ops = chosen(c, &op_count);
+	const struct rp_kv_op *ops = chosen_branch(c, &op_count);
 	char text[512];
 
 	if (answer && answer_refuses(answer->status)) {
@@ -263,7 +266,7 @@ static void etcd_queue_txn_answer(struct etcd_call *c, const struct rp_etcd_queu
 		rp_call_fail(&c->base, rp_etcd_qstatus_code(answer->status), text);
 		return;
 	}
-	reads.success = only_ranges(&c->base.arena, ops, op_count, &reads.success_count);
+	reads.success = keep_reads(&c->base.arena, ops, op_count, &reads.success_count);
 	reads.failure = reads.success;
 	reads.failure_count = reads.success_count;
 	plain = etcd_txn_response(&c->base.arena, &c->guard.txn, &reads);
@@ -297,7 +300,7 @@ static void queue_txn(struct etcd_call *c)
 		rp_call_fail(&c->base, rp_rpc_kv_code(error), rp_kv_error_text(error));
 		return;
 	}
-	ops = chosen(c, &count);
+	ops = chosen_branch(c, &count);
 	c->ops = rp_arena_alloc(&c->base.arena, count * sizeof(c->ops[0]));
 	for (uint32_t i = 0; i < count; i++) {
 		if (!is_queue_op(&ops[i], &k))
@@ -312,9 +315,9 @@ static void queue_txn(struct etcd_call *c)
 			return;
 		}
 	}
-	c->on_answer = etcd_queue_txn_answer;
+	c->on_answer = queue_txn_reply;
 	if (c->op_count == 0)
-		etcd_queue_txn_answer(c, NULL);
+		queue_txn_reply(c, NULL);
 	else if (c->op_count > 1)
 		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: a txn with more than one queue operation is not supported");
@@ -329,18 +332,18 @@ static void txn_dispatch(struct etcd_call *c, struct rp_kv_txn *t)
 	struct txn_scan s = {.e = c->e, .arena = &c->base.arena};
 
 	scan_txn(&s, t, 0);
-	if (!s.fault && s.has_queue && s.has_write)
-		s.fault = "queue key: a txn cannot mix queue operations with writes of keys";
-	if (s.fault) {
-		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, s.fault);
+	if (!s.error_text && s.has_queue && s.has_write)
+		s.error_text = "queue key: a txn cannot mix queue operations with writes of keys";
+	if (s.error_text) {
+		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, s.error_text);
 		return;
 	}
-	c->asked = t;
+	c->txn = t;
 	if (s.has_queue) {
 		c->kind = ETCD_CALL_QUEUE_TXN;
 		queue_txn(c);
 	} else {
-		etcd_propose(c, etcd_txn_split(&c->base.arena, t));
+		etcd_propose(c, etcd_txn_split_deletes(&c->base.arena, t));
 	}
 }
 
@@ -388,9 +391,9 @@ static void txn_run(struct etcd_call *c, size_t length)
 		struct txn_scan s = {.e = e, .arena = &c->base.arena};
 
 		scan_txn(&s, t, 0);
-		c->asked = t;
-		if (s.fault) {
-			rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, s.fault);
+		c->txn = t;
+		if (s.error_text) {
+			rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, s.error_text);
 		} else if (s.has_queue) {
 			c->kind = ETCD_CALL_QUEUE_TXN;
 			queue_txn(c);
@@ -429,8 +432,8 @@ static void on_txn(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	e->rpc->stats.txns++;
 	if (txn_needs_login(e, call, length))
 		return;
-	switch (etcd_wire_txn_shape(bytes, ops_max, RP_MIN(ops_max, ETCD_TXN_DEPTH_MAX), &total)) {
-	case ETCD_TXN_FINE:
+	switch (etcd_txn_shape_check(bytes, ops_max, RP_MIN(ops_max, ETCD_TXN_DEPTH_MAX), &total)) {
+	case ETCD_TXN_OK:
 		break;
 	case ETCD_TXN_MALFORMED:
 		rp_rpc_refuse_malformed(e->rpc, call, "TxnRequest");

@@ -12,7 +12,7 @@
 
 #include "etcd_priv.h"
 
-static void etcd_propose_system(struct rp_call *c, struct rp_kv_system_op op, rp_etcd_done_fn done)
+static void propose_system(struct rp_call *c, struct rp_kv_system_op op, rp_etcd_done_fn done)
 {
 	struct rp_kv_system_op *ops = rp_arena_alloc(&c->arena, sizeof(*ops));
 	struct rp_kv_txn *t = rp_arena_alloc(&c->arena, sizeof(*t));
@@ -72,7 +72,7 @@ static void on_grant(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 		return;
 	if (m->id == 0)
 		m->id = rp_kv_lease_id_new(e->kv);
-	etcd_propose_system(c,
+	propose_system(c,
 		(struct rp_kv_system_op){
 			.type = RP_KV_SYSTEM_GRANT, .lease = m->id, .ttl_s = m->ttl},
 		grant_done);
@@ -135,8 +135,8 @@ static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t len
 			rp_kv_error_text(RP_KV_LEASE_NOT_FOUND));
 		return;
 	}
-	etcd_propose_system(c,
-		(struct rp_kv_system_op){.type = RP_KV_SYSTEM_REVOKE, .lease = m->id}, revoke_done);
+	propose_system(c, (struct rp_kv_system_op){.type = RP_KV_SYSTEM_REVOKE, .lease = m->id},
+		revoke_done);
 }
 
 const struct rp_grpc_call_ops etcd_lease_revoke_ops = {
@@ -157,16 +157,16 @@ static void key_list_add(void *ctx, struct rp_span key)
 	l->keys[l->count++] = rp_rpc_bytes(key);
 }
 
-void etcd_lease_ask(struct rp_etcd_service *e, const struct rp_kv_lease *lease, bool renew,
+void etcd_lease_query_owner(struct rp_etcd_service *e, const struct rp_kv_lease *lease, bool renew,
 	rp_etcd_lease_fn done, void *done_ctx)
 {
-	static const struct rp_etcd_lease_time nobody = {.state = RP_ETCD_LEASE_NO_ANSWER};
+	static const struct rp_etcd_lease_time no_response = {.state = RP_ETCD_LEASE_NO_ANSWER};
 
 	if (e->backend->lease_ask)
 		e->backend->lease_ask(
 			e->backend->ctx, lease->owner, lease->id, renew, done, done_ctx);
 	else
-		done(done_ctx, &nobody);
+		done(done_ctx, &no_response);
 }
 
 static void time_reply(struct rp_call *c, bool there, int64_t ttl_s, int64_t left_s)
@@ -190,7 +190,7 @@ static void time_reply(struct rp_call *c, bool there, int64_t ttl_s, int64_t lef
 	rp_call_reply(c, &m.base);
 }
 
-static void time_told(void *done_ctx, const struct rp_etcd_lease_time *t)
+static void on_owner_response(void *done_ctx, const struct rp_etcd_lease_time *t)
 {
 	struct rp_call *c = done_ctx;
 
@@ -231,7 +231,7 @@ static void on_time_to_live(
 	else if (!rp_kv_lease_get(e->kv, request->id, rp_rpc_now_ns(e->rpc), &lease))
 		time_reply(c, false, 0, 0);
 	else if (lease.expiry_ns == RP_NEVER)
-		etcd_lease_ask(e, &lease, false, time_told, c);
+		etcd_lease_query_owner(e, &lease, false, on_owner_response, c);
 	else
 		time_reply(c, true, lease.ttl_s, lease.left_s);
 }

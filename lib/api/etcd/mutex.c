@@ -163,7 +163,7 @@ static void mutex_propose(struct etcd_mutex *c, enum etcd_mutex_state state,
 	c->e->backend->propose(c->e->backend->ctx, &c->txn, done, c);
 }
 
-/* True: it failed, or nobody waits for it any more; `c` has been dealt with. */
+/* True: it failed, or no_response waits for it any more; `c` has been dealt with. */
 static bool mutex_failed_write(
 	struct etcd_mutex *c, int status, const char *message, const struct rp_kv_result *r)
 {

@@ -88,7 +88,7 @@ struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_aut
 	rp_list_init(&e->mutexes);
 	rp_list_init(&e->mutexes_ready);
 	rp_list_init(&e->observers);
-	rp_list_init(&e->rooms);
+	rp_list_init(&e->retry_streams);
 	return e;
 }
 
@@ -121,7 +121,7 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 	/* There may be many slow clients, so they are retried at most once in a millisecond. */
 	if (now_ns - e->retried_ns >= RP_NS_PER_MS) {
 		e->retried_ns = now_ns;
-		etcd_streams_room(e);
+		etcd_streams_retry(e);
 		etcd_keepalives_run(e);
 	}
 	etcd_streams_end_due(e);
@@ -137,7 +137,7 @@ uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
 
 	/* No event wakes the loop for the work on these lists, so the lists are polled. */
 	if (!rp_list_empty(&e->keepalives_unsent) || !rp_list_empty(&e->mutexes_ready) ||
-		e->waiting_count > 0 || !rp_list_empty(&e->rooms) ||
+		e->waiting_count > 0 || !rp_list_empty(&e->retry_streams) ||
 		!rp_list_empty(&e->compactions))
 		return e->rpc->now_ns + RP_NS_PER_MS;
 	return RP_MIN(RP_MIN(progress_ns, end_ns), etcd_keepalives_next_ns(e));

@@ -10,19 +10,19 @@ static enum etcd_txn_shape op_shape(
 	struct rp_span op, uint32_t ops_max, uint32_t depth_left, uint32_t *total_left)
 {
 	struct rp_reader w = rp_pb_reader(op);
-	enum etcd_txn_shape shape = ETCD_TXN_FINE;
+	enum etcd_txn_shape shape = ETCD_TXN_OK;
 	struct rp_pb_field f;
 
 	/* A field given twice is merged: each of them is looked at, and none may be too deep. */
-	while (shape == ETCD_TXN_FINE && rp_pb_next(&w, &f))
+	while (shape == ETCD_TXN_OK && rp_pb_next(&w, &f))
 		if (f.number == OP_TXN && f.type == RP_PB_BYTES)
 			shape = depth_left == 0 ? ETCD_TXN_TOO_MANY
-						: etcd_wire_txn_shape(f.bytes, ops_max,
+						: etcd_txn_shape_check(f.bytes, ops_max,
 							  depth_left - 1, total_left);
-	return shape == ETCD_TXN_FINE && w.bad ? ETCD_TXN_MALFORMED : shape;
+	return shape == ETCD_TXN_OK && w.bad ? ETCD_TXN_MALFORMED : shape;
 }
 
-enum etcd_txn_shape etcd_wire_txn_shape(
+enum etcd_txn_shape etcd_txn_shape_check(
 	struct rp_span request, uint32_t ops_max, uint32_t depth_max, uint32_t *total_left)
 {
 	struct rp_reader w = rp_pb_reader(request);
@@ -30,7 +30,7 @@ enum etcd_txn_shape etcd_wire_txn_shape(
 	struct rp_pb_field f;
 
 	while (rp_pb_next(&w, &f)) {
-		enum etcd_txn_shape shape = ETCD_TXN_FINE;
+		enum etcd_txn_shape shape = ETCD_TXN_OK;
 
 		if (f.number > TXN_FAILURE || f.type != RP_PB_BYTES)
 			continue;
@@ -39,8 +39,8 @@ enum etcd_txn_shape etcd_wire_txn_shape(
 		--*total_left;
 		if (f.number != TXN_COMPARE)
 			shape = op_shape(f.bytes, ops_max, depth_max, total_left);
-		if (shape != ETCD_TXN_FINE)
+		if (shape != ETCD_TXN_OK)
 			return shape;
 	}
-	return w.bad ? ETCD_TXN_MALFORMED : ETCD_TXN_FINE;
+	return w.bad ? ETCD_TXN_MALFORMED : ETCD_TXN_OK;
 }

@@ -12,7 +12,7 @@
 #include <base/util/protobuf.h>
 
 enum etcd_txn_shape {
-	ETCD_TXN_FINE,
+	ETCD_TXN_OK,
 	ETCD_TXN_MALFORMED,
 	ETCD_TXN_TOO_MANY, /**< operations in one list or in all, or txns in each other */
 };
@@ -23,5 +23,5 @@ enum etcd_txn_shape {
  * @param depth_max The most txns that may be nested in each other.
  * @param total_left The most compares and operations of all txns together; it is counted down.
  */
-enum etcd_txn_shape etcd_wire_txn_shape(
+enum etcd_txn_shape etcd_txn_shape_check(
 	struct rp_span request, uint32_t ops_max, uint32_t depth_max, uint32_t *total_left);

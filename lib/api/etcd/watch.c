@@ -5,7 +5,8 @@
  * Room. Events go out only while the client's HTTP/2 windows take them; a key watch without room is
  * blocked in the store and keeps its position, a consumer's delivery is refused with -EAGAIN. Small
  * answers (created, canceled, progress) are never lost: what the connection does not take is
- * parked, and the stream's requests are not read until it is gone, so a client cannot pile them up.
+ * backlog, and the stream's requests are not read until it is gone, so a client cannot pile them
+ * up.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -40,21 +41,21 @@ static void stream_resume_one(struct etcd_stream *s)
 		rp_kv_watcher_resume(watch_of_link(n)->watcher);
 }
 
-static void stream_room(struct etcd_stream *s)
+static void stream_on_space(struct etcd_stream *s)
 {
-	struct rp_list hungry, *n;
+	struct rp_list starved, *n;
 
-	rp_list_unlink(&s->room_link);
+	rp_list_unlink(&s->retry_link);
 	etcd_stream_flush(s);
-	if (!rp_list_empty(&s->parked))
+	if (!rp_list_empty(&s->backlog))
 		return;
 	for (int i = 0; i < ETCD_RESUME_BURST; i++)
 		stream_resume_one(s);
 	/* Those that find no room again put themselves on the list again: each gets one try. */
-	rp_list_init(&hungry);
-	rp_list_splice_back(&hungry, &s->hungry);
-	while ((n = rp_list_pop_front(&hungry)))
-		etcd_consumer_room(watch_of_link(n));
+	rp_list_init(&starved);
+	rp_list_splice_back(&starved, &s->starved);
+	while ((n = rp_list_pop_front(&starved)))
+		etcd_consumer_notify_space(watch_of_link(n));
 }
 
 static void on_room(struct rp_grpc_call *call, void *ctx)
@@ -62,17 +63,17 @@ static void on_room(struct rp_grpc_call *call, void *ctx)
 	struct etcd_stream *s = rp_grpc_call_user(call);
 
 	if (s)
-		stream_room(s);
+		stream_on_space(s);
 }
 
-void etcd_streams_room(struct rp_etcd_service *e)
+void etcd_streams_retry(struct rp_etcd_service *e)
 {
-	struct rp_list rooms, *n;
+	struct rp_list retry_streams, *n;
 
-	rp_list_init(&rooms);
-	rp_list_splice_back(&rooms, &e->rooms);
-	while ((n = rp_list_pop_front(&rooms)))
-		stream_room(rp_list_entry(n, struct etcd_stream, room_link));
+	rp_list_init(&retry_streams);
+	rp_list_splice_back(&retry_streams, &e->retry_streams);
+	while ((n = rp_list_pop_front(&retry_streams)))
+		stream_on_space(rp_list_entry(n, struct etcd_stream, retry_link));
 }
 
 /* ---- answers without events ---- */
@@ -81,7 +82,7 @@ static void watch_progress(struct etcd_watch *w)
 {
 	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
 
-	etcd_stream_say(w->stream, &m, etcd_watch_id(w), etcd_watch_revision(w));
+	etcd_stream_respond(w->stream, &m, etcd_watch_id(w), etcd_watch_revision(w));
 }
 
 /* ---- watches ---- */
@@ -101,7 +102,7 @@ static void watch_stop(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 			stream_resume_one(w->stream);
 		break;
 	case ETCD_WATCH_CONSUMER:
-		etcd_consumer_closed(w, why);
+		etcd_consumer_close(w, why);
 		break;
 	case ETCD_WATCH_ENDED:
 		return;
@@ -113,7 +114,7 @@ static void watch_stop(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 /* ---- events of keys ---- */
 
 static void event_fill(struct rp_etcd_service *e, uint32_t i, const struct rp_kv_event *event,
-	struct rp_span spelled)
+	struct rp_span client_key)
 {
 	Mvccpb__KeyValue *kv = &e->kvs[2 * i], *prev = kv + 1;
 	Mvccpb__Event *out = &e->events[i];
@@ -126,8 +127,8 @@ static void event_fill(struct rp_etcd_service *e, uint32_t i, const struct rp_kv
 		etcd_kv_fill(prev, event->prev, false);
 		out->prev_kv = prev;
 	}
-	if (spelled.length > 0) {
-		kv->key = rp_rpc_bytes(spelled);
+	if (client_key.length > 0) {
+		kv->key = rp_rpc_bytes(client_key);
 		prev->key = kv->key;
 	}
 	out->kv = kv;
@@ -135,14 +136,14 @@ static void event_fill(struct rp_etcd_service *e, uint32_t i, const struct rp_kv
 }
 
 static void events_fill(struct rp_etcd_service *e, const struct rp_kv_event *events, uint32_t count,
-	struct rp_span spelled)
+	struct rp_span client_key)
 {
 	e->kvs = rp_array_grow(e->kvs, &e->kvs_size, 2 * (uint64_t)count, sizeof(e->kvs[0]));
 	e->events = rp_array_grow(e->events, &e->events_size, count, sizeof(e->events[0]));
 	e->event_pointers = rp_array_grow(
 		e->event_pointers, &e->event_pointers_size, count, sizeof(e->event_pointers[0]));
 	for (uint32_t i = 0; i < count; i++)
-		event_fill(e, i, &events[i], spelled);
+		event_fill(e, i, &events[i], client_key);
 }
 
 /* Section 7.6: what is too large goes in pieces of whole events; the first goes only with room. */
@@ -163,7 +164,7 @@ static int send_fragments(struct etcd_watch *w, Etcdserverpb__WatchResponse *m, 
 		part.events = m->events + from;
 		part.n_events = count;
 		part.fragment = from + count < total;
-		if (from == 0 && etcd_stream_offer(w->stream, &part, 0) != 0)
+		if (from == 0 && etcd_stream_try_send(w->stream, &part, 0) != 0)
 			return -EAGAIN;
 		if (from > 0)
 			etcd_stream_send(w->stream, &part);
@@ -208,7 +209,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 		etcd_watch_end(w, RP_GRPC_TEXT_RESPONSE_TOO_LARGE, 0);
 		return true;
 	}
-	events_fill(e, events, count, etcd_watch_spelled(w));
+	events_fill(e, events, count, etcd_watch_client_key(w));
 	if (w->alias)
 		events_alias(e, &a, count);
 	m.header = &h;
@@ -218,7 +219,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 	if (w->fragment && count > 1 && etcdserverpb__watch_response__get_packed_size(&m) >= limit)
 		status = send_fragments(w, &m, limit);
 	else
-		status = etcd_stream_offer(s, &m, 0);
+		status = etcd_stream_try_send(s, &m, 0);
 	rp_arena_free(&a);
 	if (status != 0) {
 		rp_list_push_back(&s->blocked, &w->link);
@@ -275,7 +276,7 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	int64_t id, const struct rp_route_key *key)
 {
 	struct rp_kv *kv = s->e->kv;
-	struct rp_span spelled = {0};
+	struct rp_span client_key = {0};
 	struct rp_arena a = {0};
 	struct rp_kv_watch_options o = {
 		.key = rp_rpc_span(r->key),
@@ -288,10 +289,10 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	struct etcd_watch *w;
 
 	if (rp_route_key_is_registry(key)) {
-		spelled = o.key;
+		client_key = o.key;
 		o.key = etcd_canonical(&a, key);
 	}
-	w = etcd_watch_new(s, id, (struct rp_span){0}, spelled);
+	w = etcd_watch_new(s, id, (struct rp_span){0}, client_key);
 	o.ctx = w;
 	w->progress_notify = r->progress_notify;
 	w->fragment = r->fragment;
@@ -353,7 +354,7 @@ static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__Wat
 	if (s->watches.count >= s->e->rpc->config.watches_per_stream_max)
 		return "etcdserver: too many requests";
 	if (key->kind == RP_KEY_INVALID || key->kind == RP_KEY_SINK) {
-		etcd_key_reason(key, text, size);
+		etcd_key_error_text(key, text, size);
 		return text;
 	}
 	if (rp_route_key_is_traffic(key))
@@ -397,7 +398,7 @@ static void on_cancel_request(struct etcd_stream *s, int64_t id)
 		Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
 
 		m.canceled = 1;
-		etcd_stream_say(s, &m, id, revision);
+		etcd_stream_respond(s, &m, id, revision);
 	}
 	etcd_watch_free(w);
 }
@@ -432,7 +433,7 @@ static void on_progress_request(struct etcd_stream *s)
 	}
 	rp_hmap_each(&s->watches, progress_check, &synced);
 	if (synced)
-		etcd_stream_say(s, &m, -1, rp_kv_revision(s->e->kv));
+		etcd_stream_respond(s, &m, -1, rp_kv_revision(s->e->kv));
 }
 
 /* ---- the stream ---- */
@@ -458,11 +459,11 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	RP_ASSERT(s != NULL);
 	s->e = e;
 	s->call = call;
-	rp_list_init(&s->room_link);
+	rp_list_init(&s->retry_link);
 	rp_list_init(&s->blocked);
-	rp_list_init(&s->hungry);
-	rp_list_init(&s->parked);
-	rp_list_init(&s->accepts);
+	rp_list_init(&s->starved);
+	rp_list_init(&s->backlog);
+	rp_list_init(&s->unwritten);
 	rp_list_push_back(&e->streams, &s->link);
 	e->rpc->stats.watch_streams++;
 	rp_grpc_call_set_user(call, s);
@@ -496,12 +497,12 @@ static void stream_destroy(struct etcd_stream *s, enum rp_etcd_consumer_end why)
 		;
 	rp_hmap_each(&s->watches, stop_each, &stop);
 	rp_hmap_free(&s->watches);
-	while ((n = rp_list_pop_front(&s->parked)))
-		free(rp_list_entry(n, struct etcd_parked, link));
-	while ((n = rp_list_pop_front(&s->accepts)))
-		free(rp_list_entry(n, struct etcd_accept, link));
+	while ((n = rp_list_pop_front(&s->backlog)))
+		free(rp_list_entry(n, struct etcd_backlog_entry, link));
+	while ((n = rp_list_pop_front(&s->unwritten)))
+		free(rp_list_entry(n, struct etcd_unwritten, link));
 	rp_list_unlink(&s->link);
-	rp_list_unlink(&s->room_link);
+	rp_list_unlink(&s->retry_link);
 	s->e->rpc->stats.watch_streams--;
 	free(s);
 }
@@ -589,7 +590,7 @@ void etcd_streams_progress(struct rp_etcd_service *e)
 		struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
 
 		/* A client that does not read needs no news. */
-		if (rp_list_empty(&s->parked))
+		if (rp_list_empty(&s->backlog))
 			rp_hmap_each(&s->watches, progress_tick, NULL);
 	}
 }
@@ -598,7 +599,7 @@ static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 {
 	const struct rp_etcd_caller *caller = ctx;
 	struct etcd_watch *w = watch_of_node(n);
-	struct rp_span key = etcd_watch_spelled(w), end = {0};
+	struct rp_span key = etcd_watch_client_key(w), end = {0};
 	const char *message = NULL;
 	char text[256];
 	int code;
@@ -652,7 +653,7 @@ void etcd_streams_end_due(struct rp_etcd_service *e)
 			if (s->end_reason && s->end_ns <= e->rpc->now_ns)
 				stream_end_unavailable(s, s->end_reason);
 			else if (s->end_reason)
-				etcd_end_scan_by(e, s->end_ns);
+				etcd_streams_schedule_end(e, s->end_ns);
 		}
 	}
 }

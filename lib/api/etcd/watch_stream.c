@@ -28,7 +28,7 @@ static uint8_t *pack(const Etcdserverpb__WatchResponse *m, size_t length)
 /* Reading stops while much is on its way out; asking for room makes on_room() come. */
 static void stream_throttle(struct etcd_stream *s)
 {
-	bool full = !rp_list_empty(&s->parked) ||
+	bool full = !rp_list_empty(&s->backlog) ||
 		    rp_grpc_call_queued_bytes(s->call) > ETCD_STREAM_OUT_BYTES;
 
 	if (full && !s->paused) {
@@ -38,18 +38,18 @@ static void stream_throttle(struct etcd_stream *s)
 		s->paused = false;
 		rp_grpc_call_resume_reading(s->call);
 	}
-	if (full && rp_grpc_call_fits(s->call, 1) && s->room_link.next == &s->room_link)
-		rp_list_push_back(&s->e->rooms, &s->room_link);
+	if (full && rp_grpc_call_fits(s->call, 1) && s->retry_link.next == &s->retry_link)
+		rp_list_push_back(&s->e->retry_streams, &s->retry_link);
 }
 
-static void stream_park(struct etcd_stream *s, const uint8_t *data, size_t length)
+static void stream_defer(struct etcd_stream *s, const uint8_t *data, size_t length)
 {
-	struct etcd_parked *p = malloc(sizeof(*p) + length);
+	struct etcd_backlog_entry *p = malloc(sizeof(*p) + length);
 
 	RP_ASSERT(p != NULL);
 	p->length = length;
 	memcpy(p->data, data, length);
-	rp_list_push_back(&s->parked, &p->link);
+	rp_list_push_back(&s->backlog, &p->link);
 	rp_grpc_call_charge(s->call, (ssize_t)(sizeof(*p) + length));
 }
 
@@ -58,32 +58,34 @@ void etcd_stream_send(struct etcd_stream *s, const Etcdserverpb__WatchResponse *
 	size_t length = etcdserverpb__watch_response__get_packed_size(m);
 	uint8_t *data = pack(m, length);
 
-	if (!rp_list_empty(&s->parked) || rp_grpc_call_send(s->call, data, length, 0) != 0)
-		stream_park(s, data, length);
+	if (!rp_list_empty(&s->backlog) || rp_grpc_call_send(s->call, data, length, 0) != 0)
+		stream_defer(s, data, length);
 	free(data);
 	stream_throttle(s);
 }
 
-int etcd_stream_offer(struct etcd_stream *s, const Etcdserverpb__WatchResponse *m, uint64_t cookie)
+int etcd_stream_try_send(
+	struct etcd_stream *s, const Etcdserverpb__WatchResponse *m, uint64_t cookie)
 {
 	size_t length = etcdserverpb__watch_response__get_packed_size(m);
 	int status;
 
-	if (!rp_list_empty(&s->parked) || !rp_grpc_call_fits(s->call, length))
+	if (!rp_list_empty(&s->backlog) || !rp_grpc_call_fits(s->call, length))
 		return -EAGAIN;
 	status = rp_grpc_call_send_take(s->call, pack(m, length), length, cookie);
 	if (status == 0)
 		return 0;
 	/* It fits, yet is not taken: no on_room() comes, so rp_etcd_run() tries again. */
-	if (s->room_link.next == &s->room_link)
-		rp_list_push_back(&s->e->rooms, &s->room_link);
+	if (s->retry_link.next == &s->retry_link)
+		rp_list_push_back(&s->e->retry_streams, &s->retry_link);
 	return -EAGAIN;
 }
 
 void etcd_stream_flush(struct etcd_stream *s)
 {
-	while (!rp_list_empty(&s->parked)) {
-		struct etcd_parked *p = rp_list_entry(s->parked.next, struct etcd_parked, link);
+	while (!rp_list_empty(&s->backlog)) {
+		struct etcd_backlog_entry *p =
+			rp_list_entry(s->backlog.next, struct etcd_backlog_entry, link);
 
 		if (rp_grpc_call_send(s->call, p->data, p->length, 0) != 0)
 			break;
@@ -94,7 +96,7 @@ void etcd_stream_flush(struct etcd_stream *s)
 	stream_throttle(s);
 }
 
-void etcd_stream_say(
+void etcd_stream_respond(
 	struct etcd_stream *s, Etcdserverpb__WatchResponse *m, int64_t id, int64_t revision)
 {
 	Etcdserverpb__ResponseHeader h = rp_rpc_header(s->e->rpc, revision);
@@ -111,10 +113,10 @@ void etcd_stream_refuse(struct etcd_stream *s, const char *reason)
 	s->e->rpc->stats.watch_refusals++;
 	m.created = m.canceled = 1;
 	m.cancel_reason = (char *)reason;
-	etcd_stream_say(s, &m, -1, rp_kv_revision(s->e->kv));
+	etcd_stream_respond(s, &m, -1, rp_kv_revision(s->e->kv));
 }
 
-void etcd_end_scan_by(struct rp_etcd_service *e, uint64_t at_ns)
+void etcd_streams_schedule_end(struct rp_etcd_service *e, uint64_t at_ns)
 {
 	at_ns = RP_MAX(at_ns, rp_rpc_now_ns(e->rpc) + END_SCAN_NS);
 	if (e->streams_end_ns == 0 || at_ns < e->streams_end_ns)
@@ -127,7 +129,7 @@ void etcd_stream_end_in(struct etcd_stream *s, uint64_t delay_ns, const char *re
 
 	s->end_ns = s->end_reason ? RP_MIN(s->end_ns, at_ns) : at_ns;
 	s->end_reason = reason;
-	etcd_end_scan_by(s->e, s->end_ns);
+	etcd_streams_schedule_end(s->e, s->end_ns);
 }
 
 void etcd_watch_charge(struct etcd_watch *w, size_t bytes)
@@ -137,22 +139,22 @@ void etcd_watch_charge(struct etcd_watch *w, size_t bytes)
 }
 
 struct etcd_watch *etcd_watch_new(
-	struct etcd_stream *s, int64_t id, struct rp_span name, struct rp_span spelled)
+	struct etcd_stream *s, int64_t id, struct rp_span name, struct rp_span client_key)
 {
-	struct etcd_watch *w = calloc(1, sizeof(*w) + name.length + spelled.length);
+	struct etcd_watch *w = calloc(1, sizeof(*w) + name.length + client_key.length);
 
 	RP_ASSERT(w != NULL);
 	rp_list_init(&w->link);
 	w->stream = s;
 	w->name_length = (uint32_t)name.length;
-	w->spelled_length = (uint32_t)spelled.length;
+	w->client_key_length = (uint32_t)client_key.length;
 	if (name.length > 0)
 		memcpy(w->bytes, name.data, name.length);
-	if (spelled.length > 0)
-		memcpy(w->bytes + name.length, spelled.data, spelled.length);
+	if (client_key.length > 0)
+		memcpy(w->bytes + name.length, client_key.data, client_key.length);
 	rp_hmap_add(&s->watches, &w->node, (uint64_t)id);
 	s->e->rpc->stats.watches++;
-	etcd_watch_charge(w, sizeof(*w) + WATCH_STATE_BYTES + name.length + spelled.length);
+	etcd_watch_charge(w, sizeof(*w) + WATCH_STATE_BYTES + name.length + client_key.length);
 	return w;
 }
 
@@ -174,7 +176,7 @@ void etcd_watch_created(struct etcd_watch *w, int64_t revision)
 	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
 
 	m.created = 1;
-	etcd_stream_say(w->stream, &m, etcd_watch_id(w), revision);
+	etcd_stream_respond(w->stream, &m, etcd_watch_id(w), revision);
 }
 
 void etcd_watch_end(struct etcd_watch *w, const char *reason, int64_t compact_revision)
@@ -185,5 +187,5 @@ void etcd_watch_end(struct etcd_watch *w, const char *reason, int64_t compact_re
 	m.compact_revision = compact_revision;
 	if (reason)
 		m.cancel_reason = (char *)reason;
-	etcd_stream_say(w->stream, &m, etcd_watch_id(w), reason ? etcd_watch_revision(w) : 0);
+	etcd_stream_respond(w->stream, &m, etcd_watch_id(w), reason ? etcd_watch_revision(w) : 0);
 }
