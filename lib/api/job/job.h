@@ -6,8 +6,8 @@
  * services of etcd.h; what a worker is to the node is a consumer like those by keys, so that only
  * what keys have no word for has a callback of its own here.
  *
- * Its consumers and tokens have RP_ETCD_PROCESS_FLAG; what the node says of them it says by the
- * same functions as of etcd's.
+ * Its consumers and tokens have RP_ETCD_PROCESS_FLAG; what the node reports of them it reports by
+ * the same functions as of etcd's.
  */
 
 #include <stdbool.h>

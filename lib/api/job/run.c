@@ -14,13 +14,13 @@
 #include "job_priv.h"
 
 struct run_stream {
-	struct process_stream s;
-	struct rp_list runs;
-	uint32_t run_count;
+	struct job_stream s;
+	struct rp_list jobs;
+	uint32_t job_count;
 };
 
-struct run {
-	struct rp_hmap_node node; /**< p->runs, by its handle */
+struct job {
+	struct rp_hmap_node node; /**< p->jobs, by its handle */
 	struct rp_list link;
 	struct run_stream *stream;
 	uint64_t id; /**< the client's */
@@ -28,60 +28,60 @@ struct run {
 	uint8_t name[RP_NAME_BYTES_MAX];
 };
 
-static struct run_stream *stream_of(struct process_stream *s)
+static struct run_stream *stream_of(struct job_stream *s)
 {
 	return RP_CONTAINER_OF(s, struct run_stream, s);
 }
 
-static struct run *run_find(struct etcd_process *p, uint64_t handle)
+static struct job *job_find(struct rp_job_service *p, uint64_t handle)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&p->runs, handle);
+	struct rp_hmap_node *n = rp_hmap_find(&p->jobs, handle);
 
-	return n ? RP_CONTAINER_OF(n, struct run, node) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct job, node) : NULL;
 }
 
-static void run_free(struct run *r)
+static void job_free(struct job *r)
 {
-	rp_hmap_remove(&r->stream->s.p->runs, &r->node);
+	rp_hmap_remove(&r->stream->s.p->jobs, &r->node);
 	rp_list_unlink(&r->link);
-	r->stream->run_count--;
+	r->stream->job_count--;
 	rp_grpc_call_charge(r->stream->s.call, -(ssize_t)sizeof(*r));
 	free(r);
 }
 
-static struct run *run_new(struct run_stream *s, uint64_t id, struct rp_span queue)
+static struct job *job_new(struct run_stream *s, uint64_t id, struct rp_span queue)
 {
-	struct etcd_process *p = s->s.p;
-	struct run *r = calloc(1, sizeof(*r));
+	struct rp_job_service *p = s->s.p;
+	struct job *r = calloc(1, sizeof(*r));
 
 	RP_ASSERT(r != NULL);
 	r->stream = s;
 	r->id = id;
 	memcpy(r->name, queue.data, queue.length);
 	r->queue = (struct rp_span){r->name, queue.length};
-	rp_list_push_back(&s->runs, &r->link);
-	s->run_count++;
+	rp_list_push_back(&s->jobs, &r->link);
+	s->job_count++;
 	rp_grpc_call_charge(s->s.call, sizeof(*r));
-	rp_hmap_add(&p->runs, &r->node, ++p->run_last);
+	rp_hmap_add(&p->jobs, &r->node, ++p->job_last);
 	return r;
 }
 
 static void stream_free(struct run_stream *s)
 {
-	struct etcd_process *p = s->s.p;
+	struct rp_job_service *p = s->s.p;
 
-	while (!rp_list_empty(&s->runs)) {
-		struct run *r = rp_list_entry(s->runs.next, struct run, link);
+	while (!rp_list_empty(&s->jobs)) {
+		struct job *r = rp_list_entry(s->jobs.next, struct job, link);
 		uint64_t handle = r->node.key;
 
-		run_free(r);
+		job_free(r);
 		p->backend->run_drop(p->backend->ctx, handle);
 	}
-	process_stream_clear(&s->s);
+	job_stream_fini(&s->s);
 	free(s);
 }
 
-static void run_stream_stop(struct process_stream *s, int code, const char *message)
+static void run_stream_stop(struct job_stream *s, int code, const char *message)
 {
 	struct rp_grpc_call *call = s->call;
 
@@ -90,18 +90,18 @@ static void run_stream_stop(struct process_stream *s, int code, const char *mess
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
 }
 
-static void run_stream_look(struct process_stream *s)
+static void run_finish_if_done(struct job_stream *s)
 {
-	if (s->half_closed && stream_of(s)->run_count == 0 && rp_list_empty(&s->parked))
+	if (s->half_closed && stream_of(s)->job_count == 0 && rp_list_empty(&s->backlog))
 		run_stream_stop(s, RP_GRPC_OK, "");
 }
 
-static void run_on_written(struct process_stream *s, const struct process_message *m)
+static void run_on_written(struct job_stream *s, const struct job_message *m)
 {
-	struct etcd_process *p = s->p;
+	struct rp_job_service *p = s->p;
 
-	if (m->bytes > 0 && run_find(p, m->of))
-		p->backend->run_read(p->backend->ctx, m->of, m->bytes);
+	if (m->bytes > 0 && job_find(p, m->id))
+		p->backend->run_read(p->backend->ctx, m->id, m->bytes);
 }
 
 /* ---- events ---- */
@@ -116,7 +116,7 @@ static void send_failed(struct run_stream *s, uint64_t id, const char *code, con
 	m.id = id;
 	m.event_case = RINGPOST__V1__RUN_EVENT__EVENT_FAILED;
 	m.failed = &failed;
-	process_send(&s->s, &m.base, 0, 0);
+	job_stream_send(&s->s, &m.base, 0, 0);
 }
 
 static void send_refused(struct run_stream *s, uint64_t id, int code, const char *reason)
@@ -126,11 +126,11 @@ static void send_refused(struct run_stream *s, uint64_t id, int code, const char
 }
 
 void rp_job_enqueued(
-	struct etcd_process *p, uint64_t handle, enum rp_qstatus status, const char *message)
+	struct rp_job_service *p, uint64_t handle, enum rp_qstatus status, const char *message)
 {
 	Ringpost__V1__RunEvent m = RINGPOST__V1__RUN_EVENT__INIT;
 	Ringpost__V1__Taken taken = RINGPOST__V1__TAKEN__INIT;
-	struct run *r = run_find(p, handle);
+	struct job *r = job_find(p, handle);
 	struct run_stream *s;
 	char text[512];
 
@@ -138,20 +138,20 @@ void rp_job_enqueued(
 		return;
 	s = r->stream;
 	if (status != RP_Q_OK) {
-		process_status_text(status, message, r->queue, text, sizeof(text));
+		job_status_text(status, message, r->queue, text, sizeof(text));
 		send_refused(s, r->id, rp_etcd_qstatus_code(status), text);
-		run_free(r);
-		run_stream_look(&s->s);
+		job_free(r);
+		run_finish_if_done(&s->s);
 		return;
 	}
 	m.id = r->id;
 	m.event_case = RINGPOST__V1__RUN_EVENT__EVENT_TAKEN;
 	m.taken = &taken;
-	process_send(&s->s, &m.base, 0, 0);
+	job_stream_send(&s->s, &m.base, 0, 0);
 }
 
 /* An output, or the end, with the data that the worker's JSON has. */
-static void send_value(struct run *r, const struct rp_etcd_run_event *event)
+static void send_value(struct job *r, const struct rp_etcd_run_event *event)
 {
 	Ringpost__V1__RunEvent m = RINGPOST__V1__RUN_EVENT__INIT;
 	Ringpost__V1__Output output = RINGPOST__V1__OUTPUT__INIT;
@@ -163,7 +163,7 @@ static void send_value(struct run *r, const struct rp_etcd_run_event *event)
 	if (rp_process_data(event->value, &copy, &length))
 		data = (ProtobufCBinaryData){.data = copy, .len = length};
 	else if (event->kind == RP_ETCD_RUN_FINAL)
-		data = (ProtobufCBinaryData){0}; /* it says that it is the last, and no more */
+		data = (ProtobufCBinaryData){0}; /* it reports that it is the last, and no more */
 	m.id = r->id;
 	if (event->kind == RP_ETCD_RUN_FINAL) {
 		m.event_case = RINGPOST__V1__RUN_EVENT__EVENT_END;
@@ -174,13 +174,13 @@ static void send_value(struct run *r, const struct rp_etcd_run_event *event)
 		m.output = &output;
 		output.data = data;
 	}
-	process_send(&r->stream->s, &m.base, r->node.key, (uint32_t)event->value.length);
+	job_stream_send(&r->stream->s, &m.base, r->node.key, (uint32_t)event->value.length);
 	free(copy);
 }
 
-void rp_job_notify(struct etcd_process *p, uint64_t handle, const struct rp_etcd_run_event *event)
+void rp_job_notify(struct rp_job_service *p, uint64_t handle, const struct rp_etcd_run_event *event)
 {
-	struct run *r = run_find(p, handle);
+	struct job *r = job_find(p, handle);
 	struct run_stream *s;
 
 	if (!r)
@@ -200,21 +200,21 @@ void rp_job_notify(struct etcd_process *p, uint64_t handle, const struct rp_etcd
 			event->reason ? event->reason : rp_process_code_text(event->code));
 		break;
 	}
-	run_free(r);
-	run_stream_look(&s->s);
+	job_free(r);
+	run_finish_if_done(&s->s);
 }
 
 /* ---- requests ---- */
 
 /* NULL, or why no request comes of it. */
-static const char *job_fault(const Ringpost__V1__Job *j)
+static const char *job_error(const Ringpost__V1__Job *j)
 {
 	size_t bytes = 0;
-	const char *fault =
-		process_name_fault((struct rp_span){(const uint8_t *)j->queue, strlen(j->queue)});
+	const char *error =
+		job_queue_name_error((struct rp_span){(const uint8_t *)j->queue, strlen(j->queue)});
 
-	if (fault)
-		return fault;
+	if (error)
+		return error;
 	if (j->ttl_ms == 0 || j->ttl_ms > RP_ENVELOPE_TTL_MS_MAX)
 		return "process: ttl_ms is missing, or longer than a request may live";
 	if (j->chosen_case == RINGPOST__V1__JOB__CHOSEN_PRIORITY &&
@@ -252,10 +252,10 @@ static char *envelope_of(
 
 static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j)
 {
-	struct etcd_process *p = s->s.p;
+	struct rp_job_service *p = s->s.p;
 	struct rp_span queue = {(const uint8_t *)j->queue, strlen(j->queue)};
 	struct rp_etcd_caller caller = rp_auth_identify(p->auth, s->s.call);
-	const char *message = job_fault(j);
+	const char *message = job_error(j);
 	struct rp_span value;
 	char *json;
 	int code;
@@ -265,12 +265,12 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 		send_refused(s, id, RP_GRPC_INVALID_ARGUMENT, message);
 		return;
 	}
-	code = process_check(&s->s, &caller, queue, NULL, &message);
+	code = job_stream_check_access(&s->s, &caller, queue, NULL, &message);
 	if (code != RP_GRPC_OK) {
 		send_refused(s, id, code, message);
 		return;
 	}
-	if (s->run_count >= PROCESS_RUNS_MAX) {
+	if (s->job_count >= JOB_STREAM_JOBS_MAX) {
 		send_refused(s, id, RP_GRPC_RESOURCE_EXHAUSTED,
 			"process: this stream has too many requests; open another one");
 		return;
@@ -282,16 +282,16 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 		return;
 	}
 	value.data = (const uint8_t *)json;
-	p->backend->run_start(p->backend->ctx, queue, value, run_new(s, id, queue)->node.key);
+	p->backend->run_start(p->backend->ctx, queue, value, job_new(s, id, queue)->node.key);
 	free(json);
 }
 
-static struct run *run_of_id(const struct run_stream *s, uint64_t id)
+static struct job *job_find_by_id(const struct run_stream *s, uint64_t id)
 {
 	struct rp_list *n;
 
-	rp_list_foreach (n, &s->runs) {
-		struct run *r = rp_list_entry(n, struct run, link);
+	rp_list_foreach (n, &s->jobs) {
+		struct job *r = rp_list_entry(n, struct job, link);
 
 		if (r->id == id)
 			return r;
@@ -299,12 +299,12 @@ static struct run *run_of_id(const struct run_stream *s, uint64_t id)
 	return NULL;
 }
 
-static void run_stream_message(struct process_stream *stream, const ProtobufCMessage *message)
+static void run_stream_message(struct job_stream *stream, const ProtobufCMessage *message)
 {
 	const Ringpost__V1__RunRequest *m = (const Ringpost__V1__RunRequest *)message;
 	struct run_stream *s = stream_of(stream);
-	struct etcd_process *p = s->s.p;
-	struct run *r = run_of_id(s, m->id);
+	struct rp_job_service *p = s->s.p;
+	struct job *r = job_find_by_id(s, m->id);
 
 	switch (m->act_case) {
 	case RINGPOST__V1__RUN_REQUEST__ACT_JOB:
@@ -330,20 +330,20 @@ static void run_stream_message(struct process_stream *stream, const ProtobufCMes
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
-	struct process_stream *s = rp_grpc_call_user(call);
+	struct job_stream *s = rp_grpc_call_user(call);
 
 	if (s)
 		stream_free(stream_of(s));
 }
 
-static void run_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller)
+static void run_stream_recheck(struct job_stream *s, const struct rp_etcd_caller *caller)
 {
 	struct rp_list *n;
 
-	rp_list_foreach (n, &stream_of(s)->runs) {
-		const struct run *r = rp_list_entry(n, struct run, link);
+	rp_list_foreach (n, &stream_of(s)->jobs) {
+		const struct job *r = rp_list_entry(n, struct job, link);
 		const char *message = NULL;
-		int code = process_check(s, caller, r->queue, NULL, &message);
+		int code = job_stream_check_access(s, caller, r->queue, NULL, &message);
 
 		if (code != RP_GRPC_OK) {
 			run_stream_stop(s, code, message);
@@ -352,11 +352,11 @@ static void run_stream_recheck(struct process_stream *s, const struct rp_etcd_ca
 	}
 }
 
-static const struct process_stream_ops stream_ops = {
+static const struct job_stream_ops stream_ops = {
 	.request = &ringpost__v1__run_request__descriptor,
 	.on_message = run_stream_message,
-	.on_half_close = run_stream_look,
-	.on_space = run_stream_look,
+	.on_half_close = run_finish_if_done,
+	.on_space = run_finish_if_done,
 	.on_written = run_on_written,
 	.refuse = run_stream_stop,
 	.stop = run_stream_stop,
@@ -365,22 +365,22 @@ static const struct process_stream_ops stream_ops = {
 
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
-	struct etcd_process *p = ctx;
+	struct rp_job_service *p = ctx;
 	struct run_stream *s;
 
 	if (rp_rpc_refuse_if_stopped(p->rpc, call))
 		return;
 	s = calloc(1, sizeof(*s));
 	RP_ASSERT(s != NULL);
-	rp_list_init(&s->runs);
-	process_stream_begin(&s->s, p, call, &stream_ops);
+	rp_list_init(&s->jobs);
+	job_stream_init(&s->s, p, call, &stream_ops);
 }
 
-const struct rp_grpc_call_ops etcd_run_ops = {
+const struct rp_grpc_call_ops job_run_ops = {
 	.on_start = on_start,
-	.on_message = etcd_process_on_message,
-	.on_half_close = etcd_process_on_half_close,
+	.on_message = job_stream_on_message,
+	.on_half_close = job_stream_on_half_close,
 	.on_cancel = on_cancel,
-	.on_room = etcd_process_on_room,
-	.on_written = etcd_process_on_written,
+	.on_room = job_stream_on_space,
+	.on_written = job_stream_on_written,
 };

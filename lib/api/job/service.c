@@ -9,80 +9,79 @@
 #include "job_priv.h"
 
 static const struct rp_rpc_method methods[] = {
-	{"/ringpost.v1.Process/Run", RP_GRPC_BIDI, &etcd_run_ops, false, RP_RPC_ACCESS_HANDLER},
-	{"/ringpost.v1.Process/Work", RP_GRPC_BIDI, &etcd_work_ops, false, RP_RPC_ACCESS_HANDLER},
+	{"/ringpost.v1.Process/Run", RP_GRPC_BIDI, &job_run_ops, false, RP_RPC_ACCESS_HANDLER},
+	{"/ringpost.v1.Process/Work", RP_GRPC_BIDI, &job_work_ops, false, RP_RPC_ACCESS_HANDLER},
 };
 
-struct rp_rpc_service rp_job_service_methods(struct etcd_process *p)
+struct rp_rpc_service rp_job_service_methods(struct rp_job_service *p)
 {
 	return (struct rp_rpc_service){
 		.methods = methods, .count = p->backend ? RP_ARRAY_SIZE(methods) : 0, .ctx = p};
 }
 
-struct etcd_process *etcd_process_create(struct rp_rpc *rpc, struct rp_auth *auth)
+struct rp_job_service *rp_job_service_create(struct rp_rpc *rpc, struct rp_auth *auth)
 {
-	struct etcd_process *p = calloc(1, sizeof(*p));
+	struct rp_job_service *p = calloc(1, sizeof(*p));
 
 	RP_ASSERT(p != NULL);
 	p->rpc = rpc;
 	p->auth = auth;
 	p->backend = rpc->backend->process;
 	rp_list_init(&p->streams);
-	rp_list_init(&p->openings);
+	rp_list_init(&p->registrations);
 	return p;
 }
 
-void etcd_process_free(struct etcd_process *p)
+void rp_job_service_destroy(struct rp_job_service *p)
 {
 	if (!p)
 		return;
 	RP_ASSERT(rp_list_empty(&p->streams));
-	work_says_free(p);
-	rp_hmap_free(&p->runs);
-	rp_hmap_free(&p->works);
-	rp_hmap_free(&p->says);
+	work_free_pending(p);
+	rp_hmap_free(&p->jobs);
+	rp_hmap_free(&p->workers);
+	rp_hmap_free(&p->reports);
 	free(p);
 }
 
-bool etcd_process_run(struct etcd_process *p)
+bool rp_job_service_run(struct rp_job_service *p)
 {
 	struct rp_list *n, *t;
 	bool waits = false;
 
 	/* Each step can free a stream, so the two steps need separate passes. */
 	rp_list_foreach_safe (n, t, &p->streams) {
-		struct process_stream *s = rp_list_entry(n, struct process_stream, link);
+		struct job_stream *s = rp_list_entry(n, struct job_stream, link);
 
-		if (s->stuck)
-			etcd_process_on_room(s->call, p);
+		if (s->needs_retry)
+			job_stream_on_space(s->call, p);
 	}
 	rp_list_foreach_safe (n, t, &p->streams) {
-		struct process_stream *s = rp_list_entry(n, struct process_stream, link);
+		struct job_stream *s = rp_list_entry(n, struct job_stream, link);
 
-		waits |= s->stuck;
+		waits |= s->needs_retry;
 		if (s->ops->retry)
 			waits |= s->ops->retry(s);
 	}
 	return waits;
 }
 
-void etcd_process_recheck(struct etcd_process *p)
+void rp_job_service_recheck(struct rp_job_service *p)
 {
 	struct rp_list *n, *t;
 
 	rp_list_foreach_safe (n, t, &p->streams) {
-		struct process_stream *s = rp_list_entry(n, struct process_stream, link);
+		struct job_stream *s = rp_list_entry(n, struct job_stream, link);
 		struct rp_etcd_caller caller = rp_auth_login_caller(p->auth, s->call, &s->login);
 
 		s->ops->recheck(s, &caller);
 	}
 }
 
-void etcd_process_stop(struct etcd_process *p)
+void rp_job_service_stop(struct rp_job_service *p)
 {
 	while (!rp_list_empty(&p->streams)) {
-		struct process_stream *s =
-			rp_list_entry(p->streams.next, struct process_stream, link);
+		struct job_stream *s = rp_list_entry(p->streams.next, struct job_stream, link);
 
 		s->ops->stop(s, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_STOPPED);
 	}

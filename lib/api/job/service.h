@@ -15,7 +15,7 @@
 #include <api/auth/auth.h>
 #include <api/job/job.h>
 
-struct etcd_process;
+struct rp_job_service;
 
 /**
  * Creates the service.
@@ -23,13 +23,13 @@ struct etcd_process;
  * @param rpc,auth Borrowed; both must outlive the service.
  * @return The service; never NULL.
  */
-struct etcd_process *etcd_process_create(struct rp_rpc *rpc, struct rp_auth *auth);
+struct rp_job_service *rp_job_service_create(struct rp_rpc *rpc, struct rp_auth *auth);
 
 /** Frees the service; `p` may be NULL. The gRPC server must have been destroyed before. */
-void etcd_process_free(struct etcd_process *p);
+void rp_job_service_destroy(struct rp_job_service *p);
 
 /** Returns the methods for the interceptor. The table is empty if the node has no job backend. */
-struct rp_rpc_service rp_job_service_methods(struct etcd_process *p);
+struct rp_rpc_service rp_job_service_methods(struct rp_job_service *p);
 
 /**
  * Retries the messages that a connection or the backend refused. Call this function once in every
@@ -37,13 +37,13 @@ struct rp_rpc_service rp_job_service_methods(struct etcd_process *p);
  *
  * @return true if some messages still wait, and the function must be called again soon.
  */
-bool etcd_process_run(struct etcd_process *p);
+bool rp_job_service_run(struct rp_job_service *p);
 
 /** Ends the streams whose caller has lost the permission for a queue in use. */
-void etcd_process_recheck(struct etcd_process *p);
+void rp_job_service_recheck(struct rp_job_service *p);
 
 /** Ends all streams with UNAVAILABLE, because the node is shutting down. */
-void etcd_process_stop(struct etcd_process *p);
+void rp_job_service_stop(struct rp_job_service *p);
 
 /**
  * Reports whether a job from run_start() was enqueued. An unknown job is ignored.
@@ -54,7 +54,7 @@ void etcd_process_stop(struct etcd_process *p);
  * @param message The error text for the requester, or NULL for the default text of `status`.
  */
 void rp_job_enqueued(
-	struct etcd_process *p, uint64_t handle, enum rp_qstatus status, const char *message);
+	struct rp_job_service *p, uint64_t handle, enum rp_qstatus status, const char *message);
 
 /**
  * Sends a response chunk or the outcome of a job to the requester. An unknown job is ignored.
@@ -62,29 +62,31 @@ void rp_job_enqueued(
  * @param handle The handle that run_start() received.
  * @param event Borrowed for the call. A final chunk or a failure ends the job.
  */
-void rp_job_notify(struct etcd_process *p, uint64_t handle, const struct rp_etcd_run_event *event);
+void rp_job_notify(
+	struct rp_job_service *p, uint64_t handle, const struct rp_etcd_run_event *event);
 
 /**
  * Completes a worker's chunk, ack or reject; see rp_etcd_queue_answer().
  *
  * @return false if the token does not belong to this service.
  */
-bool etcd_work_answer(
-	struct etcd_process *p, uint64_t token, const struct rp_etcd_queue_answer *answer);
+bool rp_job_worker_complete(
+	struct rp_job_service *p, uint64_t token, const struct rp_etcd_queue_answer *answer);
 
 /**
  * Sends a job or a plain message to a worker; see rp_etcd_consumer_deliver().
  *
  * @return 0, -EAGAIN if the stream has no space, or -ENOENT if the worker has gone.
  */
-int etcd_work_deliver(struct etcd_process *p, uint64_t handle, const struct rp_etcd_delivery *d);
+int rp_job_worker_deliver(
+	struct rp_job_service *p, uint64_t handle, const struct rp_etcd_delivery *d);
 
 /**
  * Tells a worker to stop working on a message; see rp_etcd_consumer_withdraw().
  *
  * @return 0, or -ENOENT if the worker has gone.
  */
-int etcd_work_withdraw(struct etcd_process *p, uint64_t handle, uint64_t idx);
+int rp_job_worker_withdraw(struct rp_job_service *p, uint64_t handle, uint64_t idx);
 
 /**
  * Ends a worker's stream without calling consumer_close(). The status is ABORTED if another worker
@@ -92,4 +94,4 @@ int etcd_work_withdraw(struct etcd_process *p, uint64_t handle, uint64_t idx);
  *
  * @param reason The status message, or NULL for a generic text.
  */
-void etcd_work_end(struct etcd_process *p, uint64_t handle, const char *reason);
+void rp_job_worker_end(struct rp_job_service *p, uint64_t handle, const char *reason);

@@ -9,12 +9,12 @@
 
 #include "job_priv.h"
 
-/* A process_message and the allocator's headers of its two blocks. */
-#define MESSAGE_STATE_BYTES (sizeof(struct process_message) + 32)
+/* A job_message and the allocator's headers of its two blocks. */
+#define MESSAGE_STATE_BYTES (sizeof(struct job_message) + 32)
 
 /* ---- what goes out ---- */
 
-uint8_t *process_copy(const void *data, size_t length)
+uint8_t *job_copy_bytes(const void *data, size_t length)
 {
 	uint8_t *copy = malloc(length + 1);
 
@@ -24,13 +24,13 @@ uint8_t *process_copy(const void *data, size_t length)
 	return copy;
 }
 
-static struct process_message *message_new(
-	struct process_stream *s, const ProtobufCMessage *m, uint64_t of, uint32_t bytes)
+static struct job_message *message_new(
+	struct job_stream *s, const ProtobufCMessage *m, uint64_t id, uint32_t bytes)
 {
-	struct process_message *x = calloc(1, sizeof(*x));
+	struct job_message *x = calloc(1, sizeof(*x));
 
 	RP_ASSERT(x != NULL);
-	x->of = of;
+	x->id = id;
 	x->bytes = bytes;
 	x->length = protobuf_c_message_get_packed_size(m);
 	x->data = malloc(x->length + 1);
@@ -40,7 +40,7 @@ static struct process_message *message_new(
 	return x;
 }
 
-static void message_free(struct process_stream *s, struct process_message *x)
+static void message_free(struct job_stream *s, struct job_message *x)
 {
 	rp_grpc_call_charge(s->call, -(ssize_t)(MESSAGE_STATE_BYTES + (x->data ? x->length : 0)));
 	rp_list_unlink(&x->link);
@@ -49,81 +49,80 @@ static void message_free(struct process_stream *s, struct process_message *x)
 }
 
 /* 0: the connection has it. */
-static int message_give(struct process_stream *s, struct process_message *x)
+static int message_send(struct job_stream *s, struct job_message *x)
 {
 	if (!rp_grpc_call_fits(s->call, x->length))
 		return -EAGAIN;
 	/* It fits, yet may not be taken: then no on_room() comes. */
 	if (rp_grpc_call_send(s->call, x->data, x->length, (uint64_t)(uintptr_t)&x->link) != 0) {
-		s->stuck = true;
+		s->needs_retry = true;
 		return -EAGAIN;
 	}
 	rp_grpc_call_charge(s->call, -(ssize_t)x->length);
 	free(x->data);
 	x->data = NULL;
 	rp_list_unlink(&x->link);
-	rp_list_push_back(&s->given, &x->link);
+	rp_list_push_back(&s->unwritten, &x->link);
 	return 0;
 }
 
-void process_pump(struct process_stream *s)
+void job_stream_flush(struct job_stream *s)
 {
-	s->stuck = false;
-	while (!rp_list_empty(&s->parked) &&
-		message_give(s, rp_list_entry(s->parked.next, struct process_message, link)) == 0)
+	s->needs_retry = false;
+	while (!rp_list_empty(&s->backlog) &&
+		message_send(s, rp_list_entry(s->backlog.next, struct job_message, link)) == 0)
 		;
 }
 
-void process_send(struct process_stream *s, const ProtobufCMessage *m, uint64_t of, uint32_t bytes)
+void job_stream_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t id, uint32_t bytes)
 {
-	struct process_message *x = message_new(s, m, of, bytes);
+	struct job_message *x = message_new(s, m, id, bytes);
 
-	rp_list_push_back(&s->parked, &x->link);
-	process_pump(s);
+	rp_list_push_back(&s->backlog, &x->link);
+	job_stream_flush(s);
 }
 
-int process_offer(struct process_stream *s, const ProtobufCMessage *m, uint64_t of)
+int job_stream_try_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t id)
 {
-	struct process_message *x;
+	struct job_message *x;
 	int rc;
 
-	if (!rp_list_empty(&s->parked))
+	if (!rp_list_empty(&s->backlog))
 		return -EAGAIN;
-	x = message_new(s, m, of, 0);
-	x->is_job = true;
+	x = message_new(s, m, id, 0);
+	x->is_delivery = true;
 	rp_list_init(&x->link);
-	rc = message_give(s, x);
+	rc = message_send(s, x);
 	if (rc != 0)
 		message_free(s, x);
 	return rc;
 }
 
-void process_stream_begin(struct process_stream *s, struct etcd_process *p,
-	struct rp_grpc_call *call, const struct process_stream_ops *ops)
+void job_stream_init(struct job_stream *s, struct rp_job_service *p, struct rp_grpc_call *call,
+	const struct job_stream_ops *ops)
 {
 	s->p = p;
 	s->call = call;
 	s->ops = ops;
-	rp_list_init(&s->parked);
-	rp_list_init(&s->given);
+	rp_list_init(&s->backlog);
+	rp_list_init(&s->unwritten);
 	rp_list_push_back(&p->streams, &s->link);
 	rp_grpc_call_set_user(call, s);
 }
 
-void process_stream_clear(struct process_stream *s)
+void job_stream_fini(struct job_stream *s)
 {
-	struct rp_list *lists[2] = {&s->parked, &s->given};
+	struct rp_list *lists[2] = {&s->backlog, &s->unwritten};
 
 	for (unsigned i = 0; i < 2; i++)
 		while (!rp_list_empty(lists[i]))
-			message_free(
-				s, rp_list_entry(lists[i]->next, struct process_message, link));
+			message_free(s, rp_list_entry(lists[i]->next, struct job_message, link));
 	rp_list_unlink(&s->link);
 }
 
 /* ---- what both ask ---- */
 
-void process_status_text(
+void job_status_text(
 	enum rp_qstatus status, const char *message, struct rp_span name, char *out, size_t size)
 {
 	const struct rp_etcd_queue_answer answer = {.status = status, .message = message};
@@ -131,7 +130,7 @@ void process_status_text(
 	rp_rpc_queue_status_text(&answer, name, out, size);
 }
 
-const char *process_name_fault(struct rp_span queue)
+const char *job_queue_name_error(struct rp_span queue)
 {
 	if (queue.length == 0)
 		return "process: the queue's name is missing";
@@ -142,7 +141,7 @@ const char *process_name_fault(struct rp_span queue)
 	return NULL;
 }
 
-int process_check(struct process_stream *s, const struct rp_etcd_caller *caller,
+int job_stream_check_access(struct job_stream *s, const struct rp_etcd_caller *caller,
 	struct rp_span queue, const uint8_t *worker, const char **message)
 {
 	static const struct rp_span run = {(const uint8_t *)"run", 3};
@@ -165,25 +164,24 @@ int process_check(struct process_stream *s, const struct rp_etcd_caller *caller,
 
 /* ---- callbacks of the calls ---- */
 
-void etcd_process_on_room(struct rp_grpc_call *call, void *ctx)
+void job_stream_on_space(struct rp_grpc_call *call, void *ctx)
 {
-	struct process_stream *s = rp_grpc_call_user(call);
+	struct job_stream *s = rp_grpc_call_user(call);
 
 	if (!s)
 		return;
-	process_pump(s);
+	job_stream_flush(s);
 	s->ops->on_space(s);
 }
 
-void etcd_process_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)
+void job_stream_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)
 {
-	struct process_stream *s = rp_grpc_call_user(call);
+	struct job_stream *s = rp_grpc_call_user(call);
 	bool last = false;
 
 	/* They leave in order: all before this one have left too. */
-	while (s && !last && !rp_list_empty(&s->given)) {
-		struct process_message *x =
-			rp_list_entry(s->given.next, struct process_message, link);
+	while (s && !last && !rp_list_empty(&s->unwritten)) {
+		struct job_message *x = rp_list_entry(s->unwritten.next, struct job_message, link);
 
 		last = (uint64_t)(uintptr_t)&x->link == cookie;
 		s->ops->on_written(s, x);
@@ -191,7 +189,7 @@ void etcd_process_on_written(struct rp_grpc_call *call, uint64_t cookie, void *c
 	}
 }
 
-static void stream_malformed(struct process_stream *s, const char *name)
+static void stream_malformed(struct job_stream *s, const char *name)
 {
 	char text[128];
 
@@ -200,10 +198,9 @@ static void stream_malformed(struct process_stream *s, const char *name)
 	s->ops->refuse(s, RP_GRPC_INTERNAL, text);
 }
 
-void etcd_process_on_message(
-	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+void job_stream_on_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct process_stream *s = rp_grpc_call_user(call);
+	struct job_stream *s = rp_grpc_call_user(call);
 	ProtobufCMessage *m;
 
 	if (!s)
@@ -216,9 +213,9 @@ void etcd_process_on_message(
 	rp_rpc_message_free(m);
 }
 
-void etcd_process_on_half_close(struct rp_grpc_call *call, void *ctx)
+void job_stream_on_half_close(struct rp_grpc_call *call, void *ctx)
 {
-	struct process_stream *s = rp_grpc_call_user(call);
+	struct job_stream *s = rp_grpc_call_user(call);
 
 	if (!s)
 		return;

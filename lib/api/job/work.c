@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Process.Work: a worker is a consumer of a queue, and what it says goes to the node.
+/* ringpost.v1.Process.Work: a worker is a consumer of a queue, and what it reports goes to the
+ * node.
  */
 
 #include <errno.h>
@@ -15,135 +16,136 @@
 
 #include "job_priv.h"
 
-/** How the node says that the same uuid has come elsewhere. */
+/** How the node reports that the same uuid has come elsewhere. */
 #define TEXT_REPLACED "queue consumer: replaced"
 
 /** The record of a worker is being written; it is the worker's, or of one that has gone. */
-struct work_opening {
-	struct rp_list link;   /**< p->openings */
+struct work_registration {
+	struct rp_list link;   /**< p->registrations */
 	struct work_stream *s; /**< NULL: it has gone */
 	char *fields;	       /**< the record's, until it is written */
 };
 
-struct job {
+struct assignment {
 	struct rp_hmap_node node; /**< of the stream, by its index */
 	uint64_t request;	  /**< 0: a plain message */
 	int64_t revision;
-	bool over; /**< its end or reject is on its way */
+	bool settling; /**< its end or reject is on its way */
 };
 
 struct work_stream {
-	struct process_stream s;
-	struct rp_hmap_node node; /**< p->works, while it is a consumer */
-	struct work_opening *opening;
-	struct rp_hmap jobs;
-	struct rp_list unsent, sent; /**< struct work_say */
-	uint32_t unanswered;
-	size_t unanswered_bytes;
-	bool registered, hooked, nameless, resume, hungry, paused;
-	bool saying; /**< it does not end before all that waits was tried */
+	struct job_stream s;
+	struct rp_hmap_node node; /**< p->workers, while it is a consumer */
+	struct work_registration *registration;
+	struct rp_hmap assignments;
+	struct rp_list unsent, sent; /**< struct work_report */
+	uint32_t pending;
+	size_t pending_bytes;
+	bool registered, consuming, anonymous, resume, starved, paused;
+	bool submitting; /**< it does not end before all that waits was tried */
 	uint8_t uuid[RP_UUID_BYTES];
 	uint32_t hash;
 	struct rp_span queue;
 	uint8_t name[RP_NAME_BYTES_MAX];
 };
 
-enum say_kind {
-	SAY_OUTPUT,
-	SAY_END,
-	SAY_ACK, /**< the end of a plain message */
-	SAY_REJECT,
+enum report_kind {
+	REPORT_OUTPUT,
+	REPORT_END,
+	REPORT_ACK, /**< the end of a plain message */
+	REPORT_REJECT,
 };
 
 /** What a worker said of a job, until it is answered. */
-struct work_say {
-	struct rp_hmap_node node; /**< p->says, by its token, while the node has it */
+struct work_report {
+	struct rp_hmap_node node; /**< p->reports, by its token, while the node has it */
 	struct rp_list link;
 	struct work_stream *s; /**< NULL: the worker has gone */
-	enum say_kind kind;
+	enum report_kind kind;
 	uint64_t idx, request;
 	uint8_t *value;
 	size_t length;
 };
 
-static struct work_stream *stream_of(struct process_stream *s)
+static struct work_stream *stream_of(struct job_stream *s)
 {
 	return RP_CONTAINER_OF(s, struct work_stream, s);
 }
 
-static struct work_stream *work_find(struct etcd_process *p, uint64_t handle)
+static struct work_stream *work_find(struct rp_job_service *p, uint64_t handle)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&p->works, handle);
+	struct rp_hmap_node *n = rp_hmap_find(&p->workers, handle);
 
 	return n ? RP_CONTAINER_OF(n, struct work_stream, node) : NULL;
 }
 
 /* ---- jobs ---- */
 
-static struct job *job_find(const struct work_stream *s, uint64_t idx)
+static struct assignment *assignment_find(const struct work_stream *s, uint64_t idx)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&s->jobs, idx);
+	struct rp_hmap_node *n = rp_hmap_find(&s->assignments, idx);
 
-	return n ? RP_CONTAINER_OF(n, struct job, node) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct assignment, node) : NULL;
 }
 
-static void job_free(struct work_stream *s, struct job *j)
+static void assignment_free(struct work_stream *s, struct assignment *j)
 {
 	if (!j)
 		return;
-	rp_hmap_remove(&s->jobs, &j->node);
+	rp_hmap_remove(&s->assignments, &j->node);
 	free(j);
 }
 
 /* A job that is sent again is the same. */
-static struct job *job_get(struct work_stream *s, uint64_t idx)
+static struct assignment *assignment_get(struct work_stream *s, uint64_t idx)
 {
-	struct job *j = job_find(s, idx);
+	struct assignment *j = assignment_find(s, idx);
 
 	if (j)
 		return j;
 	j = calloc(1, sizeof(*j));
 	RP_ASSERT(j != NULL);
-	rp_hmap_add(&s->jobs, &j->node, idx);
+	rp_hmap_add(&s->assignments, &j->node, idx);
 	return j;
 }
 
 /* ---- the end of a stream ---- */
 
-static void say_free(struct work_say *x)
+static void report_free(struct work_report *x)
 {
 	rp_list_unlink(&x->link);
 	free(x->value);
 	free(x);
 }
 
-static void opening_free(struct work_opening *o)
+static void registration_free(struct work_registration *o)
 {
 	rp_list_unlink(&o->link);
 	free(o->fields);
 	free(o);
 }
 
-void work_says_free(struct etcd_process *p)
+void work_free_pending(struct rp_job_service *p)
 {
 	struct rp_hmap_node *n;
 
-	while (!rp_list_empty(&p->openings))
-		opening_free(rp_list_entry(p->openings.next, struct work_opening, link));
+	while (!rp_list_empty(&p->registrations))
+		registration_free(
+			rp_list_entry(p->registrations.next, struct work_registration, link));
 
-	while ((n = rp_hmap_any(&p->says))) {
-		rp_hmap_remove(&p->says, n);
-		say_free(RP_CONTAINER_OF(n, struct work_say, node));
+	while ((n = rp_hmap_any(&p->reports))) {
+		rp_hmap_remove(&p->reports, n);
+		report_free(RP_CONTAINER_OF(n, struct work_report, node));
 	}
 }
 
 /* It is no consumer any more, and the node need not be told. */
-static void work_unhook(struct work_stream *s)
+static void work_unregister(struct work_stream *s)
 {
-	if (!s->hooked)
+	if (!s->consuming)
 		return;
-	s->hooked = false;
-	rp_hmap_remove(&s->s.p->works, &s->node);
+	s->consuming = false;
+	rp_hmap_remove(&s->s.p->workers, &s->node);
 	s->s.p->rpc->stats.workers--;
 }
 
@@ -153,35 +155,35 @@ static void work_close(struct work_stream *s, enum rp_etcd_consumer_end why, boo
 	const struct rp_etcd_backend *b = s->s.p->rpc->backend;
 	uint64_t handle = s->node.key;
 
-	if (!s->hooked)
+	if (!s->consuming)
 		return;
-	work_unhook(s);
-	if (left || (s->nameless && why != RP_ETCD_CONSUMER_STOPPED))
+	work_unregister(s);
+	if (left || (s->anonymous && why != RP_ETCD_CONSUMER_STOPPED))
 		b->process->work_leave(b->process->ctx, handle);
 	else
 		b->consumer_close(b->ctx, handle, why);
 }
 
-static void job_drop(struct rp_hmap_node *n, void *ctx)
+static void assignment_drop(struct rp_hmap_node *n, void *ctx)
 {
-	job_free(ctx, RP_CONTAINER_OF(n, struct job, node));
+	assignment_free(ctx, RP_CONTAINER_OF(n, struct assignment, node));
 }
 
 static void stream_free(struct work_stream *s)
 {
 	struct rp_list *n;
 
-	RP_ASSERT(!s->hooked);
-	if (s->opening)
-		s->opening->s = NULL;
-	rp_hmap_each(&s->jobs, job_drop, s);
-	rp_hmap_free(&s->jobs);
+	RP_ASSERT(!s->consuming);
+	if (s->registration)
+		s->registration->s = NULL;
+	rp_hmap_each(&s->assignments, assignment_drop, s);
+	rp_hmap_free(&s->assignments);
 	while (!rp_list_empty(&s->unsent))
-		say_free(rp_list_entry(s->unsent.next, struct work_say, link));
+		report_free(rp_list_entry(s->unsent.next, struct work_report, link));
 	/* What they borrow stays until they are answered. */
 	while ((n = rp_list_pop_front(&s->sent)))
-		rp_list_entry(n, struct work_say, link)->s = NULL;
-	process_stream_clear(&s->s);
+		rp_list_entry(n, struct work_report, link)->s = NULL;
+	job_stream_fini(&s->s);
 	free(s);
 }
 
@@ -194,37 +196,37 @@ static void stream_finish(struct work_stream *s, int code, const char *message)
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
 }
 
-static void work_stream_stop(struct process_stream *s, int code, const char *message)
+static void work_stream_stop(struct job_stream *s, int code, const char *message)
 {
 	work_close(stream_of(s), RP_ETCD_CONSUMER_STOPPED, false);
 	stream_finish(stream_of(s), code, message);
 }
 
-/* A fault of its client's. */
+/* A error of its client's. */
 static void work_refuse(struct work_stream *s, int code, const char *message)
 {
 	work_close(s, RP_ETCD_CONSUMER_CANCELLED, true);
 	stream_finish(s, code, message);
 }
 
-static void work_stream_refuse(struct process_stream *s, int code, const char *message)
+static void work_stream_refuse(struct job_stream *s, int code, const char *message)
 {
 	work_refuse(stream_of(s), code, message);
 }
 
-/* When it says no more, and all that it said is answered, it has left. */
-static void work_look(struct work_stream *s)
+/* When it reports no more, and all that it said is answered, it has left. */
+static void work_finish_if_done(struct work_stream *s)
 {
-	if (!s->s.half_closed || s->opening || s->saying || !rp_list_empty(&s->unsent) ||
-		!rp_list_empty(&s->sent) || !rp_list_empty(&s->s.parked))
+	if (!s->s.half_closed || s->registration || s->submitting || !rp_list_empty(&s->unsent) ||
+		!rp_list_empty(&s->sent) || !rp_list_empty(&s->s.backlog))
 		return;
 	work_close(s, RP_ETCD_CONSUMER_CANCELLED, true);
 	stream_finish(s, RP_GRPC_OK, "");
 }
 
-static void work_stream_look(struct process_stream *s)
+static void work_stream_half_close(struct job_stream *s)
 {
-	work_look(stream_of(s));
+	work_finish_if_done(stream_of(s));
 }
 
 /* ---- what the worker is told ---- */
@@ -239,7 +241,7 @@ static void send_settled(struct work_stream *s, uint64_t idx, int code, const ch
 	m.job = idx;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_SETTLED;
 	m.settled = &settled;
-	process_send(&s->s, &m.base, 0, 0);
+	job_stream_send(&s->s, &m.base, 0, 0);
 }
 
 static uint8_t *value_join(const struct rp_etcd_delivery *d, size_t *length)
@@ -260,14 +262,15 @@ static uint8_t *value_join(const struct rp_etcd_delivery *d, size_t *length)
 	return value;
 }
 
-int etcd_work_deliver(struct etcd_process *p, uint64_t handle, const struct rp_etcd_delivery *d)
+int rp_job_worker_deliver(
+	struct rp_job_service *p, uint64_t handle, const struct rp_etcd_delivery *d)
 {
 	struct work_stream *s = work_find(p, handle);
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Assigned assigned = RINGPOST__V1__ASSIGNED__INIT;
 	uint8_t *value, *data = NULL;
 	size_t length;
-	struct job *j;
+	struct assignment *j;
 	int rc;
 
 	if (!s)
@@ -284,32 +287,33 @@ int etcd_work_deliver(struct etcd_process *p, uint64_t handle, const struct rp_e
 	m.job = d->idx;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_ASSIGNED;
 	m.assigned = &assigned;
-	rc = process_offer(&s->s, &m.base, d->idx);
+	rc = job_stream_try_send(&s->s, &m.base, d->idx);
 	free(value);
 	free(data);
 	if (rc != 0) {
 		p->rpc->stats.deliveries_no_room++;
-		s->hungry = true;
+		s->starved = true;
 		return rc;
 	}
-	j = job_get(s, d->idx);
+	j = assignment_get(s, d->idx);
 	j->request = d->request;
 	j->revision = d->mod_revision;
 	p->rpc->stats.deliveries_sent++;
 	return 0;
 }
 
-static void work_on_written(struct process_stream *p, const struct process_message *m)
+static void work_on_written(struct job_stream *p, const struct job_message *m)
 {
 	struct work_stream *s = stream_of(p);
 	const struct rp_etcd_backend *b = p->p->rpc->backend;
-	const struct job *j = m->is_job && s->hooked ? job_find(s, m->of) : NULL;
+	const struct assignment *j =
+		m->is_delivery && s->consuming ? assignment_find(s, m->id) : NULL;
 
 	if (j && b->consumer_accepted)
-		b->consumer_accepted(b->ctx, s->node.key, m->of, j->revision);
+		b->consumer_accepted(b->ctx, s->node.key, m->id, j->revision);
 }
 
-int etcd_work_withdraw(struct etcd_process *p, uint64_t handle, uint64_t idx)
+int rp_job_worker_withdraw(struct rp_job_service *p, uint64_t handle, uint64_t idx)
 {
 	struct work_stream *s = work_find(p, handle);
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
@@ -320,44 +324,44 @@ int etcd_work_withdraw(struct etcd_process *p, uint64_t handle, uint64_t idx)
 	m.job = idx;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_STOP;
 	m.stop = &stop;
-	job_free(s, job_find(s, idx));
-	process_send(&s->s, &m.base, 0, 0);
+	assignment_free(s, assignment_find(s, idx));
+	job_stream_send(&s->s, &m.base, 0, 0);
 	p->rpc->stats.withdrawals_sent++;
 	return 0;
 }
 
-void etcd_work_end(struct etcd_process *p, uint64_t handle, const char *reason)
+void rp_job_worker_end(struct rp_job_service *p, uint64_t handle, const char *reason)
 {
 	struct work_stream *s = work_find(p, handle);
 	bool replaced = reason && strncmp(reason, TEXT_REPLACED, sizeof(TEXT_REPLACED) - 1) == 0;
 
 	if (!s)
 		return;
-	work_unhook(s);
+	work_unregister(s);
 	stream_finish(s, replaced ? RP_GRPC_ABORTED : RP_GRPC_UNAVAILABLE,
 		reason ? reason : "queue: the consumer was ended");
 }
 
-static void work_stream_room(struct process_stream *p)
+static void work_stream_on_space(struct job_stream *p)
 {
 	struct work_stream *s = stream_of(p);
 	const struct rp_etcd_backend *b = p->p->rpc->backend;
 
-	if (s->hooked && s->hungry && rp_list_empty(&p->parked)) {
-		s->hungry = false;
+	if (s->consuming && s->starved && rp_list_empty(&p->backlog)) {
+		s->starved = false;
 		b->consumer_room(b->ctx, s->node.key);
 	}
-	work_look(s);
+	work_finish_if_done(s);
 }
 
-/* ---- what the worker says ---- */
+/* ---- what the worker reports ---- */
 
 static void work_throttle(struct work_stream *s)
 {
-	bool full = s->unanswered >= PROCESS_UNANSWERED_MAX ||
-		    s->unanswered_bytes >= PROCESS_UNANSWERED_BYTES;
-	bool low = s->unanswered <= PROCESS_UNANSWERED_MAX / 2 &&
-		   s->unanswered_bytes <= PROCESS_UNANSWERED_BYTES / 2;
+	bool full = s->pending >= JOB_PENDING_REPORTS_MAX ||
+		    s->pending_bytes >= JOB_PENDING_REPORT_BYTES;
+	bool low = s->pending <= JOB_PENDING_REPORTS_MAX / 2 &&
+		   s->pending_bytes <= JOB_PENDING_REPORT_BYTES / 2;
 
 	if (full && !s->paused) {
 		s->paused = true;
@@ -368,12 +372,12 @@ static void work_throttle(struct work_stream *s)
 	}
 }
 
-static int say_give(struct work_stream *s, const struct work_say *x, uint64_t token)
+static int report_submit(struct work_stream *s, const struct work_report *x, uint64_t token)
 {
-	struct etcd_process *p = s->s.p;
+	struct rp_job_service *p = s->s.p;
 	const struct rp_etcd_process_backend *b = s->s.p->backend;
 	struct rp_etcd_queue_op op = {
-		.type = x->kind == SAY_ACK ? RP_ETCD_QUEUE_ACK : RP_ETCD_QUEUE_REJECT,
+		.type = x->kind == REPORT_ACK ? RP_ETCD_QUEUE_ACK : RP_ETCD_QUEUE_REJECT,
 		.name = s->queue,
 		.hash = s->hash,
 		.value = {x->value, x->length},
@@ -386,54 +390,54 @@ static int say_give(struct work_stream *s, const struct work_say *x, uint64_t to
 		.idx = x->idx,
 		.request = x->request,
 		.value = {x->value, x->length},
-		.final = x->kind == SAY_END,
+		.final = x->kind == REPORT_END,
 	};
 
 	memcpy(op.uuid, s->uuid, sizeof(op.uuid));
 	op.user = rp_auth_user_hash(&op.caller);
 	memcpy(output.uuid, s->uuid, sizeof(output.uuid));
-	if (x->kind == SAY_OUTPUT || x->kind == SAY_END)
+	if (x->kind == REPORT_OUTPUT || x->kind == REPORT_END)
 		return b->job_output(b->ctx, &output, token);
 	return p->rpc->backend->queue_op(p->rpc->backend->ctx, &op, token);
 }
 
 /* The first of those that wait. False: not now. It may be answered, and gone, on return. */
-static bool say_first(struct work_stream *s)
+static bool report_submit_first(struct work_stream *s)
 {
-	struct etcd_process *p = s->s.p;
-	struct work_say *x = rp_list_entry(s->unsent.next, struct work_say, link);
+	struct rp_job_service *p = s->s.p;
+	struct work_report *x = rp_list_entry(s->unsent.next, struct work_report, link);
 	uint64_t token = RP_ETCD_PROCESS_FLAG | ++p->handle_last;
 
 	rp_list_unlink(&x->link);
 	rp_list_push_back(&s->sent, &x->link);
-	rp_hmap_add(&p->says, &x->node, token);
-	if (say_give(s, x, token) != -EAGAIN)
+	rp_hmap_add(&p->reports, &x->node, token);
+	if (report_submit(s, x, token) != -EAGAIN)
 		return true;
-	rp_hmap_remove(&p->says, &x->node);
+	rp_hmap_remove(&p->reports, &x->node);
 	rp_list_unlink(&x->link);
 	rp_list_push_front(&s->unsent, &x->link);
 	return false;
 }
 
-static bool work_stream_retry(struct process_stream *p)
+static bool work_stream_retry(struct job_stream *p)
 {
 	struct work_stream *s = stream_of(p);
 	bool waits;
 
-	s->saying = true;
-	while (!rp_list_empty(&s->unsent) && say_first(s))
+	s->submitting = true;
+	while (!rp_list_empty(&s->unsent) && report_submit_first(s))
 		;
-	s->saying = false;
+	s->submitting = false;
 	waits = !rp_list_empty(&s->unsent);
-	work_look(s);
+	work_finish_if_done(s);
 	return waits;
 }
 
 /* take: value. */
-static void say(
-	struct work_stream *s, struct job *j, enum say_kind kind, uint8_t *value, size_t length)
+static void report(struct work_stream *s, struct assignment *j, enum report_kind kind,
+	uint8_t *value, size_t length)
 {
-	struct work_say *x = calloc(1, sizeof(*x));
+	struct work_report *x = calloc(1, sizeof(*x));
 
 	RP_ASSERT(x != NULL);
 	x->s = s;
@@ -442,9 +446,9 @@ static void say(
 	x->request = j->request;
 	x->value = value;
 	x->length = length;
-	j->over = kind != SAY_OUTPUT;
-	s->unanswered++;
-	s->unanswered_bytes += length;
+	j->settling = kind != REPORT_OUTPUT;
+	s->pending++;
+	s->pending_bytes += length;
 	rp_grpc_call_charge(s->s.call, (ssize_t)(sizeof(*x) + length));
 	rp_list_push_back(&s->unsent, &x->link);
 	work_throttle(s);
@@ -452,65 +456,66 @@ static void say(
 }
 
 /* Whatever is said of the job from now on would be refused. */
-static bool is_lost(enum rp_qstatus status)
+static bool assignment_is_gone(enum rp_qstatus status)
 {
 	return status == RP_Q_NOT_LIVE || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND ||
 	       status == RP_Q_TOO_LARGE;
 }
 
-bool etcd_work_answer(
-	struct etcd_process *p, uint64_t token, const struct rp_etcd_queue_answer *answer)
+bool rp_job_worker_complete(
+	struct rp_job_service *p, uint64_t token, const struct rp_etcd_queue_answer *answer)
 {
 	struct rp_hmap_node *n;
 	struct work_stream *s;
-	struct work_say *x;
-	struct job *j;
+	struct work_report *x;
+	struct assignment *j;
 	char text[512] = "";
 
 	if (!(token & RP_ETCD_PROCESS_FLAG))
 		return false;
-	n = rp_hmap_find(&p->says, token);
+	n = rp_hmap_find(&p->reports, token);
 	if (!n)
 		return true;
-	x = RP_CONTAINER_OF(n, struct work_say, node);
-	rp_hmap_remove(&p->says, n);
+	x = RP_CONTAINER_OF(n, struct work_report, node);
+	rp_hmap_remove(&p->reports, n);
 	s = x->s;
 	if (!s) {
-		say_free(x);
+		report_free(x);
 		return true;
 	}
-	j = job_find(s, x->idx);
-	s->unanswered--;
-	s->unanswered_bytes -= x->length;
+	j = assignment_find(s, x->idx);
+	s->pending--;
+	s->pending_bytes -= x->length;
 	rp_grpc_call_charge(s->s.call, -(ssize_t)(sizeof(*x) + x->length));
 	if (answer->status != RP_Q_OK) {
 		p->rpc->stats.queue_refused++;
-		process_status_text(answer->status, answer->message, s->queue, text, sizeof(text));
+		job_status_text(answer->status, answer->message, s->queue, text, sizeof(text));
 	}
-	if (answer->status != RP_Q_OK || x->kind != SAY_OUTPUT)
+	if (answer->status != RP_Q_OK || x->kind != REPORT_OUTPUT)
 		send_settled(s, x->idx,
 			answer->status == RP_Q_NOT_FOUND ? RP_GRPC_NOT_FOUND
 							 : rp_etcd_qstatus_code(answer->status),
 			text);
-	if (is_lost(answer->status) || (answer->status == RP_Q_OK && x->kind != SAY_OUTPUT))
-		job_free(s, j);
-	else if (j && x->kind != SAY_OUTPUT)
-		j->over = false; /* it may be said again */
-	say_free(x);
+	if (assignment_is_gone(answer->status) ||
+		(answer->status == RP_Q_OK && x->kind != REPORT_OUTPUT))
+		assignment_free(s, j);
+	else if (j && x->kind != REPORT_OUTPUT)
+		j->settling = false; /* it may be said again */
+	report_free(x);
 	work_throttle(s);
-	work_look(s);
+	work_finish_if_done(s);
 	return true;
 }
 
-static void on_said(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
+static void on_report(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 {
-	struct job *j = job_find(s, m->job);
+	struct assignment *j = assignment_find(s, m->job);
 	bool is_end = m->event_case == RINGPOST__V1__WORK_EVENT__EVENT_END;
 	ProtobufCBinaryData data = {0};
 	size_t length;
 	char *json;
 
-	if (!j || j->over) {
+	if (!j || j->settling) {
 		send_settled(s, m->job, RP_GRPC_FAILED_PRECONDITION,
 			j ? "process: the job has been ended"
 			  : "process: the worker does not have that job, or no more");
@@ -518,7 +523,7 @@ static void on_said(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 	}
 	if (m->event_case == RINGPOST__V1__WORK_EVENT__EVENT_REJECT) {
 		length = strlen(m->reject->reason);
-		say(s, j, SAY_REJECT, process_copy(m->reject->reason, length), length);
+		report(s, j, REPORT_REJECT, job_copy_bytes(m->reject->reason, length), length);
 		return;
 	}
 	data = is_end ? m->end->data : m->output->data;
@@ -528,7 +533,7 @@ static void on_said(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 		return;
 	}
 	if (j->request == 0) {
-		say(s, j, SAY_ACK, NULL, 0);
+		report(s, j, REPORT_ACK, NULL, 0);
 		return;
 	}
 	/* An end without data has none to be read. */
@@ -538,19 +543,19 @@ static void on_said(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 				       data.len},
 		is_end, &length);
 	RP_ASSERT(json != NULL);
-	say(s, j, is_end ? SAY_END : SAY_OUTPUT, (uint8_t *)json, length);
+	report(s, j, is_end ? REPORT_END : REPORT_OUTPUT, (uint8_t *)json, length);
 }
 
 /* ---- registering ---- */
 
 /* NULL, or why no worker comes of it. The uuid is filled in. */
-static const char *register_fault(struct work_stream *s, const Ringpost__V1__Register *r)
+static const char *register_error(struct work_stream *s, const Ringpost__V1__Register *r)
 {
-	const char *fault =
-		process_name_fault((struct rp_span){(const uint8_t *)r->queue, strlen(r->queue)});
+	const char *error =
+		job_queue_name_error((struct rp_span){(const uint8_t *)r->queue, strlen(r->queue)});
 
-	if (fault)
-		return fault;
+	if (error)
+		return error;
 	if (r->uuid[0] != '\0' && rp_uuid_parse(r->uuid, strlen(r->uuid), s->uuid) != 0)
 		return "process: the worker's uuid is none";
 	if (r->uuid[0] == '\0' && r->resume)
@@ -584,7 +589,7 @@ static char *fields_of(const Ringpost__V1__Register *r, size_t *length)
 
 static void work_open(struct work_stream *s)
 {
-	struct etcd_process *p = s->s.p;
+	struct rp_job_service *p = s->s.p;
 	const struct rp_etcd_backend *b = p->rpc->backend;
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Registered registered = RINGPOST__V1__REGISTERED__INIT;
@@ -600,11 +605,11 @@ static void work_open(struct work_stream *s)
 
 	memcpy(open.uuid, s->uuid, sizeof(open.uuid));
 	open.user = rp_auth_user_hash(&open.caller);
-	rp_hmap_add(&p->works, &s->node, RP_ETCD_PROCESS_FLAG | ++p->handle_last);
-	s->hooked = true;
+	rp_hmap_add(&p->workers, &s->node, RP_ETCD_PROCESS_FLAG | ++p->handle_last);
+	s->consuming = true;
 	p->rpc->stats.workers++;
 	if (!b->consumer_open || b->consumer_open(b->ctx, &open, s->node.key, &revision, &reason)) {
-		work_unhook(s);
+		work_unregister(s);
 		stream_finish(s, RP_GRPC_UNAVAILABLE, reason);
 		return;
 	}
@@ -613,19 +618,20 @@ static void work_open(struct work_stream *s)
 	registered.uuid = uuid;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_REGISTERED;
 	m.registered = &registered;
-	process_send(&s->s, &m.base, 0, 0);
-	work_look(s);
+	job_stream_send(&s->s, &m.base, 0, 0);
+	work_finish_if_done(s);
 }
 
-static void on_recorded(void *ctx, int status, const char *message, const struct rp_kv_result *r)
+static void on_record_written(
+	void *ctx, int status, const char *message, const struct rp_kv_result *r)
 {
-	struct work_opening *o = ctx;
+	struct work_registration *o = ctx;
 	struct work_stream *s = o->s;
 
-	opening_free(o);
+	registration_free(o);
 	if (!s)
 		return;
-	s->opening = NULL;
+	s->registration = NULL;
 	if (status != RP_GRPC_OK)
 		stream_finish(s, status, message);
 	else if (r->error != RP_KV_OK)
@@ -645,19 +651,19 @@ static void record_write(struct work_stream *s, const Ringpost__V1__Register *r)
 
 	RP_ASSERT(length > 0);
 	rp_route_key_parse(&key, text, (size_t)length);
-	s->opening = calloc(1, sizeof(*s->opening));
-	RP_ASSERT(s->opening != NULL);
-	s->opening->s = s;
-	rp_list_push_back(&s->s.p->openings, &s->opening->link);
-	s->opening->fields = fields_of(r, &value.length);
-	value.data = (const uint8_t *)s->opening->fields;
-	b->record_write(b->ctx, &key, value, 0, false, &caller, on_recorded, s->opening);
+	s->registration = calloc(1, sizeof(*s->registration));
+	RP_ASSERT(s->registration != NULL);
+	s->registration->s = s;
+	rp_list_push_back(&s->s.p->registrations, &s->registration->link);
+	s->registration->fields = fields_of(r, &value.length);
+	value.data = (const uint8_t *)s->registration->fields;
+	b->record_write(b->ctx, &key, value, 0, false, &caller, on_record_written, s->registration);
 }
 
 static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 {
 	struct rp_etcd_caller caller = rp_auth_identify(s->s.p->auth, s->s.call);
-	const char *message = register_fault(s, r);
+	const char *message = register_error(s, r);
 	size_t length = strlen(r->queue);
 	int code;
 
@@ -667,13 +673,13 @@ static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 	}
 	s->registered = true;
 	s->resume = r->resume;
-	s->nameless = r->uuid[0] == '\0';
-	while (s->nameless && getrandom(s->uuid, sizeof(s->uuid), 0) != (ssize_t)sizeof(s->uuid))
+	s->anonymous = r->uuid[0] == '\0';
+	while (s->anonymous && getrandom(s->uuid, sizeof(s->uuid), 0) != (ssize_t)sizeof(s->uuid))
 		;
 	memcpy(s->name, r->queue, length);
 	s->queue = (struct rp_span){s->name, length};
 	s->hash = rp_queue_hash(r->queue, length);
-	code = process_check(&s->s, &caller, s->queue, s->uuid, &message);
+	code = job_stream_check_access(&s->s, &caller, s->queue, s->uuid, &message);
 	if (code != RP_GRPC_OK)
 		work_refuse(s, code, message);
 	else if (!s->s.p->rpc->backend->record_write)
@@ -684,7 +690,7 @@ static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 
 /* ---- the call ---- */
 
-static void work_stream_message(struct process_stream *stream, const ProtobufCMessage *message)
+static void work_stream_message(struct job_stream *stream, const ProtobufCMessage *message)
 {
 	const Ringpost__V1__WorkEvent *m = (const Ringpost__V1__WorkEvent *)message;
 	struct work_stream *s = stream_of(stream);
@@ -701,7 +707,7 @@ static void work_stream_message(struct process_stream *stream, const ProtobufCMe
 	case RINGPOST__V1__WORK_EVENT__EVENT_END:
 	case RINGPOST__V1__WORK_EVENT__EVENT_REJECT:
 		if (s->registered)
-			on_said(s, m);
+			on_report(s, m);
 		else
 			work_refuse(
 				s, RP_GRPC_INVALID_ARGUMENT, "process: a worker registers first");
@@ -715,7 +721,7 @@ static void work_stream_message(struct process_stream *stream, const ProtobufCMe
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
-	struct process_stream *s = rp_grpc_call_user(call);
+	struct job_stream *s = rp_grpc_call_user(call);
 
 	if (!s)
 		return;
@@ -727,12 +733,12 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 	stream_free(stream_of(s));
 }
 
-static void work_stream_recheck(struct process_stream *s, const struct rp_etcd_caller *caller)
+static void work_stream_recheck(struct job_stream *s, const struct rp_etcd_caller *caller)
 {
 	const struct work_stream *w = stream_of(s);
 	const char *message = NULL;
-	int code =
-		w->registered ? process_check(s, caller, w->queue, w->uuid, &message) : RP_GRPC_OK;
+	int code = w->registered ? job_stream_check_access(s, caller, w->queue, w->uuid, &message)
+				 : RP_GRPC_OK;
 
 	if (code == RP_GRPC_OK)
 		return;
@@ -741,11 +747,11 @@ static void work_stream_recheck(struct process_stream *s, const struct rp_etcd_c
 	stream_finish(stream_of(s), code, message);
 }
 
-static const struct process_stream_ops stream_ops = {
+static const struct job_stream_ops stream_ops = {
 	.request = &ringpost__v1__work_event__descriptor,
 	.on_message = work_stream_message,
-	.on_half_close = work_stream_look,
-	.on_space = work_stream_room,
+	.on_half_close = work_stream_half_close,
+	.on_space = work_stream_on_space,
 	.on_written = work_on_written,
 	.refuse = work_stream_refuse,
 	.stop = work_stream_stop,
@@ -755,7 +761,7 @@ static const struct process_stream_ops stream_ops = {
 
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
-	struct etcd_process *p = ctx;
+	struct rp_job_service *p = ctx;
 	struct work_stream *s;
 
 	if (rp_rpc_refuse_if_stopped(p->rpc, call))
@@ -764,14 +770,14 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	RP_ASSERT(s != NULL);
 	rp_list_init(&s->unsent);
 	rp_list_init(&s->sent);
-	process_stream_begin(&s->s, p, call, &stream_ops);
+	job_stream_init(&s->s, p, call, &stream_ops);
 }
 
-const struct rp_grpc_call_ops etcd_work_ops = {
+const struct rp_grpc_call_ops job_work_ops = {
 	.on_start = on_start,
-	.on_message = etcd_process_on_message,
-	.on_half_close = etcd_process_on_half_close,
+	.on_message = job_stream_on_message,
+	.on_half_close = job_stream_on_half_close,
 	.on_cancel = on_cancel,
-	.on_room = etcd_process_on_room,
-	.on_written = etcd_process_on_written,
+	.on_room = job_stream_on_space,
+	.on_written = job_stream_on_written,
 };

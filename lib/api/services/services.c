@@ -19,7 +19,7 @@ struct rp_etcd {
 	struct rp_rpc rpc;
 	struct rp_auth *auth;
 	struct rp_etcd_service *etcd;
-	struct etcd_process *jobs;
+	struct rp_job_service *jobs;
 	struct rp_peer_service *peer;
 	struct rp_interceptor *interceptor;
 };
@@ -32,7 +32,7 @@ static void recheck(void *ctx)
 	if (!rp_auth_is_enabled(api->auth) && !rp_auth_policy_is_active(api->auth))
 		return;
 	rp_etcd_service_recheck(api->etcd);
-	etcd_process_recheck(api->jobs);
+	rp_job_service_recheck(api->jobs);
 }
 
 /* Registers the gRPC methods and the HTTP handlers. Returns 0 or a negative errno. */
@@ -64,7 +64,7 @@ struct rp_etcd *rp_etcd_create(const struct rp_etcd_config *config)
 	api->auth = rp_auth_create(&api->rpc, recheck, api);
 	if (api->auth) {
 		api->etcd = rp_etcd_service_create(&api->rpc, api->auth);
-		api->jobs = etcd_process_create(&api->rpc, api->auth);
+		api->jobs = rp_job_service_create(&api->rpc, api->auth);
 		api->peer = rp_peer_service_create(&api->rpc);
 		status = register_services(api);
 	}
@@ -83,7 +83,7 @@ void rp_etcd_destroy(struct rp_etcd *api)
 	/* The server has cancelled every call. Only calls that wait for the backend remain. */
 	rp_call_free_all(&api->rpc);
 	rp_etcd_service_destroy(api->etcd);
-	etcd_process_free(api->jobs);
+	rp_job_service_destroy(api->jobs);
 	rp_peer_service_destroy(api->peer);
 	rp_interceptor_destroy(api->interceptor);
 	rp_auth_destroy(api->auth);
@@ -97,7 +97,7 @@ uint64_t rp_etcd_run(struct rp_etcd *api, uint64_t now_ns)
 	api->rpc.now_ns = now_ns;
 	rp_etcd_service_run(api->etcd);
 	busy = rp_auth_run(api->auth);
-	busy |= etcd_process_run(api->jobs);
+	busy |= rp_job_service_run(api->jobs);
 	/* Neither the hashing thread nor a full ring wakes the loop, so both are polled. */
 	return busy ? now_ns + RP_NS_PER_MS : rp_etcd_service_next_ns(api->etcd);
 }
@@ -108,7 +108,7 @@ void rp_etcd_stop(struct rp_etcd *api)
 		return;
 	api->rpc.stopped = true;
 	rp_etcd_service_stop(api->etcd);
-	etcd_process_stop(api->jobs);
+	rp_job_service_stop(api->jobs);
 }
 
 void rp_etcd_set_term(struct rp_etcd *api, uint64_t raft_term)
@@ -143,7 +143,7 @@ void rp_etcd_each_client(const struct rp_etcd *api,
 void rp_etcd_queue_answer(
 	struct rp_etcd *api, uint64_t token, const struct rp_etcd_queue_answer *answer)
 {
-	if (!etcd_work_answer(api->jobs, token, answer))
+	if (!rp_job_worker_complete(api->jobs, token, answer))
 		rp_etcd_service_answer(api->etcd, token, answer);
 }
 
@@ -151,7 +151,7 @@ int rp_etcd_consumer_deliver(
 	struct rp_etcd *api, uint64_t consumer, const struct rp_etcd_delivery *delivery)
 {
 	if (consumer & RP_ETCD_PROCESS_FLAG)
-		return etcd_work_deliver(api->jobs, consumer, delivery);
+		return rp_job_worker_deliver(api->jobs, consumer, delivery);
 	return rp_etcd_service_deliver(api->etcd, consumer, delivery);
 }
 
@@ -159,14 +159,14 @@ int rp_etcd_consumer_withdraw(struct rp_etcd *api, uint64_t consumer, uint64_t i
 	struct rp_span tail, int64_t mod_revision)
 {
 	if (consumer & RP_ETCD_PROCESS_FLAG)
-		return etcd_work_withdraw(api->jobs, consumer, idx);
+		return rp_job_worker_withdraw(api->jobs, consumer, idx);
 	return rp_etcd_service_withdraw(api->etcd, consumer, idx, tail, mod_revision);
 }
 
 void rp_etcd_consumer_end(struct rp_etcd *api, uint64_t consumer, const char *reason)
 {
 	if (consumer & RP_ETCD_PROCESS_FLAG)
-		etcd_work_end(api->jobs, consumer, reason);
+		rp_job_worker_end(api->jobs, consumer, reason);
 	else
 		rp_etcd_service_end(api->etcd, consumer, reason);
 }
@@ -174,7 +174,7 @@ void rp_etcd_consumer_end(struct rp_etcd *api, uint64_t consumer, const char *re
 void rp_etcd_consumer_evict(struct rp_etcd *api, uint64_t consumer, const char *reason)
 {
 	if (consumer & RP_ETCD_PROCESS_FLAG)
-		etcd_work_end(api->jobs, consumer, reason);
+		rp_job_worker_end(api->jobs, consumer, reason);
 	else
 		rp_etcd_service_evict(api->etcd, consumer, reason);
 }
