@@ -34,7 +34,7 @@ struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct r
 }
 
 /* The connection has proved itself; NULL: refused. */
-const struct rp_rpc_peer_conn *etcd_peer_is_proved(
+const struct rp_rpc_peer_conn *peer_conn_require(
 	struct rp_peer_service *service, struct rp_grpc_call *call)
 {
 	struct rp_rpc_peer_conn *conn = rp_grpc_conn_user(rp_grpc_call_conn(call));

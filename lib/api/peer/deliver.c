@@ -12,25 +12,25 @@
 #include "peer_priv.h"
 
 /** Frames of one stream that are not answered; more is too fast for this node. */
-#define OPEN_MAX 4096
+#define PENDING_FRAMES_MAX 4096
 
 struct deliver_stream {
 	struct rp_peer_service *service;
 	struct rp_grpc_call *call;
-	struct rp_list items;
+	struct rp_list frames;
 	uint64_t node;
 	uint32_t open;
 	bool half_closed;
 };
 
-struct deliver_item {
+struct deliver_frame {
 	struct rp_hmap_node node; /**< service->delivers, by its token */
 	struct rp_list link;	  /**< of the stream */
 	struct deliver_stream *stream;
 	uint64_t id;
 };
 
-static void item_free(struct deliver_item *x)
+static void frame_free(struct deliver_frame *x)
 {
 	x->stream->open--;
 	rp_list_unlink(&x->link);
@@ -40,15 +40,15 @@ static void item_free(struct deliver_item *x)
 
 static void stream_free(struct deliver_stream *s)
 {
-	while (!rp_list_empty(&s->items))
-		item_free(rp_list_entry(s->items.next, struct deliver_item, link));
+	while (!rp_list_empty(&s->frames))
+		frame_free(rp_list_entry(s->frames.next, struct deliver_frame, link));
 	free(s);
 }
 
 static void on_start(struct rp_grpc_call *call, void *ctx)
 {
 	struct rp_peer_service *service = ctx;
-	const struct rp_rpc_peer_conn *conn = etcd_peer_is_proved(service, call);
+	const struct rp_rpc_peer_conn *conn = peer_conn_require(service, call);
 	struct deliver_stream *s;
 
 	if (!conn)
@@ -58,7 +58,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	s->service = service;
 	s->call = call;
 	s->node = conn->node;
-	rp_list_init(&s->items);
+	rp_list_init(&s->frames);
 	rp_grpc_call_set_user(call, s);
 }
 
@@ -76,14 +76,14 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	struct deliver_stream *s = rp_grpc_call_user(call);
 	const struct rp_etcd_peer_backend *p = s->service->rpc->backend->peer;
 	Ringpost__V1__Frame *m = ringpost__v1__frame__unpack(NULL, length, data);
-	struct deliver_item *x;
+	struct deliver_frame *x;
 
 	if (!m) {
 		s->service->rpc->stats.malformed++;
 		stream_end(s, RP_GRPC_INTERNAL, "peer: Frame does not decode");
 		return;
 	}
-	if (s->open == OPEN_MAX) {
+	if (s->open == PENDING_FRAMES_MAX) {
 		stream_end(s, RP_GRPC_RESOURCE_EXHAUSTED, "peer: too many frames not answered");
 	} else {
 		x = calloc(1, sizeof(*x));
@@ -91,9 +91,9 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 		x->stream = s;
 		x->id = m->id;
 		s->open++;
-		rp_list_push_back(&s->items, &x->link);
+		rp_list_push_back(&s->frames, &x->link);
 		rp_hmap_add(&s->service->delivers, &x->node,
-			ETCD_DELIVER_FLAG | ++s->service->deliver_last);
+			PEER_DELIVER_TOKEN | ++s->service->deliver_last);
 		p->deliver_one(p->ctx, x->node.key, s->node,
 			(struct rp_span){m->frame.data, m->frame.len});
 	}
@@ -117,30 +117,30 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 		stream_free(s);
 }
 
-bool etcd_deliver_answer(struct rp_peer_service *service, uint64_t token, struct rp_span answer,
+bool peer_deliver_complete(struct rp_peer_service *service, uint64_t token, struct rp_span response,
 	int status, const char *text)
 {
 	Ringpost__V1__Frame m = RINGPOST__V1__FRAME__INIT;
 	struct rp_hmap_node *n;
 	struct deliver_stream *s;
-	struct deliver_item *x;
+	struct deliver_frame *x;
 	uint8_t *data;
 	size_t length;
 
-	if (!(token & ETCD_DELIVER_FLAG))
+	if (!(token & PEER_DELIVER_TOKEN))
 		return false;
 	n = rp_hmap_find(&service->delivers, token);
 	if (!n) {
 		service->rpc->stats.answers_dropped++;
 		return true;
 	}
-	x = RP_CONTAINER_OF(n, struct deliver_item, node);
+	x = RP_CONTAINER_OF(n, struct deliver_frame, node);
 	s = x->stream;
 	m.id = x->id;
-	m.frame = rp_rpc_bytes(answer);
+	m.frame = rp_rpc_bytes(response);
 	m.status = (uint32_t)status;
 	m.message = (char *)text;
-	item_free(x);
+	frame_free(x);
 	length = ringpost__v1__frame__get_packed_size(&m);
 	data = malloc(length + 1);
 	RP_ASSERT(data != NULL);
@@ -152,7 +152,7 @@ bool etcd_deliver_answer(struct rp_peer_service *service, uint64_t token, struct
 	return true;
 }
 
-const struct rp_grpc_call_ops etcd_deliver_ops = {
+const struct rp_grpc_call_ops peer_deliver_ops = {
 	.on_start = on_start,
 	.on_message = on_message,
 	.on_half_close = on_half_close,

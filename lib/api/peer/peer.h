@@ -61,7 +61,7 @@ struct rp_etcd_peer_backend {
 	void (*connection_closed)(void *ctx, uint64_t connection); /**< may be NULL */
 	void (*apply)(void *ctx, uint64_t token, uint64_t node, struct rp_span message);
 	void (*sync)(void *ctx, uint64_t token, uint64_t node, struct rp_span message);
-	/** A frame by the unary path; the answer is a frame too. */
+	/** A frame by the unary path; the response is a frame too. */
 	void (*deliver_one)(void *ctx, uint64_t token, uint64_t node, struct rp_span frame);
 };
 
@@ -69,7 +69,7 @@ struct rp_etcd_peer_backend {
  * Answers Apply and Sync with a message, DeliverOne with a frame; copied. An unknown token (the
  * call was cancelled) is counted.
  */
-void rp_etcd_peer_answer(struct rp_etcd *e, uint64_t token, struct rp_span answer);
+void rp_etcd_peer_answer(struct rp_etcd *e, uint64_t token, struct rp_span response);
 /** Answers any of them with an error; `text` is copied. */
 void rp_etcd_peer_fail(struct rp_etcd *e, uint64_t token, int grpc_status, const char *text);
 /**

@@ -10,7 +10,7 @@
 #include <base/util/list.h>
 
 /** Marks the tokens of Deliver frames, to keep them apart from the tokens of unary calls. */
-#define ETCD_DELIVER_FLAG (1ull << 61)
+#define PEER_DELIVER_TOKEN (1ull << 61)
 
 struct rp_peer_service {
 	struct rp_rpc *rpc;
@@ -20,7 +20,7 @@ struct rp_peer_service {
 };
 
 /** The handler of the Deliver stream. */
-extern const struct rp_grpc_call_ops etcd_deliver_ops;
+extern const struct rp_grpc_call_ops peer_deliver_ops;
 
 /** Returns the peer state of the call's connection, and creates the state on first use. */
 struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct rp_grpc_call *call);
@@ -30,15 +30,15 @@ struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct r
  *
  * @return The state of the connection, or NULL if the call was finished with PERMISSION_DENIED.
  */
-const struct rp_rpc_peer_conn *etcd_peer_is_proved(
+const struct rp_rpc_peer_conn *peer_conn_require(
 	struct rp_peer_service *service, struct rp_grpc_call *call);
 
 /**
  * Sends the result of one frame on the Deliver stream that brought the frame.
  *
- * @param answer The response frame, which is copied.
+ * @param response The response frame, which is copied.
  * @param status,text A gRPC status and its message; 0 and "" on success.
  * @return false if the token belongs to a unary call instead.
  */
-bool etcd_deliver_answer(struct rp_peer_service *service, uint64_t token, struct rp_span answer,
+bool peer_deliver_complete(struct rp_peer_service *service, uint64_t token, struct rp_span response,
 	int status, const char *text);

@@ -39,7 +39,7 @@ static void on_prove(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 static struct peer_call *peer_call_new(
 	struct rp_peer_service *service, struct rp_grpc_call *call, uint64_t *node)
 {
-	const struct rp_rpc_peer_conn *conn = etcd_peer_is_proved(service, call);
+	const struct rp_rpc_peer_conn *conn = peer_conn_require(service, call);
 
 	if (!conn)
 		return NULL;
@@ -119,35 +119,35 @@ static struct rp_etcd_lease_time lease_time(struct rp_peer_service *service, int
 static void on_lease(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_peer_service *service = ctx;
-	Ringpost__V1__LeaseTime answer = RINGPOST__V1__LEASE_TIME__INIT;
+	Ringpost__V1__LeaseTime response = RINGPOST__V1__LEASE_TIME__INIT;
 	Ringpost__V1__LeaseAsk *m = rp_rpc_unpack(
 		service->rpc, call, &ringpost__v1__lease_ask__descriptor, data, length);
 	struct rp_etcd_lease_time t;
 
 	if (!m)
 		return;
-	if (etcd_peer_is_proved(service, call)) {
+	if (peer_conn_require(service, call)) {
 		t = lease_time(service, m->lease, m->renew);
-		answer.state = (Ringpost__V1__LeaseState)t.state;
-		answer.ttl_s = t.ttl_s;
-		answer.left_s = t.left_s;
-		rp_rpc_reply(call, &answer.base);
+		response.state = (Ringpost__V1__LeaseState)t.state;
+		response.ttl_s = t.ttl_s;
+		response.left_s = t.left_s;
+		rp_rpc_reply(call, &response.base);
 	}
 	rp_rpc_message_free(&m->base);
 }
 
-static const struct rp_grpc_call_ops etcd_prove_ops = {
+static const struct rp_grpc_call_ops prove_ops = {
 	.on_message = on_prove, .on_cancel = rp_call_on_cancel};
-static const struct rp_grpc_call_ops etcd_apply_ops = {
+static const struct rp_grpc_call_ops apply_ops = {
 	.on_message = on_apply, .on_cancel = rp_call_on_cancel};
-static const struct rp_grpc_call_ops etcd_sync_ops = {
+static const struct rp_grpc_call_ops sync_ops = {
 	.on_message = on_sync, .on_cancel = rp_call_on_cancel};
-static const struct rp_grpc_call_ops etcd_deliver_one_ops = {
+static const struct rp_grpc_call_ops deliver_one_ops = {
 	.on_message = on_deliver_one, .on_cancel = rp_call_on_cancel};
-static const struct rp_grpc_call_ops etcd_peer_lease_ops = {.on_message = on_lease};
+static const struct rp_grpc_call_ops lease_ops = {.on_message = on_lease};
 
-/* The answer goes out as it is. */
-static void answer_bytes(struct peer_call *c, const void *data, size_t length)
+/* The response goes out as it is. */
+static void reply_bytes(struct peer_call *c, const void *data, size_t length)
 {
 	if (c->base.call)
 		rp_grpc_call_reply(c->base.call, data, length);
@@ -156,23 +156,23 @@ static void answer_bytes(struct peer_call *c, const void *data, size_t length)
 	rp_call_free(&c->base);
 }
 
-void rp_peer_reply(struct rp_peer_service *service, uint64_t token, struct rp_span answer)
+void rp_peer_reply(struct rp_peer_service *service, uint64_t token, struct rp_span response)
 {
 	struct peer_call *c;
 	size_t length;
 	void *message;
 
-	if (etcd_deliver_answer(service, token, answer, 0, ""))
+	if (peer_deliver_complete(service, token, response, 0, ""))
 		return;
 	c = rp_call_find(service->rpc, token, &call_type);
 	if (!c)
 		return;
 	if (!c->wrap_frame) {
-		answer_bytes(c, answer.data, answer.length);
+		reply_bytes(c, response.data, response.length);
 		return;
 	}
-	message = rp_etcd_peer_encode_frame(answer, &length);
-	answer_bytes(c, message, length);
+	message = rp_etcd_peer_encode_frame(response, &length);
+	reply_bytes(c, message, length);
 	free(message);
 }
 
@@ -181,7 +181,7 @@ void rp_peer_fail(
 {
 	struct peer_call *c;
 
-	if (etcd_deliver_answer(service, token, (struct rp_span){0}, grpc_status, text))
+	if (peer_deliver_complete(service, token, (struct rp_span){0}, grpc_status, text))
 		return;
 	c = rp_call_find(service->rpc, token, &call_type);
 	if (c)
@@ -205,17 +205,17 @@ void rp_peer_reply_prove(struct rp_peer_service *service, uint64_t token, uint64
 		rp_grpc_conn_identify(rp_grpc_call_conn(c->base.call), RP_GRPC_TRUSTED, NULL);
 	}
 	message = rp_etcd_peer_encode_prove_reply(reply, &length);
-	answer_bytes(c, message, length);
+	reply_bytes(c, message, length);
 	free(message);
 }
 
 static const struct rp_rpc_method methods[] = {
-	{RP_ETCD_PEER_PATH_PROVE, RP_GRPC_UNARY, &etcd_prove_ops, true},
-	{RP_ETCD_PEER_PATH_APPLY, RP_GRPC_UNARY, &etcd_apply_ops, false},
-	{RP_ETCD_PEER_PATH_SYNC, RP_GRPC_UNARY, &etcd_sync_ops, false},
-	{RP_ETCD_PEER_PATH_DELIVER_ONE, RP_GRPC_UNARY, &etcd_deliver_one_ops, false},
-	{RP_ETCD_PEER_PATH_DELIVER, RP_GRPC_BIDI, &etcd_deliver_ops, false},
-	{RP_ETCD_PEER_PATH_LEASE, RP_GRPC_UNARY, &etcd_peer_lease_ops, true},
+	{RP_ETCD_PEER_PATH_PROVE, RP_GRPC_UNARY, &prove_ops, true},
+	{RP_ETCD_PEER_PATH_APPLY, RP_GRPC_UNARY, &apply_ops, false},
+	{RP_ETCD_PEER_PATH_SYNC, RP_GRPC_UNARY, &sync_ops, false},
+	{RP_ETCD_PEER_PATH_DELIVER_ONE, RP_GRPC_UNARY, &deliver_one_ops, false},
+	{RP_ETCD_PEER_PATH_DELIVER, RP_GRPC_BIDI, &peer_deliver_ops, false},
+	{RP_ETCD_PEER_PATH_LEASE, RP_GRPC_UNARY, &lease_ops, true},
 };
 
 struct rp_rpc_service rp_peer_service_methods(struct rp_peer_service *service)

@@ -37,9 +37,9 @@ struct rp_rpc_service rp_peer_service_methods(struct rp_peer_service *service);
 /**
  * Completes Apply, Sync, DeliverOne or one frame of Deliver successfully.
  *
- * @param answer The encoded response for Apply and Sync, and a frame for the other two. Copied.
+ * @param response The encoded response for Apply and Sync, and a frame for the other two. Copied.
  */
-void rp_peer_reply(struct rp_peer_service *service, uint64_t token, struct rp_span answer);
+void rp_peer_reply(struct rp_peer_service *service, uint64_t token, struct rp_span response);
 
 /**
  * Completes any request with an error.
