@@ -88,7 +88,7 @@ lib_folders = [
 	'queue',
 	'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services',
 	'connector/redis', 'connector/sink',
-	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/control', 'node/embed',
+	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/admin', 'node/control', 'node/embed',
 ]
 foreach f : lib_folders
 	subdir('lib' / f)

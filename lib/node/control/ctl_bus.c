@@ -447,11 +447,11 @@ int ctl_queue_op(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint64
 		return 0;
 	}
 	if (!ctl_bus_rides(ctl, op->name))
-		return rp_broker_queue_op(ctl->control, op, token, ctl_now(ctl));
+		return rp_broker_queue_op(ctl->broker, op, token, ctl_now(ctl));
 	if (!name_ok(op->name))
 		answer(ctl, token, RP_Q_INVALID, "message bus: the name is the bus's own", NULL,
 			false);
-	else if (op->type == RP_RING_MSG_PUT && (ctl->draining || ctl->stop_phase > 0))
+	else if (op->type == RP_RING_MSG_PUT && (ctl_is_draining(ctl) || ctl_is_stopping(ctl)))
 		answer(ctl, token, RP_Q_STOPPING, NULL, NULL, false);
 	else if (op->type == RP_RING_MSG_PUT)
 		op_put(ctl, op, token);
@@ -489,7 +489,7 @@ static void consumer_free(struct bus_consumer *k, enum rp_queue_presence presenc
 	consumer_release(k);
 	if (!k->away)
 		rp_hmap_remove(&q->bus->consumers, &k->by_handle);
-	rp_broker_consumer_here(q->bus->ctl->control, (struct rp_span){q->name, q->name_length},
+	rp_broker_consumer_here(q->bus->ctl->broker, (struct rp_span){q->name, q->name_length},
 		k->uuid, presence, ctl_now(q->bus->ctl));
 	rp_loop_timer_cancel(&k->timer);
 	rp_list_unlink(&k->node);
@@ -534,7 +534,7 @@ static uint32_t prefetch_of(
 	struct rp_kv_record record;
 
 	if (length > 0 &&
-		rp_kv_record_get(rp_broker_kv(ctl->control), (struct rp_span){key, (size_t)length},
+		rp_kv_record_get(rp_broker_kv(ctl->broker), (struct rp_span){key, (size_t)length},
 			&record) &&
 		!record.deleted)
 		rp_route_consumer_parse(&r, record.value.data, record.value.length);
@@ -619,7 +619,7 @@ static int consumer_open(struct rp_ctl *ctl, uint64_t handle, struct rp_span nam
 	k->away = false;
 	k->prefetch = prefetch_of(ctl, name, uuid);
 	rp_hmap_insert(&ctl->bus->consumers, &k->by_handle, handle);
-	rp_broker_consumer_here(ctl->control, name, uuid, RP_QUEUE_CONSUMER_HERE, ctl_now(ctl));
+	rp_broker_consumer_here(ctl->broker, name, uuid, RP_QUEUE_CONSUMER_HERE, ctl_now(ctl));
 	ctl_kick(ctl);
 	*revision = rp_revision_of_watch(start_revision, ctl_now(ctl).wall_us);
 	k->revision = RP_MAX(k->revision, *revision);
@@ -634,7 +634,7 @@ int ctl_consumer_open(struct rp_ctl *ctl, uint64_t handle, struct rp_span name, 
 	if (ctl_bus_rides(ctl, name))
 		return consumer_open(ctl, handle, name, uuid, start_revision, revision);
 	return rp_broker_consumer_open(
-		ctl->control, handle, name, hash, uuid, start_revision, revision, ctl_now(ctl));
+		ctl->broker, handle, name, hash, uuid, start_revision, revision, ctl_now(ctl));
 }
 
 void ctl_consumer_close(struct rp_ctl *ctl, uint64_t handle, enum rp_queue_close how)
@@ -642,7 +642,7 @@ void ctl_consumer_close(struct rp_ctl *ctl, uint64_t handle, enum rp_queue_close
 	struct bus_consumer *k = consumer_find(ctl, handle);
 
 	if (!k) {
-		rp_broker_consumer_close(ctl->control, handle, how);
+		rp_broker_consumer_close(ctl->broker, handle, how);
 		return;
 	}
 	if (how != RP_QUEUE_CLOSE_ENDED || ctl->conf->queues.resume_ms == 0) {
@@ -662,7 +662,7 @@ void ctl_consumer_room(struct rp_ctl *ctl, uint64_t handle)
 	if (k)
 		consumer_show(k);
 	else
-		rp_broker_consumer_room(ctl->control, handle);
+		rp_broker_consumer_room(ctl->broker, handle);
 }
 
 void ctl_bus_end_all(struct rp_ctl *ctl, const char *reason)
@@ -696,7 +696,7 @@ static struct rp_hmap map_new(void)
 		.bits = CTL_PENDING_BITS};
 }
 
-int ctl_bus_create(struct rp_ctl *ctl, char *error, size_t error_size)
+static int bus_init(struct rp_ctl *ctl, struct ctl_error *error)
 {
 	const struct rp_conf *c = ctl->conf;
 	struct ctl_bus *bus = alloc(sizeof(*bus));
@@ -723,13 +723,13 @@ int ctl_bus_create(struct rp_ctl *ctl, char *error, size_t error_size)
 	bus->store = rp_redis_create(&config);
 	if (bus->store)
 		return 0;
-	snprintf(error, error_size,
+	snprintf(error->text, error->size,
 		"store.url: expected redis://[:password@]address[:port][/database] or "
 		"unix:///path[?db=N]");
 	return -EINVAL;
 }
 
-void ctl_bus_destroy(struct rp_ctl *ctl)
+static void bus_fini(struct rp_ctl *ctl)
 {
 	struct ctl_bus *bus = ctl->bus;
 	struct rp_list *n;
@@ -769,7 +769,7 @@ void ctl_bus_destroy(struct rp_ctl *ctl)
 	ctl->bus = NULL;
 }
 
-void ctl_bus_use(struct rp_ctl *ctl, const struct rp_conf *c)
+static void bus_reload(struct rp_ctl *ctl, const struct rp_conf *c)
 {
 	rp_redis_set_timeout(ctl->bus->store, c->store.timeout_ms);
 }
@@ -795,3 +795,17 @@ void ctl_bus_metrics(struct rp_ctl *ctl, struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_store_bytes, "", state.bytes);
 	rp_metrics_add(m, RP_METRIC_store_held, "", state.held);
 }
+
+static void bus_drain(struct rp_ctl *ctl, bool on)
+{
+	if (on)
+		ctl_bus_end_all(ctl, RP_BROKER_TEXT_DRAINING);
+}
+
+const struct ctl_component ctl_bus_component = {
+	.name = "bus",
+	.init = bus_init,
+	.reload = bus_reload,
+	.drain = bus_drain,
+	.fini = bus_fini,
+};

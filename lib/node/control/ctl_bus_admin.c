@@ -9,6 +9,7 @@
 #include <ringpost/v1/admin.pb-c.h>
 
 #include <base/util/assert.h>
+#include <node/admin/method.h>
 #include <node/control/ctl_bus_priv.h>
 
 #define QUEUES_MAX 1024
@@ -57,7 +58,7 @@ static void reply(struct bus_ask *a)
 	r.n_queues = a->count;
 	r.queues = queues;
 	if (a->call)
-		ctl_admin_reply(a->call, &r.base);
+		admin_reply(a->call, &r.base);
 	free(queues);
 }
 
@@ -117,11 +118,11 @@ static void rows_fill(struct bus_ask *a)
 
 static void on_bus(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_ctl *ctl = admin_owner(ctx);
 	Ringpost__V1__BusRequest *q = ringpost__v1__bus_request__unpack(NULL, length, data);
 	struct bus_ask *a;
 
-	if (ctl_admin_malformed(call, q))
+	if (admin_reject_malformed(call, q))
 		return;
 	ringpost__v1__bus_request__free_unpacked(q, NULL);
 	a = calloc(1, sizeof(*a) + QUEUES_MAX * sizeof(a->rows[0]));
@@ -152,4 +153,10 @@ void ctl_bus_asks_free(struct ctl_bus *bus)
 		free(rp_list_entry(n, struct bus_ask, node));
 }
 
-const struct rp_grpc_call_ops ctl_bus_ops = {.on_message = on_bus, .on_cancel = on_bus_cancel};
+int ctl_bus_admin_register(struct rp_admin *admin)
+{
+	static const struct admin_method method = {
+		"Bus", {.on_message = on_bus, .on_cancel = on_bus_cancel}};
+
+	return admin_add_methods(admin, &method, 1);
+}

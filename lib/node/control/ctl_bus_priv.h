@@ -3,7 +3,7 @@
 
 /* Queues on the message bus: what ctl_bus.c and ctl_bus_admin.c share. */
 
-#include <node/control/ctl_priv.h>
+#include <node/control/control_priv.h>
 #include <connector/redis/client.h>
 
 #define BUS_LIST_SIZE (sizeof(RP_MSGBUS_PREFIX) + RP_NAME_BYTES_MAX)

@@ -13,7 +13,7 @@
 
 #include <base/util/assert.h>
 #include <node/control/ctl_bus_priv.h>
-#include <node/control/ctl_route_priv.h>
+#include <node/admin/route.h>
 #include <node/control/embed.h>
 #include <model/key.h>
 
@@ -29,7 +29,7 @@ struct bus_route {
 struct places {
 	struct rp_ctl *ctl;
 	const char *way; /**< to the storage */
-	struct ctl_place *items;
+	struct admin_place *items;
 	Ringpost__V1__RoutePlace *list[RP_PEERS_MAX];
 	uint32_t count;
 };
@@ -44,9 +44,9 @@ static Ringpost__V1__RoutePlace *place_of(struct places *places, uint64_t node)
 			return places->list[i];
 	if (places->count == RP_PEERS_MAX)
 		return NULL;
-	p = ctl_place_init(places->ctl, places->items, places->count, node);
-	ctl_place_hop(p, "put", self, self, places->way);
-	ctl_place_hop(p, "take", node, node, places->way);
+	p = admin_place_init(places->ctl->admin, places->items, places->count, node);
+	admin_place_hop(p, "put", self, self, places->way);
+	admin_place_hop(p, "take", node, node, places->way);
 	places->list[places->count++] = p;
 	return p;
 }
@@ -101,7 +101,7 @@ static uint32_t in_flight(const struct bus_route *r)
 static void reply(struct bus_route *r, uint64_t waiting)
 {
 	Ringpost__V1__RouteReply m = RINGPOST__V1__ROUTE_REPLY__INIT;
-	struct places places = {.ctl = r->ctl, .items = ctl_places_new()};
+	struct places places = {.ctl = r->ctl, .items = admin_places_new()};
 	uint64_t self = r->ctl->config.self.node;
 	struct rp_redis_state state;
 
@@ -124,7 +124,7 @@ static void reply(struct bus_route *r, uint64_t waiting)
 	m.in_flight = in_flight(r);
 	m.n_places = places.count;
 	m.places = places.list;
-	ctl_admin_reply(r->call, &m.base);
+	admin_reply(r->call, &m.base);
 	free(places.items);
 }
 

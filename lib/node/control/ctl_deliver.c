@@ -12,7 +12,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <node/control/ctl_priv.h>
+#include <node/control/control_priv.h>
 
 struct ctl_deliver {
 	struct rp_list node; /**< peer->deliver_open, in the order of sending */
@@ -25,7 +25,7 @@ static void one_end(struct ctl_peer *p, struct ctl_deliver *d, bool failed, stru
 
 	rp_list_unlink(&d->node);
 	free(d);
-	rp_broker_unary_result(p->ctl->control, token, failed, answer);
+	rp_broker_unary_result(p->ctl->broker, token, failed, answer);
 	ctl_kick(p->ctl);
 }
 

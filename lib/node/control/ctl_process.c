@@ -4,7 +4,7 @@
 
 #include <string.h>
 
-#include <node/control/ctl_priv.h>
+#include <node/control/control_priv.h>
 #include <api/job/job.h>
 
 static void run_start(void *ctx, struct rp_span queue, struct rp_span value, uint64_t run)
@@ -12,7 +12,7 @@ static void run_start(void *ctx, struct rp_span queue, struct rp_span value, uin
 	const struct rp_broker_run r = {.queue = queue, .value = value};
 	struct rp_ctl *ctl = ctx;
 
-	if (!rp_repl_ready(rp_broker_repl(ctl->control))) {
+	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
 		rp_etcd_run_answer(ctl->etcd, run, RP_Q_NO_DISPATCHER, CTL_TEXT_NOT_READY);
 		return;
 	}
@@ -20,7 +20,7 @@ static void run_start(void *ctx, struct rp_span queue, struct rp_span value, uin
 		rp_etcd_run_answer(ctl->etcd, run, RP_Q_TOO_LARGE, NULL);
 		return;
 	}
-	rp_broker_run_start(ctl->control, &r, run, ctl_now(ctl));
+	rp_broker_run_start(ctl->broker, &r, run, ctl_now(ctl));
 	ctl_kick(ctl);
 }
 
@@ -28,7 +28,7 @@ static void run_read(void *ctx, uint64_t run, uint32_t bytes)
 {
 	struct rp_ctl *ctl = ctx;
 
-	rp_broker_run_read(ctl->control, run, bytes);
+	rp_broker_run_read(ctl->broker, run, bytes);
 	ctl_kick(ctl);
 }
 
@@ -36,7 +36,7 @@ static void run_cancel(void *ctx, uint64_t run)
 {
 	struct rp_ctl *ctl = ctx;
 
-	rp_broker_run_cancel(ctl->control, run);
+	rp_broker_run_cancel(ctl->broker, run);
 	ctl_kick(ctl);
 }
 
@@ -44,7 +44,7 @@ static void run_drop(void *ctx, uint64_t run)
 {
 	struct rp_ctl *ctl = ctx;
 
-	rp_broker_run_drop(ctl->control, run);
+	rp_broker_run_drop(ctl->broker, run);
 	ctl_kick(ctl);
 }
 
@@ -62,14 +62,14 @@ static int job_output(void *ctx, const struct rp_etcd_job_output *o, uint64_t to
 
 	memcpy(output.uuid, o->uuid, sizeof(output.uuid));
 	ctl_kick(ctl);
-	return rp_broker_job_output(ctl->control, &output, token, ctl_now(ctl));
+	return rp_broker_job_output(ctl->broker, &output, token, ctl_now(ctl));
 }
 
 static void work_leave(void *ctx, uint64_t consumer)
 {
 	struct rp_ctl *ctl = ctx;
 
-	rp_broker_consumer_close(ctl->control, consumer, RP_QUEUE_CLOSE_LEFT);
+	rp_broker_consumer_close(ctl->broker, consumer, RP_QUEUE_CLOSE_LEFT);
 	ctl_kick(ctl);
 }
 
@@ -109,5 +109,5 @@ void ctl_process_backend(struct rp_ctl *ctl, struct rp_etcd_process_backend *bac
 		.job_output = job_output,
 		.work_leave = work_leave,
 	};
-	rp_broker_run_queue(ctl->control, backend->reply_to);
+	rp_broker_run_queue(ctl->broker, backend->reply_to);
 }

@@ -8,7 +8,7 @@
  */
 
 #include <base/util/units.h>
-#include <node/control/ctl.h>
+#include <node/control/control.h>
 
 struct rp_ctl_consumer;
 struct rp_ctl_watch;

@@ -16,7 +16,7 @@
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <base/util/log.h>
-#include <node/control/ctl.h>
+#include <node/control/control.h>
 #include <node/embed/advertise.h>
 #include <node/embed/node.h>
 #include <node/embed/privileges.h>

@@ -16,7 +16,7 @@
 #include <stdint.h>
 
 #include <node/conf/plan.h>
-#include <node/control/ctl.h>
+#include <node/control/control.h>
 
 struct rp_node;
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach t : ['endpoint', 'prove']
+foreach t : ['proof']
 	test('unit/node/control/' + t,
-		executable('ctl_' + t + '_test', t + '_test.c', dependencies: [dep_control, dep_cmocka]),
+		executable('control_' + t + '_test', t + '_test.c', dependencies: [dep_control, dep_cmocka]),
 		suite: 'unit', protocol: 'exitcode')
 endforeach

@@ -1,0 +1,76 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Creates the Admin service from the files that implement its methods, and routes the shards'
+ * responses to those files.
+ */
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <node/admin/admin_priv.h>
+
+static int (*const register_functions[])(struct rp_admin *admin) = {
+	admin_capture_register,
+	admin_config_register,
+	admin_drain_register,
+	admin_impair_register,
+	admin_links_register,
+	admin_lists_register,
+	admin_log_register,
+	admin_messages_register,
+	admin_network_register,
+	admin_route_register,
+	admin_stats_register,
+	admin_status_register,
+	admin_trace_register,
+};
+
+int rp_admin_create(const struct rp_admin_config *config, struct rp_admin **out)
+{
+	struct rp_admin *admin = *out = calloc(1, sizeof(*admin));
+	int rc = 0;
+
+	if (!admin)
+		return -ENOMEM;
+	admin->config = *config;
+	admin->ops = config->ops;
+	admin->ctx = config->ctx;
+	admin->conf = config->conf;
+	admin->loop = config->loop;
+	admin->broker = config->broker;
+	admin->snapshots = config->snapshots;
+	admin->trusted_listener = -1;
+	rp_list_init(&admin->clears);
+	for (size_t i = 0; rc == 0 && i < RP_ARRAY_SIZE(register_functions); i++)
+		rc = register_functions[i](admin);
+	return rc;
+}
+
+void rp_admin_destroy(struct rp_admin *admin)
+{
+	if (!admin)
+		return;
+	admin_capture_fini(admin);
+	admin_messages_fini(admin);
+	free(admin->impair);
+	free(admin);
+}
+
+void rp_admin_set_conf(struct rp_admin *admin, const struct rp_conf *conf)
+{
+	admin->conf = admin->config.conf = conf;
+}
+
+void rp_admin_trust_listener(struct rp_admin *admin, int listener)
+{
+	admin->trusted_listener = listener;
+}
+
+void rp_admin_on_shard_done(struct rp_admin *admin, uint64_t token)
+{
+	if (token == ADMIN_TOKEN_IMPAIR)
+		admin_impair_shard_done(admin);
+	else
+		admin_capture_shard_done(admin, token);
+}

@@ -1,0 +1,144 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The Admin service (proto/ringpost/v1/admin.proto), which `ringpostctl` calls to inspect and
+ * operate a node.
+ *
+ * The service reads the broker, the shards' snapshots and the ports directly. For everything that
+ * belongs to the control thread's own components, such as drain, reload and health, the service
+ * calls struct rp_admin_ops. All functions and callbacks run on the control thread.
+ */
+
+#include <api/rpc/backend.h>
+#include <api/grpc/server.h>
+#include <base/loop/loop.h>
+#include <net/port/port.h>
+#include <node/admin/snapshots.h>
+#include <node/broker/broker.h>
+#include <node/conf/conf.h>
+#include <node/metrics/metrics.h>
+
+struct rp_admin;
+
+/** The tokens from this value up identify the Admin service's requests to shards. */
+#define RP_ADMIN_TOKEN_MIN (UINT64_MAX - 2)
+
+/** The parts of the node's state that change while the node runs. */
+struct rp_admin_node_state {
+	/** "ready", "degraded", "unhealthy", "not ready", "draining", "drained" or "stopping". */
+	const char *name;
+	bool draining, stopping;
+	uint64_t started_ns;  /**< loop time at which the node began to serve */
+	const char *peer_url; /**< the URL that MemberUpdate gave this node, or "" */
+};
+
+/** One active health condition of the node, a port or a peer. */
+struct rp_admin_condition {
+	const char *name;
+	bool fails_readiness;
+	const char *message; /**< names the object, the cause and the remedy */
+	uint64_t since_ns;   /**< loop time at which the fault was first seen */
+};
+
+/** The work that remains on a node that drains. */
+struct rp_admin_drain_progress {
+	uint32_t queues;       /**< queues that this node still dispatches */
+	uint32_t messages;     /**< messages that this node still stores */
+	uint32_t consumers;    /**< consumers and workers that are connected to this node */
+	uint32_t peers_online; /**< peers that could take over the queues */
+};
+
+/** The outcome of a reload. Free `report` and `changes` with their own functions. */
+struct rp_admin_reload {
+	bool done; /**< false if `report` contains an error; nothing has changed in that case */
+	struct rp_conf_report report;
+	struct rp_conf_changes changes;
+};
+
+/** What the service needs from the control thread. Every callback receives config.ctx. */
+struct rp_admin_ops {
+	/** Schedules a run of the broker, after the service has given the broker work. */
+	void (*kick)(void *ctx);
+	/** Returns the current time in the form that the broker takes. */
+	struct rp_repl_now (*now)(void *ctx);
+	/** Returns the node's state. The strings are valid until the next loop iteration. */
+	struct rp_admin_node_state (*node_state)(void *ctx);
+	/** Yields the next active condition, or returns false. *cursor starts at 0. */
+	bool (*next_condition)(void *ctx, uint32_t *cursor, struct rp_admin_condition *out);
+	/** Writes the configuration mismatch that prevents a link to a node, or "". */
+	void (*link_mismatch)(void *ctx, uint64_t node, char *text, size_t text_size);
+	/** Adds all metrics of the node to `m`, using the latest snapshots. */
+	void (*collect_metrics)(void *ctx, struct rp_metrics *m);
+	/** Reloads the configuration. */
+	void (*reload)(void *ctx, struct rp_admin_reload *result);
+	/**
+	 * Starts a drain. With `exit`, the node stops when the drain is complete. `exit_fd` is -1,
+	 * or a socket that the callee takes over and keeps open until the node has exited.
+	 */
+	void (*drain_begin)(void *ctx, bool exit, int exit_fd);
+	/** Cancels a drain. */
+	void (*drain_cancel)(void *ctx);
+	/** Returns the remaining work, which the service is about to report to a client. */
+	struct rp_admin_drain_progress (*drain_report)(void *ctx);
+	/** Returns true if a queue uses the Redis backend. */
+	bool (*uses_store)(void *ctx, struct rp_span queue);
+	/** Responds to Admin.Route for a queue that uses the Redis backend. */
+	void (*store_route)(void *ctx, struct rp_grpc_call *call, const char *queue);
+	/** Abandons a call of store_route. Returns false if store_route never received the call. */
+	bool (*store_route_cancel)(void *ctx, const struct rp_grpc_call *call);
+};
+
+/** The node that the service describes. Every pointer is borrowed until rp_admin_destroy(). */
+struct rp_admin_config {
+	const struct rp_admin_ops *ops;
+	void *ctx;
+	const struct rp_conf *conf; /**< borrowed until rp_admin_set_conf() replaces it */
+	struct rp_loop *loop;
+	struct rp_grpc_server *server;
+	struct rp_etcd *etcd; /**< checks the credentials of callers */
+	struct rp_broker *broker;
+	struct rp_snapshots *snapshots;
+	struct rp_node_record self;
+	const uint8_t *cluster_uuid;	   /**< RP_UUID_BYTES bytes; NULL on a standalone node */
+	bool transport_tcp;		   /**< links use our TCP stack, not kernel sockets */
+	const char *placement;		   /**< how connections reach their shard, over all ports */
+	const char *const *port_placement; /**< the same for each port */
+	struct rp_port *const *ports;
+	uint32_t port_count;
+	uint64_t port_shards;	      /**< bit mask of the shards that poll a port */
+	struct rte_mempool *pool;     /**< message buffers */
+	struct rte_mempool *tap_pool; /**< blocks of captured packets; NULL without ports */
+};
+
+/**
+ * Creates the service and registers its methods with config->server.
+ *
+ * @param config Copied.
+ * @param admin Receives the service, even on failure: the server may already refer to it.
+ * @return 0 or -errno.
+ */
+int rp_admin_create(const struct rp_admin_config *config, struct rp_admin **admin);
+
+/** Frees the service, which may be NULL. Destroy the server and stop the shards first. */
+void rp_admin_destroy(struct rp_admin *admin);
+
+/** Switches to a reloaded configuration, which is borrowed until the next call. */
+void rp_admin_set_conf(struct rp_admin *admin, const struct rp_conf *conf);
+
+/**
+ * Grants every connection of a listener access to the service, without credentials.
+ *
+ * @param listener The number that rp_grpc_server_listen() returned for admin_socket.
+ */
+void rp_admin_trust_listener(struct rp_admin *admin, int listener);
+
+/** Handles a shard's response to a request whose token is at least RP_ADMIN_TOKEN_MIN. */
+void rp_admin_on_shard_done(struct rp_admin *admin, uint64_t token);
+
+/** Takes ownership of a block of captured packets that a shard has sent. */
+void rp_admin_on_captured(struct rp_admin *admin, struct rte_mbuf *block);
+
+/** Completes an Admin.Clear or Admin.Cancel call. Returns false if the token belongs to neither. */
+bool rp_admin_on_queue_answer(
+	struct rp_admin *admin, uint64_t token, const struct rp_broker_answer *answer);

@@ -1,0 +1,100 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The state of the Admin service, and the function with which each file registers its methods.
+ * Every registration function returns 0 or -errno. All functions run on the control thread.
+ */
+
+#include <node/admin/admin.h>
+#include <node/admin/endpoint_filter.h>
+#include <node/admin/method.h>
+
+#define ADMIN_METHODS_MAX 32
+
+/* Tokens of requests to shards. A shard returns the token when it has carried out the request. */
+#define ADMIN_TOKEN_TAP_OFF RP_ADMIN_TOKEN_MIN
+#define ADMIN_TOKEN_TAP_ON (RP_ADMIN_TOKEN_MIN + 1)
+#define ADMIN_TOKEN_IMPAIR (RP_ADMIN_TOKEN_MIN + 2)
+
+/** A registered method: the entry that the gRPC server knows, and the handlers behind the check. */
+struct admin_interceptor {
+	struct rp_admin *admin;
+	const struct rp_grpc_call_ops *ops;
+	struct rp_grpc_method method;
+	char path[48];
+};
+
+struct rp_admin {
+	struct rp_admin_config config;
+	/* Copies of the members of `config` that most methods use. */
+	const struct rp_admin_ops *ops;
+	void *ctx;
+	const struct rp_conf *conf;
+	struct rp_loop *loop;
+	struct rp_broker *broker;
+	struct rp_snapshots *snapshots;
+
+	struct admin_interceptor methods[ADMIN_METHODS_MAX];
+	size_t method_count;
+	int trusted_listener; /**< the listener of admin_socket, or -1 */
+
+	struct admin_capture *capture; /**< private to capture.c */
+	struct admin_impair *impair;   /**< private to impair.c */
+	struct rp_list clears;	       /**< calls of Clear and Cancel that wait for their shard */
+	uint64_t clear_token_last;
+};
+
+/** Schedules a run of the broker. Call it after giving the broker work. */
+static inline void admin_kick(struct rp_admin *admin)
+{
+	admin->ops->kick(admin->ctx);
+}
+
+/** Returns the current time in the form that the broker takes. */
+static inline struct rp_repl_now admin_now(struct rp_admin *admin)
+{
+	return admin->ops->now(admin->ctx);
+}
+
+/** Returns the node's current state. */
+static inline struct rp_admin_node_state admin_node_state(struct rp_admin *admin)
+{
+	return admin->ops->node_state(admin->ctx);
+}
+
+/** Registers Admin.Capture. */
+int admin_capture_register(struct rp_admin *admin);
+/** Registers Admin.Config and Admin.Reload. */
+int admin_config_register(struct rp_admin *admin);
+/** Registers Admin.Drain. */
+int admin_drain_register(struct rp_admin *admin);
+/** Registers Admin.Impair. */
+int admin_impair_register(struct rp_admin *admin);
+/** Registers Admin.Links. */
+int admin_links_register(struct rp_admin *admin);
+/** Registers Admin.Queues, Admin.Consumers and Admin.Streams. */
+int admin_lists_register(struct rp_admin *admin);
+/** Registers Admin.Log. */
+int admin_log_register(struct rp_admin *admin);
+/** Registers Admin.Messages, Admin.Clear and Admin.Cancel. */
+int admin_messages_register(struct rp_admin *admin);
+/** Registers Admin.Connections and Admin.Neighbours. */
+int admin_network_register(struct rp_admin *admin);
+/** Registers Admin.Route. */
+int admin_route_register(struct rp_admin *admin);
+/** Registers Admin.Stats. */
+int admin_stats_register(struct rp_admin *admin);
+/** Registers Admin.Status and Admin.Nodes. */
+int admin_status_register(struct rp_admin *admin);
+/** Registers Admin.Trace. */
+int admin_trace_register(struct rp_admin *admin);
+
+/** Records that a shard has switched its packet tap on or off, as `token` says. */
+void admin_capture_shard_done(struct rp_admin *admin, uint64_t token);
+/** Frees the capture state and any blocks that were not sent. */
+void admin_capture_fini(struct rp_admin *admin);
+/** Records that a shard has applied an impairment. The last shard completes the call. */
+void admin_impair_shard_done(struct rp_admin *admin);
+/** Frees the Clear and Cancel calls that still wait. */
+void admin_messages_fini(struct rp_admin *admin);

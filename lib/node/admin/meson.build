@@ -1,0 +1,25 @@
+# SPDX-License-Identifier: Apache-2.0
+admin_deps = [dep_conf, dep_broker, dep_shard, dep_services, dep_grpc, dep_metrics, dep_port, dep_proto]
+lib_admin = static_library('rp_admin',
+	'admin.c',
+	'capture.c',
+	'config.c',
+	'drain.c',
+	'endpoint_filter.c',
+	'impair.c',
+	'links.c',
+	'lists.c',
+	'log.c',
+	'messages.c',
+	'method.c',
+	'network.c',
+	'page.c',
+	'route.c',
+	'snapshots.c',
+	'stats.c',
+	'status.c',
+	'trace.c',
+	include_directories: inc_lib,
+	dependencies: admin_deps,
+)
+dep_admin = declare_dependency(link_with: lib_admin, dependencies: admin_deps)

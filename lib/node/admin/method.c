@@ -1,0 +1,184 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Registers Admin methods behind the access check, and implements the helpers that method.h
+ * declares.
+ */
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <node/admin/admin_priv.h>
+
+/* ---- access ---- */
+
+int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
+	struct rp_etcd_login *login, const char **message)
+{
+	const struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
+
+	/* File permissions protect admin_socket. A unix socket for clients is not exempt. */
+	if (admin->trusted_listener >= 0 && rp_grpc_conn_listener(conn) == admin->trusted_listener)
+		return RP_GRPC_OK;
+	if (rp_etcd_auth_is_on(admin->config.etcd))
+		return rp_etcd_auth_check_root(admin->config.etcd, call, login, message);
+	if (rp_grpc_conn_is_local(conn))
+		return RP_GRPC_OK;
+	*message = "ringpost: Admin is served to callers on this host only, while auth is off";
+	return RP_GRPC_PERMISSION_DENIED;
+}
+
+static bool reject_unauthorized(const struct admin_interceptor *method, struct rp_grpc_call *call)
+{
+	const char *message = NULL;
+	int code = admin_check_access(method->admin, call, NULL, &message);
+
+	if (code != RP_GRPC_OK)
+		rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
+	return code != RP_GRPC_OK;
+}
+
+/* Refuses a stranger before the node buffers the request. */
+static void intercept_start(struct rp_grpc_call *call, void *ctx)
+{
+	reject_unauthorized(ctx, call);
+}
+
+/* Checks again, because a caller can delay the request until its role has been revoked. */
+static void intercept_message(
+	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	const struct admin_interceptor *method = ctx;
+
+	if (!reject_unauthorized(method, call))
+		method->ops->on_message(call, data, length, method->admin);
+}
+
+static void intercept_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
+{
+	const struct admin_interceptor *method = ctx;
+
+	if (method->ops->on_cancel)
+		method->ops->on_cancel(call, why, method->admin);
+}
+
+static void intercept_room(struct rp_grpc_call *call, void *ctx)
+{
+	const struct admin_interceptor *method = ctx;
+
+	if (method->ops->on_room)
+		method->ops->on_room(call, method->admin);
+}
+
+static const struct rp_grpc_call_ops intercept_ops = {
+	.on_start = intercept_start,
+	.on_message = intercept_message,
+	.on_cancel = intercept_cancel,
+	.on_room = intercept_room,
+};
+
+int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods, size_t count)
+{
+	int rc = 0;
+
+	if (count > ADMIN_METHODS_MAX - admin->method_count)
+		return -ENOSPC;
+	for (size_t i = 0; rc == 0 && i < count; i++) {
+		struct admin_interceptor *m = &admin->methods[admin->method_count++];
+
+		m->admin = admin;
+		m->ops = &methods[i].ops;
+		snprintf(m->path, sizeof(m->path), "/ringpost.v1.Admin/%s", methods[i].name);
+		m->method = (struct rp_grpc_method){
+			.path = m->path, .kind = methods[i].kind, .ops = &intercept_ops, .ctx = m};
+		rc = rp_grpc_server_add_methods(admin->config.server, &m->method, 1);
+	}
+	return rc;
+}
+
+void *admin_owner(const struct rp_admin *admin)
+{
+	return admin->ctx;
+}
+
+/* ---- responses ---- */
+
+static void on_snapshot(void *arg)
+{
+	struct admin_request *request = arg;
+
+	request->reply(request->admin, request);
+	free(request);
+}
+
+void admin_defer(struct rp_admin *admin, struct rp_grpc_call *call, const struct admin_args *args,
+	admin_reply_fn reply)
+{
+	struct admin_request *request = calloc(1, sizeof(*request));
+
+	RP_ASSERT(request != NULL);
+	request->admin = admin;
+	request->call = call;
+	request->reply = reply;
+	if (args)
+		request->args = *args;
+	request->wait =
+		rp_snapshots_add(admin->snapshots, &request->args.query, on_snapshot, request);
+	rp_grpc_call_set_user(call, request);
+	rp_snapshots_start(admin->snapshots);
+}
+
+void admin_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
+{
+	struct admin_request *request = rp_grpc_call_user(call);
+
+	if (!request)
+		return;
+	rp_snapshots_cancel(request->wait);
+	free(request);
+}
+
+void admin_reply(struct rp_grpc_call *call, const ProtobufCMessage *message)
+{
+	size_t length = protobuf_c_message_get_packed_size(message);
+	uint8_t *data = malloc(length + 1);
+
+	RP_ASSERT(data != NULL);
+	protobuf_c_message_pack(message, data);
+	rp_grpc_call_reply(call, data, length);
+	free(data);
+}
+
+bool admin_reject_malformed(struct rp_grpc_call *call, const void *message)
+{
+	if (message)
+		return false;
+	rp_grpc_call_finish(call, RP_GRPC_INTERNAL,
+		"grpc: error unmarshalling request: not a protobuf message");
+	return true;
+}
+
+void admin_node_name(struct rp_admin *admin, uint64_t node, char *name, size_t size)
+{
+	struct rp_node_record r;
+
+	if (node == admin->config.self.node)
+		snprintf(name, size, "%s", admin->conf->name);
+	else if (node != 0 && rp_broker_node_get(admin->broker, node, &r))
+		snprintf(name, size, "%s", r.name);
+	else
+		name[0] = '\0';
+}
+
+void admin_reject_not_dispatcher(
+	struct rp_admin *admin, struct rp_grpc_call *call, const char *queue, uint64_t dispatcher)
+{
+	char text[RP_NAME_BYTES_MAX + 256], name[128];
+
+	admin_node_name(admin, dispatcher, name, sizeof(name));
+	snprintf(text, sizeof(text), "queue \"%s\": node %llu%s%s dispatches it: ask there", queue,
+		(unsigned long long)dispatcher, name[0] ? " " : "", name);
+	rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION, text);
+}

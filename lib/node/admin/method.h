@@ -1,0 +1,92 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * What every Admin method uses: registration, the access check, and helpers for responses.
+ *
+ * A file that implements methods lists them in a table and passes the table to admin_add_methods().
+ * An interceptor then checks the caller before any handler runs, so a method cannot forget the
+ * check. All functions run on the control thread.
+ */
+
+#include <protobuf-c/protobuf-c.h>
+
+#include <node/admin/admin.h>
+
+/** One method of the service. The handlers receive the struct rp_admin as their context. */
+struct admin_method {
+	const char *name;	     /**< the name in admin.proto, such as "Status" */
+	struct rp_grpc_call_ops ops; /**< on_start and on_half_close are not used */
+	enum rp_grpc_kind kind;	     /**< unary unless set */
+};
+
+/** The arguments of a request that a handler needs again when the snapshot arrives. */
+struct admin_args {
+	struct rp_snapshot_query query;
+	struct rp_endpoint endpoint;	    /**< a filter; see endpoint_filter.h */
+	char prefix[RP_NAME_BYTES_MAX + 1]; /**< a prefix of metric names */
+};
+
+struct admin_request;
+
+/** Responds to a deferred request from admin->snapshots. The request is freed afterwards. */
+typedef void (*admin_reply_fn)(struct rp_admin *admin, struct admin_request *request);
+
+/** A call that waits for a snapshot. */
+struct admin_request {
+	struct rp_admin *admin;
+	struct rp_grpc_call *call;
+	struct admin_args args;
+	admin_reply_fn reply;
+	struct rp_snapshot_wait *wait;
+};
+
+/**
+ * Registers methods behind the access check.
+ *
+ * @param methods A table that must outlive the service.
+ * @return 0, -ENOSPC if the service has too many methods, or an error of the gRPC server.
+ */
+int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods, size_t count);
+
+/** Returns rp_admin_config.ctx, for methods that are implemented outside this folder. */
+void *admin_owner(const struct rp_admin *admin);
+
+/**
+ * Checks that a caller may use the service (docs/reference/threat-model.md). Callers on
+ * admin_socket always may. Other callers need the role root if authentication is on, and must be on
+ * this host if authentication is off.
+ *
+ * @param login NULL, or state for repeated checks of one call; see rp_etcd_auth_check_root().
+ * @param message Receives a static error text on failure.
+ * @return RP_GRPC_OK, or the gRPC status with which to fail the call.
+ */
+int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
+	struct rp_etcd_login *login, const char **message);
+
+/**
+ * Postpones the response until a fresh snapshot is available. The method must use
+ * admin_on_cancel().
+ *
+ * @param args Copied into the request; may be NULL.
+ * @param reply Responds to the call. It is not called if the client cancels first.
+ */
+void admin_defer(struct rp_admin *admin, struct rp_grpc_call *call, const struct admin_args *args,
+	admin_reply_fn reply);
+
+/** Frees the deferred request of a cancelled call, if there is one. Use it as a method's on_cancel.
+ */
+void admin_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
+
+/** Serializes `message`, sends it as the response and completes the call. */
+void admin_reply(struct rp_grpc_call *call, const ProtobufCMessage *message);
+
+/** Fails the call and returns true if `message`, the result of unpacking the request, is NULL. */
+bool admin_reject_malformed(struct rp_grpc_call *call, const void *message);
+
+/** Fails a call about a queue with an error that names the queue's dispatcher, another node. */
+void admin_reject_not_dispatcher(
+	struct rp_admin *admin, struct rp_grpc_call *call, const char *queue, uint64_t dispatcher);
+
+/** Writes the configured name of a node into `name`, or "" if the node is unknown. */
+void admin_node_name(struct rp_admin *admin, uint64_t node, char *name, size_t size);

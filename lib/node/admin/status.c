@@ -1,0 +1,213 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* ringpost.v1.Admin: the node, the other nodes, and the levels of the log. */
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <rte_mempool.h>
+
+#include <ringpost/v1/admin.pb-c.h>
+
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <node/admin/admin_priv.h>
+#include <model/key.h>
+
+/* ---- status ---- */
+
+static void status_peers(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct rp_repl_peer_info info;
+
+		if (!rp_repl_peer_get(rp_broker_repl(admin->broker), i, &info) || info.self)
+			continue;
+		r->peers++;
+		r->peers_online += info.state == RP_REPL_ONLINE;
+	}
+}
+
+static void status_shards(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
+{
+	for (uint32_t s = 0; s < admin->config.self.shards; s++) {
+		const struct rp_engine_snapshot *snap = &admin->snapshots->shards[s];
+
+		r->links_up += snap->has_links ? snap->links_up : 0;
+		r->queues += snap->queue.queues;
+		r->dispatched += snap->queue.dispatched;
+		r->messages += snap->queue.messages;
+		r->message_bytes += snap->queue.bytes;
+		r->consumers += snap->queue.hosts;
+		r->holds += snap->queue.holds;
+		r->streams += snap->deliver_info.streams_out + snap->deliver_info.streams_in;
+	}
+}
+
+/* Fills r->conditions. The caller frees that array and the returned items. */
+static Ringpost__V1__Condition *status_conditions(
+	struct rp_admin *admin, Ringpost__V1__StatusReply *r)
+{
+	Ringpost__V1__Condition *items;
+	struct rp_admin_condition c;
+
+	for (uint32_t cursor = 0; admin->ops->next_condition(admin->ctx, &cursor, &c);)
+		r->n_conditions++;
+	items = calloc(r->n_conditions + 1, sizeof(*items));
+	r->conditions = calloc(r->n_conditions + 1, sizeof(*r->conditions));
+	RP_ASSERT(items && r->conditions);
+	for (uint32_t cursor = 0, i = 0; admin->ops->next_condition(admin->ctx, &cursor, &c); i++) {
+		ringpost__v1__condition__init(&items[i]);
+		items[i].name = (char *)c.name;
+		items[i].message = (char *)c.message;
+		items[i].fails_readiness = c.fails_readiness;
+		items[i].duration_ns = rp_loop_now_ns(admin->loop) - c.since_ns;
+		r->conditions[i] = &items[i];
+	}
+	return items;
+}
+
+static void status_reply(struct rp_admin *admin, struct admin_request *a)
+{
+	Ringpost__V1__StatusReply r = RINGPOST__V1__STATUS_REPLY__INIT;
+	const struct rp_admin_config *c = &admin->config;
+	char cluster[RP_UUID_TEXT_BYTES + 1] = "";
+	Ringpost__V1__Condition *conditions = status_conditions(admin, &r);
+	struct rp_kv_stats kv;
+
+	rp_kv_stats_get(rp_broker_kv(admin->broker), &kv);
+	if (c->cluster_uuid)
+		rp_uuid_format(c->cluster_uuid, cluster);
+	cluster[RP_UUID_TEXT_BYTES] = '\0';
+	r.node = c->self.node;
+	r.name = (char *)admin->conf->name;
+	r.node_version = (char *)RP_VERSION;
+	r.state = (char *)admin_node_state(admin).name;
+	r.cluster = cluster;
+	r.boot = c->self.boot;
+	r.uptime_ns = rp_loop_now_ns(admin->loop) - admin_node_state(admin).started_ns;
+	r.client_url = (char *)c->self.client_url;
+	r.shards = c->self.shards;
+	r.ports = c->port_count;
+	r.transport = (char *)(c->transport_tcp ? "tcp" : "ktcp");
+	r.connections = (uint32_t)rp_grpc_server_stats(c->server).conns_open;
+	r.keys = kv.keys;
+	r.revision = (uint64_t)rp_kv_revision(rp_broker_kv(admin->broker));
+	r.buffers_free = rte_mempool_avail_count(c->pool);
+	r.buffers = c->pool->size;
+	status_peers(admin, &r);
+	status_shards(admin, &r);
+	admin_reply(a->call, &r.base);
+	free(r.conditions);
+	free(conditions);
+}
+
+static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	admin_defer(ctx, call, NULL, status_reply);
+}
+
+/* ---- nodes ---- */
+
+struct node_item {
+	Ringpost__V1__NodeView n;
+	struct rp_node_record record;
+	char address[300];
+};
+
+static bool link_is_up(struct rp_admin *admin, uint64_t node)
+{
+	for (uint32_t s = 0; s < admin->config.self.shards; s++)
+		for (uint32_t i = 0; i < admin->snapshots->shards[s].link_count; i++)
+			if (admin->snapshots->shards[s].links_known[i].node == node &&
+				admin->snapshots->shards[s].links_known[i].linked)
+				return admin->snapshots->shards[s].links_known[i].info.up;
+	return false;
+}
+
+static void node_record_fill(struct node_item *x)
+{
+	x->n.name = x->record.name;
+	x->n.version = x->record.version;
+	x->n.client_url = x->record.client_url;
+	x->n.boot = x->record.boot;
+	x->n.draining = x->record.draining;
+	x->n.shards = x->record.shards;
+	x->n.links = x->record.per_peer;
+}
+
+static void node_self(struct rp_admin *admin, struct node_item *x)
+{
+	ringpost__v1__node_view__init(&x->n);
+	x->record = admin->config.self;
+	snprintf(x->record.name, sizeof(x->record.name), "%s", admin->conf->name);
+	snprintf(x->record.version, sizeof(x->record.version), "%s", RP_VERSION);
+	node_record_fill(x);
+	x->n.node = admin->config.self.node;
+	x->n.self = true;
+	x->n.draining = admin_node_state(admin).draining;
+	x->n.state = (char *)rp_repl_state_name(
+		rp_repl_state_of(rp_broker_repl(admin->broker), x->n.node));
+	x->n.address = (char *)admin_node_state(admin).peer_url;
+}
+
+static void node_peer(
+	struct rp_admin *admin, struct node_item *x, const struct rp_repl_peer_info *info)
+{
+	uint64_t now_ns = rp_loop_now_ns(admin->loop);
+
+	ringpost__v1__node_view__init(&x->n);
+	if (info->node != 0 && rp_broker_node_get(admin->broker, info->node, &x->record))
+		node_record_fill(x);
+	snprintf(x->address, sizeof(x->address), "%s", info->address);
+	x->n.node = info->node;
+	x->n.state = (char *)rp_repl_state_name(info->state);
+	x->n.address = x->address;
+	x->n.connected = info->connected;
+	x->n.link_up = link_is_up(admin, info->node);
+	x->n.queued_writes = info->queued_writes;
+	x->n.queued_bytes = info->queued_bytes;
+	x->n.calls_open = info->calls_open;
+	if (info->synced_ns != 0)
+		x->n.synced_ago_ns = RP_MAX(now_ns - RP_MIN(info->synced_ns, now_ns), 1ull);
+}
+
+static void nodes_reply(struct rp_admin *admin, struct admin_request *a)
+{
+	Ringpost__V1__NodesReply r = RINGPOST__V1__NODES_REPLY__INIT;
+	struct node_item *items = calloc(RP_PEERS_MAX + 1, sizeof(*items));
+	Ringpost__V1__NodeView *list[RP_PEERS_MAX + 1];
+
+	RP_ASSERT(items != NULL);
+	node_self(admin, &items[0]);
+	list[r.n_nodes++] = &items[0].n;
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct rp_repl_peer_info info;
+
+		if (!rp_repl_peer_get(rp_broker_repl(admin->broker), i, &info) || info.self)
+			continue;
+		node_peer(admin, &items[r.n_nodes], &info);
+		list[r.n_nodes] = &items[r.n_nodes].n;
+		r.n_nodes++;
+	}
+	r.node = admin->config.self.node;
+	r.nodes = list;
+	admin_reply(a->call, &r.base);
+	free(items);
+}
+
+static void on_nodes(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
+{
+	admin_defer(ctx, call, NULL, nodes_reply);
+}
+
+int admin_status_register(struct rp_admin *admin)
+{
+	static const struct admin_method methods[] = {
+		{"Status", {.on_message = on_status, .on_cancel = admin_on_cancel}},
+		{"Nodes", {.on_message = on_nodes, .on_cancel = admin_on_cancel}},
+	};
+
+	return admin_add_methods(admin, methods, RP_ARRAY_SIZE(methods));
+}

@@ -1,0 +1,162 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Implements struct rp_admin_ops by calling the components.
+ */
+
+#include <node/control/control_priv.h>
+#include <node/control/admin_backend.h>
+#include <node/control/health.h>
+#include <node/control/link_mismatch.h>
+#include <node/control/metrics.h>
+#include <node/control/reload.h>
+
+static void kick(void *ctx)
+{
+	ctl_kick(ctx);
+}
+
+static struct rp_repl_now now(void *ctx)
+{
+	return ctl_now(ctx);
+}
+
+static const char *state_name(struct rp_ctl *ctl)
+{
+	if (ctl_is_stopping(ctl))
+		return "stopping";
+	if (ctl_is_draining(ctl))
+		return ctl->drain.state == CTL_DRAIN_DRAINED ? "drained" : "draining";
+	return rp_repl_ready(rp_broker_repl(ctl->broker)) ? ctl_health_state(ctl) : "not ready";
+}
+
+static struct rp_admin_node_state node_state(void *ctx)
+{
+	struct rp_ctl *ctl = ctx;
+
+	return (struct rp_admin_node_state){
+		.name = state_name(ctl),
+		.draining = ctl_is_draining(ctl),
+		.stopping = ctl_is_stopping(ctl),
+		.started_ns = ctl->started_ns,
+		.peer_url = ctl->members.own_url,
+	};
+}
+
+static bool next_condition(void *ctx, uint32_t *cursor, struct rp_admin_condition *out)
+{
+	return ctl_health_next(ctx, cursor, out);
+}
+
+static void link_mismatch(void *ctx, uint64_t node, char *text, size_t text_size)
+{
+	ctl_obstacle(ctx, node, text, text_size);
+}
+
+static void collect_metrics(void *ctx, struct rp_metrics *m)
+{
+	ctl_metrics(ctx, m);
+}
+
+static void reload(void *ctx, struct rp_admin_reload *result)
+{
+	ctl_reload(ctx, result);
+}
+
+static void drain_begin(void *ctx, bool exit, int exit_fd)
+{
+	ctl_drain_begin(ctx, exit, exit_fd);
+}
+
+static void drain_cancel(void *ctx)
+{
+	ctl_drain_cancel(ctx);
+}
+
+static struct rp_admin_drain_progress drain_report(void *ctx)
+{
+	return ctl_drain_report(ctx);
+}
+
+static void store_route(void *ctx, struct rp_grpc_call *call, const char *queue)
+{
+	ctl_bus_route(ctx, call, queue);
+}
+
+static bool store_route_cancel(void *ctx, const struct rp_grpc_call *call)
+{
+	return ctl_bus_route_cancel(ctx, call);
+}
+
+static const struct rp_admin_ops admin_ops = {
+	.kick = kick,
+	.now = now,
+	.node_state = node_state,
+	.next_condition = next_condition,
+	.link_mismatch = link_mismatch,
+	.collect_metrics = collect_metrics,
+	.reload = reload,
+	.drain_begin = drain_begin,
+	.drain_cancel = drain_cancel,
+	.drain_report = drain_report,
+	.store_route = store_route,
+	.store_route_cancel = store_route_cancel,
+	.uses_store = ctl_queue_rides,
+};
+
+static int request_snapshot(void *ctx, unsigned shard, struct rp_engine_snapshot *buffer)
+{
+	struct rp_ctl *ctl = ctx;
+
+	ctl_kick(ctl);
+	return rp_broker_snapshot(ctl->broker, shard, buffer, CTL_TOKEN_SNAPSHOT);
+}
+
+static int admin_init(struct rp_ctl *ctl, struct ctl_error *error)
+{
+	const struct rp_ctl_config *c = &ctl->config;
+	const struct rp_admin_config config = {
+		.ops = &admin_ops,
+		.ctx = ctl,
+		.conf = ctl->conf,
+		.loop = ctl->loop,
+		.server = ctl->server,
+		.etcd = ctl->etcd,
+		.broker = ctl->broker,
+		.snapshots = &ctl->snapshots,
+		.cluster_uuid = c->has_cluster ? c->cluster_uuid : NULL,
+		.self = c->self,
+		.transport_tcp = c->transport_tcp,
+		.placement = c->placement,
+		.port_placement = c->port_placement,
+		.ports = c->ports,
+		.port_count = c->port_count,
+		.port_shards = c->port_shards,
+		.pool = c->pool,
+		.tap_pool = c->tap_pool,
+	};
+	int rc = rp_snapshots_init(&ctl->snapshots, c->self.shards, request_snapshot, ctl);
+
+	if (rc == 0)
+		rc = rp_admin_create(&config, &ctl->admin);
+	return rc == 0 ? ctl_bus_admin_register(ctl->admin) : rc;
+}
+
+static void admin_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+{
+	rp_admin_set_conf(ctl->admin, next);
+}
+
+static void admin_fini(struct rp_ctl *ctl)
+{
+	rp_admin_destroy(ctl->admin);
+	ctl->admin = NULL;
+	rp_snapshots_fini(&ctl->snapshots);
+}
+
+const struct ctl_component ctl_admin_backend_component = {
+	.name = "admin backend",
+	.init = admin_init,
+	.reload = admin_reload,
+	.fini = admin_fini,
+};

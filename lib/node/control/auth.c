@@ -1,0 +1,99 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The node's rules for authentication: root's password, who may call the Admin service, and which
+ * peers the node accepts (docs/reference/threat-model.md).
+ */
+
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include <base/util/log.h>
+#include <node/control/control_priv.h>
+#include <node/control/auth.h>
+#include <node/control/secrets.h>
+
+#define PASSWORD_OPTION "auth.root_password_file"
+
+/* ---- root's password ---- */
+
+static int auth_init(struct rp_ctl *ctl, struct ctl_error *error)
+{
+	char password[RP_CONF_PASSWORD_BYTES_MAX + 1], why[300] = "the password cannot be hashed";
+	int rc;
+
+	if (!ctl->conf->auth.required)
+		return 0;
+	rc = rp_conf_password_read(ctl->conf->auth.root_password_file, password, why, sizeof(why));
+	if (rc == 0)
+		rc = rp_etcd_auth_require(ctl->etcd, password);
+	explicit_bzero(password, sizeof(password));
+	if (rc < 0) {
+		snprintf(error->text, error->size, PASSWORD_OPTION ": %s", why);
+		return rc;
+	}
+	RP_LOG(RP_LOG_ETCD, RP_LOG_INFO, "auth: auth is on, because auth.required is set");
+	return 0;
+}
+
+int ctl_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+	struct rp_conf_report *report)
+{
+	char why[300];
+
+	password[0] = '\0';
+	if (!c->auth.required ||
+		rp_conf_password_read(c->auth.root_password_file, password, why, sizeof(why)) == 0)
+		return 0;
+	rp_conf_report_error(report, PASSWORD_OPTION, why);
+	return -EINVAL;
+}
+
+void ctl_auth_use(struct rp_ctl *ctl, const struct rp_conf *next, const char *password,
+	struct rp_conf_changes *changes)
+{
+	int rc = password[0] != '\0' ? rp_etcd_auth_require(ctl->etcd, password) : 0;
+
+	if (rc < 0)
+		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+			"auth: root keeps its password, because the new one cannot be hashed; reload again");
+	if (rc <= 0)
+		return;
+	RP_LOG(RP_LOG_ETCD, RP_LOG_INFO,
+		"auth: a reload changed the password of the user \"root\"");
+	ctl_secret_note(changes, PASSWORD_OPTION, ctl->conf->auth.root_password_file,
+		next->auth.root_password_file);
+}
+
+/* ---- peers ---- */
+
+/* A peer that has auth off would replicate the users that a stranger adds there. */
+static const char *standalone_refusal(const struct rp_ctl *ctl)
+{
+	if (!rp_etcd_auth_is_on(ctl->etcd) || ctl->conf->auth.required)
+		return NULL;
+	return "ringpost: a node whose auth was enabled at run time cannot have peers; set "
+	       "auth.required and auth.root_password_file on every node";
+}
+
+const char *ctl_auth_dial_refusal(const struct rp_ctl *ctl, const struct rp_conf_endpoint *peer)
+{
+	const char *refusal = standalone_refusal(ctl);
+
+	return refusal ? refusal : rp_conf_peer_fault(ctl->conf, peer);
+}
+
+const char *ctl_auth_prove_refusal(const struct rp_ctl *ctl, const struct rp_etcd_peer_prove *prove)
+{
+	if (prove->auth_required != ctl->conf->auth.required)
+		return "ringpost: auth.required differs between the two nodes; set it alike on every node";
+	if (ctl->conf->links.tls && !prove->tls)
+		return "ringpost: links.tls is on, so peers must connect with TLS; use this node's https URL";
+	return standalone_refusal(ctl);
+}
+
+const struct ctl_component ctl_auth_component = {
+	.name = "auth",
+	.init = auth_init,
+};

@@ -1,0 +1,241 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Connects the broker to the rings, the event loop and the other components; see broker_host.h.
+ */
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <rte_mbuf.h>
+
+#include <base/util/fetch.h>
+#include <base/util/log.h>
+#include <base/util/revision.h>
+#include <node/control/control_priv.h>
+#include <node/control/health.h>
+#include <node/control/peer_service.h>
+#include <node/control/policy.h>
+#include <node/control/sinks.h>
+
+#define RING_BUDGET 256
+#define RING_AHEAD 4
+
+/* ---- the broker's callbacks ---- */
+
+static uint32_t ring_space(void *ctx, unsigned shard, enum rp_ring_msg_type type)
+{
+	struct rp_ctl *ctl = ctx;
+
+	return rp_ring_space(ctl->end, shard, rp_ring_msg_send_flags(type));
+}
+
+static int ring_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
+{
+	struct rp_ctl *ctl = ctx;
+
+	return rp_ring_post(ctl->end, shard, m);
+}
+
+static void on_ready(void *ctx, bool alone)
+{
+	struct rp_ctl *ctl = ctx;
+
+	ctl_health_publish(ctl);
+	ctl_broadcast_warn(ctl);
+	ctl_sinks_ready(ctl);
+	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
+		alone ? "ready: no peer was there, serving alone" : "ready: synced with the peers");
+	if (ctl->config.events.ready)
+		ctl->config.events.ready(ctl->config.events.ctx, alone);
+}
+
+static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
+{
+	static const char *const names[] = {"gone", "spare", "in progress", "online"};
+	struct rp_ctl *ctl = ctx;
+
+	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %lu is %s", (unsigned long)node, names[state]);
+	if (ctl->config.events.node_state)
+		ctl->config.events.node_state(ctl->config.events.ctx, node, state);
+}
+
+static void on_shard_done(void *ctx, unsigned shard, uint64_t token)
+{
+	struct rp_ctl *ctl = ctx;
+
+	if (token == CTL_TOKEN_SNAPSHOT)
+		rp_snapshots_shard_done(&ctl->snapshots);
+	else if (token == CTL_TOKEN_HEALTH)
+		ctl_health_links_done(ctl);
+	else
+		rp_admin_on_shard_done(ctl->admin, token);
+}
+
+static void on_captured(void *ctx, unsigned shard, struct rte_mbuf *block)
+{
+	struct rp_ctl *ctl = ctx;
+
+	rp_admin_on_captured(ctl->admin, block);
+}
+
+static const struct rp_broker_ops broker_ops = {
+	.tokens = ring_space,
+	.post = ring_post,
+	.peer_call = ctl_peer_call,
+	.dial = ctl_peer_dial,
+	.hangup = ctl_peer_hangup,
+	.writable = ctl_writable,
+	.eligible = ctl_eligible,
+	.same_zone = ctl_same_zone,
+	.rides = ctl_queue_rides,
+	.unary_call = ctl_unary_call,
+	.unary_answer = ctl_unary_answer,
+	.queue_answer = ctl_queue_answer,
+	.deliver = ctl_deliver,
+	.withdraw = ctl_withdraw,
+	.consumer_end = ctl_consumer_end,
+	.run_answer = ctl_run_answer,
+	.run_event = ctl_run_event,
+	.write_done = ctl_write_done,
+	.ready = on_ready,
+	.node_state = on_node_state,
+	.snapshot_done = on_shard_done,
+	.stopped = ctl_stop_on_shard_done,
+	.tapped = on_captured,
+};
+
+/* ---- running the broker ---- */
+
+static void on_run(void *ctx)
+{
+	struct rp_ctl *ctl = ctx;
+	uint64_t control_ns = rp_broker_run(ctl->broker, ctl_now(ctl));
+	uint64_t etcd_ns = rp_etcd_run(ctl->etcd, rp_loop_now_ns(ctl->loop));
+
+	ctl->broker_host.timer_ns = RP_MIN(control_ns, etcd_ns);
+	rp_loop_timer_at(ctl->loop, &ctl->broker_host.timer, ctl->broker_host.timer_ns);
+}
+
+/*
+ * Behind each turn in which something happened: a call may have left work to the services that has
+ * no event of its own, and to the store; neither must wait for a timer set before.
+ */
+void ctl_broker_host_after_events(struct rp_ctl *ctl)
+{
+	uint64_t etcd_ns = rp_etcd_run(ctl->etcd, rp_loop_now_ns(ctl->loop));
+
+	if (rp_kv_step_wanted(rp_broker_kv(ctl->broker)))
+		ctl_kick(ctl);
+	if (etcd_ns >= ctl->broker_host.timer_ns)
+		return;
+	ctl->broker_host.timer_ns = etcd_ns;
+	rp_loop_timer_at(ctl->loop, &ctl->broker_host.timer, etcd_ns);
+}
+
+static void payload_fetch(const struct rte_mbuf *m)
+{
+	rp_fetch(rte_pktmbuf_mtod(m, const void *), RP_MIN(m->data_len, 8 * RP_CACHE_LINE));
+}
+
+bool ctl_broker_host_receive(struct rp_ctl *ctl)
+{
+	struct rp_ring_msg m[RING_BUDGET];
+	uint8_t from[RING_BUDGET];
+	unsigned n = rp_ring_recv_any(ctl->end, m, from, RING_BUDGET);
+	struct rp_repl_now now;
+
+	if (n == 0)
+		return false;
+	now = ctl_now(ctl);
+	rp_broker_burst(ctl->broker, true);
+	for (unsigned i = 0; i < n; i++) {
+		/* What has waited in a queue is in no cache: its mbuf first, then its bytes. */
+		if (i + 2 * RING_AHEAD < n)
+			rp_fetch(m[i + 2 * RING_AHEAD].mbuf, sizeof(struct rte_mbuf));
+		if (i + RING_AHEAD < n && m[i + RING_AHEAD].mbuf)
+			payload_fetch(m[i + RING_AHEAD].mbuf);
+		rp_broker_on_message(ctl->broker, from[i], &m[i], now);
+	}
+	rp_broker_burst(ctl->broker, false);
+	ctl_kick(ctl);
+	return true;
+}
+
+/* ---- the component ---- */
+
+static int broker_init(struct rp_ctl *ctl, struct ctl_error *error)
+{
+	const struct rp_conf *c = ctl->conf;
+	struct rp_broker_config config = {
+		.self = ctl->config.self,
+		.transport_tcp = ctl->config.transport_tcp,
+		.transport_ktcp = ctl->config.transport_ktcp,
+		.shards = ctl->config.self.shards,
+		.pool = ctl->config.pool,
+		.message_bytes = rp_conf_message_bytes(c),
+		.replay_bytes = c->limits.replay_bytes,
+		.kv = {.initial_revision = (int64_t)c->kv.initial_revision,
+			.quota_bytes = c->quota_backend_bytes,
+			.txn_ops_max = c->max_txn_ops},
+		.repl = {.ack_ms = c->repl.ack_ms,
+			.sync_s = c->repl.sync_s,
+			.tombstone_s = c->repl.tombstone_s,
+			.tombstone_max_s = c->repl.tombstone_max_s,
+			.max_skew_s = c->repl.max_skew_s,
+			.timeout_ms = c->links.dead_after_ms,
+			.hello_ms = c->links.heartbeat_ms,
+			.seed = ctl->config.self.boot},
+		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
+	};
+
+	ctl->writes = ctl_map_new();
+	rp_loop_task_setup(&ctl->broker_host.task, on_run, ctl);
+	rp_loop_timer_setup(&ctl->broker_host.timer, on_run, ctl);
+	memcpy(config.cluster_uuid, ctl->config.cluster_uuid, sizeof(config.cluster_uuid));
+	if (c->kv.initial_revision == RP_CONF_AUTO_U64)
+		config.kv.initial_revision = rp_revision_at(ctl_now(ctl).wall_us);
+	ctl->broker = rp_broker_create(&config, &broker_ops, ctl);
+	return ctl->broker ? 0 : -errno;
+}
+
+static void broker_reload(struct rp_ctl *ctl, const struct rp_conf *c)
+{
+	struct rp_node_record *own = &ctl->config.self;
+
+	if (strncmp(own->name, c->name, sizeof(own->name) - 1) == 0 &&
+		strncmp(own->zone, c->zone, sizeof(own->zone) - 1) == 0)
+		return;
+	snprintf(own->name, sizeof(own->name), "%s", c->name);
+	snprintf(own->zone, sizeof(own->zone), "%s", c->zone);
+	rp_broker_set_names(ctl->broker, own->name, own->zone, ctl_now(ctl));
+}
+
+static void broker_drain(struct rp_ctl *ctl, bool on)
+{
+	rp_broker_set_draining(ctl->broker, on, ctl_now(ctl));
+}
+
+static void broker_fini(struct rp_ctl *ctl)
+{
+	struct rp_ring_msg m;
+
+	/* What still lies in the rings holds buffers. */
+	while (rp_ring_recv_any(ctl->end, &m, NULL, 1) == 1)
+		rte_pktmbuf_free(m.mbuf);
+	rp_broker_destroy(ctl->broker);
+	ctl_writes_free(ctl);
+	free(ctl->writes.chains);
+	rp_loop_task_cancel(&ctl->broker_host.task);
+	rp_loop_timer_cancel(&ctl->broker_host.timer);
+}
+
+const struct ctl_component ctl_broker_host_component = {
+	.name = "broker host",
+	.init = broker_init,
+	.reload = broker_reload,
+	.drain = broker_drain,
+	.fini = broker_fini,
+};

@@ -1,0 +1,49 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Calls the hooks of the components; see component.h.
+ */
+
+#include <stdio.h>
+#include <string.h>
+
+#include <node/control/control_priv.h>
+
+int ctl_components_init(struct rp_ctl *ctl, struct ctl_error *error)
+{
+	error->text[0] = '\0';
+	for (size_t i = 0; i < ctl->component_count; i++) {
+		const struct ctl_component *c = ctl->components[i];
+		int rc = c->init ? c->init(ctl, error) : 0;
+
+		if (rc == 0)
+			continue;
+		if (error->text[0] == '\0')
+			snprintf(error->text, error->size,
+				"control thread: cannot start the %s component: %s", c->name,
+				strerror(-rc));
+		return rc;
+	}
+	return 0;
+}
+
+void ctl_components_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+{
+	for (size_t i = 0; i < ctl->component_count; i++)
+		if (ctl->components[i]->reload)
+			ctl->components[i]->reload(ctl, next);
+}
+
+void ctl_components_drain(struct rp_ctl *ctl, bool on)
+{
+	for (size_t i = 0; i < ctl->component_count; i++)
+		if (ctl->components[i]->drain)
+			ctl->components[i]->drain(ctl, on);
+}
+
+void ctl_components_fini(struct rp_ctl *ctl)
+{
+	for (size_t i = ctl->component_count; i-- > 0;)
+		if (ctl->components[i]->fini)
+			ctl->components[i]->fini(ctl);
+}

@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Drain: moves all work off this node, so that the node can stop without losing messages.
+ *
+ * The node refuses new consumers and reports that it is not ready. The shards transfer their queues
+ * to peers and evict their consumers. This component polls the shards until nothing is left, and
+ * then stops the node if the operator has asked for that. All functions run on the control thread.
+ */
+
+#include <base/loop/loop.h>
+#include <node/admin/admin.h>
+#include <node/control/component.h>
+
+/** The most clients that can wait for the node to exit. One more replaces the oldest. */
+#define CTL_EXIT_WAITERS_MAX 16u
+
+/** The stages of a drain, in order. A cancellation returns from any stage to CTL_DRAIN_OFF. */
+enum ctl_drain_state {
+	CTL_DRAIN_OFF,
+	/** The sinks finish their writes. The queues stay, so that the sinks can send their acks.
+	 */
+	CTL_DRAIN_FLUSHING_SINKS,
+	/** The shards transfer their queues and evict their consumers. */
+	CTL_DRAIN_TRANSFERRING,
+	/** Nothing is left. The state returns to CTL_DRAIN_TRANSFERRING if new work arrives. */
+	CTL_DRAIN_DRAINED,
+};
+
+/** The state of the component. */
+struct ctl_drain {
+	enum ctl_drain_state state;
+	bool exit;	     /**< stop the node when the drain is complete */
+	uint64_t drained_ns; /**< loop time from which the delay before the exit counts */
+	struct rp_loop_timer timer;
+	int exit_waiters[CTL_EXIT_WAITERS_MAX]; /**< sockets of `drain --exit`; a circular buffer */
+	uint32_t exit_waiter_count;		/**< the number of sockets ever added */
+	bool exit_waiter_unaware; /**< no response has said "drained" since the last waiter came */
+};
+
+/**
+ * Starts a drain, unless one is in progress.
+ *
+ * @param exit Stop the node when the drain is complete. Only a cancellation undoes this.
+ * @param exit_fd -1, or the socket of a client that waits for the exit. The component takes over
+ * the socket and keeps it open, so the client sees the connection close when the node has gone.
+ */
+void ctl_drain_begin(struct rp_ctl *ctl, bool exit, int exit_fd);
+
+/** Cancels a drain, if one is in progress, and closes the sockets of the waiting clients. */
+void ctl_drain_cancel(struct rp_ctl *ctl);
+
+/** Returns the remaining work from the latest snapshots, and notes that a client is being informed.
+ */
+struct rp_admin_drain_progress ctl_drain_report(struct rp_ctl *ctl);
+
+/** Sets up the timer, and releases the waiting clients at shutdown. */
+extern const struct ctl_component ctl_drain_component;

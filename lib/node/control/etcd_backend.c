@@ -1,0 +1,361 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* What the etcd services ask of the node, and what the control engine answers them. */
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <node/control/health.h>
+#include <node/control/control_priv.h>
+#include <model/key.h>
+
+/* ---- writes ---- */
+
+static struct ctl_write *write_new(struct rp_ctl *ctl, rp_etcd_done_fn done, void *done_ctx)
+{
+	struct ctl_write *w = calloc(1, sizeof(*w));
+
+	RP_ASSERT(w != NULL);
+	w->done = done;
+	w->done_ctx = done_ctx;
+	rp_hmap_insert(&ctl->writes, &w->by_token, ++ctl->write_token_last);
+	return w;
+}
+
+static void write_fail(struct rp_ctl *ctl, struct ctl_write *w, int code, const char *message)
+{
+	rp_hmap_remove(&ctl->writes, &w->by_token);
+	w->done(w->done_ctx, code, message, NULL);
+	free(w);
+}
+
+/*
+ * Keys that the node itself writes; clients read them. A range that also holds others is let
+ * through: a node whose record was deleted writes it again.
+ */
+bool ctl_key_is_reserved(struct rp_span key)
+{
+	size_t n = strlen(RP_BROKER_PREFIX);
+
+	return key.length >= n && memcmp(key.data, RP_BROKER_PREFIX, n) == 0;
+}
+
+static void backend_propose(
+	void *ctx, const struct rp_kv_txn *txn, rp_etcd_done_fn done, void *done_ctx)
+{
+	struct rp_ctl *ctl = ctx;
+	struct ctl_write *w = write_new(ctl, done, done_ctx);
+
+	if (rp_broker_propose(ctl->broker, txn, w->by_token.key, ctl_now(ctl)) != 0)
+		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CTL_TEXT_NOT_READY);
+	ctl_kick(ctl);
+}
+
+static void backend_record_write(void *ctx, const struct rp_route_key *key, struct rp_span value,
+	int64_t lease, bool prev_kv, const struct rp_etcd_caller *caller, rp_etcd_done_fn done,
+	void *done_ctx)
+{
+	struct rp_ctl *ctl = ctx;
+	struct ctl_write *w = write_new(ctl, done, done_ctx);
+	const char *message = "";
+	int rc = rp_broker_record_write(
+		ctl->broker, key, value, lease, prev_kv, w->by_token.key, &message, ctl_now(ctl));
+
+	if (rc == -EAGAIN)
+		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CTL_TEXT_NOT_READY);
+	else if (rc == -EPERM)
+		write_fail(ctl, w, RP_GRPC_PERMISSION_DENIED, message);
+	else if (rc != 0)
+		write_fail(ctl, w, RP_GRPC_INVALID_ARGUMENT, message);
+	ctl_kick(ctl);
+}
+
+void ctl_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result)
+{
+	struct rp_ctl *ctl = ctx;
+	struct rp_hmap_node *n = rp_hmap_find(&ctl->writes, token);
+	struct ctl_write *w;
+
+	if (!n)
+		return;
+	w = RP_CONTAINER_OF(n, struct ctl_write, by_token);
+	rp_hmap_remove(&ctl->writes, &w->by_token);
+	w->done(w->done_ctx, RP_GRPC_OK, "", result);
+	free(w);
+}
+
+void ctl_writes_free(struct rp_ctl *ctl)
+{
+	for (size_t i = 0; ctl->writes.chains && i < 1u << CTL_PENDING_BITS; i++)
+		while (ctl->writes.chains[i]) {
+			struct ctl_write *w =
+				RP_CONTAINER_OF(ctl->writes.chains[i], struct ctl_write, by_token);
+
+			rp_hmap_remove(&ctl->writes, &w->by_token);
+			free(w);
+		}
+}
+
+static int backend_check(void *ctx, enum rp_etcd_access access, struct rp_span key,
+	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
+{
+	if (access == RP_ETCD_WRITE && ctl_key_is_reserved(key)) {
+		*message = CTL_TEXT_RESERVED;
+		return RP_GRPC_PERMISSION_DENIED;
+	}
+	return 0;
+}
+
+/* ---- queues ---- */
+
+static int backend_queue_op(void *ctx, const struct rp_etcd_queue_op *op, uint64_t token)
+{
+	static const enum rp_ring_msg_type types[] = {
+		[RP_ETCD_QUEUE_PUT] = RP_RING_MSG_PUT,
+		[RP_ETCD_QUEUE_ACK] = RP_RING_MSG_ACK,
+		[RP_ETCD_QUEUE_GET] = RP_RING_MSG_GET,
+		[RP_ETCD_QUEUE_REJECT] = RP_RING_MSG_REJECT,
+		[RP_ETCD_QUEUE_CANCEL] = RP_RING_MSG_JOB_CANCEL,
+	};
+	struct rp_ctl *ctl = ctx;
+	struct rp_broker_queue_op c = {
+		.hash = op->hash,
+		.name = op->name,
+		.tail = op->tail,
+		.value = op->value,
+		.idx = op->idx,
+		.flags = op->flags,
+		.user = op->user,
+	};
+
+	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
+		struct rp_etcd_queue_answer a = {
+			.status = RP_Q_NO_DISPATCHER, .message = CTL_TEXT_NOT_READY};
+
+		rp_etcd_queue_answer(ctl->etcd, token, &a);
+		return 0;
+	}
+	c.type = types[op->type];
+	memcpy(c.uuid, op->uuid, sizeof(c.uuid));
+	ctl_kick(ctl);
+	return ctl_queue_op(ctl, &c, token);
+}
+
+void ctl_queue_answer(void *ctx, uint64_t token, const struct rp_broker_answer *answer)
+{
+	struct rp_ctl *ctl = ctx;
+	struct rp_etcd_queue_answer a = {
+		.status = answer->status,
+		.deleted = answer->deleted,
+		.message = answer->message,
+		.has_message = answer->has_message,
+		.value = answer->value,
+		.mod_revision = answer->revision,
+		.attempt = answer->attempt,
+	};
+
+	if ((!ctl->admin || !rp_admin_on_queue_answer(ctl->admin, token, answer)) &&
+		!ctl_embed_answer(ctl, token, answer))
+		rp_etcd_queue_answer(ctl->etcd, token, &a);
+}
+
+static int backend_consumer_open(void *ctx, const struct rp_etcd_consumer_open *open,
+	uint64_t consumer, int64_t *revision, const char **reason)
+{
+	struct rp_ctl *ctl = ctx;
+	int rc;
+
+	if (ctl_is_draining(ctl)) {
+		*reason = RP_BROKER_TEXT_DRAINING;
+		return -EAGAIN;
+	}
+	/* Before the first sync, a new record would overwrite the settings that peers have kept. */
+	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
+		*reason = CTL_TEXT_NOT_READY;
+		return -EAGAIN;
+	}
+	rc = ctl_consumer_open(
+		ctl, consumer, open->name, open->hash, open->uuid, open->start_revision, revision);
+	if (rc == 0)
+		rp_broker_consumer_user(ctl->broker, consumer, open->user);
+	ctl_kick(ctl);
+	if (rc == -ENOSPC)
+		*reason = "queue consumer: too many consumers on this node";
+	else if (rc == -EINVAL)
+		*reason = "queue consumer: the name is the message bus's own";
+	else if (rc == -ESTALE)
+		*reason =
+			"queue consumer: outputs since that revision are kept no more (limits.replay_bytes); watch again for the rest";
+	else if (rc != 0)
+		*reason = "queue consumer: out of buffers, try again";
+	return rc;
+}
+
+static void backend_consumer_close(void *ctx, uint64_t consumer, enum rp_etcd_consumer_end why)
+{
+	struct rp_ctl *ctl = ctx;
+
+	ctl_consumer_close(ctl, consumer,
+		why == RP_ETCD_CONSUMER_STOPPED ? RP_QUEUE_CLOSE_SERVER : RP_QUEUE_CLOSE_ENDED);
+	ctl_kick(ctl);
+}
+
+static void backend_consumer_accepted(
+	void *ctx, uint64_t consumer, uint64_t idx, int64_t mod_revision)
+{
+	struct rp_ctl *ctl = ctx;
+
+	rp_broker_consumer_accepted(ctl->broker, consumer, idx);
+	ctl_kick(ctl);
+}
+
+static void backend_consumer_room(void *ctx, uint64_t consumer)
+{
+	struct rp_ctl *ctl = ctx;
+
+	ctl_consumer_room(ctl, consumer);
+	ctl_kick(ctl);
+}
+
+static int watch_deliver(struct rp_ctl *ctl, uint64_t consumer, const struct rp_broker_delivery *d)
+{
+	struct rp_etcd_delivery delivery = {
+		.idx = d->idx,
+		.tail = d->tail,
+		.value = d->value,
+		.value_count = d->value_count,
+		.mod_revision = d->revision,
+		.attempt = d->attempt,
+		.request = d->request,
+		.left_us = d->left_us,
+		.priority = d->priority,
+		.max_bytes = d->max_bytes,
+	};
+
+	return rp_etcd_consumer_deliver(ctl->etcd, consumer, &delivery);
+}
+
+int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_broker_delivery *d)
+{
+	int rc;
+
+	return ctl_embed_deliver(ctx, consumer, d, &rc) ? rc : watch_deliver(ctx, consumer, d);
+}
+
+void ctl_withdraw(void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t revision)
+{
+	struct rp_ctl *ctl = ctx;
+
+	if (!ctl_embed_withdraw(ctl, consumer, idx))
+		rp_etcd_consumer_withdraw(ctl->etcd, consumer, idx, tail, revision);
+}
+
+void ctl_consumer_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect)
+{
+	struct rp_ctl *ctl = ctx;
+
+	if (ctl_embed_end(ctl, consumer, reason))
+		return;
+	if (reconnect)
+		rp_etcd_consumer_evict(ctl->etcd, consumer, reason);
+	else
+		rp_etcd_consumer_end(ctl->etcd, consumer, reason);
+}
+
+/* ---- members and status ---- */
+
+static void backend_status(void *ctx, struct rp_etcd_status *status)
+{
+	struct rp_ctl *ctl = ctx;
+	bool ready = rp_repl_ready(rp_broker_repl(ctl->broker));
+	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->broker));
+
+	*status = (struct rp_etcd_status){
+		/* Every node takes writes: to its clients it is the leader. */
+		.leader = ready ? ctl->config.self.node : 0,
+		.starting = !ready,
+		.raft_index = revision,
+		.raft_applied_index = revision,
+		.unhealthy = ready ? NULL : "FIRST SYNC NOT DONE",
+		.draining = ctl_is_draining(ctl),
+	};
+	ctl_health_status(ctl, status);
+}
+
+/* ---- broadcast mode ---- */
+
+static bool backend_coordination_unsafe(void *ctx, struct rp_span key, struct rp_span end)
+{
+	struct rp_ctl *ctl = ctx;
+
+	if (ctl->conf->repl.single_endpoint || !ctl_has_peers(ctl))
+		return false;
+	return key.length == 0 || !ctl->policy || !rp_policy_is_local(ctl->policy, key, end);
+}
+
+void ctl_broadcast_warn(struct rp_ctl *ctl)
+{
+	/* Before the first sync, an address of this node may still count as a peer. */
+	if (ctl->broadcast_warned || !rp_repl_ready(rp_broker_repl(ctl->broker)) ||
+		!ctl_has_peers(ctl))
+		return;
+	ctl->broadcast_warned = true;
+	RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+		"this cluster replicates keys by broadcast, not by consensus as etcd does: the last "
+		"write wins, each node has its own revisions, and a Txn is atomic on one node only; %s",
+		ctl->conf->repl.single_endpoint
+			? "repl.single_endpoint is set, so clients that use locks, elections or "
+			  "revision compares must all connect to the same node"
+			: "locks, elections and revision compares are refused (see "
+			  "repl.single_endpoint)");
+}
+
+static bool backend_has_peers(void *ctx)
+{
+	struct rp_ctl *ctl = ctx;
+
+	/* A node that has connected to this one can replicate before it becomes a member. */
+	return ctl_has_peers(ctl) || ctl->proofs.node_count > 0;
+}
+
+static bool backend_synced(void *ctx)
+{
+	struct rp_ctl *ctl = ctx;
+
+	return rp_repl_ready(rp_broker_repl(ctl->broker));
+}
+
+static uint64_t backend_now_ns(void *ctx)
+{
+	struct rp_ctl *ctl = ctx;
+
+	return rp_loop_now_ns(ctl->loop);
+}
+
+void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend)
+{
+	*backend = (struct rp_etcd_backend){
+		.ctx = ctl,
+		.propose = backend_propose,
+		.check = backend_check,
+		.queue_op = backend_queue_op,
+		.record_write = backend_record_write,
+		.consumer_open = backend_consumer_open,
+		.consumer_close = backend_consumer_close,
+		.consumer_accepted = backend_consumer_accepted,
+		.consumer_room = backend_consumer_room,
+		.lease_ask = ctl_lease_ask,
+		.status = backend_status,
+		.has_peers = backend_has_peers,
+		.coordination_unsafe = backend_coordination_unsafe,
+		.synced = backend_synced,
+		.now_ns = backend_now_ns,
+		.peer = &ctl->services.peer_backend,
+		.process = &ctl->process_backend,
+	};
+	ctl_members_backend(backend);
+}

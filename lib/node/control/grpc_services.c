@@ -1,0 +1,91 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Creates the gRPC server and its services; see grpc_services.h.
+ */
+
+#include <errno.h>
+
+#include <services.h>
+
+#include <api/gateway/gateway.h>
+#include <api/gateway/health.h>
+#include <api/gateway/reflection.h>
+#include <node/control/control_priv.h>
+#include <node/control/resource_limits.h>
+#include <node/control/peer_service.h>
+
+static int services_init(struct rp_ctl *ctl, struct ctl_error *error)
+{
+	struct rp_grpc_server_config server = rp_grpc_server_config_default();
+	struct rp_etcd_config etcd = {
+		.kv = rp_broker_kv(ctl->broker),
+		.backend = &ctl->backend,
+		.cluster_id = ctl->cluster_id,
+		.member_id = ctl->config.self.node,
+		.raft_term = ctl->conf->term,
+		.request_bytes_max = (uint32_t)ctl->conf->max_request_bytes,
+	};
+
+	etcd.token = (enum rp_etcd_token)ctl->conf->auth.token;
+	etcd.token_ttl_ns = ctl->conf->auth.token_ttl_s * RP_NS_PER_S;
+	etcd.bcrypt_cost = ctl->conf->auth.bcrypt_cost;
+	etcd.jwt_private_key = ctl->conf->auth.jwt_private_key;
+	etcd.jwt_public_key = ctl->conf->auth.jwt_public_key;
+	etcd.client_cert_auth = ctl->conf->tls.client_cert_auth;
+	/* Peers ping each links.heartbeat_ms. */
+	server.client_ping_min_ns = 0;
+	server.keepalive_idle_ns = ctl->conf->keepalive.idle_s * RP_NS_PER_S;
+	server.keepalive_timeout_ns = ctl->conf->keepalive.timeout_s * RP_NS_PER_S;
+	server.ping_interval_ns = ctl->conf->keepalive.ping_interval_s * RP_NS_PER_S;
+	server.ping_timeout_ns = ctl->conf->keepalive.ping_timeout_s * RP_NS_PER_S;
+	server.accept_gzip = true;
+	server.limits = ctl_limits_of(ctl->conf);
+	ctl->server = rp_grpc_server_new(ctl->loop, &server);
+	if (!ctl->server)
+		return -errno;
+	ctl_limits_allow_browsers(ctl->server, ctl->conf);
+	etcd.server = ctl->server;
+	ctl->services.peer_backend = ctl_peer_service_backend(ctl);
+	ctl_process_backend(ctl, &ctl->process_backend);
+	ctl_etcd_backend(ctl, &ctl->backend);
+	ctl->etcd = rp_etcd_create(&etcd);
+	if (!ctl->etcd)
+		return -errno;
+	ctl->services.health = rp_health_new(ctl->server);
+	ctl->services.reflection = rp_reflection_new(ctl->server);
+	ctl->services.gateway = rp_gateway_new(ctl->server, rp_proto_services);
+	if (!ctl->services.health || !ctl->services.reflection || !ctl->services.gateway)
+		return -errno;
+	return 0;
+}
+
+uint64_t ctl_services_next_term(struct rp_ctl *ctl)
+{
+	uint64_t term = ctl->conf->term + ++ctl->services.restarts;
+
+	rp_etcd_set_term(ctl->etcd, term);
+	return term;
+}
+
+static void services_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+{
+	rp_etcd_set_term(ctl->etcd, next->term + ctl->services.restarts);
+	rp_etcd_set_token_ttl(ctl->etcd, next->auth.token_ttl_s * RP_NS_PER_S);
+}
+
+/* The listeners component has already destroyed the server, because open calls use the services. */
+static void services_fini(struct rp_ctl *ctl)
+{
+	rp_gateway_destroy(ctl->services.gateway);
+	rp_health_destroy(ctl->services.health);
+	rp_reflection_destroy(ctl->services.reflection);
+	rp_etcd_destroy(ctl->etcd);
+}
+
+const struct ctl_component ctl_services_component = {
+	.name = "services",
+	.init = services_init,
+	.reload = services_reload,
+	.fini = services_fini,
+};

@@ -1,0 +1,27 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Creates the gRPC server and the services that clients and peers call: etcd, jobs, the peer
+ * service, health checking, reflection and the JSON gateway. All functions run on the control
+ * thread.
+ */
+
+#include <api/peer/peer.h>
+#include <node/control/component.h>
+
+/** The state of the component. The server and the etcd services are in struct rp_ctl. */
+struct ctl_services {
+	struct rp_gateway *gateway;
+	struct rp_health *health;
+	struct rp_reflection *reflection;
+	struct rp_etcd_peer_backend peer_backend;
+	uint64_t restarts; /**< calls of rp_ctl_restart(), each of which raises the reported term */
+};
+
+/** Reports a Raft term that is one higher from now on, as etcd does after an election. Returns it.
+ */
+uint64_t ctl_services_next_term(struct rp_ctl *ctl);
+
+/** Creates and destroys the services. */
+extern const struct ctl_component ctl_services_component;

@@ -1,0 +1,345 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <base/util/log.h>
+#include <node/control/health.h>
+#include <node/control/control_priv.h>
+#include <node/control/link_mismatch.h>
+#include <api/gateway/health.h>
+
+static const struct rp_etcd_condition kinds[] = {
+#define X(name, fails, description) {#name, description, fails},
+	CTL_CONDITIONS(X)
+#undef X
+};
+
+enum fault_state {
+	FAULT_NONE,
+	FAULT_PENDING, /**< the fault has not lasted for health.grace_ms yet */
+	FAULT_ACTIVE,
+};
+
+/** The state of one health condition for one object, such as a port or a peer. */
+struct fault {
+	struct rp_list link;
+	enum ctl_condition_kind kind;
+	uint32_t object; /**< a port's index or a peer's slot; 0 for the node */
+	enum fault_state state;
+	bool seen; /**< the current check has found the fault */
+	uint64_t since_ns;
+	char message[480];
+};
+
+struct ctl_health {
+	struct rp_list faults;
+	uint32_t active[CTL_CONDITION_COUNT];
+	struct rp_etcd_condition active_kinds[CTL_CONDITION_COUNT];
+	uint32_t active_kind_count;
+	bool fails_readiness;
+
+	/* The link shard fills this snapshot, which leaves out the queues and is therefore cheap.
+	 */
+	struct rp_engine_snapshot snapshot;
+	struct rp_engine_peer_view links[RP_PEERS_MAX];
+	bool snapshot_open;
+	uint64_t linked[RP_PEERS_MAX]; /**< nodes whose link was up in the last snapshot */
+	uint32_t linked_count;
+};
+
+/* ---- detection ---- */
+
+/* Records that a fault exists now. */
+__attribute__((format(printf, 4, 5))) static void report(
+	struct rp_ctl *ctl, enum ctl_condition_kind kind, uint32_t object, const char *format, ...)
+{
+	struct ctl_health *h = ctl->health;
+	struct fault *f = NULL;
+	struct rp_list *n;
+	va_list args;
+
+	rp_list_foreach (n, &h->faults) {
+		struct fault *known = rp_list_entry(n, struct fault, link);
+
+		if (known->kind == kind && known->object == object)
+			f = known;
+	}
+	if (!f) {
+		f = calloc(1, sizeof(*f));
+		if (!f)
+			return;
+		f->kind = kind;
+		f->object = object;
+		f->since_ns = rp_loop_now_ns(ctl->loop);
+		rp_list_push_back(&h->faults, &f->link);
+	}
+	f->seen = true;
+	va_start(args, format);
+	vsnprintf(f->message, sizeof(f->message), format, args);
+	va_end(args);
+	/* A message may quote the error text of a remote host. */
+	for (char *c = f->message; *c; c++)
+		if (*c < ' ' || *c > '~')
+			*c = '?';
+}
+
+static void check_ports(struct rp_ctl *ctl)
+{
+	for (uint32_t i = 0; i < ctl->config.port_count; i++) {
+		struct rp_port_info info;
+
+		rp_port_info(ctl->config.ports[i], &info);
+		if (!info.link_up)
+			report(ctl, CTL_CONDITION_port_down, i,
+				"the link of port %u (%.100s) is down; check the cable, the switch "
+				"and the other end",
+				i, ctl->conf->ports[i].device);
+		else if (info.members_up < info.members)
+			report(ctl, CTL_CONDITION_port_down, i,
+				"only %u of the %u members of port %u (%.100s) are up; check their "
+				"cables and the switch",
+				info.members_up, info.members, i, ctl->conf->ports[i].device);
+	}
+}
+
+static void check_link(struct rp_ctl *ctl, struct ctl_peer *p)
+{
+	const struct ctl_health *h = ctl->health;
+	char obstacle[128];
+
+	for (uint32_t i = 0; i < h->linked_count; i++)
+		if (h->linked[i] == p->node)
+			return;
+	/* A peer that offers no links is meant to use gRPC. */
+	if (ctl_peer_is_foreign(p))
+		return;
+	ctl_obstacle(ctl, p->node, obstacle, sizeof(obstacle));
+	if (obstacle[0])
+		report(ctl, CTL_CONDITION_peer_without_link, p->id,
+			"no link to node %" PRIu64 ": %s; give both nodes the same links.per_peer "
+			"and shards, or the same ports[].rings",
+			p->node, obstacle);
+	else
+		report(ctl, CTL_CONDITION_peer_without_link, p->id,
+			"no link to node %" PRIu64
+			" (%.200s), although it is online; %s; check the "
+			"network and links.listen, and see `ringpostctl links`",
+			p->node, p->address,
+			ctl->conf->deliver.unary_fallback ? "messages use the slower gRPC fallback"
+							  : "messages cannot reach it");
+}
+
+static void check_disconnected(struct rp_ctl *ctl, const struct ctl_peer *p, bool alias)
+{
+	if (p->dial_result == CTL_DIAL_OWN_ID)
+		report(ctl, CTL_CONDITION_duplicate_node_id, p->id,
+			"the node at %.200s has the same node id as this node; give each node its "
+			"own UUID in the option node",
+			p->address);
+	else if (p->dial_result == CTL_DIAL_REJECTED)
+		report(ctl, CTL_CONDITION_peer_rejected, p->id,
+			"cannot join peer %.200s: %s; all nodes need the same cluster and "
+			"links.secret_file, and different node UUIDs",
+			p->address, p->dial_error);
+	else if (!alias)
+		report(ctl, CTL_CONDITION_peer_unreachable, p->id,
+			"peer %.200s is unreachable: %s; start it, check the network, or remove "
+			"the member",
+			p->address, p->dial_error[0] ? p->dial_error : "no response");
+}
+
+/* Returns true if a peer is online. */
+static bool check_peers(struct rp_ctl *ctl)
+{
+	struct rp_repl *repl = rp_broker_repl(ctl->broker);
+	bool connected = false, online = false;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct ctl_peer *p = ctl->peers.slots[i];
+		struct rp_repl_peer_info info;
+
+		if (!p || !rp_repl_peer_get(repl, i, &info) || info.self)
+			continue;
+		connected |= info.connected;
+		online |= info.state == RP_REPL_ONLINE;
+		if (!info.connected)
+			check_disconnected(ctl, p, p->dial_result == CTL_DIAL_OK && info.node == 0);
+		if (info.state == RP_REPL_ONLINE)
+			check_link(ctl, p);
+		if (info.clock_skew_s != 0)
+			report(ctl, CTL_CONDITION_clock_skew, i,
+				"the clock of peer %.200s is %lld s %s this node's clock, so keys "
+				"and consumers do not replicate; correct the wrong clock",
+				p->address, llabs(info.clock_skew_s),
+				info.clock_skew_s > 0 ? "ahead of" : "behind");
+	}
+	if (!connected && ctl_has_peers(ctl))
+		report(ctl, CTL_CONDITION_isolated, 0,
+			"this node is cut off from all of its peers; it still accepts writes, but "
+			"no peer confirms them; see the conditions of the peers for the cause");
+	return online;
+}
+
+void ctl_health_links_done(struct rp_ctl *ctl)
+{
+	struct ctl_health *h = ctl->health;
+
+	h->snapshot_open = false;
+	h->linked_count = 0;
+	for (uint32_t i = 0; i < h->snapshot.link_count; i++)
+		if (h->links[i].linked && h->links[i].info.up)
+			h->linked[h->linked_count++] = h->links[i].node;
+}
+
+/* ---- state ---- */
+
+static void set_state(
+	struct ctl_health *h, struct fault *f, enum fault_state state, uint64_t now_ns)
+{
+	const struct rp_etcd_condition *kind = &kinds[f->kind];
+
+	if (state == FAULT_ACTIVE && f->state != FAULT_ACTIVE) {
+		h->active[f->kind]++;
+		RP_LOG(RP_LOG_NODE, kind->fails_readiness ? RP_LOG_ERROR : RP_LOG_WARNING,
+			"health: %s: %s", kind->name, f->message);
+	} else if (state != FAULT_ACTIVE && f->state == FAULT_ACTIVE) {
+		h->active[f->kind]--;
+		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "health: %s ended after %" PRIu64 " s (%.*s)",
+			kind->name, (uint64_t)((now_ns - f->since_ns) / RP_NS_PER_S),
+			(int)strcspn(f->message, ";"), f->message);
+	}
+	f->state = state;
+}
+
+static void update_states(struct rp_ctl *ctl)
+{
+	struct ctl_health *h = ctl->health;
+	uint64_t now_ns = rp_loop_now_ns(ctl->loop);
+	struct rp_list *n, *next;
+
+	rp_list_foreach_safe (n, next, &h->faults) {
+		struct fault *f = rp_list_entry(n, struct fault, link);
+		bool due = now_ns - f->since_ns >= ctl->conf->health.grace_ms * RP_NS_PER_MS;
+
+		set_state(h, f, !f->seen ? FAULT_NONE : due ? FAULT_ACTIVE : FAULT_PENDING, now_ns);
+		f->seen = false;
+		if (f->state == FAULT_NONE) {
+			rp_list_unlink(n);
+			free(f);
+		}
+	}
+	h->active_kind_count = 0;
+	h->fails_readiness = false;
+	for (unsigned k = 0; k < CTL_CONDITION_COUNT; k++) {
+		if (h->active[k] == 0)
+			continue;
+		h->active_kinds[h->active_kind_count++] = kinds[k];
+		h->fails_readiness |= kinds[k].fails_readiness;
+	}
+}
+
+void ctl_health_check(struct rp_ctl *ctl)
+{
+	struct ctl_health *h = ctl->health;
+
+	/* A node that stops closes its links on purpose. */
+	if (ctl_is_stopping(ctl))
+		return;
+	check_ports(ctl);
+	if (check_peers(ctl) && !h->snapshot_open) {
+		h->snapshot_open = rp_broker_snapshot(ctl->broker, ctl->config.link_shard,
+					   &h->snapshot, CTL_TOKEN_HEALTH) == 0;
+		ctl_kick(ctl);
+	}
+	update_states(ctl);
+	ctl_health_publish(ctl);
+}
+
+static int health_init(struct rp_ctl *ctl, struct ctl_error *error)
+{
+	struct ctl_health *h = calloc(1, sizeof(*h));
+
+	if (!h)
+		return -ENOMEM;
+	rp_list_init(&h->faults);
+	h->snapshot.links_known = h->links;
+	ctl->health = h;
+	return 0;
+}
+
+static void health_fini(struct rp_ctl *ctl)
+{
+	struct rp_list *n;
+
+	while (ctl->health && (n = rp_list_pop_front(&ctl->health->faults)))
+		free(rp_list_entry(n, struct fault, link));
+	free(ctl->health);
+}
+
+/* ---- reporting ---- */
+
+void ctl_health_publish(struct rp_ctl *ctl)
+{
+	rp_health_set(ctl->services.health,
+		rp_repl_ready(rp_broker_repl(ctl->broker)) && !ctl_is_draining(ctl) &&
+			!ctl_is_stopping(ctl) && !ctl->health->fails_readiness);
+}
+
+bool ctl_health_next(const struct rp_ctl *ctl, uint32_t *cursor, struct rp_admin_condition *out)
+{
+	uint32_t skip = (*cursor)++;
+	struct rp_list *n;
+
+	rp_list_foreach (n, &ctl->health->faults) {
+		const struct fault *f = rp_list_entry(n, struct fault, link);
+
+		if (f->state != FAULT_ACTIVE || skip-- > 0)
+			continue;
+		*out = (struct rp_admin_condition){.name = kinds[f->kind].name,
+			.fails_readiness = kinds[f->kind].fails_readiness,
+			.message = f->message,
+			.since_ns = f->since_ns};
+		return true;
+	}
+	return false;
+}
+
+const char *ctl_health_state(const struct rp_ctl *ctl)
+{
+	if (ctl->health->fails_readiness)
+		return "unhealthy";
+	return ctl->health->active_kind_count > 0 ? "degraded" : "ready";
+}
+
+void ctl_health_status(const struct rp_ctl *ctl, struct rp_etcd_status *status)
+{
+	status->conditions = ctl->health->active_kinds;
+	status->condition_count = ctl->health->active_kind_count;
+}
+
+void ctl_health_metrics(const struct rp_ctl *ctl, struct rp_metrics *m)
+{
+	char labels[64];
+
+	for (unsigned k = 0; k < CTL_CONDITION_COUNT; k++) {
+		snprintf(labels, sizeof(labels), "condition=\"%s\"", kinds[k].name);
+		rp_metrics_add(m, RP_METRIC_health_condition, labels, ctl->health->active[k]);
+	}
+}
+
+static void health_drain(struct rp_ctl *ctl, bool on)
+{
+	ctl_health_publish(ctl);
+}
+
+const struct ctl_component ctl_health_component = {
+	.name = "health",
+	.init = health_init,
+	.drain = health_drain,
+	.fini = health_fini,
+};

@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Health conditions: faults that last, and that an operator has to fix.
+ *
+ * Once a second the control thread checks every port and every peer. A fault that has lasted for
+ * health.grace_ms becomes an active condition. The log, `ringpostctl status`, /health, /readyz, the
+ * gRPC health service and the metric ringpost_health_condition all report the active conditions.
+ * To add a condition, add a row below, detect it in health.c, and add an alert to
+ * tools/grafana/alerts.yml. All functions run on the control thread.
+ */
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <node/control/component.h>
+
+struct rp_admin_condition;
+struct rp_etcd_status;
+struct rp_metrics;
+
+/*
+ * X(name, fails readiness, description). A condition that does not fail readiness makes the node
+ * degraded. Anyone can read the description, so it names no address.
+ */
+/* clang-format off */
+#define CTL_CONDITIONS(X) \
+	X(duplicate_node_id, true,  "another running node has the id of this node") \
+	X(isolated,          true,  "this node is cut off from all of its peers") \
+	X(peer_rejected,     false, "a peer has another secret or cluster UUID, or a duplicate node id") \
+	X(peer_unreachable,  false, "a peer is unreachable") \
+	X(peer_without_link, false, "a peer is online but has no link, so messages use the gRPC fallback") \
+	X(port_down,         false, "the link of a port is down") \
+	X(clock_skew,        false, "the clock of a peer differs by more than repl.max_skew_s")
+/* clang-format on */
+
+enum ctl_condition_kind {
+#define X(name, fails, description) CTL_CONDITION_##name,
+	CTL_CONDITIONS(X)
+#undef X
+		CTL_CONDITION_COUNT
+};
+
+/** Checks all ports and peers, and logs what has changed. Call it once a second. */
+void ctl_health_check(struct rp_ctl *ctl);
+/** Takes the link states that a shard has sent in response to CTL_TOKEN_HEALTH. */
+void ctl_health_links_done(struct rp_ctl *ctl);
+/** Updates the gRPC health service. Call it when the node becomes ready, drains or stops. */
+void ctl_health_publish(struct rp_ctl *ctl);
+
+/**
+ * Iterates over the active conditions.
+ *
+ * @param cursor 0 before the first call.
+ * @param out Receives a condition, whose strings are valid until the next check.
+ * @return False after the last condition.
+ */
+bool ctl_health_next(const struct rp_ctl *ctl, uint32_t *cursor, struct rp_admin_condition *out);
+/** Returns "unhealthy" if a condition fails readiness, "degraded" if any is active, or "ready". */
+const char *ctl_health_state(const struct rp_ctl *ctl);
+/** Adds the active kinds of conditions to `status`. They are valid until the next check. */
+void ctl_health_status(const struct rp_ctl *ctl, struct rp_etcd_status *status);
+/** Adds one sample of ringpost_health_condition for each kind of condition. */
+void ctl_health_metrics(const struct rp_ctl *ctl, struct rp_metrics *m);
+
+/** Allocates the state, and updates the gRPC health service when a drain starts or is cancelled. */
+extern const struct ctl_component ctl_health_component;

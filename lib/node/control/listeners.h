@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The sockets on which the gRPC server accepts clients, peers and administrators. rp_ctl_listen()
+ * opens them. All functions run on the control thread.
+ */
+
+#include <stdint.h>
+
+#include <node/control/component.h>
+
+/** The state of the component. */
+struct ctl_listeners {
+	int *tls; /**< the numbers of the https listeners, which need new certificates on a change
+		   */
+	unsigned tls_count;
+	uint16_t client_port; /**< the port of the first client listener */
+};
+
+/** At shutdown, destroys the gRPC server, which cancels every open call. */
+extern const struct ctl_component ctl_listeners_component;

@@ -1,0 +1,74 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Handles the calls that peers make to this node: Apply and Sync replicate keys, and DeliverOne
+ * carries a queue frame over the gRPC fallback.
+ */
+
+#include <errno.h>
+
+#include <node/control/control_priv.h>
+#include <node/control/peer_service.h>
+
+static void on_repl_request(struct rp_ctl *ctl, uint64_t token, uint64_t node,
+	enum rp_repl_kind kind, struct rp_span message)
+{
+	struct rp_span answer;
+	int rc = rp_broker_on_request(ctl->broker, node, kind, message, &answer, ctl_now(ctl));
+
+	if (rc == 0)
+		rp_etcd_peer_answer(ctl->etcd, token, answer);
+	else if (rc == -EPERM)
+		rp_etcd_peer_fail(
+			ctl->etcd, token, RP_GRPC_PERMISSION_DENIED, "ringpost: another cluster");
+	else
+		rp_etcd_peer_fail(
+			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: malformed message");
+	ctl_kick(ctl);
+}
+
+static void on_apply(void *ctx, uint64_t token, uint64_t node, struct rp_span message)
+{
+	on_repl_request(ctx, token, node, RP_REPL_APPLY, message);
+}
+
+static void on_sync(void *ctx, uint64_t token, uint64_t node, struct rp_span message)
+{
+	on_repl_request(ctx, token, node, RP_REPL_SYNC, message);
+}
+
+static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_span frame)
+{
+	struct rp_ctl *ctl = ctx;
+	int rc = rp_broker_unary_in(ctl->broker, node, frame, token);
+
+	if (rc == -EINVAL)
+		rp_etcd_peer_fail(
+			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: not a frame");
+	else if (rc != 0)
+		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_UNAVAILABLE,
+			"ringpost: the shard's ring is full");
+}
+
+void ctl_unary_answer(void *ctx, uint64_t token, struct rp_span answer)
+{
+	struct rp_ctl *ctl = ctx;
+
+	if (answer.length == 0)
+		rp_etcd_peer_fail(
+			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: not a frame");
+	else
+		rp_etcd_peer_answer(ctl->etcd, token, answer);
+}
+
+struct rp_etcd_peer_backend ctl_peer_service_backend(struct rp_ctl *ctl)
+{
+	return (struct rp_etcd_peer_backend){
+		.ctx = ctl,
+		.prove = ctl_proof_on_prove,
+		.connection_closed = ctl_proof_on_closed,
+		.apply = on_apply,
+		.sync = on_sync,
+		.deliver_one = on_deliver_one,
+	};
+}

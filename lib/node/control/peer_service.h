@@ -1,0 +1,21 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The server side of the peer service: passes the calls of authenticated peers to the broker, and
+ * returns the responses. All functions run on the control thread.
+ */
+
+#include <api/peer/peer.h>
+#include <node/control/component.h>
+
+/** Returns the callbacks that connect the peer service to this node. */
+struct rp_etcd_peer_backend ctl_peer_service_backend(struct rp_ctl *ctl);
+
+/**
+ * Completes a peer's DeliverOne call; a callback of the broker.
+ *
+ * @param ctx The struct rp_ctl.
+ * @param answer The shard's response frame, or an empty span if the request was malformed.
+ */
+void ctl_unary_answer(void *ctx, uint64_t token, struct rp_span answer);

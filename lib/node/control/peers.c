@@ -1,0 +1,600 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Channels to the configured peers, and the peers' calls here. A dial: connect, Maintenance.Status
+ * for node and cluster, Prove in two steps (nonces, then the secret's MAC both ways), and the
+ * control engine is told.
+ */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <etcdserverpb/rpc.pb-c.h>
+
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <node/control/control_priv.h>
+#include <node/control/auth.h>
+#include <node/control/zone.h>
+
+/** A call to a peer that gets no answer in time; replication has its own, shorter bound. */
+#define CALL_TIMEOUT_NS (10 * RP_NS_PER_S)
+/** A client waits for it, and asks again. */
+#define LEASE_TIMEOUT_NS RP_NS_PER_S
+#define ANNOUNCE_DELAY_NS (5 * RP_NS_PER_S)
+#define PATH_MEMBER_ADD "/etcdserverpb.Cluster/MemberAdd"
+#define PATH_STATUS "/etcdserverpb.Maintenance/Status"
+
+/** A call of ours to a peer, by a unary RPC. */
+struct ctl_call {
+	struct ctl_peer *peer;
+	uint64_t token; /**< of the control engine */
+	bool deliver;	/**< DeliverOne; else replication */
+};
+
+/* ---- calling ---- */
+
+static void call_unary(struct ctl_peer *p, const char *path, const void *data, size_t length,
+	uint64_t timeout_ns, rp_grpc_unary_fn done, void *ctx)
+{
+	char node[24];
+	struct rp_grpc_header header = {"x-peer", node};
+
+	snprintf(node, sizeof(node), "%" PRIu64, p->ctl->config.self.node);
+	RP_ASSERT(rp_grpc_channel_unary(p->channel, path, &header, 1,
+			  rp_loop_now_ns(p->ctl->loop) + timeout_ns, data, length, done,
+			  ctx) != NULL);
+}
+
+/* ---- announcing this node ---- */
+
+static bool is_loopback(const struct rp_conf_endpoint *e)
+{
+	return strcmp(e->host, "localhost") == 0 || strncmp(e->host, "127.", 4) == 0 ||
+	       strcmp(e->host, "::1") == 0;
+}
+
+/* Returns true if the peer can dial this node at `url`. */
+static bool is_usable_by(const struct ctl_peer *p, const char *url)
+{
+	struct rp_conf_endpoint own, peer;
+
+	return rp_conf_endpoint_parse(url, 2379, &own) == 0 && !own.is_unix &&
+	       !rp_conf_endpoint_is_wildcard(&own) &&
+	       rp_conf_endpoint_parse(p->address, 2379, &peer) == 0 &&
+	       (!is_loopback(&own) || is_loopback(&peer));
+}
+
+static void on_added(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct ctl_peer *p = ctx;
+
+	p->calls_open--;
+	if (code == RP_GRPC_OK)
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "announced to %s", p->address);
+	else
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "%s does not take this node in: %s", p->address,
+			message);
+}
+
+static void on_announce(void *ctx)
+{
+	struct ctl_peer *p = ctx;
+	Etcdserverpb__MemberAddRequest q = ETCDSERVERPB__MEMBER_ADD_REQUEST__INIT;
+	const char *url = ctl_own_peer_url(p->ctl);
+	uint8_t packed[400];
+
+	if (p->state != CTL_PEER_CONNECTED || ctl_proof_has_node(p->ctl, p->node) ||
+		!is_usable_by(p, url))
+		return;
+	q.n_peerurls = 1;
+	q.peerurls = (char **)&url;
+	RP_ASSERT(etcdserverpb__member_add_request__get_packed_size(&q) <= sizeof(packed));
+	p->calls_open++;
+	call_unary(p, PATH_MEMBER_ADD, packed, etcdserverpb__member_add_request__pack(&q, packed),
+		CALL_TIMEOUT_NS, on_added, p);
+}
+
+static void announce_later(struct ctl_peer *p)
+{
+	rp_loop_timer_cancel(&p->announce_timer);
+	rp_loop_timer_setup(&p->announce_timer, on_announce, p);
+	rp_loop_timer_in(p->ctl->loop, &p->announce_timer, ANNOUNCE_DELAY_NS);
+}
+
+/* ---- the result of a dial ---- */
+
+static void peer_end(struct ctl_peer *p, enum ctl_dial_result result, const char *why)
+{
+	struct rp_ctl *ctl = p->ctl;
+	/* The host says that no process listens there; all else may be a peer that is busy. */
+	bool absent = strcmp(why, strerror(ECONNREFUSED)) == 0;
+
+	if (p->state == CTL_PEER_IDLE)
+		return;
+	if (p->state == CTL_PEER_CONNECTED)
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "lost %s: %s", p->address, why);
+	else
+		RP_LOG(RP_LOG_REPL, RP_LOG_DEBUG, "no connection to %s: %s", p->address, why);
+	p->dial_result = result;
+	snprintf(p->dial_error, sizeof(p->dial_error), "%s", why);
+	p->state = CTL_PEER_IDLE;
+	p->want_hangup = true;
+	rp_loop_task_post(ctl->loop, &ctl->peers.task);
+	rp_broker_peer_failed(ctl->broker, p->id, absent, ctl_now(ctl));
+	ctl_kick(ctl);
+}
+
+static void peer_failed(struct ctl_peer *p, const char *why)
+{
+	peer_end(p, CTL_DIAL_UNREACHABLE, why);
+}
+
+static void peer_rejected(struct ctl_peer *p, const char *why)
+{
+	peer_end(p, CTL_DIAL_REJECTED, why);
+}
+
+static struct ctl_peer *connected_peer(struct rp_ctl *ctl, uint64_t node)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (ctl->peers.slots[i] && ctl->peers.slots[i]->node == node &&
+			ctl->peers.slots[i]->state == CTL_PEER_CONNECTED &&
+			ctl->peers.slots[i]->channel)
+			return ctl->peers.slots[i];
+	return NULL;
+}
+
+/* Replication decides, and where it refuses, it says so once and dials more slowly. */
+static void peer_connected(struct ctl_peer *p, const uint8_t cluster_uuid[RP_UUID_BYTES])
+{
+	struct rp_ctl *ctl = p->ctl;
+	const struct ctl_peer *other = connected_peer(ctl, p->node);
+	char why[sizeof(p->dial_error)];
+	int rc;
+
+	if (other && p->boot != 0 && other->boot != 0 && other->boot != p->boot) {
+		snprintf(why, sizeof(why), "it has the same node id as %.100s", other->address);
+		peer_rejected(p, why);
+		return;
+	}
+	p->state = CTL_PEER_CONNECTED;
+	rc = rp_broker_peer_connected(ctl->broker, p->id, p->node, cluster_uuid, ctl_now(ctl));
+	p->dial_result = rc == -EPERM ? CTL_DIAL_REJECTED : CTL_DIAL_OK;
+	snprintf(p->dial_error, sizeof(p->dial_error), "%s",
+		rc == -EPERM ? "the cluster UUIDs differ" : "");
+	if (rc == 0) {
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "connected to %s: node %" PRIu64, p->address,
+			p->node);
+		announce_later(p);
+	} else {
+		p->state = CTL_PEER_IDLE;
+		p->want_hangup = true;
+		rp_loop_task_post(ctl->loop, &ctl->peers.task);
+		if (rc == -EEXIST)
+			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+				"%s is node %" PRIu64 ", which has another address already",
+				p->address, p->node);
+	}
+	ctl_kick(ctl);
+}
+
+/* ---- a dial ---- */
+
+static struct ctl_proof_input proof_input(struct ctl_peer *p)
+{
+	return (struct ctl_proof_input){
+		.cluster_uuid = p->ctl->config.cluster_uuid,
+		.client_node = p->ctl->config.self.node,
+		.server_node = p->node,
+		.client_nonce = p->nonce,
+		.server_nonce = p->peer_nonce,
+	};
+}
+
+static enum ctl_dial_result dial_result_of(enum rp_grpc_code code)
+{
+	return code == RP_GRPC_PERMISSION_DENIED ? CTL_DIAL_REJECTED : CTL_DIAL_UNREACHABLE;
+}
+
+static void on_proof(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct ctl_peer *p = ctx;
+	const struct rp_ctl_config *c = &p->ctl->config;
+	struct ctl_proof_input in = proof_input(p);
+	struct rp_etcd_peer_prove_reply reply;
+	uint8_t mac[CTL_MAC_BYTES];
+
+	p->calls_open--;
+	if (p->state != CTL_PEER_PROOF)
+		return;
+	if (code != RP_GRPC_OK) {
+		peer_end(p, dial_result_of(code), message);
+		return;
+	}
+	/* A reload may have taken it away meanwhile. */
+	if (!c->secret) {
+		peer_rejected(p, "only one of the two nodes has a secret");
+		return;
+	}
+	ctl_prove_mac(c->secret, c->secret_length, &in, CTL_PROOF_SERVER, mac);
+	if (rp_etcd_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0 ||
+		!reply.proved || reply.frame.length != CTL_MAC_BYTES ||
+		!ctl_prove_equal(reply.frame.data, mac)) {
+		peer_rejected(p, "the secret is wrong");
+		return;
+	}
+	peer_connected(p, p->ctl->config.cluster_uuid);
+}
+
+static void send_prove(
+	struct ctl_peer *p, const uint8_t *frame, size_t frame_length, rp_grpc_unary_fn done)
+{
+	struct rp_etcd_peer_prove prove = {
+		.node = p->ctl->config.self.node,
+		.cluster = {p->ctl->config.cluster_uuid, RP_UUID_BYTES},
+		.frame = {frame, frame_length},
+		.auth_required = p->ctl->conf->auth.required,
+	};
+	size_t length;
+	void *data = rp_etcd_peer_encode_prove(&prove, &length);
+
+	p->calls_open++;
+	call_unary(p, RP_ETCD_PEER_PATH_PROVE, data, length, CALL_TIMEOUT_NS, done, p);
+	free(data);
+}
+
+static void on_hello(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct ctl_peer *p = ctx;
+	const struct rp_ctl_config *c = &p->ctl->config;
+	struct rp_etcd_peer_prove_reply reply;
+	struct ctl_proof_input in;
+	uint8_t mac[CTL_MAC_BYTES];
+
+	p->calls_open--;
+	if (p->state != CTL_PEER_HELLO)
+		return;
+	if (code != RP_GRPC_OK ||
+		rp_etcd_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0) {
+		peer_end(p, dial_result_of(code), message);
+		return;
+	}
+	p->boot = reply.boot;
+	if (p->node == c->self.node) {
+		/* Replication never dials an address again that leads to this very process. */
+		if (reply.boot == c->self.boot)
+			peer_connected(p, c->cluster_uuid);
+		else
+			peer_end(p, CTL_DIAL_OWN_ID, "it has the id of this node");
+		return;
+	}
+	if (reply.proved && !c->secret) {
+		peer_connected(p, p->ctl->config.cluster_uuid);
+		return;
+	}
+	if (reply.proved || !c->secret || reply.frame.length != CTL_NONCE_BYTES) {
+		peer_rejected(p, "only one of the two nodes has a secret");
+		return;
+	}
+	memcpy(p->peer_nonce, reply.frame.data, CTL_NONCE_BYTES);
+	in = proof_input(p);
+	ctl_prove_mac(c->secret, c->secret_length, &in, CTL_PROOF_CLIENT, mac);
+	p->state = CTL_PEER_PROOF;
+	send_prove(p, mac, sizeof(mac), on_proof);
+}
+
+static void on_status(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct ctl_peer *p = ctx;
+	struct rp_ctl *ctl = p->ctl;
+	uint64_t cluster_id;
+
+	p->calls_open--;
+	if (p->state != CTL_PEER_STATUS)
+		return;
+	if (code != RP_GRPC_OK || rp_etcd_peer_decode_status((struct rp_span){data, length},
+					  &p->node, &cluster_id) != 0) {
+		peer_failed(p, message);
+		return;
+	}
+	if (cluster_id != ctl->cluster_id) {
+		static const uint8_t another[RP_UUID_BYTES];
+
+		p->node = p->node == ctl->config.self.node ? 0 : p->node;
+		p->boot = 0;
+		peer_connected(p, another);
+		return;
+	}
+	ctl_proof_nonce(p->nonce);
+	p->state = CTL_PEER_HELLO;
+	send_prove(p, p->nonce, sizeof(p->nonce), on_hello);
+}
+
+static void on_channel(struct rp_grpc_channel *channel, enum rp_grpc_channel_state state,
+	const char *reason, void *ctx)
+{
+	struct ctl_peer *p = ctx;
+
+	if (state == RP_GRPC_CHANNEL_READY && p->state == CTL_PEER_CONNECTING) {
+		p->state = CTL_PEER_STATUS;
+		p->calls_open++;
+		call_unary(p, PATH_STATUS, "", 0, CALL_TIMEOUT_NS, on_status, p);
+	} else if (state == RP_GRPC_CHANNEL_LOST) {
+		peer_failed(p, reason);
+	}
+}
+
+static void dial_now(struct ctl_peer *p)
+{
+	struct rp_ctl *ctl = p->ctl;
+	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
+	struct rp_conf_endpoint e;
+	const char *refusal;
+	char address[280];
+
+	RP_ASSERT(!p->channel);
+	if (rp_conf_endpoint_parse(p->address, 2379, &e) != 0) {
+		p->state = CTL_PEER_CONNECTING;
+		peer_failed(p, "not an address");
+		return;
+	}
+	/* A reload can change the configuration under a member that a call has added. */
+	refusal = ctl_auth_dial_refusal(ctl, &e);
+	if (refusal) {
+		if (refusal != p->dial_refusal)
+			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR, "not dialing %s: %s", p->address,
+				refusal);
+		p->dial_refusal = refusal;
+		p->state = CTL_PEER_CONNECTING;
+		peer_failed(p, refusal);
+		return;
+	}
+	p->dial_refusal = NULL;
+	rp_conf_endpoint_format(&e, address, sizeof(address));
+	config.tls = e.tls ? ctl->tls.peer : NULL;
+	config.connect_timeout_ns = ctl->conf->election_timeout * RP_NS_PER_MS;
+	config.ping_interval_ns = ctl->conf->links.heartbeat_ms * RP_NS_PER_MS;
+	config.ping_timeout_ns = ctl->conf->links.dead_after_ms * RP_NS_PER_MS;
+	/* A sync response carries whole keys, so it must have room for the largest one. */
+	config.message_bytes_max = (64u << 20) + ctl->conf->max_request_bytes;
+	config.out_bytes_max = config.message_bytes_max;
+	config.on_state = on_channel;
+	config.ctx = p;
+	p->channel = rp_grpc_channel_new(ctl->loop, address, &config);
+	p->state = CTL_PEER_CONNECTING;
+	if (!p->channel || rp_grpc_channel_connect(p->channel) != 0)
+		peer_failed(p, "the address cannot be dialled");
+}
+
+/* What replication wished for from within its own calls. */
+static void on_peer_task(void *ctx)
+{
+	struct rp_ctl *ctl = ctx;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct ctl_peer *p = ctl->peers.slots[i];
+
+		if (!p)
+			continue;
+		if (p->want_hangup) {
+			struct rp_grpc_channel *channel = p->channel;
+
+			p->want_hangup = false;
+			p->state = CTL_PEER_IDLE;
+			p->channel = NULL;
+			ctl_deliver_end(p);
+			rp_loop_timer_cancel(&p->announce_timer);
+			rp_grpc_channel_destroy(channel);
+		}
+		if (p->want_dial && !p->channel) {
+			p->want_dial = false;
+			dial_now(p);
+		}
+	}
+}
+
+void ctl_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address)
+{
+	struct rp_ctl *ctl = ctx;
+	struct ctl_peer *p = ctl->peers.slots[peer];
+
+	if (!p) {
+		p = calloc(1, sizeof(*p));
+		RP_ASSERT(p != NULL);
+		p->ctl = ctl;
+		p->id = peer;
+		rp_list_init(&p->deliver_open);
+		ctl->peers.slots[peer] = p;
+	}
+	/* The slot may have belonged to another peer. */
+	if (strcmp(p->address, address) != 0) {
+		p->dial_result = CTL_DIAL_UNREACHABLE;
+		p->dial_error[0] = '\0';
+	}
+	snprintf(p->address, sizeof(p->address), "%s", address);
+	ctl_zone_look(p, ctl->conf);
+	p->want_dial = true;
+	rp_loop_task_post(ctl->loop, &ctl->peers.task);
+}
+
+void ctl_peer_hangup(void *ctx, rp_repl_peer_id peer)
+{
+	struct rp_ctl *ctl = ctx;
+	struct ctl_peer *p = ctl->peers.slots[peer];
+
+	if (!p)
+		return;
+	/* Replication has given up on a dial or on a connection that has not failed by itself. */
+	if (p->state != CTL_PEER_IDLE) {
+		p->dial_result = CTL_DIAL_UNREACHABLE;
+		p->dial_error[0] = '\0';
+	}
+	p->want_hangup = true;
+	p->want_dial = false;
+	rp_loop_task_post(ctl->loop, &ctl->peers.task);
+}
+
+/* ---- calls to peers ---- */
+
+static void on_call_done(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct ctl_call *call = ctx;
+	struct rp_ctl *ctl = call->peer->ctl;
+	struct rp_span answer = {data, length};
+	bool failed = code != RP_GRPC_OK;
+
+	call->peer->calls_open--;
+	if (!call->deliver) {
+		rp_broker_peer_result(ctl->broker, call->token, failed, answer, ctl_now(ctl));
+	} else {
+		struct rp_span frame = {0};
+
+		failed = failed || rp_etcd_peer_decode_frame(answer, &frame) != 0;
+		rp_broker_unary_result(ctl->broker, call->token, failed, frame);
+	}
+	free(call);
+	ctl_kick(ctl);
+}
+
+static int start_call(
+	struct ctl_peer *p, const char *path, struct rp_span bytes, uint64_t token, bool deliver)
+{
+	struct ctl_call *call;
+
+	if (!p || p->state != CTL_PEER_CONNECTED || !p->channel)
+		return -ENOTCONN;
+	call = calloc(1, sizeof(*call));
+	RP_ASSERT(call != NULL);
+	*call = (struct ctl_call){.peer = p, .token = token, .deliver = deliver};
+	p->calls_open++;
+	call_unary(p, path, bytes.data, bytes.length, CALL_TIMEOUT_NS, on_call_done, call);
+	return 0;
+}
+
+int ctl_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
+	uint64_t token)
+{
+	struct rp_ctl *ctl = ctx;
+
+	return start_call(ctl->peers.slots[peer],
+		kind == RP_REPL_APPLY ? RP_ETCD_PEER_PATH_APPLY : RP_ETCD_PEER_PATH_SYNC, bytes,
+		token, false);
+}
+
+struct lease_call {
+	struct ctl_peer *peer;
+	rp_etcd_lease_fn done;
+	void *done_ctx;
+};
+
+static void on_lease_time(
+	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
+{
+	struct lease_call *call = ctx;
+	struct rp_etcd_lease_time t;
+
+	call->peer->calls_open--;
+	if (code != RP_GRPC_OK ||
+		rp_etcd_peer_decode_lease_time((struct rp_span){data, length}, &t) != 0)
+		t = (struct rp_etcd_lease_time){.state = RP_ETCD_LEASE_NO_ANSWER};
+	call->done(call->done_ctx, &t);
+	ctl_kick(call->peer->ctl);
+	free(call);
+}
+
+void ctl_lease_ask(
+	void *ctx, uint64_t node, int64_t lease, bool renew, rp_etcd_lease_fn done, void *done_ctx)
+{
+	static const struct rp_etcd_lease_time nobody = {.state = RP_ETCD_LEASE_NO_ANSWER};
+	struct ctl_peer *p = connected_peer(ctx, node);
+	struct lease_call *call;
+	size_t length;
+	void *message;
+
+	if (!p) {
+		done(done_ctx, &nobody);
+		return;
+	}
+	call = malloc(sizeof(*call));
+	RP_ASSERT(call != NULL);
+	*call = (struct lease_call){.peer = p, .done = done, .done_ctx = done_ctx};
+	message = rp_etcd_peer_encode_lease_ask(lease, renew, &length);
+	p->calls_open++;
+	call_unary(
+		p, RP_ETCD_PEER_PATH_LEASE, message, length, LEASE_TIMEOUT_NS, on_lease_time, call);
+	free(message);
+}
+
+bool ctl_peer_is_foreign(struct ctl_peer *p)
+{
+	struct rp_node_record r;
+
+	return rp_broker_node_get(p->ctl->broker, p->node, &r) && r.tcp.family == 0 &&
+	       r.ktcp.family == 0;
+}
+
+int ctl_unary_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token)
+{
+	struct ctl_peer *p = connected_peer(ctx, node);
+	size_t length;
+	void *message;
+	int rc;
+
+	if (!p)
+		return -ENOTCONN;
+	if (ctl_peer_is_foreign(p) && ctl_deliver_send(p, frame, token) == 0)
+		return 0;
+	message = rp_etcd_peer_encode_frame(frame, &length);
+	rc = start_call(
+		p, RP_ETCD_PEER_PATH_DELIVER_ONE, (struct rp_span){message, length}, token, true);
+	free(message);
+	return rc;
+}
+
+/* ---- life ---- */
+
+void ctl_peers_restart(struct rp_ctl *ctl)
+{
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (ctl->peers.slots[i])
+			peer_failed(ctl->peers.slots[i], "a restart was asked for");
+}
+
+static int peers_init(struct rp_ctl *ctl, struct ctl_error *error)
+{
+	rp_loop_task_setup(&ctl->peers.task, on_peer_task, ctl);
+	ctl_members_add_configured(ctl);
+	return 0;
+}
+
+static void peers_fini(struct rp_ctl *ctl)
+{
+	rp_loop_task_cancel(&ctl->peers.task);
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
+		struct ctl_peer *p = ctl->peers.slots[i];
+
+		if (!p)
+			continue;
+		p->state = CTL_PEER_IDLE;
+		ctl_deliver_end(p);
+		rp_loop_timer_cancel(&p->announce_timer);
+		rp_grpc_channel_destroy(p->channel);
+		free(p);
+		ctl->peers.slots[i] = NULL;
+	}
+}
+
+const struct ctl_component ctl_peers_component = {
+	.name = "peers",
+	.init = peers_init,
+	.fini = peers_fini,
+};

@@ -1,0 +1,103 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The gRPC connections that this node opens to its peers.
+ *
+ * These connections carry key replication, lease queries and the gRPC fallback for queue frames.
+ * The broker decides when to dial and when to hang up. This component opens the connection,
+ * authenticates the peer and reports the result. In the broker's callbacks, `ctx` is the struct
+ * rp_ctl. All functions run on the control thread.
+ */
+
+#include <api/rpc/backend.h>
+#include <api/grpc/client.h>
+#include <base/loop/loop.h>
+#include <node/broker/broker.h>
+#include <node/control/proof.h>
+#include <node/control/component.h>
+
+/** Where a dial of a peer stands. */
+enum ctl_peer_state {
+	CTL_PEER_IDLE,
+	CTL_PEER_CONNECTING,
+	CTL_PEER_STATUS, /**< Maintenance.Status asked */
+	CTL_PEER_HELLO,	 /**< Prove, first step */
+	CTL_PEER_PROOF,	 /**< Prove, second step */
+	CTL_PEER_CONNECTED,
+};
+
+/** The result of the last dial of a peer. */
+enum ctl_dial_result {
+	CTL_DIAL_UNREACHABLE, /**< the dial failed or has not finished, or the connection was lost
+			       */
+	CTL_DIAL_REJECTED,    /**< the secret, the cluster UUID or the node id does not fit */
+	CTL_DIAL_OWN_ID,      /**< another process has the id of this node */
+	CTL_DIAL_OK,	      /**< connected, or a second address of a known node */
+};
+
+/** The channel to one configured peer; its slot is that of replication. */
+struct ctl_peer {
+	struct rp_ctl *ctl;
+	rp_repl_peer_id id;
+	enum ctl_peer_state state;
+	char address[280];
+	struct rp_grpc_channel *channel;
+	uint64_t node, boot;
+	enum ctl_dial_result dial_result;
+	char dial_error[160]; /**< the cause, unless dial_result is CTL_DIAL_OK */
+	uint8_t nonce[CTL_NONCE_BYTES], peer_nonce[CTL_NONCE_BYTES];
+	bool in_zone;		     /**< it is known to be in the zone of this node */
+	bool want_dial, want_hangup; /**< replication's wishes, carried out by a task */
+	uint32_t calls_open;
+	struct rp_loop_timer announce_timer;
+	/** Deliver, to a peer that has no link; NULL: not open. */
+	struct rp_grpc_client_call *deliver;
+	struct rp_list deliver_open; /**< struct ctl_deliver: frames that are not answered */
+	bool no_deliver;	     /**< it serves DeliverOne only */
+	const char *dial_refusal;    /**< why the node does not dial the peer, as last logged */
+	char zones[480]; /**< where peer_zones and its own word differ, as last logged */
+};
+
+/** The state of the component. */
+struct ctl_peers {
+	struct ctl_peer *slots[RP_PEERS_MAX]; /**< by peer id; NULL until the first dial */
+	struct rp_loop_task task;	      /**< carries out want_dial and want_hangup */
+};
+
+/** Schedules a dial of `address` for a peer slot; a callback of the broker. */
+void ctl_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address);
+
+/** Schedules the closing of a peer's connection; a callback of the broker. */
+void ctl_peer_hangup(void *ctx, rp_repl_peer_id peer);
+
+/**
+ * Sends a replication request to a peer; a callback of the broker.
+ *
+ * @return 0 if rp_broker_peer_result() will follow with `token`, or -ENOTCONN.
+ */
+int ctl_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
+	uint64_t token);
+
+/**
+ * Sends a queue frame to a node over the gRPC fallback; a callback of the broker.
+ *
+ * @return 0 if rp_broker_unary_result() will follow with `token`, or -ENOTCONN.
+ */
+int ctl_unary_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
+
+/**
+ * Asks the node that owns a lease for its remaining time; see rp_etcd_backend.lease_ask. Calls
+ * `done` at once with RP_ETCD_LEASE_NO_ANSWER if that node is not connected.
+ */
+void ctl_lease_ask(
+	void *ctx, uint64_t node, int64_t lease, bool renew, rp_etcd_lease_fn done, void *done_ctx);
+
+/** Returns true if a peer's node record offers no links, so that all of its frames use gRPC. */
+bool ctl_peer_is_foreign(struct ctl_peer *p);
+
+/** Closes every connection. The broker then dials each peer again and synchronizes with it. */
+void ctl_peers_restart(struct rp_ctl *ctl);
+
+/** Adds the configured peers at startup, and closes the connections at shutdown. */
+extern const struct ctl_component ctl_peers_component;

@@ -1,0 +1,134 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Which keys leave for which peer: the prefix policy of the configuration, with the peers' zones.
+ */
+
+#include <stdio.h>
+#include <string.h>
+
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <node/control/control_priv.h>
+#include <node/control/policy.h>
+#include <node/control/zone.h>
+#include <model/policy.h>
+
+static struct rp_policy_list list_of(const struct rp_conf_list *l)
+{
+	return (struct rp_policy_list){.items = l->items, .count = l->count};
+}
+
+static void rules_use(struct rp_ctl *ctl)
+{
+	rp_broker_policy_changed(ctl->broker,
+		rp_policy_limits_leaving(ctl->policy) ? rp_policy_ref(ctl->policy) : NULL);
+}
+
+void ctl_zones_look(struct rp_ctl *ctl)
+{
+	bool changed = false;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (ctl->peers.slots[i])
+			changed |= ctl_zone_look(ctl->peers.slots[i], ctl->conf);
+	if (changed && rp_policy_has_zones(ctl->policy))
+		rules_use(ctl);
+}
+
+static void prefix_policy_use(struct rp_ctl *ctl, const struct rp_conf *c)
+{
+	struct rp_policy_config config = {
+		.local = list_of(&c->local_prefix),
+		.local_except = list_of(&c->local_prefix_except),
+		.local_only = list_of(&c->local_only_prefix),
+		.local_only_except = list_of(&c->local_only_prefix_except),
+		.readonly = list_of(&c->readonly_prefix),
+		.zone = list_of(&c->zone_prefix),
+	};
+	struct rp_policy *old = ctl->policy;
+
+	ctl->policy = rp_policy_create(&config);
+	RP_ASSERT(ctl->policy != NULL);
+	rp_etcd_set_policy(ctl->etcd, ctl->policy);
+	rp_policy_destroy(old);
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (ctl->peers.slots[i])
+			ctl_zone_look(ctl->peers.slots[i], c);
+	rules_use(ctl);
+}
+
+/* The configuration's bound on policies is one of stack space as well. */
+static void queue_policies_use(struct rp_ctl *ctl, const struct rp_conf *c)
+{
+	struct rp_queue_policy policies[RP_ARRAY_SIZE(c->queues.policies)];
+
+	for (unsigned i = 0; i < c->queues.policies_count; i++) {
+		const struct rp_conf_policy *p = &c->queues.policies[i];
+
+		policies[i] = (struct rp_queue_policy){
+			.match = p->match,
+			.dead_letter = p->dead_letter,
+			.depth_max = p->depth_max,
+			.bytes_max = p->bytes_max,
+			.overflow = p->overflow == RP_CONF_OVERFLOW_DROP_OLDEST
+					    ? RP_QUEUE_OVERFLOW_DROP_OLDEST
+					    : RP_QUEUE_OVERFLOW_REJECT,
+			.deliveries_max = p->deliveries_max,
+			.ttl_ns = p->ttl_ms * RP_NS_PER_MS,
+			.delay_ns = p->delay_ms * RP_NS_PER_MS,
+			.dedup_ns = p->dedup_s * RP_NS_PER_S,
+			.priority = p->priority,
+			.fail_fast = p->fail_fast,
+		};
+	}
+	rp_broker_set_policies(ctl->broker, policies, c->queues.policies_count);
+}
+
+/* Whose calls come before it was ever dialled has no label yet, and is outside. */
+bool ctl_same_zone(void *ctx, uint64_t node)
+{
+	const struct rp_ctl *ctl = ctx;
+
+	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
+		if (ctl->peers.slots[i] && ctl->peers.slots[i]->node == node)
+			return ctl->peers.slots[i]->in_zone;
+	return false;
+}
+
+bool ctl_eligible(void *ctx, uint64_t node, struct rp_span key)
+{
+	struct rp_ctl *ctl = ctx;
+	const size_t own = sizeof(RP_BROKER_PREFIX) - 1;
+
+	/* Records of nodes are how they find each other, whatever a prefix says. */
+	if (!ctl->policy || (key.length >= own && memcmp(key.data, RP_BROKER_PREFIX, own) == 0))
+		return true;
+	return rp_policy_may_leave(
+		ctl->policy, key, rp_policy_has_zones(ctl->policy) && ctl_same_zone(ctl, node));
+}
+
+bool ctl_writable(void *ctx, struct rp_span key)
+{
+	const struct rp_ctl *ctl = ctx;
+
+	return rp_policy_check(ctl->policy, true, key, (struct rp_span){0}, true) ==
+	       RP_POLICY_ALLOWED;
+}
+
+static void policy_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+{
+	prefix_policy_use(ctl, next);
+	queue_policies_use(ctl, next);
+}
+
+static int policy_init(struct rp_ctl *ctl, struct ctl_error *error)
+{
+	policy_reload(ctl, ctl->conf);
+	return 0;
+}
+
+const struct ctl_component ctl_policy_component = {
+	.name = "policy",
+	.init = policy_init,
+	.reload = policy_reload,
+};

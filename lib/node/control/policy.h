@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Applies the configured policies. The prefix policy decides which keys clients may write and which
+ * keys are replicated to which peer. The queue policies set the limits and behaviour of queues by
+ * name. All functions run on the control thread.
+ */
+
+#include <base/util/units.h>
+#include <base/util/bytes.h>
+#include <node/control/component.h>
+
+/** Checks the zone of every peer again, and notifies the broker of a change. Call it once a second.
+ */
+void ctl_zones_look(struct rp_ctl *ctl);
+
+/* The next three functions are callbacks of the broker. `ctx` is the struct rp_ctl. */
+
+/** Returns true if `key` may be replicated to `node` and accepted from `node`. */
+bool ctl_eligible(void *ctx, uint64_t node, struct rp_span key);
+
+/** Returns true if `node` is known to be in the zone of this node. */
+bool ctl_same_zone(void *ctx, uint64_t node);
+
+/** Returns false if readonly_prefix covers `key`. */
+bool ctl_writable(void *ctx, struct rp_span key);
+
+/** Applies the policies at startup and on a reload. */
+extern const struct ctl_component ctl_policy_component;

@@ -1,0 +1,152 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * A new configuration in a running node (spec/cluster.md, Configuration). Everything that can fail
+ * comes first: file, checks, certificates. What follows cannot, so a reload is done or not done.
+ */
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <node/control/control_priv.h>
+#include <node/control/auth.h>
+#include <node/control/reload.h>
+#include <node/control/secrets.h>
+
+static void free_loaded_conf(struct rp_ctl *ctl)
+{
+	if (!ctl->conf_loaded)
+		return;
+	rp_conf_free(ctl->conf_loaded);
+	free(ctl->conf_loaded);
+	ctl->conf_loaded = NULL;
+}
+
+/* Puts a validated configuration into force, and takes ownership of it. */
+static void apply(struct rp_ctl *ctl, struct rp_conf *next)
+{
+	ctl_components_reload(ctl, next);
+	ctl->conf = next;
+	free_loaded_conf(ctl);
+	ctl->conf_loaded = next;
+	if (ctl->config.reconfigured)
+		ctl->config.reconfigured(next);
+	if (ctl->config.events.reconfigured)
+		ctl->config.events.reconfigured(ctl->config.events.ctx);
+	ctl_kick(ctl);
+}
+
+/* 0 with the certificates, and the secrets in force; or an error in the report. */
+static int read_all(struct rp_ctl *ctl, struct rp_conf *next, struct ctl_tls *tls,
+	struct rp_ring_secrets *secrets, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+	struct rp_admin_reload *r)
+{
+	char error[256] = "";
+	int rc;
+
+	if (!ctl->config.source.argv) {
+		rp_conf_report_error(
+			&r->report, "", "this node was not started from a file or flags");
+		return -EINVAL;
+	}
+	rc = rp_conf_reload(ctl->conf, &ctl->config.source, next, &r->report, &r->changes);
+	if (rc == -ENOMEM)
+		rp_conf_report_error(&r->report, "", "out of memory");
+	if (rc == 0)
+		rc = ctl_auth_load(next, password, &r->report);
+	if (rc != 0)
+		return rc;
+	rc = ctl_tls_load(next, ctl->config.self.shards, tls, error, sizeof(error));
+	if (rc != 0)
+		rp_conf_report_error(&r->report, "tls", error[0] ? error : strerror(-rc));
+	if (ctl_secrets_load(next, secrets, &r->report) != 0 && rc == 0) {
+		ctl_tls_free(tls);
+		rc = -EINVAL;
+	}
+	if (rc != 0)
+		return rc;
+	/* The last that can fail, for it is in force at once. */
+	rc = ctl_secrets_use(ctl, next, secrets, &r->changes);
+	if (rc != 0) {
+		rp_conf_report_error(&r->report, "links.secret_file",
+			"no buffers to tell the shards with, try again");
+		ctl_tls_free(tls);
+	}
+	return rc;
+}
+
+static void log_messages(const struct rp_conf_report *report)
+{
+	for (unsigned i = 0; i < report->count; i++) {
+		char line[900];
+		bool error = report->messages[i].severity == RP_CONF_ERROR;
+
+		rp_conf_message_format(&report->messages[i], line, sizeof(line));
+		RP_LOG(RP_LOG_CONF, error ? RP_LOG_ERROR : RP_LOG_WARNING, "%s", line);
+	}
+}
+
+static void log_outcome(const struct rp_admin_reload *r)
+{
+	for (unsigned i = 0; r->done && i < r->changes.count; i++) {
+		const struct rp_conf_change *c = &r->changes.items[i];
+
+		if (c->fixed)
+			RP_LOG(RP_LOG_CONF, RP_LOG_WARNING,
+				"%s: %.200s stays, %.200s wants a restart", c->path, c->was, c->is);
+		else
+			RP_LOG(RP_LOG_CONF, RP_LOG_INFO, "%s: %.200s -> %.200s", c->path, c->was,
+				c->is);
+	}
+	if (r->done)
+		RP_LOG(RP_LOG_CONF, RP_LOG_INFO,
+			"configuration read again: %u changed, %u want a restart, %u as before",
+			r->changes.live, r->changes.fixed, r->changes.same);
+	else
+		RP_LOG(RP_LOG_CONF, RP_LOG_ERROR,
+			"configuration read again: %u errors, nothing has changed",
+			r->report.errors);
+}
+
+void ctl_reload(struct rp_ctl *ctl, struct rp_admin_reload *r)
+{
+	struct rp_conf *next = calloc(1, sizeof(*next));
+	struct rp_ring_secrets secrets = {0};
+	char password[RP_CONF_PASSWORD_BYTES_MAX + 1];
+	struct ctl_tls tls = {0};
+
+	RP_ASSERT(next != NULL);
+	if (ctl->config.events.reloading)
+		ctl->config.events.reloading(ctl->config.events.ctx);
+	*r = (struct rp_admin_reload){0};
+	r->done = read_all(ctl, next, &tls, &secrets, password, r) == 0;
+	if (r->done)
+		ctl_auth_use(ctl, next, password, &r->changes);
+	explicit_bzero(password, sizeof(password));
+	explicit_bzero(&secrets, sizeof(secrets));
+	log_messages(&r->report);
+	if (r->done) {
+		ctl_tls_use(ctl, &tls);
+		apply(ctl, next);
+	} else {
+		rp_conf_free(next);
+		free(next);
+	}
+	log_outcome(r);
+	if (ctl->config.events.reloaded)
+		ctl->config.events.reloaded(ctl->config.events.ctx, r->done);
+}
+
+void ctl_reload_free(struct rp_admin_reload *r)
+{
+	rp_conf_report_free(&r->report);
+	rp_conf_changes_free(&r->changes);
+}
+
+const struct ctl_component ctl_reload_component = {
+	.name = "reload",
+	.fini = free_loaded_conf,
+};

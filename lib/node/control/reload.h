@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Reloads the configuration of a running node, on SIGHUP or on Admin.Reload.
+ *
+ * A reload is atomic. The first step reads and validates everything that can fail: the
+ * configuration file, the password, the certificates and the secrets. The second step passes the
+ * new configuration to each component, and cannot fail. All functions run on the control thread.
+ */
+
+#include <node/admin/admin.h>
+#include <node/control/component.h>
+
+/**
+ * Reloads the configuration and logs the outcome.
+ *
+ * @param result Receives the outcome. Free it with ctl_reload_free().
+ */
+void ctl_reload(struct rp_ctl *ctl, struct rp_admin_reload *result);
+
+/** Frees the contents of a result. */
+void ctl_reload_free(struct rp_admin_reload *result);
+
+/** Frees the reloaded configuration at shutdown. */
+extern const struct ctl_component ctl_reload_component;

@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Translates the configured limits and timeouts for the shards, the key-value store, replication
+ * and the gRPC server. All functions run on the control thread.
+ */
+
+#include <api/grpc/server.h>
+#include <node/control/component.h>
+
+/** Returns the gRPC server's limits. Logs a warning if the open-file limit lowers
+ * limits.connections. */
+struct rp_grpc_limits ctl_limits_of(const struct rp_conf *conf);
+
+/** Applies the options cors and host_whitelist to a server. */
+void ctl_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf);
+
+/** Sends the shards their limits, together with the flag that makes them transfer their queues. */
+void ctl_shard_limits_use(struct rp_ctl *ctl, const struct rp_conf *conf);
+
+/** Applies the limits again on a reload. */
+extern const struct ctl_component ctl_limits_component;

@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * Connects the ClickHouse and PostgreSQL sinks (connector/sink) to the queues and keys of this
+ * node. All functions run on the control thread.
+ */
+
+#include <node/metrics/metrics.h>
+#include <node/control/component.h>
+
+/** Lets the sinks start consuming. Call it when the node has synchronized with its peers. */
+void ctl_sinks_ready(struct rp_ctl *ctl);
+
+/** Pauses or resumes the sinks. A paused sink finishes its current writes and starts no new ones.
+ */
+void ctl_sinks_pause(struct rp_ctl *ctl, bool on);
+
+/** Returns true while a sink has a write or an ack in progress. */
+bool ctl_sinks_busy(struct rp_ctl *ctl);
+
+/** Adds the metrics of the configured sinks to `m`. */
+void ctl_sinks_metrics(struct rp_ctl *ctl, struct rp_metrics *m);
+
+/** Creates the configured sinks, and pauses them during a drain. */
+extern const struct ctl_component ctl_sinks_component;

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The graceful stop of a node, which SIGTERM, SIGINT or rp_ctl_request_stop() starts. Each phase
+ * ends when its work is done or its timeout expires. All functions run on the control thread.
+ */
+
+#include <stdatomic.h>
+#include <stdint.h>
+
+#include <base/loop/loop.h>
+#include <node/control/component.h>
+
+/** The phases of a stop, in order. */
+enum ctl_stop_state {
+	CTL_STOP_NONE,
+	/** The node still serves while the sinks finish their writes, for up to stop.grace_ms. */
+	CTL_STOP_FLUSHING_SINKS,
+	/** The listeners are closed, and the shards transfer their queues, for up to stop.grace_ms.
+	 */
+	CTL_STOP_TRANSFERRING,
+	/** The client connections and the links close. */
+	CTL_STOP_CLOSING,
+	/** The event loop ends. */
+	CTL_STOP_DONE,
+};
+
+/** The state of the component. */
+struct ctl_stop {
+	enum ctl_stop_state state;
+	uint64_t sinks_deadline_ns; /**< loop time at which CTL_STOP_FLUSHING_SINKS times out */
+	uint32_t shards_done;	    /**< shards that have finished the current phase */
+	struct rp_loop_timer timer;
+	_Atomic bool
+		requested; /**< set by any thread; the event loop clears it and begins the stop */
+};
+
+/** Starts the stop. A repeated call skips the wait for the sinks, or else ends the loop at once. */
+void ctl_stop_begin(struct rp_ctl *ctl);
+
+/** Records that a shard has finished a phase; a callback of the broker. `ctx` is the struct rp_ctl.
+ */
+void ctl_stop_on_shard_done(void *ctx, unsigned shard, uint32_t phase);
+
+/** Sets up and cancels the timer. */
+extern const struct ctl_component ctl_stop_component;

@@ -1,0 +1,16 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The /ringpost/... commands of DPDK's telemetry socket, for tools such as dpdk-telemetry.py. All
+ * functions run on the control thread.
+ */
+
+#include <node/control/component.h>
+
+/** Starts collecting the data that a telemetry thread has requested. Call it in every loop
+ * iteration. */
+void ctl_telemetry_turn(struct rp_ctl *ctl);
+
+/** Registers the commands. At shutdown, makes waiting and later commands fail. */
+extern const struct ctl_component ctl_telemetry_component;

@@ -1,0 +1,6 @@
+# SPDX-License-Identifier: Apache-2.0
+foreach t : ['endpoint_filter']
+	test('unit/node/admin/' + t,
+		executable('admin_' + t + '_test', t + '_test.c', dependencies: [dep_admin, dep_cmocka]),
+		suite: 'unit', protocol: 'exitcode')
+endforeach
