@@ -150,41 +150,41 @@ struct rp_grpc_server_config {
 /* clang-format off */
 /** Each only grows. */
 #define RP_GRPC_SERVER_COUNTERS(X)                                                        \
-	X(conns_accepted, "connections accepted")                                         \
-	X(conns_refused_limit, "connections refused: limits.connections are open")        \
+	X(conns_accepted, "Client connections accepted")                                         \
+	X(conns_refused_limit, "Client connections refused because limits.connections was reached")        \
 	X(conns_evicted_limit, "Connections closed to make space for another caller at limits.connections") \
 	X(conns_evicted_memory, "Connections closed because clients reached limits.client_memory_bytes") \
-	X(conns_closed_here, "connections closed by this node")                           \
-	X(conns_closed_peer, "connections closed by their client")                        \
-	X(conns_closed_protocol, "connections closed since the client broke HTTP")        \
-	X(conns_closed_tls, "connections closed by a fault of TLS")                       \
-	X(conns_closed_timeout, "connections closed since an answer to a PING, or the preface, did not come in time") \
-	X(conns_closed_host_lost, "connections closed because the client's host did not answer for keepalive.timeout_s") \
-	X(conns_closed_pings, "connections closed for too many PINGs")                    \
-	X(calls_started, "calls that began")                                              \
-	X(calls_finished, "calls answered to their end")                                  \
-	X(calls_cancelled, "calls cancelled by their client, or lost with its connection") \
-	X(calls_refused_method, "calls of a method that is not served")                   \
-	X(calls_refused_header, "calls whose headers are not those of gRPC")              \
-	X(calls_refused_framing, "calls whose messages are cut wrongly")                  \
-	X(calls_refused_size, "calls with a message over limits.message_bytes")           \
-	X(calls_refused_memory, "calls for which there was no memory")                    \
-	X(calls_deadline, "calls whose deadline passed")                                  \
-	X(http_requests, "plain HTTP requests")                                           \
+	X(conns_closed_here, "Client connections that this node closed")                           \
+	X(conns_closed_peer, "Client connections that the client closed")                        \
+	X(conns_closed_protocol, "Client connections closed because of an HTTP protocol error")        \
+	X(conns_closed_tls, "Client connections closed because of a TLS error")                       \
+	X(conns_closed_timeout, "Client connections closed because the HTTP/2 preface or the response to a PING did not arrive in time") \
+	X(conns_closed_host_lost, "Client connections closed because the client's host did not respond for keepalive.timeout_s") \
+	X(conns_closed_pings, "Client connections closed because the client sent too many PINGs")                    \
+	X(calls_started, "gRPC calls started")                                              \
+	X(calls_finished, "gRPC calls that the server completed")                                  \
+	X(calls_cancelled, "gRPC calls cancelled by the client or lost with their connection") \
+	X(calls_refused_method, "gRPC calls refused because the method is not implemented")                   \
+	X(calls_refused_header, "Calls refused because their headers are not valid for gRPC")              \
+	X(calls_refused_framing, "gRPC calls refused because of invalid message framing")                  \
+	X(calls_refused_size, "gRPC calls refused because a message exceeds the size limit")           \
+	X(calls_refused_memory, "gRPC calls refused because no memory was available")                    \
+	X(calls_deadline, "gRPC calls whose deadline passed")                                  \
+	X(http_requests, "HTTP requests other than gRPC calls")                                           \
 	X(http_refused_origin, "HTTP requests refused because the option cors does not list their Origin") \
 	X(http_refused_host, "HTTP requests refused because the option host_whitelist does not list their Host") \
-	X(messages_in, "messages of clients")                                             \
-	X(messages_out, "messages to clients")                                            \
-	X(bytes_in, "bytes read from clients")                                            \
-	X(bytes_out, "bytes written to clients")                                          \
-	X(socket_writes, "calls that wrote to a socket")
+	X(messages_in, "gRPC messages received from clients")                                             \
+	X(messages_out, "gRPC messages sent to clients")                                            \
+	X(bytes_in, "Bytes read from client connections")                                            \
+	X(bytes_out, "Bytes written to client connections")                                          \
+	X(socket_writes, "Write system calls on client connections")
 /** What there is now. */
 #define RP_GRPC_SERVER_GAUGES(X)                                                          \
-	X(conns_open, "connections open")                                                 \
-	X(calls_open, "calls open")                                                       \
+	X(conns_open, "Open client connections")                                                 \
+	X(calls_open, "gRPC calls in progress")                                                       \
 	X(client_memory_bytes, "Memory that clients hold, which counts against limits.client_memory_bytes") \
-	X(in_bytes_held, "bytes of messages that are not whole yet")                      \
-	X(out_bytes_held, "bytes that wait for their client")
+	X(in_bytes_held, "Bytes buffered for request messages that are not yet complete")                      \
+	X(out_bytes_held, "Bytes of responses buffered until their client reads them")
 #define RP_GRPC_SERVER_STATS(X)    \
 	RP_GRPC_SERVER_COUNTERS(X) \
 	RP_GRPC_SERVER_GAUGES(X)

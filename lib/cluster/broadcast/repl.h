@@ -120,39 +120,49 @@ struct rp_repl_config {
 	void *ctx;
 };
 
-#define RP_REPL_COUNTERS(X)                                                                                         \
-	X(writes, "commits of this node that were broadcast")                                                       \
-	X(writes_confirmed, "client writes answered by the majority")                                               \
-	X(writes_unconfirmed,                                                                                       \
-		"client writes that no majority of peers confirmed in time, or that no peer was online to confirm") \
-	X(writes_not_waited, "client writes answered at once: waiting_max reached")                                 \
-	X(refused_not_ready, "client writes refused before the first sync")                                         \
-	X(applies_sent, "Apply calls sent")                                                                         \
-	X(applies_received, "Apply calls received")                                                                 \
-	X(syncs_sent, "Sync calls sent")                                                                            \
-	X(syncs_received, "Sync calls received")                                                                    \
-	X(sync_runs, "anti-entropy runs completed as initiator")                                                    \
-	X(sync_runs_failed, "anti-entropy runs given up")                                                           \
-	X(ranges_equal, "key ranges whose digests were equal")                                                      \
-	X(ranges_differ, "key ranges that were compared key by key")                                                \
-	X(records_taken, "records of peers applied")                                                                \
-	X(records_stale, "records of peers that changed nothing")                                                   \
-	X(records_skew, "records of peers refused: stamp too far ahead")                                            \
-	X(records_rewound, "records that got a new stamp after the wall clock was corrected")                       \
-	X(records_invalid, "records of peers refused: a key that is never stored, or no stamp")                     \
-	X(records_policy, "records of peers refused: the key is not theirs to send")                                \
-	X(host_answered, "stale consumer records that named this node and that this node ended")                    \
-	X(host_restored, "consumer records of this node written again over an earlier life's")                      \
-	X(bad_messages, "malformed Apply or Sync messages")                                                         \
-	X(wrong_cluster, "peers refused: another cluster")                                                          \
-	X(unknown_results, "results of calls that are no longer open")                                              \
-	X(peer_timeouts, "peers that fell to SPARE: a call was not answered")                                       \
-	X(peer_overflows, "peers that fell to SPARE: their queue was full")                                         \
-	X(peer_losses, "peers that fell to SPARE: connection lost or call failed")                                  \
-	X(dials, "dials started")                                                                                   \
-	X(pulls, "rejoins by pulling after a long absence")                                                         \
-	X(pull_dropped, "keys dropped here by such a rejoin")                                                       \
-	X(tombstones_dropped, "tombstones forgotten")
+#define RP_REPL_COUNTERS(X)                                                                                                      \
+	X(writes, "Commits of this node that were broadcast to peers")                                                           \
+	X(writes_confirmed, "Client writes that a majority of the nodes confirmed")                                              \
+	X(writes_unconfirmed,                                                                                                    \
+		"Client writes that no majority confirmed in time, or that no peer was online to confirm")                       \
+	X(writes_not_waited,                                                                                                     \
+		"Client writes answered without waiting for peers because too many writes were already waiting")                 \
+	X(refused_not_ready,                                                                                                     \
+		"Client writes refused because the node had not finished its first sync")                                        \
+	X(applies_sent, "Replication Apply calls sent to peers")                                                                 \
+	X(applies_received, "Replication Apply calls received from peers")                                                       \
+	X(syncs_sent, "Replication Sync calls sent to peers")                                                                    \
+	X(syncs_received, "Replication Sync calls received from peers")                                                          \
+	X(sync_runs, "Anti-entropy rounds that this node started and completed")                                                 \
+	X(sync_runs_failed, "Anti-entropy rounds that were abandoned")                                                           \
+	X(ranges_equal, "Key ranges whose digests matched during anti-entropy")                                                  \
+	X(ranges_differ, "Key ranges compared key by key because their digests differed")                                        \
+	X(records_taken, "Records from peers applied to the key-value store")                                                    \
+	X(records_stale,                                                                                                         \
+		"Records from peers ignored because the local version is at least as new")                                       \
+	X(records_skew,                                                                                                          \
+		"Records from peers refused because their timestamp is too far in the future")                                   \
+	X(records_rewound, "Records that got a new timestamp after the wall clock was corrected")                                \
+	X(records_invalid,                                                                                                       \
+		"Records from peers refused because they have no timestamp or their key is never stored")                        \
+	X(records_policy,                                                                                                        \
+		"Records from peers refused because the replication policy does not let that peer send the key")                 \
+	X(host_answered, "Stale consumer records that named this node and that this node removed")                               \
+	X(host_restored,                                                                                                         \
+		"Consumer records of this node written again to override those of an earlier incarnation")                       \
+	X(bad_messages, "Malformed Apply or Sync messages received")                                                             \
+	X(wrong_cluster, "Peers refused because they belong to another cluster")                                                 \
+	X(unknown_results, "Responses to replication calls that were no longer pending")                                         \
+	X(peer_timeouts, "Times a peer was marked down because a replication call timed out")                                    \
+	X(peer_overflows, "Times a peer was marked down because its replication queue was full")                                 \
+	X(peer_losses,                                                                                                           \
+		"Times a peer was marked down because its connection was lost or a call failed")                                 \
+	X(dials, "Connection attempts to peers for replication")                                                                 \
+	X(pulls,                                                                                                                 \
+		"Times this node rejoined by copying its peers' keys because it was absent for longer than tombstones are kept") \
+	X(pull_dropped,                                                                                                          \
+		"Local keys dropped by a full resync because the peers no longer have them")                                     \
+	X(tombstones_dropped, "Tombstones removed by garbage collection")
 
 struct rp_repl_stats {
 #define X(name, text) uint64_t name;

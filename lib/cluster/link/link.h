@@ -93,28 +93,32 @@ enum rp_link_refusal {
 };
 
 /** Plain counters of one object; `refused`, `refused_out` and `downs` are apart, one a reason. */
-#define RP_LINK_COUNTERS(X)                                                                     \
-	X(dials, "links dialed")                                                                \
-	X(dials_failed, "of these, those that found no connection")                             \
-	X(redials, "bundles begun again after one that did not come up or went down")           \
-	X(accepts, "connections accepted on links.listen")                                      \
-	X(handshakes_done, "links that stood, dialed and accepted")                             \
-	X(ups, "bundles that came up")                                                          \
-	X(time_to_up_ns, "from the first dial to the bundle's being up, summed, where we dial") \
-	X(secret_previous, "peers that proved links.previous_secret_file")                      \
-	X(frames_sent, "frames given to connections")                                           \
-	X(frames_received, "frames received whole")                                             \
-	X(bytes_sent, "bytes given to connections")                                             \
-	X(bytes_received, "bytes received")                                                     \
-	X(sends_batched, "chains given to connections: frames of one turn are one")             \
-	X(queue_full, "frames refused for now: links.peer_queue_frames wait for the link")      \
-	X(stale_frames, "frames refused: made for an earlier bundle, or none is up")            \
-	X(frames_dropped, "frames freed that waited when their bundle went down")               \
-	X(pings_sent, "heartbeats sent")                                                        \
-	X(pongs_received, "answers to them")                                                    \
-	X(pings_received, "heartbeats of peers")                                                \
-	X(no_buffers, "times that no buffer was free")                                          \
-	X(incomplete, "bundles given up before all of their links stood")
+#define RP_LINK_COUNTERS(X)                                                                                 \
+	X(dials, "Link connections that this node dialed")                                                  \
+	X(dials_failed, "Link dials that did not establish a connection")                                   \
+	X(redials, "Bundles dialed again after a bundle failed to come up or went down")                    \
+	X(accepts, "Connections accepted on links.listen")                                                  \
+	X(handshakes_done, "Link handshakes completed, inbound and outbound")                               \
+	X(ups, "Times a bundle came up")                                                                    \
+	X(time_to_up_ns, "from the first dial to the bundle's being up, summed, where we dial")             \
+	X(secret_previous,                                                                                  \
+		"Handshakes in which the peer authenticated with links.previous_secret_file")               \
+	X(frames_sent, "Frames written to link connections")                                                \
+	X(frames_received, "Complete frames read from link connections")                                    \
+	X(bytes_sent, "Bytes written to link connections")                                                  \
+	X(bytes_received, "Bytes read from link connections")                                               \
+	X(sends_batched,                                                                                    \
+		"Writes to link connections; each write carries the frames of one loop iteration")          \
+	X(queue_full,                                                                                       \
+		"Frames deferred because links.peer_queue_frames frames were already waiting for the link") \
+	X(stale_frames,                                                                                     \
+		"Frames refused because they belong to an earlier bundle or no bundle is up")               \
+	X(frames_dropped, "Queued frames dropped because their bundle went down")                           \
+	X(pings_sent, "Heartbeats sent on links")                                                           \
+	X(pongs_received, "Responses to heartbeats received on links")                                      \
+	X(pings_received, "Heartbeats received on links")                                                   \
+	X(no_buffers, "Times a link could not allocate a buffer")                                           \
+	X(incomplete, "Bundles abandoned before all of their links were up")
 
 struct rp_link_counters {
 #define X(name, help) uint64_t name;

@@ -90,33 +90,33 @@ enum rp_deliver_violation {
 
 /* clang-format off */
 #define RP_DELIVER_COUNTERS(X)                                                                   \
-	X(streams_opened, "streams opened here")                                                 \
-	X(streams_accepted, "streams opened by peers")                                           \
-	X(streams_reset, "streams given up as receiver: a held message kept others from coming") \
-	X(idle_closes, "streams closed since nothing went over them")                            \
-	X(credit_returns, "times that unused credit went back")                                  \
-	X(forwards_streamed, "FORWARDs sent on a stream, repeats included")                      \
-	X(deliveries_streamed, "DELIVERs sent on a stream, repeats included")                    \
-	X(forwards_unary, "FORWARDs answered by unary")                                          \
-	X(deliveries_unary, "DELIVERs answered by unary")                                        \
-	X(controls_framed, "other messages sent in frames")                                      \
-	X(controls_unary, "other messages answered by unary")                                    \
-	X(unary_failures, "unary calls that failed")                                             \
-	X(repeats, "messages sent again after a loss")                                           \
-	X(lost, "messages handed back, since they cannot be sent now")                           \
-	X(took, "FORWARDs and DELIVERs that the peer took")                                      \
-	X(received, "FORWARDs and DELIVERs taken here")                                          \
-	X(received_unary, "messages that came by unary")                                         \
-	X(received_control, "other messages that came")                                          \
-	X(held, "times that a message was left with its stream: the queue had no room")          \
-	X(chunks_moved, "chunks copied out of receive buffers to wait for the rest")             \
-	X(frames_out, "frames given to links")                                                   \
-	X(frames_in, "frames that came by links")                                                \
-	X(frames_stale, "frames dropped: from a peer whose link is down here")                   \
-	X(frames_unsent, "frames dropped: their bundle was gone already")                        \
-	X(queue_full, "messages refused for now: what waits for the peer is at its most")        \
-	X(partial_dropped, "incomplete messages freed when their stream ended")                  \
-	X(no_buffers, "times that no buffer was free")
+	X(streams_opened, "Streams that this node opened")                                                 \
+	X(streams_accepted, "Streams that peers opened to this node")                                           \
+	X(streams_reset, "Inbound streams reset because a message that its queue could not take was blocking other messages") \
+	X(idle_closes, "Streams closed because they were idle")                            \
+	X(credit_returns, "Times a stream returned unused credit")                                  \
+	X(forwards_streamed, "FORWARD messages sent on a stream, including retransmissions")                      \
+	X(deliveries_streamed, "DELIVER messages sent on a stream, including retransmissions")                    \
+	X(forwards_unary, "FORWARD messages sent and answered over the gRPC fallback")                                          \
+	X(deliveries_unary, "DELIVER messages sent and answered over the gRPC fallback")                                        \
+	X(controls_framed, "Control messages, such as acks, sent over a link")                                      \
+	X(controls_unary, "Control messages, such as acks, sent and answered over the gRPC fallback")                                    \
+	X(unary_failures, "Calls of the gRPC fallback that failed")                                             \
+	X(repeats, "Messages sent again after a stream or link failed")                                           \
+	X(lost, "Messages returned to their queue because the peer was unreachable")                           \
+	X(took, "FORWARD and DELIVER messages that the peer confirmed with a hop ack")                                      \
+	X(received, "FORWARD and DELIVER messages that this node accepted from peers")                                          \
+	X(received_unary, "Messages received over the gRPC fallback")                                         \
+	X(received_control, "Control messages, such as acks, received from peers")                                          \
+	X(held, "Times a received message had to wait because its queue had no space")          \
+	X(chunks_moved, "Parts of large messages copied out of receive buffers while the remainder was awaited")             \
+	X(frames_out, "Stream frames passed to links")                                                   \
+	X(frames_in, "Stream frames received from links")                                                \
+	X(frames_stale, "Received frames dropped because the link to their sender is down")                   \
+	X(frames_unsent, "Outgoing frames dropped because their bundle had gone down")                        \
+	X(queue_full, "Messages deferred because the send queue for the peer was full")        \
+	X(partial_dropped, "Partly received messages dropped because their stream closed")                  \
+	X(no_buffers, "Times a stream could not allocate a buffer")
 /* clang-format on */
 
 struct rp_deliver_counters {

@@ -5,29 +5,37 @@
 
 #include <stdint.h>
 
-#define RP_STORE_COUNTERS(X)                                                              \
-	X(gets, "get: messages asked for by their id")                                    \
-	X(runs, "run: messages pushed to a program's queue")                              \
-	X(forwards, "forward: messages put into the backlog")                             \
-	X(replies, "reply: answers pushed to where they are waited for")                  \
-	X(locals, "local: messages of programs of this host")                             \
-	X(queued_forwards, "queued: messages to be forwarded")                            \
-	X(queued_replies, "queued: answers")                                              \
-	X(commands_dropped, "oldest messages of a program's queue that had to make room") \
-	X(forwards_expired_dropped, "messages whose time was over when their turn came")  \
-	X(senders_told, "senders that were told of it")                                   \
-	X(refused_expired, "calls refused: the message's time was over")                  \
-	X(refused_invalid, "calls refused: no id, or no queue to push to")                \
-	X(malformed_dropped, "entries of the queues that were no message")                \
-	X(cache_hits, "forwarded messages found in the cache")                            \
-	X(cache_misses, "forwarded messages asked of the backlog")                        \
-	X(failed, "calls that failed: not reached, no answer in time, full, or refused")  \
-	X(connects, "connections to Redis made")                                          \
-	X(disconnects, "connections to Redis lost or given up")                           \
-	X(taken, "entries taken from queues")                                             \
-	X(taken_again, "entries that an earlier connection or life had taken")            \
-	X(returned, "entries put back to the head of their queue")                        \
-	X(settled, "entries that were done with")
+#define RP_STORE_COUNTERS(X)                                                                                              \
+	X(gets, "Lookups of a message by its id in the Redis backend")                                                    \
+	X(runs, "Messages pushed to the queue of a program in the Redis backend")                                         \
+	X(forwards, "Messages stored in the Redis backend's backlog to be forwarded")                                     \
+	X(replies, "Replies pushed to their return queue in the Redis backend")                                           \
+	X(locals, "Messages from programs on this host taken from the Redis backend")                                     \
+	X(queued_forwards, "Messages taken from the Redis backend to be forwarded")                                       \
+	X(queued_replies, "Replies taken from the Redis backend")                                                         \
+	X(commands_dropped,                                                                                               \
+		"Oldest messages dropped from a program's queue to make space for new ones")                              \
+	X(forwards_expired_dropped,                                                                                       \
+		"Messages dropped because they expired before they could be forwarded")                                   \
+	X(senders_told,                                                                                                   \
+		"Senders notified that their message expired before it could be forwarded")                               \
+	X(refused_expired, "Calls to the Redis backend refused because the message had expired")                          \
+	X(refused_invalid,                                                                                                \
+		"Calls to the Redis backend refused because the message has no id or no destination queue")               \
+	X(malformed_dropped,                                                                                              \
+		"Entries of the Redis backend's queues dropped because they are not valid messages")                      \
+	X(cache_hits, "Lookups of forwarded messages served from the local cache")                                        \
+	X(cache_misses,                                                                                                   \
+		"Lookups of forwarded messages that had to read the Redis backend's backlog")                             \
+	X(failed,                                                                                                         \
+		"Calls to the Redis backend that failed because it was unreachable, timed out, was full or refused them") \
+	X(connects, "Connections established to Redis")                                                                   \
+	X(disconnects, "Connections to Redis that were lost or abandoned")                                                \
+	X(taken, "Entries fetched from the Redis backend's queues")                                                       \
+	X(taken_again,                                                                                                    \
+		"Unacknowledged entries recovered from an earlier connection or incarnation of this node")                \
+	X(returned, "Entries returned to the head of their queue in the Redis backend")                                   \
+	X(settled, "Entries acknowledged and removed from the Redis backend")
 
 struct rp_redis_counters {
 #define X(name, help) uint64_t name;

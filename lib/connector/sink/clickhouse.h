@@ -18,19 +18,21 @@
 
 struct rp_clickhouse;
 
-#define RP_CLICKHOUSE_COUNTERS(X)                                                          \
-	X(rows, "messages that are in their table")                                        \
-	X(bytes, "bytes of them")                                                          \
-	X(inserts, "inserts that were done")                                               \
-	X(inserts_failed, "inserts that failed as a whole and are tried again")            \
-	X(inserts_refused, "inserts that were refused because of a row")                   \
-	X(rows_refused, "messages that their table refuses: to the dead letters, or kept") \
-	X(rows_empty_dropped, "messages without a row in them")                            \
-	X(batches_halved, "batches that were cut in two to find a row")                    \
-	X(acks_failed, "acknowledges of written rows that were said again")                \
-	X(acks_late, "written rows that were not this node's any more: written twice")     \
-	X(withdrawn, "messages taken back before they were written")                       \
-	X(probes, "times the server was asked what it knows")
+#define RP_CLICKHOUSE_COUNTERS(X)                                                                                      \
+	X(rows, "Messages written to ClickHouse")                                                                      \
+	X(bytes, "Bytes of the messages written to ClickHouse")                                                        \
+	X(inserts, "ClickHouse inserts that succeeded")                                                                \
+	X(inserts_failed, "ClickHouse inserts that failed as a whole and will be retried")                             \
+	X(inserts_refused, "ClickHouse inserts refused because of an invalid row")                                     \
+	X(rows_refused,                                                                                                \
+		"Messages that ClickHouse refused; they are dead-lettered or stay in their queue")                     \
+	X(rows_empty_dropped, "Messages for ClickHouse dropped because they contain no row")                           \
+	X(batches_halved, "Batches split in two to find the row that ClickHouse refused")                              \
+	X(acks_failed, "Acks of messages written to ClickHouse that failed and were retried")                          \
+	X(acks_late,                                                                                                   \
+		"Messages written to ClickHouse that had meanwhile returned to their queue, and so are written twice") \
+	X(withdrawn, "Messages withdrawn from the ClickHouse sink before they were written")                           \
+	X(probes, "Queries that checked which features the ClickHouse server supports")
 
 struct rp_clickhouse_counters {
 #define X(name, help) uint64_t name;

@@ -20,22 +20,27 @@
 
 struct rp_postgres;
 
-#define RP_POSTGRES_COUNTERS(X)                                               \
-	X(values, "values that were committed")                               \
-	X(rows, "rows that they changed")                                     \
-	X(values_empty, "values without an object in them: nothing to do")    \
-	X(retries, "transactions that failed and are tried again")            \
-	X(refused, "values that can never go in")                             \
-	X(letters, "refused values that the dead-letter queue took")          \
-	X(letters_failed, "times it did not take one: tried again")           \
-	X(kept, "refused values that their queue, or the store, keeps")       \
-	X(prefix_puts, "puts below a prefix")                                 \
-	X(prefix_deletes, "deletes below a prefix: not applied")              \
-	X(prefix_waits, "times that the values of a prefix had no room here") \
-	X(prefix_missed, "gaps: history was compacted before it was applied") \
-	X(connects, "connections made")                                       \
-	X(connects_failed, "connections that failed or were lost")            \
-	X(acks_late, "committed values that were not this node's any more: applied again")
+#define RP_POSTGRES_COUNTERS(X)                                                                                   \
+	X(values, "Values committed to PostgreSQL")                                                               \
+	X(rows, "PostgreSQL rows changed by committed values")                                                    \
+	X(values_empty, "Values for PostgreSQL skipped because they contain no object")                           \
+	X(retries, "PostgreSQL transactions that failed and will be retried")                                     \
+	X(refused, "Values that can never be written to PostgreSQL")                                              \
+	X(letters, "Values refused by the PostgreSQL sink and moved to a dead-letter queue")                      \
+	X(letters_failed,                                                                                         \
+		"Attempts of the PostgreSQL sink to enqueue a dead letter that failed and will be retried")       \
+	X(kept, "Values refused by the PostgreSQL sink that remain in their queue or in the key-value store")     \
+	X(prefix_puts, "Puts under a key prefix that the PostgreSQL sink watches")                                \
+	X(prefix_deletes,                                                                                         \
+		"Deletes under a key prefix that the PostgreSQL sink watches; deletes are not applied")           \
+	X(prefix_waits,                                                                                           \
+		"Times the PostgreSQL sink applied backpressure to the watch of a key prefix")                    \
+	X(prefix_missed,                                                                                          \
+		"Gaps in the watch of a key prefix: history was compacted before the PostgreSQL sink applied it") \
+	X(connects, "Connections established to PostgreSQL")                                                      \
+	X(connects_failed, "Connections to PostgreSQL that failed or were lost")                                  \
+	X(acks_late,                                                                                              \
+		"Values committed to PostgreSQL that had meanwhile returned to their queue, and so are applied twice")
 
 struct rp_postgres_counters {
 #define X(name, help) uint64_t name;

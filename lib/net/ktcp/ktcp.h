@@ -23,18 +23,19 @@
 struct rte_mempool;
 struct rp_ktcp;
 
-#define RP_KTCP_COUNTERS(X)                                                   \
-	X(dials, "connections dialed")                                        \
-	X(accepts, "connections accepted")                                    \
-	X(accepts_refused, "connections that came and were closed at once")   \
-	X(closes, "sockets closed")                                           \
-	X(bytes_in, "bytes read")                                             \
-	X(bytes_out, "bytes written")                                         \
-	X(reads, "calls that read")                                           \
-	X(writes, "calls that wrote")                                         \
-	X(sends_refused, "chains refused for now: too much is to be written") \
-	X(no_buffers, "times that no buffer was free for what is to be read") \
-	X(no_connections, "connections that found all places taken")
+#define RP_KTCP_COUNTERS(X)                                                                \
+	X(dials, "Kernel TCP connections dialed for links")                                \
+	X(accepts, "Kernel TCP connections accepted for links")                            \
+	X(accepts_refused, "Inbound kernel TCP connections that were closed immediately")  \
+	X(closes, "Kernel TCP sockets of links closed")                                    \
+	X(bytes_in, "Bytes read from the kernel sockets of links")                         \
+	X(bytes_out, "Bytes written to the kernel sockets of links")                       \
+	X(reads, "Read system calls on the kernel sockets of links")                       \
+	X(writes, "Write system calls on the kernel sockets of links")                     \
+	X(sends_refused,                                                                   \
+		"Sends deferred because too much data was already waiting for the socket") \
+	X(no_buffers, "Times no buffer was free for data to be read from a socket")        \
+	X(no_connections, "Connections that failed because the connection table was full")
 
 struct rp_ktcp_counters {
 #define X(name, help) uint64_t name;

@@ -5,38 +5,42 @@
 
 #include <stdint.h>
 
-#define RP_CONTROL_COUNTERS(X)                                                             \
-	X(queue_puts, "puts given to a shard")                                             \
-	X(queue_acks, "acknowledges given to a shard")                                     \
-	X(queue_gets, "gets given to a shard")                                             \
-	X(queue_rejects, "rejects given to a shard")                                       \
-	X(queue_cancels, "cancels given to a shard")                                       \
-	X(requests, "process requests taken")                                              \
-	X(requests_refused, "process requests refused")                                    \
-	X(request_ends, "ends of process requests put into their reply queue")             \
-	X(outputs, "outputs of workers of this node taken")                                \
-	X(outputs_refused, "outputs of workers of this node refused")                      \
-	X(outputs_waited, "times an output waited, since its requester did not read")      \
-	X(outputs_replayed, "outputs shown again to a requester that came back")           \
-	X(replays_refused, "requesters that came back for outputs that are kept no more")  \
-	X(queue_waits, "queue operations that found no token or buffer")                   \
-	X(deliveries, "deliveries handed to a consumer")                                   \
-	X(deliveries_held, "deliveries that waited for a consumer's room")                 \
-	X(deliveries_late, "deliveries whose consumer had gone")                           \
-	X(dead_letters, "dead letters put into their queue")                               \
-	X(dead_letters_refused, "dead letters that their queue did not take: tried again") \
-	X(withdrawals, "deliveries taken back from a consumer")                            \
-	X(consumers_opened, "consumer watches")                                            \
-	X(records_published, "registry records told to a shard")                           \
-	X(claims_written, "dispatcher records written for a shard")                        \
-	X(unary_out, "DeliverOne calls made")                                              \
-	X(unary_failed, "DeliverOne calls that failed")                                    \
-	X(unary_in, "DeliverOne calls taken")                                              \
-	X(unary_malformed, "DeliverOne calls refused: not a frame")                        \
-	X(leases_expired, "leases whose time was over")                                    \
-	X(leases_adopted, "leases taken over from a dead node")                            \
-	X(leases_stuck, "leases that could not be revoked, tried again")                   \
-	X(no_buffers, "times the pool was empty")
+#define RP_CONTROL_COUNTERS(X)                                                                       \
+	X(queue_puts, "Puts that the control thread passed to a shard")                              \
+	X(queue_acks, "Acks that the control thread passed to a shard")                              \
+	X(queue_gets, "Reads of a queue message that the control thread passed to a shard")          \
+	X(queue_rejects, "Rejects that the control thread passed to a shard")                        \
+	X(queue_cancels, "Job cancellations that the control thread passed to a shard")              \
+	X(requests, "Jobs accepted from clients of this node")                                       \
+	X(requests_refused, "Jobs from clients of this node that were refused")                      \
+	X(request_ends, "Job outcomes put into their reply queue")                                   \
+	X(outputs, "Response chunks accepted from workers on this node")                             \
+	X(outputs_refused, "Response chunks from workers on this node that were refused")            \
+	X(outputs_waited, "Times a response chunk was delayed by backpressure from the requester")   \
+	X(outputs_replayed, "Response chunks delivered again to a requester that reconnected")       \
+	X(replays_refused,                                                                           \
+		"Requesters that reconnected for response chunks that are no longer retained")       \
+	X(queue_waits, "Queue operations delayed because no ring token or buffer was free")          \
+	X(deliveries, "Deliveries that the control thread passed to a consumer")                     \
+	X(deliveries_held, "Deliveries delayed by backpressure from the consumer's connection")      \
+	X(deliveries_late, "Deliveries that arrived after their consumer had disconnected")          \
+	X(dead_letters, "Dead letters that the control thread put into a dead-letter queue")         \
+	X(dead_letters_refused,                                                                      \
+		"Dead letters that the dead-letter queue refused; they will be retried")             \
+	X(withdrawals, "Deliveries that the control thread withdrew from a consumer")                \
+	X(consumers_opened, "Consumer watches opened on this node")                                  \
+	X(records_published,                                                                         \
+		"Dispatcher and consumer records that the control thread passed to a shard")         \
+	X(claims_written, "Dispatcher records written because a shard claimed a queue")              \
+	X(unary_out, "Calls of the gRPC fallback (DeliverOne) sent to peers")                        \
+	X(unary_failed, "Calls of the gRPC fallback (DeliverOne) to peers that failed")              \
+	X(unary_in, "Calls of the gRPC fallback (DeliverOne) received from peers")                   \
+	X(unary_malformed,                                                                           \
+		"Calls of the gRPC fallback (DeliverOne) refused because they carry no valid frame") \
+	X(leases_expired, "Leases that expired on this node")                                        \
+	X(leases_adopted, "Leases that this node took over from an unreachable node")                \
+	X(leases_stuck, "Attempts to revoke an expired lease that failed and will be retried")       \
+	X(no_buffers, "Times the control thread could not allocate a message buffer")
 
 struct rp_broker_counters {
 #define X(name, help) uint64_t name;

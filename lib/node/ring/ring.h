@@ -65,14 +65,14 @@ struct rp_ring_endpoint;
 #define RP_RING_ENDPOINTS_MAX (RP_SHARDS_MAX + 1)
 
 /** Counters of an end; any thread may read them, relaxed. */
-#define RP_RING_COUNTERS(X)                                                            \
-	X(sent, "messages put into a ring")                                            \
-	X(received, "messages taken out of a ring")                                    \
-	X(no_token, "sends refused for want of a token; the caller holds the message") \
-	X(backlogged, "messages that waited in the backlog of the sender")             \
-	X(backlog_full, "messages to a shard refused, ring and backlog being full")    \
-	X(rings, "wake-ups written to the eventfd of another end")                     \
-	X(sleeps, "times that this end slept")
+#define RP_RING_COUNTERS(X)                                                                       \
+	X(sent, "Messages that the thread put into rings")                                        \
+	X(received, "Messages that the thread took from rings")                                   \
+	X(no_token, "Sends deferred because the thread had no flow-control token for the ring")   \
+	X(backlogged, "Messages that waited in the sender's backlog because the ring was full")   \
+	X(backlog_full, "Messages to a shard refused because the ring and its backlog were full") \
+	X(rings, "Times the thread woke another thread through its eventfd")                      \
+	X(sleeps, "Times the thread slept while it waited for ring messages")
 
 struct rp_ring_stats {
 #define X(name, text) uint64_t name;

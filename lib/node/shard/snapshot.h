@@ -17,18 +17,26 @@ struct rp_engine;
 
 #define RP_ENGINE_PORTS_MAX 16
 
-#define RP_ENGINE_COUNTERS(X)                                                                   \
-	X(frames_rerouted, "frames that crossed to another shard")                              \
-	X(frames_misrouted, "frames for a shard that does not exist; their bundle was closed")  \
-	X(frames_overrun, "frames lost to a full ring between shards; their bundle was closed") \
-	X(frames_broken, "frames dropped: of a bundle that was closed before they were read")   \
-	X(packets_handed, "segments and ICMP errors passed to the shard of their flow")         \
-	X(packets_dropped, "of these, those that found the ring to it full")                    \
-	X(packets_out, "frames sent by the queue of another shard")                             \
-	X(packets_out_dropped, "of these, those that came while that queue was full")           \
-	X(neighbours_untold, "neighbours learned that found the ring to another shard full")    \
-	X(posts_lost, "messages to control that found ring and backlog full")                   \
-	X(answers_unary, "frames answered for DeliverOne")
+#define RP_ENGINE_COUNTERS(X)                                                                       \
+	X(frames_rerouted, "Link frames passed to another shard")                                   \
+	X(frames_misrouted,                                                                         \
+		"Link frames addressed to a shard that does not exist; their bundle was closed")    \
+	X(frames_overrun,                                                                           \
+		"Link frames lost because a ring between shards was full; their bundle was closed") \
+	X(frames_broken,                                                                            \
+		"Link frames dropped because their bundle was closed before they were processed")   \
+	X(packets_handed,                                                                           \
+		"TCP segments and ICMP errors redirected to the shard that owns their connection")  \
+	X(packets_dropped,                                                                          \
+		"Redirected packets dropped because the ring to the other shard was full")          \
+	X(packets_out, "Ethernet frames sent through the transmit queue of another shard")          \
+	X(packets_out_dropped,                                                                      \
+		"Ethernet frames from another shard dropped because the transmit queue was full")   \
+	X(neighbours_untold,                                                                        \
+		"Neighbour table updates not passed to another shard because the ring was full")    \
+	X(posts_lost,                                                                               \
+		"Messages to the control thread lost because the ring and its backlog were full")   \
+	X(answers_unary, "Frames received over the gRPC fallback to which the shard responded")
 
 struct rp_engine_counters {
 #define X(name, help) uint64_t name;
