@@ -33,7 +33,7 @@ void asked_begin(struct rp_queues *qs, struct message *m, uint64_t node, uint64_
 		return;
 	m->asked = true;
 	m->target = node;
-	COUNT(qs, m->q, hosts_asked);
+	COUNT(qs, m->q, reconnect_queries);
 	asked_send(qs, m, m->target, now_ns);
 }
 

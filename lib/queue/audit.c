@@ -267,7 +267,7 @@ static const char *audit_queue(const struct rp_queues *qs, const struct queue *q
 		a->producers++;
 	depth += in_flight;
 	HOLDS(depth == q->depth && in_flight == q->in_flight && bytes == q->bytes);
-	HOLDS(k.indexed == counters_gone(&k) + q->depth);
+	HOLDS(k.enqueued == counters_gone(&k) + q->depth);
 	HOLDS(!q->own || q->dispatcher == qs->config.node);
 	HOLDS(q->own || !lanes_any(q));
 	a->bytes += bytes;

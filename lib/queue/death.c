@@ -193,7 +193,7 @@ void rp_queue_dead_lettered(
 		message_gone(qs, m, now_ns);
 		return;
 	}
-	COUNT(qs, m->q, dead_letter_waits);
+	COUNT(qs, m->q, dead_letter_retries);
 	if (m->death == RP_QUEUE_DEATH_REPLAYED)
 		q->more->clear_refusal = status;
 	if (m->q->own && m->death == RP_QUEUE_DEATH_REPLAYED) {

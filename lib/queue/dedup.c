@@ -58,7 +58,7 @@ static void seen_add(struct rp_queues *qs, struct queue *q, struct rp_span tail,
 	if (!t || !t->tail) {
 		if (t)
 			slab_put(&qs->seen_slab, t);
-		COUNT(qs, q, dedup_forgotten);
+		COUNT(qs, q, dedup_evictions);
 		return;
 	}
 	t->tail_length = (uint8_t)tail.length;

@@ -620,7 +620,7 @@ uint64_t dispatch_index(struct rp_queues *qs, struct message *m, uint64_t now_ns
 	idx = m->idx;
 	message_indexed(qs, m, now_ns);
 	trace_indexed(qs, m, now_ns);
-	COUNT(qs, q, indexed);
+	COUNT(qs, q, enqueued);
 	policy_begin(qs, m, now_ns);
 	dedup_add(qs, m, now_ns);
 	c = m->attempt == 0 ? dispatch_straight(qs, q, m) : NULL;
@@ -636,7 +636,7 @@ uint64_t dispatch_index(struct rp_queues *qs, struct message *m, uint64_t now_ns
 	if (!m)
 		return idx;
 	if (m->state == MESSAGE_WAITING)
-		COUNT(qs, q, held);
+		COUNT(qs, q, backlogged);
 	foreign_check(qs, m, now_ns);
 	return idx;
 }

@@ -263,7 +263,7 @@ static uint64_t forward_index_again(struct rp_queues *qs, struct message *m, uin
 	message_unhand(qs, m, true);
 	message_indexed(qs, m, now_ns);
 	trace_indexed(qs, m, now_ns);
-	COUNT(qs, m->q, indexed);
+	COUNT(qs, m->q, enqueued);
 	policy_begin(qs, m, now_ns);
 	foreign_check(qs, m, now_ns);
 	dispatch_return(qs, m, now_ns);
@@ -509,7 +509,7 @@ void forward_took(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 {
 	queue_touch(m->q, now_ns);
 	if (likely(!m->handed)) {
-		COUNT(qs, m->q, puts_remote);
+		COUNT(qs, m->q, puts_forwarded);
 		if (unlikely(m->payload))
 			witness_opened(qs, m, now_ns);
 	} else {
@@ -604,7 +604,7 @@ void forward_adopt(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	m->idx = m->binding->idx;
 	m->alloc_node = m->binding->alloc_node;
 	message_indexed(qs, m, now_ns);
-	COUNT(qs, q, indexed);
+	COUNT(qs, q, enqueued);
 	forward_hand_over(qs, m, now_ns);
 }
 

@@ -365,7 +365,7 @@ void dispatch_index_bound(
 	message_unhand(qs, m, true);
 	message_indexed(qs, m, now_ns);
 	trace_indexed(qs, m, now_ns);
-	COUNT(qs, q, indexed);
+	COUNT(qs, q, enqueued);
 	policy_begin(qs, m, now_ns);
 	dedup_add(qs, m, now_ns);
 	foreign_check(qs, m, now_ns);

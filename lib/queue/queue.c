@@ -289,7 +289,7 @@ void rp_queue_get_totals(const struct rp_queues *qs, struct rp_queue_totals *tot
 		.requests = qs->requests_slab.used,
 		.producers = qs->producers_slab.used,
 		.hosts = qs->hosts.used,
-		.held = (uint32_t)(qs->counters.indexed - counters_gone(&qs->counters)) +
+		.held = (uint32_t)(qs->counters.enqueued - counters_gone(&qs->counters)) +
 			qs->handing + qs->pending,
 		.handing = qs->handing,
 		.dispatched = qs->own_count,

@@ -107,18 +107,18 @@ struct rp_queue_policy {
 };
 
 /** Why a message ended without an acknowledge. */
-#define RP_QUEUE_DEATHS(X)                                                         \
-	X(EXPIRED, expired, "expired")	      /* ttl_ms is over */                 \
-	X(OVERFLOW, overflowed, "overflow")   /* a newer one took its place */     \
-	X(EXHAUSTED, exhausted, "deliveries") /* delivered deliveries_max times */ \
-	X(REJECTED, rejected, "rejected")     /* by every consumer */              \
-	/* of process requests: */                                                 \
-	X(COMPLETED, completed, "completed")                                       \
-	X(DEADLINE, deadlines, "deadline")                                         \
-	X(CANCELLED, cancels, "cancelled")                                         \
-	X(NO_CONSUMER, deserted, "no consumer") /* the last that could has left */ \
-	X(WORKER_LOST, workers_lost, "worker lost")                                \
-	X(TOO_LARGE, answers_too_large, "too large")                               \
+#define RP_QUEUE_DEATHS(X)                                                                    \
+	X(EXPIRED, expired, "expired")			 /* ttl_ms is over */                 \
+	X(OVERFLOW, overflowed, "overflow")		 /* a newer one took its place */     \
+	X(EXHAUSTED, deliveries_exhausted, "deliveries") /* delivered deliveries_max times */ \
+	X(REJECTED, rejected, "rejected")		 /* by every consumer */              \
+	/* of process requests: */                                                            \
+	X(COMPLETED, completed, "completed")                                                  \
+	X(DEADLINE, deadlines, "deadline")                                                    \
+	X(CANCELLED, cancels, "cancelled")                                                    \
+	X(NO_CONSUMER, deserted, "no consumer") /* the last that could has left */            \
+	X(WORKER_LOST, workers_lost, "worker lost")                                           \
+	X(TOO_LARGE, answers_too_large, "too large")                                          \
 	X(REPLAYED, replayed, "replayed") /* a dead letter that goes back to its queue */
 
 enum rp_queue_death {

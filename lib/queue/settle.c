@@ -155,7 +155,7 @@ static void message_accepted(struct rp_queues *qs, struct message *msg, uint64_t
 		trace_step(qs, msg, RP_QUEUE_STEP_WRITTEN, c, now_ns);
 		c->unaccepted--;
 		rp_list_unlink(&msg->timer);
-		COUNT(qs, msg->q, accepts);
+		COUNT(qs, msg->q, deliveries_written);
 		times_count(qs, msg->q, age_ns(msg->since_ns, msg->bound_ns),
 			age_ns(msg->bound_ns, now_ns));
 	}
@@ -496,7 +496,7 @@ struct settled settle_reject(struct rp_queues *qs, struct queue *q, const struct
 	if (!q->own && msg->kept && msg->process.kind == RP_PROCESS_PLAIN &&
 		forward_hand_over_as_is(qs, msg, now_ns))
 		return s;
-	COUNT(qs, q, returns);
+	COUNT(qs, q, deliveries_returned);
 	/* A host that has started again does not know what a worker has. */
 	if (c->pause == PAUSE_DOUBT)
 		job_release(qs, msg, false, now_ns);
@@ -737,7 +737,7 @@ void settle_refused(
 			consumer_pause(qs, c, PAUSE_STALL, now_ns);
 		break;
 	}
-	COUNT(qs, m->q, returns);
+	COUNT(qs, m->q, deliveries_returned);
 	dispatch_release(qs, m, now_ns);
 	consumer_update(qs, c);
 	consumer_tidy(qs, c, now_ns);
@@ -756,7 +756,7 @@ void settle_timeout(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	if (!m->timed_out) {
 		m->timed_out = true;
 		trace_step(qs, m, RP_QUEUE_STEP_LATE, c, now_ns);
-		COUNT(qs, m->q, accept_timeouts);
+		COUNT(qs, m->q, write_timeouts);
 	}
 	if (c->pause == PAUSE_NONE || c->pause == PAUSE_RETRY || c->pause == PAUSE_STALL) {
 		consumer_pause(qs, c, PAUSE_SUSPENDED, now_ns);

@@ -64,7 +64,7 @@ def act2(a, b):
     check("by unary", differ(na, sa, "deliver_deliveries_unary"), 0)
     assert a.etcdctl("del", first).stdout.strip() == "1"
     wait_until("nothing is held", 5, lambda: a.stats()["queue_messages"]
-               + b.stats()["queue_messages"] + b.stats()["queue_holds"] == 0)
+               + b.stats()["queue_messages"] + b.stats()["queue_local_unacked"] == 0)
 
 
 def play(cluster, over_port):

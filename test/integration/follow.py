@@ -238,10 +238,10 @@ COUNTERS = {
     "acknowledges refused": ("queue_acks_refused", "counters.acks_refused"),
     "depth": ("queue_messages queue_depth", "messages"),
     "bytes": ("queue_bytes", "bytes"),
-    "in flight": ("queue_in_flight queue_holds", "in_flight"),
-    "age of the oldest": ("queue_waiting_oldest_seconds queue_in_flight_oldest_seconds", "waiting_oldest_ns in_flight_oldest_ns"),
+    "in flight": ("queue_in_flight queue_local_unacked", "in_flight"),
+    "age of the oldest": ("queue_ready_oldest_seconds queue_in_flight_oldest_seconds", "waiting_oldest_ns in_flight_oldest_ns"),
     "time in queue": ("queue_wait_seconds_count", "wait_mean_ns wait_max_ns wait_times"),
-    "accept time": ("queue_accept_seconds_count", "accept_mean_ns accept_times"),
+    "accept time": ("queue_write_seconds_count", "accept_mean_ns accept_times"),
 }
 
 
@@ -255,7 +255,7 @@ def counters(b):
             value = one
             for part in path.split("."):
                 value = value[part]
-            assert isinstance(value, int) or sum(b["count"] for b in value) == one["counters"]["accepts"] > 0, (what, path)
+            assert isinstance(value, int) or sum(b["count"] for b in value) == one["counters"]["deliveries_written"] > 0, (what, path)
     listed = re.findall(r"^[XY]\((\w+), ", (SOURCE / "lib/queue/queue_counters.def").read_text(), re.M)
     assert set(one["counters"]) == set(listed) and len(listed) > 30, one["counters"]
     assert one["counters"]["acks"] == one["acks"] == 3 and one["counters"]["rejects"] == 1, one

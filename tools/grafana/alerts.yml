@@ -24,7 +24,7 @@ groups:
             - ringpost_queue_acks_total
             - ringpost_queue_completed_total
             - ringpost_queue_session_words_total
-            - ringpost_queue_puts_remote_total
+            - ringpost_queue_puts_forwarded_total
             - ringpost_queue_handed_over_total
             - ringpost_queue_forwards_moved_total
             - ringpost_queue_forwards_withdrawn_total
@@ -32,7 +32,7 @@ groups:
             - ringpost_queue_deduplicated_total
             - ringpost_queue_expired_total
             - ringpost_queue_overflowed_total
-            - ringpost_queue_exhausted_total
+            - ringpost_queue_deliveries_exhausted_total
             - ringpost_queue_rejected_total
             - ringpost_queue_replayed_total
             - ringpost_queue_purged_total
@@ -97,7 +97,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} accepts writes that its peers do not confirm"}
       - alert: RingpostQueueWaits
-        expr: max by (instance, queue) (ringpost_queue_waiting_oldest_seconds) > 300
+        expr: max by (instance, queue) (ringpost_queue_ready_oldest_seconds) > 300
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "a message of {{ $labels.queue }} waits for {{ $value | humanizeDuration }}"}

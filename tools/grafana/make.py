@@ -48,7 +48,7 @@ ROWS = [
         ('Acknowledged', 'ops', [(rate('ringpost_queue_acks_total'), '{{instance}}')]),
         ('Held', 'short', [(total('ringpost_queue_messages'), '{{instance}}')]),
         ('Oldest waiting, by queue', 's',
-         [(f'topk(10, max by (instance, queue) (ringpost_queue_waiting_oldest_seconds{{{I}}}))', '{{instance}} {{queue}}')]),
+         [(f'topk(10, max by (instance, queue) (ringpost_queue_ready_oldest_seconds{{{I}}}))', '{{instance}} {{queue}}')]),
         ('From put to consumer', 's', [(quantile(0.5, 'ringpost_queue_wait_seconds'), '{{instance}} p50'),
                                        (quantile(0.99, 'ringpost_queue_wait_seconds'), '{{instance}} p99')]),
         ('Not delivered, by reason', 'ops',

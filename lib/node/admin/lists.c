@@ -36,7 +36,7 @@ static void queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *ro
 	x->consumers_remote = q->consumers_remote;
 	x->waiting_oldest_ns = q->waiting_oldest_ns;
 	x->in_flight_oldest_ns = q->in_flight_oldest_ns;
-	x->indexed = c->indexed;
+	x->indexed = c->enqueued;
 	x->acks = c->acks;
 	x->redeliveries = c->redeliveries;
 	x->refused = c->refused_too_large + c->refused_depth + c->refused_bytes +
@@ -44,10 +44,10 @@ static void queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *ro
 		     c->refused_dispatcher + c->refused_stopping;
 	x->delayed = q->delayed;
 	x->ending = q->ending;
-	x->ended = c->expired + c->overflowed + c->exhausted + c->rejected;
+	x->ended = c->expired + c->overflowed + c->deliveries_exhausted + c->rejected;
 	x->dead_letters = c->dead_letters;
 	x->puts = c->puts;
-	x->accepts = c->accepts;
+	x->accepts = c->deliveries_written;
 	x->wait_mean_ns = q->wait_mean_ns;
 	x->wait_max_ns = q->wait_max_ns;
 	x->accept_mean_ns = q->accept_mean_ns;

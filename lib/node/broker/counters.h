@@ -22,7 +22,8 @@
 		"Requesters that reconnected for response chunks that are no longer retained")       \
 	X(queue_waits, "Queue operations delayed because no ring token or buffer was free")          \
 	X(deliveries, "Deliveries that the control thread passed to a consumer")                     \
-	X(deliveries_held, "Deliveries delayed by backpressure from the consumer's connection")      \
+	X(deliveries_deferred,                                                                       \
+		"Deliveries delayed by backpressure from the consumer's connection")                 \
 	X(deliveries_late, "Deliveries that arrived after their consumer had disconnected")          \
 	X(dead_letters, "Dead letters that the control thread put into a dead-letter queue")         \
 	X(dead_letters_refused,                                                                      \

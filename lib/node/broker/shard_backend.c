@@ -464,7 +464,7 @@ uint8_t *broker_hold(struct broker_consumer *k, const struct rp_ring_msg *m, siz
 static void hold(struct rp_broker *c, struct broker_consumer *k, const struct rp_ring_msg *m)
 {
 	rp_mbuf_copy_out(m->mbuf, 0, broker_hold(k, m, m->mbuf->pkt_len), m->mbuf->pkt_len);
-	c->counters.deliveries_held++;
+	c->counters.deliveries_deferred++;
 }
 
 static void on_delivery(struct rp_broker *c, const struct rp_ring_msg *m)

@@ -143,11 +143,11 @@ static void add_queue(struct rp_metrics *m, const char *labels, const struct rp_
 	rp_metrics_add(m, RP_METRIC_queue_handing, labels, q->handing);
 	rp_metrics_add(m, RP_METRIC_queue_bytes, labels, q->bytes);
 	rp_metrics_add(m, RP_METRIC_queue_consumers, labels, q->consumers);
-	rp_metrics_add(m, RP_METRIC_queue_holds, labels, q->holds);
-	rp_metrics_add(m, RP_METRIC_queue_requests, labels, q->requests);
+	rp_metrics_add(m, RP_METRIC_queue_local_unacked, labels, q->holds);
+	rp_metrics_add(m, RP_METRIC_queue_pending_operations, labels, q->requests);
 	rp_metrics_add(m, RP_METRIC_queue_producers, labels, q->producers);
 	add_times(m, RP_METRIC_queue_wait, labels, &q->wait);
-	add_times(m, RP_METRIC_queue_accept, labels, &q->accept);
+	add_times(m, RP_METRIC_queue_write, labels, &q->accept);
 }
 
 static void add_one_queue(
@@ -159,10 +159,10 @@ static void add_one_queue(
 	rp_metrics_label(name, sizeof(name), v->name);
 	snprintf(labels, sizeof(labels), "queue=\"%s\",shard=\"%u\"", name, shard);
 	rp_metrics_add(m, RP_METRIC_queue_depth, labels, i->depth);
-	rp_metrics_add(m, RP_METRIC_queue_waiting, labels, i->waiting);
+	rp_metrics_add(m, RP_METRIC_queue_ready, labels, i->waiting);
 	rp_metrics_add(m, RP_METRIC_queue_in_flight, labels, i->in_flight);
 	rp_metrics_add(m, RP_METRIC_queue_dispatching, labels, i->dispatching);
-	rp_metrics_add(m, RP_METRIC_queue_waiting_oldest, labels, i->waiting_oldest_ns);
+	rp_metrics_add(m, RP_METRIC_queue_ready_oldest, labels, i->waiting_oldest_ns);
 	rp_metrics_add(m, RP_METRIC_queue_in_flight_oldest, labels, i->in_flight_oldest_ns);
 }
 

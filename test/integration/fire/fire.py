@@ -103,17 +103,17 @@ def check_messages(before, after, result):
     # A retry was refused before it came to a queue: a connection with too many bytes queued.
     same("puts refused by queues", sum(grown(k) for k in after[0] if k.startswith("queue_refused")), 0)
     same("puts taken = puts answered", grown("queue_puts"), result["put"])
-    same("indexed = acknowledged + handed over", grown("queue_indexed"),
+    same("indexed = acknowledged + handed over", grown("queue_enqueued"),
          grown("queue_acks") + grown("queue_handed_over"))
     same("acknowledged = put", grown("queue_acks"), result["put"])
     same("held, waiting or on the way", total(after, "queue_messages")
-         + total(after, "queue_holds") + total(after, "queue_requests")
+         + total(after, "queue_local_unacked") + total(after, "queue_pending_operations")
          + total(after, "deliver_messages"), 0)
     for i in (0, 1):
         puts, taken = (after[j].get(name, 0) - before[j].get(name, 0)
-                       for j, name in ((i, "queue_puts_remote"), (1 - i, "queue_indexed")))
+                       for j, name in ((i, "queue_puts_forwarded"), (1 - i, "queue_enqueued")))
         own = after[1 - i]["queue_puts"] - before[1 - i]["queue_puts"] - (
-            after[1 - i]["queue_puts_remote"] - before[1 - i]["queue_puts_remote"])
+            after[1 - i]["queue_puts_forwarded"] - before[1 - i]["queue_puts_forwarded"])
         same(f"indexed at node {1 - i} = forwarded by node {i} + put there", taken, puts + own)
 
 
@@ -183,7 +183,7 @@ def one_run(o, fallback):
               f"{crossings(stats, after)}")
         assert result["in_flight_max"] >= o.in_flight, "too few messages in flight"
         wait_until("nothing is held", 20, lambda: total(
-            [n.stats("ringpost_queue") for n in c.nodes], "queue_holds") == 0)
+            [n.stats("ringpost_queue") for n in c.nodes], "queue_local_unacked") == 0)
         after = [n.stats() for n in c.nodes]
         check_messages(before, after, result)
         check_pools(c, pools, TX_HELD[o.port])

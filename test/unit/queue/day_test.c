@@ -270,7 +270,7 @@ static void test_day(void **state)
 	for (uint64_t hour = 1; hour <= hours; hour++)
 		one_hour(&d, hour);
 	for (unsigned i = 0; i < NODES; i++)
-		indexed += totals_of(d.c, i).indexed;
+		indexed += totals_of(d.c, i).enqueued;
 	print_message("%" PRIu64 " requests, %" PRIu64 " messages taken in\n", d.asked, indexed);
 	assert_true(d.asked > 50 * hours && indexed > 100 * hours);
 	cluster_free(d.c);

@@ -35,7 +35,7 @@ static void test_accept_timeout(void **state)
 		assert_int_equal(b->events[0].value, 2);
 		assert_int_equal(b->events[1].value, 3);
 		assert_int_equal(b->events[0].attempt, 2);
-		assert_int_equal(totals_of(c, 0).accept_timeouts, 2);
+		assert_int_equal(totals_of(c, 0).write_timeouts, 2);
 		/* Suspended: the next goes to the other, though it has more. */
 		put(c, 0, Q, "t", 4);
 		settle(c);
@@ -81,7 +81,7 @@ static void test_report_of_an_earlier_attempt(void **state)
 	for (unsigned now = 0; now < 2; now++) {
 		m.attempt = info.attempt - 1 + now;
 		rp_queue_on_msg(c->nodes[0].qs, c->nodes[1].id, &m, &epoch, &dispatcher, c->now_ns);
-		assert_int_equal(totals_of(c, 0).accepts, now);
+		assert_int_equal(totals_of(c, 0).deliveries_written, now);
 	}
 	cluster_free(c);
 }
@@ -455,7 +455,7 @@ static void test_names(void **state)
 		assert_true(strlen(rp_queue_counter_name(i)) > 3);
 		assert_true(strlen(rp_queue_counter_text(i)) > 3);
 	}
-	assert_string_equal(rp_queue_counter_name(RP_QUEUE_COUNTER_held), "held");
+	assert_string_equal(rp_queue_counter_name(RP_QUEUE_COUNTER_backlogged), "backlogged");
 	assert_string_equal(rp_queue_counter_name(RP_QUEUE_COUNTER_COUNT), "?");
 }
 

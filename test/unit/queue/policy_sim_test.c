@@ -231,8 +231,8 @@ static void judge(struct run *r)
 		dead += p->dead;
 	}
 	dropped = total(r, RP_QUEUE_COUNTER_expired) + total(r, RP_QUEUE_COUNTER_overflowed) +
-		  total(r, RP_QUEUE_COUNTER_exhausted) + total(r, RP_QUEUE_COUNTER_rejected) -
-		  total(r, RP_QUEUE_COUNTER_dead_letters);
+		  total(r, RP_QUEUE_COUNTER_deliveries_exhausted) +
+		  total(r, RP_QUEUE_COUNTER_rejected) - total(r, RP_QUEUE_COUNTER_dead_letters);
 	assert_int_equal(missing, dropped + total(r, RP_QUEUE_COUNTER_deduplicated));
 	assert_int_equal(dead, total(r, RP_QUEUE_COUNTER_dead_letters));
 	for (unsigned i = 0; i < NODES; i++)

@@ -327,7 +327,7 @@ static void deliveries_max(void **state)
 	settle(c);
 	assert_int_equal(shown(d, false), 1);
 	assert_int_equal(d->events[0].value, 5);
-	assert_int_equal(totals_of(c, 0).exhausted, 1);
+	assert_int_equal(totals_of(c, 0).deliveries_exhausted, 1);
 	assert_int_equal(totals_of(c, 0).dead_letters, 1);
 	cluster_free(c);
 }
@@ -413,7 +413,7 @@ static void letter_waits(void **state)
 	/* One has room there. */
 	assert_int_equal(info_of(c, 0, Q).depth, 1);
 	assert_int_equal(totals_of(c, 0).dead_letters, 1);
-	assert_true(totals_of(c, 0).dead_letter_waits > 0);
+	assert_true(totals_of(c, 0).dead_letter_retries > 0);
 	d = open_consumer(c, 1, DEAD, 9, 0, "");
 	settle(c);
 	assert_int_equal(shown(d, false), 1);
@@ -629,9 +629,9 @@ static void a_day(void **state)
 		if (minute % 60 == 0)
 			cluster_audit(c);
 	}
-	assert_true(totals_of(c, 0).indexed + totals_of(c, 1).indexed > 2000);
+	assert_true(totals_of(c, 0).enqueued + totals_of(c, 1).enqueued > 2000);
 	print_message("%llu indexed, %llu dead letters\n",
-		(unsigned long long)(totals_of(c, 0).indexed + totals_of(c, 1).indexed),
+		(unsigned long long)(totals_of(c, 0).enqueued + totals_of(c, 1).enqueued),
 		(unsigned long long)(totals_of(c, 0).dead_letters + totals_of(c, 1).dead_letters));
 	assert_true(totals_of(c, 0).dead_letters + totals_of(c, 1).dead_letters > 20);
 	for (unsigned i = 0; i < 2; i++) {

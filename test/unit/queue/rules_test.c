@@ -34,8 +34,8 @@ static void test_act_one(void **state)
 	assert_int_equal(c->qmsg_sent[RP_QMSG_DELIVER], 0);
 	assert_int_equal(c->qmsg_sent[RP_QMSG_QACK], 0);
 	assert_int_equal(totals_of(c, 1).deliveries_local, 1);
-	assert_int_equal(totals_of(c, 1).held, 0);
-	assert_int_equal(totals_of(c, 0).puts_remote, 1);
+	assert_int_equal(totals_of(c, 1).backlogged, 0);
+	assert_int_equal(totals_of(c, 0).puts_forwarded, 1);
 	assert_int_equal(info_of(c, 1, Q).depth, 0);
 	cluster_free(c);
 }
@@ -60,7 +60,7 @@ static void test_act_two(void **state)
 	assert_int_equal(b->events[0].value, 2);
 	assert_int_equal(c->qmsg_sent[RP_QMSG_DELIVER], 1);
 	assert_int_equal(totals_of(c, 0).deliveries_remote, 1);
-	assert_int_equal(totals_of(c, 0).held, 0);
+	assert_int_equal(totals_of(c, 0).backlogged, 0);
 	token = ack(c, 1, Q, 2, b->events[0].idx, 0);
 	settle(c);
 	deleted(c, token, 1);
@@ -77,7 +77,7 @@ static void test_one_node_sends_nothing(void **state)
 
 	ok(c, waiting);
 	assert_true(answer_of(c, waiting)->idx > 0);
-	assert_int_equal(totals_of(c, 0).held, 1);
+	assert_int_equal(totals_of(c, 0).backlogged, 1);
 	cl = open_consumer(c, 0, Q, 1, 0, NULL);
 	put(c, 0, Q, "after", 2);
 	settle(c);
@@ -280,7 +280,7 @@ static void test_prefetch(void **state)
 		put(c, 0, Q, "t", i);
 	settle(c);
 	assert_int_equal(a->event_count, 3);
-	assert_int_equal(totals_of(c, 0).held, 2);
+	assert_int_equal(totals_of(c, 0).backlogged, 2);
 	ack(c, 0, Q, 1, a->events[1].idx, 0);
 	settle(c);
 	assert_int_equal(a->event_count, 4);
@@ -692,16 +692,16 @@ static void test_acknowledge_says_accepted(void **state)
 	put(c, 0, Q, "h", 2);
 	put(c, 0, Q, "t", 3);
 	settle(c);
-	assert_int_equal(totals_of(c, 0).accepts, 1);
+	assert_int_equal(totals_of(c, 0).deliveries_written, 1);
 	token = ack_by(c, here, idx + 1);
 	ok(c, token);
 	deleted(c, token, 1);
-	assert_int_equal(totals_of(c, 0).accepts, 2);
+	assert_int_equal(totals_of(c, 0).deliveries_written, 2);
 	token = ack_by(c, there, idx + 2);
 	settle(c);
 	ok(c, token);
 	deleted(c, token, 1);
-	assert_int_equal(totals_of(c, 0).accepts, 3);
+	assert_int_equal(totals_of(c, 0).deliveries_written, 3);
 	assert_int_equal(totals_of(c, 0).acks, 3);
 	assert_int_equal(info_of(c, 0, Q).depth, 0);
 	/* Once more, and by one that is not there. */

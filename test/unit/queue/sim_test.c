@@ -345,11 +345,11 @@ static void test_everything_happened(void **state)
 		RP_QUEUE_COUNTER_refused_bytes, RP_QUEUE_COUNTER_refused_limit,
 		RP_QUEUE_COUNTER_refused_stopping, RP_QUEUE_COUNTER_refused_dispatcher,
 		/* There are no policies, nor operators. */
-		RP_QUEUE_COUNTER_expired, RP_QUEUE_COUNTER_overflowed, RP_QUEUE_COUNTER_exhausted,
-		RP_QUEUE_COUNTER_rejected, RP_QUEUE_COUNTER_purged, RP_QUEUE_COUNTER_replayed,
-		RP_QUEUE_COUNTER_dead_letters, RP_QUEUE_COUNTER_dead_letter_waits,
-		RP_QUEUE_COUNTER_deduplicated, RP_QUEUE_COUNTER_dedup_forgotten,
-		RP_QUEUE_COUNTER_refused_no_consumer,
+		RP_QUEUE_COUNTER_expired, RP_QUEUE_COUNTER_overflowed,
+		RP_QUEUE_COUNTER_deliveries_exhausted, RP_QUEUE_COUNTER_rejected,
+		RP_QUEUE_COUNTER_purged, RP_QUEUE_COUNTER_replayed, RP_QUEUE_COUNTER_dead_letters,
+		RP_QUEUE_COUNTER_dead_letter_retries, RP_QUEUE_COUNTER_deduplicated,
+		RP_QUEUE_COUNTER_dedup_evictions, RP_QUEUE_COUNTER_refused_no_consumer,
 		/* Process requests have a simulation of their own. */
 		RP_QUEUE_COUNTER_completed, RP_QUEUE_COUNTER_deadlines, RP_QUEUE_COUNTER_cancels,
 		RP_QUEUE_COUNTER_deserted, RP_QUEUE_COUNTER_workers_lost,

@@ -441,7 +441,7 @@ static void test_goes_on_before_the_word(void **state)
 	cluster_run(c, 100 * MS);
 	cluster_audit(c);
 	assert_int_equal(again->event_count, 0);
-	assert_int_equal(totals_of(c, 0).hosts_asked, 2);
+	assert_int_equal(totals_of(c, 0).reconnect_queries, 2);
 	put(c, 1, Q, "t", 9);
 	settle(c);
 	SHOWS(again, 9);
@@ -476,7 +476,7 @@ static void test_goes_on_as_its_node_is_lost(void **state)
 	cluster_cut(c, 1, 2);
 	again = goes_on_at_2(c, cl);
 	cluster_run(c, 2 * MS);
-	assert_int_equal(totals_of(c, 0).hosts_asked, 2);
+	assert_int_equal(totals_of(c, 0).reconnect_queries, 2);
 	assert_int_equal(again->event_count, 0);
 	cluster_cut(c, 0, 1);
 	cluster_run(c, 100 * MS);
