@@ -42,7 +42,8 @@ struct balance {
 static void balance_of(const Ringpost__V1__StatsReply *r, struct balance *b)
 {
 	*b = (struct balance){
-		.held = sum_of(r, "queue", "messages", NULL) - sum_of(r, "queue", "handing", NULL),
+		.held = sum_of(r, "queue", "messages", NULL) -
+			sum_of(r, "queue", "transferring", NULL),
 	};
 	for (unsigned i = 0; i < rp_message_fates_count; i++)
 		b->fates[rp_message_fates[i].fate] +=

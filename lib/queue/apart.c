@@ -74,7 +74,7 @@ int peer_send(struct rp_queues *qs, uint64_t node, const struct rp_qmsg *m, uint
 	if (!name_is_apart(qs, name, node))
 		return qs->ops.send(qs->ctx, node, m, now_ns);
 	if (!may_cross(m)) {
-		COUNT_SHARD(qs, kept_apart);
+		COUNT_SHARD(qs, zone_isolated);
 		return -ENETUNREACH;
 	}
 	/* Who dispatches on this side is not for that one to learn. */

@@ -154,7 +154,7 @@ static void pending_end(struct rp_queues *qs, struct message *m, bool confirmed,
 		forward_adopt(qs, m, now_ns);
 		return;
 	}
-	COUNT(qs, q, forwards_withdrawn);
+	COUNT(qs, q, transfers_aborted);
 	message_free(qs, m);
 }
 

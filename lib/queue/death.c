@@ -29,7 +29,7 @@ const char *rp_queue_death_word(enum rp_queue_death death)
 
 uint64_t counters_gone(const struct rp_queue_counters *k)
 {
-	uint64_t gone = k->acks + k->handed_over + k->purged;
+	uint64_t gone = k->acks + k->transferred + k->purged;
 
 #define X(name, counter, word) gone += k->counter;
 	RP_QUEUE_DEATHS(X)

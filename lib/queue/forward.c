@@ -52,7 +52,7 @@ void message_unhand(struct rp_queues *qs, struct message *m, bool back)
 		return;
 	m->handed = false;
 	if (back)
-		COUNT(qs, m->q, taken_back);
+		COUNT(qs, m->q, transfers_returned);
 	RP_ASSERT(m->q->handing > 0);
 	m->q->handing--;
 	qs->handing--;
@@ -70,7 +70,7 @@ void forward_hand_over(struct rp_queues *qs, struct message *m, uint64_t now_ns)
 	qs->handing++;
 	m->repeat = false;
 	m->target = 0;
-	COUNT(qs, m->q, handed_over);
+	COUNT(qs, m->q, transferred);
 	unsent_append(m);
 	queue_work(qs, m->q);
 }
@@ -622,15 +622,15 @@ static enum rp_qstatus forward_route(struct rp_queues *qs, struct queue *q, cons
 	case RP_DISPATCH_LOCAL:
 		break;
 	case RP_DISPATCH_REMOTE:
-		COUNT(qs, q, moved);
-		COUNT(qs, q, forwards_moved);
+		COUNT(qs, q, stale_epoch_frames);
+		COUNT(qs, q, forwards_redirected);
 		return RP_Q_MOVED;
 	case RP_DISPATCH_UNKNOWN:
 		return RP_Q_NO_DISPATCHER;
 	}
 	if (rp_route_dispatcher_compare(m->epoch, m->dispatcher, q->epoch, q->dispatcher) < 0) {
-		COUNT(qs, q, moved);
-		COUNT(qs, q, forwards_moved);
+		COUNT(qs, q, stale_epoch_frames);
+		COUNT(qs, q, forwards_redirected);
 		return RP_Q_MOVED;
 	}
 	return RP_Q_OK;

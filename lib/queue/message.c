@@ -94,7 +94,7 @@ static void on_request(struct rp_queues *qs, struct queue *q, uint64_t from,
 	} else if (q && move_is_between(qs, q, m->idx, m->alloc_node)) {
 		s.status = RP_Q_STALL;
 	} else if (q && (is_elsewhere(qs, q, m) || (m->token && is_at_rival(qs, q, from, m)))) {
-		COUNT(qs, q, moved);
+		COUNT(qs, q, stale_epoch_frames);
 		s.status = RP_Q_MOVED;
 		s.alloc_node = q->own ? q->more->rival : q->dispatcher;
 	} else if (q && q->own && request_rival_lost(qs, q) &&
@@ -156,7 +156,7 @@ static int on_deliver(struct rp_queues *qs, struct queue *q, uint64_t from, cons
 	 */
 	o.stale = rp_route_dispatcher_compare(m->epoch, m->dispatcher, q->epoch, q->dispatcher) < 0;
 	if (o.stale && m->mod_revision == 0 && !(c && c->host && host_has(qs, c->host, &o))) {
-		COUNT(qs, q, moved);
+		COUNT(qs, q, stale_epoch_frames);
 		*epoch = q->epoch;
 		*dispatcher = q->dispatcher;
 		return RP_Q_MOVED;
@@ -409,7 +409,7 @@ static enum rp_qstatus refused_status(
 {
 	if (!queue_is_apart(qs, m->q, dispatcher))
 		return RP_Q_MOVED;
-	COUNT(qs, m->q, zones_disagree);
+	COUNT(qs, m->q, zone_conflicts);
 	if (m->state == MESSAGE_BOUND)
 		return m->kept || m->seen ? RP_Q_MOVED : RP_Q_NO_CONSUMER;
 	return m->answered ? RP_Q_MOVED : RP_Q_APART;

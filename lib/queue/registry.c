@@ -171,7 +171,7 @@ static void queue_lose(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 	struct message *m;
 	struct rp_list *n;
 
-	COUNT(qs, q, losses);
+	COUNT(qs, q, ownership_lost);
 	if (queue_elect(qs, q, RP_CLAIM_PRODUCER, now_ns) == RP_ELECT_CLAIM)
 		queue_more(qs, q)->yield_ns = now_ns + YIELD_NS;
 	if (q->move && (q->move->to || is_leaving(qs)) && !q->move->from)

@@ -20,14 +20,14 @@ groups:
           abs(sum by (instance) (
               ringpost_queue_puts_total
             + ringpost_queue_forwards_received_total
-            + ringpost_queue_taken_back_total
+            + ringpost_queue_transfers_returned_total
             - ringpost_queue_acks_total
             - ringpost_queue_completed_total
             - ringpost_queue_session_words_total
             - ringpost_queue_puts_forwarded_total
-            - ringpost_queue_handed_over_total
-            - ringpost_queue_forwards_moved_total
-            - ringpost_queue_forwards_withdrawn_total
+            - ringpost_queue_transferred_total
+            - ringpost_queue_forwards_redirected_total
+            - ringpost_queue_transfers_aborted_total
             - ringpost_queue_forwards_duplicate_total
             - ringpost_queue_deduplicated_total
             - ringpost_queue_expired_total
@@ -53,7 +53,7 @@ groups:
             - ringpost_queue_refused_no_consumer_total
             - ringpost_queue_refused_dispatcher_total
             - ringpost_queue_refused_stopping_total
-            - ringpost_queue_messages + ringpost_queue_handing)) > 0
+            - ringpost_queue_messages + ringpost_queue_transferring)) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} cannot say what became of {{ $value }} messages: a fault of Ringpost"}
       - alert: RingpostIsolated

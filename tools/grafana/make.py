@@ -131,7 +131,7 @@ def balance():
     lines = [f'{" " * 12}{sign} ringpost_queue_{name}_total' for sign, name in words]
     lines[0] = lines[0].replace('+ ', '  ', 1)
     return ('abs(sum by (instance) (\n' + '\n'.join(lines) + '\n'
-            + ' ' * 12 + '- ringpost_queue_messages + ringpost_queue_handing)) > 0\n')
+            + ' ' * 12 + '- ringpost_queue_messages + ringpost_queue_transferring)) > 0\n')
 
 
 def alerts(text):

@@ -93,7 +93,7 @@ static uint64_t queue_sum(const struct rp_metrics *m, const char *counter)
 int rp_telem_drops(struct rte_tel_data *d, const struct rp_metrics *m)
 {
 	uint64_t fates[RP_FATE_REASON + 1] = {0};
-	uint64_t held = queue_sum(m, "messages") - queue_sum(m, "handing");
+	uint64_t held = queue_sum(m, "messages") - queue_sum(m, "transferring");
 
 	rte_tel_data_start_dict(d);
 	for (unsigned i = 0; i < rp_message_fates_count; i++) {

@@ -140,7 +140,7 @@ static void add_queue(struct rp_metrics *m, const char *labels, const struct rp_
 #undef X
 	rp_metrics_add(m, RP_METRIC_queue_queues, labels, q->queues);
 	rp_metrics_add(m, RP_METRIC_queue_messages, labels, q->messages);
-	rp_metrics_add(m, RP_METRIC_queue_handing, labels, q->handing);
+	rp_metrics_add(m, RP_METRIC_queue_transferring, labels, q->handing);
 	rp_metrics_add(m, RP_METRIC_queue_bytes, labels, q->bytes);
 	rp_metrics_add(m, RP_METRIC_queue_consumers, labels, q->consumers);
 	rp_metrics_add(m, RP_METRIC_queue_local_unacked, labels, q->holds);

@@ -104,7 +104,7 @@ def check_messages(before, after, result):
     same("puts refused by queues", sum(grown(k) for k in after[0] if k.startswith("queue_refused")), 0)
     same("puts taken = puts answered", grown("queue_puts"), result["put"])
     same("indexed = acknowledged + handed over", grown("queue_enqueued"),
-         grown("queue_acks") + grown("queue_handed_over"))
+         grown("queue_acks") + grown("queue_transferred"))
     same("acknowledged = put", grown("queue_acks"), result["put"])
     same("held, waiting or on the way", total(after, "queue_messages")
          + total(after, "queue_local_unacked") + total(after, "queue_pending_operations")

@@ -322,10 +322,10 @@ static void test_no_classes(void **state)
 		}
 		cluster_run(c, 5 * SEC);
 		cluster_audit(c);
-		moved = totals_of(c, 1).moved;
+		moved = totals_of(c, 1).stale_epoch_frames;
 		cluster_run(c, 5 * SEC);
 		/* Nobody asks again and again for what is not to be had. */
-		assert_true(totals_of(c, 1).moved <= moved + 60);
+		assert_true(totals_of(c, 1).stale_epoch_frames <= moved + 60);
 		cluster_part(c, 0, 2, false);
 		cluster_run(c, 2 * SEC);
 		cluster_audit(c);
@@ -374,7 +374,7 @@ static void test_no_classes_put(void **state)
 	t = put(c, 0, Q, "t", 3);
 	settle(c);
 	status_is(c, t, RP_Q_APART);
-	assert_int_equal(totals_of(c, 0).zones_disagree, 1);
+	assert_int_equal(totals_of(c, 0).zone_conflicts, 1);
 	cluster_part(c, 0, 2, false);
 	settle(c);
 	t = put(c, 0, Q, "t", 4);

@@ -70,7 +70,7 @@ static void answer_is_lost(enum rp_node_state state)
 	cluster_run(c, 20 * SEC);
 	SHOWS(old, 1, 2, 3);
 	SHOWS(new, 4);
-	assert_int_equal(totals_of(c, 1).forwards_withdrawn, 3);
+	assert_int_equal(totals_of(c, 1).transfers_aborted, 3);
 	cluster_free(c);
 }
 

@@ -230,8 +230,8 @@ static void test_two_claims(void **state)
 	winner = 1;
 	assert_true(info_of(c, winner, Q).dispatching);
 	assert_false(info_of(c, 0, Q).dispatching);
-	assert_int_equal(totals_of(c, 0).losses, 1);
-	assert_true(totals_of(c, 0).handed_over > 0);
+	assert_int_equal(totals_of(c, 0).ownership_lost, 1);
+	assert_true(totals_of(c, 0).transferred > 0);
 	assert_int_equal(totals_of(c, 0).acks + totals_of(c, 1).acks, 200);
 	assert_int_equal(info_of(c, 0, Q).depth + info_of(c, 1, Q).depth, 0);
 	cluster_free(c);
@@ -330,7 +330,7 @@ static void test_moved(void **state)
 	t = put(c, 0, "x", "t", 1);
 	settle(c);
 	ok(c, t);
-	assert_int_equal(totals_of(c, 1).moved, 1);
+	assert_int_equal(totals_of(c, 1).stale_epoch_frames, 1);
 	assert_int_equal(info_of(c, 0, "x").dispatcher, c->nodes[2].id);
 	/* C had to claim it anew: the record was of no life that it knows of. */
 	assert_int_equal(info_of(c, 2, "x").depth, 1);

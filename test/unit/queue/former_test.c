@@ -239,7 +239,7 @@ static void test_backlog_in_two_parts(void **state)
 		rp_queue_set_node(c->nodes[0].qs, c->nodes[1].id, RP_NODE_GONE, c->now_ns);
 		cluster_run(c, SEC);
 		assert_true(info_of(c, 0, Q).dispatching);
-		assert_true(totals_of(c, 0).taken_back >= 200 - there);
+		assert_true(totals_of(c, 0).transfers_returned >= 200 - there);
 		cluster_join(c, 0, 1);
 		cluster_state(c, 1, RP_NODE_ONLINE);
 		cluster_run(c, SEC);

@@ -455,7 +455,7 @@ static void everything_happened(void **state)
 		RP_QUEUE_COUNTER_workers_lost, RP_QUEUE_COUNTER_rejected, RP_QUEUE_COUNTER_rejects,
 		RP_QUEUE_COUNTER_outputs, RP_QUEUE_COUNTER_sessions,
 		RP_QUEUE_COUNTER_sessions_expired, RP_QUEUE_COUNTER_reconnect_queries,
-		RP_QUEUE_COUNTER_redeliveries, RP_QUEUE_COUNTER_handed_over,
+		RP_QUEUE_COUNTER_redeliveries, RP_QUEUE_COUNTER_transferred,
 		RP_QUEUE_COUNTER_puts_forwarded};
 
 	print_message("%u requests; %u nodes died, %u of them dispatched; %u of requesters; "

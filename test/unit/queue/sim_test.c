@@ -360,10 +360,11 @@ static void test_everything_happened(void **state)
 		RP_QUEUE_COUNTER_witness_words, RP_QUEUE_COUNTER_outputs_past,
 		RP_QUEUE_COUNTER_refused_exists, RP_QUEUE_COUNTER_refused_deadline,
 		/* Too rare for a few seeds: see former_test.c and witness_test.c. */
-		RP_QUEUE_COUNTER_taken_back, RP_QUEUE_COUNTER_forwards_withdrawn,
+		RP_QUEUE_COUNTER_transfers_returned, RP_QUEUE_COUNTER_transfers_aborted,
 		RP_QUEUE_COUNTER_witness_timeouts,
 		/* Nobody stays for 30 s here, and nothing is kept from a node: see apart_test.c. */
-		RP_QUEUE_COUNTER_pins, RP_QUEUE_COUNTER_kept_apart, RP_QUEUE_COUNTER_zones_disagree,
+		RP_QUEUE_COUNTER_pins, RP_QUEUE_COUNTER_zone_isolated,
+		RP_QUEUE_COUNTER_zone_conflicts,
 		/* The network here has no streams: see rules_test.c. */
 		RP_QUEUE_COUNTER_streams_opened, RP_QUEUE_COUNTER_stream_idle_closes,
 		RP_QUEUE_COUNTER_sent_unary, RP_QUEUE_COUNTER_fallbacks_link_down,

@@ -126,7 +126,7 @@ static void test_forward_of_an_earlier_claim(void **state)
 	cluster_run(c, 200 * MS);
 	for (unsigned i = 0; i < 3; i++)
 		ok(c, t[i]);
-	assert_int_equal(totals_of(c, 0).forwards_moved, 1);
+	assert_int_equal(totals_of(c, 0).forwards_redirected, 1);
 	SHOWS(cl, 1, 2, 3);
 	cluster_free(c);
 }
