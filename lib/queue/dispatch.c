@@ -551,7 +551,7 @@ bool dispatch_pump(struct rp_queues *qs, struct queue *q, uint64_t now_ns)
 		}
 		if (lane_class_of(m) == LANE_OUTPUT &&
 			session_is_past(qs, q, m->payload, m->tail_length, m->process.request, m)) {
-			COUNT(qs, q, outputs_past);
+			COUNT(qs, q, response_chunks_stale);
 			waiting_remove(qs, m);
 			message_acked(qs, m);
 			continue;

@@ -223,7 +223,7 @@ static enum rp_qstatus new_admit(struct rp_queues *qs, struct queue *q, uint64_t
 	if (status == RP_Q_BUSY)
 		session_waits(qs, q, payload, tail_length, from);
 	if (status == RP_Q_OK && *consumed)
-		COUNT(qs, q, session_words);
+		COUNT(qs, q, reply_stream_messages);
 	if (status != RP_Q_OK || *consumed || p->kind == RP_PROCESS_END)
 		return status;
 	if (p->kind == RP_PROCESS_OUTPUT)

@@ -122,7 +122,7 @@ static void wait_step(struct rp_queues *qs, struct gate_wait *w, uint64_t now_ns
 		return;
 	if (!is_mute(w->peer, now_ns))
 		w->peer->mute_until_ns = now_ns + qs->config.dead_after_ns;
-	COUNT_SHARD(qs, witness_timeouts);
+	COUNT_SHARD(qs, replica_timeouts);
 }
 
 /* ---- passing ---- */
@@ -155,7 +155,7 @@ static bool event_pass(struct rp_queues *qs, struct gate_wait *w, uint64_t now_n
 	if (hold->output &&
 		((done && done->output) || session_is_past(qs, h->c->q, d->payload, d->tail_length,
 						   d->process.request, NULL))) {
-		COUNT(qs, h->c->q, outputs_past);
+		COUNT(qs, h->c->q, response_chunks_stale);
 		wait_free(qs, w);
 		hold_accepted(qs, hold, now_ns);
 		return true;
@@ -253,7 +253,7 @@ bool gate_open(struct rp_queues *qs, const struct message *open, uint64_t token,
 		return false;
 	w = wait_new(qs, WAIT_OPEN, NULL);
 	if (!w) {
-		COUNT_SHARD(qs, witness_timeouts);
+		COUNT_SHARD(qs, replica_timeouts);
 		witnesses_tell(qs, s, now_ns);
 		return false;
 	}

@@ -344,7 +344,7 @@ static enum rp_qstatus host_check(
 		session_is_past(
 			qs, h->c->q, o->payload, o->tail_length, o->process.request, NULL)) {
 		done_read(qs, h, o->idx, o->alloc_node);
-		COUNT(qs, h->c->q, outputs_past);
+		COUNT(qs, h->c->q, response_chunks_stale);
 		return RP_Q_DUPLICATE;
 	}
 	/* Its client resumed behind it, so it has it; only who dispatches is news. */

@@ -113,12 +113,12 @@ struct rp_queue_policy {
 	X(EXHAUSTED, deliveries_exhausted, "deliveries") /* delivered deliveries_max times */ \
 	X(REJECTED, rejected, "rejected")		 /* by every consumer */              \
 	/* of process requests: */                                                            \
-	X(COMPLETED, completed, "completed")                                                  \
-	X(DEADLINE, deadlines, "deadline")                                                    \
-	X(CANCELLED, cancels, "cancelled")                                                    \
-	X(NO_CONSUMER, deserted, "no consumer") /* the last that could has left */            \
-	X(WORKER_LOST, workers_lost, "worker lost")                                           \
-	X(TOO_LARGE, answers_too_large, "too large")                                          \
+	X(COMPLETED, jobs_completed, "completed")                                             \
+	X(DEADLINE, jobs_timed_out, "deadline")                                               \
+	X(CANCELLED, jobs_cancelled, "cancelled")                                             \
+	X(NO_CONSUMER, jobs_no_consumer, "no consumer") /* the last that could has left */    \
+	X(WORKER_LOST, jobs_worker_lost, "worker lost")                                       \
+	X(TOO_LARGE, jobs_response_too_large, "too large")                                    \
 	X(REPLAYED, replayed, "replayed") /* a dead letter that goes back to its queue */
 
 enum rp_queue_death {

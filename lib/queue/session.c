@@ -154,7 +154,7 @@ struct session *session_new(struct rp_queues *qs, struct queue *q, struct rp_spa
 	*bucket = s;
 	session_file(qs, s, now_ns);
 	if (q->own)
-		COUNT(qs, q, sessions);
+		COUNT(qs, q, reply_streams);
 	if (more->session_count++ == 0)
 		consumers_update(qs, q);
 	return s;
@@ -275,7 +275,7 @@ static enum rp_qstatus session_open(struct rp_queues *qs, struct queue *q, uint6
 
 static enum rp_qstatus refuse(struct rp_queues *qs, struct queue *q)
 {
-	COUNT(qs, q, outputs_refused);
+	COUNT(qs, q, response_chunks_refused);
 	return RP_Q_NOT_LIVE;
 }
 
@@ -295,7 +295,7 @@ static enum rp_qstatus session_pass(struct rp_queues *qs, struct session *s,
 	if (qs->ops.run_event(qs->ctx, &e) == 0)
 		return RP_Q_OK;
 	rte_pktmbuf_free(payload);
-	COUNT(qs, s->q, outputs_stalled);
+	COUNT(qs, s->q, response_chunks_deferred);
 	return e.end ? RP_Q_STALL : RP_Q_BUSY;
 }
 
@@ -367,7 +367,7 @@ static enum rp_qstatus session_output(struct rp_queues *qs, struct session *s,
 	if (s->cancelled)
 		return refuse(qs, s->q);
 	if (!is_in_turn(s, meta) || !has_room(qs, s, bytes)) {
-		COUNT(qs, s->q, outputs_stalled);
+		COUNT(qs, s->q, response_chunks_deferred);
 		return RP_Q_BUSY;
 	}
 	*consumed = s->native || p->kind == RP_PROCESS_PROBE;
@@ -380,7 +380,7 @@ static enum rp_qstatus session_output(struct rp_queues *qs, struct session *s,
 			session_took(s, meta);
 	}
 	if (status == RP_Q_OK)
-		COUNT(qs, s->q, outputs);
+		COUNT(qs, s->q, response_chunks);
 	return status;
 }
 
@@ -395,7 +395,7 @@ static enum rp_qstatus session_last(struct rp_queues *qs, struct session *s,
 		status = session_pass(qs, s, p, payload, tail_length);
 	} else if (s->cancelled && !has_listener(s->q)) {
 		*consumed = true;
-		COUNT(qs, s->q, ends_unheard);
+		COUNT(qs, s->q, job_outcomes_unread);
 	}
 	if (status == RP_Q_OK && *consumed)
 		session_over(qs, s, now_ns);
@@ -434,7 +434,7 @@ enum rp_qstatus session_admit(struct rp_queues *qs, struct queue *q, uint64_t fr
 	}
 	/* Whether it has ended is on its way here. */
 	if ((!s || s->hearsay) && q->move && q->move->from) {
-		COUNT(qs, q, outputs_stalled);
+		COUNT(qs, q, response_chunks_deferred);
 		return p->kind == RP_PROCESS_END ? RP_Q_STALL : RP_Q_BUSY;
 	}
 	s = session_need(qs, q, tail, p->request, p->left_us, now_ns);
@@ -539,7 +539,7 @@ static void session_expire(struct rp_queues *qs, struct session *s)
 	};
 
 	if (qs->ops.process_end(qs->ctx, 0, &end) == 0)
-		COUNT(qs, s->q, sessions_expired);
+		COUNT(qs, s->q, reply_streams_expired);
 }
 
 /* Somebody who would be shown its end is within reach. */
@@ -573,7 +573,7 @@ static void session_due(struct rp_queues *qs, struct session *s, uint64_t now_ns
 
 	if (is_forgotten(s, now_ns)) {
 		if (q->own && !s->over)
-			COUNT(qs, q, ends_unheard);
+			COUNT(qs, q, job_outcomes_unread);
 		session_free(qs, s);
 		return;
 	}

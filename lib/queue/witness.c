@@ -129,7 +129,7 @@ bool witness_tell(
 		witnesses_later(qs, now_ns);
 		return false;
 	}
-	COUNT(qs, s->q, witness_words);
+	COUNT(qs, s->q, replica_updates);
 	witness_set(s, slot, !s->over);
 	s->round = qs->witness_round;
 	return true;

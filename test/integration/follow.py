@@ -229,8 +229,8 @@ COUNTERS = {
     "fallbacks to unary": ("deliver_fallbacks", ""),
     "idle closes": ("deliver_idle_closes", ""),
     "rejects": ("queue_rejects queue_rejected_by_all", "counters.rejects"),
-    "deadline expiries": ("queue_deadlines queue_expired", "counters.deadlines counters.expired"),
-    "cancels": ("queue_cancels", "counters.cancels"),
+    "deadline expiries": ("queue_jobs_timed_out queue_expired", "counters.jobs_timed_out counters.expired"),
+    "cancels": ("queue_jobs_cancelled", "counters.jobs_cancelled"),
     "redeliveries": ("queue_redeliveries", "redeliveries counters.redeliveries"),
     "dead letters": ("queue_dead_letters", "dead_letters counters.dead_letters"),
     "refused by limit": ("queue_refused_too_large queue_refused_depth queue_refused_bytes queue_refused_limit "

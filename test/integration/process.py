@@ -474,8 +474,8 @@ def drains(a, b, c):
     b.ctl("drain", "--seconds", "0")
     assert w.take() is None and w.error.code() == grpc.StatusCode.UNAVAILABLE, w.error
     b.ctl("undrain")
-    stats = c.stats("ringpost_process_")
-    assert stats["process_workers"] == 0, stats
+    stats = c.stats("ringpost_job_")
+    assert stats["job_workers"] == 0, stats
 
 
 def main():
@@ -497,9 +497,9 @@ def main():
         messages(a, b)
         workers(a, b, c)
         drains(a, b, c)
-        stats = a.stats("ringpost_process_")
-        assert stats["process_runs"] > 10 and stats["process_runs_refused"] >= 3, stats
-        assert stats["process_runs_failed"] >= 6 and stats["process_run_outputs"] > 10, stats
+        stats = a.stats("ringpost_job_")
+        assert stats["job_requests"] > 10 and stats["job_requests_refused"] >= 3, stats
+        assert stats["job_requests_failed"] >= 6 and stats["job_response_chunks"] > 10, stats
     print("requests without keys hold")
 
 

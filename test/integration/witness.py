@@ -24,12 +24,12 @@ def answered(node, jobs, answers):
 
 
 def is_witnessed(node, jobs, answers):
-    before, tail = node.stats()["queue_witness_timeouts"], str(uuid.uuid4())
+    before, tail = node.stats()["queue_replica_timeouts"], str(uuid.uuid4())
     final = json.dumps({"v": 1, "final": True, "data": tail})
     ask(node, jobs, tail)
     node.etcdctl("put", f"/q/replies/p/{tail}", final)
     answers.wait(final)
-    return node.stats()["queue_witness_timeouts"] == before
+    return node.stats()["queue_replica_timeouts"] == before
 
 
 def main():

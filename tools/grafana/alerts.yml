@@ -22,8 +22,8 @@ groups:
             + ringpost_queue_forwards_received_total
             + ringpost_queue_transfers_returned_total
             - ringpost_queue_acks_total
-            - ringpost_queue_completed_total
-            - ringpost_queue_session_words_total
+            - ringpost_queue_jobs_completed_total
+            - ringpost_queue_reply_stream_messages_total
             - ringpost_queue_puts_forwarded_total
             - ringpost_queue_transferred_total
             - ringpost_queue_forwards_redirected_total
@@ -36,13 +36,13 @@ groups:
             - ringpost_queue_rejected_total
             - ringpost_queue_replayed_total
             - ringpost_queue_purged_total
-            - ringpost_queue_deadlines_total
-            - ringpost_queue_cancels_total
-            - ringpost_queue_deserted_total
-            - ringpost_queue_workers_lost_total
-            - ringpost_queue_answers_too_large_total
-            - ringpost_queue_outputs_refused_total
-            - ringpost_queue_outputs_stalled_total
+            - ringpost_queue_jobs_timed_out_total
+            - ringpost_queue_jobs_cancelled_total
+            - ringpost_queue_jobs_no_consumer_total
+            - ringpost_queue_jobs_worker_lost_total
+            - ringpost_queue_jobs_response_too_large_total
+            - ringpost_queue_response_chunks_refused_total
+            - ringpost_queue_response_chunks_deferred_total
             - ringpost_queue_refused_exists_total
             - ringpost_queue_refused_deadline_total
             - ringpost_queue_refused_too_large_total

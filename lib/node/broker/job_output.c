@@ -217,7 +217,7 @@ static void job_wait(struct rp_broker *c, struct broker_job *j)
 	j->again_ns = c->now.ns + j->backoff_ns;
 	rp_list_unlink(&j->waits);
 	rp_list_push_back(&c->jobs_waiting, &j->waits);
-	c->counters.outputs_waited++;
+	c->counters.response_chunks_deferred++;
 }
 
 /* To the reply queue, with its number. */
@@ -335,10 +335,10 @@ static void output_answered(struct rp_broker *c, struct broker_job *j, struct br
 		status = RP_Q_NOT_LIVE;
 	if (status == RP_Q_OK) {
 		j->backoff_ns = 0;
-		c->counters.outputs++;
+		c->counters.response_chunks++;
 	} else {
 		j->refused = true;
-		c->counters.outputs_refused++;
+		c->counters.response_chunks_refused++;
 	}
 	output_answer(c, o, is_to_wait(status) ? RP_Q_NOT_LIVE : status);
 }
@@ -400,7 +400,7 @@ static void output_refuse(struct rp_broker *c, uint64_t token, enum rp_qstatus s
 {
 	const struct rp_broker_answer a = {.status = status};
 
-	c->counters.outputs_refused++;
+	c->counters.response_chunks_refused++;
 	c->ops->queue_answer(c->ctx, token, &a);
 }
 

@@ -226,9 +226,9 @@ void broker_request_answered(struct rp_broker *c, const struct rp_ring_msg *m)
 		return;
 	}
 	if (m->response.status == RP_Q_OK)
-		c->counters.requests++;
+		c->counters.jobs++;
 	else
-		c->counters.requests_refused++;
+		c->counters.jobs_refused++;
 	if (m->response.status != RP_Q_OK && r->opened && r->reply_length > 0 &&
 		!is_ambiguous(m->response.status)) {
 		/* Its name and tail are the caller's until he is answered. */
@@ -310,7 +310,7 @@ static void request_begin(struct rp_broker *c, struct broker_request *r, struct 
 	r->process.left_ns = c->now.ns;
 	request_fill(r, e, reply_to);
 	if (!request_check(c, r, e, &status, &message)) {
-		c->counters.requests_refused++;
+		c->counters.jobs_refused++;
 		request_answer(c, r, status, message);
 		free(r);
 		return;
@@ -332,7 +332,7 @@ int broker_request_put(struct rp_broker *c, const struct rp_broker_queue_op *op,
 	case RP_ENVELOPE_NONE:
 		return 1;
 	case RP_ENVELOPE_BAD:
-		c->counters.requests_refused++;
+		c->counters.jobs_refused++;
 		c->ops->queue_answer(c->ctx, token, &a);
 		return 0;
 	case RP_ENVELOPE_OK:
@@ -352,7 +352,7 @@ void broker_request_start(struct rp_broker *c, const struct rp_broker_queue_op *
 	char queue[32];
 
 	if (rp_envelope_parse(&e, op->value, &why) != RP_ENVELOPE_OK) {
-		c->counters.requests_refused++;
+		c->counters.jobs_refused++;
 		request_answer(c, r, RP_Q_INVALID,
 			why ? why : "process request: the value is no envelope");
 		free(r);
@@ -415,7 +415,7 @@ void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_
 	if (text)
 		last.data = (const uint8_t *)text;
 	parts[3] = last;
-	c->counters.request_ends++;
+	c->counters.job_outcomes++;
 	broker_put_process(c, parts, rp_queue_hash(parts[0].data, parts[0].length), &p,
 		BROKER_LETTER_FLAG | broker_letter_new(c, shard, m->job_end.token, true));
 	free(text);

@@ -209,7 +209,7 @@ int broker_replay_open(struct rp_broker *c, struct broker_consumer *k, uint64_t 
 		if (x->m.delivery.revision < start_revision)
 			continue;
 		memcpy(broker_hold(k, &x->m, x->length), x->bytes, x->length);
-		c->counters.outputs_replayed++;
+		c->counters.response_chunks_replayed++;
 	}
 	return 0;
 }

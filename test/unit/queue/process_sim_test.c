@@ -450,11 +450,12 @@ static void add_up(struct run *r)
 
 static void everything_happened(void **state)
 {
-	static const enum rp_queue_counter expected[] = {RP_QUEUE_COUNTER_completed,
-		RP_QUEUE_COUNTER_deadlines, RP_QUEUE_COUNTER_cancels, RP_QUEUE_COUNTER_deserted,
-		RP_QUEUE_COUNTER_workers_lost, RP_QUEUE_COUNTER_rejected, RP_QUEUE_COUNTER_rejects,
-		RP_QUEUE_COUNTER_outputs, RP_QUEUE_COUNTER_sessions,
-		RP_QUEUE_COUNTER_sessions_expired, RP_QUEUE_COUNTER_reconnect_queries,
+	static const enum rp_queue_counter expected[] = {RP_QUEUE_COUNTER_jobs_completed,
+		RP_QUEUE_COUNTER_jobs_timed_out, RP_QUEUE_COUNTER_jobs_cancelled,
+		RP_QUEUE_COUNTER_jobs_no_consumer, RP_QUEUE_COUNTER_jobs_worker_lost,
+		RP_QUEUE_COUNTER_rejected, RP_QUEUE_COUNTER_rejects,
+		RP_QUEUE_COUNTER_response_chunks, RP_QUEUE_COUNTER_reply_streams,
+		RP_QUEUE_COUNTER_reply_streams_expired, RP_QUEUE_COUNTER_reconnect_queries,
 		RP_QUEUE_COUNTER_redeliveries, RP_QUEUE_COUNTER_transferred,
 		RP_QUEUE_COUNTER_puts_forwarded};
 

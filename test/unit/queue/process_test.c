@@ -137,8 +137,9 @@ static void test_deadline(void **state)
 	token = output(w.c, 1, REPLY, &job, 7);
 	settle(w.c);
 	status_is(w.c, token, RP_Q_NOT_LIVE);
-	assert_int_equal(
-		info_of(w.c, 1, Q).counters.deadlines + info_of(w.c, 0, Q).counters.deadlines, 2);
+	assert_int_equal(info_of(w.c, 1, Q).counters.jobs_timed_out +
+				 info_of(w.c, 0, Q).counters.jobs_timed_out,
+		2);
 	over(&w);
 }
 
@@ -395,7 +396,7 @@ static void test_requester_gone(void **state)
 	assert_int_equal(shown(worker, true), 1);
 	/* Nobody is there to hear of it, and it does not lie there for ever. */
 	assert_int_equal(info_of(w.c, 0, REPLY).depth, 0);
-	assert_int_equal(totals_of(w.c, 0).ends_unheard, 1);
+	assert_int_equal(totals_of(w.c, 0).job_outcomes_unread, 1);
 	over(&w);
 }
 
@@ -434,7 +435,7 @@ static void test_dispatcher_dies(void **state)
 	got(&w, 0, 0);
 	cluster_run(w.c, 200 * MS);
 	got(&w, 1, failed(RP_QUEUE_DEATH_DEADLINE));
-	assert_int_equal(totals_of(w.c, 0).sessions_expired, 1);
+	assert_int_equal(totals_of(w.c, 0).reply_streams_expired, 1);
 	over(&w);
 }
 

@@ -57,7 +57,7 @@ static void test_answered_before(void **state)
 	last_output(w.c, 0, &job, 9);
 	settle(w.c);
 	got(&w, 1, 9);
-	assert_int_equal(totals_of(w.c, 0).witness_words, 2);
+	assert_int_equal(totals_of(w.c, 0).replica_updates, 2);
 	dies(w.c, 0);
 	goes_on_at(&w, 1);
 	got(&w, 0, 0);
@@ -233,7 +233,7 @@ static void test_a_silent_witness_delays_once(void **state)
 	last_output(w.c, 0, &job, 9);
 	cluster_run(w.c, 10 * MS);
 	got(&w, 2, 9);
-	assert_int_equal(totals_of(w.c, 0).witness_timeouts, 2);
+	assert_int_equal(totals_of(w.c, 0).replica_timeouts, 2);
 	over(&w);
 }
 
