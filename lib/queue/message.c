@@ -367,13 +367,13 @@ void rp_queue_on_way(struct rp_queues *qs, struct rp_span name, enum rp_queue_wa
 		COUNT(qs, q, stream_idle_closes);
 		break;
 	case RP_QUEUE_WAY_UNARY:
-		COUNT(qs, q, sent_unary);
+		COUNT(qs, q, sent_grpc);
 		break;
 	case RP_QUEUE_WAY_LINK_DOWN:
 		COUNT(qs, q, fallbacks_link_down);
 		break;
 	case RP_QUEUE_WAY_STALLED:
-		COUNT(qs, q, fallbacks_stall);
+		COUNT(qs, q, fallbacks_backpressure);
 		break;
 	case RP_QUEUE_WAY_REFUSED:
 		COUNT(qs, q, fallbacks_refused);

@@ -15,9 +15,9 @@ from cluster import need, wait_until
 from spaces import SpaceCluster
 
 TRIPS = 8
-MESSAGES = ("deliver_forwards_streamed", "deliver_forwards_unary", "deliver_deliveries_streamed",
-            "deliver_deliveries_unary")
-CONTROLS = ("deliver_controls_framed", "deliver_controls_unary")
+MESSAGES = ("deliver_forwards_streamed", "deliver_forwards_grpc", "deliver_deliveries_streamed",
+            "deliver_deliveries_grpc")
+CONTROLS = ("deliver_controls_framed", "deliver_controls_grpc")
 
 
 def node_id(node):
@@ -105,7 +105,7 @@ def main():
         row(c.nodes, "both dispatchers at the requester", a, b, a, a, 2, 0.5)
         row(c.nodes, "all on one node", a, a, a, a, 0, 0)
         for n in c.nodes:
-            assert n.stats()["control_unary_out"] == 0, "the link was not used"
+            assert n.stats()["control_grpc_fallback_sent"] == 0, "the link was not used"
     print("the rows hold")
 
 

@@ -225,7 +225,7 @@ def screen(node):
 COUNTERS = {
     "streams open": ("deliver_streams_out deliver_streams_in", ""),
     "deliveries streamed": ("deliver_deliveries_streamed queue_deliveries_remote", "counters.deliveries_remote"),
-    "deliveries by unary": ("deliver_deliveries_unary", ""),
+    "deliveries by unary": ("deliver_deliveries_grpc", ""),
     "fallbacks to unary": ("deliver_fallbacks", ""),
     "idle closes": ("deliver_idle_closes", ""),
     "rejects": ("queue_rejects queue_rejected_by_all", "counters.rejects"),

@@ -119,7 +119,7 @@ def bundle(binaries, port, k, kind=Cluster):
         after = [n.stats() for n in c.nodes]
         streamed = sum(y["deliver_forwards_streamed"] - x["deliver_forwards_streamed"]
                        for x, y in zip(before, after))
-        unary = sum(y["deliver_forwards_unary"] - x["deliver_forwards_unary"]
+        unary = sum(y["deliver_forwards_grpc"] - x["deliver_forwards_grpc"]
                     for x, y in zip(before, after))
         assert streamed == QUEUES * MESSAGES and unary == 0, (streamed, unary)
         streams_by_link(c, k)

@@ -81,8 +81,8 @@ static uint64_t payloads(struct run *r, unsigned node)
 	const struct rp_deliver_counters *c =
 		rp_deliver_counters(rp_engine_deliver(sim_engine(r->sim, node, 0)));
 
-	return c->forwards_streamed + c->deliveries_streamed + c->forwards_unary +
-	       c->deliveries_unary;
+	return c->forwards_streamed + c->deliveries_streamed + c->forwards_grpc +
+	       c->deliveries_grpc;
 }
 
 /* Questions and answers, and reports; none has a payload. */
@@ -94,7 +94,7 @@ static uint64_t controls(struct run *r)
 		const struct rp_deliver_counters *c =
 			rp_deliver_counters(rp_engine_deliver(sim_engine(r->sim, i, 0)));
 
-		sum += c->controls_framed + c->controls_unary;
+		sum += c->controls_framed + c->controls_grpc;
 	}
 	return sum;
 }

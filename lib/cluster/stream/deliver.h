@@ -97,16 +97,16 @@ enum rp_deliver_violation {
 	X(credit_returns, "Times a stream returned unused credit")                                  \
 	X(forwards_streamed, "FORWARD messages sent on a stream, including retransmissions")                      \
 	X(deliveries_streamed, "DELIVER messages sent on a stream, including retransmissions")                    \
-	X(forwards_unary, "FORWARD messages sent and answered over the gRPC fallback")                                          \
-	X(deliveries_unary, "DELIVER messages sent and answered over the gRPC fallback")                                        \
+	X(forwards_grpc, "FORWARD messages sent and answered over the gRPC fallback")                                          \
+	X(deliveries_grpc, "DELIVER messages sent and answered over the gRPC fallback")                                        \
 	X(controls_framed, "Control messages, such as acks, sent over a link")                                      \
-	X(controls_unary, "Control messages, such as acks, sent and answered over the gRPC fallback")                                    \
-	X(unary_failures, "Calls of the gRPC fallback that failed")                                             \
+	X(controls_grpc, "Control messages, such as acks, sent and answered over the gRPC fallback")                                    \
+	X(grpc_failures, "Calls of the gRPC fallback that failed")                                             \
 	X(repeats, "Messages sent again after a stream or link failed")                                           \
 	X(lost, "Messages returned to their queue because the peer was unreachable")                           \
 	X(took, "FORWARD and DELIVER messages that the peer confirmed with a hop ack")                                      \
 	X(received, "FORWARD and DELIVER messages that this node accepted from peers")                                          \
-	X(received_unary, "Messages received over the gRPC fallback")                                         \
+	X(received_grpc, "Messages received over the gRPC fallback")                                         \
 	X(received_control, "Control messages, such as acks, received from peers")                                          \
 	X(held, "Times a received message had to wait because its queue had no space")          \
 	X(chunks_moved, "Parts of large messages copied out of receive buffers while the remainder was awaited")             \

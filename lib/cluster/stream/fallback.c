@@ -109,7 +109,7 @@ static void call_failed(struct dl_flow *f, uint64_t now_ns)
 	struct dl_peer *p = f->peer;
 	struct dl_msg *m = rp_list_entry(f->messages.next, struct dl_msg, entry);
 
-	p->d->counters.unary_failures++;
+	p->d->counters.grpc_failures++;
 	/* It may have arrived before the call failed. */
 	if (!(m->q.flags & RP_QMSG_REPEAT))
 		p->d->counters.repeats++;
@@ -131,12 +131,12 @@ static void call_completed(
 	struct dl_msg *m = dl_flow_pop(f);
 
 	if (f->kind == DL_CONTROL) {
-		d->counters.controls_unary++;
+		d->counters.controls_grpc++;
 	} else if (response->status == RP_Q_OK) {
 		if (f->kind == DL_FORWARD)
-			d->counters.forwards_unary++;
+			d->counters.forwards_grpc++;
 		else
-			d->counters.deliveries_unary++;
+			d->counters.deliveries_grpc++;
 		d->counters.took++;
 		dl_flow_event(f, RP_DELIVER_EVENT_FALLBACK_ACKED, 0);
 		d->ops.on_hop_ack(d->ctx, p->node, &m->q, now_ns);
@@ -285,7 +285,7 @@ int rp_deliver_on_fallback_frame(struct rp_deliver *d, uint64_t node, struct rte
 	}
 	if (m.type != RP_QMSG_FORWARD && m.type != RP_QMSG_DELIVER) {
 		d->counters.received_control++;
-		d->counters.received_unary++;
+		d->counters.received_grpc++;
 		d->ops.on_msg(d->ctx, node, &m, &response->epoch, &response->dispatcher, now_ns);
 		return 0;
 	}
@@ -302,7 +302,7 @@ int rp_deliver_on_fallback_frame(struct rp_deliver *d, uint64_t node, struct rte
 	}
 	if (rc == RP_Q_OK) {
 		d->counters.received++;
-		d->counters.received_unary++;
+		d->counters.received_grpc++;
 	} else {
 		rc = rc < 0 || rc >= RP_QSTATUS_COUNT ? RP_Q_INVALID : rc;
 		d->counters.refused_here[rc]++;

@@ -35,10 +35,10 @@
 	X(records_published,                                                                         \
 		"Dispatcher and consumer records that the control thread passed to a shard")         \
 	X(claims_written, "Dispatcher records written because a shard claimed a queue")              \
-	X(unary_out, "Calls of the gRPC fallback (DeliverOne) sent to peers")                        \
-	X(unary_failed, "Calls of the gRPC fallback (DeliverOne) to peers that failed")              \
-	X(unary_in, "Calls of the gRPC fallback (DeliverOne) received from peers")                   \
-	X(unary_malformed,                                                                           \
+	X(grpc_fallback_sent, "Calls of the gRPC fallback (DeliverOne) sent to peers")               \
+	X(grpc_fallback_failed, "Calls of the gRPC fallback (DeliverOne) to peers that failed")      \
+	X(grpc_fallback_received, "Calls of the gRPC fallback (DeliverOne) received from peers")     \
+	X(grpc_fallback_malformed,                                                                   \
 		"Calls of the gRPC fallback (DeliverOne) refused because they carry no valid frame") \
 	X(leases_expired, "Leases that expired on this node")                                        \
 	X(leases_adopted, "Leases that this node took over from an unreachable node")                \

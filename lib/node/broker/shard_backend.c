@@ -572,7 +572,7 @@ static void unary_failed(struct rp_broker *c, unsigned shard, uint64_t token)
 	struct rp_ring_msg m = {.type = RP_RING_MSG_FALLBACK_OUT_DONE,
 		.fallback_out_done = {.token = token, .failed = true}};
 
-	c->counters.unary_failed++;
+	c->counters.grpc_fallback_failed++;
 	broker_send(c, shard, &m);
 }
 
@@ -587,7 +587,7 @@ static void on_unary_out(struct rp_broker *c, unsigned shard, const struct rp_ri
 	rp_hmap_insert(&c->unaries, &u->by_id, ++c->unary_id_last);
 	rp_mbuf_copy_out(m->mbuf, 0, frame, length);
 	rte_pktmbuf_free(m->mbuf);
-	c->counters.unary_out++;
+	c->counters.grpc_fallback_sent++;
 	if (c->ops->unary_call(
 		    c->ctx, m->fallback_out.node, (struct rp_span){frame, length}, u->by_id.key)) {
 		rp_hmap_remove(&c->unaries, &u->by_id);
@@ -628,7 +628,7 @@ int rp_broker_unary_in(struct rp_broker *c, uint64_t node, struct rp_span frame,
 		.type = RP_RING_MSG_FALLBACK_IN, .fallback_in = {.token = token, .node = node}};
 
 	if (shard < 0) {
-		c->counters.unary_malformed++;
+		c->counters.grpc_fallback_malformed++;
 		return -EINVAL;
 	}
 	broker_accepted_send(c);
@@ -642,7 +642,7 @@ int rp_broker_unary_in(struct rp_broker *c, uint64_t node, struct rp_span frame,
 		rte_pktmbuf_free(m.mbuf);
 		return -EAGAIN;
 	}
-	c->counters.unary_in++;
+	c->counters.grpc_fallback_received++;
 	return 0;
 }
 

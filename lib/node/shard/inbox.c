@@ -267,7 +267,7 @@ static void on_fallback_in(struct rp_engine *e, const struct rp_ring_msg *m, uin
 			.dispatcher = answer.dispatcher},
 	};
 
-	e->counters.answers_unary++;
+	e->counters.grpc_responses++;
 	engine_send_control(e, &done);
 }
 

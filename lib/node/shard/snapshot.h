@@ -36,7 +36,7 @@ struct rp_engine;
 		"Neighbour table updates not passed to another shard because the ring was full")    \
 	X(posts_lost,                                                                               \
 		"Messages to the control thread lost because the ring and its backlog were full")   \
-	X(answers_unary, "Frames received over the gRPC fallback to which the shard responded")
+	X(grpc_responses, "Frames received over the gRPC fallback to which the shard responded")
 
 struct rp_engine_counters {
 #define X(name, help) uint64_t name;

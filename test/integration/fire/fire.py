@@ -55,7 +55,7 @@ def check_streams(o, c):
     now = crossings(before, [n.stats() for n in c.nodes])
     print(f"  crossings at the end: {now}")
     assert now["forwards_streamed"] > 0 and now["deliveries_streamed"] > 0, now
-    assert now["forwards_unary"] + now["deliveries_unary"] == 0, now
+    assert now["forwards_grpc"] + now["deliveries_grpc"] == 0, now
 
 
 def check_pools(c, before, held):
@@ -119,8 +119,8 @@ def check_messages(before, after, result):
 
 def crossings(before, after):
     return {name: total(after, f"deliver_{name}") - total(before, f"deliver_{name}")
-            for name in ("forwards_streamed", "deliveries_streamed", "forwards_unary",
-                         "deliveries_unary", "repeats")}
+            for name in ("forwards_streamed", "deliveries_streamed", "forwards_grpc",
+                         "deliveries_grpc", "repeats")}
 
 
 def impair(nodes, spec):
@@ -146,10 +146,10 @@ def cut(nodes, load, o, fallback):
     print(f"  crossed during the cut: {last['crossed'] - first['crossed']} {during}")
     if fallback:
         assert last["crossed"] > first["crossed"], "nothing crossed by unary during the cut"
-        assert during["forwards_unary"] > 0 and during["deliveries_unary"] > 0, during
+        assert during["forwards_grpc"] > 0 and during["deliveries_grpc"] > 0, during
     else:
         same("crossed during the cut", last["crossed"] - first["crossed"], 0)
-        same("by unary", during["forwards_unary"] + during["deliveries_unary"], 0)
+        same("by unary", during["forwards_grpc"] + during["deliveries_grpc"], 0)
     return last, [n.stats() for n in nodes]
 
 

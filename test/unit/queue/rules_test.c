@@ -235,9 +235,9 @@ static void test_ways(void **state)
 	k = info_of(c, 0, Q).counters;
 	assert_int_equal(k.streams_opened, 1 + RP_QUEUE_WAY_OPENED);
 	assert_int_equal(k.stream_idle_closes, 1 + RP_QUEUE_WAY_IDLE);
-	assert_int_equal(k.sent_unary, 1 + RP_QUEUE_WAY_UNARY);
+	assert_int_equal(k.sent_grpc, 1 + RP_QUEUE_WAY_UNARY);
 	assert_int_equal(k.fallbacks_link_down, 1 + RP_QUEUE_WAY_LINK_DOWN);
-	assert_int_equal(k.fallbacks_stall, 1 + RP_QUEUE_WAY_STALLED);
+	assert_int_equal(k.fallbacks_backpressure, 1 + RP_QUEUE_WAY_STALLED);
 	assert_int_equal(k.fallbacks_refused, 1 + RP_QUEUE_WAY_REFUSED);
 	assert_int_equal(k.fallbacks_no_stream, 1 + RP_QUEUE_WAY_NO_STREAM);
 	cluster_free(c);

@@ -368,8 +368,8 @@ static void test_everything_happened(void **state)
 		RP_QUEUE_COUNTER_zone_conflicts,
 		/* The network here has no streams: see rules_test.c. */
 		RP_QUEUE_COUNTER_streams_opened, RP_QUEUE_COUNTER_stream_idle_closes,
-		RP_QUEUE_COUNTER_sent_unary, RP_QUEUE_COUNTER_fallbacks_link_down,
-		RP_QUEUE_COUNTER_fallbacks_stall, RP_QUEUE_COUNTER_fallbacks_refused,
+		RP_QUEUE_COUNTER_sent_grpc, RP_QUEUE_COUNTER_fallbacks_link_down,
+		RP_QUEUE_COUNTER_fallbacks_backpressure, RP_QUEUE_COUNTER_fallbacks_refused,
 		RP_QUEUE_COUNTER_fallbacks_no_stream};
 
 	if (seed_count < 6)

@@ -30,7 +30,7 @@ static void streams_open_carry_and_close(void **state)
 	assert_int_equal(a->flows[0].received, 100);
 	assert_int_equal(COUNTERS(0, 0)->forwards_streamed, 100);
 	assert_int_equal(COUNTERS(0, 0)->deliveries_streamed, 100);
-	assert_int_equal(COUNTERS(0, 0)->forwards_unary + COUNTERS(0, 0)->deliveries_unary, 0);
+	assert_int_equal(COUNTERS(0, 0)->forwards_grpc + COUNTERS(0, 0)->deliveries_grpc, 0);
 	assert_int_equal(COUNTERS(0, 0)->streams_opened, 2);
 	assert_int_equal(info_of(0, 0).streams_out, 2);
 	assert_int_equal(info_of(1, 0).streams_in, 2);
@@ -325,7 +325,7 @@ static void limits_push_back(void **state)
 	world_run(50 * MS);
 	assert_int_equal(a->flows[6].received, 1);
 	assert_int_equal(COUNTERS(0, 0)->fallbacks[RP_DELIVER_FALLBACK_NO_STREAM], 1);
-	assert_int_equal(COUNTERS(0, 0)->forwards_unary, 1);
+	assert_int_equal(COUNTERS(0, 0)->forwards_grpc, 1);
 	world_end();
 }
 
@@ -385,7 +385,7 @@ static void a_refused_stream_goes_by_unary(void **state)
 	world_run(100 * MS);
 	assert_int_equal(a->flows[2].received, 5);
 	assert_true(COUNTERS(0, 0)->fallbacks[RP_DELIVER_FALLBACK_OPEN_REFUSED] > 0);
-	assert_true(COUNTERS(0, 0)->forwards_unary >= 1);
+	assert_true(COUNTERS(0, 0)->forwards_grpc >= 1);
 	world_end();
 }
 
@@ -461,7 +461,7 @@ static void control_is_sent_again_after_a_loss(void **state)
 	world_run(500 * MS);
 	assert_int_equal(b->control_last, next - 1);
 	assert_true(b->control_repeats > 0);
-	assert_true(COUNTERS(0, 0)->controls_unary > 0 && COUNTERS(0, 0)->controls_framed > 0);
+	assert_true(COUNTERS(0, 0)->controls_grpc > 0 && COUNTERS(0, 0)->controls_framed > 0);
 	assert_int_equal(info_of(0, 0).messages, 0);
 	/* Without RPC they come back. */
 	world_rpc(false);

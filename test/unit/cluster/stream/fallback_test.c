@@ -26,7 +26,7 @@ static void a_stalled_stream_goes_by_unary_and_returns(void **state)
 	world_run(500 * MS);
 	assert_int_equal(a->took, 30);
 	assert_int_equal(COUNTERS(0)->fallbacks[RP_DELIVER_FALLBACK_STALL], 1);
-	assert_int_equal(COUNTERS(0)->deliveries_unary, 20);
+	assert_int_equal(COUNTERS(0)->deliveries_grpc, 20);
 	assert_true(COUNTERS(0)->repeats >= 20);
 	/* The link moves again: what it still had arrives late and is dropped; the next opens anew.
 	 */
@@ -38,7 +38,7 @@ static void a_stalled_stream_goes_by_unary_and_returns(void **state)
 	world_run(50 * MS);
 	assert_int_equal(a->took, 40);
 	assert_int_equal(COUNTERS(0)->deliveries_streamed, streamed + 10);
-	assert_int_equal(COUNTERS(0)->deliveries_unary, 20);
+	assert_int_equal(COUNTERS(0)->deliveries_grpc, 20);
 	assert_int_equal(COUNTERS(1)->received, 40);
 	assert_int_equal(COUNTERS(0)->streams_opened, 2);
 	/* The queue is told of each. */
@@ -93,7 +93,7 @@ static void failing_calls_are_tried_again(void **state)
 		assert_int_equal(flow_send(a, &a->flows[i % 2]), 0);
 	world_run(60 * RP_NS_PER_S);
 	assert_int_equal(a->took, 40);
-	assert_true(COUNTERS(0)->unary_failures > 0);
+	assert_true(COUNTERS(0)->grpc_failures > 0);
 	/* The path goes away with a call under way: it all comes back, once that call has failed.
 	 */
 	rpc_fails = false;

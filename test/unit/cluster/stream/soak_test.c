@@ -143,8 +143,8 @@ static void links_that_break(bool fallback, bool fails)
 	}
 	settle(want, 60 * RP_NS_PER_S);
 	if (fallback)
-		assert_true(rp_deliver_counters(tnodes[1].d[0])->forwards_unary > 0 &&
-			    rp_deliver_counters(tnodes[1].d[0])->deliveries_unary > 0);
+		assert_true(rp_deliver_counters(tnodes[1].d[0])->forwards_grpc > 0 &&
+			    rp_deliver_counters(tnodes[1].d[0])->deliveries_grpc > 0);
 	else
 		assert_true(tnodes[0].lost > 0);
 	world_end();
