@@ -33,10 +33,10 @@ def act1(a, b):
     assert b.etcdctl("del", key).stdout.strip() == "1"
     assert b.etcdctl("del", key).stdout.strip() == "0", "an acknowledge may be repeated"
     na, nb = a.stats(), b.stats()
-    check("forwards streamed", differ(na, sa, "deliver_forwards_streamed"), 1)
+    check("forwards streamed", differ(na, sa, "stream_forwards_streamed"), 1)
     check("deliveries local", differ(nb, sb, "queue_deliveries_local"), 1)
-    check("by unary", differ(na, sa, "deliver_forwards_grpc")
-          + differ(nb, sb, "deliver_deliveries_grpc"), 0)
+    check("by unary", differ(na, sa, "stream_forwards_grpc")
+          + differ(nb, sb, "stream_deliveries_grpc"), 0)
     check("held", nb["queue_messages"] + na["queue_messages"], 0)
     w.stop()
 
@@ -59,9 +59,9 @@ def act2(a, b):
     second = wb.wait("second")
     assert b.etcdctl("del", second).stdout.strip() == "1"
     na, nb = a.stats(), b.stats()
-    check("deliveries streamed", differ(na, sa, "deliver_deliveries_streamed"), 1)
+    check("deliveries streamed", differ(na, sa, "stream_deliveries_streamed"), 1)
     check("acknowledged at A", differ(na, sa, "queue_acks"), 1)
-    check("by unary", differ(na, sa, "deliver_deliveries_grpc"), 0)
+    check("by unary", differ(na, sa, "stream_deliveries_grpc"), 0)
     assert a.etcdctl("del", first).stdout.strip() == "1"
     wait_until("nothing is held", 5, lambda: a.stats()["queue_messages"]
                + b.stats()["queue_messages"] + b.stats()["queue_local_unacked"] == 0)

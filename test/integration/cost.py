@@ -15,9 +15,9 @@ from cluster import need, wait_until
 from spaces import SpaceCluster
 
 TRIPS = 8
-MESSAGES = ("deliver_forwards_streamed", "deliver_forwards_grpc", "deliver_deliveries_streamed",
-            "deliver_deliveries_grpc")
-CONTROLS = ("deliver_controls_framed", "deliver_controls_grpc")
+MESSAGES = ("stream_forwards_streamed", "stream_forwards_grpc", "stream_deliveries_streamed",
+            "stream_deliveries_grpc")
+CONTROLS = ("stream_controls_framed", "stream_controls_grpc")
 
 
 def node_id(node):

@@ -223,11 +223,11 @@ def screen(node):
 
 # What spec/queues.md has under "Counters": where the node tells it, and of one queue, where `queue show` does.
 COUNTERS = {
-    "streams open": ("deliver_streams_out deliver_streams_in", ""),
-    "deliveries streamed": ("deliver_deliveries_streamed queue_deliveries_remote", "counters.deliveries_remote"),
-    "deliveries by unary": ("deliver_deliveries_grpc", ""),
-    "fallbacks to unary": ("deliver_fallbacks", ""),
-    "idle closes": ("deliver_idle_closes", ""),
+    "streams open": ("stream_streams_out stream_streams_in", ""),
+    "deliveries streamed": ("stream_deliveries_streamed queue_deliveries_remote", "counters.deliveries_remote"),
+    "deliveries by unary": ("stream_deliveries_grpc", ""),
+    "fallbacks to unary": ("stream_fallbacks", ""),
+    "idle closes": ("stream_idle_closes", ""),
     "rejects": ("queue_rejects queue_rejected_by_all", "counters.rejects"),
     "deadline expiries": ("queue_jobs_timed_out queue_expired", "counters.jobs_timed_out counters.expired"),
     "cancels": ("queue_jobs_cancelled", "counters.jobs_cancelled"),

@@ -117,9 +117,9 @@ def bundle(binaries, port, k, kind=Cluster):
         before = [n.stats() for n in c.nodes]
         order_is_kept(a, b)
         after = [n.stats() for n in c.nodes]
-        streamed = sum(y["deliver_forwards_streamed"] - x["deliver_forwards_streamed"]
+        streamed = sum(y["stream_forwards_streamed"] - x["stream_forwards_streamed"]
                        for x, y in zip(before, after))
-        unary = sum(y["deliver_forwards_grpc"] - x["deliver_forwards_grpc"]
+        unary = sum(y["stream_forwards_grpc"] - x["stream_forwards_grpc"]
                     for x, y in zip(before, after))
         assert streamed == QUEUES * MESSAGES and unary == 0, (streamed, unary)
         streams_by_link(c, k)

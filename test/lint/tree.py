@@ -38,7 +38,7 @@ def layers():
 
 def counter_module(path):
     """Returns the prefix of the counters that a file of lib/ defines."""
-    prefixes = {"ip": "net", "stream": "deliver", "broadcast": "repl", "broker": "control",
+    prefixes = {"ip": "net", "broadcast": "repl", "broker": "control",
                 "redis": "store", "shard": "engine"}
     return prefixes.get(path.parent.name, path.parent.name)
 

@@ -77,7 +77,7 @@ ROWS = [
         ('Links that went down', 'short',
          [(f'sum by (instance, reason) (increase(ringpost_link_downs_total{{{I}}}{R})) > 0', '{{instance}} {{reason}}')]),
         ('From stream to unary', 'ops',
-         [(rate('ringpost_deliver_fallbacks_total', 'instance, reason') + ' > 0', '{{instance}} {{reason}}')]),
+         [(rate('ringpost_stream_fallbacks_total', 'instance, reason') + ' > 0', '{{instance}} {{reason}}')]),
     ]),
     ('Clients', [
         ('Calls', 'ops', [(f'sum by (instance, grpc_method) (rate(grpc_server_handled_total{{{I}}}{R}))',

@@ -102,14 +102,14 @@ enum rp_deliver_violation {
 	X(controls_framed, "Control messages, such as acks, sent over a link")                                      \
 	X(controls_grpc, "Control messages, such as acks, sent and answered over the gRPC fallback")                                    \
 	X(grpc_failures, "Calls of the gRPC fallback that failed")                                             \
-	X(repeats, "Messages sent again after a stream or link failed")                                           \
-	X(lost, "Messages returned to their queue because the peer was unreachable")                           \
-	X(took, "FORWARD and DELIVER messages that the peer confirmed with a hop ack")                                      \
+	X(retransmissions, "Messages sent again after a stream or link failed")                                           \
+	X(unsendable, "Messages returned to their queue because the peer was unreachable")                           \
+	X(hop_acks, "FORWARD and DELIVER messages that the peer confirmed with a hop ack")                                      \
 	X(received, "FORWARD and DELIVER messages that this node accepted from peers")                                          \
 	X(received_grpc, "Messages received over the gRPC fallback")                                         \
 	X(received_control, "Control messages, such as acks, received from peers")                                          \
-	X(held, "Times a received message had to wait because its queue had no space")          \
-	X(chunks_moved, "Parts of large messages copied out of receive buffers while the remainder was awaited")             \
+	X(backpressure_events, "Times a received message had to wait because its queue had no space")          \
+	X(chunks_copied, "Parts of large messages copied out of receive buffers while the remainder was awaited")             \
 	X(frames_out, "Stream frames passed to links")                                                   \
 	X(frames_in, "Stream frames received from links")                                                \
 	X(frames_stale, "Received frames dropped because the link to their sender is down")                   \

@@ -112,7 +112,7 @@ static void call_failed(struct dl_flow *f, uint64_t now_ns)
 	p->d->counters.grpc_failures++;
 	/* It may have arrived before the call failed. */
 	if (!(m->q.flags & RP_QMSG_REPEAT))
-		p->d->counters.repeats++;
+		p->d->counters.retransmissions++;
 	m->q.flags |= RP_QMSG_REPEAT;
 	m->sent = false;
 	f->call_pending = false;
@@ -137,7 +137,7 @@ static void call_completed(
 			d->counters.forwards_grpc++;
 		else
 			d->counters.deliveries_grpc++;
-		d->counters.took++;
+		d->counters.hop_acks++;
 		dl_flow_event(f, RP_DELIVER_EVENT_FALLBACK_ACKED, 0);
 		d->ops.on_hop_ack(d->ctx, p->node, &m->q, now_ns);
 	} else {
@@ -297,7 +297,7 @@ int rp_deliver_on_fallback_frame(struct rp_deliver *d, uint64_t node, struct rte
 		rc = d->ops.on_msg(
 			d->ctx, node, &m, &response->epoch, &response->dispatcher, now_ns);
 	if (rc == RP_DELIVER_PAUSE) {
-		d->counters.held++;
+		d->counters.backpressure_events++;
 		rc = RP_Q_STALL;
 	}
 	if (rc == RP_Q_OK) {

@@ -225,7 +225,7 @@ void dl_flow_rewind(struct dl_flow *f, bool repeat)
 
 		if (m->sent && repeat) {
 			m->q.flags |= RP_QMSG_REPEAT;
-			f->peer->d->counters.repeats++;
+			f->peer->d->counters.retransmissions++;
 		}
 		m->sent = false;
 		frames_done(f->peer, m);
@@ -339,7 +339,7 @@ static void flows_return_messages(struct dl_peer *p, struct rp_list *gone, uint6
 		struct dl_msg *m;
 
 		while ((m = dl_flow_pop(f)) != NULL) {
-			d->counters.lost++;
+			d->counters.unsendable++;
 			d->ops.on_lost(d->ctx, p->node, &m->q, now_ns);
 			m->q.payload = NULL;
 			dl_msg_free(d, m);

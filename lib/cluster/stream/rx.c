@@ -217,7 +217,7 @@ static bool rx_respond(struct dl_rx *rx, struct dl_msg *m, uint64_t now_ns)
 			m->response = RP_Q_INVALID;
 	}
 	if (m->response == RP_DELIVER_PAUSE) {
-		d->counters.held++;
+		d->counters.backpressure_events++;
 		m->response = DL_NO_RESPONSE;
 		rx->paused = true;
 		if (rp_list_empty(&rx->paused_entry))
@@ -444,7 +444,7 @@ void dl_rx_payload(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_
 		rx->bytes_resolved += n;
 		rte_pktmbuf_free(frame);
 	} else if (frame && more && dl_payload_move(p->d, &rx->q.payload, frame)) {
-		p->d->counters.chunks_moved++;
+		p->d->counters.chunks_copied++;
 		rte_pktmbuf_free(frame);
 	} else if (frame) {
 		rp_mbuf_append(&rx->q.payload, frame);

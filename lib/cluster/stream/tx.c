@@ -191,7 +191,7 @@ static void tx_on_hop_ack(struct dl_tx *tx, uint32_t seq, uint64_t now_ns)
 
 		RP_ASSERT(m);
 		tx->seq_acked++;
-		d->counters.took++;
+		d->counters.hop_acks++;
 		d->ops.on_hop_ack(d->ctx, p->node, &m->q, now_ns);
 		dl_msg_free(d, m);
 	}

@@ -108,7 +108,7 @@ def check_messages(before, after, result):
     same("acknowledged = put", grown("queue_acks"), result["put"])
     same("held, waiting or on the way", total(after, "queue_messages")
          + total(after, "queue_local_unacked") + total(after, "queue_pending_operations")
-         + total(after, "deliver_messages"), 0)
+         + total(after, "stream_messages"), 0)
     for i in (0, 1):
         puts, taken = (after[j].get(name, 0) - before[j].get(name, 0)
                        for j, name in ((i, "queue_puts_forwarded"), (1 - i, "queue_enqueued")))
@@ -118,9 +118,9 @@ def check_messages(before, after, result):
 
 
 def crossings(before, after):
-    return {name: total(after, f"deliver_{name}") - total(before, f"deliver_{name}")
+    return {name: total(after, f"stream_{name}") - total(before, f"stream_{name}")
             for name in ("forwards_streamed", "deliveries_streamed", "forwards_grpc",
-                         "deliveries_grpc", "repeats")}
+                         "deliveries_grpc", "retransmissions")}
 
 
 def impair(nodes, spec):

@@ -99,7 +99,7 @@ static void large_messages_let_small_ones_pass(void **state)
 	assert_true(a->flows[0].answered < a->flows[0].next_seq);
 	world_run(200 * MS);
 	assert_int_equal(a->flows[0].answered, a->flows[0].next_seq);
-	assert_true(COUNTERS(1, 0)->chunks_moved > 5);
+	assert_true(COUNTERS(1, 0)->chunks_copied > 5);
 	/* What the large one had beyond its share went back. */
 	assert_true(info_of(1, 0).credit_given <= 65536);
 	assert_int_equal(tnodes[0].violations + tnodes[1].violations, 0);

@@ -27,7 +27,7 @@ static void a_stalled_stream_goes_by_unary_and_returns(void **state)
 	assert_int_equal(a->took, 30);
 	assert_int_equal(COUNTERS(0)->fallbacks[RP_DELIVER_FALLBACK_STALL], 1);
 	assert_int_equal(COUNTERS(0)->deliveries_grpc, 20);
-	assert_true(COUNTERS(0)->repeats >= 20);
+	assert_true(COUNTERS(0)->retransmissions >= 20);
 	/* The link moves again: what it still had arrives late and is dropped; the next opens anew.
 	 */
 	wire_stuck = false;
@@ -70,7 +70,7 @@ static void a_lost_tail_goes_first(void **state)
 	assert_int_equal(a->took, 60);
 	assert_int_equal(a->flows[0].received, 60);
 	assert_int_equal(COUNTERS(0)->fallbacks[RP_DELIVER_FALLBACK_LINK_DOWN], 1);
-	assert_true(COUNTERS(0)->repeats > 0);
+	assert_true(COUNTERS(0)->retransmissions > 0);
 	/* With the link back the next ones take the stream. */
 	world_up();
 	for (int i = 0; i < 5; i++)
@@ -121,7 +121,7 @@ static void held_by_unary_is_tried_again(void **state)
 		assert_int_equal(flow_send(a, &a->flows[0]), 0);
 	world_run(2 * RP_NS_PER_S);
 	assert_int_equal(a->took, 0);
-	assert_in_range(COUNTERS(1)->held, 8, 12);
+	assert_in_range(COUNTERS(1)->backpressure_events, 8, 12);
 	b->hold_queue = -1;
 	world_run(300 * MS);
 	assert_int_equal(a->took, 5);
