@@ -401,7 +401,7 @@ static RP_APART bool tcp_hand_over(
 
 	if (shard == s->config.shard || p->handed_over)
 		return false;
-	s->counters->handed_over++;
+	s->counters->redirected_out++;
 	if (p->m)
 		p->m->l3_len = p->l4_offset;
 	s->config.hand_over(s->config.place_ctx, shard, p);

@@ -337,7 +337,7 @@ void rp_tcp_rx_packets(
 		for (unsigned i = 0; i < burst; i++)
 			if (rp_net_rx_handed(s->net, handed[i], &packets[k]))
 				k++;
-		s->counters->handed_here += k;
+		s->counters->redirected_in += k;
 		stack_input(s, packets, k, now_ns);
 		handed += burst;
 		n -= burst;
@@ -350,7 +350,7 @@ void rp_tcp_rx_error(struct rp_tcp_stack *s, const struct rp_net_packet *error, 
 
 	s->now_ns = RP_MAX(s->now_ns, now_ns);
 	p.handed_over = true;
-	s->counters->handed_here++;
+	s->counters->redirected_in++;
 	tcp_icmp(s, &p, now_ns);
 }
 

@@ -542,7 +542,7 @@ static void wake_if_sleeping(struct rp_ring_endpoint *e, struct rp_ring_endpoint
 	if (__atomic_exchange_n(&sleeper->sleeping, 0, __ATOMIC_SEQ_CST) == 0)
 		return;
 	RP_ASSERT(write(sleeper->fd, &one, sizeof(one)) == sizeof(one));
-	ring_count(&e->stats.rings, 1);
+	ring_count(&e->stats.wakeups, 1);
 }
 
 uint32_t rp_ring_flush(struct rp_ring_endpoint *e)

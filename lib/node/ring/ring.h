@@ -71,7 +71,7 @@ struct rp_ring_endpoint;
 	X(no_token, "Sends deferred because the thread had no flow-control token for the ring")   \
 	X(backlogged, "Messages that waited in the sender's backlog because the ring was full")   \
 	X(backlog_full, "Messages to a shard refused because the ring and its backlog were full") \
-	X(rings, "Times the thread woke another thread through its eventfd")                      \
+	X(wakeups, "Times the thread woke another thread through its eventfd")                    \
 	X(sleeps, "Times the thread slept while it waited for ring messages")
 
 struct rp_ring_stats {

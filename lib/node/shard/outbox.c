@@ -13,7 +13,7 @@ void engine_send_control(struct rp_engine *e, const struct rp_ring_msg *m)
 {
 	if (e->ops->post(e->ctx, RP_ENGINE_CONTROL, m) == 0)
 		return;
-	e->counters.posts_lost++;
+	e->counters.control_messages_lost++;
 	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "shard %u: a message %s to control found no room",
 		e->shard, rp_ring_msg_type_name(m->type));
 	rte_pktmbuf_free(m->mbuf);
@@ -38,7 +38,7 @@ void engine_send_shard_reliably(struct rp_engine *e, unsigned to, const struct r
 	if (engine_send_shard(e, to, m) == 0)
 		return;
 	if (e->outbox_tail - e->outbox_head == ENGINE_OUTBOX) {
-		e->counters.posts_lost++;
+		e->counters.control_messages_lost++;
 		RP_LOG(RP_LOG_LINK, RP_LOG_CRIT, "shard %u: a message %s to shard %u found no room",
 			e->shard, rp_ring_msg_type_name(m->type), to);
 		return;

@@ -27,7 +27,7 @@ static void on_neigh_learned(void *ctx, const union rp_ip *ip, const uint8_t mac
 	memcpy(m.neigh.mac, mac, sizeof(m.neigh.mac));
 	for (unsigned s = 0; s < e->shards; s++)
 		if (s != e->shard && e->stack_shards >> s & 1 && e->ops->post(e->ctx, s, &m) != 0)
-			e->counters.neighbours_untold++;
+			e->counters.neighbour_updates_lost++;
 }
 
 static struct rp_tcp_stack *stack_of(const struct rp_engine *e, uint32_t port)
@@ -49,7 +49,7 @@ static void post_packets_in(struct rp_engine *e, unsigned shard)
 
 	if (m->packets.count == 0)
 		return;
-	e->counters.packets_handed += m->packets.count;
+	e->counters.packets_redirected += m->packets.count;
 	if (e->ops->post(e->ctx, shard, m) != 0) {
 		e->counters.packets_dropped += m->packets.count;
 		rp_ring_msg_free(m);
@@ -72,7 +72,7 @@ static void redirect_icmp(
 			.mtu = packet->mtu},
 	};
 
-	e->counters.packets_handed++;
+	e->counters.packets_redirected++;
 	if (e->ops->post(e->ctx, shard, &m) != 0)
 		e->counters.packets_dropped++;
 }

@@ -142,7 +142,7 @@ static void send_with_text(struct rp_engine *e, struct rp_ring_msg *m, struct rp
 {
 	m->mbuf = text_mbuf(e, text, (struct rp_span){0});
 	if (!m->mbuf) {
-		e->counters.posts_lost++;
+		e->counters.control_messages_lost++;
 		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "shard %u: no buffer for a message %s", e->shard,
 			rp_ring_msg_type_name(m->type));
 		return;

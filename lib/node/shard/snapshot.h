@@ -25,16 +25,16 @@ struct rp_engine;
 		"Link frames lost because a ring between shards was full; their bundle was closed") \
 	X(frames_broken,                                                                            \
 		"Link frames dropped because their bundle was closed before they were processed")   \
-	X(packets_handed,                                                                           \
+	X(packets_redirected,                                                                       \
 		"TCP segments and ICMP errors redirected to the shard that owns their connection")  \
 	X(packets_dropped,                                                                          \
 		"Redirected packets dropped because the ring to the other shard was full")          \
 	X(packets_out, "Ethernet frames sent through the transmit queue of another shard")          \
 	X(packets_out_dropped,                                                                      \
 		"Ethernet frames from another shard dropped because the transmit queue was full")   \
-	X(neighbours_untold,                                                                        \
+	X(neighbour_updates_lost,                                                                   \
 		"Neighbour table updates not passed to another shard because the ring was full")    \
-	X(posts_lost,                                                                               \
+	X(control_messages_lost,                                                                    \
 		"Messages to the control thread lost because the ring and its backlog were full")   \
 	X(grpc_responses, "Frames received over the gRPC fallback to which the shard responded")
 

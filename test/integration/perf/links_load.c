@@ -89,7 +89,7 @@ static void on_metric(void *ctx, const char *name, const char *labels, uint64_t 
 		u->segments += value;
 	else if (strcmp(name, "ringpost_tcp_rtx_segments") == 0)
 		u->again += value;
-	else if (strcmp(name, "ringpost_engine_packets_handed") == 0)
+	else if (strcmp(name, "ringpost_shard_packets_redirected") == 0)
 		u->handed += value;
 	else if (strcmp(name, "ringpost_shard_sleeps") == 0)
 		u->sleeps += value;

@@ -281,7 +281,7 @@ static uint64_t handed(const struct rig *r)
 
 	for (unsigned n = 0; n < 2; n++)
 		for (unsigned s = 0; s < r->node[n].shards; s++)
-			sum += rp_tcp_counters(r->node[n].end[s].stack)->handed_over;
+			sum += rp_tcp_counters(r->node[n].end[s].stack)->redirected_out;
 	return sum;
 }
 
@@ -484,7 +484,7 @@ static void icmp_errors_find_their_shard(void **state)
 		assert_int_equal(links[i].reason, RP_CLOSE_REFUSED);
 	}
 	for (unsigned s = 0; s < 4; s++)
-		over += rp_tcp_counters(r->node[0].end[s].stack)->handed_here;
+		over += rp_tcp_counters(r->node[0].end[s].stack)->redirected_in;
 	assert_int_equal(over, 12);
 	rig_free(r);
 }

@@ -234,7 +234,7 @@ static void run(unsigned control_slots, uint64_t per_channel, uint64_t seed)
 		total.sent += s.sent;
 		total.received += s.received;
 		total.no_token += s.no_token;
-		total.rings += s.rings;
+		total.wakeups += s.wakeups;
 		total.sleeps += s.sleeps;
 		total.backlogged += s.backlogged;
 	}
@@ -243,10 +243,10 @@ static void run(unsigned control_slots, uint64_t per_channel, uint64_t seed)
 	assert_int_equal(total.received, total.sent);
 	assert_true(total.no_token > 0);
 	assert_true(total.backlogged > 0);
-	assert_true(total.sleeps > 0 && total.rings > 0);
+	assert_true(total.sleeps > 0 && total.wakeups > 0);
 	printf("slots %u: %llu messages, %llu without token, %llu sleeps, %llu rings\n",
 		control_slots, (unsigned long long)total.sent, (unsigned long long)total.no_token,
-		(unsigned long long)total.sleeps, (unsigned long long)total.rings);
+		(unsigned long long)total.sleeps, (unsigned long long)total.wakeups);
 	rp_ring_set_destroy(x);
 }
 

@@ -251,12 +251,12 @@ static void link_works_on_a_shard_without_a_port_queue(void **state)
 	for (unsigned i = 0; i < 2; i++) {
 		assert_int_equal(nodes[i].links_up, 1);
 		snapshot(&nodes[i].shard[0], &snap);
-		assert_true(snap.engine.packets_handed > 8);
+		assert_true(snap.engine.packets_redirected > 8);
 		assert_int_equal(snap.tcp.rx_segments, 0);
-		assert_int_equal(snap.tcp.handed_over, snap.engine.packets_handed);
+		assert_int_equal(snap.tcp.redirected_out, snap.engine.packets_redirected);
 		snapshot(&nodes[i].shard[LINK_SHARD], &snap);
 		assert_true(snap.engine.packets_out > 8);
-		assert_int_equal(snap.tcp.handed_here, snap.tcp.rx_segments);
+		assert_int_equal(snap.tcp.redirected_in, snap.tcp.rx_segments);
 		assert_int_equal(snap.tcp_usage.connections, 1);
 	}
 	nodes_free();
