@@ -38,8 +38,7 @@ def layers():
 
 def counter_module(path):
     """Returns the prefix of the counters that a file of lib/ defines."""
-    prefixes = {"ip": "net", "broadcast": "repl", "broker": "control",
-                "redis": "store", }
+    prefixes = {"ip": "net", "broadcast": "repl", "broker": "control"}
     return prefixes.get(path.parent.name, path.parent.name)
 
 

@@ -116,7 +116,7 @@ static void on_reader_entry(void *ctx, uint64_t id, struct rp_span entry)
 {
 	struct rp_redis_reader *t = ctx;
 
-	t->s->counters.taken++;
+	t->s->counters.fetched++;
 	t->entry(t->ctx, id, entry);
 }
 
@@ -145,7 +145,7 @@ void rp_redis_reader_grant(struct rp_redis_reader *t, uint32_t more)
 
 void rp_redis_reader_ack(struct rp_redis_reader *t, uint64_t id)
 {
-	t->s->counters.settled++;
+	t->s->counters.acked++;
 	t->s->ops->ack(t->reader, id);
 }
 

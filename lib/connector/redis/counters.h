@@ -7,17 +7,17 @@
 
 #define RP_STORE_COUNTERS(X)                                                                                              \
 	X(gets, "Lookups of a message by its id in the Redis backend")                                                    \
-	X(runs, "Messages pushed to the queue of a program in the Redis backend")                                         \
+	X(commands, "Messages pushed to the queue of a program in the Redis backend")                                     \
 	X(forwards, "Messages stored in the Redis backend's backlog to be forwarded")                                     \
 	X(replies, "Replies pushed to their return queue in the Redis backend")                                           \
-	X(locals, "Messages from programs on this host taken from the Redis backend")                                     \
+	X(local_requests, "Messages from programs on this host taken from the Redis backend")                             \
 	X(queued_forwards, "Messages taken from the Redis backend to be forwarded")                                       \
 	X(queued_replies, "Replies taken from the Redis backend")                                                         \
 	X(commands_dropped,                                                                                               \
 		"Oldest messages dropped from a program's queue to make space for new ones")                              \
 	X(forwards_expired_dropped,                                                                                       \
 		"Messages dropped because they expired before they could be forwarded")                                   \
-	X(senders_told,                                                                                                   \
+	X(senders_notified,                                                                                               \
 		"Senders notified that their message expired before it could be forwarded")                               \
 	X(refused_expired, "Calls to the Redis backend refused because the message had expired")                          \
 	X(refused_invalid,                                                                                                \
@@ -31,11 +31,11 @@
 		"Calls to the Redis backend that failed because it was unreachable, timed out, was full or refused them") \
 	X(connects, "Connections established to Redis")                                                                   \
 	X(disconnects, "Connections to Redis that were lost or abandoned")                                                \
-	X(taken, "Entries fetched from the Redis backend's queues")                                                       \
-	X(taken_again,                                                                                                    \
+	X(fetched, "Entries fetched from the Redis backend's queues")                                                     \
+	X(recovered,                                                                                                      \
 		"Unacknowledged entries recovered from an earlier connection or incarnation of this node")                \
 	X(returned, "Entries returned to the head of their queue in the Redis backend")                                   \
-	X(settled, "Entries acknowledged and removed from the Redis backend")
+	X(acked, "Entries acknowledged and removed from the Redis backend")
 
 struct rp_redis_counters {
 #define X(name, help) uint64_t name;

@@ -137,7 +137,7 @@ void rp_msgbus_run(
 	struct rp_span value;
 	char *list, *json;
 
-	s->counters.runs++;
+	s->counters.commands++;
 	if (m->id[0] == '\0' || !rp_msgbus_command_valid((struct rp_span){
 					(const uint8_t *)m->command, strlen(m->command)})) {
 		redis_call_finish(c, RP_REDIS_INVALID, NULL, NULL);
@@ -340,7 +340,7 @@ static void pump_local(struct rp_msgbus *bus)
 		}
 		if (m->now <= 0)
 			m->now = (int64_t)(redis_now_ms(bus->client) / 1000);
-		bus->client->counters.locals++;
+		bus->client->counters.local_requests++;
 		complete_receive(pop_call(&bus->local_waiters), &bus->local, a->id, m);
 		free(a);
 	}
@@ -389,7 +389,7 @@ static void on_sender_notified(void *ctx, const struct driver_reply *a)
 {
 	struct lookup *l = ctx;
 
-	l->bus->client->counters.senders_told += a->status == RP_REDIS_OK;
+	l->bus->client->counters.senders_notified += a->status == RP_REDIS_OK;
 	lookup_free(l);
 }
 

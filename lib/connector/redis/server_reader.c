@@ -307,7 +307,7 @@ static void on_deliver_task(void *ctx)
 
 	while (t->credit > 0 && !rp_list_empty(&t->recovered)) {
 		t->credit--;
-		t->r->init.counters->taken_again++;
+		t->r->init.counters->recovered++;
 		deliver(t, rp_list_entry(t->recovered.next, struct unacked_entry, node));
 	}
 	if (rp_list_empty(&t->recovered))

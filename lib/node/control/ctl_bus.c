@@ -793,7 +793,7 @@ void ctl_bus_metrics(struct rp_ctl *ctl, struct rp_metrics *m)
 #undef X
 	rp_metrics_add(m, RP_METRIC_store_connected, "", state.connected);
 	rp_metrics_add(m, RP_METRIC_store_bytes, "", state.bytes);
-	rp_metrics_add(m, RP_METRIC_store_held, "", state.held);
+	rp_metrics_add(m, RP_METRIC_store_unacked, "", state.held);
 }
 
 static void bus_drain(struct rp_ctl *ctl, bool on)

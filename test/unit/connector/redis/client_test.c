@@ -270,7 +270,7 @@ static void expired_messages_are_dropped(void **state)
 	assert_string_equal(told->error, rp_redis_status_text(RP_REDIS_EXPIRED));
 	assert_int_equal(told->source, 7);
 	assert_int_equal(told->destinations[0], 3);
-	assert_int_equal(counters(r)->senders_told, 1);
+	assert_int_equal(counters(r)->senders_notified, 1);
 	rp_msgbus_message_free(told);
 	rp_msgbus_message_free(late);
 	rp_msgbus_message_free(next);

@@ -159,7 +159,7 @@ static void unacked_entries_are_recovered(void **state)
 	assert_string_equal(second.texts[0], "same");
 	assert_string_equal(second.texts[1], "other");
 	assert_string_equal(second.texts[2], "other");
-	assert_int_equal(rp_redis_counters(r->s)->taken_again, 2);
+	assert_int_equal(rp_redis_counters(r->s)->recovered, 2);
 	for (unsigned i = 0; i < 3; i++)
 		rp_redis_reader_ack(t, second.ids[i]);
 	wait_answer(r, "keys '*'", "");

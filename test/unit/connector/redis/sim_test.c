@@ -246,14 +246,14 @@ static void finish(struct sim *s)
 	assert_int_equal(s->replies, s->replies_sent);
 	assert_int_equal(s->locals, s->locals_sent);
 	assert_int_equal(c->refused_expired, s->expired_calls);
-	for (unsigned i = 0; i < 50 && c->senders_told < c->forwards_expired_dropped; i++)
+	for (unsigned i = 0; i < 50 && c->senders_notified < c->forwards_expired_dropped; i++)
 		rp_loop_run_once(s->r.loop, 0);
-	assert_int_equal(length(s, "answers"), c->senders_told);
+	assert_int_equal(length(s, "answers"), c->senders_notified);
 	/*
 	 * Some senders are not notified, because a sender record expires a minute after its
 	 * message.
 	 */
-	assert_true(c->senders_told <= c->forwards_expired_dropped);
+	assert_true(c->senders_notified <= c->forwards_expired_dropped);
 	assert_int_equal(c->malformed_dropped, 0);
 }
 
