@@ -69,7 +69,7 @@ def never(pg, node, producer, dead):
     for tail, _ in bad:
         assert f'"{tail}"' in text, (tail, text)
     s = node.stats("ringpost_postgres_")
-    assert s["postgres_refused"] == len(bad) and s["postgres_letters"] == len(bad), s
+    assert s["postgres_refused"] == len(bad) and s["postgres_dead_letters"] == len(bad), s
     node.ctl("dead-letters", "drop", "pg-dead")
 
 

@@ -117,10 +117,10 @@ static void on_lettered(void *ctx, int status, const char *message, int64_t resu
 
 	v->under_way = false;
 	if (status == 0) {
-		e->p->counters.letters++;
+		e->p->counters.dead_letters++;
 		value_ack(v);
 	} else {
-		e->p->counters.letters_failed++;
+		e->p->counters.dead_letter_retries++;
 		v->again_ns = now_ns(e->p) + RETRY_NS;
 		snprintf(e->error, sizeof(e->error), "dead letters: %s", message);
 	}

@@ -26,8 +26,8 @@ struct rp_postgres;
 	X(values_empty, "Values for PostgreSQL skipped because they contain no object")                           \
 	X(retries, "PostgreSQL transactions that failed and will be retried")                                     \
 	X(refused, "Values that can never be written to PostgreSQL")                                              \
-	X(letters, "Values refused by the PostgreSQL sink and moved to a dead-letter queue")                      \
-	X(letters_failed,                                                                                         \
+	X(dead_letters, "Values refused by the PostgreSQL sink and moved to a dead-letter queue")                 \
+	X(dead_letter_retries,                                                                                    \
 		"Attempts of the PostgreSQL sink to enqueue a dead letter that failed and will be retried")       \
 	X(kept, "Values refused by the PostgreSQL sink that remain in their queue or in the key-value store")     \
 	X(prefix_puts, "Puts under a key prefix that the PostgreSQL sink watches")                                \

@@ -520,8 +520,8 @@ static void metrics_clickhouse(void *ctx, const struct rp_clickhouse_state *stat
 	char label[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 32];
 
 	label_of(label, sizeof(label), "queue", state->queue);
-	rp_metrics_add(ctx, RP_METRIC_clickhouse_held, label, state->held);
-	rp_metrics_add(ctx, RP_METRIC_clickhouse_held_bytes, label, state->held_bytes);
+	rp_metrics_add(ctx, RP_METRIC_clickhouse_pending, label, state->held);
+	rp_metrics_add(ctx, RP_METRIC_clickhouse_pending_bytes, label, state->held_bytes);
 	rp_metrics_add(ctx, RP_METRIC_clickhouse_failures, label, state->failures);
 }
 
@@ -530,7 +530,7 @@ static void metrics_postgres(void *ctx, const struct rp_postgres_state *state)
 	char label[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 32];
 
 	label_of(label, sizeof(label), "event", state->event);
-	rp_metrics_add(ctx, RP_METRIC_postgres_held, label, state->held);
+	rp_metrics_add(ctx, RP_METRIC_postgres_pending, label, state->held);
 	rp_metrics_add(ctx, RP_METRIC_postgres_failures, label, state->failures);
 }
 
