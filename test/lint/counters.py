@@ -6,7 +6,7 @@ import re
 import tree
 
 # Records of the store, not frames or messages on their way.
-NOT_FRAMES = {("repl", "pull_dropped"), ("repl", "tombstones_dropped")}
+NOT_FRAMES = {("repl", "resync_keys_dropped"), ("repl", "tombstones_dropped")}
 DROP = re.compile(r"(^|_)(drop|drops|dropped)(_|$)")
 
 counters, faults = set(), []

@@ -258,7 +258,7 @@ static void repl_fall(struct rp_repl *r, struct repl_peer *p, enum repl_fall why
 	case REPL_FALL_NONE:
 		break;
 	case REPL_FALL_LOSS:
-		r->stats.peer_losses += p->connected;
+		r->stats.peer_failures += p->connected;
 		break;
 	case REPL_FALL_TIMEOUT:
 		REPL_COUNT(r, peer_timeouts, 1);
@@ -580,7 +580,7 @@ int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t nod
 		now.wall_us > r->last_sync_wall_us + r->config.tombstone_max_s * 1000000ull) {
 		r->pulling = true;
 		r->pull_since = r->last_sync_wall_us;
-		REPL_COUNT(r, pulls, 1);
+		REPL_COUNT(r, full_resyncs, 1);
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 			"away for longer than repl.tombstone_max_s: rejoining by pulling");
 	}

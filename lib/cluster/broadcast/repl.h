@@ -137,7 +137,7 @@ struct rp_repl_config {
 	X(sync_runs_failed, "Anti-entropy rounds that were abandoned")                                                           \
 	X(ranges_equal, "Key ranges whose digests matched during anti-entropy")                                                  \
 	X(ranges_differ, "Key ranges compared key by key because their digests differed")                                        \
-	X(records_taken, "Records from peers applied to the key-value store")                                                    \
+	X(records_applied, "Records from peers applied to the key-value store")                                                  \
 	X(records_stale,                                                                                                         \
 		"Records from peers ignored because the local version is at least as new")                                       \
 	X(records_skew,                                                                                                          \
@@ -147,20 +147,21 @@ struct rp_repl_config {
 		"Records from peers refused because they have no timestamp or their key is never stored")                        \
 	X(records_policy,                                                                                                        \
 		"Records from peers refused because the replication policy does not let that peer send the key")                 \
-	X(host_answered, "Stale consumer records that named this node and that this node removed")                               \
-	X(host_restored,                                                                                                         \
+	X(consumer_records_removed,                                                                                              \
+		"Stale consumer records that named this node and that this node removed")                                        \
+	X(consumer_records_restored,                                                                                             \
 		"Consumer records of this node written again to override those of an earlier incarnation")                       \
 	X(bad_messages, "Malformed Apply or Sync messages received")                                                             \
 	X(wrong_cluster, "Peers refused because they belong to another cluster")                                                 \
 	X(unknown_results, "Responses to replication calls that were no longer pending")                                         \
 	X(peer_timeouts, "Times a peer was marked down because a replication call timed out")                                    \
 	X(peer_overflows, "Times a peer was marked down because its replication queue was full")                                 \
-	X(peer_losses,                                                                                                           \
+	X(peer_failures,                                                                                                         \
 		"Times a peer was marked down because its connection was lost or a call failed")                                 \
 	X(dials, "Connection attempts to peers for replication")                                                                 \
-	X(pulls,                                                                                                                 \
+	X(full_resyncs,                                                                                                          \
 		"Times this node rejoined by copying its peers' keys because it was absent for longer than tombstones are kept") \
-	X(pull_dropped,                                                                                                          \
+	X(resync_keys_dropped,                                                                                                   \
 		"Local keys dropped by a full resync because the peers no longer have them")                                     \
 	X(tombstones_dropped, "Tombstones removed by garbage collection")
 

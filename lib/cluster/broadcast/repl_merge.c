@@ -74,7 +74,7 @@ static void repl_merge_flush(struct repl_merge *m)
 		return;
 	n = rp_kv_apply_replicated(m->r->kv, m->batch, m->count, REPL_ORIGIN_PEER);
 	m->taken += n;
-	REPL_COUNT(m->r, records_taken, n);
+	REPL_COUNT(m->r, records_applied, n);
 	REPL_COUNT(m->r, records_stale, m->count - n);
 	m->count = 0;
 }
@@ -151,12 +151,12 @@ static bool repl_merge_hosted(struct rp_repl *r, const struct rp_kv_record *kv,
 		again.value = repl_buf_span(value);
 		again.key = kv->key;
 		repl_overrule(r, again, kv->stamp);
-		REPL_COUNT(r, host_restored, 1);
+		REPL_COUNT(r, consumer_records_restored, 1);
 		return true;
 	}
 	if (!hosted && repl_names_this_node(r, kv)) {
 		repl_disown(r, kv, kind);
-		REPL_COUNT(r, host_answered, 1);
+		REPL_COUNT(r, consumer_records_removed, 1);
 		return true;
 	}
 	return false;

@@ -325,7 +325,7 @@ static bool repl_pull_drop(struct rp_repl *r, const struct repl_run *run, struct
 		t.value = (struct rp_span){0};
 		t.lease = 0;
 		rp_kv_apply_replicated(r->kv, &t, 1, REPL_ORIGIN_PEER);
-		REPL_COUNT(r, pull_dropped, 1);
+		REPL_COUNT(r, resync_keys_dropped, 1);
 	}
 	return true;
 }

@@ -42,7 +42,8 @@
 		"Calls of the gRPC fallback (DeliverOne) refused because they carry no valid frame") \
 	X(leases_expired, "Leases that expired on this node")                                        \
 	X(leases_adopted, "Leases that this node took over from an unreachable node")                \
-	X(leases_stuck, "Attempts to revoke an expired lease that failed and will be retried")       \
+	X(lease_revoke_retries,                                                                      \
+		"Attempts to revoke an expired lease that failed and will be retried")               \
 	X(no_buffers, "Times the control thread could not allocate a message buffer")
 
 struct rp_broker_counters {

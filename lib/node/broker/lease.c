@@ -35,7 +35,7 @@ static uint64_t expire(struct rp_broker *c)
 			return rp_kv_lease_next_ns(c->kv);
 		/* A store that is marked corrupt takes no deletes. */
 		if (!lease_apply(c, RP_KV_SYSTEM_REVOKE, id)) {
-			c->counters.leases_stuck++;
+			c->counters.lease_revoke_retries++;
 			return c->now.ns + STUCK_NS;
 		}
 		c->counters.leases_expired++;

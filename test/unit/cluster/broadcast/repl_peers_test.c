@@ -178,7 +178,7 @@ static void send_that_fails_at_once_is_a_loss(void **state)
 	assert_int_equal(rp_repl_peer_connected(f->r, 3, 2, 3, 4, f->now), 0);
 	assert_int_equal(stub_states[2], RP_REPL_SPARE);
 	assert_int_equal(stub_hangups, 1);
-	assert_int_equal(rp_repl_get_stats(f->r)->peer_losses, 1);
+	assert_int_equal(rp_repl_get_stats(f->r)->peer_failures, 1);
 }
 
 /* ---- what is in a call ---- */

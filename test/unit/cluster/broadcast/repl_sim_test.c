@@ -276,9 +276,9 @@ static void nodes_end_equal(void **state)
 	assert_true(total.refused_not_ready > 0);
 	assert_true(total.sync_runs > 0 && total.sync_runs_failed > 0);
 	assert_true(total.ranges_equal > 0 && total.ranges_differ > 0);
-	assert_true(total.records_taken > 0 && total.records_stale > 0);
-	assert_true(total.host_answered > 0 && total.host_restored > 0);
-	assert_true(total.peer_timeouts > 0 && total.peer_overflows > 0 && total.peer_losses > 0);
+	assert_true(total.records_applied > 0 && total.records_stale > 0);
+	assert_true(total.consumer_records_removed > 0 && total.consumer_records_restored > 0);
+	assert_true(total.peer_timeouts > 0 && total.peer_overflows > 0 && total.peer_failures > 0);
 	assert_true(total.unknown_results > 0);
 	assert_int_equal(total.bad_messages, 0);
 	assert_int_equal(total.records_skew + total.records_invalid + total.records_policy, 0);

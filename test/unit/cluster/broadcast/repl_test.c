@@ -482,7 +482,7 @@ static void consumer_records_belong_to_their_host(void **state)
 	cluster_run(&cl, 2000);
 	for (unsigned i = 0; i < 3; i++)
 		value_is(i, CONSUMER_KEY, "0;cap=a");
-	assert_true(stats(1)->host_answered >= 1);
+	assert_true(stats(1)->consumer_records_removed >= 1);
 	/* It registers again, and a record of the earlier life turns up that is newer. */
 	cluster_put(&cl, 1, CONSUMER_KEY, "102;cap=b");
 	cluster_run(&cl, 50);
@@ -490,7 +490,7 @@ static void consumer_records_belong_to_their_host(void **state)
 	send_record(0, 1, &r);
 	r = a_record(CONSUMER_KEY, "102;cap=old", cluster_now(&cl, 0).wall_us + 9000000, 102);
 	send_record(0, 1, &r);
-	assert_int_equal(stats(1)->host_restored, 2);
+	assert_int_equal(stats(1)->consumer_records_restored, 2);
 	cluster_run(&cl, 50);
 	for (unsigned i = 0; i < 3; i++)
 		value_is(i, CONSUMER_KEY, "102;cap=b");
@@ -526,7 +526,7 @@ static void bad_records_are_refused(void **state)
 	r = a_record("k", "no node", stamp, 0);
 	send_record(1, 0, &r);
 	assert_int_equal(stats(0)->records_invalid, 5);
-	assert_int_equal(stats(0)->records_taken, 0);
+	assert_int_equal(stats(0)->records_applied, 0);
 }
 
 static bool not_local(void *ctx, uint64_t node, struct rp_span key)
@@ -749,8 +749,8 @@ static void long_absent_member_rejoins_by_pulling(void **state)
 		value_is(i, "kept", "v");
 		value_is(i, "new", "written while away");
 	}
-	assert_int_equal(stats(2)->pulls, 1);
-	assert_int_equal(stats(2)->pull_dropped, 2);
+	assert_int_equal(stats(2)->full_resyncs, 1);
+	assert_int_equal(stats(2)->resync_keys_dropped, 2);
 }
 
 static void node_without_a_cluster_peers_with_nobody(void **state)
