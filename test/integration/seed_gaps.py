@@ -180,7 +180,7 @@ def forged_x_peer():
         def put(key, value):
             return b"\x0a" + bytes([len(key)]) + key + b"\x12" + bytes([len(value)]) + value
 
-        before = a.stats("ringpost_etcd_peer_unproved")["etcd_peer_unproved"]
+        before = a.stats("ringpost_etcd_peer_unauthenticated")["etcd_peer_unauthenticated"]
         call("/etcdserverpb.KV/Put", put(b"forged", b"x"))
         wait_until("it was spread as a client's", 10, lambda: b.etcdctl(
             "get", "--print-value-only", "forged").stdout.strip() == "x")
@@ -191,7 +191,7 @@ def forged_x_peer():
                 raise RuntimeError(f"{path} was taken")
             except grpc.RpcError as e:
                 assert e.code() == grpc.StatusCode.PERMISSION_DENIED, e
-        assert a.stats("ringpost_etcd_peer_unproved")["etcd_peer_unproved"] >= before + 3
+        assert a.stats("ringpost_etcd_peer_unauthenticated")["etcd_peer_unauthenticated"] >= before + 3
 
 
 def hung_peer_and_a_put():

@@ -411,7 +411,7 @@ static void conn_lost(struct grpc_h2 *h2, int error, const char *reason)
 	else if (conn->pinged_out)
 		st->conns_closed_pings++;
 	else if (conn->finishing)
-		st->conns_closed_here++;
+		st->conns_closed_local++;
 	else
 		st->conns_closed_peer++;
 	RP_LOG(RP_LOG_GRPC, RP_LOG_DEBUG, "connection of %s closed: %s", conn->peer, reason);

@@ -154,7 +154,7 @@ struct rp_grpc_server_config {
 	X(conns_refused_limit, "Client connections refused because limits.connections was reached")        \
 	X(conns_evicted_limit, "Connections closed to make space for another caller at limits.connections") \
 	X(conns_evicted_memory, "Connections closed because clients reached limits.client_memory_bytes") \
-	X(conns_closed_here, "Client connections that this node closed")                           \
+	X(conns_closed_local, "Client connections that this node closed")                           \
 	X(conns_closed_peer, "Client connections that the client closed")                        \
 	X(conns_closed_protocol, "Client connections closed because of an HTTP protocol error")        \
 	X(conns_closed_tls, "Client connections closed because of a TLS error")                       \

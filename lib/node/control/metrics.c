@@ -309,7 +309,7 @@ static void metrics_control(struct rp_ctl *ctl, struct rp_metrics *m)
 	ADD(etcd_queue_refused, e.queue_refused);
 	ADD(etcd_malformed, e.malformed);
 	ADD(etcd_policy_refused, e.policy_refused);
-	ADD(etcd_peer_unproved, e.peer_unproved);
+	ADD(etcd_peer_unauthenticated, e.peer_unproved);
 	ADD(job_requests, e.runs);
 	ADD(job_requests_refused, e.runs_refused);
 	ADD(job_requests_failed, e.runs_failed);
