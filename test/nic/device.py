@@ -47,7 +47,7 @@ def main():
         assert metrics["port_queues"] == queues, metrics["port_queues"]
         assert metrics['port_offload{port="0",offload="rss"}'] == (queues > 1)
         growth = exchange(inside, outside, SIZES)
-        assert growth["port_rx_checksum_lies"] == 0, growth
+        assert growth["port_rx_checksum_offload_errors"] == 0, growth
         inside.wait_metric("port_nic_rx_bytes", lambda n: n >= sum(SIZES))
         inside.wait_metric("port_nic_tx_bytes", lambda n: n >= sum(SIZES))
         say("the NIC carried messages of 16 B to 1 MB both ways")

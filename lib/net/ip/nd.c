@@ -176,7 +176,7 @@ static void nd_solicited(struct rp_net *net, const struct icmp6_in *in,
 			net->counters->drop_nd_target++;
 		return;
 	}
-	net->counters->nd_answers++;
+	net->counters->nd_adverts++;
 	if (probe) {
 		nd_advertise(net, &own->ip, &nd_all_nodes, NULL, ND_OVERRIDE);
 		return;

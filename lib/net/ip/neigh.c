@@ -260,7 +260,7 @@ static void neigh_tell(
 		return;
 	net->tell_tokens_ns = RP_MAX(net->tell_tokens_ns, earliest_ns);
 	if (net->tell_tokens_ns > now_ns) {
-		net->counters->neigh_untold++;
+		net->counters->neigh_updates_limited++;
 		return;
 	}
 	net->tell_tokens_ns += NEIGH_TELL_GAP_NS;

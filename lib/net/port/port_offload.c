@@ -415,7 +415,7 @@ void port_check_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n)
 				RTE_MBUF_F_RX_L4_CKSUM_GOOD) {
 			q->to_check--;
 			if (!is_sound(m)) {
-				PORT_COUNT(&q->counters, rx_checksum_lies, 1);
+				PORT_COUNT(&q->counters, rx_checksum_offload_errors, 1);
 				RP_LOG(RP_LOG_PORT, RP_LOG_ERROR,
 					"%s: the device calls a wrong checksum sound: software "
 					"checks from now on",

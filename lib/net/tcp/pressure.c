@@ -52,7 +52,7 @@ static void pressure_give_up_gaps(struct rp_tcp_stack *s)
 
 		if (!pressure_concerns(c) || c->ooo_count == 0)
 			continue;
-		s->counters->pressure_gaps += c->ooo_count;
+		s->counters->ooo_ranges_pruned += c->ooo_count;
 		tcp_ooo_free(c);
 		tcp_mark_dirty(c); /* an ACK may have waited to report them */
 	}
@@ -67,7 +67,7 @@ void tcp_pressure_poll(struct rp_tcp_stack *s, uint64_t now_ns)
 	if (s->pressure == before && s->pressure != TCP_PRESSURE_CRITICAL)
 		return;
 	if (before == TCP_PRESSURE_NONE)
-		s->counters->pressures++;
+		s->counters->memory_pressure_events++;
 	if (s->pressure == TCP_PRESSURE_CRITICAL)
 		pressure_give_up_gaps(s);
 	else if (s->pressure < before)

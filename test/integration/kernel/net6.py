@@ -273,7 +273,7 @@ def setting(args, net, folder, vlan):
     require(stat['net.neigh_moved'] >= 1, 'the new hardware address was not learned')
     require(stat['net.drop_nd_malformed'] == 0, 'the kernel\'s messages were refused')
     print(' '.join('%s=%d' % (k, stat['net.' + k]) for k in (
-        'icmp_echo_replies', 'nd_solicits', 'nd_answers', 'nd_unsolicited', 'neigh_learned',
+        'icmp_echo_replies', 'nd_solicits', 'nd_adverts', 'nd_unsolicited', 'neigh_learned',
         'neigh_moved', 'drop_vlan', 'drop_multicast', 'drop_nd_router')))
 
 

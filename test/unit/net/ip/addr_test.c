@@ -352,7 +352,7 @@ static void an_answer_reaches_who_asked(void **state)
 		bench_rx(&b[0], f, frame_nd(f, 136, 0x60, &ip, &our_ip6, &ip, peer_mac), 0, &p);
 	}
 	assert_in_range(told, 1, 66);
-	assert_int_equal(told + b[0].counters.neigh_untold, 1000);
+	assert_int_equal(told + b[0].counters.neigh_updates_limited, 1000);
 	rp_neigh_unref(b[1].net, n, &user);
 	bench_end(&b[0]);
 	bench_end(&b[1]);

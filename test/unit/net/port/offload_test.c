@@ -450,7 +450,7 @@ static void a_device_that_lies(void **state)
 		rte_pktmbuf_mtod(burst[1], uint8_t *)[200] ^= 1;
 		port_check_rx(&q, burst, 2);
 		assert_true(q.distrust);
-		assert_int_equal(count(&q.counters.rx_checksum_lies), 1);
+		assert_int_equal(count(&q.counters.rx_checksum_offload_errors), 1);
 		assert_true(burst[0]->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_GOOD);
 		assert_false(burst[1]->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_MASK);
 		/* What never left the host has no sum to be checked. */

@@ -505,10 +505,10 @@ static void receive_buffers_run_short(void **state)
 		put_bytes(w, 50000 + 20 * i, 10);
 	have = take_buffers(w, taken, 0, 300);
 	pass(w);
-	assert_int_equal(n->pressures, 0);
+	assert_int_equal(n->memory_pressure_events, 0);
 	have = take_buffers(w, taken, have, 240);
 	pass(w);
-	assert_int_equal(n->pressures, 1);
+	assert_int_equal(n->memory_pressure_events, 1);
 	/* Nobody new; what was offered stays, and then a quarter is. */
 	dial_by_hand(w);
 	wire_none(w);
@@ -525,7 +525,7 @@ static void receive_buffers_run_short(void **state)
 	pass(w);
 	rp_tcp_usage(w->sim->host[0].stack, &u);
 	assert_int_equal(u.ranges, 0);
-	assert_int_equal(n->pressure_gaps, 10);
+	assert_int_equal(n->ooo_ranges_pruned, 10);
 	fill(w, 49640, 60000);
 	assert_int_equal(w->app.received, 60000);
 	/* All is well again: the peer is told, and others come. */
@@ -535,7 +535,7 @@ static void receive_buffers_run_short(void **state)
 	assert_int_equal(wire_expect(w, ACK, 1, 60001, 0)->window, 60000);
 	dial_by_hand(w);
 	assert_int_equal(wire_take(w)->flags, SYN | ACK);
-	assert_int_equal(n->pressures, 1);
+	assert_int_equal(n->memory_pressure_events, 1);
 	w->remote_port++;
 	wire_put(w, RST, 1, 0, NULL, 0);
 	w->remote_port--;
