@@ -173,14 +173,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	while (held.count > 0 && (data[0] & 64))
 		rp_grpc_call_finish(held.calls[--held.count], RP_GRPC_NOT_FOUND, "held");
 	st = rp_grpc_server_stats(server);
-	RP_ASSERT(st.in_bytes_held <= config.limits.conn_in_bytes);
+	RP_ASSERT(st.request_buffer_bytes <= config.limits.conn_in_bytes);
 	close(fds[1]);
 	for (int i = 0; i < TURNS_MAX && st.conns_open > 0; i++) {
 		(void)rp_loop_run_once(loop, 0);
 		st = rp_grpc_server_stats(server);
 	}
 	RP_ASSERT(st.conns_open == 0 && st.calls_open == 0 && held.count == 0);
-	RP_ASSERT(st.in_bytes_held == 0 && st.out_bytes_held == 0);
+	RP_ASSERT(st.request_buffer_bytes == 0 && st.response_buffer_bytes == 0);
 	rp_grpc_server_destroy(server);
 	rp_loop_destroy(loop);
 	return 0;

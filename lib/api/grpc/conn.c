@@ -337,8 +337,8 @@ void grpc_conn_count(struct rp_grpc_conn *conn)
 	struct grpc_h2 *h2 = &conn->h2;
 	uint64_t out = h2->wire.watch.fd >= 0 ? grpc_h2_queued_bytes(h2) : 0;
 
-	st->bytes_in += h2->wire.bytes_in - conn->wire_in;
-	st->bytes_out += h2->wire.bytes_out - conn->wire_out;
+	st->received_bytes += h2->wire.bytes_in - conn->wire_in;
+	st->sent_bytes += h2->wire.bytes_out - conn->wire_out;
 	st->socket_writes += h2->wire.writes - conn->wire_writes;
 	st->messages_in += h2->messages_in - conn->messages_in;
 	st->messages_out += h2->messages_out - conn->messages_out;
@@ -349,7 +349,7 @@ void grpc_conn_count(struct rp_grpc_conn *conn)
 	conn->messages_out = h2->messages_out;
 	conn->server->in_bytes += h2->in_bytes - conn->in_reported;
 	conn->in_reported = h2->in_bytes;
-	st->out_bytes_held += out - conn->out_reported;
+	st->response_buffer_bytes += out - conn->out_reported;
 	conn->out_reported = out;
 }
 

@@ -477,7 +477,7 @@ struct rp_grpc_server_stats rp_grpc_server_stats(const struct rp_grpc_server *se
 {
 	struct rp_grpc_server_stats st = server->stats;
 
-	st.in_bytes_held = server->in_bytes;
+	st.request_buffer_bytes = server->in_bytes;
 	st.client_memory_bytes = grpc_accounts_bytes(server->accounts);
 	return st;
 }

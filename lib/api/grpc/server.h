@@ -175,16 +175,16 @@ struct rp_grpc_server_config {
 	X(http_refused_host, "HTTP requests refused because the option host_whitelist does not list their Host") \
 	X(messages_in, "gRPC messages received from clients")                                             \
 	X(messages_out, "gRPC messages sent to clients")                                            \
-	X(bytes_in, "Bytes read from client connections")                                            \
-	X(bytes_out, "Bytes written to client connections")                                          \
+	X(received_bytes, "Bytes read from client connections")                                            \
+	X(sent_bytes, "Bytes written to client connections")                                          \
 	X(socket_writes, "Write system calls on client connections")
 /** What there is now. */
 #define RP_GRPC_SERVER_GAUGES(X)                                                          \
 	X(conns_open, "Open client connections")                                                 \
 	X(calls_open, "gRPC calls in progress")                                                       \
 	X(client_memory_bytes, "Memory that clients hold, which counts against limits.client_memory_bytes") \
-	X(in_bytes_held, "Bytes buffered for request messages that are not yet complete")                      \
-	X(out_bytes_held, "Bytes of responses buffered until their client reads them")
+	X(request_buffer_bytes, "Bytes buffered for request messages that are not yet complete")                      \
+	X(response_buffer_bytes, "Bytes of responses buffered until their client reads them")
 #define RP_GRPC_SERVER_STATS(X)    \
 	RP_GRPC_SERVER_COUNTERS(X) \
 	RP_GRPC_SERVER_GAUGES(X)

@@ -337,7 +337,7 @@ static void on_data(void *ctx, struct rp_conn *conn, struct rte_mbuf *chain, uin
 		conn->transport->ops->consume(conn, n, now_ns);
 		return;
 	}
-	c->links->counters.bytes_received += chain->pkt_len;
+	c->links->counters.received_bytes += chain->pkt_len;
 	if (c->state == LINK_PROVEN || c->state == LINK_UP)
 		c->line->bytes_received += chain->pkt_len;
 	/* Joined, so that a peer's tiny segments do not hold an mbuf a byte. */

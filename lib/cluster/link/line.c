@@ -494,7 +494,7 @@ void link_line_flush(struct link_line *line, uint64_t now_ns)
 		}
 		line->pending = NULL;
 		l->counters.sends_batched++;
-		l->counters.bytes_sent += n;
+		l->counters.sent_bytes += n;
 		line->bytes_sent += n;
 	}
 	if (line->room_wanted && line->waiting <= l->config.peer_queue_frames / 2) {

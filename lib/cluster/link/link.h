@@ -105,8 +105,8 @@ enum rp_link_refusal {
 		"Handshakes in which the peer authenticated with links.previous_secret_file")               \
 	X(frames_sent, "Frames written to link connections")                                                \
 	X(frames_received, "Complete frames read from link connections")                                    \
-	X(bytes_sent, "Bytes written to link connections")                                                  \
-	X(bytes_received, "Bytes read from link connections")                                               \
+	X(sent_bytes, "Bytes written to link connections")                                                  \
+	X(received_bytes, "Bytes read from link connections")                                               \
 	X(sends_batched,                                                                                    \
 		"Writes to link connections; each write carries the frames of one loop iteration")          \
 	X(queue_full,                                                                                       \

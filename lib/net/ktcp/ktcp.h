@@ -28,8 +28,8 @@ struct rp_ktcp;
 	X(accepts, "Kernel TCP connections accepted for links")                            \
 	X(accepts_refused, "Inbound kernel TCP connections that were closed immediately")  \
 	X(closes, "Kernel TCP sockets of links closed")                                    \
-	X(bytes_in, "Bytes read from the kernel sockets of links")                         \
-	X(bytes_out, "Bytes written to the kernel sockets of links")                       \
+	X(received_bytes, "Bytes read from the kernel sockets of links")                   \
+	X(sent_bytes, "Bytes written to the kernel sockets of links")                      \
 	X(reads, "Read system calls on the kernel sockets of links")                       \
 	X(writes, "Write system calls on the kernel sockets of links")                     \
 	X(sends_refused,                                                                   \

@@ -152,7 +152,7 @@ void ktcp_write(struct ktcp_conn *c)
 				c->error = errno;
 			break;
 		}
-		c->k->counters.bytes_out += (uint64_t)n;
+		c->k->counters.sent_bytes += (uint64_t)n;
 		tx_advance(c, (uint32_t)n);
 	}
 	if (c->error != 0)
@@ -337,7 +337,7 @@ void ktcp_read(struct ktcp_conn *c, uint64_t now_ns)
 			break;
 		}
 		rx_fill(m, iov, (uint32_t)n);
-		k->counters.bytes_in += (uint64_t)n;
+		k->counters.received_bytes += (uint64_t)n;
 		c->unconsumed += (uint32_t)n;
 		total += (uint32_t)n;
 		c->events->on_data(c->ctx, &c->conn, m, now_ns);

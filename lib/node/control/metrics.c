@@ -185,8 +185,8 @@ static void metrics_etcd(struct rp_ctl *ctl, struct rp_metrics *m)
 	ADD(server_pending, ctl->writes.count);
 	ADD(server_failed, 0);
 	ADD(server_quota, rp_kv_quota_bytes(rp_broker_kv(ctl->broker)));
-	ADD(network_received, g.bytes_in);
-	ADD(network_sent, g.bytes_out);
+	ADD(network_received, g.received_bytes);
+	ADD(network_sent, g.sent_bytes);
 	snprintf(labels, sizeof(labels), "server_version=\"%s\"", RP_ETCD_VERSION);
 	rp_metrics_add(m, RP_METRIC_server_version, labels, 1);
 	snprintf(labels, sizeof(labels), "cluster_version=\"%.3s\"", RP_ETCD_VERSION);

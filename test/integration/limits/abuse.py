@@ -108,7 +108,7 @@ def main(binaries, seconds):
             [sys.executable, __file__, "--flood", str(node.port), str(node.link_port), str(seconds)]))
         grown, stats = attacks.memory(node, "VmHWM") - start, node.stats()
         print(f"{len(took)} rounds; put median {took[len(took) // 2] * 1e3:.0f} ms, worst {took[-1] * 1e3:.0f} ms; "
-              f"RSS grew by {grown / MIB:.0f} of {BUDGET // MIB} MiB; {stats['grpc_bytes_in'] / MIB:.0f} MiB read on "
+              f"RSS grew by {grown / MIB:.0f} of {BUDGET // MIB} MiB; {stats['grpc_received_bytes'] / MIB:.0f} MiB read on "
               f"{stats['grpc_conns_accepted']} connections, of which {stats['grpc_conns_evicted_memory']} were evicted "
               f"for memory and {stats['grpc_conns_evicted_limit']} for the connection limit")
         assert stats["grpc_conns_evicted_memory"] > 0, "the floods never reached the budget"

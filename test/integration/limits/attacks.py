@@ -251,7 +251,7 @@ def wait_quiet(node):
     end, last = time.monotonic() + WAIT_S, None
     while time.monotonic() < end:
         now = node.stats("ringpost_grpc_")
-        now = now["grpc_bytes_in"] + now["grpc_client_memory_bytes"]
+        now = now["grpc_received_bytes"] + now["grpc_client_memory_bytes"]
         if last is not None and abs(now - last) < 1000:
             return
         last = now

@@ -24,7 +24,7 @@ static void test_unary(void **state)
 	turn_until(is_finished);
 	assert_string_equal(seen.text, "secret");
 	free(data);
-	assert_int_equal(rp_grpc_server_stats(server).in_bytes_held, 0);
+	assert_int_equal(rp_grpc_server_stats(server).request_buffer_bytes, 0);
 	assert_int_equal(rp_grpc_channel_queued_bytes(channel), 0);
 	assert_true(rp_grpc_channel_heard_ns(channel) > 0);
 }
@@ -260,7 +260,7 @@ static void test_room_of_others(void **state)
 	assert_true(rp_grpc_call_room(seen.call) > 100000);
 	rp_grpc_client_call_cancel(call);
 	turn_until(is_cancelled);
-	assert_int_equal(rp_grpc_server_stats(server).out_bytes_held, 0);
+	assert_int_equal(rp_grpc_server_stats(server).response_buffer_bytes, 0);
 }
 
 static void test_out_bounds(void **state)
@@ -304,7 +304,7 @@ static void test_pause(void **state)
 	/* One window at the server, out_bytes_max here. */
 	assert_true(n >= 19 && n <= 22);
 	assert_int_equal(seen.messages, 0);
-	assert_true(rp_grpc_server_stats(server).in_bytes_held <= 1u << 20);
+	assert_true(rp_grpc_server_stats(server).request_buffer_bytes <= 1u << 20);
 	assert_false(rp_grpc_client_call_fits(call, 1));
 	unary("/t.S/Echo", "others", 6);
 	rp_grpc_client_call_half_close(call);
@@ -312,7 +312,7 @@ static void test_pause(void **state)
 	turn_until(is_half_closed);
 	assert_int_equal(seen.messages, n);
 	assert_int_equal(seen.bytes, n * sizeof(data));
-	assert_int_equal(rp_grpc_server_stats(server).in_bytes_held, 0);
+	assert_int_equal(rp_grpc_server_stats(server).request_buffer_bytes, 0);
 	turns(3);
 	assert_int_equal(got.rooms, 0); /* half-closed: nothing to tell */
 }

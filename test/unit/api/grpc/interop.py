@@ -285,7 +285,7 @@ def test_gzip():
         assert b"grpc-accept-encoding: gzip" in head
     stats = server.stop()
     # Once in full for the call without compression, once for the one that takes none.
-    assert 2 * len(data) < stats["bytes_out"] < 2.5 * len(data), stats["bytes_out"]
+    assert 2 * len(data) < stats["sent_bytes"] < 2.5 * len(data), stats["sent_bytes"]
 
 
 def test_drain():
@@ -404,7 +404,7 @@ def main():
         print("curl", flush=True)
     eventually(lambda: True)
     stats = server.stop()
-    assert stats["in_bytes_held"] == 0 and stats["out_bytes_held"] == 0, stats
+    assert stats["request_buffer_bytes"] == 0 and stats["response_buffer_bytes"] == 0, stats
     assert stats["calls_open"] == 0 and stats["conns_open"] <= 1, stats
     print(stats)
     for test in (test_gzip, test_drain, test_tls, test_unix):

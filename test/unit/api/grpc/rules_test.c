@@ -612,7 +612,7 @@ static void test_rules(void **state)
 		other_works(&rules[i]);
 		assert_int_equal(rp_grpc_server_stats(server).conns_open, 1);
 		assert_int_equal(rp_grpc_server_stats(server).calls_open, 0);
-		assert_int_equal(rp_grpc_server_stats(server).in_bytes_held, 0);
+		assert_int_equal(rp_grpc_server_stats(server).request_buffer_bytes, 0);
 	}
 	assert_int_equal(broken, 0);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(rules); i++)

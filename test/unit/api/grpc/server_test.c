@@ -222,7 +222,7 @@ static void test_truncated(void **state)
 			rp_loop_run_once(loop, 0);
 		assert_int_equal(rp_grpc_server_stats(server).calls_open, 0);
 		assert_int_equal(rp_grpc_server_stats(server).conns_open, 2);
-		assert_int_equal(rp_grpc_server_stats(server).in_bytes_held, 0);
+		assert_int_equal(rp_grpc_server_stats(server).request_buffer_bytes, 0);
 	}
 	free(whole);
 	other_works();
@@ -542,7 +542,7 @@ static void test_floods(void **state)
 				open = n > 0;
 				done += n > 0 ? (size_t)n : 0;
 			}
-			held = RP_MAX(held, rp_grpc_server_stats(server).out_bytes_held);
+			held = RP_MAX(held, rp_grpc_server_stats(server).response_buffer_bytes);
 		}
 		assert_true(held < 4u << 20);
 		other_works();
@@ -580,7 +580,7 @@ static void test_no_reader(void **state)
 				break;
 			done += (size_t)n;
 		}
-		held = RP_MAX(held, rp_grpc_server_stats(server).out_bytes_held);
+		held = RP_MAX(held, rp_grpc_server_stats(server).response_buffer_bytes);
 		out->length = 0;
 	}
 	assert_true(held > 1u << 20);
@@ -589,7 +589,7 @@ static void test_no_reader(void **state)
 	disconnect(&client);
 	for (int i = 0; i < 10; i++)
 		rp_loop_run_once(loop, 0);
-	assert_int_equal(rp_grpc_server_stats(server).out_bytes_held, 0);
+	assert_int_equal(rp_grpc_server_stats(server).response_buffer_bytes, 0);
 }
 
 /* Parts of messages that are never finished are bounded, whatever their number. */
@@ -607,7 +607,7 @@ static void test_unfinished(void **state)
 		raw_frame(out, NGHTTP2_DATA, 0, 1 + 2 * i, body, sizeof(body));
 		assert_true(raw_send(client, out));
 		raw_settle(client);
-		most = RP_MAX(most, rp_grpc_server_stats(server).in_bytes_held);
+		most = RP_MAX(most, rp_grpc_server_stats(server).request_buffer_bytes);
 		out->length = 0;
 	}
 	assert_true(most <= 1u << 20);
@@ -637,7 +637,7 @@ static void test_window_overflow(void **state)
 	assert_true(client->goaway_error == NGHTTP2_FLOW_CONTROL_ERROR ||
 		    client->reset_error == NGHTTP2_FLOW_CONTROL_ERROR);
 	assert_int_equal(cancels, 1);
-	assert_true(rp_grpc_server_stats(server).in_bytes_held <= 1u << 20);
+	assert_true(rp_grpc_server_stats(server).request_buffer_bytes <= 1u << 20);
 	other_works();
 }
 

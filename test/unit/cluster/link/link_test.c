@@ -187,8 +187,8 @@ static void counters_tell_what_went_by(void **state)
 	assert_int_equal(COUNTERS(1)->pings_received, COUNTERS(0)->pings_sent);
 	assert_int_equal(COUNTERS(0)->pongs_received, COUNTERS(0)->pings_sent);
 	/* Of a handshake the link sends bytes, too, which are no frames. */
-	assert_true(COUNTERS(0)->bytes_sent > 10 * RP_FRAME_HEADER_BYTES);
-	assert_int_equal(COUNTERS(1)->bytes_received, COUNTERS(0)->bytes_sent +
+	assert_true(COUNTERS(0)->sent_bytes > 10 * RP_FRAME_HEADER_BYTES);
+	assert_int_equal(COUNTERS(1)->received_bytes, COUNTERS(0)->sent_bytes +
 							      LINK_PREAMBLE_BYTES +
 							      LINK_HELLO_BYTES + LINK_FINISH_BYTES);
 	/* What waits when the bundle ends is freed, and counted. */

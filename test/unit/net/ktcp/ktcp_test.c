@@ -229,8 +229,8 @@ static void bytes_both_ways(void **state)
 	assert_int_equal(s_side.received, total);
 	assert_int_equal(c_side.bad + s_side.bad, 0);
 	assert_true(rp_ktcp_counters(client)->sends_refused > 0 && c_side.writable);
-	assert_true(rp_ktcp_counters(client)->bytes_out == total);
-	assert_true(rp_ktcp_counters(server)->bytes_in == total);
+	assert_true(rp_ktcp_counters(client)->sent_bytes == total);
+	assert_true(rp_ktcp_counters(server)->received_bytes == total);
 	assert_int_equal(rp_ktcp_counters(client)->dials, 1);
 	assert_int_equal(rp_ktcp_counters(server)->accepts, 1);
 	/* A call moves many bytes, and not all that there are. */
