@@ -27,10 +27,10 @@ STRANGER = {"ctl": "10.99.0.99/24", "data": "10.77.0.99/24"}
 # First bytes, and what they are refused for.
 PREAMBLE = b"RPLK\x01\x00\x00\x02" + b"\x01" * 8
 WRONG = {
-    "not a handshake": b"GET / HTTP/1.1\r\n\r\n",
-    "unknown protocol version": b"RPLK\x02" + PREAMBLE[5:],
-    "plain or TLS does not match links.tls": b"RPLK\x01\x01" + PREAMBLE[6:],
-    "closed before the handshake was over": PREAMBLE[:9],
+    "malformed": b"GET / HTTP/1.1\r\n\r\n",
+    "unknown_version": b"RPLK\x02" + PREAMBLE[5:],
+    "tls_mismatch": b"RPLK\x01\x01" + PREAMBLE[6:],
+    "closed_early": PREAMBLE[:9],
 }
 CHALLENGE_BYTES = 84
 
@@ -124,7 +124,7 @@ def cut(c):
           f"the machine stalled for {stalls.longest_s * 1000:.0f} ms")
     assert took <= DEAD_MS + 100 + stalls.longest_s * 1000, took
     downs = by_reason(a, "ringpost_link_downs")
-    assert downs["no heartbeat within links.dead_after_ms"] == 1, downs
+    assert downs["heartbeat_timeout"] == 1, downs
     (row,) = json.loads(a.ctl("links", "-j"))["links"]
     assert row["last_down"] == "no heartbeat within links.dead_after_ms" and row["downs"] == 1, row
     assert 0 < row["down_ago_ns"] < 20e9 and row["last_down"] in a.ctl("links"), row
@@ -190,12 +190,12 @@ def wrong_bytes(c):
 def wrong_secret(c):
     """Everything is right but for the MAC: the acceptor's own challenge comes, and no word of why it is closed."""
     low, high, where = acceptor(c)
-    before = by_reason(high, "ringpost_link_handshakes_refused")["the secret is wrong"]
+    before = by_reason(high, "ringpost_link_handshakes_refused")["wrong_secret"]
     ids = [json.loads(n.ctl("links", "-j"))["node"] for n in (low, high)]
     out = json.loads(stranger(c, "secret", [*where, c.uuid, *ids]).communicate(timeout=60)[0])
     assert out == {"bytes": CHALLENGE_BYTES}, out
     wait_until("it is counted", 10, lambda: by_reason(
-        high, "ringpost_link_handshakes_refused")["the secret is wrong"] == before + 1)
+        high, "ringpost_link_handshakes_refused")["wrong_secret"] == before + 1)
     assert up(high), "a stranger has ended a bundle"
 
 
@@ -253,8 +253,8 @@ def drip(c):
     assert out["closed"] == STRANGERS, out
     assert out["latest_ms"] <= GRACE_MS + 700, out
     refused = by_reason(high, "ringpost_link_handshakes_refused")
-    late = refused["not finished within links.handshake_grace_ms"]
-    early = refused["too many handshakes in flight"]
+    late = refused["timeout"]
+    early = refused["handshake_limit"]
     print(f"  refused: {late} at the end of their grace, {early} at the bound of handshakes in flight")
     assert late + early >= STRANGERS and late >= 200, refused
     # Over kernel sockets one shard has them all; over ports each counts its own.

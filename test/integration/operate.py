@@ -298,7 +298,7 @@ def stats(a):
     assert one["value"] == 2 and one["labels"] == {} and one["help"], one
     assert a.ctl("stats", "ringpost_link_bundles_up", "--sum") == "ringpost_link_bundles_up 2\n"
     reasons = {m["labels"]["reason"] for m in ask(a, "stats", "ringpost_link_downs")["metrics"]}
-    assert "no heartbeat within links.dead_after_ms" in reasons, reasons
+    assert "heartbeat_timeout" in reasons, reasons
     queue = [m for m in ask(a, "stats", "ringpost_queue_depth")["metrics"] if m["labels"]["queue"] == "many-7"]
     assert len(queue) == 1 and queue[0]["value"] == 1, queue
     # Kernel sockets have counters of their own.

@@ -14,9 +14,9 @@ ELSEWHERE = {
 # Texts that a real node has to have said, and the program that makes it. Each runs over the transports named there.
 NODES = {
     "links.py": ["links.per_peer differs", "TLS", "the secret is wrong"],
-    "links_cut.py": ["not finished within links.handshake_grace_ms", "no heartbeat within links.dead_after_ms",
-                     "too many handshakes in flight", "not a handshake", "unknown protocol version",
-                     "plain or TLS does not match links.tls", "closed before the handshake was over"],
+    "links_cut.py": ["timeout", "no heartbeat within links.dead_after_ms",
+                     "handshake_limit", "malformed", "unknown_version",
+                     "tls_mismatch", "closed_early"],
     "fire/rotate.py": ["the secret is wrong", "link_secret_previous"],
     "trust.py": ["another cluster"],
 }

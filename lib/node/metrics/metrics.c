@@ -166,13 +166,77 @@ static void add_one_queue(
 	rp_metrics_add(m, RP_METRIC_queue_in_flight_oldest, labels, i->in_flight_oldest_ns);
 }
 
+/** Values of the label `reason` of ringpost_stream_fallbacks. */
+static const char *const fallback_reasons[] = {
+	[RP_DELIVER_FALLBACK_LINK_DOWN] = "link_down",
+	[RP_DELIVER_FALLBACK_STALL] = "backpressure",
+	[RP_DELIVER_FALLBACK_OPEN_REFUSED] = "refused",
+	[RP_DELIVER_FALLBACK_NO_STREAM] = "stream_limit",
+};
+_Static_assert(
+	RP_ARRAY_SIZE(fallback_reasons) == RP_DELIVER_FALLBACK_COUNT, "each reason needs a label");
+
+/** Values of the label `reason` of ringpost_stream_violations. */
+static const char *const violation_reasons[] = {
+	[RP_DELIVER_VIOLATION_HEADER] = "bad_header",
+	[RP_DELIVER_VIOLATION_TYPE] = "bad_frame_type",
+	[RP_DELIVER_VIOLATION_FIELDS] = "malformed_fields",
+	[RP_DELIVER_VIOLATION_HANDLE] = "unknown_stream",
+	[RP_DELIVER_VIOLATION_ROUTE] = "wrong_shard",
+	[RP_DELIVER_VIOLATION_CREDIT] = "credit_exceeded",
+	[RP_DELIVER_VIOLATION_LENGTH] = "bad_length",
+	[RP_DELIVER_VIOLATION_SEQUENCE] = "bad_sequence",
+	[RP_DELIVER_VIOLATION_ORDER] = "bad_continuation",
+	[RP_DELIVER_VIOLATION_NO_BUFFERS] = "no_buffers",
+};
+_Static_assert(RP_ARRAY_SIZE(violation_reasons) == RP_DELIVER_VIOLATION_COUNT,
+	"each reason needs a label");
+
+/** Values of the label `reason` of ringpost_link_downs. */
+static const char *const down_reasons[] = {
+	[RP_LINK_DOWN_CLOSED] = "closed_by_peer",
+	[RP_LINK_DOWN_RESET] = "reset",
+	[RP_LINK_DOWN_TIMEOUT] = "ack_timeout",
+	[RP_LINK_DOWN_DEAD] = "heartbeat_timeout",
+	[RP_LINK_DOWN_VIOLATION] = "protocol_violation",
+	[RP_LINK_DOWN_SUPERSEDED] = "superseded",
+	[RP_LINK_DOWN_REMOVED] = "peer_removed",
+	[RP_LINK_DOWN_STOPPED] = "node_stopping",
+	[RP_LINK_DOWN_NOMEM] = "no_buffers",
+	[RP_LINK_DOWN_NETWORK] = "network_error",
+	[RP_LINK_DOWN_INCOMPLETE] = "incomplete",
+};
+_Static_assert(RP_ARRAY_SIZE(down_reasons) == RP_LINK_DOWN_COUNT, "each reason needs a label");
+
+/** Values of the label `reason` of refused handshakes and dials. */
+static const char *const refusal_reasons[] = {
+	[RP_LINK_REFUSAL_NONE] = "none",
+	[RP_LINK_REFUSAL_VERSION] = "unknown_version",
+	[RP_LINK_REFUSAL_CLUSTER] = "wrong_cluster",
+	[RP_LINK_REFUSAL_DIRECTION] = "wrong_direction",
+	[RP_LINK_REFUSAL_K] = "per_peer_mismatch",
+	[RP_LINK_REFUSAL_RANGE] = "bad_link_index",
+	[RP_LINK_REFUSAL_MAC] = "wrong_secret",
+	[RP_LINK_REFUSAL_UNKNOWN_PEER] = "unknown_peer",
+	[RP_LINK_REFUSAL_WRONG_NODE] = "wrong_node",
+	[RP_LINK_REFUSAL_OLD_EPOCH] = "old_epoch",
+	[RP_LINK_REFUSAL_MODE] = "tls_mismatch",
+	[RP_LINK_REFUSAL_MALFORMED] = "malformed",
+	[RP_LINK_REFUSAL_TIMEOUT] = "timeout",
+	[RP_LINK_REFUSAL_CAP] = "handshake_limit",
+	[RP_LINK_REFUSAL_GONE] = "closed_early",
+	[RP_LINK_REFUSAL_TLS] = "tls_failed",
+	[RP_LINK_REFUSAL_NAME] = "certificate_name",
+};
+_Static_assert(
+	RP_ARRAY_SIZE(refusal_reasons) == RP_LINK_REFUSAL_COUNT, "each reason needs a label");
+
 static void add_reason(struct rp_metrics *m, enum rp_metric_id id, unsigned shard,
 	const char *reason, uint64_t value)
 {
-	char text[96], labels[160];
+	char labels[96];
 
-	rp_metrics_label(text, sizeof(text), reason);
-	snprintf(labels, sizeof(labels), "reason=\"%s\",shard=\"%u\"", text, shard);
+	snprintf(labels, sizeof(labels), "reason=\"%s\",shard=\"%u\"", reason, shard);
 	rp_metrics_add(m, id, labels, value);
 }
 
@@ -188,10 +252,10 @@ static void add_deliver(struct rp_metrics *m, unsigned shard, const char *labels
 	rp_metrics_add(m, RP_METRIC_deliver_streams_in, labels, s->deliver_info.streams_in);
 	rp_metrics_add(m, RP_METRIC_deliver_messages, labels, s->deliver_info.messages);
 	for (unsigned i = 0; i < RP_DELIVER_FALLBACK_COUNT; i++)
-		add_reason(m, RP_METRIC_deliver_fallbacks, shard, rp_deliver_fallback_text(i),
+		add_reason(m, RP_METRIC_deliver_fallbacks, shard, fallback_reasons[i],
 			d->fallbacks[i]);
 	for (unsigned i = 0; i < RP_DELIVER_VIOLATION_COUNT; i++)
-		add_reason(m, RP_METRIC_deliver_violations, shard, rp_deliver_violation_text(i),
+		add_reason(m, RP_METRIC_deliver_violations, shard, violation_reasons[i],
 			d->violations[i]);
 }
 
@@ -205,11 +269,11 @@ static void add_links(struct rp_metrics *m, unsigned shard, const char *labels,
 #undef X
 	rp_metrics_add(m, RP_METRIC_link_bundles_up, labels, s->links_up);
 	for (unsigned i = 0; i < RP_LINK_DOWN_COUNT; i++)
-		add_reason(m, RP_METRIC_link_downs, shard, rp_link_down_text(i), l->downs[i]);
+		add_reason(m, RP_METRIC_link_downs, shard, down_reasons[i], l->downs[i]);
 	for (unsigned i = 0; i < RP_LINK_REFUSAL_COUNT; i++) {
-		add_reason(m, RP_METRIC_link_handshakes_refused, shard, rp_link_refusal_text(i),
+		add_reason(m, RP_METRIC_link_handshakes_refused, shard, refusal_reasons[i],
 			l->refused[i]);
-		add_reason(m, RP_METRIC_link_dials_refused, shard, rp_link_refusal_text(i),
+		add_reason(m, RP_METRIC_link_dials_refused, shard, refusal_reasons[i],
 			l->refused_out[i]);
 	}
 }

@@ -131,7 +131,7 @@ def left_behind(c, path, old):
                or "did not prove" in "".join(n.log_text() for n in c.nodes))
     assert last.stats("ringpost_link_bundles_up")["link_bundles_up"] == 0
     assert last.stats("ringpost_repl_peers_online")["repl_peers_online"] == 0
-    assert sum(by_reason(n, "ringpost_link_handshakes_refused", "accepted") for n in c.nodes) == 0
+    assert sum(by_reason(n, "ringpost_link_handshakes_refused", "none") for n in c.nodes) == 0
     print("  with the old secret: no peer, no link")
     configure(c, last, path, None)
     assert reload(last, "command")["done"]
