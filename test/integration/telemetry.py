@@ -28,8 +28,8 @@ from load import Load
 SOURCE = pathlib.Path(sys.argv[2])
 GRAFANA = SOURCE / "tools" / "grafana"
 MESSAGES = 1500
-# promtool does not like names of etcd's, takes "for_us" for microseconds, and a counter's own unit is in its name.
-NOT_OURS = re.compile(r"^(etcd_|grpc_|process_|ringpost_net_drop_not_for_us|ringpost_link_time_to_up_ns)")
+# promtool objects to some of etcd's names, and reads "for_us" as microseconds.
+NOT_OURS = re.compile(r"^(etcd_|grpc_|process_|ringpost_net_drop_not_for_us)")
 
 
 def listed():

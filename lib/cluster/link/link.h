@@ -100,7 +100,6 @@ enum rp_link_refusal {
 	X(accepts, "Connections accepted on links.listen")                                                  \
 	X(handshakes_done, "Link handshakes completed, inbound and outbound")                               \
 	X(ups, "Times a bundle came up")                                                                    \
-	X(time_to_up_ns, "from the first dial to the bundle's being up, summed, where we dial")             \
 	X(secret_previous,                                                                                  \
 		"Handshakes in which the peer authenticated with links.previous_secret_file")               \
 	X(frames_sent, "Frames written to link connections")                                                \
@@ -124,6 +123,8 @@ struct rp_link_counters {
 #define X(name, help) uint64_t name;
 	RP_LINK_COUNTERS(X)
 #undef X
+	/** Total time from the first dial until the bundle was up, over all dialed bundles. */
+	uint64_t time_to_up_ns;
 	uint64_t downs[RP_LINK_DOWN_COUNT];
 	uint64_t refused[RP_LINK_REFUSAL_COUNT];     /**< inbound handshakes, by reason */
 	uint64_t refused_out[RP_LINK_REFUSAL_COUNT]; /**< our dials, by reason */

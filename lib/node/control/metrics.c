@@ -360,7 +360,7 @@ static void metrics_rings(struct rp_ctl *ctl, struct rp_metrics *m)
 		for (unsigned k = 0; k < ends; k++)
 			metrics_ring(ctl, m, from, k + 1 < ends ? k : RP_RING_CONTROL);
 		rp_ring_get_stats(rp_ring_endpoint(ctl->config.rings, from), &s);
-		snprintf(labels, sizeof(labels), "end=\"%s\"", end_name(from, text));
+		snprintf(labels, sizeof(labels), "thread=\"%s\"", end_name(from, text));
 #define X(field, help) rp_metrics_add(m, RP_METRIC_ring_end_##field, labels, s.field);
 		RP_RING_COUNTERS(X)
 #undef X

@@ -267,6 +267,7 @@ static void add_links(struct rp_metrics *m, unsigned shard, const char *labels,
 #define X(field, text) rp_metrics_add(m, RP_METRIC_link_##field, labels, l->field);
 	RP_LINK_COUNTERS(X)
 #undef X
+	rp_metrics_add(m, RP_METRIC_link_setup, labels, l->time_to_up_ns);
 	rp_metrics_add(m, RP_METRIC_link_bundles_up, labels, s->links_up);
 	for (unsigned i = 0; i < RP_LINK_DOWN_COUNT; i++)
 		add_reason(m, RP_METRIC_link_downs, shard, down_reasons[i], l->downs[i]);
