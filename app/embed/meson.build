@@ -5,7 +5,7 @@ subdir('ringpost')
 # Before 1.0, every minor release may change the ABI.
 version_parts = meson.project_version().split('.')
 embed_library = shared_library('ringpost-node',
-	link_whole: [lib_embed, lib_grpc],
+	link_whole: [lib_embed, lib_grpc, lib_http],
 	dependencies: [dep_embed],
 	link_args: '-Wl,--version-script=' + embed_exports.full_path(),
 	link_depends: embed_exports,

@@ -13,7 +13,7 @@
 #include <ringpost/v1/admin.pb-c.h>
 
 #include <base/util/units.h>
-#include <api/grpc/credentials.h>
+#include <api/http/credentials.h>
 #include <base/tls/tls.h>
 
 #include "client.h"
@@ -399,7 +399,7 @@ static int options(int argc, char **argv)
 }
 
 /* Makes the channel for an endpoint, which may begin with http:// or https://. Returns 0 or 2. */
-static int channel_make(struct client *c, const struct rp_grpc_tls_files *files)
+static int channel_make(struct client *c, const struct rp_http_tls_files *files)
 {
 	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
 	bool https = strncmp(c->endpoint, "https://", 8) == 0;
@@ -412,7 +412,7 @@ static int channel_make(struct client *c, const struct rp_grpc_tls_files *files)
 		return bad_usage(
 			"--cacert, --cert and --key need an endpoint that begins with https://");
 	if (https) {
-		config.tls = c->tls = rp_grpc_tls_client(files, error, sizeof(error));
+		config.tls = c->tls = rp_http_tls_client(files, error, sizeof(error));
 		if (!c->tls)
 			return bad_usage("%s", error);
 	}
@@ -456,7 +456,7 @@ int main(int argc, char **argv)
 	if (c.user && !(c.password = password_take(c.user)))
 		return 2;
 	c.endpoint = endpoint ? endpoint : default_endpoint();
-	rc = channel_make(&c, &(struct rp_grpc_tls_files){.ca = ca, .cert = cert, .key = key});
+	rc = channel_make(&c, &(struct rp_http_tls_files){.ca = ca, .cert = cert, .key = key});
 	if (rc == 0)
 		rc = run(&c, argc - 1, argv + 1);
 	rp_grpc_channel_destroy(c.channel);

@@ -21,7 +21,7 @@
 struct rig {
 	struct fake_node node;
 	struct rp_grpc_server *server;
-	struct rp_grpc_conn *conn;
+	struct rp_http_conn *conn;
 	struct rp_grpc_call *stream;
 	uint64_t now_ns;
 };

@@ -133,7 +133,7 @@ static void run(const uint8_t *data, size_t size)
 	struct rp_grpc_server *server;
 	int fds[2];
 
-	config.limits.message_bytes = MESSAGE_BYTES_MAX;
+	config.http.limits.message_bytes = MESSAGE_BYTES_MAX;
 	server = rp_grpc_server_new(loop, &config);
 	RP_ASSERT(rp_grpc_server_add_methods(server, methods, 1) == 0);
 	RP_ASSERT(socketpair(AF_UNIX, SOCK_STREAM, 0, fds) == 0);

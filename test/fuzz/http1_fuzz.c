@@ -16,7 +16,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
-#include <api/grpc/http.h>
+#include <api/http/request.h>
 #include <api/grpc/server.h>
 
 #define INPUT_BYTES_MAX 4096
@@ -123,8 +123,8 @@ static unsigned serve(const uint8_t *data, size_t size, size_t piece)
 	struct rp_grpc_server *server;
 	int fds[2];
 
-	config.limits.header_bytes = 1024;
-	config.limits.http_body_bytes = 1024;
+	config.http.limits.header_bytes = 1024;
+	config.http.limits.http_body_bytes = 1024;
 	server = rp_grpc_server_new(loop, &config);
 	RP_ASSERT(server && rp_grpc_server_add_http(server, &handler, 1) == 0);
 	RP_ASSERT(rp_grpc_server_allow_browsers(server, all, 1, all, 1) == 0);

@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include <base/util/assert.h>
-#include <api/grpc/http.h>
+#include <api/http/request.h>
 #include <api/grpc/server.h>
 
 #define TURNS_MAX 200
@@ -107,7 +107,7 @@ static const struct rp_grpc_call_ops bidi_ops = {
 	.on_message = bidi_message,
 	.on_half_close = bidi_half_close,
 	.on_cancel = bidi_cancel,
-	.on_room = bidi_room,
+	.on_space = bidi_room,
 	.on_written = bidi_written,
 };
 static const struct rp_grpc_call_ops held_ops = {.on_start = held_start, .on_cancel = held_cancel};
@@ -159,10 +159,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		return 0;
 	}
 	config.accept_gzip = data[0] & 16;
-	config.limits.message_bytes = 4096;
-	config.limits.conn_in_bytes = 16384;
-	config.limits.conn_out_bytes = 65536;
-	config.limits.call_out_bytes = 16384;
+	config.http.limits.message_bytes = 4096;
+	config.http.limits.conn_in_bytes = 16384;
+	config.http.limits.conn_out_bytes = 65536;
+	config.http.limits.call_out_bytes = 16384;
 	server = rp_grpc_server_new(loop, &config);
 	RP_ASSERT(server != NULL);
 	RP_ASSERT(rp_grpc_server_add_methods(server, methods, RP_ARRAY_SIZE(methods)) == 0);
@@ -173,7 +173,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	while (held.count > 0 && (data[0] & 64))
 		rp_grpc_call_finish(held.calls[--held.count], RP_GRPC_NOT_FOUND, "held");
 	st = rp_grpc_server_stats(server);
-	RP_ASSERT(st.request_buffer_bytes <= config.limits.conn_in_bytes);
+	RP_ASSERT(st.request_buffer_bytes <= config.http.limits.conn_in_bytes);
 	close(fds[1]);
 	for (int i = 0; i < TURNS_MAX && st.conns_open > 0; i++) {
 		(void)rp_loop_run_once(loop, 0);

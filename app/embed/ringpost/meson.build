@@ -4,7 +4,7 @@ bundle = find_program('bundle.py')
 embed_headers = []
 foreach name, headers : {
 	'node.h': ['node/embed/ringpost.h'],
-	'service.h': ['api/grpc/server.h', 'api/grpc/http.h'],
+	'service.h': ['api/grpc/server.h', 'api/http/request.h'],
 }
 	inputs = []
 	foreach h : headers

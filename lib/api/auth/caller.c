@@ -29,7 +29,7 @@ void auth_identify_user(
 		if (cn) {
 			caller->user = cn;
 			caller->auth_revision = auth->revision;
-			rp_grpc_conn_identify(rp_grpc_call_conn(call), RP_GRPC_CLIENT, cn);
+			rp_http_conn_identify(rp_grpc_call_conn(call), RP_HTTP_CLIENT, cn);
 		}
 		return;
 	}
@@ -43,16 +43,16 @@ void auth_identify_user(
 		auth->rpc->stats.auth_bad_tokens++;
 		return;
 	}
-	rp_grpc_conn_identify(rp_grpc_call_conn(call), RP_GRPC_CLIENT, t->user);
+	rp_http_conn_identify(rp_grpc_call_conn(call), RP_HTTP_CLIENT, t->user);
 	caller->user = t->user;
 	caller->auth_revision = t->revision;
 }
 
 struct rp_etcd_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call *call)
 {
-	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
-	struct rp_rpc_peer_conn *peer = rp_grpc_conn_user(conn);
-	struct rp_etcd_caller caller = {.loopback = rp_grpc_conn_is_local(conn)};
+	struct rp_http_conn *conn = rp_grpc_call_conn(call);
+	struct rp_rpc_peer_conn *peer = rp_http_conn_user(conn);
+	struct rp_etcd_caller caller = {.loopback = rp_http_conn_is_local(conn)};
 
 	/* The mark alone means nothing: a client can send it too. */
 	if (rp_grpc_call_metadata(call, "x-peer", NULL)) {
@@ -90,7 +90,7 @@ void rp_auth_login_save(
 struct rp_etcd_caller rp_auth_login_caller(
 	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_etcd_login *login)
 {
-	struct rp_etcd_caller caller = {.loopback = rp_grpc_conn_is_local(rp_grpc_call_conn(call))};
+	struct rp_etcd_caller caller = {.loopback = rp_http_conn_is_local(rp_grpc_call_conn(call))};
 	const struct auth_user *u;
 
 	/* A stream from before auth was turned on may still have a client certificate. */

@@ -53,8 +53,8 @@ struct rp_interceptor {
 
 static void admit(const struct method *m, struct rp_grpc_call *call)
 {
-	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
-	const struct rp_rpc_peer_conn *peer = rp_grpc_conn_user(conn);
+	struct rp_http_conn *conn = rp_grpc_call_conn(call);
+	const struct rp_rpc_peer_conn *peer = rp_http_conn_user(conn);
 	struct rp_etcd_caller caller = {0};
 
 	if (peer && peer->proved)
@@ -63,8 +63,8 @@ static void admit(const struct method *m, struct rp_grpc_call *call)
 		rp_grpc_call_restrict(call, ANONYMOUS_REQUEST_BYTES, RP_GRPC_PERMISSION_DENIED,
 			RP_RPC_TEXT_NOT_PROVED);
 	} else if (!m->ic->auth->enabled) {
-		rp_grpc_conn_identify(conn, RP_GRPC_CLIENT, NULL);
-	} else if (!rp_grpc_conn_has_user(conn)) {
+		rp_http_conn_identify(conn, RP_HTTP_CLIENT, NULL);
+	} else if (!rp_http_conn_has_user(conn)) {
 		/* A valid token or certificate identifies the connection as a side effect. */
 		auth_identify_user(m->ic->auth, call, &caller);
 		if (caller.auth_code != RP_GRPC_OK)
@@ -244,12 +244,12 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 		m->ops->on_cancel(call, why, m->ctx);
 }
 
-static void on_room(struct rp_grpc_call *call, void *ctx)
+static void on_space(struct rp_grpc_call *call, void *ctx)
 {
 	const struct method *m = ctx;
 
-	if (m->ops->on_room)
-		m->ops->on_room(call, m->ctx);
+	if (m->ops->on_space)
+		m->ops->on_space(call, m->ctx);
 }
 
 static void on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)
@@ -265,7 +265,7 @@ static const struct rp_grpc_call_ops interceptor_ops = {
 	.on_message = on_message,
 	.on_half_close = on_half_close,
 	.on_cancel = on_cancel,
-	.on_room = on_room,
+	.on_space = on_space,
 	.on_written = on_written,
 };
 

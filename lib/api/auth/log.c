@@ -12,7 +12,7 @@
 
 const char *auth_log_actor(struct rp_arena *arena, struct rp_grpc_call *call, const char *user)
 {
-	const char *address = rp_grpc_conn_peer(rp_grpc_call_conn(call));
+	const char *address = rp_http_conn_peer(rp_grpc_call_conn(call));
 	char *text = rp_arena_alloc(arena, ACTOR_BYTES);
 
 	if (user)

@@ -98,8 +98,8 @@ static void authenticate_checked(struct rp_call *base, const char *hash, bool ma
 	}
 	auth->rpc->stats.authenticated++;
 	if (c->base.call)
-		rp_grpc_conn_identify(
-			rp_grpc_call_conn(c->base.call), RP_GRPC_CLIENT, request->name);
+		rp_http_conn_identify(
+			rp_grpc_call_conn(c->base.call), RP_HTTP_CLIENT, request->name);
 	m.header = rp_rpc_header_new(&c->base.arena, auth->rpc, rp_kv_revision(auth->rpc->kv));
 	m.token = text;
 	rp_call_reply(&c->base, &m.base);

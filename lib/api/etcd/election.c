@@ -369,7 +369,7 @@ static void observe_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why
 		observer_free(o);
 }
 
-static void observe_on_room(struct rp_grpc_call *call, void *ctx)
+static void observe_on_space(struct rp_grpc_call *call, void *ctx)
 {
 	struct etcd_observer *o = rp_grpc_call_user(call);
 
@@ -380,7 +380,7 @@ static void observe_on_room(struct rp_grpc_call *call, void *ctx)
 }
 
 const struct rp_grpc_call_ops etcd_observe_ops = {
-	.on_message = on_observe, .on_cancel = observe_on_cancel, .on_room = observe_on_room};
+	.on_message = on_observe, .on_cancel = observe_on_cancel, .on_space = observe_on_space};
 
 void etcd_observers_recheck(struct rp_etcd_service *e)
 {

@@ -18,7 +18,7 @@
  */
 
 #include <api/etcd/service.h>
-#include <api/grpc/http.h>
+#include <api/http/request.h>
 #include <api/rpc/alias.h>
 #include <api/rpc/call.h>
 #include <api/rpc/queue_status.h>
@@ -119,10 +119,10 @@ struct etcd_call {
 	struct rp_list link;
 	struct rp_etcd_service *e;
 	enum etcd_call_kind kind;
-	struct rp_span key;	       /**< as the client client_key it: for the answer */
-	const struct rp_kv_txn *txn; /**< TXN, QUEUE_TXN: as the client sent it */
-	struct rp_kv_result guard;     /**< QUEUE_TXN: of its compares and reads */
-	struct rp_etcd_queue_op *ops;  /**< QUEUE_*: in the arena */
+	struct rp_span key;	      /**< as the client client_key it: for the answer */
+	const struct rp_kv_txn *txn;  /**< TXN, QUEUE_TXN: as the client sent it */
+	struct rp_kv_result guard;    /**< QUEUE_TXN: of its compares and reads */
+	struct rp_etcd_queue_op *ops; /**< QUEUE_*: in the arena */
 	uint32_t op_count;
 	void (*on_answer)(struct etcd_call *c, const struct rp_etcd_queue_answer *answer);
 	bool waits; /**< counted in waiting_count */

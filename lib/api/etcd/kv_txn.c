@@ -412,7 +412,7 @@ static bool txn_needs_login(struct rp_etcd_service *e, struct rp_grpc_call *call
 	struct rp_etcd_caller caller;
 	int code;
 
-	if (length == 0 || rp_grpc_conn_has_user(rp_grpc_call_conn(call)))
+	if (length == 0 || rp_http_conn_has_user(rp_grpc_call_conn(call)))
 		return false;
 	caller = rp_auth_identify(e->auth, call);
 	code = rp_auth_check_user(e->auth, &caller, false, &message);

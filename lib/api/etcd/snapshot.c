@@ -355,7 +355,7 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	snapshot_pump(s);
 }
 
-static void on_room(struct rp_grpc_call *call, void *ctx)
+static void on_space(struct rp_grpc_call *call, void *ctx)
 {
 	struct etcd_snapshot *s = rp_grpc_call_user(call);
 
@@ -372,4 +372,4 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 }
 
 const struct rp_grpc_call_ops etcd_snapshot_ops = {
-	.on_message = on_snapshot, .on_room = on_room, .on_cancel = on_cancel};
+	.on_message = on_snapshot, .on_space = on_space, .on_cancel = on_cancel};

@@ -58,7 +58,7 @@ static void stream_on_space(struct etcd_stream *s)
 		etcd_consumer_notify_space(watch_of_link(n));
 }
 
-static void on_room(struct rp_grpc_call *call, void *ctx)
+static void on_space(struct rp_grpc_call *call, void *ctx)
 {
 	struct etcd_stream *s = rp_grpc_call_user(call);
 
@@ -565,7 +565,7 @@ const struct rp_grpc_call_ops etcd_watch_stream_ops = {
 	.on_start = on_start,
 	.on_message = on_message,
 	.on_cancel = on_cancel,
-	.on_room = on_room,
+	.on_space = on_space,
 	.on_written = on_written,
 };
 

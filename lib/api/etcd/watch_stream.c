@@ -25,7 +25,7 @@ static uint8_t *pack(const Etcdserverpb__WatchResponse *m, size_t length)
 	return data;
 }
 
-/* Reading stops while much is on its way out; asking for room makes on_room() come. */
+/* Reading stops while much is on its way out; asking for room makes on_space() come. */
 static void stream_throttle(struct etcd_stream *s)
 {
 	bool full = !rp_list_empty(&s->backlog) ||
@@ -75,7 +75,7 @@ int etcd_stream_try_send(
 	status = rp_grpc_call_send_take(s->call, pack(m, length), length, cookie);
 	if (status == 0)
 		return 0;
-	/* It fits, yet is not taken: no on_room() comes, so rp_etcd_run() tries again. */
+	/* It fits, yet is not taken: no on_space() comes, so rp_etcd_run() tries again. */
 	if (s->retry_link.next == &s->retry_link)
 		rp_list_push_back(&s->e->retry_streams, &s->retry_link);
 	return -EAGAIN;

@@ -405,12 +405,12 @@ static void on_cancel(struct rp_http_request *request, void *ctx)
 	call_free(g);
 }
 
-static void on_room(struct rp_http_request *request, void *ctx)
+static void on_space(struct rp_http_request *request, void *ctx)
 {
 	struct gateway_call *g = rp_http_user(request);
 
 	if (g->call)
-		rp_grpc_bridge_room(g->call);
+		rp_grpc_bridge_space(g->call);
 }
 
 static void on_written(struct rp_http_request *request, uint64_t cookie, void *ctx)
@@ -462,7 +462,7 @@ struct rp_gateway *rp_gateway_new(
 			.path = gateway_prefixes[i],
 			.on_request = on_request,
 			.on_cancel = on_cancel,
-			.on_room = on_room,
+			.on_space = on_space,
 			.on_written = on_written,
 			.ctx = gateway,
 		};

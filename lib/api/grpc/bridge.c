@@ -10,22 +10,17 @@
 
 #define BRIDGE_METADATA_PREFIX "grpc-metadata-"
 
-static struct rp_grpc_conn *bridge_conn(const struct rp_grpc_call *call)
-{
-	return RP_CONTAINER_OF(call->stream.h2, struct rp_grpc_conn, h2);
-}
-
 static void bridge_free(struct rp_grpc_call *call)
 {
-	size_t *heap_bytes = &call->stream.h2->heap_bytes;
+	size_t *heap_bytes = &call->exchange.stream.io->heap_bytes;
 
-	bridge_conn(call)->server->stats.calls_open--;
-	rp_list_unlink(&call->stream.postponed_node);
+	call->server->stats.calls_open--;
+	rp_list_unlink(&call->exchange.stream.postponed_node);
 	rp_loop_timer_cancel(&call->deadline);
-	rp_loop_task_cancel(&call->stream.resume_task);
-	grpc_headers_free(&call->headers);
+	rp_loop_task_cancel(&call->exchange.stream.resume_task);
+	http_headers_free(&call->exchange.headers);
 	*heap_bytes -= call->charged_bytes;
-	grpc_heap_free(heap_bytes, call);
+	http_heap_free(heap_bytes, call);
 }
 
 /* The server ends it: the service is told why, the request the rest. */
@@ -35,7 +30,7 @@ static void bridge_abort(struct rp_grpc_call *call, enum rp_grpc_code code, cons
 	const struct rp_grpc_method *m = call->method;
 
 	call->done = true;
-	bridge_conn(call)->server->stats.calls_cancelled++;
+	call->server->stats.calls_cancelled++;
 	call->counts->handled[code]++;
 	if (m->ops->on_cancel)
 		m->ops->on_cancel(call, why, m->ctx);
@@ -47,7 +42,7 @@ static void bridge_on_deadline(void *ctx)
 {
 	struct rp_grpc_call *call = ctx;
 
-	bridge_conn(call)->server->stats.calls_deadline++;
+	call->server->stats.calls_deadline++;
 	bridge_abort(call, RP_GRPC_DEADLINE_EXCEEDED, "context deadline exceeded",
 		RP_GRPC_CANCEL_DEADLINE);
 }
@@ -62,11 +57,11 @@ static void bridge_on_resume(void *ctx)
 /* What the service shall see of the request's headers. 0 or -errno. */
 static int bridge_headers(struct rp_grpc_call *call, const struct rp_http_request *r)
 {
-	const struct grpc_headers *from = r->headers;
+	const struct http_headers *from = r->headers;
 	size_t skip = sizeof(BRIDGE_METADATA_PREFIX) - 1;
 
 	for (uint32_t i = 0; i < from->count; i++) {
-		const struct grpc_header_entry *e = &from->entries[i];
+		const struct http_header_entry *e = &from->entries[i];
 		const char *name = from->text + e->name;
 		size_t length = e->name_length;
 		int error;
@@ -77,8 +72,9 @@ static int bridge_headers(struct rp_grpc_call *call, const struct rp_http_reques
 		} else if (strcmp(name, "authorization") != 0) {
 			continue;
 		}
-		error = grpc_headers_add(&call->headers, name, length, from->text + e->value,
-			e->value_length, r->conn->server->config.limits.header_bytes);
+		error = http_headers_add(&call->exchange.headers, name, length,
+			from->text + e->value, e->value_length,
+			r->conn->server->config.limits.header_bytes);
 		if (error < 0)
 			return error;
 	}
@@ -87,10 +83,10 @@ static int bridge_headers(struct rp_grpc_call *call, const struct rp_http_reques
 
 static int bridge_deadline(struct rp_grpc_call *call, const struct rp_http_request *r)
 {
-	struct rp_loop *loop = r->conn->h2.loop;
+	struct rp_loop *loop = r->conn->io.loop;
 	uint64_t now = rp_loop_now_ns(loop), ns;
 	size_t length;
-	const char *text = grpc_headers_get(r->headers, "grpc-timeout", &length);
+	const char *text = http_headers_get(r->headers, "grpc-timeout", &length);
 
 	if (!text)
 		return 0;
@@ -101,19 +97,11 @@ static int bridge_deadline(struct rp_grpc_call *call, const struct rp_http_reque
 	return 0;
 }
 
-const struct rp_grpc_method *rp_grpc_server_find(
-	const struct rp_grpc_server *server, const char *path)
-{
-	const struct grpc_method_entry *entry = grpc_server_method(server, path);
-
-	return entry ? entry->method : NULL;
-}
-
 struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 	const struct rp_grpc_method *method, const struct rp_grpc_bridge_ops *ops, void *ctx)
 {
-	struct rp_grpc_server *server = r->conn->server;
-	struct rp_grpc_call *call = grpc_heap_zalloc(&r->conn->h2.heap_bytes, sizeof(*call));
+	struct rp_grpc_server *server = r->conn->server->protocol_ctx;
+	struct rp_grpc_call *call = http_heap_zalloc(&r->conn->io.heap_bytes, sizeof(*call));
 	bool gone = false;
 	int error;
 
@@ -121,17 +109,18 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 		errno = ENOMEM;
 		return NULL;
 	}
+	call->server = server;
 	server->stats.calls_open++;
-	call->stream.h2 = &r->conn->h2;
-	call->stream.message_bytes_max = method->message_bytes_max > 0
-						 ? method->message_bytes_max
-						 : server->config.limits.message_bytes;
-	call->headers.heap_bytes = &r->conn->h2.heap_bytes;
+	call->exchange.stream.io = &r->conn->io;
+	call->exchange.stream.message_bytes_max =
+		method->message_bytes_max > 0 ? method->message_bytes_max
+					      : server->http->config.limits.message_bytes;
+	call->exchange.headers.heap_bytes = &r->conn->io.heap_bytes;
 	rp_grpc_call_charge(call, GRPC_SERVICE_BYTES);
-	rp_list_init(&call->stream.out);
-	rp_list_init(&call->stream.postponed_node);
-	rp_loop_task_setup(&call->stream.resume_task, bridge_on_resume, call);
-	rp_list_init(&call->due_node);
+	rp_list_init(&call->exchange.stream.out);
+	rp_list_init(&call->exchange.stream.postponed_node);
+	rp_loop_task_setup(&call->exchange.stream.resume_task, bridge_on_resume, call);
+	rp_list_init(&call->exchange.due_node);
 	rp_loop_timer_setup(&call->deadline, bridge_on_deadline, call);
 	call->deadline_ns = RP_NEVER;
 	call->id = ++server->next_call_id;
@@ -151,7 +140,7 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 	}
 	server->stats.calls_started++;
 	call->counts->started++;
-	call->visible = true;
+	call->dispatched = true;
 	if (method->ops->on_start)
 		method->ops->on_start(call, method->ctx);
 	if (gone) {
@@ -164,9 +153,9 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 
 bool rp_grpc_bridge_admit(struct rp_grpc_call *call, size_t body_bytes)
 {
-	if (!call->restricted_message || body_bytes <= call->stream.message_bytes_max)
+	if (!call->restricted_message || body_bytes <= call->exchange.stream.message_bytes_max)
 		return true;
-	bridge_conn(call)->server->stats.calls_refused_size++;
+	call->server->stats.calls_refused_size++;
 	bridge_abort(call, call->restricted_code, call->restricted_message, RP_GRPC_CANCEL_REFUSED);
 	return false;
 }
@@ -174,9 +163,9 @@ bool rp_grpc_bridge_admit(struct rp_grpc_call *call, size_t body_bytes)
 void rp_grpc_bridge_message(struct rp_grpc_call *call, const uint8_t *data, size_t length)
 {
 	const struct rp_grpc_method *m = call->method;
-	struct rp_grpc_server *server = bridge_conn(call)->server;
-	struct grpc_h2 *h2 = call->stream.h2;
-	size_t max = call->stream.message_bytes_max;
+	struct rp_grpc_server *server = call->server;
+	struct http_io *io = call->exchange.stream.io;
+	size_t max = call->exchange.stream.message_bytes_max;
 	char text[96];
 
 	if (length > max) {
@@ -188,9 +177,9 @@ void rp_grpc_bridge_message(struct rp_grpc_call *call, const uint8_t *data, size
 	}
 	server->stats.messages_in++;
 	call->counts->messages_in++;
-	if (m->ops->on_message && !h2->dead)
+	if (m->ops->on_message && !io->dead)
 		m->ops->on_message(call, data, length, m->ctx);
-	grpc_h2_check_time(h2);
+	http_io_check_time(io);
 }
 
 void rp_grpc_bridge_half_close(struct rp_grpc_call *call)
@@ -203,17 +192,17 @@ void rp_grpc_bridge_half_close(struct rp_grpc_call *call)
 
 bool rp_grpc_bridge_paused(struct rp_grpc_call *call)
 {
-	struct grpc_stream *s = &call->stream;
+	struct h2_stream *s = &call->exchange.stream;
 
-	if (!s->paused && s->h2->out_of_time)
-		grpc_stream_postpone(s);
-	return s->paused || s->h2->out_of_time;
+	if (!s->paused && s->io->out_of_time)
+		h2_stream_postpone(s);
+	return s->paused || s->io->out_of_time;
 }
 
-void rp_grpc_bridge_room(struct rp_grpc_call *call)
+void rp_grpc_bridge_space(struct rp_grpc_call *call)
 {
-	if (call->method->ops->on_room)
-		call->method->ops->on_room(call, call->method->ctx);
+	if (call->method->ops->on_space)
+		call->method->ops->on_space(call, call->method->ctx);
 }
 
 void rp_grpc_bridge_written(struct rp_grpc_call *call, uint64_t cookie)
@@ -227,17 +216,17 @@ void rp_grpc_bridge_cancel(struct rp_grpc_call *call)
 	const struct rp_grpc_method *m = call->method;
 
 	call->done = true;
-	bridge_conn(call)->server->stats.calls_cancelled++;
+	call->server->stats.calls_cancelled++;
 	call->counts->handled[RP_GRPC_CANCELLED]++;
 	if (m->ops->on_cancel)
-		m->ops->on_cancel(call, bridge_conn(call)->cancel_why, m->ctx);
+		m->ops->on_cancel(call, grpc_call_cancel_reason(call), m->ctx);
 	bridge_free(call);
 }
 
 void grpc_bridge_finish(struct rp_grpc_call *call, enum rp_grpc_code code, const char *text)
 {
 	call->done = true;
-	bridge_conn(call)->server->stats.calls_finished++;
+	call->server->stats.calls_finished++;
 	call->counts->handled[code]++;
 	if (call->bridge_gone)
 		*call->bridge_gone = true;

@@ -9,8 +9,8 @@
  *   2. rp_grpc_bridge_message() per message of the request, then rp_grpc_bridge_half_close(). Stop
  *      as soon as finish() came; while rp_grpc_bridge_paused(), wait for resumed().
  *   3. Answers come by message(), the end by finish(): then the handle is gone.
- *   4. The handler's on_cancel(): rp_grpc_bridge_cancel(). Its on_room() and on_written():
- *      rp_grpc_bridge_room() and rp_grpc_bridge_written().
+ *   4. The handler's on_cancel(): rp_grpc_bridge_cancel(). Its on_space() and on_written():
+ *      rp_grpc_bridge_space() and rp_grpc_bridge_written().
  *
  * The service's view: metadata is the request's "authorization", what was sent as
  * "grpc-metadata-*", and the deadline of "grpc-timeout"; rp_grpc_call_peer_cn() is NULL, since who
@@ -18,7 +18,7 @@
  * loop's thread.
  */
 
-#include <api/grpc/http.h>
+#include <api/http/request.h>
 #include <api/grpc/server.h>
 
 struct rp_grpc_bridge_ops {
@@ -49,7 +49,7 @@ void rp_grpc_bridge_message(struct rp_grpc_call *call, const uint8_t *data, size
 void rp_grpc_bridge_half_close(struct rp_grpc_call *call);
 /** Returns whether the next message must wait for resumed(). */
 bool rp_grpc_bridge_paused(struct rp_grpc_call *call);
-void rp_grpc_bridge_room(struct rp_grpc_call *call);
+void rp_grpc_bridge_space(struct rp_grpc_call *call);
 void rp_grpc_bridge_written(struct rp_grpc_call *call, uint64_t cookie);
 /** The request is gone; finish() does not come, the handle is gone. */
 void rp_grpc_bridge_cancel(struct rp_grpc_call *call);

@@ -20,59 +20,9 @@
 #define CALL_GZIP_BYTES_MIN 1024
 #define CALL_TEXT_FULL "grpc: too many bytes of answers not read by the client"
 
-static struct rp_grpc_call *call_of(struct grpc_stream *s)
+static struct rp_grpc_call *call_of(struct http2_exchange *x)
 {
-	return RP_CONTAINER_OF(s, struct rp_grpc_call, stream);
-}
-
-static struct rp_grpc_conn *call_conn(const struct rp_grpc_call *call)
-{
-	return RP_CONTAINER_OF(call->stream.h2, struct rp_grpc_conn, h2);
-}
-
-static void call_on_deadline(void *ctx)
-{
-	struct rp_grpc_call *call = ctx;
-
-	call_conn(call)->server->stats.calls_deadline++;
-	call->reset_code = NGHTTP2_CANCEL;
-	grpc_call_abort(call, RP_GRPC_DEADLINE_EXCEEDED, "context deadline exceeded",
-		RP_GRPC_CANCEL_DEADLINE);
-}
-
-struct rp_grpc_call *grpc_call_new(struct rp_grpc_conn *conn, int32_t id)
-{
-	struct rp_grpc_call *call = grpc_heap_zalloc(&conn->h2.heap_bytes, sizeof(*call));
-
-	if (!call)
-		return NULL;
-	grpc_stream_init(&call->stream, &conn->h2, id);
-	call->stream.message_bytes_max = conn->server->config.limits.message_bytes;
-	call->headers.heap_bytes = &conn->h2.heap_bytes;
-	call->charged_bytes = GRPC_SERVICE_BYTES;
-	conn->h2.heap_bytes += GRPC_SERVICE_BYTES;
-	call->id = ++conn->server->next_call_id;
-	call->deadline_ns = RP_NEVER;
-	call->reset_code = NGHTTP2_NO_ERROR;
-	rp_list_init(&call->due_node);
-	rp_loop_timer_setup(&call->deadline, call_on_deadline, call);
-	conn->server->stats.calls_open++;
-	return call;
-}
-
-void grpc_call_free(struct rp_grpc_call *call)
-{
-	size_t *heap_bytes = &call->stream.h2->heap_bytes;
-
-	call_conn(call)->server->stats.calls_open--;
-	grpc_http_free(call->http);
-	rp_loop_timer_cancel(&call->deadline);
-	rp_list_unlink(&call->due_node);
-	grpc_stream_release(&call->stream);
-	grpc_headers_free(&call->headers);
-	*heap_bytes -= call->charged_bytes;
-	grpc_heap_free(heap_bytes, call->message);
-	grpc_heap_free(heap_bytes, call);
+	return RP_CONTAINER_OF(x, struct rp_grpc_call, exchange);
 }
 
 /* Answers. */
@@ -102,110 +52,122 @@ static nghttp2_nv call_content_type(const struct rp_grpc_call *call)
 {
 	static const char plain[] = "application/grpc";
 	size_t length;
-	const char *type = grpc_headers_get(&call->headers, "content-type", &length);
+	const char *type = http_headers_get(&call->exchange.headers, "content-type", &length);
 
 	if (!type || strncmp(type, plain, sizeof(plain) - 1) != 0)
 		return NV("content-type", plain, sizeof(plain) - 1);
 	return NV("content-type", type, length);
 }
 
-void grpc_call_submit_headers(struct rp_grpc_call *call)
+static void call_submit_headers(struct http2_exchange *x)
 {
-	struct rp_grpc_conn *conn = call_conn(call);
+	struct rp_grpc_call *call = call_of(x);
+	struct rp_http_conn *conn = grpc_call_conn(call);
 	nghttp2_data_provider source = {
-		.source.ptr = &call->stream, .read_callback = grpc_stream_read};
+		.source.ptr = &call->exchange.stream, .read_callback = h2_stream_read};
 	nghttp2_nv nv[4] = {NV(":status", "200", 3), call_content_type(call)};
 	size_t n = 2;
 
-	if (call->answered || conn->h2.dead)
+	if (call->exchange.responded || conn->io.dead)
 		return;
-	call->answered = true;
-	rp_list_unlink(&call->due_node);
-	if (conn->server->config.accept_gzip)
+	call->exchange.responded = true;
+	rp_list_unlink(&call->exchange.due_node);
+	if (call->server->accept_gzip)
 		nv[n++] = NV("grpc-accept-encoding", "gzip", 4);
 	if (call->gzip)
 		nv[n++] = NV("grpc-encoding", "gzip", 4);
-	(void)nghttp2_submit_response(conn->h2.session, call->stream.id, nv, n, &source);
-	grpc_h2_post_flush(&conn->h2);
+	(void)nghttp2_submit_response(conn->io.session, call->exchange.stream.id, nv, n, &source);
+	http_io_post_flush(&conn->io);
 }
 
 static void call_trailers_only(
 	struct rp_grpc_call *call, int http_status, enum rp_grpc_code code, const char *message)
 {
-	struct rp_grpc_conn *conn = call_conn(call);
+	struct rp_http_conn *conn = grpc_call_conn(call);
 	struct call_status st;
 	char status[16];
 	nghttp2_nv nv[4];
 	size_t n = 2;
 
-	call->answered = true;
-	rp_list_unlink(&call->due_node);
-	if (conn->h2.dead)
+	call->exchange.responded = true;
+	rp_list_unlink(&call->exchange.due_node);
+	if (conn->io.dead)
 		return;
 	snprintf(status, sizeof(status), "%d", http_status);
 	nv[0] = NV(":status", status, strlen(status));
 	nv[1] = call_content_type(call);
 	n += call_status_fill(&st, nv + n, code, message);
-	(void)nghttp2_submit_response(conn->h2.session, call->stream.id, nv, n, NULL);
-	grpc_h2_post_flush(&conn->h2);
+	(void)nghttp2_submit_response(conn->io.session, call->exchange.stream.id, nv, n, NULL);
+	http_io_post_flush(&conn->io);
 }
 
-void grpc_call_on_trailers(struct grpc_stream *s)
+static void call_submit_trailers(struct http2_exchange *x)
 {
-	struct rp_grpc_call *call = call_of(s);
+	struct h2_stream *s = &x->stream;
+	struct rp_grpc_call *call = call_of(x);
 	struct call_status st;
 	nghttp2_nv nv[2];
 	size_t n = call_status_fill(&st, nv, call->code, call->message);
 
-	(void)nghttp2_submit_trailer(s->h2->session, s->id, nv, n);
+	(void)nghttp2_submit_trailer(s->io->session, s->id, nv, n);
 }
 
 /* The output side of an end: what is queued, then the status. */
 static void call_end_output(struct rp_grpc_call *call, enum rp_grpc_code code, const char *message)
 {
-	struct grpc_stream *s = &call->stream;
+	struct h2_stream *s = &call->exchange.stream;
 
 	rp_loop_timer_cancel(&call->deadline);
-	rp_list_unlink(&s->room_node);
-	grpc_stream_discard_input(s);
-	if (!call->answered && rp_list_empty(&s->out)) {
+	rp_list_unlink(&s->space_node);
+	h2_stream_discard_input(s);
+	if (!call->exchange.responded && rp_list_empty(&s->out)) {
 		call_trailers_only(call, 200, code, message);
 		return;
 	}
 	call->code = code;
 	/* Without memory for the text the code goes alone. */
 	call->message = message && message[0] ? strdup(message) : NULL;
-	s->h2->heap_bytes += grpc_heap_size(call->message);
-	grpc_call_submit_headers(call);
-	grpc_stream_end_output(s);
+	s->io->heap_bytes += http_heap_size(call->message);
+	call_submit_headers(&call->exchange);
+	h2_stream_end_output(s);
 }
 
-void grpc_call_reset(struct rp_grpc_call *call, uint32_t error_code)
-{
-	struct grpc_stream *s = &call->stream;
-
-	call->done = true;
-	call->answered = true;
-	call->reset = true;
-	grpc_stream_discard_input(s);
-	(void)nghttp2_submit_rst_stream(s->h2->session, NGHTTP2_FLAG_NONE, s->id, error_code);
-	grpc_h2_post_flush(s->h2);
-}
-
-void grpc_call_abort(struct rp_grpc_call *call, enum rp_grpc_code code, const char *message,
+static void call_abort(struct rp_grpc_call *call, enum rp_grpc_code code, const char *message,
 	enum rp_grpc_cancel why)
 {
 	if (call->done)
 		return;
 	call->done = true;
-	grpc_stream_drop_output(&call->stream);
+	h2_stream_drop_output(&call->exchange.stream);
 	call_end_output(call, code, message);
-	if (!call->visible)
+	if (!call->dispatched)
 		return;
-	call_conn(call)->server->stats.calls_cancelled++;
+	call->server->stats.calls_cancelled++;
 	call->counts->handled[code]++;
 	if (call->method->ops->on_cancel)
 		call->method->ops->on_cancel(call, why, call->method->ctx);
+}
+
+static void call_on_deadline(void *ctx)
+{
+	struct rp_grpc_call *call = ctx;
+
+	call->server->stats.calls_deadline++;
+	call->exchange.reset_code = NGHTTP2_CANCEL;
+	call_abort(call, RP_GRPC_DEADLINE_EXCEEDED, "context deadline exceeded",
+		RP_GRPC_CANCEL_DEADLINE);
+}
+
+static void call_on_open(struct http2_exchange *x)
+{
+	struct rp_grpc_call *call = call_of(x);
+
+	call->server = grpc_call_conn(call)->server->protocol_ctx;
+	call->charged_bytes = GRPC_SERVICE_BYTES;
+	x->stream.io->heap_bytes += GRPC_SERVICE_BYTES;
+	call->id = ++call->server->next_call_id;
+	call->deadline_ns = RP_NEVER;
+	rp_loop_timer_setup(&call->deadline, call_on_deadline, call);
 }
 
 /* Answers a request that the service does not get to see. */
@@ -213,26 +175,34 @@ static void call_refuse(
 	struct rp_grpc_call *call, int http_status, enum rp_grpc_code code, const char *message)
 {
 	call->done = true;
-	grpc_stream_discard_input(&call->stream);
+	h2_stream_discard_input(&call->exchange.stream);
 	call_trailers_only(call, http_status, code, message);
 }
 
+static void call_on_abort(struct http2_exchange *x, enum http2_abort why)
+{
+	struct rp_grpc_call *call = call_of(x);
+
+	switch (why) {
+	case HTTP2_ABORT_HEADERS_TOO_LARGE:
+		call_refuse(call, 200, RP_GRPC_RESOURCE_EXHAUSTED,
+			"grpc: header list larger than the limit");
+		break;
+	case HTTP2_ABORT_UNEXPECTED_HEADERS:
+		call_abort(call, RP_GRPC_INTERNAL, "grpc: headers inside a stream",
+			RP_GRPC_CANCEL_REFUSED);
+		break;
+	case HTTP2_ABORT_MALFORMED:
+		call_abort(call, RP_GRPC_INTERNAL, "malformed request", RP_GRPC_CANCEL_REFUSED);
+		break;
+	case HTTP2_ABORT_STOPPED:
+		call_abort(call, RP_GRPC_UNAVAILABLE, call->server->http->drain_text,
+			RP_GRPC_CANCEL_STOPPED);
+		break;
+	}
+}
+
 /* Requests. */
-
-bool grpc_call_length_wrong(const struct rp_grpc_call *call)
-{
-	uint64_t told;
-
-	return grpc_headers_content_length(&call->headers, &told) && told != RP_NEVER &&
-	       told != call->stream.in_total;
-}
-
-void grpc_call_refuse_malformed(struct rp_grpc_call *call)
-{
-	call_conn(call)->server->stats.calls_refused_header++;
-	grpc_call_abort(call, RP_GRPC_INTERNAL, "malformed request", RP_GRPC_CANCEL_REFUSED);
-	grpc_call_reset(call, NGHTTP2_PROTOCOL_ERROR);
-}
 
 static bool call_is_grpc(const char *type)
 {
@@ -246,8 +216,8 @@ static bool call_is_grpc(const char *type)
 static bool call_set_deadline(struct rp_grpc_call *call)
 {
 	size_t length;
-	const char *text = grpc_headers_get(&call->headers, "grpc-timeout", &length);
-	struct rp_loop *loop = call->stream.h2->loop;
+	const char *text = http_headers_get(&call->exchange.headers, "grpc-timeout", &length);
+	struct rp_loop *loop = call->exchange.stream.io->loop;
 	char message[128];
 	const char *why = "transport: timeout unit is not recognized";
 	uint64_t ns, now = rp_loop_now_ns(loop);
@@ -271,7 +241,7 @@ static bool call_set_deadline(struct rp_grpc_call *call)
 
 static void call_refuse_path(struct rp_grpc_call *call, const char *path)
 {
-	struct rp_grpc_server *server = call_conn(call)->server;
+	struct rp_grpc_server *server = call->server;
 	const char *slash = path[0] == '/' ? strrchr(path + 1, '/') : NULL;
 	char message[512];
 
@@ -287,84 +257,52 @@ static void call_refuse_path(struct rp_grpc_call *call, const char *path)
 	call_refuse(call, 200, RP_GRPC_UNIMPLEMENTED, message);
 }
 
-/* A request that is not gRPC goes to the HTTP handlers when one has its path. */
-static void call_begin_http(struct rp_grpc_call *call, const char *method, const char *path)
-{
-	struct rp_grpc_conn *conn = call_conn(call);
-	bool posted = strcmp(method, "POST") == 0 && grpc_server_method(conn->server, path);
-
-	call->done = true;
-	call->stream.raw = true;
-	call->http = grpc_http_new(conn, &call->headers, method, path);
-	if (!call->http) {
-		grpc_call_reset(call, NGHTTP2_INTERNAL_ERROR);
-		return;
-	}
-	call->http->call = call;
-	if (posted)
-		grpc_http_refuse(call->http, 415);
-}
-
 /* Answers are compressed for a client that compresses its requests and says that it takes it. */
 static bool call_wants_gzip(const struct rp_grpc_call *call)
 {
-	const char *sent = grpc_headers_get(&call->headers, "grpc-encoding", NULL);
-	const char *taken = grpc_headers_get(&call->headers, "grpc-accept-encoding", NULL);
+	const char *sent = http_headers_get(&call->exchange.headers, "grpc-encoding", NULL);
+	const char *taken = http_headers_get(&call->exchange.headers, "grpc-accept-encoding", NULL);
 
-	return call_conn(call)->server->config.accept_gzip && sent && strcmp(sent, "gzip") == 0 &&
-	       taken && strstr(taken, "gzip");
+	return call->server->accept_gzip && sent && strcmp(sent, "gzip") == 0 && taken &&
+	       strstr(taken, "gzip");
 }
 
 static void call_start(struct rp_grpc_call *call)
 {
-	struct rp_grpc_conn *conn = call_conn(call);
+	struct rp_http_conn *conn = grpc_call_conn(call);
 	const struct rp_grpc_method *m = call->method;
 
 	if (m->message_bytes_max > 0)
-		call->stream.message_bytes_max = m->message_bytes_max;
+		call->exchange.stream.message_bytes_max = m->message_bytes_max;
 	call->gzip = call_wants_gzip(call);
-	conn->server->stats.calls_started++;
+	call->server->stats.calls_started++;
 	call->counts->started++;
-	call->visible = true;
+	call->dispatched = true;
 	/* Streams answer with HEADERS before any message, unless they end first. */
 	if (m->kind == RP_GRPC_SERVER_STREAM || m->kind == RP_GRPC_BIDI) {
-		rp_list_push_back(&conn->headers_due, &call->due_node);
-		grpc_h2_post_flush(&conn->h2);
+		rp_list_push_back(&conn->headers_due, &call->exchange.due_node);
+		http_io_post_flush(&conn->io);
 	}
 	if (m->ops->on_start)
 		m->ops->on_start(call, m->ctx);
 }
 
-void grpc_call_begin(struct rp_grpc_call *call)
+static bool call_on_begin(struct http2_exchange *x, const char *method, const char *path)
 {
-	struct rp_grpc_server *server = call_conn(call)->server;
-	const char *method = grpc_headers_get(&call->headers, ":method", NULL);
-	const char *path = grpc_headers_get(&call->headers, ":path", NULL);
+	struct rp_grpc_call *call = call_of(x);
+	struct rp_grpc_server *server = call->server;
 	struct grpc_method_entry *entry;
 	char text[160];
 
-	if (call->overflow) {
-		server->stats.calls_refused_header++;
-		call_refuse(call, 200, RP_GRPC_RESOURCE_EXHAUSTED,
-			"grpc: header list larger than the limit");
-		return;
-	}
-	if (call->malformed || !method || !path || !grpc_headers_check_request(&call->headers)) {
-		server->stats.calls_refused_header++;
-		grpc_call_reset(call, NGHTTP2_PROTOCOL_ERROR);
-		return;
-	}
-	if (!call_is_grpc(grpc_headers_get(&call->headers, "content-type", NULL))) {
-		call_begin_http(call, method, path);
-		return;
-	}
+	if (!call_is_grpc(http_headers_get(&call->exchange.headers, "content-type", NULL)))
+		return false;
 	if (strcmp(method, "POST") != 0) {
 		server->stats.calls_refused_header++;
 		snprintf(text, sizeof(text),
 			"Received a HEADERS frame with :method \"%.32s\" which should be POST",
 			method);
 		call_refuse(call, 405, RP_GRPC_INTERNAL, text);
-		return;
+		return true;
 	}
 	entry = grpc_server_method(server, path);
 	if (entry) {
@@ -373,19 +311,25 @@ void grpc_call_begin(struct rp_grpc_call *call)
 	}
 	if (!entry)
 		call_refuse_path(call, path);
-	else if (server->stopped)
-		call_refuse(call, 200, RP_GRPC_UNAVAILABLE, server->drain_text);
+	else if (server->http->stopped)
+		call_refuse(call, 200, RP_GRPC_UNAVAILABLE, server->http->drain_text);
 	else if (call_set_deadline(call))
 		call_start(call);
+	return true;
+}
+
+static bool call_serves_path(struct http2_exchange *x, const char *path)
+{
+	return grpc_server_method(call_of(x)->server, path) != NULL;
 }
 
 /* Once an answer has found no room, until half of what waits has been read. */
-static bool call_answers_full(struct rp_grpc_conn *conn)
+static bool conn_output_full(struct rp_http_conn *conn)
 {
-	if (conn->answers_full)
-		conn->answers_full = grpc_h2_queued_bytes(&conn->h2) >
-				     conn->server->config.limits.conn_out_bytes / 2;
-	return conn->answers_full;
+	if (conn->output_full)
+		conn->output_full = http_io_queued_bytes(&conn->io) >
+				    conn->server->config.limits.conn_out_bytes / 2;
+	return conn->output_full;
 }
 
 static void call_message(struct rp_grpc_call *call, const uint8_t *data, size_t length)
@@ -394,14 +338,14 @@ static void call_message(struct rp_grpc_call *call, const uint8_t *data, size_t 
 	bool one = m->kind == RP_GRPC_UNARY || m->kind == RP_GRPC_SERVER_STREAM;
 
 	/* Of a method that takes one message, further ones are not looked at. */
-	if ((one && call->got_message) || call->stream.h2->dead)
+	if ((one && call->got_message) || call->exchange.stream.io->dead)
 		return;
 	call->got_message = true;
 	call->counts->messages_in++;
 	/* An answer that nobody reads is not worked for. */
-	if (one && !call->bridge && call_answers_full(call_conn(call))) {
-		call_conn(call)->server->stats.calls_refused_memory++;
-		grpc_call_abort(
+	if (one && !call->bridge && conn_output_full(grpc_call_conn(call))) {
+		call->server->stats.calls_refused_memory++;
+		call_abort(
 			call, RP_GRPC_RESOURCE_EXHAUSTED, CALL_TEXT_FULL, RP_GRPC_CANCEL_REFUSED);
 		return;
 	}
@@ -412,29 +356,29 @@ static void call_message(struct rp_grpc_call *call, const uint8_t *data, size_t 
 static void call_refuse_framing(
 	struct rp_grpc_call *call, enum rp_grpc_code code, const char *message)
 {
-	call_conn(call)->server->stats.calls_refused_framing++;
-	grpc_call_abort(call, code, message, RP_GRPC_CANCEL_REFUSED);
+	call->server->stats.calls_refused_framing++;
+	call_abort(call, code, message, RP_GRPC_CANCEL_REFUSED);
 }
 
 static void call_refuse_size(struct rp_grpc_call *call, size_t length, size_t max)
 {
 	char text[96];
 
-	call_conn(call)->server->stats.calls_refused_size++;
+	call->server->stats.calls_refused_size++;
 	if (call->restricted_message) {
-		grpc_call_abort(call, call->restricted_code, call->restricted_message,
+		call_abort(call, call->restricted_code, call->restricted_message,
 			RP_GRPC_CANCEL_REFUSED);
 		return;
 	}
 	snprintf(text, sizeof(text), "grpc: received message larger than max (%zu vs. %zu)", length,
 		max);
-	grpc_call_abort(call, RP_GRPC_RESOURCE_EXHAUSTED, text, RP_GRPC_CANCEL_REFUSED);
+	call_abort(call, RP_GRPC_RESOURCE_EXHAUSTED, text, RP_GRPC_CANCEL_REFUSED);
 }
 
 static void call_compressed(struct rp_grpc_call *call, const uint8_t *data, size_t length)
 {
-	size_t max = call->stream.message_bytes_max, inflated;
-	const char *encoding = grpc_headers_get(&call->headers, "grpc-encoding", NULL);
+	size_t max = call->exchange.stream.message_bytes_max, inflated;
+	const char *encoding = http_headers_get(&call->exchange.headers, "grpc-encoding", NULL);
 	uint8_t *out;
 	char text[128];
 	int error;
@@ -444,7 +388,7 @@ static void call_compressed(struct rp_grpc_call *call, const uint8_t *data, size
 			"grpc: compressed flag set with identity or empty encoding");
 		return;
 	}
-	if (strcmp(encoding, "gzip") != 0 || !call_conn(call)->server->config.accept_gzip) {
+	if (strcmp(encoding, "gzip") != 0 || !call->server->accept_gzip) {
 		snprintf(text, sizeof(text),
 			"grpc: Decompressor is not installed for grpc-encoding \"%.32s\"",
 			encoding);
@@ -463,10 +407,10 @@ static void call_compressed(struct rp_grpc_call *call, const uint8_t *data, size
 	}
 }
 
-void grpc_call_on_message(
-	struct grpc_stream *s, bool compressed, const uint8_t *data, size_t length)
+static void call_on_message(
+	struct http2_exchange *x, bool compressed, const uint8_t *data, size_t length)
 {
-	struct rp_grpc_call *call = call_of(s);
+	struct rp_grpc_call *call = call_of(x);
 
 	if (call->done)
 		return;
@@ -476,24 +420,11 @@ void grpc_call_on_message(
 		call_message(call, data, length);
 }
 
-void grpc_call_on_body(struct grpc_stream *s, const uint8_t *data, size_t length)
+static void call_on_half_closed(struct http2_exchange *x)
 {
-	struct rp_http_request *r = call_of(s)->http;
-
-	if (!r->done && grpc_http_add_body(r, data, length) < 0)
-		grpc_http_refuse(r, 413);
-}
-
-void grpc_call_on_half_closed(struct grpc_stream *s)
-{
-	struct rp_grpc_call *call = call_of(s);
+	struct rp_grpc_call *call = call_of(x);
 	const struct rp_grpc_method *m = call->method;
 
-	if (call->http) {
-		if (!call->http->done)
-			grpc_http_dispatch(call->http);
-		return;
-	}
 	if (call->done)
 		return;
 	if (m->kind == RP_GRPC_UNARY || m->kind == RP_GRPC_SERVER_STREAM) {
@@ -505,68 +436,83 @@ void grpc_call_on_half_closed(struct grpc_stream *s)
 	}
 }
 
-void grpc_call_on_bad(struct grpc_stream *s, enum grpc_bad why, size_t length)
+static void call_on_bad_input(struct http2_exchange *x, enum h2_input_error why, size_t length)
 {
-	struct rp_grpc_call *call = call_of(s);
+	struct h2_stream *s = &x->stream;
+	struct rp_grpc_call *call = call_of(x);
 	char text[96];
 
 	switch (why) {
-	case GRPC_BAD_FLAG:
+	case H2_INPUT_BAD_FLAG:
 		snprintf(text, sizeof(text), "grpc: received unexpected payload format %u",
 			(unsigned)s->prefix[0]);
 		call_refuse_framing(call, RP_GRPC_INTERNAL, text);
 		break;
-	case GRPC_BAD_SIZE:
+	case H2_INPUT_TOO_LARGE:
 		call_refuse_size(call, length, s->message_bytes_max);
 		break;
-	case GRPC_BAD_TRUNCATED:
+	case H2_INPUT_TRUNCATED:
 		call_refuse_framing(call, RP_GRPC_INTERNAL, "unexpected EOF");
 		break;
-	case GRPC_BAD_MEMORY:
-		call_conn(call)->server->stats.calls_refused_memory++;
-		grpc_call_abort(call, RP_GRPC_RESOURCE_EXHAUSTED,
+	case H2_INPUT_NO_MEMORY:
+		call->server->stats.calls_refused_memory++;
+		call_abort(call, RP_GRPC_RESOURCE_EXHAUSTED,
 			"grpc: too many bytes of unfinished requests", RP_GRPC_CANCEL_REFUSED);
 		break;
 	}
 }
 
-void grpc_call_on_room(struct grpc_stream *s)
+static void call_on_space(struct http2_exchange *x)
 {
-	struct rp_grpc_call *call = call_of(s);
+	struct rp_grpc_call *call = call_of(x);
 
-	if (call->http)
-		grpc_http_room(call->http);
-	else if (!call->done && call->visible && call->method->ops->on_room)
-		call->method->ops->on_room(call, call->method->ctx);
+	if (!call->done && call->dispatched && call->method->ops->on_space)
+		call->method->ops->on_space(call, call->method->ctx);
 }
 
-void grpc_call_on_written(struct grpc_stream *s, uint64_t cookie)
+static void call_on_written(struct http2_exchange *x, uint64_t cookie)
 {
-	struct rp_grpc_call *call = call_of(s);
+	struct rp_grpc_call *call = call_of(x);
 
-	if (call->http)
-		grpc_http_written(call->http, cookie);
-	else if (!call->done && call->visible && call->method->ops->on_written)
+	if (!call->done && call->dispatched && call->method->ops->on_written)
 		call->method->ops->on_written(call, cookie, call->method->ctx);
 }
 
-void grpc_call_on_closed(struct grpc_stream *s, uint32_t error_code)
+static void call_on_close(struct http2_exchange *x)
 {
-	struct rp_grpc_call *call = call_of(s);
-	struct rp_grpc_conn *conn = call_conn(call);
+	struct rp_grpc_call *call = call_of(x);
+	size_t *heap_bytes = &x->stream.io->heap_bytes;
 
 	if (!call->done) {
 		call->done = true;
-		if (call->visible) {
-			conn->server->stats.calls_cancelled++;
+		if (call->dispatched) {
+			call->server->stats.calls_cancelled++;
 			call->counts->handled[RP_GRPC_CANCELLED]++;
 			if (call->method->ops->on_cancel)
 				call->method->ops->on_cancel(
-					call, conn->cancel_why, call->method->ctx);
+					call, grpc_call_cancel_reason(call), call->method->ctx);
 		}
 	}
-	grpc_call_free(call);
+	rp_loop_timer_cancel(&call->deadline);
+	*heap_bytes -= call->charged_bytes;
+	http_heap_free(heap_bytes, call->message);
 }
+
+const struct http_protocol grpc_protocol = {
+	.exchange_bytes = sizeof(struct rp_grpc_call),
+	.open = call_on_open,
+	.begin = call_on_begin,
+	.serves_path = call_serves_path,
+	.message = call_on_message,
+	.half_closed = call_on_half_closed,
+	.bad_input = call_on_bad_input,
+	.abort = call_on_abort,
+	.submit_headers = call_submit_headers,
+	.submit_trailers = call_submit_trailers,
+	.space = call_on_space,
+	.written = call_on_written,
+	.close = call_on_close,
+};
 
 /* The service's side. */
 
@@ -574,20 +520,20 @@ void grpc_call_on_closed(struct grpc_stream *s, uint32_t error_code)
 static int call_push(
 	struct rp_grpc_call *call, void *data, size_t length, bool take, uint64_t cookie)
 {
-	struct grpc_stream *s = &call->stream;
+	struct h2_stream *s = &call->exchange.stream;
 	uint8_t *small;
 	size_t small_length;
 	int error;
 
 	if (!call->gzip || length < CALL_GZIP_BYTES_MIN ||
 		grpc_gzip_deflate(data, length, &small, &small_length) < 0)
-		return grpc_stream_push(s, data, length, take, cookie);
+		return h2_stream_push(s, data, length, take, cookie);
 	if (small_length >= length) {
 		free(small);
-		return grpc_stream_push(s, data, length, take, cookie);
+		return h2_stream_push(s, data, length, take, cookie);
 	}
 	s->compressed = true;
-	error = grpc_stream_push(s, small, small_length, true, cookie);
+	error = h2_stream_push(s, small, small_length, true, cookie);
 	s->compressed = false;
 	if (take)
 		free(data);
@@ -597,12 +543,12 @@ static int call_push(
 static int call_send(
 	struct rp_grpc_call *call, void *data, size_t length, bool take, uint64_t cookie)
 {
-	struct rp_grpc_conn *conn = call_conn(call);
-	const struct rp_grpc_limits *limits = &conn->server->config.limits;
-	struct grpc_stream *s = &call->stream;
+	struct rp_http_conn *conn = grpc_call_conn(call);
+	const struct rp_http_limits *limits = &conn->server->config.limits;
+	struct h2_stream *s = &call->exchange.stream;
 	bool streaming =
 		call->method->kind == RP_GRPC_SERVER_STREAM || call->method->kind == RP_GRPC_BIDI;
-	size_t queued = grpc_h2_queued_bytes(&conn->h2);
+	size_t queued = http_io_queued_bytes(&conn->io);
 	int error;
 
 	RP_ASSERT(!call->done);
@@ -614,14 +560,14 @@ static int call_send(
 		return error;
 	}
 	/* A connection that is about to be destroyed keeps no output. */
-	if (conn->h2.dead) {
+	if (conn->io.dead) {
 		if (take)
 			free(data);
 		return 0;
 	}
 	if ((streaming && s->out_bytes > 0 && s->out_bytes + length > limits->call_out_bytes) ||
 		(queued > 0 && queued + length > limits->conn_out_bytes)) {
-		conn->answers_full |= queued + length > limits->conn_out_bytes;
+		conn->output_full |= queued + length > limits->conn_out_bytes;
 		if (take)
 			free(data);
 		return -ENOBUFS;
@@ -629,8 +575,8 @@ static int call_send(
 	error = call_push(call, data, length, take, cookie);
 	if (error == 0) {
 		call->counts->messages_out++;
-		grpc_call_submit_headers(call);
-		grpc_account_update(conn);
+		call_submit_headers(&call->exchange);
+		http_account_update(conn);
 	}
 	return error;
 }
@@ -653,7 +599,7 @@ void rp_grpc_call_finish(struct rp_grpc_call *call, enum rp_grpc_code code, cons
 		return;
 	}
 	call->done = true;
-	call_conn(call)->server->stats.calls_finished++;
+	call->server->stats.calls_finished++;
 	call->counts->handled[code]++;
 	call_end_output(call, code, message);
 }
@@ -678,11 +624,11 @@ void rp_grpc_call_reply_take(struct rp_grpc_call *call, void *data, size_t lengt
 	call_finish_reply(call, rp_grpc_call_send_take(call, data, length, 0));
 }
 
-size_t rp_grpc_call_room(const struct rp_grpc_call *call)
+size_t rp_grpc_call_space(const struct rp_grpc_call *call)
 {
 	if (call->bridge)
-		return rp_http_room(call->bridge_request);
-	return grpc_stream_room(&call->stream);
+		return rp_http_space(call->bridge_request);
+	return h2_stream_space(&call->exchange.stream);
 }
 
 bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length)
@@ -690,56 +636,74 @@ bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length)
 	/* As JSON it grows: base64, names. */
 	if (call->bridge)
 		return rp_http_fits(call->bridge_request, length * 2);
-	return grpc_call_fits(call, length);
-}
-
-bool grpc_call_fits(struct rp_grpc_call *call, size_t length)
-{
-	if (!grpc_stream_fits(&call->stream, length))
-		return false;
-	if (grpc_account_has_memory(call_conn(call), length))
-		return true;
-	grpc_stream_wait_for_flush(&call->stream);
-	return false;
+	return http2_exchange_fits(&call->exchange, length);
 }
 
 void rp_grpc_call_charge(struct rp_grpc_call *call, ssize_t bytes)
 {
 	call->charged_bytes += (size_t)bytes;
-	call->stream.h2->heap_bytes += (size_t)bytes;
-	grpc_account_update(call_conn(call));
+	call->exchange.stream.io->heap_bytes += (size_t)bytes;
+	http_account_update(grpc_call_conn(call));
 }
 
 size_t rp_grpc_call_response_bytes_max(const struct rp_grpc_call *call)
 {
-	return call_conn(call)->server->config.limits.conn_out_bytes;
+	return grpc_call_conn(call)->server->config.limits.conn_out_bytes;
 }
 
 void rp_grpc_call_restrict(
 	struct rp_grpc_call *call, size_t bytes_max, enum rp_grpc_code code, const char *message)
 {
-	if (bytes_max >= call->stream.message_bytes_max)
+	if (bytes_max >= call->exchange.stream.message_bytes_max)
 		return;
-	call->stream.message_bytes_max = bytes_max;
+	call->exchange.stream.message_bytes_max = bytes_max;
 	call->restricted_code = code;
 	call->restricted_message = message;
+}
+
+void rp_grpc_hold_begin(struct rp_grpc_hold *hold, struct rp_grpc_call *call)
+{
+	*hold = (struct rp_grpc_hold){.caller = http_caller_hold(grpc_call_conn(call))};
+}
+
+void rp_grpc_hold_inherit(struct rp_grpc_hold *hold, struct rp_grpc_call *call)
+{
+	if (!hold->caller)
+		return;
+	http_caller_charge(hold->caller, call->charged_bytes);
+	hold->bytes += call->charged_bytes;
+	call->exchange.stream.io->heap_bytes -= call->charged_bytes;
+	call->charged_bytes = 0;
+}
+
+void rp_grpc_hold_end(struct rp_grpc_hold *hold)
+{
+	if (!hold->caller)
+		return;
+	http_caller_release(hold->caller, hold->bytes);
+	*hold = (struct rp_grpc_hold){0};
+}
+
+uint32_t rp_grpc_call_caller_holds(const struct rp_grpc_call *call)
+{
+	return http_account_holds(grpc_call_conn(call));
 }
 
 size_t rp_grpc_call_queued_bytes(const struct rp_grpc_call *call)
 {
 	if (call->bridge)
 		return rp_http_queued_bytes(call->bridge_request);
-	return call->stream.out_bytes;
+	return call->exchange.stream.out_bytes;
 }
 
 void rp_grpc_call_pause_reading(struct rp_grpc_call *call)
 {
-	grpc_stream_pause(&call->stream);
+	h2_stream_pause(&call->exchange.stream);
 }
 
 void rp_grpc_call_resume_reading(struct rp_grpc_call *call)
 {
-	grpc_stream_resume(&call->stream);
+	h2_stream_resume(&call->exchange.stream);
 }
 
 void rp_grpc_call_set_user(struct rp_grpc_call *call, void *user)
@@ -752,9 +716,9 @@ void *rp_grpc_call_user(const struct rp_grpc_call *call)
 	return call->user;
 }
 
-struct rp_grpc_conn *rp_grpc_call_conn(const struct rp_grpc_call *call)
+struct rp_http_conn *rp_grpc_call_conn(const struct rp_grpc_call *call)
 {
-	return call_conn(call);
+	return grpc_call_conn(call);
 }
 
 const struct rp_grpc_method *rp_grpc_call_method(const struct rp_grpc_call *call)
@@ -764,7 +728,7 @@ const struct rp_grpc_method *rp_grpc_call_method(const struct rp_grpc_call *call
 
 const char *rp_grpc_call_peer_cn(const struct rp_grpc_call *call)
 {
-	return call->bridge ? NULL : rp_grpc_conn_peer_cn(call_conn(call));
+	return call->bridge ? NULL : rp_http_conn_peer_cn(grpc_call_conn(call));
 }
 
 uint64_t rp_grpc_call_id(const struct rp_grpc_call *call)
@@ -779,14 +743,14 @@ uint64_t rp_grpc_call_deadline_ns(const struct rp_grpc_call *call)
 
 const char *rp_grpc_call_metadata(const struct rp_grpc_call *call, const char *name, size_t *length)
 {
-	return grpc_headers_get(&call->headers, name, length);
+	return http_headers_get(&call->exchange.headers, name, length);
 }
 
 ssize_t rp_grpc_call_metadata_bin(
 	const struct rp_grpc_call *call, const char *name, uint8_t *out, size_t size)
 {
 	size_t length, done;
-	const char *text = grpc_headers_get(&call->headers, name, &length);
+	const char *text = http_headers_get(&call->exchange.headers, name, &length);
 	char padded[8192];
 	int ret;
 

@@ -37,7 +37,7 @@ static void channel_lost(struct rp_grpc_channel *c, const char *reason)
 	if (c->state != RP_GRPC_CHANNEL_CONNECTING && c->state != RP_GRPC_CHANNEL_READY)
 		return;
 	c->state = RP_GRPC_CHANNEL_LOST;
-	c->h2.dead = true;
+	c->io.dead = true;
 	/* A server that has said why it goes has said it. */
 	if (!c->going_away)
 		snprintf(c->reason, sizeof(c->reason), "%s", reason);
@@ -45,14 +45,14 @@ static void channel_lost(struct rp_grpc_channel *c, const char *reason)
 	rp_loop_task_post(c->loop, &c->lost_task);
 }
 
-static void channel_on_wire_lost(struct grpc_h2 *h2, int error, const char *reason)
+static void channel_on_io_lost(struct http_io *io, int error, const char *reason)
 {
-	channel_lost(grpc_channel_of(h2), reason);
+	channel_lost(grpc_channel_of(io), reason);
 }
 
 static void channel_close_sockets(struct rp_grpc_channel *c)
 {
-	grpc_resolve_cancel(c->resolve);
+	http_resolve_cancel(c->resolve);
 	c->resolve = NULL;
 	if (c->connecting.fd >= 0) {
 		rp_loop_fd_remove(&c->connecting);
@@ -64,7 +64,7 @@ static void channel_close_sockets(struct rp_grpc_channel *c)
 	c->attach_fd = -1;
 }
 
-static const struct grpc_h2_ops channel_ops;
+static const struct http_io_ops channel_ops;
 
 /*
  * Frees the connection and its calls; every one has been told its end before. Calls that were
@@ -76,8 +76,8 @@ static void channel_release(struct rp_grpc_channel *c)
 	size_t kept = 0;
 
 	rp_list_init(&keep);
-	rp_list_foreach_safe (n, t, &c->h2.streams) {
-		struct grpc_stream *s = rp_list_entry(n, struct grpc_stream, node);
+	rp_list_foreach_safe (n, t, &c->io.streams) {
+		struct h2_stream *s = rp_list_entry(n, struct h2_stream, node);
 
 		if (s->id >= 0 || RP_CONTAINER_OF(s, struct rp_grpc_client_call, stream)->done)
 			continue;
@@ -85,12 +85,12 @@ static void channel_release(struct rp_grpc_channel *c)
 		rp_list_push_back(&keep, n);
 		kept++;
 	}
-	c->h2.dead = true;
-	grpc_h2_close_streams(&c->h2, NGHTTP2_CANCEL);
-	grpc_h2_release(&c->h2);
-	grpc_h2_init(&c->h2, c->loop, &channel_ops);
-	rp_list_splice_back(&c->h2.streams, &keep);
-	c->h2.stream_count = kept;
+	c->io.dead = true;
+	http_io_close_streams(&c->io, NGHTTP2_CANCEL);
+	http_io_release(&c->io);
+	http_io_init(&c->io, c->loop, &channel_ops);
+	rp_list_splice_back(&c->io.streams, &keep);
+	c->io.stream_count = kept;
 }
 
 static void channel_free(struct rp_grpc_channel *c)
@@ -106,9 +106,9 @@ static void channel_free(struct rp_grpc_channel *c)
 	free(c);
 }
 
-static void channel_on_orphaned(struct grpc_h2 *h2)
+static void channel_on_orphaned(struct http_io *io)
 {
-	struct rp_grpc_channel *c = grpc_channel_of(h2);
+	struct rp_grpc_channel *c = grpc_channel_of(io);
 
 	if (c->destroyed)
 		channel_free(c);
@@ -122,13 +122,13 @@ static void channel_lost_task(void *ctx)
 	char reason[sizeof(c->reason)];
 
 	channel_close_sockets(c);
-	grpc_h2_enter(&c->h2);
-	c->h2.orphan = true;
+	http_io_enter(&c->io);
+	c->io.orphan = true;
 	memcpy(reason, c->reason, sizeof(reason));
 	grpc_channel_end_calls(c, RP_GRPC_UNAVAILABLE, reason);
 	if (c->config.on_state && !c->destroyed && c->state == RP_GRPC_CHANNEL_LOST)
 		c->config.on_state(c, RP_GRPC_CHANNEL_LOST, reason, c->config.ctx);
-	grpc_h2_leave(&c->h2);
+	http_io_leave(&c->io);
 }
 
 /* HTTP/2 events. */
@@ -137,11 +137,11 @@ static int channel_on_header(nghttp2_session *session, const nghttp2_frame *fram
 	const uint8_t *name, size_t name_length, const uint8_t *value, size_t value_length,
 	uint8_t flags, void *user)
 {
-	struct grpc_stream *s = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
+	struct h2_stream *s = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
 
 	if (s && frame->hd.type == NGHTTP2_HEADERS)
-		grpc_call_deliver_headers(RP_CONTAINER_OF(s, struct rp_grpc_client_call, stream),
-			name, name_length, value, value_length);
+		grpc_client_on_header(RP_CONTAINER_OF(s, struct rp_grpc_client_call, stream), name,
+			name_length, value, value_length);
 	return 0;
 }
 
@@ -150,7 +150,7 @@ static void channel_arm_keepalive(struct rp_grpc_channel *c)
 	uint64_t interval = c->config.ping_interval_ns;
 
 	if (interval > 0)
-		rp_loop_timer_at(c->loop, &c->timer, c->h2.heard_ns + interval);
+		rp_loop_timer_at(c->loop, &c->timer, c->io.last_input_ns + interval);
 	else
 		rp_loop_timer_cancel(&c->timer);
 }
@@ -168,7 +168,7 @@ static void channel_on_settings(struct rp_grpc_channel *c)
 static int channel_on_frame_recv(nghttp2_session *session, const nghttp2_frame *frame, void *user)
 {
 	struct rp_grpc_channel *c = grpc_channel_of(user);
-	struct grpc_stream *s = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
+	struct h2_stream *s = nghttp2_session_get_stream_user_data(session, frame->hd.stream_id);
 
 	switch (frame->hd.type) {
 	case NGHTTP2_SETTINGS:
@@ -196,7 +196,7 @@ static int channel_on_frame_recv(nghttp2_session *session, const nghttp2_frame *
 	default:
 		break;
 	}
-	return c->h2.dead ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
+	return c->io.dead ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
 }
 
 static int channel_session_new(struct rp_grpc_channel *c)
@@ -219,46 +219,46 @@ static int channel_session_new(struct rp_grpc_channel *c)
 	nghttp2_option_set_no_auto_window_update(option, 1);
 	nghttp2_option_set_no_closed_streams(option, 1);
 	nghttp2_option_set_max_outbound_ack(option, CHANNEL_OUTBOUND_ACKS_MAX);
-	grpc_h2_set_callbacks(callbacks);
+	http_io_set_callbacks(callbacks);
 	nghttp2_session_callbacks_set_on_header_callback(callbacks, channel_on_header);
 	nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, channel_on_frame_recv);
-	error = nghttp2_session_client_new2(&c->h2.session, callbacks, &c->h2, option);
+	error = nghttp2_session_client_new2(&c->io.session, callbacks, &c->io, option);
 	nghttp2_session_callbacks_del(callbacks);
 	nghttp2_option_del(option);
 	if (error == 0)
-		error = grpc_h2_submit_settings(
-			&c->h2, settings, RP_ARRAY_SIZE(settings), CHANNEL_CONN_WINDOW_BYTES);
+		error = http_io_submit_settings(
+			&c->io, settings, RP_ARRAY_SIZE(settings), CHANNEL_CONN_WINDOW_BYTES);
 	return error != 0 ? -ENOMEM : 0;
 }
 
-static void channel_input(struct grpc_h2 *h2, const uint8_t *data, size_t length)
+static void channel_input(struct http_io *io, const uint8_t *data, size_t length)
 {
 }
 
 /* With TLS the peer must have agreed on HTTP/2 before anything is said. */
-static void channel_before_flush(struct grpc_h2 *h2)
+static void channel_before_flush(struct http_io *io)
 {
-	struct rp_grpc_channel *c = grpc_channel_of(h2);
+	struct rp_grpc_channel *c = grpc_channel_of(io);
 	const char *alpn;
 
-	if (!h2->wire.tls || c->alpn_checked || !rp_tls_open(h2->wire.tls))
+	if (!io->socket.tls || c->alpn_checked || !rp_tls_open(io->socket.tls))
 		return;
 	c->alpn_checked = true;
-	alpn = rp_tls_alpn(h2->wire.tls);
+	alpn = rp_tls_alpn(io->socket.tls);
 	if (!alpn || strcmp(alpn, "h2") != 0)
-		grpc_h2_lost(h2, -EPROTO, "the server does not speak HTTP/2 over TLS");
+		http_io_lost(io, -EPROTO, "the server does not speak HTTP/2 over TLS");
 }
 
-static const struct grpc_h2_ops channel_ops = {
+static const struct http_io_ops channel_ops = {
 	.message = grpc_client_on_message,
 	.half_closed = grpc_client_on_half_closed,
-	.bad = grpc_client_on_bad,
-	.room = grpc_client_on_room,
+	.bad_input = grpc_client_on_bad_input,
+	.space = grpc_client_on_space,
 	.written = grpc_client_on_written,
 	.stream_closed = grpc_client_on_closed,
 	.before_flush = channel_before_flush,
 	.input = channel_input,
-	.lost = channel_on_wire_lost,
+	.lost = channel_on_io_lost,
 	.orphaned = channel_on_orphaned,
 };
 
@@ -292,23 +292,24 @@ static void channel_open(struct rp_grpc_channel *c, int fd)
 		}
 	}
 	(void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
-	c->h2.in_bytes_max = CHANNEL_IN_BYTES;
-	c->h2.in_window_bytes = CHANNEL_CONN_WINDOW_BYTES;
-	c->h2.heard_ns = rp_loop_now_ns(c->loop);
+	c->io.in_bytes_max = CHANNEL_IN_BYTES;
+	c->io.in_window_bytes = CHANNEL_CONN_WINDOW_BYTES;
+	c->io.last_input_ns = rp_loop_now_ns(c->loop);
 	c->alpn_checked = false;
 	c->ping_sent_ns = 0;
 	c->reason[0] = 0;
-	error = grpc_wire_open(&c->h2.wire, c->loop, fd, EPOLLIN, tls, grpc_h2_on_events, &c->h2);
+	error = http_socket_open(
+		&c->io.socket, c->loop, fd, EPOLLIN, tls, http_io_on_events, &c->io);
 	if (error == 0)
 		error = channel_session_new(c);
 	if (error < 0) {
 		channel_lost(c, strerror(-error));
 		return;
 	}
-	grpc_h2_post_flush(&c->h2);
+	http_io_post_flush(&c->io);
 	/* Reading is what starts a handshake. */
 	if (tls)
-		grpc_h2_on_events(&c->h2, EPOLLIN);
+		http_io_on_events(&c->io, EPOLLIN);
 }
 
 static void channel_try_next(struct rp_grpc_channel *c, int error);
@@ -335,7 +336,7 @@ static void channel_on_connected(void *ctx, uint32_t events)
 static void channel_try_next(struct rp_grpc_channel *c, int error)
 {
 	while (c->addr_next < c->addr_count) {
-		const struct grpc_addr *a = &c->addrs[c->addr_next++];
+		const struct http_addr *a = &c->addrs[c->addr_next++];
 		int fd = socket(a->sa.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
 
 		if (fd < 0) {
@@ -355,7 +356,7 @@ static void channel_try_next(struct rp_grpc_channel *c, int error)
 	channel_lost(c, strerror(error));
 }
 
-static void channel_on_resolved(void *ctx, const struct grpc_addr *addrs, int count)
+static void channel_on_resolved(void *ctx, const struct http_addr *addrs, int count)
 {
 	struct rp_grpc_channel *c = ctx;
 
@@ -383,12 +384,12 @@ static void channel_start(void *ctx)
 		return;
 	}
 	c->addr_next = 0;
-	c->addr_count = grpc_target_addresses(&c->target, c->addrs);
+	c->addr_count = http_target_addresses(&c->target, c->addrs);
 	if (c->addr_count > 0) {
 		channel_try_next(c, EADDRNOTAVAIL);
 		return;
 	}
-	c->resolve = grpc_resolve_start(c->loop, &c->target, channel_on_resolved, c);
+	c->resolve = http_resolve_start(c->loop, &c->target, channel_on_resolved, c);
 	if (!c->resolve)
 		channel_lost(c, strerror(errno));
 }
@@ -402,18 +403,18 @@ static void channel_on_timer(void *ctx)
 		channel_lost(c, "no connection in time");
 		return;
 	}
-	if (c->ping_sent_ns != 0 && c->h2.heard_ns < c->ping_sent_ns) {
+	if (c->ping_sent_ns != 0 && c->io.last_input_ns < c->ping_sent_ns) {
 		channel_lost(c, "keepalive ping not answered");
 		return;
 	}
 	c->ping_sent_ns = 0;
-	if (now - c->h2.heard_ns < c->config.ping_interval_ns) {
+	if (now - c->io.last_input_ns < c->config.ping_interval_ns) {
 		channel_arm_keepalive(c);
 		return;
 	}
 	c->ping_sent_ns = now;
-	(void)nghttp2_submit_ping(c->h2.session, NGHTTP2_FLAG_NONE, NULL);
-	grpc_h2_post_flush(&c->h2);
+	(void)nghttp2_submit_ping(c->io.session, NGHTTP2_FLAG_NONE, NULL);
+	http_io_post_flush(&c->io);
 	rp_loop_timer_in(c->loop, &c->timer, c->config.ping_timeout_ns);
 }
 
@@ -441,16 +442,16 @@ int rp_grpc_channel_attach(struct rp_grpc_channel *c, int fd)
 /* Ends calls and closes; within a callback, memory goes when that has returned. */
 static void channel_end(struct rp_grpc_channel *c, enum rp_grpc_code code, const char *message)
 {
-	grpc_h2_enter(&c->h2);
+	http_io_enter(&c->io);
 	c->state = RP_GRPC_CHANNEL_IDLE;
 	channel_close_sockets(c);
 	rp_loop_timer_cancel(&c->timer);
 	rp_loop_task_cancel(&c->start_task);
 	rp_loop_task_cancel(&c->lost_task);
-	c->h2.dead = true;
-	c->h2.orphan = true;
+	c->io.dead = true;
+	c->io.orphan = true;
 	grpc_channel_end_calls(c, code, message);
-	grpc_h2_leave(&c->h2);
+	http_io_leave(&c->io);
 }
 
 void rp_grpc_channel_disconnect(struct rp_grpc_channel *c)
@@ -469,7 +470,7 @@ struct rp_grpc_channel *rp_grpc_channel_new(
 
 	if (!c)
 		return NULL;
-	if (grpc_target_parse(&c->target, address) < 0) {
+	if (http_target_parse(&c->target, address) < 0) {
 		free(c);
 		errno = EINVAL;
 		return NULL;
@@ -489,7 +490,7 @@ struct rp_grpc_channel *rp_grpc_channel_new(
 	rp_loop_task_setup(&c->start_task, channel_start, c);
 	rp_loop_task_setup(&c->lost_task, channel_lost_task, c);
 	rp_loop_task_setup(&c->fail_task, grpc_client_fail_task, c);
-	grpc_h2_init(&c->h2, loop, &channel_ops);
+	http_io_init(&c->io, loop, &channel_ops);
 	if (!c->user_agent || (config->server_name && !c->server_name)) {
 		channel_free(c);
 		errno = ENOMEM;
@@ -513,26 +514,10 @@ enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *c
 
 int rp_grpc_channel_socket(const struct rp_grpc_channel *c)
 {
-	return c->h2.session ? c->h2.wire.watch.fd : -1;
-}
-
-uint64_t rp_grpc_channel_heard_ns(const struct rp_grpc_channel *c)
-{
-	return c->h2.session ? c->h2.heard_ns : 0;
+	return c->io.session ? c->io.socket.watch.fd : -1;
 }
 
 size_t rp_grpc_channel_queued_bytes(const struct rp_grpc_channel *c)
 {
-	return grpc_h2_queued_bytes(&c->h2);
-}
-
-uint64_t rp_grpc_backoff_ns(
-	struct rp_rand *rand, unsigned attempt, uint64_t base_ns, uint64_t max_ns)
-{
-	double delay = (double)base_ns;
-
-	for (unsigned i = 0; i < attempt && delay < (double)max_ns; i++)
-		delay *= 1.6;
-	delay = RP_MIN(delay, (double)max_ns);
-	return (uint64_t)(delay * (0.8 + 0.4 * rp_rand_unit(rand)));
+	return http_io_queued_bytes(&c->io);
 }

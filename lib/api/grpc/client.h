@@ -21,7 +21,6 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <base/util/rand.h>
 #include <base/util/units.h>
 #include <base/loop/loop.h>
 #include <api/grpc/status.h>
@@ -69,7 +68,7 @@ struct rp_grpc_client_ops {
 	void (*on_message)(
 		struct rp_grpc_client_call *call, const uint8_t *data, size_t length, void *ctx);
 	/** After rp_grpc_client_call_fits() said no: it fits now. May be NULL. */
-	void (*on_room)(struct rp_grpc_client_call *call, void *ctx);
+	void (*on_space)(struct rp_grpc_client_call *call, void *ctx);
 	/** Last callback. `message` is decoded, terminated, borrowed. */
 	void (*on_finish)(struct rp_grpc_client_call *call, enum rp_grpc_code code,
 		const char *message, void *ctx);
@@ -95,8 +94,6 @@ int rp_grpc_channel_attach(struct rp_grpc_channel *channel, int fd);
 /** Ends calls with UNAVAILABLE; the state is IDLE; on_state is not called. */
 void rp_grpc_channel_disconnect(struct rp_grpc_channel *channel);
 enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *channel);
-/** When the last byte came from the peer, loop time; 0: never. */
-uint64_t rp_grpc_channel_heard_ns(const struct rp_grpc_channel *channel);
 /** Returns the channel's socket, which the channel keeps, or -1 while it has none. */
 int rp_grpc_channel_socket(const struct rp_grpc_channel *channel);
 /** Bytes queued by all calls and not yet given to the kernel. */
@@ -124,13 +121,8 @@ int rp_grpc_client_call_send(struct rp_grpc_client_call *call, const void *data,
 void rp_grpc_client_call_half_close(struct rp_grpc_client_call *call);
 /** RST_STREAM; on_finish is not called, the handle is gone. */
 void rp_grpc_client_call_cancel(struct rp_grpc_client_call *call);
-/** As rp_grpc_call_room() and rp_grpc_call_fits(). */
-size_t rp_grpc_client_call_room(const struct rp_grpc_client_call *call);
+/** As rp_grpc_call_space() and rp_grpc_call_fits(). */
 bool rp_grpc_client_call_fits(struct rp_grpc_client_call *call, size_t length);
 /** As for the server's calls. */
 void rp_grpc_client_call_pause_reading(struct rp_grpc_client_call *call);
 void rp_grpc_client_call_resume_reading(struct rp_grpc_client_call *call);
-
-/** Exponential with jitter: base·1.6^attempt up to max, ± 20 %. `attempt` from 0. */
-uint64_t rp_grpc_backoff_ns(
-	struct rp_rand *rand, unsigned attempt, uint64_t base_ns, uint64_t max_ns);

@@ -10,7 +10,7 @@
 #define CALL_FIXED_HEADERS 8
 #define CALL_HEADERS_MAX 64
 
-static struct rp_grpc_client_call *call_of(struct grpc_stream *s)
+static struct rp_grpc_client_call *call_of(struct h2_stream *s)
 {
 	return RP_CONTAINER_OF(s, struct rp_grpc_client_call, stream);
 }
@@ -18,8 +18,8 @@ static struct rp_grpc_client_call *call_of(struct grpc_stream *s)
 static void call_free(struct rp_grpc_client_call *call)
 {
 	rp_loop_timer_cancel(&call->deadline);
-	grpc_stream_release(&call->stream);
-	free(call->answer);
+	h2_stream_release(&call->stream);
+	free(call->response);
 	free(call);
 }
 
@@ -31,15 +31,15 @@ static void call_finish(
 		return;
 	call->done = true;
 	rp_loop_timer_cancel(&call->deadline);
-	rp_list_unlink(&call->stream.room_node);
-	grpc_stream_discard_input(&call->stream);
-	if (call->unary && code == RP_GRPC_OK && !call->answered) {
+	rp_list_unlink(&call->stream.space_node);
+	h2_stream_discard_input(&call->stream);
+	if (call->unary && code == RP_GRPC_OK && !call->responded) {
 		code = RP_GRPC_INTERNAL;
 		message = "grpc: the server sent no message";
 	}
 	if (call->unary)
-		call->unary(call->ctx, code, message, code == RP_GRPC_OK ? call->answer : NULL,
-			code == RP_GRPC_OK ? call->answer_length : 0);
+		call->unary(call->ctx, code, message, code == RP_GRPC_OK ? call->response : NULL,
+			code == RP_GRPC_OK ? call->response_length : 0);
 	else
 		call->ops->on_finish(call, code, message, call->ctx);
 }
@@ -47,15 +47,15 @@ static void call_finish(
 /* Ends the stream; its memory goes when nghttp2 has closed it, or by the task when it has none. */
 static void call_reset(struct rp_grpc_client_call *call, uint32_t error_code)
 {
-	struct grpc_h2 *h2 = &call->channel->h2;
-	struct grpc_stream *s = &call->stream;
+	struct http_io *io = &call->channel->io;
+	struct h2_stream *s = &call->stream;
 
-	grpc_stream_drop_output(s);
+	h2_stream_drop_output(s);
 	if (s->id < 0 || call->detached)
 		rp_loop_task_post(call->channel->loop, &call->channel->fail_task);
-	else if (h2->session && !h2->dead)
-		(void)nghttp2_submit_rst_stream(h2->session, NGHTTP2_FLAG_NONE, s->id, error_code);
-	grpc_h2_post_flush(h2);
+	else if (io->session && !io->dead)
+		(void)nghttp2_submit_rst_stream(io->session, NGHTTP2_FLAG_NONE, s->id, error_code);
+	http_io_post_flush(io);
 }
 
 static void call_fail(struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message)
@@ -69,11 +69,11 @@ static void call_fail(struct rp_grpc_client_call *call, enum rp_grpc_code code, 
 static void call_on_deadline(void *ctx)
 {
 	struct rp_grpc_client_call *call = ctx;
-	struct grpc_h2 *h2 = &call->channel->h2;
+	struct http_io *io = &call->channel->io;
 
-	grpc_h2_enter(h2);
+	http_io_enter(io);
 	call_fail(call, RP_GRPC_DEADLINE_EXCEEDED, "context deadline exceeded");
-	grpc_h2_leave(h2);
+	http_io_leave(io);
 }
 
 /*
@@ -83,11 +83,11 @@ static void call_on_deadline(void *ctx)
 void grpc_channel_end_calls(
 	struct rp_grpc_channel *channel, enum rp_grpc_code code, const char *message)
 {
-	struct rp_list *head = &channel->h2.streams, *last = head->prev, *n;
+	struct rp_list *head = &channel->io.streams, *last = head->prev, *n;
 
-	RP_ASSERT(channel->h2.busy > 0);
+	RP_ASSERT(channel->io.depth > 0);
 	for (n = head->next; n != head; n = n->next) {
-		call_finish(call_of(rp_list_entry(n, struct grpc_stream, node)), code, message);
+		call_finish(call_of(rp_list_entry(n, struct h2_stream, node)), code, message);
 		if (n == last)
 			break;
 	}
@@ -97,13 +97,13 @@ void grpc_channel_end_calls(
 void grpc_client_fail_task(void *ctx)
 {
 	struct rp_grpc_channel *channel = ctx;
-	struct rp_list *head = &channel->h2.streams, *last = head->prev, *n, *next;
+	struct rp_list *head = &channel->io.streams, *last = head->prev, *n, *next;
 	bool more = !rp_list_empty(head);
 
-	grpc_h2_enter(&channel->h2);
+	http_io_enter(&channel->io);
 	for (n = head->next; more; n = next) {
 		struct rp_grpc_client_call *call =
-			call_of(rp_list_entry(n, struct grpc_stream, node));
+			call_of(rp_list_entry(n, struct h2_stream, node));
 
 		if (call->stream.id < 0)
 			call_finish(call, RP_GRPC_UNAVAILABLE,
@@ -113,12 +113,12 @@ void grpc_client_fail_task(void *ctx)
 		if (call->stream.id < 0 || (call->detached && call->done))
 			call_free(call);
 	}
-	grpc_h2_leave(&channel->h2);
+	http_io_leave(&channel->io);
 }
 
 /* What the server's answer says. */
 
-void grpc_call_deliver_headers(struct rp_grpc_client_call *call, const uint8_t *name,
+void grpc_client_on_header(struct rp_grpc_client_call *call, const uint8_t *name,
 	size_t name_length, const uint8_t *value, size_t value_length)
 {
 	static const char type[] = "application/grpc";
@@ -187,7 +187,7 @@ static void call_conclude(struct rp_grpc_client_call *call, uint32_t error_code)
 }
 
 void grpc_client_on_message(
-	struct grpc_stream *s, bool compressed, const uint8_t *data, size_t length)
+	struct h2_stream *s, bool compressed, const uint8_t *data, size_t length)
 {
 	struct rp_grpc_client_call *call = call_of(s);
 
@@ -203,24 +203,24 @@ void grpc_client_on_message(
 			call->ops->on_message(call, data, length, call->ctx);
 		return;
 	}
-	if (call->answered) {
+	if (call->responded) {
 		call_fail(call, RP_GRPC_INTERNAL, "grpc: more than one message in answer");
 		return;
 	}
-	call->answer = malloc(length + 1);
-	if (!call->answer) {
+	call->response = malloc(length + 1);
+	if (!call->response) {
 		call_fail(call, RP_GRPC_RESOURCE_EXHAUSTED, "grpc: no memory for the answer");
 		return;
 	}
-	memcpy(call->answer, data, length);
-	call->answer_length = length;
-	call->answered = true;
+	memcpy(call->response, data, length);
+	call->response_length = length;
+	call->responded = true;
 }
 
-void grpc_client_on_half_closed(struct grpc_stream *s)
+void grpc_client_on_half_closed(struct h2_stream *s)
 {
 	struct rp_grpc_client_call *call = call_of(s);
-	nghttp2_session *session = s->h2->session;
+	nghttp2_session *session = s->io->session;
 	bool detached = call->detached;
 	/* Our half, when it is open still, is of no use any more. */
 	bool open = nghttp2_session_get_stream_local_close(session, s->id) == 0;
@@ -232,53 +232,53 @@ void grpc_client_on_half_closed(struct grpc_stream *s)
 		call_reset(call, NGHTTP2_CANCEL);
 }
 
-void grpc_client_on_bad(struct grpc_stream *s, enum grpc_bad why, size_t length)
+void grpc_client_on_bad_input(struct h2_stream *s, enum h2_input_error why, size_t length)
 {
 	struct rp_grpc_client_call *call = call_of(s);
 	char text[96];
 
 	switch (why) {
-	case GRPC_BAD_FLAG:
+	case H2_INPUT_BAD_FLAG:
 		snprintf(text, sizeof(text), "grpc: received unexpected payload format %u",
 			(unsigned)s->prefix[0]);
 		call_fail(call, RP_GRPC_INTERNAL, text);
 		break;
-	case GRPC_BAD_SIZE:
+	case H2_INPUT_TOO_LARGE:
 		snprintf(text, sizeof(text), "grpc: received message larger than max (%zu vs. %zu)",
 			length, s->message_bytes_max);
 		call_fail(call, RP_GRPC_RESOURCE_EXHAUSTED, text);
 		break;
-	case GRPC_BAD_TRUNCATED:
+	case H2_INPUT_TRUNCATED:
 		/* With a status of its own the server has said why it ended early. */
 		if (call->code > 0)
 			call_conclude(call, NGHTTP2_NO_ERROR);
 		call_fail(call, RP_GRPC_INTERNAL, "unexpected EOF");
 		break;
-	case GRPC_BAD_MEMORY:
+	case H2_INPUT_NO_MEMORY:
 		call_fail(call, RP_GRPC_RESOURCE_EXHAUSTED,
 			"grpc: too many bytes of unfinished answers");
 		break;
 	}
 }
 
-void grpc_client_on_room(struct grpc_stream *s)
+void grpc_client_on_space(struct h2_stream *s)
 {
 	struct rp_grpc_client_call *call = call_of(s);
 
-	if (!call->done && call->ops && call->ops->on_room)
-		call->ops->on_room(call, call->ctx);
+	if (!call->done && call->ops && call->ops->on_space)
+		call->ops->on_space(call, call->ctx);
 }
 
-void grpc_client_on_written(struct grpc_stream *s, uint64_t cookie)
+void grpc_client_on_written(struct h2_stream *s, uint64_t cookie)
 {
 }
 
-void grpc_client_on_closed(struct grpc_stream *s, uint32_t error_code)
+void grpc_client_on_closed(struct h2_stream *s, uint32_t error_code)
 {
 	struct rp_grpc_client_call *call = call_of(s);
 
 	/* What is held comes first; the end follows when the caller reads on. */
-	if (!call->done && s->in_eof && !s->in_done && !s->in_discard && !s->h2->dead) {
+	if (!call->done && s->in_eof && !s->in_done && !s->in_discard && !s->io->dead) {
 		call->detached = true;
 		return;
 	}
@@ -288,7 +288,7 @@ void grpc_client_on_closed(struct grpc_stream *s, uint32_t error_code)
 
 void grpc_client_input_end(struct rp_grpc_client_call *call)
 {
-	grpc_stream_input_end(&call->stream);
+	h2_stream_input_end(&call->stream);
 }
 
 /* Starting. */
@@ -306,7 +306,7 @@ static int call_submit(struct rp_grpc_client_call *call, const char *path,
 {
 	struct rp_grpc_channel *channel = call->channel;
 	nghttp2_data_provider source = {
-		.source.ptr = &call->stream, .read_callback = grpc_stream_read};
+		.source.ptr = &call->stream, .read_callback = h2_stream_read};
 	nghttp2_nv nv[CALL_HEADERS_MAX];
 	uint64_t now = rp_loop_now_ns(channel->loop);
 	char timeout[16];
@@ -328,13 +328,13 @@ static int call_submit(struct rp_grpc_client_call *call, const char *path,
 	}
 	for (size_t i = 0; i < header_count; i++)
 		nv[n++] = call_nv(headers[i].name, headers[i].value);
-	id = nghttp2_submit_request(channel->h2.session, NULL, nv, n, &source, &call->stream);
+	id = nghttp2_submit_request(channel->io.session, NULL, nv, n, &source, &call->stream);
 	if (id == NGHTTP2_ERR_STREAM_ID_NOT_AVAILABLE)
-		grpc_h2_lost(&channel->h2, 0, "stream numbers are used up");
+		http_io_lost(&channel->io, 0, "stream numbers are used up");
 	if (id < 0)
 		return -EPIPE;
 	call->stream.id = id;
-	grpc_h2_post_flush(&channel->h2);
+	http_io_post_flush(&channel->io);
 	return 0;
 }
 
@@ -349,10 +349,10 @@ static struct rp_grpc_client_call *call_start(struct rp_grpc_channel *channel, c
 	}
 	call->channel = channel;
 	call->code = -1;
-	grpc_stream_init(&call->stream, &channel->h2, -1);
+	h2_stream_init(&call->stream, &channel->io, -1);
 	call->stream.message_bytes_max = channel->config.message_bytes_max;
 	rp_loop_timer_setup(&call->deadline, call_on_deadline, call);
-	if (channel->state != RP_GRPC_CHANNEL_READY || channel->going_away || channel->h2.dead ||
+	if (channel->state != RP_GRPC_CHANNEL_READY || channel->going_away || channel->io.dead ||
 		call_submit(call, path, headers, header_count, deadline_ns) < 0) {
 		rp_loop_task_post(channel->loop, &channel->fail_task);
 		return call;
@@ -402,13 +402,13 @@ struct rp_grpc_client_call *rp_grpc_channel_unary(struct rp_grpc_channel *channe
 int rp_grpc_client_call_send(struct rp_grpc_client_call *call, const void *data, size_t length)
 {
 	struct rp_grpc_channel *channel = call->channel;
-	size_t queued = grpc_h2_queued_bytes(&channel->h2);
+	size_t queued = http_io_queued_bytes(&channel->io);
 
-	if (call->ended || call->done || call->stream.id < 0 || channel->h2.dead)
+	if (call->ended || call->done || call->stream.id < 0 || channel->io.dead)
 		return -EPIPE;
 	if (queued > 0 && queued + length > channel->config.out_bytes_max)
 		return -ENOBUFS;
-	return grpc_stream_push(&call->stream, data, length, false, 0);
+	return h2_stream_push(&call->stream, data, length, false, 0);
 }
 
 void rp_grpc_client_call_half_close(struct rp_grpc_client_call *call)
@@ -417,7 +417,7 @@ void rp_grpc_client_call_half_close(struct rp_grpc_client_call *call)
 		return;
 	call->ended = true;
 	if (call->stream.id >= 0)
-		grpc_stream_end_output(&call->stream);
+		h2_stream_end_output(&call->stream);
 }
 
 void rp_grpc_client_call_cancel(struct rp_grpc_client_call *call)
@@ -426,27 +426,22 @@ void rp_grpc_client_call_cancel(struct rp_grpc_client_call *call)
 		return;
 	call->done = true;
 	rp_loop_timer_cancel(&call->deadline);
-	rp_list_unlink(&call->stream.room_node);
-	grpc_stream_discard_input(&call->stream);
+	rp_list_unlink(&call->stream.space_node);
+	h2_stream_discard_input(&call->stream);
 	call_reset(call, NGHTTP2_CANCEL);
-}
-
-size_t rp_grpc_client_call_room(const struct rp_grpc_client_call *call)
-{
-	return call->done ? 0 : grpc_stream_room(&call->stream);
 }
 
 bool rp_grpc_client_call_fits(struct rp_grpc_client_call *call, size_t length)
 {
-	return !call->done && grpc_stream_fits(&call->stream, length);
+	return !call->done && h2_stream_fits(&call->stream, length);
 }
 
 void rp_grpc_client_call_pause_reading(struct rp_grpc_client_call *call)
 {
-	grpc_stream_pause(&call->stream);
+	h2_stream_pause(&call->stream);
 }
 
 void rp_grpc_client_call_resume_reading(struct rp_grpc_client_call *call)
 {
-	grpc_stream_resume(&call->stream);
+	h2_stream_resume(&call->stream);
 }

@@ -10,65 +10,45 @@
 
 #include "server_priv.h"
 
-/* Methods: a table by hash of the path, at most half full. */
-
-static size_t methods_hash(const char *path)
+static uint64_t path_hash(const char *path)
 {
-	uint64_t h = rp_fnv1a(RP_FNV1A_BASIS, path, strlen(path));
-
-	return (size_t)(h ^ h >> 32);
-}
-
-static void methods_put(struct grpc_method_entry **table, size_t size, struct grpc_method_entry *m)
-{
-	size_t i = methods_hash(m->method->path) & (size - 1);
-
-	while (table[i])
-		i = (i + 1) & (size - 1);
-	table[i] = m;
+	return rp_fnv1a(RP_FNV1A_BASIS, path, strlen(path));
 }
 
 struct grpc_method_entry *grpc_server_method(const struct rp_grpc_server *server, const char *path)
 {
-	size_t i, mask = server->method_size - 1;
+	struct rp_hmap_node *n = rp_hmap_find(&server->methods_by_path, path_hash(path));
 
-	if (server->method_size == 0)
-		return NULL;
-	for (i = methods_hash(path) & mask; server->methods[i]; i = (i + 1) & mask) {
-		if (strcmp(server->methods[i]->method->path, path) == 0)
-			return server->methods[i];
+	for (; n; n = n->next) {
+		struct grpc_method_entry *entry =
+			RP_CONTAINER_OF(n, struct grpc_method_entry, by_path);
+
+		if (strcmp(entry->method->path, path) == 0)
+			return entry;
 	}
 	return NULL;
+}
+
+const struct rp_grpc_method *rp_grpc_server_find(
+	const struct rp_grpc_server *server, const char *path)
+{
+	const struct grpc_method_entry *entry = grpc_server_method(server, path);
+
+	return entry ? entry->method : NULL;
 }
 
 bool grpc_server_has_service(
 	const struct rp_grpc_server *server, const char *path, size_t service_length)
 {
-	for (size_t i = 0; i < server->method_size; i++) {
-		const struct grpc_method_entry *m = server->methods[i];
+	struct rp_list *n;
 
-		if (m && strncmp(m->method->path, path, service_length) == 0 &&
-			m->method->path[service_length] == '/')
+	rp_list_foreach (n, &server->methods) {
+		const char *known = rp_list_entry(n, struct grpc_method_entry, node)->method->path;
+
+		if (strncmp(known, path, service_length) == 0 && known[service_length] == '/')
 			return true;
 	}
 	return false;
-}
-
-static int methods_grow(struct rp_grpc_server *server)
-{
-	size_t size = RP_MAX(server->method_size * 2, 64u);
-	struct grpc_method_entry **table = calloc(size, sizeof(*table));
-
-	if (!table)
-		return -ENOMEM;
-	for (size_t i = 0; i < server->method_size; i++) {
-		if (server->methods[i])
-			methods_put(table, size, server->methods[i]);
-	}
-	free(server->methods);
-	server->methods = table;
-	server->method_size = size;
-	return 0;
 }
 
 int rp_grpc_server_add_methods(
@@ -83,24 +63,28 @@ int rp_grpc_server_add_methods(
 			return -EINVAL;
 		if (grpc_server_method(server, m->path))
 			return -EEXIST;
-		if ((server->method_count + 1) * 2 > server->method_size &&
-			methods_grow(server) < 0)
-			return -ENOMEM;
 		entry = calloc(1, sizeof(*entry));
 		if (!entry)
 			return -ENOMEM;
 		entry->method = m;
-		methods_put(server->methods, server->method_size, entry);
-		server->method_count++;
+		rp_hmap_add(&server->methods_by_path, &entry->by_path, path_hash(m->path));
+		rp_list_init(&entry->node);
+		rp_list_push_back(&server->methods, &entry->node);
 	}
 	return 0;
 }
 
 void grpc_server_methods_free(struct rp_grpc_server *server)
 {
-	for (size_t i = 0; i < server->method_size; i++)
-		free(server->methods[i]);
-	free(server->methods);
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&server->methods)) != NULL) {
+		struct grpc_method_entry *entry = rp_list_entry(n, struct grpc_method_entry, node);
+
+		rp_hmap_remove(&server->methods_by_path, &entry->by_path);
+		free(entry);
+	}
+	rp_hmap_free(&server->methods_by_path);
 }
 
 void rp_grpc_server_each_method(const struct rp_grpc_server *server,
@@ -108,7 +92,11 @@ void rp_grpc_server_each_method(const struct rp_grpc_server *server,
 		const struct rp_grpc_method_stats *stats),
 	void *ctx)
 {
-	for (size_t i = 0; i < server->method_size; i++)
-		if (server->methods[i])
-			fn(ctx, server->methods[i]->method, &server->methods[i]->stats);
+	struct rp_list *n;
+
+	rp_list_foreach (n, &server->methods) {
+		struct grpc_method_entry *entry = rp_list_entry(n, struct grpc_method_entry, node);
+
+		fn(ctx, entry->method, &entry->stats);
+	}
 }

@@ -18,9 +18,9 @@
  * returns or on_cancel() returns, whichever is first; exactly one of the two happens, and no
  * callback comes after it. Each is allowed inside any callback of the call, and outside.
  *
- * Limits. The server counts the memory of every connection against rp_grpc_limits.memory_bytes.
+ * Limits. The server counts the memory of every connection against rp_http_limits.memory_bytes.
  * When memory or connections run out, it closes connections of the caller that has the most. A
- * service takes part in two ways: rp_grpc_conn_identify() tells the server who the caller is, and
+ * service takes part in two ways: rp_http_conn_identify() tells the server who the caller is, and
  * rp_grpc_call_charge() reports the service's own state for a call. See docs/reference/limits.md.
  *
  * The output of one loop iteration leaves in one write for each connection.
@@ -36,15 +36,16 @@
 
 #include <base/util/units.h>
 #include <base/loop/loop.h>
+#include <api/http/config.h>
+#include <api/http/conn.h>
 #include <api/grpc/status.h>
 
 #define RP_GRPC_TEXT_RESPONSE_TOO_LARGE \
 	"ringpost: the response is larger than a quarter of limits.client_memory_bytes; ask for fewer keys at a time, or raise the option"
 
 struct rp_grpc_server;
-struct rp_grpc_conn;
 struct rp_grpc_call;
-struct rp_grpc_caller;
+struct rp_http_caller;
 struct rp_http_handler;
 struct rp_tls_config;
 
@@ -64,16 +65,9 @@ enum rp_grpc_cancel {
 	RP_GRPC_CANCEL_STOPPED,	 /* the server ends; the client has been answered UNAVAILABLE */
 };
 
-/** The classes of callers, in the order in which they lose connections when a limit is reached. */
-enum rp_grpc_class {
-	RP_GRPC_ANONYMOUS, /* no service has identified the connection yet */
-	RP_GRPC_CLIENT,	   /* a user, or any source address while authentication is off */
-	RP_GRPC_TRUSTED,   /* a peer or the admin socket; exempt from the shared limits */
-};
-
 /** Keeps a request on its caller's account until the work ends, even if the call ends earlier. */
 struct rp_grpc_hold {
-	struct rp_grpc_caller *caller;
+	struct rp_http_caller *caller;
 	size_t bytes;
 };
 
@@ -89,7 +83,7 @@ struct rp_grpc_call_ops {
 	/** Last callback: stop the work, forget the handle. */
 	void (*on_cancel)(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
 	/** After rp_grpc_call_fits() said no: what was asked for fits now. */
-	void (*on_room)(struct rp_grpc_call *call, void *ctx);
+	void (*on_space)(struct rp_grpc_call *call, void *ctx);
 	/** The last byte of the message sent with this cookie (never 0) is in the kernel's socket.
 	 */
 	void (*on_written)(struct rp_grpc_call *call, uint64_t cookie, void *ctx);
@@ -105,41 +99,10 @@ struct rp_grpc_method {
 	size_t message_bytes_max;
 };
 
-struct rp_grpc_limits {
-	uint32_t connections;	      /* shared by all untrusted callers */
-	uint32_t streams;	      /* SETTINGS_MAX_CONCURRENT_STREAMS, per connection */
-	uint32_t header_bytes;	      /* header list of one request */
-	uint32_t message_bytes;	      /* one request message */
-	uint32_t http_body_bytes;     /* body of one HTTP request */
-	uint32_t stream_window_bytes; /* receive window of a stream */
-	uint32_t conn_window_bytes;   /* receive window of a connection */
-	uint64_t conn_in_bytes;	      /* partial and unread messages of one connection */
-	uint64_t memory_bytes;	      /* all memory that untrusted callers hold */
-	uint64_t call_out_bytes;      /* queued by one streaming call, see rp_grpc_call_send() */
-	uint64_t conn_out_bytes;      /* queued by all calls of one connection */
-	uint32_t stream_resets_burst; /* RST_STREAMs of a client: burst and rate per second */
-	uint32_t stream_resets_rate;
-};
-
 struct rp_grpc_server_config {
-	struct rp_grpc_limits limits;
+	struct rp_http_config http;
 	/** A server on the same loop whose `connections` and `memory_bytes` are shared, or NULL. */
 	struct rp_grpc_server *shares_limits_with;
-	/** PING after this much silence (0: never), and the connection ends without an answer in
-	 * time. */
-	uint64_t ping_interval_ns;
-	uint64_t ping_timeout_ns;
-	/** TCP keepalive probes begin after a client's host has been silent for this long. */
-	uint64_t keepalive_idle_ns;
-	/** A connection is closed when the client's host has been silent for this long; 0: never.
-	 */
-	uint64_t keepalive_timeout_ns;
-	/** Keepalive enforcement: client PINGs closer than this are strikes; 0: never a strike. */
-	uint64_t client_ping_min_ns;
-	/** Client PINGs without a call are strikes when closer than 2 h (etcd's strict rule). */
-	bool client_ping_needs_call;
-	/** Time for preface and TLS handshake of a new connection. */
-	uint64_t handshake_timeout_ns;
 	/**
 	 * Accept compressed requests (gzip), and compress answers to those who send them; else
 	 * UNIMPLEMENTED, which is what etcd does.
@@ -209,7 +172,7 @@ struct rp_grpc_server_config rp_grpc_server_config_default(void);
  * Replaces the limits. Open connections keep the number of streams that they were told, and stay
  * open above a lower connection limit. A lower memory limit takes effect with the next request.
  */
-void rp_grpc_server_set_limits(struct rp_grpc_server *server, const struct rp_grpc_limits *limits);
+void rp_grpc_server_set_limits(struct rp_grpc_server *server, const struct rp_http_limits *limits);
 
 /**
  * Sets which web pages may use the plain HTTP handlers. By default no foreign origin is allowed.
@@ -247,7 +210,7 @@ int rp_grpc_server_listen(struct rp_grpc_server *server, const char *address,
 	struct rp_tls_config *tls, uint16_t *port);
 /** New connections of this listener use `tls` from now on; those open keep what they have. */
 void rp_grpc_server_set_tls(struct rp_grpc_server *server, int listener, struct rp_tls_config *tls);
-/** Puts the new connections of a listener into the class RP_GRPC_TRUSTED. */
+/** Puts the new connections of a listener into the class RP_HTTP_TRUSTED. */
 void rp_grpc_server_trust_listener(struct rp_grpc_server *server, int listener);
 /** Closes the listening sockets; connections stay. Unix paths are unlinked. */
 void rp_grpc_server_close_listeners(struct rp_grpc_server *server);
@@ -302,11 +265,11 @@ void rp_grpc_call_reply_take(struct rp_grpc_call *call, void *data, size_t lengt
  * left of the HTTP/2 windows of stream and connection and of the connection's own buffer, less what
  * is queued already; 0 while the socket takes no more.
  */
-size_t rp_grpc_call_room(const struct rp_grpc_call *call);
+size_t rp_grpc_call_space(const struct rp_grpc_call *call);
 /**
  * Whether a message of `length` bytes can be written now without being parked. One that is larger
  * than half of the peer's whole window counts as fitting when half of the window is free. When
- * false, on_room() comes once, as soon as it would be true.
+ * false, on_space() comes once, as soon as it would be true.
  */
 bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length);
 /** Bytes queued and not yet given to the kernel's socket. */
@@ -345,9 +308,9 @@ void rp_grpc_call_resume_reading(struct rp_grpc_call *call);
 
 void rp_grpc_call_set_user(struct rp_grpc_call *call, void *user);
 void *rp_grpc_call_user(const struct rp_grpc_call *call);
-struct rp_grpc_conn *rp_grpc_call_conn(const struct rp_grpc_call *call);
+struct rp_http_conn *rp_grpc_call_conn(const struct rp_grpc_call *call);
 const struct rp_grpc_method *rp_grpc_call_method(const struct rp_grpc_call *call);
-/** As rp_grpc_conn_peer_cn(), but NULL for a call that came as plain HTTP (bridge.h). */
+/** As rp_http_conn_peer_cn(), but NULL for a call that came as plain HTTP (bridge.h). */
 const char *rp_grpc_call_peer_cn(const struct rp_grpc_call *call);
 /** Unique among the calls of the process's life; for logs and tokens. */
 uint64_t rp_grpc_call_id(const struct rp_grpc_call *call);
@@ -363,39 +326,3 @@ const char *rp_grpc_call_metadata(
 /** The same for a "-bin" header, base64 decoded: bytes written, -ENOENT, -EINVAL or -ENOSPC. */
 ssize_t rp_grpc_call_metadata_bin(
 	const struct rp_grpc_call *call, const char *name, uint8_t *out, size_t size);
-
-/* A connection: what calls of one client share. */
-
-/** `on_close` (may be NULL) is called once with `user`, after the last on_cancel of its calls. */
-void rp_grpc_conn_set_user(struct rp_grpc_conn *conn, void *user, void (*on_close)(void *user));
-void *rp_grpc_conn_user(const struct rp_grpc_conn *conn);
-/**
- * Moves a connection to the account of its caller. A connection never moves to a lower class, and
- * it stays with the first user that it is identified as. The connection is closed at the end of the
- * loop iteration if its caller has already used up its share of the connection limit.
- * @param user The name of the user, or NULL to identify the caller by its source address.
- */
-void rp_grpc_conn_identify(struct rp_grpc_conn *conn, enum rp_grpc_class kind, const char *user);
-/** Returns whether the connection has been identified as a user. */
-bool rp_grpc_conn_has_user(const struct rp_grpc_conn *conn);
-/** "127.0.0.1:4711", "[::1]:4711", "unix"; borrowed. */
-const char *rp_grpc_conn_peer(const struct rp_grpc_conn *conn);
-/** Loopback address or unix socket: a caller on this host. */
-bool rp_grpc_conn_is_local(const struct rp_grpc_conn *conn);
-bool rp_grpc_conn_is_unix(const struct rp_grpc_conn *conn);
-/** Returns true if the connection uses TLS. */
-bool rp_grpc_conn_is_tls(const struct rp_grpc_conn *conn);
-/** Common name of the client certificate that TLS verified; NULL without one. */
-const char *rp_grpc_conn_peer_cn(const struct rp_grpc_conn *conn);
-/** Number of the listener it came from, -1 if attached. */
-int rp_grpc_conn_listener(const struct rp_grpc_conn *conn);
-/** Closes it at the end of this turn; its calls get RP_GRPC_CANCEL_LOST. */
-void rp_grpc_conn_close(struct rp_grpc_conn *conn);
-
-/**
- * Duplicates the connection's socket. The client then sees the end of the byte stream only when
- * the duplicate is closed too, even if the server has closed the connection long before.
- *
- * @return A descriptor that the caller owns and must not read or write, or -errno.
- */
-int rp_grpc_conn_dup_socket(struct rp_grpc_conn *conn);

@@ -53,7 +53,7 @@ static int message_send(struct job_stream *s, struct job_message *x)
 {
 	if (!rp_grpc_call_fits(s->call, x->length))
 		return -EAGAIN;
-	/* It fits, yet may not be taken: then no on_room() comes. */
+	/* It fits, yet may not be taken: then no on_space() comes. */
 	if (rp_grpc_call_send(s->call, x->data, x->length, (uint64_t)(uintptr_t)&x->link) != 0) {
 		s->needs_retry = true;
 		return -EAGAIN;

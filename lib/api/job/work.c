@@ -778,6 +778,6 @@ const struct rp_grpc_call_ops job_work_ops = {
 	.on_message = job_stream_on_message,
 	.on_half_close = job_stream_on_half_close,
 	.on_cancel = on_cancel,
-	.on_room = job_stream_on_space,
+	.on_space = job_stream_on_space,
 	.on_written = job_stream_on_written,
 };

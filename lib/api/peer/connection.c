@@ -20,8 +20,8 @@ static void on_conn_close(void *user)
 
 struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct rp_grpc_call *call)
 {
-	struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
-	struct rp_rpc_peer_conn *c = rp_grpc_conn_user(conn);
+	struct rp_http_conn *conn = rp_grpc_call_conn(call);
+	struct rp_rpc_peer_conn *c = rp_http_conn_user(conn);
 
 	if (c)
 		return c;
@@ -29,7 +29,7 @@ struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct r
 	RP_ASSERT(c != NULL);
 	c->rpc = service->rpc;
 	c->id = ++service->connection_last;
-	rp_grpc_conn_set_user(conn, c, on_conn_close);
+	rp_http_conn_set_user(conn, c, on_conn_close);
 	return c;
 }
 
@@ -37,7 +37,7 @@ struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct r
 const struct rp_rpc_peer_conn *peer_conn_require(
 	struct rp_peer_service *service, struct rp_grpc_call *call)
 {
-	struct rp_rpc_peer_conn *conn = rp_grpc_conn_user(rp_grpc_call_conn(call));
+	struct rp_rpc_peer_conn *conn = rp_http_conn_user(rp_grpc_call_conn(call));
 
 	if (conn && conn->proved)
 		return conn;

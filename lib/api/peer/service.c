@@ -31,8 +31,8 @@ static void on_prove(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	c = rp_call_new(service->rpc, call, &call_type, NULL);
 	if (!c)
 		return;
-	prove.address = rp_grpc_conn_peer(rp_grpc_call_conn(call));
-	prove.tls = rp_grpc_conn_is_tls(rp_grpc_call_conn(call));
+	prove.address = rp_http_conn_peer(rp_grpc_call_conn(call));
+	prove.tls = rp_http_conn_is_tls(rp_grpc_call_conn(call));
 	p->prove(p->ctx, c->base.node.key, peer_conn_get(service, call)->id, &prove);
 }
 
@@ -202,7 +202,7 @@ void rp_peer_reply_prove(struct rp_peer_service *service, uint64_t token, uint64
 
 		conn->proved = true;
 		conn->node = peer_node;
-		rp_grpc_conn_identify(rp_grpc_call_conn(c->base.call), RP_GRPC_TRUSTED, NULL);
+		rp_http_conn_identify(rp_grpc_call_conn(c->base.call), RP_HTTP_TRUSTED, NULL);
 	}
 	message = rp_etcd_peer_encode_prove_reply(reply, &length);
 	reply_bytes(c, message, length);

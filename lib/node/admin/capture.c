@@ -428,7 +428,7 @@ int admin_capture_register(struct rp_admin *admin)
 		{"Capture",
 			{.on_message = on_capture,
 				.on_cancel = on_capture_cancel,
-				.on_room = on_capture_room},
+				.on_space = on_capture_room},
 			RP_GRPC_SERVER_STREAM},
 	};
 	struct admin_capture *c = admin->capture = calloc(1, sizeof(*c));

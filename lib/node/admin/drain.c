@@ -41,7 +41,7 @@ static void on_drain(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	if (strcmp(q->act, "begin") == 0) {
 		/* A duplicate of the socket outlives the server, so the client sees the exit. */
 		bool waits = q->exit && q->wait_for_exit;
-		int fd = waits ? rp_grpc_conn_dup_socket(rp_grpc_call_conn(call)) : -1;
+		int fd = waits ? rp_http_conn_dup_socket(rp_grpc_call_conn(call)) : -1;
 
 		if (waits && fd < 0) {
 			rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED,

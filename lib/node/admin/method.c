@@ -17,14 +17,14 @@
 int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
 	struct rp_etcd_login *login, const char **message)
 {
-	const struct rp_grpc_conn *conn = rp_grpc_call_conn(call);
+	const struct rp_http_conn *conn = rp_grpc_call_conn(call);
 
 	/* File permissions protect admin_socket. A unix socket for clients is not exempt. */
-	if (admin->trusted_listener >= 0 && rp_grpc_conn_listener(conn) == admin->trusted_listener)
+	if (admin->trusted_listener >= 0 && rp_http_conn_listener(conn) == admin->trusted_listener)
 		return RP_GRPC_OK;
 	if (rp_etcd_auth_is_on(admin->config.etcd))
 		return rp_etcd_auth_check_root(admin->config.etcd, call, login, message);
-	if (rp_grpc_conn_is_local(conn))
+	if (rp_http_conn_is_local(conn))
 		return RP_GRPC_OK;
 	*message = "ringpost: Admin is served to callers on this host only, while auth is off";
 	return RP_GRPC_PERMISSION_DENIED;
@@ -68,15 +68,15 @@ static void intercept_room(struct rp_grpc_call *call, void *ctx)
 {
 	const struct admin_interceptor *method = ctx;
 
-	if (method->ops->on_room)
-		method->ops->on_room(call, method->admin);
+	if (method->ops->on_space)
+		method->ops->on_space(call, method->admin);
 }
 
 static const struct rp_grpc_call_ops intercept_ops = {
 	.on_start = intercept_start,
 	.on_message = intercept_message,
 	.on_cancel = intercept_cancel,
-	.on_room = intercept_room,
+	.on_space = intercept_room,
 };
 
 int admin_add_methods(struct rp_admin *admin, const struct admin_method *methods, size_t count)

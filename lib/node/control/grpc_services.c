@@ -34,13 +34,13 @@ static int services_init(struct rp_ctl *ctl, struct ctl_error *error)
 	etcd.jwt_public_key = ctl->conf->auth.jwt_public_key;
 	etcd.client_cert_auth = ctl->conf->tls.client_cert_auth;
 	/* Peers ping each links.heartbeat_ms. */
-	server.client_ping_min_ns = 0;
-	server.keepalive_idle_ns = ctl->conf->keepalive.idle_s * RP_NS_PER_S;
-	server.keepalive_timeout_ns = ctl->conf->keepalive.timeout_s * RP_NS_PER_S;
-	server.ping_interval_ns = ctl->conf->keepalive.ping_interval_s * RP_NS_PER_S;
-	server.ping_timeout_ns = ctl->conf->keepalive.ping_timeout_s * RP_NS_PER_S;
+	server.http.client_ping_min_ns = 0;
+	server.http.keepalive_idle_ns = ctl->conf->keepalive.idle_s * RP_NS_PER_S;
+	server.http.keepalive_timeout_ns = ctl->conf->keepalive.timeout_s * RP_NS_PER_S;
+	server.http.ping_interval_ns = ctl->conf->keepalive.ping_interval_s * RP_NS_PER_S;
+	server.http.ping_timeout_ns = ctl->conf->keepalive.ping_timeout_s * RP_NS_PER_S;
 	server.accept_gzip = true;
-	server.limits = ctl_limits_of(ctl->conf);
+	server.http.limits = ctl_limits_of(ctl->conf);
 	ctl->server = rp_grpc_server_new(ctl->loop, &server);
 	if (!ctl->server)
 		return -errno;

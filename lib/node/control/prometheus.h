@@ -6,7 +6,7 @@
  * its own if metrics.listen is set. All functions run on the control thread.
  */
 
-#include <api/grpc/http.h>
+#include <api/http/request.h>
 #include <api/grpc/server.h>
 #include <base/loop/loop.h>
 #include <node/metrics/metrics.h>

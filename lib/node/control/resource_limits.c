@@ -39,9 +39,9 @@ static uint32_t connections_max(const struct rp_conf *conf)
 	return (uint32_t)available;
 }
 
-struct rp_grpc_limits ctl_limits_of(const struct rp_conf *conf)
+struct rp_http_limits ctl_limits_of(const struct rp_conf *conf)
 {
-	struct rp_grpc_limits limits = rp_grpc_server_config_default().limits;
+	struct rp_http_limits limits = rp_http_config_default().limits;
 	uint64_t message_bytes = conf->max_request_bytes + MESSAGE_OVERHEAD_BYTES;
 
 	limits.connections = connections_max(conf);
@@ -111,7 +111,7 @@ void ctl_shard_limits_use(struct rp_ctl *ctl, const struct rp_conf *c)
 static void limits_reload(struct rp_ctl *ctl, const struct rp_conf *c)
 {
 	uint32_t request_bytes = (uint32_t)c->max_request_bytes;
-	struct rp_grpc_limits limits = ctl_limits_of(c);
+	struct rp_http_limits limits = ctl_limits_of(c);
 	struct rp_repl_times times = {
 		.ack_ms = c->repl.ack_ms,
 		.sync_s = c->repl.sync_s,

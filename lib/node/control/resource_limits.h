@@ -11,7 +11,7 @@
 
 /** Returns the gRPC server's limits. Logs a warning if the open-file limit lowers
  * limits.connections. */
-struct rp_grpc_limits ctl_limits_of(const struct rp_conf *conf);
+struct rp_http_limits ctl_limits_of(const struct rp_conf *conf);
 
 /** Applies the options cors and host_whitelist to a server. */
 void ctl_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf);

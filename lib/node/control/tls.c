@@ -9,7 +9,7 @@
 #include <base/util/fnv.h>
 #include <base/util/log.h>
 #include <node/control/control_priv.h>
-#include <api/grpc/credentials.h>
+#include <api/http/credentials.h>
 
 static bool wants_server(const struct rp_conf *c)
 {
@@ -46,7 +46,7 @@ static uint64_t stamp_of(const struct rp_conf *c)
 int ctl_tls_load(const struct rp_conf *c, uint32_t link_shards, struct ctl_tls *tls, char *error,
 	size_t error_size)
 {
-	struct rp_grpc_tls_files server_files = {
+	struct rp_http_tls_files server_files = {
 		.cert = c->tls.cert_file,
 		.key = c->tls.key_file,
 		.ca = c->tls.ca_file,
@@ -54,7 +54,7 @@ int ctl_tls_load(const struct rp_conf *c, uint32_t link_shards, struct ctl_tls *
 		/* As etcd: who names the signers of clients wants to see what they signed. */
 		.require_client_cert = c->tls.client_cert_auth || c->tls.ca_file[0] != '\0',
 	};
-	struct rp_grpc_tls_files peer_files = {
+	struct rp_http_tls_files peer_files = {
 		.cert = c->tls.peer_cert_file,
 		.key = c->tls.peer_key_file,
 		.ca = c->tls.peer_ca_file,
@@ -70,13 +70,13 @@ int ctl_tls_load(const struct rp_conf *c, uint32_t link_shards, struct ctl_tls *
 			suites[i] = c->tls.cipher_suites.items[i];
 		if (c->tls.cipher_suites.count > 0)
 			server_files.suites = suites;
-		tls->server = rp_grpc_tls_server(&server_files, error, error_size);
+		tls->server = rp_http_tls_server(&server_files, error, error_size);
 		free(suites);
 		if (!tls->server)
 			return -EINVAL;
 	}
 	if (c->tls.peer_ca_file[0] != '\0') {
-		tls->peer = rp_grpc_tls_client(&peer_files, error, error_size);
+		tls->peer = rp_http_tls_client(&peer_files, error, error_size);
 		if (!tls->peer) {
 			ctl_tls_free(tls);
 			return -EINVAL;

@@ -77,7 +77,7 @@ static void test_local_only(void **state)
 {
 	struct rig *r = *state;
 	struct rp_policy *p = policy_new("host/", NULL);
-	struct rp_grpc_conn *remote = fake_conn_new(true);
+	struct rp_http_conn *remote = fake_conn_new(true);
 	Etcdserverpb__RangeRequest get = ETCDSERVERPB__RANGE_REQUEST__INIT;
 	Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
 	Etcdserverpb__TxnRequest txn = ETCDSERVERPB__TXN_REQUEST__INIT;
@@ -121,7 +121,7 @@ static void test_leases(void **state)
 {
 	struct rig *r = *state;
 	struct rp_policy *p = policy_new("host/", "ro/");
-	struct rp_grpc_conn *remote = fake_conn_new(true);
+	struct rp_http_conn *remote = fake_conn_new(true);
 	Etcdserverpb__LeaseGrantRequest grant = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
 	Etcdserverpb__LeaseRevokeRequest revoke = ETCDSERVERPB__LEASE_REVOKE_REQUEST__INIT;
 	Etcdserverpb__LeaseTimeToLiveRequest ttl = ETCDSERVERPB__LEASE_TIME_TO_LIVE_REQUEST__INIT;
@@ -162,7 +162,7 @@ static void test_snapshot(void **state)
 {
 	struct rig *r = *state;
 	struct rp_policy *p = policy_new("host/", NULL);
-	struct rp_grpc_conn *remote = fake_conn_new(true);
+	struct rp_http_conn *remote = fake_conn_new(true);
 	Etcdserverpb__SnapshotRequest m = ETCDSERVERPB__SNAPSHOT_REQUEST__INIT;
 
 	rp_etcd_set_policy(r->e, p);
@@ -210,7 +210,7 @@ static void test_watches(void **state)
 {
 	struct rig *r = *state;
 	struct rp_policy *p = policy_new("host/", NULL), *q = policy_new("/q/jobs/", NULL);
-	struct rp_grpc_conn *remote = fake_conn_new(true);
+	struct rp_http_conn *remote = fake_conn_new(true);
 	struct rp_grpc_call *far = fake_call_new(r->server, RIG_WATCH, remote);
 	struct rp_grpc_call *near = fake_call_new(r->server, RIG_WATCH, NULL);
 	struct rp_etcd_stats before, after;
@@ -258,7 +258,7 @@ static void test_observer(void **state)
 {
 	struct rig *r = *state;
 	struct rp_policy *p = policy_new("host/", NULL);
-	struct rp_grpc_conn *remote = fake_conn_new(true);
+	struct rp_http_conn *remote = fake_conn_new(true);
 	struct rp_grpc_call *far =
 		fake_call_new(r->server, "/v3electionpb.Election/Observe", remote);
 	V3electionpb__LeaderRequest m = V3ELECTIONPB__LEADER_REQUEST__INIT;

@@ -170,7 +170,7 @@ static void test_compact(void **state)
 static void test_policy(void **state)
 {
 	struct rig *r = *state;
-	struct rp_grpc_conn *remote = fake_conn_new(true);
+	struct rp_http_conn *remote = fake_conn_new(true);
 	Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
 	Etcdserverpb__RangeRequest get = ETCDSERVERPB__RANGE_REQUEST__INIT;
 	Etcdserverpb__RequestOp op = ETCDSERVERPB__REQUEST_OP__INIT, *ops[] = {&op};

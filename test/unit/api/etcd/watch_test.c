@@ -169,7 +169,7 @@ static void test_cancel(void **state)
 static void test_refusals(void **state)
 {
 	struct rig *r = *state;
-	struct rp_grpc_conn *remote = fake_conn_new(true);
+	struct rp_http_conn *remote = fake_conn_new(true);
 	struct rp_grpc_call *c = fake_call_new(r->server, RIG_WATCH, remote);
 	int refused = 0;
 

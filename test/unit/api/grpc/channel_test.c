@@ -15,7 +15,7 @@ static void test_lost(void **state)
 	unary("/t.S/Echo", "x", 1);
 	call = bidi("/t.S/Bidi");
 	got.finished = 0;
-	rp_grpc_conn_close(rp_grpc_call_conn(seen.call));
+	rp_http_conn_close(rp_grpc_call_conn(seen.call));
 	turn_until(is_lost);
 	assert_int_equal(seen.why, RP_GRPC_CANCEL_LOST);
 	assert_int_equal(seen.conns_closed, 1);
@@ -43,7 +43,7 @@ static void test_keepalive(void **state)
 
 	channel_config.ping_interval_ns = 40 * RP_NS_PER_MS;
 	channel_config.ping_timeout_ns = 500 * RP_NS_PER_MS; /* a busy machine stalls */
-	server_config.client_ping_min_ns = 0;
+	server_config.http.client_ping_min_ns = 0;
 	start();
 	for (uint64_t end = rp_loop_now_ns(loop) + 300 * RP_NS_PER_MS; rp_loop_now_ns(loop) < end;)
 		turns(1);
@@ -80,9 +80,9 @@ static void test_server_keepalive(void **state)
 {
 	int fds[2];
 
-	server_config.ping_interval_ns = 30 * RP_NS_PER_MS;
-	server_config.ping_timeout_ns = 500 * RP_NS_PER_MS;
-	server_config.handshake_timeout_ns = 500 * RP_NS_PER_MS;
+	server_config.http.ping_interval_ns = 30 * RP_NS_PER_MS;
+	server_config.http.ping_timeout_ns = 500 * RP_NS_PER_MS;
+	server_config.http.handshake_timeout_ns = 500 * RP_NS_PER_MS;
 	start();
 	for (uint64_t end = rp_loop_now_ns(loop) + 200 * RP_NS_PER_MS; rp_loop_now_ns(loop) < end;)
 		turns(1);
@@ -262,26 +262,13 @@ static void test_reconnect(void **state)
 		assert_int_equal(got.code, RP_GRPC_OK);
 		got.finished = seen.starts = 0;
 		(void)bidi("/t.S/Bidi");
-		rp_grpc_conn_close(rp_grpc_call_conn(seen.call));
+		rp_http_conn_close(rp_grpc_call_conn(seen.call));
 		turn_until(is_finished);
 		assert_int_equal(got.code, RP_GRPC_UNAVAILABLE);
 		got.finished = 0;
 	}
 	turn_until(is_finished);
 	assert_int_equal(got.states, 11);
-}
-
-static void test_backoff(void **state)
-{
-	struct rp_rand rand = {3};
-
-	for (unsigned i = 0; i < 1000; i++) {
-		uint64_t ns = rp_grpc_backoff_ns(&rand, i % 20, RP_NS_PER_MS, RP_NS_PER_S);
-
-		assert_true(ns >= 800 * RP_NS_PER_US && ns <= 1200 * RP_NS_PER_MS);
-		if (i % 20 == 19)
-			assert_true(ns >= 800 * RP_NS_PER_MS);
-	}
 }
 
 /* TLS: the same calls, then certificates that do not do, then a reload. */
@@ -340,8 +327,8 @@ static void test_tls(void **state)
 	assert_int_equal(got.code, RP_GRPC_OK);
 	assert_int_equal(got.length, sizeof(data));
 	call = bidi("/t.S/Bidi");
-	assert_string_equal(rp_grpc_conn_peer_cn(rp_grpc_call_conn(seen.call)), "someone");
-	assert_true(rp_grpc_conn_is_local(rp_grpc_call_conn(seen.call)));
+	assert_string_equal(rp_http_conn_peer_cn(rp_grpc_call_conn(seen.call)), "someone");
+	assert_true(rp_http_conn_is_local(rp_grpc_call_conn(seen.call)));
 	for (uint64_t i = 1; i <= 50; i++)
 		assert_int_equal(rp_grpc_call_send(seen.call, data, 10000, i), 0);
 	for (int i = 0; i < 200 && got.messages < 50; i++)
@@ -383,7 +370,6 @@ int main(void)
 		T(test_nested_destroy),
 		T(test_destroy_in_message),
 		T(test_reconnect),
-		T(test_backoff),
 		T(test_tls),
 	};
 

@@ -46,7 +46,7 @@ static void echo_message(struct rp_grpc_call *call, const uint8_t *data, size_t 
 	const char *token = rp_grpc_call_metadata(call, "token", NULL);
 
 	snprintf(seen.text, sizeof(seen.text), "%s", token ? token : "");
-	rp_grpc_conn_set_user(rp_grpc_call_conn(call), &seen, on_conn_close);
+	rp_http_conn_set_user(rp_grpc_call_conn(call), &seen, on_conn_close);
 	rp_grpc_call_reply(call, data, length);
 }
 
@@ -98,7 +98,7 @@ static const struct rp_grpc_call_ops manual_ops = {
 	.on_message = manual_message,
 	.on_half_close = manual_half_close,
 	.on_cancel = manual_cancel,
-	.on_room = manual_room,
+	.on_space = manual_room,
 	.on_written = manual_written,
 };
 static const struct rp_grpc_method methods[] = {
@@ -160,7 +160,7 @@ void on_finish(
 }
 
 const struct rp_grpc_client_ops client_ops = {
-	.on_message = on_message, .on_room = on_client_room, .on_finish = on_finish};
+	.on_message = on_message, .on_space = on_client_room, .on_finish = on_finish};
 
 /* Set-up. */
 

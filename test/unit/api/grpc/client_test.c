@@ -26,7 +26,6 @@ static void test_unary(void **state)
 	free(data);
 	assert_int_equal(rp_grpc_server_stats(server).request_buffer_bytes, 0);
 	assert_int_equal(rp_grpc_channel_queued_bytes(channel), 0);
-	assert_true(rp_grpc_channel_heard_ns(channel) > 0);
 }
 
 static void test_errors(void **state)
@@ -206,7 +205,7 @@ static void test_room(void **state)
 	start();
 	call = bidi("/t.S/Bidi");
 	turns(3);
-	assert_true(rp_grpc_call_room(seen.call) > 100000);
+	assert_true(rp_grpc_call_space(seen.call) > 100000);
 	rp_grpc_client_call_pause_reading(call);
 	for (int i = 0; i < 2000 && seen.rooms == 0; i++) {
 		while (rp_grpc_call_fits(seen.call, sizeof(data))) {
@@ -251,13 +250,13 @@ static void test_room_of_others(void **state)
 	rp_grpc_client_call_pause_reading(call);
 	while (rp_grpc_call_send(stuck, data, sizeof(data), 0) == 0)
 		;
-	assert_true(rp_grpc_call_queued_bytes(stuck) <= server_config.limits.call_out_bytes);
+	assert_true(rp_grpc_call_queued_bytes(stuck) <= server_config.http.limits.call_out_bytes);
 	turns(20);
-	assert_int_equal(rp_grpc_call_room(stuck), 0);
+	assert_int_equal(rp_grpc_call_space(stuck), 0);
 	seen.starts = 0;
 	(void)bidi("/t.S/Bidi");
 	turns(5);
-	assert_true(rp_grpc_call_room(seen.call) > 100000);
+	assert_true(rp_grpc_call_space(seen.call) > 100000);
 	rp_grpc_client_call_cancel(call);
 	turn_until(is_cancelled);
 	assert_int_equal(rp_grpc_server_stats(server).response_buffer_bytes, 0);
@@ -268,7 +267,7 @@ static void test_out_bounds(void **state)
 	static uint8_t data[100000];
 	int n = 0;
 
-	server_config.limits.call_out_bytes = 1u << 20;
+	server_config.http.limits.call_out_bytes = 1u << 20;
 	start();
 	(void)bidi("/t.S/Bidi");
 	while (rp_grpc_call_send(seen.call, data, sizeof(data), 0) == 0)
@@ -409,7 +408,7 @@ static bool is_many(void)
 
 static void test_many(void **state)
 {
-	server_config.limits.streams = 1000;
+	server_config.http.limits.streams = 1000;
 	start();
 	many_ok = 0;
 	for (int i = 0; i < 2000; i++)

@@ -13,8 +13,8 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-#include <api/grpc/credentials.h>
-#include <api/grpc/http.h>
+#include <api/http/credentials.h>
+#include <api/http/request.h>
 #include <api/grpc/server.h>
 #include <base/tls/tls.h>
 
@@ -64,11 +64,11 @@ static void meta_message(struct rp_grpc_call *call, const uint8_t *data, size_t 
 	const char *token = rp_grpc_call_metadata(call, "token", NULL);
 	uint8_t bin[64];
 	ssize_t n = rp_grpc_call_metadata_bin(call, "data-bin", bin, sizeof(bin));
-	const char *cn = rp_grpc_conn_peer_cn(rp_grpc_call_conn(call));
+	const char *cn = rp_http_conn_peer_cn(rp_grpc_call_conn(call));
 	char text[256];
 	int m = snprintf(text, sizeof(text), "%s|%.*s|%d|%s", token ? token : "-",
 		n > 0 ? (int)n : 0, (const char *)bin,
-		rp_grpc_conn_is_local(rp_grpc_call_conn(call)), cn ? cn : "-");
+		rp_http_conn_is_local(rp_grpc_call_conn(call)), cn ? cn : "-");
 
 	rp_grpc_call_reply(call, text, (size_t)m);
 }
@@ -156,7 +156,7 @@ static const struct rp_grpc_call_ops early_ops = {.on_start = early_start};
 static const struct rp_grpc_call_ops bidi_ops = {
 	.on_message = bidi_message, .on_half_close = bidi_half_close, .on_cancel = count_cancel};
 static const struct rp_grpc_call_ops down_ops = {
-	.on_message = down_message, .on_cancel = down_cancel, .on_room = down_pump};
+	.on_message = down_message, .on_cancel = down_cancel, .on_space = down_pump};
 static const struct rp_grpc_call_ops up_ops = {
 	.on_message = up_message, .on_half_close = up_half_close, .on_cancel = count_cancel};
 
@@ -227,7 +227,7 @@ static void print_stats(void)
 int main(int argc, char **argv)
 {
 	struct rp_grpc_server_config config = rp_grpc_server_config_default();
-	struct rp_grpc_tls_files files = {0};
+	struct rp_http_tls_files files = {0};
 	struct rp_tls_config *tls = NULL;
 	struct rp_loop_fd input;
 	char error[256];
@@ -243,11 +243,11 @@ int main(int argc, char **argv)
 		} else if (strcmp(argv[i], "--gzip") == 0) {
 			config.accept_gzip = true;
 		} else if (strcmp(argv[i], "--ping-min-ms") == 0 && i + 1 < argc) {
-			config.client_ping_min_ns = (uint64_t)atoi(argv[++i]) * RP_NS_PER_MS;
+			config.http.client_ping_min_ns = (uint64_t)atoi(argv[++i]) * RP_NS_PER_MS;
 		}
 	}
 	if (files.cert) {
-		tls = rp_grpc_tls_server(&files, error, sizeof(error));
+		tls = rp_http_tls_server(&files, error, sizeof(error));
 		if (!tls) {
 			fprintf(stderr, "%s\n", error);
 			return 1;

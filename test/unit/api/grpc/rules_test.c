@@ -66,7 +66,7 @@ static int setup(void **state)
 {
 	struct rp_grpc_server_config config = rp_grpc_server_config_default();
 
-	config.limits.streams = 100;
+	config.http.limits.streams = 100;
 	loop = rp_loop_new();
 	server = rp_grpc_server_new(loop, &config);
 	assert_int_equal(rp_grpc_server_add_methods(server, methods, RP_ARRAY_SIZE(methods)), 0);

@@ -16,7 +16,7 @@
 
 #include <cmocka.h>
 
-#include <api/grpc/http.h>
+#include <api/http/request.h>
 #include <api/grpc/server.h>
 
 #include "raw_client.h"
@@ -388,7 +388,7 @@ static void test_header_list(void **state)
 	struct header h[8] = {BASE, TYPE, {"big", NULL}};
 	char *big = malloc(10001);
 
-	config.limits.header_bytes = 8192;
+	config.http.limits.header_bytes = 8192;
 	start();
 	memset(big, 'b', 10000);
 	big[10000] = 0;
@@ -441,7 +441,7 @@ static void test_header_bomb(void **state)
 /* Streams over the limit, from a peer that may not have seen the limit yet. */
 static void test_stream_limit(void **state)
 {
-	config.limits.streams = 10;
+	config.http.limits.streams = 10;
 	start();
 	raw_preface(out);
 	for (uint32_t i = 0; i < 12; i++)
@@ -471,7 +471,7 @@ static void test_conn_limit(void **state)
 	char byte;
 	int fd;
 
-	config.limits.connections = 2;
+	config.http.limits.connections = 2;
 	start();
 	assert_true(rp_grpc_server_listen(server, "127.0.0.1:0", NULL, &port) >= 0);
 	fd = connect_port(port);
@@ -504,8 +504,8 @@ static void test_resets(void **state)
 	rp_grpc_server_destroy(server);
 	disconnect(&client);
 	disconnect(&other);
-	config.limits.stream_resets_burst = 100;
-	config.limits.stream_resets_rate = 10;
+	config.http.limits.stream_resets_burst = 100;
+	config.http.limits.stream_resets_rate = 10;
 	start();
 	raw_send(client, out);
 	raw_settle(client);
@@ -517,7 +517,7 @@ static void test_resets(void **state)
 /* SETTINGS and PINGs without end from a peer that reads nothing. */
 static void test_floods(void **state)
 {
-	config.client_ping_min_ns = 0;
+	config.http.client_ping_min_ns = 0;
 	start();
 	raw_preface(out);
 	for (int kind = 0; kind < 2; kind++) {
@@ -560,7 +560,7 @@ static void test_no_reader(void **state)
 	uint64_t held = 0;
 	uint32_t stream = 1;
 
-	config.limits.conn_out_bytes = 4u << 20;
+	config.http.limits.conn_out_bytes = 4u << 20;
 	start();
 	raw_preface(out);
 	raw_frame(out, NGHTTP2_WINDOW_UPDATE, 0, 0, "\x7f\0\0\0", 4);
@@ -598,7 +598,7 @@ static void test_unfinished(void **state)
 	static uint8_t body[16000];
 	uint64_t most = 0;
 
-	config.limits.conn_in_bytes = 1u << 20;
+	config.http.limits.conn_in_bytes = 1u << 20;
 	start();
 	raw_preface(out);
 	memcpy(body, "\0\0\x10\0\0", 5); /* a MiB is announced, 16 KB come */
@@ -665,8 +665,8 @@ static void expect_http(const char *request, const char *start_of_answer)
 
 static void test_http1(void **state)
 {
-	config.limits.header_bytes = 2000;
-	config.limits.http_body_bytes = 100;
+	config.http.limits.header_bytes = 2000;
+	config.http.limits.http_body_bytes = 100;
 	start();
 	expect_http("GET /echo?key=v HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK\r\n");
 	expect_http("\r\n\r\nGET /echo HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK\r\n");
@@ -718,7 +718,7 @@ static void test_http1_large_head(void **state)
 {
 	char request[3000];
 
-	config.limits.header_bytes = 2000;
+	config.http.limits.header_bytes = 2000;
 	start();
 	memset(request, 'A', sizeof(request));
 	memcpy(request, "GET /", 5);

@@ -172,7 +172,7 @@ static void test_values(void **state)
 static void test_run_refused(void **state)
 {
 	struct rig *r = *state;
-	struct rp_grpc_conn *remote = fake_conn_new(true);
+	struct rp_http_conn *remote = fake_conn_new(true);
 	struct rp_grpc_call *c = fake_call_new(r->server, RUN, remote);
 	static const struct {
 		const char *queue, *need, *text;

@@ -469,7 +469,7 @@ static void test_leaves(void **state)
 static void test_policy(void **state)
 {
 	struct rig *r = *state;
-	struct rp_grpc_conn *remote = fake_conn_new(true);
+	struct rp_http_conn *remote = fake_conn_new(true);
 	struct rp_grpc_call *c = fake_call_new(r->server, WORK, remote);
 	Ringpost__V1__Register what = RINGPOST__V1__REGISTER__INIT;
 

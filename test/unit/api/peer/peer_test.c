@@ -7,7 +7,7 @@
 #include "rig.h"
 
 static struct rp_grpc_call *peer_send(
-	struct rig *r, struct rp_grpc_conn *conn, const char *path, const void *data, size_t length)
+	struct rig *r, struct rp_http_conn *conn, const char *path, const void *data, size_t length)
 {
 	struct rp_grpc_call *c = fake_call_new(r->server, path, conn);
 
@@ -15,7 +15,7 @@ static struct rp_grpc_call *peer_send(
 	return c;
 }
 
-static int prove(struct rig *r, struct rp_grpc_conn *conn, const char *secret)
+static int prove(struct rig *r, struct rp_http_conn *conn, const char *secret)
 {
 	struct rp_etcd_peer_prove p = {
 		.node = 42, .frame = {.data = (const uint8_t *)secret, .length = strlen(secret)}};
@@ -43,7 +43,7 @@ static int prove(struct rig *r, struct rp_grpc_conn *conn, const char *secret)
 static void test_peer(void **state)
 {
 	struct rig *r = *state;
-	struct rp_grpc_conn *conn = fake_conn_new(true);
+	struct rp_http_conn *conn = fake_conn_new(true);
 	struct rp_span frame = {.data = (const uint8_t *)"frame", .length = 5}, got;
 	struct rp_etcd_stats stats;
 	struct rp_grpc_call *c;
@@ -89,7 +89,7 @@ static void test_peer(void **state)
 static void test_peer_mark(void **state)
 {
 	struct rig *r = *state;
-	struct rp_grpc_conn *conn = fake_conn_new(true);
+	struct rp_http_conn *conn = fake_conn_new(true);
 	Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
 	struct rp_grpc_call *c = fake_call_new(r->server, RIG_PUT, conn);
 

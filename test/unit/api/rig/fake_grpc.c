@@ -37,15 +37,15 @@ int rp_grpc_server_add_http(
 	return 0;
 }
 
-struct rp_grpc_conn *fake_conn_new(bool remote)
+struct rp_http_conn *fake_conn_new(bool remote)
 {
-	struct rp_grpc_conn *c = calloc(1, sizeof(*c));
+	struct rp_http_conn *c = calloc(1, sizeof(*c));
 
 	c->remote = remote;
 	return c;
 }
 
-void fake_conn_free(struct rp_grpc_conn *c)
+void fake_conn_free(struct rp_http_conn *c)
 {
 	if (c->on_close)
 		c->on_close(c->user);
@@ -53,7 +53,7 @@ void fake_conn_free(struct rp_grpc_conn *c)
 }
 
 struct rp_grpc_call *fake_call_new(
-	struct rp_grpc_server *s, const char *path, struct rp_grpc_conn *conn)
+	struct rp_grpc_server *s, const char *path, struct rp_http_conn *conn)
 {
 	struct rp_grpc_call *c = calloc(1, sizeof(*c));
 
@@ -93,7 +93,7 @@ void fake_call_window(struct rp_grpc_call *c, size_t window)
 	if (c->over || !c->wants_room || window == 0)
 		return;
 	c->wants_room = false;
-	c->method->ops->on_room(c, c->method->ctx);
+	c->method->ops->on_space(c, c->method->ctx);
 }
 
 void fake_call_written(struct rp_grpc_call *c)
@@ -212,11 +212,11 @@ uint32_t rp_grpc_call_caller_holds(const struct rp_grpc_call *c)
 	return UINT32_MAX;
 }
 
-void rp_grpc_conn_identify(struct rp_grpc_conn *c, enum rp_grpc_class class, const char *user)
+void rp_http_conn_identify(struct rp_http_conn *c, enum rp_http_class class, const char *user)
 {
 }
 
-bool rp_grpc_conn_has_user(const struct rp_grpc_conn *c)
+bool rp_http_conn_has_user(const struct rp_http_conn *c)
 {
 	return false;
 }
@@ -254,7 +254,7 @@ void *rp_grpc_call_user(const struct rp_grpc_call *c)
 	return c->user;
 }
 
-struct rp_grpc_conn *rp_grpc_call_conn(const struct rp_grpc_call *c)
+struct rp_http_conn *rp_grpc_call_conn(const struct rp_grpc_call *c)
 {
 	return c->conn;
 }
@@ -286,28 +286,28 @@ const char *rp_grpc_call_peer_cn(const struct rp_grpc_call *c)
 	return fake_cn;
 }
 
-void rp_grpc_conn_set_user(struct rp_grpc_conn *c, void *user, void (*on_close)(void *user))
+void rp_http_conn_set_user(struct rp_http_conn *c, void *user, void (*on_close)(void *user))
 {
 	c->user = user;
 	c->on_close = on_close;
 }
 
-void *rp_grpc_conn_user(const struct rp_grpc_conn *c)
+void *rp_http_conn_user(const struct rp_http_conn *c)
 {
 	return c->user;
 }
 
-const char *rp_grpc_conn_peer(const struct rp_grpc_conn *c)
+const char *rp_http_conn_peer(const struct rp_http_conn *c)
 {
 	return "127.0.0.1:4711";
 }
 
-bool rp_grpc_conn_is_tls(const struct rp_grpc_conn *c)
+bool rp_http_conn_is_tls(const struct rp_http_conn *c)
 {
 	return false;
 }
 
-bool rp_grpc_conn_is_local(const struct rp_grpc_conn *c)
+bool rp_http_conn_is_local(const struct rp_http_conn *c)
 {
 	return !c->remote;
 }

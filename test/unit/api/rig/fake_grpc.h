@@ -14,7 +14,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <api/grpc/http.h>
+#include <api/http/request.h>
 #include <api/grpc/server.h>
 
 #define FAKE_ANSWERS 4096
@@ -26,7 +26,7 @@ struct rp_grpc_server {
 	size_t handler_count;
 };
 
-struct rp_grpc_conn {
+struct rp_http_conn {
 	void *user;
 	void (*on_close)(void *user);
 	bool remote;
@@ -40,7 +40,7 @@ struct fake_answer {
 
 struct rp_grpc_call {
 	const struct rp_grpc_method *method;
-	struct rp_grpc_conn *conn;
+	struct rp_http_conn *conn;
 	void *user;
 	bool own_conn, x_peer;
 	const char *token; /* instead of fake_token */
@@ -69,7 +69,7 @@ struct rp_grpc_server *fake_server_new(void);
 void fake_server_free(struct rp_grpc_server *s);
 /** `conn` NULL: one of its own, on this host. Streams are started. */
 struct rp_grpc_call *fake_call_new(
-	struct rp_grpc_server *s, const char *path, struct rp_grpc_conn *conn);
+	struct rp_grpc_server *s, const char *path, struct rp_http_conn *conn);
 void fake_call_send(struct rp_grpc_call *c, const void *data, size_t length);
 /** Streams: no more requests. */
 void fake_call_half_close(struct rp_grpc_call *c);
@@ -80,7 +80,7 @@ void fake_call_window(struct rp_grpc_call *c, size_t window);
 void fake_call_written(struct rp_grpc_call *c);
 void fake_call_cancel(struct rp_grpc_call *c, enum rp_grpc_cancel why);
 void fake_call_free(struct rp_grpc_call *c);
-struct rp_grpc_conn *fake_conn_new(bool remote);
-void fake_conn_free(struct rp_grpc_conn *c);
+struct rp_http_conn *fake_conn_new(bool remote);
+void fake_conn_free(struct rp_http_conn *c);
 void fake_http(struct rp_grpc_server *s, struct rp_http_request *r, const char *method,
 	const char *path, const char *query);

@@ -108,7 +108,7 @@ static inline void *rig_take(
 	return r->answer;
 }
 
-static inline void *rig_call_on(struct rig *r, struct rp_grpc_conn *conn, const char *path,
+static inline void *rig_call_on(struct rig *r, struct rp_http_conn *conn, const char *path,
 	const void *m, const ProtobufCMessageDescriptor *d)
 {
 	struct rp_grpc_call *c = fake_call_new(r->server, path, conn);

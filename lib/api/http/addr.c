@@ -8,9 +8,9 @@
 #include <string.h>
 #include <sys/un.h>
 
-#include "addr_priv.h"
+#include <api/http/addr.h>
 
-int grpc_target_parse(struct grpc_target *t, const char *address)
+int http_target_parse(struct http_target *t, const char *address)
 {
 	const char *host = address, *colon, *end;
 	size_t length;
@@ -43,7 +43,7 @@ int grpc_target_parse(struct grpc_target *t, const char *address)
 	return 0;
 }
 
-static void addr_set_port(struct grpc_addr *a, const char *port)
+static void addr_set_port(struct http_addr *a, const char *port)
 {
 	in_port_t n = htons((uint16_t)atoi(port));
 
@@ -53,7 +53,7 @@ static void addr_set_port(struct grpc_addr *a, const char *port)
 		((struct sockaddr_in6 *)&a->sa)->sin6_port = n;
 }
 
-static int addr_of_text(struct grpc_addr *a, const char *host, const char *port)
+static int addr_of_text(struct http_addr *a, const char *host, const char *port)
 {
 	struct sockaddr_in *v4 = (struct sockaddr_in *)&a->sa;
 	struct sockaddr_in6 *v6 = (struct sockaddr_in6 *)&a->sa;
@@ -72,7 +72,7 @@ static int addr_of_text(struct grpc_addr *a, const char *host, const char *port)
 	return 0;
 }
 
-static int addr_of_unix(struct grpc_addr *a, const char *path)
+static int addr_of_unix(struct http_addr *a, const char *path)
 {
 	struct sockaddr_un *un = (struct sockaddr_un *)&a->sa;
 	size_t length = strlen(path);
@@ -88,7 +88,7 @@ static int addr_of_unix(struct grpc_addr *a, const char *path)
 	return 1;
 }
 
-int grpc_target_addresses(const struct grpc_target *t, struct grpc_addr out[GRPC_ADDR_MAX])
+int http_target_addresses(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX])
 {
 	if (t->is_unix)
 		return addr_of_unix(&out[0], t->host);
@@ -103,14 +103,14 @@ int grpc_target_addresses(const struct grpc_target *t, struct grpc_addr out[GRPC
 	return 1;
 }
 
-int grpc_target_resolve(const struct grpc_target *t, struct grpc_addr out[GRPC_ADDR_MAX])
+int http_target_resolve(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX])
 {
 	struct addrinfo hints = {.ai_socktype = SOCK_STREAM}, *list, *ai;
 	int n = 0;
 
 	if (getaddrinfo(t->host, t->port, &hints, &list) != 0)
 		return -ENOENT;
-	for (ai = list; ai && n < GRPC_ADDR_MAX; ai = ai->ai_next) {
+	for (ai = list; ai && n < HTTP_ADDR_MAX; ai = ai->ai_next) {
 		if (ai->ai_family != AF_INET && ai->ai_family != AF_INET6)
 			continue;
 		memset(&out[n], 0, sizeof(out[n]));
@@ -121,7 +121,7 @@ int grpc_target_resolve(const struct grpc_target *t, struct grpc_addr out[GRPC_A
 	return n > 0 ? n : -ENOENT;
 }
 
-void grpc_addr_format(const struct grpc_addr *a, char out[GRPC_PEER_BYTES])
+void http_addr_format(const struct http_addr *a, char out[HTTP_PEER_BYTES])
 {
 	const struct sockaddr_in *v4 = (const struct sockaddr_in *)&a->sa;
 	const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)&a->sa;
@@ -130,23 +130,23 @@ void grpc_addr_format(const struct grpc_addr *a, char out[GRPC_PEER_BYTES])
 	switch (a->sa.ss_family) {
 	case AF_INET:
 		inet_ntop(AF_INET, &v4->sin_addr, text, sizeof(text));
-		snprintf(out, GRPC_PEER_BYTES, "%s:%u", text, ntohs(v4->sin_port));
+		snprintf(out, HTTP_PEER_BYTES, "%s:%u", text, ntohs(v4->sin_port));
 		break;
 	case AF_INET6:
 		if (IN6_IS_ADDR_V4MAPPED(&v6->sin6_addr)) {
 			inet_ntop(AF_INET, &v6->sin6_addr.s6_addr[12], text, sizeof(text));
-			snprintf(out, GRPC_PEER_BYTES, "%s:%u", text, ntohs(v6->sin6_port));
+			snprintf(out, HTTP_PEER_BYTES, "%s:%u", text, ntohs(v6->sin6_port));
 		} else {
 			inet_ntop(AF_INET6, &v6->sin6_addr, text, sizeof(text));
-			snprintf(out, GRPC_PEER_BYTES, "[%s]:%u", text, ntohs(v6->sin6_port));
+			snprintf(out, HTTP_PEER_BYTES, "[%s]:%u", text, ntohs(v6->sin6_port));
 		}
 		break;
 	default:
-		snprintf(out, GRPC_PEER_BYTES, "unix");
+		snprintf(out, HTTP_PEER_BYTES, "unix");
 	}
 }
 
-bool grpc_addr_is_local(const struct grpc_addr *a)
+bool http_addr_is_local(const struct http_addr *a)
 {
 	const struct sockaddr_in *v4 = (const struct sockaddr_in *)&a->sa;
 	const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)&a->sa;

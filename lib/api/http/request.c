@@ -5,9 +5,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
-#include "server_priv.h"
-
-#define HTTP_HEADERS_MAX 8
+#include "http_priv.h"
 
 struct http_reason {
 	int status;
@@ -46,11 +44,11 @@ const char *rp_http_reason(int status)
 	return "Unknown";
 }
 
-unsigned grpc_http_common_headers(
-	const struct rp_http_request *r, const char *out[GRPC_HTTP_COMMON_HEADERS_MAX][2])
+unsigned http_request_cors_headers(
+	const struct rp_http_request *r, const char *out[HTTP_CORS_HEADERS_MAX][2])
 {
-	const char *const headers[GRPC_HTTP_COMMON_HEADERS_MAX][2] = {
-		{"access-control-allow-origin", grpc_browser_cors_origin(r)},
+	const char *const headers[HTTP_CORS_HEADERS_MAX][2] = {
+		{"access-control-allow-origin", http_browser_cors_origin(r)},
 		{"access-control-allow-methods", "POST, GET, OPTIONS, PUT, DELETE"},
 		{"access-control-allow-headers", "accept, content-type, authorization"},
 		{"vary", "origin"},
@@ -59,24 +57,24 @@ unsigned grpc_http_common_headers(
 	if (!headers[0][1])
 		return 0;
 	memcpy(out, headers, sizeof(headers));
-	return GRPC_HTTP_COMMON_HEADERS_MAX;
+	return HTTP_CORS_HEADERS_MAX;
 }
 
-struct rp_http_request *grpc_http_new(struct rp_grpc_conn *conn, struct grpc_headers *headers,
+struct rp_http_request *http_request_new(struct rp_http_conn *conn, struct http_headers *headers,
 	const char *method, const char *target)
 {
-	size_t *heap_bytes = &conn->h2.heap_bytes;
-	struct rp_http_request *r = grpc_heap_zalloc(heap_bytes, sizeof(*r));
+	size_t *heap_bytes = &conn->io.heap_bytes;
+	struct rp_http_request *r = http_heap_zalloc(heap_bytes, sizeof(*r));
 	char *mark;
 
 	if (!r)
 		return NULL;
 	r->path = strdup(target);
 	if (!r->path) {
-		grpc_heap_free(heap_bytes, r);
+		http_heap_free(heap_bytes, r);
 		return NULL;
 	}
-	*heap_bytes += grpc_heap_size(r->path);
+	*heap_bytes += http_heap_size(r->path);
 	mark = strchr(r->path, '?');
 	if (mark)
 		*mark++ = 0;
@@ -89,29 +87,29 @@ struct rp_http_request *grpc_http_new(struct rp_grpc_conn *conn, struct grpc_hea
 	return r;
 }
 
-void grpc_http_free(struct rp_http_request *r)
+void http_request_free(struct rp_http_request *r)
 {
 	if (!r)
 		return;
-	if (r->visible && !r->done) {
+	if (r->dispatched && !r->done) {
 		r->done = true;
 		if (r->handler->on_cancel)
 			r->handler->on_cancel(r, r->handler->ctx);
 	}
-	grpc_heap_free(&r->conn->h2.heap_bytes, r->path);
-	grpc_heap_free(&r->conn->h2.heap_bytes, r->body);
-	grpc_heap_free(&r->conn->h2.heap_bytes, r);
+	http_heap_free(&r->conn->io.heap_bytes, r->path);
+	http_heap_free(&r->conn->io.heap_bytes, r->body);
+	http_heap_free(&r->conn->io.heap_bytes, r);
 }
 
-int grpc_http_add_body(struct rp_http_request *r, const uint8_t *data, size_t length)
+int http_request_add_body(struct rp_http_request *r, const uint8_t *data, size_t length)
 {
-	struct rp_grpc_server *server = r->conn->server;
+	struct http_server *server = r->conn->server;
 
 	if (r->body_length + length > server->config.limits.http_body_bytes)
 		return -E2BIG;
 	if (r->body_length + length > r->body_size) {
 		size_t size = RP_MAX(r->body_size * 2, r->body_length + length);
-		uint8_t *body = grpc_heap_realloc(&r->conn->h2.heap_bytes, r->body, size);
+		uint8_t *body = http_heap_realloc(&r->conn->io.heap_bytes, r->body, size);
 
 		if (!body)
 			return -ENOMEM;
@@ -123,7 +121,7 @@ int grpc_http_add_body(struct rp_http_request *r, const uint8_t *data, size_t le
 	return 0;
 }
 
-void grpc_http_refuse(struct rp_http_request *r, int status)
+void http_request_refuse(struct rp_http_request *r, int status)
 {
 	char text[64];
 	int n = snprintf(text, sizeof(text), "%d %s\n", status, rp_http_reason(status));
@@ -137,19 +135,19 @@ static void http_reply_text(struct rp_http_request *r, int status, const char *t
 	rp_http_reply(r, status, "text/plain; charset=utf-8", text, strlen(text));
 }
 
-void grpc_http_dispatch(struct rp_http_request *r)
+void http_request_dispatch(struct rp_http_request *r)
 {
-	struct rp_grpc_server *server = r->conn->server;
+	struct http_server *server = r->conn->server;
 
-	r->handler = grpc_server_http(server, r->path, strlen(r->path));
-	if (!(r->handler && r->handler->any_host) && !grpc_browser_host_allowed(r)) {
+	r->handler = http_server_find_handler(server, r->path, strlen(r->path));
+	if (!(r->handler && r->handler->any_host) && !http_browser_host_allowed(r)) {
 		server->stats.http_refused_host++;
 		http_reply_text(r, 421,
 			"The Host of this request is not a name of this node. Use an IP address or "
 			"https, or add the name to the option host_whitelist.\n");
 		return;
 	}
-	if (!grpc_browser_origin_allowed(r)) {
+	if (!http_browser_origin_allowed(r)) {
 		server->stats.http_refused_origin++;
 		http_reply_text(r, 403,
 			"The Origin of this request is not allowed. Add the origin to the option "
@@ -161,64 +159,11 @@ void grpc_http_dispatch(struct rp_http_request *r)
 		return;
 	}
 	if (!r->handler) {
-		grpc_http_refuse(r, 404);
+		http_request_refuse(r, 404);
 		return;
 	}
-	r->visible = true;
+	r->dispatched = true;
 	r->handler->on_request(r, r->handler->ctx);
-}
-
-/* The HTTP/2 side of an answer. */
-
-static nghttp2_nv http_nv(const char *name, const char *value)
-{
-	return (nghttp2_nv){.name = (uint8_t *)name,
-		.namelen = strlen(name),
-		.value = (uint8_t *)value,
-		.valuelen = strlen(value)};
-}
-
-static void http_h2_begin(
-	struct rp_http_request *r, int status, const char *content_type, ssize_t length)
-{
-	struct rp_grpc_call *call = r->call;
-	nghttp2_data_provider source = {
-		.source.ptr = &call->stream, .read_callback = grpc_stream_read};
-	nghttp2_nv nv[HTTP_HEADERS_MAX];
-	const char *common[GRPC_HTTP_COMMON_HEADERS_MAX][2];
-	unsigned common_count = grpc_http_common_headers(r, common);
-	char code[16], size[24];
-	size_t n = 0;
-
-	snprintf(code, sizeof(code), "%d", status);
-	snprintf(size, sizeof(size), "%zd", length);
-	nv[n++] = http_nv(":status", code);
-	if (content_type)
-		nv[n++] = http_nv("content-type", content_type);
-	if (length >= 0)
-		nv[n++] = http_nv("content-length", size);
-	for (unsigned i = 0; i < common_count; i++)
-		nv[n++] = http_nv(common[i][0], common[i][1]);
-	call->answered = true;
-	if (r->conn->h2.dead)
-		return;
-	(void)nghttp2_submit_response(r->conn->h2.session, call->stream.id, nv, n,
-		length == 0 || r->head_only ? NULL : &source);
-	grpc_h2_post_flush(&r->conn->h2);
-}
-
-static int http_h2_write(
-	struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
-{
-	struct grpc_stream *s = &r->call->stream;
-	const struct rp_grpc_limits *limits = &r->conn->server->config.limits;
-	size_t queued = grpc_h2_queued_bytes(&r->conn->h2);
-
-	/* The whole of an answer in one piece is always taken. */
-	if ((s->out_bytes > 0 && s->out_bytes + length > limits->call_out_bytes) ||
-		(queued > 0 && queued + length > limits->conn_out_bytes))
-		return -ENOBUFS;
-	return grpc_stream_push(s, data, length, false, cookie);
 }
 
 /* Answers. */
@@ -228,10 +173,10 @@ static void http_begin(
 {
 	RP_ASSERT(!r->begun && !r->done);
 	r->begun = true;
-	if (r->call)
-		http_h2_begin(r, status, content_type, length);
+	if (r->exchange)
+		http2_begin(r, status, content_type, length);
 	else
-		grpc_http1_begin(r, status, content_type, length);
+		http1_begin(r, status, content_type, length);
 }
 
 static int http_write(struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
@@ -239,11 +184,11 @@ static int http_write(struct rp_http_request *r, const void *data, size_t length
 	int error;
 
 	RP_ASSERT(r->begun && !r->done);
-	if (length == 0 || r->head_only || r->conn->h2.dead)
+	if (length == 0 || r->head_only || r->conn->io.dead)
 		return 0;
-	error = r->call ? http_h2_write(r, data, length, cookie)
-			: grpc_http1_write(r, data, length, cookie);
-	grpc_account_update(r->conn);
+	error = r->exchange ? http2_write(r, data, length, cookie)
+			    : http1_write(r, data, length, cookie);
+	http_account_update(r->conn);
 	return error;
 }
 
@@ -259,22 +204,22 @@ int rp_http_write(struct rp_http_request *r, const void *data, size_t length, ui
 
 size_t rp_http_queued_bytes(const struct rp_http_request *r)
 {
-	return r->call ? r->call->stream.out_bytes : grpc_http1_queued_bytes(r);
+	return r->exchange ? r->exchange->stream.out_bytes : http1_queued_bytes(r);
 }
 
-size_t rp_http_room(const struct rp_http_request *r)
+size_t rp_http_space(const struct rp_http_request *r)
 {
 	size_t queued;
 
-	if (r->call)
-		return grpc_stream_room(&r->call->stream);
-	queued = grpc_http1_queued_bytes(r);
-	return r->conn->h2.dead || queued >= GRPC_ROOM_BYTES ? 0 : GRPC_ROOM_BYTES - queued;
+	if (r->exchange)
+		return h2_stream_space(&r->exchange->stream);
+	queued = http1_queued_bytes(r);
+	return r->conn->io.dead || queued >= HTTP_SPACE_BYTES ? 0 : HTTP_SPACE_BYTES - queued;
 }
 
 bool rp_http_fits(struct rp_http_request *r, size_t length)
 {
-	return r->call ? grpc_call_fits(r->call, length) : grpc_http1_fits(r, length);
+	return r->exchange ? http2_exchange_fits(r->exchange, length) : http1_fits(r, length);
 }
 
 void rp_http_set_endless(struct rp_http_request *r)
@@ -282,15 +227,15 @@ void rp_http_set_endless(struct rp_http_request *r)
 	r->endless = true;
 }
 
-void grpc_http_room(struct rp_http_request *r)
+void http_request_space(struct rp_http_request *r)
 {
-	if (r->visible && !r->done && r->handler->on_room)
-		r->handler->on_room(r, r->handler->ctx);
+	if (r->dispatched && !r->done && r->handler->on_space)
+		r->handler->on_space(r, r->handler->ctx);
 }
 
-void grpc_http_written(struct rp_http_request *r, uint64_t cookie)
+void http_request_written(struct rp_http_request *r, uint64_t cookie)
 {
-	if (r->visible && !r->done && r->handler->on_written)
+	if (r->dispatched && !r->done && r->handler->on_written)
 		r->handler->on_written(r, cookie, r->handler->ctx);
 }
 
@@ -298,12 +243,12 @@ void rp_http_end(struct rp_http_request *r)
 {
 	RP_ASSERT(r->begun && !r->done);
 	r->done = true;
-	if (r->call) {
-		grpc_stream_discard_input(&r->call->stream);
+	if (r->exchange) {
+		h2_stream_discard_input(&r->exchange->stream);
 		if (!r->head_only)
-			grpc_stream_end_output(&r->call->stream);
+			h2_stream_end_output(&r->exchange->stream);
 	} else {
-		grpc_http1_end(r);
+		http1_end(r);
 	}
 }
 
@@ -315,10 +260,10 @@ void rp_http_reply(struct rp_http_request *r, int status, const char *content_ty
 		/* Its length is announced already: only an end of the stream says that it is cut.
 		 */
 		r->done = true;
-		if (r->call)
-			grpc_call_reset(r->call, NGHTTP2_ENHANCE_YOUR_CALM);
+		if (r->exchange)
+			http2_exchange_reset(r->exchange, NGHTTP2_ENHANCE_YOUR_CALM);
 		else
-			rp_grpc_conn_close(r->conn);
+			rp_http_conn_close(r->conn);
 		return;
 	}
 	rp_http_end(r);
@@ -367,7 +312,7 @@ bool rp_http_query_get(
 
 const char *rp_http_header(const struct rp_http_request *r, const char *name)
 {
-	return grpc_headers_get(r->headers, name, NULL);
+	return http_headers_get(r->headers, name, NULL);
 }
 
 const uint8_t *rp_http_body(const struct rp_http_request *r, size_t *length)
@@ -376,7 +321,7 @@ const uint8_t *rp_http_body(const struct rp_http_request *r, size_t *length)
 	return r->body;
 }
 
-struct rp_grpc_conn *rp_http_conn(const struct rp_http_request *r)
+struct rp_http_conn *rp_http_request_conn(const struct rp_http_request *r)
 {
 	return r->conn;
 }

@@ -6,16 +6,16 @@
 
 #include <base/util/assert.h>
 #include <base/util/units.h>
-#include "headers_priv.h"
-#include "heap_priv.h"
+#include <api/http/headers.h>
+#include <api/http/heap.h>
 
 #define HEADERS_OVERHEAD_BYTES 32u
 
-static int headers_reserve(struct grpc_headers *h, size_t text)
+static int headers_reserve(struct http_headers *h, size_t text)
 {
 	if (h->text_length + text > h->text_size) {
 		size_t size = RP_MAX(h->text_size * 2u, h->text_length + text);
-		char *grown = grpc_heap_realloc(h->heap_bytes, h->text, size = RP_MAX(size, 512u));
+		char *grown = http_heap_realloc(h->heap_bytes, h->text, size = RP_MAX(size, 512u));
 
 		if (!grown)
 			return -ENOMEM;
@@ -24,8 +24,8 @@ static int headers_reserve(struct grpc_headers *h, size_t text)
 	}
 	if (h->count == h->count_max) {
 		uint32_t max = RP_MAX(h->count_max * 2, 16u);
-		struct grpc_header_entry *grown =
-			grpc_heap_realloc(h->heap_bytes, h->entries, max * sizeof(*grown));
+		struct http_header_entry *grown =
+			http_heap_realloc(h->heap_bytes, h->entries, max * sizeof(*grown));
 
 		if (!grown)
 			return -ENOMEM;
@@ -35,7 +35,7 @@ static int headers_reserve(struct grpc_headers *h, size_t text)
 	return 0;
 }
 
-static uint32_t headers_put(struct grpc_headers *h, const char *text, size_t length)
+static uint32_t headers_put(struct http_headers *h, const char *text, size_t length)
 {
 	uint32_t at = h->text_length;
 
@@ -46,10 +46,10 @@ static uint32_t headers_put(struct grpc_headers *h, const char *text, size_t len
 	return at;
 }
 
-int grpc_headers_add(struct grpc_headers *h, const char *name, size_t name_length,
+int http_headers_add(struct http_headers *h, const char *name, size_t name_length,
 	const char *value, size_t value_length, uint32_t bytes_max)
 {
-	struct grpc_header_entry *e;
+	struct http_header_entry *e;
 	size_t bytes = name_length + value_length + HEADERS_OVERHEAD_BYTES;
 
 	if (bytes > bytes_max || h->bytes > bytes_max - bytes)
@@ -65,12 +65,12 @@ int grpc_headers_add(struct grpc_headers *h, const char *name, size_t name_lengt
 	return 0;
 }
 
-const char *grpc_headers_get(const struct grpc_headers *h, const char *name, size_t *length)
+const char *http_headers_get(const struct http_headers *h, const char *name, size_t *length)
 {
 	size_t name_length = strlen(name);
 
 	for (uint32_t i = 0; i < h->count; i++) {
-		const struct grpc_header_entry *e = &h->entries[i];
+		const struct http_header_entry *e = &h->entries[i];
 
 		if (e->name_length != name_length || memcmp(h->text + e->name, name, name_length))
 			continue;
@@ -81,7 +81,7 @@ const char *grpc_headers_get(const struct grpc_headers *h, const char *name, siz
 	return NULL;
 }
 
-unsigned grpc_headers_count(const struct grpc_headers *h, const char *name)
+unsigned http_headers_count(const struct http_headers *h, const char *name)
 {
 	unsigned count = 0;
 
@@ -102,9 +102,9 @@ static bool headers_forbid(const char *name, const char *value)
 	return strcmp(name, "te") == 0 && strcasecmp(value, "trailers") != 0;
 }
 
-bool grpc_headers_content_length(const struct grpc_headers *h, uint64_t *out)
+bool http_headers_content_length(const struct http_headers *h, uint64_t *out)
 {
-	const char *text = grpc_headers_get(h, "content-length", NULL);
+	const char *text = http_headers_get(h, "content-length", NULL);
 	char *end;
 
 	*out = RP_NEVER;
@@ -117,7 +117,7 @@ bool grpc_headers_content_length(const struct grpc_headers *h, uint64_t *out)
 	return errno == 0;
 }
 
-bool grpc_headers_check_request(const struct grpc_headers *h)
+bool http_headers_check_request(const struct http_headers *h)
 {
 	unsigned method = 0, path = 0, scheme = 0, authority = 0;
 	bool regular = false;
@@ -147,12 +147,12 @@ bool grpc_headers_check_request(const struct grpc_headers *h)
 			return false;
 	}
 	return method == 1 && path == 1 && scheme == 1 && authority <= 1 &&
-	       grpc_headers_content_length(h, &length);
+	       http_headers_content_length(h, &length);
 }
 
-void grpc_headers_free(struct grpc_headers *h)
+void http_headers_free(struct http_headers *h)
 {
-	grpc_heap_free(h->heap_bytes, h->text);
-	grpc_heap_free(h->heap_bytes, h->entries);
-	*h = (struct grpc_headers){.heap_bytes = h->heap_bytes};
+	http_heap_free(h->heap_bytes, h->text);
+	http_heap_free(h->heap_bytes, h->entries);
+	*h = (struct http_headers){.heap_bytes = h->heap_bytes};
 }

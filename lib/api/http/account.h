@@ -13,15 +13,15 @@
  */
 
 #include <base/util/list.h>
-#include <api/grpc/server.h>
+#include <base/loop/loop.h>
+#include <api/http/addr.h>
+#include <api/http/conn.h>
 
-#include "addr_priv.h"
-
-struct grpc_accounts;
+struct http_accounts;
 
 /** The part of a connection that the accounts own. */
-struct grpc_account {
-	struct rp_grpc_caller *caller; /* NULL after the connection was evicted */
+struct http_account {
+	struct rp_http_caller *caller; /* NULL after the connection was evicted */
 	struct rp_list caller_node;    /* in the caller's connections, oldest first */
 	struct rp_list wait_node;      /* in a queue of connections that wait for their turn */
 	struct rp_list memory_node;    /* in the list of connections that wait for memory */
@@ -31,16 +31,21 @@ struct grpc_account {
 	bool busy;		       /* the connection's last turn was expensive */
 };
 
-/** Creates accounts with one reference. Returns NULL when memory runs out. */
-struct grpc_accounts *grpc_accounts_new(struct rp_loop *loop);
+/**
+ * Creates accounts with one reference.
+ * @param evict Drops a connection's output and schedules its destruction.
+ * @return The accounts, or NULL if memory runs out.
+ */
+struct http_accounts *http_accounts_new(
+	struct rp_loop *loop, void (*evict)(struct rp_http_conn *conn));
 /** Takes one more reference, and returns `accounts`. */
-struct grpc_accounts *grpc_accounts_ref(struct grpc_accounts *accounts);
+struct http_accounts *http_accounts_ref(struct http_accounts *accounts);
 /** Drops one reference. */
-void grpc_accounts_unref(struct grpc_accounts *accounts);
+void http_accounts_unref(struct http_accounts *accounts);
 /** Sets the number of connections and the bytes that all untrusted callers share. */
-void grpc_accounts_set_limits(struct grpc_accounts *accounts, uint32_t connections, uint64_t bytes);
+void http_accounts_set_limits(struct http_accounts *accounts, uint32_t connections, uint64_t bytes);
 /** Returns the bytes that all untrusted callers hold. */
-uint64_t grpc_accounts_bytes(const struct grpc_accounts *accounts);
+uint64_t http_accounts_bytes(const struct http_accounts *accounts);
 
 /**
  * Opens the account of a new connection, and evicts another connection if the limit requires it.
@@ -48,24 +53,36 @@ uint64_t grpc_accounts_bytes(const struct grpc_accounts *accounts);
  * @param trusted Whether the connection is exempt from the shared limits.
  * @return 0 or -ENOMEM.
  */
-int grpc_account_open(struct rp_grpc_conn *conn, const struct grpc_addr *peer, bool trusted);
+int http_account_open(struct rp_http_conn *conn, const struct http_addr *peer, bool trusted);
 /** Closes the account of a connection. A second call does nothing. */
-void grpc_account_close(struct rp_grpc_conn *conn);
+void http_account_close(struct rp_http_conn *conn);
 /**
  * Charges the caller for the memory that the connection holds now, and evicts connections while the
  * budget is exceeded. An evicted connection, which may be `conn`, is marked dead and loses its
  * queued output at once. It is destroyed later in the same loop iteration.
  */
-void grpc_account_update(struct rp_grpc_conn *conn);
+void http_account_update(struct rp_http_conn *conn);
 /**
  * Returns whether a stream may queue a message of `length` bytes now. After false, the connection
  * is flushed again shortly, which notifies the streams that wait for space.
  */
-bool grpc_account_has_memory(struct rp_grpc_conn *conn, size_t length);
+bool http_account_has_memory(struct rp_http_conn *conn, size_t length);
 /**
  * Returns whether the connection may process input now. After false, the connection waits in a
- * queue, and the accounts call grpc_h2_work() when its turn has come.
+ * queue, and the accounts call http_io_work() when its turn has come.
  */
-bool grpc_account_may_work(struct rp_grpc_conn *conn);
+bool http_account_may_work(struct rp_http_conn *conn);
 /** Records that the connection has processed input for `cost_ns`. */
-void grpc_account_worked(struct rp_grpc_conn *conn, uint64_t cost_ns);
+void http_account_worked(struct rp_http_conn *conn, uint64_t cost_ns);
+
+/**
+ * Starts a hold, which keeps the connection's caller alive while work outlasts the connection.
+ * @return The caller, to be passed to http_caller_release(), or NULL if `conn` has been evicted.
+ */
+struct rp_http_caller *http_caller_hold(struct rp_http_conn *conn);
+/** Charges `bytes` of memory to a caller on which the calling code has a hold. */
+void http_caller_charge(struct rp_http_caller *c, size_t bytes);
+/** Ends a hold and releases the `bytes` that were charged under it. This may free the caller. */
+void http_caller_release(struct rp_http_caller *c, size_t bytes);
+/** Returns the number of holds of the connection's caller, or UINT32_MAX after an eviction. */
+uint32_t http_account_holds(const struct rp_http_conn *conn);

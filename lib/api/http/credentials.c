@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include <api/grpc/credentials.h>
+#include <api/http/credentials.h>
 
 #include <errno.h>
 #include <stdio.h>
@@ -51,7 +51,7 @@ static struct rp_span credentials_span(const struct credentials_file *f)
 	return (struct rp_span){.data = f->data, .length = f->length};
 }
 
-static struct rp_tls_config *credentials_load(const struct rp_grpc_tls_files *files,
+static struct rp_tls_config *credentials_load(const struct rp_http_tls_files *files,
 	struct rp_tls_params *params, char *error, size_t error_size)
 {
 	const char *paths[] = {files->cert, files->key, files->ca, files->crl};
@@ -84,8 +84,8 @@ static struct rp_tls_config *credentials_load(const struct rp_grpc_tls_files *fi
 	return config;
 }
 
-struct rp_tls_config *rp_grpc_tls_server(
-	const struct rp_grpc_tls_files *files, char *error, size_t error_size)
+struct rp_tls_config *rp_http_tls_server(
+	const struct rp_http_tls_files *files, char *error, size_t error_size)
 {
 	static const char *const alpn[] = {"h2", "http/1.1", NULL};
 	struct rp_tls_params params = {
@@ -94,8 +94,8 @@ struct rp_tls_config *rp_grpc_tls_server(
 	return credentials_load(files, &params, error, error_size);
 }
 
-struct rp_tls_config *rp_grpc_tls_client(
-	const struct rp_grpc_tls_files *files, char *error, size_t error_size)
+struct rp_tls_config *rp_http_tls_client(
+	const struct rp_http_tls_files *files, char *error, size_t error_size)
 {
 	static const char *const alpn[] = {"h2", NULL};
 	struct rp_tls_params params = {.skip_verify = files->skip_verify, .alpn = alpn};

@@ -7,14 +7,14 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "wire_priv.h"
+#include <api/http/socket.h>
 
-int grpc_wire_open(struct grpc_wire *w, struct rp_loop *loop, int fd, uint32_t events,
+int http_socket_open(struct http_socket *w, struct rp_loop *loop, int fd, uint32_t events,
 	struct rp_tls_session *tls, rp_loop_fd_fn fn, void *ctx)
 {
 	int flags = fcntl(fd, F_GETFL), error;
 
-	*w = (struct grpc_wire){.tls = tls};
+	*w = (struct http_socket){.tls = tls};
 	rp_loop_fd_setup(&w->watch, fn, ctx);
 	if (flags < 0 || fcntl(fd, F_SETFL, flags | O_NONBLOCK) < 0)
 		error = -errno;
@@ -22,12 +22,12 @@ int grpc_wire_open(struct grpc_wire *w, struct rp_loop *loop, int fd, uint32_t e
 		error = rp_loop_fd_add(loop, &w->watch, fd, events);
 	if (error < 0) {
 		w->watch.fd = fd;
-		grpc_wire_close(w);
+		http_socket_close(w);
 	}
 	return error;
 }
 
-void grpc_wire_close(struct grpc_wire *w)
+void http_socket_close(struct http_socket *w)
 {
 	if (w->watch.fd < 0)
 		return;
@@ -36,44 +36,45 @@ void grpc_wire_close(struct grpc_wire *w)
 	w->watch.fd = -1;
 	rp_tls_session_destroy(w->tls);
 	w->tls = NULL;
-	free(w->left);
-	w->left = NULL;
-	w->left_head = w->left_tail = 0;
+	free(w->unsent);
+	w->unsent = NULL;
+	w->unsent_head = w->unsent_tail = 0;
 }
 
-static void wire_watch(struct grpc_wire *w)
+static void socket_watch(struct http_socket *w)
 {
-	uint32_t events = (w->no_input || w->waiting ? 0 : EPOLLIN) | (w->blocked ? EPOLLOUT : 0);
+	uint32_t events =
+		(w->input_paused || w->waiting ? 0 : EPOLLIN) | (w->blocked ? EPOLLOUT : 0);
 
 	rp_loop_fd_modify(&w->watch, events);
 }
 
-void grpc_wire_hold_input(struct grpc_wire *w, bool hold)
+void http_socket_pause_input(struct http_socket *w, bool hold)
 {
-	if (w->no_input == hold || !w->watch.loop)
+	if (w->input_paused == hold || !w->watch.loop)
 		return;
-	w->no_input = hold;
-	wire_watch(w);
+	w->input_paused = hold;
+	socket_watch(w);
 }
 
-void grpc_wire_set_waiting(struct grpc_wire *w, bool waiting)
+void http_socket_set_waiting(struct http_socket *w, bool waiting)
 {
 	if (w->waiting == waiting || !w->watch.loop)
 		return;
 	w->waiting = waiting;
-	wire_watch(w);
+	socket_watch(w);
 }
 
-static void wire_set_blocked(struct grpc_wire *w, bool blocked)
+static void socket_set_blocked(struct http_socket *w, bool blocked)
 {
 	if (w->blocked == blocked)
 		return;
 	w->blocked = blocked;
-	wire_watch(w);
+	socket_watch(w);
 }
 
 /* How many bytes the kernel took, or -errno. */
-static ssize_t wire_send(struct grpc_wire *w, const uint8_t *data, size_t length)
+static ssize_t socket_send(struct http_socket *w, const uint8_t *data, size_t length)
 {
 	size_t done = 0;
 
@@ -93,68 +94,68 @@ static ssize_t wire_send(struct grpc_wire *w, const uint8_t *data, size_t length
 	return (ssize_t)done;
 }
 
-static int wire_flush_tls(struct grpc_wire *w)
+static int socket_flush_tls(struct http_socket *w)
 {
 	struct rp_span out = rp_tls_pending(w->tls);
 	ssize_t n;
 
 	if (out.length > 0) {
-		n = wire_send(w, out.data, out.length);
+		n = socket_send(w, out.data, out.length);
 		if (n < 0)
 			return (int)n;
 		rp_tls_sent(w->tls, (size_t)n);
 		if ((size_t)n < out.length) {
-			wire_set_blocked(w, true);
+			socket_set_blocked(w, true);
 			return 0;
 		}
 	}
-	wire_set_blocked(w, false);
+	socket_set_blocked(w, false);
 	w->plain_sent = w->plain_total;
 	return 0;
 }
 
-int grpc_wire_flush(struct grpc_wire *w)
+int http_socket_flush(struct http_socket *w)
 {
-	size_t length = w->left_tail - w->left_head;
+	size_t length = w->unsent_tail - w->unsent_head;
 	ssize_t n;
 
 	if (w->tls)
-		return wire_flush_tls(w);
+		return socket_flush_tls(w);
 	if (length > 0) {
-		n = wire_send(w, w->left + w->left_head, length);
+		n = socket_send(w, w->unsent + w->unsent_head, length);
 		if (n < 0)
 			return (int)n;
-		w->left_head += (size_t)n;
+		w->unsent_head += (size_t)n;
 		w->plain_sent += (size_t)n;
 		if ((size_t)n < length)
 			return 0;
-		free(w->left);
-		w->left = NULL;
-		w->left_head = w->left_tail = 0;
+		free(w->unsent);
+		w->unsent = NULL;
+		w->unsent_head = w->unsent_tail = 0;
 	}
-	wire_set_blocked(w, false);
+	socket_set_blocked(w, false);
 	return 0;
 }
 
-static int wire_keep(struct grpc_wire *w, const uint8_t *data, size_t length)
+static int socket_buffer(struct http_socket *w, const uint8_t *data, size_t length)
 {
-	size_t have = w->left_tail - w->left_head;
-	uint8_t *left = malloc(have + length);
+	size_t have = w->unsent_tail - w->unsent_head;
+	uint8_t *unsent = malloc(have + length);
 
-	if (!left)
+	if (!unsent)
 		return -ENOMEM;
 	if (have > 0)
-		memcpy(left, w->left + w->left_head, have);
-	memcpy(left + have, data, length);
-	free(w->left);
-	w->left = left;
-	w->left_head = 0;
-	w->left_tail = have + length;
-	wire_set_blocked(w, true);
+		memcpy(unsent, w->unsent + w->unsent_head, have);
+	memcpy(unsent + have, data, length);
+	free(w->unsent);
+	w->unsent = unsent;
+	w->unsent_head = 0;
+	w->unsent_tail = have + length;
+	socket_set_blocked(w, true);
 	return 0;
 }
 
-int grpc_wire_write(struct grpc_wire *w, const uint8_t *data, size_t length)
+int http_socket_write(struct http_socket *w, const uint8_t *data, size_t length)
 {
 	ssize_t n = 0;
 
@@ -165,18 +166,18 @@ int grpc_wire_write(struct grpc_wire *w, const uint8_t *data, size_t length)
 		n = rp_tls_write(w->tls, data, length);
 		if (n < 0)
 			return (int)n;
-		return w->blocked ? 0 : wire_flush_tls(w);
+		return w->blocked ? 0 : socket_flush_tls(w);
 	}
 	if (!w->blocked) {
-		n = wire_send(w, data, length);
+		n = socket_send(w, data, length);
 		if (n < 0)
 			return (int)n;
 		w->plain_sent += (size_t)n;
 	}
-	return (size_t)n < length ? wire_keep(w, data + n, length - (size_t)n) : 0;
+	return (size_t)n < length ? socket_buffer(w, data + n, length - (size_t)n) : 0;
 }
 
-ssize_t grpc_wire_read(struct grpc_wire *w, uint8_t *out, size_t size)
+ssize_t http_socket_read(struct http_socket *w, uint8_t *out, size_t size)
 {
 	uint8_t cipher[RP_TLS_IN_BYTES / 2];
 
@@ -202,13 +203,13 @@ ssize_t grpc_wire_read(struct grpc_wire *w, uint8_t *out, size_t size)
 	}
 }
 
-void grpc_wire_shutdown(struct grpc_wire *w)
+void http_socket_shutdown(struct http_socket *w)
 {
 	if (w->watch.fd < 0 || w->shared)
 		return;
 	if (w->tls) {
 		rp_tls_close(w->tls);
-		(void)wire_flush_tls(w);
+		(void)socket_flush_tls(w);
 	}
 	(void)shutdown(w->watch.fd, SHUT_WR);
 }

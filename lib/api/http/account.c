@@ -8,7 +8,7 @@
 #include <base/util/fnv.h>
 #include <base/util/hmap.h>
 #include <base/util/log.h>
-#include "server_priv.h"
+#include "http_priv.h"
 
 #define ACCOUNT_HASH_BITS 10
 /* A TLS session holds its own input buffer, mbedtls's two record buffers, and handshake state. */
@@ -27,21 +27,21 @@
 #define ACCOUNT_LOG_INTERVAL_NS (10 * RP_NS_PER_S)
 
 /* The time that each class may spend on input in one loop iteration. */
-static const uint64_t class_slice_ns[] = {
-	[RP_GRPC_ANONYMOUS] = 4 * RP_NS_PER_MS,
-	[RP_GRPC_CLIENT] = 20 * RP_NS_PER_MS,
+static const uint64_t class_budget_ns[] = {
+	[RP_HTTP_ANONYMOUS] = 4 * RP_NS_PER_MS,
+	[RP_HTTP_CLIENT] = 20 * RP_NS_PER_MS,
 };
 
-struct rp_grpc_caller {
+struct rp_http_caller {
 	struct rp_hmap_node by_key;
 	struct rp_list class_node;
 	struct rp_list wait_node; /* in the class's round, while a connection waits for its turn */
-	struct grpc_accounts *accounts;
-	enum rp_grpc_class class;
+	struct http_accounts *accounts;
+	enum rp_http_class class;
 	struct rp_list conns;
 	struct rp_list waiting[2]; /* connections that wait for their turn, indexed by `busy` */
 	bool busy_next;		   /* the queue that is served next */
-	uint64_t turn_ns;	   /* the time that the caller has used in its current turn */
+	uint64_t slice_ns;	   /* the time that the caller has used in its current turn */
 	uint32_t conn_count, hold_count;
 	uint64_t bytes;
 };
@@ -57,13 +57,14 @@ struct caller_class {
 	uint64_t used_ns;
 };
 
-struct grpc_accounts {
+struct http_accounts {
 	unsigned references; /* one for each server and one for each caller */
 	struct rp_loop *loop;
+	void (*evict)(struct rp_http_conn *conn);
 	uint32_t conns_max;
 	uint64_t bytes_max;
 	uint64_t hash_seed;
-	struct caller_class classes[RP_GRPC_TRUSTED + 1];
+	struct caller_class classes[RP_HTTP_TRUSTED + 1];
 	struct rp_loop_timer round_timer, memory_timer, trim_timer;
 	uint64_t evicted_bytes; /* since the heap was last trimmed */
 	struct rp_list memory_waiters;
@@ -72,26 +73,26 @@ struct grpc_accounts {
 	uint64_t next_log_ns;
 };
 
-static struct rp_grpc_conn *conn_in_caller(struct rp_list *n)
+static struct rp_http_conn *conn_in_caller(struct rp_list *n)
 {
-	return rp_list_entry(n, struct rp_grpc_conn, account.caller_node);
+	return rp_list_entry(n, struct rp_http_conn, account.caller_node);
 }
 
 /* ---- callers ---- */
 
 /* Finds or creates a caller. Returns NULL when memory runs out. */
-static struct rp_grpc_caller *caller_get(
-	struct grpc_accounts *a, enum rp_grpc_class class, uint64_t key)
+static struct rp_http_caller *caller_get(
+	struct http_accounts *a, enum rp_http_class class, uint64_t key)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&a->classes[class].by_key, key);
-	struct rp_grpc_caller *c;
+	struct rp_http_caller *c;
 
 	if (n)
-		return RP_CONTAINER_OF(n, struct rp_grpc_caller, by_key);
+		return RP_CONTAINER_OF(n, struct rp_http_caller, by_key);
 	c = calloc(1, sizeof(*c));
 	if (!c)
 		return NULL;
-	c->accounts = grpc_accounts_ref(a);
+	c->accounts = http_accounts_ref(a);
 	c->class = class;
 	rp_list_init(&c->wait_node);
 	rp_list_init(&c->conns);
@@ -102,14 +103,14 @@ static struct rp_grpc_caller *caller_get(
 	return c;
 }
 
-static struct caller_class *class_of(const struct rp_grpc_caller *c)
+static struct caller_class *class_of(const struct rp_http_caller *c)
 {
 	return &c->accounts->classes[c->class];
 }
 
-static void caller_free_if_unused(struct rp_grpc_caller *c)
+static void caller_free_if_unused(struct rp_http_caller *c)
 {
-	struct grpc_accounts *a = c->accounts;
+	struct http_accounts *a = c->accounts;
 
 	if (c->conn_count > 0 || c->hold_count > 0)
 		return;
@@ -117,17 +118,17 @@ static void caller_free_if_unused(struct rp_grpc_caller *c)
 	rp_list_unlink(&c->class_node);
 	rp_list_unlink(&c->wait_node);
 	free(c);
-	grpc_accounts_unref(a);
+	http_accounts_unref(a);
 }
 
 /* Replaces a charge of `before` bytes with one of `after` bytes. */
-static void caller_charge(struct rp_grpc_caller *c, uint64_t before, uint64_t after)
+static void caller_charge(struct rp_http_caller *c, uint64_t before, uint64_t after)
 {
 	c->bytes += after - before;
 	class_of(c)->bytes += after - before;
 }
 
-static void caller_add(struct rp_grpc_caller *c, struct grpc_account *account)
+static void caller_add(struct rp_http_caller *c, struct http_account *account)
 {
 	account->caller = c;
 	rp_list_push_back(&c->conns, &account->caller_node);
@@ -136,9 +137,9 @@ static void caller_add(struct rp_grpc_caller *c, struct grpc_account *account)
 	caller_charge(c, 0, account->bytes);
 }
 
-static void caller_remove(struct grpc_account *account)
+static void caller_remove(struct http_account *account)
 {
-	struct rp_grpc_caller *c = account->caller;
+	struct rp_http_caller *c = account->caller;
 
 	account->caller = NULL;
 	rp_list_unlink(&account->caller_node);
@@ -150,14 +151,14 @@ static void caller_remove(struct grpc_account *account)
 }
 
 /* Returns the caller that has the most bytes or connections, or NULL if no caller is connected. */
-static struct rp_grpc_caller *class_largest(struct caller_class *class, bool by_bytes)
+static struct rp_http_caller *class_largest(struct caller_class *class, bool by_bytes)
 {
-	struct rp_grpc_caller *largest = NULL;
+	struct rp_http_caller *largest = NULL;
 	uint64_t most = 0;
 	struct rp_list *n;
 
 	rp_list_foreach (n, &class->callers) {
-		struct rp_grpc_caller *c = rp_list_entry(n, struct rp_grpc_caller, class_node);
+		struct rp_http_caller *c = rp_list_entry(n, struct rp_http_caller, class_node);
 		uint64_t amount =
 			by_bytes ? RP_MAX(c->bytes, ACCOUNT_SMALL_CONN_BYTES) : c->conn_count;
 
@@ -171,12 +172,12 @@ static struct rp_grpc_caller *class_largest(struct caller_class *class, bool by_
 
 /* ---- eviction ---- */
 
-static void account_evict(struct rp_grpc_conn *conn, uint64_t *counter, const char *option)
+static void account_evict(struct rp_http_conn *conn, uint64_t *counter, const char *option)
 {
-	struct grpc_accounts *a = conn->server->accounts;
+	struct http_accounts *a = conn->server->accounts;
 	uint64_t now = rp_loop_now_ns(a->loop);
 
-	if (!conn->h2.dead) {
+	if (!conn->io.dead) {
 		++*counter;
 		if (now >= a->next_log_ns) {
 			a->next_log_ns = now + ACCOUNT_LOG_INTERVAL_NS;
@@ -186,8 +187,8 @@ static void account_evict(struct rp_grpc_conn *conn, uint64_t *counter, const ch
 				conn->peer, option);
 		}
 	}
-	grpc_account_close(conn);
-	grpc_conn_evict(conn);
+	http_account_close(conn);
+	a->evict(conn);
 }
 
 /*
@@ -195,14 +196,14 @@ static void account_evict(struct rp_grpc_conn *conn, uint64_t *counter, const ch
  * newest connection. An anonymous caller loses its oldest, which has had the most time to log in,
  * but keeps a quiet connection with unread input if another old connection can go.
  */
-static struct rp_grpc_conn *caller_least_needed(struct rp_grpc_caller *c)
+static struct rp_http_conn *caller_least_needed(struct rp_http_caller *c)
 {
 	struct rp_list *n = c->conns.next;
 
-	if (c->class != RP_GRPC_ANONYMOUS)
+	if (c->class != RP_HTTP_ANONYMOUS)
 		return conn_in_caller(c->conns.prev);
 	for (uint32_t i = 0; i < c->conn_count / 2; i++, n = n->next) {
-		const struct grpc_account *account = &conn_in_caller(n)->account;
+		const struct http_account *account = &conn_in_caller(n)->account;
 
 		if (account->busy || rp_list_empty(&account->wait_node))
 			return conn_in_caller(n);
@@ -210,9 +211,9 @@ static struct rp_grpc_conn *caller_least_needed(struct rp_grpc_caller *c)
 	return conn_in_caller(c->conns.next);
 }
 
-static struct rp_grpc_conn *caller_largest(struct rp_grpc_caller *c)
+static struct rp_http_conn *caller_largest(struct rp_http_caller *c)
 {
-	struct rp_grpc_conn *largest = caller_least_needed(c);
+	struct rp_http_conn *largest = caller_least_needed(c);
 	uint64_t most = ACCOUNT_SMALL_CONN_BYTES;
 	struct rp_list *n;
 
@@ -225,36 +226,36 @@ static struct rp_grpc_conn *caller_largest(struct rp_grpc_caller *c)
 	return largest;
 }
 
-uint64_t grpc_accounts_bytes(const struct grpc_accounts *a)
+uint64_t http_accounts_bytes(const struct http_accounts *a)
 {
-	return a->classes[RP_GRPC_ANONYMOUS].bytes + a->classes[RP_GRPC_CLIENT].bytes;
+	return a->classes[RP_HTTP_ANONYMOUS].bytes + a->classes[RP_HTTP_CLIENT].bytes;
 }
 
-static bool accounts_exceed(const struct grpc_accounts *a, uint64_t bytes_max)
+static bool accounts_exceed(const struct http_accounts *a, uint64_t bytes_max)
 {
-	return grpc_accounts_bytes(a) > bytes_max ||
-	       a->classes[RP_GRPC_ANONYMOUS].bytes > a->bytes_max / 3;
+	return http_accounts_bytes(a) > bytes_max ||
+	       a->classes[RP_HTTP_ANONYMOUS].bytes > a->bytes_max / 3;
 }
 
 /* Returns the memory of evicted connections to the kernel, which free(3) alone does not do. */
 static void accounts_on_trim_timer(void *ctx)
 {
-	struct grpc_accounts *a = ctx;
+	struct http_accounts *a = ctx;
 
 	a->evicted_bytes = 0;
 	malloc_trim(0);
 }
 
 /* Evicts connections until all callers together hold at most `bytes_max`. */
-static void accounts_reclaim(struct grpc_accounts *a, uint64_t bytes_max)
+static void accounts_reclaim(struct http_accounts *a, uint64_t bytes_max)
 {
 	while (accounts_exceed(a, bytes_max)) {
 		/* Anonymous callers keep a sixteenth, so that clients cannot prevent logins. */
-		bool anonymous = a->classes[RP_GRPC_ANONYMOUS].bytes > a->bytes_max / 16;
+		bool anonymous = a->classes[RP_HTTP_ANONYMOUS].bytes > a->bytes_max / 16;
 		struct caller_class *class =
-			&a->classes[anonymous ? RP_GRPC_ANONYMOUS : RP_GRPC_CLIENT];
-		struct rp_grpc_caller *c = class_largest(class, true);
-		struct rp_grpc_conn *conn;
+			&a->classes[anonymous ? RP_HTTP_ANONYMOUS : RP_HTTP_CLIENT];
+		struct rp_http_caller *c = class_largest(class, true);
+		struct rp_http_conn *conn;
 
 		/* A caller without connections holds only requests that are about to finish. */
 		if (!c || c->conn_count == 0)
@@ -272,25 +273,25 @@ static void accounts_reclaim(struct grpc_accounts *a, uint64_t bytes_max)
 }
 
 /* Evicts anonymous connections above the limit. A few always fit, so that clients can log in. */
-static void accounts_limit_anonymous(struct grpc_accounts *a)
+static void accounts_limit_anonymous(struct http_accounts *a)
 {
-	struct caller_class *class = &a->classes[RP_GRPC_ANONYMOUS];
-	uint32_t clients = RP_MIN(a->classes[RP_GRPC_CLIENT].conn_count, a->conns_max);
+	struct caller_class *class = &a->classes[RP_HTTP_ANONYMOUS];
+	uint32_t clients = RP_MIN(a->classes[RP_HTTP_CLIENT].conn_count, a->conns_max);
 	uint32_t allowed = RP_MAX(a->conns_max - clients, a->conns_max / 64 + 2);
-	struct rp_grpc_caller *c;
+	struct rp_http_caller *c;
 
 	if (class->conn_count > allowed && (c = class_largest(class, false)) && c->conn_count > 0) {
-		struct rp_grpc_conn *conn = caller_least_needed(c);
+		struct rp_http_conn *conn = caller_least_needed(c);
 
 		account_evict(conn, &conn->server->stats.conns_evicted_limit, "limits.connections");
 	}
 }
 
 /* Applies the connection limit after `conn` has joined the client class. */
-static void accounts_limit_clients(struct grpc_accounts *a, struct rp_grpc_conn *conn)
+static void accounts_limit_clients(struct http_accounts *a, struct rp_http_conn *conn)
 {
-	struct caller_class *class = &a->classes[RP_GRPC_CLIENT];
-	struct rp_grpc_caller *c;
+	struct caller_class *class = &a->classes[RP_HTTP_CLIENT];
+	struct rp_http_caller *c;
 
 	if (class->conn_count <= a->conns_max)
 		return;
@@ -305,7 +306,7 @@ static void accounts_limit_clients(struct grpc_accounts *a, struct rp_grpc_conn 
 
 /* ---- connections ---- */
 
-static uint64_t address_key(const struct grpc_accounts *a, const struct grpc_addr *peer)
+static uint64_t address_key(const struct http_accounts *a, const struct http_addr *peer)
 {
 	const struct sockaddr_in *v4 = (const struct sockaddr_in *)&peer->sa;
 	const struct sockaddr_in6 *v6 = (const struct sockaddr_in6 *)&peer->sa;
@@ -317,29 +318,29 @@ static uint64_t address_key(const struct grpc_accounts *a, const struct grpc_add
 	return a->hash_seed;
 }
 
-int grpc_account_open(struct rp_grpc_conn *conn, const struct grpc_addr *peer, bool trusted)
+int http_account_open(struct rp_http_conn *conn, const struct http_addr *peer, bool trusted)
 {
-	struct grpc_accounts *a = conn->server->accounts;
-	struct grpc_account *account = &conn->account;
-	struct rp_grpc_caller *c;
+	struct http_accounts *a = conn->server->accounts;
+	struct http_account *account = &conn->account;
+	struct rp_http_caller *c;
 
 	rp_list_init(&account->wait_node);
 	rp_list_init(&account->memory_node);
 	account->address_key = address_key(a, peer);
-	c = caller_get(a, trusted ? RP_GRPC_TRUSTED : RP_GRPC_ANONYMOUS, account->address_key);
+	c = caller_get(a, trusted ? RP_HTTP_TRUSTED : RP_HTTP_ANONYMOUS, account->address_key);
 	if (!c)
 		return -ENOMEM;
 	/* The first turn is short, so that it costs little to learn whether a connection is busy.
 	 */
-	conn->h2.turn_ns = ACCOUNT_BUSY_NS;
-	conn->h2.read_bytes = GRPC_READ_BYTES_MIN;
+	conn->io.slice_ns = ACCOUNT_BUSY_NS;
+	conn->io.read_bytes = HTTP_READ_BYTES_MIN;
 	caller_add(c, account);
 	accounts_limit_anonymous(a);
-	grpc_account_update(conn);
+	http_account_update(conn);
 	return 0;
 }
 
-void grpc_account_close(struct rp_grpc_conn *conn)
+void http_account_close(struct rp_http_conn *conn)
 {
 	if (!conn->account.caller)
 		return;
@@ -347,11 +348,11 @@ void grpc_account_close(struct rp_grpc_conn *conn)
 	caller_remove(&conn->account);
 }
 
-void rp_grpc_conn_identify(struct rp_grpc_conn *conn, enum rp_grpc_class class, const char *user)
+void rp_http_conn_identify(struct rp_http_conn *conn, enum rp_http_class class, const char *user)
 {
-	struct grpc_accounts *a = conn->server->accounts;
-	struct grpc_account *account = &conn->account;
-	struct rp_grpc_caller *c = account->caller;
+	struct http_accounts *a = conn->server->accounts;
+	struct http_account *account = &conn->account;
+	struct rp_http_caller *c = account->caller;
 
 	if (!c || class < c->class || (class == c->class && (!user || account->is_user)))
 		return;
@@ -361,33 +362,34 @@ void rp_grpc_conn_identify(struct rp_grpc_conn *conn, enum rp_grpc_class class, 
 		return;
 	/* A connection that waits for its turn asks again as its new caller. */
 	if (!rp_list_empty(&account->wait_node)) {
-		grpc_wire_set_waiting(&conn->h2.wire, false);
-		grpc_h2_post_work(&conn->h2);
+		http_socket_set_waiting(&conn->io.socket, false);
+		http_io_post_work(&conn->io);
 	}
 	caller_remove(account);
 	caller_add(c, account);
 	account->is_user = user != NULL;
-	if (class == RP_GRPC_CLIENT)
+	if (class == RP_HTTP_CLIENT)
 		accounts_limit_clients(a, conn);
 }
 
-bool rp_grpc_conn_has_user(const struct rp_grpc_conn *conn)
+bool rp_http_conn_has_user(const struct rp_http_conn *conn)
 {
 	return conn->account.is_user;
 }
 
 /* ---- memory ---- */
 
-void grpc_account_update(struct rp_grpc_conn *conn)
+void http_account_update(struct rp_http_conn *conn)
 {
-	struct grpc_account *account = &conn->account;
-	struct grpc_accounts *a = conn->server->accounts;
-	const struct grpc_wire *wire = &conn->h2.wire;
-	uint64_t bytes = sizeof(*conn) + conn->h2.heap_bytes;
+	struct http_account *account = &conn->account;
+	struct http_accounts *a = conn->server->accounts;
+	const struct http_socket *socket = &conn->io.socket;
+	uint64_t bytes = sizeof(*conn) + conn->io.heap_bytes;
 
 	if (!account->caller)
 		return;
-	bytes += wire->tls ? ACCOUNT_TLS_BYTES + rp_tls_pending(wire->tls).length : wire->left_tail;
+	bytes += socket->tls ? ACCOUNT_TLS_BYTES + rp_tls_pending(socket->tls).length
+			     : socket->unsent_tail;
 	caller_charge(account->caller, account->bytes, bytes);
 	account->bytes = bytes;
 	if (accounts_exceed(a, a->bytes_max))
@@ -395,20 +397,20 @@ void grpc_account_update(struct rp_grpc_conn *conn)
 }
 
 /* Returns the most that callers may hold when a stream queues a message of `length` bytes. */
-static uint64_t accounts_stream_limit(const struct grpc_accounts *a, size_t length)
+static uint64_t accounts_stream_limit(const struct http_accounts *a, size_t length)
 {
 	return a->bytes_max / 4 * 3 - RP_MIN(length, a->bytes_max / 2);
 }
 
-bool grpc_account_has_memory(struct rp_grpc_conn *conn, size_t length)
+bool http_account_has_memory(struct rp_http_conn *conn, size_t length)
 {
-	struct grpc_accounts *a = conn->server->accounts;
-	struct grpc_account *account = &conn->account;
+	struct http_accounts *a = conn->server->accounts;
+	struct http_account *account = &conn->account;
 
 	if (length <= ACCOUNT_SMALL_MESSAGE_BYTES || !account->caller ||
-		account->caller->class == RP_GRPC_TRUSTED)
+		account->caller->class == RP_HTTP_TRUSTED)
 		return true;
-	if (grpc_accounts_bytes(a) <= accounts_stream_limit(a, length)) {
+	if (http_accounts_bytes(a) <= accounts_stream_limit(a, length)) {
 		a->memory_short_ns = 0;
 		return true;
 	}
@@ -424,7 +426,7 @@ bool grpc_account_has_memory(struct rp_grpc_conn *conn, size_t length)
 
 static void accounts_on_memory_timer(void *ctx)
 {
-	struct grpc_accounts *a = ctx;
+	struct http_accounts *a = ctx;
 	struct rp_list *n;
 
 	if (rp_list_empty(&a->memory_waiters)) {
@@ -437,49 +439,43 @@ static void accounts_on_memory_timer(void *ctx)
 		accounts_reclaim(a, accounts_stream_limit(a, a->memory_wanted));
 	}
 	while ((n = rp_list_pop_front(&a->memory_waiters)))
-		grpc_h2_post_flush(&rp_list_entry(n, struct rp_grpc_conn, account.memory_node)->h2);
+		http_io_post_flush(&rp_list_entry(n, struct rp_http_conn, account.memory_node)->io);
 	rp_loop_timer_in(a->loop, &a->memory_timer, ACCOUNT_MEMORY_RETRY_NS);
 }
 
 /* ---- holds ---- */
 
-void rp_grpc_hold_begin(struct rp_grpc_hold *hold, struct rp_grpc_call *call)
+struct rp_http_caller *http_caller_hold(struct rp_http_conn *conn)
 {
-	*hold = (struct rp_grpc_hold){.caller = rp_grpc_call_conn(call)->account.caller};
-	if (hold->caller)
-		hold->caller->hold_count++;
+	struct rp_http_caller *c = conn->account.caller;
+
+	if (c)
+		c->hold_count++;
+	return c;
 }
 
-void rp_grpc_hold_inherit(struct rp_grpc_hold *hold, struct rp_grpc_call *call)
+void http_caller_charge(struct rp_http_caller *c, size_t bytes)
 {
-	if (!hold->caller)
-		return;
-	caller_charge(hold->caller, 0, call->charged_bytes);
-	hold->bytes += call->charged_bytes;
-	call->stream.h2->heap_bytes -= call->charged_bytes;
-	call->charged_bytes = 0;
+	caller_charge(c, 0, bytes);
 }
 
-void rp_grpc_hold_end(struct rp_grpc_hold *hold)
+void http_caller_release(struct rp_http_caller *c, size_t bytes)
 {
-	if (!hold->caller)
-		return;
-	caller_charge(hold->caller, hold->bytes, 0);
-	hold->caller->hold_count--;
-	caller_free_if_unused(hold->caller);
-	*hold = (struct rp_grpc_hold){0};
+	caller_charge(c, bytes, 0);
+	c->hold_count--;
+	caller_free_if_unused(c);
 }
 
-uint32_t rp_grpc_call_caller_holds(const struct rp_grpc_call *call)
+uint32_t http_account_holds(const struct rp_http_conn *conn)
 {
-	const struct rp_grpc_caller *c = rp_grpc_call_conn(call)->account.caller;
+	const struct rp_http_caller *c = conn->account.caller;
 
 	return c ? c->hold_count : UINT32_MAX;
 }
 
 /* ---- time ---- */
 
-static bool class_has_time(struct grpc_accounts *a, enum rp_grpc_class index)
+static bool class_has_time(struct http_accounts *a, enum rp_http_class index)
 {
 	struct caller_class *class = &a->classes[index];
 
@@ -487,23 +483,23 @@ static bool class_has_time(struct grpc_accounts *a, enum rp_grpc_class index)
 		class->iteration_ns = rp_loop_now_ns(a->loop);
 		class->used_ns = 0;
 	}
-	return class->used_ns < class_slice_ns[index];
+	return class->used_ns < class_budget_ns[index];
 }
 
-bool grpc_account_may_work(struct rp_grpc_conn *conn)
+bool http_account_may_work(struct rp_http_conn *conn)
 {
-	struct grpc_accounts *a = conn->server->accounts;
-	struct grpc_account *account = &conn->account;
-	struct rp_grpc_caller *c = account->caller;
+	struct http_accounts *a = conn->server->accounts;
+	struct http_account *account = &conn->account;
+	struct rp_http_caller *c = account->caller;
 
 	if (!c || !rp_list_empty(&account->wait_node))
 		return false;
-	if (c->class == RP_GRPC_TRUSTED ||
+	if (c->class == RP_HTTP_TRUSTED ||
 		(class_has_time(a, c->class) &&
 			(!account->busy || rp_list_empty(&class_of(c)->round))))
 		return true;
 	/* The socket leaves the poll set, so that a crowd cannot delay the events of others. */
-	grpc_wire_set_waiting(&conn->h2.wire, true);
+	http_socket_set_waiting(&conn->io.socket, true);
 	rp_list_push_back(&c->waiting[account->busy], &account->wait_node);
 	if (rp_list_empty(&c->wait_node))
 		rp_list_push_back(&class_of(c)->round, &c->wait_node);
@@ -512,18 +508,18 @@ bool grpc_account_may_work(struct rp_grpc_conn *conn)
 	return false;
 }
 
-void grpc_account_worked(struct rp_grpc_conn *conn, uint64_t cost_ns)
+void http_account_worked(struct rp_http_conn *conn, uint64_t cost_ns)
 {
-	struct rp_grpc_caller *c = conn->account.caller;
+	struct rp_http_caller *c = conn->account.caller;
 
 	if (!c)
 		return;
 	conn->account.busy = cost_ns > ACCOUNT_BUSY_NS;
-	if (conn->account.busy || c->class != RP_GRPC_ANONYMOUS)
-		conn->h2.turn_ns = GRPC_READ_NS;
-	c->turn_ns += cost_ns;
+	if (conn->account.busy || c->class != RP_HTTP_ANONYMOUS)
+		conn->io.slice_ns = HTTP_SLICE_NS;
+	c->slice_ns += cost_ns;
 	class_of(c)->used_ns += cost_ns;
-	grpc_account_update(conn);
+	http_account_update(conn);
 }
 
 /*
@@ -531,15 +527,15 @@ void grpc_account_worked(struct rp_grpc_conn *conn, uint64_t cost_ns)
  * A caller's turns go to its busy and its quiet connections alternately, so a flood delays a quiet
  * connection from the same address only briefly.
  */
-static struct rp_grpc_conn *class_next(struct caller_class *class)
+static struct rp_http_conn *class_next(struct caller_class *class)
 {
 	while (!rp_list_empty(&class->round)) {
-		struct rp_grpc_caller *c =
-			rp_list_entry(class->round.next, struct rp_grpc_caller, wait_node);
+		struct rp_http_caller *c =
+			rp_list_entry(class->round.next, struct rp_http_caller, wait_node);
 		struct rp_list *n;
 
-		if (c->turn_ns >= GRPC_READ_NS) {
-			c->turn_ns = 0;
+		if (c->slice_ns >= HTTP_SLICE_NS) {
+			c->slice_ns = 0;
 			c->busy_next = !c->busy_next;
 			rp_list_unlink(&c->wait_node);
 			rp_list_push_back(&class->round, &c->wait_node);
@@ -551,24 +547,24 @@ static struct rp_grpc_conn *class_next(struct caller_class *class)
 		if (rp_list_empty(&c->waiting[0]) && rp_list_empty(&c->waiting[1]))
 			rp_list_unlink(&c->wait_node);
 		if (n)
-			return rp_list_entry(n, struct rp_grpc_conn, account.wait_node);
+			return rp_list_entry(n, struct rp_http_conn, account.wait_node);
 	}
 	return NULL;
 }
 
 static void accounts_on_round_timer(void *ctx)
 {
-	struct grpc_accounts *a = ctx;
+	struct http_accounts *a = ctx;
 
-	for (enum rp_grpc_class i = RP_GRPC_ANONYMOUS; i < RP_GRPC_TRUSTED; i++) {
-		struct rp_grpc_conn *conn;
+	for (enum rp_http_class i = RP_HTTP_ANONYMOUS; i < RP_HTTP_TRUSTED; i++) {
+		struct rp_http_conn *conn;
 
 		/* The queue has a slice of its own, because quiet connections may bypass it. */
 		if (a->classes[i].used_ns < ACCOUNT_PAUSED)
 			a->classes[i].used_ns = 0;
 		while (class_has_time(a, i) && (conn = class_next(&a->classes[i]))) {
-			grpc_wire_set_waiting(&conn->h2.wire, false);
-			grpc_h2_work(&conn->h2);
+			http_socket_set_waiting(&conn->io.socket, false);
+			http_io_work(&conn->io);
 		}
 		if (!rp_list_empty(&a->classes[i].round))
 			rp_loop_timer_in(a->loop, &a->round_timer, 0);
@@ -577,14 +573,16 @@ static void accounts_on_round_timer(void *ctx)
 
 /* ---- life cycle ---- */
 
-struct grpc_accounts *grpc_accounts_new(struct rp_loop *loop)
+struct http_accounts *http_accounts_new(
+	struct rp_loop *loop, void (*evict)(struct rp_http_conn *conn))
 {
-	struct grpc_accounts *a = calloc(1, sizeof(*a));
+	struct http_accounts *a = calloc(1, sizeof(*a));
 
 	if (!a)
 		return NULL;
 	a->references = 1;
 	a->loop = loop;
+	a->evict = evict;
 	if (getrandom(&a->hash_seed, sizeof(a->hash_seed), GRND_NONBLOCK) < 0)
 		a->hash_seed = rp_loop_clock_ns();
 	for (size_t i = 0; i < RP_ARRAY_SIZE(a->classes); i++) {
@@ -602,13 +600,13 @@ struct grpc_accounts *grpc_accounts_new(struct rp_loop *loop)
 	return a;
 }
 
-struct grpc_accounts *grpc_accounts_ref(struct grpc_accounts *a)
+struct http_accounts *http_accounts_ref(struct http_accounts *a)
 {
 	a->references++;
 	return a;
 }
 
-void grpc_accounts_unref(struct grpc_accounts *a)
+void http_accounts_unref(struct http_accounts *a)
 {
 	if (--a->references > 0)
 		return;
@@ -618,7 +616,7 @@ void grpc_accounts_unref(struct grpc_accounts *a)
 	free(a);
 }
 
-void grpc_accounts_set_limits(struct grpc_accounts *a, uint32_t connections, uint64_t bytes)
+void http_accounts_set_limits(struct http_accounts *a, uint32_t connections, uint64_t bytes)
 {
 	a->conns_max = connections;
 	a->bytes_max = bytes;

@@ -14,19 +14,19 @@
 #include <string.h>
 #include <strings.h>
 
-#include "server_priv.h"
+#include "http_priv.h"
 
 #define BROWSER_HOST_BYTES 256
 
-static void names_free(struct grpc_names *names)
+static void names_free(struct http_names *names)
 {
 	for (size_t i = 0; i < names->count; i++)
 		free(names->items[i]);
 	free(names->items);
-	*names = (struct grpc_names){0};
+	*names = (struct http_names){0};
 }
 
-static int names_copy(struct grpc_names *names, const char *const *items, size_t count)
+static int names_copy(struct http_names *names, const char *const *items, size_t count)
 {
 	names->items = calloc(count + 1, sizeof(names->items[0]));
 	if (!names->items)
@@ -39,7 +39,7 @@ static int names_copy(struct grpc_names *names, const char *const *items, size_t
 	return 0;
 }
 
-static bool names_contain(const struct grpc_names *names, const char *name)
+static bool names_contain(const struct http_names *names, const char *name)
 {
 	for (size_t i = 0; i < names->count; i++)
 		if (strcasecmp(names->items[i], name) == 0)
@@ -47,25 +47,25 @@ static bool names_contain(const struct grpc_names *names, const char *name)
 	return false;
 }
 
-int rp_grpc_server_allow_browsers(struct rp_grpc_server *server, const char *const *origins,
+int http_server_allow_browsers(struct http_server *server, const char *const *origins,
 	size_t origin_count, const char *const *hosts, size_t host_count)
 {
-	grpc_browser_free(server);
+	http_browser_free(server);
 	if (names_copy(&server->origins, origins, origin_count) == 0 &&
 		names_copy(&server->hosts, hosts, host_count) == 0)
 		return 0;
-	grpc_browser_free(server);
+	http_browser_free(server);
 	return -ENOMEM;
 }
 
-void grpc_browser_free(struct rp_grpc_server *server)
+void http_browser_free(struct http_server *server)
 {
 	names_free(&server->origins);
 	names_free(&server->hosts);
 }
 
 /* Returns whether the host in `authority`, which is "host" or "host:port", is allowed. */
-static bool authority_allowed(const struct rp_grpc_server *server, const char *authority)
+static bool authority_allowed(const struct http_server *server, const char *authority)
 {
 	bool bracket = authority[0] == '[';
 	size_t length = strcspn(authority + bracket, bracket ? "]" : ":");
@@ -92,36 +92,37 @@ static bool authority_allowed(const struct rp_grpc_server *server, const char *a
 
 static const char *request_authority(const struct rp_http_request *r)
 {
-	const char *authority = rp_http_header(r, ":authority");
+	const char *authority = http_headers_get(r->headers, ":authority", NULL);
 
-	return authority ? authority : rp_http_header(r, "host");
+	return authority ? authority : http_headers_get(r->headers, "host", NULL);
 }
 
-bool grpc_browser_host_allowed(const struct rp_http_request *r)
+bool http_browser_host_allowed(const struct rp_http_request *r)
 {
 	const char *authority = request_authority(r);
 
 	/* A browser always names a host, cannot reach a unix socket, and verifies certificates. */
-	return !authority || r->conn->is_unix || r->conn->h2.wire.tls ||
+	return !authority || r->conn->is_unix || r->conn->io.socket.tls ||
 	       authority_allowed(r->conn->server, authority);
 }
 
-const char *grpc_browser_cors_origin(const struct rp_http_request *r)
+const char *http_browser_cors_origin(const struct rp_http_request *r)
 {
-	const struct grpc_names *origins = &r->conn->server->origins;
-	const char *origin = rp_http_header(r, "origin");
+	const struct http_names *origins = &r->conn->server->origins;
+	const char *origin = http_headers_get(r->headers, "origin", NULL);
 
 	if (names_contain(origins, "*"))
 		return "*";
 	return origin && names_contain(origins, origin) ? origin : NULL;
 }
 
-bool grpc_browser_origin_allowed(const struct rp_http_request *r)
+bool http_browser_origin_allowed(const struct rp_http_request *r)
 {
-	const char *origin = rp_http_header(r, "origin"), *authority = request_authority(r);
-	const char *scheme = r->conn->h2.wire.tls ? "https://" : "http://";
+	const char *origin = http_headers_get(r->headers, "origin", NULL),
+		   *authority = request_authority(r);
+	const char *scheme = r->conn->io.socket.tls ? "https://" : "http://";
 
-	if (!origin || grpc_browser_cors_origin(r))
+	if (!origin || http_browser_cors_origin(r))
 		return true;
 	/* The server's own origin is not foreign. */
 	return authority && strncasecmp(origin, scheme, strlen(scheme)) == 0 &&

@@ -17,7 +17,7 @@
 #include <strings.h>
 
 #include <base/util/assert.h>
-#include "server_priv.h"
+#include "http_priv.h"
 
 /* Input read ahead of the request in work. */
 #define HTTP1_AHEAD_BYTES (64u << 10)
@@ -34,8 +34,8 @@ enum http1_state {
 	HTTP1_CHUNK,	  /* `body_left` bytes, then CR LF */
 	HTTP1_CHUNK_END,
 	HTTP1_TRAILERS,
-	HTTP1_ANSWER, /* the request is its handler's */
-	HTTP1_CLOSE,  /* nothing is read any more */
+	HTTP1_RESPONDING, /* the request is its handler's */
+	HTTP1_CLOSE,	  /* nothing is read any more */
 };
 
 /* A piece of an answer whose way to the socket is asked for. */
@@ -50,20 +50,20 @@ struct http1_buffer {
 	size_t head, tail, size;
 };
 
-struct grpc_http1 {
+struct http1_conn {
 	enum http1_state state;
 	struct http1_buffer in, out;
 	size_t scanned;	    /* bytes at the start of the input that contain no line end */
 	size_t field_bytes; /* the size of the request's head and trailers so far */
-	struct grpc_headers headers;
+	struct http_headers headers;
 	struct rp_http_request *request;
 	char method[24];
 	uint64_t body_left;
-	bool keep_alive, chunked_answer, http10, ended;
-	bool parsing;	      /* grpc_http1_resume() is on the stack */
+	bool keep_alive, chunked_response, http10, ended;
+	bool parsing;	      /* http1_resume() is on the stack */
 	bool backlogged;      /* the next request waits until the client has read its responses */
 	struct rp_list marks; /* of the request's answer */
-	size_t room_wanted;   /* 0: nobody waits for room */
+	size_t space_wanted;  /* 0: nobody waits for room */
 };
 
 static size_t buffer_length(const struct http1_buffer *b)
@@ -71,21 +71,21 @@ static size_t buffer_length(const struct http1_buffer *b)
 	return b->tail - b->head;
 }
 
-static void buffer_free(struct rp_grpc_conn *conn, struct http1_buffer *b)
+static void buffer_free(struct rp_http_conn *conn, struct http1_buffer *b)
 {
-	grpc_heap_free(&conn->h2.heap_bytes, b->data);
+	http_heap_free(&conn->io.heap_bytes, b->data);
 	*b = (struct http1_buffer){0};
 }
 
 /* Appends bytes to a buffer. Returns 0 or -ENOMEM. */
 static int buffer_add(
-	struct rp_grpc_conn *conn, struct http1_buffer *b, const void *data, size_t length)
+	struct rp_http_conn *conn, struct http1_buffer *b, const void *data, size_t length)
 {
 	size_t have = buffer_length(b);
 
 	if (b->tail + length > b->size) {
 		size_t size = have + RP_MAX(length, have) + 256;
-		uint8_t *grown = grpc_heap_alloc(&conn->h2.heap_bytes, size);
+		uint8_t *grown = http_heap_alloc(&conn->io.heap_bytes, size);
 
 		if (!grown)
 			return -ENOMEM;
@@ -99,71 +99,71 @@ static int buffer_add(
 	return 0;
 }
 
-int grpc_http1_open(struct rp_grpc_conn *conn)
+int http1_open(struct rp_http_conn *conn)
 {
-	conn->http1 = grpc_heap_zalloc(&conn->h2.heap_bytes, sizeof(*conn->http1));
+	conn->http1 = http_heap_zalloc(&conn->io.heap_bytes, sizeof(*conn->http1));
 	if (!conn->http1)
 		return -ENOMEM;
-	conn->http1->headers.heap_bytes = &conn->h2.heap_bytes;
+	conn->http1->headers.heap_bytes = &conn->io.heap_bytes;
 	rp_list_init(&conn->http1->marks);
 	return 0;
 }
 
-static void http1_forget_marks(struct rp_grpc_conn *conn)
+static void http1_forget_marks(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 	struct rp_list *n;
 
 	while ((n = rp_list_pop_front(&h->marks)) != NULL)
-		grpc_heap_free(&conn->h2.heap_bytes, rp_list_entry(n, struct http1_mark, node));
-	h->room_wanted = 0;
+		http_heap_free(&conn->io.heap_bytes, rp_list_entry(n, struct http1_mark, node));
+	h->space_wanted = 0;
 }
 
-void grpc_http1_close(struct rp_grpc_conn *conn)
+void http1_close(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 
 	if (!h)
 		return;
-	grpc_http_free(h->request);
-	grpc_headers_free(&h->headers);
+	http_request_free(h->request);
+	http_headers_free(&h->headers);
 	http1_forget_marks(conn);
 	buffer_free(conn, &h->in);
-	grpc_http1_drop_output(conn);
-	grpc_heap_free(&conn->h2.heap_bytes, h);
+	http1_drop_output(conn);
+	http_heap_free(&conn->io.heap_bytes, h);
 	conn->http1 = NULL;
 }
 
 /* Output. */
 
-static int http1_out(struct rp_grpc_conn *conn, const void *data, size_t length)
+static int http1_out(struct rp_http_conn *conn, const void *data, size_t length)
 {
 	if (buffer_add(conn, &conn->http1->out, data, length) < 0)
 		return -ENOMEM;
-	conn->h2.out_bytes += length;
-	grpc_h2_post_flush(&conn->h2);
+	conn->io.out_bytes += length;
+	http_io_post_flush(&conn->io);
 	return 0;
 }
 
-void grpc_http1_drop_output(struct rp_grpc_conn *conn)
+void http1_drop_output(struct rp_http_conn *conn)
 {
-	conn->h2.out_bytes -= buffer_length(&conn->http1->out);
+	conn->io.out_bytes -= buffer_length(&conn->http1->out);
 	buffer_free(conn, &conn->http1->out);
 }
 
-void grpc_http1_flush(struct rp_grpc_conn *conn)
+void http1_flush(struct rp_http_conn *conn)
 {
 	struct http1_buffer *out = &conn->http1->out;
 
 	/* The wire copies what the kernel does not take, so it gets the output in pieces. */
-	while (buffer_length(out) > 0 && !conn->h2.wire.blocked) {
-		size_t n = RP_MIN(buffer_length(out), (size_t)GRPC_WRITE_BYTES);
-		int error = grpc_wire_write(&conn->h2.wire, out->data + out->head, n);
+	while (buffer_length(out) > 0 && !conn->io.socket.blocked) {
+		size_t n = RP_MIN(buffer_length(out), (size_t)HTTP_WRITE_BYTES);
+		int error = http_socket_write(&conn->io.socket, out->data + out->head, n);
 
 		out->head += n;
-		conn->h2.out_bytes -= n;
+		conn->io.out_bytes -= n;
 		if (error < 0) {
-			grpc_h2_lost(&conn->h2, error, strerror(-error));
+			http_io_lost(&conn->io, error, strerror(-error));
 			return;
 		}
 	}
@@ -171,24 +171,23 @@ void grpc_http1_flush(struct rp_grpc_conn *conn)
 		buffer_free(conn, out);
 }
 
-bool grpc_http1_answering(const struct rp_grpc_conn *conn)
+bool http1_responding(const struct rp_http_conn *conn)
 {
-	return conn->http1->state == HTTP1_ANSWER;
+	return conn->http1->state == HTTP1_RESPONDING;
 }
 
-bool grpc_http1_idle(const struct rp_grpc_conn *conn)
+bool http1_idle(const struct rp_http_conn *conn)
 {
-	const struct grpc_http1 *h = conn->http1;
+	const struct http1_conn *h = conn->http1;
 
 	return !h->request && buffer_length(&h->in) == 0;
 }
 
-void grpc_http1_begin(
-	struct rp_http_request *r, int status, const char *content_type, ssize_t length)
+void http1_begin(struct rp_http_request *r, int status, const char *content_type, ssize_t length)
 {
-	struct grpc_http1 *h = r->conn->http1;
-	const char *common[GRPC_HTTP_COMMON_HEADERS_MAX][2];
-	unsigned common_count = grpc_http_common_headers(r, common);
+	struct http1_conn *h = r->conn->http1;
+	const char *cors[HTTP_CORS_HEADERS_MAX][2];
+	unsigned cors_count = http_request_cors_headers(r, cors);
 	char head[1024];
 	int n;
 
@@ -196,31 +195,31 @@ void grpc_http1_begin(
 	if (content_type)
 		n += snprintf(head + n, sizeof(head) - (size_t)n, "Content-Type: %.200s\r\n",
 			content_type);
-	h->chunked_answer = length < 0 && !h->http10;
+	h->chunked_response = length < 0 && !h->http10;
 	if (length >= 0)
 		n += snprintf(
 			head + n, sizeof(head) - (size_t)n, "Content-Length: %zd\r\n", length);
-	else if (h->chunked_answer)
+	else if (h->chunked_response)
 		n += snprintf(head + n, sizeof(head) - (size_t)n, "Transfer-Encoding: chunked\r\n");
 	else
 		h->keep_alive = false; /* its end is the end of the connection */
-	for (unsigned i = 0; i < common_count; i++)
-		n += snprintf(head + n, sizeof(head) - (size_t)n, "%s: %.300s\r\n", common[i][0],
-			common[i][1]);
+	for (unsigned i = 0; i < cors_count; i++)
+		n += snprintf(head + n, sizeof(head) - (size_t)n, "%s: %.300s\r\n", cors[i][0],
+			cors[i][1]);
 	if (r->conn->server->draining)
 		h->keep_alive = false;
 	n += snprintf(head + n, sizeof(head) - (size_t)n, "%s\r\n",
 		h->keep_alive ? "" : "Connection: close\r\n");
 	if (http1_out(r->conn, head, (size_t)n) < 0)
-		rp_grpc_conn_close(r->conn);
+		rp_http_conn_close(r->conn);
 }
 
-static int http1_out_chunk(struct rp_grpc_conn *conn, const void *data, size_t length)
+static int http1_out_chunk(struct rp_http_conn *conn, const void *data, size_t length)
 {
 	char line[24];
 	int n, error;
 
-	if (!conn->http1->chunked_answer)
+	if (!conn->http1->chunked_response)
 		return http1_out(conn, data, length);
 	n = snprintf(line, sizeof(line), "%zx\r\n", length);
 	error = http1_out(conn, line, (size_t)n);
@@ -229,16 +228,16 @@ static int http1_out_chunk(struct rp_grpc_conn *conn, const void *data, size_t l
 	return error < 0 ? error : http1_out(conn, "\r\n", 2);
 }
 
-size_t grpc_http1_queued_bytes(const struct rp_http_request *r)
+size_t http1_queued_bytes(const struct rp_http_request *r)
 {
-	return grpc_h2_queued_bytes(&r->conn->h2);
+	return http_io_queued_bytes(&r->conn->io);
 }
 
-int grpc_http1_write(struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
+int http1_write(struct rp_http_request *r, const void *data, size_t length, uint64_t cookie)
 {
-	struct rp_grpc_conn *conn = r->conn;
-	struct grpc_http1 *h = conn->http1;
-	size_t queued = grpc_http1_queued_bytes(r);
+	struct rp_http_conn *conn = r->conn;
+	struct http1_conn *h = conn->http1;
+	size_t queued = http1_queued_bytes(r);
 	struct http1_mark *m = NULL;
 	int error;
 
@@ -247,92 +246,92 @@ int grpc_http1_write(struct rp_http_request *r, const void *data, size_t length,
 		queued + length > conn->server->config.limits.call_out_bytes)
 		return -ENOBUFS;
 	if (cookie != 0) {
-		m = grpc_heap_alloc(&conn->h2.heap_bytes, sizeof(*m));
+		m = http_heap_alloc(&conn->io.heap_bytes, sizeof(*m));
 		if (!m)
 			return -ENOMEM;
 	}
 	error = http1_out_chunk(conn, data, length);
 	if (error < 0 || !m) {
-		grpc_heap_free(&conn->h2.heap_bytes, m);
+		http_heap_free(&conn->io.heap_bytes, m);
 		return error;
 	}
 	m->cookie = cookie;
-	m->position = conn->h2.wire.plain_total + buffer_length(&h->out);
+	m->position = conn->io.socket.plain_total + buffer_length(&h->out);
 	rp_list_init(&m->node);
 	rp_list_push_back(&h->marks, &m->node);
 	return 0;
 }
 
-bool grpc_http1_fits(struct rp_http_request *r, size_t length)
+bool http1_fits(struct rp_http_request *r, size_t length)
 {
-	struct grpc_http1 *h = r->conn->http1;
-	size_t wanted = RP_MAX(RP_MIN(length, (size_t)GRPC_ROOM_BYTES / 2), 1u);
+	struct http1_conn *h = r->conn->http1;
+	size_t wanted = RP_MAX(RP_MIN(length, (size_t)HTTP_SPACE_BYTES / 2), 1u);
 
-	if (rp_http_room(r) >= wanted && grpc_account_has_memory(r->conn, length)) {
-		h->room_wanted = 0;
+	if (rp_http_space(r) >= wanted && http_account_has_memory(r->conn, length)) {
+		h->space_wanted = 0;
 		return true;
 	}
-	h->room_wanted = wanted;
+	h->space_wanted = wanted;
 	return false;
 }
 
-void grpc_http1_flushed(struct rp_grpc_conn *conn)
+void http1_after_flush(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 
 	while (!rp_list_empty(&h->marks)) {
 		struct http1_mark *m = rp_list_entry(h->marks.next, struct http1_mark, node);
 		uint64_t cookie = m->cookie;
 
-		if (m->position > conn->h2.wire.plain_sent)
+		if (m->position > conn->io.socket.plain_sent)
 			break;
 		rp_list_unlink(&m->node);
-		grpc_heap_free(&conn->h2.heap_bytes, m);
-		grpc_http_written(h->request, cookie);
+		http_heap_free(&conn->io.heap_bytes, m);
+		http_request_written(h->request, cookie);
 	}
-	if (h->room_wanted > 0 && h->request && rp_http_room(h->request) >= h->room_wanted) {
-		h->room_wanted = 0;
-		grpc_http_room(h->request);
+	if (h->space_wanted > 0 && h->request && rp_http_space(h->request) >= h->space_wanted) {
+		h->space_wanted = 0;
+		http_request_space(h->request);
 	}
-	if (h->backlogged && grpc_h2_queued_bytes(&conn->h2) <= HTTP1_UNREAD_BYTES)
-		grpc_h2_post_work(&conn->h2);
+	if (h->backlogged && http_io_queued_bytes(&conn->io) <= HTTP1_UNREAD_BYTES)
+		http_io_post_work(&conn->io);
 }
 
-void grpc_http1_end(struct rp_http_request *r)
+void http1_end(struct rp_http_request *r)
 {
-	struct rp_grpc_conn *conn = r->conn;
-	struct grpc_http1 *h = conn->http1;
+	struct rp_http_conn *conn = r->conn;
+	struct http1_conn *h = conn->http1;
 
-	if (h->chunked_answer && !r->head_only)
+	if (h->chunked_response && !r->head_only)
 		(void)http1_out(conn, "0\r\n\r\n", 5);
 	h->request = NULL;
 	h->field_bytes = 0;
 	http1_forget_marks(conn);
-	grpc_http_free(r);
-	grpc_headers_free(&h->headers);
+	http_request_free(r);
+	http_headers_free(&h->headers);
 	h->state = h->keep_alive ? HTTP1_REQUEST_LINE : HTTP1_CLOSE;
 	if (h->state == HTTP1_CLOSE)
-		grpc_conn_finish(conn);
+		http_conn_finish(conn);
 	else if (!h->parsing && (h->ended || buffer_length(&h->in) > 0))
-		grpc_h2_post_work(&conn->h2);
+		http_io_post_work(&conn->io);
 }
 
 /* Input. */
 
 /* Answers that the request is bad and ends the connection: where the next one starts is unknown. */
-static void http1_refuse(struct rp_grpc_conn *conn, int status)
+static void http1_refuse(struct rp_http_conn *conn, int status)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 
 	h->keep_alive = false;
 	if (!h->request)
-		h->request = grpc_http_new(conn, &h->headers, "GET", "");
+		h->request = http_request_new(conn, &h->headers, "GET", "");
 	if (!h->request) {
-		rp_grpc_conn_close(conn);
+		rp_http_conn_close(conn);
 		return;
 	}
-	conn->server->stats.calls_refused_header++;
-	grpc_http_refuse(h->request, status);
+	conn->server->stats.requests_malformed++;
+	http_request_refuse(h->request, status);
 }
 
 /*
@@ -341,7 +340,7 @@ static void http1_refuse(struct rp_grpc_conn *conn, int status)
  * @param line Receives the line as a string without its CR LF, or NULL if it is incomplete.
  * @return 0, -E2BIG if the line is too long, or -EINVAL for a bare CR, LF or control character.
  */
-static int http1_take_line(struct grpc_http1 *h, size_t bytes_max, char **line)
+static int http1_take_line(struct http1_conn *h, size_t bytes_max, char **line)
 {
 	size_t have = buffer_length(&h->in);
 
@@ -384,7 +383,7 @@ static bool http1_is_field(const char *line)
 	return colon && http1_is_token(line, (size_t)(colon - line));
 }
 
-static int http1_add_header(struct rp_grpc_conn *conn, char *line)
+static int http1_add_header(struct rp_http_conn *conn, char *line)
 {
 	char *colon = strchr(line, ':'), *value, *end;
 
@@ -396,16 +395,16 @@ static int http1_add_header(struct rp_grpc_conn *conn, char *line)
 	end = value + strlen(value);
 	while (end > value && (end[-1] == ' ' || end[-1] == '\t'))
 		end--;
-	if (grpc_headers_add(&conn->http1->headers, line, (size_t)(colon - line), value,
+	if (http_headers_add(&conn->http1->headers, line, (size_t)(colon - line), value,
 		    (size_t)(end - value), conn->server->config.limits.header_bytes) < 0)
 		return 431;
 	return 0;
 }
 
 /* Starts a request from a line such as "GET /path HTTP/1.1". Returns 0 or an HTTP status. */
-static int http1_request_line(struct rp_grpc_conn *conn, char *line)
+static int http1_request_line(struct rp_http_conn *conn, char *line)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 	char *space = strchr(line, ' '), *target, *version;
 
 	if (!space || !http1_is_token(line, (size_t)(space - line)) ||
@@ -426,14 +425,14 @@ static int http1_request_line(struct rp_grpc_conn *conn, char *line)
 		char *authority = target + 7;
 
 		target = strchr(authority, '/');
-		if (!target || grpc_headers_add(&h->headers, ":authority", 10, authority,
+		if (!target || http_headers_add(&h->headers, ":authority", 10, authority,
 				       (size_t)(target - authority),
 				       conn->server->config.limits.header_bytes) < 0)
 			return 400;
 	}
 	if (*target != '/' && strcmp(target, "*") != 0)
 		return 400;
-	h->request = grpc_http_new(conn, &h->headers, h->method, target);
+	h->request = http_request_new(conn, &h->headers, h->method, target);
 	h->state = HTTP1_FIELDS;
 	return h->request ? 0 : 500;
 }
@@ -452,16 +451,16 @@ static bool http1_has_word(const char *list, const char *word)
 }
 
 /* How the body comes. 0 or a status. */
-static int http1_body_kind(struct rp_grpc_conn *conn)
+static int http1_body_kind(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
-	const char *coding = grpc_headers_get(&h->headers, "transfer-encoding", NULL);
+	struct http1_conn *h = conn->http1;
+	const char *coding = http_headers_get(&h->headers, "transfer-encoding", NULL);
 	size_t length;
-	const char *size = grpc_headers_get(&h->headers, "content-length", &length);
-	const char *connection = grpc_headers_get(&h->headers, "connection", NULL);
-	unsigned hosts = grpc_headers_count(&h->headers, "host");
-	unsigned framing = grpc_headers_count(&h->headers, "transfer-encoding") +
-			   grpc_headers_count(&h->headers, "content-length");
+	const char *size = http_headers_get(&h->headers, "content-length", &length);
+	const char *connection = http_headers_get(&h->headers, "connection", NULL);
+	unsigned hosts = http_headers_count(&h->headers, "host");
+	unsigned framing = http_headers_count(&h->headers, "transfer-encoding") +
+			   http_headers_count(&h->headers, "content-length");
 
 	h->keep_alive = h->http10 ? http1_has_word(connection, "keep-alive")
 				  : !http1_has_word(connection, "close");
@@ -485,18 +484,18 @@ static int http1_body_kind(struct rp_grpc_conn *conn)
 	if (h->body_left > conn->server->config.limits.http_body_bytes)
 		return 413;
 	if ((coding || h->body_left > 0) && !h->http10 &&
-		http1_has_word(grpc_headers_get(&h->headers, "expect", NULL), "100-continue"))
+		http1_has_word(http_headers_get(&h->headers, "expect", NULL), "100-continue"))
 		(void)http1_out(conn, "HTTP/1.1 100 Continue\r\n\r\n", 25);
 	return 0;
 }
 
 /* Moves input into the request's body. Returns true when `body_left` bytes have been moved. */
-static bool http1_take_body(struct rp_grpc_conn *conn)
+static bool http1_take_body(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 	size_t n = RP_MIN(h->body_left, buffer_length(&h->in));
 
-	if (n > 0 && grpc_http_add_body(h->request, h->in.data + h->in.head, n) < 0) {
+	if (n > 0 && http_request_add_body(h->request, h->in.data + h->in.head, n) < 0) {
 		http1_refuse(conn, 413);
 		return false;
 	}
@@ -505,17 +504,17 @@ static bool http1_take_body(struct rp_grpc_conn *conn)
 	return h->body_left == 0;
 }
 
-static void http1_dispatch(struct rp_grpc_conn *conn)
+static void http1_dispatch(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 
-	h->state = HTTP1_ANSWER;
-	grpc_http_dispatch(h->request);
-	grpc_h2_check_time(&conn->h2);
+	h->state = HTTP1_RESPONDING;
+	http_request_dispatch(h->request);
+	http_io_check_time(&conn->io);
 }
 
 /* Parses the size of a chunk (RFC 9112, 7.1). Returns 0 or an HTTP status. */
-static int http1_chunk_size(struct grpc_http1 *h, const char *line)
+static int http1_chunk_size(struct http1_conn *h, const char *line)
 {
 	size_t digits = strspn(line, HTTP1_HEX_DIGITS);
 	const char *extension = line + digits + strspn(line + digits, " \t");
@@ -538,9 +537,9 @@ static int http1_chunk_size(struct grpc_http1 *h, const char *line)
 }
 
 /* Handles one complete line. Returns 0 or an HTTP status. */
-static int http1_use_line(struct rp_grpc_conn *conn, char *line)
+static int http1_use_line(struct rp_http_conn *conn, char *line)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 
 	if (h->state == HTTP1_CHUNK_SIZE)
 		return http1_chunk_size(h, line);
@@ -562,9 +561,9 @@ static int http1_use_line(struct rp_grpc_conn *conn, char *line)
 }
 
 /* Parses the next line. Returns false if the line is incomplete or the request was refused. */
-static bool http1_line(struct rp_grpc_conn *conn)
+static bool http1_line(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 	bool chunk = h->state == HTTP1_CHUNK_SIZE || h->state == HTTP1_CHUNK_END;
 	size_t header_bytes = conn->server->config.limits.header_bytes;
 	size_t bytes_max = chunk ? HTTP1_CHUNK_LINE_BYTES
@@ -582,16 +581,16 @@ static bool http1_line(struct rp_grpc_conn *conn)
 }
 
 /* One step; false: wait for input, for an answer, or for the end. */
-static bool http1_step(struct rp_grpc_conn *conn)
+static bool http1_step(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
+	struct http1_conn *h = conn->http1;
 	uint8_t first;
 
 	switch (h->state) {
 	case HTTP1_REQUEST_LINE:
 		if (buffer_length(&h->in) == 0)
 			return false;
-		h->backlogged = grpc_h2_queued_bytes(&conn->h2) > HTTP1_UNREAD_BYTES;
+		h->backlogged = http_io_queued_bytes(&conn->io) > HTTP1_UNREAD_BYTES;
 		if (h->backlogged)
 			return false;
 		/* Input that cannot start a method is another protocol, and is refused at once. */
@@ -616,55 +615,55 @@ static bool http1_step(struct rp_grpc_conn *conn)
 	case HTTP1_CHUNK_END:
 	case HTTP1_TRAILERS:
 		return http1_line(conn);
-	case HTTP1_ANSWER:
+	case HTTP1_RESPONDING:
 	case HTTP1_CLOSE:
 		break;
 	}
 	return false;
 }
 
-void grpc_http1_resume(struct rp_grpc_conn *conn)
+void http1_resume(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
-	struct grpc_h2 *h2 = &conn->h2;
+	struct http1_conn *h = conn->http1;
+	struct http_io *io = &conn->io;
 	bool stalled;
 
-	if (h2->closing)
+	if (io->closing)
 		return;
 	h->parsing = true;
-	while (!h2->dead && !h2->closing && !h2->out_of_time && http1_step(conn))
+	while (!io->dead && !io->closing && !io->out_of_time && http1_step(conn))
 		;
 	h->parsing = false;
 	if (buffer_length(&h->in) == 0)
 		buffer_free(conn, &h->in);
-	if (h2->dead || h2->closing)
+	if (io->dead || io->closing)
 		return;
 	/* A stalled parser waits for something other than input, so the socket need not be read. */
-	stalled = h->state == HTTP1_ANSWER || h->backlogged || h2->out_of_time;
-	grpc_wire_hold_input(
-		&h2->wire, h->ended || (stalled && buffer_length(&h->in) > HTTP1_AHEAD_BYTES));
+	stalled = h->state == HTTP1_RESPONDING || h->backlogged || io->out_of_time;
+	http_socket_pause_input(
+		&io->socket, h->ended || (stalled && buffer_length(&h->in) > HTTP1_AHEAD_BYTES));
 	if (h->ended && !stalled)
-		grpc_conn_finish(conn);
+		http_conn_finish(conn);
 }
 
-void grpc_http1_input(struct rp_grpc_conn *conn, const uint8_t *data, size_t length)
+void http1_input(struct rp_http_conn *conn, const uint8_t *data, size_t length)
 {
 	if (buffer_add(conn, &conn->http1->in, data, length) < 0)
-		grpc_h2_lost(&conn->h2, -ENOMEM, strerror(ENOMEM));
+		http_io_lost(&conn->io, -ENOMEM, strerror(ENOMEM));
 	else
-		grpc_http1_resume(conn);
+		http1_resume(conn);
 }
 
-bool grpc_http1_ended(struct rp_grpc_conn *conn)
+bool http1_input_ended(struct rp_http_conn *conn)
 {
-	struct grpc_http1 *h = conn->http1;
-	bool owed =
-		h->state == HTTP1_ANSWER || h->backlogged || grpc_h2_queued_bytes(&conn->h2) > 0;
+	struct http1_conn *h = conn->http1;
+	bool owed = h->state == HTTP1_RESPONDING || h->backlogged ||
+		    http_io_queued_bytes(&conn->io) > 0;
 
 	if (!owed || (h->request && h->request->endless))
 		return false;
 	h->ended = true;
-	grpc_wire_hold_input(&conn->h2.wire, true);
-	grpc_http1_resume(conn);
+	http_socket_pause_input(&conn->io.socket, true);
+	http1_resume(conn);
 	return true;
 }

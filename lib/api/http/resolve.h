@@ -7,13 +7,13 @@
  * be.
  */
 
-#include "addr_priv.h"
+#include <api/http/addr.h>
 #include <base/loop/loop.h>
 
-struct grpc_resolve;
+struct http_resolve;
 
 /** `done` comes once, in the loop: how many addresses (borrowed) or -errno. NULL and errno. */
-struct grpc_resolve *grpc_resolve_start(struct rp_loop *loop, const struct grpc_target *target,
-	void (*done)(void *ctx, const struct grpc_addr *addrs, int count), void *ctx);
+struct http_resolve *http_resolve_start(struct rp_loop *loop, const struct http_target *target,
+	void (*done)(void *ctx, const struct http_addr *addrs, int count), void *ctx);
 /** Before `done`: it does not come. After it: not to be called. cancel(NULL) is fine. */
-void grpc_resolve_cancel(struct grpc_resolve *resolve);
+void http_resolve_cancel(struct http_resolve *resolve);

@@ -13,7 +13,7 @@
 #define TCP_RTO_MAX_MS 44
 #endif
 
-/* The kernel's own limit lies beyond the timeout, so grpc_liveness_check() decides. */
+/* The kernel's own limit lies beyond the timeout, so http_liveness_check() decides. */
 #define PROBES_MAX 127
 /* The number of probe intervals that fit into the timeout. */
 #define INTERVALS 8
@@ -25,7 +25,7 @@ static int set_option(int fd, int level, int name, uint64_t value)
 	return setsockopt(fd, level, name, &v, sizeof(v)) < 0 ? -errno : 0;
 }
 
-int grpc_liveness_enable(int fd, uint64_t idle_ns, uint64_t timeout_ns)
+int http_liveness_enable(int fd, uint64_t idle_ns, uint64_t timeout_ns)
 {
 	uint64_t interval_s = RP_MAX(timeout_ns / INTERVALS / RP_NS_PER_S, 1u);
 	int rc = set_option(fd, IPPROTO_TCP, TCP_KEEPIDLE, RP_MAX(idle_ns / RP_NS_PER_S, 1u));
@@ -42,7 +42,7 @@ int grpc_liveness_enable(int fd, uint64_t idle_ns, uint64_t timeout_ns)
 	return set_option(fd, SOL_SOCKET, SO_KEEPALIVE, 1);
 }
 
-uint64_t grpc_liveness_check(int fd, uint64_t timeout_ns)
+uint64_t http_liveness_check(int fd, uint64_t timeout_ns)
 {
 	static const struct linger reset = {.l_onoff = 1};
 	struct tcp_info info;

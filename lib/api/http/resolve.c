@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include "resolve_priv.h"
+#include <api/http/resolve.h>
 
 #include <errno.h>
 #include <pthread.h>
@@ -10,19 +10,19 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-struct grpc_resolve {
+struct http_resolve {
 	atomic_uint refs; /* the asker's and the thread's */
 	int event_fd;
-	struct grpc_target target;
-	struct grpc_addr addrs[GRPC_ADDR_MAX]; /* the thread's until it rings */
+	struct http_target target;
+	struct http_addr addrs[HTTP_ADDR_MAX]; /* the thread's until it rings */
 	int count;
 	/* the asker's */
 	struct rp_loop_fd watch;
-	void (*done)(void *ctx, const struct grpc_addr *addrs, int count);
+	void (*done)(void *ctx, const struct http_addr *addrs, int count);
 	void *ctx;
 };
 
-static void resolve_unref(struct grpc_resolve *r)
+static void resolve_unref(struct http_resolve *r)
 {
 	if (atomic_fetch_sub(&r->refs, 1) > 1)
 		return;
@@ -32,10 +32,10 @@ static void resolve_unref(struct grpc_resolve *r)
 
 static void *resolve_thread(void *arg)
 {
-	struct grpc_resolve *r = arg;
+	struct http_resolve *r = arg;
 	uint64_t one = 1;
 
-	r->count = grpc_target_resolve(&r->target, r->addrs);
+	r->count = http_target_resolve(&r->target, r->addrs);
 	/* The write orders what was found before the read that follows it. */
 	while (write(r->event_fd, &one, sizeof(one)) < 0 && errno == EINTR)
 		;
@@ -45,7 +45,7 @@ static void *resolve_thread(void *arg)
 
 static void resolve_on_event(void *ctx, uint32_t events)
 {
-	struct grpc_resolve *r = ctx;
+	struct http_resolve *r = ctx;
 	uint64_t count;
 
 	if (read(r->event_fd, &count, sizeof(count)) < 0)
@@ -55,10 +55,10 @@ static void resolve_on_event(void *ctx, uint32_t events)
 	resolve_unref(r);
 }
 
-struct grpc_resolve *grpc_resolve_start(struct rp_loop *loop, const struct grpc_target *target,
-	void (*done)(void *ctx, const struct grpc_addr *addrs, int count), void *ctx)
+struct http_resolve *http_resolve_start(struct rp_loop *loop, const struct http_target *target,
+	void (*done)(void *ctx, const struct http_addr *addrs, int count), void *ctx)
 {
-	struct grpc_resolve *r = calloc(1, sizeof(*r));
+	struct http_resolve *r = calloc(1, sizeof(*r));
 	pthread_attr_t attr;
 	pthread_t thread;
 	sigset_t all, before;
@@ -95,7 +95,7 @@ struct grpc_resolve *grpc_resolve_start(struct rp_loop *loop, const struct grpc_
 	return NULL;
 }
 
-void grpc_resolve_cancel(struct grpc_resolve *r)
+void http_resolve_cancel(struct http_resolve *r)
 {
 	if (!r)
 		return;

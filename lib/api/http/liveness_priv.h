@@ -19,14 +19,14 @@
  * @param timeout_ns The silence after which the host counts as gone.
  * @return 0, or -errno if the socket is not a TCP socket.
  */
-int grpc_liveness_enable(int fd, uint64_t idle_ns, uint64_t timeout_ns);
+int http_liveness_enable(int fd, uint64_t idle_ns, uint64_t timeout_ns);
 
 /**
  * Checks whether the peer's host still answers. If it does not, a later close() resets the
  * connection, so that the kernel stops retransmitting.
  *
- * @param fd A socket that was passed to grpc_liveness_enable().
+ * @param fd A socket that was passed to http_liveness_enable().
  * @param timeout_ns The silence after which the host counts as gone.
  * @return 0 if the host is gone; otherwise the nanoseconds until the next check is due.
  */
-uint64_t grpc_liveness_check(int fd, uint64_t timeout_ns);
+uint64_t http_liveness_check(int fd, uint64_t timeout_ns);

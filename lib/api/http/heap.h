@@ -11,43 +11,43 @@
 #include <string.h>
 
 /** Returns the heap bytes that the block `p` occupies, with the allocator's header. NULL is 0. */
-static inline size_t grpc_heap_size(void *p)
+static inline size_t http_heap_size(void *p)
 {
 	return p ? malloc_usable_size(p) + sizeof(size_t) : 0;
 }
 
 /** Works as malloc(3), and adds the block to `*count`. */
-static inline void *grpc_heap_alloc(size_t *count, size_t size)
+static inline void *http_heap_alloc(size_t *count, size_t size)
 {
 	void *p = malloc(size);
 
-	*count += grpc_heap_size(p);
+	*count += http_heap_size(p);
 	return p;
 }
 
-/** Works as grpc_heap_alloc(), and fills the block with zeros. */
-static inline void *grpc_heap_zalloc(size_t *count, size_t size)
+/** Works as http_heap_alloc(), and fills the block with zeros. */
+static inline void *http_heap_zalloc(size_t *count, size_t size)
 {
 	void *p = calloc(1, size);
 
-	*count += grpc_heap_size(p);
+	*count += http_heap_size(p);
 	return p;
 }
 
 /** Works as realloc(3), and updates `*count`. `size` must not be 0. */
-static inline void *grpc_heap_realloc(size_t *count, void *p, size_t size)
+static inline void *http_heap_realloc(size_t *count, void *p, size_t size)
 {
-	size_t before = grpc_heap_size(p);
+	size_t before = http_heap_size(p);
 	void *grown = realloc(p, size);
 
 	if (grown)
-		*count += grpc_heap_size(grown) - before;
+		*count += http_heap_size(grown) - before;
 	return grown;
 }
 
 /** Works as free(3), and subtracts the block from `*count`. */
-static inline void grpc_heap_free(size_t *count, void *p)
+static inline void http_heap_free(size_t *count, void *p)
 {
-	*count -= grpc_heap_size(p);
+	*count -= http_heap_size(p);
 	free(p);
 }

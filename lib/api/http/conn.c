@@ -1,0 +1,74 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <errno.h>
+#include <fcntl.h>
+
+#include "http_priv.h"
+
+/* How long the last output of a connection may take. */
+#define CONN_FINISH_NS (10 * RP_NS_PER_S)
+
+void http_conn_finish(struct rp_http_conn *conn)
+{
+	conn->finishing = true;
+	conn->io.closing = true;
+	rp_loop_timer_in(conn->io.loop, &conn->timer, CONN_FINISH_NS);
+	http_io_post_flush(&conn->io);
+}
+
+void rp_http_conn_set_user(struct rp_http_conn *conn, void *user, void (*on_close)(void *user))
+{
+	conn->user = user;
+	conn->on_close = on_close;
+}
+
+void *rp_http_conn_user(const struct rp_http_conn *conn)
+{
+	return conn->user;
+}
+
+const char *rp_http_conn_peer(const struct rp_http_conn *conn)
+{
+	return conn->peer;
+}
+
+bool rp_http_conn_is_tls(const struct rp_http_conn *conn)
+{
+	return conn->io.socket.tls != NULL;
+}
+
+bool rp_http_conn_is_local(const struct rp_http_conn *conn)
+{
+	return conn->local;
+}
+
+bool rp_http_conn_is_unix(const struct rp_http_conn *conn)
+{
+	return conn->is_unix;
+}
+
+const char *rp_http_conn_peer_cn(const struct rp_http_conn *conn)
+{
+	return conn->io.socket.tls ? rp_tls_peer_cn(conn->io.socket.tls) : NULL;
+}
+
+int rp_http_conn_listener(const struct rp_http_conn *conn)
+{
+	return conn->listener;
+}
+
+int rp_http_conn_dup_socket(struct rp_http_conn *conn)
+{
+	int fd = fcntl(conn->io.socket.watch.fd, F_DUPFD_CLOEXEC, 0);
+
+	if (fd < 0)
+		return -errno;
+	conn->io.socket.shared = true;
+	return fd;
+}
+
+void rp_http_conn_close(struct rp_http_conn *conn)
+{
+	/* By a task: the caller may be within the connection's own input. */
+	conn->finishing = true;
+	http_io_lost(&conn->io, 0, "closed here");
+}

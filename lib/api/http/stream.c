@@ -1,0 +1,539 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <base/util/assert.h>
+#include <base/util/units.h>
+#include <api/http/stream.h>
+
+static void stream_resume_task(void *ctx);
+
+void h2_stream_init(struct h2_stream *s, struct http_io *io, int32_t id)
+{
+	s->io = io;
+	s->id = id;
+	rp_list_init(&s->out);
+	rp_list_init(&s->space_node);
+	rp_list_init(&s->postponed_node);
+	rp_list_push_back(&io->streams, &s->node);
+	io->stream_count++;
+	rp_loop_task_setup(&s->resume_task, stream_resume_task, s);
+}
+
+void h2_message_free(struct h2_message *m)
+{
+	size_t *heap_bytes = &m->stream->io->heap_bytes;
+
+	if (m->owned)
+		http_heap_free(heap_bytes, m->data);
+	http_heap_free(heap_bytes, m);
+}
+
+/* Messages of this stream on a list of the connection. */
+static void stream_drop_listed(struct h2_stream *s, struct rp_list *list)
+{
+	struct rp_list *n, *t;
+
+	rp_list_foreach_safe (n, t, list) {
+		struct h2_message *m = rp_list_entry(n, struct h2_message, node);
+
+		if (m->stream != s)
+			continue;
+		rp_list_unlink(n);
+		h2_message_free(m);
+		s->unwritten--;
+	}
+}
+
+static void stream_free_buffered(struct h2_stream *s)
+{
+	s->io->in_bytes -= s->buffered_tail - s->buffered_head;
+	http_heap_free(&s->io->heap_bytes, s->buffered);
+	s->buffered = NULL;
+	s->buffered_head = s->buffered_tail = s->buffered_size = 0;
+}
+
+static void stream_free_body(struct h2_stream *s)
+{
+	s->io->in_bytes -= s->body_have;
+	http_heap_free(&s->io->heap_bytes, s->body);
+	s->body = NULL;
+	s->body_have = s->body_size = 0;
+}
+
+static void stream_return_window(struct h2_stream *s)
+{
+	if (s->owed > 0 && s->io->session)
+		(void)nghttp2_session_consume_connection(s->io->session, s->owed);
+	s->owed = 0;
+}
+
+void h2_stream_release(struct h2_stream *s)
+{
+	struct http_io *io = s->io;
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&s->out)) != NULL)
+		h2_message_free(rp_list_entry(n, struct h2_message, node));
+	io->out_bytes -= s->out_bytes;
+	s->out_bytes = 0;
+	if (s->unwritten > 0) {
+		stream_drop_listed(s, &io->unmarked);
+		stream_drop_listed(s, &io->written);
+	}
+	stream_free_buffered(s);
+	stream_free_body(s);
+	stream_return_window(s);
+	rp_loop_task_cancel(&s->resume_task);
+	rp_list_unlink(&s->space_node);
+	rp_list_unlink(&s->postponed_node);
+	rp_list_unlink(&s->node);
+	io->stream_count--;
+}
+
+/* Output. */
+
+int h2_stream_push(struct h2_stream *s, const void *data, size_t length, bool take, uint64_t cookie)
+{
+	struct http_io *io = s->io;
+	struct h2_message *m = http_heap_alloc(&io->heap_bytes, sizeof(*m) + (take ? 0 : length));
+	size_t bytes = length + (s->raw ? 0 : H2_PREFIX_BYTES);
+
+	if (!m || length > UINT32_MAX) {
+		http_heap_free(&io->heap_bytes, m);
+		if (take)
+			free((void *)data);
+		return -ENOMEM;
+	}
+	m->stream = s;
+	m->cookie = cookie;
+	m->length = length;
+	m->offset = s->raw ? H2_PREFIX_BYTES : 0;
+	m->owned = take;
+	m->data = take ? (uint8_t *)data : (uint8_t *)(m + 1);
+	if (take)
+		io->heap_bytes += http_heap_size(m->data);
+	else if (length > 0)
+		memcpy(m->data, data, length);
+	m->prefix[0] = s->compressed;
+	for (unsigned i = 0; i < 4; i++)
+		m->prefix[1 + i] = (uint8_t)(length >> (24 - 8 * i));
+	rp_list_init(&m->node);
+	rp_list_push_back(&s->out, &m->node);
+	s->out_bytes += bytes;
+	io->out_bytes += bytes;
+	io->unflushed_bytes += bytes;
+	if (s->deferred && !io->dead) {
+		s->deferred = false;
+		(void)nghttp2_session_resume_data(io->session, s->id);
+	}
+	http_io_post_flush(io);
+	return 0;
+}
+
+void h2_stream_end_output(struct h2_stream *s)
+{
+	s->out_eof = true;
+	if (s->deferred && !s->io->dead) {
+		s->deferred = false;
+		(void)nghttp2_session_resume_data(s->io->session, s->id);
+	}
+	http_io_post_flush(s->io);
+}
+
+void h2_stream_drop_output(struct h2_stream *s)
+{
+	struct rp_list *n, *t;
+
+	rp_list_foreach_safe (n, t, &s->out) {
+		struct h2_message *m = rp_list_entry(n, struct h2_message, node);
+		size_t bytes = m->length + (s->raw ? 0 : H2_PREFIX_BYTES);
+
+		if (m->offset > (s->raw ? H2_PREFIX_BYTES : 0))
+			continue;
+		rp_list_unlink(n);
+		s->out_bytes -= bytes;
+		s->io->out_bytes -= bytes;
+		h2_message_free(m);
+	}
+}
+
+/* Copies what fits of one message; true when it is complete. */
+static bool stream_read_message(struct h2_message *m, uint8_t *buf, size_t size, size_t *done)
+{
+	size_t total = H2_PREFIX_BYTES + m->length;
+
+	if (m->offset < H2_PREFIX_BYTES) {
+		size_t n = RP_MIN(H2_PREFIX_BYTES - m->offset, size);
+
+		memcpy(buf, m->prefix + m->offset, n);
+		m->offset += n;
+		buf += n;
+		size -= n;
+		*done += n;
+	}
+	if (m->offset >= H2_PREFIX_BYTES && m->offset < total) {
+		size_t n = RP_MIN(total - m->offset, size);
+
+		memcpy(buf, m->data + (m->offset - H2_PREFIX_BYTES), n);
+		m->offset += n;
+		*done += n;
+	}
+	return m->offset == total;
+}
+
+ssize_t h2_stream_read(nghttp2_session *session, int32_t id, uint8_t *buf, size_t length,
+	uint32_t *flags, nghttp2_data_source *source, void *user)
+{
+	struct h2_stream *s = source->ptr;
+	struct http_io *io = s->io;
+	size_t n = 0;
+
+	while (n < length && !rp_list_empty(&s->out)) {
+		struct h2_message *m = rp_list_entry(s->out.next, struct h2_message, node);
+
+		if (!stream_read_message(m, buf + n, length - n, &n))
+			break;
+		rp_list_unlink(&m->node);
+		io->messages_out++;
+		if (m->cookie != 0) {
+			s->unwritten++;
+			rp_list_push_back(&io->unmarked, &m->node);
+		} else {
+			h2_message_free(m);
+		}
+	}
+	s->out_bytes -= n;
+	io->out_bytes -= n;
+	if (!rp_list_empty(&s->out))
+		return (ssize_t)n;
+	if (s->out_eof) {
+		*flags |= NGHTTP2_DATA_FLAG_EOF;
+		if (io->ops->trailers && !s->raw) {
+			*flags |= NGHTTP2_DATA_FLAG_NO_END_STREAM;
+			io->ops->trailers(s);
+		}
+		return (ssize_t)n;
+	}
+	if (n > 0)
+		return (ssize_t)n;
+	s->deferred = true;
+	return NGHTTP2_ERR_DEFERRED;
+}
+
+static size_t window_left(int32_t window, size_t queued)
+{
+	return window > 0 && (size_t)window > queued ? (size_t)window - queued : 0;
+}
+
+size_t h2_stream_space(const struct h2_stream *s)
+{
+	const struct http_io *io = s->io;
+	int32_t stream_window, conn_window;
+	size_t space;
+
+	if (io->dead || io->socket.blocked || !io->session || s->out_eof)
+		return 0;
+	stream_window = nghttp2_session_get_stream_remote_window_size(io->session, s->id);
+	conn_window = nghttp2_session_get_remote_window_size(io->session);
+	/* Bytes of other streams that wait for their own window take none of the connection's. */
+	space = RP_MIN(window_left(stream_window, s->out_bytes),
+		window_left(conn_window, io->unflushed_bytes));
+	space = RP_MIN(space, window_left(HTTP_SPACE_BYTES, io->unflushed_bytes));
+	return space > H2_PREFIX_BYTES ? space - H2_PREFIX_BYTES : 0;
+}
+
+bool h2_stream_fits(struct h2_stream *s, size_t length)
+{
+	struct http_io *io = s->io;
+	size_t half = HTTP_SPACE_BYTES, wanted;
+
+	if (io->session && !io->dead) {
+		int32_t now = nghttp2_session_get_remote_window_size(io->session);
+
+		io->peer_window_max = RP_MAX(io->peer_window_max, now);
+		half = RP_MIN(half, nghttp2_session_get_remote_settings(
+					    io->session, NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE));
+		half = RP_MIN(half, (size_t)io->peer_window_max);
+	}
+	half = half / 2 > H2_PREFIX_BYTES ? half / 2 - H2_PREFIX_BYTES : 0;
+	wanted = RP_MAX(RP_MIN(length, half), 1u);
+	if (h2_stream_space(s) >= wanted) {
+		rp_list_unlink(&s->space_node);
+		return true;
+	}
+	s->space_wanted = wanted;
+	if (rp_list_empty(&s->space_node))
+		rp_list_push_back(&io->space_waiters, &s->space_node);
+	return false;
+}
+
+void h2_stream_wait_for_flush(struct h2_stream *s)
+{
+	s->space_wanted = 1;
+	if (rp_list_empty(&s->space_node))
+		rp_list_push_back(&s->io->space_waiters, &s->space_node);
+}
+
+/* Input. */
+
+void h2_stream_postpone(struct h2_stream *s)
+{
+	if (rp_list_empty(&s->postponed_node))
+		rp_list_push_back(&s->io->postponed, &s->postponed_node);
+	http_io_post_work(s->io);
+}
+
+static void stream_reject(struct h2_stream *s, enum h2_input_error why, size_t length)
+{
+	h2_stream_discard_input(s);
+	s->io->ops->bad_input(s, why, length);
+}
+
+static bool stream_admit(struct h2_stream *s, size_t more)
+{
+	return s->io->in_bytes + more <= s->io->in_bytes_max;
+}
+
+static void stream_deliver(struct h2_stream *s, const uint8_t *data, size_t length)
+{
+	s->prefix_have = 0;
+	s->io->messages_in++;
+	s->io->ops->message(s, s->prefix[0] == 1, data, length);
+	http_io_check_time(s->io);
+}
+
+static bool stream_read_prefix(
+	struct h2_stream *s, const uint8_t *data, size_t length, size_t *used)
+{
+	size_t n = RP_MIN(length, H2_PREFIX_BYTES - s->prefix_have);
+
+	memcpy(s->prefix + s->prefix_have, data, n);
+	s->prefix_have += (unsigned)n;
+	*used += n;
+	if (s->prefix_have < H2_PREFIX_BYTES)
+		return false;
+	s->body_length = (size_t)s->prefix[1] << 24 | (size_t)s->prefix[2] << 16 |
+			 (size_t)s->prefix[3] << 8 | s->prefix[4];
+	if (s->prefix[0] > 1)
+		stream_reject(s, H2_INPUT_BAD_FLAG, s->body_length);
+	else if (s->body_length > s->message_bytes_max)
+		stream_reject(s, H2_INPUT_TOO_LARGE, s->body_length);
+	else if (s->body_length == 0)
+		stream_deliver(s, s->prefix, 0);
+	return true;
+}
+
+/* Adds a piece of a message in parts; memory grows with what came, not with what was announced. */
+static void stream_add_body(struct h2_stream *s, const uint8_t *data, size_t length)
+{
+	if (s->body_have + length > s->body_size) {
+		size_t size = RP_MAX(s->body_size * 2, s->body_have + length);
+		uint8_t *body;
+
+		size = RP_MIN(RP_MAX(size, 1024u), s->body_length);
+		body = stream_admit(s, length)
+			       ? http_heap_realloc(&s->io->heap_bytes, s->body, size)
+			       : NULL;
+		if (!body) {
+			stream_reject(s, H2_INPUT_NO_MEMORY, s->body_length);
+			return;
+		}
+		s->body = body;
+		s->body_size = size;
+	}
+	memcpy(s->body + s->body_have, data, length);
+	s->body_have += length;
+	s->io->in_bytes += length;
+	if (s->body_have == s->body_length) {
+		uint8_t *body = s->body;
+		size_t have = s->body_have;
+
+		s->io->in_bytes -= have;
+		s->body = NULL;
+		s->body_have = s->body_size = 0;
+		stream_deliver(s, body, have);
+		http_heap_free(&s->io->heap_bytes, body);
+	}
+}
+
+/*
+ * Delivers the complete messages, and returns the bytes used. Bytes are left over only when the
+ * stream is paused or the connection's turn is over.
+ */
+static size_t stream_deframe(struct h2_stream *s, const uint8_t *data, size_t length)
+{
+	size_t used = 0;
+
+	while (used < length && !s->paused && !s->in_discard) {
+		size_t n;
+
+		if (s->io->out_of_time) {
+			h2_stream_postpone(s);
+			break;
+		}
+		if (s->prefix_have < H2_PREFIX_BYTES) {
+			(void)stream_read_prefix(s, data + used, length - used, &used);
+			continue;
+		}
+		n = RP_MIN(length - used, s->body_length - s->body_have);
+		used += n;
+		if (s->body_have == 0 && n == s->body_length)
+			stream_deliver(s, data + used - n, n);
+		else
+			stream_add_body(s, data + used - n, n);
+	}
+	return s->in_discard ? length : used;
+}
+
+static void stream_buffer(struct h2_stream *s, const uint8_t *data, size_t length)
+{
+	size_t have = s->buffered_tail - s->buffered_head;
+
+	if (have + length > s->buffered_size) {
+		size_t size = RP_MAX(s->buffered_size * 2, have + length);
+		uint8_t *buffered =
+			stream_admit(s, length) ? http_heap_alloc(&s->io->heap_bytes, size) : NULL;
+
+		if (!buffered) {
+			stream_reject(s, H2_INPUT_NO_MEMORY, length);
+			return;
+		}
+		if (have > 0)
+			memcpy(buffered, s->buffered + s->buffered_head, have);
+		http_heap_free(&s->io->heap_bytes, s->buffered);
+		s->buffered = buffered;
+		s->buffered_size = size;
+		s->buffered_head = 0;
+		s->buffered_tail = have;
+	} else if (s->buffered_tail + length > s->buffered_size) {
+		memmove(s->buffered, s->buffered + s->buffered_head, have);
+		s->buffered_head = 0;
+		s->buffered_tail = have;
+	}
+	memcpy(s->buffered + s->buffered_tail, data, length);
+	s->buffered_tail += length;
+	s->io->in_bytes += length;
+}
+
+static void stream_consume(struct h2_stream *s, size_t n)
+{
+	if (n > 0)
+		(void)nghttp2_session_consume_stream(s->io->session, s->id, n);
+}
+
+void h2_stream_input(struct h2_stream *s, const uint8_t *data, size_t length)
+{
+	struct http_io *io = s->io;
+	size_t used = length;
+
+	s->in_total += length;
+	/* Past the connection's window in held bytes, paused streams stop renewing it. */
+	if (s->paused && io->in_bytes > io->in_window_bytes)
+		s->owed += length;
+	else
+		(void)nghttp2_session_consume_connection(io->session, length);
+	if (!s->in_discard && s->raw) {
+		io->ops->body(s, data, length);
+	} else if (!s->in_discard) {
+		if (s->buffered_tail == s->buffered_head)
+			used = stream_deframe(s, data, length);
+		else
+			used = 0;
+		if (used < length)
+			stream_buffer(s, data + used, length - used);
+		if (s->in_discard)
+			used = length;
+	}
+	stream_consume(s, used);
+}
+
+static void stream_finish_input(struct h2_stream *s)
+{
+	if (s->in_done || s->in_discard)
+		return;
+	/* The end of a raw stream starts the work on its request. */
+	if (s->raw && s->io->out_of_time) {
+		h2_stream_postpone(s);
+		return;
+	}
+	s->in_done = true;
+	if (s->prefix_have > 0 && !s->raw)
+		stream_reject(s, H2_INPUT_TRUNCATED, s->body_length);
+	else
+		s->io->ops->half_closed(s);
+	if (s->raw)
+		http_io_check_time(s->io);
+}
+
+void h2_stream_input_end(struct h2_stream *s)
+{
+	s->in_eof = true;
+	if (!s->paused && s->buffered_tail == s->buffered_head)
+		stream_finish_input(s);
+}
+
+void h2_stream_discard_input(struct h2_stream *s)
+{
+	size_t buffered = s->buffered_tail - s->buffered_head;
+
+	s->in_discard = true;
+	if (buffered > 0 && s->io->session)
+		stream_consume(s, buffered);
+	stream_return_window(s);
+	/* Freed by a task: this may be called while the bytes are being read. */
+	rp_loop_task_post(s->io->loop, &s->resume_task);
+}
+
+void h2_stream_pause(struct h2_stream *s)
+{
+	s->paused = true;
+}
+
+void h2_stream_resume(struct h2_stream *s)
+{
+	if (!s->paused)
+		return;
+	s->paused = false;
+	rp_loop_task_post(s->io->loop, &s->resume_task);
+}
+
+static void stream_continue(struct h2_stream *s)
+{
+	struct http_io *io = s->io;
+	size_t have = s->buffered_tail - s->buffered_head, used;
+
+	if (io->dead || s->paused)
+		return;
+	if (s->in_discard) {
+		stream_free_buffered(s);
+		stream_free_body(s);
+		return;
+	}
+	if (have > 0) {
+		used = stream_deframe(s, s->buffered + s->buffered_head, have);
+		/* What was discarded meanwhile has been given back already. */
+		if (!s->in_discard) {
+			s->buffered_head += used;
+			io->in_bytes -= used;
+			stream_consume(s, used);
+		}
+		if (s->buffered_head == s->buffered_tail || s->in_discard)
+			stream_free_buffered(s);
+		stream_return_window(s);
+	}
+	if (s->in_eof && !s->paused && s->buffered_tail == s->buffered_head)
+		stream_finish_input(s);
+	http_io_post_flush(io);
+}
+
+static void stream_resume_task(void *ctx)
+{
+	struct h2_stream *s = ctx;
+	struct http_io *io = s->io;
+
+	http_io_enter(io);
+	stream_continue(s);
+	http_io_leave(io);
+}
