@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Access checks. Each check combines the permissions of the caller's roles (permission.c) with the
+ * prefix policy of the configuration (model/policy.h). auth.h documents the public functions.
+ */
+
 #include <kv/mvcc/lease.h>
 
 #include "auth_priv.h"
@@ -23,6 +29,7 @@ int rp_auth_check_policy(struct rp_auth *auth, enum rp_etcd_access access, struc
 	return RP_GRPC_PERMISSION_DENIED;
 }
 
+/* Looks up the caller's user. Fails if the token is invalid or outdated, or if no user is known. */
 static int caller_user(struct rp_auth *auth, const struct rp_etcd_caller *caller,
 	struct auth_user **user, const char **message)
 {
@@ -51,6 +58,7 @@ bool rp_auth_is_enabled(const struct rp_auth *auth)
 	return auth->enabled;
 }
 
+/* Checks a range against the caller's roles only. Passes while authentication is disabled. */
 static int check_roles(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
 {
@@ -100,6 +108,7 @@ int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call,
 	return code;
 }
 
+/* The arguments and the first failure of a check over all keys of a lease. */
 struct lease_check {
 	struct rp_auth *auth;
 	const struct rp_etcd_caller *caller;
@@ -154,12 +163,19 @@ int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
 				  : rp_auth_check(auth, RP_ETCD_WRITE, key, none, caller, message);
 }
 
-/* The leases whose keys a txn has checked. A lease can have many keys, so it is checked once. */
+/*
+ * The leases that the check of one txn has covered. A lease can have many keys, so each lease is
+ * checked only once.
+ */
 struct checked_leases {
 	struct rp_hmap ids;
 	struct rp_arena arena;
 };
 
+/*
+ * Checks the lease of a put. Attaching a key to a lease requires write access to the keys that the
+ * lease already has.
+ */
 static int check_lease(struct rp_auth *auth, int64_t lease, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message)
 {
@@ -173,6 +189,9 @@ static int check_lease(struct rp_auth *auth, int64_t lease, struct checked_lease
 static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message);
 
+/*
+ * Checks one operation. With prev_kv a write also returns the old value, which needs read access.
+ */
 static int check_op(struct rp_auth *auth, const struct rp_kv_op *op, struct checked_leases *leases,
 	const struct rp_etcd_caller *caller, const char **message)
 {
@@ -211,7 +230,7 @@ static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct che
 {
 	int code = caller->auth_code;
 
-	/* A txn of nothing needs no user, but no wrong one either. */
+	/* An empty txn needs no user, but an invalid token is still refused. */
 	if (code != RP_GRPC_OK)
 		*message = "etcdserver: invalid auth token";
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->compare_count; i++)
@@ -230,7 +249,7 @@ int rp_auth_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
 	struct checked_leases leases = {0};
 	int code = check_txn(auth, t, &leases, caller, message);
 
-	/* The table's nodes are in the arena. */
+	/* The nodes of the table are in the arena, so they need not be removed one by one. */
 	leases.ids.count = 0;
 	rp_hmap_free(&leases.ids);
 	rp_arena_free(&leases.arena);

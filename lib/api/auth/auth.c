@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Life cycle. */
+/* The life cycle of the auth module, and the method table of the etcd Auth service. See auth.h. */
 
 #include <errno.h>
 #include <stdlib.h>
@@ -86,7 +86,9 @@ int rp_auth_enforce(struct rp_auth *auth, const char *root_password)
 {
 	char *hash;
 
-	/* A new salt would log root out although the password is the same. */
+	/*
+	 * Hashing again would choose a new salt, which would invalidate root's tokens without need.
+	 */
 	if (auth->root_hash && auth_hash_matches(root_password, auth->root_hash))
 		return 0;
 	hash = auth_hash_make(root_password,

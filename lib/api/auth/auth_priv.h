@@ -2,19 +2,25 @@
 #pragma once
 
 /*
- * Users, roles and tokens (spec/etcd-semantics.md section 11).
+ * The internal state of the auth module, and the functions that its files share.
  *
- * What lasts is hidden records of the store (kv.h): auth/enabled, auth/revision, auth/user/NAME and
- * auth/role/NAME, the latter two as authpb messages. So they are written by the same propose as
- * keys, replicate like keys, and no client sees them. This is a view of them, kept by a hook.
- * Tokens are of this node alone; a JWT is good at every node that has the key.
+ * The durable state consists of hidden keys in the key-value store: auth/enabled, auth/revision,
+ * auth/user/NAME and auth/role/NAME. The last two hold authpb messages. These keys are written and
+ * replicated like any other key, but clients cannot see them. struct rp_auth is an in-memory copy,
+ * which a commit hook keeps up to date. A simple token is valid only on the node that issued it. A
+ * JWT is valid on every node that has the key.
  *
- *   auth_state.c    the view, and who may do what
- *   auth_token.c    tokens, and who a call is of
- *   auth_service.c  the RPCs
- *   auth_log.c      the log of refusals
- *   jwt.c           sign and verify
- *   hasher.c        bcrypt on a thread of its own
+ *   store.c        the in-memory copy of the users and roles
+ *   permission.c   the key ranges that a user may read and write
+ *   token.c        the token table
+ *   jwt.c          signing and verifying JWTs
+ *   caller.c       identifying the caller of a gRPC call
+ *   access.c       the access checks that the services call
+ *   log.c          the rate-limited log of refusals
+ *   interceptor.c  the checks in front of every method
+ *   service_priv.h describes the files of the etcd Auth service
+ *
+ * All functions run on the control thread.
  */
 
 #include <string.h>
@@ -25,79 +31,117 @@
 typedef struct Authpb__Role Authpb__Role;
 typedef struct Authpb__User Authpb__User;
 
+/** The prefix of the hidden keys. */
 #define AUTH_PREFIX RP_KV_HIDDEN_PREFIX "auth/"
 #define AUTH_PREFIX_BYTES (RP_KV_HIDDEN_PREFIX_BYTES + 5)
+/** The name of the administrative user and of the administrative role. */
 #define AUTH_ROOT "root"
+/** The capacity of the token table. */
 #define AUTH_TOKENS_MAX 65536u
+/** The defaults for `bcrypt_cost` and `token_ttl_ns`, which are etcd's defaults. */
 #define AUTH_BCRYPT_COST 10
 #define AUTH_TOKEN_TTL_NS (300 * RP_NS_PER_S)
 
+/** Error texts of etcd. Clients compare the texts, so the texts must not change. */
 #define AUTH_TEXT_USER_EMPTY "etcdserver: user name is empty"
 #define AUTH_TEXT_DENIED "etcdserver: permission denied"
 #define AUTH_TEXT_BAD_TOKEN "etcdserver: invalid auth token"
 #define AUTH_TEXT_OLD_REVISION "etcdserver: revision of auth store is old"
 
-/** Keys of one kind of access, sorted, not touching. `end` empty: to the end of all keys. */
+/** The keys from `start` up to but excluding `end`. An empty `end` means no upper bound. */
 struct auth_interval {
 	struct rp_span start, end;
 };
 
+/**
+ * A growing array of intervals. After merging, the intervals are sorted and neither overlap nor
+ * touch.
+ */
 struct auth_intervals {
 	struct auth_interval *at;
 	uint32_t count, size;
 };
 
+/** A user, with a cache of the keys that the user's roles permit. */
 struct auth_user {
-	Authpb__User *m;      /**< take */
-	uint64_t password_id; /**< changes with the password: tokens from before are void */
-	uint64_t built;	      /**< state.changes when the intervals were made; 0 = never */
+	Authpb__User *m; /**< The stored record; owned. */
+	/**
+	 * A hash of the password hash. Simple tokens and streams record this value, so that a new
+	 * password invalidates them.
+	 */
+	uint64_t password_id;
+	/**
+	 * The value of rp_auth.changes when the cache was built; 0 if the cache was never built.
+	 */
+	uint64_t built;
+	/** Cached: the user has the role root. */
 	bool root;
-	struct auth_intervals intervals[2]; /**< by enum rp_etcd_access */
-	struct rp_arena arena;		    /**< of the intervals' keys */
+	/** Cached: the permitted keys, indexed by enum rp_etcd_access. */
+	struct auth_intervals intervals[2];
+	struct rp_arena arena; /**< Holds the keys that the intervals point to. */
 };
 
+/** A role, which is a named set of permissions. */
 struct auth_role {
-	Authpb__Role *m; /**< take */
+	Authpb__Role *m; /**< The stored record; owned. */
 };
 
+/** A simple token that this node issued, or a JWT whose signature this node has verified. */
 struct auth_token {
-	struct rp_hmap_node node; /**< by hash */
-	struct rp_list link;	  /**< on tokens, by last use */
+	struct rp_hmap_node node; /**< In rp_auth.tokens; the key is a hash of `text`. */
+	struct rp_list link;	  /**< In rp_auth.by_use. */
+	/**
+	 * The monotonic expiry time, the user's password id at login (simple tokens only), and the
+	 * auth revision for which the token is valid.
+	 */
 	uint64_t expiry_ns, password_id, revision;
-	bool jwt; /**< does not live longer by being used */
+	bool jwt; /**< A JWT has a fixed expiry; each use extends a simple token. */
+	/** The length of `text` in bytes. */
 	uint32_t length;
-	char *user; /**< span_skip the text */
+	char *user; /**< The user name, stored after `text` in the same allocation. */
 	char text[];
 };
 
 struct auth_jwt;
 struct auth_hasher;
 
+/** The state of the auth module. */
 struct rp_auth {
 	struct rp_rpc *rpc;
-	const struct rp_policy *policy; /**< NULL: all is allowed */
+	const struct rp_policy *policy; /**< The prefix policy; NULL allows everything. */
+	/** Asks the services to check their open streams again. */
 	void (*recheck)(void *ctx);
 	void *recheck_ctx;
+	/** Called when authentication is turned off. */
 	void (*on_disabled)(struct rp_auth *auth);
+	/** Receives every commit of the store. */
 	struct rp_kv_hook hook;
 	bool enabled;
-	char *root_hash;     /**< set by rp_etcd_auth_require(); NULL if auth can be turned off */
-	bool recheck_due;    /**< the state has changed since the open streams were checked */
-	uint64_t log_second; /**< the second of the monotonic clock that log_count is about */
-	uint32_t log_count;  /**< refusals that were logged in that second */
-	uint64_t log_suppressed; /**< refusals that were not logged and not reported yet */
+	/** The bcrypt hash from rp_auth_enforce(). NULL if clients may turn authentication off. */
+	char *root_hash;
+	bool recheck_due;    /**< The state has changed since the open streams were checked. */
+	uint64_t log_second; /**< The second of the monotonic clock that `log_count` covers. */
+	uint32_t log_count;  /**< The number of refusals logged in that second. */
+	/** The number of suppressed refusals that have not been reported yet. */
+	uint64_t log_suppressed;
+	/** etcd's auth revision. A JWT from an older revision is refused. */
 	uint64_t revision;
-	uint64_t changes; /**< of users and roles */
+	/** Counts changes to users and roles, to invalidate the users' caches. */
+	uint64_t changes;
+	/** Both arrays are sorted by name. `*_size` is the capacity. */
 	struct auth_user **users;
 	struct auth_role **roles;
 	uint32_t user_count, user_size, role_count, role_size;
+	/** The known tokens (struct auth_token), by hash and from least to most recently used. */
 	struct rp_hmap tokens;
 	struct rp_list by_use;
+	/** Counts the simple tokens issued, for the numeric suffix of a token. */
 	uint64_t token_last;
-	struct auth_jwt *jwt; /**< NULL: simple tokens */
+	struct auth_jwt *jwt; /**< The JWT keys; NULL if the node issues simple tokens. */
 	struct auth_hasher *hasher;
 };
 
+/** Compares two byte strings in key order. Returns a negative number, 0 or a positive number. */
 static inline int span_compare(struct rp_span a, struct rp_span b)
 {
 	size_t n = RP_MIN(a.length, b.length);
@@ -106,6 +150,7 @@ static inline int span_compare(struct rp_span a, struct rp_span b)
 	return c != 0 ? c : (a.length > b.length) - (a.length < b.length);
 }
 
+/** Returns true if `s` begins with the string `with`. */
 static inline bool span_starts_with(struct rp_span s, const char *with)
 {
 	size_t n = strlen(with);
@@ -113,43 +158,123 @@ static inline bool span_starts_with(struct rp_span s, const char *with)
 	return s.length >= n && memcmp(s.data, with, n) == 0;
 }
 
-/* store.c */
+/** Frees the cached intervals of a user. */
 void auth_user_clear_intervals(struct auth_user *u);
+
+/** Returns the named user, or NULL. The pointer is valid until the next commit to the store. */
 struct auth_user *auth_user_find(const struct rp_auth *auth, const char *name);
+
+/** Returns the named role, or NULL. The pointer is valid until the next commit to the store. */
 struct auth_role *auth_role_find(const struct rp_auth *auth, const char *name);
+
+/** Returns true if the user has been granted the role, even if no such role exists. */
 bool auth_user_has_role(const struct auth_user *u, const char *role);
-/** May the user do that to the whole range? */
+
+/**
+ * Checks whether the user's roles permit access to an entire range. Rebuilds the user's cache if
+ * necessary.
+ *
+ * @param key,end A range in etcd's notation; an empty `end` means the single key.
+ * @return true if access is permitted.
+ */
 bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_access access,
 	struct rp_span key, struct rp_span end);
-/** Turns auth on for good, with this bcrypt hash as root's password. Copies `hash`. */
+
+/**
+ * Enables authentication permanently, and makes root's password independent of the store.
+ *
+ * @param hash The bcrypt hash of root's password, which is copied.
+ */
 void auth_store_enforce(struct rp_auth *auth, const char *hash);
+
+/**
+ * Loads the users and roles from the store, and installs the commit hook.
+ *
+ * @param on_disabled Called from the hook whenever authentication is turned off.
+ */
 void auth_store_init(struct rp_auth *auth, void (*on_disabled)(struct rp_auth *));
+
+/** Removes the commit hook and frees the users and roles. */
 void auth_store_free(struct rp_auth *auth);
 
-/* auth_token.c */
-/** A new token of the user, malloc'd; NULL when it could not be made. */
+/**
+ * Issues a token for a user whose password has been verified.
+ *
+ * @return A string that the caller frees, or NULL if the node has no signing key or no random
+ *   bytes.
+ */
 char *auth_token_new(struct rp_auth *auth, const struct auth_user *u);
+
+/** Drops every token from the token table. */
 void auth_tokens_clear(struct rp_auth *auth);
+
+/** Drops expired tokens, to free memory. auth_token_check() does not rely on this cleanup. */
 void auth_tokens_expire(struct rp_auth *auth);
+
+/**
+ * Validates a token that a client has sent, and marks the token as recently used.
+ *
+ * @param text,length The token, without the prefix "Bearer ".
+ * @return The table entry, or NULL if the token is invalid. A later token function may free the
+ *   entry.
+ */
 struct auth_token *auth_token_check(struct rp_auth *auth, const char *text, size_t length);
 
-/* caller.c */
+/**
+ * Finds the user of a call from the token or, without a token, from the client certificate. On
+ * success the connection is charged to that user from now on. Does nothing while authentication is
+ * disabled.
+ *
+ * @param caller Receives `user` and `auth_revision`, or `auth_code` if the token is invalid.
+ */
 void auth_identify_user(
 	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_etcd_caller *caller);
 
-/* auth_log.c */
-/** Describes the caller for the log, as 'user "alice" at 10.0.0.1:4711'. The text is in `arena`. */
+/**
+ * Describes a caller for the log, for example 'user "alice" at 10.0.0.1:4711'.
+ *
+ * @param user The user name, or NULL for an anonymous caller.
+ * @return A string in `arena`.
+ */
 const char *auth_log_actor(struct rp_arena *arena, struct rp_grpc_call *call, const char *user);
-/** Logs a refusal, unless too many were logged in this second. */
+
+/**
+ * Logs the warning "auth: WHAT for ACTOR: WHY", unless the rate limit for this second is reached.
+ */
 void auth_log_refusal(struct rp_auth *auth, const char *what, const char *actor, const char *why);
-/** Reports refusals that were not logged. Returns true while such a report is pending. */
+
+/**
+ * Logs the number of suppressed refusals once the current second has ended.
+ *
+ * @return true if a count is still waiting to be logged.
+ */
 bool auth_log_run(struct rp_auth *auth);
 
-/* jwt.c */
+/**
+ * Loads the JWT keys that the configuration names.
+ *
+ * @return The keys, or NULL if a key is unreadable or unsafe. The reason is logged.
+ */
 struct auth_jwt *auth_jwt_new(const struct rp_etcd_config *config);
+
+/** Frees the keys and erases the shared secret. `j` may be NULL. */
 void auth_jwt_free(struct auth_jwt *j);
-/** malloc'd, NULL when the key cannot sign. */
+
+/**
+ * Creates a signed JWT (RFC 7519).
+ *
+ * @param revision The current auth revision.
+ * @param expiry_s The expiry time in seconds since the Unix epoch.
+ * @return A string that the caller frees, or NULL if the node has no private key or signing fails.
+ */
 char *auth_jwt_sign(struct auth_jwt *j, const char *user, uint64_t revision, uint64_t expiry_s);
-/** `user` is malloc'd. False: not ours, or its time is over at wall time `now_s`. */
+
+/**
+ * Verifies the signature, the algorithm and the expiry time of a JWT.
+ *
+ * @param now_s The wall-clock time in seconds since the Unix epoch.
+ * @param user,revision,expiry_s Receive the claims. On success the caller frees `*user`.
+ * @return true if the token is valid.
+ */
 bool auth_jwt_verify(struct auth_jwt *j, const char *token, size_t length, uint64_t now_s,
 	char **user, uint64_t *revision, uint64_t *expiry_s);

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Identifies the caller. */
+/*
+ * Identifies the caller of a gRPC call: a user with a token or a client certificate, a peer node,
+ * or an anonymous client. This file only establishes identity; access.c decides what the caller may
+ * do.
+ */
 
 #include <stdio.h>
 #include <string.h>
@@ -54,13 +58,16 @@ struct rp_etcd_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call
 	struct rp_rpc_peer_conn *peer = rp_http_conn_user(conn);
 	struct rp_etcd_caller caller = {.loopback = rp_http_conn_is_local(conn)};
 
-	/* The mark alone means nothing: a client can send it too. */
+	/*
+	 * Any client can send x-peer, so the header counts only on a connection that has passed
+	 * Prove.
+	 */
 	if (rp_grpc_call_metadata(call, "x-peer", NULL)) {
 		caller.peer = peer && peer->proved;
 		if (!caller.peer)
 			auth->rpc->stats.peer_unproved++;
 	}
-	/* A peer's connection is never a user, whatever name its certificate has. */
+	/* A peer is never treated as a user, even if the peer's certificate names one. */
 	if (!peer || !peer->proved)
 		auth_identify_user(auth, call, &caller);
 	return caller;
@@ -93,7 +100,10 @@ struct rp_etcd_caller rp_auth_login_caller(
 	struct rp_etcd_caller caller = {.loopback = rp_http_conn_is_local(rp_grpc_call_conn(call))};
 	const struct auth_user *u;
 
-	/* A stream from before auth was turned on may still have a client certificate. */
+	/*
+	 * A stream that began before authentication was enabled has no recorded user, but may still
+	 * have a client certificate.
+	 */
 	if (!auth->enabled || login->user[0] == '\0')
 		return rp_auth_identify(auth, call);
 	u = auth_user_find(auth, login->user);

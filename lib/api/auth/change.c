@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Changes of users, roles and of whether auth is on. One is decided on the state of this moment and
- * proposed at once, so nothing comes in between.
+ * The common path of the Auth handlers: creating the pending call, and turning a change into writes
+ * of hidden keys.
+ *
+ * A handler validates a change against the current state and proposes the change in the same loop
+ * iteration, so no other change on this node can come in between.
  */
 #include <inttypes.h>
 #include <stdarg.h>
@@ -16,7 +19,10 @@
 
 #define CHANGE_TEXT_BYTES 640
 
-/* All answers of changes are a header and nothing else: one descriptor stands for all. */
+/*
+ * Completes the call of a change. Every such response consists of only a header, so one message
+ * type serves for all methods.
+ */
 static void change_done(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
@@ -54,6 +60,7 @@ struct rp_kv_system_op *auth_change_add(
 	return op;
 }
 
+/* Turns `op` into a put whose value is the encoded message. */
 static void change_value(
 	struct auth_change *d, struct rp_kv_system_op *op, const ProtobufCMessage *m)
 {
@@ -126,6 +133,7 @@ void auth_refuse(struct auth_call *c, const char *text)
 		&c->base, argument ? RP_GRPC_INVALID_ARGUMENT : RP_GRPC_FAILED_PRECONDITION, text);
 }
 
+/* Drops the queued password of a cancelled call, which saves the bcrypt work. */
 static bool call_withdraw(struct rp_call *base)
 {
 	return auth_hasher_cancel(
@@ -148,7 +156,7 @@ struct auth_call *auth_call_new(struct rp_auth *auth, struct rp_grpc_call *call,
 	if (!c)
 		return NULL;
 	c->auth = auth;
-	/* The client may be gone by the time that the change is made. */
+	/* Describe the caller now, because the client may have gone when the change is logged. */
 	if (write)
 		c->actor = auth_log_actor(&c->base.arena, call, rp_auth_identify(auth, call).user);
 	return c;

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * One bcrypt of cost 10 takes some 50 ms: on the control thread it would stall every client, so a
- * thread of its own does one after the other. It is started with the first job. Nothing but its two
- * lists is shared, under one mutex.
+ * The bcrypt thread; see hasher_priv.h. The thread shares only the two task lists and the fields
+ * marked below with the control thread, under one mutex.
  *
- * The queue is fair. Callers take turns, and so do the connections of one caller. When the queue is
- * full, the connection with the most jobs of the caller with the most jobs loses its newest job.
+ * Unauthenticated clients can fill the queue with login attempts, so the queue is fair. Callers are
+ * served round-robin, and so are the connections of one caller. When the queue is full, the newest
+ * task of the busiest connection of the busiest caller is dropped.
  */
 #include <crypt.h>
 #include <pthread.h>
@@ -19,19 +19,23 @@
 
 #define SALT_BYTES 16
 
-/* The place of a job among the queued jobs of its caller, or of its connection. */
+/* The position of a task among the queued tasks of one owner, which is a caller or a connection. */
 struct hasher_share {
-	const void *owner; /* only compared */
-	uint64_t served;   /* the hasher's clock when the owner last had a turn or began to wait */
-	uint32_t ahead;	   /* the owner's jobs that were queued when this job was added */
+	const void *owner; /* Identifies the owner; never dereferenced. */
+	/* The value of the hasher's clock when the owner was last served or began to wait. */
+	uint64_t served;
+	/* The number of the owner's tasks that were queued when this task was added. */
+	uint32_t ahead;
 };
 
+/* One password to hash or to check. */
 struct hash_task {
 	struct rp_list link;
 	struct hasher_share caller, conn;
+	/* The pending call; the bcrypt thread never dereferences this pointer. */
 	struct rp_call *call;
 	auth_hashed_fn done;
-	uint32_t cost; /* 0 = check */
+	uint32_t cost; /* The bcrypt cost, or 0 to check the password against `hash`. */
 	bool matches;
 	char hash[CRYPT_OUTPUT_SIZE];
 	char password[];
@@ -40,14 +44,15 @@ struct hash_task {
 struct auth_hasher {
 	pthread_t thread;
 	bool started;
-	uint32_t count; /* control thread only: jobs that are out */
+	uint32_t count; /* The tasks that are queued, running or finished. Control thread only. */
 	pthread_mutex_t mutex;
 	pthread_cond_t wake;
-	struct rp_list todo, done; /* under the mutex */
-	uint64_t clock;		   /* under the mutex */
-	bool stopping;		   /* under the mutex */
+	struct rp_list todo, done; /* Protected by the mutex. */
+	uint64_t clock;		   /* A logical clock for fairness. Protected by the mutex. */
+	bool stopping;		   /* Protected by the mutex. */
 };
 
+/* Runs bcrypt for one task, and stores the result in `hash` or `matches`. */
 static void task_hash(struct hash_task *j)
 {
 	struct crypt_data *data = calloc(1, sizeof(*data));
@@ -64,7 +69,10 @@ static void task_hash(struct hash_task *j)
 			crypt_gensalt_rn(
 				"$2b$", j->cost, salt, sizeof(salt), setting, sizeof(setting)))
 			out = crypt_rn(j->password, setting, data, sizeof(*data));
-		/* Go's bcrypt writes 2a; for what crypt(3) makes the two are the same. */
+		/*
+		 * etcd's Go library writes the prefix $2a$, which means the same as the $2b$ of
+		 * crypt(3).
+		 */
 		if (out) {
 			memcpy(j->hash, out, strlen(out) + 1);
 			j->hash[2] = 'a';
@@ -79,7 +87,10 @@ static struct hash_task *task_of(struct rp_list *n)
 	return rp_list_entry(n, struct hash_task, link);
 }
 
-/* Removes and returns the job whose turn it is. The mutex is held, and the queue is not empty. */
+/*
+ * Removes and returns the task of the owner that has waited longest. The mutex must be held, and
+ * the queue must not be empty.
+ */
 static struct hash_task *queue_pop(struct auth_hasher *h)
 {
 	struct hash_task *next = task_of(h->todo.next);
@@ -104,6 +115,7 @@ static struct hash_task *queue_pop(struct auth_hasher *h)
 	return next;
 }
 
+/* Places a new task behind an earlier task, if both tasks have the same owner. */
 static void share_follow(struct hasher_share *share, const struct hasher_share *earlier)
 {
 	if (share->owner != earlier->owner)
@@ -112,7 +124,7 @@ static void share_follow(struct hasher_share *share, const struct hasher_share *
 	share->ahead++;
 }
 
-/* Appends a job to the queue. The mutex is held. */
+/* Appends a task to the queue. The mutex must be held. */
 static void queue_add(struct auth_hasher *h, struct hash_task *j)
 {
 	struct rp_list *n;
@@ -125,7 +137,7 @@ static void queue_add(struct auth_hasher *h, struct hash_task *j)
 	rp_list_push_back(&h->todo, &j->link);
 }
 
-/* Removes and returns the job that a full queue loses. The mutex is held. */
+/* Removes and returns the task that a full queue drops. The mutex must be held. */
 static struct hash_task *queue_drop(struct auth_hasher *h)
 {
 	struct hash_task *worst = task_of(h->todo.next);
@@ -142,6 +154,7 @@ static struct hash_task *queue_drop(struct auth_hasher *h)
 	return worst;
 }
 
+/* The main function of the bcrypt thread. */
 static void *hasher_main(void *arg)
 {
 	struct auth_hasher *h = arg;
@@ -177,6 +190,7 @@ struct auth_hasher *auth_hasher_new(void)
 	return h;
 }
 
+/* Erases the password and frees the task. */
 static void task_free(struct hash_task *j)
 {
 	explicit_bzero(j->password, strlen(j->password));
@@ -203,7 +217,7 @@ void auth_hasher_free(struct auth_hasher *h)
 	free(h);
 }
 
-/* Queues the job of a call. Returns false if the job was dropped, and the call must be refused. */
+/* Queues a task, and takes ownership of the task. Returns false if the task was dropped. */
 static bool hasher_add(struct auth_hasher *h, struct hash_task *j)
 {
 	struct rp_call *c = j->call;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Interceptor. */
+/* The interceptor in front of every etcd, job and peer method. interceptor.h lists its steps. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -19,21 +19,25 @@
 /* The largest request that the node decodes for a caller who has not logged in. */
 #define ANONYMOUS_REQUEST_BYTES 8192
 
-/** Small requests, of Cluster and Maintenance. */
+/** The size limit for the requests of a method that is marked `small`. */
 #define SMALL_MESSAGE_BYTES 65536u
+/* Bounds on the client versions that are counted. A client chooses its version string freely. */
 #define CLIENT_VERSIONS_MAX 16
 #define CLIENT_VERSION_BYTES 24
 
+/* The protobuf field number of AlarmRequest.action. */
 #define ALARM_ACTION 1
 
-/** Calls of clients of one version. */
+/** The number of calls from clients of one API version. */
 struct client_version {
 	char version[CLIENT_VERSION_BYTES];
 	uint64_t unary, streams;
 };
 
+/* One registered method. The gRPC server passes this struct to the interceptor's callbacks. */
 struct method {
 	struct rp_interceptor *ic;
+	/* The real handler and its context. */
 	const struct rp_grpc_call_ops *ops;
 	void *ctx;
 	enum rp_grpc_kind kind;
@@ -44,13 +48,19 @@ struct method {
 
 struct rp_interceptor {
 	struct rp_auth *auth;
+	/* Two parallel arrays of `method_count` entries. The server borrows `registered`. */
 	struct rp_grpc_method *registered;
 	struct method *methods;
 	uint32_t method_count;
 	uint32_t client_count;
+	/* The last entry collects all further versions as "other". */
 	struct client_version clients[CLIENT_VERSIONS_MAX];
 };
 
+/*
+ * Charges the connection of a new call to its caller. A caller who has not logged in may send only
+ * small requests, which bounds the memory that a stranger can occupy (docs/reference/limits.md).
+ */
 static void admit(const struct method *m, struct rp_grpc_call *call)
 {
 	struct rp_http_conn *conn = rp_grpc_call_conn(call);
@@ -79,6 +89,7 @@ static void admit(const struct method *m, struct rp_grpc_call *call)
 	}
 }
 
+/* Returns true if an encoded AlarmRequest is well-formed and only lists the alarms. */
 static bool alarm_is_get(const uint8_t *data, size_t length)
 {
 	struct rp_reader w = rp_pb_reader((struct rp_span){.data = data, .length = length});
@@ -117,6 +128,10 @@ static bool refused_before_sync(const struct method *m, struct rp_grpc_call *cal
 	return true;
 }
 
+/*
+ * Applies the access class of a method to one request. Returns true if the call has been finished,
+ * and the handler must not run.
+ */
 static bool access_refused(struct rp_auth *auth, struct rp_grpc_call *call,
 	enum rp_rpc_access class, const uint8_t *data, size_t length)
 {
@@ -127,7 +142,10 @@ static bool access_refused(struct rp_auth *auth, struct rp_grpc_call *call,
 
 	if (!auth->enabled || class == RP_RPC_ACCESS_ANYONE || class == RP_RPC_ACCESS_HANDLER)
 		return false;
-	/* A node that dials asks for our ids before it can prove that it is a peer. */
+	/*
+	 * A dialling node needs the ids of this node before the dialling node can prove that it is
+	 * a peer.
+	 */
 	if (class == RP_RPC_ACCESS_STATUS && rp_grpc_call_metadata(call, "x-peer", NULL)) {
 		reply_with_ids(auth, call);
 		return true;
@@ -143,7 +161,7 @@ static bool access_refused(struct rp_auth *auth, struct rp_grpc_call *call,
 	return code != RP_GRPC_OK;
 }
 
-/* Clients tell their version; one that is no text is refused, as etcd does since 3.5. */
+/* Refuses a call whose client-api-version is not valid UTF-8, as etcd does since 3.5. */
 static bool version_refused(struct rp_grpc_call *call)
 {
 	size_t length = 0;
@@ -152,7 +170,7 @@ static bool version_refused(struct rp_grpc_call *call)
 
 	if (!version)
 		return false;
-	text = json_stringn(version, length); /* NULL for what is no UTF-8 */
+	text = json_stringn(version, length); /* Returns NULL for invalid UTF-8. */
 	json_decref(text);
 	if (text)
 		return false;
@@ -160,7 +178,7 @@ static bool version_refused(struct rp_grpc_call *call)
 	return true;
 }
 
-/* The version a client says, as the label of a metric: what is not a version's is left out. */
+/* Reduces a client's version string to characters that are safe in a metric label. */
 static void version_label(const char *text, size_t length, char out[CLIENT_VERSION_BYTES])
 {
 	static const char good[] = "0123456789abcdefghijklmnopqrstuvwxyz"
@@ -175,6 +193,7 @@ static void version_label(const char *text, size_t length, char out[CLIENT_VERSI
 		snprintf(out, CLIENT_VERSION_BYTES, "unknown");
 }
 
+/* Counts a client's call under the client's API version. */
 static void client_count(const struct method *m, struct rp_grpc_call *call)
 {
 	struct rp_interceptor *ic = m->ic;
@@ -189,7 +208,7 @@ static void client_count(const struct method *m, struct rp_grpc_call *call)
 	version_label(text, text ? length : 0, version);
 	while (i < ic->client_count && strcmp(ic->clients[i].version, version) != 0)
 		i++;
-	/* Clients could say anything: what comes last is one for all. */
+	/* Once the table is full, all further versions share the last entry. */
 	i = RP_MIN(i, (uint32_t)CLIENT_VERSIONS_MAX - 1);
 	c = &ic->clients[i];
 	if (i == ic->client_count) {
@@ -279,6 +298,7 @@ void rp_interceptor_update_limits(struct rp_interceptor *ic)
 			ic->methods[i].small ? SMALL_MESSAGE_BYTES : large;
 }
 
+/* Appends the methods of one service to both arrays of the interceptor. */
 static void service_add(struct rp_interceptor *ic, const struct rp_rpc_service *service)
 {
 	for (uint32_t i = 0; i < service->count; i++) {

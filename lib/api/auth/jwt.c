@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* JSON Web Tokens (RFC 7519) with HS256 or RS256 (RFC 7518), as etcd's token provider makes them:
- * claims username, revision, exp. */
+/*
+ * JSON Web Tokens (RFC 7519) signed with HS256 or RS256 (RFC 7518). The tokens have the same claims
+ * as etcd's: `username`, `revision` and `exp`.
+ */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,11 +27,14 @@
 #define SHARED_KEY_BYTES_MIN 32 /* RFC 7518, section 3.2 */
 #define TOKEN_BYTES_MAX 16384
 
+/* The keys for signing and verifying. */
 struct auth_jwt {
+	/* "HS256" or "RS256". A token with another algorithm is refused. */
 	const char *alg;
 	bool rsa, can_sign;
-	uint8_t *secret; /* HS256 */
+	uint8_t *secret; /* The shared key, for HS256. */
 	size_t secret_length;
+	/* The private and the public key, for RS256. */
 	mbedtls_pk_context sign_key, verify_key;
 };
 
@@ -40,6 +45,10 @@ static int random_bytes(void *ctx, unsigned char *out, size_t length)
 
 /* ---- keys ---- */
 
+/*
+ * Reads a key file into a terminated buffer that the caller frees. Logs and returns NULL on
+ * failure.
+ */
 static uint8_t *file_read(const char *path, size_t *length)
 {
 	FILE *f = fopen(path, "rb");
@@ -59,7 +68,10 @@ static uint8_t *file_read(const char *path, size_t *length)
 	return NULL;
 }
 
-/* The public key of a certificate, which etcd takes as well. */
+/*
+ * Extracts the public key from an X.509 certificate, because etcd accepts a certificate as the key
+ * file.
+ */
 static int certificate_key(mbedtls_pk_context *key, const uint8_t *pem, size_t length)
 {
 	unsigned char text[4096];
@@ -76,6 +88,7 @@ static int certificate_key(mbedtls_pk_context *key, const uint8_t *pem, size_t l
 	return rc;
 }
 
+/* Loads an RSA key from a PEM file. Logs and returns false on failure. */
 static bool key_load(mbedtls_pk_context *key, const char *path, bool private)
 {
 	size_t length;
@@ -84,7 +97,7 @@ static bool key_load(mbedtls_pk_context *key, const char *path, bool private)
 
 	if (!pem)
 		return false;
-	/* With the terminating zero, which PEM wants. */
+	/* mbedtls requires the length of PEM data to include the terminating zero. */
 	rc = private ? rp_mbedtls_parse_key(key, pem, length + 1, random_bytes, NULL)
 		     : mbedtls_pk_parse_public_key(key, pem, length + 1);
 	if (rc != 0 && !private)
@@ -98,7 +111,10 @@ static bool key_load(mbedtls_pk_context *key, const char *path, bool private)
 	return false;
 }
 
-/* Whoever can read or guess an HS256 key can sign a token for root. */
+/*
+ * Checks the length and the file mode of an HS256 key. Anyone who can read or guess the key can
+ * sign a token for root.
+ */
 static bool shared_key_is_safe(const char *path, size_t length)
 {
 	struct stat st;
@@ -131,7 +147,7 @@ struct auth_jwt *auth_jwt_new(const struct rp_etcd_config *config)
 	j->can_sign = private[0] != '\0';
 	if (j->rsa) {
 		good = !j->can_sign || key_load(&j->sign_key, private, true);
-		/* The private key has the public one in it. */
+		/* Without a public key file, the public key is taken from the private key. */
 		good = good && (public[0] != '\0' ? key_load(&j->verify_key, public, false)
 						  : key_load(&j->verify_key, private, true));
 	} else {
@@ -158,6 +174,7 @@ void auth_jwt_free(struct auth_jwt *j)
 
 /* ---- base64url ---- */
 
+/* Writes unpadded base64url (RFC 4648, section 5) as a terminated string. */
 static void url_encode(char *to, size_t size, const uint8_t *from, size_t length)
 {
 	size_t n = 0;
@@ -171,7 +188,7 @@ static void url_encode(char *to, size_t size, const uint8_t *from, size_t length
 		to[i] = to[i] == '+' ? '-' : to[i] == '/' ? '_' : to[i];
 }
 
-/* Bytes written, or 0. */
+/* Decodes unpadded base64url. Returns the number of bytes written, or 0 on failure. */
 static size_t url_decode(uint8_t *to, size_t size, const char *from, size_t length)
 {
 	char *text = calloc(1, length + 4);
@@ -195,6 +212,7 @@ static const mbedtls_md_info_t *sha256(void)
 	return mbedtls_md_info_from_type(MBEDTLS_MD_SHA256);
 }
 
+/* Signs `text` into `out`. Returns the length of the signature, or 0 on failure. */
 static size_t signature_make(struct auth_jwt *j, const char *text, size_t length, uint8_t *out)
 {
 	uint8_t hash[32];
@@ -212,6 +230,7 @@ static size_t signature_make(struct auth_jwt *j, const char *text, size_t length
 	return n;
 }
 
+/* Verifies a signature. The HMAC comparison takes constant time. */
 static bool signature_is_valid(struct auth_jwt *j, const char *text, size_t length,
 	const uint8_t *signature, size_t signature_length)
 {
@@ -270,6 +289,7 @@ char *auth_jwt_sign(struct auth_jwt *j, const char *user, uint64_t revision, uin
 	return token;
 }
 
+/* Extracts the claims. Returns false if a claim is missing or the token has expired. */
 static bool claims_parse(
 	json_t *o, uint64_t now_s, char **user, uint64_t *revision, uint64_t *expiry_s)
 {
@@ -305,7 +325,10 @@ bool auth_jwt_verify(struct auth_jwt *j, const char *token, size_t length, uint6
 		signature, sizeof(signature), second + 1, length - (size_t)(second + 1 - token));
 	if (n == 0 || !signature_is_valid(j, token, (size_t)(second - token), signature, n))
 		return false;
-	/* What is signed is ours; yet another algorithm than the one meant is refused. */
+	/*
+	 * The JSON is parsed only after the signature has been verified. The header must still name
+	 * the configured algorithm.
+	 */
 	text = calloc(1, length + 1);
 	RP_ASSERT(text != NULL);
 	n = url_decode(text, length, token, (size_t)(dot - token));

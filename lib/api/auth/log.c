@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Logs failed logins and refused Admin calls. Strangers can cause both, so the rate is limited. */
+/*
+ * Logs failed logins and refused Admin calls. Unauthenticated clients can cause both, so the log
+ * rate is limited, and the suppressed lines are reported as a count.
+ */
 #include <inttypes.h>
 #include <stdio.h>
 

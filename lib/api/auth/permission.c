@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Permissions. */
+/*
+ * Decides whether the roles of a user permit access to a range of keys.
+ *
+ * The permissions of all of a user's roles are merged into two sorted lists of intervals, one for
+ * reading and one for writing. A range is permitted if a single interval contains the whole range.
+ * The lists are rebuilt on first use after any change to a user or a role.
+ *
+ * One queue key has several spellings (docs/reference/keys.md). Both the permissions and the
+ * requested keys are converted to the canonical spelling, so that another spelling cannot bypass a
+ * permission.
+ */
 
 #include <stdlib.h>
 #include <string.h>
@@ -10,7 +20,7 @@
 
 #include "auth_priv.h"
 
-/* The range as an interval. A single key ends span_skip itself. */
+/* Converts a range in etcd's notation to an interval. A single key K becomes [K, K + "\0"). */
 static struct auth_interval interval_of(struct rp_arena *a, struct rp_span key, struct rp_span end)
 {
 	struct auth_interval v;
@@ -37,6 +47,7 @@ static int interval_order(const void *x, const void *y)
 		((const struct auth_interval *)x)->start, ((const struct auth_interval *)y)->start);
 }
 
+/* Returns true if interval `a` ends before `end`. An empty end means no upper bound. */
 static bool ends_before(const struct auth_interval *a, struct rp_span end)
 {
 	if (a->end.length == 0)
@@ -44,6 +55,7 @@ static bool ends_before(const struct auth_interval *a, struct rp_span end)
 	return end.length == 0 || span_compare(a->end, end) < 0;
 }
 
+/* Sorts the intervals, and joins the intervals that overlap or touch. */
 static void intervals_merge(struct auth_intervals *s)
 {
 	uint32_t kept = 0;
@@ -76,7 +88,7 @@ static struct rp_span prefix_end(struct rp_arena *a, struct rp_span prefix)
 	uint8_t *end = rp_arena_alloc(a, prefix.length);
 	size_t length = prefix.length;
 
-	/* The prefix of a queue key span_starts_with with '/', so the loop ends. */
+	/* The prefix of a queue key begins with '/', so the loop terminates. */
 	memcpy(end, prefix.data, length);
 	while (end[length - 1] == 0xff)
 		length--;
@@ -84,7 +96,10 @@ static struct rp_span prefix_end(struct rp_arena *a, struct rp_span prefix)
 	return (struct rp_span){.data = end, .length = length};
 }
 
-/* Adds a permission. One for a queue key or a prefix of queue keys covers its canonical form. */
+/*
+ * Adds the intervals of one permission. A permission for a queue key, or for a prefix of queue
+ * keys, also covers the canonical spelling.
+ */
 static void intervals_add(
 	struct auth_user *u, enum rp_etcd_access access, const Authpb__Permission *p)
 {
@@ -104,6 +119,7 @@ static void intervals_add(
 		interval_add(u, access, record, none);
 }
 
+/* Rebuilds the cached intervals of a user if a user or a role has changed since the last build. */
 static void user_build_intervals(struct rp_auth *auth, struct auth_user *u)
 {
 	if (u->built == auth->changes)
@@ -151,7 +167,10 @@ bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_acce
 		else
 			high = mid;
 	}
-	/* An empty range asks for nothing that lies outside its start. */
+	/*
+	 * `low - 1` is the last interval that starts at or before the range. The start is checked
+	 * separately, because an empty range can end before its own start.
+	 */
 	if (low > 0 && !ends_before(&s->at[low - 1], want.end))
 		permitted = s->at[low - 1].end.length == 0 ||
 			    span_compare(want.start, s->at[low - 1].end) < 0;

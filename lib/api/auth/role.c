@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Roles of the Auth service, and their permissions (spec/etcd-semantics.md section 11). */
+/*
+ * The methods of the etcd Auth service that manage roles and their permissions. The interceptor has
+ * already required the role root, except for RoleGet, where users may read their own roles.
+ */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -114,6 +117,7 @@ static int bytes_order(ProtobufCBinaryData a, ProtobufCBinaryData b)
 	return c != 0 ? c : (a.len > b.len) - (a.len < b.len);
 }
 
+/* Orders permissions by key and then by range end, for qsort(). */
 static int permission_order(const void *a, const void *b)
 {
 	const Authpb__Permission *x = *(Authpb__Permission *const *)a;
@@ -123,6 +127,7 @@ static int permission_order(const void *a, const void *b)
 	return c != 0 ? c : bytes_order(x->range_end, y->range_end);
 }
 
+/* Accepts a single key, a range without an upper bound (end "\0"), or a non-empty range. */
 static bool permission_valid(const Authpb__Permission *p)
 {
 	if (p->key.len == 0)
@@ -132,7 +137,10 @@ static bool permission_valid(const Authpb__Permission *p)
 	return bytes_order(p->key, p->range_end) < 0;
 }
 
-/* The role's permissions without that of the range, and how many are left. */
+/*
+ * Returns the permissions of a role, except for the permission on exactly this range. The list is
+ * in the arena of the call, has `*count` entries, and has space for one more entry.
+ */
 static Authpb__Permission **permissions_without(struct auth_call *c, const Authpb__Role *role,
 	ProtobufCBinaryData key, ProtobufCBinaryData end, size_t *count)
 {

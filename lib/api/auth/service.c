@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * The Auth service (spec/etcd-semantics.md section 11): whether it is on, and Authenticate. Who may
- * call what, the gate has seen to, but for UserGet and RoleGet.
+ * The methods of the etcd Auth service that turn authentication on and off, and Authenticate, which
+ * exchanges a password for a token. The interceptor has already required the role root for every
+ * method here except Authenticate.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -72,6 +73,7 @@ static void login_failed(struct auth_call *c, const char *why)
 	auth_log_refusal(c->auth, "login failed", c->actor, why);
 }
 
+/* Continues Authenticate after the bcrypt thread has checked the password against `hash`. */
 static void authenticate_checked(struct rp_call *base, const char *hash, bool matches)
 {
 	Etcdserverpb__AuthenticateResponse m = ETCDSERVERPB__AUTHENTICATE_RESPONSE__INIT;
@@ -83,7 +85,9 @@ static void authenticate_checked(struct rp_call *base, const char *hash, bool ma
 
 	request = (const void *)c->base.request;
 	u = auth_user_find(auth, request->name);
-	/* The password may have been changed while it was looked at. */
+	/*
+	 * The user may have been deleted, or the password changed, while the bcrypt thread worked.
+	 */
 	if (!matches || !u || u->m->password.len != strlen(hash) ||
 		memcmp(u->m->password.data, hash, u->m->password.len) != 0) {
 		login_failed(c, "the password is wrong");

@@ -2,9 +2,14 @@
 #pragma once
 
 /*
- * What the files of the Auth service share: auth_change.c makes the writes of a change,
- * auth_service.c, auth_user.c and auth_role.c have the methods, and include
- * <etcdserverpb/auth.pb-c.h>.
+ * Declarations that the handlers of the etcd Auth service share.
+ *
+ * The handlers are in service.c (enable, disable and login), user.c and role.c. A handler never
+ * modifies struct rp_auth. The handler builds a struct auth_change, which change.c proposes to the
+ * backend as writes of hidden keys, and the commit hook in store.c then updates the in-memory
+ * state.
+ *
+ * All functions run on the control thread.
  */
 
 #include <string.h>
@@ -12,6 +17,7 @@
 #include "auth_priv.h"
 #include "hasher_priv.h"
 
+/** Error texts. The texts without the prefix "ringpost:" are etcd's and must not change. */
 #define AUTH_TEXT_ROLE_EMPTY "etcdserver: role name is empty"
 #define AUTH_TEXT_USER_EXISTS "etcdserver: user name already exists"
 #define AUTH_TEXT_USER_NOT_FOUND "etcdserver: user name not found"
@@ -35,56 +41,97 @@
 	"node and reload"
 #define AUTH_TEXT_USER_LONG "ringpost: the user name is longer than 255 bytes"
 
-/** Writes of one change. */
+/** The number of writes in an ordinary change: one record and the auth revision. */
 #define AUTH_CHANGES_MAX 2
 
+/** A pending call of the Auth service. The strings are in the arena of the call. */
 struct auth_call {
 	struct rp_call base;
 	struct rp_auth *auth;
+	/** The bcrypt hash of a new password, once the hash is known. */
 	const char *hash;
+	/** A description of the caller, for the log. */
 	const char *actor;
+	/** A description of the change, for the log. */
 	const char *change;
 };
 
+/** The writes of one change, which the store applies atomically. */
 struct auth_change {
 	struct auth_call *c;
+	/** An array in the arena of the call, with `count` of `size` entries in use. */
 	struct rp_kv_system_op *ops;
 	uint32_t count, size;
 };
 
-/** `size`: writes found may be, that of the revision included. */
+/**
+ * Starts a change for a call.
+ *
+ * @param size The most writes that the change will have, including the write of the auth revision.
+ */
 struct auth_change auth_change_begin(struct auth_call *c, uint32_t size);
-/** A delete of that record, to be made a put; the name is copied. */
+
+/**
+ * Adds the deletion of a hidden key to a change.
+ *
+ * @param kind,name The key is AUTH_PREFIX followed by `kind` and `name`. Both are copied.
+ * @return The operation, which the caller may turn into a put.
+ */
 struct rp_kv_system_op *auth_change_add(
 	struct auth_change *d, const char *kind, struct rp_span name);
+
+/** Adds a write that creates or replaces a user. The record is encoded at once. */
 void auth_change_user(struct auth_change *d, const Authpb__User *m);
+
+/** Adds a write that creates or replaces a role. The record is encoded at once. */
 void auth_change_role(struct auth_change *d, const Authpb__Role *m);
+
 /**
- * Proposes the writes of a change and answers the call. The log gets the caller, followed by
- * `format`, which must not contain a password or a hash.
+ * Proposes the writes of a change, and completes the call when the writes are done.
+ *
+ * @param new_revision If true, the change also increments the auth revision.
+ * @param format Describes the change in the log. The text must not contain a password or a hash.
  */
 __attribute__((format(printf, 3, 4))) void auth_change_propose(
 	struct auth_change *d, bool new_revision, const char *format, ...);
-/** Nothing is to be changed: done already. */
+
+/** Completes a call successfully without a write, because the requested state already exists. */
 void auth_change_none(struct auth_call *c);
-/** Answers with the text and its code. */
+
+/**
+ * Fails a call with one of the AUTH_TEXT_ errors, using the status code that etcd uses for that
+ * error.
+ */
 void auth_refuse(struct auth_call *c, const char *text);
-/** Unpacks and makes the call; NULL: answered. `write`: it changes something. */
+
+/**
+ * Decodes a request and creates its pending call.
+ *
+ * @param write The method changes state. Such a call is refused during shutdown, and its caller is
+ *   recorded for the log.
+ * @return The call, or NULL if the gRPC call has been finished with an error.
+ */
 struct auth_call *auth_call_new(struct rp_auth *auth, struct rp_grpc_call *call,
 	const ProtobufCMessageDescriptor *d, const uint8_t *data, size_t length, bool write);
-/** The user without the role, in the call's arena. */
+
+/**
+ * Returns a shallow copy of a user's record without one role. The role list is in the arena of `c`.
+ */
 Authpb__User auth_user_without(struct auth_call *c, const struct auth_user *u, const char *role);
-/** The name, terminated. */
+
+/** Returns a copy of `name` as a terminated string in the arena `a`. */
 char *auth_name_copy(struct rp_arena *a, ProtobufCBinaryData name);
 
+/** Converts a string to a protobuf bytes field, without copying the string. */
 static inline ProtobufCBinaryData auth_text(const char *text)
 {
 	return (ProtobufCBinaryData){.data = (uint8_t *)text, .len = strlen(text)};
 }
 
 /**
- * A method: its etcd_NAME_ops, and span_skip the macro the body of a function of `e`, the call `c`
- * and its request `r`.
+ * Defines the gRPC handler auth_NAME_ops. A function body follows the macro, and can use the module
+ * `auth`, the pending call `c` and the decoded request `r`. The body must complete `c`, at once or
+ * later. The file must include <etcdserverpb/auth.pb-c.h>.
  */
 #define AUTH_HANDLER(name, type, descriptor, write)                                        \
 	static void do_##name(                                                             \
@@ -103,6 +150,7 @@ static inline ProtobufCBinaryData auth_text(const char *text)
 	static void do_##name(                                                             \
 		struct rp_auth *auth, struct auth_call *c, const Etcdserverpb__##type *r)
 
+/** The handlers of the Auth service. */
 extern const struct rp_grpc_call_ops auth_enable_ops, auth_disable_ops, auth_status_ops,
 	auth_authenticate_ops, auth_user_add_ops, auth_user_get_ops, auth_user_list_ops,
 	auth_user_delete_ops, auth_user_change_password_ops, auth_user_grant_role_ops,

@@ -1,4 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The in-memory copy of the users, the roles and the auth settings.
+ *
+ * The copy is loaded from the hidden keys of the key-value store at start-up. A commit hook then
+ * applies every later write of these keys, whether the write comes from a client of this node or
+ * from a peer. auth_priv.h lists the keys.
+ */
+
 #include <stdlib.h>
 #include <string.h>
 
@@ -10,6 +19,7 @@
 
 #define USER_PREFIX "user/"
 #define ROLE_PREFIX "role/"
+/* The number of records that are read from the store at a time. */
 #define PAGE 64
 
 static struct rp_span span_of(const char *text)
@@ -19,6 +29,7 @@ static struct rp_span span_of(const char *text)
 
 /* ---- users and roles, sorted by name ---- */
 
+/* Returns the index of the named user, or the index at which that user would be inserted. */
 static uint32_t user_search(const struct rp_auth *auth, struct rp_span name, bool *found)
 {
 	uint32_t low = 0, high = auth->user_count;
@@ -36,6 +47,7 @@ static uint32_t user_search(const struct rp_auth *auth, struct rp_span name, boo
 	return low;
 }
 
+/* Returns the index of the named role, or the index at which that role would be inserted. */
 static uint32_t role_search(const struct rp_auth *auth, struct rp_span name, bool *found)
 {
 	uint32_t low = 0, high = auth->role_count;
@@ -105,7 +117,10 @@ static uint64_t password_id_of(const Authpb__User *m)
 	return rp_fnv1a(RP_FNV1A_BASIS, m->password.data, m->password.len);
 }
 
-/* `m` NULL: the user is gone. A record that does not say its own name is none. */
+/*
+ * Replaces the named user with the record `m`, and takes ownership of `m`. The user is deleted if
+ * `m` is NULL, or if the name inside the record differs from `name`.
+ */
 static void user_set(struct rp_auth *auth, struct rp_span name, Authpb__User *m)
 {
 	bool found;
@@ -134,6 +149,7 @@ static void user_set(struct rp_auth *auth, struct rp_span name, Authpb__User *m)
 	auth->user_count++;
 }
 
+/* Replaces or deletes the named role, in the same way as user_set(). */
 static void role_set(struct rp_auth *auth, struct rp_span name, Authpb__Role *m)
 {
 	bool found;
@@ -194,6 +210,7 @@ static Authpb__User *required_root(const struct rp_auth *auth, const Authpb__Use
 	return copy;
 }
 
+/* Restores the configured password and role of root, whatever the store says. */
 static void root_require(struct rp_auth *auth)
 {
 	const struct auth_user *u = auth_user_find(auth, AUTH_ROOT);
@@ -227,6 +244,7 @@ static uint64_t parse_decimal(struct rp_span s)
 	return n;
 }
 
+/* Applies the put or the deletion of one hidden auth key to the in-memory state. */
 static void record_apply(
 	struct rp_auth *auth, struct rp_span key, bool deleted, struct rp_span value)
 {

@@ -1,4 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The token table, which issues and validates authentication tokens.
+ *
+ * A simple token is a random string that only this node knows, and expires after a period without
+ * use. A JWT is self-contained (jwt.c), and is kept in the table only so that its signature is
+ * verified once.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,9 +21,10 @@
 
 #include "auth_priv.h"
 
+/* The number of random letters in a simple token. */
 #define LETTERS 16
 
-/* ---- tokens ---- */
+/* ---- the table ---- */
 
 static uint64_t text_hash(const char *text, size_t length)
 {
@@ -26,6 +36,7 @@ static struct auth_token *token_of(struct rp_list *n)
 	return rp_list_entry(n, struct auth_token, link);
 }
 
+/* Removes a token from the table, erases the text and frees the token. */
 static void token_drop(struct rp_auth *auth, struct auth_token *t)
 {
 	rp_hmap_remove(&auth->tokens, &t->node);
@@ -79,6 +90,9 @@ static void tokens_make_space(struct rp_auth *auth, const char *user)
 		token_drop(auth, token_of(auth->by_use.next));
 }
 
+/*
+ * Adds a token to the table, evicting another token if necessary. The caller sets the expiry time.
+ */
 static struct auth_token *token_add(
 	struct rp_auth *auth, const char *text, size_t length, const char *user)
 {
@@ -123,7 +137,10 @@ char *auth_token_new(struct rp_auth *auth, const struct auth_user *u)
 			wall_s() + (ttl_ns(auth) + RP_NS_PER_S - 1) / RP_NS_PER_S);
 	if (getrandom(random, sizeof(random), 0) != (ssize_t)sizeof(random))
 		return NULL;
-	/* 52 letters, as etcd; 256 is no multiple of it, which costs a hundredth of a bit each. */
+	/*
+	 * A token has etcd's format, LETTERS.NUMBER. The modulo bias costs about 0.01 bit per
+	 * letter.
+	 */
 	for (int i = 0; i < LETTERS; i++) {
 		unsigned letter = random[i] % 52;
 
@@ -141,13 +158,17 @@ void auth_tokens_expire(struct rp_auth *auth)
 {
 	uint64_t now_ns = rp_rpc_now_ns(auth->rpc);
 
-	/* By last use, so by expiry; a JWT that ends in between is found when it is shown. */
+	/*
+	 * Simple tokens expire in the order of last use. An expired JWT further down the list is
+	 * dropped later, or when a client presents the JWT.
+	 */
 	while (!rp_list_empty(&auth->by_use) && token_of(auth->by_use.next)->expiry_ns <= now_ns)
 		token_drop(auth, token_of(auth->by_use.next));
 }
 
-/* ---- who a call is of ---- */
+/* ---- validation ---- */
 
+/* Verifies a JWT that is not in the table. Returns the new table entry, or NULL. */
 static struct auth_token *token_check_jwt(struct rp_auth *auth, const char *text, size_t length)
 {
 	uint64_t revision, expiry_s, now_s = wall_s();
@@ -156,7 +177,7 @@ static struct auth_token *token_check_jwt(struct rp_auth *auth, const char *text
 
 	if (!auth_jwt_verify(auth->jwt, text, length, now_s, &user, &revision, &expiry_s))
 		return NULL;
-	/* Kept, so that the signature is checked once. */
+	/* Cache the token, so that the signature is verified only once. */
 	t = token_add(auth, text, length, user);
 	t->jwt = true;
 	t->revision = revision;
@@ -182,7 +203,7 @@ struct auth_token *auth_token_check(struct rp_auth *auth, const char *text, size
 	rp_list_push_back(&auth->by_use, &t->link);
 	if (t->jwt)
 		return t;
-	/* A user that is gone or has another password: the token is of somebody else. */
+	/* Deleting the user or changing the password invalidates a simple token. */
 	u = auth_user_find(auth, t->user);
 	if (!u || u->password_id != t->password_id) {
 		token_drop(auth, t);

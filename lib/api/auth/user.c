@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Users of the Auth service (spec/etcd-semantics.md section 11). */
+/*
+ * The methods of the etcd Auth service that manage users. The interceptor has already required the
+ * role root, except for UserGet, where users may read their own record.
+ *
+ * UserAdd and UserChangePassword wait for the bcrypt thread. The state can change meanwhile, so
+ * both methods look up the user again before they propose the change.
+ */
 #include <stdlib.h>
 #include <string.h>
 
@@ -10,7 +16,10 @@
 
 /* ---- passwords ---- */
 
-/* A hash that came from the client, base64 of what bcrypt gives; NULL when it is none. */
+/*
+ * Decodes the field hashedPassword, which is the base64 form of a bcrypt hash. Returns NULL if the
+ * field is invalid.
+ */
 static const char *decode_client_hash(struct auth_call *c, const char *base64)
 {
 	size_t length = strlen(base64), n = 0;
@@ -23,7 +32,11 @@ static const char *decode_client_hash(struct auth_call *c, const char *base64)
 	return hash;
 }
 
-/* Ends in `done` with c->hash set; or in an error. */
+/*
+ * Obtains the hash for a new password, or fails the call. If the client has sent a hash in `given`,
+ * the function sets c->hash and calls `proceed` at once. Otherwise the bcrypt thread hashes
+ * `password`, and `hashed` runs later.
+ */
 static void hash_password(struct auth_call *c, const char *password, const char *given,
 	auth_hashed_fn hashed, void (*proceed)(struct auth_call *c))
 {
@@ -43,7 +56,10 @@ static void hash_password(struct auth_call *c, const char *password, const char 
 	}
 }
 
-/* The call that waited for its hash, or NULL. */
+/*
+ * Stores a result of the bcrypt thread in c->hash. Fails the call and returns NULL if hashing
+ * failed.
+ */
 static struct auth_call *store_hash(struct rp_call *base, const char *hash)
 {
 	struct auth_call *c = RP_CONTAINER_OF(base, struct auth_call, base);
@@ -153,7 +169,7 @@ AUTH_HANDLER(user_get, AuthUserGetRequest, auth_user_get_request, false)
 	caller = rp_auth_identify(auth, c->base.call);
 	code = rp_auth_check_user(auth, &caller, true, &message);
 	u = auth_user_find(auth, r->name);
-	/* Everybody may look at himself. */
+	/* Users may read their own record without the role root. */
 	if (code == RP_GRPC_PERMISSION_DENIED && caller.user && strcmp(caller.user, r->name) == 0)
 		code = RP_GRPC_OK;
 	if (code != RP_GRPC_OK) {

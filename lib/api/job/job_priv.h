@@ -2,83 +2,147 @@
 #pragma once
 
 /*
- * Inside of the Process service.
+ * Declarations that the files of the job service share.
  *
- *   process.c       streams: what goes out, in order and with room; refusals, end
- *   process_run.c   requesters
- *   process_work.c  workers
+ *   stream.c   the output queue and the gRPC callbacks that both kinds of stream use
+ *   run.c      Run streams, on which requesters submit jobs
+ *   work.c     Work streams, on which workers receive jobs and report results
+ *   service.c  the life cycle, and operations on all streams
+ *
+ * All functions run on the control thread.
  */
 
 #include <api/job/service.h>
 #include <base/util/list.h>
 
-/** Requests of one stream at a time; each may have so much unread as the engine lets it. */
+/** The most jobs that one Run stream may have in progress. */
 #define JOB_STREAM_JOBS_MAX 128
-/** What a worker said that is not answered: with more of it, it is not read. */
+/**
+ * Limits on the reports of one worker that await a result. At either limit the service stops
+ * reading the worker's stream.
+ */
 #define JOB_PENDING_REPORT_BYTES (256u << 10)
 #define JOB_PENDING_REPORTS_MAX 64u
 
 struct job_message;
 struct job_stream;
 
+/**
+ * The behaviour that differs between Run and Work streams. Every callback except on_written may
+ * free the stream.
+ */
 struct job_stream_ops {
+	/** The type of the messages that the client sends. */
 	const ProtobufCMessageDescriptor *request;
+	/** Handles a decoded message, which is borrowed for the call. */
 	void (*on_message)(struct job_stream *s, const ProtobufCMessage *m);
+	/** Called when the client has finished sending. */
 	void (*on_half_close)(struct job_stream *s);
+	/** Called when the connection has space again, after the backlog has been flushed. */
 	void (*on_space)(struct job_stream *s);
+	/** Called when a message has been written to the client's socket. */
 	void (*on_written)(struct job_stream *s, const struct job_message *m);
+	/** Ends the stream because of an error by the client. */
 	void (*refuse)(struct job_stream *s, int code, const char *message);
+	/** Ends the stream because the node is shutting down. */
 	void (*stop)(struct job_stream *s, int code, const char *message);
+	/** Ends the stream if `caller` has lost a permission that the stream needs. */
 	void (*recheck)(struct job_stream *s, const struct rp_etcd_caller *caller);
+	/** Retries work that the backend refused. Returns true if work still waits. May be NULL. */
 	bool (*retry)(struct job_stream *s);
 };
 
+/** The state of the job service. */
 struct rp_job_service {
 	struct rp_rpc *rpc;
 	struct rp_auth *auth;
+	/** NULL if the node does not offer jobs. */
 	const struct rp_etcd_process_backend *backend;
-	struct rp_list streams;	      /**< struct job_stream */
-	struct rp_list registrations; /**< struct work_registration */
-	struct rp_hmap jobs;	      /**< struct run by handle */
-	struct rp_hmap workers;	      /**< struct work_stream by its consumer's handle */
-	struct rp_hmap reports;	      /**< struct work_report by token */
+	struct rp_list streams; /**< All open streams (struct job_stream). */
+	/** The worker records being written (struct work_registration). */
+	struct rp_list registrations;
+	/** The requesters' jobs in progress (struct job), by handle. */
+	struct rp_hmap jobs;
+	/** The open workers (struct work_stream), by consumer handle. */
+	struct rp_hmap workers;
+	/** The reports that await a result (struct work_report), by token. */
+	struct rp_hmap reports;
+	/** The newest job handle, and the newest consumer handle or report token. */
 	uint64_t job_last, handle_last;
 };
 
-/** What Run and Work share; the first member of theirs. */
+/**
+ * The part that Run and Work streams have in common. Both embed this struct as their first member.
+ */
 struct job_stream {
+	/** In rp_job_service.streams. */
 	struct rp_list link;
 	struct rp_job_service *p;
 	const struct job_stream_ops *ops;
 	struct rp_grpc_call *call;
-	struct rp_list backlog;	  /**< struct job_message: not unwritten to the connection yet */
-	struct rp_list unwritten; /**< the same: not in the socket yet, in order */
+	/** The messages that the connection has not taken yet (struct job_message). */
+	struct rp_list backlog;
+	/**
+	 * The messages that the connection has taken but not yet written to the socket, in order.
+	 */
+	struct rp_list unwritten;
 	struct rp_etcd_login login;
+	/** The client has finished sending. */
 	bool half_closed;
-	bool needs_retry; /**< it fits, yet was not taken: tried again by rp_job_service_run() */
+	/**
+	 * The connection refused a message although the message fitted the window. No on_space
+	 * follows in that case, so rp_job_service_run() retries.
+	 */
+	bool needs_retry;
 };
 
-/** On its way to the client. */
+/** A message on its way to the client. */
 struct job_message {
 	struct rp_list link;
-	uint64_t id;	  /**< the Run, or the job */
-	uint32_t bytes;	  /**< Run: of its event's value */
-	bool is_delivery; /**< Work: to be told as accepted */
+	uint64_t id;	  /**< Run: the handle of the job. Work: the message id. */
+	uint32_t bytes;	  /**< Run: the size of the response chunk, to return as credit. */
+	bool is_delivery; /**< Work: the message delivers a job to the worker. */
+	/** The encoded message. `data` is NULL once the connection has a copy. */
 	size_t length;
 	uint8_t *data;
 };
 
-/** Behind what is backlog. take: nothing of `m`. */
+/**
+ * Sends a message, or appends the message to the backlog if the connection has no space.
+ *
+ * @param m Encoded at once; the caller keeps ownership.
+ * @param id,bytes Stored in the struct job_message that on_written receives.
+ */
 void job_stream_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t id, uint32_t bytes);
-/** Now or not at all: -EAGAIN, and the stream's room function is called later. */
+
+/**
+ * Sends a delivery only if the connection can take the delivery now.
+ *
+ * @param id The message id, for on_written.
+ * @return 0, or -EAGAIN if nothing was sent. In that case on_space is called later.
+ */
 int job_stream_try_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t id);
-/** What was backlog, as far as there is room. */
+
+/** Sends as much of the backlog as the connection accepts. */
 void job_stream_flush(struct job_stream *s);
+
+/**
+ * Initialises a zeroed stream, adds the stream to the service, and attaches the stream to `call`.
+ */
 void job_stream_init(struct job_stream *s, struct rp_job_service *p, struct rp_grpc_call *call,
 	const struct job_stream_ops *ops);
-/** Frees what is on its way; the call is the caller's. */
+
+/**
+ * Frees the queued messages and removes the stream from the service. Does not finish the gRPC call.
+ */
 void job_stream_fini(struct job_stream *s);
-/** The status of an answer as text, as rp_rpc_queue_status_text() has it. */
+
+/**
+ * Formats the error text for a queue status, like rp_rpc_queue_status_text().
+ *
+ * @param message Replaces the default text unless NULL.
+ * @param name The name of the queue.
+ */
 void job_status_text(
 	enum rp_qstatus status, const char *message, struct rp_span name, char *out, size_t size);
 /**
@@ -90,19 +154,42 @@ void job_status_text(
  */
 int job_stream_check_access(struct job_stream *s, const struct rp_etcd_caller *caller,
 	struct rp_span queue, const uint8_t *worker, const char **message);
-/** NULL, or why it is no name of a queue. */
+
+/**
+ * Validates the name of a queue. Returns NULL if the name is valid, or else a static error text.
+ */
 const char *job_queue_name_error(struct rp_span queue);
-/** Malloc'ed. */
+
+/** Returns a heap copy of `length` bytes, which the caller frees. Never returns NULL. */
 uint8_t *job_copy_bytes(const void *data, size_t length);
 
-/* What a call of either does. */
+/*
+ * Decodes a message from the client and passes the message on. This function is the gRPC
+ * `on_message`.
+ */
 void job_stream_on_message(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx);
+
+/** Records that the client has finished sending. This function is the gRPC `on_half_close`. */
 void job_stream_on_half_close(struct rp_grpc_call *call, void *ctx);
+
+/**
+ * Flushes the backlog and notifies the stream. The gRPC server calls this function when space
+ * returns.
+ */
 void job_stream_on_space(struct rp_grpc_call *call, void *ctx);
+
+/**
+ * Reports and frees every message up to the one that `cookie` names. This function is the gRPC
+ * `on_written`.
+ */
 void job_stream_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx);
 
+/** The gRPC handlers of Run and Work. */
 extern const struct rp_grpc_call_ops job_run_ops, job_work_ops;
 
-/** At the end: what the backend never answered. */
+/**
+ * Frees the registrations and reports that the backend never completed. Call this function only at
+ * shutdown.
+ */
 void work_free_pending(struct rp_job_service *p);

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Process.Run: the requests of a stream, and what comes of them. */
+/*
+ * The requester's side of the job service: the stream ringpost.v1.Process.Run
+ * (docs/reference/job-api.md).
+ *
+ * A requester submits jobs under ids of its own choice. Each job is wrapped in an envelope
+ * (model/envelope.h) and passed to the backend. The requester then receives Taken, any number of
+ * Output events, and finally End or Failed. A job that is refused gets only Failed, and the stream
+ * stays open.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -13,17 +21,23 @@
 
 #include "job_priv.h"
 
+/* One Run stream. */
 struct run_stream {
 	struct job_stream s;
+	/* The jobs in progress (struct job). */
 	struct rp_list jobs;
 	uint32_t job_count;
 };
 
+/* A job that has been submitted and has not ended. */
 struct job {
-	struct rp_hmap_node node; /**< p->jobs, by its handle */
+	/** In rp_job_service.jobs. The key is the handle by which the backend knows the job. */
+	struct rp_hmap_node node;
+	/* In run_stream.jobs. */
 	struct rp_list link;
 	struct run_stream *stream;
-	uint64_t id; /**< the client's */
+	uint64_t id; /**< The id that the requester chose. */
+	/* The name of the queue; points to `name`. */
 	struct rp_span queue;
 	uint8_t name[RP_NAME_BYTES_MAX];
 };
@@ -66,6 +80,7 @@ static struct job *job_new(struct run_stream *s, uint64_t id, struct rp_span que
 	return r;
 }
 
+/* Frees a stream, and tells the backend to drop the jobs that are still in progress. */
 static void stream_free(struct run_stream *s)
 {
 	struct rp_job_service *p = s->s.p;
@@ -90,12 +105,20 @@ static void run_stream_stop(struct job_stream *s, int code, const char *message)
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
 }
 
+/*
+ * Ends the stream once the client has finished sending, all jobs have ended and the backlog is
+ * empty.
+ */
 static void run_finish_if_done(struct job_stream *s)
 {
 	if (s->half_closed && stream_of(s)->job_count == 0 && rp_list_empty(&s->backlog))
 		run_stream_stop(s, RP_GRPC_OK, "");
 }
 
+/*
+ * Returns credit for a response chunk that has reached the socket, so that the worker can send
+ * more.
+ */
 static void run_on_written(struct job_stream *s, const struct job_message *m)
 {
 	struct rp_job_service *p = s->p;
@@ -104,7 +127,7 @@ static void run_on_written(struct job_stream *s, const struct job_message *m)
 		p->backend->run_read(p->backend->ctx, m->id, m->bytes);
 }
 
-/* ---- events ---- */
+/* ---- events for the requester ---- */
 
 static void send_failed(struct run_stream *s, uint64_t id, const char *code, const char *reason)
 {
@@ -119,6 +142,7 @@ static void send_failed(struct run_stream *s, uint64_t id, const char *code, con
 	job_stream_send(&s->s, &m.base, 0, 0);
 }
 
+/* Sends Failed for a job that was never enqueued. The failure code is the name of a gRPC status. */
 static void send_refused(struct run_stream *s, uint64_t id, int code, const char *reason)
 {
 	s->s.p->rpc->stats.runs_refused++;
@@ -150,7 +174,10 @@ void rp_job_enqueued(
 	job_stream_send(&s->s, &m.base, 0, 0);
 }
 
-/* An output, or the end, with the data that the worker's JSON has. */
+/*
+ * Sends a response chunk as Output or End. The payload is extracted from the worker's JSON. An
+ * Output without such a payload carries the worker's value unchanged.
+ */
 static void send_value(struct job *r, const struct rp_etcd_run_event *event)
 {
 	Ringpost__V1__RunEvent m = RINGPOST__V1__RUN_EVENT__INIT;
@@ -163,7 +190,7 @@ static void send_value(struct job *r, const struct rp_etcd_run_event *event)
 	if (rp_process_data(event->value, &copy, &length))
 		data = (ProtobufCBinaryData){.data = copy, .len = length};
 	else if (event->kind == RP_ETCD_RUN_FINAL)
-		data = (ProtobufCBinaryData){0}; /* it reports that it is the last, and no more */
+		data = (ProtobufCBinaryData){0}; /* The final chunk only marks the end. */
 	m.id = r->id;
 	if (event->kind == RP_ETCD_RUN_FINAL) {
 		m.event_case = RINGPOST__V1__RUN_EVENT__EVENT_END;
@@ -204,9 +231,9 @@ void rp_job_notify(struct rp_job_service *p, uint64_t handle, const struct rp_et
 	run_finish_if_done(&s->s);
 }
 
-/* ---- requests ---- */
+/* ---- messages from the requester ---- */
 
-/* NULL, or why no request comes of it. */
+/* Validates a job. Returns NULL if the job is valid, or else a static error text. */
 static const char *job_error(const Ringpost__V1__Job *j)
 {
 	size_t bytes = 0;
@@ -231,6 +258,7 @@ static const char *job_error(const Ringpost__V1__Job *j)
 						 : NULL;
 }
 
+/* Returns the JSON envelope for a job, which the caller frees, or NULL on failure. */
 static char *envelope_of(
 	const struct rp_etcd_process_backend *b, const Ringpost__V1__Job *j, size_t *length)
 {
@@ -250,6 +278,7 @@ static char *envelope_of(
 	return rp_envelope_write(&x, rp_rpc_span(j->data), length);
 }
 
+/* Validates a job, checks the caller's access, and submits the job to the backend. */
 static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j)
 {
 	struct rp_job_service *p = s->s.p;
@@ -315,7 +344,7 @@ static void run_stream_message(struct job_stream *stream, const ProtobufCMessage
 			on_job(s, m->id, m->job);
 		return;
 	case RINGPOST__V1__RUN_REQUEST__ACT_CANCEL:
-		/* It may have ended meanwhile, which is told already. */
+		/* An unknown id is not an error, because the job may just have ended. */
 		if (r)
 			p->backend->run_cancel(p->backend->ctx, r->node.key);
 		return;
@@ -326,7 +355,7 @@ static void run_stream_message(struct job_stream *stream, const ProtobufCMessage
 	run_stream_stop(&s->s, RP_GRPC_INVALID_ARGUMENT, "process: neither a job nor a cancel");
 }
 
-/* ---- the call ---- */
+/* ---- gRPC callbacks ---- */
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {

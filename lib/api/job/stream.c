@@ -1,4 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The code that Run and Work streams share: an ordered output queue, the access check, and the gRPC
+ * callbacks.
+ *
+ * An outgoing message waits in the backlog until the client's HTTP/2 window has space. The message
+ * then stays on the `unwritten` list until the connection has written the message to the socket.
+ * Both lists are charged to the caller's memory account.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,10 +19,10 @@
 
 #include "job_priv.h"
 
-/* A job_message and the allocator's headers of its two blocks. */
+/* The memory cost of a struct job_message, including the allocator's headers for its two blocks. */
 #define MESSAGE_STATE_BYTES (sizeof(struct job_message) + 32)
 
-/* ---- what goes out ---- */
+/* ---- output ---- */
 
 uint8_t *job_copy_bytes(const void *data, size_t length)
 {
@@ -24,6 +34,7 @@ uint8_t *job_copy_bytes(const void *data, size_t length)
 	return copy;
 }
 
+/* Encodes `m` into a new message that is on no list yet. */
 static struct job_message *message_new(
 	struct job_stream *s, const ProtobufCMessage *m, uint64_t id, uint32_t bytes)
 {
@@ -48,12 +59,15 @@ static void message_free(struct job_stream *s, struct job_message *x)
 	free(x);
 }
 
-/* 0: the connection has it. */
+/* Passes a message to the connection and moves the message to `unwritten`. Returns 0 or -EAGAIN. */
 static int message_send(struct job_stream *s, struct job_message *x)
 {
 	if (!rp_grpc_call_fits(s->call, x->length))
 		return -EAGAIN;
-	/* It fits, yet may not be taken: then no on_space() comes. */
+	/*
+	 * The connection can refuse a message that fits the window, and does not report space
+	 * afterwards.
+	 */
 	if (rp_grpc_call_send(s->call, x->data, x->length, (uint64_t)(uintptr_t)&x->link) != 0) {
 		s->needs_retry = true;
 		return -EAGAIN;
@@ -120,7 +134,7 @@ void job_stream_fini(struct job_stream *s)
 	rp_list_unlink(&s->link);
 }
 
-/* ---- what both ask ---- */
+/* ---- validation and access ---- */
 
 void job_status_text(
 	enum rp_qstatus status, const char *message, struct rp_span name, char *out, size_t size)
@@ -162,7 +176,7 @@ int job_stream_check_access(struct job_stream *s, const struct rp_etcd_caller *c
 	return code;
 }
 
-/* ---- callbacks of the calls ---- */
+/* ---- gRPC callbacks ---- */
 
 void job_stream_on_space(struct rp_grpc_call *call, void *ctx)
 {
@@ -179,7 +193,7 @@ void job_stream_on_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx
 	struct job_stream *s = rp_grpc_call_user(call);
 	bool last = false;
 
-	/* They leave in order: all before this one have left too. */
+	/* Messages are written in order, so every message before this one has been written too. */
 	while (s && !last && !rp_list_empty(&s->unwritten)) {
 		struct job_message *x = rp_list_entry(s->unwritten.next, struct job_message, link);
 

@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Process.Work: a worker is a consumer of a queue, and what it reports goes to the
- * node.
+/*
+ * The worker's side of the job service: the stream ringpost.v1.Process.Work
+ * (docs/reference/job-api.md).
+ *
+ * A worker first sends Register. The service writes the worker's consumer record, opens a consumer
+ * on the queue, and responds with Registered. Each delivery then reaches the worker as Assigned.
+ * The worker sends reports about a job: response chunks, and finally an end or a reject. The
+ * service passes the reports to the backend in order. The worker receives Settled for every end and
+ * reject, and for every chunk that fails.
  */
 
 #include <errno.h>
@@ -16,34 +23,55 @@
 
 #include "job_priv.h"
 
-/** How the node reports that the same uuid has come elsewhere. */
+/**
+ * The start of the reason that the node gives when another consumer with the same UUID takes over.
+ */
 #define TEXT_REPLACED "queue consumer: replaced"
 
-/** The record of a worker is being written; it is the worker's, or of one that has gone. */
+/** A write of a worker's consumer record that is in progress. The write can outlive the stream. */
 struct work_registration {
-	struct rp_list link;   /**< p->registrations */
-	struct work_stream *s; /**< NULL: it has gone */
-	char *fields;	       /**< the record's, until it is written */
+	struct rp_list link;   /**< In rp_job_service.registrations. */
+	struct work_stream *s; /**< NULL if the worker has gone. */
+	char *fields;	       /**< The value of the record, which the backend borrows. */
 };
 
+/* A job or a plain message that has been delivered to the worker and is still unacked. */
 struct assignment {
-	struct rp_hmap_node node; /**< of the stream, by its index */
-	uint64_t request;	  /**< 0: a plain message */
+	struct rp_hmap_node node; /**< In work_stream.assignments, by message id. */
+	uint64_t request;	  /**< The id of the job, or 0 for a plain message. */
+	/* The revision of the delivery. */
 	int64_t revision;
-	bool settling; /**< its end or reject is on its way */
+	bool settling; /**< An end or a reject awaits its result. */
 };
 
+/* One Work stream, which is one worker. */
 struct work_stream {
 	struct job_stream s;
-	struct rp_hmap_node node; /**< p->workers, while it is a consumer */
+	struct rp_hmap_node node; /**< In rp_job_service.workers while `consuming` is set. */
+	/* Not NULL while the consumer record is being written. */
 	struct work_registration *registration;
 	struct rp_hmap assignments;
-	struct rp_list unsent, sent; /**< struct work_report */
+	/**
+	 * The reports (struct work_report) that the backend has not taken yet, and the reports that
+	 * await a result.
+	 */
+	struct rp_list unsent, sent;
+	/* The number and the total size of the reports on both lists. */
 	uint32_t pending;
 	size_t pending_bytes;
+	/*
+	 * The state of the worker:
+	 * - registered: the worker has sent Register.
+	 * - consuming: the backend knows the worker as an open consumer.
+	 * - anonymous: the service generated the UUID.
+	 * - resume: the worker wants the unacked jobs of an earlier stream with the same UUID.
+	 * - starved: a delivery found no space, so the backend waits for a notification.
+	 * - paused: the service has stopped reading the stream.
+	 */
 	bool registered, consuming, anonymous, resume, starved, paused;
-	bool submitting; /**< it does not end before all that waits was tried */
+	bool submitting; /**< Reports are being submitted, so a result must not free the stream. */
 	uint8_t uuid[RP_UUID_BYTES];
+	/* The hash and the name of the queue; `queue` points to `name`. */
 	uint32_t hash;
 	struct rp_span queue;
 	uint8_t name[RP_NAME_BYTES_MAX];
@@ -52,17 +80,20 @@ struct work_stream {
 enum report_kind {
 	REPORT_OUTPUT,
 	REPORT_END,
-	REPORT_ACK, /**< the end of a plain message */
+	REPORT_ACK, /**< The end of a plain message. */
 	REPORT_REJECT,
 };
 
-/** What a worker said of a job, until it is answered. */
+/** A response chunk, end or reject from a worker, kept until the backend delivers the result. */
 struct work_report {
-	struct rp_hmap_node node; /**< p->reports, by its token, while the node has it */
+	/** In rp_job_service.reports, by token, once the backend has the report. */
+	struct rp_hmap_node node;
 	struct rp_list link;
-	struct work_stream *s; /**< NULL: the worker has gone */
+	struct work_stream *s; /**< NULL if the worker has gone. */
 	enum report_kind kind;
+	/* The message id and the job id, copied from the assignment. */
 	uint64_t idx, request;
+	/* The JSON of a chunk, or the reason of a reject. Owned by the report. */
 	uint8_t *value;
 	size_t length;
 };
@@ -79,7 +110,7 @@ static struct work_stream *work_find(struct rp_job_service *p, uint64_t handle)
 	return n ? RP_CONTAINER_OF(n, struct work_stream, node) : NULL;
 }
 
-/* ---- jobs ---- */
+/* ---- assignments ---- */
 
 static struct assignment *assignment_find(const struct work_stream *s, uint64_t idx)
 {
@@ -96,7 +127,7 @@ static void assignment_free(struct work_stream *s, struct assignment *j)
 	free(j);
 }
 
-/* A job that is sent again is the same. */
+/* Finds or creates the assignment for a message id. A redelivery reuses the existing assignment. */
 static struct assignment *assignment_get(struct work_stream *s, uint64_t idx)
 {
 	struct assignment *j = assignment_find(s, idx);
@@ -109,7 +140,7 @@ static struct assignment *assignment_get(struct work_stream *s, uint64_t idx)
 	return j;
 }
 
-/* ---- the end of a stream ---- */
+/* ---- ending a stream ---- */
 
 static void report_free(struct work_report *x)
 {
@@ -139,7 +170,7 @@ void work_free_pending(struct rp_job_service *p)
 	}
 }
 
-/* It is no consumer any more, and the node need not be told. */
+/* Removes the worker from the table of consumers, without notifying the backend. */
 static void work_unregister(struct work_stream *s)
 {
 	if (!s->consuming)
@@ -149,7 +180,11 @@ static void work_unregister(struct work_stream *s)
 	s->s.p->rpc->stats.workers--;
 }
 
-/* Nobody returns as a worker whose name was made here. */
+/*
+ * Closes the worker's consumer at the backend. If the worker has `left` for good, its unacked jobs
+ * are redelivered at once. The same applies to an anonymous worker, which is not expected to
+ * reconnect, unless the server ended the stream.
+ */
 static void work_close(struct work_stream *s, enum rp_etcd_consumer_end why, bool left)
 {
 	const struct rp_etcd_backend *b = s->s.p->rpc->backend;
@@ -169,6 +204,7 @@ static void assignment_drop(struct rp_hmap_node *n, void *ctx)
 	assignment_free(ctx, RP_CONTAINER_OF(n, struct assignment, node));
 }
 
+/* Frees a stream whose consumer has been closed. */
 static void stream_free(struct work_stream *s)
 {
 	struct rp_list *n;
@@ -180,7 +216,10 @@ static void stream_free(struct work_stream *s)
 	rp_hmap_free(&s->assignments);
 	while (!rp_list_empty(&s->unsent))
 		report_free(rp_list_entry(s->unsent.next, struct work_report, link));
-	/* What they borrow stays until they are answered. */
+	/*
+	 * The backend still borrows the values of these reports, so the reports stay until their
+	 * results arrive.
+	 */
 	while ((n = rp_list_pop_front(&s->sent)))
 		rp_list_entry(n, struct work_report, link)->s = NULL;
 	job_stream_fini(&s->s);
@@ -202,7 +241,7 @@ static void work_stream_stop(struct job_stream *s, int code, const char *message
 	stream_finish(stream_of(s), code, message);
 }
 
-/* A error of its client's. */
+/* Ends the stream because of an error by the client. The worker counts as having left. */
 static void work_refuse(struct work_stream *s, int code, const char *message)
 {
 	work_close(s, RP_ETCD_CONSUMER_CANCELLED, true);
@@ -214,7 +253,10 @@ static void work_stream_refuse(struct job_stream *s, int code, const char *messa
 	work_refuse(stream_of(s), code, message);
 }
 
-/* When it reports no more, and all that it said is answered, it has left. */
+/*
+ * Ends the stream once the worker has finished sending, and every report has been completed and
+ * settled.
+ */
 static void work_finish_if_done(struct work_stream *s)
 {
 	if (!s->s.half_closed || s->registration || s->submitting || !rp_list_empty(&s->unsent) ||
@@ -229,7 +271,7 @@ static void work_stream_half_close(struct job_stream *s)
 	work_finish_if_done(stream_of(s));
 }
 
-/* ---- what the worker is told ---- */
+/* ---- messages to the worker ---- */
 
 static void send_settled(struct work_stream *s, uint64_t idx, int code, const char *message)
 {
@@ -244,6 +286,7 @@ static void send_settled(struct work_stream *s, uint64_t idx, int code, const ch
 	job_stream_send(&s->s, &m.base, 0, 0);
 }
 
+/* Concatenates the pieces of a delivered value into a buffer that the caller frees. */
 static uint8_t *value_join(const struct rp_etcd_delivery *d, size_t *length)
 {
 	uint8_t *value;
@@ -302,6 +345,7 @@ int rp_job_worker_deliver(
 	return 0;
 }
 
+/* Tells the backend that a delivery has been written to the worker's socket. */
 static void work_on_written(struct job_stream *p, const struct job_message *m)
 {
 	struct work_stream *s = stream_of(p);
@@ -354,8 +398,12 @@ static void work_stream_on_space(struct job_stream *p)
 	work_finish_if_done(s);
 }
 
-/* ---- what the worker reports ---- */
+/* ---- reports from the worker ---- */
 
+/*
+ * Applies backpressure: pauses reading at the limits on pending reports, and resumes at half of the
+ * limits.
+ */
 static void work_throttle(struct work_stream *s)
 {
 	bool full = s->pending >= JOB_PENDING_REPORTS_MAX ||
@@ -372,6 +420,7 @@ static void work_throttle(struct work_stream *s)
 	}
 }
 
+/* Passes one report to the backend. Returns 0, or -EAGAIN if the backend has no space. */
 static int report_submit(struct work_stream *s, const struct work_report *x, uint64_t token)
 {
 	struct rp_job_service *p = s->s.p;
@@ -401,7 +450,10 @@ static int report_submit(struct work_stream *s, const struct work_report *x, uin
 	return p->rpc->backend->queue_op(p->rpc->backend->ctx, &op, token);
 }
 
-/* The first of those that wait. False: not now. It may be answered, and gone, on return. */
+/*
+ * Submits the oldest unsent report. Returns false if the backend has no space. The report may
+ * already have been completed and freed on return.
+ */
 static bool report_submit_first(struct work_stream *s)
 {
 	struct rp_job_service *p = s->s.p;
@@ -419,6 +471,10 @@ static bool report_submit_first(struct work_stream *s)
 	return false;
 }
 
+/*
+ * Submits as many unsent reports as the backend takes. Returns true if some remain. May free the
+ * stream.
+ */
 static bool work_stream_retry(struct job_stream *p)
 {
 	struct work_stream *s = stream_of(p);
@@ -433,7 +489,7 @@ static bool work_stream_retry(struct job_stream *p)
 	return waits;
 }
 
-/* take: value. */
+/* Queues a report and tries to submit the report. Takes ownership of `value`. */
 static void report(struct work_stream *s, struct assignment *j, enum report_kind kind,
 	uint8_t *value, size_t length)
 {
@@ -455,7 +511,10 @@ static void report(struct work_stream *s, struct assignment *j, enum report_kind
 	work_stream_retry(&s->s);
 }
 
-/* Whatever is said of the job from now on would be refused. */
+/*
+ * Returns true if the status means that the worker has lost the job, so further reports would fail
+ * too.
+ */
 static bool assignment_is_gone(enum rp_qstatus status)
 {
 	return status == RP_Q_NOT_LIVE || status == RP_Q_NOT_HOLDER || status == RP_Q_NOT_FOUND ||
@@ -500,13 +559,17 @@ bool rp_job_worker_complete(
 		(answer->status == RP_Q_OK && x->kind != REPORT_OUTPUT))
 		assignment_free(s, j);
 	else if (j && x->kind != REPORT_OUTPUT)
-		j->settling = false; /* it may be said again */
+		j->settling = false; /* The worker may try again. */
 	report_free(x);
 	work_throttle(s);
 	work_finish_if_done(s);
 	return true;
 }
 
+/*
+ * Handles Output, End or Reject. For a plain message only an End without data, or a Reject, is
+ * valid.
+ */
 static void on_report(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 {
 	struct assignment *j = assignment_find(s, m->job);
@@ -536,7 +599,9 @@ static void on_report(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 		report(s, j, REPORT_ACK, NULL, 0);
 		return;
 	}
-	/* An end without data has none to be read. */
+	/*
+	 * An End without data is encoded without a payload. An empty Output has an empty payload.
+	 */
 	json = rp_output_write((struct rp_span){is_end && data.len == 0 ? NULL
 						: data.len == 0		? (const uint8_t *)""
 									: data.data,
@@ -546,9 +611,12 @@ static void on_report(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 	report(s, j, is_end ? REPORT_END : REPORT_OUTPUT, (uint8_t *)json, length);
 }
 
-/* ---- registering ---- */
+/* ---- registration ---- */
 
-/* NULL, or why no worker comes of it. The uuid is filled in. */
+/*
+ * Validates Register and parses the UUID into the stream. Returns NULL, or else a static error
+ * text.
+ */
 static const char *register_error(struct work_stream *s, const Ringpost__V1__Register *r)
 {
 	const char *error =
@@ -568,14 +636,17 @@ static const char *register_error(struct work_stream *s, const Ringpost__V1__Reg
 	return NULL;
 }
 
-/* As a client puts them on the consumer's key; caller frees. */
+/*
+ * Formats the consumer record, as a client would put the record on the consumer key. The caller
+ * frees the result.
+ */
 static char *fields_of(const Ringpost__V1__Register *r, size_t *length)
 {
 	char *text = NULL;
 	FILE *f = open_memstream(&text, length);
 
 	RP_ASSERT(f != NULL);
-	/* Empty values clear what an earlier registration of the same uuid has left. */
+	/* Empty values clear the fields that an earlier registration with the same UUID has set. */
 	fputs(";cap=", f);
 	for (size_t i = 0; i < r->n_cap; i++)
 		fprintf(f, "%s%s", i ? "," : "", r->cap[i]);
@@ -587,6 +658,7 @@ static char *fields_of(const Ringpost__V1__Register *r, size_t *length)
 	return text;
 }
 
+/* Opens the consumer after its record has been written, and sends Registered. */
 static void work_open(struct work_stream *s)
 {
 	struct rp_job_service *p = s->s.p;
@@ -640,6 +712,7 @@ static void on_record_written(
 		work_open(s);
 }
 
+/* Starts the write of the worker's consumer record. */
 static void record_write(struct work_stream *s, const Ringpost__V1__Register *r)
 {
 	const struct rp_etcd_backend *b = s->s.p->rpc->backend;
@@ -688,7 +761,7 @@ static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 		record_write(s, r);
 }
 
-/* ---- the call ---- */
+/* ---- gRPC callbacks ---- */
 
 static void work_stream_message(struct job_stream *stream, const ProtobufCMessage *message)
 {
@@ -742,7 +815,7 @@ static void work_stream_recheck(struct job_stream *s, const struct rp_etcd_calle
 
 	if (code == RP_GRPC_OK)
 		return;
-	/* A worker that is merely stopped would keep its unacked jobs. */
+	/* Close the consumer as lost, because a stopped consumer would keep its unacked jobs. */
 	work_close(stream_of(s), RP_ETCD_CONSUMER_LOST, false);
 	stream_finish(stream_of(s), code, message);
 }

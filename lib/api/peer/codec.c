@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Encodes and decodes the messages of ringpost.v1.Peer, for both the client and the server side.
+ * Most decoders read the wire format directly, so that the results can point into the input without
+ * an allocation. The field numbers are those of proto/ringpost/v1/peer.proto.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Connections. */
+/*
+ * Tracks which gRPC connections belong to peers. The state is attached to a connection at the first
+ * Prove call, and is freed when the connection closes.
+ */
 
 #include <stdlib.h>
 
@@ -33,7 +36,6 @@ struct rp_rpc_peer_conn *peer_conn_get(struct rp_peer_service *service, struct r
 	return c;
 }
 
-/* The connection has proved itself; NULL: refused. */
 const struct rp_rpc_peer_conn *peer_conn_require(
 	struct rp_peer_service *service, struct rp_grpc_call *call)
 {

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * ringpost.v1.Peer.Deliver, server side: frames by a stream, for peers that have no link. Each
- * frame is answered by one with its id, in whatever order the shards are done with them.
+ * The server side of the Peer.Deliver stream, which is the gRPC fallback for a peer that has no
+ * link to this node. The peer sends frames, each with an id. Every frame gets one response with the
+ * same id. The responses follow the order in which the shards finish, not the order of the
+ * requests.
  */
 #include <stdlib.h>
 
@@ -11,22 +13,27 @@
 
 #include "peer_priv.h"
 
-/** Frames of one stream that are not answered; more is too fast for this node. */
+/** The most frames of one stream that may await a result. One more frame ends the stream. */
 #define PENDING_FRAMES_MAX 4096
 
+/* One Deliver stream. */
 struct deliver_stream {
 	struct rp_peer_service *service;
 	struct rp_grpc_call *call;
+	/* The pending frames (struct deliver_frame); `open` is their number. */
 	struct rp_list frames;
+	/* The id of the peer. */
 	uint64_t node;
 	uint32_t open;
 	bool half_closed;
 };
 
+/* A frame that the backend has received and not yet completed. */
 struct deliver_frame {
-	struct rp_hmap_node node; /**< service->delivers, by its token */
-	struct rp_list link;	  /**< of the stream */
+	struct rp_hmap_node node; /**< In rp_peer_service.delivers, by token. */
+	struct rp_list link;	  /**< In deliver_stream.frames. */
 	struct deliver_stream *stream;
+	/* The id that the peer gave the frame. */
 	uint64_t id;
 };
 
@@ -62,6 +69,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	rp_grpc_call_set_user(call, s);
 }
 
+/* Frees the stream and finishes the call. Later results for the pending frames are dropped. */
 static void stream_end(struct deliver_stream *s, int code, const char *text)
 {
 	struct rp_grpc_call *call = s->call;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* ringpost.v1.Peer, server side. */
+/* The unary methods of ringpost.v1.Peer, and the life cycle of the service. See service.h. */
 #include <errno.h>
 #include <stdlib.h>
 
@@ -10,8 +10,10 @@
 
 #include "peer_priv.h"
 
+/* A unary call that waits for the backend. */
 struct peer_call {
 	struct rp_call base;
+	/* DeliverOne: the result is a bare frame, which must be wrapped in a Frame message. */
 	bool wrap_frame;
 };
 
@@ -36,6 +38,10 @@ static void on_prove(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	p->prove(p->ctx, c->base.node.key, peer_conn_get(service, call)->id, &prove);
 }
 
+/*
+ * Creates a pending call and sets `*node` to the id of the peer. Returns NULL if the call was
+ * refused, for example because the connection has not passed Prove.
+ */
 static struct peer_call *peer_call_new(
 	struct rp_peer_service *service, struct rp_grpc_call *call, uint64_t *node)
 {
@@ -90,7 +96,10 @@ static void on_deliver_one(struct rp_grpc_call *call, const uint8_t *data, size_
 	p->deliver_one(p->ctx, c->base.node.key, node, frame);
 }
 
-/* What is counted here, in the enum's terms. */
+/*
+ * Returns the state and the remaining time of a lease as this node sees them. With `renew`, a live
+ * lease that this node owns is renewed first.
+ */
 static struct rp_etcd_lease_time lease_time(struct rp_peer_service *service, int64_t id, bool renew)
 {
 	struct rp_etcd_lease_time t = {.state = RP_ETCD_LEASE_NONE};
@@ -146,7 +155,7 @@ static const struct rp_grpc_call_ops deliver_one_ops = {
 	.on_message = on_deliver_one, .on_cancel = rp_call_on_cancel};
 static const struct rp_grpc_call_ops lease_ops = {.on_message = on_lease};
 
-/* The response goes out as it is. */
+/* Sends an already encoded response unless the peer has gone, and frees the pending call. */
 static void reply_bytes(struct peer_call *c, const void *data, size_t length)
 {
 	if (c->base.call)

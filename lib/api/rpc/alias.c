@@ -16,7 +16,7 @@ static bool starts_with(struct rp_span s, const char *text)
 	return s.length >= strlen(text) && memcmp(s.data, text, strlen(text)) == 0;
 }
 
-/* `s` with its first `cut` bytes replaced. */
+/* Returns a copy of `s`, in the arena, in which `head` replaces the first `cut` bytes. */
 static struct rp_span respell(struct rp_arena *a, struct rp_span s, size_t cut, const char *head)
 {
 	size_t n = strlen(head);
@@ -33,7 +33,7 @@ bool rp_alias_range(struct rp_arena *a, struct rp_span *key, struct rp_span *end
 						   end->data, end->length) != RP_RANGE_INSIDE)
 		return false;
 	*key = respell(a, *key, strlen(SPELLED), STORED);
-	/* Inside, the end is below /queue/ too, or is the end of all that is. */
+	/* The end of such a range either begins with /queue/, or is the end of the whole prefix. */
 	if (starts_with(*end, SPELLED))
 		*end = respell(a, *end, strlen(SPELLED), STORED);
 	else

@@ -8,6 +8,7 @@
 #include <base/util/assert.h>
 #include <base/util/units.h>
 
+/* One heap block. Allocations are taken from the newest block only. */
 struct rp_arena_block {
 	struct rp_arena_block *next;
 	size_t used, size;

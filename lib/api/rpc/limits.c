@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Bounds on the work and the memory that one request can cause (docs/reference/limits.md). The gRPC
- * server keeps the accounts. This file tells the server who a caller is and what a request costs.
+ * Decodes requests within a memory budget (docs/reference/limits.md). A small protobuf message can
+ * decode to a much larger structure, so protobuf-c gets an allocator that fails when the budget is
+ * used up.
  */
 
 #include <stdlib.h>
@@ -23,7 +24,10 @@ uint32_t rp_rpc_txn_total_max(const struct rp_rpc *rpc)
 	return rp_kv_txn_ops_max(rpc->kv) * TXN_TOTAL_FACTOR;
 }
 
-/* Frees are not subtracted, so the limit also bounds the copying that merged fields cause. */
+/*
+ * The memory that one decoding has used. Frees are not subtracted, so the limit also bounds the
+ * copying that merged fields cause.
+ */
 struct decode_budget {
 	size_t used, limit;
 };

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The shared context of the services, and the helpers that decode a request and finish a unary
+ * call. rpc.h documents the functions.
+ */
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
