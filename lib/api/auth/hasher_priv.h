@@ -17,6 +17,14 @@
 
 struct auth_hasher;
 
+/**
+ * Receives the result of a task, on the control thread.
+ *
+ * @param c The pending call of the task. The client of the call may have gone.
+ * @param hash The new hash, or the hash that was checked. An empty string means that hashing
+ * failed.
+ * @param matches For auth_hasher_check(): the password is correct.
+ */
 typedef void (*auth_hashed_fn)(struct rp_call *c, const char *hash, bool matches);
 
 /** Creates a hasher; never returns NULL. The thread starts with the first task. */

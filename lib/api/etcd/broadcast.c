@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Detects requests that are only correct with consensus, which a broadcast cluster lacks. See
+ * broadcast.h.
+ */
+
 #include <api/etcd/broadcast.h>
 
 #define REASON                                                                                     \

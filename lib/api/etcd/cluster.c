@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The Cluster service (spec/etcd-semantics.md section 10). */
+/*
+ * The etcd Cluster service, which lists, adds, updates and removes members.
+ *
+ * A member is a Ringpost node. The backend keeps the list of members. This file validates the
+ * requests as etcd does and builds the responses.
+ */
 #include <stdlib.h>
 #include <string.h>
 
@@ -7,6 +12,7 @@
 
 #include "etcd_priv.h"
 
+/* Builds a Member message in the arena. The strings stay owned by `member`. */
 static Etcdserverpb__Member *member_new(struct rp_arena *a, const struct rp_etcd_member *member)
 {
 	Etcdserverpb__Member *m = rp_arena_alloc(a, sizeof(*m));
@@ -30,6 +36,7 @@ static int member_order(const void *a, const void *b)
 	return (x > y) - (x < y);
 }
 
+/* Builds the list of all members in the arena, sorted by id. */
 static Etcdserverpb__Member **members_new(
 	struct rp_etcd_service *e, struct rp_arena *a, size_t *count)
 {
@@ -62,7 +69,7 @@ static void on_member_list(struct rp_grpc_call *call, const uint8_t *data, size_
 	rp_rpc_message_free(&request->base);
 }
 
-/* As etcd's types.NewURLs: a scheme it knows, a host with a port, no path. */
+/* Validates a peer URL like etcd's types.NewURLs: http or https, a host, a port, and no path. */
 static bool url_valid(const char *url)
 {
 	static const char *const schemes[] = {"http://", "https://"};
@@ -77,21 +84,23 @@ static bool url_valid(const char *url)
 	colon = strrchr(host, ':');
 	if (!colon || colon == host || strpbrk(host, "/?# "))
 		return false;
-	/* An IPv6 address has its colons inside brackets. */
+	/* A host with colons must be an IPv6 address in brackets. */
 	if (memchr(host, ':', (size_t)(colon - host)) && (host[0] != '[' || colon[-1] != ']'))
 		return false;
 	digits = strspn(colon + 1, "0123456789");
 	return digits > 0 && digits <= 5 && colon[1 + digits] == 0 && atoi(colon + 1) <= 65535;
 }
 
-/* A member other than `but` has one of them. */
-static bool urls_known(struct rp_etcd_service *e, char *const *urls, size_t url_count, uint64_t except_id)
+/* Returns true if a member other than `except_id` already has one of the peer URLs. */
+static bool urls_known(
+	struct rp_etcd_service *e, char *const *urls, size_t url_count, uint64_t except_id)
 {
 	const struct rp_etcd_member *members = NULL;
 	uint32_t count = e->backend->members(e->backend->ctx, &members);
 
 	for (uint32_t i = 0; i < count; i++)
-		for (uint32_t j = 0; members[i].id != except_id && j < members[i].peer_url_count; j++)
+		for (uint32_t j = 0; members[i].id != except_id && j < members[i].peer_url_count;
+			j++)
 			for (size_t k = 0; k < url_count; k++)
 				if (strcmp(members[i].peer_urls[j], urls[k]) == 0)
 					return true;
@@ -109,7 +118,7 @@ static const struct rp_etcd_member *member_of(struct rp_etcd_service *e, uint64_
 	return NULL;
 }
 
-/* Refuses the call unless the URLs may become those of the member `id` (0: of a new one). */
+/* Refuses the call if a URL is invalid or belongs to another member. `id` is 0 for a new member. */
 static bool urls_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, char *const *urls,
 	size_t count, uint64_t id)
 {
@@ -151,7 +160,9 @@ static void member_add(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		rp_rpc_refuse(call, code, message);
 		return;
 	}
-	/* The member's own texts may be the request's; the list is the backend's. */
+	/*
+	 * `member` may point into the request, so the response is sent before the request is freed.
+	 */
 	m.header = rp_rpc_header_new(&a, e->rpc, 0);
 	m.member = member_new(&a, &member);
 	m.members = members_new(e, &a, &m.n_members);
@@ -190,7 +201,7 @@ static void on_member_remove(
 		code = RP_GRPC_NOT_FOUND;
 		message = "etcdserver: member not found";
 	} else if (request->id == e->rpc->config.member_id) {
-		/* A node that takes itself out would serve on, as a cluster of its own. */
+		/* A node that removed itself would keep serving as a separate cluster. */
 		code = RP_GRPC_FAILED_PRECONDITION;
 		message = "etcdserver: re-configuration failed due to not enough started members";
 	} else if (!b->member_remove) {
@@ -254,7 +265,7 @@ static void on_member_update(
 	rp_rpc_message_free(&request->base);
 }
 
-/* There are no learners: every member takes writes. */
+/* Always fails, because Ringpost has no learners. Every member accepts writes. */
 static void on_member_promote(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {

@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Watches that are consumers of a queue (spec/queues.md, "What a stock client sees"). Their
- * revisions are a sequence of the consumer's own; the store's is untouched.
+ * Queue consumers that use the etcd Watch API (docs/reference/keys.md).
+ *
+ * A watch on the key /q/NAME/c/UUID opens a consumer of the queue NAME. Each delivered message
+ * reaches the client as a PUT event, and a cancelled message as a DELETE event. These events do not
+ * come from the store. Their revisions form a separate sequence for each consumer, and the store's
+ * revision does not change.
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -12,9 +16,12 @@
 
 #include <etcdserverpb/rpc.pb-c.h>
 
-#include "etcd_priv.h"
+#include "watch_priv.h"
 
-/* How long the end of a stream waits until its other consumers have been evicted too. */
+/*
+ * How long a stream with an evicted consumer stays open, so that the other consumers on the stream
+ * can be evicted too.
+ */
 #define EVICT_WAIT_NS RP_NS_PER_S
 
 static struct etcd_watch *consumer_find(struct rp_etcd_service *e, uint64_t handle)
@@ -24,7 +31,7 @@ static struct etcd_watch *consumer_find(struct rp_etcd_service *e, uint64_t hand
 	return n ? RP_CONTAINER_OF(n, struct etcd_watch, handle) : NULL;
 }
 
-/* Equal hashes are told apart where they are used. */
+/* Hashes the identity of a consumer. identity_find() resolves collisions. */
 static uint64_t identity_hash(struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
 	return rp_fnv1a(rp_fnv1a(RP_FNV1A_BASIS, name.data, name.length), uuid, RP_UUID_BYTES);
@@ -47,7 +54,7 @@ static struct etcd_watch *identity_find(
 	return NULL;
 }
 
-/* No consumer any more: its watch is known to its stream only. */
+/* Removes a consumer from the service's tables. The watch stays in its stream. */
 static void consumer_unregister(struct etcd_watch *w)
 {
 	struct rp_etcd_service *e = w->stream->e;
@@ -59,6 +66,7 @@ static void consumer_unregister(struct etcd_watch *w)
 	e->rpc->stats.consumers--;
 }
 
+/* Gives a consumer its handle, and adds the consumer to the service's tables. */
 static void consumer_register(struct etcd_watch *w)
 {
 	struct rp_etcd_service *e = w->stream->e;
@@ -77,14 +85,17 @@ static void consumer_mark_ended(struct etcd_watch *w)
 	w->stream->e->rpc->stats.watches--;
 }
 
-/* By the server: with a reason; the id stays known until its client cancels it. */
+/*
+ * Cancels a consumer's watch without notifying the backend. The watch id stays in use until the
+ * client cancels the watch too.
+ */
 static void consumer_end(struct etcd_watch *w, const char *reason)
 {
 	etcd_watch_end(w, reason, 0);
 	consumer_mark_ended(w);
 }
 
-/* A second watch of the same uuid ends the first. */
+/* Ends an existing watch on this node that has the same queue and UUID as a new consumer. */
 static void replace_previous(struct rp_etcd_service *e, const struct rp_route_key *key)
 {
 	struct etcd_watch *first = identity_find(e, key->name, key->uuid);
@@ -171,7 +182,9 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 	struct rp_etcd_service *e = s->e;
 	struct rp_list *n;
 
-	/* Messages of a stream leave in order: all before this one have left too. */
+	/*
+	 * Responses are written in order, so every delivery before this one has been written too.
+	 */
 	while ((n = rp_list_pop_front(&s->unwritten))) {
 		struct etcd_unwritten a = *rp_list_entry(n, struct etcd_unwritten, link);
 		bool last = (uint64_t)(uintptr_t)n == cookie;
@@ -185,6 +198,7 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 	}
 }
 
+/* Concatenates the pieces of a delivered value into a buffer that the caller frees. */
 static uint8_t *value_join(const struct rp_etcd_delivery *d, size_t *length)
 {
 	uint8_t *value;
@@ -203,6 +217,7 @@ static uint8_t *value_join(const struct rp_etcd_delivery *d, size_t *length)
 	return value;
 }
 
+/* The storage for a WatchResponse with one event. */
 struct consumer_event {
 	uint8_t key[RP_DELIVERED_KEY_BYTES_MAX];
 	Mvccpb__KeyValue kv;
@@ -211,6 +226,10 @@ struct consumer_event {
 	Etcdserverpb__WatchResponse message;
 };
 
+/*
+ * Builds a PUT event without a value for the key of a delivered message. Returns -EINVAL if the key
+ * is too long, or if the revision is not higher than the consumer's previous revision.
+ */
 static int event_of(struct consumer_event *m, const struct etcd_watch *w, uint64_t idx,
 	struct rp_span tail, int64_t mod_revision)
 {

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Conversion between etcd's protobuf messages and the request and result structs of the key-value
+ * store. No key or value is copied; the converted structs point into their source.
+ */
+
 #include <stdio.h>
 #include <string.h>
 
@@ -6,7 +12,7 @@
 
 #include <etcdserverpb/rpc.pb-c.h>
 
-#include "etcd_priv.h"
+#include "convert_priv.h"
 
 struct rp_kv_range etcd_range_of(const Etcdserverpb__RangeRequest *r)
 {
@@ -48,7 +54,10 @@ struct rp_kv_delete etcd_delete_of(const Etcdserverpb__DeleteRangeRequest *d)
 	};
 }
 
-/* A union that does not belong to the target counts as absent: 0, or empty. */
+/*
+ * Converts a Compare. An operand that does not match the compare's target counts as 0 or empty, as
+ * in etcd.
+ */
 static struct rp_kv_compare compare_of(const Etcdserverpb__Compare *c)
 {
 	struct rp_kv_compare out = {
@@ -198,7 +207,10 @@ Etcdserverpb__PutResponse *etcd_put_response(
 	return out;
 }
 
-/* The parts of a delete: itself, or those of the txn that it was split into. */
+/*
+ * Returns the results that make up one delete: the result itself, or the results of the nested txn
+ * into which the delete was split.
+ */
 static const struct rp_kv_op_result *delete_parts(const struct rp_kv_op_result *r, uint32_t *count)
 {
 	*count = r->type == RP_KV_OP_TXN ? r->txn->op_count : 1;
@@ -225,6 +237,9 @@ Etcdserverpb__DeleteRangeResponse *etcd_delete_response(
 	return out;
 }
 
+/*
+ * Builds the response for one operation of a txn. The type follows `asked`, the client's operation.
+ */
 static Etcdserverpb__ResponseOp *op_response(
 	struct rp_arena *a, const struct rp_kv_op_result *r, const struct rp_kv_op *asked)
 {

@@ -1,12 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Ranged deletes. */
+/*
+ * Keeps ranged deletes away from the records of queues and consumers.
+ *
+ * The records below /q/ and /queue/ may be deleted only one at a time, because deleting a record
+ * has side effects in the node. A ranged delete that covers these prefixes, such as a delete of all
+ * keys, is therefore rewritten into deletes of the ranges before, between and after the prefixes.
+ */
 
 #include <string.h>
 
-#include "etcd_priv.h"
+#include "kv_priv.h"
 
-/* What a ranged delete must leave alone: registry keys, which go only one by one. */
+/* The ranges that a ranged delete must skip, in key order. */
 static const struct {
 	struct rp_span start, end;
 } protected_ranges[] = {
@@ -22,6 +28,7 @@ static int span_compare(struct rp_span a, struct rp_span b)
 	return c != 0 ? c : (a.length > b.length) - (a.length < b.length);
 }
 
+/* Returns true if `op` is a ranged delete that reaches into a protected range from outside. */
 static bool delete_overlaps_protected(const struct rp_kv_op *op)
 {
 	struct rp_span key = op->del.key, end = op->del.end;
@@ -33,11 +40,12 @@ static bool delete_overlaps_protected(const struct rp_kv_op *op)
 		if (span_compare(key, protected_ranges[i].start) < 0 &&
 			(endless || span_compare(end, protected_ranges[i].start) > 0))
 			return true;
-	/* It may begin inside one, and end behind it. */
+	/* The delete may also begin inside a protected range and end after that range. */
 	return rp_route_range_classify(key.data, key.length, end.data, end.length) ==
 	       RP_RANGE_OVERLAPS;
 }
 
+/* Returns a nested txn that deletes the range of `op` except for the protected ranges. */
 static struct rp_kv_op delete_split(struct rp_arena *a, const struct rp_kv_op *op)
 {
 	struct rp_kv_op *parts =

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The Election service (spec/etcd-semantics.md section 8). */
+/*
+ * The etcd Election service. An election is a mutex (mutex_priv.h) whose owner is the leader, and
+ * the value of the leader's key is the leader's proclamation. Campaign waits for leadership,
+ * Proclaim changes the value, Resign deletes the key, and Leader and Observe report the current
+ * leader.
+ */
 #include <stdlib.h>
 #include <string.h>
 
@@ -8,6 +13,7 @@
 #include <mvccpb/kv.pb-c.h>
 #include <v3electionpb/v3election.pb-c.h>
 
+#include "convert_priv.h"
 #include "mutex_priv.h"
 
 #define TEXT_NO_LEADER_KEY "\"leader\" field must be provided"
@@ -49,7 +55,10 @@ const struct rp_grpc_call_ops etcd_campaign_ops = {
 
 /* ---- Proclaim, Resign ---- */
 
-/* A txn on the leader's key, while it is the leader's. */
+/*
+ * Applies `op` to the leader's key, on the condition that the key still has the leader's create
+ * revision.
+ */
 static void leader_write(struct rp_etcd_service *e, struct rp_call *c,
 	const V3electionpb__LeaderKey *leader, struct rp_kv_op op, rp_etcd_done_fn done)
 {
@@ -72,6 +81,7 @@ static void leader_write(struct rp_etcd_service *e, struct rp_call *c,
 		e->backend->propose(e->backend->ctx, t, done, c);
 }
 
+/* Fails the call with UNKNOWN if its write has failed. Returns true in that case. */
 static bool write_failed(
 	struct rp_call *c, int status, const char *message, const struct rp_kv_result *r)
 {
@@ -82,7 +92,10 @@ static bool write_failed(
 	return true;
 }
 
-/* The call that waits for the write, or NULL: refused, and the request freed. */
+/*
+ * Creates the pending call for Proclaim or Resign, and takes ownership of `request`. Returns NULL
+ * if the call was refused.
+ */
 static struct rp_call *leader_call(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const V3electionpb__LeaderKey *leader, ProtobufCMessage *request)
 {
@@ -204,19 +217,23 @@ const struct rp_grpc_call_ops etcd_leader_ops = {
 /* ---- Observe ---- */
 
 /*
- * One watch on the whole prefix. While there is a leader only its key matters; when that goes, the
- * store says who is next, and what the watch still has from before is skipped.
+ * One Observe stream, which watches the whole prefix of an election. While a leader exists, only
+ * the events on the leader's key matter. When that key is deleted, the observer reads the next
+ * leader from the current store and skips all older events.
  */
 struct etcd_observer {
-	struct rp_list link; /**< on e->observers */
+	struct rp_list link; /**< In rp_etcd_service.observers. */
 	struct rp_etcd_service *e;
 	struct rp_grpc_call *call;
 	struct rp_arena arena;
 	struct rp_span prefix, end;
 	struct rp_etcd_login login;
 	struct rp_kv_watcher *watcher;
-	struct rp_kv_version *leader; /**< reference: as it was last sent; NULL = none */
-	int64_t seen;		      /**< changes up to this revision have been taken */
+	/** A reference to the leader's key as last sent; NULL if no leader exists. */
+	struct rp_kv_version *leader;
+	/** Events up to this revision are already reflected in `leader`. */
+	int64_t seen;
+	/* The watcher is suspended until the stream has space. */
 	bool blocked;
 };
 
@@ -237,6 +254,7 @@ static void observer_set(struct etcd_observer *o, struct rp_kv_version *v)
 	o->leader = v;
 }
 
+/* Returns an upper bound for the size of the response that reports this key. */
 static size_t leader_bytes(const struct rp_kv_version *v)
 {
 	return 128 + rp_kv_version_key(v).length + v->value_length;
@@ -255,13 +273,15 @@ static void observer_send(struct etcd_observer *o, int64_t revision)
 	data = malloc(length);
 	RP_ASSERT(data != NULL);
 	v3electionpb__leader_response__pack(&m, data);
-	/* There was room for it; what a connection's other calls took meanwhile is made up for by
-	 * the next change. */
+	/*
+	 * Other calls on the connection may have used up the space. The response is then lost, and
+	 * the client catches up at the next change.
+	 */
 	if (rp_grpc_call_send_take(o->call, data, length, 0) != 0)
 		o->e->rpc->stats.answers_dropped++;
 }
 
-/* Who leads now, of the store's present. */
+/* Reads the current leader from the store, and sends the leader to the client if one exists. */
 static void observer_refresh(struct etcd_observer *o)
 {
 	o->seen = rp_kv_revision(o->e->kv);
@@ -310,7 +330,10 @@ static void observer_on_compacted(void *ctx, struct rp_kv_watcher *w, int64_t co
 {
 	struct etcd_observer *o = ctx;
 
-	/* It was blocked for long: from the present on, then. */
+	/*
+	 * The observer was blocked until its position was compacted, so restart from the current
+	 * revision.
+	 */
 	observer_watch(o);
 	observer_refresh(o);
 }

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* GET /health, /livez, /readyz and /version (spec/etcd-semantics.md section 13). */
+/*
+ * etcd's HTTP endpoints /health, /livez, /readyz and /version, for load balancers and
+ * orchestrators.
+ *
+ * The responses have etcd's format. Ringpost adds its own health conditions, which the backend
+ * supplies. A condition either fails readiness or only marks the node as degraded. The query
+ * ?exclude=NAME skips an alarm in /health, and skips a condition or the drain check.
+ */
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -41,6 +48,7 @@ __attribute__((format(printf, 2, 3))) static void body_add(struct body *b, const
 	b->length += strlen(b->text + b->length);
 }
 
+/* Returns true for GET and HEAD. Responds with 405 to any other method. */
 static bool only_get(struct rp_http_request *request)
 {
 	const char *method = rp_http_method(request);
@@ -117,7 +125,7 @@ static void on_livez(struct rp_http_request *request, void *ctx)
 
 	if (!only_get(request))
 		return;
-	/* Reads are served from memory, so any response proves that they work. */
+	/* Reads are served from memory, so any response proves that reads work. */
 	probe_add(&probe, "serializable_read", NULL);
 	probe_reply(request, &probe);
 }

@@ -1,9 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * LeaseKeepAlive (spec/etcd-semantics.md section 5, spec/cluster.md): at the node that counts the
- * lease it writes nothing, another node asks that one. One answer a request, in order. A request
- * that asks, or needs a write, or whose answer finds no room, stops the reading of the stream until
- * that is over; so nothing queues up here.
+ * The stream Lease.LeaseKeepAlive.
+ *
+ * Each lease has one owner, the node that tracks the lease's expiry. On the owner a renewal only
+ * resets a timer and writes nothing. Any other node forwards the renewal to the owner.
+ *
+ * Every request gets one response, in order. While a request waits for the owner, for a write or
+ * for space, the service stops reading the stream. A stream therefore has at most one request in
+ * progress.
  */
 #include <stdlib.h>
 
@@ -14,22 +18,30 @@
 
 #include "etcd_priv.h"
 
-/* etcd's bound of a request (section 0): longer than it takes to adopt a dead node's leases. */
+/*
+ * The time limit for one request, which is etcd's request timeout. Another node adopts the leases
+ * of a failed owner within this time.
+ */
 #define KEEPALIVE_MAX_NS (7 * RP_NS_PER_S)
+/* The interval between queries to an owner that does not respond. */
 #define KEEPALIVE_RETRY_NS (200 * RP_NS_PER_MS)
 
+/* One LeaseKeepAlive stream and its current request. */
 struct etcd_keepalive {
-	struct rp_list link;	    /**< on e->keepalives */
-	struct rp_list unsent_link; /**< on e->keepalives_unsent: the answer found no room */
-	struct rp_list wait_link;   /**< on e->keepalives_waiting: no node could be asked */
+	struct rp_list link;	    /**< In rp_etcd_service.keepalives. */
+	struct rp_list unsent_link; /**< In keepalives_unsent while the response waits for space. */
+	struct rp_list wait_link;   /**< In keepalives_waiting until the owner is queried again. */
 	struct rp_etcd_service *e;
-	struct rp_grpc_call *call; /**< NULL: gone, and a write or a question is still out */
-	int64_t id, ttl, revision; /**< of the request in hand */
-	uint64_t deadline_ns;	   /**< and how long it may take */
-	uint64_t retry_ns;	   /**< waiting: when the node is asked again */
-	bool in_flight;		   /**< a write or a question is out */
+	struct rp_grpc_call *call; /**< NULL if the client has gone while `in_flight` was set. */
+	/** The lease id of the request, and the TTL and the revision for the response. */
+	int64_t id, ttl, revision;
+	uint64_t deadline_ns; /**< The time at which the request times out. */
+	uint64_t retry_ns;    /**< The time of the next query, while in keepalives_waiting. */
+	/** A revoke or a query is in progress, so the struct must not be freed. */
+	bool in_flight;
 	bool half_closed;
-	struct rp_kv_system_op op; /**< of that write */
+	/** `op` and `txn` hold the revoke that the backend is applying. */
+	struct rp_kv_system_op op;
 	struct rp_kv_txn txn;
 };
 
@@ -53,7 +65,7 @@ static void keepalive_finish(struct etcd_keepalive *k, int code, const char *mes
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, message);
 }
 
-/* True: the answer is on its way. */
+/* Sends the response to the current request. Returns false if the stream has no space. */
 static bool keepalive_send(struct etcd_keepalive *k)
 {
 	Etcdserverpb__LeaseKeepAliveResponse m = ETCDSERVERPB__LEASE_KEEP_ALIVE_RESPONSE__INIT;
@@ -71,7 +83,10 @@ static bool keepalive_send(struct etcd_keepalive *k)
 	       rp_grpc_call_send(k->call, data, length, 0) == 0;
 }
 
-/* May end the stream, and free `k`. */
+/*
+ * Responds with `ttl`, where 0 means that the lease does not exist. May end the stream and free
+ * `k`.
+ */
 static void keepalive_respond(struct etcd_keepalive *k, int64_t ttl)
 {
 	k->ttl = ttl;
@@ -83,6 +98,7 @@ static void keepalive_respond(struct etcd_keepalive *k, int64_t ttl)
 	}
 }
 
+/* Continues after the revoke of an expired lease. */
 static void keepalive_written(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
@@ -94,13 +110,16 @@ static void keepalive_written(
 	} else if (status != RP_GRPC_OK) {
 		keepalive_finish(k, status, message);
 	} else {
-		/* Revoked now, or by another before. */
+		/* The lease is gone, whether this write or an earlier one revoked the lease. */
 		rp_grpc_call_resume_reading(k->call);
 		keepalive_respond(k, 0);
 	}
 }
 
-/* Its time is over: the answer says so when its keys are gone (section 5). */
+/*
+ * Revokes an expired lease. As in etcd, the client learns of the expiry only after the keys of the
+ * lease have been deleted.
+ */
 static void keepalive_revoke(struct etcd_keepalive *k)
 {
 	k->op = (struct rp_kv_system_op){.type = RP_KV_SYSTEM_REVOKE, .lease = k->id};
@@ -111,8 +130,8 @@ static void keepalive_revoke(struct etcd_keepalive *k)
 }
 
 /*
- * No node that counts the lease has answered. It may be on its way back, or another about to adopt
- * its leases: asked again until the client has waited long enough.
+ * Schedules another query after the owner did not respond, or ends the stream at the deadline. The
+ * owner may be restarting, or another node may be about to adopt the lease.
  */
 static void keepalive_wait(struct etcd_keepalive *k)
 {
@@ -151,6 +170,10 @@ static void keepalive_on_owner_response(void *done_ctx, const struct rp_etcd_lea
 	}
 }
 
+/*
+ * Processes the current request: renews the lease here, revokes an expired lease, or queries the
+ * owner.
+ */
 static void keepalive_run(struct etcd_keepalive *k)
 {
 	struct rp_etcd_service *e = k->e;
@@ -281,7 +304,7 @@ static void keepalives_retry_owner(struct rp_etcd_service *e)
 
 uint64_t etcd_keepalives_next_ns(const struct rp_etcd_service *e)
 {
-	/* All wait equally long, so the first is the first. */
+	/* All keepalives wait for the same interval, so the head of the list is due first. */
 	return rp_list_empty(&e->keepalives_waiting)
 		       ? RP_NEVER
 		       : rp_list_entry(e->keepalives_waiting.next, struct etcd_keepalive, wait_link)
@@ -321,7 +344,7 @@ void etcd_keepalives_free(struct rp_etcd_service *e)
 {
 	struct rp_list *n;
 
-	/* Only those are left whose write or question the backend still had. */
+	/* The only keepalives left are those whose revoke or query never completed. */
 	while ((n = rp_list_pop_front(&e->keepalives)))
 		keepalive_free(rp_list_entry(n, struct etcd_keepalive, link));
 }

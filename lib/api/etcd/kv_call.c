@@ -1,14 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* KV calls. */
+/*
+ * Pending calls of the KV service. This file passes a call's write or queue operation to the
+ * backend, and builds the response to a write. If the backend has no space for a queue operation,
+ * the call waits in a list and is retried in each loop iteration.
+ */
 
 #include <errno.h>
 
 #include <base/util/assert.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
-#include "etcd_priv.h"
+#include "kv_priv.h"
 
+/*
+ * Returns true if the backend holds no reference to the call, so that a cancelled call can be freed
+ * at once.
+ */
 static bool call_withdraw(struct rp_call *base)
 {
 	const struct etcd_call *c = RP_CONTAINER_OF(base, struct etcd_call, base);
@@ -80,7 +88,9 @@ void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn)
 	c->e->backend->propose(c->e->backend->ctx, txn, etcd_write_done, c);
 }
 
-/* 0: the answer follows, and the call may be gone already. */
+/*
+ * Submits the queue operation. Returns 0 or -EAGAIN. After 0 the call may already have been freed.
+ */
 static int call_try(struct etcd_call *c)
 {
 	const struct rp_etcd_backend *b = c->e->backend;
@@ -93,7 +103,7 @@ void etcd_call_queue(struct etcd_call *c)
 {
 	struct rp_etcd_service *e = c->e;
 
-	/* Those that wait already go first. */
+	/* A new call must not overtake the calls that already wait. */
 	if (e->waiting_count > 0 || call_try(c) == -EAGAIN) {
 		c->waits = true;
 		e->waiting_count++;
@@ -105,7 +115,10 @@ void etcd_calls_run(struct rp_etcd_service *e)
 {
 	uint32_t tries = e->waiting_count;
 
-	/* Queues of one shard must not wait for another's ring: each gets its try. */
+	/*
+	 * Try every call once, so that a full ring to one shard does not hold up the queues of
+	 * other shards.
+	 */
 	while (tries-- > 0 && !rp_list_empty(&e->waiting)) {
 		struct etcd_call *c = rp_list_entry(e->waiting.next, struct etcd_call, link);
 

@@ -1,5 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Put, get and delete on keys that are queue traffic (spec/queues.md, "What a stock client sees").
+/*
+ * Translates KV requests on message keys into queue operations, and their results into KV responses
+ * (docs/reference/keys.md).
+ *
+ *   request       on /q/NAME/p/KEY                   on the key of a delivered message
+ *   Put           enqueues a message                 rejects the message
+ *   DeleteRange   cancels the messages with KEY      acks the message
+ *   Range         finds nothing                      reads the message
+ *
+ * The file also checks that a put cannot make the node write to a queue that the caller may not
+ * write to.
  */
 #include <stdio.h>
 #include <string.h>
@@ -9,7 +19,7 @@
 #include <model/letter.h>
 #include <model/record.h>
 
-#include "etcd_priv.h"
+#include "kv_priv.h"
 
 /** Bounds the work of checking one put. The node itself writes one head, and a sink one more. */
 #define LETTER_HEADS_MAX 8
@@ -27,7 +37,7 @@ Mvccpb__KeyValue *etcd_queue_kv(
 	return kv;
 }
 
-/* `reject` or `reject:reason`. */
+/* Parses the value `reject` or `reject:REASON`. Returns false for any other value. */
 static bool reject_reason(struct rp_span value, struct rp_span *reason)
 {
 	static const char word[] = "reject";
@@ -42,6 +52,7 @@ static bool reject_reason(struct rp_span value, struct rp_span *reason)
 	return value.data[n] == ':';
 }
 
+/* Completes the operation for a Put: an enqueue on a producer key, and a reject otherwise. */
 static int put_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_put *p,
 	const struct rp_route_key *key, const char **message)
 {
@@ -101,7 +112,10 @@ int etcd_queue_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_op *op,
 	return RP_GRPC_INVALID_ARGUMENT;
 }
 
-/* Checks that the caller may put a message with this tail into the queue. */
+/*
+ * Checks that the caller may put a message with this message key into the queue. An empty queue
+ * name passes.
+ */
 static int check_destination(struct rp_etcd_service *e, struct rp_span queue, struct rp_span tail,
 	const struct rp_etcd_caller *caller, const char **message)
 {
@@ -175,7 +189,10 @@ int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
 	rp_route_dispatcher_parse(&fields, value.data, value.length);
 	if (fields.reply_to.length == 0)
 		return RP_GRPC_OK;
-	/* Replies can have any tail, so the caller needs all the producer keys. */
+	/*
+	 * A reply can have any message key, so the caller needs write access to all producer keys
+	 * of the reply queue.
+	 */
 	length = (size_t)rp_route_key_produce(
 		fields.reply_to, (struct rp_span){(const uint8_t *)"", 0}, key, sizeof(key));
 	memcpy(end, key, length);
@@ -205,7 +222,10 @@ static void count_op(struct rp_etcd_service *e, enum rp_etcd_queue_op_type type)
 	}
 }
 
-/* take: request. */
+/*
+ * Validates one queue operation and submits the operation as a pending call. Takes ownership of
+ * `request`.
+ */
 static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	ProtobufCMessage *request, enum etcd_call_kind kind, const struct rp_kv_op *op,
 	const struct rp_route_key *key, struct rp_span client_key)
@@ -314,7 +334,7 @@ void rp_etcd_service_answer(
 		c->on_answer(c, answer);
 		return;
 	}
-	/* A reject of a message that is not there any more is no success for who sent it. */
+	/* A missing message is an empty result for a get or an ack, but an error for a reject. */
 	if (answer->status == RP_Q_NOT_FOUND && c->kind == ETCD_CALL_QUEUE_PUT)
 		code = RP_GRPC_NOT_FOUND;
 	if (code != RP_GRPC_OK) {

@@ -1,11 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* KV.Range, Put, DeleteRange and Compact (spec/etcd-semantics.md section 4). */
+/*
+ * The methods Range, Put, DeleteRange and Compact of the etcd KV service. Txn is in kv_txn.c.
+ *
+ * Each handler validates the request, checks the caller's access, and then dispatches on the kind
+ * of key (docs/reference/keys.md):
+ * - An ordinary key is read from the store, or written through the backend's propose().
+ * - The record of a queue or a consumer is read under its canonical spelling, and written through
+ *   the backend's record_write().
+ * - A message key becomes a queue operation (kv_queue.c).
+ */
 #include <stdio.h>
 #include <string.h>
 
 #include <etcdserverpb/rpc.pb-c.h>
 
-#include "etcd_priv.h"
+#include "kv_priv.h"
 
 #define TEXT_TOO_LARGE "etcdserver: request is too large"
 
@@ -22,7 +31,10 @@ static void parse(struct rp_route_key *k, struct rp_span key)
 	rp_route_key_parse(k, key.data, key.length);
 }
 
-/* A write may be too large, or come too late. */
+/*
+ * Refuses a write during shutdown, or if the request exceeds the size limit. Returns true if the
+ * call was refused.
+ */
 static bool write_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, size_t length)
 {
 	if (rp_rpc_refuse_if_stopped(e->rpc, call))
@@ -33,6 +45,7 @@ static bool write_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, 
 	return true;
 }
 
+/* Refuses the call unless the caller may access the range. Returns true if the call was refused. */
 static bool access_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	enum rp_etcd_access access, struct rp_span key, struct rp_span end)
 {
@@ -45,6 +58,10 @@ static bool access_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	return code != RP_GRPC_OK;
 }
 
+/*
+ * Refuses the call unless the caller may write all keys of the lease. Returns true if the call was
+ * refused.
+ */
 static bool lease_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, int64_t lease)
 {
 	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
@@ -67,6 +84,10 @@ static uint64_t range_bytes(const struct rp_kv_range_result *result)
 	return bytes;
 }
 
+/*
+ * Reads a range from the store and sends the response. `client_key` replaces the stored key unless
+ * empty.
+ */
 static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call, struct rp_kv_range *r,
 	struct rp_span client_key)
 {
@@ -94,7 +115,7 @@ static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call, st
 	rp_kv_range_result_clear(&result);
 }
 
-/* Messages are never stored under the key that produces them: there is nothing to see. */
+/* Responds with an empty result. A producer key never has a stored value. */
 static void range_reply_empty(struct rp_etcd_service *e, struct rp_grpc_call *call)
 {
 	Etcdserverpb__RangeResponse m = ETCDSERVERPB__RANGE_RESPONSE__INIT;
@@ -104,7 +125,10 @@ static void range_reply_empty(struct rp_etcd_service *e, struct rp_grpc_call *ca
 	rp_rpc_reply(call, &m.base);
 }
 
-/* True when the request now belongs to a queue operation. */
+/*
+ * Serves a Range according to the kind of its key. Returns true if a pending call has taken
+ * ownership of `request`.
+ */
 static bool range_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	Etcdserverpb__RangeRequest *request, struct rp_kv_range *r)
 {
@@ -168,7 +192,7 @@ const struct rp_grpc_call_ops etcd_range_ops = {
 
 /* ---- writes ---- */
 
-/* One operation of the store, on its own. */
+/* Proposes a single put or delete as a txn. */
 static void write_one(struct etcd_call *c, struct rp_kv_op op)
 {
 	struct rp_kv_op *ops = rp_arena_alloc(&c->base.arena, sizeof(ops[0]));
@@ -182,7 +206,10 @@ static void write_one(struct etcd_call *c, struct rp_kv_op op)
 	etcd_propose(c, etcd_txn_split_deletes(&c->base.arena, t));
 }
 
-/* A put or delete of a record's key; `value.data` NULL deletes. */
+/*
+ * Writes or deletes the record of a queue or a consumer. record_write() takes a NULL value to mean
+ * a delete, so an empty value needs a pointer that is not NULL.
+ */
 static void write_record(struct etcd_call *c, const struct rp_route_key *key, struct rp_kv_op op)
 {
 	const struct rp_etcd_backend *b = c->e->backend;
@@ -215,7 +242,7 @@ static void write_record(struct etcd_call *c, const struct rp_route_key *key, st
 	write_one(c, op);
 }
 
-/* take: the request, which becomes the call's or a queue operation's. */
+/* Serves a Put or a DeleteRange according to the kind of its key. Takes ownership of `request`. */
 static void write_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	ProtobufCMessage *request, struct rp_kv_op op)
 {
@@ -223,7 +250,7 @@ static void write_dispatch(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	struct rp_route_key key = {.kind = RP_KEY_ORDINARY};
 	struct etcd_call *c;
 
-	/* A ranged delete is one of ordinary keys: it leaves the others alone. */
+	/* A ranged delete affects only ordinary keys (delete_range.c), so its key is not parsed. */
 	if (put || op.del.end.length == 0)
 		parse(&key, put ? op.put.key : op.del.key);
 	switch (key.kind) {
@@ -325,6 +352,10 @@ static void compact_reply(struct rp_etcd_service *e, struct rp_grpc_call *call)
 	rp_rpc_reply(call, &m.base);
 }
 
+/*
+ * Compacts this node's history. With `physical`, the response waits until the memory has been
+ * freed.
+ */
 static void on_compact(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * KV.Txn: on keys it goes to the backend whole. With queue operations it is another thing: its
- * compares guard them, and the chosen_branch branch may contain only one
- * (docs/internals/queues.md).
+ * The method KV.Txn. A txn takes one of three paths:
+ * - A txn that only reads stored keys is evaluated at once.
+ * - A txn that writes stored keys goes to the backend as a whole.
+ * - In a txn with message keys, the compares and the reads are evaluated at once and act as a
+ *   guard. The chosen branch may contain one queue operation, which is then submitted. Such a txn
+ *   cannot write stored keys.
  */
 #include <stdio.h>
 #include <string.h>
@@ -10,15 +13,21 @@
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "broadcast.h"
-#include "etcd_priv.h"
+#include "kv_priv.h"
+#include "txn_shape_priv.h"
 
-/* What a txn's keys are. */
+/* The result of classifying all keys of a txn. */
 struct txn_scan {
 	struct rp_etcd_service *e;
 	struct rp_arena *arena;
-	struct rp_span queue; /* name of the first queue met */
+	struct rp_span queue; /* The name of the queue that the txn uses. */
+	/* The txn has a queue operation; the txn writes a stored key. */
 	bool has_queue, has_write;
-	const char *error_text; /* INVALID_ARGUMENT */
+	/*
+	 * If not NULL, the txn is refused with INVALID_ARGUMENT and this text, which may point to
+	 * `text`.
+	 */
+	const char *error_text;
 	char text[256];
 };
 
@@ -41,7 +50,7 @@ static struct rp_span op_key(const struct rp_kv_op *op, struct rp_span *end)
 	return (struct rp_span){0};
 }
 
-/* The kind of the key that an operation names; ranges are ordinary here. */
+/* Parses the key of an operation. An operation on a range counts as ordinary. */
 static void op_parse(struct rp_route_key *k, const struct rp_kv_op *op)
 {
 	struct rp_span end, key = op_key(op, &end);
@@ -62,6 +71,10 @@ static void scan_queue(struct txn_scan *s, const struct rp_route_key *k, uint32_
 	s->queue = k->name;
 }
 
+/*
+ * Handles an operation on a record key. A txn may read a record, but may write one only if the
+ * backend stores records as ordinary keys.
+ */
 static void scan_record(struct txn_scan *s, struct rp_kv_op *op, const struct rp_route_key *k)
 {
 	if (op->type == RP_KV_OP_RANGE) {
@@ -142,7 +155,10 @@ static void scan_compare(struct txn_scan *s, struct rp_kv_compare *c)
 	}
 }
 
-/* The txn is ours, made by etcd_txn_of(): records get their canonical keys in place. */
+/*
+ * Classifies the keys of a txn, and rewrites record keys in place to their canonical spelling.
+ * Casting away const is safe, because etcd_txn_of() built the txn in the arena of the call.
+ */
 static void scan_txn(struct txn_scan *s, const struct rp_kv_txn *t, uint32_t depth)
 {
 	for (uint32_t i = 0; !s->error_text && i < t->compare_count; i++)
@@ -163,6 +179,10 @@ static const struct rp_kv_op *chosen_branch(const struct etcd_call *c, uint32_t 
 	return success ? c->txn->success : c->txn->failure;
 }
 
+/*
+ * Copies the operations that the store evaluates for a guard, which are nested txns and reads of
+ * stored keys.
+ */
 static struct rp_kv_op *keep_reads(
 	struct rp_arena *a, const struct rp_kv_op *ops, uint32_t count, uint32_t *kept)
 {
@@ -179,7 +199,10 @@ static struct rp_kv_op *keep_reads(
 	return out;
 }
 
-/* Compares and reads, evaluated now: they decide the branch and answer their own part. */
+/*
+ * Evaluates the compares and the reads of a txn with a queue operation. The result in c->guard
+ * selects the branch.
+ */
 static enum rp_kv_error guard_run(struct etcd_call *c)
 {
 	struct rp_kv_txn guard = {.compares = c->txn->compares,
@@ -202,6 +225,7 @@ static bool is_queue_op(const struct rp_kv_op *op, struct rp_route_key *k)
 	return rp_route_key_is_traffic(k);
 }
 
+/* Builds the entry of a TxnResponse for the queue operation `op`. */
 static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struct rp_kv_op *op,
 	const struct rp_etcd_queue_answer *answer, int64_t revision)
 {
@@ -245,12 +269,19 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 	return out;
 }
 
-/* A message that is not there: nothing deleted, nothing found, as for a key. */
+/*
+ * Returns true if the status fails the txn. A missing message is an empty result, like a missing
+ * key.
+ */
 static bool answer_refuses(enum rp_qstatus status)
 {
 	return status != RP_Q_OK && status != RP_Q_NOT_FOUND;
 }
 
+/*
+ * Completes a txn by merging the results of the guard and of the queue operation, in request order.
+ * `answer` is NULL if the chosen branch has no queue operation.
+ */
 static void queue_txn_reply(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
 {
 	int64_t revision = rp_kv_revision(c->e->kv);
@@ -285,6 +316,7 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_etcd_queue_answ
 	rp_call_reply(&c->base, &m->base);
 }
 
+/* Runs a txn that contains message keys. */
 static void queue_txn(struct etcd_call *c)
 {
 	struct rp_etcd_service *e = c->e;
@@ -327,6 +359,7 @@ static void queue_txn(struct etcd_call *c)
 
 /* ---- Txn ---- */
 
+/* Runs a txn that is not read-only. */
 static void txn_dispatch(struct etcd_call *c, struct rp_kv_txn *t)
 {
 	struct txn_scan s = {.e = c->e, .arena = &c->base.arena};
@@ -364,6 +397,10 @@ static void txn_read_only(struct etcd_call *c, const struct rp_kv_txn *t)
 	rp_kv_result_clear(&r);
 }
 
+/*
+ * Validates a decoded txn, checks the caller's access, and chooses the path. `length` is the size
+ * of the encoded request.
+ */
 static void txn_run(struct etcd_call *c, size_t length)
 {
 	struct rp_etcd_service *e = c->e;
@@ -405,7 +442,10 @@ static void txn_run(struct etcd_call *c, size_t length)
 	}
 }
 
-/* Refuses a caller who has not logged in. As in etcd, an empty txn needs no user. */
+/*
+ * Refuses a caller who has not logged in, before the txn is decoded. As in etcd, an empty txn needs
+ * no user.
+ */
 static bool txn_needs_login(struct rp_etcd_service *e, struct rp_grpc_call *call, size_t length)
 {
 	const char *message = NULL;

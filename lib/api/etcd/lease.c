@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * The Lease service (spec/etcd-semantics.md section 5) but for keepalives (keepalive.c). Grant and
- * revoke are writes, on whichever node. The time of a lease is asked of the node that counts it.
+ * The unary methods of the etcd Lease service. LeaseKeepAlive is in keepalive.c.
+ *
+ * LeaseGrant and LeaseRevoke are replicated writes, which any node accepts. Only one node, the
+ * owner of a lease, tracks the remaining time. LeaseTimeToLive on another node therefore queries
+ * the owner.
  */
 #include <stdlib.h>
 
@@ -12,6 +15,7 @@
 
 #include "etcd_priv.h"
 
+/* Proposes one grant or revoke. `done` receives the call as its context. */
 static void propose_system(struct rp_call *c, struct rp_kv_system_op op, rp_etcd_done_fn done)
 {
 	struct rp_kv_system_op *ops = rp_arena_alloc(&c->arena, sizeof(*ops));
@@ -23,7 +27,7 @@ static void propose_system(struct rp_call *c, struct rp_kv_system_op op, rp_etcd
 	c->rpc->backend->propose(c->rpc->backend->ctx, t, done, c);
 }
 
-/* True: the write failed, and its call has been answered. */
+/* Fails the call if its write has failed. Returns true in that case. */
 static bool write_failed(
 	struct rp_call *c, int status, const char *message, const struct rp_kv_result *r)
 {
@@ -81,7 +85,7 @@ static void on_grant(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 const struct rp_grpc_call_ops etcd_lease_grant_ops = {
 	.on_message = on_grant, .on_cancel = rp_call_on_cancel};
 
-/* May the caller do that to all keys of the lease? */
+/* Checks the caller's access to all keys of a lease. Returns 0 or a gRPC status. */
 static int lease_access(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	enum rp_etcd_access access, int64_t id, const char **message)
 {
@@ -129,7 +133,10 @@ static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t len
 		rp_call_fail(c, code, message);
 		return;
 	}
-	/* Keys whose lease has no record are no lease that a client can name. */
+	/*
+	 * Keys can name a lease that has no record on this node. A client cannot revoke such a
+	 * lease.
+	 */
 	if (!rp_kv_lease_get(e->kv, m->id, 0, &lease)) {
 		rp_call_fail(c, rp_rpc_kv_code(RP_KV_LEASE_NOT_FOUND),
 			rp_kv_error_text(RP_KV_LEASE_NOT_FOUND));
@@ -169,6 +176,10 @@ void etcd_lease_query_owner(struct rp_etcd_service *e, const struct rp_kv_lease 
 		done(done_ctx, &no_response);
 }
 
+/*
+ * Completes LeaseTimeToLive. `there` is false if the lease does not exist, which etcd reports as
+ * the TTL -1.
+ */
 static void time_reply(struct rp_call *c, bool there, int64_t ttl_s, int64_t left_s)
 {
 	const Etcdserverpb__LeaseTimeToLiveRequest *request = (const void *)c->request;

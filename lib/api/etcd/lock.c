@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The Lock service (spec/etcd-semantics.md section 8). */
+/*
+ * The etcd Lock service. Lock acquires a mutex (mutex_priv.h) and returns the key that represents
+ * ownership. Unlock deletes that key, which wakes the next waiter.
+ */
 #include <v3lockpb/v3lock.pb-c.h>
 
 #include "mutex_priv.h"

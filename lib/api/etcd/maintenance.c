@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Maintenance but for snapshots (spec/etcd-semantics.md section 9). */
+/*
+ * The etcd Maintenance service, except for Snapshot, which is in snapshot.c.
+ *
+ * Status, Alarm, Hash and HashKV report on this node's store. Defragment, MoveLeader and Downgrade
+ * have little meaning for an in-memory store without Raft, and exist so that etcd's tools work.
+ */
 #include <inttypes.h>
 #include <malloc.h>
 #include <stdio.h>
@@ -9,7 +14,7 @@
 
 #include "etcd_priv.h"
 
-/* What an empty store occupies: clients divide by the size. */
+/* The smallest database size that Status reports, because some clients divide by the size. */
 #define DB_BYTES_MIN 4096
 
 static const struct {
@@ -18,9 +23,11 @@ static const struct {
 } alarms[ETCD_ALARMS] = {{RP_KV_ALARM_NOSPACE, "NOSPACE"}, {RP_KV_ALARM_CORRUPT, "CORRUPT"}};
 
 /*
- * An alarm is of a member, as clients name it: the store raises its own, of this node, and knows of
- * one flag for all members. While other members have an alarm, whether this node has it is in
- * `own`.
+ * Returns true if this node itself has alarm `i`.
+ *
+ * In etcd an alarm belongs to a member, but the store has only one flag for each type of alarm. The
+ * flag is set while any member has the alarm. While other members have the alarm, `own` records
+ * whether this node has the alarm too.
  */
 static bool alarm_is_own(const struct rp_etcd_service *e, size_t i)
 {
@@ -37,7 +44,7 @@ static uint32_t alarm_find(const struct etcd_alarm *a, uint64_t member)
 	return i;
 }
 
-/* False: there is no room for one more. */
+/* Activates alarm `i` for a member. Returns false if too many members have the alarm. */
 static bool alarm_activate(struct rp_etcd_service *e, size_t i, uint64_t member)
 {
 	struct etcd_alarm *a = &e->alarms[i];
@@ -56,7 +63,7 @@ static bool alarm_activate(struct rp_etcd_service *e, size_t i, uint64_t member)
 	return true;
 }
 
-/* False: the member has no such alarm. */
+/* Deactivates alarm `i` for a member. Returns false if the member did not have the alarm. */
 static bool alarm_deactivate(struct rp_etcd_service *e, size_t i, uint64_t member)
 {
 	struct etcd_alarm *a = &e->alarms[i];
@@ -86,7 +93,7 @@ static void alarm_add(
 	m->alarms[m->n_alarms++] = member;
 }
 
-/* All that are active, of one kind or of each. */
+/* Lists the active alarms of one type, or of all types for RP_KV_ALARM_NONE. */
 static void alarms_list(const struct rp_etcd_service *e, struct rp_arena *a,
 	Etcdserverpb__AlarmResponse *m, enum rp_kv_alarm kind)
 {
@@ -102,6 +109,7 @@ static void alarms_list(const struct rp_etcd_service *e, struct rp_arena *a,
 	}
 }
 
+/* Fills StatusResponse.errors with the backend's errors and the active alarms. */
 static void status_errors(struct rp_etcd_service *e, struct rp_arena *a,
 	const struct rp_etcd_status *status, Etcdserverpb__StatusResponse *m)
 {
@@ -114,7 +122,7 @@ static void status_errors(struct rp_etcd_service *e, struct rp_arena *a,
 		m->errors[m->n_errors++] = (char *)"etcdserver: no leader";
 	for (uint32_t i = 0; i < status->error_count; i++)
 		m->errors[m->n_errors++] = (char *)status->errors[i];
-	/* As protobuf for Go prints the message. */
+	/* Use the text that Go's protobuf library prints for an AlarmMember, as etcd does. */
 	for (size_t i = 0; i < active.n_alarms; i++) {
 		const Etcdserverpb__AlarmMember *member = active.alarms[i];
 		char *text = rp_arena_alloc(a, 64);
@@ -150,7 +158,9 @@ static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	m.dbsize = (int64_t)RP_MAX(stats.bytes, (uint64_t)DB_BYTES_MIN);
 	m.dbsizeinuse = (int64_t)RP_MAX(stats.bytes_in_use, (uint64_t)DB_BYTES_MIN);
 	m.leader = status.leader;
-	/* Without a log of our own the revision is what grows with every write. */
+	/*
+	 * Without a Raft log, the store's revision serves as an index that grows with every write.
+	 */
 	m.raftindex = status.raft_index > 0 ? status.raft_index : (uint64_t)revision;
 	m.raftappliedindex =
 		status.raft_applied_index > 0 ? status.raft_applied_index : m.raftindex;
@@ -165,6 +175,10 @@ static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	rp_rpc_message_free(&request->base);
 }
 
+/*
+ * Performs an Alarm request and fills the response. Returns false if too many members have the
+ * alarm.
+ */
 static bool alarm_run(struct rp_etcd_service *e, struct rp_arena *a,
 	const Etcdserverpb__AlarmRequest *r, Etcdserverpb__AlarmResponse *m)
 {
@@ -246,7 +260,7 @@ static void on_hash_kv(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	rp_rpc_message_free(&request->base);
 }
 
-/* Memory that the store has freed goes back to the system. */
+/* Returns freed heap memory to the operating system. */
 static void on_defragment(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
@@ -261,7 +275,10 @@ static void on_defragment(struct rp_grpc_call *call, const uint8_t *data, size_t
 	rp_rpc_message_free(&request->base);
 }
 
-/* Every node is the leader of what is written at it: there is nothing to hand over. */
+/*
+ * Accepts only this node as the target. Every node accepts writes, so no leadership can be
+ * transferred.
+ */
 static void on_move_leader(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
@@ -279,7 +296,7 @@ static void on_move_leader(struct rp_grpc_call *call, const uint8_t *data, size_
 	rp_rpc_message_free(&request->base);
 }
 
-/* "3.5" or "3.5.0" as "3.5.0". False: no version. */
+/* Parses "3.5" or "3.5.0" into three numbers. Returns false if the text is not a version. */
 static bool version_read(const char *text, unsigned out[3])
 {
 	int end = 0;
@@ -292,7 +309,10 @@ static bool version_read(const char *text, unsigned out[3])
 	return sscanf(text, "%3u.%3u%n", &out[0], &out[1], &end) == 2 && text[end] == '\0';
 }
 
-/* 0, or a status and *message. */
+/*
+ * Checks that a downgrade to `text` can start. Returns 0, or a gRPC status with a text in
+ * `*message`.
+ */
 static int downgrade_check(const struct rp_etcd_service *e, const char *text, unsigned version[3],
 	const char **message)
 {
@@ -342,8 +362,8 @@ static int downgrade_run(
 }
 
 /*
- * There is one format of what is stored, so a downgrade is a mark that Status shows and CANCEL
- * takes away: clients that walk a cluster through one find every step of it.
+ * Records or clears a downgrade target, which Status then reports. The storage format never
+ * changes, so a downgrade has no other effect.
  */
 static void on_downgrade(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {

@@ -1,4 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The state machine of a Lock or Campaign call. mutex_priv.h describes the algorithm.
+ *
+ * The usual path is etcd_mutex_begin(), mutex_granted() if a lease was needed, mutex_entered(), and
+ * then mutex_try_acquire() each time a predecessor goes. If the client cancels, mutex_leave()
+ * deletes the key.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -24,7 +33,7 @@ struct rp_span etcd_mutex_range_end(struct rp_arena *a, struct rp_span prefix)
 {
 	uint8_t *p = rp_arena_alloc(a, prefix.length);
 
-	/* Its last byte is '/', which has a successor. */
+	/* The last byte is '/', so the increment cannot overflow. */
 	memcpy(p, prefix.data, prefix.length);
 	p[prefix.length - 1]++;
 	return (struct rp_span){.data = p, .length = prefix.length};
@@ -39,6 +48,7 @@ static struct rp_span span_copy(struct rp_arena *a, struct rp_span s)
 	return (struct rp_span){.data = p, .length = s.length};
 }
 
+/* Returns a reference to the first result of a range, or NULL. */
 static struct rp_kv_version *first_of(struct rp_etcd_service *e, const struct rp_kv_range *r)
 {
 	struct rp_kv_range_result result;
@@ -163,7 +173,7 @@ static void mutex_propose(struct etcd_mutex *c, enum etcd_mutex_state state,
 	c->e->backend->propose(c->e->backend->ctx, &c->txn, done, c);
 }
 
-/* True: it failed, or no_response waits for it any more; `c` has been dealt with. */
+/* Fails the call and frees the contender if the write has failed. Returns true in that case. */
 static bool mutex_failed_write(
 	struct etcd_mutex *c, int status, const char *message, const struct rp_kv_result *r)
 {
@@ -182,6 +192,9 @@ static void mutex_left(
 	mutex_free(done_ctx);
 }
 
+/*
+ * Prepares a compare that holds only while the key is the one that this contender created or found.
+ */
 static void mutex_compare_own_key(struct etcd_mutex *c)
 {
 	c->compare = (struct rp_kv_compare){.result = RP_KV_EQUAL,
@@ -190,7 +203,10 @@ static void mutex_compare_own_key(struct etcd_mutex *c)
 		.number = c->revision};
 }
 
-/* Our key goes, unless it is another's by now. */
+/*
+ * Deletes the contender's key, unless the key has been recreated since, and then frees the
+ * contender.
+ */
 static void mutex_leave(struct etcd_mutex *c)
 {
 	struct rp_kv_txn txn = {
@@ -209,7 +225,7 @@ static bool predecessor_on_events(void *ctx, struct rp_kv_watcher *w, int64_t re
 {
 	struct etcd_mutex *c = ctx;
 
-	/* The store is in the middle of a commit: the next run goes on. */
+	/* The store is in the middle of a commit, so the work is deferred to etcd_mutexes_run(). */
 	if (rp_list_empty(&c->ready_link))
 		rp_list_push_back(&c->e->mutexes_ready, &c->ready_link);
 	return true;
@@ -237,7 +253,9 @@ static bool mutex_holds_key(struct etcd_mutex *c)
 	return holds;
 }
 
-/* Ends the call and deletes its key if the caller has lost a permission. Returns true if so. */
+/*
+ * Ends the call and deletes the key if the caller has lost a permission. Returns true in that case.
+ */
 static bool mutex_revoked(struct etcd_mutex *c)
 {
 	struct rp_etcd_caller caller = rp_auth_login_caller(c->e->auth, c->call, &c->login);
@@ -260,7 +278,10 @@ static bool mutex_revoked(struct etcd_mutex *c)
 	return true;
 }
 
-/* Ours is the lowest, or the one before it is waited for. */
+/*
+ * Completes the call if no older key exists below the prefix. Otherwise watches the newest of the
+ * older keys.
+ */
 static void mutex_try_acquire(struct etcd_mutex *c)
 {
 	struct rp_kv_range r = {.key = c->prefix,
@@ -322,6 +343,10 @@ static void mutex_proclaim(struct etcd_mutex *c)
 	mutex_propose(c, ETCD_MUTEX_PROCLAIM, &txn, mutex_proclaimed);
 }
 
+/*
+ * Continues after mutex_enter(). If the key already existed, the contender keeps the position of
+ * that key.
+ */
 static void mutex_entered(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
@@ -346,6 +371,7 @@ static void mutex_entered(
 		mutex_try_acquire(c);
 }
 
+/* Puts the contender's key if the key does not exist, and otherwise reads the key. */
 static void mutex_enter(struct etcd_mutex *c)
 {
 	struct rp_kv_txn txn = {.compares = &c->compare,
@@ -357,7 +383,9 @@ static void mutex_enter(struct etcd_mutex *c)
 	uint8_t *key = rp_arena_alloc(&c->arena, c->prefix.length + 24);
 	uint64_t magnitude = c->lease < 0 ? -(uint64_t)c->lease : (uint64_t)c->lease;
 
-	/* As Go prints %x of a signed number. */
+	/*
+	 * Format the lease id as Go's %x formats a signed number, so that the key matches etcd's.
+	 */
 	memcpy(key, c->prefix.data, c->prefix.length);
 	c->key = (struct rp_span){.data = key, .length = c->prefix.length};
 	c->key.length += (size_t)snprintf((char *)key + c->prefix.length, 24, "%s%" PRIx64,
@@ -383,7 +411,7 @@ static void mutex_granted(
 	if (c->call)
 		mutex_enter(c);
 	else
-		mutex_free(c); /* the lease ends by itself */
+		mutex_free(c); /* The unused lease will expire. */
 }
 
 void etcd_mutex_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
@@ -435,7 +463,9 @@ void etcd_mutex_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, vo
 		return;
 	c->call = NULL;
 	rp_grpc_hold_inherit(&c->hold, call);
-	/* A write that is out is waited for; then our key goes. The server's end is not ours. */
+	/*
+	 * If a write is in progress, its callback deletes the key. During shutdown the key stays.
+	 */
 	if (c->state != ETCD_MUTEX_WAIT)
 		return;
 	if (why == RP_GRPC_CANCEL_STOPPED || c->e->rpc->stopped)
@@ -458,7 +488,7 @@ void etcd_mutexes_recheck(struct rp_etcd_service *e)
 {
 	struct rp_list *n, *t;
 
-	/* A call whose write is under way is checked when that write is done. */
+	/* A call whose write is in progress is checked when the write completes. */
 	rp_list_foreach_safe (n, t, &e->mutexes) {
 		struct etcd_mutex *c = rp_list_entry(n, struct etcd_mutex, link);
 

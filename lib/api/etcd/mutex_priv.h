@@ -2,75 +2,116 @@
 #pragma once
 
 /*
- * What Lock and Campaign have in common (spec/etcd-semantics.md section 8): a key under a prefix,
- * bound to a lease; the lowest create_revision wins, the others wait, each for the one before it.
+ * A distributed mutex, which implements both Lock.Lock and Election.Campaign with the algorithm of
+ * etcd's concurrency package.
  *
- *   GRANT    a lease of 60 s, when the caller brought none
- *   ENTER    the txn that puts the key, or finds it there already
- *   PROCLAIM a campaign with another value than the key has
- *   WAIT     a watch on the one key before ours; no polling
- *   LEAVE    the call is gone: our key is deleted
+ * Each contender puts the key NAME/LEASE_ID, attached to its lease. The key with the lowest create
+ * revision owns the mutex. Every other contender watches only the key just before its own, so a
+ * release wakes one waiter. The keys are ordinary keys.
  *
- * Its keys are ordinary keys. Errors of the store come out as UNKNOWN with the store's text, since
- * etcd's own services reach the store as a client.
+ * etcd implements these services as a client of its own store, and so reports every error of the
+ * store as UNKNOWN with the store's text. This code does the same.
+ *
+ * All functions run on the control thread.
  */
 
 #include "etcd_priv.h"
 
+/** The TTL of the lease that the service grants to a caller who supplies no lease. */
 #define ETCD_MUTEX_TTL_S 60
 
+/** The step that a contender has reached. In every state except WAIT, a write is in progress. */
 enum etcd_mutex_state {
+	/** Granting a lease, because the caller supplied none. */
 	ETCD_MUTEX_GRANT,
+	/** Putting the contender's key, unless the key already exists. */
 	ETCD_MUTEX_ENTER,
+	/** Replacing the value of an existing key, for a campaign. */
 	ETCD_MUTEX_PROCLAIM,
+	/** Watching the predecessor's key. */
 	ETCD_MUTEX_WAIT,
+	/** Deleting the contender's key, because the call has ended. */
 	ETCD_MUTEX_LEAVE,
 };
 
 struct etcd_mutex;
 
+/** The differences between Lock and Campaign. */
 struct etcd_mutex_ops {
-	/** Won: answer the call. */
+	/** Called when the contender owns the mutex. Must call etcd_mutex_reply(). */
 	void (*acquired)(struct etcd_mutex *c);
-	/** Set for a campaign: another value in a key that is there is replaced. */
+	/** If true, an existing key that has another value gets the new value. */
 	bool proclaims;
-	/** Set for a lock: our key must still be there when we have waited. */
+	/**
+	 * If not NULL, the call fails with this text when the contender's key vanishes during the
+	 * wait.
+	 */
 	const char *lost_text;
 };
 
+/** One contender, which is a Lock or Campaign call in progress. */
 struct etcd_mutex {
-	struct rp_list link;	   /**< on e->mutexes */
-	struct rp_list ready_link; /**< on e->mutexes_ready: the key before ours has gone */
+	struct rp_list link; /**< In rp_etcd_service.mutexes. */
+	/** In rp_etcd_service.mutexes_ready once the predecessor has gone. */
+	struct rp_list ready_link;
 	struct rp_etcd_service *e;
-	struct rp_grpc_call *call; /**< NULL: gone */
+	struct rp_grpc_call *call; /**< NULL once the client has gone. */
 	struct rp_grpc_hold hold;
 	const struct etcd_mutex_ops *ops;
 	enum etcd_mutex_state state;
 	struct rp_arena arena;
-	struct rp_span name, prefix, key, value; /**< in the arena */
+	/**
+	 * The name of the mutex, the prefix NAME/, and the contender's key and value. All are in
+	 * the arena.
+	 */
+	struct rp_span name, prefix, key, value;
 	struct rp_etcd_login login;
 	int64_t lease;
-	int64_t revision;	 /**< create_revision of our key */
-	int64_t header_revision; /**< of the answer */
+	int64_t revision;	 /**< The create revision of the contender's key. */
+	int64_t header_revision; /**< The revision for the header of the response. */
+	/** Watches the predecessor's key; NULL in other states than WAIT. */
 	struct rp_kv_watcher *watcher;
-	struct rp_kv_compare compare; /**< of the txn that is out */
+	/** This field and the following fields hold the txn that the backend is applying. */
+	struct rp_kv_compare compare;
 	struct rp_kv_op op, other;
 	struct rp_kv_system_op system;
 	struct rp_kv_txn txn;
 };
 
-/** Begins; the call is answered by ops->acquired() or an error. Spans are copied. */
+/**
+ * Starts to acquire a mutex. The call ends in ops->acquired() or with an error, at once or later.
+ *
+ * @param ops A static struct.
+ * @param name,value The name of the mutex and the value for the contender's key. Both are copied.
+ * @param lease The lease for the key, or 0 to grant a new lease.
+ */
 void etcd_mutex_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const struct etcd_mutex_ops *ops, struct rp_span name, struct rp_span value, int64_t lease);
-/** Answers with `m` and ends. */
+
+/** Sends the response `m`, and frees the contender. The key stays in the store. */
 void etcd_mutex_reply(struct etcd_mutex *c, const ProtobufCMessage *m);
+
+/**
+ * Handles the cancellation of a Lock or Campaign call, and deletes the key unless the node is
+ * stopping.
+ */
 void etcd_mutex_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
 
-/** name + "/", in the arena. */
+/** Returns the prefix NAME/ of a mutex's keys, in the arena `a`. */
 struct rp_span etcd_mutex_prefix(struct rp_arena *a, struct rp_span name);
-/** The end of the range of a prefix, in the arena. */
+
+/**
+ * Returns the end of the range of all keys below a prefix from etcd_mutex_prefix(), in the arena
+ * `a`.
+ */
 struct rp_span etcd_mutex_range_end(struct rp_arena *a, struct rp_span prefix);
-/** The key with the lowest create_revision under the prefix: a reference, or NULL. */
+
+/**
+ * Finds the key with the lowest create revision below a prefix.
+ *
+ * @return A reference that the caller releases with rp_kv_version_unref(), or NULL if no key
+ *   exists.
+ */
 struct rp_kv_version *etcd_mutex_owner(struct rp_etcd_service *e, struct rp_span prefix);
 /**
  * Checks that the caller may read the keys below `prefix`, and records the caller in `login` unless

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/* The method table and the life cycle of the etcd services. See service.h. */
+
 #include <stdlib.h>
 
 #include <base/util/assert.h>
 
-#include "etcd_priv.h"
+#include "kv_priv.h"
+#include "watch_priv.h"
 
 static const struct rp_rpc_method methods[] = {
 	{"/etcdserverpb.KV/Range", RP_GRPC_UNARY, &etcd_range_ops, false, RP_RPC_ACCESS_HANDLER},

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Maintenance.Snapshot (spec/etcd-semantics.md section 9): the store as etcd's own file, so that
- * etcdctl reads and restores it. The file is made while the client reads it; what it is made of are
- * references to the versions there were when the client asked.
+ * The stream Maintenance.Snapshot, which sends the store as a bbolt file in etcd's layout, so that
+ * etcd's tools can inspect and restore the snapshot.
+ *
+ * The request takes references to all versions that exist at that moment. The file is then
+ * generated in chunks, as fast as the client reads, and is never held in memory as a whole. The
+ * last message is the SHA-256 digest of the file.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -16,12 +19,16 @@
 #include <kv/mvcc/lease.h>
 #include <leasepb/lease.pb-c.h>
 
+#include "convert_priv.h"
 #include "etcd_priv.h"
 
 #define SNAPSHOT_CHUNK_BYTES 32768u
 #define SNAPSHOT_HASH_BYTES 32u
-/* References to all versions each: what holds memory that writes have superseded. */
+/*
+ * The most snapshots in progress. Each snapshot keeps alive the versions that later writes replace.
+ */
 #define SNAPSHOTS_MAX 16u
+/* The size of a key in the bucket "key", without the tombstone mark. */
 #define REVISION_BYTES 17u
 
 enum {
@@ -38,7 +45,7 @@ enum {
 	BUCKET_COUNT,
 };
 
-/* A bucket that is small: its pairs are copied when the client asks. */
+/* The contents of a small bucket, which are copied when the request arrives. */
 struct snapshot_pairs {
 	struct snapshot_pair {
 		struct rp_span key, value;
@@ -46,21 +53,27 @@ struct snapshot_pairs {
 	uint32_t count, size;
 };
 
+/* One snapshot in progress. */
 struct etcd_snapshot {
 	struct rp_etcd_service *e;
 	struct rp_grpc_call *call;
+	/* References to the versions for the bucket "key". */
 	struct rp_kv_dump dump;
-	struct rp_arena arena; /* of the pairs */
+	struct rp_arena arena; /* Holds the bytes of `pairs`. */
 	struct snapshot_pairs pairs[BUCKET_COUNT];
 	struct rp_bolt_bucket buckets[BUCKET_COUNT];
 	struct rp_bolt_writer *writer;
+	/* The bytes of the file that have not been sent yet. */
 	uint64_t left;
 	mbedtls_md_context_t sha;
 };
 
 /* ---- the buckets ---- */
 
-/* etcd's key of a version: revision, '_', place in it, and a 't' for a tombstone. */
+/*
+ * Writes etcd's key for a version: the revision, '_', the position within the revision, and 't' for
+ * a tombstone.
+ */
 static void put_revision(uint8_t *out, int64_t revision, uint64_t sub, bool tombstone)
 {
 	struct rp_writer w = rp_writer_of(out, REVISION_BYTES + tombstone);
@@ -72,6 +85,7 @@ static void put_revision(uint8_t *out, int64_t revision, uint64_t sub, bool tomb
 		rp_write_u8(&w, 't');
 }
 
+/* Fills the KeyValue that etcd stores for a version. A stored tombstone has only a key. */
 static void version_message(Mvccpb__KeyValue *kv, const struct rp_kv_version *v)
 {
 	etcd_kv_fill(kv, v, false);
@@ -79,6 +93,7 @@ static void version_message(Mvccpb__KeyValue *kv, const struct rp_kv_version *v)
 		kv->mod_revision = 0;
 }
 
+/* key_size(), key_key() and key_fill() are the bbolt writer's callbacks for the bucket "key". */
 static void key_size(void *ctx, uint64_t i, uint32_t *key, uint32_t *value)
 {
 	const struct etcd_snapshot *s = ctx;
@@ -108,6 +123,9 @@ static void key_fill(void *ctx, uint64_t i, uint8_t *key, uint8_t *value)
 	protobuf_c_message_pack(&kv.base, value);
 }
 
+/*
+ * pair_size(), pair_key() and pair_fill() are the bbolt writer's callbacks for the small buckets.
+ */
 static void pair_size(void *ctx, uint64_t i, uint32_t *key, uint32_t *value)
 {
 	const struct snapshot_pairs *p = ctx;
@@ -141,7 +159,10 @@ static int pair_order(const void *a, const void *b)
 	return c != 0 ? c : (x->length > y->length) - (x->length < y->length);
 }
 
-/* Room for a pair whose key is copied; its value is to be filled. */
+/*
+ * Adds a pair to a small bucket and copies the key. Returns the buffer for the value, which the
+ * caller fills.
+ */
 static uint8_t *pair_add(struct etcd_snapshot *s, unsigned bucket, const void *key,
 	size_t key_length, size_t value_length)
 {
@@ -196,7 +217,10 @@ static void auth_record_add(void *ctx, bool is_role, struct rp_span name, const 
 		ctx, is_role ? BUCKET_AUTH_ROLES : BUCKET_AUTH_USERS, name.data, name.length, m);
 }
 
-/* Users with the hashes of their passwords, as etcd's snapshots have them. */
+/*
+ * Adds the auth settings, the users and the roles. As in etcd, the snapshot contains the password
+ * hashes.
+ */
 static void auth_add(struct etcd_snapshot *s)
 {
 	const struct rp_auth *auth = s->e->auth;
@@ -206,7 +230,7 @@ static void auth_add(struct etcd_snapshot *s)
 	rp_auth_export(auth, auth_record_add, s);
 }
 
-/* The index of the log that all of it is in, and how far it is compacted. */
+/* Adds the compacted revision, and the store's revision in place of etcd's Raft index. */
 static void meta_add(struct etcd_snapshot *s)
 {
 	int64_t compacted = s->dump.compacted;
@@ -286,7 +310,7 @@ static void snapshot_end(struct etcd_snapshot *s, int code, const char *text)
 	rp_grpc_call_finish(call, (enum rp_grpc_code)code, text);
 }
 
-/* As much as the client has room for. */
+/* Sends chunks while the client has space, and ends the stream after the digest. May free `s`. */
 static void snapshot_pump(struct etcd_snapshot *s)
 {
 	uint8_t chunk[SNAPSHOT_CHUNK_BYTES], hash[SNAPSHOT_HASH_BYTES];
@@ -328,7 +352,10 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 		return;
 	rp_rpc_message_free(&request->base);
 	caller = rp_auth_identify(e->auth, call);
-	/* All keys from the first to the last, as a Range of them. */
+	/*
+	 * A snapshot reveals every key, so the prefix policy must allow a read of the whole key
+	 * space.
+	 */
 	if (rp_auth_check_policy(e->auth, RP_ETCD_READ, zero, zero, &caller, &message) !=
 		RP_GRPC_OK) {
 		rp_rpc_refuse(call, RP_GRPC_PERMISSION_DENIED, message);

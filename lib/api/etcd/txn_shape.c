@@ -1,11 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Measures an encoded TxnRequest without decoding or allocating anything. See txn_shape_priv.h. */
+
 #include "txn_shape_priv.h"
 
+/* The protobuf field numbers in TxnRequest and RequestOp. */
 #define TXN_COMPARE 1
 #define TXN_SUCCESS 2
 #define TXN_FAILURE 3
 #define OP_TXN 4
 
+/* Checks the nested txn in an encoded RequestOp, if the operation has one. */
 static enum etcd_txn_shape op_shape(
 	struct rp_span op, uint32_t ops_max, uint32_t depth_left, uint32_t *total_left)
 {
@@ -13,7 +18,7 @@ static enum etcd_txn_shape op_shape(
 	enum etcd_txn_shape shape = ETCD_TXN_OK;
 	struct rp_pb_field f;
 
-	/* A field given twice is merged: each of them is looked at, and none may be too deep. */
+	/* protobuf merges a field that occurs twice, so every occurrence must be checked. */
 	while (shape == ETCD_TXN_OK && rp_pb_next(&w, &f))
 		if (f.number == OP_TXN && f.type == RP_PB_BYTES)
 			shape = depth_left == 0 ? ETCD_TXN_TOO_MANY

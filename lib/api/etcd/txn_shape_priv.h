@@ -11,10 +11,11 @@
 
 #include <base/util/protobuf.h>
 
+/** The result of the check. */
 enum etcd_txn_shape {
 	ETCD_TXN_OK,
 	ETCD_TXN_MALFORMED,
-	ETCD_TXN_TOO_MANY, /**< operations in one list or in all, or txns in each other */
+	ETCD_TXN_TOO_MANY, /**< The txn has too many operations, or is nested too deeply. */
 };
 
 /**

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * The Watch service: one stream, many watches (spec/etcd-semantics.md section 7).
+ * The etcd Watch service. One gRPC stream carries many watches. This file handles the requests on a
+ * stream and the events of key watches. consumer.c handles watches on consumer keys, and
+ * watch_stream.c sends the responses.
  *
- * Room. Events go out only while the client's HTTP/2 windows take them; a key watch without room is
- * blocked in the store and keeps its position, a consumer's delivery is refused with -EAGAIN. Small
- * answers (created, canceled, progress) are never lost: what the connection does not take is
- * backlog, and the stream's requests are not read until it is gone, so a client cannot pile them
- * up.
+ * A slow client causes backpressure instead of buffering. Events are sent only while they fit the
+ * client's HTTP/2 window. A key watch that finds no space is blocked, keeps its position in the
+ * store's history, and catches up later. A delivery to a consumer that finds no space is refused
+ * with -EAGAIN.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -18,7 +19,7 @@
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "broadcast.h"
-#include "etcd_priv.h"
+#include "watch_priv.h"
 
 static struct etcd_watch *watch_of_link(struct rp_list *n)
 {
@@ -30,9 +31,12 @@ static struct etcd_watch *watch_of_node(struct rp_hmap_node *n)
 	return RP_CONTAINER_OF(n, struct etcd_watch, node);
 }
 
-/* ---- output ---- */
+/* ---- backpressure ---- */
 
-/* One more of the blocked watches is led through the history. */
+/*
+ * Resumes the oldest blocked watch. A watch that sends successfully resumes the next one, so
+ * blocked watches catch up in turn.
+ */
 static void stream_resume_one(struct etcd_stream *s)
 {
 	struct rp_list *n = rp_list_pop_front(&s->blocked);
@@ -41,6 +45,7 @@ static void stream_resume_one(struct etcd_stream *s)
 		rp_kv_watcher_resume(watch_of_link(n)->watcher);
 }
 
+/* Flushes the backlog, and then resumes the blocked watches and the starved consumers. */
 static void stream_on_space(struct etcd_stream *s)
 {
 	struct rp_list starved, *n;
@@ -51,7 +56,7 @@ static void stream_on_space(struct etcd_stream *s)
 		return;
 	for (int i = 0; i < ETCD_RESUME_BURST; i++)
 		stream_resume_one(s);
-	/* Those that find no room again put themselves on the list again: each gets one try. */
+	/* A consumer that finds no space rejoins the list, so iterate over a detached list. */
 	rp_list_init(&starved);
 	rp_list_splice_back(&starved, &s->starved);
 	while ((n = rp_list_pop_front(&starved)))
@@ -76,7 +81,7 @@ void etcd_streams_retry(struct rp_etcd_service *e)
 		stream_on_space(rp_list_entry(n, struct etcd_stream, retry_link));
 }
 
-/* ---- answers without events ---- */
+/* ---- progress ---- */
 
 static void watch_progress(struct etcd_watch *w)
 {
@@ -87,7 +92,7 @@ static void watch_progress(struct etcd_watch *w)
 
 /* ---- watches ---- */
 
-/* Unhooks it from store or queue; its id stays known. */
+/* Detaches a watch from the store or from its queue. The watch id stays in use. */
 static void watch_stop(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 {
 	bool blocked = !rp_list_empty(&w->link);
@@ -97,7 +102,10 @@ static void watch_stop(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 	case ETCD_WATCH_KEYS:
 		rp_kv_watcher_cancel(w->watcher);
 		w->watcher = NULL;
-		/* Had it been resumed, the next of the blocked would wait for it in vain. */
+		/*
+		 * This watch may have been the resumed one, in which case the next blocked watch
+		 * depends on it.
+		 */
 		if (!blocked)
 			stream_resume_one(w->stream);
 		break;
@@ -111,7 +119,7 @@ static void watch_stop(struct etcd_watch *w, enum rp_etcd_consumer_end why)
 	w->stream->e->rpc->stats.watches--;
 }
 
-/* ---- events of keys ---- */
+/* ---- events of key watches ---- */
 
 static void event_fill(struct rp_etcd_service *e, uint32_t i, const struct rp_kv_event *event,
 	struct rp_span client_key)
@@ -135,6 +143,10 @@ static void event_fill(struct rp_etcd_service *e, uint32_t i, const struct rp_kv
 	e->event_pointers[i] = out;
 }
 
+/*
+ * Converts events of the store into the service's reusable buffers. `client_key` replaces the
+ * stored key unless empty.
+ */
 static void events_fill(struct rp_etcd_service *e, const struct rp_kv_event *events, uint32_t count,
 	struct rp_span client_key)
 {
@@ -146,7 +158,10 @@ static void events_fill(struct rp_etcd_service *e, const struct rp_kv_event *eve
 		event_fill(e, i, &events[i], client_key);
 }
 
-/* Section 7.6: what is too large goes in pieces of whole events; the first goes only with room. */
+/*
+ * Splits a large response into fragments of whole events, as etcd does. Returns -EAGAIN if the
+ * first fragment finds no space. The later fragments join the backlog if necessary.
+ */
 static int send_fragments(struct etcd_watch *w, Etcdserverpb__WatchResponse *m, size_t limit)
 {
 	size_t total = m->n_events, from = 0;
@@ -173,6 +188,7 @@ static int send_fragments(struct etcd_watch *w, Etcdserverpb__WatchResponse *m, 
 	return 0;
 }
 
+/* Translates the keys of the converted events from /q/ to /queue/. */
 static void events_alias(struct rp_etcd_service *e, struct rp_arena *a, uint32_t count)
 {
 	for (uint32_t i = 0; i < count; i++) {
@@ -192,6 +208,10 @@ static uint64_t events_bytes(const struct rp_kv_event *events, uint32_t count)
 	return bytes;
 }
 
+/*
+ * Sends events of the store to the client. Returns false if the stream has no space, which makes
+ * the store suspend the watcher.
+ */
 static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision,
 	const struct rp_kv_event *events, uint32_t count)
 {
@@ -230,6 +250,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 	return true;
 }
 
+/* Cancels a watch whose position has been compacted. The watcher no longer exists. */
 static void on_compacted(void *ctx, struct rp_kv_watcher *watcher, int64_t compacted_revision)
 {
 	struct etcd_watch *w = ctx;
@@ -246,7 +267,10 @@ static const struct rp_kv_watch_ops watch_ops = {
 
 /* ---- requests ---- */
 
-/* The id that a create request gets: 0, or -EEXIST. */
+/*
+ * Chooses the id of a new watch; `asked` is 0 for an automatic id. Returns 0, or -EEXIST if the id
+ * is in use.
+ */
 static int id_choose(struct etcd_stream *s, int64_t asked, int64_t *id)
 {
 	if (asked != 0) {
@@ -272,6 +296,7 @@ static uint32_t filters_of(const Etcdserverpb__WatchCreateRequest *r)
 	return filters;
 }
 
+/* Creates a watch on stored keys, and sends the confirmation. */
 static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r,
 	int64_t id, const struct rp_route_key *key)
 {
@@ -300,10 +325,13 @@ static void create_keys(struct etcd_stream *s, const Etcdserverpb__WatchCreateRe
 	w->watcher = rp_kv_watch(kv, &o);
 	etcd_watch_charge(w, o.key.length + RP_MAX(o.key.length, o.end.length));
 	rp_arena_free(&a);
-	/* create_refusal() has seen that the range is not empty. */
+	/* create_refusal() has rejected an empty range. */
 	RP_ASSERT(w->watcher != NULL);
 	etcd_watch_created(w, rp_kv_revision(kv));
-	/* Clients respond to a compaction by reading the keys again, which is right here too. */
+	/*
+	 * Report a revision from another node as compacted. Clients then read the keys again, which
+	 * is the correct recovery.
+	 */
 	if (etcd_broadcast_revision_is_foreign(s->e->backend, kv, r->start_revision)) {
 		rp_kv_watcher_cancel(w->watcher);
 		on_compacted(w, NULL, rp_kv_revision(kv));
@@ -320,7 +348,7 @@ static bool range_empty(const Etcdserverpb__WatchCreateRequest *r)
 	       RP_RANGE_EMPTY;
 }
 
-/* As etcd words it within a cancel_reason. */
+/* Formats a gRPC error as etcd does inside a cancel_reason. */
 static void refusal_text(char *text, size_t size, int code, const char *message)
 {
 	snprintf(text, size, "rpc error: code = %s desc = %s",
@@ -330,7 +358,10 @@ static void refusal_text(char *text, size_t size, int code, const char *message)
 		message);
 }
 
-/* Why no watch comes of it, or NULL. */
+/*
+ * Checks a create request. Returns NULL if the watch may be created, or else the cancel_reason,
+ * which may be in `text`.
+ */
 static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r,
 	const struct rp_route_key *key, char *text, size_t size)
 {
@@ -421,12 +452,19 @@ static void progress_each(struct rp_hmap_node *n, void *ctx)
 		watch_progress(w);
 }
 
+/*
+ * Responds to a progress request. As in etcd, the request gets no response while a key watch is
+ * still catching up.
+ */
 static void on_progress_request(struct etcd_stream *s)
 {
 	Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
 	bool synced = s->watches.count > 0;
 
-	/* A consumer's sequence is its own: one revision for the whole stream would be a lie. */
+	/*
+	 * Each consumer has its own revisions, so a stream with consumers gets one response for
+	 * each watch.
+	 */
 	if (s->consumer_count > 0) {
 		rp_hmap_each(&s->watches, progress_each, NULL);
 		return;
@@ -467,7 +505,9 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 	rp_list_push_back(&e->streams, &s->link);
 	e->rpc->stats.watch_streams++;
 	rp_grpc_call_set_user(call, s);
-	/* clientv3 gives up on "no leader", which would end its watches at every restart of a node.
+	/*
+	 * clientv3 treats "no leader" as final, which would end its watches whenever a node
+	 * restarts.
 	 */
 	if (leader_missing)
 		etcd_stream_end_in(s, ETCD_RETRY_DELAY_NS,
@@ -487,12 +527,13 @@ static void stop_each(struct rp_hmap_node *n, void *ctx)
 	etcd_watch_free(w);
 }
 
+/* Closes all watches of a stream and frees the stream. Does not finish the gRPC call. */
 static void stream_destroy(struct etcd_stream *s, enum rp_etcd_consumer_end why)
 {
 	struct stop_context stop = {.why = why};
 	struct rp_list *n;
 
-	/* Nothing of it is to be resumed any more. */
+	/* Empty the list first, so that stopping one watch does not resume another. */
 	while (rp_list_pop_front(&s->blocked))
 		;
 	rp_hmap_each(&s->watches, stop_each, &stop);
@@ -513,7 +554,9 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 	struct etcd_stream *s = rp_grpc_call_user(call);
 	Etcdserverpb__WatchRequest *m;
 
-	/* The client repeats unanswered requests on its next stream. */
+	/*
+	 * The stream is about to end, and the client will repeat this request on its next stream.
+	 */
 	if (s->end_reason)
 		return;
 	m = rp_rpc_decode(e->rpc, &etcdserverpb__watch_request__descriptor, data, length, NULL);
@@ -589,7 +632,7 @@ void etcd_streams_progress(struct rp_etcd_service *e)
 	rp_list_foreach (n, &e->streams) {
 		struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
 
-		/* A client that does not read needs no news. */
+		/* Do not add notifications to the backlog of a client that is not reading. */
 		if (rp_list_empty(&s->backlog))
 			rp_hmap_each(&s->watches, progress_tick, NULL);
 	}
@@ -615,7 +658,9 @@ static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 	if (code == RP_GRPC_OK)
 		return;
 	refusal_text(text, sizeof(text), code, message);
-	/* A consumer that is merely stopped would keep its unacked messages. */
+	/*
+	 * Close the consumer as lost, because a stopped consumer would keep its unacked messages.
+	 */
 	watch_stop(w, RP_ETCD_CONSUMER_LOST);
 	etcd_watch_end(w, text, 0);
 }

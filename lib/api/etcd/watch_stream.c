@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Watch output. */
+/*
+ * The output side of a Watch stream, and the allocation of watches. Both watch.c and consumer.c
+ * build on this file.
+ *
+ * Control responses (created, canceled and progress) must never be lost. If the connection has no
+ * space, such a response waits in the stream's backlog. The service stops reading requests while
+ * the backlog is not empty, so a client cannot make the backlog grow without bound.
+ */
 
 #include <errno.h>
 #include <stdlib.h>
@@ -9,7 +16,7 @@
 #include <base/util/assert.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
-#include "etcd_priv.h"
+#include "watch_priv.h"
 
 /* The memory that the store or the queue engine keeps for one watch, without its keys. */
 #define WATCH_STATE_BYTES 512
@@ -25,7 +32,11 @@ static uint8_t *pack(const Etcdserverpb__WatchResponse *m, size_t length)
 	return data;
 }
 
-/* Reading stops while much is on its way out; asking for room makes on_space() come. */
+/*
+ * Pauses or resumes reading according to the amount of unsent output. rp_grpc_call_fits() requests
+ * a space notification when it returns false. If it returns true, no notification will come, so the
+ * stream is polled instead.
+ */
 static void stream_throttle(struct etcd_stream *s)
 {
 	bool full = !rp_list_empty(&s->backlog) ||
@@ -42,6 +53,7 @@ static void stream_throttle(struct etcd_stream *s)
 		rp_list_push_back(&s->e->retry_streams, &s->retry_link);
 }
 
+/* Appends a copy of an encoded response to the backlog. */
 static void stream_defer(struct etcd_stream *s, const uint8_t *data, size_t length)
 {
 	struct etcd_backlog_entry *p = malloc(sizeof(*p) + length);
@@ -75,7 +87,10 @@ int etcd_stream_try_send(
 	status = rp_grpc_call_send_take(s->call, pack(m, length), length, cookie);
 	if (status == 0)
 		return 0;
-	/* It fits, yet is not taken: no on_space() comes, so rp_etcd_run() tries again. */
+	/*
+	 * The connection refused a response that fits the window. No space notification will come,
+	 * so the stream is polled.
+	 */
 	if (s->retry_link.next == &s->retry_link)
 		rp_list_push_back(&s->e->retry_streams, &s->retry_link);
 	return -EAGAIN;
@@ -165,7 +180,6 @@ void etcd_watch_free(struct etcd_watch *w)
 	free(w);
 }
 
-/* Revision of a header that tells of no event. */
 int64_t etcd_watch_revision(const struct etcd_watch *w)
 {
 	return w->kind == ETCD_WATCH_CONSUMER ? w->last_revision : rp_kv_revision(w->stream->e->kv);
