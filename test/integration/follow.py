@@ -108,7 +108,7 @@ def held(a, b, putter):
     text = b.ctl("trace", "far", row["idx"])
     assert re.search(r"written +1 +\d+ +" + worker, text) and "ended" in text.splitlines()[0], text
     print("  " + text.replace("\n", "\n  "))
-    refused(a, 1, "dispatches it: ask there", "trace", "far", row["idx"])
+    refused(a, 1, "send the request there", "trace", "far", row["idx"])
     refused(b, 1, "no such message here", "trace", "far", "7")
     refused(b, 1, "knows no such queue", "trace", "nobody")
     refused(b, 1, "no message came", "trace", "far", "--seconds", "0.2")

@@ -25,6 +25,11 @@ def node_id(node):
     return str(bits >> 64 ^ bits & (1 << 64) - 1)
 
 
+def node_text(node):
+    """Returns the name and the id by which the log refers to a node."""
+    return f"n{node.index} ({int(node_id(node)):x})"
+
+
 def logged(node, what, since):
     """When the node's log said that last, in wall time; None: not since then."""
     at = None
@@ -54,8 +59,8 @@ def once(c, number):
     # Times count from when the command is done: how long it takes to start is not the nodes' doing.
     c.cut(b.index)
     cut = time.time()
-    wait_until("A's link to B ends", 15, lambda: logged(a, f"down: node {node_id(b)}", cut))
-    down = logged(a, f"down: node {node_id(b)}", cut) - cut
+    wait_until("A's link to B ends", 15, lambda: logged(a, f"down: node {node_text(b)}", cut))
+    down = logged(a, f"down: node {node_text(b)}", cut) - cut
     for i in range(4):
         a.etcdctl("put", f"/q/{queue}/producer/m{i}", f"after {i}")
     for i in range(4):
@@ -67,8 +72,8 @@ def once(c, number):
     c.cut(b.index, down=False)
     back = time.time()
     with Stalls() as stalls:
-        wait_until("the link is back", 20, lambda: logged(a, f"up: node {node_id(b)}", since))
-    up = max(0.0, logged(a, f"up: node {node_id(b)}", since) - back)
+        wait_until("the link is back", 20, lambda: logged(a, f"up: node {node_text(b)}", since))
+    up = max(0.0, logged(a, f"up: node {node_text(b)}", since) - back)
     print(f"  down {down:.3f} s after the cut, up {up:.3f} s after its end", flush=True)
     assert up <= 1 + stalls.longest_s, (up, stalls.longest_s)
     mine.stop()

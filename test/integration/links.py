@@ -143,7 +143,8 @@ def another_k(binaries, port):
         assert all(link["state"] != "up" for n in c.nodes for link in links_of(n))
         for n, text in zip(c.nodes, ("links.per_peer: 2 here, 4 there", "links.per_peer: 4 here, 2 there")):
             wait_until("both say why", 10, lambda n=n, text=text: links_of(n)[0]["obstacle"] == text)
-            said = f"no link to node {links_of(n)[0]['node']}: {text}"
+            peer = links_of(n)[0]
+            said = f"no link to node {peer['name']} ({int(peer['node']):x}): {text}"
             wait_until("so does the log", 5, lambda n=n, said=said: said in n.log_text())
         # The unary path carries what there is meanwhile.
         w = c.nodes[1].watch(f"/q/k/consumer/{uuid.uuid4()}")

@@ -182,7 +182,7 @@ def operators(a, b):
         [("short", "expired", f"back-{i}", "waiting") for i in range(2)], listed
     assert base64.b64decode(listed[0]["value"]).endswith(b"\nagain-0\n\x01"), listed
     print("\n".join("  " + x for x in home.ctl("dead-letters", "list", "dead").splitlines()[:2]))
-    refused(other, "dispatches it: ask there", "queue", "peek", "dead")
+    refused(other, "send the request there", "queue", "peek", "dead")
     refused(other, "another node dispatches", "queue", "purge", "dead")
     # Back they go, and their queue has a consumer now.
     w = b.watch(consumer("short"))

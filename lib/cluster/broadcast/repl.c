@@ -9,6 +9,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <cluster/broadcast/repl_priv.h>
 #include <model/record.h>
 
@@ -154,7 +155,7 @@ void repl_set_state(struct rp_repl *r, struct repl_peer *p, enum rp_repl_state s
 	p->state = state;
 	if (p->node == 0)
 		return;
-	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %" PRIu64 " (%s) is %s", p->node, p->address,
+	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %s at %s is %s", RP_NODE_TEXT(p->node), p->address,
 		rp_repl_state_name(state));
 	r->config.ops->node_state(r->config.ctx, p->node, state);
 }
@@ -539,8 +540,8 @@ static int repl_connected_check(struct rp_repl *r, struct repl_peer *p, uint64_t
 		REPL_COUNT(r, wrong_cluster, 1);
 		if (!p->cluster_logged)
 			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR,
-				"%s (node %" PRIu64 ") is of another cluster: refused", p->address,
-				node);
+				"refused the peer at %s, node %s, because it belongs to another cluster; give both nodes the same cluster UUID",
+				p->address, RP_NODE_TEXT(node));
 		p->cluster_logged = true;
 		return -EPERM;
 	}

@@ -6,6 +6,7 @@
 #include <inttypes.h>
 
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <cluster/broadcast/repl_priv.h>
 #include <model/key.h>
 #include <model/record.h>
@@ -187,9 +188,10 @@ static enum rp_key_kind repl_merge_check(struct repl_merge *m, const struct rp_k
 		if (p && !p->skew_logged) {
 			p->skew_logged = true;
 			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR,
-				"node %" PRIu64 " (%s) sends stamps %" PRIu64
+				"node %s at %s sends stamps %" PRIu64
 				" s ahead of the clock here: refused; set the clocks",
-				m->from, p->address, (kv->stamp - r->now.wall_us) / 1000000);
+				RP_NODE_TEXT(m->from), p->address,
+				(kv->stamp - r->now.wall_us) / 1000000);
 		}
 		return RP_KEY_INVALID;
 	}

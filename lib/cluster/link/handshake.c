@@ -3,6 +3,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <base/util/mbuf.h>
 
 #include <cluster/link/chain.h>
@@ -168,8 +169,8 @@ bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, u
 	if (refusal == RP_LINK_REFUSAL_NONE)
 		return true;
 	l->counters.refused[refusal]++;
-	RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "node %llu refused: %s",
-		(unsigned long long)c->hello.dialer, rp_link_refusal_text(refusal));
+	RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "node %s refused: %s", RP_NODE_TEXT(c->hello.dialer),
+		rp_link_refusal_text(refusal));
 	link_conn_close(c, now_ns);
 	return true;
 }

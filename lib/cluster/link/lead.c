@@ -7,6 +7,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 
 #include "link_priv.h"
 
@@ -114,9 +115,8 @@ static void up(struct link_peer *p, uint64_t now_ns)
 	lead->dial_since_ns = 0;
 	l->counters.ups++;
 	memcpy(m.owners, lead->owners, sizeof(m.owners));
-	RP_LOG(RP_LOG_LINK, RP_LOG_INFO, "up: node %llu, bundle %u, %u link%s",
-		(unsigned long long)p->node, lead->bundle, l->config.per_peer,
-		l->config.per_peer == 1 ? "" : "s");
+	RP_LOG(RP_LOG_LINK, RP_LOG_INFO, "up: node %s, bundle %u, %u link%s", RP_NODE_TEXT(p->node),
+		lead->bundle, l->config.per_peer, l->config.per_peer == 1 ? "" : "s");
 	link_post_all(l, &m, true, now_ns);
 	link_member_on_msg(l, &m, now_ns);
 }
@@ -140,7 +140,7 @@ void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
 		lead->last_down = why;
 		lead->down_ns = now_ns;
 		RP_LOG(RP_LOG_LINK, why == RP_LINK_DOWN_STOPPED ? RP_LOG_INFO : RP_LOG_WARNING,
-			"down: node %llu: %s", (unsigned long long)p->node, rp_link_down_text(why));
+			"down: node %s: %s", RP_NODE_TEXT(p->node), rp_link_down_text(why));
 	} else {
 		l->counters.incomplete++;
 	}
@@ -178,8 +178,8 @@ static void on_failed(struct link_peer *p, const struct rp_link_msg *m, uint64_t
 	if (lead->state == LINK_LEAD_IDLE || lead->bundle != m->bundle)
 		return;
 	if (m->why != RP_LINK_REFUSAL_NONE && lead->last_refusal != m->why)
-		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "dial to node %llu, link %u: %s",
-			(unsigned long long)p->node, m->link,
+		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "dial to node %s, link %u: %s",
+			RP_NODE_TEXT(p->node), m->link,
 			rp_link_refusal_text((enum rp_link_refusal)m->why));
 	if (m->why != RP_LINK_REFUSAL_NONE)
 		lead->last_refusal = (enum rp_link_refusal)m->why;

@@ -4,6 +4,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <base/util/mbuf.h>
 
 #include <cluster/link/chain.h>
@@ -94,8 +95,8 @@ void link_line_up(struct link_line *line, uint64_t now_ns)
 	line->answered_ns = line->ping_at_ns = now_ns;
 	link_arm(l, now_ns);
 	link_line_mark(line);
-	RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "link %u to node %llu is up over %s", line->link,
-		(unsigned long long)line->peer->node, line->conn->conn->transport->name);
+	RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "link %u to node %s is up over %s", line->link,
+		RP_NODE_TEXT(line->peer->node), line->conn->conn->transport->name);
 }
 
 static bool header_ok(const struct rp_frame_header *h)

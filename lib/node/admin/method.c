@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include <base/util/node_name.h>
 #include <base/util/assert.h>
 #include <node/admin/admin_priv.h>
 
@@ -175,10 +176,10 @@ void admin_node_name(struct rp_admin *admin, uint64_t node, char *name, size_t s
 void admin_reject_not_dispatcher(
 	struct rp_admin *admin, struct rp_grpc_call *call, const char *queue, uint64_t dispatcher)
 {
-	char text[RP_NAME_BYTES_MAX + 256], name[128];
+	char text[RP_NAME_BYTES_MAX + 256];
 
-	admin_node_name(admin, dispatcher, name, sizeof(name));
-	snprintf(text, sizeof(text), "queue \"%s\": node %llu%s%s dispatches it: ask there", queue,
-		(unsigned long long)dispatcher, name[0] ? " " : "", name);
+	snprintf(text, sizeof(text),
+		"queue \"%s\" is dispatched by node %s; send the request there", queue,
+		RP_NODE_TEXT(dispatcher));
 	rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION, text);
 }

@@ -14,6 +14,7 @@
 
 #include <base/util/fnv.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <node/broker/broker_priv.h>
 #include <model/key.h>
 
@@ -209,6 +210,7 @@ static int publish_node(struct rp_broker *c, uint64_t node)
 		broker_write_self(c);
 	if (node == c->self.node || !known)
 		return 0;
+	rp_node_name_set(node, r.name);
 	if (c->transport_tcp)
 		endpoint_out(&r.tcp, &peer.tcp_family, &peer.tcp_port, peer.tcp_addr);
 	if (r.shards > 0 && r.shards <= RP_SHARDS_MAX && r.rss_table_size > 0) {
@@ -328,6 +330,7 @@ void broker_write_self(struct rp_broker *c)
 	char key[64], value[RP_NODE_RECORD_BYTES_MAX];
 	int n = rp_node_record_format(&c->self, value, sizeof(value));
 
+	rp_node_name_set(c->self.node, c->self.name);
 	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, c->self.node);
 	if (n > 0) {
 		const struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_PUT,

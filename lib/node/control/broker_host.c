@@ -13,6 +13,7 @@
 
 #include <base/util/fetch.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <base/util/revision.h>
 #include <node/control/control_priv.h>
 #include <node/control/health.h>
@@ -57,7 +58,7 @@ static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
 	static const char *const names[] = {"gone", "spare", "in progress", "online"};
 	struct rp_ctl *ctl = ctx;
 
-	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %lu is %s", (unsigned long)node, names[state]);
+	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %s is %s", RP_NODE_TEXT(node), names[state]);
 	if (ctl->config.events.node_state)
 		ctl->config.events.node_state(ctl->config.events.ctx, node, state);
 }

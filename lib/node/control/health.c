@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <node/control/health.h>
 #include <node/control/control_priv.h>
 #include <node/control/link_mismatch.h>
@@ -121,15 +122,14 @@ static void check_link(struct rp_ctl *ctl, struct ctl_peer *p)
 	ctl_obstacle(ctl, p->node, obstacle, sizeof(obstacle));
 	if (obstacle[0])
 		report(ctl, CTL_CONDITION_peer_without_link, p->id,
-			"no link to node %" PRIu64 ": %s; give both nodes the same links.per_peer "
+			"no link to node %s: %s; give both nodes the same links.per_peer "
 			"and shards, or the same ports[].rings",
-			p->node, obstacle);
+			RP_NODE_TEXT(p->node), obstacle);
 	else
 		report(ctl, CTL_CONDITION_peer_without_link, p->id,
-			"no link to node %" PRIu64
-			" (%.200s), although it is online; %s; check the "
+			"no link to node %s at %.200s, although it is online; %s; check the "
 			"network and links.listen, and see `ringpostctl links`",
-			p->node, p->address,
+			RP_NODE_TEXT(p->node), p->address,
 			ctl->conf->deliver.unary_fallback ? "messages use the slower gRPC fallback"
 							  : "messages cannot reach it");
 }

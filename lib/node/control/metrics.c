@@ -13,6 +13,7 @@
 
 #include <rte_mempool.h>
 
+#include <base/util/node_name.h>
 #include <base/util/assert.h>
 #include <node/control/health.h>
 #include <node/control/control_priv.h>
@@ -191,7 +192,7 @@ static void metrics_etcd(struct rp_ctl *ctl, struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_server_version, labels, 1);
 	snprintf(labels, sizeof(labels), "cluster_version=\"%.3s\"", RP_ETCD_VERSION);
 	rp_metrics_add(m, RP_METRIC_cluster_version, labels, 1);
-	snprintf(labels, sizeof(labels), "server_id=\"%" PRIx64 "\"", ctl->config.self.node);
+	snprintf(labels, sizeof(labels), "server_id=\"%" RP_PRI_NODE "\"", ctl->config.self.node);
 	rp_metrics_add(m, RP_METRIC_server_id, labels, 1);
 	rp_etcd_each_client(ctl->etcd, metrics_client, m);
 	rp_grpc_server_each_method(ctl->server, metrics_method, m);

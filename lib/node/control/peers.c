@@ -16,6 +16,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <node/control/control_priv.h>
 #include <node/control/auth.h>
 #include <node/control/zone.h>
@@ -168,8 +169,8 @@ static void peer_connected(struct ctl_peer *p, const uint8_t cluster_uuid[RP_UUI
 	snprintf(p->dial_error, sizeof(p->dial_error), "%s",
 		rc == -EPERM ? "the cluster UUIDs differ" : "");
 	if (rc == 0) {
-		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "connected to %s: node %" PRIu64, p->address,
-			p->node);
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "connected to %s: node %s", p->address,
+			RP_NODE_TEXT(p->node));
 		announce_later(p);
 	} else {
 		p->state = CTL_PEER_IDLE;
@@ -177,8 +178,8 @@ static void peer_connected(struct ctl_peer *p, const uint8_t cluster_uuid[RP_UUI
 		rp_loop_task_post(ctl->loop, &ctl->peers.task);
 		if (rc == -EEXIST)
 			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
-				"%s is node %" PRIu64 ", which has another address already",
-				p->address, p->node);
+				"%s is node %s, which has another address already", p->address,
+				RP_NODE_TEXT(p->node));
 	}
 	ctl_kick(ctl);
 }

@@ -13,6 +13,7 @@
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <node/control/control_priv.h>
 #include <node/control/auth.h>
 
@@ -152,9 +153,9 @@ static void prove_proof(struct rp_ctl *ctl, uint64_t token, uint64_t connection,
 			!prove_check(ctl, f, prove, c->secret_previous, c->secret_previous_length,
 				answer))) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
-			"a caller as node %" PRIu64 " did not prove the "
+			"a caller as node %s did not prove the "
 			"secret",
-			node);
+			RP_NODE_TEXT(node));
 		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED,
 			"ringpost: the secret is wrong");
 	} else {

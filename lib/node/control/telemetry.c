@@ -18,6 +18,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <node/admin/endpoint_filter.h>
 #include <node/control/control_priv.h>
 #include <node/control/metrics.h>
@@ -258,7 +259,7 @@ static int on_info(const char *cmd, const char *params, struct rte_tel_data *d)
 
 	pthread_mutex_lock(&telemetry.lock);
 	if (telemetry.ctl) {
-		snprintf(node, sizeof(node), "%" PRIu64, telemetry.ctl->config.self.node);
+		snprintf(node, sizeof(node), "%" RP_PRI_NODE, telemetry.ctl->config.self.node);
 		shards = telemetry.ctl->config.self.shards;
 	}
 	pthread_mutex_unlock(&telemetry.lock);

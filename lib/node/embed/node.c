@@ -16,6 +16,7 @@
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <node/control/control.h>
 #include <node/embed/advertise.h>
 #include <node/embed/node.h>
@@ -737,9 +738,10 @@ int rp_node_run(struct rp_node *n)
 		RP_ASSERT(rte_eal_remote_launch(
 				  rp_shard_main, n->shard[s], rp_eal_shard_lcore(s)) == 0);
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
-		"ringpostd " RP_VERSION ": node %" PRIu64 ", clients on port %u, %u shard%s, links "
+		"ringpostd " RP_VERSION ": node %s, clients on port %u, %u shard%s, links "
 		"over %s",
-		n->id, rp_ctl_client_port(n->ctl), n->shards, n->shards == 1 ? "" : "s",
+		RP_NODE_TEXT(n->id), rp_ctl_client_port(n->ctl), n->shards,
+		n->shards == 1 ? "" : "s",
 		n->port_count > 0 ? "tcp"
 		: n->ktcp	  ? "ktcp"
 				  : "nothing");

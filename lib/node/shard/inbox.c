@@ -9,6 +9,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <base/util/mbuf.h>
 #include <node/shard/engine_priv.h>
 
@@ -228,8 +229,8 @@ static void on_set_peer(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 	place_peer(e, peer->node, peer);
 	if (!t && e->shard == e->link_shard)
 		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
-			"no transport in common with node %lu: no link, only the unary path",
-			(unsigned long)peer->node);
+			"no transport in common with node %s: no link, only the unary path",
+			RP_NODE_TEXT(peer->node));
 }
 
 static void on_set_node(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)

@@ -13,6 +13,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/node_name.h>
 #include <base/util/mbuf.h>
 #include <node/shard/engine_priv.h>
 
@@ -233,7 +234,7 @@ void engine_violation(void *ctx, uint64_t node, enum rp_deliver_violation why)
 	struct rp_engine *e = ctx;
 	struct engine_peer *p = engine_peer_get(e, node);
 
-	RP_LOG(RP_LOG_LINK, RP_LOG_ERROR, "node %lu broke the protocol: %s", (unsigned long)node,
+	RP_LOG(RP_LOG_LINK, RP_LOG_ERROR, "node %s broke the protocol: %s", RP_NODE_TEXT(node),
 		rp_deliver_violation_text(why));
 	/* Frames that are on their way from other shards come to nobody. */
 	if (p)
