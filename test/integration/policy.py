@@ -21,8 +21,8 @@ def own_address():
             return None
 
 
-def reload(node, **knobs):
-    for key, value in knobs.items():
+def reload(node, **options):
+    for key, value in options.items():
         if value is None:
             node.extra.pop(key, None)
         else:

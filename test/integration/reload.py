@@ -3,7 +3,7 @@
 """A new configuration in running nodes: reload.py BINARIES SOURCE
 
 Each kind of change is seen to take effect, while a watch and a queue's consumer that were there before stay as they are;
-a broken file changes nothing, and what cannot change live is named. Then every knob of the table, one after the other:
+a broken file changes nothing, and what cannot change live is named. Then every option of the table, one after the other:
 it changes and the node serves on, or it is named and left.
 """
 import json
@@ -18,9 +18,9 @@ import uuid
 from cluster import Cluster, need, wait_until
 
 
-def reload(node, **knobs):
-    """Writes the node's file with these values and asks for it; None takes a knob out."""
-    for key, value in knobs.items():
+def reload(node, **options):
+    """Writes the node's file with these values and asks for it; None takes an option out."""
+    for key, value in options.items():
         if value is None:
             node.extra.pop(key, None)
         else:
@@ -135,7 +135,7 @@ def fixed(a):
     assert "term: 11 -> 12" in a.log_text()
 
 
-# Another value, where the kind of the knob alone does not give one that this node takes.
+# Another value, where the kind of the option alone does not give one that this node takes.
 SAMPLES = {"STR": "other", "UUID": "00000000-0000-0000-0000-0000000000aa", "CPUS": '"0,1"', "LIST": "[/zz/]",
            "ZONES": "[h=z]", "LEVELS": "[tcp=error]", "LOGLEVEL": "warning", "ARGS": "[--single-file-segments]",
            "URLS": '["127.0.0.1:1"]', "ENDPOINT": '"127.0.0.1:1"', "SECRET": '"http://h:1"', "E_TRI": "auto",
@@ -154,13 +154,13 @@ ELSEWHERE = {
 }
 
 
-def knobs(source):
+def options(source):
     """Path, kind, default, least and most, and what the table says that a reload does."""
     number = r"(?:\d+(?:ull)?(?: << \d+)?|UINT32_MAX)"
-    line = re.compile(r'^RP_(?:TOP\(|KNOB\((\w+), +)(\w+), +(\w+), +"[^"]*", +"([^"]*)", +(%s), +(%s), +(\w+),' % (number, number))
+    line = re.compile(r'^RP_(?:TOP\(|CONF_OPTION\((\w+), +)(\w+), +(\w+), +"[^"]*", +"([^"]*)", +(%s), +(%s), +(\w+),' % (number, number))
     found = []
-    for text in (pathlib.Path(source) / "lib/node/conf/knobs.def").read_text().splitlines():
-        if re.match(r"RP_(TOP|KNOB)\((?!name, TYPE|section, name)", text):
+    for text in (pathlib.Path(source) / "lib/node/conf/options.def").read_text().splitlines():
+        if re.match(r"RP_(TOP|CONF_OPTION)\((?!name, TYPE|section, name)", text):
             section, name, kind, default, least, most, change = line.match(text).groups()
             least, most = (eval(x.replace("ull", "").replace("UINT32_MAX", "0xffffffff")) for x in (least, most))
             found.append((f"{section}.{name}" if section else name, kind, default, least, most, change))
@@ -177,11 +177,11 @@ def another(kind, default, least, most):
     return str(int(default) + 1 if int(default) < most else int(default) - 1)
 
 
-def every_knob(a, source):
-    print("every knob of the table changes, or is named and left, and the node serves on")
+def every_option(a, source):
+    print("every option of the table changes, or is named and left, and the node serves on")
     base = {"shards": "idle: adaptive", "dpdk": "hugepages: off, memory_mib: 224"}
     counts = {"LIVE": 0, "FIXED": 0}
-    for path, kind, default, least, most, change in knobs(source):
+    for path, kind, default, least, most, change in options(source):
         if path in ELSEWHERE:
             continue
         section, _, name = path.rpartition(".")
@@ -290,7 +290,7 @@ def main():
         limits(a)
         broken(a)
         fixed(a)
-        every_knob(a, sys.argv[2])
+        every_option(a, sys.argv[2])
         peers(c.nodes)
         print("the watch and the consumer of the beginning are there, and nothing was dropped")
         b.etcdctl("put", "seen/last", "at-b")

@@ -23,8 +23,8 @@ for path in tree.files("*.h", "*_counters.def", under=["lib"]):
     module = tree.counter_module(path)
     for body in bodies:
         lists.setdefault(module, set()).update(re.findall(r"\b(?:[XY]|RP_PORT\w*_COUNTER)\((\w+)", body))
-knobs = {f"{s}.{n}" for s, n in re.findall(r"^RP_KNOB\((\w+), (\w+)",
-                                           (tree.LIB / "node/conf" / "knobs.def").read_text(), re.M)}
+options = {f"{s}.{n}" for s, n in re.findall(r"^RP_CONF_OPTION\((\w+), (\w+)",
+                                           (tree.LIB / "node/conf" / "options.def").read_text(), re.M)}
 
 dataflow = tree.ROOT / "docs/internals/life-of-a-message.md"
 if dataflow.exists():
@@ -35,7 +35,7 @@ if dataflow.exists():
                 faults.append(f"docs/internals/life-of-a-message.md:{number}: no function {function}()")
         for module, counter in re.findall(r"`([a-z]+)\.([a-z]\w*)`", line):
             checked += 1
-            if counter not in lists.get(module, set()) and f"{module}.{counter}" not in knobs:
+            if counter not in lists.get(module, set()) and f"{module}.{counter}" not in options:
                 faults.append(f"docs/internals/life-of-a-message.md:{number}: {module} counts no {counter}")
 
 for path in [*sorted(tree.ROOT.glob("*.md")), *tree.files("*.md", under=["docs", "drivers-config", "test"])]:

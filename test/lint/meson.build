@@ -10,7 +10,7 @@ lint_tests = {
 	'counters': [],
 	'docs': [],
 	'format': [],
-	'knobs': [],
+	'options': [],
 	'headers': cc.cmd_array() + ['-std=gnu11', '-D_GNU_SOURCE', '-DALLOW_EXPERIMENTAL_API'] + lint_dpdk_flags,
 	'layers': [],
 	'link_tests': [],

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 
-# The man pages come from the tables of knobs, statuses and commands, where scdoc is installed.
+# The man pages come from the tables of options, statuses and commands, where scdoc is installed.
 scdoc = find_program('scdoc', required: false)
 if scdoc.found()
 	foreach page, request : {'ringpostd.8': 'man', 'ringpostctl.1': 'ctl-man'}

@@ -34,10 +34,10 @@ const char *rp_repl_state_name(enum rp_repl_state state)
 
 /* ---- creation ---- */
 
-static void repl_default(uint32_t *knob, uint32_t value)
+static void repl_default(uint32_t *option, uint32_t value)
 {
-	if (*knob == 0)
-		*knob = value;
+	if (*option == 0)
+		*option = value;
 }
 
 static void repl_config_complete(struct rp_repl_config *c)

@@ -20,11 +20,11 @@ struct checker {
 	struct rp_conf_report *report;
 };
 
-static struct conf_at at_knob(const char *section, const char *name)
+static struct conf_at at_option(const char *section, const char *name)
 {
 	struct conf_at at = {.entry = conf_find(section, name)};
 
-	RP_ASSERT(at.entry && at.entry->kind == CONF_KNOB);
+	RP_ASSERT(at.entry && at.entry->kind == CONF_OPTION);
 	return at;
 }
 
@@ -51,7 +51,7 @@ static struct conf_place place_of(const struct rp_conf *conf, struct conf_at at)
 		o->line, o->column};
 }
 
-/* A knob whose value did not fit has been spoken of: what follows from it is no news. */
+/* An option whose value did not fit has been spoken of: what follows from it is no news. */
 __attribute__((format(printf, 4, 5))) static void say(const struct checker *c,
 	enum rp_conf_severity severity, struct conf_at at, const char *format, ...)
 {
@@ -405,7 +405,7 @@ const char *rp_conf_peer_fault(const struct rp_conf *conf, const struct rp_conf_
 static void check_peer_tls(
 	const struct checker *c, const struct rp_conf_endpoint *peers, unsigned count)
 {
-	struct conf_at urls = at_knob("", "initial_advertise_peer_urls");
+	struct conf_at urls = at_option("", "initial_advertise_peer_urls");
 	const struct rp_conf *conf = c->conf;
 	unsigned https = 0;
 
@@ -425,7 +425,7 @@ static void check_peer_tls(
 			"tls.peer_ca_file is set, but %u of %u peer URLs are plaintext; use https URLs",
 			count - https, count);
 	else if (count > 0)
-		say(c, RP_CONF_WARNING, at_knob("links", "tls"),
+		say(c, RP_CONF_WARNING, at_option("links", "tls"),
 			"the peer URLs are https, but links carry messages in plaintext; set links.tls to encrypt them");
 }
 
@@ -435,16 +435,16 @@ static void check_auth(const struct checker *c)
 	bool has_password = conf->auth.root_password_file[0] != '\0';
 
 	if (conf->auth.required && !has_password)
-		say(c, RP_CONF_ERROR, at_knob("auth", "required"),
+		say(c, RP_CONF_ERROR, at_option("auth", "required"),
 			"nobody could log in; set auth.root_password_file");
 	if (!conf->auth.required && has_password)
-		say(c, RP_CONF_ERROR, at_knob("auth", "root_password_file"),
+		say(c, RP_CONF_ERROR, at_option("auth", "root_password_file"),
 			"the node would start with authentication off; set auth.required, or remove this option");
 	if (conf->auth.required && conf->cluster[0] != '\0' && conf->links.secret_file[0] == '\0')
-		say(c, RP_CONF_ERROR, at_knob("auth", "required"),
+		say(c, RP_CONF_ERROR, at_option("auth", "required"),
 			"without a cluster secret, a stranger could join as a peer and add users; set links.secret_file");
 	if (conf->admin_socket[0] == '@')
-		say(c, RP_CONF_ERROR, at_knob("", "admin_socket"),
+		say(c, RP_CONF_ERROR, at_option("", "admin_socket"),
 			"an abstract socket has no file permissions, so every local account could use it; give a file path");
 }
 
@@ -455,29 +455,29 @@ static void check_links(const struct checker *c)
 	const struct rp_conf *conf = c->conf;
 
 	if (count > conf->limits.peers)
-		say(c, RP_CONF_ERROR, at_knob("", "initial_advertise_peer_urls"),
+		say(c, RP_CONF_ERROR, at_option("", "initial_advertise_peer_urls"),
 			"%u peers, expected at most limits.peers = %u", count, conf->limits.peers);
 	else if (count * conf->links.per_peer > RP_PEERS_MAX)
-		say(c, RP_CONF_ERROR, at_knob("links", "per_peer"),
+		say(c, RP_CONF_ERROR, at_option("links", "per_peer"),
 			"%u links to each of %u peers are %u, expected at most %u",
 			conf->links.per_peer, count, count * conf->links.per_peer, RP_PEERS_MAX);
 	if (conf->links.dead_after_ms < 2 * conf->links.heartbeat_ms)
-		say(c, RP_CONF_ERROR, at_knob("links", "dead_after_ms"),
+		say(c, RP_CONF_ERROR, at_option("links", "dead_after_ms"),
 			"%u, expected at least twice links.heartbeat_ms = %u",
 			conf->links.dead_after_ms, conf->links.heartbeat_ms);
 	if (conf->links.transport == RP_CONF_TRANSPORT_TCP && conf->ports_count == 0)
-		say(c, RP_CONF_ERROR, at_knob("links", "transport"),
+		say(c, RP_CONF_ERROR, at_option("links", "transport"),
 			"tcp needs a port, expected ports[] or transport ktcp");
 	if (conf->links.previous_secret_file[0] && conf->links.secret_file[0] == '\0')
-		say(c, RP_CONF_ERROR, at_knob("links", "previous_secret_file"),
+		say(c, RP_CONF_ERROR, at_option("links", "previous_secret_file"),
 			"without a secret_file, expected both or none");
 	if (conf->links.tls && (!conf->tls.peer_cert_file[0] || !conf->tls.peer_key_file[0] ||
 				       !conf->tls.peer_ca_file[0]))
-		say(c, RP_CONF_ERROR, at_knob("links", "tls"),
+		say(c, RP_CONF_ERROR, at_option("links", "tls"),
 			"on, expected tls.peer_cert_file, peer_key_file and peer_ca_file");
 	check_peer_tls(c, peers, count);
 	if (count > 0 && conf->cluster[0] == '\0')
-		say(c, RP_CONF_WARNING, at_knob("", "cluster"),
+		say(c, RP_CONF_WARNING, at_option("", "cluster"),
 			"empty: this node peers with nobody, not even with the %u peers it is given",
 			count);
 }
@@ -488,21 +488,21 @@ static void check_tls(const struct checker *c)
 	const struct rp_conf_tls *t = &conf->tls;
 
 	if ((t->cert_file[0] == '\0') != (t->key_file[0] == '\0'))
-		say(c, RP_CONF_ERROR, at_knob("tls", t->cert_file[0] ? "key_file" : "cert_file"),
+		say(c, RP_CONF_ERROR, at_option("tls", t->cert_file[0] ? "key_file" : "cert_file"),
 			"missing, expected cert_file and key_file together");
 	if ((t->peer_cert_file[0] == '\0') != (t->peer_key_file[0] == '\0'))
 		say(c, RP_CONF_ERROR,
-			at_knob("tls", t->peer_cert_file[0] ? "peer_key_file" : "peer_cert_file"),
+			at_option("tls", t->peer_cert_file[0] ? "peer_key_file" : "peer_cert_file"),
 			"missing, expected peer_cert_file and peer_key_file together");
 	if (t->client_cert_auth && t->ca_file[0] == '\0')
-		say(c, RP_CONF_ERROR, at_knob("tls", "ca_file"),
+		say(c, RP_CONF_ERROR, at_option("tls", "ca_file"),
 			"missing, expected the CA by which client_cert_auth checks");
 	for (unsigned i = 0; i < conf->listen_client_urls.count; i++) {
 		struct rp_conf_endpoint e;
 
 		if (rp_conf_endpoint_parse(conf->listen_client_urls.items[i], 2379, &e) == 0 &&
 			e.tls && t->cert_file[0] == '\0')
-			say(c, RP_CONF_ERROR, at_knob("", "listen_client_urls"),
+			say(c, RP_CONF_ERROR, at_option("", "listen_client_urls"),
 				"%s needs a certificate, expected tls.cert_file and tls.key_file",
 				conf->listen_client_urls.items[i]);
 	}
@@ -511,7 +511,7 @@ static void check_tls(const struct checker *c)
 static void check_advertise(const struct checker *c)
 {
 	const struct rp_conf_list *urls = &c->conf->advertise_client_urls;
-	struct conf_at at = at_knob("", "advertise_client_urls");
+	struct conf_at at = at_option("", "advertise_client_urls");
 	size_t length = 0;
 
 	for (unsigned i = 0; i < urls->count; i++) {
@@ -537,17 +537,17 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	uint8_t uuid[RP_UUID_BYTES];
 
 	if (rp_conf_uuid_parse(conf->node, uuid) == 0 && rp_conf_uuid_id(uuid) == 0)
-		say(&c, RP_CONF_ERROR, at_knob("", "node"),
+		say(&c, RP_CONF_ERROR, at_option("", "node"),
 			"its two halves are equal, which makes the id 0, expected another UUID");
 	if (conf->node[0] == '\0')
-		say(&c, RP_CONF_WARNING, at_knob("", "node"),
+		say(&c, RP_CONF_WARNING, at_option("", "node"),
 			"empty: a random id at each start, so records of this run will name a node that is gone after it");
 	if (conf->data_dir[0] != '\0')
-		say(&c, RP_CONF_ERROR, at_knob("", "data_dir"),
+		say(&c, RP_CONF_ERROR, at_option("", "data_dir"),
 			"this version cannot store data on disk, and loses keys, users and messages "
 			"when the node stops; remove the option to run in memory only");
 	if (conf->listen_client_urls.count == 0)
-		say(&c, RP_CONF_ERROR, at_knob("", "listen_client_urls"),
+		say(&c, RP_CONF_ERROR, at_option("", "listen_client_urls"),
 			"empty, expected at least one host:port");
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		check_port(&c, i);
@@ -558,17 +558,17 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	check_tls(&c);
 	check_auth(&c);
 	if (rp_conf_message_bytes(conf) > conf->limits.queue_bytes)
-		say(&c, RP_CONF_ERROR, at_knob("limits", "queue_bytes"),
+		say(&c, RP_CONF_ERROR, at_option("limits", "queue_bytes"),
 			"%llu bytes, expected room for one message of %llu",
 			(unsigned long long)conf->limits.queue_bytes,
 			(unsigned long long)rp_conf_message_bytes(conf));
 	if (conf->keepalive.timeout_s != 0 &&
 		conf->keepalive.timeout_s < conf->keepalive.idle_s + 2)
-		say(&c, RP_CONF_ERROR, at_knob("keepalive", "timeout_s"),
+		say(&c, RP_CONF_ERROR, at_option("keepalive", "timeout_s"),
 			"%u leaves no time for probes, expected 0 or at least keepalive.idle_s + 2 = %u",
 			conf->keepalive.timeout_s, conf->keepalive.idle_s + 2);
 	if (conf->repl.tombstone_max_s < conf->repl.tombstone_s)
-		say(&c, RP_CONF_ERROR, at_knob("repl", "tombstone_max_s"),
+		say(&c, RP_CONF_ERROR, at_option("repl", "tombstone_max_s"),
 			"%u, expected at least repl.tombstone_s = %u", conf->repl.tombstone_max_s,
 			conf->repl.tombstone_s);
 }

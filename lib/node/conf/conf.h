@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * The configuration of a node: struct rp_conf has one field for each line of knobs.def. Spec page
+ * The configuration of a node: struct rp_conf has one field for each line of options.def. Spec page
  * "Cluster, replication, policy, configuration".
  *
  *   1. rp_conf_load() with the arguments of main: defaults, then the file, then the flags.
@@ -80,7 +80,7 @@ struct rp_conf_list {
 	unsigned count;
 };
 
-/* Each TYPE of knobs.def by its C type. */
+/* Each TYPE of options.def by its C type. */
 #define RP_TYPE(type, ctype, ...) typedef ctype rp_conf_ctype_##type;
 #define RP_ENUM(type, tag, names) typedef enum rp_conf_##tag rp_conf_ctype_##type;
 #include <node/conf/types.def>
@@ -91,7 +91,7 @@ struct rp_conf_list {
 #define RP_ITEM_END(item) \
 	}                 \
 	;
-#include <node/conf/knobs.def>
+#include <node/conf/options.def>
 
 /** Holds the texts, and where each value came from; private. */
 struct rp_conf_memory;
@@ -104,14 +104,14 @@ struct rp_conf_memory;
 struct rp_conf {
 #define RP_TOP(name, type, ...) rp_conf_ctype_##type name;
 #define RP_SECTION_BEGIN(section, help) struct rp_conf_##section {
-#define RP_KNOB(section, name, type, ...) rp_conf_ctype_##type name;
+#define RP_CONF_OPTION(section, name, type, ...) rp_conf_ctype_##type name;
 #define RP_LIST(section, name, item, bound, help) \
 	struct rp_conf_##item name[bound];        \
 	unsigned name##_count;
 #define RP_SECTION_END(section) \
 	}                       \
 	section;
-#include <node/conf/knobs.def>
+#include <node/conf/options.def>
 	struct rp_conf_memory *memory;
 };
 
@@ -132,7 +132,7 @@ struct rp_conf_message {
 	enum rp_conf_severity severity;
 	char *origin; /**< the file, or "flag", or "" */
 	unsigned line, column;
-	char *path; /**< of the knob, or "" */
+	char *path; /**< of the option, or "" */
 	char *text; /**< cause, what was expected, the nearest known key */
 };
 
@@ -162,7 +162,7 @@ const char *rp_conf_file(const struct rp_conf *conf);
 void rp_conf_free(struct rp_conf *conf);
 void rp_conf_report_free(struct rp_conf_report *report);
 
-/** An error that was found elsewhere: a file that a knob names, say. */
+/** An error that was found elsewhere: a file that an option names, say. */
 void rp_conf_report_error(struct rp_conf_report *report, const char *path, const char *text);
 /** file:line:column: severity: path: text, without a newline. Returns the length as snprintf. */
 int rp_conf_message_format(const struct rp_conf_message *message, char *text, size_t size);
@@ -175,7 +175,7 @@ void rp_conf_dump(const struct rp_conf *conf, FILE *out);
 /** The same of a running node, to whoever may ask it: what may hold a password is hidden. */
 void rp_conf_dump_hidden(const struct rp_conf *conf, FILE *out);
 
-/** Usage, requests and every knob as a flag, from the table. */
+/** Usage, requests and every option as a flag, from the table. */
 void rp_conf_help(FILE *out);
 
 /** The table as a Markdown page (docs/reference/configuration.md) and as the part of a scdoc page.
@@ -183,7 +183,7 @@ void rp_conf_help(FILE *out);
 void rp_conf_help_markdown(FILE *out);
 void rp_conf_help_man(FILE *out);
 
-/** One knob of which two configurations say different things. Texts are as in a file. */
+/** One option of which two configurations say different things. Texts are as in a file. */
 struct rp_conf_change {
 	char *path;
 	char *was, *is; /**< "(hidden)" where it may hold a password */
@@ -212,13 +212,13 @@ struct rp_conf_source {
 int rp_conf_reload(const struct rp_conf *running, const struct rp_conf_source *source,
 	struct rp_conf *next, struct rp_conf_report *report, struct rp_conf_changes *changes);
 void rp_conf_changes_free(struct rp_conf_changes *changes);
-/** A live knob whose value is the same while what it names is not: a file with other contents. */
+/** A live option whose value is the same while what it names is not: a file with other contents. */
 void rp_conf_changes_note(
 	struct rp_conf_changes *changes, const char *path, const char *was, const char *is);
 
 /**
- * A part of it: each knob of `next` that differs from `running` and cannot change live is set back
- * to the running value and named in a warning. Either result may be NULL. Returns how many.
+ * A part of it: each option of `next` that differs from `running` and cannot change live is set
+ * back to the running value and named in a warning. Either result may be NULL. Returns how many.
  */
 unsigned rp_conf_keep_fixed(const struct rp_conf *running, struct rp_conf *next,
 	struct rp_conf_report *report, struct rp_conf_changes *changes);

@@ -28,27 +28,27 @@ struct conf_type_info {
 	unsigned choices_count;
 };
 
-/** What a reload does to a knob. */
+/** What a reload does to an option. */
 enum conf_change { CONF_FIXED, CONF_LIVE };
 
-enum conf_kind { CONF_KNOB, CONF_SECTION, CONF_LIST };
+enum conf_kind { CONF_OPTION, CONF_SECTION, CONF_LIST };
 
-/** One line of knobs.def. */
+/** One line of options.def. */
 struct conf_entry {
 	enum conf_kind kind;
-	const char *section;		       /**< "" at the top; of an item knob: the item */
+	const char *section;		       /**< "" at the top; of an item option: the item */
 	const char *name, *unit, *text, *help; /**< text: the default as a user writes it */
 	enum conf_type type;
 	uint64_t min, max;
 	enum conf_change change;
-	size_t offset; /**< in struct rp_conf; of an item knob: in the item */
+	size_t offset; /**< in struct rp_conf; of an item option: in the item */
 	/* lists only */
 	const char *item;
 	unsigned bound;
 	size_t count_offset, item_size;
 };
 
-/** Knobs, sections and lists in the order of the table; item knobs apart. */
+/** Options, sections and lists in the order of the table; item options apart. */
 extern const struct conf_entry conf_entries[];
 extern const unsigned conf_entries_count;
 extern const struct conf_entry conf_item_entries[];
@@ -71,7 +71,7 @@ const struct conf_entry *conf_item_find(const char *item, const char *name);
 /** Keys of etcd and of its Rust relative that a file may hold and that we do not use. */
 struct conf_other_key {
 	const char *name;
-	const char *instead; /**< the knob with that purpose here, or NULL */
+	const char *instead; /**< the option with that purpose here, or NULL */
 };
 const struct conf_other_key *conf_other_find(const char *name);
 
@@ -109,7 +109,7 @@ const char **conf_items_new(struct rp_conf_memory *m, unsigned count);
 /** One value of a configuration: its line of the table, and which entry of a list. */
 struct conf_at {
 	const struct conf_entry *entry;
-	const struct conf_entry *list; /**< NULL but for an item knob */
+	const struct conf_entry *list; /**< NULL but for an item option */
 	unsigned index;		       /**< in the list */
 };
 
@@ -127,8 +127,8 @@ void conf_visit(struct rp_conf *conf,
 /* value.c */
 
 /**
- * Parses `text` into the field of a knob. On false the field is unchanged and `why` says more than
- * conf_expected() would, or is "".
+ * Parses `text` into the field of an option. On false the field is unchanged and `why` says more
+ * than conf_expected() would, or is "".
  */
 bool conf_value_parse(const struct conf_entry *e, const char *text, void *field,
 	struct rp_conf_memory *m, char *why, size_t why_size);
@@ -175,7 +175,7 @@ struct conf_at conf_at_item(
 void conf_set(struct conf_loader *l, struct conf_at at, const char *text, struct conf_place place);
 void conf_set_items(struct conf_loader *l, struct conf_at at, const char *const *items,
 	const struct conf_place *places, unsigned count, struct conf_place place);
-/** Every knob of entry `index` becomes its default. */
+/** Every option of entry `index` becomes its default. */
 void conf_set_item_defaults(struct conf_loader *l, const struct conf_entry *list, unsigned index);
 /** Appends an item with its defaults; false, with a message, when the list is full. */
 bool conf_list_add(struct conf_loader *l, const struct conf_entry *list, struct conf_place place);
@@ -195,9 +195,9 @@ struct conf_flags {
 };
 /** First pass: requests, --config, unknown flags. */
 void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct conf_flags *flags);
-/** Second pass: the knobs. */
+/** Second pass: the options. */
 void conf_flags_apply(struct conf_loader *l, int argc, char *const argv[]);
-/** "--links-per-peer"; for an item knob the form without an index. */
+/** "--links-per-peer"; for an item option the form without an index. */
 void conf_flag_name(struct conf_at at, char *text, size_t size);
 
 void conf_check(struct rp_conf *conf, struct rp_conf_report *report);

@@ -9,7 +9,7 @@
 struct flag {
 	const char *name, *value; /**< without "--"; value NULL when there is none */
 	size_t name_length;
-	struct conf_at at; /**< entry NULL when it is no knob */
+	struct conf_at at; /**< entry NULL when it is no option */
 	bool indexed;
 	const struct conf_other_key *other;
 	bool taken_next;
@@ -104,7 +104,7 @@ static bool find_item(struct flag *f, const struct conf_entry *list)
 	return false;
 }
 
-static bool find_knob(struct flag *f)
+static bool find_option(struct flag *f)
 {
 	char name[128], copy[128];
 
@@ -113,7 +113,7 @@ static bool find_knob(struct flag *f)
 
 		if (e->kind == CONF_LIST && find_item(f, e))
 			return true;
-		if (e->kind != CONF_KNOB)
+		if (e->kind != CONF_OPTION)
 			continue;
 		to_flag(e->section, e->name, name, sizeof(name));
 		if (name_is(f, name)) {
@@ -175,7 +175,7 @@ static void nearest_flag(const struct flag *f, char *text, size_t size)
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		unsigned distance;
 
-		if (conf_entries[i].kind != CONF_KNOB)
+		if (conf_entries[i].kind != CONF_OPTION)
 			continue;
 		conf_flag_name((struct conf_at){.entry = &conf_entries[i]}, name, sizeof(name));
 		distance = conf_edit_distance(wanted, name + 2);
@@ -226,7 +226,7 @@ void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct
 		}
 		f = split(argv[i]);
 		if (!scan_request(l, &f, argv[i], next, flags)) {
-			if (!find_knob(&f)) {
+			if (!find_option(&f)) {
 				nearest_flag(&f, nearest, sizeof(nearest));
 				unknown(l, argv[i], "unknown flag", nearest);
 				/* Its value, if it has one, is not an error of its own. */
@@ -305,7 +305,7 @@ void conf_flags_apply(struct conf_loader *l, int argc, char *const argv[])
 		f = split(argv[i]);
 		if (name_is(&f, "config")) {
 			take_value(&f, next);
-		} else if (find_knob(&f)) {
+		} else if (find_option(&f)) {
 			take_value(&f, next);
 			if (f.other)
 				conf_note_unused(l, f.other, f.value && f.value[0], at_flag);

@@ -36,15 +36,15 @@ static const struct {
 		"empty the queues or run ringpostctl drain --exit before a stop"},
 };
 
-/* Calls `each` for every knob, item knobs at their list, with the help of section or list at its
- * start. */
-static void each_knob(void (*head)(const struct conf_entry *e, FILE *out),
+/* Calls `each` for every option, item options at their list, with the help of section or list at
+ * its start. */
+static void each_option(void (*head)(const struct conf_entry *e, FILE *out),
 	void (*each)(struct conf_at at, FILE *out), FILE *out)
 {
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 
-		if (e->kind == CONF_KNOB) {
+		if (e->kind == CONF_OPTION) {
 			each((struct conf_at){.entry = e}, out);
 			continue;
 		}
@@ -82,7 +82,7 @@ static void help_head(const struct conf_entry *e, FILE *out)
 		flag);
 }
 
-static void help_knob(struct conf_at at, FILE *out)
+static void help_option(struct conf_at at, FILE *out)
 {
 	const struct conf_entry *e = at.entry;
 	char flag[160], expected[256];
@@ -98,8 +98,8 @@ void rp_conf_help(FILE *out)
 	fputs("usage: ringpostd [--config FILE] [--flag=value ...]\n\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(request_flags); i++)
 		fprintf(out, "  %-18s %s\n", request_flags[i].flag, request_flags[i].help);
-	fputs("\nEvery knob of the file is a flag, and a flag wins:\n\n", out);
-	each_knob(help_head, help_knob, out);
+	fputs("\nEvery option of the file is a flag, and a flag wins:\n\n", out);
+	each_option(help_head, help_option, out);
 	fputs("\nstatus\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		fprintf(out, "  %2d  %s\n", statuses[i].status, statuses[i].help);
@@ -127,7 +127,7 @@ static void markdown_cell(const char *text, FILE *out)
 		fprintf(out, *text == '|' ? "\\%c" : "%c", *text);
 }
 
-static void markdown_knob(struct conf_at at, FILE *out)
+static void markdown_option(struct conf_at at, FILE *out)
 {
 	const struct conf_entry *e = at.entry;
 	char expected[256];
@@ -143,7 +143,7 @@ static void markdown_knob(struct conf_at at, FILE *out)
 void rp_conf_help_markdown(FILE *out)
 {
 	fputs("# Configuration\n\n"
-	      "This page is made from the table in `lib/node/conf/knobs.def` (`conf_docs markdown` writes it, a test compares it).\n\n"
+	      "This page is made from the table in `lib/node/conf/options.def` (`conf_docs markdown` writes it, a test compares it).\n\n"
 	      "`ringpostd` reads `config.yml` of its working directory, or the file of `--config`. Without a file the\n"
 	      "defaults stand. Every key is also a flag: `links.per_peer` is `--links-per-peer`, and a flag wins over the\n"
 	      "file. Flags of a list are counted (`--ports-device a --ports-device b`) or name their entry\n"
@@ -155,7 +155,7 @@ void rp_conf_help_markdown(FILE *out)
 	      "## Top level\n",
 		out);
 	markdown_table_head(out);
-	each_knob(markdown_head, markdown_knob, out);
+	each_option(markdown_head, markdown_option, out);
 	fputs("\n## Exit status\n\n| status | meaning | remedy |\n|---|---|---|\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		fprintf(out, "| %d | %s | %s |\n", statuses[i].status, statuses[i].help,
@@ -181,7 +181,7 @@ static void man_head(const struct conf_entry *e, FILE *out)
 	fputs("\n", out);
 }
 
-static void man_knob(struct conf_at at, FILE *out)
+static void man_option(struct conf_at at, FILE *out)
 {
 	const struct conf_entry *e = at.entry;
 	char flag[160], expected[256];
@@ -227,7 +227,7 @@ void rp_conf_help_man(FILE *out)
 		fputs("\n", out);
 	}
 	fputs("\n# CONFIGURATION\n\nEvery key of the file is a flag, and a flag wins.\n", out);
-	each_knob(man_head, man_knob, out);
+	each_option(man_head, man_option, out);
 	fputs("\n# EXIT STATUS\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		man_status(statuses[i].status, statuses[i].help, statuses[i].remedy, out);

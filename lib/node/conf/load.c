@@ -198,7 +198,7 @@ static void set_all_defaults(struct conf_loader *l)
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 
-		if (e->kind == CONF_KNOB)
+		if (e->kind == CONF_OPTION)
 			set_default(l, (struct conf_at){.entry = e});
 	}
 }

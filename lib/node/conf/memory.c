@@ -89,7 +89,8 @@ struct conf_at conf_at_item(
 	return (struct conf_at){.entry = e, .list = list, .index = index};
 }
 
-/* Slots: one a knob outside lists, in the table's order, then bound times item knobs for each list.
+/* Slots: one an option outside lists, in the table's order, then bound times item options for each
+ * list.
  */
 static unsigned list_slots(const struct conf_entry *list)
 {
@@ -141,7 +142,7 @@ void conf_visit(struct rp_conf *conf,
 		const struct conf_entry *e = &conf_entries[i];
 		unsigned count = e->kind == CONF_LIST ? *conf_list_count(conf, e) : 0;
 
-		if (e->kind == CONF_KNOB)
+		if (e->kind == CONF_OPTION)
 			visit(conf, (struct conf_at){.entry = e}, arg);
 		for (unsigned n = 0; n < count; n++) {
 			for (unsigned j = 0; j < conf_item_entries_count; j++) {

@@ -439,7 +439,7 @@ int rp_conf_resolve(struct rp_conf *conf, const struct rp_conf_host *host, rp_co
 	struct resolver r = {conf, host, plan, report_out, false};
 	struct rp_conf_need need = {0};
 
-	_Static_assert(RP_ARRAY_SIZE(conf->ports) == RP_CONF_PORTS_MAX, "the limit of knobs.def");
+	_Static_assert(RP_ARRAY_SIZE(conf->ports) == RP_CONF_PORTS_MAX, "the limit of options.def");
 	memset(plan, 0, sizeof(*plan));
 	memcpy(plan->nics, host->nics, sizeof(plan->nics));
 	plan->nics_count = host->nics_count;

@@ -17,11 +17,11 @@
 
 const struct conf_entry conf_entries[] = {
 #define RP_TOP(n, t, u, d, lo, hi, l, h) \
-	{CONF_KNOB, "", #n, u, d, h, CONF_T_##t, lo, hi, l, offsetof(struct rp_conf, n)},
+	{CONF_OPTION, "", #n, u, d, h, CONF_T_##t, lo, hi, l, offsetof(struct rp_conf, n)},
 #define RP_SECTION_BEGIN(s, h) \
 	{.kind = CONF_SECTION, .section = "", .name = #s, .unit = "", .text = "", .help = h},
-#define RP_KNOB(s, n, t, u, d, lo, hi, l, h) \
-	{CONF_KNOB, #s, #n, u, d, h, CONF_T_##t, lo, hi, l, offsetof(struct rp_conf, s.n)},
+#define RP_CONF_OPTION(s, n, t, u, d, lo, hi, l, h) \
+	{CONF_OPTION, #s, #n, u, d, h, CONF_T_##t, lo, hi, l, offsetof(struct rp_conf, s.n)},
 #define RP_LIST(s, n, i, b, h)                                                   \
 	{.kind = CONF_LIST,                                                      \
 		.section = CONF_SECTION_##s,                                     \
@@ -34,14 +34,14 @@ const struct conf_entry conf_entries[] = {
 		.bound = b,                                                      \
 		.count_offset = offsetof(struct rp_conf, CONF_AT_##s n##_count), \
 		.item_size = sizeof(struct rp_conf_##i)},
-#include <node/conf/knobs.def>
+#include <node/conf/options.def>
 };
 const unsigned conf_entries_count = RP_ARRAY_SIZE(conf_entries);
 
 const struct conf_entry conf_item_entries[] = {
 #define RP_ITEM(i, n, t, u, d, lo, hi, l, h) \
-	{CONF_KNOB, #i, #n, u, d, h, CONF_T_##t, lo, hi, l, offsetof(struct rp_conf_##i, n)},
-#include <node/conf/knobs.def>
+	{CONF_OPTION, #i, #n, u, d, h, CONF_T_##t, lo, hi, l, offsetof(struct rp_conf_##i, n)},
+#include <node/conf/options.def>
 };
 const unsigned conf_item_entries_count = RP_ARRAY_SIZE(conf_item_entries);
 

@@ -184,7 +184,7 @@ bool conf_value_item_ok(const struct conf_entry *e, const char *text)
 	return text[0] != '\0';
 }
 
-/* Is `text` good for a knob that stays a text? */
+/* Is `text` good for an option that stays a text? */
 static bool text_ok(const struct conf_entry *e, const char *text, char *why, size_t why_size)
 {
 	uint8_t address[16];

@@ -107,7 +107,7 @@ static void read_joined(struct reader *r, struct conf_at at, const yaml_node_t *
 	conf_set(r->l, at, text, place_of(r, n));
 }
 
-static void read_knob(struct reader *r, struct conf_at at, const yaml_node_t *n)
+static void read_option(struct reader *r, struct conf_at at, const yaml_node_t *n)
 {
 	char path[128], expected[256];
 
@@ -204,7 +204,7 @@ static void read_list_item(
 		const struct conf_entry *e = conf_item_find(list->item, scalar(key));
 
 		if (e)
-			read_knob(r, conf_at_item(list, index, e), value);
+			read_option(r, conf_at_item(list, index, e), value);
 		else
 			say_unknown(r, key, prefix, list->item, true);
 	}
@@ -260,7 +260,7 @@ static void read_section(struct reader *r, const struct conf_entry *section, con
 		else if (e->kind == CONF_LIST)
 			read_list(r, e, value);
 		else
-			read_knob(r, (struct conf_at){.entry = e}, value);
+			read_option(r, (struct conf_at){.entry = e}, value);
 	}
 }
 
@@ -277,7 +277,7 @@ static void read_top(struct reader *r, const yaml_node_t *n)
 	if (is_null(n))
 		return;
 	if (n->type != YAML_MAPPING_NODE) {
-		say_kind(r, n, "", "a mapping of knobs");
+		say_kind(r, n, "", "a mapping of options");
 		return;
 	}
 	while (next_pair(r, n, "", &pair, &key, &value)) {
@@ -289,7 +289,7 @@ static void read_top(struct reader *r, const yaml_node_t *n)
 		else if (e && e->kind == CONF_LIST)
 			read_list(r, e, value);
 		else if (e)
-			read_knob(r, (struct conf_at){.entry = e}, value);
+			read_option(r, (struct conf_at){.entry = e}, value);
 		else if (other)
 			conf_note_unused(r->l, other, has_value(value), place_of(r, key));
 		else

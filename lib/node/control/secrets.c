@@ -17,7 +17,7 @@
 
 _Static_assert(RP_RING_SECRET_BYTES_MAX == RP_CONF_SECRET_BYTES_MAX, "one bound");
 
-static int file_load(const char *path, const char *knob, uint8_t *secret, uint16_t *length,
+static int file_load(const char *path, const char *option, uint8_t *secret, uint16_t *length,
 	struct rp_conf_report *report)
 {
 	char why[300];
@@ -27,7 +27,7 @@ static int file_load(const char *path, const char *knob, uint8_t *secret, uint16
 		return 0;
 	n = rp_conf_secret_read(path, secret, why, sizeof(why));
 	if (n < 0) {
-		rp_conf_report_error(report, knob, why);
+		rp_conf_report_error(report, option, why);
 		return -EINVAL;
 	}
 	*length = (uint16_t)n;
@@ -79,7 +79,7 @@ static int secrets_init(struct rp_ctl *ctl, struct ctl_error *error)
 }
 
 void ctl_secret_note(
-	struct rp_conf_changes *changes, const char *knob, const char *was, const char *is)
+	struct rp_conf_changes *changes, const char *option, const char *was, const char *is)
 {
 	char before[300], after[300];
 
@@ -88,7 +88,7 @@ void ctl_secret_note(
 		return;
 	snprintf(before, sizeof(before), "%.200s", was);
 	snprintf(after, sizeof(after), "%.200s (other contents)", is);
-	rp_conf_changes_note(changes, knob, before, after);
+	rp_conf_changes_note(changes, option, before, after);
 }
 
 int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct rp_ring_secrets *s,

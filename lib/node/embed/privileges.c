@@ -285,9 +285,9 @@ static void check_reloaded_files(struct files *files)
 #define IF_LIVE(statement) statement
 #define IF_FIXED(statement)
 #define IF_UNUSED(statement)
-#define RP_KNOB(section, name, type, unit, initial, min, max, change, help) \
+#define RP_CONF_OPTION(section, name, type, unit, initial, min, max, change, help) \
 	IF_##change(check_option(files, #name, STRING_OR_NULL(files->conf->section.name));)
-#include <node/conf/knobs.def>
+#include <node/conf/options.def>
 	check_readable(files, rp_conf_file(files->conf));
 }
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A configuration that is read again: what differs by kind of knob, and what makes all of it no
+ * A configuration that is read again: what differs by kind of option, and what makes all of it no
  * good.
  */
 
@@ -194,9 +194,9 @@ static void test_routes(void **state)
 	assert_string_equal(next.tcp.routes[0].peers, "10.0.0.0/8");
 }
 
-/* ---- every knob of the table ---- */
+/* ---- every option of the table ---- */
 
-/** What a knob wants: another value, one at the start, others beside it in both files. */
+/** What an option wants: another value, one at the start, others beside it in both files. */
 static const struct {
 	const char *section, *name, *was, *value, *same, *top;
 } wants[] = {
@@ -258,7 +258,7 @@ static const char *value_for(const struct conf_entry *e)
 	return text;
 }
 
-/** The files of the start and of the reload, which differ in the one knob. */
+/** The files of the start and of the reload, which differ in the one option. */
 static void files_for(const struct conf_entry *e, char *before, char *after, size_t size)
 {
 	const char *was = "", *value = value_for(e), *same = "", *top = "";
@@ -296,7 +296,7 @@ static void say_report(const char *path, const char *file)
 	fail_msg("%s: not taken:\n%s", path, file);
 }
 
-/* What a knob's line in the table says of it is what a reload does with it. */
+/* What an option's line in the table says of it is what a reload does with it. */
 static void follows_the_table(struct conf_at at, const char *before, const char *after)
 {
 	const struct rp_conf_change *c;
@@ -318,7 +318,7 @@ static void follows_the_table(struct conf_at at, const char *before, const char 
 	}
 }
 
-static void test_each_knob(void **state)
+static void test_each_option(void **state)
 {
 	char before[400], after[400];
 	unsigned live = 0, fixed = 0;
@@ -330,7 +330,7 @@ static void test_each_knob(void **state)
 		 * data_dir accepts only its default, and conf/golden checks the refusal. No valid
 		 * file differs from another in auth.required alone; see test_auth_required.
 		 */
-		if (e->kind != CONF_KNOB || strcmp(e->name, "data_dir") == 0 ||
+		if (e->kind != CONF_OPTION || strcmp(e->name, "data_dir") == 0 ||
 			strcmp(e->name, "required") == 0)
 			continue;
 		files_for(e, before, after, sizeof(after));
@@ -344,7 +344,7 @@ static void test_each_knob(void **state)
 
 #define BOND "ports: [{device: net_bonding0, ipv4: 10.0.0.1/24, "
 
-static void test_each_item_knob(void **state)
+static void test_each_item_option(void **state)
 {
 	static const struct {
 		const char *section, *name, *required;
@@ -497,8 +497,8 @@ int main(void)
 		cmocka_unit_test(test_kinds),
 		cmocka_unit_test(test_ports),
 		cmocka_unit_test(test_routes),
-		cmocka_unit_test(test_each_knob),
-		cmocka_unit_test(test_each_item_knob),
+		cmocka_unit_test(test_each_option),
+		cmocka_unit_test(test_each_item_option),
 		cmocka_unit_test(test_flags_win),
 		cmocka_unit_test(test_errors),
 		cmocka_unit_test(batch_has_one_response),

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The table as a whole: every knob by its flag and by the file, at random, and back through the
+ * The table as a whole: every option by its flag and by the file, at random, and back through the
  * dump.
  */
 
@@ -21,7 +21,7 @@
 
 static struct rp_conf conf_a, conf_b;
 
-/* A text that the knob takes. */
+/* A text that the option takes. */
 static void make_value(struct rp_rand *r, const struct conf_entry *e, char *text, size_t size)
 {
 	static const char *const samples[CONF_T_COUNT][3] = {
@@ -77,7 +77,7 @@ static void expect_equal_one(struct rp_conf *a, struct conf_at at, void *arg)
 		fail_msg("%s differs", path);
 }
 
-/* Each flag is understood as the knob it is made from, and no two knobs share one. */
+/* Each flag is understood as the option it is made from, and no two options share one. */
 static void test_flags_unique(void **state)
 {
 	char names[256][160];
@@ -86,7 +86,7 @@ static void test_flags_unique(void **state)
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 
-		if (e->kind == CONF_KNOB)
+		if (e->kind == CONF_OPTION)
 			conf_flag_name((struct conf_at){.entry = e}, names[count++], 160);
 		for (unsigned j = 0; e->kind == CONF_LIST && j < conf_item_entries_count; j++) {
 			if (strcmp(conf_item_entries[j].section, e->item) == 0)
@@ -101,14 +101,14 @@ static void test_flags_unique(void **state)
 	assert_true(count > 90);
 }
 
-/* A seed's key that is also a section or a knob of ours must be meant as such. */
+/* A seed's key that is also a section or an option of ours must be meant as such. */
 static void test_other_keys_apart(void **state)
 {
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 
-		if (e->section[0] == '\0' && e->kind == CONF_KNOB && conf_other_find(e->name))
-			fail_msg("%s is a knob and said not to be used", e->name);
+		if (e->section[0] == '\0' && e->kind == CONF_OPTION && conf_other_find(e->name))
+			fail_msg("%s is an option and said not to be used", e->name);
 	}
 	assert_non_null(conf_other_find("snapshot-count"));
 	assert_non_null(conf_other_find("experimental_anything"));
@@ -215,7 +215,7 @@ static void random_items(struct rp_rand *r, struct args *a, const struct conf_en
 	}
 }
 
-/* Random flags for all knobs; the dump must load to the same values, and so must its dump. */
+/* Random flags for all options; the dump must load to the same values, and so must its dump. */
 static void test_random_round_trip(void **state)
 {
 	uint64_t seed = getenv("RP_SEED") ? strtoull(getenv("RP_SEED"), NULL, 0) : 7;
@@ -233,7 +233,7 @@ static void test_random_round_trip(void **state)
 
 			if (e->kind == CONF_LIST)
 				random_items(&r, &a, e);
-			if (e->kind != CONF_KNOB || crossed(e) || rp_rand_below(&r, 4) == 0)
+			if (e->kind != CONF_OPTION || crossed(e) || rp_rand_below(&r, 4) == 0)
 				continue;
 			make_value(&r, e, value, sizeof(value));
 			conf_flag_name((struct conf_at){.entry = e}, flag, sizeof(flag));
@@ -273,7 +273,7 @@ static void test_ranges(void **state)
 		uint64_t field;
 		char text[32], why[100];
 
-		for (unsigned v = 0; v < 4 && e->kind == CONF_KNOB && e->max > 0; v++) {
+		for (unsigned v = 0; v < 4 && e->kind == CONF_OPTION && e->max > 0; v++) {
 			if (v == 3 && e->min == 0)
 				continue;
 			snprintf(text, sizeof(text), "%llu", (unsigned long long)values[v]);
@@ -351,7 +351,7 @@ static void cut_backslashes(char *text)
 	*to = '\0';
 }
 
-/* The help names every knob, and so do the pages made from the table. */
+/* The help names every option, and so do the pages made from the table. */
 static void test_help(void **state)
 {
 	void (*const makers[])(FILE *) = {rp_conf_help, rp_conf_help_markdown, rp_conf_help_man};

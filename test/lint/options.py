@@ -5,7 +5,7 @@ import re
 
 import tree
 
-# Knobs that are read by a function of lib/node/conf for its callers.
+# Options that are read by a function of lib/node/conf for its callers.
 THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": "rp_conf_message_bytes",
            "cpus": "rp_conf_resolve", "memory_mib": "rp_conf_resolve", "control_cpu": "rp_conf_resolve",
            "hugepages": "rp_conf_resolve", "idle": "rp_conf_resolve", "transport": "rp_conf_resolve",
@@ -13,26 +13,26 @@ THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": 
 
 REFUSED = {"data_dir", "durability"}
 
-# A knob's name may be that of another folder's field, so only who has the configuration counts.
+# An option's name may be that of another folder's field, so only who has the configuration counts.
 HOLDERS = ("embed", "control", "admin", "ringpostd")
 text = "\n".join(tree.without_comments(p.read_text()) for p in tree.files("*.c", "*.h", under=["lib", "app"])
                  if p.parts[-2] in HOLDERS)
 faults, checked = [], 0
 if "rp_conf_load" not in text:
-    # Nothing loads a configuration yet, so nothing can be said of any knob.
+    # Nothing loads a configuration yet, so nothing can be said of any option.
     print("skipped: no program loads a configuration")
     raise SystemExit(77)
-for line in (tree.LIB / "node/conf" / "knobs.def").read_text().splitlines():
-    m = re.match(r"RP_(TOP|KNOB|ITEM)\(([^)]*?)\"", line)
+for line in (tree.LIB / "node/conf" / "options.def").read_text().splitlines():
+    m = re.match(r"RP_(?:CONF_)?(TOP|OPTION|ITEM)\(([^)]*?)\"", line)
     if not m or line.startswith("RP_LIST"):
         continue
     words = [w.strip() for w in m.group(2).split(",")]
     name = words[0] if m.group(1) == "TOP" else words[1]
     where = "" if m.group(1) == "TOP" else words[0] + "."
-    owner = "" if m.group(1) != "KNOB" else r"\b%s" % words[0]
+    owner = "" if m.group(1) != "OPTION" else r"\b%s" % words[0]
     read = bool(re.search(owner + r"(?:\.|->)%s\b(?!\s*\()" % name, text))
     read = read or name in THROUGH and THROUGH[name] in text
     checked += 1
     if not read and name not in REFUSED:
-        faults.append(f"lib/node/conf/knobs.def: nothing reads {where}{name}")
-tree.verdict("knobs", faults, checked=checked)
+        faults.append(f"lib/node/conf/options.def: nothing reads {where}{name}")
+tree.verdict("options", faults, checked=checked)
