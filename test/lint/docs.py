@@ -1,52 +1,83 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Pages against the code: functions named in docs/internals/life-of-a-message.md exist, links and paths lead somewhere."""
+"""Checks that everything the docs and the comments refer to exists: links, anchors, paths, functions and metrics."""
 import re
 
 import tree
 
+FOLDERS = "lib|app|docs|test|tools|drivers-config|proto"
+# The pages whose function names are checked. Other pages also name functions of DPDK, libc and the RFCs.
+FUNCTION_PAGES = ("docs/internals/life-of-a-message.md", "docs/how-to/embedding.md", "CONTRIBUTING.md")
+
 faults, checked = [], 0
-defined, mentioned = set(), set()
-for path in tree.files("*.c", "*.h", under=["lib", "app"]):
-    text = path.read_text()
-    defined |= {f for f, _, _ in tree.functions(text)}
-    if path.suffix == ".h":
-        defined |= set(re.findall(r"\b(rp_\w+)\s*\(", tree.without_comments(text)))
-    mentioned |= set(re.findall(r"\b[a-z]\w+\b", text))
 
-# The counters of a module: lists of its headers and .def files; the control engine's go by "control".
-lists = {}
-for path in tree.files("*.h", "*_counters.def", under=["lib"]):
-    text = tree.without_comments(path.read_text())
-    bodies = [text] if path.suffix == ".def" else \
-        re.findall(r"#define RP_\w+_(?:COUNTERS|STATS)\(X\)((?:[^\n]*\\\n)*[^\n]*)", text)
-    module = tree.counter_module(path)
-    for body in bodies:
-        lists.setdefault(module, set()).update(re.findall(r"\b(?:[XY]|RP_PORT\w*_COUNTER)\((\w+)", body))
-options = {f"{s}.{n}" for s, n in re.findall(r"^RP_CONF_OPTION\((\w+), (\w+)",
-                                           (tree.LIB / "node/conf" / "options.def").read_text(), re.M)}
 
-dataflow = tree.ROOT / "docs/internals/life-of-a-message.md"
-if dataflow.exists():
-    for number, line in enumerate(dataflow.read_text().splitlines(), 1):
-        for function in re.findall(r"`(\w+)\(\)`", line):
-            checked += 1
-            if function not in defined:
-                faults.append(f"docs/internals/life-of-a-message.md:{number}: no function {function}()")
-        for module, counter in re.findall(r"`([a-z]+)\.([a-z]\w*)`", line):
-            checked += 1
-            if counter not in lists.get(module, set()) and f"{module}.{counter}" not in options:
-                faults.append(f"docs/internals/life-of-a-message.md:{number}: {module} counts no {counter}")
+def check(ok, path, number, fault):
+    global checked
+    checked += 1
+    if not ok:
+        faults.append(f"{tree.name(path)}:{number}: {fault}")
 
-for path in [*sorted(tree.ROOT.glob("*.md")), *tree.files("*.md", under=["docs", "drivers-config", "test"])]:
+
+def functions():
+    """Returns the names of the functions that lib/ and app/ define or declare."""
+    found = set()
+    for path in tree.files("*.c", "*.h", under=["lib", "app"]):
+        text = path.read_text()
+        found |= {f for f, _, _ in tree.functions(text)}
+        if path.suffix == ".h":
+            found |= set(re.findall(r"\b(rp_\w+)\s*\(", tree.without_comments(text)))
+    return found
+
+
+def anchors(path):
+    """Returns the anchors that a Markdown renderer gives to the headings of a page."""
+    return {re.sub(r"[^\w -]", "", h.lower()).replace(" ", "-")
+            for h in re.findall(r"^#+ (.*)$", path.read_text(), re.M)}
+
+
+def check_page(path, defined, metrics):
     for number, line in enumerate(path.read_text().splitlines(), 1):
-        for target in re.findall(r"\]\(([^)#\s]+)[^)]*\)", line):
-            checked += 1
-            if "://" not in target and not (path.parent / target).exists():
-                faults.append(f"{tree.name(path)}:{number}: nothing at {target}")
-        for target in re.findall(r"`((?:lib|app|docs|test|tools|drivers-config|proto)/[\w./-]*)`", line):
-            checked += 1
-            if not (tree.ROOT / target.rstrip("/")).exists():
-                faults.append(f"{tree.name(path)}:{number}: no {target}")
+        for target, anchor in re.findall(r"\]\(([^)#\s]*)#?([^)\s]*)\)", line):
+            if "://" in target:
+                continue
+            page = path.parent / target if target else path
+            check(page.exists(), path, number, f"the link target {target} does not exist")
+            if anchor and page.is_file():
+                check(anchor in anchors(page), path, number, f"{page.name} has no heading for #{anchor}")
+        for target in re.findall(rf"`((?:{FOLDERS})/[\w./-]*)`", line):
+            check((tree.ROOT / target).exists(), path, number, f"{target} does not exist")
+        if tree.name(path) in FUNCTION_PAGES:
+            for function in re.findall(r"`([a-z]\w+)\(\)`", line):
+                check(function in defined or function == "dlopen", path, number, f"there is no function {function}()")
+        # The changelog also names metrics that were renamed.
+        if path.name != "CHANGELOG.md":
+            for name, wildcard in re.findall(r"`(ringpost_\w+)(\*?)", line):
+                known = any(m.startswith(name) for m in metrics) if wildcard else name.removesuffix("_total") in metrics
+                check(known, path, number, f"docs/reference/metrics.md has no metric {name}")
 
-tree.verdict("docs", faults, checked=checked)
+
+def check_comments(path):
+    """Checks the pages and source files that the comments of a C, protobuf or table file cite."""
+    text = path.read_text()
+    for comment in re.finditer(r'"(?:\\.|[^"\\\n])*"|(/\*.*?\*/|//[^\n]*)', text, re.S):
+        cited = re.findall(rf"(?<![\w/.-])((?:{FOLDERS}|spec)/[\w./-]*\.(?:md|[ch]|def|py|json|proto))\b", comment[1] or "")
+        for target in cited:
+            check((tree.ROOT / target).exists(), path, text.count("\n", 0, comment.start()) + 1,
+                  f"the comment cites {target}, which does not exist")
+
+
+def main():
+    defined = functions()
+    listed = re.findall(r"\bringpost_\w+", (tree.ROOT / "docs/reference/metrics.md").read_text())
+    metrics = {name.removesuffix("_total") for name in listed}
+    for path in [*sorted(tree.ROOT.glob("*.md")), *tree.files("*.md", under=["docs", "drivers-config", "test"])]:
+        if "node_modules" not in path.parts:
+            check_page(path, defined, metrics)
+    # The etcd protocol files in proto/ cite paths of their own repository.
+    for path in tree.files("*.c", "*.h", "*.def", "*.proto", under=["lib", "app", "test", "tools", "proto/ringpost"]):
+        check_comments(path)
+    tree.verdict("docs", faults, checked=checked)
+
+
+main()
