@@ -2,7 +2,7 @@
 
 /*
  * Nodes that a queue's keys may not go to: prefixes that do not leave a node, and zones
- * (spec/cluster.md, Policy). A queue that is parted so is like one in a cluster that is parted:
+ * (docs/how-to/zones.md). A queue that is parted so is like one in a cluster that is parted:
  *
  * - Each side dispatches for itself. What a dispatcher there claims is not learned here, whatever
  *   says so; when the rule has gone, the epochs decide, as after any parting.

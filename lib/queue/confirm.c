@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A message that is handed over has one deliverable copy at any time (spec/queues.md, "Election,
- * epoch and placement").
+ * A message that is handed over has one deliverable copy at any time (docs/internals/queues.md).
  *
  * The taker answers TOOK and keeps it pending: not indexed, and nobody's. The giver drops its own
  * copy at that answer, and then says CONFIRM. Where no answer came and the taker is out of reach,

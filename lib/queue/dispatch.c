@@ -3,7 +3,7 @@
 /*
  * The dispatcher's choice: oldest undelivered first, each bound before it leaves; fewest
  * outstanding among the consumers that match and have room, a local one before a remote one
- * (spec/queues.md, "Dispatch").
+ * (docs/internals/queues.md).
  */
 
 #include <errno.h>

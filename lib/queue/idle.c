@@ -4,7 +4,7 @@
  * Queues that nobody uses. All that are awake are looked at in turn. One that is empty, has no
  * consumer and was not touched since the last look becomes dormant: it has nothing but numbers, and
  * those that are not zero are packed into some dozen bytes. Whoever finds it by its name wakes it,
- * as it was. After `idle_ns` it ends (spec/queues.md, Teardown).
+ * as it was. After `idle_ns` it ends (docs/internals/queues.md).
  */
 
 #include <string.h>

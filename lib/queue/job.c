@@ -2,7 +2,7 @@
 
 /*
  * Process requests at the dispatcher of their queue, which alone decides how each ends, and sees
- * that its requester is told before it is forgotten here (spec/queues.md, "Process requests").
+ * that its requester is told before it is forgotten here (docs/reference/jobs.md).
  */
 
 #include <string.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A dispatcher that leaves hands its queues over (spec/queues.md, "Election, epoch and placement").
+ * A dispatcher that leaves hands its queues over (docs/internals/queues.md).
  *
  * It asks an Online node to take the queue (HANDOVER), and binds nothing new meanwhile. The taker
  * claims with the next epoch and offers nothing new either. The old dispatcher learns of the claim

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A dispatcher that is pinned, and one that follows its only consumer (spec/queues.md, "Election,
- * epoch and placement").
+ * A dispatcher that is pinned, and one that follows its only consumer (docs/internals/queues.md).
  *
  * Who hosts consumers takes a queue over from a node that hosts none, within `resume_ns`. A pinned
  * queue is not taken over so: its dispatcher was placed, as the end of a pair of queues that does

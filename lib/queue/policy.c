@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* What the policy of a queue's name makes of its messages (spec/queues.md, "Dispatch"). */
+/* What the policy of a queue's name makes of its messages (docs/reference/policies.md). */
 
 #include <base/util/glob.h>
 

@@ -3,7 +3,7 @@
 
 /*
  * The queue engine of one shard: what this node does for each queue of that shard, in three roles
- * (spec/queues.md).
+ * (docs/internals/queues.md).
  *
  * - The producer's node: a put for a queue that another node dispatches: FORWARD, answered when
  * TOOK.

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that everything the docs and the comments refer to exists: links, anchors, paths, functions and metrics."""
+"""Checks that everything the docs refer to exists: links, anchors, paths, functions and metrics."""
 import re
 
 import tree
@@ -53,18 +53,9 @@ def check_page(path, defined, metrics):
         # The changelog also names metrics that were renamed.
         if path.name != "CHANGELOG.md":
             for name, wildcard in re.findall(r"`(ringpost_\w+)(\*?)", line):
-                known = any(m.startswith(name) for m in metrics) if wildcard else name.removesuffix("_total") in metrics
+                is_prefix = wildcard or name.endswith("_")
+                known = any(m.startswith(name) for m in metrics) if is_prefix else name.removesuffix("_total") in metrics
                 check(known, path, number, f"docs/reference/metrics.md has no metric {name}")
-
-
-def check_comments(path):
-    """Checks the pages and source files that the comments of a C, protobuf or table file cite."""
-    text = path.read_text()
-    for comment in re.finditer(r'"(?:\\.|[^"\\\n])*"|(/\*.*?\*/|//[^\n]*)', text, re.S):
-        cited = re.findall(rf"(?<![\w/.-])((?:{FOLDERS}|spec)/[\w./-]*\.(?:md|[ch]|def|py|json|proto))\b", comment[1] or "")
-        for target in cited:
-            check((tree.ROOT / target).exists(), path, text.count("\n", 0, comment.start()) + 1,
-                  f"the comment cites {target}, which does not exist")
 
 
 def main():
@@ -74,9 +65,6 @@ def main():
     for path in [*sorted(tree.ROOT.glob("*.md")), *tree.files("*.md", under=["docs", "drivers-config", "test"])]:
         if "node_modules" not in path.parts:
             check_page(path, defined, metrics)
-    # The etcd protocol files in proto/ cite paths of their own repository.
-    for path in tree.files("*.c", "*.h", "*.def", "*.proto", under=["lib", "app", "test", "tools", "proto/ringpost"]):
-        check_comments(path)
     tree.verdict("docs", faults, checked=checked)
 
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* One test a rule of spec/queues.md for what goes wrong: clients that stall, nodes that go. */
+/* Tests the rules in test/rules/queues.md for what goes wrong: clients that stall, nodes that go.
+ */
 
 #include <stdio.h>
 #include <string.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Pins (spec/queues.md, "Election, epoch and placement"): a pinned dispatcher stays where it was
+ * Pins (docs/internals/queues.md): a pinned dispatcher stays where it was
  * placed, and follows its only consumer once that was in place for 30 s with nothing outstanding.
  */
 

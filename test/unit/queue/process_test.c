@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Process requests, rule by rule (spec/queues.md, "Process requests"), on a cluster of engines. */
+/* Process requests, rule by rule (docs/reference/jobs.md), on a cluster of engines. */
 
 #include "requests.h"
 

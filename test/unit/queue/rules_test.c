@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* One test a rule of spec/queues.md, on a network without faults. */
+/* Tests the rules in test/rules/queues.md, on a network without faults. */
 
 #include <stdio.h>
 #include <string.h>
