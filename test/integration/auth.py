@@ -654,7 +654,7 @@ def peer_identity():
         wait_joined(c)
         peer = Client(a)
         refused(prove(peer, c, b"wrong"), "the secret is wrong")
-        refused(peer.unary("/ringpost.v1.Peer/Lease", metadata=mark), "has not proved")
+        refused(peer.unary("/ringpost.v1.Peer/Lease", metadata=mark), "is not authenticated as a peer")
         assert set(passed(peer.unary("/etcdserverpb.Maintenance/Status", metadata=mark))) == {1}
         passed(prove(peer, c, f.read()))
         passed(peer.unary("/ringpost.v1.Peer/Lease", metadata=mark))

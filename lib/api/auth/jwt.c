@@ -64,7 +64,9 @@ static uint8_t *file_read(const char *path, size_t *length)
 	if (*length > 0)
 		return data;
 	free(data);
-	RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR, "auth: the key %s cannot be read, or is empty", path);
+	RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+		"auth: the JWT key file %s is unreadable or empty; check the path and its permissions",
+		path);
 	return NULL;
 }
 
@@ -106,8 +108,9 @@ static bool key_load(mbedtls_pk_context *key, const char *path, bool private)
 	free(pem);
 	if (rc == 0 && mbedtls_pk_can_do(key, MBEDTLS_PK_RSA))
 		return true;
-	RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR, "auth: %s is no RSA key in PEM (-0x%x)", path,
-		(unsigned)-rc);
+	RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
+		"auth: the JWT key file %s does not contain an RSA key in PEM format (mbedtls error -0x%x)",
+		path, (unsigned)-rc);
 	return false;
 }
 

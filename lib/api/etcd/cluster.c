@@ -151,7 +151,8 @@ static void member_add(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	if (urls_refused(e, call, r->peerurls, r->n_peerurls, 0))
 		return;
 	if (!b->member_add) {
-		rp_rpc_refuse(call, RP_GRPC_UNIMPLEMENTED, "members cannot be added here");
+		rp_rpc_refuse(call, RP_GRPC_UNIMPLEMENTED,
+			"ringpost: this node does not support adding members");
 		return;
 	}
 	code = b->member_add(b->ctx, (const char *const *)r->peerurls, (uint32_t)r->n_peerurls,
@@ -206,7 +207,7 @@ static void on_member_remove(
 		message = "etcdserver: re-configuration failed due to not enough started members";
 	} else if (!b->member_remove) {
 		code = RP_GRPC_UNIMPLEMENTED;
-		message = "members cannot be removed here";
+		message = "ringpost: this node does not support removing members";
 	} else {
 		code = b->member_remove(b->ctx, request->id, &caller, &message);
 	}
@@ -241,7 +242,7 @@ static void member_update(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		code = b->member_update(b->ctx, r->id, (const char *const *)r->peerurls,
 			(uint32_t)r->n_peerurls, &caller, &message);
 	else
-		message = "members cannot be changed here";
+		message = "ringpost: this node does not support updating members";
 	if (code != RP_GRPC_OK) {
 		rp_rpc_refuse(call, code, message);
 		return;

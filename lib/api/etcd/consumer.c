@@ -128,13 +128,13 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 		.start_revision = r->start_revision,
 		.caller = rp_auth_identify(e->auth, s->call),
 	};
-	const char *reason = "queue: consumers are not served here";
+	const char *reason = "queue: this node does not support consumers";
 	struct etcd_watch *w;
 	int64_t revision = 0;
 	int rc = -ENOTSUP;
 
 	if (filters_puts(r)) {
-		etcd_stream_refuse(s, "queue: a consumer cannot filter puts out");
+		etcd_stream_refuse(s, "queue: a consumer's watch cannot use the NOPUT filter");
 		return;
 	}
 	memcpy(open.uuid, key->uuid, sizeof(open.uuid));
@@ -318,7 +318,7 @@ void rp_etcd_service_end(struct rp_etcd_service *e, uint64_t consumer, const cha
 	struct etcd_watch *w = consumer_find(e, consumer);
 
 	if (w)
-		consumer_end(w, reason ? reason : "queue: the consumer was ended");
+		consumer_end(w, reason ? reason : "queue: the server closed this consumer");
 }
 
 void rp_etcd_service_evict(struct rp_etcd_service *e, uint64_t consumer, const char *reason)

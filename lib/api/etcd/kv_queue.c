@@ -108,7 +108,8 @@ int etcd_queue_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_op *op,
 	case RP_KV_OP_TXN:
 		break;
 	}
-	*message = "queue key: messages are never stored under the key that produces them";
+	*message =
+		"queue key: a producer key cannot be read; watch a consumer key to receive messages";
 	return RP_GRPC_INVALID_ARGUMENT;
 }
 

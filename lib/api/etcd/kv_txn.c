@@ -66,7 +66,7 @@ static void scan_queue(struct txn_scan *s, const struct rp_route_key *k, uint32_
 		s->error_text = "queue key: queue operations cannot be in a nested txn";
 	else if (s->has_queue && (s->queue.length != k->name.length ||
 					 memcmp(s->queue.data, k->name.data, k->name.length) != 0))
-		s->error_text = "queue key: a txn can touch one queue only";
+		s->error_text = "queue key: a txn cannot use more than one queue";
 	s->has_queue = true;
 	s->queue = k->name;
 }
@@ -83,7 +83,7 @@ static void scan_record(struct txn_scan *s, struct rp_kv_op *op, const struct rp
 	}
 	if (s->e->backend->record_write) {
 		s->error_text =
-			"queue key: a record is written by a put or delete alone, not in a txn";
+			"queue key: a txn cannot write a queue or consumer record; use a put or a delete";
 		return;
 	}
 	s->has_write = true;

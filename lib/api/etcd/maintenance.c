@@ -216,7 +216,8 @@ static void on_alarm(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	if (alarm_run(e, &a, request, &m))
 		rp_rpc_reply(call, &m.base);
 	else
-		rp_rpc_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED, "alarms of too many members");
+		rp_rpc_refuse(call, RP_GRPC_RESOURCE_EXHAUSTED,
+			"ringpost: 64 other members already have this alarm; deactivate some alarms first");
 	rp_arena_free(&a);
 	rp_rpc_message_free(&request->base);
 }

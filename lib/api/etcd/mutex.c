@@ -125,7 +125,8 @@ bool etcd_mutex_write_refused(
 	else if (key.length + (put ? op->put.value.length : 0) > e->rpc->config.request_bytes_max)
 		message = "etcdserver: request is too large";
 	else if (parsed.kind != RP_KEY_ORDINARY)
-		message = "queue key: locks and elections have no place under /q/ and /queue/";
+		message =
+			"queue key: the name of a lock or election must not be under /q/ or /queue/";
 	else if (rp_auth_check_txn(e->auth, txn, &caller, &message) == RP_GRPC_OK)
 		return false;
 	rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);

@@ -243,19 +243,20 @@ static const char *job_error(const Ringpost__V1__Job *j)
 	if (error)
 		return error;
 	if (j->ttl_ms == 0 || j->ttl_ms > RP_ENVELOPE_TTL_MS_MAX)
-		return "process: ttl_ms is missing, or longer than a request may live";
+		return "job: ttl_ms is missing or exceeds the maximum lifetime of a job";
 	if (j->chosen_case == RINGPOST__V1__JOB__CHOSEN_PRIORITY &&
 		j->priority > RP_PROCESS_PRIORITY_MAX)
-		return "process: the priority is 0 to 9";
+		return "job: the priority must be between 0 and 9";
 	if (j->n_need > RP_PROCESS_NEEDS_MAX)
-		return "process: too many capabilities are needed";
+		return "job: the job requires too many capabilities";
 	for (size_t i = 0; i < j->n_need; i++) {
 		bytes += strlen(j->need[i]);
 		if (j->need[i][0] == '\0' || strpbrk(j->need[i], " ,;"))
-			return "process: a capability is a word without spaces, ',' and ';'";
+			return "job: a capability must not be empty or contain a space, ',' or ';'";
 	}
-	return bytes > RP_PROCESS_NEED_BYTES_MAX ? "process: the capabilities needed are too long"
-						 : NULL;
+	return bytes > RP_PROCESS_NEED_BYTES_MAX
+		       ? "job: the required capabilities are too long in total"
+		       : NULL;
 }
 
 /* Returns the JSON envelope for a job, which the caller frees, or NULL on failure. */
@@ -301,13 +302,13 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 	}
 	if (s->job_count >= JOB_STREAM_JOBS_MAX) {
 		send_refused(s, id, RP_GRPC_RESOURCE_EXHAUSTED,
-			"process: this stream has too many requests; open another one");
+			"job: this stream has too many jobs in progress; open another stream");
 		return;
 	}
 	json = envelope_of(p->backend, j, &value.length);
 	if (!json) {
 		send_refused(s, id, RP_GRPC_INVALID_ARGUMENT,
-			"process: the data cannot be written into an envelope");
+			"job: the job cannot be encoded as a JSON envelope");
 		return;
 	}
 	value.data = (const uint8_t *)json;
@@ -339,7 +340,7 @@ static void run_stream_message(struct job_stream *stream, const ProtobufCMessage
 	case RINGPOST__V1__RUN_REQUEST__ACT_JOB:
 		if (r)
 			run_stream_stop(&s->s, RP_GRPC_INVALID_ARGUMENT,
-				"process: that id is of a request that has not ended");
+				"job: this id belongs to a job that is still in progress; choose another id");
 		else
 			on_job(s, m->id, m->job);
 		return;
@@ -352,7 +353,8 @@ static void run_stream_message(struct job_stream *stream, const ProtobufCMessage
 	case _RINGPOST__V1__RUN_REQUEST__ACT__CASE_IS_INT_SIZE:
 		break;
 	}
-	run_stream_stop(&s->s, RP_GRPC_INVALID_ARGUMENT, "process: neither a job nor a cancel");
+	run_stream_stop(&s->s, RP_GRPC_INVALID_ARGUMENT,
+		"job: a RunRequest must contain a job or a cancel");
 }
 
 /* ---- gRPC callbacks ---- */

@@ -147,11 +147,11 @@ void job_status_text(
 const char *job_queue_name_error(struct rp_span queue)
 {
 	if (queue.length == 0)
-		return "process: the queue's name is missing";
+		return "job: the queue name is missing";
 	if (queue.length > RP_NAME_BYTES_MAX)
-		return "process: the queue's name is longer than 255 bytes";
+		return "job: the queue name is longer than 255 bytes";
 	if (memchr(queue.data, '/', queue.length))
-		return "process: the queue's name has a '/'";
+		return "job: the queue name must not contain '/'";
 	return NULL;
 }
 

@@ -383,7 +383,7 @@ void rp_job_worker_end(struct rp_job_service *p, uint64_t handle, const char *re
 		return;
 	work_unregister(s);
 	stream_finish(s, replaced ? RP_GRPC_ABORTED : RP_GRPC_UNAVAILABLE,
-		reason ? reason : "queue: the consumer was ended");
+		reason ? reason : "queue: the server closed this consumer");
 }
 
 static void work_stream_on_space(struct job_stream *p)
@@ -580,8 +580,8 @@ static void on_report(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 
 	if (!j || j->settling) {
 		send_settled(s, m->job, RP_GRPC_FAILED_PRECONDITION,
-			j ? "process: the job has been ended"
-			  : "process: the worker does not have that job, or no more");
+			j ? "job: the worker has already ended or rejected this job"
+			  : "job: this job is not assigned to the worker; it may have ended or been cancelled");
 		return;
 	}
 	if (m->event_case == RINGPOST__V1__WORK_EVENT__EVENT_REJECT) {
@@ -592,7 +592,7 @@ static void on_report(struct work_stream *s, const Ringpost__V1__WorkEvent *m)
 	data = is_end ? m->end->data : m->output->data;
 	if (j->request == 0 && (data.len > 0 || !is_end)) {
 		send_settled(s, m->job, RP_GRPC_FAILED_PRECONDITION,
-			"process: nobody waits for an output of a plain message");
+			"job: a plain message has no requester to receive output; send End without data");
 		return;
 	}
 	if (j->request == 0) {
@@ -625,14 +625,14 @@ static const char *register_error(struct work_stream *s, const Ringpost__V1__Reg
 	if (error)
 		return error;
 	if (r->uuid[0] != '\0' && rp_uuid_parse(r->uuid, strlen(r->uuid), s->uuid) != 0)
-		return "process: the worker's uuid is none";
+		return "job: the worker's uuid is not a valid UUID";
 	if (r->uuid[0] == '\0' && r->resume)
-		return "process: somebody new has nothing to resume";
+		return "job: resume requires the uuid of the earlier registration";
 	for (size_t i = 0; i < r->n_cap; i++)
 		if (r->cap[i][0] == '\0' || strpbrk(r->cap[i], " ,;"))
-			return "process: a capability is a word without spaces, ',' and ';'";
+			return "job: a capability must not be empty or contain a space, ',' or ';'";
 	if (strpbrk(r->match, ";/") || strlen(r->match) > RP_TAIL_BYTES_MAX)
-		return "process: match is the beginning of a tail, without ';'";
+		return "job: match must be a message key prefix of at most 255 bytes, without ';' or '/'";
 	return NULL;
 }
 
@@ -671,7 +671,7 @@ static void work_open(struct work_stream *s)
 		.start_revision = s->resume ? 1 : 0,
 		.caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login),
 	};
-	const char *reason = "queue: consumers are not served here";
+	const char *reason = "queue: this node does not support consumers";
 	char uuid[RP_UUID_TEXT_BYTES + 1];
 	int64_t revision;
 
@@ -756,7 +756,7 @@ static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 	if (code != RP_GRPC_OK)
 		work_refuse(s, code, message);
 	else if (!s->s.p->rpc->backend->record_write)
-		work_refuse(s, RP_GRPC_UNIMPLEMENTED, "process: workers are not served here");
+		work_refuse(s, RP_GRPC_UNIMPLEMENTED, "job: this node does not support workers");
 	else
 		record_write(s, r);
 }
@@ -772,7 +772,7 @@ static void work_stream_message(struct job_stream *stream, const ProtobufCMessag
 	case RINGPOST__V1__WORK_EVENT__EVENT_REGISTER:
 		if (s->registered)
 			work_refuse(s, RP_GRPC_INVALID_ARGUMENT,
-				"process: the worker is registered; another one is another stream");
+				"job: this stream already has a worker; open another stream for another worker");
 		else
 			on_register(s, m->register_);
 		return;
@@ -782,14 +782,15 @@ static void work_stream_message(struct job_stream *stream, const ProtobufCMessag
 		if (s->registered)
 			on_report(s, m);
 		else
-			work_refuse(
-				s, RP_GRPC_INVALID_ARGUMENT, "process: a worker registers first");
+			work_refuse(s, RP_GRPC_INVALID_ARGUMENT,
+				"job: the first message of a Work stream must be Register");
 		return;
 	case RINGPOST__V1__WORK_EVENT__EVENT__NOT_SET:
 	case _RINGPOST__V1__WORK_EVENT__EVENT__CASE_IS_INT_SIZE:
 		break;
 	}
-	work_refuse(s, RP_GRPC_INVALID_ARGUMENT, "process: not an event of a worker");
+	work_refuse(s, RP_GRPC_INVALID_ARGUMENT,
+		"job: a WorkEvent must contain Register, Output, End or Reject");
 }
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)

@@ -88,11 +88,13 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 
 	if (!m) {
 		s->service->rpc->stats.malformed++;
-		stream_end(s, RP_GRPC_INTERNAL, "peer: Frame does not decode");
+		stream_end(s, RP_GRPC_INTERNAL,
+			"peer: the Deliver stream received a malformed Frame message");
 		return;
 	}
 	if (s->open == PENDING_FRAMES_MAX) {
-		stream_end(s, RP_GRPC_RESOURCE_EXHAUSTED, "peer: too many frames not answered");
+		stream_end(s, RP_GRPC_RESOURCE_EXHAUSTED,
+			"peer: too many frames of this Deliver stream await a response");
 	} else {
 		x = calloc(1, sizeof(*x));
 		RP_ASSERT(x != NULL);
@@ -154,7 +156,8 @@ bool peer_deliver_complete(struct rp_peer_service *service, uint64_t token, stru
 	RP_ASSERT(data != NULL);
 	ringpost__v1__frame__pack(&m, data);
 	if (rp_grpc_call_send_take(s->call, data, length, 0) != 0)
-		stream_end(s, RP_GRPC_RESOURCE_EXHAUSTED, "peer: answers are not read");
+		stream_end(s, RP_GRPC_RESOURCE_EXHAUSTED,
+			"peer: the caller is not reading the responses of its Deliver stream");
 	else if (s->half_closed && s->open == 0)
 		stream_end(s, RP_GRPC_OK, "");
 	return true;

@@ -25,7 +25,8 @@ typedef struct Etcdserverpb__ResponseHeader Etcdserverpb__ResponseHeader;
 
 #define RP_RPC_TEXT_STOPPED "etcdserver: server stopped"
 #define RP_RPC_TEXT_TIMED_OUT "etcdserver: request timed out"
-#define RP_RPC_TEXT_NOT_PROVED "peer: the connection has not proved the cluster secret"
+#define RP_RPC_TEXT_NOT_PROVED \
+	"peer: this connection is not authenticated as a peer; call Prove first"
 
 /** The context that all services of one node share. */
 struct rp_rpc {

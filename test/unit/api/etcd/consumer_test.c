@@ -153,7 +153,8 @@ static void test_refused(void **state)
 	rig_send(c, &w);
 	answer = next(r, c);
 	assert_int_equal(answer->watch_id, -1);
-	assert_string_equal(answer->cancel_reason, "queue: a consumer cannot filter puts out");
+	assert_string_equal(
+		answer->cancel_reason, "queue: a consumer's watch cannot use the NOPUT filter");
 	create(c, "/q/jobs/c/nobody", 0);
 	answer = next(r, c);
 	assert_true(answer->created && answer->canceled);

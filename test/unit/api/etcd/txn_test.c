@@ -330,7 +330,8 @@ static void test_queue_refused(void **state)
 	add_put(&a[1], "/q/jobs/p/t", "");
 	add_put(&a[1], "/q/other/p/t", "");
 	run(r, &a[1], NULL, NULL);
-	assert_refused(r, RP_GRPC_INVALID_ARGUMENT, "queue key: a txn can touch one queue only");
+	assert_refused(
+		r, RP_GRPC_INVALID_ARGUMENT, "queue key: a txn cannot use more than one queue");
 	add_put(&a[2], "/q/jobs/p/t", "");
 	nested.success = a[2].at;
 	nested.n_success = 1;
@@ -341,7 +342,7 @@ static void test_queue_refused(void **state)
 	add_put(&a[4], "/q/jobs", "7");
 	run(r, &a[4], NULL, NULL);
 	assert_refused(r, RP_GRPC_INVALID_ARGUMENT,
-		"queue key: a record is written by a put or delete alone, not in a txn");
+		"queue key: a txn cannot write a queue or consumer record; use a put or a delete");
 	add_put(&a[2], "/q/jobs/p/t2", "");
 	run(r, &a[2], NULL, NULL);
 	assert_refused(r, RP_GRPC_INVALID_ARGUMENT,

@@ -183,10 +183,10 @@ static void test_run_refused(void **state)
 		{"a/b", "x", "'/'", 1, 0, 0},
 		{"jobs", "x", "ttl_ms", 0, 0, 0},
 		{"jobs", "x", "ttl_ms", UINT64_MAX, 0, 0},
-		{"jobs", "x", "0 to 9", 1, 10, 0},
+		{"jobs", "x", "between 0 and 9", 1, 10, 0},
 		{"jobs", "x", "too many", 1, 0, 17},
-		{"jobs", "a,b", "a word", 1, 0, 1},
-		{"jobs", "", "a word", 1, 0, 1},
+		{"jobs", "a,b", "a capability must not be empty or contain", 1, 0, 1},
+		{"jobs", "", "a capability must not be empty or contain", 1, 0, 1},
 		{"jobs", "0123456789012345678901234567890123456789", "too long", 1, 0, 16},
 	};
 	struct rp_etcd_stats stats;

@@ -171,11 +171,11 @@ static void test_work(void **state)
 	assert_string_equal(asked.said, "{\"v\":1,\"final\":true}");
 	/* Nothing more can be said of it, and it is told when that is so. */
 	say(c, 7, false, "more");
-	expect_settled(r, c, 7, RP_GRPC_FAILED_PRECONDITION, "has been ended");
+	expect_settled(r, c, 7, RP_GRPC_FAILED_PRECONDITION, "already ended or rejected");
 	answer(r, 1, RP_Q_OK);
 	expect_settled(r, c, 7, RP_GRPC_OK, NULL);
 	say(c, 7, true, "");
-	expect_settled(r, c, 7, RP_GRPC_FAILED_PRECONDITION, "does not have that job");
+	expect_settled(r, c, 7, RP_GRPC_FAILED_PRECONDITION, "not assigned to the worker");
 	/* The worker goes on. */
 	take(r, c, 8, "again");
 	say_reject(c, 8, "no time");
@@ -200,9 +200,9 @@ static void test_plain(void **state)
 	assert_int_equal(m->assigned->left_us, 0);
 	assert_true(b_is(m->assigned->data, "{\"v\":1,\"data\":\"as it is\"}"));
 	say(c, job, false, "x");
-	expect_settled(r, c, job, RP_GRPC_FAILED_PRECONDITION, "nobody waits");
+	expect_settled(r, c, job, RP_GRPC_FAILED_PRECONDITION, "has no requester");
 	say(c, job, true, "x");
-	expect_settled(r, c, job, RP_GRPC_FAILED_PRECONDITION, "nobody waits");
+	expect_settled(r, c, job, RP_GRPC_FAILED_PRECONDITION, "has no requester");
 	say(c, job, true, "");
 	expect_settled(r, c, job, RP_GRPC_OK, NULL);
 	assert_int_equal(r->node.last_op.type, RP_ETCD_QUEUE_ACK);
@@ -224,10 +224,10 @@ static void test_register(void **state)
 		bool resume;
 	} bad[] = {
 		{"", "", "x", "", "name is missing", false},
-		{"jobs", "no uuid", "x", "", "uuid is none", false},
-		{"jobs", "", "x", "", "nothing to resume", true},
-		{"jobs", "", "x;y", "", "a word", false},
-		{"jobs", "", "x", "a;b", "the beginning of a tail", false},
+		{"jobs", "no uuid", "x", "", "not a valid UUID", false},
+		{"jobs", "", "x", "", "resume requires the uuid", true},
+		{"jobs", "", "x;y", "", "a capability must not be empty or contain", false},
+		{"jobs", "", "x", "a;b", "a message key prefix", false},
 	};
 	const Etcdserverpb__RangeResponse *record;
 	struct rp_etcd_stats stats;
@@ -347,7 +347,7 @@ static void test_stop(void **state)
 	assert_int_equal(m->item_case, RINGPOST__V1__WORK_ITEM__ITEM_STOP);
 	assert_int_equal(m->job, 1);
 	say(c, 1, false, "late");
-	expect_settled(r, c, 1, RP_GRPC_FAILED_PRECONDITION, "does not have that job");
+	expect_settled(r, c, 1, RP_GRPC_FAILED_PRECONDITION, "not assigned to the worker");
 	assert_int_equal(asked.outputs, 0);
 	/* The node knows first that it is over. */
 	take(r, c, 2, "x");
@@ -355,7 +355,7 @@ static void test_stop(void **state)
 	answer(r, 0, RP_Q_NOT_LIVE);
 	expect_settled(r, c, 2, RP_GRPC_FAILED_PRECONDITION, "");
 	say(c, 2, true, "");
-	expect_settled(r, c, 2, RP_GRPC_FAILED_PRECONDITION, "does not have that job");
+	expect_settled(r, c, 2, RP_GRPC_FAILED_PRECONDITION, "not assigned to the worker");
 	/* What may pass can be said again. */
 	take(r, c, 3, "x");
 	say(c, 3, true, "e");
