@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Auth: who may do what; spec/etcd-semantics.md section 11. */
+/*
+ * Tests that the permissions of a user's roles are enforced for keys, txns, watches, leases, locks,
+ * queue keys and administrative methods.
+ */
 #include "auth_rig.h"
 
+/*
+ * Sends a txn with a put, a read in a nested txn of the failure branch, and a compare. Returns the
+ * gRPC status.
+ */
 static int txn_code(struct rig *r, const char *put, const char *nested_get, const char *compare)
 {
 	Etcdserverpb__TxnRequest t = ETCDSERVERPB__TXN_REQUEST__INIT;
@@ -57,12 +64,12 @@ static void test_keys(void **state)
 	struct rig *r = *state;
 	const char *root;
 
-	people(r);
+	add_standard_users(r);
 	root = authenticate(r, "root", "rootpw");
 	fake_token = authenticate(r, "alice", "alicepw");
 	rig_get(r, "a", "");
 	assert_ok(r);
-	rig_get(r, "a", "c"); /* both permissions together */
+	rig_get(r, "a", "c"); /* Two adjacent permissions cover the range. */
 	assert_ok(r);
 	rig_get(r, "a", "d");
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, DENIED);
@@ -87,7 +94,7 @@ static void test_keys(void **state)
 	fake_token = root;
 	rig_get(r, "a", "z");
 	assert_ok(r);
-	/* "From here on" needs just that. */
+	/* A permission without an upper bound covers every later key. */
 	permit(r, "letters", AUTHPB__PERMISSION__TYPE__READ, "m", B_from());
 	fake_token = authenticate(r, "alice", "alicepw");
 	rig_get(r, "n", "");
@@ -96,13 +103,14 @@ static void test_keys(void **state)
 	assert_ok(r);
 }
 
+/* Write permission alone allows neither a read nor a put with prev_kv. */
 static void test_write_only(void **state)
 {
 	struct rig *r = *state;
 	Etcdserverpb__PutRequest p = ETCDSERVERPB__PUT_REQUEST__INIT;
 	const char *root;
 
-	people(r);
+	add_standard_users(r);
 	root = fake_token = authenticate(r, "root", "rootpw");
 	permit(r, "letters", AUTHPB__PERMISSION__TYPE__WRITE, "w", B(""));
 	fake_token = authenticate(r, "alice", "alicepw");
@@ -123,6 +131,7 @@ static void test_write_only(void **state)
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, DENIED);
 }
 
+/* Creates a watch. Returns "created", or the cancel_reason of the refusal. */
 static const char *watch_reason(struct rig *r, const char *key, const char *end)
 {
 	static char reason[256];
@@ -150,7 +159,7 @@ static void test_watch(void **state)
 {
 	struct rig *r = *state;
 
-	people(r);
+	add_standard_users(r);
 	assert_string_equal(watch_reason(r, "a", ""),
 		"rpc error: code = InvalidArgument desc = etcdserver: user name is empty");
 	fake_token = "bad";
@@ -162,6 +171,10 @@ static void test_watch(void **state)
 		"rpc error: code = PermissionDenied desc = etcdserver: permission denied");
 }
 
+/*
+ * Calls a Lease method and returns the gRPC status. `what` is "grant", "revoke", "alive", "ttl" or
+ * "keys".
+ */
 static int lease_call(struct rig *r, const char *what, int64_t id)
 {
 	Etcdserverpb__LeaseGrantRequest grant = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
@@ -194,7 +207,7 @@ static void test_leases(void **state)
 	Etcdserverpb__PutRequest p = ETCDSERVERPB__PUT_REQUEST__INIT;
 	const char *root, *alice;
 
-	people(r);
+	add_standard_users(r);
 	root = authenticate(r, "root", "rootpw");
 	alice = authenticate(r, "alice", "alicepw");
 	assert_int_equal(lease_call(r, "grant", 1), INVALID);
@@ -207,7 +220,7 @@ static void test_leases(void **state)
 	CALL(r, RIG_PUT, &p, put_response);
 	assert_ok(r);
 	assert_int_equal(lease_call(r, "keys", 1), 0);
-	/* With somebody else's key on it, it is no longer hers alone. */
+	/* After root attaches a key that alice may not access, alice loses the use of the lease. */
 	fake_token = root;
 	p.key = B("z");
 	CALL(r, RIG_PUT, &p, put_response);
@@ -229,7 +242,7 @@ static void test_lock(void **state)
 	struct rig *r = *state;
 	V3lockpb__LockRequest m = V3LOCKPB__LOCK_REQUEST__INIT;
 
-	people(r);
+	add_standard_users(r);
 	m.name = B("z");
 	call(r, "/v3lockpb.Lock/Lock", &m, &v3lockpb__lock_response__descriptor);
 	assert_refused(r, RP_GRPC_UNKNOWN, EMPTY);
@@ -247,13 +260,13 @@ static int maintenance(struct rig *r, const char *path)
 	struct rp_grpc_call *c = fake_call_new(r->server, path, NULL);
 	int code;
 
-	rig_send(c, &m); /* empty, as all of these may be */
+	rig_send(c, &m); /* An empty message is valid for every method. */
 	code = c->code;
 	fake_call_free(c);
 	return code;
 }
 
-/* Who may call what, of methods that name no key. */
+/* Checks which callers may use the methods that name no key. */
 static void test_methods(void **state)
 {
 	static const char *const root_only[] = {"/etcdserverpb.KV/Compact",
@@ -274,12 +287,12 @@ static void test_methods(void **state)
 	Etcdserverpb__AlarmRequest alarm = ETCDSERVERPB__ALARM_REQUEST__INIT;
 	struct rp_grpc_call *c;
 
-	people(r);
+	add_standard_users(r);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(root_only); i++)
 		assert_int_equal(maintenance(r, root_only[i]), INVALID);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(any_user); i++)
 		assert_int_equal(maintenance(r, any_user[i]), INVALID);
-	/* A node that dials shows no token. */
+	/* A dialling node has no token. */
 	c = fake_call_new(r->server, "/etcdserverpb.Maintenance/Status", NULL);
 	c->x_peer = true;
 	fake_call_send(c, "", 0);
@@ -298,7 +311,7 @@ static void test_methods(void **state)
 	fake_call_send(c, "\x80\x00\x00\x08\x01\x18\x01", 7);
 	assert_int_equal(c->code, RP_GRPC_PERMISSION_DENIED);
 	fake_call_free(c);
-	/* Of herself she may know. */
+	/* A user may read the user's own record and roles. */
 	assert_non_null(user_get(r, "alice"));
 	user_get(r, "root");
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, DENIED);
@@ -312,7 +325,7 @@ static void test_queue_keys(void **state)
 	struct rig *r = *state;
 	const char *root;
 
-	people(r);
+	add_standard_users(r);
 	root = authenticate(r, "root", "rootpw");
 	fake_token = authenticate(r, "alice", "alicepw");
 	rig_put(r, "/q/jobs/p/1", "x");
@@ -324,7 +337,7 @@ static void test_queue_keys(void **state)
 	fake_token = authenticate(r, "alice", "alicepw");
 	rig_put(r, "/q/jobs/p/1", "x");
 	assert_ok(r);
-	/* The other name of the same queue. */
+	/* The permission also covers the other spelling of the queue. */
 	rig_put(r, "/queue/jobs/p/2", "x");
 	assert_ok(r);
 	rig_put(r, "/queue/other/p/2", "x");
@@ -333,13 +346,13 @@ static void test_queue_keys(void **state)
 
 #define ASK(reply) "{\"v\":1,\"ttl_ms\":1000," reply "\"data\":1}"
 
-/* Answers go where an envelope says: only where its sender may write himself. */
+/* A job may name a reply queue only if the producer may write to that queue. */
 static void test_reply_to(void **state)
 {
 	struct rig *r = *state;
 	const char *root;
 
-	people(r);
+	add_standard_users(r);
 	root = fake_token = authenticate(r, "root", "rootpw");
 	permit(r, "letters", AUTHPB__PERMISSION__TYPE__READWRITE, "/q/jobs/", B("/q/jobs0"));
 	fake_token = authenticate(r, "alice", "alicepw");
@@ -347,14 +360,17 @@ static void test_reply_to(void **state)
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, DENIED);
 	rig_put(r, "/q/jobs/p/1", ASK(""));
 	assert_ok(r);
-	/* What is no envelope names nothing. */
+	/* A value that is not a valid envelope names no reply queue. */
 	rig_put(r, "/q/jobs/p/1", "{\"v\":1,\"reply_to\":\"others\"}");
 	assert_ok(r);
-	/* In a txn as well. */
+	/* The same check applies inside a txn. */
 	assert_int_equal(put_in_txn(r, "/q/jobs/p/1", ASK("\"reply_to\":\"others\",")),
 		RP_GRPC_PERMISSION_DENIED);
 	assert_int_equal(put_in_txn(r, "/q/jobs/p/1", ASK("")), 0);
-	/* One key of it is enough, by whatever name. */
+	/*
+	 * Permission for one message key of the reply queue is enough for that key, in any
+	 * spelling.
+	 */
 	fake_token = root;
 	permit(r, "letters", AUTHPB__PERMISSION__TYPE__WRITE, "/queue/others/producer/2", B(""));
 	fake_token = authenticate(r, "alice", "alicepw");

@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Calls of the Auth service in short, and a rig with users, for the tests of auth. */
+/*
+ * Helpers for the auth tests: one short function for each Auth method, and a standard set of users.
+ * Each helper leaves the gRPC status in rig.code and rig.message.
+ */
 
 #include <unistd.h>
 
@@ -16,7 +19,10 @@
 #define DENIED "etcdserver: permission denied"
 #define BAD_TOKEN "etcdserver: invalid auth token"
 
-/* Hashing is done elsewhere: turns of the loop until the call is over. */
+/*
+ * Makes a unary call, and runs the services until the call ends, because bcrypt runs on another
+ * thread.
+ */
 static inline void *call(
 	struct rig *r, const char *path, const void *m, const ProtobufCMessageDescriptor *d)
 {
@@ -55,6 +61,7 @@ static inline uint64_t revision(struct rig *r)
 	return a ? a->authrevision : 0;
 }
 
+/** Adds a user; a NULL password adds a user without a password. */
 static inline void user_add(struct rig *r, const char *name, const char *password)
 {
 	Etcdserverpb__AuthUserAddRequest m = ETCDSERVERPB__AUTH_USER_ADD_REQUEST__INIT;
@@ -136,6 +143,7 @@ static inline Etcdserverpb__AuthRoleGetResponse *role_get(struct rig *r, const c
 	return CALL(r, AUTH("RoleGet"), &m, auth_role_get_response);
 }
 
+/** Grants a role a permission. `type` is an Authpb__Permission__Type. */
 static inline void permit(
 	struct rig *r, const char *role, int type, const char *key, ProtobufCBinaryData end)
 {
@@ -151,6 +159,7 @@ static inline void permit(
 	CALL(r, AUTH("RoleGrantPermission"), &m, auth_role_grant_permission_response);
 }
 
+/** Revokes a permission from a role. */
 static inline void forbid(struct rig *r, const char *role, const char *key, const char *end)
 {
 	Etcdserverpb__AuthRoleRevokePermissionRequest m =
@@ -162,7 +171,7 @@ static inline void forbid(struct rig *r, const char *role, const char *key, cons
 	CALL(r, AUTH("RoleRevokePermission"), &m, auth_role_revoke_permission_response);
 }
 
-/* Token of the user, or NULL; kept until the next call. */
+/* Logs in. Returns the token, or NULL on failure. The last eight tokens stay valid in memory. */
 static inline const char *authenticate(struct rig *r, const char *name, const char *password)
 {
 	static char tokens[8][2048];
@@ -188,6 +197,7 @@ static inline const char *authenticate(struct rig *r, const char *name, const ch
 #define FAILED RP_GRPC_FAILED_PRECONDITION
 #define INVALID RP_GRPC_INVALID_ARGUMENT
 
+/** Creates a rig that issues this type of token. `key` is the path of the JWT key, or NULL. */
 static inline int setup_with(void **state, enum rp_etcd_token token, const char *key)
 {
 	struct rig *r = calloc(1, sizeof(*r));
@@ -222,8 +232,10 @@ static inline int teardown(void **state)
 	return rig_teardown(state);
 }
 
-/* root, and alice who reads and writes a..c and reads x. */
-static inline void people(struct rig *r)
+/*
+ * Adds root and alice, and enables authentication. alice may read and write [a, c), and may read x.
+ */
+static inline void add_standard_users(struct rig *r)
 {
 	user_add(r, "root", "rootpw");
 	assert_ok(r);

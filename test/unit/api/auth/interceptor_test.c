@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests of the interceptor. */
+/*
+ * Tests how the interceptor validates and counts the API versions of clients. access_test.c covers
+ * the access classes.
+ */
 
 #include <errno.h>
 
@@ -21,7 +24,7 @@ static void client_calls(struct rig *r, const char *path, const char *version)
 	fake_version = NULL;
 }
 
-/* What the client says of its version has to be text, of unary calls and of streams. */
+/* The metadata client-api-version must be valid UTF-8, for unary calls and for streams. */
 static void test_client_version(void **state)
 {
 	static const char *const paths[] = {
@@ -47,7 +50,7 @@ static void test_client_version(void **state)
 	}
 }
 
-/* Calls are counted by that version, for few versions whatever clients say. */
+/* Calls are counted by version, and the number of distinct versions is bounded. */
 static void test_client_counts(void **state)
 {
 	struct rig *r = *state;

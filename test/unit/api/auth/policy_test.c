@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The prefix policy at each service (spec/cluster.md, Policy); what meets a rule:
- * unit/model/policy. */
+/*
+ * Tests that every service enforces the prefix policy. unit/model/policy tests the matching of
+ * rules.
+ */
 #include "rig.h"
 
 #include <etcdserverpb/lease.pb-c.h>
@@ -52,7 +54,10 @@ static void test_readonly(void **state)
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, TEXT_READONLY);
 	rig_delete(r, "ro/k", "");
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, TEXT_READONLY);
-	/* A range that holds one such key, and a branch that is not taken. */
+	/*
+	 * A range that covers a read-only key is refused, and so is a txn branch that would not
+	 * run.
+	 */
 	rig_delete(r, "a", "z");
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, TEXT_READONLY);
 	op.request_case = ETCDSERVERPB__REQUEST_OP__REQUEST_REQUEST_DELETE_RANGE;
@@ -96,7 +101,7 @@ static void test_local_only(void **state)
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, TEXT_LOCAL);
 	CALL(remote, RIG_PUT, &put, etcdserverpb__put_response);
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, TEXT_LOCAL);
-	/* What a compare tells is a read. */
+	/* A compare reveals data, so a compare counts as a read. */
 	compare.target = ETCDSERVERPB__COMPARE__COMPARE_TARGET__VERSION;
 	compare.target_union_case = ETCDSERVERPB__COMPARE__TARGET_UNION_VERSION;
 	txn.compare = compares;
@@ -116,7 +121,7 @@ static void test_local_only(void **state)
 	fake_conn_free(remote);
 }
 
-/* A lease is what its keys are. */
+/* Access to a lease requires access to all keys of the lease. */
 static void test_leases(void **state)
 {
 	struct rig *r = *state;
@@ -157,7 +162,7 @@ static void test_leases(void **state)
 	fake_conn_free(remote);
 }
 
-/* A snapshot holds all keys. */
+/* A snapshot contains all keys, so a remote caller is refused. */
 static void test_snapshot(void **state)
 {
 	struct rig *r = *state;
@@ -205,7 +210,7 @@ static void expect_end(struct rig *r, struct rp_grpc_call *c, int64_t id)
 		w->cancel_reason, "rpc error: code = PermissionDenied desc = " TEXT_LOCAL);
 }
 
-/* A rule that comes ends the watches that it forbids, those only, and on that stream only. */
+/* A new policy cancels exactly the watches that the policy forbids. */
 static void test_watches(void **state)
 {
 	struct rig *r = *state;
@@ -240,7 +245,7 @@ static void test_watches(void **state)
 	assert_int_equal(next(r, far)->watch_id, 1);
 	assert_null(next(r, far));
 	assert_int_equal(next(r, near)->n_events, 1);
-	/* A consumer is a watch, and its queue learns that it is no death. */
+	/* A consumer's watch is cancelled too, which closes the consumer. */
 	rp_etcd_set_policy(r->e, q);
 	expect_end(r, far, 3);
 	rp_etcd_stats_get(r->e, &after);

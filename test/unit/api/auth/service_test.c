@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Auth: users, roles, on and off; spec/etcd-semantics.md section 11. */
+/*
+ * Tests the etcd Auth service: managing users and roles, turning authentication on and off, and
+ * logging in.
+ */
 #include <crypt.h>
 
 #include <mbedtls/base64.h>
@@ -90,7 +93,7 @@ static void test_users_and_roles(void **state)
 	assert_int_equal(role->n_perm, 1);
 	assert_int_equal(role->perm[0]->key.len, 0);
 	assert_int_equal(role->perm[0]->range_end.len, 1);
-	/* None of it is a key, nor a revision. */
+	/* Changes to users and roles do not advance the store's revision. */
 	assert_int_equal(rp_kv_revision(r->kv), 1);
 }
 
@@ -137,7 +140,7 @@ static void test_enable(void **state)
 	assert_refused(r, INVALID, "etcdserver: invalid auth management");
 	disable(r);
 	assert_ok(r);
-	/* Off: whatever token comes is not looked at. */
+	/* While authentication is disabled, a token is ignored. */
 	fake_token = "rubbish";
 	rig_put(r, "k", "v");
 	assert_ok(r);
@@ -148,7 +151,7 @@ static void test_authenticate(void **state)
 {
 	struct rig *r = *state;
 
-	people(r);
+	add_standard_users(r);
 	assert_null(authenticate(r, "alice", "wrong"));
 	assert_refused(
 		r, INVALID, "etcdserver: authentication failed, invalid user ID or password");
@@ -164,7 +167,7 @@ static void test_authenticate(void **state)
 		"auth: authentication failed, password was given for no password user");
 }
 
-/* What the peers tell: the same records, in another node's store. */
+/* Users and roles take effect on another node when their records are replicated. */
 static void test_replicated(void **state)
 {
 	struct rig *r = *state;
@@ -172,7 +175,7 @@ static void test_replicated(void **state)
 	struct rig *other;
 	uint32_t n;
 
-	people(r);
+	add_standard_users(r);
 	n = rp_kv_record_page(r->kv, (struct rp_span){0}, false, (struct rp_span){0}, records, 64);
 	setup((void **)&other);
 	rp_kv_apply_replicated(other->kv, records, n, 1);
@@ -187,7 +190,7 @@ static void test_replicated(void **state)
 	teardown((void **)&other);
 }
 
-/* The client goes while its password is hashed. */
+/* A client may disconnect while its password is being hashed. */
 static void test_cancelled(void **state)
 {
 	struct rig *r = *state;
@@ -202,14 +205,15 @@ static void test_cancelled(void **state)
 		usleep(1000);
 		rp_etcd_run(r->e, r->now_ns);
 	}
-	/* And one that is never looked at again. */
+	/* This task is still outstanding when the services are destroyed. */
 	c = fake_call_new(r->server, AUTH("UserAdd"), NULL);
 	m.name = (char *)"v";
 	rig_send(c, &m);
 	fake_call_free(c);
 }
 
-static void test_hash_given(void **state)
+/* UserAdd accepts a bcrypt hash in place of a password. */
+static void test_client_supplied_hash(void **state)
 {
 	struct rig *r = *state;
 	Etcdserverpb__AuthUserAddRequest m = ETCDSERVERPB__AUTH_USER_ADD_REQUEST__INIT;
@@ -219,7 +223,7 @@ static void test_hash_given(void **state)
 	const char *hash;
 	size_t n;
 
-	people(r);
+	add_standard_users(r);
 	fake_token = authenticate(r, "root", "rootpw");
 	m.name = (char *)"given";
 	m.hashedpassword = (char *)"bm90IGEgaGFzaA==";
@@ -248,7 +252,7 @@ int main(void)
 		T(test_authenticate),
 		T(test_replicated),
 		T(test_cancelled),
-		T(test_hash_given),
+		T(test_client_supplied_hash),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

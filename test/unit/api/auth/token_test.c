@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Auth: tokens, simple and JWT, and certificates; spec/etcd-semantics.md section 11. */
+/* Tests the ways to authenticate: simple tokens, JWTs and client certificates. */
 #include <sys/stat.h>
 
 #include <sys/random.h>
@@ -15,7 +15,7 @@ static void test_tokens(void **state)
 	const char *alice, *root;
 	char bearer[128];
 
-	people(r);
+	add_standard_users(r);
 	rig_put(r, "a", "1");
 	assert_refused(r, INVALID, EMPTY);
 	fake_token = "abc.1";
@@ -33,7 +33,7 @@ static void test_tokens(void **state)
 	rig_put(r, "a", "1");
 	assert_ok(r);
 	fake_authorization = NULL;
-	/* It lives on by being used, and ends by not being used. */
+	/* Each use extends a simple token, and an unused token expires. */
 	fake_token = alice;
 	for (int i = 0; i < 4; i++) {
 		r->now_ns += 8 * RP_NS_PER_S;
@@ -45,7 +45,7 @@ static void test_tokens(void **state)
 	rig_run(r);
 	rig_put(r, "a", "1");
 	assert_refused(r, RP_GRPC_UNAUTHENTICATED, BAD_TOKEN);
-	/* Another password, and the user's end. */
+	/* Changing the password or deleting the user invalidates the token. */
 	alice = authenticate(r, "alice", "alicepw");
 	root = fake_token = authenticate(r, "root", "rootpw");
 	change_password(r, "alice", "other");
@@ -72,7 +72,7 @@ static void test_certificate(void **state)
 {
 	struct rig *r = *state;
 
-	people(r);
+	add_standard_users(r);
 	fake_cn = "alice";
 	rig_put(r, "a", "1");
 	assert_ok(r);
@@ -81,7 +81,7 @@ static void test_certificate(void **state)
 	fake_cn = "nobody";
 	rig_put(r, "a", "1");
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, DENIED);
-	/* A token is stronger. */
+	/* A token takes precedence over the certificate. */
 	fake_cn = "alice";
 	fake_token = authenticate(r, "root", "rootpw");
 	rig_put(r, "z", "1");
@@ -104,7 +104,7 @@ static void test_jwt(void **state)
 	const char *alice, *root;
 	char bad[2048];
 
-	people(r);
+	add_standard_users(r);
 	root = authenticate(r, "root", "rootpw");
 	alice = fake_token = authenticate(r, "alice", "alicepw");
 	assert_non_null(alice);
@@ -113,7 +113,7 @@ static void test_jwt(void **state)
 	assert_ok(r);
 	rig_put(r, "z", "1");
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, DENIED);
-	/* Each byte of it counts. */
+	/* A token with an altered byte is refused. */
 	for (size_t i = 0; i < strlen(alice); i += 7) {
 		snprintf(bad, sizeof(bad), "%s", alice);
 		bad[i] = bad[i] == 'A' ? 'B' : 'A';
@@ -127,7 +127,7 @@ static void test_jwt(void **state)
 		"OTk5fQ.";
 	rig_put(r, "a", "1");
 	assert_refused(r, RP_GRPC_UNAUTHENTICATED, BAD_TOKEN);
-	/* A change of the auth store makes those from before old. */
+	/* Any change to users or roles makes earlier JWTs outdated. */
 	fake_token = root;
 	role_add(r, "new");
 	assert_ok(r);
@@ -168,7 +168,7 @@ static void test_jwt_rs256(void **state)
 	struct rig *r = *state;
 	char bad[2048];
 
-	people(r);
+	add_standard_users(r);
 	fake_token = authenticate(r, "alice", "alicepw");
 	assert_non_null(fake_token);
 	rig_put(r, "a", "1");
@@ -181,7 +181,7 @@ static void test_jwt_rs256(void **state)
 	unlink("etcd_auth_token_test.pem");
 }
 
-/* A key that is none: the services do not start. */
+/* The services do not start with an unusable JWT key. */
 static void test_bad_key(void **state)
 {
 	struct rig *r = *state;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Watches that are consumers (spec/queues.md, "What a stock client sees"). */
+/* Tests queue consumers that use the Watch API (docs/reference/keys.md). */
 #include <errno.h>
 
 #include "rig.h"
@@ -29,6 +29,10 @@ static Etcdserverpb__WatchResponse *next(struct rig *r, struct rp_grpc_call *c)
 	return r->answer;
 }
 
+/*
+ * Opens a stream with one consumer. `*revision` receives the revision of the confirmation, unless
+ * NULL.
+ */
 static struct rp_grpc_call *consumer(
 	struct rig *r, const char *key, int64_t start, int64_t *revision)
 {
@@ -66,7 +70,7 @@ static void test_delivery(void **state)
 	assert_int_equal(kv->mod_revision, m->header->revision);
 	assert_int_equal(kv->version, 1);
 	assert_int_equal(kv->lease, 0);
-	assert_int_equal(rp_kv_revision(r->kv), 1); /* the store knows nothing of it */
+	assert_int_equal(rp_kv_revision(r->kv), 1); /* A delivery does not change the store. */
 	assert_int_equal(r->node.accepted, 0);
 	fake_call_written(c);
 	assert_int_equal(r->node.accepted, 1);
@@ -94,7 +98,7 @@ static void test_withdraw(void **state)
 	fake_call_free(c);
 }
 
-static void test_no_room(void **state)
+static void test_backpressure(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = consumer(r, CONSUMER, 0, NULL);
@@ -106,7 +110,7 @@ static void test_no_room(void **state)
 	rp_etcd_stats_get(r->e, &stats);
 	assert_int_equal(stats.deliveries_no_room, 1);
 	assert_int_equal(r->node.rooms, 0);
-	fake_call_window(c, 20); /* still too little */
+	fake_call_window(c, 20); /* The delivery still does not fit. */
 	assert_int_equal(r->node.rooms, 1);
 	assert_null(next(r, c));
 	fake_call_window(c, 10000);
@@ -180,14 +184,15 @@ static void test_resume(void **state)
 	c = consumer(r, CONSUMER, revision, &created);
 	assert_true(created < revision);
 	m = next(r, c);
-	assert_int_equal(m->header->revision, revision); /* sent again unchanged */
+	assert_int_equal(m->header->revision, revision); /* The same delivery is sent again. */
 	assert_int_equal(m->events[0]->kv->version, 1);
 	fake_call_free(c);
 	c = consumer(r, CONSUMER, revision + 1, NULL);
 	assert_null(next(r, c));
 	fake_call_free(c);
 	c = consumer(r, CONSUMER, 0, NULL);
-	assert_int_equal(next(r, c)->events[0]->kv->version, 2); /* a new life */
+	/* A new generation gets a redelivery. */
+	assert_int_equal(next(r, c)->events[0]->kv->version, 2);
 	fake_call_free(c);
 }
 
@@ -234,7 +239,7 @@ static void test_bad_calls(void **state)
 	assert_string_equal(next(r, c)->cancel_reason, "queue: moved away");
 	assert_int_equal(rp_etcd_consumer_deliver(r->e, f->handle, &d), -ENOENT);
 	rp_etcd_consumer_end(r->e, 4711, NULL);
-	fake_call_written(c); /* accepted by nobody any more */
+	fake_call_written(c); /* The consumer has ended, so the write is not reported. */
 	assert_int_equal(r->node.accepted, 0);
 	fake_call_free(c);
 	assert_int_equal(r->node.closes, 0);
@@ -273,7 +278,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		T(test_delivery),
 		T(test_withdraw),
-		T(test_no_room),
+		T(test_backpressure),
 		T(test_second_watch),
 		T(test_refused),
 		T(test_resume),

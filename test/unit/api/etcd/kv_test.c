@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The KV service on plain keys: headers, errors, limits (sections 1, 2, 4). */
+/* Tests the KV service on ordinary keys: response headers, options, errors and limits. */
 #include "rig.h"
 
 static void test_headers(void **state)
@@ -148,7 +148,7 @@ static void test_compact(void **state)
 	rig_call_on(r, NULL, RIG_COMPACT, &m, &etcdserverpb__compaction_response__descriptor);
 	assert_refused(r, RP_GRPC_OUT_OF_RANGE,
 		"etcdserver: mvcc: required revision is a future revision");
-	/* Physical: answered when the memory is really free. */
+	/* A physical compaction completes only after the memory has been freed. */
 	m.revision = 9;
 	m.physical = 1;
 	c = fake_call_new(r->server, RIG_COMPACT, NULL);
@@ -159,7 +159,7 @@ static void test_compact(void **state)
 	rig_run(r);
 	rig_take(r, c, &etcdserverpb__compaction_response__descriptor);
 	assert_int_equal(r->code, RP_GRPC_OK);
-	/* One whose client has gone is forgotten. */
+	/* A physical compaction whose client has gone is dropped. */
 	m.revision = 11;
 	c = fake_call_new(r->server, RIG_COMPACT, NULL);
 	rig_send(c, &m);
@@ -184,7 +184,7 @@ static void test_policy(void **state)
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, "policy: local_only_prefix");
 	rig_call_on(r, remote, RIG_RANGE, &get, &etcdserverpb__range_response__descriptor);
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, "policy: local_only_prefix");
-	/* A txn is checked part by part, in both branches. */
+	/* Every operation of a txn is checked, in both branches. */
 	op.request_case = ETCDSERVERPB__REQUEST_OP__REQUEST_REQUEST_PUT;
 	op.request_put = &put;
 	txn.failure = ops;
@@ -195,7 +195,7 @@ static void test_policy(void **state)
 	fake_conn_free(remote);
 }
 
-static void test_late_answer(void **state)
+static void test_late_result(void **state)
 {
 	struct rig *r = *state;
 	Etcdserverpb__PutRequest m = ETCDSERVERPB__PUT_REQUEST__INIT;
@@ -206,7 +206,7 @@ static void test_late_answer(void **state)
 	r->node.hold_writes = true;
 	rig_send(c, &m);
 	assert_false(c->over);
-	fake_call_free(c); /* the client goes; the write is still the backend's */
+	fake_call_free(c); /* The client goes while the backend has the write. */
 	fake_node_write_held(&r->node);
 	rp_etcd_stats_get(r->e, &stats);
 	assert_int_equal(stats.answers_dropped, 1);
@@ -252,7 +252,7 @@ int main(void)
 		T(test_too_large),
 		T(test_compact),
 		T(test_policy),
-		T(test_late_answer),
+		T(test_late_result),
 		T(test_stopped),
 		T(test_alarm_no_space),
 	};

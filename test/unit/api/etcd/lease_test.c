@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Lease over a store with real leases; spec/etcd-semantics.md section 5. */
+/*
+ * Tests the Lease service against a real store, with leases owned by this node and by another node.
+ */
 #include "rig.h"
 
 #include <etcdserverpb/lease.pb-c.h>
@@ -53,7 +55,7 @@ static void keepalive_send(struct rp_grpc_call *c, int64_t id)
 	rig_send(c, &m);
 }
 
-/* -2: no answer. */
+/* Returns the TTL in the next keepalive response, or -2 if no response has been sent. */
 static int64_t keepalive_ttl(struct rp_grpc_call *c, int64_t id)
 {
 	const struct fake_answer *a = fake_call_next(c);
@@ -78,6 +80,7 @@ static int64_t keepalive(struct rp_grpc_call *c, int64_t id)
 	return keepalive_ttl(c, id);
 }
 
+/* Advances the clock and runs the services. */
 static void pass(struct rig *r, uint64_t ns)
 {
 	r->now_ns += ns;
@@ -127,7 +130,8 @@ static void test_revoke(void **state)
 	put_leased(r, "a", 7);
 	assert_refused(r, RP_GRPC_NOT_FOUND, "etcdserver: requested lease not found");
 	grant(r, 7, 30);
-	assert_int_equal(revoke_lease(r, 7)->header->revision, 5); /* no keys, no revision */
+	/* A lease without keys adds no revision. */
+	assert_int_equal(revoke_lease(r, 7)->header->revision, 5);
 }
 
 static void test_time_to_live(void **state)
@@ -189,7 +193,7 @@ static void test_expiry(void **state)
 	assert_int_equal(keepalive(c, 1), 0);
 	assert_int_equal(keepalive(c, 99), 0);
 	assert_int_equal(time_to_live(r, 1, false)->ttl, -1);
-	/* The stream stays for others. */
+	/* The stream stays open for other leases. */
 	grant(r, 2, 9);
 	assert_int_equal(keepalive(c, 2), 9);
 	fake_call_half_close(c);
@@ -198,8 +202,11 @@ static void test_expiry(void **state)
 	fake_call_free(c);
 }
 
-/* Over, and not revoked yet: the answer comes when its keys are gone. */
-static void test_keepalive_of_one_that_is_over(void **state)
+/*
+ * A keepalive for an expired lease gets its response only after the keys of the lease have been
+ * deleted.
+ */
+static void test_keepalive_of_expired_lease(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, LEASE("LeaseKeepAlive"), NULL);
@@ -223,7 +230,7 @@ static void test_keepalive_of_one_that_is_over(void **state)
 	fake_call_free(c);
 }
 
-/* The client goes while the write is out. */
+/* The client disconnects while the revoke is in progress. */
 static void test_keepalive_cancelled(void **state)
 {
 	struct rig *r = *state;
@@ -243,8 +250,8 @@ static void test_keepalive_cancelled(void **state)
 	assert_int_equal(s.lease_streams, 0);
 }
 
-/* A lease that another node counts, as it comes by replication. */
-static void grant_elsewhere(struct rig *r, int64_t id, int64_t ttl_s)
+/* Adds a lease that node 9 owns, as replication would. */
+static void grant_remote(struct rig *r, int64_t id, int64_t ttl_s)
 {
 	struct rp_kv_config config = {.initial_revision = 1, .node = 9, .keep_tombstones = true};
 	struct rp_kv *other = rp_kv_create(&config);
@@ -263,14 +270,16 @@ static void grant_elsewhere(struct rig *r, int64_t id, int64_t ttl_s)
 	rp_kv_destroy(other);
 }
 
-/* The node that counts it is asked; nothing is written, and it stays that node's. */
-static void test_elsewhere(void **state)
+/*
+ * Requests for another node's lease are forwarded to the owner, and the ownership does not change.
+ */
+static void test_remote_owner(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, LEASE("LeaseKeepAlive"), NULL);
 	struct rp_kv_lease l;
 
-	grant_elsewhere(r, 77, 8);
+	grant_remote(r, 77, 8);
 	r->node.told = (struct rp_etcd_lease_time){
 		.state = RP_ETCD_LEASE_COUNTED, .ttl_s = 8, .left_s = 3};
 	assert_int_equal(time_to_live(r, 77, false)->ttl, 3);
@@ -282,7 +291,10 @@ static void test_elsewhere(void **state)
 	assert_int_equal(r->node.asked_lease, 77);
 	assert_true(rp_kv_lease_get(r->kv, 77, 0, &l));
 	assert_int_equal(l.owner, 9);
-	/* It knows of none any more; it is over, which is told when its keys are gone. */
+	/*
+	 * The owner reports first an unknown lease, and then an expired lease, which this node
+	 * revokes.
+	 */
 	r->node.told.state = RP_ETCD_LEASE_NONE;
 	assert_int_equal(time_to_live(r, 77, false)->ttl, -1);
 	assert_int_equal(keepalive(c, 77), 0);
@@ -292,15 +304,18 @@ static void test_elsewhere(void **state)
 	fake_call_free(c);
 }
 
-/* No node answers: asked again until one does, or the client has waited long enough. */
-static void test_elsewhere_away(void **state)
+/*
+ * A keepalive retries while the owner is unreachable, until the owner responds or the request times
+ * out.
+ */
+static void test_remote_owner_unreachable(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, LEASE("LeaseKeepAlive"), NULL);
 	Etcdserverpb__LeaseTimeToLiveRequest ttl = ETCDSERVERPB__LEASE_TIME_TO_LIVE_REQUEST__INIT;
 	struct rp_grpc_call *t;
 
-	grant_elsewhere(r, 77, 8);
+	grant_remote(r, 77, 8);
 	r->node.told.state = RP_ETCD_LEASE_NO_ANSWER;
 	ttl.id = 77;
 	t = fake_call_new(r->server, LEASE("LeaseTimeToLive"), NULL);
@@ -327,8 +342,11 @@ static void test_elsewhere_away(void **state)
 	fake_call_free(c);
 }
 
-/* The client goes while the question is out; adopted meanwhile, it is answered here. */
-static void test_elsewhere_held(void **state)
+/*
+ * The client may disconnect during a query. A lease that this node adopts during a query is renewed
+ * locally.
+ */
+static void test_remote_owner_query_pending(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, LEASE("LeaseKeepAlive"), NULL);
@@ -338,7 +356,7 @@ static void test_elsewhere_held(void **state)
 	struct rp_kv_result result;
 	struct rp_etcd_stats s;
 
-	grant_elsewhere(r, 77, 8);
+	grant_remote(r, 77, 8);
 	r->node.hold_question = true;
 	r->node.told.state = RP_ETCD_LEASE_NO_ANSWER;
 	keepalive_send(c, 77);
@@ -358,8 +376,8 @@ static void test_elsewhere_held(void **state)
 	fake_call_free(c);
 }
 
-/* A client that does not read: no more of its requests are read. */
-static void test_keepalive_without_room(void **state)
+/* The service stops reading the requests of a client that does not read the responses. */
+static void test_keepalive_backpressure(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, LEASE("LeaseKeepAlive"), NULL);
@@ -403,7 +421,9 @@ static void test_no_leader_and_stop(void **state)
 	assert_refused(r, RP_GRPC_UNAVAILABLE, "etcdserver: server stopped");
 }
 
-/* A consumer's record with a lease goes with it; a message has none. */
+/*
+ * A consumer's record can have a lease and expires with the lease. A message cannot have a lease.
+ */
 static void test_queue_keys(void **state)
 {
 	struct rig *r = *state;
@@ -439,12 +459,12 @@ int main(void)
 		T(test_time_to_live),
 		T(test_leases),
 		T(test_expiry),
-		T(test_keepalive_of_one_that_is_over),
+		T(test_keepalive_of_expired_lease),
 		T(test_keepalive_cancelled),
-		T(test_elsewhere),
-		T(test_elsewhere_away),
-		T(test_elsewhere_held),
-		T(test_keepalive_without_room),
+		T(test_remote_owner),
+		T(test_remote_owner_unreachable),
+		T(test_remote_owner_query_pending),
+		T(test_keepalive_backpressure),
 		T(test_no_leader_and_stop),
 		T(test_queue_keys),
 		T(test_reserved_keys),

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Lock and Election; spec/etcd-semantics.md section 8. */
+/* Tests the Lock and Election services. */
 #include "rig.h"
 
 #include <etcdserverpb/lease.pb-c.h>
@@ -74,7 +74,7 @@ static void test_lock(void **state)
 	assert_true(b_is(m->key, "m/1a"));
 	assert_int_equal(m->header->revision, 2);
 	assert_int_equal(m->header->member_id, RIG_MEMBER);
-	/* The same lease again: the same key, and no write. */
+	/* Locking again with the same lease returns the same key without a write. */
 	again = lock_begin(r, "m", 0x1a);
 	assert_true(b_is(lock_end(r, again)->key, "m/1a"));
 	assert_int_equal(rp_kv_revision(r->kv), 2);
@@ -84,7 +84,7 @@ static void test_lock(void **state)
 	assert_false(second->over);
 	assert_false(third->over);
 	assert_int_equal(count_under(r, "m/-3c", ""), 1);
-	/* A put on the key waited for is no release. */
+	/* A put on the owner's key does not release the lock. */
 	rig_put(r, "m/1a", "x");
 	rig_run(r);
 	assert_false(second->over);
@@ -94,12 +94,14 @@ static void test_lock(void **state)
 	assert_true(second->over);
 	assert_false(third->over);
 	assert_true(b_is(lock_end(r, second)->key, "m/2b"));
-	/* The holder's lease ends: so does its lock. */
+	/* Revoking the owner's lease releases the lock. */
 	lease_revoke(r, 0x2b);
 	assert_true(b_is(lock_end(r, third)->key, "m/-3c"));
 }
 
-/* One in the middle gives up: its key goes, and the next waits for the one before. */
+/*
+ * When a waiter in the middle cancels, its key is deleted and the next waiter waits for the owner.
+ */
 static void test_lock_cancelled(void **state)
 {
 	struct rig *r = *state;
@@ -124,7 +126,7 @@ static void test_lock_cancelled(void **state)
 	assert_int_equal(s.contests, 0);
 }
 
-/* The call goes while its key is being written. */
+/* The client cancels while its key is being written. */
 static void test_lock_cancelled_early(void **state)
 {
 	struct rig *r = *state;
@@ -153,13 +155,13 @@ static void test_lock_errors(void **state)
 	assert_refused(r, RP_GRPC_UNKNOWN, "etcdserver: key is not provided");
 	unlock(r, "absent");
 	assert_int_equal(r->code, 0);
-	/* Without a lease the server grants one of 60 s. */
+	/* If the client supplies no lease, the server grants a lease of 60 s. */
 	m = lock_end(r, lock_begin(r, "m", 0));
 	assert_int_equal(m->key.len > 2, 1);
 	r->now_ns += 61 * RP_NS_PER_S;
 	rig_run(r);
 	assert_int_equal(count_under(r, "m/", "m0"), 0);
-	/* Our key goes while we wait. */
+	/* The waiter's own lease is revoked during the wait. */
 	grant(r, 1, 60);
 	grant(r, 2, 60);
 	lock_end(r, lock_begin(r, "m", 1));
@@ -270,7 +272,7 @@ static void test_election(void **state)
 	assert_true(b_is(leader(r, "e")->kv->value, "one"));
 	second = campaign_begin(r, "e", 2, "two");
 	assert_false(second->over);
-	/* Again with another value: proclaimed, and still the leader. */
+	/* A second campaign by the leader changes the value and keeps the leadership. */
 	m = campaign_end(r, campaign_begin(r, "e", 1, "uno"));
 	assert_int_equal(m->leader->rev, 2);
 	assert_true(b_is(leader(r, "e")->kv->value, "uno"));
@@ -296,7 +298,7 @@ static void test_election(void **state)
 	assert_int_equal(m->leader->rev, 3);
 }
 
-/* "key value" of the next message, "" when there is none. */
+/* Returns the next Observe response as "KEY VALUE", or "" if no response has been sent. */
 static const char *observed(struct rp_grpc_call *c)
 {
 	static char text[128];
@@ -349,7 +351,7 @@ static void test_observe(void **state)
 	rig_put(r, "e/other", "x");
 	assert_string_equal(observed(c), "e/other x");
 	fake_call_free(c);
-	/* One that comes later is told at once. */
+	/* A new observer receives the current leader at once. */
 	c = observe(r, "e");
 	assert_string_equal(observed(c), "e/other x");
 	rp_etcd_stop(r->e);
@@ -357,7 +359,7 @@ static void test_observe(void **state)
 	fake_call_free(c);
 }
 
-/* A client that does not read gets where things stand when it does. */
+/* A slow observer catches up to the current leader when the observer reads again. */
 static void test_observe_slow(void **state)
 {
 	struct rig *r = *state;

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Maintenance and Cluster beyond what a node is asked each second: snapshots, changes, refusals. */
+/*
+ * Tests snapshots, the other rarely used Maintenance methods, and changes to members. node_test.c
+ * covers status, alarms and health.
+ */
 #include <mbedtls/md.h>
 
 #include <base/util/bytes.h>
@@ -9,7 +12,7 @@
 
 #define SNAPSHOT "/etcdserverpb.Maintenance/Snapshot"
 
-/* What a client holds of a snapshot. */
+/* The part of a snapshot that a client has received. */
 struct snapshot {
 	uint8_t *data;
 	size_t length;
@@ -63,7 +66,7 @@ static void snapshot_check_sum(const struct snapshot *s)
 	assert_memory_equal(hash, s->data + s->length - 32, 32);
 }
 
-/* The pairs of "key" as text, each "revision.sub[t] key=value" of the version, in order. */
+/* Appends a pair of the bucket "key" to a string, as "REVISION.SUB[t] KEY=VALUE;". */
 static bool print_pair(void *ctx, struct rp_span key, struct rp_span value)
 {
 	struct rp_reader r = rp_reader_of(key.data, key.length);
@@ -77,7 +80,7 @@ static bool print_pair(void *ctx, struct rp_span key, struct rp_span value)
 	sprintf(out + strlen(out), "%d.%d%.*s %.*s=%.*s;", (int)revision, (int)sub,
 		(int)rp_reader_left(&r), (const char *)r.pos, (int)kv->key.len,
 		(const char *)kv->key.data, (int)kv->value.len, (const char *)kv->value.data);
-	/* A tombstone is its key alone. */
+	/* A stored tombstone has only a key. */
 	assert_int_equal(kv->mod_revision, rp_reader_left(&r) > 0 ? 0 : revision);
 	mvccpb__key_value__free_unpacked(kv, NULL);
 	return true;
@@ -132,7 +135,7 @@ static void test_snapshot(void **state)
 	snapshot_check_sum(&s);
 	assert_pairs(&s, "key", print_pair, "2.0 b=1;3.0 a=2;4.0 b=3;5.0t a=;5.1t b=;");
 	free(s.data);
-	/* What compaction has made unreachable is not in it, freed or not. */
+	/* A snapshot omits compacted versions, whether or not their memory has been freed. */
 	compact(r, 4);
 	s = snapshot_of(r);
 	assert_pairs(&s, "key", print_pair, "3.0 a=2;4.0 b=3;5.0t a=;5.1t b=;");
@@ -145,7 +148,7 @@ static void test_snapshot(void **state)
 	free(s.data);
 }
 
-/* A client that reads slowly holds what it has not read, and sees the store as it was. */
+/* A slow client receives the store as it was when the snapshot began. */
 static void test_snapshot_slow(void **state)
 {
 	struct rig *r = *state;
@@ -184,6 +187,7 @@ static void test_snapshot_slow(void **state)
 	free(s.data);
 }
 
+/* At most 16 snapshots can be in progress. */
 static void test_snapshot_bounds(void **state)
 {
 	struct rig *r = *state;
@@ -250,7 +254,7 @@ static uint32_t hash(struct rig *r)
 	return a->hash;
 }
 
-/* Of what is stored: equal while nothing changes, another one with every write. */
+/* The hash is stable while the store is unchanged, and differs after every write. */
 static void test_hash(void **state)
 {
 	struct rig *r = *state;
@@ -377,7 +381,7 @@ static void test_member_changes(void **state)
 	assert_refused(r, RP_GRPC_INVALID_ARGUMENT, "etcdserver: given member URLs are invalid");
 	member_update(r, id, "http://10.0.0.2:2380");
 	assert_refused(r, RP_GRPC_FAILED_PRECONDITION, "etcdserver: Peer URLs already exists");
-	/* Its own URL again is no conflict. */
+	/* A member's own URL is not a conflict. */
 	assert_non_null(member_update(r, id, "http://10.0.0.1:2380"));
 	updated = member_update(r, id, "http://10.0.0.9:2380");
 	assert_int_equal(updated->header->revision, 0);

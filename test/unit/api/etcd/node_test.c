@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cluster, Maintenance, HTTP and Peer. */
+/*
+ * Tests the calls that report on a node: the member list, status, alarms, HashKV and the HTTP
+ * health endpoints.
+ */
 
 #include "rig.h"
 
@@ -24,7 +27,7 @@ static void test_members(void **state)
 		&etcdserverpb__member_add_response__descriptor);
 	assert_int_equal(added->member->id, 99);
 	assert_int_equal(added->n_members, 2);
-	assert_int_equal(added->members[0]->id, 99); /* sorted by id */
+	assert_int_equal(added->members[0]->id, 99); /* The list is sorted by id. */
 	assert_int_equal(added->members[1]->id, 200);
 	rig_call_on(r, NULL, "/etcdserverpb.Cluster/MemberAdd", &add,
 		&etcdserverpb__member_add_response__descriptor);
@@ -87,6 +90,10 @@ static void test_status(void **state)
 	assert_string_equal(s->errors[1], "memberID:200 alarm:NOSPACE ");
 }
 
+/*
+ * Calls Alarm. `action` is 0 (get), 1 (activate) or 2 (deactivate). `type` is 0 (none), 1 (NOSPACE)
+ * or 2 (CORRUPT).
+ */
 static Etcdserverpb__AlarmResponse *alarm_of(struct rig *r, int action, int type, uint64_t member)
 {
 	Etcdserverpb__AlarmRequest m = ETCDSERVERPB__ALARM_REQUEST__INIT;
@@ -117,7 +124,10 @@ static void test_alarm(void **state)
 	assert_int_equal(alarm_call(r, 2, 1)->n_alarms, 0);
 }
 
-/* Whose alarm it is decides the client; while any member has one, writes are refused. */
+/*
+ * A client can activate an alarm for any member id. Writes are refused while any member has an
+ * alarm.
+ */
 static void test_alarm_members(void **state)
 {
 	struct rig *r = *state;
@@ -139,7 +149,10 @@ static void test_alarm_members(void **state)
 	assert_string_equal(s->errors[1], "alarm:NOSPACE ");
 	rig_put(r, "k", "v");
 	assert_refused(r, RP_GRPC_RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded");
-	/* This node has none yet, and then one, too. */
+	/*
+	 * This node's own alarm is tracked separately, and outlasts the alarms of the other
+	 * members.
+	 */
 	assert_int_equal(alarm_of(r, 2, 1, RIG_MEMBER)->n_alarms, 0);
 	assert_int_equal(alarm_of(r, 1, 1, RIG_MEMBER)->n_alarms, 1);
 	assert_int_equal(alarm_of(r, 0, 1, 0)->n_alarms, 3);
@@ -151,7 +164,7 @@ static void test_alarm_members(void **state)
 	assert_int_equal(alarm_of(r, 2, 1, RIG_MEMBER)->n_alarms, 1);
 	rig_put(r, "k", "v");
 	assert_int_equal(r->code, RP_GRPC_OK);
-	/* The other way round; and no more of them than are remembered. */
+	/* Here this node's alarm comes first. At most 64 other members can have an alarm. */
 	alarm_of(r, 1, 2, RIG_MEMBER);
 	for (uint64_t member = 1; member <= 64; member++)
 		alarm_of(r, 1, 2, 1000 + member);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Keys that are queue traffic or records (spec/queues.md, "Keys", "What a stock client sees"). */
+/* Tests KV requests on message keys and on the records of queues (docs/reference/keys.md). */
 #include "rig.h"
 
 #define CONSUMER "/q/jobs/c/" UUID
@@ -98,7 +98,7 @@ static void test_invalid_keys(void **state)
 	assert_int_equal(rp_kv_revision(r->kv), 1);
 }
 
-/* A consumer in the fake node, without a watch: its handle is nobody's. */
+/* Delivers one message to a consumer that exists only in the fake node and has no watch. */
 static void bind_one(struct rig *r)
 {
 	struct rp_etcd_consumer_open open = {
@@ -132,7 +132,7 @@ static void test_acknowledge(void **state)
 	del = rig_delete(r, CONSUMER "/1/t1", "");
 	assert_int_equal(del->deleted, 1);
 	assert_true(b_is(del->prev_kvs[0]->value, "hello"));
-	/* A retry is safe. */
+	/* Repeating an ack is safe. */
 	del = rig_delete(r, CONSUMER "/1/t1", "");
 	assert_int_equal(r->code, RP_GRPC_OK);
 	assert_int_equal(del->deleted, 0);
@@ -186,7 +186,8 @@ static void test_records(void **state)
 	assert_int_equal(r->node.records, 1);
 	get = rig_get(r, "/queue/jobs", "");
 	assert_int_equal(get->count, 1);
-	assert_true(b_is(get->kvs[0]->key, "/queue/jobs")); /* as the client spelled it */
+	/* The response uses the client's spelling. */
+	assert_true(b_is(get->kvs[0]->key, "/queue/jobs"));
 	get = rig_get(r, "/q/", "/q0");
 	assert_int_equal(get->count, 1);
 	assert_true(b_is(get->kvs[0]->key, "/q/jobs"));
@@ -196,13 +197,14 @@ static void test_records(void **state)
 	assert_int_equal(r->code, RP_GRPC_INVALID_ARGUMENT);
 	assert_int_equal(rig_delete(r, "/q/jobs", "")->deleted, 1);
 	assert_int_equal(r->node.records, 2);
-	/* Without the callback they are keys like all others. */
+	/* Without record_write(), records are written as ordinary keys. */
 	r->node.backend.record_write = NULL;
 	rig_put(r, "/queue/jobs/consumer/" UUID, "7");
 	assert_int_equal(rig_get(r, "/q/jobs/c/" UUID, "")->count, 1);
 	assert_int_equal(rig_delete(r, "/q/jobs/c/" UUID, "")->deleted, 1);
 }
 
+/* Calls wait while the backend has no space, up to the limit of pending calls. */
 static void test_waiting(void **state)
 {
 	struct rig *r = *state;
@@ -230,7 +232,7 @@ static void test_waiting(void **state)
 	}
 }
 
-static void test_late_answer(void **state)
+static void test_late_result(void **state)
 {
 	struct rig *r = *state;
 	Etcdserverpb__PutRequest m = ETCDSERVERPB__PUT_REQUEST__INIT;
@@ -270,7 +272,7 @@ int main(void)
 		T(test_cancel),
 		T(test_records),
 		T(test_waiting),
-		T(test_late_answer),
+		T(test_late_result),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

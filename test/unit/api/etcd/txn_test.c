@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* KV.Txn: on keys (section 4.4) and with queue operations (spec/queues.md). */
+/* Tests KV.Txn, on ordinary keys and with queue operations. */
 #include "rig.h"
 
+/* A list of operations for one branch of a txn, with storage for the requests. */
 struct ops {
 	Etcdserverpb__RequestOp op[200], *at[200];
 	Etcdserverpb__PutRequest put[200];
@@ -166,7 +167,7 @@ static void test_errors(void **state)
 	free(a);
 }
 
-/* Txns in each other, deeper than any stack: refused before they are unpacked. */
+/* A txn that is nested deeply enough to overflow the stack is refused before decoding. */
 static void test_depth(void **state)
 {
 	struct rig *r = *state;
@@ -179,7 +180,9 @@ static void test_depth(void **state)
 		uint8_t head[8];
 		size_t n = 0;
 
-		/* RequestOp{request_txn = all so far}, then TxnRequest{success = it}. */
+		/*
+		 * Wrap the bytes so far in RequestOp.request_txn, and then in TxnRequest.success.
+		 */
 		for (int level = 0; level < 2; level++) {
 			n = 0;
 			head[n++] = level == 0 ? 0x22 : 0x12;
@@ -200,6 +203,7 @@ static void test_depth(void **state)
 		r, RP_GRPC_INVALID_ARGUMENT, "etcdserver: too many operations in txn request");
 }
 
+/* A ranged delete skips the records below /q/. */
 static void test_split_delete(void **state)
 {
 	struct rig *r = *state;
@@ -216,7 +220,7 @@ static void test_split_delete(void **state)
 	assert_int_equal(m->responses[0]->response_delete_range->n_prev_kvs, 2);
 	assert_true(b_is(m->responses[0]->response_delete_range->prev_kvs[1]->key, "z"));
 	assert_int_equal(rig_get(r, "/q/jobs", "")->count, 1);
-	/* As a request of its own. */
+	/* DeleteRange outside a txn behaves in the same way. */
 	rig_put(r, "a", "1");
 	rig_put(r, "/p", "1");
 	assert_int_equal(rig_delete(r, "/p", "/qz")->deleted, 1);
@@ -244,7 +248,7 @@ static void test_queue_guarded(void **state)
 	assert_int_equal(m->n_responses, 2);
 	assert_true(b_is(m->responses[0]->response_range->kvs[0]->value, "go"));
 	assert_non_null(m->responses[1]->response_put->header);
-	assert_int_equal(rp_kv_revision(r->kv), 2); /* messages are not writes of the store */
+	assert_int_equal(rp_kv_revision(r->kv), 2); /* A message does not change the store. */
 	free(a);
 }
 
@@ -258,7 +262,7 @@ static void test_read_only(void **state)
 	rig_put(r, "/q/jobs", "7");
 	add_get(a, "/queue/jobs/");
 	m = run(r, a, NULL, &c);
-	assert_true(m->succeeded); /* records are compared and read under any spelling */
+	assert_true(m->succeeded); /* A txn can compare and read a record in any spelling. */
 	assert_int_equal(m->responses[0]->response_range->count, 1);
 	assert_int_equal(m->header->revision, 2);
 	a->get[0].revision = 99;
@@ -274,7 +278,7 @@ static void test_read_only(void **state)
 	free(a);
 }
 
-static void test_queue_take(void **state)
+static void test_queue_get_and_ack(void **state)
 {
 	struct rig *r = *state;
 	struct ops *a = calloc(2, sizeof(*a)), *b = a + 1;
@@ -366,7 +370,7 @@ int main(void)
 		T(test_split_delete),
 		T(test_queue_guarded),
 		T(test_read_only),
-		T(test_queue_take),
+		T(test_queue_get_and_ack),
 		T(test_ranged_delete_inside),
 		T(test_queue_refused),
 	};

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Watch streams on keys (section 7). */
+/* Tests the Watch service on stored keys. consumer_test.c covers watches on consumer keys. */
 #include "rig.h"
 
 static struct rp_grpc_call *stream(struct rig *r)
@@ -37,7 +37,7 @@ static void progress(struct rp_grpc_call *c)
 	rig_send(c, &w);
 }
 
-/* The next answer, freed at the next call; NULL when there is none. */
+/* Returns the next response, or NULL if none has been sent. The next call frees the response. */
 static Etcdserverpb__WatchResponse *next(struct rig *r, struct rp_grpc_call *c)
 {
 	const struct fake_answer *a = fake_call_next(c);
@@ -130,7 +130,7 @@ static void test_ids(void **state)
 	create(c, &o);
 	expect_created(r, c, 0);
 	create(c, &o);
-	expect_created(r, c, 2); /* 1 is in use */
+	expect_created(r, c, 2); /* The id 1 is in use. */
 	o.watch_id = -7;
 	create(c, &o);
 	expect_created(r, c, -7);
@@ -141,7 +141,7 @@ static void test_ids(void **state)
 	expect_created(r, c, 1);
 	o.watch_id = 0;
 	create(c, &o);
-	expect_created(r, c, 3); /* the counter never goes back */
+	expect_created(r, c, 3); /* Automatic ids only increase. */
 	fake_call_free(c);
 }
 
@@ -153,7 +153,7 @@ static void test_cancel(void **state)
 
 	watch(c, "k", B(""), 0);
 	next(r, c);
-	cancel(c, 9); /* unknown: no answer */
+	cancel(c, 9); /* An unknown id gets no response. */
 	cancel(c, 0);
 	m = next(r, c);
 	assert_true(m->canceled);
@@ -183,7 +183,7 @@ static void test_refusals(void **state)
 	watch(c, "secret/x", B(""), 0);
 	expect_refused(r, c, "rpc error: code = PermissionDenied desc = policy: local_only_prefix");
 	watch(c, "a", B(""), 0);
-	expect_created(r, c, 0); /* what is refused takes no id */
+	expect_created(r, c, 0); /* A refused watch does not use up an id. */
 	for (int i = 0; i < 70; i++) {
 		watch(c, "a", B(""), 0);
 		refused += next(r, c)->canceled;
@@ -201,7 +201,7 @@ static void test_history_and_compaction(void **state)
 	Etcdserverpb__WatchResponse *m;
 
 	for (int i = 0; i < 6; i++)
-		rig_put(r, "k", "v"); /* 2..7 */
+		rig_put(r, "k", "v"); /* Revisions 2 to 7. */
 	watch(c, "k", B(""), 6);
 	expect_created(r, c, 0);
 	assert_null(next(r, c));
@@ -219,7 +219,7 @@ static void test_history_and_compaction(void **state)
 	assert_int_equal(m->compact_revision, 5);
 	assert_int_equal(m->header->revision, 0);
 	assert_string_equal(m->cancel_reason, "");
-	cancel(c, 1); /* answered like any other */
+	cancel(c, 1); /* Cancelling a compacted watch still gets a response. */
 	assert_true(next(r, c)->canceled);
 	rig_put(r, "k", "");
 	assert_int_equal(next(r, c)->watch_id, 0);
@@ -233,7 +233,7 @@ static void test_progress(void **state)
 	struct rp_grpc_call *c = stream(r);
 	Etcdserverpb__WatchResponse *m;
 
-	progress(c); /* no watch: nothing */
+	progress(c); /* A stream without watches gets no response. */
 	assert_null(next(r, c));
 	rig_put(r, "k", "");
 	watch(c, "k", B(""), 0);
@@ -243,7 +243,7 @@ static void test_progress(void **state)
 	assert_int_equal(m->watch_id, -1);
 	assert_int_equal(m->header->revision, 2);
 	assert_int_equal(m->n_events, 0);
-	watch(c, "k", B(""), 2); /* behind */
+	watch(c, "k", B(""), 2); /* This watch must catch up first. */
 	next(r, c);
 	progress(c);
 	assert_null(next(r, c));
@@ -251,7 +251,7 @@ static void test_progress(void **state)
 	assert_int_equal(next(r, c)->n_events, 1);
 	progress(c);
 	assert_int_equal(next(r, c)->watch_id, -1);
-	watch(c, "k", B(""), 99); /* waits for the future */
+	watch(c, "k", B(""), 99); /* This watch starts in the future. */
 	next(r, c);
 	progress(c);
 	assert_null(next(r, c));
@@ -279,7 +279,7 @@ static void test_progress_notify(void **state)
 	next(r, c);
 	r->now_ns += 100 * RP_NS_PER_MS;
 	rig_run(r);
-	assert_null(next(r, c)); /* something was sent since the last tick */
+	assert_null(next(r, c)); /* An event was sent in this interval. */
 	r->now_ns += 100 * RP_NS_PER_MS;
 	rig_run(r);
 	assert_int_equal(next(r, c)->header->revision, 2);
@@ -329,7 +329,7 @@ static void test_slow_client(void **state)
 	assert_int_equal(next(r, other)->header->revision, 2);
 	rp_kv_stats_get(r->kv, &s);
 	assert_int_equal(s.watchers_blocked, 40);
-	/* Room comes in small pieces; in the end everybody has seen both, in order. */
+	/* Space returns in small steps. In the end every watch has received both events. */
 	for (int i = 0; i < 200; i++) {
 		Etcdserverpb__WatchResponse *m;
 
@@ -349,7 +349,7 @@ static void test_slow_client(void **state)
 	fake_call_free(other);
 }
 
-static void test_parked(void **state)
+static void test_backlog(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = stream(r);
@@ -371,7 +371,7 @@ static void test_parked(void **state)
 	fake_call_free(c);
 }
 
-/* Created answers pile up at a client that does not read: its requests wait. */
+/* The service stops reading the requests of a client that lets responses pile up. */
 static void test_throttle(void **state)
 {
 	struct rig *r = *state;
@@ -412,7 +412,7 @@ static void test_fragments(void **state)
 	o.prev_kv = 1;
 	create(c, &o);
 	next(r, c);
-	rig_delete(r, "k", "l"); /* one revision, 1.2 MB of prev_kv */
+	rig_delete(r, "k", "l"); /* One revision with 1.2 MB of previous values. */
 	do {
 		m = next(r, c);
 		assert_non_null(m);
@@ -456,7 +456,8 @@ static void test_alias(void **state)
 	get = rig_get(r, "/queue/k", "/queue/z");
 	assert_int_equal(get->count, 1);
 	assert_true(b_is(get->kvs[0]->key, "/queue/other"));
-	assert_int_equal(rig_get(r, "/queue/", "/r")->count, 0); /* not inside: as stored */
+	/* A range that extends beyond /queue/ is not translated. */
+	assert_int_equal(rig_get(r, "/queue/", "/r")->count, 0);
 	o.key = B("/queue/");
 	o.range_end = B("/queue0");
 	o.prev_kv = 1;
@@ -496,7 +497,7 @@ static void test_stream_ends(void **state)
 	struct rp_etcd_stats stats;
 
 	watch(bad, "k", B(""), 0);
-	fake_call_send(bad, "", 0); /* empty union: ignored */
+	fake_call_send(bad, "", 0); /* An empty request is ignored. */
 	assert_false(bad->over);
 	fake_call_send(bad, "\xff", 1);
 	assert_true(bad->over);
@@ -528,7 +529,7 @@ int main(void)
 		T(test_progress_notify),
 		T(test_filters),
 		T(test_slow_client),
-		T(test_parked),
+		T(test_backlog),
 		T(test_throttle),
 		T(test_fragments),
 		T(test_record_watch),

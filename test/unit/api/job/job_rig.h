@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* A node that keeps what Run and Work ask of it, for their tests. */
+/*
+ * A fake job backend for the tests of Run and Work. The backend records every callback in `asked`.
+ */
 
 #include <errno.h>
 
@@ -14,16 +16,17 @@
 #define WORK "/ringpost.v1.Process/Work"
 #define ASKED_MAX 4096
 
-/* ---- a node that keeps what it is asked ---- */
+/* The callbacks received so far, and the settings that a test may change. */
 
 static struct {
 	uint32_t starts, cancels, drops, outputs, leaves;
-	uint64_t run, last_cancel, last_drop, last_leave; /* the latest */
+	uint64_t run, last_cancel, last_drop, last_leave; /* The arguments of the latest calls. */
 	uint64_t runs[ASKED_MAX];
 	uint64_t read_of;
 	uint32_t read_bytes, reads;
 	char queue[256], value[4096];
-	enum rp_qstatus answer; /* at once, unless `hold` */
+	/* The status that run_start() reports at once, unless `hold` is set. */
+	enum rp_qstatus answer;
 	bool hold, full;
 	uint64_t tokens[ASKED_MAX];
 	struct rp_etcd_job_output output;
@@ -31,6 +34,7 @@ static struct {
 	struct rig *rig;
 } asked;
 
+/** Copies a span into a terminated string. */
 static inline void keep(char *to, size_t size, struct rp_span s)
 {
 	assert_true(s.length < size);

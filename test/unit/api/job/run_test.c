@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Requests without keys: ringpost.v1.Process.Run (docs/reference/job-api.md). */
+/*
+ * Tests the requester's side of the job service, ringpost.v1.Process.Run
+ * (docs/reference/job-api.md).
+ */
 #include "job_rig.h"
 
+/* Submits a job, or cancels the job `id` if `job` is NULL. */
 static void run_send(struct rp_grpc_call *c, uint64_t id, Ringpost__V1__Job *job)
 {
 	Ringpost__V1__RunRequest m = RINGPOST__V1__RUN_REQUEST__INIT;
@@ -60,8 +64,9 @@ static void expect_failed(
 		assert_non_null(strstr(m->failed->reason, reason));
 }
 
-/* What the engine tells of a run. */
-static size_t tell(struct rig *r, uint64_t run, enum rp_etcd_run_event_kind kind, const char *data)
+/* Reports an event for a job, as the node would. Returns the size of the encoded chunk. */
+static size_t notify(
+	struct rig *r, uint64_t run, enum rp_etcd_run_event_kind kind, const char *data)
 {
 	struct rp_etcd_run_event e = {.kind = kind, .code = RP_PROCESS_CANCELLED};
 	char *json = kind == RP_ETCD_RUN_FAILED
@@ -110,7 +115,7 @@ static void test_run(void **state)
 	assert_int_equal(e.priority, 7);
 	assert_int_equal(e.need_count, 2);
 	assert_memory_equal(e.need[0].data, "gpu", 3);
-	/* A worker by keys finds where its answer goes. */
+	/* The envelope names the reply queue, for workers that use the etcd API. */
 	assert_int_equal(e.reply_to.length, 4);
 	assert_memory_equal(e.reply_to.data, "runs", 4);
 	rp_envelope_clear(&e);
@@ -121,7 +126,7 @@ static void test_run(void **state)
 	assert_memory_equal(data, "do it", 5);
 	free(data);
 	expect_taken(r, c, 0);
-	length = tell(r, asked.run, RP_ETCD_RUN_OUTPUT, "one");
+	length = notify(r, asked.run, RP_ETCD_RUN_OUTPUT, "one");
 	m = event_next(r, c);
 	assert_int_equal(m->event_case, RINGPOST__V1__RUN_EVENT__EVENT_OUTPUT);
 	assert_true(b_is(m->output->data, "one"));
@@ -132,7 +137,7 @@ static void test_run(void **state)
 	assert_int_equal(asked.read_bytes, length);
 	fake_call_half_close(c);
 	assert_false(c->over);
-	tell(r, asked.run, RP_ETCD_RUN_FINAL, "two");
+	notify(r, asked.run, RP_ETCD_RUN_FINAL, "two");
 	m = event_next(r, c);
 	assert_int_equal(m->event_case, RINGPOST__V1__RUN_EVENT__EVENT_END);
 	assert_true(b_is(m->end->data, "two"));
@@ -142,7 +147,10 @@ static void test_run(void **state)
 	fake_call_free(c);
 }
 
-/* An end may have no data, and an output of a worker by keys be no JSON. */
+/*
+ * A final chunk may have no data, and a chunk from a worker that uses the etcd API need not be
+ * JSON.
+ */
 static void test_values(void **state)
 {
 	struct rig *r = *state;
@@ -157,11 +165,11 @@ static void test_values(void **state)
 	m = event_next(r, c);
 	assert_int_equal(m->output->data.len, 5);
 	assert_memory_equal(m->output->data.data, "raw\0x", 5);
-	tell(r, asked.run, RP_ETCD_RUN_FINAL, NULL);
+	notify(r, asked.run, RP_ETCD_RUN_FINAL, NULL);
 	m = event_next(r, c);
 	assert_int_equal(m->event_case, RINGPOST__V1__RUN_EVENT__EVENT_END);
 	assert_int_equal(m->end->data.len, 0);
-	/* The stream goes on, with the same id. */
+	/* The stream stays open, and the id can be used again. */
 	run_job(c, 9, "y");
 	expect_taken(r, c, 9);
 	assert_int_equal(asked.starts, 2);
@@ -225,7 +233,7 @@ static void test_run_refused(void **state)
 	rp_etcd_stats_get(r->e, &stats);
 	assert_int_equal(stats.runs, RP_ARRAY_SIZE(bad) + 2 + 128 + 1);
 	assert_int_equal(stats.runs_refused, RP_ARRAY_SIZE(bad) + 3);
-	/* An id twice: nobody could tell them apart. */
+	/* Reusing the id of a job in progress ends the stream. */
 	run_job(c, 5, "x");
 	assert_true(c->over);
 	assert_int_equal(c->code, RP_GRPC_INVALID_ARGUMENT);
@@ -242,8 +250,8 @@ static void test_run_refused(void **state)
 	fake_call_free(c);
 }
 
-/* Who does not read is not told as reading, and gets all of it in order later. */
-static void test_no_room(void **state)
+/* A requester that does not read returns no credit, and later receives all events in order. */
+static void test_backpressure(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, RUN, NULL);
@@ -255,10 +263,10 @@ static void test_no_room(void **state)
 	fake_call_window(c, 0);
 	for (unsigned i = 0; i < 5; i++) {
 		snprintf(text, sizeof(text), "o%u", i);
-		tell(r, asked.run, RP_ETCD_RUN_OUTPUT, text);
+		notify(r, asked.run, RP_ETCD_RUN_OUTPUT, text);
 	}
 	fake_call_half_close(c);
-	tell(r, asked.run, RP_ETCD_RUN_FINAL, "end");
+	notify(r, asked.run, RP_ETCD_RUN_FINAL, "end");
 	assert_null(event_next(r, c));
 	fake_call_written(c);
 	assert_int_equal(asked.reads, 0);
@@ -293,18 +301,18 @@ static void test_cancel(void **state)
 	assert_int_equal(asked.cancels, 0);
 	run_send(c, 1, NULL);
 	assert_int_equal(asked.last_cancel, one);
-	tell(r, one, RP_ETCD_RUN_FAILED, NULL);
+	notify(r, one, RP_ETCD_RUN_FAILED, NULL);
 	expect_failed(r, c, 1, "CANCELLED", NULL);
-	/* What comes after its end is nobody's. */
-	tell(r, one, RP_ETCD_RUN_OUTPUT, "late");
+	/* Events after the end of a job are ignored. */
+	notify(r, one, RP_ETCD_RUN_OUTPUT, "late");
 	rp_etcd_run_answer(r->e, one, RP_Q_OK, NULL);
 	assert_null(event_next(r, c));
 	fake_call_cancel(c, RP_GRPC_CANCEL_RESET);
 	assert_int_equal(asked.drops, 1);
 	assert_int_equal(asked.last_drop, two);
-	tell(r, two, RP_ETCD_RUN_OUTPUT, "late");
+	notify(r, two, RP_ETCD_RUN_OUTPUT, "late");
 	fake_call_free(c);
-	/* When the node stops, they are told. */
+	/* Stopping the node ends the stream and drops its jobs. */
 	c = fake_call_new(r->server, RUN, NULL);
 	run_job(c, 1, "x");
 	rp_etcd_stop(r->e);
@@ -322,7 +330,7 @@ int main(void)
 		cmocka_unit_test_setup_teardown(test_run, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_values, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_run_refused, setup, rig_teardown),
-		cmocka_unit_test_setup_teardown(test_no_room, setup, rig_teardown),
+		cmocka_unit_test_setup_teardown(test_backpressure, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_cancel, setup, rig_teardown),
 	};
 

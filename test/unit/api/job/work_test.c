@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Workers without keys: ringpost.v1.Process.Work (docs/reference/job-api.md). */
+/*
+ * Tests the worker's side of the job service, ringpost.v1.Process.Work (docs/reference/job-api.md).
+ */
 #include "job_rig.h"
 
 static Ringpost__V1__WorkItem *item_next(struct rig *r, struct rp_grpc_call *c)
@@ -21,6 +23,10 @@ static void register_send(struct rp_grpc_call *c, Ringpost__V1__Register *what)
 	rig_send(c, &m);
 }
 
+/*
+ * Opens a Work stream and registers on the queue "jobs". An empty `uuid` makes the worker
+ * anonymous.
+ */
 static struct rp_grpc_call *worker(struct rig *r, const char *uuid)
 {
 	struct rp_grpc_call *c = fake_call_new(r->server, WORK, NULL);
@@ -39,8 +45,8 @@ static struct rp_grpc_call *worker(struct rig *r, const char *uuid)
 	return c;
 }
 
-/* With "-" as data: an output or an end that has none. */
-static void say(struct rp_grpc_call *c, uint64_t job, bool end, const char *data)
+/* Sends Output, or End if `end` is set. */
+static void send_chunk(struct rp_grpc_call *c, uint64_t job, bool end, const char *data)
 {
 	Ringpost__V1__WorkEvent m = RINGPOST__V1__WORK_EVENT__INIT;
 	Ringpost__V1__Output o = RINGPOST__V1__OUTPUT__INIT;
@@ -59,7 +65,7 @@ static void say(struct rp_grpc_call *c, uint64_t job, bool end, const char *data
 	rig_send(c, &m);
 }
 
-static void say_reject(struct rp_grpc_call *c, uint64_t job, const char *reason)
+static void send_reject(struct rp_grpc_call *c, uint64_t job, const char *reason)
 {
 	Ringpost__V1__WorkEvent m = RINGPOST__V1__WORK_EVENT__INIT;
 	Ringpost__V1__Reject reject = RINGPOST__V1__REJECT__INIT;
@@ -92,7 +98,7 @@ static uint64_t consumer_handle(struct rig *r)
 	return rp_list_entry(r->node.consumers.next, struct fake_consumer, link)->handle;
 }
 
-/* A job with a requester; what deliver says. */
+/* Delivers a job to the worker. Returns the result of the delivery. */
 static int assign(struct rig *r, uint64_t idx, const char *data)
 {
 	struct rp_envelope e = {.ttl_ms = 1000};
@@ -117,6 +123,7 @@ static int assign(struct rig *r, uint64_t idx, const char *data)
 	return rc;
 }
 
+/* Delivers a job, and checks that the worker receives the job. */
 static void take(struct rig *r, struct rp_grpc_call *c, uint64_t idx, const char *data)
 {
 	const Ringpost__V1__WorkItem *m;
@@ -129,6 +136,7 @@ static void take(struct rig *r, struct rp_grpc_call *c, uint64_t idx, const char
 	assert_true(b_is(m->assigned->data, data));
 }
 
+/* Completes the chunk with the given index in `asked.tokens`. */
 static void answer(struct rig *r, uint32_t output, enum rp_qstatus status)
 {
 	const struct rp_etcd_queue_answer a = {.status = status};
@@ -157,7 +165,7 @@ static void test_work(void **state)
 	fake_call_written(c);
 	assert_int_equal(r->node.accepted, 1);
 	assert_int_equal(r->node.last_accepted_idx, 7);
-	say(c, 7, false, "part");
+	send_chunk(c, 7, false, "part");
 	assert_int_equal(asked.outputs, 1);
 	assert_int_equal(asked.output.idx, 7);
 	assert_int_equal(asked.output.request, 1007);
@@ -166,19 +174,19 @@ static void test_work(void **state)
 	assert_string_equal(asked.said, "{\"v\":1,\"data\":\"part\"}");
 	answer(r, 0, RP_Q_OK);
 	assert_null(item_next(r, c));
-	say(c, 7, true, "");
+	send_chunk(c, 7, true, "");
 	assert_true(asked.output.final);
 	assert_string_equal(asked.said, "{\"v\":1,\"final\":true}");
-	/* Nothing more can be said of it, and it is told when that is so. */
-	say(c, 7, false, "more");
+	/* A report after End is refused, both before and after the End is settled. */
+	send_chunk(c, 7, false, "more");
 	expect_settled(r, c, 7, RP_GRPC_FAILED_PRECONDITION, "already ended or rejected");
 	answer(r, 1, RP_Q_OK);
 	expect_settled(r, c, 7, RP_GRPC_OK, NULL);
-	say(c, 7, true, "");
+	send_chunk(c, 7, true, "");
 	expect_settled(r, c, 7, RP_GRPC_FAILED_PRECONDITION, "not assigned to the worker");
-	/* The worker goes on. */
+	/* The worker can take further jobs. */
 	take(r, c, 8, "again");
-	say_reject(c, 8, "no time");
+	send_reject(c, 8, "no time");
 	assert_int_equal(r->node.last_op.type, RP_ETCD_QUEUE_REJECT);
 	expect_settled(r, c, 8, RP_GRPC_NOT_FOUND, "");
 	fake_call_free(c);
@@ -186,7 +194,7 @@ static void test_work(void **state)
 	assert_int_equal(asked.leaves, 0);
 }
 
-/* Of a queue that has requests and messages, a worker gets both. */
+/* A worker also receives plain messages, and acks a plain message with an empty End. */
 static void test_plain(void **state)
 {
 	struct rig *r = *state;
@@ -199,17 +207,17 @@ static void test_plain(void **state)
 	job = m->job;
 	assert_int_equal(m->assigned->left_us, 0);
 	assert_true(b_is(m->assigned->data, "{\"v\":1,\"data\":\"as it is\"}"));
-	say(c, job, false, "x");
+	send_chunk(c, job, false, "x");
 	expect_settled(r, c, job, RP_GRPC_FAILED_PRECONDITION, "has no requester");
-	say(c, job, true, "x");
+	send_chunk(c, job, true, "x");
 	expect_settled(r, c, job, RP_GRPC_FAILED_PRECONDITION, "has no requester");
-	say(c, job, true, "");
+	send_chunk(c, job, true, "");
 	expect_settled(r, c, job, RP_GRPC_OK, NULL);
 	assert_int_equal(r->node.last_op.type, RP_ETCD_QUEUE_ACK);
 	assert_true(rp_list_empty(&r->node.messages));
 	assert_int_equal(asked.outputs, 0);
 	fake_call_free(c);
-	/* Nobody returns as it: it has left. */
+	/* An anonymous worker that disconnects counts as having left. */
 	assert_int_equal(asked.leaves, 1);
 }
 
@@ -265,7 +273,7 @@ static void test_register(void **state)
 		fake_call_free(c);
 	}
 	c = fake_call_new(r->server, WORK, NULL);
-	say(c, 1, false, "x");
+	send_chunk(c, 1, false, "x");
 	assert_int_equal(c->code, RP_GRPC_INVALID_ARGUMENT);
 	fake_call_free(c);
 	c = fake_call_new(r->server, WORK, NULL);
@@ -286,6 +294,7 @@ static void test_register(void **state)
 static rp_etcd_done_fn held_done;
 static void *held_ctx;
 
+/* A record_write callback that never completes by itself. */
 static void record_held(void *ctx, const struct rp_route_key *key, struct rp_span value,
 	int64_t lease, bool prev_kv, const struct rp_etcd_caller *caller, rp_etcd_done_fn done,
 	void *done_ctx)
@@ -294,8 +303,11 @@ static void record_held(void *ctx, const struct rp_route_key *key, struct rp_spa
 	held_ctx = done_ctx;
 }
 
-/* It goes while its record is written; and comes again, with what it had. */
-static void test_returns(void **state)
+/*
+ * A worker may disconnect while its record is being written. A worker that resumes receives its
+ * unacked message again.
+ */
+static void test_reconnect(void **state)
 {
 	struct rig *r = *state;
 	Ringpost__V1__Register what = RINGPOST__V1__REGISTER__INIT;
@@ -346,22 +358,22 @@ static void test_stop(void **state)
 	m = item_next(r, c);
 	assert_int_equal(m->item_case, RINGPOST__V1__WORK_ITEM__ITEM_STOP);
 	assert_int_equal(m->job, 1);
-	say(c, 1, false, "late");
+	send_chunk(c, 1, false, "late");
 	expect_settled(r, c, 1, RP_GRPC_FAILED_PRECONDITION, "not assigned to the worker");
 	assert_int_equal(asked.outputs, 0);
-	/* The node knows first that it is over. */
+	/* The job has ended at the node before the worker learns of the end. */
 	take(r, c, 2, "x");
-	say(c, 2, false, "late");
+	send_chunk(c, 2, false, "late");
 	answer(r, 0, RP_Q_NOT_LIVE);
 	expect_settled(r, c, 2, RP_GRPC_FAILED_PRECONDITION, "");
-	say(c, 2, true, "");
+	send_chunk(c, 2, true, "");
 	expect_settled(r, c, 2, RP_GRPC_FAILED_PRECONDITION, "not assigned to the worker");
-	/* What may pass can be said again. */
+	/* After a temporary failure the worker may repeat the report. */
 	take(r, c, 3, "x");
-	say(c, 3, true, "e");
+	send_chunk(c, 3, true, "e");
 	answer(r, 1, RP_Q_UNREACHABLE);
 	expect_settled(r, c, 3, RP_GRPC_UNAVAILABLE, "");
-	say(c, 3, true, "e");
+	send_chunk(c, 3, true, "e");
 	answer(r, 2, RP_Q_OK);
 	expect_settled(r, c, 3, RP_GRPC_OK, NULL);
 	rp_etcd_consumer_end(r->e, consumer_handle(r),
@@ -371,7 +383,7 @@ static void test_stop(void **state)
 	fake_call_free(c);
 }
 
-/* A requester that does not read: the worker is not read. */
+/* The service stops reading a worker that has too many pending reports. */
 static void test_throttle(void **state)
 {
 	struct rig *r = *state;
@@ -381,21 +393,21 @@ static void test_throttle(void **state)
 
 	memset(large, 'x', sizeof(large) - 1);
 	take(r, c, 1, "x");
-	say(c, 1, false, large);
-	say(c, 1, false, large);
+	send_chunk(c, 1, false, large);
+	send_chunk(c, 1, false, large);
 	assert_false(c->paused);
-	say(c, 1, false, large);
+	send_chunk(c, 1, false, large);
 	assert_true(c->paused);
 	answer(r, 0, RP_Q_OK);
 	assert_true(c->paused);
 	answer(r, 1, RP_Q_OK);
 	assert_false(c->paused);
 	answer(r, 2, RP_Q_OK);
-	/* Many small ones as well; and where there is no token they wait, in order. */
+	/* The number of reports is limited too. Reports wait while the backend has no space. */
 	asked.full = true;
 	sent = asked.outputs;
 	for (unsigned i = 0; i < 64; i++)
-		say(c, 1, false, i ? "y" : "first");
+		send_chunk(c, 1, false, i ? "y" : "first");
 	assert_true(c->paused);
 	assert_int_equal(asked.outputs, sent);
 	rig_run(r);
@@ -407,7 +419,10 @@ static void test_throttle(void **state)
 	for (unsigned i = 0; i < 64; i++)
 		answer(r, sent + i, RP_Q_OK);
 	assert_false(c->paused);
-	/* Without room for it a job waits at the node. */
+	/*
+	 * A delivery that does not fit the window is refused, and the backend is notified when
+	 * space returns.
+	 */
 	fake_call_window(c, 10);
 	assert_int_equal(assign(r, 2, "a job that does not fit"), -EAGAIN);
 	assert_int_equal(r->node.rooms, 0);
@@ -416,7 +431,7 @@ static void test_throttle(void **state)
 	fake_call_free(c);
 }
 
-/* It says no more: when all is answered it has left. */
+/* A worker that half-closes its stream leaves once all its reports are settled. */
 static void test_leaves(void **state)
 {
 	struct rig *r = *state;
@@ -428,7 +443,7 @@ static void test_leaves(void **state)
 
 	take(r, c, 1, "x");
 	take(r, c, 2, "x");
-	say(c, 1, true, "e");
+	send_chunk(c, 1, true, "e");
 	fake_call_half_close(c);
 	assert_false(c->over);
 	answer(r, 0, RP_Q_OK);
@@ -437,8 +452,10 @@ static void test_leaves(void **state)
 	assert_int_equal(c->code, RP_GRPC_OK);
 	assert_int_equal(asked.leaves, 1);
 	fake_call_free(c);
-	/* Answers for one that has gone, at once and at the end of all. A record that is never
-	 * written. */
+	/*
+	 * A worker disconnects with a record write or with reports outstanding. Some results arrive
+	 * later, and the rest never arrive.
+	 */
 	r->node.backend.record_write = record_held;
 	c = fake_call_new(r->server, WORK, NULL);
 	ringpost__v1__register__init(&what);
@@ -448,15 +465,15 @@ static void test_leaves(void **state)
 	r->node.backend.record_write = record_write;
 	c = worker(r, UUID);
 	take(r, c, 1, "x");
-	say(c, 1, false, "a");
-	say(c, 1, false, "b");
+	send_chunk(c, 1, false, "a");
+	send_chunk(c, 1, false, "b");
 	asked.full = true;
-	say(c, 1, false, "c");
+	send_chunk(c, 1, false, "c");
 	fake_call_free(c);
 	answer(r, 1, RP_Q_OK);
 	rig_run(r);
 	assert_int_equal(asked.outputs, 3);
-	/* The node ends. */
+	/* Stopping the node ends the stream. */
 	asked.full = false;
 	c = worker(r, UUID);
 	rp_etcd_stop(r->e);
@@ -465,7 +482,7 @@ static void test_leaves(void **state)
 	fake_call_free(c);
 }
 
-/* A permission that goes ends what it allowed. */
+/* A worker without access to the queue is refused before its record is written. */
 static void test_policy(void **state)
 {
 	struct rig *r = *state;
@@ -488,7 +505,7 @@ int main(void)
 		cmocka_unit_test_setup_teardown(test_work, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_plain, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_register, setup, rig_teardown),
-		cmocka_unit_test_setup_teardown(test_returns, setup, rig_teardown),
+		cmocka_unit_test_setup_teardown(test_reconnect, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_stop, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_throttle, setup, rig_teardown),
 		cmocka_unit_test_setup_teardown(test_leaves, setup, rig_teardown),

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Tests of the Peer service. */
+/*
+ * Tests the Peer service. The fake node accepts the proof "secret" and echoes every other request.
+ */
 
 #include <errno.h>
 
@@ -15,6 +17,7 @@ static struct rp_grpc_call *peer_send(
 	return c;
 }
 
+/* Calls Prove with `secret`. Returns non-zero if the connection now counts as a peer. */
 static int prove(struct rig *r, struct rp_http_conn *conn, const char *secret)
 {
 	struct rp_etcd_peer_prove p = {
@@ -40,6 +43,7 @@ static int prove(struct rig *r, struct rp_http_conn *conn, const char *secret)
 	return proved;
 }
 
+/* Only a connection that has passed Prove may call the other methods. */
 static void test_peer(void **state)
 {
 	struct rig *r = *state;
@@ -70,13 +74,13 @@ static void test_peer(void **state)
 	fake_call_free(c);
 	c = peer_send(r, conn, RP_ETCD_PEER_PATH_APPLY, "bytes", 5);
 	a = fake_call_next(c);
-	assert_int_equal(a->length, 5); /* as they are */
+	assert_int_equal(a->length, 5); /* The response is not wrapped. */
 	fake_call_free(c);
 	c = peer_send(r, conn, RP_ETCD_PEER_PATH_SYNC, "", 0);
 	assert_int_equal(c->code, RP_GRPC_INVALID_ARGUMENT);
 	fake_call_free(c);
 	fake_conn_free(conn);
-	/* The next connection begins anew. */
+	/* A new connection must call Prove again. */
 	conn = fake_conn_new(true);
 	c = peer_send(r, conn, RP_ETCD_PEER_PATH_DELIVER_ONE, m, length);
 	assert_int_equal(c->code, RP_GRPC_PERMISSION_DENIED);
@@ -85,8 +89,8 @@ static void test_peer(void **state)
 	free(m);
 }
 
-/* The mark of a peer counts only on a connection that has proved itself. */
-static void test_peer_mark(void **state)
+/* The metadata x-peer counts only on a connection that has passed Prove. */
+static void test_peer_header(void **state)
 {
 	struct rig *r = *state;
 	struct rp_http_conn *conn = fake_conn_new(true);
@@ -140,7 +144,7 @@ int main(void)
 #define T(f) cmocka_unit_test_setup_teardown(f, rig_setup, rig_teardown)
 	const struct CMUnitTest tests[] = {
 		T(test_peer),
-		T(test_peer_mark),
+		T(test_peer_header),
 		T(test_decode_status),
 	};
 

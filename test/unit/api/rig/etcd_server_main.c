@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * The services on a real gRPC server with a fake node behind them, for real clients:
+ * A test server that runs the services on the real gRPC server with the fake node as the backend,
+ * so that real etcd clients can connect.
  *
  *   etcd_server HOST:PORT
  *
- * Prints the port and serves until SIGTERM or SIGINT.
+ * The program prints its port, and serves until SIGTERM or SIGINT.
  */
 #include <signal.h>
 #include <stdio.h>
@@ -32,6 +33,7 @@ struct turn {
 	struct fake_node *node;
 };
 
+/* Runs the store and the services once, and schedules the next run. */
 static void turn_run(void *ctx)
 {
 	struct turn *t = ctx;

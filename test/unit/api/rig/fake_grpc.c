@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The fake gRPC server; see fake_grpc.h. This file defines the functions of the real server that
+ * the services call, so the tests link this file in place of the real server.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -2,12 +2,13 @@
 #pragma once
 
 /*
- * Stands in for lib/api/grpc in tests of the services: calls are begun, fed and looked at by hand,
- * the client's window is a number.
+ * A fake gRPC server for the tests of the services. The test plays the client: the test starts
+ * calls, sends requests and inspects the responses directly, without sockets. The client's HTTP/2
+ * window is a plain number.
  *
- *   1. fake_server_new(), rp_etcd_create() with it.
- *   2. fake_call_new() with a path; fake_call_send() a request; fake_call_next() its answers.
- *   3. fake_call_free() cancels what has not finished.
+ * 1. Create a server with fake_server_new(), and create the services on that server.
+ * 2. Start a call with fake_call_new(), send with fake_call_send(), and read with fake_call_next().
+ * 3. Free the call with fake_call_free().
  */
 
 #include <stdbool.h>
@@ -32,6 +33,7 @@ struct rp_http_conn {
 	bool remote;
 };
 
+/** One response message that the service has sent. */
 struct fake_answer {
 	uint8_t *data;
 	size_t length;
@@ -43,14 +45,14 @@ struct rp_grpc_call {
 	struct rp_http_conn *conn;
 	void *user;
 	bool own_conn, x_peer;
-	const char *token; /* instead of fake_token */
+	const char *token; /* Overrides fake_token for this call. */
 	bool over, paused;
 	int code;
 	char message[1024];
 	struct fake_answer answers[FAKE_ANSWERS];
 	uint32_t answer_count, answer_next;
-	size_t window; /* bytes that fit; SIZE_MAX at first */
-	size_t queued; /* bytes sent and not yet read by fake_call_read() */
+	size_t window; /* The bytes that the client can still take; initially SIZE_MAX. */
+	size_t queued; /* The bytes sent since the last fake_call_written(). */
 	bool wants_room, refuse_sends;
 };
 
@@ -60,27 +62,58 @@ struct rp_http_request {
 	char body[512];
 };
 
-/** New calls say `hasleader: true`. */
+/** If set, calls carry the metadata `hasleader: true`. */
 extern bool fake_has_leader;
-/** Metadata of calls from now on, and the certificate's name; NULL: none. */
+
+/**
+ * The metadata of all calls, and the common name of the client's certificate. NULL means absent.
+ */
 extern const char *fake_token, *fake_authorization, *fake_cn, *fake_version;
 
+/** Creates a server without methods. */
 struct rp_grpc_server *fake_server_new(void);
+
+/** Frees a server. */
 void fake_server_free(struct rp_grpc_server *s);
-/** `conn` NULL: one of its own, on this host. Streams are started. */
+
+/**
+ * Starts a call, and runs the method's on_start.
+ *
+ * @param conn The connection, or NULL for a new loopback connection that the call owns.
+ */
 struct rp_grpc_call *fake_call_new(
 	struct rp_grpc_server *s, const char *path, struct rp_http_conn *conn);
+
+/** Passes one encoded request to the method. */
 void fake_call_send(struct rp_grpc_call *c, const void *data, size_t length);
-/** Streams: no more requests. */
+
+/** Tells the method that the client has finished sending. */
 void fake_call_half_close(struct rp_grpc_call *c);
-/** The next answer, or NULL. */
+
+/** Returns the next unread response, which the call owns, or NULL. */
 const struct fake_answer *fake_call_next(struct rp_grpc_call *c);
-/** Sets the window, tells of room and of what was written. */
+
+/** Sets the client's window, and reports space if the method is waiting for space. */
 void fake_call_window(struct rp_grpc_call *c, size_t window);
+
+/** Reports all responses so far as written to the socket. */
 void fake_call_written(struct rp_grpc_call *c);
+
+/** Cancels the call, unless the call has already ended. */
 void fake_call_cancel(struct rp_grpc_call *c, enum rp_grpc_cancel why);
+
+/** Cancels the call as if the connection were lost, and frees the call. */
 void fake_call_free(struct rp_grpc_call *c);
+
+/** Creates a connection from this host, or from another host if `remote` is set. */
 struct rp_http_conn *fake_conn_new(bool remote);
+
+/** Closes and frees a connection. */
 void fake_conn_free(struct rp_http_conn *c);
+
+/**
+ * Runs the HTTP handler for `path`, and stores the response in `r`. `query` has at most one
+ * parameter.
+ */
 void fake_http(struct rp_grpc_server *s, struct rp_http_request *r, const char *method,
 	const char *path, const char *query);
