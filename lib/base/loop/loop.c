@@ -279,7 +279,9 @@ void rp_loop_task_post_late(struct rp_loop *loop, struct rp_loop_task *t)
 
 void rp_loop_task_cancel(struct rp_loop_task *t)
 {
-	rp_list_unlink(&t->node);
+	/* Like a timer, a zeroed task can be cancelled. Cleanup after a failed start needs this. */
+	if (t->node.next)
+		rp_list_unlink(&t->node);
 }
 
 /* Runs what waits now; what is posted meanwhile stays for the next round. */
