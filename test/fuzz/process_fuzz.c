@@ -45,8 +45,8 @@ struct rig {
 	struct rp_grpc_server *server;
 	struct rp_grpc_call *streams[2];
 	uint64_t now_ns, idx_last;
-	uint64_t runs[RUNS]; /* live; 0 = free */
-	uint64_t says[SAYS];
+	uint64_t runs[RUNS];	      /* live; 0 = free */
+	struct rp_request says[SAYS]; /* `done` is NULL in a free slot */
 	bool full;
 };
 
@@ -93,16 +93,16 @@ static void run_drop(void *ctx, uint64_t run)
 	*slot = 0;
 }
 
-static int job_output(void *ctx, const struct rp_etcd_job_output *o, uint64_t token)
+static int job_output(void *ctx, const struct rp_request *o)
 {
 	struct rig *r = ctx;
 
-	RP_ASSERT(o->request != 0 && o->value.length > 0 && (token & RP_ETCD_PROCESS_FLAG));
+	RP_ASSERT(o->job_id != 0 && o->value.length > 0 && o->done);
 	if (r->full)
 		return -EAGAIN;
 	for (unsigned i = 0; i < SAYS; i++) {
-		if (r->says[i] == 0) {
-			r->says[i] = token;
+		if (!r->says[i].done) {
+			r->says[i] = *o;
 			return 0;
 		}
 	}
@@ -116,11 +116,11 @@ static void work_leave(void *ctx, uint64_t consumer)
 	r->node.backend.consumer_close(&r->node, consumer, RP_ETCD_CONSUMER_CANCELLED);
 }
 
-static uint64_t worker(struct rig *r)
+static struct fake_consumer *worker(struct rig *r)
 {
 	return rp_list_empty(&r->node.consumers)
-		       ? 0
-		       : rp_list_entry(r->node.consumers.next, struct fake_consumer, link)->handle;
+		       ? NULL
+		       : rp_list_entry(r->node.consumers.next, struct fake_consumer, link);
 }
 
 /* ---- steps ---- */
@@ -141,8 +141,8 @@ static void message(struct rig *r, unsigned which, const uint8_t *data, size_t l
 static void run_event(struct rig *r, uint16_t argument)
 {
 	uint64_t *slot = &r->runs[argument % 8];
-	struct rp_etcd_run_event e = {
-		.kind = (enum rp_etcd_run_event_kind)(argument / 8 % 3),
+	struct rp_run_event e = {
+		.kind = (enum rp_run_event_kind)(argument / 8 % 3),
 		.value = {(const uint8_t *)"{\"v\":1,\"data\":\"x\"}", argument & 1 ? 18 : 5},
 		.code = RP_PROCESS_WORKER_LOST,
 	};
@@ -150,39 +150,38 @@ static void run_event(struct rig *r, uint16_t argument)
 
 	if (!run)
 		return;
-	if (e.kind != RP_ETCD_RUN_OUTPUT)
+	if (e.kind != RP_RUN_OUTPUT)
 		*slot = 0;
 	rp_etcd_run_event(r->node.etcd, run, &e);
 }
 
 static void say_answer(struct rig *r, uint16_t argument)
 {
-	const struct rp_etcd_queue_answer a = {
-		.status = (enum rp_qstatus)(argument / 8 % RP_QSTATUS_COUNT)};
-	uint64_t *slot = &r->says[argument % 8], token = *slot;
+	const struct rp_result a = {.status = (enum rp_qstatus)(argument / 8 % RP_QSTATUS_COUNT)};
+	struct rp_request *slot = &r->says[argument % 8], request = *slot;
 
-	*slot = 0;
-	if (token)
-		rp_etcd_queue_answer(r->node.etcd, token, &a);
+	slot->done = NULL;
+	if (request.done)
+		request.done(request.ctx, &a);
 }
 
 static void assign(struct rig *r, uint16_t argument)
 {
 	static const uint8_t text[] = "{\"v\":1,\"ttl_ms\":5,\"data\":\"do it\"}";
 	const struct rp_span value = {text, argument & 1 ? sizeof(text) - 1 : 7};
-	const struct rp_etcd_delivery d = {
-		.idx = argument & 2 ? r->idx_last : ++r->idx_last,
-		.tail = {text, 3},
+	const struct rp_delivery d = {
+		.message_id = argument & 2 ? r->idx_last : ++r->idx_last,
+		.key = {text, 3},
 		.value = &value,
 		.value_count = 1,
-		.mod_revision = 1000 + (int64_t)r->idx_last,
+		.revision = 1000 + (int64_t)r->idx_last,
 		.attempt = 1,
-		.request = argument & 4 ? r->idx_last : 0,
+		.job_id = argument & 4 ? r->idx_last : 0,
 		.left_us = argument,
 	};
 
 	if (worker(r))
-		rp_etcd_consumer_deliver(r->node.etcd, worker(r), &d);
+		worker(r)->ops->deliver(worker(r)->ctx, worker(r)->handle, &d);
 }
 
 static void turn(struct rig *r)
@@ -214,17 +213,17 @@ static void step(struct rig *r, enum act act, uint16_t argument)
 		break;
 	case WITHDRAW:
 		if (worker(r))
-			rp_etcd_consumer_withdraw(r->node.etcd, worker(r), argument % 8 + 1,
-				(struct rp_span){0}, 5000 + argument);
+			worker(r)->ops->withdraw(worker(r)->ctx, worker(r)->handle,
+				argument % 8 + 1, (struct rp_span){0}, 5000 + argument);
 		break;
 	case END_WORK:
 		if (worker(r)) {
-			uint64_t handle = worker(r);
+			const struct fake_consumer closed = *worker(r);
 
 			r->node.backend.consumer_close(
-				&r->node, handle, RP_ETCD_CONSUMER_CANCELLED);
-			rp_etcd_consumer_end(r->node.etcd, handle,
-				argument & 1 ? "queue consumer: replaced" : NULL);
+				&r->node, closed.handle, RP_ETCD_CONSUMER_CANCELLED);
+			closed.ops->end(closed.ctx, closed.handle,
+				argument & 1 ? "queue consumer: replaced" : NULL, false);
 		}
 		break;
 	case TURN:

@@ -255,17 +255,38 @@ static void control_unary_answer(void *ctx, uint64_t token, struct rp_span answe
 
 /* ---- clients ---- */
 
-static void control_queue_answer(void *ctx, uint64_t token, const struct rp_broker_answer *a)
+struct sim_client *sim_client_new(struct sim_node *n, struct rp_list *list, uint64_t handle)
 {
-	struct sim_node *n = ctx;
+	struct sim_client *client = calloc(1, sizeof(*client));
 
-	if (n->sim->hooks.answered)
-		n->sim->hooks.answered(n->sim->hooks.ctx, n->index, token, a);
+	RP_ASSERT(client != NULL);
+	client->node = n;
+	client->handle = handle;
+	rp_list_push_front(list, &client->link);
+	return client;
 }
 
-static int control_deliver(void *ctx, uint64_t consumer, const struct rp_broker_delivery *d)
+void sim_client_free(struct sim_client *client)
 {
-	struct sim_node *n = ctx;
+	rp_list_unlink(&client->link);
+	free(client);
+}
+
+void sim_request_done(void *ctx, const struct rp_result *result)
+{
+	struct sim_client *client = ctx;
+	struct sim_node *n = client->node;
+	uint64_t token = client->handle;
+
+	sim_client_free(client);
+	if (n->sim->hooks.answered)
+		n->sim->hooks.answered(n->sim->hooks.ctx, n->index, token, result);
+}
+
+static int control_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
+{
+	const struct sim_client *client = ctx;
+	struct sim_node *n = client->node;
 	size_t length = 0, at = 0;
 	uint8_t *value;
 
@@ -276,27 +297,39 @@ static int control_deliver(void *ctx, uint64_t consumer, const struct rp_broker_
 	for (uint32_t i = 0; i < d->value_count; at += d->value[i++].length)
 		memcpy(value + at, d->value[i].data, d->value[i].length);
 	if (n->sim->hooks.delivered)
-		n->sim->hooks.delivered(n->sim->hooks.ctx, n->index, consumer, d, value, length);
+		n->sim->hooks.delivered(
+			n->sim->hooks.ctx, n->index, client->handle, d, value, length);
 	free(value);
 	return 0;
 }
 
-static void control_withdraw(
+static int control_withdraw(
 	void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t revision)
 {
-	struct sim_node *n = ctx;
+	const struct sim_client *client = ctx;
+	struct sim_node *n = client->node;
 
 	if (n->sim->hooks.withdrawn)
-		n->sim->hooks.withdrawn(n->sim->hooks.ctx, n->index, consumer, idx);
+		n->sim->hooks.withdrawn(n->sim->hooks.ctx, n->index, client->handle, idx);
+	return 0;
 }
 
 static void control_consumer_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect)
 {
-	struct sim_node *n = ctx;
+	struct sim_client *client = ctx;
+	struct sim_node *n = client->node;
+	uint64_t handle = client->handle;
 
+	sim_client_free(client);
 	if (n->sim->hooks.ended)
-		n->sim->hooks.ended(n->sim->hooks.ctx, n->index, consumer, reason);
+		n->sim->hooks.ended(n->sim->hooks.ctx, n->index, handle, reason);
 }
+
+const struct rp_consumer_ops sim_consumer_ops = {
+	.deliver = control_deliver,
+	.withdraw = control_withdraw,
+	.end = control_consumer_end,
+};
 
 static void control_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result)
 {
@@ -315,10 +348,6 @@ static void control_stopped(void *ctx, unsigned shard, uint32_t phase)
 {
 }
 
-static void control_snapshot_done(void *ctx, unsigned shard, uint64_t token)
-{
-}
-
 static const struct rp_broker_ops control_ops = {
 	.tokens = control_tokens,
 	.post = control_post,
@@ -327,15 +356,10 @@ static const struct rp_broker_ops control_ops = {
 	.hangup = control_hangup,
 	.eligible = control_eligible,
 	.same_zone = control_same_zone,
-	.unary_call = control_unary_call,
-	.unary_answer = control_unary_answer,
-	.queue_answer = control_queue_answer,
-	.deliver = control_deliver,
-	.withdraw = control_withdraw,
-	.consumer_end = control_consumer_end,
+	.fallback_call = control_unary_call,
+	.fallback_respond = control_unary_answer,
 	.write_done = control_write_done,
 	.ready = control_ready,
-	.snapshot_done = control_snapshot_done,
 	.stopped = control_stopped,
 };
 
@@ -478,6 +502,8 @@ void sim_node_new(struct sim *s, unsigned index)
 	n->id = sim_node_id(index);
 	n->control_wake_ns = RP_NEVER;
 	rp_list_init(&n->fallback_calls);
+	rp_list_init(&n->requests);
+	rp_list_init(&n->consumers);
 	n->limits = sim_limits(s);
 	if (!n->queue_pool) {
 		n->queue_pool = pool_new("queue", index, buffers, 2048);
@@ -534,6 +560,8 @@ void sim_node_free(struct sim_node *n)
 		free(w);
 	}
 	rp_broker_destroy(n->control);
+	while ((l = rp_list_pop_front(&n->requests)) || (l = rp_list_pop_front(&n->consumers)))
+		free(rp_list_entry(l, struct sim_client, link));
 	for (unsigned k = 0; k < n->sim->options.shards; k++)
 		rp_engine_destroy(n->shards[k].engine);
 	memset(n->to_shard, 0, sizeof(n->to_shard));

@@ -158,7 +158,7 @@ static void on_request(struct sim_node *n, const struct event *e)
 		*w = (struct fallback_call){
 			.id = ++n->fallback_call_id_last, .token = e->token, .caller = e->peer};
 		rp_list_push_back(&n->fallback_calls, &w->node);
-		if (rp_broker_unary_in(n->control, from, bytes, w->id) != 0) {
+		if (rp_broker_fallback_receive(n->control, from, bytes, w->id) != 0) {
 			rp_list_unlink(&w->node);
 			free(w);
 			sim_response(n, e->peer, -1, answer, e->token, true);
@@ -174,7 +174,7 @@ static void on_response(struct sim_node *n, const struct event *e)
 	if (e->kind >= 0)
 		rp_broker_peer_result(n->control, e->token, e->failed, answer, sim_now_of(n));
 	else
-		rp_broker_unary_result(n->control, e->token, e->failed, answer);
+		rp_broker_fallback_result(n->control, e->token, e->failed, answer);
 	sim_wake_control(n, n->sim->now_ns);
 }
 
@@ -483,25 +483,30 @@ static struct rp_span text(const char *t)
 	return (struct rp_span){(const uint8_t *)t, strlen(t)};
 }
 
-static int queue_op(
-	struct sim *s, unsigned node, const struct rp_broker_queue_op *op, uint64_t token)
+static int queue_op(struct sim *s, unsigned node, struct rp_request *op, uint64_t token)
 {
-	int rc = s->nodes[node].down ? -ENOTCONN
-				     : rp_broker_queue_op(s->nodes[node].control, op, token,
-					       sim_now_of(&s->nodes[node]));
+	struct sim_node *n = &s->nodes[node];
+	int rc = -ENOTCONN;
 
-	sim_wake_control(&s->nodes[node], s->now_ns);
+	if (!n->down) {
+		op->done = sim_request_done;
+		op->ctx = sim_client_new(n, &n->requests, token);
+		rc = rp_broker_submit(n->control, op, sim_now_of(n));
+		if (rc != 0)
+			sim_client_free(op->ctx);
+	}
+	sim_wake_control(n, s->now_ns);
 	return rc;
 }
 
 int sim_put(struct sim *s, unsigned node, const char *queue, const char *tail, const void *value,
 	size_t length, uint64_t token)
 {
-	struct rp_broker_queue_op op = {
-		.type = RP_RING_MSG_PUT,
+	struct rp_request op = {
+		.type = RP_REQUEST_PUT,
 		.hash = rp_queue_hash(queue, strlen(queue)),
 		.name = text(queue),
-		.tail = text(tail),
+		.key = text(tail),
 		.value = {value, length},
 	};
 
@@ -511,11 +516,11 @@ int sim_put(struct sim *s, unsigned node, const char *queue, const char *tail, c
 int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t idx,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t token)
 {
-	struct rp_broker_queue_op op = {
-		.type = RP_RING_MSG_ACK,
+	struct rp_request op = {
+		.type = RP_REQUEST_ACK,
 		.hash = rp_queue_hash(queue, strlen(queue)),
 		.name = text(queue),
-		.idx = idx,
+		.message_id = idx,
 	};
 
 	memcpy(op.uuid, uuid, sizeof(op.uuid));
@@ -532,33 +537,66 @@ int sim_consumer_resume(struct sim *s, unsigned node, const char *queue,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t consumer, int64_t start_revision)
 {
 	struct sim_node *n = &s->nodes[node];
+	struct rp_consumer_params params = {
+		.name = text(queue),
+		.hash = rp_queue_hash(queue, strlen(queue)),
+		.start_revision = start_revision,
+		.ops = &sim_consumer_ops,
+	};
+	struct sim_client *client;
 	int64_t revision;
 	int rc;
 
 	if (n->down || n->limits.draining)
 		return n->down ? -ENOTCONN : -EBUSY;
-	rc = rp_broker_consumer_open(n->control, consumer, text(queue),
-		rp_queue_hash(queue, strlen(queue)), uuid, start_revision, &revision,
-		sim_now_of(n));
-
+	memcpy(params.uuid, uuid, RP_UUID_BYTES);
+	params.ctx = client = sim_client_new(n, &n->consumers, consumer);
+	rc = rp_broker_consumer_open(
+		n->control, &params, &client->consumer, &revision, sim_now_of(n));
+	if (rc != 0)
+		sim_client_free(client);
 	sim_wake_control(n, s->now_ns);
 	return rc;
 }
 
+/* Returns the open consumer with a scenario's handle, or NULL. */
+static struct sim_client *consumer_find(struct sim_node *n, uint64_t handle)
+{
+	struct rp_list *l;
+
+	rp_list_foreach (l, &n->consumers)
+		if (rp_list_entry(l, struct sim_client, link)->handle == handle)
+			return rp_list_entry(l, struct sim_client, link);
+	return NULL;
+}
+
 void sim_consumer_close(struct sim *s, unsigned node, uint64_t consumer)
 {
-	if (s->nodes[node].down)
+	struct sim_node *n = &s->nodes[node];
+	struct sim_client *client;
+
+	if (n->down)
 		return;
-	rp_broker_consumer_close(s->nodes[node].control, consumer, RP_QUEUE_CLOSE_ENDED);
-	sim_wake_control(&s->nodes[node], s->now_ns);
+	client = consumer_find(n, consumer);
+	if (client) {
+		rp_broker_consumer_close(
+			n->control, client->consumer, RP_CONSUMER_CLOSE_DISCONNECTED);
+		sim_client_free(client);
+	}
+	sim_wake_control(n, s->now_ns);
 }
 
 void sim_consumer_written(struct sim *s, unsigned node, uint64_t consumer, uint64_t idx)
 {
-	if (s->nodes[node].down)
+	struct sim_node *n = &s->nodes[node];
+	struct sim_client *client;
+
+	if (n->down)
 		return;
-	rp_broker_consumer_accepted(s->nodes[node].control, consumer, idx);
-	sim_wake_control(&s->nodes[node], s->now_ns);
+	client = consumer_find(n, consumer);
+	if (client)
+		rp_broker_consumer_written(n->control, client->consumer, idx);
+	sim_wake_control(n, s->now_ns);
 }
 
 void sim_network(struct sim *s, const struct rp_impair_spec *spec)

@@ -47,11 +47,10 @@ struct sim_options {
 /** The clients' side. Any may be NULL. */
 struct sim_hooks {
 	void *ctx;
-	void (*answered)(
-		void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a);
+	void (*answered)(void *ctx, unsigned node, uint64_t token, const struct rp_result *a);
 	/** A delivery event reached the client of `consumer`. */
-	void (*delivered)(void *ctx, unsigned node, uint64_t consumer,
-		const struct rp_broker_delivery *d, const uint8_t *value, size_t value_length);
+	void (*delivered)(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
+		const uint8_t *value, size_t value_length);
 	void (*withdrawn)(void *ctx, unsigned node, uint64_t consumer, uint64_t idx);
 	void (*ended)(void *ctx, unsigned node, uint64_t consumer, const char *reason);
 	/** Called by sim_at(). */

@@ -109,7 +109,7 @@ static void open_consumer(struct run *r, unsigned k)
 	run_schedule(r, (c->resumes ? 100 : 500) * RP_NS_PER_MS, ACTION_OPEN, k);
 }
 
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
+static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_result *a)
 {
 	struct run *r = ctx;
 	unsigned i = (unsigned)token;
@@ -161,8 +161,8 @@ static void check_second(struct run *r, unsigned i, unsigned k, uint32_t attempt
 		r->consumers[k].node, m->acked ? ", and had acknowledged it" : "");
 }
 
-static void on_delivered(void *ctx, unsigned node, uint64_t handle,
-	const struct rp_broker_delivery *d, const uint8_t *value, size_t length)
+static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct rp_delivery *d,
+	const uint8_t *value, size_t length)
 {
 	struct run *r = ctx;
 	unsigned k = (unsigned)(handle & 0xffff);
@@ -181,7 +181,7 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle,
 		run_log(r,
 			"message %u: delivered at node %u to consumer %u, idx %" PRIx64
 			", attempt %u",
-			i, node, k, d->idx, d->attempt);
+			i, node, k, d->message_id, d->attempt);
 	if (m->queue != c->queue)
 		fail(r, "message %u of q%u at a consumer of q%u", i, m->queue, c->queue);
 	check_second(r, i, k, d->attempt);
@@ -191,9 +191,9 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle,
 	c->revision = d->revision;
 	m->consumer = k;
 	m->delivered_at = node;
-	m->idx = d->idx;
+	m->idx = d->message_id;
 	m->released = false;
-	sim_consumer_written(r->sim, node, handle, d->idx);
+	sim_consumer_written(r->sim, node, handle, d->message_id);
 	/* Some take their time, so that a fault finds messages with their consumers. */
 	run_schedule(r,
 		rp_rand_below(&r->rand,

@@ -71,7 +71,7 @@ static void feed(struct run *r)
 	}
 }
 
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
+static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_result *a)
 {
 	struct run *r = ctx;
 
@@ -84,8 +84,8 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 	feed(r);
 }
 
-static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
-	const struct rp_broker_delivery *d, const uint8_t *value, size_t length)
+static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
+	const uint8_t *value, size_t length)
 {
 	struct run *r = ctx;
 	uint32_t number;
@@ -98,8 +98,8 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
 	memcpy(&number, value, sizeof(number));
 	if (number != r->expected[q]++)
 		r->fault = "a message came twice, or not in order";
-	sim_consumer_written(r->sim, node, consumer, d->idx);
-	r->acks[r->ack_last % ACKS].idx = d->idx;
+	sim_consumer_written(r->sim, node, consumer, d->message_id);
+	r->acks[r->ack_last % ACKS].idx = d->message_id;
 	r->acks[r->ack_last % ACKS].queue = q;
 	sim_at(r->sim, sim_now(r->sim), r->ack_last++);
 }

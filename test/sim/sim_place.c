@@ -34,7 +34,7 @@ struct run {
 				__LINE__, sim_now((r)->sim) / 1000000, #condition);             \
 	} while (0)
 
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
+static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_result *a)
 {
 	struct run *r = ctx;
 
@@ -42,14 +42,14 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 	r->answered++;
 }
 
-static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
-	const struct rp_broker_delivery *d, const uint8_t *value, size_t value_length)
+static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
+	const uint8_t *value, size_t value_length)
 {
 	struct run *r = ctx;
 
 	r->delivered++;
-	r->idx = d->idx;
-	sim_consumer_written(r->sim, node, consumer, d->idx);
+	r->idx = d->message_id;
+	sim_consumer_written(r->sim, node, consumer, d->message_id);
 }
 
 static bool is_joined(void *ctx)

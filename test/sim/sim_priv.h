@@ -61,6 +61,14 @@ struct fallback_call {
 	unsigned caller;
 };
 
+/* A request or a consumer of a scenario, as the context of the broker's callbacks. */
+struct sim_client {
+	struct rp_list link; /* in sim_node.requests or sim_node.consumers */
+	struct sim_node *node;
+	uint64_t handle;   /* the scenario's token or consumer handle */
+	uint64_t consumer; /* the broker's id of a consumer */
+};
+
 struct sim_node {
 	struct sim *sim;
 	unsigned index;
@@ -81,6 +89,7 @@ struct sim_node {
 	bool peer_open[SIM_NODES_MAX];
 	bool isolated[SIM_NODES_MAX]; /* queues' keys do not leave for it */
 	struct rp_broker_limits limits;
+	struct rp_list requests, consumers; /* struct sim_client */
 	struct rp_list fallback_calls;
 	uint64_t fallback_call_id_last;
 };
@@ -126,3 +135,12 @@ void sim_apply_zone_rules(struct sim_node *n);
 void sim_node_free(struct sim_node *n);
 void sim_response(struct sim_node *n, unsigned caller, int kind, struct rp_span bytes,
 	uint64_t token, bool failed);
+
+/* Adds a client to one of a node's lists. sim_node_free() frees the clients that remain. */
+struct sim_client *sim_client_new(struct sim_node *n, struct rp_list *list, uint64_t handle);
+/* Removes a client from its list and frees it. */
+void sim_client_free(struct sim_client *client);
+/* Passes the result of a request to the scenario, and frees the struct sim_client `ctx`. */
+void sim_request_done(void *ctx, const struct rp_result *result);
+/* Passes a consumer's events to the scenario. The context is a struct sim_client. */
+extern const struct rp_consumer_ops sim_consumer_ops;

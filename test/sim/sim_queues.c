@@ -122,7 +122,7 @@ static void ack(struct run *r, unsigned i)
 		sim_at(r->sim, sim_now(r->sim) + 100000, TIMER_ACK | i);
 }
 
-static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_broker_answer *a)
+static void on_answered(void *ctx, unsigned node, uint64_t token, const struct rp_result *a)
 {
 	struct run *r = ctx;
 	unsigned i = (unsigned)(token & 0xffffffff);
@@ -153,8 +153,8 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 	feed(r);
 }
 
-static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
-	const struct rp_broker_delivery *d, const uint8_t *value, size_t length)
+static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
+	const uint8_t *value, size_t length)
 {
 	struct run *r = ctx;
 	struct consumer *k = &r->consumer[consumer - 1];
@@ -163,7 +163,7 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
 	struct message *m;
 	unsigned i;
 
-	memcpy(tail, d->tail.data, RP_MIN(d->tail.length, sizeof(tail) - 1));
+	memcpy(tail, d->key.data, RP_MIN(d->key.length, sizeof(tail) - 1));
 	i = (unsigned)strtoul(tail + 1, NULL, 10);
 	if (i >= r->count) {
 		fail(r, "a delivery of nothing that was put: tail %s", tail);
@@ -183,13 +183,13 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer,
 		fail(r, "message %u of node %u came after %u at consumer %" PRIu64, i, m->node,
 			k->last[m->node] - 1, consumer);
 	k->last[m->node] = i + 1;
-	m->idx = d->idx;
+	m->idx = d->message_id;
 	m->consumer = (unsigned)consumer - 1;
 	/* One in eight is acknowledged at another node than the consumer's. */
 	m->ack_node = rp_rand_below(sim_rand(r->sim), 8) == 0
 			      ? (unsigned)rp_rand_below(sim_rand(r->sim), r->nodes)
 			      : k->node;
-	sim_consumer_written(r->sim, node, consumer, d->idx);
+	sim_consumer_written(r->sim, node, consumer, d->message_id);
 	sim_at(r->sim, sim_now(r->sim) + rp_rand_below(sim_rand(r->sim), 3 * RP_NS_PER_MS),
 		TIMER_ACK | i);
 }

@@ -67,12 +67,12 @@ static void consumer_unregister(struct etcd_watch *w)
 }
 
 /* Gives a consumer its handle, and adds the consumer to the service's tables. */
-static void consumer_register(struct etcd_watch *w)
+static void consumer_register(struct etcd_watch *w, uint64_t id)
 {
 	struct rp_etcd_service *e = w->stream->e;
 	struct rp_span name = {.data = w->bytes, .length = w->name_length};
 
-	rp_hmap_add(&e->consumers, &w->handle, ++e->consumer_last);
+	rp_hmap_add(&e->consumers, &w->handle, id);
 	rp_hmap_add(&e->identities, &w->identity, identity_hash(name, w->uuid));
 	w->stream->consumer_count++;
 	e->rpc->stats.consumers++;
@@ -116,21 +116,25 @@ static bool filters_puts(const Etcdserverpb__WatchCreateRequest *r)
 	return false;
 }
 
+static const struct rp_consumer_ops consumer_ops;
+
 void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r,
 	int64_t id, const struct rp_route_key *key)
 {
 	struct rp_etcd_service *e = s->e;
 	const struct rp_etcd_backend *b = e->backend;
-	struct rp_etcd_consumer_open open = {
+	struct rp_etcd_caller caller = rp_auth_identify(e->auth, s->call);
+	struct rp_consumer_params open = {
 		.name = key->name,
 		.hash = rp_queue_hash(key->name.data, key->name.length),
-		.watched_key = key->consumer,
 		.start_revision = r->start_revision,
-		.caller = rp_auth_identify(e->auth, s->call),
+		.ops = &consumer_ops,
+		.ctx = e,
 	};
 	const char *reason = "queue: this node does not support consumers";
 	struct etcd_watch *w;
 	int64_t revision = 0;
+	uint64_t consumer = 0;
 	int rc = -ENOTSUP;
 
 	if (filters_puts(r)) {
@@ -138,17 +142,15 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 		return;
 	}
 	memcpy(open.uuid, key->uuid, sizeof(open.uuid));
-	open.user = rp_auth_user_hash(&open.caller);
+	open.user = rp_auth_user_hash(&caller);
 	replace_previous(e, key);
 	w = etcd_watch_new(s, id, key->name, key->consumer);
 	w->kind = ETCD_WATCH_CONSUMER;
 	w->progress_notify = r->progress_notify;
 	memcpy(w->uuid, key->uuid, sizeof(w->uuid));
-	consumer_register(w);
 	if (b->consumer_open)
-		rc = b->consumer_open(b->ctx, &open, w->handle.key, &revision, &reason);
+		rc = b->consumer_open(b->ctx, &open, &consumer, &revision, &reason);
 	if (rc != 0) {
-		consumer_unregister(w);
 		e->rpc->stats.watches--;
 		etcd_watch_free(w);
 		if (rc == -EAGAIN)
@@ -157,6 +159,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 			etcd_stream_refuse(s, reason);
 		return;
 	}
+	consumer_register(w, consumer);
 	w->last_revision = revision;
 	etcd_watch_created(w, revision);
 }
@@ -174,7 +177,7 @@ void etcd_consumer_notify_space(struct etcd_watch *w)
 {
 	struct rp_etcd_service *e = w->stream->e;
 
-	e->backend->consumer_room(e->backend->ctx, w->handle.key);
+	e->backend->consumer_writable(e->backend->ctx, w->handle.key);
 }
 
 void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
@@ -190,8 +193,8 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 		bool last = (uint64_t)(uintptr_t)n == cookie;
 
 		free(rp_list_entry(n, struct etcd_unwritten, link));
-		if (e->backend->consumer_accepted && consumer_find(e, a.consumer))
-			e->backend->consumer_accepted(
+		if (e->backend->consumer_written && consumer_find(e, a.consumer))
+			e->backend->consumer_written(
 				e->backend->ctx, a.consumer, a.idx, a.mod_revision);
 		if (last)
 			return;
@@ -199,7 +202,7 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 }
 
 /* Concatenates the pieces of a delivered value into a buffer that the caller frees. */
-static uint8_t *value_join(const struct rp_etcd_delivery *d, size_t *length)
+static uint8_t *value_join(const struct rp_delivery *d, size_t *length)
 {
 	uint8_t *value;
 	size_t at = 0;
@@ -253,9 +256,13 @@ static int event_of(struct consumer_event *m, const struct etcd_watch *w, uint64
 	return 0;
 }
 
-int rp_etcd_service_deliver(
-	struct rp_etcd_service *e, uint64_t consumer, const struct rp_etcd_delivery *d)
+/*
+ * Sends a message as a PUT event. Returns -EAGAIN if the stream has no space, and -EINVAL if the
+ * revision does not increase or the key is too long.
+ */
+static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
 {
+	struct rp_etcd_service *e = ctx;
 	struct etcd_watch *w = consumer_find(e, consumer);
 	struct consumer_event m;
 	struct etcd_unwritten *a;
@@ -265,17 +272,17 @@ int rp_etcd_service_deliver(
 
 	if (!w)
 		return -ENOENT;
-	status = event_of(&m, w, d->idx, d->tail, d->mod_revision);
+	status = event_of(&m, w, d->message_id, d->key, d->revision);
 	if (status != 0)
 		return status;
 	value = value_join(d, &length);
 	m.kv.value = (ProtobufCBinaryData){.data = value, .len = length};
-	m.kv.create_revision = d->mod_revision;
+	m.kv.create_revision = d->revision;
 	m.kv.version = d->attempt;
 	a = malloc(sizeof(*a));
 	RP_ASSERT(a != NULL);
 	*a = (struct etcd_unwritten){
-		.consumer = consumer, .idx = d->idx, .mod_revision = d->mod_revision};
+		.consumer = consumer, .idx = d->message_id, .mod_revision = d->revision};
 	rp_list_push_back(&w->stream->unwritten, &a->link);
 	status = etcd_stream_try_send(w->stream, &m.message, (uint64_t)(uintptr_t)&a->link);
 	free(value);
@@ -287,15 +294,17 @@ int rp_etcd_service_deliver(
 			rp_list_push_back(&w->stream->starved, &w->link);
 		return -EAGAIN;
 	}
-	w->last_revision = d->mod_revision;
+	w->last_revision = d->revision;
 	w->sent = true;
 	e->rpc->stats.deliveries_sent++;
 	return 0;
 }
 
-int rp_etcd_service_withdraw(struct rp_etcd_service *e, uint64_t consumer, uint64_t idx,
-	struct rp_span tail, int64_t mod_revision)
+/* Sends a DELETE event for a delivered message, even if the stream is short of space. */
+static int on_withdraw(
+	void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t mod_revision)
 {
+	struct rp_etcd_service *e = ctx;
 	struct etcd_watch *w = consumer_find(e, consumer);
 	struct consumer_event m;
 	int status;
@@ -313,21 +322,26 @@ int rp_etcd_service_withdraw(struct rp_etcd_service *e, uint64_t consumer, uint6
 	return 0;
 }
 
-void rp_etcd_service_end(struct rp_etcd_service *e, uint64_t consumer, const char *reason)
+/*
+ * Ends a consumer that the backend has closed. etcd clients treat a cancelled watch as final. To
+ * make a client reconnect, the service therefore ends the whole stream with UNAVAILABLE.
+ */
+static void on_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect)
 {
-	struct etcd_watch *w = consumer_find(e, consumer);
+	struct etcd_watch *w = consumer_find(ctx, consumer);
 
-	if (w)
+	if (!w)
+		return;
+	if (!reconnect) {
 		consumer_end(w, reason ? reason : "queue: the server closed this consumer");
-}
-
-void rp_etcd_service_evict(struct rp_etcd_service *e, uint64_t consumer, const char *reason)
-{
-	struct etcd_watch *w = consumer_find(e, consumer);
-
-	if (w) {
-		consumer_mark_ended(w);
-		etcd_stream_end_in(
-			w->stream, w->stream->consumer_count > 0 ? EVICT_WAIT_NS : 0, reason);
+		return;
 	}
+	consumer_mark_ended(w);
+	etcd_stream_end_in(w->stream, w->stream->consumer_count > 0 ? EVICT_WAIT_NS : 0, reason);
 }
+
+static const struct rp_consumer_ops consumer_ops = {
+	.deliver = on_deliver,
+	.withdraw = on_withdraw,
+	.end = on_end,
+};

@@ -94,8 +94,6 @@ struct rp_etcd_service {
 	struct rp_list
 		/** The blocked Watch streams for which the gRPC server will not report space. */
 		retry_streams;
-	/** The handle of the newest consumer. */
-	uint64_t consumer_last;
 	/** The time of the next periodic progress notification. */
 	uint64_t progress_next_ns;
 

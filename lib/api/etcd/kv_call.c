@@ -50,11 +50,6 @@ struct etcd_call *etcd_call_new(struct rp_etcd_service *e, struct rp_grpc_call *
 	return c;
 }
 
-struct etcd_call *etcd_call_find(struct rp_etcd_service *e, uint64_t token)
-{
-	return rp_call_find(e->rpc, token, &call_type);
-}
-
 void etcd_write_done(void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
 {
 	struct etcd_call *c = done_ctx;
@@ -94,9 +89,8 @@ void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn)
 static int call_try(struct etcd_call *c)
 {
 	const struct rp_etcd_backend *b = c->e->backend;
-	uint64_t token = c->base.node.key;
 
-	return b->queue_op(b->ctx, c->ops, token);
+	return b->submit(b->ctx, c->ops);
 }
 
 void etcd_call_queue(struct etcd_call *c)

@@ -43,10 +43,8 @@ struct etcd_call {
 	/** For a Txn with a queue operation: the result of the compares and the reads. */
 	struct rp_kv_result guard;
 	/** The queue operations, in the arena. Exactly one is ever submitted. */
-	struct rp_etcd_queue_op *ops;
+	struct rp_request *ops;
 	uint32_t op_count;
-	/** If set, builds the response from the result of the queue operation. */
-	void (*on_answer)(struct etcd_call *c, const struct rp_etcd_queue_answer *answer);
 	bool waits; /**< The call is in rp_etcd_service.waiting. */
 };
 
@@ -58,9 +56,6 @@ struct etcd_call {
  */
 struct etcd_call *etcd_call_new(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	enum etcd_call_kind kind, ProtobufCMessage *request);
-
-/** Returns the pending KV call with this token, or NULL if the call no longer exists. */
-struct etcd_call *etcd_call_find(struct rp_etcd_service *e, uint64_t token);
 
 /**
  * Submits the queue operation of a call to the backend. If the backend has no space, the call waits
@@ -125,14 +120,14 @@ void etcd_queue_get(struct rp_etcd_service *e, struct rp_grpc_call *call,
  * @param out Receives the operation, which points into `op` and `key`.
  * @return 0, or a gRPC status with a static text in `*message`.
  */
-int etcd_queue_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_op *op,
+int etcd_queue_op_of(struct rp_request *out, const struct rp_kv_op *op,
 	const struct rp_route_key *key, const struct rp_etcd_caller *caller, const char **message);
 /**
  * Checks that the caller may write to every queue that the node can later write to because of this
  * put: the reply queue of a job, and the replay destination in the head of a dead letter.
  * Returns 0, or a gRPC status with a text in *message.
  */
-int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_etcd_queue_op *op,
+int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_request *op,
 	const struct rp_etcd_caller *caller, const char **message);
 /** Checks that the caller may write to the reply queue that a put on a queue's record names. */
 int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
@@ -143,4 +138,4 @@ int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
  * client sent.
  */
 Mvccpb__KeyValue *etcd_queue_kv(
-	struct rp_arena *a, const struct rp_etcd_queue_answer *answer, struct rp_span key);
+	struct rp_arena *a, const struct rp_result *answer, struct rp_span key);

@@ -25,14 +25,14 @@
 #define LETTER_HEADS_MAX 8
 
 Mvccpb__KeyValue *etcd_queue_kv(
-	struct rp_arena *a, const struct rp_etcd_queue_answer *answer, struct rp_span key)
+	struct rp_arena *a, const struct rp_result *answer, struct rp_span key)
 {
 	Mvccpb__KeyValue *kv = rp_arena_alloc(a, sizeof(*kv));
 
 	mvccpb__key_value__init(kv);
 	kv->key = rp_rpc_bytes(key);
 	kv->value = rp_rpc_bytes(answer->value);
-	kv->mod_revision = kv->create_revision = (int64_t)answer->mod_revision;
+	kv->mod_revision = kv->create_revision = (int64_t)answer->revision;
 	kv->version = answer->attempt;
 	return kv;
 }
@@ -53,7 +53,7 @@ static bool reject_reason(struct rp_span value, struct rp_span *reason)
 }
 
 /* Completes the operation for a Put: an enqueue on a producer key, and a reject otherwise. */
-static int put_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_put *p,
+static int put_op_of(struct rp_request *out, const struct rp_kv_put *p,
 	const struct rp_route_key *key, const char **message)
 {
 	if (p->lease != 0) {
@@ -65,10 +65,10 @@ static int put_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_put *p,
 		return RP_GRPC_INVALID_ARGUMENT;
 	}
 	out->value = p->value;
-	out->type = RP_ETCD_QUEUE_PUT;
+	out->type = RP_REQUEST_PUT;
 	if (key->kind == RP_KEY_PRODUCE)
 		return RP_GRPC_OK;
-	out->type = RP_ETCD_QUEUE_REJECT;
+	out->type = RP_REQUEST_REJECT;
 	if (reject_reason(p->value, &out->value))
 		return RP_GRPC_OK;
 	*message =
@@ -76,33 +76,32 @@ static int put_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_put *p,
 	return RP_GRPC_INVALID_ARGUMENT;
 }
 
-int etcd_queue_op_of(struct rp_etcd_queue_op *out, const struct rp_kv_op *op,
+int etcd_queue_op_of(struct rp_request *out, const struct rp_kv_op *op,
 	const struct rp_route_key *key, const struct rp_etcd_caller *caller, const char **message)
 {
-	*out = (struct rp_etcd_queue_op){
+	*out = (struct rp_request){
 		.name = key->name,
 		.hash = rp_queue_hash(key->name.data, key->name.length),
-		.tail = key->tail,
-		.idx = key->idx,
-		.caller = *caller,
+		.key = key->tail,
+		.message_id = key->idx,
 		.user = rp_auth_user_hash(caller),
 	};
 	memcpy(out->uuid, key->uuid, sizeof(out->uuid));
 	if (key->kind == RP_KEY_DELIVERED_SHORT)
-		out->flags |= RP_ETCD_QUEUE_NO_HOLDER;
+		out->flags |= RP_QMSG_NO_HOLDER;
 	switch (op->type) {
 	case RP_KV_OP_PUT:
 		return put_op_of(out, &op->put, key, message);
 	case RP_KV_OP_DELETE:
-		out->type = key->kind == RP_KEY_PRODUCE ? RP_ETCD_QUEUE_CANCEL : RP_ETCD_QUEUE_ACK;
+		out->type = key->kind == RP_KEY_PRODUCE ? RP_REQUEST_CANCEL : RP_REQUEST_ACK;
 		if (op->del.prev_kv)
-			out->flags |= RP_ETCD_QUEUE_WANT_MESSAGE;
+			out->flags |= RP_QMSG_WANT_MESSAGE;
 		return RP_GRPC_OK;
 	case RP_KV_OP_RANGE:
 		if (key->kind == RP_KEY_PRODUCE)
 			break;
-		out->type = RP_ETCD_QUEUE_GET;
-		out->flags |= RP_ETCD_QUEUE_WANT_MESSAGE;
+		out->type = RP_REQUEST_GET;
+		out->flags |= RP_QMSG_WANT_MESSAGE;
 		return RP_GRPC_OK;
 	case RP_KV_OP_NONE:
 	case RP_KV_OP_TXN:
@@ -146,7 +145,7 @@ static struct rp_span record_reply_to(struct rp_etcd_service *e, struct rp_span 
 	return fields.reply_to;
 }
 
-int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_etcd_queue_op *op,
+int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_request *op,
 	const struct rp_etcd_caller *caller, const char **message)
 {
 	struct rp_span value = op->value, queue = op->name;
@@ -156,7 +155,7 @@ int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_etc
 	const char *why;
 	size_t head;
 
-	if (op->type != RP_ETCD_QUEUE_PUT ||
+	if (op->type != RP_REQUEST_PUT ||
 		!(rp_auth_is_enabled(e->auth) || rp_auth_policy_is_active(e->auth)))
 		return RP_GRPC_OK;
 	/* A replay removes one head, which uncovers the next one for a later replay. */
@@ -166,7 +165,7 @@ int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_etc
 			return RP_GRPC_INVALID_ARGUMENT;
 		}
 		queue = (struct rp_span){(const uint8_t *)origin, strlen(origin)};
-		code = check_destination(e, queue, op->tail, caller, message);
+		code = check_destination(e, queue, op->key, caller, message);
 		if (code != RP_GRPC_OK)
 			return code;
 		value = (struct rp_span){value.data + head, value.length - head};
@@ -175,7 +174,7 @@ int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_etc
 		return RP_GRPC_OK;
 	code = check_destination(e,
 		envelope.reply_to.length > 0 ? envelope.reply_to : record_reply_to(e, queue),
-		op->tail, caller, message);
+		op->key, caller, message);
 	rp_envelope_clear(&envelope);
 	return code;
 }
@@ -202,26 +201,33 @@ int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
 		(struct rp_span){end, length}, caller, message);
 }
 
-static void count_op(struct rp_etcd_service *e, enum rp_etcd_queue_op_type type)
+static void count_op(struct rp_etcd_service *e, enum rp_request_type type)
 {
 	switch (type) {
-	case RP_ETCD_QUEUE_PUT:
+	case RP_REQUEST_PUT:
 		e->rpc->stats.queue_puts++;
 		break;
-	case RP_ETCD_QUEUE_ACK:
+	case RP_REQUEST_ACK:
 		e->rpc->stats.queue_acks++;
 		break;
-	case RP_ETCD_QUEUE_GET:
+	case RP_REQUEST_GET:
 		e->rpc->stats.queue_gets++;
 		break;
-	case RP_ETCD_QUEUE_REJECT:
+	case RP_REQUEST_REJECT:
 		e->rpc->stats.queue_rejects++;
 		break;
-	case RP_ETCD_QUEUE_CANCEL:
+	case RP_REQUEST_CANCEL:
 		e->rpc->stats.queue_cancels++;
 		break;
+	case RP_REQUEST_ACK_BATCH:
+	case RP_REQUEST_PURGE:
+	case RP_REQUEST_REPLAY:
+	case RP_REQUEST_JOB_OUTPUT:
+		break; /* no key maps to these */
 	}
 }
+
+static void on_result(void *ctx, const struct rp_result *answer);
 
 /*
  * Validates one queue operation and submits the operation as a pending call. Takes ownership of
@@ -232,7 +238,7 @@ static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const struct rp_route_key *key, struct rp_span client_key)
 {
 	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
-	struct rp_etcd_queue_op queue_op;
+	struct rp_request queue_op;
 	const char *message;
 	int code = etcd_queue_op_of(&queue_op, op, key, &caller, &message);
 	struct etcd_call *c;
@@ -251,6 +257,8 @@ static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	c->key = client_key;
 	c->ops = rp_arena_alloc(&c->base.arena, sizeof(c->ops[0]));
 	*c->ops = queue_op;
+	c->ops->done = on_result;
+	c->ops->ctx = c;
 	c->op_count = 1;
 	etcd_call_queue(c);
 }
@@ -279,7 +287,7 @@ void etcd_queue_get(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	queue_one(e, call, &request->base, ETCD_CALL_QUEUE_GET, &op, key, op.range.key);
 }
 
-static void reply_get(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
+static void reply_get(struct etcd_call *c, const struct rp_result *answer)
 {
 	const Etcdserverpb__RangeRequest *request =
 		(const Etcdserverpb__RangeRequest *)c->base.request;
@@ -298,7 +306,7 @@ static void reply_get(struct etcd_call *c, const struct rp_etcd_queue_answer *an
 	rp_call_reply(&c->base, &m.base);
 }
 
-static void reply_ack(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
+static void reply_ack(struct etcd_call *c, const struct rp_result *answer)
 {
 	Etcdserverpb__DeleteRangeResponse m = ETCDSERVERPB__DELETE_RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
@@ -321,20 +329,14 @@ static void reply_put(struct etcd_call *c)
 	rp_call_reply(&c->base, &m.base);
 }
 
-void rp_etcd_service_answer(
-	struct rp_etcd_service *e, uint64_t token, const struct rp_etcd_queue_answer *answer)
+/* Completes a Put, Range or DeleteRange call with the result of its request. */
+static void on_result(void *ctx, const struct rp_result *answer)
 {
-	struct etcd_call *c;
+	struct etcd_call *c = ctx;
+	struct rp_etcd_service *e = c->e;
 	int code = rp_etcd_qstatus_code(answer->status);
 	char text[512];
 
-	c = etcd_call_find(e, token);
-	if (!c)
-		return;
-	if (c->on_answer) {
-		c->on_answer(c, answer);
-		return;
-	}
 	/* A missing message is an empty result for a get or an ack, but an error for a reject. */
 	if (answer->status == RP_Q_NOT_FOUND && c->kind == ETCD_CALL_QUEUE_PUT)
 		code = RP_GRPC_NOT_FOUND;

@@ -227,7 +227,7 @@ static bool is_queue_op(const struct rp_kv_op *op, struct rp_route_key *k)
 
 /* Builds the entry of a TxnResponse for the queue operation `op`. */
 static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struct rp_kv_op *op,
-	const struct rp_etcd_queue_answer *answer, int64_t revision)
+	const struct rp_result *answer, int64_t revision)
 {
 	Etcdserverpb__ResponseOp *out = rp_arena_alloc(&c->base.arena, sizeof(*out));
 	struct rp_kv_range_result none = {0};
@@ -282,7 +282,7 @@ static bool answer_refuses(enum rp_qstatus status)
  * Completes a txn by merging the results of the guard and of the queue operation, in request order.
  * `answer` is NULL if the chosen branch has no queue operation.
  */
-static void queue_txn_reply(struct etcd_call *c, const struct rp_etcd_queue_answer *answer)
+static void queue_txn_reply(struct etcd_call *c, const struct rp_result *answer)
 {
 	int64_t revision = rp_kv_revision(c->e->kv);
 	Etcdserverpb__TxnResponse *plain, *m = rp_arena_alloc(&c->base.arena, sizeof(*m));
@@ -316,6 +316,11 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_etcd_queue_answ
 	rp_call_reply(&c->base, &m->base);
 }
 
+static void on_queue_result(void *ctx, const struct rp_result *result)
+{
+	queue_txn_reply(ctx, result);
+}
+
 /* Runs a txn that contains message keys. */
 static void queue_txn(struct etcd_call *c)
 {
@@ -341,13 +346,14 @@ static void queue_txn(struct etcd_call *c)
 		if (code == RP_GRPC_OK)
 			code = etcd_queue_check_destinations(
 				e, &c->ops[c->op_count], &caller, &message);
+		c->ops[c->op_count].done = on_queue_result;
+		c->ops[c->op_count].ctx = c;
 		c->op_count++;
 		if (code != RP_GRPC_OK) {
 			rp_call_fail(&c->base, code, message);
 			return;
 		}
 	}
-	c->on_answer = queue_txn_reply;
 	if (c->op_count == 0)
 		queue_txn_reply(c, NULL);
 	else if (c->op_count > 1)

@@ -52,21 +52,3 @@ void rp_etcd_service_recheck(struct rp_etcd_service *e);
 
 /** Ends all streams and waiting locks with UNAVAILABLE, because the node is shutting down. */
 void rp_etcd_service_stop(struct rp_etcd_service *e);
-
-/** Completes the KV call that waits for the queue operation `token`; see rp_etcd_queue_answer(). */
-void rp_etcd_service_answer(
-	struct rp_etcd_service *e, uint64_t token, const struct rp_etcd_queue_answer *answer);
-
-/** Sends a message to a consumer's watch as a PUT event; see rp_etcd_consumer_deliver(). */
-int rp_etcd_service_deliver(
-	struct rp_etcd_service *e, uint64_t consumer, const struct rp_etcd_delivery *d);
-
-/** Sends a DELETE event for a delivered message; see rp_etcd_consumer_withdraw(). */
-int rp_etcd_service_withdraw(struct rp_etcd_service *e, uint64_t consumer, uint64_t idx,
-	struct rp_span tail, int64_t mod_revision);
-
-/** Cancels a consumer's watch permanently; see rp_etcd_consumer_end(). */
-void rp_etcd_service_end(struct rp_etcd_service *e, uint64_t consumer, const char *reason);
-
-/** Ends a consumer's stream so that the client reconnects; see rp_etcd_consumer_evict(). */
-void rp_etcd_service_evict(struct rp_etcd_service *e, uint64_t consumer, const char *reason);

@@ -65,10 +65,10 @@ struct rp_job_service {
 	struct rp_hmap jobs;
 	/** The open workers (struct work_stream), by consumer handle. */
 	struct rp_hmap workers;
-	/** The reports that await a result (struct work_report), by token. */
-	struct rp_hmap reports;
-	/** The newest job handle, and the newest consumer handle or report token. */
-	uint64_t job_last, handle_last;
+	/** The reports that await a result although their worker has gone (struct work_report). */
+	struct rp_list orphaned_reports;
+	/** The newest job handle. */
+	uint64_t job_last;
 };
 
 /**

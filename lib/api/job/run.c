@@ -178,7 +178,7 @@ void rp_job_enqueued(
  * Sends a response chunk as Output or End. The payload is extracted from the worker's JSON. An
  * Output without such a payload carries the worker's value unchanged.
  */
-static void send_value(struct job *r, const struct rp_etcd_run_event *event)
+static void send_value(struct job *r, const struct rp_run_event *event)
 {
 	Ringpost__V1__RunEvent m = RINGPOST__V1__RUN_EVENT__INIT;
 	Ringpost__V1__Output output = RINGPOST__V1__OUTPUT__INIT;
@@ -189,10 +189,10 @@ static void send_value(struct job *r, const struct rp_etcd_run_event *event)
 
 	if (rp_process_data(event->value, &copy, &length))
 		data = (ProtobufCBinaryData){.data = copy, .len = length};
-	else if (event->kind == RP_ETCD_RUN_FINAL)
+	else if (event->kind == RP_RUN_FINAL)
 		data = (ProtobufCBinaryData){0}; /* The final chunk only marks the end. */
 	m.id = r->id;
-	if (event->kind == RP_ETCD_RUN_FINAL) {
+	if (event->kind == RP_RUN_FINAL) {
 		m.event_case = RINGPOST__V1__RUN_EVENT__EVENT_END;
 		m.end = &end;
 		end.data = data;
@@ -205,7 +205,7 @@ static void send_value(struct job *r, const struct rp_etcd_run_event *event)
 	free(copy);
 }
 
-void rp_job_notify(struct rp_job_service *p, uint64_t handle, const struct rp_etcd_run_event *event)
+void rp_job_notify(struct rp_job_service *p, uint64_t handle, const struct rp_run_event *event)
 {
 	struct job *r = job_find(p, handle);
 	struct run_stream *s;
@@ -214,14 +214,14 @@ void rp_job_notify(struct rp_job_service *p, uint64_t handle, const struct rp_et
 		return;
 	s = r->stream;
 	switch (event->kind) {
-	case RP_ETCD_RUN_OUTPUT:
+	case RP_RUN_OUTPUT:
 		p->rpc->stats.run_outputs++;
 		send_value(r, event);
 		return;
-	case RP_ETCD_RUN_FINAL:
+	case RP_RUN_FINAL:
 		send_value(r, event);
 		break;
-	case RP_ETCD_RUN_FAILED:
+	case RP_RUN_FAILED:
 		p->rpc->stats.runs_failed++;
 		send_failed(s, r->id, rp_process_code_name(event->code),
 			event->reason ? event->reason : rp_process_code_text(event->code));

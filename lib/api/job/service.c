@@ -29,6 +29,7 @@ struct rp_job_service *rp_job_service_create(struct rp_rpc *rpc, struct rp_auth 
 	p->backend = rpc->backend->process;
 	rp_list_init(&p->streams);
 	rp_list_init(&p->registrations);
+	rp_list_init(&p->orphaned_reports);
 	return p;
 }
 
@@ -40,7 +41,6 @@ void rp_job_service_destroy(struct rp_job_service *p)
 	work_free_pending(p);
 	rp_hmap_free(&p->jobs);
 	rp_hmap_free(&p->workers);
-	rp_hmap_free(&p->reports);
 	free(p);
 }
 

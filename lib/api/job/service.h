@@ -62,36 +62,4 @@ void rp_job_enqueued(
  * @param handle The handle that run_start() received.
  * @param event Borrowed for the call. A final chunk or a failure ends the job.
  */
-void rp_job_notify(
-	struct rp_job_service *p, uint64_t handle, const struct rp_etcd_run_event *event);
-
-/**
- * Completes a worker's chunk, ack or reject; see rp_etcd_queue_answer().
- *
- * @return false if the token does not belong to this service.
- */
-bool rp_job_worker_complete(
-	struct rp_job_service *p, uint64_t token, const struct rp_etcd_queue_answer *answer);
-
-/**
- * Sends a job or a plain message to a worker; see rp_etcd_consumer_deliver().
- *
- * @return 0, -EAGAIN if the stream has no space, or -ENOENT if the worker has gone.
- */
-int rp_job_worker_deliver(
-	struct rp_job_service *p, uint64_t handle, const struct rp_etcd_delivery *d);
-
-/**
- * Tells a worker to stop working on a message; see rp_etcd_consumer_withdraw().
- *
- * @return 0, or -ENOENT if the worker has gone.
- */
-int rp_job_worker_withdraw(struct rp_job_service *p, uint64_t handle, uint64_t idx);
-
-/**
- * Ends a worker's stream without calling consumer_close(). The status is ABORTED if another worker
- * with the same UUID has replaced this worker, and UNAVAILABLE otherwise.
- *
- * @param reason The status message, or NULL for a generic text.
- */
-void rp_job_worker_end(struct rp_job_service *p, uint64_t handle, const char *reason);
+void rp_job_notify(struct rp_job_service *p, uint64_t handle, const struct rp_run_event *event);

@@ -139,7 +139,7 @@ void job_stream_fini(struct job_stream *s)
 void job_status_text(
 	enum rp_qstatus status, const char *message, struct rp_span name, char *out, size_t size)
 {
-	const struct rp_etcd_queue_answer answer = {.status = status, .message = message};
+	const struct rp_result answer = {.status = status, .error = message};
 
 	rp_rpc_queue_status_text(&answer, name, out, size);
 }

@@ -86,8 +86,6 @@ enum report_kind {
 
 /** A response chunk, end or reject from a worker, kept until the backend delivers the result. */
 struct work_report {
-	/** In rp_job_service.reports, by token, once the backend has the report. */
-	struct rp_hmap_node node;
 	struct rp_list link;
 	struct work_stream *s; /**< NULL if the worker has gone. */
 	enum report_kind kind;
@@ -158,16 +156,12 @@ static void registration_free(struct work_registration *o)
 
 void work_free_pending(struct rp_job_service *p)
 {
-	struct rp_hmap_node *n;
-
 	while (!rp_list_empty(&p->registrations))
 		registration_free(
 			rp_list_entry(p->registrations.next, struct work_registration, link));
 
-	while ((n = rp_hmap_any(&p->reports))) {
-		rp_hmap_remove(&p->reports, n);
-		report_free(RP_CONTAINER_OF(n, struct work_report, node));
-	}
+	while (!rp_list_empty(&p->orphaned_reports))
+		report_free(rp_list_entry(p->orphaned_reports.next, struct work_report, link));
 }
 
 /* Removes the worker from the table of consumers, without notifying the backend. */
@@ -220,8 +214,9 @@ static void stream_free(struct work_stream *s)
 	 * The backend still borrows the values of these reports, so the reports stay until their
 	 * results arrive.
 	 */
-	while ((n = rp_list_pop_front(&s->sent)))
+	rp_list_foreach (n, &s->sent)
 		rp_list_entry(n, struct work_report, link)->s = NULL;
+	rp_list_splice_back(&s->s.p->orphaned_reports, &s->sent);
 	job_stream_fini(&s->s);
 	free(s);
 }
@@ -287,7 +282,7 @@ static void send_settled(struct work_stream *s, uint64_t idx, int code, const ch
 }
 
 /* Concatenates the pieces of a delivered value into a buffer that the caller frees. */
-static uint8_t *value_join(const struct rp_etcd_delivery *d, size_t *length)
+static uint8_t *value_join(const struct rp_delivery *d, size_t *length)
 {
 	uint8_t *value;
 	size_t at = 0;
@@ -305,9 +300,10 @@ static uint8_t *value_join(const struct rp_etcd_delivery *d, size_t *length)
 	return value;
 }
 
-int rp_job_worker_deliver(
-	struct rp_job_service *p, uint64_t handle, const struct rp_etcd_delivery *d)
+/* Sends a job or a plain message to a worker. Returns -EAGAIN if the stream has no space. */
+static int on_deliver(void *ctx, uint64_t handle, const struct rp_delivery *d)
 {
+	struct rp_job_service *p = ctx;
 	struct work_stream *s = work_find(p, handle);
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Assigned assigned = RINGPOST__V1__ASSIGNED__INIT;
@@ -320,17 +316,17 @@ int rp_job_worker_deliver(
 		return -ENOENT;
 	value = value_join(d, &length);
 	assigned.data = (ProtobufCBinaryData){.data = value, .len = length};
-	if (d->request && rp_process_data((struct rp_span){value, length}, &data, &length))
+	if (d->job_id && rp_process_data((struct rp_span){value, length}, &data, &length))
 		assigned.data = (ProtobufCBinaryData){.data = data, .len = length};
-	assigned.left_us = d->request ? RP_MAX(d->left_us, 1u) : 0;
+	assigned.left_us = d->job_id ? RP_MAX(d->left_us, 1u) : 0;
 	assigned.attempt = d->attempt;
 	assigned.priority = d->priority;
 	assigned.max_bytes = d->max_bytes;
-	assigned.tail = rp_rpc_bytes(d->tail);
-	m.job = d->idx;
+	assigned.tail = rp_rpc_bytes(d->key);
+	m.job = d->message_id;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_ASSIGNED;
 	m.assigned = &assigned;
-	rc = job_stream_try_send(&s->s, &m.base, d->idx);
+	rc = job_stream_try_send(&s->s, &m.base, d->message_id);
 	free(value);
 	free(data);
 	if (rc != 0) {
@@ -338,9 +334,9 @@ int rp_job_worker_deliver(
 		s->starved = true;
 		return rc;
 	}
-	j = assignment_get(s, d->idx);
-	j->request = d->request;
-	j->revision = d->mod_revision;
+	j = assignment_get(s, d->message_id);
+	j->request = d->job_id;
+	j->revision = d->revision;
 	p->rpc->stats.deliveries_sent++;
 	return 0;
 }
@@ -353,12 +349,15 @@ static void work_on_written(struct job_stream *p, const struct job_message *m)
 	const struct assignment *j =
 		m->is_delivery && s->consuming ? assignment_find(s, m->id) : NULL;
 
-	if (j && b->consumer_accepted)
-		b->consumer_accepted(b->ctx, s->node.key, m->id, j->revision);
+	if (j && b->consumer_written)
+		b->consumer_written(b->ctx, s->node.key, m->id, j->revision);
 }
 
-int rp_job_worker_withdraw(struct rp_job_service *p, uint64_t handle, uint64_t idx)
+/* Asks a worker to stop working on a message. */
+static int on_withdraw(
+	void *ctx, uint64_t handle, uint64_t idx, struct rp_span key, int64_t revision)
 {
+	struct rp_job_service *p = ctx;
 	struct work_stream *s = work_find(p, handle);
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Stop stop = RINGPOST__V1__STOP__INIT;
@@ -374,9 +373,10 @@ int rp_job_worker_withdraw(struct rp_job_service *p, uint64_t handle, uint64_t i
 	return 0;
 }
 
-void rp_job_worker_end(struct rp_job_service *p, uint64_t handle, const char *reason)
+/* Ends the stream of a worker that the backend has closed: ABORTED if it was replaced. */
+static void on_end(void *ctx, uint64_t handle, const char *reason, bool reconnect)
 {
-	struct work_stream *s = work_find(p, handle);
+	struct work_stream *s = work_find(ctx, handle);
 	bool replaced = reason && strncmp(reason, TEXT_REPLACED, sizeof(TEXT_REPLACED) - 1) == 0;
 
 	if (!s)
@@ -393,7 +393,7 @@ static void work_stream_on_space(struct job_stream *p)
 
 	if (s->consuming && s->starved && rp_list_empty(&p->backlog)) {
 		s->starved = false;
-		b->consumer_room(b->ctx, s->node.key);
+		b->consumer_writable(b->ctx, s->node.key);
 	}
 	work_finish_if_done(s);
 }
@@ -420,34 +420,31 @@ static void work_throttle(struct work_stream *s)
 	}
 }
 
+static void on_report_result(void *ctx, const struct rp_result *answer);
+
 /* Passes one report to the backend. Returns 0, or -EAGAIN if the backend has no space. */
-static int report_submit(struct work_stream *s, const struct work_report *x, uint64_t token)
+static int report_submit(struct work_stream *s, struct work_report *x)
 {
 	struct rp_job_service *p = s->s.p;
-	const struct rp_etcd_process_backend *b = s->s.p->backend;
-	struct rp_etcd_queue_op op = {
-		.type = x->kind == REPORT_ACK ? RP_ETCD_QUEUE_ACK : RP_ETCD_QUEUE_REJECT,
+	struct rp_etcd_caller caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login);
+	struct rp_request request = {
+		.type = RP_REQUEST_JOB_OUTPUT,
 		.name = s->queue,
 		.hash = s->hash,
 		.value = {x->value, x->length},
-		.idx = x->idx,
-		.caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login),
-	};
-	struct rp_etcd_job_output output = {
-		.queue = s->queue,
-		.hash = s->hash,
-		.idx = x->idx,
-		.request = x->request,
-		.value = {x->value, x->length},
+		.message_id = x->idx,
+		.job_id = x->request,
 		.final = x->kind == REPORT_END,
+		.user = rp_auth_user_hash(&caller),
+		.done = on_report_result,
+		.ctx = x,
 	};
 
-	memcpy(op.uuid, s->uuid, sizeof(op.uuid));
-	op.user = rp_auth_user_hash(&op.caller);
-	memcpy(output.uuid, s->uuid, sizeof(output.uuid));
+	memcpy(request.uuid, s->uuid, sizeof(request.uuid));
 	if (x->kind == REPORT_OUTPUT || x->kind == REPORT_END)
-		return b->job_output(b->ctx, &output, token);
-	return p->rpc->backend->queue_op(p->rpc->backend->ctx, &op, token);
+		return p->backend->job_output(p->backend->ctx, &request);
+	request.type = x->kind == REPORT_ACK ? RP_REQUEST_ACK : RP_REQUEST_REJECT;
+	return p->rpc->backend->submit(p->rpc->backend->ctx, &request);
 }
 
 /*
@@ -456,16 +453,12 @@ static int report_submit(struct work_stream *s, const struct work_report *x, uin
  */
 static bool report_submit_first(struct work_stream *s)
 {
-	struct rp_job_service *p = s->s.p;
 	struct work_report *x = rp_list_entry(s->unsent.next, struct work_report, link);
-	uint64_t token = RP_ETCD_PROCESS_FLAG | ++p->handle_last;
 
 	rp_list_unlink(&x->link);
 	rp_list_push_back(&s->sent, &x->link);
-	rp_hmap_add(&p->reports, &x->node, token);
-	if (report_submit(s, x, token) != -EAGAIN)
+	if (report_submit(s, x) != -EAGAIN)
 		return true;
-	rp_hmap_remove(&p->reports, &x->node);
 	rp_list_unlink(&x->link);
 	rp_list_push_front(&s->unsent, &x->link);
 	return false;
@@ -521,34 +514,25 @@ static bool assignment_is_gone(enum rp_qstatus status)
 	       status == RP_Q_TOO_LARGE;
 }
 
-bool rp_job_worker_complete(
-	struct rp_job_service *p, uint64_t token, const struct rp_etcd_queue_answer *answer)
+/* Completes a worker's chunk, ack or reject. */
+static void on_report_result(void *ctx, const struct rp_result *answer)
 {
-	struct rp_hmap_node *n;
-	struct work_stream *s;
-	struct work_report *x;
+	struct work_report *x = ctx;
+	struct work_stream *s = x->s;
 	struct assignment *j;
 	char text[512] = "";
 
-	if (!(token & RP_ETCD_PROCESS_FLAG))
-		return false;
-	n = rp_hmap_find(&p->reports, token);
-	if (!n)
-		return true;
-	x = RP_CONTAINER_OF(n, struct work_report, node);
-	rp_hmap_remove(&p->reports, n);
-	s = x->s;
 	if (!s) {
 		report_free(x);
-		return true;
+		return;
 	}
 	j = assignment_find(s, x->idx);
 	s->pending--;
 	s->pending_bytes -= x->length;
 	rp_grpc_call_charge(s->s.call, -(ssize_t)(sizeof(*x) + x->length));
 	if (answer->status != RP_Q_OK) {
-		p->rpc->stats.queue_refused++;
-		job_status_text(answer->status, answer->message, s->queue, text, sizeof(text));
+		s->s.p->rpc->stats.queue_refused++;
+		job_status_text(answer->status, answer->error, s->queue, text, sizeof(text));
 	}
 	if (answer->status != RP_Q_OK || x->kind != REPORT_OUTPUT)
 		send_settled(s, x->idx,
@@ -563,7 +547,6 @@ bool rp_job_worker_complete(
 	report_free(x);
 	work_throttle(s);
 	work_finish_if_done(s);
-	return true;
 }
 
 /*
@@ -661,30 +644,34 @@ static char *fields_of(const Ringpost__V1__Register *r, size_t *length)
 /* Opens the consumer after its record has been written, and sends Registered. */
 static void work_open(struct work_stream *s)
 {
+	static const struct rp_consumer_ops ops = {
+		.deliver = on_deliver, .withdraw = on_withdraw, .end = on_end};
 	struct rp_job_service *p = s->s.p;
 	const struct rp_etcd_backend *b = p->rpc->backend;
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Registered registered = RINGPOST__V1__REGISTERED__INIT;
-	struct rp_etcd_consumer_open open = {
+	struct rp_etcd_caller caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login);
+	struct rp_consumer_params open = {
 		.name = s->queue,
 		.hash = s->hash,
 		.start_revision = s->resume ? 1 : 0,
-		.caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login),
+		.ops = &ops,
+		.ctx = p,
 	};
 	const char *reason = "queue: this node does not support consumers";
 	char uuid[RP_UUID_TEXT_BYTES + 1];
 	int64_t revision;
+	uint64_t id;
 
 	memcpy(open.uuid, s->uuid, sizeof(open.uuid));
-	open.user = rp_auth_user_hash(&open.caller);
-	rp_hmap_add(&p->workers, &s->node, RP_ETCD_PROCESS_FLAG | ++p->handle_last);
-	s->consuming = true;
-	p->rpc->stats.workers++;
-	if (!b->consumer_open || b->consumer_open(b->ctx, &open, s->node.key, &revision, &reason)) {
-		work_unregister(s);
+	open.user = rp_auth_user_hash(&caller);
+	if (!b->consumer_open || b->consumer_open(b->ctx, &open, &id, &revision, &reason)) {
 		stream_finish(s, RP_GRPC_UNAVAILABLE, reason);
 		return;
 	}
+	rp_hmap_add(&p->workers, &s->node, id);
+	s->consuming = true;
+	p->rpc->stats.workers++;
 	rp_uuid_format(s->uuid, uuid);
 	uuid[RP_UUID_TEXT_BYTES] = '\0';
 	registered.uuid = uuid;

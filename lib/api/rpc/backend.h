@@ -10,9 +10,8 @@
  *
  *   1. rp_etcd_create() registers the services at the server, before it serves.
  *   2. Reads go straight to the store. A write becomes a `struct rp_kv_txn` for backend.propose().
- *   3. Keys that are queue traffic (model/key.h) go to the queue callbacks with a token; the answer
- *      comes back by rp_etcd_queue_answer(), at once or later.
- *   4. A watch on one consumer key is a consumer: consumer_open(), then rp_etcd_consumer_deliver().
+ *   3. Keys that are queue traffic (model/key.h) become a struct rp_request for backend.submit().
+ *   4. A watch on one consumer key is a consumer: consumer_open(), then struct rp_consumer_ops.
  *   5. rp_etcd_run() once a turn of the loop: progress, waiting calls.
  *   6. rp_etcd_stop() when the node stops: puts are refused, watch streams end with UNAVAILABLE.
  *
@@ -29,6 +28,7 @@
 #include <kv/mvcc/kv.h>
 #include <model/key.h>
 #include <model/policy.h>
+#include <model/request.h>
 
 struct rp_etcd;
 struct rp_grpc_call;
@@ -78,53 +78,6 @@ enum rp_etcd_access {
 /** grpc_status is 0 when it was done; then `result` is set (borrow), else `message`. */
 typedef void (*rp_etcd_done_fn)(
 	void *done_ctx, int grpc_status, const char *message, const struct rp_kv_result *result);
-
-/** A put on /q/{name}/p/{tail}, an acknowledge, a get, a reject: one operation on one queue. */
-enum rp_etcd_queue_op_type {
-	RP_ETCD_QUEUE_PUT,    /**< name, tail, value */
-	RP_ETCD_QUEUE_ACK,    /**< name, idx, tail, uuid, flags */
-	RP_ETCD_QUEUE_GET,    /**< name, idx, tail, uuid, flags */
-	RP_ETCD_QUEUE_REJECT, /**< name, idx, tail, uuid, flags; value = the reason, may be empty */
-	RP_ETCD_QUEUE_CANCEL, /**< name, tail: every live message with that tail */
-};
-
-struct rp_etcd_queue_op {
-	enum rp_etcd_queue_op_type type;
-	struct rp_span name;
-	uint32_t hash; /**< rp_queue_hash() of the name */
-	struct rp_span tail;
-	struct rp_span value;
-	uint64_t idx;
-	uint8_t uuid[RP_UUID_BYTES]; /**< who acknowledges; zeros with RP_ETCD_QUEUE_NO_HOLDER */
-	uint8_t flags;		     /**< RP_ETCD_QUEUE_* below */
-	struct rp_etcd_caller caller;
-	uint64_t user; /**< the caller's name as a number; 0: auth is off */
-};
-/** The short form of a delivered key: the holder is not checked. */
-#define RP_ETCD_QUEUE_NO_HOLDER RP_QMSG_NO_HOLDER
-/** ACK: the message is wanted in the answer (prev_kv). */
-#define RP_ETCD_QUEUE_WANT_MESSAGE RP_QMSG_WANT_MESSAGE
-
-/** Answer to one operation. */
-struct rp_etcd_queue_answer {
-	enum rp_qstatus status;
-	uint32_t deleted;      /**< ACK, CANCEL */
-	const char *message;   /**< text for the client; NULL = made from status and queue name */
-	bool has_message;      /**< GET, and ACK with WANT_MESSAGE: the fields below are set */
-	struct rp_span value;  /**< borrow for the call */
-	uint64_t mod_revision; /**< of its delivery; 0 when it was not delivered yet */
-	uint32_t attempt;      /**< its version */
-};
-
-struct rp_etcd_consumer_open {
-	struct rp_span name;
-	uint32_t hash;
-	uint8_t uuid[RP_UUID_BYTES];
-	struct rp_span watched_key; /**< as the client spelled it, without a trailing '/' */
-	int64_t start_revision;	    /**< 0 = a new life */
-	struct rp_etcd_caller caller;
-	uint64_t user; /**< as in struct rp_etcd_queue_op */
-};
 
 /** Why a consumer watch is over. */
 enum rp_etcd_consumer_end {
@@ -198,10 +151,12 @@ struct rp_etcd_backend {
 		const struct rp_etcd_caller *caller, const char **message);
 
 	/**
-	 * One operation on a queue. 0: rp_etcd_queue_answer() follows with the token. -EAGAIN: the
-	 * ring has no room; the call waits and is tried again by rp_etcd_run().
+	 * Submits a request to a queue.
+	 *
+	 * @return 0 if request->done() will run, possibly before this callback returns. -EAGAIN if
+	 * the node has no space now, in which case rp_etcd_run() submits the request again.
 	 */
-	int (*queue_op)(void *ctx, const struct rp_etcd_queue_op *op, uint64_t token);
+	int (*submit)(void *ctx, const struct rp_request *request);
 
 	/**
 	 * A client's write to a record key: value = its put, or data NULL = a delete. A consumer's
@@ -215,18 +170,21 @@ struct rp_etcd_backend {
 		rp_etcd_done_fn done, void *done_ctx);
 
 	/**
-	 * A consumer arrived. 0: it is open, *revision is its first header's: below every delivery
-	 * that follows, not below any that was before start_revision. Otherwise non-zero, and
-	 * *reason is the watch's cancel_reason. `consumer` names it from now on. -EAGAIN means that
-	 * the refusal is temporary: the stream ends with UNAVAILABLE, so the client tries again.
+	 * Opens a consumer. Its messages arrive through params->ops after this callback returns.
+	 *
+	 * @param consumer Receives the consumer's id, which the next three callbacks take.
+	 * @param revision Receives a revision that is lower than that of every coming delivery.
+	 * @param reason Receives a static error text for the client.
+	 * @return 0 or a negative errno. -EAGAIN means that the refusal is temporary, so the stream
+	 * ends with UNAVAILABLE and the client tries again.
 	 */
-	int (*consumer_open)(void *ctx, const struct rp_etcd_consumer_open *open, uint64_t consumer,
+	int (*consumer_open)(void *ctx, const struct rp_consumer_params *params, uint64_t *consumer,
 		int64_t *revision, const char **reason);
 	void (*consumer_close)(void *ctx, uint64_t consumer, enum rp_etcd_consumer_end why);
 	/** The last byte of that delivery's event is in the client's socket: ACCEPTED. */
-	void (*consumer_accepted)(void *ctx, uint64_t consumer, uint64_t idx, int64_t mod_revision);
+	void (*consumer_written)(void *ctx, uint64_t consumer, uint64_t idx, int64_t mod_revision);
 	/** A delivery that was refused with -EAGAIN would be taken now. */
-	void (*consumer_room)(void *ctx, uint64_t consumer);
+	void (*consumer_writable)(void *ctx, uint64_t consumer);
 
 	/**
 	 * Asks the node that counts a lease for its time, and has it counted anew with `renew`
@@ -368,42 +326,3 @@ void rp_etcd_each_client(const struct rp_etcd *e,
 
 /** The gRPC status that a client is told. */
 int rp_etcd_qstatus_code(enum rp_qstatus status);
-/** Answers an operation; a token that is unknown (its call was cancelled) is counted. */
-void rp_etcd_queue_answer(
-	struct rp_etcd *e, uint64_t token, const struct rp_etcd_queue_answer *answer);
-
-struct rp_etcd_delivery {
-	uint64_t idx;
-	struct rp_span tail;
-	const struct rp_span *value; /**< in pieces; copied */
-	uint32_t value_count;
-	int64_t mod_revision; /**< above every earlier one of this uuid, below 2^53 */
-	uint32_t attempt;     /**< from 1 */
-	/* Of a process request; all 0 of a plain message. */
-	uint64_t request;
-	uint64_t left_us; /**< of its time */
-	uint8_t priority;
-	uint32_t max_bytes; /**< of an output; 0: none */
-};
-
-/**
- * Writes a delivery's PUT event into the consumer's watch. 0: it goes out, with HTTP/2 window to
- * spare; consumer_accepted() follows when the socket has it, or consumer_close(). -EAGAIN: no room,
- * nothing sent; consumer_room() follows. -ENOENT: no such consumer any more. -EINVAL: mod_revision
- * does not rise, or the key is too long.
- */
-int rp_etcd_consumer_deliver(
-	struct rp_etcd *e, uint64_t consumer, const struct rp_etcd_delivery *delivery);
-/** The DELETE event on a delivered key. As above, but sent whatever room there is. */
-int rp_etcd_consumer_withdraw(struct rp_etcd *e, uint64_t consumer, uint64_t idx,
-	struct rp_span tail, int64_t mod_revision);
-/** Ends a consumer's watch from here with a cancel_reason; consumer_close() is not called. */
-void rp_etcd_consumer_end(struct rp_etcd *e, uint64_t consumer, const char *reason);
-/**
- * Ends a consumer so that its client reconnects. etcd clients treat a cancelled watch as final, so
- * a later rp_etcd_run() ends the consumer's whole stream with UNAVAILABLE instead.
- * consumer_close() is not called for this consumer.
- *
- * @param reason The status message, which must outlive `e`.
- */
-void rp_etcd_consumer_evict(struct rp_etcd *e, uint64_t consumer, const char *reason);

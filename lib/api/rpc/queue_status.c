@@ -47,10 +47,10 @@ int rp_etcd_qstatus_code(enum rp_qstatus status)
 }
 
 void rp_rpc_queue_status_text(
-	const struct rp_etcd_queue_answer *answer, struct rp_span name, char *out, size_t size)
+	const struct rp_result *answer, struct rp_span name, char *out, size_t size)
 {
-	if (answer->message)
-		snprintf(out, size, "%s", answer->message);
+	if (answer->error)
+		snprintf(out, size, "%s", answer->error);
 	else if (answer->status == RP_Q_TOO_LARGE)
 		snprintf(out, size, "%s", rp_qstatus_text(answer->status));
 	else

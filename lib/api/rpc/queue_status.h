@@ -16,4 +16,4 @@
  * @param out,size The buffer for the text, which is truncated if necessary and always terminated.
  */
 void rp_rpc_queue_status_text(
-	const struct rp_etcd_queue_answer *answer, struct rp_span name, char *out, size_t size);
+	const struct rp_result *answer, struct rp_span name, char *out, size_t size);

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Creates the gRPC services of a node, drives them together, and routes each delivery or result
- * from the node to the service that owns the consumer or the token.
+ * Creates the gRPC services of a node and drives them together.
  */
 
 #include <errno.h>
@@ -140,45 +139,6 @@ void rp_etcd_each_client(const struct rp_etcd *api,
 	rp_interceptor_each_client(api->interceptor, fn, ctx);
 }
 
-void rp_etcd_queue_answer(
-	struct rp_etcd *api, uint64_t token, const struct rp_etcd_queue_answer *answer)
-{
-	if (!rp_job_worker_complete(api->jobs, token, answer))
-		rp_etcd_service_answer(api->etcd, token, answer);
-}
-
-int rp_etcd_consumer_deliver(
-	struct rp_etcd *api, uint64_t consumer, const struct rp_etcd_delivery *delivery)
-{
-	if (consumer & RP_ETCD_PROCESS_FLAG)
-		return rp_job_worker_deliver(api->jobs, consumer, delivery);
-	return rp_etcd_service_deliver(api->etcd, consumer, delivery);
-}
-
-int rp_etcd_consumer_withdraw(struct rp_etcd *api, uint64_t consumer, uint64_t idx,
-	struct rp_span tail, int64_t mod_revision)
-{
-	if (consumer & RP_ETCD_PROCESS_FLAG)
-		return rp_job_worker_withdraw(api->jobs, consumer, idx);
-	return rp_etcd_service_withdraw(api->etcd, consumer, idx, tail, mod_revision);
-}
-
-void rp_etcd_consumer_end(struct rp_etcd *api, uint64_t consumer, const char *reason)
-{
-	if (consumer & RP_ETCD_PROCESS_FLAG)
-		rp_job_worker_end(api->jobs, consumer, reason);
-	else
-		rp_etcd_service_end(api->etcd, consumer, reason);
-}
-
-void rp_etcd_consumer_evict(struct rp_etcd *api, uint64_t consumer, const char *reason)
-{
-	if (consumer & RP_ETCD_PROCESS_FLAG)
-		rp_job_worker_end(api->jobs, consumer, reason);
-	else
-		rp_etcd_service_evict(api->etcd, consumer, reason);
-}
-
 /* ---- forwarders ---- */
 
 void rp_etcd_set_policy(struct rp_etcd *api, const struct rp_policy *policy)
@@ -208,7 +168,7 @@ void rp_etcd_run_answer(
 	rp_job_enqueued(api->jobs, run, status, message);
 }
 
-void rp_etcd_run_event(struct rp_etcd *api, uint64_t run, const struct rp_etcd_run_event *event)
+void rp_etcd_run_event(struct rp_etcd *api, uint64_t run, const struct rp_run_event *event)
 {
 	rp_job_notify(api->jobs, run, event);
 }

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_redis = static_library('rp_redis',
 	'client.c', 'connection.c', 'driver_memory.c', 'driver_server.c', 'message.c', 'msgbus.c',
-	'msgbus_cache.c', 'server_reader.c',
+	'msgbus_cache.c', 'queue_backend.c', 'server_reader.c',
 	include_directories: inc_lib,
-	dependencies: [dep_util, dep_loop, dep_jansson, dep_mbedtls, dep_hiredis],
+	dependencies: [dep_util, dep_model, dep_loop, dep_jansson, dep_mbedtls, dep_hiredis],
 )
 dep_redis = declare_dependency(
 	link_with: lib_redis,
-	dependencies: [dep_util, dep_loop, dep_jansson, dep_mbedtls, dep_hiredis],
+	dependencies: [dep_util, dep_model, dep_loop, dep_jansson, dep_mbedtls, dep_hiredis],
 )

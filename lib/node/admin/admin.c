@@ -66,11 +66,3 @@ void rp_admin_trust_listener(struct rp_admin *admin, int listener)
 {
 	admin->trusted_listener = listener;
 }
-
-void rp_admin_on_shard_done(struct rp_admin *admin, uint64_t token)
-{
-	if (token == ADMIN_TOKEN_IMPAIR)
-		admin_impair_shard_done(admin);
-	else
-		admin_capture_shard_done(admin, token);
-}

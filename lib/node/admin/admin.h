@@ -21,9 +21,6 @@
 
 struct rp_admin;
 
-/** The tokens from this value up identify the Admin service's requests to shards. */
-#define RP_ADMIN_TOKEN_MIN (UINT64_MAX - 2)
-
 /** The parts of the node's state that change while the node runs. */
 struct rp_admin_node_state {
 	/** "ready", "degraded", "unhealthy", "not ready", "draining", "drained" or "stopping". */
@@ -133,12 +130,5 @@ void rp_admin_set_conf(struct rp_admin *admin, const struct rp_conf *conf);
  */
 void rp_admin_trust_listener(struct rp_admin *admin, int listener);
 
-/** Handles a shard's response to a request whose token is at least RP_ADMIN_TOKEN_MIN. */
-void rp_admin_on_shard_done(struct rp_admin *admin, uint64_t token);
-
 /** Takes ownership of a block of captured packets that a shard has sent. */
 void rp_admin_on_captured(struct rp_admin *admin, struct rte_mbuf *block);
-
-/** Completes an Admin.Clear or Admin.Cancel call. Returns false if the token belongs to neither. */
-bool rp_admin_on_queue_answer(
-	struct rp_admin *admin, uint64_t token, const struct rp_broker_answer *answer);

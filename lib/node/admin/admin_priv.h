@@ -12,11 +12,6 @@
 
 #define ADMIN_METHODS_MAX 32
 
-/* Tokens of requests to shards. A shard returns the token when it has carried out the request. */
-#define ADMIN_TOKEN_TAP_OFF RP_ADMIN_TOKEN_MIN
-#define ADMIN_TOKEN_TAP_ON (RP_ADMIN_TOKEN_MIN + 1)
-#define ADMIN_TOKEN_IMPAIR (RP_ADMIN_TOKEN_MIN + 2)
-
 /** A registered method: the entry that the gRPC server knows, and the handlers behind the check. */
 struct admin_interceptor {
 	struct rp_admin *admin;
@@ -42,7 +37,6 @@ struct rp_admin {
 	struct admin_capture *capture; /**< private to capture.c */
 	struct admin_impair *impair;   /**< private to impair.c */
 	struct rp_list clears;	       /**< calls of Clear and Cancel that wait for their shard */
-	uint64_t clear_token_last;
 };
 
 /** Schedules a run of the broker. Call it after giving the broker work. */
@@ -90,11 +84,7 @@ int admin_status_register(struct rp_admin *admin);
 /** Registers Admin.Trace. */
 int admin_trace_register(struct rp_admin *admin);
 
-/** Records that a shard has switched its packet tap on or off, as `token` says. */
-void admin_capture_shard_done(struct rp_admin *admin, uint64_t token);
 /** Frees the capture state and any blocks that were not sent. */
 void admin_capture_fini(struct rp_admin *admin);
-/** Records that a shard has applied an impairment. The last shard completes the call. */
-void admin_impair_shard_done(struct rp_admin *admin);
 /** Frees the Clear and Cancel calls that still wait. */
 void admin_messages_fini(struct rp_admin *admin);

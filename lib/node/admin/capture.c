@@ -150,12 +150,16 @@ static void blocks_free(struct admin_capture *c, const struct rp_admin *admin)
 	}
 }
 
+static void on_tap_started(void *ctx);
+static void on_tap_stopped(void *ctx);
+
 /* Each lcore that polls a queue has a tap of its own; all of them follow one configuration. */
-static void taps_turn(struct rp_admin *admin, struct rp_tap_config *config, uint64_t token)
+static void taps_turn(struct rp_admin *admin, struct rp_tap_config *config)
 {
 	admin->capture->open = (uint32_t)__builtin_popcountll(admin->config.port_shards);
 	for (uint64_t left = admin->config.port_shards; left; left &= left - 1)
-		rp_broker_tap(admin->broker, (unsigned)__builtin_ctzll(left), config, token);
+		rp_broker_tap(admin->broker, (unsigned)__builtin_ctzll(left), config,
+			config ? on_tap_started : on_tap_stopped, admin);
 	admin_kick(admin);
 }
 
@@ -176,7 +180,7 @@ static void capture_stop(struct rp_admin *admin)
 	if (c->state != ADMIN_CAPTURE_STARTING && c->state != ADMIN_CAPTURE_ON)
 		return;
 	c->state = ADMIN_CAPTURE_STOPPING;
-	taps_turn(admin, NULL, ADMIN_TOKEN_TAP_OFF);
+	taps_turn(admin, NULL);
 }
 
 /* Bytes of the file that a block's records become, at most. */
@@ -300,13 +304,14 @@ static void on_timer(void *ctx)
 	rp_loop_timer_at(admin->loop, &c->timer, RP_MIN(now_ns + STATISTICS_NS, c->end_ns));
 }
 
-void admin_capture_shard_done(struct rp_admin *admin, uint64_t token)
+/* Records that a shard has switched its tap. The last shard advances the capture. */
+static void tap_switched(struct rp_admin *admin, bool on)
 {
 	struct admin_capture *c = admin->capture;
 
 	if (--c->open > 0)
 		return;
-	if (token == ADMIN_TOKEN_TAP_OFF) {
+	if (!on) {
 		c->state = ADMIN_CAPTURE_DRAINING;
 		rp_loop_timer_cancel(&c->timer);
 	} else if (c->state == ADMIN_CAPTURE_STARTING) {
@@ -314,6 +319,16 @@ void admin_capture_shard_done(struct rp_admin *admin, uint64_t token)
 		on_timer(admin);
 	}
 	capture_pump(admin);
+}
+
+static void on_tap_started(void *ctx)
+{
+	tap_switched(ctx, true);
+}
+
+static void on_tap_stopped(void *ctx)
+{
+	tap_switched(ctx, false);
 }
 
 /* ---- the call ---- */
@@ -381,7 +396,7 @@ static void capture_start(
 	RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "capture begins");
 	/* The file begins before the tap is on: what it brings finds the head there. */
 	send_head(admin);
-	taps_turn(admin, &c->tap, ADMIN_TOKEN_TAP_ON);
+	taps_turn(admin, &c->tap);
 }
 
 static void on_capture(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)

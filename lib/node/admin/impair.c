@@ -20,8 +20,10 @@ struct admin_impair {
 	struct rp_grpc_call *call; /**< NULL if the call has been cancelled or has failed */
 };
 
-void admin_impair_shard_done(struct rp_admin *admin)
+/* Records that a shard has applied the change. The last shard completes the call. */
+static void on_shard_done(void *ctx)
 {
+	struct rp_admin *admin = ctx;
 	Ringpost__V1__ImpairReply r = RINGPOST__V1__IMPAIR_REPLY__INIT;
 	struct rp_grpc_call *call = admin->impair->call;
 
@@ -41,7 +43,7 @@ static void impair_begin(struct rp_admin *admin, struct rp_grpc_call *call, uint
 	admin->impair->shards_pending = 0;
 	for (uint64_t left = admin->config.port_shards; left; left &= left - 1) {
 		if (rp_broker_impair(admin->broker, (unsigned)__builtin_ctzll(left), port,
-			    &admin->impair->spec, ADMIN_TOKEN_IMPAIR) == 0)
+			    &admin->impair->spec, on_shard_done, admin) == 0)
 			admin->impair->shards_pending++;
 		else
 			all = false;

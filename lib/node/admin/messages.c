@@ -14,11 +14,6 @@
 #include <node/admin/page.h>
 #include <model/key.h>
 
-/** Of Clear and Cancel: in tokens of queue operations; those of the services and of ctl_embed.c
- * have it not.
- */
-#define CLEAR_FLAG (1ull << 59)
-
 /* ---- looking ---- */
 
 struct message_item {
@@ -96,24 +91,11 @@ static void on_messages(struct rp_grpc_call *call, const uint8_t *data, size_t l
 /** A call that waits for its shard. */
 struct ctl_clear {
 	struct rp_list node;
-	uint64_t token;
-	struct rp_grpc_call *call;
+	struct rp_admin *admin;
+	struct rp_grpc_call *call; /**< NULL if the client has gone */
 	char queue[RP_NAME_BYTES_MAX + 1], tail[RP_TAIL_BYTES_MAX + 1];
 	bool replay, cancel;
 };
-
-static struct ctl_clear *clear_find(struct rp_admin *admin, uint64_t token)
-{
-	struct rp_list *n;
-
-	rp_list_foreach (n, &admin->clears) {
-		struct ctl_clear *x = rp_list_entry(n, struct ctl_clear, node);
-
-		if (x->token == token)
-			return x;
-	}
-	return NULL;
-}
 
 static void clear_free(struct ctl_clear *x)
 {
@@ -122,7 +104,7 @@ static void clear_free(struct ctl_clear *x)
 }
 
 static void cancel_reply(
-	struct rp_admin *admin, struct ctl_clear *x, const struct rp_broker_answer *answer)
+	struct rp_admin *admin, struct ctl_clear *x, const struct rp_result *answer)
 {
 	Ringpost__V1__CancelReply r = RINGPOST__V1__CANCEL_REPLY__INIT;
 
@@ -139,7 +121,7 @@ static void cancel_reply(
 	admin_reply(x->call, &r.base);
 }
 
-static const char *kept_reason(const struct rp_broker_answer *answer)
+static const char *kept_reason(const struct rp_result *answer)
 {
 	if (answer->kept == 0)
 		return "";
@@ -150,18 +132,17 @@ static const char *kept_reason(const struct rp_broker_answer *answer)
 	return rp_qstatus_text(answer->refusal);
 }
 
-bool rp_admin_on_queue_answer(
-	struct rp_admin *admin, uint64_t token, const struct rp_broker_answer *answer)
+/* Completes a Clear or a Cancel with the result from the shard. */
+static void on_result(void *ctx, const struct rp_result *answer)
 {
 	Ringpost__V1__ClearReply r = RINGPOST__V1__CLEAR_REPLY__INIT;
-	struct ctl_clear *x;
+	struct ctl_clear *x = ctx;
+	struct rp_admin *admin = x->admin;
 
-	if (!(token & CLEAR_FLAG))
-		return false;
-	x = clear_find(admin, token);
-	/* The caller may have gone. */
-	if (!x)
-		return true;
+	if (!x->call) {
+		clear_free(x);
+		return;
+	}
 	if (x->cancel) {
 		cancel_reply(admin, x, answer);
 	} else if (answer->status == RP_Q_NOT_HOLDER) {
@@ -181,7 +162,6 @@ bool rp_admin_on_queue_answer(
 		admin_reply(x->call, &r.base);
 	}
 	clear_free(x);
-	return true;
 }
 
 static struct ctl_clear *clear_new(
@@ -190,7 +170,7 @@ static struct ctl_clear *clear_new(
 	struct ctl_clear *x = calloc(1, sizeof(*x));
 
 	RP_ASSERT(x != NULL);
-	x->token = ++admin->clear_token_last | CLEAR_FLAG;
+	x->admin = admin;
 	x->call = call;
 	snprintf(x->queue, sizeof(x->queue), "%s", queue);
 	rp_list_push_back(&admin->clears, &x->node);
@@ -198,10 +178,14 @@ static struct ctl_clear *clear_new(
 	return x;
 }
 
-static void clear_send(
-	struct rp_admin *admin, struct ctl_clear *x, const struct rp_broker_queue_op *op)
+static void clear_send(struct rp_admin *admin, struct ctl_clear *x, struct rp_request *op)
 {
-	if (rp_broker_queue_op(admin->broker, op, x->token, admin_now(admin)) != 0) {
+	/* The broker borrows the name and the key until the request completes. */
+	op->name.data = (const uint8_t *)x->queue;
+	op->key.data = (const uint8_t *)x->tail;
+	op->done = on_result;
+	op->ctx = x;
+	if (rp_broker_submit(admin->broker, op, admin_now(admin)) != 0) {
 		rp_grpc_call_finish(x->call, RP_GRPC_UNAVAILABLE,
 			"ringpost: the shard's ring is full, ask again");
 		clear_free(x);
@@ -214,12 +198,11 @@ static void clear_ask(
 {
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
 	bool replay = strcmp(q->act, "replay") == 0;
-	struct rp_broker_queue_op op = {
-		.type = RP_RING_MSG_PURGE,
+	struct rp_request op = {
+		.type = replay ? RP_REQUEST_REPLAY : RP_REQUEST_PURGE,
 		.hash = rp_queue_hash(name.data, name.length),
 		.name = name,
-		.flags = replay ? RP_QUEUE_REPLAY : RP_QUEUE_PURGE,
-		.idx = q->max,
+		.messages_max = q->max,
 	};
 	struct ctl_clear *x;
 
@@ -259,12 +242,12 @@ static void cancel_ask(
 {
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
 	struct rp_span tail = {(const uint8_t *)q->tail, strlen(q->tail)};
-	struct rp_broker_queue_op op = {
-		.type = RP_RING_MSG_JOB_CANCEL,
+	struct rp_request op = {
+		.type = RP_REQUEST_CANCEL,
 		.hash = rp_queue_hash(name.data, name.length),
 		.name = name,
-		.tail = tail,
-		.idx = q->request,
+		.key = tail,
+		.job_id = q->request,
 	};
 	struct ctl_clear *x;
 
@@ -295,7 +278,7 @@ static void on_clear_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, 
 	struct ctl_clear *x = rp_grpc_call_user(call);
 
 	if (x)
-		clear_free(x);
+		x->call = NULL;
 }
 
 void admin_messages_fini(struct rp_admin *admin)

@@ -2,294 +2,415 @@
 #pragma once
 
 /*
- * The control plane's machine: store, replication and registry of one node, and the control end of
- * every queue operation. It reads no clock and opens no socket; lib/node/control and test/sim feed
- * it and carry out what it asks through struct rp_broker_ops.
+ * The broker: the control thread's side of queues and jobs.
  *
- *   1. rp_broker_create(), rp_broker_peer_add() for each configured peer, rp_broker_start().
- *   2. Inputs: queue operations, consumers, writes (all with a token or handle of the caller's),
- *      messages of the shards (rp_broker_on_message), results of calls to peers and calls of peers.
- *   3. rp_broker_run() after a turn's inputs: it does what callbacks could not do at once,
- * publishes the registry to the shards, and says when it wants to run again.
+ * The broker sits between the client APIs and the shards. It has four tasks:
  *
- * One thread, the control thread; it may take and free mbufs of config.pool.
+ * - It passes each client request to the backend of its queue, and deliveries back to consumers.
+ *   The backend is the shards, or an external one (Redis) if a policy says so.
+ * - It coordinates work that spans two queues, which may be on different shards: jobs with their
+ *   reply streams, and dead letters.
+ * - It owns the key-value store and its replication, and keeps the shards' view of the queue
+ *   records, consumer records and peers up to date.
+ * - It relays configuration changes and administrative commands to the shards.
+ *
+ * The broker is sans-I/O. It reads no clock, socket or ring. The caller passes the time as `now`
+ * and performs the I/O in the callbacks of struct rp_broker_ops. lib/node/control is that caller in
+ * the daemon, and test/sim in the simulator. The caller creates the broker, adds the peers and
+ * calls rp_broker_start(). After that, the caller runs rp_broker_run() after every batch of inputs.
+ *
+ * Call every function on the control thread. See docs/internals/life-of-a-message.md.
  */
 
 #include <stdbool.h>
 #include <stdint.h>
 
-#include <model/qmsg.h>
 #include <base/util/transport.h>
 #include <base/util/units.h>
-#include <node/broker/counters.h>
-#include <node/broker/job.h>
+#include <cluster/broadcast/repl.h>
 #include <cluster/membership/node_record.h>
 #include <kv/mvcc/kv.h>
-#include <queue/queue.h>
-#include <cluster/broadcast/repl.h>
 #include <model/record.h>
+#include <model/request.h>
+#include <node/broker/counters.h>
 #include <node/ring/message.h>
+#include <queue/queue.h>
 
-struct rte_mempool;
 struct rp_broker;
 struct rp_policy;
-struct rp_tls_config;
+struct rp_route_key;
+struct rte_mempool;
 
-/** Keys that the node writes and clients may only read. */
+/** The prefix of the keys that only nodes may write, and that of the node records among them. */
 #define RP_BROKER_PREFIX RP_KV_NODES_PREFIX
 #define RP_BROKER_NODE_PREFIX RP_BROKER_PREFIX "node/"
 
-/** Why a node that drains ends a consumer, or takes none. */
+/** The reason that a draining node gives when it evicts or refuses a consumer. */
 #define RP_BROKER_TEXT_DRAINING "queue consumer: the node is draining, watch at another endpoint"
 
-/** Answer to a queue operation. */
-struct rp_broker_answer {
-	enum rp_qstatus status;
-	uint32_t deleted;
-	uint32_t kept;		 /**< of a replay: see struct rp_queue_answer */
-	enum rp_qstatus refusal; /**< likewise */
-	bool has_message;
-	struct rp_span tail, value; /**< borrow for the call */
-	uint64_t revision;
-	uint32_t attempt;
-	const char *message; /**< of a refusal: what the status does not say; NULL: nothing */
-};
-
-struct rp_broker_delivery {
-	uint64_t idx;
-	struct rp_span tail;
-	const struct rp_span *value; /**< in pieces, borrowed */
-	uint32_t value_count;
-	int64_t revision;
-	uint32_t attempt;
-	uint64_t request; /**< of a process request; 0: it is none, and the rest is not set */
-	uint64_t left_us; /**< of its time, now */
-	uint8_t priority;
-	uint32_t max_bytes;	 /**< of one output; 0 = no bound of its own */
-	struct rp_span reply_to; /**< borrow; empty: nobody waits for an answer */
-};
-
+/** The I/O and the policy decisions that the broker needs from its caller. */
 struct rp_broker_ops {
-	/** Messages of that type that post() would take to the shard now. */
-	uint32_t (*tokens)(void *ctx, unsigned shard, enum rp_ring_msg_type type);
-	/** take on 0; -EAGAIN: out of tokens, not taken. */
-	int (*post)(void *ctx, unsigned shard, const struct rp_ring_msg *m);
+	/* The rings to the shards. */
 
-	/** As struct rp_repl_ops has them; they may answer later only. */
+	/** Returns how many messages of this type post() would accept for the shard now. */
+	uint32_t (*tokens)(void *ctx, unsigned shard, enum rp_ring_msg_type type);
+	/** Sends a message. Returns 0 and takes its mbuf, or -EAGAIN if the ring is full. */
+	int (*post)(void *ctx, unsigned shard, const struct rp_ring_msg *m);
+	/** Reports that a shard has finished a phase of rp_broker_stop(). */
+	void (*stopped)(void *ctx, unsigned shard, uint32_t phase);
+	/** Takes ownership of a block of captured packets; see rp_broker_tap(). */
+	void (*tapped)(void *ctx, unsigned shard, struct rte_mbuf *block);
+
+	/* The gRPC channels to the peers. A callback must not report its result before it returns.
+	 */
+
+	/** Sends a replication call. The result goes to rp_broker_peer_result(). */
 	int (*peer_call)(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind,
 		struct rp_span bytes, uint64_t token);
+	/** Connects to a peer. rp_broker_peer_connected() or rp_broker_peer_failed() follows. */
 	void (*dial)(void *ctx, rp_repl_peer_id peer, const char *address);
+	/** Closes the channel to a peer. */
 	void (*hangup)(void *ctx, rp_repl_peer_id peer);
+	/** Sends a frame over the gRPC fallback. After 0, rp_broker_fallback_result() follows. */
+	int (*fallback_call)(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
+	/** Completes rp_broker_fallback_receive(). `response` is empty for a malformed frame. */
+	void (*fallback_respond)(void *ctx, uint64_t token, struct rp_span response);
+
+	/* Policy. Each of these callbacks may be NULL. */
+
 	/** Returns false if the prefix policy forbids writing the key. NULL allows every key. */
 	bool (*writable)(void *ctx, struct rp_span key);
-	/** May the key leave for that node? NULL = yes. */
+	/** Returns true if the key may be replicated to the node. NULL allows every key. */
 	bool (*eligible)(void *ctx, uint64_t node, struct rp_span key);
-	/** Is the node known to be in this node's zone? NULL = none is. */
+	/** Returns true if the node is known to be in this node's zone. NULL means false. */
 	bool (*same_zone)(void *ctx, uint64_t node);
-	/** Is the queue none of the shards'? Its records are not told to them. NULL = none is. */
-	bool (*rides)(void *ctx, struct rp_span name);
-	/** DeliverOne at the node; ends in rp_broker_unary_result(). -errno: not begun. */
-	int (*unary_call)(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
-	/** Answer to rp_broker_unary_in(); `answer` is empty when the frame was malformed. */
-	void (*unary_answer)(void *ctx, uint64_t token, struct rp_span answer);
+	/** Returns true if the external backend serves the queue. NULL means false. */
+	bool (*is_external)(void *ctx, struct rp_span name);
 
-	void (*queue_answer)(void *ctx, uint64_t token, const struct rp_broker_answer *answer);
-	/** 0: it goes to the client; -EAGAIN: no room, rp_broker_consumer_room() follows; -ENOENT.
-	 */
-	int (*deliver)(void *ctx, uint64_t consumer, const struct rp_broker_delivery *delivery);
-	/** A delivered message is taken back: DELETE event. */
-	void (*withdraw)(
-		void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t revision);
-	/**
-	 * Reports that the consumer has ended and its handle is invalid. `reconnect` is true if
-	 * the client should connect again, and false if the client must stop consuming.
-	 */
-	void (*consumer_end)(void *ctx, uint64_t consumer, const char *reason, bool reconnect);
+	/* Events. */
 
-	/** A run lives (OK), or it is over. NULL, with run_event: there are none. */
-	void (*run_answer)(void *ctx, uint64_t run, enum rp_qstatus status, const char *message);
-	/** In order. After FINAL or FAILED the run is over. */
-	void (*run_event)(void *ctx, uint64_t run, const struct rp_broker_run_event *event);
-
-	/** The end of rp_broker_propose(); `result` is borrowed. */
+	/** Reports whether rp_broker_run_start() has enqueued the job. `error` may be NULL. */
+	void (*run_started)(void *ctx, uint64_t run, enum rp_qstatus status, const char *error);
+	/** Passes on the events of a started job in order. FINAL or FAILED is the last one. */
+	void (*run_event)(void *ctx, uint64_t run, const struct rp_run_event *event);
+	/** Completes rp_broker_propose() or rp_broker_record_write(). `result` is borrowed. */
 	void (*write_done)(void *ctx, uint64_t token, const struct rp_kv_result *result);
-	/** Client writes are taken from now on. */
+	/** Reports the end of the first sync. `alone` is true if no peer was reachable. */
 	void (*ready)(void *ctx, bool alone);
+	/** Reports a change of a node's membership state. May be NULL. */
 	void (*node_state)(void *ctx, uint64_t node, enum rp_node_state state);
-	/** SNAPSHOT_DONE and STOPPED of a shard. */
-	void (*snapshot_done)(void *ctx, unsigned shard, uint64_t token);
-	void (*stopped)(void *ctx, unsigned shard, uint32_t phase);
-	/** A block of a tap (net/port/tap.h); take. Only after rp_broker_tap(). */
-	void (*tapped)(void *ctx, unsigned shard, struct rte_mbuf *block);
 };
 
+/** Parameters of rp_broker_create(). */
 struct rp_broker_config {
-	struct rp_node_record self; /**< copied */
+	struct rp_node_record self; /**< The record in which this node announces itself. */
 	uint8_t cluster_uuid[RP_UUID_BYTES];
-	bool transport_tcp, transport_ktcp; /**< links may use it */
+	bool transport_tcp, transport_ktcp; /**< Links may use the userspace or the kernel stack. */
 	uint32_t shards;
-	struct rte_mempool *pool;    /**< borrow: what is sent to the shards */
-	struct rp_kv_config kv;	     /**< node, keep_tombstones are set here */
-	struct rp_repl_config repl;  /**< node, cluster, ops, ctx are set here */
-	uint64_t auto_compaction_ns; /**< 0 = never */
-	uint64_t replay_bytes;	     /**< limits.replay_bytes; 0 = 32 MiB */
-	uint32_t consumers_max;	     /**< 0 = 65536 */
-	uint32_t message_bytes;	     /**< limits.message_bytes; 0 = 1572864 */
+	struct rte_mempool *pool;    /**< Supplies the mbufs of messages to the shards. */
+	struct rp_kv_config kv;	     /**< The broker sets the node and the history options. */
+	struct rp_repl_config repl;  /**< The broker sets the node, the cluster and the ops. */
+	uint64_t auto_compaction_ns; /**< How much key history to keep; 0 keeps all. */
+	uint64_t replay_bytes;	     /**< limits.replay_bytes; 0 means 32 MiB. */
+	uint32_t consumers_max;	     /**< Consumers on the shards; 0 means 65536. */
+	uint32_t message_bytes;	     /**< limits.message_bytes; 0 means 1572864. */
 };
 
-/** NULL and errno. borrow: pool, ops. */
+/* ---- Life cycle (broker.c) ---- */
+
+/**
+ * Creates a broker with an empty key-value store.
+ *
+ * @param config Copied. The pool must outlive the broker.
+ * @param ops Must outlive the broker.
+ * @param ctx Passed to the callbacks in `ops`.
+ * @return The broker, or NULL with errno EINVAL if the node id or the shard count is invalid.
+ */
 struct rp_broker *rp_broker_create(
 	const struct rp_broker_config *config, const struct rp_broker_ops *ops, void *ctx);
-/** Frees what is held; no callback. NULL is fine. */
-void rp_broker_destroy(struct rp_broker *c);
 
-struct rp_kv *rp_broker_kv(struct rp_broker *c);
-struct rp_repl *rp_broker_repl(struct rp_broker *c);
-const struct rp_broker_counters *rp_broker_counters(const struct rp_broker *c);
+/** Frees the broker and its mbufs. Pending requests are not completed. `b` may be NULL. */
+void rp_broker_destroy(struct rp_broker *b);
 
-/** The peer is one no more; see rp_repl_peer_remove(). */
-void rp_broker_peer_remove(struct rp_broker *c, rp_repl_peer_id peer, struct rp_repl_now now);
-/** A configured peer's URL; see rp_repl_peer_add(). */
-rp_repl_peer_id rp_broker_peer_add(
-	struct rp_broker *c, const char *address, struct rp_repl_now now);
-/** Publishes the node's own record and begins to dial. */
-void rp_broker_start(struct rp_broker *c, struct rp_repl_now now);
-/** As rp_repl_peer_connected(); the unary path to the node is there from now on. */
-int rp_broker_peer_connected(struct rp_broker *c, rp_repl_peer_id peer, uint64_t node,
-	const uint8_t cluster_uuid[RP_UUID_BYTES], struct rp_repl_now now);
-/** As rp_repl_peer_failed(); the unary path is gone. */
-void rp_broker_peer_failed(
-	struct rp_broker *c, rp_repl_peer_id peer, bool absent, struct rp_repl_now now);
-/** What a node says of itself; false when it is not known (yet). */
-bool rp_broker_node_get(struct rp_broker *c, uint64_t node, struct rp_node_record *out);
+/** Writes the node's own record and starts to dial the peers. ops->ready() follows. */
+void rp_broker_start(struct rp_broker *b, struct rp_repl_now now);
 
-/** Background work and what inputs left to do. Returns when it wants to run again. */
-uint64_t rp_broker_run(struct rp_broker *c, struct rp_repl_now now);
+/**
+ * Runs the timers, and the work that earlier calls have deferred: completing writes, publishing
+ * records and retrying messages that did not fit into a ring.
+ *
+ * @return The monotonic time in nanoseconds at which to call again, or RP_NEVER.
+ */
+uint64_t rp_broker_run(struct rp_broker *b, struct rp_repl_now now);
 
-/** A client's write; ends in ops->write_done(). -EAGAIN: not ready, nothing was done. */
+/** Handles a message from a shard. The broker takes ownership of the message's mbuf. */
+void rp_broker_on_message(
+	struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m, struct rp_repl_now now);
+
+/**
+ * Marks the start or the end of a batch of rp_broker_on_message() calls. Within a batch, the broker
+ * merges the reports of consecutive written deliveries into one ring message.
+ */
+void rp_broker_burst(struct rp_broker *b, bool begins);
+
+/** Returns the key-value store for reading and watching. Client writes use rp_broker_propose(). */
+struct rp_kv *rp_broker_kv(struct rp_broker *b);
+
+/** Returns the replication state, for queries about the peers. The broker keeps ownership. */
+struct rp_repl *rp_broker_repl(struct rp_broker *b);
+
+/** Returns the broker's counters. The pointer is valid until the broker is destroyed. */
+const struct rp_broker_counters *rp_broker_counters(const struct rp_broker *b);
+
+/* ---- Requests and consumers (backend.c) ---- */
+
+/**
+ * Installs the backend for the queues that ops->is_external() selects.
+ *
+ * @param ops The backend's operations, or NULL to remove the backend before it is destroyed.
+ * @param backend The first argument of those operations.
+ */
+void rp_broker_set_external_backend(
+	struct rp_broker *b, const struct rp_backend_ops *ops, void *backend);
+
+/**
+ * Passes a request to the backend of its queue.
+ *
+ * @return 0 if the request was accepted, in which case request->done() runs exactly once, possibly
+ * before this function returns. -EAGAIN if the shard's ring or the mbuf pool is full, in which case
+ * nothing has happened and the caller should retry.
+ */
+int rp_broker_submit(struct rp_broker *b, const struct rp_request *request, struct rp_repl_now now);
+
+/**
+ * Attaches a consumer to a queue. No message is delivered before this function returns.
+ *
+ * @param consumer Receives the consumer's id, which is not 0 and is never reused.
+ * @param revision Receives a revision that is lower than that of every coming delivery.
+ * @return 0, or one of these errors:
+ * - -EAGAIN: the mbuf pool is empty.
+ * - -ENOSPC: the node has reached its limit of consumers.
+ * - -EINVAL: the external backend reserves the queue's name.
+ * - -ESTALE: response chunks since start_revision have been dropped. A retry succeeds.
+ */
+int rp_broker_consumer_open(struct rp_broker *b, const struct rp_consumer_params *params,
+	uint64_t *consumer, int64_t *revision, struct rp_repl_now now);
+
+/** Detaches a consumer, whose callbacks are not called again. An unknown id is ignored. */
+void rp_broker_consumer_close(
+	struct rp_broker *b, uint64_t consumer, enum rp_consumer_close reason);
+
+/** Reports that a delivery has been written to the client's socket. An unknown id is ignored. */
+void rp_broker_consumer_written(struct rp_broker *b, uint64_t consumer, uint64_t message_id);
+
+/** Resumes the deliveries to a consumer whose deliver() callback has returned -EAGAIN. */
+void rp_broker_consumer_writable(struct rp_broker *b, uint64_t consumer);
+
+/* ---- Jobs of the job API (job_run.c); see docs/reference/job-api.md ---- */
+
+/** Formats the name of the reply queue that all jobs of rp_broker_run_start() share. */
+void rp_broker_run_queue(const struct rp_broker *b, char name[32]);
+
+/**
+ * Submits a job whose response goes to ops->run_event() instead of a consumer. ops->run_started()
+ * reports the result, possibly before this function returns.
+ *
+ * @param queue The name of the workers' queue, which is copied.
+ * @param envelope The job envelope (model/envelope.h), which is copied.
+ * @param run The caller's handle for the job. It must not be 0 or belong to another active job.
+ */
+void rp_broker_run_start(struct rp_broker *b, struct rp_span queue, struct rp_span envelope,
+	uint64_t run, struct rp_repl_now now);
+
+/**
+ * Returns credit to a job's reply stream. The worker is throttled while too many bytes are unread.
+ * This function and the next two ignore an unknown `run`.
+ *
+ * @param bytes The length of an event's value that has been written to the client.
+ */
+void rp_broker_run_read(struct rp_broker *b, uint64_t run, uint32_t bytes);
+
+/** Cancels a started job. A FAILED event follows, unless the job finishes first. */
+void rp_broker_run_cancel(struct rp_broker *b, uint64_t run);
+
+/** Cancels a job whose client has gone. No further callback mentions `run`. */
+void rp_broker_run_drop(struct rp_broker *b, uint64_t run);
+
+/* ---- Writes to the key-value store (store.c, records.c) ---- */
+
+/**
+ * Applies a client's transaction and replicates it.
+ *
+ * @param token Passed to ops->write_done(), which a later rp_broker_run() calls.
+ * @return 0, or -EAGAIN if the node has not finished its first sync.
+ */
 int rp_broker_propose(
-	struct rp_broker *c, const struct rp_kv_txn *txn, uint64_t token, struct rp_repl_now now);
+	struct rp_broker *b, const struct rp_kv_txn *txn, uint64_t token, struct rp_repl_now now);
 
 /**
- * One queue operation, of a type PUT, ACK, GET, REJECT, PURGE or CANCEL (tail; idx = the request,
- * or 0). The value of a PUT may be the envelope of a process request, or an output of one that a
- * consumer here holds. Spans are borrowed until it is answered.
+ * Applies a client's put or delete to a dispatcher record or a consumer record. A put is merged
+ * with the stored record, because clients may change only some fields (see model/record.h). The
+ * result is then written as by rp_broker_propose().
+ *
+ * @param value The fields to set. If `value.data` is NULL, the record is deleted.
+ * @param lease A lease for a consumer record, or 0. The consumer leaves when the lease ends.
+ * @param prev_kv True if the result should contain the previous record.
+ * @param message Receives an error text, which is valid until the next call.
+ * @return 0; -EAGAIN before the first sync; -EPERM if the put changes a field that belongs to the
+ * node; -EINVAL if the put is malformed.
  */
-struct rp_broker_queue_op {
-	enum rp_ring_msg_type type;
-	uint32_t hash;
-	struct rp_span name, tail, value; /**< ACKS: the numbers, 8 bytes each, are the value */
-	uint64_t idx;
-	uint8_t uuid[RP_UUID_BYTES];
-	uint8_t flags; /**< RP_QMSG_NO_HOLDER, RP_QMSG_WANT_MESSAGE */
-	uint64_t user; /**< who asks; 0: nobody is told apart. See rp_broker_consumer_user() */
-};
-/** 0: ops->queue_answer() follows, or was called already. -EAGAIN: no token or buffer now. */
-int rp_broker_queue_op(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token,
-	struct rp_repl_now now);
-
-/**
- * A consumer arrives; `consumer` names it. 0: open, *revision is below every delivery to come.
- * -EAGAIN: not now; -EINVAL: its record does not parse; -ESTALE: it has missed outputs that are
- * kept no more, which is said once.
- */
-int rp_broker_consumer_open(struct rp_broker *c, uint64_t consumer, struct rp_span name,
-	uint32_t hash, const uint8_t uuid[RP_UUID_BYTES], int64_t start_revision, int64_t *revision,
-	struct rp_repl_now now);
-/**
- * It is that user's: here nobody else acknowledges or rejects with its uuid, or puts outputs of the
- * requests that it holds. An operation of user 0, or a consumer of user 0, is not told apart.
- */
-void rp_broker_consumer_user(struct rp_broker *c, uint64_t consumer, uint64_t user);
-void rp_broker_consumer_close(struct rp_broker *c, uint64_t consumer, enum rp_queue_close how);
-void rp_broker_consumer_accepted(struct rp_broker *c, uint64_t consumer, uint64_t idx);
-void rp_broker_consumer_room(struct rp_broker *c, uint64_t consumer);
-
-/** Updates the record of a consumer that no shard hosts, as `presence` describes. */
-void rp_broker_consumer_here(struct rp_broker *c, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now);
-/**
- * A client's put or delete (`value.data` NULL) on a record's key: merged by the rules of
- * spec/queues.md "Records", then proposed; ends in ops->write_done(). 0; -EAGAIN as propose;
- * -EPERM, -EINVAL with *message (constant text). With its lease a consumer's record goes, which is
- * an immediate leave.
- */
-struct rp_route_key;
-int rp_broker_record_write(struct rp_broker *c, const struct rp_route_key *key,
+int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
 	struct rp_span value, int64_t lease, bool prev_kv, uint64_t token, const char **message,
 	struct rp_repl_now now);
 
+/** Updates the record of a consumer of the external backend to match `presence`. */
+void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now);
+
 /**
- * reply_to of `request` is `reply`, and the dispatcher of `reply` is pinned to this node: claimed
- * when nobody dispatches it, and taken over from a node that does and hosts no consumer of it; see
- * rp_queue_pin(). 0; -EAGAIN: not ready, or no buffer.
+ * Makes `reply` the default reply queue of the queue `request`, and pins `reply` to this node. See
+ * rp_queue_pin() for the case that another node dispatches `reply`.
+ *
+ * @return 0, or -EAGAIN before the first sync or if the mbuf pool is empty.
  */
 int rp_broker_queue_link(
-	struct rp_broker *c, struct rp_span request, struct rp_span reply, struct rp_repl_now now);
+	struct rp_broker *b, struct rp_span request, struct rp_span reply, struct rp_repl_now now);
 
-/** Around a burst of rp_broker_on_message(): deliveries accepted in a row take one message back. */
-void rp_broker_burst(struct rp_broker *c, bool begins);
-/** take: what `m` holds. */
-void rp_broker_on_message(
-	struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m, struct rp_repl_now now);
+/** Reads a node's record from the store into `out`. Returns false if there is no valid record. */
+bool rp_broker_node_get(struct rp_broker *b, uint64_t node, struct rp_node_record *out);
 
-/** Result of ops->unary_call(). `answer` is what the peer's unary_answer() said. */
-void rp_broker_unary_result(
-	struct rp_broker *c, uint64_t token, bool failed, struct rp_span answer);
-/** A frame by DeliverOne of `node`. 0: ops->unary_answer() follows; -EINVAL, -EAGAIN. */
-int rp_broker_unary_in(struct rp_broker *c, uint64_t node, struct rp_span frame, uint64_t token);
+/** Changes the name and the zone in this node's record. Both strings are copied. */
+void rp_broker_set_names(
+	struct rp_broker *b, const char *name, const char *zone, struct rp_repl_now now);
 
-/** Results and calls of replication, as repl.h has them. */
-void rp_broker_peer_result(struct rp_broker *c, uint64_t token, bool failed, struct rp_span answer,
+/** Sets the draining flag in this node's record, from which the peers display it. */
+void rp_broker_set_draining(struct rp_broker *b, bool draining, struct rp_repl_now now);
+
+/* ---- Peers (peers.c, fallback.c) ---- */
+
+/** Adds a peer by its URL, and returns what rp_repl_peer_add() returns. */
+rp_repl_peer_id rp_broker_peer_add(
+	struct rp_broker *b, const char *address, struct rp_repl_now now);
+
+/** Removes a peer from the cluster as this node sees it; see rp_repl_peer_remove(). */
+void rp_broker_peer_remove(struct rp_broker *b, rp_repl_peer_id peer, struct rp_repl_now now);
+
+/**
+ * Reports that a dial has reached `node`. On success, the shards may use the gRPC fallback to it.
+ *
+ * @return 0, or the error of rp_repl_peer_connected().
+ */
+int rp_broker_peer_connected(struct rp_broker *b, rp_repl_peer_id peer, uint64_t node,
+	const uint8_t cluster_uuid[RP_UUID_BYTES], struct rp_repl_now now);
+
+/**
+ * Reports that a dial or an established channel has failed, which also ends the gRPC fallback.
+ *
+ * @param absent See rp_repl_peer_failed().
+ */
+void rp_broker_peer_failed(
+	struct rp_broker *b, rp_repl_peer_id peer, bool absent, struct rp_repl_now now);
+
+/** Completes the ops->peer_call() with this token. `answer` is borrowed for the call. */
+void rp_broker_peer_result(struct rp_broker *b, uint64_t token, bool failed, struct rp_span answer,
 	struct rp_repl_now now);
-int rp_broker_on_request(struct rp_broker *c, uint64_t from, enum rp_repl_kind kind,
+
+/** Handles a replication call from the node `from`, exactly as rp_repl_on_request() does. */
+int rp_broker_on_request(struct rp_broker *b, uint64_t from, enum rp_repl_kind kind,
 	struct rp_span bytes, struct rp_span *answer, struct rp_repl_now now);
 
-/** What a new configuration changes in a running node; all of it is set. */
+/**
+ * Completes the ops->fallback_call() with this token. An unknown token is ignored.
+ *
+ * @param response The bytes that the peer's ops->fallback_respond() produced.
+ */
+void rp_broker_fallback_result(
+	struct rp_broker *b, uint64_t token, bool failed, struct rp_span response);
+
+/**
+ * Passes a frame that `node` sent over the gRPC fallback to the shard of the frame's queue.
+ *
+ * @param frame Copied.
+ * @param token Passed to ops->fallback_respond().
+ * @return 0; -EINVAL if the frame is malformed; -EAGAIN if the ring or the mbuf pool is full.
+ */
+int rp_broker_fallback_receive(
+	struct rp_broker *b, uint64_t node, struct rp_span frame, uint64_t token);
+
+/* ---- Configuration and commands for the shards (commands.c, policies.c) ---- */
+
+/*
+ * Unless a function says otherwise, its message waits in the broker while a ring is full. Each
+ * shard receives the messages in the order of the calls.
+ */
+
+/** The options that a reload or a drain can change. */
 struct rp_broker_limits {
 	uint32_t message_bytes, queue_depth;
 	uint64_t queue_bytes;
-	uint64_t resume_ns, idle_ns; /**< of consumers and queues */
-	uint64_t spin_ns;	     /**< of a shard, before it sleeps */
-	bool unary_fallback;
-	bool draining;		     /**< see rp_queue_drain() */
-	uint64_t auto_compaction_ns; /**< 0 = never */
+	uint64_t resume_ns;	     /**< How long a disconnected consumer keeps its messages. */
+	uint64_t idle_ns;	     /**< How long an unused queue continues to exist. */
+	uint64_t spin_ns;	     /**< How long an idle shard polls before it sleeps. */
+	bool unary_fallback;	     /**< Frames may use the gRPC fallback. */
+	bool draining;		     /**< See rp_queue_drain(). */
+	uint64_t auto_compaction_ns; /**< How much key history to keep; 0 keeps all. */
 };
-/** Tells every shard, likewise; all of it is copied. */
+
+/** Applies every field of `limits` to the broker and to all shards. */
+void rp_broker_set_limits(struct rp_broker *b, const struct rp_broker_limits *limits);
+
+/** Replaces the queue policies on all shards. The array and its strings are copied. */
 void rp_broker_set_policies(
-	struct rp_broker *c, const struct rp_queue_policy *policies, uint32_t count);
-/** Tells every shard, behind all that was sent to it before. */
-void rp_broker_set_limits(struct rp_broker *c, const struct rp_broker_limits *limits);
+	struct rp_broker *b, const struct rp_queue_policy *policies, uint32_t count);
+
 /**
- * Likewise: what links prove from now on; those that stand stay. 0; -ENOBUFS: no buffers, nobody
- * was told.
+ * Replaces the zone policy. The shards then ignore the dispatchers and the consumers on nodes that
+ * a queue's keys must not reach. ops->eligible() and ops->same_zone() must already use the policy.
+ *
+ * @param policy The broker takes over this reference. NULL lets every key reach every node.
  */
-int rp_broker_set_secrets(struct rp_broker *c, const struct rp_ring_secrets *secrets);
-/** take: what the links of the shard show and ask for from now on, as rp_links_set_tls(). */
-void rp_broker_set_link_tls(struct rp_broker *c, uint32_t shard, struct rp_tls_config *client,
+void rp_broker_policy_changed(struct rp_broker *b, struct rp_policy *policy);
+
+/**
+ * Replaces the secrets that authenticate new links. Established links stay up.
+ *
+ * @return 0, or -ENOBUFS if the mbuf pool is empty, in which case no shard has changed.
+ */
+int rp_broker_set_secrets(struct rp_broker *b, const struct rp_ring_secrets *secrets);
+
+/** Replaces the TLS configuration of a shard's new links. The shard takes over both references. */
+void rp_broker_set_link_tls(struct rp_broker *b, uint32_t shard, struct rp_tls_config *client,
 	struct rp_tls_config *server);
-/**
- * take: the policy; NULL: every key may leave for every node. ops->eligible and ops->same_zone
- * answer by it from now on. To the shards, a queue's dispatcher at a node for which the queue's
- * keys may not leave is none, and its consumers there are offered nothing: see rp_queue_ops.apart.
- */
-void rp_broker_policy_changed(struct rp_broker *c, struct rp_policy *policy);
-/** The node's name and zone in its record, from which the others have them. borrow. */
-void rp_broker_set_names(
-	struct rp_broker *c, const char *name, const char *zone, struct rp_repl_now now);
 
-/** In the node's record, which the others show. */
-void rp_broker_set_draining(struct rp_broker *c, bool draining, struct rp_repl_now now);
+/** Starts a phase (enum rp_ring_stop_phase) on every shard. ops->stopped() follows for each. */
+void rp_broker_stop(struct rp_broker *b, uint32_t phase);
 
-/** Asks every shard to refuse new puts (1), then to close its links (2). */
-void rp_broker_stop(struct rp_broker *c, uint32_t phase);
-/** Asks a shard to fill `buffer`; ops->snapshot_done() follows. 0 or -EAGAIN. */
-int rp_broker_snapshot(struct rp_broker *c, unsigned shard, void *buffer, uint64_t token);
-/** Changes the impairment of port `port` on its shard; `spec` lives until snapshot_done(). */
-int rp_broker_impair(
-	struct rp_broker *c, unsigned shard, uint32_t port, void *spec, uint64_t token);
+/** Reports that a shard has carried out a command. */
+typedef void (*rp_broker_command_fn)(void *ctx);
+
 /**
- * A shard's tap on, by a struct rp_tap_config which lives until snapshot_done(), or off with NULL.
- * It is sent when there is room; snapshot_done() follows, after off behind the last ops->tapped().
+ * Asks a shard for its statistics.
+ *
+ * @param buffer The shard's snapshot struct, which the shard borrows until `done` runs.
+ * @return 0, or -EAGAIN if the ring is full.
  */
-void rp_broker_tap(struct rp_broker *c, unsigned shard, void *config, uint64_t token);
+int rp_broker_snapshot(
+	struct rp_broker *b, unsigned shard, void *buffer, rp_broker_command_fn done, void *ctx);
+
+/**
+ * Changes the fault injection that a shard applies to a port.
+ *
+ * @param spec A struct rp_impair_spec, which the shard borrows until `done` runs.
+ * @return 0, or -EAGAIN if the ring is full.
+ */
+int rp_broker_impair(struct rp_broker *b, unsigned shard, uint32_t port, void *spec,
+	rp_broker_command_fn done, void *ctx);
+
+/**
+ * Starts or stops the packet capture on a shard. The packets arrive through ops->tapped().
+ *
+ * @param config A struct rp_tap_config that the shard borrows until the capture has stopped, or
+ * NULL to stop the capture. After a stop, `done` follows the last ops->tapped().
+ */
+void rp_broker_tap(
+	struct rp_broker *b, unsigned shard, void *config, rp_broker_command_fn done, void *ctx);

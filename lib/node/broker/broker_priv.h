@@ -1,220 +1,472 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * The modules of the broker. Each section declares the state and the functions of one file, and a
+ * file calls only the sections above its own. All functions run on the control thread.
+ *
+ * A function named *_run() is a timer that rp_broker_run() calls. It returns the monotonic time at
+ * which it has work again, or RP_NEVER. A function named broker_on_*() handles one type of ring
+ * message and frees the message's mbuf.
+ */
+
+#include <stdlib.h>
+#include <string.h>
+
+#include <base/util/assert.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
 #include <node/broker/broker.h>
 
-#include <model/zone_rules.h>
+/** Allocates zeroed memory. The process aborts if none is left, as it does in the store. */
+static inline void *broker_alloc(size_t size)
+{
+	void *p = calloc(1, size);
 
-#define BROKER_CONSUMER_BITS 14
-#define BROKER_WRITE_BITS 12
-#define BROKER_UNARY_BITS 10
-#define BROKER_REQUEST_BITS 12
-#define BROKER_JOB_BITS 14
-#define BROKER_OUTPUT_BITS 12
-#define BROKER_USER_BITS 12
-#define BROKER_COMPACT_SAMPLES 8
-#define BROKER_REGISTRY_HISTORY_NS (10 * RP_NS_PER_S)
+	RP_ASSERT(p != NULL);
+	return p;
+}
 
+/** Returns true if two spans contain the same bytes. */
+static inline bool span_equal(struct rp_span a, struct rp_span b)
+{
+	return a.length == b.length && (a.length == 0 || memcmp(a.data, b.data, a.length) == 0);
+}
+
+/** Returns the span of a C string, without the terminating NUL. */
+static inline struct rp_span span_of(const char *text)
+{
+	return (struct rp_span){(const uint8_t *)text, strlen(text)};
+}
+
+/* ---- outbox.c: sending to the shards ---- */
+
+struct broker_outbox {
+	/** Messages that wait for space in the ring to each shard, oldest first. */
+	struct rp_list backlog[RP_SHARDS_MAX];
+	struct rp_ring_written written; /**< The WRITTEN report being merged; none if count is 0. */
+	unsigned written_shard;
+	bool in_burst; /**< See rp_broker_burst(). */
+};
+
+/** Sends a message, or appends it to the backlog if the ring is full. Takes the message's mbuf. */
+void broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
+/** Returns true if a message of this type would enter the ring now, behind all earlier ones. */
+bool broker_can_post(struct rp_broker *b, unsigned shard, enum rp_ring_msg_type type);
+/** Reports a written delivery to the shard, merged with its predecessors during a burst. */
+void broker_send_written(struct rp_broker *b, unsigned shard, uint64_t consumer, uint64_t id);
+/** Sends the pending WRITTEN report, which no later message may overtake. */
+void broker_flush_written(struct rp_broker *b);
 /**
- * On the rings a consumer's handle has the top bit set and an operation's token has not: one answer
- * type serves both.
+ * Copies `count` spans into a new mbuf chain. Names and keys are short enough that the parts before
+ * a value always fit into the first segment.
+ *
+ * @return The chain, or NULL if the pool is empty.
  */
-#define BROKER_CONSUMER_FLAG (1ull << 63)
-/** And that of a dead letter which is put into its queue. */
-#define BROKER_LETTER_FLAG (1ull << 60)
-#define BROKER_LETTER_BITS 10
+struct rte_mbuf *broker_chain(struct rp_broker *b, const struct rp_span *parts, unsigned count);
+/** Moves backlogged messages into the rings. Returns true if some still wait. */
+bool broker_outbox_flush(struct rp_broker *b);
+/** Frees the backlogged messages and their mbufs. */
+void broker_outbox_free(struct rp_broker *b);
 
-/** A delivery that waits until its client has room. */
-struct broker_held {
-	struct rp_list node;
-	struct rp_ring_msg
-		m; /**< without its buffers: a client that does not read keeps none of them */
-	size_t length;
-	uint8_t bytes[]; /**< tail and value */
+/* ---- completion.c: matching responses with callbacks ---- */
+
+struct broker_completions {
+	struct rp_hmap by_token;
+	uint64_t token_last;
 };
 
-struct broker_consumer {
-	struct rp_hmap_node by_handle; /**< key: the caller's, without the flag */
-	struct rp_hmap_node by_uuid;   /**< while it has a user */
-	uint64_t user;		       /**< who watches; 0: nobody is told apart */
-	unsigned shard;
-	struct rp_list held;	      /**< struct broker_held, oldest first */
-	struct broker_reader *reader; /**< NULL: it was shown no output */
-	uint8_t uuid[RP_UUID_BYTES];
-	uint8_t name_length;
-	uint8_t name[]; /**< of the queue */
+/** Returns a number, never 0, for use as a token or a consumer id. No callback is attached. */
+uint64_t broker_token_new(struct rp_broker *b);
+/** Returns a new token for a ring message whose RESPONSE must go to `done`. */
+uint64_t broker_expect_response(struct rp_broker *b, rp_result_fn done, void *ctx);
+/** Like broker_expect_response(), for a token that broker_token_new() has returned earlier. */
+void broker_expect_response_to(struct rp_broker *b, uint64_t token, rp_result_fn done, void *ctx);
+/** Returns a new token for a ring message whose COMMAND_DONE must go to `done`. */
+uint64_t broker_expect_command(struct rp_broker *b, rp_broker_command_fn done, void *ctx);
+/** Forgets a token without calling its callback. An unknown token, including 0, is ignored. */
+void broker_completion_cancel(struct rp_broker *b, uint64_t token);
+/** Converts a RESPONSE to a struct rp_result and calls the callback of its token. */
+void broker_on_response(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Calls the callback of the token in a COMMAND_DONE. */
+void broker_on_command_done(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Forgets all tokens without calling their callbacks. */
+void broker_completions_free(struct rp_broker *b);
+
+/* ---- store.c: client writes and compaction ---- */
+
+/** Auto-compaction samples the revision this many times in each retention period. */
+#define BROKER_COMPACT_SAMPLES 8
+
+struct broker_store {
+	struct rp_hmap writes;	    /**< Client writes that have not been completed. */
+	struct rp_list writes_done; /**< The writes among them that replication has finished. */
+	uint64_t write_id_last;
+	uint64_t auto_compaction_ns, sample_at_ns;
+	int64_t samples[BROKER_COMPACT_SAMPLES]; /**< Revisions, newest first; 0 if unset. */
+	int64_t registry_sample;		 /**< The next compaction point of the records. */
+	uint64_t registry_sample_at_ns;		 /**< When that compaction is due. */
 };
 
-/** A write that the majority has not confirmed yet, or that is to be answered. */
-struct broker_write {
-	struct rp_hmap_node by_id;
-	struct rp_list node; /**< on `done` when it is to be answered */
-	uint64_t token;	     /**< the caller's */
-	struct rp_kv_result result;
-};
+/** Marks a write as finished. This function is replication's write_done callback. */
+void broker_write_replicated(void *ctx, uint64_t token, bool confirmed);
+/** Calls ops->write_done() for the finished writes. */
+void broker_writes_complete(struct rp_broker *b);
+/** Changes how much key history auto-compaction keeps. 0 turns auto-compaction off. */
+void broker_compaction_set(struct rp_broker *b, uint64_t retention_ns);
+/** Compacts the history of ordinary keys, if auto-compaction is on. */
+uint64_t broker_compaction_run(struct rp_broker *b);
+/** Compacts the history of the queue records and consumer records, which is always short. */
+uint64_t broker_registry_compaction_run(struct rp_broker *b);
+/** Frees the pending writes without completing them. */
+void broker_store_free(struct rp_broker *b);
 
-/** A DeliverOne call of ours. */
-struct broker_unary {
-	struct rp_hmap_node by_id;
-	unsigned shard;
-	uint64_t token; /**< the shard's */
-};
+/* ---- lease.c: lease expiry and failover ---- */
 
-/** A registry key whose newest value a shard, or every one, has to hear of. */
-struct broker_publish {
-	struct rp_list node;
-	uint16_t length;
-	uint8_t key[];
-};
-
-/** A message that waits for a token of its ring. */
-struct broker_post {
-	struct rp_list node;
-	struct rp_ring_msg m;
-};
-
-/** A consumer record that names no node. It only keeps settings, and expires. */
-struct broker_settings {
-	struct rp_hmap_node by_key;
-	struct rp_list node; /**< on `settings`, in order of expiry */
-	uint64_t expires_ns;
-	uint16_t length;
-	uint8_t key[];
-};
-
-/** A node state that replication reported; handed on by rp_broker_run(). */
-struct broker_state {
-	struct rp_list node;
-	uint64_t id;
-	enum rp_node_state state;
-};
-
-/** A node that owns leases and is not Online. */
-struct broker_lost {
+/** A node that owns leases and is unreachable. */
+struct broker_absent_owner {
 	uint64_t node, since_ns;
 };
 
-/** A dead letter that is put into its queue: whom to answer. */
-struct broker_letter {
-	struct rp_hmap_node by_id;
-	unsigned shard;
-	uint64_t token;	  /**< the shard's */
-	bool process_end; /**< it is how a request ended */
+struct broker_leases {
+	uint64_t dead_after_ns; /**< How long an owner must be absent to lose its leases. */
+	uint64_t orphans_at_ns; /**< When the next scan for such leases is due. */
+	struct broker_absent_owner absent[RP_PEERS_MAX];
+	uint32_t absent_count;
 };
 
-/** Policies, and the rules of prefixes and zones, that a shard may use still. */
-struct broker_policies {
+/** Revokes this node's expired leases, and adopts the leases of dead nodes. */
+uint64_t broker_leases_run(struct rp_broker *b);
+
+/* ---- records.c: reading and writing node, dispatcher and consumer records ---- */
+
+/** Returns a key's value, valid until the store changes. The span is empty for a missing key. */
+struct rp_span broker_key_value(struct rp_broker *b, struct rp_span key);
+/** Writes this node's record to the store. */
+void broker_write_self(struct rp_broker *b);
+/** Returns the ";field=..." part of a consumer's record, valid until the store changes. */
+struct rp_span broker_consumer_fields(
+	struct rp_broker *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
+/** Applies a CLAIMED, RELEASED or CONSUMER_PRESENCE to the record that it concerns. */
+void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m);
+
+/* ---- consumer_settings.c: expiry of the records of absent consumers ---- */
+
+struct broker_settings {
+	struct rp_hmap by_key;
+	struct rp_list by_expiry; /**< The next record to expire comes first. */
+};
+
+/**
+ * Restarts or cancels the expiry of a consumer record that has just changed. Every node tracks
+ * every record, so a record expires even if the node that wrote it is gone.
+ */
+void broker_settings_track(
+	struct rp_broker *b, struct rp_span key, const struct rp_kv_version *version);
+/** Deletes the records of consumers that have been absent for too long. */
+uint64_t broker_settings_run(struct rp_broker *b);
+/** Stops tracking all records and frees the table. */
+void broker_settings_free(struct rp_broker *b);
+
+/* ---- publish.c: copying records from the store to the shards ---- */
+
+/** Queues the changed records for publishing. This function is the store's commit hook. */
+void broker_commit_hook(void *ctx, int64_t revision, const struct rp_kv_event *events,
+	uint32_t count, uint64_t origin);
+/** Queues a node's record for publishing, although the record has not changed. */
+void broker_publish_node(struct rp_broker *b, uint64_t node);
+/** Queues the records of all queues and consumers for publishing. */
+void broker_publish_registry(struct rp_broker *b);
+/** Sends the queued records as far as the rings allow. Returns true if some still wait. */
+bool broker_publish_flush(struct rp_broker *b);
+/** Discards the records that are queued for publishing. */
+void broker_publish_free(struct rp_broker *b);
+
+/* ---- policies.c: queue policies and zone rules ---- */
+
+/** Sends the current policies again, with zone rules that reflect the current peers. */
+void broker_policies_resend(struct rp_broker *b);
+/** Handles POLICIES_APPLIED, and frees the policy sets that no shard uses any more. */
+void broker_on_policies_applied(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Frees all policy sets. The shards must have stopped. */
+void broker_policies_free(struct rp_broker *b);
+
+/* ---- peers.c: membership changes ---- */
+
+struct broker_peers {
+	struct rp_list changes; /**< State changes that the shards have not been sent yet. */
+	bool ready_pending;	/**< ops->ready() must be called with `ready_alone`. */
+	bool ready_alone;
+};
+
+/** The callbacks that the broker gives to replication. Their context is the broker. */
+extern const struct rp_repl_ops broker_repl_ops;
+/** Sends the recorded state changes to the shards and reports them to the caller. */
+void broker_peers_flush(struct rp_broker *b);
+/** Discards the recorded state changes. */
+void broker_peers_free(struct rp_broker *b);
+
+/* ---- fallback.c: frames over gRPC ---- */
+
+/** Handles FALLBACK_OUT by starting a gRPC call that carries the frame. */
+void broker_on_fallback_out(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
+/** Handles FALLBACK_IN_DONE by responding to the peer's gRPC call. */
+void broker_on_fallback_in_done(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Forgets the gRPC calls that are still in flight. */
+void broker_fallback_free(struct rp_broker *b);
+
+/* ---- dead_letter.c: puts on behalf of a shard ---- */
+
+struct broker_relay;
+
+struct broker_relays {
+	struct rp_list pending;
+	uint64_t warned_ns; /**< When a refused dead letter was last logged. */
+};
+
+/** Records that a shard waits, under `token`, for the result of a put into another queue. */
+struct broker_relay *broker_relay_new(struct rp_broker *b, unsigned shard, uint64_t token);
+/** Sends the result to the waiting shard and frees the relay `ctx`. This is an rp_result_fn. */
+void broker_relay_done(void *ctx, const struct rp_result *result);
+/** Handles DEAD_LETTER by putting the message into its target queue. */
+void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
+/** Frees the pending relays without responding to the shards. */
+void broker_relays_free(struct rp_broker *b);
+
+/* ---- job_submit.c: the requester's side of a job ---- */
+
+struct broker_submissions {
+	struct rp_list all;
+	struct rp_list closing; /**< Submissions that wait to retry a CLOSE, earliest first. */
+	uint64_t job_last;	/**< The sequence number in the last job id. */
+};
+
+/**
+ * Puts a message that belongs to a job. If the pool is empty, `done` receives RP_Q_QUEUE_BUFFERS
+ * before this function returns.
+ *
+ * @param parts The queue name, the message key, the job metadata and the value.
+ * @param hash rp_queue_hash() of the queue name.
+ * @param token If not NULL, receives the token once the message is certain to be sent.
+ */
+void broker_put_job_message(struct rp_broker *b, const struct rp_span parts[4], uint32_t hash,
+	const struct rp_qmsg_process *job, rp_result_fn done, void *ctx, uint64_t *token);
+/** Accepts a put whose value is a job envelope. Returns false, and does nothing, otherwise. */
+bool broker_job_try_submit(struct rp_broker *b, const struct rp_request *put);
+/** Submits a job whose response chunks go from the queue `reply_to` to the control thread. */
+void broker_job_submit_run(
+	struct rp_broker *b, const struct rp_request *put, struct rp_span reply_to);
+/** Cancels a job without waiting for the result. If the pool is empty, the job just times out. */
+void broker_job_cancel(
+	struct rp_broker *b, struct rp_span name, uint32_t hash, struct rp_span key, uint64_t job);
+/** Handles JOB_END by putting the job's outcome into its reply queue. */
+void broker_on_job_end(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
+/** Handles JOB_ABANDONED by cancelling the job. */
+void broker_on_job_abandoned(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Retries the closing of reply streams whose jobs were refused. */
+uint64_t broker_submissions_run(struct rp_broker *b);
+/** Frees the pending submissions without completing their requests. */
+void broker_submissions_free(struct rp_broker *b);
+
+/* ---- job_run.c: jobs of the job API ---- */
+
+struct broker_runs {
+	struct rp_hmap by_handle;
+	struct rp_hmap by_job; /**< Only the runs that have started. */
+	uint64_t key_last;     /**< The last message key, as a number. */
+	bool queue_pinned;     /**< The shared reply queue is pinned to this node. */
+};
+
+/** Handles REPLY_CHUNK by passing the chunk to ops->run_event(). */
+void broker_on_reply_chunk(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Frees all runs without reporting an event. */
+void broker_runs_free(struct rp_broker *b);
+
+/* ---- A consumer on the shards, as the next three files share it ---- */
+
+struct broker_consumer {
+	struct rp_hmap_node by_id;
+	struct rp_hmap_node by_uuid; /**< In broker_consumers.by_uuid if `user` is not 0. */
+	struct rp_broker *broker;
+	const struct rp_consumer_ops *ops;
+	void *ctx;
+	uint64_t user;
+	unsigned shard;
+	struct rp_list backlog;		/**< struct broker_backlogged, oldest first. */
+	struct broker_history *history; /**< NULL until a response chunk is delivered. */
+	uint8_t uuid[RP_UUID_BYTES];
+	uint8_t name_length;
+	uint8_t name[]; /**< The name of the queue. */
+};
+
+/**
+ * A delivery that waits until its consumer is writable. The bytes are copied out of the mbuf, so
+ * that a client that stops reading cannot exhaust the pool.
+ */
+struct broker_backlogged {
 	struct rp_list node;
-	struct engine_rules *rules; /**< NULL: every key may go to every node */
-	uint32_t unused;	    /**< shards that have not said that they use them */
-	uint32_t count;
-	char *texts;
-	struct rp_queue_policy items[];
+	struct rp_ring_delivery delivery;
+	size_t length;
+	uint8_t bytes[]; /**< The key, the job metadata and the value. */
+};
+
+/** Appends a delivery to a consumer's backlog. Returns `length` bytes for the caller to fill. */
+static inline uint8_t *broker_backlog_append(
+	struct broker_consumer *consumer, const struct rp_ring_delivery *delivery, size_t length)
+{
+	struct broker_backlogged *entry = broker_alloc(sizeof(*entry) + length);
+
+	entry->delivery = *delivery;
+	entry->length = length;
+	rp_list_push_back(&consumer->backlog, &entry->node);
+	return entry->bytes;
+}
+
+/* ---- job_output.c: the worker's side of a job ---- */
+
+struct broker_jobs {
+	struct rp_hmap by_id;
+	struct rp_hmap by_reply; /**< The same jobs, by reply queue and message key. */
+	struct rp_list waiting;	 /**< Jobs that wait for credit or for an mbuf. */
+	uint32_t sequence_last;	 /**< The id of the last sequence of chunks. */
+};
+
+/** Records that the job in the DELIVERY `m` now belongs to this consumer. Does not free `m`. */
+void broker_job_track(
+	struct rp_broker *b, const struct broker_consumer *consumer, const struct rp_ring_msg *m);
+/** Accepts a put that is a response chunk of a tracked job. Returns false otherwise. */
+bool broker_job_try_output(struct rp_broker *b, const struct rp_request *put);
+/**
+ * Accepts an RP_REQUEST_JOB_OUTPUT. The result is RP_Q_NOT_LIVE if the job has ended or belongs to
+ * another consumer. The result RP_Q_TOO_LARGE also fails the job.
+ */
+void broker_job_output(struct rp_broker *b, const struct rp_request *request);
+/** Handles JOB_RELEASED by refusing the job's remaining chunks. */
+void broker_on_job_released(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Handles REPLY_CREDIT by resuming the job's chunks. */
+void broker_on_reply_credit(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Retries the jobs whose backoff has ended. */
+uint64_t broker_jobs_run(struct rp_broker *b);
+/** Frees the tracked jobs without completing their chunks. */
+void broker_jobs_free(struct rp_broker *b);
+
+/* ---- output_replay.c: recent response chunks, for requesters that reconnect ---- */
+
+struct broker_replay {
+	struct rp_hmap histories;
+	struct rp_list copies; /**< The chunks of all histories, oldest first. */
+	uint64_t bytes, bytes_max;
+};
+
+/**
+ * Copies a response chunk that is about to be delivered.
+ *
+ * @param head The message key and the job metadata.
+ * @param value The value, in `value_count` pieces.
+ */
+void broker_replay_keep(struct rp_broker *b, struct broker_consumer *consumer,
+	const struct rp_ring_delivery *delivery, struct rp_span head, const struct rp_span *value,
+	unsigned value_count);
+/** Records that the chunk with this message id has been written to the client's socket. */
+void broker_replay_written(struct broker_history *history, uint64_t id);
+/** Drops the copy that broker_replay_keep() has just made, because the delivery failed. */
+void broker_replay_discard(struct rp_broker *b, struct broker_history *history, uint64_t id);
+/**
+ * Attaches a new consumer to its history, and backlogs the chunks from `start_revision` on.
+ *
+ * @return 0, or -ESTALE if some of those chunks have been dropped. The error is reported once.
+ */
+int broker_replay_attach(
+	struct rp_broker *b, struct broker_consumer *consumer, uint64_t start_revision);
+/** Detaches a history from its closed consumer, and keeps the history for a reconnect. */
+void broker_replay_detach(struct rp_broker *b, struct broker_history *history);
+/** Drops the chunks that are too old or that exceed the memory limit. */
+uint64_t broker_replay_run(struct rp_broker *b);
+/** Frees all histories. Every consumer must have been freed before. */
+void broker_replay_free(struct rp_broker *b);
+
+/* ---- shard_consumer.c: consumers of the shard backend ---- */
+
+struct broker_consumers {
+	struct rp_hmap by_id;
+	struct rp_hmap by_uuid; /**< Only the consumers that have a user. */
+	uint32_t max;
+};
+
+/** Returns the consumer with this id, or NULL if the shard backend does not have it. */
+struct broker_consumer *broker_consumer_find(struct rp_broker *b, uint64_t id);
+/** Returns true if the request acks or rejects for a local consumer of a different user. */
+bool broker_consumer_is_foreign(struct rp_broker *b, const struct rp_request *request);
+/** Implements rp_backend_ops.consumer_open for the shards. `backend` is the broker. */
+int broker_consumer_open(
+	void *backend, const struct rp_consumer_params *params, uint64_t id, int64_t *revision);
+/** Implements rp_backend_ops.consumer_close, and returns the backlog to the shard. */
+void broker_consumer_close(void *backend, uint64_t id, enum rp_consumer_close reason);
+/** Implements rp_backend_ops.consumer_written by notifying the shard. */
+void broker_consumer_written(void *backend, uint64_t id, uint64_t message_id);
+/** Implements rp_backend_ops.consumer_writable by delivering the backlog. */
+void broker_consumer_writable(void *backend, uint64_t id);
+/** Handles DELIVERY by passing the message to its consumer or to the consumer's backlog. */
+void broker_on_delivery(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Handles RECALL by returning the message to the shard, if it is still in the backlog. */
+void broker_on_recall(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Handles WITHDRAW by dropping the message from the backlog or by notifying the consumer. */
+void broker_on_withdraw(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Handles CONSUMER_ENDED by freeing the consumer and calling its end() callback. */
+void broker_on_consumer_ended(struct rp_broker *b, const struct rp_ring_msg *m);
+/** Frees all consumers without notifying them or their shards. */
+void broker_consumers_free(struct rp_broker *b);
+
+/* ---- shard_backend.c: requests to the shards ---- */
+
+/** The backend that serves queues on the shards. Its `backend` argument is the broker. */
+extern const struct rp_backend_ops broker_shard_backend;
+
+/* ---- The broker ---- */
+
+/** A backend's operations together with their first argument. */
+struct broker_backend {
+	const struct rp_backend_ops *ops;
+	void *ctx;
 };
 
 struct rp_broker {
 	const struct rp_broker_ops *ops;
 	void *ctx;
+	struct rp_repl_now now; /**< The time that the caller passed most recently. */
 	struct rp_node_record self;
-	uint8_t cluster_uuid[RP_UUID_BYTES];
 	bool transport_tcp, transport_ktcp;
-	uint32_t shards, consumers_max;
+	uint32_t shards;
+	uint32_t message_bytes; /**< limits.message_bytes. */
 	struct rte_mempool *pool;
 	struct rp_kv *kv;
-	struct rp_repl *repl;
 	struct rp_kv_hook hook;
-	struct rp_hmap consumers, writes, unaries, letters;
-	struct rp_hmap requests, jobs, job_replies, outputs, runs, run_requests;
-	struct rp_hmap readers; /**< struct broker_reader */
-	struct rp_list copies;	/**< of outputs that they were shown, oldest first */
-	uint64_t replay_bytes, replay_bytes_max;
-	struct rp_hmap users;	     /**< struct broker_consumer, of those that are somebody's */
-	struct rp_list jobs_waiting; /**< struct broker_job */
-	struct rp_list requests_closing; /**< struct broker_request, the next first */
-	uint64_t write_id_last, unary_id_last, letter_id_last;
-	uint64_t request_last, process_last, run_tail_last, output_last;
-	uint32_t stream_last;
-	bool run_pinned;
-	uint32_t message_bytes;	 /**< limits.message_bytes */
-	uint64_t letter_said_ns; /**< a refusal was logged */
-	struct rp_list policies; /**< struct broker_policies, the newest last */
-	struct rp_list writes_done;
-	struct rp_list publish;		     /**< struct broker_publish */
-	struct rp_list posts[RP_SHARDS_MAX]; /**< struct broker_post */
-	struct rp_ring_msg accepted;	     /**< a run that may grow yet; token 0: none */
-	unsigned accepted_shard;
-	bool in_burst;
-	uint32_t acks_open[RP_SHARDS_MAX]; /**< ACKS that are not answered */
-	struct rp_list settings;	   /**< struct broker_settings */
-	struct rp_hmap settings_by_key;
-	char record_error[256]; /**< the text of the last refused record write */
-	struct rp_list states;	/**< struct broker_state */
-	bool ready_pending, ready_alone, stopping;
-	struct rp_policy *policy; /**< some keys may not leave for some nodes; NULL: all may */
-	uint64_t auto_compaction_ns, sample_at_ns;
-	int64_t samples[BROKER_COMPACT_SAMPLES]; /**< revisions, newest first; 0 = none */
-	uint64_t registry_sample_at_ns;
-	int64_t registry_sample; /**< the revision when that was set */
-	bool stepping;		 /**< the store has background work left */
-	uint64_t dead_after_ns, orphans_at_ns;
-	struct broker_lost lost[RP_PEERS_MAX]; /**< owners of leases that are not there */
-	uint32_t lost_count;
-	struct rp_repl_now now; /**< of the call that is running */
+	struct rp_repl *repl;
+	struct rp_policy *zone_policy; /**< NULL lets every key reach every node. */
 	struct rp_broker_counters counters;
+
+	struct broker_outbox outbox;
+	struct broker_completions completions;
+	struct broker_store store;
+	struct broker_leases leases;
+	char record_error[256]; /**< records.c: the text of the last refused write. */
+	struct broker_settings settings;
+	struct rp_list unpublished; /**< publish.c: the keys to publish, oldest first. */
+	struct rp_list policy_sets; /**< policies.c: the sets still in use, newest last. */
+	struct broker_peers peers;
+	struct rp_hmap fallback_calls; /**< fallback.c: outgoing calls by token. */
+	struct broker_relays relays;
+	struct broker_submissions submissions;
+	struct broker_runs runs;
+	struct broker_jobs jobs;
+	struct broker_replay replay;
+	struct broker_consumers consumers;
+	uint32_t ack_batches[RP_SHARDS_MAX]; /**< shard_backend.c: batches without a response. */
+	struct broker_backend external;	     /**< backend.c: `ops` is NULL if there is none. */
 };
 
-/** calloc that ends the process when memory is gone, as the store does. */
-void *broker_alloc(size_t size);
-/** Posts, or keeps it in order until there is a token. take. */
-void broker_send(struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m);
-/** The run of accepted deliveries goes now: before whatever else is said of them. */
-void broker_accepted_send(struct rp_broker *c);
-/** A chain of the given bytes in order; the first two parts lie in the first segment. NULL. */
-struct rte_mbuf *broker_chain(struct rp_broker *c, const struct rp_span *parts, unsigned count);
-struct broker_consumer *broker_consumer_find(struct rp_broker *c, uint64_t handle);
-/** The delivery waits for the consumer; the caller fills in its `length` bytes. */
-uint8_t *broker_hold(struct broker_consumer *k, const struct rp_ring_msg *m, size_t length);
-void broker_consumer_free(struct rp_broker *c, struct broker_consumer *k);
-
-/* registry.c */
-void broker_on_commit(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
-	uint64_t origin);
-/** Tells the shards what changed, as far as their rings have room. True: more is left. */
-bool broker_publish_run(struct rp_broker *c);
-/** Tells the shards what the node's record says, which did not change: they forgot it. */
-void broker_publish_node(struct rp_broker *c, uint64_t node);
-/** Tells the shards of every queue's records anew: what they may know of changed. */
-void broker_publish_registry(struct rp_broker *c);
-void broker_publish_free(struct rp_broker *c);
-void broker_on_claimed(struct rp_broker *c, struct rp_span name, uint32_t epoch, bool pinned);
-void broker_on_released(struct rp_broker *c, struct rp_span name, uint32_t epoch);
-void broker_on_consumer_here(struct rp_broker *c, struct rp_span name,
-	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence);
-void broker_write_self(struct rp_broker *c);
-/** Deletes the settings of consumers that have stayed away. Returns the next expiry or RP_NEVER. */
-uint64_t broker_settings_run(struct rp_broker *c);
-/** The `;field=` part of a consumer's record; empty when it has none. borrow. */
-struct rp_span broker_consumer_fields(
-	struct rp_broker *c, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
-
-/* lease.c */
-/** Lets leases expire, and takes those of dead nodes. Next time, or RP_NEVER. */
-uint64_t broker_leases_run(struct rp_broker *c);
-
-/* shard_backend.c */
-void broker_queue_free(struct rp_broker *c);
-
-/* dead_letter.c */
-/** Whom to answer when it was put; the id. */
-uint64_t broker_letter_new(struct rp_broker *c, unsigned shard, uint64_t token, bool process_end);
-/** DEAD_LETTER; take what it holds. */
-void broker_on_dead_letter(struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m);
-/** ANSWER to the put of one. */
-void broker_letter_answered(struct rp_broker *c, const struct rp_ring_msg *m);
-/** Tells the shards of the rules anew: they, or the zones of nodes, are others. */
-void broker_rules_changed(struct rp_broker *c);
-/** POLICIES_USED. */
-void broker_on_policies_used(struct rp_broker *c, const struct rp_ring_msg *m);
-void broker_letter_free(struct rp_broker *c);
+/** Returns true if a policy assigns the queue to the external backend instead of the shards. */
+static inline bool broker_is_external(const struct rp_broker *b, struct rp_span name)
+{
+	return b->ops->is_external && b->ops->is_external(b->ctx, name);
+}

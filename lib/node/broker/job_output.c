@@ -1,191 +1,217 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Process requests that consumers of this node hold, as its shards say, and what their workers put.
- *
- * Outputs go to the reply queue in a stream of numbers, several under way at a time. It takes them
- * in that order only: when it refuses one, it refuses all behind it, and when all of them are back
- * the first of them begins a new stream. That is when the reply queue says that its requester reads
- * again, or after a while. The last output goes to the request's own dispatcher, behind all others,
- * which decides whether it was in time.
- */
-
-#include <stdlib.h>
-#include <string.h>
+/* FILE */
 
 #include <rte_mbuf.h>
 
-#include <base/util/assert.h>
-#include <base/util/mbuf.h>
-#include <node/broker/job_priv.h>
+#include <model/meta.h>
 #include <model/output.h>
+#include <node/broker/broker_priv.h>
 
-/** Should its word be lost, it is asked after this, then after twice as long, up to the last. */
-#define AGAIN_NS_MIN (2 * RP_NS_PER_MS)
-#define AGAIN_NS_MAX (100 * RP_NS_PER_MS)
-/** A larger output is not sent to find out. */
+/** The limits of the exponential backoff, which covers the loss of a REPLY_CREDIT. */
+#define BACKOFF_MIN_NS (2 * RP_NS_PER_MS)
+#define BACKOFF_MAX_NS (100 * RP_NS_PER_MS)
+/** After backpressure, a chunk above this size waits until an empty probe has been accepted. */
 #define PROBE_BYTES 4096
-/** Outputs of one job under way, and their bytes; one may be larger. */
-#define OUT_MAX 64
-#define OUT_BYTES_MAX (256u << 10)
+/** The window of one job, in chunks and in bytes. A single chunk may exceed the byte limit. */
+#define IN_FLIGHT_MAX 64
+#define IN_FLIGHT_BYTES_MAX (256u << 10)
 
-static struct rp_span job_name(const struct broker_job *j)
+/** A job that has been delivered to a worker on this node. */
+struct job {
+	struct rp_hmap_node by_id;
+	struct rp_hmap_node by_reply; /**< The key is reply_key(). */
+	struct rp_broker *broker;
+	struct rp_list wait_node; /**< In broker_jobs.waiting until `retry_ns`. */
+	struct rp_list pending;	  /**< struct chunk, oldest first. In-flight chunks come first. */
+	uint64_t message_id;
+	uint64_t retry_ns, backoff_ns;
+	uint64_t deadline_ns;
+	uint64_t user; /**< The worker's user, or 0 without auth. */
+	uint64_t in_flight_bytes;
+	uint32_t in_flight_count;
+	/** The sequence and the number of the last chunk sent. Number 0 starts a new sequence. */
+	uint32_t sequence, number;
+	uint32_t hash, reply_hash;
+	uint32_t max_bytes;	     /**< The job's size limit for one chunk, or 0. */
+	uint8_t uuid[RP_UUID_BYTES]; /**< The worker. */
+	bool begun;		     /**< JOB_BEGUN has been sent. */
+	bool probing;		     /**< The next message is a probe instead of the chunk. */
+	bool refused;	   /**< A chunk was refused, so sending pauses until none is in flight. */
+	bool backpressure; /**< The cause of that refusal was a full reply stream. */
+	bool released; /**< The worker has lost the job, which is freed after the last result. */
+	uint8_t name_length, reply_length, key_length;
+	uint8_t bytes[]; /**< The queue name, the reply queue name and the message key. */
+};
+
+/** A response chunk whose request has not been completed. */
+struct chunk {
+	struct rp_list node; /**< In job.pending. */
+	struct job *job;
+	rp_result_fn done;
+	void *ctx;
+	uint64_t token;	      /**< The token of the ring message in flight, or 0. */
+	struct rp_span value; /**< Borrowed from the request. */
+	bool final, too_large;
+	bool in_flight; /**< The chunk, or its probe, waits for a result. */
+};
+
+static void on_chunk_result(void *ctx, const struct rp_result *result);
+
+/* ---- Tracking jobs ---- */
+
+static struct rp_span job_name(const struct job *j)
 {
 	return (struct rp_span){j->bytes, j->name_length};
 }
 
-static struct rp_span job_reply_queue(const struct broker_job *j)
+static struct rp_span job_reply_queue(const struct job *j)
 {
 	return (struct rp_span){j->bytes + j->name_length, j->reply_length};
 }
 
-static struct rp_span job_tail(const struct broker_job *j)
+static struct rp_span job_key(const struct job *j)
 {
-	return (struct rp_span){j->bytes + j->name_length + j->reply_length, j->tail_length};
+	return (struct rp_span){j->bytes + j->name_length + j->reply_length, j->key_length};
 }
 
-static uint64_t reply_key(uint32_t hash, struct rp_span tail)
+static uint64_t reply_key(uint32_t hash, struct rp_span key)
 {
-	return (uint64_t)hash << 32 | rp_queue_hash(tail.data, tail.length);
+	return (uint64_t)hash << 32 | rp_queue_hash(key.data, key.length);
 }
 
-static struct broker_job *job_find(struct rp_broker *c, uint64_t request)
+static struct job *job_find(struct rp_broker *b, uint64_t id)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&c->jobs, request);
+	struct rp_hmap_node *n = rp_hmap_find(&b->jobs.by_id, id);
 
-	return n ? RP_CONTAINER_OF(n, struct broker_job, by_request) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct job, by_id) : NULL;
 }
 
-static struct broker_job *job_of_reply(
-	struct rp_broker *c, struct rp_span queue, uint32_t hash, struct rp_span tail)
+static struct job *job_of_reply(
+	struct rp_broker *b, struct rp_span queue, uint32_t hash, struct rp_span key)
 {
-	uint64_t key = reply_key(hash, tail);
-	struct rp_hmap_node *n = c->jobs.count > 0 ? *rp_hmap_chain(&c->job_replies, key) : NULL;
+	uint64_t reply = reply_key(hash, key);
+	struct rp_hmap_node *n = rp_hmap_find(&b->jobs.by_reply, reply);
 
 	for (; n; n = n->next) {
-		struct broker_job *j = RP_CONTAINER_OF(n, struct broker_job, by_reply);
+		struct job *j = RP_CONTAINER_OF(n, struct job, by_reply);
 
-		if (n->key == key && span_equal(job_reply_queue(j), queue) &&
-			span_equal(job_tail(j), tail))
+		if (n->key == reply && span_equal(job_reply_queue(j), queue) &&
+			span_equal(job_key(j), key))
 			return j;
 	}
 	return NULL;
 }
 
-static struct broker_output *output_find(struct rp_broker *c, uint64_t id)
+static void chunk_free(struct rp_broker *b, struct chunk *chunk)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&c->outputs, id);
-
-	return n ? RP_CONTAINER_OF(n, struct broker_output, by_id) : NULL;
+	rp_list_unlink(&chunk->node);
+	broker_completion_cancel(b, chunk->token);
+	free(chunk);
 }
 
-static void output_free(struct rp_broker *c, struct broker_output *o)
+static void chunk_complete(struct rp_broker *b, struct chunk *chunk, enum rp_qstatus status)
 {
-	rp_list_unlink(&o->node);
-	rp_hmap_remove(&c->outputs, &o->by_id);
-	free(o);
+	const struct rp_result result = {.status = status, .deleted = status == RP_Q_OK};
+	rp_result_fn done = chunk->done;
+	void *ctx = chunk->ctx;
+
+	chunk_free(b, chunk);
+	done(ctx, &result);
 }
 
-static void output_answer(struct rp_broker *c, struct broker_output *o, enum rp_qstatus status)
-{
-	const struct rp_broker_answer a = {.status = status, .deleted = status == RP_Q_OK};
-	uint64_t token = o->token;
-
-	output_free(c, o);
-	c->ops->queue_answer(c->ctx, token, &a);
-}
-
-static void job_free(struct rp_broker *c, struct broker_job *j)
+static void job_free(struct rp_broker *b, struct job *j)
 {
 	RP_ASSERT(rp_list_empty(&j->pending));
-	rp_list_unlink(&j->waits);
-	rp_hmap_remove(&c->jobs, &j->by_request);
-	rp_hmap_remove(&c->job_replies, &j->by_reply);
+	rp_list_unlink(&j->wait_node);
+	rp_hmap_remove(&b->jobs.by_id, &j->by_id);
+	rp_hmap_remove(&b->jobs.by_reply, &j->by_reply);
 	free(j);
 }
 
-/* What waits behind those that are out has nobody to go to. `all`: nor have they. */
-static void job_end(struct rp_broker *c, struct broker_job *j, bool all)
+static void job_end(struct rp_broker *b, struct job *j, bool all)
 {
-	j->over = true;
+	j->released = true;
 	while (!rp_list_empty(&j->pending)) {
-		struct broker_output *o =
-			rp_list_entry(j->pending.prev, struct broker_output, node);
+		struct chunk *chunk = rp_list_entry(j->pending.prev, struct chunk, node);
 
-		if (o->out && !all)
+		if (chunk->in_flight && !all)
 			return;
-		output_answer(c, o, RP_Q_NOT_LIVE);
+		chunk_complete(b, chunk, RP_Q_NOT_LIVE);
 	}
-	job_free(c, j);
+	job_free(b, j);
 }
 
-void broker_job_learn(struct rp_broker *c, const struct broker_consumer *k,
-	const struct rp_ring_msg *m, const struct rp_qmsg_process *p)
+void broker_job_track(
+	struct rp_broker *b, const struct broker_consumer *consumer, const struct rp_ring_msg *m)
 {
+	const struct rp_qmsg_process *p = &m->delivery.job;
 	const uint8_t *bytes = rte_pktmbuf_mtod(m->mbuf, const uint8_t *);
-	struct broker_job *j = job_find(c, m->delivery.job.request);
+	struct job *j = job_find(b, m->delivery.job.request);
 	struct rp_meta meta;
 
 	if (!rp_meta_read(
 		    &meta, (struct rp_span){bytes + m->delivery.key_length, p->meta_length}) ||
 		meta.reply_to.length == 0)
 		return;
-	if (j && !j->over && j->idx == m->delivery.message_id &&
-		memcmp(j->uuid, k->uuid, RP_UUID_BYTES) == 0) {
-		j->user = k->user;
+	if (j && !j->released && j->message_id == m->delivery.message_id &&
+		memcmp(j->uuid, consumer->uuid, RP_UUID_BYTES) == 0) {
+		j->user = consumer->user;
 		return;
 	}
 	/* What the one before has out comes too late, whatever is said to it. */
 	if (j)
-		job_end(c, j, true);
+		job_end(b, j, true);
 	j = broker_alloc(
-		sizeof(*j) + k->name_length + meta.reply_to.length + m->delivery.key_length);
-	rp_list_init(&j->waits);
+		sizeof(*j) + consumer->name_length + meta.reply_to.length + m->delivery.key_length);
+	j->broker = b;
+	rp_list_init(&j->wait_node);
 	rp_list_init(&j->pending);
-	j->idx = m->delivery.message_id;
-	j->ends_ns = rp_ring_delivery_deadline_ns(&m->delivery);
+	j->message_id = m->delivery.message_id;
+	j->deadline_ns = rp_ring_delivery_deadline_ns(&m->delivery);
 	j->max_bytes = meta.max_bytes;
-	j->user = k->user;
-	memcpy(j->uuid, k->uuid, RP_UUID_BYTES);
-	j->name_length = k->name_length;
+	j->user = consumer->user;
+	memcpy(j->uuid, consumer->uuid, RP_UUID_BYTES);
+	j->name_length = consumer->name_length;
 	j->reply_length = (uint8_t)meta.reply_to.length;
-	j->tail_length = (uint8_t)m->delivery.key_length;
-	memcpy(j->bytes, k->name, k->name_length);
+	j->key_length = (uint8_t)m->delivery.key_length;
+	memcpy(j->bytes, consumer->name, consumer->name_length);
 	memcpy(j->bytes + j->name_length, meta.reply_to.data, meta.reply_to.length);
 	memcpy(j->bytes + j->name_length + j->reply_length, bytes, m->delivery.key_length);
-	j->hash = rp_queue_hash(k->name, k->name_length);
+	j->hash = rp_queue_hash(consumer->name, consumer->name_length);
 	j->reply_hash = rp_queue_hash(meta.reply_to.data, meta.reply_to.length);
-	rp_hmap_insert(&c->jobs, &j->by_request, m->delivery.job.request);
-	rp_hmap_insert(&c->job_replies, &j->by_reply, reply_key(j->reply_hash, job_tail(j)));
+	rp_hmap_add(&b->jobs.by_id, &j->by_id, m->delivery.job.request);
+	rp_hmap_add(&b->jobs.by_reply, &j->by_reply, reply_key(j->reply_hash, job_key(j)));
 }
 
-void broker_on_job_over(struct rp_broker *c, const struct rp_ring_msg *m)
+void broker_on_job_released(struct rp_broker *b, const struct rp_ring_msg *m)
 {
-	struct broker_job *j = job_find(c, m->job_released.job_id);
+	struct job *j = job_find(b, m->job_released.job_id);
 
-	if (j && j->idx == m->job_released.message_id && !j->over)
-		job_end(c, j, false);
+	if (j && j->message_id == m->job_released.message_id && !j->released)
+		job_end(b, j, false);
 }
 
-/* ---- outputs ---- */
+/* ---- Sending chunks ---- */
 
-/* About the job, to the shard of its queue; `last` goes with it. */
-static bool job_tell(struct rp_broker *c, const struct broker_job *j, enum rp_ring_msg_type type,
-	uint64_t token, struct rp_span last)
+static bool send_job_op(
+	struct rp_broker *b, const struct job *j, enum rp_ring_msg_type type, struct chunk *final)
 {
-	const struct rp_span parts[2] = {job_name(j), last};
+	const struct rp_span parts[2] = {job_name(j), final ? final->value : (struct rp_span){0}};
 	struct rp_ring_msg m = {
 		.type = (uint8_t)type,
 		.name_length = j->name_length,
 		.hash = j->hash,
-
-		.mbuf = broker_chain(c, parts, 2),
+		.mbuf = broker_chain(b, parts, 2),
 	};
-	struct rp_ring_message_op op = {
-		.token = RP_BROKER_OUTPUT_FLAG | token, .message_id = j->idx};
+	struct rp_ring_message_op op = {.message_id = j->message_id};
 
 	if (!m.mbuf)
 		return false;
+	if (final)
+		op.token = final->token = broker_expect_response(b, on_chunk_result, final);
+	else
+		op.token = broker_token_new(b);
 	memcpy(op.consumer_uuid, j->uuid, RP_UUID_BYTES);
 	if (type == RP_RING_MSG_ACK)
 		m.ack = op;
@@ -193,282 +219,277 @@ static bool job_tell(struct rp_broker *c, const struct broker_job *j, enum rp_ri
 		m.job_begun = op;
 	else
 		m.job_fail = op;
-	broker_send(c, rp_hash_pick(j->hash, c->shards), &m);
+	broker_send(b, rp_hash_pick(j->hash, b->shards), &m);
 	return true;
 }
 
-static void output_out(struct broker_job *j, struct broker_output *o)
+static void mark_in_flight(struct job *j, struct chunk *chunk)
 {
-	o->out = true;
-	j->out_count++;
-	j->out_bytes += o->value.length;
+	chunk->in_flight = true;
+	j->in_flight_count++;
+	j->in_flight_bytes += chunk->value.length;
 }
 
-static void output_back(struct broker_job *j, struct broker_output *o)
+static void unmark_in_flight(struct job *j, struct chunk *chunk)
 {
-	o->out = false;
-	j->out_count--;
-	j->out_bytes -= o->value.length;
+	chunk->in_flight = false;
+	j->in_flight_count--;
+	j->in_flight_bytes -= chunk->value.length;
 }
 
-static void job_wait(struct rp_broker *c, struct broker_job *j)
+static void job_wait(struct rp_broker *b, struct job *j)
 {
-	j->backoff_ns = RP_MIN(RP_MAX(2 * j->backoff_ns, AGAIN_NS_MIN), AGAIN_NS_MAX);
-	j->again_ns = c->now.ns + j->backoff_ns;
-	rp_list_unlink(&j->waits);
-	rp_list_push_back(&c->jobs_waiting, &j->waits);
-	c->counters.response_chunks_deferred++;
+	j->backoff_ns = RP_MIN(RP_MAX(2 * j->backoff_ns, BACKOFF_MIN_NS), BACKOFF_MAX_NS);
+	j->retry_ns = b->now.ns + j->backoff_ns;
+	rp_list_unlink(&j->wait_node);
+	rp_list_push_back(&b->jobs.waiting, &j->wait_node);
+	b->counters.response_chunks_deferred++;
 }
 
-/* To the reply queue, with its number. */
-static void output_send(struct rp_broker *c, struct broker_job *j, struct broker_output *o)
+static void put_chunk(struct rp_broker *b, struct job *j, struct chunk *chunk)
 {
 	bool probe = j->probing;
 	uint8_t meta[RP_META_BYTES_MAX];
-	struct rp_span parts[4] = {job_reply_queue(j), job_tail(j), {meta, 0}, {0}};
+	struct rp_span parts[4] = {job_reply_queue(j), job_key(j), {meta, 0}, {0}};
 	struct rp_qmsg_process p = {
 		.kind = probe ? RP_PROCESS_PROBE : RP_PROCESS_OUTPUT,
-		.request = j->by_request.key,
-		.left_us = j->ends_ns > c->now.ns ? (j->ends_ns - c->now.ns) / RP_NS_PER_US : 0,
-		.left_ns = c->now.ns,
+		.request = j->by_id.key,
+		.left_us = j->deadline_ns > b->now.ns ? (j->deadline_ns - b->now.ns) / RP_NS_PER_US
+						      : 0,
+		.left_ns = b->now.ns,
 	};
 
-	output_out(j, o);
+	mark_in_flight(j, chunk);
 	if (!probe) {
 		if (j->number == 0)
-			j->stream = ++c->stream_last;
-		parts[2].length = rp_meta_number_write(j->stream, ++j->number, meta);
-		parts[3] = o->value;
+			j->sequence = ++b->jobs.sequence_last;
+		parts[2].length = rp_meta_number_write(j->sequence, ++j->number, meta);
+		parts[3] = chunk->value;
 	}
 	p.meta_length = (uint16_t)parts[2].length;
-	broker_put_process(c, parts, j->reply_hash, &p, RP_BROKER_OUTPUT_FLAG | o->by_id.key);
+	broker_put_job_message(b, parts, j->reply_hash, &p, on_chunk_result, chunk, &chunk->token);
 }
 
-/* False: the pool is empty, and it is tried again. */
-static bool job_send(struct rp_broker *c, struct broker_job *j, struct broker_output *o)
+static bool send_chunk(struct rp_broker *b, struct job *j, struct chunk *chunk)
 {
-	if (o->final && !j->probing) {
-		if (!job_tell(c, j, RP_RING_MSG_ACK, o->by_id.key, o->value))
+	if (chunk->final && !j->probing) {
+		if (!send_job_op(b, j, RP_RING_MSG_ACK, chunk))
 			return false;
-		output_out(j, o);
+		mark_in_flight(j, chunk);
 		return true;
 	}
 	/* Before the first of them leaves: it is not to be given to another worker any more. */
-	if (!j->begun && !job_tell(c, j, RP_RING_MSG_JOB_BEGUN, 0, (struct rp_span){0}))
+	if (!j->begun && !send_job_op(b, j, RP_RING_MSG_JOB_BEGUN, NULL))
 		return false;
 	j->begun = true;
-	output_send(c, j, o);
+	put_chunk(b, j, chunk);
 	return true;
 }
 
-/* The first that is not out; NULL: it has to wait for those that are, or there is none. */
-static struct broker_output *job_next(const struct rp_broker *c, struct broker_job *j)
+static struct chunk *next_chunk(const struct rp_broker *b, struct job *j)
 {
-	struct broker_output *o;
+	struct chunk *chunk;
 	struct rp_list *n = j->pending.next;
 
-	if (j->over || j->refused || j->out_count >= OUT_MAX || !rp_list_empty(&j->waits))
+	if (j->released || j->refused || j->in_flight_count >= IN_FLIGHT_MAX ||
+		!rp_list_empty(&j->wait_node))
 		return NULL;
-	while (n != &j->pending && rp_list_entry(n, struct broker_output, node)->out)
+	while (n != &j->pending && rp_list_entry(n, struct chunk, node)->in_flight)
 		n = n->next;
 	if (n == &j->pending)
 		return NULL;
-	o = rp_list_entry(n, struct broker_output, node);
-	o->too_large = (j->max_bytes > 0 && o->value.length > j->max_bytes) ||
-		       o->value.length > c->message_bytes;
-	if (j->out_count > 0 && (j->probing || o->final || o->too_large ||
-					j->out_bytes + o->value.length > OUT_BYTES_MAX))
+	chunk = rp_list_entry(n, struct chunk, node);
+	chunk->too_large = (j->max_bytes > 0 && chunk->value.length > j->max_bytes) ||
+			   chunk->value.length > b->message_bytes;
+	if (j->in_flight_count > 0 &&
+		(j->probing || chunk->final || chunk->too_large ||
+			j->in_flight_bytes + chunk->value.length > IN_FLIGHT_BYTES_MAX))
 		return NULL;
-	return o;
+	return chunk;
 }
 
-static void job_step(struct rp_broker *c, struct broker_job *j)
+static void send_chunks(struct rp_broker *b, struct job *j)
 {
-	struct broker_output *o;
+	struct chunk *chunk;
 
-	while ((o = job_next(c, j))) {
-		if (o->too_large) {
-			job_tell(c, j, RP_RING_MSG_JOB_FAIL, 0, (struct rp_span){0});
-			output_answer(c, o, RP_Q_TOO_LARGE);
-		} else if (!job_send(c, j, o)) {
-			job_wait(c, j);
+	while ((chunk = next_chunk(b, j))) {
+		if (chunk->too_large) {
+			send_job_op(b, j, RP_RING_MSG_JOB_FAIL, NULL);
+			chunk_complete(b, chunk, RP_Q_TOO_LARGE);
+		} else if (!send_chunk(b, j, chunk)) {
+			job_wait(b, j);
 		}
 	}
 }
 
-static bool is_to_wait(enum rp_qstatus status)
+static bool is_backpressure(enum rp_qstatus status)
 {
 	return status == RP_Q_BUSY || status == RP_Q_QUEUE_DEPTH || status == RP_Q_QUEUE_BYTES ||
 	       status == RP_Q_QUEUE_BUFFERS || status == RP_Q_LIMIT;
 }
 
-/* All that was out is back, some of it refused: from the first on they go again. */
-static void job_again(struct rp_broker *c, struct broker_job *j)
+static void restart_sequence(struct rp_broker *b, struct job *j)
 {
-	bool waits = j->is_to_wait;
+	bool waits = j->backpressure;
 
-	j->refused = j->is_to_wait = false;
+	j->refused = j->backpressure = false;
 	j->number = 0;
 	if (waits && !rp_list_empty(&j->pending)) {
-		j->probing =
-			rp_list_entry(j->pending.next, struct broker_output, node)->value.length >
-			PROBE_BYTES;
-		job_wait(c, j);
+		j->probing = rp_list_entry(j->pending.next, struct chunk, node)->value.length >
+			     PROBE_BYTES;
+		job_wait(b, j);
 	}
-	job_step(c, j);
+	send_chunks(b, j);
 }
 
-static void output_answered(struct rp_broker *c, struct broker_job *j, struct broker_output *o,
+static void handle_result(struct rp_broker *b, struct job *j, struct chunk *chunk,
 	enum rp_qstatus status, uint32_t count)
 {
 	bool probed = j->probing;
 
 	j->probing = false;
-	if (is_to_wait(status) && !j->over) {
-		j->refused = j->is_to_wait = true;
+	if (is_backpressure(status) && !j->released) {
+		j->refused = j->backpressure = true;
 		return;
 	}
-	if (probed && status == RP_Q_OK && !j->over)
+	if (probed && status == RP_Q_OK && !j->released)
 		return;
 	/* Of the last: it was in time, or something else has ended the request before. */
-	if (o->final && ((status == RP_Q_OK && count == 0) || status == RP_Q_NOT_HOLDER))
+	if (chunk->final && ((status == RP_Q_OK && count == 0) || status == RP_Q_NOT_HOLDER))
 		status = RP_Q_NOT_LIVE;
 	if (status == RP_Q_OK) {
 		j->backoff_ns = 0;
-		c->counters.response_chunks++;
+		b->counters.response_chunks++;
 	} else {
 		j->refused = true;
-		c->counters.response_chunks_refused++;
+		b->counters.response_chunks_refused++;
 	}
-	output_answer(c, o, is_to_wait(status) ? RP_Q_NOT_LIVE : status);
+	chunk_complete(b, chunk, is_backpressure(status) ? RP_Q_NOT_LIVE : status);
 }
 
-void broker_job_answered(struct rp_broker *c, const struct rp_ring_msg *m)
+static void on_chunk_result(void *ctx, const struct rp_result *result)
 {
-	struct broker_output *o = output_find(c, m->response.token & ~RP_BROKER_OUTPUT_FLAG);
-	uint64_t request;
-	struct broker_job *j;
+	struct chunk *chunk = ctx;
+	struct job *j = chunk->job;
+	struct rp_broker *b = j->broker;
+	uint64_t id = j->by_id.key;
 
-	rte_pktmbuf_free(m->mbuf);
-	if (!o || !o->out)
-		return;
-	j = o->job;
-	request = j->by_request.key;
-	output_back(j, o);
-	output_answered(c, j, o, m->response.status, m->response.deleted);
+	chunk->token = 0;
+	unmark_in_flight(j, chunk);
+	handle_result(b, j, chunk, result->status, result->deleted);
 	/* Whoever was told may have ended it. */
-	if (job_find(c, request) != j)
+	if (job_find(b, id) != j)
 		return;
-	if (j->over) {
-		if (j->out_count == 0)
-			job_end(c, j, true);
+	if (j->released) {
+		if (j->in_flight_count == 0)
+			job_end(b, j, true);
 	} else if (!j->refused) {
-		job_step(c, j);
-	} else if (j->out_count == 0) {
-		job_again(c, j);
+		send_chunks(b, j);
+	} else if (j->in_flight_count == 0) {
+		restart_sequence(b, j);
 	}
 }
 
-void broker_on_output_room(struct rp_broker *c, const struct rp_ring_msg *m)
+void broker_on_reply_credit(struct rp_broker *b, const struct rp_ring_msg *m)
 {
-	struct broker_job *j = job_find(c, m->reply_credit.job_id);
+	struct job *j = job_find(b, m->reply_credit.job_id);
 
-	if (!j || rp_list_empty(&j->waits))
+	if (!j || rp_list_empty(&j->wait_node))
 		return;
-	rp_list_unlink(&j->waits);
+	rp_list_unlink(&j->wait_node);
 	j->backoff_ns = 0;
 	/* There is some for the first of them. */
 	j->probing = false;
-	job_step(c, j);
+	send_chunks(b, j);
 }
 
-static void job_add(
-	struct rp_broker *c, struct broker_job *j, struct rp_span value, bool final, uint64_t token)
-{
-	struct broker_output *o = broker_alloc(sizeof(*o));
-
-	o->token = token;
-	o->job = j;
-	o->value = value;
-	o->final = final;
-	rp_hmap_insert(&c->outputs, &o->by_id, ++c->output_last);
-	rp_list_push_back(&j->pending, &o->node);
-	job_step(c, j);
-}
-
-static void output_refuse(struct rp_broker *c, uint64_t token, enum rp_qstatus status)
-{
-	const struct rp_broker_answer a = {.status = status};
-
-	c->counters.response_chunks_refused++;
-	c->ops->queue_answer(c->ctx, token, &a);
-}
-
-int broker_job_put(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token)
-{
-	struct broker_job *j = job_of_reply(c, op->name, op->hash, op->tail);
-	struct rp_output out;
-
-	if (!j)
-		return 1;
-	if (j->over) {
-		output_refuse(c, token, RP_Q_NOT_LIVE);
-		return 0;
-	}
-	if (j->user && op->user && j->user != op->user) {
-		output_refuse(c, token, RP_Q_NOT_HOLDER);
-		return 0;
-	}
-	rp_output_read(&out, op->value);
-	job_add(c, j, op->value, out.final, token);
-	return 0;
-}
-
-int rp_broker_job_output(struct rp_broker *c, const struct rp_broker_output *o, uint64_t token,
-	struct rp_repl_now now)
-{
-	struct broker_job *j = job_find(c, o->request);
-
-	c->now = now;
-	if (!j || j->over || j->idx != o->idx || memcmp(j->uuid, o->uuid, RP_UUID_BYTES) != 0) {
-		output_refuse(c, token, RP_Q_NOT_LIVE);
-		return 0;
-	}
-	job_add(c, j, o->value, o->final, token);
-	return 0;
-}
-
-uint64_t broker_jobs_run(struct rp_broker *c)
+uint64_t broker_jobs_run(struct rp_broker *b)
 {
 	uint64_t next_ns = RP_NEVER;
 	struct rp_list *n, *next;
 
-	rp_list_foreach_safe (n, next, &c->jobs_waiting) {
-		struct broker_job *j = rp_list_entry(n, struct broker_job, waits);
+	rp_list_foreach_safe (n, next, &b->jobs.waiting) {
+		struct job *j = rp_list_entry(n, struct job, wait_node);
 
-		if (j->again_ns > c->now.ns) {
-			next_ns = RP_MIN(next_ns, j->again_ns);
+		if (j->retry_ns > b->now.ns) {
+			next_ns = RP_MIN(next_ns, j->retry_ns);
 			continue;
 		}
-		rp_list_unlink(&j->waits);
-		job_step(c, j);
+		rp_list_unlink(&j->wait_node);
+		send_chunks(b, j);
 	}
 	return next_ns;
 }
 
-void broker_job_free_all(struct rp_broker *c)
+/* ---- Accepting chunks ---- */
+
+static void add_chunk(
+	struct rp_broker *b, struct job *j, const struct rp_request *request, bool final)
 {
-	for (size_t i = 0; i < 1u << BROKER_JOB_BITS; i++)
-		while (c->jobs.chains[i]) {
-			struct broker_job *j =
-				RP_CONTAINER_OF(c->jobs.chains[i], struct broker_job, by_request);
+	struct chunk *chunk = broker_alloc(sizeof(*chunk));
 
-			while (!rp_list_empty(&j->pending)) {
-				struct broker_output *o =
-					rp_list_entry(j->pending.next, struct broker_output, node);
+	chunk->job = j;
+	chunk->done = request->done;
+	chunk->ctx = request->ctx;
+	chunk->value = request->value;
+	chunk->final = final;
+	rp_list_push_back(&j->pending, &chunk->node);
+	send_chunks(b, j);
+}
 
-				output_free(c, o);
-			}
-			job_free(c, j);
-		}
+static void refuse_chunk(
+	struct rp_broker *b, const struct rp_request *request, enum rp_qstatus status)
+{
+	b->counters.response_chunks_refused++;
+	request->done(request->ctx, &(struct rp_result){.status = status});
+}
+
+bool broker_job_try_output(struct rp_broker *b, const struct rp_request *put)
+{
+	struct job *j;
+	struct rp_output output;
+
+	/* Spare plain puts the hashing of their key on a node without workers. */
+	if (b->jobs.by_id.count == 0)
+		return false;
+	j = job_of_reply(b, put->name, put->hash, put->key);
+	if (!j)
+		return false;
+	if (j->released) {
+		refuse_chunk(b, put, RP_Q_NOT_LIVE);
+	} else if (j->user && put->user && j->user != put->user) {
+		refuse_chunk(b, put, RP_Q_NOT_HOLDER);
+	} else {
+		rp_output_read(&output, put->value);
+		add_chunk(b, j, put, output.final);
+	}
+	return true;
+}
+
+void broker_job_output(struct rp_broker *b, const struct rp_request *request)
+{
+	struct job *j = job_find(b, request->job_id);
+
+	if (!j || j->released || j->message_id != request->message_id ||
+		memcmp(j->uuid, request->uuid, RP_UUID_BYTES) != 0)
+		refuse_chunk(b, request, RP_Q_NOT_LIVE);
+	else
+		add_chunk(b, j, request, request->final);
+}
+
+static void job_drop(struct rp_hmap_node *n, void *ctx)
+{
+	struct rp_broker *b = ctx;
+	struct job *j = RP_CONTAINER_OF(n, struct job, by_id);
+
+	while (!rp_list_empty(&j->pending))
+		chunk_free(b, rp_list_entry(j->pending.next, struct chunk, node));
+	job_free(b, j);
+}
+
+void broker_jobs_free(struct rp_broker *b)
+{
+	rp_hmap_each(&b->jobs.by_id, job_drop, b);
+	rp_hmap_free(&b->jobs.by_id);
+	rp_hmap_free(&b->jobs.by_reply);
 }

@@ -1,148 +1,163 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Requests without keys: a Run's outputs go to one queue of its node, pinned there, whose sessions
- * hand them to the control thread instead of keeping them for a consumer.
- */
+/* FILE */
 
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include <rte_mbuf.h>
 
-#include <base/util/assert.h>
 #include <base/util/mbuf.h>
-#include <node/broker/job_priv.h>
+#include <node/broker/broker_priv.h>
 
-void rp_broker_run_queue(const struct rp_broker *c, char name[32])
+/** A job from rp_broker_run_start() that has not ended. */
+struct run {
+	struct rp_hmap_node by_handle;
+	struct rp_hmap_node by_job; /**< In broker_runs.by_job if `started` is set. */
+	struct rp_broker *broker;
+	bool started; /**< The job has been enqueued. */
+	bool dropped; /**< The caller no longer wants events. */
+	uint32_t hash;
+	struct rp_span name, key; /**< Both point into `bytes`. */
+	uint8_t bytes[];	  /**< The queue name, the message key and the envelope. */
+};
+
+void rp_broker_run_queue(const struct rp_broker *b, char name[32])
 {
-	snprintf(name, 32, "run:%016" PRIx64, c->self.node);
+	snprintf(name, 32, "run:%016" PRIx64, b->self.node);
 }
 
-static struct broker_run *run_find(struct rp_broker *c, uint64_t run)
+static struct run *run_find(struct rp_broker *b, uint64_t run)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&c->runs, run);
+	struct rp_hmap_node *n = rp_hmap_find(&b->runs.by_handle, run);
 
-	return n ? RP_CONTAINER_OF(n, struct broker_run, by_run) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct run, by_handle) : NULL;
 }
 
-static struct broker_run *run_of_request(struct rp_broker *c, uint64_t request)
+static struct run *run_of_job(struct rp_broker *b, uint64_t request)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&c->run_requests, request);
+	struct rp_hmap_node *n = rp_hmap_find(&b->runs.by_job, request);
 
-	return n ? RP_CONTAINER_OF(n, struct broker_run, by_request) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct run, by_job) : NULL;
 }
 
-static void run_free(struct rp_broker *c, struct broker_run *r)
+static void run_free(struct rp_broker *b, struct run *r)
 {
-	rp_hmap_remove(&c->runs, &r->by_run);
-	if (r->live)
-		rp_hmap_remove(&c->run_requests, &r->by_request);
+	rp_hmap_remove(&b->runs.by_handle, &r->by_handle);
+	if (r->started)
+		rp_hmap_remove(&b->runs.by_job, &r->by_job);
 	free(r);
 }
 
-/* The queue is this node's, before the first output comes for it. */
-static bool run_queue_ready(struct rp_broker *c)
+static bool pin_reply_queue(struct rp_broker *b)
 {
 	char name[32];
 	struct rp_span part = {(const uint8_t *)name, 0};
 	struct rp_ring_msg m = {.type = RP_RING_MSG_PIN};
 
-	if (c->run_pinned)
+	if (b->runs.queue_pinned)
 		return true;
-	rp_broker_run_queue(c, name);
+	rp_broker_run_queue(b, name);
 	part.length = strlen(name);
 	m.name_length = (uint16_t)part.length;
-	m.mbuf = broker_chain(c, &part, 1);
+	m.mbuf = broker_chain(b, &part, 1);
 	if (!m.mbuf)
 		return false;
-	broker_send(c, rp_hash_pick(rp_queue_hash(part.data, part.length), c->shards), &m);
+	broker_send(b, rp_hash_pick(rp_queue_hash(part.data, part.length), b->shards), &m);
 	/* A queue that nobody uses ends: it is pinned anew when no run has lived for a while. */
-	c->run_pinned = true;
+	b->runs.queue_pinned = true;
 	return true;
 }
 
-void rp_broker_run_start(
-	struct rp_broker *c, const struct rp_broker_run *run, uint64_t id, struct rp_repl_now now)
+static void on_submitted(void *ctx, const struct rp_result *result)
 {
-	struct broker_run *r;
-	struct rp_broker_queue_op op = {.type = RP_RING_MSG_PUT};
-	char tail[24];
+	struct run *r = ctx;
+	struct rp_broker *b = r->broker;
+	uint64_t run = r->by_handle.key;
+	bool dropped = r->dropped;
 
-	c->now = now;
-	RP_ASSERT(id != 0 && id < RP_BROKER_OUTPUT_FLAG && !run_find(c, id));
-	if (run->queue.length == 0 || run->queue.length > RP_NAME_BYTES_MAX ||
-		memchr(run->queue.data, '/', run->queue.length)) {
-		c->ops->run_answer(c->ctx, id, RP_Q_INVALID, "queue key: no name of a queue");
-		return;
-	}
-	if (c->runs.count == 0)
-		c->run_pinned = false;
-	if (!run_queue_ready(c)) {
-		c->ops->run_answer(c->ctx, id, RP_Q_QUEUE_BUFFERS, NULL);
-		return;
-	}
-	snprintf(tail, sizeof(tail), "%" PRIx64, ++c->run_tail_last);
-	r = broker_alloc(sizeof(*r) + run->queue.length + strlen(tail) + run->value.length);
-	memcpy(r->bytes, run->queue.data, run->queue.length);
-	r->name = (struct rp_span){r->bytes, run->queue.length};
-	r->tail = (struct rp_span){r->bytes + r->name.length, strlen(tail)};
-	memcpy(r->bytes + r->name.length, tail, r->tail.length);
-	op.value = (struct rp_span){r->tail.data + r->tail.length, run->value.length};
-	memcpy(r->bytes + r->name.length + r->tail.length, run->value.data, run->value.length);
-	r->hash = op.hash = rp_queue_hash(r->name.data, r->name.length);
-	op.name = r->name;
-	op.tail = r->tail;
-	rp_hmap_insert(&c->runs, &r->by_run, id);
-	broker_request_start(c, &op, id);
-}
-
-void broker_run_answered(struct rp_broker *c, uint64_t id, uint64_t request, enum rp_qstatus status,
-	const char *message)
-{
-	struct broker_run *r = run_find(c, id);
-	bool dropped = r && r->dropped;
-
-	if (!r)
-		return;
-	if (status != RP_Q_OK) {
-		run_free(c, r);
-	} else if (!r->live) {
-		r->live = true;
-		rp_hmap_insert(&c->run_requests, &r->by_request, request);
+	if (result->status != RP_Q_OK) {
+		run_free(b, r);
+	} else {
+		r->started = true;
+		rp_hmap_add(&b->runs.by_job, &r->by_job, result->job_id);
 	}
 	if (!dropped)
-		c->ops->run_answer(c->ctx, id, status, message);
-	else if (status == RP_Q_OK)
-		broker_cancel(c, r->name, r->hash, r->tail, request);
+		b->ops->run_started(b->ctx, run, result->status, result->error);
+	else if (result->status == RP_Q_OK)
+		broker_job_cancel(b, r->name, r->hash, r->key, result->job_id);
 }
 
-static void run_event_out(
-	struct rp_broker *c, struct broker_run *r, struct rp_span value, bool end, bool lost)
+/* Copies a span to *at, advances *at and returns the copy. */
+static struct rp_span append(uint8_t **at, struct rp_span bytes)
 {
-	struct rp_broker_run_event e = {.kind = RP_BROKER_RUN_OUTPUT, .value = value};
-	uint64_t id = r->by_run.key;
+	struct rp_span copy = {*at, bytes.length};
+
+	*at = mempcpy(*at, bytes.data, bytes.length);
+	return copy;
+}
+
+void rp_broker_run_start(struct rp_broker *b, struct rp_span queue, struct rp_span envelope,
+	uint64_t run, struct rp_repl_now now)
+{
+	struct rp_request put = {.type = RP_REQUEST_PUT, .done = on_submitted};
+	char key[24], reply_to[32];
+	struct run *r;
+	uint8_t *at;
+
+	b->now = now;
+	RP_ASSERT(run != 0 && !run_find(b, run));
+	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX ||
+		memchr(queue.data, '/', queue.length)) {
+		b->ops->run_started(b->ctx, run, RP_Q_INVALID,
+			"queue key: a queue name has 1 to 255 bytes and no '/'");
+		return;
+	}
+	/* The reply queue may have been deleted as idle while no job was using it. */
+	if (b->runs.by_handle.count == 0)
+		b->runs.queue_pinned = false;
+	if (!pin_reply_queue(b)) {
+		b->ops->run_started(b->ctx, run, RP_Q_QUEUE_BUFFERS, NULL);
+		return;
+	}
+	snprintf(key, sizeof(key), "%" PRIx64, ++b->runs.key_last);
+	r = broker_alloc(sizeof(*r) + queue.length + strlen(key) + envelope.length);
+	r->broker = b;
+	at = r->bytes;
+	put.name = r->name = append(&at, queue);
+	put.key = r->key = append(&at, span_of(key));
+	put.value = append(&at, envelope);
+	put.hash = r->hash = rp_queue_hash(queue.data, queue.length);
+	put.ctx = r;
+	rp_hmap_add(&b->runs.by_handle, &r->by_handle, run);
+	rp_broker_run_queue(b, reply_to);
+	broker_job_submit_run(b, &put, span_of(reply_to));
+}
+
+static void report_event(
+	struct rp_broker *b, struct run *r, struct rp_span value, bool end, bool lost)
+{
+	struct rp_run_event e = {.kind = RP_RUN_OUTPUT, .value = value};
+	uint64_t run = r->by_handle.key;
 	struct rp_output out = {.code = RP_PROCESS_INTERNAL};
 	bool dropped = r->dropped;
 
 	if (end) {
 		if (!lost)
 			rp_output_read(&out, value);
-		e.kind = lost || out.failed ? RP_BROKER_RUN_FAILED : RP_BROKER_RUN_FINAL;
+		e.kind = lost || out.failed ? RP_RUN_FAILED : RP_RUN_FINAL;
 		e.code = out.code;
-		e.reason = lost ? "the node that the request came in at gives its queues away"
+		e.reason = lost ? "the node that accepted the job is draining or stopping"
 				: out.reason;
-		run_free(c, r);
+		run_free(b, r);
 	}
 	if (!dropped)
-		c->ops->run_event(c->ctx, id, &e);
+		b->ops->run_event(b->ctx, run, &e);
 }
 
-void broker_on_run_event(struct rp_broker *c, const struct rp_ring_msg *m)
+void broker_on_reply_chunk(struct rp_broker *b, const struct rp_ring_msg *m)
 {
-	struct broker_run *r = run_of_request(c, m->reply_chunk.job_id);
+	struct run *r = run_of_job(b, m->reply_chunk.job_id);
 	size_t head = (size_t)m->reply_chunk.key_length + m->reply_chunk.meta_length, length = 0;
 	uint8_t *bytes = NULL;
 
@@ -153,53 +168,58 @@ void broker_on_run_event(struct rp_broker *c, const struct rp_ring_msg *m)
 	}
 	rte_pktmbuf_free(m->mbuf);
 	if (r)
-		run_event_out(
-			c, r, (struct rp_span){bytes, length}, m->reply_chunk.last, bytes == NULL);
+		report_event(
+			b, r, (struct rp_span){bytes, length}, m->reply_chunk.last, bytes == NULL);
 	free(bytes);
 }
 
-void rp_broker_run_read(struct rp_broker *c, uint64_t id, uint32_t bytes)
+void rp_broker_run_read(struct rp_broker *b, uint64_t run, uint32_t bytes)
 {
-	struct broker_run *r = run_find(c, id);
+	struct run *r = run_find(b, run);
 	char queue[32];
 	struct rp_span parts[2];
 	struct rp_ring_msg m = {.type = RP_RING_MSG_REPLY_READ, .reply_read.bytes = bytes};
 
 	if (!r)
 		return;
-	rp_broker_run_queue(c, queue);
+	rp_broker_run_queue(b, queue);
 	parts[0] = (struct rp_span){(const uint8_t *)queue, strlen(queue)};
-	parts[1] = r->tail;
+	parts[1] = r->key;
 	m.name_length = (uint16_t)parts[0].length;
 	/* The session counts tails as well, which are short. */
-	m.reply_read.bytes += (uint32_t)r->tail.length;
-	m.mbuf = broker_chain(c, parts, 2);
+	m.reply_read.bytes += (uint32_t)r->key.length;
+	m.mbuf = broker_chain(b, parts, 2);
 	if (m.mbuf)
-		broker_send(c,
-			rp_hash_pick(rp_queue_hash(parts[0].data, parts[0].length), c->shards), &m);
+		broker_send(b,
+			rp_hash_pick(rp_queue_hash(parts[0].data, parts[0].length), b->shards), &m);
 }
 
-void rp_broker_run_cancel(struct rp_broker *c, uint64_t id)
+void rp_broker_run_cancel(struct rp_broker *b, uint64_t run)
 {
-	struct broker_run *r = run_find(c, id);
+	struct run *r = run_find(b, run);
 
-	if (r && r->live)
-		broker_cancel(c, r->name, r->hash, r->tail, r->by_request.key);
+	if (r && r->started)
+		broker_job_cancel(b, r->name, r->hash, r->key, r->by_job.key);
 }
 
-void rp_broker_run_drop(struct rp_broker *c, uint64_t id)
+void rp_broker_run_drop(struct rp_broker *b, uint64_t run)
 {
-	struct broker_run *r = run_find(c, id);
+	struct run *r = run_find(b, run);
 
 	if (!r)
 		return;
-	rp_broker_run_cancel(c, id);
+	rp_broker_run_cancel(b, run);
 	r->dropped = true;
 }
 
-void broker_run_free_all(struct rp_broker *c)
+static void run_drop(struct rp_hmap_node *n, void *ctx)
 {
-	for (size_t i = 0; i < 1u << BROKER_REQUEST_BITS; i++)
-		while (c->runs.chains[i])
-			run_free(c, RP_CONTAINER_OF(c->runs.chains[i], struct broker_run, by_run));
+	run_free(ctx, RP_CONTAINER_OF(n, struct run, by_handle));
+}
+
+void broker_runs_free(struct rp_broker *b)
+{
+	rp_hmap_each(&b->runs.by_handle, run_drop, b);
+	rp_hmap_free(&b->runs.by_handle);
+	rp_hmap_free(&b->runs.by_job);
 }

@@ -1,54 +1,62 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * A process request on its way in, and how it ended on its way back. The put of an envelope opens a
- * session at its reply queue first, so that two live ones never have the same identity there, then
- * goes to its own queue; both are ordinary puts of the engine.
- */
-
-#include <stdlib.h>
-#include <string.h>
+/* FILE */
 
 #include <rte_mbuf.h>
 
-#include <base/util/assert.h>
 #include <base/util/mbuf.h>
-#include <node/broker/job_priv.h>
 #include <model/envelope.h>
-#include <model/output.h>
 #include <model/key.h>
+#include <model/meta.h>
+#include <model/output.h>
+#include <node/broker/broker_priv.h>
 
 /** An end is told for so long beyond its request's time. */
 #define END_LEFT_US 1000000
 /** A session that could not be closed is closed again after so long. */
-#define CLOSE_AGAIN_NS (100 * RP_NS_PER_MS)
+#define CLOSE_RETRY_NS (100 * RP_NS_PER_MS)
 
-/* ---- what control knows of a queue ---- */
+/** A job on its way to its queue. */
+struct submission {
+	struct rp_list node; /**< In broker_submissions.all. */
+	struct rp_broker *broker;
+	rp_result_fn done;
+	void *ctx;
+	bool is_run;   /**< The job comes from the job API. */
+	bool job_sent; /**< The reply stream, if any, is open, and the job itself has been put. */
+	struct rp_span name, key, value; /**< Borrowed from the request until `done` runs. */
+	uint32_t hash;
+	struct rp_qmsg_process job;
+	uint32_t reply_hash;
+	uint8_t reply_to[RP_NAME_BYTES_MAX], reply_length; /**< The length is 0 without a reply. */
+	uint8_t meta[RP_META_BYTES_MAX];
 
-static struct rp_span record_value(struct rp_broker *c, const void *key, int length)
-{
-	struct rp_kv_record r;
+	/** Set once the job has been refused. The buffer holds copies of `name` and `key`. */
+	uint8_t *close_names;
+	struct rp_list closing; /**< In broker_submissions.closing until `retry_ns`. */
+	uint64_t retry_ns;
+};
 
-	if (length < 0 || !rp_kv_record_get(c->kv, (struct rp_span){key, (size_t)length}, &r) ||
-		r.deleted)
-		return (struct rp_span){0};
-	return r.value;
-}
+static void on_result(void *ctx, const struct rp_result *result);
 
-static struct rp_span record_reply_to(struct rp_broker *c, struct rp_span name)
+/* ---- Lookups in the records ---- */
+
+/* Returns the default reply queue from a queue's dispatcher record, or an empty span. */
+static struct rp_span record_reply_to(struct rp_broker *b, struct rp_span name)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
-	struct rp_span value =
-		record_value(c, key, rp_route_key_dispatcher(name, key, sizeof(key)));
+	int length = rp_route_key_dispatcher(name, key, sizeof(key));
 	struct rp_dispatcher_record r;
+	struct rp_span value = {0};
 
+	if (length >= 0)
+		value = broker_key_value(b, (struct rp_span){key, (size_t)length});
 	rp_route_dispatcher_parse(&r, value.data, value.length);
 	return r.reply_to.length <= RP_NAME_BYTES_MAX ? r.reply_to : (struct rp_span){0};
 }
 
-/* Some consumer, on whatever node, has what is needed. */
-static bool is_capable(
-	struct rp_broker *c, struct rp_span name, const struct rp_meta *meta, bool *anyone)
+static bool has_capable_consumer(
+	struct rp_broker *b, struct rp_span name, const struct rp_meta *meta, bool *anyone)
 {
 	uint8_t from[RP_NAME_BYTES_MAX + 8], to[RP_NAME_BYTES_MAX + 8];
 	struct rp_span at = {from, name.length + 6}, end = {to, name.length + 6};
@@ -63,7 +71,7 @@ static bool is_capable(
 	to[end.length - 1]++;
 	*anyone = false;
 	do {
-		n = rp_kv_record_page(c->kv, at, after, end, page, RP_ARRAY_SIZE(page));
+		n = rp_kv_record_page(b->kv, at, after, end, page, RP_ARRAY_SIZE(page));
 		for (uint32_t i = 0; i < n; i++) {
 			struct rp_consumer_record r;
 
@@ -81,207 +89,193 @@ static bool is_capable(
 	return false;
 }
 
-/* ---- on its way ---- */
+/* ---- Submitting ---- */
 
-void broker_put_process(struct rp_broker *c, const struct rp_span parts[4], uint32_t hash,
-	const struct rp_qmsg_process *p, uint64_t token)
+void broker_put_job_message(struct rp_broker *b, const struct rp_span parts[4], uint32_t hash,
+	const struct rp_qmsg_process *job, rp_result_fn done, void *ctx, uint64_t *token)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_PUT,
 		.name_length = (uint16_t)parts[0].length,
-
 		.hash = hash,
-		.put = {.token = token, .key_length = (uint16_t)parts[1].length, .job = *p},
-		.mbuf = broker_chain(c, parts, 4),
+		.put = {.key_length = (uint16_t)parts[1].length, .job = *job},
+		.mbuf = broker_chain(b, parts, 4),
 	};
-	struct rp_ring_msg refused = {.type = RP_RING_MSG_RESPONSE,
-		.response = {.token = token, .status = RP_Q_QUEUE_BUFFERS}};
 
-	RP_ASSERT(p->meta_length == parts[2].length);
-	if (m.mbuf)
-		broker_send(c, rp_hash_pick(hash, c->shards), &m);
-	else if (token & RP_BROKER_OUTPUT_FLAG)
-		broker_job_answered(c, &refused);
-	else if (token & RP_BROKER_REQUEST_FLAG)
-		broker_request_answered(c, &refused);
-	else
-		broker_letter_answered(c, &refused);
+	RP_ASSERT(job->meta_length == parts[2].length);
+	if (!m.mbuf) {
+		done(ctx, &(struct rp_result){.status = RP_Q_QUEUE_BUFFERS});
+		return;
+	}
+	m.put.token = broker_expect_response(b, done, ctx);
+	if (token)
+		*token = m.put.token;
+	broker_send(b, rp_hash_pick(hash, b->shards), &m);
 }
 
-static void request_answer(struct rp_broker *c, const struct broker_request *r,
-	enum rp_qstatus status, const char *message)
+static void submission_complete(
+	const struct submission *s, enum rp_qstatus status, const char *error)
 {
-	const struct rp_broker_answer a = {.status = status, .message = message};
+	const struct rp_result result = {
+		.status = status, .error = error, .job_id = s->job.request};
 
-	if (r->is_run)
-		broker_run_answered(c, r->token, r->process.request, status, message);
-	else
-		c->ops->queue_answer(c->ctx, r->token, &a);
+	s->done(s->ctx, &result);
 }
 
-/* To its reply queue: OPEN, which has the queue's name as its meta, or CLOSE. */
-static void request_session(
-	struct rp_broker *c, struct broker_request *r, enum rp_process_kind kind)
+static void send_stream_control(
+	struct rp_broker *b, struct submission *s, enum rp_process_kind kind)
 {
-	const struct rp_meta meta = {.reply_to = r->name};
+	const struct rp_meta meta = {.reply_to = s->name};
 	uint8_t bytes[RP_META_BYTES_MAX];
-	struct rp_span parts[4] = {{r->reply_to, r->reply_length}, r->tail, {bytes, 0}};
-	struct rp_qmsg_process p = r->process;
+	struct rp_span parts[4] = {{s->reply_to, s->reply_length}, s->key, {bytes, 0}};
+	struct rp_qmsg_process p = s->job;
 
 	parts[2].length = rp_meta_write(&meta, bytes);
 	p.meta_length = (uint16_t)parts[2].length;
 	p.kind = kind;
 	p.priority = 0;
-	p.flags = r->is_run ? RP_PROCESS_NATIVE : 0;
-	broker_put_process(c, parts, r->reply_hash, &p, RP_BROKER_REQUEST_FLAG | r->by_id.key);
+	p.flags = s->is_run ? RP_PROCESS_NATIVE : 0;
+	broker_put_job_message(b, parts, s->reply_hash, &p, on_result, s, NULL);
 }
 
-static void request_send(struct rp_broker *c, struct broker_request *r)
+static void send_job(struct rp_broker *b, struct submission *s)
 {
-	const struct rp_span parts[4] = {
-		r->name, r->tail, {r->meta, r->process.meta_length}, r->value};
+	const struct rp_span parts[4] = {s->name, s->key, {s->meta, s->job.meta_length}, s->value};
 
-	r->opened = true;
-	broker_put_process(c, parts, r->hash, &r->process, RP_BROKER_REQUEST_FLAG | r->by_id.key);
-	c->counters.queue_puts++;
+	s->job_sent = true;
+	broker_put_job_message(b, parts, s->hash, &s->job, on_result, s, NULL);
+	b->counters.queue_puts++;
 }
 
-/* Whether it may have been taken all the same. */
 static bool is_ambiguous(enum rp_qstatus status)
 {
 	return status == RP_Q_UNREACHABLE || status == RP_Q_MOVED || status == RP_Q_STALL;
 }
 
-static void request_free(struct rp_broker *c, struct broker_request *r)
+static void submission_free(struct submission *s)
 {
-	rp_hmap_remove(&c->requests, &r->by_id);
-	rp_list_unlink(&r->closing);
-	free(r->closes);
-	free(r);
+	rp_list_unlink(&s->node);
+	rp_list_unlink(&s->closing);
+	free(s->close_names);
+	free(s);
 }
 
-/* A reply queue between two dispatchers takes no word: it is told again, while it may matter. */
-static void request_close_again(struct rp_broker *c, struct broker_request *r)
+static void close_later(struct rp_broker *b, struct submission *s)
 {
-	r->again_ns = c->now.ns + CLOSE_AGAIN_NS;
-	rp_list_push_back(&c->requests_closing, &r->closing);
+	s->retry_ns = b->now.ns + CLOSE_RETRY_NS;
+	rp_list_push_back(&b->submissions.closing, &s->closing);
 }
 
-/* From here on it is its session's alone. */
-static void request_close(struct rp_broker *c, struct broker_request *r)
+static void begin_close(struct rp_broker *b, struct submission *s)
 {
-	uint8_t *copy = broker_alloc(r->name.length + r->tail.length);
+	uint8_t *copy = broker_alloc(s->name.length + s->key.length);
 
-	memcpy(copy, r->name.data, r->name.length);
-	memcpy(copy + r->name.length, r->tail.data, r->tail.length);
-	r->closes = copy;
-	r->name.data = copy;
-	r->tail.data = copy + r->name.length;
-	r->value = (struct rp_span){0};
+	memcpy(copy, s->name.data, s->name.length);
+	memcpy(copy + s->name.length, s->key.data, s->key.length);
+	s->close_names = copy;
+	s->name.data = copy;
+	s->key.data = copy + s->name.length;
+	s->value = (struct rp_span){0};
 	/* In time for an end that its reply queue would tell of itself. */
-	r->process.left_us += END_LEFT_US;
-	request_session(c, r, RP_PROCESS_CLOSE);
+	s->job.left_us += END_LEFT_US;
+	send_stream_control(b, s, RP_PROCESS_CLOSE);
 }
 
-static void request_closed(struct rp_broker *c, struct broker_request *r, enum rp_qstatus status)
+static void on_close_result(struct rp_broker *b, struct submission *s, enum rp_qstatus status)
 {
-	bool over = rp_process_left_us(r->process.left_us, r->process.left_ns, c->now.ns) == 0;
+	bool expired = rp_process_left_us(s->job.left_us, s->job.left_ns, b->now.ns) == 0;
 
-	if (status == RP_Q_OK || over)
-		request_free(c, r);
+	if (status == RP_Q_OK || expired)
+		submission_free(s);
 	else
-		request_close_again(c, r);
+		close_later(b, s);
 }
 
-uint64_t broker_requests_run(struct rp_broker *c)
+uint64_t broker_submissions_run(struct rp_broker *b)
 {
-	while (!rp_list_empty(&c->requests_closing)) {
-		struct broker_request *r =
-			rp_list_entry(c->requests_closing.next, struct broker_request, closing);
+	while (!rp_list_empty(&b->submissions.closing)) {
+		struct submission *s =
+			rp_list_entry(b->submissions.closing.next, struct submission, closing);
 
-		if (r->again_ns > c->now.ns)
-			return r->again_ns;
-		rp_list_unlink(&r->closing);
-		request_session(c, r, RP_PROCESS_CLOSE);
+		if (s->retry_ns > b->now.ns)
+			return s->retry_ns;
+		rp_list_unlink(&s->closing);
+		send_stream_control(b, s, RP_PROCESS_CLOSE);
 	}
 	return RP_NEVER;
 }
 
-void broker_request_answered(struct rp_broker *c, const struct rp_ring_msg *m)
+/* Advances a submission when its OPEN, its job or its CLOSE has completed. */
+static void on_result(void *ctx, const struct rp_result *result)
 {
-	struct rp_hmap_node *n =
-		rp_hmap_find(&c->requests, m->response.token & ~RP_BROKER_REQUEST_FLAG);
-	struct broker_request *r;
+	struct submission *s = ctx;
+	struct rp_broker *b = s->broker;
+	enum rp_qstatus status = result->status;
 
-	rte_pktmbuf_free(m->mbuf);
-	if (!n)
-		return;
-	r = RP_CONTAINER_OF(n, struct broker_request, by_id);
-	if (r->closes) {
-		request_closed(c, r, m->response.status);
+	if (s->close_names) {
+		on_close_result(b, s, status);
 		return;
 	}
-	if (m->response.status == RP_Q_OK && !r->opened) {
-		request_send(c, r);
+	if (status == RP_Q_OK && !s->job_sent) {
+		send_job(b, s);
 		return;
 	}
-	if (m->response.status == RP_Q_OK)
-		c->counters.jobs++;
+	if (status == RP_Q_OK)
+		b->counters.jobs++;
 	else
-		c->counters.jobs_refused++;
-	if (m->response.status != RP_Q_OK && r->opened && r->reply_length > 0 &&
-		!is_ambiguous(m->response.status)) {
-		/* Its name and tail are the caller's until he is answered. */
-		struct broker_request told = *r;
+		b->counters.jobs_refused++;
+	if (status != RP_Q_OK && s->job_sent && s->reply_length > 0 && !is_ambiguous(status)) {
+		/* begin_close() must copy the borrowed names first, and it may free `s`. */
+		struct submission refused = *s;
 
-		request_close(c, r);
-		request_answer(c, &told, m->response.status, NULL);
+		begin_close(b, s);
+		submission_complete(&refused, status, NULL);
 		return;
 	}
-	request_answer(c, r, m->response.status, NULL);
-	request_free(c, r);
+	submission_complete(s, status, NULL);
+	submission_free(s);
 }
 
-static struct broker_request *request_new(
-	struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token, bool is_run)
+static struct submission *submission_new(
+	struct rp_broker *b, const struct rp_request *request, bool is_run)
 {
-	struct broker_request *r = broker_alloc(sizeof(*r));
+	struct submission *s = broker_alloc(sizeof(*s));
 
-	rp_list_init(&r->closing);
-	r->token = token;
-	r->is_run = is_run;
-	r->name = op->name;
-	r->tail = op->tail;
-	r->value = op->value;
-	r->hash = op->hash;
-	r->process.kind = RP_PROCESS_REQUEST;
+	rp_list_init(&s->closing);
+	s->broker = b;
+	s->done = request->done;
+	s->ctx = request->ctx;
+	s->is_run = is_run;
+	s->name = request->name;
+	s->key = request->key;
+	s->value = request->value;
+	s->hash = request->hash;
+	s->job.kind = RP_PROCESS_REQUEST;
 	/* Some bits of the node's id, and a count: unlike any other that lives. */
-	r->process.request = ((c->self.node * 0x9e3779b97f4a7c15ull >> 40) << 31 |
-				     (++c->process_last & 0x7fffffff)) &
-			     (RP_BROKER_OUTPUT_FLAG - 1);
-	return r;
+	s->job.request = (b->self.node * 0x9e3779b97f4a7c15ull >> 40) << 31 |
+			 (++b->submissions.job_last & 0x7fffffff);
+	return s;
 }
 
-static void request_fill(
-	struct broker_request *r, const struct rp_envelope *e, struct rp_span reply_to)
+static void submission_fill(
+	struct submission *s, const struct rp_envelope *e, struct rp_span reply_to)
 {
 	struct rp_meta meta = rp_envelope_meta(e);
 
 	meta.reply_to = reply_to;
-	r->reply_length = (uint8_t)reply_to.length;
+	s->reply_length = (uint8_t)reply_to.length;
 	if (reply_to.length > 0)
-		memcpy(r->reply_to, reply_to.data, reply_to.length);
-	r->reply_hash = rp_queue_hash(r->reply_to, r->reply_length);
-	r->process.left_us = e->ttl_ms * 1000;
-	r->process.priority = e->priority;
-	r->process.flags = (e->has_priority ? RP_PROCESS_PRIORITY : 0) |
-			   (e->fail_fast ? RP_PROCESS_FAIL_FAST : 0) |
-			   (reply_to.length > 0 ? RP_PROCESS_REPLY : 0);
-	r->process.meta_length = (uint16_t)rp_meta_write(&meta, r->meta);
+		memcpy(s->reply_to, reply_to.data, reply_to.length);
+	s->reply_hash = rp_queue_hash(s->reply_to, s->reply_length);
+	s->job.left_us = e->ttl_ms * 1000;
+	s->job.priority = e->priority;
+	s->job.flags = (e->has_priority ? RP_PROCESS_PRIORITY : 0) |
+		       (e->fail_fast ? RP_PROCESS_FAIL_FAST : 0) |
+		       (reply_to.length > 0 ? RP_PROCESS_REPLY : 0);
+	s->job.meta_length = (uint16_t)rp_meta_write(&meta, s->meta);
 }
 
-/* NULL: it may go; else *status, and why if the status does not say it. */
-static bool request_check(struct rp_broker *c, const struct broker_request *r,
+static bool submission_check(struct rp_broker *b, const struct submission *s,
 	const struct rp_envelope *e, enum rp_qstatus *status, const char **message)
 {
 	struct rp_meta meta = rp_envelope_meta(e);
@@ -289,85 +283,91 @@ static bool request_check(struct rp_broker *c, const struct broker_request *r,
 
 	*message = NULL;
 	*status = RP_Q_INVALID;
-	if (span_equal(r->name, (struct rp_span){r->reply_to, r->reply_length})) {
+	if (span_equal(s->name, (struct rp_span){s->reply_to, s->reply_length})) {
 		*message = "process request: reply_to names the queue that it is put into";
 		return false;
 	}
-	if ((e->need_count == 0 && !e->fail_fast) || is_capable(c, r->name, &meta, &anyone))
+	if ((e->need_count == 0 && !e->fail_fast) ||
+		has_capable_consumer(b, s->name, &meta, &anyone))
 		return true;
 	*status = anyone ? RP_Q_INCAPABLE : RP_Q_NO_CONSUMER;
 	return false;
 }
 
-static void request_begin(struct rp_broker *c, struct broker_request *r, struct rp_envelope *e,
-	struct rp_span reply_to)
+static void submission_begin(
+	struct rp_broker *b, struct submission *s, struct rp_envelope *e, struct rp_span reply_to)
 {
-	const struct rp_envelope_limits limits = {.output_bytes = c->message_bytes};
+	const struct rp_envelope_limits limits = {.output_bytes = b->message_bytes};
 	enum rp_qstatus status;
 	const char *message;
 
 	rp_envelope_ceil(e, &limits);
-	r->process.left_ns = c->now.ns;
-	request_fill(r, e, reply_to);
-	if (!request_check(c, r, e, &status, &message)) {
-		c->counters.jobs_refused++;
-		request_answer(c, r, status, message);
-		free(r);
+	s->job.left_ns = b->now.ns;
+	submission_fill(s, e, reply_to);
+	if (!submission_check(b, s, e, &status, &message)) {
+		b->counters.jobs_refused++;
+		submission_complete(s, status, message);
+		free(s);
 		return;
 	}
-	rp_hmap_insert(&c->requests, &r->by_id, ++c->request_last);
-	if (r->reply_length > 0)
-		request_session(c, r, RP_PROCESS_OPEN);
+	rp_list_push_back(&b->submissions.all, &s->node);
+	if (s->reply_length > 0)
+		send_stream_control(b, s, RP_PROCESS_OPEN);
 	else
-		request_send(c, r);
+		send_job(b, s);
 }
 
-int broker_request_put(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t token)
+bool broker_job_try_submit(struct rp_broker *b, const struct rp_request *put)
 {
-	struct rp_broker_answer a = {.status = RP_Q_INVALID};
+	struct rp_result invalid = {.status = RP_Q_INVALID};
 	struct rp_envelope e;
 	struct rp_span reply_to;
 
-	switch (rp_envelope_parse(&e, op->value, &a.message)) {
+	switch (rp_envelope_parse(&e, put->value, &invalid.error)) {
 	case RP_ENVELOPE_NONE:
-		return 1;
+		return false;
 	case RP_ENVELOPE_BAD:
-		c->counters.jobs_refused++;
-		c->ops->queue_answer(c->ctx, token, &a);
-		return 0;
+		b->counters.jobs_refused++;
+		put->done(put->ctx, &invalid);
+		return true;
 	case RP_ENVELOPE_OK:
 		break;
 	}
-	reply_to = e.reply_to.length > 0 ? e.reply_to : record_reply_to(c, op->name);
-	request_begin(c, request_new(c, op, token, false), &e, reply_to);
+	reply_to = e.reply_to.length > 0 ? e.reply_to : record_reply_to(b, put->name);
+	submission_begin(b, submission_new(b, put, false), &e, reply_to);
 	rp_envelope_clear(&e);
-	return 0;
+	return true;
 }
 
-void broker_request_start(struct rp_broker *c, const struct rp_broker_queue_op *op, uint64_t run)
+void broker_job_submit_run(
+	struct rp_broker *b, const struct rp_request *put, struct rp_span reply_to)
 {
-	struct broker_request *r = request_new(c, op, run, true);
-	const char *why = NULL;
+	struct submission *s = submission_new(b, put, true);
+	const char *error = NULL;
 	struct rp_envelope e;
-	char queue[32];
 
-	if (rp_envelope_parse(&e, op->value, &why) != RP_ENVELOPE_OK) {
-		c->counters.jobs_refused++;
-		request_answer(c, r, RP_Q_INVALID,
-			why ? why : "process request: the value is no envelope");
-		free(r);
+	if (rp_envelope_parse(&e, put->value, &error) != RP_ENVELOPE_OK) {
+		b->counters.jobs_refused++;
+		submission_complete(
+			s, RP_Q_INVALID, error ? error : "job: the value is not a job envelope");
+		free(s);
 		return;
 	}
-	rp_broker_run_queue(c, queue);
-	request_begin(c, r, &e, (struct rp_span){(const uint8_t *)queue, strlen(queue)});
+	submission_begin(b, s, &e, reply_to);
 	rp_envelope_clear(&e);
 }
 
-/* ---- how it ended ---- */
-
-static enum rp_process_code code_of(enum rp_queue_death death)
+void broker_submissions_free(struct rp_broker *b)
 {
-	switch (death) {
+	while (!rp_list_empty(&b->submissions.all))
+		submission_free(rp_list_entry(b->submissions.all.next, struct submission, node));
+}
+
+/* ---- The end of a job ---- */
+
+static enum rp_process_code code_of(enum rp_queue_death outcome)
+{
+	switch (outcome) {
 	case RP_QUEUE_DEATH_EXPIRED:
 	case RP_QUEUE_DEATH_DEADLINE:
 		return RP_PROCESS_DEADLINE_EXCEEDED;
@@ -392,7 +392,7 @@ static enum rp_process_code code_of(enum rp_queue_death death)
 	return RP_PROCESS_INTERNAL;
 }
 
-void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_ring_msg *m)
+void broker_on_job_end(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m)
 {
 	size_t head = (size_t)m->name_length + m->job_end.reply_to_length + m->job_end.key_length;
 	size_t length = m->mbuf->pkt_len;
@@ -403,7 +403,7 @@ void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_
 	const struct rp_qmsg_process p = {.kind = RP_PROCESS_END,
 		.request = m->job_end.job_id,
 		.left_us = END_LEFT_US,
-		.left_ns = c->now.ns};
+		.left_ns = b->now.ns};
 	char *text = NULL;
 
 	rp_mbuf_copy_out(m->mbuf, 0, bytes, length);
@@ -415,48 +415,35 @@ void broker_on_process_end(struct rp_broker *c, unsigned shard, const struct rp_
 	if (text)
 		last.data = (const uint8_t *)text;
 	parts[3] = last;
-	c->counters.job_outcomes++;
-	broker_put_process(c, parts, rp_queue_hash(parts[0].data, parts[0].length), &p,
-		BROKER_LETTER_FLAG | broker_letter_new(c, shard, m->job_end.token, true));
+	b->counters.job_outcomes++;
+	broker_put_job_message(b, parts, rp_queue_hash(parts[0].data, parts[0].length), &p,
+		broker_relay_done, broker_relay_new(b, shard, m->job_end.token), NULL);
 	free(text);
 	free(bytes);
 }
 
-/* ---- cancels ---- */
-
-void broker_cancel(struct rp_broker *c, struct rp_span name, uint32_t hash, struct rp_span tail,
-	uint64_t request)
+void broker_job_cancel(
+	struct rp_broker *b, struct rp_span name, uint32_t hash, struct rp_span key, uint64_t job)
 {
-	const struct rp_span parts[2] = {name, tail};
+	const struct rp_span parts[2] = {name, key};
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_JOB_CANCEL,
 		.name_length = (uint16_t)name.length,
 		.hash = hash,
-		.job_cancel = {.token = RP_BROKER_REQUEST_FLAG, .job_id = request},
-		.mbuf = broker_chain(c, parts, 2),
+		.job_cancel = {.token = broker_token_new(b), .job_id = job},
+		.mbuf = broker_chain(b, parts, 2),
 	};
 
 	if (m.mbuf)
-		broker_send(c, rp_hash_pick(hash, c->shards), &m);
+		broker_send(b, rp_hash_pick(hash, b->shards), &m);
 }
 
-void broker_on_cancel_ask(struct rp_broker *c, const struct rp_ring_msg *m)
+void broker_on_job_abandoned(struct rp_broker *b, const struct rp_ring_msg *m)
 {
 	struct rp_span name = {rte_pktmbuf_mtod(m->mbuf, const uint8_t *), m->name_length};
-	struct rp_span tail = {name.data + name.length, m->job_abandoned.key_length};
+	struct rp_span key = {name.data + name.length, m->job_abandoned.key_length};
 
-	broker_cancel(
-		c, name, rp_queue_hash(name.data, name.length), tail, m->job_abandoned.job_id);
+	broker_job_cancel(
+		b, name, rp_queue_hash(name.data, name.length), key, m->job_abandoned.job_id);
 	rte_pktmbuf_free(m->mbuf);
-}
-
-void broker_request_free_all(struct rp_broker *c)
-{
-	for (size_t i = 0; i < 1u << BROKER_REQUEST_BITS; i++)
-		while (c->requests.chains[i]) {
-			struct broker_request *r = RP_CONTAINER_OF(
-				c->requests.chains[i], struct broker_request, by_id);
-
-			request_free(c, r);
-		}
 }

@@ -1,117 +1,113 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The end of leases: their owner revokes what is over, which replicates as deletes; the leases of a
- * node that is dead go to the lowest Online one, with their full TTL (spec/cluster.md).
- */
+/* FILE */
 
-#include <base/util/log.h>
-#include <node/broker/broker_priv.h>
 #include <kv/mvcc/lease.h>
+#include <node/broker/broker_priv.h>
 
 /** Leases revoked or taken in one turn: others want the thread too. */
 #define LEASE_BURST 64
-#define ORPHANS_NS RP_NS_PER_S
-#define STUCK_NS (500 * RP_NS_PER_MS)
+#define ORPHAN_SCAN_NS RP_NS_PER_S
+#define REVOKE_RETRY_NS (500 * RP_NS_PER_MS)
 
-static bool lease_apply(struct rp_broker *c, enum rp_kv_system_type type, int64_t id)
+static bool lease_apply(struct rp_broker *b, enum rp_kv_system_type type, int64_t id)
 {
 	struct rp_kv_system_op op = {.type = type, .lease = id};
 	struct rp_kv_txn txn = {.system = &op, .system_count = 1};
-	struct rp_kv_writer writer = {.wall_us = c->now.wall_us, .now_ns = c->now.ns};
+	struct rp_kv_writer writer = {.wall_us = b->now.wall_us, .now_ns = b->now.ns};
 	struct rp_kv_result result = {0};
-	bool done = rp_kv_apply(c->kv, &txn, &writer, &result) == RP_KV_OK;
+	bool done = rp_kv_apply(b->kv, &txn, &writer, &result) == RP_KV_OK;
 
 	rp_kv_result_clear(&result);
 	return done;
 }
 
-static uint64_t expire(struct rp_broker *c)
+static uint64_t expire(struct rp_broker *b)
 {
 	int64_t id;
 
 	for (int i = 0; i < LEASE_BURST; i++) {
-		if (!rp_kv_lease_expired(c->kv, c->now.ns, &id))
-			return rp_kv_lease_next_ns(c->kv);
+		if (!rp_kv_lease_expired(b->kv, b->now.ns, &id))
+			return rp_kv_lease_next_ns(b->kv);
 		/* A store that is marked corrupt takes no deletes. */
-		if (!lease_apply(c, RP_KV_SYSTEM_REVOKE, id)) {
-			c->counters.lease_revoke_retries++;
-			return c->now.ns + STUCK_NS;
+		if (!lease_apply(b, RP_KV_SYSTEM_REVOKE, id)) {
+			b->counters.lease_revoke_retries++;
+			return b->now.ns + REVOKE_RETRY_NS;
 		}
-		c->counters.leases_expired++;
+		b->counters.leases_expired++;
 	}
-	return c->now.ns;
+	return b->now.ns;
 }
 
-static bool is_lowest_online(const struct rp_broker *c)
+static bool is_lowest_online(const struct rp_broker *b)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
-		if (rp_repl_peer_get(c->repl, i, &info) && !info.self &&
-			info.state == RP_REPL_ONLINE && info.node < c->self.node)
+		if (rp_repl_peer_get(b->repl, i, &info) && !info.self &&
+			info.state == RP_REPL_ONLINE && info.node < b->self.node)
 			return false;
 	}
 	return true;
 }
 
 /* Since when the node has been away, by what earlier scans saw; 0 = it is there. */
-static uint64_t lost_since(struct rp_broker *c, uint64_t node)
+static uint64_t absent_since(struct rp_broker *b, uint64_t node)
 {
-	enum rp_repl_state state = rp_repl_state_of(c->repl, node);
-	bool there = state == RP_REPL_ONLINE || state == RP_REPL_IN_PROGRESS;
+	enum rp_repl_state state = rp_repl_state_of(b->repl, node);
+	bool present = state == RP_REPL_ONLINE || state == RP_REPL_IN_PROGRESS;
 	uint32_t i = 0;
 
-	while (i < c->lost_count && c->lost[i].node != node)
+	while (i < b->leases.absent_count && b->leases.absent[i].node != node)
 		i++;
-	if (there && i < c->lost_count)
-		c->lost[i] = c->lost[--c->lost_count];
-	if (there || i == RP_PEERS_MAX)
+	if (present && i < b->leases.absent_count)
+		b->leases.absent[i] = b->leases.absent[--b->leases.absent_count];
+	if (present || i == RP_PEERS_MAX)
 		return 0;
-	if (i == c->lost_count)
-		c->lost[c->lost_count++] =
-			(struct broker_lost){.node = node, .since_ns = RP_MAX(c->now.ns, 1u)};
-	return c->lost[i].since_ns;
+	if (i == b->leases.absent_count)
+		b->leases.absent[b->leases.absent_count++] = (struct broker_absent_owner){
+			.node = node, .since_ns = RP_MAX(b->now.ns, 1u)};
+	return b->leases.absent[i].since_ns;
 }
 
 static bool orphaned(void *ctx, uint64_t owner)
 {
-	struct rp_broker *c = ctx;
-	uint64_t since_ns = lost_since(c, owner);
+	struct rp_broker *b = ctx;
+	uint64_t since_ns = absent_since(b, owner);
 
-	return since_ns != 0 && c->now.ns - since_ns >= c->dead_after_ns;
+	return since_ns != 0 && b->now.ns - since_ns >= b->leases.dead_after_ns;
 }
 
-static uint64_t adopt(struct rp_broker *c)
+static uint64_t adopt(struct rp_broker *b)
 {
 	int64_t ids[LEASE_BURST];
 	uint32_t n;
 
-	if (rp_kv_lease_foreign(c->kv) == 0) {
+	if (rp_kv_lease_foreign(b->kv) == 0) {
 		/* Who was lost long ago may have come and gone unseen since. */
-		c->lost_count = 0;
+		b->leases.absent_count = 0;
 		return RP_NEVER;
 	}
-	if (c->now.ns < c->orphans_at_ns || !rp_repl_ready(c->repl))
-		return RP_MAX(c->orphans_at_ns, c->now.ns + RP_NS_PER_MS);
-	n = rp_kv_lease_orphans(c->kv, orphaned, c, ids, LEASE_BURST);
-	c->orphans_at_ns = c->now.ns + ORPHANS_NS;
-	if (n == 0 || !is_lowest_online(c))
-		return c->orphans_at_ns;
+	if (b->now.ns < b->leases.orphans_at_ns || !rp_repl_ready(b->repl))
+		return RP_MAX(b->leases.orphans_at_ns, b->now.ns + RP_NS_PER_MS);
+	n = rp_kv_lease_orphans(b->kv, orphaned, b, ids, LEASE_BURST);
+	b->leases.orphans_at_ns = b->now.ns + ORPHAN_SCAN_NS;
+	if (n == 0 || !is_lowest_online(b))
+		return b->leases.orphans_at_ns;
 	for (uint32_t i = 0; i < n; i++)
-		c->counters.leases_adopted += lease_apply(c, RP_KV_SYSTEM_TAKE, ids[i]);
+		b->counters.leases_adopted += lease_apply(b, RP_KV_SYSTEM_TAKE, ids[i]);
 	if (n < LEASE_BURST)
-		return c->orphans_at_ns;
-	c->orphans_at_ns = c->now.ns;
-	return c->now.ns;
+		return b->leases.orphans_at_ns;
+	b->leases.orphans_at_ns = b->now.ns;
+	return b->now.ns;
 }
 
-uint64_t broker_leases_run(struct rp_broker *c)
+uint64_t broker_leases_run(struct rp_broker *b)
 {
 	uint64_t expire_ns, adopt_ns;
 
-	rp_kv_set_now(c->kv, c->now.ns);
-	expire_ns = expire(c);
-	adopt_ns = adopt(c);
+	rp_kv_set_now(b->kv, b->now.ns);
+	expire_ns = expire(b);
+	adopt_ns = adopt(b);
 	return RP_MIN(expire_ns, adopt_ns);
 }

@@ -1,221 +1,220 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Outputs of process requests need no acknowledge: their queue is done with one when it is in the
- * requester's connection. A connection that breaks takes along what was in it, so the last ones are
- * kept here, for a requester that comes back with a start revision (spec/queues.md, Resume). One
- * that has missed more than is kept is told so.
- */
+/* FILE */
 
 #include <errno.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include <base/util/fnv.h>
-#include <node/broker/job_priv.h>
+#include <node/broker/broker_priv.h>
 
 #define REPLAY_NS (60 * RP_NS_PER_S)
 /* One requester has at most this part of what all have. */
-#define READER_PART 4
+#define HISTORY_SHARE 4
 
 /* A consumer that was shown outputs, over all its watches. */
-struct broker_reader {
+struct broker_history {
 	struct rp_hmap_node by_identity;
 	struct broker_consumer *consumer; /**< NULL: away; it ends with its last copy */
 	struct rp_list copies;		  /**< oldest first */
 	struct rp_list *written;	  /**< the last of them that is in its connection */
 	uint64_t bytes;
 	uint64_t written_revision;
-	uint64_t lost_revision; /**< the last that is kept no more */
+	uint64_t dropped_revision; /**< the last that is kept no more */
 	uint8_t uuid[RP_UUID_BYTES];
 	uint8_t name_length;
 	uint8_t name[];
 };
 
 struct copy {
-	struct rp_list link, all; /**< reader->copies, c->copies */
-	struct broker_reader *reader;
-	uint64_t until_ns;
-	struct rp_ring_msg m; /**< revision 0: no output; it keeps a reader that went away */
+	struct rp_list link, all; /**< reader->copies, c->replay.copies */
+	struct broker_history *history;
+	uint64_t expires_ns;
+	struct rp_ring_delivery
+		delivery; /**< revision 0: no output; it keeps a reader that went away */
 	size_t length;
 	uint8_t bytes[];
 };
 
 #define copy_of(n) rp_list_entry(n, struct copy, link)
 
-static uint64_t identity_of(const struct broker_consumer *k)
+static uint64_t identity_of(const struct broker_consumer *consumer)
 {
-	return rp_fnv1a(rp_fnv1a(RP_FNV1A_BASIS, k->name, k->name_length), k->uuid, RP_UUID_BYTES);
+	return rp_fnv1a(rp_fnv1a(RP_FNV1A_BASIS, consumer->name, consumer->name_length),
+		consumer->uuid, RP_UUID_BYTES);
 }
 
-static struct broker_reader *reader_find(struct rp_broker *c, const struct broker_consumer *k)
+static struct broker_history *history_find(
+	struct rp_broker *b, const struct broker_consumer *consumer)
 {
-	for (struct rp_hmap_node *n = *rp_hmap_chain(&c->readers, identity_of(k)); n; n = n->next) {
-		struct broker_reader *r = RP_CONTAINER_OF(n, struct broker_reader, by_identity);
+	for (struct rp_hmap_node *n = rp_hmap_find(&b->replay.histories, identity_of(consumer)); n;
+		n = n->next) {
+		struct broker_history *h = RP_CONTAINER_OF(n, struct broker_history, by_identity);
 
-		if (memcmp(r->uuid, k->uuid, RP_UUID_BYTES) == 0 &&
-			r->name_length == k->name_length &&
-			memcmp(r->name, k->name, k->name_length) == 0)
-			return r;
+		if (memcmp(h->uuid, consumer->uuid, RP_UUID_BYTES) == 0 &&
+			h->name_length == consumer->name_length &&
+			memcmp(h->name, consumer->name, consumer->name_length) == 0)
+			return h;
 	}
 	return NULL;
 }
 
-static struct broker_reader *reader_new(struct rp_broker *c, struct broker_consumer *k)
+static struct broker_history *history_new(struct rp_broker *b, struct broker_consumer *consumer)
 {
-	struct broker_reader *r = broker_alloc(sizeof(*r) + k->name_length);
+	struct broker_history *h = broker_alloc(sizeof(*h) + consumer->name_length);
 
-	rp_list_init(&r->copies);
-	r->written = &r->copies;
-	memcpy(r->uuid, k->uuid, RP_UUID_BYTES);
-	memcpy(r->name, k->name, k->name_length);
-	r->name_length = k->name_length;
-	rp_hmap_insert(&c->readers, &r->by_identity, identity_of(k));
-	r->consumer = k;
-	return r;
+	rp_list_init(&h->copies);
+	h->written = &h->copies;
+	memcpy(h->uuid, consumer->uuid, RP_UUID_BYTES);
+	memcpy(h->name, consumer->name, consumer->name_length);
+	h->name_length = consumer->name_length;
+	rp_hmap_add(&b->replay.histories, &h->by_identity, identity_of(consumer));
+	h->consumer = consumer;
+	return h;
 }
 
-static struct copy *copy_new(struct rp_broker *c, struct broker_reader *r, size_t length)
+static struct copy *copy_new(struct rp_broker *b, struct broker_history *h, size_t length)
 {
 	struct copy *x = broker_alloc(sizeof(*x) + length);
 
-	x->reader = r;
+	x->history = h;
 	x->length = length;
-	x->until_ns = c->now.ns + REPLAY_NS;
-	rp_list_push_back(&r->copies, &x->link);
-	rp_list_push_back(&c->copies, &x->all);
-	r->bytes += sizeof(*x) + length;
-	c->replay_bytes += sizeof(*x) + length;
+	x->expires_ns = b->now.ns + REPLAY_NS;
+	rp_list_push_back(&h->copies, &x->link);
+	rp_list_push_back(&b->replay.copies, &x->all);
+	h->bytes += sizeof(*x) + length;
+	b->replay.bytes += sizeof(*x) + length;
 	return x;
 }
 
-static void copy_free(struct rp_broker *c, struct copy *x)
+static void copy_free(struct rp_broker *b, struct copy *x)
 {
-	struct broker_reader *r = x->reader;
+	struct broker_history *h = x->history;
 
-	if (r->written == &x->link)
-		r->written = x->link.prev;
+	if (h->written == &x->link)
+		h->written = x->link.prev;
 	rp_list_unlink(&x->link);
 	rp_list_unlink(&x->all);
-	r->bytes -= sizeof(*x) + x->length;
-	c->replay_bytes -= sizeof(*x) + x->length;
+	h->bytes -= sizeof(*x) + x->length;
+	b->replay.bytes -= sizeof(*x) + x->length;
 	free(x);
-	if (!r->consumer && r->bytes == 0) {
-		rp_hmap_remove(&c->readers, &r->by_identity);
-		free(r);
+	if (!h->consumer && h->bytes == 0) {
+		rp_hmap_remove(&b->replay.histories, &h->by_identity);
+		free(h);
 	}
 }
 
-static void copy_expire(struct rp_broker *c, struct copy *x)
+static void copy_expire(struct rp_broker *b, struct copy *x)
 {
-	x->reader->lost_revision = RP_MAX(x->reader->lost_revision, x->m.delivery.revision);
-	copy_free(c, x);
+	x->history->dropped_revision = RP_MAX(x->history->dropped_revision, x->delivery.revision);
+	copy_free(b, x);
 }
 
 /* The queue offers those again. */
-static void drop_unwritten(struct rp_broker *c, struct broker_reader *r)
+static void drop_unwritten(struct rp_broker *b, struct broker_history *h)
 {
-	while (r->copies.prev != r->written)
-		copy_free(c, copy_of(r->copies.prev));
+	while (h->copies.prev != h->written)
+		copy_free(b, copy_of(h->copies.prev));
 }
 
-uint64_t broker_replay_run(struct rp_broker *c)
+uint64_t broker_replay_run(struct rp_broker *b)
 {
-	while (!rp_list_empty(&c->copies)) {
-		struct copy *x = rp_list_entry(c->copies.next, struct copy, all);
+	while (!rp_list_empty(&b->replay.copies)) {
+		struct copy *x = rp_list_entry(b->replay.copies.next, struct copy, all);
 
-		if (x->until_ns > c->now.ns && c->replay_bytes <= c->replay_bytes_max)
-			return x->until_ns;
-		copy_expire(c, x);
+		if (x->expires_ns > b->now.ns && b->replay.bytes <= b->replay.bytes_max)
+			return x->expires_ns;
+		copy_expire(b, x);
 	}
 	return RP_NEVER;
 }
 
-void broker_replay_keep(struct rp_broker *c, struct broker_consumer *k, const struct rp_ring_msg *m,
-	struct rp_span head, const struct rp_span *value, unsigned value_count)
+void broker_replay_keep(struct rp_broker *b, struct broker_consumer *consumer,
+	const struct rp_ring_delivery *delivery, struct rp_span head, const struct rp_span *value,
+	unsigned value_count)
 {
 	size_t length = head.length;
-	struct broker_reader *r;
+	struct broker_history *h;
 	struct copy *x;
 	uint8_t *at;
 
-	if (!k->reader)
-		k->reader = reader_new(c, k);
-	r = k->reader;
+	if (!consumer->history)
+		consumer->history = history_new(b, consumer);
+	h = consumer->history;
 	/* It is being shown again. */
-	if (m->delivery.revision <= r->written_revision)
+	if (delivery->revision <= h->written_revision)
 		return;
 	for (unsigned i = 0; i < value_count; i++)
 		length += value[i].length;
-	x = copy_new(c, r, length);
-	x->m = *m;
-	x->m.mbuf = NULL;
+	x = copy_new(b, h, length);
+	x->delivery = *delivery;
 	at = mempcpy(x->bytes, head.data, head.length);
 	for (unsigned i = 0; i < value_count; i++)
 		at = mempcpy(at, value[i].data, value[i].length);
-	while (r->bytes > c->replay_bytes_max / READER_PART)
-		copy_expire(c, copy_of(r->copies.next));
-	broker_replay_run(c);
+	while (h->bytes > b->replay.bytes_max / HISTORY_SHARE)
+		copy_expire(b, copy_of(h->copies.next));
+	broker_replay_run(b);
 }
 
-void broker_replay_written(struct broker_reader *r, uint64_t idx)
+void broker_replay_written(struct broker_history *h, uint64_t id)
 {
-	if (r->written->next == &r->copies ||
-		copy_of(r->written->next)->m.delivery.message_id != idx)
+	if (h->written->next == &h->copies || copy_of(h->written->next)->delivery.message_id != id)
 		return;
-	r->written = r->written->next;
-	r->written_revision = copy_of(r->written)->m.delivery.revision;
+	h->written = h->written->next;
+	h->written_revision = copy_of(h->written)->delivery.revision;
 }
 
-void broker_replay_unshown(struct rp_broker *c, struct broker_reader *r, uint64_t idx)
+void broker_replay_discard(struct rp_broker *b, struct broker_history *h, uint64_t id)
 {
-	if (r->copies.prev != r->written && copy_of(r->copies.prev)->m.delivery.message_id == idx)
-		copy_free(c, copy_of(r->copies.prev));
+	if (h->copies.prev != h->written && copy_of(h->copies.prev)->delivery.message_id == id)
+		copy_free(b, copy_of(h->copies.prev));
 }
 
-void broker_replay_leave(struct rp_broker *c, struct broker_reader *r)
+void broker_replay_detach(struct rp_broker *b, struct broker_history *h)
 {
-	drop_unwritten(c, r);
-	copy_new(c, r, 0);
-	r->consumer->reader = NULL;
-	r->consumer = NULL;
+	drop_unwritten(b, h);
+	copy_new(b, h, 0);
+	h->consumer->history = NULL;
+	h->consumer = NULL;
 }
 
-int broker_replay_open(struct rp_broker *c, struct broker_consumer *k, uint64_t start_revision)
+int broker_replay_attach(
+	struct rp_broker *b, struct broker_consumer *consumer, uint64_t start_revision)
 {
-	struct broker_reader *r = reader_find(c, k);
+	struct broker_history *h = history_find(b, consumer);
 	struct rp_list *n;
 
-	if (!r)
+	if (!h)
 		return 0;
-	if (start_revision > 0 && start_revision <= r->lost_revision) {
-		r->lost_revision = 0;
-		c->counters.replays_refused++;
+	if (start_revision > 0 && start_revision <= h->dropped_revision) {
+		h->dropped_revision = 0;
+		b->counters.replays_refused++;
 		return -ESTALE;
 	}
-	if (r->consumer)
-		r->consumer->reader = NULL;
-	r->consumer = k;
-	k->reader = r;
+	if (h->consumer)
+		h->consumer->history = NULL;
+	h->consumer = consumer;
+	consumer->history = h;
 	/* A new life has missed nothing. */
 	if (start_revision == 0) {
-		r->written = &r->copies;
-		r->written_revision = r->lost_revision = 0;
+		h->written = &h->copies;
+		h->written_revision = h->dropped_revision = 0;
 	}
-	drop_unwritten(c, r);
-	rp_list_foreach (n, &r->copies) {
+	drop_unwritten(b, h);
+	rp_list_foreach (n, &h->copies) {
 		const struct copy *x = copy_of(n);
 
-		if (x->m.delivery.revision < start_revision)
+		if (x->delivery.revision < start_revision)
 			continue;
-		memcpy(broker_hold(k, &x->m, x->length), x->bytes, x->length);
-		c->counters.response_chunks_replayed++;
+		memcpy(broker_backlog_append(consumer, &x->delivery, x->length), x->bytes,
+			x->length);
+		b->counters.response_chunks_replayed++;
 	}
 	return 0;
 }
 
-void broker_replay_free_all(struct rp_broker *c)
+void broker_replay_free(struct rp_broker *b)
 {
-	c->replay_bytes_max = 0;
-	broker_replay_run(c);
+	b->replay.bytes_max = 0;
+	broker_replay_run(b);
+	rp_hmap_free(&b->replay.histories);
 }

@@ -80,12 +80,12 @@ static struct rp_admin_drain_progress drain_report(void *ctx)
 
 static void store_route(void *ctx, struct rp_grpc_call *call, const char *queue)
 {
-	ctl_bus_route(ctx, call, queue);
+	ctl_redis_route(ctx, call, queue);
 }
 
 static bool store_route_cancel(void *ctx, const struct rp_grpc_call *call)
 {
-	return ctl_bus_route_cancel(ctx, call);
+	return ctl_redis_route_cancel(ctx, call);
 }
 
 static const struct rp_admin_ops admin_ops = {
@@ -101,15 +101,20 @@ static const struct rp_admin_ops admin_ops = {
 	.drain_report = drain_report,
 	.store_route = store_route,
 	.store_route_cancel = store_route_cancel,
-	.uses_store = ctl_queue_rides,
+	.uses_store = ctl_redis_serves,
 };
+
+static void on_snapshot(void *ctx)
+{
+	rp_snapshots_shard_done(ctx);
+}
 
 static int request_snapshot(void *ctx, unsigned shard, struct rp_engine_snapshot *buffer)
 {
 	struct rp_ctl *ctl = ctx;
 
 	ctl_kick(ctl);
-	return rp_broker_snapshot(ctl->broker, shard, buffer, CTL_TOKEN_SNAPSHOT);
+	return rp_broker_snapshot(ctl->broker, shard, buffer, on_snapshot, &ctl->snapshots);
 }
 
 static int admin_init(struct rp_ctl *ctl, struct ctl_error *error)
@@ -139,7 +144,7 @@ static int admin_init(struct rp_ctl *ctl, struct ctl_error *error)
 
 	if (rc == 0)
 		rc = rp_admin_create(&config, &ctl->admin);
-	return rc == 0 ? ctl_bus_admin_register(ctl->admin) : rc;
+	return rc == 0 ? ctl_redis_admin_register(ctl->admin) : rc;
 }
 
 static void admin_reload(struct rp_ctl *ctl, const struct rp_conf *next)

@@ -20,6 +20,7 @@
 #include <node/control/peer_service.h>
 #include <node/control/policy.h>
 #include <node/control/sinks.h>
+#include <node/control/queue_api.h>
 
 #define RING_BUDGET 256
 #define RING_AHEAD 4
@@ -63,18 +64,6 @@ static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
 		ctl->config.events.node_state(ctl->config.events.ctx, node, state);
 }
 
-static void on_shard_done(void *ctx, unsigned shard, uint64_t token)
-{
-	struct rp_ctl *ctl = ctx;
-
-	if (token == CTL_TOKEN_SNAPSHOT)
-		rp_snapshots_shard_done(&ctl->snapshots);
-	else if (token == CTL_TOKEN_HEALTH)
-		ctl_health_links_done(ctl);
-	else
-		rp_admin_on_shard_done(ctl->admin, token);
-}
-
 static void on_captured(void *ctx, unsigned shard, struct rte_mbuf *block)
 {
 	struct rp_ctl *ctl = ctx;
@@ -91,19 +80,14 @@ static const struct rp_broker_ops broker_ops = {
 	.writable = ctl_writable,
 	.eligible = ctl_eligible,
 	.same_zone = ctl_same_zone,
-	.rides = ctl_queue_rides,
-	.unary_call = ctl_unary_call,
-	.unary_answer = ctl_unary_answer,
-	.queue_answer = ctl_queue_answer,
-	.deliver = ctl_deliver,
-	.withdraw = ctl_withdraw,
-	.consumer_end = ctl_consumer_end,
-	.run_answer = ctl_run_answer,
+	.is_external = ctl_redis_serves,
+	.fallback_call = ctl_unary_call,
+	.fallback_respond = ctl_unary_answer,
+	.run_started = ctl_run_started,
 	.run_event = ctl_run_event,
 	.write_done = ctl_write_done,
 	.ready = on_ready,
 	.node_state = on_node_state,
-	.snapshot_done = on_shard_done,
 	.stopped = ctl_stop_on_shard_done,
 	.tapped = on_captured,
 };

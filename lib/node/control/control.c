@@ -53,7 +53,7 @@ static const struct ctl_component *const components[] = {
 	/* Users of the broker and the services. */
 	&ctl_peers_component,
 	&ctl_local_client_component,
-	&ctl_bus_component,
+	&ctl_redis_component,
 	&ctl_sinks_component,
 	&ctl_housekeeping_component,
 };
@@ -172,7 +172,7 @@ void rp_ctl_destroy(struct rp_ctl *ctl)
 
 uint64_t rp_ctl_messages_in_memory(struct rp_ctl *ctl)
 {
-	return ctl_bus_messages_in_memory(ctl);
+	return ctl_redis_messages_in_memory(ctl);
 }
 
 struct rp_loop *rp_ctl_loop(struct rp_ctl *ctl)

@@ -26,15 +26,12 @@
 #include <node/control/prometheus.h>
 #include <node/control/proof.h>
 #include <node/control/grpc_services.h>
+#include <node/control/redis.h>
 #include <node/control/stop.h>
 #include <node/control/tls.h>
 
 /** The hash maps of pending operations have 2^CTL_PENDING_BITS chains. */
 #define CTL_PENDING_BITS 12
-
-/* Tokens of snapshot requests to shards. The Admin service uses RP_ADMIN_TOKEN_MIN and above. */
-#define CTL_TOKEN_SNAPSHOT 1
-#define CTL_TOKEN_HEALTH 2
 
 /** A write that etcd waits for. */
 struct ctl_write {
@@ -45,15 +42,11 @@ struct ctl_write {
 
 /** What a program that has the node inside waits for (ctl_embed.c). */
 struct ctl_embed {
-	struct rp_hmap ops, consumers;
+	struct rp_hmap consumers;
 	struct rp_list calls, finished, waiting, watches, all_consumers;
-	uint64_t token_last;
 	struct rp_loop_task task, again;
 	struct rp_loop_timer retry;
 };
-
-/** In tokens and handles of ctl_embed.c; those of the services have it not. */
-#define CTL_EMBED_FLAG (1ull << 62)
 
 struct rp_ctl {
 	/* Shared by all components. */
@@ -80,7 +73,6 @@ struct rp_ctl {
 
 	/* The state of each component. */
 	struct ctl_broker_host broker_host;
-	struct ctl_bus *bus;
 	struct rp_conf *conf_loaded; /**< reload.c: owns `conf` after the first reload */
 	struct ctl_drain drain;
 	struct ctl_embed embed;
@@ -92,6 +84,7 @@ struct rp_ctl {
 	struct rp_policy *policy;
 	struct ctl_prometheus prometheus;
 	struct ctl_proofs proofs;
+	struct ctl_redis redis;
 	struct rp_ring_secrets secrets;
 	struct ctl_services services;
 	struct ctl_sinks *sinks;
@@ -147,12 +140,6 @@ static inline struct rp_hmap ctl_map_new(void)
 	return map;
 }
 
-/* ctl_deliver.c */
-/** 0: rp_broker_unary_result() follows. -ENOTSUP: DeliverOne is to be used. */
-int ctl_deliver_send(struct ctl_peer *p, struct rp_span frame, uint64_t token);
-/** The channel goes: what is not answered has failed. */
-void ctl_deliver_end(struct ctl_peer *p);
-
 /* ctl_etcd.c */
 #define CTL_TEXT_NOT_READY RP_ETCD_TEXT_NOT_READY
 #define CTL_TEXT_RESERVED "ringpost: keys under /_ringpost/ are written by the nodes only"
@@ -161,49 +148,14 @@ bool ctl_key_is_reserved(struct rp_span key);
 /** Logs how a cluster differs from etcd, once the node has peers. */
 void ctl_broadcast_warn(struct rp_ctl *ctl);
 void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend);
-void ctl_queue_answer(void *ctx, uint64_t token, const struct rp_broker_answer *answer);
-int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_broker_delivery *delivery);
-void ctl_withdraw(
-	void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t revision);
-void ctl_consumer_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect);
 void ctl_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result);
 void ctl_writes_free(struct rp_ctl *ctl);
 
-/* ctl_process.c */
-void ctl_process_backend(struct rp_ctl *ctl, struct rp_etcd_process_backend *backend);
-void ctl_run_answer(void *ctx, uint64_t run, enum rp_qstatus status, const char *message);
-void ctl_run_event(void *ctx, uint64_t run, const struct rp_broker_run_event *event);
-
-/* ctl_embed.c: true where it was about one of its own */
-bool ctl_embed_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_broker_answer *a);
-bool ctl_embed_deliver(
-	struct rp_ctl *ctl, uint64_t handle, const struct rp_broker_delivery *d, int *rc);
-bool ctl_embed_withdraw(struct rp_ctl *ctl, uint64_t handle, uint64_t idx);
-bool ctl_embed_end(struct rp_ctl *ctl, uint64_t handle, const char *reason);
+/* local_client.c */
 struct rp_ctl_consumer_ops;
 /** As rp_ctl_consume(), of any queue: a ClickHouse queue has no consumer but its sink. */
 struct rp_ctl_consumer *ctl_consume_own(struct rp_ctl *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
 	const struct rp_ctl_consumer_ops *ops, void *ctx);
 
-/* ctl_bus.c: what is asked of queues, wherever they are */
-int ctl_queue_op(struct rp_ctl *ctl, const struct rp_broker_queue_op *op, uint64_t token);
-int ctl_consumer_open(struct rp_ctl *ctl, uint64_t handle, struct rp_span name, uint32_t hash,
-	const uint8_t uuid[RP_UUID_BYTES], int64_t start_revision, int64_t *revision);
-void ctl_consumer_close(struct rp_ctl *ctl, uint64_t handle, enum rp_queue_close how);
-void ctl_consumer_room(struct rp_ctl *ctl, uint64_t handle);
-/** Whether the queue rides on the message bus. */
-bool ctl_bus_rides(struct rp_ctl *ctl, struct rp_span name);
-/** The same, as struct rp_broker_ops has it. */
-bool ctl_queue_rides(void *ctx, struct rp_span name);
-/** Its consumers end, and what they held goes back. */
-void ctl_bus_end_all(struct rp_ctl *ctl, const char *reason);
-void ctl_bus_metrics(struct rp_ctl *ctl, struct rp_metrics *m);
-/** ctl_bus_route.c: answers Admin.Route of a queue that rides on the bus. */
-void ctl_bus_route(struct rp_ctl *ctl, struct rp_grpc_call *call, const char *queue);
-/** False: that call is none of its. */
-bool ctl_bus_route_cancel(struct rp_ctl *ctl, const struct rp_grpc_call *call);
-int ctl_bus_admin_register(struct rp_admin *admin);
-/** Returns the number of messages of `backend: store` queues that exist only in this process. */
-uint64_t ctl_bus_messages_in_memory(struct rp_ctl *ctl);
-extern const struct ctl_component ctl_bus_component, ctl_local_client_component;
+extern const struct ctl_component ctl_local_client_component;

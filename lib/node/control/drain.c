@@ -45,7 +45,7 @@ static struct rp_admin_drain_progress count_remaining(struct rp_ctl *ctl)
 		left.queues += ctl->snapshots.shards[s].queue.dispatched;
 		left.messages += ctl->snapshots.shards[s].queue.held;
 	}
-	left.messages += (uint32_t)ctl_bus_messages_in_memory(ctl);
+	left.messages += (uint32_t)ctl_redis_messages_in_memory(ctl);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 

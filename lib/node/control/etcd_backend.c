@@ -12,6 +12,7 @@
 #include <node/control/health.h>
 #include <node/control/control_priv.h>
 #include <model/key.h>
+#include <node/control/queue_api.h>
 
 /* ---- writes ---- */
 
@@ -110,162 +111,6 @@ static int backend_check(void *ctx, enum rp_etcd_access access, struct rp_span k
 	return 0;
 }
 
-/* ---- queues ---- */
-
-static int backend_queue_op(void *ctx, const struct rp_etcd_queue_op *op, uint64_t token)
-{
-	static const enum rp_ring_msg_type types[] = {
-		[RP_ETCD_QUEUE_PUT] = RP_RING_MSG_PUT,
-		[RP_ETCD_QUEUE_ACK] = RP_RING_MSG_ACK,
-		[RP_ETCD_QUEUE_GET] = RP_RING_MSG_GET,
-		[RP_ETCD_QUEUE_REJECT] = RP_RING_MSG_REJECT,
-		[RP_ETCD_QUEUE_CANCEL] = RP_RING_MSG_JOB_CANCEL,
-	};
-	struct rp_ctl *ctl = ctx;
-	struct rp_broker_queue_op c = {
-		.hash = op->hash,
-		.name = op->name,
-		.tail = op->tail,
-		.value = op->value,
-		.idx = op->idx,
-		.flags = op->flags,
-		.user = op->user,
-	};
-
-	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
-		struct rp_etcd_queue_answer a = {
-			.status = RP_Q_NO_DISPATCHER, .message = CTL_TEXT_NOT_READY};
-
-		rp_etcd_queue_answer(ctl->etcd, token, &a);
-		return 0;
-	}
-	c.type = types[op->type];
-	memcpy(c.uuid, op->uuid, sizeof(c.uuid));
-	ctl_kick(ctl);
-	return ctl_queue_op(ctl, &c, token);
-}
-
-void ctl_queue_answer(void *ctx, uint64_t token, const struct rp_broker_answer *answer)
-{
-	struct rp_ctl *ctl = ctx;
-	struct rp_etcd_queue_answer a = {
-		.status = answer->status,
-		.deleted = answer->deleted,
-		.message = answer->message,
-		.has_message = answer->has_message,
-		.value = answer->value,
-		.mod_revision = answer->revision,
-		.attempt = answer->attempt,
-	};
-
-	if ((!ctl->admin || !rp_admin_on_queue_answer(ctl->admin, token, answer)) &&
-		!ctl_embed_answer(ctl, token, answer))
-		rp_etcd_queue_answer(ctl->etcd, token, &a);
-}
-
-static int backend_consumer_open(void *ctx, const struct rp_etcd_consumer_open *open,
-	uint64_t consumer, int64_t *revision, const char **reason)
-{
-	struct rp_ctl *ctl = ctx;
-	int rc;
-
-	if (ctl_is_draining(ctl)) {
-		*reason = RP_BROKER_TEXT_DRAINING;
-		return -EAGAIN;
-	}
-	/* Before the first sync, a new record would overwrite the settings that peers have kept. */
-	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
-		*reason = CTL_TEXT_NOT_READY;
-		return -EAGAIN;
-	}
-	rc = ctl_consumer_open(
-		ctl, consumer, open->name, open->hash, open->uuid, open->start_revision, revision);
-	if (rc == 0)
-		rp_broker_consumer_user(ctl->broker, consumer, open->user);
-	ctl_kick(ctl);
-	if (rc == -ENOSPC)
-		*reason = "queue consumer: too many consumers on this node";
-	else if (rc == -EINVAL)
-		*reason = "queue consumer: the name is the message bus's own";
-	else if (rc == -ESTALE)
-		*reason =
-			"queue consumer: outputs since that revision are kept no more (limits.replay_bytes); watch again for the rest";
-	else if (rc != 0)
-		*reason = "queue consumer: out of buffers, try again";
-	return rc;
-}
-
-static void backend_consumer_close(void *ctx, uint64_t consumer, enum rp_etcd_consumer_end why)
-{
-	struct rp_ctl *ctl = ctx;
-
-	ctl_consumer_close(ctl, consumer,
-		why == RP_ETCD_CONSUMER_STOPPED ? RP_QUEUE_CLOSE_SERVER : RP_QUEUE_CLOSE_ENDED);
-	ctl_kick(ctl);
-}
-
-static void backend_consumer_accepted(
-	void *ctx, uint64_t consumer, uint64_t idx, int64_t mod_revision)
-{
-	struct rp_ctl *ctl = ctx;
-
-	rp_broker_consumer_accepted(ctl->broker, consumer, idx);
-	ctl_kick(ctl);
-}
-
-static void backend_consumer_room(void *ctx, uint64_t consumer)
-{
-	struct rp_ctl *ctl = ctx;
-
-	ctl_consumer_room(ctl, consumer);
-	ctl_kick(ctl);
-}
-
-static int watch_deliver(struct rp_ctl *ctl, uint64_t consumer, const struct rp_broker_delivery *d)
-{
-	struct rp_etcd_delivery delivery = {
-		.idx = d->idx,
-		.tail = d->tail,
-		.value = d->value,
-		.value_count = d->value_count,
-		.mod_revision = d->revision,
-		.attempt = d->attempt,
-		.request = d->request,
-		.left_us = d->left_us,
-		.priority = d->priority,
-		.max_bytes = d->max_bytes,
-	};
-
-	return rp_etcd_consumer_deliver(ctl->etcd, consumer, &delivery);
-}
-
-int ctl_deliver(void *ctx, uint64_t consumer, const struct rp_broker_delivery *d)
-{
-	int rc;
-
-	return ctl_embed_deliver(ctx, consumer, d, &rc) ? rc : watch_deliver(ctx, consumer, d);
-}
-
-void ctl_withdraw(void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t revision)
-{
-	struct rp_ctl *ctl = ctx;
-
-	if (!ctl_embed_withdraw(ctl, consumer, idx))
-		rp_etcd_consumer_withdraw(ctl->etcd, consumer, idx, tail, revision);
-}
-
-void ctl_consumer_end(void *ctx, uint64_t consumer, const char *reason, bool reconnect)
-{
-	struct rp_ctl *ctl = ctx;
-
-	if (ctl_embed_end(ctl, consumer, reason))
-		return;
-	if (reconnect)
-		rp_etcd_consumer_evict(ctl->etcd, consumer, reason);
-	else
-		rp_etcd_consumer_end(ctl->etcd, consumer, reason);
-}
-
 /* ---- members and status ---- */
 
 static void backend_status(void *ctx, struct rp_etcd_status *status)
@@ -342,12 +187,7 @@ void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend)
 		.ctx = ctl,
 		.propose = backend_propose,
 		.check = backend_check,
-		.queue_op = backend_queue_op,
 		.record_write = backend_record_write,
-		.consumer_open = backend_consumer_open,
-		.consumer_close = backend_consumer_close,
-		.consumer_accepted = backend_consumer_accepted,
-		.consumer_room = backend_consumer_room,
 		.lease_ask = ctl_lease_ask,
 		.status = backend_status,
 		.has_peers = backend_has_peers,
@@ -357,5 +197,6 @@ void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend)
 		.peer = &ctl->services.peer_backend,
 		.process = &ctl->process_backend,
 	};
+	ctl_queue_backend(backend);
 	ctl_members_backend(backend);
 }

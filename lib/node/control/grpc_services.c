@@ -14,6 +14,7 @@
 #include <node/control/control_priv.h>
 #include <node/control/resource_limits.h>
 #include <node/control/peer_service.h>
+#include <node/control/queue_api.h>
 
 static int services_init(struct rp_ctl *ctl, struct ctl_error *error)
 {
@@ -47,7 +48,7 @@ static int services_init(struct rp_ctl *ctl, struct ctl_error *error)
 	ctl_limits_allow_browsers(ctl->server, ctl->conf);
 	etcd.server = ctl->server;
 	ctl->services.peer_backend = ctl_peer_service_backend(ctl);
-	ctl_process_backend(ctl, &ctl->process_backend);
+	ctl_job_backend(ctl, &ctl->process_backend);
 	ctl_etcd_backend(ctl, &ctl->backend);
 	ctl->etcd = rp_etcd_create(&etcd);
 	if (!ctl->etcd)

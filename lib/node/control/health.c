@@ -185,9 +185,10 @@ static bool check_peers(struct rp_ctl *ctl)
 	return online;
 }
 
-void ctl_health_links_done(struct rp_ctl *ctl)
+/* Records which peers have a link, from the snapshot that the shard has filled. */
+static void on_link_snapshot(void *ctx)
 {
-	struct ctl_health *h = ctl->health;
+	struct ctl_health *h = ctx;
 
 	h->snapshot_open = false;
 	h->linked_count = 0;
@@ -253,7 +254,7 @@ void ctl_health_check(struct rp_ctl *ctl)
 	check_ports(ctl);
 	if (check_peers(ctl) && !h->snapshot_open) {
 		h->snapshot_open = rp_broker_snapshot(ctl->broker, ctl->config.link_shard,
-					   &h->snapshot, CTL_TOKEN_HEALTH) == 0;
+					   &h->snapshot, on_link_snapshot, h) == 0;
 		ctl_kick(ctl);
 	}
 	update_states(ctl);

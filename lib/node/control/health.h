@@ -44,8 +44,6 @@ enum ctl_condition_kind {
 
 /** Checks all ports and peers, and logs what has changed. Call it once a second. */
 void ctl_health_check(struct rp_ctl *ctl);
-/** Takes the link states that a shard has sent in response to CTL_TOKEN_HEALTH. */
-void ctl_health_links_done(struct rp_ctl *ctl);
 /** Updates the gRPC health service. Call it when the node becomes ready, drains or stops. */
 void ctl_health_publish(struct rp_ctl *ctl);
 

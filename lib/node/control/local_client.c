@@ -11,6 +11,7 @@
 #include <base/util/assert.h>
 #include <node/control/control_priv.h>
 #include <node/control/embed.h>
+#include <node/control/queue_api.h>
 #include <kv/mvcc/watch.h>
 #include <model/key.h>
 #include <connector/sink/clickhouse.h>
@@ -21,16 +22,15 @@
 
 /** A call that is to be answered, with copies of what it was given. */
 struct embed_call {
-	struct rp_list node;	      /**< embed->calls, or embed->finished */
-	struct rp_hmap_node by_token; /**< a queue's operation that the shard has */
-	struct rp_list waiting;	      /**< embed->waiting: its ring was full */
+	struct rp_list node;	/**< embed->calls, or embed->finished */
+	struct rp_list waiting; /**< embed->waiting: its ring was full */
 	struct rp_ctl *ctl;
 	rp_ctl_done_fn done; /**< may be NULL */
 	void *ctx;
 	int status;
 	int64_t result;
 	char message[200];
-	struct rp_broker_queue_op op;
+	struct rp_request op;
 	struct rp_kv_op kv_op;
 	struct rp_kv_txn txn;
 	uint8_t bytes[];
@@ -331,22 +331,31 @@ void rp_ctl_unwatch(struct rp_ctl_watch *w)
 
 /* ---- queues: operations ---- */
 
+static void on_result(void *ctx, const struct rp_result *result)
+{
+	struct embed_call *x = ctx;
+	struct ctl_embed *e = &x->ctl->embed;
+
+	/* The shard is making progress, so its ring may have space for the waiting calls. */
+	if (!rp_list_empty(&e->waiting))
+		rp_loop_task_post(x->ctl->loop, &e->again);
+	finish(x, rp_etcd_qstatus_code(result->status),
+		result->status == RP_Q_OK ? "" : rp_qstatus_text(result->status), result->deleted);
+}
+
 static void op_start(struct embed_call *x)
 {
 	struct rp_ctl *ctl = x->ctl;
 	struct ctl_embed *e = &ctl->embed;
-	uint64_t token = CTL_EMBED_FLAG | ++e->token_last;
 
 	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
 		finish(x, RP_GRPC_UNAVAILABLE, CTL_TEXT_NOT_READY, 0);
 		return;
 	}
-	rp_hmap_insert(&e->ops, &x->by_token, token);
-	if (ctl_queue_op(ctl, &x->op, token) == 0) {
-		ctl_kick(ctl);
+	x->op.done = on_result;
+	x->op.ctx = x;
+	if (ctl_queue_submit(ctl, &x->op) == 0)
 		return;
-	}
-	rp_hmap_remove(&e->ops, &x->by_token);
 	rp_list_push_back(&e->waiting, &x->waiting);
 	if (!rp_loop_timer_armed(&e->retry))
 		rp_loop_timer_in(ctl->loop, &e->retry, RETRY_NS);
@@ -365,37 +374,17 @@ static void on_retry(void *ctx)
 	rp_list_splice_back(&e->waiting, &batch);
 }
 
-bool ctl_embed_answer(struct rp_ctl *ctl, uint64_t token, const struct rp_broker_answer *a)
-{
-	struct rp_hmap_node *n;
-	struct embed_call *x;
-
-	if (!(token & CTL_EMBED_FLAG))
-		return false;
-	n = rp_hmap_find(&ctl->embed.ops, token);
-	if (!n)
-		return true;
-	x = RP_CONTAINER_OF(n, struct embed_call, by_token);
-	rp_hmap_remove(&ctl->embed.ops, &x->by_token);
-	/* The shard goes on: there may be room for those that wait. */
-	if (!rp_list_empty(&ctl->embed.waiting))
-		rp_loop_task_post(ctl->loop, &ctl->embed.again);
-	finish(x, rp_etcd_qstatus_code(a->status),
-		a->status == RP_Q_OK ? "" : rp_qstatus_text(a->status), a->deleted);
-	return true;
-}
-
 void rp_ctl_send(struct rp_ctl *ctl, struct rp_span queue, struct rp_span tail,
 	struct rp_span value, rp_ctl_done_fn done, void *ctx)
 {
 	struct embed_call *x = call_new(ctl, queue.length + tail.length + value.length, done, ctx);
 	uint8_t *at = x->bytes;
 
-	x->op = (struct rp_broker_queue_op){
-		.type = RP_RING_MSG_PUT,
+	x->op = (struct rp_request){
+		.type = RP_REQUEST_PUT,
 		.hash = rp_queue_hash(queue.data, queue.length),
 		.name = copy(&at, queue),
-		.tail = copy(&at, tail),
+		.key = copy(&at, tail),
 		.value = copy(&at, value),
 	};
 	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX ||
@@ -426,6 +415,94 @@ static void consumer_free(struct rp_ctl_consumer *k)
 	free(k);
 }
 
+static void *value_join(const struct rp_delivery *d, size_t *length)
+{
+	uint8_t *value, *at;
+
+	*length = 0;
+	for (uint32_t i = 0; i < d->value_count; i++)
+		*length += d->value[i].length;
+	value = at = alloc(*length + 1);
+	for (uint32_t i = 0; i < d->value_count; i++)
+		copy(&at, d->value[i]);
+	return value;
+}
+
+static int on_deliver(void *ctx, uint64_t id, const struct rp_delivery *d)
+{
+	struct rp_ctl_consumer *k = consumer_find(ctx, id);
+	struct rp_ctl_message m = {.idx = d->message_id,
+		.tail = d->key,
+		.attempt = d->attempt,
+		.revision = d->revision};
+	void *joined = NULL;
+
+	if (!k)
+		return -ENOENT;
+	/* Report the message as written first, because the program may ack it in its callback. */
+	rp_broker_consumer_written(k->ctl->broker, id, d->message_id);
+	if (d->value_count == 1) {
+		m.value = d->value[0];
+	} else if (d->value_count > 1) {
+		joined = value_join(d, &m.value.length);
+		m.value.data = joined;
+	}
+	k->ops.message(k->ctx, &m);
+	free(joined);
+	return 0;
+}
+
+static int on_withdraw(
+	void *ctx, uint64_t id, uint64_t message_id, struct rp_span key, int64_t revision)
+{
+	struct rp_ctl_consumer *k = consumer_find(ctx, id);
+
+	if (k && k->ops.withdrawn)
+		k->ops.withdrawn(k->ctx, message_id);
+	return 0;
+}
+
+static void on_end(void *ctx, uint64_t id, const char *reason, bool reconnect)
+{
+	struct rp_ctl_consumer *k = consumer_find(ctx, id);
+	struct rp_ctl_consumer_ops ops;
+	void *user;
+
+	if (!k)
+		return;
+	ops = k->ops;
+	user = k->ctx;
+	consumer_free(k);
+	if (ops.end)
+		ops.end(user, reason);
+}
+
+/* Opens the consumer in the broker, and registers it under its new id. Returns 0 or -errno. */
+static int consumer_open(struct rp_ctl_consumer *k, int64_t start_revision)
+{
+	static const struct rp_consumer_ops ops = {
+		.deliver = on_deliver, .withdraw = on_withdraw, .end = on_end};
+	struct rp_ctl *ctl = k->ctl;
+	struct rp_consumer_params params = {
+		.name = {k->name, k->name_length},
+		.hash = k->hash,
+		.start_revision = start_revision,
+		.ops = &ops,
+		.ctx = ctl,
+	};
+	int64_t revision;
+	uint64_t id;
+	int rc;
+
+	memcpy(params.uuid, k->uuid, sizeof(params.uuid));
+	rc = rp_broker_consumer_open(ctl->broker, &params, &id, &revision, ctl_now(ctl));
+	if (rc != 0)
+		return rc;
+	rp_hmap_insert(&ctl->embed.consumers, &k->by_handle, id);
+	rp_list_push_back(&ctl->embed.all_consumers, &k->node);
+	return 0;
+}
+
 /* Fields of a new consumer are put before it comes, as clients put them. */
 static int fields_put(struct rp_ctl *ctl, struct rp_ctl_consumer *k, const char *fields)
 {
@@ -444,8 +521,8 @@ static int fields_put(struct rp_ctl *ctl, struct rp_ctl_consumer *k, const char 
 		return -EINVAL;
 	/* Nobody waits for the majority's word on it. */
 	rc = rp_broker_record_write(ctl->broker, &key,
-		(struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0, false,
-		CTL_EMBED_FLAG | ++ctl->embed.token_last, &message, ctl_now(ctl));
+		(struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0, false, 0, &message,
+		ctl_now(ctl));
 	return rc == 0 || rc == -EAGAIN ? rc : -EINVAL;
 }
 
@@ -453,9 +530,7 @@ struct rp_ctl_consumer *ctl_consume_own(struct rp_ctl *ctl, struct rp_span queue
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
 	const struct rp_ctl_consumer_ops *ops, void *ctx)
 {
-	struct ctl_embed *e = &ctl->embed;
 	struct rp_ctl_consumer *k;
-	int64_t revision;
 	int rc = 0;
 
 	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX ||
@@ -479,17 +554,13 @@ struct rp_ctl_consumer *ctl_consume_own(struct rp_ctl *ctl, struct rp_span queue
 	else
 		while (getrandom(k->uuid, sizeof(k->uuid), 0) != (ssize_t)sizeof(k->uuid))
 			;
-	rp_hmap_insert(&e->consumers, &k->by_handle, CTL_EMBED_FLAG | ++e->token_last);
-	rp_list_push_back(&e->all_consumers, &k->node);
 	rc = fields_put(ctl, k, fields);
 	if (rc == 0)
-		rc = ctl_consumer_open(ctl, k->by_handle.key,
-			(struct rp_span){k->name, k->name_length}, k->hash, k->uuid, start_revision,
-			&revision);
+		rc = consumer_open(k, start_revision);
 	ctl_kick(ctl);
 	if (rc == 0)
 		return k;
-	consumer_free(k);
+	free(k);
 	errno = -rc;
 	return NULL;
 }
@@ -509,8 +580,8 @@ void rp_ctl_consumer_close(struct rp_ctl_consumer *k, bool left)
 {
 	if (!k)
 		return;
-	ctl_consumer_close(
-		k->ctl, k->by_handle.key, left ? RP_QUEUE_CLOSE_LEFT : RP_QUEUE_CLOSE_ENDED);
+	rp_broker_consumer_close(k->ctl->broker, k->by_handle.key,
+		left ? RP_CONSUMER_CLOSE_LEFT : RP_CONSUMER_CLOSE_DISCONNECTED);
 	ctl_kick(k->ctl);
 	consumer_free(k);
 }
@@ -521,11 +592,11 @@ void rp_ctl_consumer_ack(
 	struct embed_call *x = call_new(k->ctl, k->name_length, done, ctx);
 	uint8_t *at = x->bytes;
 
-	x->op = (struct rp_broker_queue_op){
-		.type = reject ? RP_RING_MSG_REJECT : RP_RING_MSG_ACK,
+	x->op = (struct rp_request){
+		.type = reject ? RP_REQUEST_REJECT : RP_REQUEST_ACK,
 		.hash = k->hash,
 		.name = copy(&at, (struct rp_span){k->name, k->name_length}),
-		.idx = idx,
+		.message_id = idx,
 	};
 	memcpy(x->op.uuid, k->uuid, sizeof(k->uuid));
 	op_start(x);
@@ -539,79 +610,14 @@ void rp_ctl_consumer_acks(struct rp_ctl_consumer *k, const uint64_t *idx, unsign
 	uint8_t *at = x->bytes;
 
 	RP_ASSERT(count > 0 && count <= RP_RING_ACK_BATCH_MAX);
-	x->op = (struct rp_broker_queue_op){
-		.type = RP_RING_MSG_ACK_BATCH,
+	x->op = (struct rp_request){
+		.type = RP_REQUEST_ACK_BATCH,
 		.hash = k->hash,
 		.name = copy(&at, (struct rp_span){k->name, k->name_length}),
 		.value = copy(&at, numbers),
 	};
 	memcpy(x->op.uuid, k->uuid, sizeof(k->uuid));
 	op_start(x);
-}
-
-static void *value_join(const struct rp_broker_delivery *d, size_t *length)
-{
-	uint8_t *value, *at;
-
-	*length = 0;
-	for (uint32_t i = 0; i < d->value_count; i++)
-		*length += d->value[i].length;
-	value = at = alloc(*length + 1);
-	for (uint32_t i = 0; i < d->value_count; i++)
-		copy(&at, d->value[i]);
-	return value;
-}
-
-bool ctl_embed_deliver(
-	struct rp_ctl *ctl, uint64_t handle, const struct rp_broker_delivery *d, int *rc)
-{
-	struct rp_ctl_consumer *k;
-	struct rp_ctl_message m = {
-		.idx = d->idx, .tail = d->tail, .attempt = d->attempt, .revision = d->revision};
-	void *joined = NULL;
-
-	if (!(handle & CTL_EMBED_FLAG))
-		return false;
-	k = consumer_find(ctl, handle);
-	*rc = k ? 0 : -ENOENT;
-	if (!k)
-		return true;
-	/* It is the program's from here on: it may acknowledge at once. */
-	rp_broker_consumer_accepted(ctl->broker, handle, d->idx);
-	if (d->value_count == 1) {
-		m.value = d->value[0];
-	} else if (d->value_count > 1) {
-		joined = value_join(d, &m.value.length);
-		m.value.data = joined;
-	}
-	k->ops.message(k->ctx, &m);
-	free(joined);
-	return true;
-}
-
-bool ctl_embed_withdraw(struct rp_ctl *ctl, uint64_t handle, uint64_t idx)
-{
-	struct rp_ctl_consumer *k = consumer_find(ctl, handle);
-
-	if (k && k->ops.withdrawn)
-		k->ops.withdrawn(k->ctx, idx);
-	return handle & CTL_EMBED_FLAG;
-}
-
-bool ctl_embed_end(struct rp_ctl *ctl, uint64_t handle, const char *reason)
-{
-	struct rp_ctl_consumer *k = consumer_find(ctl, handle);
-	struct rp_ctl_consumer_ops ops;
-	void *user;
-
-	if (!k)
-		return handle & CTL_EMBED_FLAG;
-	ops = k->ops;
-	user = k->ctx;
-	consumer_free(k);
-	if (ops.end)
-		ops.end(user, reason);
-	return true;
 }
 
 /* ---- creation ---- */
@@ -626,7 +632,6 @@ static int client_init(struct rp_ctl *ctl, struct ctl_error *error)
 {
 	struct ctl_embed *e = &ctl->embed;
 
-	e->ops = map_new();
 	e->consumers = map_new();
 	rp_list_init(&e->calls);
 	rp_list_init(&e->finished);
@@ -644,7 +649,7 @@ static void client_fini(struct rp_ctl *ctl)
 	struct ctl_embed *e = &ctl->embed;
 	struct rp_list *lists[2] = {&e->calls, &e->finished}, *n;
 
-	if (!e->ops.chains)
+	if (!e->consumers.chains)
 		return;
 	rp_loop_task_cancel(&e->task);
 	rp_loop_task_cancel(&e->again);
@@ -656,9 +661,8 @@ static void client_fini(struct rp_ctl *ctl)
 	for (unsigned i = 0; i < 2; i++)
 		while ((n = rp_list_pop_front(lists[i])))
 			free(rp_list_entry(n, struct embed_call, node));
-	free(e->ops.chains);
 	free(e->consumers.chains);
-	e->ops.chains = NULL;
+	e->consumers.chains = NULL;
 }
 
 const struct ctl_component ctl_local_client_component = {

@@ -40,7 +40,7 @@ static void on_sync(void *ctx, uint64_t token, uint64_t node, struct rp_span mes
 static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_span frame)
 {
 	struct rp_ctl *ctl = ctx;
-	int rc = rp_broker_unary_in(ctl->broker, node, frame, token);
+	int rc = rp_broker_fallback_receive(ctl->broker, node, frame, token);
 
 	if (rc == -EINVAL)
 		rp_etcd_peer_fail(

@@ -20,6 +20,7 @@
 #include <node/control/control_priv.h>
 #include <node/control/auth.h>
 #include <node/control/zone.h>
+#include <node/control/fallback_stream.h>
 
 /** A call to a peer that gets no answer in time; replication has its own, shorter bound. */
 #define CALL_TIMEOUT_NS (10 * RP_NS_PER_S)
@@ -391,7 +392,7 @@ static void on_peer_task(void *ctx)
 			p->want_hangup = false;
 			p->state = CTL_PEER_IDLE;
 			p->channel = NULL;
-			ctl_deliver_end(p);
+			ctl_fallback_stream_close(p);
 			rp_loop_timer_cancel(&p->announce_timer);
 			rp_grpc_channel_destroy(channel);
 		}
@@ -460,7 +461,7 @@ static void on_call_done(
 		struct rp_span frame = {0};
 
 		failed = failed || rp_etcd_peer_decode_frame(answer, &frame) != 0;
-		rp_broker_unary_result(ctl->broker, call->token, failed, frame);
+		rp_broker_fallback_result(ctl->broker, call->token, failed, frame);
 	}
 	free(call);
 	ctl_kick(ctl);
@@ -552,7 +553,7 @@ int ctl_unary_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t toke
 
 	if (!p)
 		return -ENOTCONN;
-	if (ctl_peer_is_foreign(p) && ctl_deliver_send(p, frame, token) == 0)
+	if (ctl_peer_is_foreign(p) && ctl_fallback_stream_send(p, frame, token) == 0)
 		return 0;
 	message = rp_etcd_peer_encode_frame(frame, &length);
 	rc = start_call(
@@ -586,7 +587,7 @@ static void peers_fini(struct rp_ctl *ctl)
 		if (!p)
 			continue;
 		p->state = CTL_PEER_IDLE;
-		ctl_deliver_end(p);
+		ctl_fallback_stream_close(p);
 		rp_loop_timer_cancel(&p->announce_timer);
 		rp_grpc_channel_destroy(p->channel);
 		free(p);

@@ -53,7 +53,7 @@ struct ctl_peer {
 	struct rp_loop_timer announce_timer;
 	/** Deliver, to a peer that has no link; NULL: not open. */
 	struct rp_grpc_client_call *deliver;
-	struct rp_list deliver_open; /**< struct ctl_deliver: frames that are not answered */
+	struct rp_list deliver_open; /**< frames that are not answered */
 	bool no_deliver;	     /**< it serves DeliverOne only */
 	const char *dial_refusal;    /**< why the node does not dial the peer, as last logged */
 	char zones[480]; /**< where peer_zones and its own word differ, as last logged */
@@ -82,7 +82,7 @@ int ctl_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struc
 /**
  * Sends a queue frame to a node over the gRPC fallback; a callback of the broker.
  *
- * @return 0 if rp_broker_unary_result() will follow with `token`, or -ENOTCONN.
+ * @return 0 if rp_broker_fallback_result() will follow with `token`, or -ENOTCONN.
  */
 int ctl_unary_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
 

@@ -29,7 +29,7 @@ static void next_phase(struct rp_ctl *ctl)
 			ctl->config.events.stopping(ctl->config.events.ctx);
 		rp_grpc_server_close_listeners(ctl->server);
 		ctl_health_publish(ctl);
-		ctl_bus_end_all(ctl, "etcdserver: server stopped");
+		rp_redis_backend_evict_all(ctl->redis.backend, "etcdserver: server stopped");
 		rp_etcd_stop(ctl->etcd);
 		rp_broker_stop(ctl->broker, SHARD_PHASE_TRANSFER);
 		rp_loop_timer_in(ctl->loop, &stop->timer, ctl->conf->stop.grace_ms * RP_NS_PER_MS);

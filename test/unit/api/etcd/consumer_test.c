@@ -226,19 +226,19 @@ static void test_bad_calls(void **state)
 	struct rig *r = *state;
 	struct rp_grpc_call *c = consumer(r, CONSUMER, 0, NULL);
 	struct fake_consumer *f = rp_list_entry(r->node.consumers.next, struct fake_consumer, link);
-	struct rp_etcd_delivery d = {
-		.tail = {.data = (const uint8_t *)"t", .length = 1}, .mod_revision = 5000000};
+	struct rp_delivery d = {
+		.key = {.data = (const uint8_t *)"t", .length = 1}, .revision = 5000000};
 
-	assert_int_equal(rp_etcd_consumer_deliver(r->e, f->handle, &d), 0);
-	assert_int_equal(rp_etcd_consumer_deliver(r->e, f->handle, &d), -EINVAL);
-	assert_int_equal(rp_etcd_consumer_deliver(r->e, 4711, &d), -ENOENT);
-	assert_int_equal(rp_etcd_consumer_withdraw(r->e, 4711, 1, d.tail, 1), -ENOENT);
-	assert_int_equal(rp_etcd_consumer_withdraw(r->e, f->handle, 1, d.tail, 1), -EINVAL);
-	rp_etcd_consumer_end(r->e, f->handle, "queue: moved away");
+	assert_int_equal(f->ops->deliver(f->ctx, f->handle, &d), 0);
+	assert_int_equal(f->ops->deliver(f->ctx, f->handle, &d), -EINVAL);
+	assert_int_equal(f->ops->deliver(f->ctx, 4711, &d), -ENOENT);
+	assert_int_equal(f->ops->withdraw(f->ctx, 4711, 1, d.key, 1), -ENOENT);
+	assert_int_equal(f->ops->withdraw(f->ctx, f->handle, 1, d.key, 1), -EINVAL);
+	f->ops->end(f->ctx, f->handle, "queue: moved away", false);
 	next(r, c);
 	assert_string_equal(next(r, c)->cancel_reason, "queue: moved away");
-	assert_int_equal(rp_etcd_consumer_deliver(r->e, f->handle, &d), -ENOENT);
-	rp_etcd_consumer_end(r->e, 4711, NULL);
+	assert_int_equal(f->ops->deliver(f->ctx, f->handle, &d), -ENOENT);
+	f->ops->end(f->ctx, 4711, NULL, false);
 	fake_call_written(c); /* The consumer has ended, so the write is not reported. */
 	assert_int_equal(r->node.accepted, 0);
 	fake_call_free(c);

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests KV requests on message keys and on the records of queues (docs/reference/keys.md). */
+#include <errno.h>
+
 #include "rig.h"
 
 #define CONSUMER "/q/jobs/c/" UUID
@@ -14,7 +16,7 @@ static void test_put(void **state)
 	put = rig_put(r, "/q/jobs/producer/t1", "hello");
 	assert_int_equal(put->header->revision, 2);
 	assert_int_equal(r->node.ops, 1);
-	assert_int_equal(r->node.last_op.type, RP_ETCD_QUEUE_PUT);
+	assert_int_equal(r->node.last_op.type, RP_REQUEST_PUT);
 	assert_int_equal(r->node.last_op.hash, rp_queue_hash("jobs", 4));
 	assert_int_equal(rig_get(r, "/q/jobs/producer/t1", "")->count, 0);
 	m.key = B("/queue/jobs/i/t2");
@@ -98,16 +100,30 @@ static void test_invalid_keys(void **state)
 	assert_int_equal(rp_kv_revision(r->kv), 1);
 }
 
+static int deliver_to_nobody(void *ctx, uint64_t consumer, const struct rp_delivery *d)
+{
+	return -ENOENT;
+}
+
+static int withdraw_from_nobody(
+	void *ctx, uint64_t consumer, uint64_t message_id, struct rp_span key, int64_t revision)
+{
+	return -ENOENT;
+}
+
 /* Delivers one message to a consumer that exists only in the fake node and has no watch. */
 static void bind_one(struct rig *r)
 {
-	struct rp_etcd_consumer_open open = {
-		.name = {.data = (const uint8_t *)"jobs", .length = 4}};
+	static const struct rp_consumer_ops ops = {
+		.deliver = deliver_to_nobody, .withdraw = withdraw_from_nobody};
+	struct rp_consumer_params open = {
+		.ops = &ops, .name = {.data = (const uint8_t *)"jobs", .length = 4}};
 	const char *reason;
 	int64_t revision;
+	uint64_t id;
 
 	assert_int_equal(rp_uuid_parse(UUID, strlen(UUID), open.uuid), 0);
-	r->node.backend.consumer_open(&r->node, &open, 999, &revision, &reason);
+	r->node.backend.consumer_open(&r->node, &open, &id, &revision, &reason);
 	rig_put(r, "/q/jobs/p/t1", "hello");
 	fake_node_dispatch(&r->node);
 }
@@ -146,7 +162,7 @@ static void test_short_form(void **state)
 	bind_one(r);
 	assert_int_equal(rig_get(r, "/q/jobs/1/t1", "")->count, 1);
 	assert_int_equal(rig_delete(r, "/q/jobs/1/t1", "")->deleted, 1);
-	assert_int_equal(r->node.last_op.flags & RP_ETCD_QUEUE_NO_HOLDER, RP_ETCD_QUEUE_NO_HOLDER);
+	assert_int_equal(r->node.last_op.flags & RP_QMSG_NO_HOLDER, RP_QMSG_NO_HOLDER);
 }
 
 static void test_reject(void **state)
@@ -161,7 +177,7 @@ static void test_reject(void **state)
 	assert_int_equal(r->code, RP_GRPC_INVALID_ARGUMENT);
 	rig_put(r, CONSUMER "/1/t1", "reject:busy");
 	assert_int_equal(r->code, RP_GRPC_OK);
-	assert_int_equal(r->node.last_op.type, RP_ETCD_QUEUE_REJECT);
+	assert_int_equal(r->node.last_op.type, RP_REQUEST_REJECT);
 	rig_put(r, CONSUMER "/7/t1", "reject");
 	assert_int_equal(r->code, RP_GRPC_NOT_FOUND);
 }
@@ -236,7 +252,7 @@ static void test_late_result(void **state)
 {
 	struct rig *r = *state;
 	Etcdserverpb__PutRequest m = ETCDSERVERPB__PUT_REQUEST__INIT;
-	struct rp_etcd_queue_answer ok = {.status = RP_Q_OK};
+	struct rp_result ok = {.status = RP_Q_OK};
 	struct rp_grpc_call *c[2];
 	struct rp_etcd_stats stats;
 
@@ -248,13 +264,12 @@ static void test_late_result(void **state)
 		assert_false(c[i]->over);
 	}
 	fake_call_cancel(c[0], RP_GRPC_CANCEL_DEADLINE);
-	rp_etcd_queue_answer(r->e, r->node.held[1], &ok);
-	rp_etcd_queue_answer(r->e, r->node.held[0], &ok);
-	rp_etcd_queue_answer(r->e, 12345, &ok);
+	r->node.held[1].done(r->node.held[1].ctx, &ok);
+	r->node.held[0].done(r->node.held[0].ctx, &ok);
 	assert_true(c[1]->over);
 	assert_int_equal(c[1]->code, RP_GRPC_OK);
 	rp_etcd_stats_get(r->e, &stats);
-	assert_int_equal(stats.answers_dropped, 2);
+	assert_int_equal(stats.answers_dropped, 1);
 	fake_call_free(c[0]);
 	fake_call_free(c[1]);
 }

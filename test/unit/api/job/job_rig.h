@@ -28,8 +28,8 @@ static struct {
 	/* The status that run_start() reports at once, unless `hold` is set. */
 	enum rp_qstatus answer;
 	bool hold, full;
-	uint64_t tokens[ASKED_MAX];
-	struct rp_etcd_job_output output;
+	struct rp_request requests[ASKED_MAX];
+	struct rp_request output;
 	char said[4096];
 	struct rig *rig;
 } asked;
@@ -71,11 +71,11 @@ static void run_drop(void *ctx, uint64_t run)
 	asked.last_drop = run;
 }
 
-static int job_output(void *ctx, const struct rp_etcd_job_output *o, uint64_t token)
+static int job_output(void *ctx, const struct rp_request *o)
 {
 	if (asked.full)
 		return -EAGAIN;
-	asked.tokens[asked.outputs++ % ASKED_MAX] = token;
+	asked.requests[asked.outputs++ % ASKED_MAX] = *o;
 	asked.output = *o;
 	if (o->value.length < sizeof(asked.said))
 		keep(asked.said, sizeof(asked.said), o->value);

@@ -65,15 +65,13 @@ static void expect_failed(
 }
 
 /* Reports an event for a job, as the node would. Returns the size of the encoded chunk. */
-static size_t notify(
-	struct rig *r, uint64_t run, enum rp_etcd_run_event_kind kind, const char *data)
+static size_t notify(struct rig *r, uint64_t run, enum rp_run_event_kind kind, const char *data)
 {
-	struct rp_etcd_run_event e = {.kind = kind, .code = RP_PROCESS_CANCELLED};
-	char *json = kind == RP_ETCD_RUN_FAILED
-			     ? NULL
-			     : rp_output_write((struct rp_span){(const uint8_t *)data,
-						       data ? strlen(data) : 0},
-				       kind == RP_ETCD_RUN_FINAL, &e.value.length);
+	struct rp_run_event e = {.kind = kind, .code = RP_PROCESS_CANCELLED};
+	char *json = kind == RP_RUN_FAILED ? NULL
+					   : rp_output_write((struct rp_span){(const uint8_t *)data,
+								     data ? strlen(data) : 0},
+						     kind == RP_RUN_FINAL, &e.value.length);
 	size_t length = e.value.length;
 
 	e.value.data = (const uint8_t *)json;
@@ -126,7 +124,7 @@ static void test_run(void **state)
 	assert_memory_equal(data, "do it", 5);
 	free(data);
 	expect_taken(r, c, 0);
-	length = notify(r, asked.run, RP_ETCD_RUN_OUTPUT, "one");
+	length = notify(r, asked.run, RP_RUN_OUTPUT, "one");
 	m = event_next(r, c);
 	assert_int_equal(m->event_case, RINGPOST__V1__RUN_EVENT__EVENT_OUTPUT);
 	assert_true(b_is(m->output->data, "one"));
@@ -137,7 +135,7 @@ static void test_run(void **state)
 	assert_int_equal(asked.read_bytes, length);
 	fake_call_half_close(c);
 	assert_false(c->over);
-	notify(r, asked.run, RP_ETCD_RUN_FINAL, "two");
+	notify(r, asked.run, RP_RUN_FINAL, "two");
 	m = event_next(r, c);
 	assert_int_equal(m->event_case, RINGPOST__V1__RUN_EVENT__EVENT_END);
 	assert_true(b_is(m->end->data, "two"));
@@ -155,8 +153,7 @@ static void test_values(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, RUN, NULL);
-	struct rp_etcd_run_event raw = {
-		.kind = RP_ETCD_RUN_OUTPUT, .value = {(const uint8_t *)"raw\0x", 5}};
+	struct rp_run_event raw = {.kind = RP_RUN_OUTPUT, .value = {(const uint8_t *)"raw\0x", 5}};
 	const Ringpost__V1__RunEvent *m;
 
 	run_job(c, 9, "x");
@@ -165,7 +162,7 @@ static void test_values(void **state)
 	m = event_next(r, c);
 	assert_int_equal(m->output->data.len, 5);
 	assert_memory_equal(m->output->data.data, "raw\0x", 5);
-	notify(r, asked.run, RP_ETCD_RUN_FINAL, NULL);
+	notify(r, asked.run, RP_RUN_FINAL, NULL);
 	m = event_next(r, c);
 	assert_int_equal(m->event_case, RINGPOST__V1__RUN_EVENT__EVENT_END);
 	assert_int_equal(m->end->data.len, 0);
@@ -263,10 +260,10 @@ static void test_backpressure(void **state)
 	fake_call_window(c, 0);
 	for (unsigned i = 0; i < 5; i++) {
 		snprintf(text, sizeof(text), "o%u", i);
-		notify(r, asked.run, RP_ETCD_RUN_OUTPUT, text);
+		notify(r, asked.run, RP_RUN_OUTPUT, text);
 	}
 	fake_call_half_close(c);
-	notify(r, asked.run, RP_ETCD_RUN_FINAL, "end");
+	notify(r, asked.run, RP_RUN_FINAL, "end");
 	assert_null(event_next(r, c));
 	fake_call_written(c);
 	assert_int_equal(asked.reads, 0);
@@ -301,16 +298,16 @@ static void test_cancel(void **state)
 	assert_int_equal(asked.cancels, 0);
 	run_send(c, 1, NULL);
 	assert_int_equal(asked.last_cancel, one);
-	notify(r, one, RP_ETCD_RUN_FAILED, NULL);
+	notify(r, one, RP_RUN_FAILED, NULL);
 	expect_failed(r, c, 1, "CANCELLED", NULL);
 	/* Events after the end of a job are ignored. */
-	notify(r, one, RP_ETCD_RUN_OUTPUT, "late");
+	notify(r, one, RP_RUN_OUTPUT, "late");
 	rp_etcd_run_answer(r->e, one, RP_Q_OK, NULL);
 	assert_null(event_next(r, c));
 	fake_call_cancel(c, RP_GRPC_CANCEL_RESET);
 	assert_int_equal(asked.drops, 1);
 	assert_int_equal(asked.last_drop, two);
-	notify(r, two, RP_ETCD_RUN_OUTPUT, "late");
+	notify(r, two, RP_RUN_OUTPUT, "late");
 	fake_call_free(c);
 	/* Stopping the node ends the stream and drops its jobs. */
 	c = fake_call_new(r->server, RUN, NULL);

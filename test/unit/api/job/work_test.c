@@ -92,10 +92,10 @@ static void expect_settled(
 		assert_string_equal(m->settled->message, "");
 }
 
-static uint64_t consumer_handle(struct rig *r)
+static struct fake_consumer *consumer_of(struct rig *r)
 {
 	assert_false(rp_list_empty(&r->node.consumers));
-	return rp_list_entry(r->node.consumers.next, struct fake_consumer, link)->handle;
+	return rp_list_entry(r->node.consumers.next, struct fake_consumer, link);
 }
 
 /* Delivers a job to the worker. Returns the result of the delivery. */
@@ -105,20 +105,20 @@ static int assign(struct rig *r, uint64_t idx, const char *data)
 	struct rp_span value;
 	char *json = rp_envelope_write(
 		&e, (struct rp_span){(const uint8_t *)data, strlen(data)}, &value.length);
-	struct rp_etcd_delivery d = {.idx = idx,
-		.tail = {(const uint8_t *)"tail", 4},
+	struct rp_delivery d = {.message_id = idx,
+		.key = {(const uint8_t *)"tail", 4},
 		.value = &value,
 		.value_count = 1,
-		.mod_revision = 100,
+		.revision = 100,
 		.attempt = 2,
-		.request = 1000 + idx,
+		.job_id = 1000 + idx,
 		.left_us = 900000,
 		.priority = 4,
 		.max_bytes = 4096};
 	int rc;
 
 	value.data = (const uint8_t *)json;
-	rc = rp_etcd_consumer_deliver(r->e, consumer_handle(r), &d);
+	rc = consumer_of(r)->ops->deliver(consumer_of(r)->ctx, consumer_of(r)->handle, &d);
 	free(json);
 	return rc;
 }
@@ -139,9 +139,9 @@ static void take(struct rig *r, struct rp_grpc_call *c, uint64_t idx, const char
 /* Completes the chunk with the given index in `asked.tokens`. */
 static void answer(struct rig *r, uint32_t output, enum rp_qstatus status)
 {
-	const struct rp_etcd_queue_answer a = {.status = status};
+	const struct rp_result a = {.status = status};
 
-	rp_etcd_queue_answer(r->e, asked.tokens[output], &a);
+	asked.requests[output].done(asked.requests[output].ctx, &a);
 }
 
 static void test_work(void **state)
@@ -151,7 +151,6 @@ static void test_work(void **state)
 	const Ringpost__V1__WorkItem *m;
 	const Ringpost__V1__Assigned *a;
 
-	assert_true(consumer_handle(r) & RP_ETCD_PROCESS_FLAG);
 	assert_int_equal(assign(r, 7, "do it"), 0);
 	m = item_next(r, c);
 	a = m->assigned;
@@ -167,8 +166,8 @@ static void test_work(void **state)
 	assert_int_equal(r->node.last_accepted_idx, 7);
 	send_chunk(c, 7, false, "part");
 	assert_int_equal(asked.outputs, 1);
-	assert_int_equal(asked.output.idx, 7);
-	assert_int_equal(asked.output.request, 1007);
+	assert_int_equal(asked.output.message_id, 7);
+	assert_int_equal(asked.output.job_id, 1007);
 	assert_false(asked.output.final);
 	assert_int_equal(asked.output.uuid[1], 0x11);
 	assert_string_equal(asked.said, "{\"v\":1,\"data\":\"part\"}");
@@ -187,7 +186,7 @@ static void test_work(void **state)
 	/* The worker can take further jobs. */
 	take(r, c, 8, "again");
 	send_reject(c, 8, "no time");
-	assert_int_equal(r->node.last_op.type, RP_ETCD_QUEUE_REJECT);
+	assert_int_equal(r->node.last_op.type, RP_REQUEST_REJECT);
 	expect_settled(r, c, 8, RP_GRPC_NOT_FOUND, "");
 	fake_call_free(c);
 	assert_int_equal(r->node.last_close, RP_ETCD_CONSUMER_LOST);
@@ -213,7 +212,7 @@ static void test_plain(void **state)
 	expect_settled(r, c, job, RP_GRPC_FAILED_PRECONDITION, "has no requester");
 	send_chunk(c, job, true, "");
 	expect_settled(r, c, job, RP_GRPC_OK, NULL);
-	assert_int_equal(r->node.last_op.type, RP_ETCD_QUEUE_ACK);
+	assert_int_equal(r->node.last_op.type, RP_REQUEST_ACK);
 	assert_true(rp_list_empty(&r->node.messages));
 	assert_int_equal(asked.outputs, 0);
 	fake_call_free(c);
@@ -353,8 +352,8 @@ static void test_stop(void **state)
 	const Ringpost__V1__WorkItem *m;
 
 	take(r, c, 1, "x");
-	rp_etcd_consumer_withdraw(
-		r->e, consumer_handle(r), 1, (struct rp_span){(const uint8_t *)"tail", 4}, 200);
+	consumer_of(r)->ops->withdraw(consumer_of(r)->ctx, consumer_of(r)->handle, 1,
+		(struct rp_span){(const uint8_t *)"tail", 4}, 200);
 	m = item_next(r, c);
 	assert_int_equal(m->item_case, RINGPOST__V1__WORK_ITEM__ITEM_STOP);
 	assert_int_equal(m->job, 1);
@@ -376,8 +375,8 @@ static void test_stop(void **state)
 	send_chunk(c, 3, true, "e");
 	answer(r, 2, RP_Q_OK);
 	expect_settled(r, c, 3, RP_GRPC_OK, NULL);
-	rp_etcd_consumer_end(r->e, consumer_handle(r),
-		"queue consumer: replaced by a later watch of the same uuid");
+	consumer_of(r)->ops->end(consumer_of(r)->ctx, consumer_of(r)->handle,
+		"queue consumer: replaced by a later watch of the same uuid", false);
 	assert_int_equal(c->code, RP_GRPC_ABORTED);
 	assert_int_equal(r->node.closes, 0);
 	fake_call_free(c);

@@ -145,16 +145,16 @@ static void message_send(struct fake_node *n, struct fake_message *m, struct fak
 		{.data = m->value, .length = m->length / 2},
 		{.data = m->value + m->length / 2, .length = m->length - m->length / 2},
 	};
-	struct rp_etcd_delivery d = {
-		.idx = m->idx,
-		.tail = {.data = m->tail, .length = m->tail_length},
+	struct rp_delivery d = {
+		.message_id = m->idx,
+		.key = {.data = m->tail, .length = m->tail_length},
 		.value = value,
 		.value_count = 2,
-		.mod_revision = m->mod_revision,
+		.revision = m->mod_revision,
 		.attempt = m->attempt,
 	};
 
-	m->sent = rp_etcd_consumer_deliver(n->etcd, c->handle, &d) == 0;
+	m->sent = c->ops->deliver(c->ctx, c->handle, &d) == 0;
 }
 
 void fake_node_dispatch(struct fake_node *n)
@@ -192,7 +192,7 @@ static void message_remove(struct fake_node *n, struct fake_message *m)
 	free(m);
 }
 
-static enum rp_qstatus queue_put(struct fake_node *n, const struct rp_etcd_queue_op *op)
+static enum rp_qstatus queue_put(struct fake_node *n, const struct rp_request *op)
 {
 	struct fake_message *m;
 	uint32_t depth = 0;
@@ -207,8 +207,8 @@ static enum rp_qstatus queue_put(struct fake_node *n, const struct rp_etcd_queue
 	m = calloc(1, sizeof(*m));
 	m->idx = ++n->idx_last;
 	name_copy(m->name, op->name);
-	m->tail_length = op->tail.length;
-	memcpy(m->tail, op->tail.data, op->tail.length);
+	m->tail_length = op->key.length;
+	memcpy(m->tail, op->key.data, op->key.length);
 	m->value = malloc(op->value.length + 1);
 	m->length = op->value.length;
 	if (m->length > 0)
@@ -218,31 +218,31 @@ static enum rp_qstatus queue_put(struct fake_node *n, const struct rp_etcd_queue
 }
 
 static enum rp_qstatus queue_take(
-	struct fake_node *n, const struct rp_etcd_queue_op *op, struct rp_etcd_queue_answer *a)
+	struct fake_node *n, const struct rp_request *op, struct rp_result *a)
 {
-	struct fake_message *m = message_find(n, op->name, op->idx);
+	struct fake_message *m = message_find(n, op->name, op->message_id);
 
 	if (!m)
-		return op->type == RP_ETCD_QUEUE_ACK ? RP_Q_OK : RP_Q_NOT_FOUND;
-	if (!(op->flags & RP_ETCD_QUEUE_NO_HOLDER) &&
+		return op->type == RP_REQUEST_ACK ? RP_Q_OK : RP_Q_NOT_FOUND;
+	if (!(op->flags & RP_QMSG_NO_HOLDER) &&
 		(!m->bound || memcmp(m->uuid, op->uuid, sizeof(m->uuid)) != 0))
 		return RP_Q_NOT_HOLDER;
-	a->has_message = op->flags & RP_ETCD_QUEUE_WANT_MESSAGE;
+	a->has_message = op->flags & RP_QMSG_WANT_MESSAGE;
 	a->value = (struct rp_span){.data = m->value, .length = m->length};
-	a->mod_revision = (uint64_t)m->mod_revision;
+	a->revision = (uint64_t)m->mod_revision;
 	a->attempt = m->attempt;
-	if (op->type == RP_ETCD_QUEUE_REJECT) {
+	if (op->type == RP_REQUEST_REJECT) {
 		struct fake_consumer *c = consumer_find(n, m->name, m->uuid);
 
 		if (c)
 			c->held--;
 		m->bound = m->sent = false;
 	}
-	a->deleted = op->type == RP_ETCD_QUEUE_ACK;
+	a->deleted = op->type == RP_REQUEST_ACK;
 	return RP_Q_OK;
 }
 
-static uint32_t queue_cancel(struct fake_node *n, const struct rp_etcd_queue_op *op)
+static uint32_t queue_cancel(struct fake_node *n, const struct rp_request *op)
 {
 	struct rp_list *l, *t;
 	uint32_t count = 0;
@@ -251,54 +251,57 @@ static uint32_t queue_cancel(struct fake_node *n, const struct rp_etcd_queue_op 
 		struct fake_message *m = rp_list_entry(l, struct fake_message, link);
 		struct fake_consumer *c;
 
-		if (!name_is(m->name, op->name) || m->tail_length != op->tail.length ||
-			memcmp(m->tail, op->tail.data, m->tail_length) != 0)
+		if (!name_is(m->name, op->name) || m->tail_length != op->key.length ||
+			memcmp(m->tail, op->key.data, m->tail_length) != 0)
 			continue;
 		c = m->sent ? consumer_find(n, m->name, m->uuid) : NULL;
 		if (c)
-			rp_etcd_consumer_withdraw(
-				n->etcd, c->handle, m->idx, op->tail, ++n->clock_us);
+			c->ops->withdraw(c->ctx, c->handle, m->idx, op->key, ++n->clock_us);
 		message_remove(n, m);
 		count++;
 	}
 	return count;
 }
 
-static void queue_run(
-	struct fake_node *n, const struct rp_etcd_queue_op *op, struct rp_etcd_queue_answer *a)
+static void queue_run(struct fake_node *n, const struct rp_request *op, struct rp_result *a)
 {
-	*a = (struct rp_etcd_queue_answer){.status = n->refuse, .message = n->refuse_message};
+	*a = (struct rp_result){.status = n->refuse, .error = n->refuse_message};
 	if (n->refuse != RP_Q_OK)
 		return;
 	switch (op->type) {
-	case RP_ETCD_QUEUE_PUT:
+	case RP_REQUEST_PUT:
 		a->status = queue_put(n, op);
 		break;
-	case RP_ETCD_QUEUE_CANCEL:
+	case RP_REQUEST_CANCEL:
 		a->deleted = queue_cancel(n, op);
 		break;
-	case RP_ETCD_QUEUE_ACK:
-	case RP_ETCD_QUEUE_GET:
-	case RP_ETCD_QUEUE_REJECT:
+	case RP_REQUEST_ACK:
+	case RP_REQUEST_GET:
+	case RP_REQUEST_REJECT:
 		a->status = queue_take(n, op, a);
 		break;
+	case RP_REQUEST_ACK_BATCH:
+	case RP_REQUEST_PURGE:
+	case RP_REQUEST_REPLAY:
+	case RP_REQUEST_JOB_OUTPUT:
+		abort();
 	}
 }
 
 /* After the answer was given: an acknowledged message goes. */
-static void queue_finish(struct fake_node *n, const struct rp_etcd_queue_op *op, uint32_t deleted)
+static void queue_finish(struct fake_node *n, const struct rp_request *op, uint32_t deleted)
 {
-	struct fake_message *m = message_find(n, op->name, op->idx);
+	struct fake_message *m = message_find(n, op->name, op->message_id);
 
-	if (op->type == RP_ETCD_QUEUE_ACK && deleted && m)
+	if (op->type == RP_REQUEST_ACK && deleted && m)
 		message_remove(n, m);
 }
 
-static int queue_op(void *ctx, const struct rp_etcd_queue_op *op, uint64_t token)
+static int queue_op(void *ctx, const struct rp_request *op)
 {
 	struct fake_node *n = ctx;
-	struct rp_etcd_queue_op kept = *op;
-	struct rp_etcd_queue_answer a;
+	struct rp_request kept = *op;
+	struct rp_result a;
 	char name[256], tail[256];
 
 	if (n->no_tokens)
@@ -306,22 +309,22 @@ static int queue_op(void *ctx, const struct rp_etcd_queue_op *op, uint64_t token
 	n->ops++;
 	n->last_op = *op;
 	if (n->hold) {
-		n->held[n->held_count++ % FAKE_LOG] = token;
+		n->held[n->held_count++ % FAKE_LOG] = *op;
 		return 0;
 	}
 	queue_run(n, op, &a);
 	/* The answer ends the call, and with it the operation's bytes. */
 	name_copy(name, op->name);
-	name_copy(tail, op->tail);
+	name_copy(tail, op->key);
 	kept.name.data = (const uint8_t *)name;
-	kept.tail.data = (const uint8_t *)tail;
-	rp_etcd_queue_answer(n->etcd, token, &a);
+	kept.key.data = (const uint8_t *)tail;
+	kept.done(kept.ctx, &a);
 	queue_finish(n, &kept, a.deleted);
 	fake_node_dispatch(n);
 	return 0;
 }
 
-static int consumer_open(void *ctx, const struct rp_etcd_consumer_open *open, uint64_t handle,
+static int consumer_open(void *ctx, const struct rp_consumer_params *open, uint64_t *handle,
 	int64_t *revision, const char **reason)
 {
 	struct fake_node *n = ctx;
@@ -333,7 +336,9 @@ static int consumer_open(void *ctx, const struct rp_etcd_consumer_open *open, ui
 		return -EPERM;
 	}
 	c = calloc(1, sizeof(*c));
-	c->handle = handle;
+	c->handle = *handle = ++n->consumer_last;
+	c->ops = open->ops;
+	c->ctx = open->ctx;
 	name_copy(c->name, open->name);
 	memcpy(c->uuid, open->uuid, sizeof(c->uuid));
 	rp_list_push_back(&n->consumers, &c->link);
@@ -370,7 +375,7 @@ static void consumer_close(void *ctx, uint64_t handle, enum rp_etcd_consumer_end
 	}
 }
 
-static void consumer_accepted(void *ctx, uint64_t handle, uint64_t idx, int64_t mod_revision)
+static void consumer_written(void *ctx, uint64_t handle, uint64_t idx, int64_t mod_revision)
 {
 	struct fake_node *n = ctx;
 
@@ -378,7 +383,7 @@ static void consumer_accepted(void *ctx, uint64_t handle, uint64_t idx, int64_t 
 	n->last_accepted_idx = idx;
 }
 
-static void consumer_room(void *ctx, uint64_t handle)
+static void consumer_writable(void *ctx, uint64_t handle)
 {
 	struct fake_node *n = ctx;
 
@@ -524,12 +529,12 @@ void fake_node_init(struct fake_node *n, int64_t initial_revision)
 		.propose = propose,
 		.lease_ask = lease_ask,
 		.check = check,
-		.queue_op = queue_op,
+		.submit = queue_op,
 		.record_write = record_write,
 		.consumer_open = consumer_open,
 		.consumer_close = consumer_close,
-		.consumer_accepted = consumer_accepted,
-		.consumer_room = consumer_room,
+		.consumer_written = consumer_written,
+		.consumer_writable = consumer_writable,
 		.members = members,
 		.member_add = member_add,
 		.member_remove = member_remove,

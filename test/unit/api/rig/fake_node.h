@@ -36,6 +36,8 @@ struct fake_message {
 struct fake_consumer {
 	struct rp_list link;
 	uint64_t handle;
+	const struct rp_consumer_ops *ops;
+	void *ctx;
 	char name[256];
 	uint8_t uuid[RP_UUID_BYTES];
 	uint32_t held;
@@ -48,7 +50,8 @@ struct fake_node {
 	struct rp_etcd_peer_backend peer;
 	struct rp_list messages, consumers;
 	uint64_t idx_last;
-	int64_t clock_us; /* of consumers' revisions */
+	uint64_t consumer_last; /* the id of the newest consumer */
+	int64_t clock_us;	/* of consumers' revisions */
 	struct rp_etcd_member members[8];
 	uint32_t member_count;
 	char member_url[8][128];
@@ -61,7 +64,7 @@ struct fake_node {
 	bool hold;		/* they are kept unanswered in held[] */
 	enum rp_qstatus refuse; /* they are answered with this, unless OK */
 	const char *refuse_message;
-	uint64_t held[FAKE_LOG];
+	struct rp_request held[FAKE_LOG];
 	uint32_t held_count;
 	bool hold_writes;
 	bool hold_expiry; /* leases that are over stay */
@@ -79,7 +82,7 @@ struct fake_node {
 	uint64_t asked_node;
 	int64_t asked_lease;
 	uint32_t asked, asked_renew;
-	struct rp_etcd_queue_op last_op;
+	struct rp_request last_op;
 	uint32_t ops, closes, accepted, rooms, records;
 	enum rp_etcd_consumer_end last_close;
 	uint64_t last_accepted_idx;

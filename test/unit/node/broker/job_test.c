@@ -24,7 +24,7 @@
 
 #define REQUEST 7777
 #define IDX 42
-#define CONSUMER 5
+
 #define QUEUE "work"
 #define REPLY "replies"
 #define SENT_MAX 512
@@ -42,6 +42,7 @@ struct sent {
 static struct world {
 	struct rte_mempool *pool;
 	struct rp_broker *c;
+	uint64_t worker, requester; /**< consumer ids */
 	struct sent sent[SENT_MAX];
 	unsigned sent_count, answered;
 	struct {
@@ -95,14 +96,14 @@ static int post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 	return 0;
 }
 
-static void queue_answer(void *ctx, uint64_t token, const struct rp_broker_answer *a)
+static void on_result(void *ctx, const struct rp_result *a)
 {
 	assert_true(w.answer_count < SENT_MAX);
-	w.answers[w.answer_count].token = token;
+	w.answers[w.answer_count].token = (uintptr_t)ctx;
 	w.answers[w.answer_count++].status = a->status;
 }
 
-static int deliver(void *ctx, uint64_t consumer, const struct rp_broker_delivery *d)
+static int deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
 {
 	if (w.no_room)
 		return -EAGAIN;
@@ -119,14 +120,35 @@ static int peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, st
 static const struct rp_broker_ops ops = {
 	.tokens = tokens,
 	.post = post,
-	.queue_answer = queue_answer,
-	.deliver = deliver,
 	.peer_call = peer_call,
 };
 
 static struct rp_repl_now now(void)
 {
 	return (struct rp_repl_now){.ns = w.now_ns, .wall_us = 1000000000 + w.now_ns / 1000};
+}
+
+static int submit(struct rp_request request, uintptr_t token)
+{
+	request.done = on_result;
+	request.ctx = (void *)token;
+	return rp_broker_submit(w.c, &request, now());
+}
+
+static int open_consumer(const char *queue, uint64_t user, int64_t start_revision, uint64_t *id)
+{
+	static const struct rp_consumer_ops consumer_ops = {.deliver = deliver};
+	struct rp_consumer_params params = {
+		.name = span(queue),
+		.hash = rp_queue_hash(queue, strlen(queue)),
+		.start_revision = start_revision,
+		.user = user,
+		.ops = &consumer_ops,
+	};
+	int64_t revision;
+
+	memcpy(params.uuid, uuid, sizeof(uuid));
+	return rp_broker_consumer_open(w.c, &params, id, &revision, now());
 }
 
 /* A consumer of that user holds a request. */
@@ -147,20 +169,14 @@ static int setup_of(uint64_t user)
 	uint8_t bytes[1024] = "t1";
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_DELIVERY,
-		.delivery = {.consumer = CONSUMER | 1ull << 63,
-			.message_id = IDX,
-			.key_length = 2,
-			.revision = 5},
+		.delivery = {.message_id = IDX, .key_length = 2, .revision = 5},
 	};
-	int64_t revision;
 
 	w = (struct world){.pool = w.pool, .now_ns = RP_NS_PER_S};
 	w.c = rp_broker_create(&config, &ops, NULL);
 	assert_non_null(w.c);
-	assert_int_equal(rp_broker_consumer_open(w.c, CONSUMER, span(QUEUE),
-				 rp_queue_hash(QUEUE, strlen(QUEUE)), uuid, 0, &revision, now()),
-		0);
-	rp_broker_consumer_user(w.c, CONSUMER, user);
+	assert_int_equal(open_consumer(QUEUE, user, 0, &w.worker), 0);
+	m.delivery.consumer = w.worker;
 	p.meta_length = (uint16_t)rp_meta_write(&meta, bytes + 2);
 	m.delivery.job = p;
 	m.mbuf = rp_mbuf_from(w.pool, bytes, 2u + p.meta_length + 1);
@@ -182,16 +198,16 @@ static int teardown(void **state)
 
 static void put_by(uint64_t user, uint64_t token, const char *value)
 {
-	const struct rp_broker_queue_op op = {
-		.type = RP_RING_MSG_PUT,
+	const struct rp_request op = {
+		.type = RP_REQUEST_PUT,
 		.hash = rp_queue_hash(REPLY, strlen(REPLY)),
 		.name = span(REPLY),
-		.tail = span("t1"),
+		.key = span("t1"),
 		.value = span(value),
 		.user = user,
 	};
 
-	assert_int_equal(rp_broker_queue_op(w.c, &op, token, now()), 0);
+	assert_int_equal(submit(op, token), 0);
 }
 
 static void put(uint64_t token, const char *value)
@@ -383,11 +399,11 @@ static void test_over(void **state)
 /* Of another user nobody acknowledges, rejects or answers here, whatever he may write. */
 static void test_users(void **state)
 {
-	struct rp_broker_queue_op op = {
-		.type = RP_RING_MSG_ACK,
+	struct rp_request op = {
+		.type = RP_REQUEST_ACK,
 		.hash = rp_queue_hash(QUEUE, strlen(QUEUE)),
 		.name = span(QUEUE),
-		.idx = IDX,
+		.message_id = IDX,
 		.user = 200,
 	};
 
@@ -396,17 +412,17 @@ static void test_users(void **state)
 	setup_of(100);
 	put_by(200, 1, "x");
 	answered(0, 1, RP_Q_NOT_HOLDER);
-	assert_int_equal(rp_broker_queue_op(w.c, &op, 2, now()), 0);
+	assert_int_equal(submit(op, 2), 0);
 	answered(1, 2, RP_Q_NOT_HOLDER);
-	op.type = RP_RING_MSG_REJECT;
-	assert_int_equal(rp_broker_queue_op(w.c, &op, 3, now()), 0);
+	op.type = RP_REQUEST_REJECT;
+	assert_int_equal(submit(op, 3), 0);
 	answered(2, 3, RP_Q_NOT_HOLDER);
 	assert_int_equal(w.sent_count, 0);
 	/* The user, and where there is none to tell apart. */
 	op.user = 100;
-	assert_int_equal(rp_broker_queue_op(w.c, &op, 4, now()), 0);
+	assert_int_equal(submit(op, 4), 0);
 	op.user = 0;
-	assert_int_equal(rp_broker_queue_op(w.c, &op, 5, now()), 0);
+	assert_int_equal(submit(op, 5), 0);
 	assert_int_equal(w.sent_count, 2);
 	put_by(100, 6, "x");
 	put_by(0, 7, "x");
@@ -417,17 +433,17 @@ static void test_users(void **state)
 /* A request that was refused leaves nothing at its reply queue, however long that takes no word. */
 static void test_closed_until_it_is(void **state)
 {
-	const struct rp_broker_queue_op op = {
-		.type = RP_RING_MSG_PUT,
+	const struct rp_request op = {
+		.type = RP_REQUEST_PUT,
 		.hash = rp_queue_hash("asked", 5),
 		.name = span("asked"),
-		.tail = span("t9"),
+		.key = span("t9"),
 		.value = span("{\"v\":1,\"ttl_ms\":5000,\"reply_to\":\"elsewhere\"}"),
 	};
 	static const enum rp_process_kind kinds[] = {
 		RP_PROCESS_OPEN, RP_PROCESS_REQUEST, RP_PROCESS_CLOSE, RP_PROCESS_CLOSE};
 
-	assert_int_equal(rp_broker_queue_op(w.c, &op, 1, now()), 0);
+	assert_int_equal(submit(op, 1), 0);
 	answer_next(RP_Q_OK);
 	answer_next(RP_Q_QUEUE_DEPTH);
 	answered(0, 1, RP_Q_QUEUE_DEPTH);
@@ -445,7 +461,7 @@ static void test_closed_until_it_is(void **state)
 	assert_int_equal(w.sent_count, 4);
 	assert_int_equal(w.answer_count, 1);
 	/* One that never is: its reply queue forgets it by itself. */
-	assert_int_equal(rp_broker_queue_op(w.c, &op, 2, now()), 0);
+	assert_int_equal(submit(op, 2), 0);
 	answer_next(RP_Q_OK);
 	answer_next(RP_Q_QUEUE_DEPTH);
 	answer_next(RP_Q_STALL);
@@ -459,19 +475,15 @@ static void test_closed_until_it_is(void **state)
 
 /* ---- outputs for a requester whose connection broke ---- */
 
-#define REQUESTER 6
-
 static int requester_back(int64_t start_revision)
 {
-	const struct rp_ring_msg opened = {
-		.type = RP_RING_MSG_RESPONSE, .response.token = REQUESTER | 1ull << 63};
-	int64_t revision;
+	struct rp_ring_msg opened = {.type = RP_RING_MSG_RESPONSE};
 	int rc;
 
-	rp_broker_consumer_close(w.c, REQUESTER, RP_QUEUE_CLOSE_ENDED);
+	rp_broker_consumer_close(w.c, w.requester, RP_CONSUMER_CLOSE_DISCONNECTED);
 	memset(w.shown, 0, sizeof(w.shown));
-	rc = rp_broker_consumer_open(
-		w.c, REQUESTER, span(REPLY), 0, uuid, start_revision, &revision, now());
+	rc = open_consumer(REPLY, 0, start_revision, &w.requester);
+	opened.response.token = w.requester;
 	rp_broker_on_message(w.c, 0, &opened, now());
 	return rc;
 }
@@ -483,7 +495,7 @@ static void outputs_come(const char *letters, bool written)
 		const struct rp_qmsg_process p = {.kind = RP_PROCESS_OUTPUT};
 		const uint8_t bytes[1000] = {'t', (uint8_t)*letters};
 		const struct rp_ring_msg m = {.type = RP_RING_MSG_DELIVERY,
-			.delivery = {.consumer = REQUESTER | 1ull << 63,
+			.delivery = {.consumer = w.requester,
 				.message_id = bytes[1],
 				.revision = bytes[1],
 				.key_length = 1,
@@ -492,7 +504,7 @@ static void outputs_come(const char *letters, bool written)
 
 		rp_broker_on_message(w.c, 0, &m, now());
 		if (written)
-			rp_broker_consumer_accepted(w.c, REQUESTER, m.delivery.message_id);
+			rp_broker_consumer_written(w.c, w.requester, m.delivery.message_id);
 	}
 }
 
@@ -528,8 +540,8 @@ static void test_replay(void **state)
 	w.no_room = true;
 	outputs_come("d", false);
 	w.no_room = false;
-	rp_broker_consumer_room(w.c, REQUESTER);
-	rp_broker_consumer_accepted(w.c, REQUESTER, 'd');
+	rp_broker_consumer_writable(w.c, w.requester);
+	rp_broker_consumer_written(w.c, w.requester, 'd');
 	back_is_shown('a', "abd");
 	back_is_shown('e', "");
 	back_is_shown(0, "");

@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Deliver, client side: one stream to each peer that has no link, opened with the first frame. Its
- * end fails what is not answered; the engine sends it again.
- */
+/* Sends frames to a peer on a Deliver stream; see fallback_stream.h. */
 
 #include <errno.h>
 #include <stdlib.h>
@@ -13,19 +10,22 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <node/control/control_priv.h>
+#include <node/control/fallback_stream.h>
 
-struct ctl_deliver {
-	struct rp_list node; /**< peer->deliver_open, in the order of sending */
-	uint64_t token;	     /**< of the control engine, and the frame's id */
+/** A frame that waits for its response. */
+struct sent_frame {
+	struct rp_list node; /**< in ctl_peer.deliver_open, oldest first */
+	uint64_t token;	     /**< the broker's token, and the frame's id on the stream */
 };
 
-static void one_end(struct ctl_peer *p, struct ctl_deliver *d, bool failed, struct rp_span answer)
+static void frame_complete(
+	struct ctl_peer *p, struct sent_frame *d, bool failed, struct rp_span answer)
 {
 	uint64_t token = d->token;
 
 	rp_list_unlink(&d->node);
 	free(d);
-	rp_broker_unary_result(p->ctl->broker, token, failed, answer);
+	rp_broker_fallback_result(p->ctl->broker, token, failed, answer);
 	ctl_kick(p->ctl);
 }
 
@@ -38,19 +38,19 @@ static void on_message(
 
 	if (!m)
 		return;
-	/* Mostly the first: shards of one queue answer in order. */
+	/* The match is usually the first frame, because each shard responds in order. */
 	rp_list_foreach (n, &p->deliver_open) {
-		struct ctl_deliver *d = rp_list_entry(n, struct ctl_deliver, node);
+		struct sent_frame *d = rp_list_entry(n, struct sent_frame, node);
 
 		if (d->token != m->id)
 			continue;
-		one_end(p, d, m->status != 0, (struct rp_span){m->frame.data, m->frame.len});
+		frame_complete(p, d, m->status != 0, (struct rp_span){m->frame.data, m->frame.len});
 		break;
 	}
 	ringpost__v1__frame__free_unpacked(m, NULL);
 }
 
-void ctl_deliver_end(struct ctl_peer *p)
+void ctl_fallback_stream_close(struct ctl_peer *p)
 {
 	struct rp_grpc_client_call *call = p->deliver;
 
@@ -58,8 +58,8 @@ void ctl_deliver_end(struct ctl_peer *p)
 	if (call)
 		rp_grpc_client_call_cancel(call);
 	while (!rp_list_empty(&p->deliver_open))
-		one_end(p, rp_list_entry(p->deliver_open.next, struct ctl_deliver, node), true,
-			(struct rp_span){0});
+		frame_complete(p, rp_list_entry(p->deliver_open.next, struct sent_frame, node),
+			true, (struct rp_span){0});
 }
 
 static void on_finish(
@@ -70,17 +70,18 @@ static void on_finish(
 	p->deliver = NULL;
 	p->no_deliver = code == RP_GRPC_UNIMPLEMENTED;
 	if (!p->no_deliver)
-		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "Deliver to %s ended: %s", p->address, message);
-	ctl_deliver_end(p);
+		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "the gRPC fallback stream to %s has ended: %s",
+			p->address, message);
+	ctl_fallback_stream_close(p);
 }
 
 static const struct rp_grpc_client_ops deliver_ops = {
 	.on_message = on_message, .on_finish = on_finish};
 
-int ctl_deliver_send(struct ctl_peer *p, struct rp_span frame, uint64_t token)
+int ctl_fallback_stream_send(struct ctl_peer *p, struct rp_span frame, uint64_t token)
 {
 	Ringpost__V1__Frame m = RINGPOST__V1__FRAME__INIT;
-	struct ctl_deliver *d;
+	struct sent_frame *d;
 	uint8_t *data;
 	size_t length;
 	int rc;

@@ -1,0 +1,75 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* FILE */
+
+#include <node/broker/broker_priv.h>
+
+static struct broker_backend shard_backend(struct rp_broker *b)
+{
+	return (struct broker_backend){.ops = &broker_shard_backend, .ctx = b};
+}
+
+static struct broker_backend backend_of_queue(struct rp_broker *b, struct rp_span name)
+{
+	return b->external.ops && broker_is_external(b, name) ? b->external : shard_backend(b);
+}
+
+/*
+ * A consumer stays with the backend that opened it, even if a reload changes the queue's policy.
+ * Both backends ignore an unknown id.
+ */
+static struct broker_backend backend_of_consumer(struct rp_broker *b, uint64_t consumer)
+{
+	return b->external.ops && !broker_consumer_find(b, consumer) ? b->external
+								     : shard_backend(b);
+}
+
+void rp_broker_set_external_backend(
+	struct rp_broker *b, const struct rp_backend_ops *ops, void *backend)
+{
+	b->external = (struct broker_backend){.ops = ops, .ctx = backend};
+}
+
+int rp_broker_submit(struct rp_broker *b, const struct rp_request *request, struct rp_repl_now now)
+{
+	/* Jobs exist only on the shards. */
+	struct broker_backend backend = request->type == RP_REQUEST_JOB_OUTPUT
+						? shard_backend(b)
+						: backend_of_queue(b, request->name);
+
+	RP_ASSERT(request->name.length <= RP_NAME_BYTES_MAX);
+	b->now = now;
+	return backend.ops->submit(backend.ctx, request);
+}
+
+int rp_broker_consumer_open(struct rp_broker *b, const struct rp_consumer_params *params,
+	uint64_t *consumer, int64_t *revision, struct rp_repl_now now)
+{
+	struct broker_backend backend = backend_of_queue(b, params->name);
+
+	b->now = now;
+	*consumer = broker_token_new(b);
+	return backend.ops->consumer_open(backend.ctx, params, *consumer, revision);
+}
+
+void rp_broker_consumer_close(struct rp_broker *b, uint64_t consumer, enum rp_consumer_close reason)
+{
+	struct broker_backend backend = backend_of_consumer(b, consumer);
+
+	backend.ops->consumer_close(backend.ctx, consumer, reason);
+}
+
+void rp_broker_consumer_written(struct rp_broker *b, uint64_t consumer, uint64_t message_id)
+{
+	struct broker_backend backend = backend_of_consumer(b, consumer);
+
+	if (backend.ops->consumer_written)
+		backend.ops->consumer_written(backend.ctx, consumer, message_id);
+}
+
+void rp_broker_consumer_writable(struct rp_broker *b, uint64_t consumer)
+{
+	struct broker_backend backend = backend_of_consumer(b, consumer);
+
+	backend.ops->consumer_writable(backend.ctx, consumer);
+}

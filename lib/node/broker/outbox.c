@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* FILE */
+
+#include <rte_mbuf.h>
+
+#include <node/broker/broker_priv.h>
+
+/** A message that waits for space in a ring. */
+struct broker_post {
+	struct rp_list node;
+	struct rp_ring_msg m;
+};
+
+void broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m)
+{
+	struct broker_post *p;
+
+	broker_flush_written(b);
+	if (rp_list_empty(&b->outbox.backlog[shard]) && b->ops->post(b->ctx, shard, m) == 0)
+		return;
+	p = broker_alloc(sizeof(*p));
+	p->m = *m;
+	rp_list_push_back(&b->outbox.backlog[shard], &p->node);
+}
+
+bool broker_can_post(struct rp_broker *b, unsigned shard, enum rp_ring_msg_type type)
+{
+	broker_flush_written(b);
+	return rp_list_empty(&b->outbox.backlog[shard]) && b->ops->tokens(b->ctx, shard, type) > 0;
+}
+
+void broker_flush_written(struct rp_broker *b)
+{
+	struct rp_ring_msg m;
+
+	if (b->outbox.written.count == 0)
+		return;
+	m = (struct rp_ring_msg){.type = RP_RING_MSG_WRITTEN, .written = b->outbox.written};
+	b->outbox.written.count = 0;
+	broker_send(b, b->outbox.written_shard, &m);
+}
+
+void broker_send_written(struct rp_broker *b, unsigned shard, uint64_t consumer, uint64_t id)
+{
+	struct rp_ring_written *w = &b->outbox.written;
+
+	if (w->count > 0 && w->consumer == consumer && w->first_id + w->count == id) {
+		w->count++;
+		return;
+	}
+	broker_flush_written(b);
+	*w = (struct rp_ring_written){.consumer = consumer, .first_id = id, .count = 1};
+	b->outbox.written_shard = shard;
+	if (!b->outbox.in_burst)
+		broker_flush_written(b);
+}
+
+void rp_broker_burst(struct rp_broker *b, bool begins)
+{
+	b->outbox.in_burst = begins;
+	broker_flush_written(b);
+}
+
+struct rte_mbuf *broker_chain(struct rp_broker *b, const struct rp_span *parts, unsigned count)
+{
+	struct rte_mbuf *first = rte_pktmbuf_alloc(b->pool), *last = first;
+
+	for (unsigned i = 0; first && i < count; i++) {
+		const uint8_t *p = parts[i].data;
+		size_t left = parts[i].length;
+
+		while (left > 0) {
+			size_t n = RP_MIN(left, (size_t)rte_pktmbuf_tailroom(last));
+
+			if (n == 0) {
+				last->next = rte_pktmbuf_alloc(b->pool);
+				if (!last->next) {
+					rte_pktmbuf_free(first);
+					first = NULL;
+					break;
+				}
+				last = last->next;
+				first->nb_segs++;
+				continue;
+			}
+			memcpy(rte_pktmbuf_mtod_offset(last, uint8_t *, last->data_len), p, n);
+			last->data_len = (uint16_t)(last->data_len + n);
+			first->pkt_len += (uint32_t)n;
+			p += n;
+			left -= n;
+		}
+	}
+	if (!first)
+		b->counters.no_buffers++;
+	return first;
+}
+
+bool broker_outbox_flush(struct rp_broker *b)
+{
+	bool left = false;
+
+	for (uint32_t s = 0; s < b->shards; s++) {
+		while (!rp_list_empty(&b->outbox.backlog[s])) {
+			struct broker_post *p =
+				rp_list_entry(b->outbox.backlog[s].next, struct broker_post, node);
+
+			if (b->ops->post(b->ctx, s, &p->m) != 0) {
+				left = true;
+				break;
+			}
+			rp_list_unlink(&p->node);
+			free(p);
+		}
+	}
+	return left;
+}
+
+void broker_outbox_free(struct rp_broker *b)
+{
+	struct rp_list *n;
+
+	for (uint32_t s = 0; s < RP_SHARDS_MAX; s++)
+		while ((n = rp_list_pop_front(&b->outbox.backlog[s]))) {
+			struct broker_post *p = rp_list_entry(n, struct broker_post, node);
+
+			rte_pktmbuf_free(p->m.mbuf);
+			free(p);
+		}
+}

@@ -1,0 +1,191 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* FILE */
+
+#include <base/util/bytes.h>
+#include <node/broker/broker_priv.h>
+
+/** A change of a node's state that replication has reported. */
+struct state_change {
+	struct rp_list node;
+	uint64_t id;
+	enum rp_node_state state;
+};
+
+/* ---- The callbacks of replication ---- */
+
+static int repl_send(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
+	uint64_t token)
+{
+	struct rp_broker *b = ctx;
+
+	return b->ops->peer_call(b->ctx, peer, kind, bytes, token);
+}
+
+static void repl_dial(void *ctx, rp_repl_peer_id peer, const char *address)
+{
+	struct rp_broker *b = ctx;
+
+	b->ops->dial(b->ctx, peer, address);
+}
+
+static void repl_hangup(void *ctx, rp_repl_peer_id peer)
+{
+	struct rp_broker *b = ctx;
+
+	b->ops->hangup(b->ctx, peer);
+}
+
+static void repl_node_state(void *ctx, uint64_t node, enum rp_repl_state state)
+{
+	static const enum rp_node_state states[] = {
+		[RP_REPL_GONE] = RP_NODE_GONE,
+		[RP_REPL_SPARE] = RP_NODE_SPARE,
+		[RP_REPL_IN_PROGRESS] = RP_NODE_IN_PROGRESS,
+		[RP_REPL_ONLINE] = RP_NODE_ONLINE,
+	};
+	struct rp_broker *b = ctx;
+	struct state_change *s = broker_alloc(sizeof(*s));
+
+	s->id = node;
+	s->state = states[state];
+	rp_list_push_back(&b->peers.changes, &s->node);
+}
+
+static void repl_ready(void *ctx, bool alone)
+{
+	struct rp_broker *b = ctx;
+
+	b->peers.ready_pending = true;
+	b->peers.ready_alone = alone;
+}
+
+static bool repl_eligible(void *ctx, uint64_t node, struct rp_span key)
+{
+	struct rp_broker *b = ctx;
+
+	return !b->ops->eligible || b->ops->eligible(b->ctx, node, key);
+}
+
+const struct rp_repl_ops broker_repl_ops = {
+	.send = repl_send,
+	.dial = repl_dial,
+	.hangup = repl_hangup,
+	.node_state = repl_node_state,
+	.write_done = broker_write_replicated,
+	.ready = repl_ready,
+	.eligible = repl_eligible,
+};
+
+/* ---- Events of the channels to the peers ---- */
+
+rp_repl_peer_id rp_broker_peer_add(struct rp_broker *b, const char *address, struct rp_repl_now now)
+{
+	b->now = now;
+	return rp_repl_peer_add(b->repl, address, now);
+}
+
+void rp_broker_peer_remove(struct rp_broker *b, rp_repl_peer_id peer, struct rp_repl_now now)
+{
+	b->now = now;
+	rp_repl_peer_remove(b->repl, peer, now);
+}
+
+static void set_fallback(struct rp_broker *b, uint64_t node, bool up)
+{
+	struct rp_ring_msg m = {
+		.type = RP_RING_MSG_SET_FALLBACK,
+		.set_fallback = {.node = node, .up = up, .last_contact_ns = b->now.ns},
+	};
+
+	for (uint32_t s = 0; s < b->shards; s++)
+		broker_send(b, s, &m);
+}
+
+int rp_broker_peer_connected(struct rp_broker *b, rp_repl_peer_id peer, uint64_t node,
+	const uint8_t cluster_uuid[RP_UUID_BYTES], struct rp_repl_now now)
+{
+	struct rp_reader r = rp_reader_of(cluster_uuid, RP_UUID_BYTES);
+	uint64_t high = rp_read_be64(&r), low = rp_read_be64(&r);
+	int rc;
+
+	b->now = now;
+	rc = rp_repl_peer_connected(b->repl, peer, node, high, low, now);
+	if (rc == 0)
+		set_fallback(b, node, true);
+	return rc;
+}
+
+void rp_broker_peer_failed(
+	struct rp_broker *b, rp_repl_peer_id peer, bool absent, struct rp_repl_now now)
+{
+	struct rp_repl_peer_info info;
+
+	b->now = now;
+	if (rp_repl_peer_get(b->repl, peer, &info) && info.connected && info.node != 0)
+		set_fallback(b, info.node, false);
+	rp_repl_peer_failed(b->repl, peer, absent, now);
+}
+
+void rp_broker_peer_result(struct rp_broker *b, uint64_t token, bool failed, struct rp_span answer,
+	struct rp_repl_now now)
+{
+	b->now = now;
+	rp_kv_set_now(b->kv, now.ns);
+	rp_repl_result(b->repl, token, failed, answer, now);
+}
+
+int rp_broker_on_request(struct rp_broker *b, uint64_t from, enum rp_repl_kind kind,
+	struct rp_span bytes, struct rp_span *answer, struct rp_repl_now now)
+{
+	b->now = now;
+	rp_kv_set_now(b->kv, now.ns);
+	return rp_repl_on_request(b->repl, from, kind, bytes, answer, now);
+}
+
+static void publish_changes(struct rp_broker *b)
+{
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&b->peers.changes))) {
+		struct state_change *s = rp_list_entry(n, struct state_change, node);
+		struct rp_ring_msg m = {
+			.type = RP_RING_MSG_SET_NODE,
+			.set_node = {.node = s->id, .state = s->state},
+		};
+
+		for (uint32_t i = 0; i < b->shards; i++)
+			broker_send(b, i, &m);
+		/* One that was gone is known to no shard: where its links listen is told anew. */
+		if (s->id != b->self.node && s->state == RP_NODE_IN_PROGRESS)
+			broker_publish_node(b, s->id);
+		/* Whether it is of this node's zone is known since it was dialled. */
+		if (b->zone_policy && s->state == RP_NODE_IN_PROGRESS) {
+			broker_policies_resend(b);
+			broker_publish_registry(b);
+		}
+		/* A peer that fell away was hung up on, whoever began it. */
+		if (s->id != b->self.node && s->state < RP_NODE_IN_PROGRESS)
+			set_fallback(b, s->id, false);
+		if (b->ops->node_state)
+			b->ops->node_state(b->ctx, s->id, s->state);
+		free(s);
+	}
+}
+
+void broker_peers_flush(struct rp_broker *b)
+{
+	publish_changes(b);
+	if (b->peers.ready_pending) {
+		b->peers.ready_pending = false;
+		b->ops->ready(b->ctx, b->peers.ready_alone);
+	}
+}
+
+void broker_peers_free(struct rp_broker *b)
+{
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&b->peers.changes)))
+		free(rp_list_entry(n, struct state_change, node));
+}

@@ -1,0 +1,127 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* FILE */
+
+#include <model/zone_rules.h>
+#include <node/broker/broker_priv.h>
+
+/** One version of the queue policies and the zone rules. */
+struct policy_set {
+	struct rp_list node;	    /**< In rp_broker.policy_sets. */
+	struct engine_rules *rules; /**< NULL lets every key reach every node. */
+	uint32_t unconfirmed;	    /**< Shards that have not sent POLICIES_APPLIED for this set. */
+	uint32_t count;
+	char *texts; /**< One buffer for the strings of all items. */
+	struct rp_queue_policy items[];
+};
+
+static void policies_free(struct policy_set *p)
+{
+	rp_list_unlink(&p->node);
+	if (p->rules)
+		rp_policy_destroy(p->rules->policy);
+	free(p->rules);
+	free(p->texts);
+	free(p);
+}
+
+static const char *copy_text(char **at, const char *text)
+{
+	size_t length = strlen(text ? text : "") + 1;
+	char *copy = *at;
+
+	memcpy(copy, text ? text : "", length);
+	*at += length;
+	return copy;
+}
+
+static size_t text_bytes(const char *text)
+{
+	return text ? strlen(text) + 1 : 1;
+}
+
+static struct engine_rules *rules_of(struct rp_broker *b)
+{
+	struct engine_rules *r = b->zone_policy ? broker_alloc(sizeof(*r)) : NULL;
+
+	if (!r)
+		return NULL;
+	r->policy = rp_policy_ref(b->zone_policy);
+	for (rp_repl_peer_id i = 0; i < RP_PEERS_MAX; i++) {
+		struct rp_repl_peer_info peer;
+
+		if (rp_repl_peer_get(b->repl, i, &peer) && peer.node && !peer.self)
+			r->nodes[r->count++] = (struct engine_zone){.node = peer.node,
+				.same = b->ops->same_zone && b->ops->same_zone(b->ctx, peer.node)};
+	}
+	return r;
+}
+
+void rp_broker_set_policies(
+	struct rp_broker *b, const struct rp_queue_policy *policies, uint32_t count)
+{
+	struct policy_set *p = broker_alloc(sizeof(*p) + count * sizeof(p->items[0]));
+	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_POLICIES,
+		.set_policies = {.policies = p->items, .count = count}};
+	size_t bytes = 1;
+	char *at;
+
+	for (uint32_t i = 0; i < count; i++)
+		bytes += text_bytes(policies[i].match) + text_bytes(policies[i].dead_letter);
+	p->texts = at = broker_alloc(bytes);
+	p->count = count;
+	p->unconfirmed = b->shards;
+	m.set_policies.zone_rules = p->rules = rules_of(b);
+	for (uint32_t i = 0; i < count; i++) {
+		p->items[i] = policies[i];
+		p->items[i].match = copy_text(&at, policies[i].match);
+		p->items[i].dead_letter = copy_text(&at, policies[i].dead_letter);
+	}
+	rp_list_push_back(&b->policy_sets, &p->node);
+	for (uint32_t s = 0; s < b->shards; s++)
+		broker_send(b, s, &m);
+}
+
+void broker_policies_resend(struct rp_broker *b)
+{
+	const struct policy_set *last =
+		rp_list_empty(&b->policy_sets)
+			? NULL
+			: rp_list_entry(b->policy_sets.prev, struct policy_set, node);
+
+	rp_broker_set_policies(b, last ? last->items : NULL, last ? last->count : 0);
+}
+
+void rp_broker_policy_changed(struct rp_broker *b, struct rp_policy *policy)
+{
+	bool had_or_has_policy = policy || b->zone_policy;
+
+	rp_policy_destroy(b->zone_policy);
+	b->zone_policy = policy;
+	if (!had_or_has_policy)
+		return;
+	/* Behind the rules, so that each queue is looked at with them. */
+	broker_policies_resend(b);
+	broker_publish_registry(b);
+	/* Zones that are joined have a dispatcher each until they hear of the other's. */
+	rp_repl_sync_now(b->repl);
+}
+
+void broker_on_policies_applied(struct rp_broker *b, const struct rp_ring_msg *m)
+{
+	struct policy_set *p =
+		RP_CONTAINER_OF((void *)m->policies_applied.policies, struct policy_set, items);
+
+	RP_ASSERT(p->unconfirmed > 0);
+	if (--p->unconfirmed > 0)
+		return;
+	while (b->policy_sets.next != &p->node)
+		policies_free(rp_list_entry(b->policy_sets.next, struct policy_set, node));
+}
+
+void broker_policies_free(struct rp_broker *b)
+{
+	while (!rp_list_empty(&b->policy_sets))
+		policies_free(rp_list_entry(b->policy_sets.next, struct policy_set, node));
+	rp_policy_destroy(b->zone_policy);
+}

@@ -1,0 +1,188 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* FILE */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+#include <base/util/node_name.h>
+#include <model/key.h>
+#include <node/broker/broker_priv.h>
+
+/** A key whose current value must be sent to the shards. */
+struct unpublished_key {
+	struct rp_list node;
+	uint16_t length;
+	uint8_t key[];
+};
+
+static bool has_prefix(struct rp_span key, const char *prefix)
+{
+	size_t n = strlen(prefix);
+
+	return key.length >= n && memcmp(key.data, prefix, n) == 0;
+}
+
+static void publish_later(struct rp_broker *b, struct rp_span key)
+{
+	struct unpublished_key *p = broker_alloc(sizeof(*p) + key.length);
+
+	p->length = (uint16_t)key.length;
+	memcpy(p->key, key.data, key.length);
+	rp_list_push_back(&b->unpublished, &p->node);
+}
+
+void broker_commit_hook(void *ctx, int64_t revision, const struct rp_kv_event *events,
+	uint32_t count, uint64_t origin)
+{
+	struct rp_broker *b = ctx;
+
+	for (uint32_t i = 0; i < count; i++) {
+		struct rp_span key = rp_kv_version_key(events[i].kv);
+		struct rp_route_key k;
+
+		if (key.length > RP_REGISTRY_KEY_BYTES_MAX)
+			continue;
+		rp_route_key_parse(&k, key.data, key.length);
+		if (k.kind != RP_KEY_DISPATCHER && k.kind != RP_KEY_CONSUMER &&
+			!has_prefix(key, RP_BROKER_NODE_PREFIX))
+			continue;
+		if (k.kind == RP_KEY_CONSUMER)
+			broker_settings_track(b, key, events[i].kv);
+		publish_later(b, key);
+	}
+}
+
+void broker_publish_node(struct rp_broker *b, uint64_t node)
+{
+	char key[64];
+
+	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, node);
+	publish_later(b, span_of(key));
+}
+
+static int publish_record(struct rp_broker *b, const struct rp_route_key *k, struct rp_span key)
+{
+	unsigned shard = rp_hash_pick(rp_queue_hash(k->name.data, k->name.length), b->shards);
+	struct rp_ring_msg m = {
+		.type = k->kind == RP_KEY_DISPATCHER ? RP_RING_MSG_SET_DISPATCHER
+						     : RP_RING_MSG_SET_CONSUMER,
+		.name_length = (uint16_t)k->name.length,
+	};
+	struct rp_span parts[2] = {k->name, broker_key_value(b, key)};
+
+	if (broker_is_external(b, k->name))
+		return 0;
+	/* To another node's sink nothing is delivered: the shards need not know of it. */
+	if (k->kind != RP_KEY_DISPATCHER && k->kind != RP_KEY_CONSUMER)
+		return 0;
+	if (b->ops->tokens(b->ctx, shard, m.type) == 0 || !rp_list_empty(&b->outbox.backlog[shard]))
+		return -EAGAIN;
+	parts[1].length = RP_MIN(parts[1].length, (size_t)RP_RECORD_BYTES_MAX);
+	if (k->kind == RP_KEY_CONSUMER)
+		memcpy(m.set_consumer.consumer_uuid, k->uuid, RP_UUID_BYTES);
+	m.mbuf = broker_chain(b, parts, 2);
+	if (!m.mbuf)
+		return -EAGAIN;
+	broker_send(b, shard, &m);
+	b->counters.records_published++;
+	return 0;
+}
+
+static void endpoint_out(
+	const struct rp_endpoint *e, uint8_t *family, uint16_t *port, uint8_t *addr)
+{
+	*family = e->family;
+	*port = e->port;
+	memcpy(addr, e->addr, sizeof(e->addr));
+}
+
+static int publish_node(struct rp_broker *b, uint64_t node)
+{
+	struct rp_node_record r;
+	struct rp_ring_set_peer peer = {.node = node};
+
+	bool known = rp_broker_node_get(b, node, &r);
+
+	/* A peer's rules took it for gone: it is ours to write. */
+	if (node == b->self.node && !known)
+		broker_write_self(b);
+	if (node == b->self.node || !known)
+		return 0;
+	rp_node_name_set(node, r.name);
+	if (b->transport_tcp)
+		endpoint_out(&r.tcp, &peer.tcp_family, &peer.tcp_port, peer.tcp_addr);
+	if (r.shards > 0 && r.shards <= RP_SHARDS_MAX && r.rss_table_size > 0) {
+		peer.shards = (uint8_t)r.shards;
+		peer.table_size = (uint16_t)r.rss_table_size;
+		peer.owners = r.rss_shards & UINT32_MAX >> (32 - r.shards);
+		memcpy(peer.rss_key, r.rss_key, sizeof(peer.rss_key));
+	}
+	if (b->transport_ktcp)
+		endpoint_out(&r.ktcp, &peer.ktcp_family, &peer.ktcp_port, peer.ktcp_addr);
+	for (uint32_t s = 0; s < b->shards; s++)
+		broker_send(b, s,
+			&(struct rp_ring_msg){.type = RP_RING_MSG_SET_PEER, .set_peer = peer});
+	return 0;
+}
+
+static int publish_one(struct rp_broker *b, struct rp_span key)
+{
+	struct rp_route_key k;
+
+	if (has_prefix(key, RP_BROKER_NODE_PREFIX)) {
+		char digits[24] = "";
+		size_t n = strlen(RP_BROKER_NODE_PREFIX);
+
+		if (key.length - n >= sizeof(digits))
+			return 0;
+		memcpy(digits, key.data + n, key.length - n);
+		return publish_node(b, strtoull(digits, NULL, 10));
+	}
+	rp_route_key_parse(&k, key.data, key.length);
+	return publish_record(b, &k, key);
+}
+
+void broker_publish_registry(struct rp_broker *b)
+{
+	struct rp_kv_record page[64];
+	struct rp_span at = span_of("/q/"), end = span_of("/q0");
+	bool after = false;
+	uint32_t n;
+
+	do {
+		n = rp_kv_record_page(b->kv, at, after, end, page, RP_ARRAY_SIZE(page));
+		for (uint32_t i = 0; i < n; i++)
+			if (!page[i].deleted && page[i].key.length <= RP_REGISTRY_KEY_BYTES_MAX)
+				publish_later(b, page[i].key);
+		if (n > 0)
+			at = page[n - 1].key;
+		after = true;
+	} while (n == RP_ARRAY_SIZE(page));
+}
+
+bool broker_publish_flush(struct rp_broker *b)
+{
+	struct rp_list *n, *t;
+
+	/* A shard that is full keeps its own back, in order, and holds up those behind: bounded by
+	 * the time it takes to make room, and registry changes are rare. */
+	rp_list_foreach_safe (n, t, &b->unpublished) {
+		struct unpublished_key *p = rp_list_entry(n, struct unpublished_key, node);
+
+		if (publish_one(b, (struct rp_span){p->key, p->length}) != 0)
+			return true;
+		rp_list_unlink(&p->node);
+		free(p);
+	}
+	return false;
+}
+
+void broker_publish_free(struct rp_broker *b)
+{
+	struct rp_list *n;
+
+	while ((n = rp_list_pop_front(&b->unpublished)))
+		free(rp_list_entry(n, struct unpublished_key, node));
+}

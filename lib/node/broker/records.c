@@ -1,0 +1,350 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* FILE */
+
+#include <ctype.h>
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+#include <rte_mbuf.h>
+
+#include <base/util/log.h>
+#include <base/util/node_name.h>
+#include <model/key.h>
+#include <node/broker/broker_priv.h>
+
+/* ---- Reading ---- */
+
+struct rp_span broker_key_value(struct rp_broker *b, struct rp_span key)
+{
+	struct rp_kv_record r;
+
+	if (!rp_kv_record_get(b->kv, key, &r) || r.deleted)
+		return (struct rp_span){0};
+	return r.value;
+}
+
+bool rp_broker_node_get(struct rp_broker *b, uint64_t node, struct rp_node_record *out)
+{
+	char key[64];
+	struct rp_span value;
+
+	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, node);
+	value = broker_key_value(b, span_of(key));
+	out->node = node;
+	return value.length > 0 && rp_node_record_parse(out, value.data, value.length) == 0;
+}
+
+struct rp_span broker_consumer_fields(
+	struct rp_broker *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int key_length = rp_route_key_consumer(name, uuid, key, sizeof(key));
+	struct rp_span value;
+	const uint8_t *semicolon;
+
+	if (key_length < 0)
+		return (struct rp_span){0};
+	value = broker_key_value(b, (struct rp_span){key, (size_t)key_length});
+	semicolon = value.length ? memchr(value.data, ';', value.length) : NULL;
+	if (!semicolon)
+		return (struct rp_span){0};
+	return (struct rp_span){semicolon, value.length - (size_t)(semicolon - value.data)};
+}
+
+/* ---- Writes by the node itself ---- */
+
+static void write_txn(struct rp_broker *b, const struct rp_kv_txn *txn)
+{
+	struct rp_kv_writer writer = {.wall_us = b->now.wall_us, .now_ns = b->now.ns};
+	struct rp_kv_result result = {0};
+
+	if (rp_kv_apply(b->kv, txn, &writer, &result) != RP_KV_OK)
+		RP_LOG(RP_LOG_ROUTE, RP_LOG_ERROR,
+			"cannot write a queue or node record to the key-value store: %s",
+			rp_kv_error_text(result.error));
+	rp_kv_result_clear(&result);
+}
+
+static void write_key(struct rp_broker *b, struct rp_span key, struct rp_span value, bool delete)
+{
+	struct rp_kv_op op = {.type = RP_KV_OP_PUT, .put = {.key = key, .value = value}};
+	const struct rp_kv_txn txn = {.success = &op, .success_count = 1};
+
+	if (delete)
+		op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = key}};
+	else /* what a client bound to its lease stays so */
+		op.put.ignore_lease = broker_key_value(b, key).length > 0;
+	write_txn(b, &txn);
+}
+
+void broker_write_self(struct rp_broker *b)
+{
+	char key[64], value[RP_NODE_RECORD_BYTES_MAX];
+	int n = rp_node_record_format(&b->self, value, sizeof(value));
+
+	rp_node_name_set(b->self.node, b->self.name);
+	snprintf(key, sizeof(key), RP_BROKER_NODE_PREFIX "%" PRIu64, b->self.node);
+	if (n > 0) {
+		const struct rp_kv_system_op op = {.type = RP_KV_SYSTEM_PUT,
+			.key = span_of(key),
+			.value = {(uint8_t *)value, (size_t)n}};
+
+		write_txn(b, &(struct rp_kv_txn){.system = &op, .system_count = 1});
+	}
+}
+
+void rp_broker_set_names(
+	struct rp_broker *b, const char *name, const char *zone, struct rp_repl_now now)
+{
+	b->now = now;
+	snprintf(b->self.name, sizeof(b->self.name), "%s", name);
+	snprintf(b->self.zone, sizeof(b->self.zone), "%s", zone);
+	broker_write_self(b);
+}
+
+void rp_broker_set_draining(struct rp_broker *b, bool draining, struct rp_repl_now now)
+{
+	b->now = now;
+	b->self.draining = draining;
+	broker_write_self(b);
+}
+
+static void record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoch, bool pinned)
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
+	int key_length = rp_route_key_dispatcher(name, key, sizeof(key)), n, newer;
+	struct rp_dispatcher_record r;
+	struct rp_span value;
+
+	if (key_length < 0)
+		return;
+	value = broker_key_value(b, (struct rp_span){key, (size_t)key_length});
+	value.length = RP_MIN(value.length, sizeof(old));
+	if (value.length > 0)
+		memcpy(old, value.data, value.length);
+	rp_route_dispatcher_parse(&r, old, value.length);
+	newer = rp_route_dispatcher_compare(r.epoch, r.node, epoch, b->self.node);
+	/* Somebody newer was written meanwhile, of whom the shard hears; or nothing is new. */
+	if (newer > 0 || (newer == 0 && (r.pinned || !pinned)))
+		return;
+	r.node = b->self.node;
+	r.epoch = epoch;
+	r.pinned = pinned;
+	n = rp_route_dispatcher_format(&r, text, sizeof(text));
+	if (n < 0)
+		return;
+	write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){text, (size_t)n},
+		false);
+	b->counters.claims_written++;
+}
+
+static void record_release(struct rp_broker *b, struct rp_span name, uint32_t epoch)
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int key_length = rp_route_key_dispatcher(name, key, sizeof(key));
+	struct rp_dispatcher_record r;
+	struct rp_span value;
+
+	if (key_length < 0)
+		return;
+	value = broker_key_value(b, (struct rp_span){key, (size_t)key_length});
+	if (rp_route_dispatcher_parse(&r, value.data, value.length) == 0 &&
+		r.node == b->self.node && r.epoch == epoch)
+		write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
+}
+
+static void record_presence(struct rp_broker *b, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence)
+{
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
+	int key_length = rp_route_key_consumer(name, uuid, key, sizeof(key)), n;
+	struct rp_consumer_record r;
+	struct rp_route_key parsed;
+	struct rp_span value;
+
+	if (key_length < 0)
+		return;
+	value = broker_key_value(b, (struct rp_span){key, (size_t)key_length});
+	value.length = RP_MIN(value.length, sizeof(old));
+	if (value.length > 0)
+		memcpy(old, value.data, value.length);
+	rp_route_consumer_parse(&r, old, value.length);
+	rp_route_key_parse(&parsed, key, (size_t)key_length);
+	if (presence == RP_QUEUE_CONSUMER_HERE) {
+		if (r.node == b->self.node)
+			return;
+		r.node = b->self.node;
+	} else if (r.node != b->self.node) {
+		return;
+	} else if (presence == RP_QUEUE_CONSUMER_AWAY && rp_route_consumer_has_settings(&r) &&
+		   parsed.kind == RP_KEY_CONSUMER) {
+		r.node = 0;
+	} else {
+		write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
+		return;
+	}
+	n = rp_route_consumer_format(&r, text, sizeof(text));
+	if (n > 0)
+		write_key(b, (struct rp_span){key, (size_t)key_length},
+			(struct rp_span){text, (size_t)n}, false);
+}
+
+void rp_broker_consumer_presence(struct rp_broker *b, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence, struct rp_repl_now now)
+{
+	b->now = now;
+	record_presence(b, name, uuid, presence);
+}
+
+void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
+{
+	struct rp_span name = {rte_pktmbuf_mtod(m->mbuf, const uint8_t *), m->name_length};
+
+	if (m->type == RP_RING_MSG_CLAIMED)
+		record_claim(b, name, m->claimed.epoch, m->claimed.pinned);
+	else if (m->type == RP_RING_MSG_RELEASED)
+		record_release(b, name, m->released.epoch);
+	else
+		record_presence(
+			b, name, m->consumer_presence.consumer_uuid, m->consumer_presence.presence);
+	rte_pktmbuf_free(m->mbuf);
+}
+
+/* ---- Writes by clients ---- */
+
+static const char *setting_error(
+	struct rp_broker *b, const char *record, const struct rp_record_fault *fault)
+{
+	char name[65] = "";
+
+	for (size_t i = 0; i < fault->name.length && i < sizeof(name) - 1; i++)
+		name[i] = isprint(fault->name.data[i]) ? (char)fault->name.data[i] : '?';
+	snprintf(b->record_error, sizeof(b->record_error), "%s record: setting \"%s\" %s", record,
+		name, fault->reason);
+	return b->record_error;
+}
+
+static int merge_dispatcher(struct rp_broker *b, struct rp_span old, struct rp_span value,
+	uint8_t *text, const char **message)
+{
+	struct rp_dispatcher_record current, merged;
+	struct rp_record_fault fault;
+	int rc;
+
+	rp_route_dispatcher_parse(&current, old.data, old.length);
+	rc = rp_route_dispatcher_merge(&merged, &current, value.data, value.length, &fault);
+	if (fault.reason)
+		*message = setting_error(b, "dispatcher", &fault);
+	else if (rc == -EPERM)
+		*message = "dispatcher record: a client may change reply_to and pinned only";
+	else
+		*message = "dispatcher record: expected ;reply_to=<queue> and ;pinned";
+	return rc ? rc : rp_route_dispatcher_format(&merged, text, RP_RECORD_BYTES_MAX);
+}
+
+static int merge_consumer(struct rp_broker *b, struct rp_span queue, struct rp_span old,
+	struct rp_span value, uint8_t *text, const char **message)
+{
+	struct rp_consumer_record current, merged;
+	struct rp_record_fault fault;
+	int rc;
+
+	rp_route_consumer_parse(&current, old.data, old.length);
+	rc = rp_route_consumer_merge(&merged, &current, value.data, value.length, &fault);
+	if (rc == 0 && (merged.cap.length || merged.match.length || merged.max_bytes) &&
+		broker_is_external(b, queue)) {
+		*message = "consumer record: a queue with backend: store supports only prefetch";
+		return -EINVAL;
+	}
+	if (fault.reason)
+		*message = setting_error(b, "consumer", &fault);
+	else if (rc == -EPERM)
+		*message = "consumer record: the node is written by the server only; begin the "
+			   "settings with ';'";
+	else
+		*message = "consumer record: expected ;cap=..;max_bytes=..;prefetch=..;match=..";
+	return rc ? rc : rp_route_consumer_format(&merged, text, RP_RECORD_BYTES_MAX);
+}
+
+int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
+	struct rp_span value, int64_t lease, bool prev_kv, uint64_t token, const char **message,
+	struct rp_repl_now now)
+{
+	uint8_t canonical[RP_REGISTRY_KEY_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
+	int length = rp_route_key_canonical(key, canonical, sizeof(canonical)), n;
+	struct rp_span at = {canonical, (size_t)length};
+	struct rp_kv_op op = {.type = RP_KV_OP_DELETE, .del = {.key = at, .prev_kv = prev_kv}};
+	struct rp_kv_txn txn = {.success = &op, .success_count = 1};
+
+	b->now = now;
+	*message = "not a record";
+	if (length < 0)
+		return -EINVAL;
+	if (lease != 0 && key->kind != RP_KEY_CONSUMER) {
+		*message = "dispatcher record: a lease is for consumer records only";
+		return -EINVAL;
+	}
+	if (value.data) {
+		n = key->kind == RP_KEY_DISPATCHER
+			    ? merge_dispatcher(b, broker_key_value(b, at), value, text, message)
+			    : merge_consumer(
+				      b, key->name, broker_key_value(b, at), value, text, message);
+		if (n < 0)
+			return n == -EPERM ? -EPERM : -EINVAL;
+		op = (struct rp_kv_op){.type = RP_KV_OP_PUT,
+			.put = {.key = at,
+				.value = {text, (size_t)n},
+				.lease = lease,
+				.prev_kv = prev_kv}};
+	}
+	return rp_broker_propose(b, &txn, token, now);
+}
+
+/* ---- Request and reply queues ---- */
+
+static struct rp_dispatcher_record record_of(
+	struct rp_broker *b, struct rp_span name, struct rp_span *key, uint8_t *key_bytes)
+{
+	struct rp_dispatcher_record r;
+	struct rp_span value;
+	int length = rp_route_key_dispatcher(name, key_bytes, RP_REGISTRY_KEY_BYTES_MAX);
+
+	*key = (struct rp_span){key_bytes, length > 0 ? (size_t)length : 0};
+	value = broker_key_value(b, *key);
+	rp_route_dispatcher_parse(&r, value.data, value.length);
+	return r;
+}
+
+static void record_put(
+	struct rp_broker *b, struct rp_span key, const struct rp_dispatcher_record *r)
+{
+	uint8_t text[RP_RECORD_BYTES_MAX];
+	int n = rp_route_dispatcher_format(r, text, sizeof(text));
+
+	if (n > 0)
+		write_key(b, key, (struct rp_span){text, (size_t)n}, false);
+}
+
+int rp_broker_queue_link(
+	struct rp_broker *b, struct rp_span request, struct rp_span reply, struct rp_repl_now now)
+{
+	uint32_t hash = rp_queue_hash(reply.data, reply.length);
+	struct rp_ring_msg m = {.type = RP_RING_MSG_PIN, .name_length = (uint16_t)reply.length};
+	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
+	struct rp_dispatcher_record r;
+	struct rp_span key;
+
+	b->now = now;
+	if (!rp_repl_ready(b->repl))
+		return -EAGAIN;
+	m.mbuf = broker_chain(b, &reply, 1);
+	if (!m.mbuf)
+		return -EAGAIN;
+	broker_send(b, rp_hash_pick(hash, b->shards), &m);
+	r = record_of(b, request, &key, bytes);
+	r.reply_to = reply;
+	record_put(b, key, &r);
+	return 0;
+}

@@ -1,0 +1,168 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Runs the Redis backend, and supplies it with the node's configuration and state; see redis.h. */
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+#include <base/util/glob.h>
+#include <model/key.h>
+#include <node/control/control_priv.h>
+#include <node/control/redis.h>
+
+bool ctl_redis_serves(void *ctx, struct rp_span name)
+{
+	const struct rp_conf *c = ((struct rp_ctl *)ctx)->conf;
+
+	for (unsigned i = 0; i < c->queues.policies_count; i++)
+		if (rp_glob_match(c->queues.policies[i].match, name.data, name.length))
+			return c->queues.policies[i].backend == RP_CONF_BACKEND_STORE;
+	return false;
+}
+
+/* ---- The backend's callbacks ---- */
+
+static bool accepts_puts(void *ctx)
+{
+	return !ctl_is_draining(ctx) && !ctl_is_stopping(ctx);
+}
+
+static uint32_t depth_max(void *ctx, struct rp_span name)
+{
+	const struct rp_conf *c = ((struct rp_ctl *)ctx)->conf;
+
+	for (unsigned i = 0; i < c->queues.policies_count; i++)
+		if (rp_glob_match(c->queues.policies[i].match, name.data, name.length) &&
+			c->queues.policies[i].depth_max > 0)
+			return c->queues.policies[i].depth_max;
+	return c->limits.queue_depth;
+}
+
+static uint64_t resume_ns(void *ctx)
+{
+	struct rp_ctl *ctl = ctx;
+
+	return ctl->conf->queues.resume_ms * RP_NS_PER_MS;
+}
+
+/* Reads the prefetch from the consumer's record, which a client writes before it watches. */
+static uint32_t prefetch(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
+{
+	struct rp_ctl *ctl = ctx;
+	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
+	int length = rp_route_key_consumer(name, uuid, key, sizeof(key));
+	struct rp_consumer_record r = {0};
+	struct rp_kv_record record;
+
+	if (length > 0 &&
+		rp_kv_record_get(rp_broker_kv(ctl->broker), (struct rp_span){key, (size_t)length},
+			&record) &&
+		!record.deleted)
+		rp_route_consumer_parse(&r, record.value.data, record.value.length);
+	return r.prefetch;
+}
+
+static void presence(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
+	enum rp_queue_presence state)
+{
+	struct rp_ctl *ctl = ctx;
+
+	rp_broker_consumer_presence(ctl->broker, name, uuid, state, ctl_now(ctl));
+	ctl_kick(ctl);
+}
+
+static const struct rp_redis_backend_host host = {
+	.accepts_puts = accepts_puts,
+	.depth_max = depth_max,
+	.resume_ns = resume_ns,
+	.prefetch = prefetch,
+	.presence = presence,
+};
+
+/* ---- State ---- */
+
+uint64_t ctl_redis_messages_in_memory(struct rp_ctl *ctl)
+{
+	struct rp_redis_state state;
+
+	rp_redis_state_get(ctl->redis.client, &state);
+	return state.entries;
+}
+
+void ctl_redis_metrics(struct rp_ctl *ctl, struct rp_metrics *m)
+{
+	const struct rp_redis_counters *c = rp_redis_counters(ctl->redis.client);
+	struct rp_redis_state state;
+
+	rp_redis_state_get(ctl->redis.client, &state);
+#define X(field, text) rp_metrics_add(m, RP_METRIC_store_##field, "", c->field);
+	RP_STORE_COUNTERS(X)
+#undef X
+	rp_metrics_add(m, RP_METRIC_store_connected, "", state.connected);
+	rp_metrics_add(m, RP_METRIC_store_bytes, "", state.bytes);
+	rp_metrics_add(m, RP_METRIC_store_unacked, "", state.held);
+}
+
+/* ---- The component ---- */
+
+static int redis_init(struct rp_ctl *ctl, struct ctl_error *error)
+{
+	const struct rp_conf *c = ctl->conf;
+	struct ctl_redis *redis = &ctl->redis;
+	char owner[24];
+	const struct rp_redis_config config = {
+		.loop = ctl->loop,
+		.url = c->store.url,
+		.owner = owner,
+		.timeout_ms = c->store.timeout_ms,
+		.memory_bytes_max = c->limits.queue_bytes,
+	};
+
+	snprintf(owner, sizeof(owner), "%" PRIu64, ctl->config.self.node);
+	redis->client = rp_redis_create(&config);
+	if (!redis->client) {
+		snprintf(error->text, error->size,
+			"store.url: expected redis://[:password@]address[:port][/database] or "
+			"unix:///path[?db=N]");
+		return -EINVAL;
+	}
+	rp_list_init(&redis->bus_calls);
+	rp_list_init(&redis->route_calls);
+	redis->backend = rp_redis_backend_create(redis->client, ctl->loop, &host, ctl);
+	rp_broker_set_external_backend(ctl->broker, &rp_redis_backend_ops, redis->backend);
+	return 0;
+}
+
+static void redis_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+{
+	rp_redis_set_timeout(ctl->redis.client, next->store.timeout_ms);
+}
+
+static void redis_drain(struct rp_ctl *ctl, bool on)
+{
+	if (on)
+		rp_redis_backend_evict_all(ctl->redis.backend, RP_BROKER_TEXT_DRAINING);
+}
+
+static void redis_fini(struct rp_ctl *ctl)
+{
+	struct ctl_redis *redis = &ctl->redis;
+
+	if (!redis->client)
+		return;
+	/* Components that are freed later may still close consumers. */
+	rp_broker_set_external_backend(ctl->broker, NULL, NULL);
+	rp_redis_destroy(redis->client);
+	rp_redis_backend_destroy(redis->backend);
+	ctl_redis_admin_free(redis);
+	*redis = (struct ctl_redis){0};
+}
+
+const struct ctl_component ctl_redis_component = {
+	.name = "Redis backend",
+	.init = redis_init,
+	.reload = redis_reload,
+	.drain = redis_drain,
+	.fini = redis_fini,
+};

@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The component that runs the Redis backend (connector/redis/queue_backend.h). The component
+ * creates the backend from the `store` options, installs it in the broker, and decides from the
+ * queue policies which queues it serves. All functions run on the control thread.
+ */
+
+#include <base/util/list.h>
+#include <connector/redis/queue_backend.h>
+#include <node/control/component.h>
+
+struct rp_admin;
+struct rp_grpc_call;
+struct rp_metrics;
+
+/** The state of the component. */
+struct ctl_redis {
+	struct rp_redis *client;
+	struct rp_redis_backend *backend;
+	struct rp_list bus_calls, route_calls; /**< Admin calls that wait for Redis. */
+};
+
+/* ---- redis.c ---- */
+
+/** Returns true if a queue's policy says `backend: store`. `ctx` is the struct rp_ctl. */
+bool ctl_redis_serves(void *ctx, struct rp_span name);
+
+/** Returns how many messages would be lost on exit, because no Redis server is configured. */
+uint64_t ctl_redis_messages_in_memory(struct rp_ctl *ctl);
+
+/** Adds the counters and gauges of the Redis client to `m`. */
+void ctl_redis_metrics(struct rp_ctl *ctl, struct rp_metrics *m);
+
+/** Creates and destroys the backend, and evicts its consumers when a drain starts. */
+extern const struct ctl_component ctl_redis_component;
+
+/* ---- redis_admin.c ---- */
+
+/** Registers the method Admin.Bus. Returns 0 or -errno. */
+int ctl_redis_admin_register(struct rp_admin *admin);
+
+/** Responds to Admin.Route for a queue of the Redis backend, once Redis has replied. */
+void ctl_redis_route(struct rp_ctl *ctl, struct rp_grpc_call *call, const char *queue);
+
+/** Forgets a cancelled call. Returns false if ctl_redis_route() does not have the call. */
+bool ctl_redis_route_cancel(struct rp_ctl *ctl, const struct rp_grpc_call *call);
+
+/** Frees the Admin calls that still wait. The client must have been destroyed. */
+void ctl_redis_admin_free(struct ctl_redis *redis);
