@@ -1,12 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The table of local addresses, and the decisions that depend on it: source address selection, the
+ * on-link test and the choice of the next hop. This file sends no packets.
+ */
+
 #include <errno.h>
 
 #include <net/ip/net_priv.h>
 
-/* RFC 5227 1.1 ANNOUNCE_INTERVAL and ANNOUNCE_NUM; within the bounds of RFC 4861 7.2.6. */
+/* ANNOUNCE_INTERVAL and ANNOUNCE_NUM of RFC 5227 section 1.1, which also satisfy RFC 4861. */
 #define ADDR_ANNOUNCE_GAP_NS (2 * RP_NS_PER_S)
 #define ADDR_ANNOUNCES 2
-#define ADDR_DAD_NS (1 * RP_NS_PER_S) /* RFC 4862 5.1: one probe, RetransTimer */
+#define ADDR_DAD_NS (1 * RP_NS_PER_S) /* RetransTimer after a single probe (RFC 4862) */
 
 static const char *const addr_state_names[] = {
 	[NET_ADDR_VALID] = "valid",
@@ -45,13 +51,14 @@ struct rp_endpoint rp_ip_to_endpoint(const union rp_ip *ip, uint16_t port)
 	return e;
 }
 
+/* Builds the 128-bit mask of a prefix, in network byte order. */
 static void addr_mask(uint64_t mask[2], unsigned bits)
 {
 	mask[0] = bits == 0 ? 0 : rte_cpu_to_be_64(UINT64_MAX << (64 - RP_MIN(bits, 64u)));
 	mask[1] = bits <= 64 ? 0 : rte_cpu_to_be_64(UINT64_MAX << (128 - bits));
 }
 
-/* Can a host have this address? */
+/* Returns true if the address is a unicast host address with a valid prefix length. */
 static bool addr_ok(const struct rp_net_address *a)
 {
 	uint8_t first = a->ip.b[12];
@@ -70,7 +77,7 @@ static void addr_add(struct rp_net *net, const struct rp_net_address *a)
 	addr_mask(n->mask, rp_ip_is4(&a->ip) ? 96u + a->prefix_length : a->prefix_length);
 }
 
-/* RFC 4291 appendix A. */
+/* Derives the link-local address from a MAC address (RFC 4291 appendix A). */
 static struct rp_net_address addr_eui64(const uint8_t mac[6])
 {
 	struct rp_net_address a = {.prefix_length = 64};
@@ -85,6 +92,7 @@ static struct rp_net_address addr_eui64(const uint8_t mac[6])
 	return a;
 }
 
+/* Returns true if the gateway is unset, or is another host on the link and of the right family. */
 static bool addr_gateway_ok(const struct rp_net *net, const union rp_ip *gateway, bool is4)
 {
 	if (gateway->q[0] == 0 && gateway->q[1] == 0)
@@ -146,7 +154,9 @@ void net_addrs_due(struct rp_net *net)
 
 void rp_net_link_up(struct rp_net *net, uint64_t now_ns)
 {
-	/* Before anybody asks for us or is asked: switches may look. */
+	/*
+	 * Join the groups first, so that MLD-snooping switches forward the replies to the probes.
+	 */
 	mld_start(net, now_ns);
 	for (uint32_t i = net->addr4_count; net->config.dad && i < net->addr_count; i++) {
 		net->addrs[i].state = NET_ADDR_TENTATIVE;
@@ -216,7 +226,7 @@ bool net_in_group(const struct rp_net *net, const union rp_ip *ip)
 	return false;
 }
 
-/* Neither the network's nor the broadcast address, which a /31 and a /32 have not (RFC 3021). */
+/* Excludes the network and broadcast addresses. A /31 or /32 has neither (RFC 3021). */
 static bool addr_is_host4(const struct net_addr *a, const union rp_ip *ip)
 {
 	uint32_t mask = (uint32_t)(a->mask[1] >> 32), host = net_ip4_of(ip) & ~mask;
@@ -252,7 +262,7 @@ static unsigned addr_common_bits(const union rp_ip *a, const union rp_ip *b)
 	return y ? 64 + (unsigned)__builtin_clzll(y) : 128;
 }
 
-/* Worth of a source address towards `remote`; more is better, 0: it must not be used. */
+/* Ranks a local address as the source for `remote`. Higher is better, and 0 means unusable. */
 static unsigned addr_score(
 	const struct rp_net *net, const struct net_addr *a, const union rp_ip *remote)
 {
@@ -261,7 +271,7 @@ static unsigned addr_score(
 
 	if (a->state != NET_ADDR_VALID)
 		return 0;
-	/* RFC 6724 5 rule 2: of the same scope. */
+	/* The scopes must match (RFC 6724 section 5, rule 2). */
 	if (!is4 && rp_ip_is_link_local(&a->ip) != rp_ip_is_link_local(remote))
 		return 0;
 	if (net_in_prefix(a, remote))
@@ -303,7 +313,7 @@ static bool addr_is_unicast(const union rp_ip *ip)
 	return ip->w[2] == RTE_BE32(0xffff) && first != 0 && first != 127 && first < 224;
 }
 
-/* In a prefix of ours, whether as a host or not. */
+/* Returns true if `ip` is in a local subnet, even as the network or broadcast address. */
 static bool addr_in_subnet(const struct rp_net *net, const union rp_ip *ip)
 {
 	for (uint32_t i = 0; i < net->addr_count; i++)
@@ -326,7 +336,7 @@ int net_next_hop(const struct rp_net *net, const union rp_ip *remote, union rp_i
 	}
 	if (rp_ip_is4(remote) && addr_in_subnet(net, remote))
 		return -EADDRNOTAVAIL;
-	/* What is link-local is on no other link. */
+	/* A link-local destination is never reached through a router. */
 	if ((gateway->q[0] == 0 && gateway->q[1] == 0) || rp_ip_is_link_local(remote))
 		return -ENETUNREACH;
 	*hop = *gateway;

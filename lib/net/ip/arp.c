@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Processing of received ARP packets (RFC 826): validation, conflict detection, cache updates and
+ * replies. arp_output.c builds the outgoing packets.
+ */
+
 #include <net/ip/net_priv.h>
 
 #define ARP_ETHERNET 1
@@ -52,6 +58,7 @@ void arp_announce(struct rp_net *net, const union rp_ip *ip)
 	arp_send(net, ARP_REQUEST, arp_broadcast, arp_nobody, ip, net_ip4_of(ip));
 }
 
+/* Accepts Ethernet/IPv4 requests and replies from a non-zero unicast MAC address. */
 static bool arp_valid(const struct rp_net *net, const struct net_arp *a)
 {
 	uint16_t operation = rte_be_to_cpu_16(a->operation);
@@ -86,7 +93,9 @@ void arp_input(struct rp_net *net, struct rte_mbuf *m, uint64_t now_ns)
 	}
 	c->rx_arp++;
 	if (net_addr_find(net, &sender) >= 0) {
-		/* Our own announcement that came back is no conflict; another's is. */
+		/*
+		 * The sender claims a local address. A looped-back announcement is not a conflict.
+		 */
 		if (memcmp(a.sender_mac, net->iface.mac, 6))
 			c->address_conflicts++;
 		return;
@@ -104,7 +113,7 @@ void arp_input(struct rp_net *net, struct rte_mbuf *m, uint64_t now_ns)
 		neigh_learn(net, &news, now_ns);
 	}
 	if (to_us && request) {
-		/* A probe (sender 0.0.0.0, RFC 5227) is answered as well: the address is in use. */
+		/* An RFC 5227 probe (sender 0.0.0.0) also gets a reply, to defend the address. */
 		c->arp_replies++;
 		arp_send(net, ARP_REPLY, a.sender_mac, a.sender_mac, &target, net_ip4_of(&sender));
 	}

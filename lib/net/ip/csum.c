@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Internet checksums of long buffers and mbuf chains. On x86-64 the implementation is chosen at run
+ * time among SSE2, AVX2 and AVX-512 VNNI. Other CPUs use the scalar code in csum.h.
+ */
+
 #ifdef __x86_64__
 #include <immintrin.h>
 #endif
@@ -6,13 +12,14 @@
 #include <base/util/units.h>
 #include <net/ip/csum.h>
 
-/* Most bytes of one pass: its sums of signed words must fit in 32 bits. */
+/* Maximum bytes in a pass, chosen so that the sum of signed words fits in 32 bits. */
 #define CSUM_PASS_BYTES 65536u
 
 #ifdef __x86_64__
 /*
- * Vectors have one instruction that multiplies and adds pairs of words, for signed ones. So each
- * word is taken 0x8000 less, which flipping its top bit does, and that is put right at the end.
+ * Reduces the vector lanes to a folded sum. The multiply-add instructions work on signed words, so
+ * the loops subtract 0x8000 from each word by flipping the top bit. This function adds that bias
+ * back for `words` words, and adds `rest`.
  */
 static RP_INLINE uint16_t csum_finish(__m128i sums, size_t words, uint32_t rest)
 {
@@ -43,14 +50,14 @@ static RP_APART uint16_t csum_by_16(const uint8_t *p, size_t length)
 CSUM_AVX2 static inline __m256i csum_pairs(__m256i sum, __m256i v, __m256i flip, __m256i one)
 {
 	sum = _mm256_add_epi32(sum, _mm256_madd_epi16(_mm256_xor_si256(v, flip), one));
-	/* Or gcc keeps a second copy of the sum. */
+	/* Prevent gcc from keeping a second copy of the sum. */
 	__asm__("" : "+x"(sum));
 	return sum;
 }
 
 /*
- * gcc 12 leaves VZEROUPPER out where a call to a function of the same file follows. Then the next
- * SSE instruction, and the next sum, each take longer than a whole segment does.
+ * Narrows 256 bits to 128 and executes VZEROUPPER. gcc 12 omits that instruction before a call
+ * within the same file, and the resulting AVX-SSE transitions cost more than a whole segment.
  */
 CSUM_AVX2 static inline __m128i csum_narrow(__m256i v)
 {
@@ -61,7 +68,9 @@ CSUM_AVX2 static inline __m128i csum_narrow(__m256i v)
 	return low;
 }
 
-/* Of 32 bytes or more. It begins with the last 32, of which a mask leaves what no other load has.
+/*
+ * Sums at least 32 bytes with AVX2. The last 32 bytes are loaded first, and masked to the bytes
+ * that the loops do not cover.
  */
 CSUM_AVX2 static uint16_t csum_by_32(const uint8_t *p, size_t length)
 {
@@ -71,7 +80,7 @@ CSUM_AVX2 static uint16_t csum_by_32(const uint8_t *p, size_t length)
 	__m256i last = _mm256_loadu_si256((const __m256i *)(p + (length & ~1ul)) - 1);
 	__m256i a = _mm256_setzero_si256(), b;
 
-	/* Or it makes these anew for each loop. */
+	/* Prevent gcc from rebuilding these constants in each loop. */
 	__asm__("" : "+x"(flip), "+x"(one));
 	last = _mm256_and_si256(last, _mm256_loadu_si256((const __m256i *)(mask + (length & 30))));
 	b = csum_pairs(a, last, flip, one);
@@ -88,10 +97,10 @@ CSUM_AVX2 static uint16_t csum_by_32(const uint8_t *p, size_t length)
 }
 
 /*
- * One instruction multiplies, adds pairs, and adds these to a sum; it takes four cycles and begins
- * each half, hence eight sums. Vectors of 64 bytes would be no faster where these are half each,
- * and slow some processors down. What is left is loaded by a mask: zeros behind it count like
- * words.
+ * The VNNI version multiplies and accumulates in a single instruction. That instruction has a
+ * latency of four cycles and issues twice per cycle, so eight accumulators keep the CPU busy.
+ * 512-bit vectors would be no faster and would lower the clock of some CPUs. A masked load reads
+ * the remainder and pads it with zeros.
  */
 #define CSUM_VNNI __attribute__((target("avx2,avx512vl,avx512bw,avx512vnni,tune=haswell")))
 
@@ -191,6 +200,7 @@ bool csum_by(enum csum_way way, const void *data, size_t length, uint16_t *sum)
 	return true;
 }
 
+/* Sums a buffer that is too long for a single pass. */
 static RP_APART uint16_t csum_passes(const uint8_t *p, size_t length)
 {
 	uint64_t sum = 0;
@@ -220,8 +230,10 @@ uint16_t csum_scattered(const struct rte_mbuf *m, size_t offset, size_t length)
 		}
 		n = RP_MIN(length, (size_t)m->data_len - offset);
 		part = rp_csum_bytes(rte_pktmbuf_mtod_offset(m, const uint8_t *, offset), n);
-		/* A part that begins at an odd byte has its bytes in the other halves (RFC
-		 * 1071 2.B). */
+		/*
+		 * The sum of a part that starts at an odd offset is byte-swapped (RFC 1071 section
+		 * 2.B).
+		 */
 		sum += done & 1 ? __builtin_bswap16(part) : part;
 		offset = 0;
 		done += n;

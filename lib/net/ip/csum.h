@@ -2,9 +2,13 @@
 #pragma once
 
 /*
- * The Internet checksum (RFC 1071). A "sum" is a ones' complement sum of 16-bit words as they lie
- * in memory, folded to 16 bits, not inverted; sums of parts may be added when each part but the
- * last has even length.
+ * The Internet checksum (RFC 1071).
+ *
+ * A "sum" is the ones' complement sum of 16-bit words in memory order, without the final inversion.
+ * An unfolded sum is 64 bits wide, and rp_csum_fold() reduces it to 16 bits. The sums of
+ * consecutive parts can be added if every part except the last has an even length.
+ *
+ * The functions have no state, so any thread may call them.
  */
 
 #include <stdbool.h>
@@ -14,25 +18,29 @@
 
 #include <rte_mbuf.h>
 
-/** Adds a word and puts its carry back in: a sum of long words is one of short words (RFC 1071 2).
- */
+/** Adds a 64-bit word to an unfolded sum, with end-around carry (RFC 1071 section 2). */
 static inline uint64_t rp_csum_add(uint64_t sum, uint64_t word)
 {
 	sum += word;
 	return sum + (sum < word);
 }
 
+/** Folds a 64-bit sum to 16 bits. The result is not inverted. */
 static inline uint16_t rp_csum_fold(uint64_t sum)
 {
 	uint32_t w = (uint32_t)sum, high = (uint32_t)(sum >> 32);
 
 	w += high;
 	w += w < high;
-	/* The upper half of this is the sum of both halves with the carry of the lower one. */
+	/* The upper half of this expression is the sum of both halves, including the carry. */
 	return (uint16_t)((w + (w << 16 | w >> 16)) >> 16);
 }
 
-/** Sum of a header of a multiple of 4 bytes, not folded: made for a few words. */
+/**
+ * Returns the unfolded sum of a header that the caller has just written.
+ *
+ * @param length Size in bytes, a multiple of 4.
+ */
 static inline uint64_t rp_csum_header(const void *header, unsigned length)
 {
 	const uint8_t *p = header;
@@ -42,14 +50,16 @@ static inline uint64_t rp_csum_header(const void *header, unsigned length)
 	for (; length > 0; p += 4, length -= 4) {
 		memcpy(&w, p, sizeof(w));
 		sum += w;
-		/* One word after the other: words that were just stored cannot be loaded at once.
+		/*
+		 * Prevent vectorization. A wide load that spans several recent stores defeats store
+		 * forwarding and stalls.
 		 */
 		__asm__("" : "+r"(sum));
 	}
 	return sum;
 }
 
-/** The same of 20 bytes that were not just stored. */
+/** Returns the unfolded sum of a received 20-byte header, using wide loads. */
 static inline uint64_t rp_csum_20(const void *header)
 {
 	const uint8_t *p = header;
@@ -62,20 +72,30 @@ static inline uint64_t rp_csum_20(const void *header)
 	return rp_csum_add(rp_csum_add(a, b), c);
 }
 
-/** How a long sum is made: by the last of these that the processor knows. */
+/** The implementations of long sums. rp_csum_bytes() uses the last that the CPU supports. */
 enum csum_way {
 	CSUM_PLAIN,
-	CSUM_BY_16,    /* vectors of 16 bytes: each x86-64 */
+	CSUM_BY_16,    /* SSE2, available on every x86-64 CPU */
 	CSUM_BY_32,    /* AVX2 */
 	CSUM_BY_MASKS, /* AVX-512 VNNI */
 };
-/** For tests: by that way, up to 64 KiB. False: the processor does not know it. */
+
+/**
+ * Computes a sum with a chosen implementation, so that tests can compare the implementations.
+ *
+ * @param sum Receives the folded sum.
+ * @return False if the CPU lacks the instructions or length exceeds 64 KiB.
+ */
 bool csum_by(enum csum_way way, const void *data, size_t length, uint16_t *sum);
 
-/** Sum of `length` bytes; an odd last byte counts as if a zero followed it. */
+/**
+ * Returns the folded sum of a buffer. An odd last byte is padded with a zero.
+ *
+ * @param length Size in bytes; there is no upper limit.
+ */
 uint16_t rp_csum_bytes(const void *data, size_t length);
 
-/* Adds 32 bytes. Compilers do not make a chain of carries of it. */
+/* Adds 32 bytes to a sum. Assembly is used because compilers do not generate a carry chain. */
 static inline uint64_t csum_32(uint64_t sum, const uint8_t *p)
 {
 #ifdef __x86_64__
@@ -92,7 +112,7 @@ static inline uint64_t csum_32(uint64_t sum, const uint8_t *p)
 #endif
 }
 
-/* Fewer than 16 bytes, without a loop; not folded. */
+/* Returns the unfolded sum of the first (length % 16) bytes at p, without a loop. */
 static inline uint64_t csum_tail(const uint8_t *p, size_t length)
 {
 	uint64_t sum = 0, w;
@@ -122,8 +142,10 @@ static inline uint64_t csum_tail(const uint8_t *p, size_t length)
 	return sum;
 }
 
-/** rp_csum_bytes() of a few, not folded: what vectors need before and behind would be most of the
- * work. */
+/**
+ * Returns the unfolded sum of a short buffer, for which setting up vector registers would cost more
+ * than the additions.
+ */
 static inline uint64_t rp_csum_few(const void *data, size_t length)
 {
 	const uint8_t *p = data, *end = p + (length & ~(size_t)31);
@@ -138,7 +160,7 @@ static inline uint64_t rp_csum_few(const void *data, size_t length)
 	}
 	return length & 15 ? rp_csum_add(sum, csum_tail(p, length & 15)) : sum;
 }
-/** Copies a few bytes and sums them, not folded. */
+/** Copies a short buffer from p to `to` and returns the unfolded sum of the bytes. */
 static inline uint64_t rp_csum_copy(uint8_t *to, const uint8_t *p, size_t length)
 {
 	const size_t whole = length & ~(size_t)31;
@@ -153,10 +175,19 @@ static inline uint64_t rp_csum_copy(uint8_t *to, const uint8_t *p, size_t length
 	memcpy(to + whole, p + whole, length % 32);
 	return rp_csum_add(sum, rp_csum_few(p + whole, length % 32));
 }
+/** Buffers shorter than this many bytes are summed without vector instructions. */
 #define RP_CSUM_FEW 128u
 
+/**
+ * Returns the folded sum of a byte range that spans several mbufs. This function is the slow path
+ * of rp_csum_chain() and takes the same arguments.
+ */
 uint16_t csum_scattered(const struct rte_mbuf *m, size_t offset, size_t length);
-/** Sum of `length` bytes from `offset` of the chain (of as many as there are), not folded. */
+
+/**
+ * Returns the unfolded sum of `length` bytes at `offset` in an mbuf chain. The range is cut off at
+ * the end of the chain.
+ */
 static inline uint64_t rp_csum_chain(const struct rte_mbuf *m, size_t offset, size_t length)
 {
 	const uint8_t *p = rte_pktmbuf_mtod_offset(m, const uint8_t *, offset);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * ICMP for IPv4 (RFC 792). The stack replies to echo requests, and passes errors that quote a local
+ * TCP segment up to TCP. ICMPv6 shares the echo and quoting helpers.
+ */
+
 #include <net/ip/net_priv.h>
 
 #define ICMP_ECHO_REPLY 0
@@ -23,7 +29,6 @@ bool icmp_echo_allowed(struct rp_net *net, uint64_t now_ns)
 	return true;
 }
 
-/* The data of the request goes back from where it is, behind headers of our own. */
 void icmp_echo_data(struct rte_mbuf *h, struct rte_mbuf *m, uint32_t from)
 {
 	if (m->pkt_len <= from) {
@@ -45,6 +50,7 @@ void icmp_echo_data(struct rte_mbuf *h, struct rte_mbuf *m, uint32_t from)
 	rp_mbuf_append(&h, m);
 }
 
+/* Replies to an echo request. The reply reuses the request'"'"'s data mbufs. Consumes m. */
 static void icmp_echo(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, uint16_t length,
 	uint32_t local, uint32_t src, uint64_t now_ns)
 {
@@ -73,7 +79,7 @@ static void icmp_echo(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, u
 	reply = rte_pktmbuf_mtod_offset(h, struct net_icmp *, headers - sizeof(*reply));
 	*reply = *request;
 	reply->type = ICMP_ECHO_REPLY;
-	/* The request's sum is right, and one word has changed (RFC 1624). */
+	/* Only the type has changed, so update the verified checksum incrementally (RFC 1624). */
 	reply->checksum = (uint16_t)~rp_csum_fold((uint64_t)(uint16_t)~request->checksum +
 						  (uint16_t)~RTE_BE16(ICMP_ECHO_REQUEST << 8));
 	ip_fill(net, rte_pktmbuf_mtod_offset(h, struct net_ip4 *, NET_ETH_BYTES), NET_PROTO_ICMP, 0,
@@ -108,7 +114,10 @@ void icmp_quoted(const uint8_t l4[8], struct rp_net_packet *out)
 	out->seq = rte_be_to_cpu_32(net_load32(l4 + 4));
 }
 
-/* An error quotes the header of the packet it is about and 8 bytes behind it (RFC 792). */
+/*
+ * Parses an ICMP error, which quotes the IP header and 8 more bytes of the offending packet.
+ * Returns false unless that packet is a TCP segment from a local address.
+ */
 static bool icmp_error(struct rp_net *net, const struct rte_mbuf *m, uint16_t offset,
 	uint16_t length, struct rp_net_packet *out)
 {

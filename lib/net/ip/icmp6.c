@@ -1,7 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Processing of received ICMPv6 messages (RFC 4443). The stack replies to echo requests, passes
+ * errors up to TCP, and dispatches neighbour discovery and MLD messages.
+ */
+
 #include <net/ip/net_priv.h>
 
-/* RFC 4443. */
+/* Message types and codes. */
 #define ICMP6_UNREACHABLE 1
 #define ICMP6_TOO_BIG 2
 #define ICMP6_TIME_EXCEEDED 3
@@ -9,9 +15,9 @@
 #define ICMP6_ECHO_REQUEST 128
 #define ICMP6_ECHO_REPLY 129
 #define ICMP6_LISTENER_QUERY 130
-#define ICMP6_ROUTER_SOLICITATION 133 /* first of RFC 4861 */
+#define ICMP6_ROUTER_SOLICITATION 133 /* first neighbour discovery type */
 #define ICMP6_ADVERTISEMENT 136
-#define ICMP6_REDIRECT 137 /* last of it */
+#define ICMP6_REDIRECT 137 /* last neighbour discovery type */
 #define ICMP6_CODE_PROHIBITED 1
 #define ICMP6_CODE_PORT 4
 #define ICMP6_CODE_NEXT_HEADER 1
@@ -37,7 +43,7 @@ void icmp6_send(struct rp_net *net, struct rte_mbuf *m, const uint8_t *mac)
 {
 	struct net_eth *eth = rte_pktmbuf_mtod(m, struct net_eth *);
 	struct net_ip6 *ip = (struct net_ip6 *)(eth + 1);
-	/* One of ours may have the extension header of 8 bytes of MLD. */
+	/* An MLD report has an 8-byte hop-by-hop header in front of the message. */
 	uint16_t extension = ip->next_header == NET_PROTO_ICMP6 ? 0 : 8;
 	struct net_icmp *icmp = (struct net_icmp *)((uint8_t *)(ip + 1) + extension);
 	uint16_t length = (uint16_t)(rte_be_to_cpu_16(ip->payload_length) - extension);
@@ -45,7 +51,7 @@ void icmp6_send(struct rp_net *net, struct rte_mbuf *m, const uint8_t *mac)
 
 	if (mac) {
 		memcpy(eth->dst, mac, 6);
-	} else { /* RFC 2464 7 */
+	} else { /* multicast MAC address, RFC 2464 section 7 */
 		eth->dst[0] = eth->dst[1] = 0x33;
 		memcpy(eth->dst + 2, &ip->dst[12], 4);
 	}
@@ -56,14 +62,14 @@ void icmp6_send(struct rp_net *net, struct rte_mbuf *m, const uint8_t *mac)
 	net_tx_own(net, m);
 }
 
-/* The data of the request goes back from where it is, behind headers of our own. */
+/* Replies to an echo request. The reply reuses the request'"'"'s data mbufs. Consumes in->m. */
 static void icmp6_echo(struct rp_net *net, struct icmp6_in *in, uint64_t now_ns)
 {
 	const struct net_icmp *request =
 		rte_pktmbuf_mtod_offset(in->m, const struct net_icmp *, in->offset);
 	const uint16_t headers = NET_ETH_BYTES + NET_IP6_BYTES + sizeof(*request);
 	struct ip6_meta meta = {.next_header = NET_PROTO_ICMP6, .hop_limit = net->iface.ttl};
-	/* A group was asked: each answers as itself (RFC 4443 4.2). */
+	/* The reply to a multicast request has a unicast source (RFC 4443 section 4.2). */
 	int local = in->local < 0 ? rp_net_source(net, &in->src) : in->local;
 	struct rte_mbuf *h = NULL;
 	struct rp_neigh *n = NULL;
@@ -91,8 +97,10 @@ static void icmp6_echo(struct rp_net *net, struct icmp6_in *in, uint64_t now_ns)
 	reply = rte_pktmbuf_mtod_offset(h, struct net_icmp *, headers - sizeof(*reply));
 	*reply = *request;
 	reply->type = ICMP6_ECHO_REPLY;
-	/* The request's sum is right; the type has changed, and the group became an address (RFC
-	 * 1624). */
+	/*
+	 * Update the verified checksum incrementally (RFC 1624) for the new type, and for the
+	 * unicast address that replaces a multicast address.
+	 */
 	sum = (uint64_t)(uint16_t)~request->checksum +
 	      RTE_BE16((ICMP6_ECHO_REPLY - ICMP6_ECHO_REQUEST) << 8);
 	if (in->local < 0)
@@ -121,7 +129,10 @@ static enum rp_net_icmp_error icmp6_classify(const struct net_icmp *icmp)
 	return RP_NET_ICMP_SOFT;
 }
 
-/* An error quotes the packet it is about (RFC 4443 2.4); ours have no extension headers. */
+/*
+ * Parses an ICMPv6 error. Returns false unless the quoted packet is a TCP segment from a local
+ * address. Local segments never have extension headers.
+ */
 static bool icmp6_error(struct rp_net *net, const struct icmp6_in *in, struct rp_net_packet *out)
 {
 	struct net_icmp icmp;

@@ -1,10 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * IPv4 input (RFC 791, RFC 1122), and the validation of TCP headers for both address families.
+ * ip_input_fast() accepts the common case. Every other packet goes to ip_input(), which counts the
+ * reason for a drop. Fragments are dropped.
+ */
+
 #include <net/ip/net_priv.h>
 
 #define IP_MF_AND_OFFSET 0x3fff
 #define TCP_HEADER_BYTES 20
 
-/* RFC 1122 3.2.1.3: addresses that nobody can send from. */
+/* Rejects source addresses that are invalid (RFC 1122 section 3.2.1.3) or local. */
 static bool ip_source_ok(const struct rp_net *net, const uint8_t src[4])
 {
 	uint32_t a = net_load32(src);
@@ -24,7 +31,7 @@ static bool ip_source_ok(const struct rp_net *net, const uint8_t src[4])
 	return true;
 }
 
-/* The index of an address of ours; -1: it is none. */
+/* Returns the index of a local IPv4 address, or -1. */
 static int ip_local(const struct rp_net *net, const uint8_t dst[4])
 {
 	uint32_t a = net_load32(dst);
@@ -37,6 +44,7 @@ static int ip_local(const struct rp_net *net, const uint8_t dst[4])
 	return -1;
 }
 
+/* Checks the header checksum, using the device'"'"'s result if that is trusted. */
 static RP_INLINE bool ip_csum_bad(
 	struct rp_net *net, const struct rte_mbuf *m, const void *ip, unsigned ihl)
 {
@@ -52,6 +60,7 @@ static RP_INLINE bool ip_csum_bad(
 							  : rp_csum_header(ip, ihl)) != 0xffff;
 }
 
+/* Checks the TCP checksum, using the device'"'"'s result if that is trusted. */
 static bool ip_tcp_csum_bad(struct rp_net *net, const struct rte_mbuf *m, uint64_t pseudo,
 	uint16_t offset, uint16_t length)
 {
@@ -104,13 +113,16 @@ short_header:
 	return false;
 }
 
-/* Hash of an address into net->sources. */
+/* Returns the slot for an address in the cache of validated sources. */
 static uint32_t *ip_source_slot(struct rp_net *net, uint32_t src)
 {
 	return &net->sources[(src * 0x9e3779b1u) >> (32 - NET_SOURCES_BITS)];
 }
 
-/* What counts what is wrong with the header in `ip` of `available` bytes; NULL: nothing is. */
+/*
+ * Validates an IPv4 header and sets *local. Returns NULL for a valid header, or the drop counter to
+ * increment.
+ */
 static uint64_t *ip_fault(struct rp_net *net, const struct rte_mbuf *m, const struct net_ip4 *ip,
 	uint32_t available, int *local)
 {
@@ -134,7 +146,7 @@ static uint64_t *ip_fault(struct rp_net *net, const struct rte_mbuf *m, const st
 	return NULL;
 }
 
-/* The IP part of a TCP packet is right: its TCP part. m begins with the IP header. */
+/* Passes a valid IPv4 packet on to TCP validation. m starts at the IP header. */
 static bool ip_to_tcp(struct rp_net *net, struct rte_mbuf *m, const struct net_ip4 *ip,
 	uint16_t ihl, int local, struct rp_net_packet *out)
 {
@@ -172,7 +184,7 @@ static RP_APART bool ip_input_other(
 		rte_pktmbuf_free(m);
 		return false;
 	}
-	/* Ethernet pads short packets. */
+	/* Remove the Ethernet padding. */
 	net_trim_to(m, NET_ETH_BYTES + (uint32_t)rte_be_to_cpu_16(ip->total_length));
 	rte_pktmbuf_adj(m, NET_ETH_BYTES);
 	if (ip->protocol != NET_PROTO_TCP)
@@ -182,7 +194,9 @@ static RP_APART bool ip_input_other(
 	return ip_to_tcp(net, m, ip, ihl, local, out);
 }
 
-/* No options, no fragment, TCP to our first address, from one whose packets were looked at before.
+/*
+ * Returns true for an unfragmented TCP packet without IP options that has a valid header checksum,
+ * a cached source, and the first local address as its destination.
  */
 static RP_INLINE bool ip_plain(
 	struct rp_net *net, const struct rte_mbuf *m, const struct net_ip4 *ip)
@@ -225,7 +239,7 @@ RP_INLINE bool ip_input_plain(struct rp_net *net, struct rte_mbuf *m, struct rp_
 	out->local = 0;
 	ip_tcp_found(net, m, sizeof(*ip), (uint16_t)length, out);
 	m->data_off += NET_ETH_BYTES;
-	m->pkt_len = m->data_len = (uint16_t)total; /* Ethernet pads short packets */
+	m->pkt_len = m->data_len = (uint16_t)total; /* removes the Ethernet padding */
 	return true;
 }
 

@@ -1,11 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * IPv6 input (RFC 8200). This file validates the header and the addresses, skips extension headers,
+ * and dispatches to TCP or ICMPv6. Fragments are not reassembled.
+ */
+
 #include <net/ip/net_priv.h>
 
 #define IP6_HOP_BY_HOP 0
 #define IP6_ROUTING 43
 #define IP6_FRAGMENT 44
 #define IP6_DESTINATION 60
-/* Hosts may bound what they look through (RFC 8504 5.3). */
+/* Limits on extension header processing, as RFC 8504 section 5.3 permits. */
 #define IP6_EXTENSIONS_MAX 8
 #define IP6_EXTENSION_BYTES_MAX 256
 #define IP6_OPTIONS_MAX 16
@@ -15,7 +21,7 @@ void ip6_fill(struct net_ip6 *ip, const struct ip6_meta *meta, const union rp_ip
 {
 	uint8_t *p = (uint8_t *)ip;
 
-	/* In whole words, as rp_csum and the device are going to read them. */
+	/* Store whole words, so that later loads for the checksum can use store forwarding. */
 	net_store32(p, rte_cpu_to_be_32(6u << 28 | (uint32_t)meta->traffic_class << 20 |
 					(meta->flow_label & 0xfffff)));
 	net_store32(p + 4, rte_cpu_to_be_32((uint32_t)payload_length << 16 |
@@ -34,8 +40,10 @@ uint64_t ip6_pseudo(
 	return sum;
 }
 
-/* Options of which the two top bits of the type say that a packet may not be taken without knowing
- * them end it (RFC 8200 4.2). */
+/*
+ * Validates hop-by-hop or destination options. An option whose two high type bits are not zero must
+ * not be skipped, so the packet is dropped (RFC 8200 section 4.2).
+ */
 static bool ip6_options_ok(const uint8_t *p, unsigned length)
 {
 	for (unsigned i = 0; length > 0; i++) {
@@ -55,14 +63,15 @@ static bool ip6_options_ok(const uint8_t *p, unsigned length)
 	return true;
 }
 
-/* Where the walk over the headers stands. */
+/* The position of a walk through the extension headers. */
 struct ip6_walk {
-	const struct rte_mbuf *m; /* begins with the Ethernet header */
-	uint32_t at, end;	  /* from there; end: behind the packet */
+	const struct rte_mbuf *m; /* starts at the Ethernet header */
+	/* offsets in m of the current header and of the end of the packet */
+	uint32_t at, end;
 	uint8_t next_header;
 };
 
-/* One extension header: NULL, or what counts why the packet is dropped. */
+/* Skips an extension header. Returns NULL on success, or the drop counter to increment. */
 static uint64_t *ip6_extension(struct rp_net *net, struct ip6_walk *w, bool first)
 {
 	struct rp_net_counters *c = net->counters;
@@ -84,14 +93,14 @@ static uint64_t *ip6_extension(struct rp_net *net, struct ip6_walk *w, bool firs
 			return &c->drop_ip6_extension;
 		return NULL;
 	case IP6_FRAGMENT:
-		/* One that is the whole packet is none (RFC 6946). */
+		/* Only an atomic fragment, which holds the whole packet, is accepted (RFC 6946). */
 		return h[2] == 0 && (h[3] & 0xf9) == 0 ? NULL : &c->drop_ip_fragment;
-	default: /* routing: of use to nobody where no segment is left (RFC 8200 4.4) */
+	default: /* A routing header is ignored if no segments are left (RFC 8200 4.4). */
 		return h[3] == 0 ? NULL : &c->drop_ip6_extension;
 	}
 }
 
-/* Walks to the header of a protocol that we speak. */
+/* Advances to the TCP or ICMPv6 header. Returns NULL, or the drop counter to increment. */
 static uint64_t *ip6_walk(struct rp_net *net, struct ip6_walk *w)
 {
 	uint32_t begin = w->at;
@@ -114,7 +123,10 @@ static uint64_t *ip6_walk(struct rp_net *net, struct ip6_walk *w)
 	return NULL;
 }
 
-/* Addresses: whether the packet is for us, and its source somebody's. */
+/*
+ * Validates both addresses and sets in->local and in->from_us. Returns NULL, or the drop counter to
+ * increment.
+ */
 static uint64_t *ip6_addresses(struct rp_net *net, struct icmp6_in *in, uint8_t next_header)
 {
 	struct rp_net_counters *c = net->counters;
@@ -129,14 +141,16 @@ static uint64_t *ip6_addresses(struct rp_net *net, struct icmp6_in *in, uint8_t 
 	} else if (net->addrs[in->local].state != NET_ADDR_VALID && next_header == NET_PROTO_TCP) {
 		return &c->drop_not_for_us;
 	}
-	/* Only who has no address yet has none: neighbour discovery decides. */
+	/*
+	 * Duplicate address detection uses the unspecified source; nd_input() validates that case.
+	 */
 	if (unspecified && next_header == NET_PROTO_ICMP6)
 		return NULL;
 	in->from_us = net_addr_find(net, &in->src) >= 0;
 	if (in->src.q[0] == 0 || net_is_multicast6(&in->src) ||
 		(in->from_us && next_header == NET_PROTO_TCP))
 		return &c->drop_ip_source;
-	/* TCP is of one with one (RFC 9293 MUST-57). */
+	/* TCP never accepts a multicast destination (RFC 9293 MUST-57). */
 	if (in->local < 0 && next_header == NET_PROTO_TCP)
 		return &c->drop_not_for_us;
 	return NULL;
@@ -186,7 +200,7 @@ bool ip6_input(struct rp_net *net, struct rte_mbuf *m, const uint8_t mac[6],
 		return false;
 	}
 	out->ecn = (uint8_t)(rte_be_to_cpu_32(ip->version_class_label) >> 20 & RP_NET_ECN_CE);
-	/* Ethernet pads short packets. */
+	/* Remove the Ethernet padding. */
 	net_trim_to(m, w.end);
 	rte_pktmbuf_adj(m, NET_ETH_BYTES);
 	in.m = m;

@@ -2,23 +2,24 @@
 #include <net/ip/net_priv.h>
 
 /*
- * Which groups we are in, for switches that look (RFC 3810, the part of a host that only listens):
- * a report of each solicited-node group at the start, and again when a querier asks.
+ * The listener side of MLDv2 (RFC 3810). Switches that snoop on MLD forward neighbour solicitations
+ * only to ports that have joined the solicited-node group. This file reports each group at link-up
+ * and whenever a querier asks.
  */
 
 #define MLD_REPORT 143
 #define MLD_ROBUSTNESS 2
-#define MLD_UNSOLICITED_NS (1 * RP_NS_PER_S) /* 9.11 */
-#define MLD_IS_EXCLUDE 2		     /* record types, 5.2.12 */
+#define MLD_UNSOLICITED_NS (1 * RP_NS_PER_S) /* RFC 3810 section 9.11 */
+#define MLD_IS_EXCLUDE 2		     /* record types, RFC 3810 section 5.2.12 */
 #define MLD_TO_EXCLUDE 4
-#define MLD_QUERY_BYTES 24 /* of MLDv1; that of MLDv2 is longer */
+#define MLD_QUERY_BYTES 24 /* size of an MLDv1 query; an MLDv2 query is longer */
 #define MLD_DELAY_MS_MAX 10000
 
-/* One record a report: it fits in every control mbuf. */
+/* Sends a report with a single record, so that the report fits any control mbuf. */
 static void mld_report(struct rp_net *net, const union rp_ip *group, uint8_t type)
 {
 	static const union rp_ip routers = {.b = {0xff, 2, [15] = 0x16}}, unspecified;
-	/* Router alert (RFC 2711), and padding. */
+	/* A hop-by-hop header with the router alert option (RFC 2711) and padding. */
 	static const uint8_t alert[8] = {NET_PROTO_ICMP6, 0, 5, 2, 0, 0, 1, 0};
 	const union rp_ip *src = &unspecified;
 	struct net_ip6 *ip;
@@ -37,14 +38,14 @@ static void mld_report(struct rp_net *net, const union rp_ip *group, uint8_t typ
 	memcpy(p, alert, sizeof(alert));
 	p += sizeof(alert);
 	p[0] = MLD_REPORT;
-	p[7] = 1; /* records */
+	p[7] = 1; /* number of records */
 	p[8] = type;
 	memcpy(p + 12, group, 16);
 	net->counters->mld_reports++;
 	icmp6_send(net, m, NULL);
 }
 
-/* The group of each address, once. */
+/* Reports each solicited-node group once, even if several addresses share the group. */
 static void mld_report_all(struct rp_net *net, uint8_t type)
 {
 	for (uint32_t i = net->addr4_count; i < net->addr_count; i++) {
@@ -87,7 +88,7 @@ void mld_query(struct rp_net *net, const struct icmp6_in *in, uint64_t now_ns)
 	uint8_t b[MLD_QUERY_BYTES];
 	uint64_t ms;
 
-	/* 5.1.14, 6.2: of somebody on this link. */
+	/* A query must come from this link (RFC 3810 sections 5.1.14 and 6.2). */
 	if (in->hop_limit != 1 || !rp_ip_is_link_local(&in->src) || in->length < sizeof(b) ||
 		!net->config.mld) {
 		net->counters->drop_icmp_type++;
@@ -95,7 +96,7 @@ void mld_query(struct rp_net *net, const struct icmp6_in *in, uint64_t now_ns)
 	}
 	rp_mbuf_copy_out(in->m, in->offset, b, sizeof(b));
 	ms = (uint64_t)b[4] << 8 | b[5];
-	if (ms >= 32768) /* 5.1.3: a floating point number */
+	if (ms >= 32768) /* floating-point encoding, RFC 3810 section 5.1.3 */
 		ms = ((ms & 0xfff) | 0x1000) << ((ms >> 12 & 7) + 3);
 	ms = RP_MIN(ms, (uint64_t)MLD_DELAY_MS_MAX);
 	net->counters->mld_queries++;

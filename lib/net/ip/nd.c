@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <net/ip/net_priv.h>
 
-/* Neighbour discovery of a host whose routes are configured: RFC 4861 7, RFC 4862 5.4. */
+/*
+ * Processing of received neighbour discovery messages (RFC 4861 section 7), including duplicate
+ * address detection (RFC 4862 section 5.4). Routes are static, so router messages and redirects are
+ * counted and ignored. nd_output.c builds the outgoing messages.
+ */
 
 #define ND_ROUTER_SOLICITATION 133
 #define ND_ROUTER_ADVERTISEMENT 134
 #define ND_SOLICITATION 135
 #define ND_ADVERTISEMENT 136
 #define ND_REDIRECT 137
-#define ND_BYTES 24 /* of a solicitation or an advertisement without options */
+#define ND_BYTES 24 /* size of a solicitation or advertisement without options */
 #define ND_OPTION_SOURCE 1
 #define ND_OPTION_TARGET 2
 #define ND_LINK_OPTION_BYTES 8
@@ -19,6 +23,7 @@
 
 static const union rp_ip nd_all_nodes = {.b = {0xff, 2, [15] = 1}};
 
+/* Writes a source or target link-layer address option with the interface'"'"'s MAC address. */
 static void nd_link_option(struct rp_net *net, uint8_t *p, uint8_t kind)
 {
 	p[0] = kind;
@@ -26,7 +31,10 @@ static void nd_link_option(struct rp_net *net, uint8_t *p, uint8_t kind)
 	memcpy(p + 2, net->iface.mac, 6);
 }
 
-/* An address to ask from: the one to talk to the target with, else any. */
+/*
+ * Selects the source of a solicitation: the preferred address for the target, or else any valid
+ * IPv6 address. Returns NULL if there is none.
+ */
 static const union rp_ip *nd_source(const struct rp_net *net, const union rp_ip *target)
 {
 	int source = rp_net_source(net, target);
@@ -47,7 +55,7 @@ void nd_solicit(struct rp_net *net, const union rp_ip *target, const uint8_t *ma
 	uint8_t *p;
 
 	if (!src)
-		return; /* until an address of ours is no longer tentative */
+		return; /* no local IPv6 address is valid yet */
 	m = icmp6_new(net, src, mac ? target : &group, ND_BYTES + ND_LINK_OPTION_BYTES, &p);
 	if (!m)
 		return;
@@ -94,15 +102,18 @@ void nd_announce(struct rp_net *net, const union rp_ip *ip)
 	nd_advertise(net, ip, &nd_all_nodes, NULL, ND_OVERRIDE);
 }
 
-/* A solicitation or an advertisement, taken apart. */
+/* A parsed neighbour solicitation or advertisement. */
 struct nd_message {
 	union rp_ip target;
 	uint8_t flags;
 	bool has_mac;
-	uint8_t mac[6]; /* by the option that belongs to the type */
+	uint8_t mac[6]; /* from the source (solicitation) or target (advertisement) option */
 };
 
-/* False: malformed. What we do not know is skipped (RFC 4861 4.6). */
+/*
+ * Extracts the link-layer address option of type `wanted` and skips other options (RFC 4861 section
+ * 4.6). Returns false if an option is malformed.
+ */
 static bool nd_options(
 	const uint8_t *p, unsigned length, uint8_t wanted, struct nd_message *message)
 {
@@ -124,7 +135,7 @@ static bool nd_options(
 	return true;
 }
 
-/* RFC 4861 7.1.1, 7.1.2. */
+/* Parses and validates a message (RFC 4861 sections 7.1.1 and 7.1.2). */
 static bool nd_parse(const struct icmp6_in *in, uint8_t type, struct nd_message *message)
 {
 	uint8_t b[ND_BYTES + ND_OPTIONS_BYTES_MAX];
@@ -149,6 +160,7 @@ static bool nd_parse(const struct icmp6_in *in, uint8_t type, struct nd_message 
 	return !unspecified && !(!solicitation && in->local < 0 && message->flags & ND_SOLICITED);
 }
 
+/* Disables a tentative address that another host uses. */
 static void nd_duplicate(struct rp_net *net, struct net_addr *a)
 {
 	a->state = NET_ADDR_DUPLICATE;
@@ -156,7 +168,7 @@ static void nd_duplicate(struct rp_net *net, struct net_addr *a)
 	net->counters->nd_duplicates++;
 }
 
-/* RFC 4861 7.2.3, RFC 4862 5.4.3. */
+/* Handles a neighbour solicitation (RFC 4861 section 7.2.3, RFC 4862 section 5.4.3). */
 static void nd_solicited(struct rp_net *net, const struct icmp6_in *in,
 	const struct nd_message *message, uint64_t now_ns)
 {
@@ -169,7 +181,7 @@ static void nd_solicited(struct rp_net *net, const struct icmp6_in *in,
 		return;
 	}
 	if (own->state == NET_ADDR_TENTATIVE) {
-		/* Somebody else probes for it as well; our own probe may come back. */
+		/* A probe from another MAC address is a conflict; a looped-back probe is not. */
 		if (probe && memcmp(in->mac, net->iface.mac, 6))
 			nd_duplicate(net, own);
 		else
@@ -195,7 +207,7 @@ static void nd_solicited(struct rp_net *net, const struct icmp6_in *in,
 		ND_SOLICITED | ND_OVERRIDE);
 }
 
-/* RFC 4861 7.2.5, RFC 4862 5.4.4. */
+/* Handles a neighbour advertisement (RFC 4861 section 7.2.5, RFC 4862 section 5.4.4). */
 static void nd_advertised(struct rp_net *net, const struct icmp6_in *in,
 	const struct nd_message *message, uint64_t now_ns)
 {
@@ -209,7 +221,7 @@ static void nd_advertised(struct rp_net *net, const struct icmp6_in *in,
 	};
 
 	if (local >= 0) {
-		/* Our own announcement may come back. */
+		/* Ignore a looped-back announcement. */
 		if (!memcmp(in->mac, net->iface.mac, 6))
 			return;
 		net->counters->address_conflicts++;

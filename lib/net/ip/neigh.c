@@ -1,10 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The neighbour cache, which maps next-hop addresses to MAC addresses for both ARP and IPv6
+ * neighbour discovery. The state machine follows RFC 4861 section 7.3.
+ *
+ * The cache is a fixed array with a chained hash table. Each entry queues a few packets during
+ * resolution. Every lcore has its own cache, and the on_neigh() callback carries updates between
+ * lcores.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 
 #include <net/ip/net_priv.h>
 
+/* The retry interval doubles at most this many times. */
 #define NEIGH_BACKOFF_MAX 5
+/* Token bucket that limits on_neigh() calls: burst size and time per token. */
 #define NEIGH_TELL_BURST 64
 #define NEIGH_TELL_GAP_NS (1 * RP_NS_PER_MS)
 
@@ -91,13 +103,19 @@ static void neigh_unhash(struct rp_net *net, struct rp_neigh *n)
 	*link = n->next;
 }
 
-/* Failed ones go first; those that are being asked, for which only echoes wait, at last. */
+/*
+ * Ranks an entry for eviction; the lowest rank goes first. FAILED entries rank lowest. INCOMPLETE
+ * entries rank highest because echo replies are waiting on the resolution.
+ */
 static unsigned neigh_worth(const struct rp_neigh *n)
 {
 	return n->state == NEIGH_FAILED ? 0 : n->state == NEIGH_INCOMPLETE ? 2 : 1;
 }
 
-/* The entry nobody refers to that is worth least, of those the one used longest ago. */
+/*
+ * Evicts the unreferenced entry with the lowest rank, and among equals the least recently used.
+ * Returns NULL if every entry is referenced or static.
+ */
 static struct rp_neigh *neigh_evict(struct rp_net *net)
 {
 	struct rp_neigh *best = NULL;
@@ -119,6 +137,7 @@ static struct rp_neigh *neigh_evict(struct rp_net *net)
 	return best;
 }
 
+/* Allocates an entry, by eviction if necessary. The caller sets the state. */
 static struct rp_neigh *neigh_new(struct rp_net *net, const union rp_ip *ip, uint64_t now_ns)
 {
 	struct rp_neigh *n;
@@ -148,7 +167,7 @@ static uint64_t neigh_retry_ns(const struct rp_net *net, const struct rp_neigh *
 	return net->config.neigh_retry_ns << RP_MIN(n->tries - 1u, NEIGH_BACKOFF_MAX);
 }
 
-/* Asks all, or the one that had the address. */
+/* Sends a request: to all hosts if `all` is true, otherwise to the cached MAC address. */
 static void neigh_ask(struct rp_net *net, const struct rp_neigh *n, bool all)
 {
 	if (rp_ip_is4(&n->ip))
@@ -157,6 +176,7 @@ static void neigh_ask(struct rp_net *net, const struct rp_neigh *n, bool all)
 		nd_solicit(net, &n->ip, all ? NULL : n->eth.dst);
 }
 
+/* Enters INCOMPLETE and sends the first request. */
 static void neigh_start(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 {
 	n->state = NEIGH_INCOMPLETE;
@@ -215,8 +235,10 @@ static void neigh_reachable(struct rp_net *net, struct rp_neigh *n, uint64_t now
 	n->state = NEIGH_REACHABLE;
 	n->tries = 0;
 	n->confirmed_ns = now_ns;
-	/* RFC 4861 6.3.2: between a half and one and a half times, so that hosts do not ask in
-	 * step. */
+	/*
+	 * Randomize between 0.5 and 1.5 times the base, so that hosts do not probe in step (RFC
+	 * 4861 section 6.3.2).
+	 */
 	neigh_arm(net, n, now_ns + span_ns / 2 + rp_rand_below(&net->rand, span_ns + 1));
 }
 
@@ -237,6 +259,7 @@ void rp_neigh_suspect(struct rp_net *net, struct rp_neigh *neigh, uint64_t now_n
 	neigh_arm(net, neigh, now_ns);
 }
 
+/* Sends the packets that waited for resolution. */
 static void neigh_flush(struct rp_net *net, struct rp_neigh *n)
 {
 	while (n->pending_count > 0) {
@@ -250,7 +273,10 @@ static void neigh_flush(struct rp_net *net, struct rp_neigh *n)
 	}
 }
 
-/* Other lcores' copies; replies nobody asked for are not worth more than so many messages. */
+/*
+ * Reports an update to the other lcores. The rate limit keeps a flood of unsolicited replies from
+ * filling the rings between lcores.
+ */
 static void neigh_tell(
 	struct rp_net *net, const struct neigh_news *news, bool changed, uint64_t now_ns)
 {
@@ -267,7 +293,10 @@ static void neigh_tell(
 	net->config.on_neigh(net->config.ctx, news->ip, news->mac, news->solicited);
 }
 
-/* What the entry becomes (RFC 4861 7.2.5, appendix C; ARP's news override). True: it changed. */
+/*
+ * Applies an update to an entry (RFC 4861 section 7.2.5 and appendix C). ARP updates always
+ * override. Returns true if the MAC address is new or has changed.
+ */
 static bool neigh_take(
 	struct rp_net *net, struct rp_neigh *n, const struct neigh_news *news, uint64_t now_ns)
 {
@@ -277,7 +306,7 @@ static bool neigh_take(
 	if (n->fixed || (!known && !news->mac))
 		return false;
 	if (known && !same && !news->override) {
-		/* It does not count, but what is known is in doubt. */
+		/* Keep the cached address, but verify it at the next use. */
 		if (n->state == NEIGH_REACHABLE) {
 			n->state = NEIGH_STALE;
 			n->deadline_ns = RP_NEVER;
@@ -292,7 +321,7 @@ static bool neigh_take(
 	if (news->solicited) {
 		neigh_reachable(net, n, now_ns);
 	} else if (!same) {
-		/* What it says of itself is used at once, and asked again at the next use. */
+		/* Use an unsolicited address immediately, and verify it at the next use. */
 		n->state = NEIGH_STALE;
 		n->confirmed_ns = now_ns;
 		n->deadline_ns = RP_NEVER;
@@ -313,7 +342,8 @@ void neigh_learn(struct rp_net *net, const struct neigh_news *news, uint64_t now
 	}
 	if (!n) {
 		if (news->mac)
-			neigh_tell(net, news, news->announced, now_ns); /* another lcore's */
+			/* another lcore may have the entry */
+			neigh_tell(net, news, news->announced, now_ns);
 		return;
 	}
 	asked = n->state == NEIGH_INCOMPLETE || n->state == NEIGH_PROBE;
@@ -353,12 +383,13 @@ int neigh_set_static(struct rp_net *net, const struct rp_net_neighbour *neighbou
 	return 0;
 }
 
+/* Queues a packet until resolution ends. */
 static void neigh_hold(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m)
 {
 	uint32_t max = net->config.neighbour_pending_max;
 
 	if (n->pending_count == max) {
-		/* The newest is worth most (RFC 1122 2.3.2.2). */
+		/* Drop the oldest packet and keep the latest (RFC 1122 section 2.3.2.2). */
 		rte_pktmbuf_free(n->pending[n->pending_first]);
 		n->pending_first = (uint16_t)((n->pending_first + 1u) % max);
 		n->pending_count--;
@@ -379,12 +410,16 @@ bool neigh_unsure(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, ui
 	if (n->state == NEIGH_STALE) {
 		n->state = NEIGH_PROBE;
 		n->tries = 0;
-		/* The answer to this very packet may confirm it before it has to be asked. */
+		/*
+		 * Delay the first probe, because the reply to this packet may confirm the
+		 * neighbour.
+		 */
 		neigh_arm(net, n, now_ns + net->config.neigh_retry_ns);
 	}
 	return false;
 }
 
+/* Gives up on resolution: drops the queued packets and notifies the entry'"'"'s users. */
 static void neigh_fail(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 {
 	struct rp_list *u, *next;
@@ -400,13 +435,14 @@ static void neigh_fail(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 		net->config.on_neigh_failed(net->config.ctx, u, now_ns);
 }
 
+/* Handles the expiry of an entry'"'"'s timer in any state. */
 static void neigh_timer(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 {
 	n->deadline_ns = RP_NEVER;
 	if (n->state == NEIGH_REACHABLE) {
 		uint64_t due_ns = n->confirmed_ns + net->config.neigh_reachable_ns / 2;
 
-		/* TCP confirmed it meanwhile without touching the timer. */
+		/* rp_neigh_confirm() updates confirmed_ns without rearming the timer. */
 		if (due_ns > now_ns)
 			neigh_arm(net, n, due_ns);
 		else
@@ -417,7 +453,8 @@ static void neigh_timer(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 		return;
 	if (n->tries >= net->config.neigh_tries) {
 		if (n->state == NEIGH_PROBE)
-			neigh_start(net, n, now_ns); /* unicast found nobody: ask all */
+			/* unicast probes failed; fall back to broadcast */
+			neigh_start(net, n, now_ns);
 		else
 			neigh_fail(net, n, now_ns);
 		return;

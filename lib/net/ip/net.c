@@ -1,10 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Creation, destruction and timers of the network layer. input.c and output.c hold the packet
+ * paths.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 
 #include <base/util/assert.h>
 #include <net/ip/net_priv.h>
 
+/* Frames to prefetch ahead of the frame being processed. */
 #define NET_PREFETCH 4
 
 static bool net_config_ok(const struct rp_net_config *c)
@@ -149,7 +156,6 @@ struct rte_mbuf *net_alloc_control(struct rp_net *net, uint16_t length)
 	return m;
 }
 
-/* Removes the first `length` bytes of a chain whose metadata is ours; NULL when nothing is left. */
 static struct rte_mbuf *net_chop(struct rte_mbuf *m, uint32_t length)
 {
 	uint32_t pkt_len = m->pkt_len - length;
@@ -221,8 +227,9 @@ void net_trim_to(struct rte_mbuf *m, uint32_t length)
 }
 
 /*
- * A device that passes pointers (net_ring) may hand us segments that the sender still refers to:
- * its fields are not ours to change. Such a segment gets a header of its own.
+ * Clones a chain if any of its mbufs is shared, so that the stack may change the metadata. A device
+ * that passes pointers, such as net_ring, delivers mbufs that the sender still references. Returns
+ * NULL and frees m if the pool is empty.
  */
 static RP_APART struct rte_mbuf *net_unshare(struct rp_net *net, struct rte_mbuf *m)
 {
@@ -243,8 +250,8 @@ static RP_APART struct rte_mbuf *net_unshare(struct rp_net *net, struct rte_mbuf
 }
 
 /*
- * Takes the tag off. False: the frame is none of ours. The device, or the kernel under it, may have
- * taken it off already. Priority tags (VLAN 0) say nothing of a VLAN (802.1Q 6.7).
+ * Removes the VLAN tag, unless the device or the kernel has already stripped it. Returns false if
+ * the frame belongs to another VLAN. A priority tag (VLAN 0) counts as untagged.
  */
 static bool net_untag(const struct rp_net *net, struct rte_mbuf **m, struct net_eth *eth)
 {
@@ -258,18 +265,21 @@ static bool net_untag(const struct rp_net *net, struct rte_mbuf **m, struct net_
 		rp_mbuf_copy_out(*m, NET_ETH_BYTES, tag, sizeof(tag));
 		vlan = rte_be_to_cpu_16(tag[0]) & 0xfff;
 		eth->type = tag[1];
-		/* What is left in front is not read again. */
+		/* This overlaps the old header, but later code reads only the copy in *eth. */
 		*m = net_chop(*m, NET_TAG_BYTES);
 	}
 	return vlan == net->iface.vlan;
 }
 
+/*
+ * Returns false for the MAC address of an IPv6 multicast group that the interface has not joined.
+ */
 static bool net_group_mac(const struct rp_net *net, const uint8_t mac[6])
 {
 	static const uint8_t prefix[2] = {0x33, 0x33}, all[4] = {0, 0, 0, 1};
 
 	if (memcmp(mac, prefix, 2))
-		return true; /* broadcast, or not of IPv6 */
+		return true; /* not an IPv6 multicast address */
 	if (net->addr_count > net->addr4_count && !memcmp(mac + 2, all, 4))
 		return true;
 	for (uint32_t i = net->addr4_count; i < net->addr_count; i++)
@@ -278,7 +288,7 @@ static bool net_group_mac(const struct rp_net *net, const uint8_t mac[6])
 	return false;
 }
 
-/* What is not plain IPv4 for us; takes. */
+/* Filters a frame by destination and VLAN, and dispatches it by EtherType. Consumes m. */
 static RP_APART bool net_rx_other(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
@@ -305,7 +315,9 @@ static RP_APART bool net_rx_other(
 	return false;
 }
 
-/* One mbuf of untagged IPv4 for our hardware address, and so on: ip_input_plain(). */
+/*
+ * Tries the fast path: untagged IPv4 for the interface'"'"'s MAC address in a single unshared mbuf.
+ */
 static RP_INLINE bool net_rx_plain(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
 {
@@ -320,7 +332,7 @@ static RP_INLINE bool net_rx_plain(
 	return ip_input_plain(net, m, out);
 }
 
-/* Any frame: in parts, shared, short. */
+/* Handles a frame that missed the fast path, including chained, shared and short frames. */
 static RP_APART bool net_rx_any(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
@@ -403,7 +415,7 @@ bool rp_net_rx_handed(struct rp_net *net, struct rte_mbuf *m, struct rp_net_pack
 	return true;
 }
 
-/* The second byte of the header: differentiated services, and whether it may be marked. */
+/* Returns the IPv4 TOS or IPv6 traffic class byte, which holds the DSCP and the ECN field. */
 static inline uint8_t net_tos(const struct rp_net *net, const struct rp_net_segment *s)
 {
 	return (uint8_t)(net->iface.dscp << 2 | s->ecn);
@@ -426,7 +438,7 @@ static RP_APART void net_output_tcp4(struct rp_net *net, struct rp_neigh *neigh,
 		m->l3_len = sizeof(*ip);
 		m->l4_len = s->tcp_length;
 		m->ol_flags |= RTE_MBUF_F_TX_IPV4 | RTE_MBUF_F_TX_TCP_CKSUM;
-		/* A length is added to the sum for each segment that is cut. */
+		/* For TSO the pseudo-header sum excludes the length, which the device adds. */
 		if (m->ol_flags & RTE_MBUF_F_TX_TCP_SEG)
 			pseudo += (uint16_t)~rte_cpu_to_be_16(l4_length);
 		*checksum = rp_csum_fold(pseudo);
@@ -442,7 +454,7 @@ static RP_APART void net_output_tcp4(struct rp_net *net, struct rp_neigh *neigh,
 	neigh_output(net, neigh, m, true, now_ns);
 }
 
-/* The same for all packets of a connection, in this direction (RFC 6437 2). */
+/* Computes the flow label, a keyed hash that is constant for a connection (RFC 6437). */
 static uint32_t net_flow_label(
 	const struct rp_net *net, const struct rp_net_segment *s, const uint8_t *tcp)
 {
@@ -478,7 +490,7 @@ static RP_APART void net_output_tcp6(struct rp_net *net, struct rp_neigh *neigh,
 		m->l3_len = NET_IP6_BYTES;
 		m->l4_len = s->tcp_length;
 		m->ol_flags |= RTE_MBUF_F_TX_IPV6 | RTE_MBUF_F_TX_TCP_CKSUM;
-		/* A length is added to the sum for each segment that is cut. */
+		/* For TSO the pseudo-header sum excludes the length, which the device adds. */
 		if (m->ol_flags & RTE_MBUF_F_TX_TCP_SEG)
 			pseudo += (uint16_t)~rte_cpu_to_be_16(l4_length);
 		*checksum = rp_csum_fold(pseudo);
@@ -489,7 +501,10 @@ static RP_APART void net_output_tcp6(struct rp_net *net, struct rp_neigh *neigh,
 	neigh_output(net, neigh, m, true, now_ns);
 }
 
-/* Untagged IPv4 with sums of ours, to a neighbour that need not be asked. */
+/*
+ * Returns true if the fast path applies: untagged IPv4, software checksums and a reachable
+ * neighbour.
+ */
 static RP_INLINE bool net_goes_plain(
 	const struct rp_net *net, const struct rp_neigh *neigh, const struct rp_net_segment *s)
 {
@@ -497,7 +512,10 @@ static RP_INLINE bool net_goes_plain(
 		      !net->iface.tx_csum_ip && !net->iface.tx_csum_tcp && rp_ip_is4(s->remote));
 }
 
-/* Its headers in front of so many bytes of TCP; returns the sum of the pseudo header. */
+/*
+ * Writes the Ethernet and IPv4 headers for `length` bytes of TCP, and returns the pseudo-header
+ * sum.
+ */
 static RP_INLINE uint64_t net_plain_headers(const struct rp_net *net, const struct rp_neigh *neigh,
 	const struct rp_net_segment *s, uint32_t length, uint8_t *restrict to)
 {

@@ -2,24 +2,23 @@
 #pragma once
 
 /*
- * Ethernet, VLAN, ARP, IPv4, ICMP, IPv6, neighbour discovery and ICMPv6 of one port on one lcore.
- * Pure: frames, time and seeds come in, frames go out through a queue that the owner of the port
- * empties.
+ * The network layer of one port on one lcore: Ethernet, VLAN, ARP, IPv4, ICMP, IPv6, ICMPv6 and
+ * neighbour discovery. The layer is sans-I/O. The caller supplies received frames, the time and a
+ * random seed, and collects outgoing frames from a transmit queue.
  *
- *   1. rp_net_create() with the interface and the pools. It announces its addresses, by gratuitous
- *      ARP and by neighbour advertisements.
- *   2. rp_net_rx() sorts a received burst: ARP, ICMP and neighbour discovery are dealt with inside,
- *      TCP segments are handed back, parsed and with their checksums verified.
- *   3. rp_net_source() gives our address towards a destination, rp_neigh_ref() the next hop, once a
- *      flow; rp_net_output_tcp() sends a packet through it, or keeps it while the address is being
- *      resolved.
- *   4. rp_net_poll() runs the timers; rp_net_next_deadline() says when it is due.
- *   5. rp_net_tx() hands out the frames that are ready.
+ * 1. rp_net_create() sets up the interface and announces its addresses.
+ * 2. rp_net_rx() processes a burst of frames. It handles ARP, ICMP and neighbour discovery itself,
+ * and returns the validated TCP segments.
+ * 3. For each new flow, rp_net_source() selects the source address and rp_neigh_ref() finds the
+ * next hop. rp_net_output_tcp() then sends segments through that next hop.
+ * 4. rp_net_poll() runs the timers, and rp_net_next_deadline() says when the next timer is due.
+ * 5. rp_net_tx() returns the frames that are ready for the port.
  *
- * The TCP stack (net/tcp/tcp.h) owns one of these and does all of this by itself: who uses the
- * stack needs from here the configuration and the counters only.
+ * The TCP stack (net/tcp/tcp.h) owns a struct rp_net and makes all these calls. Users of the TCP
+ * stack need only the configuration and the counters from this header.
  *
- * Every call is made on the lcore that owns the object.
+ * Only the lcore that owns the object may call these functions. Every `now_ns` parameter is the
+ * caller's monotonic time in nanoseconds. See docs/internals/ip.md.
  */
 
 #include <stdbool.h>
@@ -36,6 +35,7 @@ struct rte_mempool;
 struct rp_net;
 struct rp_neigh;
 
+/** Packet and drop counters; net_counters.def describes each field. */
 struct rp_net_counters {
 #define X(name, text) uint64_t name;
 #include <net/ip/net_counters.def>
@@ -43,14 +43,14 @@ struct rp_net_counters {
 };
 
 #define RP_NET_MTU_MIN 576
-#define RP_NET_MTU6_MIN 1280 /* RFC 8200 5 */
+#define RP_NET_MTU6_MIN 1280 /* RFC 8200 section 5 */
 #define RP_NET_MTU_MAX 9000
-/** Of one interface, both families together. */
+/** Maximum number of addresses on an interface, IPv4 and IPv6 together. */
 #define RP_NET_ADDRESSES_MAX 16
 
 /**
- * An address of either family; IPv4 is held as ::ffff:a.b.c.d. Network byte order. ::/64 holds no
- * other address that a packet could have, so that its first half tells the families apart.
+ * An IPv4 or IPv6 address in network byte order. IPv4 is stored as ::ffff:a.b.c.d. No usable IPv6
+ * address lies in ::/64, so the first 8 bytes identify the family.
  */
 union rp_ip {
 	uint8_t b[16];
@@ -58,248 +58,344 @@ union rp_ip {
 	uint64_t q[2];
 };
 
-/** Initializer of an IPv4 address. */
+/** Initializes a union rp_ip with an IPv4 address. */
 #define RP_IP4(a, b1, c, d)                                                                \
 	{                                                                                  \
 		.b = { [10] = 0xff, [11] = 0xff, [12] = a, [13] = b1, [14] = c, [15] = d } \
 	}
 
+/** Returns true for an IPv4 address. */
 static inline bool rp_ip_is4(const union rp_ip *ip)
 {
 	return ip->q[0] == 0;
 }
 
-/** Of fe80::/10: known on its link only. */
+/** Returns true for an IPv6 link-local address (fe80::/10). */
 static inline bool rp_ip_is_link_local(const union rp_ip *ip)
 {
 	return ip->b[0] == 0xfe && (ip->b[1] & 0xc0) == 0x80;
 }
 
+/** Returns true if two addresses are equal. */
 static inline bool rp_ip_equal(const union rp_ip *a, const union rp_ip *b)
 {
 	return ((a->q[0] ^ b->q[0]) | (a->q[1] ^ b->q[1])) == 0;
 }
 
-/** 4 bytes in network order. */
+/**
+ * Converts an IPv4 address to a union rp_ip.
+ *
+ * @param addr The 4 address bytes in network byte order.
+ */
 union rp_ip rp_ip_from4(const uint8_t addr[4]);
-/** 16 bytes in network order. */
+
+/**
+ * Converts an IPv6 address to a union rp_ip.
+ *
+ * @param addr The 16 address bytes in network byte order.
+ */
 union rp_ip rp_ip_from6(const uint8_t addr[16]);
-/** 0, or -EAFNOSUPPORT for an endpoint of no family, or of IPv6 in ::/64. */
+
+/**
+ * Extracts the address of an endpoint into *ip.
+ *
+ * @return 0, or -EAFNOSUPPORT if the endpoint has no family or has an IPv6 address in ::/64.
+ */
 int rp_ip_from_endpoint(union rp_ip *ip, const struct rp_endpoint *e);
+
+/**
+ * Builds an endpoint from an address and a port.
+ *
+ * @param port Port number in host byte order.
+ */
 struct rp_endpoint rp_ip_to_endpoint(const union rp_ip *ip, uint16_t port);
 
+/** An interface address with the prefix length of its subnet. */
 struct rp_net_address {
 	union rp_ip ip;
-	uint8_t prefix_length; /**< of its family: 0..32, 0..128 */
+	uint8_t prefix_length; /**< 0..32 for IPv4, 0..128 for IPv6 */
 };
 
-/** A neighbour that is configured: never asked, never changed by what others say. */
+/** A static neighbour entry. ARP and neighbour discovery never probe or change the entry. */
 struct rp_net_neighbour {
 	union rp_ip ip;
 	uint8_t mac[6];
 };
 
-/** The interface as the layers above see it. Addresses in network byte order. */
+/** The addresses and capabilities of the interface. */
+/**
+ * Returns the interface settings with defaults applied. The pointer is valid until
+ * rp_net_destroy().
+ */
 struct rp_net_interface {
 	uint8_t mac[6];
 	uint16_t
-		mtu; /**< bytes of an IP packet, RP_NET_MTU_MIN (with IPv6: 1280)..RP_NET_MTU_MAX */
+		/**
+		 * Largest IP packet in bytes: RP_NET_MTU_MIN (1280 with IPv6) to RP_NET_MTU_MAX.
+		 */
+		mtu;
 	/**
-	 * 802.1Q tag of what is sent and taken, 1..4094; then nothing else is taken. 0: untagged,
-	 * and frames of any VLAN are dropped.
+	 * The 802.1Q VLAN id, 1..4094, or 0 for untagged frames. Outgoing frames carry this tag,
+	 * and received frames of any other VLAN are dropped.
 	 */
 	uint16_t vlan;
 	/**
-	 * Ours: the first with an address of all zeros ends the list. Where IPv6 addresses are
-	 * given and none of them is of fe80::/10, the one made from the MAC (RFC 4291, EUI-64) is
-	 * added.
+	 * The local addresses; an all-zero address ends the list. If the list has IPv6 addresses
+	 * but no link-local address, a link-local address is derived from the MAC (EUI-64, RFC
+	 * 4291).
 	 */
 	struct rp_net_address addresses[RP_NET_ADDRESSES_MAX];
-	union rp_ip gateway4; /**< next hop of what is in no prefix of ours; zeros: none */
-	union rp_ip gateway6; /**< may be link-local; zeros: none */
+	union rp_ip gateway4; /**< default IPv4 router; all zeros for none */
+	union rp_ip gateway6; /**< default IPv6 router, possibly link-local; all zeros for none */
 	/**
-	 * The device's word about received checksums (mbuf ol_flags) counts: GOOD and NONE are
-	 * believed, UNKNOWN is checked in software. Off: everything is checked in software. BAD is
-	 * dropped in both.
+	 * Trust the checksum flags that the device sets in ol_flags. GOOD and NONE are then
+	 * accepted and only UNKNOWN is verified in software. A packet marked BAD is always dropped.
 	 */
 	bool rx_csum;
 	bool tx_csum_ip;  /**< the device fills in the IPv4 header checksum */
-	bool tx_csum_tcp; /**< the device completes the TCP checksum from the pseudo header's */
-	bool tx_tso;  /**< the port cuts packets of which the mbuf has TCP_SEG set, and tso_segsz */
-	uint8_t ttl;  /**< of what is sent, and hop limit (RFC 9293 MUST-49); 0 = 64 */
-	uint8_t dscp; /**< differentiated services of TCP (MUST-48), 0..63 */
+	bool tx_csum_tcp; /**< the device completes the TCP checksum from the pseudo-header sum */
+	bool tx_tso;	  /**< the port segments mbufs that have RTE_MBUF_F_TX_TCP_SEG set */
+	uint8_t ttl;	  /**< TTL and hop limit of outgoing packets (RFC 9293 MUST-49); 0 = 64 */
+	uint8_t dscp;	  /**< DSCP of outgoing TCP segments (RFC 9293 MUST-48), 0..63 */
 };
 
+/** Parameters of rp_net_create(). "0 = x" means that zero selects the default x. */
 struct rp_net_config {
 	struct rp_net_interface iface;
-	/** Borrowed for the life of the object. Headers, ARP, ICMP; indirect mbufs. */
+	/** Small mbufs for packet headers. All three pools must outlive the object. */
 	struct rte_mempool *header_pool;
-	/** Control packets: never used for data, so that they find a buffer. NULL: header_pool. */
-	struct rte_mempool *control_pool;
-	/** Room for payloads (echo replies). NULL: header_pool. */
-	struct rte_mempool *payload_pool;
-	uint32_t neighbours_max;	/**< 0 = 256 */
-	uint32_t neighbour_pending_max; /**< packets waiting for one neighbour; 0 = 16 */
-	uint32_t tx_queue_packets;	/**< power of two; 0 = 1024 */
-	uint64_t neigh_reachable_ns;	/**< 0 = 30 s: then it is asked again when used */
-	uint64_t neigh_retry_ns;	/**< first retry; doubles. 0 = 250 ms */
-	uint32_t neigh_tries;		/**< requests before a neighbour counts as failed; 0 = 4 */
-	uint32_t icmp_echo_per_s;	/**< echo replies a second; 0 = 10000 */
 	/**
-	 * IPv6 addresses are used one second after creation, when nobody has claimed them (RFC
-	 * 4862 5.4). Off: at once.
+	 * Mbufs reserved for control packets, so that data cannot starve ARP or ACKs. NULL selects
+	 * header_pool.
+	 */
+	struct rte_mempool *control_pool;
+	/**
+	 * Mbufs for clones of received frames that the sender still shares. NULL selects
+	 * header_pool.
+	 */
+	struct rte_mempool *payload_pool;
+	uint32_t neighbours_max;	/**< size of the neighbour cache; 0 = 256 */
+	uint32_t neighbour_pending_max; /**< packets queued for each unresolved neighbour; 0 = 16 */
+	uint32_t tx_queue_packets;	/**< size of the transmit queue, a power of two; 0 = 1024 */
+	/** mean time until a confirmed entry becomes stale; 0 = 30 s */
+	uint64_t neigh_reachable_ns;
+	/** first retry interval, doubled for each retry; 0 = 250 ms */
+	uint64_t neigh_retry_ns;
+	uint32_t neigh_tries;	  /**< unanswered requests before resolution fails; 0 = 4 */
+	uint32_t icmp_echo_per_s; /**< rate limit of echo replies; 0 = 10000 */
+	/**
+	 * Run duplicate address detection (RFC 4862 section 5.4). IPv6 addresses then become usable
+	 * after one second instead of immediately.
 	 */
 	bool dad;
-	/**
-	 * Switches are told of the multicast groups of our IPv6 addresses, at the start and when a
-	 * querier asks (RFC 3810).
-	 */
+	/** Send MLDv2 reports (RFC 3810) for the solicited-node groups, at link-up and on query. */
 	bool mld;
-	/** Read at creation only; at most half of neighbours_max. */
+	/**
+	 * Static neighbours, at most half of neighbours_max. Only rp_net_create() reads the array.
+	 */
 	const struct rp_net_neighbour *static_neighbours;
 	uint32_t static_neighbour_count;
-	uint64_t seed;			  /**< jitter of refreshes */
-	struct rp_net_counters *counters; /**< borrowed; NULL: kept inside */
+	uint64_t seed;			  /**< random seed for timer jitter and IPv6 flow labels */
+	struct rp_net_counters *counters; /**< borrowed; NULL selects internal counters */
 
 	/**
-	 * A neighbour's address was learned or has changed, or an answer came that somebody else
-	 * asked for: for the copies on other lcores, whose rp_net_neigh_learn() takes these
-	 * arguments. May be NULL; must not call back into the object.
+	 * Called when a neighbour's MAC address is new or has changed, or when a reply arrives that
+	 * another lcore requested. The owner passes the arguments to rp_net_neigh_learn() on the
+	 * other lcores. The callback may be NULL and must not call into this object.
 	 */
 	void (*on_neigh)(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed);
-	/** A neighbour did not answer: called for each user that rp_neigh_ref() registered. */
+	/**
+	 * Called when address resolution fails, once for each user registered by rp_neigh_ref().
+	 */
 	void (*on_neigh_failed)(void *ctx, struct rp_list *user, uint64_t now_ns);
 	void *ctx;
 };
 
-/** NULL and errno: EINVAL for a bad configuration, ENOMEM. Copies the configuration. */
+/**
+ * Creates the network layer of an interface and queues its address announcements.
+ *
+ * @param config Copied; the pools and counters that it points to are borrowed.
+ * @return The object, or NULL with errno set to EINVAL (invalid configuration) or ENOMEM.
+ */
 struct rp_net *rp_net_create(const struct rp_net_config *config, uint64_t now_ns);
-/** Frees all that waits or is queued. NULL is fine. */
+
+/**
+ * Destroys the network layer and frees every packet that is still queued.
+ *
+ * @param net May be NULL.
+ */
 void rp_net_destroy(struct rp_net *net);
 
 const struct rp_net_interface *rp_net_interface(const struct rp_net *net);
 const struct rp_net_counters *rp_net_counters(const struct rp_net *net);
 
-/** What each object begins with: asked each segment and each turn of the loop, without a call. */
+/**
+ * The first member of struct rp_net. These fields are public so that the checks made for every
+ * segment and every loop iteration can be inline.
+ */
 struct rp_net_front {
-	struct rte_mbuf **frames; /**< the transmit queue, a ring */
+	struct rte_mbuf **frames; /**< the transmit queue, a ring indexed by head and tail */
 	uint32_t head, tail, mask;
-	uint64_t addr_due_ns, neigh_due_ns; /**< nothing is due before; may be early */
+	/** lower bounds on the next address and neighbour timers */
+	uint64_t addr_due_ns, neigh_due_ns;
 };
 
-/* Receive. */
+/* Receive path. */
 
 enum rp_net_kind {
 	RP_NET_TCP,
 	RP_NET_ICMP_ERROR,
 };
 
-/** Kinds of ICMP errors, as TCP tells them apart (RFC 1122 4.2.3.9). */
+/** The classes of ICMP errors that TCP distinguishes (RFC 1122 section 4.2.3.9). */
 enum rp_net_icmp_error {
 	RP_NET_ICMP_SOFT,    /**< net or host unreachable, source route failed, time exceeded */
 	RP_NET_ICMP_HARD,    /**< protocol or port unreachable, administratively prohibited */
-	RP_NET_ICMP_TOO_BIG, /**< fragmentation needed: `mtu` */
+	RP_NET_ICMP_TOO_BIG, /**< fragmentation needed or packet too big; see `mtu` */
 };
 
-/** What rp_net_rx() hands up. */
+/** A TCP segment or an ICMP error that rp_net_rx() passes up to TCP. */
 struct rp_net_packet {
 	enum rp_net_kind kind;
 	/**
-	 * TCP: take; the chain holds exactly the IP packet, in segments that nobody else shares,
-	 * its TCP header within the first. ICMP error: NULL.
+	 * The IP packet of a TCP segment, or NULL for an ICMP error. The receiver owns the chain.
+	 * No mbuf of the chain is shared, and the first mbuf contains the whole TCP header.
 	 */
 	struct rte_mbuf *m;
-	uint16_t l4_offset; /**< of the TCP header from the start of m's data */
-	uint16_t l4_length; /**< TCP header and payload, bytes */
+	uint16_t l4_offset; /**< offset of the TCP header in m's data */
+	uint16_t l4_length; /**< bytes of TCP header and payload */
 	uint8_t ecn;	    /**< TCP: the ECN field of the IP header, RP_NET_ECN_* */
-	bool handed_over;   /**< another lcore received it */
-	union rp_ip remote; /**< source of a segment; destination of the packet an error is about */
-	uint32_t local;	    /**< index of our address, the other end */
-	/* ICMP errors only (RFC 5927: the sequence number is to be checked). */
+	bool handed_over;   /**< another lcore received the packet and redirected it here */
+	union rp_ip remote; /**< the peer's address, also for an ICMP error */
+	uint32_t local;	    /**< index of the local address */
+	/*
+	 * The remaining fields describe the segment that an ICMP error quotes. TCP must validate
+	 * the sequence number (RFC 5927).
+	 */
 	enum rp_net_icmp_error error;
 	uint16_t local_port, remote_port; /**< host byte order */
 	uint32_t seq;
 	uint16_t mtu;
 };
 
-/** The ECN field (RFC 3168 5). */
+/** Values of the ECN field (RFC 3168 section 5). */
 #define RP_NET_ECN_NONE 0
 #define RP_NET_ECN_ECT1 1
 #define RP_NET_ECN_ECT0 2
 #define RP_NET_ECN_CE 3
 
-/** Frames a call of rp_net_rx() takes at most. */
+/** Maximum number of frames in a call to rp_net_rx(). */
 #define RP_NET_BURST 64
 
 /**
- * Takes `n` <= RP_NET_BURST frames and writes what concerns the layer above to `out`, which has
- * room for n entries. Returns how many. TCP checksums are verified here.
+ * Processes a burst of received frames and verifies their checksums. Invalid frames are dropped and
+ * counted.
+ *
+ * @param frames The frames; the function takes ownership.
+ * @param n Number of frames, at most RP_NET_BURST.
+ * @param out Array of n entries that receives the TCP segments and ICMP errors.
+ * @return The number of entries written to out.
  */
 unsigned rp_net_rx(struct rp_net *net, struct rte_mbuf **frames, unsigned n,
 	struct rp_net_packet *out, uint64_t now_ns);
 
 /**
- * What rp_net_rx() of another lcore made of a TCP segment, once more: takes `m` as it gave it, with
- * l4_offset in m->l3_len. False: the address it was sent to is none of ours; dropped, counted.
+ * Rebuilds the description of a TCP segment that another lcore validated and redirected here.
+ *
+ * @param m The packet as rp_net_rx() returned it there, with l4_offset stored in m->l3_len. The
+ *   function takes ownership.
+ * @return True if *out is filled in. False if the destination is not a local address; the packet is
+ *   then dropped and counted.
  */
 bool rp_net_rx_handed(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out);
 
-/* Send. */
+/* Transmit path. */
 
 /**
- * Bytes in front of the TCP header that rp_net_output_tcp() writes. What IPv6 and VLAN need beyond
- * is taken out of the mbuf's headroom: up to RP_NET_HEADROOM_MORE.
+ * Bytes that the caller leaves in front of the TCP header for the Ethernet and IPv4 headers. IPv6
+ * and a VLAN tag take up to RP_NET_HEADROOM_MORE further bytes from the mbuf's headroom.
  */
 #define RP_NET_HEADROOM (14 + 20)
 #define RP_NET_HEADROOM_MORE (20 + 4)
-/** So many bytes of the headroom. */
+/** Returns the bytes of mbuf headroom that a packet to `remote` needs beyond RP_NET_HEADROOM. */
 static inline uint16_t rp_net_headroom_more(
 	const struct rp_net_interface *iface, const union rp_ip *remote)
 {
 	return (uint16_t)((rp_ip_is4(remote) ? 0 : 20) + (iface->vlan ? 4 : 0));
 }
-/** Headers of IP and TCP without options: what an MTU has less of payload. */
+/** Returns the size of the IP and TCP headers without options, which is the MTU minus the MSS. */
 static inline uint16_t rp_net_overhead(const union rp_ip *remote)
 {
 	return rp_ip_is4(remote) ? 40 : 60;
 }
-/** Frames of the transmit queue that are kept for control packets. */
+/** Slots of the transmit queue that are reserved for control packets. */
 #define RP_NET_TX_RESERVE 64
 
 /**
- * The index of our address to talk to `remote` from: of the prefix that both are in, else of the
- * longest common one (RFC 1122 3.3.4.3, RFC 6724 5). -EADDRNOTAVAIL: none, or none that may be used
- * yet.
+ * Selects the source address for a destination. An address in the destination's subnet is preferred
+ * (RFC 1122 section 3.3.4.3, RFC 6724 section 5).
+ *
+ * @return The index of the local address, -EAFNOSUPPORT if the interface has no address of that
+ *   family, or -EADDRNOTAVAIL if no address is usable yet.
  */
 int rp_net_source(const struct rp_net *net, const union rp_ip *remote);
-/** The way to `remote`, of several interfaces the best one's: on its link, or by its gateway. */
+
+/** How an interface reaches a destination. A higher value is a better route. */
+/**
+ * Returns how this interface reaches `remote`, so that the caller can choose among several
+ * interfaces.
+ */
 enum rp_net_reach { RP_NET_UNREACHABLE, RP_NET_BY_GATEWAY, RP_NET_ON_LINK };
 enum rp_net_reach rp_net_reach(const struct rp_net *net, const union rp_ip *remote);
-/** Our address by its index. */
+
+/**
+ * Returns a local address. The pointer is valid until rp_net_destroy().
+ *
+ * @param local An index from rp_net_source() or struct rp_net_packet.
+ */
 const union rp_ip *rp_net_local(const struct rp_net *net, uint32_t local);
 
 /**
- * The next hop towards `remote`; creates and begins to resolve it where it is not known. `user` is
- * an unlinked node of the caller's, on which on_neigh_failed() reports until rp_neigh_unref(). NULL
- * and errno: ENETUNREACH (off-link, no gateway), EADDRNOTAVAIL (our own, multicast or broadcast),
- * ENOBUFS (no slot).
+ * Takes a reference to the next hop for a destination, and starts address resolution if needed.
+ *
+ * @param user An unlinked list node that identifies the caller in on_neigh_failed(). The node stays
+ *   linked until rp_neigh_unref().
+ * @return The neighbour entry, or NULL with errno set to ENETUNREACH (no route), EADDRNOTAVAIL (a
+ *   local, multicast or broadcast address) or ENOBUFS (the cache is full).
  */
 struct rp_neigh *rp_neigh_ref(
 	struct rp_net *net, const union rp_ip *remote, struct rp_list *user, uint64_t now_ns);
+
+/**
+ * Releases a reference taken by rp_neigh_ref(). An entry without references can be evicted.
+ *
+ * @param user The list node that was passed to rp_neigh_ref().
+ */
 void rp_neigh_unref(struct rp_net *net, struct rp_neigh *neigh, struct rp_list *user);
-/** The layer above saw the neighbour answer (new data acknowledged): no need to ask it. */
+
+/**
+ * Confirms that a neighbour is reachable, which postpones the next probe. TCP calls this function
+ * when the peer acknowledges new data (RFC 4861 section 7.3.1).
+ */
 void rp_neigh_confirm(struct rp_net *net, struct rp_neigh *neigh, uint64_t now_ns);
-/** Data gets no answer through this neighbour: ask it again, soon. */
+
+/**
+ * Schedules an immediate unicast probe of a neighbour. TCP calls this function when data sent
+ * through the neighbour is not acknowledged.
+ */
 void rp_neigh_suspect(struct rp_net *net, struct rp_neigh *neigh, uint64_t now_ns);
 
 /**
- * A neighbour's address as another lcore's copy learned it; `confirmed`: from an answer, which is
- * worth an entry of its own. Traffic moves at once. It is not told on.
+ * Applies a neighbour update that another lcore reported through on_neigh(). Traffic switches to
+ * the new MAC address immediately, and the update is not reported again.
+ *
+ * @param confirmed True if the update came from a solicited reply. Only such an update creates a
+ *   missing entry.
  */
 void rp_net_neigh_learn(struct rp_net *net, const union rp_ip *ip, const uint8_t mac[6],
 	bool confirmed, uint64_t now_ns);
 
-/** Frames that the transmit queue takes now, less the reserve where `control` is false. */
+/** Returns the free slots of the transmit queue. The reserve counts only if `control` is true. */
 static inline uint32_t rp_net_tx_room(const struct rp_net *net, bool control)
 {
 	const struct rp_net_front *f = (const struct rp_net_front *)net;
@@ -310,49 +406,69 @@ static inline uint32_t rp_net_tx_room(const struct rp_net *net, bool control)
 	return room > RP_NET_TX_RESERVE ? room - RP_NET_TX_RESERVE : 0;
 }
 
-/** What rp_net_output_tcp() has to know of a segment. */
+/** The properties of an outgoing TCP segment that the IP layer needs. */
 struct rp_net_segment {
 	const union rp_ip *remote;
-	uint32_t local;	     /**< index of our address */
-	uint64_t sum;	     /**< raw, of the TCP header and all behind it (net/ip/csum.h) */
-	uint16_t tcp_length; /**< of the TCP header with its options */
-	uint8_t ecn;	     /**< RP_NET_ECN_*, of the traffic class */
+	uint32_t local;	     /**< index of the local address */
+	uint64_t sum;	     /**< unfolded sum of the TCP header and payload (net/ip/csum.h) */
+	uint16_t tcp_length; /**< bytes of the TCP header, including options */
+	uint8_t ecn;	     /**< RP_NET_ECN_* value for the IP header */
 };
 
 /**
- * Completes and sends a TCP packet. Take. `m` is the packet from its Ethernet header on: the first
- * RP_NET_HEADROOM bytes are unwritten, the TCP header follows, its checksum field zero; payload may
- * follow in further segments; the mbuf has its headroom. `sum` is used where the device makes no
- * checksums. The packet may be kept until the neighbour is resolved; what cannot be sent
- * is dropped, counted. The flow label of IPv6 is a keyed hash of addresses and ports (RFC 6437).
+ * Adds the Ethernet and IP headers and the checksums to a TCP segment, and queues the frame. The
+ * frame waits if the neighbour is unresolved. A frame that cannot be queued is dropped and counted.
+ *
+ * @param neigh The next hop, from rp_neigh_ref().
+ * @param m The packet; the function takes ownership. The data starts with RP_NET_HEADROOM unwritten
+ *   bytes, followed by the TCP header with a zero checksum. The payload may continue in further
+ *   mbufs.
+ * @param segment Addresses and sum. The sum is used only if rp_net_needs_sum() is true.
  */
 void rp_net_output_tcp(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,
 	const struct rp_net_segment *segment, uint64_t now_ns);
 
 /**
- * What is in front of TCP in segments of one length that follow each other: made once for all. The
- * checksum of each is that of `pseudo`, the TCP header and the payload.
+ * Prebuilt Ethernet and IPv4 headers for a run of TCP segments of equal length. The checksum of
+ * each segment is computed from `pseudo`, the TCP header and the payload.
  */
 struct rp_net_template {
 	uint8_t headers[RP_NET_HEADROOM];
-	uint64_t pseudo; /**< raw sum of the pseudo header */
+	uint64_t pseudo; /**< unfolded sum of the pseudo-header */
 };
+
 /**
- * For segments of so many bytes of TCP and payload; segment->sum does not count. False: each has to
- * go by rp_net_output_tcp(), since the neighbour has to be asked, the device makes sums, there is a
- * tag, or it is IPv6.
+ * Builds a header template for a run of equal segments.
+ *
+ * @param segment The addresses and ECN value; the sum is ignored.
+ * @param length Bytes of TCP header and payload in each segment.
+ * @return False if the segments must go through rp_net_output_tcp(). Templates require untagged
+ *   IPv4, software checksums and a reachable neighbour.
  */
 bool rp_net_template_make(struct rp_net *net, const struct rp_neigh *neigh,
 	const struct rp_net_segment *segment, uint16_t length, struct rp_net_template *t);
-/** Sends packets that are complete, by a template of the same turn; rp_net_tx_room() has room.
- * Take. */
+
+/**
+ * Queues complete frames that the caller built from a template during this loop iteration.
+ *
+ * @param packets The frames; the function takes ownership.
+ * @param count Number of frames, at most rp_net_tx_space().
+ */
 void rp_net_output_made(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *const *packets,
 	unsigned count, uint64_t now_ns);
 
-/** True where the sum of TCP header and payload has to be given to rp_net_output_tcp(). */
+/**
+ * Returns true if checksums are computed in software, so that callers of rp_net_output_tcp() must
+ * supply the segment's sum.
+ */
 bool rp_net_needs_sum(const struct rp_net *net);
 
-/** Hands out up to `max` ready frames, in order. The caller owns them. Returns how many. */
+/**
+ * Removes frames from the transmit queue in order.
+ *
+ * @param out Receives up to `max` frames, which the caller then owns.
+ * @return The number of frames.
+ */
 unsigned rp_net_tx(struct rp_net *net, struct rte_mbuf **out, unsigned max);
 
 /**
@@ -368,9 +484,14 @@ void rp_net_announce(struct rp_net *net, uint64_t now_ns);
  */
 void rp_net_link_up(struct rp_net *net, uint64_t now_ns);
 
-/* Time. */
+/*
+ * Runs the address and neighbour timers that have expired. This function is the slow path of
+ * rp_net_poll().
+ */
 
 void rp_net_poll_due(struct rp_net *net, uint64_t now_ns);
+
+/** Runs expired timers. The owner calls this function in every loop iteration. */
 static inline void rp_net_poll(struct rp_net *net, uint64_t now_ns)
 {
 	const struct rp_net_front *f = (const struct rp_net_front *)net;
@@ -378,26 +499,38 @@ static inline void rp_net_poll(struct rp_net *net, uint64_t now_ns)
 	if (unlikely(now_ns >= f->addr_due_ns || now_ns >= f->neigh_due_ns))
 		rp_net_poll_due(net, now_ns);
 }
-/** RP_NEVER where nothing is due; a time in the past where frames wait to be taken. */
+/**
+ * Returns the time in nanoseconds at which the object next needs attention.
+ *
+ * @return RP_NEVER if no timer is running, or 0 if frames are waiting for rp_net_tx().
+ */
 uint64_t rp_net_next_deadline(const struct rp_net *net);
 
-/** For `show arp`: state "incomplete", "reachable", "stale", "probe", "failed" or "static". */
+/**
+ * A neighbour cache entry, for display. The state is "incomplete", "reachable", "stale", "probe",
+ * "failed" or "static".
+ */
 struct rp_neigh_info {
 	union rp_ip ip;
 	uint8_t mac[6];
 	const char *state;
 	uint32_t pending, users;
-	uint64_t confirmed_ns; /**< when it was last known to be right */
+	uint64_t confirmed_ns; /**< time of the last reachability confirmation */
 };
-/** Calls `cb` for each neighbour. */
+
+/**
+ * Calls `cb` for each entry of the neighbour cache. The info pointer is valid only during the call.
+ */
 void rp_net_neigh_foreach(const struct rp_net *net,
 	void (*cb)(void *ctx, const struct rp_neigh_info *info), void *ctx);
 
-/** Our addresses: state "valid", "tentative" or "duplicate". */
+/** A local address, for display. The state is "valid", "tentative" or "duplicate". */
 struct rp_net_address_info {
 	union rp_ip ip;
 	uint8_t prefix_length;
 	const char *state;
 };
+
+/** Calls `cb` for each local address. The info pointer is valid only during the call. */
 void rp_net_address_foreach(const struct rp_net *net,
 	void (*cb)(void *ctx, const struct rp_net_address_info *info), void *ctx);

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * Wire formats, state and internal functions of the network layer. The declarations are grouped by
+ * source file, and each file calls only the files listed before it.
+ *
+ * Only the lcore that owns the struct rp_net calls these functions. A function that "consumes" an
+ * mbuf takes ownership whether or not it succeeds, and counts the packet if it drops it.
+ */
+
 #include <string.h>
 
 #include <rte_byteorder.h>
@@ -22,13 +30,16 @@
 #define NET_PROTO_ICMP6 58
 #define NET_TTL_DEFAULT 64
 #define NET_IP_DF 0x4000
+/** Log2 of the size of the cache of validated IPv4 source addresses. */
 #define NET_SOURCES_BITS 7
 
+/** Ethernet header. Multi-byte fields of all wire structs are in network byte order. */
 struct net_eth {
 	uint8_t dst[6], src[6];
-	uint16_t type; /* network order */
+	uint16_t type;
 } __attribute__((packed, aligned(2)));
 
+/** IPv4 header without options (RFC 791). */
 struct net_ip4 {
 	uint8_t version_ihl, tos;
 	uint16_t total_length, id, fragment;
@@ -37,6 +48,7 @@ struct net_ip4 {
 	uint8_t src[4], dst[4];
 } __attribute__((packed, aligned(2)));
 
+/** IPv6 header (RFC 8200). */
 struct net_ip6 {
 	uint32_t version_class_label;
 	uint16_t payload_length;
@@ -44,6 +56,7 @@ struct net_ip6 {
 	uint8_t src[16], dst[16];
 } __attribute__((packed, aligned(2)));
 
+/** ARP packet for Ethernet and IPv4 (RFC 826). */
 struct net_arp {
 	uint16_t hardware, protocol;
 	uint8_t hardware_length, protocol_length;
@@ -51,24 +64,26 @@ struct net_arp {
 	uint8_t sender_mac[6], sender_ip[4], target_mac[6], target_ip[4];
 } __attribute__((packed, aligned(2)));
 
+/** Header common to ICMP and ICMPv6 messages. */
 struct net_icmp {
 	uint8_t type, code;
 	uint16_t checksum;
 	uint8_t rest[4];
 } __attribute__((packed, aligned(2)));
 
-#define NEIGH_STATES(X)                                 \
-	/* no entry */                                  \
-	X(FREE, "free")                                 \
-	/* asked by broadcast; packets wait */          \
-	X(INCOMPLETE, "incomplete")                     \
-	/* known to be right a moment ago */            \
-	X(REACHABLE, "reachable")                       \
-	/* right once; the next use asks again */       \
-	X(STALE, "stale")                               \
-	/* in use while it is asked again by unicast */ \
-	X(PROBE, "probe")                               \
-	/* did not answer; the next use starts over */  \
+/** States of a neighbour cache entry, after RFC 4861 section 7.3.2. ARP uses the same states. */
+#define NEIGH_STATES(X)                                                                \
+	/* The slot is unused. */                                                      \
+	X(FREE, "free")                                                                \
+	/* Resolution by broadcast or multicast is in progress; packets are queued. */ \
+	X(INCOMPLETE, "incomplete")                                                    \
+	/* Reachability was confirmed recently. */                                     \
+	X(REACHABLE, "reachable")                                                      \
+	/* The confirmation has expired; the next packet starts a probe. */            \
+	X(STALE, "stale")                                                              \
+	/* The MAC address stays in use while unicast requests verify it. */           \
+	X(PROBE, "probe")                                                              \
+	/* Resolution timed out; the next packet restarts resolution. */               \
 	X(FAILED, "failed")
 
 enum neigh_state {
@@ -77,61 +92,77 @@ enum neigh_state {
 #undef X
 };
 
+/** An entry of the neighbour cache. */
 struct rp_neigh {
-	struct net_eth eth; /* ready to be copied in front of a packet */
+	struct net_eth eth; /* prebuilt header for frames to this neighbour */
 	uint8_t state;
-	bool fixed; /* configured */
+	bool fixed; /* a static entry from the configuration */
+	/** Requests sent in the current state. */
 	uint8_t tries;
-	uint16_t next; /* of the hash chain or the free list, index + 1; 0 ends it */
+	/* next entry in the hash chain or free list, as index + 1; 0 ends the list */
+	uint16_t next;
 	uint16_t pending_count;
-	uint16_t pending_first; /* ring of neighbour_pending_max */
+	uint16_t pending_first; /* index of the oldest packet in `pending` */
 	uint32_t user_count;
 	union rp_ip ip;
 	uint64_t deadline_ns, confirmed_ns, used_ns;
+	/** The list nodes that were passed to rp_neigh_ref(). */
 	struct rp_list users;
+	/** Ring of neighbour_pending_max packets that wait for resolution. */
 	struct rte_mbuf **pending;
 };
 
+/** States of a local address in duplicate address detection (RFC 4862). */
 enum net_addr_state { NET_ADDR_VALID, NET_ADDR_TENTATIVE, NET_ADDR_DUPLICATE };
 
-/** An address of ours. */
+/** A local address. */
 struct net_addr {
 	union rp_ip ip;
-	uint64_t mask[2];      /* of the prefix; IPv4: of ::ffff:a.b.c.d */
-	uint8_t prefix_length; /* of its family */
+	uint64_t mask[2];      /* prefix mask over all 128 bits, also for IPv4 */
+	uint8_t prefix_length; /* as configured: 0..32 or 0..128 */
 	uint8_t state, announces;
-	uint64_t due_ns; /* of the next announcement, or the end of its being tentative */
+	uint64_t due_ns; /* time of the next announcement, or of the end of duplicate detection */
 } __attribute__((aligned(64)));
 
+/** The network layer of one port on one lcore. */
 struct rp_net {
 	struct rp_net_front front;
 	struct rp_net_interface iface;
-	uint32_t addr; /* the first IPv4 address, index 0; 0: there is none. Network order */
-	uint32_t addr_count, addr4_count; /* IPv4 comes first */
-	bool plain4;			  /* there is an IPv4 address, and no tag is expected */
+	uint32_t addr; /* addrs[0] if that is an IPv4 address, else 0; network byte order */
+	uint32_t addr_count, addr4_count; /* the IPv4 addresses come first in addrs */
+	/* the receive fast path applies: the interface has IPv4 and no VLAN */
+	bool plain4;
 	struct net_addr addrs[RP_NET_ADDRESSES_MAX + 1];
+	/** Key of the hash that produces IPv6 flow labels. */
 	uint64_t label_secret;
-	/* Senders of TCP packets, by a hash of their IPv4 address: they are no address of ours, no
-	 * broadcast and no group. */
+	/*
+	 * Direct-mapped cache of IPv4 source addresses that passed ip_source_ok(). A hit lets the
+	 * fast path skip that check.
+	 */
 	uint32_t sources[1 << NET_SOURCES_BITS];
-	uint64_t mld_due_ns; /* of the next report of groups */
+	uint64_t mld_due_ns; /* time of the next MLD report */
+	/** Unsolicited MLD reports that remain to be sent. */
 	uint8_t mld_unsolicited;
 	struct rte_mempool *header_pool, *control_pool, *payload_pool;
 	struct rp_net_counters *counters;
 
 	struct rp_neigh *neighs;
 	struct rte_mbuf **pending_slots;
-	uint16_t *hash; /* index + 1 */
+	uint16_t *hash; /* heads of the neighbour hash chains, as index + 1 */
 	uint32_t hash_mask;
 	uint16_t neigh_free;
 
-	/* Token buckets: the time up to which tokens are used. */
+	/*
+	 * Token buckets for echo replies and on_neigh() calls. Each holds the time up to which
+	 * tokens have been spent.
+	 */
 	uint64_t echo_tokens_ns, tell_tokens_ns;
 	struct rp_rand rand;
 	struct rp_net_config config;
 	struct rp_net_counters own_counters;
 };
 
+/** Loads 32 bits from an unaligned address, without changing the byte order. */
 static inline uint32_t net_load32(const uint8_t *p)
 {
 	uint32_t v;
@@ -140,18 +171,19 @@ static inline uint32_t net_load32(const uint8_t *p)
 	return v;
 }
 
+/** Stores 32 bits at an unaligned address, without changing the byte order. */
 static inline void net_store32(uint8_t *p, uint32_t v)
 {
 	memcpy(p, &v, sizeof(v));
 }
 
-/** The IPv4 address in `ip`, network order. */
+/** Returns the IPv4 address stored in `ip`, in network byte order. */
 static inline uint32_t net_ip4_of(const union rp_ip *ip)
 {
 	return ip->w[3];
 }
 
-/** The addresses of a header of IPv6, which may lie at any even place. */
+/** Loads an IPv6 address from a packet, where the address may be unaligned. */
 static inline union rp_ip net_ip_from_bytes(const uint8_t *p)
 {
 	union rp_ip ip;
@@ -160,26 +192,31 @@ static inline union rp_ip net_ip_from_bytes(const uint8_t *p)
 	return ip;
 }
 
+/** Returns true for an IPv6 multicast address. */
 static inline bool net_is_multicast6(const union rp_ip *ip)
 {
 	return ip->b[0] == 0xff;
 }
 
+/** Returns true if `ip` is in the subnet of the local address `a`. */
 static inline bool net_in_prefix(const struct net_addr *a, const union rp_ip *ip)
 {
 	return !((a->ip.q[0] ^ ip->q[0]) & a->mask[0]) && !((a->ip.q[1] ^ ip->q[1]) & a->mask[1]);
 }
 
+/** Converts an IPv4 address in network byte order to a union rp_ip. */
 static inline union rp_ip net_ip_from32(uint32_t addr)
 {
-	/* Stored as it is compared: a load that spans two recent stores waits for them. */
+	/* Store 64-bit words, as rp_ip_equal() loads them, so that store forwarding works. */
 	return (union rp_ip){
 		.q = {0, rte_cpu_to_le_64((uint64_t)rte_le_to_cpu_32(addr) << 32 | 0xffff0000)}};
 }
 
-/* net.c */
+/* frame.c */
 
-/** Queues a finished frame; take. False: full, dropped and counted. */
+/**
+ * Appends a finished frame to the transmit queue. Consumes m; returns false if the queue is full.
+ */
 static inline bool net_tx_push(struct rp_net *net, struct rte_mbuf *m, bool control)
 {
 	if (__builtin_expect(rp_net_tx_room(net, control) == 0, 0)) {
@@ -192,9 +229,14 @@ static inline bool net_tx_push(struct rp_net *net, struct rte_mbuf *m, bool cont
 	net->front.frames[net->front.tail++ & net->front.mask] = m;
 	return true;
 }
-/** The same for a frame with its Ethernet header, which gets the tag: ARP, neighbour discovery. */
+/**
+ * Queues an ARP or ICMPv6 frame whose Ethernet header is already written, and inserts the VLAN tag.
+ *
+ * @return False if the queue is full. Consumes m.
+ */
 bool net_tx_own(struct rp_net *net, struct rte_mbuf *m);
-/** Room for the tag in front, where there is one; before the packet may have to wait. */
+
+/** Extends a frame at the front by the size of the VLAN tag, if the interface has a VLAN. */
 static inline void net_tag_room(const struct rp_net *net, struct rte_mbuf *m)
 {
 	if (__builtin_expect(net->iface.vlan, 0)) {
@@ -203,7 +245,7 @@ static inline void net_tag_room(const struct rp_net *net, struct rte_mbuf *m)
 			m->l2_len += NET_TAG_BYTES;
 	}
 }
-/** Writes Ethernet header and tag. */
+/** Writes the Ethernet header and the VLAN tag, if any, at the start of m. */
 static inline void net_link_header(
 	const struct rp_net *net, struct rte_mbuf *m, const struct net_eth *eth)
 {
@@ -216,57 +258,134 @@ static inline void net_link_header(
 		memcpy(p + 16, &eth->type, 2);
 	}
 }
-/** A control mbuf with `length` bytes appended and room in front, or NULL, counted. */
+/**
+ * Allocates an mbuf from the control pool and appends `length` uninitialized bytes.
+ *
+ * @return The mbuf, or NULL after counting the failure.
+ */
 struct rte_mbuf *net_alloc_control(struct rp_net *net, uint16_t length);
+
+/**
+ * Copies the first `length` bytes of a chain into a new head mbuf. This function is the slow path
+ * of net_pull() and has the same result.
+ */
 struct rte_mbuf *net_pull_chain(struct rp_net *net, struct rte_mbuf *m, uint32_t length);
-/** Makes the first `length` bytes lie in the first segment. NULL: freed and counted. */
+
+/**
+ * Makes the first `length` bytes of a chain contiguous.
+ *
+ * @return The new head, or NULL if no mbuf was available; m is then freed and counted.
+ */
 static inline struct rte_mbuf *net_pull(struct rp_net *net, struct rte_mbuf *m, uint32_t length)
 {
 	return __builtin_expect(m->data_len >= length, 1) ? m : net_pull_chain(net, m, length);
 }
-/** Cuts the chain behind `length` bytes; `length` is at most what it has and not 0. */
+/**
+ * Truncates a chain and frees the mbufs that become unused.
+ *
+ * @param length The new length in bytes, from 1 to m->pkt_len.
+ */
 void net_trim_to(struct rte_mbuf *m, uint32_t length);
 
 /* addr.c */
 
-/** Takes the addresses out of net->iface. False: one is wrong, or there is none. */
+/**
+ * Builds the address table from net->iface.
+ *
+ * @return False if an address or a gateway is invalid, or if there is no address.
+ */
 bool net_addrs_init(struct rp_net *net);
+
+/** Runs the expired timers of MLD, duplicate address detection and address announcements. */
 void net_addrs_poll(struct rp_net *net, uint64_t now_ns);
-/** Sets addr_due_ns anew. */
+
+/** Recomputes front.addr_due_ns after an address timer or the MLD timer has changed. */
 void net_addrs_due(struct rp_net *net);
-/** Its index, whatever its state; -1: not ours. */
+
+/**
+ * Looks up a local address in any state.
+ *
+ * @return The index in net->addrs, or -1 if the address is not local.
+ */
 int net_addr_find(const struct rp_net *net, const union rp_ip *ip);
-/** All nodes, or solicited node of an address of ours: a group that we are in. */
+
+/** Returns true if `ip` is the all-nodes group or the solicited-node group of a local address. */
 bool net_in_group(const struct rp_net *net, const union rp_ip *ip);
+
+/** Returns the solicited-node multicast address of an IPv6 address (RFC 4291 section 2.7.1). */
 union rp_ip net_solicited_node(const union rp_ip *ip);
-/** In a prefix of ours, and an address that a host can have. */
+
+/** Returns true if `ip` is a valid host address in a local subnet, or is link-local. */
 bool net_on_link(const struct rp_net *net, const union rp_ip *ip);
-/** RFC 1122 3.3.1, RFC 4861 5.2. 0, -EADDRNOTAVAIL or -ENETUNREACH. */
+
+/**
+ * Determines the next hop for a destination (RFC 1122 section 3.3.1, RFC 4861 section 5.2).
+ *
+ * @param hop Receives the destination itself or the gateway.
+ * @return 0, -EADDRNOTAVAIL if `remote` is not another host'"'"'s unicast address, or -ENETUNREACH.
+ */
 int net_next_hop(const struct rp_net *net, const union rp_ip *remote, union rp_ip *hop);
 
 /* neigh.c */
 
+/**
+ * Allocates the neighbour cache.
+ *
+ * @return 0 or -ENOMEM. The caller calls neigh_table_free() in both cases.
+ */
 int neigh_table_init(struct rp_net *net);
+
+/** Frees the neighbour cache and the packets that wait for resolution. */
 void neigh_table_free(struct rp_net *net);
-/** The entry of a next hop (not of a destination), or NULL. */
+
+/**
+ * Looks up the cache entry of an on-link address.
+ *
+ * @return The entry, or NULL. No route lookup is made.
+ */
 struct rp_neigh *neigh_find(struct rp_net *net, const union rp_ip *ip);
-/** The next hop's entry towards `remote`, made where there is none. NULL and errno. */
+
+/**
+ * Finds or creates the entry of the next hop for `remote`, without taking a reference.
+ *
+ * @return The entry, or NULL with errno set as for rp_neigh_ref().
+ */
 struct rp_neigh *neigh_towards(struct rp_net *net, const union rp_ip *remote, uint64_t now_ns);
-/** What an ARP packet or a message of neighbour discovery said. */
+
+/** The information about a neighbour in an ARP or neighbour discovery message. */
 struct neigh_news {
 	const union rp_ip *ip;
-	const uint8_t *mac; /* NULL: it did not say */
-	bool solicited;	    /* it answers somebody here */
-	bool override;	    /* it counts against what is known (RFC 4861 7.2.5) */
-	bool create;	    /* worth an entry where there is none */
-	bool announced;	    /* said to all: of interest to other lcores where there is none here */
+	const uint8_t *mac; /* NULL if the message had no link-layer address */
+	bool solicited;	    /* the message is a reply to a request from this node */
+	bool override;	    /* the MAC address replaces a cached address (RFC 4861 section 7.2.5) */
+	bool create;	    /* create an entry if the cache has none */
+	bool announced;	    /* gratuitous; notify other lcores even if this cache has no entry */
 };
+
+/**
+ * Applies an update to the cache, sends the packets that waited for the address, and notifies other
+ * lcores.
+ */
 void neigh_learn(struct rp_net *net, const struct neigh_news *news, uint64_t now_ns);
-/** Configured ones. -ENOSPC, -EINVAL. */
+
+/**
+ * Adds a static entry to the neighbour cache.
+ *
+ * @return 0, -EINVAL if the address is invalid, off-link or repeated, or -ENOSPC.
+ */
 int neigh_set_static(struct rp_net *net, const struct rp_net_neighbour *neighbour);
-/** The neighbour's address is not known for certain: asks for it. True: m (take) waits for it. */
+
+/**
+ * Starts resolving or probing a neighbour that is not REACHABLE, because m is to be sent there.
+ *
+ * @return True if m was queued until resolution ends. False if the caller should send m now.
+ */
 bool neigh_unsure(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, uint64_t now_ns);
-/** Sends `m`, complete but for the Ethernet header's content, or keeps it. Take. */
+
+/**
+ * Writes the Ethernet header of m and queues the frame, or holds m until the neighbour is resolved.
+ * Consumes m.
+ */
 static inline void neigh_output(
 	struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, bool control, uint64_t now_ns)
 {
@@ -277,39 +396,61 @@ static inline void neigh_output(
 	net_link_header(net, m, &n->eth);
 	net_tx_push(net, m, control);
 }
+/** Runs the expired timers of all cache entries and recomputes front.neigh_due_ns. */
 void neigh_poll(struct rp_net *net, uint64_t now_ns);
 
-/* arp.c */
+/* arp_input.c */
 
+/**
+ * Processes an ARP frame: updates the cache and replies to requests for local addresses. Consumes
+ * m.
+ */
 void arp_input(struct rp_net *net, struct rte_mbuf *m, uint64_t now_ns);
-/** Broadcast where `mac` is NULL. */
+
+/**
+ * Sends an ARP request for `target`.
+ *
+ * @param mac The destination of a unicast probe, or NULL to broadcast the request.
+ */
 void arp_request(struct rp_net *net, const union rp_ip *target, const uint8_t *mac);
+
+/** Broadcasts a gratuitous ARP request for the local address `ip` (RFC 5227 section 2.3). */
 void arp_announce(struct rp_net *net, const union rp_ip *ip);
 
 /* ip.c */
 
-/** Takes an IPv4 frame. True: *out is for the layer above. */
-bool ip_input(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns);
 /**
- * The common frame: one mbuf, nobody else's, of NET_PLAIN_BYTES or more. False: something differs,
- * and it is as it was, for ip_input(), which knows what to count.
+ * Validates an IPv4 frame and dispatches it to TCP or ICMP. Consumes m.
+ *
+ * @return True if *out holds a packet for TCP.
+ */
+bool ip_input(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns);
+
+/**
+ * Tries the receive fast path for a TCP segment in IPv4.
+ *
+ * @param m A single unshared mbuf of at least NET_FAST_BYTES.
+ * @return True if *out now owns m. False if m is unchanged and must go to ip_input(), which counts
+ *   any error.
  */
 bool ip_input_plain(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out);
 #define NET_PLAIN_BYTES (RP_NET_HEADROOM + 20)
-/** Raw sum of the pseudo header of so many bytes of TCP (RFC 9293 3.1). */
+/**
+ * Returns the unfolded sum of the IPv4 pseudo-header for `length` bytes of TCP (RFC 9293 section
+ * 3.1).
+ */
 static inline uint64_t ip_pseudo(uint32_t src, uint32_t dst, uint32_t length)
 {
 	return (uint64_t)src + dst + rte_cpu_to_be_32(NET_PROTO_TCP + length);
 }
 /**
- * Writes a header without options, its checksum made unless the device does. Whole words are
- * stored, and the sum is made of values: reading back what was just written in other sizes would
- * wait for the stores.
+ * Writes an IPv4 header without options, with a checksum unless the device computes it. The sum is
+ * taken from the values in registers, because reading the header back would stall on the stores.
  */
 static inline void ip_fill(const struct rp_net *net, struct net_ip4 *ip, uint8_t protocol,
 	uint8_t tos, uint32_t src, uint32_t dst, uint16_t total_length)
 {
-	/* DF is set, so the identification may be anything (RFC 6864 4.1). */
+	/* DF is set, so the identification field may have any value (RFC 6864 section 4.1). */
 	uint32_t first = rte_cpu_to_be_32(0x45u << 24 | (uint32_t)tos << 16 | total_length);
 	uint32_t second = RTE_BE32(NET_IP_DF);
 	uint32_t third =
@@ -326,78 +467,161 @@ static inline void ip_fill(const struct rp_net *net, struct net_ip4 *ip, uint8_t
 		ip->checksum = (uint16_t)~rp_csum_fold(sum);
 }
 /**
- * The checks of a TCP header that IPv4 and IPv6 share. m begins with the IP header; the TCP part is
- * `length` bytes from `offset`. Take; true: *out has it. `pseudo`: sum of the pseudo header.
+ * Validates the length and checksum of a TCP segment, for both IPv4 and IPv6. Consumes m.
+ *
+ * @param m The packet, starting at the IP header.
+ * @param offset Offset of the TCP header in bytes.
+ * @param length Bytes of TCP header and payload.
+ * @param pseudo Unfolded sum of the pseudo-header.
+ * @return True if *out holds the segment.
  */
 bool ip_tcp_input(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, uint16_t length,
 	uint64_t pseudo, struct rp_net_packet *out);
 
 /* icmp.c */
 
-/** m: the IP packet, its header verified, the ICMP part `length` bytes from `offset`. */
+/**
+ * Processes an ICMP message. Consumes m.
+ *
+ * @param m The packet, starting at the validated IP header. The message is `length` bytes at
+ *   `offset`.
+ * @param local Index of the destination address.
+ * @param src Source address in network byte order.
+ * @return True if *out holds an ICMP error for TCP.
+ */
 bool icmp_input(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, uint16_t length,
 	uint32_t local, uint32_t src, struct rp_net_packet *out, uint64_t now_ns);
-/** May one more echo be answered now? */
+
+/**
+ * Takes a token from the rate limiter of echo replies, which ICMP and ICMPv6 share.
+ *
+ * @return False if the reply must be dropped.
+ */
 bool icmp_echo_allowed(struct rp_net *net, uint64_t now_ns);
-/** The echo reply's headers are in h: appends the request's data, which begins at `from` in m. */
+
+/**
+ * Appends the data of an echo request to the reply, without copying. Consumes m.
+ *
+ * @param h The headers of the reply.
+ * @param from Offset of the data in the request m.
+ */
 void icmp_echo_data(struct rte_mbuf *h, struct rte_mbuf *m, uint32_t from);
-/** Addresses aside, what an ICMP error says of the TCP segment that it quotes from byte l4. */
+
+/**
+ * Copies the ports and the sequence number of the TCP header that an ICMP error quotes into *out.
+ */
 void icmp_quoted(const uint8_t l4[8], struct rp_net_packet *out);
 
 /* ip6.c */
 
 #define NET_IP6_BYTES sizeof(struct net_ip6)
 
-/** Takes an IPv6 frame, whose sender's hardware address is `mac`. */
+/**
+ * Validates an IPv6 frame and dispatches it to TCP or ICMPv6. Consumes m.
+ *
+ * @param mac The frame'"'"'s source MAC address.
+ * @return True if *out holds a packet for TCP.
+ */
 bool ip6_input(struct rp_net *net, struct rte_mbuf *m, const uint8_t mac[6],
 	struct rp_net_packet *out, uint64_t now_ns);
-/** What an IPv6 header says beyond addresses and length. */
+
+/** The fields of an IPv6 header other than the addresses and the length. */
 struct ip6_meta {
 	uint8_t next_header, hop_limit, traffic_class;
 	uint32_t flow_label;
 };
+
+/**
+ * Writes an IPv6 header at `ip`.
+ *
+ * @param payload_length Bytes that follow the header, in host byte order.
+ */
 void ip6_fill(struct net_ip6 *ip, const struct ip6_meta *meta, const union rp_ip *src,
 	const union rp_ip *dst, uint16_t payload_length);
-/** Sum of the pseudo header (RFC 8200 8.1). */
+
+/**
+ * Returns the unfolded sum of the IPv6 pseudo-header for `length` bytes of payload (RFC 8200
+ * section 8.1).
+ */
 uint64_t ip6_pseudo(
 	const union rp_ip *src, const union rp_ip *dst, uint8_t next_header, uint16_t length);
 
 /* icmp6.c */
 
-/** A received ICMPv6 message: where it is and what the headers around it said. */
+/** A received ICMPv6 message and the relevant fields of the headers in front of it. */
 struct icmp6_in {
-	struct rte_mbuf *m; /* begins with the IP header */
+	/* starts at the IPv6 header; the message is `length` bytes at `offset` */
+	struct rte_mbuf *m;
 	uint16_t offset, length;
 	uint8_t hop_limit;
 	union rp_ip src, dst;
-	int local;	    /* index of dst; -1: a multicast group */
-	bool from_us;	    /* src is an address of ours: somebody else may claim it */
-	const uint8_t *mac; /* who sent the frame */
+	/* index of dst among the local addresses, or -1 for a multicast group */
+	int local;
+	bool from_us;	    /* src is a local address, which can mean an address conflict */
+	const uint8_t *mac; /* source MAC address of the frame */
 };
-/** Takes in->m. True: *out is for the layer above. */
+
+/**
+ * Verifies an ICMPv6 message and dispatches it by type. Consumes in->m.
+ *
+ * @return True if *out holds an ICMP error for TCP.
+ */
 bool icmp6_input(
 	struct rp_net *net, struct icmp6_in *in, struct rp_net_packet *out, uint64_t now_ns);
+
 /**
- * A control mbuf with Ethernet and IPv6 headers for an ICMPv6 message of `length` bytes, which is
- * at *message, all zeros. NULL: none. To be finished by icmp6_send().
+ * Allocates a frame for an ICMPv6 message and writes the IPv6 header. The caller fills in the
+ * message and calls icmp6_send().
+ *
+ * @param message Receives a pointer to `length` zeroed bytes.
+ * @return The frame, or NULL if the control pool is empty.
  */
 struct rte_mbuf *icmp6_new(struct rp_net *net, const union rp_ip *src, const union rp_ip *dst,
 	uint16_t length, uint8_t **message);
-/** Makes the checksum and sends to a hardware address; NULL: to that of the group dst. */
+
+/**
+ * Computes the checksum of a frame from icmp6_new() and queues the frame. Consumes m.
+ *
+ * @param mac The destination, or NULL to derive it from the IPv6 multicast destination.
+ */
 void icmp6_send(struct rp_net *net, struct rte_mbuf *m, const uint8_t *mac);
 
-/* nd.c */
+/* nd_input.c */
 
+/** Processes a neighbour discovery message of the given ICMPv6 type. The caller keeps in->m. */
 void nd_input(struct rp_net *net, const struct icmp6_in *in, uint8_t type, uint64_t now_ns);
-/** By multicast where `mac` is NULL. */
+
+/**
+ * Sends a neighbour solicitation for `target`.
+ *
+ * @param mac The destination of a unicast probe, or NULL for the solicited-node group.
+ */
 void nd_solicit(struct rp_net *net, const union rp_ip *target, const uint8_t *mac);
-/** Is anybody else `ip`? (RFC 4862 5.4.2) */
+
+/** Sends the solicitation that tests whether another host uses `ip` (RFC 4862 section 5.4.2). */
 void nd_probe(struct rp_net *net, const union rp_ip *ip);
+
+/**
+ * Sends an unsolicited advertisement of the local address `ip` to all nodes (RFC 4861 section
+ * 7.2.6).
+ */
 void nd_announce(struct rp_net *net, const union rp_ip *ip);
 
 /* mld.c */
 
+/**
+ * Sends the first unsolicited reports and schedules their repetition, if MLD is enabled and the
+ * interface has IPv6.
+ */
 void mld_start(struct rp_net *net, uint64_t now_ns);
-/** Sends what is due. */
+
+/**
+ * Sends a report for every group and schedules the next reports. Called when mld_due_ns has passed.
+ */
 void mld_poll(struct rp_net *net, uint64_t now_ns);
+
+/**
+ * Processes a multicast listener query by scheduling reports after a random delay. The caller keeps
+ * in->m.
+ */
 void mld_query(struct rp_net *net, const struct icmp6_in *in, uint64_t now_ns);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The Toeplitz hash in software, and the search for a local port. place.h explains the method. */
+
 #include <errno.h>
 #include <string.h>
 
@@ -13,7 +16,10 @@ const uint8_t rp_place_key_default[RP_PLACE_KEY_BYTES] = {0x4c, 0xb8, 0x57, 0xc4
 	0x53, 0x99, 0x10, 0xe5, 0xee, 0x2e, 0xf5, 0x8d, 0x51, 0xa3, 0x16, 0xbc, 0xca, 0x1f, 0xe1,
 	0x1b, 0xbd, 0xf2};
 
-/* The 32 bits of the key from bit `at` on: what a set bit of the input there adds to the hash. */
+/*
+ * Returns the 32 key bits that start at bit `at`. A set input bit at that position XORs these bits
+ * into the hash.
+ */
 static uint32_t place_window(const uint8_t key[RP_PLACE_KEY_BYTES], unsigned at)
 {
 	uint64_t w = 0;
@@ -59,6 +65,7 @@ int rp_place_init_spread(struct rp_place *p, const uint8_t key[RP_PLACE_KEY_BYTE
 	return rp_place_init(p, key, table, table_size);
 }
 
+/* Returns the hash contribution of n bytes at byte offset `at` of the input. */
 static inline uint32_t place_bytes(
 	const struct rp_place *p, unsigned at, const uint8_t *bytes, unsigned n)
 {
@@ -91,14 +98,19 @@ uint64_t rp_place_shards(const struct rp_place *p)
 	return shards;
 }
 
-/* What flipping bit `bit` of a port flips; the port begins at byte `at` of the input. */
+/*
+ * Returns the hash bits that change when bit `bit` of a port flips. The port starts at byte `at` of
+ * the input.
+ */
 static uint32_t place_flip(const struct rp_place *p, unsigned at, unsigned bit)
 {
 	return p->flips[2 * at + 3 - bit / 4][1u << bit % 4];
 }
 
-/* All that changes is in one word, so that a step is one exclusive-or: of the hashes no more than
- * the bits that a table looks at. */
+/*
+ * The search state is a single word, so that a step is a single XOR. Bits 0-15 hold the table index
+ * at the near end, bits 16-31 the index at the far end, and bits 32-47 the port.
+ */
 #define STATE_HASH(hash, place, end) ((uint64_t)((hash) & ((place)->table_size - 1)) << 16 * (end))
 #define STATE_PORT(port) ((uint64_t)(port) << 32)
 
@@ -107,7 +119,7 @@ static inline uint32_t state_hash(uint64_t state, unsigned end)
 	return (uint16_t)(state >> 16 * end);
 }
 
-/* One end of the search; `at`: of the local port in what this end receives. */
+/* Adds an end to the search. `at` is the offset of the local port in that end'"'"'s hash input. */
 static void search_end(struct rp_place_search *s, unsigned end, const struct rp_place_end *e,
 	const struct rp_place_flow *flow, unsigned at)
 {
@@ -134,7 +146,9 @@ void rp_place_search_begin(struct rp_place_search *s, const struct rp_place_sear
 	uint16_t port;
 
 	*s = (struct rp_place_search){.first = RP_MAX(c->port_first, 1), .last = c->port_last};
-	/* The bits that the first and the last port have in common stay; all else is walked. */
+	/*
+	 * The high bits that port_first and port_last share are fixed; the search varies the rest.
+	 */
 	while ((uint32_t)(c->port_first ^ c->port_last) >> s->bits)
 		s->bits++;
 	s->mask = (1u << s->bits) - 1;
@@ -143,8 +157,8 @@ void rp_place_search_begin(struct rp_place_search *s, const struct rp_place_sear
 	port = (uint16_t)(c->port_first ^ ((c->port_first ^ c->salt) & s->mask));
 	gray = s->step ^ s->step >> 1;
 	/*
-	 * The highest bit flips most often: where the range ends early, what is beyond it comes now
-	 * and then and not in one long run.
+	 * Flip the highest bit most often. Ports outside the range are then spread through the
+	 * search instead of forming a long run.
 	 */
 	for (unsigned i = 0; i < s->bits; i++) {
 		uint16_t bit = (uint16_t)(1u << (s->bits - 1 - i));
@@ -157,7 +171,7 @@ void rp_place_search_begin(struct rp_place_search *s, const struct rp_place_sear
 	search_end(s, 0, &c->near, &in, source_at + 2);
 	search_end(s, 1, &c->far, &out, source_at);
 	s->ends = c->far.place ? 2 : 1;
-	/* The step that closes the circle flips what the one half-way does. */
+	/* The step that wraps the Gray code around flips the same bit as the middle step. */
 	s->flip[s->bits] = s->bits > 0 ? s->flip[s->bits - 1] : 0;
 }
 
@@ -166,18 +180,20 @@ static inline bool search_fits(const struct rp_place_search *s, unsigned end, ui
 	return s->shards[end] >> s->table[end][state_hash(state, end)] & 1;
 }
 
+/* Returns true if the port in `state` is in range and maps to the wanted shards. */
 static RP_INLINE bool search_hit(const struct rp_place_search *s, bool both, uint64_t state)
 {
 	return unlikely(search_fits(s, 0, state) & (!both || search_fits(s, 1, state))) &&
 	       state >> 32 >= s->first && state >> 32 <= s->last;
 }
 
-/* What is flipped on the way to that step; one beyond the last closes the circle. */
+/* Returns the change to the state on entering `step`. */
 static inline uint64_t search_flip(const struct rp_place_search *s, uint32_t step)
 {
 	return s->flip[__builtin_ctz(step | (s->mask + 1))];
 }
 
+/* Saves the position after a hit and returns the port. */
 static inline uint16_t search_found(struct rp_place_search *s, uint64_t state, uint32_t step)
 {
 	s->left -= step + 1 - s->step;
@@ -193,7 +209,9 @@ static RP_INLINE uint16_t search_walk(struct rp_place_search *s, bool both)
 	uint32_t step = s->step;
 
 	for (; step < end; state ^= search_flip(s, ++step)) {
-		/* From a multiple of eight on it is known what seven steps flip. */
+		/*
+		 * The seven steps after a multiple of eight follow a fixed pattern, so unroll them.
+		 */
 		if (step % 8 == 0 && end - step >= 8) {
 #pragma GCC unroll 7
 			for (unsigned i = 0; i < 7; i++) {

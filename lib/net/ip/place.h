@@ -2,23 +2,23 @@
 #pragma once
 
 /*
- * Placement: which shard of a node a flow belongs to, and which local port makes a flow belong to
- * shards of choice at both of its ends. Pure.
+ * Flow placement: computes which shard receives a flow, and finds a local port that steers a new
+ * flow to chosen shards at both ends.
  *
- * A device that spreads flows over its queues (RSS) takes the Toeplitz hash of addresses and ports
- * of what it receives, and a table says the queue for the lower bits of that. The port programs
- * both and reads them back; where a device cannot do it, the lcore that receives a frame computes
- * the same and hands it on. So one function decides everywhere, and a node can publish it: the key,
- * the table, and which shard each entry of it means.
+ * With receive-side scaling (RSS), a NIC computes the Toeplitz hash of a packet'"'"'s addresses and
+ * ports. The low bits of the hash index a redirection table that selects the receive queue. If a
+ * device has no RSS, the receiving lcore computes the same function and redirects the packet. A
+ * node can therefore publish its key and table, and peers can predict where a flow will arrive.
  *
- *   1. rp_place_init() with the key and the table of an end.
- *   2. rp_place_shard_of() says whose a flow is, of a packet as that end receives it.
- *   3. To dial: rp_place_search_begin() with what is wanted at the near end, at the far end, or at
- *      both; rp_place_search_next() then gives one port after the other.
+ * 1. rp_place_init() stores the key and the table of a node.
+ * 2. rp_place_shard_of() returns the shard that receives a packet at that node.
+ * 3. To dial, rp_place_search_begin() takes the wanted shards at either end or both, and
+ * rp_place_search_next() returns suitable local ports.
  *
- * Toeplitz hashes are linear: to flip a bit of the port flips the same bits of the hash whatever
- * the rest is. So ports are walked in the order of a Gray code, each by one exclusive-or of the
- * hash of each end (spec tcp.md 6.9).
+ * The Toeplitz hash is linear: flipping a bit of the port always flips the same bits of the hash.
+ * The search walks the ports in Gray code order, so each candidate costs a single XOR.
+ *
+ * The functions use only their arguments, so any thread may call them.
  */
 
 #include <stdbool.h>
@@ -28,94 +28,125 @@
 
 #define RP_PLACE_KEY_BYTES 40
 #define RP_PLACE_TABLE_MAX 512
-/** Entries where no device says how many. */
+/** Size of the redirection table if the device reports no size. */
 #define RP_PLACE_TABLE_DEFAULT 128
-/** Of a shard in a table; the bits of a set of shards. */
+/** Maximum number of shards. A set of shards is a 64-bit mask. */
 #define RP_PLACE_SHARDS_MAX 64
 
-/** Addresses and ports, as in the packet; ports in host byte order. */
+/** The addresses and ports of a packet. The ports are in host byte order. */
 struct rp_place_flow {
 	const union rp_ip *src, *dst;
 	uint16_t src_port, dst_port;
 };
 
-/** How one end spreads flows. Written by rp_place_init() only. */
+/** The RSS function of a node. Only rp_place_init() writes the fields. */
 struct rp_place {
 	uint32_t table_size; /**< a power of two */
 	uint8_t key[RP_PLACE_KEY_BYTES];
-	uint8_t table[RP_PLACE_TABLE_MAX]; /**< the shard of each value of the lower bits */
-	/** What each half of a byte, of the 36 of IPv6, flips in the hash. */
+	/** the shard for each value of the hash'"'"'s low bits */
+	uint8_t table[RP_PLACE_TABLE_MAX];
+	/**
+	 * The hash contribution of each value of each nibble of the input, which has up to 36
+	 * bytes.
+	 */
 	uint32_t flips[72][16];
 };
 
 /**
- * The key that a port programs: random, and without the symmetry of those that repeat 16 bits,
- * whose hash is much the same for ports that differ little.
+ * The RSS key that ports program. The key is random. A symmetric key that repeats 16 bits is
+ * avoided because it gives similar hashes for neighbouring ports.
  */
 extern const uint8_t rp_place_key_default[RP_PLACE_KEY_BYTES];
 
-/** 0, or -EINVAL: a table size that is no power of two up to RP_PLACE_TABLE_MAX, a shard beyond. */
+/**
+ * Initializes an RSS function. The key and the table are copied.
+ *
+ * @param table The shard of each of the table_size entries.
+ * @return 0, or -EINVAL if table_size is not a power of two up to RP_PLACE_TABLE_MAX or a shard is
+ *   out of range.
+ */
 int rp_place_init(struct rp_place *p, const uint8_t key[RP_PLACE_KEY_BYTES], const uint8_t *table,
 	uint32_t table_size);
 
 /**
- * The same with entry i of the table meaning the (i mod n)th of the n `shards`, a bit each: how a
- * port with RP_PORT_RSS is programmed, whose queues belong to these in order. -EINVAL also: none.
+ * Initializes an RSS function whose table assigns shards round-robin, as a port with RP_PORT_RSS
+ * does.
+ *
+ * @param shards Bit mask of the shards that have a receive queue.
+ * @return 0, or -EINVAL if the mask is empty or table_size is invalid.
  */
 int rp_place_init_spread(struct rp_place *p, const uint8_t key[RP_PLACE_KEY_BYTES],
 	uint32_t table_size, uint64_t shards);
 
-/** The Toeplitz hash of the flow: 12 bytes of IPv4, 36 of IPv6. Both ends are of one family. */
+/**
+ * Returns the Toeplitz hash of a flow.
+ *
+ * @param flow Both addresses must be of the same family.
+ */
 uint32_t rp_place_hash(const struct rp_place *p, const struct rp_place_flow *flow);
 
-/** The shard that a hash means. */
+/** Returns the shard that the redirection table assigns to a hash. */
 static inline unsigned rp_place_shard(const struct rp_place *p, uint32_t hash)
 {
 	return p->table[hash & (p->table_size - 1)];
 }
 
-/** The shard of a flow, of a packet that this end receives. */
+/** Returns the shard that receives a packet with the given addresses and ports. */
 static inline unsigned rp_place_shard_of(const struct rp_place *p, const struct rp_place_flow *flow)
 {
 	return rp_place_shard(p, rp_place_hash(p, flow));
 }
 
-/** Shards that the table names at all: the others get no flow. */
+/** Returns the bit mask of the shards that appear in the table. Other shards receive no flows. */
 uint64_t rp_place_shards(const struct rp_place *p);
 
-/* The search for a port. */
+/* Searching for a local port. */
 
-/** What is wanted of an end. */
+/** The placement that is wanted at an end of the connection. */
 struct rp_place_end {
-	const struct rp_place *place; /**< borrowed for the search; NULL: anything is right */
-	uint64_t shards;	      /**< a bit each of those that will do */
+	const struct rp_place *place; /**< borrowed during the search; NULL accepts any shard */
+	uint64_t shards;	      /**< bit mask of the acceptable shards */
 };
 
 struct rp_place_search_config {
 	const union rp_ip *local, *remote;
 	uint16_t remote_port;
-	uint16_t port_first, port_last; /**< the local ports to choose from, both included */
+	uint16_t port_first, port_last; /**< inclusive range of the local ports to search */
 	/**
-	 * Which port comes first, and which permutation of them it is: a keyed hash of addresses
-	 * and remote port, so that strangers cannot tell (RFC 6056 3.3.3).
+	 * Selects the first port and the order of the search. Use a keyed hash of the addresses and
+	 * the remote port, so that attackers cannot predict the port (RFC 6056 section 3.3.3).
 	 */
 	uint32_t salt;
-	/** How many steps were taken in earlier searches: they go on from there. */
+	/** Steps taken by earlier searches. This search continues from that position. */
 	uint32_t step;
 	struct rp_place_end near, far;
 };
 
-/** A walk. Lives no longer than the places of its ends. */
+/** The state of a search. The search must not outlive the rp_place objects of its ends. */
 struct rp_place_search {
-	/** The port and the hashes of both ends, and what a step flips in them: as below. */
+	/**
+	 * `state` packs the current port and the table indexes of both ends (see place.c). flip[i]
+	 * is the change to `state` when bit i of the Gray code flips.
+	 */
 	uint64_t state, flip[17];
 	const uint8_t *table[2];
 	uint64_t shards[2];
 	uint32_t step, left, mask, bits;
-	uint32_t ends; /* so many have wishes, or the near one */
+	uint32_t ends; /* 1 if only the near end is checked, 2 if both ends are */
 	uint16_t first, last;
 };
 
+/**
+ * Starts a search for a local port.
+ *
+ * @param s The state to initialize.
+ * @param config The addresses, port range and wanted shards.
+ */
 void rp_place_search_begin(struct rp_place_search *s, const struct rp_place_search_config *config);
-/** The next port that puts the flow where it is wanted at both ends; 0: there is none left. */
+
+/**
+ * Finds the next local port that steers the flow to the wanted shards at both ends.
+ *
+ * @return The port, or 0 when the range is exhausted.
+ */
 uint16_t rp_place_search_next(struct rp_place_search *s);
