@@ -9,11 +9,6 @@
 
 #include <net/ip/net_priv.h>
 
-/* ANNOUNCE_INTERVAL and ANNOUNCE_NUM of RFC 5227 section 1.1, which also satisfy RFC 4861. */
-#define ADDR_ANNOUNCE_GAP_NS (2 * RP_NS_PER_S)
-#define ADDR_ANNOUNCES 2
-#define ADDR_DAD_NS (1 * RP_NS_PER_S) /* RetransTimer after a single probe (RFC 4862) */
-
 static const char *const addr_state_names[] = {
 	[NET_ADDR_VALID] = "valid",
 	[NET_ADDR_TENTATIVE] = "tentative",
@@ -130,19 +125,9 @@ bool net_addrs_init(struct rp_net *net)
 	}
 	if (net->addr4_count > 0)
 		net->addr = net_ip4_of(&net->addrs[0].ip);
-	net->plain4 = net->addr4_count > 0 && net->iface.vlan == 0;
+	net->fast4 = net->addr4_count > 0 && net->iface.vlan == 0;
 	return net->addr_count > 0 && addr_gateway_ok(net, &net->iface.gateway4, true) &&
 	       addr_gateway_ok(net, &net->iface.gateway6, false);
-}
-
-static void addr_announce(struct rp_net *net, struct net_addr *a, uint64_t now_ns)
-{
-	if (rp_ip_is4(&a->ip))
-		arp_announce(net, &a->ip);
-	else
-		nd_announce(net, &a->ip);
-	a->announces--;
-	a->due_ns = a->announces > 0 ? now_ns + ADDR_ANNOUNCE_GAP_NS : RP_NEVER;
 }
 
 void net_addrs_due(struct rp_net *net)
@@ -150,49 +135,6 @@ void net_addrs_due(struct rp_net *net)
 	net->front.addr_due_ns = net->mld_due_ns;
 	for (uint32_t i = 0; i < net->addr_count; i++)
 		net->front.addr_due_ns = RP_MIN(net->front.addr_due_ns, net->addrs[i].due_ns);
-}
-
-void rp_net_link_up(struct rp_net *net, uint64_t now_ns)
-{
-	/*
-	 * Join the groups first, so that MLD-snooping switches forward the replies to the probes.
-	 */
-	mld_start(net, now_ns);
-	for (uint32_t i = net->addr4_count; net->config.dad && i < net->addr_count; i++) {
-		net->addrs[i].state = NET_ADDR_TENTATIVE;
-		net->addrs[i].due_ns = now_ns + ADDR_DAD_NS;
-		nd_probe(net, &net->addrs[i].ip);
-	}
-	rp_net_announce(net, now_ns);
-}
-
-void rp_net_announce(struct rp_net *net, uint64_t now_ns)
-{
-	for (uint32_t i = 0; i < net->addr_count; i++) {
-		if (net->addrs[i].state != NET_ADDR_VALID)
-			continue;
-		net->addrs[i].announces = ADDR_ANNOUNCES;
-		addr_announce(net, &net->addrs[i], now_ns);
-	}
-	net_addrs_due(net);
-}
-
-void net_addrs_poll(struct rp_net *net, uint64_t now_ns)
-{
-	if (net->mld_due_ns <= now_ns)
-		mld_poll(net, now_ns);
-	for (uint32_t i = 0; i < net->addr_count; i++) {
-		struct net_addr *a = &net->addrs[i];
-
-		if (a->due_ns > now_ns)
-			continue;
-		if (a->state == NET_ADDR_TENTATIVE) {
-			a->state = NET_ADDR_VALID;
-			a->announces = ADDR_ANNOUNCES;
-		}
-		addr_announce(net, a, now_ns);
-	}
-	net_addrs_due(net);
 }
 
 int net_addr_find(const struct rp_net *net, const union rp_ip *ip)

@@ -137,7 +137,7 @@ CSUM_VNNI static uint16_t csum_by_masks(const uint8_t *p, size_t length)
 	return csum_finish(csum_narrow(s[0]), words, 0);
 }
 
-static bool csum_knows(enum csum_way way)
+static bool csum_supported(enum csum_way way)
 {
 	switch (way) {
 	case CSUM_PLAIN:
@@ -171,12 +171,12 @@ static uint16_t csum_pass(const uint8_t *p, size_t length)
 {
 	if (length < RP_CSUM_FEW)
 		return rp_csum_fold(rp_csum_few(p, length));
-	if (csum_knows(CSUM_BY_MASKS))
+	if (csum_supported(CSUM_BY_MASKS))
 		return csum_by_masks(p, length);
-	return csum_knows(CSUM_BY_32) ? csum_by_32(p, length) : csum_by_16(p, length);
+	return csum_supported(CSUM_BY_32) ? csum_by_32(p, length) : csum_by_16(p, length);
 }
 #else
-static bool csum_knows(enum csum_way way)
+static bool csum_supported(enum csum_way way)
 {
 	return way == CSUM_PLAIN;
 }
@@ -194,7 +194,7 @@ static uint16_t csum_pass(const uint8_t *p, size_t length)
 
 bool csum_by(enum csum_way way, const void *data, size_t length, uint16_t *sum)
 {
-	if (!csum_knows(way) || length > CSUM_PASS_BYTES)
+	if (!csum_supported(way) || length > CSUM_PASS_BYTES)
 		return false;
 	*sum = rp_csum_fold(csum_pass_by(way, data, length));
 	return true;

@@ -68,7 +68,7 @@ static void icmp_echo(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, u
 		return;
 	}
 	h = net_alloc_control(net, headers);
-	n = h ? neigh_towards(net, &remote, now_ns) : NULL;
+	n = h ? neigh_next_hop(net, &remote, now_ns) : NULL;
 	if (!n) {
 		if (h)
 			net->counters->drop_neigh_full++;

@@ -160,7 +160,7 @@ static bool ip_to_tcp(struct rp_net *net, struct rte_mbuf *m, const struct net_i
 	return ip_tcp_input(net, m, ihl, length, pseudo, out);
 }
 
-static RP_APART bool ip_input_other(
+static RP_APART bool ip_input_slow(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
 	struct rp_net_counters *c = net->counters;
@@ -198,7 +198,7 @@ static RP_APART bool ip_input_other(
  * Returns true for an unfragmented TCP packet without IP options that has a valid header checksum,
  * a cached source, and the first local address as its destination.
  */
-static RP_INLINE bool ip_plain(
+static RP_INLINE bool ip_is_fast(
 	struct rp_net *net, const struct rte_mbuf *m, const struct net_ip4 *ip)
 {
 	uint32_t src = net_load32(ip->src);
@@ -210,7 +210,7 @@ static RP_INLINE bool ip_plain(
 	       likely(!ip_csum_bad(net, m, ip, sizeof(*ip)));
 }
 
-RP_INLINE bool ip_input_plain(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
+RP_INLINE bool ip_input_fast(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
 {
 	const struct net_ip4 *ip =
 		rte_pktmbuf_mtod_offset(m, const struct net_ip4 *, NET_ETH_BYTES);
@@ -221,7 +221,7 @@ RP_INLINE bool ip_input_plain(struct rp_net *net, struct rte_mbuf *m, struct rp_
 
 	if (unlikely(header < TCP_HEADER_BYTES || header + sizeof(*ip) > total ||
 		     total + NET_ETH_BYTES > m->data_len) ||
-		!ip_plain(net, m, ip))
+		!ip_is_fast(net, m, ip))
 		return false;
 	flag = m->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_MASK;
 	if (unlikely(flag == RTE_MBUF_F_RX_L4_CKSUM_BAD))
@@ -251,5 +251,5 @@ bool ip_input(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out,
 		return false;
 	}
 	m = net_pull(net, m, NET_ETH_BYTES + sizeof(struct net_ip4));
-	return m && ip_input_other(net, m, out, now_ns);
+	return m && ip_input_slow(net, m, out, now_ns);
 }

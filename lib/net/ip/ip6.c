@@ -16,30 +16,6 @@
 #define IP6_EXTENSION_BYTES_MAX 256
 #define IP6_OPTIONS_MAX 16
 
-void ip6_fill(struct net_ip6 *ip, const struct ip6_meta *meta, const union rp_ip *src,
-	const union rp_ip *dst, uint16_t payload_length)
-{
-	uint8_t *p = (uint8_t *)ip;
-
-	/* Store whole words, so that later loads for the checksum can use store forwarding. */
-	net_store32(p, rte_cpu_to_be_32(6u << 28 | (uint32_t)meta->traffic_class << 20 |
-					(meta->flow_label & 0xfffff)));
-	net_store32(p + 4, rte_cpu_to_be_32((uint32_t)payload_length << 16 |
-					    (uint32_t)meta->next_header << 8 | meta->hop_limit));
-	memcpy(p + 8, src, sizeof(*src));
-	memcpy(p + 24, dst, sizeof(*dst));
-}
-
-uint64_t ip6_pseudo(
-	const union rp_ip *src, const union rp_ip *dst, uint8_t next_header, uint16_t length)
-{
-	uint64_t sum = (uint64_t)rte_cpu_to_be_16(length) + rte_cpu_to_be_16(next_header);
-
-	for (unsigned i = 0; i < 4; i++)
-		sum += (uint64_t)src->w[i] + dst->w[i];
-	return sum;
-}
-
 /*
  * Validates hop-by-hop or destination options. An option whose two high type bits are not zero must
  * not be skipped, so the packet is dropped (RFC 8200 section 4.2).

@@ -17,8 +17,8 @@
 /* The retry interval doubles at most this many times. */
 #define NEIGH_BACKOFF_MAX 5
 /* Token bucket that limits on_neigh() calls: burst size and time per token. */
-#define NEIGH_TELL_BURST 64
-#define NEIGH_TELL_GAP_NS (1 * RP_NS_PER_MS)
+#define NEIGH_NOTIFY_BURST 64
+#define NEIGH_NOTIFY_GAP_NS (1 * RP_NS_PER_MS)
 
 static const char *const neigh_state_names[] = {
 #define X(name, text) text,
@@ -107,7 +107,7 @@ static void neigh_unhash(struct rp_net *net, struct rp_neigh *n)
  * Ranks an entry for eviction; the lowest rank goes first. FAILED entries rank lowest. INCOMPLETE
  * entries rank highest because echo replies are waiting on the resolution.
  */
-static unsigned neigh_worth(const struct rp_neigh *n)
+static unsigned neigh_rank(const struct rp_neigh *n)
 {
 	return n->state == NEIGH_FAILED ? 0 : n->state == NEIGH_INCOMPLETE ? 2 : 1;
 }
@@ -125,8 +125,8 @@ static struct rp_neigh *neigh_evict(struct rp_net *net)
 
 		if (n->user_count || n->fixed)
 			continue;
-		if (!best || neigh_worth(n) < neigh_worth(best) ||
-			(neigh_worth(n) == neigh_worth(best) && n->used_ns < best->used_ns))
+		if (!best || neigh_rank(n) < neigh_rank(best) ||
+			(neigh_rank(n) == neigh_rank(best) && n->used_ns < best->used_ns))
 			best = n;
 	}
 	if (best) {
@@ -168,7 +168,7 @@ static uint64_t neigh_retry_ns(const struct rp_net *net, const struct rp_neigh *
 }
 
 /* Sends a request: to all hosts if `all` is true, otherwise to the cached MAC address. */
-static void neigh_ask(struct rp_net *net, const struct rp_neigh *n, bool all)
+static void neigh_request(struct rp_net *net, const struct rp_neigh *n, bool all)
 {
 	if (rp_ip_is4(&n->ip))
 		arp_request(net, &n->ip, all ? NULL : n->eth.dst);
@@ -181,11 +181,11 @@ static void neigh_start(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 {
 	n->state = NEIGH_INCOMPLETE;
 	n->tries = 1;
-	neigh_ask(net, n, true);
+	neigh_request(net, n, true);
 	neigh_arm(net, n, now_ns + neigh_retry_ns(net, n));
 }
 
-struct rp_neigh *neigh_towards(struct rp_net *net, const union rp_ip *remote, uint64_t now_ns)
+struct rp_neigh *neigh_next_hop(struct rp_net *net, const union rp_ip *remote, uint64_t now_ns)
 {
 	union rp_ip hop;
 	struct rp_neigh *n;
@@ -213,7 +213,7 @@ struct rp_neigh *neigh_towards(struct rp_net *net, const union rp_ip *remote, ui
 struct rp_neigh *rp_neigh_ref(
 	struct rp_net *net, const union rp_ip *remote, struct rp_list *user, uint64_t now_ns)
 {
-	struct rp_neigh *n = neigh_towards(net, remote, now_ns);
+	struct rp_neigh *n = neigh_next_hop(net, remote, now_ns);
 
 	if (n) {
 		n->user_count++;
@@ -277,35 +277,35 @@ static void neigh_flush(struct rp_net *net, struct rp_neigh *n)
  * Reports an update to the other lcores. The rate limit keeps a flood of unsolicited replies from
  * filling the rings between lcores.
  */
-static void neigh_tell(
-	struct rp_net *net, const struct neigh_news *news, bool changed, uint64_t now_ns)
+static void neigh_notify(
+	struct rp_net *net, const struct neigh_update *update, bool changed, uint64_t now_ns)
 {
-	uint64_t earliest_ns = now_ns - RP_MIN(now_ns, NEIGH_TELL_BURST * NEIGH_TELL_GAP_NS);
+	uint64_t earliest_ns = now_ns - RP_MIN(now_ns, NEIGH_NOTIFY_BURST * NEIGH_NOTIFY_GAP_NS);
 
-	if (!net->config.on_neigh || (!changed && !news->solicited))
+	if (!net->config.on_neigh || (!changed && !update->solicited))
 		return;
-	net->tell_tokens_ns = RP_MAX(net->tell_tokens_ns, earliest_ns);
-	if (net->tell_tokens_ns > now_ns) {
+	net->notify_tokens_ns = RP_MAX(net->notify_tokens_ns, earliest_ns);
+	if (net->notify_tokens_ns > now_ns) {
 		net->counters->neigh_updates_limited++;
 		return;
 	}
-	net->tell_tokens_ns += NEIGH_TELL_GAP_NS;
-	net->config.on_neigh(net->config.ctx, news->ip, news->mac, news->solicited);
+	net->notify_tokens_ns += NEIGH_NOTIFY_GAP_NS;
+	net->config.on_neigh(net->config.ctx, update->ip, update->mac, update->solicited);
 }
 
 /*
  * Applies an update to an entry (RFC 4861 section 7.2.5 and appendix C). ARP updates always
  * override. Returns true if the MAC address is new or has changed.
  */
-static bool neigh_take(
-	struct rp_net *net, struct rp_neigh *n, const struct neigh_news *news, uint64_t now_ns)
+static bool neigh_apply(
+	struct rp_net *net, struct rp_neigh *n, const struct neigh_update *update, uint64_t now_ns)
 {
 	bool known = n->state != NEIGH_INCOMPLETE && n->state != NEIGH_FAILED;
-	bool same = known && (!news->mac || !memcmp(n->eth.dst, news->mac, 6));
+	bool same = known && (!update->mac || !memcmp(n->eth.dst, update->mac, 6));
 
-	if (n->fixed || (!known && !news->mac))
+	if (n->fixed || (!known && !update->mac))
 		return false;
-	if (known && !same && !news->override) {
+	if (known && !same && !update->override) {
 		/* Keep the cached address, but verify it at the next use. */
 		if (n->state == NEIGH_REACHABLE) {
 			n->state = NEIGH_STALE;
@@ -316,9 +316,9 @@ static bool neigh_take(
 	if (known && !same)
 		net->counters->neigh_moved++;
 	net->counters->neigh_learned++;
-	if (news->mac)
-		memcpy(n->eth.dst, news->mac, 6);
-	if (news->solicited) {
+	if (update->mac)
+		memcpy(n->eth.dst, update->mac, 6);
+	if (update->solicited) {
 		neigh_reachable(net, n, now_ns);
 	} else if (!same) {
 		/* Use an unsolicited address immediately, and verify it at the next use. */
@@ -330,32 +330,33 @@ static bool neigh_take(
 	return !same;
 }
 
-void neigh_learn(struct rp_net *net, const struct neigh_news *news, uint64_t now_ns)
+void neigh_learn(struct rp_net *net, const struct neigh_update *update, uint64_t now_ns)
 {
-	struct rp_neigh *n = neigh_find(net, news->ip);
+	struct rp_neigh *n = neigh_find(net, update->ip);
 	bool asked, changed;
 
-	if (!n && news->create && news->mac) {
-		n = neigh_new(net, news->ip, now_ns);
+	if (!n && update->create && update->mac) {
+		n = neigh_new(net, update->ip, now_ns);
 		if (n)
 			n->state = NEIGH_INCOMPLETE;
 	}
 	if (!n) {
-		if (news->mac)
+		if (update->mac)
 			/* another lcore may have the entry */
-			neigh_tell(net, news, news->announced, now_ns);
+			neigh_notify(net, update, update->announced, now_ns);
 		return;
 	}
 	asked = n->state == NEIGH_INCOMPLETE || n->state == NEIGH_PROBE;
-	changed = neigh_take(net, n, news, now_ns);
-	if (news->mac && !n->fixed && (changed || !asked))
-		neigh_tell(net, news, changed, now_ns);
+	changed = neigh_apply(net, n, update, now_ns);
+	if (update->mac && !n->fixed && (changed || !asked))
+		neigh_notify(net, update, changed, now_ns);
 }
 
 void rp_net_neigh_learn(struct rp_net *net, const union rp_ip *ip, const uint8_t mac[6],
 	bool confirmed, uint64_t now_ns)
 {
-	struct neigh_news news = {.ip = ip, .mac = mac, .solicited = confirmed, .override = true};
+	struct neigh_update update = {
+		.ip = ip, .mac = mac, .solicited = confirmed, .override = true};
 	struct rp_neigh *n = neigh_find(net, ip);
 
 	if (!n && confirmed) {
@@ -364,7 +365,7 @@ void rp_net_neigh_learn(struct rp_net *net, const union rp_ip *ip, const uint8_t
 			n->state = NEIGH_INCOMPLETE;
 	}
 	if (n)
-		neigh_take(net, n, &news, now_ns);
+		neigh_apply(net, n, &update, now_ns);
 }
 
 int neigh_set_static(struct rp_net *net, const struct rp_net_neighbour *neighbour)
@@ -384,7 +385,7 @@ int neigh_set_static(struct rp_net *net, const struct rp_net_neighbour *neighbou
 }
 
 /* Queues a packet until resolution ends. */
-static void neigh_hold(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m)
+static void neigh_enqueue(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m)
 {
 	uint32_t max = net->config.neighbour_pending_max;
 
@@ -399,12 +400,12 @@ static void neigh_hold(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *
 	n->pending_count++;
 }
 
-bool neigh_unsure(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, uint64_t now_ns)
+bool neigh_resolve(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, uint64_t now_ns)
 {
 	if (n->state == NEIGH_FAILED)
 		neigh_start(net, n, now_ns);
 	if (n->state == NEIGH_INCOMPLETE) {
-		neigh_hold(net, n, m);
+		neigh_enqueue(net, n, m);
 		return true;
 	}
 	if (n->state == NEIGH_STALE) {
@@ -460,7 +461,7 @@ static void neigh_timer(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 		return;
 	}
 	n->tries++;
-	neigh_ask(net, n, n->state != NEIGH_PROBE);
+	neigh_request(net, n, n->state != NEIGH_PROBE);
 	neigh_arm(net, n, now_ns + neigh_retry_ns(net, n));
 }
 

@@ -123,10 +123,6 @@ struct rp_net_neighbour {
 };
 
 /** The addresses and capabilities of the interface. */
-/**
- * Returns the interface settings with defaults applied. The pointer is valid until
- * rp_net_destroy().
- */
 struct rp_net_interface {
 	uint8_t mac[6];
 	uint16_t
@@ -226,7 +222,13 @@ struct rp_net *rp_net_create(const struct rp_net_config *config, uint64_t now_ns
  */
 void rp_net_destroy(struct rp_net *net);
 
+/**
+ * Returns the interface settings with defaults applied. The pointer is valid until
+ * rp_net_destroy().
+ */
 const struct rp_net_interface *rp_net_interface(const struct rp_net *net);
+
+/** Returns the live counters. The pointer is valid until rp_net_destroy(). */
 const struct rp_net_counters *rp_net_counters(const struct rp_net *net);
 
 /**
@@ -341,11 +343,12 @@ static inline uint16_t rp_net_overhead(const union rp_ip *remote)
 int rp_net_source(const struct rp_net *net, const union rp_ip *remote);
 
 /** How an interface reaches a destination. A higher value is a better route. */
+enum rp_net_reach { RP_NET_UNREACHABLE, RP_NET_BY_GATEWAY, RP_NET_ON_LINK };
+
 /**
  * Returns how this interface reaches `remote`, so that the caller can choose among several
  * interfaces.
  */
-enum rp_net_reach { RP_NET_UNREACHABLE, RP_NET_BY_GATEWAY, RP_NET_ON_LINK };
 enum rp_net_reach rp_net_reach(const struct rp_net *net, const union rp_ip *remote);
 
 /**

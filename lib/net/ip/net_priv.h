@@ -56,6 +56,10 @@ struct net_ip6 {
 	uint8_t src[16], dst[16];
 } __attribute__((packed, aligned(2)));
 
+#define ARP_ETHERNET 1
+#define ARP_REQUEST 1
+#define ARP_REPLY 2
+
 /** ARP packet for Ethernet and IPv4 (RFC 826). */
 struct net_arp {
 	uint16_t hardware, protocol;
@@ -131,7 +135,7 @@ struct rp_net {
 	uint32_t addr; /* addrs[0] if that is an IPv4 address, else 0; network byte order */
 	uint32_t addr_count, addr4_count; /* the IPv4 addresses come first in addrs */
 	/* the receive fast path applies: the interface has IPv4 and no VLAN */
-	bool plain4;
+	bool fast4;
 	struct net_addr addrs[RP_NET_ADDRESSES_MAX + 1];
 	/** Key of the hash that produces IPv6 flow labels. */
 	uint64_t label_secret;
@@ -156,7 +160,7 @@ struct rp_net {
 	 * Token buckets for echo replies and on_neigh() calls. Each holds the time up to which
 	 * tokens have been spent.
 	 */
-	uint64_t echo_tokens_ns, tell_tokens_ns;
+	uint64_t echo_tokens_ns, notify_tokens_ns;
 	struct rp_rand rand;
 	struct rp_net_config config;
 	struct rp_net_counters own_counters;
@@ -212,6 +216,102 @@ static inline union rp_ip net_ip_from32(uint32_t addr)
 		.q = {0, rte_cpu_to_le_64((uint64_t)rte_le_to_cpu_32(addr) << 32 | 0xffff0000)}};
 }
 
+/* Message types, sizes and flags of neighbour discovery (RFC 4861 section 4). */
+#define ND_ROUTER_SOLICITATION 133
+#define ND_ROUTER_ADVERTISEMENT 134
+#define ND_SOLICITATION 135
+#define ND_ADVERTISEMENT 136
+#define ND_REDIRECT 137
+#define ND_BYTES 24 /* size of a solicitation or advertisement without options */
+#define ND_OPTION_SOURCE 1
+#define ND_OPTION_TARGET 2
+#define ND_LINK_OPTION_BYTES 8
+#define ND_SOLICITED 0x40
+#define ND_OVERRIDE 0x20
+#define ND_HOP_LIMIT 255
+
+/**
+ * Returns the unfolded sum of the IPv4 pseudo-header for `length` bytes of TCP (RFC 9293 section
+ * 3.1).
+ */
+static inline uint64_t ip_pseudo(uint32_t src, uint32_t dst, uint32_t length)
+{
+	return (uint64_t)src + dst + rte_cpu_to_be_32(NET_PROTO_TCP + length);
+}
+
+/**
+ * Writes an IPv4 header without options, with a checksum unless the device computes it. The sum is
+ * taken from the values in registers, because reading the header back would stall on the stores.
+ */
+static inline void ip_fill(const struct rp_net *net, struct net_ip4 *ip, uint8_t protocol,
+	uint8_t tos, uint32_t src, uint32_t dst, uint16_t total_length)
+{
+	/* DF is set, so the identification field may have any value (RFC 6864 section 4.1). */
+	uint32_t first = rte_cpu_to_be_32(0x45u << 24 | (uint32_t)tos << 16 | total_length);
+	uint32_t second = RTE_BE32(NET_IP_DF);
+	uint32_t third =
+		rte_cpu_to_be_32((uint32_t)net->iface.ttl << 24 | (uint32_t)protocol << 16);
+	uint64_t sum = (uint64_t)first + second + third + src + dst;
+	uint8_t *p = (uint8_t *)ip;
+
+	net_store32(p, first);
+	net_store32(p + 4, second);
+	net_store32(p + 8, third);
+	net_store32(p + 12, src);
+	net_store32(p + 16, dst);
+	if (likely(!net->iface.tx_csum_ip))
+		ip->checksum = (uint16_t)~rp_csum_fold(sum);
+}
+
+#define NET_IP6_BYTES sizeof(struct net_ip6)
+/** The fields of an IPv6 header other than the addresses and the length. */
+struct ip6_meta {
+	uint8_t next_header, hop_limit, traffic_class;
+	uint32_t flow_label;
+};
+
+/** Writes an IPv6 header for `payload_length` bytes of payload. */
+static inline void ip6_fill(struct net_ip6 *ip, const struct ip6_meta *meta, const union rp_ip *src,
+	const union rp_ip *dst, uint16_t payload_length)
+{
+	uint8_t *p = (uint8_t *)ip;
+
+	/* Store whole words, so that later loads for the checksum can use store forwarding. */
+	net_store32(p, rte_cpu_to_be_32(6u << 28 | (uint32_t)meta->traffic_class << 20 |
+					(meta->flow_label & 0xfffff)));
+	net_store32(p + 4, rte_cpu_to_be_32((uint32_t)payload_length << 16 |
+					    (uint32_t)meta->next_header << 8 | meta->hop_limit));
+	memcpy(p + 8, src, sizeof(*src));
+	memcpy(p + 24, dst, sizeof(*dst));
+}
+
+/**
+ * Returns the unfolded sum of the IPv6 pseudo-header for `length` bytes of payload (RFC 8200
+ * section 8.1).
+ */
+static inline uint64_t ip6_pseudo(
+	const union rp_ip *src, const union rp_ip *dst, uint8_t next_header, uint16_t length)
+{
+	uint64_t sum = (uint64_t)rte_cpu_to_be_16(length) + rte_cpu_to_be_16(next_header);
+
+	for (unsigned i = 0; i < 4; i++)
+		sum += (uint64_t)src->w[i] + dst->w[i];
+	return sum;
+}
+
+/** A received ICMPv6 message and the relevant fields of the headers in front of it. */
+struct icmp6_in {
+	/* starts at the IPv6 header; the message is `length` bytes at `offset` */
+	struct rte_mbuf *m;
+	uint16_t offset, length;
+	uint8_t hop_limit;
+	union rp_ip src, dst;
+	/* index of dst among the local addresses, or -1 for a multicast group */
+	int local;
+	bool from_us;	    /* src is a local address, which can mean an address conflict */
+	const uint8_t *mac; /* source MAC address of the frame */
+};
+
 /* frame.c */
 
 /**
@@ -234,10 +334,10 @@ static inline bool net_tx_push(struct rp_net *net, struct rte_mbuf *m, bool cont
  *
  * @return False if the queue is full. Consumes m.
  */
-bool net_tx_own(struct rp_net *net, struct rte_mbuf *m);
+bool net_tx_control(struct rp_net *net, struct rte_mbuf *m);
 
 /** Extends a frame at the front by the size of the VLAN tag, if the interface has a VLAN. */
-static inline void net_tag_room(const struct rp_net *net, struct rte_mbuf *m)
+static inline void net_reserve_tag(const struct rp_net *net, struct rte_mbuf *m)
 {
 	if (__builtin_expect(net->iface.vlan, 0)) {
 		rte_pktmbuf_prepend(m, NET_TAG_BYTES);
@@ -281,6 +381,13 @@ static inline struct rte_mbuf *net_pull(struct rp_net *net, struct rte_mbuf *m, 
 	return __builtin_expect(m->data_len >= length, 1) ? m : net_pull_chain(net, m, length);
 }
 /**
+ * Removes the first `length` bytes of an unshared chain and frees the mbufs that become empty.
+ *
+ * @return The new head, or NULL if no bytes remain.
+ */
+struct rte_mbuf *net_chop(struct rte_mbuf *m, uint32_t length);
+
+/**
  * Truncates a chain and frees the mbufs that become unused.
  *
  * @param length The new length in bytes, from 1 to m->pkt_len.
@@ -295,9 +402,6 @@ void net_trim_to(struct rte_mbuf *m, uint32_t length);
  * @return False if an address or a gateway is invalid, or if there is no address.
  */
 bool net_addrs_init(struct rp_net *net);
-
-/** Runs the expired timers of MLD, duplicate address detection and address announcements. */
-void net_addrs_poll(struct rp_net *net, uint64_t now_ns);
 
 /** Recomputes front.addr_due_ns after an address timer or the MLD timer has changed. */
 void net_addrs_due(struct rp_net *net);
@@ -326,6 +430,74 @@ bool net_on_link(const struct rp_net *net, const union rp_ip *ip);
  */
 int net_next_hop(const struct rp_net *net, const union rp_ip *remote, union rp_ip *hop);
 
+/* arp_output.c */
+
+/**
+ * Sends an ARP request for `target`.
+ *
+ * @param mac The destination of a unicast probe, or NULL to broadcast the request.
+ */
+void arp_request(struct rp_net *net, const union rp_ip *target, const uint8_t *mac);
+
+/** Broadcasts a gratuitous ARP request for the local address `ip` (RFC 5227 section 2.3). */
+void arp_announce(struct rp_net *net, const union rp_ip *ip);
+
+/**
+ * Sends an ARP reply that maps the address `local` to this interface.
+ *
+ * @param to The IP address of the requester.
+ * @param mac The MAC address of the requester.
+ */
+void arp_reply(
+	struct rp_net *net, const union rp_ip *local, const union rp_ip *to, const uint8_t *mac);
+
+/* icmp6_output.c */
+
+/**
+ * Allocates a frame for an ICMPv6 message and writes the IPv6 header. The caller fills in the
+ * message and calls icmp6_send().
+ *
+ * @param message Receives a pointer to `length` zeroed bytes.
+ * @return The frame, or NULL if the control pool is empty.
+ */
+struct rte_mbuf *icmp6_new(struct rp_net *net, const union rp_ip *src, const union rp_ip *dst,
+	uint16_t length, uint8_t **message);
+
+/**
+ * Computes the checksum of a frame from icmp6_new() and queues the frame. Consumes m.
+ *
+ * @param mac The destination, or NULL to derive it from the IPv6 multicast destination.
+ */
+void icmp6_send(struct rp_net *net, struct rte_mbuf *m, const uint8_t *mac);
+
+/* nd_output.c */
+
+/**
+ * Sends a neighbour solicitation for `target`.
+ *
+ * @param mac The destination of a unicast probe, or NULL for the solicited-node group.
+ */
+void nd_solicit(struct rp_net *net, const union rp_ip *target, const uint8_t *mac);
+
+/** Sends the solicitation that tests whether another host uses `ip` (RFC 4862 section 5.4.2). */
+void nd_probe(struct rp_net *net, const union rp_ip *ip);
+
+/**
+ * Sends an unsolicited advertisement of the local address `ip` to all nodes (RFC 4861 section
+ * 7.2.6).
+ */
+void nd_announce(struct rp_net *net, const union rp_ip *ip);
+
+/**
+ * Sends a neighbour advertisement for the local address `target`.
+ *
+ * @param dst The destination address, or NULL for all nodes.
+ * @param mac The destination MAC address, or NULL for all nodes.
+ * @param flags ND_SOLICITED and ND_OVERRIDE.
+ */
+void nd_advertise(struct rp_net *net, const union rp_ip *target, const union rp_ip *dst,
+	const uint8_t *mac, uint8_t flags);
+
 /* neigh.c */
 
 /**
@@ -350,10 +522,10 @@ struct rp_neigh *neigh_find(struct rp_net *net, const union rp_ip *ip);
  *
  * @return The entry, or NULL with errno set as for rp_neigh_ref().
  */
-struct rp_neigh *neigh_towards(struct rp_net *net, const union rp_ip *remote, uint64_t now_ns);
+struct rp_neigh *neigh_next_hop(struct rp_net *net, const union rp_ip *remote, uint64_t now_ns);
 
 /** The information about a neighbour in an ARP or neighbour discovery message. */
-struct neigh_news {
+struct neigh_update {
 	const union rp_ip *ip;
 	const uint8_t *mac; /* NULL if the message had no link-layer address */
 	bool solicited;	    /* the message is a reply to a request from this node */
@@ -366,7 +538,7 @@ struct neigh_news {
  * Applies an update to the cache, sends the packets that waited for the address, and notifies other
  * lcores.
  */
-void neigh_learn(struct rp_net *net, const struct neigh_news *news, uint64_t now_ns);
+void neigh_learn(struct rp_net *net, const struct neigh_update *update, uint64_t now_ns);
 
 /**
  * Adds a static entry to the neighbour cache.
@@ -380,7 +552,7 @@ int neigh_set_static(struct rp_net *net, const struct rp_net_neighbour *neighbou
  *
  * @return True if m was queued until resolution ends. False if the caller should send m now.
  */
-bool neigh_unsure(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, uint64_t now_ns);
+bool neigh_resolve(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, uint64_t now_ns);
 
 /**
  * Writes the Ethernet header of m and queues the frame, or holds m until the neighbour is resolved.
@@ -389,8 +561,8 @@ bool neigh_unsure(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, ui
 static inline void neigh_output(
 	struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, bool control, uint64_t now_ns)
 {
-	net_tag_room(net, m);
-	if (__builtin_expect(n->state != NEIGH_REACHABLE, 0) && neigh_unsure(net, n, m, now_ns))
+	net_reserve_tag(net, m);
+	if (__builtin_expect(n->state != NEIGH_REACHABLE, 0) && neigh_resolve(net, n, m, now_ns))
 		return;
 	n->used_ns = now_ns;
 	net_link_header(net, m, &n->eth);
@@ -398,6 +570,30 @@ static inline void neigh_output(
 }
 /** Runs the expired timers of all cache entries and recomputes front.neigh_due_ns. */
 void neigh_poll(struct rp_net *net, uint64_t now_ns);
+
+/* mld.c */
+
+/**
+ * Sends the first unsolicited reports and schedules their repetition, if MLD is enabled and the
+ * interface has IPv6.
+ */
+void mld_start(struct rp_net *net, uint64_t now_ns);
+
+/**
+ * Sends a report for every group and schedules the next reports. Called when mld_due_ns has passed.
+ */
+void mld_poll(struct rp_net *net, uint64_t now_ns);
+
+/**
+ * Processes a multicast listener query by scheduling reports after a random delay. The caller keeps
+ * in->m.
+ */
+void mld_query(struct rp_net *net, const struct icmp6_in *in, uint64_t now_ns);
+
+/* announce.c */
+
+/** Runs the expired timers of MLD, duplicate address detection and address announcements. */
+void net_addrs_poll(struct rp_net *net, uint64_t now_ns);
 
 /* arp_input.c */
 
@@ -407,76 +603,10 @@ void neigh_poll(struct rp_net *net, uint64_t now_ns);
  */
 void arp_input(struct rp_net *net, struct rte_mbuf *m, uint64_t now_ns);
 
-/**
- * Sends an ARP request for `target`.
- *
- * @param mac The destination of a unicast probe, or NULL to broadcast the request.
- */
-void arp_request(struct rp_net *net, const union rp_ip *target, const uint8_t *mac);
+/* nd_input.c */
 
-/** Broadcasts a gratuitous ARP request for the local address `ip` (RFC 5227 section 2.3). */
-void arp_announce(struct rp_net *net, const union rp_ip *ip);
-
-/* ip.c */
-
-/**
- * Validates an IPv4 frame and dispatches it to TCP or ICMP. Consumes m.
- *
- * @return True if *out holds a packet for TCP.
- */
-bool ip_input(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns);
-
-/**
- * Tries the receive fast path for a TCP segment in IPv4.
- *
- * @param m A single unshared mbuf of at least NET_FAST_BYTES.
- * @return True if *out now owns m. False if m is unchanged and must go to ip_input(), which counts
- *   any error.
- */
-bool ip_input_plain(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out);
-#define NET_PLAIN_BYTES (RP_NET_HEADROOM + 20)
-/**
- * Returns the unfolded sum of the IPv4 pseudo-header for `length` bytes of TCP (RFC 9293 section
- * 3.1).
- */
-static inline uint64_t ip_pseudo(uint32_t src, uint32_t dst, uint32_t length)
-{
-	return (uint64_t)src + dst + rte_cpu_to_be_32(NET_PROTO_TCP + length);
-}
-/**
- * Writes an IPv4 header without options, with a checksum unless the device computes it. The sum is
- * taken from the values in registers, because reading the header back would stall on the stores.
- */
-static inline void ip_fill(const struct rp_net *net, struct net_ip4 *ip, uint8_t protocol,
-	uint8_t tos, uint32_t src, uint32_t dst, uint16_t total_length)
-{
-	/* DF is set, so the identification field may have any value (RFC 6864 section 4.1). */
-	uint32_t first = rte_cpu_to_be_32(0x45u << 24 | (uint32_t)tos << 16 | total_length);
-	uint32_t second = RTE_BE32(NET_IP_DF);
-	uint32_t third =
-		rte_cpu_to_be_32((uint32_t)net->iface.ttl << 24 | (uint32_t)protocol << 16);
-	uint64_t sum = (uint64_t)first + second + third + src + dst;
-	uint8_t *p = (uint8_t *)ip;
-
-	net_store32(p, first);
-	net_store32(p + 4, second);
-	net_store32(p + 8, third);
-	net_store32(p + 12, src);
-	net_store32(p + 16, dst);
-	if (likely(!net->iface.tx_csum_ip))
-		ip->checksum = (uint16_t)~rp_csum_fold(sum);
-}
-/**
- * Validates the length and checksum of a TCP segment, for both IPv4 and IPv6. Consumes m.
- *
- * @param m The packet, starting at the IP header.
- * @param offset Offset of the TCP header in bytes.
- * @param length Bytes of TCP header and payload.
- * @param pseudo Unfolded sum of the pseudo-header.
- * @return True if *out holds the segment.
- */
-bool ip_tcp_input(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, uint16_t length,
-	uint64_t pseudo, struct rp_net_packet *out);
+/** Processes a neighbour discovery message of the given ICMPv6 type. The caller keeps in->m. */
+void nd_input(struct rp_net *net, const struct icmp6_in *in, uint8_t type, uint64_t now_ns);
 
 /* icmp.c */
 
@@ -512,54 +642,7 @@ void icmp_echo_data(struct rte_mbuf *h, struct rte_mbuf *m, uint32_t from);
  */
 void icmp_quoted(const uint8_t l4[8], struct rp_net_packet *out);
 
-/* ip6.c */
-
-#define NET_IP6_BYTES sizeof(struct net_ip6)
-
-/**
- * Validates an IPv6 frame and dispatches it to TCP or ICMPv6. Consumes m.
- *
- * @param mac The frame'"'"'s source MAC address.
- * @return True if *out holds a packet for TCP.
- */
-bool ip6_input(struct rp_net *net, struct rte_mbuf *m, const uint8_t mac[6],
-	struct rp_net_packet *out, uint64_t now_ns);
-
-/** The fields of an IPv6 header other than the addresses and the length. */
-struct ip6_meta {
-	uint8_t next_header, hop_limit, traffic_class;
-	uint32_t flow_label;
-};
-
-/**
- * Writes an IPv6 header at `ip`.
- *
- * @param payload_length Bytes that follow the header, in host byte order.
- */
-void ip6_fill(struct net_ip6 *ip, const struct ip6_meta *meta, const union rp_ip *src,
-	const union rp_ip *dst, uint16_t payload_length);
-
-/**
- * Returns the unfolded sum of the IPv6 pseudo-header for `length` bytes of payload (RFC 8200
- * section 8.1).
- */
-uint64_t ip6_pseudo(
-	const union rp_ip *src, const union rp_ip *dst, uint8_t next_header, uint16_t length);
-
 /* icmp6.c */
-
-/** A received ICMPv6 message and the relevant fields of the headers in front of it. */
-struct icmp6_in {
-	/* starts at the IPv6 header; the message is `length` bytes at `offset` */
-	struct rte_mbuf *m;
-	uint16_t offset, length;
-	uint8_t hop_limit;
-	union rp_ip src, dst;
-	/* index of dst among the local addresses, or -1 for a multicast group */
-	int local;
-	bool from_us;	    /* src is a local address, which can mean an address conflict */
-	const uint8_t *mac; /* source MAC address of the frame */
-};
 
 /**
  * Verifies an ICMPv6 message and dispatches it by type. Consumes in->m.
@@ -569,59 +652,43 @@ struct icmp6_in {
 bool icmp6_input(
 	struct rp_net *net, struct icmp6_in *in, struct rp_net_packet *out, uint64_t now_ns);
 
+/* ip.c */
+
 /**
- * Allocates a frame for an ICMPv6 message and writes the IPv6 header. The caller fills in the
- * message and calls icmp6_send().
+ * Validates an IPv4 frame and dispatches it to TCP or ICMP. Consumes m.
  *
- * @param message Receives a pointer to `length` zeroed bytes.
- * @return The frame, or NULL if the control pool is empty.
+ * @return True if *out holds a packet for TCP.
  */
-struct rte_mbuf *icmp6_new(struct rp_net *net, const union rp_ip *src, const union rp_ip *dst,
-	uint16_t length, uint8_t **message);
+bool ip_input(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns);
 
 /**
- * Computes the checksum of a frame from icmp6_new() and queues the frame. Consumes m.
+ * Tries the receive fast path for a TCP segment in IPv4.
  *
- * @param mac The destination, or NULL to derive it from the IPv6 multicast destination.
+ * @param m A single unshared mbuf of at least NET_FAST_BYTES.
+ * @return True if *out now owns m. False if m is unchanged and must go to ip_input(), which counts
+ *   any error.
  */
-void icmp6_send(struct rp_net *net, struct rte_mbuf *m, const uint8_t *mac);
-
-/* nd_input.c */
-
-/** Processes a neighbour discovery message of the given ICMPv6 type. The caller keeps in->m. */
-void nd_input(struct rp_net *net, const struct icmp6_in *in, uint8_t type, uint64_t now_ns);
-
+bool ip_input_fast(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out);
+#define NET_FAST_BYTES (RP_NET_HEADROOM + 20)
 /**
- * Sends a neighbour solicitation for `target`.
+ * Validates the length and checksum of a TCP segment, for both IPv4 and IPv6. Consumes m.
  *
- * @param mac The destination of a unicast probe, or NULL for the solicited-node group.
+ * @param m The packet, starting at the IP header.
+ * @param offset Offset of the TCP header in bytes.
+ * @param length Bytes of TCP header and payload.
+ * @param pseudo Unfolded sum of the pseudo-header.
+ * @return True if *out holds the segment.
  */
-void nd_solicit(struct rp_net *net, const union rp_ip *target, const uint8_t *mac);
+bool ip_tcp_input(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, uint16_t length,
+	uint64_t pseudo, struct rp_net_packet *out);
 
-/** Sends the solicitation that tests whether another host uses `ip` (RFC 4862 section 5.4.2). */
-void nd_probe(struct rp_net *net, const union rp_ip *ip);
+/* ip6.c */
 
 /**
- * Sends an unsolicited advertisement of the local address `ip` to all nodes (RFC 4861 section
- * 7.2.6).
+ * Validates an IPv6 frame and dispatches it to TCP or ICMPv6. Consumes m.
+ *
+ * @param mac The frame'"'"'s source MAC address.
+ * @return True if *out holds a packet for TCP.
  */
-void nd_announce(struct rp_net *net, const union rp_ip *ip);
-
-/* mld.c */
-
-/**
- * Sends the first unsolicited reports and schedules their repetition, if MLD is enabled and the
- * interface has IPv6.
- */
-void mld_start(struct rp_net *net, uint64_t now_ns);
-
-/**
- * Sends a report for every group and schedules the next reports. Called when mld_due_ns has passed.
- */
-void mld_poll(struct rp_net *net, uint64_t now_ns);
-
-/**
- * Processes a multicast listener query by scheduling reports after a random delay. The caller keeps
- * in->m.
- */
-void mld_query(struct rp_net *net, const struct icmp6_in *in, uint64_t now_ns);
+bool ip6_input(struct rp_net *net, struct rte_mbuf *m, const uint8_t mac[6],
+	struct rp_net_packet *out, uint64_t now_ns);

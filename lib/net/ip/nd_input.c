@@ -7,100 +7,7 @@
  * counted and ignored. nd_output.c builds the outgoing messages.
  */
 
-#define ND_ROUTER_SOLICITATION 133
-#define ND_ROUTER_ADVERTISEMENT 134
-#define ND_SOLICITATION 135
-#define ND_ADVERTISEMENT 136
-#define ND_REDIRECT 137
-#define ND_BYTES 24 /* size of a solicitation or advertisement without options */
-#define ND_OPTION_SOURCE 1
-#define ND_OPTION_TARGET 2
-#define ND_LINK_OPTION_BYTES 8
-#define ND_SOLICITED 0x40
-#define ND_OVERRIDE 0x20
 #define ND_OPTIONS_BYTES_MAX 1024
-#define ND_HOP_LIMIT 255
-
-static const union rp_ip nd_all_nodes = {.b = {0xff, 2, [15] = 1}};
-
-/* Writes a source or target link-layer address option with the interface'"'"'s MAC address. */
-static void nd_link_option(struct rp_net *net, uint8_t *p, uint8_t kind)
-{
-	p[0] = kind;
-	p[1] = 1;
-	memcpy(p + 2, net->iface.mac, 6);
-}
-
-/*
- * Selects the source of a solicitation: the preferred address for the target, or else any valid
- * IPv6 address. Returns NULL if there is none.
- */
-static const union rp_ip *nd_source(const struct rp_net *net, const union rp_ip *target)
-{
-	int source = rp_net_source(net, target);
-
-	if (source >= 0)
-		return &net->addrs[source].ip;
-	for (uint32_t i = net->addr4_count; i < net->addr_count; i++)
-		if (net->addrs[i].state == NET_ADDR_VALID)
-			return &net->addrs[i].ip;
-	return NULL;
-}
-
-void nd_solicit(struct rp_net *net, const union rp_ip *target, const uint8_t *mac)
-{
-	const union rp_ip *src = nd_source(net, target);
-	union rp_ip group = net_solicited_node(target);
-	struct rte_mbuf *m;
-	uint8_t *p;
-
-	if (!src)
-		return; /* no local IPv6 address is valid yet */
-	m = icmp6_new(net, src, mac ? target : &group, ND_BYTES + ND_LINK_OPTION_BYTES, &p);
-	if (!m)
-		return;
-	p[0] = ND_SOLICITATION;
-	memcpy(p + 8, target, 16);
-	nd_link_option(net, p + ND_BYTES, ND_OPTION_SOURCE);
-	net->counters->nd_solicits++;
-	icmp6_send(net, m, mac);
-}
-
-void nd_probe(struct rp_net *net, const union rp_ip *ip)
-{
-	static const union rp_ip unspecified;
-	union rp_ip group = net_solicited_node(ip);
-	uint8_t *p;
-	struct rte_mbuf *m = icmp6_new(net, &unspecified, &group, ND_BYTES, &p);
-
-	if (!m)
-		return;
-	p[0] = ND_SOLICITATION;
-	memcpy(p + 8, ip, 16);
-	net->counters->nd_probes++;
-	icmp6_send(net, m, NULL);
-}
-
-static void nd_advertise(struct rp_net *net, const union rp_ip *target, const union rp_ip *dst,
-	const uint8_t *mac, uint8_t flags)
-{
-	uint8_t *p;
-	struct rte_mbuf *m = icmp6_new(net, target, dst, ND_BYTES + ND_LINK_OPTION_BYTES, &p);
-
-	if (!m)
-		return;
-	p[0] = ND_ADVERTISEMENT;
-	p[4] = flags;
-	memcpy(p + 8, target, 16);
-	nd_link_option(net, p + ND_BYTES, ND_OPTION_TARGET);
-	icmp6_send(net, m, mac);
-}
-
-void nd_announce(struct rp_net *net, const union rp_ip *ip)
-{
-	net->counters->nd_unsolicited++;
-	nd_advertise(net, ip, &nd_all_nodes, NULL, ND_OVERRIDE);
-}
 
 /* A parsed neighbour solicitation or advertisement. */
 struct nd_message {
@@ -190,18 +97,18 @@ static void nd_solicited(struct rp_net *net, const struct icmp6_in *in,
 	}
 	net->counters->nd_adverts++;
 	if (probe) {
-		nd_advertise(net, &own->ip, &nd_all_nodes, NULL, ND_OVERRIDE);
+		nd_advertise(net, &own->ip, NULL, NULL, ND_OVERRIDE);
 		return;
 	}
 	if (message->has_mac && net_on_link(net, &in->src)) {
-		struct neigh_news news = {
+		struct neigh_update update = {
 			.ip = &in->src,
 			.mac = message->mac,
 			.override = true,
 			.create = true,
 		};
 
-		neigh_learn(net, &news, now_ns);
+		neigh_learn(net, &update, now_ns);
 	}
 	nd_advertise(net, &own->ip, &in->src, message->has_mac ? message->mac : in->mac,
 		ND_SOLICITED | ND_OVERRIDE);
@@ -212,7 +119,7 @@ static void nd_advertised(struct rp_net *net, const struct icmp6_in *in,
 	const struct nd_message *message, uint64_t now_ns)
 {
 	int local = net_addr_find(net, &message->target);
-	struct neigh_news news = {
+	struct neigh_update update = {
 		.ip = &message->target,
 		.mac = message->has_mac ? message->mac : NULL,
 		.solicited = message->flags & ND_SOLICITED,
@@ -233,7 +140,7 @@ static void nd_advertised(struct rp_net *net, const struct icmp6_in *in,
 		net->counters->drop_nd_target++;
 		return;
 	}
-	neigh_learn(net, &news, now_ns);
+	neigh_learn(net, &update, now_ns);
 }
 
 void nd_input(struct rp_net *net, const struct icmp6_in *in, uint8_t type, uint64_t now_ns)

@@ -7,66 +7,16 @@
 
 #include <net/ip/net_priv.h>
 
-#define ARP_ETHERNET 1
-#define ARP_REQUEST 1
-#define ARP_REPLY 2
-
-static const uint8_t arp_broadcast[6] = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff};
-static const uint8_t arp_nobody[6];
-
-static void arp_send(struct rp_net *net, uint16_t operation, const uint8_t *eth_dst,
-	const uint8_t *target_mac, const union rp_ip *sender_ip, uint32_t target_ip)
-{
-	struct rte_mbuf *m =
-		net_alloc_control(net, (uint16_t)(NET_ETH_BYTES + sizeof(struct net_arp)));
-	struct net_eth *eth;
-	struct net_arp *arp;
-
-	if (!m)
-		return;
-	eth = rte_pktmbuf_mtod(m, struct net_eth *);
-	memcpy(eth->dst, eth_dst, 6);
-	memcpy(eth->src, net->iface.mac, 6);
-	eth->type = RTE_BE16(NET_ETHERTYPE_ARP);
-	arp = (struct net_arp *)(eth + 1);
-	*arp = (struct net_arp){
-		.hardware = RTE_BE16(ARP_ETHERNET),
-		.protocol = RTE_BE16(NET_ETHERTYPE_IP4),
-		.hardware_length = 6,
-		.protocol_length = 4,
-		.operation = rte_cpu_to_be_16(operation),
-	};
-	memcpy(arp->sender_mac, net->iface.mac, 6);
-	memcpy(arp->sender_ip, &sender_ip->b[12], 4);
-	memcpy(arp->target_mac, target_mac, 6);
-	memcpy(arp->target_ip, &target_ip, 4);
-	net_tx_own(net, m);
-}
-
-void arp_request(struct rp_net *net, const union rp_ip *target, const uint8_t *mac)
-{
-	int source = rp_net_source(net, target);
-
-	net->counters->arp_requests++;
-	arp_send(net, ARP_REQUEST, mac ? mac : arp_broadcast, arp_nobody,
-		&net->addrs[source < 0 ? 0 : source].ip, net_ip4_of(target));
-}
-
-void arp_announce(struct rp_net *net, const union rp_ip *ip)
-{
-	net->counters->arp_gratuitous++;
-	arp_send(net, ARP_REQUEST, arp_broadcast, arp_nobody, ip, net_ip4_of(ip));
-}
-
 /* Accepts Ethernet/IPv4 requests and replies from a non-zero unicast MAC address. */
 static bool arp_valid(const struct rp_net *net, const struct net_arp *a)
 {
+	static const uint8_t zero_mac[6];
 	uint16_t operation = rte_be_to_cpu_16(a->operation);
 
 	return a->hardware == RTE_BE16(ARP_ETHERNET) &&
 	       a->protocol == RTE_BE16(NET_ETHERTYPE_IP4) && a->hardware_length == 6 &&
 	       a->protocol_length == 4 && (operation == ARP_REQUEST || operation == ARP_REPLY) &&
-	       !(a->sender_mac[0] & 1) && memcmp(a->sender_mac, arp_nobody, 6);
+	       !(a->sender_mac[0] & 1) && memcmp(a->sender_mac, zero_mac, 6);
 }
 
 void arp_input(struct rp_net *net, struct rte_mbuf *m, uint64_t now_ns)
@@ -101,7 +51,7 @@ void arp_input(struct rp_net *net, struct rte_mbuf *m, uint64_t now_ns)
 		return;
 	}
 	if (net_on_link(net, &sender)) {
-		struct neigh_news news = {
+		struct neigh_update update = {
 			.ip = &sender,
 			.mac = a.sender_mac,
 			.solicited = to_us && !request,
@@ -110,11 +60,10 @@ void arp_input(struct rp_net *net, struct rte_mbuf *m, uint64_t now_ns)
 			.announced = rp_ip_equal(&sender, &target),
 		};
 
-		neigh_learn(net, &news, now_ns);
+		neigh_learn(net, &update, now_ns);
 	}
 	if (to_us && request) {
 		/* An RFC 5227 probe (sender 0.0.0.0) also gets a reply, to defend the address. */
-		c->arp_replies++;
-		arp_send(net, ARP_REPLY, a.sender_mac, a.sender_mac, &target, net_ip4_of(&sender));
+		arp_reply(net, &target, &sender, a.sender_mac);
 	}
 }
