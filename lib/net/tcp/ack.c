@@ -1,4 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Processing of acknowledgements: frees acknowledged segments, measures the RTT (RFC 6298), and
+ * passes anything unusual to loss.c.
+ *
+ * tcp_ack() has three paths. ack_only() handles an ACK of the only segment in flight, and
+ * ack_several() an ordinary ACK of several segments. ack_any() handles SACK blocks, duplicate ACKs
+ * and recovery.
+ */
+
 #include <net/tcp/hot_priv.h>
 
 /* The minimum RTT covers the last one to two periods, so it follows a path that becomes longer. */
@@ -6,6 +16,7 @@
 /* Stored sequence numbers are aged each time snd_una crosses a multiple of this distance. */
 #define MARKER_AGE_BYTES (1u << 28)
 
+/* Updates SRTT, RTTVAR and the RTO with a sample (RFC 6298 section 2). */
 static inline void rtt_smooth(struct tcp_conn *c, uint64_t rtt_ns)
 {
 	if (unlikely(c->srtt_ns == 0)) {
@@ -90,7 +101,7 @@ static inline void markers_follow(struct tcp_conn *c, uint32_t acked)
 		markers_age(c);
 }
 
-/* Buffers that an ACK frees, which go back to their pool together. */
+/* A batch of acknowledged mbufs that return to their pool in a single call. */
 #define ACK_FREED 16
 struct ack_freed {
 	struct rte_mbuf *mbufs[ACK_FREED];
@@ -114,15 +125,15 @@ static inline void ack_free(struct ack_freed *f, struct rte_mbuf *m)
 	f->mbufs[f->count++] = m;
 }
 
-/* Sent once, nothing else known of it. */
+/* Returns true for a data segment that was sent once and is neither SACKed nor lost. */
 static inline bool ack_is_common(const struct tseg *t)
 {
 	return (t->flags & ~TSEG_SUM) == TSEG_SENT;
 }
 
 /*
- * Takes out the common segments at the head. Returns where
- * they end; *xmit_ns is when the last of them was sent.
+ * Frees the common segments at the head of the queue that `ack` covers. Returns the sequence number
+ * after the last freed segment, and stores its send time in *xmit_ns.
  */
 static inline uint32_t ack_take(struct tcp_conn *c, uint32_t ack, uint64_t *xmit_ns)
 {
@@ -159,8 +170,8 @@ static inline uint32_t ack_take(struct tcp_conn *c, uint32_t ack, uint64_t *xmit
 }
 
 /*
- * ... where none behind them was reported. They were sent in this order, so that for RACK and for
- * the round trip the last of them is what counts.
+ * Frees common segments in bulk if no later data has been SACKed. The segments were sent in order,
+ * so only the last matters for RACK and the RTT.
  */
 static inline void ack_plain(
 	struct tcp_conn *c, uint32_t ack, struct tcp_ack_result *r, uint64_t now_ns)
@@ -179,7 +190,7 @@ static inline void ack_plain(
 	tcp_rack_newest(c, end, xmit_ns, now_ns - xmit_ns);
 }
 
-/* Takes the other segments out that are acknowledged. */
+/* Frees or trims the remaining acknowledged segments individually, and advances snd_una. */
 static RP_APART void ack_rest(
 	struct tcp_conn *c, uint32_t ack, struct tcp_ack_result *r, uint64_t now_ns)
 {
@@ -205,13 +216,13 @@ static RP_APART void ack_rest(
 	c->snd_una = ack;
 }
 
-/* Takes what is acknowledged out of the queue. */
+/* Applies a cumulative ACK to the send queue. */
 static void ack_cumulative(
 	struct tcp_conn *c, uint32_t ack, struct tcp_ack_result *r, uint64_t now_ns)
 {
 	/*
-	 * The echo is of what moved the left edge, or filled the hole there (RFC 7323 4.3); of what
-	 * lies behind, and of what is reported out of order, it says nothing.
+	 * The timestamp echo refers only to the segment at the left edge (RFC 7323 section 4.3),
+	 * which is processed first.
 	 */
 	r->at_una = true;
 	r->acked = ack - c->snd_una;
@@ -219,6 +230,9 @@ static void ack_cumulative(
 	ack_rest(c, ack, r, now_ns);
 }
 
+/*
+ * Restarts the timers after snd_una has advanced, and queues a FIN that waited for the SYN's ACK.
+ */
 static void ack_progress(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -230,7 +244,7 @@ static void ack_progress(struct tcp_conn *c, uint64_t now_ns)
 		tcp_sendq_flag(c, TSEG_FIN);
 }
 
-/* What follows from an ACK whose segments were counted, and whose window was taken. */
+/* Finishes an ACK after its cumulative part: SACK blocks, RTT, ECN, loss detection and cwnd. */
 static RP_APART void ack_follow(struct tcp_conn *c, const struct tcp_segment_in *in,
 	struct tcp_ack_result *r, uint64_t now_ns)
 {
@@ -262,7 +276,7 @@ static RP_APART void ack_any(struct tcp_conn *c, const struct tcp_segment_in *in
 	uint32_t window = c->snd_wnd;
 
 	if (rp_seq_lt(in->ack, c->snd_una)) {
-		/* An old one that was overtaken; what it says of later data may still be news. */
+		/* This ACK was overtaken by a newer ACK, but its SACK blocks may still be new. */
 		c->snd_wl1 = rp_seq_max(c->snd_wl1, c->rcv_nxt - MARKER_AGE_BYTES);
 		tcp_sack_input(c, in, &r, now_ns);
 		if (r.delivered > 0 || r.dsack)
@@ -270,7 +284,7 @@ static RP_APART void ack_any(struct tcp_conn *c, const struct tcp_segment_in *in
 		return;
 	}
 	tcp_update_send_window(c, in);
-	/* RFC 5681 2: what a duplicate acknowledgement is. */
+	/* The definition of a duplicate ACK in RFC 5681 section 2. */
 	if (in->ack == c->snd_una && c->snd_una != c->snd_nxt && in->length == 0 &&
 		!(in->flags & (TCP_SYN | TCP_FIN)) && c->snd_wnd == window) {
 		r.dupack = true;
@@ -281,7 +295,9 @@ static RP_APART void ack_any(struct tcp_conn *c, const struct tcp_segment_in *in
 	ack_follow(c, in, &r, now_ns);
 }
 
-/* Some of it was not common, or something that is in flight was sent before it. */
+/*
+ * Continues on the general path after ack_take() met an unusual segment, or RACK suspects a loss.
+ */
 static RP_APART void ack_not_calm(struct tcp_conn *c, const struct tcp_segment_in *in, uint32_t una,
 	uint32_t end, uint64_t xmit_ns, uint64_t now_ns)
 {
@@ -297,7 +313,10 @@ static RP_APART void ack_not_calm(struct tcp_conn *c, const struct tcp_segment_i
 	ack_follow(c, in, &r, now_ns);
 }
 
-/* All up to `end` is out of the queue, and nothing follows from it but new times. */
+/*
+ * Finishes an ordinary ACK up to `end`, whose segments are already freed: only the timers and the
+ * RTT change.
+ */
 static RP_INLINE void ack_calm(struct tcp_conn *c, uint32_t end, uint64_t xmit_ns, uint64_t now_ns)
 {
 	uint32_t acked = end - c->snd_una;
@@ -327,7 +346,7 @@ static RP_APART void ack_several(
 		ack_calm(c, end, xmit_ns, now_ns);
 }
 
-/* Of the one segment that was in flight, as a reply is of its request. */
+/* Handles an ACK of the only segment in flight, as in a request-response exchange. */
 static RP_INLINE void ack_only(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -344,8 +363,8 @@ static RP_INLINE void ack_only(struct tcp_conn *c, struct tseg *t, uint64_t now_
 }
 
 /*
- * Most ACKs come while nothing is missing or in doubt and the window is no limit, and say no more
- * than up to where. Of ack_any() then little is left.
+ * Most ACKs only advance snd_una while nothing is lost and cwnd is not the limit. Those ACKs bypass
+ * ack_any().
  */
 RP_INLINE void tcp_ack(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
 {

@@ -3,8 +3,9 @@
 
 #include <net/tcp/hot_priv.h>
 
-/* The vtable of base/util/transport.h. Calls change state and mark; output follows with the next
- * poll.
+/*
+ * The TCP implementation of the transport interface in base/util/transport.h. The calls change
+ * state and mark the connection dirty; the next poll sends the resulting segments.
  */
 
 static struct rp_tcp_stack *api_stack(struct rp_transport *t)
@@ -48,7 +49,7 @@ struct rp_conn *tcp_dial(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
 	}
 	c = tcp_conn_new(s, &key, now_ns);
 	if (!c)
-		return NULL; /* errno of rp_neigh_ref() */
+		return NULL; /* rp_neigh_ref() has set errno */
 	if (reused && rp_seq_leq(c->iss, isn_min))
 		tcp_conn_set_iss(c, isn_min + TCP_ISN_GAP);
 	tcp_conn_options(c, options);
@@ -90,18 +91,18 @@ static int api_listen(struct rp_transport *t, uint16_t port, const struct rp_con
 	return -ENOBUFS;
 }
 
-/* So many bytes have room in the buffer and in its unsent part. */
+/* Returns true if `bytes` fit within both the send buffer and the limit on unsent data. */
 static inline bool send_has_room(const struct tcp_conn *c, uint32_t bytes)
 {
 	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
-	/* The limits are below 2^31, and may be passed by less. */
+	/* The limits are below 2^31 and can be exceeded, so the differences are signed. */
 	int32_t room = (int32_t)(config->send_buffer_bytes - tcp_queued(c));
 	int32_t unsent = (int32_t)(config->unsent_bytes_max - (c->queue_end - c->snd_nxt));
 
 	return (int64_t)RP_MIN(room, unsent) >= (int64_t)bytes;
 }
 
-/* Bytes for which there is room, in the buffer and in its unsent part. */
+/* Returns the bytes that fit within both the send buffer and the limit on unsent data. */
 static inline uint32_t send_room(const struct tcp_conn *c)
 {
 	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
@@ -134,6 +135,7 @@ RP_APART bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
 	       (unsent == 0 && queued + bytes <= tcp_stack_of(c)->config.send_buffer_bytes);
 }
 
+/* Records a refused send, so that on_writable follows when there is space. Returns -EAGAIN. */
 static RP_APART int send_refused(struct tcp_conn *c, int rc, uint32_t bytes)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -203,7 +205,8 @@ static void api_close(struct rp_conn *conn, uint64_t now_ns)
 	if (c->flags & (TCPF_FIN_QUEUED | TCPF_DEAD | TCPF_EV_CLOSE))
 		return;
 	if (c->state == TCPS_SYN_SENT) {
-		tcp_conn_close(c, RP_CLOSE_ABORTED); /* nobody has answered: nothing to end */
+		/* the peer has not replied, so no FIN is needed */
+		tcp_conn_close(c, RP_CLOSE_ABORTED);
 		return;
 	}
 	if (tcp_queued(c) == 0)
@@ -224,7 +227,7 @@ static void api_abort(struct rp_conn *conn, uint64_t now_ns)
 
 	if (c->flags & TCPF_DEAD)
 		return;
-	/* RFC 9293 3.10.5. */
+	/* RFC 9293 section 3.10.5. */
 	if (c->state >= TCPS_SYN_RCVD)
 		tcp_send_control(c, c->snd_nxt, TCP_RST | TCP_ACK, now_ns);
 	if (!(c->flags & TCPF_EV_CLOSE)) {

@@ -2,17 +2,19 @@
 #include <net/tcp/tcp_priv.h>
 
 /*
- * CUBIC (RFC 9438) in integers. Windows are bytes. Time is in units of 2^20 ns, about a
- * millisecond: a round trip shorter than that lies in the region where Reno's growth is the faster
- * one, which does not depend on time.
+ * CUBIC congestion control (RFC 9438) in integer arithmetic. Section numbers in this file refer to
+ * that RFC.
  *
- *   W(t) = C (t - K)^3 + W_max,  C = 0.4 MSS a second cubed = MSS * 1014 / 2^41 a unit cubed
+ * Windows are in bytes. Time is in units of 2^20 ns, about a millisecond. Paths with a shorter RTT
+ * stay in the Reno-friendly region, where growth does not depend on time.
+ *
+ *   W(t) = C (t - K)^3 + W_max, with C = 0.4 MSS/s^3 = MSS * 1014 / 2^41 per unit^3
  */
 
 #define CUBIC_UNIT_SHIFT 20
 #define CUBIC_C_FACTOR 1014u
 #define CUBIC_C_SHIFT 41
-#define CUBIC_T_MAX (1u << 20) /* 18 minutes: its cube fits, and the window is long full */
+#define CUBIC_T_MAX (1u << 20) /* 18 minutes; keeps the cube within 64 bits */
 
 __extension__ typedef unsigned __int128 cubic_wide;
 
@@ -25,7 +27,7 @@ uint32_t tcp_cubic_root(uint64_t x)
 {
 	uint64_t root = 0;
 
-	/* A bit at a time, from the highest whose cube fits. */
+	/* Determine the root bit by bit, starting with the highest. */
 	for (int bit = 20; bit >= 0; bit--) {
 		uint64_t next = root | 1ull << bit;
 
@@ -39,7 +41,7 @@ static void cubic_init(struct tcp_conn *c)
 {
 }
 
-/* How far W is from W_max, `t` units before or after K. */
+/* Returns the distance in bytes between W and W_max, t time units before or after K. */
 static uint64_t cubic_distance(const struct tcp_conn *c, uint64_t t)
 {
 	t = RP_MIN(t, (uint64_t)CUBIC_T_MAX);
@@ -57,7 +59,7 @@ static uint64_t cubic_window(const struct tcp_conn *c, uint64_t t_ns)
 	return q->w_max > distance ? q->w_max - distance : 0;
 }
 
-/* Congestion avoidance begins: 4.2, and 4.8 after a timeout. */
+/* Starts an epoch of congestion avoidance and computes K (sections 4.2 and 4.8). */
 static void cubic_epoch(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct tcp_cubic *q = &c->cc_state.cubic;
@@ -77,7 +79,10 @@ static void cubic_epoch(struct tcp_conn *c, uint64_t now_ns)
 	q->after_timeout = false;
 }
 
-/* 4.3: what Reno with the same reduction would have; alpha is 9/17 until it is where it was. */
+/*
+ * Updates W_est, the Reno-friendly window (section 4.3). Alpha is 9/17 until W_est reaches
+ * cwnd_prior, and 1 afterwards.
+ */
 static void cubic_friendly(struct tcp_conn *c, uint32_t acked)
 {
 	struct tcp_cubic *q = &c->cc_state.cubic;
@@ -85,7 +90,10 @@ static void cubic_friendly(struct tcp_conn *c, uint32_t acked)
 
 	if (q->w_est < q->cwnd_prior)
 		step += step * 8 / 9;
-	/* In bytes: a small window is reduced again before it has grown by a whole segment. */
+	/*
+	 * Grow in bytes, because a small window may be reduced again before it gains a whole
+	 * segment.
+	 */
 	q->est_acked += acked;
 	grow = (uint64_t)q->est_acked * c->mss / step;
 	q->est_acked -= (uint32_t)(grow * step / c->mss);
@@ -93,8 +101,8 @@ static void cubic_friendly(struct tcp_conn *c, uint32_t acked)
 }
 
 /*
- * W_est is a real number, and whole segments go: always to round it down leaves half a segment
- * unused, a tenth of the windows between appliances that lose frames. There the nearest counts.
+ * Returns W_est, rounded up to a whole segment for a near peer if that is closest. Only whole
+ * segments are sent, so always rounding down would waste a tenth of a five-segment window.
  */
 static uint32_t cubic_estimate(const struct tcp_conn *c)
 {
@@ -113,7 +121,7 @@ static void cubic_on_ack(struct tcp_conn *c, uint32_t acked, uint64_t now_ns)
 		return;
 	if (q->epoch_ns == 0)
 		cubic_epoch(c, now_ns);
-	/* 5.8: time in which the window was not the limit does not count. */
+	/* Exclude the time during which cwnd was not the limit (section 5.8). */
 	if (now_ns - q->last_ns > RP_MAX(2 * c->srtt_ns, c->rto_ns))
 		q->epoch_ns += now_ns - q->last_ns - c->srtt_ns;
 	q->last_ns = now_ns;
@@ -121,7 +129,7 @@ static void cubic_on_ack(struct tcp_conn *c, uint32_t acked, uint64_t now_ns)
 	if (cubic_window(c, now_ns - q->epoch_ns) < q->w_est) {
 		c->cwnd = RP_MAX(c->cwnd, cubic_estimate(c));
 	} else {
-		/* 4.4, 4.5. */
+		/* The concave and convex regions (sections 4.4 and 4.5). */
 		target = cubic_window(c, now_ns - q->epoch_ns + c->srtt_ns);
 		target = RP_MIN(target, (uint64_t)c->cwnd + c->cwnd / 2);
 		if (target <= c->cwnd)
@@ -137,12 +145,14 @@ static void cubic_on_ack(struct tcp_conn *c, uint32_t acked, uint64_t now_ns)
 static uint32_t cubic_reduce(struct tcp_conn *c, enum tcp_congestion why)
 {
 	struct tcp_cubic *q = &c->cc_state.cubic;
-	/* More than was in use was never tried; less than a segment of it cannot be used. */
+	/*
+	 * Reduce from the flight size, but treat a window with less than a segment spare as full.
+	 */
 	uint32_t flight = tcp_cc_flight(c), window;
 
 	if (flight + c->mss > c->cwnd)
 		flight = c->cwnd;
-	/* What rounding has added is not kept. */
+	/* Discard the bytes that rounding added. */
 	if (q->epoch_ns != 0 && flight == cubic_estimate(c))
 		flight = q->w_est;
 	window = RP_MAX(flight, 2u * c->mss);
@@ -152,14 +162,14 @@ static uint32_t cubic_reduce(struct tcp_conn *c, enum tcp_congestion why)
 		q->undo_epoch_ns = q->epoch_ns;
 	}
 	q->cwnd_prior = window;
-	/* 4.7, fast convergence: a window that did not get back to where it was makes room. */
+	/* Fast convergence (section 4.7): yield bandwidth if cwnd did not regain W_max. */
 	q->w_max = window < q->w_max ? (uint32_t)((uint64_t)window * 17 / 20) : window;
 	q->epoch_ns = 0;
 	q->after_timeout = why == TCP_CONGESTION_RTO;
-	return RP_MAX(cubic_beta(flight), 2u * c->mss); /* 4.6 */
+	return RP_MAX(cubic_beta(flight), 2u * c->mss); /* section 4.6 */
 }
 
-/* 4.9. */
+/* Restores the state after a spurious congestion event (section 4.9). */
 static void cubic_on_undo(struct tcp_conn *c)
 {
 	struct tcp_cubic *q = &c->cc_state.cubic;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <net/tcp/tcp_priv.h>
 
-/* Reno's growth and reduction (RFC 5681), counted in bytes (RFC 3465). */
+/* Reno congestion control (RFC 5681) with byte counting (RFC 3465). */
 
 static void reno_init(struct tcp_conn *c)
 {
@@ -19,7 +19,7 @@ void tcp_cc_reno_grow(struct tcp_conn *c, uint32_t acked, uint32_t *acked_sum)
 
 uint32_t tcp_cc_reno_reduce(const struct tcp_conn *c)
 {
-	/* RFC 5681 (4). */
+	/* RFC 5681, equation (4). */
 	return RP_MAX(tcp_cc_flight(c) / 2, 2u * c->mss);
 }
 

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Operations on mbuf chains for the send and receive queues: appending, compacting, trimming and
+ * slicing.
+ */
+
 #include <net/tcp/hot_priv.h>
 
 void tcp_chain_append(struct tcp_chain *chain, struct rte_mbuf *m)
@@ -33,7 +39,7 @@ void tcp_chain_join(struct tcp_chain *to, struct tcp_chain *from)
 	*from = (struct tcp_chain){0};
 }
 
-/* May bytes be put behind those of the mbuf? */
+/* Returns true if the mbuf is direct and unshared, so that data may be appended to it. */
 static bool chain_is_own(struct rte_mbuf *m)
 {
 	return RTE_MBUF_DIRECT(m) && rte_mbuf_refcnt_read(m) == 1;
@@ -161,7 +167,9 @@ struct rte_mbuf *tcp_mbuf_cut(struct rte_mbuf *m, uint32_t from, uint32_t length
 	return m;
 }
 
-/* A new mbuf that refers to `length` bytes from `from` of one segment; NULL: pool empty. */
+/*
+ * Returns an indirect mbuf for `length` bytes at offset `from` of m, or NULL if the pool is empty.
+ */
 static struct rte_mbuf *mbuf_piece(
 	struct rte_mempool *pool, struct rte_mbuf *m, uint32_t from, uint32_t length)
 {

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The life cycle of a connection: allocation, initial sequence numbers, state changes and teardown.
+ * Teardown has two steps so that event handlers never see freed memory. tcp_conn_kill() marks a
+ * connection dead, and tcp_conn_reap() frees the slot at the end of the poll.
+ */
+
 #include <net/tcp/tcp_priv.h>
 
 #define TO(name) (1u << TCPS_##name)
@@ -87,9 +94,9 @@ struct tcp_conn *tcp_conn_new(struct rp_tcp_stack *s, const struct flow_key *key
 	c->rto_ns = TCP_RTO_INITIAL_NS;
 	c->rtt_min_ns = c->rtt_period_min_ns = RP_NEVER;
 	c->reo_mult = 1;
-	c->window_plenty = INT32_MAX; /* tcp_window_init() follows */
+	c->window_plenty = INT32_MAX; /* until tcp_window_init() */
 	c->ssthresh = TCP_SSTHRESH_INITIAL;
-	c->cc = &tcp_cc_reno; /* tcp_cc_select() follows */
+	c->cc = &tcp_cc_reno; /* until tcp_cc_select() */
 	c->timer_ns = c->ack_deadline_ns = c->life_ns = c->reo_ns = RP_NEVER;
 	c->opened_ns = c->heard_ns = c->progress_ns = now_ns;
 	tcp_conn_options(c, NULL);
@@ -151,7 +158,7 @@ void tcp_conn_close(struct tcp_conn *c, enum rp_close_reason why)
 	else
 		n->closed_aborted++;
 	if (!c->events) {
-		tcp_conn_kill(c); /* not accepted yet: nobody knows of it */
+		tcp_conn_kill(c); /* not accepted yet, so there is no handler to notify */
 		return;
 	}
 	tcp_mark_dirty(c);

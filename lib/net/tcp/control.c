@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <net/tcp/output_priv.h>
 
-/* Segments that are in no send queue: acknowledgements, resets, answers without a connection. */
+/*
+ * Segments that are not in a send queue: ACKs, probes, resets, and replies that have no connection.
+ * Replies to unacceptable segments are rate-limited.
+ */
 
 bool tcp_send_control(struct tcp_conn *c, uint32_t seq, uint8_t flags, uint64_t now_ns)
 {

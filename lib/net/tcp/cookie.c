@@ -3,17 +3,19 @@
 #include <net/tcp/tcp_priv.h>
 
 /*
- * SYN cookies (RFC 4987 3.6): a SYN-ACK whose sequence number says all that a connection needs, so
- * that nothing is kept for a SYN that may be forged. From the highest bit on: 5 bits of a counter
- * of time, 3 of the peer's MSS, 24 of a keyed hash. With timestamps, the lowest bits of ours carry
- * what else was offered: 4 bits of window scale (15: none), 1 of SACK. Without them the connection
- * has neither; ECN is not agreed on in either case.
+ * SYN cookies (RFC 4987 section 3.6). The sequence number of the SYN-ACK encodes the connection's
+ * parameters, so a possibly forged SYN consumes no memory.
  *
- * An ACK is all that proves the client is there. If it is lost and the client waits for us to speak
- * first, both wait: who connects has to speak first, as links and gRPC do.
+ * From the highest bit, a cookie has 5 bits of a time counter, 3 bits of MSS index and 24 bits of a
+ * keyed hash. If the peer uses timestamps, the low bits of the local timestamp carry the window
+ * scale (4 bits, 15 for none) and SACK-permitted (1 bit). Otherwise the connection has neither
+ * option. ECN is never negotiated.
+ *
+ * The SYN-ACK is not retransmitted. If the final ACK is lost, the connection opens only when the
+ * client sends data, so the protocol above must let the client speak first.
  */
 
-#define COOKIE_UNIT_SHIFT 36 /* 69 s; a cookie lives for one to two of them */
+#define COOKIE_UNIT_SHIFT 36 /* units of 69 s; a cookie is valid for 1 to 2 units */
 #define COOKIE_TS_MASK 31u
 #define COOKIE_TS_SACK 16u
 #define COOKIE_NO_SHIFT 15u
@@ -31,7 +33,7 @@ static uint32_t cookie_mac(const struct rp_tcp_stack *s, const struct flow_key *
 
 	memset(&text, 0, sizeof(text));
 	text.key = *key;
-	text.count = ~count; /* no initial sequence number is made of this */
+	text.count = ~count; /* keeps this input distinct from the input of the ISN hash */
 	text.irs = irs;
 	text.mss = mss;
 	return (uint32_t)siphash24(s->config.secret, &text, sizeof(text)) & 0xffffff;
@@ -43,7 +45,9 @@ static uint32_t cookie_make(const struct rp_tcp_stack *s, const struct flow_key 
 	return (uint32_t)(count & 31) << 27 | mss << 24 | cookie_mac(s, key, irs, count, mss);
 }
 
-/* Our timestamp, its lowest bits taken for the options, and not later than now. */
+/*
+ * Returns the local timestamp with the options in its low bits. The result is never in the future.
+ */
 static uint32_t cookie_ts(const struct rp_tcp_stack *s, const struct flow_key *key,
 	const struct tcp_syn_offer *offer, unsigned peer_shift, uint64_t now_ns)
 {
@@ -87,7 +91,9 @@ void tcp_cookie_send(struct rp_tcp_stack *s, const struct tcp_listener *l,
 	tcp_send_reply(s, &r, now_ns);
 }
 
-/* The MSS that the cookie in `in` tells, 0: it is none of ours. */
+/*
+ * Validates the cookie that an ACK returns. Returns the encoded MSS, or 0 if the cookie is invalid.
+ */
 static uint16_t cookie_check(const struct rp_tcp_stack *s, const struct flow_key *key,
 	const struct tcp_segment_in *in, uint64_t now_ns)
 {
@@ -100,7 +106,7 @@ static uint16_t cookie_check(const struct rp_tcp_stack *s, const struct flow_key
 	return cookie_mss[index];
 }
 
-/* The SYN that the cookie stands for. */
+/* Reconstructs the peer's SYN from the cookie and the timestamp echo. */
 static struct tcp_segment_in cookie_syn(const struct rp_tcp_stack *s, const struct flow_key *key,
 	const struct tcp_segment_in *in, uint16_t mss)
 {
@@ -129,7 +135,10 @@ struct tcp_conn *tcp_cookie_input(struct rp_tcp_stack *s, struct tcp_listener *l
 	struct tcp_conn *c;
 	uint16_t mss;
 
-	/* None was sent for so long that it could still be good: nobody can guess one. */
+	/*
+	 * Accept cookies only if some were sent recently, so that guessing is useless at other
+	 * times.
+	 */
 	*ours = false;
 	if (s->cookie_ns == 0 ||
 		(now_ns >> COOKIE_UNIT_SHIFT) - (s->cookie_ns >> COOKIE_UNIT_SHIFT) > 1)
@@ -142,7 +151,7 @@ struct tcp_conn *tcp_cookie_input(struct rp_tcp_stack *s, struct tcp_listener *l
 	*ours = true;
 	c = tcp_listen_conn(s, l, key, now_ns);
 	if (!c)
-		return NULL; /* counted; the client asks again */
+		return NULL; /* already counted; the client will retransmit */
 	s->counters->cookies_good++;
 	syn = cookie_syn(s, key, in, mss);
 	tcp_conn_set_iss(c, in->ack - 1);

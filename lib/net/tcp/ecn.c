@@ -2,8 +2,8 @@
 #include <net/tcp/tcp_priv.h>
 
 /*
- * Explicit congestion notification: negotiation, echo of marks and reaction to them (RFC 3168 6.1),
- * with DCTCP's echo of each change (RFC 8257 3.2).
+ * Explicit congestion notification: negotiation, echoing of marks, and the sender's response.
+ * Section numbers refer to RFC 3168. DCTCP's echo follows RFC 8257 section 3.2.
  */
 
 void tcp_ecn_on_syn(struct tcp_conn *c, const struct tcp_segment_in *in)
@@ -11,14 +11,14 @@ void tcp_ecn_on_syn(struct tcp_conn *c, const struct tcp_segment_in *in)
 	uint8_t flags = in->flags & (TCP_ECE | TCP_CWR), want = TCP_ECE | TCP_CWR;
 
 	if (in->flags & TCP_ACK)
-		want = TCP_ECE; /* with both it is a reflection, not an answer */
+		want = TCP_ECE; /* a SYN-ACK with both flags merely reflects the SYN */
 	c->ecn &= ~(TCP_ECN_ON | TCP_ECN_ECT);
 	if (flags != want || !(c->ecn & (in->flags & TCP_ACK ? TCP_ECN_ASKED : TCP_ECN_ACCEPT)))
 		return;
 	c->ecn |= TCP_ECN_ON;
 	/*
-	 * Whoever has sent a SYN without the offer marks nothing (6.1.1), but the peer may, if it
-	 * was the first SYN that arrived.
+	 * After sending a SYN without the offer, this side must not send ECT (section 6.1.1). The
+	 * peer still may, if it received the first SYN.
 	 */
 	if (!(in->flags & TCP_ACK) || c->ecn & TCP_ECN_ASK)
 		c->ecn |= TCP_ECN_ECT;
@@ -26,12 +26,12 @@ void tcp_ecn_on_syn(struct tcp_conn *c, const struct tcp_segment_in *in)
 
 void tcp_ecn_established(struct tcp_conn *c)
 {
-	/* What is left is about data: without ECN nothing, so that nothing is looked at. */
+	/* Without ECN the field becomes 0, which lets the fast path skip all ECN code. */
 	c->ecn &= TCP_ECN_ON | TCP_ECN_ECT;
 	c->ecn_recover = c->snd_una - 1;
 }
 
-/* The echo changes: what waits to be acknowledged is told with the old one (RFC 8257 3.2). */
+/* Toggles the echo. DCTCP first acknowledges pending data with the old value. */
 static void ecn_turn(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->ecn & TCP_ECN_DCTCP && c->rcv_nxt != c->last_ack_sent)
@@ -44,7 +44,7 @@ void tcp_ecn_data(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t 
 	bool ce = in->ecn == RP_NET_ECN_CE;
 
 	if (in->length == 0)
-		return; /* nothing else may be marked (6.1.4) */
+		return; /* only data segments can be marked (section 6.1.4) */
 	if (ce)
 		tcp_stack_of(c)->counters->ecn_ce_rx++;
 	if (c->ecn & TCP_ECN_DCTCP) {
@@ -52,8 +52,7 @@ void tcp_ecn_data(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t 
 			ecn_turn(c, now_ns);
 		return;
 	}
-	/* 6.1.3: until the peer says that it has reduced; a mark on that very segment is a new one.
-	 */
+	/* Echo until CWR arrives (section 6.1.3). A mark on the CWR segment starts a new echo. */
 	if (in->flags & TCP_CWR)
 		c->ecn &= ~TCP_ECN_ECHO;
 	if (ce)
@@ -78,17 +77,17 @@ void tcp_ecn_ack(struct tcp_conn *c, const struct tcp_segment_in *in, struct tcp
 		c->cc->on_marks(c, r->acked, ece);
 	if (!ece)
 		return;
-	r->ece = true; /* no growth with it (6.1.2) */
-	/* Once a window of data. */
+	r->ece = true; /* this ACK must not grow cwnd (section 6.1.2) */
+	/* Reduce at most once per window of data. */
 	if (c->ca_state != TCP_CA_OPEN || !rp_seq_gt(c->snd_una, c->ecn_recover))
 		return;
 	tcp_stack_of(c)->counters->ecn_reductions++;
-	/* The window that was marked includes what this ACK took out of it. */
+	/* The flight size at the time of the mark includes the bytes of this ACK. */
 	c->cc_acked = r->acked;
 	c->ssthresh = c->cc->reduce(c, TCP_CONGESTION_ECN);
 	c->cc_acked = 0;
 	c->cwnd = RP_MIN(c->cwnd, c->ssthresh);
-	c->flags &= ~TCPF_UNDO; /* the mark is real, whatever the loss before it was */
+	c->flags &= ~TCPF_UNDO; /* a mark proves congestion, so an earlier reduction must stay */
 	tcp_ecn_reduced(c);
 }
 
@@ -105,7 +104,7 @@ uint8_t tcp_ecn_output(struct tcp_conn *c, const struct tseg *t, uint8_t *flags)
 	}
 	if (c->ecn & TCP_ECN_ECHO)
 		*flags |= TCP_ECE;
-	/* 6.1.5: what is sent again is not marked, and carries no CWR. */
+	/* Retransmissions carry neither ECT nor CWR (section 6.1.5). */
 	if (!fresh)
 		return RP_NET_ECN_NONE;
 	if (c->ecn & TCP_ECN_CWR) {

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Insertion and removal in the flow table. flow.h describes the table and has the inline lookup. */
+
 #include <errno.h>
 #include <stdlib.h>
 
@@ -57,7 +60,7 @@ void flow_remove(struct flow_table *f, uint32_t hash, uint32_t index)
 		i = (i + 1) & f->mask) {
 		uint32_t home = f->slots[i].tag & f->mask;
 
-		/* It may move back only where the hole is not before its home. */
+		/* Move the entry into the hole unless that would put it before its home slot. */
 		if (((i - home) & f->mask) >= ((i - hole) & f->mask)) {
 			f->slots[hole] = f->slots[i];
 			hole = i;

@@ -2,9 +2,12 @@
 #pragma once
 
 /*
- * The flow table: from the addresses and ports of a segment to an index, by open addressing with
- * linear probing over slots of 8 bytes, at most half full. Removal moves later slots back, so there
- * are no tombstones. Keys stay where the indexed records are; the table asks for them.
+ * The flow table maps the addresses and ports of a segment to the index of a connection or a
+ * TIME-WAIT record.
+ *
+ * The table uses open addressing with linear probing and is at most half full. Removal shifts later
+ * slots back, so there are no tombstones. A slot holds only the hash and the index; the key is read
+ * from the start of the record. Only the stack's lcore uses the table.
  */
 
 #include <stdbool.h>
@@ -21,7 +24,7 @@ struct flow_key {
 };
 _Static_assert(sizeof(struct flow_key) == 24, "hashed as three words");
 
-/* Ports and local address. */
+/* Returns the ports and the local address index as a single word. */
 static inline uint64_t flow_key_tail(const struct flow_key *key)
 {
 	return (uint64_t)key->local << 32 | (uint64_t)key->remote_port << 16 | key->local_port;
@@ -33,27 +36,40 @@ static inline bool flow_key_equal(const struct flow_key *a, const struct flow_ke
 }
 
 struct flow_slot {
-	uint32_t tag;	/* the hash */
-	uint32_t index; /* FLOW_NONE: empty */
+	uint32_t tag;	/* the full hash */
+	uint32_t index; /* FLOW_NONE marks an empty slot */
 };
 
 struct flow_table {
 	struct flow_slot *slots;
 	uint32_t mask, count;
 	uint64_t secret[2];
-	/* Records below `split` are in a, the rest in b: connections and TIME-WAIT records. */
+	/*
+	 * Indexes below `split` refer to array a (connections), the others to array b (TIME-WAIT
+	 * records).
+	 */
 	const uint8_t *a, *b;
 	uint32_t a_stride, b_stride, split;
 };
 
-/** `entries_max` is what it holds. 0 or -ENOMEM. The key is at the begin of each record. */
+/**
+ * Allocates a table for up to entries_max flows. The caller then sets the record arrays.
+ *
+ * @param secret The key of the hash function.
+ * @return 0 or -ENOMEM.
+ */
 int flow_init(struct flow_table *f, uint32_t entries_max, const uint64_t secret[2]);
+
+/** Frees the slots of a table. The records belong to the caller and are not touched. */
 void flow_free(struct flow_table *f);
-/** The key is not there yet, and there is room. */
+
+/** Inserts a record's index. The key must not be in the table, and the table must have space. */
 void flow_insert(struct flow_table *f, uint32_t hash, uint32_t index);
-/** `index` is there under `hash`. */
+
+/** Removes a record's index, which must be in the table under `hash`. */
 void flow_remove(struct flow_table *f, uint32_t hash, uint32_t index);
-/** The entry of `from` under `hash` becomes that of `to`, whose key is the same. */
+
+/** Points the slot of record `from` at record `to`, which must have the same key. */
 void flow_replace(struct flow_table *f, uint32_t hash, uint32_t from, uint32_t to);
 
 static inline uint64_t flow_mix(uint64_t a, uint64_t b)
@@ -63,7 +79,7 @@ static inline uint64_t flow_mix(uint64_t a, uint64_t b)
 	return (uint64_t)p ^ (uint64_t)(p >> 64);
 }
 
-/** Keyed, so that a peer cannot aim at one slot. */
+/** Hashes a flow key with a secret, so that a peer cannot provoke collisions. */
 static inline uint32_t flow_hash(const struct flow_table *f, const struct flow_key *key)
 {
 	uint64_t h = flow_mix(key->remote.q[0] ^ f->secret[0], key->remote.q[1] ^ f->secret[1]);
@@ -77,7 +93,10 @@ static inline void flow_prefetch(const struct flow_table *f, uint32_t hash)
 	__builtin_prefetch(&f->slots[hash & f->mask]);
 }
 
-/** The connection that is probably meant, without a look at its key; NULL: none, or TIME-WAIT. */
+/**
+ * Returns the connection that probably matches a hash, or NULL. The key is not compared, so use the
+ * result only for prefetching.
+ */
 static inline void *flow_guess(const struct flow_table *f, uint32_t hash)
 {
 	const struct flow_slot *s = &f->slots[hash & f->mask];
@@ -96,11 +115,11 @@ static inline const struct flow_key *flow_key_of(const struct flow_table *f, uin
 	return (const struct flow_key *)p;
 }
 
-/** FLOW_NONE: not there. */
+/** Returns the index of the record with this key, or FLOW_NONE. */
 static inline uint32_t flow_find(
 	const struct flow_table *f, const struct flow_key *key, uint32_t hash)
 {
-	/* Never full, so it ends at an empty slot. */
+	/* The table is never full, so the probe ends at an empty slot. */
 	for (uint32_t i = hash & f->mask;; i = (i + 1) & f->mask) {
 		const struct flow_slot *s = &f->slots[i];
 

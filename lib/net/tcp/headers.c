@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <net/tcp/hot_priv.h>
 
-/* Header mbufs of segments with data, kept ready. */
+/* A small ring of preallocated header mbufs for data segments; see tcp_header_mbuf(). */
 
-/* Some at once cost less; where there are so few no more, one will do. */
+/* Bulk allocation is cheaper. If the pool is nearly empty, fall back to a single mbuf. */
 RP_APART void tcp_headers_more(struct rp_tcp_stack *s)
 {
 	struct rte_mempool *pool = s->net_config.header_pool;

@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Small steps that each segment takes, to be inlined where it passes. */
+/*
+ * Small helpers on the per-segment path. They are in a header so that the input and output code can
+ * inline them.
+ */
 
 #include <net/tcp/tcp_priv.h>
 
-/** One mbuf without a next one, not empty (take). */
+/** Appends a single non-empty mbuf to a chain, and takes ownership. */
 static inline void tcp_chain_push(struct tcp_chain *chain, struct rte_mbuf *m)
 {
 	if (unlikely(chain->tail))
@@ -17,13 +20,16 @@ static inline void tcp_chain_push(struct tcp_chain *chain, struct rte_mbuf *m)
 	chain->mbufs++;
 }
 
-/** Was `a` sent after `b`? By time, and what went in one turn by sequence (RFC 8985 6.2). */
+/**
+ * Returns true if segment a was sent after segment b. Sequence numbers break ties (RFC 8985 section
+ * 6.2).
+ */
 static inline bool tcp_rack_sent_after(uint64_t a_ns, uint32_t a_end, uint64_t b_ns, uint32_t b_end)
 {
 	return a_ns > b_ns || (a_ns == b_ns && rp_seq_gt(a_end, b_end));
 }
 
-/** The round trip of an ACK is that of what was sent last. */
+/** Keeps the RTT sample of the most recently sent segment that an ACK covers. */
 static inline void tcp_rack_rtt(struct tcp_ack_result *r, uint64_t xmit_ns, uint64_t rtt_ns)
 {
 	if (xmit_ns < r->rtt_xmit_ns)
@@ -32,7 +38,7 @@ static inline void tcp_rack_rtt(struct tcp_ack_result *r, uint64_t xmit_ns, uint
 	r->rtt_ns = RP_MAX(rtt_ns, 1u);
 }
 
-/** A segment up to `end` was delivered: is it the newest one that was? */
+/** Records a delivered segment in RACK's state if it was sent later than all others delivered. */
 static inline void tcp_rack_newest(
 	struct tcp_conn *c, uint32_t end, uint64_t xmit_ns, uint64_t rtt_ns)
 {
@@ -44,7 +50,10 @@ static inline void tcp_rack_newest(
 	}
 }
 
-/** Nothing that is in flight was sent before what was delivered. */
+/**
+ * Returns true if RACK can find no loss, because no segment in flight was sent before a delivered
+ * segment.
+ */
 static inline bool tcp_rack_quiet(const struct tcp_conn *c)
 {
 	const struct tseg *oldest = tseg_of_xmit(c->xmit.next);
@@ -54,8 +63,8 @@ static inline bool tcp_rack_quiet(const struct tcp_conn *c)
 }
 
 /**
- * An ACK after which tcp_loss_on_ack() has nothing to do: it moved on, nothing is or was thought to
- * be lost, no probe is out, and the congestion window was not the limit.
+ * Returns true if tcp_loss_on_ack() can be skipped: snd_una advanced, no loss is suspected, no
+ * probe is outstanding, and cwnd was not the limit.
  */
 static inline bool tcp_loss_calm(const struct tcp_conn *c, const struct tcp_ack_result *r)
 {
@@ -65,7 +74,7 @@ static inline bool tcp_loss_calm(const struct tcp_conn *c, const struct tcp_ack_
 	       c->lost_bytes == 0 && tcp_rack_quiet(c);
 }
 
-/** The segments behind it have left the cache: their records and buffers are fetched meanwhile. */
+/** Prefetches the records and mbufs of the segments after t, which have probably left the cache. */
 static inline void tcp_tseg_fetch_next(const struct tcp_conn *c, const struct tseg *t)
 {
 	const struct tseg *next;
@@ -80,7 +89,7 @@ static inline void tcp_tseg_fetch_next(const struct tcp_conn *c, const struct ts
 	}
 }
 
-/** The sum of a payload, where it is not known and the device does not make it. */
+/** Computes and caches the sum of a segment's payload, unless the device computes checksums. */
 static inline void tcp_tseg_sum(const struct rp_tcp_stack *s, struct tseg *t)
 {
 	if (t->flags & TSEG_SUM || s->net_config.iface.tx_csum_tcp)
@@ -89,13 +98,16 @@ static inline void tcp_tseg_sum(const struct rp_tcp_stack *s, struct tseg *t)
 	t->flags |= TSEG_SUM;
 }
 
-/** The window of a segment whose ACK is acceptable (RFC 9293 3.10.7.4). */
+/** Updates the send window from a segment with an acceptable ACK (RFC 9293 section 3.10.7.4). */
 static inline void tcp_update_send_window(struct tcp_conn *c, const struct tcp_segment_in *in)
 {
 	if (!(likely(rp_seq_lt(c->snd_wl1, in->seq)) ||
 		    (c->snd_wl1 == in->seq && rp_seq_leq(c->snd_wl2, in->ack))))
 		return;
-	/* The time for which it was closed is no standstill, unless the owner counts it as one. */
+	/*
+	 * A zero-window period counts toward the user timeout only if the application set that
+	 * timeout.
+	 */
 	if (unlikely(c->snd_wnd == 0) && in->window > 0 && !(c->flags & TCPF_OPTION_TIMEOUT))
 		c->progress_ns = c->heard_ns;
 	c->snd_wnd = (uint32_t)in->window << (in->flags & TCP_SYN ? 0 : c->snd_shift);
@@ -104,32 +116,42 @@ static inline void tcp_update_send_window(struct tcp_conn *c, const struct tcp_s
 	c->snd_wl2 = in->ack;
 }
 
-/** No window update is due, by the rule of tcp_window_update_due(): most of it is left. */
+/**
+ * Returns true if most of the advertised window remains, so that tcp_window_update_due() need not
+ * be called.
+ */
 static inline bool tcp_window_plenty(const struct tcp_conn *c)
 {
 	return likely((int32_t)(c->rcv_adv - c->rcv_nxt - c->window_plenty) >= 0);
 }
 
-/** tcp_window_select_any() of an open connection; mostly all was consumed, and the edge stays. */
+/**
+ * Returns the window field of the next segment. This is the fast path of tcp_window_select_any()
+ * for an empty receive buffer and an unchanged right edge.
+ */
 static inline uint16_t tcp_window_select(struct tcp_conn *c)
 {
 	uint32_t told = c->rcv_adv - c->rcv_nxt, field;
 
-	/* Where it tells more than it could now, the difference is a large one. */
+	/*
+	 * If `advertised` exceeds window_full, the unsigned difference wraps and selects the slow
+	 * path.
+	 */
 	if (unlikely(c->unconsumed + c->rx.bytes > 0 || c->window_full - told >= c->window_step))
 		return tcp_window_select_any(c, false);
-	/* Rounded up: the buffer has room for that. */
+	/* Round up; the buffer keeps a reserve for this. */
 	field = (told + (1u << c->rcv_shift) - 1) >> c->rcv_shift;
 	c->rcv_adv = c->rcv_nxt + (field << c->rcv_shift);
 	return (uint16_t)field;
 }
 
+/** Returns true if the next segment should carry SACK or D-SACK blocks. */
 static inline bool tcp_sack_owed(const struct tcp_conn *c)
 {
 	return unlikely(c->ooo_count > 0 || c->flags & TCPF_DSACK) && c->flags & TCPF_SACK;
 }
 
-/** Stores a word in network order; returns what it adds to a checksum. */
+/** Stores a 32-bit value in network byte order, and returns its contribution to the checksum. */
 static inline uint64_t tcp_store32(uint8_t *p, uint32_t v)
 {
 	v = rte_cpu_to_be_32(v);
@@ -137,7 +159,7 @@ static inline uint64_t tcp_store32(uint8_t *p, uint32_t v)
 	return v;
 }
 
-#define TCP_OPT_TS_HEAD 0x0101080a /* two NOPs, kind, length: what everybody sends */
+#define TCP_OPT_TS_HEAD 0x0101080a /* NOP, NOP, kind, length: the usual timestamp layout */
 
 static inline uint32_t tcp_opt_load32(const uint8_t *p)
 {
@@ -147,7 +169,10 @@ static inline uint32_t tcp_opt_load32(const uint8_t *p)
 	return rte_be_to_cpu_32(v);
 }
 
-/** False: there is more than nothing or the timestamps; *out is empty then. */
+/**
+ * Parses the two common cases, no options or only timestamps. Returns false, with *out cleared, for
+ * any other options.
+ */
 static inline bool tcp_options_parse_plain(
 	const uint8_t *p, unsigned length, struct tcp_options *out)
 {
@@ -161,7 +186,7 @@ static inline bool tcp_options_parse_plain(
 	return true;
 }
 
-/** The timestamps option, TCP_TS_BYTES; returns its raw sum. */
+/** Writes the timestamps option (TCP_TS_BYTES) and returns its unfolded sum. */
 static inline uint64_t tcp_options_put_ts(uint8_t *p, uint32_t value, uint32_t echo)
 {
 	return tcp_store32(p, TCP_OPT_TS_HEAD) + tcp_store32(p + 4, value) +
@@ -169,8 +194,7 @@ static inline uint64_t tcp_options_put_ts(uint8_t *p, uint32_t value, uint32_t e
 }
 
 /**
- * The options of a segment that has no block to report, where that is known. Returns their length,
- * and adds to the raw sum.
+ * Writes the options of a segment without SACK blocks, adds them to *sum, and returns their length.
  */
 static inline unsigned tcp_options_build_plain(
 	const struct tcp_conn *c, uint8_t *p, uint64_t *sum, uint64_t now_ns)
@@ -182,8 +206,10 @@ static inline unsigned tcp_options_build_plain(
 }
 
 /**
- * Something is in flight, nothing is missing, and now all waits begin anew: no deadline can be
- * before what the wheel has, which fires in vain. That is so for each turn of a quick exchange.
+ * Returns true if tcp_arm() can be skipped. That is the case when data is in flight without loss,
+ * the timers have just restarted, and the wheel entry is no later than any possible deadline. The
+ * entry then fires early and is rescheduled. A fast request-response exchange always takes this
+ * path.
  */
 static inline bool tcp_timer_stays(const struct tcp_conn *c, uint64_t now_ns)
 {
@@ -202,9 +228,9 @@ static inline bool tcp_timer_stays(const struct tcp_conn *c, uint64_t now_ns)
 }
 
 /**
- * The header mbuf of the next data segment. A device in another process or on a bus read it when it
- * was used last, so that writing it means to fetch its lines back: they are asked for a few
- * segments ahead.
+ * Returns a header mbuf for a data segment, or NULL if the pool is empty. The device was the last
+ * reader of a recycled header, so the first write would miss the cache. The ring prefetches headers
+ * a few segments ahead.
  */
 static inline struct rte_mbuf *tcp_header_mbuf(struct rp_tcp_stack *s)
 {

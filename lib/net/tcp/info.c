@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Read-only snapshots of the stack and its connections, for `show tcp` and the metrics. */
+
 #include <net/tcp/tcp_priv.h>
 
 void rp_tcp_usage(const struct rp_tcp_stack *s, struct rp_tcp_usage *usage)
@@ -40,7 +43,7 @@ static void info_sizes(const struct tcp_conn *c, struct rp_tcp_info *i)
 	i->ooo = c->ooo_bytes;
 }
 
-/* What tcp_deadline() is for. */
+/* Returns the name of the timer that expires at tcp_deadline(). */
 static const char *info_timer(const struct tcp_conn *c)
 {
 	uint64_t d = tcp_deadline(c);
@@ -230,7 +233,7 @@ static const char *check_markers(const struct tcp_conn *c)
 	return NULL;
 }
 
-/* A connection that waits for something has a timer, or is about to be served. */
+/* Checks that a connection with pending work has a timer or is on the dirty list. */
 static const char *check_timers(const struct tcp_conn *c)
 {
 	bool due = !rp_list_empty(&c->dirty);

@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <net/tcp/hot_priv.h>
 
-/* The events of RFC 9293 3.10.7: a segment arrives. */
+/*
+ * Segment arrival (RFC 9293 section 3.10.7). tcp_input() finds the connection, or passes the
+ * segment to a listener or another shard. input_fast() handles in-order segments of established
+ * connections, and input_conn() applies the RFC's full sequence of checks. ack.c then processes the
+ * acknowledgement and reass.c the data.
+ */
 
 static RP_INLINE bool input_parse(
 	struct rp_tcp_stack *s, const struct rp_net_packet *p, struct tcp_segment_in *in)
@@ -26,7 +31,7 @@ static void input_reset(struct tcp_conn *c)
 {
 	if (c->state == TCPS_SYN_RCVD && c->flags & TCPF_PASSIVE) {
 		tcp_stack_of(c)->counters->open_failed++;
-		tcp_conn_kill(c); /* back to LISTEN */
+		tcp_conn_kill(c); /* the listener simply keeps listening */
 		return;
 	}
 	tcp_conn_close(c, c->state <= TCPS_SYN_RCVD ? RP_CLOSE_REFUSED : RP_CLOSE_RESET);
@@ -41,8 +46,8 @@ static void input_established(struct tcp_conn *c, uint64_t now_ns)
 	c->ca_state = TCP_CA_OPEN;
 	c->recover = c->hystart.round_end = c->snd_una;
 	c->flags &= ~TCPF_UNDO;
-	c->backoff = 0; /* RFC 6298 5.7 sets the RTO after a lost SYN, see below */
-	/* RFC 5681 3.1: a lost SYN is a sign of congestion. */
+	c->backoff = 0; /* RFC 6298 section 5.7 sets the RTO after a lost SYN; see below */
+	/* After a lost SYN the initial window is a single segment (RFC 5681 section 3.1). */
 	c->cwnd = c->flags & TCPF_SYN_RTX ? c->mss : tcp_initial_window(c);
 	if (c->flags & TCPF_SYN_RTX && c->srtt_ns == 0)
 		c->rto_ns = TCP_RTO_SYN_LOST_NS;
@@ -58,10 +63,13 @@ static void input_established(struct tcp_conn *c, uint64_t now_ns)
 		c->flags |= TCPF_EV_OPEN;
 	}
 	if (c->flags & TCPF_FIN_QUEUED)
-		tcp_set_state(c, TCPS_FIN_WAIT_1); /* closed before it was open */
+		tcp_set_state(c, TCPS_FIN_WAIT_1); /* close() was called during the handshake */
 }
 
-/* RFC 9293 3.10.7.3. True: the rest of the segment is to be processed. */
+/*
+ * Handles a segment in SYN-SENT (RFC 9293 section 3.10.7.3). Returns true if its data and FIN must
+ * be processed.
+ */
 static bool input_syn_sent(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -91,7 +99,7 @@ static bool input_syn_sent(struct tcp_conn *c, struct tcp_segment_in *in, uint64
 		tcp_ack(c, in, now_ns);
 		input_established(c, now_ns);
 	} else {
-		/* Simultaneous open: our SYN goes out again, with an ACK. */
+		/* Simultaneous open: retransmit the SYN as a SYN-ACK. */
 		tcp_set_state(c, TCPS_SYN_RCVD);
 		c->flags &= ~TCPF_ACK_NOW;
 		tcp_mark_lost(c, tcp_head(c));
@@ -101,22 +109,24 @@ static bool input_syn_sent(struct tcp_conn *c, struct tcp_segment_in *in, uint64
 	return acceptable;
 }
 
-/* RFC 7323 5.3. True: it is an old one. */
+/* Applies PAWS (RFC 7323 section 5.3). Returns true if the segment's timestamp is too old. */
 static bool input_paws(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
 {
 	/*
-	 * It is for what comes from before the sequence numbers went round. That cannot be so
-	 * little older; but what was held back on its way, while retransmissions filled the holes
-	 * before it, is. A peer that we do not know gets the letter of the RFC.
+	 * PAWS targets segments from before a sequence wrap, which are much older than the slack. A
+	 * slightly older timestamp only means that retransmissions overtook the segment, so a near
+	 * peer gets some slack. Other peers get the RFC's exact test.
 	 */
 	uint32_t slack = tcp_is_near(c) ? TCP_PAWS_SLACK_MS : 0;
 
 	if (!(c->flags & TCPF_TS) || !in->opt.has_ts || in->flags & TCP_RST ||
 		!rp_seq_lt(in->opt.ts_value + slack, c->ts_recent))
 		return false;
-	return now_ns - c->ts_recent_ns <= TCP_PAWS_IDLE_NS; /* else it is too old to judge by */
+	/* after 24 idle days TS.Recent is invalid */
+	return now_ns - c->ts_recent_ns <= TCP_PAWS_IDLE_NS;
 }
 
+/* Responds to a segment that lies outside the receive window. */
 static void input_unacceptable(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -130,10 +140,10 @@ static void input_unacceptable(struct tcp_conn *c, const struct tcp_segment_in *
 	if (in->flags & TCP_RST)
 		return;
 	if (c->state == TCPS_SYN_RCVD && in->flags & TCP_SYN && in->seq == c->irs) {
-		/* The peer did not get our SYN-ACK. */
+		/* The peer retransmitted its SYN, so the SYN-ACK was lost. */
 		struct tseg *head = tcp_head(c);
 
-		/* Without the offer: it has given ECN up (RFC 3168 6.1.1.1). */
+		/* A SYN without ECE has withdrawn the ECN offer (RFC 3168 section 6.1.1.1). */
 		if (!(in->flags & TCP_ACK) && !(in->flags & TCP_ECE))
 			c->ecn = 0;
 		if (head && now_ns - head->xmit_ns > RP_NS_PER_MS)
@@ -141,22 +151,22 @@ static void input_unacceptable(struct tcp_conn *c, const struct tcp_segment_in *
 		return;
 	}
 	if (in->flags & TCP_SYN) {
-		tcp_challenge_ack(c, now_ns); /* RFC 5961 4.2: wherever it lies */
+		tcp_challenge_ack(c, now_ns); /* for any sequence number (RFC 5961 section 4.2) */
 		return;
 	}
 	if (in->length > 0 || in->flags & TCP_FIN) {
-		/* Old data, most likely, since our ACK was lost. */
+		/* This is probably a retransmission after a lost ACK. */
 		if (old)
 			tcp_note_duplicate(c, in->seq, in->seq + in->length, now_ns);
 		c->flags |= TCPF_ACK_NOW;
 		return;
 	}
-	/* An answer to a probe; not more of them than a probing peer needs (RFC 5961 7). */
+	/* Reply to a window or keepalive probe, with a rate limit (RFC 5961 section 7). */
 	if (tcp_bucket_take(&c->challenge, now_ns, 50 * RP_NS_PER_MS, 10))
 		c->flags |= TCPF_ACK_NOW;
 }
 
-/* Cuts what lies outside of the window; FIN goes with the last byte. */
+/* Trims data beyond the window or beyond the peer's FIN. A trimmed segment loses its FIN. */
 static void input_trim(struct tcp_conn *c, struct tcp_segment_in *in)
 {
 	uint32_t end = in->seq + in->length;
@@ -184,12 +194,14 @@ static void input_fin(struct tcp_conn *c, uint64_t now_ns)
 	if (c->state == TCPS_ESTABLISHED)
 		tcp_set_state(c, TCPS_CLOSE_WAIT);
 	else if (c->state == TCPS_FIN_WAIT_1)
-		tcp_set_state(c, TCPS_CLOSING); /* our FIN is not acknowledged, else it were 2 */
+		tcp_set_state(c, TCPS_CLOSING); /* the local FIN is still unacknowledged */
 	else if (c->state == TCPS_FIN_WAIT_2)
 		tcp_tw_enter(c, now_ns);
 }
 
-/* Our FIN, when it is acknowledged (RFC 9293 3.10.7.4, fifth check). False: the connection is gone.
+/*
+ * Changes state if the local FIN has been acknowledged (RFC 9293 section 3.10.7.4, fifth check).
+ * Returns false if the connection has ended.
  */
 static bool input_fin_acked(struct tcp_conn *c, uint64_t now_ns)
 {
@@ -209,6 +221,7 @@ static bool input_fin_acked(struct tcp_conn *c, uint64_t now_ns)
 	return true;
 }
 
+/* Processes the data and the FIN of an acceptable segment. */
 static void input_text(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
 	uint32_t before = c->rcv_nxt;
@@ -225,7 +238,7 @@ static void input_text(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t n
 		uint32_t end = in->seq + in->length;
 
 		c->flags |= TCPF_ACK_NOW;
-		/* An end before bytes that were received is not the end of this stream. */
+		/* Ignore a FIN that lies before data that has already arrived. */
 		if (c->ooo_count > 0 && rp_seq_gt(tcp_ooo_end(c), end)) {
 			tcp_stack_of(c)->counters->drop_closed++;
 		} else {
@@ -243,13 +256,13 @@ static void input_text(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t n
 		input_fin(c, now_ns);
 }
 
-/* False: the segment ends here. */
+/* Checks the RST, SYN and ACK flags. Returns false if the segment must not be processed further. */
 static bool input_rst_syn_ack(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
 	struct rp_tcp_counters *n = tcp_stack_of(c)->counters;
 
 	if (in->flags & TCP_RST) {
-		/* RFC 5961 3.2: exactly in order, or it is asked back. */
+		/* Only a reset exactly at rcv_nxt is accepted (RFC 5961 section 3.2). */
 		if (in->seq == c->rcv_nxt) {
 			input_reset(c);
 		} else {
@@ -260,7 +273,7 @@ static bool input_rst_syn_ack(struct tcp_conn *c, struct tcp_segment_in *in, uin
 	}
 	if (in->flags & TCP_SYN) {
 		n->drop_syn++;
-		tcp_challenge_ack(c, now_ns); /* RFC 5961 4.2 */
+		tcp_challenge_ack(c, now_ns); /* RFC 5961 section 4.2 */
 		return false;
 	}
 	if (!(in->flags & TCP_ACK)) {
@@ -272,7 +285,7 @@ static bool input_rst_syn_ack(struct tcp_conn *c, struct tcp_segment_in *in, uin
 
 static void input_timestamp(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
 {
-	/* RFC 7323 4.3 (2), and 5.5 where ours is too old. */
+	/* Update TS.Recent (RFC 7323 sections 4.3 and 5.5). */
 	if (c->flags & TCPF_TS && in->opt.has_ts &&
 		(rp_seq_geq(in->opt.ts_value, c->ts_recent) ||
 			now_ns - c->ts_recent_ns > TCP_PAWS_IDLE_NS) &&
@@ -300,13 +313,18 @@ static RP_APART void input_conn(struct tcp_conn *c, struct tcp_segment_in *in, u
 		}
 		if (input_paws(c, in, now_ns)) {
 			s->counters->drop_paws++;
-			/* RFC 7323 5.3 R1; two who answer each other must come to an end. */
+			/*
+			 * Acknowledge (RFC 7323 section 5.3), but rate-limit replies to pure ACKs
+			 * to prevent an ACK loop.
+			 */
 			if (in->length == 0) {
 				tcp_challenge_ack(c, now_ns);
 				return;
 			}
-			/* What was held back and went again meanwhile: the sender learns by how
-			 * much. */
+			/*
+			 * Report a delayed duplicate by D-SACK, so that the sender can measure the
+			 * reordering.
+			 */
 			if (rp_seq_leq(in->seq + in->length, c->rcv_nxt))
 				tcp_note_duplicate(c, in->seq, in->seq + in->length, now_ns);
 			c->flags |= TCPF_ACK_NOW;
@@ -326,8 +344,9 @@ static RP_APART void input_conn(struct tcp_conn *c, struct tcp_segment_in *in, u
 			return;
 		}
 		/*
-		 * RFC 5961 5.2. Whoever guesses a sequence number and not the acknowledgement
-		 * changes nothing: a timestamp of his would have the peer's own dropped as old.
+		 * Validate the ACK number (RFC 5961 section 5.2) before using the timestamp.
+		 * Otherwise a blind attacker could advance TS.Recent and make PAWS drop the peer's
+		 * real segments.
 		 */
 		if (rp_seq_gt(in->ack, c->snd_nxt) ||
 			rp_seq_lt(in->ack, c->snd_una - c->snd_wnd_max)) {
@@ -349,8 +368,8 @@ static RP_APART void input_conn(struct tcp_conn *c, struct tcp_segment_in *in, u
 }
 
 /*
- * The common case: established, in sequence, nothing but ACK, nothing out of order. Header
- * prediction after Van Jacobson, without guessing the window.
+ * Header prediction: handles an in-order segment without SYN, FIN or RST on an established
+ * connection that has no out-of-order data. Returns false if the segment needs input_conn().
  */
 static RP_INLINE bool input_fast(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
@@ -385,8 +404,8 @@ static RP_INLINE bool input_fast(struct tcp_conn *c, struct tcp_segment_in *in, 
 }
 
 /*
- * Gives a packet of a flow that is not here to the shard it belongs to. False: to this one. What
- * was handed over once stays, whoever is right.
+ * Redirects a packet to the shard that owns its flow. Returns false if the packet stays here. A
+ * packet is never redirected twice, which rules out loops.
  */
 static RP_APART bool tcp_hand_over(
 	struct rp_tcp_stack *s, const struct rp_net_packet *p, const struct flow_key *key)
@@ -408,7 +427,9 @@ static RP_APART bool tcp_hand_over(
 	return true;
 }
 
-/* For no connection that is known: a listener's, one in TIME-WAIT, or nobody's. */
+/*
+ * Handles a segment without a connection. `index` is a TIME-WAIT record's flow index, or FLOW_NONE.
+ */
 static RP_APART void input_stranger(struct rp_tcp_stack *s, const struct flow_key *key,
 	uint32_t index, struct tcp_segment_in *in, uint64_t now_ns)
 {
@@ -421,7 +442,9 @@ static RP_APART void input_stranger(struct rp_tcp_stack *s, const struct flow_ke
 	}
 }
 
-/* Of a segment that has passed the parser. */
+/*
+ * Processes a parsed segment of an existing connection, and frees the mbuf unless a queue took it.
+ */
 static RP_INLINE void input_known(struct tcp_conn *c, struct tcp_segment_in *in, uint64_t now_ns)
 {
 	if (!input_fast(c, in, now_ns))
@@ -442,7 +465,7 @@ static RP_INLINE bool input_begin(
 	return false;
 }
 
-/* Not of the connection that the segment before was for. */
+/* Looks up the flow of a segment that does not belong to s->recent. */
 static RP_APART void input_look_up(
 	struct rp_tcp_stack *s, struct rp_net_packet *p, const uint32_t *hash, uint64_t now_ns)
 {
@@ -472,7 +495,7 @@ static inline bool input_is_of(const struct tcp_conn *c, const struct rp_net_pac
 	const uint32_t ports = (uint32_t)c->key.local_port << 16 | c->key.remote_port;
 	uint32_t there;
 
-	/* Their source is our remote port: in the order of the header it comes first. */
+	/* The header has the remote port first, so compare with the halves swapped. */
 	memcpy(&there, &h->src_port, sizeof(there));
 	there = rte_be_to_cpu_32(there);
 	return likely((there >> 16 | there << 16) == ports &&
@@ -508,7 +531,7 @@ void tcp_icmp(struct rp_tcp_stack *s, const struct rp_net_packet *p, uint64_t no
 		return;
 	}
 	c = &s->conns[index];
-	/* RFC 5927 4.1: it must be about something in flight. */
+	/* The quoted sequence number must be in flight (RFC 5927 section 4.1). */
 	if (rp_seq_lt(p->seq, c->snd_una) || rp_seq_geq(p->seq, c->snd_nxt)) {
 		s->counters->drop_icmp_invalid++;
 		return;
@@ -522,7 +545,7 @@ void tcp_icmp(struct rp_tcp_stack *s, const struct rp_net_packet *p, uint64_t no
 			tcp_conn_close(c, RP_CLOSE_REFUSED);
 			break;
 		}
-		/* RFC 5927 5.2: hard errors are soft once there is a connection. */
+		/* Hard errors count as soft errors in the other states (RFC 5927 section 5.2). */
 		/* fallthrough */
 	case RP_NET_ICMP_SOFT:
 		s->counters->icmp_soft++;

@@ -1,26 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Passive open: finding the listener, enforcing its backlog, and creating a half-open connection
+ * from a SYN. tcp_syn_options() also serves active opens.
+ */
+
 #include <errno.h>
 
 #include <net/tcp/siphash.h>
 #include <net/tcp/tcp_priv.h>
 
-#define MSS_LEAST 88 /* below, headers would cost more than they carry */
+#define MSS_LEAST 88 /* lower bound on the peer's MSS, to limit header overhead */
 
 uint32_t tcp_isn(const struct rp_tcp_stack *s, const struct flow_key *key, uint64_t now_ns)
 {
-	/* RFC 6528: a clock of 4 us and a keyed function of the connection's identity. */
+	/* A 4-microsecond clock plus a keyed hash of the flow (RFC 6528). */
 	return (uint32_t)(now_ns >> 12) + (uint32_t)siphash24(s->config.secret, key, sizeof(*key));
 }
 
 uint32_t tcp_ts_offset(const struct rp_tcp_stack *s, const struct flow_key *key)
 {
-	/* Without the ports: between two hosts time goes on across connections (RFC 7323 5.4). */
+	/*
+	 * Omit the ports, so that timestamps keep increasing across connections to the same peer.
+	 */
 	return (uint32_t)(siphash24(s->config.secret, &key->remote, sizeof(key->remote)) >> 32);
 }
 
 /*
- * The first free port of a search, in key->local_port; 0: none, and *waiting may be a TIME-WAIT
- * record whose port could be had.
+ * Searches for a free port and stores it in key->local_port. Returns 0 if there is none. *waiting
+ * receives the index of the first reusable TIME-WAIT record found.
  */
 static uint16_t port_search(struct rp_tcp_stack *s, const struct rp_conn_options *far,
 	struct flow_key *key, uint32_t *waiting, uint64_t now_ns)
@@ -67,7 +75,10 @@ uint16_t tcp_pick_port(struct rp_tcp_stack *s, const struct rp_conn_options *opt
 	if (port_search(s, far, key, &waiting, now_ns))
 		return key->local_port;
 	if (far && waiting == FLOW_NONE) {
-		/* The peer hands over what comes to the wrong shard: better than no connection. */
+		/*
+		 * Ignore the peer's placement. The peer will redirect the packets between its
+		 * shards.
+		 */
 		s->counters->ports_misplaced++;
 		if (port_search(s, NULL, key, &waiting, now_ns))
 			return key->local_port;
@@ -99,7 +110,7 @@ void tcp_half_open_done(struct tcp_conn *c)
 	c->listener = NULL;
 }
 
-/* What the peer's SYN says, into the connection; what it does not offer is not used. */
+/* An option is used only if the peer's SYN offers it. */
 void tcp_syn_options(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -131,7 +142,7 @@ void tcp_syn_options(struct tcp_conn *c, const struct tcp_segment_in *in, uint64
 	c->irs = in->seq;
 	c->rcv_nxt = c->last_ack_sent = in->seq + 1;
 	c->rcv_adv = c->rcv_nxt + RP_MIN(s->config.receive_buffer_bytes, (uint32_t)UINT16_MAX);
-	/* The window of a SYN is never scaled (RFC 7323 2.2). */
+	/* The window of a SYN is never scaled (RFC 7323 section 2.2). */
 	c->snd_wnd = c->snd_wnd_max = in->window;
 	c->snd_wl1 = in->seq;
 	c->snd_wl2 = in->flags & TCP_ACK ? in->ack : c->iss;
@@ -161,7 +172,10 @@ struct tcp_conn *tcp_listen_conn(
 	return c;
 }
 
-/* What comes without a SYN: the end of a handshake with a cookie, or nothing of ours. */
+/*
+ * Handles a segment that cannot start a connection: an ACK with a SYN cookie, a segment for
+ * TIME-WAIT, or a stray segment.
+ */
 static struct tcp_conn *listen_no_syn(struct rp_tcp_stack *s, struct tcp_listener *l,
 	const struct flow_key *key, const struct tcp_segment_in *in, struct tcp_tw *tw,
 	uint64_t now_ns)
@@ -174,7 +188,7 @@ static struct tcp_conn *listen_no_syn(struct rp_tcp_stack *s, struct tcp_listene
 		if (c && tw)
 			tcp_tw_replace(c, tw);
 		if (ours)
-			return c; /* no reset to a client that has completed */
+			return c; /* never reset a client that returned a valid cookie */
 	}
 	if (tw) {
 		tcp_tw_input(s, tw, in, now_ns);
@@ -190,7 +204,7 @@ struct tcp_conn *tcp_listen_input(struct rp_tcp_stack *s, const struct flow_key 
 	const struct tcp_segment_in *in, struct tcp_tw *tw, uint64_t now_ns)
 {
 	struct tcp_listener *l = tcp_listener_find(s, key->local_port);
-	/* Half of the connections are for those that have completed: a flood must not have them. */
+	/* Half of the slots are reserved for established connections, in case of a SYN flood. */
 	bool full = l && (l->half_open >= s->config.backlog ||
 				 s->half_open >= (s->config.connections_max + 1) / 2);
 	struct tcp_conn *c;

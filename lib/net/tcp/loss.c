@@ -2,16 +2,24 @@
 #include <net/tcp/hot_priv.h>
 
 /*
- * What was lost, and what follows from it: RACK-TLP (RFC 8985) with SACK, three duplicate
- * acknowledgements (RFC 6582) without, PRR (RFC 6937) during recovery, the retransmission timeout
- * (RFC 6298), and taking a reduction back when duplicate SACKs (RFC 2883) show that nothing was
- * lost.
+ * Loss detection and recovery at the sender.
+ *
+ * With SACK, RACK-TLP (RFC 8985) detects losses by time. Without SACK, NewReno (RFC 6582) counts
+ * duplicate ACKs. Proportional rate reduction (RFC 6937) sets cwnd during fast recovery, and the
+ * retransmission timeout (RFC 6298) is the last resort. This file marks segments lost, and output.c
+ * retransmits them. undo.c reverts reductions that prove spurious.
+ *
+ * Beyond the RFC, the sender measures how late reordered segments arrive and widens RACK's
+ * reordering window to match.
  */
 
 #define DUP_THRESHOLD 3
 #define ECHO_AGE_MAX_MS 60000
-#define REO_PERSIST 16 /* RFC 8985 6.2 */
-/* A spell of measuring ends after so many late segments and round trips, or recoveries. */
+#define REO_PERSIST 16 /* recoveries before the reordering window resets (RFC 8985 section 6.2) */
+/*
+ * A reordering measurement period ends after this many late segments and RTTs, or after this many
+ * recoveries.
+ */
 #define REO_SPELL_LATE 64
 #define REO_SPELL_RTTS 16
 #define REO_SPELL_RECOVERIES 32
@@ -27,7 +35,7 @@ void tcp_mark_lost(struct tcp_conn *c, struct tseg *t)
 	c->lost_bytes += tseg_span(t);
 	t->flags |= TSEG_LOST;
 	rp_list_unlink(&t->xmit);
-	/* The list is in sequence; losses are mostly found in that order. */
+	/* Keep the list sorted. Losses are usually found in order, so search from the end. */
 	for (at = c->lost.prev; at != &c->lost; at = at->prev)
 		if (rp_seq_lt(tseg_of_xmit(at)->seq, t->seq))
 			break;
@@ -35,8 +43,8 @@ void tcp_mark_lost(struct tcp_conn *c, struct tseg *t)
 }
 
 /*
- * Which transmission of a SYN was answered is told by the timestamp: they are a second or more
- * apart. Without that the first round trip would be unknown, and the timeout 3 s (RFC 6298 5.7).
+ * Returns true if the timestamp echo identifies the last transmission of a retransmitted SYN. That
+ * allows an RTT sample and avoids the 3 s RTO of RFC 6298 section 5.7.
  */
 static bool rtt_of_syn(
 	const struct tcp_conn *c, const struct tseg *t, const struct tcp_ack_result *r)
@@ -46,9 +54,9 @@ static bool rtt_of_syn(
 }
 
 /*
- * The most of two spells counts, so that what was late once, since somebody's loop paused, is
- * forgotten. Not before some round trips: where half of all segments are late, there are hundreds
- * in each, and the latest of a few is much less than the latest there is.
+ * Starts a new reordering measurement period. The window uses the maximum of two periods, so a
+ * single outlier is eventually forgotten. A period spans several RTTs so that heavy reordering does
+ * not end it before the worst delay is seen.
  */
 static void reordering_spell(struct tcp_conn *c, uint64_t now_ns)
 {
@@ -59,10 +67,9 @@ static void reordering_spell(struct tcp_conn *c, uint64_t now_ns)
 }
 
 /*
- * A segment came late and was not lost. So much later than by the newest that had come the window
- * has to be for it not to be taken for lost; steps of a quarter of a round trip for each DSACK (RFC
- * 8985 6.2 step 4) would take many losses that are none to get there, and forget it after 16
- * recoveries, when nothing is retransmitted for nothing since the window is right.
+ * Records that a segment arrived late_ns later than expected without being lost. RFC 8985 only
+ * widens the window by a quarter RTT per D-SACK. That needs many spurious retransmissions, and
+ * resets after 16 recoveries even if the wider window was right.
  */
 static void reordering_seen(struct tcp_conn *c, uint64_t late_ns, uint64_t now_ns)
 {
@@ -74,18 +81,20 @@ static void reordering_seen(struct tcp_conn *c, uint64_t late_ns, uint64_t now_n
 		reordering_spell(c, now_ns);
 }
 
-/* What was retransmitted and comes now is an earlier transmission of it. */
+/*
+ * Handles the delivery of a retransmitted segment whose ACK was caused by an earlier transmission.
+ */
 static void original_came(struct tcp_conn *c, const struct tseg *t, struct tcp_ack_result *r,
 	uint64_t rtt_ns, uint64_t now_ns)
 {
 	/*
-	 * By the echo it is certain. That an answer came sooner than any before is proof enough
-	 * where a tick of timestamps is longer than many round trips; they differ a little, so
-	 * that a reduction is taken back for one that comes much too soon only.
+	 * An ACK sooner than the minimum RTT is accepted as proof only from a near peer, where
+	 * timestamps are too coarse to tell. RTTs vary a little, so an undo requires an ACK that is
+	 * much too soon.
 	 */
 	if (!tcp_is_near(c) && rtt_ns < c->rtt_min_ns)
 		return;
-	/* It went again when it had been late by the window already. */
+	/* The segment was already a whole reordering window late when it was retransmitted. */
 	reordering_seen(c, tcp_reo_window_ns(c) + rtt_ns, now_ns);
 	if (tseg_end(t) == c->undo_rtx_end && rtt_ns < c->rtt_min_ns / 4 * 3)
 		r->original = true;
@@ -125,7 +134,7 @@ void tcp_rack_delivered(
 	} else if (rtt_ns < c->rtt_min_ns ||
 		   (r->at_una && tcp_echo_before(c, r,
 					 tcp_ts_now(t->xmit_ns - c->rtx_lag_ns) + c->ts_offset))) {
-		/* It answers an earlier transmission (RFC 8985 6.2 step 2). */
+		/* The ACK is for an earlier transmission (RFC 8985 section 6.2, step 2). */
 		original_came(c, t, r, rtt_ns, now_ns);
 		return;
 	}
@@ -141,12 +150,16 @@ uint64_t tcp_reo_window_ns(const struct tcp_conn *c)
 		return 0;
 	if (c->rtt_min_ns == RP_NEVER)
 		return 0;
-	/* RFC 8985 6.2 step 4; its steps would take long to matter where a round trip is
-	 * microseconds. */
+	/*
+	 * RFC 8985 section 6.2, step 4, with a minimum step for paths whose RTT is a few
+	 * microseconds.
+	 */
 	window_ns = RP_MIN(
 		c->rtt_min_ns / 4 + (c->reo_mult - 1) * RP_MAX(c->rtt_min_ns / 4, TCP_REO_STEP_NS),
 		RP_MAX(c->srtt_ns, TCP_REO_CAP_NS));
-	/* What was measured counts beyond a round trip as well: the bound is a SHOULD there. */
+	/*
+	 * Measured reordering may widen the window beyond SRTT; the RFC's bound is only a SHOULD.
+	 */
 	seen_ns = RP_MAX(c->reo_seen_ns, c->reo_seen_before_ns);
 	seen_ns += seen_ns / 8;
 	return RP_MAX(
@@ -154,11 +167,13 @@ uint64_t tcp_reo_window_ns(const struct tcp_conn *c)
 }
 
 /*
- * What fills a hole sets the peer's TS.Recent, and PAWS (RFC 7323 5.3) then drops all that it has
- * overtaken: new holes, whose retransmissions do the same, with a reduction for each round. So on
- * a path that reorders it looks as if it were one of the late ones itself. It passes PAWS all the
- * same: TS.Recent is of what was sent before its original, or of an earlier retransmission.
- * Appliances need none of this (input_paws()), and a second try has the true time.
+ * Backdates the timestamp of a first fast retransmission on a path that reorders.
+ *
+ * A segment that fills a hole sets the peer's TS.Recent. PAWS (RFC 7323 section 5.3) then drops the
+ * delayed segments that the retransmission overtook, which causes new holes and a reduction in
+ * every round. A timestamp that is older by the reordering window avoids this. The retransmission
+ * itself still passes PAWS, because TS.Recent comes from before the original or from an earlier
+ * retransmission. Near peers do not need this; see input_paws().
  */
 uint64_t tcp_rtx_stamp(struct tcp_conn *c, const struct tseg *t, uint64_t now_ns)
 {
@@ -200,7 +215,7 @@ uint32_t tcp_rack_detect(struct tcp_conn *c, uint64_t now_ns)
 	return lost;
 }
 
-/* `delivered`: by the ACK that begins it; prr_delivered counts these as well. */
+/* Enters fast recovery. `delivered` is the bytes that the triggering ACK delivered. */
 static void enter_recovery(struct tcp_conn *c, uint32_t delivered, uint64_t now_ns)
 {
 	tcp_stack_of(c)->counters->recoveries++;
@@ -209,15 +224,15 @@ static void enter_recovery(struct tcp_conn *c, uint32_t delivered, uint64_t now_
 	c->recover = c->snd_nxt;
 	c->ssthresh = c->cc->reduce(c, TCP_CONGESTION_LOSS);
 	tcp_ecn_reduced(c);
-	/* RecoverFS: what was delivered before is in neither of the two. */
+	/* RecoverFS of RFC 6937, without the data that was SACKed before this ACK. */
 	c->prr_flight = RP_MAX(tcp_flight(c) + c->lost_bytes + delivered, 1u);
 	c->prr_delivered = c->prr_out = 0;
 	c->flags &= ~TCPF_CWND_LIMITED;
 }
 
 /*
- * RFC 6937 3.1, with the slow start part of its reduction bound where it is safe, as its successor
- * has it (RFC 9937 6.2): the ACK moved on and showed no new loss.
+ * Sets cwnd by proportional rate reduction (RFC 6937). As in RFC 9937, the slow start reduction
+ * bound applies only if `safe`: the ACK advanced snd_una and revealed no new loss.
  */
 static void prr_update(struct tcp_conn *c, uint32_t delivered, bool safe)
 {
@@ -235,7 +250,7 @@ static void prr_update(struct tcp_conn *c, uint32_t delivered, bool safe)
 		limit += safe ? c->mss : 0;
 		send = RP_MIN((int64_t)c->ssthresh - flight, limit);
 	}
-	/* The first retransmission is due at once. */
+	/* Always allow the first retransmission. */
 	send = RP_MAX(send, c->prr_out == 0 ? (int64_t)c->mss : 0);
 	c->cwnd = flight + (uint32_t)send;
 }
@@ -254,9 +269,8 @@ static void leave_recovery(struct tcp_conn *c, uint64_t now_ns)
 }
 
 /*
- * A peer with segmentation offload puts the options of one large segment into each of the pieces:
- * they tell of one duplicate together (RFC 2883 4: each is reported once). Such copies carry data,
- * and the same acknowledgement.
+ * Returns false for a copy of the previous D-SACK. A peer with TSO repeats the same options in
+ * every piece of a large segment, and those pieces carry data and the same ACK number.
  */
 static bool dsack_is_new(struct tcp_conn *c, const struct tcp_segment_in *in)
 {
@@ -283,8 +297,8 @@ void tcp_watch(struct tcp_conn *c, const struct tseg *t, uint64_t now_ns)
 }
 
 /*
- * One of two came second: the retransmission, and then the D-SACK is there a round trip after it,
- * or the first one, whose delay is known then.
+ * Evaluates a D-SACK for a tracked segment. If the D-SACK arrives well over an RTT after the
+ * retransmission, the duplicate was the original, and its delay is a reordering sample.
  */
 static void watched_came(struct tcp_conn *c, uint32_t end, uint64_t now_ns)
 {
@@ -300,7 +314,10 @@ static void watched_came(struct tcp_conn *c, uint32_t end, uint64_t now_ns)
 	}
 }
 
-/* RFC 8985 6.2 step 4, and the count of retransmissions that were not needed. */
+/*
+ * Handles a D-SACK: widens the reordering window (RFC 8985 section 6.2, step 4), and undoes the
+ * reduction once every retransmission has proved unnecessary.
+ */
 static void dsack_received(struct tcp_conn *c, const struct tcp_range *block, uint64_t now_ns)
 {
 	uint32_t bytes = block->end - block->start;
@@ -313,7 +330,8 @@ static void dsack_received(struct tcp_conn *c, const struct tcp_range *block, ui
 	watched_came(c, block->end, now_ns);
 	if (rp_seq_geq(c->snd_una, c->reo_round_end)) {
 		c->reo_round_end = c->snd_nxt;
-		/* One more quarter of a round trip; where that is next to nothing, twice as much.
+		/*
+		 * Add a quarter of the minimum RTT, or double the multiplier if that step is tiny.
 		 */
 		c->reo_mult = (uint8_t)RP_MIN(
 			c->rtt_min_ns / 4 < TCP_REO_STEP_NS ? 2u * c->reo_mult : c->reo_mult + 1u,
@@ -344,7 +362,7 @@ static void sack_mark(struct tcp_conn *c, struct tseg *t, struct tcp_ack_result 
 	r->delivered += span;
 }
 
-/* The first segment whose end is behind `seq`, looked for from where the last search ended. */
+/* Returns the first segment that ends after `seq`, or NULL. The search starts at sack_hint. */
 static struct tseg *sack_seek(const struct tcp_conn *c, uint32_t seq)
 {
 	struct rp_list *l = c->sack_hint ? &c->sack_hint->link : c->segs.next;
@@ -362,7 +380,7 @@ static void sack_block(
 	uint32_t from = b.start;
 	struct tseg *t;
 
-	/* What an earlier acknowledgement said already needs no second walk. */
+	/* Skip the part that the previous ACK's blocks already covered. */
 	for (unsigned i = 0; i < c->sack_cache_count; i++) {
 		const struct tcp_range *k = &c->sack_cache[i];
 
@@ -391,7 +409,10 @@ void tcp_sack_input(struct tcp_conn *c, const struct tcp_segment_in *in, struct 
 
 	if (!(c->flags & TCPF_SACK) || in->opt.sack_count == 0)
 		return;
-	/* RFC 2883 4: the first block, where it is acknowledged already or lies in the second. */
+	/*
+	 * The first block is a D-SACK if it lies below the ACK number or inside the second block
+	 * (RFC 2883).
+	 */
 	if (rp_seq_lt(b[0].start, b[0].end) && b[0].end - b[0].start <= c->snd_wnd_max &&
 		(rp_seq_leq(b[0].end, in->ack) ||
 			(in->opt.sack_count > 1 && rp_seq_geq(b[0].start, b[1].start) &&
@@ -407,7 +428,9 @@ void tcp_sack_input(struct tcp_conn *c, const struct tcp_segment_in *in, struct 
 		if (!rp_seq_lt(b[i].start, b[i].end) || rp_seq_lt(b[i].start, c->snd_una) ||
 			rp_seq_gt(b[i].end, c->snd_nxt))
 			continue;
-		/* In sequence, else an older hole would look like reordering. */
+		/*
+		 * Sort the blocks, because processing them out of order would look like reordering.
+		 */
 		for (; k > 0 && rp_seq_gt(valid[k - 1].start, b[i].start); k--)
 			valid[k] = valid[k - 1];
 		valid[k] = b[i];
@@ -421,7 +444,10 @@ void tcp_sack_input(struct tcp_conn *c, const struct tcp_segment_in *in, struct 
 	}
 }
 
-/* RFC 8985 7.4.2: did the probe repair a loss that nobody else saw? */
+/*
+ * Ends a tail loss probe episode, and reduces cwnd if the probe repaired a loss (RFC 8985 section
+ * 7.4.2).
+ */
 static void tlp_on_ack(struct tcp_conn *c, const struct tcp_ack_result *r)
 {
 	if (!(c->flags & TCPF_TLP_OUT) || rp_seq_lt(c->snd_una, c->tlp_end))
@@ -436,13 +462,12 @@ static void tlp_on_ack(struct tcp_conn *c, const struct tcp_ack_result *r)
 			tcp_ecn_reduced(c);
 		}
 	} else if (rp_list_empty(&c->segs)) {
-		/* All is acknowledged: whether it was the probe that did it shows with what
-		 * follows. */
+		/* A later ACK or D-SACK will show whether the probe was needed. */
 		return;
 	}
 }
 
-/* Without SACK: RFC 6582, the duplicate acknowledgements standing in for what left the network. */
+/* Detects losses without SACK (RFC 6582). Each duplicate ACK counts as a delivered segment. */
 static void newreno_on_ack(struct tcp_conn *c, struct tcp_ack_result *r)
 {
 	struct tseg *head;
@@ -468,16 +493,15 @@ static void newreno_on_ack(struct tcp_conn *c, struct tcp_ack_result *r)
 		r->lost += tseg_span(head);
 		tcp_mark_lost(c, head);
 	} else if (c->ca_state == TCP_CA_RECOVERY && r->acked > 0) {
-		/* A partial acknowledgement: the next one is missing as well. */
+		/* A partial ACK means that the next segment was lost too. */
 		r->lost += tseg_span(head);
 		tcp_mark_lost(c, head);
 	}
 }
 
 /*
- * What the window may grow by: what has left the network, reported out of order or acknowledged
- * for good, each byte once. While nothing tells of reordering, a report out of order is the first
- * sign of a loss, and the window waits.
+ * Returns true if this ACK may grow cwnd. A SACK alone counts only on a path known to reorder; on
+ * other paths a SACK is the first sign of a loss.
  */
 static bool loss_may_grow(const struct tcp_conn *c, const struct tcp_ack_result *r)
 {
@@ -485,8 +509,8 @@ static bool loss_may_grow(const struct tcp_conn *c, const struct tcp_ack_result 
 }
 
 /*
- * With the ACK that ends a recovery, all that was delivered in it (RFC 3465 counts bytes): else a
- * small window, which is in recovery most of the time, would never grow.
+ * Returns the bytes by which cwnd may grow. The ACK that ends a recovery counts everything
+ * delivered during the recovery, because a small window is in recovery too often to grow otherwise.
  */
 static uint32_t loss_counts(
 	const struct tcp_conn *c, const struct tcp_ack_result *r, bool recovered)
@@ -500,13 +524,14 @@ void tcp_loss_on_ack(struct tcp_conn *c, struct tcp_ack_result *r, uint64_t now_
 {
 	bool limited = c->flags & TCPF_CWND_LIMITED, recovered = false, after_timeout;
 
-	/* Half more than what left the path, which its buffer may hold already. */
+	/* Allow 1.5 times the delivered bytes, to refill the path without a large burst. */
 	if (c->flags & TCPF_STALLED)
 		c->refill_room = r->delivered + r->delivered / 2 + c->mss;
 	tlp_on_ack(c, r);
 	if (c->flags & TCPF_UNDO)
 		tcp_undo_on_ack(c, r);
-	/* Each ACK of what a timeout sent again counts, that of the last one, too (RFC 5681 3.1).
+	/*
+	 * After an RTO every ACK grows cwnd, including the ACK that ends the recovery (RFC 5681).
 	 */
 	after_timeout = c->ca_state == TCP_CA_LOSS;
 	if (c->ca_state != TCP_CA_OPEN && rp_seq_geq(c->snd_una, c->recover)) {
@@ -520,20 +545,20 @@ void tcp_loss_on_ack(struct tcp_conn *c, struct tcp_ack_result *r, uint64_t now_
 	else
 		r->lost += tcp_rack_detect(c, now_ns);
 	if (c->lost_bytes > 0 && c->ca_state == TCP_CA_OPEN && tcp_synchronized(c)) {
-		/* What this ACK takes out was in flight when the loss happened. */
+		/* The bytes of this ACK were still in flight when the loss happened. */
 		c->cc_acked = r->acked;
 		enter_recovery(c, r->delivered, now_ns);
 		c->cc_acked = 0;
 	}
 	if (c->ca_state == TCP_CA_RECOVERY) {
 		prr_update(c, r->delivered, r->acked > 0 && r->lost == 0);
-		/* RFC 6582 3.2 step 5: the hole behind a partial acknowledgement goes at once. */
+		/* Retransmit immediately after a partial ACK (RFC 6582 section 3.2). */
 		if (!(c->flags & TCPF_SACK) && r->acked > 0)
 			c->cwnd = RP_MAX(c->cwnd, tcp_flight(c) + c->mss);
 	} else if (loss_may_grow(c, r) && (limited || after_timeout)) {
 		if (c->cwnd < c->ssthresh)
 			tcp_hystart_on_ack(c, r->rtt_ns);
-		/* Each ACK of that window counts, but no more than doubles what was in use. */
+		/* In slow start, cwnd may grow to at most twice the amount that was in use. */
 		if (c->cwnd >= c->ssthresh || after_timeout || c->cwnd < 2 * c->limited_flight)
 			c->cc->on_ack(c, loss_counts(c, r, recovered), now_ns);
 		if (rp_seq_geq(c->snd_una, c->limited_end))
@@ -552,8 +577,8 @@ void tcp_on_reorder_timer(struct tcp_conn *c, uint64_t now_ns)
 		prr_update(c, 0, false);
 	} else if (c->ca_state == TCP_CA_RECOVERY) {
 		/*
-		 * PRR is for ACKs. What the last one allowed stays, so that what is lost now makes
-		 * room for itself: nothing else may be there to be acknowledged.
+		 * Keep the cwnd that the last ACK allowed. No further ACK may come to let PRR
+		 * release the retransmissions.
 		 */
 		prr_update(c, 0, false);
 		c->cwnd = RP_MAX(c->cwnd, RP_MIN(cwnd, c->ssthresh));
@@ -564,9 +589,9 @@ void tcp_on_probe(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct rp_list *l = rp_list_empty(&c->lost) ? c->xmit.next : c->lost.next;
 
-	RP_ASSERT(l != &c->xmit); /* timer_probe_ns() */
+	RP_ASSERT(l != &c->xmit); /* guaranteed by timer_probe_ns() */
 	c->probes++;
-	/* In the place of a timeout it begins the wait for that anew; before it, it does not. */
+	/* A probe that replaces an RTO restarts the RTO timer; an earlier probe does not. */
 	if (now_ns >= c->rto_start_ns + tcp_rto_now(c))
 		c->rto_start_ns = now_ns;
 	if (!tcp_xmit(c, tseg_of_xmit(l), now_ns))
@@ -581,7 +606,7 @@ void tcp_on_tlp(struct tcp_conn *c, uint64_t now_ns)
 	bool fresh = t && t->length <= c->mss && rp_seq_leq(tseg_end(t), c->snd_una + c->snd_wnd);
 
 	if (!fresh) {
-		/* The last one that was sent: whatever comes back for it shows what is missing. */
+		/* Retransmit the last segment sent. Its SACK will reveal any earlier losses. */
 		t = t ? tseg_of_link(t->link.prev) : tseg_of_link(c->segs.prev);
 	}
 	c->rto_start_ns = now_ns;
@@ -597,7 +622,7 @@ void tcp_on_tlp(struct tcp_conn *c, uint64_t now_ns)
 	c->tlp_end = c->snd_nxt;
 }
 
-/* The peer dropped what it had reported (RFC 2018 8): its reports count no more. */
+/* Marks all SACKed segments lost, because the receiver has reneged (RFC 2018 section 8). */
 static void forget_sacks(struct tcp_conn *c)
 {
 	struct rp_list *l;
@@ -630,16 +655,16 @@ void tcp_on_rto(struct tcp_conn *c, uint64_t now_ns)
 	if (c->timeouts >= 1 && c->neigh)
 		rp_neigh_suspect(tcp_stack_of(c)->net, c->neigh, now_ns);
 	if (c->ca_state == TCP_CA_OPEN || (c->ca_state == TCP_CA_LOSS && c->timeouts == 0)) {
-		/* RFC 5681 (4): not again for the same loss. */
+		/* Reduce ssthresh only once for the same loss (RFC 5681 section 3.1). */
 		tcp_undo_begin(c, now_ns);
 		c->ssthresh = c->cc->reduce(c, TCP_CONGESTION_RTO);
 		tcp_ecn_reduced(c);
-		/* Without SACK, what lay behind one lost segment would look like it. */
+		/* F-RTO needs SACK to tell a spurious timeout from the repair of a single loss. */
 		c->frto_ns = c->flags & TCPF_SACK ? now_ns : 0;
 	}
 	if (head->flags & TSEG_SACKED)
 		forget_sacks(c);
-	/* RFC 8985 6.3: the first one, and those that are late by RACK. */
+	/* Mark the first segment and every segment that is overdue (RFC 8985 section 6.3). */
 	tcp_mark_lost(c, head);
 	rp_list_foreach_safe (l, next, &c->xmit) {
 		struct tseg *t = tseg_of_xmit(l);
@@ -659,7 +684,7 @@ void tcp_on_rto(struct tcp_conn *c, uint64_t now_ns)
 	c->rto_start_ns = now_ns;
 	if (head->flags & TSEG_SYN) {
 		c->flags |= TCPF_SYN_RTX;
-		/* Something on the way may not like the offer (RFC 3168 6.1.1.1). */
+		/* A middlebox may drop SYNs that offer ECN (RFC 3168 section 6.1.1.1). */
 		if (!c->ecn_insist)
 			c->ecn &= ~TCP_ECN_ASK;
 	}
@@ -672,15 +697,14 @@ void tcp_cwnd_restart(struct tcp_conn *c, uint64_t idle_ns)
 	if (tcp_stack_of(c)->config.no_idle_restart)
 		return;
 	/*
-	 * RFC 7661 4.4: a window that was in use stays good for some minutes, but should not go out
-	 * at once. Between appliances, whose timeout is a few milliseconds, a message in each of
-	 * these would take two round trips: of what was validated a turn's burst is kept, which is
-	 * as much as goes at once anyway.
+	 * A validated window stays usable for some minutes (RFC 7661), but must not be sent as a
+	 * single burst. For a near peer the RTO is a few milliseconds, so a restart would slow
+	 * almost every message. Keep up to TCP_QUANTUM_BYTES, which is the normal burst size.
 	 */
 	if (tcp_is_near(c) && idle_ns < TCP_VALID_NS)
 		window = RP_MAX(window, (uint32_t)TCP_QUANTUM_BYTES);
 	c->ssthresh = RP_MAX(c->ssthresh, c->cwnd / 4 * 3);
 	c->cwnd = RP_MIN(c->cwnd, window);
-	/* A round with the queue that was there before says nothing of this one. */
+	/* RTT samples from before the idle period do not apply to the new slow start. */
 	c->hystart = (struct tcp_hystart){.round_end = c->snd_una};
 }

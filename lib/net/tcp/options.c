@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Parsing and writing of TCP options: MSS, window scale and timestamps (RFC 7323), and SACK (RFC
+ * 2018).
+ */
+
 #include <net/tcp/hot_priv.h>
 
 #define OPT_END 0
@@ -9,7 +15,10 @@
 #define OPT_SACK 5
 #define OPT_TS 8
 
-/* p: the option, its length checked. One with a length that its kind cannot have is ignored. */
+/*
+ * Stores the option at p, which lies within the header. An option with the wrong length for its
+ * kind is ignored.
+ */
 static void opt_take(const uint8_t *p, bool syn, struct tcp_options *out)
 {
 	unsigned kind = p[0], length = p[1];
@@ -65,7 +74,7 @@ unsigned tcp_options_build(
 	const struct tcp_conn *c, uint8_t *p, unsigned sack_room, unsigned *sacks, uint64_t now_ns)
 {
 	struct tcp_range blocks[TCP_SACK_BLOCKS_MAX];
-	uint64_t sum = 0; /* the caller makes it of all */
+	uint64_t sum = 0; /* unused; the caller sums all options */
 	unsigned n = tcp_options_build_plain(c, p, &sum, now_ns), count = 0;
 
 	if (tcp_sack_owed(c)) {
@@ -100,7 +109,7 @@ unsigned tcp_options_put_syn(const struct tcp_syn_offer *o, uint8_t *p)
 		tcp_options_put_ts(p + n, o->ts_value, o->ts_echo);
 		n += TCP_TS_BYTES;
 		if (o->sack) {
-			/* In place of the two NOPs. */
+			/* SACK-permitted replaces the two NOPs before the timestamps. */
 			p[4] = OPT_SACK_PERMITTED;
 			p[5] = 2;
 		}

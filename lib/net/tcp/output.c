@@ -1,12 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Transmission of the send queue. tcp_output() sends lost segments first, then new data as far as
+ * cwnd and the peer's window allow, then a pure ACK if still needed.
+ *
+ * There are four ways to build a frame:
+ * - tcp_xmit() handles every case, including SYN, FIN, retransmissions and SACK blocks.
+ * - out_plain() is the fast path for new data.
+ * - out_run_send() stamps prebuilt headers on a run of full segments.
+ * - out_super() passes several segments to the port as a single TSO packet.
+ */
+
 #include <net/tcp/output_priv.h>
 
 /*
- * A segment that is one mbuf, nobody else's, goes out for the first time with its headers in the
- * headroom of that mbuf: one buffer and one descriptor less. From then on its payload begins behind
- * them. Later transmissions get headers of their own, since the device may hold the first one
- * still. Not at an odd address, where the fields of a header cannot be stored. The packet without
- * its headers, or NULL: it does not go so.
+ * Reserves space for the headers in the headroom of the payload mbuf, which saves an mbuf and a
+ * descriptor. This works for the first transmission of a single unshared mbuf at an even address. A
+ * retransmission needs a separate header, because the device may still be reading the first.
+ * Returns the packet with unwritten headers, or NULL if the segment does not qualify.
  */
 static inline struct rte_mbuf *out_in_place_by(
 	const struct rp_tcp_stack *s, struct tseg *t, uint16_t headers, uint16_t more)
@@ -21,7 +32,7 @@ static inline struct rte_mbuf *out_in_place_by(
 	p->data_off = (uint16_t)(p->data_off - headers);
 	p->data_len = (uint16_t)(p->data_len + headers);
 	p->pkt_len = p->data_len;
-	t->offset = (uint32_t)headers + more; /* the network layer adds more in front */
+	t->offset = (uint32_t)headers + more; /* the network layer prepends `more` bytes */
 	rte_mbuf_refcnt_set(p, 2);
 	return p;
 }
@@ -36,7 +47,10 @@ static inline struct rte_mbuf *out_in_place(struct tcp_conn *c, struct tseg *t, 
 		rp_net_headroom_more(&s->net_config.iface, &c->key.remote));
 }
 
-/* A small payload that lies in one piece goes into the header's mbuf. False: it does not. */
+/*
+ * Copies a small contiguous payload into the header mbuf. Returns false if the payload does not
+ * qualify.
+ */
 static inline bool out_copy(struct tseg *t, struct rte_mbuf *m)
 {
 	const struct rte_mbuf *p = t->payload;
@@ -54,7 +68,10 @@ static inline bool out_copy(struct tseg *t, struct rte_mbuf *m)
 	return true;
 }
 
-/* Attaches the payload of `t` behind the header in `m`; false: no buffer. */
+/*
+ * Adds the payload of t to the header mbuf m, by copy or by reference. Returns false if mbufs ran
+ * out.
+ */
 static RP_APART bool out_payload(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -89,13 +106,13 @@ static uint8_t out_flags(const struct tcp_conn *c, const struct tseg *t)
 		flags |= TCP_SYN;
 	if (t->flags & TSEG_FIN)
 		flags |= TCP_FIN;
-	/* Nothing is queued behind it (RFC 9293 MUST-61), or nothing follows now. */
+	/* Set PSH on the last queued segment (RFC 9293 MUST-61) and at the end of a burst. */
 	if (t->length > 0 && (t->link.next == &c->segs || c->burst_ends))
 		flags |= TCP_PSH;
 	return flags;
 }
 
-/* What is sent for the first time moves on what is. */
+/* Advances snd_nxt and the totals for newly sent data. */
 static inline void out_account_new(
 	struct tcp_conn *c, struct tseg *next, uint32_t span, uint32_t bytes)
 {
@@ -112,7 +129,7 @@ static RP_APART void out_account_again(struct tcp_conn *c, struct tseg *t, uint6
 	uint32_t span = tseg_span(t);
 
 	if (t->flags & TSEG_LOST) {
-		/* The first one waits for its acknowledgement anew. */
+		/* Retransmitting the oldest segment restarts the RTO timer. */
 		if (t->seq == c->snd_una)
 			c->rto_start_ns = now_ns;
 		t->flags &= ~TSEG_LOST;
@@ -131,7 +148,7 @@ static RP_APART void out_account_again(struct tcp_conn *c, struct tseg *t, uint6
 	n->rtx_bytes += t->length;
 }
 
-/* What the queue and the sums have to say of a transmission. */
+/* Updates the queues, totals and timers for a transmission of t. */
 static inline void out_account(struct tcp_conn *c, struct tseg *t, uint32_t span, uint64_t now_ns)
 {
 	if (likely(c->snd_una == c->snd_nxt)) {
@@ -198,9 +215,8 @@ bool tcp_xmit(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 }
 
 /*
- * The common segment, by a shorter way to the same packet: data that goes for the first time, no
- * longer than the MSS, without flags of its own, while no block is to be reported, and there is
- * room in the transmit queue.
+ * Sends new data on the fast path. The segment must fit the MSS and have no SYN or FIN, no SACK
+ * blocks may be pending, and the transmit queue must have space.
  */
 static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 {
@@ -239,14 +255,14 @@ static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 }
 
 /*
- * Segments that are full and follow each other in one turn differ in sequence number, checksum and
- * payload only. The first of them goes by out_plain(); for the others the headers are made once.
+ * Consecutive full segments differ only in sequence number, checksum and payload. The first segment
+ * of such a run goes through out_plain(), and the others share prebuilt headers.
  */
 #define OUT_RUN_MAX 48
 struct out_run {
-	unsigned count, bytes; /* of segments that went; of the headers */
-	bool never;	       /* they cannot be made ahead */
-	uint16_t sum;	       /* of all but sequence number and payload; bytes > 0 */
+	unsigned count, bytes; /* segments seen so far; size of the headers, or 0 if not built */
+	bool never;	       /* the network layer cannot provide a template */
+	uint16_t sum;	       /* sum of everything except the sequence number and the payload */
 	uint8_t headers[TCP_OUT_HEADERS + TCP_TS_BYTES];
 };
 
@@ -276,7 +292,7 @@ static RP_APART void out_run_make(struct tcp_conn *c, struct out_run *run, uint6
 	run->bytes = TCP_OUT_HEADERS + options;
 }
 
-/* Room for so many bytes of headers in an mbuf of their own, and the payload behind it; or NULL. */
+/* Returns a header mbuf of `bytes` unwritten bytes with the payload attached, or NULL. */
 static RP_APART struct rte_mbuf *out_behind(struct tcp_conn *c, struct tseg *t, unsigned bytes)
 {
 	struct rte_mbuf *m = tcp_header_mbuf(tcp_stack_of(c));
@@ -291,6 +307,7 @@ static RP_APART struct rte_mbuf *out_behind(struct tcp_conn *c, struct tseg *t, 
 	return NULL;
 }
 
+/* Copies the run's headers to p and fills in the sequence number and the checksum. */
 static inline void out_run_stamp(const struct out_run *run, const struct tseg *t, uint8_t *p)
 {
 	uint32_t sum = run->sum + t->sum;
@@ -303,7 +320,7 @@ static inline void out_run_stamp(const struct out_run *run, const struct tseg *t
 	memcpy(p + RP_NET_HEADROOM + 16, &checksum, sizeof(checksum));
 }
 
-/* Sends `t`, and those like it that follow, within `room` bytes. They are counted as one. */
+/* Sends t and the full segments after it, up to `space` bytes, and accounts for them together. */
 static RP_APART bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct tseg *t,
 	uint32_t room, uint64_t now_ns)
 {
@@ -326,10 +343,10 @@ static RP_APART bool out_run_send(struct tcp_conn *c, const struct out_run *run,
 		t->xmit_ns = now_ns;
 		rp_list_push_back(&c->xmit, &t->xmit);
 		t = tseg_of_link(t->link.next);
-		/* The last that there is room for may be one to be pushed. */
+		/* Leave the last segment that fits to out_plain(), which may set PSH. */
 	} while (n + 1 < most && t->length == mss && !(t->flags & ~TSEG_SUM) &&
 		 t->link.next != &c->segs);
-	/* The times of the connection are those of the first of the run. */
+	/* The first segment of the run has already updated the connection's timers. */
 	out_account_new(c, t, n * mss, n * mss);
 	if (unlikely(c->ca_state == TCP_CA_RECOVERY))
 		c->prr_out += n * mss;
@@ -338,7 +355,7 @@ static RP_APART bool out_run_send(struct tcp_conn *c, const struct out_run *run,
 	return n > 0;
 }
 
-/* Full, and not the last of a burst, which is pushed. */
+/* Returns true if t can be part of a run: a full segment that needs neither PSH nor CWR. */
 static inline bool out_in_run(const struct tcp_conn *c, const struct tseg *t)
 {
 	return t->length == c->mss && !c->burst_ends && t->link.next != &c->segs &&
@@ -363,6 +380,7 @@ static inline bool out_is_plain(const struct tcp_conn *c, const struct tseg *t)
 
 enum out_result { OUT_DONE, OUT_BLOCKED, OUT_MORE };
 
+/* Retransmits lost segments while cwnd allows. */
 static enum out_result out_lost(struct tcp_conn *c, uint64_t now_ns)
 {
 	while (!rp_list_empty(&c->lost)) {
@@ -378,8 +396,9 @@ static enum out_result out_lost(struct tcp_conn *c, uint64_t now_ns)
 }
 
 /*
- * Makes `t` fit the window; false: it may not go now. Silly windows (RFC 9293 3.8.6.2.1): a piece
- * is sent only where it is half of what the peer ever offered; else the persist timer decides.
+ * Splits t if necessary to fit the peer's window. Returns false if t must wait. To avoid silly
+ * windows, a partial segment needs half the largest window seen (RFC 9293 section 3.8.6.2.1);
+ * otherwise the persist timer sends it.
  */
 static bool out_fit_window(struct tcp_conn *c, struct tseg *t)
 {
@@ -396,8 +415,8 @@ static bool out_fit_window(struct tcp_conn *c, struct tseg *t)
 }
 
 /*
- * Does a burst end with this segment, since the one behind it may not go yet? Then it is pushed:
- * who joins segments on the way has no reason to wait for more.
+ * Returns true if the windows will hold back the segment after t. t then gets PSH, so that receive
+ * offload at the peer does not wait for more.
  */
 static bool out_burst_ends(const struct tcp_conn *c, const struct tseg *t, uint32_t flight)
 {
@@ -412,13 +431,13 @@ static bool out_burst_ends(const struct tcp_conn *c, const struct tseg *t, uint3
 	       rp_seq_gt(tseg_end(t) + want, c->snd_una + c->snd_wnd);
 }
 
-/* Most segments, and mbufs, of a super-segment: its length fits in the 16 bits of IP. */
+/* Limits on the segments and mbufs of a TSO packet, whose length must fit the 16-bit IP field. */
 #define OUT_SUPER_SEGMENTS 44
 #define OUT_SUPER_MBUFS 48
 
 /*
- * How many segments from `t` on may go as one, for the device to cut: all that could go now one by
- * one, full but for the last, without flags of their own.
+ * Returns how many segments from t on can form a TSO packet. All must fit the windows and have no
+ * SYN or FIN, and all but the last must be full.
  */
 static unsigned out_super_count(
 	const struct tcp_conn *c, const struct tseg *t, uint32_t flight, uint32_t quantum)
@@ -446,8 +465,8 @@ static unsigned out_super_count(
 }
 
 /*
- * The payloads of `n` segments behind the headers in `m`, by references of its own: a chain that is
- * in flight already must not change. False: a buffer is missing.
+ * Attaches the payloads of n segments to m. Indirect mbufs are used because the queued chains must
+ * not be relinked. Returns false if mbufs ran out.
  */
 static bool out_super_payload(struct tcp_conn *c, struct tseg *t, unsigned n, struct rte_mbuf *m)
 {
@@ -469,7 +488,7 @@ static bool out_super_payload(struct tcp_conn *c, struct tseg *t, unsigned n, st
 	return true;
 }
 
-/* Sends `n` segments as one. False: no buffer. */
+/* Sends n segments as a TSO packet. Returns false if mbufs ran out. */
 static bool out_super(
 	struct tcp_conn *c, struct tseg *t, unsigned n, uint32_t flight, uint64_t now_ns)
 {
@@ -478,7 +497,7 @@ static bool out_super(
 	struct tseg *last = t, *next = t;
 	uint8_t flags, ecn = RP_NET_ECN_NONE;
 	uint32_t seq = t->seq;
-	uint64_t sum = 0; /* the port makes them */
+	uint64_t sum = 0; /* unused; the port computes the checksums */
 	unsigned options;
 
 	if (!m)
@@ -513,7 +532,7 @@ static bool out_super(
 	return true;
 }
 
-/* What is in flight fills the window, or half of it in slow start (RFC 7661 4.3). */
+/* Records that cwnd limits the sender, which permits cwnd to grow (RFC 7661). */
 static void out_limited(struct tcp_conn *c)
 {
 	c->flags |= TCPF_CWND_LIMITED;
@@ -522,9 +541,9 @@ static void out_limited(struct tcp_conn *c)
 }
 
 /*
- * The peer's window is closed by a hole, while what lies behind it is reported: meanwhile little is
- * left in flight. When the hole closes, all that cwnd allows at once would overrun the buffer of
- * the path, as after an idle time (RFC 5681 4.1, RFC 7661 4.4): it is filled by what ACKs deliver.
+ * Notes that a hole at the receiver has exhausted the send window. The pipe drains meanwhile, so
+ * sending a full cwnd when the hole closes would overflow the path's buffers. Sending is then paced
+ * by the bytes that ACKs deliver.
  */
 static inline void out_stalled(struct tcp_conn *c)
 {
@@ -534,7 +553,7 @@ static inline void out_stalled(struct tcp_conn *c)
 	c->refill_room = 0;
 }
 
-/* So many bytes from `t` on may go now: one segment where nothing is in flight. */
+/* Returns the bytes that may be sent after such a stall. An empty pipe always allows a segment. */
 static inline uint32_t out_refill(const struct tcp_conn *c, const struct tseg *t, uint32_t flight)
 {
 	if (!(c->flags & TCPF_STALLED))
@@ -542,6 +561,7 @@ static inline uint32_t out_refill(const struct tcp_conn *c, const struct tseg *t
 	return flight == 0 ? RP_MAX(c->refill_room, t->length) : c->refill_room;
 }
 
+/* Sends new data until a window, the connection's quantum or a resource runs out. */
 static enum out_result out_new(struct tcp_conn *c, uint64_t now_ns)
 {
 	const bool tso = tcp_stack_of(c)->net_config.iface.tx_tso;
@@ -593,7 +613,7 @@ static enum out_result out_new(struct tcp_conn *c, uint64_t now_ns)
 			return c->next_unsent ? OUT_MORE : OUT_DONE;
 		quantum -= span;
 	}
-	/* In slow start the window may grow to twice of what was in use. */
+	/* In slow start, using more than half of cwnd counts as being limited by cwnd. */
 	if (quantum < TCP_QUANTUM_BYTES && c->cwnd < c->ssthresh && c->pipe > c->cwnd / 2)
 		out_limited(c);
 	return OUT_DONE;
@@ -638,8 +658,8 @@ static RP_APART void out_all(struct tcp_conn *c, uint64_t now_ns)
 }
 
 /*
- * Is this segment all that there is to send, and far from any limit: of the peer's window, of cwnd,
- * of an idle time? So is a request, or a reply.
+ * Returns true if t is the only segment to send and no limit is close, as for a small request or
+ * response.
  */
 static RP_INLINE bool out_is_only(const struct tcp_conn *c, const struct tseg *t, uint64_t now_ns)
 {

@@ -1,11 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What all segments that go out are made with. */
+/*
+ * Helpers for building outgoing segments, shared by output.c (data) and control.c (ACKs and
+ * resets).
+ */
 
 #include <net/tcp/hot_priv.h>
 
-/* The TCP header at `h`, in front of so many bytes of options. Returns its raw sum. */
+/*
+ * Writes a TCP header at h for `options` bytes of options, and returns the header's unfolded sum.
+ */
 static inline uint64_t out_header_at(uint8_t *h, const struct flow_key *key, uint32_t seq,
 	uint32_t ack, uint8_t flags, uint16_t window, unsigned options)
 {
@@ -19,7 +24,7 @@ static inline uint64_t out_header_at(uint8_t *h, const struct flow_key *key, uin
 	return sum;
 }
 
-/* That of a new packet. */
+/* Writes the TCP header into a new packet, after the space for the Ethernet and IP headers. */
 static inline uint64_t out_header(struct rte_mbuf *m, const struct flow_key *key, uint32_t seq,
 	uint32_t ack, uint8_t flags, uint16_t window, unsigned options)
 {
@@ -27,6 +32,7 @@ static inline uint64_t out_header(struct rte_mbuf *m, const struct flow_key *key
 		flags, window, options);
 }
 
+/** Counts a failed mbuf allocation and sets the retry time. Always returns NULL. */
 static inline struct rte_mbuf *out_starved(struct rp_tcp_stack *s)
 {
 	s->counters->alloc_failed++;
@@ -34,6 +40,10 @@ static inline struct rte_mbuf *out_starved(struct rp_tcp_stack *s)
 	return NULL;
 }
 
+/**
+ * Allocates an mbuf for a segment without data. Returns NULL if the pool or the transmit queue is
+ * exhausted.
+ */
 static inline struct rte_mbuf *out_alloc_control(struct rp_tcp_stack *s)
 {
 	struct rte_mbuf *m;
@@ -54,7 +64,7 @@ static inline struct rte_mbuf *out_alloc(struct rp_tcp_stack *s)
 	return m ? m : out_starved(s);
 }
 
-/* What the network layer adds: addresses, checksum, and the two bits for ECN. */
+/* Passes a segment to the network layer, which adds the IP header and completes the checksum. */
 static inline void out_segment(struct rp_tcp_stack *s, struct rp_neigh *neigh,
 	const struct flow_key *key, struct rte_mbuf *m, unsigned options, uint64_t sum, uint8_t ecn,
 	uint64_t now_ns)
@@ -76,7 +86,7 @@ static inline uint8_t *out_options(struct rte_mbuf *m)
 	return rte_pktmbuf_mtod_offset(m, uint8_t *, TCP_OUT_HEADERS);
 }
 
-/* The acknowledgement is on its way, and all there is to report. */
+/* Records that the outgoing segment carries the pending ACK and all SACK information. */
 static inline void out_told(struct tcp_conn *c)
 {
 	c->last_ack_sent = c->rcv_nxt;
@@ -86,7 +96,8 @@ static inline void out_told(struct tcp_conn *c)
 static inline void out_acked(struct tcp_conn *c, unsigned sacks)
 {
 	if (tcp_sack_owed(c) && sacks == 0)
-		c->last_ack_sent = c->rcv_nxt; /* a full segment had no room for it */
+		/* the SACK blocks did not fit, so an ACK is still due */
+		c->last_ack_sent = c->rcv_nxt;
 	else
 		out_told(c);
 }

@@ -2,14 +2,14 @@
 #include <net/tcp/tcp_priv.h>
 
 /*
- * The path MTU (RFC 1191, RFC 8201): learned from ICMP after the checks of RFC 5927, remembered for
- * a while by peer, tried again later.
+ * Path MTU discovery (RFC 1191, RFC 8201). The stack validates ICMP errors as RFC 5927 advises,
+ * caches the MTU for each peer, and tries the full size again after ten minutes.
  */
 
-#define PMTU_AGE_NS (600 * RP_NS_PER_S) /* RFC 1191 6.3 */
-#define PMTU_GAP_NS (1 * RP_NS_PER_S)	/* one a second, of a connection */
+#define PMTU_AGE_NS (600 * RP_NS_PER_S) /* RFC 1191 section 6.3 */
+#define PMTU_GAP_NS (1 * RP_NS_PER_S)	/* rate limit of ICMP errors per connection */
 #define PMTU_BURST 4
-#define PMTU_GUESS 1024u /* what passes where 1500 vanish */
+#define PMTU_GUESS 1024u /* MTU to try after detecting a black hole */
 #define PMTU_TIMEOUTS 2	 /* earlier timeouts at the third timeout in a row */
 
 static uint32_t pmtu_overhead(const struct tcp_conn *c)
@@ -50,7 +50,7 @@ void tcp_pmtu_apply(struct tcp_conn *c, uint64_t now_ns)
 	c->flags |= TCPF_PMTU;
 }
 
-/* Is there a segment in flight that holds `seq` and is too large? */
+/* Returns true if the segment that contains `seq` was sent and is larger than `mss`. */
 static bool pmtu_plausible(const struct tcp_conn *c, uint32_t seq, uint32_t mss)
 {
 	const struct rp_list *l;
@@ -71,12 +71,15 @@ void tcp_pmtu_too_big(struct tcp_conn *c, uint32_t seq, uint16_t mtu, uint64_t n
 	struct rp_tcp_counters *n = tcp_stack_of(c)->counters;
 	uint32_t overhead = pmtu_overhead(c);
 
-	/* Smaller ones are more likely an attack than a path (RFC 5927 7.2). */
+	/* An MTU below the protocol minimum is probably an attack (RFC 5927 section 7). */
 	if (mtu < tcp_mtu_min(&c->key) || mtu - overhead >= c->mss || !tcp_synchronized(c)) {
 		n->drop_icmp_invalid++;
 		return;
 	}
-	/* The search below is long, and each one that is true makes everything go again. */
+	/*
+	 * Limit the rate, because the search is linear and each accepted error causes
+	 * retransmissions.
+	 */
 	if (!tcp_bucket_take(&c->pmtu_bucket, now_ns, PMTU_GAP_NS, PMTU_BURST)) {
 		n->drop_icmp_rate++;
 		return;

@@ -2,16 +2,16 @@
 #include <net/tcp/tcp_priv.h>
 
 /*
- * The pool that the port receives into must never be empty: then nothing arrives, not even the
- * acknowledgements that would let buffers go. So what fills it is held back in steps while it runs
- * short: who is new, how much the peers may send, and what is out of order, which is the sender's
- * still (RFC 2018 8). What is in order is never dropped.
+ * Protection of the port's receive pool. If the pool runs empty, even the ACKs that would free
+ * mbufs cannot arrive. As the pool shrinks, the stack first refuses new connections and offers
+ * smaller windows. Then the stack discards out-of-order data, which the sender still has (RFC 2018
+ * section 8). In-order data is never discarded.
  */
 
 #define PRESSURE_LOOK_NS (100 * RP_NS_PER_US)
-#define PRESSURE_SHORT_PART 4	  /* less than a quarter is free */
-#define PRESSURE_CRITICAL_PART 10 /* ... a tenth */
-/* It ends where an eighth more is free, so that it does not come and go. */
+#define PRESSURE_SHORT_PART 4	  /* SHORT: less than a quarter is free */
+#define PRESSURE_CRITICAL_PART 10 /* CRITICAL: less than a tenth is free */
+/* Hysteresis: pressure ends only when another eighth of the pool is free. */
 #define PRESSURE_MARGIN_PART 8
 
 static enum tcp_pressure pressure_of(struct rp_tcp_stack *s)
@@ -19,7 +19,7 @@ static enum tcp_pressure pressure_of(struct rp_tcp_stack *s)
 	const struct rte_mempool *pool = s->config.rx_pool;
 	uint32_t margin = s->pressure ? s->rx_most / PRESSURE_MARGIN_PART : 0;
 	uint32_t least = s->rx_most / PRESSURE_SHORT_PART + margin;
-	/* What is common to all lcores is known at once; what their caches hold is counted. */
+	/* Read the cheap count first. The per-lcore caches are added only if that count is low. */
 	uint32_t free = rte_mempool_get_ops(pool->ops_index)->get_count(pool);
 
 	if (free >= least) {
@@ -37,7 +37,7 @@ static bool pressure_concerns(const struct tcp_conn *c)
 	return c->base.transport && !(c->flags & TCPF_DEAD) && tcp_synchronized(c);
 }
 
-/* Windows may open again: each peer that has little left is told. */
+/* Schedules window updates after the pressure has eased. */
 static void pressure_over(struct rp_tcp_stack *s)
 {
 	for (uint32_t i = 0; i < s->conn_top; i++)
@@ -54,7 +54,7 @@ static void pressure_give_up_gaps(struct rp_tcp_stack *s)
 			continue;
 		s->counters->ooo_ranges_pruned += c->ooo_count;
 		tcp_ooo_free(c);
-		tcp_mark_dirty(c); /* an ACK may have waited to report them */
+		tcp_mark_dirty(c); /* a pending ACK may have been waiting to report the ranges */
 	}
 }
 

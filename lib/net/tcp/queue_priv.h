@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * What the queues of a connection are made of: segments to be sent or acknowledged, bytes received
- * in order and out of order.
+ * The elements of a connection's queues: segments of the send queue, chains of received data, and
+ * out-of-order ranges.
  */
 
 #include <stdbool.h>
@@ -21,29 +21,33 @@ enum {
 	TSEG_SENT = 4,
 	TSEG_SACKED = 8,
 	TSEG_LOST = 16,
-	TSEG_RTX = 32,	  /* was retransmitted: no round trip is measured with it (Karn) */
-	TSEG_SUM = 64,	  /* `sum` is right */
-	TSEG_OWNED = 128, /* lies in the connection, not in the slab */
+	TSEG_RTX = 32,	  /* retransmitted, so the segment gives no RTT sample (Karn's algorithm) */
+	TSEG_SUM = 64,	  /* `sum` is valid */
+	TSEG_OWNED = 128, /* embedded in the connection instead of allocated from the stack */
 };
 
 /**
- * A piece of the send queue, sent or not. The queue is one list in the order of sequence numbers;
- * the connection points at the first that was not sent yet. The payload is the bytes
- * [offset, offset + length) of a chain that is never changed once the segment was sent, since
- * packets in flight refer to it.
+ * A segment of the send queue, sent or not. The payload is the bytes [offset, offset + length) of
+ * an mbuf chain. That chain never changes after the first transmission, because frames in flight
+ * reference it.
  */
 struct tseg {
 	struct rp_list link;
 	struct rp_list
-		xmit; /* in flight: by time of transmission; LOST: the lost list; else unlinked */
+		/*
+		 * Links the segment into the connection's xmit list or lost list; otherwise
+		 * unlinked.
+		 */
+		xmit;
 	struct rte_mbuf *payload;
-	uint64_t xmit_ns; /* of the last transmission */
+	uint64_t xmit_ns; /* time of the last transmission */
 	uint32_t seq, length, offset;
 	uint16_t sum;
 	uint8_t flags, retransmits;
 };
 _Static_assert(sizeof(struct tseg) == 64, "one cache line");
 
+/** Returns the sequence space that a segment occupies, including SYN and FIN. */
 static inline uint32_t tseg_span(const struct tseg *t)
 {
 	return t->length + ((t->flags & TSEG_SYN) != 0) + ((t->flags & TSEG_FIN) != 0);
@@ -54,7 +58,7 @@ static inline uint32_t tseg_end(const struct tseg *t)
 	return t->seq + tseg_span(t);
 }
 
-/** Counts towards pipe: sent, and neither acknowledged nor judged lost. */
+/** Returns true if a segment is in flight: sent, and neither SACKed nor marked lost. */
 static inline bool tseg_in_pipe(const struct tseg *t)
 {
 	return (t->flags & (TSEG_SENT | TSEG_SACKED | TSEG_LOST)) == TSEG_SENT;
@@ -65,17 +69,17 @@ static inline bool tseg_in_pipe(const struct tseg *t)
 
 /* Receiving. */
 
-/** A chain under construction. */
+/** An mbuf chain with a tail pointer. tcp_chain_take() fills in the totals of the head mbuf. */
 struct tcp_chain {
 	struct rte_mbuf *head, *tail;
 	uint32_t bytes, mbufs;
 };
 
-/** Bytes received out of order, without a hole: [start, end). */
+/** A contiguous range [start, end) of out-of-order data. */
 struct tcp_ooo {
 	struct rp_list link;
-	struct rp_list recent; /* what grew last is reported first (RFC 2018 4) */
+	struct rp_list recent; /* orders the ranges by last change, for SACK blocks (RFC 2018) */
 	uint32_t start, end;
-	uint32_t collapse_at; /* so many mbufs are looked at whether they could be fewer */
+	uint32_t collapse_at; /* mbuf count at which collapsing is next considered */
 	struct tcp_chain chain;
 };

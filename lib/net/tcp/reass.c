@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The receive queue. In-order data is appended to c->rx for delivery. Out-of-order data stays in
+ * its mbufs, in a sorted list of disjoint ranges, until the holes are filled. Where segments
+ * overlap, the bytes that arrived first are kept. This file also decides when to acknowledge, and
+ * produces the SACK blocks.
+ */
+
 #include <net/tcp/hot_priv.h>
 
 #define ooo_of(l) rp_list_entry(l, struct tcp_ooo, link)
@@ -79,7 +87,7 @@ static struct tcp_ooo *ooo_new(struct tcp_conn *c, struct tcp_ooo *after)
 	return ooo_of(l);
 }
 
-/* `a` ends where `b` begins: one range less. */
+/* Merges range b into the adjacent range a that precedes it. */
 static void ooo_merge(struct tcp_conn *c, struct tcp_ooo *a, struct tcp_ooo *b)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -95,8 +103,8 @@ static void ooo_merge(struct tcp_conn *c, struct tcp_ooo *a, struct tcp_ooo *b)
 }
 
 /*
- * A peer that sends a few bytes a segment would have each of them hold a buffer. Not looked at
- * again before there are twice as many: some cannot be put together.
+ * Compacts a range of tiny segments, which would otherwise hold an mbuf each. Some mbufs cannot be
+ * merged, so the next attempt waits until their number has doubled.
  */
 static void ooo_collapse(struct tcp_conn *c, struct tcp_ooo *o)
 {
@@ -110,8 +118,8 @@ static void ooo_collapse(struct tcp_conn *c, struct tcp_ooo *o)
 }
 
 /*
- * Puts bytes [start, start + m->pkt_len) that no range holds behind `prev` (NULL: in front). Take.
- * Returns the range they are in now, or NULL where there is no record.
+ * Inserts m, which starts at `start` and overlaps no range, after `prev` (NULL for the front).
+ * Takes ownership of m. Returns the range that holds the data, or NULL if no range record is free.
  */
 static struct tcp_ooo *ooo_insert(
 	struct tcp_conn *c, struct tcp_ooo *prev, uint32_t start, struct rte_mbuf *m)
@@ -162,7 +170,10 @@ static bool ooo_note_duplicate(struct tcp_conn *c, uint32_t start, uint32_t end,
 	return rp_seq_leq(first->start, start) && rp_seq_geq(first->end, end);
 }
 
-/* What of the segment nobody has yet is kept; the bytes that came first stay. Takes m. */
+/*
+ * Stores the parts of an out-of-order segment that no range holds yet. Takes ownership of m, and
+ * returns true if any bytes were stored.
+ */
 static bool ooo_add(struct tcp_conn *c, uint32_t start, struct rte_mbuf *m)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -170,7 +181,7 @@ static bool ooo_add(struct tcp_conn *c, uint32_t start, struct rte_mbuf *m)
 	struct rp_list *l;
 	bool added = false;
 
-	/* From the end, where most arrive. */
+	/* Search from the end, where most segments belong. */
 	for (l = c->ooo.prev; l != &c->ooo && !prev; l = l->prev)
 		if (!rp_seq_gt(ooo_of(l)->start, start))
 			prev = ooo_of(l);
@@ -190,8 +201,10 @@ static bool ooo_add(struct tcp_conn *c, uint32_t start, struct rte_mbuf *m)
 		piece = m;
 		m = NULL;
 		if (take < piece->pkt_len) {
-			/* The rest begins within what is there; only if it goes on behind is it
-			 * wanted. */
+			/*
+			 * The remainder overlaps `next`; keep only the part that extends beyond
+			 * that range.
+			 */
 			if (rp_seq_gt(end, next->end))
 				m = tcp_mbuf_slice(s->net_config.payload_pool, piece,
 					next->end - start, end - next->end);
@@ -203,14 +216,14 @@ static bool ooo_add(struct tcp_conn *c, uint32_t start, struct rte_mbuf *m)
 			return added;
 		}
 		added = true;
-		/* The piece reached up to `next`, so that is part of `prev` now. */
+		/* The piece reached `next`, which is now merged into `prev`. */
 		if (m)
 			start = end - m->pkt_len;
 	}
 	return added;
 }
 
-/* In order now: what was waiting behind the gap that has closed. */
+/* Moves the ranges that have become in-order to c->rx. */
 static void ooo_drain(struct tcp_conn *c)
 {
 	while (!rp_list_empty(&c->ooo)) {
@@ -235,8 +248,8 @@ static void ooo_drain(struct tcp_conn *c)
 }
 
 /*
- * The part of an in-order segment that lies before the first range; what reaches beyond is put
- * between the ranges, since their bytes came first.
+ * Returns the part of an in-order segment that lies before the first range. The remainder is stored
+ * as out-of-order data.
  */
 static struct rte_mbuf *data_before_ranges(struct tcp_conn *c, uint32_t start, struct rte_mbuf *m)
 {
@@ -261,7 +274,9 @@ void tcp_note_duplicate(struct tcp_conn *c, uint32_t start, uint32_t end, uint64
 			c->dsack.end = end;
 			return;
 		}
-		/* Each duplicate is worth telling: the sender counts them to undo a false recovery.
+		/*
+		 * Send the pending D-SACK first, because the sender needs every report to undo a
+		 * recovery.
 		 */
 		tcp_send_control(c, c->snd_nxt, TCP_ACK, now_ns);
 	}
@@ -270,9 +285,9 @@ void tcp_note_duplicate(struct tcp_conn *c, uint32_t start, uint32_t end, uint64
 }
 
 /*
- * Something is missing, or was until now: an acknowledgement goes at once (RFC 5681 4.2). Between
- * appliances those of the next segments do as well, each: where segments are lost windows are a few
- * segments, and with every second one the last of an odd number waits for a round trip.
+ * Requests an immediate ACK because a hole exists or was just filled (RFC 5681 section 4.2). With a
+ * short ACK delay, the next segments are acknowledged individually too. Windows are small after a
+ * loss, and a delayed ACK of an odd segment would stall the sender.
  */
 static void data_gap(struct tcp_conn *c)
 {
@@ -281,7 +296,7 @@ static void data_gap(struct tcp_conn *c)
 		c->quick_acks = RP_MAX(c->quick_acks, DATA_GAP_ACKS);
 }
 
-/* rcv_nxt has moved: is an acknowledgement due, now or later? (RFC 5681 4.2) */
+/* Schedules an immediate or a delayed ACK after rcv_nxt has advanced (RFC 5681 section 4.2). */
 static inline void data_ack(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (unlikely(c->rcv_nxt - c->last_ack_sent >= 2u * c->rcv_mss)) {
@@ -299,7 +314,10 @@ static inline void data_ack(struct tcp_conn *c, uint64_t now_ns)
 	}
 }
 
-/* Everything but: one mbuf, in order, while nothing is out of order. Takes m. */
+/*
+ * The slow path of tcp_data(), for duplicate, out-of-order and chained segments. Takes ownership of
+ * m.
+ */
 static RP_APART void data_other(
 	struct tcp_conn *c, struct tcp_segment_in *in, struct rte_mbuf *m, uint64_t now_ns)
 {
@@ -319,7 +337,7 @@ static RP_APART void data_other(
 	}
 	start += skip;
 	if (c->rx.mbufs + m->nb_segs > UINT16_MAX - s->config.ooo_mbufs_max) {
-		s->counters->drop_ooo_limit++; /* nobody has polled for a long time */
+		s->counters->drop_ooo_limit++; /* the chain's 16-bit mbuf count would overflow */
 		rte_pktmbuf_free(m);
 		return;
 	}
@@ -344,7 +362,7 @@ static RP_APART void data_other(
 		return;
 	}
 	if (c->ooo_count > 0) {
-		data_gap(c); /* it fills it, or a part */
+		data_gap(c); /* the segment fills all or part of a hole */
 		m = data_before_ranges(c, start, m);
 	}
 	c->rcv_nxt += m->pkt_len;

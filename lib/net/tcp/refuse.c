@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Answers to segments that are not taken, at a bounded rate. */
-
 #include <net/tcp/tcp_priv.h>
 
 void tcp_challenge_ack(struct tcp_conn *c, uint64_t now_ns)
@@ -9,9 +7,9 @@ void tcp_challenge_ack(struct tcp_conn *c, uint64_t now_ns)
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 
 	/*
-	 * RFC 5961 7: a connection's own limit first, so that one cannot use up the others'. The
-	 * common one is a little random: counting its answers would tell a stranger who else is
-	 * here.
+	 * Apply the connection's limit first, so that a single peer cannot exhaust the shared limit
+	 * (RFC 5961 section 7). The shared limit is randomized, so that counting ACKs reveals
+	 * nothing about other connections.
 	 */
 	if (!tcp_bucket_take(&c->challenge, now_ns, 50 * RP_NS_PER_MS, 10) ||
 		!tcp_bucket_take(&s->challenge, now_ns,

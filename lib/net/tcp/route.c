@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <net/tcp/tcp_priv.h>
 
-/* How a connection's attributes follow from its peer. */
+/*
+ * Resolves the options of a connection from the caller's options, the longest matching route and
+ * the stack's defaults. A route here only selects TCP parameters; net/ip chooses the next hop.
+ */
 
 #define QUICK_ACKS 16
 
@@ -53,7 +56,7 @@ void tcp_conn_options(struct tcp_conn *c, const struct rp_conn_options *options)
 	c->rto_min_ns = RP_MAX(c->rto_min_own_ns, s->rto_floor_ns);
 	c->ack_delay_max_ns =
 		PICK(ack_delay_max_ns) ? PICK(ack_delay_max_ns) : config->ack_delay_max_ns;
-	/* RFC 9293 3.8.6.3, MUST-40. */
+	/* The ACK delay must be below 500 ms (RFC 9293 MUST-40). */
 	c->ack_delay_max_ns = RP_MIN(c->ack_delay_max_ns, 499 * RP_NS_PER_MS);
 	c->peer_ack_delay_ns =
 		PICK(peer_ack_delay_ns) ? PICK(peer_ack_delay_ns) : c->ack_delay_max_ns;

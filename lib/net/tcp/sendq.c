@@ -1,14 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The send queue. Data is cut into segments of at most the MSS when it is queued. Small writes are
+ * copied into the last unsent segment, and large mbufs are referenced without copying. Segments
+ * stay in the queue until they are acknowledged.
+ */
+
 #include <errno.h>
 
 #include <net/tcp/hot_priv.h>
 
-/* Below this, a piece is copied into the room behind its predecessor. */
+/* Pieces up to this size are copied into the tailroom of the previous mbuf. */
 #define SENDQ_COPY_MAX 512
-/* References to so many pieces cost what one more segment does. */
+/*
+ * From this many MSS-sized mbufs on, leaving a short segment is cheaper than re-slicing them all.
+ */
 #define SENDQ_WHOLE_MIN 5
 
-/* The caller puts it into a queue. */
+/* Allocates an unlinked segment record, or returns NULL. */
 static inline struct tseg *tseg_new(struct rp_tcp_stack *s)
 {
 	struct rp_list *l = s->tseg_free.next;
@@ -26,7 +35,7 @@ static inline struct tseg *tseg_new(struct rp_tcp_stack *s)
 static void tseg_free(struct rp_tcp_stack *s, struct tseg *t)
 {
 	if (t->flags & TSEG_OWNED) {
-		t->flags = 0; /* of a SYN or a FIN: no payload */
+		t->flags = 0; /* the embedded SYN or FIN segment has no payload */
 		return;
 	}
 	rp_mbuf_free(t->payload);
@@ -39,7 +48,7 @@ static bool tseg_partial(const struct tseg *t)
 	return t->offset != 0 || t->length != t->payload->pkt_len;
 }
 
-/* The last segment, where more may be put into it. */
+/* Returns the last segment if more data may be added to it, or NULL. */
 static struct tseg *sendq_open_tail(struct tcp_conn *c)
 {
 	struct tseg *t;
@@ -57,7 +66,7 @@ static RP_INLINE struct tseg *sendq_new_tail(struct tcp_conn *c)
 {
 	struct tseg *t = tseg_new(tcp_stack_of(c));
 
-	RP_ASSERT(t); /* counted before */
+	RP_ASSERT(t); /* the caller checked that enough records are free */
 	t->seq = c->queue_end;
 	rp_list_push_back(&c->segs, &t->link);
 	if (likely(!c->next_unsent))
@@ -71,20 +80,17 @@ static void sendq_grow(struct tcp_conn *c, struct tseg *t, uint32_t bytes)
 	c->queue_end += bytes;
 }
 
-/*
- * A segment that is full is summed now: who sends has mostly just written the bytes, or read them,
- * so that they are near; when the segment goes out, a whole window of others may lie between.
- */
+/* Sums a full segment now, while the data is still in the CPU cache. */
 static RP_APART void sendq_sum_full(struct tcp_conn *c, struct tseg *t)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
 
-	/* A super-segment's sums are its port's. */
+	/* With TSO the port computes the checksums. */
 	if (!s->net_config.iface.tx_tso)
 		tcp_tseg_sum(s, t);
 }
 
-/* It may get its headers there, which lie in two lines. */
+/* Prefetches the two cache lines of headroom where the headers may be written. */
 static inline void sendq_fetch_headroom(const struct rte_mbuf *m)
 {
 	const uint8_t *data = rte_pktmbuf_mtod(m, const uint8_t *);
@@ -103,7 +109,10 @@ static void sendq_link(struct tcp_conn *c, struct tseg *t, struct rte_mbuf *m)
 		sendq_sum_full(c, t);
 }
 
-/* Copies up to `want` bytes from the front of m behind the segment's last mbuf; how many. */
+/*
+ * Copies `want` bytes from the front of m into the segment's last mbuf. Returns `want`, or 0 if
+ * copying is not possible.
+ */
 static uint32_t sendq_copy(
 	struct tcp_conn *c, struct tseg *t, const struct rte_mbuf *m, uint32_t want)
 {
@@ -125,7 +134,7 @@ static uint32_t sendq_copy(
 	return want;
 }
 
-/* Is the chain worth a segment that is not full in front of it, since its pieces are segments? */
+/* Returns true if the chain has enough MSS-sized mbufs to queue each as its own segment. */
 static bool sendq_whole(const struct tcp_conn *c, const struct rte_mbuf *chain)
 {
 	unsigned whole = 0;
@@ -137,7 +146,7 @@ static bool sendq_whole(const struct tcp_conn *c, const struct rte_mbuf *chain)
 	return whole == SENDQ_WHOLE_MIN;
 }
 
-/* One mbuf that is a full segment. */
+/* Queues an MSS-sized mbuf as a segment. */
 static inline void sendq_push_full(struct tcp_conn *c, struct rte_mbuf *m, bool sums)
 {
 	struct tseg *t = sendq_new_tail(c);
@@ -151,7 +160,7 @@ static inline void sendq_push_full(struct tcp_conn *c, struct rte_mbuf *m, bool 
 	t->sum = rp_csum_bytes(rte_pktmbuf_mtod(m, const void *), m->data_len);
 }
 
-/* Puts one single-segment mbuf into the queue, cut at the borders of segments. */
+/* Queues a single mbuf, cutting it at segment boundaries. */
 static void sendq_push_mbuf(struct tcp_conn *c, struct rte_mbuf *m)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -185,7 +194,7 @@ static void sendq_push_mbuf(struct tcp_conn *c, struct rte_mbuf *m)
 		}
 		front = tcp_mbuf_slice(s->net_config.payload_pool, m, 0, room);
 		if (!front) {
-			/* Too long for one segment now; it is cut when it is sent. */
+			/* Queue an oversized segment; the output path splits it later. */
 			s->counters->alloc_failed++;
 			sendq_link(c, t, m);
 			return;
@@ -195,7 +204,10 @@ static void sendq_push_mbuf(struct tcp_conn *c, struct rte_mbuf *m)
 	}
 }
 
-/* A chain others refer to cannot be relinked: it gets mbufs of its own. */
+/*
+ * Returns the chain if it is unshared, or else an indirect copy that can be relinked (NULL if mbufs
+ * ran out).
+ */
 static struct rte_mbuf *sendq_unshare(struct rp_tcp_stack *s, struct rte_mbuf *chain)
 {
 	const struct rte_mbuf *m = chain;
@@ -205,7 +217,10 @@ static struct rte_mbuf *sendq_unshare(struct rp_tcp_stack *s, struct rte_mbuf *c
 	return m ? tcp_mbuf_slice(s->net_config.payload_pool, chain, 0, chain->pkt_len) : chain;
 }
 
-/* The common case: one mbuf, nobody else's, that begins a segment of its own. False: it is not. */
+/*
+ * The fast path: queues a single unshared mbuf as a new segment. Returns false if m does not
+ * qualify.
+ */
 static RP_INLINE bool sendq_push_plain(struct tcp_conn *c, struct rte_mbuf *m)
 {
 	const struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -279,7 +294,7 @@ void tcp_sendq_flag(struct tcp_conn *c, uint8_t flag)
 	}
 	if (!t) {
 		if (c->fin_seg.flags & TSEG_OWNED) {
-			/* It still holds our SYN. */
+			/* The embedded segment still holds the SYN. */
 			c->flags |= TCPF_FIN_PENDING;
 			return;
 		}
@@ -323,7 +338,7 @@ bool tcp_sendq_split(struct tcp_conn *c, struct tseg *t, uint32_t length)
 	return true;
 }
 
-/* Takes `bytes` of the segment out of the sum that it is part of. */
+/* Subtracts `bytes` from the total (SACKed, lost or in flight) that includes t. */
 static void sendq_discount(struct tcp_conn *c, const struct tseg *t, uint32_t bytes)
 {
 	if (t->flags & TSEG_SACKED)

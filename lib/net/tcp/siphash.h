@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* SipHash-2-4, the keyed function of initial sequence numbers (RFC 6528) and of ports (RFC 6056).
+/*
+ * SipHash-2-4, the keyed hash for initial sequence numbers (RFC 6528), ephemeral ports (RFC 6056)
+ * and SYN cookies.
  */
 
 #include <stddef.h>
@@ -23,7 +25,7 @@
 		v2 = SIP_ROTL(v2, 32);      \
 	} while (0)
 
-/** Little-endian machines; `key` is 16 bytes. */
+/** Returns the hash of `length` bytes under a 16-byte key. Assumes a little-endian CPU. */
 static inline uint64_t siphash24(const uint8_t *key, const void *data, size_t length)
 {
 	const uint8_t *p = data;

@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <net/tcp/tcp_priv.h>
 
-/* What a layer of sockets needs beyond the vtable of base/util/transport.h. */
+/*
+ * Socket-style operations beyond the transport interface. The conformance tests use these functions
+ * to emulate the socket API; the daemon does not link this file.
+ */
 
 void tcp_conn_offers(struct tcp_conn *c)
 {
@@ -92,7 +95,7 @@ void rp_tcp_conn_segments(const struct rp_conn *conn, struct rp_tcp_segments *se
 	*segments = (struct rp_tcp_segments){.after_timeout = c->ca_state == TCP_CA_LOSS};
 	rp_list_foreach (l, &c->segs) {
 		const struct tseg *t = tseg_of_link(l);
-		/* What is longer than a segment here is cut when it goes again. */
+		/* A segment larger than the current MSS will be split on retransmission. */
 		uint32_t n = RP_MAX((t->length + c->mss - 1) / c->mss, 1u);
 
 		if (!(t->flags & TSEG_SENT))

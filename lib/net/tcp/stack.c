@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The entry points of the stack: creation and destruction, the receive loop, and rp_tcp_poll(),
+ * which runs the timers and serves the dirty connections. Only this file calls the application's
+ * event handlers.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 
@@ -6,8 +13,8 @@
 #include <net/tcp/siphash.h>
 #include <net/tcp/tcp_priv.h>
 
-#define STACK_TIMER_BUDGET 64  /* a poll */
-#define STACK_DIRTY_BUDGET 512 /* connections served a poll */
+#define STACK_TIMER_BUDGET 64  /* timers fired per poll */
+#define STACK_DIRTY_BUDGET 512 /* connections served per poll */
 #define OOO_MBUFS_LEAST 1024u
 #define OOO_MBUFS_MOST 32768u /* a chain counts its mbufs in 16 bits */
 #define RECEIVE_BUFFER_LEAST 2048u
@@ -98,7 +105,7 @@ static void stack_size_reassembly(struct rp_tcp_stack *s)
 				OOO_MBUFS_MOST);
 	if (!c->ooo_mbufs_total)
 		c->ooo_mbufs_total = 2 * c->ooo_mbufs_max;
-	/* The loss of every second segment makes the most ranges. */
+	/* The number of ranges is highest when every second segment is lost. */
 	if (!c->ooo_ranges_max)
 		c->ooo_ranges_max = c->ooo_mbufs_max / 2 + 1;
 	if (!c->reassembly_max)
@@ -112,7 +119,9 @@ static void stack_neigh_failed(void *ctx, struct rp_list *user, uint64_t now_ns)
 {
 	struct tcp_conn *c = RP_CONTAINER_OF(user, struct tcp_conn, neigh_user);
 
-	/* An open connection lives on: the way may come back before the user timeout. */
+	/*
+	 * Only a connection attempt fails. An open connection may recover before its user timeout.
+	 */
 	if (c->state == TCPS_SYN_SENT)
 		c->flags |= TCPF_NEIGH_FAILED;
 	c->flags |= TCPF_SOFT_ERROR;
@@ -222,7 +231,10 @@ void rp_tcp_destroy(struct rp_tcp_stack *s)
 	free(s);
 }
 
-/* What each of them sent first and an ACK may free: its record, then its buffer. */
+/*
+ * Prefetches the oldest segment of each connection and then its mbuf, which an ACK is likely to
+ * free.
+ */
 static void stack_fetch_acked(struct tcp_conn *const *conns, unsigned n)
 {
 	const struct tseg *heads[RP_NET_BURST];
@@ -247,9 +259,9 @@ static void stack_fetch_acked(struct tcp_conn *const *conns, unsigned n)
 }
 
 /*
- * With many connections none is near: the slots of the flow table are fetched, then what they point
- * at, so that no segment waits for the one before it. Segments of one connection mostly come in a
- * row, and it is fetched once.
+ * Processes a burst when there are too many connections to stay in the cache. Separate passes
+ * prefetch the flow table slots, the connections and their send queues, so that the cache misses
+ * overlap.
  */
 static RP_APART void stack_input_many(
 	struct rp_tcp_stack *s, struct rp_net_packet *packets, unsigned k, uint64_t now_ns)
@@ -287,7 +299,7 @@ static RP_APART void stack_input_many(
 	}
 }
 
-/* Up to RP_NET_BURST packets. */
+/* Processes up to RP_NET_BURST validated packets. */
 static void stack_input(
 	struct rp_tcp_stack *s, struct rp_net_packet *packets, unsigned k, uint64_t now_ns)
 {
@@ -354,7 +366,10 @@ void rp_tcp_rx_error(struct rp_tcp_stack *s, const struct rp_net_packet *error, 
 	tcp_icmp(s, &p, now_ns);
 }
 
-/* The owner of the listener decides. False: the connection is gone. */
+/*
+ * Offers a new connection to the listener's accept callback. Returns false if the connection was
+ * rejected or closed.
+ */
 static RP_APART bool serve_accept(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct tcp_listener *l = c->listener;
@@ -391,7 +406,10 @@ static void serve_writable(struct tcp_conn *c, uint64_t now_ns)
 		c->events->on_writable(c->events_ctx, &c->base, now_ns);
 }
 
-/* False: the connection is gone. */
+/*
+ * Delivers the events that precede data: accept and open. Returns false if the connection has
+ * ended.
+ */
 static RP_APART bool serve_before(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_NEIGH_FAILED) {
@@ -408,7 +426,10 @@ static RP_APART bool serve_before(struct tcp_conn *c, uint64_t now_ns)
 	return !(c->flags & TCPF_DEAD);
 }
 
-/* False: the connection is gone. */
+/*
+ * Delivers the events that follow data: peer FIN, writable and close. Returns false if the
+ * connection has ended.
+ */
 static RP_APART bool serve_behind(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_EV_FIN && !(c->flags & TCPF_DEAD)) {
@@ -429,7 +450,7 @@ static RP_APART bool serve_behind(struct tcp_conn *c, uint64_t now_ns)
 	return true;
 }
 
-/* One turn of a connection: its events, in their order, then its output. */
+/* Serves a dirty connection: delivers its events in order, then sends its output. */
 static inline void serve(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (unlikely(c->flags & TCPF_TURN_BEFORE) && !serve_before(c, now_ns))
@@ -442,12 +463,15 @@ static inline void serve(struct tcp_conn *c, uint64_t now_ns)
 	}
 	if (unlikely(c->flags & TCPF_TURN_BEHIND) && !serve_behind(c, now_ns))
 		return;
-	/* What its own events asked for goes out now: one output is enough. */
+	/*
+	 * The handlers may have marked the connection dirty again, but the output below covers
+	 * that.
+	 */
 	if (!(c->flags & (TCPF_BLOCKED | TCPF_EV_FIN | TCPF_NEIGH_FAILED)))
 		rp_list_unlink(&c->dirty);
 	tcp_output(c, now_ns);
 	if (unlikely(c->flags & TCPF_WANT_WRITE) && is_writable(c))
-		tcp_mark_dirty(c); /* it made room */
+		tcp_mark_dirty(c); /* the output freed send space */
 }
 
 static bool stack_fed(const struct rp_tcp_stack *s)
@@ -455,7 +479,7 @@ static bool stack_fed(const struct rp_tcp_stack *s)
 	return s->tseg_count <= s->config.segments_max / 4 * 3;
 }
 
-/* Segments are free again: those that were refused for lack of them are told. */
+/* Wakes the senders that were refused, once a quarter of the segment records is free again. */
 static RP_SELDOM void stack_feed_starved(struct rp_tcp_stack *s)
 {
 	if (!stack_fed(s))
@@ -478,7 +502,7 @@ static RP_SELDOM void stack_unblock(struct rp_tcp_stack *s, uint64_t now_ns)
 	}
 }
 
-/* What its owner has of a connection begins there, most likely. */
+/* Prefetches the application's context, which on_data will probably touch. */
 static inline void stack_prefetch_owner(const struct tcp_conn *c)
 {
 	const uint8_t *p = c->events_ctx;

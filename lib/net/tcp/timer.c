@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The timers of a connection. A single transmit timer serves as RTO, tail loss probe, reordering or
+ * persist timer, depending on the send queue. The delayed ACK and keepalive have their own
+ * deadlines. Each connection has a single entry on the timer wheel, for the earliest deadline.
+ */
+
 #include <net/tcp/tcp_priv.h>
 
 #define KEEPALIVE_INTERVAL_NS (75 * RP_NS_PER_S)
@@ -23,8 +30,8 @@ static inline uint64_t timer_rto(const struct tcp_conn *c, unsigned backoff)
 {
 	uint64_t max_ns = tcp_stack_of(c)->config.rto_max_ns;
 	/*
-	 * RFC 6298 2.3, with the floor in the place of its G: a path of constant delay has no
-	 * variance, and the peer may still acknowledge late. So the floor holds for any round trip.
+	 * RFC 6298 section 2.3, with the minimum RTO in place of the granularity G. The margin thus
+	 * applies at any RTT, and a delayed ACK on a path without jitter causes no timeout.
 	 */
 	uint64_t rto_ns = RP_MAX(c->rto_ns, c->srtt_ns + RP_MAX(c->rto_min_ns, RP_WHEEL_TICK_NS));
 
@@ -38,13 +45,13 @@ uint64_t tcp_rto_now(const struct tcp_conn *c)
 	return timer_rto(c, c->backoff + c->persists);
 }
 
-/* Nothing is known to be missing, and no probe is out. */
+/* Returns true if no loss is suspected and no probe is outstanding. */
 static inline bool timer_calm(const struct tcp_conn *c)
 {
 	return !(c->flags & TCPF_TLP_OUT) && c->ca_state == TCP_CA_OPEN && c->sacked_count == 0;
 }
 
-/* RFC 8985 7.2: where a probe would help, and when. */
+/* Returns the deadline of the tail loss probe, or RP_NEVER (RFC 8985 section 7.2). */
 static inline uint64_t timer_tlp_ns(const struct tcp_conn *c)
 {
 	uint64_t pto_ns;
@@ -53,16 +60,16 @@ static inline uint64_t timer_tlp_ns(const struct tcp_conn *c)
 		tcp_stack_of(c)->config.no_tail_probes)
 		return RP_NEVER;
 	pto_ns = RP_MAX(2 * c->srtt_ns, TCP_PTO_MIN_NS);
-	/* Less than two full segments may be acknowledged late (RFC 5681 4.2). */
+	/* The peer may delay the ACK of less than two full segments. */
 	if (c->pipe < 2u * c->mss)
 		pto_ns += c->peer_ack_delay_ns;
 	return c->tlp_start_ns + pto_ns;
 }
 
 /*
- * In recovery, and after its one probe, RFC 8985 has none: what went again and is lost once more,
- * with nothing sent after it, takes a timeout. Where that is long after a round trip, and the peer
- * is known to answer soon, it is asked as QUIC does (RFC 9002 6.2), with a doubled time each.
+ * Returns the deadline of a further loss probe, or RP_NEVER. RFC 8985 sends no probe during
+ * recovery or after the first probe, so a lost retransmission would wait for the RTO. Near peers
+ * are probed with exponential backoff instead, as in QUIC (RFC 9002 section 6.2).
  */
 static RP_APART uint64_t timer_probe_ns(const struct tcp_conn *c)
 {
@@ -76,19 +83,22 @@ static RP_APART uint64_t timer_probe_ns(const struct tcp_conn *c)
 	return RP_MAX(c->tlp_start_ns, c->sent_ns) + pto_ns + tcp_reo_window_ns(c);
 }
 
-/* Since when nothing moves though something should. */
+/* Returns the time from which the user timeout is measured. */
 static uint64_t timer_stalled_since(const struct tcp_conn *c)
 {
 	/*
-	 * A closed window is no fault while the peer answers (RFC 9293 3.8.6.1, MUST-37), unless
-	 * the owner set a limit for it.
+	 * A zero window causes no timeout while the peer responds (RFC 9293 MUST-37), unless the
+	 * application set the user timeout.
 	 */
 	if (c->snd_wnd == 0 && tcp_synchronized(c) && !(c->flags & TCPF_OPTION_TIMEOUT))
 		return RP_MAX(c->progress_ns, c->heard_ns);
 	return c->progress_ns;
 }
 
-/* Nothing is out: either the window forbids it, or a buffer is missing. */
+/*
+ * Sets the timer when data is queued but none is in flight. The persist timer runs unless the
+ * connection only waits for a poll or for mbufs.
+ */
 static RP_APART void timer_set_unsent(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_BLOCKED || !rp_list_empty(&c->dirty)) {
@@ -111,7 +121,7 @@ static inline void timer_set_sent(struct tcp_conn *c)
 	enum tcp_timer timer = TCP_TIMER_RTO;
 
 	if (c->flags & TCPF_SACK && timer_calm(c)) {
-		/* Where a probe may be sent, it is sent in the place of the timeout. */
+		/* A tail loss probe replaces the RTO, even if the RTO would be earlier. */
 		probe_ns = timer_tlp_ns(c);
 		if (probe_ns != RP_NEVER) {
 			timer = TCP_TIMER_TLP;
@@ -124,7 +134,9 @@ static inline void timer_set_sent(struct tcp_conn *c)
 			timer_ns = RP_MIN(probe_ns, timer_ns);
 		}
 	}
-	/* What is late is found by then, and goes again; that begins the timeout anew. */
+	/*
+	 * The reordering timer takes precedence. The retransmission that follows restarts the RTO.
+	 */
 	if (c->reo_ns != RP_NEVER) {
 		timer = TCP_TIMER_REORDER;
 		timer_ns = c->reo_ns;
@@ -167,8 +179,8 @@ void tcp_arm(struct tcp_conn *c, uint64_t now_ns)
 	timer_set_xmit(c, now_ns);
 	d = timer_deadline(c);
 	/*
-	 * Later than what is in the wheel: that fires in vain, and is put back then. Of many
-	 * connections each is idle most of the time, and to come back to it costs more.
+	 * Keep an earlier wheel entry, which will fire and be rescheduled. With many connections,
+	 * remove an entry that is not needed, because visiting a cold connection costs more.
 	 */
 	if (rp_wheel_armed(&c->wheel) && c->wheel.deadline_ns <= d &&
 		(d != RP_NEVER || s->conn_count <= TCP_CONNS_NEAR))
@@ -186,7 +198,10 @@ static void timer_persist(struct tcp_conn *c, uint64_t now_ns)
 	c->persists = (uint8_t)RP_MIN(c->persists + 1, 30);
 	c->rto_start_ns = now_ns;
 	if (t && (int32_t)room > 0 && t->length > 0) {
-		/* The override of RFC 9293 3.8.6.2.1: what fits, though it is little. */
+		/*
+		 * Override silly window avoidance and send the bytes that fit (RFC 9293 section
+		 * 3.8.6.2.1).
+		 */
 		room = RP_MIN(room, c->mss);
 		if (t->length > room && !tcp_sendq_split(c, t, room))
 			return;
@@ -194,8 +209,8 @@ static void timer_persist(struct tcp_conn *c, uint64_t now_ns)
 		return;
 	}
 	/*
-	 * One byte before what the peer expects, and none with it: whoever follows RFC 9293
-	 * answers, and nothing changes here.
+	 * Probe the window with an old sequence number and no data, which forces the peer to send
+	 * an ACK.
 	 */
 	tcp_stack_of(c)->counters->probes++;
 	tcp_send_control(c, c->snd_una - 1, TCP_ACK, now_ns);
@@ -249,14 +264,16 @@ void tcp_keepalive_set(struct tcp_conn *c, uint64_t idle_ns, uint64_t interval_n
 
 void tcp_keepalive_start(struct tcp_conn *c, uint64_t now_ns)
 {
-	/* FIN-WAIT-2 after close() has a limit already. */
+	/* FIN-WAIT-2 after close() uses life_ns for its own timeout. */
 	if (!tcp_synchronized(c) || (c->state == TCPS_FIN_WAIT_2 && !c->half_closed))
 		return;
 	c->life_ns = c->keepalive_idle_ns ? RP_MAX(c->heard_ns + c->keepalive_idle_ns, now_ns)
 					  : RP_NEVER;
 }
 
-/* RFC 9293 3.8.4. False: the connection is over. */
+/*
+ * Handles the keepalive timer (RFC 9293 section 3.8.4). Returns false if the connection timed out.
+ */
 static bool timer_keepalive(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
@@ -266,13 +283,16 @@ static bool timer_keepalive(struct tcp_conn *c, uint64_t now_ns)
 	if (c->heard_ns + c->keepalive_interval_ns >= c->life_ns)
 		c->keepalive_sent = 0;
 	gave_up = c->keepalive_sent >= c->keepalive_probes;
-	/* What is queued asks by itself: by retransmission, or by probes of the window. */
+	/*
+	 * No probe is needed after recent input, or while retransmissions or window probes test the
+	 * peer.
+	 */
 	if (tcp_head(c) || c->heard_ns + c->keepalive_idle_ns > now_ns) {
 		c->keepalive_sent = 0;
 		c->life_ns = (tcp_head(c) ? now_ns : c->heard_ns) + c->keepalive_idle_ns;
 		return true;
 	}
-	/* RFC 5482 4: the owner's limit, where there is one, is the shorter. */
+	/* An explicit user timeout also limits keepalive probing. */
 	if (c->flags & TCPF_OPTION_TIMEOUT && c->keepalive_sent > 0 &&
 		now_ns - c->heard_ns >= c->user_timeout_ns)
 		gave_up = true;
@@ -282,7 +302,7 @@ static bool timer_keepalive(struct tcp_conn *c, uint64_t now_ns)
 		tcp_conn_close(c, RP_CLOSE_TIMEOUT);
 		return false;
 	}
-	/* One byte before what the peer expects: it has to answer, and nothing is taken from it. */
+	/* An old sequence number without data forces the peer to send an ACK. */
 	if (tcp_send_control(c, c->snd_nxt - 1, TCP_ACK, now_ns)) {
 		s->counters->keepalive_probes++;
 		c->keepalive_sent++;
@@ -295,7 +315,7 @@ void tcp_timer_fired(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_PMTU)
 		tcp_pmtu_age(c, now_ns);
-	/* What was set for this time may have been answered in this very turn, before the poll. */
+	/* An ACK received just before this poll may have moved the deadline. */
 	timer_set_xmit(c, now_ns);
 	if (tcp_deadline(c) > now_ns) {
 		tcp_arm(c, now_ns);

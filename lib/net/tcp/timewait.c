@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The TIME-WAIT state. A connection that enters TIME-WAIT is replaced by a small record in the flow
+ * table, which frees the connection's slot. The records reply to retransmitted FINs and decide
+ * whether a new SYN may reuse the ports (RFC 6191).
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 
@@ -19,7 +26,10 @@ int tcp_tw_init(struct rp_tcp_stack *s)
 	return 0;
 }
 
-/* All live for the same time, so the list in order of entry is the list in order of expiry. */
+/*
+ * Appends a record to the expiry list. All records have the same lifetime, so the list stays
+ * sorted.
+ */
 static void tw_append(struct rp_tcp_stack *s, uint32_t i)
 {
 	struct tcp_tw *t = &s->tws[i];
@@ -81,7 +91,10 @@ void tcp_tw_enter(struct tcp_conn *c, uint64_t now_ns)
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	struct tcp_tw record;
 
-	/* Now, since the connection will be gone; if it is lost, the peer's FIN comes again. */
+	/*
+	 * Send the final ACK while the connection still exists. If the ACK is lost, the peer
+	 * repeats its FIN.
+	 */
 	if (c->flags & (TCPF_ACK_NOW | TCPF_ACK_DELAYED))
 		tcp_send_control(c, c->snd_nxt, TCP_ACK, now_ns);
 	record = (struct tcp_tw){
@@ -147,7 +160,7 @@ bool tcp_tw_reopens(
 	if ((in->flags & (TCP_SYN | TCP_ACK | TCP_RST | TCP_FIN)) != TCP_SYN)
 		return false;
 	if (ts && !t->ts)
-		return true; /* the old connection's had none */
+		return true; /* the old connection used no timestamps */
 	if (ts && in->opt.ts_value != t->ts_recent)
 		return rp_seq_gt(in->opt.ts_value, t->ts_recent);
 	return rp_seq_gt(in->seq, t->rcv_nxt);
@@ -158,7 +171,7 @@ bool tcp_tw_reusable(const struct rp_tcp_stack *s, uint32_t index, uint64_t now_
 	const struct tcp_tw *t = &s->tws[index];
 	uint64_t since_ns = t->expires_ns - s->config.time_wait_ns;
 
-	/* The timestamp of the next SYN is another one then, even in a coarse clock. */
+	/* After a second, the new SYN has a later timestamp even on a coarse clock. */
 	return t->ts && now_ns - since_ns > RP_NS_PER_S;
 }
 

@@ -2,21 +2,22 @@
 #include <net/tcp/tcp_priv.h>
 
 /*
- * Taking back what followed from a loss that was none. Four ways to know: it comes before it is
- * sent again; the ACK of what was retransmitted echoes a timestamp from before (Eifel, RFC 3522,
- * with the response of RFC 4015); after a timeout, an ACK takes with it what was sent before and
- * never again (F-RTO, RFC 5682 3, step 3b); every retransmission is reported as a duplicate (RFC
- * 3708 over RFC 2883).
+ * Undoing a window reduction after a spurious loss. Any of four signals proves that nothing was
+ * lost:
+ * - All data marked lost is acknowledged before any of it is retransmitted.
+ * - The ACK of the first retransmission echoes an older timestamp (Eifel, RFC 3522 and RFC 4015).
+ * - After an RTO, an ACK covers data that was never retransmitted (F-RTO, RFC 5682).
+ * - D-SACKs report every retransmission as a duplicate (RFC 3708).
  */
 
-/* So many round trips after the first of several reductions the later ones stand on their own. */
+/* Reductions within this many RTTs of the first can be undone together. */
 #define UNDO_CHAIN_RTTS 8
 
 void tcp_undo_begin(struct tcp_conn *c, uint64_t now_ns)
 {
 	/*
-	 * What came late by several round trips is reported when the next recovery has begun. Until
-	 * all that went again is reported, or some time passed, they are one.
+	 * With heavy reordering, the D-SACKs of a recovery arrive after the next recovery has
+	 * begun. Treat such recoveries as a single episode.
 	 */
 	c->undo_chained = c->flags & TCPF_UNDO && c->undo_bytes > 0 && c->flags & TCPF_REORDERING &&
 			  now_ns - c->undo_ns < UNDO_CHAIN_RTTS * c->srtt_ns;
@@ -41,7 +42,7 @@ void tcp_undo_retransmitted(struct tcp_conn *c, const struct tseg *t)
 	c->undo_bytes += tseg_span(t);
 }
 
-/* Nothing is lost any more; what is, is found again. The list in flight is by time of sending. */
+/* Returns all lost segments to the in-flight list, which is sorted by send time. */
 static void undo_losses(struct tcp_conn *c)
 {
 	struct rp_list *l, *at;
@@ -55,7 +56,7 @@ static void undo_losses(struct tcp_conn *c)
 		for (at = c->xmit.next; at != &c->xmit; at = at->next)
 			if (tseg_of_xmit(at)->xmit_ns > t->xmit_ns)
 				break;
-		rp_list_push_back(at, l); /* in front of `at` */
+		rp_list_push_back(at, l); /* inserts before `at` */
 	}
 }
 
@@ -63,7 +64,7 @@ void tcp_undo(struct tcp_conn *c)
 {
 	c->flags &= ~TCPF_UNDO;
 	if (c->ca_state != TCP_CA_LOSS)
-		c->flags |= TCPF_REORDERING; /* what else, if nothing was lost */
+		c->flags |= TCPF_REORDERING; /* a spurious fast recovery implies reordering */
 	tcp_stack_of(c)->counters->undo++;
 	c->stat_undo++;
 	c->cwnd = RP_MAX(c->cwnd, c->undo_cwnd);
@@ -77,7 +78,10 @@ void tcp_undo(struct tcp_conn *c)
 	c->ecn &= ~TCP_ECN_CWR;
 }
 
-/* RFC 3522 3.2: the first ACK behind the first retransmission tells, and no later one. */
+/*
+ * Applies the Eifel test to the first ACK that covers the first retransmission (RFC 3522 section
+ * 3.2).
+ */
 static bool undo_by_timestamp(struct tcp_conn *c, const struct tcp_ack_result *r)
 {
 	if (c->undo_rtx_end == c->undo_una || rp_seq_lt(c->snd_una, c->undo_rtx_end))
@@ -86,13 +90,13 @@ static bool undo_by_timestamp(struct tcp_conn *c, const struct tcp_ack_result *r
 	return r->original || tcp_echo_before(c, r, c->undo_ts);
 }
 
-/* The newest of what was acknowledged and never sent twice was sent before the timeout. */
+/* Returns true if the ACK covers data that was sent only once, before the timeout. */
 static bool undo_by_frto(const struct tcp_conn *c, const struct tcp_ack_result *r)
 {
 	return c->frto_ns > 0 && r->rtt_ns > 0 && r->rtt_xmit_ns < c->frto_ns;
 }
 
-/* All that was thought lost has come before any of it went again: two ACKs of one burst. */
+/* Returns true if all data marked lost arrived before any of it was retransmitted. */
 static bool undo_by_arrival(const struct tcp_conn *c)
 {
 	return c->ca_state == TCP_CA_RECOVERY && c->undo_bytes == 0 && c->lost_bytes == 0;
@@ -107,13 +111,12 @@ void tcp_undo_on_ack(struct tcp_conn *c, const struct tcp_ack_result *r)
 	if (c->ca_state == TCP_CA_OPEN || r->acked == 0)
 		return;
 	if (!undo_by_timestamp(c, r) && !undo_by_frto(c, r)) {
-		c->frto_ns = 0; /* it is the retransmissions that are being acknowledged */
+		c->frto_ns = 0; /* the ACK is for retransmitted data, so the timeout was real */
 		return;
 	}
 	tcp_undo(c);
 	if (timeout && r->rtt_ns > 0) {
-		/* What came in tells of the time that its own transmission took, not of our last.
-		 */
+		/* Base RACK on the original transmission instead of the spurious retransmission. */
 		c->rack_xmit_ns = r->rtt_xmit_ns;
 		c->rack_rtt_ns = r->rtt_ns;
 		c->rack_end = c->snd_una;

@@ -1,9 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The receive window: how much to advertise, and when to send a window update. The right edge never
+ * moves left, and advances only in large steps to avoid silly windows (RFC 9293 section 3.8.6.2.2).
+ */
+
 #include <net/tcp/hot_priv.h>
 
 /*
- * Room of the receive buffer, counted from rcv_nxt. While receive buffers are short it is a quarter
- * of what it could be, or a sixteenth; what was offered before stays offered.
+ * Returns the free bytes of the receive buffer. Memory pressure shrinks the buffer to a quarter or
+ * a sixteenth.
  */
 static uint32_t window_free(const struct tcp_conn *c)
 {
@@ -15,9 +21,9 @@ static uint32_t window_free(const struct tcp_conn *c)
 }
 
 /*
- * Where the edge may be moved to, of so much room. A scaled window is told in units, and rounding
- * it up with each acknowledgement, so that it does not seem to move left, moves it right a little
- * each time: a part of the room is kept for that (RFC 7323 2.4 has the dilemma).
+ * Returns the window to offer for `space` free bytes. A scaled window is rounded up so that the
+ * edge never retreats (RFC 7323 section 2.4). Each rounding moves the edge slightly right, so a
+ * sixteenth of the space is kept in reserve.
  */
 static uint32_t window_offer_of(const struct tcp_conn *c, uint32_t room)
 {
@@ -27,7 +33,7 @@ static uint32_t window_offer_of(const struct tcp_conn *c, uint32_t room)
 }
 
 /*
- * Limits `room` to what this connection could keep behind a hole while other connections hold a
+ * Limits `space` to what this connection could keep behind a hole while other connections hold a
  * part of the shared budget. The floor keeps the window open, since nothing would announce its
  * reopening.
  */
@@ -58,12 +64,12 @@ void tcp_window_init(struct tcp_conn *c)
 	uint32_t most = window_most(c);
 
 	c->window_full = window_offer_of(c, tcp_stack_of(c)->config.receive_buffer_bytes);
-	/* RFC 9293 3.8.6.2.2: less is no news. */
+	/* The receiver's silly window threshold (RFC 9293 section 3.8.6.2.2). */
 	c->window_step = RP_MIN((uint32_t)c->mss_full, most / 2);
 	c->window_plenty = RP_MAX(most - most / 4 + 1, 2u * c->mss_full);
 }
 
-/* The edge stays; it is rounded up while the buffer has room for it. */
+/* Returns the window field for an unchanged right edge, rounded up if the buffer has space. */
 static inline uint32_t window_same(const struct tcp_conn *c, uint32_t told, uint32_t shift)
 {
 	uint32_t unit = 1u << shift, field = (told + unit - 1) >> shift;
@@ -95,7 +101,7 @@ bool tcp_window_update_due(const struct tcp_conn *c)
 	uint32_t offer = window_offer(c), told = c->rcv_adv - c->rcv_nxt;
 	uint32_t most = window_most(c), gain;
 
-	/* Before any data came, what the SYN offered will do. */
+	/* The window of the SYN is enough until data arrives. */
 	if (c->state < TCPS_ESTABLISHED || c->flags & TCPF_FIN_RCVD || c->stat_received == 0)
 		return false;
 	if (rp_seq_lt(c->rcv_adv, c->rcv_nxt))
@@ -104,8 +110,8 @@ bool tcp_window_update_due(const struct tcp_conn *c)
 		return false;
 	gain = offer - told;
 	/*
-	 * While the peer has plenty left, the next acknowledgement is soon enough: an update for
-	 * each segment consumed would undo the delayed acknowledgement.
+	 * Update only if the peer is short of window or the gain is large. An update for each
+	 * consumed segment would defeat delayed ACKs.
 	 */
 	return told < RP_MAX(2u * c->mss, most / 8) || gain >= most / 4;
 }

@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Segments as they are on the wire, and as they came in. */
+/*
+ * The TCP header as it appears on the wire (RFC 9293 section 3.1), and the parsed form of a
+ * received segment.
+ */
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -19,22 +22,22 @@ struct rte_mbuf;
 
 #define TCP_HEADER_BYTES 20
 #define TCP_OPTIONS_MAX 40
-#define TCP_TS_BYTES 12 /* with its padding */
+#define TCP_TS_BYTES 12 /* the timestamps option with its padding */
 #define TCP_SACK_BLOCKS_MAX 4
-#define TCP_SHIFT_MAX 14 /* RFC 7323 2.3 */
+#define TCP_SHIFT_MAX 14 /* RFC 7323 section 2.3 */
 
-/* Of an outgoing packet, without options: Ethernet and IP are filled in by the network layer. */
+/* Bytes of Ethernet, IPv4 and TCP headers in an outgoing packet, without options. */
 #define TCP_OUT_HEADERS (RP_NET_HEADROOM + TCP_HEADER_BYTES)
 
 struct tcp_header {
 	uint16_t src_port, dst_port;
 	uint32_t seq, ack;
-	uint8_t offset, flags; /* offset: in the high half, in words */
+	uint8_t offset, flags; /* the high 4 bits of offset are the header length in words */
 	uint16_t window, checksum, urgent;
 } __attribute__((packed, aligned(2)));
 
 struct tcp_range {
-	uint32_t start, end; /* end is behind the last byte */
+	uint32_t start, end; /* end is exclusive */
 };
 
 struct tcp_options {
@@ -45,14 +48,14 @@ struct tcp_options {
 	struct tcp_range sack[TCP_SACK_BLOCKS_MAX];
 };
 
-/** A segment as it came in. */
+/** A received segment, with its fields in host byte order. */
 struct tcp_segment_in {
-	struct rte_mbuf *m;    /* the IP packet; NULL once somebody took it */
-	uint16_t header_bytes; /* of IP and TCP: the payload begins there */
+	struct rte_mbuf *m;    /* the IP packet, or NULL after a queue has taken ownership */
+	uint16_t header_bytes; /* bytes of IP and TCP headers before the payload */
 	uint8_t flags;
-	uint8_t ecn;		   /* of the IP header, RP_NET_ECN_* */
-	uint16_t window;	   /* as on the wire */
-	uint32_t seq, ack, length; /* length: of the payload that is left after trimming */
+	uint8_t ecn;		   /* RP_NET_ECN_* value from the IP header */
+	uint16_t window;	   /* unscaled */
+	uint32_t seq, ack, length; /* length is the payload that remains after trimming */
 	struct tcp_options opt;
 };
 
