@@ -253,22 +253,7 @@ static const struct rp_transport_ops api_ops = {
 
 const struct rp_transport_ops *const rp_tcp_ops = &api_ops;
 
-struct rp_transport *rp_tcp_transport(struct rp_tcp_stack *s)
-{
-	return &s->transport;
-}
-
 void rp_tcp_prefetch(const struct rp_conn *c)
 {
 	tcp_conn_prefetch(tcp_conn_of(c));
-}
-
-struct rp_net *rp_tcp_net(struct rp_tcp_stack *s)
-{
-	return s->net;
-}
-
-const struct rp_tcp_counters *rp_tcp_counters(const struct rp_tcp_stack *s)
-{
-	return s->counters;
 }

@@ -30,23 +30,35 @@ void tcp_set_state(struct tcp_conn *c, enum tcp_state state)
 	c->state = (uint8_t)state;
 }
 
-bool tcp_bucket_take(struct tcp_bucket *b, uint64_t now_ns, uint64_t gap_ns, uint32_t burst)
-{
-	uint64_t earliest_ns = now_ns - RP_MIN(now_ns, burst * gap_ns);
-
-	b->used_ns = RP_MAX(b->used_ns, earliest_ns);
-	if (b->used_ns + gap_ns > now_ns)
-		return false;
-	b->used_ns += gap_ns;
-	return true;
-}
-
 void tcp_unblock(struct tcp_conn *c)
 {
 	c->flags &= ~TCPF_BLOCKED;
 	rp_list_unlink(&c->dirty);
 	if (!(c->flags & TCPF_DEAD))
 		rp_list_push_back(&tcp_stack_of(c)->dirty, &c->dirty);
+}
+
+uint32_t tcp_isn(const struct rp_tcp_stack *s, const struct flow_key *key, uint64_t now_ns)
+{
+	/* A 4-microsecond clock plus a keyed hash of the flow (RFC 6528). */
+	return (uint32_t)(now_ns >> 12) + (uint32_t)siphash24(s->config.secret, key, sizeof(*key));
+}
+
+uint32_t tcp_ts_offset(const struct rp_tcp_stack *s, const struct flow_key *key)
+{
+	/*
+	 * Omit the ports, so that timestamps keep increasing across connections to the same peer.
+	 */
+	return (uint32_t)(siphash24(s->config.secret, &key->remote, sizeof(key->remote)) >> 32);
+}
+
+void tcp_half_open_done(struct tcp_conn *c)
+{
+	if (!c->listener)
+		return;
+	c->listener->half_open--;
+	tcp_stack_of(c)->half_open--;
+	c->listener = NULL;
 }
 
 void tcp_conn_set_iss(struct tcp_conn *c, uint32_t iss)

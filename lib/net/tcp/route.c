@@ -79,3 +79,26 @@ void tcp_conn_options(struct tcp_conn *c, const struct rp_conn_options *options)
 	c->rcv_mss = RP_MIN(536, c->mss);
 	c->cwnd = tcp_initial_window(c);
 }
+
+void tcp_conn_offers(struct tcp_conn *c)
+{
+	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
+
+	if (config->no_timestamps)
+		c->flags &= ~TCPF_TS;
+	if (config->no_sack)
+		c->flags &= ~TCPF_SACK;
+	if (config->no_window_scale)
+		c->flags &= ~TCPF_SHIFT;
+}
+
+#define KEEPALIVE_INTERVAL_NS (75 * RP_NS_PER_S)
+#define KEEPALIVE_PROBES 9u
+
+void tcp_keepalive_set(struct tcp_conn *c, uint64_t idle_ns, uint64_t interval_ns, uint32_t probes)
+{
+	c->keepalive_idle_ns = idle_ns;
+	c->keepalive_interval_ns = interval_ns ? interval_ns : KEEPALIVE_INTERVAL_NS;
+	c->keepalive_probes = (uint8_t)RP_MIN(probes ? probes : KEEPALIVE_PROBES, UINT8_MAX);
+	c->keepalive_sent = 0;
+}

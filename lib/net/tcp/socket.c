@@ -6,18 +6,6 @@
  * to emulate the socket API; the daemon does not link this file.
  */
 
-void tcp_conn_offers(struct tcp_conn *c)
-{
-	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
-
-	if (config->no_timestamps)
-		c->flags &= ~TCPF_TS;
-	if (config->no_sack)
-		c->flags &= ~TCPF_SACK;
-	if (config->no_window_scale)
-		c->flags &= ~TCPF_SHIFT;
-}
-
 struct rp_conn *rp_tcp_dial_from(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
 	uint16_t local_port, const struct rp_conn_options *options,
 	const struct rp_conn_events *events, void *ctx, uint64_t now_ns)

@@ -321,6 +321,8 @@ const struct rp_tcp_counters *rp_tcp_counters(const struct rp_tcp_stack *stack);
 struct rp_tcp_usage {
 	uint32_t connections, half_open, time_wait, segments, ranges, timers;
 };
+
+/** Fills *usage with the numbers of connections, records and timers that the stack uses now. */
 void rp_tcp_usage(const struct rp_tcp_stack *stack, struct rp_tcp_usage *usage);
 
 /** A snapshot of a connection for `show tcp`. Sizes are in bytes. */

@@ -441,6 +441,12 @@ static inline struct rp_tcp_stack *tcp_stack_of(const struct tcp_conn *c)
 	return RP_CONTAINER_OF(c->base.transport, struct rp_tcp_stack, transport);
 }
 
+/** Returns true if a slot of the connection array is in use. */
+static inline bool tcp_conn_live(const struct tcp_conn *c)
+{
+	return c->base.transport && !(c->flags & TCPF_DEAD);
+}
+
 /** Returns the oldest segment in the send queue, or NULL. */
 static inline struct tseg *tcp_head(const struct tcp_conn *c)
 {
@@ -518,7 +524,17 @@ static inline uint32_t tcp_queued(const struct tcp_conn *c)
  *
  * @return False if the bucket is empty.
  */
-bool tcp_bucket_take(struct tcp_bucket *b, uint64_t now_ns, uint64_t gap_ns, uint32_t burst);
+static inline bool tcp_bucket_take(
+	struct tcp_bucket *b, uint64_t now_ns, uint64_t gap_ns, uint32_t burst)
+{
+	uint64_t earliest_ns = now_ns - RP_MIN(now_ns, burst * gap_ns);
+
+	b->used_ns = RP_MAX(b->used_ns, earliest_ns);
+	if (b->used_ns + gap_ns > now_ns)
+		return false;
+	b->used_ns += gap_ns;
+	return true;
+}
 
 /* options.c */
 
@@ -628,9 +644,6 @@ struct rp_conn *tcp_dial(struct rp_tcp_stack *s, const struct rp_endpoint *peer,
 	uint16_t local_port, const struct rp_conn_options *options,
 	const struct rp_conn_events *events, void *ctx, uint64_t now_ns);
 
-/** Clears the TCP options that the stack's configuration disables. Called before the handshake. */
-void tcp_conn_offers(struct tcp_conn *c);
-
 /* conn.c */
 
 /**
@@ -639,6 +652,18 @@ void tcp_conn_offers(struct tcp_conn *c);
  * @return The connection, or NULL if no slot is free or rp_neigh_ref() fails.
  */
 struct tcp_conn *tcp_conn_new(struct rp_tcp_stack *s, const struct flow_key *key, uint64_t now_ns);
+
+/** Returns an unpredictable initial sequence number for a flow (RFC 6528). */
+uint32_t tcp_isn(const struct rp_tcp_stack *s, const struct flow_key *key, uint64_t now_ns);
+
+/** Returns the secret per-peer offset that is added to the timestamp clock. */
+uint32_t tcp_ts_offset(const struct rp_tcp_stack *s, const struct flow_key *key);
+
+/**
+ * Removes a connection from its listener's backlog. Does nothing if the connection is not
+ * half-open.
+ */
+void tcp_half_open_done(struct tcp_conn *c);
 
 /**
  * Sets the initial send sequence number and everything derived from it. The send queue must be
@@ -683,6 +708,15 @@ static RP_INLINE void tcp_mark_dirty(struct tcp_conn *c)
 const char *tcp_state_name(unsigned state);
 
 /* route.c */
+
+/** Clears the TCP options that the stack's configuration disables. Called before the handshake. */
+void tcp_conn_offers(struct tcp_conn *c);
+
+/**
+ * Stores the keepalive settings. An idle time of 0 disables keepalive; other zeros select the
+ * defaults.
+ */
+void tcp_keepalive_set(struct tcp_conn *c, uint64_t idle_ns, uint64_t interval_ns, uint32_t probes);
 
 /**
  * Configures a connection before its handshake. Each value comes from `options` if set there, else
@@ -752,37 +786,11 @@ void tcp_output(struct tcp_conn *c, uint64_t now_ns);
 void tcp_block(struct tcp_conn *c);
 
 /**
- * Sends a segment without data: an ACK, a reset, or a probe with an old sequence number.
- *
- * @param flags The TCP header flags.
- * @return False if no mbuf or no transmit queue space is available.
- */
-bool tcp_send_control(struct tcp_conn *c, uint32_t seq, uint8_t flags, uint64_t now_ns);
-
-/**
  * Transmits or retransmits a segment of the send queue, regardless of the windows.
  *
  * @return False if an mbuf, a segment record or transmit queue space is missing.
  */
 bool tcp_xmit(struct tcp_conn *c, struct tseg *t, uint64_t now_ns);
-
-/** The header fields of a segment that belongs to no connection. */
-struct tcp_reply {
-	const struct flow_key *key;
-	uint32_t seq, ack;
-	uint16_t window;
-	uint8_t flags;
-	bool ts;
-	uint32_t ts_value, ts_echo;
-	const uint8_t *options; /* raw options to send instead of the timestamps */
-	unsigned options_length;
-};
-
-/**
- * Sends a reset, SYN cookie or TIME-WAIT ACK without a connection. The segment is dropped if
- * resources are short.
- */
-void tcp_send_reply(struct rp_tcp_stack *s, const struct tcp_reply *r, uint64_t now_ns);
 
 /* window.c */
 
@@ -801,6 +809,34 @@ void tcp_window_init(struct tcp_conn *c);
 
 /** Returns true if the receive window has opened enough to justify an immediate window update. */
 bool tcp_window_update_due(const struct tcp_conn *c);
+
+/* control.c */
+
+/**
+ * Sends a segment without data: an ACK, a reset, or a probe with an old sequence number.
+ *
+ * @param flags The TCP header flags.
+ * @return False if no mbuf or no transmit queue space is available.
+ */
+bool tcp_send_control(struct tcp_conn *c, uint32_t seq, uint8_t flags, uint64_t now_ns);
+
+/** The header fields of a segment that belongs to no connection. */
+struct tcp_reply {
+	const struct flow_key *key;
+	uint32_t seq, ack;
+	uint16_t window;
+	uint8_t flags;
+	bool ts;
+	uint32_t ts_value, ts_echo;
+	const uint8_t *options; /* raw options to send instead of the timestamps */
+	unsigned options_length;
+};
+
+/**
+ * Sends a reset, SYN cookie or TIME-WAIT ACK without a connection. The segment is dropped if
+ * resources are short.
+ */
+void tcp_send_reply(struct rp_tcp_stack *s, const struct tcp_reply *r, uint64_t now_ns);
 
 /** Sends a challenge ACK in response to a suspicious segment (RFC 5961), subject to rate limits. */
 void tcp_challenge_ack(struct tcp_conn *c, uint64_t now_ns);
@@ -1096,12 +1132,6 @@ void tcp_timer_fired(struct tcp_conn *c, uint64_t now_ns);
  */
 uint64_t tcp_deadline(const struct tcp_conn *c);
 
-/**
- * Stores the keepalive settings. An idle time of 0 disables keepalive; other zeros select the
- * defaults.
- */
-void tcp_keepalive_set(struct tcp_conn *c, uint64_t idle_ns, uint64_t interval_ns, uint32_t probes);
-
 /** Starts or stops the keepalive timer according to the stored settings. */
 void tcp_keepalive_start(struct tcp_conn *c, uint64_t now_ns);
 
@@ -1176,11 +1206,7 @@ struct tcp_conn *tcp_listen_conn(struct rp_tcp_stack *s, struct tcp_listener *l,
  */
 void tcp_syn_options(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t now_ns);
 
-/** Returns an unpredictable initial sequence number for a flow (RFC 6528). */
-uint32_t tcp_isn(const struct rp_tcp_stack *s, const struct flow_key *key, uint64_t now_ns);
-
-/** Returns the secret per-peer offset that is added to the timestamp clock. */
-uint32_t tcp_ts_offset(const struct rp_tcp_stack *s, const struct flow_key *key);
+/* ephemeral.c */
 
 /**
  * Chooses an ephemeral port and stores it in key->local_port. The port steers the flow to this
@@ -1208,12 +1234,6 @@ void tcp_cookie_send(struct rp_tcp_stack *s, const struct tcp_listener *l,
  */
 struct tcp_conn *tcp_cookie_input(struct rp_tcp_stack *s, struct tcp_listener *l,
 	const struct flow_key *key, const struct tcp_segment_in *in, bool *ours, uint64_t now_ns);
-
-/**
- * Removes a connection from its listener's backlog. Does nothing if the connection is not
- * half-open.
- */
-void tcp_half_open_done(struct tcp_conn *c);
 
 /* timewait.c */
 

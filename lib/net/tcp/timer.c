@@ -8,8 +8,6 @@
 
 #include <net/tcp/tcp_priv.h>
 
-#define KEEPALIVE_INTERVAL_NS (75 * RP_NS_PER_S)
-#define KEEPALIVE_PROBES 9u
 #define PROBES_MAX 5
 
 const char *tcp_timer_name(unsigned timer)
@@ -252,14 +250,6 @@ static void timer_xmit_fired(struct tcp_conn *c, uint64_t now_ns)
 		timer_persist(c, now_ns);
 		break;
 	}
-}
-
-void tcp_keepalive_set(struct tcp_conn *c, uint64_t idle_ns, uint64_t interval_ns, uint32_t probes)
-{
-	c->keepalive_idle_ns = idle_ns;
-	c->keepalive_interval_ns = interval_ns ? interval_ns : KEEPALIVE_INTERVAL_NS;
-	c->keepalive_probes = (uint8_t)RP_MIN(probes ? probes : KEEPALIVE_PROBES, UINT8_MAX);
-	c->keepalive_sent = 0;
 }
 
 void tcp_keepalive_start(struct tcp_conn *c, uint64_t now_ns)
