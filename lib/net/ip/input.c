@@ -172,14 +172,14 @@ unsigned rp_net_rx(struct rp_net *net, struct rte_mbuf **frames, unsigned n,
 	return net_rx_burst(net, frames, n, out, now_ns);
 }
 
-bool rp_net_rx_handed(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
+bool rp_net_rx_redirected(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
 {
 	const struct net_ip4 *ip4 = rte_pktmbuf_mtod(m, const struct net_ip4 *);
 	const struct net_ip6 *ip6 = (const struct net_ip6 *)ip4;
 	union rp_ip dst;
 	int local;
 
-	*out = (struct rp_net_packet){.kind = RP_NET_TCP, .m = m, .handed_over = true};
+	*out = (struct rp_net_packet){.kind = RP_NET_TCP, .m = m, .redirected = true};
 	if (ip4->version_ihl >> 4 == 4) {
 		out->remote = rp_ip_from4(ip4->src);
 		dst = rp_ip_from4(ip4->dst);

@@ -79,7 +79,7 @@ static inline void ip_tcp_found(struct rp_net *net, struct rte_mbuf *m, uint16_t
 {
 	net->counters->rx_tcp++;
 	out->kind = RP_NET_TCP;
-	out->handed_over = false;
+	out->redirected = false;
 	out->m = m;
 	out->l4_offset = ihl;
 	out->l4_length = length;

@@ -267,7 +267,7 @@ struct rp_net_packet {
 	uint16_t l4_offset; /**< offset of the TCP header in m's data */
 	uint16_t l4_length; /**< bytes of TCP header and payload */
 	uint8_t ecn;	    /**< TCP: the ECN field of the IP header, RP_NET_ECN_* */
-	bool handed_over;   /**< another lcore received the packet and redirected it here */
+	bool redirected;    /**< another lcore received the packet and redirected it here */
 	union rp_ip remote; /**< the peer's address, also for an ICMP error */
 	uint32_t local;	    /**< index of the local address */
 	/*
@@ -309,7 +309,7 @@ unsigned rp_net_rx(struct rp_net *net, struct rte_mbuf **frames, unsigned n,
  * @return True if *out is filled in. False if the destination is not a local address; the packet is
  *   then dropped and counted.
  */
-bool rp_net_rx_handed(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out);
+bool rp_net_rx_redirected(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out);
 
 /* Transmit path. */
 
@@ -399,7 +399,7 @@ void rp_net_neigh_learn(struct rp_net *net, const union rp_ip *ip, const uint8_t
 	bool confirmed, uint64_t now_ns);
 
 /** Returns the free slots of the transmit queue. The reserve counts only if `control` is true. */
-static inline uint32_t rp_net_tx_room(const struct rp_net *net, bool control)
+static inline uint32_t rp_net_tx_space(const struct rp_net *net, bool control)
 {
 	const struct rp_net_front *f = (const struct rp_net_front *)net;
 	uint32_t room = f->mask + 1 - (f->tail - f->head);

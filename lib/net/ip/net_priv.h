@@ -319,7 +319,7 @@ struct icmp6_in {
  */
 static inline bool net_tx_push(struct rp_net *net, struct rte_mbuf *m, bool control)
 {
-	if (__builtin_expect(rp_net_tx_room(net, control) == 0, 0)) {
+	if (__builtin_expect(rp_net_tx_space(net, control) == 0, 0)) {
 		net->counters->drop_tx_full++;
 		rte_pktmbuf_free(m);
 		return false;

@@ -157,7 +157,7 @@ void rp_net_output_tcp(struct rp_net *net, struct rp_neigh *neigh, struct rte_mb
 	const struct rp_net_segment *segment, uint64_t now_ns)
 {
 	if (likely(net_tx_is_fast(net, neigh, segment) && !(m->ol_flags & RTE_MBUF_F_TX_TCP_SEG) &&
-		    rp_net_tx_room(net, true) > 0)) {
+		    rp_net_tx_space(net, true) > 0)) {
 		uint8_t *frame = rte_pktmbuf_mtod(m, uint8_t *);
 		uint64_t pseudo;
 

@@ -263,7 +263,7 @@ static RP_APART void ack_follow(struct tcp_conn *c, const struct tcp_segment_in 
 	markers_follow(c, r->acked);
 	if (c->ecn)
 		tcp_ecn_ack(c, in, r);
-	if (tcp_loss_calm(c, r))
+	if (tcp_loss_idle(c, r))
 		c->reo_ns = RP_NEVER;
 	else if (r->acked > 0 || r->delivered > 0 || r->dupack || r->dsack)
 		tcp_loss_on_ack(c, r, now_ns);
@@ -298,8 +298,8 @@ static RP_APART void ack_any(struct tcp_conn *c, const struct tcp_segment_in *in
 /*
  * Continues on the general path after ack_take() met an unusual segment, or RACK suspects a loss.
  */
-static RP_APART void ack_not_calm(struct tcp_conn *c, const struct tcp_segment_in *in, uint32_t una,
-	uint32_t end, uint64_t xmit_ns, uint64_t now_ns)
+static RP_APART void ack_finish_slow(struct tcp_conn *c, const struct tcp_segment_in *in,
+	uint32_t una, uint32_t end, uint64_t xmit_ns, uint64_t now_ns)
 {
 	struct tcp_ack_result r = {.has_ts = in->opt.has_ts, .ts_echo = in->opt.ts_echo};
 
@@ -317,7 +317,8 @@ static RP_APART void ack_not_calm(struct tcp_conn *c, const struct tcp_segment_i
  * Finishes an ordinary ACK up to `end`, whose segments are already freed: only the timers and the
  * RTT change.
  */
-static RP_INLINE void ack_calm(struct tcp_conn *c, uint32_t end, uint64_t xmit_ns, uint64_t now_ns)
+static RP_INLINE void ack_finish_fast(
+	struct tcp_conn *c, uint32_t end, uint64_t xmit_ns, uint64_t now_ns)
 {
 	uint32_t acked = end - c->snd_una;
 
@@ -341,9 +342,9 @@ static RP_APART void ack_several(
 	if (end != una)
 		tcp_rack_newest(c, end, xmit_ns, now_ns - xmit_ns);
 	if (end != in->ack || !tcp_rack_quiet(c))
-		ack_not_calm(c, in, una, end, xmit_ns, now_ns);
+		ack_finish_slow(c, in, una, end, xmit_ns, now_ns);
 	else
-		ack_calm(c, end, xmit_ns, now_ns);
+		ack_finish_fast(c, end, xmit_ns, now_ns);
 }
 
 /* Handles an ACK of the only segment in flight, as in a request-response exchange. */
@@ -358,7 +359,7 @@ static RP_INLINE void ack_only(struct tcp_conn *c, struct tseg *t, uint64_t now_
 	c->sack_hint = NULL;
 	c->pipe = 0;
 	tcp_rack_newest(c, c->snd_nxt, t->xmit_ns, now_ns - t->xmit_ns);
-	ack_calm(c, c->snd_nxt, t->xmit_ns, now_ns);
+	ack_finish_fast(c, c->snd_nxt, t->xmit_ns, now_ns);
 	rp_mbuf_free(t->payload);
 }
 

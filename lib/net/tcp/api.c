@@ -92,7 +92,7 @@ static int api_listen(struct rp_transport *t, uint16_t port, const struct rp_con
 }
 
 /* Returns true if `bytes` fit within both the send buffer and the limit on unsent data. */
-static inline bool send_has_room(const struct tcp_conn *c, uint32_t bytes)
+static inline bool send_has_space(const struct tcp_conn *c, uint32_t bytes)
 {
 	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
 	/* The limits are below 2^31 and can be exceeded, so the differences are signed. */
@@ -103,7 +103,7 @@ static inline bool send_has_room(const struct tcp_conn *c, uint32_t bytes)
 }
 
 /* Returns the bytes that fit within both the send buffer and the limit on unsent data. */
-static inline uint32_t send_room(const struct tcp_conn *c)
+static inline uint32_t send_space(const struct tcp_conn *c)
 {
 	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
 	uint32_t used = tcp_queued(c), unsent = c->queue_end - c->snd_nxt;
@@ -117,7 +117,7 @@ static uint32_t api_send_space(const struct rp_conn *conn)
 {
 	const struct tcp_conn *c = tcp_conn_of(conn);
 
-	return c->state == TCPS_CLOSED || c->flags & TCPF_FIN_QUEUED ? 0 : send_room(c);
+	return c->state == TCPS_CLOSED || c->flags & TCPF_FIN_QUEUED ? 0 : send_space(c);
 }
 
 static uint32_t api_piece(const struct rp_conn *conn)
@@ -131,7 +131,7 @@ RP_APART bool tcp_send_fits(const struct tcp_conn *c, uint32_t bytes)
 
 	if (bytes > 1u << 30)
 		return false;
-	return bytes <= send_room(c) || queued == 0 ||
+	return bytes <= send_space(c) || queued == 0 ||
 	       (unsent == 0 && queued + bytes <= tcp_stack_of(c)->config.send_buffer_bytes);
 }
 
@@ -159,7 +159,7 @@ static int api_send(struct rp_conn *conn, struct rte_mbuf *chain, uint64_t now_n
 
 	if (c->state == TCPS_CLOSED || c->flags & TCPF_FIN_QUEUED)
 		return -EPIPE;
-	if (unlikely(!send_has_room(c, bytes)) && !tcp_send_fits(c, bytes))
+	if (unlikely(!send_has_space(c, bytes)) && !tcp_send_fits(c, bytes))
 		rc = -EAGAIN;
 	else
 		rc = tcp_sendq_push(c, chain);

@@ -110,7 +110,7 @@ struct tcp_conn *tcp_conn_new(struct rp_tcp_stack *s, const struct flow_key *key
 	c->ssthresh = TCP_SSTHRESH_INITIAL;
 	c->cc = &tcp_cc_reno; /* until tcp_cc_select() */
 	c->timer_ns = c->ack_deadline_ns = c->life_ns = c->reo_ns = RP_NEVER;
-	c->opened_ns = c->heard_ns = c->progress_ns = now_ns;
+	c->opened_ns = c->received_ns = c->progress_ns = now_ns;
 	tcp_conn_options(c, NULL);
 	return c;
 }

@@ -32,7 +32,7 @@ void tcp_ecn_established(struct tcp_conn *c)
 }
 
 /* Toggles the echo. DCTCP first acknowledges pending data with the old value. */
-static void ecn_turn(struct tcp_conn *c, uint64_t now_ns)
+static void ecn_toggle_echo(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->ecn & TCP_ECN_DCTCP && c->rcv_nxt != c->last_ack_sent)
 		tcp_send_control(c, c->snd_nxt, TCP_ACK, now_ns);
@@ -49,7 +49,7 @@ void tcp_ecn_data(struct tcp_conn *c, const struct tcp_segment_in *in, uint64_t 
 		tcp_stack_of(c)->counters->ecn_ce_rx++;
 	if (c->ecn & TCP_ECN_DCTCP) {
 		if (ce != !!(c->ecn & TCP_ECN_ECHO))
-			ecn_turn(c, now_ns);
+			ecn_toggle_echo(c, now_ns);
 		return;
 	}
 	/* Echo until CWR arrives (section 6.1.3). A mark on the CWR segment starts a new echo. */

@@ -66,7 +66,7 @@ static inline bool tcp_rack_quiet(const struct tcp_conn *c)
  * Returns true if tcp_loss_on_ack() can be skipped: snd_una advanced, no loss is suspected, no
  * probe is outstanding, and cwnd was not the limit.
  */
-static inline bool tcp_loss_calm(const struct tcp_conn *c, const struct tcp_ack_result *r)
+static inline bool tcp_loss_idle(const struct tcp_conn *c, const struct tcp_ack_result *r)
 {
 	const uint32_t flags = TCPF_SACK | TCPF_TLP_OUT | TCPF_CWND_LIMITED | TCPF_STALLED;
 
@@ -109,7 +109,7 @@ static inline void tcp_update_send_window(struct tcp_conn *c, const struct tcp_s
 	 * timeout.
 	 */
 	if (unlikely(c->snd_wnd == 0) && in->window > 0 && !(c->flags & TCPF_OPTION_TIMEOUT))
-		c->progress_ns = c->heard_ns;
+		c->progress_ns = c->received_ns;
 	c->snd_wnd = (uint32_t)in->window << (in->flags & TCP_SYN ? 0 : c->snd_shift);
 	c->snd_wnd_max = RP_MAX(c->snd_wnd_max, c->snd_wnd);
 	c->snd_wl1 = in->seq;
@@ -131,16 +131,17 @@ static inline bool tcp_window_plenty(const struct tcp_conn *c)
  */
 static inline uint16_t tcp_window_select(struct tcp_conn *c)
 {
-	uint32_t told = c->rcv_adv - c->rcv_nxt, field;
+	uint32_t advertised = c->rcv_adv - c->rcv_nxt, field;
 
 	/*
 	 * If `advertised` exceeds window_full, the unsigned difference wraps and selects the slow
 	 * path.
 	 */
-	if (unlikely(c->unconsumed + c->rx.bytes > 0 || c->window_full - told >= c->window_step))
+	if (unlikely(c->unconsumed + c->rx.bytes > 0 ||
+		     c->window_full - advertised >= c->window_step))
 		return tcp_window_select_any(c, false);
 	/* Round up; the buffer keeps a reserve for this. */
-	field = (told + (1u << c->rcv_shift) - 1) >> c->rcv_shift;
+	field = (advertised + (1u << c->rcv_shift) - 1) >> c->rcv_shift;
 	c->rcv_adv = c->rcv_nxt + (field << c->rcv_shift);
 	return (uint16_t)field;
 }

@@ -93,7 +93,7 @@ static bool input_syn_sent(struct tcp_conn *c, struct tcp_segment_in *in, uint64
 		return false;
 	}
 	tcp_syn_options(c, in, now_ns);
-	c->heard_ns = now_ns;
+	c->received_ns = now_ns;
 	c->flags |= TCPF_ACK_NOW;
 	if (acceptable) {
 		tcp_ack(c, in, now_ns);
@@ -354,7 +354,7 @@ static RP_APART void input_conn(struct tcp_conn *c, struct tcp_segment_in *in, u
 			tcp_challenge_ack(c, now_ns);
 			return;
 		}
-		c->heard_ns = now_ns;
+		c->received_ns = now_ns;
 		input_timestamp(c, in, now_ns);
 		tcp_ack(c, in, now_ns);
 		if (c->state == TCPS_SYN_RCVD)
@@ -387,7 +387,7 @@ static RP_INLINE bool input_fast(struct tcp_conn *c, struct tcp_segment_in *in, 
 			c->ts_recent_ns = now_ns;
 		}
 	}
-	c->heard_ns = now_ns;
+	c->received_ns = now_ns;
 	tcp_stack_of(c)->counters->rx_fast++;
 	if (in->length > 0 && in->ack == c->snd_una && in->opt.sack_count == 0)
 		tcp_update_send_window(c, in);
@@ -407,7 +407,7 @@ static RP_INLINE bool input_fast(struct tcp_conn *c, struct tcp_segment_in *in, 
  * Redirects a packet to the shard that owns its flow. Returns false if the packet stays here. A
  * packet is never redirected twice, which rules out loops.
  */
-static RP_APART bool tcp_hand_over(
+static RP_APART bool tcp_redirect(
 	struct rp_tcp_stack *s, const struct rp_net_packet *p, const struct flow_key *key)
 {
 	const struct rp_place_flow flow = {
@@ -418,19 +418,19 @@ static RP_APART bool tcp_hand_over(
 	};
 	unsigned shard = rp_place_shard_of(s->config.place, &flow);
 
-	if (shard == s->config.shard || p->handed_over)
+	if (shard == s->config.shard || p->redirected)
 		return false;
 	s->counters->redirected_out++;
 	if (p->m)
 		p->m->l3_len = p->l4_offset;
-	s->config.hand_over(s->config.place_ctx, shard, p);
+	s->config.redirect(s->config.place_ctx, shard, p);
 	return true;
 }
 
 /*
  * Handles a segment without a connection. `index` is a TIME-WAIT record's flow index, or FLOW_NONE.
  */
-static RP_APART void input_stranger(struct rp_tcp_stack *s, const struct flow_key *key,
+static RP_APART void input_unknown_flow(struct rp_tcp_stack *s, const struct flow_key *key,
 	uint32_t index, struct tcp_segment_in *in, uint64_t now_ns)
 {
 	struct tcp_tw *tw = index == FLOW_NONE ? NULL : &s->tws[index - s->config.connections_max];
@@ -474,7 +474,7 @@ static RP_APART void input_look_up(
 	uint32_t index = flow_find(&s->flows, &key, h);
 	struct tcp_segment_in in;
 
-	if (index == FLOW_NONE && s->config.place && tcp_hand_over(s, p, &key))
+	if (index == FLOW_NONE && s->config.place && tcp_redirect(s, p, &key))
 		return;
 	if (index < s->config.connections_max)
 		s->recent = &s->conns[index];
@@ -484,7 +484,7 @@ static RP_APART void input_look_up(
 		input_known(&s->conns[index], &in, now_ns);
 		return;
 	}
-	input_stranger(s, &key, index, &in, now_ns);
+	input_unknown_flow(s, &key, index, &in, now_ns);
 	if (in.m)
 		rte_pktmbuf_free(in.m);
 }
@@ -524,7 +524,7 @@ void tcp_icmp(struct rp_tcp_stack *s, const struct rp_net_packet *p, uint64_t no
 	uint32_t index = flow_find(&s->flows, &key, flow_hash(&s->flows, &key));
 	struct tcp_conn *c;
 
-	if (index == FLOW_NONE && s->config.place && tcp_hand_over(s, p, &key))
+	if (index == FLOW_NONE && s->config.place && tcp_redirect(s, p, &key))
 		return;
 	if (index == FLOW_NONE || index >= s->config.connections_max) {
 		s->counters->drop_icmp_invalid++;

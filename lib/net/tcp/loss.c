@@ -20,9 +20,9 @@
  * A reordering measurement period ends after this many late segments and RTTs, or after this many
  * recoveries.
  */
-#define REO_SPELL_LATE 64
-#define REO_SPELL_RTTS 16
-#define REO_SPELL_RECOVERIES 32
+#define REO_PERIOD_LATE 64
+#define REO_PERIOD_RTTS 16
+#define REO_PERIOD_RECOVERIES 32
 
 void tcp_mark_lost(struct tcp_conn *c, struct tseg *t)
 {
@@ -58,12 +58,12 @@ static bool rtt_of_syn(
  * single outlier is eventually forgotten. A period spans several RTTs so that heavy reordering does
  * not end it before the worst delay is seen.
  */
-static void reordering_spell(struct tcp_conn *c, uint64_t now_ns)
+static void reordering_new_period(struct tcp_conn *c, uint64_t now_ns)
 {
 	c->reo_seen_before_ns = c->reo_seen_ns;
 	c->reo_seen_ns = 0;
 	c->reo_seen_count = c->reo_seen_recoveries = 0;
-	c->reo_spell_ns = now_ns;
+	c->reo_period_ns = now_ns;
 }
 
 /*
@@ -75,16 +75,16 @@ static void reordering_seen(struct tcp_conn *c, uint64_t late_ns, uint64_t now_n
 {
 	c->flags |= TCPF_REORDERING;
 	c->reo_seen_ns = RP_MAX(c->reo_seen_ns, late_ns);
-	c->reo_seen_count = (uint16_t)RP_MIN(c->reo_seen_count + 1, REO_SPELL_LATE);
-	if (c->reo_seen_count == REO_SPELL_LATE &&
-		now_ns - c->reo_spell_ns >= REO_SPELL_RTTS * c->srtt_ns)
-		reordering_spell(c, now_ns);
+	c->reo_seen_count = (uint16_t)RP_MIN(c->reo_seen_count + 1, REO_PERIOD_LATE);
+	if (c->reo_seen_count == REO_PERIOD_LATE &&
+		now_ns - c->reo_period_ns >= REO_PERIOD_RTTS * c->srtt_ns)
+		reordering_new_period(c, now_ns);
 }
 
 /*
  * Handles the delivery of a retransmitted segment whose ACK was caused by an earlier transmission.
  */
-static void original_came(struct tcp_conn *c, const struct tseg *t, struct tcp_ack_result *r,
+static void original_arrived(struct tcp_conn *c, const struct tseg *t, struct tcp_ack_result *r,
 	uint64_t rtt_ns, uint64_t now_ns)
 {
 	/*
@@ -135,7 +135,7 @@ void tcp_rack_delivered(
 		   (r->at_una && tcp_echo_before(c, r,
 					 tcp_ts_now(t->xmit_ns - c->rtx_lag_ns) + c->ts_offset))) {
 		/* The ACK is for an earlier transmission (RFC 8985 section 6.2, step 2). */
-		original_came(c, t, r, rtt_ns, now_ns);
+		original_arrived(c, t, r, rtt_ns, now_ns);
 		return;
 	}
 	tcp_rack_newest(c, end, t->xmit_ns, rtt_ns);
@@ -264,8 +264,8 @@ static void leave_recovery(struct tcp_conn *c, uint64_t now_ns)
 	c->dup_bytes = 0;
 	if (c->reo_persist > 0 && --c->reo_persist == 0)
 		c->reo_mult = 1;
-	if (++c->reo_seen_recoveries >= REO_SPELL_RECOVERIES)
-		reordering_spell(c, now_ns);
+	if (++c->reo_seen_recoveries >= REO_PERIOD_RECOVERIES)
+		reordering_new_period(c, now_ns);
 }
 
 /*
@@ -300,7 +300,7 @@ void tcp_watch(struct tcp_conn *c, const struct tseg *t, uint64_t now_ns)
  * Evaluates a D-SACK for a tracked segment. If the D-SACK arrives well over an RTT after the
  * retransmission, the duplicate was the original, and its delay is a reordering sample.
  */
-static void watched_came(struct tcp_conn *c, uint32_t end, uint64_t now_ns)
+static void watched_dsack(struct tcp_conn *c, uint32_t end, uint64_t now_ns)
 {
 	for (unsigned i = 0; i < TCP_WATCHED; i++) {
 		struct tcp_watched *w = &c->watched[i];
@@ -327,7 +327,7 @@ static void dsack_received(struct tcp_conn *c, const struct tcp_range *block, ui
 		c->flags &= ~(TCPF_TLP_OUT | TCPF_TLP_RTX); /* the probe was not needed */
 		return;
 	}
-	watched_came(c, block->end, now_ns);
+	watched_dsack(c, block->end, now_ns);
 	if (rp_seq_geq(c->snd_una, c->reo_round_end)) {
 		c->reo_round_end = c->snd_nxt;
 		/*
@@ -526,7 +526,7 @@ void tcp_loss_on_ack(struct tcp_conn *c, struct tcp_ack_result *r, uint64_t now_
 
 	/* Allow 1.5 times the delivered bytes, to refill the path without a large burst. */
 	if (c->flags & TCPF_STALLED)
-		c->refill_room = r->delivered + r->delivered / 2 + c->mss;
+		c->refill_bytes = r->delivered + r->delivered / 2 + c->mss;
 	tlp_on_ack(c, r);
 	if (c->flags & TCPF_UNDO)
 		tcp_undo_on_ack(c, r);

@@ -71,16 +71,16 @@ bool tcp_options_parse(const uint8_t *p, unsigned length, bool syn, struct tcp_o
 }
 
 unsigned tcp_options_build(
-	const struct tcp_conn *c, uint8_t *p, unsigned sack_room, unsigned *sacks, uint64_t now_ns)
+	const struct tcp_conn *c, uint8_t *p, unsigned sack_space, unsigned *sacks, uint64_t now_ns)
 {
 	struct tcp_range blocks[TCP_SACK_BLOCKS_MAX];
 	uint64_t sum = 0; /* unused; the caller sums all options */
 	unsigned n = tcp_options_build_plain(c, p, &sum, now_ns), count = 0;
 
 	if (tcp_sack_owed(c)) {
-		sack_room = RP_MIN(sack_room, TCP_OPTIONS_MAX - n);
-		if (sack_room >= 12)
-			count = tcp_sack_blocks(c, blocks, RP_MIN((sack_room - 4) / 8, 4u));
+		sack_space = RP_MIN(sack_space, TCP_OPTIONS_MAX - n);
+		if (sack_space >= 12)
+			count = tcp_sack_blocks(c, blocks, RP_MIN((sack_space - 4) / 8, 4u));
 	}
 	if (count > 0) {
 		p[n] = OPT_NOP;

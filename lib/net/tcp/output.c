@@ -249,7 +249,7 @@ static bool out_plain(struct tcp_conn *c, struct tseg *t, uint64_t now_ns)
 		frame + RP_NET_HEADROOM, &c->key, t->seq, c->rcv_nxt, flags, window, options);
 	tcp_options_build_plain(c, frame + TCP_OUT_HEADERS, &sum, now_ns);
 	out_account(c, t, t->length, now_ns);
-	out_told(c);
+	out_ack_sent(c);
 	out_segment(s, c->neigh, &c->key, m, options, sum, ecn, now_ns);
 	return true;
 }
@@ -293,7 +293,8 @@ static RP_APART void out_run_make(struct tcp_conn *c, struct out_run *run, uint6
 }
 
 /* Returns a header mbuf of `bytes` unwritten bytes with the payload attached, or NULL. */
-static RP_APART struct rte_mbuf *out_behind(struct tcp_conn *c, struct tseg *t, unsigned bytes)
+static RP_APART struct rte_mbuf *out_header_and_payload(
+	struct tcp_conn *c, struct tseg *t, unsigned bytes)
 {
 	struct rte_mbuf *m = tcp_header_mbuf(tcp_stack_of(c));
 
@@ -322,20 +323,21 @@ static inline void out_run_stamp(const struct out_run *run, const struct tseg *t
 
 /* Sends t and the full segments after it, up to `space` bytes, and accounts for them together. */
 static RP_APART bool out_run_send(struct tcp_conn *c, const struct out_run *run, struct tseg *t,
-	uint32_t room, uint64_t now_ns)
+	uint32_t space, uint64_t now_ns)
 {
 	struct rp_tcp_stack *s = tcp_stack_of(c);
 	const uint32_t mss = c->mss;
-	uint32_t most = RP_MIN(rp_net_tx_room(s->net, false), (uint32_t)OUT_RUN_MAX), n = 0;
+	uint32_t most = RP_MIN(rp_net_tx_space(s->net, false), (uint32_t)OUT_RUN_MAX), n = 0;
 	struct rte_mbuf *made[OUT_RUN_MAX];
 
-	room = RP_MIN(room, RP_MIN(c->cwnd - tcp_flight(c), c->snd_una + c->snd_wnd - c->snd_nxt));
-	most = RP_MIN(most, room / mss);
+	space = RP_MIN(
+		space, RP_MIN(c->cwnd - tcp_flight(c), c->snd_una + c->snd_wnd - c->snd_nxt));
+	most = RP_MIN(most, space / mss);
 	do {
 		struct rte_mbuf *m = out_in_place_by(s, t, (uint16_t)run->bytes, 0);
 
 		tcp_tseg_fetch_next(c, t);
-		if (!m && !(m = out_behind(c, t, run->bytes)))
+		if (!m && !(m = out_header_and_payload(c, t, run->bytes)))
 			break;
 		out_run_stamp(run, t, rte_pktmbuf_mtod(m, uint8_t *));
 		made[n++] = m;
@@ -363,19 +365,19 @@ static inline bool out_in_run(const struct tcp_conn *c, const struct tseg *t)
 }
 
 static inline bool out_next(
-	struct tcp_conn *c, struct out_run *run, struct tseg *t, uint32_t room, uint64_t now_ns)
+	struct tcp_conn *c, struct out_run *run, struct tseg *t, uint32_t space, uint64_t now_ns)
 {
 	if (run->never || !out_in_run(c, t) || run->count++ == 0)
 		return out_plain(c, t, now_ns);
 	if (run->bytes == 0)
 		out_run_make(c, run, now_ns);
-	return run->never ? out_plain(c, t, now_ns) : out_run_send(c, run, t, room, now_ns);
+	return run->never ? out_plain(c, t, now_ns) : out_run_send(c, run, t, space, now_ns);
 }
 
 static inline bool out_is_plain(const struct tcp_conn *c, const struct tseg *t)
 {
 	return likely(!(t->flags & ~TSEG_SUM) && !tcp_sack_owed(c) &&
-		      rp_net_tx_room(tcp_stack_of(c)->net, false) > 0);
+		      rp_net_tx_space(tcp_stack_of(c)->net, false) > 0);
 }
 
 enum out_result { OUT_DONE, OUT_BLOCKED, OUT_MORE };
@@ -402,16 +404,16 @@ static enum out_result out_lost(struct tcp_conn *c, uint64_t now_ns)
  */
 static bool out_fit_window(struct tcp_conn *c, struct tseg *t)
 {
-	int32_t room = (int32_t)(c->snd_una + c->snd_wnd - c->snd_nxt);
+	int32_t space = (int32_t)(c->snd_una + c->snd_wnd - c->snd_nxt);
 	uint32_t want = RP_MIN(t->length, (uint32_t)c->mss);
 
 	if (t->flags & TSEG_SYN)
 		return true;
-	if (room <= 0)
+	if (space <= 0)
 		return false;
-	if (want <= (uint32_t)room)
+	if (want <= (uint32_t)space)
 		return true;
-	return (uint32_t)room >= c->snd_wnd_max / 2 && tcp_sendq_split(c, t, (uint32_t)room);
+	return (uint32_t)space >= c->snd_wnd_max / 2 && tcp_sendq_split(c, t, (uint32_t)space);
 }
 
 /*
@@ -550,7 +552,7 @@ static inline void out_stalled(struct tcp_conn *c)
 	if (c->sacked_bytes == 0 || c->flags & TCPF_STALLED)
 		return;
 	c->flags |= TCPF_STALLED;
-	c->refill_room = 0;
+	c->refill_bytes = 0;
 }
 
 /* Returns the bytes that may be sent after such a stall. An empty pipe always allows a segment. */
@@ -558,7 +560,7 @@ static inline uint32_t out_refill(const struct tcp_conn *c, const struct tseg *t
 {
 	if (!(c->flags & TCPF_STALLED))
 		return UINT32_MAX;
-	return flight == 0 ? RP_MAX(c->refill_room, t->length) : c->refill_room;
+	return flight == 0 ? RP_MAX(c->refill_bytes, t->length) : c->refill_bytes;
 }
 
 /* Sends new data until a window, the connection's quantum or a resource runs out. */
@@ -566,7 +568,7 @@ static enum out_result out_new(struct tcp_conn *c, uint64_t now_ns)
 {
 	const bool tso = tcp_stack_of(c)->net_config.iface.tx_tso;
 	struct out_run run;
-	uint32_t quantum = TCP_QUANTUM_BYTES, room;
+	uint32_t quantum = TCP_QUANTUM_BYTES, space;
 	unsigned super;
 	struct tseg *t;
 
@@ -592,23 +594,23 @@ static enum out_result out_new(struct tcp_conn *c, uint64_t now_ns)
 			out_limited(c);
 			return OUT_DONE;
 		}
-		room = out_refill(c, t, flight);
-		if (t->length > room)
+		space = out_refill(c, t, flight);
+		if (t->length > space)
 			return OUT_DONE;
 		if (tso && t->length == c->mss &&
-			(super = out_super_count(c, t, flight, RP_MIN(quantum, room))) > 1) {
+			(super = out_super_count(c, t, flight, RP_MIN(quantum, space))) > 1) {
 			sent = out_super(c, t, super, flight, now_ns);
 		} else {
 			c->burst_ends = quantum < TCP_QUANTUM_BYTES && out_burst_ends(c, t, flight);
 			sent = out_is_plain(c, t)
-				       ? out_next(c, &run, t, RP_MIN(quantum, room), now_ns)
+				       ? out_next(c, &run, t, RP_MIN(quantum, space), now_ns)
 				       : tcp_xmit(c, t, now_ns);
 		}
 		c->burst_ends = false;
 		if (!sent)
 			return OUT_BLOCKED;
 		span = c->snd_nxt - t->seq;
-		c->refill_room -= RP_MIN(span, c->refill_room);
+		c->refill_bytes -= RP_MIN(span, c->refill_bytes);
 		if (span >= quantum)
 			return c->next_unsent ? OUT_MORE : OUT_DONE;
 		quantum -= span;

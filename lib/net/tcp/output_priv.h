@@ -48,7 +48,7 @@ static inline struct rte_mbuf *out_alloc_control(struct rp_tcp_stack *s)
 {
 	struct rte_mbuf *m;
 
-	if (rp_net_tx_room(s->net, true) == 0)
+	if (rp_net_tx_space(s->net, true) == 0)
 		return NULL;
 	m = rte_pktmbuf_alloc(s->net_config.control_pool);
 	return m ? m : out_starved(s);
@@ -58,7 +58,7 @@ static inline struct rte_mbuf *out_alloc(struct rp_tcp_stack *s)
 {
 	struct rte_mbuf *m;
 
-	if (rp_net_tx_room(s->net, false) == 0)
+	if (rp_net_tx_space(s->net, false) == 0)
 		return NULL;
 	m = tcp_header_mbuf(s);
 	return m ? m : out_starved(s);
@@ -87,7 +87,7 @@ static inline uint8_t *out_options(struct rte_mbuf *m)
 }
 
 /* Records that the outgoing segment carries the pending ACK and all SACK information. */
-static inline void out_told(struct tcp_conn *c)
+static inline void out_ack_sent(struct tcp_conn *c)
 {
 	c->last_ack_sent = c->rcv_nxt;
 	c->flags &= ~(TCPF_ACK_NOW | TCPF_ACK_DELAYED | TCPF_DSACK);
@@ -99,5 +99,5 @@ static inline void out_acked(struct tcp_conn *c, unsigned sacks)
 		/* the SACK blocks did not fit, so an ACK is still due */
 		c->last_ack_sent = c->rcv_nxt;
 	else
-		out_told(c);
+		out_ack_sent(c);
 }

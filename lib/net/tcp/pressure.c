@@ -8,7 +8,7 @@
  * section 8). In-order data is never discarded.
  */
 
-#define PRESSURE_LOOK_NS (100 * RP_NS_PER_US)
+#define PRESSURE_CHECK_NS (100 * RP_NS_PER_US)
 #define PRESSURE_SHORT_PART 4	  /* SHORT: less than a quarter is free */
 #define PRESSURE_CRITICAL_PART 10 /* CRITICAL: less than a tenth is free */
 /* Hysteresis: pressure ends only when another eighth of the pool is free. */
@@ -45,7 +45,7 @@ static void pressure_over(struct rp_tcp_stack *s)
 			tcp_mark_dirty(&s->conns[i]);
 }
 
-static void pressure_give_up_gaps(struct rp_tcp_stack *s)
+static void pressure_discard_ooo(struct rp_tcp_stack *s)
 {
 	for (uint32_t i = 0; s->ooo_count > 0 && i < s->conn_top; i++) {
 		struct tcp_conn *c = &s->conns[i];
@@ -62,14 +62,14 @@ void tcp_pressure_poll(struct rp_tcp_stack *s, uint64_t now_ns)
 {
 	enum tcp_pressure before = s->pressure;
 
-	s->pressure_due_ns = now_ns + PRESSURE_LOOK_NS;
+	s->pressure_due_ns = now_ns + PRESSURE_CHECK_NS;
 	s->pressure = pressure_of(s);
 	if (s->pressure == before && s->pressure != TCP_PRESSURE_CRITICAL)
 		return;
 	if (before == TCP_PRESSURE_NONE)
 		s->counters->memory_pressure_events++;
 	if (s->pressure == TCP_PRESSURE_CRITICAL)
-		pressure_give_up_gaps(s);
+		pressure_discard_ooo(s);
 	else if (s->pressure < before)
 		pressure_over(s);
 }

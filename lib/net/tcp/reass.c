@@ -23,7 +23,7 @@ static void ooo_mbufs_gone(struct tcp_conn *c, uint32_t n)
  * so shorter ones can reach the limit early; they are then packed into fewer mbufs. Packing copies
  * all ranges, so it is repeated only after a sixteenth of their mbufs has been added.
  */
-static bool ooo_make_room(struct tcp_conn *c, uint32_t n)
+static bool ooo_make_space(struct tcp_conn *c, uint32_t n)
 {
 	struct rp_list *l;
 
@@ -350,7 +350,7 @@ static RP_APART void data_other(
 			rte_pktmbuf_free(m);
 			return;
 		}
-		if (!ooo_make_room(c, m->nb_segs)) {
+		if (!ooo_make_space(c, m->nb_segs)) {
 			s->counters->drop_ooo_limit++;
 			rte_pktmbuf_free(m);
 			return;

@@ -66,7 +66,7 @@ static bool stack_config_ok(const struct rp_tcp_config *c)
 	       c->receive_buffer_bytes >= RECEIVE_BUFFER_LEAST &&
 	       c->send_buffer_bytes <= 1u << 30 && c->send_buffer_bytes >= 2048 &&
 	       c->unsent_bytes_max >= 2048 && c->receive_shift_least <= TCP_SHIFT_MAX &&
-	       c->shard < RP_PLACE_SHARDS_MAX && (!c->place || c->hand_over) &&
+	       c->shard < RP_PLACE_SHARDS_MAX && (!c->place || c->redirect) &&
 	       c->ooo_mbufs_max <= OOO_MBUFS_MOST && c->net.header_pool &&
 	       rte_pktmbuf_data_room_size(c->net.header_pool) >=
 		       RTE_PKTMBUF_HEADROOM + RP_NET_HEADROOM + TCP_HEADER_BYTES +
@@ -303,7 +303,7 @@ static RP_APART void stack_input_many(
 static void stack_input(
 	struct rp_tcp_stack *s, struct rp_net_packet *packets, unsigned k, uint64_t now_ns)
 {
-	if (unlikely(s->conn_count > TCP_CONNS_NEAR)) {
+	if (unlikely(s->conn_count > TCP_CONNS_CACHED)) {
 		stack_input_many(s, packets, k, now_ns);
 		return;
 	}
@@ -347,7 +347,7 @@ void rp_tcp_rx_packets(
 		unsigned burst = RP_MIN(n, (unsigned)RP_NET_BURST), k = 0;
 
 		for (unsigned i = 0; i < burst; i++)
-			if (rp_net_rx_handed(s->net, handed[i], &packets[k]))
+			if (rp_net_rx_redirected(s->net, handed[i], &packets[k]))
 				k++;
 		s->counters->redirected_in += k;
 		stack_input(s, packets, k, now_ns);
@@ -361,7 +361,7 @@ void rp_tcp_rx_error(struct rp_tcp_stack *s, const struct rp_net_packet *error, 
 	struct rp_net_packet p = *error;
 
 	s->now_ns = RP_MAX(s->now_ns, now_ns);
-	p.handed_over = true;
+	p.redirected = true;
 	s->counters->redirected_in++;
 	tcp_icmp(s, &p, now_ns);
 }
@@ -410,7 +410,7 @@ static void serve_writable(struct tcp_conn *c, uint64_t now_ns)
  * Delivers the events that precede data: accept and open. Returns false if the connection has
  * ended.
  */
-static RP_APART bool serve_before(struct tcp_conn *c, uint64_t now_ns)
+static RP_APART bool serve_before_data(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_NEIGH_FAILED) {
 		c->flags &= ~TCPF_NEIGH_FAILED;
@@ -430,7 +430,7 @@ static RP_APART bool serve_before(struct tcp_conn *c, uint64_t now_ns)
  * Delivers the events that follow data: peer FIN, writable and close. Returns false if the
  * connection has ended.
  */
-static RP_APART bool serve_behind(struct tcp_conn *c, uint64_t now_ns)
+static RP_APART bool serve_after_data(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_EV_FIN && !(c->flags & TCPF_DEAD)) {
 		c->flags &= ~TCPF_EV_FIN;
@@ -453,7 +453,7 @@ static RP_APART bool serve_behind(struct tcp_conn *c, uint64_t now_ns)
 /* Serves a dirty connection: delivers its events in order, then sends its output. */
 static inline void serve(struct tcp_conn *c, uint64_t now_ns)
 {
-	if (unlikely(c->flags & TCPF_TURN_BEFORE) && !serve_before(c, now_ns))
+	if (unlikely(c->flags & TCPF_WORK_BEFORE_DATA) && !serve_before_data(c, now_ns))
 		return;
 	if (c->rx.bytes > 0 && c->events) {
 		if (unlikely(tcp_chain_sparse(&c->rx, c->rcv_mss)))
@@ -461,7 +461,7 @@ static inline void serve(struct tcp_conn *c, uint64_t now_ns)
 		c->unconsumed += c->rx.bytes;
 		c->events->on_data(c->events_ctx, &c->base, tcp_chain_take(&c->rx), now_ns);
 	}
-	if (unlikely(c->flags & TCPF_TURN_BEHIND) && !serve_behind(c, now_ns))
+	if (unlikely(c->flags & TCPF_WORK_AFTER_DATA) && !serve_after_data(c, now_ns))
 		return;
 	/*
 	 * The handlers may have marked the connection dirty again, but the output below covers
@@ -474,15 +474,15 @@ static inline void serve(struct tcp_conn *c, uint64_t now_ns)
 		tcp_mark_dirty(c); /* the output freed send space */
 }
 
-static bool stack_fed(const struct rp_tcp_stack *s)
+static bool stack_has_segments(const struct rp_tcp_stack *s)
 {
 	return s->tseg_count <= s->config.segments_max / 4 * 3;
 }
 
 /* Wakes the senders that were refused, once a quarter of the segment records is free again. */
-static RP_SELDOM void stack_feed_starved(struct rp_tcp_stack *s)
+static RP_SELDOM void stack_wake_starved(struct rp_tcp_stack *s)
 {
-	if (!stack_fed(s))
+	if (!stack_has_segments(s))
 		return;
 	s->starved = false;
 	for (uint32_t i = 0; i < s->conn_top; i++)
@@ -494,7 +494,7 @@ static RP_SELDOM void stack_unblock(struct rp_tcp_stack *s, uint64_t now_ns)
 {
 	struct rp_list *l;
 
-	if (now_ns < s->blocked_until_ns || rp_net_tx_room(s->net, false) == 0)
+	if (now_ns < s->blocked_until_ns || rp_net_tx_space(s->net, false) == 0)
 		return;
 	while ((l = rp_list_pop_front(&s->blocked))) {
 		rp_list_entry(l, struct tcp_conn, dirty)->flags &= ~TCPF_BLOCKED;
@@ -541,7 +541,7 @@ unsigned rp_tcp_poll(struct rp_tcp_stack *s, uint64_t now_ns)
 	if (unlikely(!rp_list_empty(&s->wheel.due)))
 		fired = stack_timers(s, now_ns);
 	if (unlikely(s->starved))
-		stack_feed_starved(s);
+		stack_wake_starved(s);
 	if (unlikely(!rp_list_empty(&s->blocked)))
 		stack_unblock(s, now_ns);
 	while (served < STACK_DIRTY_BUDGET && (l = rp_list_pop_front(&s->dirty))) {
@@ -571,13 +571,13 @@ uint64_t rp_tcp_next_deadline(const struct rp_tcp_stack *s)
 {
 	uint64_t d;
 
-	if (!rp_list_empty(&s->dirty) || (s->starved && stack_fed(s)))
+	if (!rp_list_empty(&s->dirty) || (s->starved && stack_has_segments(s)))
 		return 0;
 	d = RP_MIN(rp_wheel_next(&s->wheel), rp_net_next_deadline(s->net));
 	d = RP_MIN(d, tcp_tw_next(s));
 	if (s->pressure)
 		d = RP_MIN(d, s->pressure_due_ns);
-	if (!rp_list_empty(&s->blocked) && rp_net_tx_room(s->net, false) > 0)
+	if (!rp_list_empty(&s->blocked) && rp_net_tx_space(s->net, false) > 0)
 		d = RP_MIN(d, s->blocked_until_ns);
 	return d;
 }

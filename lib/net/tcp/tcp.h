@@ -158,7 +158,7 @@ struct rp_tcp_config {
 	 * a segment, the callback takes ownership of packet->m and forwards it to
 	 * rp_tcp_rx_packets() on `shard`. An ICMP error goes to rp_tcp_rx_error().
 	 */
-	void (*hand_over)(void *ctx, uint32_t shard, const struct rp_net_packet *packet);
+	void (*redirect)(void *ctx, uint32_t shard, const struct rp_net_packet *packet);
 	void *place_ctx;
 };
 

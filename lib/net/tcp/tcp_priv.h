@@ -107,8 +107,8 @@ enum {
 };
 
 /** Flags that require extra work before and after received data is delivered. */
-#define TCPF_TURN_BEFORE (TCPF_NEIGH_FAILED | TCPF_EV_ACCEPT | TCPF_EV_OPEN)
-#define TCPF_TURN_BEHIND (TCPF_EV_FIN | TCPF_EV_CLOSE | TCPF_WANT_WRITE | TCPF_DEAD)
+#define TCPF_WORK_BEFORE_DATA (TCPF_NEIGH_FAILED | TCPF_EV_ACCEPT | TCPF_EV_OPEN)
+#define TCPF_WORK_AFTER_DATA (TCPF_EV_FIN | TCPF_EV_CLOSE | TCPF_WANT_WRITE | TCPF_DEAD)
 
 struct tcp_conn;
 
@@ -203,7 +203,7 @@ struct tcp_conn {
 	const struct rp_conn_events *events;
 	void *events_ctx;
 	struct rp_neigh *neigh;
-	uint64_t heard_ns;    /* when the last acceptable segment arrived */
+	uint64_t received_ns; /* when the last acceptable segment arrived */
 	uint64_t sent_ns;     /* when data was last sent */
 	uint64_t progress_ns; /* start of the user timeout: the last progress of snd_una */
 
@@ -240,7 +240,7 @@ struct tcp_conn {
 	const struct tcp_cc_ops *cc;
 	/* With TCPF_CWND_LIMITED: snd_nxt and pipe at the time when cwnd was the limit. */
 	uint32_t limited_end, limited_flight;
-	uint32_t refill_room; /* with TCPF_STALLED: bytes that may be sent before the next ACK */
+	uint32_t refill_bytes; /* with TCPF_STALLED: bytes that may be sent before the next ACK */
 	union {
 		struct tcp_reno reno;
 		struct tcp_cubic cubic;
@@ -274,7 +274,7 @@ struct tcp_conn {
 	 * The largest reordering delay in the current and the previous period, and the start of the
 	 * current period.
 	 */
-	uint64_t reo_seen_ns, reo_seen_before_ns, reo_spell_ns;
+	uint64_t reo_seen_ns, reo_seen_before_ns, reo_period_ns;
 	struct tcp_watched watched[TCP_WATCHED];
 	struct tcp_hystart hystart;
 	uint32_t sack_cache_count;
@@ -319,7 +319,7 @@ struct tcp_conn {
 } __attribute__((aligned(RP_CACHE_LINE)));
 
 /* Up to this many connections are assumed to stay in the CPU cache without prefetching. */
-#define TCP_CONNS_NEAR 64
+#define TCP_CONNS_CACHED 64
 /* Number of leading cache lines of a connection that an in-order segment touches. */
 #define TCP_CONN_HOT_LINES 9
 _Static_assert(offsetof(struct tcp_conn, cc_state) + sizeof(struct tcp_dctcp) <=
@@ -549,12 +549,12 @@ bool tcp_options_parse(const uint8_t *p, unsigned length, bool syn, struct tcp_o
 /**
  * Writes the timestamp and SACK options of a segment at p.
  *
- * @param sack_room Bytes available for the SACK option.
+ * @param sack_space Bytes available for the SACK option.
  * @param sacks Receives the number of SACK blocks written.
  * @return The length of the options in bytes.
  */
-unsigned tcp_options_build(
-	const struct tcp_conn *c, uint8_t *p, unsigned sack_room, unsigned *sacks, uint64_t now_ns);
+unsigned tcp_options_build(const struct tcp_conn *c, uint8_t *p, unsigned sack_space,
+	unsigned *sacks, uint64_t now_ns);
 
 /**
  * Writes the options of the connection's SYN or SYN-ACK at p, and returns their length in bytes.

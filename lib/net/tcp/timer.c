@@ -44,7 +44,7 @@ uint64_t tcp_rto_now(const struct tcp_conn *c)
 }
 
 /* Returns true if no loss is suspected and no probe is outstanding. */
-static inline bool timer_calm(const struct tcp_conn *c)
+static inline bool timer_no_loss(const struct tcp_conn *c)
 {
 	return !(c->flags & TCPF_TLP_OUT) && c->ca_state == TCP_CA_OPEN && c->sacked_count == 0;
 }
@@ -89,7 +89,7 @@ static uint64_t timer_stalled_since(const struct tcp_conn *c)
 	 * application set the user timeout.
 	 */
 	if (c->snd_wnd == 0 && tcp_synchronized(c) && !(c->flags & TCPF_OPTION_TIMEOUT))
-		return RP_MAX(c->progress_ns, c->heard_ns);
+		return RP_MAX(c->progress_ns, c->received_ns);
 	return c->progress_ns;
 }
 
@@ -118,7 +118,7 @@ static inline void timer_set_sent(struct tcp_conn *c)
 	uint64_t timer_ns = c->rto_start_ns + timer_rto(c, c->backoff), probe_ns;
 	enum tcp_timer timer = TCP_TIMER_RTO;
 
-	if (c->flags & TCPF_SACK && timer_calm(c)) {
+	if (c->flags & TCPF_SACK && timer_no_loss(c)) {
 		/* A tail loss probe replaces the RTO, even if the RTO would be earlier. */
 		probe_ns = timer_tlp_ns(c);
 		if (probe_ns != RP_NEVER) {
@@ -181,7 +181,7 @@ void tcp_arm(struct tcp_conn *c, uint64_t now_ns)
 	 * remove an entry that is not needed, because visiting a cold connection costs more.
 	 */
 	if (rp_wheel_armed(&c->wheel) && c->wheel.deadline_ns <= d &&
-		(d != RP_NEVER || s->conn_count <= TCP_CONNS_NEAR))
+		(d != RP_NEVER || s->conn_count <= TCP_CONNS_CACHED))
 		return;
 	rp_wheel_del(&s->wheel, &c->wheel);
 	if (d != RP_NEVER)
@@ -257,7 +257,7 @@ void tcp_keepalive_start(struct tcp_conn *c, uint64_t now_ns)
 	/* FIN-WAIT-2 after close() uses life_ns for its own timeout. */
 	if (!tcp_synchronized(c) || (c->state == TCPS_FIN_WAIT_2 && !c->half_closed))
 		return;
-	c->life_ns = c->keepalive_idle_ns ? RP_MAX(c->heard_ns + c->keepalive_idle_ns, now_ns)
+	c->life_ns = c->keepalive_idle_ns ? RP_MAX(c->received_ns + c->keepalive_idle_ns, now_ns)
 					  : RP_NEVER;
 }
 
@@ -270,21 +270,21 @@ static bool timer_keepalive(struct tcp_conn *c, uint64_t now_ns)
 	bool gave_up;
 
 	/* The peer answered the last probe, even if that is longer ago than the idle time. */
-	if (c->heard_ns + c->keepalive_interval_ns >= c->life_ns)
+	if (c->received_ns + c->keepalive_interval_ns >= c->life_ns)
 		c->keepalive_sent = 0;
 	gave_up = c->keepalive_sent >= c->keepalive_probes;
 	/*
 	 * No probe is needed after recent input, or while retransmissions or window probes test the
 	 * peer.
 	 */
-	if (tcp_head(c) || c->heard_ns + c->keepalive_idle_ns > now_ns) {
+	if (tcp_head(c) || c->received_ns + c->keepalive_idle_ns > now_ns) {
 		c->keepalive_sent = 0;
-		c->life_ns = (tcp_head(c) ? now_ns : c->heard_ns) + c->keepalive_idle_ns;
+		c->life_ns = (tcp_head(c) ? now_ns : c->received_ns) + c->keepalive_idle_ns;
 		return true;
 	}
 	/* An explicit user timeout also limits keepalive probing. */
 	if (c->flags & TCPF_OPTION_TIMEOUT && c->keepalive_sent > 0 &&
-		now_ns - c->heard_ns >= c->user_timeout_ns)
+		now_ns - c->received_ns >= c->user_timeout_ns)
 		gave_up = true;
 	if (gave_up) {
 		s->counters->closed_keepalive++;

@@ -25,11 +25,11 @@ static uint32_t window_free(const struct tcp_conn *c)
  * edge never retreats (RFC 7323 section 2.4). Each rounding moves the edge slightly right, so a
  * sixteenth of the space is kept in reserve.
  */
-static uint32_t window_offer_of(const struct tcp_conn *c, uint32_t room)
+static uint32_t window_offer_of(const struct tcp_conn *c, uint32_t space)
 {
 	if (c->rcv_shift > 0)
-		room -= room / 16;
-	return RP_MIN(room, (uint32_t)UINT16_MAX << c->rcv_shift);
+		space -= space / 16;
+	return RP_MIN(space, (uint32_t)UINT16_MAX << c->rcv_shift);
 }
 
 /*
@@ -37,20 +37,20 @@ static uint32_t window_offer_of(const struct tcp_conn *c, uint32_t room)
  * part of the shared budget. The floor keeps the window open, since nothing would announce its
  * reopening.
  */
-static RP_SELDOM uint32_t window_shared(const struct tcp_conn *c, uint32_t room)
+static RP_SELDOM uint32_t window_shared(const struct tcp_conn *c, uint32_t space)
 {
 	uint32_t bytes = tcp_ooo_limit(c) * tcp_stack_of(c)->mbuf_payload_bytes;
 
-	return RP_MIN(room, RP_MAX(bytes, (uint32_t)TCP_QUANTUM_BYTES));
+	return RP_MIN(space, RP_MAX(bytes, (uint32_t)TCP_QUANTUM_BYTES));
 }
 
 static inline uint32_t window_offer(const struct tcp_conn *c)
 {
-	uint32_t room = window_free(c);
+	uint32_t space = window_free(c);
 
 	if (unlikely(tcp_stack_of(c)->ooo_mbufs > 0))
-		room = window_shared(c, room);
-	return window_offer_of(c, room);
+		space = window_shared(c, space);
+	return window_offer_of(c, space);
 }
 
 static uint32_t window_most(const struct tcp_conn *c)
@@ -70,48 +70,48 @@ void tcp_window_init(struct tcp_conn *c)
 }
 
 /* Returns the window field for an unchanged right edge, rounded up if the buffer has space. */
-static inline uint32_t window_same(const struct tcp_conn *c, uint32_t told, uint32_t shift)
+static inline uint32_t window_same(const struct tcp_conn *c, uint32_t advertised, uint32_t shift)
 {
-	uint32_t unit = 1u << shift, field = (told + unit - 1) >> shift;
+	uint32_t unit = 1u << shift, field = (advertised + unit - 1) >> shift;
 
 	if (field << shift > window_free(c) + unit)
-		field = told >> shift;
+		field = advertised >> shift;
 	return RP_MIN(field, UINT16_MAX);
 }
 
 uint16_t tcp_window_select_any(struct tcp_conn *c, bool syn)
 {
-	uint32_t offer = window_offer(c), shift = syn ? 0 : c->rcv_shift, told = 0, field = 0;
+	uint32_t offer = window_offer(c), shift = syn ? 0 : c->rcv_shift, advertised = 0, field = 0;
 
 	if (rp_seq_geq(c->rcv_adv, c->rcv_nxt))
-		told = c->rcv_adv - c->rcv_nxt;
-	if (offer >= told + c->window_step)
+		advertised = c->rcv_adv - c->rcv_nxt;
+	if (offer >= advertised + c->window_step)
 		field = RP_MIN(offer >> shift, UINT16_MAX);
-	if (field << shift > told) {
+	if (field << shift > advertised) {
 		c->rcv_adv = c->rcv_nxt + (field << shift);
 		return (uint16_t)field;
 	}
-	field = window_same(c, told, shift);
+	field = window_same(c, advertised, shift);
 	c->rcv_adv = rp_seq_max(c->rcv_adv, c->rcv_nxt + (field << shift));
 	return (uint16_t)field;
 }
 
 bool tcp_window_update_due(const struct tcp_conn *c)
 {
-	uint32_t offer = window_offer(c), told = c->rcv_adv - c->rcv_nxt;
+	uint32_t offer = window_offer(c), advertised = c->rcv_adv - c->rcv_nxt;
 	uint32_t most = window_most(c), gain;
 
 	/* The window of the SYN is enough until data arrives. */
 	if (c->state < TCPS_ESTABLISHED || c->flags & TCPF_FIN_RCVD || c->stat_received == 0)
 		return false;
 	if (rp_seq_lt(c->rcv_adv, c->rcv_nxt))
-		told = 0;
-	if (offer < told + c->window_step)
+		advertised = 0;
+	if (offer < advertised + c->window_step)
 		return false;
-	gain = offer - told;
+	gain = offer - advertised;
 	/*
 	 * Update only if the peer is short of window or the gain is large. An update for each
 	 * consumed segment would defeat delayed ACKs.
 	 */
-	return told < RP_MAX(2u * c->mss, most / 8) || gain >= most / 4;
+	return advertised < RP_MAX(2u * c->mss, most / 8) || gain >= most / 4;
 }

@@ -77,7 +77,7 @@ static void redirect_icmp(
 		e->counters.packets_dropped++;
 }
 
-/* rp_tcp_config.hand_over */
+/* rp_tcp_config.redirect */
 static void redirect_packet(void *ctx, uint32_t shard, const struct rp_net_packet *packet)
 {
 	const struct engine_port *p = ctx;
@@ -233,7 +233,7 @@ static int create_stack(
 		t.net.ctx = p;
 		t.place = c->place[port];
 		t.shard = e->shard;
-		t.hand_over = redirect_packet;
+		t.redirect = redirect_packet;
 		t.place_ctx = p;
 		if (p->queue_shard == e->shard)
 			p->forward = calloc(ENGINE_FORWARD_MAX, sizeof(struct rte_mbuf *));

@@ -310,15 +310,15 @@ static void a_full_queue_drops(void **state)
 	n = ref(&b, 2, &user);
 	bench_tx(&b, out);
 	reply(&b, peer_mac);
-	assert_int_equal(rp_net_tx_room(b.net, false), 128 - RP_NET_TX_RESERVE);
+	assert_int_equal(rp_net_tx_space(b.net, false), 128 - RP_NET_TX_RESERVE);
 	for (unsigned i = 0; i < 120; i++) {
 		uint16_t sum;
 		union rp_ip ip = n->ip;
 
 		bench_output(&b, n, bench_packet(&b, 0, &sum), &ip, 0);
 	}
-	assert_int_equal(rp_net_tx_room(b.net, false), 0);
-	assert_int_equal(rp_net_tx_room(b.net, true), 8);
+	assert_int_equal(rp_net_tx_space(b.net, false), 0);
+	assert_int_equal(rp_net_tx_space(b.net, true), 8);
 	for (unsigned i = 0; i < 10; i++) {
 		uint16_t sum;
 		union rp_ip ip = n->ip;

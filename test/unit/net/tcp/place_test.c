@@ -243,7 +243,7 @@ static void node_init(struct rig *r, unsigned index, unsigned shards, uint32_t c
 			.time_wait_max = 64,
 			.place = n->place,
 			.shard = s,
-			.hand_over = hand_over,
+			.redirect = hand_over,
 			.place_ctx = e,
 			.secret = {(uint8_t)seed, (uint8_t)(7 * s + index)},
 			.seed = seed + s,
