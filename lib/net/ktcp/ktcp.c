@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The kernel-socket transport's object, dialing, listening and epoll loop. socket.c moves the data
+ * of each connection.
+ */
+
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netinet/in.h>
@@ -13,7 +19,7 @@
 
 #include "ktcp_priv.h"
 
-/* In epoll data: what is not a connection. */
+/* Marks the epoll data of a listener. A connection's data is its generation and its index. */
 #define KTCP_LISTENER_MARK 0x80000000u
 
 static socklen_t address_of(
@@ -52,7 +58,7 @@ static void endpoint_of(const struct sockaddr_storage *storage, struct rp_endpoi
 	}
 }
 
-/* What the kernel takes: whole seconds, 1 to 32767. */
+/* Rounds up to the whole seconds that the keepalive options accept, at most 32767. */
 static int seconds_of(uint64_t ns, int if_zero)
 {
 	return ns ? (int)RP_MIN((ns + RP_NS_PER_S - 1) / RP_NS_PER_S, 32767u) : if_zero;
@@ -314,6 +320,7 @@ static void listener_poll(struct rp_ktcp *k, struct ktcp_listener *l, uint64_t n
 	}
 }
 
+/* Completes a non-blocking connect(). */
 static void conn_opening(struct ktcp_conn *c, uint64_t now_ns)
 {
 	uint32_t generation = c->generation;
@@ -351,7 +358,7 @@ static void conn_poll(struct ktcp_conn *c, uint32_t events, uint64_t now_ns)
 		socklen_t length = sizeof(c->error);
 
 		getsockopt(c->fd, SOL_SOCKET, SO_ERROR, &c->error, &length);
-		/* Both directions are over, and not by us. */
+		/* A hangup without a FIN is treated as a reset. */
 		if (c->error == 0 && !c->fin_received && (events & EPOLLHUP))
 			c->error = ECONNRESET;
 	}

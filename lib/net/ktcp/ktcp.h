@@ -2,17 +2,16 @@
 #pragma once
 
 /*
- * Kernel sockets behind the transport vtable of base/util/transport.h: what a node without a port
- * uses for its links, and what every benchmark of the userspace stack is held against.
+ * The transport interface of base/util/transport.h, implemented with kernel TCP sockets. A node
+ * without a DPDK port uses this transport for its links. Benchmarks also use it as the baseline for
+ * the userspace stack.
  *
- *   1. rp_ktcp_create(); rp_ktcp_transport() gives the vtable for dial, listen, send and the rest.
- *   2. rp_ktcp_poll(now) each loop turn: bounded work, events come from inside of it (and on_open,
- *      on_close never from inside dial()).
- *   3. An idle lcore may sleep on rp_ktcp_fd(), an epoll descriptor that is readable when there is
- *      something to poll for.
+ * 1. rp_ktcp_create() creates the object, and rp_ktcp_transport() returns its interface.
+ * 2. The owner calls rp_ktcp_poll() in each loop iteration. Only that function delivers events.
+ * 3. An idle lcore may sleep on rp_ktcp_fd(), unless rp_ktcp_pending() is true.
  *
- * Sockets are non-blocking with TCP_NODELAY; the user timeout of rp_conn_options becomes
- * TCP_USER_TIMEOUT. One thread owns an object; there are no others.
+ * Sockets are non-blocking and use TCP_NODELAY. A single thread owns the object and makes all
+ * calls.
  */
 
 #include <stddef.h>
@@ -44,32 +43,64 @@ struct rp_ktcp_counters {
 };
 
 struct rp_ktcp_config {
-	struct rp_endpoint listen; /**< address that listen() binds; its port is not used */
-	struct rte_mempool *pool;  /**< borrow: received bytes */
+	struct rp_endpoint listen; /**< the address that listen() binds; the port is ignored */
+	struct rte_mempool *pool;  /**< mbufs for received data; borrowed */
 	uint32_t connections_max;
-	uint32_t send_bytes_max; /**< a connection: bytes taken by send() and not yet the kernel's;
-				    0 = 1 MiB */
+	/** Bytes per connection that may wait for the kernel; 0 = 1 MiB. */
+	uint32_t send_bytes_max;
 	uint32_t
-		receive_bytes_max; /**< a connection: bytes handed up and not consumed; 0 = 1 MiB */
-	int socket_buffer_bytes;   /**< SO_SNDBUF and SO_RCVBUF; 0 = the kernel's choice */
+		/** Bytes per connection that may be delivered but not consumed; 0 = 1 MiB. */
+		receive_bytes_max;
+	int socket_buffer_bytes; /**< SO_SNDBUF and SO_RCVBUF; 0 = the kernel's default */
 };
 
-/** NULL and errno. */
+/**
+ * Creates a kernel-socket transport. The configuration is copied.
+ *
+ * @return The object, or NULL with errno set to EINVAL, ENOMEM or an error of epoll_create1().
+ */
 struct rp_ktcp *rp_ktcp_create(const struct rp_ktcp_config *config);
-/** Closes every socket without events; NULL is fine. */
+
+/**
+ * Closes every socket without delivering events, and frees the object.
+ *
+ * @param k May be NULL.
+ */
 void rp_ktcp_destroy(struct rp_ktcp *k);
-/** borrow: lives as long as the object. */
+
+/** Returns the transport interface, named "ktcp". The pointer is valid until rp_ktcp_destroy(). */
 struct rp_transport *rp_ktcp_transport(struct rp_ktcp *k);
 
-/** Events of at most 64 sockets, with a bound of bytes each. How many sockets had events. */
+/**
+ * Services up to 64 ready sockets without blocking, and delivers their events. Reading is limited
+ * per socket.
+ *
+ * @return The number of sockets that were ready.
+ */
 uint32_t rp_ktcp_poll(struct rp_ktcp *k, uint64_t now_ns);
-/** The epoll descriptor. It stays the object's. */
+
+/**
+ * Returns the epoll descriptor, which is readable when rp_ktcp_poll() has work. The caller must not
+ * close it.
+ */
 int rp_ktcp_fd(const struct rp_ktcp *k);
-/** Whether rp_ktcp_poll() has work that the descriptor does not show: do not sleep now. */
+
+/**
+ * Returns true if rp_ktcp_poll() has work that the descriptor does not show. The caller must not
+ * sleep then.
+ */
 bool rp_ktcp_pending(const struct rp_ktcp *k);
-/** The port that listen(…, 0, …) got from the kernel; `port` itself otherwise; 0 = not listening.
+
+/**
+ * Returns the port that a listener is bound to, which matters if the kernel chose the port.
+ *
+ * @param port The port that was passed to listen(), possibly 0.
+ * @return The bound port, or 0 if there is no such listener.
  */
 uint16_t rp_ktcp_port(const struct rp_ktcp *k, uint16_t port);
 
+/** Returns the transport's live counters. The pointer is valid until rp_ktcp_destroy(). */
 const struct rp_ktcp_counters *rp_ktcp_counters(const struct rp_ktcp *k);
+
+/** Returns the number of connections in use, including connections that are opening or closing. */
 uint32_t rp_ktcp_connections(const struct rp_ktcp *k);

@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The state behind ktcp.h: ktcp.c has the object, dial, listen and the poll; socket.c one
- * connection's bytes.
+ * The state and internal functions of the kernel-socket transport. Only the owning thread calls
+ * these functions.
  */
 
 #include <stdbool.h>
@@ -17,7 +17,7 @@ struct rte_mbuf;
 #define KTCP_IOVECS 64
 #define KTCP_LISTENERS 8
 #define KTCP_ACCEPTS 16
-/* Received bytes of one socket in one poll. */
+/* Maximum bytes read from a socket in a poll. */
 #define KTCP_READ_BYTES (256u << 10)
 #define KTCP_BUFFER_BYTES (1u << 20)
 
@@ -25,23 +25,23 @@ enum ktcp_state {
 	KTCP_FREE,
 	KTCP_OPENING,
 	KTCP_OPEN,
-	KTCP_CLOSING, /* close() called: FIN goes out behind what is queued */
+	KTCP_CLOSING, /* close() was called; the FIN follows the queued data */
 };
 
 struct ktcp_conn {
 	struct rp_conn conn;
 	struct rp_ktcp *k;
-	struct rp_list entry;	/* free, or in use */
-	struct rp_list pending; /* has an event that epoll does not show */
+	struct rp_list entry;	/* link in conns_free or conns_used */
+	struct rp_list pending; /* linked while the connection has work that epoll does not show */
 	int fd;
-	uint32_t generation; /* an epoll event of an earlier life is told by it */
+	uint32_t generation; /* changes when the slot is freed, which exposes stale events */
 	enum ktcp_state state;
 	const struct rp_conn_events *events;
 	void *ctx;
-	uint32_t interest; /* what epoll watches */
-	bool blocked;	   /* the socket took less than it was given */
+	uint32_t interest; /* the events registered with epoll */
+	bool blocked;	   /* the last write would have blocked */
 	bool want_writable, fin_received, fin_told, fin_sent;
-	int error; /* errno of the socket's end; told by the next poll */
+	int error; /* errno that ended the socket; the next poll reports it */
 	uint32_t unconsumed;
 	struct rte_mbuf *tx_first, *tx_last;
 	uint32_t tx_offset, tx_bytes;
@@ -67,23 +67,60 @@ struct rp_ktcp {
 	struct rp_ktcp_counters counters;
 };
 
-/* socket.c */
+/** Updates the connection's epoll registration to the events that it can currently act on. */
 void ktcp_interest(struct ktcp_conn *c);
+
+/** Schedules ktcp_settle() for the next poll, even if epoll reports nothing for the socket. */
 void ktcp_pend(struct ktcp_conn *c);
-/* Closes the socket and frees the place; no event. */
+
+/* Closes the socket and frees the connection's slot and queued data, without an event. */
 void ktcp_free(struct ktcp_conn *c);
-/* on_close() and free. */
+
+/* Delivers on_close with the given reason, and then frees the connection. */
 void ktcp_end(struct ktcp_conn *c, enum rp_close_reason why, uint64_t now_ns);
+
+/** Maps the errno of a failed socket to the transport's close reason. */
 enum rp_close_reason ktcp_reason(int error);
+
+/**
+ * Implements send(): queues a chain and writes as much as the socket accepts.
+ *
+ * @return 0 after taking ownership of the chain, -EAGAIN if the queue is full, or -EPIPE.
+ */
 int ktcp_send(struct rp_conn *conn, struct rte_mbuf *chain, uint64_t now_ns);
+
+/**
+ * Implements send_space(): returns the bytes that the queue can accept, or 0 unless the connection
+ * is open.
+ */
 uint32_t ktcp_send_space(const struct rp_conn *conn);
+
+/** Implements piece(): returns 0, because the kernel copies the data and prefers no mbuf size. */
 uint32_t ktcp_piece(const struct rp_conn *conn);
+
+/** Implements ends(): copies the connection's local and remote endpoints to the caller. */
 void ktcp_ends(const struct rp_conn *conn, struct rp_endpoint *local, struct rp_endpoint *peer);
+
+/**
+ * Implements consume(): releases `bytes` of the receive limit, and resumes reading when half is
+ * free.
+ */
 void ktcp_consume(struct rp_conn *conn, uint32_t bytes, uint64_t now_ns);
+
+/** Implements close(): sends a FIN after the queued data, or aborts a connection attempt. */
 void ktcp_close(struct rp_conn *conn, uint64_t now_ns);
+
+/** Implements abort(): resets the connection and frees it without an event. */
 void ktcp_abort(struct rp_conn *conn, uint64_t now_ns);
+
+/** Reads available data and delivers it with on_data. The handler may free the connection. */
 void ktcp_read(struct ktcp_conn *c, uint64_t now_ns);
-/* Writes what is queued; sets `blocked`, or `error` when the socket has ended. */
+
+/*
+ * Writes queued data, and the FIN if due. Sets `blocked` if the socket is full, or `error` on
+ * failure.
+ */
 void ktcp_write(struct ktcp_conn *c);
-/* Tells what has become due: writable, FIN, the end. */
+
+/* Delivers the events that are due: an error, writable, the peer's FIN, or an orderly close. */
 void ktcp_settle(struct ktcp_conn *c, uint64_t now_ns);

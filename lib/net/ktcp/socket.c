@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Reading, writing and closing of a kernel TCP connection. Data to send waits in an mbuf list until
+ * the socket accepts it. Reading pauses while the application has too much unconsumed data.
+ */
+
 #include <errno.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
@@ -43,7 +49,7 @@ void ktcp_pend(struct ktcp_conn *c)
 		rp_list_push_back(&c->k->pending, &c->pending);
 }
 
-/* epoll is level-triggered: it watches only what we would act upon. */
+/* epoll is level-triggered, so watch only the events that can be handled now. */
 void ktcp_interest(struct ktcp_conn *c)
 {
 	struct epoll_event e = {
@@ -54,7 +60,7 @@ void ktcp_interest(struct ktcp_conn *c)
 	if (c->state != KTCP_OPENING && !c->fin_received &&
 		c->unconsumed < c->k->config.receive_bytes_max)
 		e.events |= EPOLLIN;
-	/* A socket that is watched for nothing still reports its errors; 0 means "not added". */
+	/* Use EPOLLERR for "no events", because 0 means that the socket is not registered. */
 	if (e.events == 0)
 		e.events = EPOLLERR;
 	if (e.events == c->interest)
@@ -93,7 +99,7 @@ void ktcp_end(struct ktcp_conn *c, enum rp_close_reason why, uint64_t now_ns)
 {
 	const struct rp_conn_events *events = c->events;
 
-	/* The place is free only afterwards: the callee may dial from inside the event. */
+	/* Free the slot after the event, so that a dial inside the handler cannot reuse it. */
 	c->events = NULL;
 	rp_list_unlink(&c->pending);
 	if (events)
@@ -175,7 +181,6 @@ uint32_t ktcp_send_space(const struct rp_conn *conn)
 	return c->state == KTCP_OPEN && c->tx_bytes < max ? max - c->tx_bytes : 0;
 }
 
-/* The kernel cuts what it copies. */
 uint32_t ktcp_piece(const struct rp_conn *conn)
 {
 	return 0;
@@ -195,7 +200,7 @@ int ktcp_send(struct rp_conn *conn, struct rte_mbuf *chain, uint64_t now_ns)
 
 	if ((c->state != KTCP_OPEN && c->state != KTCP_OPENING) || c->error != 0)
 		return -EPIPE;
-	/* A chain larger than the bound passes when nothing waits, or it never would. */
+	/* An empty queue accepts any chain, or an oversized chain could never be sent. */
 	if (c->tx_bytes > 0 && c->tx_bytes + chain->pkt_len > c->k->config.send_bytes_max) {
 		c->k->counters.sends_refused++;
 		c->want_writable = true;
@@ -249,7 +254,10 @@ void ktcp_abort(struct rp_conn *conn, uint64_t now_ns)
 	ktcp_free(c);
 }
 
-/* Up to `want` bytes of room in fresh mbufs, chained; NULL: the pool is empty. */
+/*
+ * Allocates a chain with space for up to `want` bytes and describes it in iov. Returns NULL if the
+ * pool is empty.
+ */
 static struct rte_mbuf *rx_room(struct ktcp_conn *c, uint32_t want, struct iovec *iov, int *count)
 {
 	struct rte_mbuf *first = NULL, *last = NULL;
@@ -273,7 +281,7 @@ static struct rte_mbuf *rx_room(struct ktcp_conn *c, uint32_t want, struct iovec
 	return first;
 }
 
-/* Sets the lengths of a chain that got `n` bytes, and frees what got none. */
+/* Sets the lengths of a chain after reading n bytes, and frees the unused mbufs. */
 static void rx_fill(struct rte_mbuf *first, const struct iovec *iov, uint32_t n)
 {
 	struct rte_mbuf *m = first, *rest;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The device string of a port, and the unix socket that a device binds. */
+/* Parsing and formatting of device strings, such as "net_memif0,role=server" or "0000:03:00.0". */
 #include <ctype.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -170,7 +170,9 @@ int port_device_format_args(const struct port_device *d, char *text, size_t text
 	return 0;
 }
 
-/* True when `fd` is still the file at `path`: its holder may have removed it before he let go. */
+/*
+ * Returns true if `fd` is still the file at `path`. The previous holder may have unlinked the file.
+ */
 static bool is_same_file(int fd, const char *path)
 {
 	struct stat a, b;
@@ -239,7 +241,7 @@ int port_socket_claim(struct port_socket *s, const char *path, char *error, size
 		return 0;
 	if (S_ISSOCK(st.st_mode) && unlink(path) == 0)
 		return 0;
-	s->path[0] = '\0'; /* what is there is not ours to remove */
+	s->path[0] = '\0'; /* keeps port_socket_release() from removing the file */
 	close(fd);
 	return port_fail(error, error_size, -EADDRINUSE,
 		"%s is there and no socket that can be removed (mode %o): give this port another "

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads a driver file (drivers-config/). One table names each value: its place, kind and bounds. */
+/*
+ * Finds and parses driver files (drivers-config/), which hold the defaults and quirks of each DPDK
+ * driver. The `fields` table lists every key with its type, bounds and place in struct port_driver.
+ */
 #include <errno.h>
 #include <glob.h>
 #include <limits.h>
@@ -13,7 +16,7 @@
 
 #include "port_priv.h"
 
-/** Longest driver file that is read. */
+/** Maximum size of a driver file. */
 #define FILE_BYTES_MAX (64u << 10)
 #define GENERIC "generic"
 
@@ -25,18 +28,18 @@ enum kind {
 	KIND_REDIAL,
 	KIND_BINDING,
 	KIND_TESTED, /* validated; only the documentation uses it */
-	KIND_REMARK, /* a text for the reader */
+	KIND_REMARK, /* a string that only documents */
 	KIND_MATCH,
 	KIND_DEVARGS,
-	KIND_NOTES, /* a list for the reader */
+	KIND_NOTES, /* a list that only documents */
 };
 
 struct field {
-	const char *section; /* "" = top level */
+	const char *section; /* "" for the top level */
 	const char *key;
 	enum kind kind;
 	size_t offset;
-	size_t size; /* of a text */
+	size_t size; /* buffer size of a KIND_TEXT field */
 	uint32_t min, max;
 };
 
@@ -91,7 +94,7 @@ static const struct field fields[] = {
 	UINT("redial", "after_ms", redial_after_ms, 100, 600000),
 };
 
-/** One file being read. */
+/** The state of parsing a file. */
 struct reading {
 	yaml_document_t *doc;
 	const char *origin;

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Builds EAL's command line from struct rp_eal_config, chooses between hugepages and normal memory,
+ * and starts and stops EAL. This file also creates mbuf pools, whose layout depends on how EAL was
+ * started.
+ */
+
 #include <ctype.h>
 #include <dirent.h>
 #include <errno.h>
@@ -27,13 +34,13 @@
 #define MEMORY_MIB_DEFAULT 128
 #define ARGUMENTS_MAX (48 + RP_EAL_NICS_MAX)
 #define LCORES_TEXT_SIZE 4096
-/** Per mbuf: mempool's header and trailer, and padding to cache lines. */
+/** Bytes per mbuf for the mempool's header and trailer, and for padding. */
 #define POOL_OBJECT_OVERHEAD 128
-/** Per pool: the pool itself with a cache for each of DPDK's lcores, the stack, the memzones. */
+/** Bytes per pool for the per-lcore caches, the stack and the memzones. */
 #define POOL_OVERHEAD (2ull << 20)
 #define POOL_CHUNK_BYTES_MIN (1u << 20)
 #define POOL_CACHE_MAX 256
-/** How long another process's start is waited for, when hugepages are to be shared out. */
+/** Wait at most 5 s for another starting process to release the hugepage lock. */
 #define LOCK_STEPS 500
 #define LOCK_STEP_US 10000
 
@@ -47,7 +54,7 @@ static struct {
 	bool started, stopped;
 	bool has_nics;
 	char runtime_dir[256];
-	struct arguments arguments; /* EAL may look at the texts until it is cleaned up */
+	struct arguments arguments; /* EAL may use the strings until rte_eal_cleanup() */
 } state;
 
 void rp_eal_config_init(struct rp_eal_config *config)
@@ -121,9 +128,9 @@ static int format_lcores(
 }
 
 /*
- * Between the look at the free hugepages and EAL's taking them, another ringpost that starts must
- * not take them, too: EAL fails for good when it comes up short. The lock file is in the folder
- * that all of DPDK uses; without that folder there is no lock, and the race is as it was.
+ * Takes a host-wide lock, so that two starting nodes do not count on the same free hugepages. A
+ * failed EAL start cannot be retried. Returns the lock's descriptor, or -1 to proceed without the
+ * lock.
  */
 static int lock_hugepages(const char *runtime_dir)
 {
@@ -225,7 +232,7 @@ static void add_memory(
 	add(a, "%s", list);
 }
 
-/* Where EAL puts its sockets and locks: the same choice as EAL makes. */
+/* Computes the directory of EAL's sockets and locks, by the same rules as EAL. */
 static void find_runtime_dir(const char *prefix, char *dir, size_t size)
 {
 	const char *base = getenv("RUNTIME_DIRECTORY");
@@ -235,7 +242,7 @@ static void find_runtime_dir(const char *prefix, char *dir, size_t size)
 	snprintf(dir, size, "%s/dpdk/%s", base ? base : "/tmp", prefix);
 }
 
-/* Removes the folder and the plain files and sockets in it. */
+/* Removes the directory and the files and sockets in it. */
 static void remove_runtime_dir(const char *dir)
 {
 	DIR *d = opendir(dir);
@@ -312,7 +319,7 @@ static int build(struct arguments *a, const struct rp_eal_config *c, struct rp_e
 	add(a, "--file-prefix");
 	add(a, "%s", c->file_prefix);
 	add_memory(a, c, info);
-	/* vhost wants few memory regions: one file holds all segments. */
+	/* vhost supports only a few memory regions, so keep all segments in a single file. */
 	add(a, "%s", info->hugepages ? "--in-memory" : "--no-huge");
 	add(a, "%s", info->hugepages ? "--single-file-segments" : "--no-shconf");
 	add_allow_list(a, c);
@@ -327,7 +334,9 @@ static int build(struct arguments *a, const struct rp_eal_config *c, struct rp_e
 	return 0;
 }
 
-/* vhost-user ports write to the socket of a peer that may have gone; a handler that is set stays.
+/*
+ * Ignores SIGPIPE unless the program handles it. vhost-user writes to sockets whose peer may be
+ * gone.
  */
 static void ignore_sigpipe(void)
 {
@@ -356,7 +365,7 @@ static int init(struct arguments *a, bool telemetry, struct rp_eal_info *info, c
 	ignore_sigpipe();
 	mark = port_log_mark();
 	state.started = true;
-	/* EAL permutes the array and overwrites an entry: it gets a copy. */
+	/* EAL permutes and overwrites the array, so save the pointers for freeing. */
 	state.arguments = *a;
 	if (rte_eal_init(a->count, a->value) < 0) {
 		rc = rte_errno > 0 ? -rte_errno : -EIO;
@@ -366,8 +375,10 @@ static int init(struct arguments *a, bool telemetry, struct rp_eal_info *info, c
 			"DPDK did not start (%s): %s; arguments: %s", strerror(-rc),
 			*reason ? reason : "no reason given", info->arguments);
 	}
-	/* But for the telemetry socket nothing lives there, and then a killed process leaves
-	 * nothing. */
+	/*
+	 * Only the telemetry socket needs the directory. Remove it now, so that a crash leaves
+	 * nothing behind.
+	 */
 	if (!telemetry)
 		remove_runtime_dir(state.runtime_dir);
 	snprintf(info->runtime_dir, sizeof(info->runtime_dir), "%s", state.runtime_dir);
@@ -477,7 +488,7 @@ static int populate_packed(struct rte_mempool *pool)
 static struct rte_mempool *create_pool(
 	const char *name, uint32_t count, uint16_t data_room, uint16_t priv_size, int socket)
 {
-	/* mempool asks for 1.5 caches of objects; a small pool shall not vanish into caches. */
+	/* Limit the per-lcore caches, so that they cannot absorb a small pool. */
 	unsigned cache = RP_MIN(count / 8, (uint32_t)POOL_CACHE_MAX);
 	struct rte_pktmbuf_pool_private private = {
 		.mbuf_data_room_size = (uint16_t)(RTE_PKTMBUF_HEADROOM + data_room),

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * DPDK's log, sent to ours. Its last lines are kept, since most of what DPDK knows of a failure is
- * in its log only: the return codes say little.
+ * Redirects DPDK's log into Ringpost's log. The last lines are kept for error messages, because
+ * DPDK often explains a failure only in its log.
  */
 #include <errno.h>
 #include <pthread.h>
@@ -18,7 +18,7 @@
 
 #define LINES_KEPT 32
 #define LINE_BYTES 240
-/** How many lines port_log_since() joins at most: the first ones name the cause. */
+/** port_log_since() joins at most this many lines. The first lines usually name the cause. */
 #define LINES_JOINED 3
 
 static struct {
@@ -29,7 +29,7 @@ static struct {
 	uint32_t level;
 	char kept[LINES_KEPT][LINE_BYTES];
 	uint32_t kept_level[LINES_KEPT];
-	uint64_t count; /* lines that were ever kept */
+	uint64_t count; /* total number of lines so far */
 	bool quiet;
 } logs = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
@@ -54,7 +54,7 @@ static enum rp_log_level level_of(uint32_t rte_level)
 	return RP_LOG_DEBUG;
 }
 
-/* logs.lock is held. */
+/* Stores and logs the completed line. The caller holds logs.lock. */
 static void end_line(void)
 {
 	unsigned i = (unsigned)(logs.count % LINES_KEPT);
@@ -139,7 +139,7 @@ void port_log_since(uint64_t mark, char *text, size_t text_size)
 	for (uint64_t i = mark; i < logs.count && joined < LINES_JOINED; i++) {
 		int n;
 
-		/* Chatter below a notice is not what a failure is made of. */
+		/* Skip lines below warning level. */
 		if (logs.kept_level[i % LINES_KEPT] > RTE_LOG_WARNING)
 			continue;
 		n = snprintf(text + length, text_size - length, "%s%s", length > 0 ? "; " : "",

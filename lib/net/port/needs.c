@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Works out which Linux capabilities and socket files the open devices need. The daemon keeps only
+ * these when it drops its privileges.
+ */
+
 #include <linux/capability.h>
 #include <string.h>
 

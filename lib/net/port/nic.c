@@ -67,7 +67,9 @@ static void remove_device(uint16_t ethdev_id)
 		rte_dev_remove(device);
 }
 
-/* Finds the ethdev with the MAC address that names the NIC. A PCI device then goes by its address.
+/*
+ * Finds the ethdev with the NIC's MAC address. A PCI device is named by its PCI address from then
+ * on.
  */
 static int find_by_mac(struct port_nic *nic, char *error, size_t error_size)
 {
@@ -188,7 +190,7 @@ void port_nic_detach(struct port_nic *nic)
 {
 	if (!nic->attached)
 		return;
-	/* DPDK answers -EAGAIN while the callback runs. */
+	/* DPDK returns -EAGAIN while the callback runs. */
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(watched_events); i++)
 		while (rte_eth_dev_callback_unregister(
 			       nic->ethdev_id, watched_events[i], on_ethdev_event, nic) == -EAGAIN)

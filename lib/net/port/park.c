@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The parking handshake that park.h describes, and the recursive mutex that serializes parking
+ * threads.
+ */
+
 #include <errno.h>
 #include <pthread.h>
 #include <sched.h>
@@ -13,32 +19,34 @@
 
 #include "port_priv.h"
 
-/** Pauses before a waiting thread gives its core away, and before it sleeps. */
+/** Number of spins before a waiting thread starts to yield, and before it starts to sleep. */
 #define SPINS_BEFORE_YIELD 256
 #define SPINS_BEFORE_SLEEP 4096
 #define SLEEP_NS 20000
-/** A lcore that does not park within this time is worth a line in the log. */
+/** A warning is logged if an lcore takes longer than this to park. */
 #define WAIT_NS_WORTH_A_WARNING (2 * RP_NS_PER_S)
 
 struct rp_park_wanted rp_park_wanted;
 
-/** Who parks. The lock is held for moments only; `owned` lasts as long as the change to a device.
+/**
+ * The parking mutex, built from a condition variable so that a wait can be cancelled. `lock` is
+ * held only briefly, and `owned` is set for the whole change to a device.
  */
 struct gate {
 	pthread_mutex_t lock;
 	pthread_cond_t freed;
 	bool owned;
-	uint64_t since_ns; /* of the owner */
+	uint64_t since_ns; /* when the owner parked the lcores */
 };
 
 static struct gate gate = {
 	.lock = PTHREAD_MUTEX_INITIALIZER,
 	.freed = PTHREAD_COND_INITIALIZER,
 };
-static struct rp_park_slot slots[RP_PARK_SLOTS_MAX]; /* `used` under gate.lock */
+static struct rp_park_slot slots[RP_PARK_SLOTS_MAX]; /* `used` is protected by gate.lock */
 static _Thread_local struct rp_park_slot *own_slot;
-static _Thread_local unsigned gate_depth; /* how often this thread holds the gate */
-static _Thread_local unsigned park_depth; /* how often it holds the lcores */
+static _Thread_local unsigned gate_depth; /* this thread's nesting depth in the parking mutex */
+static _Thread_local unsigned park_depth; /* this thread's nesting depth in rp_park_all() */
 
 static _Atomic uint64_t count_parks, count_callbacks, count_cancelled, count_wrapped, count_stale;
 static _Atomic uint64_t wait_ns_max, hold_ns_max;
@@ -51,7 +59,7 @@ static uint64_t now_ns(void)
 	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
 }
 
-/* Waits a little, longer the more often it was called in a row. */
+/* Waits briefly: spins at first, then yields, then sleeps. */
 static void back_off(unsigned *spins)
 {
 	if (++*spins < SPINS_BEFORE_YIELD) {
@@ -107,7 +115,7 @@ void rp_park_leave(struct rp_park_slot *slot)
 
 void rp_park_hold(struct rp_park_slot *slot)
 {
-	/* A thread that parks the others may poll meanwhile: it cannot race with itself. */
+	/* The parking thread may itself poll, and must not wait for itself. */
 	if (park_depth > 0)
 		return;
 	atomic_fetch_add_explicit(&slot->parked_count, 1, memory_order_relaxed);

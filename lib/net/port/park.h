@@ -2,25 +2,22 @@
 #pragma once
 
 /*
- * Parking holds the polling lcores at a point where they touch no device. The control thread parks
- * them briefly to admit them to a device or to shut them out. A driver whose file sets
- * interrupts.park (memif, which unmaps its rings when its peer goes) also has the lcores parked
- * while its interrupt callbacks run.
+ * Parking stops the polling lcores at a point where they use no device. The control thread parks
+ * the lcores briefly to grant or revoke their access to a device. If a driver file sets
+ * interrupts.park, the lcores are also parked during that driver's interrupt callbacks; memif needs
+ * this because it unmaps its rings when its peer disconnects.
  *
- *   1. A lcore that polls ports calls rp_park_join() once, and rp_park_leave() at its end.
- *   2. Once a loop, while it holds no mbuf of a half-done burst call, rp_park_point(). It costs one
- *      relaxed load when nobody asks. When somebody asks it returns when he is done.
- *   3. Around a sleep, or any wait: rp_park_rest_begin() and rp_park_rest_end(). In between the
- *      lcore counts as parked and must not touch a port.
- *   4. Who changes a device: rp_park_all(), change, rp_park_release(). lib/net/port does so itself.
+ * 1. A polling lcore calls rp_park_join() when it starts and rp_park_leave() when it stops.
+ * 2. The lcore calls rp_park_point() once in each loop iteration, outside any burst call.
+ * 3. The lcore brackets every sleep with rp_park_rest_begin() and rp_park_rest_end().
+ * 4. A thread that changes a device brackets the change with rp_park_all() and rp_park_release().
  *
- * There is one set of lcores a process, since the callbacks of a PMD bring no context with them.
- * Parkers exclude each other; one thread may nest.
+ * The state is global because a driver's callbacks carry no context. Parking threads exclude each
+ * other, and a thread may nest its calls.
  *
- * How: a slot says `active` while its lcore may touch a port; a parker sets `wanted` and waits
- * until no slot is active. The lcore sets `active` before it looks at `wanted`, with a full barrier
- * in between, and the parker sets `wanted` before it looks at `active`, likewise: one of them sees
- * the other.
+ * The handshake is Dekker's algorithm. An lcore sets `active` and then reads `wanted`. A parking
+ * thread sets `wanted` and then reads `active`. Both use a full barrier, so at least one sees the
+ * other's write.
  */
 
 #include <stdatomic.h>
@@ -31,11 +28,12 @@
 
 #define RP_PARK_SLOTS_MAX (2 * RP_SHARDS_MAX)
 
+/** The parking state of a polling lcore. `active` is set while the lcore may use a port. */
 struct rp_park_slot {
-	/* Written by the lcore, read by parkers. */
+	/* Written by the lcore, read by parking threads. */
 	_Alignas(RP_CACHE_LINE) atomic_uint active;
-	_Atomic uint64_t parked_count; /**< times it was held at a point */
-	/* Written by the owner of the table, under its lock. */
+	_Atomic uint64_t parked_count; /**< times the lcore was parked */
+	/* Protected by the lock in park.c. */
 	_Alignas(RP_CACHE_LINE) bool used;
 };
 
@@ -43,36 +41,57 @@ struct rp_park_wanted {
 	_Alignas(RP_CACHE_LINE) atomic_uint count;
 };
 
-/** Parkers now; read by every polling lcore, written by a parker only. */
+/** Non-zero while a thread wants the lcores parked. Every polling lcore reads this flag. */
 extern struct rp_park_wanted rp_park_wanted;
 
-/** Counters of the process, read by any thread. */
+/** Process-wide parking statistics. */
 struct rp_park_stats {
-	uint64_t parks; /**< times the lcores were parked */
-	uint64_t
-		callbacks; /**< PMD interrupt and alarm callbacks that ran with the lcores parked */
-	uint64_t cancelled; /**< callbacks that were unregistered while they waited for a parker */
-	uint64_t stale;	    /**< callbacks removed since a PMD had closed their descriptor */
-	uint64_t wrapped;   /**< callbacks now registered through us */
+	uint64_t parks;	      /**< times the lcores were parked */
+	uint64_t callbacks;   /**< driver callbacks that ran with the lcores parked */
+	uint64_t cancelled;   /**< callbacks unregistered while waiting for the parking mutex */
+	uint64_t stale;	      /**< callbacks removed because a driver had closed their descriptor */
+	uint64_t wrapped;     /**< callbacks that are currently wrapped */
 	uint64_t wait_ns_max; /**< longest wait for the lcores to park */
-	uint64_t hold_ns_max; /**< longest time they were held */
+	uint64_t hold_ns_max; /**< longest time that the lcores stayed parked */
 };
 
-/** The calling thread polls from now on. NULL and errno (ENOSPC) when the table is full. */
+/**
+ * Registers the calling thread as a polling lcore.
+ *
+ * @return The thread's slot, or NULL with errno set to ENOSPC if all slots are taken.
+ */
 struct rp_park_slot *rp_park_join(void);
-/** The calling thread no longer polls. NULL is fine. */
+
+/**
+ * Unregisters the calling thread, which must no longer use any port.
+ *
+ * @param slot The slot from rp_park_join(), or NULL.
+ */
 void rp_park_leave(struct rp_park_slot *slot);
 
-/** Any thread. Returns when no other joined thread touches a port; holds them until release. */
+/**
+ * Waits until every other polling lcore is parked. The lcores stay parked until rp_park_release().
+ * Any thread may call this function.
+ */
 void rp_park_all(void);
+
+/**
+ * Ends the calling thread's matching rp_park_all(). The lcores resume when the outermost call ends.
+ */
 void rp_park_release(void);
 
+/** Fills *stats with the current parking statistics. Any thread may call this function. */
 void rp_park_stats(struct rp_park_stats *stats);
 
-/** Out of line parts of the functions below. */
+/**
+ * Blocks the calling lcore until parking ends. This function is the slow path of rp_park_point().
+ */
 void rp_park_hold(struct rp_park_slot *slot);
 
-/** The polling lcore, once a loop. */
+/**
+ * Parks the calling lcore if another thread has asked for that. Otherwise the call costs a relaxed
+ * load.
+ */
 static inline void rp_park_point(struct rp_park_slot *slot)
 {
 	if (__builtin_expect(
@@ -80,12 +99,16 @@ static inline void rp_park_point(struct rp_park_slot *slot)
 		rp_park_hold(slot);
 }
 
-/** The polling lcore: touches no port until rp_park_rest_end(). */
+/**
+ * Marks the calling lcore as parked while it sleeps. The lcore must not use a port until
+ * rp_park_rest_end().
+ */
 static inline void rp_park_rest_begin(struct rp_park_slot *slot)
 {
 	atomic_store_explicit(&slot->active, 0, memory_order_release);
 }
 
+/** Marks the calling lcore as active again, and blocks first if parking is in progress. */
 static inline void rp_park_rest_end(struct rp_park_slot *slot)
 {
 	atomic_store_explicit(&slot->active, 1, memory_order_relaxed);

@@ -3,9 +3,9 @@
  * Interposes EAL's interrupt registration. Drivers are plugins that EAL loads, so their calls go
  * through the dynamic symbol table, where the executable's definitions come before librte_eal's.
  *
- * A callback that is registered under the gate belongs to a driver whose file asks for parking
- * (memif). This file wraps such a callback in one that parks the lcores. Every other callback goes
- * to EAL unchanged.
+ * A callback that is registered under the parking mutex belongs to a driver whose file asks for
+ * parking (memif). This file wraps such a callback so that it runs with the lcores parked. Every
+ * other callback goes to EAL unchanged.
  */
 #include <dlfcn.h>
 #include <errno.h>
@@ -27,25 +27,28 @@
 
 /** EAL's wildcard for "any argument" in an unregistration. */
 #define ANY_ARG ((void *)-1)
-/** How long an unregistration waits for a cancelled callback to leave, in steps. */
+/** An unregistration waits this many steps for a cancelled callback to return. */
 #define CANCEL_STEPS 20000
 #define CANCEL_STEP_NS 50000
-/** How long the end of EAL's interrupt thread is waited for. */
+/** Seconds to wait for EAL's interrupt thread to end. */
 #define END_WAIT_S 2
 
+/* A driver's callback that has been registered with EAL through call_parked(). */
 struct registration {
-	struct rp_list node; /* under table_lock */
-	unsigned references; /* likewise: the table's, and of each who has found it there */
+	struct rp_list node; /* protected by table_lock */
+	/* protected by table_lock; the table and each finder hold a reference */
+	unsigned references;
 	int fd;
-	dev_t device; /* of the file behind fd, with its inode: numbers of descriptors come again */
+	dev_t device; /* with inode, identifies the file, because descriptor numbers are reused */
 	ino_t inode;
 	rte_intr_callback_fn callback;
 	void *arg;
 	rte_intr_unregister_callback_fn on_unregister;
-	bool cancelled;				     /* under the gate's lock */
+	bool cancelled;				     /* set by park_cancel() */
 	const struct rte_intr_handle *cancel_handle; /* set before `cancelled` */
-	bool cancel_pending;			     /* the interrupt thread's own */
-	atomic_bool gone;			     /* EAL has forgotten it after a cancellation */
+	bool cancel_pending;			     /* private to the interrupt thread */
+	/* EAL has removed the callback after a cancellation */
+	atomic_bool gone;
 };
 
 typedef int (*register_fn)(const struct rte_intr_handle *, rte_intr_callback_fn, void *);
@@ -94,6 +97,7 @@ int park_intr_bind(void)
 	return eal.add && eal.remove && eal.remove_sync && eal.remove_pending ? 0 : -ENOSYS;
 }
 
+/* Runs a driver's callback on EAL's interrupt thread, with the lcores parked. */
 static void call_parked(void *arg);
 
 static void cancelled_for_good(struct rte_intr_handle *handle, void *arg)
@@ -103,7 +107,10 @@ static void cancelled_for_good(struct rte_intr_handle *handle, void *arg)
 	atomic_store_explicit(&r->gone, true, memory_order_release);
 }
 
-/* The descriptor may stay readable: EAL forgets the callback as soon as it returns. */
+/*
+ * Asks EAL to remove a cancelled callback when it returns, because the descriptor may stay
+ * readable.
+ */
 static void leave_cancelled(struct registration *r)
 {
 	if (r->cancel_pending)
@@ -124,7 +131,10 @@ static void put(struct registration *r)
 		free(r);
 }
 
-/* The interrupt thread and one that unregisters may both come to it. */
+/*
+ * Removes a registration from the table. The interrupt thread and an unregistering thread may both
+ * call this.
+ */
 static void forget(struct registration *r)
 {
 	bool listed;
@@ -146,7 +156,10 @@ static bool is_stale(const struct registration *r)
 	return fstat(r->fd, &st) < 0 || st.st_dev != r->device || st.st_ino != r->inode;
 }
 
-/* The first registration whose file was closed without unregistering it, to be put(); or NULL. */
+/*
+ * Returns a reference to a registration whose descriptor was closed, or NULL. The caller must put()
+ * it.
+ */
 static struct registration *find_stale(void)
 {
 	struct registration *found = NULL;
@@ -167,10 +180,9 @@ static struct registration *find_stale(void)
 }
 
 /*
- * memif's listener closes the socket of a client that has gone again before it was greeted, frees
- * what goes with it, and leaves the callback registered. EAL panics of the closed descriptor as
- * soon as it builds its set anew, which it does when this callback has returned: so it is looked
- * for here.
+ * Unregisters callbacks whose descriptor has been closed. If a client disconnects before the
+ * greeting, memif closes the socket but leaves its callback registered. EAL would panic on that
+ * descriptor when it rebuilds its epoll set after the current callback.
  */
 static void remove_stale(void)
 {
@@ -181,7 +193,7 @@ static void remove_stale(void)
 		rte_intr_fd_set(handle, r->fd);
 		if (eal.remove(handle, call_parked, r) == -EAGAIN) {
 			put(r);
-			break; /* it is the one that runs: EAL itself removes that when it fails */
+			break; /* this callback is running, and EAL removes it on failure */
 		}
 		forget(r);
 		put(r);
@@ -232,7 +244,7 @@ void park_intr_end(void)
 	rte_intr_instance_free(handle);
 }
 
-/* EAL holds its interrupt lock here, so this must not wait for the gate, nor need it. */
+/* EAL holds its interrupt lock here, so this function must not take the parking mutex. */
 static void unregistered(struct rte_intr_handle *handle, void *arg)
 {
 	struct registration *r = arg;
@@ -242,7 +254,7 @@ static void unregistered(struct rte_intr_handle *handle, void *arg)
 	forget(r);
 }
 
-/* The first registration that (fd, callback, arg) names, to be put(); or NULL. */
+/* Returns a reference to the first matching registration, or NULL. The caller must put() it. */
 static struct registration *find(int fd, rte_intr_callback_fn callback, void *arg)
 {
 	struct registration *found = NULL;
@@ -295,8 +307,9 @@ int rte_intr_callback_register(
 }
 
 /*
- * A thread that has the gate and unregisters a callback which waits for it would be told -EAGAIN
- * for ever. The callback is told to go away instead: what it wanted to look at is being taken down.
+ * Cancels a callback that waits for the parking mutex while the calling thread holds that mutex.
+ * Unregistering would otherwise return -EAGAIN forever. The callback's device is being closed, so
+ * its event is not needed.
  */
 static int remove_waiting(const struct rte_intr_handle *handle, struct registration *r)
 {
@@ -310,7 +323,10 @@ static int remove_waiting(const struct rte_intr_handle *handle, struct registrat
 		nanosleep(&ts, NULL);
 		if (atomic_load_explicit(&r->gone, memory_order_acquire))
 			return 1;
-		/* It may have been leaving already, and then it does not look at the flag. */
+		/*
+		 * A callback that was already returning does not see the flag, so retry the
+		 * removal.
+		 */
 		rc = eal.remove(handle, call_parked, r);
 	}
 	return rc == -ENOENT && atomic_load_explicit(&r->gone, memory_order_acquire) ? 1 : rc;
@@ -332,7 +348,7 @@ int rte_intr_callback_unregister(
 		rc = eal.remove(handle, call_parked, r);
 		if (rc == -EAGAIN && park_gate_is_mine() && running == NULL)
 			rc = remove_waiting(handle, r);
-		/* EAL has forgotten the source already when its descriptor was closed. */
+		/* -ENOENT means that EAL dropped the source when its descriptor was closed. */
 		if (rc >= 0 || rc == -ENOENT)
 			forget(r);
 		put(r);

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Creates and destroys ports and their buffer pools. port_dev.c operates the device. */
+/*
+ * Validates port configurations, and creates and destroys ports and their mbuf pools. ethdev.c
+ * operates the device.
+ */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -18,14 +21,14 @@
 
 #define MTU_DEFAULT 1500
 #define DATA_ROOM_MIN 2048
-/** Ethernet header, two VLAN tags, CRC. */
+/** Bytes of the Ethernet header, two VLAN tags and the CRC. */
 #define FRAME_OVERHEAD 26
-/** What mempool caches of a few lcores keep from the others. */
+/** Extra mbufs to allow for the per-lcore mempool caches. */
 #define POOL_CACHES 2048
 #define PAIR_RING_COUNT 1024
-/** Ethernet with a tag, IPv6, TCP with its options. */
+/** Space for Ethernet with a VLAN tag, IPv6, and TCP with options. */
 #define GSO_HEADERS_MAX 128
-/** Memory of the device itself: rings, control structures. */
+/** Estimated memory of a device's rings and control structures. */
 #define DEVICE_BYTES (8ull << 20)
 
 static unsigned serial_next;
@@ -54,13 +57,13 @@ static uint32_t linear_mbufs_of(uint32_t queues, uint32_t tx_descriptors)
 	return queues * (tx_descriptors + RP_PORT_TX_PENDING_MAX + RP_PORT_BURST_MAX) + POOL_CACHES;
 }
 
-/* Super-segments may have to be cut here: by choice, or one that the device finds too long. */
+/* Returns true if the port may need software segmentation, which is also the fallback for TSO. */
 static bool may_cut(const struct rp_port_config *c, const struct port_driver *d)
 {
 	return c->tso == RP_PORT_CHOICE_ON || (c->tso == RP_PORT_CHOICE_AUTO && d->tso);
 }
 
-/* Headers, and references where the device takes chains. */
+/* Sizes the GSO pool. With chains, each segment needs a header mbuf and an indirect mbuf. */
 static uint32_t gso_mbufs_of(uint32_t queues, uint32_t tx_descriptors, bool chains)
 {
 	return (chains ? 2 : 1) *
@@ -224,7 +227,10 @@ static void choose_mac(struct rp_port *p)
 	p->mac[0] = (uint8_t)((p->mac[0] & 0xfe) | 0x02); /* unicast, locally administered */
 }
 
-/* Arguments that the port adds: its MAC, so that a device added anew keeps it, and queues. */
+/*
+ * Adds device arguments for the queue count, and for the MAC address so that a replugged device
+ * keeps it.
+ */
 static int complete_args(struct rp_port *p)
 {
 	char text[32];
@@ -437,7 +443,7 @@ static int set_up(struct rp_port *p, char *error, size_t error_size)
 	p->redials = p->driver.redial != PORT_REDIAL_NONE &&
 		     (p->driver.redial_when[0] == '\0' ||
 			     port_device_is(&p->nic.device, p->driver.redial_when));
-	/* Until the device is there: what its driver can do without being asked. */
+	/* Until the device is attached, assume only the capabilities in the driver file. */
 	p->flags = (p->driver.isolated ? RP_PORT_ISOLATED : 0) |
 		   (p->driver.chains ? RP_PORT_TX_CHAINS : 0);
 	p->rx_descriptors =
@@ -452,7 +458,7 @@ static int set_up(struct rp_port *p, char *error, size_t error_size)
 		rc = port_plug(p, error, error_size);
 	port_log_quiet(false);
 	if (rc < 0 && p->redials && rc != -ENOTSUP && rc != -EINVAL && rc != -ENOMEM) {
-		/* Its peer is not there yet: that is no fault, the port goes on trying. */
+		/* An absent peer is not an error; rp_port_supervise() keeps dialing. */
 		RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "%s: no peer yet: %s", p->nic.device.name,
 			error ? error : "");
 		if (error)

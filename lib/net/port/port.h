@@ -2,21 +2,24 @@
 #pragma once
 
 /*
- * Ports: the only user of rte_ethdev. A port is one DPDK device with a queue pair for each shard.
+ * Ports. A port is a DPDK Ethernet device with a queue pair for each shard. No other folder uses
+ * rte_ethdev. See docs/internals/ports.md.
  *
- *   1. After rp_eal_start(): rp_port_create(). It adds the device by hotplug, negotiates what the
- *      device can do against its driver file (drivers-config/), and starts it.
- *   2. The control thread gives rp_port_queue(port, shard) to each shard. From then on that queue
- * is touched by that shard's lcore only; the lcore has joined rp_park (park.h).
- *   3. A shard's loop: rp_park_point(); rp_port_rx(); rp_port_tx_burst() of the stack's frames;
- *      rp_port_tx_flush() at the end of the loop, in idle loops too (it retries, releases frames
- *      that the impairment holds, and lets a bond send LACP frames).
- *   4. The control thread calls rp_port_supervise() about every 100 ms.
- *   5. Shards have stopped: rp_port_destroy().
+ * 1. After rp_eal_start(), rp_port_create() attaches the device, negotiates offloads within the
+ * limits of its driver file (drivers-config/), and starts the device.
+ * 2. The control thread gives each shard its rp_port_queue(). Only that shard's lcore may then use
+ * the queue, and the lcore must take part in parking (park.h).
+ * 3. In every loop iteration, even an idle iteration, the shard calls rp_park_point(),
+ * rp_port_rx(), rp_port_tx_burst() and rp_port_tx_flush().
+ * 4. The control thread calls rp_port_supervise() about every 100 ms.
+ * 5. After the shards have stopped, rp_port_destroy() closes the device.
  *
- * Checksums on receive are in ol_flags, and the stack goes by them whatever the port's flags are:
- * L4_CKSUM_GOOD was verified; L4_CKSUM_NONE never left this host's memory and needs no check (its
- * field is not filled in); BAD is dropped; UNKNOWN is for the stack to check. Likewise IP_CKSUM.
+ * Received frames report their checksum status in ol_flags. GOOD means verified. NONE means that
+ * the frame never left this host's memory, so the checksum is neither filled in nor needed. The
+ * stack drops BAD frames and verifies UNKNOWN frames itself.
+ *
+ * An impairment is emulated loss, duplication or delay, which tests apply to a port. Functions with
+ * an `error` buffer write the cause and the remedy of a failure there.
  */
 
 #include <stdatomic.h>
@@ -32,48 +35,53 @@ struct rte_mempool;
 struct rp_port;
 struct rp_port_queue;
 
-/** Most frames that rp_port_rx() returns at once. */
+/** Maximum number of frames that rp_port_rx() returns. */
 #define RP_PORT_BURST_MAX 64
 /** Default of rp_port_config.rx_mbufs_extra. */
 #define RP_PORT_RX_MBUFS_EXTRA 4096
-/** Frames that wait when the device does not take them; a power of 2. */
+/** Maximum number of frames that wait for a full transmit ring; a power of 2. */
 #define RP_PORT_TX_PENDING_MAX 512
-/** Frames that an impairment holds, at most, each way. */
+/** Maximum number of frames that an impairment delays in each direction. */
 #define RP_PORT_IMPAIR_HELD_MAX 8192
 
 enum rp_port_checksum {
-	RP_PORT_CHECKSUM_AUTO, /**< by the device where it can and its driver file lets it */
-	RP_PORT_CHECKSUM_HW,   /**< or creation fails */
+	RP_PORT_CHECKSUM_AUTO, /**< offload if the device and its driver file allow */
+	RP_PORT_CHECKSUM_HW,   /**< offload, or fail to create the port */
 	RP_PORT_CHECKSUM_SW,
 };
 
-/** What the stack may leave to the port. */
+/**
+ * The capabilities of a port. For each transmit offload, the comment says what the stack must set
+ * in an mbuf.
+ */
 enum rp_port_flag {
 	RP_PORT_TX_IPV4_CKSUM = 1 << 0, /**< set RTE_MBUF_F_TX_IP_CKSUM and l2_len, l3_len */
 	RP_PORT_TX_TCP_CKSUM =
 		1 << 1, /**< set RTE_MBUF_F_TX_TCP_CKSUM, lengths, pseudo-header sum */
 	/**
-	 * Super-segments are cut to tso_segsz, by the device or by the port: set
-	 * RTE_MBUF_F_TX_TCP_SEG, TCP_CKSUM, with TX_IPV4_CKSUM also IP_CKSUM, lengths, and the
-	 * pseudo-header sum without a length.
+	 * The device or the port segments large frames to tso_segsz. Set RTE_MBUF_F_TX_TCP_SEG, the
+	 * checksum flags, the header lengths, and the pseudo-header sum without the length.
 	 */
 	RP_PORT_TX_TSO = 1 << 2,
 	RP_PORT_RX_CKSUM = 1 << 3,  /**< the device may set CKSUM_GOOD and _BAD */
-	RP_PORT_TX_CHAINS = 1 << 4, /**< the device takes chains; else the port copies (counted) */
+	RP_PORT_TX_CHAINS = 1 << 4, /**< the device takes chains; otherwise the port copies them */
 	RP_PORT_RX_CHAINS = 1 << 5, /**< frames may arrive as chains */
-	RP_PORT_ISOLATED = 1 << 6,  /**< virtual wire: no other host can be on it */
-	/** The device spreads flows by key and table as the port has programmed and read back. */
+	RP_PORT_ISOLATED = 1 << 6,  /**< a virtual point-to-point link without other hosts */
+	/**
+	 * The device distributes flows with the RSS key and table that the port programmed and
+	 * verified.
+	 */
 	RP_PORT_RSS = 1 << 7,
-	RP_PORT_TX_GSO = 1 << 8, /**< with TX_TSO: the port cuts, since the device does not */
+	RP_PORT_TX_GSO = 1 << 8, /**< with TX_TSO: the port segments in software */
 };
 
-/** Bytes of a key of RSS that count: what IPv6 with ports needs. */
+/** Bytes of the RSS key that affect the hash of IPv6 addresses and ports. */
 #define RP_PORT_RSS_KEY_BYTES 40
-/** Most entries of a table of RSS that differ; a larger one repeats them. */
+/** Maximum number of distinct RSS table entries. A larger device table repeats the entries. */
 #define RP_PORT_RSS_TABLE_MAX 512
 
 enum rp_port_choice {
-	RP_PORT_CHOICE_AUTO, /**< where the device can and its driver file lets it */
+	RP_PORT_CHOICE_AUTO, /**< on if the device and its driver file allow */
 	RP_PORT_CHOICE_ON,
 	RP_PORT_CHOICE_OFF,
 };
@@ -96,9 +104,9 @@ struct rp_port_address {
 
 struct rp_port_config {
 	/**
-	 * "net_memif0,role=server,socket=/run/a.sock" (a vdev), "0000:03:00.0[,devargs]" (PCI), or
-	 * a MAC address "02:00:00:00:00:01" of a device that EAL has already. Borrowed for the
-	 * call.
+	 * The device string: a virtual device ("net_memif0,role=server,socket=/run/a.sock"), a PCI
+	 * address with optional arguments ("0000:03:00.0"), or the MAC address of a device that EAL
+	 * has probed. Borrowed during the call.
 	 */
 	const char *device;
 	/** The NICs of a bond, written like `device`, which is then "net_bonding0". Borrowed. */
@@ -114,61 +122,72 @@ struct rp_port_config {
 	 */
 	enum rp_port_choice flow_isolation;
 	const char
-		*driver_config; /**< NULL or "auto": the built-in file of the driver; else a path */
-	uint16_t queues;	/**< queue pairs, one a shard; at least 1 */
-	uint16_t rx_descriptors; /**< 0 = by the driver file */
-	uint16_t tx_descriptors; /**< 0 = by the driver file */
+		/** path of a driver file; NULL or "auto" selects the file by driver name */
+		*driver_config;
+	uint16_t queues;	 /**< queue pairs, one per shard; at least 1 */
+	uint16_t rx_descriptors; /**< 0 = the driver file's value */
+	uint16_t tx_descriptors; /**< 0 = the driver file's value */
 	uint16_t mtu;		 /**< 0 = 1500 */
 	enum rp_port_checksum checksum;
-	/** Super-segments; ON: cut by the port where the device cannot. */
-	enum rp_port_choice tso;
-	/** Spreading by the device, where there are several queues; ON: or creation fails. */
-	enum rp_port_choice rss;
-	const uint8_t *rss_key; /**< RP_PORT_RSS_KEY_BYTES, borrowed for the call; NULL: no RSS */
 	/**
-	 * Entry i of the table means queue (i % spread) % queues. More than queues: shards without
-	 * a queue of their own are thought of. 0 = queues.
+	 * TCP segmentation offload. With ON, the port segments in software if the device cannot.
+	 */
+	enum rp_port_choice tso;
+	/** RSS across several queues. With ON, creation fails if the device cannot provide RSS. */
+	enum rp_port_choice rss;
+	/** RP_PORT_RSS_KEY_BYTES, borrowed during the call; NULL disables RSS */
+	const uint8_t *rss_key;
+	/**
+	 * Number of shards in the RSS table; 0 = queues. Entry i selects queue (i % spread) %
+	 * queues, which allows for shards that share a queue.
 	 */
 	uint16_t spread;
-	/** mbufs that the stack may hold per queue beyond what the rings need; 0 = default. */
+	/**
+	 * Receive mbufs per queue that the stack may hold beyond the needs of the rings; 0 = the
+	 * default.
+	 */
 	uint32_t rx_mbufs_extra;
-	uint16_t mbuf_priv_size;		    /**< of the receive pools, a multiple of 8 */
-	struct rp_impair_spec impair_rx, impair_tx; /**< all zero: none */
+	/** private bytes of each receive mbuf, a multiple of 8 */
+	uint16_t mbuf_priv_size;
+	struct rp_impair_spec impair_rx, impair_tx; /**< all zeros for no impairment */
 	uint64_t impair_seed;
 };
 
 struct rp_port_info {
 	char device[128]; /**< ethdev name */
 	char driver[64];
-	char driver_config[256]; /**< where the driver's values are from: "built-in" or a path */
+	char driver_config[256]; /**< origin of the driver file: "built-in" or a path */
 	uint8_t mac[6];
 	uint16_t ethdev_id;
 	uint16_t mtu;
 	uint16_t queues;
 	uint16_t rx_descriptors, tx_descriptors;
-	uint32_t flags;		 /**< enum rp_port_flag */
-	uint16_t rss_table_size; /**< with RP_PORT_RSS: entries of the table, a power of 2 */
-	int socket;		 /**< NUMA, -1 = any */
+	uint32_t flags; /**< enum rp_port_flag */
+	/** entries of the RSS table, a power of 2; 0 without RP_PORT_RSS */
+	uint16_t rss_table_size;
+	int socket; /**< NUMA node, or -1 for any */
 	bool link_up;
 	uint32_t speed_mbps;	     /**< 0 if the link is down or the device reports no speed */
 	uint8_t members, members_up; /**< the NICs of a bond, and those that can carry traffic */
 };
 
-/** Per queue; written by its lcore, read by any thread as relaxed atomics. */
+/** Counters of a queue. The queue's lcore writes the fields, and any thread may read them. */
 struct rp_port_queue_counters {
 #define RP_PORT_QUEUE_COUNTER(name, text) _Atomic uint64_t name;
 #include <net/port/port_counters.def>
 };
 
-/** Of the port; written by the control thread. */
+/** Counters of a port. The control thread writes the fields, and any thread may read them. */
 struct rp_port_counters {
 #define RP_PORT_COUNTER(name, text) _Atomic uint64_t name;
 #include <net/port/port_counters.def>
 };
 
 /**
- * Checks the device string and the values without DPDK, for --check-config. 0 or -EINVAL with
- * `error` filled.
+ * Validates the device string and the other values without starting DPDK, for --check-config. Any
+ * thread may call this function.
+ *
+ * @return 0, or -errno (usually -EINVAL) with `error` filled.
  */
 int rp_port_check(const struct rp_port_config *config, char *error, size_t error_size);
 
@@ -197,31 +216,51 @@ void rp_port_release_unused(void);
 /** Returns true if the device string names a NIC, by its PCI address or its MAC address. */
 bool rp_port_needs_pci(const char *device);
 
-/** Bytes of EAL memory that the port takes, for sizing rp_eal_config.memory_mib. */
+/**
+ * Returns the bytes of EAL memory that a port needs, for sizing rp_eal_config.memory_mib, or 0 if
+ * the configuration is invalid.
+ */
 uint64_t rp_port_memory_bytes(const struct rp_port_config *config);
 
 /**
- * Control thread. Adds, configures and starts the device. NULL with errno and `error` filled with
- * cause, evidence and remedy: EADDRINUSE (the socket is another process's), ENODEV, EINVAL, ENOTSUP
- * (what was asked for and the device lacks), ENOMEM, EPERM.
+ * Attaches, configures and starts a device. If the peer of a shared-memory device is absent, the
+ * port is created with its link down. Only the control thread calls this function.
+ *
+ * @return The port, or NULL with `error` filled and errno set: EADDRINUSE (another process owns the
+ *   socket), ENOTSUP (the device lacks a required feature), ENODEV, EINVAL, ENOMEM or EPERM.
  */
 struct rp_port *rp_port_create(const struct rp_port_config *config, char *error, size_t error_size);
 
 /**
- * Two ports on net_ring devices, joined back to back inside this process: what one sends the other
- * receives. For tests and benchmarks of two stacks. Both take `config` (its device is ignored).
- * 0 or -errno with `error` filled.
+ * Creates two ports that are connected back to back by net_ring devices, for tests and benchmarks
+ * of two stacks in a process. Only the control thread calls this function.
+ *
+ * @param config Applies to both ports; the device field is ignored.
+ * @return 0, or -errno with `error` filled.
  */
 int rp_port_create_pair(const struct rp_port_config *config, struct rp_port *ports[2], char *error,
 	size_t error_size);
 
-/** Control thread; no lcore uses a queue of it any more. Frees what is held. NULL is fine. */
+/**
+ * Closes the device and frees the port with its pools. The control thread calls this function when
+ * no lcore uses the port's queues any more.
+ *
+ * @param port May be NULL.
+ */
 void rp_port_destroy(struct rp_port *port);
 
+/**
+ * Fills *info with the port's current settings and link state. Only the control thread calls this
+ * function.
+ */
 void rp_port_info(const struct rp_port *port, struct rp_port_info *info);
+
+/** Returns the port's live counters, which any thread may read until rp_port_destroy(). */
 const struct rp_port_counters *rp_port_counters(const struct rp_port *port);
 
-/** Any thread. */
+/**
+ * Returns the link state that the control thread last observed. Any thread may call this function.
+ */
 bool rp_port_link_up(const struct rp_port *port);
 
 /**
@@ -245,41 +284,70 @@ enum rp_port_link_event {
 /** Returns what happened to the link since the last call. Only the queue's lcore calls it. */
 enum rp_port_link_event rp_port_link_event(struct rp_port_queue *queue);
 
-/** Queue pair `index` of the port; borrow. */
+/**
+ * Returns queue pair `index`, or NULL if the port has fewer queues. The pointer is valid until
+ * rp_port_destroy().
+ */
 struct rp_port_queue *rp_port_queue(struct rp_port *port, uint16_t index);
 
-/** The pool that the queue receives into; its frames go back there. */
+/** Returns the mbuf pool into which the queue receives. The port owns the pool. */
 struct rte_mempool *rp_port_queue_pool(const struct rp_port_queue *queue);
+
+/** Returns the queue's live counters, which any thread may read until rp_port_destroy(). */
 const struct rp_port_queue_counters *rp_port_queue_counters(const struct rp_port_queue *queue);
 
 /**
- * Polling lcore. Fills up to `max` (at most RP_PORT_BURST_MAX) frames, which the caller takes.
- * Frames that the impairment held and that are due by `now_ns` come among them.
+ * Receives a burst of frames, including delayed frames that have become due. Only the queue's lcore
+ * calls this function.
+ *
+ * @param burst Receives up to `max` frames (at most RP_PORT_BURST_MAX), which the caller then owns.
+ * @return The number of frames.
  */
 uint16_t rp_port_rx(
 	struct rp_port_queue *queue, struct rte_mbuf **burst, uint16_t max, uint64_t now_ns);
 
 /**
- * Polling lcore. Takes the frame; it goes out at the next flush, or when a burst is full. A frame
- * that cannot go is dropped and counted.
+ * Queues a frame until the next flush or until a burst is full. A frame that cannot be sent is
+ * dropped and counted. Only the queue's lcore calls this function.
+ *
+ * @param frame The port takes ownership.
  */
 void rp_port_tx(struct rp_port_queue *queue, struct rte_mbuf *frame, uint64_t now_ns);
 
 /**
- * The same for up to RP_PORT_BURST_MAX frames that the caller has gathered. Where none waits before
- * them and the device takes them as they are, they go at once.
+ * Sends a burst like rp_port_tx(). If no frames are pending and the burst needs no copying or
+ * segmentation, the burst goes to the device immediately.
+ *
+ * @param frames n frames, at most RP_PORT_BURST_MAX; the port takes ownership.
  */
 void rp_port_tx_burst(
 	struct rp_port_queue *queue, struct rte_mbuf **frames, unsigned n, uint64_t now_ns);
 
-/** Polling lcore, once a loop. True when it did something (frames went out). */
+/**
+ * Sends pending frames and delayed frames that are due, and lets a bond send LACP frames. The
+ * queue's lcore calls this function in every loop iteration.
+ *
+ * @return True if any frame was sent.
+ */
 bool rp_port_tx_flush(struct rp_port_queue *queue, uint64_t now_ns);
 
-/** Frames that rp_port_tx() takes now without dropping one for want of room. */
+/**
+ * Returns how many more frames rp_port_tx() can queue without dropping any. Only the queue's lcore
+ * calls this function.
+ */
 uint16_t rp_port_tx_room(const struct rp_port_queue *queue);
 
-/** When the next held frame is due (impairment), or a retry is wanted; RP_NEVER when neither. */
+/**
+ * Returns the time in nanoseconds when the queue next needs attention. Only the queue's lcore calls
+ * this function.
+ *
+ * @return 0 if frames are pending, the due time of the next delayed frame, or RP_NEVER.
+ */
 uint64_t rp_port_next_ns(const struct rp_port_queue *queue);
 
-/** Polling lcore. Changes the impairment of frames received (`rx`) or sent from now on. */
+/**
+ * Changes the impairment for future frames. Only the queue's lcore calls this function.
+ *
+ * @param rx True for received frames, false for sent frames.
+ */
 void rp_port_impair_set(struct rp_port_queue *queue, bool rx, const struct rp_impair_spec *spec);

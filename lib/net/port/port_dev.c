@@ -24,8 +24,9 @@ static void append_remedy(const struct rp_port *p, char *error, size_t error_siz
 }
 
 /*
- * Calls into a driver that asks for parking are made under the gate, which holds back that driver's
- * interrupt callbacks. Other drivers, such as iavf and ena, wait for their callbacks during a call.
+ * Calls into a driver that asks for parking are made under the parking mutex, which holds back that
+ * driver's interrupt callbacks. Other drivers, such as iavf and ena, wait for their callbacks
+ * during a call.
  */
 static void enter_driver(const struct rp_port *p)
 {

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Super-segments cut in software, to the bytes that a device with TSO would send: IPv4 and IPv6,
- * with or without a VLAN tag. DPDK's own library knows IPv4 only.
+ * Generic segmentation offload (GSO): splits a large TCP frame in software into the frames that a
+ * device with TSO would send. DPDK's GSO library is not used because it supports TCP only over
+ * IPv4.
  */
 #include <string.h>
 
@@ -13,7 +14,10 @@
 
 #include "port_priv.h"
 
-/* Bytes [at, at + length) of the super-segment, behind the headers in `m`. False: no buffer. */
+/*
+ * Attaches the next `length` payload bytes to m by reference, and advances the cursor (*from, *at).
+ * Returns false if mbufs ran out.
+ */
 static bool gso_refer(struct rte_mempool *pool, struct rte_mbuf *m, struct rte_mbuf **from,
 	uint32_t *at, uint32_t length)
 {
@@ -58,7 +62,9 @@ static bool gso_copy(
 	return true;
 }
 
-/* Lengths, numbers and flags of the segment at `offset` of the payload, in its copied headers. */
+/*
+ * Adjusts the lengths, sequence number and flags in the copied headers of the segment at `offset`.
+ */
 static void gso_header(struct rte_mbuf *m, const struct rte_mbuf *frame, uint32_t offset, bool last)
 {
 	uint8_t *l3 = rte_pktmbuf_mtod_offset(m, uint8_t *, frame->l2_len);
@@ -71,8 +77,7 @@ static void gso_header(struct rte_mbuf *m, const struct rte_mbuf *frame, uint32_
 		((struct rte_ipv6_hdr *)l3)->payload_len =
 			rte_cpu_to_be_16((uint16_t)(length - sizeof(struct rte_ipv6_hdr)));
 	tcp->sent_seq = rte_cpu_to_be_32(rte_be_to_cpu_32(tcp->sent_seq) + offset);
-	/* The end of the stream, and the push, are of the last; what answers a mark, of the first.
-	 */
+	/* Only the last segment keeps FIN and PSH, and only the first keeps CWR. */
 	if (!last)
 		tcp->tcp_flags &= (uint8_t) ~(RTE_TCP_FIN_FLAG | RTE_TCP_PSH_FLAG);
 	if (offset > 0)
@@ -84,7 +89,8 @@ uint16_t port_l4_sum(const struct rte_mbuf *m, uint32_t offset, uint32_t length)
 	uint64_t sum = 0;
 	uint32_t done = 0;
 
-	/* Each part is folded before its bytes change places: DPDK's sum of a chain loses carries.
+	/*
+	 * Fold each part before swapping its bytes. DPDK's function for chains loses carries here.
 	 */
 	for (; m && done < length; m = m->next) {
 		uint32_t n;

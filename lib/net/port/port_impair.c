@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Network impairment for tests: drops, duplicates and delays the frames of a queue.
+ * rp_impair_decide() makes the random decisions, and this file keeps delayed frames in a heap until
+ * they are due.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -76,7 +83,10 @@ void port_hold_push(struct port_hold *h, struct rte_mbuf *frame, struct rte_memp
 		return;
 	}
 	for (unsigned i = 1; i < v.copies; i++) {
-		/* A real second frame shares no byte with the first. */
+		/*
+		 * Copy the data, because a duplicate on a real network shares no buffer with the
+		 * original.
+		 */
 		struct rte_mbuf *copy = rte_pktmbuf_copy(frame, pool, 0, UINT32_MAX);
 
 		if (!copy) {

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The bursts: what a polling lcore does with a port. */
+/*
+ * The data path of a port: receiving and transmitting bursts on a queue's lcore. Frames that the
+ * device cannot take as they are get copied or segmented, and frames that find the ring full wait
+ * in a pending array.
+ */
 #include <rte_ethdev.h>
 #include <rte_mbuf.h>
 #include <rte_ring.h>
@@ -8,7 +12,7 @@
 
 #include "port_priv.h"
 
-/** Frames that rp_port_tx() gathers before it bothers the device. */
+/** rp_port_tx() calls the device once this many frames are pending. */
 #define TX_BURST 32
 /** The bonding driver needs a transmit call at least every 100 ms to send its LACP frames. */
 #define LACP_INTERVAL_NS (10 * RP_NS_PER_MS)
@@ -29,7 +33,10 @@ static void count_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t 
 	PORT_COUNT(&q->counters, rx_bytes, bytes);
 }
 
-/* What came goes into the hold, what is due comes out. */
+/*
+ * Passes a received burst through the impairment, and refills the burst with the frames that are
+ * due.
+ */
 static RP_SELDOM uint16_t impair_rx(
 	struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n, uint16_t max, uint64_t now_ns)
 {
@@ -64,7 +71,7 @@ uint16_t rp_port_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t m
 	return n;
 }
 
-/* Sends what is pending until the device refuses. True when a frame went out. */
+/* Sends pending frames until the device refuses. Returns true if any frame was sent. */
 static bool send_pending(struct rp_port_queue *q)
 {
 	bool sent_some = false;
@@ -79,7 +86,7 @@ static bool send_pending(struct rp_port_queue *q)
 		sent = rte_eth_tx_burst(q->ethdev_id, q->index, burst, (uint16_t)n);
 		for (uint32_t i = 0; i < sent; i++) {
 			bytes += q->pending_bytes[q->pending_head + i];
-			/* Few, mostly: what vectors take to begin would be most of it. */
+			/* Prevent vectorization, whose setup costs more than these short loops. */
 			__asm__("" : "+r"(bytes));
 		}
 		q->pending_head = (q->pending_head + sent) & PENDING_MASK;
@@ -96,7 +103,10 @@ static bool send_pending(struct rp_port_queue *q)
 	return sent_some;
 }
 
-/* The frame in one buffer, or NULL (freed and counted). Offload flags go along. */
+/*
+ * Copies a chain into a single mbuf with the same offload flags, and frees the chain. Returns NULL
+ * after counting a failure.
+ */
 static RP_APART struct rte_mbuf *linearise(struct rp_port_queue *q, struct rte_mbuf *frame)
 {
 	struct rte_mbuf *copy = rte_pktmbuf_copy(frame, q->linear_pool, 0, UINT32_MAX);
@@ -301,7 +311,9 @@ static RP_APART bool flush(struct rp_port_queue *q, uint64_t now_ns)
 	}
 	if (q->pending_count > 0) {
 		worked = q->running && send_pending(q);
-		/* Frames to a peer that is away are of no use when it comes back. */
+		/*
+		 * Drop frames for a peer that is down, because they would be stale when it returns.
+		 */
 		if (q->pending_count > 0 && !worked &&
 			(!q->running ||
 				!atomic_load_explicit(&q->port->link_up, memory_order_relaxed)))

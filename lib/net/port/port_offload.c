@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Offloads: what a device is asked to do, what it refuses, and whether it does what it promised.
- * All of it has software of the same result, here, in lib/net/ip or in lib/net/tcp; what a device
- * should do by the configuration and its driver file, and does not, is counted.
+ * Negotiates offloads with a device, programs RSS, and verifies that the device behaves as
+ * advertised. Every offload has a software fallback in this folder, net/ip or net/tcp. Each
+ * fallback is logged and counted.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -18,7 +18,7 @@
 
 #include "port_priv.h"
 
-/* Writes that a table of RSS takes at once. */
+/* Number of 64-entry groups in the largest supported RSS redirection table. */
 #define RETA_GROUPS_MAX (4096 / RTE_ETH_RETA_GROUP_SIZE)
 
 static void refuse(struct rp_port *p, _Atomic uint64_t *counter, const char *what)
@@ -60,8 +60,7 @@ static int negotiate_checksums(struct rp_port *p, const struct rte_eth_dev_info 
 		refuse(p, &p->counters.refused_rx_checksum,
 			"the device checks no TCP checksums: software does");
 	}
-	/* A NIC without the pseudo-header's sum, or with one of its own, is put right in prepare.
-	 */
+	/* rte_eth_tx_prepare() adapts the pseudo-header sum to the convention of the NIC. */
 	n->prepare = (n->flags & RP_PORT_TX_TCP_CKSUM) != 0;
 	return 0;
 }
@@ -76,7 +75,7 @@ static void negotiate_chains(
 		refuse(p, &p->counters.refused_tx_chains,
 			"the device takes no chains: they are copied");
 	}
-	/* Buffers hold a frame of the MTU; only one beyond it comes as a chain. */
+	/* An mbuf holds a full-MTU frame, so only oversized frames arrive as chains. */
 	if (info->rx_offload_capa & RTE_ETH_RX_OFFLOAD_SCATTER) {
 		n->conf.rxmode.offloads |= RTE_ETH_RX_OFFLOAD_SCATTER;
 		n->flags |= RP_PORT_RX_CHAINS;
@@ -115,8 +114,7 @@ static void negotiate_tso(
 
 	if (want == RP_PORT_CHOICE_OFF || (want == RP_PORT_CHOICE_AUTO && !p->driver.tso))
 		return;
-	/* A device cuts only what it may sum: to want the one without the other is no fault of it.
-	 */
+	/* TSO requires checksum offload. Lacking that is not counted as a refusal of TSO. */
 	if (want == RP_PORT_CHOICE_AUTO && !(n->flags & RP_PORT_TX_TCP_CKSUM))
 		return;
 	if (p->driver.tso && (n->flags & needs) == needs &&
@@ -131,7 +129,7 @@ static void negotiate_tso(
 		n->flags |= RP_PORT_TX_TSO | RP_PORT_TX_GSO;
 }
 
-/* Why the device cannot spread flows as the shards expect it; NULL: it can. */
+/* Returns the reason why the device cannot provide RSS as the shards need it, or NULL. */
 static const char *rss_fault(const struct rte_eth_dev_info *info)
 {
 	if (!(info->flow_type_rss_offloads & RTE_ETH_RSS_NONFRAG_IPV4_TCP))
@@ -145,7 +143,7 @@ static const char *rss_fault(const struct rte_eth_dev_info *info)
 	return NULL;
 }
 
-/* What is beyond the bytes that count may be anything. */
+/* Repeats the key to fill a longer device key. The extra bytes do not affect the hash. */
 static void fill_key(const struct rp_port *p, uint8_t key[64])
 {
 	for (unsigned i = 0; i < 64; i++)
@@ -181,7 +179,9 @@ static int negotiate_rss(struct rp_port *p, const struct rte_eth_dev_info *info,
 	return 0;
 }
 
-/* As many queues as the device has; lcores without one use another's. -ENOTSUP: fewer than before.
+/*
+ * Reduces the queue count to the device's maximum; shards then share queues. Returns -ENOTSUP if a
+ * returning device has fewer queues than before.
  */
 static int fit_queues(struct rp_port *p, const struct rte_eth_dev_info *info)
 {
@@ -196,7 +196,10 @@ static int fit_queues(struct rp_port *p, const struct rte_eth_dev_info *info)
 	return 0;
 }
 
-/* Never MBUF_FAST_FREE: it wants one reference a mbuf, and a retransmit queue holds a second. */
+/*
+ * MBUF_FAST_FREE is never enabled: it requires a reference count of 1, and TCP keeps a second
+ * reference for retransmission.
+ */
 int port_negotiate(struct rp_port *p, const struct rte_eth_dev_info *info,
 	struct port_negotiated *n, char *error, size_t error_size)
 {
@@ -275,7 +278,10 @@ int port_rss_program(struct rp_port *p, char *error, size_t error_size)
 		g->mask |= 1ull << i % RTE_ETH_RETA_GROUP_SIZE;
 		g->reta[i % RTE_ETH_RETA_GROUP_SIZE] = rss_queue(p, i);
 	}
-	/* Not every driver takes the key of the configuration: what it has is read back. */
+	/*
+	 * Some drivers ignore the key in rte_eth_dev_configure(), so set the key again and read it
+	 * back.
+	 */
 	rte_eth_dev_rss_hash_update(p->nic.ethdev_id, &hash);
 	rc = rte_eth_dev_rss_reta_update(p->nic.ethdev_id, reta, p->rss_table_size);
 	if (rc == 0 && rss_reads_back(p)) {
@@ -292,9 +298,9 @@ int port_rss_program(struct rp_port *p, char *error, size_t error_size)
 	return 0;
 }
 
-/* ---- does the device do what it promised? ---- */
+/* ---- verifying the offloads ---- */
 
-/* A segment of 100 bytes with its checksums left to the device; IPv6 where `six`. */
+/* Builds a sample TCP frame that requests checksum offload, and also TSO if `super` is true. */
 static struct rte_mbuf *sample(struct rte_mempool *pool, bool six, uint32_t flags, bool super)
 {
 	struct rte_mbuf *m = rte_pktmbuf_alloc(pool);
@@ -366,7 +372,7 @@ void port_check_samples(struct rp_port *p)
 	refuse(p, &p->counters.refused_samples,
 		"the driver refuses frames that leave checksums to it: software makes them");
 	if (p->created)
-		return; /* the stack was told at first what to leave to it */
+		return; /* the stack cannot change its offloads after creation */
 	p->flags &= ~(uint32_t)(RP_PORT_TX_TCP_CKSUM | RP_PORT_TX_IPV4_CKSUM);
 	p->flags &= ~(uint32_t)(p->config.tso == RP_PORT_CHOICE_ON ? 0 : RP_PORT_TX_TSO);
 	if (p->flags & RP_PORT_TX_TSO)
@@ -375,7 +381,7 @@ void port_check_samples(struct rp_port *p)
 		p->queues[i].tso = p->queues[i].prepare = false;
 }
 
-/* Is the frame what the device says? True also of what cannot be told. */
+/* Returns false if the frame is a TCP segment with a wrong checksum. Unrecognized frames pass. */
 static bool is_sound(const struct rte_mbuf *m)
 {
 	const struct rte_ether_hdr *eth = rte_pktmbuf_mtod(m, const struct rte_ether_hdr *);
@@ -398,7 +404,7 @@ static bool is_sound(const struct rte_mbuf *m)
 		return true;
 	}
 	if (end > m->pkt_len || l4 > end)
-		return true; /* malformed, which the stack counts */
+		return true; /* the stack will count this malformed packet */
 	sum += port_l4_sum(m, l4, end - l4);
 	return (sum & 0xffff) + (sum >> 16) == 0xffff;
 }
@@ -423,7 +429,10 @@ void port_check_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n)
 				q->distrust = true;
 			}
 		}
-		/* UNKNOWN: the stack sums it. What never left this host is as it is. */
+		/*
+		 * Clear the flags to UNKNOWN. NONE stays, because such a frame has no checksum to
+		 * verify.
+		 */
 		if (q->distrust &&
 			(m->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_MASK) != RTE_MBUF_F_RX_L4_CKSUM_NONE)
 			m->ol_flags &= ~word;

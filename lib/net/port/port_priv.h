@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Shared by the sources of lib/net/port and its unit test. */
+/*
+ * Types and functions that the files of lib/net/port and their unit tests share. The control thread
+ * calls these functions unless a comment says otherwise. The functions on frames run on a queue's
+ * lcore.
+ */
 
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -14,46 +18,80 @@
 
 struct rte_ring;
 
-/** Fills `error` and returns `code`, so that a check is one line. `error` may be NULL. */
+/** Formats a message into `error`, which may be NULL, and returns `code`. */
 __attribute__((format(printf, 4, 5))) int port_fail(
 	char *error, size_t error_size, int code, const char *format, ...);
 
-/** Sequence number of DPDK's log now; port_log_since() reads what came after it. */
+/** Returns the current position in DPDK's log, for a later port_log_since(). */
 uint64_t port_log_mark(void);
-/** The first lines that DPDK logged since `mark`, joined by "; ". Empty when there is none. */
+
+/**
+ * Copies the first warnings and errors that DPDK logged since `mark` into `text`, joined by "; ".
+ */
 void port_log_since(uint64_t mark, char *text, size_t text_size);
-/** Sends DPDK's log through RP_LOG and into the ring behind port_log_since(). 0 or -errno. */
+
+/**
+ * Redirects DPDK's log to RP_LOG and starts keeping recent lines.
+ *
+ * @return 0 or -ENOMEM.
+ */
 int port_log_open(void);
-/** While quiet, DPDK's lines are of level debug: a peer that is away is no news at each redial. */
+
+/** Demotes DPDK's log lines to debug level while failures are expected, as during a redial. */
 void port_log_quiet(bool quiet);
+
+/** Restores DPDK's default log stream and closes the stream of port_log_open(). */
 void port_log_close(void);
 
-/** Binds the wrapped rte_intr_* functions to EAL's own. 0 or -ENOSYS. */
-int park_intr_bind(void);
 /**
- * Ends EAL's interrupt thread, when no port is left. EAL itself lets it run on while it unmaps the
- * memory that the thread looks at, and the process dies of it now and then.
+ * Resolves EAL's own rte_intr_* functions, which park_intr.c interposes. Any thread may call this
+ * function.
+ *
+ * @return 0, or -ENOSYS if the interposition does not work in this program.
+ */
+int park_intr_bind(void);
+
+/**
+ * Ends EAL's interrupt thread after the last port is closed. rte_eal_cleanup() would otherwise
+ * unmap memory that the thread still uses, which sometimes crashes the process.
  */
 void park_intr_end(void);
 
 /**
- * Takes the gate, a recursive mutex between the calls into a driver that asks for parking and that
- * driver's interrupt callbacks. An interrupt callback that is registered under the gate later runs
- * under the gate, with the lcores parked. Returns false without the gate if `*cancelled` becomes
- * true during the wait. `cancelled` may be NULL.
+ * Locks the parking mutex. This recursive mutex serializes the calls into a driver that requires
+ * parking with that driver's interrupt callbacks. A callback that is registered under the mutex
+ * later runs under the mutex, with the lcores parked. Any thread may call this function.
+ *
+ * @param cancelled A flag that park_cancel() sets to abandon the wait; may be NULL.
+ * @return False, without the mutex, if the wait was cancelled.
  */
 bool park_gate_take(const bool *cancelled);
+
+/** Releases a level of the parking mutex, which the calling thread must hold. */
 void park_gate_leave(void);
+
+/** Returns true if the calling thread holds the parking mutex at any depth. */
 bool park_gate_is_mine(void);
-/** Sets *cancelled under the gate's lock and wakes who waits in park_gate_take(). */
+
+/**
+ * Sets *cancelled and wakes the threads that wait in park_gate_take(). Any thread may call this
+ * function.
+ */
 void park_cancel(bool *cancelled);
-/** Counters of the interrupt wrappers. */
+
+/** Counts an interrupt callback that ran with the lcores parked. */
 void park_count_callback(void);
+
+/** Counts a callback that was unregistered while it waited for the parking mutex. */
 void park_count_cancelled(void);
+
+/** Counts a callback that was removed because its descriptor had been closed. */
 void park_count_stale(void);
+
+/** Adjusts the number of wrapped callbacks by `by`, which is 1 or -1. */
 void park_count_wrapped(int by);
 
-/* --- The device string --- */
+/* devargs.c */
 
 #define PORT_ARGS_MAX 24
 #define PORT_KEY_SIZE 32
@@ -63,7 +101,7 @@ void park_count_wrapped(int by);
 enum port_bus {
 	PORT_BUS_VDEV,
 	PORT_BUS_PCI,
-	PORT_BUS_MAC, /* a device that EAL has already, named by its address */
+	PORT_BUS_MAC, /* an already probed device, named by its MAC address */
 };
 
 struct port_arg {
@@ -71,6 +109,7 @@ struct port_arg {
 	char value[PORT_VALUE_SIZE];
 };
 
+/** A parsed device string: the device's name and its key=value arguments. */
 struct port_device {
 	enum port_bus bus;
 	char name[64]; /* "net_memif0", "0000:03:00.0", "02:..." */
@@ -79,29 +118,52 @@ struct port_device {
 	struct port_arg args[PORT_ARGS_MAX];
 };
 
-/** 0 or -EINVAL with `error` filled. */
+/**
+ * Parses a device string into *device.
+ *
+ * @return 0, or -EINVAL with `error` filled.
+ */
 int port_device_parse(const char *text, struct port_device *device, char *error, size_t error_size);
-/** True, and `mac` filled, when the text is "xx:xx:xx:xx:xx:xx". */
+
+/** Parses a MAC address of the form "xx:xx:xx:xx:xx:xx". Returns false for any other text. */
 bool port_mac_parse(const char *text, uint8_t mac[6]);
-/** Value of `key`, or NULL. */
+
+/** Returns the value of a device argument, or NULL. The string belongs to `device`. */
 const char *port_device_arg(const struct port_device *device, const char *key);
-/** Sets `key`, over a value that is there when `over`. 0 or -ENOSPC. */
+
+/**
+ * Sets a device argument.
+ *
+ * @param over True to overwrite an existing value, false to keep that value.
+ * @return 0, or -ENOSPC if there are too many arguments or a string is too long.
+ */
 int port_device_set(struct port_device *device, const char *key, const char *value, bool over);
-/** True when `condition` ("role=server") holds for the arguments; an empty one holds never. */
+
+/**
+ * Returns true if the device has the argument in `condition`, such as "role=server". An empty
+ * condition is false.
+ */
 bool port_device_is(const struct port_device *device, const char *condition);
-/** "key=value,..." for EAL. 0 or -ENOSPC. */
+
+/**
+ * Formats the arguments as "key=value,..." for EAL.
+ *
+ * @return 0, or -ENOSPC if `text` is too small.
+ */
 int port_device_format_args(const struct port_device *device, char *text, size_t text_size);
 
-/* --- The driver file --- */
+/* driver.c */
 
+/** How a port reconnects after its peer process has gone. */
 enum port_redial {
-	PORT_REDIAL_NONE,    /* the driver comes back by itself, or has no peer */
-	PORT_REDIAL_RESTART, /* rte_eth_dev_stop() and _start() */
-	PORT_REDIAL_REPLUG,  /* the device is removed and added anew */
+	PORT_REDIAL_NONE,    /* the driver reconnects by itself, or has no peer */
+	PORT_REDIAL_RESTART, /* stop and start the device */
+	PORT_REDIAL_REPLUG,  /* remove the device and add it again */
 };
 
 #define PORT_DRIVER_MATCH_MAX 8
 
+/** The contents of a driver file. drivers-config/schema.yaml explains each value. */
 struct port_driver {
 	char origin[256]; /* "built-in" or a path */
 	char name[PORT_KEY_SIZE];
@@ -116,9 +178,9 @@ struct port_driver {
 	uint32_t tso_window_segments_max; /* in one segment of a TSO frame, including the header */
 	bool park_interrupts;		  /* shards are parked while an interrupt callback runs */
 	char description[256];
-	char remedy[256]; /* what to do when the device cannot be added */
+	char remedy[256]; /* advice for the error message when the device cannot be added */
 	uint32_t rings_rx, rings_tx, rings_tx_free;
-	bool keeps_mbufs; /* of its receive ring, when it is closed */
+	bool keeps_mbufs; /* the driver leaks the mbufs of its receive ring on close */
 	uint32_t queues_max;
 	char queues_devarg[PORT_KEY_SIZE];
 	uint32_t mtu_max;
@@ -134,14 +196,19 @@ struct port_driver {
 	struct port_arg devargs[PORT_ARGS_MAX];
 };
 
-/** A file compiled in: name of the driver and its text. Ends with a NULL name. */
+/** A driver file that is compiled into the program. An entry with a NULL name ends the table. */
 struct port_driver_text {
 	const char *name;
 	const char *text;
 };
 extern const struct port_driver_text port_driver_texts[];
 
-/** Parses one driver file. 0 or -EINVAL, `error` with origin:line:column. */
+/**
+ * Parses the text of a driver file.
+ *
+ * @param origin The file's name in error messages.
+ * @return 0, or -errno with `error` filled with the line and column.
+ */
 int port_driver_parse(struct port_driver *driver, const char *text, const char *origin, char *error,
 	size_t error_size);
 /**
@@ -156,21 +223,25 @@ int port_driver_load(struct port_driver *driver, const char *name, const char *p
 int port_driver_find(struct port_driver *driver, const char *name, const char *folder, char *error,
 	size_t error_size);
 
-/* --- A unix socket that the device will bind --- */
+/* socket.c */
 
+/** A claim on the path of a unix socket that a device will bind. */
 struct port_socket {
-	char path[108]; /* empty: none claimed */
+	char path[108]; /* empty if no path is claimed */
 	int lock_fd;
 };
 
 /**
- * Takes the lock file next to the socket and removes a socket that a dead process left. 0, or
- * -EADDRINUSE when a live process has it, or -errno.
+ * Locks the file PATH.lock, and removes a socket that a dead process left at the path.
+ *
+ * @return 0, -EADDRINUSE if a live process holds the lock, or another -errno; `error` is filled.
  */
 int port_socket_claim(struct port_socket *s, const char *path, char *error, size_t error_size);
+
+/** Removes the socket and its lock file. Does nothing if no path is claimed. */
 void port_socket_release(struct port_socket *s);
 
-/* --- pci.c --- */
+/* pci.c */
 
 /** Checks that `address` is a NIC with a kernel driver that DPDK can use. Returns 0 or -ENODEV. */
 int port_pci_check_bound(const char *address, char *error, size_t error_size);
@@ -181,7 +252,7 @@ int port_pci_check_bound(const char *address, char *error, size_t error_size);
 int port_pci_check_access(
 	const char *address, uint64_t memory_bytes, char *error, size_t error_size);
 
-/* --- nic.c --- */
+/* nic.c */
 
 enum port_event {
 	PORT_EVENT_RESET = 1 << 0,
@@ -208,7 +279,7 @@ void port_nic_detach(struct port_nic *nic);
 int port_nic_fail(const struct port_nic *nic, int rc, uint64_t mark, const char *action,
 	char *error, size_t error_size);
 
-/* --- The port --- */
+/* The port and its queues. */
 
 /** The configured addresses and the link-local address that the stack derives. */
 #define PORT_ADDRESSES_MAX (RP_PORT_ADDRESSES_MAX + 1)
@@ -232,17 +303,17 @@ struct port_watchdog {
 	unsigned strikes;
 };
 
-/** One frame that the impairment holds. */
+/** A frame that an impairment delays. */
 struct port_held {
 	uint64_t due_ns;
-	uint64_t order; /* of arrival: equal times leave in order */
+	uint64_t order; /* arrival order, which breaks ties in due_ns */
 	struct rte_mbuf *frame;
 };
 
-/** Frames held by an impairment: a heap, the earliest on top. */
+/** The impairment of a queue in one direction, with a min-heap of delayed frames. */
 struct port_hold {
 	struct rp_impair impair;
-	bool active; /* there is an impairment, or a frame is still held */
+	bool active; /* an impairment is set, or delayed frames remain */
 	uint32_t count, count_max;
 	uint64_t order;
 	struct port_held *heap;
@@ -251,7 +322,7 @@ struct port_hold {
 struct rp_port_queue {
 	/* Written with the lcores parked, read by the polling lcore. */
 	bool running;
-	bool tso;     /* the device cuts super-segments */
+	bool tso;     /* the device performs TSO */
 	bool prepare; /* frames go through rte_eth_tx_prepare() */
 	bool lacp;    /* this queue lets the bond send its LACP frames */
 	uint16_t ethdev_id, index;
@@ -261,11 +332,11 @@ struct rp_port_queue {
 	struct rte_mempool *pool, *linear_pool, *gso_pool;
 	struct rp_port *port;
 
-	/* The polling lcore's own. */
+	/* Private to the polling lcore. */
 	uint32_t pending_head, pending_count;
 	bool stalled;	   /* the device refused a frame since the last flush */
-	bool distrust;	   /* its word about received checksums was wrong */
-	uint32_t to_check; /* so many more of the frames that it calls sound are summed */
+	bool distrust;	   /* the device reported a bad checksum as good */
+	uint32_t to_check; /* further good frames to verify in software */
 	uint64_t lacp_sent_ns;
 	uint64_t link_ups_seen, failovers_seen;
 	struct port_hold rx_hold, tx_hold;
@@ -277,15 +348,15 @@ struct rp_port_queue {
 };
 
 struct rp_port {
-	/* The control thread's own. */
-	struct rp_port_config config; /* its texts are not kept */
+	/* Private to the control thread. */
+	struct rp_port_config config; /* a copy without the strings */
 	struct port_nic nic;
 	struct port_nic members[RP_PORT_MEMBERS_MAX];
 	unsigned member_count;
-	int primary_member; /* of an active-backup bond; -1 before the first */
+	int primary_member; /* active member of an active-backup bond; initially -1 */
 	struct port_driver driver;
 	struct port_socket socket;
-	unsigned serial; /* in names of pools and rings */
+	unsigned serial; /* makes the names of pools and rings unique */
 	enum port_state state;
 	bool created;	/* the stack has been told the port's MAC address, queues and offloads */
 	bool redials;	/* this end of a shared-memory device dials its peer */
@@ -301,34 +372,45 @@ struct rp_port {
 	uint32_t flags;
 	uint8_t rss_key[RP_PORT_RSS_KEY_BYTES];
 	bool has_rss_key;
-	uint8_t rss_key_size; /* of the device */
+	uint8_t rss_key_size; /* the device's key length */
 	uint64_t rss_types;
 	uint16_t rss_table_size;
 	uint8_t mac[6];
 	int socket_id;
-	uint64_t down_since_ns, tried_ns; /* 0 = not known yet */
+	uint64_t down_since_ns, tried_ns; /* 0 until first set */
 	struct rte_mempool *linear_pool, *gso_pool;
-	struct rte_ring **rings; /* of a pair: the ones that this port receives from */
+	struct rte_ring **rings; /* receive rings of a net_ring pair; otherwise NULL */
 	struct rp_port_queue *queues;
 
-	/* Written by the control thread, read by any. */
+	/* Written by the control thread, read by any thread. */
 	_Alignas(RP_CACHE_LINE) atomic_bool link_up;
 	struct rp_port_counters counters;
 };
 
-/** Adds one to a counter that only this thread writes. */
+/** Adds n to a counter that only the calling thread writes. */
 #define PORT_COUNT(counters, name, n)                                                \
 	atomic_store_explicit(&(counters)->name,                                     \
 		atomic_load_explicit(&(counters)->name, memory_order_relaxed) + (n), \
 		memory_order_relaxed)
 
-/** Adds the device, negotiates and starts it. 0 or -errno with `error` filled. */
+/**
+ * Attaches, configures and starts the port's device.
+ *
+ * @return 0, or -errno with `error` filled.
+ */
 int port_plug(struct rp_port *p, char *error, size_t error_size);
-/** Stops and removes the device. */
+
+/** Stops the port's device and detaches the device and any bond members. */
 void port_unplug(struct rp_port *p);
-/** rte_eth_dev_start(), and lets the lcores in. 0 or -errno with `error` filled. */
+
+/**
+ * Starts a configured device and admits the lcores to its queues.
+ *
+ * @return 0, or -errno with `error` filled.
+ */
 int port_start(struct rp_port *p, char *error, size_t error_size);
-/** Keeps the lcores out, and rte_eth_dev_stop(). */
+
+/** Revokes the lcores' access to a running device, and then stops the device. */
 void port_stop(struct rp_port *p);
 
 /** Resets the device, or removes it and adds it again. Returns 0, or -errno with `error` filled. */
@@ -366,9 +448,9 @@ void port_isolation_stop(struct rp_port *p);
 /** Passes the frames that wait in the packet socket to the first receive queue. */
 void port_isolation_poll(struct rp_port *p);
 
-/* port_offload.c */
+/* offload.c */
 
-/* What was asked of a device, for one rte_eth_dev_configure(). */
+/* The result of negotiation: the ethdev configuration and the port's capabilities. */
 struct port_negotiated {
 	struct rte_eth_conf conf;
 	uint8_t rss_key[64];
@@ -378,48 +460,83 @@ struct port_negotiated {
 };
 
 /**
- * What the device can do against what the configuration wants and the driver file lets it. 0 or
- * -errno with `error` filled; what is refused and can be done in software is counted.
+ * Chooses the offloads that the configuration requests and both the driver file and the device
+ * allow. A missing offload that software can replace is logged and counted.
+ *
+ * @return 0, or -errno with `error` filled if a required feature is missing.
  */
 int port_negotiate(struct rp_port *p, const struct rte_eth_dev_info *info,
 	struct port_negotiated *n, char *error, size_t error_size);
-/** The device has started: programs the table of RSS and reads it and the key back. */
+
+/**
+ * Programs the RSS key and table of a started device, and sets RP_PORT_RSS if both read back
+ * correctly.
+ *
+ * @return 0, or -errno with `error` filled if RSS is required and failed.
+ */
 int port_rss_program(struct rp_port *p, char *error, size_t error_size);
-/** Does the driver take the kinds of frames that we are going to send? Else offloads go. */
+
+/**
+ * Passes sample frames to rte_eth_tx_prepare(), and disables the transmit offloads if the driver
+ * refuses any sample.
+ */
 void port_check_samples(struct rp_port *p);
-/** Of frames that the device calls sound: sums the first ones itself. */
+
+/**
+ * Verifies the first frames that the device marks as good. After a mismatch, the function clears
+ * the checksum flags of every frame, so that the stack verifies them.
+ */
 void port_check_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n);
 
-/** Frames of a queue that are summed after a start though the device calls them sound. */
+/** Number of good frames per queue that are verified after each start. */
 #define PORT_CHECK_RX 64
 
-/* port_gso.c */
+/* gso.c */
 
-/** Internet checksum of bytes of a chain, not inverted. */
+/** Returns the folded Internet sum, not inverted, of `length` bytes at `offset` in a chain. */
 uint16_t port_l4_sum(const struct rte_mbuf *m, uint32_t offset, uint32_t length);
 
 /** Returns true if a device with these limits can read the TSO frame's chain of buffers. */
 bool port_tso_fits(const struct rte_mbuf *frame, const struct port_segment_limits *limits);
 
-/** Of a super-segment; headers lie in its first mbuf. */
+/** Maximum number of segments that port_gso() makes from a frame. */
 #define PORT_GSO_SEGMENTS_MAX 128
 /**
- * Cuts a super-segment into frames with payloads of tso_segsz, by reference, or where `chains` is
- * false by copying; take. Checksums are made unless the offload flags `keep` leave them to the
- * device. How many; 0: freed, no buffers or malformed.
+ * Segments a TSO frame in software, and takes ownership of the frame. The headers must be in the
+ * first mbuf.
+ *
+ * @param chains True to reference the payload, false to copy the payload.
+ * @param keep Checksum offload flags to leave to the device. Other checksums are computed here.
+ * @return The number of frames in `out`, or 0 if the frame is malformed or mbufs ran out.
  */
 unsigned port_gso(struct rte_mempool *pool, struct rte_mbuf *frame, bool chains, uint64_t keep,
 	struct rte_mbuf *out[PORT_GSO_SEGMENTS_MAX]);
 
-/** 0 or -ENOMEM. `held_max` bounds the frames held. */
+/**
+ * Initializes an impairment that can delay up to held_max frames.
+ *
+ * @return 0 or -ENOMEM.
+ */
 int port_hold_init(
 	struct port_hold *h, const struct rp_impair_spec *spec, uint64_t seed, uint32_t held_max);
+
+/** Frees an impairment's heap and every frame that is still delayed. */
 void port_hold_fini(struct port_hold *h);
+
+/** Changes an impairment's parameters. Frames that are already delayed keep their due times. */
 void port_hold_set(struct port_hold *h, const struct rp_impair_spec *spec);
-/** Decides on `frame` (take): dropped, or held until it is due. */
+
+/**
+ * Drops, duplicates or delays a frame as the impairment decides. Takes ownership of the frame.
+ *
+ * @param pool Supplies the mbufs of duplicates.
+ * @param rx Selects the counter for a drop.
+ */
 void port_hold_push(struct port_hold *h, struct rte_mbuf *frame, struct rte_mempool *pool,
 	struct rp_port_queue_counters *counters, bool rx, uint64_t now_ns);
-/** The next frame that is due, or NULL. */
+
+/** Removes and returns the next frame that is due at now_ns, or NULL. */
 struct rte_mbuf *port_hold_pop(struct port_hold *h, uint64_t now_ns);
-/** When the next one is due; RP_NEVER when none is held. */
+
+/** Returns the due time of the next delayed frame, or RP_NEVER if there is none. */
 uint64_t port_hold_next_ns(const struct port_hold *h);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The peer filter and the record blocks of the packet capture tap; see tap.h. */
+
 #include <string.h>
 
 #include <rte_mbuf.h>
@@ -6,13 +9,13 @@
 #include <base/util/assert.h>
 #include <net/port/tap.h>
 
-/* Of a frame, what the filter may look at: Ethernet, a tag, IPv4 with options, ports. */
+/* Bytes that the filter needs: Ethernet, a VLAN tag, IPv4 with options, and the ports. */
 #define HEAD_BYTES 82
 #define ETH_BYTES 14
 #define IP4_BYTES 20
 #define IP6_BYTES 40
 #define ARP_BYTES 28
-#define ND_BYTES 24 /* of a solicitation or advertisement, its target included */
+#define ND_BYTES 24 /* a neighbour solicitation or advertisement up to its target */
 #define TYPE_IP4 0x0800
 #define TYPE_ARP 0x0806
 #define TYPE_VLAN 0x8100
@@ -21,7 +24,7 @@
 #define PROTO_UDP 17
 #define PROTO_ICMP6 58
 
-/* Several lcores may poll queues of a port. */
+/* The addition is atomic because several lcores may poll the same port. */
 #define TAP_COUNT(counters, name, n) \
 	atomic_fetch_add_explicit(&(counters)->name, (n), memory_order_relaxed)
 
@@ -32,7 +35,9 @@ static uint16_t load16(const uint8_t *p)
 	return (uint16_t)(p[0] << 8 | p[1]);
 }
 
-/* `l4`: the transport header, `left` bytes of it. */
+/*
+ * Matches the peer's port against the transport header at l4, of which `left` bytes are available.
+ */
 static bool port_fits(const struct rp_endpoint *peer, uint8_t protocol, const uint8_t *l4,
 	uint32_t left, bool sent)
 {
@@ -52,13 +57,15 @@ static bool ip4_fits(const struct rp_endpoint *peer, const uint8_t *ip, uint32_t
 	header = (uint32_t)(ip[0] & 0xf) * 4;
 	if (peer->port == 0)
 		return true;
-	/* The ports are in the first fragment. */
+	/* Only the first fragment has the ports. */
 	if (header < IP4_BYTES || header > left || load16(ip + 6) & 0x1fff)
 		return false;
 	return port_fits(peer, ip[9], ip + header, left - header, sent);
 }
 
-/* Who asks for a peer's address sends to a group: what counts there is the address asked for. */
+/*
+ * Matches neighbour discovery by its target address, because solicitations go to a multicast group.
+ */
 static bool nd_fits(const struct rp_endpoint *peer, const uint8_t *icmp, uint32_t left)
 {
 	return left >= ND_BYTES && (icmp[0] == 135 || icmp[0] == 136) &&
@@ -111,7 +118,7 @@ static bool block_post(struct rp_tap *tap)
 	return true;
 }
 
-/* Room for a record of that many bytes, or NULL. */
+/* Reserves `bytes` for a record, in a new block if necessary. Returns NULL if there is no space. */
 static struct rp_tap_record *record_new(struct rp_tap *tap, uint32_t bytes, uint64_t wall_ns)
 {
 	if (tap->block && rte_pktmbuf_tailroom(tap->block) < bytes && !block_post(tap))
@@ -195,7 +202,7 @@ void rp_tap_start(struct rp_tap *tap, const struct rp_tap_config *config)
 	tap->on = true;
 }
 
-/* Of a block that nobody gets the records were taken in vain. */
+/* Frees a block that could not be posted, and recounts its records as dropped. */
 static void block_forget(struct rp_tap *tap)
 {
 	const struct rp_tap_record *r;

@@ -2,24 +2,22 @@
 #pragma once
 
 /*
- * The tap of a capture: copies of frames that a polling lcore received or is about to send, for the
- * control thread to write down. It never holds up a frame and never fails one: what finds no room
- * is counted.
+ * The packet capture tap. A polling lcore copies the frames that it receives or sends into blocks,
+ * which the control thread writes out. The tap never delays or drops the frames themselves; a copy
+ * that finds no space is counted as dropped. This is unrelated to Linux TAP devices.
  *
- *   1. Control fills struct rp_tap_config, with a pool of blocks and one struct rp_tap_counters a
- *      port, and tells the lcore: rp_tap_start().
- *   2. The lcore, while rp_tap_is_on(): rp_tap_frames() with each burst of a port, either way;
- *      rp_tap_flush() once a loop.
- *   3. Full blocks go through `post`; who gets them walks the records with rp_tap_next(), and frees
- *      the block.
- *   4. rp_tap_stop(): what is in the last block is posted, too.
+ * 1. The control thread fills in struct rp_tap_config and has the lcore call rp_tap_start().
+ * 2. While rp_tap_is_on(), the lcore calls rp_tap_frames() for each burst and rp_tap_flush() in
+ * each loop iteration.
+ * 3. The `post` callback passes blocks to the reader, which iterates with rp_tap_next() and frees
+ * each block.
+ * 4. rp_tap_stop() posts the last block.
  *
- * Memory is the pool's, and so is the bound: when the reader is slow and holds all blocks, frames
- * are not copied any more. While the tap is off it costs the branch that looks.
+ * The block pool bounds the memory: if a slow reader holds every block, copying stops. Frames are
+ * captured as the stack sees them. Sent frames therefore lack offloaded checksums and are not yet
+ * segmented.
  *
- * Received frames are those that the stack gets: the device and the impairment had theirs before.
- * Sent ones are as the stack made them: checksums that the device fills in are not there yet, and a
- * segment that it will cut is whole. The polling lcore owns it.
+ * The polling lcore owns the tap. Any thread may call rp_tap_next() and rp_tap_fits().
  */
 
 #include <stdatomic.h>
@@ -34,30 +32,33 @@ struct rte_mempool;
 
 /** Data room of a block's mbuf. */
 #define RP_TAP_BLOCK_ROOM 16384
-/** Most bytes of a frame that are kept: all of it at the largest MTU. */
+/** Largest snap length, which covers a whole frame at the largest MTU. */
 #define RP_TAP_SNAPLEN_MAX 9216
-/** How long the records of a busy lcore may wait for their block to be full. */
+/** Longest time that a busy lcore keeps a partly filled block. */
 #define RP_TAP_WAIT_NS (1 * RP_NS_PER_MS)
 
-/** Of a port; added to by the lcores that poll its queues, read by any thread, relaxed. */
+/**
+ * Capture counters of a port. The port's lcores add to the fields, and any thread may read them.
+ */
 struct rp_tap_counters {
-	_Atomic uint64_t seen;	  /**< frames while it was on */
-	_Atomic uint64_t taken;	  /**< copied: they fit the filter and found room */
-	_Atomic uint64_t dropped; /**< fit the filter and found no room */
+	_Atomic uint64_t seen;	  /**< frames that passed while the tap was on */
+	_Atomic uint64_t taken;	  /**< frames that matched the filter and were copied */
+	_Atomic uint64_t dropped; /**< frames that matched the filter but found no space */
 };
 
 struct rp_tap_config {
-	uint32_t ports;		 /**< bit of each port whose frames are wanted */
-	struct rp_endpoint peer; /**< only what is from or to it; family 0: all, port 0: any */
+	uint32_t ports;		 /**< bit mask of the ports to capture */
+	struct rp_endpoint peer; /**< filter; family 0 matches all frames, port 0 any port */
 	uint32_t snaplen;	 /**< bytes kept of a frame, 1..RP_TAP_SNAPLEN_MAX */
 	struct rte_mempool *pool;
-	struct rp_tap_counters *counters; /**< by port; borrowed until rp_tap_stop() */
+	/** an array by port number; borrowed until rp_tap_stop() */
+	struct rp_tap_counters *counters;
 };
 
-/** One frame in a block; `captured` bytes follow it, padded to 8. */
+/** The header of a frame in a block. `captured` bytes follow, padded to a multiple of 8. */
 struct rp_tap_record {
-	uint64_t wall_ns; /**< since 1970 */
-	uint32_t length;  /**< of the whole frame */
+	uint64_t wall_ns; /**< nanoseconds since the Unix epoch */
+	uint32_t length;  /**< original length of the frame */
 	uint16_t captured;
 	uint8_t port;
 	bool sent;
@@ -67,32 +68,60 @@ _Static_assert(sizeof(struct rp_tap_record) == 16, "records lie at multiples of 
 struct rp_tap {
 	bool on;
 	struct rp_tap_config config;
-	struct rte_mbuf *block; /**< being filled; NULL: none */
-	uint64_t block_ns;	/**< of its first record */
-	/** take on 0; else the block stays here and is tried again. */
+	struct rte_mbuf *block; /**< the block being filled, or NULL */
+	uint64_t block_ns;	/**< time of the block's first record */
+	/**
+	 * Passes a block to the reader. Returns 0 after taking ownership; otherwise the tap retries
+	 * later.
+	 */
 	int (*post)(void *ctx, struct rte_mbuf *block);
 	void *ctx;
 };
 
-/** All zero but for `post` and `ctx`, which the caller sets, is a tap that is off. */
+/**
+ * Starts or restarts a capture. Before the first call, the caller zeroes the tap and sets `post`
+ * and `ctx`.
+ *
+ * @param config Copied; the pool and the counters are borrowed.
+ */
 void rp_tap_start(struct rp_tap *tap, const struct rp_tap_config *config);
-/** Posts what is there; what is refused is counted as dropped. Nothing on a tap that is off. */
+
+/**
+ * Stops a capture and posts the last block. If the block is refused, its frames count as dropped.
+ */
 void rp_tap_stop(struct rp_tap *tap);
 
+/** Returns true while a capture is running. */
 static inline bool rp_tap_is_on(const struct rp_tap *tap)
 {
 	return __builtin_expect(tap->on, 0);
 }
 
-/** Borrows the frames, which are `n` of the port, received or (`sent`) about to be sent. */
+/**
+ * Copies the frames of a burst that match the filter. The caller keeps the frames.
+ *
+ * @param port The port's number.
+ * @param sent True for outgoing frames.
+ * @param wall_ns The timestamp for the records, in nanoseconds since the Unix epoch.
+ */
 void rp_tap_frames(struct rp_tap *tap, uint32_t port, bool sent, struct rte_mbuf *const *frames,
 	unsigned n, uint64_t wall_ns);
-/** Posts a block that has waited long enough; all of them where the lcore is `idle`. */
+
+/** Posts the current block if the lcore is `idle` or the block is older than RP_TAP_WAIT_NS. */
 void rp_tap_flush(struct rp_tap *tap, bool idle, uint64_t wall_ns);
 
-/** Walks a block's records: *offset begins at 0. NULL at the end. `bytes` are those captured. */
+/**
+ * Returns the next record of a block, or NULL at the end.
+ *
+ * @param offset The iterator; set it to 0 before the first call.
+ * @param bytes Receives a pointer to the captured bytes.
+ */
 const struct rp_tap_record *rp_tap_next(
 	const struct rte_mbuf *block, uint32_t *offset, const uint8_t **bytes);
 
-/** Does a frame, of which `head` are the first `length` bytes, fit `peer`? (Pure; for tests.) */
+/**
+ * Returns true if a frame was received from, or is `sent` to, the given peer.
+ *
+ * @param head The first `length` bytes of the frame.
+ */
 bool rp_tap_fits(const struct rp_endpoint *peer, const uint8_t *head, uint32_t length, bool sent);
