@@ -29,7 +29,7 @@
 #include <base/util/units.h>
 #include <node/conf/conf.h>
 #include <node/embed/privileges.h>
-#include <net/port/needs.h>
+#include <net/port/privileges.h>
 
 #define CAP(name) (1ull << CAP_##name)
 /** A thread has THREAD_WAIT_STEPS times THREAD_WAIT_STEP_US to run the signal handler. */

@@ -13,7 +13,7 @@
 #include <rte_ethdev.h>
 
 #include <base/util/units.h>
-#include <net/port/needs.h>
+#include <net/port/privileges.h>
 
 #include "port_priv.h"
 

@@ -2,21 +2,15 @@
 /* Parsing and formatting of device strings, such as "net_memif0,role=server" or "0000:03:00.0". */
 #include <ctype.h>
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/file.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
 #include <rte_pci.h>
 
 #include <base/util/units.h>
 
 #include "port_priv.h"
-
-#define CLAIM_TRIES 8
 
 /* Rewrites a PCI address in the form that the kernel and DPDK use: 0000:03:00.0. */
 static bool normalize_pci_address(char *name, size_t size)
@@ -168,96 +162,4 @@ int port_device_format_args(const struct port_device *d, char *text, size_t text
 		length += (size_t)n;
 	}
 	return 0;
-}
-
-/*
- * Returns true if `fd` is still the file at `path`. The previous holder may have unlinked the file.
- */
-static bool is_same_file(int fd, const char *path)
-{
-	struct stat a, b;
-
-	return fstat(fd, &a) == 0 && stat(path, &b) == 0 && a.st_ino == b.st_ino &&
-	       a.st_dev == b.st_dev;
-}
-
-static int fail_in_use(int fd, const char *path, char *error, size_t error_size)
-{
-	char owner[32] = "";
-	ssize_t n = pread(fd, owner, sizeof(owner) - 1, 0);
-
-	owner[n > 0 ? n : 0] = '\0';
-	owner[strcspn(owner, "\n")] = '\0';
-	return port_fail(error, error_size, -EADDRINUSE,
-		"socket %s is in use: process %s holds %s.lock; stop it, or give this port another "
-		"socket",
-		path, *owner ? owner : "(unknown)", path);
-}
-
-static int take_lock(const char *path, char *error, size_t error_size)
-{
-	char lock_path[PORT_VALUE_SIZE + 8];
-
-	snprintf(lock_path, sizeof(lock_path), "%s.lock", path);
-	for (unsigned i = 0; i < CLAIM_TRIES; i++) {
-		int fd = open(lock_path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
-
-		if (fd < 0)
-			return port_fail(error, error_size, -errno,
-				"cannot open %s: %s; the folder must exist and be writable",
-				lock_path, strerror(errno));
-		if (flock(fd, LOCK_EX | LOCK_NB) < 0) {
-			int rc = fail_in_use(fd, path, error, error_size);
-
-			close(fd);
-			return rc;
-		}
-		if (is_same_file(fd, lock_path)) {
-			if (ftruncate(fd, 0) == 0)
-				dprintf(fd, "%d\n", (int)getpid());
-			return fd;
-		}
-		close(fd);
-	}
-	return port_fail(error, error_size, -EADDRINUSE,
-		"cannot take %s.lock: others take and remove it all the time", path);
-}
-
-int port_socket_claim(struct port_socket *s, const char *path, char *error, size_t error_size)
-{
-	struct stat st;
-	int fd;
-
-	s->path[0] = '\0';
-	if (strlen(path) >= sizeof(s->path))
-		return port_fail(error, error_size, -ENAMETOOLONG,
-			"socket %s: its path is longer than %zu bytes", path, sizeof(s->path) - 1);
-	fd = take_lock(path, error, error_size);
-	if (fd < 0)
-		return fd;
-	s->lock_fd = fd;
-	snprintf(s->path, sizeof(s->path), "%s", path);
-	if (lstat(path, &st) < 0)
-		return 0;
-	if (S_ISSOCK(st.st_mode) && unlink(path) == 0)
-		return 0;
-	s->path[0] = '\0'; /* keeps port_socket_release() from removing the file */
-	close(fd);
-	return port_fail(error, error_size, -EADDRINUSE,
-		"%s is there and no socket that can be removed (mode %o): give this port another "
-		"socket",
-		path, (unsigned)st.st_mode);
-}
-
-void port_socket_release(struct port_socket *s)
-{
-	char lock_path[PORT_VALUE_SIZE + 8];
-
-	if (s->path[0] == '\0')
-		return;
-	unlink(s->path);
-	snprintf(lock_path, sizeof(lock_path), "%s.lock", s->path);
-	unlink(lock_path);
-	close(s->lock_fd);
-	s->path[0] = '\0';
 }

@@ -162,26 +162,6 @@ static int configure(struct rp_port *p, char *error, size_t error_size)
 
 /* ---- multicast ---- */
 
-unsigned port_addresses(const struct rp_port *p, struct rp_port_address out[PORT_ADDRESSES_MAX])
-{
-	const uint8_t *mac = p->mac;
-	unsigned count = p->config.address_count;
-	bool has_ipv6 = false;
-
-	for (unsigned i = 0; i < count; i++) {
-		out[i] = p->config.addresses[i];
-		has_ipv6 |= out[i].six;
-		if (out[i].six && out[i].bytes[0] == 0xfe && (out[i].bytes[1] & 0xc0) == 0x80)
-			mac = NULL;
-	}
-	/* Without a configured link-local address, the stack derives one (RFC 4291, appendix A). */
-	if (has_ipv6 && mac)
-		out[count++] = (struct rp_port_address){.six = true,
-			.bytes = {0xfe, 0x80, [8] = mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3],
-				mac[4], mac[5]}};
-	return count;
-}
-
 /*
  * IPv6 neighbour discovery needs the all-nodes group and each address's solicited-node group
  * (RFC 4861, section 7.2.1). An exact filter is tried first, because an untrusted virtual function
