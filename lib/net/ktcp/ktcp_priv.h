@@ -40,7 +40,7 @@ struct ktcp_conn {
 	void *ctx;
 	uint32_t interest; /* the events registered with epoll */
 	bool blocked;	   /* the last write would have blocked */
-	bool want_writable, fin_received, fin_told, fin_sent;
+	bool want_writable, fin_received, fin_reported, fin_sent;
 	int error; /* errno that ended the socket; the next poll reports it */
 	uint32_t unconsumed;
 	struct rte_mbuf *tx_first, *tx_last;

@@ -258,7 +258,7 @@ void ktcp_abort(struct rp_conn *conn, uint64_t now_ns)
  * Allocates a chain with space for up to `want` bytes and describes it in iov. Returns NULL if the
  * pool is empty.
  */
-static struct rte_mbuf *rx_room(struct ktcp_conn *c, uint32_t want, struct iovec *iov, int *count)
+static struct rte_mbuf *rx_alloc(struct ktcp_conn *c, uint32_t want, struct iovec *iov, int *count)
 {
 	struct rte_mbuf *first = NULL, *last = NULL;
 	uint32_t room = 0;
@@ -304,7 +304,7 @@ static void rx_fill(struct rte_mbuf *first, const struct iovec *iov, uint32_t n)
 	}
 }
 
-static void room_free(struct rte_mbuf *m)
+static void rx_free(struct rte_mbuf *m)
 {
 	while (m) {
 		struct rte_mbuf *next = m->next;
@@ -327,7 +327,7 @@ void ktcp_read(struct ktcp_conn *c, uint64_t now_ns)
 		ssize_t n;
 		int count;
 
-		m = rx_room(c, want, iov, &count);
+		m = rx_alloc(c, want, iov, &count);
 		if (!m) {
 			k->counters.no_buffers++;
 			return;
@@ -335,7 +335,7 @@ void ktcp_read(struct ktcp_conn *c, uint64_t now_ns)
 		n = readv(c->fd, iov, count);
 		k->counters.reads++;
 		if (n <= 0) {
-			room_free(m);
+			rx_free(m);
 			if (n == 0)
 				c->fin_received = true;
 			else if (errno == EINTR)
@@ -368,8 +368,8 @@ void ktcp_settle(struct ktcp_conn *c, uint64_t now_ns)
 		if (c->generation != generation)
 			return;
 	}
-	if (c->fin_received && !c->fin_told) {
-		c->fin_told = true;
+	if (c->fin_received && !c->fin_reported) {
+		c->fin_reported = true;
 		c->events->on_peer_fin(c->ctx, &c->conn, now_ns);
 		if (c->generation != generation)
 			return;

@@ -31,13 +31,13 @@ static void append_remedy(const struct rp_port *p, char *error, size_t error_siz
 static void enter_driver(const struct rp_port *p)
 {
 	if (p->driver.park_interrupts)
-		park_gate_take(NULL);
+		park_mutex_lock(NULL);
 }
 
 static void leave_driver(const struct rp_port *p)
 {
 	if (p->driver.park_interrupts)
-		park_gate_leave();
+		park_mutex_unlock();
 }
 
 /* Changes the state, and admits the shards to the device only while the port is running. */

@@ -20,37 +20,37 @@ static bool is_plain(const struct rp_impair_spec *s)
 	       s->jitter_ns == 0 && !s->cut;
 }
 
-int port_hold_init(
-	struct port_hold *h, const struct rp_impair_spec *spec, uint64_t seed, uint32_t held_max)
+int port_impair_init(struct port_impairment *h, const struct rp_impair_spec *spec, uint64_t seed,
+	uint32_t held_max)
 {
-	*h = (struct port_hold){.count_max = held_max, .active = !is_plain(spec)};
+	*h = (struct port_impairment){.count_max = held_max, .active = !is_plain(spec)};
 	rp_impair_init(&h->impair, spec, seed);
 	h->heap = calloc(held_max, sizeof(*h->heap));
 	return h->heap ? 0 : -ENOMEM;
 }
 
-void port_hold_fini(struct port_hold *h)
+void port_impair_fini(struct port_impairment *h)
 {
 	for (uint32_t i = 0; i < h->count; i++)
 		rte_pktmbuf_free(h->heap[i].frame);
 	free(h->heap);
-	*h = (struct port_hold){0};
+	*h = (struct port_impairment){0};
 }
 
-void port_hold_set(struct port_hold *h, const struct rp_impair_spec *spec)
+void port_impair_set(struct port_impairment *h, const struct rp_impair_spec *spec)
 {
 	rp_impair_set(&h->impair, spec);
 	h->active = h->count > 0 || !is_plain(spec);
 }
 
-static bool is_before(const struct port_held *a, const struct port_held *b)
+static bool is_before(const struct port_delayed *a, const struct port_delayed *b)
 {
 	return a->due_ns != b->due_ns ? a->due_ns < b->due_ns : a->order < b->order;
 }
 
-static void insert(struct port_hold *h, struct rte_mbuf *frame, uint64_t due_ns)
+static void insert(struct port_impairment *h, struct rte_mbuf *frame, uint64_t due_ns)
 {
-	struct port_held x = {due_ns, h->order++, frame};
+	struct port_delayed x = {due_ns, h->order++, frame};
 	uint32_t i = h->count++;
 
 	for (; i > 0 && is_before(&x, &h->heap[(i - 1) / 2]); i = (i - 1) / 2)
@@ -58,7 +58,7 @@ static void insert(struct port_hold *h, struct rte_mbuf *frame, uint64_t due_ns)
 	h->heap[i] = x;
 }
 
-static void hold_or_drop(struct port_hold *h, struct rte_mbuf *frame, uint64_t due_ns,
+static void hold_or_drop(struct port_impairment *h, struct rte_mbuf *frame, uint64_t due_ns,
 	struct rp_port_queue_counters *counters)
 {
 	if (h->count < h->count_max) {
@@ -69,7 +69,7 @@ static void hold_or_drop(struct port_hold *h, struct rte_mbuf *frame, uint64_t d
 	rte_pktmbuf_free(frame);
 }
 
-void port_hold_push(struct port_hold *h, struct rte_mbuf *frame, struct rte_mempool *pool,
+void port_impair_push(struct port_impairment *h, struct rte_mbuf *frame, struct rte_mempool *pool,
 	struct rp_port_queue_counters *counters, bool rx, uint64_t now_ns)
 {
 	struct rp_impair_verdict v = rp_impair_decide(&h->impair);
@@ -99,10 +99,10 @@ void port_hold_push(struct port_hold *h, struct rte_mbuf *frame, struct rte_memp
 	hold_or_drop(h, frame, now_ns + v.delay_ns[0], counters);
 }
 
-struct rte_mbuf *port_hold_pop(struct port_hold *h, uint64_t now_ns)
+struct rte_mbuf *port_impair_pop(struct port_impairment *h, uint64_t now_ns)
 {
 	struct rte_mbuf *frame;
-	struct port_held last;
+	struct port_delayed last;
 	uint32_t i = 0, child;
 
 	if (h->count == 0 || h->heap[0].due_ns > now_ns)
@@ -123,7 +123,7 @@ struct rte_mbuf *port_hold_pop(struct port_hold *h, uint64_t now_ns)
 	return frame;
 }
 
-uint64_t port_hold_next_ns(const struct port_hold *h)
+uint64_t port_impair_next_ns(const struct port_impairment *h)
 {
 	return h->count > 0 ? h->heap[0].due_ns : RP_NEVER;
 }

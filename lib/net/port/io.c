@@ -41,9 +41,9 @@ static RP_SELDOM uint16_t impair_rx(
 	struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n, uint16_t max, uint64_t now_ns)
 {
 	for (uint16_t i = 0; i < n; i++)
-		port_hold_push(&q->rx_hold, burst[i], q->pool, &q->counters, true, now_ns);
+		port_impair_push(&q->rx_impair, burst[i], q->pool, &q->counters, true, now_ns);
 	for (n = 0; n < max; n++) {
-		burst[n] = port_hold_pop(&q->rx_hold, now_ns);
+		burst[n] = port_impair_pop(&q->rx_impair, now_ns);
 		if (!burst[n])
 			break;
 	}
@@ -62,7 +62,7 @@ uint16_t rp_port_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t m
 	PORT_COUNT(&q->counters, rx_polls, 1);
 	if (n == 0)
 		PORT_COUNT(&q->counters, rx_polls_empty, 1);
-	if (__builtin_expect(q->rx_hold.active, 0))
+	if (__builtin_expect(q->rx_impair.active, 0))
 		n = impair_rx(q, burst, n, max, now_ns);
 	if (n > 0)
 		count_rx(q, burst, n);
@@ -219,8 +219,8 @@ static void enqueue(struct rp_port_queue *q, struct rte_mbuf *frame)
 
 void rp_port_tx(struct rp_port_queue *q, struct rte_mbuf *frame, uint64_t now_ns)
 {
-	if (__builtin_expect(q->tx_hold.active, 0))
-		port_hold_push(&q->tx_hold, frame, q->pool, &q->counters, false, now_ns);
+	if (__builtin_expect(q->tx_impair.active, 0))
+		port_impair_push(&q->tx_impair, frame, q->pool, &q->counters, false, now_ns);
 	else
 		enqueue(q, frame);
 }
@@ -269,7 +269,7 @@ void rp_port_tx_burst(
 	if (unlikely(n == 0))
 		return;
 	/* The leading frames that need no work go to the device in one call. */
-	if (likely(q->pending_count == 0 && q->running && !q->tx_hold.active))
+	if (likely(q->pending_count == 0 && q->running && !q->tx_impair.active))
 		for (; ready < n && fits(q, frames[ready]); ready++)
 			bytes += frames[ready]->pkt_len;
 	if (q->prepare && ready > 0)
@@ -299,11 +299,11 @@ static RP_APART bool flush(struct rp_port_queue *q, uint64_t now_ns)
 	bool worked = false;
 
 	q->stalled = false;
-	if (__builtin_expect(q->tx_hold.active, 0)) {
+	if (__builtin_expect(q->tx_impair.active, 0)) {
 		struct rte_mbuf *frame;
 
 		for (unsigned i = 0; i < RP_PORT_TX_PENDING_MAX; i++) {
-			frame = port_hold_pop(&q->tx_hold, now_ns);
+			frame = port_impair_pop(&q->tx_impair, now_ns);
 			if (!frame)
 				break;
 			enqueue(q, frame);
@@ -327,7 +327,7 @@ static RP_APART bool flush(struct rp_port_queue *q, uint64_t now_ns)
 
 bool rp_port_tx_flush(struct rp_port_queue *q, uint64_t now_ns)
 {
-	if (likely(q->pending_count == 0 && !q->tx_hold.active && !q->lacp))
+	if (likely(q->pending_count == 0 && !q->tx_impair.active && !q->lacp))
 		return false;
 	return flush(q, now_ns);
 }
@@ -341,10 +341,10 @@ uint64_t rp_port_next_ns(const struct rp_port_queue *q)
 {
 	if (q->pending_count > 0)
 		return 0;
-	return RP_MIN(port_hold_next_ns(&q->rx_hold), port_hold_next_ns(&q->tx_hold));
+	return RP_MIN(port_impair_next_ns(&q->rx_impair), port_impair_next_ns(&q->tx_impair));
 }
 
 void rp_port_impair_set(struct rp_port_queue *q, bool rx, const struct rp_impair_spec *spec)
 {
-	port_hold_set(rx ? &q->rx_hold : &q->tx_hold, spec);
+	port_impair_set(rx ? &q->rx_impair : &q->tx_impair, spec);
 }

@@ -382,7 +382,7 @@ void port_check_samples(struct rp_port *p)
 }
 
 /* Returns false if the frame is a TCP segment with a wrong checksum. Unrecognized frames pass. */
-static bool is_sound(const struct rte_mbuf *m)
+static bool checksum_is_valid(const struct rte_mbuf *m)
 {
 	const struct rte_ether_hdr *eth = rte_pktmbuf_mtod(m, const struct rte_ether_hdr *);
 	const struct rte_ipv4_hdr *ip4 = (const struct rte_ipv4_hdr *)(eth + 1);
@@ -420,7 +420,7 @@ void port_check_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n)
 			(m->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_MASK) ==
 				RTE_MBUF_F_RX_L4_CKSUM_GOOD) {
 			q->to_check--;
-			if (!is_sound(m)) {
+			if (!checksum_is_valid(m)) {
 				PORT_COUNT(&q->counters, rx_checksum_offload_errors, 1);
 				RP_LOG(RP_LOG_PORT, RP_LOG_ERROR,
 					"%s: the device calls a wrong checksum sound: software "

@@ -32,21 +32,21 @@ struct rp_park_wanted rp_park_wanted;
  * The parking mutex, built from a condition variable so that a wait can be cancelled. `lock` is
  * held only briefly, and `owned` is set for the whole change to a device.
  */
-struct gate {
+struct park_mutex {
 	pthread_mutex_t lock;
 	pthread_cond_t freed;
 	bool owned;
 	uint64_t since_ns; /* when the owner parked the lcores */
 };
 
-static struct gate gate = {
+static struct park_mutex park_mutex = {
 	.lock = PTHREAD_MUTEX_INITIALIZER,
 	.freed = PTHREAD_COND_INITIALIZER,
 };
-static struct rp_park_slot slots[RP_PARK_SLOTS_MAX]; /* `used` is protected by gate.lock */
+static struct rp_park_slot slots[RP_PARK_SLOTS_MAX]; /* `used` is protected by park_mutex.lock */
 static _Thread_local struct rp_park_slot *own_slot;
-static _Thread_local unsigned gate_depth; /* this thread's nesting depth in the parking mutex */
-static _Thread_local unsigned park_depth; /* this thread's nesting depth in rp_park_all() */
+static _Thread_local unsigned mutex_depth; /* this thread's nesting depth in the parking mutex */
+static _Thread_local unsigned park_depth;  /* this thread's nesting depth in rp_park_all() */
 
 static _Atomic uint64_t count_parks, count_callbacks, count_cancelled, count_wrapped, count_stale;
 static _Atomic uint64_t wait_ns_max, hold_ns_max;
@@ -84,13 +84,13 @@ struct rp_park_slot *rp_park_join(void)
 	struct rp_park_slot *slot = NULL;
 
 	RP_ASSERT(!own_slot);
-	pthread_mutex_lock(&gate.lock);
+	pthread_mutex_lock(&park_mutex.lock);
 	for (unsigned i = 0; i < RP_PARK_SLOTS_MAX && !slot; i++)
 		if (!slots[i].used)
 			slot = &slots[i];
 	if (slot)
 		slot->used = true;
-	pthread_mutex_unlock(&gate.lock);
+	pthread_mutex_unlock(&park_mutex.lock);
 	if (!slot) {
 		errno = ENOSPC;
 		return NULL;
@@ -108,9 +108,9 @@ void rp_park_leave(struct rp_park_slot *slot)
 	RP_ASSERT(slot == own_slot);
 	rp_park_rest_begin(slot);
 	own_slot = NULL;
-	pthread_mutex_lock(&gate.lock);
+	pthread_mutex_lock(&park_mutex.lock);
 	slot->used = false;
-	pthread_mutex_unlock(&gate.lock);
+	pthread_mutex_unlock(&park_mutex.lock);
 }
 
 void rp_park_hold(struct rp_park_slot *slot)
@@ -153,50 +153,50 @@ static void wait_for_lcores(void)
 	raise_max(&wait_ns_max, now_ns() - begin_ns);
 }
 
-bool park_gate_take(const bool *cancelled)
+bool park_mutex_lock(const bool *cancelled)
 {
-	if (gate_depth > 0) {
-		gate_depth++;
+	if (mutex_depth > 0) {
+		mutex_depth++;
 		return true;
 	}
-	pthread_mutex_lock(&gate.lock);
-	while (gate.owned && !(cancelled && *cancelled))
-		pthread_cond_wait(&gate.freed, &gate.lock);
+	pthread_mutex_lock(&park_mutex.lock);
+	while (park_mutex.owned && !(cancelled && *cancelled))
+		pthread_cond_wait(&park_mutex.freed, &park_mutex.lock);
 	if (cancelled && *cancelled) {
-		pthread_mutex_unlock(&gate.lock);
+		pthread_mutex_unlock(&park_mutex.lock);
 		return false;
 	}
-	gate.owned = true;
-	pthread_mutex_unlock(&gate.lock);
-	gate_depth = 1;
+	park_mutex.owned = true;
+	pthread_mutex_unlock(&park_mutex.lock);
+	mutex_depth = 1;
 	return true;
 }
 
-void park_gate_leave(void)
+void park_mutex_unlock(void)
 {
-	RP_ASSERT(gate_depth > 0);
-	if (--gate_depth > 0)
+	RP_ASSERT(mutex_depth > 0);
+	if (--mutex_depth > 0)
 		return;
-	pthread_mutex_lock(&gate.lock);
-	gate.owned = false;
-	pthread_cond_broadcast(&gate.freed);
-	pthread_mutex_unlock(&gate.lock);
+	pthread_mutex_lock(&park_mutex.lock);
+	park_mutex.owned = false;
+	pthread_cond_broadcast(&park_mutex.freed);
+	pthread_mutex_unlock(&park_mutex.lock);
 }
 
-bool park_gate_is_mine(void)
+bool park_mutex_is_mine(void)
 {
-	return gate_depth > 0;
+	return mutex_depth > 0;
 }
 
 void rp_park_all(void)
 {
-	park_gate_take(NULL);
+	park_mutex_lock(NULL);
 	if (park_depth++ > 0)
 		return;
 	atomic_store_explicit(&rp_park_wanted.count, 1, memory_order_seq_cst);
 	atomic_thread_fence(memory_order_seq_cst);
 	wait_for_lcores();
-	gate.since_ns = now_ns();
+	park_mutex.since_ns = now_ns();
 	atomic_fetch_add_explicit(&count_parks, 1, memory_order_relaxed);
 }
 
@@ -204,18 +204,18 @@ void rp_park_release(void)
 {
 	RP_ASSERT(park_depth > 0);
 	if (--park_depth == 0) {
-		raise_max(&hold_ns_max, now_ns() - gate.since_ns);
+		raise_max(&hold_ns_max, now_ns() - park_mutex.since_ns);
 		atomic_store_explicit(&rp_park_wanted.count, 0, memory_order_release);
 	}
-	park_gate_leave();
+	park_mutex_unlock();
 }
 
 void park_cancel(bool *cancelled)
 {
-	pthread_mutex_lock(&gate.lock);
+	pthread_mutex_lock(&park_mutex.lock);
 	*cancelled = true;
-	pthread_cond_broadcast(&gate.freed);
-	pthread_mutex_unlock(&gate.lock);
+	pthread_cond_broadcast(&park_mutex.freed);
+	pthread_mutex_unlock(&park_mutex.lock);
 }
 
 void park_count_callback(void)

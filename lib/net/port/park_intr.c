@@ -207,7 +207,7 @@ static void call_parked(void *arg)
 	struct registration *r = arg;
 	const struct registration *outer = running;
 
-	if (!park_gate_take(&r->cancelled)) {
+	if (!park_mutex_lock(&r->cancelled)) {
 		leave_cancelled(r);
 		return;
 	}
@@ -218,7 +218,7 @@ static void call_parked(void *arg)
 	running = outer;
 	remove_stale();
 	rp_park_release();
-	park_gate_leave();
+	park_mutex_unlock();
 }
 
 static void end_this_thread(void *arg)
@@ -283,7 +283,7 @@ int rte_intr_callback_register(
 
 	if (park_intr_bind() < 0)
 		return -ENOSYS;
-	if (!handle || !cb || !park_gate_is_mine())
+	if (!handle || !cb || !park_mutex_is_mine())
 		return eal.add(handle, cb, cb_arg);
 	r = calloc(1, sizeof(*r));
 	if (!r)
@@ -346,7 +346,7 @@ int rte_intr_callback_unregister(
 		return eal.remove(handle, cb, cb_arg);
 	for (; r; r = find(fd, cb, cb_arg)) {
 		rc = eal.remove(handle, call_parked, r);
-		if (rc == -EAGAIN && park_gate_is_mine() && running == NULL)
+		if (rc == -EAGAIN && park_mutex_is_mine() && running == NULL)
 			rc = remove_waiting(handle, r);
 		/* -ENOENT means that EAL dropped the source when its descriptor was closed. */
 		if (rc >= 0 || rc == -ENOENT)

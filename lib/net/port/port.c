@@ -58,7 +58,7 @@ static uint32_t linear_mbufs_of(uint32_t queues, uint32_t tx_descriptors)
 }
 
 /* Returns true if the port may need software segmentation, which is also the fallback for TSO. */
-static bool may_cut(const struct rp_port_config *c, const struct port_driver *d)
+static bool may_segment(const struct rp_port_config *c, const struct port_driver *d)
 {
 	return c->tso == RP_PORT_CHOICE_ON || (c->tso == RP_PORT_CHOICE_AUTO && d->tso);
 }
@@ -214,9 +214,9 @@ uint64_t rp_port_memory_bytes(const struct rp_port_config *c)
 	return c->queues * rp_pool_bytes(rx_mbufs_of(c, rx), data_room_of(c), c->mbuf_priv_size) +
 	       (driver.chains ? 0
 			      : rp_pool_bytes(linear_mbufs_of(c->queues, tx), data_room_of(c), 0)) +
-	       (may_cut(c, &driver) ? rp_pool_bytes(gso_mbufs_of(c->queues, tx, driver.chains),
-					      gso_room_of(c, &driver), 0)
-				    : 0) +
+	       (may_segment(c, &driver) ? rp_pool_bytes(gso_mbufs_of(c->queues, tx, driver.chains),
+						  gso_room_of(c, &driver), 0)
+					: 0) +
 	       DEVICE_BYTES * (1 + c->member_count);
 }
 
@@ -351,9 +351,10 @@ static int create_queue(
 		create_pool(p, name, mbufs, data_room_of(c), c->mbuf_priv_size, error, error_size);
 	if (!q->pool)
 		return -errno;
-	if (port_hold_init(&q->rx_hold, &c->impair_rx, c->impair_seed + 2u * index, held_max) < 0 ||
-		port_hold_init(
-			&q->tx_hold, &c->impair_tx, c->impair_seed + 2u * index + 1, held_max) < 0)
+	if (port_impair_init(&q->rx_impair, &c->impair_rx, c->impair_seed + 2u * index, held_max) <
+			0 ||
+		port_impair_init(&q->tx_impair, &c->impair_tx, c->impair_seed + 2u * index + 1,
+			held_max) < 0)
 		return port_fail(error, error_size, -ENOMEM, "out of memory");
 	return 0;
 }
@@ -375,7 +376,7 @@ static int create_queues(struct rp_port *p, char *error, size_t error_size)
 		if (rc < 0)
 			return rc;
 	}
-	if (may_cut(&p->config, &p->driver)) {
+	if (may_segment(&p->config, &p->driver)) {
 		char name[RTE_MEMPOOL_NAMESIZE];
 
 		snprintf(name, sizeof(name), "port%u_gso", p->serial);
@@ -538,8 +539,8 @@ void rp_port_destroy(struct rp_port *p)
 			rte_pktmbuf_free(q->pending[q->pending_head]);
 			q->pending_head = (q->pending_head + 1) % RP_PORT_TX_PENDING_MAX;
 		}
-		port_hold_fini(&q->rx_hold);
-		port_hold_fini(&q->tx_hold);
+		port_impair_fini(&q->rx_impair);
+		port_impair_fini(&q->tx_impair);
 	}
 	for (uint16_t i = 0; p->rings && i < p->queues_made; i++)
 		free_ring(p->rings[i]);

@@ -65,16 +65,16 @@ void park_intr_end(void);
  * @param cancelled A flag that park_cancel() sets to abandon the wait; may be NULL.
  * @return False, without the mutex, if the wait was cancelled.
  */
-bool park_gate_take(const bool *cancelled);
+bool park_mutex_lock(const bool *cancelled);
 
 /** Releases a level of the parking mutex, which the calling thread must hold. */
-void park_gate_leave(void);
+void park_mutex_unlock(void);
 
 /** Returns true if the calling thread holds the parking mutex at any depth. */
-bool park_gate_is_mine(void);
+bool park_mutex_is_mine(void);
 
 /**
- * Sets *cancelled and wakes the threads that wait in park_gate_take(). Any thread may call this
+ * Sets *cancelled and wakes the threads that wait in park_mutex_lock(). Any thread may call this
  * function.
  */
 void park_cancel(bool *cancelled);
@@ -304,19 +304,19 @@ struct port_watchdog {
 };
 
 /** A frame that an impairment delays. */
-struct port_held {
+struct port_delayed {
 	uint64_t due_ns;
 	uint64_t order; /* arrival order, which breaks ties in due_ns */
 	struct rte_mbuf *frame;
 };
 
 /** The impairment of a queue in one direction, with a min-heap of delayed frames. */
-struct port_hold {
+struct port_impairment {
 	struct rp_impair impair;
 	bool active; /* an impairment is set, or delayed frames remain */
 	uint32_t count, count_max;
 	uint64_t order;
-	struct port_held *heap;
+	struct port_delayed *heap;
 };
 
 struct rp_port_queue {
@@ -339,7 +339,7 @@ struct rp_port_queue {
 	uint32_t to_check; /* further good frames to verify in software */
 	uint64_t lacp_sent_ns;
 	uint64_t link_ups_seen, failovers_seen;
-	struct port_hold rx_hold, tx_hold;
+	struct port_impairment rx_impair, tx_impair;
 	struct rte_mbuf *pending[RP_PORT_TX_PENDING_MAX];
 	uint32_t pending_bytes[RP_PORT_TX_PENDING_MAX];
 
@@ -517,14 +517,14 @@ unsigned port_gso(struct rte_mempool *pool, struct rte_mbuf *frame, bool chains,
  *
  * @return 0 or -ENOMEM.
  */
-int port_hold_init(
-	struct port_hold *h, const struct rp_impair_spec *spec, uint64_t seed, uint32_t held_max);
+int port_impair_init(struct port_impairment *h, const struct rp_impair_spec *spec, uint64_t seed,
+	uint32_t held_max);
 
 /** Frees an impairment's heap and every frame that is still delayed. */
-void port_hold_fini(struct port_hold *h);
+void port_impair_fini(struct port_impairment *h);
 
 /** Changes an impairment's parameters. Frames that are already delayed keep their due times. */
-void port_hold_set(struct port_hold *h, const struct rp_impair_spec *spec);
+void port_impair_set(struct port_impairment *h, const struct rp_impair_spec *spec);
 
 /**
  * Drops, duplicates or delays a frame as the impairment decides. Takes ownership of the frame.
@@ -532,11 +532,11 @@ void port_hold_set(struct port_hold *h, const struct rp_impair_spec *spec);
  * @param pool Supplies the mbufs of duplicates.
  * @param rx Selects the counter for a drop.
  */
-void port_hold_push(struct port_hold *h, struct rte_mbuf *frame, struct rte_mempool *pool,
+void port_impair_push(struct port_impairment *h, struct rte_mbuf *frame, struct rte_mempool *pool,
 	struct rp_port_queue_counters *counters, bool rx, uint64_t now_ns);
 
 /** Removes and returns the next frame that is due at now_ns, or NULL. */
-struct rte_mbuf *port_hold_pop(struct port_hold *h, uint64_t now_ns);
+struct rte_mbuf *port_impair_pop(struct port_impairment *h, uint64_t now_ns);
 
 /** Returns the due time of the next delayed frame, or RP_NEVER if there is none. */
-uint64_t port_hold_next_ns(const struct port_hold *h);
+uint64_t port_impair_next_ns(const struct port_impairment *h);

@@ -290,9 +290,9 @@ static void close_source(void)
 /* Registers a callback as a driver does whose file asks for parking. */
 static void register_parked(rte_intr_callback_fn callback)
 {
-	park_gate_take(NULL);
+	park_mutex_lock(NULL);
 	assert_int_equal(rte_intr_callback_register(source.handle, callback, &source), 0);
-	park_gate_leave();
+	park_mutex_unlock();
 }
 
 static void other_callbacks_do_not_wait_for_the_gate(void **state)
@@ -302,10 +302,10 @@ static void other_callbacks_do_not_wait_for_the_gate(void **state)
 	open_source();
 	assert_int_equal(rte_intr_callback_register(source.handle, on_event, &source), 0);
 	rp_park_stats(&before);
-	park_gate_take(NULL);
+	park_mutex_lock(NULL);
 	fire();
 	wait_until(&source.calls, 1);
-	park_gate_leave();
+	park_mutex_unlock();
 	rp_park_stats(&after);
 	assert_int_equal(after.parks, before.parks);
 	assert_int_equal(rte_intr_callback_unregister_sync(source.handle, on_event, &source), 1);
@@ -363,7 +363,7 @@ static void a_waiting_callback_is_cancelled(void **state)
 	register_parked(on_event);
 	rp_park_all();
 	fire();
-	nap(500 * RP_NS_PER_MS); /* the interrupt thread is at the gate by now */
+	nap(500 * RP_NS_PER_MS); /* the interrupt thread is at the park_mutex by now */
 	assert_int_equal(rte_intr_callback_unregister_sync(source.handle, on_event, (void *)-1), 1);
 	rp_park_release();
 	nap(20 * RP_NS_PER_MS);
@@ -438,9 +438,9 @@ static void alarms_of_the_library_run_parked(void **state)
 	start(false);
 	rp_park_stats(&before);
 	for (unsigned i = 1; i <= 5; i++) {
-		park_gate_take(NULL);
+		park_mutex_lock(NULL);
 		assert_int_equal(rte_eal_alarm_set(1000, on_alarm, NULL), 0);
-		park_gate_leave();
+		park_mutex_unlock();
 		wait_until(&alarms, i);
 	}
 	rp_park_stats(&after);

@@ -342,7 +342,7 @@ static void a_cut_can_be_set_and_lifted(void **state)
 	assert_int_equal(get(&a->counters.impair_tx_drops), 100);
 	rp_port_impair_set(a, false, &none);
 	assert_int_equal(exchange(a, b, 100, 0, arrivals, ARRIVALS), 100);
-	assert_false(a->tx_hold.active || b->rx_hold.active);
+	assert_false(a->tx_impair.active || b->rx_impair.active);
 	drop_pair(ports);
 }
 
@@ -362,7 +362,7 @@ static void what_is_held_is_bounded(void **state)
 		rp_port_tx_flush(a, 0);
 		assert_int_equal(rp_port_rx(b, burst, RP_PORT_BURST_MAX, 0), 0);
 	}
-	assert_int_equal(sent, b->rx_hold.count_max + 10);
+	assert_int_equal(sent, b->rx_impair.count_max + 10);
 	for (uint16_t n = 1; n > 0;) {
 		n = rp_port_rx(b, burst, RP_PORT_BURST_MAX, RP_NS_PER_S);
 		for (uint16_t i = 0; i < n; i++)
