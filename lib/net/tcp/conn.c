@@ -6,6 +6,7 @@
  * connection dead, and tcp_conn_reap() frees the slot at the end of the poll.
  */
 
+#include <net/tcp/siphash.h>
 #include <net/tcp/tcp_priv.h>
 
 #define TO(name) (1u << TCPS_##name)

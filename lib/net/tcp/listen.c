@@ -7,7 +7,6 @@
 
 #include <errno.h>
 
-#include <net/tcp/siphash.h>
 #include <net/tcp/tcp_priv.h>
 
 #define MSS_LEAST 88 /* lower bound on the peer's MSS, to limit header overhead */
