@@ -79,7 +79,8 @@ int port_device_parse(const char *text, struct port_device *d, char *error, size
 
 	*d = (struct port_device){0};
 	if (!text)
-		return port_fail(error, error_size, -EINVAL, "no device is named");
+		return port_fail(error, error_size, -EINVAL,
+			"the port has no device; set its device option");
 	length = strcspn(text, ",");
 	if (length == 0 || length >= sizeof(d->name))
 		return port_fail(error, error_size, -EINVAL,

@@ -269,7 +269,7 @@ static int read_section(const struct reading *r, const char *section, const yaml
 		int rc;
 
 		if (k->type != YAML_SCALAR_NODE)
-			return fail_at(r, k, "a key must be a word", "");
+			return fail_at(r, k, "a key must be a plain value", "");
 		f = find_field(section, scalar(k));
 		if (f)
 			rc = read_value(r, f, v);

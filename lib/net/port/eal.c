@@ -122,7 +122,8 @@ static int format_lcores(
 				cpu, list);
 		}
 		if (length >= size)
-			return port_fail(error, error_size, -EINVAL, "too many CPUs to name");
+			return port_fail(error, error_size, -EINVAL,
+				"the CPU list is too long for DPDK's --lcores argument");
 	}
 	return 0;
 }
@@ -303,7 +304,8 @@ static int build(struct arguments *a, const struct rp_eal_config *c, struct rp_e
 	int rc;
 
 	if (c->shards > RP_SHARDS_MAX)
-		return port_fail(error, error_size, -EINVAL, "%u shards: at most %d", c->shards,
+		return port_fail(error, error_size, -EINVAL,
+			"%u shards were requested, but the maximum is %d", c->shards,
 			RP_SHARDS_MAX);
 	rc = format_lcores(c, lcores, sizeof(lcores), error, error_size);
 	if (rc == 0)
@@ -395,7 +397,7 @@ int rp_eal_start(const struct rp_eal_config *config, struct rp_eal_info *info_ou
 	*info = (struct rp_eal_info){0};
 	if (state.started)
 		return port_fail(error, error_size, -EALREADY,
-			"DPDK was started in this process before: it starts once only");
+			"DPDK has already been started in this process and cannot start twice");
 	info->memory_mib = config->memory_mib > 0 ? config->memory_mib : MEMORY_MIB_DEFAULT;
 	rc = check_prefix(config, error, error_size);
 	if (rc < 0)
@@ -528,8 +530,7 @@ struct rte_mempool *rp_pool_create(const char *name, uint32_t count, uint16_t da
 	errno = rte_errno;
 	port_log_since(mark, reason, sizeof(reason));
 	port_fail(error, error_size, 0,
-		"cannot create mbuf pool %s of %u mbufs (%llu MiB): %s%s%s; give more memory "
-		"(dpdk.memory_mib, or hugepages)",
+		"cannot create mbuf pool %s of %u mbufs (%llu MiB): %s%s%s; raise dpdk.memory_mib or reserve more hugepages",
 		name, count, (unsigned long long)(rp_pool_bytes(count, data_room, priv_size) >> 20),
 		rte_strerror(errno), *reason ? ": " : "", reason);
 	return NULL;

@@ -46,11 +46,11 @@ static int negotiate_checksums(struct rp_port *p, const struct rte_eth_dev_info 
 		}
 	} else if (c->checksum == RP_PORT_CHECKSUM_HW) {
 		return port_fail(error, error_size, -ENOTSUP,
-			"port %s: the device (%s) makes no TCP checksums: set checksum: auto or sw",
+			"port %s: the device (%s) has no TCP checksum offload; set checksum: auto or sw",
 			p->nic.device.name, info->driver_name);
 	} else {
 		refuse(p, &p->counters.refused_tx_checksum,
-			"the device makes no TCP checksums: software does");
+			"no transmit checksum offload; computing checksums in software");
 	}
 	if (info->rx_offload_capa & RTE_ETH_RX_OFFLOAD_TCP_CKSUM) {
 		*rx |= info->rx_offload_capa &
@@ -58,7 +58,7 @@ static int negotiate_checksums(struct rp_port *p, const struct rte_eth_dev_info 
 		n->flags |= RP_PORT_RX_CKSUM;
 	} else {
 		refuse(p, &p->counters.refused_rx_checksum,
-			"the device checks no TCP checksums: software does");
+			"no receive checksum offload; verifying checksums in software");
 	}
 	/* rte_eth_tx_prepare() adapts the pseudo-header sum to the convention of the NIC. */
 	n->prepare = (n->flags & RP_PORT_TX_TCP_CKSUM) != 0;
@@ -73,14 +73,16 @@ static void negotiate_chains(
 		n->flags |= RP_PORT_TX_CHAINS;
 	} else if (p->driver.chains) {
 		refuse(p, &p->counters.refused_tx_chains,
-			"the device takes no chains: they are copied");
+			"the device cannot send chained mbufs; copying them into single "
+			"buffers");
 	}
 	/* An mbuf holds a full-MTU frame, so only oversized frames arrive as chains. */
 	if (info->rx_offload_capa & RTE_ETH_RX_OFFLOAD_SCATTER) {
 		n->conf.rxmode.offloads |= RTE_ETH_RX_OFFLOAD_SCATTER;
 		n->flags |= RP_PORT_RX_CHAINS;
 	} else {
-		refuse(p, &p->counters.refused_rx_chains, "the device receives no chains");
+		refuse(p, &p->counters.refused_rx_chains,
+			"the device does not support scattered receive");
 	}
 }
 
@@ -124,7 +126,7 @@ static void negotiate_tso(
 		n->tso = true;
 		return;
 	}
-	refuse(p, &p->counters.refused_tso, "the device does not cut super-segments");
+	refuse(p, &p->counters.refused_tso, "the device does not support TSO");
 	if (want == RP_PORT_CHOICE_ON)
 		n->flags |= RP_PORT_TX_TSO | RP_PORT_TX_GSO;
 }
@@ -133,13 +135,13 @@ static void negotiate_tso(
 static const char *rss_fault(const struct rte_eth_dev_info *info)
 {
 	if (!(info->flow_type_rss_offloads & RTE_ETH_RSS_NONFRAG_IPV4_TCP))
-		return "the device does not spread TCP over its queues";
+		return "the device does not support RSS for TCP";
 	if (info->reta_size == 0 || (info->reta_size & (info->reta_size - 1)) != 0 ||
 		info->reta_size > RETA_GROUPS_MAX * RTE_ETH_RETA_GROUP_SIZE)
-		return "the device has no table of RSS that could be used";
+		return "the device has no usable RSS redirection table";
 	if (info->hash_key_size != 0 &&
 		(info->hash_key_size < RP_PORT_RSS_KEY_BYTES || info->hash_key_size > 64))
-		return "the device has a key of RSS of another length";
+		return "the device's RSS key length is not supported";
 	return NULL;
 }
 
@@ -160,7 +162,7 @@ static int negotiate_rss(struct rp_port *p, const struct rte_eth_dev_info *info,
 	if (p->queue_count < 2 || p->config.rss == RP_PORT_CHOICE_OFF || !p->has_rss_key)
 		return 0;
 	if (fault && p->config.rss == RP_PORT_CHOICE_ON)
-		return port_fail(error, error_size, -ENOTSUP, "port %s: %s: set rss: auto or off",
+		return port_fail(error, error_size, -ENOTSUP, "port %s: %s; set rss: auto or off",
 			p->nic.device.name, fault);
 	if (fault) {
 		refuse(p, &p->counters.refused_rss, fault);
@@ -191,7 +193,9 @@ static int fit_queues(struct rp_port *p, const struct rte_eth_dev_info *info)
 		return 0;
 	if (p->created || most == 0)
 		return -ENOTSUP;
-	refuse(p, &p->counters.refused_queues, "the device has fewer queue pairs than shards want");
+	refuse(p, &p->counters.refused_queues,
+		"the device has fewer queue pairs than there are shards; shards will "
+		"share queues");
 	p->queue_count = most;
 	return 0;
 }
@@ -208,14 +212,14 @@ int port_negotiate(struct rp_port *p, const struct rte_eth_dev_info *info,
 	*n = (struct port_negotiated){0};
 	if (fit_queues(p, info) < 0)
 		return port_fail(error, error_size, -ENOTSUP,
-			"port %s: the device came back with %u queue pairs for receiving and %u for "
-			"sending, and had %u",
+			"port %s: the device came back with %u receive and %u transmit queues, but had"
+			" %u of each; restart the node",
 			p->nic.device.name, info->max_rx_queues, info->max_tx_queues,
 			p->queue_count);
 	if (info->max_mtu > 0 && p->mtu > info->max_mtu)
 		return port_fail(error, error_size, -ENOTSUP,
-			"port %s: mtu %u wanted, the device has %u at most", p->nic.device.name,
-			p->mtu, info->max_mtu);
+			"port %s: mtu %u exceeds the device's maximum of %u; lower the mtu",
+			p->nic.device.name, p->mtu, info->max_mtu);
 	rc = negotiate_checksums(p, info, n, error, error_size);
 	if (rc < 0)
 		return rc;
@@ -290,11 +294,11 @@ int port_rss_program(struct rp_port *p, char *error, size_t error_size)
 	}
 	if (p->config.rss == RP_PORT_CHOICE_ON)
 		return port_fail(error, error_size, rc < 0 ? rc : -ENOTSUP,
-			"port %s: key or table of RSS cannot be set and read back: set rss: auto "
-			"or off",
+			"port %s: cannot set and read back the RSS key and table; set rss: auto or off",
 			p->nic.device.name);
 	refuse(p, &p->counters.refused_rss_table,
-		"key or table of RSS reads back otherwise: lcores hand over what is not theirs");
+		"the device did not accept the RSS key or table; shards will redirect"
+		" packets in software");
 	return 0;
 }
 
@@ -370,7 +374,8 @@ void port_check_samples(struct rp_port *p)
 			(!tso || (takes_sample(p, false, true) && takes_sample(p, true, true)))))
 		return;
 	refuse(p, &p->counters.refused_samples,
-		"the driver refuses frames that leave checksums to it: software makes them");
+		"the driver refused a sample frame that requests checksum offload or "
+		"TSO");
 	if (p->created)
 		return; /* the stack cannot change its offloads after creation */
 	p->flags &= ~(uint32_t)(RP_PORT_TX_TCP_CKSUM | RP_PORT_TX_IPV4_CKSUM);
@@ -423,8 +428,8 @@ void port_check_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n)
 			if (!checksum_is_valid(m)) {
 				PORT_COUNT(&q->counters, rx_checksum_offload_errors, 1);
 				RP_LOG(RP_LOG_PORT, RP_LOG_ERROR,
-					"%s: the device calls a wrong checksum sound: software "
-					"checks from now on",
+					"%s: the device reported a bad checksum as good; verifying checksums in "
+					"software from now on",
 					q->port->nic.device.name);
 				q->distrust = true;
 			}

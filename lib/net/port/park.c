@@ -145,7 +145,9 @@ static void wait_for_lcores(void)
 			if (!warned && spins > SPINS_BEFORE_SLEEP &&
 				now_ns() - begin_ns > WAIT_NS_WORTH_A_WARNING) {
 				RP_LOG(RP_LOG_PORT, RP_LOG_WARNING,
-					"a polling lcore does not park (slot %u)", i);
+					"the polling lcore in slot %u has not parked for 2 seconds; still "
+					"waiting",
+					i);
 				warned = true;
 			}
 		}

@@ -196,7 +196,7 @@ int rp_port_check(const struct rp_port_config *c, char *error, size_t error_size
 	socket = port_device_arg(&device, driver.socket_devarg);
 	if (!socket || *socket == '\0')
 		return port_fail(error, error_size, -EINVAL,
-			"device %s: it needs %s=<path of the socket that both ends name>",
+			"device %s: add the argument %s=<socket path>, with the same path at both ends",
 			device.name, driver.socket_devarg);
 	return 0;
 }
@@ -460,8 +460,8 @@ static int set_up(struct rp_port *p, char *error, size_t error_size)
 	port_log_quiet(false);
 	if (rc < 0 && p->redials && rc != -ENOTSUP && rc != -EINVAL && rc != -ENOMEM) {
 		/* An absent peer is not an error; rp_port_supervise() keeps dialing. */
-		RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "%s: no peer yet: %s", p->nic.device.name,
-			error ? error : "");
+		RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "%s: waiting for the peer process: %s",
+			p->nic.device.name, error ? error : "");
 		if (error)
 			error[0] = '\0';
 		rc = 0;
@@ -522,8 +522,9 @@ static void free_ring(struct rte_ring *ring)
 static void free_pool(const struct rp_port *p, struct rte_mempool *pool)
 {
 	if (pool && !rte_mempool_full(pool) && !p->driver.keeps_mbufs)
-		RP_LOG(RP_LOG_PORT, RP_LOG_WARNING, "%s: %u mbufs of pool %s were not given back",
-			p->nic.device.name, rte_mempool_in_use_count(pool), pool->name);
+		RP_LOG(RP_LOG_PORT, RP_LOG_WARNING,
+			"%s: %u mbufs of pool %s were still in use at close", p->nic.device.name,
+			rte_mempool_in_use_count(pool), pool->name);
 	rte_mempool_free(pool);
 }
 

@@ -70,7 +70,9 @@ static int take_lock(const char *path, char *error, size_t error_size)
 		close(fd);
 	}
 	return port_fail(error, error_size, -EADDRINUSE,
-		"cannot take %s.lock: others take and remove it all the time", path);
+		"cannot lock %s.lock because other processes keep replacing the file;"
+		" give this port another socket path",
+		path);
 }
 
 int port_socket_claim(struct port_socket *s, const char *path, char *error, size_t error_size)
@@ -94,8 +96,8 @@ int port_socket_claim(struct port_socket *s, const char *path, char *error, size
 	s->path[0] = '\0'; /* keeps port_socket_release() from removing the file */
 	close(fd);
 	return port_fail(error, error_size, -EADDRINUSE,
-		"%s is there and no socket that can be removed (mode %o): give this port another "
-		"socket",
+		"%s exists and is not a removable socket (mode %o); give this port "
+		"another socket path",
 		path, (unsigned)st.st_mode);
 }
 

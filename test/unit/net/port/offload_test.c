@@ -414,7 +414,7 @@ static void rss_that_cannot_be(void **state)
 	rp_port_destroy(ports[1]);
 	c.rss = RP_PORT_CHOICE_ON;
 	assert_int_equal(rp_port_create_pair(&c, ports, error, sizeof(error)), -ENOTSUP);
-	assert_non_null(strstr(error, "does not spread TCP"));
+	assert_non_null(strstr(error, "does not support RSS for TCP"));
 	/* Off is never asked for. */
 	c.rss = RP_PORT_CHOICE_OFF;
 	assert_int_equal(rp_port_create_pair(&c, ports, error, sizeof(error)), 0);

@@ -32,7 +32,7 @@ static unsigned not_given_back;
 
 static void on_log(enum rp_log_subject subject, enum rp_log_level level, const char *text)
 {
-	not_given_back += strstr(text, "not given back") != NULL;
+	not_given_back += strstr(text, "still in use at close") != NULL;
 }
 
 static uint64_t get(const _Atomic uint64_t *counter)
@@ -469,7 +469,7 @@ static void failures_say_why(void **state)
 		{"net_ring0", RP_PORT_CHECKSUM_HW, 1, ENOTSUP, "no TCP checksums"},
 		{"net_memif0,role=server,socket=/none/x", 0, 1, ENOENT, "folder must exist"},
 		{"net_memif0,role=king,socket=/tmp/x", 0, 1, 0, "cannot add the device"},
-		{"net_memif0,role=server", 0, 1, EINVAL, "it needs socket="},
+		{"net_memif0,role=server", 0, 1, EINVAL, "add the argument socket="},
 		{"lo", 0, 1, EINVAL, "neither"},
 		{"02:00:00:00:00:99", 0, 1, ENODEV, "MAC"},
 	};
