@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The emulated socket(), bind(), listen(), accept(), connect(), close() and shutdown() calls. */
+
 #include <errno.h>
 #include <netinet/in.h>
 #include <stdlib.h>
@@ -11,10 +14,10 @@
 
 static uint64_t deadline_in(uint64_t ns)
 {
-	return ns ? pd_now() + ns : PD_EVER;
+	return ns ? pd_now() + ns : PD_NEVER;
 }
 
-/* Addresses. */
+/* Address conversion. */
 
 static const uint8_t mapped[12] = {[10] = 0xff, [11] = 0xff};
 
@@ -71,7 +74,7 @@ void pd_address(const struct pd_sock *s, const struct rp_endpoint *e, struct soc
 	*length = full;
 }
 
-/* Calls. */
+/* Opening connections. */
 
 static int do_socket(int domain, int type, int protocol)
 {
@@ -84,7 +87,7 @@ static int do_socket(int domain, int type, int protocol)
 		return pd_fail(ESOCKTNOSUPPORT);
 	if (protocol != 0 && protocol != IPPROTO_TCP)
 		return pd_fail(EPROTONOSUPPORT);
-	pd_knobs_read();
+	pd_sysctls_read();
 	s = pd_sock_new(PD_NEW, true);
 	if (!s)
 		return -1;
@@ -156,7 +159,7 @@ int pd_bind(void *u, int fd, const struct sockaddr *addr, socklen_t length)
 	return rc;
 }
 
-/* The stack's listener, with the options that the socket has now. 0 or -errno. */
+/* Starts the stack's listener with the socket's current options. Returns 0 or -errno. */
 static int listen_start(struct pd_sock *s)
 {
 	struct rp_transport *t = rp_tcp_transport(pd.rig->stack);
@@ -171,7 +174,7 @@ void pd_relisten(struct pd_sock *s)
 
 	rp_tcp_usage(pd.rig->stack, &usage);
 	if (usage.half_open > 0)
-		return; /* they would be lost */
+		return; /* restarting would drop the half-open connections */
 	rp_tcp_unlisten(pd.rig->stack, s->local.port, pd_now());
 	listen_start(s);
 }
@@ -190,7 +193,7 @@ static int do_listen(int fd, int backlog)
 	if (s->state != PD_NEW && s->state != PD_ENDED)
 		return pd_fail(EINVAL);
 	if (!s->local.family) {
-		s->local = s->domain == AF_INET6 ? pd.knobs.local6 : pd.knobs.local4;
+		s->local = s->domain == AF_INET6 ? pd.sysctls.local6 : pd.sysctls.local4;
 		s->local.port = port_choose(s);
 	}
 	rc = pd_stack(s, &s->local);
@@ -267,7 +270,7 @@ static int connect_start(struct pd_sock *s, const struct rp_endpoint *peer)
 	int rc;
 
 	if (!local.family)
-		local = peer->family == 4 ? pd.knobs.local4 : pd.knobs.local6;
+		local = peer->family == 4 ? pd.sysctls.local4 : pd.sysctls.local6;
 	rc = pd_stack(s, &local);
 	if (rc)
 		return -rc;
@@ -286,7 +289,7 @@ static int connect_start(struct pd_sock *s, const struct rp_endpoint *peer)
 	return 0;
 }
 
-/* What a connection attempt that has ended says: once. */
+/* Reports the result of a finished connection attempt. An error is reported only once. */
 static int connect_result(struct pd_sock *s)
 {
 	int error = pd_take_error(s);
@@ -312,7 +315,7 @@ static int do_connect(int fd, const struct sockaddr *addr, socklen_t length)
 	if (s->state == PD_CONNECTING && s->nonblock)
 		return pd_fail(EALREADY);
 	if (s->state == PD_ENDED && s->opened)
-		s->state = PD_NEW; /* it may be used again */
+		s->state = PD_NEW; /* the socket may connect again */
 	if (s->state == PD_ENDED)
 		return connect_result(s);
 	if (s->state == PD_NEW) {
@@ -340,7 +343,7 @@ int pd_connect(void *u, int fd, const struct sockaddr *addr, socklen_t length)
 	return rc;
 }
 
-/* The end. */
+/* Closing connections. */
 
 static void abort_conn(struct pd_sock *s)
 {
@@ -372,7 +375,7 @@ static bool ended(void *ctx)
 
 static int close_conn(struct pd_sock *s)
 {
-	/* What was received and not read is lost, and the peer is to know (RFC 2525 2.17). */
+	/* Closing with unread data resets the connection (RFC 2525 section 2.17). */
 	if (s->rx_length > 0 || (s->opt.linger_on && s->opt.linger_s == 0)) {
 		abort_conn(s);
 		return 0;
@@ -411,7 +414,7 @@ static int do_close(int fd)
 		keep = close_conn(s);
 	if (!keep) {
 		if (s->conn) {
-			/* Its last event follows with the next turn. */
+			/* Keep the socket until the next poll delivers on_close. */
 			s->orphan = keep = true;
 		} else {
 			pd_sock_free(s);

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The virtual clock, blocking calls, and the packets that pass between packetdrill and the stack.
+ */
+
 #include <errno.h>
 #include <netinet/in.h>
 #include <stdio.h>
@@ -9,7 +14,10 @@
 
 #include "pd.h"
 
-/* When this thread's last blocking call ended: what it asks the time for next. */
+/*
+ * The time at which this thread's last blocking call returned. The next gettimeofday() reports that
+ * time.
+ */
 static __thread uint64_t woken_ns;
 
 uint64_t pd_now(void)
@@ -62,7 +70,7 @@ static void wire_count(const uint8_t *ip, uint32_t length, bool out)
 	}
 }
 
-/* Whose packet it is: a connection's, or of a listener for one that is not accepted yet. */
+/* Returns the socket that sent a packet: the connection, or its listener before accept(). */
 static const struct pd_sock *sender(uint16_t local, uint16_t remote)
 {
 	const struct pd_sock *listener = NULL;
@@ -78,7 +86,10 @@ static const struct pd_sock *sender(uint16_t local, uint16_t remote)
 	return listener;
 }
 
-/* IP_TTL, IP_TOS and their like of IPv6: the stack has one of each for all. */
+/*
+ * Rewrites the TTL and TOS of a packet from the socket's options. The stack has only per-interface
+ * values.
+ */
 static void mark(uint8_t *ip, uint32_t length)
 {
 	bool six = ip[0] >> 4 == 6;
@@ -101,7 +112,7 @@ static void mark(uint8_t *ip, uint32_t length)
 	if (s->opt.ttl > 0)
 		ip[8] = (uint8_t)s->opt.ttl;
 	if (s->opt.mtu_discover == IP_PMTUDISC_DONT)
-		ip[6] &= 0xbf; /* it may be cut on its way */
+		ip[6] &= 0xbf; /* clears the DF flag */
 	ip[1] = (uint8_t)((s->opt.tos & ~3) | (ip[1] & 3));
 	ip[10] = ip[11] = 0;
 	for (unsigned i = 0; i < (ip[0] & 15u) * 4; i += 2)
@@ -128,19 +139,19 @@ void pd_on_packet(void *ctx, const uint8_t *packet, uint32_t length)
 	wire_count(packet, length, true);
 }
 
-/* Waiting. */
+/* Blocking and time. */
 
-/* What the time is spent with, from one look to the next. */
+/* Classifies the socket's current activity for the time counters of TCP_INFO. */
 static enum pd_spent chrono_now(const struct pd_sock *s)
 {
 	struct rp_tcp_info i;
 
 	if (s->state == PD_CONNECTING)
-		return PD_SPENT_IDLE; /* a SYN is no data */
+		return PD_SPENT_IDLE; /* the handshake does not count as busy */
 	rp_tcp_conn_info(s->conn, &i);
 	if (i.unacked + i.unsent + s->tx_length == 0)
 		return PD_SPENT_IDLE;
-	/* Where the peer's window is the limit, and cwnd is not. */
+	/* The peer's window limits the sender, but cwnd does not. */
 	if (i.unsent > 0 && i.unacked + i.mss > i.send_window && i.pipe + i.mss <= i.cwnd)
 		return PD_SPENT_WINDOW;
 	if (i.unsent + s->tx_length == 0 && s->full)
@@ -157,7 +168,7 @@ void pd_chrono(struct pd_sock *s)
 	w->spent = chrono_now(s);
 }
 
-/* True: what waits behind a record may go when the stack has sent it. */
+/* Pushes the data of every socket. Returns true if data still waits behind an MSG_EOR record. */
 static bool push_all(void)
 {
 	bool more = false;
@@ -183,17 +194,17 @@ void pd_settle(void)
 	struct pd_waiter *w;
 
 	if (pd.rig) {
-		rig_turn(pd.rig);
+		rig_poll(pd.rig);
 		for (unsigned i = 0; i < PD_RECORDS_MAX; i++) {
 			bool more = push_all();
 
-			rig_turn(pd.rig);
+			rig_poll(pd.rig);
 			if (!more)
 				break;
 		}
 		for (unsigned i = 0; i < PD_SOCKS_MAX; i++)
 			if (pd.socks[i].state != PD_FREE)
-				pd_errqueue_look(&pd.socks[i]);
+				pd_errqueue_poll(&pd.socks[i]);
 	}
 again:
 	for (w = pd.waiters; w; w = w->next) {
@@ -201,7 +212,7 @@ again:
 			continue;
 		w->woken = true;
 		pthread_cond_broadcast(&pd.changed);
-		/* Its call ends, at this very time, before ours goes on. */
+		/* Let the woken call finish at this virtual time before continuing. */
 		while (w && w->woken) {
 			struct pd_waiter *x = pd.waiters;
 
@@ -214,10 +225,10 @@ again:
 	}
 }
 
-/* The next time at which anything happens by itself. */
+/* Returns the earliest deadline of the stack, the blocked calls and the cork timers. */
 static uint64_t next_deadline(void)
 {
-	uint64_t next = pd.rig ? rp_tcp_next_deadline(pd.rig->stack) : PD_EVER;
+	uint64_t next = pd.rig ? rp_tcp_next_deadline(pd.rig->stack) : PD_NEVER;
 
 	for (const struct pd_waiter *w = pd.waiters; w; w = w->next)
 		next = RP_MIN(next, w->deadline_ns);
@@ -227,7 +238,7 @@ static uint64_t next_deadline(void)
 	return next;
 }
 
-/* To the next such time, at most to `until_ns`; false: there it stands. */
+/* Advances the clock to the next deadline. Returns false if `until_ns` was reached first. */
 static bool step(uint64_t until_ns)
 {
 	uint64_t next = next_deadline();
@@ -265,7 +276,7 @@ bool pd_block(bool (*ready)(void *ctx), void *ctx, uint64_t deadline_ns)
 	pd_settle();
 	if (pthread_equal(pthread_self(), pd.main_thread)) {
 		while (!ready(ctx) && pd_now() < deadline_ns) {
-			if (deadline_ns == PD_EVER && next_deadline() == PD_EVER)
+			if (deadline_ns == PD_NEVER && next_deadline() == PD_NEVER)
 				nothing_left("blocked for ever");
 			step(deadline_ns);
 		}
@@ -285,7 +296,7 @@ bool pd_block(bool (*ready)(void *ctx), void *ctx, uint64_t deadline_ns)
 	return ready(ctx);
 }
 
-/* The tool's calls. */
+/* Entry points for packetdrill. */
 
 int pd_netdev_send(void *u, const void *buf, size_t count)
 {
@@ -295,14 +306,17 @@ int pd_netdev_send(void *u, const void *buf, size_t count)
 
 	pthread_mutex_lock(&pd.lock);
 	if (!pd.rig && count >= 20) {
-		/* Nobody listens, nobody called: the stack is who it is meant for. */
+		/*
+		 * No socket has created the stack yet, so use the packet's destination as the local
+		 * address.
+		 */
 		if (ip[0] >> 4 == 6 && count >= 40) {
 			local.family = 6;
 			memcpy(local.addr, ip + 24, 16);
 		} else {
 			memcpy(local.addr, ip + 16, 4);
 		}
-		pd_knobs_read();
+		pd_sysctls_read();
 		pd_stack(NULL, &local);
 	}
 	if (pd.rig)
@@ -320,9 +334,9 @@ int pd_netdev_receive(void *u, void *buf, size_t *count, long long *time_us)
 	pthread_mutex_lock(&pd.lock);
 	pd_settle();
 	while (!pd.out_first) {
-		if (next_deadline() == PD_EVER)
+		if (next_deadline() == PD_NEVER)
 			nothing_left("netdev_receive");
-		step(PD_EVER - 1);
+		step(PD_NEVER - 1);
 	}
 	p = pd.out_first;
 	pd.out_first = p->next;

@@ -13,16 +13,16 @@
 #include "pd.h"
 
 /*
- * The error queue of a socket as Linux has it: that the data of a send with MSG_ZEROCOPY is not
- * needed any more (which was copied here, as for any interface that is not a device), and when the
- * last byte of a send was queued, sent and acknowledged (SO_TIMESTAMPING).
+ * Emulates Linux's socket error queue. The queue carries MSG_ZEROCOPY completions, which always
+ * report a copy, and SO_TIMESTAMPING times for when the last byte of a send was queued, sent and
+ * acknowledged.
  */
 
 #define WANTED(s, flag) (((s)->opt.timestamping & (flag)) != 0)
 
 static void *grown(void *array, uint32_t count, size_t size)
 {
-	/* Doubles at each power of two. */
+	/* Double the array when the count is a power of two. */
 	if (count & (count - 1))
 		return array;
 	array = realloc(array, size * (count ? 2 * count : 1));
@@ -69,7 +69,7 @@ static void notice_add(struct pd_sock *s, const struct pd_pending *p)
 	pd_changed(s);
 	if (p->kind == PD_NOTICE_ZEROCOPY && last && last->kind == p->kind &&
 		last->hi + 1 == p->id) {
-		last->hi = p->id; /* those in a row are told of together */
+		last->hi = p->id; /* consecutive completions are merged */
 		return;
 	}
 	s->notices = grown(s->notices, s->notice_count, sizeof(*s->notices));
@@ -77,7 +77,7 @@ static void notice_add(struct pd_sock *s, const struct pd_pending *p)
 		(struct pd_notice){.kind = p->kind, .lo = p->id, .hi = p->id, .at_ns = pd_now()};
 }
 
-void pd_errqueue_look(struct pd_sock *s)
+void pd_errqueue_poll(struct pd_sock *s)
 {
 	uint64_t acked, sent;
 	uint32_t left = 0;
@@ -85,7 +85,7 @@ void pd_errqueue_look(struct pd_sock *s)
 
 	if (s->pending_count == 0)
 		return;
-	acked = sent = UINT64_MAX; /* without a connection nothing is held any more */
+	acked = sent = UINT64_MAX; /* a closed connection holds no data */
 	if (s->conn) {
 		rp_tcp_conn_info(s->conn, &info);
 		acked = pd_acked(s);
@@ -103,7 +103,7 @@ void pd_errqueue_look(struct pd_sock *s)
 	s->pending_count = left;
 }
 
-/* One item of control data; false: no room. */
+/* Appends a control message. Returns false if the buffer is too small. */
 static bool put(struct msghdr *msg, size_t *used, int level, int type, const void *data, size_t n)
 {
 	struct cmsghdr c = {.cmsg_len = CMSG_LEN(n), .cmsg_level = level, .cmsg_type = type};
@@ -136,7 +136,7 @@ static void put_error(
 		[PD_NOTICE_ACKED] = SCM_TSTAMP_ACK};
 	struct {
 		struct sock_extended_err e;
-		struct sockaddr_in6 offender; /* none */
+		struct sockaddr_in6 offender; /* left empty */
 	} error = {0};
 	bool six = s->domain == AF_INET6;
 
@@ -167,7 +167,7 @@ ssize_t pd_errqueue_read(struct pd_sock *s, struct msghdr *msg)
 	memmove(s->notices, s->notices + 1, s->notice_count * sizeof(n));
 	msg->msg_flags = MSG_ERRQUEUE;
 	if (n.kind != PD_NOTICE_ZEROCOPY) {
-		/* The packet would come along, for which nobody leaves room. */
+		/* Linux would also return the packet, for which scripts pass no buffer. */
 		if (!WANTED(s, SOF_TIMESTAMPING_OPT_TSONLY))
 			msg->msg_flags |= MSG_TRUNC;
 		if (WANTED(s, SOF_TIMESTAMPING_SOFTWARE))

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Emulates getsockopt(TCP_INFO) by translating the stack's state into Linux's struct tcp_info. */
+
 #include <linux/tcp.h>
 #include <string.h>
 
@@ -6,7 +9,7 @@
 
 #include "pd.h"
 
-/* Linux's numbers. */
+/* Linux's values of tcpi_ca_state and tcpi_state. */
 enum { CA_OPEN, CA_DISORDER, CA_CWR, CA_RECOVERY, CA_LOSS };
 enum { STATE_CLOSE = 7, STATE_LISTEN = 10 };
 
@@ -29,7 +32,10 @@ static uint32_t us(uint64_t ns)
 	return (uint32_t)(ns / RP_NS_PER_US);
 }
 
-/* Where it never happened, since the connection is there, as Linux has it. */
+/*
+ * Returns the milliseconds since an event. Like Linux, counts from the open if the event never
+ * happened.
+ */
 static uint32_t ms_since(uint64_t ns, const struct pd_wire *w)
 {
 	return (uint32_t)((pd_now() - (ns ? ns : w->opened_ns)) / RP_NS_PER_MS);
@@ -46,7 +52,7 @@ static void info_recovery(
 		o->tcpi_ca_state = g->sacked > 0 ? CA_DISORDER : CA_OPEN;
 	o->tcpi_unacked = g->unacked;
 	o->tcpi_sacked = g->sacked;
-	/* Linux counts them as lost until they are acknowledged, sent again or not. */
+	/* Linux counts a segment as lost until it is acknowledged, even after a retransmission. */
 	o->tcpi_lost = g->lost + (i->recovery ? g->retransmitted : 0);
 	o->tcpi_retrans = g->retransmitted;
 	o->tcpi_backoff = (uint8_t)i->backoff;
@@ -115,7 +121,7 @@ static void info_counts(struct tcp_info *o, const struct pd_sock *s, const struc
 	o->tcpi_rcv_ooopack = (uint32_t)n->ooo_segments;
 }
 
-/* What newer kernels have behind the struct of the headers here; the rest is zeros. */
+/* The fields that newer kernels append to struct tcp_info. Most are left at zero. */
 struct info_more {
 	struct tcp_info info;
 	uint32_t rcv_wnd, rehash;
@@ -134,7 +140,7 @@ size_t pd_tcp_info(struct pd_sock *s, void *out, size_t room)
 
 	if (s->state == PD_LISTEN) {
 		o.tcpi_state = STATE_LISTEN;
-		o.tcpi_unacked = s->queued; /* Linux says the length of the queue in it */
+		o.tcpi_unacked = s->queued; /* Linux reports the accept queue length here */
 		o.tcpi_sacked = (uint32_t)s->backlog;
 	} else if (s->conn) {
 		pd_chrono(s);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The entry point of the shared object, which fills in packetdrill's function table. */
+
 #include <sched.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,7 +14,7 @@
 #include "interface.h"
 #include "pd.h"
 
-#define PD_START_NS (1700000000ull * RP_NS_PER_S) /* a day like any other */
+#define PD_START_NS (1700000000ull * RP_NS_PER_S) /* an arbitrary date */
 
 struct pd pd;
 
@@ -40,7 +43,7 @@ static int pd_pipe(void *u, int fds[2])
 	return pipe(fds);
 }
 
-/* EAL binds the thread that starts it to one CPU; it was not asked to. */
+/* Starts EAL once, and restores the thread's CPU affinity, which EAL changes. */
 static bool eal_start(void)
 {
 	static bool started;
@@ -98,7 +101,7 @@ __attribute__((visibility("default"))) void packetdrill_interface_init(
 	};
 
 	if (!eal_start()) {
-		fprintf(stderr, "EAL does not start\n");
+		fprintf(stderr, "cannot start EAL\n");
 		exit(1);
 	}
 	pthread_mutex_init(&pd.lock, NULL);
@@ -107,11 +110,14 @@ __attribute__((visibility("default"))) void packetdrill_interface_init(
 	pd.main_thread = pthread_self();
 	pd.now_ns = PD_START_NS;
 	pd.out_last = &pd.out_first;
-	pd_knobs_init(flags);
+	pd_sysctls_init(flags);
 	*interface = table;
 }
 
-/* Preloaded as well: TCP_INFO of a descriptor that only looks like the system's. */
+/*
+ * Overrides libc's getsockopt() when the object is preloaded, so that TCP_INFO assertions reach the
+ * stack.
+ */
 __attribute__((visibility("default"))) int getsockopt(
 	int fd, int level, int name, void *restrict value, socklen_t *restrict length)
 {

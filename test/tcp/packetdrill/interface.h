@@ -2,9 +2,9 @@
 #pragma once
 
 /*
- * The table of functions through which a conformance tool drives a stack that lives in a shared
- * object. The order of the members is the tool's; each function takes `userdata` first and gives
- * what the system call of its name gives, errno included.
+ * The function table through which packetdrill drives a stack in a shared object. packetdrill fixes
+ * the order of the members. Each function takes `userdata` first, and otherwise behaves like the
+ * system call of the same name, including errno.
  */
 
 #include <poll.h>
@@ -44,9 +44,12 @@ struct packetdrill_interface {
 	int (*setsockopt)(
 		void *userdata, int fd, int level, int name, const void *value, socklen_t length);
 	int (*poll)(void *userdata, struct pollfd *fds, nfds_t n, int timeout_ms);
-	/** A packet into the stack. 0 or -1. */
+	/** Injects an IP packet into the stack. Returns 0 or -1. */
 	int (*netdev_send)(void *userdata, const void *buf, size_t count);
-	/** The next packet out of the stack: *count is the room, then the length. 0 or -1. */
+	/**
+	 * Returns the stack's next packet. *count is the buffer size on entry and the length on
+	 * return.
+	 */
 	int (*netdev_receive)(void *userdata, void *buf, size_t *count, long long *time_us);
 	int (*usleep)(void *userdata, useconds_t us);
 	int (*gettimeofday)(void *userdata, struct timeval *tv, struct timezone *tz);
@@ -59,5 +62,9 @@ struct packetdrill_interface {
 		size_t length, unsigned flags);
 };
 
-/** Fills the table. `flags` is `profile=linux|classic`, `local=ADDRESS`, `mtu=N`, by commas. */
+/**
+ * Initializes the adapter and fills in the table.
+ *
+ * @param flags A comma-separated list of `profile=linux|classic`, `local=ADDRESS` and `mtu=N`.
+ */
 void packetdrill_interface_init(const char *flags, struct packetdrill_interface *interface);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The emulated read, write and splice calls, in all their variants. */
+
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/tcp.h>
@@ -21,7 +24,7 @@ static bool is_blocking(const struct pd_sock *s, int flags)
 
 static uint64_t deadline_in(uint64_t ns)
 {
-	return ns ? pd_now() + ns : PD_EVER;
+	return ns ? pd_now() + ns : PD_NEVER;
 }
 
 /* Reading. */
@@ -43,7 +46,7 @@ static bool read_ready(void *ctx)
 	return r->s->rx_length >= r->want || read_ended(r->s);
 }
 
-/* Takes `n` bytes from the front: the window opens by them. */
+/* Removes n bytes from the receive buffer, which opens the window. */
 static void rx_consume(struct pd_sock *s, size_t n)
 {
 	s->rx_length -= n;
@@ -53,7 +56,7 @@ static void rx_consume(struct pd_sock *s, size_t n)
 	pd_settle();
 }
 
-/* Nothing is there: what the call says. */
+/* Returns the result of a read that finds no data: an error, end of stream, or EAGAIN. */
 static ssize_t read_nothing(struct pd_sock *s)
 {
 	int error = pd_take_error(s);
@@ -65,7 +68,7 @@ static ssize_t read_nothing(struct pd_sock *s)
 	return pd_fail(EAGAIN);
 }
 
-/* Linux finds it when it copies: an empty piece may be anywhere. */
+/* Returns true if a non-empty element has a NULL base, for which Linux returns EFAULT. */
 static bool bad_address(const struct iovec *iov, size_t iovcnt)
 {
 	for (size_t i = 0; i < iovcnt; i++)
@@ -84,7 +87,7 @@ static ssize_t do_recv(int fd, const struct iovec *iov, size_t iovcnt, int flags
 	for (size_t i = 0; i < iovcnt; i++)
 		room += iov[i].iov_len;
 	if (flags & MSG_OOB)
-		return pd_fail(EINVAL); /* urgent data stays in line */
+		return pd_fail(EINVAL); /* urgent data is delivered inline */
 	if (flags & MSG_ERRQUEUE)
 		return pd_fail(EAGAIN);
 	if (s->state == PD_NEW || s->state == PD_LISTEN)
@@ -145,13 +148,13 @@ ssize_t pd_recv(void *u, int fd, void *buf, size_t length, int flags)
 ssize_t pd_recvfrom(void *u, int fd, void *buf, size_t length, int flags, struct sockaddr *addr,
 	socklen_t *addr_length)
 {
-	/* A connected stream names nobody. */
+	/* A stream socket reports no source address. */
 	if (addr && addr_length)
 		*addr_length = 0;
 	return locked_recv(fd, &(struct iovec){buf, length}, 1, flags);
 }
 
-/* TCP_INQ: what is left to be read, or 1 where only the end is. */
+/* Adds the TCP_INQ control message: the unread bytes, or 1 if only the FIN is unread. */
 static void control_inq(const struct pd_sock *s, struct msghdr *msg, ssize_t n)
 {
 	struct cmsghdr *c = CMSG_FIRSTHDR(msg);
@@ -198,7 +201,7 @@ ssize_t pd_recvmsg(void *u, int fd, struct msghdr *msg, int flags)
 static uint32_t send_room(const struct pd_sock *s)
 {
 	uint32_t limit =
-		(uint32_t)(s->opt.sndbuf ? 2 * s->opt.sndbuf : RP_MAX(pd.knobs.wmem[2], 2048));
+		(uint32_t)(s->opt.sndbuf ? 2 * s->opt.sndbuf : RP_MAX(pd.sysctls.wmem[2], 2048));
 	uint32_t used = pd_outstanding(s);
 
 	return limit > used ? limit - used : 0;
@@ -210,7 +213,7 @@ static bool write_ready(void *ctx)
 
 	if (s->error || s->wr_shut || s->state == PD_ENDED)
 		return true;
-	/* Not for each byte: for a third of the buffer. */
+	/* Like Linux, wake a writer only when a third of the buffer is free. */
 	return s->state == PD_CONNECTED && pd_writable(s);
 }
 
@@ -235,9 +238,12 @@ static void tx_append(struct pd_sock *s, const uint8_t *data, size_t n)
 	s->tx_length += n;
 }
 
-/* *told: what the error queue will tell of this send is asked for. */
+/*
+ * Queues the data, and blocks if necessary. Sets *notified after registering the send with the
+ * error queue.
+ */
 static ssize_t send_bytes(
-	struct pd_sock *s, const uint8_t *data, size_t length, int flags, bool *told)
+	struct pd_sock *s, const uint8_t *data, size_t length, int flags, bool *notified)
 {
 	size_t done = 0;
 	int error;
@@ -259,8 +265,8 @@ static ssize_t send_bytes(
 		n = RP_MIN(length - done, (size_t)send_room(s));
 		tx_append(s, data + done, n);
 		done += n;
-		if (n > 0 && !*told && done == length) {
-			*told = true;
+		if (n > 0 && !*notified && done == length) {
+			*notified = true;
 			pd_errqueue_sent(s, s->pushed + s->tx_length, flags);
 		}
 		if (flags & MSG_EOR && done == length && s->record_count < PD_RECORDS_MAX)
@@ -275,13 +281,13 @@ static ssize_t send_bytes(
 
 static ssize_t do_send(struct pd_sock *s, const uint8_t *data, size_t length, int flags)
 {
-	bool told = false;
+	bool notified = false;
 	ssize_t n;
 
 	if (flags & MSG_FASTOPEN)
 		return pd_fail(EOPNOTSUPP);
-	n = send_bytes(s, data, length, flags, &told);
-	if (n > 0 && !told)
+	n = send_bytes(s, data, length, flags, &notified);
+	if (n > 0 && !notified)
 		pd_errqueue_sent(s, s->pushed + s->tx_length, flags);
 	return n;
 }
@@ -344,7 +350,7 @@ ssize_t pd_sendmsg(void *u, int fd, const struct msghdr *msg, int flags)
 	return locked_send(fd, msg->msg_iov, msg->msg_iovlen, flags);
 }
 
-/* Between a socket of ours and a pipe of the system. */
+/* Copies between an emulated socket and a real pipe. */
 
 ssize_t pd_splice(void *u, int fd_in, loff_t *off_in, int fd_out, loff_t *off_out, size_t length,
 	unsigned flags)

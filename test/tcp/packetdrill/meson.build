@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 
-# The TCP stack as a shared object that a conformance tool loads (test/tcp/README.md).
+# The TCP stack as a shared object that packetdrill loads (test/tcp/README.md).
 packetdrill_so = shared_library('ringpost_packetdrill',
-	'calls.c', 'clock.c', 'errqueue.c', 'info.c', 'init.c', 'io.c', 'knobs.c', 'option.c', 'poll.c', 'sock.c',
+	'calls.c', 'clock.c', 'errqueue.c', 'info.c', 'init.c', 'io.c', 'option.c', 'poll.c', 'sock.c', 'sysctl.c',
 	dependencies: [dep_tcp_rig, dep_threads],
 	gnu_symbol_visibility: 'hidden',
-	# EAL finds its pools' handler among what is loaded already.
+	# EAL needs the mempool ring driver to be loaded already.
 	link_args: ['-Wl,--no-as-needed', '-lrte_mempool_ring',
 		'-Wl,--version-script=' + meson.current_source_dir() / 'exports.map'],
 	link_depends: 'exports.map',
 )
-# The leak checker crashes on thread-local variables of objects that were loaded late.
+# The leak checker crashes on thread-local variables of objects loaded with dlopen().
 test('packetdrill/selftest',
 	executable('packetdrill_selftest', 'selftest.c', 'selftest_calls.c', 'selftest_errqueue.c',
 		'selftest_wire.c',

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The emulated getsockopt(), setsockopt(), fcntl() and ioctl() calls. */
+
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/net_tstamp.h>
@@ -17,11 +20,11 @@
 
 #include "pd.h"
 
-/* Options that are numbers: kept, given back, and read where they matter. */
+/* An integer socket option, stored at `offset` in struct pd_options. */
 struct number {
 	int level, name;
 	size_t offset;
-	int least, most, error; /* outside of it */
+	int least, most, error; /* the valid range, and the errno for other values */
 };
 #define NUMBER(level, name, member, ...)                                      \
 	{                                                                     \
@@ -83,7 +86,7 @@ static int *number_of(struct pd_sock *s, const struct number *n)
 	return (int *)((uint8_t *)&s->opt + n->offset);
 }
 
-/* What a new value does to a connection that is there already. */
+/* Applies a changed option to an existing listener or connection. */
 static void number_apply(struct pd_sock *s, const struct number *n, int value)
 {
 	uint64_t idle_ns, interval_ns;
@@ -103,7 +106,7 @@ static void number_apply(struct pd_sock *s, const struct number *n, int value)
 	}
 	if (n->level != IPPROTO_TCP)
 		return;
-	/* What waits goes now, though it be corked. */
+	/* TCP_NODELAY flushes pending data even if the socket is corked. */
 	if (n->name == TCP_NODELAY && value)
 		s->flush = true;
 	if (n->name == TCP_CORK && !value)
@@ -163,7 +166,7 @@ static int do_setsockopt(int fd, int level, int name, const void *value, socklen
 		return set_struct(s, name, value, length);
 	if (level == IPPROTO_TCP && name == TCP_CONGESTION)
 		return set_congestion(s, value, length);
-	/* Of IP a byte will do (ip(7)). */
+	/* IP options also accept a single byte; see ip(7). */
 	if (level == SOL_IP && length >= 1 && length < sizeof(v))
 		v = *(const uint8_t *)value;
 	else if (length < sizeof(v))
@@ -188,7 +191,7 @@ static int do_setsockopt(int fd, int level, int name, const void *value, socklen
 	if (level == SOL_SOCKET && name == SO_TIMESTAMPING &&
 		v & ~s->opt.timestamping & SOF_TIMESTAMPING_OPT_ID) {
 		if (!s->conn)
-			return pd_fail(EINVAL); /* there is nothing to count from */
+			return pd_fail(EINVAL); /* OPT_ID needs a connection */
 		s->timestamp_base = pd_acked(s);
 	}
 	*number_of(s, n) = v;
@@ -206,7 +209,7 @@ int pd_setsockopt(void *u, int fd, int level, int name, const void *value, sockl
 	return rc;
 }
 
-/* Reading them. */
+/* getsockopt(). */
 
 static int give(void *value, socklen_t *length, const void *from, size_t size)
 {
@@ -222,14 +225,14 @@ static int give_number(void *value, socklen_t *length, int number)
 	return give(value, length, &number, sizeof(number));
 }
 
-/* Linux's array: bytes held, and the limits of the buffers. */
+/* Implements SO_MEMINFO with the queued bytes and the buffer limits. */
 static int get_meminfo(const struct pd_sock *s, void *value, socklen_t *length)
 {
 	enum { RMEM, RCVBUF, WMEM, SNDBUF, FORWARD, QUEUED, OPTMEM, BACKLOG, DROPS, COUNT };
 	uint32_t m[COUNT] = {
 		[RMEM] = (uint32_t)s->rx_length,
-		[RCVBUF] = (uint32_t)(s->opt.rcvbuf ? 2 * s->opt.rcvbuf : pd.knobs.rmem[1]),
-		[SNDBUF] = (uint32_t)(s->opt.sndbuf ? 2 * s->opt.sndbuf : pd.knobs.wmem[1]),
+		[RCVBUF] = (uint32_t)(s->opt.rcvbuf ? 2 * s->opt.rcvbuf : pd.sysctls.rmem[1]),
+		[SNDBUF] = (uint32_t)(s->opt.sndbuf ? 2 * s->opt.sndbuf : pd.sysctls.wmem[1]),
 		[QUEUED] = pd_outstanding(s),
 	};
 
@@ -256,10 +259,10 @@ static int get_socket(struct pd_sock *s, int name, void *value, socklen_t *lengt
 		return give_number(value, length, s->state == PD_LISTEN);
 	case SO_RCVBUF:
 		return give_number(
-			value, length, s->opt.rcvbuf ? 2 * s->opt.rcvbuf : pd.knobs.rmem[1]);
+			value, length, s->opt.rcvbuf ? 2 * s->opt.rcvbuf : pd.sysctls.rmem[1]);
 	case SO_SNDBUF:
 		return give_number(
-			value, length, s->opt.sndbuf ? 2 * s->opt.sndbuf : pd.knobs.wmem[1]);
+			value, length, s->opt.sndbuf ? 2 * s->opt.sndbuf : pd.sysctls.wmem[1]);
 	case SO_LINGER:
 		return give(value, length, &l, sizeof(l));
 	case SO_MEMINFO:
@@ -287,7 +290,7 @@ static int get_tcp(struct pd_sock *s, int name, void *value, socklen_t *length)
 		rp_tcp_conn_info(s->conn, &info);
 		return give_number(value, length, info.mss);
 	case TCP_CONGESTION:
-		cc = s->opt.congestion[0] ? s->opt.congestion : pd.knobs.congestion;
+		cc = s->opt.congestion[0] ? s->opt.congestion : pd.sysctls.congestion;
 		if (s->conn) {
 			rp_tcp_conn_info(s->conn, &info);
 			cc = info.congestion;
@@ -296,17 +299,17 @@ static int get_tcp(struct pd_sock *s, int name, void *value, socklen_t *length)
 			cc = "cubic";
 		return give(value, length, cc, RP_MIN(strlen(cc) + 1, (size_t)16));
 	case TCP_CC_INFO:
-		*length = 0; /* nothing that Linux has a struct for */
+		*length = 0; /* no algorithm-specific data */
 		return 0;
 	case TCP_KEEPIDLE:
 		return give_number(
-			value, length, s->opt.keep_idle ? s->opt.keep_idle : pd.knobs.keep_idle);
+			value, length, s->opt.keep_idle ? s->opt.keep_idle : pd.sysctls.keep_idle);
 	case TCP_KEEPINTVL:
 		return give_number(value, length,
-			s->opt.keep_interval ? s->opt.keep_interval : pd.knobs.keep_interval);
+			s->opt.keep_interval ? s->opt.keep_interval : pd.sysctls.keep_interval);
 	case TCP_KEEPCNT:
-		return give_number(
-			value, length, s->opt.keep_count ? s->opt.keep_count : pd.knobs.keep_count);
+		return give_number(value, length,
+			s->opt.keep_count ? s->opt.keep_count : pd.sysctls.keep_count);
 	default:
 		return 1;
 	}

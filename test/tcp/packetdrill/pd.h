@@ -2,22 +2,25 @@
 #pragma once
 
 /*
- * Sockets over one TCP stack on a virtual clock.
+ * A socket layer for packetdrill, on top of a TCP stack with a virtual clock. See
+ * test/tcp/README.md.
  *
- *   knobs.c   flags, $STACK_KNOBS, the stack's configuration
- *   clock.c   the lock, time, who waits, packets in and out
- *   sock.c    descriptors, events of the stack, what is sent when (Nagle, cork)
- *   calls.c   socket, bind, listen, accept, connect, close, shutdown
- *   io.c      read and write in all their forms, splice
- *   option.c  getsockopt, setsockopt, fcntl, ioctl
- *   errqueue.c  the error queue: MSG_ZEROCOPY, SO_TIMESTAMPING
- *   info.c    TCP_INFO
- *   poll.c    poll and epoll
- *   init.c    the table
+ *   sysctl.c    flags, sysctl settings and the stack's configuration
+ *   clock.c     virtual time, blocking, and packets in and out
+ *   sock.c      descriptors, the stack's events, Nagle's algorithm and corking
+ *   calls.c     socket, bind, listen, accept, connect, close, shutdown
+ *   io.c        reading, writing and splice
+ *   option.c    getsockopt, setsockopt, fcntl, ioctl
+ *   errqueue.c  the error queue for MSG_ZEROCOPY and SO_TIMESTAMPING
+ *   info.c      TCP_INFO
+ *   poll.c      poll and epoll
+ *   init.c      the function table
  *
- * A call may block on a thread of its own: it waits on a condition until a call of another thread
- * (a packet, the passing of time) has made it ready, and is finished before that one goes on. A
- * call that would block the thread that made the table lets the virtual clock run instead.
+ * A call on a secondary thread blocks until another thread makes it ready, and finishes before that
+ * thread continues. A call that would block the main thread advances the virtual clock instead.
+ *
+ * Functions whose first parameter is `u` are entries of the table in interface.h. They take pd.lock
+ * and behave like the system call of the same name. All other functions require pd.lock.
  */
 
 #include <pthread.h>
@@ -36,43 +39,46 @@
 #define PD_BACKLOG_MAX 128
 #define PD_WATCHES_MAX 64
 #define PD_RECORDS_MAX 64
-#define PD_EVER UINT64_MAX
+#define PD_NEVER UINT64_MAX
 
 enum pd_state { PD_FREE, PD_NEW, PD_LISTEN, PD_CONNECTING, PD_CONNECTED, PD_ENDED, PD_EPOLL };
 
 enum pd_spent { PD_SPENT_IDLE, PD_SPENT_BUSY, PD_SPENT_WINDOW, PD_SPENT_BUFFER, PD_SPENT_COUNT };
 
-/** What passed by on the wire, for TCP_INFO. */
+/** Statistics from the packets on the wire, for TCP_INFO. */
 struct pd_wire {
 	uint32_t segs_in, segs_out, data_in, data_out;
 	uint64_t bytes_out, bytes_again;
-	uint32_t end; /* behind the last byte that was sent */
+	uint32_t end; /* sequence number after the highest byte sent */
 	bool end_known;
-	enum pd_spent spent; /* with what, since counted_ns */
+	enum pd_spent spent; /* the activity since counted_ns */
 	uint64_t counted_ns, spent_ns[PD_SPENT_COUNT];
 	uint64_t opened_ns, last_data_out_ns, last_data_in_ns, last_ack_in_ns;
 };
 
 struct pd_options {
-	int rcvbuf, sndbuf; /* as set, 0: default; getsockopt() gives the double */
+	int rcvbuf, sndbuf; /* as set, or 0; getsockopt() reports twice the value */
 	int reuse, keepalive, nodelay, cork, maxseg, user_timeout_ms, quickack;
 	int keep_idle, keep_interval, keep_count;
 	int linger_on, linger_s, rcvlowat, no_check, priority, tos, ttl, hops, defer_accept,
 		syn_count;
 	int linger2, window_clamp, v6only, mark, broadcast, timestamp, zerocopy, notsent_lowat, inq;
-	int timestamping, mtu_discover, kept; /* kept: given back, and nothing else */
-	uint64_t rcvtimeo_ns, sndtimeo_ns;    /* 0: none */
+	int timestamping, mtu_discover, kept; /* `kept` stores options that have no effect */
+	uint64_t rcvtimeo_ns, sndtimeo_ns;    /* 0 for no timeout */
 	char congestion[16];
 };
 
 struct pd_watch {
 	int fd;
 	struct epoll_event event;
-	uint64_t seen; /* edge triggered: the socket's `changes` when it was reported */
+	uint64_t seen; /* for EPOLLET: the socket's `changes` at the last report */
 	bool disabled; /* EPOLLONESHOT has fired */
 };
 
-/* What the error queue tells, and what it waits for until then. */
+/*
+ * The kinds of error queue entries. A pd_pending becomes a pd_notice when its bytes are sent or
+ * acknowledged.
+ */
 enum pd_notice_kind { PD_NOTICE_ZEROCOPY, PD_NOTICE_SCHED, PD_NOTICE_SENT, PD_NOTICE_ACKED };
 
 struct pd_notice {
@@ -84,45 +90,45 @@ struct pd_notice {
 struct pd_pending {
 	enum pd_notice_kind kind;
 	uint32_t id;
-	uint64_t end; /* of the stream */
+	uint64_t end; /* stream offset after the send */
 };
 
 struct pd_sock {
 	enum pd_state state;
-	int fd; /* -1: not accepted yet, or closed */
+	int fd; /* -1 before accept() and after close() */
 	int domain;
 	bool nonblock;
-	struct rp_endpoint local, peer; /* family 0: not bound, not connected */
+	struct rp_endpoint local, peer; /* family 0 if not bound or not connected */
 	struct rp_conn *conn;
 	int error; /* SO_ERROR */
 	bool peer_fin, rd_shut, wr_shut;
-	bool fin_wanted; /* the end follows when everything was pushed */
+	bool fin_wanted; /* send a FIN after all data has been pushed */
 	bool orphan;	 /* close() was called */
-	bool opened;	 /* it was a connection, not just an attempt */
+	bool opened;	 /* the handshake completed */
 	uint64_t changes;
 	uint8_t *rx, *tx;
 	size_t rx_length, rx_size, tx_length, tx_size;
 	uint64_t pushed;     /* bytes given to the stack */
-	uint64_t small_end;  /* `pushed` after the last segment that was not full */
-	uint64_t cork_ns;    /* until then what is no full segment waits */
+	uint64_t small_end;  /* `pushed` after the last partial segment */
+	uint64_t cork_ns;    /* a corked partial segment waits until this time */
 	bool more;	     /* MSG_MORE */
-	bool flush;	     /* what waits goes now, once */
-	uint64_t more_acked; /* of the stream, when that write was made */
-	/* Where sends with MSG_EOR ended that were not sent yet: no segment reaches beyond. */
+	bool flush;	     /* push pending data once, even if corked */
+	uint64_t more_acked; /* acknowledged bytes at the time of the MSG_MORE write */
+	/* Stream offsets of unsent MSG_EOR records. No segment crosses such an offset. */
 	uint64_t records[PD_RECORDS_MAX];
 	unsigned record_count;
-	bool full; /* a write found no room: EPOLLOUT is news when there is some */
+	bool full; /* a write found the buffer full, so free space is a new event */
 	struct pd_options opt;
 	struct pd_wire wire;
 	struct pd_pending *pending;
 	struct pd_notice *notices;
 	uint32_t pending_count, notice_count, zerocopy_next;
-	uint64_t timestamp_base; /* of the stream, when SOF_TIMESTAMPING_OPT_ID was asked for */
-	/* A listener. */
+	uint64_t timestamp_base; /* stream offset when SOF_TIMESTAMPING_OPT_ID was set */
+	/* Listeners only. */
 	int backlog;
 	struct pd_sock *queue[PD_BACKLOG_MAX];
 	unsigned queued;
-	/* An epoll. */
+	/* Epoll descriptors only. */
 	struct pd_watch *watches;
 	unsigned watch_count;
 };
@@ -142,7 +148,7 @@ struct pd_waiter {
 	bool woken;
 };
 
-struct pd_knobs {
+struct pd_sysctls {
 	bool classic;
 	struct rp_endpoint local4, local6;
 	uint16_t mtu;
@@ -159,9 +165,9 @@ struct pd {
 	pthread_cond_t changed, finished;
 	pthread_t main_thread;
 	struct pd_waiter *waiters;
-	struct pd_knobs knobs;
+	struct pd_sysctls sysctls;
 	struct rig *rig;
-	uint64_t now_ns; /* before there is a stack */
+	uint64_t now_ns; /* the clock before the stack exists */
 	struct pd_packet *out_first, **out_last;
 	struct pd_sock socks[PD_SOCKS_MAX];
 	struct pd_sock *by_fd[PD_FDS_MAX];
@@ -169,30 +175,51 @@ struct pd {
 
 extern struct pd pd;
 
-/* knobs.c */
+/* sysctl.c */
 
-void pd_knobs_init(const char *flags);
-/** Reads $STACK_KNOBS, once. */
-void pd_knobs_read(void);
-/** Makes the stack, where there is none yet, for a socket's options and addresses. 0 or -errno. */
+/** Sets the default sysctl values and parses packetdrill's flags. */
+void pd_sysctls_init(const char *flags);
+
+/** Reads the sysctl settings from the file that $STACK_KNOBS names, at most once. */
+void pd_sysctls_read(void);
+
+/**
+ * Creates the stack from a socket's options and local address, unless it exists. Returns 0 or
+ * -errno.
+ */
 int pd_stack(const struct pd_sock *s, const struct rp_endpoint *local);
+
+/** Translates a socket's options into the stack's connection options. */
 struct rp_conn_options pd_conn_options(const struct pd_sock *s);
-/** What SO_KEEPALIVE would mean, by the socket's options and the knobs. */
+
+/** Returns the keepalive parameters from the socket's options or the sysctl defaults. */
 void pd_keepalive(
 	const struct pd_sock *s, uint64_t *idle_ns, uint64_t *interval_ns, uint32_t *probes);
 
 /* clock.c */
 
+/** Returns the virtual time in nanoseconds. */
 uint64_t pd_now(void);
-/** Lets time pass, the stack's timers and those of sockets included. */
+
+/** Advances the virtual clock to until_ns and runs all timers on the way. */
 void pd_run(uint64_t until_ns);
-/** After anything that may have changed a socket: output, and whoever waited goes on. */
+
+/**
+ * Runs the stack and finishes the blocked calls that became ready. Called after any change to a
+ * socket.
+ */
 void pd_settle(void);
-/** Waits; false: the deadline passed. */
+
+/** Blocks until ready(ctx) is true. Returns false if the deadline passed first. */
 bool pd_block(bool (*ready)(void *ctx), void *ctx, uint64_t deadline_ns);
-/** Counts the time until now as what it was spent with; the socket has a connection. */
+
+/** Adds the elapsed time to a connected socket's busy and limited counters. */
 void pd_chrono(struct pd_sock *s);
+
+/** Queues a copy of a packet from the stack for pd_netdev_receive(). */
 void pd_on_packet(void *ctx, const uint8_t *packet, uint32_t length);
+
+/** Entries of the function table for packets and time. */
 int pd_netdev_send(void *u, const void *buf, size_t count);
 int pd_netdev_receive(void *u, void *buf, size_t *count, long long *time_us);
 int pd_usleep(void *u, useconds_t us);
@@ -200,29 +227,47 @@ int pd_gettimeofday(void *u, struct timeval *tv, struct timezone *tz);
 
 /* sock.c */
 
-/** NULL and errno (ENFILE, EMFILE). Without a descriptor where `fd` is false. */
+/**
+ * Allocates a socket, with a descriptor if `fd` is true. Returns NULL and sets errno on failure.
+ */
 struct pd_sock *pd_sock_new(enum pd_state state, bool fd);
-/** 0 or -1 and errno. */
+
+/** Gives a socket a real descriptor. Returns 0, or -1 with errno set. */
 int pd_sock_open(struct pd_sock *s);
-/** NULL: not ours. */
+
+/** Returns the emulated socket of a descriptor, or NULL. */
 struct pd_sock *pd_sock_of(int fd);
+
+/** Closes a socket's descriptor and frees its buffers and its slot. */
 void pd_sock_free(struct pd_sock *s);
-/** The socket of a descriptor that must be one; NULL and errno. */
+
+/** Returns the socket of a descriptor, or NULL with errno set to EBADF or ENOTSOCK. */
 struct pd_sock *pd_sock_get(int fd);
+
+/** Records a state change of a socket, for edge-triggered epoll. */
 void pd_changed(struct pd_sock *s);
-/** Gives the stack what may go. */
+
+/** Passes buffered data to the stack, as far as Nagle's algorithm and corking allow. */
 void pd_push(struct pd_sock *s);
-/** Bytes written that the peer has not acknowledged. */
+
+/** Returns the written bytes that the peer has not acknowledged. */
 uint32_t pd_outstanding(const struct pd_sock *s);
-/** Bytes of the stream that the peer has acknowledged. */
+
+/** Returns the total bytes that the peer has acknowledged. */
 uint64_t pd_acked(const struct pd_sock *s);
+
+/** Returns true if at least a third of the send buffer is free. */
 bool pd_writable(const struct pd_sock *s);
 extern const struct rp_conn_events pd_events;
+
+/** Creates the socket of a new connection and adds it to the listener's accept queue. */
 int pd_on_accept(void *ctx, struct rp_conn *c, const struct rp_endpoint *peer,
 	const struct rp_conn_events **events, void **conn_ctx, uint64_t now_ns);
-/** Takes the error that waits. */
+
+/** Returns and clears the socket's pending error. */
 int pd_take_error(struct pd_sock *s);
-/** -1 and errno. */
+
+/** Sets errno and returns -1. */
 int pd_fail(int error);
 
 /* calls.c */
@@ -234,8 +279,11 @@ int pd_accept(void *u, int fd, struct sockaddr *addr, socklen_t *length);
 int pd_connect(void *u, int fd, const struct sockaddr *addr, socklen_t length);
 int pd_close(void *u, int fd);
 int pd_shutdown(void *u, int fd, int how);
-/** A listener's options have changed: those who dial next get them. */
+
+/** Restarts a listener, so that changed options apply to future connections. */
 void pd_relisten(struct pd_sock *s);
+
+/** Converts an endpoint to a sockaddr of the socket's family. */
 void pd_address(const struct pd_sock *s, const struct rp_endpoint *e, struct sockaddr *addr,
 	socklen_t *length);
 
@@ -265,22 +313,26 @@ int pd_ioctl(void *u, int fd, unsigned long request, ...);
 
 /* errqueue.c */
 
+/** Frees a socket's pending and queued error queue entries. */
 void pd_errqueue_free(struct pd_sock *s);
-/** A send has given all bytes of the stream before `end`. */
+
+/** Registers the notifications for a send that ends at stream offset `end`. */
 void pd_errqueue_sent(struct pd_sock *s, uint64_t end, int flags);
-/** Tells what has come to pass. */
-void pd_errqueue_look(struct pd_sock *s);
-/** recvmsg() with MSG_ERRQUEUE: 0, or -1 and EAGAIN. */
+
+/** Queues the notifications whose bytes have been sent or acknowledged. */
+void pd_errqueue_poll(struct pd_sock *s);
+
+/** Implements recvmsg() with MSG_ERRQUEUE. Returns 0, or -1 with errno set to EAGAIN. */
 ssize_t pd_errqueue_read(struct pd_sock *s, struct msghdr *msg);
 
 /* info.c */
 
-/** Fills up to `room` bytes; returns how many. */
+/** Writes up to `room` bytes of struct tcp_info, and returns their number. */
 size_t pd_tcp_info(struct pd_sock *s, void *out, size_t room);
 
 /* poll.c */
 
-/** POLLIN ... of a socket, as tcp_poll() of Linux gives them. */
+/** Returns the poll events of a socket, as Linux's tcp_poll() computes them. */
 uint32_t pd_poll_mask(const struct pd_sock *s);
 int pd_poll(void *u, struct pollfd *fds, nfds_t n, int timeout_ms);
 int pd_epoll_create(void *u, int size);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The emulated poll() and epoll calls. */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -9,7 +12,7 @@
 
 static uint64_t deadline_ms(int timeout_ms)
 {
-	return timeout_ms < 0 ? PD_EVER : pd_now() + (uint64_t)timeout_ms * RP_NS_PER_MS;
+	return timeout_ms < 0 ? PD_NEVER : pd_now() + (uint64_t)timeout_ms * RP_NS_PER_MS;
 }
 
 uint32_t pd_poll_mask(const struct pd_sock *s)
@@ -156,7 +159,10 @@ int pd_epoll_ctl(void *u, int epfd, int op, int fd, struct epoll_event *event)
 	return rc;
 }
 
-/* What is ready; where `take`, it counts as told. */
+/*
+ * Counts the ready watches. If `take` is true, also fills `events` and marks the watches as
+ * reported.
+ */
 static int epoll_fill(struct pd_sock *s, struct epoll_event *events, int max, bool take)
 {
 	int count = 0;

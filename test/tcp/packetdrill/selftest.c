@@ -6,7 +6,10 @@
 #include <sys/ioctl.h>
 #include <sys/wait.h>
 
-/* Plays against the shared object as a conformance tool would; packets are compared whole. */
+/*
+ * Tests the packetdrill adapter without packetdrill: loads the shared object, makes socket calls
+ * and compares whole packets. This file covers opening, data transfer and closing.
+ */
 
 static void data_both_ways(void **state)
 {
@@ -22,7 +25,7 @@ static void data_both_ways(void **state)
 	assert_int_equal(t.read(U, fd, buf, sizeof(buf)), 7);
 	assert_memory_equal(buf, "3456789", 7);
 	assert_errno(t.recv(U, fd, buf, 1, MSG_DONTWAIT), EAGAIN);
-	/* Delayed by 40 ms (RFC 5681 4.2), unless data takes it along. */
+	/* The ACK is delayed by 40 ms unless data carries it (RFC 5681 section 4.2). */
 	memset(buf, 0, sizeof(buf));
 	assert_int_equal(t.write(U, fd, buf, 1000), 1000);
 	out(.flags = PSH | ACK, .seq = 1, .ack = 11, .length = 1000);
@@ -34,7 +37,7 @@ static void data_both_ways(void **state)
 	assert_int_equal(t.send(U, fd, buf, 3000, 0), 3000);
 	out(.flags = ACK, .seq = 1001, .ack = 11, .length = 1460);
 	out(.flags = ACK, .seq = 2461, .ack = 11, .length = 1460);
-	/* A rest of 80 bytes may go, since no other small one is on its way. */
+	/* The last 80 bytes may be sent, because no other small segment is in flight. */
 	out(.flags = PSH | ACK, .seq = 3921, .ack = 11, .length = 80);
 	in(.flags = ACK, .seq = 11, .ack = 4001);
 	in(.flags = PSH | ACK, .seq = 11, .ack = 4001, .data = text, .length = 10);
@@ -88,7 +91,7 @@ static void close_first(void **state)
 	in(.flags = FIN | ACK, .seq = 1, .ack = 2);
 	out(.flags = ACK, .seq = 2, .ack = 2);
 	assert_errno(t.close(U, fd), EBADF);
-	/* TIME-WAIT answers a FIN that comes again. */
+	/* TIME-WAIT acknowledges a retransmitted FIN. */
 	in(.flags = FIN | ACK, .seq = 1, .ack = 2);
 	out(.flags = ACK, .seq = 2, .ack = 2);
 }
@@ -108,7 +111,7 @@ static void close_second(void **state)
 	assert_int_equal(t.close(U, fd), 0);
 	out(.flags = FIN | ACK, .seq = 3, .ack = 5);
 	in(.flags = ACK, .seq = 5, .ack = 4);
-	/* Gone: what still comes is reset. */
+	/* The connection is gone, so a further segment gets a reset. */
 	in(.flags = ACK, .seq = 5, .ack = 4);
 	out(.flags = RST, .seq = 4);
 }
@@ -134,7 +137,7 @@ static void half_close(void **state)
 	in(.flags = ACK, .seq = 1, .ack = 2);
 	assert_int_equal(info_of(fd).tcpi_state, 5);
 	assert_errno(t.write(U, fd, "a", 1), EPIPE);
-	/* It reads on for as long as it likes (RFC 9293 3.6). */
+	/* A half-closed connection may keep reading indefinitely (RFC 9293 section 3.6). */
 	t.usleep(U, 90000000);
 	t.usleep(U, 90000000);
 	in(.flags = PSH | ACK, .seq = 1, .ack = 2, .data = "late", .length = 4);
@@ -151,7 +154,7 @@ static void shut_both(void **state)
 	int listener, fd = accepted(&listener);
 	char buf[4];
 
-	/* What came before can be read after SHUT_RD, and what comes after it too. */
+	/* Buffered data remains readable after SHUT_RD. */
 	in(.flags = PSH | ACK, .seq = 1, .ack = 1, .data = "ab", .length = 2);
 	assert_int_equal(t.shutdown(U, fd, SHUT_RD), 0);
 	assert_int_equal(t.read(U, fd, buf, 4), 2);
@@ -169,11 +172,11 @@ static void close_resets(void **state)
 	struct linger l = {1, 0};
 	int listener, fd = accepted(&listener);
 
-	/* Data that nobody read. */
+	/* Closing with unread data sends a reset. */
 	in(.flags = PSH | ACK, .seq = 1, .ack = 1, .data = "xyz", .length = 3);
 	assert_int_equal(t.close(U, fd), 0);
 	out(.flags = RST | ACK, .seq = 1, .ack = 4);
-	/* SO_LINGER of no time. */
+	/* SO_LINGER with a zero timeout sends a reset. */
 	irs_known = false;
 	in(.flags = SYN, .options = opt_mss, .options_length = 4);
 	out(.flags = SYN | ACK, .ack = 1, .window = 65535, .options = opt_mss, .options_length = 4);
@@ -182,7 +185,7 @@ static void close_resets(void **state)
 	assert_int_equal(t.setsockopt(U, fd, SOL_SOCKET, SO_LINGER, &l, sizeof(l)), 0);
 	assert_int_equal(t.close(U, fd), 0);
 	out(.flags = RST | ACK, .seq = 1, .ack = 1);
-	/* Data for a socket that is closed. */
+	/* Data for a closed socket causes a reset. */
 	irs_known = false;
 	in(.flags = SYN, .options = opt_mss, .options_length = 4);
 	out(.flags = SYN | ACK, .ack = 1, .window = 65535, .options = opt_mss, .options_length = 4);
@@ -217,7 +220,7 @@ static int connecting(void)
 {
 	struct sockaddr_in a = address(addr_peer, 8080);
 	int fd = t.socket(U, AF_INET, SOCK_STREAM | SOCK_NONBLOCK, 0);
-	/* The options of a SYN without timestamps, which differ from run to run. */
+	/* The callers disable timestamps, whose values differ between runs. */
 
 	port_peer = 8080;
 	assert_int_equal(t.fcntl(U, fd, F_GETFL), O_RDWR | O_NONBLOCK);
@@ -228,24 +231,24 @@ static int connecting(void)
 
 static const uint8_t opt_syn[12] = {2, 4, 5, 0xb4, 1, 1, 4, 2, 1, 3, 3, 7};
 
-static int begin_knobs(void **state)
+static int begin_sysctls(void **state)
 {
-	FILE *f = fopen("packetdrill_selftest.knobs", "w");
+	FILE *f = fopen("packetdrill_selftest.sysctls", "w");
 
 	assert_non_null(f);
 	fputs("-w /proc/sys/net/ipv4/tcp_timestamps=0 -w net.ipv4.tcp_fin_timeout=30\n", f);
-	/* As a shell leaves them, with quotes and without. */
+	/* Values appear with and without quotes, as a shell passes them. */
 	fputs("-q net.ipv4.tcp_rmem=4096 131072 6291456 net.ipv4.tcp_ecn=0\n", f);
 	fputs("-w net.ipv4.tcp_wmem=\"4096 16384 4194304\" -q\n", f);
 	fclose(f);
-	setenv("STACK_KNOBS", "packetdrill_selftest.knobs", 1);
+	setenv("STACK_KNOBS", "packetdrill_selftest.sysctls", 1);
 	return begin(state);
 }
 
-static int finish_knobs(void **state)
+static int finish_sysctls(void **state)
 {
 	unsetenv("STACK_KNOBS");
-	remove("packetdrill_selftest.knobs");
+	remove("packetdrill_selftest.sysctls");
 	return finish(state);
 }
 
@@ -268,9 +271,9 @@ static int begin6(void **state)
 	return begin_with("profile=classic,local=fd3d::9");
 }
 
-static int begin6_knobs(void **state)
+static int begin6_sysctls(void **state)
 {
-	begin_knobs(state);
+	begin_sysctls(state);
 	t.free(U);
 	return begin6(state);
 }
@@ -448,14 +451,14 @@ static void linux_acks(void **state)
 	}
 }
 
-static void nobody_listens(void **state)
+static void closed_port_resets(void **state)
 {
 	in(.flags = SYN, .options = opt_mss, .options_length = 4);
 	irs_known = true;
 	out(.flags = RST | ACK, .ack = 1);
 }
 
-static void nothing_ever(void **state)
+static void receive_without_timers_exits(void **state)
 {
 	int listener, status;
 	pid_t child;
@@ -477,7 +480,7 @@ static void nothing_ever(void **state)
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, begin, finish)
-#define TEST_KNOBS(name) cmocka_unit_test_setup_teardown(name, begin_knobs, finish_knobs)
+#define TEST_SYSCTLS(name) cmocka_unit_test_setup_teardown(name, begin_sysctls, finish_sysctls)
 
 int main(int argc, char **argv)
 {
@@ -491,45 +494,46 @@ int main(int argc, char **argv)
 		TEST(shut_both),
 		TEST(close_resets),
 		TEST(reset_by_peer),
-		TEST_KNOBS(connect_later),
-		TEST_KNOBS(connect_refused),
-		TEST_KNOBS(connect_from_port),
+		TEST_SYSCTLS(connect_later),
+		TEST_SYSCTLS(connect_refused),
+		TEST_SYSCTLS(connect_from_port),
 		TEST(mapped_addresses),
 		cmocka_unit_test_setup_teardown(over_ipv6, begin6, finish),
-		cmocka_unit_test_setup_teardown(connect_ipv6, begin6_knobs, finish_knobs),
+		cmocka_unit_test_setup_teardown(connect_ipv6, begin6_sysctls, finish_sysctls),
 		TEST(keepalive),
 		TEST(classic_acks),
 		cmocka_unit_test_setup_teardown(linux_acks, begin_linux, finish),
 		TEST(blocked_on_a_thread),
-		TEST(blocked_here),
+		TEST(blocked_on_the_main_thread),
 		TEST(epolls),
 		TEST(nagle_and_cork),
-		TEST(held_back),
-		TEST(left_in_queue),
+		TEST(msg_more_and_cork_timeouts),
+		TEST(tcp_inq),
 		TEST(bad_addresses),
-		TEST(times_of_sending),
-		TEST(windows_that_limit),
-		TEST(marks_that_reduce),
+		TEST(busy_time),
+		TEST(rwnd_limited_time),
+		TEST(ecn_reduction_state),
 		TEST(ttl_and_tos),
-		TEST(listener_told_later),
+		TEST(options_set_after_listen),
 		TEST(records_end_segments),
 		cmocka_unit_test_setup_teardown(small_mtu, begin_small, finish),
 		TEST(options),
 		TEST(pipes),
-		TEST(told_what_is_free),
-		TEST(told_when_it_went),
-		TEST(nobody_listens),
-		TEST(nothing_ever),
+		TEST(zerocopy_completions),
+		TEST(transmit_timestamps),
+		TEST(closed_port_resets),
+		TEST(receive_without_timers_exits),
 	};
 	int how = RTLD_NOW | RTLD_LOCAL | RTLD_NODELETE;
 	void *object;
 
 #ifndef __SANITIZE_ADDRESS__
-	how |= RTLD_DEEPBIND; /* as the tool does; sanitizers refuse it */
+	how |= RTLD_DEEPBIND; /* packetdrill uses this flag, but sanitizers refuse it */
 #endif
 	object = argc > 1 ? dlopen(argv[1], how) : NULL;
 	if (!object) {
-		fprintf(stderr, "%s\n", argc > 1 ? dlerror() : "which object?");
+		fprintf(stderr, "%s\n",
+			argc > 1 ? dlerror() : "usage: packetdrill_selftest SHARED_OBJECT");
 		return 2;
 	}
 	*(void **)&interface_init = dlsym(object, "packetdrill_interface_init");

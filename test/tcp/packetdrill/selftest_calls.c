@@ -4,9 +4,9 @@
 #include <pthread.h>
 #include <sched.h>
 
-/* Calls that block, poll and epoll, options, what is held back. */
+/* Self-tests of blocking calls, poll and epoll, socket options, Nagle's algorithm and corking. */
 
-/* Blocking calls, on a thread of their own. */
+/* A call that blocks on a secondary thread. */
 
 struct blocked {
 	int fd;
@@ -27,7 +27,7 @@ static void *blocked_read(void *arg)
 	return NULL;
 }
 
-/* Until the thread sleeps: in its call, since nothing else holds it up. */
+/* Waits until the thread sleeps, which can only happen inside its blocking call. */
 static void await_sleep(const struct blocked *b)
 {
 	char path[64], line[256] = "";
@@ -61,7 +61,7 @@ void blocked_on_a_thread(void **state)
 	t.usleep(U, 1000000);
 	assert_false(b.ended);
 	in(.flags = PSH | ACK, .seq = 11, .ack = 1, .data = "0123456789", .length = 10);
-	/* The call has ended before this one goes on, and at its own time. */
+	/* The read has already returned, at the virtual time when the data arrived. */
 	t.usleep(U, 3000000);
 	pthread_join(thread, NULL);
 	assert_int_equal(b.result, 20);
@@ -69,7 +69,7 @@ void blocked_on_a_thread(void **state)
 	assert_in_range(b.end_us - start, 2000000, 2000100);
 }
 
-void blocked_here(void **state)
+void blocked_on_the_main_thread(void **state)
 {
 	int listener, fd = accepted(&listener);
 	struct timeval tv = {2, 0};
@@ -77,7 +77,7 @@ void blocked_here(void **state)
 	long long start;
 	char buf[4];
 
-	/* Nobody else can let time pass: the call does. */
+	/* On the main thread, a blocking call advances the clock itself. */
 	start = now_us();
 	assert_int_equal(t.poll(U, &p, 1, 500), 0);
 	assert_in_range(now_us() - start, 500000, 500100);
@@ -101,13 +101,13 @@ void epolls(void **state)
 	assert_int_equal(t.epoll_wait(U, ep, got, 2, 0), 1);
 	assert_int_equal(got[0].events, EPOLLOUT);
 	assert_int_equal(got[0].data.u32, 5);
-	/* Edge triggered: not again before something happens. */
+	/* An edge-triggered event is not repeated without a change. */
 	assert_int_equal(t.epoll_wait(U, ep, got, 2, 0), 0);
 	in(.flags = PSH | ACK, .seq = 1, .ack = 1, .data = "abcd", .length = 4);
 	assert_int_equal(t.epoll_wait(U, ep, got, 2, -1), 1);
 	assert_int_equal(got[0].events, EPOLLIN | EPOLLOUT);
 	assert_int_equal(t.epoll_wait(U, ep, got, 2, 0), 0);
-	/* Room again after a write found none. */
+	/* Free space after a full buffer is a new event. */
 	v = 4096;
 	assert_int_equal(t.setsockopt(U, fd, SOL_SOCKET, SO_SNDBUF, &v, sizeof(v)), 0);
 	assert_int_equal(t.send(U, fd, large, sizeof(large), MSG_DONTWAIT), 8192);
@@ -115,7 +115,7 @@ void epolls(void **state)
 	in(.flags = ACK, .seq = 5, .ack = 8193);
 	assert_int_equal(t.epoll_wait(U, ep, got, 2, 0), 1);
 	assert_int_equal(got[0].events, EPOLLIN | EPOLLOUT);
-	/* Level triggered, once. */
+	/* EPOLLONESHOT reports once; level triggering reports every time. */
 	e.events = EPOLLIN | EPOLLONESHOT;
 	assert_int_equal(t.epoll_ctl(U, ep, EPOLL_CTL_MOD, fd, &e), 0);
 	assert_int_equal(t.epoll_wait(U, ep, got, 2, 0), 1);
@@ -161,24 +161,24 @@ void nagle_and_cork(void **state)
 	out(.flags = PSH | ACK, .seq = 7, .ack = 1, .data = "gh", .length = 2);
 }
 
-void held_back(void **state)
+void msg_more_and_cork_timeouts(void **state)
 {
 	int listener, fd = accepted(&listener), one = 1;
 	long long start;
 
-	/* MSG_MORE holds for a timeout at most: 300 ms here. */
+	/* MSG_MORE delays data for at most an RTO, which is 300 ms here. */
 	assert_int_equal(t.setsockopt(U, fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)), 0);
 	assert_int_equal(t.send(U, fd, "a", 1, MSG_MORE), 1);
 	start = now_us();
 	assert_in_range(
 		out(.flags = PSH | ACK, .seq = 1, .ack = 1, .data = "a", .length = 1) - start,
 		298000, 302000);
-	/* Or until the next ACK. */
+	/* The next ACK also releases the data. */
 	assert_int_equal(t.send(U, fd, "bc", 2, MSG_MORE), 2);
 	in(.flags = ACK, .seq = 1, .ack = 2);
 	out(.flags = PSH | ACK, .seq = 2, .ack = 1, .data = "bc", .length = 2);
 	in(.flags = ACK, .seq = 1, .ack = 4);
-	/* TCP_NODELAY pushes what is corked. */
+	/* TCP_NODELAY flushes corked data. */
 	assert_int_equal(t.setsockopt(U, fd, IPPROTO_TCP, TCP_CORK, &one, sizeof(one)), 0);
 	assert_int_equal(t.write(U, fd, "de", 2), 2);
 	assert_int_equal(t.setsockopt(U, fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)), 0);
@@ -209,7 +209,7 @@ static int inq_of(int fd, size_t want)
 	return left;
 }
 
-void left_in_queue(void **state)
+void tcp_inq(void **state)
 {
 	int listener, fd = accepted(&listener), one = 1;
 
@@ -218,7 +218,7 @@ void left_in_queue(void **state)
 	assert_int_equal(inq_of(fd, 200), 800);
 	assert_int_equal(inq_of(fd, 800), 0);
 	in(.flags = FIN | ACK, .seq = 1001, .ack = 1, .length = 100);
-	assert_int_equal(inq_of(fd, 100), 1); /* the end can be read */
+	assert_int_equal(inq_of(fd, 100), 1); /* the FIN counts as a byte */
 }
 
 void bad_addresses(void **state)
@@ -233,7 +233,7 @@ void bad_addresses(void **state)
 	assert_int_equal(t.recv(U, fd, NULL, 1000, MSG_TRUNC), 10);
 }
 
-void times_of_sending(void **state)
+void busy_time(void **state)
 {
 	static char data[8000];
 	int listener, fd = accepted(&listener), size = 4096, one = 1;
@@ -254,7 +254,7 @@ void times_of_sending(void **state)
 	assert_int_equal(i.tcpi_rwnd_limited, 0);
 }
 
-void windows_that_limit(void **state)
+void rwnd_limited_time(void **state)
 {
 	static char data[3000];
 	int listener, fd = accepted(&listener), one = 1;
@@ -269,7 +269,7 @@ void windows_that_limit(void **state)
 	i = info_of(fd);
 	assert_in_range(i.tcpi_busy_time, 29900, 30100);
 	assert_int_equal(t.send(U, fd, data, 1000, 0), 1000);
-	/* Time that is not over yet counts as well. */
+	/* The current period counts too. */
 	t.usleep(U, 20000);
 	i = info_of(fd);
 	assert_in_range(i.tcpi_rwnd_limited, 19900, 20100);
@@ -281,7 +281,7 @@ void windows_that_limit(void **state)
 	assert_int_equal(i.tcpi_sndbuf_limited, 0);
 }
 
-void marks_that_reduce(void **state)
+void ecn_reduction_state(void **state)
 {
 	static char data[4 * 1460];
 	int listener = listening(), fd;
@@ -330,7 +330,7 @@ void records_end_segments(void **state)
 	for (uint32_t i = 0; i < 10; i++)
 		out(.flags = ACK | (i == 9 ? PSH : 0), .seq = 1 + 1460 * i, .ack = 1,
 			.length = 1460);
-	/* The window is full; two records and what follows do not become one segment. */
+	/* While cwnd is full, two records and the following data must not be merged. */
 	assert_int_equal(t.send(U, fd, data, 100, MSG_EOR), 100);
 	assert_int_equal(t.send(U, fd, data, 100, MSG_EOR), 100);
 	assert_int_equal(t.send(U, fd, data, 1460, 0), 1460);
@@ -340,8 +340,8 @@ void records_end_segments(void **state)
 	out(.flags = PSH | ACK, .seq = 14801, .ack = 1, .length = 1460);
 }
 
-/* What a listener is told after it listens holds for those who dial then. */
-void listener_told_later(void **state)
+/* Options set on a listening socket apply to later connections. */
+void options_set_after_listen(void **state)
 {
 	static const uint8_t mss[4] = {2, 4, 1100 >> 8, 1100 & 255};
 	int listener = listening(), size = 1100, fd;
@@ -359,7 +359,7 @@ void listener_told_later(void **state)
 	i = info_of(fd);
 	assert_int_equal(i.tcpi_advmss, 1100);
 	assert_int_equal(i.tcpi_snd_mss, 1100);
-	/* Since it is open, where there was none. */
+	/* Without any data, the time counts from the open. */
 	assert_in_range(i.tcpi_last_data_recv, 499, 501);
 	in(.flags = ACK, .seq = 1, .ack = 1, .data = "a", .length = 1);
 	assert_int_equal(info_of(fd).tcpi_last_data_recv, 0);
@@ -372,7 +372,7 @@ void options(void **state)
 
 	assert_int_equal(t.setsockopt(U, fd, SOL_SOCKET, SO_SNDBUF, &v, sizeof(v)), 0);
 	assert_int_equal(t.getsockopt(U, fd, SOL_SOCKET, SO_SNDBUF, &v, &length), 0);
-	assert_int_equal(v, 60000); /* as Linux tells it */
+	assert_int_equal(v, 60000); /* Linux doubles the value */
 	assert_int_equal(t.getsockopt(U, fd, IPPROTO_TCP, TCP_MAXSEG, &v, &length), 0);
 	assert_int_equal(v, 1460);
 	assert_int_equal(t.getsockopt(U, listener, SOL_SOCKET, SO_ACCEPTCONN, &v, &length), 0);
@@ -386,9 +386,9 @@ void options(void **state)
 	assert_int_equal(v, 11);
 	assert_errno(t.setsockopt(U, fd, IPPROTO_TCP, 9999, &v, sizeof(v)), ENOPROTOOPT);
 	assert_errno(t.getsockopt(U, 1000, SOL_SOCKET, SO_ERROR, &v, &length), EBADF);
-	/* A descriptor that is not ours goes to the system. */
+	/* A real descriptor is passed to the kernel. */
 	assert_errno(exported_getsockopt(0, SOL_SOCKET, SO_ERROR, &v, &length), ENOTSOCK);
-	/* 3 s without an answer. */
+	/* The connection times out after 3 s without an ACK. */
 	v = 3000;
 	assert_int_equal(t.setsockopt(U, fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &v, sizeof(v)), 0);
 	assert_int_equal(t.write(U, fd, "a", 1), 1);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The helpers of selftest.h: building packets, comparing packets, and setting up connections. */
+
 #include "selftest.h"
 
 void (*interface_init)(const char *flags, struct packetdrill_interface *interface);
@@ -40,7 +43,7 @@ static uint32_t get32(const uint8_t *p)
 	return (uint32_t)p[0] << 24 | (uint32_t)p[1] << 16 | (uint32_t)p[2] << 8 | p[3];
 }
 
-/* The IP header; returns its length, and the sum of the pseudo header. */
+/* Writes the IP header and returns its length. *sum receives the pseudo-header sum. */
 static size_t build_ip(uint8_t *p, size_t l4, bool out, const struct segment *g, uint32_t *sum)
 {
 	uint8_t ttl = g->ttl ? g->ttl : 64;
@@ -122,7 +125,7 @@ long long out_segment(struct segment g)
 		g.window = (uint16_t)(tcp[14] << 8 | tcp[15]);
 	length = build(want, &g, true);
 	if (v6) {
-		/* The flow label is the stack's choice (RFC 6437). */
+		/* Accept any flow label (RFC 6437). */
 		want[1] |= got[1] & 0x0f;
 		memcpy(want + 2, got + 2, 2);
 	}

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Emulated sockets: the descriptor table, the send buffer with Nagle's algorithm and corking, and
+ * the handlers of the stack's events.
+ */
+
 #include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
@@ -13,7 +19,7 @@
 
 #include "pd.h"
 
-#define PD_CHUNK (128u << 10) /* bytes given to the stack at once */
+#define PD_CHUNK (128u << 10) /* most bytes in a single send to the stack */
 
 int pd_fail(int error)
 {
@@ -98,7 +104,7 @@ int pd_take_error(struct pd_sock *s)
 	return error;
 }
 
-/* What is sent when. */
+/* The send buffer. */
 
 uint32_t pd_outstanding(const struct pd_sock *s)
 {
@@ -123,12 +129,12 @@ uint64_t pd_acked(const struct pd_sock *s)
 bool pd_writable(const struct pd_sock *s)
 {
 	uint32_t limit =
-		(uint32_t)(s->opt.sndbuf ? 2 * s->opt.sndbuf : RP_MAX(pd.knobs.wmem[2], 2048));
+		(uint32_t)(s->opt.sndbuf ? 2 * s->opt.sndbuf : RP_MAX(pd.sysctls.wmem[2], 2048));
 
 	return pd_outstanding(s) < limit / 3 * 2;
 }
 
-/* Gives `n` bytes from the front to the stack. */
+/* Passes the first n buffered bytes to the stack. */
 static bool push_bytes(struct pd_sock *s, size_t n)
 {
 	struct rte_mbuf *m = rp_mbuf_from(pd.rig->payload_pool, s->tx, n);
@@ -145,17 +151,19 @@ static bool push_bytes(struct pd_sock *s, size_t n)
 	return true;
 }
 
-/* May a segment go that is not full? (RFC 9293 3.7.4, after Minshall: for one of them at a time.)
+/*
+ * Returns true if a partial segment may be sent. This is Minshall's variant of Nagle's algorithm,
+ * which allows a single small segment in flight.
  */
 static bool small_may_go(struct pd_sock *s, const struct rp_tcp_info *info)
 {
 	if (s->fin_wanted || s->flush)
 		return true;
-	/* MSG_MORE holds a write back until the next ACK at most. */
+	/* MSG_MORE delays a write at most until the next ACK. */
 	if (s->more && pd_acked(s) > s->more_acked)
 		s->more = false;
 	if (s->opt.cork || s->more) {
-		/* As long as a timeout, no longer (tcp(7), TCP_CORK). */
+		/* Corking lasts at most an RTO; see TCP_CORK in tcp(7). */
 		if (!s->cork_ns)
 			s->cork_ns = pd_now() + info->rto_ns;
 		return pd_now() >= s->cork_ns;
@@ -163,7 +171,10 @@ static bool small_may_go(struct pd_sock *s, const struct rp_tcp_info *info)
 	return s->opt.nodelay || s->small_end + info->unsent + info->unacked <= s->pushed;
 }
 
-/* The stack joins what it is given: what follows a record waits until that was sent. */
+/*
+ * Returns true while data must wait for the preceding MSG_EOR record, because the stack would merge
+ * the two.
+ */
 static bool record_holds(struct pd_sock *s, const struct rp_tcp_info *info)
 {
 	if (s->record_count == 0 || s->pushed < s->records[0])
@@ -175,14 +186,14 @@ static bool record_holds(struct pd_sock *s, const struct rp_tcp_info *info)
 	return false;
 }
 
-/* How much may go now; 0: nothing. */
+/* Returns the bytes that may be pushed now. */
 static size_t push_length(struct pd_sock *s, const struct rp_tcp_info *info)
 {
 	size_t n = RP_MIN(s->tx_length, PD_CHUNK), whole;
 
 	if (s->record_count > 0)
 		n = RP_MIN(n, (size_t)(s->records[0] - s->pushed));
-	/* Nagle's rule is for the last segment of all. */
+	/* Nagle's algorithm applies only to the last segment in the buffer. */
 	if (n < s->tx_length && n < PD_CHUNK)
 		return n;
 	whole = n / info->mss * info->mss;
@@ -240,7 +251,7 @@ static void on_data(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64
 	uint32_t n = chain->pkt_len;
 
 	if (s->orphan) {
-		/* Nobody will read it: the peer is told so (RFC 9293 3.6.1). */
+		/* The application has closed the socket, so reset the connection. */
 		rte_pktmbuf_free(chain);
 		rp_tcp_refuse(c, now_ns);
 		s->conn = NULL;
@@ -248,7 +259,7 @@ static void on_data(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64
 		return;
 	}
 	if (s->rd_shut && s->wr_shut) {
-		/* Both directions were shut: as if it were closed, but for the error. */
+		/* After SHUT_RDWR, data causes a reset and a socket error. */
 		rte_pktmbuf_free(chain);
 		rp_tcp_refuse(c, now_ns);
 		s->conn = NULL;

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The application side of a script: handles the stack's events, and executes statements such as
+ * `listen`, `send`, `close` and `app`.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -116,7 +122,7 @@ static const struct rp_conn_events app_events = {
 	.on_close = on_close,
 };
 
-/* The owner's side of a flow begins anew. */
+/* Resets a flow's application state for a new connection. */
 static void app_begin(struct flow *f, struct rp_conn *c)
 {
 	f->conn = c;
@@ -175,13 +181,13 @@ int app_dial(struct script *s, struct flow *f, const struct rp_conn_options *opt
 	if (!c)
 		return -errno;
 	f->conn = c;
-	rig_turn(s->rig);
+	rig_poll(s->rig);
 	return 0;
 }
 
 /* Statements. */
 
-/* Which of the words it is, from 1 on. */
+/* Reads a token and returns its position in `words`, counting from 1. */
 static unsigned read_choice(struct script *s, const char *const *words)
 {
 	const char *word = script_take(s);
@@ -231,7 +237,10 @@ void app_options(struct script *s)
 		script_fail(s, "%s: no such option", script_peek(s));
 }
 
-/* `fails ERRNO` behind a call, or it has to succeed. */
+/*
+ * Checks a call's result against an optional `fails ERRNO` clause. Without the clause the call must
+ * succeed.
+ */
 static void call_result(struct script *s, const char *call, int rc)
 {
 	static const struct {
@@ -283,7 +292,7 @@ static void call_dial(struct script *s)
 static struct rp_conn *open_conn(struct script *s, const struct flow *f)
 {
 	if (!f->conn)
-		script_fail(s, "#%u is not there", f->number);
+		script_fail(s, "connection #%u does not exist", f->number);
 	return f->conn;
 }
 
@@ -308,7 +317,7 @@ static void call_send(struct script *s)
 		rte_pktmbuf_free(m);
 	else
 		f->sent += bytes;
-	rig_turn(s->rig);
+	rig_poll(s->rig);
 	call_result(s, "send", rc);
 }
 
@@ -320,7 +329,7 @@ static void call_consume(struct script *s)
 	if (bytes > f->held)
 		script_fail(s, "%u bytes are held", f->held);
 	app_consume(f, bytes);
-	rig_turn(s->rig);
+	rig_poll(s->rig);
 }
 
 static void call_end(struct script *s, const char *word)
@@ -338,7 +347,7 @@ static void call_end(struct script *s, const char *word)
 		f->reason = RP_CLOSE_ABORTED;
 		c->transport->ops->abort(c, s->rig->now_ns);
 	}
-	rig_turn(s->rig);
+	rig_poll(s->rig);
 }
 
 static void expect_closed(struct script *s, const struct flow *f)
@@ -387,7 +396,7 @@ static void app_expect(struct script *s)
 	s->checks++;
 	if (strcmp(what, "open") == 0) {
 		if (f->opened == not )
-			script_fail(s, "it is%s open", f->opened ? "" : " not");
+			script_fail(s, "the connection is%s open", f->opened ? "" : " not");
 	} else if (strcmp(what, "fin") == 0) {
 		if (f->fin == not )
 			script_fail(s, "FIN was%s reported", f->fin ? "" : " not");
@@ -409,7 +418,7 @@ static void app_expect(struct script *s)
 	} else if (strcmp(what, "bytes") == 0) {
 		expect_bytes(s, f);
 	} else {
-		script_fail(s, "app %s: no such thing", what);
+		script_fail(s, "app %s: unknown field", what);
 	}
 }
 
@@ -420,7 +429,7 @@ bool app_statement(struct script *s, const char *word)
 	} else if (strcmp(word, "unlisten") == 0) {
 		s->listening = false;
 		call_result(s, word, rp_tcp_unlisten(s->rig->stack, SCRIPT_PORT, s->rig->now_ns));
-		rig_turn(s->rig);
+		rig_poll(s->rig);
 	} else if (strcmp(word, "refuse") == 0) {
 		s->refuse = true;
 	} else if (strcmp(word, "dial") == 0) {

@@ -7,7 +7,10 @@
 
 #include "script.h"
 
-/* Runs the scripts named, or those (*.tcp) in and below the folders named. */
+/*
+ * The script runner's main program. It runs the named scripts, and all .tcp files below the named
+ * directories.
+ */
 
 #define PATHS_MAX 4096
 
@@ -57,11 +60,11 @@ int main(int argc, char **argv)
 	for (int i = 1; i < argc; i++)
 		add_path(argv[i]);
 	if (path_count == 0) {
-		fprintf(stderr, "no script there\n");
+		fprintf(stderr, "no .tcp scripts found\n");
 		return 2;
 	}
 	if (rig_eal(96)) {
-		fprintf(stderr, "EAL does not start\n");
+		fprintf(stderr, "cannot start EAL\n");
 		return 2;
 	}
 	for (unsigned i = 0; i < path_count; i++) {

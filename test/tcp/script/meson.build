@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 
-# Scripts for the TCP stack on a virtual clock (test/tcp/README.md): a test a folder.
+# Scripts for the TCP stack on a virtual clock (test/tcp/README.md). Each folder is a test.
 lib_tcp_rig = static_library('tcp_rig', 'rig.c', dependencies: [dep_util, dep_tcp, dep_dpdk])
 dep_tcp_rig = declare_dependency(
 	link_with: lib_tcp_rig,

@@ -8,7 +8,10 @@
 
 #include "script.h"
 
-/* What the stack sends: read, checked in itself, compared with what the script says. */
+/*
+ * Parses the packets that the stack sends, checks the invariants that hold for every packet, and
+ * compares packets with `>` statements.
+ */
 
 static uint32_t get16(const uint8_t *p)
 {
@@ -76,7 +79,7 @@ static struct flow *out_flow(struct script *s, uint16_t local, uint16_t remote)
 	return NULL;
 }
 
-/* What holds for each packet whatever the script is about. */
+/* Updates the flow from a sent packet, and checks that the window's right edge never retreats. */
 static void out_learn(struct script *s, struct flow *f, const struct packet *p)
 {
 	uint32_t end = p->seq + p->length + ((p->flags & SYN) != 0) + ((p->flags & FIN) != 0);
@@ -109,7 +112,7 @@ static void out_learn(struct script *s, struct flow *f, const struct packet *p)
 		return;
 	edge = p->ack + ((uint32_t)p->window << (p->flags & SYN ? 0 : f->stack_shift));
 	if (f->edge_known && rp_seq_lt(edge + (1u << f->stack_shift) - 1, f->edge))
-		script_defer(s, "the window was taken back: its right edge %d became %d",
+		script_defer(s, "the window shrank: its right edge %d became %d",
 			(int)(f->edge - f->iss), (int)(edge - f->iss));
 	f->edge = f->edge_known ? rp_seq_max(edge, f->edge) : edge;
 	f->edge_known = true;
@@ -211,7 +214,7 @@ void packet_describe(const struct packet *p, char *out, unsigned size)
 #undef ADD
 }
 
-/* What differs, or NULL. */
+/* Returns the name of the first option that differs, or NULL. */
 static const char *options_differ(const struct options *want, const struct options *got)
 {
 	if (want->any)
@@ -233,7 +236,7 @@ static const char *options_differ(const struct options *want, const struct optio
 	return NULL;
 }
 
-/* `N`, `N..M`, `*`. */
+/* Matches a value against `N`, `N..M` or `*`. */
 static bool in_range(struct script *s, const char *word, int64_t got)
 {
 	const char *dots = strstr(word, "..");
@@ -292,7 +295,7 @@ void packet_expect(struct script *s, const struct packet *p)
 	packet_describe(p, text, sizeof(text));
 	s->checks++;
 	if (f != p->flow)
-		script_fail(s, "it is of another connection: %s", text);
+		script_fail(s, "the packet belongs to another connection: %s", text);
 	if (script_word(s, "any"))
 		return;
 	flags = packet_read_flags(s, script_take(s), &no_push);

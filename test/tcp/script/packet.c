@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Builds the packets that a script injects with `<` and `icmp` statements, and parses the option
+ * syntax.
+ */
+
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -44,7 +50,7 @@ static uint32_t peer_clock(const struct script *s)
 	return (uint32_t)(1000 + (s->rig->now_ns - s->start_ns) / RP_NS_PER_MS);
 }
 
-/* `A:B` into two numbers. */
+/* Parses `A:B` into two numbers. */
 static void read_range(struct script *s, const char *text, uint32_t out[2])
 {
 	char copy[128];
@@ -93,7 +99,7 @@ static void options_blocks(
 	}
 }
 
-/* One option; `raw` ones go to `bytes` only. */
+/* Parses an option into *o and appends its encoding to `bytes`. `raw` affects only `bytes`. */
 static void options_one(struct script *s, const struct flow *f, char *text, bool inbound,
 	struct options *o, uint8_t *bytes, unsigned *n)
 {
@@ -178,7 +184,7 @@ struct options packet_options(
 	return options_read(s, f, text, inbound, bytes, &n);
 }
 
-/* In. */
+/* Injected segments. */
 
 void packet_agree(struct flow *f)
 {
@@ -192,9 +198,9 @@ struct build {
 	bool bad_checksum, bad_ip_checksum, no_ts, fragment, filled;
 	uint8_t fill, ecn, ttl;
 	uint16_t urgent;
-	unsigned offset, cut; /* 0: as it is */
+	unsigned offset, cut; /* header corruption; 0 for none */
 	uint32_t ip_length;
-	uint16_t port; /* of the stack; 0: the flow's */
+	uint16_t port; /* destination port; 0 for the flow's port */
 };
 
 static unsigned build_options(
@@ -252,7 +258,7 @@ static void build_ip6(uint8_t *p, uint32_t total, const struct build *b)
 	memcpy(p + 24, addr6_stack, 16);
 }
 
-/* Bytes of the IP header, and the sum of the pseudo header. */
+/* Writes the IP header and returns its length. *sum receives the pseudo-header sum. */
 static unsigned build_ip(
 	const struct script *s, uint8_t *p, uint32_t l4, const struct build *b, uint32_t *sum)
 {
@@ -419,7 +425,7 @@ static const struct icmp_kind {
 	{"too-big", 3, 4, 2, 0}, {"source-route", 3, 5, 1, 5}, {"prohibited", 3, 13, 1, 1},
 	{"time-exceeded", 11, 0, 3, 0}, {"source-quench", 4, 0, 4, 0}, {"redirect", 5, 1, 4, 0}};
 
-/* The packet that the message is about: its header and eight bytes. Returns the length. */
+/* Writes the IP header and the 8 TCP bytes that an ICMP error quotes. Returns their length. */
 static unsigned icmp_embedded(
 	const struct script *s, const struct flow *f, uint8_t *inner, uint32_t seq)
 {

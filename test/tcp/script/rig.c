@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The test rig that rig.h describes: mbuf pools, Ethernet framing, packet validation and the clock.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,7 +18,7 @@
 #include "../../eal.h"
 
 #define RIG_BURST 32
-#define RIG_TURNS_MAX 100000 /* at one time: more is a loop */
+#define RIG_POLLS_MAX 100000 /* more polls without time passing mean a livelock */
 
 static const uint8_t rig_mac[6] = {0x02, 0, 0, 0, 0, 0x10};
 static const uint8_t rig_peer_mac[6] = {0x02, 0, 0, 0, 0, 0x11};
@@ -39,7 +44,7 @@ static void rig_pools_free(struct rig *rig)
 	rte_mempool_free(rig->rx_pool);
 }
 
-/* Everything goes to a gateway, whose address is known. */
+/* Makes the gateways static neighbours, so that the stack needs no address resolution. */
 static uint32_t rig_gateways(const struct rp_net_interface *iface, struct rp_net_neighbour *out)
 {
 	const union rp_ip *gateways[] = {&iface->gateway4, &iface->gateway6};
@@ -92,7 +97,7 @@ struct rig *rig_new(const struct rig_config *config)
 		errno = error;
 		return NULL;
 	}
-	c->net.static_neighbours = NULL; /* read by now */
+	c->net.static_neighbours = NULL; /* the array is on this function's stack */
 	return rig;
 }
 
@@ -168,28 +173,28 @@ static void rig_frame_out(struct rig *rig, const struct rte_mbuf *m)
 	}
 	length = (uint32_t)rp_mbuf_copy_out(m, 0, frame, m->pkt_len);
 	if (length < 14 + 40)
-		return; /* no TCP */
+		return; /* too short for TCP */
 	if (frame[12] == 8 && frame[13] == 0 && frame[14 + 9] == 6)
 		fault = rig_fault4(rig, frame + 14, length - 14);
 	else if (frame[12] == 0x86 && frame[13] == 0xdd && frame[14 + 6] == 6)
 		fault = rig_fault6(rig, frame + 14, length - 14);
 	else
-		return; /* what the stack says to its link */
+		return; /* ignore ARP and neighbour discovery */
 	if (fault)
 		rig->config.on_fault(rig->config.ctx, fault);
 	else
 		rig->config.on_packet(rig->config.ctx, frame + 14, length - 14);
 }
 
-void rig_turn(struct rig *rig)
+void rig_poll(struct rig *rig)
 {
 	struct rte_mbuf *burst[RIG_BURST];
 
 	for (unsigned turns = 0;; turns++) {
 		unsigned n;
 
-		if (turns == RIG_TURNS_MAX) {
-			rig->config.on_fault(rig->config.ctx, "the stack is never done");
+		if (turns == RIG_POLLS_MAX) {
+			rig->config.on_fault(rig->config.ctx, "the stack never becomes idle");
 			return;
 		}
 		rp_tcp_poll(rig->stack, rig->now_ns);
@@ -219,7 +224,7 @@ bool rig_packet(struct rig *rig, const void *packet, uint32_t length)
 	if (!m)
 		return false;
 	rp_tcp_rx(rig->stack, &m, 1, rig->now_ns);
-	rig_turn(rig);
+	rig_poll(rig);
 	return true;
 }
 
@@ -232,7 +237,7 @@ bool rig_step(struct rig *rig, uint64_t until_ns)
 		return false;
 	}
 	rig->now_ns = RP_MAX(rig->now_ns, next);
-	rig_turn(rig);
+	rig_poll(rig);
 	return true;
 }
 

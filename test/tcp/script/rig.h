@@ -2,15 +2,14 @@
 #pragma once
 
 /*
- * One TCP stack alone on a virtual clock: bare IP packets go in, TCP packets come out. What is
- * below (Ethernet, the gateway that every packet goes to) is dealt with here. For the script runner
- * and for the packetdrill adapter.
+ * A test rig with a single TCP stack on a virtual clock. The rig exchanges bare IP packets with its
+ * user, and handles Ethernet and the gateway itself. The script runner and the packetdrill adapter
+ * both use the rig.
  *
- *   1. rig_eal() once, rig_new() with a configuration; what is zero there has a default.
- *   2. rig_packet() gives the stack a packet, now. Calls of the transport are followed by
- *      rig_turn().
- *   3. rig_step() and rig_run() let time pass; each packet that leaves is shown to on_packet().
- *   4. rig_free() says what was not given back.
+ * 1. Call rig_eal() once, then rig_new(). Zero fields of the configuration have defaults.
+ * 2. rig_packet() injects a packet. After a transport call, call rig_poll().
+ * 3. rig_step() and rig_run() advance the clock. Outgoing packets go to on_packet().
+ * 4. rig_free() reports leaked mbufs.
  */
 
 #include <stdbool.h>
@@ -22,13 +21,16 @@
 
 struct rig_config {
 	struct rp_tcp_config tcp;
-	uint64_t start_ns;     /**< what the clock begins with */
-	uint32_t header_mbufs; /**< 0: 1023 */
+	uint64_t start_ns;     /**< initial value of the clock */
+	uint32_t header_mbufs; /**< pool sizes; 0 = 1023 */
 	uint32_t payload_mbufs;
 	uint32_t rx_mbufs;
-	/** Borrows the packet, from its IP header on; its checksums were found right. */
+	/**
+	 * Receives an outgoing IP packet whose checksums are correct. The packet is valid only
+	 * during the call.
+	 */
 	void (*on_packet)(void *ctx, const uint8_t *packet, uint32_t length);
-	/** A packet was wrong in itself: a text, valid for the call. */
+	/** Receives the description of a malformed outgoing packet. */
 	void (*on_fault)(void *ctx, const char *what);
 	void *ctx;
 };
@@ -41,21 +43,34 @@ struct rig {
 	uint64_t now_ns;
 };
 
-/** 0 or -1. `megabytes` of memory, nothing of it shared with another process. */
+/** Starts EAL with `megabytes` of private memory. Returns 0 or -1. */
 int rig_eal(unsigned megabytes);
-/** NULL and errno. */
+
+/** Creates a rig with its pools and its stack. Returns NULL and sets errno on failure. */
 struct rig *rig_new(const struct rig_config *config);
-/** Destroys the stack. NULL, or what is missing afterwards. */
+
+/** Destroys a rig. Returns NULL, or a message if mbufs have leaked. */
 const char *rig_free(struct rig *rig);
 
-/** A packet for the stack, from its IP header on, then a turn. False: no buffer. */
+/**
+ * Injects an IP packet and polls the stack. Returns false if the packet is too long or mbufs ran
+ * out.
+ */
 bool rig_packet(struct rig *rig, const void *packet, uint32_t length);
-/** Events and output of what is due now. */
-void rig_turn(struct rig *rig);
-/** To the next deadline, at most to `until_ns`. False: it stands there, nothing was due. */
+
+/** Polls the stack until it has no more work at the current time. */
+void rig_poll(struct rig *rig);
+
+/**
+ * Advances the clock to the next deadline and polls. Returns false if `until_ns` was reached first.
+ */
 bool rig_step(struct rig *rig, uint64_t until_ns);
+
+/** Advances the clock to until_ns, and polls at every deadline on the way. */
 void rig_run(struct rig *rig, uint64_t until_ns);
 
-/** The Internet checksum of the bytes, added to `sum`, folded; it shares nothing with lib/net/ip.
+/**
+ * Adds n bytes to `sum` and returns the folded Internet sum. The code is deliberately independent
+ * of lib/net/ip.
  */
 uint32_t rig_sum(const uint8_t *p, uint32_t n, uint32_t sum);

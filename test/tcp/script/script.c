@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The interpreter of a script: statements, loops, timing, configuration and assertions. */
+
 #include <errno.h>
 #include <stddef.h>
 #include <stdio.h>
@@ -188,7 +191,7 @@ static void script_config(struct script *s)
 
 static void rig_fault(void *ctx, const char *what)
 {
-	script_defer(ctx, "a packet was sent that is wrong: %s", what);
+	script_defer(ctx, "the stack sent a malformed packet: %s", what);
 }
 
 static void script_begin(struct script *s)
@@ -226,7 +229,7 @@ static void script_info(struct script *s)
 	struct rp_tcp_info info;
 
 	if (!f->conn)
-		script_fail(s, "#%u is not there", f->number);
+		script_fail(s, "connection #%u does not exist", f->number);
 	rp_tcp_conn_info(f->conn, &info);
 	while (script_peek(s)) {
 		const char *name = script_take(s);
@@ -246,7 +249,7 @@ static void script_info(struct script *s)
 		} else if (field) {
 			script_compare(s, name, field_get(&info, field));
 		} else {
-			script_fail(s, "info %s: no such thing", name);
+			script_fail(s, "info %s: unknown field", name);
 		}
 	}
 }
@@ -308,10 +311,10 @@ static void none_pending(struct script *s)
 {
 	script_settle(s);
 	if (is_pending(s))
-		script_fail(s, "sent, though the script does not say so: %s", pending_text(s));
+		script_fail(s, "unexpected packet: %s", pending_text(s));
 }
 
-/* Runs to `until_ns`; stops with the first packet. */
+/* Advances the clock to `until_ns`, but stops when the stack sends a packet. */
 static void run_until(struct script *s, uint64_t until_ns)
 {
 	unsigned steps = 0;
@@ -320,9 +323,9 @@ static void run_until(struct script *s, uint64_t until_ns)
 		const char *fault = rp_tcp_check(s->rig->stack);
 
 		if (fault)
-			script_fail(s, "the recount fails: %s", fault);
+			script_fail(s, "invariant violated: %s", fault);
 		if (++steps == STEPS_MAX)
-			script_fail(s, "time does not go on");
+			script_fail(s, "the clock does not advance");
 	}
 	script_settle(s);
 }
@@ -332,7 +335,7 @@ struct when {
 	uint64_t low_ns, high_ns;
 };
 
-/* `+T`, `+T..T`, `@T`, `@T..T` in front of a statement. */
+/* Parses the optional time in front of a statement: `+T`, `+T..T`, `@T` or `@T..T`. */
 static struct when read_when(struct script *s)
 {
 	const char *word = script_peek(s);
@@ -351,7 +354,7 @@ static struct when read_when(struct script *s)
 	w.low_ns = base_ns + (uint64_t)script_number(s, low);
 	w.high_ns = dots ? base_ns + (uint64_t)script_number(s, dots + 2) : w.low_ns;
 	if (w.low_ns < s->rig->now_ns)
-		script_fail(s, "that time is over");
+		script_fail(s, "that time is in the past");
 	return w;
 }
 
@@ -363,7 +366,7 @@ static const struct packet *next_packet(struct script *s, const struct when *w)
 	if (!is_pending(s))
 		run_until(s, late_ns);
 	if (!is_pending(s)) {
-		s->rig->now_ns = now_ns; /* the report says when it was missing */
+		s->rig->now_ns = now_ns; /* report the time at which the wait began */
 		script_fail(s, "nothing was sent");
 	}
 	p = &s->packets[s->packet_first % PACKETS_MAX];
@@ -390,7 +393,7 @@ static const struct packet *take_packet(struct script *s, uint8_t flags)
 	return p;
 }
 
-/* `accept|connect [#N] [rtt T] [win W] [<options>]`: the handshake, whatever it looks like. */
+/* Executes `accept|connect [#N] [rtt T] [win W] [<options>]`, a whole handshake with few checks. */
 static void script_handshake(struct script *s, bool active)
 {
 	struct flow *f = script_flow(s);
@@ -430,10 +433,10 @@ static void script_handshake(struct script *s, bool active)
 	}
 	none_pending(s);
 	if (!f->opened)
-		script_fail(s, "the handshake did not open it");
+		script_fail(s, "the connection is not open after the handshake");
 }
 
-/* `burst N`: so many packets with data wait; `skip N`; `drain`. */
+/* Executes `burst N`, `skip N` and `drain`, which consume several packets at once. */
 static bool script_many(struct script *s, const char *word)
 {
 	unsigned n = s->packet_last - s->packet_first;
@@ -496,7 +499,7 @@ static void script_statement(struct script *s)
 		 !app_statement(s, word))
 		script_fail(s, "%s: no such statement", word);
 	if (script_peek(s))
-		script_fail(s, "%s: what is that?", script_peek(s));
+		script_fail(s, "%s: unexpected token", script_peek(s));
 }
 
 struct loop {
@@ -505,7 +508,7 @@ struct loop {
 	char name[16];
 };
 
-/* `let`, `config`, `repeat`, `end`; true: it was one. */
+/* Executes `config`, `options`, `let`, `repeat` and `end`. Returns false for other statements. */
 static bool script_meta(struct script *s, struct loop *loops, unsigned *depth)
 {
 	if (script_word(s, "config")) {
@@ -522,19 +525,19 @@ static bool script_meta(struct script *s, struct loop *loops, unsigned *depth)
 		struct loop *l;
 
 		if (*depth == NEST_MAX)
-			script_fail(s, "too deep");
+			script_fail(s, "repeat is nested too deeply");
 		l = &loops[(*depth)++];
 		*l = (struct loop){.line = s->line, .count = script_take_number(s)};
 		snprintf(l->name, sizeof(l->name), "%s",
 			script_word(s, "as") ? script_take(s) : "i");
 		if (l->count < 1)
-			script_fail(s, "repeat is for once and more");
+			script_fail(s, "the repeat count must be at least 1");
 		script_let(s, l->name, 0);
 	} else if (script_word(s, "end")) {
 		struct loop *l;
 
 		if (*depth == 0)
-			script_fail(s, "end of nothing");
+			script_fail(s, "end without repeat");
 		l = &loops[*depth - 1];
 		if (++l->i < l->count) {
 			script_let(s, l->name, l->i);
@@ -563,16 +566,16 @@ static void script_lines(struct script *s)
 		script_settle(s);
 		fault = rp_tcp_check(s->rig->stack);
 		if (fault)
-			script_fail(s, "the recount fails: %s", fault);
+			script_fail(s, "invariant violated: %s", fault);
 	}
 	s->line--;
 	if (depth > 0)
 		script_fail(s, "a repeat has no end");
 	if (!s->rig)
-		script_fail(s, "there is nothing in it");
+		script_fail(s, "the script is empty");
 	none_pending(s);
 	if (s->checks == 0)
-		script_fail(s, "it asserts nothing");
+		script_fail(s, "the script has no assertions");
 }
 
 static void script_report(struct script *s, char *out, size_t size)
@@ -607,7 +610,7 @@ const char *script_run(struct script *s)
 		script_report(s, report, sizeof(report));
 	app_free(s);
 	if (s->rig) {
-		rig_turn(s->rig);
+		rig_poll(s->rig);
 		fault = rig_free(s->rig);
 		if (fault && !report[0])
 			snprintf(report, sizeof(report), "%s: at its end: %s\n", s->path, fault);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The lexical layer of the script runner: loading, tokens, numeric expressions and failure
+ * messages.
+ */
+
 #include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -90,7 +96,7 @@ void script_tokens(struct script *s, const char *line)
 
 		while (isspace((unsigned char)*p))
 			p++;
-		/* `#` and a digit is a flow, else a comment. */
+		/* `#` followed by a digit names a connection; any other `#` starts a comment. */
 		if (!*p || (*p == '#' && !isdigit((unsigned char)p[1])))
 			return;
 		if (s->token_count == TOKENS_MAX)
@@ -100,7 +106,7 @@ void script_tokens(struct script *s, const char *line)
 		if (*p == '<' && p[1] && !isspace((unsigned char)p[1])) {
 			end = strchr(p, '>');
 			if (!end)
-				script_fail(s, "no end of the options");
+				script_fail(s, "the option list has no closing >");
 			end++;
 		} else {
 			while (*end && !isspace((unsigned char)*end))
@@ -121,7 +127,7 @@ const char *script_peek(const struct script *s)
 const char *script_take(struct script *s)
 {
 	if (s->next == s->token_count)
-		script_fail(s, "something is missing at the end");
+		script_fail(s, "the statement is incomplete");
 	return s->token[s->next++];
 }
 
@@ -178,7 +184,7 @@ static int64_t read_atom(struct reader *r)
 		r->p++;
 		v = read_sum(r);
 		if (*r->p != ')')
-			script_fail(r->script, "%s: no end of the parenthesis", r->whole);
+			script_fail(r->script, "%s: missing closing parenthesis", r->whole);
 		r->p++;
 		return v;
 	}

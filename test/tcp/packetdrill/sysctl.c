@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Translates packetdrill's flags and the sysctl settings of a script into the stack's
+ * configuration.
+ */
+
 #include <arpa/inet.h>
 #include <errno.h>
 #include <stdio.h>
@@ -13,7 +19,7 @@
 
 static void flag_local(const char *value)
 {
-	struct pd_knobs *k = &pd.knobs;
+	struct pd_sysctls *k = &pd.sysctls;
 
 	if (inet_pton(AF_INET, value, k->local4.addr) == 1)
 		k->local4.family = 4;
@@ -25,7 +31,7 @@ static void flag_local(const char *value)
 
 static void flags_read(const char *flags)
 {
-	struct pd_knobs *k = &pd.knobs;
+	struct pd_sysctls *k = &pd.sysctls;
 	char *copy = strdup(flags ? flags : ""), *save = NULL;
 
 	for (char *one = strtok_r(copy, ", ", &save); one; one = strtok_r(NULL, ", ", &save)) {
@@ -43,10 +49,10 @@ static void flags_read(const char *flags)
 	free(copy);
 }
 
-void pd_knobs_init(const char *flags)
+void pd_sysctls_init(const char *flags)
 {
-	static const struct pd_knobs defaults = {
-		/* Of the addresses that the tool gives its own interface. */
+	static const struct pd_sysctls defaults = {
+		/* These addresses are in the subnets that packetdrill uses by default. */
 		.local4 = {.family = 4, .addr = {192, 168, 0, 2}},
 		.local6 = {.family = 6, .addr = {0xfd, 0x3d, 0xfa, 0x7b, 0xd1, 0x7d, [15] = 2}},
 		.mtu = 1500,
@@ -59,11 +65,14 @@ void pd_knobs_init(const char *flags)
 		.keep_count = 9,
 	};
 
-	pd.knobs = defaults;
+	pd.sysctls = defaults;
 	flags_read(flags);
 }
 
-/* What Linux would need for so many timeouts, each twice the one before, from `first_ns` on. */
+/*
+ * Returns the total time of `retries` exponentially backed-off timeouts on Linux, starting at
+ * first_ns.
+ */
 static uint64_t retries_ns(int retries, uint64_t first_ns)
 {
 	uint64_t sum_ns = 0, rto_ns = first_ns;
@@ -83,10 +92,10 @@ static void three_numbers(int out[3], const char *value)
 		memcpy(out, v, sizeof(v));
 }
 
-/* Of those that say yes or no, or a number that goes where it is. */
-static void knob_tcp(const char *name, int number)
+/* Applies a net.ipv4.tcp_* setting that has a single number as its value. */
+static void sysctl_tcp(const char *name, int number)
 {
-	struct pd_knobs *k = &pd.knobs;
+	struct pd_sysctls *k = &pd.sysctls;
 	struct rp_tcp_config *c = &k->tcp;
 
 	if (strcmp(name, "timestamps") == 0)
@@ -125,10 +134,10 @@ static void knob_tcp(const char *name, int number)
 		k->ecn = number;
 }
 
-/* The names that the BSDs have for the same. */
-static void knob_inet(const char *name, const char *value)
+/* Applies a BSD net.inet.tcp.* setting. */
+static void sysctl_inet(const char *name, const char *value)
 {
-	struct pd_knobs *k = &pd.knobs;
+	struct pd_sysctls *k = &pd.sysctls;
 	int number = atoi(value);
 
 	if (strcmp(name, "sack.enable") == 0) {
@@ -148,12 +157,12 @@ static void knob_inet(const char *name, const char *value)
 	}
 }
 
-static void knob_set(const char *name, const char *value)
+static void sysctl_set(const char *name, const char *value)
 {
-	struct pd_knobs *k = &pd.knobs;
+	struct pd_sysctls *k = &pd.sysctls;
 
 	if (strncmp(name, "net.inet.tcp.", 13) == 0)
-		knob_inet(name + 13, value);
+		sysctl_inet(name + 13, value);
 	if (strncmp(name, "net.ipv4.tcp_", 13) != 0)
 		return;
 	name += 13;
@@ -164,10 +173,10 @@ static void knob_set(const char *name, const char *value)
 	else if (strcmp(name, "congestion_control") == 0)
 		snprintf(k->congestion, sizeof(k->congestion), "%s", value);
 	else
-		knob_tcp(name, atoi(value));
+		sysctl_tcp(name, atoi(value));
 }
 
-/* Where a value ends that has no quotes: it may have spaces, as three numbers do. */
+/* Finds the end of an unquoted value, which may contain spaces. */
 static char *value_end(char *value)
 {
 	char *p;
@@ -178,8 +187,8 @@ static char *value_end(char *value)
 	return p;
 }
 
-/* `-w net.ipv4.tcp_x=y`, or net/ipv4/tcp_x, several a line; y may be in quotes. */
-static void knobs_line(char *line)
+/* Parses a line with settings such as `-w net.ipv4.tcp_x=y` or `net/ipv4/tcp_x="y"`. */
+static void sysctls_line(char *line)
 {
 	char *p = line;
 
@@ -205,26 +214,26 @@ static void knobs_line(char *line)
 		while (end > value && strchr(" \t\r\n", end[-1]))
 			end--;
 		*end = '\0';
-		knob_set(name, value);
+		sysctl_set(name, value);
 	}
 }
 
-void pd_knobs_read(void)
+void pd_sysctls_read(void)
 {
 	const char *path = getenv("STACK_KNOBS");
 	char line[1024];
 	FILE *f;
 
-	if (pd.knobs.read || !path)
+	if (pd.sysctls.read || !path)
 		return;
-	pd.knobs.read = true;
+	pd.sysctls.read = true;
 	f = fopen(path, "r");
 	if (!f) {
 		perror(path);
 		return;
 	}
 	while (fgets(line, sizeof(line), f))
-		knobs_line(line);
+		sysctls_line(line);
 	fclose(f);
 }
 
@@ -241,10 +250,10 @@ static bool is_any(const struct rp_endpoint *e)
 	return memcmp(e->addr, none.addr, sizeof(e->addr)) == 0;
 }
 
-/* An address of each family; what is next to it is the gateway to everything. */
+/* Gives the interface an address of each family, and a default gateway in each subnet. */
 static void stack_interface(struct rp_net_interface *i, const struct rp_endpoint *local)
 {
-	const struct rp_endpoint *v4 = &pd.knobs.local4, *v6 = &pd.knobs.local6;
+	const struct rp_endpoint *v4 = &pd.sysctls.local4, *v6 = &pd.sysctls.local6;
 
 	if (local->family == 4 && !is_any(local))
 		v4 = local;
@@ -256,8 +265,8 @@ static void stack_interface(struct rp_net_interface *i, const struct rp_endpoint
 	i->gateway4.b[15] = v4->addr[3] == 1 ? 254 : 1;
 	i->gateway6 = i->addresses[1].ip;
 	i->gateway6.b[15] ^= 0x55;
-	i->mtu = pd.knobs.mtu;
-	/* IPv6 needs more than the least that IPv4 does. */
+	i->mtu = pd.sysctls.mtu;
+	/* Disable IPv6 if the MTU is too small for it. */
 	if (i->mtu < RP_NET_MTU6_MIN) {
 		i->addresses[1] = (struct rp_net_address){0};
 		i->gateway6 = (union rp_ip){0};
@@ -266,7 +275,7 @@ static void stack_interface(struct rp_net_interface *i, const struct rp_endpoint
 
 int pd_stack(const struct pd_sock *s, const struct rp_endpoint *local)
 {
-	const struct pd_knobs *k = &pd.knobs;
+	const struct pd_sysctls *k = &pd.sysctls;
 	struct rig_config config = {.tcp = k->tcp,
 		.start_ns = pd.now_ns,
 		.payload_mbufs = 4095,
@@ -281,8 +290,8 @@ int pd_stack(const struct pd_sock *s, const struct rp_endpoint *local)
 		return 0;
 	stack_interface(&c->net.iface, local);
 	/*
-	 * Half of a buffer is window, the rest is for what a segment costs (tcp_adv_win_scale). A
-	 * buffer that nobody set would grow: it is as large as it would soon be.
+	 * Linux offers half of the buffer as window (tcp_adv_win_scale). The stack has no
+	 * autotuning, so a default buffer starts at the size that Linux would grow it to.
 	 */
 	c->receive_buffer_bytes = (uint32_t)k->rmem[1] / 2;
 	if (s && s->opt.rcvbuf)
@@ -291,7 +300,7 @@ int pd_stack(const struct pd_sock *s, const struct rp_endpoint *local)
 		c->receive_buffer_bytes =
 			RP_MAX(c->receive_buffer_bytes, RP_MIN(most / 2, (uint32_t)PD_WINDOW_MAX));
 	c->receive_buffer_bytes = RP_MAX(c->receive_buffer_bytes, 2048u);
-	/* A buffer of a fixed size decides the scale itself. */
+	/* Linux derives the window scale from the maximum of tcp_rmem, unless SO_RCVBUF is set. */
 	for (most = s && s->opt.rcvbuf ? 0 : most; most > UINT16_MAX; most >>= 1)
 		c->receive_shift_least++;
 	c->receive_shift_least = RP_MIN(c->receive_shift_least, 14);
@@ -302,8 +311,10 @@ int pd_stack(const struct pd_sock *s, const struct rp_endpoint *local)
 		c->rto_max_ns = 120 * RP_NS_PER_S;
 	if (!c->user_timeout_ns)
 		c->user_timeout_ns = retries_ns(k->retries2, 200 * RP_NS_PER_MS);
-	/* Linux's CUBIC leaves slow start by the delay, without rounds in between; the others do
-	 * not. */
+	/*
+	 * Linux's CUBIC leaves slow start as soon as the delay rises. The other algorithms wait for
+	 * a loss.
+	 */
 	c->slow_start = k->classic || (k->congestion[0] && strcmp(k->congestion, "cubic") != 0)
 				? RP_SLOW_START_PLAIN
 				: RP_SLOW_START_EXIT;
@@ -314,7 +325,7 @@ int pd_stack(const struct pd_sock *s, const struct rp_endpoint *local)
 void pd_keepalive(
 	const struct pd_sock *s, uint64_t *idle_ns, uint64_t *interval_ns, uint32_t *probes)
 {
-	const struct pd_knobs *k = &pd.knobs;
+	const struct pd_sysctls *k = &pd.sysctls;
 
 	*idle_ns = (uint64_t)(s->opt.keep_idle ? s->opt.keep_idle : k->keep_idle) * RP_NS_PER_S;
 	*interval_ns = (uint64_t)(s->opt.keep_interval ? s->opt.keep_interval : k->keep_interval) *
@@ -324,17 +335,17 @@ void pd_keepalive(
 
 struct rp_conn_options pd_conn_options(const struct pd_sock *s)
 {
-	const char *congestion = s->opt.congestion[0] ? s->opt.congestion : pd.knobs.congestion;
+	const char *congestion = s->opt.congestion[0] ? s->opt.congestion : pd.sysctls.congestion;
 	struct rp_conn_options o = {
 		.user_timeout_ns = (uint64_t)s->opt.user_timeout_ms * RP_NS_PER_MS,
-		.ack_profile = pd.knobs.classic ? RP_ACK_SECOND : RP_ACK_QUICK,
-		.ecn = pd.knobs.ecn == 0   ? RP_ECN_OFF
-		       : pd.knobs.ecn == 1 ? RP_ECN_ASK
-					   : RP_ECN_ACCEPT,
+		.ack_profile = pd.sysctls.classic ? RP_ACK_SECOND : RP_ACK_QUICK,
+		.ecn = pd.sysctls.ecn == 0   ? RP_ECN_OFF
+		       : pd.sysctls.ecn == 1 ? RP_ECN_ASK
+					     : RP_ECN_ACCEPT,
 		.mtu = (uint16_t)(s->opt.maxseg ? s->opt.maxseg + (s->domain == AF_INET6 ? 60 : 40)
 						: 0),
-		/* What Linux allows for (tcp_rto_min). */
-		.peer_ack_delay_ns = pd.knobs.classic ? 0 : 200 * RP_NS_PER_MS,
+		/* Linux allows tcp_rto_min for a delayed ACK. */
+		.peer_ack_delay_ns = pd.sysctls.classic ? 0 : 200 * RP_NS_PER_MS,
 	};
 
 	if (s->opt.keepalive)
@@ -347,7 +358,7 @@ struct rp_conn_options pd_conn_options(const struct pd_sock *s)
 		o.congestion = RP_CONGESTION_DCTCP;
 	else
 		o.congestion = RP_CONGESTION_CUBIC;
-	/* Linux's DCTCP asks for ECN whatever tcp_ecn says. */
+	/* Linux's DCTCP requests ECN regardless of tcp_ecn. */
 	if (o.congestion == RP_CONGESTION_DCTCP)
 		o.ecn = RP_ECN_ASK;
 	return o;
