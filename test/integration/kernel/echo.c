@@ -536,7 +536,7 @@ static void destroy(void)
 
 static void on_log(enum rp_log_subject subject, enum rp_log_level level, const char *text)
 {
-	if (strstr(text, "not given back"))
+	if (strstr(text, "still in use at close"))
 		failed = true;
 	fprintf(stderr, "%s\n", text);
 }

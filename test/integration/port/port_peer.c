@@ -86,7 +86,7 @@ static void on_signal(int number)
 
 static void on_log(enum rp_log_subject subject, enum rp_log_level level, const char *text)
 {
-	if (strstr(text, "not given back"))
+	if (strstr(text, "still in use at close"))
 		atomic_store(&leaked, true);
 	fprintf(stderr, "[%d] %s\n", (int)getpid(), text);
 }

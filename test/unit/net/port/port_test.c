@@ -466,7 +466,7 @@ static void failures_say_why(void **state)
 		{"net_nonesuch0,a=b", 0, 1, 0, "cannot add the device"},
 		{"net_pcap0,rx_pcap=/none/in.pcap", 0, 1, 0, "rx_pcap= must exist"},
 		{"net_af_packet0,iface=nonesuch0", 0, 1, 0, "must exist"},
-		{"net_ring0", RP_PORT_CHECKSUM_HW, 1, ENOTSUP, "no TCP checksums"},
+		{"net_ring0", RP_PORT_CHECKSUM_HW, 1, ENOTSUP, "no TCP checksum offload"},
 		{"net_memif0,role=server,socket=/none/x", 0, 1, ENOENT, "folder must exist"},
 		{"net_memif0,role=king,socket=/tmp/x", 0, 1, 0, "cannot add the device"},
 		{"net_memif0,role=server", 0, 1, EINVAL, "add the argument socket="},
