@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * ringpostd, the Ringpost daemon. The program loads the configuration, sets up logging, and runs
+ * one node (node/embed/node.h) until a signal stops the node. Flags such as --check, --dump-config
+ * and --dry-run print a result instead.
+ */
+
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
@@ -43,7 +50,7 @@ static void log_sink(enum rp_log_subject subject, enum rp_log_level level, const
 	funlockfile(stderr);
 }
 
-static void set_levels(const struct rp_conf *conf)
+static void configure_log(const struct rp_conf *conf)
 {
 	log_format = conf->log_format;
 	rp_log_set_sink(log_sink);
@@ -67,7 +74,7 @@ static int serve(
 	struct systemd systemd = {0};
 	const struct rp_node_process process = {
 		.source = source,
-		.reconfigured = set_levels,
+		.reconfigured = configure_log,
 		.exits = true,
 		.drop_privileges = true,
 		.events = systemd_events(&systemd),
@@ -91,11 +98,11 @@ static int serve(
 	return exit_code;
 }
 
-static int answer(struct rp_conf *conf, struct rp_conf_report *report, int argc, char **argv)
+static int run_request(struct rp_conf *conf, struct rp_conf_report *report, int argc, char **argv)
 {
 	const struct rp_conf_source source = {.argc = argc, .argv = argv};
 	struct rp_conf_plan plan;
-	unsigned told = report->count;
+	unsigned printed = report->count;
 
 	switch (report->request) {
 	case RP_CONF_VERSION:
@@ -120,7 +127,7 @@ static int answer(struct rp_conf *conf, struct rp_conf_report *report, int argc,
 		rp_conf_dump_hidden(conf, stdout);
 		return RP_EXIT_OK;
 	}
-	for (unsigned i = told; i < report->count; i++)
+	for (unsigned i = printed; i < report->count; i++)
 		fprintf(stderr, "ringpostd: %s%s: %s\n",
 			report->messages[i].severity == RP_CONF_WARNING ? "warning: " : "",
 			report->messages[i].path, report->messages[i].text);
@@ -140,8 +147,8 @@ int main(int argc, char **argv)
 
 	rp_conf_load(argc, argv, &conf, &report);
 	rp_conf_report_print(&report, stderr);
-	set_levels(&conf);
-	exit_code = answer(&conf, &report, argc, argv);
+	configure_log(&conf);
+	exit_code = run_request(&conf, &report, argc, argv);
 	rp_conf_report_free(&report);
 	rp_conf_free(&conf);
 	return exit_code;

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Sends the notifications that systemd.h describes.
+ */
+
 #include <inttypes.h>
 #include <string.h>
 #include <time.h>

@@ -187,7 +187,7 @@ static struct rp_endpoint address_of_wildcard(const struct url *listener, const 
 static const struct url *choose(const struct urls *listeners, const struct urls *advertised,
 	const struct urls *peers, struct rp_endpoint *address)
 {
-	const struct url *told = urls_find(advertised, is_routable);
+	const struct url *configured = urls_find(advertised, is_routable);
 	const struct url *routable = urls_find(listeners, is_routable);
 	const struct url *wildcard = urls_find(listeners, is_wildcard);
 	const struct url *l = routable ? routable : wildcard ? wildcard : listeners->items;
@@ -200,8 +200,8 @@ static const struct url *choose(const struct urls *listeners, const struct urls 
 		if (own && (is_routable(address) || !remote_peers))
 			return own;
 	}
-	if (told) {
-		*address = told->address;
+	if (configured) {
+		*address = configured->address;
 		for (unsigned i = 0; i < listeners->count; i++)
 			if (listener_covers(&listeners->items[i], address))
 				return &listeners->items[i];

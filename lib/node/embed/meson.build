@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-lib_embed = static_library('rp_embed', 'advertise.c', 'node.c', 'node_tcp.c', 'plan.c', 'privileges.c', 'ringpost.c',
+lib_embed = static_library('rp_embed', 'advertise.c', 'node.c', 'node_tcp.c', 'plan.c', 'port_config.c', 'privileges.c', 'ringpost.c',
 	include_directories: inc_lib,
 	dependencies: [dep_shard, dep_control, dep_conf],
 )

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Builds a node from its configuration, runs the node and tears it down; see node.h. create_all()
+ * lists the steps in order: identity, EAL, pools, ports, rings, shards, the control thread, and
+ * finally the drop of privileges.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <pthread.h>
@@ -20,6 +27,7 @@
 #include <node/control/control.h>
 #include <node/embed/advertise.h>
 #include <node/embed/node.h>
+#include <node/embed/port_config.h>
 #include <node/embed/privileges.h>
 #include <net/port/eal.h>
 #include <net/port/tap.h>
@@ -28,22 +36,35 @@
 
 #include "node_priv.h"
 
-/** Of the queue pool, what messages leave: to operations and records, and to parts of messages that
- * come in over links. */
+/**
+ * Parts of the message pool that queues may not fill: 1/CONTROL_PART is reserved for operations and
+ * registry records, and 1/PARTIAL_PART for messages that are still arriving over links.
+ */
 #define CONTROL_PART 16
 #define PARTIAL_PART 8
-/** Of a buffer: the last one of a frame is not full. */
+/**
+ * The average payload of one buffer of an arriving message. The last buffer of a frame is rarely
+ * full.
+ */
 #define PARTIAL_BYTES (QUEUE_ROOM * 3 / 4)
 
+/*
+ * Everything that a node owns. The creation steps fill the struct in order, and rp_node_destroy()
+ * accepts a partly filled one.
+ */
 struct rp_node {
-	const struct rp_conf *conf; /**< of the start */
+	/** the configuration at startup; the control thread tracks reloads */
+	const struct rp_conf *conf;
 	struct rp_node_process process;
 	struct rp_conf_plan plan;
 	uint8_t uuid[RP_UUID_BYTES], cluster_uuid[RP_UUID_BYTES];
 	uint64_t id, boot;
 	uint8_t *secret, *secret_previous;
 	size_t secret_length, secret_previous_length;
-	/* Of links, one of each a shard. */
+	/*
+	 * The TLS configurations for links, one pair for each shard. They are needed only during
+	 * startup.
+	 */
 	struct rp_ctl_link_tls tls;
 	bool eal_started;
 	struct rte_mempool *queue_pool, *frame_pool, *control_pool, *tap_pool;
@@ -60,13 +81,14 @@ struct rp_node {
 	struct node_advertise advertise;
 };
 
-/** What a failing step leaves behind. */
+/** Where a failing creation step reports its exit status and its message. */
 struct failure {
 	int *exit_code;
 	char *error;
 	size_t error_size;
 };
 
+/* Records a failure and returns -1. `what` is NULL if the step has already written its message. */
 static int fail(const struct failure *f, int exit_code, const char *what)
 {
 	if (what)
@@ -111,12 +133,13 @@ static void forget_secrets(struct rp_node *n)
 	n->secret = n->secret_previous = NULL;
 }
 
+/* Chooses the node's UUID, id, cluster UUID and incarnation, and reads the cluster secrets. */
 static int make_identity(struct rp_node *n, const struct failure *f)
 {
 	uint8_t random[RP_UUID_BYTES];
 
 	random_bytes(random, sizeof(random));
-	/* lib/node/conf says what an empty one means. */
+	/* An empty option yields a random UUID. */
 	rp_conf_uuid_or_random(n->conf->node, random, n->uuid);
 	n->id = rp_conf_uuid_id(n->uuid);
 	random_bytes(random, sizeof(random));
@@ -143,89 +166,12 @@ static int node_tls_create(struct rp_node *n, const struct failure *f)
 	return rc == 0 ? 0 : fail(f, RP_EXIT_START, NULL);
 }
 
-/* ---- sizes ---- */
-
-/* Shards with links, which have stacks on the ports: in their order they poll the queues. */
-static uint64_t stack_shards(const struct rp_conf *conf, uint32_t shards)
-{
-	uint32_t k = conf->links.per_peer, all = UINT32_MAX >> (32 - shards);
-	uint64_t mask = 1ull << (shards > 1 && conf->links.skip_shard_zero ? 1 : 0);
-	bool hardware = false;
-
-	for (unsigned i = 0; i < conf->ports_count; i++)
-		hardware |= rp_port_needs_pci(conf->ports[i].device);
-	/* A device without queues to spread over costs a ring a packet, and one link gains nothing.
-	 */
-	if (conf->ports_count == 0 || (k == 1 && !hardware))
-		return mask;
-	for (uint32_t j = 0; j < k; j++)
-		for (uint32_t slot = 0; slot < shards; slot++)
-			mask |= 1ull << rp_link_place(
-					slot, j, k, shards, all, conf->links.skip_shard_zero);
-	return mask;
-}
-
-static enum rp_port_choice port_choice(uint32_t tri)
-{
-	return tri == RP_CONF_TRI_ON	? RP_PORT_CHOICE_ON
-	       : tri == RP_CONF_TRI_OFF ? RP_PORT_CHOICE_OFF
-					: RP_PORT_CHOICE_AUTO;
-}
-
-/* The port needs the stack's addresses for its multicast filter and its flow rules. */
-static void add_port_addresses(struct rp_port_config *c, const struct rp_conf_list *networks)
-{
-	for (unsigned i = 0; i < networks->count && c->address_count < RP_PORT_ADDRESSES_MAX; i++) {
-		struct rp_port_address *a = &c->addresses[c->address_count++];
-		uint8_t prefix_length;
-
-		rp_conf_ipnet_parse(networks->items[i], a->bytes, &a->six, &prefix_length);
-	}
-}
-
-static struct rp_port_config port_config(
-	const struct rp_conf *conf, const struct rp_conf_port *p, uint32_t shards)
-{
-	uint32_t stacks = (uint32_t)__builtin_popcountll(stack_shards(conf, shards));
-	struct rp_port_config c = {
-		.device = p->device,
-		.members = p->members.items,
-		.member_count = p->members.count,
-		.bond_mode = p->bond_mode == RP_CONF_BOND_LACP ? RP_PORT_BOND_LACP
-							       : RP_PORT_BOND_ACTIVE_BACKUP,
-		.flow_isolation = port_choice(p->flow_isolation),
-		.vlan = (uint16_t)p->vlan,
-		.driver_config = p->driver_config,
-		.queues = (uint16_t)RP_MIN(p->rings, stacks),
-		.spread = (uint16_t)stacks,
-		.rss_key = rp_place_key_default,
-		.rss = port_choice(p->rss),
-		.tso = port_choice(p->tso),
-		.mtu = (uint16_t)p->mtu,
-		.checksum = p->checksum == RP_CONF_OFFLOAD_HW	? RP_PORT_CHECKSUM_HW
-			    : p->checksum == RP_CONF_OFFLOAD_SW ? RP_PORT_CHECKSUM_SW
-								: RP_PORT_CHECKSUM_AUTO,
-	};
-	char error[256];
-
-	add_port_addresses(&c, &p->ipv4);
-	add_port_addresses(&c, &p->ipv6);
-	if (p->impair[0] != '\0')
-		rp_impair_parse(p->impair, &c.impair_rx, error, sizeof(error));
-	random_bytes(&c.impair_seed, sizeof(c.impair_seed));
-	return c;
-}
-
-uint64_t node_port_bytes(const struct rp_conf *conf, unsigned port, uint32_t shards)
-{
-	struct rp_port_config c = port_config(conf, &conf->ports[port], shards);
-
-	return rp_port_memory_bytes(&c);
-}
-
 /* ---- environment ---- */
 
-/* Signals are the event loop's: EAL's threads, which start now, inherit the mask. */
+/*
+ * Blocks the signals that the event loop handles. EAL's threads start afterwards and inherit the
+ * mask.
+ */
 static void block_signals(void)
 {
 	sigset_t set;
@@ -264,7 +210,8 @@ static int start_eal(struct rp_node *n, const struct failure *f)
 	c.floating_cpus = n->plan.floating_cpus;
 	c.main_cpus = n->plan.control_cpus;
 	for (unsigned i = 0; i < n->conf->ports_count; i++) {
-		struct rp_port_config port = port_config(n->conf, &n->conf->ports[i], n->shards);
+		struct rp_port_config port =
+			node_port_config(n->conf, &n->conf->ports[i], n->shards);
 		size_t used = (size_t)snprintf(f->error, f->error_size, "ports[%u]: ", i);
 
 		if (rp_port_check_host(&port, (uint64_t)c.memory_mib << 20, f->error + used,
@@ -310,7 +257,9 @@ static int create_pools(struct rp_node *n, const struct failure *f)
 	return 0;
 }
 
-/* Which shard a flow belongs to: as the device has it, or where it spreads nothing, as we like it.
+/*
+ * Builds the table that maps a TCP flow to a shard. The table mirrors the device's RSS table, or
+ * has a default size if the device has no RSS.
  */
 static struct rp_place *place_of(const struct rp_node *n, const struct rp_port *port)
 {
@@ -321,14 +270,14 @@ static struct rp_place *place_of(const struct rp_node *n, const struct rp_port *
 	rp_port_info(port, &info);
 	RP_ASSERT(rp_place_init_spread(p, rp_place_key_default,
 			  info.rss_table_size ? info.rss_table_size : RP_PLACE_TABLE_DEFAULT,
-			  stack_shards(n->conf, n->shards)) == 0);
+			  node_stack_shards(n->conf, n->shards)) == 0);
 	return p;
 }
 
 static int create_ports(struct rp_node *n, const struct failure *f)
 {
 	for (unsigned i = 0; i < n->conf->ports_count; i++) {
-		struct rp_port_config c = port_config(n->conf, &n->conf->ports[i], n->shards);
+		struct rp_port_config c = node_port_config(n->conf, &n->conf->ports[i], n->shards);
 		size_t used = (size_t)snprintf(f->error, f->error_size, "ports[%u]: ", i);
 
 		n->ports[i] = rp_port_create(&c, f->error + used, f->error_size - used);
@@ -375,6 +324,10 @@ static void static_neighbours(struct rp_node *n, uint32_t port, struct rp_net_co
 	net->static_neighbours = out;
 }
 
+/*
+ * Publishes the address and the RSS layout of a port in the node's record, so that peers can choose
+ * source ports that reach the right shard.
+ */
 static void record_address(struct rp_node *n, uint32_t port, const union rp_ip *ip)
 {
 	struct rp_port_info info;
@@ -385,10 +338,12 @@ static void record_address(struct rp_node *n, uint32_t port, const union rp_ip *
 	n->record.tcp = rp_ip_to_endpoint(ip, n->conf->links.listen);
 	memcpy(n->record.rss_key, rp_place_key_default, sizeof(n->record.rss_key));
 	n->record.rss_table_size = n->place[port]->table_size;
-	n->record.rss_shards = (uint32_t)stack_shards(n->conf, n->shards);
+	n->record.rss_shards = (uint32_t)node_stack_shards(n->conf, n->shards);
 }
 
-/* Where peers find this node: the first address that they can reach from another link as well. */
+/*
+ * Publishes the first address that is not link-local as the address at which peers dial this node.
+ */
 static void record_endpoint(struct rp_node *n, uint32_t port, const struct rp_net_interface *i)
 {
 	for (unsigned k = 0; k < RP_NET_ADDRESSES_MAX && n->record.tcp.family == 0; k++) {
@@ -404,7 +359,8 @@ static void record_endpoint(struct rp_node *n, uint32_t port, const struct rp_ne
 static void tcp_config(struct rp_node *n, uint32_t port, struct rp_tcp_config *t)
 {
 	const struct rp_conf_port *p = &n->conf->ports[port];
-	const uint32_t stacks = (uint32_t)__builtin_popcountll(stack_shards(n->conf, n->shards));
+	const uint32_t stacks =
+		(uint32_t)__builtin_popcountll(node_stack_shards(n->conf, n->shards));
 	struct rp_port_info info;
 
 	rp_port_info(n->ports[port], &info);
@@ -431,6 +387,7 @@ static void tcp_config(struct rp_node *n, uint32_t port, struct rp_tcp_config *t
 	record_endpoint(n, port, &t->net.iface);
 }
 
+/* Translates the configuration into the settings of one shard's links, streams and queues. */
 static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_config *e)
 {
 	const struct rp_conf *c = n->conf;
@@ -440,8 +397,9 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 		.shard = shard,
 		.shards = n->shards,
 		.link_shard = n->link_shard,
-		.link_shards =
-			n->port_count > 0 || n->ktcp ? (uint32_t)stack_shards(c, n->shards) : 0,
+		.link_shards = n->port_count > 0 || n->ktcp
+				       ? (uint32_t)node_stack_shards(c, n->shards)
+				       : 0,
 		.listen_port = c->links.listen,
 		.links = {.node = n->id,
 			.boot = n->boot,
@@ -491,7 +449,10 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 			.dead_after_ns = c->links.dead_after_ms * RP_NS_PER_MS},
 	};
 	memcpy(e->links.cluster_uuid, n->cluster_uuid, RP_UUID_BYTES);
-	/* What other shards post lies in a link's queue; together they leave its owner room. */
+	/*
+	 * Frames from other shards wait in the link's send queue. Together, the other shards may
+	 * fill three quarters of that queue, which leaves space for the shard that owns the link.
+	 */
 	if (e->link_shards != 1u << shard && n->shards > 1) {
 		e->deliver.peer_frames_max =
 			RP_MAX(c->links.peer_queue_frames * 3 / 4 / (n->shards - 1), 64u);
@@ -499,10 +460,14 @@ static void fill_engine(struct rp_node *n, uint32_t shard, struct rp_engine_conf
 	}
 }
 
-/* The nth shard with a stack polls the nth queue of each port; without one, it uses another's. */
+/*
+ * Assigns the ports to a shard. The nth shard with a TCP stack polls the nth queue of each port. If
+ * a port has too few queues, the shard sends and receives through another shard's queue.
+ */
 static void fill_ports(struct rp_node *n, uint32_t shard, struct rp_shard_config *c)
 {
-	uint64_t stacks = stack_shards(n->conf, n->shards), before = stacks & ((1ull << shard) - 1);
+	uint64_t stacks = node_stack_shards(n->conf, n->shards),
+		 before = stacks & ((1ull << shard) - 1);
 	uint32_t own = (uint32_t)__builtin_popcountll(before);
 
 	c->engine.stack_shards = stacks;
@@ -566,6 +531,7 @@ static int create_rings(struct rp_node *n, const struct failure *f)
 	return n->rings ? 0 : fail(f, RP_EXIT_HOST, "dpdk.memory_mib: no memory for the rings");
 }
 
+/* Completes the record with which the node announces itself to its peers. */
 static void fill_record(struct rp_node *n)
 {
 	n->record.node = n->id;
@@ -578,10 +544,10 @@ static void fill_record(struct rp_node *n)
 		n->record.client_url, sizeof(n->record.client_url), "%s", n->advertise.client_urls);
 }
 
-/* Those of the stacks' shards that poll a queue of some port. */
+/* Returns the bit mask of the shards that poll a queue of at least one port. */
 static uint64_t port_shards(const struct rp_node *n)
 {
-	uint64_t polling = 0, left = stack_shards(n->conf, n->shards);
+	uint64_t polling = 0, left = node_stack_shards(n->conf, n->shards);
 	uint32_t queues = 0;
 
 	for (uint32_t p = 0; p < n->port_count; p++) {
@@ -595,10 +561,10 @@ static uint64_t port_shards(const struct rp_node *n)
 	return polling;
 }
 
-/* How a flow comes to the shard that owns its link, for people. */
+/* Describes, for `ringpostctl links`, how a packet reaches the shard that owns its link. */
 static const char *placement_of(const struct rp_node *n, const struct rp_port *port)
 {
-	uint32_t stacks = (uint32_t)__builtin_popcountll(stack_shards(n->conf, n->shards));
+	uint32_t stacks = (uint32_t)__builtin_popcountll(node_stack_shards(n->conf, n->shards));
 	struct rp_port_info info;
 
 	if (stacks == 1)
@@ -607,7 +573,7 @@ static const char *placement_of(const struct rp_node *n, const struct rp_port *p
 	return info.flags & RP_PORT_RSS && info.queues >= stacks ? "rss" : "hand-over";
 }
 
-/* Of several ports the worst is told for all of them. */
+/* Describes the placement of each port. The summary shows the slowest placement of any port. */
 static void fill_placement(const struct rp_node *n, struct rp_ctl_config *c)
 {
 	c->placement = n->ktcp ? "kernel" : "";
@@ -682,7 +648,7 @@ static int create_all(struct rp_node *n, const struct failure *f)
 	if (create_pools(n, f) != 0 || create_ports(n, f) != 0 || create_rings(n, f) != 0)
 		return -1;
 	node_advertise_choose(n->conf, &n->advertise);
-	/* A node that peers with nobody listens for no links. */
+	/* A standalone node does not listen for links. */
 	if (ktcp && n->conf->cluster[0] != '\0' && create_ktcp(n, f) != 0)
 		return -1;
 	if (create_shards(n, f) != 0 || create_ctl(n, f) != 0)
@@ -706,7 +672,7 @@ struct rp_node *rp_node_create(const struct rp_conf *conf, const struct rp_conf_
 	n->shards = plan->shards_count;
 	n->link_shard = n->shards > 1 && conf->links.skip_shard_zero ? 1 : 0;
 	if (create_all(n, &f) == 0) {
-		/* Links and the control thread have copies, and references. */
+		/* The links and the control thread now have their own copies and references. */
 		forget_secrets(n);
 		rp_ctl_link_tls_free(&n->tls);
 		return n;
@@ -778,7 +744,7 @@ void rp_node_request_stop(struct rp_node *n)
 	rp_ctl_request_stop(n->ctl);
 }
 
-/* What lies in a shard's rings when its loop has ended. */
+/* Frees the messages that remain in the shards' rings after the shards have stopped. */
 static void drain_rings(struct rp_node *n)
 {
 	struct rp_ring_msg m;

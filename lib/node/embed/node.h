@@ -2,13 +2,16 @@
 #pragma once
 
 /*
- * A whole node in this process: EAL, pools, ports, shards and the control thread. One a process,
- * since EAL starts once.
+ * A whole node in this process: DPDK's environment (EAL), the buffer pools, the ports, the shards
+ * and the control thread. ringpostd and the embedding API (ringpost.h) both use this interface. A
+ * process can have only one node, because EAL starts only once.
  *
- *   1. rp_node_create() on the thread that becomes the control thread, with a configuration that
- *      rp_node_plan() has completed.
- *   2. rp_node_run() until a signal or rp_node_request_stop().
- *   3. rp_node_destroy().
+ *   1. Call rp_node_plan() to complete the configuration for this host.
+ *   2. Call rp_node_create() on the thread that becomes the control thread.
+ *   3. Call rp_node_run(), which returns after a signal or rp_node_request_stop().
+ *   4. Call rp_node_destroy().
+ *
+ * All functions run on that thread unless their comment says otherwise.
  */
 
 #include <stdbool.h>
@@ -22,30 +25,49 @@ struct rp_node;
 
 #define RP_NODE_ERROR_SIZE 1024
 
-/** What a process has to do with its node, besides its configuration. */
+/** How the node interacts with the process that contains it. */
 struct rp_node_process {
-	/** How it is read again, by SIGHUP and `ringpostctl reload`. */
-	struct rp_conf_source source; /**< borrow its texts for the node's life */
-	/** One is in force: what the process has of its own, as its log, follows. May be NULL. */
+	/** The command line from which a reload reads the configuration again. */
+	struct rp_conf_source source; /**< its strings are borrowed until the node is destroyed */
+	/**
+	 * Called after a reload, so that the process can apply its own options, such as logging.
+	 * May be NULL.
+	 */
 	void (*reconfigured)(const struct rp_conf *conf);
 	bool exits;	      /**< the process exits as soon as the node is destroyed */
-	bool no_signals;      /**< the process keeps them for itself */
+	bool no_signals;      /**< the node does not handle SIGTERM, SIGINT and SIGHUP */
 	bool drop_privileges; /**< see node/embed/privileges.h; the option `user` implies it */
 	struct rp_ctl_events events;
 };
 
 /**
- * borrow: `conf` for the node's life. `process` may be NULL: the configuration stays as it is.
- * NULL with *exit_code (enum rp_exit) and `error` filled: cause, evidence, remedy.
+ * Creates a node and opens its ports and listeners. The node does not serve until rp_node_run().
+ *
+ * @param conf A configuration that rp_node_plan() has completed; borrowed until the node is
+ *   destroyed.
+ * @param plan The result of rp_node_plan(); copied.
+ * @param process Copied. If it is NULL, the node cannot reload its configuration.
+ * @param exit_code Receives an enum rp_exit on failure.
+ * @param error Receives the cause and the remedy on failure; RP_NODE_ERROR_SIZE bytes are enough.
+ * @return The node, or NULL on failure.
  */
 struct rp_node *rp_node_create(const struct rp_conf *conf, const struct rp_conf_plan *plan,
 	const struct rp_node_process *process, int *exit_code, char *error, size_t error_size);
-/** Returns an enum rp_exit. */
+
+/**
+ * Starts the shards, runs the control thread until the node has stopped, and then stops the shards.
+ *
+ * @return An enum rp_exit. RP_EXIT_MESSAGES_LOST means that the node still stored messages.
+ */
 int rp_node_run(struct rp_node *node);
-/** Any thread, and a signal handler. */
+
+/** Starts a graceful stop. Any thread may call it, and it is safe in a signal handler. */
 void rp_node_request_stop(struct rp_node *node);
-/** For ringpost.c. */
+
+/** Returns the node's control thread, which is valid until the node is destroyed. */
 struct rp_ctl *rp_node_ctl(struct rp_node *node);
+
+/** Returns the node's id, which is also its etcd member id. */
 uint64_t rp_node_id(const struct rp_node *node);
 /**
  * Reads how many loop iterations each shard has made, modulo 2^32. Any thread may call it.
@@ -54,7 +76,8 @@ uint64_t rp_node_id(const struct rp_node *node);
  * @return the number of shards
  */
 uint32_t rp_node_shard_turns(const struct rp_node *node, uint32_t turns[RP_SHARDS_MAX]);
-/** Removes what the node left in the runtime folder. NULL is fine. */
+
+/** Frees the node, which may be NULL, and removes its files from the runtime directory. */
 void rp_node_destroy(struct rp_node *node);
 
 /**

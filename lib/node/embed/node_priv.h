@@ -1,17 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * The sizes of the node's buffer pools, which plan.c computes and node.c allocates.
+ */
+
 #include <stddef.h>
 #include <stdint.h>
 
 #include <node/conf/plan.h>
 #include <node/embed/node_tcp.h>
+#include <node/embed/port_config.h>
 #include <net/tcp/tcp.h>
 
 /** The data room of a message buffer. */
 #define QUEUE_ROOM 2048
 /** The data room of a frame buffer, which holds the largest header or refers to a message. */
 #define FRAME_ROOM 640
+/** The size of the pool for packets that the network stack originates, such as ARP requests. */
 #define CONTROL_MBUFS 2047
 
 /** The sizes of the node's pools, in buffers. */
@@ -25,8 +31,8 @@ struct node_sizes {
 void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need *need);
 /** Divides the plan's memory among the pools. The message pool gets what the others leave. */
 struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_plan *plan);
-/** Returns the bytes of DPDK memory that ports[`port`] takes in a node with `shards` shards. */
-uint64_t node_port_bytes(const struct rp_conf *conf, unsigned port, uint32_t shards);
 
-/** As the parsers of lib/node/conf give an address. */
+/**
+ * Converts an address from the parsers of node/conf: 16 bytes if `six` is true, otherwise 4 bytes.
+ */
 union rp_ip node_ip_of(const uint8_t *bytes, bool six);

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the configuration says to the TCP stacks. It was checked: what is in it fits. */
+/*
+ * Translates the configuration into the settings of a TCP stack. The configuration has been
+ * validated, so parsing cannot fail here.
+ */
 #include <node/conf/conf.h>
 #include <net/port/port.h>
 
@@ -33,7 +36,9 @@ static void interface_addresses(const struct rp_conf_port *p, struct rp_net_inte
 	i->dscp = (uint8_t)p->dscp;
 }
 
-/* How appliances talk to each other: their loops answer within a millisecond. */
+/*
+ * Returns the TCP options for links. Nodes respond within a millisecond, so the timers are short.
+ */
 static struct rp_conn_options link_options(const struct rp_conf *c)
 {
 	static const enum rp_congestion congestion[] = {
@@ -51,7 +56,10 @@ static struct rp_conn_options link_options(const struct rp_conf *c)
 	};
 }
 
-/* What a route says, else what holds for links. */
+/*
+ * Returns the TCP options for one entry of tcp.routes. Options that the entry omits come from
+ * `links`.
+ */
 static struct rp_conn_options route_options(const struct rp_conf *c, const struct rp_conf_route *r)
 {
 	static const enum rp_congestion congestion[] = {
@@ -89,7 +97,7 @@ static struct rp_conn_options route_options(const struct rp_conf *c, const struc
 	return o;
 }
 
-/* One for all peers, and those that are configured, whose prefixes are longer. */
+/* Adds a default route for all peers, and then the configured routes. The longest prefix wins. */
 static void tcp_routes(const struct rp_conf *c, struct rp_tcp_config *t)
 {
 	t->routes[0] = (struct rp_tcp_route){.options = link_options(c)};

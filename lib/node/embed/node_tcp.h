@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * Translates the configuration into the settings of the node's TCP stacks.
+ */
+
 #include <stdint.h>
 
 #include <net/tcp/tcp.h>

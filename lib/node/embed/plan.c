@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tells the host plan how much memory a node needs, and sizes the node's pools from the plan. */
+/*
+ * Computes how much memory a node needs for the host plan (node/conf/plan.h), sizes the node's
+ * pools from that plan, and prints the plan for --dry-run.
+ */
 #include <node/embed/node.h>
 #include <net/port/eal.h>
 #include <net/port/tap.h>

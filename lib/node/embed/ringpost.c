@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Implements the embedding API of ringpost.h. Most functions only convert between the public types
+ * and those of the control thread's local client. The public header can therefore stay free of
+ * internal types.
+ */
+
 #include <errno.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -17,7 +24,9 @@
 #include <model/record.h>
 #include <node/metrics/metrics.h>
 
-/** A function to be called on the node's thread: at once, or when its timer is due. */
+/**
+ * A function that rp_ringpost_post() or rp_ringpost_after() has scheduled for the node's thread.
+ */
 struct posted {
 	struct rp_list node;
 	struct rp_ringpost *rp;
@@ -30,15 +39,16 @@ struct rp_ringpost {
 	struct rp_conf conf;
 	struct rp_conf_plan plan;
 	struct rp_ringpost_config config;
-	char **argv; /**< with a name of the program in front */
+	char **argv; /**< the caller's flags, preceded by a program name */
 	struct rp_node *node;
 	struct rp_ctl *ctl;
-	struct rp_list timed; /**< struct posted */
-	struct rp_kv_version *got;
+	struct rp_list timed; /**< struct posted, from rp_ringpost_after() */
+	/* The result of the last rp_ringpost_get(), kept alive for the caller. */
+	struct rp_kv_version *last_get;
 	struct rp_list watches, consumers;
-	/* Any thread. */
+	/* Any thread may access the next two fields. */
 	pthread_mutex_t mutex;
-	struct rp_list posted; /**< struct posted; under the mutex */
+	struct rp_list posted; /**< struct posted, from rp_ringpost_post(); protected by `mutex` */
 };
 
 struct rp_ringpost_watch {
@@ -76,7 +86,7 @@ static void *alloc(size_t size)
 
 /* ---- log ---- */
 
-/* The sink is the process's, and so is the node. */
+/* The program's log function. It is global because the log is global to the process. */
 static void (*log_fn)(const char *subject, const char *level, const char *text);
 
 static void log_sink(enum rp_log_subject subject, enum rp_log_level level, const char *text)
@@ -84,7 +94,7 @@ static void log_sink(enum rp_log_subject subject, enum rp_log_level level, const
 	log_fn(rp_log_subject_name(subject), rp_log_level_name(level), text);
 }
 
-/* ---- the node's life ---- */
+/* ---- creation and destruction ---- */
 
 static void on_ready(void *ctx, bool alone)
 {
@@ -138,7 +148,7 @@ static void report_print(const struct rp_conf_report *report, char *error, size_
 	}
 }
 
-/* 0, or an exit status with the errors. */
+/* Loads and plans the configuration. Returns 0, or an exit status with the messages in `error`. */
 static int conf_load(struct rp_ringpost *rp, char *error, size_t error_size)
 {
 	struct rp_conf_report report;
@@ -249,8 +259,8 @@ void rp_ringpost_destroy(struct rp_ringpost *rp)
 		return;
 	posted_free(&rp->timed);
 	posted_free(&rp->posted);
-	if (rp->got)
-		rp_kv_version_unref(rp->got);
+	if (rp->last_get)
+		rp_kv_version_unref(rp->last_get);
 	rp_node_destroy(rp->node);
 	wrappers_free(rp);
 	rp_log_set_sink(NULL);
@@ -410,27 +420,27 @@ static struct rp_ringpost_kv kv_of(const struct rp_kv_version *v)
 	};
 }
 
-static bool got(void *ctx, const struct rp_kv_version *v)
+static bool keep_version(void *ctx, const struct rp_kv_version *v)
 {
 	struct rp_ringpost *rp = ctx;
 
-	rp->got = rp_kv_version_ref((struct rp_kv_version *)v);
+	rp->last_get = rp_kv_version_ref((struct rp_kv_version *)v);
 	return false;
 }
 
 bool rp_ringpost_get(
 	struct rp_ringpost *rp, struct rp_ringpost_bytes key, struct rp_ringpost_kv *out)
 {
-	if (rp->got)
-		rp_kv_version_unref(rp->got);
-	rp->got = NULL;
-	rp_ctl_range(rp->ctl, span_of(key), (struct rp_span){0}, 1, got, rp);
-	if (rp->got)
-		*out = kv_of(rp->got);
-	return rp->got != NULL;
+	if (rp->last_get)
+		rp_kv_version_unref(rp->last_get);
+	rp->last_get = NULL;
+	rp_ctl_range(rp->ctl, span_of(key), (struct rp_span){0}, 1, keep_version, rp);
+	if (rp->last_get)
+		*out = kv_of(rp->last_get);
+	return rp->last_get != NULL;
 }
 
-/* The end of the range of all keys that begin with it, as etcd has it. malloc'd. */
+/* Returns the end of the etcd key range that covers a prefix. The caller frees *buffer. */
 static struct rp_span prefix_end(struct rp_ringpost_bytes prefix, uint8_t **buffer)
 {
 	size_t n = prefix.length;
@@ -446,7 +456,7 @@ static struct rp_span prefix_end(struct rp_ringpost_bytes prefix, uint8_t **buff
 	return (struct rp_span){*buffer, n};
 }
 
-/* No key is empty: the first of all keys is one zero byte. */
+/* Returns the start of that range. Keys cannot be empty, so the smallest key is one zero byte. */
 static struct rp_span prefix_start(struct rp_ringpost_bytes prefix)
 {
 	return prefix.length > 0 ? span_of(prefix) : (struct rp_span){(const uint8_t *)"", 1};

@@ -168,7 +168,7 @@ static int resolve(const char *text)
 	return rp_conf_resolve(&conf, &host, node_need, &plan, &report);
 }
 
-static bool said(const char *path, const char *part)
+static bool reported(const char *path, const char *part)
 {
 	for (unsigned i = 0; i < report.count; i++)
 		if (strcmp(report.messages[i].path, path) == 0 &&
@@ -221,7 +221,7 @@ static void virtual_port_takes_hugepages_if_free(void **state)
 	hugepages(1, SMALL_KIB, 10, 10);
 	assert_int_equal(resolve(MEMIF), 0);
 	assert_false(plan.hugepages);
-	assert_false(said("dpdk.hugepages", ""));
+	assert_false(reported("dpdk.hugepages", ""));
 }
 
 static void small_hosts_share_what_they_must(void **state)
@@ -256,7 +256,7 @@ static void shards_take_whole_cores_next_to_the_nic(void **state)
 	assert_int_equal(resolve(PORT_B "shards: {idle: adaptive}"), 0);
 	assert_string_equal(list_of(&plan.floating_cpus), "16-31,48-63");
 	assert_cpus(PORT_B "shards: {cpus: 2}", "2", "16-31,48-63");
-	assert_true(said("shards.cpus", "CPU 2 is on NUMA node 0"));
+	assert_true(reported("shards.cpus", "CPU 2 is on NUMA node 0"));
 	/* The only core next to the NIC goes to the shard. */
 	machine(2, 1, 1);
 	assert_cpus(PORT_B, "1", "0");
@@ -280,7 +280,7 @@ static void isolated_cores_go_to_polling_shards(void **state)
 	permitted = affinity;
 	assert_cpus(PORT_B, "9,10", "8");
 	assert_true(resolve(PORT_B "shards: {cpus: 15}") < 0);
-	assert_true(said("shards.cpus", "CPU 15 is not one that this process may use (8-10)"));
+	assert_true(reported("shards.cpus", "CPU 15 is not one that this process may use (8-10)"));
 }
 
 static void each_nic_has_memory_on_its_node(void **state)
@@ -337,7 +337,7 @@ static void messages_always_get_buffers(void **state)
 	assert_int_equal(resolve("links: {per_peer: 32}"), 0);
 	assert_true(node_sizes(&conf, &plan).queue_mbufs > 20000);
 	assert_true(resolve(PORT_A "dpdk: {memory_mib: 100}") < 0);
-	assert_true(said("dpdk.memory_mib", "raise it to at least"));
+	assert_true(reported("dpdk.memory_mib", "raise it to at least"));
 }
 
 static void hugepages_of_any_size_count(void **state)
@@ -370,17 +370,17 @@ static void advice_names_page_size_and_node(void **state)
 	hugepages(1, SMALL_KIB, 100, 50);
 	assert_true(resolve(required) < 0);
 	assert_int_equal(report.exit_code, RP_EXIT_HOST);
-	assert_true(said("dpdk.hugepages", "1500 MiB wanted, 100 MiB free on NUMA node 1"));
-	assert_true(said("dpdk.hugepages",
+	assert_true(reported("dpdk.hugepages", "1500 MiB wanted, 100 MiB free on NUMA node 1"));
+	assert_true(reported("dpdk.hugepages",
 		"echo 800 > /sys/devices/system/node/node1/hugepages/hugepages-2048kB/nr_hugepages"));
 	hugepages(0, SMALL_KIB, 0, 0);
 	hugepages(1, SMALL_KIB, 0, 0);
 	put("MemAvailable: 67108864 kB\nHugepagesize: 1048576 kB", "proc/meminfo");
 	assert_true(resolve(required) < 0);
-	assert_true(said("dpdk.hugepages",
+	assert_true(reported("dpdk.hugepages",
 		"echo 2 > /sys/devices/system/node/node1/hugepages/hugepages-1048576kB/nr_hugepages"));
 	assert_true(resolve("dpdk: {hugepages: on}") < 0);
-	assert_true(said("dpdk.hugepages",
+	assert_true(reported("dpdk.hugepages",
 		"echo 1 > /sys/kernel/mm/hugepages/hugepages-1048576kB/nr_hugepages"));
 }
 
@@ -390,13 +390,13 @@ static void nic_without_iommu_requires_hugepages(void **state)
 	hugepages(0, SMALL_KIB, 0, 0);
 	assert_int_equal(resolve(PORT_A), 0);
 	assert_false(plan.hugepages);
-	assert_true(said("dpdk.hugepages", "ordinary pages"));
+	assert_true(reported("dpdk.hugepages", "ordinary pages"));
 	put("vfio-noiommu", "sys/bus/pci/devices/" NIC_A "/iommu_group/name");
 	assert_true(resolve(PORT_A) < 0);
-	assert_true(said("dpdk.hugepages", "nr_hugepages"));
+	assert_true(reported("dpdk.hugepages", "nr_hugepages"));
 	put_link("../../drivers/uio_pci_generic", "sys/bus/pci/devices/" NIC_B "/driver");
 	assert_true(resolve(PORT_B "dpdk: {hugepages: off}") < 0);
-	assert_true(said("dpdk.hugepages", NIC_B " is used without an IOMMU"));
+	assert_true(reported("dpdk.hugepages", NIC_B " is used without an IOMMU"));
 }
 
 static void refuses_what_the_host_lacks(void **state)
@@ -404,18 +404,18 @@ static void refuses_what_the_host_lacks(void **state)
 	machine(1, 2, 1);
 	assert_true(resolve("shards: {cpus: 5}") < 0);
 	assert_int_equal(report.exit_code, RP_EXIT_HOST);
-	assert_true(said("shards.cpus", "CPU 5"));
+	assert_true(reported("shards.cpus", "CPU 5"));
 	assert_true(resolve("shards: {control_cpu: 9}") < 0);
-	assert_true(said("shards.control_cpu", "CPU 9"));
+	assert_true(reported("shards.control_cpu", "CPU 9"));
 	assert_true(resolve("links: {per_peer: 3}") < 0);
-	assert_true(said("links.per_peer", "3 links of a bundle on 2 shards"));
+	assert_true(reported("links.per_peer", "3 links of a bundle on 2 shards"));
 	assert_true(resolve("shards: {cpus: [0, 0], idle: poll}") < 0);
-	assert_true(said("shards.cpus", "two shards that poll"));
+	assert_true(reported("shards.cpus", "two shards that poll"));
 	assert_int_equal(resolve("shards: {cpus: [0, 0]}"), 0);
 	assert_int_equal(plan.shards_count, 2);
 	put("MemAvailable: 65536 kB", "proc/meminfo");
 	assert_true(resolve("") < 0);
-	assert_true(said("dpdk.memory_mib", "64 MiB available"));
+	assert_true(reported("dpdk.memory_mib", "64 MiB available"));
 }
 
 static void reload_keeps_resolved_values(void **state)

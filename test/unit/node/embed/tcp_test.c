@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the configuration says of our TCP stack arrives there. */
+/* Tests how the configuration is translated into the settings of the node's TCP stack. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -25,7 +25,7 @@ static void read_text(const char *text)
 	rp_conf_report_free(&report);
 }
 
-static void nothing_said(void **state)
+static void defaults_come_from_links(void **state)
 {
 	struct rp_tcp_config t = {0};
 
@@ -33,7 +33,7 @@ static void nothing_said(void **state)
 	node_tcp_config(&conf, 0, &t);
 	assert_int_equal(t.syn_cookies, RP_SYN_COOKIES_AUTO);
 	assert_false(t.pmtu_blackhole);
-	/* What holds for links holds for all. */
+	/* The only route is the default route, which has the options of the links. */
 	assert_int_equal(t.route_count, 1);
 	assert_int_equal(t.routes[0].prefix_length, 0);
 	assert_int_equal(t.routes[0].options.congestion, RP_CONGESTION_DCTCP);
@@ -46,7 +46,7 @@ static void nothing_said(void **state)
 	rp_conf_free(&conf);
 }
 
-static void all_of_it(void **state)
+static void routes_override_links(void **state)
 {
 	struct rp_tcp_config t = {0};
 	const struct rp_conn_options *o;
@@ -77,7 +77,7 @@ static void all_of_it(void **state)
 	assert_int_equal(o->ack_delay_max_ns, 40 * RP_NS_PER_MS);
 	assert_int_equal(o->mtu, 1400);
 	assert_int_equal(o->ack_profile, RP_ACK_QUICK);
-	/* What a route does not say, the links' section does. */
+	/* Options that a route omits come from the section `links`. */
 	o = &t.routes[2].options;
 	assert_int_equal(t.routes[2].prefix_length, 32);
 	assert_int_equal(o->congestion, RP_CONGESTION_RENO);
@@ -90,8 +90,8 @@ static void all_of_it(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(nothing_said),
-		cmocka_unit_test(all_of_it),
+		cmocka_unit_test(defaults_come_from_links),
+		cmocka_unit_test(routes_override_links),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
