@@ -80,13 +80,14 @@ struct rp_ctl_events systemd_events(struct systemd *s)
 static void on_check(void *ctx)
 {
 	struct systemd *s = ctx;
-	uint32_t turns[RP_SHARDS_MAX], shards = rp_node_shard_turns(s->node, turns), shard = 0;
+	uint32_t iterations[RP_SHARDS_MAX], shards = rp_node_shard_iterations(s->node, iterations),
+					    shard = 0;
 
 	rp_loop_timer_in(rp_ctl_loop(rp_node_ctl(s->node)), &s->timer, s->period_ns);
-	while (shard < shards && turns[shard] != s->turns[shard])
+	while (shard < shards && iterations[shard] != s->iterations[shard])
 		shard++;
 	if (shard == shards) {
-		memcpy(s->turns, turns, shards * sizeof(*turns));
+		memcpy(s->iterations, iterations, shards * sizeof(*iterations));
 		s->checks_failed = 0;
 		sd_notify(0, "WATCHDOG=1");
 	} else if (++s->checks_failed == CHECKS_PER_TIMEOUT / 2) {

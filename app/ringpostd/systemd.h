@@ -19,8 +19,8 @@ struct systemd {
 	bool reload_failed;
 	struct rp_loop_timer timer;
 	uint64_t period_ns;
-	uint32_t turns[RP_SHARDS_MAX]; /**< of each shard, when the watchdog was last fed */
-	uint64_t checks_failed;	       /**< since the watchdog was last fed */
+	uint32_t iterations[RP_SHARDS_MAX]; /**< of each shard, when the watchdog was last fed */
+	uint64_t checks_failed;		    /**< since the watchdog was last fed */
 };
 
 /** Returns the event handlers that send READY, RELOADING, STOPPING and STATUS for `s`. */

@@ -49,7 +49,7 @@ struct admin_capture {
 	uint32_t block_first, block_count;
 	uint64_t packets, packets_max;
 	uint64_t start_wall_ns, end_ns; /**< loop time; RP_NEVER: no end */
-	uint64_t told_seen;		/**< by the statistics written last */
+	uint64_t reported_seen;		/**< by the statistics written last */
 	struct rp_loop_timer timer;
 };
 
@@ -119,7 +119,7 @@ static void send_statistics(struct rp_admin *admin)
 	uint8_t out[RP_ENGINE_PORTS_MAX * RP_PCAPNG_STATISTICS_BYTES];
 	size_t n = 0;
 
-	c->told_seen = 0;
+	c->reported_seen = 0;
 	for (uint32_t p = 0; p < admin->config.port_count; p++) {
 		const struct rp_tap_counters *k = &c->counters[p];
 		struct rp_pcapng_statistics s = {.interface = p,
@@ -128,7 +128,7 @@ static void send_statistics(struct rp_admin *admin)
 			.received = counter(&k->seen),
 			.dropped = counter(&k->dropped)};
 
-		c->told_seen += s.received;
+		c->reported_seen += s.received;
 		s.accepted = counter(&k->taken) + s.dropped;
 		if (c->tap.ports >> p & 1)
 			n += rp_pcapng_statistics(out + n, sizeof(out) - n, &s);
@@ -154,7 +154,7 @@ static void on_tap_started(void *ctx);
 static void on_tap_stopped(void *ctx);
 
 /* Each lcore that polls a queue has a tap of its own; all of them follow one configuration. */
-static void taps_turn(struct rp_admin *admin, struct rp_tap_config *config)
+static void taps_switch(struct rp_admin *admin, struct rp_tap_config *config)
 {
 	admin->capture->open = (uint32_t)__builtin_popcountll(admin->config.port_shards);
 	for (uint64_t left = admin->config.port_shards; left; left &= left - 1)
@@ -180,7 +180,7 @@ static void capture_stop(struct rp_admin *admin)
 	if (c->state != ADMIN_CAPTURE_STARTING && c->state != ADMIN_CAPTURE_ON)
 		return;
 	c->state = ADMIN_CAPTURE_STOPPING;
-	taps_turn(admin, NULL);
+	taps_switch(admin, NULL);
 }
 
 /* Bytes of the file that a block's records become, at most. */
@@ -299,7 +299,7 @@ static void on_timer(void *ctx)
 	}
 	for (uint32_t p = 0; p < admin->config.port_count; p++)
 		seen += counter(&c->counters[p].seen);
-	if (c->call && seen != c->told_seen && statistics_fit(admin))
+	if (c->call && seen != c->reported_seen && statistics_fit(admin))
 		send_statistics(admin);
 	rp_loop_timer_at(admin->loop, &c->timer, RP_MIN(now_ns + STATISTICS_NS, c->end_ns));
 }
@@ -391,12 +391,12 @@ static void capture_start(
 	if (q->duration_ns && q->duration_ns < RP_NEVER - rp_loop_now_ns(admin->loop))
 		c->end_ns = rp_loop_now_ns(admin->loop) + q->duration_ns;
 	c->start_wall_ns = wall_now();
-	c->told_seen = 0;
+	c->reported_seen = 0;
 	c->state = ADMIN_CAPTURE_STARTING;
 	RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "capture begins");
 	/* The file begins before the tap is on: what it brings finds the head there. */
 	send_head(admin);
-	taps_turn(admin, &c->tap);
+	taps_switch(admin, &c->tap);
 }
 
 static void on_capture(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)

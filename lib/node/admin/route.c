@@ -25,7 +25,7 @@ struct admin_place {
 };
 
 /* How this node reaches the other one now. */
-static const char *way_to(struct rp_admin *admin, uint64_t node)
+static const char *path_to(struct rp_admin *admin, uint64_t node)
 {
 	if (node == admin->config.self.node)
 		return "local";
@@ -92,11 +92,11 @@ static void place_fill(struct rp_admin *admin, Ringpost__V1__RoutePlace *p,
 		return;
 	admin_place_hop(p, "put", self, self, "local");
 	if (r->dispatcher != self)
-		admin_place_hop(p, "forward", self, r->dispatcher, way_to(admin, r->dispatcher));
+		admin_place_hop(p, "forward", self, r->dispatcher, path_to(admin, r->dispatcher));
 	/* What the dispatcher has to another node is not known here. */
 	admin_place_hop(p, "deliver", r->dispatcher, there,
 		r->dispatcher == there	? "local"
-		: r->dispatcher == self ? way_to(admin, there)
+		: r->dispatcher == self ? path_to(admin, there)
 					: "stream");
 	p->cost_put = rp_route_cost_leg(1, self, r->dispatcher, there);
 	p->cost_ack = rp_route_cost_ack(there, r->dispatcher);

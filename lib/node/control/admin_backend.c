@@ -50,12 +50,12 @@ static bool next_condition(void *ctx, uint32_t *cursor, struct rp_admin_conditio
 
 static void link_mismatch(void *ctx, uint64_t node, char *text, size_t text_size)
 {
-	ctl_obstacle(ctx, node, text, text_size);
+	ctl_link_mismatch(ctx, node, text, text_size);
 }
 
 static void collect_metrics(void *ctx, struct rp_metrics *m)
 {
-	ctl_metrics(ctx, m);
+	ctl_metrics_collect(ctx, m);
 }
 
 static void reload(void *ctx, struct rp_admin_reload *result)

@@ -62,7 +62,7 @@ void ctl_auth_use(struct rp_ctl *ctl, const struct rp_conf *next, const char *pa
 		return;
 	RP_LOG(RP_LOG_ETCD, RP_LOG_INFO,
 		"auth: a reload changed the password of the user \"root\"");
-	ctl_secret_note(changes, PASSWORD_OPTION, ctl->conf->auth.root_password_file,
+	ctl_secrets_note_change(changes, PASSWORD_OPTION, ctl->conf->auth.root_password_file,
 		next->auth.root_password_file);
 }
 

@@ -91,7 +91,7 @@ int rp_ctl_run(struct rp_ctl *ctl)
 			ctl_stop_begin(ctl);
 		if (atomic_exchange(&ctl->woken, false) && ctl->wake_fn)
 			ctl->wake_fn(ctl->wake_ctx);
-		ctl_telemetry_turn(ctl);
+		ctl_telemetry_poll(ctl);
 		rp_ring_flush(ctl->end);
 		sleeping = !busy && rp_ring_sleep_begin(ctl->end);
 		rc = rp_loop_run_once(ctl->loop, sleeping ? RP_NEVER : 0);

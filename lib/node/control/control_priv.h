@@ -40,8 +40,8 @@ struct ctl_write {
 	void *done_ctx;
 };
 
-/** What a program that has the node inside waits for (ctl_embed.c). */
-struct ctl_embed {
+/** What a program that has the node inside waits for (ctl_local_client.c). */
+struct ctl_local_client {
 	struct rp_hmap consumers;
 	struct rp_list calls, finished, waiting, watches, all_consumers;
 	struct rp_loop_task task, again;
@@ -75,7 +75,7 @@ struct rp_ctl {
 	struct ctl_broker_host broker_host;
 	struct rp_conf *conf_loaded; /**< reload.c: owns `conf` after the first reload */
 	struct ctl_drain drain;
-	struct ctl_embed embed;
+	struct ctl_local_client client;
 	struct ctl_health *health;
 	struct ctl_housekeeping housekeeping;
 	struct ctl_listeners listeners;
@@ -154,7 +154,7 @@ void ctl_writes_free(struct rp_ctl *ctl);
 /* local_client.c */
 struct rp_ctl_consumer_ops;
 /** As rp_ctl_consume(), of any queue: a ClickHouse queue has no consumer but its sink. */
-struct rp_ctl_consumer *ctl_consume_own(struct rp_ctl *ctl, struct rp_span queue,
+struct rp_ctl_consumer *ctl_consume_any(struct rp_ctl *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
 	const struct rp_ctl_consumer_ops *ops, void *ctx);
 

@@ -40,7 +40,7 @@ static struct rp_admin_drain_progress count_remaining(struct rp_ctl *ctl)
 	struct rp_etcd_stats etcd;
 
 	rp_etcd_stats_get(ctl->etcd, &etcd);
-	left.consumers = (uint32_t)(etcd.consumers + etcd.workers + ctl->embed.consumers.count);
+	left.consumers = (uint32_t)(etcd.consumers + etcd.workers + ctl->client.consumers.count);
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
 		left.queues += ctl->snapshots.shards[s].queue.dispatched;
 		left.messages += ctl->snapshots.shards[s].queue.held;
@@ -80,7 +80,7 @@ static void on_timer(void *ctx)
 
 	if (ctl->drain.state == CTL_DRAIN_FLUSHING_SINKS && !ctl_sinks_busy(ctl)) {
 		set_state(ctl, CTL_DRAIN_TRANSFERRING);
-		ctl_shard_limits_use(ctl, ctl->conf);
+		ctl_limits_update_shards(ctl, ctl->conf);
 		ctl_kick(ctl);
 	}
 	rp_snapshots_wait(&ctl->snapshots, on_snapshot, ctl);
@@ -117,7 +117,7 @@ void ctl_drain_begin(struct rp_ctl *ctl, bool exit, int exit_fd)
 	ctl_components_drain(ctl, true);
 	if (!ctl_sinks_busy(ctl))
 		set_state(ctl, CTL_DRAIN_TRANSFERRING);
-	ctl_shard_limits_use(ctl, ctl->conf);
+	ctl_limits_update_shards(ctl, ctl->conf);
 	rp_loop_timer_in(ctl->loop, &d->timer, POLL_NS);
 	ctl_kick(ctl);
 }
@@ -132,7 +132,7 @@ void ctl_drain_cancel(struct rp_ctl *ctl)
 		return;
 	set_state(ctl, CTL_DRAIN_OFF);
 	ctl_components_drain(ctl, false);
-	ctl_shard_limits_use(ctl, ctl->conf);
+	ctl_limits_update_shards(ctl, ctl->conf);
 	rp_loop_timer_cancel(&d->timer);
 	ctl_kick(ctl);
 }

@@ -188,7 +188,7 @@ void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend)
 		.propose = backend_propose,
 		.check = backend_check,
 		.record_write = backend_record_write,
-		.lease_ask = ctl_lease_ask,
+		.lease_ask = ctl_peer_lease_query,
 		.status = backend_status,
 		.has_peers = backend_has_peers,
 		.coordination_unsafe = backend_coordination_unsafe,

@@ -117,9 +117,9 @@ static void check_link(struct rp_ctl *ctl, struct ctl_peer *p)
 		if (h->linked[i] == p->node)
 			return;
 	/* A peer that offers no links is meant to use gRPC. */
-	if (ctl_peer_is_foreign(p))
+	if (ctl_peer_offers_no_links(p))
 		return;
-	ctl_obstacle(ctl, p->node, obstacle, sizeof(obstacle));
+	ctl_link_mismatch(ctl, p->node, obstacle, sizeof(obstacle));
 	if (obstacle[0])
 		report(ctl, CTL_CONDITION_peer_without_link, p->id,
 			"no link to node %s: %s; give both nodes the same links.per_peer "

@@ -11,7 +11,7 @@
 #include <node/control/health.h>
 #include <node/control/policy.h>
 
-#define SUPERVISE_NS (100 * RP_NS_PER_MS)
+#define PORT_CHECK_NS (100 * RP_NS_PER_MS)
 #define TRIM_BYTES_MIN (256u << 10)
 
 /* By itself malloc gives back the end of its heap only, however much of the store has gone. */
@@ -39,12 +39,12 @@ static void on_second(void *ctx)
 	ctl_tls_check(ctl);
 	ctl_health_check(ctl);
 	ctl_broadcast_warn(ctl);
-	ctl_zones_look(ctl);
+	ctl_policy_check_zones(ctl);
 	heap_trim(ctl);
 	rp_loop_timer_in(ctl->loop, &ctl->housekeeping.second_timer, RP_NS_PER_S);
 }
 
-static void on_supervise(void *ctx)
+static void on_port_timer(void *ctx)
 {
 	struct rp_ctl *ctl = ctx;
 
@@ -52,16 +52,16 @@ static void on_supervise(void *ctx)
 		if (rp_port_supervise(ctl->config.ports[i], rp_loop_now_ns(ctl->loop)))
 			RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "port %u: link %s", i,
 				rp_port_link_up(ctl->config.ports[i]) ? "up" : "down");
-	rp_loop_timer_in(ctl->loop, &ctl->housekeeping.port_timer, SUPERVISE_NS);
+	rp_loop_timer_in(ctl->loop, &ctl->housekeeping.port_timer, PORT_CHECK_NS);
 }
 
 static int housekeeping_init(struct rp_ctl *ctl, struct ctl_error *error)
 {
 	rp_loop_timer_setup(&ctl->housekeeping.second_timer, on_second, ctl);
-	rp_loop_timer_setup(&ctl->housekeeping.port_timer, on_supervise, ctl);
+	rp_loop_timer_setup(&ctl->housekeeping.port_timer, on_port_timer, ctl);
 	rp_loop_timer_in(ctl->loop, &ctl->housekeeping.second_timer, RP_NS_PER_S);
 	if (ctl->config.port_count > 0)
-		rp_loop_timer_in(ctl->loop, &ctl->housekeeping.port_timer, SUPERVISE_NS);
+		rp_loop_timer_in(ctl->loop, &ctl->housekeeping.port_timer, PORT_CHECK_NS);
 	return 0;
 }
 

@@ -54,7 +54,7 @@ static bool rings_differ(
 	return false;
 }
 
-void ctl_obstacle(struct rp_ctl *ctl, uint64_t node, char *text, size_t text_size)
+void ctl_link_mismatch(struct rp_ctl *ctl, uint64_t node, char *text, size_t text_size)
 {
 	struct rp_node_record r;
 

@@ -58,7 +58,7 @@ int rp_ctl_listen(struct rp_ctl *ctl, char *error, size_t error_size)
 		rp_admin_trust_listener(ctl->admin, rc);
 		rp_grpc_server_trust_listener(ctl->server, rc);
 	}
-	return ctl_metrics_listen(ctl, error, error_size);
+	return ctl_prometheus_listen(ctl, error, error_size);
 }
 
 uint16_t rp_ctl_client_port(const struct rp_ctl *ctl)

@@ -10,7 +10,7 @@
 
 #include <base/util/assert.h>
 #include <node/control/control_priv.h>
-#include <node/control/embed.h>
+#include <node/control/local_client.h>
 #include <node/control/queue_api.h>
 #include <kv/mvcc/watch.h>
 #include <model/key.h>
@@ -21,7 +21,7 @@
 #define WATCH_PENDING_MAX 1024
 
 /** A call that is to be answered, with copies of what it was given. */
-struct embed_call {
+struct client_call {
 	struct rp_list node;	/**< embed->calls, or embed->finished */
 	struct rp_list waiting; /**< embed->waiting: its ring was full */
 	struct rp_ctl *ctl;
@@ -76,9 +76,9 @@ static void *alloc(size_t size)
 
 /* ---- answers ---- */
 
-static void finish(struct embed_call *x, int status, const char *message, int64_t result)
+static void finish(struct client_call *x, int status, const char *message, int64_t result)
 {
-	struct ctl_embed *e = &x->ctl->embed;
+	struct ctl_local_client *e = &x->ctl->client;
 
 	x->status = status;
 	x->result = result;
@@ -90,14 +90,14 @@ static void finish(struct embed_call *x, int status, const char *message, int64_
 
 static void on_finished(void *ctx)
 {
-	struct ctl_embed *e = ctx;
+	struct ctl_local_client *e = ctx;
 	struct rp_list batch, *n;
 
 	/* What these begin is answered in a turn of its own. */
 	rp_list_init(&batch);
 	rp_list_splice_back(&batch, &e->finished);
 	while ((n = rp_list_pop_front(&batch))) {
-		struct embed_call *x = rp_list_entry(n, struct embed_call, node);
+		struct client_call *x = rp_list_entry(n, struct client_call, node);
 
 		if (x->done)
 			x->done(x->ctx, x->status, x->message, x->result);
@@ -105,15 +105,16 @@ static void on_finished(void *ctx)
 	}
 }
 
-static struct embed_call *call_new(struct rp_ctl *ctl, size_t bytes, rp_ctl_done_fn done, void *ctx)
+static struct client_call *call_new(
+	struct rp_ctl *ctl, size_t bytes, rp_ctl_done_fn done, void *ctx)
 {
-	struct embed_call *x = alloc(sizeof(*x) + bytes);
+	struct client_call *x = alloc(sizeof(*x) + bytes);
 
 	x->ctl = ctl;
 	x->done = done;
 	x->ctx = ctx;
 	rp_list_init(&x->waiting);
-	rp_list_push_back(&ctl->embed.calls, &x->node);
+	rp_list_push_back(&ctl->client.calls, &x->node);
 	return x;
 }
 
@@ -132,7 +133,7 @@ static struct rp_span copy(uint8_t **at, struct rp_span s)
 static void on_written(
 	void *ctx, int grpc_status, const char *message, const struct rp_kv_result *r)
 {
-	struct embed_call *x = ctx;
+	struct client_call *x = ctx;
 
 	if (grpc_status != RP_GRPC_OK)
 		finish(x, grpc_status, message, 0);
@@ -144,7 +145,7 @@ static void on_written(
 		finish(x, RP_GRPC_OK, "", r->revision);
 }
 
-static void write_key(struct embed_call *x)
+static void write_key(struct client_call *x)
 {
 	struct rp_ctl *ctl = x->ctl;
 	struct rp_span key = x->kv_op.type == RP_KV_OP_PUT ? x->kv_op.put.key : x->kv_op.del.key;
@@ -182,7 +183,7 @@ static void write_key(struct embed_call *x)
 void rp_ctl_put(struct rp_ctl *ctl, struct rp_span key, struct rp_span value, rp_ctl_done_fn done,
 	void *ctx)
 {
-	struct embed_call *x = call_new(ctl, key.length + value.length, done, ctx);
+	struct client_call *x = call_new(ctl, key.length + value.length, done, ctx);
 	uint8_t *at = x->bytes;
 
 	x->kv_op.type = RP_KV_OP_PUT;
@@ -193,7 +194,7 @@ void rp_ctl_put(struct rp_ctl *ctl, struct rp_span key, struct rp_span value, rp
 
 void rp_ctl_delete(struct rp_ctl *ctl, struct rp_span key, rp_ctl_done_fn done, void *ctx)
 {
-	struct embed_call *x = call_new(ctl, key.length, done, ctx);
+	struct client_call *x = call_new(ctl, key.length, done, ctx);
 	uint8_t *at = x->bytes;
 
 	x->kv_op.type = RP_KV_OP_DELETE;
@@ -313,7 +314,7 @@ struct rp_ctl_watch *rp_ctl_watch(struct rp_ctl *ctl, struct rp_span key, struct
 	w->ctx = ctx;
 	rp_list_init(&w->pending);
 	rp_loop_task_setup(&w->task, on_watch_task, w);
-	rp_list_push_back(&ctl->embed.watches, &w->node);
+	rp_list_push_back(&ctl->client.watches, &w->node);
 	w->watcher = rp_kv_watch(rp_broker_kv(ctl->broker), &o);
 	if (w->watcher) {
 		ctl_kick(ctl);
@@ -333,8 +334,8 @@ void rp_ctl_unwatch(struct rp_ctl_watch *w)
 
 static void on_result(void *ctx, const struct rp_result *result)
 {
-	struct embed_call *x = ctx;
-	struct ctl_embed *e = &x->ctl->embed;
+	struct client_call *x = ctx;
+	struct ctl_local_client *e = &x->ctl->client;
 
 	/* The shard is making progress, so its ring may have space for the waiting calls. */
 	if (!rp_list_empty(&e->waiting))
@@ -343,10 +344,10 @@ static void on_result(void *ctx, const struct rp_result *result)
 		result->status == RP_Q_OK ? "" : rp_qstatus_text(result->status), result->deleted);
 }
 
-static void op_start(struct embed_call *x)
+static void op_start(struct client_call *x)
 {
 	struct rp_ctl *ctl = x->ctl;
-	struct ctl_embed *e = &ctl->embed;
+	struct ctl_local_client *e = &ctl->client;
 
 	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
 		finish(x, RP_GRPC_UNAVAILABLE, CTL_TEXT_NOT_READY, 0);
@@ -363,21 +364,21 @@ static void op_start(struct embed_call *x)
 
 static void on_retry(void *ctx)
 {
-	struct ctl_embed *e = ctx;
+	struct ctl_local_client *e = ctx;
 	struct rp_list batch, *n;
 
 	rp_list_init(&batch);
 	rp_list_splice_back(&batch, &e->waiting);
 	/* In order, and behind the first that finds no room they all wait again. */
 	while (rp_list_empty(&e->waiting) && (n = rp_list_pop_front(&batch)))
-		op_start(rp_list_entry(n, struct embed_call, waiting));
+		op_start(rp_list_entry(n, struct client_call, waiting));
 	rp_list_splice_back(&e->waiting, &batch);
 }
 
 void rp_ctl_send(struct rp_ctl *ctl, struct rp_span queue, struct rp_span tail,
 	struct rp_span value, rp_ctl_done_fn done, void *ctx)
 {
-	struct embed_call *x = call_new(ctl, queue.length + tail.length + value.length, done, ctx);
+	struct client_call *x = call_new(ctl, queue.length + tail.length + value.length, done, ctx);
 	uint8_t *at = x->bytes;
 
 	x->op = (struct rp_request){
@@ -403,14 +404,14 @@ void rp_ctl_send(struct rp_ctl *ctl, struct rp_span queue, struct rp_span tail,
 
 static struct rp_ctl_consumer *consumer_find(struct rp_ctl *ctl, uint64_t handle)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&ctl->embed.consumers, handle);
+	struct rp_hmap_node *n = rp_hmap_find(&ctl->client.consumers, handle);
 
 	return n ? RP_CONTAINER_OF(n, struct rp_ctl_consumer, by_handle) : NULL;
 }
 
 static void consumer_free(struct rp_ctl_consumer *k)
 {
-	rp_hmap_remove(&k->ctl->embed.consumers, &k->by_handle);
+	rp_hmap_remove(&k->ctl->client.consumers, &k->by_handle);
 	rp_list_unlink(&k->node);
 	free(k);
 }
@@ -498,8 +499,8 @@ static int consumer_open(struct rp_ctl_consumer *k, int64_t start_revision)
 	rc = rp_broker_consumer_open(ctl->broker, &params, &id, &revision, ctl_now(ctl));
 	if (rc != 0)
 		return rc;
-	rp_hmap_insert(&ctl->embed.consumers, &k->by_handle, id);
-	rp_list_push_back(&ctl->embed.all_consumers, &k->node);
+	rp_hmap_insert(&ctl->client.consumers, &k->by_handle, id);
+	rp_list_push_back(&ctl->client.all_consumers, &k->node);
 	return 0;
 }
 
@@ -526,7 +527,7 @@ static int fields_put(struct rp_ctl *ctl, struct rp_ctl_consumer *k, const char 
 	return rc == 0 || rc == -EAGAIN ? rc : -EINVAL;
 }
 
-struct rp_ctl_consumer *ctl_consume_own(struct rp_ctl *ctl, struct rp_span queue,
+struct rp_ctl_consumer *ctl_consume_any(struct rp_ctl *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
 	const struct rp_ctl_consumer_ops *ops, void *ctx)
 {
@@ -573,7 +574,7 @@ struct rp_ctl_consumer *rp_ctl_consume(struct rp_ctl *ctl, struct rp_span queue,
 		errno = EINVAL;
 		return NULL;
 	}
-	return ctl_consume_own(ctl, queue, uuid, fields, start_revision, ops, ctx);
+	return ctl_consume_any(ctl, queue, uuid, fields, start_revision, ops, ctx);
 }
 
 void rp_ctl_consumer_close(struct rp_ctl_consumer *k, bool left)
@@ -589,7 +590,7 @@ void rp_ctl_consumer_close(struct rp_ctl_consumer *k, bool left)
 void rp_ctl_consumer_ack(
 	struct rp_ctl_consumer *k, uint64_t idx, bool reject, rp_ctl_done_fn done, void *ctx)
 {
-	struct embed_call *x = call_new(k->ctl, k->name_length, done, ctx);
+	struct client_call *x = call_new(k->ctl, k->name_length, done, ctx);
 	uint8_t *at = x->bytes;
 
 	x->op = (struct rp_request){
@@ -606,7 +607,7 @@ void rp_ctl_consumer_acks(struct rp_ctl_consumer *k, const uint64_t *idx, unsign
 	rp_ctl_done_fn done, void *ctx)
 {
 	const struct rp_span numbers = {(const uint8_t *)idx, count * sizeof(*idx)};
-	struct embed_call *x = call_new(k->ctl, k->name_length + numbers.length, done, ctx);
+	struct client_call *x = call_new(k->ctl, k->name_length + numbers.length, done, ctx);
 	uint8_t *at = x->bytes;
 
 	RP_ASSERT(count > 0 && count <= RP_RING_ACK_BATCH_MAX);
@@ -630,7 +631,7 @@ static struct rp_hmap map_new(void)
 
 static int client_init(struct rp_ctl *ctl, struct ctl_error *error)
 {
-	struct ctl_embed *e = &ctl->embed;
+	struct ctl_local_client *e = &ctl->client;
 
 	e->consumers = map_new();
 	rp_list_init(&e->calls);
@@ -646,7 +647,7 @@ static int client_init(struct rp_ctl *ctl, struct ctl_error *error)
 
 static void client_fini(struct rp_ctl *ctl)
 {
-	struct ctl_embed *e = &ctl->embed;
+	struct ctl_local_client *e = &ctl->client;
 	struct rp_list *lists[2] = {&e->calls, &e->finished}, *n;
 
 	if (!e->consumers.chains)
@@ -660,7 +661,7 @@ static void client_fini(struct rp_ctl *ctl)
 		consumer_free(rp_list_entry(e->all_consumers.next, struct rp_ctl_consumer, node));
 	for (unsigned i = 0; i < 2; i++)
 		while ((n = rp_list_pop_front(lists[i])))
-			free(rp_list_entry(n, struct embed_call, node));
+			free(rp_list_entry(n, struct client_call, node));
 	free(e->consumers.chains);
 	e->consumers.chains = NULL;
 }

@@ -369,7 +369,7 @@ static void metrics_rings(struct rp_ctl *ctl, struct rp_metrics *m)
 }
 #undef ADD
 
-void ctl_metrics(struct rp_ctl *ctl, struct rp_metrics *m)
+void ctl_metrics_collect(struct rp_ctl *ctl, struct rp_metrics *m)
 {
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++)
 		rp_metrics_shard(m, s, &ctl->snapshots.shards[s]);

@@ -17,7 +17,7 @@
 #include <node/control/control_priv.h>
 #include <node/control/metrics.h>
 #include <node/control/reload.h>
-#include <node/control/embed.h>
+#include <node/control/local_client.h>
 #include <model/key.h>
 
 #define PAUSE_STEP_MS 10
@@ -85,14 +85,14 @@ struct metrics_wait {
 	void *ctx;
 };
 
-static void metrics_there(void *who)
+static void on_metrics_snapshot(void *who)
 {
 	struct metrics_wait w = *(struct metrics_wait *)who;
 	struct rp_metrics m;
 
 	free(who);
 	rp_metrics_init(&m);
-	ctl_metrics(w.ctl, &m);
+	ctl_metrics_collect(w.ctl, &m);
 	w.fn(w.ctx, &m);
 	rp_metrics_free(&m);
 }
@@ -106,7 +106,7 @@ void rp_ctl_metrics(
 	w->ctl = ctl;
 	w->fn = fn;
 	w->ctx = ctx;
-	rp_snapshots_wait(&ctl->snapshots, metrics_there, w);
+	rp_snapshots_wait(&ctl->snapshots, on_metrics_snapshot, w);
 }
 
 /* ---- pairs of queues ---- */

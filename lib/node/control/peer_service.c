@@ -50,7 +50,7 @@ static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_s
 			"ringpost: the shard's ring is full");
 }
 
-void ctl_unary_answer(void *ctx, uint64_t token, struct rp_span answer)
+void ctl_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer)
 {
 	struct rp_ctl *ctl = ctx;
 

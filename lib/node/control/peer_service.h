@@ -18,4 +18,4 @@ struct rp_etcd_peer_backend ctl_peer_service_backend(struct rp_ctl *ctl);
  * @param ctx The struct rp_ctl.
  * @param answer The shard's response frame, or an empty span if the request was malformed.
  */
-void ctl_unary_answer(void *ctx, uint64_t token, struct rp_span answer);
+void ctl_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer);

@@ -224,10 +224,10 @@ static void on_proof(
 		peer_rejected(p, "only one of the two nodes has a secret");
 		return;
 	}
-	ctl_prove_mac(c->secret, c->secret_length, &in, CTL_PROOF_SERVER, mac);
+	ctl_proof_mac(c->secret, c->secret_length, &in, CTL_PROOF_SERVER, mac);
 	if (rp_etcd_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0 ||
 		!reply.proved || reply.frame.length != CTL_MAC_BYTES ||
-		!ctl_prove_equal(reply.frame.data, mac)) {
+		!ctl_proof_equal(reply.frame.data, mac)) {
 		peer_rejected(p, "the secret is wrong");
 		return;
 	}
@@ -287,7 +287,7 @@ static void on_hello(
 	}
 	memcpy(p->peer_nonce, reply.frame.data, CTL_NONCE_BYTES);
 	in = proof_input(p);
-	ctl_prove_mac(c->secret, c->secret_length, &in, CTL_PROOF_CLIENT, mac);
+	ctl_proof_mac(c->secret, c->secret_length, &in, CTL_PROOF_CLIENT, mac);
 	p->state = CTL_PEER_PROOF;
 	send_prove(p, mac, sizeof(mac), on_proof);
 }
@@ -422,7 +422,7 @@ void ctl_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address)
 		p->dial_error[0] = '\0';
 	}
 	snprintf(p->address, sizeof(p->address), "%s", address);
-	ctl_zone_look(p, ctl->conf);
+	ctl_zone_update(p, ctl->conf);
 	p->want_dial = true;
 	rp_loop_task_post(ctl->loop, &ctl->peers.task);
 }
@@ -513,7 +513,7 @@ static void on_lease_time(
 	free(call);
 }
 
-void ctl_lease_ask(
+void ctl_peer_lease_query(
 	void *ctx, uint64_t node, int64_t lease, bool renew, rp_etcd_lease_fn done, void *done_ctx)
 {
 	static const struct rp_etcd_lease_time nobody = {.state = RP_ETCD_LEASE_NO_ANSWER};
@@ -536,7 +536,7 @@ void ctl_lease_ask(
 	free(message);
 }
 
-bool ctl_peer_is_foreign(struct ctl_peer *p)
+bool ctl_peer_offers_no_links(struct ctl_peer *p)
 {
 	struct rp_node_record r;
 
@@ -544,7 +544,7 @@ bool ctl_peer_is_foreign(struct ctl_peer *p)
 	       r.ktcp.family == 0;
 }
 
-int ctl_unary_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token)
+int ctl_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token)
 {
 	struct ctl_peer *p = connected_peer(ctx, node);
 	size_t length;
@@ -553,7 +553,7 @@ int ctl_unary_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t toke
 
 	if (!p)
 		return -ENOTCONN;
-	if (ctl_peer_is_foreign(p) && ctl_fallback_stream_send(p, frame, token) == 0)
+	if (ctl_peer_offers_no_links(p) && ctl_fallback_stream_send(p, frame, token) == 0)
 		return 0;
 	message = rp_etcd_peer_encode_frame(frame, &length);
 	rc = start_call(

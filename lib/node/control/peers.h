@@ -84,17 +84,17 @@ int ctl_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struc
  *
  * @return 0 if rp_broker_fallback_result() will follow with `token`, or -ENOTCONN.
  */
-int ctl_unary_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
+int ctl_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
 
 /**
  * Asks the node that owns a lease for its remaining time; see rp_etcd_backend.lease_ask. Calls
  * `done` at once with RP_ETCD_LEASE_NO_ANSWER if that node is not connected.
  */
-void ctl_lease_ask(
+void ctl_peer_lease_query(
 	void *ctx, uint64_t node, int64_t lease, bool renew, rp_etcd_lease_fn done, void *done_ctx);
 
 /** Returns true if a peer's node record offers no links, so that all of its frames use gRPC. */
-bool ctl_peer_is_foreign(struct ctl_peer *p);
+bool ctl_peer_offers_no_links(struct ctl_peer *p);
 
 /** Closes every connection. The broker then dials each peer again and synchronizes with it. */
 void ctl_peers_restart(struct rp_ctl *ctl);

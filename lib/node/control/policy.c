@@ -24,13 +24,13 @@ static void rules_use(struct rp_ctl *ctl)
 		rp_policy_limits_leaving(ctl->policy) ? rp_policy_ref(ctl->policy) : NULL);
 }
 
-void ctl_zones_look(struct rp_ctl *ctl)
+void ctl_policy_check_zones(struct rp_ctl *ctl)
 {
 	bool changed = false;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i])
-			changed |= ctl_zone_look(ctl->peers.slots[i], ctl->conf);
+			changed |= ctl_zone_update(ctl->peers.slots[i], ctl->conf);
 	if (changed && rp_policy_has_zones(ctl->policy))
 		rules_use(ctl);
 }
@@ -53,7 +53,7 @@ static void prefix_policy_use(struct rp_ctl *ctl, const struct rp_conf *c)
 	rp_policy_destroy(old);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i])
-			ctl_zone_look(ctl->peers.slots[i], c);
+			ctl_zone_update(ctl->peers.slots[i], c);
 	rules_use(ctl);
 }
 
@@ -85,7 +85,7 @@ static void queue_policies_use(struct rp_ctl *ctl, const struct rp_conf *c)
 }
 
 /* Whose calls come before it was ever dialled has no label yet, and is outside. */
-bool ctl_same_zone(void *ctx, uint64_t node)
+bool ctl_policy_same_zone(void *ctx, uint64_t node)
 {
 	const struct rp_ctl *ctl = ctx;
 
@@ -95,7 +95,7 @@ bool ctl_same_zone(void *ctx, uint64_t node)
 	return false;
 }
 
-bool ctl_eligible(void *ctx, uint64_t node, struct rp_span key)
+bool ctl_policy_may_replicate(void *ctx, uint64_t node, struct rp_span key)
 {
 	struct rp_ctl *ctl = ctx;
 	const size_t own = sizeof(RP_BROKER_PREFIX) - 1;
@@ -103,11 +103,11 @@ bool ctl_eligible(void *ctx, uint64_t node, struct rp_span key)
 	/* Records of nodes are how they find each other, whatever a prefix says. */
 	if (!ctl->policy || (key.length >= own && memcmp(key.data, RP_BROKER_PREFIX, own) == 0))
 		return true;
-	return rp_policy_may_leave(
-		ctl->policy, key, rp_policy_has_zones(ctl->policy) && ctl_same_zone(ctl, node));
+	return rp_policy_may_leave(ctl->policy, key,
+		rp_policy_has_zones(ctl->policy) && ctl_policy_same_zone(ctl, node));
 }
 
-bool ctl_writable(void *ctx, struct rp_span key)
+bool ctl_policy_writable(void *ctx, struct rp_span key)
 {
 	const struct rp_ctl *ctl = ctx;
 

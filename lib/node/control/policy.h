@@ -13,18 +13,18 @@
 
 /** Checks the zone of every peer again, and notifies the broker of a change. Call it once a second.
  */
-void ctl_zones_look(struct rp_ctl *ctl);
+void ctl_policy_check_zones(struct rp_ctl *ctl);
 
 /* The next three functions are callbacks of the broker. `ctx` is the struct rp_ctl. */
 
 /** Returns true if `key` may be replicated to `node` and accepted from `node`. */
-bool ctl_eligible(void *ctx, uint64_t node, struct rp_span key);
+bool ctl_policy_may_replicate(void *ctx, uint64_t node, struct rp_span key);
 
 /** Returns true if `node` is known to be in the zone of this node. */
-bool ctl_same_zone(void *ctx, uint64_t node);
+bool ctl_policy_same_zone(void *ctx, uint64_t node);
 
 /** Returns false if readonly_prefix covers `key`. */
-bool ctl_writable(void *ctx, struct rp_span key);
+bool ctl_policy_writable(void *ctx, struct rp_span key);
 
 /** Applies the policies at startup and on a reload. */
 extern const struct ctl_component ctl_policy_component;

@@ -45,7 +45,7 @@ static void on_snapshot(void *arg)
 		struct rp_metrics m;
 
 		rp_metrics_init(&m);
-		ctl_metrics(ctl, &m);
+		ctl_metrics_collect(ctl, &m);
 		free(page->text);
 		page->text = rp_metrics_text(&m, format, &page->length);
 		page->round = ctl->snapshots.round;
@@ -77,7 +77,7 @@ static void on_cancel(struct rp_http_request *request, void *ctx)
 	free(scrape);
 }
 
-int ctl_metrics_listen(struct rp_ctl *ctl, char *error, size_t error_size)
+int ctl_prometheus_listen(struct rp_ctl *ctl, char *error, size_t error_size)
 {
 	struct rp_grpc_server_config config = rp_grpc_server_config_default();
 	const char *address = ctl->conf->metrics.listen;

@@ -29,7 +29,7 @@ struct ctl_prometheus {
 
 /** Listens on metrics.listen, if that option is set. Returns 0, or -errno with a message in
  * `error`. */
-int ctl_metrics_listen(struct rp_ctl *ctl, char *error, size_t error_size);
+int ctl_prometheus_listen(struct rp_ctl *ctl, char *error, size_t error_size);
 
 /** Registers /metrics with the gRPC server. */
 extern const struct ctl_component ctl_prometheus_component;

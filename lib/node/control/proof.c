@@ -39,7 +39,7 @@ void ctl_proof_nonce(uint8_t nonce[CTL_NONCE_BYTES])
 	}
 }
 
-void ctl_prove_mac(const void *secret, size_t secret_length, const struct ctl_proof_input *in,
+void ctl_proof_mac(const void *secret, size_t secret_length, const struct ctl_proof_input *in,
 	enum ctl_proof_sender sender, uint8_t mac[CTL_MAC_BYTES])
 {
 	static const char tag[] = "ringpost prove 1";
@@ -58,7 +58,7 @@ void ctl_prove_mac(const void *secret, size_t secret_length, const struct ctl_pr
 			  secret_length, text, sizeof(text), mac) == 0);
 }
 
-bool ctl_prove_equal(const uint8_t a[CTL_MAC_BYTES], const uint8_t b[CTL_MAC_BYTES])
+bool ctl_proof_equal(const uint8_t a[CTL_MAC_BYTES], const uint8_t b[CTL_MAC_BYTES])
 {
 	volatile uint8_t differ = 0;
 
@@ -131,10 +131,10 @@ static bool prove_check(struct rp_ctl *ctl, const struct ctl_proof *f,
 
 	if (!secret)
 		return false;
-	ctl_prove_mac(secret, secret_length, &in, CTL_PROOF_CLIENT, mac);
-	if (!ctl_prove_equal(mac, prove->frame.data))
+	ctl_proof_mac(secret, secret_length, &in, CTL_PROOF_CLIENT, mac);
+	if (!ctl_proof_equal(mac, prove->frame.data))
 		return false;
-	ctl_prove_mac(secret, secret_length, &in, CTL_PROOF_SERVER, answer);
+	ctl_proof_mac(secret, secret_length, &in, CTL_PROOF_SERVER, answer);
 	return true;
 }
 

@@ -42,11 +42,11 @@ struct ctl_proofs {
 void ctl_proof_nonce(uint8_t nonce[CTL_NONCE_BYTES]);
 
 /** Computes the MAC that `sender` sends, keyed with `secret`. */
-void ctl_prove_mac(const void *secret, size_t secret_length, const struct ctl_proof_input *in,
+void ctl_proof_mac(const void *secret, size_t secret_length, const struct ctl_proof_input *in,
 	enum ctl_proof_sender sender, uint8_t mac[CTL_MAC_BYTES]);
 
 /** Compares two MACs in constant time, and returns true if they are equal. */
-bool ctl_prove_equal(const uint8_t a[CTL_MAC_BYTES], const uint8_t b[CTL_MAC_BYTES]);
+bool ctl_proof_equal(const uint8_t a[CTL_MAC_BYTES], const uint8_t b[CTL_MAC_BYTES]);
 
 /** Returns true if `node` has dialed this node and authenticated itself. */
 bool ctl_proof_has_node(const struct rp_ctl *ctl, uint64_t node);

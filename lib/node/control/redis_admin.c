@@ -13,7 +13,7 @@
 #include <node/admin/method.h>
 #include <node/admin/route.h>
 #include <node/control/control_priv.h>
-#include <node/control/embed.h>
+#include <node/control/local_client.h>
 #include <node/control/redis.h>
 
 #define QUEUES_MAX 1024

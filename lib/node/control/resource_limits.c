@@ -90,7 +90,7 @@ void ctl_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_co
 	free(endpoints);
 }
 
-void ctl_shard_limits_use(struct rp_ctl *ctl, const struct rp_conf *c)
+void ctl_limits_update_shards(struct rp_ctl *ctl, const struct rp_conf *c)
 {
 	struct rp_broker_limits limits = {
 		.message_bytes = (uint32_t)rp_conf_message_bytes(c),
@@ -120,7 +120,7 @@ static void limits_reload(struct rp_ctl *ctl, const struct rp_conf *c)
 		.max_skew_s = c->repl.max_skew_s,
 	};
 
-	ctl_shard_limits_use(ctl, c);
+	ctl_limits_update_shards(ctl, c);
 	rp_repl_set_times(rp_broker_repl(ctl->broker), &times, ctl_now(ctl));
 	rp_kv_set_limits(rp_broker_kv(ctl->broker), c->quota_backend_bytes, c->max_txn_ops);
 	rp_etcd_set_limits(ctl->etcd, request_bytes);

@@ -17,7 +17,7 @@ struct rp_http_limits ctl_limits_of(const struct rp_conf *conf);
 void ctl_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf);
 
 /** Sends the shards their limits, together with the flag that makes them transfer their queues. */
-void ctl_shard_limits_use(struct rp_ctl *ctl, const struct rp_conf *conf);
+void ctl_limits_update_shards(struct rp_ctl *ctl, const struct rp_conf *conf);
 
 /** Applies the limits again on a reload. */
 extern const struct ctl_component ctl_limits_component;

@@ -46,7 +46,7 @@ int ctl_secrets_load(
 	return rc ? rc : rc_previous;
 }
 
-static void take(struct rp_ctl *ctl, const struct rp_ring_secrets *s)
+static void store_secrets(struct rp_ctl *ctl, const struct rp_ring_secrets *s)
 {
 	struct rp_ring_secrets *own = &ctl->secrets;
 	struct rp_ctl_config *config = &ctl->config;
@@ -73,12 +73,12 @@ static int secrets_init(struct rp_ctl *ctl, struct ctl_error *error)
 		s.previous_length = (uint16_t)config->secret_previous_length;
 		memcpy(s.previous, config->secret_previous, s.previous_length);
 	}
-	take(ctl, &s);
+	store_secrets(ctl, &s);
 	explicit_bzero(&s, sizeof(s));
 	return 0;
 }
 
-void ctl_secret_note(
+void ctl_secrets_note_change(
 	struct rp_conf_changes *changes, const char *option, const char *was, const char *is)
 {
 	char before[300], after[300];
@@ -104,12 +104,12 @@ int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct
 	if (rp_broker_set_secrets(ctl->broker, s) != 0)
 		return -ENOBUFS;
 	if (secret)
-		ctl_secret_note(changes, "links.secret_file", ctl->conf->links.secret_file,
+		ctl_secrets_note_change(changes, "links.secret_file", ctl->conf->links.secret_file,
 			next->links.secret_file);
 	if (previous)
-		ctl_secret_note(changes, "links.previous_secret_file",
+		ctl_secrets_note_change(changes, "links.previous_secret_file",
 			ctl->conf->links.previous_secret_file, next->links.previous_secret_file);
-	take(ctl, s);
+	store_secrets(ctl, s);
 	return 0;
 }
 

@@ -35,8 +35,8 @@ int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next,
  * Records that the file named by an option has new contents. Does nothing if the path has changed,
  * because `changes` then lists the option already.
  */
-void ctl_secret_note(struct rp_conf_changes *changes, const char *option, const char *old_path,
-	const char *new_path);
+void ctl_secrets_note_change(struct rp_conf_changes *changes, const char *option,
+	const char *old_path, const char *new_path);
 
 /** Copies the secrets at startup and erases them at shutdown. */
 extern const struct ctl_component ctl_secrets_component;

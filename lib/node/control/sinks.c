@@ -20,13 +20,13 @@
 #include <node/admin/route.h>
 #include <node/control/control_priv.h>
 #include <node/control/sinks.h>
-#include <node/control/embed.h>
+#include <node/control/local_client.h>
 #include <kv/mvcc/watch.h>
 #include <model/key.h>
 #include <connector/sink/clickhouse.h>
 #include <connector/sink/postgres.h>
 
-#define LOOK_NS RP_NS_PER_S
+#define SCAN_NS RP_NS_PER_S
 #define QUEUES_MAX 4096
 
 /** A consumer of a sink. */
@@ -103,7 +103,7 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 	s->ops = *ops;
 	s->ctx = ops_ctx;
 	snprintf(fields, sizeof(fields), ";prefetch=%u", prefetch);
-	s->k = ctl_consume_own(sinks->ctl, queue, NULL, fields, 0, &mine, s);
+	s->k = ctl_consume_any(sinks->ctl, queue, NULL, fields, 0, &mine, s);
 	if (!s->k) {
 		free(s);
 		return NULL;
@@ -166,7 +166,7 @@ struct names {
 	} items[];
 };
 
-static bool take_name(void *ctx, const struct rp_kv_version *v)
+static bool collect_name(void *ctx, const struct rp_kv_version *v)
 {
 	struct names *names = ctx;
 	struct rp_span key = rp_kv_version_key(v);
@@ -180,7 +180,7 @@ static bool take_name(void *ctx, const struct rp_kv_version *v)
 	return names->count < QUEUES_MAX;
 }
 
-static bool take_other(void *ctx, const struct rp_kv_version *v)
+static bool find_remote_consumer(void *ctx, const struct rp_kv_version *v)
 {
 	struct names *names = ctx;
 	struct rp_span key = rp_kv_version_key(v), value = rp_kv_version_value(v);
@@ -203,7 +203,7 @@ static void clickhouse_queue(void *ctx, const struct rp_clickhouse_state *state)
 		rp_clickhouse_queue(s->clickhouse, state->queue, false);
 }
 
-static void look_clickhouse(struct ctl_sinks *s)
+static void scan_clickhouse(struct ctl_sinks *s)
 {
 	static const char *const roots[][2] = {
 		{"/q/ch:", "/q/ch;"}, {"/q/clickhouse:", "/q/clickhouse;"}};
@@ -215,7 +215,7 @@ static void look_clickhouse(struct ctl_sinks *s)
 			rp_ctl_range(s->ctl,
 				(struct rp_span){(const uint8_t *)roots[i][0], strlen(roots[i][0])},
 				(struct rp_span){(const uint8_t *)roots[i][1], strlen(roots[i][1])},
-				0, take_name, names);
+				0, collect_name, names);
 	rp_clickhouse_each(s->clickhouse, clickhouse_queue, s);
 	for (uint32_t i = 0; i < names->count; i++)
 		rp_clickhouse_queue(s->clickhouse,
@@ -224,7 +224,7 @@ static void look_clickhouse(struct ctl_sinks *s)
 }
 
 /* Its dispatcher does; and where that hosts nobody, this node, so that it may become it. */
-static bool consumes(struct ctl_sinks *s, struct rp_span name)
+static bool should_consume(struct ctl_sinks *s, struct rp_span name)
 {
 	struct rp_span record = admin_dispatcher_record(rp_broker_kv(s->ctl->broker), name);
 	uint8_t key[3 + RP_NAME_BYTES_MAX + 3], end[sizeof(key)];
@@ -241,30 +241,30 @@ static bool consumes(struct ctl_sinks *s, struct rp_span name)
 	memcpy(end, key, (size_t)n);
 	end[n - 1]++;
 	rp_ctl_range(s->ctl, (struct rp_span){key, (size_t)n}, (struct rp_span){end, (size_t)n}, 0,
-		take_other, &names);
+		find_remote_consumer, &names);
 	return !names.others;
 }
 
-static void look_postgres(struct ctl_sinks *s)
+static void scan_postgres(struct ctl_sinks *s)
 {
 	for (unsigned i = 0; i < rp_postgres_entry_count(s->postgres); i++) {
 		bool is_prefix;
 		struct rp_span event = rp_postgres_event(s->postgres, i, &is_prefix);
 
 		if (!is_prefix)
-			rp_postgres_queue(s->postgres, i, consumes(s, event));
+			rp_postgres_queue(s->postgres, i, should_consume(s, event));
 	}
 }
 
-static void on_look(void *ctx)
+static void on_scan(void *ctx)
 {
 	struct ctl_sinks *s = ctx;
 
 	if (s->clickhouse)
-		look_clickhouse(s);
+		scan_clickhouse(s);
 	if (s->postgres)
-		look_postgres(s);
-	rp_loop_timer_in(s->ctl->loop, &s->timer, LOOK_NS);
+		scan_postgres(s);
+	rp_loop_timer_in(s->ctl->loop, &s->timer, SCAN_NS);
 }
 
 static void on_record(void *ctx, const struct rp_kv_version *v)
@@ -369,7 +369,7 @@ void ctl_sinks_ready(struct rp_ctl *ctl)
 		snprintf(to, sizeof(to), "%s0", from);
 		watch_records(s, from, to);
 	}
-	on_look(s);
+	on_scan(s);
 }
 
 /* ---- creation ---- */
@@ -448,8 +448,8 @@ static int sinks_init(struct rp_ctl *ctl, struct ctl_error *error)
 		.send = host_send,
 	};
 	rp_list_init(&s->consumers);
-	rp_loop_timer_setup(&s->timer, on_look, s);
-	rp_loop_task_setup(&s->task, on_look, s);
+	rp_loop_timer_setup(&s->timer, on_scan, s);
+	rp_loop_task_setup(&s->task, on_scan, s);
 	ctl->sinks = s;
 	if (c->clickhouse_url[0])
 		rc = create_clickhouse(s, error->text, error->size);

@@ -76,17 +76,17 @@ static void telemetry_answer(enum wanted what, const struct answer *a)
 	pthread_mutex_unlock(&telemetry.lock);
 }
 
-static void metrics_there(void *arg)
+static void on_metrics_snapshot(void *arg)
 {
 	struct rp_ctl *ctl = arg;
 	struct answer a = {.connections = NULL};
 
 	rp_metrics_init(&a.metrics);
-	ctl_metrics(ctl, &a.metrics);
+	ctl_metrics_collect(ctl, &a.metrics);
 	telemetry_answer(WANTED_METRICS, &a);
 }
 
-static void connections_there(void *arg)
+static void on_connections_snapshot(void *arg)
 {
 	struct rp_ctl *ctl = arg;
 	struct answer a = {.connections = NULL};
@@ -111,7 +111,7 @@ static void connections_there(void *arg)
 	telemetry_answer(WANTED_CONNECTIONS, &a);
 }
 
-void ctl_telemetry_turn(struct rp_ctl *ctl)
+void ctl_telemetry_poll(struct rp_ctl *ctl)
 {
 	if (atomic_load_explicit(&telemetry.wanted, memory_order_relaxed) == WANTED_NONE)
 		return;
@@ -119,10 +119,10 @@ void ctl_telemetry_turn(struct rp_ctl *ctl)
 	case WANTED_NONE:
 		break;
 	case WANTED_METRICS:
-		rp_snapshots_wait(&ctl->snapshots, metrics_there, ctl);
+		rp_snapshots_wait(&ctl->snapshots, on_metrics_snapshot, ctl);
 		break;
 	case WANTED_CONNECTIONS:
-		rp_snapshots_wait(&ctl->snapshots, connections_there, ctl);
+		rp_snapshots_wait(&ctl->snapshots, on_connections_snapshot, ctl);
 		break;
 	}
 }

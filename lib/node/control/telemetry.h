@@ -10,7 +10,7 @@
 
 /** Starts collecting the data that a telemetry thread has requested. Call it in every loop
  * iteration. */
-void ctl_telemetry_turn(struct rp_ctl *ctl);
+void ctl_telemetry_poll(struct rp_ctl *ctl);
 
 /** Registers the commands. At shutdown, makes waiting and later commands fail. */
 extern const struct ctl_component ctl_telemetry_component;

@@ -11,7 +11,7 @@
 #include <node/control/control_priv.h>
 #include <api/http/credentials.h>
 
-static bool wants_server(const struct rp_conf *c)
+static bool has_tls_listener(const struct rp_conf *c)
 {
 	struct rp_conf_endpoint e;
 
@@ -61,7 +61,7 @@ int ctl_tls_load(const struct rp_conf *c, uint32_t link_shards, struct ctl_tls *
 	};
 
 	*tls = (struct ctl_tls){.stamp = stamp_of(c)};
-	if (wants_server(c)) {
+	if (has_tls_listener(c)) {
 		const char **suites = calloc(c->tls.cipher_suites.count + 1, sizeof(*suites));
 
 		if (!suites)

@@ -15,7 +15,7 @@
  * host[:port]=zone: 2 when host and port are the peer's, 1 when the host is and no port is named,
  * else 0. The configuration was checked.
  */
-static unsigned label_fits(
+static unsigned label_match_rank(
 	const char *label, const struct rp_conf_endpoint *peer, const char **zone)
 {
 	const char *equal = strrchr(label, '=');
@@ -43,7 +43,7 @@ static const char *label_of(const struct rp_conf *c, const char *address)
 		return "";
 	for (unsigned i = 0; i < c->peer_zones.count; i++) {
 		const char *zone;
-		unsigned fit = label_fits(c->peer_zones.items[i], &peer, &zone);
+		unsigned fit = label_match_rank(c->peer_zones.items[i], &peer, &zone);
 
 		if (fit <= best_fit)
 			continue;
@@ -77,7 +77,7 @@ static bool zone_of_peer(
 	return inside && agrees;
 }
 
-bool ctl_zone_look(struct ctl_peer *p, const struct rp_conf *c)
+bool ctl_zone_update(struct ctl_peer *p, const struct rp_conf *c)
 {
 	bool was = p->in_zone;
 	char text[sizeof(p->zones)];

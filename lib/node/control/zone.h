@@ -16,4 +16,4 @@ struct ctl_peer;
  *
  * @return True if peer->in_zone has changed.
  */
-bool ctl_zone_look(struct ctl_peer *peer, const struct rp_conf *conf);
+bool ctl_zone_update(struct ctl_peer *peer, const struct rp_conf *conf);

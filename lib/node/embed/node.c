@@ -732,10 +732,10 @@ uint64_t rp_node_id(const struct rp_node *n)
 	return n->id;
 }
 
-uint32_t rp_node_shard_turns(const struct rp_node *n, uint32_t turns[RP_SHARDS_MAX])
+uint32_t rp_node_shard_iterations(const struct rp_node *n, uint32_t iterations[RP_SHARDS_MAX])
 {
 	for (uint32_t s = 0; s < n->shards; s++)
-		turns[s] = rp_shard_iterations(n->shard[s]);
+		iterations[s] = rp_shard_iterations(n->shard[s]);
 	return n->shards;
 }
 

@@ -72,10 +72,10 @@ uint64_t rp_node_id(const struct rp_node *node);
 /**
  * Reads how many loop iterations each shard has made, modulo 2^32. Any thread may call it.
  *
- * @param[out] turns one count for each shard
+ * @param[out] iterations one count for each shard
  * @return the number of shards
  */
-uint32_t rp_node_shard_turns(const struct rp_node *node, uint32_t turns[RP_SHARDS_MAX]);
+uint32_t rp_node_shard_iterations(const struct rp_node *node, uint32_t iterations[RP_SHARDS_MAX]);
 
 /** Frees the node, which may be NULL, and removes its files from the runtime directory. */
 void rp_node_destroy(struct rp_node *node);

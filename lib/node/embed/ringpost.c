@@ -16,7 +16,7 @@
 #include <base/util/list.h>
 #include <base/util/log.h>
 #include <node/conf/conf.h>
-#include <node/control/embed.h>
+#include <node/control/local_client.h>
 #include <base/loop/loop.h>
 #include <kv/mvcc/kv.h>
 #include <node/embed/node.h>
