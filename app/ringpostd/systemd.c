@@ -64,9 +64,9 @@ static void on_stopping(void *ctx)
 	sd_notify(0, "STOPPING=1\nSTATUS=Stopping");
 }
 
-struct rp_ctl_events systemd_events(struct systemd *s)
+struct rp_control_events systemd_events(struct systemd *s)
 {
-	return (struct rp_ctl_events){.ready = on_ready,
+	return (struct rp_control_events){.ready = on_ready,
 		.reloading = on_reloading,
 		.reloaded = on_reloaded,
 		.stopping = on_stopping,
@@ -83,7 +83,7 @@ static void on_check(void *ctx)
 	uint32_t iterations[RP_SHARDS_MAX], shards = rp_node_shard_iterations(s->node, iterations),
 					    shard = 0;
 
-	rp_loop_timer_in(rp_ctl_loop(rp_node_ctl(s->node)), &s->timer, s->period_ns);
+	rp_loop_timer_in(rp_control_loop(rp_node_control(s->node)), &s->timer, s->period_ns);
 	while (shard < shards && iterations[shard] != s->iterations[shard])
 		shard++;
 	if (shard == shards) {
@@ -108,7 +108,7 @@ void systemd_start(struct systemd *s, struct rp_node *node)
 		return;
 	s->period_ns = timeout_us * RP_NS_PER_US / CHECKS_PER_TIMEOUT;
 	rp_loop_timer_setup(&s->timer, on_check, s);
-	rp_loop_timer_in(rp_ctl_loop(rp_node_ctl(node)), &s->timer, s->period_ns);
+	rp_loop_timer_in(rp_control_loop(rp_node_control(node)), &s->timer, s->period_ns);
 }
 
 void systemd_stop(struct systemd *s)

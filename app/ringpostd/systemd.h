@@ -24,7 +24,7 @@ struct systemd {
 };
 
 /** Returns the event handlers that send READY, RELOADING, STOPPING and STATUS for `s`. */
-struct rp_ctl_events systemd_events(struct systemd *s);
+struct rp_control_events systemd_events(struct systemd *s);
 
 /** Starts to feed the watchdog, if systemd asks for that. `node` is borrowed. */
 void systemd_start(struct systemd *s, struct rp_node *node);

@@ -13,31 +13,31 @@
 
 static void kick(void *ctx)
 {
-	ctl_kick(ctx);
+	control_kick(ctx);
 }
 
 static struct rp_repl_now now(void *ctx)
 {
-	return ctl_now(ctx);
+	return control_now(ctx);
 }
 
-static const char *state_name(struct rp_ctl *ctl)
+static const char *state_name(struct rp_control *ctl)
 {
-	if (ctl_is_stopping(ctl))
+	if (control_is_stopping(ctl))
 		return "stopping";
-	if (ctl_is_draining(ctl))
-		return ctl->drain.state == CTL_DRAIN_DRAINED ? "drained" : "draining";
-	return rp_repl_ready(rp_broker_repl(ctl->broker)) ? ctl_health_state(ctl) : "not ready";
+	if (control_is_draining(ctl))
+		return ctl->drain.state == CONTROL_DRAIN_DRAINED ? "drained" : "draining";
+	return rp_repl_ready(rp_broker_repl(ctl->broker)) ? control_health_state(ctl) : "not ready";
 }
 
 static struct rp_admin_node_state node_state(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	return (struct rp_admin_node_state){
 		.name = state_name(ctl),
-		.draining = ctl_is_draining(ctl),
-		.stopping = ctl_is_stopping(ctl),
+		.draining = control_is_draining(ctl),
+		.stopping = control_is_stopping(ctl),
 		.started_ns = ctl->started_ns,
 		.peer_url = ctl->members.own_url,
 	};
@@ -45,47 +45,47 @@ static struct rp_admin_node_state node_state(void *ctx)
 
 static bool next_condition(void *ctx, uint32_t *cursor, struct rp_admin_condition *out)
 {
-	return ctl_health_next(ctx, cursor, out);
+	return control_health_next(ctx, cursor, out);
 }
 
 static void link_mismatch(void *ctx, uint64_t node, char *text, size_t text_size)
 {
-	ctl_link_mismatch(ctx, node, text, text_size);
+	control_link_mismatch(ctx, node, text, text_size);
 }
 
 static void collect_metrics(void *ctx, struct rp_metrics *m)
 {
-	ctl_metrics_collect(ctx, m);
+	control_metrics_collect(ctx, m);
 }
 
 static void reload(void *ctx, struct rp_admin_reload *result)
 {
-	ctl_reload(ctx, result);
+	control_reload(ctx, result);
 }
 
 static void drain_begin(void *ctx, bool exit, int exit_fd)
 {
-	ctl_drain_begin(ctx, exit, exit_fd);
+	control_drain_begin(ctx, exit, exit_fd);
 }
 
 static void drain_cancel(void *ctx)
 {
-	ctl_drain_cancel(ctx);
+	control_drain_cancel(ctx);
 }
 
 static struct rp_admin_drain_progress drain_report(void *ctx)
 {
-	return ctl_drain_report(ctx);
+	return control_drain_report(ctx);
 }
 
 static void store_route(void *ctx, struct rp_grpc_call *call, const char *queue)
 {
-	ctl_redis_route(ctx, call, queue);
+	control_redis_route(ctx, call, queue);
 }
 
 static bool store_route_cancel(void *ctx, const struct rp_grpc_call *call)
 {
-	return ctl_redis_route_cancel(ctx, call);
+	return control_redis_route_cancel(ctx, call);
 }
 
 static const struct rp_admin_ops admin_ops = {
@@ -101,7 +101,7 @@ static const struct rp_admin_ops admin_ops = {
 	.drain_report = drain_report,
 	.store_route = store_route,
 	.store_route_cancel = store_route_cancel,
-	.uses_store = ctl_redis_serves,
+	.uses_store = control_redis_serves,
 };
 
 static void on_snapshot(void *ctx)
@@ -111,15 +111,15 @@ static void on_snapshot(void *ctx)
 
 static int request_snapshot(void *ctx, unsigned shard, struct rp_engine_snapshot *buffer)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
-	ctl_kick(ctl);
+	control_kick(ctl);
 	return rp_broker_snapshot(ctl->broker, shard, buffer, on_snapshot, &ctl->snapshots);
 }
 
-static int admin_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int admin_init(struct rp_control *ctl, struct control_error *error)
 {
-	const struct rp_ctl_config *c = &ctl->config;
+	const struct rp_control_config *c = &ctl->config;
 	const struct rp_admin_config config = {
 		.ops = &admin_ops,
 		.ctx = ctl,
@@ -144,22 +144,22 @@ static int admin_init(struct rp_ctl *ctl, struct ctl_error *error)
 
 	if (rc == 0)
 		rc = rp_admin_create(&config, &ctl->admin);
-	return rc == 0 ? ctl_redis_admin_register(ctl->admin) : rc;
+	return rc == 0 ? control_redis_admin_register(ctl->admin) : rc;
 }
 
-static void admin_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+static void admin_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
 	rp_admin_set_conf(ctl->admin, next);
 }
 
-static void admin_fini(struct rp_ctl *ctl)
+static void admin_fini(struct rp_control *ctl)
 {
 	rp_admin_destroy(ctl->admin);
 	ctl->admin = NULL;
 	rp_snapshots_fini(&ctl->snapshots);
 }
 
-const struct ctl_component ctl_admin_backend_component = {
+const struct control_component control_admin_backend_component = {
 	.name = "admin backend",
 	.init = admin_init,
 	.reload = admin_reload,

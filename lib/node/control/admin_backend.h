@@ -9,4 +9,4 @@
 #include <node/control/component.h>
 
 /** Creates and destroys the Admin service and the snapshots. */
-extern const struct ctl_component ctl_admin_backend_component;
+extern const struct control_component control_admin_backend_component;

@@ -18,7 +18,7 @@
 
 /* ---- root's password ---- */
 
-static int auth_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int auth_init(struct rp_control *ctl, struct control_error *error)
 {
 	char password[RP_CONF_PASSWORD_BYTES_MAX + 1], why[300] = "the password cannot be hashed";
 	int rc;
@@ -37,7 +37,7 @@ static int auth_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return 0;
 }
 
-int ctl_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+int control_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	struct rp_conf_report *report)
 {
 	char why[300];
@@ -50,7 +50,7 @@ int ctl_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BYTES_
 	return -EINVAL;
 }
 
-void ctl_auth_use(struct rp_ctl *ctl, const struct rp_conf *next, const char *password,
+void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const char *password,
 	struct rp_conf_changes *changes)
 {
 	int rc = password[0] != '\0' ? rp_etcd_auth_require(ctl->etcd, password) : 0;
@@ -62,14 +62,14 @@ void ctl_auth_use(struct rp_ctl *ctl, const struct rp_conf *next, const char *pa
 		return;
 	RP_LOG(RP_LOG_ETCD, RP_LOG_INFO,
 		"auth: a reload changed the password of the user \"root\"");
-	ctl_secrets_note_change(changes, PASSWORD_OPTION, ctl->conf->auth.root_password_file,
+	control_secrets_note_change(changes, PASSWORD_OPTION, ctl->conf->auth.root_password_file,
 		next->auth.root_password_file);
 }
 
 /* ---- peers ---- */
 
 /* A peer that has auth off would replicate the users that a stranger adds there. */
-static const char *standalone_refusal(const struct rp_ctl *ctl)
+static const char *standalone_refusal(const struct rp_control *ctl)
 {
 	if (!rp_etcd_auth_is_on(ctl->etcd) || ctl->conf->auth.required)
 		return NULL;
@@ -77,14 +77,16 @@ static const char *standalone_refusal(const struct rp_ctl *ctl)
 	       "auth.required and auth.root_password_file on every node";
 }
 
-const char *ctl_auth_dial_refusal(const struct rp_ctl *ctl, const struct rp_conf_endpoint *peer)
+const char *control_auth_dial_refusal(
+	const struct rp_control *ctl, const struct rp_conf_endpoint *peer)
 {
 	const char *refusal = standalone_refusal(ctl);
 
 	return refusal ? refusal : rp_conf_peer_fault(ctl->conf, peer);
 }
 
-const char *ctl_auth_prove_refusal(const struct rp_ctl *ctl, const struct rp_etcd_peer_prove *prove)
+const char *control_auth_prove_refusal(
+	const struct rp_control *ctl, const struct rp_etcd_peer_prove *prove)
 {
 	if (prove->auth_required != ctl->conf->auth.required)
 		return "ringpost: auth.required differs between the two nodes; set it alike on every node";
@@ -93,7 +95,7 @@ const char *ctl_auth_prove_refusal(const struct rp_ctl *ctl, const struct rp_etc
 	return standalone_refusal(ctl);
 }
 
-const struct ctl_component ctl_auth_component = {
+const struct control_component control_auth_component = {
 	.name = "auth",
 	.init = auth_init,
 };

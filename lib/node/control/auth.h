@@ -16,19 +16,21 @@
  * @param password Receives the password, or "" if auth.required is not set.
  * @return 0, or -EINVAL with an error in `report`.
  */
-int ctl_auth_load(const struct rp_conf *conf, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
+int control_auth_load(const struct rp_conf *conf, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	struct rp_conf_report *report);
 
-/** Sets root's password to the result of ctl_auth_load(), and records a new one in `changes`. */
-void ctl_auth_use(struct rp_ctl *ctl, const struct rp_conf *next, const char *password,
+/** Sets root's password to the result of control_auth_load(), and records a new one in `changes`.
+ */
+void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const char *password,
 	struct rp_conf_changes *changes);
 
 /** Returns a static text that explains why the node must not dial a peer, or NULL if it may. */
-const char *ctl_auth_dial_refusal(const struct rp_ctl *ctl, const struct rp_conf_endpoint *peer);
+const char *control_auth_dial_refusal(
+	const struct rp_control *ctl, const struct rp_conf_endpoint *peer);
 
 /** Returns a static text that explains why the node must not accept a peer, or NULL if it may. */
-const char *ctl_auth_prove_refusal(
-	const struct rp_ctl *ctl, const struct rp_etcd_peer_prove *prove);
+const char *control_auth_prove_refusal(
+	const struct rp_control *ctl, const struct rp_etcd_peer_prove *prove);
 
 /** Enables authentication at startup if auth.required is set. */
-extern const struct ctl_component ctl_auth_component;
+extern const struct control_component control_auth_component;

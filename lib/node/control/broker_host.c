@@ -29,25 +29,25 @@
 
 static uint32_t ring_space(void *ctx, unsigned shard, enum rp_ring_msg_type type)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	return rp_ring_space(ctl->end, shard, rp_ring_msg_send_flags(type));
 }
 
 static int ring_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	return rp_ring_post(ctl->end, shard, m);
 }
 
 static void on_ready(void *ctx, bool alone)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
-	ctl_health_publish(ctl);
-	ctl_broadcast_warn(ctl);
-	ctl_sinks_ready(ctl);
+	control_health_publish(ctl);
+	control_broadcast_warn(ctl);
+	control_sinks_ready(ctl);
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
 		alone ? "ready: no peer was there, serving alone" : "ready: synced with the peers");
 	if (ctl->config.events.ready)
@@ -57,7 +57,7 @@ static void on_ready(void *ctx, bool alone)
 static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
 {
 	static const char *const names[] = {"gone", "spare", "in progress", "online"};
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %s is %s", RP_NODE_TEXT(node), names[state]);
 	if (ctl->config.events.node_state)
@@ -66,7 +66,7 @@ static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
 
 static void on_captured(void *ctx, unsigned shard, struct rte_mbuf *block)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_admin_on_captured(ctl->admin, block);
 }
@@ -74,21 +74,21 @@ static void on_captured(void *ctx, unsigned shard, struct rte_mbuf *block)
 static const struct rp_broker_ops broker_ops = {
 	.tokens = ring_space,
 	.post = ring_post,
-	.peer_call = ctl_peer_call,
-	.dial = ctl_peer_dial,
-	.hangup = ctl_peer_hangup,
-	.writable = ctl_policy_writable,
-	.eligible = ctl_policy_may_replicate,
-	.same_zone = ctl_policy_same_zone,
-	.is_external = ctl_redis_serves,
-	.fallback_call = ctl_peer_fallback_call,
-	.fallback_respond = ctl_peer_service_respond,
-	.run_started = ctl_run_started,
-	.run_event = ctl_run_event,
-	.write_done = ctl_write_done,
+	.peer_call = control_peer_call,
+	.dial = control_peer_dial,
+	.hangup = control_peer_hangup,
+	.writable = control_policy_writable,
+	.eligible = control_policy_may_replicate,
+	.same_zone = control_policy_same_zone,
+	.is_external = control_redis_serves,
+	.fallback_call = control_peer_fallback_call,
+	.fallback_respond = control_peer_service_respond,
+	.run_started = control_run_started,
+	.run_event = control_run_event,
+	.write_done = control_write_done,
 	.ready = on_ready,
 	.node_state = on_node_state,
-	.stopped = ctl_stop_on_shard_done,
+	.stopped = control_stop_on_shard_done,
 	.tapped = on_captured,
 };
 
@@ -96,8 +96,8 @@ static const struct rp_broker_ops broker_ops = {
 
 static void on_run(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
-	uint64_t control_ns = rp_broker_run(ctl->broker, ctl_now(ctl));
+	struct rp_control *ctl = ctx;
+	uint64_t control_ns = rp_broker_run(ctl->broker, control_now(ctl));
 	uint64_t etcd_ns = rp_etcd_run(ctl->etcd, rp_loop_now_ns(ctl->loop));
 
 	ctl->broker_host.timer_ns = RP_MIN(control_ns, etcd_ns);
@@ -108,12 +108,12 @@ static void on_run(void *ctx)
  * Behind each turn in which something happened: a call may have left work to the services that has
  * no event of its own, and to the store; neither must wait for a timer set before.
  */
-void ctl_broker_host_after_events(struct rp_ctl *ctl)
+void control_broker_host_after_events(struct rp_control *ctl)
 {
 	uint64_t etcd_ns = rp_etcd_run(ctl->etcd, rp_loop_now_ns(ctl->loop));
 
 	if (rp_kv_step_wanted(rp_broker_kv(ctl->broker)))
-		ctl_kick(ctl);
+		control_kick(ctl);
 	if (etcd_ns >= ctl->broker_host.timer_ns)
 		return;
 	ctl->broker_host.timer_ns = etcd_ns;
@@ -125,7 +125,7 @@ static void payload_fetch(const struct rte_mbuf *m)
 	rp_fetch(rte_pktmbuf_mtod(m, const void *), RP_MIN(m->data_len, 8 * RP_CACHE_LINE));
 }
 
-bool ctl_broker_host_receive(struct rp_ctl *ctl)
+bool control_broker_host_receive(struct rp_control *ctl)
 {
 	struct rp_ring_msg m[RING_BUDGET];
 	uint8_t from[RING_BUDGET];
@@ -134,7 +134,7 @@ bool ctl_broker_host_receive(struct rp_ctl *ctl)
 
 	if (n == 0)
 		return false;
-	now = ctl_now(ctl);
+	now = control_now(ctl);
 	rp_broker_burst(ctl->broker, true);
 	for (unsigned i = 0; i < n; i++) {
 		/* What has waited in a queue is in no cache: its mbuf first, then its bytes. */
@@ -145,13 +145,13 @@ bool ctl_broker_host_receive(struct rp_ctl *ctl)
 		rp_broker_on_message(ctl->broker, from[i], &m[i], now);
 	}
 	rp_broker_burst(ctl->broker, false);
-	ctl_kick(ctl);
+	control_kick(ctl);
 	return true;
 }
 
 /* ---- the component ---- */
 
-static int broker_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int broker_init(struct rp_control *ctl, struct control_error *error)
 {
 	const struct rp_conf *c = ctl->conf;
 	struct rp_broker_config config = {
@@ -176,17 +176,17 @@ static int broker_init(struct rp_ctl *ctl, struct ctl_error *error)
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
 	};
 
-	ctl->writes = ctl_map_new();
+	ctl->writes = control_map_new();
 	rp_loop_task_setup(&ctl->broker_host.task, on_run, ctl);
 	rp_loop_timer_setup(&ctl->broker_host.timer, on_run, ctl);
 	memcpy(config.cluster_uuid, ctl->config.cluster_uuid, sizeof(config.cluster_uuid));
 	if (c->kv.initial_revision == RP_CONF_AUTO_U64)
-		config.kv.initial_revision = rp_revision_at(ctl_now(ctl).wall_us);
+		config.kv.initial_revision = rp_revision_at(control_now(ctl).wall_us);
 	ctl->broker = rp_broker_create(&config, &broker_ops, ctl);
 	return ctl->broker ? 0 : -errno;
 }
 
-static void broker_reload(struct rp_ctl *ctl, const struct rp_conf *c)
+static void broker_reload(struct rp_control *ctl, const struct rp_conf *c)
 {
 	struct rp_node_record *own = &ctl->config.self;
 
@@ -195,15 +195,15 @@ static void broker_reload(struct rp_ctl *ctl, const struct rp_conf *c)
 		return;
 	snprintf(own->name, sizeof(own->name), "%s", c->name);
 	snprintf(own->zone, sizeof(own->zone), "%s", c->zone);
-	rp_broker_set_names(ctl->broker, own->name, own->zone, ctl_now(ctl));
+	rp_broker_set_names(ctl->broker, own->name, own->zone, control_now(ctl));
 }
 
-static void broker_drain(struct rp_ctl *ctl, bool on)
+static void broker_drain(struct rp_control *ctl, bool on)
 {
-	rp_broker_set_draining(ctl->broker, on, ctl_now(ctl));
+	rp_broker_set_draining(ctl->broker, on, control_now(ctl));
 }
 
-static void broker_fini(struct rp_ctl *ctl)
+static void broker_fini(struct rp_control *ctl)
 {
 	struct rp_ring_msg m;
 
@@ -211,13 +211,13 @@ static void broker_fini(struct rp_ctl *ctl)
 	while (rp_ring_recv_any(ctl->end, &m, NULL, 1) == 1)
 		rte_pktmbuf_free(m.mbuf);
 	rp_broker_destroy(ctl->broker);
-	ctl_writes_free(ctl);
+	control_writes_free(ctl);
 	free(ctl->writes.chains);
 	rp_loop_task_cancel(&ctl->broker_host.task);
 	rp_loop_timer_cancel(&ctl->broker_host.timer);
 }
 
-const struct ctl_component ctl_broker_host_component = {
+const struct control_component control_broker_host_component = {
 	.name = "broker host",
 	.init = broker_init,
 	.reload = broker_reload,

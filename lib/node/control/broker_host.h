@@ -12,23 +12,23 @@
 #include <base/loop/loop.h>
 #include <node/control/component.h>
 
-/** The state of the component. The broker itself is in struct rp_ctl. */
-struct ctl_broker_host {
-	struct rp_loop_task task;   /**< runs the broker and the etcd services; see ctl_kick() */
+/** The state of the component. The broker itself is in struct rp_control. */
+struct control_broker_host {
+	struct rp_loop_task task; /**< runs the broker and the etcd services; see control_kick() */
 	struct rp_loop_timer timer; /**< runs them at their next deadline */
 	uint64_t timer_ns;	    /**< the loop time for which `timer` is set */
 };
 
 /** Passes one burst of messages from the shards' rings to the broker. Returns false if none came.
  */
-bool ctl_broker_host_receive(struct rp_ctl *ctl);
+bool control_broker_host_receive(struct rp_control *ctl);
 
 /**
  * Runs the work that event handlers have left for the etcd services and the key-value store. Call
  * it after every loop iteration that handled an event, because that work has no event of its own.
  */
-void ctl_broker_host_after_events(struct rp_ctl *ctl);
+void control_broker_host_after_events(struct rp_control *ctl);
 
 /** Creates and destroys the broker, and publishes changes of name, zone and drain state to peers.
  */
-extern const struct ctl_component ctl_broker_host_component;
+extern const struct control_component control_broker_host_component;

@@ -9,11 +9,11 @@
 
 #include <node/control/control_priv.h>
 
-int ctl_components_init(struct rp_ctl *ctl, struct ctl_error *error)
+int control_components_init(struct rp_control *ctl, struct control_error *error)
 {
 	error->text[0] = '\0';
 	for (size_t i = 0; i < ctl->component_count; i++) {
-		const struct ctl_component *c = ctl->components[i];
+		const struct control_component *c = ctl->components[i];
 		int rc = c->init ? c->init(ctl, error) : 0;
 
 		if (rc == 0)
@@ -27,21 +27,21 @@ int ctl_components_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return 0;
 }
 
-void ctl_components_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+void control_components_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
 	for (size_t i = 0; i < ctl->component_count; i++)
 		if (ctl->components[i]->reload)
 			ctl->components[i]->reload(ctl, next);
 }
 
-void ctl_components_drain(struct rp_ctl *ctl, bool on)
+void control_components_drain(struct rp_control *ctl, bool on)
 {
 	for (size_t i = 0; i < ctl->component_count; i++)
 		if (ctl->components[i]->drain)
 			ctl->components[i]->drain(ctl, on);
 }
 
-void ctl_components_fini(struct rp_ctl *ctl)
+void control_components_fini(struct rp_control *ctl)
 {
 	for (size_t i = ctl->component_count; i-- > 0;)
 		if (ctl->components[i]->fini)

@@ -28,34 +28,34 @@
 
 /* The init, reload and drain hooks run from top to bottom. The fini hooks run from bottom to top.
  */
-static const struct ctl_component *const components[] = {
+static const struct control_component *const components[] = {
 	/* Passive state, which the components below use until they have been freed. */
-	&ctl_secrets_component,
-	&ctl_reload_component,
-	&ctl_drain_component,
-	&ctl_stop_component,
-	&ctl_tls_component,
-	&ctl_proof_component,
-	&ctl_health_component,
+	&control_secrets_component,
+	&control_reload_component,
+	&control_drain_component,
+	&control_stop_component,
+	&control_tls_component,
+	&control_proof_component,
+	&control_health_component,
 	/* The broker, and the services on top of it. */
-	&ctl_broker_host_component,
-	&ctl_services_component,
-	&ctl_members_component,
-	&ctl_policy_component,
-	&ctl_limits_component,
-	&ctl_auth_component,
-	&ctl_admin_backend_component,
-	&ctl_prometheus_component,
-	&ctl_telemetry_component,
+	&control_broker_host_component,
+	&control_services_component,
+	&control_members_component,
+	&control_policy_component,
+	&control_limits_component,
+	&control_auth_component,
+	&control_admin_backend_component,
+	&control_prometheus_component,
+	&control_telemetry_component,
 	/* The listeners follow the services, so that open calls are cancelled before a service is
 	   freed. */
-	&ctl_listeners_component,
+	&control_listeners_component,
 	/* Users of the broker and the services. */
-	&ctl_peers_component,
-	&ctl_local_client_component,
-	&ctl_redis_component,
-	&ctl_sinks_component,
-	&ctl_housekeeping_component,
+	&control_peers_component,
+	&control_local_client_component,
+	&control_redis_component,
+	&control_sinks_component,
+	&control_housekeeping_component,
 };
 
 static void on_ring(void *ctx, uint32_t events)
@@ -65,33 +65,33 @@ static void on_ring(void *ctx, uint32_t events)
 
 static void on_signal(void *ctx, int signo)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "signal %d", signo);
 	if (signo == SIGHUP) {
 		struct rp_admin_reload r;
 
-		ctl_reload(ctl, &r);
-		ctl_reload_free(&r);
+		control_reload(ctl, &r);
+		control_reload_free(&r);
 	} else {
-		ctl_stop_begin(ctl);
+		control_stop_begin(ctl);
 	}
 }
 
-int rp_ctl_run(struct rp_ctl *ctl)
+int rp_control_run(struct rp_control *ctl)
 {
 	ctl->started_ns = rp_loop_now_ns(ctl->loop);
-	rp_broker_start(ctl->broker, ctl_now(ctl));
-	ctl_kick(ctl);
-	while (ctl->stop.state != CTL_STOP_DONE) {
-		bool busy = ctl_broker_host_receive(ctl), sleeping;
+	rp_broker_start(ctl->broker, control_now(ctl));
+	control_kick(ctl);
+	while (ctl->stop.state != CONTROL_STOP_DONE) {
+		bool busy = control_broker_host_receive(ctl), sleeping;
 		int rc;
 
 		if (atomic_exchange(&ctl->stop.requested, false))
-			ctl_stop_begin(ctl);
+			control_stop_begin(ctl);
 		if (atomic_exchange(&ctl->woken, false) && ctl->wake_fn)
 			ctl->wake_fn(ctl->wake_ctx);
-		ctl_telemetry_poll(ctl);
+		control_telemetry_poll(ctl);
 		rp_ring_flush(ctl->end);
 		sleeping = !busy && rp_ring_sleep_begin(ctl->end);
 		rc = rp_loop_run_once(ctl->loop, sleeping ? RP_NEVER : 0);
@@ -101,13 +101,13 @@ int rp_ctl_run(struct rp_ctl *ctl)
 			return RP_EXIT_SERVE;
 		}
 		if (rc > 0)
-			ctl_broker_host_after_events(ctl);
+			control_broker_host_after_events(ctl);
 		rp_ring_flush(ctl->end);
 	}
 	return RP_EXIT_OK;
 }
 
-static int create_loop(struct rp_ctl *ctl)
+static int create_loop(struct rp_control *ctl)
 {
 	sigset_t set;
 	int rc;
@@ -129,10 +129,11 @@ static int create_loop(struct rp_ctl *ctl)
 	return rc;
 }
 
-struct rp_ctl *rp_ctl_create(const struct rp_ctl_config *config, char *error, size_t error_size)
+struct rp_control *rp_control_create(
+	const struct rp_control_config *config, char *error, size_t error_size)
 {
 	struct rp_reader uuid = rp_reader_of(config->cluster_uuid, RP_UUID_BYTES);
-	struct rp_ctl *ctl = calloc(1, sizeof(*ctl));
+	struct rp_control *ctl = calloc(1, sizeof(*ctl));
 	int rc;
 
 	RP_ASSERT(ctl != NULL);
@@ -148,18 +149,18 @@ struct rp_ctl *rp_ctl_create(const struct rp_ctl_config *config, char *error, si
 		snprintf(error, error_size, "control thread: cannot create the event loop: %s",
 			strerror(-rc));
 	else
-		rc = ctl_components_init(ctl, &(struct ctl_error){error, error_size});
+		rc = control_components_init(ctl, &(struct control_error){error, error_size});
 	if (rc == 0)
 		return ctl;
-	rp_ctl_destroy(ctl);
+	rp_control_destroy(ctl);
 	return NULL;
 }
 
-void rp_ctl_destroy(struct rp_ctl *ctl)
+void rp_control_destroy(struct rp_control *ctl)
 {
 	if (!ctl)
 		return;
-	ctl_components_fini(ctl);
+	control_components_fini(ctl);
 	/* The etcd services and the broker use the policy until they are destroyed. */
 	rp_policy_destroy(ctl->policy);
 	if (ctl->loop) {
@@ -170,17 +171,17 @@ void rp_ctl_destroy(struct rp_ctl *ctl)
 	free(ctl);
 }
 
-uint64_t rp_ctl_messages_in_memory(struct rp_ctl *ctl)
+uint64_t rp_control_messages_in_memory(struct rp_control *ctl)
 {
-	return ctl_redis_messages_in_memory(ctl);
+	return control_redis_messages_in_memory(ctl);
 }
 
-struct rp_loop *rp_ctl_loop(struct rp_ctl *ctl)
+struct rp_loop *rp_control_loop(struct rp_control *ctl)
 {
 	return ctl->loop;
 }
 
-struct rp_grpc_server *rp_ctl_server(struct rp_ctl *ctl)
+struct rp_grpc_server *rp_control_server(struct rp_control *ctl)
 {
 	return ctl->server;
 }

@@ -5,11 +5,11 @@
  * The control thread: the event loop, the gRPC server with the etcd services, the channels to
  * peers, and the control engine, joined to the shards by the rings.
  *
- *   1. rp_ctl_create() on the control thread, with rings, pool and ports made; the shards may be
- *      launched before or after it.
- *   2. rp_ctl_listen(), then rp_ctl_run(): it returns when a signal has ended the node and the
- *      shards have drained (or stop.grace_ms is over).
- *   3. The shards are stopped by the caller; then rp_ctl_destroy().
+ *   1. rp_control_create() on the control thread, with rings, pool and ports made; the shards may
+ * be launched before or after it.
+ *   2. rp_control_listen(), then rp_control_run(): it returns when a signal has ended the node and
+ * the shards have drained (or stop.grace_ms is over).
+ *   3. The shards are stopped by the caller; then rp_control_destroy().
  */
 
 #include <stdbool.h>
@@ -24,14 +24,14 @@
 #include <node/ring/clock.h>
 #include <node/ring/ring.h>
 
-struct rp_ctl;
+struct rp_control;
 struct rp_loop;
 struct rp_grpc_server;
 
-#define RP_CTL_ERROR_SIZE 512
+#define RP_CONTROL_ERROR_SIZE 512
 
 /** What happens to the node, for a program that has it inside; each may be NULL. */
-struct rp_ctl_events {
+struct rp_control_events {
 	void (*ready)(void *ctx, bool alone);
 	void (*node_state)(void *ctx, uint64_t node, enum rp_node_state state);
 	void (*reconfigured)(void *ctx);
@@ -41,7 +41,7 @@ struct rp_ctl_events {
 	void *ctx;
 };
 
-struct rp_ctl_config {
+struct rp_control_config {
 	const struct rp_conf *conf; /**< borrow */
 	/** Where it came from, so that SIGHUP and Admin.Reload can read it again. borrow */
 	struct rp_conf_source source;
@@ -49,7 +49,7 @@ struct rp_ctl_config {
 	void (*reconfigured)(const struct rp_conf *conf);
 	bool process_exits; /**< the process exits as soon as the node is destroyed */
 	bool no_signals;    /**< the program keeps SIGTERM, SIGINT and SIGHUP for itself */
-	struct rp_ctl_events events;
+	struct rp_control_events events;
 	struct rp_node_record self; /**< node, boot, link endpoints, shards */
 	uint8_t cluster_uuid[RP_UUID_BYTES];
 	bool has_cluster;		      /**< false: peers with nobody */
@@ -71,36 +71,37 @@ struct rp_ctl_config {
 };
 
 /** Of links.tls, of each shard; NULL where TLS is off. */
-struct rp_ctl_link_tls {
+struct rp_control_link_tls {
 	struct rp_tls_config *client[RP_SHARDS_MAX], *server[RP_SHARDS_MAX];
 };
 /**
  * What the peers' certificates hold now: one of each a shard, since one thread at a time uses a
  * configuration. 0 or -errno with `error` filled and nothing to be freed.
  */
-int rp_ctl_link_tls_load(const struct rp_conf *conf, uint32_t shards, struct rp_ctl_link_tls *tls,
-	char *error, size_t error_size);
+int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
+	struct rp_control_link_tls *tls, char *error, size_t error_size);
 /** Gives back the references that are left in it. */
-void rp_ctl_link_tls_free(struct rp_ctl_link_tls *tls);
+void rp_control_link_tls_free(struct rp_control_link_tls *tls);
 
 /** NULL with `error` filled. */
-struct rp_ctl *rp_ctl_create(const struct rp_ctl_config *config, char *error, size_t error_size);
+struct rp_control *rp_control_create(
+	const struct rp_control_config *config, char *error, size_t error_size);
 /** NULL is fine. */
-void rp_ctl_destroy(struct rp_ctl *ctl);
+void rp_control_destroy(struct rp_control *ctl);
 /** Opens the client and admin listeners. 0, or -errno with `error` filled. */
-int rp_ctl_listen(struct rp_ctl *ctl, char *error, size_t error_size);
+int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size);
 /** The port of the first client listener. */
-uint16_t rp_ctl_client_port(const struct rp_ctl *ctl);
-/** Until a signal (SIGTERM, SIGINT) or rp_ctl_request_stop(). Returns an enum rp_exit. */
-int rp_ctl_run(struct rp_ctl *ctl);
+uint16_t rp_control_client_port(const struct rp_control *ctl);
+/** Until a signal (SIGTERM, SIGINT) or rp_control_request_stop(). Returns an enum rp_exit. */
+int rp_control_run(struct rp_control *ctl);
 /** Any thread, and a signal handler. */
-void rp_ctl_request_stop(struct rp_ctl *ctl);
-struct rp_loop *rp_ctl_loop(struct rp_ctl *ctl);
-/** For services of the program that has the node inside; before rp_ctl_run(). */
-struct rp_grpc_server *rp_ctl_server(struct rp_ctl *ctl);
+void rp_control_request_stop(struct rp_control *ctl);
+struct rp_loop *rp_control_loop(struct rp_control *ctl);
+/** For services of the program that has the node inside; before rp_control_run(). */
+struct rp_grpc_server *rp_control_server(struct rp_control *ctl);
 
 /**
  * Returns the number of messages that the control thread stores in memory, and that a stop would
  * lose. Messages in the shards are not included. Call it on the control thread.
  */
-uint64_t rp_ctl_messages_in_memory(struct rp_ctl *ctl);
+uint64_t rp_control_messages_in_memory(struct rp_control *ctl);

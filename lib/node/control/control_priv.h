@@ -30,30 +30,30 @@
 #include <node/control/stop.h>
 #include <node/control/tls.h>
 
-/** The hash maps of pending operations have 2^CTL_PENDING_BITS chains. */
-#define CTL_PENDING_BITS 12
+/** The hash maps of pending operations have 2^CONTROL_PENDING_BITS chains. */
+#define CONTROL_PENDING_BITS 12
 
 /** A write that etcd waits for. */
-struct ctl_write {
+struct control_write {
 	struct rp_hmap_node by_token;
 	rp_etcd_done_fn done;
 	void *done_ctx;
 };
 
-/** What a program that has the node inside waits for (ctl_local_client.c). */
-struct ctl_local_client {
+/** What a program that has the node inside waits for (control_local_client.c). */
+struct control_local_client {
 	struct rp_hmap consumers;
 	struct rp_list calls, finished, waiting, watches, all_consumers;
 	struct rp_loop_task task, again;
 	struct rp_loop_timer retry;
 };
 
-struct rp_ctl {
+struct rp_control {
 	/* Shared by all components. */
-	const struct rp_conf *conf;  /**< the configuration in force */
-	struct rp_ctl_config config; /**< its secrets point into `secrets` */
-	uint64_t cluster_id;	     /**< the cluster UUID, folded to etcd's 64 bits */
-	uint64_t started_ns;	     /**< loop time at which rp_ctl_run() was called */
+	const struct rp_conf *conf;	 /**< the configuration in force */
+	struct rp_control_config config; /**< its secrets point into `secrets` */
+	uint64_t cluster_id;		 /**< the cluster UUID, folded to etcd's 64 bits */
+	uint64_t started_ns;		 /**< loop time at which rp_control_run() was called */
 	struct rp_loop *loop;
 	struct rp_ring_endpoint *end; /**< this thread's end of the rings to the shards */
 	struct rp_broker *broker;
@@ -63,33 +63,33 @@ struct rp_ctl {
 	struct rp_snapshots snapshots;
 
 	/* The event loop (control.c). */
-	const struct ctl_component *const *components;
+	const struct control_component *const *components;
 	size_t component_count;
 	struct rp_loop_fd ring_watch;
 	struct rp_loop_signals signals;
-	void (*wake_fn)(void *ctx); /**< see rp_ctl_on_wake() */
+	void (*wake_fn)(void *ctx); /**< see rp_control_on_wake() */
 	void *wake_ctx;
 	_Atomic bool woken; /**< set by any thread; the event loop clears it and calls wake_fn */
 
 	/* The state of each component. */
-	struct ctl_broker_host broker_host;
+	struct control_broker_host broker_host;
 	struct rp_conf *conf_loaded; /**< reload.c: owns `conf` after the first reload */
-	struct ctl_drain drain;
-	struct ctl_local_client client;
-	struct ctl_health *health;
-	struct ctl_housekeeping housekeeping;
-	struct ctl_listeners listeners;
-	struct ctl_members members;
-	struct ctl_peers peers;
+	struct control_drain drain;
+	struct control_local_client client;
+	struct control_health *health;
+	struct control_housekeeping housekeeping;
+	struct control_listeners listeners;
+	struct control_members members;
+	struct control_peers peers;
 	struct rp_policy *policy;
-	struct ctl_prometheus prometheus;
-	struct ctl_proofs proofs;
-	struct ctl_redis redis;
+	struct control_prometheus prometheus;
+	struct control_proofs proofs;
+	struct control_redis redis;
 	struct rp_ring_secrets secrets;
-	struct ctl_services services;
-	struct ctl_sinks *sinks;
-	struct ctl_stop stop;
-	struct ctl_tls tls;
+	struct control_services services;
+	struct control_sinks *sinks;
+	struct control_stop stop;
+	struct control_tls tls;
 
 	/* The backends of the etcd and job services. */
 	struct rp_etcd_backend backend;
@@ -100,7 +100,7 @@ struct rp_ctl {
 };
 
 /** Returns the loop time and the wall-clock time, in the form that the broker takes. */
-static inline struct rp_repl_now ctl_now(const struct rp_ctl *ctl)
+static inline struct rp_repl_now control_now(const struct rp_control *ctl)
 {
 	struct timespec ts;
 
@@ -112,50 +112,50 @@ static inline struct rp_repl_now ctl_now(const struct rp_ctl *ctl)
 }
 
 /** Schedules a run of the broker in this loop iteration. Call it after giving the broker work. */
-static inline void ctl_kick(struct rp_ctl *ctl)
+static inline void control_kick(struct rp_control *ctl)
 {
 	rp_loop_task_post(ctl->loop, &ctl->broker_host.task);
 }
 
 /** Returns true from the start of a drain until its cancellation. */
-static inline bool ctl_is_draining(const struct rp_ctl *ctl)
+static inline bool control_is_draining(const struct rp_control *ctl)
 {
-	return ctl->drain.state != CTL_DRAIN_OFF;
+	return ctl->drain.state != CONTROL_DRAIN_OFF;
 }
 
 /** Returns true once a stop has closed the listeners. */
-static inline bool ctl_is_stopping(const struct rp_ctl *ctl)
+static inline bool control_is_stopping(const struct rp_control *ctl)
 {
-	return ctl->stop.state >= CTL_STOP_TRANSFERRING;
+	return ctl->stop.state >= CONTROL_STOP_TRANSFERRING;
 }
 
 /** Returns an empty hash map for pending operations. The caller frees its `chains`. */
-static inline struct rp_hmap ctl_map_new(void)
+static inline struct rp_hmap control_map_new(void)
 {
 	struct rp_hmap map = {
-		.chains = calloc(1u << CTL_PENDING_BITS, sizeof(struct rp_hmap_node *)),
-		.bits = CTL_PENDING_BITS};
+		.chains = calloc(1u << CONTROL_PENDING_BITS, sizeof(struct rp_hmap_node *)),
+		.bits = CONTROL_PENDING_BITS};
 
 	RP_ASSERT(map.chains != NULL);
 	return map;
 }
 
-/* ctl_etcd.c */
-#define CTL_TEXT_NOT_READY RP_ETCD_TEXT_NOT_READY
-#define CTL_TEXT_RESERVED "ringpost: keys under /_ringpost/ are written by the nodes only"
+/* control_etcd.c */
+#define CONTROL_TEXT_NOT_READY RP_ETCD_TEXT_NOT_READY
+#define CONTROL_TEXT_RESERVED "ringpost: keys under /_ringpost/ are written by the nodes only"
 /** Keys that the node itself writes; clients read them. */
-bool ctl_key_is_reserved(struct rp_span key);
+bool control_key_is_reserved(struct rp_span key);
 /** Logs how a cluster differs from etcd, once the node has peers. */
-void ctl_broadcast_warn(struct rp_ctl *ctl);
-void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend);
-void ctl_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result);
-void ctl_writes_free(struct rp_ctl *ctl);
+void control_broadcast_warn(struct rp_control *ctl);
+void control_etcd_backend(struct rp_control *ctl, struct rp_etcd_backend *backend);
+void control_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result);
+void control_writes_free(struct rp_control *ctl);
 
 /* local_client.c */
-struct rp_ctl_consumer_ops;
-/** As rp_ctl_consume(), of any queue: a ClickHouse queue has no consumer but its sink. */
-struct rp_ctl_consumer *ctl_consume_any(struct rp_ctl *ctl, struct rp_span queue,
+struct rp_control_consumer_ops;
+/** As rp_control_consume(), of any queue: a ClickHouse queue has no consumer but its sink. */
+struct rp_control_consumer *control_consume_any(struct rp_control *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
-	const struct rp_ctl_consumer_ops *ops, void *ctx);
+	const struct rp_control_consumer_ops *ops, void *ctx);
 
-extern const struct ctl_component ctl_local_client_component;
+extern const struct control_component control_local_client_component;

@@ -17,24 +17,24 @@
 /* The delay is longer while a client that waits for the exit has not seen "drained". */
 #define EXIT_DELAY_UNAWARE_NS (5 * RP_NS_PER_S)
 
-static void set_state(struct rp_ctl *ctl, enum ctl_drain_state state)
+static void set_state(struct rp_control *ctl, enum control_drain_state state)
 {
-	struct ctl_drain *d = &ctl->drain;
+	struct control_drain *d = &ctl->drain;
 
 	if (state == d->state)
 		return;
 	d->state = state;
-	if (state == CTL_DRAIN_OFF) {
+	if (state == CONTROL_DRAIN_OFF) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "draining no more");
-	} else if (state == CTL_DRAIN_FLUSHING_SINKS) {
+	} else if (state == CONTROL_DRAIN_FLUSHING_SINKS) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "draining");
-	} else if (state == CTL_DRAIN_DRAINED) {
+	} else if (state == CONTROL_DRAIN_DRAINED) {
 		d->drained_ns = rp_loop_now_ns(ctl->loop);
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "drained: no queue, message or consumer is left");
 	}
 }
 
-static struct rp_admin_drain_progress count_remaining(struct rp_ctl *ctl)
+static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
 {
 	struct rp_admin_drain_progress left = {0};
 	struct rp_etcd_stats etcd;
@@ -45,7 +45,7 @@ static struct rp_admin_drain_progress count_remaining(struct rp_ctl *ctl)
 		left.queues += ctl->snapshots.shards[s].queue.dispatched;
 		left.messages += ctl->snapshots.shards[s].queue.held;
 	}
-	left.messages += (uint32_t)ctl_redis_messages_in_memory(ctl);
+	left.messages += (uint32_t)control_redis_messages_in_memory(ctl);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
@@ -57,104 +57,104 @@ static struct rp_admin_drain_progress count_remaining(struct rp_ctl *ctl)
 
 static void on_snapshot(void *arg)
 {
-	struct rp_ctl *ctl = arg;
-	struct ctl_drain *d = &ctl->drain;
+	struct rp_control *ctl = arg;
+	struct control_drain *d = &ctl->drain;
 	struct rp_admin_drain_progress left = count_remaining(ctl);
 	bool empty = left.queues == 0 && left.messages == 0 && left.consumers == 0;
 	uint64_t delay_ns = d->exit_waiter_unaware ? EXIT_DELAY_UNAWARE_NS : EXIT_DELAY_NS;
 
-	if (d->state == CTL_DRAIN_OFF || ctl_is_stopping(ctl))
+	if (d->state == CONTROL_DRAIN_OFF || control_is_stopping(ctl))
 		return;
-	if (d->state != CTL_DRAIN_FLUSHING_SINKS)
-		set_state(ctl, empty ? CTL_DRAIN_DRAINED : CTL_DRAIN_TRANSFERRING);
-	if (d->state == CTL_DRAIN_DRAINED && d->exit &&
+	if (d->state != CONTROL_DRAIN_FLUSHING_SINKS)
+		set_state(ctl, empty ? CONTROL_DRAIN_DRAINED : CONTROL_DRAIN_TRANSFERRING);
+	if (d->state == CONTROL_DRAIN_DRAINED && d->exit &&
 		rp_loop_now_ns(ctl->loop) - d->drained_ns >= delay_ns)
-		rp_ctl_request_stop(ctl);
+		rp_control_request_stop(ctl);
 	else
 		rp_loop_timer_in(ctl->loop, &d->timer, POLL_NS);
 }
 
 static void on_timer(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
-	if (ctl->drain.state == CTL_DRAIN_FLUSHING_SINKS && !ctl_sinks_busy(ctl)) {
-		set_state(ctl, CTL_DRAIN_TRANSFERRING);
-		ctl_limits_update_shards(ctl, ctl->conf);
-		ctl_kick(ctl);
+	if (ctl->drain.state == CONTROL_DRAIN_FLUSHING_SINKS && !control_sinks_busy(ctl)) {
+		set_state(ctl, CONTROL_DRAIN_TRANSFERRING);
+		control_limits_update_shards(ctl, ctl->conf);
+		control_kick(ctl);
 	}
 	rp_snapshots_wait(&ctl->snapshots, on_snapshot, ctl);
 }
 
-static void exit_waiter_add(struct ctl_drain *d, int fd)
+static void exit_waiter_add(struct control_drain *d, int fd)
 {
-	int *slot = &d->exit_waiters[d->exit_waiter_count % CTL_EXIT_WAITERS_MAX];
+	int *slot = &d->exit_waiters[d->exit_waiter_count % CONTROL_EXIT_WAITERS_MAX];
 
-	if (d->exit_waiter_count++ >= CTL_EXIT_WAITERS_MAX)
+	if (d->exit_waiter_count++ >= CONTROL_EXIT_WAITERS_MAX)
 		close(*slot);
 	*slot = fd;
 	d->exit_waiter_unaware = true;
 }
 
-static void exit_waiters_close(struct ctl_drain *d)
+static void exit_waiters_close(struct control_drain *d)
 {
-	for (uint32_t i = 0; i < RP_MIN(d->exit_waiter_count, CTL_EXIT_WAITERS_MAX); i++)
+	for (uint32_t i = 0; i < RP_MIN(d->exit_waiter_count, CONTROL_EXIT_WAITERS_MAX); i++)
 		close(d->exit_waiters[i]);
 	d->exit_waiter_count = 0;
 	d->exit_waiter_unaware = false;
 }
 
-void ctl_drain_begin(struct rp_ctl *ctl, bool exit, int exit_fd)
+void control_drain_begin(struct rp_control *ctl, bool exit, int exit_fd)
 {
-	struct ctl_drain *d = &ctl->drain;
+	struct control_drain *d = &ctl->drain;
 
 	d->exit |= exit;
 	if (exit_fd >= 0)
 		exit_waiter_add(d, exit_fd);
-	if (d->state != CTL_DRAIN_OFF)
+	if (d->state != CONTROL_DRAIN_OFF)
 		return;
-	set_state(ctl, CTL_DRAIN_FLUSHING_SINKS);
-	ctl_components_drain(ctl, true);
-	if (!ctl_sinks_busy(ctl))
-		set_state(ctl, CTL_DRAIN_TRANSFERRING);
-	ctl_limits_update_shards(ctl, ctl->conf);
+	set_state(ctl, CONTROL_DRAIN_FLUSHING_SINKS);
+	control_components_drain(ctl, true);
+	if (!control_sinks_busy(ctl))
+		set_state(ctl, CONTROL_DRAIN_TRANSFERRING);
+	control_limits_update_shards(ctl, ctl->conf);
 	rp_loop_timer_in(ctl->loop, &d->timer, POLL_NS);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
-void ctl_drain_cancel(struct rp_ctl *ctl)
+void control_drain_cancel(struct rp_control *ctl)
 {
-	struct ctl_drain *d = &ctl->drain;
+	struct control_drain *d = &ctl->drain;
 
 	d->exit = false;
 	exit_waiters_close(d);
-	if (d->state == CTL_DRAIN_OFF)
+	if (d->state == CONTROL_DRAIN_OFF)
 		return;
-	set_state(ctl, CTL_DRAIN_OFF);
-	ctl_components_drain(ctl, false);
-	ctl_limits_update_shards(ctl, ctl->conf);
+	set_state(ctl, CONTROL_DRAIN_OFF);
+	control_components_drain(ctl, false);
+	control_limits_update_shards(ctl, ctl->conf);
 	rp_loop_timer_cancel(&d->timer);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
-struct rp_admin_drain_progress ctl_drain_report(struct rp_ctl *ctl)
+struct rp_admin_drain_progress control_drain_report(struct rp_control *ctl)
 {
-	struct ctl_drain *d = &ctl->drain;
+	struct control_drain *d = &ctl->drain;
 
-	if (d->state == CTL_DRAIN_DRAINED && d->exit_waiter_unaware) {
+	if (d->state == CONTROL_DRAIN_DRAINED && d->exit_waiter_unaware) {
 		d->exit_waiter_unaware = false;
 		d->drained_ns = rp_loop_now_ns(ctl->loop);
 	}
 	return count_remaining(ctl);
 }
 
-static int drain_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int drain_init(struct rp_control *ctl, struct control_error *error)
 {
 	rp_loop_timer_setup(&ctl->drain.timer, on_timer, ctl);
 	return 0;
 }
 
-static void drain_fini(struct rp_ctl *ctl)
+static void drain_fini(struct rp_control *ctl)
 {
 	rp_loop_timer_cancel(&ctl->drain.timer);
 	/* If the process is about to exit, the kernel closes the sockets at the true moment of
@@ -163,7 +163,7 @@ static void drain_fini(struct rp_ctl *ctl)
 		exit_waiters_close(&ctl->drain);
 }
 
-const struct ctl_component ctl_drain_component = {
+const struct control_component control_drain_component = {
 	.name = "drain",
 	.init = drain_init,
 	.fini = drain_fini,

@@ -14,28 +14,29 @@
 #include <node/control/component.h>
 
 /** The most clients that can wait for the node to exit. One more replaces the oldest. */
-#define CTL_EXIT_WAITERS_MAX 16u
+#define CONTROL_EXIT_WAITERS_MAX 16u
 
-/** The stages of a drain, in order. A cancellation returns from any stage to CTL_DRAIN_OFF. */
-enum ctl_drain_state {
-	CTL_DRAIN_OFF,
+/** The stages of a drain, in order. A cancellation returns from any stage to CONTROL_DRAIN_OFF. */
+enum control_drain_state {
+	CONTROL_DRAIN_OFF,
 	/** The sinks finish their writes. The queues stay, so that the sinks can send their acks.
 	 */
-	CTL_DRAIN_FLUSHING_SINKS,
+	CONTROL_DRAIN_FLUSHING_SINKS,
 	/** The shards transfer their queues and evict their consumers. */
-	CTL_DRAIN_TRANSFERRING,
-	/** Nothing is left. The state returns to CTL_DRAIN_TRANSFERRING if new work arrives. */
-	CTL_DRAIN_DRAINED,
+	CONTROL_DRAIN_TRANSFERRING,
+	/** Nothing is left. The state returns to CONTROL_DRAIN_TRANSFERRING if new work arrives. */
+	CONTROL_DRAIN_DRAINED,
 };
 
 /** The state of the component. */
-struct ctl_drain {
-	enum ctl_drain_state state;
+struct control_drain {
+	enum control_drain_state state;
 	bool exit;	     /**< stop the node when the drain is complete */
 	uint64_t drained_ns; /**< loop time from which the delay before the exit counts */
 	struct rp_loop_timer timer;
-	int exit_waiters[CTL_EXIT_WAITERS_MAX]; /**< sockets of `drain --exit`; a circular buffer */
-	uint32_t exit_waiter_count;		/**< the number of sockets ever added */
+	int exit_waiters[CONTROL_EXIT_WAITERS_MAX]; /**< sockets of `drain --exit`; a circular
+						       buffer */
+	uint32_t exit_waiter_count;		    /**< the number of sockets ever added */
 	bool exit_waiter_unaware; /**< no response has said "drained" since the last waiter came */
 };
 
@@ -46,14 +47,14 @@ struct ctl_drain {
  * @param exit_fd -1, or the socket of a client that waits for the exit. The component takes over
  * the socket and keeps it open, so the client sees the connection close when the node has gone.
  */
-void ctl_drain_begin(struct rp_ctl *ctl, bool exit, int exit_fd);
+void control_drain_begin(struct rp_control *ctl, bool exit, int exit_fd);
 
 /** Cancels a drain, if one is in progress, and closes the sockets of the waiting clients. */
-void ctl_drain_cancel(struct rp_ctl *ctl);
+void control_drain_cancel(struct rp_control *ctl);
 
 /** Returns the remaining work from the latest snapshots, and notes that a client is being informed.
  */
-struct rp_admin_drain_progress ctl_drain_report(struct rp_ctl *ctl);
+struct rp_admin_drain_progress control_drain_report(struct rp_control *ctl);
 
 /** Sets up the timer, and releases the waiting clients at shutdown. */
-extern const struct ctl_component ctl_drain_component;
+extern const struct control_component control_drain_component;

@@ -16,9 +16,9 @@
 
 /* ---- writes ---- */
 
-static struct ctl_write *write_new(struct rp_ctl *ctl, rp_etcd_done_fn done, void *done_ctx)
+static struct control_write *write_new(struct rp_control *ctl, rp_etcd_done_fn done, void *done_ctx)
 {
-	struct ctl_write *w = calloc(1, sizeof(*w));
+	struct control_write *w = calloc(1, sizeof(*w));
 
 	RP_ASSERT(w != NULL);
 	w->done = done;
@@ -27,7 +27,8 @@ static struct ctl_write *write_new(struct rp_ctl *ctl, rp_etcd_done_fn done, voi
 	return w;
 }
 
-static void write_fail(struct rp_ctl *ctl, struct ctl_write *w, int code, const char *message)
+static void write_fail(
+	struct rp_control *ctl, struct control_write *w, int code, const char *message)
 {
 	rp_hmap_remove(&ctl->writes, &w->by_token);
 	w->done(w->done_ctx, code, message, NULL);
@@ -38,7 +39,7 @@ static void write_fail(struct rp_ctl *ctl, struct ctl_write *w, int code, const 
  * Keys that the node itself writes; clients read them. A range that also holds others is let
  * through: a node whose record was deleted writes it again.
  */
-bool ctl_key_is_reserved(struct rp_span key)
+bool control_key_is_reserved(struct rp_span key)
 {
 	size_t n = strlen(RP_BROKER_PREFIX);
 
@@ -48,53 +49,53 @@ bool ctl_key_is_reserved(struct rp_span key)
 static void backend_propose(
 	void *ctx, const struct rp_kv_txn *txn, rp_etcd_done_fn done, void *done_ctx)
 {
-	struct rp_ctl *ctl = ctx;
-	struct ctl_write *w = write_new(ctl, done, done_ctx);
+	struct rp_control *ctl = ctx;
+	struct control_write *w = write_new(ctl, done, done_ctx);
 
-	if (rp_broker_propose(ctl->broker, txn, w->by_token.key, ctl_now(ctl)) != 0)
-		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CTL_TEXT_NOT_READY);
-	ctl_kick(ctl);
+	if (rp_broker_propose(ctl->broker, txn, w->by_token.key, control_now(ctl)) != 0)
+		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY);
+	control_kick(ctl);
 }
 
 static void backend_record_write(void *ctx, const struct rp_route_key *key, struct rp_span value,
 	int64_t lease, bool prev_kv, const struct rp_etcd_caller *caller, rp_etcd_done_fn done,
 	void *done_ctx)
 {
-	struct rp_ctl *ctl = ctx;
-	struct ctl_write *w = write_new(ctl, done, done_ctx);
+	struct rp_control *ctl = ctx;
+	struct control_write *w = write_new(ctl, done, done_ctx);
 	const char *message = "";
-	int rc = rp_broker_record_write(
-		ctl->broker, key, value, lease, prev_kv, w->by_token.key, &message, ctl_now(ctl));
+	int rc = rp_broker_record_write(ctl->broker, key, value, lease, prev_kv, w->by_token.key,
+		&message, control_now(ctl));
 
 	if (rc == -EAGAIN)
-		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CTL_TEXT_NOT_READY);
+		write_fail(ctl, w, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY);
 	else if (rc == -EPERM)
 		write_fail(ctl, w, RP_GRPC_PERMISSION_DENIED, message);
 	else if (rc != 0)
 		write_fail(ctl, w, RP_GRPC_INVALID_ARGUMENT, message);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
-void ctl_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result)
+void control_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	struct rp_hmap_node *n = rp_hmap_find(&ctl->writes, token);
-	struct ctl_write *w;
+	struct control_write *w;
 
 	if (!n)
 		return;
-	w = RP_CONTAINER_OF(n, struct ctl_write, by_token);
+	w = RP_CONTAINER_OF(n, struct control_write, by_token);
 	rp_hmap_remove(&ctl->writes, &w->by_token);
 	w->done(w->done_ctx, RP_GRPC_OK, "", result);
 	free(w);
 }
 
-void ctl_writes_free(struct rp_ctl *ctl)
+void control_writes_free(struct rp_control *ctl)
 {
-	for (size_t i = 0; ctl->writes.chains && i < 1u << CTL_PENDING_BITS; i++)
+	for (size_t i = 0; ctl->writes.chains && i < 1u << CONTROL_PENDING_BITS; i++)
 		while (ctl->writes.chains[i]) {
-			struct ctl_write *w =
-				RP_CONTAINER_OF(ctl->writes.chains[i], struct ctl_write, by_token);
+			struct control_write *w = RP_CONTAINER_OF(
+				ctl->writes.chains[i], struct control_write, by_token);
 
 			rp_hmap_remove(&ctl->writes, &w->by_token);
 			free(w);
@@ -104,8 +105,8 @@ void ctl_writes_free(struct rp_ctl *ctl)
 static int backend_check(void *ctx, enum rp_etcd_access access, struct rp_span key,
 	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
 {
-	if (access == RP_ETCD_WRITE && ctl_key_is_reserved(key)) {
-		*message = CTL_TEXT_RESERVED;
+	if (access == RP_ETCD_WRITE && control_key_is_reserved(key)) {
+		*message = CONTROL_TEXT_RESERVED;
 		return RP_GRPC_PERMISSION_DENIED;
 	}
 	return 0;
@@ -115,7 +116,7 @@ static int backend_check(void *ctx, enum rp_etcd_access access, struct rp_span k
 
 static void backend_status(void *ctx, struct rp_etcd_status *status)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	bool ready = rp_repl_ready(rp_broker_repl(ctl->broker));
 	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->broker));
 
@@ -126,27 +127,27 @@ static void backend_status(void *ctx, struct rp_etcd_status *status)
 		.raft_index = revision,
 		.raft_applied_index = revision,
 		.unhealthy = ready ? NULL : "FIRST SYNC NOT DONE",
-		.draining = ctl_is_draining(ctl),
+		.draining = control_is_draining(ctl),
 	};
-	ctl_health_status(ctl, status);
+	control_health_status(ctl, status);
 }
 
 /* ---- broadcast mode ---- */
 
 static bool backend_coordination_unsafe(void *ctx, struct rp_span key, struct rp_span end)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
-	if (ctl->conf->repl.single_endpoint || !ctl_has_peers(ctl))
+	if (ctl->conf->repl.single_endpoint || !control_has_peers(ctl))
 		return false;
 	return key.length == 0 || !ctl->policy || !rp_policy_is_local(ctl->policy, key, end);
 }
 
-void ctl_broadcast_warn(struct rp_ctl *ctl)
+void control_broadcast_warn(struct rp_control *ctl)
 {
 	/* Before the first sync, an address of this node may still count as a peer. */
 	if (ctl->broadcast_warned || !rp_repl_ready(rp_broker_repl(ctl->broker)) ||
-		!ctl_has_peers(ctl))
+		!control_has_peers(ctl))
 		return;
 	ctl->broadcast_warned = true;
 	RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
@@ -161,34 +162,34 @@ void ctl_broadcast_warn(struct rp_ctl *ctl)
 
 static bool backend_has_peers(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	/* A node that has connected to this one can replicate before it becomes a member. */
-	return ctl_has_peers(ctl) || ctl->proofs.node_count > 0;
+	return control_has_peers(ctl) || ctl->proofs.node_count > 0;
 }
 
 static bool backend_synced(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	return rp_repl_ready(rp_broker_repl(ctl->broker));
 }
 
 static uint64_t backend_now_ns(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	return rp_loop_now_ns(ctl->loop);
 }
 
-void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend)
+void control_etcd_backend(struct rp_control *ctl, struct rp_etcd_backend *backend)
 {
 	*backend = (struct rp_etcd_backend){
 		.ctx = ctl,
 		.propose = backend_propose,
 		.check = backend_check,
 		.record_write = backend_record_write,
-		.lease_ask = ctl_peer_lease_query,
+		.lease_ask = control_peer_lease_query,
 		.status = backend_status,
 		.has_peers = backend_has_peers,
 		.coordination_unsafe = backend_coordination_unsafe,
@@ -197,6 +198,6 @@ void ctl_etcd_backend(struct rp_ctl *ctl, struct rp_etcd_backend *backend)
 		.peer = &ctl->services.peer_backend,
 		.process = &ctl->process_backend,
 	};
-	ctl_queue_backend(backend);
-	ctl_members_backend(backend);
+	control_queue_backend(backend);
+	control_members_backend(backend);
 }

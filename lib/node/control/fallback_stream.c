@@ -14,25 +14,25 @@
 
 /** A frame that waits for its response. */
 struct sent_frame {
-	struct rp_list node; /**< in ctl_peer.deliver_open, oldest first */
+	struct rp_list node; /**< in control_peer.deliver_open, oldest first */
 	uint64_t token;	     /**< the broker's token, and the frame's id on the stream */
 };
 
 static void frame_complete(
-	struct ctl_peer *p, struct sent_frame *d, bool failed, struct rp_span answer)
+	struct control_peer *p, struct sent_frame *d, bool failed, struct rp_span answer)
 {
 	uint64_t token = d->token;
 
 	rp_list_unlink(&d->node);
 	free(d);
 	rp_broker_fallback_result(p->ctl->broker, token, failed, answer);
-	ctl_kick(p->ctl);
+	control_kick(p->ctl);
 }
 
 static void on_message(
 	struct rp_grpc_client_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct ctl_peer *p = ctx;
+	struct control_peer *p = ctx;
 	Ringpost__V1__Frame *m = ringpost__v1__frame__unpack(NULL, length, data);
 	struct rp_list *n;
 
@@ -50,7 +50,7 @@ static void on_message(
 	ringpost__v1__frame__free_unpacked(m, NULL);
 }
 
-void ctl_fallback_stream_close(struct ctl_peer *p)
+void control_fallback_stream_close(struct control_peer *p)
 {
 	struct rp_grpc_client_call *call = p->deliver;
 
@@ -65,20 +65,20 @@ void ctl_fallback_stream_close(struct ctl_peer *p)
 static void on_finish(
 	struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message, void *ctx)
 {
-	struct ctl_peer *p = ctx;
+	struct control_peer *p = ctx;
 
 	p->deliver = NULL;
 	p->no_deliver = code == RP_GRPC_UNIMPLEMENTED;
 	if (!p->no_deliver)
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "the gRPC fallback stream to %s has ended: %s",
 			p->address, message);
-	ctl_fallback_stream_close(p);
+	control_fallback_stream_close(p);
 }
 
 static const struct rp_grpc_client_ops deliver_ops = {
 	.on_message = on_message, .on_finish = on_finish};
 
-int ctl_fallback_stream_send(struct ctl_peer *p, struct rp_span frame, uint64_t token)
+int control_fallback_stream_send(struct control_peer *p, struct rp_span frame, uint64_t token)
 {
 	Ringpost__V1__Frame m = RINGPOST__V1__FRAME__INIT;
 	struct sent_frame *d;

@@ -18,7 +18,7 @@
  * @return 0 if rp_broker_fallback_result() will follow, or -ENOTSUP if the stream is not available
  * and the caller must use DeliverOne.
  */
-int ctl_fallback_stream_send(struct ctl_peer *p, struct rp_span frame, uint64_t token);
+int control_fallback_stream_send(struct control_peer *p, struct rp_span frame, uint64_t token);
 
 /** Cancels the peer's stream, if it has one, and reports its unanswered frames as failed. */
-void ctl_fallback_stream_close(struct ctl_peer *p);
+void control_fallback_stream_close(struct control_peer *p);

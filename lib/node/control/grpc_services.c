@@ -16,7 +16,7 @@
 #include <node/control/peer_service.h>
 #include <node/control/queue_api.h>
 
-static int services_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int services_init(struct rp_control *ctl, struct control_error *error)
 {
 	struct rp_grpc_server_config server = rp_grpc_server_config_default();
 	struct rp_etcd_config etcd = {
@@ -41,15 +41,15 @@ static int services_init(struct rp_ctl *ctl, struct ctl_error *error)
 	server.http.ping_interval_ns = ctl->conf->keepalive.ping_interval_s * RP_NS_PER_S;
 	server.http.ping_timeout_ns = ctl->conf->keepalive.ping_timeout_s * RP_NS_PER_S;
 	server.accept_gzip = true;
-	server.http.limits = ctl_limits_of(ctl->conf);
+	server.http.limits = control_limits_of(ctl->conf);
 	ctl->server = rp_grpc_server_new(ctl->loop, &server);
 	if (!ctl->server)
 		return -errno;
-	ctl_limits_allow_browsers(ctl->server, ctl->conf);
+	control_limits_allow_browsers(ctl->server, ctl->conf);
 	etcd.server = ctl->server;
-	ctl->services.peer_backend = ctl_peer_service_backend(ctl);
-	ctl_job_backend(ctl, &ctl->process_backend);
-	ctl_etcd_backend(ctl, &ctl->backend);
+	ctl->services.peer_backend = control_peer_service_backend(ctl);
+	control_job_backend(ctl, &ctl->process_backend);
+	control_etcd_backend(ctl, &ctl->backend);
 	ctl->etcd = rp_etcd_create(&etcd);
 	if (!ctl->etcd)
 		return -errno;
@@ -61,7 +61,7 @@ static int services_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return 0;
 }
 
-uint64_t ctl_services_next_term(struct rp_ctl *ctl)
+uint64_t control_services_next_term(struct rp_control *ctl)
 {
 	uint64_t term = ctl->conf->term + ++ctl->services.restarts;
 
@@ -69,14 +69,14 @@ uint64_t ctl_services_next_term(struct rp_ctl *ctl)
 	return term;
 }
 
-static void services_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+static void services_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
 	rp_etcd_set_term(ctl->etcd, next->term + ctl->services.restarts);
 	rp_etcd_set_token_ttl(ctl->etcd, next->auth.token_ttl_s * RP_NS_PER_S);
 }
 
 /* The listeners component has already destroyed the server, because open calls use the services. */
-static void services_fini(struct rp_ctl *ctl)
+static void services_fini(struct rp_control *ctl)
 {
 	rp_gateway_destroy(ctl->services.gateway);
 	rp_health_destroy(ctl->services.health);
@@ -84,7 +84,7 @@ static void services_fini(struct rp_ctl *ctl)
 	rp_etcd_destroy(ctl->etcd);
 }
 
-const struct ctl_component ctl_services_component = {
+const struct control_component control_services_component = {
 	.name = "services",
 	.init = services_init,
 	.reload = services_reload,

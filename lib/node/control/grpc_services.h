@@ -10,18 +10,19 @@
 #include <api/peer/peer.h>
 #include <node/control/component.h>
 
-/** The state of the component. The server and the etcd services are in struct rp_ctl. */
-struct ctl_services {
+/** The state of the component. The server and the etcd services are in struct rp_control. */
+struct control_services {
 	struct rp_gateway *gateway;
 	struct rp_health *health;
 	struct rp_reflection *reflection;
 	struct rp_etcd_peer_backend peer_backend;
-	uint64_t restarts; /**< calls of rp_ctl_restart(), each of which raises the reported term */
+	uint64_t restarts; /**< calls of rp_control_restart(), each of which raises the reported
+			      term */
 };
 
 /** Reports a Raft term that is one higher from now on, as etcd does after an election. Returns it.
  */
-uint64_t ctl_services_next_term(struct rp_ctl *ctl);
+uint64_t control_services_next_term(struct rp_control *ctl);
 
 /** Creates and destroys the services. */
-extern const struct ctl_component ctl_services_component;
+extern const struct control_component control_services_component;

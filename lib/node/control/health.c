@@ -16,7 +16,7 @@
 
 static const struct rp_etcd_condition kinds[] = {
 #define X(name, fails, description) {#name, description, fails},
-	CTL_CONDITIONS(X)
+	CONTROL_CONDITIONS(X)
 #undef X
 };
 
@@ -29,7 +29,7 @@ enum fault_state {
 /** The state of one health condition for one object, such as a port or a peer. */
 struct fault {
 	struct rp_list link;
-	enum ctl_condition_kind kind;
+	enum control_condition_kind kind;
 	uint32_t object; /**< a port's index or a peer's slot; 0 for the node */
 	enum fault_state state;
 	bool seen; /**< the current check has found the fault */
@@ -37,10 +37,10 @@ struct fault {
 	char message[480];
 };
 
-struct ctl_health {
+struct control_health {
 	struct rp_list faults;
-	uint32_t active[CTL_CONDITION_COUNT];
-	struct rp_etcd_condition active_kinds[CTL_CONDITION_COUNT];
+	uint32_t active[CONTROL_CONDITION_COUNT];
+	struct rp_etcd_condition active_kinds[CONTROL_CONDITION_COUNT];
 	uint32_t active_kind_count;
 	bool fails_readiness;
 
@@ -56,10 +56,10 @@ struct ctl_health {
 /* ---- detection ---- */
 
 /* Records that a fault exists now. */
-__attribute__((format(printf, 4, 5))) static void report(
-	struct rp_ctl *ctl, enum ctl_condition_kind kind, uint32_t object, const char *format, ...)
+__attribute__((format(printf, 4, 5))) static void report(struct rp_control *ctl,
+	enum control_condition_kind kind, uint32_t object, const char *format, ...)
 {
-	struct ctl_health *h = ctl->health;
+	struct control_health *h = ctl->health;
 	struct fault *f = NULL;
 	struct rp_list *n;
 	va_list args;
@@ -89,44 +89,44 @@ __attribute__((format(printf, 4, 5))) static void report(
 			*c = '?';
 }
 
-static void check_ports(struct rp_ctl *ctl)
+static void check_ports(struct rp_control *ctl)
 {
 	for (uint32_t i = 0; i < ctl->config.port_count; i++) {
 		struct rp_port_info info;
 
 		rp_port_info(ctl->config.ports[i], &info);
 		if (!info.link_up)
-			report(ctl, CTL_CONDITION_port_down, i,
+			report(ctl, CONTROL_CONDITION_port_down, i,
 				"the link of port %u (%.100s) is down; check the cable, the switch "
 				"and the other end",
 				i, ctl->conf->ports[i].device);
 		else if (info.members_up < info.members)
-			report(ctl, CTL_CONDITION_port_down, i,
+			report(ctl, CONTROL_CONDITION_port_down, i,
 				"only %u of the %u members of port %u (%.100s) are up; check their "
 				"cables and the switch",
 				info.members_up, info.members, i, ctl->conf->ports[i].device);
 	}
 }
 
-static void check_link(struct rp_ctl *ctl, struct ctl_peer *p)
+static void check_link(struct rp_control *ctl, struct control_peer *p)
 {
-	const struct ctl_health *h = ctl->health;
+	const struct control_health *h = ctl->health;
 	char obstacle[128];
 
 	for (uint32_t i = 0; i < h->linked_count; i++)
 		if (h->linked[i] == p->node)
 			return;
 	/* A peer that offers no links is meant to use gRPC. */
-	if (ctl_peer_offers_no_links(p))
+	if (control_peer_offers_no_links(p))
 		return;
-	ctl_link_mismatch(ctl, p->node, obstacle, sizeof(obstacle));
+	control_link_mismatch(ctl, p->node, obstacle, sizeof(obstacle));
 	if (obstacle[0])
-		report(ctl, CTL_CONDITION_peer_without_link, p->id,
+		report(ctl, CONTROL_CONDITION_peer_without_link, p->id,
 			"no link to node %s: %s; give both nodes the same links.per_peer "
 			"and shards, or the same ports[].rings",
 			RP_NODE_TEXT(p->node), obstacle);
 	else
-		report(ctl, CTL_CONDITION_peer_without_link, p->id,
+		report(ctl, CONTROL_CONDITION_peer_without_link, p->id,
 			"no link to node %s at %.200s, although it is online; %s; check the "
 			"network and links.listen, and see `ringpostctl links`",
 			RP_NODE_TEXT(p->node), p->address,
@@ -134,33 +134,33 @@ static void check_link(struct rp_ctl *ctl, struct ctl_peer *p)
 							  : "messages cannot reach it");
 }
 
-static void check_disconnected(struct rp_ctl *ctl, const struct ctl_peer *p, bool alias)
+static void check_disconnected(struct rp_control *ctl, const struct control_peer *p, bool alias)
 {
-	if (p->dial_result == CTL_DIAL_OWN_ID)
-		report(ctl, CTL_CONDITION_duplicate_node_id, p->id,
+	if (p->dial_result == CONTROL_DIAL_OWN_ID)
+		report(ctl, CONTROL_CONDITION_duplicate_node_id, p->id,
 			"the node at %.200s has the same node id as this node; give each node its "
 			"own UUID in the option node",
 			p->address);
-	else if (p->dial_result == CTL_DIAL_REJECTED)
-		report(ctl, CTL_CONDITION_peer_rejected, p->id,
+	else if (p->dial_result == CONTROL_DIAL_REJECTED)
+		report(ctl, CONTROL_CONDITION_peer_rejected, p->id,
 			"cannot join peer %.200s: %s; all nodes need the same cluster and "
 			"links.secret_file, and different node UUIDs",
 			p->address, p->dial_error);
 	else if (!alias)
-		report(ctl, CTL_CONDITION_peer_unreachable, p->id,
+		report(ctl, CONTROL_CONDITION_peer_unreachable, p->id,
 			"peer %.200s is unreachable: %s; start it, check the network, or remove "
 			"the member",
 			p->address, p->dial_error[0] ? p->dial_error : "no response");
 }
 
 /* Returns true if a peer is online. */
-static bool check_peers(struct rp_ctl *ctl)
+static bool check_peers(struct rp_control *ctl)
 {
 	struct rp_repl *repl = rp_broker_repl(ctl->broker);
 	bool connected = false, online = false;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
-		struct ctl_peer *p = ctl->peers.slots[i];
+		struct control_peer *p = ctl->peers.slots[i];
 		struct rp_repl_peer_info info;
 
 		if (!p || !rp_repl_peer_get(repl, i, &info) || info.self)
@@ -168,18 +168,19 @@ static bool check_peers(struct rp_ctl *ctl)
 		connected |= info.connected;
 		online |= info.state == RP_REPL_ONLINE;
 		if (!info.connected)
-			check_disconnected(ctl, p, p->dial_result == CTL_DIAL_OK && info.node == 0);
+			check_disconnected(
+				ctl, p, p->dial_result == CONTROL_DIAL_OK && info.node == 0);
 		if (info.state == RP_REPL_ONLINE)
 			check_link(ctl, p);
 		if (info.clock_skew_s != 0)
-			report(ctl, CTL_CONDITION_clock_skew, i,
+			report(ctl, CONTROL_CONDITION_clock_skew, i,
 				"the clock of peer %.200s is %lld s %s this node's clock, so keys "
 				"and consumers do not replicate; correct the wrong clock",
 				p->address, llabs(info.clock_skew_s),
 				info.clock_skew_s > 0 ? "ahead of" : "behind");
 	}
-	if (!connected && ctl_has_peers(ctl))
-		report(ctl, CTL_CONDITION_isolated, 0,
+	if (!connected && control_has_peers(ctl))
+		report(ctl, CONTROL_CONDITION_isolated, 0,
 			"this node is cut off from all of its peers; it still accepts writes, but "
 			"no peer confirms them; see the conditions of the peers for the cause");
 	return online;
@@ -188,7 +189,7 @@ static bool check_peers(struct rp_ctl *ctl)
 /* Records which peers have a link, from the snapshot that the shard has filled. */
 static void on_link_snapshot(void *ctx)
 {
-	struct ctl_health *h = ctx;
+	struct control_health *h = ctx;
 
 	h->snapshot_open = false;
 	h->linked_count = 0;
@@ -200,7 +201,7 @@ static void on_link_snapshot(void *ctx)
 /* ---- state ---- */
 
 static void set_state(
-	struct ctl_health *h, struct fault *f, enum fault_state state, uint64_t now_ns)
+	struct control_health *h, struct fault *f, enum fault_state state, uint64_t now_ns)
 {
 	const struct rp_etcd_condition *kind = &kinds[f->kind];
 
@@ -217,9 +218,9 @@ static void set_state(
 	f->state = state;
 }
 
-static void update_states(struct rp_ctl *ctl)
+static void update_states(struct rp_control *ctl)
 {
-	struct ctl_health *h = ctl->health;
+	struct control_health *h = ctl->health;
 	uint64_t now_ns = rp_loop_now_ns(ctl->loop);
 	struct rp_list *n, *next;
 
@@ -236,7 +237,7 @@ static void update_states(struct rp_ctl *ctl)
 	}
 	h->active_kind_count = 0;
 	h->fails_readiness = false;
-	for (unsigned k = 0; k < CTL_CONDITION_COUNT; k++) {
+	for (unsigned k = 0; k < CONTROL_CONDITION_COUNT; k++) {
 		if (h->active[k] == 0)
 			continue;
 		h->active_kinds[h->active_kind_count++] = kinds[k];
@@ -244,26 +245,26 @@ static void update_states(struct rp_ctl *ctl)
 	}
 }
 
-void ctl_health_check(struct rp_ctl *ctl)
+void control_health_check(struct rp_control *ctl)
 {
-	struct ctl_health *h = ctl->health;
+	struct control_health *h = ctl->health;
 
 	/* A node that stops closes its links on purpose. */
-	if (ctl_is_stopping(ctl))
+	if (control_is_stopping(ctl))
 		return;
 	check_ports(ctl);
 	if (check_peers(ctl) && !h->snapshot_open) {
 		h->snapshot_open = rp_broker_snapshot(ctl->broker, ctl->config.link_shard,
 					   &h->snapshot, on_link_snapshot, h) == 0;
-		ctl_kick(ctl);
+		control_kick(ctl);
 	}
 	update_states(ctl);
-	ctl_health_publish(ctl);
+	control_health_publish(ctl);
 }
 
-static int health_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int health_init(struct rp_control *ctl, struct control_error *error)
 {
-	struct ctl_health *h = calloc(1, sizeof(*h));
+	struct control_health *h = calloc(1, sizeof(*h));
 
 	if (!h)
 		return -ENOMEM;
@@ -273,7 +274,7 @@ static int health_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return 0;
 }
 
-static void health_fini(struct rp_ctl *ctl)
+static void health_fini(struct rp_control *ctl)
 {
 	struct rp_list *n;
 
@@ -284,14 +285,15 @@ static void health_fini(struct rp_ctl *ctl)
 
 /* ---- reporting ---- */
 
-void ctl_health_publish(struct rp_ctl *ctl)
+void control_health_publish(struct rp_control *ctl)
 {
 	rp_health_set(ctl->services.health,
-		rp_repl_ready(rp_broker_repl(ctl->broker)) && !ctl_is_draining(ctl) &&
-			!ctl_is_stopping(ctl) && !ctl->health->fails_readiness);
+		rp_repl_ready(rp_broker_repl(ctl->broker)) && !control_is_draining(ctl) &&
+			!control_is_stopping(ctl) && !ctl->health->fails_readiness);
 }
 
-bool ctl_health_next(const struct rp_ctl *ctl, uint32_t *cursor, struct rp_admin_condition *out)
+bool control_health_next(
+	const struct rp_control *ctl, uint32_t *cursor, struct rp_admin_condition *out)
 {
 	uint32_t skip = (*cursor)++;
 	struct rp_list *n;
@@ -310,35 +312,35 @@ bool ctl_health_next(const struct rp_ctl *ctl, uint32_t *cursor, struct rp_admin
 	return false;
 }
 
-const char *ctl_health_state(const struct rp_ctl *ctl)
+const char *control_health_state(const struct rp_control *ctl)
 {
 	if (ctl->health->fails_readiness)
 		return "unhealthy";
 	return ctl->health->active_kind_count > 0 ? "degraded" : "ready";
 }
 
-void ctl_health_status(const struct rp_ctl *ctl, struct rp_etcd_status *status)
+void control_health_status(const struct rp_control *ctl, struct rp_etcd_status *status)
 {
 	status->conditions = ctl->health->active_kinds;
 	status->condition_count = ctl->health->active_kind_count;
 }
 
-void ctl_health_metrics(const struct rp_ctl *ctl, struct rp_metrics *m)
+void control_health_metrics(const struct rp_control *ctl, struct rp_metrics *m)
 {
 	char labels[64];
 
-	for (unsigned k = 0; k < CTL_CONDITION_COUNT; k++) {
+	for (unsigned k = 0; k < CONTROL_CONDITION_COUNT; k++) {
 		snprintf(labels, sizeof(labels), "condition=\"%s\"", kinds[k].name);
 		rp_metrics_add(m, RP_METRIC_health_condition, labels, ctl->health->active[k]);
 	}
 }
 
-static void health_drain(struct rp_ctl *ctl, bool on)
+static void health_drain(struct rp_control *ctl, bool on)
 {
-	ctl_health_publish(ctl);
+	control_health_publish(ctl);
 }
 
-const struct ctl_component ctl_health_component = {
+const struct control_component control_health_component = {
 	.name = "health",
 	.init = health_init,
 	.drain = health_drain,

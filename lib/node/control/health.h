@@ -25,7 +25,7 @@ struct rp_metrics;
  * degraded. Anyone can read the description, so it names no address.
  */
 /* clang-format off */
-#define CTL_CONDITIONS(X) \
+#define CONTROL_CONDITIONS(X) \
 	X(duplicate_node_id, true,  "another running node has the id of this node") \
 	X(isolated,          true,  "this node is cut off from all of its peers") \
 	X(peer_rejected,     false, "a peer has another secret or cluster UUID, or a duplicate node id") \
@@ -35,17 +35,17 @@ struct rp_metrics;
 	X(clock_skew,        false, "the clock of a peer differs by more than repl.max_skew_s")
 /* clang-format on */
 
-enum ctl_condition_kind {
-#define X(name, fails, description) CTL_CONDITION_##name,
-	CTL_CONDITIONS(X)
+enum control_condition_kind {
+#define X(name, fails, description) CONTROL_CONDITION_##name,
+	CONTROL_CONDITIONS(X)
 #undef X
-		CTL_CONDITION_COUNT
+		CONTROL_CONDITION_COUNT
 };
 
 /** Checks all ports and peers, and logs what has changed. Call it once a second. */
-void ctl_health_check(struct rp_ctl *ctl);
+void control_health_check(struct rp_control *ctl);
 /** Updates the gRPC health service. Call it when the node becomes ready, drains or stops. */
-void ctl_health_publish(struct rp_ctl *ctl);
+void control_health_publish(struct rp_control *ctl);
 
 /**
  * Iterates over the active conditions.
@@ -54,13 +54,14 @@ void ctl_health_publish(struct rp_ctl *ctl);
  * @param out Receives a condition, whose strings are valid until the next check.
  * @return False after the last condition.
  */
-bool ctl_health_next(const struct rp_ctl *ctl, uint32_t *cursor, struct rp_admin_condition *out);
+bool control_health_next(
+	const struct rp_control *ctl, uint32_t *cursor, struct rp_admin_condition *out);
 /** Returns "unhealthy" if a condition fails readiness, "degraded" if any is active, or "ready". */
-const char *ctl_health_state(const struct rp_ctl *ctl);
+const char *control_health_state(const struct rp_control *ctl);
 /** Adds the active kinds of conditions to `status`. They are valid until the next check. */
-void ctl_health_status(const struct rp_ctl *ctl, struct rp_etcd_status *status);
+void control_health_status(const struct rp_control *ctl, struct rp_etcd_status *status);
 /** Adds one sample of ringpost_health_condition for each kind of condition. */
-void ctl_health_metrics(const struct rp_ctl *ctl, struct rp_metrics *m);
+void control_health_metrics(const struct rp_control *ctl, struct rp_metrics *m);
 
 /** Allocates the state, and updates the gRPC health service when a drain starts or is cancelled. */
-extern const struct ctl_component ctl_health_component;
+extern const struct control_component control_health_component;

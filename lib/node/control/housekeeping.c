@@ -15,7 +15,7 @@
 #define TRIM_BYTES_MIN (256u << 10)
 
 /* By itself malloc gives back the end of its heap only, however much of the store has gone. */
-static void heap_trim(struct rp_ctl *ctl)
+static void heap_trim(struct rp_control *ctl)
 {
 	struct rp_kv_stats s;
 	bool settled;
@@ -33,20 +33,20 @@ static void heap_trim(struct rp_ctl *ctl)
 
 static void on_second(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_clock_publish(ctl->config.clock);
-	ctl_tls_check(ctl);
-	ctl_health_check(ctl);
-	ctl_broadcast_warn(ctl);
-	ctl_policy_check_zones(ctl);
+	control_tls_check(ctl);
+	control_health_check(ctl);
+	control_broadcast_warn(ctl);
+	control_policy_check_zones(ctl);
 	heap_trim(ctl);
 	rp_loop_timer_in(ctl->loop, &ctl->housekeeping.second_timer, RP_NS_PER_S);
 }
 
 static void on_port_timer(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	for (uint32_t i = 0; i < ctl->config.port_count; i++)
 		if (rp_port_supervise(ctl->config.ports[i], rp_loop_now_ns(ctl->loop)))
@@ -55,7 +55,7 @@ static void on_port_timer(void *ctx)
 	rp_loop_timer_in(ctl->loop, &ctl->housekeeping.port_timer, PORT_CHECK_NS);
 }
 
-static int housekeeping_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int housekeeping_init(struct rp_control *ctl, struct control_error *error)
 {
 	rp_loop_timer_setup(&ctl->housekeeping.second_timer, on_second, ctl);
 	rp_loop_timer_setup(&ctl->housekeeping.port_timer, on_port_timer, ctl);
@@ -65,13 +65,13 @@ static int housekeeping_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return 0;
 }
 
-static void housekeeping_fini(struct rp_ctl *ctl)
+static void housekeeping_fini(struct rp_control *ctl)
 {
 	rp_loop_timer_cancel(&ctl->housekeeping.second_timer);
 	rp_loop_timer_cancel(&ctl->housekeeping.port_timer);
 }
 
-const struct ctl_component ctl_housekeeping_component = {
+const struct control_component control_housekeeping_component = {
 	.name = "housekeeping",
 	.init = housekeeping_init,
 	.fini = housekeeping_fini,

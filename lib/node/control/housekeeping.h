@@ -12,11 +12,11 @@
 #include <node/control/component.h>
 
 /** The state of the component. */
-struct ctl_housekeeping {
+struct control_housekeeping {
 	struct rp_loop_timer second_timer, port_timer;
 	uint64_t store_bytes;	   /**< the size of the key-value store a second ago */
 	uint64_t store_bytes_peak; /**< the largest size since the heap was last trimmed */
 };
 
 /** Starts and cancels the timers. */
-extern const struct ctl_component ctl_housekeeping_component;
+extern const struct control_component control_housekeeping_component;

@@ -34,7 +34,7 @@ static bool reaches(const struct rp_conf_list *nets, const struct rp_endpoint *e
 
 /* A memif port has a link only where both ends have as many rings, and its driver does not say. */
 static bool rings_differ(
-	struct rp_ctl *ctl, const struct rp_node_record *r, char *text, size_t text_size)
+	struct rp_control *ctl, const struct rp_node_record *r, char *text, size_t text_size)
 {
 	for (uint32_t i = 0; r->tcp.family != 0 && r->rings != 0 && i < ctl->config.port_count;
 		i++) {
@@ -54,7 +54,7 @@ static bool rings_differ(
 	return false;
 }
 
-void ctl_link_mismatch(struct rp_ctl *ctl, uint64_t node, char *text, size_t text_size)
+void control_link_mismatch(struct rp_control *ctl, uint64_t node, char *text, size_t text_size)
 {
 	struct rp_node_record r;
 

@@ -16,4 +16,4 @@
  * @param text Receives a description of the mismatch, or "" if there is none or the node is
  * unknown.
  */
-void ctl_link_mismatch(struct rp_ctl *ctl, uint64_t node, char *text, size_t text_size);
+void control_link_mismatch(struct rp_control *ctl, uint64_t node, char *text, size_t text_size);

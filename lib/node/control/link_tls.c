@@ -27,17 +27,17 @@ static int read_text(const char *path, char **text, size_t *length)
 	return bad ? -errno : 0;
 }
 
-void rp_ctl_link_tls_free(struct rp_ctl_link_tls *tls)
+void rp_control_link_tls_free(struct rp_control_link_tls *tls)
 {
 	for (uint32_t s = 0; s < RP_SHARDS_MAX; s++) {
 		rp_tls_config_unref(tls->client[s]);
 		rp_tls_config_unref(tls->server[s]);
 	}
-	*tls = (struct rp_ctl_link_tls){0};
+	*tls = (struct rp_control_link_tls){0};
 }
 
-int rp_ctl_link_tls_load(const struct rp_conf *conf, uint32_t shards, struct rp_ctl_link_tls *tls,
-	char *error, size_t error_size)
+int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
+	struct rp_control_link_tls *tls, char *error, size_t error_size)
 {
 	const char *paths[] = {
 		conf->tls.peer_cert_file, conf->tls.peer_key_file, conf->tls.peer_ca_file};
@@ -45,7 +45,7 @@ int rp_ctl_link_tls_load(const struct rp_conf *conf, uint32_t shards, struct rp_
 	struct rp_span pems[RP_ARRAY_SIZE(paths)];
 	int rc = 0;
 
-	*tls = (struct rp_ctl_link_tls){0};
+	*tls = (struct rp_control_link_tls){0};
 	for (unsigned i = 0; conf->links.tls && rc == 0 && i < RP_ARRAY_SIZE(paths); i++) {
 		rc = read_text(paths[i], &texts[i], &pems[i].length);
 		pems[i].data = (const uint8_t *)texts[i];
@@ -67,6 +67,6 @@ int rp_ctl_link_tls_load(const struct rp_conf *conf, uint32_t shards, struct rp_
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(paths); i++)
 		free(texts[i]);
 	if (rc != 0)
-		rp_ctl_link_tls_free(tls);
+		rp_control_link_tls_free(tls);
 	return rc;
 }

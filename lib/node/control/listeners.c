@@ -12,7 +12,7 @@
 
 #include <node/control/control_priv.h>
 
-int rp_ctl_listen(struct rp_ctl *ctl, char *error, size_t error_size)
+int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size)
 {
 	const struct rp_conf_list *urls = &ctl->conf->listen_client_urls;
 
@@ -58,27 +58,27 @@ int rp_ctl_listen(struct rp_ctl *ctl, char *error, size_t error_size)
 		rp_admin_trust_listener(ctl->admin, rc);
 		rp_grpc_server_trust_listener(ctl->server, rc);
 	}
-	return ctl_prometheus_listen(ctl, error, error_size);
+	return control_prometheus_listen(ctl, error, error_size);
 }
 
-uint16_t rp_ctl_client_port(const struct rp_ctl *ctl)
+uint16_t rp_control_client_port(const struct rp_control *ctl)
 {
 	return ctl->listeners.client_port;
 }
 
-static int listeners_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int listeners_init(struct rp_control *ctl, struct control_error *error)
 {
 	ctl->listeners.tls = calloc(ctl->conf->listen_client_urls.count + 1, sizeof(int));
 	return ctl->listeners.tls ? 0 : -ENOMEM;
 }
 
-static void listeners_fini(struct rp_ctl *ctl)
+static void listeners_fini(struct rp_control *ctl)
 {
 	rp_grpc_server_destroy(ctl->server);
 	free(ctl->listeners.tls);
 }
 
-const struct ctl_component ctl_listeners_component = {
+const struct control_component control_listeners_component = {
 	.name = "listeners",
 	.init = listeners_init,
 	.fini = listeners_fini,

@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The sockets on which the gRPC server accepts clients, peers and administrators. rp_ctl_listen()
- * opens them. All functions run on the control thread.
+ * The sockets on which the gRPC server accepts clients, peers and administrators.
+ * rp_control_listen() opens them. All functions run on the control thread.
  */
 
 #include <stdint.h>
@@ -11,7 +11,7 @@
 #include <node/control/component.h>
 
 /** The state of the component. */
-struct ctl_listeners {
+struct control_listeners {
 	int *tls; /**< the numbers of the https listeners, which need new certificates on a change
 		   */
 	unsigned tls_count;
@@ -19,4 +19,4 @@ struct ctl_listeners {
 };
 
 /** At shutdown, destroys the gRPC server, which cancels every open call. */
-extern const struct ctl_component ctl_listeners_component;
+extern const struct control_component control_listeners_component;

@@ -24,8 +24,8 @@
 struct client_call {
 	struct rp_list node;	/**< embed->calls, or embed->finished */
 	struct rp_list waiting; /**< embed->waiting: its ring was full */
-	struct rp_ctl *ctl;
-	rp_ctl_done_fn done; /**< may be NULL */
+	struct rp_control *ctl;
+	rp_control_done_fn done; /**< may be NULL */
 	void *ctx;
 	int status;
 	int64_t result;
@@ -36,11 +36,11 @@ struct client_call {
 	uint8_t bytes[];
 };
 
-struct rp_ctl_consumer {
+struct rp_control_consumer {
 	struct rp_list node; /**< embed->all_consumers */
 	struct rp_hmap_node by_handle;
-	struct rp_ctl *ctl;
-	struct rp_ctl_consumer_ops ops;
+	struct rp_control *ctl;
+	struct rp_control_consumer_ops ops;
 	void *ctx;
 	uint32_t hash;
 	uint8_t uuid[RP_UUID_BYTES];
@@ -53,11 +53,11 @@ struct watch_event {
 	struct rp_kv_version *version;
 };
 
-struct rp_ctl_watch {
+struct rp_control_watch {
 	struct rp_list node; /**< embed->watches */
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	struct rp_kv_watcher *watcher; /**< NULL: it has ended */
-	struct rp_ctl_watch_ops ops;
+	struct rp_control_watch_ops ops;
 	void *ctx;
 	struct rp_list pending; /**< struct watch_event */
 	uint32_t pending_count;
@@ -78,7 +78,7 @@ static void *alloc(size_t size)
 
 static void finish(struct client_call *x, int status, const char *message, int64_t result)
 {
-	struct ctl_local_client *e = &x->ctl->client;
+	struct control_local_client *e = &x->ctl->client;
 
 	x->status = status;
 	x->result = result;
@@ -90,7 +90,7 @@ static void finish(struct client_call *x, int status, const char *message, int64
 
 static void on_finished(void *ctx)
 {
-	struct ctl_local_client *e = ctx;
+	struct control_local_client *e = ctx;
 	struct rp_list batch, *n;
 
 	/* What these begin is answered in a turn of its own. */
@@ -106,7 +106,7 @@ static void on_finished(void *ctx)
 }
 
 static struct client_call *call_new(
-	struct rp_ctl *ctl, size_t bytes, rp_ctl_done_fn done, void *ctx)
+	struct rp_control *ctl, size_t bytes, rp_control_done_fn done, void *ctx)
 {
 	struct client_call *x = alloc(sizeof(*x) + bytes);
 
@@ -147,7 +147,7 @@ static void on_written(
 
 static void write_key(struct client_call *x)
 {
-	struct rp_ctl *ctl = x->ctl;
+	struct rp_control *ctl = x->ctl;
 	struct rp_span key = x->kv_op.type == RP_KV_OP_PUT ? x->kv_op.put.key : x->kv_op.del.key;
 	struct rp_route_key k;
 	enum rp_kv_error error;
@@ -162,8 +162,8 @@ static void write_key(struct client_call *x)
 			0);
 		return;
 	}
-	if (ctl_key_is_reserved(key)) {
-		finish(x, RP_GRPC_PERMISSION_DENIED, CTL_TEXT_RESERVED, 0);
+	if (control_key_is_reserved(key)) {
+		finish(x, RP_GRPC_PERMISSION_DENIED, CONTROL_TEXT_RESERVED, 0);
 		return;
 	}
 	if (rp_route_key_is_registry(&k)) {
@@ -180,8 +180,8 @@ static void write_key(struct client_call *x)
 		ctl->backend.propose(ctl, &x->txn, on_written, x);
 }
 
-void rp_ctl_put(struct rp_ctl *ctl, struct rp_span key, struct rp_span value, rp_ctl_done_fn done,
-	void *ctx)
+void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span value,
+	rp_control_done_fn done, void *ctx)
 {
 	struct client_call *x = call_new(ctl, key.length + value.length, done, ctx);
 	uint8_t *at = x->bytes;
@@ -192,7 +192,8 @@ void rp_ctl_put(struct rp_ctl *ctl, struct rp_span key, struct rp_span value, rp
 	write_key(x);
 }
 
-void rp_ctl_delete(struct rp_ctl *ctl, struct rp_span key, rp_ctl_done_fn done, void *ctx)
+void rp_control_delete(
+	struct rp_control *ctl, struct rp_span key, rp_control_done_fn done, void *ctx)
 {
 	struct client_call *x = call_new(ctl, key.length, done, ctx);
 	uint8_t *at = x->bytes;
@@ -202,8 +203,8 @@ void rp_ctl_delete(struct rp_ctl *ctl, struct rp_span key, rp_ctl_done_fn done, 
 	write_key(x);
 }
 
-size_t rp_ctl_range(struct rp_ctl *ctl, struct rp_span key, struct rp_span end, int64_t limit,
-	bool (*fn)(void *ctx, const struct rp_kv_version *v), void *ctx)
+size_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
+	int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v), void *ctx)
 {
 	struct rp_kv_range range = {.key = key, .end = end, .limit = limit};
 	struct rp_kv_range_result r;
@@ -226,7 +227,7 @@ static void event_free(struct watch_event *v)
 	free(v);
 }
 
-static void watch_free(struct rp_ctl_watch *w)
+static void watch_free(struct rp_control_watch *w)
 {
 	struct rp_list *n;
 
@@ -241,9 +242,9 @@ static void watch_free(struct rp_ctl_watch *w)
 /* One event a turn of the loop's tasks: its function may end the watch. */
 static void on_watch_task(void *ctx)
 {
-	struct rp_ctl_watch *w = ctx;
+	struct rp_control_watch *w = ctx;
 	struct rp_list *n = rp_list_pop_front(&w->pending);
-	struct rp_ctl_watch_ops ops = w->ops;
+	struct rp_control_watch_ops ops = w->ops;
 	void *user = w->ctx;
 
 	if (n) {
@@ -253,7 +254,7 @@ static void on_watch_task(void *ctx)
 		if (w->starved && w->pending_count < WATCH_PENDING_MAX / 2) {
 			w->starved = false;
 			rp_kv_watcher_resume(w->watcher);
-			ctl_kick(w->ctl);
+			control_kick(w->ctl);
 		}
 		if (w->pending_count > 0 || w->compacted)
 			rp_loop_task_post(w->ctl->loop, &w->task);
@@ -273,7 +274,7 @@ static void on_watch_task(void *ctx)
 static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision,
 	const struct rp_kv_event *events, uint32_t count)
 {
-	struct rp_ctl_watch *w = ctx;
+	struct rp_control_watch *w = ctx;
 
 	if (w->pending_count >= WATCH_PENDING_MAX) {
 		w->starved = true;
@@ -293,19 +294,20 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 
 static void on_compacted(void *ctx, struct rp_kv_watcher *watcher, int64_t compacted_revision)
 {
-	struct rp_ctl_watch *w = ctx;
+	struct rp_control_watch *w = ctx;
 
 	w->watcher = NULL;
 	w->compacted = compacted_revision;
 	rp_loop_task_post(w->ctl->loop, &w->task);
 }
 
-struct rp_ctl_watch *rp_ctl_watch(struct rp_ctl *ctl, struct rp_span key, struct rp_span end,
-	int64_t start_revision, const struct rp_ctl_watch_ops *ops, void *ctx)
+struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span key,
+	struct rp_span end, int64_t start_revision, const struct rp_control_watch_ops *ops,
+	void *ctx)
 {
 	static const struct rp_kv_watch_ops kv_ops = {
 		.on_events = on_events, .on_compacted = on_compacted};
-	struct rp_ctl_watch *w = alloc(sizeof(*w));
+	struct rp_control_watch *w = alloc(sizeof(*w));
 	struct rp_kv_watch_options o = {
 		.key = key, .end = end, .start_revision = start_revision, .ops = &kv_ops, .ctx = w};
 
@@ -317,14 +319,14 @@ struct rp_ctl_watch *rp_ctl_watch(struct rp_ctl *ctl, struct rp_span key, struct
 	rp_list_push_back(&ctl->client.watches, &w->node);
 	w->watcher = rp_kv_watch(rp_broker_kv(ctl->broker), &o);
 	if (w->watcher) {
-		ctl_kick(ctl);
+		control_kick(ctl);
 		return w;
 	}
 	watch_free(w);
 	return NULL;
 }
 
-void rp_ctl_unwatch(struct rp_ctl_watch *w)
+void rp_control_unwatch(struct rp_control_watch *w)
 {
 	if (w)
 		watch_free(w);
@@ -335,7 +337,7 @@ void rp_ctl_unwatch(struct rp_ctl_watch *w)
 static void on_result(void *ctx, const struct rp_result *result)
 {
 	struct client_call *x = ctx;
-	struct ctl_local_client *e = &x->ctl->client;
+	struct control_local_client *e = &x->ctl->client;
 
 	/* The shard is making progress, so its ring may have space for the waiting calls. */
 	if (!rp_list_empty(&e->waiting))
@@ -346,16 +348,16 @@ static void on_result(void *ctx, const struct rp_result *result)
 
 static void op_start(struct client_call *x)
 {
-	struct rp_ctl *ctl = x->ctl;
-	struct ctl_local_client *e = &ctl->client;
+	struct rp_control *ctl = x->ctl;
+	struct control_local_client *e = &ctl->client;
 
 	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
-		finish(x, RP_GRPC_UNAVAILABLE, CTL_TEXT_NOT_READY, 0);
+		finish(x, RP_GRPC_UNAVAILABLE, CONTROL_TEXT_NOT_READY, 0);
 		return;
 	}
 	x->op.done = on_result;
 	x->op.ctx = x;
-	if (ctl_queue_submit(ctl, &x->op) == 0)
+	if (control_queue_submit(ctl, &x->op) == 0)
 		return;
 	rp_list_push_back(&e->waiting, &x->waiting);
 	if (!rp_loop_timer_armed(&e->retry))
@@ -364,7 +366,7 @@ static void op_start(struct client_call *x)
 
 static void on_retry(void *ctx)
 {
-	struct ctl_local_client *e = ctx;
+	struct control_local_client *e = ctx;
 	struct rp_list batch, *n;
 
 	rp_list_init(&batch);
@@ -375,8 +377,8 @@ static void on_retry(void *ctx)
 	rp_list_splice_back(&e->waiting, &batch);
 }
 
-void rp_ctl_send(struct rp_ctl *ctl, struct rp_span queue, struct rp_span tail,
-	struct rp_span value, rp_ctl_done_fn done, void *ctx)
+void rp_control_send(struct rp_control *ctl, struct rp_span queue, struct rp_span tail,
+	struct rp_span value, rp_control_done_fn done, void *ctx)
 {
 	struct client_call *x = call_new(ctl, queue.length + tail.length + value.length, done, ctx);
 	uint8_t *at = x->bytes;
@@ -402,14 +404,14 @@ void rp_ctl_send(struct rp_ctl *ctl, struct rp_span queue, struct rp_span tail,
 
 /* ---- queues: consumers ---- */
 
-static struct rp_ctl_consumer *consumer_find(struct rp_ctl *ctl, uint64_t handle)
+static struct rp_control_consumer *consumer_find(struct rp_control *ctl, uint64_t handle)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&ctl->client.consumers, handle);
 
-	return n ? RP_CONTAINER_OF(n, struct rp_ctl_consumer, by_handle) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct rp_control_consumer, by_handle) : NULL;
 }
 
-static void consumer_free(struct rp_ctl_consumer *k)
+static void consumer_free(struct rp_control_consumer *k)
 {
 	rp_hmap_remove(&k->ctl->client.consumers, &k->by_handle);
 	rp_list_unlink(&k->node);
@@ -431,8 +433,8 @@ static void *value_join(const struct rp_delivery *d, size_t *length)
 
 static int on_deliver(void *ctx, uint64_t id, const struct rp_delivery *d)
 {
-	struct rp_ctl_consumer *k = consumer_find(ctx, id);
-	struct rp_ctl_message m = {.idx = d->message_id,
+	struct rp_control_consumer *k = consumer_find(ctx, id);
+	struct rp_control_message m = {.idx = d->message_id,
 		.tail = d->key,
 		.attempt = d->attempt,
 		.revision = d->revision};
@@ -456,7 +458,7 @@ static int on_deliver(void *ctx, uint64_t id, const struct rp_delivery *d)
 static int on_withdraw(
 	void *ctx, uint64_t id, uint64_t message_id, struct rp_span key, int64_t revision)
 {
-	struct rp_ctl_consumer *k = consumer_find(ctx, id);
+	struct rp_control_consumer *k = consumer_find(ctx, id);
 
 	if (k && k->ops.withdrawn)
 		k->ops.withdrawn(k->ctx, message_id);
@@ -465,8 +467,8 @@ static int on_withdraw(
 
 static void on_end(void *ctx, uint64_t id, const char *reason, bool reconnect)
 {
-	struct rp_ctl_consumer *k = consumer_find(ctx, id);
-	struct rp_ctl_consumer_ops ops;
+	struct rp_control_consumer *k = consumer_find(ctx, id);
+	struct rp_control_consumer_ops ops;
 	void *user;
 
 	if (!k)
@@ -479,11 +481,11 @@ static void on_end(void *ctx, uint64_t id, const char *reason, bool reconnect)
 }
 
 /* Opens the consumer in the broker, and registers it under its new id. Returns 0 or -errno. */
-static int consumer_open(struct rp_ctl_consumer *k, int64_t start_revision)
+static int consumer_open(struct rp_control_consumer *k, int64_t start_revision)
 {
 	static const struct rp_consumer_ops ops = {
 		.deliver = on_deliver, .withdraw = on_withdraw, .end = on_end};
-	struct rp_ctl *ctl = k->ctl;
+	struct rp_control *ctl = k->ctl;
 	struct rp_consumer_params params = {
 		.name = {k->name, k->name_length},
 		.hash = k->hash,
@@ -496,7 +498,7 @@ static int consumer_open(struct rp_ctl_consumer *k, int64_t start_revision)
 	int rc;
 
 	memcpy(params.uuid, k->uuid, sizeof(params.uuid));
-	rc = rp_broker_consumer_open(ctl->broker, &params, &id, &revision, ctl_now(ctl));
+	rc = rp_broker_consumer_open(ctl->broker, &params, &id, &revision, control_now(ctl));
 	if (rc != 0)
 		return rc;
 	rp_hmap_insert(&ctl->client.consumers, &k->by_handle, id);
@@ -505,7 +507,7 @@ static int consumer_open(struct rp_ctl_consumer *k, int64_t start_revision)
 }
 
 /* Fields of a new consumer are put before it comes, as clients put them. */
-static int fields_put(struct rp_ctl *ctl, struct rp_ctl_consumer *k, const char *fields)
+static int fields_put(struct rp_control *ctl, struct rp_control_consumer *k, const char *fields)
 {
 	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_consumer(
@@ -523,15 +525,15 @@ static int fields_put(struct rp_ctl *ctl, struct rp_ctl_consumer *k, const char 
 	/* Nobody waits for the majority's word on it. */
 	rc = rp_broker_record_write(ctl->broker, &key,
 		(struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0, false, 0, &message,
-		ctl_now(ctl));
+		control_now(ctl));
 	return rc == 0 || rc == -EAGAIN ? rc : -EINVAL;
 }
 
-struct rp_ctl_consumer *ctl_consume_any(struct rp_ctl *ctl, struct rp_span queue,
+struct rp_control_consumer *control_consume_any(struct rp_control *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
-	const struct rp_ctl_consumer_ops *ops, void *ctx)
+	const struct rp_control_consumer_ops *ops, void *ctx)
 {
-	struct rp_ctl_consumer *k;
+	struct rp_control_consumer *k;
 	int rc = 0;
 
 	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX ||
@@ -539,8 +541,8 @@ struct rp_ctl_consumer *ctl_consume_any(struct rp_ctl *ctl, struct rp_span queue
 		errno = EINVAL;
 		return NULL;
 	}
-	if (ctl_is_draining(ctl) || !rp_repl_ready(rp_broker_repl(ctl->broker))) {
-		errno = ctl_is_draining(ctl) ? EBUSY : EAGAIN;
+	if (control_is_draining(ctl) || !rp_repl_ready(rp_broker_repl(ctl->broker))) {
+		errno = control_is_draining(ctl) ? EBUSY : EAGAIN;
 		return NULL;
 	}
 	k = alloc(sizeof(*k));
@@ -558,7 +560,7 @@ struct rp_ctl_consumer *ctl_consume_any(struct rp_ctl *ctl, struct rp_span queue
 	rc = fields_put(ctl, k, fields);
 	if (rc == 0)
 		rc = consumer_open(k, start_revision);
-	ctl_kick(ctl);
+	control_kick(ctl);
 	if (rc == 0)
 		return k;
 	free(k);
@@ -566,29 +568,29 @@ struct rp_ctl_consumer *ctl_consume_any(struct rp_ctl *ctl, struct rp_span queue
 	return NULL;
 }
 
-struct rp_ctl_consumer *rp_ctl_consume(struct rp_ctl *ctl, struct rp_span queue,
+struct rp_control_consumer *rp_control_consume(struct rp_control *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
-	const struct rp_ctl_consumer_ops *ops, void *ctx)
+	const struct rp_control_consumer_ops *ops, void *ctx)
 {
 	if (rp_clickhouse_is_queue(queue)) {
 		errno = EINVAL;
 		return NULL;
 	}
-	return ctl_consume_any(ctl, queue, uuid, fields, start_revision, ops, ctx);
+	return control_consume_any(ctl, queue, uuid, fields, start_revision, ops, ctx);
 }
 
-void rp_ctl_consumer_close(struct rp_ctl_consumer *k, bool left)
+void rp_control_consumer_close(struct rp_control_consumer *k, bool left)
 {
 	if (!k)
 		return;
 	rp_broker_consumer_close(k->ctl->broker, k->by_handle.key,
 		left ? RP_CONSUMER_CLOSE_LEFT : RP_CONSUMER_CLOSE_DISCONNECTED);
-	ctl_kick(k->ctl);
+	control_kick(k->ctl);
 	consumer_free(k);
 }
 
-void rp_ctl_consumer_ack(
-	struct rp_ctl_consumer *k, uint64_t idx, bool reject, rp_ctl_done_fn done, void *ctx)
+void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t idx, bool reject,
+	rp_control_done_fn done, void *ctx)
 {
 	struct client_call *x = call_new(k->ctl, k->name_length, done, ctx);
 	uint8_t *at = x->bytes;
@@ -603,8 +605,8 @@ void rp_ctl_consumer_ack(
 	op_start(x);
 }
 
-void rp_ctl_consumer_acks(struct rp_ctl_consumer *k, const uint64_t *idx, unsigned count,
-	rp_ctl_done_fn done, void *ctx)
+void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *idx, unsigned count,
+	rp_control_done_fn done, void *ctx)
 {
 	const struct rp_span numbers = {(const uint8_t *)idx, count * sizeof(*idx)};
 	struct client_call *x = call_new(k->ctl, k->name_length + numbers.length, done, ctx);
@@ -625,13 +627,14 @@ void rp_ctl_consumer_acks(struct rp_ctl_consumer *k, const uint64_t *idx, unsign
 
 static struct rp_hmap map_new(void)
 {
-	return (struct rp_hmap){.chains = alloc(sizeof(struct rp_hmap_node *) << CTL_PENDING_BITS),
-		.bits = CTL_PENDING_BITS};
+	return (struct rp_hmap){
+		.chains = alloc(sizeof(struct rp_hmap_node *) << CONTROL_PENDING_BITS),
+		.bits = CONTROL_PENDING_BITS};
 }
 
-static int client_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int client_init(struct rp_control *ctl, struct control_error *error)
 {
-	struct ctl_local_client *e = &ctl->client;
+	struct control_local_client *e = &ctl->client;
 
 	e->consumers = map_new();
 	rp_list_init(&e->calls);
@@ -645,9 +648,9 @@ static int client_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return 0;
 }
 
-static void client_fini(struct rp_ctl *ctl)
+static void client_fini(struct rp_control *ctl)
 {
-	struct ctl_local_client *e = &ctl->client;
+	struct control_local_client *e = &ctl->client;
 	struct rp_list *lists[2] = {&e->calls, &e->finished}, *n;
 
 	if (!e->consumers.chains)
@@ -656,9 +659,10 @@ static void client_fini(struct rp_ctl *ctl)
 	rp_loop_task_cancel(&e->again);
 	rp_loop_timer_cancel(&e->retry);
 	while (!rp_list_empty(&e->watches))
-		watch_free(rp_list_entry(e->watches.next, struct rp_ctl_watch, node));
+		watch_free(rp_list_entry(e->watches.next, struct rp_control_watch, node));
 	while (!rp_list_empty(&e->all_consumers))
-		consumer_free(rp_list_entry(e->all_consumers.next, struct rp_ctl_consumer, node));
+		consumer_free(
+			rp_list_entry(e->all_consumers.next, struct rp_control_consumer, node));
 	for (unsigned i = 0; i < 2; i++)
 		while ((n = rp_list_pop_front(lists[i])))
 			free(rp_list_entry(n, struct client_call, node));
@@ -666,7 +670,7 @@ static void client_fini(struct rp_ctl *ctl)
 	e->consumers.chains = NULL;
 }
 
-const struct ctl_component ctl_local_client_component = {
+const struct control_component control_local_client_component = {
 	.name = "local client",
 	.init = client_init,
 	.fini = client_fini,

@@ -17,20 +17,20 @@
 
 typedef char peer_url_t[300];
 
-bool ctl_has_peers(struct rp_ctl *ctl)
+bool control_has_peers(struct rp_control *ctl)
 {
 	return rp_repl_has_peers(rp_broker_repl(ctl->broker));
 }
 
-const char *ctl_own_peer_url(const struct rp_ctl *ctl)
+const char *control_own_peer_url(const struct rp_control *ctl)
 {
 	return ctl->members.own_url[0] ? ctl->members.own_url : ctl->config.peer_url;
 }
 
-static int peer_add(struct rp_ctl *ctl, const char *address, rp_repl_peer_id *id)
+static int peer_add(struct rp_control *ctl, const char *address, rp_repl_peer_id *id)
 {
-	*id = rp_broker_peer_add(ctl->broker, address, ctl_now(ctl));
-	ctl_kick(ctl);
+	*id = rp_broker_peer_add(ctl->broker, address, control_now(ctl));
+	control_kick(ctl);
 	if (*id == RP_REPL_NO_PEER)
 		return -ENOSPC;
 	ctl->members.ids[*id] = 0;
@@ -47,7 +47,7 @@ static bool same_endpoint(const char *a, const char *b)
 	       rp_conf_endpoint_parse(b, 2379, &y) == 0 && rp_conf_endpoint_equal(&x, &y);
 }
 
-static int announcement_check(struct rp_ctl *ctl, const char *url, rp_repl_peer_id *peer)
+static int announcement_check(struct rp_control *ctl, const char *url, rp_repl_peer_id *peer)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
@@ -58,22 +58,22 @@ static int announcement_check(struct rp_ctl *ctl, const char *url, rp_repl_peer_
 		*peer = i;
 		return 1;
 	}
-	for (uint32_t i = 0; i < CTL_REMOVED_MAX; i++)
+	for (uint32_t i = 0; i < CONTROL_REMOVED_MAX; i++)
 		if (ctl->members.removed[i][0] && same_endpoint(ctl->members.removed[i], url))
 			return -EPERM;
 	return 0;
 }
 
-static void set_removed(struct rp_ctl *ctl, const char *url, bool removed)
+static void set_removed(struct rp_control *ctl, const char *url, bool removed)
 {
 	char *slot;
 
-	for (uint32_t i = 0; i < CTL_REMOVED_MAX; i++)
+	for (uint32_t i = 0; i < CONTROL_REMOVED_MAX; i++)
 		if (ctl->members.removed[i][0] && same_endpoint(ctl->members.removed[i], url))
 			ctl->members.removed[i][0] = '\0';
 	if (!removed)
 		return;
-	slot = ctl->members.removed[ctl->members.removed_next++ % CTL_REMOVED_MAX];
+	slot = ctl->members.removed[ctl->members.removed_next++ % CONTROL_REMOVED_MAX];
 	snprintf(slot, sizeof(ctl->members.removed[0]), "%s", url);
 }
 
@@ -84,7 +84,7 @@ static void set_removed(struct rp_ctl *ctl, const char *url, bool removed)
  * address the id that it had before.
  */
 static uint64_t member_id(
-	const struct rp_ctl *ctl, uint32_t peer, uint64_t node, const char *peer_url)
+	const struct rp_control *ctl, uint32_t peer, uint64_t node, const char *peer_url)
 {
 	if (node != 0)
 		return node;
@@ -95,9 +95,9 @@ static uint64_t member_id(
 
 /* The i-th of the list; `peer` is its slot, RP_PEERS_MAX for none. */
 static void member_fill(
-	struct rp_ctl *ctl, uint32_t i, uint32_t peer, uint64_t node, const char *peer_url)
+	struct rp_control *ctl, uint32_t i, uint32_t peer, uint64_t node, const char *peer_url)
 {
-	struct ctl_member *t = &ctl->members.strings[i];
+	struct control_member *t = &ctl->members.strings[i];
 	struct rp_node_record r;
 	bool known = node == ctl->config.self.node;
 	uint32_t clients = 0;
@@ -112,7 +112,7 @@ static void member_fill(
 		known && r.client_url[0] ? r.client_url : peer_url);
 	snprintf(t->peer_url, sizeof(t->peer_url), "%s", peer_url);
 	t->peer = t->peer_url;
-	while (known && rest && rest[0] != '\0' && clients < CTL_MEMBER_URLS_MAX)
+	while (known && rest && rest[0] != '\0' && clients < CONTROL_MEMBER_URLS_MAX)
 		t->clients[clients++] = strsep(&rest, ",");
 	ctl->members.list[i] = (struct rp_etcd_member){
 		.id = member_id(ctl, peer, node, peer_url),
@@ -126,11 +126,11 @@ static void member_fill(
 
 static uint32_t backend_members(void *ctx, const struct rp_etcd_member **members)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	struct rp_repl *repl = rp_broker_repl(ctl->broker);
 	uint32_t n = 0;
 
-	member_fill(ctl, n++, RP_PEERS_MAX, ctl->config.self.node, ctl_own_peer_url(ctl));
+	member_fill(ctl, n++, RP_PEERS_MAX, ctl->config.self.node, control_own_peer_url(ctl));
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
 		struct rp_repl_peer_info info;
 
@@ -142,7 +142,7 @@ static uint32_t backend_members(void *ctx, const struct rp_etcd_member **members
 }
 
 /* Returns 0 if the node may dial this URL, or a gRPC status with a text in *message. */
-static int check_peer_url(struct rp_ctl *ctl, const char *url, const char **message)
+static int check_peer_url(struct rp_control *ctl, const char *url, const char **message)
 {
 	struct rp_conf_endpoint e;
 
@@ -150,7 +150,7 @@ static int check_peer_url(struct rp_ctl *ctl, const char *url, const char **mess
 		*message = "etcdserver: given member URLs are invalid";
 		return RP_GRPC_INVALID_ARGUMENT;
 	}
-	*message = ctl_auth_dial_refusal(ctl, &e);
+	*message = control_auth_dial_refusal(ctl, &e);
 	return *message ? RP_GRPC_FAILED_PRECONDITION : RP_GRPC_OK;
 }
 
@@ -158,7 +158,7 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 	bool is_learner, const struct rp_etcd_caller *caller, struct rp_etcd_member *member,
 	const char **message)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	struct rp_repl *repl = rp_broker_repl(ctl->broker);
 	rp_repl_peer_id id;
 
@@ -214,7 +214,7 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 }
 
 /* The slot of a peer by the id that the member list shows; RP_REPL_NO_PEER for none. */
-static rp_repl_peer_id peer_of_member(struct rp_ctl *ctl, uint64_t id)
+static rp_repl_peer_id peer_of_member(struct rp_control *ctl, uint64_t id)
 {
 	struct rp_repl *repl = rp_broker_repl(ctl->broker);
 
@@ -231,7 +231,7 @@ static rp_repl_peer_id peer_of_member(struct rp_ctl *ctl, uint64_t id)
 static int backend_member_remove(
 	void *ctx, uint64_t id, const struct rp_etcd_caller *caller, const char **message)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	rp_repl_peer_id peer = peer_of_member(ctl, id);
 	struct rp_repl_peer_info info;
 
@@ -241,15 +241,15 @@ static int backend_member_remove(
 	}
 	rp_repl_peer_get(rp_broker_repl(ctl->broker), peer, &info);
 	set_removed(ctl, info.address, true);
-	rp_broker_peer_remove(ctl->broker, peer, ctl_now(ctl));
-	ctl_kick(ctl);
+	rp_broker_peer_remove(ctl->broker, peer, control_now(ctl));
+	control_kick(ctl);
 	return RP_GRPC_OK;
 }
 
 static int backend_member_update(void *ctx, uint64_t id, const char *const *peer_urls,
 	uint32_t count, const struct rp_etcd_caller *caller, const char **message)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	rp_repl_peer_id peer = peer_of_member(ctl, id);
 	int code;
 
@@ -265,7 +265,7 @@ static int backend_member_update(void *ctx, uint64_t id, const char *const *peer
 	code = check_peer_url(ctl, peer_urls[0], message);
 	if (code != RP_GRPC_OK)
 		return code;
-	rp_broker_peer_remove(ctl->broker, peer, ctl_now(ctl));
+	rp_broker_peer_remove(ctl->broker, peer, control_now(ctl));
 	if (peer_add(ctl, peer_urls[0], &peer) == 0) {
 		ctl->members.ids[peer] = id;
 		return RP_GRPC_OK;
@@ -274,7 +274,7 @@ static int backend_member_update(void *ctx, uint64_t id, const char *const *peer
 	return RP_GRPC_RESOURCE_EXHAUSTED;
 }
 
-void ctl_members_backend(struct rp_etcd_backend *backend)
+void control_members_backend(struct rp_etcd_backend *backend)
 {
 	backend->members = backend_members;
 	backend->member_add = backend_member_add;
@@ -285,7 +285,8 @@ void ctl_members_backend(struct rp_etcd_backend *backend)
 /* ---- configured peers ---- */
 
 /* The URLs of the peers that a configuration names; to be freed. */
-static peer_url_t *configured_urls(struct rp_ctl *ctl, const struct rp_conf *conf, unsigned *count)
+static peer_url_t *configured_urls(
+	struct rp_control *ctl, const struct rp_conf *conf, unsigned *count)
 {
 	struct rp_conf_endpoint *peers = calloc(RP_PEERS_MAX, sizeof(*peers));
 	peer_url_t *urls = calloc(RP_PEERS_MAX, sizeof(*urls));
@@ -311,17 +312,17 @@ static bool url_among(const char *url, peer_url_t *urls, unsigned count)
 	return false;
 }
 
-static void remove_url(struct rp_ctl *ctl, const char *url)
+static void remove_url(struct rp_control *ctl, const char *url)
 {
 	struct rp_repl_peer_info info;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info) && !info.self &&
 			strcmp(info.address, url) == 0)
-			rp_broker_peer_remove(ctl->broker, i, ctl_now(ctl));
+			rp_broker_peer_remove(ctl->broker, i, control_now(ctl));
 }
 
-static void members_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+static void members_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
 	unsigned old_count, new_count, failed = 0;
 	peer_url_t *old = configured_urls(ctl, ctl->conf, &old_count);
@@ -337,13 +338,13 @@ static void members_reload(struct rp_ctl *ctl, const struct rp_conf *next)
 			failed += peer_add(ctl, new[i], &id) != 0;
 	free(old);
 	free(new);
-	ctl_kick(ctl);
+	control_kick(ctl);
 	if (failed > 0)
 		RP_LOG(RP_LOG_CONF, RP_LOG_ERROR,
 			"%u peers found no room among those that were added as members", failed);
 }
 
-void ctl_members_add_configured(struct rp_ctl *ctl)
+void control_members_add_configured(struct rp_control *ctl)
 {
 	unsigned count;
 	peer_url_t *urls = configured_urls(ctl, ctl->conf, &count);
@@ -354,7 +355,7 @@ void ctl_members_add_configured(struct rp_ctl *ctl)
 	free(urls);
 }
 
-const struct ctl_component ctl_members_component = {
+const struct control_component control_members_component = {
 	.name = "members",
 	.reload = members_reload,
 };

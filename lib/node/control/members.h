@@ -14,41 +14,42 @@
 #include <node/control/component.h>
 
 /** The number of removed members that the node remembers. */
-#define CTL_REMOVED_MAX 64
+#define CONTROL_REMOVED_MAX 64
 /** A node record has no space for more client URLs than this. */
-#define CTL_MEMBER_URLS_MAX 24
+#define CONTROL_MEMBER_URLS_MAX 24
 
 /** The strings that one struct rp_etcd_member points to. */
-struct ctl_member {
+struct control_member {
 	char name[128], peer_url[300], client_url[300];
-	const char *peer, *clients[CTL_MEMBER_URLS_MAX];
+	const char *peer, *clients[CONTROL_MEMBER_URLS_MAX];
 };
 
 /** The state of the component. The broker's replication module owns the list of peers itself. */
-struct ctl_members {
+struct control_members {
 	/* The response to the latest call, rebuilt by every call. */
-	struct ctl_member strings[RP_PEERS_MAX + 1];
+	struct control_member strings[RP_PEERS_MAX + 1];
 	struct rp_etcd_member list[RP_PEERS_MAX + 1];
 	/** By peer slot, the id that an updated member keeps until it responds at its new URL, or
 	 * 0. */
 	uint64_t ids[RP_PEERS_MAX];
 	char own_url[300]; /**< the peer URL that MemberUpdate gave this node, or "" */
-	char removed[CTL_REMOVED_MAX][280]; /**< URLs of removed members; a circular buffer */
+	char removed[CONTROL_REMOVED_MAX][280]; /**< URLs of removed members; a circular buffer */
 	uint32_t removed_next;
 };
 
 /** Adds the peers that the configuration names. Call it once, at startup. */
-void ctl_members_add_configured(struct rp_ctl *ctl);
+void control_members_add_configured(struct rp_control *ctl);
 
-/** Sets the callbacks of the Cluster service in `backend`, whose context must be the struct rp_ctl.
+/** Sets the callbacks of the Cluster service in `backend`, whose context must be the struct
+ * rp_control.
  */
-void ctl_members_backend(struct rp_etcd_backend *backend);
+void control_members_backend(struct rp_etcd_backend *backend);
 
 /** Returns true if the member list contains a node besides this one. */
-bool ctl_has_peers(struct rp_ctl *ctl);
+bool control_has_peers(struct rp_control *ctl);
 
 /** Returns the URL at which peers should dial this node, or "" if there is none. */
-const char *ctl_own_peer_url(const struct rp_ctl *ctl);
+const char *control_own_peer_url(const struct rp_control *ctl);
 
 /** Adds and removes members on a reload, as the configured peers have changed. */
-extern const struct ctl_component ctl_members_component;
+extern const struct control_component control_members_component;

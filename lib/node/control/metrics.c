@@ -88,7 +88,7 @@ static void metrics_process(struct rp_metrics *m)
 }
 
 /* By etcd's names (spec/etcd-semantics.md 13). */
-static void metrics_mvcc(struct rp_ctl *ctl, struct rp_metrics *m)
+static void metrics_mvcc(struct rp_control *ctl, struct rp_metrics *m)
 {
 	struct rp_kv *kv = rp_broker_kv(ctl->broker);
 	int64_t compacted = rp_kv_compacted_revision(kv);
@@ -169,7 +169,7 @@ static void metrics_client(void *ctx, const char *version, bool stream, uint64_t
 	rp_metrics_add(ctx, RP_METRIC_client_requests, labels, requests);
 }
 
-static void metrics_etcd(struct rp_ctl *ctl, struct rp_metrics *m)
+static void metrics_etcd(struct rp_control *ctl, struct rp_metrics *m)
 {
 	struct rp_grpc_server_stats g = rp_grpc_server_stats(ctl->server);
 	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->broker));
@@ -244,7 +244,7 @@ static void metrics_offloads(struct rp_metrics *m, uint32_t port, const struct r
 	}
 }
 
-static void metrics_ports(struct rp_ctl *ctl, struct rp_metrics *m)
+static void metrics_ports(struct rp_control *ctl, struct rp_metrics *m)
 {
 	for (uint32_t i = 0; i < ctl->config.port_count; i++) {
 		struct rp_port *port = ctl->config.ports[i];
@@ -268,7 +268,7 @@ static void metrics_ports(struct rp_ctl *ctl, struct rp_metrics *m)
 	}
 }
 
-static uint64_t peers_online(struct rp_ctl *ctl)
+static uint64_t peers_online(struct rp_control *ctl)
 {
 	struct rp_repl *repl = rp_broker_repl(ctl->broker);
 	uint64_t n = 0;
@@ -282,7 +282,7 @@ static uint64_t peers_online(struct rp_ctl *ctl)
 	return n;
 }
 
-static void metrics_control(struct rp_ctl *ctl, struct rp_metrics *m)
+static void metrics_control(struct rp_control *ctl, struct rp_metrics *m)
 {
 	const struct rp_broker_counters *c = rp_broker_counters(ctl->broker);
 	const struct rp_repl_stats *r = rp_repl_get_stats(rp_broker_repl(ctl->broker));
@@ -334,7 +334,7 @@ static const char *end_name(unsigned end, char text[16])
 	return text;
 }
 
-static void metrics_ring(struct rp_ctl *ctl, struct rp_metrics *m, unsigned from, unsigned to)
+static void metrics_ring(struct rp_control *ctl, struct rp_metrics *m, unsigned from, unsigned to)
 {
 	char a[16], b[16], labels[64];
 	uint32_t used, size;
@@ -349,7 +349,7 @@ static void metrics_ring(struct rp_ctl *ctl, struct rp_metrics *m, unsigned from
 }
 
 /* Every pair of ends that has a ring. */
-static void metrics_rings(struct rp_ctl *ctl, struct rp_metrics *m)
+static void metrics_rings(struct rp_control *ctl, struct rp_metrics *m)
 {
 	unsigned ends = ctl->config.self.shards + 1;
 
@@ -369,16 +369,16 @@ static void metrics_rings(struct rp_ctl *ctl, struct rp_metrics *m)
 }
 #undef ADD
 
-void ctl_metrics_collect(struct rp_ctl *ctl, struct rp_metrics *m)
+void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m)
 {
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++)
 		rp_metrics_shard(m, s, &ctl->snapshots.shards[s]);
 	metrics_ports(ctl, m);
 	metrics_control(ctl, m);
 	metrics_etcd(ctl, m);
-	ctl_health_metrics(ctl, m);
-	ctl_redis_metrics(ctl, m);
-	ctl_sinks_metrics(ctl, m);
+	control_health_metrics(ctl, m);
+	control_redis_metrics(ctl, m);
+	control_sinks_metrics(ctl, m);
 	metrics_rings(ctl, m);
 	metrics_pool(m, ctl->config.pool, "pool=\"queue\"");
 	metrics_pool(m, ctl->config.frame_pool, "pool=\"frame\"");

@@ -11,4 +11,4 @@
 
 /** Adds every metric of the node to `m`. Call it from a snapshot callback; see rp_snapshots_wait().
  */
-void ctl_metrics_collect(struct rp_ctl *ctl, struct rp_metrics *m);
+void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m);

@@ -22,25 +22,25 @@
 
 #define PAUSE_STEP_MS 10
 
-void rp_ctl_on_wake(struct rp_ctl *ctl, void (*fn)(void *ctx), void *ctx)
+void rp_control_on_wake(struct rp_control *ctl, void (*fn)(void *ctx), void *ctx)
 {
 	ctl->wake_fn = fn;
 	ctl->wake_ctx = ctx;
 }
 
-void rp_ctl_wake(struct rp_ctl *ctl)
+void rp_control_wake(struct rp_control *ctl)
 {
 	atomic_store(&ctl->woken, true);
 	rp_loop_wake(ctl->loop);
 }
 
-bool rp_ctl_reload(struct rp_ctl *ctl, char *error, size_t error_size)
+bool rp_control_reload(struct rp_control *ctl, char *error, size_t error_size)
 {
 	struct rp_admin_reload r;
 	size_t at = 0;
 	bool done;
 
-	ctl_reload(ctl, &r);
+	control_reload(ctl, &r);
 	error[0] = '\0';
 	for (unsigned i = 0; !r.done && i < r.report.count && at < error_size; i++) {
 		char line[1024];
@@ -49,19 +49,19 @@ bool rp_ctl_reload(struct rp_ctl *ctl, char *error, size_t error_size)
 		at += (size_t)snprintf(error + at, error_size - at, "%s\n", line);
 	}
 	done = r.done;
-	ctl_reload_free(&r);
+	control_reload_free(&r);
 	return done;
 }
 
-void rp_ctl_restart(struct rp_ctl *ctl)
+void rp_control_restart(struct rp_control *ctl)
 {
-	uint64_t term = ctl_services_next_term(ctl);
+	uint64_t term = control_services_next_term(ctl);
 
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "restart: term %" PRIu64 ", all peers anew", term);
-	ctl_peers_restart(ctl);
+	control_peers_restart(ctl);
 }
 
-void rp_ctl_pause(struct rp_ctl *ctl, uint64_t ns)
+void rp_control_pause(struct rp_control *ctl, uint64_t ns)
 {
 	uint64_t end_ns = rp_loop_clock_ns() + ns;
 
@@ -69,18 +69,18 @@ void rp_ctl_pause(struct rp_ctl *ctl, uint64_t ns)
 		poll(NULL, 0, PAUSE_STEP_MS);
 }
 
-void rp_ctl_drain(struct rp_ctl *ctl, bool on)
+void rp_control_drain(struct rp_control *ctl, bool on)
 {
 	if (on)
-		ctl_drain_begin(ctl, false, -1);
+		control_drain_begin(ctl, false, -1);
 	else
-		ctl_drain_cancel(ctl);
+		control_drain_cancel(ctl);
 }
 
 /* ---- metrics ---- */
 
 struct metrics_wait {
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	void (*fn)(void *ctx, const struct rp_metrics *m);
 	void *ctx;
 };
@@ -92,13 +92,13 @@ static void on_metrics_snapshot(void *who)
 
 	free(who);
 	rp_metrics_init(&m);
-	ctl_metrics_collect(w.ctl, &m);
+	control_metrics_collect(w.ctl, &m);
 	w.fn(w.ctx, &m);
 	rp_metrics_free(&m);
 }
 
-void rp_ctl_metrics(
-	struct rp_ctl *ctl, void (*fn)(void *ctx, const struct rp_metrics *m), void *ctx)
+void rp_control_metrics(
+	struct rp_control *ctl, void (*fn)(void *ctx, const struct rp_metrics *m), void *ctx)
 {
 	struct metrics_wait *w = calloc(1, sizeof(*w));
 
@@ -117,18 +117,18 @@ static bool name_ok(struct rp_span name)
 	       !memchr(name.data, '/', name.length) && !memchr(name.data, ';', name.length);
 }
 
-int rp_ctl_queue_link(struct rp_ctl *ctl, struct rp_span request, struct rp_span reply)
+int rp_control_queue_link(struct rp_control *ctl, struct rp_span request, struct rp_span reply)
 {
 	int rc;
 
 	if (!name_ok(request) || !name_ok(reply))
 		return -EINVAL;
-	rc = rp_broker_queue_link(ctl->broker, request, reply, ctl_now(ctl));
-	ctl_kick(ctl);
+	rc = rp_broker_queue_link(ctl->broker, request, reply, control_now(ctl));
+	control_kick(ctl);
 	return rc;
 }
 
-uint64_t rp_ctl_queue_dispatcher(struct rp_ctl *ctl, struct rp_span queue)
+uint64_t rp_control_queue_dispatcher(struct rp_control *ctl, struct rp_span queue)
 {
 	struct rp_dispatcher_record r;
 	struct rp_span value = admin_dispatcher_record(rp_broker_kv(ctl->broker), queue);

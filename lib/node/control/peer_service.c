@@ -10,11 +10,11 @@
 #include <node/control/control_priv.h>
 #include <node/control/peer_service.h>
 
-static void on_repl_request(struct rp_ctl *ctl, uint64_t token, uint64_t node,
+static void on_repl_request(struct rp_control *ctl, uint64_t token, uint64_t node,
 	enum rp_repl_kind kind, struct rp_span message)
 {
 	struct rp_span answer;
-	int rc = rp_broker_on_request(ctl->broker, node, kind, message, &answer, ctl_now(ctl));
+	int rc = rp_broker_on_request(ctl->broker, node, kind, message, &answer, control_now(ctl));
 
 	if (rc == 0)
 		rp_etcd_peer_answer(ctl->etcd, token, answer);
@@ -24,7 +24,7 @@ static void on_repl_request(struct rp_ctl *ctl, uint64_t token, uint64_t node,
 	else
 		rp_etcd_peer_fail(
 			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: malformed message");
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
 static void on_apply(void *ctx, uint64_t token, uint64_t node, struct rp_span message)
@@ -39,7 +39,7 @@ static void on_sync(void *ctx, uint64_t token, uint64_t node, struct rp_span mes
 
 static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_span frame)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	int rc = rp_broker_fallback_receive(ctl->broker, node, frame, token);
 
 	if (rc == -EINVAL)
@@ -50,9 +50,9 @@ static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_s
 			"ringpost: the shard's ring is full");
 }
 
-void ctl_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer)
+void control_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	if (answer.length == 0)
 		rp_etcd_peer_fail(
@@ -61,12 +61,12 @@ void ctl_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer)
 		rp_etcd_peer_answer(ctl->etcd, token, answer);
 }
 
-struct rp_etcd_peer_backend ctl_peer_service_backend(struct rp_ctl *ctl)
+struct rp_etcd_peer_backend control_peer_service_backend(struct rp_control *ctl)
 {
 	return (struct rp_etcd_peer_backend){
 		.ctx = ctl,
-		.prove = ctl_proof_on_prove,
-		.connection_closed = ctl_proof_on_closed,
+		.prove = control_proof_on_prove,
+		.connection_closed = control_proof_on_closed,
 		.apply = on_apply,
 		.sync = on_sync,
 		.deliver_one = on_deliver_one,

@@ -10,12 +10,12 @@
 #include <node/control/component.h>
 
 /** Returns the callbacks that connect the peer service to this node. */
-struct rp_etcd_peer_backend ctl_peer_service_backend(struct rp_ctl *ctl);
+struct rp_etcd_peer_backend control_peer_service_backend(struct rp_control *ctl);
 
 /**
  * Completes a peer's DeliverOne call; a callback of the broker.
  *
- * @param ctx The struct rp_ctl.
+ * @param ctx The struct rp_control.
  * @param answer The shard's response frame, or an empty span if the request was malformed.
  */
-void ctl_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer);
+void control_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer);

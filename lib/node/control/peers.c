@@ -31,15 +31,15 @@
 #define PATH_STATUS "/etcdserverpb.Maintenance/Status"
 
 /** A call of ours to a peer, by a unary RPC. */
-struct ctl_call {
-	struct ctl_peer *peer;
+struct control_call {
+	struct control_peer *peer;
 	uint64_t token; /**< of the control engine */
 	bool deliver;	/**< DeliverOne; else replication */
 };
 
 /* ---- calling ---- */
 
-static void call_unary(struct ctl_peer *p, const char *path, const void *data, size_t length,
+static void call_unary(struct control_peer *p, const char *path, const void *data, size_t length,
 	uint64_t timeout_ns, rp_grpc_unary_fn done, void *ctx)
 {
 	char node[24];
@@ -60,7 +60,7 @@ static bool is_loopback(const struct rp_conf_endpoint *e)
 }
 
 /* Returns true if the peer can dial this node at `url`. */
-static bool is_usable_by(const struct ctl_peer *p, const char *url)
+static bool is_usable_by(const struct control_peer *p, const char *url)
 {
 	struct rp_conf_endpoint own, peer;
 
@@ -73,7 +73,7 @@ static bool is_usable_by(const struct ctl_peer *p, const char *url)
 static void on_added(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
-	struct ctl_peer *p = ctx;
+	struct control_peer *p = ctx;
 
 	p->calls_open--;
 	if (code == RP_GRPC_OK)
@@ -85,12 +85,12 @@ static void on_added(
 
 static void on_announce(void *ctx)
 {
-	struct ctl_peer *p = ctx;
+	struct control_peer *p = ctx;
 	Etcdserverpb__MemberAddRequest q = ETCDSERVERPB__MEMBER_ADD_REQUEST__INIT;
-	const char *url = ctl_own_peer_url(p->ctl);
+	const char *url = control_own_peer_url(p->ctl);
 	uint8_t packed[400];
 
-	if (p->state != CTL_PEER_CONNECTED || ctl_proof_has_node(p->ctl, p->node) ||
+	if (p->state != CONTROL_PEER_CONNECTED || control_proof_has_node(p->ctl, p->node) ||
 		!is_usable_by(p, url))
 		return;
 	q.n_peerurls = 1;
@@ -101,7 +101,7 @@ static void on_announce(void *ctx)
 		CALL_TIMEOUT_NS, on_added, p);
 }
 
-static void announce_later(struct ctl_peer *p)
+static void announce_later(struct control_peer *p)
 {
 	rp_loop_timer_cancel(&p->announce_timer);
 	rp_loop_timer_setup(&p->announce_timer, on_announce, p);
@@ -110,52 +110,52 @@ static void announce_later(struct ctl_peer *p)
 
 /* ---- the result of a dial ---- */
 
-static void peer_end(struct ctl_peer *p, enum ctl_dial_result result, const char *why)
+static void peer_end(struct control_peer *p, enum control_dial_result result, const char *why)
 {
-	struct rp_ctl *ctl = p->ctl;
+	struct rp_control *ctl = p->ctl;
 	/* The host says that no process listens there; all else may be a peer that is busy. */
 	bool absent = strcmp(why, strerror(ECONNREFUSED)) == 0;
 
-	if (p->state == CTL_PEER_IDLE)
+	if (p->state == CONTROL_PEER_IDLE)
 		return;
-	if (p->state == CTL_PEER_CONNECTED)
+	if (p->state == CONTROL_PEER_CONNECTED)
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "lost %s: %s", p->address, why);
 	else
 		RP_LOG(RP_LOG_REPL, RP_LOG_DEBUG, "no connection to %s: %s", p->address, why);
 	p->dial_result = result;
 	snprintf(p->dial_error, sizeof(p->dial_error), "%s", why);
-	p->state = CTL_PEER_IDLE;
+	p->state = CONTROL_PEER_IDLE;
 	p->want_hangup = true;
 	rp_loop_task_post(ctl->loop, &ctl->peers.task);
-	rp_broker_peer_failed(ctl->broker, p->id, absent, ctl_now(ctl));
-	ctl_kick(ctl);
+	rp_broker_peer_failed(ctl->broker, p->id, absent, control_now(ctl));
+	control_kick(ctl);
 }
 
-static void peer_failed(struct ctl_peer *p, const char *why)
+static void peer_failed(struct control_peer *p, const char *why)
 {
-	peer_end(p, CTL_DIAL_UNREACHABLE, why);
+	peer_end(p, CONTROL_DIAL_UNREACHABLE, why);
 }
 
-static void peer_rejected(struct ctl_peer *p, const char *why)
+static void peer_rejected(struct control_peer *p, const char *why)
 {
-	peer_end(p, CTL_DIAL_REJECTED, why);
+	peer_end(p, CONTROL_DIAL_REJECTED, why);
 }
 
-static struct ctl_peer *connected_peer(struct rp_ctl *ctl, uint64_t node)
+static struct control_peer *connected_peer(struct rp_control *ctl, uint64_t node)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i] && ctl->peers.slots[i]->node == node &&
-			ctl->peers.slots[i]->state == CTL_PEER_CONNECTED &&
+			ctl->peers.slots[i]->state == CONTROL_PEER_CONNECTED &&
 			ctl->peers.slots[i]->channel)
 			return ctl->peers.slots[i];
 	return NULL;
 }
 
 /* Replication decides, and where it refuses, it says so once and dials more slowly. */
-static void peer_connected(struct ctl_peer *p, const uint8_t cluster_uuid[RP_UUID_BYTES])
+static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP_UUID_BYTES])
 {
-	struct rp_ctl *ctl = p->ctl;
-	const struct ctl_peer *other = connected_peer(ctl, p->node);
+	struct rp_control *ctl = p->ctl;
+	const struct control_peer *other = connected_peer(ctl, p->node);
 	char why[sizeof(p->dial_error)];
 	int rc;
 
@@ -164,9 +164,9 @@ static void peer_connected(struct ctl_peer *p, const uint8_t cluster_uuid[RP_UUI
 		peer_rejected(p, why);
 		return;
 	}
-	p->state = CTL_PEER_CONNECTED;
-	rc = rp_broker_peer_connected(ctl->broker, p->id, p->node, cluster_uuid, ctl_now(ctl));
-	p->dial_result = rc == -EPERM ? CTL_DIAL_REJECTED : CTL_DIAL_OK;
+	p->state = CONTROL_PEER_CONNECTED;
+	rc = rp_broker_peer_connected(ctl->broker, p->id, p->node, cluster_uuid, control_now(ctl));
+	p->dial_result = rc == -EPERM ? CONTROL_DIAL_REJECTED : CONTROL_DIAL_OK;
 	snprintf(p->dial_error, sizeof(p->dial_error), "%s",
 		rc == -EPERM ? "the cluster UUIDs differ" : "");
 	if (rc == 0) {
@@ -174,7 +174,7 @@ static void peer_connected(struct ctl_peer *p, const uint8_t cluster_uuid[RP_UUI
 			RP_NODE_TEXT(p->node));
 		announce_later(p);
 	} else {
-		p->state = CTL_PEER_IDLE;
+		p->state = CONTROL_PEER_IDLE;
 		p->want_hangup = true;
 		rp_loop_task_post(ctl->loop, &ctl->peers.task);
 		if (rc == -EEXIST)
@@ -182,14 +182,14 @@ static void peer_connected(struct ctl_peer *p, const uint8_t cluster_uuid[RP_UUI
 				"%s is node %s, which has another address already", p->address,
 				RP_NODE_TEXT(p->node));
 	}
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
 /* ---- a dial ---- */
 
-static struct ctl_proof_input proof_input(struct ctl_peer *p)
+static struct control_proof_input proof_input(struct control_peer *p)
 {
-	return (struct ctl_proof_input){
+	return (struct control_proof_input){
 		.cluster_uuid = p->ctl->config.cluster_uuid,
 		.client_node = p->ctl->config.self.node,
 		.server_node = p->node,
@@ -198,22 +198,22 @@ static struct ctl_proof_input proof_input(struct ctl_peer *p)
 	};
 }
 
-static enum ctl_dial_result dial_result_of(enum rp_grpc_code code)
+static enum control_dial_result dial_result_of(enum rp_grpc_code code)
 {
-	return code == RP_GRPC_PERMISSION_DENIED ? CTL_DIAL_REJECTED : CTL_DIAL_UNREACHABLE;
+	return code == RP_GRPC_PERMISSION_DENIED ? CONTROL_DIAL_REJECTED : CONTROL_DIAL_UNREACHABLE;
 }
 
 static void on_proof(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
-	struct ctl_peer *p = ctx;
-	const struct rp_ctl_config *c = &p->ctl->config;
-	struct ctl_proof_input in = proof_input(p);
+	struct control_peer *p = ctx;
+	const struct rp_control_config *c = &p->ctl->config;
+	struct control_proof_input in = proof_input(p);
 	struct rp_etcd_peer_prove_reply reply;
-	uint8_t mac[CTL_MAC_BYTES];
+	uint8_t mac[CONTROL_MAC_BYTES];
 
 	p->calls_open--;
-	if (p->state != CTL_PEER_PROOF)
+	if (p->state != CONTROL_PEER_PROOF)
 		return;
 	if (code != RP_GRPC_OK) {
 		peer_end(p, dial_result_of(code), message);
@@ -224,10 +224,10 @@ static void on_proof(
 		peer_rejected(p, "only one of the two nodes has a secret");
 		return;
 	}
-	ctl_proof_mac(c->secret, c->secret_length, &in, CTL_PROOF_SERVER, mac);
+	control_proof_mac(c->secret, c->secret_length, &in, CONTROL_PROOF_SERVER, mac);
 	if (rp_etcd_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0 ||
-		!reply.proved || reply.frame.length != CTL_MAC_BYTES ||
-		!ctl_proof_equal(reply.frame.data, mac)) {
+		!reply.proved || reply.frame.length != CONTROL_MAC_BYTES ||
+		!control_proof_equal(reply.frame.data, mac)) {
 		peer_rejected(p, "the secret is wrong");
 		return;
 	}
@@ -235,7 +235,7 @@ static void on_proof(
 }
 
 static void send_prove(
-	struct ctl_peer *p, const uint8_t *frame, size_t frame_length, rp_grpc_unary_fn done)
+	struct control_peer *p, const uint8_t *frame, size_t frame_length, rp_grpc_unary_fn done)
 {
 	struct rp_etcd_peer_prove prove = {
 		.node = p->ctl->config.self.node,
@@ -254,14 +254,14 @@ static void send_prove(
 static void on_hello(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
-	struct ctl_peer *p = ctx;
-	const struct rp_ctl_config *c = &p->ctl->config;
+	struct control_peer *p = ctx;
+	const struct rp_control_config *c = &p->ctl->config;
 	struct rp_etcd_peer_prove_reply reply;
-	struct ctl_proof_input in;
-	uint8_t mac[CTL_MAC_BYTES];
+	struct control_proof_input in;
+	uint8_t mac[CONTROL_MAC_BYTES];
 
 	p->calls_open--;
-	if (p->state != CTL_PEER_HELLO)
+	if (p->state != CONTROL_PEER_HELLO)
 		return;
 	if (code != RP_GRPC_OK ||
 		rp_etcd_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0) {
@@ -274,33 +274,33 @@ static void on_hello(
 		if (reply.boot == c->self.boot)
 			peer_connected(p, c->cluster_uuid);
 		else
-			peer_end(p, CTL_DIAL_OWN_ID, "it has the id of this node");
+			peer_end(p, CONTROL_DIAL_OWN_ID, "it has the id of this node");
 		return;
 	}
 	if (reply.proved && !c->secret) {
 		peer_connected(p, p->ctl->config.cluster_uuid);
 		return;
 	}
-	if (reply.proved || !c->secret || reply.frame.length != CTL_NONCE_BYTES) {
+	if (reply.proved || !c->secret || reply.frame.length != CONTROL_NONCE_BYTES) {
 		peer_rejected(p, "only one of the two nodes has a secret");
 		return;
 	}
-	memcpy(p->peer_nonce, reply.frame.data, CTL_NONCE_BYTES);
+	memcpy(p->peer_nonce, reply.frame.data, CONTROL_NONCE_BYTES);
 	in = proof_input(p);
-	ctl_proof_mac(c->secret, c->secret_length, &in, CTL_PROOF_CLIENT, mac);
-	p->state = CTL_PEER_PROOF;
+	control_proof_mac(c->secret, c->secret_length, &in, CONTROL_PROOF_CLIENT, mac);
+	p->state = CONTROL_PEER_PROOF;
 	send_prove(p, mac, sizeof(mac), on_proof);
 }
 
 static void on_status(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
-	struct ctl_peer *p = ctx;
-	struct rp_ctl *ctl = p->ctl;
+	struct control_peer *p = ctx;
+	struct rp_control *ctl = p->ctl;
 	uint64_t cluster_id;
 
 	p->calls_open--;
-	if (p->state != CTL_PEER_STATUS)
+	if (p->state != CONTROL_PEER_STATUS)
 		return;
 	if (code != RP_GRPC_OK || rp_etcd_peer_decode_status((struct rp_span){data, length},
 					  &p->node, &cluster_id) != 0) {
@@ -315,18 +315,18 @@ static void on_status(
 		peer_connected(p, another);
 		return;
 	}
-	ctl_proof_nonce(p->nonce);
-	p->state = CTL_PEER_HELLO;
+	control_proof_nonce(p->nonce);
+	p->state = CONTROL_PEER_HELLO;
 	send_prove(p, p->nonce, sizeof(p->nonce), on_hello);
 }
 
 static void on_channel(struct rp_grpc_channel *channel, enum rp_grpc_channel_state state,
 	const char *reason, void *ctx)
 {
-	struct ctl_peer *p = ctx;
+	struct control_peer *p = ctx;
 
-	if (state == RP_GRPC_CHANNEL_READY && p->state == CTL_PEER_CONNECTING) {
-		p->state = CTL_PEER_STATUS;
+	if (state == RP_GRPC_CHANNEL_READY && p->state == CONTROL_PEER_CONNECTING) {
+		p->state = CONTROL_PEER_STATUS;
 		p->calls_open++;
 		call_unary(p, PATH_STATUS, "", 0, CALL_TIMEOUT_NS, on_status, p);
 	} else if (state == RP_GRPC_CHANNEL_LOST) {
@@ -334,9 +334,9 @@ static void on_channel(struct rp_grpc_channel *channel, enum rp_grpc_channel_sta
 	}
 }
 
-static void dial_now(struct ctl_peer *p)
+static void dial_now(struct control_peer *p)
 {
-	struct rp_ctl *ctl = p->ctl;
+	struct rp_control *ctl = p->ctl;
 	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
 	struct rp_conf_endpoint e;
 	const char *refusal;
@@ -344,18 +344,18 @@ static void dial_now(struct ctl_peer *p)
 
 	RP_ASSERT(!p->channel);
 	if (rp_conf_endpoint_parse(p->address, 2379, &e) != 0) {
-		p->state = CTL_PEER_CONNECTING;
+		p->state = CONTROL_PEER_CONNECTING;
 		peer_failed(p, "not an address");
 		return;
 	}
 	/* A reload can change the configuration under a member that a call has added. */
-	refusal = ctl_auth_dial_refusal(ctl, &e);
+	refusal = control_auth_dial_refusal(ctl, &e);
 	if (refusal) {
 		if (refusal != p->dial_refusal)
 			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR, "not dialing %s: %s", p->address,
 				refusal);
 		p->dial_refusal = refusal;
-		p->state = CTL_PEER_CONNECTING;
+		p->state = CONTROL_PEER_CONNECTING;
 		peer_failed(p, refusal);
 		return;
 	}
@@ -371,7 +371,7 @@ static void dial_now(struct ctl_peer *p)
 	config.on_state = on_channel;
 	config.ctx = p;
 	p->channel = rp_grpc_channel_new(ctl->loop, address, &config);
-	p->state = CTL_PEER_CONNECTING;
+	p->state = CONTROL_PEER_CONNECTING;
 	if (!p->channel || rp_grpc_channel_connect(p->channel) != 0)
 		peer_failed(p, "the address cannot be dialled");
 }
@@ -379,10 +379,10 @@ static void dial_now(struct ctl_peer *p)
 /* What replication wished for from within its own calls. */
 static void on_peer_task(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
-		struct ctl_peer *p = ctl->peers.slots[i];
+		struct control_peer *p = ctl->peers.slots[i];
 
 		if (!p)
 			continue;
@@ -390,9 +390,9 @@ static void on_peer_task(void *ctx)
 			struct rp_grpc_channel *channel = p->channel;
 
 			p->want_hangup = false;
-			p->state = CTL_PEER_IDLE;
+			p->state = CONTROL_PEER_IDLE;
 			p->channel = NULL;
-			ctl_fallback_stream_close(p);
+			control_fallback_stream_close(p);
 			rp_loop_timer_cancel(&p->announce_timer);
 			rp_grpc_channel_destroy(channel);
 		}
@@ -403,10 +403,10 @@ static void on_peer_task(void *ctx)
 	}
 }
 
-void ctl_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address)
+void control_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address)
 {
-	struct rp_ctl *ctl = ctx;
-	struct ctl_peer *p = ctl->peers.slots[peer];
+	struct rp_control *ctl = ctx;
+	struct control_peer *p = ctl->peers.slots[peer];
 
 	if (!p) {
 		p = calloc(1, sizeof(*p));
@@ -418,25 +418,25 @@ void ctl_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address)
 	}
 	/* The slot may have belonged to another peer. */
 	if (strcmp(p->address, address) != 0) {
-		p->dial_result = CTL_DIAL_UNREACHABLE;
+		p->dial_result = CONTROL_DIAL_UNREACHABLE;
 		p->dial_error[0] = '\0';
 	}
 	snprintf(p->address, sizeof(p->address), "%s", address);
-	ctl_zone_update(p, ctl->conf);
+	control_zone_update(p, ctl->conf);
 	p->want_dial = true;
 	rp_loop_task_post(ctl->loop, &ctl->peers.task);
 }
 
-void ctl_peer_hangup(void *ctx, rp_repl_peer_id peer)
+void control_peer_hangup(void *ctx, rp_repl_peer_id peer)
 {
-	struct rp_ctl *ctl = ctx;
-	struct ctl_peer *p = ctl->peers.slots[peer];
+	struct rp_control *ctl = ctx;
+	struct control_peer *p = ctl->peers.slots[peer];
 
 	if (!p)
 		return;
 	/* Replication has given up on a dial or on a connection that has not failed by itself. */
-	if (p->state != CTL_PEER_IDLE) {
-		p->dial_result = CTL_DIAL_UNREACHABLE;
+	if (p->state != CONTROL_PEER_IDLE) {
+		p->dial_result = CONTROL_DIAL_UNREACHABLE;
 		p->dial_error[0] = '\0';
 	}
 	p->want_hangup = true;
@@ -449,14 +449,14 @@ void ctl_peer_hangup(void *ctx, rp_repl_peer_id peer)
 static void on_call_done(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
-	struct ctl_call *call = ctx;
-	struct rp_ctl *ctl = call->peer->ctl;
+	struct control_call *call = ctx;
+	struct rp_control *ctl = call->peer->ctl;
 	struct rp_span answer = {data, length};
 	bool failed = code != RP_GRPC_OK;
 
 	call->peer->calls_open--;
 	if (!call->deliver) {
-		rp_broker_peer_result(ctl->broker, call->token, failed, answer, ctl_now(ctl));
+		rp_broker_peer_result(ctl->broker, call->token, failed, answer, control_now(ctl));
 	} else {
 		struct rp_span frame = {0};
 
@@ -464,28 +464,28 @@ static void on_call_done(
 		rp_broker_fallback_result(ctl->broker, call->token, failed, frame);
 	}
 	free(call);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
-static int start_call(
-	struct ctl_peer *p, const char *path, struct rp_span bytes, uint64_t token, bool deliver)
+static int start_call(struct control_peer *p, const char *path, struct rp_span bytes,
+	uint64_t token, bool deliver)
 {
-	struct ctl_call *call;
+	struct control_call *call;
 
-	if (!p || p->state != CTL_PEER_CONNECTED || !p->channel)
+	if (!p || p->state != CONTROL_PEER_CONNECTED || !p->channel)
 		return -ENOTCONN;
 	call = calloc(1, sizeof(*call));
 	RP_ASSERT(call != NULL);
-	*call = (struct ctl_call){.peer = p, .token = token, .deliver = deliver};
+	*call = (struct control_call){.peer = p, .token = token, .deliver = deliver};
 	p->calls_open++;
 	call_unary(p, path, bytes.data, bytes.length, CALL_TIMEOUT_NS, on_call_done, call);
 	return 0;
 }
 
-int ctl_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
+int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
 	uint64_t token)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	return start_call(ctl->peers.slots[peer],
 		kind == RP_REPL_APPLY ? RP_ETCD_PEER_PATH_APPLY : RP_ETCD_PEER_PATH_SYNC, bytes,
@@ -493,7 +493,7 @@ int ctl_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struc
 }
 
 struct lease_call {
-	struct ctl_peer *peer;
+	struct control_peer *peer;
 	rp_etcd_lease_fn done;
 	void *done_ctx;
 };
@@ -509,15 +509,15 @@ static void on_lease_time(
 		rp_etcd_peer_decode_lease_time((struct rp_span){data, length}, &t) != 0)
 		t = (struct rp_etcd_lease_time){.state = RP_ETCD_LEASE_NO_ANSWER};
 	call->done(call->done_ctx, &t);
-	ctl_kick(call->peer->ctl);
+	control_kick(call->peer->ctl);
 	free(call);
 }
 
-void ctl_peer_lease_query(
+void control_peer_lease_query(
 	void *ctx, uint64_t node, int64_t lease, bool renew, rp_etcd_lease_fn done, void *done_ctx)
 {
 	static const struct rp_etcd_lease_time nobody = {.state = RP_ETCD_LEASE_NO_ANSWER};
-	struct ctl_peer *p = connected_peer(ctx, node);
+	struct control_peer *p = connected_peer(ctx, node);
 	struct lease_call *call;
 	size_t length;
 	void *message;
@@ -536,7 +536,7 @@ void ctl_peer_lease_query(
 	free(message);
 }
 
-bool ctl_peer_offers_no_links(struct ctl_peer *p)
+bool control_peer_offers_no_links(struct control_peer *p)
 {
 	struct rp_node_record r;
 
@@ -544,16 +544,16 @@ bool ctl_peer_offers_no_links(struct ctl_peer *p)
 	       r.ktcp.family == 0;
 }
 
-int ctl_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token)
+int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token)
 {
-	struct ctl_peer *p = connected_peer(ctx, node);
+	struct control_peer *p = connected_peer(ctx, node);
 	size_t length;
 	void *message;
 	int rc;
 
 	if (!p)
 		return -ENOTCONN;
-	if (ctl_peer_offers_no_links(p) && ctl_fallback_stream_send(p, frame, token) == 0)
+	if (control_peer_offers_no_links(p) && control_fallback_stream_send(p, frame, token) == 0)
 		return 0;
 	message = rp_etcd_peer_encode_frame(frame, &length);
 	rc = start_call(
@@ -564,30 +564,30 @@ int ctl_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint6
 
 /* ---- life ---- */
 
-void ctl_peers_restart(struct rp_ctl *ctl)
+void control_peers_restart(struct rp_control *ctl)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i])
 			peer_failed(ctl->peers.slots[i], "a restart was asked for");
 }
 
-static int peers_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int peers_init(struct rp_control *ctl, struct control_error *error)
 {
 	rp_loop_task_setup(&ctl->peers.task, on_peer_task, ctl);
-	ctl_members_add_configured(ctl);
+	control_members_add_configured(ctl);
 	return 0;
 }
 
-static void peers_fini(struct rp_ctl *ctl)
+static void peers_fini(struct rp_control *ctl)
 {
 	rp_loop_task_cancel(&ctl->peers.task);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
-		struct ctl_peer *p = ctl->peers.slots[i];
+		struct control_peer *p = ctl->peers.slots[i];
 
 		if (!p)
 			continue;
-		p->state = CTL_PEER_IDLE;
-		ctl_fallback_stream_close(p);
+		p->state = CONTROL_PEER_IDLE;
+		control_fallback_stream_close(p);
 		rp_loop_timer_cancel(&p->announce_timer);
 		rp_grpc_channel_destroy(p->channel);
 		free(p);
@@ -595,7 +595,7 @@ static void peers_fini(struct rp_ctl *ctl)
 	}
 }
 
-const struct ctl_component ctl_peers_component = {
+const struct control_component control_peers_component = {
 	.name = "peers",
 	.init = peers_init,
 	.fini = peers_fini,

@@ -7,7 +7,7 @@
  * These connections carry key replication, lease queries and the gRPC fallback for queue frames.
  * The broker decides when to dial and when to hang up. This component opens the connection,
  * authenticates the peer and reports the result. In the broker's callbacks, `ctx` is the struct
- * rp_ctl. All functions run on the control thread.
+ * rp_control. All functions run on the control thread.
  */
 
 #include <api/rpc/backend.h>
@@ -18,35 +18,36 @@
 #include <node/control/component.h>
 
 /** Where a dial of a peer stands. */
-enum ctl_peer_state {
-	CTL_PEER_IDLE,
-	CTL_PEER_CONNECTING,
-	CTL_PEER_STATUS, /**< Maintenance.Status asked */
-	CTL_PEER_HELLO,	 /**< Prove, first step */
-	CTL_PEER_PROOF,	 /**< Prove, second step */
-	CTL_PEER_CONNECTED,
+enum control_peer_state {
+	CONTROL_PEER_IDLE,
+	CONTROL_PEER_CONNECTING,
+	CONTROL_PEER_STATUS, /**< Maintenance.Status asked */
+	CONTROL_PEER_HELLO,  /**< Prove, first step */
+	CONTROL_PEER_PROOF,  /**< Prove, second step */
+	CONTROL_PEER_CONNECTED,
 };
 
 /** The result of the last dial of a peer. */
-enum ctl_dial_result {
-	CTL_DIAL_UNREACHABLE, /**< the dial failed or has not finished, or the connection was lost
-			       */
-	CTL_DIAL_REJECTED,    /**< the secret, the cluster UUID or the node id does not fit */
-	CTL_DIAL_OWN_ID,      /**< another process has the id of this node */
-	CTL_DIAL_OK,	      /**< connected, or a second address of a known node */
+enum control_dial_result {
+	CONTROL_DIAL_UNREACHABLE, /**< the dial failed or has not finished, or the connection was
+				   * lost
+				   */
+	CONTROL_DIAL_REJECTED,	  /**< the secret, the cluster UUID or the node id does not fit */
+	CONTROL_DIAL_OWN_ID,	  /**< another process has the id of this node */
+	CONTROL_DIAL_OK,	  /**< connected, or a second address of a known node */
 };
 
 /** The channel to one configured peer; its slot is that of replication. */
-struct ctl_peer {
-	struct rp_ctl *ctl;
+struct control_peer {
+	struct rp_control *ctl;
 	rp_repl_peer_id id;
-	enum ctl_peer_state state;
+	enum control_peer_state state;
 	char address[280];
 	struct rp_grpc_channel *channel;
 	uint64_t node, boot;
-	enum ctl_dial_result dial_result;
-	char dial_error[160]; /**< the cause, unless dial_result is CTL_DIAL_OK */
-	uint8_t nonce[CTL_NONCE_BYTES], peer_nonce[CTL_NONCE_BYTES];
+	enum control_dial_result dial_result;
+	char dial_error[160]; /**< the cause, unless dial_result is CONTROL_DIAL_OK */
+	uint8_t nonce[CONTROL_NONCE_BYTES], peer_nonce[CONTROL_NONCE_BYTES];
 	bool in_zone;		     /**< it is known to be in the zone of this node */
 	bool want_dial, want_hangup; /**< replication's wishes, carried out by a task */
 	uint32_t calls_open;
@@ -60,23 +61,23 @@ struct ctl_peer {
 };
 
 /** The state of the component. */
-struct ctl_peers {
-	struct ctl_peer *slots[RP_PEERS_MAX]; /**< by peer id; NULL until the first dial */
-	struct rp_loop_task task;	      /**< carries out want_dial and want_hangup */
+struct control_peers {
+	struct control_peer *slots[RP_PEERS_MAX]; /**< by peer id; NULL until the first dial */
+	struct rp_loop_task task;		  /**< carries out want_dial and want_hangup */
 };
 
 /** Schedules a dial of `address` for a peer slot; a callback of the broker. */
-void ctl_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address);
+void control_peer_dial(void *ctx, rp_repl_peer_id peer, const char *address);
 
 /** Schedules the closing of a peer's connection; a callback of the broker. */
-void ctl_peer_hangup(void *ctx, rp_repl_peer_id peer);
+void control_peer_hangup(void *ctx, rp_repl_peer_id peer);
 
 /**
  * Sends a replication request to a peer; a callback of the broker.
  *
  * @return 0 if rp_broker_peer_result() will follow with `token`, or -ENOTCONN.
  */
-int ctl_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
+int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
 	uint64_t token);
 
 /**
@@ -84,20 +85,20 @@ int ctl_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struc
  *
  * @return 0 if rp_broker_fallback_result() will follow with `token`, or -ENOTCONN.
  */
-int ctl_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
+int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
 
 /**
  * Asks the node that owns a lease for its remaining time; see rp_etcd_backend.lease_ask. Calls
  * `done` at once with RP_ETCD_LEASE_NO_ANSWER if that node is not connected.
  */
-void ctl_peer_lease_query(
+void control_peer_lease_query(
 	void *ctx, uint64_t node, int64_t lease, bool renew, rp_etcd_lease_fn done, void *done_ctx);
 
 /** Returns true if a peer's node record offers no links, so that all of its frames use gRPC. */
-bool ctl_peer_offers_no_links(struct ctl_peer *p);
+bool control_peer_offers_no_links(struct control_peer *p);
 
 /** Closes every connection. The broker then dials each peer again and synchronizes with it. */
-void ctl_peers_restart(struct rp_ctl *ctl);
+void control_peers_restart(struct rp_control *ctl);
 
 /** Adds the configured peers at startup, and closes the connections at shutdown. */
-extern const struct ctl_component ctl_peers_component;
+extern const struct control_component control_peers_component;

@@ -18,24 +18,24 @@ static struct rp_policy_list list_of(const struct rp_conf_list *l)
 	return (struct rp_policy_list){.items = l->items, .count = l->count};
 }
 
-static void rules_use(struct rp_ctl *ctl)
+static void rules_use(struct rp_control *ctl)
 {
 	rp_broker_policy_changed(ctl->broker,
 		rp_policy_limits_leaving(ctl->policy) ? rp_policy_ref(ctl->policy) : NULL);
 }
 
-void ctl_policy_check_zones(struct rp_ctl *ctl)
+void control_policy_check_zones(struct rp_control *ctl)
 {
 	bool changed = false;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i])
-			changed |= ctl_zone_update(ctl->peers.slots[i], ctl->conf);
+			changed |= control_zone_update(ctl->peers.slots[i], ctl->conf);
 	if (changed && rp_policy_has_zones(ctl->policy))
 		rules_use(ctl);
 }
 
-static void prefix_policy_use(struct rp_ctl *ctl, const struct rp_conf *c)
+static void prefix_policy_use(struct rp_control *ctl, const struct rp_conf *c)
 {
 	struct rp_policy_config config = {
 		.local = list_of(&c->local_prefix),
@@ -53,12 +53,12 @@ static void prefix_policy_use(struct rp_ctl *ctl, const struct rp_conf *c)
 	rp_policy_destroy(old);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i])
-			ctl_zone_update(ctl->peers.slots[i], c);
+			control_zone_update(ctl->peers.slots[i], c);
 	rules_use(ctl);
 }
 
 /* The configuration's bound on policies is one of stack space as well. */
-static void queue_policies_use(struct rp_ctl *ctl, const struct rp_conf *c)
+static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 {
 	struct rp_queue_policy policies[RP_ARRAY_SIZE(c->queues.policies)];
 
@@ -85,9 +85,9 @@ static void queue_policies_use(struct rp_ctl *ctl, const struct rp_conf *c)
 }
 
 /* Whose calls come before it was ever dialled has no label yet, and is outside. */
-bool ctl_policy_same_zone(void *ctx, uint64_t node)
+bool control_policy_same_zone(void *ctx, uint64_t node)
 {
-	const struct rp_ctl *ctl = ctx;
+	const struct rp_control *ctl = ctx;
 
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i] && ctl->peers.slots[i]->node == node)
@@ -95,39 +95,39 @@ bool ctl_policy_same_zone(void *ctx, uint64_t node)
 	return false;
 }
 
-bool ctl_policy_may_replicate(void *ctx, uint64_t node, struct rp_span key)
+bool control_policy_may_replicate(void *ctx, uint64_t node, struct rp_span key)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	const size_t own = sizeof(RP_BROKER_PREFIX) - 1;
 
 	/* Records of nodes are how they find each other, whatever a prefix says. */
 	if (!ctl->policy || (key.length >= own && memcmp(key.data, RP_BROKER_PREFIX, own) == 0))
 		return true;
 	return rp_policy_may_leave(ctl->policy, key,
-		rp_policy_has_zones(ctl->policy) && ctl_policy_same_zone(ctl, node));
+		rp_policy_has_zones(ctl->policy) && control_policy_same_zone(ctl, node));
 }
 
-bool ctl_policy_writable(void *ctx, struct rp_span key)
+bool control_policy_writable(void *ctx, struct rp_span key)
 {
-	const struct rp_ctl *ctl = ctx;
+	const struct rp_control *ctl = ctx;
 
 	return rp_policy_check(ctl->policy, true, key, (struct rp_span){0}, true) ==
 	       RP_POLICY_ALLOWED;
 }
 
-static void policy_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+static void policy_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
 	prefix_policy_use(ctl, next);
 	queue_policies_use(ctl, next);
 }
 
-static int policy_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int policy_init(struct rp_control *ctl, struct control_error *error)
 {
 	policy_reload(ctl, ctl->conf);
 	return 0;
 }
 
-const struct ctl_component ctl_policy_component = {
+const struct control_component control_policy_component = {
 	.name = "policy",
 	.init = policy_init,
 	.reload = policy_reload,

@@ -13,18 +13,18 @@
 
 /** Checks the zone of every peer again, and notifies the broker of a change. Call it once a second.
  */
-void ctl_policy_check_zones(struct rp_ctl *ctl);
+void control_policy_check_zones(struct rp_control *ctl);
 
-/* The next three functions are callbacks of the broker. `ctx` is the struct rp_ctl. */
+/* The next three functions are callbacks of the broker. `ctx` is the struct rp_control. */
 
 /** Returns true if `key` may be replicated to `node` and accepted from `node`. */
-bool ctl_policy_may_replicate(void *ctx, uint64_t node, struct rp_span key);
+bool control_policy_may_replicate(void *ctx, uint64_t node, struct rp_span key);
 
 /** Returns true if `node` is known to be in the zone of this node. */
-bool ctl_policy_same_zone(void *ctx, uint64_t node);
+bool control_policy_same_zone(void *ctx, uint64_t node);
 
 /** Returns false if readonly_prefix covers `key`. */
-bool ctl_policy_writable(void *ctx, struct rp_span key);
+bool control_policy_writable(void *ctx, struct rp_span key);
 
 /** Applies the policies at startup and on a reload. */
-extern const struct ctl_component ctl_policy_component;
+extern const struct control_component control_policy_component;

@@ -16,14 +16,14 @@
 
 /** A request that waits for a snapshot. */
 struct scrape {
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	struct rp_http_request *request;
 	struct rp_snapshot_wait *wait;
 };
 
 static void pages_free(void *ctx)
 {
-	struct ctl_prometheus *p = ctx;
+	struct control_prometheus *p = ctx;
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(p->pages); i++) {
 		free(p->pages[i].text);
@@ -34,18 +34,18 @@ static void pages_free(void *ctx)
 static void on_snapshot(void *arg)
 {
 	struct scrape *scrape = arg;
-	struct rp_ctl *ctl = scrape->ctl;
+	struct rp_control *ctl = scrape->ctl;
 	const char *type;
 	enum rp_metrics_format format =
 		rp_metrics_format_of(rp_http_header(scrape->request, "accept"), &type);
-	struct ctl_metrics_page *page = &ctl->prometheus.pages[format];
+	struct control_metrics_page *page = &ctl->prometheus.pages[format];
 
 	/* The request needs no login, so a flood must not cost one rendering for each request. */
 	if (!page->text || page->round != ctl->snapshots.round) {
 		struct rp_metrics m;
 
 		rp_metrics_init(&m);
-		ctl_metrics_collect(ctl, &m);
+		control_metrics_collect(ctl, &m);
 		free(page->text);
 		page->text = rp_metrics_text(&m, format, &page->length);
 		page->round = ctl->snapshots.round;
@@ -59,7 +59,7 @@ static void on_snapshot(void *arg)
 static void on_request(struct rp_http_request *request, void *ctx)
 {
 	struct scrape *scrape = calloc(1, sizeof(*scrape));
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	RP_ASSERT(scrape != NULL);
 	scrape->ctl = ctl;
@@ -77,7 +77,7 @@ static void on_cancel(struct rp_http_request *request, void *ctx)
 	free(scrape);
 }
 
-int ctl_prometheus_listen(struct rp_ctl *ctl, char *error, size_t error_size)
+int control_prometheus_listen(struct rp_control *ctl, char *error, size_t error_size)
 {
 	struct rp_grpc_server_config config = rp_grpc_server_config_default();
 	const char *address = ctl->conf->metrics.listen;
@@ -89,7 +89,7 @@ int ctl_prometheus_listen(struct rp_ctl *ctl, char *error, size_t error_size)
 	ctl->prometheus.server = rp_grpc_server_new(ctl->loop, &config);
 	if (!ctl->prometheus.server)
 		return -errno;
-	ctl_limits_allow_browsers(ctl->prometheus.server, ctl->conf);
+	control_limits_allow_browsers(ctl->prometheus.server, ctl->conf);
 	rc = rp_grpc_server_add_http(ctl->prometheus.server, &ctl->prometheus.handler, 1);
 	if (rc == 0)
 		rc = rp_grpc_server_listen(ctl->prometheus.server, address, NULL, NULL);
@@ -99,9 +99,9 @@ int ctl_prometheus_listen(struct rp_ctl *ctl, char *error, size_t error_size)
 	return rc < 0 ? rc : 0;
 }
 
-static int prometheus_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int prometheus_init(struct rp_control *ctl, struct control_error *error)
 {
-	struct ctl_prometheus *p = &ctl->prometheus;
+	struct control_prometheus *p = &ctl->prometheus;
 
 	rp_loop_task_setup(&p->release, pages_free, p);
 	p->handler = (struct rp_http_handler){
@@ -114,20 +114,20 @@ static int prometheus_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return rp_grpc_server_add_http(ctl->server, &p->handler, 1);
 }
 
-static void prometheus_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+static void prometheus_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
 	if (ctl->prometheus.server)
-		ctl_limits_allow_browsers(ctl->prometheus.server, next);
+		control_limits_allow_browsers(ctl->prometheus.server, next);
 }
 
-static void prometheus_fini(struct rp_ctl *ctl)
+static void prometheus_fini(struct rp_control *ctl)
 {
 	rp_grpc_server_destroy(ctl->prometheus.server);
 	rp_loop_task_cancel(&ctl->prometheus.release);
 	pages_free(&ctl->prometheus);
 }
 
-const struct ctl_component ctl_prometheus_component = {
+const struct control_component control_prometheus_component = {
 	.name = "prometheus",
 	.init = prometheus_init,
 	.reload = prometheus_reload,

@@ -18,16 +18,16 @@
 #include <node/control/auth.h>
 
 /** A connection that has begun to prove itself. */
-struct ctl_proof {
+struct control_proof {
 	struct rp_hmap_node by_connection;
 	uint64_t node;
-	uint8_t nonce[CTL_NONCE_BYTES], peer_nonce[CTL_NONCE_BYTES];
+	uint8_t nonce[CONTROL_NONCE_BYTES], peer_nonce[CONTROL_NONCE_BYTES];
 };
 
-void ctl_proof_nonce(uint8_t nonce[CTL_NONCE_BYTES])
+void control_proof_nonce(uint8_t nonce[CONTROL_NONCE_BYTES])
 {
 	uint8_t *out = nonce;
-	size_t length = CTL_NONCE_BYTES;
+	size_t length = CONTROL_NONCE_BYTES;
 
 	while (length > 0) {
 		ssize_t n = getrandom(out, length, 0);
@@ -39,11 +39,12 @@ void ctl_proof_nonce(uint8_t nonce[CTL_NONCE_BYTES])
 	}
 }
 
-void ctl_proof_mac(const void *secret, size_t secret_length, const struct ctl_proof_input *in,
-	enum ctl_proof_sender sender, uint8_t mac[CTL_MAC_BYTES])
+void control_proof_mac(const void *secret, size_t secret_length,
+	const struct control_proof_input *in, enum control_proof_sender sender,
+	uint8_t mac[CONTROL_MAC_BYTES])
 {
 	static const char tag[] = "ringpost prove 1";
-	uint8_t text[sizeof(tag) + 1 + RP_UUID_BYTES + 16 + 2 * CTL_NONCE_BYTES];
+	uint8_t text[sizeof(tag) + 1 + RP_UUID_BYTES + 16 + 2 * CONTROL_NONCE_BYTES];
 	struct rp_writer w = rp_writer_of(text, sizeof(text));
 
 	rp_write_bytes(&w, tag, sizeof(tag));
@@ -51,25 +52,25 @@ void ctl_proof_mac(const void *secret, size_t secret_length, const struct ctl_pr
 	rp_write_bytes(&w, in->cluster_uuid, RP_UUID_BYTES);
 	rp_write_be64(&w, in->client_node);
 	rp_write_be64(&w, in->server_node);
-	rp_write_bytes(&w, in->client_nonce, CTL_NONCE_BYTES);
-	rp_write_bytes(&w, in->server_nonce, CTL_NONCE_BYTES);
+	rp_write_bytes(&w, in->client_nonce, CONTROL_NONCE_BYTES);
+	rp_write_bytes(&w, in->server_nonce, CONTROL_NONCE_BYTES);
 	RP_ASSERT(!w.bad && w.pos == w.end);
 	RP_ASSERT(mbedtls_md_hmac(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), secret,
 			  secret_length, text, sizeof(text), mac) == 0);
 }
 
-bool ctl_proof_equal(const uint8_t a[CTL_MAC_BYTES], const uint8_t b[CTL_MAC_BYTES])
+bool control_proof_equal(const uint8_t a[CONTROL_MAC_BYTES], const uint8_t b[CONTROL_MAC_BYTES])
 {
 	volatile uint8_t differ = 0;
 
-	for (unsigned i = 0; i < CTL_MAC_BYTES; i++)
+	for (unsigned i = 0; i < CONTROL_MAC_BYTES; i++)
 		differ = differ | (a[i] ^ b[i]);
 	return differ == 0;
 }
 
 /* ---- the server side ---- */
 
-bool ctl_proof_has_node(const struct rp_ctl *ctl, uint64_t node)
+bool control_proof_has_node(const struct rp_control *ctl, uint64_t node)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->proofs.nodes[i] == node)
@@ -77,32 +78,32 @@ bool ctl_proof_has_node(const struct rp_ctl *ctl, uint64_t node)
 	return false;
 }
 
-static void remember_node(struct rp_ctl *ctl, uint64_t node)
+static void remember_node(struct rp_control *ctl, uint64_t node)
 {
-	if (!ctl_proof_has_node(ctl, node))
+	if (!control_proof_has_node(ctl, node))
 		ctl->proofs.nodes[ctl->proofs.node_count++ % RP_PEERS_MAX] = node;
 }
 
-static struct ctl_proof *proof_find(struct rp_ctl *ctl, uint64_t connection)
+static struct control_proof *proof_find(struct rp_control *ctl, uint64_t connection)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&ctl->proofs.pending, connection);
 
-	return n ? RP_CONTAINER_OF(n, struct ctl_proof, by_connection) : NULL;
+	return n ? RP_CONTAINER_OF(n, struct control_proof, by_connection) : NULL;
 }
 
-static void proof_free(struct rp_ctl *ctl, struct ctl_proof *f)
+static void proof_free(struct rp_control *ctl, struct control_proof *f)
 {
 	rp_hmap_remove(&ctl->proofs.pending, &f->by_connection);
 	free(f);
 }
 
 /* The first step: remember both nonces, answer ours. */
-static void prove_hello(struct rp_ctl *ctl, uint64_t token, uint64_t connection,
+static void prove_hello(struct rp_control *ctl, uint64_t token, uint64_t connection,
 	const struct rp_etcd_peer_prove *prove)
 {
 	struct rp_etcd_peer_prove_reply reply = {
 		.node = ctl->config.self.node, .boot = ctl->config.self.boot};
-	struct ctl_proof *f = proof_find(ctl, connection);
+	struct control_proof *f = proof_find(ctl, connection);
 
 	if (!f) {
 		f = calloc(1, sizeof(*f));
@@ -110,42 +111,42 @@ static void prove_hello(struct rp_ctl *ctl, uint64_t token, uint64_t connection,
 		rp_hmap_insert(&ctl->proofs.pending, &f->by_connection, connection);
 	}
 	f->node = prove->node;
-	memcpy(f->peer_nonce, prove->frame.data, CTL_NONCE_BYTES);
-	ctl_proof_nonce(f->nonce);
+	memcpy(f->peer_nonce, prove->frame.data, CONTROL_NONCE_BYTES);
+	control_proof_nonce(f->nonce);
 	reply.frame = (struct rp_span){f->nonce, sizeof(f->nonce)};
 	rp_etcd_peer_proved(ctl->etcd, token, 0, &reply);
 }
 
-static bool prove_check(struct rp_ctl *ctl, const struct ctl_proof *f,
+static bool prove_check(struct rp_control *ctl, const struct control_proof *f,
 	const struct rp_etcd_peer_prove *prove, const void *secret, size_t secret_length,
-	uint8_t answer[CTL_MAC_BYTES])
+	uint8_t answer[CONTROL_MAC_BYTES])
 {
-	struct ctl_proof_input in = {
+	struct control_proof_input in = {
 		.cluster_uuid = ctl->config.cluster_uuid,
 		.client_node = f->node,
 		.server_node = ctl->config.self.node,
 		.client_nonce = f->peer_nonce,
 		.server_nonce = f->nonce,
 	};
-	uint8_t mac[CTL_MAC_BYTES];
+	uint8_t mac[CONTROL_MAC_BYTES];
 
 	if (!secret)
 		return false;
-	ctl_proof_mac(secret, secret_length, &in, CTL_PROOF_CLIENT, mac);
-	if (!ctl_proof_equal(mac, prove->frame.data))
+	control_proof_mac(secret, secret_length, &in, CONTROL_PROOF_CLIENT, mac);
+	if (!control_proof_equal(mac, prove->frame.data))
 		return false;
-	ctl_proof_mac(secret, secret_length, &in, CTL_PROOF_SERVER, answer);
+	control_proof_mac(secret, secret_length, &in, CONTROL_PROOF_SERVER, answer);
 	return true;
 }
 
 /* The second step: the MAC, by the secret or the previous one. */
-static void prove_proof(struct rp_ctl *ctl, uint64_t token, uint64_t connection,
+static void prove_proof(struct rp_control *ctl, uint64_t token, uint64_t connection,
 	const struct rp_etcd_peer_prove *prove)
 {
-	const struct rp_ctl_config *c = &ctl->config;
-	struct ctl_proof *f = proof_find(ctl, connection);
+	const struct rp_control_config *c = &ctl->config;
+	struct control_proof *f = proof_find(ctl, connection);
 	struct rp_etcd_peer_prove_reply reply = {.node = c->self.node, .proved = true};
-	uint8_t answer[CTL_MAC_BYTES];
+	uint8_t answer[CONTROL_MAC_BYTES];
 	uint64_t node = prove->node;
 
 	if (!f || f->node != node ||
@@ -168,7 +169,7 @@ static void prove_proof(struct rp_ctl *ctl, uint64_t token, uint64_t connection,
 }
 
 /* Without a secret a caller is a peer when it comes from the address of a configured one. */
-static bool is_peer_address(struct rp_ctl *ctl, const char *address)
+static bool is_peer_address(struct rp_control *ctl, const char *address)
 {
 	struct rp_conf_endpoint caller, peer;
 
@@ -187,14 +188,14 @@ static bool is_peer_address(struct rp_ctl *ctl, const char *address)
 	return false;
 }
 
-void ctl_proof_on_prove(
+void control_proof_on_prove(
 	void *ctx, uint64_t token, uint64_t connection, const struct rp_etcd_peer_prove *prove)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	struct rp_etcd_peer_prove_reply reply = {
 		.node = ctl->config.self.node, .boot = ctl->config.self.boot, .proved = true};
-	struct ctl_proof *f = proof_find(ctl, connection);
-	const char *refusal = ctl_auth_prove_refusal(ctl, prove);
+	struct control_proof *f = proof_find(ctl, connection);
+	const char *refusal = control_auth_prove_refusal(ctl, prove);
 
 	if (!ctl->config.has_cluster || prove->cluster.length != RP_UUID_BYTES ||
 		memcmp(prove->cluster.data, ctl->config.cluster_uuid, RP_UUID_BYTES) != 0) {
@@ -208,7 +209,7 @@ void ctl_proof_on_prove(
 		rp_etcd_peer_proved(ctl->etcd, token, 0, &reply);
 		return;
 	}
-	if (prove->node == 0 || prove->frame.length != CTL_NONCE_BYTES) {
+	if (prove->node == 0 || prove->frame.length != CONTROL_NONCE_BYTES) {
 		rp_etcd_peer_fail(
 			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: not a proof");
 		return;
@@ -229,27 +230,27 @@ void ctl_proof_on_prove(
 	}
 }
 
-void ctl_proof_on_closed(void *ctx, uint64_t connection)
+void control_proof_on_closed(void *ctx, uint64_t connection)
 {
-	struct rp_ctl *ctl = ctx;
-	struct ctl_proof *f = proof_find(ctl, connection);
+	struct rp_control *ctl = ctx;
+	struct control_proof *f = proof_find(ctl, connection);
 
 	if (f)
 		proof_free(ctl, f);
 }
 
-static int proof_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int proof_init(struct rp_control *ctl, struct control_error *error)
 {
-	ctl->proofs.pending = ctl_map_new();
+	ctl->proofs.pending = control_map_new();
 	return 0;
 }
 
-static void proof_fini(struct rp_ctl *ctl)
+static void proof_fini(struct rp_control *ctl)
 {
-	for (size_t i = 0; ctl->proofs.pending.chains && i < 1u << CTL_PENDING_BITS; i++)
+	for (size_t i = 0; ctl->proofs.pending.chains && i < 1u << CONTROL_PENDING_BITS; i++)
 		while (ctl->proofs.pending.chains[i]) {
-			struct ctl_proof *f = RP_CONTAINER_OF(
-				ctl->proofs.pending.chains[i], struct ctl_proof, by_connection);
+			struct control_proof *f = RP_CONTAINER_OF(
+				ctl->proofs.pending.chains[i], struct control_proof, by_connection);
 
 			rp_hmap_remove(&ctl->proofs.pending, &f->by_connection);
 			free(f);
@@ -257,7 +258,7 @@ static void proof_fini(struct rp_ctl *ctl)
 	free(ctl->proofs.pending.chains);
 }
 
-const struct ctl_component ctl_proof_component = {
+const struct control_component control_proof_component = {
 	.name = "proof",
 	.init = proof_init,
 	.fini = proof_fini,

@@ -15,49 +15,51 @@
 #include <node/shard/engine.h>
 #include <node/control/component.h>
 
-#define CTL_NONCE_BYTES 32
-#define CTL_MAC_BYTES 32
+#define CONTROL_NONCE_BYTES 32
+#define CONTROL_MAC_BYTES 32
 
 /** The sender of a MAC. The MAC covers this value, so an attacker cannot reflect a MAC. */
-enum ctl_proof_sender {
-	CTL_PROOF_CLIENT = 1,
-	CTL_PROOF_SERVER = 2,
+enum control_proof_sender {
+	CONTROL_PROOF_CLIENT = 1,
+	CONTROL_PROOF_SERVER = 2,
 };
 
 /** The values that both MACs of one exchange cover. */
-struct ctl_proof_input {
+struct control_proof_input {
 	const uint8_t *cluster_uuid; /**< RP_UUID_BYTES bytes */
 	uint64_t client_node, server_node;
-	const uint8_t *client_nonce, *server_nonce; /**< CTL_NONCE_BYTES bytes each */
+	const uint8_t *client_nonce, *server_nonce; /**< CONTROL_NONCE_BYTES bytes each */
 };
 
 /** The state of the server side. */
-struct ctl_proofs {
+struct control_proofs {
 	struct rp_hmap pending; /**< exchanges that await the client's MAC, by connection id */
 	uint64_t nodes[RP_PEERS_MAX]; /**< the latest nodes that authenticated; a circular buffer */
 	uint32_t node_count;	      /**< the number of entries ever added to `nodes` */
 };
 
 /** Fills `nonce` with random bytes from the kernel. */
-void ctl_proof_nonce(uint8_t nonce[CTL_NONCE_BYTES]);
+void control_proof_nonce(uint8_t nonce[CONTROL_NONCE_BYTES]);
 
 /** Computes the MAC that `sender` sends, keyed with `secret`. */
-void ctl_proof_mac(const void *secret, size_t secret_length, const struct ctl_proof_input *in,
-	enum ctl_proof_sender sender, uint8_t mac[CTL_MAC_BYTES]);
+void control_proof_mac(const void *secret, size_t secret_length,
+	const struct control_proof_input *in, enum control_proof_sender sender,
+	uint8_t mac[CONTROL_MAC_BYTES]);
 
 /** Compares two MACs in constant time, and returns true if they are equal. */
-bool ctl_proof_equal(const uint8_t a[CTL_MAC_BYTES], const uint8_t b[CTL_MAC_BYTES]);
+bool control_proof_equal(const uint8_t a[CONTROL_MAC_BYTES], const uint8_t b[CONTROL_MAC_BYTES]);
 
 /** Returns true if `node` has dialed this node and authenticated itself. */
-bool ctl_proof_has_node(const struct rp_ctl *ctl, uint64_t node);
+bool control_proof_has_node(const struct rp_control *ctl, uint64_t node);
 
-/** Handles either step of a Prove call; see rp_etcd_peer_backend.prove. `ctx` is the struct rp_ctl.
+/** Handles either step of a Prove call; see rp_etcd_peer_backend.prove. `ctx` is the struct
+ * rp_control.
  */
-void ctl_proof_on_prove(
+void control_proof_on_prove(
 	void *ctx, uint64_t token, uint64_t connection, const struct rp_etcd_peer_prove *prove);
 
-/** Discards the unfinished exchange of a closed connection. `ctx` is the struct rp_ctl. */
-void ctl_proof_on_closed(void *ctx, uint64_t connection);
+/** Discards the unfinished exchange of a closed connection. `ctx` is the struct rp_control. */
+void control_proof_on_closed(void *ctx, uint64_t connection);
 
 /** Allocates and frees the table of unfinished exchanges. */
-extern const struct ctl_component ctl_proof_component;
+extern const struct control_component control_proof_component;

@@ -8,7 +8,7 @@
 #include <node/control/queue_api.h>
 
 /* Checks that the node can accept a value of this size. The status is RP_Q_OK if so. */
-static struct rp_result admit(struct rp_ctl *ctl, struct rp_span value)
+static struct rp_result admit(struct rp_control *ctl, struct rp_span value)
 {
 	if (!rp_repl_ready(rp_broker_repl(ctl->broker)))
 		return (struct rp_result){
@@ -21,17 +21,17 @@ static struct rp_result admit(struct rp_ctl *ctl, struct rp_span value)
 
 /* ---- Requests ---- */
 
-int ctl_queue_submit(void *ctx, const struct rp_request *request)
+int control_queue_submit(void *ctx, const struct rp_request *request)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	struct rp_result refusal = admit(ctl, request->value);
 
 	if (refusal.status != RP_Q_OK) {
 		request->done(request->ctx, &refusal);
 		return 0;
 	}
-	ctl_kick(ctl);
-	return rp_broker_submit(ctl->broker, request, ctl_now(ctl));
+	control_kick(ctl);
+	return rp_broker_submit(ctl->broker, request, control_now(ctl));
 }
 
 /* ---- Consumers ---- */
@@ -52,10 +52,10 @@ static const char *open_error_text(int rc)
 static int consumer_open(void *ctx, const struct rp_consumer_params *params, uint64_t *consumer,
 	int64_t *revision, const char **reason)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	int rc;
 
-	if (ctl_is_draining(ctl)) {
+	if (control_is_draining(ctl)) {
 		*reason = RP_BROKER_TEXT_DRAINING;
 		return -EAGAIN;
 	}
@@ -64,8 +64,8 @@ static int consumer_open(void *ctx, const struct rp_consumer_params *params, uin
 		*reason = RP_ETCD_TEXT_NOT_READY;
 		return -EAGAIN;
 	}
-	rc = rp_broker_consumer_open(ctl->broker, params, consumer, revision, ctl_now(ctl));
-	ctl_kick(ctl);
+	rc = rp_broker_consumer_open(ctl->broker, params, consumer, revision, control_now(ctl));
+	control_kick(ctl);
 	if (rc != 0)
 		*reason = open_error_text(rc);
 	return rc;
@@ -73,33 +73,33 @@ static int consumer_open(void *ctx, const struct rp_consumer_params *params, uin
 
 static void consumer_close(void *ctx, uint64_t consumer, enum rp_etcd_consumer_end why)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_broker_consumer_close(ctl->broker, consumer,
 		why == RP_ETCD_CONSUMER_STOPPED ? RP_CONSUMER_CLOSE_SHUTDOWN
 						: RP_CONSUMER_CLOSE_DISCONNECTED);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
 static void consumer_written(void *ctx, uint64_t consumer, uint64_t message_id, int64_t revision)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_broker_consumer_written(ctl->broker, consumer, message_id);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
 static void consumer_writable(void *ctx, uint64_t consumer)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_broker_consumer_writable(ctl->broker, consumer);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
-void ctl_queue_backend(struct rp_etcd_backend *backend)
+void control_queue_backend(struct rp_etcd_backend *backend)
 {
-	backend->submit = ctl_queue_submit;
+	backend->submit = control_queue_submit;
 	backend->consumer_open = consumer_open;
 	backend->consumer_close = consumer_close;
 	backend->consumer_written = consumer_written;
@@ -110,59 +110,59 @@ void ctl_queue_backend(struct rp_etcd_backend *backend)
 
 static void run_start(void *ctx, struct rp_span queue, struct rp_span envelope, uint64_t run)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	struct rp_result refusal = admit(ctl, envelope);
 
 	if (refusal.status != RP_Q_OK) {
-		ctl_run_started(ctl, run, refusal.status, refusal.error);
+		control_run_started(ctl, run, refusal.status, refusal.error);
 		return;
 	}
-	rp_broker_run_start(ctl->broker, queue, envelope, run, ctl_now(ctl));
-	ctl_kick(ctl);
+	rp_broker_run_start(ctl->broker, queue, envelope, run, control_now(ctl));
+	control_kick(ctl);
 }
 
 static void run_read(void *ctx, uint64_t run, uint32_t bytes)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_broker_run_read(ctl->broker, run, bytes);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
 static void run_cancel(void *ctx, uint64_t run)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_broker_run_cancel(ctl->broker, run);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
 static void run_drop(void *ctx, uint64_t run)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_broker_run_drop(ctl->broker, run);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
 /* A chunk bypasses admit(), because the broker must see an oversized chunk to fail its job. */
 static int job_output(void *ctx, const struct rp_request *request)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
-	ctl_kick(ctl);
-	return rp_broker_submit(ctl->broker, request, ctl_now(ctl));
+	control_kick(ctl);
+	return rp_broker_submit(ctl->broker, request, control_now(ctl));
 }
 
 static void work_leave(void *ctx, uint64_t consumer)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_broker_consumer_close(ctl->broker, consumer, RP_CONSUMER_CLOSE_LEFT);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
-void ctl_job_backend(struct rp_ctl *ctl, struct rp_etcd_process_backend *backend)
+void control_job_backend(struct rp_control *ctl, struct rp_etcd_process_backend *backend)
 {
 	*backend = (struct rp_etcd_process_backend){
 		.ctx = ctl,
@@ -176,16 +176,16 @@ void ctl_job_backend(struct rp_ctl *ctl, struct rp_etcd_process_backend *backend
 	rp_broker_run_queue(ctl->broker, backend->reply_to);
 }
 
-void ctl_run_started(void *ctx, uint64_t run, enum rp_qstatus status, const char *error)
+void control_run_started(void *ctx, uint64_t run, enum rp_qstatus status, const char *error)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_etcd_run_answer(ctl->etcd, run, status, error);
 }
 
-void ctl_run_event(void *ctx, uint64_t run, const struct rp_run_event *event)
+void control_run_event(void *ctx, uint64_t run, const struct rp_run_event *event)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	rp_etcd_run_event(ctl->etcd, run, event);
 }

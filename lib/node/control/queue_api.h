@@ -13,25 +13,26 @@
 #include <api/rpc/backend.h>
 #include <model/request.h>
 
-struct rp_ctl;
+struct rp_control;
 
 /**
  * Submits a client's request to the broker. The request fails at once if the node has not finished
  * its first sync or if the value exceeds limits.message_bytes.
  *
- * @param ctx The struct rp_ctl.
+ * @param ctx The struct rp_control.
  * @return 0 or -EAGAIN, as for rp_broker_submit().
  */
-int ctl_queue_submit(void *ctx, const struct rp_request *request);
+int control_queue_submit(void *ctx, const struct rp_request *request);
 
 /** Sets the request and consumer callbacks in the backend of the gRPC services. */
-void ctl_queue_backend(struct rp_etcd_backend *backend);
+void control_queue_backend(struct rp_etcd_backend *backend);
 
 /** Fills in the backend of the job service. The broker must exist. */
-void ctl_job_backend(struct rp_ctl *ctl, struct rp_etcd_process_backend *backend);
+void control_job_backend(struct rp_control *ctl, struct rp_etcd_process_backend *backend);
 
-/** Passes the broker's run_started() event on to the job service. `ctx` is the struct rp_ctl. */
-void ctl_run_started(void *ctx, uint64_t run, enum rp_qstatus status, const char *error);
+/** Passes the broker's run_started() event on to the job service. `ctx` is the struct rp_control.
+ */
+void control_run_started(void *ctx, uint64_t run, enum rp_qstatus status, const char *error);
 
-/** Passes the broker's run_event() on to the job service. `ctx` is the struct rp_ctl. */
-void ctl_run_event(void *ctx, uint64_t run, const struct rp_run_event *event);
+/** Passes the broker's run_event() on to the job service. `ctx` is the struct rp_control. */
+void control_run_event(void *ctx, uint64_t run, const struct rp_run_event *event);

@@ -11,9 +11,9 @@
 #include <node/control/control_priv.h>
 #include <node/control/redis.h>
 
-bool ctl_redis_serves(void *ctx, struct rp_span name)
+bool control_redis_serves(void *ctx, struct rp_span name)
 {
-	const struct rp_conf *c = ((struct rp_ctl *)ctx)->conf;
+	const struct rp_conf *c = ((struct rp_control *)ctx)->conf;
 
 	for (unsigned i = 0; i < c->queues.policies_count; i++)
 		if (rp_glob_match(c->queues.policies[i].match, name.data, name.length))
@@ -25,12 +25,12 @@ bool ctl_redis_serves(void *ctx, struct rp_span name)
 
 static bool accepts_puts(void *ctx)
 {
-	return !ctl_is_draining(ctx) && !ctl_is_stopping(ctx);
+	return !control_is_draining(ctx) && !control_is_stopping(ctx);
 }
 
 static uint32_t depth_max(void *ctx, struct rp_span name)
 {
-	const struct rp_conf *c = ((struct rp_ctl *)ctx)->conf;
+	const struct rp_conf *c = ((struct rp_control *)ctx)->conf;
 
 	for (unsigned i = 0; i < c->queues.policies_count; i++)
 		if (rp_glob_match(c->queues.policies[i].match, name.data, name.length) &&
@@ -41,7 +41,7 @@ static uint32_t depth_max(void *ctx, struct rp_span name)
 
 static uint64_t resume_ns(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
 	return ctl->conf->queues.resume_ms * RP_NS_PER_MS;
 }
@@ -49,7 +49,7 @@ static uint64_t resume_ns(void *ctx)
 /* Reads the prefetch from the consumer's record, which a client writes before it watches. */
 static uint32_t prefetch(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES])
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_consumer(name, uuid, key, sizeof(key));
 	struct rp_consumer_record r = {0};
@@ -66,10 +66,10 @@ static uint32_t prefetch(void *ctx, struct rp_span name, const uint8_t uuid[RP_U
 static void presence(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
 	enum rp_queue_presence state)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
-	rp_broker_consumer_presence(ctl->broker, name, uuid, state, ctl_now(ctl));
-	ctl_kick(ctl);
+	rp_broker_consumer_presence(ctl->broker, name, uuid, state, control_now(ctl));
+	control_kick(ctl);
 }
 
 static const struct rp_redis_backend_host host = {
@@ -82,7 +82,7 @@ static const struct rp_redis_backend_host host = {
 
 /* ---- State ---- */
 
-uint64_t ctl_redis_messages_in_memory(struct rp_ctl *ctl)
+uint64_t control_redis_messages_in_memory(struct rp_control *ctl)
 {
 	struct rp_redis_state state;
 
@@ -90,7 +90,7 @@ uint64_t ctl_redis_messages_in_memory(struct rp_ctl *ctl)
 	return state.entries;
 }
 
-void ctl_redis_metrics(struct rp_ctl *ctl, struct rp_metrics *m)
+void control_redis_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {
 	const struct rp_redis_counters *c = rp_redis_counters(ctl->redis.client);
 	struct rp_redis_state state;
@@ -106,10 +106,10 @@ void ctl_redis_metrics(struct rp_ctl *ctl, struct rp_metrics *m)
 
 /* ---- The component ---- */
 
-static int redis_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int redis_init(struct rp_control *ctl, struct control_error *error)
 {
 	const struct rp_conf *c = ctl->conf;
-	struct ctl_redis *redis = &ctl->redis;
+	struct control_redis *redis = &ctl->redis;
 	char owner[24];
 	const struct rp_redis_config config = {
 		.loop = ctl->loop,
@@ -134,20 +134,20 @@ static int redis_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return 0;
 }
 
-static void redis_reload(struct rp_ctl *ctl, const struct rp_conf *next)
+static void redis_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
 	rp_redis_set_timeout(ctl->redis.client, next->store.timeout_ms);
 }
 
-static void redis_drain(struct rp_ctl *ctl, bool on)
+static void redis_drain(struct rp_control *ctl, bool on)
 {
 	if (on)
 		rp_redis_backend_evict_all(ctl->redis.backend, RP_BROKER_TEXT_DRAINING);
 }
 
-static void redis_fini(struct rp_ctl *ctl)
+static void redis_fini(struct rp_control *ctl)
 {
-	struct ctl_redis *redis = &ctl->redis;
+	struct control_redis *redis = &ctl->redis;
 
 	if (!redis->client)
 		return;
@@ -155,11 +155,11 @@ static void redis_fini(struct rp_ctl *ctl)
 	rp_broker_set_external_backend(ctl->broker, NULL, NULL);
 	rp_redis_destroy(redis->client);
 	rp_redis_backend_destroy(redis->backend);
-	ctl_redis_admin_free(redis);
-	*redis = (struct ctl_redis){0};
+	control_redis_admin_free(redis);
+	*redis = (struct control_redis){0};
 }
 
-const struct ctl_component ctl_redis_component = {
+const struct control_component control_redis_component = {
 	.name = "Redis backend",
 	.init = redis_init,
 	.reload = redis_reload,

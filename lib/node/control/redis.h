@@ -16,7 +16,7 @@ struct rp_grpc_call;
 struct rp_metrics;
 
 /** The state of the component. */
-struct ctl_redis {
+struct control_redis {
 	struct rp_redis *client;
 	struct rp_redis_backend *backend;
 	struct rp_list bus_calls, route_calls; /**< Admin calls that wait for Redis. */
@@ -24,28 +24,28 @@ struct ctl_redis {
 
 /* ---- redis.c ---- */
 
-/** Returns true if a queue's policy says `backend: store`. `ctx` is the struct rp_ctl. */
-bool ctl_redis_serves(void *ctx, struct rp_span name);
+/** Returns true if a queue's policy says `backend: store`. `ctx` is the struct rp_control. */
+bool control_redis_serves(void *ctx, struct rp_span name);
 
 /** Returns how many messages would be lost on exit, because no Redis server is configured. */
-uint64_t ctl_redis_messages_in_memory(struct rp_ctl *ctl);
+uint64_t control_redis_messages_in_memory(struct rp_control *ctl);
 
 /** Adds the counters and gauges of the Redis client to `m`. */
-void ctl_redis_metrics(struct rp_ctl *ctl, struct rp_metrics *m);
+void control_redis_metrics(struct rp_control *ctl, struct rp_metrics *m);
 
 /** Creates and destroys the backend, and evicts its consumers when a drain starts. */
-extern const struct ctl_component ctl_redis_component;
+extern const struct control_component control_redis_component;
 
 /* ---- redis_admin.c ---- */
 
 /** Registers the method Admin.Bus. Returns 0 or -errno. */
-int ctl_redis_admin_register(struct rp_admin *admin);
+int control_redis_admin_register(struct rp_admin *admin);
 
 /** Responds to Admin.Route for a queue of the Redis backend, once Redis has replied. */
-void ctl_redis_route(struct rp_ctl *ctl, struct rp_grpc_call *call, const char *queue);
+void control_redis_route(struct rp_control *ctl, struct rp_grpc_call *call, const char *queue);
 
-/** Forgets a cancelled call. Returns false if ctl_redis_route() does not have the call. */
-bool ctl_redis_route_cancel(struct rp_ctl *ctl, const struct rp_grpc_call *call);
+/** Forgets a cancelled call. Returns false if control_redis_route() does not have the call. */
+bool control_redis_route_cancel(struct rp_control *ctl, const struct rp_grpc_call *call);
 
 /** Frees the Admin calls that still wait. The client must have been destroyed. */
-void ctl_redis_admin_free(struct ctl_redis *redis);
+void control_redis_admin_free(struct control_redis *redis);

@@ -27,7 +27,7 @@ struct bus_row {
 
 struct bus_call {
 	struct rp_list node; /**< bus->asks */
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	struct rp_grpc_call *call; /**< NULL: it has gone */
 	unsigned pending;
 	char error[200];
@@ -117,7 +117,7 @@ static void rows_fill(struct bus_call *a)
 
 static void on_bus(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	struct rp_ctl *ctl = admin_owner(ctx);
+	struct rp_control *ctl = admin_owner(ctx);
 	Ringpost__V1__BusRequest *q = ringpost__v1__bus_request__unpack(NULL, length, data);
 	struct bus_call *a;
 
@@ -144,7 +144,7 @@ static void on_bus_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, vo
 		a->call = NULL;
 }
 
-int ctl_redis_admin_register(struct rp_admin *admin)
+int control_redis_admin_register(struct rp_admin *admin)
 {
 	static const struct admin_method method = {
 		"Bus", {.on_message = on_bus, .on_cancel = on_bus_cancel}};
@@ -157,14 +157,14 @@ int ctl_redis_admin_register(struct rp_admin *admin)
 /** A call that waits for the length of the queue. */
 struct route_call {
 	struct rp_list node; /**< bus->routes */
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	struct rp_grpc_call *call; /**< NULL: it has gone */
 	char queue[RP_NAME_BYTES_MAX + 1];
 };
 
 /** The nodes that its consumers' records name. */
 struct places {
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	const char *way; /**< to the storage */
 	struct admin_place *items;
 	Ringpost__V1__RoutePlace *list[RP_PEERS_MAX];
@@ -213,7 +213,7 @@ static void places_find(struct places *places, const char *queue)
 		return;
 	memcpy(end, key, (size_t)n);
 	end[n - 1]++;
-	rp_ctl_range(places->ctl, (struct rp_span){key, (size_t)n},
+	rp_control_range(places->ctl, (struct rp_span){key, (size_t)n},
 		(struct rp_span){end, (size_t)n}, 0, count_consumer, places);
 }
 
@@ -267,7 +267,7 @@ static void on_route_length(void *ctx, const struct rp_redis_result *result)
 	free(r);
 }
 
-void ctl_redis_route(struct rp_ctl *ctl, struct rp_grpc_call *call, const char *queue)
+void control_redis_route(struct rp_control *ctl, struct rp_grpc_call *call, const char *queue)
 {
 	struct route_call *r = calloc(1, sizeof(*r));
 	char list[RP_REDIS_LIST_KEY_SIZE];
@@ -281,7 +281,7 @@ void ctl_redis_route(struct rp_ctl *ctl, struct rp_grpc_call *call, const char *
 	rp_redis_length(ctl->redis.client, list, on_route_length, r);
 }
 
-bool ctl_redis_route_cancel(struct rp_ctl *ctl, const struct rp_grpc_call *call)
+bool control_redis_route_cancel(struct rp_control *ctl, const struct rp_grpc_call *call)
 {
 	struct rp_list *n;
 
@@ -296,7 +296,7 @@ bool ctl_redis_route_cancel(struct rp_ctl *ctl, const struct rp_grpc_call *call)
 	return false;
 }
 
-void ctl_redis_admin_free(struct ctl_redis *redis)
+void control_redis_admin_free(struct control_redis *redis)
 {
 	struct rp_list *n;
 

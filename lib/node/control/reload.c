@@ -16,7 +16,7 @@
 #include <node/control/reload.h>
 #include <node/control/secrets.h>
 
-static void free_loaded_conf(struct rp_ctl *ctl)
+static void free_loaded_conf(struct rp_control *ctl)
 {
 	if (!ctl->conf_loaded)
 		return;
@@ -26,9 +26,9 @@ static void free_loaded_conf(struct rp_ctl *ctl)
 }
 
 /* Puts a validated configuration into force, and takes ownership of it. */
-static void apply(struct rp_ctl *ctl, struct rp_conf *next)
+static void apply(struct rp_control *ctl, struct rp_conf *next)
 {
-	ctl_components_reload(ctl, next);
+	control_components_reload(ctl, next);
 	ctl->conf = next;
 	free_loaded_conf(ctl);
 	ctl->conf_loaded = next;
@@ -36,11 +36,11 @@ static void apply(struct rp_ctl *ctl, struct rp_conf *next)
 		ctl->config.reconfigured(next);
 	if (ctl->config.events.reconfigured)
 		ctl->config.events.reconfigured(ctl->config.events.ctx);
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
 /* 0 with the certificates, and the secrets in force; or an error in the report. */
-static int read_all(struct rp_ctl *ctl, struct rp_conf *next, struct ctl_tls *tls,
+static int read_all(struct rp_control *ctl, struct rp_conf *next, struct control_tls *tls,
 	struct rp_ring_secrets *secrets, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	struct rp_admin_reload *r)
 {
@@ -56,24 +56,24 @@ static int read_all(struct rp_ctl *ctl, struct rp_conf *next, struct ctl_tls *tl
 	if (rc == -ENOMEM)
 		rp_conf_report_error(&r->report, "", "out of memory");
 	if (rc == 0)
-		rc = ctl_auth_load(next, password, &r->report);
+		rc = control_auth_load(next, password, &r->report);
 	if (rc != 0)
 		return rc;
-	rc = ctl_tls_load(next, ctl->config.self.shards, tls, error, sizeof(error));
+	rc = control_tls_load(next, ctl->config.self.shards, tls, error, sizeof(error));
 	if (rc != 0)
 		rp_conf_report_error(&r->report, "tls", error[0] ? error : strerror(-rc));
-	if (ctl_secrets_load(next, secrets, &r->report) != 0 && rc == 0) {
-		ctl_tls_free(tls);
+	if (control_secrets_load(next, secrets, &r->report) != 0 && rc == 0) {
+		control_tls_free(tls);
 		rc = -EINVAL;
 	}
 	if (rc != 0)
 		return rc;
 	/* The last that can fail, for it is in force at once. */
-	rc = ctl_secrets_use(ctl, next, secrets, &r->changes);
+	rc = control_secrets_use(ctl, next, secrets, &r->changes);
 	if (rc != 0) {
 		rp_conf_report_error(&r->report, "links.secret_file",
 			"no buffers to tell the shards with, try again");
-		ctl_tls_free(tls);
+		control_tls_free(tls);
 	}
 	return rc;
 }
@@ -111,12 +111,12 @@ static void log_outcome(const struct rp_admin_reload *r)
 			r->report.errors);
 }
 
-void ctl_reload(struct rp_ctl *ctl, struct rp_admin_reload *r)
+void control_reload(struct rp_control *ctl, struct rp_admin_reload *r)
 {
 	struct rp_conf *next = calloc(1, sizeof(*next));
 	struct rp_ring_secrets secrets = {0};
 	char password[RP_CONF_PASSWORD_BYTES_MAX + 1];
-	struct ctl_tls tls = {0};
+	struct control_tls tls = {0};
 
 	RP_ASSERT(next != NULL);
 	if (ctl->config.events.reloading)
@@ -124,12 +124,12 @@ void ctl_reload(struct rp_ctl *ctl, struct rp_admin_reload *r)
 	*r = (struct rp_admin_reload){0};
 	r->done = read_all(ctl, next, &tls, &secrets, password, r) == 0;
 	if (r->done)
-		ctl_auth_use(ctl, next, password, &r->changes);
+		control_auth_use(ctl, next, password, &r->changes);
 	explicit_bzero(password, sizeof(password));
 	explicit_bzero(&secrets, sizeof(secrets));
 	log_messages(&r->report);
 	if (r->done) {
-		ctl_tls_use(ctl, &tls);
+		control_tls_use(ctl, &tls);
 		apply(ctl, next);
 	} else {
 		rp_conf_free(next);
@@ -140,13 +140,13 @@ void ctl_reload(struct rp_ctl *ctl, struct rp_admin_reload *r)
 		ctl->config.events.reloaded(ctl->config.events.ctx, r->done);
 }
 
-void ctl_reload_free(struct rp_admin_reload *r)
+void control_reload_free(struct rp_admin_reload *r)
 {
 	rp_conf_report_free(&r->report);
 	rp_conf_changes_free(&r->changes);
 }
 
-const struct ctl_component ctl_reload_component = {
+const struct control_component control_reload_component = {
 	.name = "reload",
 	.fini = free_loaded_conf,
 };

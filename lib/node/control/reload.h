@@ -15,12 +15,12 @@
 /**
  * Reloads the configuration and logs the outcome.
  *
- * @param result Receives the outcome. Free it with ctl_reload_free().
+ * @param result Receives the outcome. Free it with control_reload_free().
  */
-void ctl_reload(struct rp_ctl *ctl, struct rp_admin_reload *result);
+void control_reload(struct rp_control *ctl, struct rp_admin_reload *result);
 
 /** Frees the contents of a result. */
-void ctl_reload_free(struct rp_admin_reload *result);
+void control_reload_free(struct rp_admin_reload *result);
 
 /** Frees the reloaded configuration at shutdown. */
-extern const struct ctl_component ctl_reload_component;
+extern const struct control_component control_reload_component;

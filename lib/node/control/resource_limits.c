@@ -39,7 +39,7 @@ static uint32_t connections_max(const struct rp_conf *conf)
 	return (uint32_t)available;
 }
 
-struct rp_http_limits ctl_limits_of(const struct rp_conf *conf)
+struct rp_http_limits control_limits_of(const struct rp_conf *conf)
 {
 	struct rp_http_limits limits = rp_http_config_default().limits;
 	uint64_t message_bytes = conf->max_request_bytes + MESSAGE_OVERHEAD_BYTES;
@@ -56,7 +56,7 @@ struct rp_http_limits ctl_limits_of(const struct rp_conf *conf)
 	return limits;
 }
 
-void ctl_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf)
+void control_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf)
 {
 	const struct rp_conf_list *urls[] = {&conf->listen_client_urls,
 		&conf->advertise_client_urls, &conf->initial_advertise_peer_urls};
@@ -90,7 +90,7 @@ void ctl_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_co
 	free(endpoints);
 }
 
-void ctl_limits_update_shards(struct rp_ctl *ctl, const struct rp_conf *c)
+void control_limits_update_shards(struct rp_control *ctl, const struct rp_conf *c)
 {
 	struct rp_broker_limits limits = {
 		.message_bytes = (uint32_t)rp_conf_message_bytes(c),
@@ -101,17 +101,17 @@ void ctl_limits_update_shards(struct rp_ctl *ctl, const struct rp_conf *c)
 		.spin_ns = c->shards.idle_spin_us * RP_NS_PER_US,
 		.unary_fallback = c->deliver.unary_fallback,
 		/* Sinks acknowledge what they have written before their queues move. */
-		.draining = ctl->drain.state >= CTL_DRAIN_TRANSFERRING,
+		.draining = ctl->drain.state >= CONTROL_DRAIN_TRANSFERRING,
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
 	};
 
 	rp_broker_set_limits(ctl->broker, &limits);
 }
 
-static void limits_reload(struct rp_ctl *ctl, const struct rp_conf *c)
+static void limits_reload(struct rp_control *ctl, const struct rp_conf *c)
 {
 	uint32_t request_bytes = (uint32_t)c->max_request_bytes;
-	struct rp_http_limits limits = ctl_limits_of(c);
+	struct rp_http_limits limits = control_limits_of(c);
 	struct rp_repl_times times = {
 		.ack_ms = c->repl.ack_ms,
 		.sync_s = c->repl.sync_s,
@@ -120,15 +120,15 @@ static void limits_reload(struct rp_ctl *ctl, const struct rp_conf *c)
 		.max_skew_s = c->repl.max_skew_s,
 	};
 
-	ctl_limits_update_shards(ctl, c);
-	rp_repl_set_times(rp_broker_repl(ctl->broker), &times, ctl_now(ctl));
+	control_limits_update_shards(ctl, c);
+	rp_repl_set_times(rp_broker_repl(ctl->broker), &times, control_now(ctl));
 	rp_kv_set_limits(rp_broker_kv(ctl->broker), c->quota_backend_bytes, c->max_txn_ops);
 	rp_etcd_set_limits(ctl->etcd, request_bytes);
 	rp_grpc_server_set_limits(ctl->server, &limits);
-	ctl_limits_allow_browsers(ctl->server, c);
+	control_limits_allow_browsers(ctl->server, c);
 }
 
-const struct ctl_component ctl_limits_component = {
+const struct control_component control_limits_component = {
 	.name = "limits",
 	.reload = limits_reload,
 };

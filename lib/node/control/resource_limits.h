@@ -11,13 +11,13 @@
 
 /** Returns the gRPC server's limits. Logs a warning if the open-file limit lowers
  * limits.connections. */
-struct rp_http_limits ctl_limits_of(const struct rp_conf *conf);
+struct rp_http_limits control_limits_of(const struct rp_conf *conf);
 
 /** Applies the options cors and host_whitelist to a server. */
-void ctl_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf);
+void control_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf);
 
 /** Sends the shards their limits, together with the flag that makes them transfer their queues. */
-void ctl_limits_update_shards(struct rp_ctl *ctl, const struct rp_conf *conf);
+void control_limits_update_shards(struct rp_control *ctl, const struct rp_conf *conf);
 
 /** Applies the limits again on a reload. */
-extern const struct ctl_component ctl_limits_component;
+extern const struct control_component control_limits_component;

@@ -34,7 +34,7 @@ static int file_load(const char *path, const char *option, uint8_t *secret, uint
 	return 0;
 }
 
-int ctl_secrets_load(
+int control_secrets_load(
 	const struct rp_conf *c, struct rp_ring_secrets *s, struct rp_conf_report *report)
 {
 	int rc, rc_previous;
@@ -46,10 +46,10 @@ int ctl_secrets_load(
 	return rc ? rc : rc_previous;
 }
 
-static void store_secrets(struct rp_ctl *ctl, const struct rp_ring_secrets *s)
+static void store_secrets(struct rp_control *ctl, const struct rp_ring_secrets *s)
 {
 	struct rp_ring_secrets *own = &ctl->secrets;
-	struct rp_ctl_config *config = &ctl->config;
+	struct rp_control_config *config = &ctl->config;
 
 	*own = *s;
 	config->secret = own->length ? own->secret : NULL;
@@ -58,9 +58,9 @@ static void store_secrets(struct rp_ctl *ctl, const struct rp_ring_secrets *s)
 	config->secret_previous_length = own->previous_length;
 }
 
-static int secrets_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int secrets_init(struct rp_control *ctl, struct control_error *error)
 {
-	const struct rp_ctl_config *config = &ctl->config;
+	const struct rp_control_config *config = &ctl->config;
 	struct rp_ring_secrets s = {0};
 
 	RP_ASSERT(config->secret_length <= sizeof(s.secret) &&
@@ -78,7 +78,7 @@ static int secrets_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return 0;
 }
 
-void ctl_secrets_note_change(
+void control_secrets_note_change(
 	struct rp_conf_changes *changes, const char *option, const char *was, const char *is)
 {
 	char before[300], after[300];
@@ -91,8 +91,8 @@ void ctl_secrets_note_change(
 	rp_conf_changes_note(changes, option, before, after);
 }
 
-int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct rp_ring_secrets *s,
-	struct rp_conf_changes *changes)
+int control_secrets_use(struct rp_control *ctl, const struct rp_conf *next,
+	const struct rp_ring_secrets *s, struct rp_conf_changes *changes)
 {
 	const struct rp_ring_secrets *own = &ctl->secrets;
 	bool secret = own->length != s->length || memcmp(own->secret, s->secret, s->length) != 0;
@@ -104,21 +104,21 @@ int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next, const struct
 	if (rp_broker_set_secrets(ctl->broker, s) != 0)
 		return -ENOBUFS;
 	if (secret)
-		ctl_secrets_note_change(changes, "links.secret_file", ctl->conf->links.secret_file,
-			next->links.secret_file);
+		control_secrets_note_change(changes, "links.secret_file",
+			ctl->conf->links.secret_file, next->links.secret_file);
 	if (previous)
-		ctl_secrets_note_change(changes, "links.previous_secret_file",
+		control_secrets_note_change(changes, "links.previous_secret_file",
 			ctl->conf->links.previous_secret_file, next->links.previous_secret_file);
 	store_secrets(ctl, s);
 	return 0;
 }
 
-static void secrets_fini(struct rp_ctl *ctl)
+static void secrets_fini(struct rp_control *ctl)
 {
 	explicit_bzero(&ctl->secrets, sizeof(ctl->secrets));
 }
 
-const struct ctl_component ctl_secrets_component = {
+const struct control_component control_secrets_component = {
 	.name = "secrets",
 	.init = secrets_init,
 	.fini = secrets_fini,

@@ -18,7 +18,7 @@
  *
  * @return 0, or -EINVAL with an error in `report`.
  */
-int ctl_secrets_load(
+int control_secrets_load(
 	const struct rp_conf *conf, struct rp_ring_secrets *secrets, struct rp_conf_report *report);
 
 /**
@@ -28,15 +28,15 @@ int ctl_secrets_load(
  * @param changes Receives an entry for each file whose contents have changed.
  * @return 0, or -ENOBUFS if there is no buffer to notify the shards; nothing has changed then.
  */
-int ctl_secrets_use(struct rp_ctl *ctl, const struct rp_conf *next,
+int control_secrets_use(struct rp_control *ctl, const struct rp_conf *next,
 	const struct rp_ring_secrets *secrets, struct rp_conf_changes *changes);
 
 /**
  * Records that the file named by an option has new contents. Does nothing if the path has changed,
  * because `changes` then lists the option already.
  */
-void ctl_secrets_note_change(struct rp_conf_changes *changes, const char *option,
+void control_secrets_note_change(struct rp_conf_changes *changes, const char *option,
 	const char *old_path, const char *new_path);
 
 /** Copies the secrets at startup and erases them at shutdown. */
-extern const struct ctl_component ctl_secrets_component;
+extern const struct control_component control_secrets_component;

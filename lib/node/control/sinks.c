@@ -32,26 +32,26 @@
 /** A consumer of a sink. */
 struct sink_consumer {
 	struct rp_list node; /**< sinks->consumers */
-	struct rp_ctl_consumer *k;
+	struct rp_control_consumer *k;
 	struct rp_sink_consumer_ops ops;
 	void *ctx;
 };
 
 /** A prefix that is applied. */
 struct sink_prefix {
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	unsigned entry;
 	struct rp_kv_watcher *watcher;
 };
 
-struct ctl_sinks {
-	struct rp_ctl *ctl;
+struct control_sinks {
+	struct rp_control *ctl;
 	struct rp_sink_host host;
 	struct rp_clickhouse *clickhouse; /**< NULL: no URL */
 	struct rp_postgres *postgres;	  /**< NULL: likewise */
 	struct rp_list consumers;
 	struct sink_prefix prefixes[RP_POSTGRES_ENTRIES_MAX];
-	struct rp_ctl_watch *watches[RP_POSTGRES_ENTRIES_MAX + 1];
+	struct rp_control_watch *watches[RP_POSTGRES_ENTRIES_MAX + 1];
 	unsigned watch_count;
 	struct rp_loop_timer timer;
 	struct rp_loop_task task;
@@ -66,7 +66,7 @@ static void consumer_forget(struct sink_consumer *s)
 	free(s);
 }
 
-static void on_message(void *ctx, const struct rp_ctl_message *m)
+static void on_message(void *ctx, const struct rp_control_message *m)
 {
 	struct sink_consumer *s = ctx;
 	const struct rp_sink_message message = {
@@ -93,9 +93,9 @@ static void on_end(void *ctx, const char *reason)
 static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 	const struct rp_sink_consumer_ops *ops, void *ops_ctx)
 {
-	static const struct rp_ctl_consumer_ops mine = {
+	static const struct rp_control_consumer_ops mine = {
 		.message = on_message, .withdrawn = on_withdrawn, .end = on_end};
-	struct ctl_sinks *sinks = ctx;
+	struct control_sinks *sinks = ctx;
 	struct sink_consumer *s = calloc(1, sizeof(*s));
 	char fields[32];
 
@@ -103,7 +103,7 @@ static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 	s->ops = *ops;
 	s->ctx = ops_ctx;
 	snprintf(fields, sizeof(fields), ";prefetch=%u", prefetch);
-	s->k = ctl_consume_any(sinks->ctl, queue, NULL, fields, 0, &mine, s);
+	s->k = control_consume_any(sinks->ctl, queue, NULL, fields, 0, &mine, s);
 	if (!s->k) {
 		free(s);
 		return NULL;
@@ -116,37 +116,37 @@ static void host_close(void *consumer)
 {
 	struct sink_consumer *s = consumer;
 
-	rp_ctl_consumer_close(s->k, true);
+	rp_control_consumer_close(s->k, true);
 	consumer_forget(s);
 }
 
 static void host_ack(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx)
 {
-	rp_ctl_consumer_ack(((struct sink_consumer *)consumer)->k, idx, false, done, done_ctx);
+	rp_control_consumer_ack(((struct sink_consumer *)consumer)->k, idx, false, done, done_ctx);
 }
 
 static void host_acks(
 	void *consumer, const uint64_t *idx, unsigned count, rp_sink_done_fn done, void *done_ctx)
 {
-	rp_ctl_consumer_acks(((struct sink_consumer *)consumer)->k, idx, count, done, done_ctx);
+	rp_control_consumer_acks(((struct sink_consumer *)consumer)->k, idx, count, done, done_ctx);
 }
 
 static void host_reject(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx)
 {
-	rp_ctl_consumer_ack(((struct sink_consumer *)consumer)->k, idx, true, done, done_ctx);
+	rp_control_consumer_ack(((struct sink_consumer *)consumer)->k, idx, true, done, done_ctx);
 }
 
 static void host_send(void *ctx, struct rp_span queue, struct rp_span tail, struct rp_span value,
 	rp_sink_done_fn done, void *done_ctx)
 {
-	struct ctl_sinks *sinks = ctx;
+	struct control_sinks *sinks = ctx;
 
-	rp_ctl_send(sinks->ctl, queue, tail, value, done, done_ctx);
+	rp_control_send(sinks->ctl, queue, tail, value, done, done_ctx);
 }
 
 /* ---- who writes which queue ---- */
 
-static bool is_online(struct rp_ctl *ctl, uint64_t node)
+static bool is_online(struct rp_control *ctl, uint64_t node)
 {
 	struct rp_repl *repl = rp_broker_repl(ctl->broker);
 	rp_repl_peer_id peer = rp_repl_peer_of_node(repl, node);
@@ -157,7 +157,7 @@ static bool is_online(struct rp_ctl *ctl, uint64_t node)
 }
 
 struct names {
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	uint32_t count;
 	bool others; /**< a consumer of another node is there */
 	struct {
@@ -196,14 +196,14 @@ static bool find_remote_consumer(void *ctx, const struct rp_kv_version *v)
 
 static void clickhouse_queue(void *ctx, const struct rp_clickhouse_state *state)
 {
-	struct ctl_sinks *s = ctx;
+	struct control_sinks *s = ctx;
 
 	/* One whose record is gone has ended. */
 	if (admin_dispatcher_record(rp_broker_kv(s->ctl->broker), state->queue).length == 0)
 		rp_clickhouse_queue(s->clickhouse, state->queue, false);
 }
 
-static void scan_clickhouse(struct ctl_sinks *s)
+static void scan_clickhouse(struct control_sinks *s)
 {
 	static const char *const roots[][2] = {
 		{"/q/ch:", "/q/ch;"}, {"/q/clickhouse:", "/q/clickhouse;"}};
@@ -212,7 +212,7 @@ static void scan_clickhouse(struct ctl_sinks *s)
 	RP_ASSERT(names != NULL);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(roots); i++)
 		if (names->count < QUEUES_MAX)
-			rp_ctl_range(s->ctl,
+			rp_control_range(s->ctl,
 				(struct rp_span){(const uint8_t *)roots[i][0], strlen(roots[i][0])},
 				(struct rp_span){(const uint8_t *)roots[i][1], strlen(roots[i][1])},
 				0, collect_name, names);
@@ -224,7 +224,7 @@ static void scan_clickhouse(struct ctl_sinks *s)
 }
 
 /* Its dispatcher does; and where that hosts nobody, this node, so that it may become it. */
-static bool should_consume(struct ctl_sinks *s, struct rp_span name)
+static bool should_consume(struct control_sinks *s, struct rp_span name)
 {
 	struct rp_span record = admin_dispatcher_record(rp_broker_kv(s->ctl->broker), name);
 	uint8_t key[3 + RP_NAME_BYTES_MAX + 3], end[sizeof(key)];
@@ -240,12 +240,12 @@ static bool should_consume(struct ctl_sinks *s, struct rp_span name)
 		(char *)key, sizeof(key), "/q/%.*s/c/", (int)name.length, (const char *)name.data);
 	memcpy(end, key, (size_t)n);
 	end[n - 1]++;
-	rp_ctl_range(s->ctl, (struct rp_span){key, (size_t)n}, (struct rp_span){end, (size_t)n}, 0,
-		find_remote_consumer, &names);
+	rp_control_range(s->ctl, (struct rp_span){key, (size_t)n}, (struct rp_span){end, (size_t)n},
+		0, find_remote_consumer, &names);
 	return !names.others;
 }
 
-static void scan_postgres(struct ctl_sinks *s)
+static void scan_postgres(struct control_sinks *s)
 {
 	for (unsigned i = 0; i < rp_postgres_entry_count(s->postgres); i++) {
 		bool is_prefix;
@@ -258,7 +258,7 @@ static void scan_postgres(struct ctl_sinks *s)
 
 static void on_scan(void *ctx)
 {
-	struct ctl_sinks *s = ctx;
+	struct control_sinks *s = ctx;
 
 	if (s->clickhouse)
 		scan_clickhouse(s);
@@ -269,17 +269,17 @@ static void on_scan(void *ctx)
 
 static void on_record(void *ctx, const struct rp_kv_version *v)
 {
-	struct ctl_sinks *s = ctx;
+	struct control_sinks *s = ctx;
 
 	rp_loop_task_post(s->ctl->loop, &s->task);
 }
 
-static void watch_records(struct ctl_sinks *s, const char *from, const char *to)
+static void watch_records(struct control_sinks *s, const char *from, const char *to)
 {
-	static const struct rp_ctl_watch_ops ops = {.event = on_record};
+	static const struct rp_control_watch_ops ops = {.event = on_record};
 
 	s->watches[s->watch_count++] =
-		rp_ctl_watch(s->ctl, (struct rp_span){(const uint8_t *)from, strlen(from)},
+		rp_control_watch(s->ctl, (struct rp_span){(const uint8_t *)from, strlen(from)},
 			(struct rp_span){(const uint8_t *)to, strlen(to)}, 0, &ops, s);
 }
 
@@ -289,7 +289,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *w, int64_t revision,
 	const struct rp_kv_event *events, uint32_t count)
 {
 	struct sink_prefix *x = ctx;
-	struct ctl_sinks *s = x->ctl->sinks;
+	struct control_sinks *s = x->ctl->sinks;
 
 	if (!rp_postgres_has_room(s->postgres, x->entry))
 		return false;
@@ -339,15 +339,15 @@ static void prefix_watch(struct sink_prefix *x)
 
 static void on_room(void *ctx, unsigned entry)
 {
-	struct ctl_sinks *s = ctx;
+	struct control_sinks *s = ctx;
 
 	rp_kv_watcher_resume(s->prefixes[entry].watcher);
-	ctl_kick(s->ctl);
+	control_kick(s->ctl);
 }
 
-void ctl_sinks_ready(struct rp_ctl *ctl)
+void control_sinks_ready(struct rp_control *ctl)
 {
-	struct ctl_sinks *s = ctl->sinks;
+	struct control_sinks *s = ctl->sinks;
 
 	if (!s || s->ready)
 		return;
@@ -384,7 +384,7 @@ static struct rp_clickhouse_limits limits_of(const struct rp_conf *c)
 	};
 }
 
-static int create_clickhouse(struct ctl_sinks *s, char *error, size_t error_size)
+static int create_clickhouse(struct control_sinks *s, char *error, size_t error_size)
 {
 	const struct rp_conf *c = s->ctl->conf;
 	struct rp_clickhouse_config config = {
@@ -403,7 +403,7 @@ static int create_clickhouse(struct ctl_sinks *s, char *error, size_t error_size
 	return -EINVAL;
 }
 
-static int create_postgres(struct ctl_sinks *s, char *error, size_t error_size)
+static int create_postgres(struct control_sinks *s, char *error, size_t error_size)
 {
 	const struct rp_conf *c = s->ctl->conf;
 	struct rp_postgres_config config = {
@@ -430,10 +430,10 @@ static int create_postgres(struct ctl_sinks *s, char *error, size_t error_size)
 	return -EINVAL;
 }
 
-static int sinks_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int sinks_init(struct rp_control *ctl, struct control_error *error)
 {
 	const struct rp_conf *c = ctl->conf;
-	struct ctl_sinks *s = calloc(1, sizeof(*s));
+	struct control_sinks *s = calloc(1, sizeof(*s));
 	int rc = 0;
 
 	RP_ASSERT(s != NULL);
@@ -458,16 +458,16 @@ static int sinks_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return rc;
 }
 
-static void sinks_fini(struct rp_ctl *ctl)
+static void sinks_fini(struct rp_control *ctl)
 {
-	struct ctl_sinks *s = ctl->sinks;
+	struct control_sinks *s = ctl->sinks;
 
 	if (!s)
 		return;
 	for (unsigned i = 0; i < RP_POSTGRES_ENTRIES_MAX; i++)
 		rp_kv_watcher_cancel(s->prefixes[i].watcher);
 	for (unsigned i = 0; i < s->watch_count; i++)
-		rp_ctl_unwatch(s->watches[i]);
+		rp_control_unwatch(s->watches[i]);
 	rp_clickhouse_destroy(s->clickhouse);
 	rp_postgres_destroy(s->postgres);
 	while (!rp_list_empty(&s->consumers))
@@ -478,7 +478,7 @@ static void sinks_fini(struct rp_ctl *ctl)
 	ctl->sinks = NULL;
 }
 
-static void sinks_reload(struct rp_ctl *ctl, const struct rp_conf *c)
+static void sinks_reload(struct rp_control *ctl, const struct rp_conf *c)
 {
 	struct rp_clickhouse_limits limits = limits_of(c);
 
@@ -486,9 +486,9 @@ static void sinks_reload(struct rp_ctl *ctl, const struct rp_conf *c)
 		rp_clickhouse_set_limits(ctl->sinks->clickhouse, &limits);
 }
 
-void ctl_sinks_pause(struct rp_ctl *ctl, bool on)
+void control_sinks_pause(struct rp_control *ctl, bool on)
 {
-	struct ctl_sinks *s = ctl->sinks;
+	struct control_sinks *s = ctl->sinks;
 
 	if (s->clickhouse)
 		rp_clickhouse_pause(s->clickhouse, on);
@@ -496,9 +496,9 @@ void ctl_sinks_pause(struct rp_ctl *ctl, bool on)
 		rp_postgres_pause(s->postgres, on);
 }
 
-bool ctl_sinks_busy(struct rp_ctl *ctl)
+bool control_sinks_busy(struct rp_control *ctl)
 {
-	struct ctl_sinks *s = ctl->sinks;
+	struct control_sinks *s = ctl->sinks;
 
 	return (s->clickhouse && rp_clickhouse_busy(s->clickhouse)) ||
 	       (s->postgres && rp_postgres_busy(s->postgres));
@@ -534,9 +534,9 @@ static void metrics_postgres(void *ctx, const struct rp_postgres_state *state)
 	rp_metrics_add(ctx, RP_METRIC_postgres_failures, label, state->failures);
 }
 
-void ctl_sinks_metrics(struct rp_ctl *ctl, struct rp_metrics *m)
+void control_sinks_metrics(struct rp_control *ctl, struct rp_metrics *m)
 {
-	struct ctl_sinks *s = ctl->sinks;
+	struct control_sinks *s = ctl->sinks;
 
 	if (s->clickhouse) {
 		const struct rp_clickhouse_counters *c = rp_clickhouse_counters(s->clickhouse);
@@ -558,10 +558,10 @@ void ctl_sinks_metrics(struct rp_ctl *ctl, struct rp_metrics *m)
 	}
 }
 
-const struct ctl_component ctl_sinks_component = {
+const struct control_component control_sinks_component = {
 	.name = "sinks",
 	.init = sinks_init,
 	.reload = sinks_reload,
-	.drain = ctl_sinks_pause,
+	.drain = control_sinks_pause,
 	.fini = sinks_fini,
 };

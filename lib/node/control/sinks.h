@@ -10,17 +10,17 @@
 #include <node/control/component.h>
 
 /** Lets the sinks start consuming. Call it when the node has synchronized with its peers. */
-void ctl_sinks_ready(struct rp_ctl *ctl);
+void control_sinks_ready(struct rp_control *ctl);
 
 /** Pauses or resumes the sinks. A paused sink finishes its current writes and starts no new ones.
  */
-void ctl_sinks_pause(struct rp_ctl *ctl, bool on);
+void control_sinks_pause(struct rp_control *ctl, bool on);
 
 /** Returns true while a sink has a write or an ack in progress. */
-bool ctl_sinks_busy(struct rp_ctl *ctl);
+bool control_sinks_busy(struct rp_control *ctl);
 
 /** Adds the metrics of the configured sinks to `m`. */
-void ctl_sinks_metrics(struct rp_ctl *ctl, struct rp_metrics *m);
+void control_sinks_metrics(struct rp_control *ctl, struct rp_metrics *m);
 
 /** Creates the configured sinks, and pauses them during a drain. */
-extern const struct ctl_component ctl_sinks_component;
+extern const struct control_component control_sinks_component;

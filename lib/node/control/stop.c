@@ -17,92 +17,92 @@
 #define SHARD_PHASE_TRANSFER 1
 #define SHARD_PHASE_CLOSE 2
 
-static void next_phase(struct rp_ctl *ctl)
+static void next_phase(struct rp_control *ctl)
 {
-	struct ctl_stop *stop = &ctl->stop;
+	struct control_stop *stop = &ctl->stop;
 
 	stop->shards_done = 0;
-	if (stop->state == CTL_STOP_FLUSHING_SINKS) {
-		stop->state = CTL_STOP_TRANSFERRING;
+	if (stop->state == CONTROL_STOP_FLUSHING_SINKS) {
+		stop->state = CONTROL_STOP_TRANSFERRING;
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "stopping");
 		if (ctl->config.events.stopping)
 			ctl->config.events.stopping(ctl->config.events.ctx);
 		rp_grpc_server_close_listeners(ctl->server);
-		ctl_health_publish(ctl);
+		control_health_publish(ctl);
 		rp_redis_backend_evict_all(ctl->redis.backend, "etcdserver: server stopped");
 		rp_etcd_stop(ctl->etcd);
 		rp_broker_stop(ctl->broker, SHARD_PHASE_TRANSFER);
 		rp_loop_timer_in(ctl->loop, &stop->timer, ctl->conf->stop.grace_ms * RP_NS_PER_MS);
-	} else if (stop->state == CTL_STOP_TRANSFERRING) {
-		stop->state = CTL_STOP_CLOSING;
+	} else if (stop->state == CONTROL_STOP_TRANSFERRING) {
+		stop->state = CONTROL_STOP_CLOSING;
 		rp_grpc_server_drain(ctl->server, 0, "etcdserver: server stopped", NULL, NULL);
 		rp_broker_stop(ctl->broker, SHARD_PHASE_CLOSE);
 		rp_loop_timer_in(ctl->loop, &stop->timer, LINK_CLOSE_NS);
 	} else {
-		stop->state = CTL_STOP_DONE;
+		stop->state = CONTROL_STOP_DONE;
 	}
-	ctl_kick(ctl);
+	control_kick(ctl);
 }
 
 /* Ends a phase that has timed out. Waits for busy sinks, whose rows would otherwise be written
  * twice. */
 static void on_timer(void *ctx)
 {
-	struct rp_ctl *ctl = ctx;
+	struct rp_control *ctl = ctx;
 
-	if (ctl->stop.state == CTL_STOP_FLUSHING_SINKS && ctl_sinks_busy(ctl) &&
+	if (ctl->stop.state == CONTROL_STOP_FLUSHING_SINKS && control_sinks_busy(ctl) &&
 		rp_loop_now_ns(ctl->loop) < ctl->stop.sinks_deadline_ns)
 		rp_loop_timer_in(ctl->loop, &ctl->stop.timer, SINK_POLL_NS);
 	else
 		next_phase(ctl);
 }
 
-void ctl_stop_begin(struct rp_ctl *ctl)
+void control_stop_begin(struct rp_control *ctl)
 {
-	struct ctl_stop *stop = &ctl->stop;
+	struct control_stop *stop = &ctl->stop;
 
-	if (stop->state == CTL_STOP_NONE) {
-		stop->state = CTL_STOP_FLUSHING_SINKS;
-		ctl_sinks_pause(ctl, true);
+	if (stop->state == CONTROL_STOP_NONE) {
+		stop->state = CONTROL_STOP_FLUSHING_SINKS;
+		control_sinks_pause(ctl, true);
 		stop->sinks_deadline_ns =
 			rp_loop_now_ns(ctl->loop) + ctl->conf->stop.grace_ms * RP_NS_PER_MS;
 		on_timer(ctl);
-	} else if (stop->state == CTL_STOP_FLUSHING_SINKS) {
+	} else if (stop->state == CONTROL_STOP_FLUSHING_SINKS) {
 		next_phase(ctl);
 	} else {
-		stop->state = CTL_STOP_DONE;
+		stop->state = CONTROL_STOP_DONE;
 	}
 }
 
-void ctl_stop_on_shard_done(void *ctx, unsigned shard, uint32_t phase)
+void control_stop_on_shard_done(void *ctx, unsigned shard, uint32_t phase)
 {
-	struct rp_ctl *ctl = ctx;
-	enum ctl_stop_state finished =
-		phase == SHARD_PHASE_TRANSFER ? CTL_STOP_TRANSFERRING : CTL_STOP_CLOSING;
+	struct rp_control *ctl = ctx;
+	enum control_stop_state finished =
+		phase == SHARD_PHASE_TRANSFER ? CONTROL_STOP_TRANSFERRING : CONTROL_STOP_CLOSING;
 
 	/* A slow shard may report a phase that has already timed out. */
 	if (finished == ctl->stop.state && ++ctl->stop.shards_done == ctl->config.self.shards)
 		next_phase(ctl);
 }
 
-void rp_ctl_request_stop(struct rp_ctl *ctl)
+void rp_control_request_stop(struct rp_control *ctl)
 {
 	atomic_store(&ctl->stop.requested, true);
 	rp_loop_wake(ctl->loop);
 }
 
-static int stop_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int stop_init(struct rp_control *ctl, struct control_error *error)
 {
 	rp_loop_timer_setup(&ctl->stop.timer, on_timer, ctl);
 	return 0;
 }
 
-static void stop_fini(struct rp_ctl *ctl)
+static void stop_fini(struct rp_control *ctl)
 {
 	rp_loop_timer_cancel(&ctl->stop.timer);
 }
 
-const struct ctl_component ctl_stop_component = {
+const struct control_component control_stop_component = {
 	.name = "stop",
 	.init = stop_init,
 	.fini = stop_fini,

@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * The graceful stop of a node, which SIGTERM, SIGINT or rp_ctl_request_stop() starts. Each phase
- * ends when its work is done or its timeout expires. All functions run on the control thread.
+ * The graceful stop of a node, which SIGTERM, SIGINT or rp_control_request_stop() starts. Each
+ * phase ends when its work is done or its timeout expires. All functions run on the control thread.
  */
 
 #include <stdatomic.h>
@@ -13,23 +13,23 @@
 #include <node/control/component.h>
 
 /** The phases of a stop, in order. */
-enum ctl_stop_state {
-	CTL_STOP_NONE,
+enum control_stop_state {
+	CONTROL_STOP_NONE,
 	/** The node still serves while the sinks finish their writes, for up to stop.grace_ms. */
-	CTL_STOP_FLUSHING_SINKS,
+	CONTROL_STOP_FLUSHING_SINKS,
 	/** The listeners are closed, and the shards transfer their queues, for up to stop.grace_ms.
 	 */
-	CTL_STOP_TRANSFERRING,
+	CONTROL_STOP_TRANSFERRING,
 	/** The client connections and the links close. */
-	CTL_STOP_CLOSING,
+	CONTROL_STOP_CLOSING,
 	/** The event loop ends. */
-	CTL_STOP_DONE,
+	CONTROL_STOP_DONE,
 };
 
 /** The state of the component. */
-struct ctl_stop {
-	enum ctl_stop_state state;
-	uint64_t sinks_deadline_ns; /**< loop time at which CTL_STOP_FLUSHING_SINKS times out */
+struct control_stop {
+	enum control_stop_state state;
+	uint64_t sinks_deadline_ns; /**< loop time at which CONTROL_STOP_FLUSHING_SINKS times out */
 	uint32_t shards_done;	    /**< shards that have finished the current phase */
 	struct rp_loop_timer timer;
 	_Atomic bool
@@ -37,11 +37,12 @@ struct ctl_stop {
 };
 
 /** Starts the stop. A repeated call skips the wait for the sinks, or else ends the loop at once. */
-void ctl_stop_begin(struct rp_ctl *ctl);
+void control_stop_begin(struct rp_control *ctl);
 
-/** Records that a shard has finished a phase; a callback of the broker. `ctx` is the struct rp_ctl.
+/** Records that a shard has finished a phase; a callback of the broker. `ctx` is the struct
+ * rp_control.
  */
-void ctl_stop_on_shard_done(void *ctx, unsigned shard, uint32_t phase);
+void control_stop_on_shard_done(void *ctx, unsigned shard, uint32_t phase);
 
 /** Sets up and cancels the timer. */
-extern const struct ctl_component ctl_stop_component;
+extern const struct control_component control_stop_component;

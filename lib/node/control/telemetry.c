@@ -42,7 +42,7 @@ static struct {
 	pthread_mutex_t lock;
 	pthread_cond_t there;
 	/* Under `lock`. */
-	struct rp_ctl *ctl; /* NULL: there is no node (any more) */
+	struct rp_control *ctl; /* NULL: there is no node (any more) */
 	enum wanted answered;
 	struct answer answer;
 	/* enum wanted: the asker sets it, the control thread clears it. */
@@ -78,17 +78,17 @@ static void telemetry_answer(enum wanted what, const struct answer *a)
 
 static void on_metrics_snapshot(void *arg)
 {
-	struct rp_ctl *ctl = arg;
+	struct rp_control *ctl = arg;
 	struct answer a = {.connections = NULL};
 
 	rp_metrics_init(&a.metrics);
-	ctl_metrics_collect(ctl, &a.metrics);
+	control_metrics_collect(ctl, &a.metrics);
 	telemetry_answer(WANTED_METRICS, &a);
 }
 
 static void on_connections_snapshot(void *arg)
 {
-	struct rp_ctl *ctl = arg;
+	struct rp_control *ctl = arg;
 	struct answer a = {.connections = NULL};
 	uint32_t most = 0;
 
@@ -111,7 +111,7 @@ static void on_connections_snapshot(void *arg)
 	telemetry_answer(WANTED_CONNECTIONS, &a);
 }
 
-void ctl_telemetry_poll(struct rp_ctl *ctl)
+void control_telemetry_poll(struct rp_control *ctl)
 {
 	if (atomic_load_explicit(&telemetry.wanted, memory_order_relaxed) == WANTED_NONE)
 		return;
@@ -269,7 +269,7 @@ static int on_info(const char *cmd, const char *params, struct rte_tel_data *d)
 	return rte_tel_data_add_dict_uint(d, "shards", shards);
 }
 
-static int telemetry_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int telemetry_init(struct rp_control *ctl, struct control_error *error)
 {
 	static const struct {
 		const char *command;
@@ -303,7 +303,7 @@ static int telemetry_init(struct rp_ctl *ctl, struct ctl_error *error)
 	return 0;
 }
 
-static void telemetry_fini(struct rp_ctl *ctl)
+static void telemetry_fini(struct rp_control *ctl)
 {
 	pthread_mutex_lock(&telemetry.lock);
 	if (telemetry.ctl == ctl)
@@ -313,7 +313,7 @@ static void telemetry_fini(struct rp_ctl *ctl)
 	pthread_mutex_unlock(&telemetry.lock);
 }
 
-const struct ctl_component ctl_telemetry_component = {
+const struct control_component control_telemetry_component = {
 	.name = "telemetry",
 	.init = telemetry_init,
 	.fini = telemetry_fini,

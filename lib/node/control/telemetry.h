@@ -10,7 +10,7 @@
 
 /** Starts collecting the data that a telemetry thread has requested. Call it in every loop
  * iteration. */
-void ctl_telemetry_poll(struct rp_ctl *ctl);
+void control_telemetry_poll(struct rp_control *ctl);
 
 /** Registers the commands. At shutdown, makes waiting and later commands fail. */
-extern const struct ctl_component ctl_telemetry_component;
+extern const struct control_component control_telemetry_component;

@@ -43,8 +43,8 @@ static uint64_t stamp_of(const struct rp_conf *c)
 	return h;
 }
 
-int ctl_tls_load(const struct rp_conf *c, uint32_t link_shards, struct ctl_tls *tls, char *error,
-	size_t error_size)
+int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct control_tls *tls,
+	char *error, size_t error_size)
 {
 	struct rp_http_tls_files server_files = {
 		.cert = c->tls.cert_file,
@@ -60,7 +60,7 @@ int ctl_tls_load(const struct rp_conf *c, uint32_t link_shards, struct ctl_tls *
 		.ca = c->tls.peer_ca_file,
 	};
 
-	*tls = (struct ctl_tls){.stamp = stamp_of(c)};
+	*tls = (struct control_tls){.stamp = stamp_of(c)};
 	if (has_tls_listener(c)) {
 		const char **suites = calloc(c->tls.cipher_suites.count + 1, sizeof(*suites));
 
@@ -78,47 +78,47 @@ int ctl_tls_load(const struct rp_conf *c, uint32_t link_shards, struct ctl_tls *
 	if (c->tls.peer_ca_file[0] != '\0') {
 		tls->peer = rp_http_tls_client(&peer_files, error, error_size);
 		if (!tls->peer) {
-			ctl_tls_free(tls);
+			control_tls_free(tls);
 			return -EINVAL;
 		}
 	}
-	if (rp_ctl_link_tls_load(c, link_shards, &tls->links, error, error_size) != 0) {
-		ctl_tls_free(tls);
+	if (rp_control_link_tls_load(c, link_shards, &tls->links, error, error_size) != 0) {
+		control_tls_free(tls);
 		return -EINVAL;
 	}
 	return 0;
 }
 
-void ctl_tls_free(struct ctl_tls *tls)
+void control_tls_free(struct control_tls *tls)
 {
 	rp_tls_config_unref(tls->server);
 	rp_tls_config_unref(tls->peer);
-	rp_ctl_link_tls_free(&tls->links);
+	rp_control_link_tls_free(&tls->links);
 	tls->server = tls->peer = NULL;
 }
 
-void ctl_tls_use(struct rp_ctl *ctl, const struct ctl_tls *tls)
+void control_tls_use(struct rp_control *ctl, const struct control_tls *tls)
 {
 	for (unsigned i = 0; i < ctl->listeners.tls_count; i++)
 		rp_grpc_server_set_tls(ctl->server, ctl->listeners.tls[i], tls->server);
-	ctl_tls_free(&ctl->tls);
+	control_tls_free(&ctl->tls);
 	ctl->tls = *tls;
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++)
 		if (tls->links.client[s])
 			rp_broker_set_link_tls(
 				ctl->broker, s, tls->links.client[s], tls->links.server[s]);
-	ctl->tls.links = (struct rp_ctl_link_tls){0};
+	ctl->tls.links = (struct rp_control_link_tls){0};
 }
 
-void ctl_tls_check(struct rp_ctl *ctl)
+void control_tls_check(struct rp_control *ctl)
 {
-	struct ctl_tls tls;
+	struct control_tls tls;
 	char error[256] = "";
 
 	if ((!ctl->tls.server && !ctl->tls.peer) || stamp_of(ctl->conf) == ctl->tls.stamp)
 		return;
-	if (ctl_tls_load(ctl->conf, ctl->config.self.shards, &tls, error, sizeof(error)) == 0) {
-		ctl_tls_use(ctl, &tls);
+	if (control_tls_load(ctl->conf, ctl->config.self.shards, &tls, error, sizeof(error)) == 0) {
+		control_tls_use(ctl, &tls);
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "certificates loaded anew");
 		return;
 	}
@@ -127,18 +127,18 @@ void ctl_tls_check(struct rp_ctl *ctl)
 	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "certificates stay as they are: %s", error);
 }
 
-static int tls_init(struct rp_ctl *ctl, struct ctl_error *error)
+static int tls_init(struct rp_control *ctl, struct control_error *error)
 {
 	/* The shards received the certificates for links when they were created. */
-	return ctl_tls_load(ctl->conf, 0, &ctl->tls, error->text, error->size);
+	return control_tls_load(ctl->conf, 0, &ctl->tls, error->text, error->size);
 }
 
-static void tls_fini(struct rp_ctl *ctl)
+static void tls_fini(struct rp_control *ctl)
 {
-	ctl_tls_free(&ctl->tls);
+	control_tls_free(&ctl->tls);
 }
 
-const struct ctl_component ctl_tls_component = {
+const struct control_component control_tls_component = {
 	.name = "tls",
 	.init = tls_init,
 	.fini = tls_fini,

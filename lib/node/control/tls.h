@@ -14,11 +14,11 @@
 #include <node/control/component.h>
 
 /** One loaded set of certificates, keys and certificate authorities. */
-struct ctl_tls {
+struct control_tls {
 	struct rp_tls_config *server; /**< for client listeners; NULL without an https listener */
 	struct rp_tls_config *peer;   /**< for dialing peers; NULL without a CA file for peers */
-	struct rp_ctl_link_tls links; /**< for the shards; empty once the shards own it */
-	uint64_t stamp;		      /**< a hash of the files' metadata, to detect changes */
+	struct rp_control_link_tls links; /**< for the shards; empty once the shards own it */
+	uint64_t stamp;			  /**< a hash of the files' metadata, to detect changes */
 };
 
 /**
@@ -27,17 +27,17 @@ struct ctl_tls {
  * @param link_shards The number of shards that need a TLS configuration for links.
  * @return 0, -ENOMEM, or -EINVAL with a message in `error`. A failure leaves nothing to free.
  */
-int ctl_tls_load(const struct rp_conf *conf, uint32_t link_shards, struct ctl_tls *tls, char *error,
-	size_t error_size);
+int control_tls_load(const struct rp_conf *conf, uint32_t link_shards, struct control_tls *tls,
+	char *error, size_t error_size);
 
 /** Releases the references in `tls`. */
-void ctl_tls_free(struct ctl_tls *tls);
+void control_tls_free(struct control_tls *tls);
 
 /** Puts a loaded set into force, and takes over its references. */
-void ctl_tls_use(struct rp_ctl *ctl, const struct ctl_tls *tls);
+void control_tls_use(struct rp_control *ctl, const struct control_tls *tls);
 
 /** Reloads the certificates if a file has changed. Logs invalid files and keeps the old set. */
-void ctl_tls_check(struct rp_ctl *ctl);
+void control_tls_check(struct rp_control *ctl);
 
 /** Loads the certificates at startup. */
-extern const struct ctl_component ctl_tls_component;
+extern const struct control_component control_tls_component;

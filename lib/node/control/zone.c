@@ -60,7 +60,7 @@ static const char *label_of(const struct rp_conf *c, const char *address)
  * told.
  */
 static bool zone_of_peer(
-	const struct rp_conf *c, const struct ctl_peer *p, char *text, size_t text_size)
+	const struct rp_conf *c, const struct control_peer *p, char *text, size_t text_size)
 {
 	const char *label = label_of(c, p->address);
 	bool inside = label[0] != '\0' && strcmp(label, c->zone) == 0, agrees;
@@ -77,7 +77,7 @@ static bool zone_of_peer(
 	return inside && agrees;
 }
 
-bool ctl_zone_update(struct ctl_peer *p, const struct rp_conf *c)
+bool control_zone_update(struct control_peer *p, const struct rp_conf *c)
 {
 	bool was = p->in_zone;
 	char text[sizeof(p->zones)];

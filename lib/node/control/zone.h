@@ -8,7 +8,7 @@
 
 #include <node/control/component.h>
 
-struct ctl_peer;
+struct control_peer;
 
 /**
  * Updates peer->in_zone from the option peer_zones and from the peer's node record. Logs an error
@@ -16,4 +16,4 @@ struct ctl_peer;
  *
  * @return True if peer->in_zone has changed.
  */
-bool ctl_zone_update(struct ctl_peer *peer, const struct rp_conf *conf);
+bool control_zone_update(struct control_peer *peer, const struct rp_conf *conf);

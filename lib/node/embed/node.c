@@ -65,7 +65,7 @@ struct rp_node {
 	 * The TLS configurations for links, one pair for each shard. They are needed only during
 	 * startup.
 	 */
-	struct rp_ctl_link_tls tls;
+	struct rp_control_link_tls tls;
 	bool eal_started;
 	struct rte_mempool *queue_pool, *frame_pool, *control_pool, *tap_pool;
 	struct rp_port *ports[RP_ENGINE_PORTS_MAX];
@@ -76,7 +76,7 @@ struct rp_node {
 	struct rp_ring_set *rings;
 	struct rp_ktcp *ktcp;
 	struct rp_shard *shard[RP_SHARDS_MAX];
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	struct rp_node_record record;
 	struct node_advertise advertise;
 };
@@ -161,7 +161,7 @@ static int make_identity(struct rp_node *n, const struct failure *f)
 
 static int node_tls_create(struct rp_node *n, const struct failure *f)
 {
-	int rc = rp_ctl_link_tls_load(n->conf, n->shards, &n->tls, f->error, f->error_size);
+	int rc = rp_control_link_tls_load(n->conf, n->shards, &n->tls, f->error, f->error_size);
 
 	return rc == 0 ? 0 : fail(f, RP_EXIT_START, NULL);
 }
@@ -574,7 +574,7 @@ static const char *placement_of(const struct rp_node *n, const struct rp_port *p
 }
 
 /* Describes the placement of each port. The summary shows the slowest placement of any port. */
-static void fill_placement(const struct rp_node *n, struct rp_ctl_config *c)
+static void fill_placement(const struct rp_node *n, struct rp_control_config *c)
 {
 	c->placement = n->ktcp ? "kernel" : "";
 	for (uint32_t p = n->port_count; p-- > 0;) {
@@ -584,9 +584,9 @@ static void fill_placement(const struct rp_node *n, struct rp_ctl_config *c)
 	}
 }
 
-static int create_ctl(struct rp_node *n, const struct failure *f)
+static int create_control(struct rp_node *n, const struct failure *f)
 {
-	struct rp_ctl_config c = {
+	struct rp_control_config c = {
 		.conf = n->conf,
 		.source = n->process.source,
 		.reconfigured = n->process.reconfigured,
@@ -616,10 +616,10 @@ static int create_ctl(struct rp_node *n, const struct failure *f)
 	fill_record(n);
 	c.self = n->record;
 	memcpy(c.cluster_uuid, n->cluster_uuid, RP_UUID_BYTES);
-	n->ctl = rp_ctl_create(&c, f->error, f->error_size);
+	n->ctl = rp_control_create(&c, f->error, f->error_size);
 	if (!n->ctl)
 		return fail(f, RP_EXIT_START, NULL);
-	if (rp_ctl_listen(n->ctl, f->error, f->error_size) != 0)
+	if (rp_control_listen(n->ctl, f->error, f->error_size) != 0)
 		return fail(f, RP_EXIT_LISTEN, NULL);
 	return 0;
 }
@@ -651,7 +651,7 @@ static int create_all(struct rp_node *n, const struct failure *f)
 	/* A standalone node does not listen for links. */
 	if (ktcp && n->conf->cluster[0] != '\0' && create_ktcp(n, f) != 0)
 		return -1;
-	if (create_shards(n, f) != 0 || create_ctl(n, f) != 0)
+	if (create_shards(n, f) != 0 || create_control(n, f) != 0)
 		return -1;
 	return drop_privileges(n, f);
 }
@@ -674,7 +674,7 @@ struct rp_node *rp_node_create(const struct rp_conf *conf, const struct rp_conf_
 	if (create_all(n, &f) == 0) {
 		/* The links and the control thread now have their own copies and references. */
 		forget_secrets(n);
-		rp_ctl_link_tls_free(&n->tls);
+		rp_control_link_tls_free(&n->tls);
 		return n;
 	}
 	rp_node_destroy(n);
@@ -684,7 +684,7 @@ struct rp_node *rp_node_create(const struct rp_conf *conf, const struct rp_conf_
 /* Stops the shards, and returns the number of messages that are lost with this node. */
 static uint64_t stop_shards(struct rp_node *n)
 {
-	uint64_t lost = rp_ctl_messages_in_memory(n->ctl);
+	uint64_t lost = rp_control_messages_in_memory(n->ctl);
 
 	for (uint32_t s = 0; s < n->shards; s++)
 		rp_shard_request_stop(n->shard[s]);
@@ -706,12 +706,12 @@ int rp_node_run(struct rp_node *n)
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
 		"ringpostd " RP_VERSION ": node %s, clients on port %u, %u shard%s, links "
 		"over %s",
-		RP_NODE_TEXT(n->id), rp_ctl_client_port(n->ctl), n->shards,
+		RP_NODE_TEXT(n->id), rp_control_client_port(n->ctl), n->shards,
 		n->shards == 1 ? "" : "s",
 		n->port_count > 0 ? "tcp"
 		: n->ktcp	  ? "ktcp"
 				  : "nothing");
-	rc = rp_ctl_run(n->ctl);
+	rc = rp_control_run(n->ctl);
 	lost = stop_shards(n);
 	if (lost == 0)
 		return rc;
@@ -722,7 +722,7 @@ int rp_node_run(struct rp_node *n)
 	return rc == RP_EXIT_OK ? RP_EXIT_MESSAGES_LOST : rc;
 }
 
-struct rp_ctl *rp_node_ctl(struct rp_node *n)
+struct rp_control *rp_node_control(struct rp_node *n)
 {
 	return n->ctl;
 }
@@ -741,7 +741,7 @@ uint32_t rp_node_shard_iterations(const struct rp_node *n, uint32_t iterations[R
 
 void rp_node_request_stop(struct rp_node *n)
 {
-	rp_ctl_request_stop(n->ctl);
+	rp_control_request_stop(n->ctl);
 }
 
 /* Frees the messages that remain in the shards' rings after the shards have stopped. */
@@ -758,7 +758,7 @@ void rp_node_destroy(struct rp_node *n)
 {
 	if (!n)
 		return;
-	rp_ctl_destroy(n->ctl);
+	rp_control_destroy(n->ctl);
 	drain_rings(n);
 	for (uint32_t s = 0; s < n->shards; s++)
 		rp_shard_destroy(n->shard[s]);
@@ -774,7 +774,7 @@ void rp_node_destroy(struct rp_node *n)
 	rte_mempool_free(n->tap_pool);
 	if (n->eal_started)
 		rp_eal_stop();
-	rp_ctl_link_tls_free(&n->tls);
+	rp_control_link_tls_free(&n->tls);
 	forget_secrets(n);
 	free(n);
 }

@@ -37,7 +37,7 @@ struct rp_node_process {
 	bool exits;	      /**< the process exits as soon as the node is destroyed */
 	bool no_signals;      /**< the node does not handle SIGTERM, SIGINT and SIGHUP */
 	bool drop_privileges; /**< see node/embed/privileges.h; the option `user` implies it */
-	struct rp_ctl_events events;
+	struct rp_control_events events;
 };
 
 /**
@@ -65,7 +65,7 @@ int rp_node_run(struct rp_node *node);
 void rp_node_request_stop(struct rp_node *node);
 
 /** Returns the node's control thread, which is valid until the node is destroyed. */
-struct rp_ctl *rp_node_ctl(struct rp_node *node);
+struct rp_control *rp_node_control(struct rp_node *node);
 
 /** Returns the node's id, which is also its etcd member id. */
 uint64_t rp_node_id(const struct rp_node *node);

@@ -41,7 +41,7 @@ struct rp_ringpost {
 	struct rp_ringpost_config config;
 	char **argv; /**< the caller's flags, preceded by a program name */
 	struct rp_node *node;
-	struct rp_ctl *ctl;
+	struct rp_control *ctl;
 	struct rp_list timed; /**< struct posted, from rp_ringpost_after() */
 	/* The result of the last rp_ringpost_get(), kept alive for the caller. */
 	struct rp_kv_version *last_get;
@@ -53,7 +53,7 @@ struct rp_ringpost {
 
 struct rp_ringpost_watch {
 	struct rp_list node;
-	struct rp_ctl_watch *watch;
+	struct rp_control_watch *watch;
 	void (*event)(void *ctx, const struct rp_ringpost_kv *kv);
 	void (*end)(void *ctx, int64_t compacted_revision);
 	void *ctx;
@@ -61,7 +61,7 @@ struct rp_ringpost_watch {
 
 struct rp_ringpost_consumer {
 	struct rp_list node;
-	struct rp_ctl_consumer *consumer;
+	struct rp_control_consumer *consumer;
 	struct rp_ringpost_consumer_ops ops;
 	void *ctx;
 };
@@ -206,7 +206,7 @@ struct rp_ringpost *rp_ringpost_create(
 	process.reconfigured = rp_conf_levels_use;
 	process.no_signals = !config->signals;
 	process.drop_privileges = config->drop_privileges;
-	process.events = (struct rp_ctl_events){.ready = on_ready,
+	process.events = (struct rp_control_events){.ready = on_ready,
 		.node_state = on_node_state,
 		.reconfigured = on_reconfigured,
 		.stopping = on_stopping,
@@ -216,8 +216,8 @@ struct rp_ringpost *rp_ringpost_create(
 		rp_ringpost_destroy(rp);
 		return NULL;
 	}
-	rp->ctl = rp_node_ctl(rp->node);
-	rp_ctl_on_wake(rp->ctl, on_wake, rp);
+	rp->ctl = rp_node_control(rp->node);
+	rp_control_on_wake(rp->ctl, on_wake, rp);
 	return rp;
 }
 
@@ -281,7 +281,7 @@ void rp_ringpost_post(struct rp_ringpost *rp, rp_ringpost_fn fn, void *ctx)
 	pthread_mutex_lock(&rp->mutex);
 	rp_list_push_back(&rp->posted, &p->node);
 	pthread_mutex_unlock(&rp->mutex);
-	rp_ctl_wake(rp->ctl);
+	rp_control_wake(rp->ctl);
 }
 
 static void on_wake(void *ctx)
@@ -321,7 +321,7 @@ void rp_ringpost_after(struct rp_ringpost *rp, uint64_t ns, rp_ringpost_fn fn, v
 	p->ctx = ctx;
 	rp_list_push_back(&rp->timed, &p->node);
 	rp_loop_timer_setup(&p->timer, on_due, p);
-	rp_loop_timer_in(rp_ctl_loop(rp->ctl), &p->timer, ns);
+	rp_loop_timer_in(rp_control_loop(rp->ctl), &p->timer, ns);
 }
 
 /* ---- the node ---- */
@@ -333,37 +333,37 @@ uint64_t rp_ringpost_node(const struct rp_ringpost *rp)
 
 uint16_t rp_ringpost_port(const struct rp_ringpost *rp)
 {
-	return rp_ctl_client_port(rp->ctl);
+	return rp_control_client_port(rp->ctl);
 }
 
 struct rp_grpc_server *rp_ringpost_server(struct rp_ringpost *rp)
 {
-	return rp_ctl_server(rp->ctl);
+	return rp_control_server(rp->ctl);
 }
 
 struct rp_loop *rp_ringpost_loop(struct rp_ringpost *rp)
 {
-	return rp_ctl_loop(rp->ctl);
+	return rp_control_loop(rp->ctl);
 }
 
 bool rp_ringpost_reload(struct rp_ringpost *rp, char *error, size_t error_size)
 {
-	return rp_ctl_reload(rp->ctl, error, error_size);
+	return rp_control_reload(rp->ctl, error, error_size);
 }
 
 void rp_ringpost_restart(struct rp_ringpost *rp)
 {
-	rp_ctl_restart(rp->ctl);
+	rp_control_restart(rp->ctl);
 }
 
 void rp_ringpost_pause(struct rp_ringpost *rp, uint64_t ns)
 {
-	rp_ctl_pause(rp->ctl, ns);
+	rp_control_pause(rp->ctl, ns);
 }
 
 void rp_ringpost_drain(struct rp_ringpost *rp, bool on)
 {
-	rp_ctl_drain(rp->ctl, on);
+	rp_control_drain(rp->ctl, on);
 }
 
 struct metrics_call {
@@ -390,7 +390,7 @@ void rp_ringpost_metrics(
 	struct metrics_call *call = alloc(sizeof(*call));
 
 	*call = (struct metrics_call){.fn = fn, .done = done, .ctx = ctx};
-	rp_ctl_metrics(rp->ctl, on_metrics, call);
+	rp_control_metrics(rp->ctl, on_metrics, call);
 }
 
 /* ---- keys ---- */
@@ -398,13 +398,13 @@ void rp_ringpost_metrics(
 void rp_ringpost_put(struct rp_ringpost *rp, struct rp_ringpost_bytes key,
 	struct rp_ringpost_bytes value, rp_ringpost_done_fn done, void *ctx)
 {
-	rp_ctl_put(rp->ctl, span_of(key), span_of(value), done, ctx);
+	rp_control_put(rp->ctl, span_of(key), span_of(value), done, ctx);
 }
 
 void rp_ringpost_delete(
 	struct rp_ringpost *rp, struct rp_ringpost_bytes key, rp_ringpost_done_fn done, void *ctx)
 {
-	rp_ctl_delete(rp->ctl, span_of(key), done, ctx);
+	rp_control_delete(rp->ctl, span_of(key), done, ctx);
 }
 
 static struct rp_ringpost_kv kv_of(const struct rp_kv_version *v)
@@ -434,7 +434,7 @@ bool rp_ringpost_get(
 	if (rp->last_get)
 		rp_kv_version_unref(rp->last_get);
 	rp->last_get = NULL;
-	rp_ctl_range(rp->ctl, span_of(key), (struct rp_span){0}, 1, keep_version, rp);
+	rp_control_range(rp->ctl, span_of(key), (struct rp_span){0}, 1, keep_version, rp);
 	if (rp->last_get)
 		*out = kv_of(rp->last_get);
 	return rp->last_get != NULL;
@@ -481,7 +481,7 @@ size_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes prefi
 	struct prefix_call call = {fn, ctx};
 	uint8_t *buffer;
 	struct rp_span end = prefix_end(prefix, &buffer);
-	size_t n = rp_ctl_range(rp->ctl, prefix_start(prefix), end, 0, on_prefix, &call);
+	size_t n = rp_control_range(rp->ctl, prefix_start(prefix), end, 0, on_prefix, &call);
 
 	free(buffer);
 	return n;
@@ -510,14 +510,14 @@ struct rp_ringpost_watch *rp_ringpost_watch(struct rp_ringpost *rp, struct rp_ri
 	void (*event)(void *ctx, const struct rp_ringpost_kv *kv),
 	void (*end)(void *ctx, int64_t compacted_revision), void *ctx)
 {
-	static const struct rp_ctl_watch_ops ops = {.event = on_event, .end = on_watch_end};
+	static const struct rp_control_watch_ops ops = {.event = on_event, .end = on_watch_end};
 	struct rp_ringpost_watch *w = alloc(sizeof(*w));
 	uint8_t *buffer = NULL;
 	struct rp_span last = exact ? (struct rp_span){0} : prefix_end(prefix, &buffer);
 
 	*w = (struct rp_ringpost_watch){.event = event, .end = end, .ctx = ctx};
 	rp_list_push_back(&rp->watches, &w->node);
-	w->watch = rp_ctl_watch(rp->ctl, prefix_start(prefix), last, start_revision, &ops, w);
+	w->watch = rp_control_watch(rp->ctl, prefix_start(prefix), last, start_revision, &ops, w);
 	free(buffer);
 	return w;
 }
@@ -526,7 +526,7 @@ void rp_ringpost_unwatch(struct rp_ringpost_watch *w)
 {
 	if (!w)
 		return;
-	rp_ctl_unwatch(w->watch);
+	rp_control_unwatch(w->watch);
 	rp_list_unlink(&w->node);
 	free(w);
 }
@@ -537,10 +537,10 @@ void rp_ringpost_send(struct rp_ringpost *rp, struct rp_ringpost_bytes queue,
 	struct rp_ringpost_bytes tail, struct rp_ringpost_bytes value, rp_ringpost_done_fn done,
 	void *ctx)
 {
-	rp_ctl_send(rp->ctl, span_of(queue), span_of(tail), span_of(value), done, ctx);
+	rp_control_send(rp->ctl, span_of(queue), span_of(tail), span_of(value), done, ctx);
 }
 
-static void on_consumer_message(void *ctx, const struct rp_ctl_message *m)
+static void on_consumer_message(void *ctx, const struct rp_control_message *m)
 {
 	struct rp_ringpost_consumer *c = ctx;
 	const struct rp_ringpost_message message = {
@@ -576,15 +576,15 @@ struct rp_ringpost_consumer *rp_ringpost_consume(struct rp_ringpost *rp,
 	struct rp_ringpost_bytes queue, const uint8_t *uuid, const char *fields,
 	int64_t start_revision, const struct rp_ringpost_consumer_ops *ops, void *ctx)
 {
-	static const struct rp_ctl_consumer_ops ctl_ops = {.message = on_consumer_message,
+	static const struct rp_control_consumer_ops ctl_ops = {.message = on_consumer_message,
 		.withdrawn = on_consumer_withdrawn,
 		.end = on_consumer_end};
 	struct rp_ringpost_consumer *c = alloc(sizeof(*c));
 
 	c->ops = *ops;
 	c->ctx = ctx;
-	c->consumer =
-		rp_ctl_consume(rp->ctl, span_of(queue), uuid, fields, start_revision, &ctl_ops, c);
+	c->consumer = rp_control_consume(
+		rp->ctl, span_of(queue), uuid, fields, start_revision, &ctl_ops, c);
 	if (c->consumer) {
 		rp_list_push_back(&rp->consumers, &c->node);
 		return c;
@@ -597,7 +597,7 @@ void rp_ringpost_consumer_close(struct rp_ringpost_consumer *c, bool left)
 {
 	if (!c)
 		return;
-	rp_ctl_consumer_close(c->consumer, left);
+	rp_control_consumer_close(c->consumer, left);
 	rp_list_unlink(&c->node);
 	free(c);
 }
@@ -605,22 +605,22 @@ void rp_ringpost_consumer_close(struct rp_ringpost_consumer *c, bool left)
 void rp_ringpost_ack(
 	struct rp_ringpost_consumer *c, uint64_t idx, rp_ringpost_done_fn done, void *ctx)
 {
-	rp_ctl_consumer_ack(c->consumer, idx, false, done, ctx);
+	rp_control_consumer_ack(c->consumer, idx, false, done, ctx);
 }
 
 void rp_ringpost_reject(
 	struct rp_ringpost_consumer *c, uint64_t idx, rp_ringpost_done_fn done, void *ctx)
 {
-	rp_ctl_consumer_ack(c->consumer, idx, true, done, ctx);
+	rp_control_consumer_ack(c->consumer, idx, true, done, ctx);
 }
 
 int rp_ringpost_queue_link(
 	struct rp_ringpost *rp, struct rp_ringpost_bytes request, struct rp_ringpost_bytes reply)
 {
-	return rp_ctl_queue_link(rp->ctl, span_of(request), span_of(reply));
+	return rp_control_queue_link(rp->ctl, span_of(request), span_of(reply));
 }
 
 uint64_t rp_ringpost_queue_dispatcher(struct rp_ringpost *rp, struct rp_ringpost_bytes queue)
 {
-	return rp_ctl_queue_dispatcher(rp->ctl, span_of(queue));
+	return rp_control_queue_dispatcher(rp->ctl, span_of(queue));
 }
