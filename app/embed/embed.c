@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A program with a node inside: it takes what clients put on the queue `jobs`, writes how many
- *there were to a key, and ends after the third. Flags are those of ringpostd:
+ * An example of a program that embeds a node. The program consumes the queue `jobs`, stores the
+ * number of messages in the key `jobs-done`, and stops after the third message. It takes the flags
+ * of ringpostd:
  *
- *	embed --listen-client-urls http://127.0.0.1:2379
- *	for i in 1 2 3; do etcdctl put /q/jobs/p/job-$i hello; done
+ *   embed --listen-client-urls http://127.0.0.1:2379
+ *   for i in 1 2 3; do etcdctl put /q/jobs/p/job-$i hello; done
  */
 
 #include <stdio.h>
@@ -14,6 +15,7 @@
 
 static struct rp_ringpost *node;
 
+/* Runs when the count has been written. */
 static void counted(void *ctx, int status, const char *message, int64_t revision)
 {
 	int *count = ctx;
@@ -37,6 +39,7 @@ static void on_message(
 	rp_ringpost_ack(c, m->idx, NULL, NULL);
 }
 
+/* Starts the consumer as soon as the node accepts writes. */
 static void on_ready(void *ctx, bool alone)
 {
 	static const struct rp_ringpost_consumer_ops ops = {.message = on_message};

@@ -18,9 +18,13 @@
 
 #include "systemd.h"
 
-/** Written at start and by a reload, read by whichever thread logs. */
+/**
+ * The main thread writes the format at startup and on a reload. Every thread that logs reads the
+ * format.
+ */
 static _Atomic enum rp_conf_log_format log_format;
 
+/* Writes one log line to standard error, as text or as a JSON object. */
 static void log_sink(enum rp_log_subject subject, enum rp_log_level level, const char *text)
 {
 	struct timespec ts;
@@ -50,6 +54,7 @@ static void log_sink(enum rp_log_subject subject, enum rp_log_level level, const
 	funlockfile(stderr);
 }
 
+/* Applies the log format and the log levels of a configuration. */
 static void configure_log(const struct rp_conf *conf)
 {
 	log_format = conf->log_format;
@@ -68,6 +73,7 @@ static void raise_file_limit(void)
 	(void)setrlimit(RLIMIT_NOFILE, &files);
 }
 
+/* Runs the node until the node stops, and returns the exit status. */
 static int serve(
 	const struct rp_conf *conf, const struct rp_conf_plan *plan, struct rp_conf_source source)
 {
@@ -98,6 +104,7 @@ static int serve(
 	return exit_code;
 }
 
+/* Carries out what the command line requests, and returns the exit status. */
 static int run_request(struct rp_conf *conf, struct rp_conf_report *report, int argc, char **argv)
 {
 	const struct rp_conf_source source = {.argc = argc, .argv = argv};

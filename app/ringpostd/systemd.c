@@ -74,8 +74,9 @@ struct rp_control_events systemd_events(struct systemd *s)
 }
 
 /*
- * An idle adaptive shard wakes at least every 100 ms, so it advances too. A control thread that
- * hangs does not run this timer.
+ * Feeds the watchdog if every shard has advanced since the last time. An idle adaptive shard wakes
+ * at least every 100 ms, so an idle shard advances too. A control thread that hangs does not run
+ * this timer.
  */
 static void on_check(void *ctx)
 {

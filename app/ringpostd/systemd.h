@@ -12,15 +12,16 @@
 #include <base/loop/loop.h>
 #include <node/embed/node.h>
 
-/** Zero the struct before its first use. */
+/** The state of the notifications. Zero the struct before its first use. */
 struct systemd {
 	struct rp_node *node;
 	enum { SYSTEMD_STARTING, SYSTEMD_SERVING, SYSTEMD_STOPPING } state;
 	bool reload_failed;
 	struct rp_loop_timer timer;
 	uint64_t period_ns;
-	uint32_t iterations[RP_SHARDS_MAX]; /**< of each shard, when the watchdog was last fed */
-	uint64_t checks_failed;		    /**< since the watchdog was last fed */
+	/** each shard's count when the watchdog was last fed */
+	uint32_t iterations[RP_SHARDS_MAX];
+	uint64_t checks_failed; /**< failed checks since the watchdog was last fed */
 };
 
 /** Returns the event handlers that send READY, RELOADING, STOPPING and STATUS for `s`. */

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Admin/Capture: what the tap of the ports' shard copies becomes a pcapng file. */
+/*
+ * Admin.Capture: streams the packets of the node's ports to the client as a pcapng file.
+ *
+ * Each shard that polls a port has a tap (net/port/tap.h). The tap copies matching packets into
+ * blocks and sends the blocks to the control thread. This file switches the taps on and off, and
+ * converts the blocks to pcapng. One capture runs at a time.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -20,36 +26,43 @@
 #include <node/metrics/pcapng.h>
 
 #define SNAPLEN_DEFAULT 256
-/** Section and interfaces. */
+/** The space for the file's section header and interface descriptions. */
 #define HEAD_BYTES_MAX (512 + RP_ENGINE_PORTS_MAX * 512)
-/** Of an answer beyond the file's bytes. */
+/** The most bytes that a CaptureReply adds to the file's data. */
 #define REPLY_OVERHEAD 64
-/** How often the counts are written while it goes on. */
+/** The interval between statistics blocks, which is also the interval between access checks. */
 #define STATISTICS_NS RP_NS_PER_S
 
-/** Where the capture stands. */
+/** The stages of a capture, in order. */
 enum admin_capture_state {
 	ADMIN_CAPTURE_NONE,
-	ADMIN_CAPTURE_STARTING, /**< the shard has been told */
+	ADMIN_CAPTURE_STARTING, /**< the shards have been asked to switch their taps on */
 	ADMIN_CAPTURE_ON,
-	ADMIN_CAPTURE_STOPPING, /**< the shard has been told */
-	ADMIN_CAPTURE_DRAINING, /**< the tap is off, the client has not all of it yet */
+	ADMIN_CAPTURE_STOPPING, /**< the shards have been asked to switch their taps off */
+	ADMIN_CAPTURE_DRAINING, /**< the taps are off, and the remaining blocks are being sent */
 };
 
-/** One capture at a time. Blocks that the client has no room for stay here: then the tap's pool is
- * empty, and the shard does not copy what nobody reads. */
+/**
+ * The state of the capture. Blocks wait here while the client is slow. The taps' pool then runs
+ * empty, so backpressure stops the shards from copying packets that nobody reads.
+ */
 struct admin_capture {
 	enum admin_capture_state state;
-	uint32_t open; /**< shards that have not answered the last turn of the tap yet */
-	struct rp_grpc_call *call;  /**< NULL when it has gone */
+	uint32_t open; /**< shards that have not yet confirmed the last switch of their tap */
+	struct rp_grpc_call *call;  /**< NULL once the call has ended */
 	struct rp_etcd_login login; /**< the caller, who is checked again while the capture runs */
-	struct rp_tap_config tap;   /**< the shard reads it */
-	struct rp_tap_counters *counters; /**< by port; written by the shard */
-	struct rte_mbuf **blocks;	  /**< a ring, as large as the pool */
+	struct rp_tap_config tap;   /**< the filter, which the shards read */
+	struct rp_tap_counters *counters; /**< one for each port; the shards write them */
+	/** a circular buffer with one slot for each block of the pool */
+	struct rte_mbuf **blocks;
 	uint32_t block_first, block_count;
 	uint64_t packets, packets_max;
-	uint64_t start_wall_ns, end_ns; /**< loop time; RP_NEVER: no end */
-	uint64_t reported_seen;		/**< by the statistics written last */
+	/**
+	 * The wall-clock time of the start, and the loop time of the end (RP_NEVER without a time
+	 * limit).
+	 */
+	uint64_t start_wall_ns, end_ns;
+	uint64_t reported_seen; /**< packets seen according to the last statistics block */
 	struct rp_loop_timer timer;
 };
 
@@ -75,7 +88,7 @@ static uint64_t dropped_sum(const struct rp_admin *admin)
 	return n;
 }
 
-/* ---- what goes to the client ---- */
+/* ---- output to the client ---- */
 
 static void send_bytes(struct rp_admin *admin, uint8_t *data, size_t length)
 {
@@ -89,7 +102,7 @@ static void send_bytes(struct rp_admin *admin, uint8_t *data, size_t length)
 	packed = malloc(protobuf_c_message_get_packed_size(&r.base) + 1);
 	RP_ASSERT(packed != NULL);
 	length = protobuf_c_message_pack(&r.base, packed);
-	/* It was asked for room before, so nothing is refused but for want of memory. */
+	/* The caller has checked for space, so the send can fail only if memory runs out. */
 	rp_grpc_call_send_take(c->call, packed, length, 0);
 }
 
@@ -153,7 +166,7 @@ static void blocks_free(struct admin_capture *c, const struct rp_admin *admin)
 static void on_tap_started(void *ctx);
 static void on_tap_stopped(void *ctx);
 
-/* Each lcore that polls a queue has a tap of its own; all of them follow one configuration. */
+/* Switches the tap of every polling shard on with `config`, or off if `config` is NULL. */
 static void taps_switch(struct rp_admin *admin, struct rp_tap_config *config)
 {
 	admin->capture->open = (uint32_t)__builtin_popcountll(admin->config.port_shards);
@@ -183,7 +196,7 @@ static void capture_stop(struct rp_admin *admin)
 	taps_switch(admin, NULL);
 }
 
-/* Bytes of the file that a block's records become, at most. */
+/* Returns an upper bound of the size of a block in the pcapng format. */
 static size_t block_bytes(const struct rte_mbuf *block)
 {
 	const struct rp_tap_record *r;
@@ -222,7 +235,10 @@ static void send_block(struct rp_admin *admin, const struct rte_mbuf *block, siz
 	free(out);
 }
 
-/* As much as the client has room for; then, with the tap off, the end. */
+/*
+ * Sends as many blocks as the client has space for. Completes the call once the taps are off and
+ * all blocks are sent.
+ */
 static void capture_pump(struct rp_admin *admin)
 {
 	struct admin_capture *c = admin->capture;
@@ -256,19 +272,19 @@ static void capture_pump(struct rp_admin *admin)
 	}
 }
 
-/* ---- what comes from the shard ---- */
+/* ---- events from the shards ---- */
 
 void rp_admin_on_captured(struct rp_admin *admin, struct rte_mbuf *block)
 {
 	struct admin_capture *c = admin->capture;
 
-	/* The pool's blocks are all that there can be. */
+	/* The buffer cannot overflow, because it has a slot for every block of the pool. */
 	RP_ASSERT(c->block_count < admin->config.tap_pool->size);
 	c->blocks[(c->block_first + c->block_count++) % admin->config.tap_pool->size] = block;
 	capture_pump(admin);
 }
 
-/* Ends the call if its caller is not an administrator any more. Returns true if it did. */
+/* Ends the call, and returns true, if the caller is no longer an administrator. */
 static bool caller_refused(struct rp_admin *admin)
 {
 	struct rp_grpc_call *call = admin->capture->call;
@@ -283,6 +299,7 @@ static bool caller_refused(struct rp_admin *admin)
 	return true;
 }
 
+/* Checks the caller's access and the time limit, and sends statistics if new packets were seen. */
 static void on_timer(void *ctx)
 {
 	struct rp_admin *admin = ctx;
@@ -333,7 +350,7 @@ static void on_tap_stopped(void *ctx)
 
 /* ---- the call ---- */
 
-/* 0, or the call is over. */
+/* Builds the taps' filter from the request. Returns 0, or -1 after failing the call. */
 static int read_request(
 	struct rp_admin *admin, struct rp_grpc_call *call, const Ringpost__V1__CaptureRequest *q)
 {
@@ -394,7 +411,10 @@ static void capture_start(
 	c->reported_seen = 0;
 	c->state = ADMIN_CAPTURE_STARTING;
 	RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "capture begins");
-	/* The file begins before the tap is on: what it brings finds the head there. */
+	/*
+	 * Send the file's header before switching the taps on, so that the header precedes every
+	 * packet.
+	 */
 	send_head(admin);
 	taps_switch(admin, &c->tap);
 }

@@ -14,6 +14,10 @@
 #include <base/util/assert.h>
 #include <node/admin/admin_priv.h>
 
+/*
+ * Lists the changes that need a restart (`fixed`) or those that were applied. The entries are
+ * stored in `out`, and the caller frees the list.
+ */
 static Ringpost__V1__Change **changes_of(
 	const struct rp_conf_changes *changes, bool fixed, Ringpost__V1__Change *out, size_t *count)
 {

@@ -34,7 +34,9 @@ static void on_shard_done(void *ctx)
 		admin_reply(call, &r.base);
 }
 
-/* Every shard that polls a queue of some port is told; one that has no queue of this port answers.
+/*
+ * Sends the change to every shard that polls a port. A shard without a queue of this port only
+ * responds.
  */
 static void impair_begin(struct rp_admin *admin, struct rp_grpc_call *call, uint32_t port)
 {

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Admin: the links to other nodes, a bundle each, and each link of a bundle. */
+/*
+ * Admin.Links: reports the bundle of links to each peer, and each link of the bundle. A bundle's
+ * links and streams are spread over the shards, so the response combines the snapshots of all
+ * shards.
+ */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,6 +15,7 @@
 #include <base/util/assert.h>
 #include <node/admin/admin_priv.h>
 
+/* The response's entry for one bundle, with the strings and arrays that the entry points to. */
 struct link_item {
 	Ringpost__V1__LinkView l;
 	char name[128], obstacle[128];
@@ -18,12 +23,16 @@ struct link_item {
 	Ringpost__V1__BundleLink *list[RP_SHARDS_MAX];
 };
 
+/* The response's entry for one link of a bundle, with its strings. */
 struct line_item {
 	Ringpost__V1__BundleLink b;
 	char local[RP_ENDPOINT_FILTER_TEXT_SIZE], peer[RP_ENDPOINT_FILTER_TEXT_SIZE];
 };
 
-/* The queues' shards all use the links, which may be on some of them. */
+/*
+ * Adds up a bundle's figures over all shards, because every shard sends its queues' frames through
+ * the bundle.
+ */
 static void link_sum(struct rp_admin *admin, struct link_item *x, uint64_t *answered_ns)
 {
 	for (uint32_t s = 0; s < admin->config.self.shards; s++) {
@@ -98,7 +107,10 @@ static void line_fill(struct rp_admin *admin, struct line_item *x, uint32_t shar
 	line_streams(admin, info->node, &x->b);
 }
 
-/* The links of one bundle, in their order, wherever they are; `lines` has room for all. */
+/*
+ * Lists the links of one bundle in index order, from whichever shard owns each. Returns their
+ * number. `lines` must have space for all of them.
+ */
 static size_t lines_fill(struct rp_admin *admin, struct link_item *x, struct line_item *lines)
 {
 	size_t n = 0;

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Admin: queues, consumers and streams of a node, a page at a time. */
+/*
+ * Admin.Queues, Admin.Consumers and Admin.Streams: list the tables of the shards, one page for each
+ * call (see page.h). Each method copies the rows of the shard's page into the protobuf response.
+ */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -53,6 +56,10 @@ static void queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *ro
 	x->accept_mean_ns = q->accept_mean_ns;
 }
 
+/*
+ * Converts a latency histogram, whose bucket i ends at 4^i microseconds. Free the result with
+ * times_free().
+ */
 static Ringpost__V1__TimesBucket **times_fill(const struct rp_queue_times *t)
 {
 	Ringpost__V1__TimesBucket *items = calloc(RP_QUEUE_TIMES_BUCKETS, sizeof(*items));
@@ -75,7 +82,7 @@ static void times_free(Ringpost__V1__TimesBucket **list)
 	free(list);
 }
 
-/* Of one queue; freed with counters_free(). */
+/* Adds all counters and histograms of the page's only queue. Free them with counters_free(). */
 static void counters_fill(Ringpost__V1__QueueView *x, const struct rp_engine_view *v)
 {
 	const struct rp_queue_counters *c = &v->rows[0].queue.counters;

@@ -32,7 +32,10 @@ static void log_reply(struct rp_admin *admin, struct rp_grpc_call *call)
 	admin_reply(call, &r.base);
 }
 
-/* "debug" means every subject. */
+/*
+ * Parses "COMPONENT=LEVEL", or a bare level. A bare level applies to all components, which *subject
+ * shows as RP_LOG_SUBJECT_COUNT.
+ */
 static int level_parse(const char *text, enum rp_log_subject *subject, enum rp_log_level *level)
 {
 	char all[64];

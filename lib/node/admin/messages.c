@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Admin: the messages and jobs of one queue, and what an operator does to them. */
+/*
+ * The Admin methods for the messages of one queue. Admin.Messages lists them. Admin.Clear purges
+ * them or replays dead letters. Admin.Cancel cancels jobs. Listing, purging and replaying work only
+ * on the queue's dispatcher.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -14,7 +18,7 @@
 #include <node/admin/page.h>
 #include <model/key.h>
 
-/* ---- looking ---- */
+/* ---- Admin.Messages ---- */
 
 struct message_item {
 	Ringpost__V1__QueueMessage m;
@@ -86,10 +90,10 @@ static void on_messages(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	admin_list_begin(ctx, call, data, length, RP_ENGINE_VIEW_MESSAGES, messages_reply);
 }
 
-/* ---- clearing ---- */
+/* ---- Admin.Clear and Admin.Cancel ---- */
 
-/** A call that waits for its shard. */
-struct ctl_clear {
+/** A Clear or Cancel call that waits for the result from the queue's shard. */
+struct clear_call {
 	struct rp_list node;
 	struct rp_admin *admin;
 	struct rp_grpc_call *call; /**< NULL if the client has gone */
@@ -97,14 +101,14 @@ struct ctl_clear {
 	bool replay, cancel;
 };
 
-static void clear_free(struct ctl_clear *x)
+static void clear_free(struct clear_call *x)
 {
 	rp_list_unlink(&x->node);
 	free(x);
 }
 
 static void cancel_reply(
-	struct rp_admin *admin, struct ctl_clear *x, const struct rp_result *answer)
+	struct rp_admin *admin, struct clear_call *x, const struct rp_result *answer)
 {
 	Ringpost__V1__CancelReply r = RINGPOST__V1__CANCEL_REPLY__INIT;
 
@@ -136,7 +140,7 @@ static const char *kept_reason(const struct rp_result *answer)
 static void on_result(void *ctx, const struct rp_result *answer)
 {
 	Ringpost__V1__ClearReply r = RINGPOST__V1__CLEAR_REPLY__INIT;
-	struct ctl_clear *x = ctx;
+	struct clear_call *x = ctx;
 	struct rp_admin *admin = x->admin;
 
 	if (!x->call) {
@@ -164,10 +168,10 @@ static void on_result(void *ctx, const struct rp_result *answer)
 	clear_free(x);
 }
 
-static struct ctl_clear *clear_new(
+static struct clear_call *clear_new(
 	struct rp_admin *admin, struct rp_grpc_call *call, const char *queue)
 {
-	struct ctl_clear *x = calloc(1, sizeof(*x));
+	struct clear_call *x = calloc(1, sizeof(*x));
 
 	RP_ASSERT(x != NULL);
 	x->admin = admin;
@@ -178,7 +182,7 @@ static struct ctl_clear *clear_new(
 	return x;
 }
 
-static void clear_send(struct rp_admin *admin, struct ctl_clear *x, struct rp_request *op)
+static void clear_send(struct rp_admin *admin, struct clear_call *x, struct rp_request *op)
 {
 	/* The broker borrows the name and the key until the request completes. */
 	op->name.data = (const uint8_t *)x->queue;
@@ -204,7 +208,7 @@ static void clear_ask(
 		.name = name,
 		.messages_max = q->max,
 	};
-	struct ctl_clear *x;
+	struct clear_call *x;
 
 	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
@@ -249,7 +253,7 @@ static void cancel_ask(
 		.key = tail,
 		.job_id = q->request,
 	};
-	struct ctl_clear *x;
+	struct clear_call *x;
 
 	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX || tail.length == 0 ||
 		tail.length > RP_TAIL_BYTES_MAX) {
@@ -275,7 +279,7 @@ static void on_cancel_job(struct rp_grpc_call *call, const uint8_t *data, size_t
 
 static void on_clear_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
-	struct ctl_clear *x = rp_grpc_call_user(call);
+	struct clear_call *x = rp_grpc_call_user(call);
 
 	if (x)
 		x->call = NULL;
@@ -284,7 +288,7 @@ static void on_clear_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, 
 void admin_messages_fini(struct rp_admin *admin)
 {
 	while (admin->clears.next && !rp_list_empty(&admin->clears))
-		clear_free(rp_list_entry(admin->clears.next, struct ctl_clear, node));
+		clear_free(rp_list_entry(admin->clears.next, struct clear_call, node));
 }
 
 int admin_messages_register(struct rp_admin *admin)

@@ -41,7 +41,7 @@ static bool reject_unauthorized(const struct admin_interceptor *method, struct r
 	return code != RP_GRPC_OK;
 }
 
-/* Refuses a stranger before the node buffers the request. */
+/* Refuses an unauthorized caller before the node buffers the request. */
 static void intercept_start(struct rp_grpc_call *call, void *ctx)
 {
 	reject_unauthorized(ctx, call);

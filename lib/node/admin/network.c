@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Admin: the connections of the links, and who is next to the ports. */
+/*
+ * Admin.Connections lists the TCP connections of the links. Admin.Neighbours lists the ports' own
+ * addresses and their neighbour tables (ARP and IPv6 neighbour discovery). Both methods copy their
+ * data from the shards' snapshots.
+ */
 
 #include <arpa/inet.h>
 #include <errno.h>
@@ -68,7 +72,7 @@ static void connection_fill_times(
 	c->age_ns = now_ns - RP_MIN(t->opened_ns, now_ns);
 }
 
-/** A connection of the answer, with what it points at. */
+/** The response's entry for one connection, with the strings that the entry points to. */
 struct connection_item {
 	Ringpost__V1__Connection c;
 	char local[RP_ENDPOINT_FILTER_TEXT_SIZE], peer[RP_ENDPOINT_FILTER_TEXT_SIZE];

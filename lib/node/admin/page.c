@@ -32,7 +32,7 @@ bool admin_query_set_queue(
 	return true;
 }
 
-/* Where the next page begins: further in this shard's table, or with the next shard's. */
+/* The next page continues in this shard's table, or starts with the table of the next shard. */
 void admin_page_fill(
 	struct rp_admin *admin, Ringpost__V1__Page *p, const struct rp_snapshot_query *query)
 {
@@ -41,7 +41,10 @@ void admin_page_fill(
 	p->cursor = admin->snapshots->view->next;
 	if (p->cursor == 0)
 		p->shard++;
-	/* A name that is asked for exactly lies on one shard. */
+	/*
+	 * A queue lives on one shard, so a request for an exact name never moves on to the next
+	 * shard.
+	 */
 	p->more = p->cursor != 0 || (!query->exact && p->shard < admin->config.self.shards);
 }
 

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Admin.Route: the way of a queue's messages from this node, and what it costs. */
+/*
+ * Admin.Route: shows the hops that a message takes from this node to each node with consumers of a
+ * queue, and the number of calls between nodes that the route costs.
+ */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,7 +18,7 @@
 #include <model/key.h>
 #include <model/record.h>
 
-/** A route is put, forward and deliver at most. */
+/** The longest route has the steps put, forward and deliver. */
 #define HOPS_MAX 3
 
 struct admin_place {
@@ -24,7 +27,10 @@ struct admin_place {
 	char name[128];
 };
 
-/* How this node reaches the other one now. */
+/*
+ * Returns the name of the path from this node to `node`: "local", "stream" over a link, "unary" for
+ * the gRPC fallback, or "none".
+ */
 static const char *path_to(struct rp_admin *admin, uint64_t node)
 {
 	if (node == admin->config.self.node)
@@ -93,7 +99,7 @@ static void place_fill(struct rp_admin *admin, Ringpost__V1__RoutePlace *p,
 	admin_place_hop(p, "put", self, self, "local");
 	if (r->dispatcher != self)
 		admin_place_hop(p, "forward", self, r->dispatcher, path_to(admin, r->dispatcher));
-	/* What the dispatcher has to another node is not known here. */
+	/* This node cannot see the path between two other nodes, and assumes a link. */
 	admin_place_hop(p, "deliver", r->dispatcher, there,
 		r->dispatcher == there	? "local"
 		: r->dispatcher == self ? path_to(admin, there)
@@ -117,7 +123,10 @@ struct rp_span admin_dispatcher_record(struct rp_kv *kv, struct rp_span name)
 	return r.value;
 }
 
-/* What the record says besides who dispatches. `text` is what reply_to points into. */
+/*
+ * Adds the pin and the reply queue from the queue's dispatcher record. r->reply_to points into
+ * `text`.
+ */
 static void record_fill(
 	struct rp_admin *admin, Ringpost__V1__RouteReply *r, char text[RP_RECORD_BYTES_MAX + 1])
 {

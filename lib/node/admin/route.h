@@ -1,20 +1,36 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* ctl_route.c: parts of the answer of Admin.Route, for queues of both kinds. */
+/*
+ * Builds the per-node entries of an Admin.Route response. A place is a node that has consumers of
+ * the queue. Queues on the shards and queues in Redis both use these functions, on the control
+ * thread.
+ */
 
 #include <node/admin/method.h>
 
 struct Ringpost__V1__RoutePlace;
-/** A place of consumers, with its name and the way to it. */
+
+/** The storage for one place: the protobuf message, the node's name and the hops. */
 struct admin_place;
 
-/** RP_PEERS_MAX of them; free() them when the answer has left. Ends the process without memory. */
+/**
+ * Allocates an array of RP_PEERS_MAX places, and aborts if memory runs out. Release it with free().
+ */
 struct admin_place *admin_places_new(void);
-/** The ith of them is that node, without a way yet. Borrowed. */
+
+/**
+ * Initializes places[i] for `node`, without hops. Returns its message, which points into `places`.
+ */
 struct Ringpost__V1__RoutePlace *admin_place_init(
 	struct rp_admin *admin, struct admin_place *places, uint32_t i, uint64_t node);
-/** At most three. `step` and `way` are literals. */
+
+/**
+ * Appends a hop to a place. A place has at most three hops.
+ *
+ * @param step A string literal such as "put", "forward" or "deliver".
+ * @param way A string literal that names the path; see RouteHop in admin.proto.
+ */
 void admin_place_hop(struct Ringpost__V1__RoutePlace *place, const char *step, uint64_t from,
 	uint64_t to, const char *way);
 

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Admin: the node, the other nodes, and the levels of the log. */
+/*
+ * Admin.Status summarizes this node: its state, its health conditions and the totals of its shards.
+ * Admin.Nodes lists this node and its peers.
+ */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -110,6 +113,7 @@ static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t len
 
 /* ---- nodes ---- */
 
+/* The response's entry for one node, with the record and the string that the entry points to. */
 struct node_item {
 	Ringpost__V1__NodeView n;
 	struct rp_node_record record;

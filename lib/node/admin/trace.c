@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpost.v1.Admin.Trace: what became of a message, step by step (queue/trace.h). */
+/*
+ * Admin.Trace: returns the timeline of a message, step by step. The queue's dispatcher records the
+ * steps (queue/trace.h), and this file copies them into the response.
+ */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -61,7 +64,9 @@ static void trace_fill(struct trace_item *x, const struct rp_queue_trace *t)
 	x->t.n_steps = t->step_count;
 }
 
-/* True: there is nothing to tell, and the caller was told why. */
+/*
+ * Fails the call with the reason, and returns true, if there is no trace and none can be started.
+ */
 static bool trace_refused(struct rp_admin *admin, const struct admin_request *a)
 {
 	const struct rp_engine_view *v = admin->snapshots->view;

@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The node's rules for authentication: root's password, who may call the Admin service, and which
- * peers the node accepts (docs/reference/threat-model.md).
- */
+/* Implements the authentication rules that auth.h describes. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -68,7 +65,10 @@ void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const 
 
 /* ---- peers ---- */
 
-/* A peer that has auth off would replicate the users that a stranger adds there. */
+/*
+ * Refuses all peers if authentication was enabled at run time only. A peer without authentication
+ * would replicate any user that an attacker adds there.
+ */
 static const char *standalone_refusal(const struct rp_control *ctl)
 {
 	if (!rp_etcd_auth_is_on(ctl->etcd) || ctl->conf->auth.required)

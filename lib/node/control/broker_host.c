@@ -94,6 +94,10 @@ static const struct rp_broker_ops broker_ops = {
 
 /* ---- running the broker ---- */
 
+/*
+ * Runs the broker and the etcd services, and sets the timer for the earlier of their next
+ * deadlines.
+ */
 static void on_run(void *ctx)
 {
 	struct rp_control *ctl = ctx;
@@ -104,10 +108,6 @@ static void on_run(void *ctx)
 	rp_loop_timer_at(ctl->loop, &ctl->broker_host.timer, ctl->broker_host.timer_ns);
 }
 
-/*
- * Behind each turn in which something happened: a call may have left work to the services that has
- * no event of its own, and to the store; neither must wait for a timer set before.
- */
 void control_broker_host_after_events(struct rp_control *ctl)
 {
 	uint64_t etcd_ns = rp_etcd_run(ctl->etcd, rp_loop_now_ns(ctl->loop));
@@ -137,7 +137,10 @@ bool control_broker_host_receive(struct rp_control *ctl)
 	now = control_now(ctl);
 	rp_broker_burst(ctl->broker, true);
 	for (unsigned i = 0; i < n; i++) {
-		/* What has waited in a queue is in no cache: its mbuf first, then its bytes. */
+		/*
+		 * A message that has waited in a queue is no longer cached. Prefetch its mbuf
+		 * first, and its payload a few messages later.
+		 */
 		if (i + 2 * RING_AHEAD < n)
 			rp_fetch(m[i + 2 * RING_AHEAD].mbuf, sizeof(struct rte_mbuf));
 		if (i + RING_AHEAD < n && m[i + RING_AHEAD].mbuf)
@@ -176,7 +179,7 @@ static int broker_init(struct rp_control *ctl, struct control_error *error)
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
 	};
 
-	ctl->writes = control_map_new();
+	ctl->etcd_backend.writes = control_map_new();
 	rp_loop_task_setup(&ctl->broker_host.task, on_run, ctl);
 	rp_loop_timer_setup(&ctl->broker_host.timer, on_run, ctl);
 	memcpy(config.cluster_uuid, ctl->config.cluster_uuid, sizeof(config.cluster_uuid));
@@ -186,6 +189,7 @@ static int broker_init(struct rp_control *ctl, struct control_error *error)
 	return ctl->broker ? 0 : -errno;
 }
 
+/* Publishes a changed name or zone in this node's record. */
 static void broker_reload(struct rp_control *ctl, const struct rp_conf *c)
 {
 	struct rp_node_record *own = &ctl->config.self;
@@ -207,12 +211,12 @@ static void broker_fini(struct rp_control *ctl)
 {
 	struct rp_ring_msg m;
 
-	/* What still lies in the rings holds buffers. */
+	/* Messages that remain in the rings still own buffers. */
 	while (rp_ring_recv_any(ctl->end, &m, NULL, 1) == 1)
 		rte_pktmbuf_free(m.mbuf);
 	rp_broker_destroy(ctl->broker);
 	control_writes_free(ctl);
-	free(ctl->writes.chains);
+	free(ctl->etcd_backend.writes.chains);
 	rp_loop_task_cancel(&ctl->broker_host.task);
 	rp_loop_timer_cancel(&ctl->broker_host.timer);
 }

@@ -60,7 +60,7 @@ static const struct control_component *const components[] = {
 
 static void on_ring(void *ctx, uint32_t events)
 {
-	/* The rings are drained around each turn; being awake is all that is wanted. */
+	/* The loop reads the rings in every iteration, so this event only has to wake the loop. */
 }
 
 static void on_signal(void *ctx, int signo)
@@ -78,6 +78,10 @@ static void on_signal(void *ctx, int signo)
 	}
 }
 
+/*
+ * Each iteration reads the rings, serves requests from other threads, and then handles sockets and
+ * timers. The loop sleeps only if the rings were empty.
+ */
 int rp_control_run(struct rp_control *ctl)
 {
 	ctl->started_ns = rp_loop_now_ns(ctl->loop);
@@ -107,6 +111,7 @@ int rp_control_run(struct rp_control *ctl)
 	return RP_EXIT_OK;
 }
 
+/* Creates the event loop, and makes the loop wake for ring messages and for signals. */
 static int create_loop(struct rp_control *ctl)
 {
 	sigset_t set;

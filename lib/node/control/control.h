@@ -2,14 +2,16 @@
 #pragma once
 
 /*
- * The control thread: the event loop, the gRPC server with the etcd services, the channels to
- * peers, and the control engine, joined to the shards by the rings.
+ * The control thread. The thread runs the event loop that serves gRPC clients, talks to peers, and
+ * runs the broker. It exchanges messages with the shards through rings. component.h describes its
+ * parts.
  *
- *   1. rp_control_create() on the control thread, with rings, pool and ports made; the shards may
- * be launched before or after it.
- *   2. rp_control_listen(), then rp_control_run(): it returns when a signal has ended the node and
- * the shards have drained (or stop.grace_ms is over).
- *   3. The shards are stopped by the caller; then rp_control_destroy().
+ *   1. Create the rings, pools and ports, then call rp_control_create(). The shards may start
+ *      before or after that call.
+ *   2. Call rp_control_listen(), then rp_control_run(), which returns when the node has stopped.
+ *   3. Stop the shards, then call rp_control_destroy().
+ *
+ * All functions run on the control thread unless their comment says otherwise.
  */
 
 #include <stdbool.h>
@@ -30,74 +32,115 @@ struct rp_grpc_server;
 
 #define RP_CONTROL_ERROR_SIZE 512
 
-/** What happens to the node, for a program that has it inside; each may be NULL. */
+/** Notifications for the process that contains the node. Each callback may be NULL. */
 struct rp_control_events {
+	/**
+	 * The node accepts writes. `alone` is true if the node found no peer to synchronize with.
+	 */
 	void (*ready)(void *ctx, bool alone);
 	void (*node_state)(void *ctx, uint64_t node, enum rp_node_state state);
 	void (*reconfigured)(void *ctx);
-	void (*reloading)(void *ctx);		   /**< a reload begins */
-	void (*reloaded)(void *ctx, bool applied); /**< a reload has ended, or has failed */
+	void (*reloading)(void *ctx); /**< a reload begins */
+	/** a reload has ended; `applied` is false if it failed */
+	void (*reloaded)(void *ctx, bool applied);
 	void (*stopping)(void *ctx);
 	void *ctx;
 };
 
+/**
+ * The arguments of rp_control_create(). Pointers are borrowed until rp_control_destroy(), except
+ * for the secrets.
+ */
 struct rp_control_config {
-	const struct rp_conf *conf; /**< borrow */
-	/** Where it came from, so that SIGHUP and Admin.Reload can read it again. borrow */
+	const struct rp_conf *conf; /**< the configuration at startup */
+	/** The command line from which a reload reads the configuration again. */
 	struct rp_conf_source source;
-	/** A reload was done: what the process has of its own, as its log, follows. May be NULL. */
+	/**
+	 * Called after a reload, so that the process can apply its own options, such as logging.
+	 * May be NULL.
+	 */
 	void (*reconfigured)(const struct rp_conf *conf);
 	bool process_exits; /**< the process exits as soon as the node is destroyed */
-	bool no_signals;    /**< the program keeps SIGTERM, SIGINT and SIGHUP for itself */
+	bool no_signals;    /**< do not handle SIGTERM, SIGINT and SIGHUP */
 	struct rp_control_events events;
-	struct rp_node_record self; /**< node, boot, link endpoints, shards */
+	struct rp_node_record self; /**< the record that this node publishes to its peers */
 	uint8_t cluster_uuid[RP_UUID_BYTES];
-	bool has_cluster;		      /**< false: peers with nobody */
-	const void *secret, *secret_previous; /**< copied; NULL = none */
+	bool has_cluster;		      /**< false for a standalone node */
+	const void *secret, *secret_previous; /**< copied; NULL if not configured */
 	size_t secret_length, secret_previous_length;
-	/** Of flows on shards, for people, of all ports together and of each: borrow */
+	/**
+	 * How packets reach the shard of their link, as text for `ringpostctl links`: over all
+	 * ports, and for each port.
+	 */
 	const char *placement, *port_placement[RP_ENGINE_PORTS_MAX];
 	bool transport_tcp, transport_ktcp;
-	struct rp_ring_set *rings;	/**< borrow */
-	struct rp_clock *clock;		/**< borrow; published from here */
-	struct rte_mempool *pool;	/**< borrow: of messages */
-	struct rte_mempool *frame_pool; /**< borrow: of headers; only its gauges */
-	struct rte_mempool *tap_pool;	/**< borrow: blocks of a capture; NULL without ports */
-	struct rp_port *const *ports;	/**< borrow */
+	struct rp_ring_set *rings;
+	/** the shards' clock, which the control thread keeps up to date */
+	struct rp_clock *clock;
+	struct rte_mempool *pool;	/**< message buffers */
+	struct rte_mempool *frame_pool; /**< frame buffers; used only for metrics */
+	struct rte_mempool *tap_pool;	/**< blocks of captured packets; NULL without ports */
+	struct rp_port *const *ports;
 	uint32_t port_count;
-	uint64_t port_shards; /**< bit of each shard that polls a queue of some port */
+	uint64_t port_shards; /**< bit mask of the shards that poll a port */
 	uint32_t link_shard;  /**< the shard that knows the state of every link */
-	const char *peer_url; /**< borrow: where peers should dial this node; "" if nowhere */
+	const char *peer_url; /**< the URL at which peers should dial this node, or "" */
 };
 
-/** Of links.tls, of each shard; NULL where TLS is off. */
+/** The TLS configurations of each shard's links. All pointers are NULL if links.tls is off. */
 struct rp_control_link_tls {
 	struct rp_tls_config *client[RP_SHARDS_MAX], *server[RP_SHARDS_MAX];
 };
+
 /**
- * What the peers' certificates hold now: one of each a shard, since one thread at a time uses a
- * configuration. 0 or -errno with `error` filled and nothing to be freed.
+ * Loads the peer certificates for the links. Each shard gets its own configurations, because only
+ * one thread may use a configuration.
+ *
+ * @param shards The number of shards.
+ * @param tls Receives the configurations. Release them with rp_control_link_tls_free().
+ * @return 0, or -errno with a message in `error`. A failure leaves nothing to free.
  */
 int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
 	struct rp_control_link_tls *tls, char *error, size_t error_size);
-/** Gives back the references that are left in it. */
+
+/** Releases the references in `tls`, and clears the struct. */
 void rp_control_link_tls_free(struct rp_control_link_tls *tls);
 
-/** NULL with `error` filled. */
+/**
+ * Creates the event loop and all components.
+ *
+ * @param config Copied.
+ * @return The control thread's state, or NULL with a message in `error`.
+ */
 struct rp_control *rp_control_create(
 	const struct rp_control_config *config, char *error, size_t error_size);
-/** NULL is fine. */
+
+/** Frees everything and closes all connections. `ctl` may be NULL. The shards must have stopped. */
 void rp_control_destroy(struct rp_control *ctl);
-/** Opens the client and admin listeners. 0, or -errno with `error` filled. */
+
+/**
+ * Opens the client, admin and metrics listeners. Returns 0, or -errno with a message in `error`.
+ */
 int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size);
-/** The port of the first client listener. */
+
+/** Returns the port of the first client listener. Call it after rp_control_listen(). */
 uint16_t rp_control_client_port(const struct rp_control *ctl);
-/** Until a signal (SIGTERM, SIGINT) or rp_control_request_stop(). Returns an enum rp_exit. */
+
+/**
+ * Runs the event loop until SIGTERM, SIGINT or rp_control_request_stop() has stopped the node.
+ * Returns an enum rp_exit.
+ */
 int rp_control_run(struct rp_control *ctl);
-/** Any thread, and a signal handler. */
+
+/**
+ * Starts a graceful stop (see stop.h). Any thread may call it, and it is safe in a signal handler.
+ */
 void rp_control_request_stop(struct rp_control *ctl);
+
+/** Returns the event loop, to which the caller may add timers and file descriptors. */
 struct rp_loop *rp_control_loop(struct rp_control *ctl);
-/** For services of the program that has the node inside; before rp_control_run(). */
+
+/** Returns the gRPC server. An embedding program may add services to it before rp_control_run(). */
 struct rp_grpc_server *rp_control_server(struct rp_control *ctl);
 
 /**

@@ -19,8 +19,10 @@
 #include <node/control/broker_host.h>
 #include <node/control/control.h>
 #include <node/control/drain.h>
+#include <node/control/etcd_backend.h>
 #include <node/control/housekeeping.h>
 #include <node/control/listeners.h>
+#include <node/control/local_client.h>
 #include <node/control/members.h>
 #include <node/control/peers.h>
 #include <node/control/prometheus.h>
@@ -32,21 +34,6 @@
 
 /** The hash maps of pending operations have 2^CONTROL_PENDING_BITS chains. */
 #define CONTROL_PENDING_BITS 12
-
-/** A write that etcd waits for. */
-struct control_write {
-	struct rp_hmap_node by_token;
-	rp_etcd_done_fn done;
-	void *done_ctx;
-};
-
-/** What a program that has the node inside waits for (control_local_client.c). */
-struct control_local_client {
-	struct rp_hmap consumers;
-	struct rp_list calls, finished, waiting, watches, all_consumers;
-	struct rp_loop_task task, again;
-	struct rp_loop_timer retry;
-};
 
 struct rp_control {
 	/* Shared by all components. */
@@ -76,6 +63,7 @@ struct rp_control {
 	struct rp_conf *conf_loaded; /**< reload.c: owns `conf` after the first reload */
 	struct control_drain drain;
 	struct control_local_client client;
+	struct control_etcd_backend etcd_backend;
 	struct control_health *health;
 	struct control_housekeeping housekeeping;
 	struct control_listeners listeners;
@@ -90,13 +78,6 @@ struct rp_control {
 	struct control_sinks *sinks;
 	struct control_stop stop;
 	struct control_tls tls;
-
-	/* The backends of the etcd and job services. */
-	struct rp_etcd_backend backend;
-	struct rp_etcd_process_backend process_backend;
-	struct rp_hmap writes;
-	uint64_t write_token_last;
-	bool broadcast_warned;
 };
 
 /** Returns the loop time and the wall-clock time, in the form that the broker takes. */
@@ -139,23 +120,3 @@ static inline struct rp_hmap control_map_new(void)
 	RP_ASSERT(map.chains != NULL);
 	return map;
 }
-
-/* control_etcd.c */
-#define CONTROL_TEXT_NOT_READY RP_ETCD_TEXT_NOT_READY
-#define CONTROL_TEXT_RESERVED "ringpost: keys under /_ringpost/ are written by the nodes only"
-/** Keys that the node itself writes; clients read them. */
-bool control_key_is_reserved(struct rp_span key);
-/** Logs how a cluster differs from etcd, once the node has peers. */
-void control_broadcast_warn(struct rp_control *ctl);
-void control_etcd_backend(struct rp_control *ctl, struct rp_etcd_backend *backend);
-void control_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result);
-void control_writes_free(struct rp_control *ctl);
-
-/* local_client.c */
-struct rp_control_consumer_ops;
-/** As rp_control_consume(), of any queue: a ClickHouse queue has no consumer but its sink. */
-struct rp_control_consumer *control_consume_any(struct rp_control *ctl, struct rp_span queue,
-	const uint8_t *uuid, const char *fields, int64_t start_revision,
-	const struct rp_control_consumer_ops *ops, void *ctx);
-
-extern const struct control_component control_local_client_component;

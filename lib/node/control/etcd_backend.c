@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* What the etcd services ask of the node, and what the control engine answers them. */
+/* Implements struct rp_etcd_backend; see etcd_backend.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -16,6 +16,13 @@
 
 /* ---- writes ---- */
 
+/** A write that waits for the broker's result. */
+struct control_write {
+	struct rp_hmap_node by_token;
+	rp_etcd_done_fn done;
+	void *done_ctx;
+};
+
 static struct control_write *write_new(struct rp_control *ctl, rp_etcd_done_fn done, void *done_ctx)
 {
 	struct control_write *w = calloc(1, sizeof(*w));
@@ -23,21 +30,22 @@ static struct control_write *write_new(struct rp_control *ctl, rp_etcd_done_fn d
 	RP_ASSERT(w != NULL);
 	w->done = done;
 	w->done_ctx = done_ctx;
-	rp_hmap_insert(&ctl->writes, &w->by_token, ++ctl->write_token_last);
+	rp_hmap_insert(
+		&ctl->etcd_backend.writes, &w->by_token, ++ctl->etcd_backend.write_token_last);
 	return w;
 }
 
 static void write_fail(
 	struct rp_control *ctl, struct control_write *w, int code, const char *message)
 {
-	rp_hmap_remove(&ctl->writes, &w->by_token);
+	rp_hmap_remove(&ctl->etcd_backend.writes, &w->by_token);
 	w->done(w->done_ctx, code, message, NULL);
 	free(w);
 }
 
 /*
- * Keys that the node itself writes; clients read them. A range that also holds others is let
- * through: a node whose record was deleted writes it again.
+ * Only the first key of a range is checked. A wider range delete may remove node records, but each
+ * node then writes its record again.
  */
 bool control_key_is_reserved(struct rp_span key)
 {
@@ -79,25 +87,25 @@ static void backend_record_write(void *ctx, const struct rp_route_key *key, stru
 void control_write_done(void *ctx, uint64_t token, const struct rp_kv_result *result)
 {
 	struct rp_control *ctl = ctx;
-	struct rp_hmap_node *n = rp_hmap_find(&ctl->writes, token);
+	struct rp_hmap_node *n = rp_hmap_find(&ctl->etcd_backend.writes, token);
 	struct control_write *w;
 
 	if (!n)
 		return;
 	w = RP_CONTAINER_OF(n, struct control_write, by_token);
-	rp_hmap_remove(&ctl->writes, &w->by_token);
+	rp_hmap_remove(&ctl->etcd_backend.writes, &w->by_token);
 	w->done(w->done_ctx, RP_GRPC_OK, "", result);
 	free(w);
 }
 
 void control_writes_free(struct rp_control *ctl)
 {
-	for (size_t i = 0; ctl->writes.chains && i < 1u << CONTROL_PENDING_BITS; i++)
-		while (ctl->writes.chains[i]) {
+	for (size_t i = 0; ctl->etcd_backend.writes.chains && i < 1u << CONTROL_PENDING_BITS; i++)
+		while (ctl->etcd_backend.writes.chains[i]) {
 			struct control_write *w = RP_CONTAINER_OF(
-				ctl->writes.chains[i], struct control_write, by_token);
+				ctl->etcd_backend.writes.chains[i], struct control_write, by_token);
 
-			rp_hmap_remove(&ctl->writes, &w->by_token);
+			rp_hmap_remove(&ctl->etcd_backend.writes, &w->by_token);
 			free(w);
 		}
 }
@@ -112,7 +120,7 @@ static int backend_check(void *ctx, enum rp_etcd_access access, struct rp_span k
 	return 0;
 }
 
-/* ---- members and status ---- */
+/* ---- status ---- */
 
 static void backend_status(void *ctx, struct rp_etcd_status *status)
 {
@@ -121,7 +129,10 @@ static void backend_status(void *ctx, struct rp_etcd_status *status)
 	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->broker));
 
 	*status = (struct rp_etcd_status){
-		/* Every node takes writes: to its clients it is the leader. */
+		/*
+		 * Every ready node accepts writes, so every ready node reports itself as the
+		 * leader.
+		 */
 		.leader = ready ? ctl->config.self.node : 0,
 		.starting = !ready,
 		.raft_index = revision,
@@ -134,6 +145,10 @@ static void backend_status(void *ctx, struct rp_etcd_status *status)
 
 /* ---- broadcast mode ---- */
 
+/*
+ * Returns true if locks, elections or revision compares on these keys would be unsafe, because
+ * other nodes may write the keys too.
+ */
 static bool backend_coordination_unsafe(void *ctx, struct rp_span key, struct rp_span end)
 {
 	struct rp_control *ctl = ctx;
@@ -146,10 +161,10 @@ static bool backend_coordination_unsafe(void *ctx, struct rp_span key, struct rp
 void control_broadcast_warn(struct rp_control *ctl)
 {
 	/* Before the first sync, an address of this node may still count as a peer. */
-	if (ctl->broadcast_warned || !rp_repl_ready(rp_broker_repl(ctl->broker)) ||
+	if (ctl->etcd_backend.broadcast_warned || !rp_repl_ready(rp_broker_repl(ctl->broker)) ||
 		!control_has_peers(ctl))
 		return;
-	ctl->broadcast_warned = true;
+	ctl->etcd_backend.broadcast_warned = true;
 	RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 		"this cluster replicates keys by broadcast, not by consensus as etcd does: the last "
 		"write wins, each node has its own revisions, and a Txn is atomic on one node only; %s",
@@ -196,7 +211,7 @@ void control_etcd_backend(struct rp_control *ctl, struct rp_etcd_backend *backen
 		.synced = backend_synced,
 		.now_ns = backend_now_ns,
 		.peer = &ctl->services.peer_backend,
-		.process = &ctl->process_backend,
+		.process = &ctl->etcd_backend.job_ops,
 	};
 	control_queue_backend(backend);
 	control_members_backend(backend);

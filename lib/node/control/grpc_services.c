@@ -21,7 +21,7 @@ static int services_init(struct rp_control *ctl, struct control_error *error)
 	struct rp_grpc_server_config server = rp_grpc_server_config_default();
 	struct rp_etcd_config etcd = {
 		.kv = rp_broker_kv(ctl->broker),
-		.backend = &ctl->backend,
+		.backend = &ctl->etcd_backend.ops,
 		.cluster_id = ctl->cluster_id,
 		.member_id = ctl->config.self.node,
 		.raft_term = ctl->conf->term,
@@ -34,7 +34,7 @@ static int services_init(struct rp_control *ctl, struct control_error *error)
 	etcd.jwt_private_key = ctl->conf->auth.jwt_private_key;
 	etcd.jwt_public_key = ctl->conf->auth.jwt_public_key;
 	etcd.client_cert_auth = ctl->conf->tls.client_cert_auth;
-	/* Peers ping each links.heartbeat_ms. */
+	/* Do not limit the rate of pings, because peers send one every links.heartbeat_ms. */
 	server.http.client_ping_min_ns = 0;
 	server.http.keepalive_idle_ns = ctl->conf->keepalive.idle_s * RP_NS_PER_S;
 	server.http.keepalive_timeout_ns = ctl->conf->keepalive.timeout_s * RP_NS_PER_S;
@@ -48,8 +48,8 @@ static int services_init(struct rp_control *ctl, struct control_error *error)
 	control_limits_allow_browsers(ctl->server, ctl->conf);
 	etcd.server = ctl->server;
 	ctl->services.peer_backend = control_peer_service_backend(ctl);
-	control_job_backend(ctl, &ctl->process_backend);
-	control_etcd_backend(ctl, &ctl->backend);
+	control_job_backend(ctl, &ctl->etcd_backend.job_ops);
+	control_etcd_backend(ctl, &ctl->etcd_backend.ops);
 	ctl->etcd = rp_etcd_create(&etcd);
 	if (!ctl->etcd)
 		return -errno;

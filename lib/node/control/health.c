@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * Detects the health conditions that health.h lists. Each check reports the faults that exist now.
+ * A fault becomes an active condition when consecutive checks have reported it for health.grace_ms.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stdarg.h>
@@ -37,6 +42,7 @@ struct fault {
 	char message[480];
 };
 
+/* The state of the component. */
 struct control_health {
 	struct rp_list faults;
 	uint32_t active[CONTROL_CONDITION_COUNT];
@@ -134,6 +140,10 @@ static void check_link(struct rp_control *ctl, struct control_peer *p)
 							  : "messages cannot reach it");
 }
 
+/*
+ * Reports why a peer is not connected. `alias` means that the address leads to a node that is known
+ * under another address.
+ */
 static void check_disconnected(struct rp_control *ctl, const struct control_peer *p, bool alias)
 {
 	if (p->dial_result == CONTROL_DIAL_OWN_ID)
@@ -218,6 +228,10 @@ static void set_state(
 	f->state = state;
 }
 
+/*
+ * Activates the faults that have outlasted the grace period, and drops those that the check no
+ * longer found.
+ */
 static void update_states(struct rp_control *ctl)
 {
 	struct control_health *h = ctl->health;

@@ -14,7 +14,10 @@
 #define PORT_CHECK_NS (100 * RP_NS_PER_MS)
 #define TRIM_BYTES_MIN (256u << 10)
 
-/* By itself malloc gives back the end of its heap only, however much of the store has gone. */
+/*
+ * Returns free memory to the kernel once the store has shrunk noticeably and has stopped shrinking.
+ * Without malloc_trim(), malloc releases only the top of its heap.
+ */
 static void heap_trim(struct rp_control *ctl)
 {
 	struct rp_kv_stats s;

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Why there can be no link to a peer, as far as its record tells. A dial that is refused says so
- * itself; but ports that do not match never carry a dial, and the two nodes know of each other by
- * gRPC all the same.
+ * Finds the configuration mismatches that prevent a link to a peer.
+ *
+ * A refused dial reports its own cause. Mismatched ports never carry a dial, however, so no error
+ * appears. The nodes still exchange their records over gRPC, and those records reveal the mismatch.
  */
 
 #include <stdio.h>
@@ -19,6 +20,7 @@ static bool bits_equal(const uint8_t *a, const uint8_t *b, unsigned bits)
 	return memcmp(a, b, whole) == 0 && (rest == 0 || (a[whole] ^ b[whole]) >> (8 - rest) == 0);
 }
 
+/* Returns true if `e` lies in one of the networks. */
 static bool reaches(const struct rp_conf_list *nets, const struct rp_endpoint *e)
 {
 	for (unsigned i = 0; i < nets->count; i++) {
@@ -32,7 +34,10 @@ static bool reaches(const struct rp_conf_list *nets, const struct rp_endpoint *e
 	return false;
 }
 
-/* A memif port has a link only where both ends have as many rings, and its driver does not say. */
+/*
+ * Detects a memif port whose two ends have different numbers of rings. Such a port stays down, and
+ * the driver does not report why.
+ */
 static bool rings_differ(
 	struct rp_control *ctl, const struct rp_node_record *r, char *text, size_t text_size)
 {
@@ -63,7 +68,7 @@ void control_link_mismatch(struct rp_control *ctl, uint64_t node, char *text, si
 		return;
 	if (rings_differ(ctl, &r, text, text_size))
 		return;
-	/* A node without links says no k, or none that counts. */
+	/* The value of links.per_peer matters only if the peer offers links. */
 	if ((r.tcp.family != 0 || r.ktcp.family != 0) && r.per_peer != 0 &&
 		r.per_peer != ctl->config.self.per_peer)
 		snprintf(text, text_size, "links.per_peer: %u here, %u there",

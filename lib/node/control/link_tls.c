@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Certificates of links: at the start, and when they change in a running node. */
+/* Loads the TLS certificates of the links, at startup and whenever the files change. */
 
 #include <errno.h>
 #include <stdio.h>

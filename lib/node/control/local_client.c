@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Keys and queues for a program that has the node inside. */
+/*
+ * Implements the local client; see local_client.h.
+ *
+ * Each operation becomes a struct client_call that owns copies of its arguments. A finished call
+ * moves to a list, and a task invokes its callback. A callback therefore never runs inside the
+ * function that started the operation.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -17,13 +23,17 @@
 #include <connector/sink/clickhouse.h>
 
 #define RETRY_NS (1 * RP_NS_PER_MS)
-/** Events of one watch that wait for its function: then the store is asked for them again. */
+/**
+ * The most events that wait for one watch's callback. Beyond that, the store keeps the events until
+ * the watch resumes.
+ */
 #define WATCH_PENDING_MAX 1024
 
-/** A call that is to be answered, with copies of what it was given. */
+/** An operation in progress. The copies of its arguments follow in `bytes`. */
 struct client_call {
-	struct rp_list node;	/**< embed->calls, or embed->finished */
-	struct rp_list waiting; /**< embed->waiting: its ring was full */
+	struct rp_list node; /**< in the client's list `calls` or `finished` */
+	/** in the client's list `waiting` while the shard's ring is full */
+	struct rp_list waiting;
 	struct rp_control *ctl;
 	rp_control_done_fn done; /**< may be NULL */
 	void *ctx;
@@ -37,7 +47,7 @@ struct client_call {
 };
 
 struct rp_control_consumer {
-	struct rp_list node; /**< embed->all_consumers */
+	struct rp_list node; /**< in the client's list `all_consumers` */
 	struct rp_hmap_node by_handle;
 	struct rp_control *ctl;
 	struct rp_control_consumer_ops ops;
@@ -54,15 +64,15 @@ struct watch_event {
 };
 
 struct rp_control_watch {
-	struct rp_list node; /**< embed->watches */
+	struct rp_list node; /**< in the client's list `watches` */
 	struct rp_control *ctl;
-	struct rp_kv_watcher *watcher; /**< NULL: it has ended */
+	struct rp_kv_watcher *watcher; /**< NULL after a compaction has ended the watch */
 	struct rp_control_watch_ops ops;
 	void *ctx;
 	struct rp_list pending; /**< struct watch_event */
 	uint32_t pending_count;
-	int64_t compacted; /**< not 0: to be ended, behind what is pending */
-	bool starved;	   /**< the store holds events back */
+	int64_t compacted; /**< if not 0, the watch ends after its pending events */
+	bool starved;	   /**< the store is holding back events until the watch resumes */
 	struct rp_loop_task task;
 };
 
@@ -74,7 +84,7 @@ static void *alloc(size_t size)
 	return p;
 }
 
-/* ---- answers ---- */
+/* ---- completion ---- */
 
 static void finish(struct client_call *x, int status, const char *message, int64_t result)
 {
@@ -93,7 +103,7 @@ static void on_finished(void *ctx)
 	struct control_local_client *e = ctx;
 	struct rp_list batch, *n;
 
-	/* What these begin is answered in a turn of its own. */
+	/* Calls that these callbacks start will complete in a later run of this task. */
 	rp_list_init(&batch);
 	rp_list_splice_back(&batch, &e->finished);
 	while ((n = rp_list_pop_front(&batch))) {
@@ -145,6 +155,10 @@ static void on_written(
 		finish(x, RP_GRPC_OK, "", r->revision);
 }
 
+/*
+ * Validates the key of a put or a delete, and submits the write. Queue records go to the registry,
+ * and other keys go to the store.
+ */
 static void write_key(struct client_call *x)
 {
 	struct rp_control *ctl = x->ctl;
@@ -167,7 +181,7 @@ static void write_key(struct client_call *x)
 		return;
 	}
 	if (rp_route_key_is_registry(&k)) {
-		ctl->backend.record_write(ctl, &k,
+		ctl->etcd_backend.ops.record_write(ctl, &k,
 			x->kv_op.type == RP_KV_OP_PUT ? x->kv_op.put.value : (struct rp_span){0}, 0,
 			false, NULL, on_written, x);
 		return;
@@ -177,7 +191,7 @@ static void write_key(struct client_call *x)
 	if (error != RP_KV_OK)
 		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_kv_error_text(error), 0);
 	else
-		ctl->backend.propose(ctl, &x->txn, on_written, x);
+		ctl->etcd_backend.ops.propose(ctl, &x->txn, on_written, x);
 }
 
 void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span value,
@@ -239,7 +253,7 @@ static void watch_free(struct rp_control_watch *w)
 	free(w);
 }
 
-/* One event a turn of the loop's tasks: its function may end the watch. */
+/* Delivers one event in each run of the task, because the callback may free the watch. */
 static void on_watch_task(void *ctx)
 {
 	struct rp_control_watch *w = ctx;
@@ -283,7 +297,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 	for (uint32_t i = 0; i < count; i++) {
 		struct watch_event *v = alloc(sizeof(*v));
 
-		/* The reference is what makes it ours. */
+		/* Take a reference, so that the version outlives a compaction. */
 		v->version = rp_kv_version_ref((struct rp_kv_version *)events[i].kv);
 		rp_list_push_back(&w->pending, &v->node);
 		w->pending_count++;
@@ -371,7 +385,10 @@ static void on_retry(void *ctx)
 
 	rp_list_init(&batch);
 	rp_list_splice_back(&batch, &e->waiting);
-	/* In order, and behind the first that finds no room they all wait again. */
+	/*
+	 * Retry in order. Once one call finds its ring full, the remaining calls keep waiting
+	 * behind that call.
+	 */
 	while (rp_list_empty(&e->waiting) && (n = rp_list_pop_front(&batch)))
 		op_start(rp_list_entry(n, struct client_call, waiting));
 	rp_list_splice_back(&e->waiting, &batch);
@@ -506,7 +523,9 @@ static int consumer_open(struct rp_control_consumer *k, int64_t start_revision)
 	return 0;
 }
 
-/* Fields of a new consumer are put before it comes, as clients put them. */
+/*
+ * Writes a new consumer's settings to its record before the consumer opens, as an etcd client does.
+ */
 static int fields_put(struct rp_control *ctl, struct rp_control_consumer *k, const char *fields)
 {
 	uint8_t bytes[RP_REGISTRY_KEY_BYTES_MAX];
@@ -518,11 +537,11 @@ static int fields_put(struct rp_control *ctl, struct rp_control_consumer *k, con
 
 	if (!fields || !fields[0])
 		return 0;
-	/* The name is that of a queue, and of a sink's when it is for ClickHouse. */
+	/* Parsing the key validates the queue's name. */
 	rp_route_key_parse(&key, bytes, (size_t)length);
 	if (!rp_route_key_is_registry(&key))
 		return -EINVAL;
-	/* Nobody waits for the majority's word on it. */
+	/* Nothing waits for the peers to confirm this write. */
 	rc = rp_broker_record_write(ctl->broker, &key,
 		(struct rp_span){(const uint8_t *)fields, strlen(fields)}, 0, false, 0, &message,
 		control_now(ctl));

@@ -2,43 +2,94 @@
 #pragma once
 
 /*
- * The control thread's calls for a program that has the node inside (node/embed/ringpost.h, which
- * says what each does): keys, queues and consumers without a client. Control thread; spans are
- * borrowed for the call, and copied where they are needed longer.
+ * A client inside the process, which uses keys and queues without gRPC. The sinks and the embedding
+ * API are built on it, and node/embed/ringpost.h describes the semantics in more detail.
+ *
+ * All functions run on the control thread. Spans are borrowed only during the call. Every `done`
+ * callback may be NULL.
  */
 
+#include <base/loop/loop.h>
+#include <base/util/hmap.h>
+#include <base/util/list.h>
 #include <base/util/units.h>
+#include <node/control/component.h>
 #include <node/control/control.h>
 
 struct rp_control_consumer;
 struct rp_control_watch;
 struct rp_kv_version;
-struct rp_metrics;
 
-/** Once, never from inside the call; `status` is a gRPC code. */
+/** The state of the local client . */
+struct control_local_client {
+	/** The open consumers, by the broker's consumer id. */
+	struct rp_hmap consumers;
+	/**
+	 * The operations in progress, those whose callback is due, and those that wait for ring
+	 * space; then all watches and consumers.
+	 */
+	struct rp_list calls, finished, waiting, watches, all_consumers;
+	/**
+	 * `task` runs the callbacks that are due. `again` and `retry` resubmit the waiting
+	 * operations.
+	 */
+	struct rp_loop_task task, again;
+	struct rp_loop_timer retry;
+};
+
+/**
+ * Reports the outcome of an operation. It is called once, and never from inside the function that
+ * started the operation. `status` is a gRPC code.
+ */
 typedef void (*rp_control_done_fn)(void *ctx, int status, const char *message, int64_t result);
 
+/** Writes a key. The result is the new revision. Message keys and reserved keys are refused. */
 void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span value,
 	rp_control_done_fn done, void *ctx);
+
+/** Deletes a key. The result is the number of keys deleted. */
 void rp_control_delete(
 	struct rp_control *ctl, struct rp_span key, rp_control_done_fn done, void *ctx);
-/** Up to `limit` keys (0: all) of [key, end) as rp_kv_range has them; `fn` says false to end it. */
+
+/**
+ * Iterates in order over the keys in [key, end), as rp_kv_range() selects them.
+ *
+ * @param limit The most keys to visit; 0 for all.
+ * @param fn Returns false to stop the iteration.
+ * @return The number of calls of `fn`.
+ */
 size_t rp_control_range(struct rp_control *ctl, struct rp_span key, struct rp_span end,
 	int64_t limit, bool (*fn)(void *ctx, const struct rp_kv_version *v), void *ctx);
 
+/** The callbacks of a watch. `event` receives each put and delete. */
 struct rp_control_watch_ops {
 	void (*event)(void *ctx, const struct rp_kv_version *v);
-	void (*end)(void *ctx, int64_t compacted_revision); /**< may be NULL */
+	/** Reports that a compaction has ended and freed the watch. May be NULL. */
+	void (*end)(void *ctx, int64_t compacted_revision);
 };
-/** NULL: the range is empty. */
+
+/**
+ * Watches the keys in [key, end), from `start_revision` on, or from now on if that is 0. Returns
+ * NULL if the range is empty.
+ */
 struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span key,
 	struct rp_span end, int64_t start_revision, const struct rp_control_watch_ops *ops,
 	void *ctx);
+
+/** Cancels and frees a watch, which may be NULL. No callback follows. */
 void rp_control_unwatch(struct rp_control_watch *w);
 
+/**
+ * Sends a message with the key `tail` to a queue. `done` runs when the dispatcher has enqueued the
+ * message.
+ */
 void rp_control_send(struct rp_control *ctl, struct rp_span queue, struct rp_span tail,
 	struct rp_span value, rp_control_done_fn done, void *ctx);
 
+/**
+ * A delivered message, valid during the callback. `idx` is the message id, and `tail` is the
+ * message key.
+ */
 struct rp_control_message {
 	uint64_t idx;
 	struct rp_span tail, value;
@@ -46,40 +97,53 @@ struct rp_control_message {
 	int64_t revision;
 };
 
+/**
+ * The callbacks of a consumer. `withdrawn` takes an unacked message back. `end` reports that the
+ * node has closed and freed the consumer. Both may be NULL.
+ */
 struct rp_control_consumer_ops {
 	void (*message)(void *ctx, const struct rp_control_message *m);
 	void (*withdrawn)(void *ctx, uint64_t idx);
 	void (*end)(void *ctx, const char *reason);
 };
 
-/** NULL and errno; EINVAL: no name of a queue, or of one for ClickHouse, which its sink consumes.
+/**
+ * Opens a consumer of a queue; see rp_ringpost_consume() for the parameters.
+ *
+ * @return The consumer, or NULL with errno set. EINVAL means that the name is invalid or that the
+ *   queue belongs to the ClickHouse sink.
  */
 struct rp_control_consumer *rp_control_consume(struct rp_control *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,
 	const struct rp_control_consumer_ops *ops, void *ctx);
+
+/**
+ * Closes and frees a consumer, which may be NULL. With `left`, its unacked messages are redelivered
+ * at once.
+ */
 void rp_control_consumer_close(struct rp_control_consumer *k, bool left);
+
+/** Acks message `idx`, or rejects the message if `reject` is true. */
 void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t idx, bool reject,
 	rp_control_done_fn done, void *ctx);
 
-/** So many plain messages at once, RP_RING_ACK_BATCH_MAX at most; `result` is how many went. */
+/**
+ * Acks 1 to RP_RING_ACK_BATCH_MAX messages that are not jobs. The result is the number of messages
+ * removed.
+ */
 void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *idx, unsigned count,
 	rp_control_done_fn done, void *ctx);
 
-int rp_control_queue_link(struct rp_control *ctl, struct rp_span request, struct rp_span reply);
-uint64_t rp_control_queue_dispatcher(struct rp_control *ctl, struct rp_span queue);
-
-/** `fn` on the control thread after each rp_control_wake(), at least once for all that came
- * meanwhile.
+/**
+ * Opens a consumer as rp_control_consume() does, but also accepts ClickHouse queues. Only the sinks
+ * may call it.
  */
-void rp_control_on_wake(struct rp_control *ctl, void (*fn)(void *ctx), void *ctx);
-/** Any thread. */
-void rp_control_wake(struct rp_control *ctl);
+struct rp_control_consumer *control_consume_any(struct rp_control *ctl, struct rp_span queue,
+	const uint8_t *uuid, const char *fields, int64_t start_revision,
+	const struct rp_control_consumer_ops *ops, void *ctx);
 
-/** False with the errors, a line each: nothing changed. */
-bool rp_control_reload(struct rp_control *ctl, char *error, size_t error_size);
-void rp_control_restart(struct rp_control *ctl);
-void rp_control_pause(struct rp_control *ctl, uint64_t ns);
-void rp_control_drain(struct rp_control *ctl, bool on);
-/** `fn` with all metrics, later. */
-void rp_control_metrics(
-	struct rp_control *ctl, void (*fn)(void *ctx, const struct rp_metrics *m), void *ctx);
+/**
+ * Sets up the local client. At shutdown, frees its consumers, watches and calls without invoking
+ * callbacks.
+ */
+extern const struct control_component control_local_client_component;

@@ -47,6 +47,10 @@ static bool same_endpoint(const char *a, const char *b)
 	       rp_conf_endpoint_parse(b, 2379, &y) == 0 && rp_conf_endpoint_equal(&x, &y);
 }
 
+/*
+ * Checks a node that announces itself at `url`. Returns 0 for a new node, 1 for a member (whose
+ * slot is stored in *peer), or -EPERM for a member that an operator has removed.
+ */
 static int announcement_check(struct rp_control *ctl, const char *url, rp_repl_peer_id *peer)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++) {
@@ -64,6 +68,7 @@ static int announcement_check(struct rp_control *ctl, const char *url, rp_repl_p
 	return 0;
 }
 
+/* Records that an operator has removed the member at `url`, or has added that member again. */
 static void set_removed(struct rp_control *ctl, const char *url, bool removed)
 {
 	char *slot;
@@ -80,8 +85,8 @@ static void set_removed(struct rp_control *ctl, const char *url, bool removed)
 /* ---- the Cluster service ---- */
 
 /*
- * A peer that never answered has no id yet; its address stands for it, and after a change of the
- * address the id that it had before.
+ * Returns the id to show for a member. A peer that has never responded has no node id yet. Such a
+ * peer keeps the id that it had before a MemberUpdate, or else gets a hash of its URL.
  */
 static uint64_t member_id(
 	const struct rp_control *ctl, uint32_t peer, uint64_t node, const char *peer_url)
@@ -93,7 +98,7 @@ static uint64_t member_id(
 	return rp_queue_hash(peer_url, strlen(peer_url));
 }
 
-/* The i-th of the list; `peer` is its slot, RP_PEERS_MAX for none. */
+/* Fills entry i of the member list. `peer` is the member's slot, or RP_PEERS_MAX for this node. */
 static void member_fill(
 	struct rp_control *ctl, uint32_t i, uint32_t peer, uint64_t node, const char *peer_url)
 {
@@ -154,6 +159,7 @@ static int check_peer_url(struct rp_control *ctl, const char *url, const char **
 	return *message ? RP_GRPC_FAILED_PRECONDITION : RP_GRPC_OK;
 }
 
+/* Handles MemberAdd. The caller is an operator, or a node that announces itself (caller->peer). */
 static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t count,
 	bool is_learner, const struct rp_etcd_caller *caller, struct rp_etcd_member *member,
 	const char **message)
@@ -202,7 +208,7 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 	} else if (count > 0) {
 		set_removed(ctl, peer_urls[0], false);
 	}
-	/* One address a node: the first; the others of a member lead to the same node. */
+	/* Only the first URL is used, because a member's other URLs lead to the same node. */
 	if (count == 0 || peer_add(ctl, peer_urls[0], &id) != 0) {
 		*message = count ? "ringpost: limits.peers is reached"
 				 : "etcdserver: given member URLs are invalid";
@@ -213,7 +219,7 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 	return 0;
 }
 
-/* The slot of a peer by the id that the member list shows; RP_REPL_NO_PEER for none. */
+/* Returns the slot of the peer with a given member id, or RP_REPL_NO_PEER. */
 static rp_repl_peer_id peer_of_member(struct rp_control *ctl, uint64_t id)
 {
 	struct rp_repl *repl = rp_broker_repl(ctl->broker);
@@ -253,7 +259,10 @@ static int backend_member_update(void *ctx, uint64_t id, const char *const *peer
 	rp_repl_peer_id peer = peer_of_member(ctl, id);
 	int code;
 
-	/* Where peers find this node is theirs to know: here it is what the list shows. */
+	/*
+	 * Updating this node changes only the URL that this node shows and announces. Each peer
+	 * keeps its own list.
+	 */
 	if (id == ctl->config.self.node) {
 		snprintf(ctl->members.own_url, sizeof(ctl->members.own_url), "%s", peer_urls[0]);
 		return RP_GRPC_OK;
@@ -284,7 +293,7 @@ void control_members_backend(struct rp_etcd_backend *backend)
 
 /* ---- configured peers ---- */
 
-/* The URLs of the peers that a configuration names; to be freed. */
+/* Returns the URLs of the peers that a configuration names. The caller frees the array. */
 static peer_url_t *configured_urls(
 	struct rp_control *ctl, const struct rp_conf *conf, unsigned *count)
 {
@@ -329,7 +338,7 @@ static void members_reload(struct rp_control *ctl, const struct rp_conf *next)
 	peer_url_t *new = configured_urls(ctl, next, &new_count);
 	rp_repl_peer_id id;
 
-	/* Those that go make room for those that come. */
+	/* Remove peers first, so that their slots are free for the new peers. */
 	for (unsigned i = 0; i < old_count; i++)
 		if (!url_among(old[i], new, new_count))
 			remove_url(ctl, old[i]);

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Every metric of the node, gathered on the control thread. */
+/*
+ * Collects every metric of the node from the process, the store, the services, the ports, the rings
+ * and the latest snapshots of the shards. node/metrics defines the metrics and formats them.
+ */
 
 #include <dirent.h>
 #include <errno.h>
@@ -43,11 +46,11 @@ static uint64_t open_fds(void)
 	while (readdir(d))
 		n++;
 	closedir(d);
-	/* "." and "..", and the folder itself. */
+	/* Do not count ".", ".." and the descriptor that opendir() uses. */
 	return n > 3 ? n - 3 : 0;
 }
 
-/* Seconds since the epoch. */
+/* Returns the start time of the process in seconds since the Unix epoch, or 0 on failure. */
 static uint64_t start_time(void)
 {
 	char text[1024] = "", *p;
@@ -60,7 +63,10 @@ static uint64_t start_time(void)
 	if (!fgets(text, sizeof(text), f))
 		text[0] = 0;
 	fclose(f);
-	/* The 22nd field; the 2nd is a name with anything in it but a last ')'. */
+	/*
+	 * The start time is field 22. Field 2 is the command name, which may contain spaces and
+	 * ends at the last ')'.
+	 */
 	p = strrchr(text, ')');
 	for (int field = 2; p && field < 22; field++)
 		p = strchr(p + 1, ' ');
@@ -87,7 +93,7 @@ static void metrics_process(struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_process_start_time, "", start_time());
 }
 
-/* By etcd's names (spec/etcd-semantics.md 13). */
+/* Adds the metrics of the key-value store, under the names that etcd uses. */
 static void metrics_mvcc(struct rp_control *ctl, struct rp_metrics *m)
 {
 	struct rp_kv *kv = rp_broker_kv(ctl->broker);
@@ -125,7 +131,7 @@ static void metrics_mvcc(struct rp_control *ctl, struct rp_metrics *m)
 	ADD(auth_bad_tokens, e.auth_bad_tokens);
 }
 
-/* By the names of go-grpc-prometheus, which etcd's server is built with. */
+/* Adds the metrics of one gRPC method, under the names of go-grpc-prometheus, as etcd does. */
 static void metrics_method(
 	void *ctx, const struct rp_grpc_method *method, const struct rp_grpc_method_stats *stats)
 {
@@ -183,7 +189,7 @@ static void metrics_etcd(struct rp_control *ctl, struct rp_metrics *m)
 	ADD(server_leader_changes, 0);
 	ADD(server_committed, revision);
 	ADD(server_applied, revision);
-	ADD(server_pending, ctl->writes.count);
+	ADD(server_pending, ctl->etcd_backend.writes.count);
 	ADD(server_failed, 0);
 	ADD(server_quota, rp_kv_quota_bytes(rp_broker_kv(ctl->broker)));
 	ADD(network_received, g.received_bytes);
@@ -200,7 +206,10 @@ static void metrics_etcd(struct rp_control *ctl, struct rp_metrics *m)
 
 /* ---- ports ---- */
 
-/* Of all queues, and where there are several, of each. */
+/*
+ * Adds the counters of a port's queues. The label `queue` appears only if the port has several
+ * queues.
+ */
 static void metrics_queues(struct rp_metrics *m, uint32_t port, struct rp_port *p, uint16_t queues)
 {
 	for (uint16_t i = 0; i < queues; i++) {
@@ -217,7 +226,7 @@ static void metrics_queues(struct rp_metrics *m, uint32_t port, struct rp_port *
 	}
 }
 
-/* Which offloads are in force, and how flows find their shard. */
+/* Adds one sample for each offload, which shows whether the port uses that offload. */
 static void metrics_offloads(struct rp_metrics *m, uint32_t port, const struct rp_port_info *info)
 {
 	static const struct {
@@ -348,7 +357,7 @@ static void metrics_ring(struct rp_control *ctl, struct rp_metrics *m, unsigned 
 	rp_metrics_add(m, RP_METRIC_ring_size, labels, size);
 }
 
-/* Every pair of ends that has a ring. */
+/* Adds the fill level of every ring, and the counters of every thread that uses the rings. */
 static void metrics_rings(struct rp_control *ctl, struct rp_metrics *m)
 {
 	unsigned ends = ctl->config.self.shards + 1;

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The node itself, for a program that has it inside: reload, restart, pause, drain, pairs of
- * queues. */
+/* Implements the operations that operations.h declares, mostly by calling a component. */
 
 #include <errno.h>
 #include <inttypes.h>
@@ -17,7 +16,7 @@
 #include <node/control/control_priv.h>
 #include <node/control/metrics.h>
 #include <node/control/reload.h>
-#include <node/control/local_client.h>
+#include <node/control/operations.h>
 #include <model/key.h>
 
 #define PAUSE_STEP_MS 10
@@ -109,7 +108,7 @@ void rp_control_metrics(
 	rp_snapshots_wait(&ctl->snapshots, on_metrics_snapshot, w);
 }
 
-/* ---- pairs of queues ---- */
+/* ---- request and reply queues ---- */
 
 static bool name_ok(struct rp_span name)
 {

@@ -1,9 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Channels to the configured peers, and the peers' calls here. A dial: connect, Maintenance.Status
- * for node and cluster, Prove in two steps (nonces, then the secret's MAC both ways), and the
- * control engine is told.
+ * Dials the peers and makes calls to them; see peers.h.
+ *
+ * A dial has four steps:
+ *
+ *   1. Connect.
+ *   2. Call Maintenance.Status to learn the peer's node id and cluster id.
+ *   3. Call Prove to exchange nonces (see proof.h).
+ *   4. Call Prove again to exchange MACs. Nodes without a secret skip this step.
+ *
+ * The broker then learns that the peer is connected. If the peer has not dialed back a few seconds
+ * later, the peer does not know this node, and this node announces itself with MemberAdd.
  */
 
 #include <errno.h>
@@ -22,23 +30,24 @@
 #include <node/control/zone.h>
 #include <node/control/fallback_stream.h>
 
-/** A call to a peer that gets no answer in time; replication has its own, shorter bound. */
+/** The timeout of calls to a peer. Replication applies its own, shorter timeout. */
 #define CALL_TIMEOUT_NS (10 * RP_NS_PER_S)
-/** A client waits for it, and asks again. */
+/** The timeout of a lease query is short, because a client is waiting and can retry. */
 #define LEASE_TIMEOUT_NS RP_NS_PER_S
 #define ANNOUNCE_DELAY_NS (5 * RP_NS_PER_S)
 #define PATH_MEMBER_ADD "/etcdserverpb.Cluster/MemberAdd"
 #define PATH_STATUS "/etcdserverpb.Maintenance/Status"
 
-/** A call of ours to a peer, by a unary RPC. */
+/** A unary call to a peer on behalf of the broker. */
 struct control_call {
 	struct control_peer *peer;
-	uint64_t token; /**< of the control engine */
-	bool deliver;	/**< DeliverOne; else replication */
+	uint64_t token; /**< identifies the call to the broker */
+	bool deliver;	/**< true for DeliverOne, false for a replication call */
 };
 
 /* ---- calling ---- */
 
+/* Starts a unary call to a peer. The header x-peer marks the caller as a node. */
 static void call_unary(struct control_peer *p, const char *path, const void *data, size_t length,
 	uint64_t timeout_ns, rp_grpc_unary_fn done, void *ctx)
 {
@@ -83,6 +92,7 @@ static void on_added(
 			message);
 }
 
+/* Announces this node with MemberAdd, unless the peer has dialed this node in the meantime. */
 static void on_announce(void *ctx)
 {
 	struct control_peer *p = ctx;
@@ -110,10 +120,14 @@ static void announce_later(struct control_peer *p)
 
 /* ---- the result of a dial ---- */
 
+/* Ends a dial or a connection, records the cause for the health check, and notifies the broker. */
 static void peer_end(struct control_peer *p, enum control_dial_result result, const char *why)
 {
 	struct rp_control *ctl = p->ctl;
-	/* The host says that no process listens there; all else may be a peer that is busy. */
+	/*
+	 * Only a refused connection proves that the peer is not running. After any other error, the
+	 * peer may merely be busy.
+	 */
 	bool absent = strcmp(why, strerror(ECONNREFUSED)) == 0;
 
 	if (p->state == CONTROL_PEER_IDLE)
@@ -151,7 +165,10 @@ static struct control_peer *connected_peer(struct rp_control *ctl, uint64_t node
 	return NULL;
 }
 
-/* Replication decides, and where it refuses, it says so once and dials more slowly. */
+/*
+ * Reports a completed dial to the broker. The broker may refuse the peer; it then logs the reason
+ * once and dials less often.
+ */
 static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP_UUID_BYTES])
 {
 	struct rp_control *ctl = p->ctl;
@@ -219,7 +236,7 @@ static void on_proof(
 		peer_end(p, dial_result_of(code), message);
 		return;
 	}
-	/* A reload may have taken it away meanwhile. */
+	/* A reload may have removed the secret during the exchange. */
 	if (!c->secret) {
 		peer_rejected(p, "only one of the two nodes has a secret");
 		return;
@@ -270,7 +287,9 @@ static void on_hello(
 	}
 	p->boot = reply.boot;
 	if (p->node == c->self.node) {
-		/* Replication never dials an address again that leads to this very process. */
+		/*
+		 * If the address leads to this very process, the broker stops dialing that address.
+		 */
 		if (reply.boot == c->self.boot)
 			peer_connected(p, c->cluster_uuid);
 		else
@@ -348,7 +367,7 @@ static void dial_now(struct control_peer *p)
 		peer_failed(p, "not an address");
 		return;
 	}
-	/* A reload can change the configuration under a member that a call has added. */
+	/* Check on every dial, because a reload can make a member's URL unacceptable. */
 	refusal = control_auth_dial_refusal(ctl, &e);
 	if (refusal) {
 		if (refusal != p->dial_refusal)
@@ -365,7 +384,7 @@ static void dial_now(struct control_peer *p)
 	config.connect_timeout_ns = ctl->conf->election_timeout * RP_NS_PER_MS;
 	config.ping_interval_ns = ctl->conf->links.heartbeat_ms * RP_NS_PER_MS;
 	config.ping_timeout_ns = ctl->conf->links.dead_after_ms * RP_NS_PER_MS;
-	/* A sync response carries whole keys, so it must have room for the largest one. */
+	/* A sync response carries whole keys, so the limit must allow for the largest key. */
 	config.message_bytes_max = (64u << 20) + ctl->conf->max_request_bytes;
 	config.out_bytes_max = config.message_bytes_max;
 	config.on_state = on_channel;
@@ -376,7 +395,10 @@ static void dial_now(struct control_peer *p)
 		peer_failed(p, "the address cannot be dialled");
 }
 
-/* What replication wished for from within its own calls. */
+/*
+ * Carries out the requested dials and hangups. They are deferred to this task because the broker
+ * requests them from inside its own calls, and must not be reentered.
+ */
 static void on_peer_task(void *ctx)
 {
 	struct rp_control *ctl = ctx;
@@ -562,7 +584,7 @@ int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, u
 	return rc;
 }
 
-/* ---- life ---- */
+/* ---- the component ---- */
 
 void control_peers_restart(struct rp_control *ctl)
 {

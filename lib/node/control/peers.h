@@ -17,27 +17,26 @@
 #include <node/control/proof.h>
 #include <node/control/component.h>
 
-/** Where a dial of a peer stands. */
+/** The steps of a dial, in order. */
 enum control_peer_state {
 	CONTROL_PEER_IDLE,
 	CONTROL_PEER_CONNECTING,
-	CONTROL_PEER_STATUS, /**< Maintenance.Status asked */
-	CONTROL_PEER_HELLO,  /**< Prove, first step */
-	CONTROL_PEER_PROOF,  /**< Prove, second step */
+	CONTROL_PEER_STATUS, /**< waiting for the response to Maintenance.Status */
+	CONTROL_PEER_HELLO,  /**< waiting for the peer's nonce */
+	CONTROL_PEER_PROOF,  /**< waiting for the peer's MAC */
 	CONTROL_PEER_CONNECTED,
 };
 
 /** The result of the last dial of a peer. */
 enum control_dial_result {
-	CONTROL_DIAL_UNREACHABLE, /**< the dial failed or has not finished, or the connection was
-				   * lost
-				   */
-	CONTROL_DIAL_REJECTED,	  /**< the secret, the cluster UUID or the node id does not fit */
-	CONTROL_DIAL_OWN_ID,	  /**< another process has the id of this node */
-	CONTROL_DIAL_OK,	  /**< connected, or a second address of a known node */
+	/** The dial has failed or has not finished, or the connection was lost. */
+	CONTROL_DIAL_UNREACHABLE,
+	CONTROL_DIAL_REJECTED, /**< the secret, the cluster UUID or the node id is wrong */
+	CONTROL_DIAL_OWN_ID,   /**< another process has the id of this node */
+	CONTROL_DIAL_OK,       /**< connected, or a second address of a known node */
 };
 
-/** The channel to one configured peer; its slot is that of replication. */
+/** The connection to one peer. `id` is the peer's slot in the broker's replication module. */
 struct control_peer {
 	struct rp_control *ctl;
 	rp_repl_peer_id id;
@@ -48,16 +47,17 @@ struct control_peer {
 	enum control_dial_result dial_result;
 	char dial_error[160]; /**< the cause, unless dial_result is CONTROL_DIAL_OK */
 	uint8_t nonce[CONTROL_NONCE_BYTES], peer_nonce[CONTROL_NONCE_BYTES];
-	bool in_zone;		     /**< it is known to be in the zone of this node */
-	bool want_dial, want_hangup; /**< replication's wishes, carried out by a task */
+	bool in_zone;		     /**< the peer is known to be in the zone of this node */
+	bool want_dial, want_hangup; /**< requests of the broker that the task will carry out */
 	uint32_t calls_open;
 	struct rp_loop_timer announce_timer;
-	/** Deliver, to a peer that has no link; NULL: not open. */
+	/** The open fallback stream (see fallback_stream.h), or NULL. */
 	struct rp_grpc_client_call *deliver;
-	struct rp_list deliver_open; /**< frames that are not answered */
-	bool no_deliver;	     /**< it serves DeliverOne only */
+	struct rp_list deliver_open; /**< frames on that stream that await a response */
+	bool no_deliver;	     /**< the peer supports only DeliverOne, not the stream */
 	const char *dial_refusal;    /**< why the node does not dial the peer, as last logged */
-	char zones[480]; /**< where peer_zones and its own word differ, as last logged */
+	/** the last logged disagreement between peer_zones and the peer's record */
+	char zones[480];
 };
 
 /** The state of the component. */

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Which keys leave for which peer: the prefix policy of the configuration, with the peers' zones.
- */
+/* Applies the prefix policy (model/policy.h) and the queue policies; see policy.h. */
 
 #include <stdio.h>
 #include <string.h>
@@ -18,6 +17,7 @@ static struct rp_policy_list list_of(const struct rp_conf_list *l)
 	return (struct rp_policy_list){.items = l->items, .count = l->count};
 }
 
+/* Gives the broker the rules for replication, or NULL if every key may leave this node. */
 static void rules_use(struct rp_control *ctl)
 {
 	rp_broker_policy_changed(ctl->broker,
@@ -57,7 +57,10 @@ static void prefix_policy_use(struct rp_control *ctl, const struct rp_conf *c)
 	rules_use(ctl);
 }
 
-/* The configuration's bound on policies is one of stack space as well. */
+/*
+ * Sends the queue policies to the shards. The configuration limits their number, so the array fits
+ * on the stack.
+ */
 static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 {
 	struct rp_queue_policy policies[RP_ARRAY_SIZE(c->queues.policies)];
@@ -84,7 +87,7 @@ static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 	rp_broker_set_policies(ctl->broker, policies, c->queues.policies_count);
 }
 
-/* Whose calls come before it was ever dialled has no label yet, and is outside. */
+/* A node that calls before this node has dialed it has no zone yet, and counts as outside. */
 bool control_policy_same_zone(void *ctx, uint64_t node)
 {
 	const struct rp_control *ctl = ctx;
@@ -100,7 +103,9 @@ bool control_policy_may_replicate(void *ctx, uint64_t node, struct rp_span key)
 	struct rp_control *ctl = ctx;
 	const size_t own = sizeof(RP_BROKER_PREFIX) - 1;
 
-	/* Records of nodes are how they find each other, whatever a prefix says. */
+	/*
+	 * Node records are always replicated, because nodes find each other through those records.
+	 */
 	if (!ctl->policy || (key.length >= own && memcmp(key.data, RP_BROKER_PREFIX, own) == 0))
 		return true;
 	return rp_policy_may_leave(ctl->policy, key,

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The secret's proof on a gRPC connection between control threads (Prove). */
+/* Computes the MACs of the Prove method and implements the method's server side; see proof.h. */
 
 #include <errno.h>
 #include <inttypes.h>
@@ -17,7 +17,7 @@
 #include <node/control/control_priv.h>
 #include <node/control/auth.h>
 
-/** A connection that has begun to prove itself. */
+/** An exchange that has completed its first step on one connection. */
 struct control_proof {
 	struct rp_hmap_node by_connection;
 	uint64_t node;
@@ -97,7 +97,7 @@ static void proof_free(struct rp_control *ctl, struct control_proof *f)
 	free(f);
 }
 
-/* The first step: remember both nonces, answer ours. */
+/* Handles the first step: stores the client's nonce, and responds with a new nonce. */
 static void prove_hello(struct rp_control *ctl, uint64_t token, uint64_t connection,
 	const struct rp_etcd_peer_prove *prove)
 {
@@ -117,6 +117,10 @@ static void prove_hello(struct rp_control *ctl, uint64_t token, uint64_t connect
 	rp_etcd_peer_proved(ctl->etcd, token, 0, &reply);
 }
 
+/*
+ * Returns true if the client's MAC matches `secret`, and then computes the server's MAC into
+ * `answer`.
+ */
 static bool prove_check(struct rp_control *ctl, const struct control_proof *f,
 	const struct rp_etcd_peer_prove *prove, const void *secret, size_t secret_length,
 	uint8_t answer[CONTROL_MAC_BYTES])
@@ -139,7 +143,10 @@ static bool prove_check(struct rp_control *ctl, const struct control_proof *f,
 	return true;
 }
 
-/* The second step: the MAC, by the secret or the previous one. */
+/*
+ * Handles the second step: accepts a MAC made with the current or the previous secret. Each pair of
+ * nonces allows one attempt.
+ */
 static void prove_proof(struct rp_control *ctl, uint64_t token, uint64_t connection,
 	const struct rp_etcd_peer_prove *prove)
 {
@@ -168,7 +175,10 @@ static void prove_proof(struct rp_control *ctl, uint64_t token, uint64_t connect
 		proof_free(ctl, f);
 }
 
-/* Without a secret a caller is a peer when it comes from the address of a configured one. */
+/*
+ * Returns true if `address` is the host of a member. Without a secret, this is the only check of a
+ * caller.
+ */
 static bool is_peer_address(struct rp_control *ctl, const char *address)
 {
 	struct rp_conf_endpoint caller, peer;
@@ -181,7 +191,7 @@ static bool is_peer_address(struct rp_control *ctl, const char *address)
 		if (!rp_repl_peer_get(rp_broker_repl(ctl->broker), i, &info) ||
 			rp_conf_endpoint_parse(info.address, 1, &peer) != 0)
 			continue;
-		peer.port = caller.port; /* it calls from a port of its kernel's choice */
+		peer.port = caller.port; /* the caller's source port is arbitrary */
 		if (rp_conf_endpoint_equal(&peer, &caller))
 			return true;
 	}
@@ -204,7 +214,10 @@ void control_proof_on_prove(
 		return;
 	}
 	if (prove->node == ctl->config.self.node) {
-		/* The boot id tells the caller whether it has dialed itself or a duplicate. */
+		/*
+		 * The incarnation in the reply tells the caller whether it has dialed itself or a
+		 * duplicate.
+		 */
 		reply.proved = false;
 		rp_etcd_peer_proved(ctl->etcd, token, 0, &reply);
 		return;

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Admin.Bus: the storage of the message bus, and what waits in its queues. */
+/*
+ * The Admin methods for queues of the Redis backend. Admin.Bus reports the connection to Redis and
+ * the length of each queue. Admin.Route reports the nodes that consume one queue. Both methods wait
+ * for Redis to return the lengths.
+ */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -18,7 +22,7 @@
 
 #define QUEUES_MAX 1024
 
-/** A queue of the answer; its length is asked of the storage. */
+/** One queue of an Admin.Bus response, whose length is requested from Redis. */
 struct bus_row {
 	struct bus_call *owner;
 	Ringpost__V1__BusQueue view;
@@ -26,9 +30,9 @@ struct bus_row {
 };
 
 struct bus_call {
-	struct rp_list node; /**< bus->asks */
+	struct rp_list node; /**< in control_redis.bus_calls */
 	struct rp_control *ctl;
-	struct rp_grpc_call *call; /**< NULL: it has gone */
+	struct rp_grpc_call *call; /**< NULL if the client has cancelled the call */
 	unsigned pending;
 	char error[200];
 	unsigned count;
@@ -156,16 +160,16 @@ int control_redis_admin_register(struct rp_admin *admin)
 
 /** A call that waits for the length of the queue. */
 struct route_call {
-	struct rp_list node; /**< bus->routes */
+	struct rp_list node; /**< in control_redis.route_calls */
 	struct rp_control *ctl;
-	struct rp_grpc_call *call; /**< NULL: it has gone */
+	struct rp_grpc_call *call; /**< NULL if the client has cancelled the call */
 	char queue[RP_NAME_BYTES_MAX + 1];
 };
 
-/** The nodes that its consumers' records name. */
+/** The nodes that have consumers of the queue, according to the consumers' records. */
 struct places {
 	struct rp_control *ctl;
-	const char *way; /**< to the storage */
+	const char *way; /**< the path to Redis: "bus", or "none" while disconnected */
 	struct admin_place *items;
 	Ringpost__V1__RoutePlace *list[RP_PEERS_MAX];
 	uint32_t count;
@@ -196,7 +200,7 @@ static bool count_consumer(void *ctx, const struct rp_kv_version *v)
 	struct rp_route_key k;
 
 	rp_route_key_parse(&k, key.data, key.length);
-	/* Without a node it is a client's, whose watch is still to come. */
+	/* A record without a node belongs to a client that has not started its watch yet. */
 	if (k.kind == RP_KEY_CONSUMER && rp_route_consumer_parse(&c, value.data, value.length) == 0)
 		p = place_of(ctx, c.node);
 	if (p)

@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * A new configuration in a running node (spec/cluster.md, Configuration). Everything that can fail
- * comes first: file, checks, certificates. What follows cannot, so a reload is done or not done.
- */
+/* Reloads the configuration in two steps, validation and application; see reload.h. */
 
 #include <errno.h>
 #include <stdlib.h>
@@ -39,7 +36,11 @@ static void apply(struct rp_control *ctl, struct rp_conf *next)
 	control_kick(ctl);
 }
 
-/* 0 with the certificates, and the secrets in force; or an error in the report. */
+/*
+ * Reads and validates everything that the new configuration refers to. On success, returns 0 with
+ * `next`, `tls` and `password` loaded and with the new secrets in force. On failure, returns -errno
+ * with an error in the report.
+ */
 static int read_all(struct rp_control *ctl, struct rp_conf *next, struct control_tls *tls,
 	struct rp_ring_secrets *secrets, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	struct rp_admin_reload *r)
@@ -68,7 +69,7 @@ static int read_all(struct rp_control *ctl, struct rp_conf *next, struct control
 	}
 	if (rc != 0)
 		return rc;
-	/* The last that can fail, for it is in force at once. */
+	/* This step must be the last one that can fail, because the secrets take effect at once. */
 	rc = control_secrets_use(ctl, next, secrets, &r->changes);
 	if (rc != 0) {
 		rp_conf_report_error(&r->report, "links.secret_file",

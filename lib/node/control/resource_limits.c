@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Turns the configuration into the limits and the browser rules of the gRPC server. */
+/*
+ * Derives the limits of the gRPC server, the shards and the store from the configuration, and
+ * applies them on a reload.
+ */
 
 #include <stdlib.h>
 #include <string.h>
@@ -15,7 +18,7 @@
 #define RESERVED_DESCRIPTORS 1024
 /* The memory budget holds at least this many of the largest requests. */
 #define BUDGET_REQUESTS_MIN 8
-/** What a gRPC message may have above the largest request. */
+/** A gRPC message may exceed max_request_bytes by this much, as in etcd. */
 #define MESSAGE_OVERHEAD_BYTES (512u << 10)
 
 /* Returns limits.connections, lowered to what the limit on open files allows. */
@@ -100,7 +103,7 @@ void control_limits_update_shards(struct rp_control *ctl, const struct rp_conf *
 		.idle_ns = c->queues.idle_s * RP_NS_PER_S,
 		.spin_ns = c->shards.idle_spin_us * RP_NS_PER_US,
 		.unary_fallback = c->deliver.unary_fallback,
-		/* Sinks acknowledge what they have written before their queues move. */
+		/* The queues stay here until the sinks have acked what they have written. */
 		.draining = ctl->drain.state >= CONTROL_DRAIN_TRANSFERRING,
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
 	};

@@ -1,10 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The cluster's secret, and the one before it (spec/links.md, rotation): of this thread, which
- * proves it on gRPC connections, and of the shards, whose links do. A reload reads the files again;
- * connections that have proved one secret stay when it is gone.
- */
+/* Loads the cluster secrets and puts them into force; see secrets.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -46,6 +42,7 @@ int control_secrets_load(
 	return rc ? rc : rc_previous;
 }
 
+/* Copies the secrets, and points ctl->config at the copies. */
 static void store_secrets(struct rp_control *ctl, const struct rp_ring_secrets *s)
 {
 	struct rp_ring_secrets *own = &ctl->secrets;
@@ -83,7 +80,7 @@ void control_secrets_note_change(
 {
 	char before[300], after[300];
 
-	/* Another path is a change that is told already. */
+	/* A changed path is already listed as a changed option. */
 	if (strcmp(was, is) != 0)
 		return;
 	snprintf(before, sizeof(before), "%.200s", was);

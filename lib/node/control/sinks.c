@@ -1,13 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The sinks in the node: who writes which queue, puts below prefixes, and what sinks ask of queues.
+ * Connects the sinks (connector/sink) to this node. A sink consumes queues through the local
+ * client. This file decides which queues the sinks of this node consume:
  *
- * A queue for ClickHouse is consumed by each node with a clickhouse_url that knows of it; consumers
- * of other nodes cannot be seen there, so that its dispatcher writes, and a dispatcher without one
- * hands the queue over. A queue for PostgreSQL is consumed by its dispatcher, or, when that hosts
- * nobody, by whoever comes first: what it takes stays in order. A put below a prefix is applied by
- * the node that took it from its client.
+ * - ClickHouse: every node with a clickhouse_url consumes every ClickHouse queue that it knows. A
+ *   dispatcher delivers such a queue only to its own sink, and a dispatcher without a sink
+ *   transfers the queue.
+ * - PostgreSQL queues: the dispatcher consumes the queue. If no other online node has a consumer,
+ *   this node consumes the queue as well, so that it can become the dispatcher. One consumer keeps
+ *   the rows in order.
+ * - PostgreSQL prefixes: a put below a configured prefix is written by the node that received the
+ *   put from its client.
  */
 
 #include <errno.h>
@@ -29,26 +33,27 @@
 #define SCAN_NS RP_NS_PER_S
 #define QUEUES_MAX 4096
 
-/** A consumer of a sink. */
+/** A consumer that a sink has opened. */
 struct sink_consumer {
-	struct rp_list node; /**< sinks->consumers */
+	struct rp_list node; /**< in control_sinks.consumers */
 	struct rp_control_consumer *k;
 	struct rp_sink_consumer_ops ops;
 	void *ctx;
 };
 
-/** A prefix that is applied. */
+/** A key prefix whose puts are written to PostgreSQL. */
 struct sink_prefix {
 	struct rp_control *ctl;
 	unsigned entry;
 	struct rp_kv_watcher *watcher;
 };
 
+/* The state of the component. */
 struct control_sinks {
 	struct rp_control *ctl;
 	struct rp_sink_host host;
-	struct rp_clickhouse *clickhouse; /**< NULL: no URL */
-	struct rp_postgres *postgres;	  /**< NULL: likewise */
+	struct rp_clickhouse *clickhouse; /**< NULL if clickhouse_url is not set */
+	struct rp_postgres *postgres;	  /**< NULL if the postgres options are not set */
 	struct rp_list consumers;
 	struct sink_prefix prefixes[RP_POSTGRES_ENTRIES_MAX];
 	struct rp_control_watch *watches[RP_POSTGRES_ENTRIES_MAX + 1];
@@ -58,7 +63,7 @@ struct control_sinks {
 	bool ready;
 };
 
-/* ---- what sinks ask of queues ---- */
+/* ---- queue operations for the sinks (struct rp_sink_host) ---- */
 
 static void consumer_forget(struct sink_consumer *s)
 {
@@ -144,7 +149,7 @@ static void host_send(void *ctx, struct rp_span queue, struct rp_span tail, stru
 	rp_control_send(sinks->ctl, queue, tail, value, done, done_ctx);
 }
 
-/* ---- who writes which queue ---- */
+/* ---- choosing the queues to consume ---- */
 
 static bool is_online(struct rp_control *ctl, uint64_t node)
 {
@@ -156,10 +161,11 @@ static bool is_online(struct rp_control *ctl, uint64_t node)
 	       info.state == RP_REPL_ONLINE;
 }
 
+/* The result of a scan of the registry. */
 struct names {
 	struct rp_control *ctl;
 	uint32_t count;
-	bool others; /**< a consumer of another node is there */
+	bool others; /**< another online node has a consumer of the queue */
 	struct {
 		size_t length;
 		uint8_t bytes[RP_NAME_BYTES_MAX];
@@ -198,7 +204,7 @@ static void clickhouse_queue(void *ctx, const struct rp_clickhouse_state *state)
 {
 	struct control_sinks *s = ctx;
 
-	/* One whose record is gone has ended. */
+	/* Stop consuming a queue whose dispatcher record has been deleted. */
 	if (admin_dispatcher_record(rp_broker_kv(s->ctl->broker), state->queue).length == 0)
 		rp_clickhouse_queue(s->clickhouse, state->queue, false);
 }
@@ -223,7 +229,10 @@ static void scan_clickhouse(struct control_sinks *s)
 	free(names);
 }
 
-/* Its dispatcher does; and where that hosts nobody, this node, so that it may become it. */
+/*
+ * Returns true if this node dispatches a PostgreSQL queue, or if no other online node has a
+ * consumer of the queue.
+ */
 static bool should_consume(struct control_sinks *s, struct rp_span name)
 {
 	struct rp_span record = admin_dispatcher_record(rp_broker_kv(s->ctl->broker), name);
@@ -256,6 +265,9 @@ static void scan_postgres(struct control_sinks *s)
 	}
 }
 
+/*
+ * Updates the set of consumed queues. Runs once a second, and whenever a relevant record changes.
+ */
 static void on_scan(void *ctx)
 {
 	struct control_sinks *s = ctx;
@@ -285,6 +297,10 @@ static void watch_records(struct control_sinks *s, const char *from, const char 
 
 /* ---- prefixes ---- */
 
+/*
+ * Passes the puts that this node received to PostgreSQL. Returns false to apply backpressure to the
+ * store.
+ */
 static bool on_events(void *ctx, struct rp_kv_watcher *w, int64_t revision,
 	const struct rp_kv_event *events, uint32_t count)
 {
@@ -326,7 +342,7 @@ static void prefix_watch(struct sink_prefix *x)
 	char *end = strndup((const char *)key.data, key.length);
 	struct rp_kv_watch_options o = {.key = key, .ops = &ops, .ctx = x};
 
-	/* It begins with '/', so there is a last byte that can be one more. */
+	/* The prefix starts with '/', so it contains a byte that can be incremented. */
 	RP_ASSERT(end != NULL);
 	o.end = (struct rp_span){(const uint8_t *)end, key.length};
 	while ((uint8_t)end[o.end.length - 1] == 0xff)

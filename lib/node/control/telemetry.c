@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Commands /ringpost/... of DPDK's telemetry. DPDK calls them on threads of its own, which touch
- * nothing of the node: they wake the control thread, which gathers the metrics, or the connections,
- * as for anybody else, and wait for what it left. DPDK forgets no command, so that they outlive the
- * node.
+ * Implements the /ringpost/... commands of DPDK's telemetry socket.
+ *
+ * DPDK runs each command on a thread of its own, which must not touch the node's state. The command
+ * therefore wakes the control thread and waits. The control thread collects the metrics or the
+ * connections and hands over a copy. DPDK cannot unregister a command, so the state is global and
+ * outlives the node.
  */
 
 #include <errno.h>
@@ -25,12 +27,12 @@
 #include <node/control/telemetry.h>
 #include <node/metrics/dpdk.h>
 
-/** A control thread that does not come to it. */
+/** How long a command waits for the control thread. */
 #define WAIT_S 3
 
 enum wanted { WANTED_NONE, WANTED_METRICS, WANTED_CONNECTIONS };
 
-/** What an asker takes with it, and frees: of one of the two kinds. */
+/** The data for one command, either metrics or connections. The command frees it. */
 struct answer {
 	struct rp_metrics metrics;
 	struct rp_telem_connection *connections;
@@ -38,14 +40,14 @@ struct answer {
 };
 
 static struct {
-	pthread_mutex_t one; /* asker at a time */
+	pthread_mutex_t one; /* lets one command run at a time */
 	pthread_mutex_t lock;
 	pthread_cond_t there;
-	/* Under `lock`. */
-	struct rp_control *ctl; /* NULL: there is no node (any more) */
+	/* `lock` protects the next three fields. */
+	struct rp_control *ctl; /* NULL while no node exists */
 	enum wanted answered;
 	struct answer answer;
-	/* enum wanted: the asker sets it, the control thread clears it. */
+	/* An enum wanted. The command sets it, and the control thread clears it. */
 	atomic_int wanted;
 	bool registered;
 } telemetry = {
@@ -65,7 +67,7 @@ static void answer_free(struct answer *a)
 
 /* ---- the control thread ---- */
 
-/* Takes the answer. */
+/* Passes ownership of `a` to the waiting command. */
 static void telemetry_answer(enum wanted what, const struct answer *a)
 {
 	pthread_mutex_lock(&telemetry.lock);
@@ -127,9 +129,12 @@ void control_telemetry_poll(struct rp_control *ctl)
 	}
 }
 
-/* ---- an asker ---- */
+/* ---- DPDK's telemetry threads ---- */
 
-/* 0 and the answer, to be freed; or -errno. */
+/*
+ * Requests data from the control thread and waits. Returns 0 with data that the caller frees, or
+ * -ETIMEDOUT.
+ */
 static int answer_take(enum wanted what, struct answer *a)
 {
 	struct timespec until;
@@ -144,7 +149,7 @@ static int answer_take(enum wanted what, struct answer *a)
 		atomic_store(&telemetry.wanted, (int)what);
 		rp_loop_wake(telemetry.ctl->loop);
 	}
-	/* What the asker before gave up may come late, and be of the other kind. */
+	/* Data of the other kind may still arrive for an earlier command that timed out. */
 	while (rc == 0 && telemetry.ctl && telemetry.answered != what)
 		rc = pthread_cond_timedwait(&telemetry.there, &telemetry.lock, &until);
 	*a = telemetry.answer;
@@ -166,7 +171,7 @@ static int on_names(const char *cmd, const char *params, struct rte_tel_data *d)
 	return 0;
 }
 
-/* "PREFIX[,SKIP]", both may be missing. */
+/* Handles /ringpost/metrics. The parameters are "[PREFIX[,SKIP]]". */
 static int on_metrics(const char *cmd, const char *params, struct rte_tel_data *d)
 {
 	char prefix[96];
@@ -185,7 +190,7 @@ static int on_metrics(const char *cmd, const char *params, struct rte_tel_data *
 	return rc;
 }
 
-/* "SHARD[,PREFIX]". */
+/* Handles /ringpost/shard. The parameters are "SHARD[,PREFIX]". */
 static int on_shard(const char *cmd, const char *params, struct rte_tel_data *d)
 {
 	const char *comma = params ? strchr(params, ',') : NULL;
@@ -216,7 +221,10 @@ static int on_drops(const char *cmd, const char *params, struct rte_tel_data *d)
 	return rc;
 }
 
-/* "[ENDPOINT[,NUMBER]]": the list, or one of those that the endpoint fits, from 0 on. */
+/*
+ * Handles /ringpost/tcp. Without parameters, lists the connections. With "ENDPOINT[,N]", describes
+ * the Nth connection that matches the endpoint, counting from 0.
+ */
 static int on_tcp(const char *cmd, const char *params, struct rte_tel_data *d)
 {
 	const char *comma = params ? strchr(params, ',') : NULL;

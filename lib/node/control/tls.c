@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Certificates of clients' and peers' connections, and their change while the node runs. */
+/* Loads the TLS certificates and replaces them while the node runs; see tls.h. */
 
 #include <errno.h>
 #include <stdlib.h>
@@ -21,7 +21,10 @@ static bool has_tls_listener(const struct rp_conf *c)
 	return false;
 }
 
-/* When and how large the files are, and which: a sum that differs when one was replaced. */
+/*
+ * Returns a hash of the modification time, size and inode of each file. Replacing a file changes
+ * the hash.
+ */
 static uint64_t stamp_of(const struct rp_conf *c)
 {
 	const char *paths[] = {c->tls.cert_file, c->tls.key_file, c->tls.ca_file, c->tls.crl_file,
@@ -51,7 +54,7 @@ int control_tls_load(const struct rp_conf *c, uint32_t link_shards, struct contr
 		.key = c->tls.key_file,
 		.ca = c->tls.ca_file,
 		.crl = c->tls.crl_file,
-		/* As etcd: who names the signers of clients wants to see what they signed. */
+		/* As in etcd, configuring a CA for clients makes client certificates mandatory. */
 		.require_client_cert = c->tls.client_cert_auth || c->tls.ca_file[0] != '\0',
 	};
 	struct rp_http_tls_files peer_files = {
@@ -122,7 +125,7 @@ void control_tls_check(struct rp_control *ctl)
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "certificates loaded anew");
 		return;
 	}
-	/* Not said again before the files change again. */
+	/* Remember the stamp, so that the error is not logged again until the files change. */
 	ctl->tls.stamp = tls.stamp;
 	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "certificates stay as they are: %s", error);
 }

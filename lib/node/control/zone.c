@@ -12,8 +12,9 @@
 #include <node/control/zone.h>
 
 /*
- * host[:port]=zone: 2 when host and port are the peer's, 1 when the host is and no port is named,
- * else 0. The configuration was checked.
+ * Matches an entry of peer_zones, "host[:port]=zone", against a peer. Returns 2 if host and port
+ * match, 1 if the host matches and the entry has no port, and otherwise 0. *zone points to the
+ * entry's zone.
  */
 static unsigned label_match_rank(
 	const char *label, const struct rp_conf_endpoint *peer, const char **zone)
@@ -32,7 +33,7 @@ static unsigned label_match_rank(
 	return rp_conf_endpoint_equal(&e, &at) ? 1 : 0;
 }
 
-/* The zone of the peer with that address, as the configuration has it; "": it says none. */
+/* Returns the zone that peer_zones assigns to an address, or "" if no entry matches. */
 static const char *label_of(const struct rp_conf *c, const char *address)
 {
 	struct rp_conf_endpoint peer;
@@ -54,10 +55,11 @@ static const char *label_of(const struct rp_conf *c, const char *address)
 }
 
 /*
- * Zones are worth something where all nodes see the same: a queue's dispatcher that one of them may
- * hear of, and another may not, serves neither well. So a node says its own zone in its record, and
- * where peer_zones here says otherwise the peer is not known to be in the zone, and people are
- * told.
+ * Returns true if peer_zones and the peer's own record both place the peer in this node's zone. If
+ * the two disagree, describes the disagreement in `text`.
+ *
+ * Zones work only if all nodes agree on them. Otherwise some nodes would learn of a queue's
+ * dispatcher and others would not. A peer therefore counts as outside in case of doubt.
  */
 static bool zone_of_peer(
 	const struct rp_conf *c, const struct control_peer *p, char *text, size_t text_size)
@@ -69,7 +71,7 @@ static bool zone_of_peer(
 	text[0] = '\0';
 	if (p->node == 0 || !rp_broker_node_get(p->ctl->broker, p->node, &r) || r.zone[0] == '\0')
 		return inside;
-	/* Of what is too long for a record the beginning counts. */
+	/* A record truncates a long zone name, so compare only the part that fits. */
 	agrees = strncmp(c->zone, r.zone, sizeof(r.zone) - 1) == 0;
 	if (inside != agrees)
 		snprintf(text, text_size, "%s of %s, which says of itself %s",

@@ -17,6 +17,7 @@
 #include <base/util/log.h>
 #include <node/conf/conf.h>
 #include <node/control/local_client.h>
+#include <node/control/operations.h>
 #include <base/loop/loop.h>
 #include <kv/mvcc/kv.h>
 #include <node/embed/node.h>

@@ -2,32 +2,32 @@
 #pragma once
 
 /*
- * Ringpost inside of another program: a whole node in this process, its keys and queues by function
- * calls, and services of the program's own on the same port.
+ * The embedding API. It runs a whole Ringpost node inside another program. The program uses keys
+ * and queues through function calls, and can add its own gRPC services to the node's listeners.
  *
- *   1. rp_ringpost_create() with flags as ringpostd(8) takes them (--config FILE among them). One a
- *      process: DPDK starts once.
- *   2. Services of your own: rp_grpc_server_add_methods(rp_ringpost_server(), ...).
- *   3. rp_ringpost_run() on the same thread; it returns when the node has stopped. on_ready() says
- *      when writes are taken.
- *   4. rp_ringpost_destroy() on that thread.
+ *   1. Call rp_ringpost_create() with the flags of ringpostd(8), such as --config FILE. A process
+ *      can have only one node, because DPDK starts only once.
+ *   2. Add your own services with rp_grpc_server_add_methods(rp_ringpost_server(), ...).
+ *   3. Call rp_ringpost_run() on the same thread. It returns when the node has stopped. The event
+ *      `ready` reports when the node starts to accept writes.
+ *   4. Call rp_ringpost_destroy() on that thread.
  *
- * Threads. The thread that created the node is the node's thread: it alone makes the calls below,
- * from the events and callbacks, which all come on it, or by rp_ringpost_post(). Two functions may
- * be called on any thread, and in a signal handler where it says so: rp_ringpost_post() and
- * rp_ringpost_stop(). A callback that takes long keeps all clients waiting; the shards, which have
- * threads of their own, go on.
+ * Threads. The thread that creates the node is the node's thread. All events and callbacks run on
+ * that thread, and only that thread may call the functions below. The two exceptions are
+ * rp_ringpost_post() and rp_ringpost_stop(), which any thread may call. A slow callback delays all
+ * clients of the node. The shards have their own threads and keep running.
  *
- * Ownership. What is passed in is copied, but for `ctx` and functions. What a callback or a getter
- * gives is borrowed: until the callback returns, or until the next call. Each `done` is called
- * once, never from inside the call that it was given to; after rp_ringpost_destroy() nothing is
- * called. A `done` that may be NULL says so.
+ * Ownership. The node copies all arguments except `ctx` and function pointers. Data that a callback
+ * receives is valid until the callback returns. Data that a function returns is valid until the
+ * next call. The node calls each `done` callback once, and never from inside the function that
+ * received the callback. No callback runs after rp_ringpost_destroy().
  *
- * Policy. Keys go where the prefix lists of the configuration let them. Nobody remote calls here,
- * so local_only_prefix does not matter, and readonly_prefix may be written: this is who writes it.
+ * Key policy. Keys are replicated according to the prefix options of the configuration. The program
+ * counts as a local caller, so local_only_prefix does not restrict the program. The program may
+ * also write keys below readonly_prefix, which clients can only read.
  *
- * Status is a gRPC code: 0 OK, 3 INVALID_ARGUMENT, 8 RESOURCE_EXHAUSTED, 9 FAILED_PRECONDITION, 14
- * UNAVAILABLE.
+ * Status codes. A status is a gRPC code, such as 0 (OK), 3 (INVALID_ARGUMENT), 8
+ * (RESOURCE_EXHAUSTED), 9 (FAILED_PRECONDITION) or 14 (UNAVAILABLE).
  */
 
 #include <stdbool.h>
@@ -39,44 +39,60 @@ struct rp_ringpost;
 struct rp_grpc_server;
 struct rp_loop;
 
+/** A byte string that need not end with a NUL. */
 struct rp_ringpost_bytes {
 	const void *data;
 	size_t length;
 };
 
+/** Returns the bytes of a C string, without the NUL. The result points into `text`. */
 static inline struct rp_ringpost_bytes rp_ringpost_text(const char *text)
 {
 	return (struct rp_ringpost_bytes){text, strlen(text)};
 }
 
-/** `result`: of a put the revision; of a delete and an acknowledge how many; else 0. */
+/**
+ * Reports the outcome of an operation.
+ *
+ * @param status A gRPC code; 0 means success.
+ * @param message The error text, or "".
+ * @param result The new revision for a put, the number of keys or messages removed for a delete or
+ *   an ack, and otherwise 0.
+ */
 typedef void (*rp_ringpost_done_fn)(void *ctx, int status, const char *message, int64_t result);
 typedef void (*rp_ringpost_fn)(void *ctx);
 
-/** Where another node stands, as this one sees it. */
+/** The state of another node, as this node sees it. */
 enum rp_ringpost_node_state {
 	RP_RINGPOST_NODE_GONE,
-	RP_RINGPOST_NODE_SPARE,	      /**< not reached, or not synced */
-	RP_RINGPOST_NODE_IN_PROGRESS, /**< syncing */
+	RP_RINGPOST_NODE_SPARE,	      /**< down: unreachable or not synchronized */
+	RP_RINGPOST_NODE_IN_PROGRESS, /**< syncing its keys with this node */
 	RP_RINGPOST_NODE_ONLINE,
 };
 
-/** Each may be NULL. */
+/** Notifications about the node. Each callback may be NULL. */
 struct rp_ringpost_events {
-	/** Writes are taken from now on; `alone`: no other node was there to sync with. */
+	/**
+	 * The node now accepts writes. `alone` is true if the node found no peer to synchronize
+	 * with.
+	 */
 	void (*ready)(void *ctx, bool alone);
+	/** The state of another node has changed. */
 	void (*node_state)(void *ctx, uint64_t node, enum rp_ringpost_node_state state);
-	/** A configuration that was read again is in force. */
+	/** A reloaded configuration is now in force. */
 	void (*reconfigured)(void *ctx);
-	/** The node stops: no write is taken any more. */
+	/** The node has begun to stop, and accepts no more writes. */
 	void (*stopping)(void *ctx);
 };
 
+/** The arguments of rp_ringpost_create(). */
 struct rp_ringpost_config {
-	/** Flags, without a program's name; borrow for the node's life. */
+	/**
+	 * The flags, without a program name. The strings are borrowed until the node is destroyed.
+	 */
 	int argc;
 	const char *const *argv;
-	/** SIGTERM, SIGINT and SIGHUP stop the node and reload it, as those of ringpostd do. */
+	/** Makes the node stop on SIGTERM and SIGINT and reload on SIGHUP, as ringpostd does. */
 	bool signals;
 	/**
 	 * Makes rp_ringpost_create() set no_new_privs and drop the capabilities that the node does
@@ -86,14 +102,18 @@ struct rp_ringpost_config {
 	 */
 	bool drop_privileges;
 	struct rp_ringpost_events events;
-	void *ctx; /**< of the events */
-	/** Instead of standard error; any thread. May be NULL. */
+	void *ctx; /**< passed to the events */
+	/** Receives the log lines in place of standard error, on any thread. May be NULL. */
 	void (*log)(const char *subject, const char *level, const char *text);
 };
 
 /**
- * NULL with *status, one of ringpostd's exit statuses, and `error`: cause, evidence and remedy, for
- * a configuration all errors, a line each.
+ * Creates the node and opens its ports and listeners.
+ *
+ * @param status Receives an exit status of ringpostd on failure.
+ * @param error Receives the cause and the remedy on failure. An invalid configuration gives one
+ *   line for each error.
+ * @return The node, or NULL on failure.
  */
 struct rp_ringpost *rp_ringpost_create(
 	const struct rp_ringpost_config *config, int *status, char *error, size_t error_size);
@@ -102,93 +122,149 @@ struct rp_ringpost *rp_ringpost_create(
  * or 16 if the stop lost messages.
  */
 int rp_ringpost_run(struct rp_ringpost *rp);
-/** As SIGTERM does. Any thread, and a signal handler. */
+
+/** Starts a graceful stop, as SIGTERM does. Any thread may call it, even from a signal handler. */
 void rp_ringpost_stop(struct rp_ringpost *rp);
-/** NULL is fine. */
+
+/** Frees the node together with its remaining watches and consumers. `rp` may be NULL. */
 void rp_ringpost_destroy(struct rp_ringpost *rp);
 
 /**
- * Any thread, while the node exists: has the node's thread call fn(ctx), in the order of the calls.
- * What has not run when the node stops is not run.
+ * Schedules fn(ctx) on the node's thread. Any thread may call this function while the node exists.
+ * Scheduled functions run in order. Functions that have not run when the node stops are dropped.
  */
 void rp_ringpost_post(struct rp_ringpost *rp, rp_ringpost_fn fn, void *ctx);
-/** On the node's thread, once, after so long. Not run when the node stops before. */
+
+/**
+ * Schedules one call of fn(ctx) after `ns` nanoseconds. The call is dropped if the node stops
+ * first.
+ */
 void rp_ringpost_after(struct rp_ringpost *rp, uint64_t ns, rp_ringpost_fn fn, void *ctx);
 
 /* ---- the node ---- */
 
+/** Returns the node's id, which is also its etcd member id. */
 uint64_t rp_ringpost_node(const struct rp_ringpost *rp);
-/** The port of the first client address, where 0 was asked for the one that it got. */
-uint16_t rp_ringpost_port(const struct rp_ringpost *rp);
-/** For services of your own (api/grpc/server.h), before rp_ringpost_run(). */
-struct rp_grpc_server *rp_ringpost_server(struct rp_ringpost *rp);
-/** For timers and descriptors of your own (base/loop/loop.h). */
-struct rp_loop *rp_ringpost_loop(struct rp_ringpost *rp);
-/** File and flags are read again, as by `ringpostctl reload`. False: an error, nothing changed. */
-bool rp_ringpost_reload(struct rp_ringpost *rp, char *error, size_t error_size);
-/** The term that clients are told is one more, and all peers are dialled and synced with anew. */
-void rp_ringpost_restart(struct rp_ringpost *rp);
+
 /**
- * For tests of what depends on the node: its thread does nothing for so long, as if it got no CPU.
- * The shards go on. A stop ends it.
+ * Returns the port of the first client listener. If port 0 was configured, the kernel chose the
+ * port.
+ */
+uint16_t rp_ringpost_port(const struct rp_ringpost *rp);
+
+/** Returns the node's gRPC server. Add your own services to the server before rp_ringpost_run(). */
+struct rp_grpc_server *rp_ringpost_server(struct rp_ringpost *rp);
+
+/** Returns the node's event loop, to which the program can add timers and file descriptors. */
+struct rp_loop *rp_ringpost_loop(struct rp_ringpost *rp);
+
+/**
+ * Reads the configuration file and the flags again, as `ringpostctl reload` does.
+ *
+ * @param error Receives one line for each error.
+ * @return True on success. After a failure, nothing has changed.
+ */
+bool rp_ringpost_reload(struct rp_ringpost *rp, char *error, size_t error_size);
+
+/**
+ * Raises the Raft term that clients see by one, and reconnects and synchronizes with every peer.
+ */
+void rp_ringpost_restart(struct rp_ringpost *rp);
+
+/**
+ * Blocks the node's thread for `ns` nanoseconds, as if the thread received no CPU time. This
+ * function is meant for testing a program against a stalled node. The shards keep running, and
+ * rp_ringpost_stop() ends the pause early.
  */
 void rp_ringpost_pause(struct rp_ringpost *rp, uint64_t ns);
-/** On: as `ringpostctl drain`. */
+
+/** Starts a drain, as `ringpostctl drain` does, or cancels the drain if `on` is false. */
 void rp_ringpost_drain(struct rp_ringpost *rp, bool on);
 
 /**
- * One metric by its name in docs/reference/metrics.md; texts are borrowed. Seconds come as
- * nanoseconds, ratios as parts of a million, process_ times as microseconds; of a histogram how
- * many values.
+ * Receives one sample of a metric; see docs/reference/metrics.md. The strings are borrowed.
+ *
+ * Values are integers. Seconds are given in nanoseconds, except that the process_ metrics use
+ * microseconds. Ratios are given in parts per million. A histogram gives its number of
+ * observations.
  */
 typedef void (*rp_ringpost_metric_fn)(
 	void *ctx, const char *name, const char *labels, uint64_t value);
-/** Calls `fn` for each metric, later in this thread, and then done(ctx). */
+
+/**
+ * Collects the metrics from the shards, then calls `fn` for each sample, and finally `done`, which
+ * may be NULL.
+ */
 void rp_ringpost_metrics(
 	struct rp_ringpost *rp, rp_ringpost_metric_fn fn, rp_ringpost_fn done, void *ctx);
 
-/* ---- keys: those that are no queue's ---- */
+/* ---- ordinary keys ---- */
 
+/** One version of a key. The fields have the same meaning as in etcd. */
 struct rp_ringpost_kv {
-	struct rp_ringpost_bytes key, value; /**< of a delete the value is empty */
+	struct rp_ringpost_bytes key, value; /**< the value is empty if the key was deleted */
 	int64_t create_revision, mod_revision, version, lease;
 	bool deleted;
 };
 
-/** Answered as a client's put is. `done` may be NULL. */
+/** Writes a key, with the same guarantees as a client's put. `done` may be NULL. */
 void rp_ringpost_put(struct rp_ringpost *rp, struct rp_ringpost_bytes key,
 	struct rp_ringpost_bytes value, rp_ringpost_done_fn done, void *ctx);
-/** `done` may be NULL. */
+
+/** Deletes a key. `done` may be NULL; its result is the number of keys deleted. */
 void rp_ringpost_delete(
 	struct rp_ringpost *rp, struct rp_ringpost_bytes key, rp_ringpost_done_fn done, void *ctx);
-/** As this node has it. False: there is no such key. *out is borrowed until the next call. */
+
+/**
+ * Reads a key from this node's store.
+ *
+ * @param out Receives the key and its value, which are valid until the next call.
+ * @return False if the key does not exist.
+ */
 bool rp_ringpost_get(
 	struct rp_ringpost *rp, struct rp_ringpost_bytes key, struct rp_ringpost_kv *out);
+
 /**
- * Calls `fn` for each key that begins with `prefix`, in order, until it says false. It must not
- * call the node. Returns how many it was called for. Records of queues are keys, too.
+ * Iterates in order over the keys that start with `prefix`, including the registry records of
+ * queues.
+ *
+ * @param fn Returns false to stop the iteration. It must not call the node.
+ * @return The number of calls of `fn`.
  */
 size_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes prefix,
 	bool (*fn)(void *ctx, const struct rp_ringpost_kv *kv), void *ctx);
 
 struct rp_ringpost_watch;
+
 /**
- * Puts and deletes of all keys that begin with `prefix` (with `exact`: of that key), from
- * `start_revision` on; 0: from now on. In order, each once. `end`: history before start_revision
- * was compacted; the watch is over then.
+ * Watches keys for puts and deletes. Each change is reported once, in revision order.
+ *
+ * @param prefix The prefix of the keys, or the whole key if `exact` is true.
+ * @param start_revision The first revision to report; 0 reports changes from now on.
+ * @param event Receives each change.
+ * @param end Called if the required history has been compacted. The watch is then freed. May be
+ *   NULL.
+ * @return The watch.
  */
 struct rp_ringpost_watch *rp_ringpost_watch(struct rp_ringpost *rp, struct rp_ringpost_bytes prefix,
 	bool exact, int64_t start_revision,
 	void (*event)(void *ctx, const struct rp_ringpost_kv *kv),
 	void (*end)(void *ctx, int64_t compacted_revision), void *ctx);
-/** No event after this, also in the midst of its own. NULL is fine. */
+
+/**
+ * Cancels and frees a watch, which may be NULL. No event follows. The watch's own callback may call
+ * this function.
+ */
 void rp_ringpost_unwatch(struct rp_ringpost_watch *w);
 
 /* ---- queues ---- */
 
 /**
- * A producer: done with OK when the dispatcher, wherever it is, has indexed the message. A tail is
- * 1 to 255 bytes without a slash. `done` may be NULL.
+ * Sends a message to a queue.
+ *
+ * @param tail The message key: 1 to 255 bytes, without a slash.
+ * @param done Called with status 0 when the queue's dispatcher has enqueued the message. May be
+ *   NULL.
  */
 void rp_ringpost_send(struct rp_ringpost *rp, struct rp_ringpost_bytes queue,
 	struct rp_ringpost_bytes tail, struct rp_ringpost_bytes value, rp_ringpost_done_fn done,
@@ -196,50 +272,83 @@ void rp_ringpost_send(struct rp_ringpost *rp, struct rp_ringpost_bytes queue,
 
 struct rp_ringpost_consumer;
 
+/** A delivered message. `idx` is the message id, and `tail` is the message key. */
 struct rp_ringpost_message {
 	uint64_t idx;
 	struct rp_ringpost_bytes tail, value;
-	uint32_t attempt; /**< from 1 */
-	int64_t revision; /**< of this consumer's sequence; where to go on after a restart */
+	uint32_t attempt; /**< 1 for the first delivery */
+	/** the position among this consumer's deliveries; see rp_ringpost_consume() */
+	int64_t revision;
 };
 
+/** The callbacks of a consumer. */
 struct rp_ringpost_consumer_ops {
-	/** It is this consumer's until it acknowledges or rejects it, which it may at once. */
+	/**
+	 * Delivers a message. The message is unacked until the consumer acks or rejects it, which
+	 * the callback may do at once.
+	 */
 	void (*message)(
 		void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m);
-	/** It is not this consumer's any more: an acknowledge would be refused. May be NULL. */
+	/** The node has taken an unacked message back, so an ack would be refused. May be NULL. */
 	void (*withdrawn)(void *ctx, struct rp_ringpost_consumer *c, uint64_t idx);
-	/** The node ended it; the pointer is dead. */
+	/**
+	 * The node has closed the consumer. `c` is invalid once the callback returns. May be NULL.
+	 */
 	void (*end)(void *ctx, struct rp_ringpost_consumer *c, const char *reason);
 };
 
 /**
- * A consumer of this node, which then dispatches the queue unless another node with consumers does.
- * `uuid` (16 bytes) names it for its life; NULL: a random one. `fields` as clients put them:
- * ";prefetch=16;match=job", "" for none: prefetch bounds what it is given before it acknowledges.
- * NULL with errno: EINVAL (name, that of a queue for ClickHouse, fields), ENOSPC, EAGAIN (not
- * ready, no buffers), EBUSY (draining), ESTALE (outputs since start_revision are kept no more).
+ * Starts a consumer on this node. This node becomes the queue's dispatcher, unless a node with
+ * consumers already is.
+ *
+ * @param uuid The consumer's identity, 16 bytes; NULL for a random one.
+ * @param fields The consumer's settings as clients write them, such as ";prefetch=16;match=job", or
+ *   "". The prefetch limits the number of unacked messages.
+ * @param start_revision 0 for a new consumer. A consumer that resumes passes the last revision that
+ *   it received, plus one.
+ * @param ops Copied.
+ * @return The consumer, or NULL with errno set:
+ * - EINVAL: the name or the fields are invalid, or the queue belongs to the ClickHouse sink.
+ * - ENOSPC: the node has too many consumers.
+ * - EAGAIN: the node is not ready or has no free buffer.
+ * - EBUSY: the node is draining.
+ * - ESTALE: the response chunks since `start_revision` are no longer stored.
  */
 struct rp_ringpost_consumer *rp_ringpost_consume(struct rp_ringpost *rp,
 	struct rp_ringpost_bytes queue, const uint8_t *uuid, const char *fields,
 	int64_t start_revision, const struct rp_ringpost_consumer_ops *ops, void *ctx);
-/** `left`: it does not come back, and what it held is offered to others at once. NULL is fine. */
+
+/**
+ * Closes and frees a consumer, which may be NULL.
+ *
+ * @param left True if the consumer will not return, so that its unacked messages are redelivered at
+ *   once. Otherwise the node keeps the messages for the consumer for queues.resume_ms.
+ */
 void rp_ringpost_consumer_close(struct rp_ringpost_consumer *c, bool left);
-/** `done` may be NULL; its result is 0 for what is not held (any more). */
+
+/**
+ * Acks message `idx`, which removes the message from the queue. `done` may be NULL; its result is 0
+ * if the message was no longer unacked.
+ */
 void rp_ringpost_ack(
 	struct rp_ringpost_consumer *c, uint64_t idx, rp_ringpost_done_fn done, void *ctx);
-/** It goes to another consumer. `done` may be NULL. */
+
+/** Rejects message `idx`, so that another consumer receives the message. `done` may be NULL. */
 void rp_ringpost_reject(
 	struct rp_ringpost_consumer *c, uint64_t idx, rp_ringpost_done_fn done, void *ctx);
 
 /**
- * A pair: replies to what comes on `request` go to `reply` (the record's reply_to), whose
- * dispatcher is pinned to this node, where the requester is: soon after this returns where nobody
- * or a node without consumers of it dispatches `reply`, and else when the last one there has left.
- * A pinned dispatcher follows its only consumer to another node once that was there for 30 s. 0 or
- * -EINVAL (a name), -EAGAIN (not ready).
+ * Pairs a request queue with a reply queue, and pins the reply queue to this node.
+ *
+ * The record of `request` gets `reply` as its reply_to. This node becomes the dispatcher of `reply`
+ * shortly after the call. If the current dispatcher has consumers of `reply`, the move waits until
+ * the last of them has left. A pinned queue later follows its only consumer, once that consumer has
+ * been on another node for 30 seconds.
+ *
+ * @return 0, -EINVAL if a name is invalid, or -EAGAIN if the node is not ready.
  */
 int rp_ringpost_queue_link(
 	struct rp_ringpost *rp, struct rp_ringpost_bytes request, struct rp_ringpost_bytes reply);
-/** The node that dispatches the queue, as the registry has it; 0: none is known. */
+
+/** Returns the id of the queue's dispatcher according to the registry, or 0 if none is known. */
 uint64_t rp_ringpost_queue_dispatcher(struct rp_ringpost *rp, struct rp_ringpost_bytes queue);
