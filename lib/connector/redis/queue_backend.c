@@ -593,7 +593,7 @@ static void consumer_free(struct consumer *c)
 }
 
 /* Removes a consumer for good, updates its record, and frees the queue if that is now unused. */
-static void consumer_remove(struct consumer *c, enum rp_queue_presence presence)
+static void consumer_remove(struct consumer *c, enum rp_redis_presence presence)
 {
 	struct queue *q = c->queue;
 
@@ -605,7 +605,7 @@ static void consumer_remove(struct consumer *c, enum rp_queue_presence presence)
 
 static void on_resume_timeout(void *ctx)
 {
-	consumer_remove(ctx, RP_QUEUE_CONSUMER_AWAY);
+	consumer_remove(ctx, RP_REDIS_CONSUMER_ABSENT);
 }
 
 static struct consumer *consumer_new(struct queue *q, const uint8_t uuid[RP_UUID_BYTES])
@@ -684,7 +684,7 @@ static int consumer_open(
 	if (c->prefetch == 0)
 		c->prefetch = PREFETCH_DEFAULT;
 	rp_hmap_add(&b->consumers, &c->by_id, id);
-	b->host->presence(b->ctx, params->name, params->uuid, RP_QUEUE_CONSUMER_HERE);
+	b->host->presence(b->ctx, params->name, params->uuid, RP_REDIS_CONSUMER_CONNECTED);
 	*revision = rp_revision_of_watch(params->start_revision, wall_us());
 	c->revision = RP_MAX(c->revision, *revision);
 	/* The client must learn that its watch exists before it receives a message. */
@@ -701,9 +701,9 @@ static void consumer_close(void *backend, uint64_t id, enum rp_consumer_close re
 	if (!c)
 		return;
 	if (reason == RP_CONSUMER_CLOSE_LEFT) {
-		consumer_remove(c, RP_QUEUE_CONSUMER_LEFT);
+		consumer_remove(c, RP_REDIS_CONSUMER_LEFT);
 	} else if (reason == RP_CONSUMER_CLOSE_SHUTDOWN || resume_ns == 0) {
-		consumer_remove(c, RP_QUEUE_CONSUMER_AWAY);
+		consumer_remove(c, RP_REDIS_CONSUMER_ABSENT);
 	} else {
 		consumer_detach(c);
 		rp_loop_timer_in(b->loop, &c->resume_timer, resume_ns);
@@ -733,7 +733,7 @@ void rp_redis_backend_evict_all(struct rp_redis_backend *b, const char *reason)
 
 			/* Removing the last consumer may free the queue. */
 			last = c->node.next == &q->consumers;
-			consumer_remove(c, RP_QUEUE_CONSUMER_AWAY);
+			consumer_remove(c, RP_REDIS_CONSUMER_ABSENT);
 			if (!evicted.detached)
 				evicted.ops->end(evicted.ctx, evicted.by_id.key, reason, true);
 		}

@@ -15,12 +15,18 @@
 
 #include <connector/redis/client.h>
 #include <model/request.h>
-#include <queue/queue.h>
 
 struct rp_redis_backend;
 
 /** The size of a buffer for the Redis key of a queue, including the NUL. */
 #define RP_REDIS_LIST_KEY_SIZE (sizeof(RP_MSGBUS_PREFIX) + RP_NAME_BYTES_MAX)
+
+/** Where a consumer stands, for its record. */
+enum rp_redis_presence {
+	RP_REDIS_CONSUMER_CONNECTED,
+	RP_REDIS_CONSUMER_ABSENT, /**< The consumer may return later, so its settings are kept. */
+	RP_REDIS_CONSUMER_LEFT,	  /**< The consumer has left for good. */
+};
 
 /** What the backend asks of its node. The backend asks anew each time, so a reload takes effect. */
 struct rp_redis_backend_host {
@@ -34,7 +40,7 @@ struct rp_redis_backend_host {
 	uint32_t (*prefetch)(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
 	/** Updates a consumer's record after the consumer has arrived or gone. */
 	void (*presence)(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-		enum rp_queue_presence presence);
+		enum rp_redis_presence presence);
 };
 
 /** Totals over all queues since the backend was created. */

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * The entry point for all requests and consumers. Each function picks one of two backends and calls
+ * it through struct rp_backend_ops: the shards (shard_backend.c), or the external backend that the
+ * caller has installed (connector/redis/queue_backend.h).
+ */
 
 #include <node/broker/broker_priv.h>
 

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Creates and destroys the broker, and dispatches its two kinds of input to the other files of this
+ * folder: timers in rp_broker_run(), and messages from the shards in rp_broker_on_message().
+ * broker.h describes the broker, and broker_priv.h lists its modules.
+ */
 
 #include <errno.h>
 
@@ -12,6 +16,10 @@
 
 /* ---- Creation ---- */
 
+/*
+ * Creates the key-value store and its replication. The keys under /q/ get a short history of their
+ * own. Returns 0 or -errno.
+ */
 static int create_store(struct rp_broker *b, const struct rp_broker_config *config)
 {
 	struct rp_kv_config kv = config->kv;
@@ -197,7 +205,7 @@ void rp_broker_on_message(
 		broker_on_fallback_in_done(b, m);
 		return;
 	case RP_RING_MSG_LINK_STATE:
-		return; /* the shards know; control learns of peers by its own channel */
+		return; /* the control thread monitors the peers through its own gRPC channels */
 	case RP_RING_MSG_COMMAND_DONE:
 		broker_on_command_done(b, m);
 		return;

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Sends configuration changes and administrative commands to the shards. Only a shard's own lcore
+ * may touch the shard's state, so each change travels as a ring message.
+ */
 
 #include <errno.h>
 

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Matches the shards' responses with the callbacks that wait for them.
+ *
+ * A ring message carries a token, and the shard repeats the token in its response. This table maps
+ * each token to a callback and a context. A token is only a serial number, so it reveals nothing
+ * about who sent the request. An owner that goes away early cancels its token, and the late
+ * response is then discarded.
+ */
 
 #include <rte_mbuf.h>
 

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Deletes the records of consumers that stay away.
+ *
+ * A consumer's record keeps settings such as the prefetch after the consumer has disconnected, so
+ * that the settings survive a reconnect. Such a record names no node. This file deletes the record
+ * after about ten minutes, because abandoned records would otherwise accumulate.
+ */
 
 #include <base/util/fnv.h>
 #include <model/key.h>

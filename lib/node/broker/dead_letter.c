@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Moves dead letters between queues.
+ *
+ * The source queue and the target queue can be on different shards, so a shard sends each dead
+ * letter to the broker. The broker puts the message into the target queue and reports the result.
+ * The source queue keeps the message until that put has succeeded. job_submit.c uses the same relay
+ * for the outcome of a job.
+ *
+ * A dead letter keeps its message key. Its value is one line of JSON that says why the message was
+ * discarded, followed by the original value. A replay removes that header and puts the message into
+ * the queue that the header names. See docs/reference/policies.md.
+ */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -73,6 +84,7 @@ static bool is_utf8(struct rp_span text)
 	return value != NULL;
 }
 
+/* Converts bytes to a JSON string. Bytes that are not valid UTF-8 are read as Latin-1. */
 static json_t *text_of(struct rp_span text)
 {
 	json_t *value = json_stringn((const char *)text.data, text.length);
@@ -91,6 +103,7 @@ static json_t *text_of(struct rp_span text)
 	return json_stringn(copy, n);
 }
 
+/* Formats the header line of a dead letter, and returns its length including the newline. */
 static size_t write_header(struct rp_broker *b, const struct rp_ring_msg *m, struct rp_span name,
 	struct rp_span key, char head[RP_LETTER_HEAD_BYTES_MAX])
 {
@@ -139,6 +152,7 @@ static void on_dead_letter_result(void *ctx, const struct rp_result *result)
 	broker_relay_done(relay, result);
 }
 
+/* Puts a message into the queue `to`. `rest` is the message key, the header and the value. */
 static void put_dead_letter(struct rp_broker *b, unsigned shard, uint64_t token, struct rp_span to,
 	const struct rp_span *rest, uint16_t key_length)
 {
@@ -166,6 +180,7 @@ static void put_dead_letter(struct rp_broker *b, unsigned shard, uint64_t token,
 	broker_send(b, rp_hash_pick(put.hash, b->shards), &put);
 }
 
+/* Returns false if readonly_prefix covers the key on which a replayed message would be put. */
 static bool replay_allowed(const struct rp_broker *b, struct rp_span queue, struct rp_span key)
 {
 	uint8_t full_key[RP_CANONICAL_BYTES_MAX];
@@ -185,7 +200,7 @@ void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_
 		       to = {bytes + m->name_length, m->dead_letter.target_length};
 	struct rp_span key = {bytes + names, m->dead_letter.key_length};
 	size_t before = m->dead_letter.key_length +
-			m->dead_letter.meta_length; /* of a process request: its meta */
+			m->dead_letter.meta_length; /* a job's metadata is dropped */
 	struct rp_span value = {bytes + names + before, length - before};
 	bool replay = m->dead_letter.reason == RP_QUEUE_DEATH_REPLAYED;
 	char head[RP_LETTER_HEAD_BYTES_MAX], queue[RP_NAME_BYTES_MAX + 1] = "";
@@ -200,7 +215,7 @@ void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_
 		value.length -= head_length;
 	} else if (!rp_letter_has_head(value)) {
 		head_length = write_header(b, m, name, key, head);
-	} /* else it has ended before, and keeps the word of its first end */
+	} /* a message that is discarded again keeps its first header */
 	if (replay && (head_length == 0 || !replay_allowed(b, to, key))) {
 		count_result(b, RP_Q_INVALID);
 		respond(b, shard, m->dead_letter.token, RP_Q_INVALID);

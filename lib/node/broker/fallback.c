@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * The broker's part of the gRPC fallback, which carries frames between two nodes that have no
+ * working link.
+ *
+ * Only the control thread speaks gRPC. A shard therefore passes each outgoing frame to the broker,
+ * and waits for the peer's response. In the other direction, the broker passes an incoming frame to
+ * the shard of the frame's queue, and returns the shard's result as the response of the gRPC call.
+ */
 
 #include <errno.h>
 
@@ -21,6 +28,7 @@ struct fallback_call {
 	uint64_t token; /**< The token of the shard's FALLBACK_OUT. */
 };
 
+/* Informs a shard that its frame may not have arrived. The shard decides about a retry. */
 static void report_failure(struct rp_broker *b, unsigned shard, uint64_t token)
 {
 	struct rp_ring_msg m = {.type = RP_RING_MSG_FALLBACK_OUT_DONE,

@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * The worker's side of a job: forwarding the worker's response chunks.
+ *
+ * The broker tracks every job that it delivers to a local worker. A put on the job's reply queue
+ * with the job's message key is a response chunk, and so is a chunk from the job API.
+ *
+ * The chunks use a go-back-N protocol. The broker numbers them and keeps several in flight. The
+ * reply queue accepts them only in order, so after one refusal it refuses all later chunks of that
+ * sequence. When all results have arrived, the broker resends the remaining chunks as a new
+ * sequence. After backpressure, the broker first waits for a REPLY_CREDIT or for a backoff timer.
+ *
+ * The final chunk takes another path. After all other chunks, it goes to the job's own dispatcher
+ * as an ack. The dispatcher decides whether the job finished in time. See docs/reference/jobs.md.
+ */
 
 #include <rte_mbuf.h>
 
@@ -87,6 +100,7 @@ static struct job *job_find(struct rp_broker *b, uint64_t id)
 	return n ? RP_CONTAINER_OF(n, struct job, by_id) : NULL;
 }
 
+/* Returns the job whose response chunks go to this queue under this message key, or NULL. */
 static struct job *job_of_reply(
 	struct rp_broker *b, struct rp_span queue, uint32_t hash, struct rp_span key)
 {
@@ -129,6 +143,10 @@ static void job_free(struct rp_broker *b, struct job *j)
 	free(j);
 }
 
+/*
+ * Releases a job and fails its unsent chunks. The job is freed now if `all` is set or if no chunk
+ * is in flight, and otherwise after the last result.
+ */
 static void job_end(struct rp_broker *b, struct job *j, bool all)
 {
 	j->released = true;
@@ -159,7 +177,7 @@ void broker_job_track(
 		j->user = consumer->user;
 		return;
 	}
-	/* What the one before has out comes too late, whatever is said to it. */
+	/* The job has been delivered again, so the chunks of the earlier delivery are obsolete. */
 	if (j)
 		job_end(b, j, true);
 	j = broker_alloc(
@@ -194,6 +212,10 @@ void broker_on_job_released(struct rp_broker *b, const struct rp_ring_msg *m)
 
 /* ---- Sending chunks ---- */
 
+/*
+ * Sends ACK, JOB_BEGUN or JOB_FAIL to the shard of the job's queue. An ACK carries the chunk
+ * `final`. Returns false if the mbuf pool is empty.
+ */
 static bool send_job_op(
 	struct rp_broker *b, const struct job *j, enum rp_ring_msg_type type, struct chunk *final)
 {
@@ -237,6 +259,7 @@ static void unmark_in_flight(struct job *j, struct chunk *chunk)
 	j->in_flight_bytes -= chunk->value.length;
 }
 
+/* Pauses a job's chunks, and doubles the backoff. */
 static void job_wait(struct rp_broker *b, struct job *j)
 {
 	j->backoff_ns = RP_MIN(RP_MAX(2 * j->backoff_ns, BACKOFF_MIN_NS), BACKOFF_MAX_NS);
@@ -246,6 +269,7 @@ static void job_wait(struct rp_broker *b, struct job *j)
 	b->counters.response_chunks_deferred++;
 }
 
+/* Sends a chunk with its number to the reply queue, or a probe in its place. */
 static void put_chunk(struct rp_broker *b, struct job *j, struct chunk *chunk)
 {
 	bool probe = j->probing;
@@ -270,6 +294,7 @@ static void put_chunk(struct rp_broker *b, struct job *j, struct chunk *chunk)
 	broker_put_job_message(b, parts, j->reply_hash, &p, on_chunk_result, chunk, &chunk->token);
 }
 
+/* Sends a job's next chunk. Returns false if the mbuf pool is empty. */
 static bool send_chunk(struct rp_broker *b, struct job *j, struct chunk *chunk)
 {
 	if (chunk->final && !j->probing) {
@@ -278,7 +303,7 @@ static bool send_chunk(struct rp_broker *b, struct job *j, struct chunk *chunk)
 		mark_in_flight(j, chunk);
 		return true;
 	}
-	/* Before the first of them leaves: it is not to be given to another worker any more. */
+	/* Once a chunk has left, the job must not be redelivered to another worker. */
 	if (!j->begun && !send_job_op(b, j, RP_RING_MSG_JOB_BEGUN, NULL))
 		return false;
 	j->begun = true;
@@ -286,6 +311,10 @@ static bool send_chunk(struct rp_broker *b, struct job *j, struct chunk *chunk)
 	return true;
 }
 
+/*
+ * Returns the first chunk that is not in flight, or NULL if no chunk may be sent now. A probe, a
+ * final chunk and an oversized chunk wait until nothing is in flight.
+ */
 static struct chunk *next_chunk(const struct rp_broker *b, struct job *j)
 {
 	struct chunk *chunk;
@@ -308,6 +337,7 @@ static struct chunk *next_chunk(const struct rp_broker *b, struct job *j)
 	return chunk;
 }
 
+/* Sends as many chunks as the window allows. An oversized chunk fails the job. */
 static void send_chunks(struct rp_broker *b, struct job *j)
 {
 	struct chunk *chunk;
@@ -328,6 +358,7 @@ static bool is_backpressure(enum rp_qstatus status)
 	       status == RP_Q_QUEUE_BUFFERS || status == RP_Q_LIMIT;
 }
 
+/* Starts a new sequence after a refusal, once no chunk is in flight. */
 static void restart_sequence(struct rp_broker *b, struct job *j)
 {
 	bool waits = j->backpressure;
@@ -342,6 +373,10 @@ static void restart_sequence(struct rp_broker *b, struct job *j)
 	send_chunks(b, j);
 }
 
+/*
+ * Completes a chunk, unless the chunk must be sent again or only its probe was sent. `count` is the
+ * number of messages that the request removed.
+ */
 static void handle_result(struct rp_broker *b, struct job *j, struct chunk *chunk,
 	enum rp_qstatus status, uint32_t count)
 {
@@ -354,7 +389,7 @@ static void handle_result(struct rp_broker *b, struct job *j, struct chunk *chun
 	}
 	if (probed && status == RP_Q_OK && !j->released)
 		return;
-	/* Of the last: it was in time, or something else has ended the request before. */
+	/* An ack that removed nothing means that the job had already ended in another way. */
 	if (chunk->final && ((status == RP_Q_OK && count == 0) || status == RP_Q_NOT_HOLDER))
 		status = RP_Q_NOT_LIVE;
 	if (status == RP_Q_OK) {
@@ -377,7 +412,7 @@ static void on_chunk_result(void *ctx, const struct rp_result *result)
 	chunk->token = 0;
 	unmark_in_flight(j, chunk);
 	handle_result(b, j, chunk, result->status, result->deleted);
-	/* Whoever was told may have ended it. */
+	/* The completion callback may have caused the job to be freed. */
 	if (job_find(b, id) != j)
 		return;
 	if (j->released) {
@@ -398,7 +433,7 @@ void broker_on_reply_credit(struct rp_broker *b, const struct rp_ring_msg *m)
 		return;
 	rp_list_unlink(&j->wait_node);
 	j->backoff_ns = 0;
-	/* There is some for the first of them. */
+	/* The reply stream has space, so no probe is needed. */
 	j->probing = false;
 	send_chunks(b, j);
 }

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Jobs from the job API (Process.Run), whose requester has neither a reply queue nor a consumer.
+ *
+ * All such jobs of a node share one reply queue, which is pinned to that node. The queue does not
+ * store the response chunks. Its shard passes each chunk to the broker as a REPLY_CHUNK, and the
+ * broker reports the chunk through ops->run_event(). A "run" is the broker's record of one such
+ * job.
+ */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -49,6 +56,10 @@ static void run_free(struct rp_broker *b, struct run *r)
 	free(r);
 }
 
+/*
+ * Pins the shared reply queue to this node, which must happen before a chunk can arrive. Returns
+ * false if the mbuf pool is empty.
+ */
 static bool pin_reply_queue(struct rp_broker *b)
 {
 	char name[32];
@@ -64,11 +75,11 @@ static bool pin_reply_queue(struct rp_broker *b)
 	if (!m.mbuf)
 		return false;
 	broker_send(b, rp_hash_pick(rp_queue_hash(part.data, part.length), b->shards), &m);
-	/* A queue that nobody uses ends: it is pinned anew when no run has lived for a while. */
 	b->runs.queue_pinned = true;
 	return true;
 }
 
+/* Handles the result of a submission. A job that was dropped meanwhile is cancelled. */
 static void on_submitted(void *ctx, const struct rp_result *result)
 {
 	struct run *r = ctx;
@@ -134,6 +145,10 @@ void rp_broker_run_start(struct rp_broker *b, struct rp_span queue, struct rp_sp
 	broker_job_submit_run(b, &put, span_of(reply_to));
 }
 
+/*
+ * Reports a chunk, and frees the run after the last one. `lost` means that the reply stream has
+ * ended without a final chunk.
+ */
 static void report_event(
 	struct rp_broker *b, struct run *r, struct rp_span value, bool end, bool lost)
 {
@@ -186,7 +201,7 @@ void rp_broker_run_read(struct rp_broker *b, uint64_t run, uint32_t bytes)
 	parts[0] = (struct rp_span){(const uint8_t *)queue, strlen(queue)};
 	parts[1] = r->key;
 	m.name_length = (uint16_t)parts[0].length;
-	/* The session counts tails as well, which are short. */
+	/* The reply stream charges the message key of each chunk too. */
 	m.reply_read.bytes += (uint32_t)r->key.length;
 	m.mbuf = broker_chain(b, parts, 2);
 	if (m.mbuf)

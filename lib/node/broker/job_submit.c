@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * The requester's side of a job: submitting the job, and sending its outcome to the reply queue.
+ *
+ * A put whose value is a job envelope takes two steps. The broker first opens a reply stream at the
+ * reply queue, which refuses a second active job with the same message key. The broker then puts
+ * the job into its own queue. If that queue refuses the job, the broker closes the reply stream
+ * again. A job without a reply queue takes only the second step.
+ *
+ * See docs/reference/jobs.md. job_output.c is the worker's side.
+ */
 
 #include <rte_mbuf.h>
 
@@ -11,9 +20,9 @@
 #include <model/output.h>
 #include <node/broker/broker_priv.h>
 
-/** An end is told for so long beyond its request's time. */
+/** How long a job's outcome, or the CLOSE of its reply stream, stays valid beyond the job. */
 #define END_LEFT_US 1000000
-/** A session that could not be closed is closed again after so long. */
+/** The delay before a failed CLOSE is retried. */
 #define CLOSE_RETRY_NS (100 * RP_NS_PER_MS)
 
 /** A job on its way to its queue. */
@@ -55,6 +64,10 @@ static struct rp_span record_reply_to(struct rp_broker *b, struct rp_span name)
 	return r.reply_to.length <= RP_NAME_BYTES_MAX ? r.reply_to : (struct rp_span){0};
 }
 
+/*
+ * Returns true if a consumer on any node has the capabilities that the job needs. Sets *anyone if
+ * the queue has a connected consumer at all.
+ */
 static bool has_capable_consumer(
 	struct rp_broker *b, struct rp_span name, const struct rp_meta *meta, bool *anyone)
 {
@@ -122,6 +135,10 @@ static void submission_complete(
 	s->done(s->ctx, &result);
 }
 
+/*
+ * Sends OPEN or CLOSE to the reply queue. The metadata names the job's queue, so that the reply
+ * queue can cancel the job.
+ */
 static void send_stream_control(
 	struct rp_broker *b, struct submission *s, enum rp_process_kind kind)
 {
@@ -147,6 +164,7 @@ static void send_job(struct rp_broker *b, struct submission *s)
 	b->counters.queue_puts++;
 }
 
+/* Returns true if the job may have been enqueued despite this error. */
 static bool is_ambiguous(enum rp_qstatus status)
 {
 	return status == RP_Q_UNREACHABLE || status == RP_Q_MOVED || status == RP_Q_STALL;
@@ -160,12 +178,17 @@ static void submission_free(struct submission *s)
 	free(s);
 }
 
+/* Schedules another CLOSE. A reply queue refuses messages while it changes its dispatcher. */
 static void close_later(struct rp_broker *b, struct submission *s)
 {
 	s->retry_ns = b->now.ns + CLOSE_RETRY_NS;
 	rp_list_push_back(&b->submissions.closing, &s->closing);
 }
 
+/*
+ * Starts to close the reply stream of a refused job. This can outlast the request, so the
+ * submission stops borrowing from the request.
+ */
 static void begin_close(struct rp_broker *b, struct submission *s)
 {
 	uint8_t *copy = broker_alloc(s->name.length + s->key.length);
@@ -176,7 +199,7 @@ static void begin_close(struct rp_broker *b, struct submission *s)
 	s->name.data = copy;
 	s->key.data = copy + s->name.length;
 	s->value = (struct rp_span){0};
-	/* In time for an end that its reply queue would tell of itself. */
+	/* Keep trying until the reply stream would have expired by itself. */
 	s->job.left_us += END_LEFT_US;
 	send_stream_control(b, s, RP_PROCESS_CLOSE);
 }
@@ -251,12 +274,13 @@ static struct submission *submission_new(
 	s->value = request->value;
 	s->hash = request->hash;
 	s->job.kind = RP_PROCESS_REQUEST;
-	/* Some bits of the node's id, and a count: unlike any other that lives. */
+	/* The job id is 24 bits of a hash of the node id, followed by a 31-bit sequence number. */
 	s->job.request = (b->self.node * 0x9e3779b97f4a7c15ull >> 40) << 31 |
 			 (++b->submissions.job_last & 0x7fffffff);
 	return s;
 }
 
+/* Copies the reply queue and the envelope's settings into a submission. */
 static void submission_fill(
 	struct submission *s, const struct rp_envelope *e, struct rp_span reply_to)
 {
@@ -275,6 +299,10 @@ static void submission_fill(
 	s->job.meta_length = (uint16_t)rp_meta_write(&meta, s->meta);
 }
 
+/*
+ * Returns true if the job may be enqueued. Otherwise sets *status, and sets *message if the status
+ * needs an explanation.
+ */
 static bool submission_check(struct rp_broker *b, const struct submission *s,
 	const struct rp_envelope *e, enum rp_qstatus *status, const char **message)
 {
@@ -284,7 +312,7 @@ static bool submission_check(struct rp_broker *b, const struct submission *s,
 	*message = NULL;
 	*status = RP_Q_INVALID;
 	if (span_equal(s->name, (struct rp_span){s->reply_to, s->reply_length})) {
-		*message = "process request: reply_to names the queue that it is put into";
+		*message = "job: reply_to must not name the queue of the job itself";
 		return false;
 	}
 	if ((e->need_count == 0 && !e->fail_fast) ||
@@ -365,6 +393,7 @@ void broker_submissions_free(struct rp_broker *b)
 
 /* ---- The end of a job ---- */
 
+/* Maps the outcome of a job to the error code that its requester receives. */
 static enum rp_process_code code_of(enum rp_queue_death outcome)
 {
 	switch (outcome) {

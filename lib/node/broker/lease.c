@@ -1,15 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Expires leases, and fails them over when their node dies.
+ *
+ * The node that granted a lease owns it and counts its time. When the time is up, the owner revokes
+ * the lease, and the deletes replicate like any other write. If the owner stays unreachable, the
+ * online node with the lowest id adopts the lease and restarts it with the full TTL.
+ */
 
 #include <kv/mvcc/lease.h>
 #include <node/broker/broker_priv.h>
 
-/** Leases revoked or taken in one turn: others want the thread too. */
+/** The most leases to revoke or adopt in one loop iteration, so that other work is not delayed. */
 #define LEASE_BURST 64
+/* The interval between two scans for the leases of dead nodes. */
 #define ORPHAN_SCAN_NS RP_NS_PER_S
+/* The delay before a failed revocation is retried. */
 #define REVOKE_RETRY_NS (500 * RP_NS_PER_MS)
 
+/* Revokes or adopts a lease in the store. Returns false if the store refuses. */
 static bool lease_apply(struct rp_broker *b, enum rp_kv_system_type type, int64_t id)
 {
 	struct rp_kv_system_op op = {.type = type, .lease = id};
@@ -22,6 +31,7 @@ static bool lease_apply(struct rp_broker *b, enum rp_kv_system_type type, int64_
 	return done;
 }
 
+/* Revokes this node's expired leases, and returns the time of the next expiry. */
 static uint64_t expire(struct rp_broker *b)
 {
 	int64_t id;
@@ -29,7 +39,7 @@ static uint64_t expire(struct rp_broker *b)
 	for (int i = 0; i < LEASE_BURST; i++) {
 		if (!rp_kv_lease_expired(b->kv, b->now.ns, &id))
 			return rp_kv_lease_next_ns(b->kv);
-		/* A store that is marked corrupt takes no deletes. */
+		/* A store with the CORRUPT alarm refuses deletes. */
 		if (!lease_apply(b, RP_KV_SYSTEM_REVOKE, id)) {
 			b->counters.lease_revoke_retries++;
 			return b->now.ns + REVOKE_RETRY_NS;
@@ -51,7 +61,7 @@ static bool is_lowest_online(const struct rp_broker *b)
 	return true;
 }
 
-/* Since when the node has been away, by what earlier scans saw; 0 = it is there. */
+/* Returns the time at which a scan first found the node unreachable, or 0 if it is reachable. */
 static uint64_t absent_since(struct rp_broker *b, uint64_t node)
 {
 	enum rp_repl_state state = rp_repl_state_of(b->repl, node);
@@ -78,13 +88,17 @@ static bool orphaned(void *ctx, uint64_t owner)
 	return since_ns != 0 && b->now.ns - since_ns >= b->leases.dead_after_ns;
 }
 
+/* Adopts the leases of dead nodes, and returns the time of the next scan. */
 static uint64_t adopt(struct rp_broker *b)
 {
 	int64_t ids[LEASE_BURST];
 	uint32_t n;
 
 	if (rp_kv_lease_foreign(b->kv) == 0) {
-		/* Who was lost long ago may have come and gone unseen since. */
+		/*
+		 * No scan runs while no peer owns a lease, so the recorded times would become
+		 * stale.
+		 */
 		b->leases.absent_count = 0;
 		return RP_NEVER;
 	}

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Sends messages to the shards in order.
+ *
+ * A ring can be full. Client requests are then refused, so that backpressure reaches the client.
+ * The broker's own messages must not be lost, so they wait in a backlog for each shard until
+ * rp_broker_run() finds space. No message overtakes that backlog, except the snapshot and
+ * impairment commands.
+ */
 
 #include <rte_mbuf.h>
 

@@ -1,36 +1,51 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Keeps recent response chunks for requesters that reconnect.
+ *
+ * A response chunk needs no ack. Its reply queue deletes the chunk as soon as the chunk has been
+ * written to the requester's socket, so a broken connection can lose chunks. The broker therefore
+ * keeps a copy of each chunk for a limited time. A requester that reconnects to this node with a
+ * start revision receives the chunks that it has missed. If some of them have been dropped, the
+ * reconnect fails once with -ESTALE, so that the requester learns of the gap.
+ */
 
 #include <errno.h>
 
 #include <base/util/fnv.h>
 #include <node/broker/broker_priv.h>
 
+/* How long a chunk is kept. */
 #define REPLAY_NS (60 * RP_NS_PER_S)
-/* One requester has at most this part of what all have. */
+/* One history may use at most this fraction (1/N) of limits.replay_bytes. */
 #define HISTORY_SHARE 4
 
-/* A consumer that was shown outputs, over all its watches. */
+/* The recent chunks of one requester, which is identified by its queue and its uuid. */
 struct broker_history {
 	struct rp_hmap_node by_identity;
-	struct broker_consumer *consumer; /**< NULL: away; it ends with its last copy */
-	struct rp_list copies;		  /**< oldest first */
-	struct rp_list *written;	  /**< the last of them that is in its connection */
+	/** NULL while disconnected; the last copy then frees the history */
+	struct broker_consumer *consumer;
+	struct rp_list copies; /**< struct copy, oldest first */
+	/** the newest copy that has been written, or the list head */
+	struct rp_list *written;
 	uint64_t bytes;
 	uint64_t written_revision;
-	uint64_t dropped_revision; /**< the last that is kept no more */
+	uint64_t dropped_revision; /**< the revision of the newest copy that has been dropped */
 	uint8_t uuid[RP_UUID_BYTES];
 	uint8_t name_length;
 	uint8_t name[];
 };
 
+/* A copy of one delivered chunk. `bytes` holds the key, the job metadata and the value. */
 struct copy {
-	struct rp_list link, all; /**< reader->copies, c->replay.copies */
+	struct rp_list link, all; /**< in broker_history.copies and in broker_replay.copies */
 	struct broker_history *history;
 	uint64_t expires_ns;
 	struct rp_ring_delivery
-		delivery; /**< revision 0: no output; it keeps a reader that went away */
+		/**
+		 * A revision of 0 marks an empty copy, which only keeps a detached history alive.
+		 */
+		delivery;
 	size_t length;
 	uint8_t bytes[];
 };
@@ -103,13 +118,14 @@ static void copy_free(struct rp_broker *b, struct copy *x)
 	}
 }
 
+/* Drops a copy and records the gap that it leaves. */
 static void copy_expire(struct rp_broker *b, struct copy *x)
 {
 	x->history->dropped_revision = RP_MAX(x->history->dropped_revision, x->delivery.revision);
 	copy_free(b, x);
 }
 
-/* The queue offers those again. */
+/* Drops the copies that were never written, because the reply queue still has those chunks. */
 static void drop_unwritten(struct rp_broker *b, struct broker_history *h)
 {
 	while (h->copies.prev != h->written)
@@ -140,7 +156,7 @@ void broker_replay_keep(struct rp_broker *b, struct broker_consumer *consumer,
 	if (!consumer->history)
 		consumer->history = history_new(b, consumer);
 	h = consumer->history;
-	/* It is being shown again. */
+	/* This delivery is itself a replay, so the history already has the chunk. */
 	if (delivery->revision <= h->written_revision)
 		return;
 	for (unsigned i = 0; i < value_count; i++)
@@ -194,7 +210,7 @@ int broker_replay_attach(
 		h->consumer->history = NULL;
 	h->consumer = consumer;
 	consumer->history = h;
-	/* A new life has missed nothing. */
+	/* A consumer without a start revision begins a new generation and needs no old chunks. */
 	if (start_revision == 0) {
 		h->written = &h->copies;
 		h->written_revision = h->dropped_revision = 0;

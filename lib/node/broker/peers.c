@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Connects replication (cluster/broadcast) to the caller's gRPC channels and to the shards.
+ *
+ * Replication decides when to dial a peer and which state each node is in. Its callbacks run inside
+ * its own functions, so they only record a change. broker_peers_flush() later sends the changes to
+ * the shards and reports them to the caller.
+ */
 
 #include <base/util/bytes.h>
 #include <node/broker/broker_priv.h>
@@ -91,6 +97,7 @@ void rp_broker_peer_remove(struct rp_broker *b, rp_repl_peer_id peer, struct rp_
 	rp_repl_peer_remove(b->repl, peer, now);
 }
 
+/* Informs all shards whether the gRPC fallback to a node is available. */
 static void set_fallback(struct rp_broker *b, uint64_t node, bool up)
 {
 	struct rp_ring_msg m = {
@@ -156,15 +163,15 @@ static void publish_changes(struct rp_broker *b)
 
 		for (uint32_t i = 0; i < b->shards; i++)
 			broker_send(b, i, &m);
-		/* One that was gone is known to no shard: where its links listen is told anew. */
+		/* The shards forget a node that has gone, so send its link addresses again. */
 		if (s->id != b->self.node && s->state == RP_NODE_IN_PROGRESS)
 			broker_publish_node(b, s->id);
-		/* Whether it is of this node's zone is known since it was dialled. */
+		/* The node's zone is known now that the node has been dialed. */
 		if (b->zone_policy && s->state == RP_NODE_IN_PROGRESS) {
 			broker_policies_resend(b);
 			broker_publish_registry(b);
 		}
-		/* A peer that fell away was hung up on, whoever began it. */
+		/* A node in these states has no gRPC channel, whichever side closed it. */
 		if (s->id != b->self.node && s->state < RP_NODE_IN_PROGRESS)
 			set_fallback(b, s->id, false);
 		if (b->ops->node_state)

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Shares the queue policies and the zone rules with the shards.
+ *
+ * The shards read one shared, immutable copy. Each change creates a new set and sends its address
+ * to every shard. When all shards have confirmed a set, no shard can still read an older one, and
+ * the older sets are freed.
+ */
 
 #include <model/zone_rules.h>
 #include <node/broker/broker_priv.h>
@@ -25,6 +31,7 @@ static void policies_free(struct policy_set *p)
 	free(p);
 }
 
+/* Copies a string, or "" for NULL, to *at. Advances *at and returns the copy. */
 static const char *copy_text(char **at, const char *text)
 {
 	size_t length = strlen(text ? text : "") + 1;
@@ -40,6 +47,10 @@ static size_t text_bytes(const char *text)
 	return text ? strlen(text) + 1 : 1;
 }
 
+/*
+ * Builds the zone rules from the zone policy and the current peers, or returns NULL without a
+ * policy.
+ */
 static struct engine_rules *rules_of(struct rp_broker *b)
 {
 	struct engine_rules *r = b->zone_policy ? broker_alloc(sizeof(*r)) : NULL;
@@ -100,10 +111,10 @@ void rp_broker_policy_changed(struct rp_broker *b, struct rp_policy *policy)
 	b->zone_policy = policy;
 	if (!had_or_has_policy)
 		return;
-	/* Behind the rules, so that each queue is looked at with them. */
+	/* Send the rules first, so that the shards evaluate each record under the new rules. */
 	broker_policies_resend(b);
 	broker_publish_registry(b);
-	/* Zones that are joined have a dispatcher each until they hear of the other's. */
+	/* Zones that were isolated each have their own dispatcher until they exchange records. */
 	rp_repl_sync_now(b->repl);
 }
 

@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Copies records from the key-value store to the shards, which cannot read the store.
+ *
+ * The commit hook queues the key of every changed dispatcher record, consumer record and node
+ * record. broker_publish_flush() later sends the value that the key has at that time. A record of a
+ * queue goes to the queue's shard. A node's record goes to all shards, which take the link
+ * addresses from it.
+ */
 
 #include <errno.h>
 #include <inttypes.h>
@@ -62,6 +69,7 @@ void broker_publish_node(struct rp_broker *b, uint64_t node)
 	publish_later(b, span_of(key));
 }
 
+/* Sends a queue's or a consumer's record to the queue's shard. Returns 0 or -EAGAIN. */
 static int publish_record(struct rp_broker *b, const struct rp_route_key *k, struct rp_span key)
 {
 	unsigned shard = rp_hash_pick(rp_queue_hash(k->name.data, k->name.length), b->shards);
@@ -74,7 +82,7 @@ static int publish_record(struct rp_broker *b, const struct rp_route_key *k, str
 
 	if (broker_is_external(b, k->name))
 		return 0;
-	/* To another node's sink nothing is delivered: the shards need not know of it. */
+	/* A sink on another node receives no deliveries from here, so its record is not needed. */
 	if (k->kind != RP_KEY_DISPATCHER && k->kind != RP_KEY_CONSUMER)
 		return 0;
 	if (b->ops->tokens(b->ctx, shard, m.type) == 0 || !rp_list_empty(&b->outbox.backlog[shard]))
@@ -98,6 +106,7 @@ static void endpoint_out(
 	memcpy(addr, e->addr, sizeof(e->addr));
 }
 
+/* Sends a peer's link addresses and RSS configuration to all shards. */
 static int publish_node(struct rp_broker *b, uint64_t node)
 {
 	struct rp_node_record r;
@@ -105,7 +114,7 @@ static int publish_node(struct rp_broker *b, uint64_t node)
 
 	bool known = rp_broker_node_get(b, node, &r);
 
-	/* A peer's rules took it for gone: it is ours to write. */
+	/* This node's own record has been deleted, so restore it. */
 	if (node == b->self.node && !known)
 		broker_write_self(b);
 	if (node == b->self.node || !known)
@@ -166,8 +175,10 @@ bool broker_publish_flush(struct rp_broker *b)
 {
 	struct rp_list *n, *t;
 
-	/* A shard that is full keeps its own back, in order, and holds up those behind: bounded by
-	 * the time it takes to make room, and registry changes are rare. */
+	/*
+	 * One full ring delays the keys of all shards. This keeps the order, and is acceptable
+	 * because records change rarely.
+	 */
 	rp_list_foreach_safe (n, t, &b->unpublished) {
 		struct unpublished_key *p = rp_list_entry(n, struct unpublished_key, node);
 

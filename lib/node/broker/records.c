@@ -1,6 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Reads and writes the records that describe the cluster in the key-value store.
+ *
+ * - A node record (/_ringpost/node/<id>) announces a node and its link addresses.
+ * - A dispatcher record (/q/<name>) names the node that owns a queue, and the epoch.
+ * - A consumer record (/q/<name>/c/<uuid>) names the consumer's node and holds its settings.
+ *
+ * The shards decide who dispatches a queue and where a consumer is, and this file writes those
+ * decisions to the store. Clients may change only the settings in a record. publish.c handles the
+ * opposite direction. model/record.h defines the formats.
+ */
 
 #include <ctype.h>
 #include <errno.h>
@@ -55,6 +65,7 @@ struct rp_span broker_consumer_fields(
 
 /* ---- Writes by the node itself ---- */
 
+/* Applies a write without waiting for the peers. Replication sends it in the background. */
 static void write_txn(struct rp_broker *b, const struct rp_kv_txn *txn)
 {
 	struct rp_kv_writer writer = {.wall_us = b->now.wall_us, .now_ns = b->now.ns};
@@ -74,7 +85,7 @@ static void write_key(struct rp_broker *b, struct rp_span key, struct rp_span va
 
 	if (delete)
 		op = (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = {.key = key}};
-	else /* what a client bound to its lease stays so */
+	else /* keep a lease that a client has attached to the record */
 		op.put.ignore_lease = broker_key_value(b, key).length > 0;
 	write_txn(b, &txn);
 }
@@ -111,6 +122,7 @@ void rp_broker_set_draining(struct rp_broker *b, bool draining, struct rp_repl_n
 	broker_write_self(b);
 }
 
+/* Records this node as a queue's dispatcher for an epoch. */
 static void record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoch, bool pinned)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], old[RP_RECORD_BYTES_MAX], text[RP_RECORD_BYTES_MAX];
@@ -126,7 +138,10 @@ static void record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoc
 		memcpy(old, value.data, value.length);
 	rp_route_dispatcher_parse(&r, old, value.length);
 	newer = rp_route_dispatcher_compare(r.epoch, r.node, epoch, b->self.node);
-	/* Somebody newer was written meanwhile, of whom the shard hears; or nothing is new. */
+	/*
+	 * Skip the write if nothing changes, or if a newer claim exists. publish.c informs the
+	 * shard of a newer claim.
+	 */
 	if (newer > 0 || (newer == 0 && (r.pinned || !pinned)))
 		return;
 	r.node = b->self.node;
@@ -140,6 +155,7 @@ static void record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoc
 	b->counters.claims_written++;
 }
 
+/* Deletes a queue's dispatcher record, unless a later claim has replaced it. */
 static void record_release(struct rp_broker *b, struct rp_span name, uint32_t epoch)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
@@ -155,6 +171,11 @@ static void record_release(struct rp_broker *b, struct rp_span name, uint32_t ep
 		write_key(b, (struct rp_span){key, (size_t)key_length}, (struct rp_span){0}, true);
 }
 
+/*
+ * Updates a consumer's record. A consumer that arrives always takes the record. When a consumer
+ * goes, the record changes only if it still names this node. An absent consumer's record is kept if
+ * it has settings.
+ */
 static void record_presence(struct rp_broker *b, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence)
 {
@@ -214,6 +235,7 @@ void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m)
 
 /* ---- Writes by clients ---- */
 
+/* Formats the error for an invalid setting. The text is valid until the next error. */
 static const char *setting_error(
 	struct rp_broker *b, const char *record, const struct rp_record_fault *fault)
 {
@@ -226,6 +248,10 @@ static const char *setting_error(
 	return b->record_error;
 }
 
+/*
+ * Merges a client's put into a dispatcher record. Returns the length of the new record in `text`,
+ * or a negative errno with the cause in *message.
+ */
 static int merge_dispatcher(struct rp_broker *b, struct rp_span old, struct rp_span value,
 	uint8_t *text, const char **message)
 {
@@ -244,6 +270,7 @@ static int merge_dispatcher(struct rp_broker *b, struct rp_span old, struct rp_s
 	return rc ? rc : rp_route_dispatcher_format(&merged, text, RP_RECORD_BYTES_MAX);
 }
 
+/* Merges a client's put into a consumer record, with the results of merge_dispatcher(). */
 static int merge_consumer(struct rp_broker *b, struct rp_span queue, struct rp_span old,
 	struct rp_span value, uint8_t *text, const char **message)
 {
@@ -304,6 +331,7 @@ int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
 
 /* ---- Request and reply queues ---- */
 
+/* Returns a queue's dispatcher record, and its key in *key. `key_bytes` is the key's buffer. */
 static struct rp_dispatcher_record record_of(
 	struct rp_broker *b, struct rp_span name, struct rp_span *key, uint8_t *key_bytes)
 {

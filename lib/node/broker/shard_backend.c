@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * The default queue backend, which turns each request into one ring message for the queue's shard.
+ *
+ * The hash of the queue name selects the shard. A request's bytes are copied once, into an mbuf
+ * that the shard then owns. The shard's response reaches the request's callback through
+ * completion.c. shard_consumer.c implements the consumer operations of this backend.
+ */
 
 #include <errno.h>
 
@@ -147,8 +153,7 @@ static int shard_submit(void *backend, const struct rp_request *r)
 		return 0;
 	}
 	if (has_space(b, shard, r)) {
-		/* A put can be a worker's response chunk or a new job instead of a plain message.
-		 */
+		/* A put can also be a worker's response chunk or a new job. */
 		if (r->type == RP_REQUEST_PUT &&
 			(broker_job_try_output(b, r) || broker_job_try_submit(b, r)))
 			return 0;

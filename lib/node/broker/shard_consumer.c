@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * The consumers of the shard backend.
+ *
+ * A shard decides which consumer receives a message, but only the control thread can write to the
+ * client's connection. This file passes each DELIVERY to the consumer's API, and reports to the
+ * shard when the message has been written. While the client applies backpressure, deliveries wait
+ * in the consumer's backlog, from which the shard can recall them.
+ */
 
 #include <errno.h>
 

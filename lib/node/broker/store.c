@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* FILE */
+/*
+ * Client writes to the key-value store, and the compaction of the store's history.
+ *
+ * A write is applied locally at once and then replicated. Its completion is always deferred to
+ * rp_broker_run(), so the caller's callback never runs inside the store or inside replication.
+ */
 
 #include <errno.h>
 

@@ -64,11 +64,16 @@ static uint32_t prefetch(void *ctx, struct rp_span name, const uint8_t uuid[RP_U
 }
 
 static void presence(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
-	enum rp_queue_presence state)
+	enum rp_redis_presence state)
 {
+	static const enum rp_queue_presence states[] = {
+		[RP_REDIS_CONSUMER_CONNECTED] = RP_QUEUE_CONSUMER_HERE,
+		[RP_REDIS_CONSUMER_ABSENT] = RP_QUEUE_CONSUMER_AWAY,
+		[RP_REDIS_CONSUMER_LEFT] = RP_QUEUE_CONSUMER_LEFT,
+	};
 	struct rp_control *ctl = ctx;
 
-	rp_broker_consumer_presence(ctl->broker, name, uuid, state, control_now(ctl));
+	rp_broker_consumer_presence(ctl->broker, name, uuid, states[state], control_now(ctl));
 	control_kick(ctl);
 }
 

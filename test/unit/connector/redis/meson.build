@@ -19,3 +19,6 @@ test('unit/connector/redis/sim_1000', store_sim, args: ['1000', '1000'], suite: 
 	timeout: 600)
 # Driven by test/integration/bus.py.
 store_bus = executable('store_bus', 'msgbus_main.c', dependencies: [dep_redis])
+test('unit/connector/redis/queue_backend',
+	executable('queue_backend_test', 'queue_backend_test.c', dependencies: [dep_store_rig]),
+	suite: 'unit', protocol: 'exitcode')

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * What a node's control does with outputs of the requests that its consumers hold: several under
- * way, in their order whatever is refused, and of nobody but the consumer's user.
+ * Tests the broker's handling of jobs against a fake shard: the order and the window of response
+ * chunks, the check of the worker's user, the closing of reply streams, and the replay of chunks.
  */
 
 #include <stdarg.h>
@@ -31,11 +31,12 @@
 
 static const uint8_t uuid[RP_UUID_BYTES] = {1, 2, 3, 4, 5, 6, 7, 8, 9};
 
+/* A ring message that the broker has posted to the fake shard. */
 struct sent {
 	struct rp_ring_msg m;
 	struct rp_qmsg_process process;
 	uint32_t stream, number;
-	char value[16]; /**< its beginning */
+	char value[16]; /**< the first bytes of the value */
 	bool answered;
 };
 
@@ -51,9 +52,9 @@ static struct world {
 	} answers[SENT_MAX];
 	unsigned answer_count;
 	uint64_t now_ns;
-	char shown[64]; /**< the first byte of each value */
-	bool no_room;
-	char accepted[64]; /**< of each run, the low byte of its first and its last index */
+	char delivered[64]; /**< the first byte of each delivered value */
+	bool backpressure;
+	char written[64]; /**< for each WRITTEN, the low bytes of its first and last message id */
 } w;
 
 static struct rp_span span(const char *text)
@@ -75,8 +76,8 @@ static int post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 
 	rte_pktmbuf_free(m->mbuf);
 	if (m->type == RP_RING_MSG_WRITTEN) {
-		w.accepted[strlen(w.accepted)] = (char)m->written.first_id;
-		w.accepted[strlen(w.accepted)] = (char)(m->written.first_id + m->written.count - 1);
+		w.written[strlen(w.written)] = (char)m->written.first_id;
+		w.written[strlen(w.written)] = (char)(m->written.first_id + m->written.count - 1);
 	}
 	if (m->type != RP_RING_MSG_PUT && m->type != RP_RING_MSG_ACK &&
 		m->type != RP_RING_MSG_JOB_BEGUN && m->type != RP_RING_MSG_JOB_FAIL &&
@@ -105,9 +106,9 @@ static void on_result(void *ctx, const struct rp_result *a)
 
 static int deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
 {
-	if (w.no_room)
+	if (w.backpressure)
 		return -EAGAIN;
-	w.shown[strlen(w.shown)] = (char)d->value[0].data[0];
+	w.delivered[strlen(w.delivered)] = (char)d->value[0].data[0];
 	return 0;
 }
 
@@ -151,7 +152,7 @@ static int open_consumer(const char *queue, uint64_t user, int64_t start_revisio
 	return rp_broker_consumer_open(w.c, &params, id, &revision, now());
 }
 
-/* A consumer of that user holds a request. */
+/* Creates a broker and delivers one job to a worker that belongs to `user`. */
 static int setup_of(uint64_t user)
 {
 	struct rp_broker_config config = {
@@ -215,8 +216,8 @@ static void put(uint64_t token, const char *value)
 	put_by(0, token, value);
 }
 
-/* The next that waits for an answer gets this one. */
-static struct sent *answer_next(enum rp_qstatus status)
+/* Responds to the oldest message that waits for a response, and returns that message. */
+static struct sent *respond_next(enum rp_qstatus status)
 {
 	struct sent *s = NULL;
 	struct rp_ring_msg m = {
@@ -238,7 +239,8 @@ static struct sent *answer_next(enum rp_qstatus status)
 	return s;
 }
 
-static unsigned outs(void)
+/* Returns the number of puts that are in flight. */
+static unsigned puts_in_flight(void)
 {
 	unsigned n = 0;
 
@@ -247,21 +249,22 @@ static unsigned outs(void)
 	return n;
 }
 
-static void answered(unsigned at, uint64_t token, enum rp_qstatus status)
+/* Asserts the token and the status of the request that completed in position `at`. */
+static void expect_result(unsigned at, uint64_t token, enum rp_qstatus status)
 {
 	assert_true(at < w.answer_count);
 	assert_int_equal(w.answers[at].token, token);
 	assert_string_equal(rp_qstatus_name(w.answers[at].status), rp_qstatus_name(status));
 }
 
-/* They do not wait for each other's answers, and the last waits for them all. */
-static void test_several_under_way(void **state)
+/* Chunks do not wait for each other's results, but the final chunk waits for all of them. */
+static void test_chunks_are_pipelined(void **state)
 {
 	put(1, "a");
 	put(2, "b");
 	put(3, "c");
 	put(4, "{\"v\":1,\"final\":true}");
-	assert_int_equal(w.sent_count, 4); /* that it has begun, and three outputs */
+	assert_int_equal(w.sent_count, 4); /* JOB_BEGUN and three chunks */
 	assert_int_equal(w.sent[0].m.type, RP_RING_MSG_JOB_BEGUN);
 	for (unsigned i = 1; i <= 3; i++) {
 		assert_int_equal(w.sent[i].process.kind, RP_PROCESS_OUTPUT);
@@ -269,41 +272,41 @@ static void test_several_under_way(void **state)
 		assert_int_equal(w.sent[i].stream, w.sent[1].stream);
 		assert_int_equal(w.sent[i].value[0], 'a' + (int)i - 1);
 	}
-	answer_next(RP_Q_OK);
-	answer_next(RP_Q_OK);
+	respond_next(RP_Q_OK);
+	respond_next(RP_Q_OK);
 	assert_int_equal(w.sent_count, 4);
-	answer_next(RP_Q_OK);
+	respond_next(RP_Q_OK);
 	assert_int_equal(w.sent_count, 5);
 	assert_int_equal(w.sent[4].m.type, RP_RING_MSG_ACK);
-	answer_next(RP_Q_OK);
+	respond_next(RP_Q_OK);
 	for (unsigned i = 0; i < 4; i++)
-		answered(i, i + 1, RP_Q_OK);
+		expect_result(i, i + 1, RP_Q_OK);
 }
 
-static void test_bounds(void **state)
+static void test_window_limits(void **state)
 {
 	static char large[200001];
 
 	for (unsigned i = 0; i < 100; i++)
 		put(1 + i, "x");
-	assert_int_equal(outs(), 64);
-	answer_next(RP_Q_OK);
-	assert_int_equal(outs(), 64);
+	assert_int_equal(puts_in_flight(), 64);
+	respond_next(RP_Q_OK);
+	assert_int_equal(puts_in_flight(), 64);
 	for (unsigned i = 0; i < 99; i++)
-		answer_next(RP_Q_OK);
-	assert_int_equal(outs(), 0);
+		respond_next(RP_Q_OK);
+	assert_int_equal(puts_in_flight(), 0);
 	memset(large, 'y', sizeof(large) - 1);
 	put(200, large);
 	put(201, large);
 	put(202, "x");
-	assert_int_equal(outs(), 1);
-	answer_next(RP_Q_OK);
-	assert_int_equal(outs(), 2);
-	answer_next(RP_Q_OK);
-	answer_next(RP_Q_OK);
+	assert_int_equal(puts_in_flight(), 1);
+	respond_next(RP_Q_OK);
+	assert_int_equal(puts_in_flight(), 2);
+	respond_next(RP_Q_OK);
+	respond_next(RP_Q_OK);
 }
 
-/* What was refused, and what comes back behind it, goes again in the order in which it was put. */
+/* A refused chunk and all later chunks are resent in their original order. */
 static void test_refused_in_the_middle(void **state)
 {
 	uint32_t first;
@@ -312,19 +315,19 @@ static void test_refused_in_the_middle(void **state)
 	put(2, "b");
 	put(3, "c");
 	first = w.sent[1].stream;
-	answer_next(RP_Q_OK);
-	answer_next(RP_Q_BUSY);
+	respond_next(RP_Q_OK);
+	respond_next(RP_Q_BUSY);
 	put(4, "d");
-	assert_int_equal(outs(), 1);
-	answer_next(RP_Q_BUSY);
-	assert_int_equal(outs(), 0);
+	assert_int_equal(puts_in_flight(), 1);
+	respond_next(RP_Q_BUSY);
+	assert_int_equal(puts_in_flight(), 0);
 	assert_int_equal(w.answer_count, 1);
-	/* The requester reads again. */
+	/* The reply stream reports new credit. */
 	rp_broker_on_message(w.c, 0,
 		&(struct rp_ring_msg){
 			.type = RP_RING_MSG_REPLY_CREDIT, .reply_credit.job_id = REQUEST},
 		now());
-	assert_int_equal(outs(), 3);
+	assert_int_equal(puts_in_flight(), 3);
 	for (unsigned i = 0; i < 3; i++) {
 		const struct sent *s = &w.sent[w.sent_count - 3 + i];
 
@@ -333,52 +336,52 @@ static void test_refused_in_the_middle(void **state)
 		assert_int_not_equal(s->stream, first);
 	}
 	for (unsigned i = 0; i < 3; i++)
-		answer_next(RP_Q_OK);
+		respond_next(RP_Q_OK);
 	for (unsigned i = 0; i < 4; i++)
-		answered(i, i + 1, RP_Q_OK);
+		expect_result(i, i + 1, RP_Q_OK);
 }
 
-/* Its word may be lost: then it is asked, with little if the output is large. */
-static void test_asked_when_nothing_is_heard(void **state)
+/* If no REPLY_CREDIT arrives, a timer retries. A large chunk is preceded by an empty probe. */
+static void test_probe_without_credit(void **state)
 {
 	static char large[10001];
 
 	memset(large, 'y', sizeof(large) - 1);
 	put(1, large);
-	answer_next(RP_Q_BUSY);
+	respond_next(RP_Q_BUSY);
 	rp_broker_run(w.c, now());
-	assert_int_equal(outs(), 0);
+	assert_int_equal(puts_in_flight(), 0);
 	w.now_ns += 200 * RP_NS_PER_MS;
 	assert_true(rp_broker_run(w.c, now()) > 0);
-	assert_int_equal(outs(), 1);
+	assert_int_equal(puts_in_flight(), 1);
 	assert_int_equal(w.sent[w.sent_count - 1].process.kind, RP_PROCESS_PROBE);
-	answer_next(RP_Q_OK);
-	assert_int_equal(outs(), 1);
+	respond_next(RP_Q_OK);
+	assert_int_equal(puts_in_flight(), 1);
 	assert_int_equal(w.sent[w.sent_count - 1].process.kind, RP_PROCESS_OUTPUT);
-	answer_next(RP_Q_OK);
-	answered(0, 1, RP_Q_OK);
+	respond_next(RP_Q_OK);
+	expect_result(0, 1, RP_Q_OK);
 }
 
-/* Nobody knows what became of one: those behind it are a stream of their own. */
+/* A chunk with an unknown outcome fails, and the later chunks start a new sequence. */
 static void test_unreachable(void **state)
 {
 	put(1, "a");
 	put(2, "b");
-	answer_next(RP_Q_UNREACHABLE);
-	answered(0, 1, RP_Q_UNREACHABLE);
-	assert_int_equal(outs(), 1);
-	answer_next(RP_Q_BUSY);
+	respond_next(RP_Q_UNREACHABLE);
+	expect_result(0, 1, RP_Q_UNREACHABLE);
+	assert_int_equal(puts_in_flight(), 1);
+	respond_next(RP_Q_BUSY);
 	w.now_ns += 200 * RP_NS_PER_MS;
 	rp_broker_run(w.c, now());
-	assert_int_equal(outs(), 1);
+	assert_int_equal(puts_in_flight(), 1);
 	assert_int_equal(w.sent[w.sent_count - 1].number, 1);
 	assert_int_equal(w.sent[w.sent_count - 1].value[0], 'b');
-	answer_next(RP_Q_OK);
-	answered(1, 2, RP_Q_OK);
+	respond_next(RP_Q_OK);
+	expect_result(1, 2, RP_Q_OK);
 }
 
-/* It is taken back: what is not out is refused at once, what is out by its answer. */
-static void test_over(void **state)
+/* When a job is released, its unsent chunks fail at once and the others with their results. */
+static void test_released_job(void **state)
 {
 	const struct rp_ring_msg over = {.type = RP_RING_MSG_JOB_RELEASED,
 		.job_released = {.job_id = REQUEST, .message_id = IDX}};
@@ -387,16 +390,16 @@ static void test_over(void **state)
 		put(1 + i, "x");
 	rp_broker_on_message(w.c, 0, &over, now());
 	assert_int_equal(w.answer_count, 2);
-	answered(0, 66, RP_Q_NOT_LIVE);
+	expect_result(0, 66, RP_Q_NOT_LIVE);
 	put(70, "late");
-	answered(2, 70, RP_Q_NOT_LIVE);
+	expect_result(2, 70, RP_Q_NOT_LIVE);
 	for (unsigned i = 0; i < 64; i++)
-		answer_next(RP_Q_BUSY);
+		respond_next(RP_Q_BUSY);
 	assert_int_equal(w.answer_count, 67);
-	assert_int_equal(outs(), 0);
+	assert_int_equal(puts_in_flight(), 0);
 }
 
-/* Of another user nobody acknowledges, rejects or answers here, whatever he may write. */
+/* Another user cannot ack, reject or respond to a worker's job. */
 static void test_users(void **state)
 {
 	struct rp_request op = {
@@ -411,14 +414,14 @@ static void test_users(void **state)
 	rp_broker_destroy(w.c);
 	setup_of(100);
 	put_by(200, 1, "x");
-	answered(0, 1, RP_Q_NOT_HOLDER);
+	expect_result(0, 1, RP_Q_NOT_HOLDER);
 	assert_int_equal(submit(op, 2), 0);
-	answered(1, 2, RP_Q_NOT_HOLDER);
+	expect_result(1, 2, RP_Q_NOT_HOLDER);
 	op.type = RP_REQUEST_REJECT;
 	assert_int_equal(submit(op, 3), 0);
-	answered(2, 3, RP_Q_NOT_HOLDER);
+	expect_result(2, 3, RP_Q_NOT_HOLDER);
 	assert_int_equal(w.sent_count, 0);
-	/* The user, and where there is none to tell apart. */
+	/* The worker's own user may do so, and so may any caller while auth is off. */
 	op.user = 100;
 	assert_int_equal(submit(op, 4), 0);
 	op.user = 0;
@@ -426,12 +429,12 @@ static void test_users(void **state)
 	assert_int_equal(w.sent_count, 2);
 	put_by(100, 6, "x");
 	put_by(0, 7, "x");
-	assert_int_equal(outs(), 2);
+	assert_int_equal(puts_in_flight(), 2);
 	assert_int_equal(w.answer_count, 3);
 }
 
-/* A request that was refused leaves nothing at its reply queue, however long that takes no word. */
-static void test_closed_until_it_is(void **state)
+/* The reply stream of a refused job is closed, with retries if the CLOSE fails. */
+static void test_close_is_retried(void **state)
 {
 	const struct rp_request op = {
 		.type = RP_REQUEST_PUT,
@@ -444,10 +447,10 @@ static void test_closed_until_it_is(void **state)
 		RP_PROCESS_OPEN, RP_PROCESS_REQUEST, RP_PROCESS_CLOSE, RP_PROCESS_CLOSE};
 
 	assert_int_equal(submit(op, 1), 0);
-	answer_next(RP_Q_OK);
-	answer_next(RP_Q_QUEUE_DEPTH);
-	answered(0, 1, RP_Q_QUEUE_DEPTH);
-	answer_next(RP_Q_STALL);
+	respond_next(RP_Q_OK);
+	respond_next(RP_Q_QUEUE_DEPTH);
+	expect_result(0, 1, RP_Q_QUEUE_DEPTH);
+	respond_next(RP_Q_STALL);
 	rp_broker_run(w.c, now());
 	assert_int_equal(w.sent_count, 3);
 	w.now_ns += 200 * RP_NS_PER_MS;
@@ -455,41 +458,45 @@ static void test_closed_until_it_is(void **state)
 	assert_int_equal(w.sent_count, 4);
 	for (unsigned i = 0; i < 4; i++)
 		assert_int_equal(w.sent[i].process.kind, kinds[i]);
-	answer_next(RP_Q_OK);
+	respond_next(RP_Q_OK);
 	w.now_ns += 200 * RP_NS_PER_MS;
 	rp_broker_run(w.c, now());
 	assert_int_equal(w.sent_count, 4);
 	assert_int_equal(w.answer_count, 1);
-	/* One that never is: its reply queue forgets it by itself. */
+	/* The retries end when the reply stream would have expired by itself. */
 	assert_int_equal(submit(op, 2), 0);
-	answer_next(RP_Q_OK);
-	answer_next(RP_Q_QUEUE_DEPTH);
-	answer_next(RP_Q_STALL);
+	respond_next(RP_Q_OK);
+	respond_next(RP_Q_QUEUE_DEPTH);
+	respond_next(RP_Q_STALL);
 	w.now_ns += 10 * RP_NS_PER_S;
 	rp_broker_run(w.c, now());
-	answer_next(RP_Q_STALL);
+	respond_next(RP_Q_STALL);
 	w.now_ns += RP_NS_PER_S;
 	rp_broker_run(w.c, now());
-	assert_int_equal(outs(), 0);
+	assert_int_equal(puts_in_flight(), 0);
 }
 
-/* ---- outputs for a requester whose connection broke ---- */
+/* ---- Replay for a requester that reconnects ---- */
 
-static int requester_back(int64_t start_revision)
+/* Closes and reopens the requester's consumer, and returns the result of the open. */
+static int reconnect(int64_t start_revision)
 {
 	struct rp_ring_msg opened = {.type = RP_RING_MSG_RESPONSE};
 	int rc;
 
 	rp_broker_consumer_close(w.c, w.requester, RP_CONSUMER_CLOSE_DISCONNECTED);
-	memset(w.shown, 0, sizeof(w.shown));
+	memset(w.delivered, 0, sizeof(w.delivered));
 	rc = open_consumer(REPLY, 0, start_revision, &w.requester);
 	opened.response.token = w.requester;
 	rp_broker_on_message(w.c, 0, &opened, now());
 	return rc;
 }
 
-/* A letter is its index, its revision and the first of 1,000 bytes: three are kept. */
-static void outputs_come(const char *letters, bool written)
+/*
+ * Delivers one chunk of 1,000 bytes for each letter. The letter is the message id, the revision and
+ * the first byte. The replay limit has space for three such chunks.
+ */
+static void deliver_chunks(const char *letters, bool written)
 {
 	for (; *letters; letters++) {
 		const struct rp_qmsg_process p = {.kind = RP_PROCESS_OUTPUT};
@@ -508,73 +515,73 @@ static void outputs_come(const char *letters, bool written)
 	}
 }
 
-static void back_is_shown(int64_t start_revision, const char *letters)
+static void expect_replay(int64_t start_revision, const char *letters)
 {
-	assert_int_equal(requester_back(start_revision), 0);
-	assert_string_equal(w.shown, letters);
+	assert_int_equal(reconnect(start_revision), 0);
+	assert_string_equal(w.delivered, letters);
 }
 
-static void test_accepted_in_runs(void **state)
+static void test_written_reports_are_merged(void **state)
 {
-	back_is_shown(0, "");
-	outputs_come("ab", true);
+	expect_replay(0, "");
+	deliver_chunks("ab", true);
 	rp_broker_burst(w.c, true);
-	outputs_come("cdegh", true);
-	assert_string_equal(w.accepted, "aabbce");
-	/* Nothing overtakes them. */
-	back_is_shown(0, "");
-	assert_string_equal(w.accepted, "aabbcegh");
-	outputs_come("ij", true);
+	deliver_chunks("cdegh", true);
+	assert_string_equal(w.written, "aabbce");
+	/* The close must not overtake the pending WRITTEN. */
+	expect_replay(0, "");
+	assert_string_equal(w.written, "aabbcegh");
+	deliver_chunks("ij", true);
 	rp_broker_burst(w.c, false);
-	assert_string_equal(w.accepted, "aabbceghij");
+	assert_string_equal(w.written, "aabbceghij");
 }
 
 static void test_replay(void **state)
 {
-	back_is_shown(0, "");
-	outputs_come("ab", true);
-	/* What was not written is still the queue's. */
-	outputs_come("c", false);
-	back_is_shown('b', "b");
-	back_is_shown('a', "ab");
-	w.no_room = true;
-	outputs_come("d", false);
-	w.no_room = false;
+	expect_replay(0, "");
+	deliver_chunks("ab", true);
+	/* An unwritten chunk is not replayed, because the reply queue still has it. */
+	deliver_chunks("c", false);
+	expect_replay('b', "b");
+	expect_replay('a', "ab");
+	w.backpressure = true;
+	deliver_chunks("d", false);
+	w.backpressure = false;
 	rp_broker_consumer_writable(w.c, w.requester);
 	rp_broker_consumer_written(w.c, w.requester, 'd');
-	back_is_shown('a', "abd");
-	back_is_shown('e', "");
-	back_is_shown(0, "");
-	back_is_shown('a', "");
+	expect_replay('a', "abd");
+	expect_replay('e', "");
+	expect_replay(0, "");
+	expect_replay('a', "");
 }
 
-static void test_replay_says_what_is_gone(void **state)
+static void test_replay_reports_a_gap(void **state)
 {
-	back_is_shown(0, "");
-	outputs_come("abcde", true);
-	back_is_shown('c', "cde");
-	assert_int_equal(requester_back('b'), -ESTALE);
-	back_is_shown('b', "cde");
+	expect_replay(0, "");
+	deliver_chunks("abcde", true);
+	expect_replay('c', "cde");
+	assert_int_equal(reconnect('b'), -ESTALE);
+	expect_replay('b', "cde");
 	w.now_ns += 61 * RP_NS_PER_S;
-	back_is_shown('f', "");
-	outputs_come("f", true);
-	assert_int_equal(requester_back('e'), -ESTALE);
+	expect_replay('f', "");
+	deliver_chunks("f", true);
+	assert_int_equal(reconnect('e'), -ESTALE);
 }
 
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test_setup_teardown(test_accepted_in_runs, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_written_reports_are_merged, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_replay, setup, teardown),
-		cmocka_unit_test_setup_teardown(test_replay_says_what_is_gone, setup, teardown),
-		cmocka_unit_test_setup_teardown(test_several_under_way, setup, teardown),
-		cmocka_unit_test_setup_teardown(test_bounds, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_replay_reports_a_gap, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_chunks_are_pipelined, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_window_limits, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_refused_in_the_middle, setup, teardown),
-		cmocka_unit_test_setup_teardown(test_asked_when_nothing_is_heard, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_probe_without_credit, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_unreachable, setup, teardown),
-		cmocka_unit_test_setup_teardown(test_over, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_released_job, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_users, setup, teardown),
-		cmocka_unit_test_setup_teardown(test_closed_until_it_is, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_close_is_retried, setup, teardown),
 	};
 
 	if (test_eal_init(64) < 0)
