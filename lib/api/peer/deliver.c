@@ -102,8 +102,8 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 		x->id = m->id;
 		s->open++;
 		rp_list_push_back(&s->frames, &x->link);
-		rp_hmap_add(&s->service->delivers, &x->node,
-			PEER_DELIVER_TOKEN | ++s->service->deliver_last);
+		/* Frames and unary calls share a counter, so a token identifies either. */
+		rp_hmap_add(&s->service->delivers, &x->node, ++s->service->rpc->token_last);
 		p->deliver_one(p->ctx, x->node.key, s->node,
 			(struct rp_span){m->frame.data, m->frame.len});
 	}
@@ -137,13 +137,9 @@ bool peer_deliver_complete(struct rp_peer_service *service, uint64_t token, stru
 	uint8_t *data;
 	size_t length;
 
-	if (!(token & PEER_DELIVER_TOKEN))
-		return false;
 	n = rp_hmap_find(&service->delivers, token);
-	if (!n) {
-		service->rpc->stats.answers_dropped++;
-		return true;
-	}
+	if (!n)
+		return false;
 	x = RP_CONTAINER_OF(n, struct deliver_frame, node);
 	s = x->stream;
 	m.id = x->id;

@@ -9,13 +9,9 @@
 #include <api/peer/service.h>
 #include <base/util/list.h>
 
-/** Marks the tokens of Deliver frames, to keep them apart from the tokens of unary calls. */
-#define PEER_DELIVER_TOKEN (1ull << 61)
-
 struct rp_peer_service {
 	struct rp_rpc *rpc;
 	struct rp_hmap delivers;  /**< The Deliver frames that await a result, by token. */
-	uint64_t deliver_last;	  /**< The number of the newest Deliver frame. */
 	uint64_t connection_last; /**< The id of the newest connection that called Prove. */
 };
 
@@ -38,7 +34,7 @@ const struct rp_rpc_peer_conn *peer_conn_require(
  *
  * @param response The response frame, which is copied.
  * @param status,text A gRPC status and its message; 0 and "" on success.
- * @return false if the token belongs to a unary call instead.
+ * @return false if no frame has the token, which may then belong to a unary call.
  */
 bool peer_deliver_complete(struct rp_peer_service *service, uint64_t token, struct rp_span response,
 	int status, const char *text);
