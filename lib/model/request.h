@@ -7,7 +7,7 @@
  * These types are the common language of the client APIs (lib/api, lib/node/embed and
  * lib/node/admin), the broker (lib/node/broker) and the queue backends. An API fills in one struct
  * rp_request, and the backend that serves the queue reads that same struct. The request names its
- * own completion callback, so no layer in between has to know who sent it.
+ * own completion callback, so no layer in between has to know who sent the request.
  *
  * Every callback in this file runs on the control thread. docs/internals/life-of-a-message.md
  * follows a put from the API to the consumer.
@@ -44,14 +44,16 @@ enum rp_request_type {
 	RP_REQUEST_JOB_OUTPUT,
 };
 
-/** The outcome of a request. The struct and its pointers are valid only during the callback. */
+/** The outcome of a request. The struct and all pointers are valid only during the callback. */
 struct rp_result {
 	enum rp_qstatus status;
 	const char *error; /**< An error text for the client, or NULL to use the status text. */
 	uint32_t deleted;  /**< Messages that the request removed from the queue. */
 	uint64_t job_id;   /**< PUT of a job envelope: the id of the new job. */
 
-	/** The next three fields are set. Only a request with RP_QMSG_WANT_MESSAGE gets them. */
+	/**
+	 * The next three fields are set. Only a request with RP_QMSG_WANT_MESSAGE gets the message.
+	 */
 	bool has_message;
 	struct rp_span value;
 	uint64_t revision; /**< The mod_revision of the delivery, or 0 if there was none yet. */
@@ -89,7 +91,7 @@ struct rp_request {
 
 /* ---- Consumers ---- */
 
-/** A message for a consumer. The struct and its pointers are valid only during the callback. */
+/** A message for a consumer. The struct and all pointers are valid only during the callback. */
 struct rp_delivery {
 	uint64_t message_id;
 	struct rp_span key;
@@ -141,19 +143,20 @@ struct rp_consumer_params {
 
 /** Why an API closes a consumer. The reason decides what happens to the unacked messages. */
 enum rp_consumer_close {
-	RP_CONSUMER_CLOSE_DISCONNECTED, /**< The client has queues.resume_ms to reconnect and keep
-					   them. */
-	RP_CONSUMER_CLOSE_LEFT, /**< The client has left for good, so they are requeued at once. */
-	RP_CONSUMER_CLOSE_SHUTDOWN, /**< The server closed it, and the client may still be working.
-				     */
+	/** The client has queues.resume_ms to reconnect and keep the messages. */
+	RP_CONSUMER_CLOSE_DISCONNECTED,
+	/** The client has left for good, so the messages are requeued at once. */
+	RP_CONSUMER_CLOSE_LEFT,
+	/** The server closed the consumer, and the client may still be working. */
+	RP_CONSUMER_CLOSE_SHUTDOWN,
 };
 
 /* ---- Backends ---- */
 
 /**
- * The operations of a queue backend. The shards and the Redis backend each implement them, and the
- * broker picks one of the two for every queue. The functions of the same names in
- * node/broker/broker.h document the arguments and the errors.
+ * The operations of a queue backend. The shards and the Redis backend each implement the
+ * operations, and the broker picks one of the two for every queue. The functions of the same names
+ * in node/broker/broker.h document the arguments and the errors.
  *
  * The broker assigns the consumer ids. A backend ignores an id that it does not know.
  */

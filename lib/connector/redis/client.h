@@ -4,13 +4,14 @@
 /*
  * An asynchronous client for the Redis lists on which the Redis backend keeps its queues.
  *
- * The client pushes entries to a list and reads them with at-least-once delivery. A reader
+ * The client pushes entries to a list and reads entries with at-least-once delivery. A reader
  * atomically moves each entry to the list msgbus.held.<owner>.<queue>, where the entry stays until
- * it is acked or requeued. After a crash, the next client with the same owner recovers the unacked
+ * an ack or a requeue. After a crash, the next client with the same owner recovers the unacked
  * entries from that list.
  *
- * Without a URL, the client keeps the lists in the memory of the process, and a crash loses them.
- * queue_backend.h builds Ringpost's queues on this client. See docs/reference/redis-backend.md.
+ * Without a URL, the client keeps the lists in the memory of the process, and a crash loses the
+ * lists. queue_backend.h builds Ringpost's queues on this client. See
+ * docs/reference/redis-backend.md.
  *
  * Call every function on the thread of the event loop. No function blocks. Each `done` callback
  * runs exactly once, in a later loop iteration, unless the client is destroyed first.
@@ -73,7 +74,7 @@ struct rp_redis_config {
 struct rp_redis *rp_redis_create(const struct rp_redis_config *config);
 
 /**
- * Destroys the client and its readers. Pending callbacks are not called.
+ * Destroys the client and all readers. Pending callbacks are not called.
  *
  * @param s The client, or NULL.
  */
@@ -84,11 +85,11 @@ void rp_redis_set_timeout(struct rp_redis *s, uint32_t timeout_ms);
 
 /** The list from which rp_msgbus_queued() read a message. */
 enum rp_msgbus_kind {
-	RP_MSGBUS_KIND_FORWARD, /**< a message to send to its single destination */
+	RP_MSGBUS_KIND_FORWARD, /**< a message to send to a single destination */
 	RP_MSGBUS_KIND_REPLY,
 };
 
-/** The result of a call. The result and its pointers are valid only during the callback. */
+/** The result of a call. The result and all pointers are valid only during the callback. */
 struct rp_redis_result {
 	enum rp_redis_status status;
 	/** the error, including the server's message; "" on success */
@@ -131,7 +132,7 @@ typedef void (*rp_redis_entry_fn)(void *ctx, uint64_t id, struct rp_span entry);
  * Starts to read a list, oldest entry first. Entries that the same owner left unacked come first.
  *
  * The reader starts without credit; see rp_redis_reader_grant(). A client may have only one reader
- * for each list. A reader that replaces a closed one may receive a few entries beyond its credit,
+ * for each list. A reader that replaces a closed one may receive a few entries beyond the credit,
  * because commands of the closed reader can still be in flight.
  *
  * @param queue The Redis key of the list.
@@ -151,13 +152,13 @@ void rp_redis_reader_grant(struct rp_redis_reader *t, uint32_t more);
 void rp_redis_reader_ack(struct rp_redis_reader *t, uint64_t id);
 
 /**
- * Returns an unacked entry to the head of its list, where any reader can get it. An unknown id is
- * ignored.
+ * Returns an unacked entry to the head of the list, where any reader can get the entry. An unknown
+ * id is ignored.
  */
 void rp_redis_reader_requeue(struct rp_redis_reader *t, uint64_t id);
 
 /**
- * Stops the reader, requeues its unacked entries in their original order and frees it.
+ * Stops the reader, requeues the unacked entries in their original order and frees it.
  *
  * @param t The reader, or NULL.
  */

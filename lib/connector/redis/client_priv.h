@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The internals of the Redis client. msgbus.c uses them to add calls of its own. */
+/* The internals of the Redis client. msgbus.c uses these declarations to add further calls. */
 
 #include <connector/redis/driver_priv.h>
 
@@ -48,11 +48,11 @@ struct rp_redis {
 /** Returns the client's wall-clock time in milliseconds since the Unix epoch. */
 uint64_t redis_now_ms(struct rp_redis *s);
 
-/** Allocates a call and adds it to the client's open calls. `done` may be NULL. */
+/** Allocates a call and adds the call to the client's open calls. `done` may be NULL. */
 struct redis_call *redis_call_new(struct rp_redis *s, rp_redis_done_fn done, void *ctx);
 
 /**
- * Records the result of a call and schedules its callback for a later loop iteration.
+ * Records the result of a call and schedules the callback for a later loop iteration.
  *
  * @param text Detail to append to the status text, or NULL.
  * @param message The message to return, or NULL. The call takes ownership.
@@ -63,5 +63,5 @@ void redis_call_finish(struct redis_call *c, enum rp_redis_status status, const 
 /** Finishes the call `ctx` with the driver's reply. This function is a driver_done_fn. */
 void redis_call_on_reply(void *ctx, const struct driver_reply *a);
 
-/** Frees every call in a list without running its callback. */
+/** Frees every call in a list without running the callback. */
 void redis_calls_free(struct rp_list *calls);

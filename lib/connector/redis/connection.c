@@ -33,7 +33,7 @@ struct redis_sent {
 	struct redis_command *command; /**< NULL if the command has already failed */
 };
 
-/* A command that waits to be sent or waits for its reply. */
+/* A command that waits to be sent or waits for a reply. */
 struct redis_command {
 	struct rp_list node;
 	struct redis_connection *connection;
@@ -45,7 +45,7 @@ struct redis_command {
 	struct rp_span *arguments; /**< copies, freed when the command is sent */
 };
 
-/** The state of one socket. cleanup() frees the struct when hiredis frees its context. */
+/** The state of one socket. cleanup() frees the struct when hiredis frees the context. */
 struct redis_io {
 	struct redis_connection *connection; /**< NULL once the socket has been abandoned */
 	redisAsyncContext *ac;
@@ -167,7 +167,7 @@ static void on_event(void *ctx, uint32_t events)
 	struct redis_io *io = ctx;
 	bool hangup = events & (EPOLLERR | EPOLLHUP);
 
-	/* Either handler may free `io`, so only one of them runs for each event. */
+	/* Either handler may free `io`, so only one handler runs for each event. */
 	if ((events & EPOLLOUT || (hangup && !(events & EPOLLIN))) && io->events & EPOLLOUT)
 		redisAsyncHandleWrite(io->ac);
 	else
@@ -266,7 +266,7 @@ static void on_reply(redisAsyncContext *ac, void *reply, void *privdata)
 	if (!c)
 		return;
 	c->sent = NULL;
-	/* The socket is closing. connection_down() fails all its commands together. */
+	/* The socket is closing. connection_down() fails all commands together. */
 	if (!reply)
 		return;
 	l = c->connection;
@@ -331,14 +331,14 @@ void redis_connection_command(struct redis_connection *l, redis_reply_fn fn, voi
 		(void)command_send(l, c);
 	/*
 	 * The command must fail, but not inside this call. An expired start time makes the watchdog
-	 * fail it.
+	 * fail the command.
 	 */
 	if (l->state == REDIS_CONNECTION_IDLE || l->count > COMMANDS_MAX)
 		c->since_ns = 0;
 	arm_watchdog(l);
 }
 
-/* Fails every command in the list by calling its callback with a NULL reply. */
+/* Fails every command in the list by calling the callback with a NULL reply. */
 static void fail_list(struct redis_connection *l, struct rp_list *list)
 {
 	struct rp_list batch, *n;
@@ -387,7 +387,7 @@ static void connection_down(struct redis_connection *l, const char *error)
 
 /*
  * Abandons the socket. With an `error`, the commands fail and a reconnect is scheduled. Inside a
- * hiredis callback, hiredis delays freeing its context until the callback returns.
+ * hiredis callback, hiredis delays freeing the context until the callback returns.
  */
 static void connection_drop(struct redis_connection *l, const char *error)
 {

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * One connection to a Redis server that reconnects whenever it is lost. hiredis implements the
+ * One connection to a Redis server that reconnects after every failure. hiredis implements the
  * protocol, and the event loop drives the socket.
  *
  * A command that is issued during a connection attempt waits for that attempt. The command fails if
@@ -39,7 +39,7 @@ void redis_address_free(struct redis_address *a);
 
 /**
  * Receives the reply to a command. `reply` is NULL if the command failed, in which case the server
- * may still have executed it. redis_connection_error() gives the cause.
+ * may still have executed the command. redis_connection_error() gives the cause.
  */
 typedef void (*redis_reply_fn)(void *ctx, const struct redisReply *reply);
 
@@ -82,16 +82,16 @@ struct redis_connection {
 void redis_connection_start(struct redis_connection *l);
 
 /**
- * Closes the connection and drops its commands without calling their callbacks. Calling this
+ * Closes the connection and drops all commands without calling their callbacks. Calling this
  * function twice is harmless.
  */
 void redis_connection_stop(struct redis_connection *l);
 
 /**
- * Sends a command, or queues it until the connection is up.
+ * Sends a command, or queues the command until the connection is up.
  *
  * @param fn Called once from the event loop, unless the connection is stopped first.
- * @param arguments The command name and its arguments, `count` in total. The bytes are copied.
+ * @param arguments The command name and the arguments, `count` in total. The bytes are copied.
  */
 void redis_connection_command(struct redis_connection *l, redis_reply_fn fn, void *ctx,
 	unsigned count, const struct rp_span *arguments);

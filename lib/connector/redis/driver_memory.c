@@ -2,7 +2,7 @@
 
 /*
  * The in-memory driver of the Redis client (see driver_priv.h). The driver emulates the lists and
- * expiring values of Redis inside the process, and is used when store.url is empty. Its contents
+ * expiring values of Redis inside the process, and is used when store.url is empty. The contents
  * are lost when the process exits.
  */
 
@@ -14,7 +14,7 @@
 #include <connector/redis/driver_priv.h>
 
 #define MEMORY_BITS 12
-/** The bytes charged for each list item or value in addition to its data. */
+/** The bytes charged for each list item or value in addition to the data. */
 #define OVERHEAD 96
 /** How many values each forward checks for expiry. */
 #define SWEEP 4
@@ -27,7 +27,7 @@ struct item {
 	uint8_t bytes[];
 };
 
-/* A named list. The list exists while it has items or readers. */
+/* A named list. The list exists while the list has items or readers. */
 struct list {
 	struct rp_hmap_node by_name;
 	char *name;

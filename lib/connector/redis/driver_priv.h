@@ -2,11 +2,11 @@
 #pragma once
 
 /*
- * The interface between the Redis client and its two storage drivers. driver_server.c talks to a
+ * The interface between the Redis client and the two storage drivers. driver_server.c talks to a
  * Redis server, and driver_memory.c emulates one inside the process.
  *
  * A driver offers lists of byte strings, values with an expiry time, and readers that track unacked
- * entries. A driver may call `done` before the operation returns, but it delivers entries only from
+ * entries. A driver may call `done` before the operation returns, but delivers entries only from
  * the event loop.
  */
 
@@ -24,7 +24,7 @@ struct driver_reply {
 };
 typedef void (*driver_done_fn)(void *ctx, const struct driver_reply *a);
 
-/** What a push does when the list is at its limit. */
+/** What a push does when the list is at the limit. */
 enum driver_overflow {
 	DRIVER_OVERFLOW_REFUSE, /**< fail with RP_REDIS_FULL */
 	DRIVER_OVERFLOW_TRIM,	/**< drop the oldest entries and report their number in `count` */

@@ -33,7 +33,7 @@
 	"redis.call('set',KEYS[1],ARGV[1],'px',ARGV[2]) " \
 	"redis.call('set',KEYS[2],ARGV[3],'px',ARGV[4]) " \
 	"for i=5,#ARGV do redis.call('rpush',KEYS[3],ARGV[i]) end return 0"
-/* A driver operation that waits for its reply. */
+/* A driver operation that waits for a reply. */
 struct request {
 	struct rp_list node; /**< in redis.requests */
 	struct redis *r;

@@ -5,8 +5,8 @@
  * The message format of msgbus, the Redis-based message bus with which the Redis backend is
  * compatible. A message is one JSON object in a Redis list; see docs/reference/redis-backend.md.
  *
- * The parser keeps unknown fields, and the formatter writes them again. The functions share no
- * state, so any thread may call them. They abort when memory runs out.
+ * The parser keeps unknown fields, and the formatter writes those fields again. The functions share
+ * no state, so any thread may call the functions. An allocation aborts when memory runs out.
  */
 
 #include <stdbool.h>
@@ -27,7 +27,7 @@ struct json_t;
 #define RP_MSGBUS_ID_SIZE 37
 
 /**
- * A parsed message. Each field's comment starts with its JSON name. The message owns its strings,
+ * A parsed message. Each field's comment starts with the JSON name. The message owns its strings,
  * which are never NULL.
  */
 struct rp_msgbus_message {
@@ -48,10 +48,10 @@ struct rp_msgbus_message {
 	struct json_t *rest; /**< the unknown fields, or NULL */
 };
 
-/** Allocates an empty message of version 1. Free it with rp_msgbus_message_free(). */
+/** Allocates an empty message of version 1. Free the message with rp_msgbus_message_free(). */
 struct rp_msgbus_message *rp_msgbus_message_new(void);
 
-/** Frees a message and its strings. `m` may be NULL. */
+/** Frees a message and the strings. `m` may be NULL. */
 void rp_msgbus_message_free(struct rp_msgbus_message *m);
 
 /** Returns a deep copy of a message, which the caller frees. */
@@ -83,7 +83,7 @@ void rp_msgbus_message_set_destination(struct rp_msgbus_message *m, uint32_t des
 void rp_msgbus_message_set_data(struct rp_msgbus_message *m, struct rp_span bytes);
 
 /**
- * Decodes the payload of a message and stores its size in `length`.
+ * Decodes the payload of a message and stores the size in `length`.
  *
  * @return A buffer that the caller frees, or NULL if the payload is not valid base64.
  */

@@ -3,8 +3,9 @@
 /*
  * The storage operations of an msgbus daemon (see msgbus.h).
  *
- * The sending operations validate a message and pass it to the driver. The receiving operations
- * prefetch entries from the three system lists and match them with the waiting calls.
+ * The sending operations validate a message and pass the message to the driver. The receiving
+ * operations prefetch entries from the three system lists and match the entries with the waiting
+ * calls.
  */
 
 #include <connector/redis/msgbus.h>
@@ -18,7 +19,7 @@
 
 /** How long the sender record outlives its message, so that the expiry can still be reported. */
 #define SENDER_EXTRA_TTL_MS 60000ull
-/** How many entries of each system list are read before a call asks for them. */
+/** How many entries of each system list are read before a call needs an entry. */
 #define PREFETCH 8
 
 /** An entry of a system list that waits for a call. */
@@ -182,7 +183,7 @@ void rp_msgbus_reply(
 	free(json);
 }
 
-/* Formats the sender record of a message, which is the message without its payload. */
+/* Formats the sender record of a message, which is the message without the payload. */
 static char *format_sender(struct rp_redis *s, const struct rp_msgbus_message *m, size_t *length)
 {
 	struct rp_msgbus_message sender = *m;
@@ -393,7 +394,9 @@ static void on_sender_notified(void *ctx, const struct driver_reply *a)
 	lookup_free(l);
 }
 
-/* Turns the sender record `m` into an error reply and pushes it to the sender's reply list. */
+/*
+ * Turns the sender record `m` into an error reply and pushes the reply to the sender's reply list.
+ */
 static void send_expiry_notification(struct lookup *l, struct rp_msgbus_message *m)
 {
 	struct rp_span value = {0};
@@ -453,7 +456,7 @@ static void forward_found(struct lookup *l, struct rp_msgbus_message *m)
 	lookup_free(l);
 }
 
-/* Returns the lookup's call to the head of the waiters, so that it gets the next message. */
+/* Returns the lookup's call to the head of the waiters, so that the call gets the next message. */
 static void requeue_call(struct lookup *l)
 {
 	rp_list_unlink(&l->call->node);

@@ -4,19 +4,19 @@
 /*
  * The storage operations of an msgbus daemon, on top of the Redis client.
  *
- * An msgbus daemon routes messages between the programs of its host and other hosts. This module is
- * a library for writing such a daemon; ringpostd does not link it. The module uses these Redis
- * keys:
+ * An msgbus daemon routes messages between the programs of one host and other hosts. This module is
+ * a library for writing such a daemon; ringpostd does not link the module. The module uses these
+ * Redis keys:
  *
  *   msgbus.system.local     messages that local programs have sent
  *   msgbus.system.forward   "<id>.<destination>" for each copy to send to another host
  *   msgbus.system.reply     replies to send to other hosts
  *   msgbus.<command>        work for the local program that serves the command
  *   msgbus.backlog.<id>     the body of a forwarded message, until the message expires
- *   msgbus.sender.<id>      the header of that message, used to report its expiry
+ *   msgbus.sender.<id>      the header of that message, used to report the expiry
  *
- * The rules of client.h for threads and callbacks apply. Every function copies the message that it
- * is given. See docs/reference/redis-backend.md.
+ * The rules of client.h for threads and callbacks apply. Every function copies the message
+ * argument. See docs/reference/redis-backend.md.
  */
 
 #include <stdint.h>
@@ -39,8 +39,8 @@ struct rp_msgbus_config {
 struct rp_msgbus *rp_msgbus_create(struct rp_redis *client, const struct rp_msgbus_config *config);
 
 /**
- * Frees the msgbus state without calling pending callbacks. Destroy the client first, because its
- * readers and calls point into `bus`. `bus` may be NULL.
+ * Frees the msgbus state without calling pending callbacks. Destroy the client first, because the
+ * client's readers and calls point into `bus`. `bus` may be NULL.
  */
 void rp_msgbus_destroy(struct rp_msgbus *bus);
 
@@ -51,21 +51,22 @@ void rp_msgbus_destroy(struct rp_msgbus *bus);
 void rp_msgbus_get(struct rp_msgbus *bus, const char *id, rp_redis_done_fn done, void *ctx);
 
 /**
- * Appends a message to the list of its command. If the list then exceeds `commands_max`, the oldest
- * entries are dropped. An expired message is refused with RP_REDIS_EXPIRED.
+ * Appends a message to the list of the message's command. If the list then exceeds `commands_max`,
+ * the oldest entries are dropped. An expired message is refused with RP_REDIS_EXPIRED.
  */
 void rp_msgbus_run(
 	struct rp_msgbus *bus, const struct rp_msgbus_message *m, rp_redis_done_fn done, void *ctx);
 
 /**
- * Stores a message in the backlog until it expires, and appends one entry for each destination to
- * the forward list. The writes are atomic. An expired message is refused with RP_REDIS_EXPIRED.
+ * Stores a message in the backlog until the message expires, and appends one entry for each
+ * destination to the forward list. The writes are atomic. An expired message is refused with
+ * RP_REDIS_EXPIRED.
  */
 void rp_msgbus_forward(
 	struct rp_msgbus *bus, const struct rp_msgbus_message *m, rp_redis_done_fn done, void *ctx);
 
 /**
- * Appends a message to the list that its `reply` field names. A message without an id or a reply
+ * Appends a message to the list that the `reply` field names. A message without an id or a reply
  * list is refused with RP_REDIS_INVALID.
  */
 void rp_msgbus_reply(

@@ -3,9 +3,10 @@
 /*
  * The Redis backend (see queue_backend.h).
  *
- * A message that this node has read from Redis is in exactly one list: its consumer's backlog, its
- * consumer's delivered messages, or its queue's rejected messages. The message leaves this node by
- * an ack, which deletes it in Redis, or by a requeue, which returns it to the head of the list.
+ * A message that this node has read from Redis is in exactly one list: a consumer's backlog, a
+ * consumer's delivered messages, or the queue's rejected messages. The message leaves this node by
+ * an ack, which deletes the entry in Redis, or by a requeue, which returns the entry to the head of
+ * the list.
  */
 
 #include <connector/redis/queue_backend.h>
@@ -22,7 +23,7 @@
 
 /** The prefetch of a consumer that has not set one. The shards use the same default. */
 #define PREFETCH_DEFAULT 256
-/** How long a rejected message waits before it is requeued. */
+/** How long a rejected message waits for the requeue. */
 #define REJECT_DELAY_NS RP_NS_PER_S
 /** 2026-01-01 in minutes since the Unix epoch. Message ids count minutes from this date. */
 #define ID_EPOCH_MINUTES (1767225600ull / 60)
@@ -128,7 +129,7 @@ static struct rp_span message_value(const struct message *m)
 	return (struct rp_span){m->bytes + m->key_length, m->value_length};
 }
 
-/* Chooses the message key of an entry: its tag, else its id, else "raw". */
+/* Chooses the message key of an entry: the tag, else the id, else "raw". */
 static const char *key_of(const struct rp_msgbus_message *m)
 {
 	if (m && m->tag[0] && !strchr(m->tag, '/') && strlen(m->tag) <= RP_TAIL_BYTES_MAX)
@@ -199,7 +200,7 @@ static void message_requeue(struct message *m)
 
 /* ---- Delivering ---- */
 
-/* Passes a message to its consumer, which may ack and so free the message before this returns. */
+/* Passes a message to the consumer, which may ack and so free the message before this returns. */
 static int deliver(struct message *m)
 {
 	struct consumer *c = m->consumer;
@@ -337,7 +338,7 @@ static void on_reject_timer(void *ctx)
 	queue_update_or_free(q);
 }
 
-/* Returns the queue with this name, and creates it if necessary. */
+/* Returns the queue with this name, and creates the queue if necessary. */
 static struct queue *queue_get(struct rp_redis_backend *b, struct rp_span name)
 {
 	struct queue *q;
@@ -445,7 +446,9 @@ static void complete_with(const struct rp_request *r, const struct message *m, b
 	r->done(r->ctx, &result);
 }
 
-/* Delays a rejected message, so that a consumer does not receive it again in a tight loop. */
+/*
+ * Delays a rejected message, so that a consumer does not receive the message again in a tight loop.
+ */
 static void reject(struct message *m)
 {
 	struct queue *q = m->queue;
@@ -460,7 +463,7 @@ static void reject(struct message *m)
 		rp_loop_timer_at(loop, &q->reject_timer, m->requeue_ns);
 }
 
-/* Handles an ack, a get or a reject. Only the node that delivered a message knows its id. */
+/* Handles an ack, a get or a reject. Only the node that delivered a message knows the id. */
 static void handle_message_request(struct rp_redis_backend *b, const struct rp_request *r)
 {
 	struct message *m = message_find(b, r->message_id);
@@ -537,7 +540,7 @@ static int submit(void *backend, const struct rp_request *r)
 	case RP_REQUEST_PURGE:
 	case RP_REQUEST_REPLAY:
 	case RP_REQUEST_JOB_OUTPUT:
-		/* This backend has neither jobs nor dead letters, and cannot search its lists. */
+		/* This backend has neither jobs nor dead letters, and cannot search a list. */
 		complete(r, RP_Q_NOT_FOUND, NULL);
 		break;
 	}
@@ -592,7 +595,7 @@ static void consumer_free(struct consumer *c)
 	free(c);
 }
 
-/* Removes a consumer for good, updates its record, and frees the queue if that is now unused. */
+/* Removes a consumer for good, updates the record, and frees the queue if that is now unused. */
 static void consumer_remove(struct consumer *c, enum rp_redis_presence presence)
 {
 	struct queue *q = c->queue;
@@ -622,8 +625,8 @@ static struct consumer *consumer_new(struct queue *q, const uint8_t uuid[RP_UUID
 }
 
 /*
- * Prepares a known consumer for its new client. With a start revision, the messages from that
- * revision on are delivered again. Without one, all its messages are requeued.
+ * Prepares a known consumer for a new client. With a start revision, the messages from that
+ * revision on are delivered again. Without a start revision, all messages are requeued.
  */
 static void consumer_reconnect(struct consumer *c, int64_t start_revision)
 {
@@ -687,7 +690,7 @@ static int consumer_open(
 	b->host->presence(b->ctx, params->name, params->uuid, RP_REDIS_CONSUMER_CONNECTED);
 	*revision = rp_revision_of_watch(params->start_revision, wall_us());
 	c->revision = RP_MAX(c->revision, *revision);
-	/* The client must learn that its watch exists before it receives a message. */
+	/* The client must learn that the watch exists before receiving a message. */
 	rp_loop_task_post(b->loop, &b->start_task);
 	return 0;
 }

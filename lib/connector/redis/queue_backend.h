@@ -6,8 +6,8 @@
  *
  * A policy with `backend: store` selects this backend. A put appends an msgbus message (message.h)
  * to the list msgbus.<name>. Each node reads from that list as many entries as its own consumers
- * have prefetch credit for, and keeps each entry unacked in Redis until the consumer acks it. Such
- * a queue has no dispatcher, and the shards never learn of it.
+ * have prefetch credit for, and keeps each entry unacked in Redis until the consumer acks the
+ * message. Such a queue has no dispatcher, and the shards never learn of the queue.
  *
  * The broker calls the backend through rp_redis_backend_ops. All functions and callbacks run on the
  * thread of the event loop. See docs/reference/redis-backend.md.
@@ -24,13 +24,13 @@ struct rp_redis_backend;
 /** Where a consumer stands, for its record. */
 enum rp_redis_presence {
 	RP_REDIS_CONSUMER_CONNECTED,
-	RP_REDIS_CONSUMER_ABSENT, /**< The consumer may return later, so its settings are kept. */
+	RP_REDIS_CONSUMER_ABSENT, /**< The consumer may return later, so the settings are kept. */
 	RP_REDIS_CONSUMER_LEFT,	  /**< The consumer has left for good. */
 };
 
-/** What the backend asks of its node. The backend asks anew each time, so a reload takes effect. */
+/** What the backend asks of the node. The backend asks anew each time, so a reload takes effect. */
 struct rp_redis_backend_host {
-	/** Returns false while the node refuses puts, because it is draining or stopping. */
+	/** Returns false while the node refuses puts during a drain or a stop. */
 	bool (*accepts_puts)(void *ctx);
 	/** Returns the number of entries at which a queue is full, or 0 for no limit. */
 	uint32_t (*depth_max)(void *ctx, struct rp_span name);
@@ -72,9 +72,10 @@ struct rp_redis_backend *rp_redis_backend_create(struct rp_redis *client, struct
 
 /**
  * Frees the backend without completing requests or notifying consumers. Unacked messages stay in
- * Redis, where the next process with the same node id recovers them.
+ * Redis, where the next process with the same node id recovers the messages.
  *
- * @param b The backend, or NULL. Destroy the client first, because its readers point into `b`.
+ * @param b The backend, or NULL. Destroy the client first, because the client's readers point into
+ *   `b`.
  */
 void rp_redis_backend_destroy(struct rp_redis_backend *b);
 

@@ -25,13 +25,13 @@
 #define LENGTH_MAX_TEXT "99999"
 
 /*
- * Does the work of LMOVE. A server at its memory limit refuses LMOVE, although the command needs no
+ * Does the work of LMOVE. A server at the memory limit refuses LMOVE, although the command needs no
  * extra memory, and could otherwise never be drained.
  */
 #define SCRIPT_MOVE                           \
 	"local v=redis.call('lpop',KEYS[1]) " \
 	"if v then redis.call('rpush',KEYS[2],v) end return v"
-/* Requeues an entry only if the unacked list still has it, so a retry is harmless. */
+/* Requeues an entry only if the unacked list still has the entry, so a retry is harmless. */
 #define SCRIPT_REQUEUE                                                  \
 	"if redis.call('lrem',KEYS[1],1,ARGV[1])==0 then return 0 end " \
 	"return redis.call('lpush',KEYS[2],ARGV[1])"
@@ -165,7 +165,7 @@ void server_reader_requeue(void *reader, uint64_t id)
 
 /* ---- reading ---- */
 
-/* Passes an entry to the user, or requeues it if the reader is closed. */
+/* Passes an entry to the user, or requeues the entry if the reader is closed. */
 static void deliver(struct server_reader *t, struct unacked_entry *h)
 {
 	rp_list_unlink(&h->node);
@@ -194,7 +194,7 @@ static void move_by_script(struct server_reader *t)
 	redis_connection_command(&t->connection, on_scripted, t, 5, argv);
 }
 
-/* Handles the reply to LMOVE, BLMOVE or SCRIPT_MOVE. A move without an entry returns its credit. */
+/* Handles the reply to LMOVE, BLMOVE or SCRIPT_MOVE. A move without an entry returns the credit. */
 static void handle_move_reply(struct server_reader *t, const struct redisReply *reply, bool script)
 {
 	if (!reply) {
@@ -270,7 +270,7 @@ static void move_now(struct server_reader *t)
 	}
 }
 
-/* Frees a closed reader once it has no entries and no commands in flight. */
+/* Frees a closed reader that has no entries and no commands in flight. */
 static void free_if_idle(struct server_reader *t)
 {
 	if (t->moves == 0 && !t->blocking && rp_list_empty(&t->entries) &&

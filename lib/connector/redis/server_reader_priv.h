@@ -6,8 +6,8 @@
  *
  * LMOVE or BLMOVE atomically moves an entry from the queue's list to the owner's unacked list. An
  * ack removes the entry from the unacked list. After every connect, the reader scans the unacked
- * list and first delivers the entries that it does not know. Those entries come from a lost reply
- * or from an earlier process.
+ * list and first delivers the unknown entries. Those entries come from a lost reply or from an
+ * earlier process.
  *
  * BLMOVE blocks a connection, so each reader has its own. Acks use the driver's main connection.
  */
@@ -40,7 +40,7 @@ struct server_reader {
 	bool scan_due;		 /**< a scan must start as soon as no ack is in flight */
 	bool scanning;		 /**< the scan's LRANGE waits for a reply, and acks are postponed */
 	uint32_t acks_in_flight; /**< acks and requeues that wait for a reply */
-	/** The user has closed the reader, which lives on until its entries are requeued. */
+	/** The user has closed the reader, which lives on until all entries are requeued. */
 	bool closed;
 	struct rp_list entries;	  /**< delivered entries (struct unacked_entry) */
 	struct rp_list recovered; /**< entries that a scan found and that wait for credit */
@@ -62,7 +62,7 @@ void server_reader_grant(void *reader, uint32_t more);
 /** Removes an entry from the unacked list. Implements redis_driver.ack. */
 void server_reader_ack(void *reader, uint64_t id);
 
-/** Moves an entry back to the head of its list. Implements redis_driver.requeue. */
+/** Moves an entry back to the head of the list. Implements redis_driver.requeue. */
 void server_reader_requeue(void *reader, uint64_t id);
 
 /**

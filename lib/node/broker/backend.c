@@ -2,8 +2,8 @@
 
 /*
  * The entry point for all requests and consumers. Each function picks one of two backends and calls
- * it through struct rp_backend_ops: the shards (shard_backend.c), or the external backend that the
- * caller has installed (connector/redis/queue_backend.h).
+ * the backend through struct rp_backend_ops: the shards (shard_backend.c), or the external backend
+ * that the caller has installed (connector/redis/queue_backend.h).
  */
 
 #include <node/broker/broker_priv.h>

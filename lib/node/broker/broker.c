@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Creates and destroys the broker, and dispatches its two kinds of input to the other files of this
+ * Creates and destroys the broker, and dispatches the two kinds of input to the other files of this
  * folder: timers in rp_broker_run(), and messages from the shards in rp_broker_on_message().
- * broker.h describes the broker, and broker_priv.h lists its modules.
+ * broker.h describes the broker, and broker_priv.h lists the modules.
  */
 
 #include <errno.h>
@@ -17,8 +17,8 @@
 /* ---- Creation ---- */
 
 /*
- * Creates the key-value store and its replication. The keys under /q/ get a short history of their
- * own. Returns 0 or -errno.
+ * Creates the key-value store and the replication state. The keys under /q/ get a short history of
+ * their own. Returns 0 or -errno.
  */
 static int create_store(struct rp_broker *b, const struct rp_broker_config *config)
 {

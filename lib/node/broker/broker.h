@@ -4,20 +4,21 @@
 /*
  * The broker: the control thread's side of queues and jobs.
  *
- * The broker sits between the client APIs and the shards. It has four tasks:
+ * The broker sits between the client APIs and the shards. The broker has four tasks:
  *
- * - It passes each client request to the backend of its queue, and deliveries back to consumers.
- *   The backend is the shards, or an external one (Redis) if a policy says so.
- * - It coordinates work that spans two queues, which may be on different shards: jobs with their
- *   reply streams, and dead letters.
- * - It owns the key-value store and its replication, and keeps the shards' view of the queue
- *   records, consumer records and peers up to date.
- * - It relays configuration changes and administrative commands to the shards.
+ * - The broker passes each client request to the backend of the queue, and deliveries back to
+ *   consumers. The backend is the shards, or an external one (Redis) if a policy says so.
+ * - The broker coordinates work that spans two queues, which may be on different shards: jobs with
+ *   their reply streams, and dead letters.
+ * - The broker owns the key-value store and the replication state, and keeps the shards' view of
+ *   the queue records, consumer records and peers up to date.
+ * - The broker relays configuration changes and administrative commands to the shards.
  *
- * The broker is sans-I/O. It reads no clock, socket or ring. The caller passes the time as `now`
- * and performs the I/O in the callbacks of struct rp_broker_ops. lib/node/control is that caller in
- * the daemon, and test/sim in the simulator. The caller creates the broker, adds the peers and
- * calls rp_broker_start(). After that, the caller runs rp_broker_run() after every batch of inputs.
+ * The broker is sans-I/O. The code reads no clock, socket or ring. The caller passes the time as
+ * `now` and performs the I/O in the callbacks of struct rp_broker_ops. lib/node/control is that
+ * caller in the daemon, and test/sim in the simulator. The caller creates the broker, adds the
+ * peers and calls rp_broker_start(). After that, the caller runs rp_broker_run() after every batch
+ * of inputs.
  *
  * Call every function on the control thread. See docs/internals/life-of-a-message.md.
  */
@@ -48,21 +49,20 @@ struct rte_mempool;
 /** The reason that a draining node gives when it evicts or refuses a consumer. */
 #define RP_BROKER_TEXT_DRAINING "queue consumer: the node is draining, watch at another endpoint"
 
-/** The I/O and the policy decisions that the broker needs from its caller. */
+/** The I/O and the policy decisions that the broker needs from the caller. */
 struct rp_broker_ops {
 	/* The rings to the shards. */
 
 	/** Returns how many messages of this type post() would accept for the shard now. */
 	uint32_t (*tokens)(void *ctx, unsigned shard, enum rp_ring_msg_type type);
-	/** Sends a message. Returns 0 and takes its mbuf, or -EAGAIN if the ring is full. */
+	/** Sends a message. Returns 0 and takes the mbuf, or -EAGAIN if the ring is full. */
 	int (*post)(void *ctx, unsigned shard, const struct rp_ring_msg *m);
 	/** Reports that a shard has finished a phase of rp_broker_stop(). */
 	void (*stopped)(void *ctx, unsigned shard, uint32_t phase);
 	/** Takes ownership of a block of captured packets; see rp_broker_tap(). */
 	void (*tapped)(void *ctx, unsigned shard, struct rte_mbuf *block);
 
-	/* The gRPC channels to the peers. A callback must not report its result before it returns.
-	 */
+	/* The gRPC channels to the peers. A callback must not report a result before returning. */
 
 	/** Sends a replication call. The result goes to rp_broker_peer_result(). */
 	int (*peer_call)(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind,
@@ -129,7 +129,7 @@ struct rp_broker_config {
 struct rp_broker *rp_broker_create(
 	const struct rp_broker_config *config, const struct rp_broker_ops *ops, void *ctx);
 
-/** Frees the broker and its mbufs. Pending requests are not completed. `b` may be NULL. */
+/** Frees the broker and all mbufs. Pending requests are not completed. `b` may be NULL. */
 void rp_broker_destroy(struct rp_broker *b);
 
 /** Writes the node's own record and starts to dial the peers. ops->ready() follows. */
@@ -174,11 +174,11 @@ void rp_broker_set_external_backend(
 	struct rp_broker *b, const struct rp_backend_ops *ops, void *backend);
 
 /**
- * Passes a request to the backend of its queue.
+ * Passes a request to the backend of the queue.
  *
  * @return 0 if the request was accepted, in which case request->done() runs exactly once, possibly
- * before this function returns. -EAGAIN if the shard's ring or the mbuf pool is full, in which case
- * nothing has happened and the caller should retry.
+ *   before this function returns. -EAGAIN if the shard's ring or the mbuf pool is full, in which
+ *   case nothing has happened and the caller should retry.
  */
 int rp_broker_submit(struct rp_broker *b, const struct rp_request *request, struct rp_repl_now now);
 
@@ -189,7 +189,7 @@ int rp_broker_submit(struct rp_broker *b, const struct rp_request *request, stru
  * @param revision Receives a revision that is lower than that of every coming delivery.
  * @return 0, or one of these errors:
  * - -EAGAIN: the mbuf pool is empty.
- * - -ENOSPC: the node has reached its limit of consumers.
+ * - -ENOSPC: the node has reached the limit of consumers.
  * - -EINVAL: the external backend reserves the queue's name.
  * - -ESTALE: response chunks since start_revision have been dropped. A retry succeeds.
  */
@@ -217,7 +217,8 @@ void rp_broker_run_queue(const struct rp_broker *b, char name[32]);
  *
  * @param queue The name of the workers' queue, which is copied.
  * @param envelope The job envelope (model/envelope.h), which is copied.
- * @param run The caller's handle for the job. It must not be 0 or belong to another active job.
+ * @param run The caller's handle for the job. The handle must not be 0 or belong to another active
+ *   job.
  */
 void rp_broker_run_start(struct rp_broker *b, struct rp_span queue, struct rp_span envelope,
 	uint64_t run, struct rp_repl_now now);
@@ -239,10 +240,10 @@ void rp_broker_run_drop(struct rp_broker *b, uint64_t run);
 /* ---- Writes to the key-value store (store.c, records.c) ---- */
 
 /**
- * Applies a client's transaction and replicates it.
+ * Applies a client's transaction and replicates the writes.
  *
  * @param token Passed to ops->write_done(), which a later rp_broker_run() calls.
- * @return 0, or -EAGAIN if the node has not finished its first sync.
+ * @return 0, or -EAGAIN if the node has not finished the first sync.
  */
 int rp_broker_propose(
 	struct rp_broker *b, const struct rp_kv_txn *txn, uint64_t token, struct rp_repl_now now);
@@ -283,7 +284,7 @@ bool rp_broker_node_get(struct rp_broker *b, uint64_t node, struct rp_node_recor
 void rp_broker_set_names(
 	struct rp_broker *b, const char *name, const char *zone, struct rp_repl_now now);
 
-/** Sets the draining flag in this node's record, from which the peers display it. */
+/** Sets the draining flag in this node's record, from which the peers display the state. */
 void rp_broker_set_draining(struct rp_broker *b, bool draining, struct rp_repl_now now);
 
 /* ---- Peers (peers.c, fallback.c) ---- */
@@ -296,7 +297,8 @@ rp_repl_peer_id rp_broker_peer_add(
 void rp_broker_peer_remove(struct rp_broker *b, rp_repl_peer_id peer, struct rp_repl_now now);
 
 /**
- * Reports that a dial has reached `node`. On success, the shards may use the gRPC fallback to it.
+ * Reports that a dial has reached `node`. On success, the shards may use the gRPC fallback to that
+ * node.
  *
  * @return 0, or the error of rp_repl_peer_connected().
  */
@@ -340,7 +342,7 @@ int rp_broker_fallback_receive(
 /* ---- Configuration and commands for the shards (commands.c, policies.c) ---- */
 
 /*
- * Unless a function says otherwise, its message waits in the broker while a ring is full. Each
+ * Unless a function says otherwise, the message waits in the broker while a ring is full. Each
  * shard receives the messages in the order of the calls.
  */
 
@@ -359,7 +361,7 @@ struct rp_broker_limits {
 /** Applies every field of `limits` to the broker and to all shards. */
 void rp_broker_set_limits(struct rp_broker *b, const struct rp_broker_limits *limits);
 
-/** Replaces the queue policies on all shards. The array and its strings are copied. */
+/** Replaces the queue policies on all shards. The array and the strings are copied. */
 void rp_broker_set_policies(
 	struct rp_broker *b, const struct rp_queue_policy *policies, uint32_t count);
 
@@ -389,7 +391,7 @@ void rp_broker_stop(struct rp_broker *b, uint32_t phase);
 typedef void (*rp_broker_command_fn)(void *ctx);
 
 /**
- * Asks a shard for its statistics.
+ * Asks a shard for statistics.
  *
  * @param buffer The shard's snapshot struct, which the shard borrows until `done` runs.
  * @return 0, or -EAGAIN if the ring is full.

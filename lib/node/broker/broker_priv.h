@@ -5,9 +5,9 @@
  * The modules of the broker. Each section declares the state and the functions of one file, and a
  * file calls only the sections above its own. All functions run on the control thread.
  *
- * A function named *_run() is a timer that rp_broker_run() calls. It returns the monotonic time at
- * which it has work again, or RP_NEVER. A function named broker_on_*() handles one type of ring
- * message and frees the message's mbuf.
+ * A function named *_run() is a timer that rp_broker_run() calls. A timer returns the monotonic
+ * time at which work is due again, or RP_NEVER. A function named broker_on_*() handles one type of
+ * ring message and frees the message's mbuf.
  */
 
 #include <stdlib.h>
@@ -18,7 +18,7 @@
 #include <base/util/list.h>
 #include <node/broker/broker.h>
 
-/** Allocates zeroed memory. The process aborts if none is left, as it does in the store. */
+/** Allocates zeroed memory. The process aborts if none is left, as in the store. */
 static inline void *broker_alloc(size_t size)
 {
 	void *p = calloc(1, size);
@@ -49,11 +49,15 @@ struct broker_outbox {
 	bool in_burst; /**< See rp_broker_burst(). */
 };
 
-/** Sends a message, or appends it to the backlog if the ring is full. Takes the message's mbuf. */
+/**
+ * Sends a message, or appends the message to the backlog if the ring is full. Takes the message's
+ * mbuf.
+ */
 void broker_send(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
 /** Returns true if a message of this type would enter the ring now, behind all earlier ones. */
 bool broker_can_post(struct rp_broker *b, unsigned shard, enum rp_ring_msg_type type);
-/** Reports a written delivery to the shard, merged with its predecessors during a burst. */
+
+/** Reports a written delivery to the shard, merged with earlier reports during a burst. */
 void broker_send_written(struct rp_broker *b, unsigned shard, uint64_t consumer, uint64_t id);
 /** Sends the pending WRITTEN report, which no later message may overtake. */
 void broker_flush_written(struct rp_broker *b);
@@ -84,9 +88,11 @@ uint64_t broker_expect_response(struct rp_broker *b, rp_result_fn done, void *ct
 void broker_expect_response_to(struct rp_broker *b, uint64_t token, rp_result_fn done, void *ctx);
 /** Returns a new token for a ring message whose COMMAND_DONE must go to `done`. */
 uint64_t broker_expect_command(struct rp_broker *b, rp_broker_command_fn done, void *ctx);
-/** Forgets a token without calling its callback. An unknown token, including 0, is ignored. */
+
+/** Forgets a token without calling the callback. An unknown token, including 0, is ignored. */
 void broker_completion_cancel(struct rp_broker *b, uint64_t token);
-/** Converts a RESPONSE to a struct rp_result and calls the callback of its token. */
+
+/** Converts a RESPONSE to a struct rp_result and calls the callback of the token. */
 void broker_on_response(struct rp_broker *b, const struct rp_ring_msg *m);
 /** Calls the callback of the token in a COMMAND_DONE. */
 void broker_on_command_done(struct rp_broker *b, const struct rp_ring_msg *m);
@@ -100,7 +106,7 @@ void broker_completions_free(struct rp_broker *b);
 
 struct broker_store {
 	struct rp_hmap writes;	    /**< Client writes that have not been completed. */
-	struct rp_list writes_done; /**< The writes among them that replication has finished. */
+	struct rp_list writes_done; /**< The writes that replication has finished. */
 	uint64_t write_id_last;
 	uint64_t auto_compaction_ns, sample_at_ns;
 	int64_t samples[BROKER_COMPACT_SAMPLES]; /**< Revisions, newest first; 0 if unset. */
@@ -118,7 +124,8 @@ void broker_compaction_set(struct rp_broker *b, uint64_t retention_ns);
 uint64_t broker_compaction_run(struct rp_broker *b);
 /** Compacts the history of the queue records and consumer records, which is always short. */
 uint64_t broker_registry_compaction_run(struct rp_broker *b);
-/** Frees the pending writes without completing them. */
+
+/** Frees the pending writes without calling a callback. */
 void broker_store_free(struct rp_broker *b);
 
 /* ---- lease.c: lease expiry and failover ---- */
@@ -147,7 +154,8 @@ void broker_write_self(struct rp_broker *b);
 /** Returns the ";field=..." part of a consumer's record, valid until the store changes. */
 struct rp_span broker_consumer_fields(
 	struct rp_broker *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
-/** Applies a CLAIMED, RELEASED or CONSUMER_PRESENCE to the record that it concerns. */
+
+/** Applies a CLAIMED, RELEASED or CONSUMER_PRESENCE to the record concerned. */
 void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m);
 
 /* ---- consumer_settings.c: expiry of the records of absent consumers ---- */
@@ -159,7 +167,7 @@ struct broker_settings {
 
 /**
  * Restarts or cancels the expiry of a consumer record that has just changed. Every node tracks
- * every record, so a record expires even if the node that wrote it is gone.
+ * every record, so a record expires even if the node that wrote the record is gone.
  */
 void broker_settings_track(
 	struct rp_broker *b, struct rp_span key, const struct rp_kv_version *version);
@@ -201,7 +209,8 @@ struct broker_peers {
 
 /** The callbacks that the broker gives to replication. Their context is the broker. */
 extern const struct rp_repl_ops broker_repl_ops;
-/** Sends the recorded state changes to the shards and reports them to the caller. */
+
+/** Sends the recorded state changes to the shards and notifies the caller. */
 void broker_peers_flush(struct rp_broker *b);
 /** Discards the recorded state changes. */
 void broker_peers_free(struct rp_broker *b);
@@ -228,7 +237,8 @@ struct broker_relays {
 struct broker_relay *broker_relay_new(struct rp_broker *b, unsigned shard, uint64_t token);
 /** Sends the result to the waiting shard and frees the relay `ctx`. This is an rp_result_fn. */
 void broker_relay_done(void *ctx, const struct rp_result *result);
-/** Handles DEAD_LETTER by putting the message into its target queue. */
+
+/** Handles DEAD_LETTER by putting the message into the target queue. */
 void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
 /** Frees the pending relays without responding to the shards. */
 void broker_relays_free(struct rp_broker *b);
@@ -259,7 +269,8 @@ void broker_job_submit_run(
 /** Cancels a job without waiting for the result. If the pool is empty, the job just times out. */
 void broker_job_cancel(
 	struct rp_broker *b, struct rp_span name, uint32_t hash, struct rp_span key, uint64_t job);
-/** Handles JOB_END by putting the job's outcome into its reply queue. */
+
+/** Handles JOB_END by putting the job's outcome into the reply queue. */
 void broker_on_job_end(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
 /** Handles JOB_ABANDONED by cancelling the job. */
 void broker_on_job_abandoned(struct rp_broker *b, const struct rp_ring_msg *m);
@@ -393,7 +404,7 @@ struct broker_consumers {
 	uint32_t max;
 };
 
-/** Returns the consumer with this id, or NULL if the shard backend does not have it. */
+/** Returns the consumer with this id, or NULL if the shard backend has no match. */
 struct broker_consumer *broker_consumer_find(struct rp_broker *b, uint64_t id);
 /** Returns true if the request acks or rejects for a local consumer of a different user. */
 bool broker_consumer_is_foreign(struct rp_broker *b, const struct rp_request *request);
@@ -406,20 +417,23 @@ void broker_consumer_close(void *backend, uint64_t id, enum rp_consumer_close re
 void broker_consumer_written(void *backend, uint64_t id, uint64_t message_id);
 /** Implements rp_backend_ops.consumer_writable by delivering the backlog. */
 void broker_consumer_writable(void *backend, uint64_t id);
-/** Handles DELIVERY by passing the message to its consumer or to the consumer's backlog. */
+
+/** Handles DELIVERY by passing the message to the consumer or to the consumer's backlog. */
 void broker_on_delivery(struct rp_broker *b, const struct rp_ring_msg *m);
-/** Handles RECALL by returning the message to the shard, if it is still in the backlog. */
+
+/** Handles RECALL by returning the message to the shard, if the message is still in the backlog. */
 void broker_on_recall(struct rp_broker *b, const struct rp_ring_msg *m);
 /** Handles WITHDRAW by dropping the message from the backlog or by notifying the consumer. */
 void broker_on_withdraw(struct rp_broker *b, const struct rp_ring_msg *m);
-/** Handles CONSUMER_ENDED by freeing the consumer and calling its end() callback. */
+
+/** Handles CONSUMER_ENDED by freeing the consumer and calling the end() callback. */
 void broker_on_consumer_ended(struct rp_broker *b, const struct rp_ring_msg *m);
 /** Frees all consumers without notifying them or their shards. */
 void broker_consumers_free(struct rp_broker *b);
 
 /* ---- shard_backend.c: requests to the shards ---- */
 
-/** The backend that serves queues on the shards. Its `backend` argument is the broker. */
+/** The backend that serves queues on the shards. The `backend` argument is the broker. */
 extern const struct rp_backend_ops broker_shard_backend;
 
 /* ---- The broker ---- */

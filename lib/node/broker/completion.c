@@ -3,8 +3,8 @@
 /*
  * Matches the shards' responses with the callbacks that wait for them.
  *
- * A ring message carries a token, and the shard repeats the token in its response. This table maps
- * each token to a callback and a context. A token is only a serial number, so it reveals nothing
+ * A ring message carries a token, and the shard repeats the token in the response. This table maps
+ * each token to a callback and a context. A token is only a serial number, which reveals nothing
  * about who sent the request. An owner that goes away early cancels its token, and the late
  * response is then discarded.
  */
@@ -36,7 +36,7 @@ static uint64_t completion_add(struct rp_broker *b, uint64_t token, struct compl
 	return token;
 }
 
-/* Removes a token and returns its callback. The result is all zero for an unknown token. */
+/* Removes a token and returns the callback. The result is all zero for an unknown token. */
 static struct completion completion_take(struct rp_broker *b, uint64_t token)
 {
 	struct rp_hmap_node *n = rp_hmap_find(&b->completions.by_token, token);
@@ -88,7 +88,7 @@ void broker_on_response(struct rp_broker *b, const struct rp_ring_msg *m)
 	};
 	void *value = NULL;
 
-	/* The value can span several segments, and the result offers it as one span. */
+	/* The value can span several segments, and the result offers the value as one span. */
 	if (c.on_result && m->mbuf) {
 		size_t head = (size_t)response->key_length + response->meta_length;
 		size_t length = m->mbuf->pkt_len - head;

@@ -8,9 +8,9 @@
  * The source queue keeps the message until that put has succeeded. job_submit.c uses the same relay
  * for the outcome of a job.
  *
- * A dead letter keeps its message key. Its value is one line of JSON that says why the message was
- * discarded, followed by the original value. A replay removes that header and puts the message into
- * the queue that the header names. See docs/reference/policies.md.
+ * A dead letter keeps its message key. The new value is one line of JSON that says why the message
+ * was discarded, followed by the original value. A replay removes that header and puts the message
+ * into the queue that the header names. See docs/reference/policies.md.
  */
 
 #include <inttypes.h>
@@ -103,7 +103,7 @@ static json_t *text_of(struct rp_span text)
 	return json_stringn(copy, n);
 }
 
-/* Formats the header line of a dead letter, and returns its length including the newline. */
+/* Formats the header line of a dead letter, and returns the length including the newline. */
 static size_t write_header(struct rp_broker *b, const struct rp_ring_msg *m, struct rp_span name,
 	struct rp_span key, char head[RP_LETTER_HEAD_BYTES_MAX])
 {
@@ -160,8 +160,9 @@ static void put_dead_letter(struct rp_broker *b, unsigned shard, uint64_t token,
 	struct rp_ring_msg put = {
 		.type = RP_RING_MSG_PUT,
 		/*
-		 * The flag exempts the put from dedup_s. A replayed message needs it too: its queue
-		 * has seen the key before, and would report success without enqueuing anything.
+		 * The flag exempts the put from dedup_s. A replayed message needs the flag too: the
+		 * target queue has seen the key before, and would report success without enqueuing
+		 * anything.
 		 */
 		.put.dead_letter = true,
 		.put.key_length = key_length,
@@ -215,7 +216,7 @@ void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_
 		value.length -= head_length;
 	} else if (!rp_letter_has_head(value)) {
 		head_length = write_header(b, m, name, key, head);
-	} /* a message that is discarded again keeps its first header */
+	} /* a message that is discarded again keeps the first header */
 	if (replay && (head_length == 0 || !replay_allowed(b, to, key))) {
 		count_result(b, RP_Q_INVALID);
 		respond(b, shard, m->dead_letter.token, RP_Q_INVALID);

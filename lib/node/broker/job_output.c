@@ -3,16 +3,18 @@
 /*
  * The worker's side of a job: forwarding the worker's response chunks.
  *
- * The broker tracks every job that it delivers to a local worker. A put on the job's reply queue
+ * The broker tracks every job that is delivered to a local worker. A put on the job's reply queue
  * with the job's message key is a response chunk, and so is a chunk from the job API.
  *
- * The chunks use a go-back-N protocol. The broker numbers them and keeps several in flight. The
- * reply queue accepts them only in order, so after one refusal it refuses all later chunks of that
- * sequence. When all results have arrived, the broker resends the remaining chunks as a new
- * sequence. After backpressure, the broker first waits for a REPLY_CREDIT or for a backoff timer.
+ * The chunks use a go-back-N protocol. The broker numbers the chunks and keeps several in flight.
+ * The reply queue accepts chunks only in order, so after one refusal the queue refuses all later
+ * chunks of that sequence. When all results have arrived, the broker resends the remaining chunks
+ * as a new sequence. After backpressure, the broker first waits for a REPLY_CREDIT or for a backoff
+ * timer.
  *
- * The final chunk takes another path. After all other chunks, it goes to the job's own dispatcher
- * as an ack. The dispatcher decides whether the job finished in time. See docs/reference/jobs.md.
+ * The final chunk takes another path. After all other chunks, the final chunk goes to the job's own
+ * dispatcher as an ack. The dispatcher decides whether the job finished in time. See
+ * docs/reference/jobs.md.
  */
 
 #include <rte_mbuf.h>
@@ -144,7 +146,7 @@ static void job_free(struct rp_broker *b, struct job *j)
 }
 
 /*
- * Releases a job and fails its unsent chunks. The job is freed now if `all` is set or if no chunk
+ * Releases a job and fails the unsent chunks. The job is freed now if `all` is set or if no chunk
  * is in flight, and otherwise after the last result.
  */
 static void job_end(struct rp_broker *b, struct job *j, bool all)

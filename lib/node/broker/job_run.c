@@ -4,9 +4,9 @@
  * Jobs from the job API (Process.Run), whose requester has neither a reply queue nor a consumer.
  *
  * All such jobs of a node share one reply queue, which is pinned to that node. The queue does not
- * store the response chunks. Its shard passes each chunk to the broker as a REPLY_CHUNK, and the
- * broker reports the chunk through ops->run_event(). A "run" is the broker's record of one such
- * job.
+ * store the response chunks. The queue's shard passes each chunk to the broker as a REPLY_CHUNK,
+ * and the broker reports the chunk through ops->run_event(). A "run" is the broker's record of one
+ * such job.
  */
 
 #include <inttypes.h>
@@ -124,7 +124,7 @@ void rp_broker_run_start(struct rp_broker *b, struct rp_span queue, struct rp_sp
 			"queue key: a queue name has 1 to 255 bytes and no '/'");
 		return;
 	}
-	/* The reply queue may have been deleted as idle while no job was using it. */
+	/* The reply queue may have been deleted as idle while no job was using the queue. */
 	if (b->runs.by_handle.count == 0)
 		b->runs.queue_pinned = false;
 	if (!pin_reply_queue(b)) {

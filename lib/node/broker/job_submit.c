@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The requester's side of a job: submitting the job, and sending its outcome to the reply queue.
+ * The requester's side of a job: submitting the job, and sending the outcome to the reply queue.
  *
  * A put whose value is a job envelope takes two steps. The broker first opens a reply stream at the
  * reply queue, which refuses a second active job with the same message key. The broker then puts
- * the job into its own queue. If that queue refuses the job, the broker closes the reply stream
- * again. A job without a reply queue takes only the second step.
+ * the job into the workers' queue. If that queue refuses the job, the broker closes the reply
+ * stream again. A job without a reply queue takes only the second step.
  *
  * See docs/reference/jobs.md. job_output.c is the worker's side.
  */
@@ -20,7 +20,7 @@
 #include <model/output.h>
 #include <node/broker/broker_priv.h>
 
-/** How long a job's outcome, or the CLOSE of its reply stream, stays valid beyond the job. */
+/** How long a job's outcome, or the CLOSE of the reply stream, stays valid beyond the job. */
 #define END_LEFT_US 1000000
 /** The delay before a failed CLOSE is retried. */
 #define CLOSE_RETRY_NS (100 * RP_NS_PER_MS)
@@ -178,7 +178,7 @@ static void submission_free(struct submission *s)
 	free(s);
 }
 
-/* Schedules another CLOSE. A reply queue refuses messages while it changes its dispatcher. */
+/* Schedules another CLOSE. A reply queue refuses messages during a transfer. */
 static void close_later(struct rp_broker *b, struct submission *s)
 {
 	s->retry_ns = b->now.ns + CLOSE_RETRY_NS;
@@ -228,7 +228,7 @@ uint64_t broker_submissions_run(struct rp_broker *b)
 	return RP_NEVER;
 }
 
-/* Advances a submission when its OPEN, its job or its CLOSE has completed. */
+/* Advances a submission when the OPEN, the job or the CLOSE has completed. */
 static void on_result(void *ctx, const struct rp_result *result)
 {
 	struct submission *s = ctx;
@@ -248,7 +248,7 @@ static void on_result(void *ctx, const struct rp_result *result)
 	else
 		b->counters.jobs_refused++;
 	if (status != RP_Q_OK && s->job_sent && s->reply_length > 0 && !is_ambiguous(status)) {
-		/* begin_close() must copy the borrowed names first, and it may free `s`. */
+		/* begin_close() must copy the borrowed names first, and may free `s`. */
 		struct submission refused = *s;
 
 		begin_close(b, s);
@@ -393,7 +393,7 @@ void broker_submissions_free(struct rp_broker *b)
 
 /* ---- The end of a job ---- */
 
-/* Maps the outcome of a job to the error code that its requester receives. */
+/* Maps the outcome of a job to the error code that the requester receives. */
 static enum rp_process_code code_of(enum rp_queue_death outcome)
 {
 	switch (outcome) {

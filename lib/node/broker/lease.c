@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Expires leases, and fails them over when their node dies.
+ * Expires leases, and fails a lease over when the lease's node dies.
  *
- * The node that granted a lease owns it and counts its time. When the time is up, the owner revokes
- * the lease, and the deletes replicate like any other write. If the owner stays unreachable, the
- * online node with the lowest id adopts the lease and restarts it with the full TTL.
+ * The node that granted a lease owns the lease and counts down the TTL. When the time is up, the
+ * owner revokes the lease, and the deletes replicate like any other write. If the owner stays
+ * unreachable, the online node with the lowest id adopts the lease and restarts the lease with the
+ * full TTL.
  */
 
 #include <kv/mvcc/lease.h>
@@ -61,7 +62,9 @@ static bool is_lowest_online(const struct rp_broker *b)
 	return true;
 }
 
-/* Returns the time at which a scan first found the node unreachable, or 0 if it is reachable. */
+/*
+ * Returns the time at which a scan first found the node unreachable, or 0 if the node is reachable.
+ */
 static uint64_t absent_since(struct rp_broker *b, uint64_t node)
 {
 	enum rp_repl_state state = rp_repl_state_of(b->repl, node);

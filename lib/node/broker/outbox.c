@@ -4,8 +4,8 @@
  * Sends messages to the shards in order.
  *
  * A ring can be full. Client requests are then refused, so that backpressure reaches the client.
- * The broker's own messages must not be lost, so they wait in a backlog for each shard until
- * rp_broker_run() finds space. No message overtakes that backlog, except the snapshot and
+ * The broker's own messages must not be lost, so such messages wait in a backlog for each shard
+ * until rp_broker_run() finds space. No message overtakes that backlog, except the snapshot and
  * impairment commands.
  */
 

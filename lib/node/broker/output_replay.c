@@ -3,10 +3,10 @@
 /*
  * Keeps recent response chunks for requesters that reconnect.
  *
- * A response chunk needs no ack. Its reply queue deletes the chunk as soon as the chunk has been
+ * A response chunk needs no ack. The reply queue deletes the chunk as soon as the chunk has been
  * written to the requester's socket, so a broken connection can lose chunks. The broker therefore
  * keeps a copy of each chunk for a limited time. A requester that reconnects to this node with a
- * start revision receives the chunks that it has missed. If some of them have been dropped, the
+ * start revision receives the missed chunks. If some of those chunks have been dropped, the
  * reconnect fails once with -ESTALE, so that the requester learns of the gap.
  */
 
@@ -20,7 +20,7 @@
 /* One history may use at most this fraction (1/N) of limits.replay_bytes. */
 #define HISTORY_SHARE 4
 
-/* The recent chunks of one requester, which is identified by its queue and its uuid. */
+/* The recent chunks of one requester, which is identified by a queue and a uuid. */
 struct broker_history {
 	struct rp_hmap_node by_identity;
 	/** NULL while disconnected; the last copy then frees the history */
@@ -118,7 +118,7 @@ static void copy_free(struct rp_broker *b, struct copy *x)
 	}
 }
 
-/* Drops a copy and records the gap that it leaves. */
+/* Drops a copy and records the resulting gap. */
 static void copy_expire(struct rp_broker *b, struct copy *x)
 {
 	x->history->dropped_revision = RP_MAX(x->history->dropped_revision, x->delivery.revision);

@@ -3,9 +3,9 @@
 /*
  * Connects replication (cluster/broadcast) to the caller's gRPC channels and to the shards.
  *
- * Replication decides when to dial a peer and which state each node is in. Its callbacks run inside
- * its own functions, so they only record a change. broker_peers_flush() later sends the changes to
- * the shards and reports them to the caller.
+ * Replication decides when to dial a peer and which state each node is in. The callbacks run inside
+ * replication's functions, so a callback may only record a change. broker_peers_flush() later sends
+ * the changes to the shards and notifies the caller.
  */
 
 #include <base/util/bytes.h>
@@ -163,7 +163,9 @@ static void publish_changes(struct rp_broker *b)
 
 		for (uint32_t i = 0; i < b->shards; i++)
 			broker_send(b, i, &m);
-		/* The shards forget a node that has gone, so send its link addresses again. */
+		/*
+		 * The shards forget a node that has gone, so send the node's link addresses again.
+		 */
 		if (s->id != b->self.node && s->state == RP_NODE_IN_PROGRESS)
 			broker_publish_node(b, s->id);
 		/* The node's zone is known now that the node has been dialed. */
@@ -171,7 +173,7 @@ static void publish_changes(struct rp_broker *b)
 			broker_policies_resend(b);
 			broker_publish_registry(b);
 		}
-		/* A node in these states has no gRPC channel, whichever side closed it. */
+		/* A node in these states has no gRPC channel, whichever side closed the channel. */
 		if (s->id != b->self.node && s->state < RP_NODE_IN_PROGRESS)
 			set_fallback(b, s->id, false);
 		if (b->ops->node_state)

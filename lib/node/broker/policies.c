@@ -3,7 +3,7 @@
 /*
  * Shares the queue policies and the zone rules with the shards.
  *
- * The shards read one shared, immutable copy. Each change creates a new set and sends its address
+ * The shards read one shared, immutable copy. Each change creates a new set and sends the address
  * to every shard. When all shards have confirmed a set, no shard can still read an older one, and
  * the older sets are freed.
  */

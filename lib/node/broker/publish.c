@@ -6,7 +6,7 @@
  * The commit hook queues the key of every changed dispatcher record, consumer record and node
  * record. broker_publish_flush() later sends the value that the key has at that time. A record of a
  * queue goes to the queue's shard. A node's record goes to all shards, which take the link
- * addresses from it.
+ * addresses from the record.
  */
 
 #include <errno.h>
@@ -82,7 +82,10 @@ static int publish_record(struct rp_broker *b, const struct rp_route_key *k, str
 
 	if (broker_is_external(b, k->name))
 		return 0;
-	/* A sink on another node receives no deliveries from here, so its record is not needed. */
+	/*
+	 * A sink on another node receives no deliveries from here, so the sink's record is not
+	 * needed.
+	 */
 	if (k->kind != RP_KEY_DISPATCHER && k->kind != RP_KEY_CONSUMER)
 		return 0;
 	if (b->ops->tokens(b->ctx, shard, m.type) == 0 || !rp_list_empty(&b->outbox.backlog[shard]))
@@ -114,7 +117,7 @@ static int publish_node(struct rp_broker *b, uint64_t node)
 
 	bool known = rp_broker_node_get(b, node, &r);
 
-	/* This node's own record has been deleted, so restore it. */
+	/* This node's own record has been deleted, so restore the record. */
 	if (node == b->self.node && !known)
 		broker_write_self(b);
 	if (node == b->self.node || !known)

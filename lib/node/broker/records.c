@@ -5,7 +5,7 @@
  *
  * - A node record (/_ringpost/node/<id>) announces a node and its link addresses.
  * - A dispatcher record (/q/<name>) names the node that owns a queue, and the epoch.
- * - A consumer record (/q/<name>/c/<uuid>) names the consumer's node and holds its settings.
+ * - A consumer record (/q/<name>/c/<uuid>) names the consumer's node and holds the settings.
  *
  * The shards decide who dispatches a queue and where a consumer is, and this file writes those
  * decisions to the store. Clients may change only the settings in a record. publish.c handles the
@@ -65,7 +65,7 @@ struct rp_span broker_consumer_fields(
 
 /* ---- Writes by the node itself ---- */
 
-/* Applies a write without waiting for the peers. Replication sends it in the background. */
+/* Applies a write without waiting for the peers. Replication sends the write in the background. */
 static void write_txn(struct rp_broker *b, const struct rp_kv_txn *txn)
 {
 	struct rp_kv_writer writer = {.wall_us = b->now.wall_us, .now_ns = b->now.ns};
@@ -155,7 +155,7 @@ static void record_claim(struct rp_broker *b, struct rp_span name, uint32_t epoc
 	b->counters.claims_written++;
 }
 
-/* Deletes a queue's dispatcher record, unless a later claim has replaced it. */
+/* Deletes a queue's dispatcher record, unless a later claim has replaced the record. */
 static void record_release(struct rp_broker *b, struct rp_span name, uint32_t epoch)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX];
@@ -173,8 +173,8 @@ static void record_release(struct rp_broker *b, struct rp_span name, uint32_t ep
 
 /*
  * Updates a consumer's record. A consumer that arrives always takes the record. When a consumer
- * goes, the record changes only if it still names this node. An absent consumer's record is kept if
- * it has settings.
+ * goes, the record changes only if the record still names this node. An absent consumer's record is
+ * kept if it has settings.
  */
 static void record_presence(struct rp_broker *b, struct rp_span name,
 	const uint8_t uuid[RP_UUID_BYTES], enum rp_queue_presence presence)
@@ -331,7 +331,10 @@ int rp_broker_record_write(struct rp_broker *b, const struct rp_route_key *key,
 
 /* ---- Request and reply queues ---- */
 
-/* Returns a queue's dispatcher record, and its key in *key. `key_bytes` is the key's buffer. */
+/*
+ * Returns a queue's dispatcher record, and the record's key in *key. `key_bytes` is the key's
+ * buffer.
+ */
 static struct rp_dispatcher_record record_of(
 	struct rp_broker *b, struct rp_span name, struct rp_span *key, uint8_t *key_bytes)
 {

@@ -6,7 +6,7 @@
  * A shard decides which consumer receives a message, but only the control thread can write to the
  * client's connection. This file passes each DELIVERY to the consumer's API, and reports to the
  * shard when the message has been written. While the client applies backpressure, deliveries wait
- * in the consumer's backlog, from which the shard can recall them.
+ * in the consumer's backlog, from which the shard can recall a message.
  */
 
 #include <errno.h>
@@ -19,7 +19,7 @@
 #include <model/meta.h>
 #include <node/broker/broker_priv.h>
 
-/** A value with more mbuf segments than this is copied into one buffer for its delivery. */
+/** A value with more mbuf segments than this is copied into one buffer for the delivery. */
 #define PIECES_MAX 64
 
 /* ---- Opening and closing ---- */
@@ -142,7 +142,7 @@ int broker_consumer_open(
 	rp_hmap_add(&b->consumers.by_id, &k->by_id, id);
 	if (k->user)
 		rp_hmap_add(&b->consumers.by_uuid, &k->by_uuid, user_key(params->hash, k->uuid));
-	/* The shard uses the consumer's id as the token of its response. */
+	/* The shard uses the consumer's id as the token of the response. */
 	broker_expect_response_to(b, id, on_opened, k);
 	broker_send(b, k->shard, &m);
 	*revision = created_revision;
@@ -341,7 +341,7 @@ void broker_consumer_writable(void *backend, uint64_t id)
 	struct rp_broker *b = backend;
 	struct broker_consumer *k;
 
-	/* Each delivery may close the consumer, so look it up again every time. */
+	/* Each delivery may close the consumer, so look the consumer up again every time. */
 	while ((k = broker_consumer_find(b, id)) && !rp_list_empty(&k->backlog)) {
 		struct broker_backlogged *entry = rp_list_entry(
 			rp_list_pop_front(&k->backlog), struct broker_backlogged, node);
@@ -370,7 +370,7 @@ void broker_consumer_written(void *backend, uint64_t id, uint64_t message_id)
 
 /* ---- Taking messages back ---- */
 
-/* Removes a message from a consumer's backlog. Returns false if the backlog does not have it. */
+/* Removes a message from a consumer's backlog. Returns false if the backlog has no match. */
 static bool backlog_remove(struct broker_consumer *k, uint64_t message_id)
 {
 	struct rp_list *n;

@@ -3,7 +3,7 @@
 /*
  * Client writes to the key-value store, and the compaction of the store's history.
  *
- * A write is applied locally at once and then replicated. Its completion is always deferred to
+ * A write is applied locally at once and then replicated. The completion is always deferred to
  * rp_broker_run(), so the caller's callback never runs inside the store or inside replication.
  */
 
@@ -85,7 +85,9 @@ void broker_compaction_set(struct rp_broker *b, uint64_t retention_ns)
 	memset(b->store.samples, 0, sizeof(b->store.samples));
 }
 
-/* The oldest sample is one retention period old, so the history before it can be dropped. */
+/*
+ * The oldest sample is one retention period old, so the history before that sample can be dropped.
+ */
 uint64_t broker_compaction_run(struct rp_broker *b)
 {
 	uint64_t period_ns = b->store.auto_compaction_ns / BROKER_COMPACT_SAMPLES;
