@@ -358,7 +358,7 @@ def txn():
         assert b"SUCCESS" in run("go", "get k", "put /q/jobs/p/1 a").stdout and depth(node, "jobs") == 1
         assert b"more than one queue operation" in run("go", "put /q/jobs/p/2 a", "put /q/jobs/p/3 a").stderr
         assert b"cannot mix" in run("go", "put /q/jobs/p/2 a", "put k v").stderr
-        assert b"not in a txn" in run("go", f"put {new_key('jobs')} ;prefetch=1").stderr
+        assert b"a txn cannot write a queue or consumer record" in run("go", f"put {new_key('jobs')} ;prefetch=1").stderr
         assert depth(node, "jobs") == 1
 
 
