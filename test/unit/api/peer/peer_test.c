@@ -100,18 +100,18 @@ static void test_peer_header(void **state)
 	put.key = B("/q/jobs/p/t");
 	c->x_peer = true;
 	rig_send(c, &put);
-	assert_false(r->node.last_op.caller.peer);
-	assert_false(r->node.last_op.caller.loopback);
+	assert_false(r->node.last_caller.peer);
+	assert_false(r->node.last_caller.loopback);
 	fake_call_free(c);
 	assert_true(prove(r, conn, "secret"));
 	c = fake_call_new(r->server, RIG_PUT, conn);
 	rig_send(c, &put);
-	assert_false(r->node.last_op.caller.peer);
+	assert_false(r->node.last_caller.peer);
 	fake_call_free(c);
 	c = fake_call_new(r->server, RIG_PUT, conn);
 	c->x_peer = true;
 	rig_send(c, &put);
-	assert_true(r->node.last_op.caller.peer);
+	assert_true(r->node.last_caller.peer);
 	fake_call_free(c);
 	fake_conn_free(conn);
 }

@@ -89,6 +89,7 @@ static int check(void *ctx, enum rp_etcd_access access, struct rp_span key, stru
 {
 	struct fake_node *n = ctx;
 
+	n->last_caller = *caller;
 	if (!n->denied || caller->loopback || key.length < strlen(n->denied) ||
 		memcmp(key.data, n->denied, strlen(n->denied)) != 0)
 		return 0;

@@ -83,6 +83,7 @@ struct fake_node {
 	int64_t asked_lease;
 	uint32_t asked, asked_renew;
 	struct rp_request last_op;
+	struct rp_etcd_caller last_caller; /* the caller in the latest access check */
 	uint32_t ops, closes, accepted, rooms, records;
 	enum rp_etcd_consumer_end last_close;
 	uint64_t last_accepted_idx;
