@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The TSC-based clock of the shards: measurement, publication and reading. See clock.h. */
+
 #include <time.h>
 
 #include <rte_cycles.h>
@@ -13,7 +16,10 @@ static uint64_t clock_ns(clockid_t id)
 	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
 }
 
-/* The reading whose two TSC reads lie closest together: a preempted one would tilt the rate. */
+/*
+ * Reads the TSC and CLOCK_MONOTONIC at the same instant. Preemption would distort a sample, so the
+ * function keeps the fastest of eight attempts.
+ */
 static void measure(uint64_t *tsc, uint64_t *mono_ns)
 {
 	uint64_t best = UINT64_MAX;
@@ -34,6 +40,7 @@ static uint64_t scale(uint64_t ticks, uint64_t rate_q32)
 	return (uint64_t)(((__uint128_t)ticks * rate_q32) >> 32);
 }
 
+/* Writes a new anchor under the seqlock. */
 static void publish(struct rp_clock *c, uint64_t tsc, uint64_t mono_ns, uint64_t rate_q32)
 {
 	uint32_t s = atomic_load_explicit(&c->sequence, memory_order_relaxed);
@@ -80,13 +87,14 @@ void rp_clock_publish(struct rp_clock *c)
 	measure(&tsc, &ns);
 	if (tsc - c->measured_tsc == 0 || ns - c->measured_ns < RP_NS_PER_MS)
 		return;
-	/* The rate over the whole life: the longer, the better measured. */
+	/* Measure the rate since startup, because a longer interval gives a more precise rate. */
 	rate = (uint64_t)(((__uint128_t)(ns - c->measured_ns) << 32) / (tsc - c->measured_tsc));
 	shown_ns = c->mono_ns + scale(tsc - c->tsc, c->ns_per_tsc_q32);
 	publish(c, tsc, shown_ns,
 		rp_clock_slewed_rate(rate, (int64_t)(ns - shown_ns), RP_NS_PER_S));
 }
 
+/* Copies the current anchor into the reader, retrying while the control thread writes. */
 static void reload(struct rp_clock_reader *r)
 {
 	const struct rp_clock *c = r->clock;
@@ -106,7 +114,7 @@ static void reload(struct rp_clock_reader *r)
 			return;
 		}
 	}
-	/* The writer was preempted half way; the next turn tries again with the old view. */
+	/* The writer was preempted during an update. The next rp_clock_now() tries again. */
 }
 
 void rp_clock_reader_init(struct rp_clock_reader *r, const struct rp_clock *c)

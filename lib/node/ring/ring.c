@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Every user of these rings is in this file, so the choice of their memory model is made here: C11
- * atomics, which the thread sanitizer can follow. */
+/*
+ * The rings between the threads of a node. ring.h describes the slot classes and the wakeup
+ * handshake.
+ *
+ * This file is the only user of these rte_rings, so the file can choose their memory model. The
+ * thread sanitizer understands DPDK's C11 model.
+ */
 #ifndef RTE_USE_C11_MEM_MODEL
 #define RTE_USE_C11_MEM_MODEL
 #endif
@@ -28,52 +33,68 @@
 #define RING_SHARD_BACKLOG 1024u
 #define RING_SLOTS_MAX (1u << 20)
 
+/* A circular buffer, private to the sender, of messages that did not fit into the ring. */
 struct ring_backlog {
 	struct rp_ring_msg *slots;
 	uint8_t *flags;
 	uint32_t size, first, length;
 };
 
-/** One direction between two endpoints. */
+/** The ring from one endpoint to another. The fields are grouped into cache lines by writer. */
 struct ring_pair {
-	/* Set at creation, read by both. */
+	/* Set at creation and read by both threads. */
 	struct rte_ring *ring;
-	/** Per slot of the ring, flags its message was sent; NULL between shards. Written before
-	 * the enqueue, read before the dequeue, ordered by the ring's own tails. */
+	/**
+	 * The send flags of the message in each slot, or NULL for a ring between shards. The sender
+	 * writes an entry before the enqueue, and the receiver reads the entry before the dequeue.
+	 * The ring's tail indexes order these accesses.
+	 */
 	uint8_t *flags;
 	uint32_t normal_slots, reserve_slots, response_slots;
 
-	/* Producer only. */
-	uint32_t in_ring[3] __rte_cache_aligned; /**< by class, as of `seen_tail` */
-	uint32_t seen_tail;			 /**< the consumer's tail that is accounted for */
-	uint32_t requests_pending;		 /**< answers that this side waits for */
-	uint32_t responses_owed;		 /**< answers that this side owes */
-	bool waits;				 /**< something was refused or is in the backlog */
-	uint32_t waits_tail;			 /**< the consumer's tail when that was found */
+	/* Used only by the sender. */
+	/** Messages in the ring by class, as of `seen_tail`. */
+	uint32_t in_ring[3] __rte_cache_aligned;
+	/** The receiver's tail index when the sender last read that index. */
+	uint32_t seen_tail;
+	/** Requests sent on this ring whose response has not been received. */
+	uint32_t requests_pending;
+	/** Responses that still have to be sent on this ring. */
+	uint32_t responses_owed;
+	bool waits; /**< A message was refused or backlogged. */
+	/** The value of `seen_tail` when `waits` was set. */
+	uint32_t waits_tail;
 	struct ring_backlog backlog;
 
-	/* Producer sets, consumer clears. */
+	/*
+	 * The sender sets this flag to request a wakeup for new space. The receiver clears the
+	 * flag.
+	 */
 	uint32_t wants_space __rte_cache_aligned;
 };
 
+/* A thread's access to its outgoing and incoming rings. */
 struct rp_ring_endpoint {
 	/* Set at creation. */
 	struct rp_ring_set *x;
 	unsigned id;
 	int fd;
-	struct ring_pair *out[RP_RING_ENDPOINTS_MAX]; /**< NULL where there is no such pair */
+	/** Indexed by endpoint id. NULL for absent endpoints. */
+	struct ring_pair *out[RP_RING_ENDPOINTS_MAX];
 	struct ring_pair *in[RP_RING_ENDPOINTS_MAX];
 
-	/* Owner only. */
-	uint64_t sent_to __rte_cache_aligned; /**< endpoints to look after at the next flush */
+	/*
+	 * Used only by the owner. The bit masks name the endpoints that the next flush must visit.
+	 */
+	uint64_t sent_to __rte_cache_aligned;
 	uint64_t taken_from;
 	uint64_t backlog_to;
 	unsigned next_from;
 
-	/* Owner writes, any thread reads. */
+	/* Written by the owner and read by any thread. */
 	struct rp_ring_stats stats;
 
-	/* Owner sets, whoever rings clears. */
+	/* Set by the owner before sleeping, and cleared by the thread that wakes the owner. */
 	uint32_t sleeping __rte_cache_aligned;
 };
 
@@ -84,7 +105,9 @@ struct rp_ring_set {
 
 #define RING_BIT(id) (UINT64_C(1) << (id))
 
-/** Only the owner of a counter writes it, so no read-modify-write is needed. */
+/**
+ * Adds to a counter. Each counter has a single writer, so no atomic read-modify-write is needed.
+ */
 static void ring_count(uint64_t *counter, uint64_t n)
 {
 	__atomic_store_n(counter, __atomic_load_n(counter, __ATOMIC_RELAXED) + n, __ATOMIC_RELAXED);
@@ -165,6 +188,7 @@ static struct rp_ring_endpoint *endpoint_create(struct rp_ring_set *x, unsigned 
 	return e;
 }
 
+/* Fills in the defaults and validates the result. Returns 0 or -EINVAL. */
 static int ring_config_complete(struct rp_ring_config *c)
 {
 	if (c->shard_count < 1 || c->shard_count > RP_SHARDS_MAX)
@@ -190,6 +214,7 @@ static int ring_config_complete(struct rp_ring_config *c)
 	return 0;
 }
 
+/* Creates a ring for every ordered pair of endpoints. */
 static int ring_connect(struct rp_ring_set *x, const struct rp_ring_config *c)
 {
 	for (unsigned from = 0; from < RP_RING_ENDPOINTS_MAX; from++) {
@@ -217,7 +242,7 @@ uint64_t rp_ring_memory_bytes(unsigned shards)
 
 struct rp_ring_set *rp_ring_set_create(const struct rp_ring_config *config)
 {
-	/* Names of rings are per process; several instances may live in one. */
+	/* Ring names must be unique in the process, which may contain several nodes. */
 	static uint32_t instances;
 	struct rp_ring_config c = *config;
 	struct rp_ring_set *x;
@@ -276,14 +301,14 @@ unsigned rp_ring_endpoint_id(const struct rp_ring_endpoint *e)
 	return e->id;
 }
 
-/* ---- tokens ---- */
+/* ---- slot accounting ---- */
 
 static uint32_t ring_consumer_tail(const struct ring_pair *p)
 {
 	return __atomic_load_n(&p->ring->cons.tail, __ATOMIC_ACQUIRE);
 }
 
-/** Looks at flags far the consumer is, and gives back the tokens of what it has taken out. */
+/** Releases the slots of the messages that the receiver has dequeued since the last call. */
 static void ring_reclaim(struct ring_pair *p)
 {
 	uint32_t tail = ring_consumer_tail(p);
@@ -300,7 +325,7 @@ static void ring_reclaim(struct ring_pair *p)
 	}
 }
 
-/** Slots of the ring that a message of this class may take, as of the last look. */
+/** Returns the free slots for a class, as of the last ring_reclaim(). */
 static uint32_t ring_slots(const struct ring_pair *p, unsigned class)
 {
 	uint32_t both, left;
@@ -314,7 +339,7 @@ static uint32_t ring_slots(const struct ring_pair *p, unsigned class)
 	return left;
 }
 
-/** Answer slots of the ring that comes back which a message of this class may hold in addition. */
+/** Returns how many more response slots of the opposite ring requests of this class may reserve. */
 static uint32_t request_budget(const struct rp_ring_endpoint *e, unsigned to, unsigned class)
 {
 	const struct ring_pair *p = e->out[to];
@@ -326,8 +351,8 @@ static uint32_t request_budget(const struct rp_ring_endpoint *e, unsigned to, un
 }
 
 /**
- * Marks the pair as one that waits until the consumer takes something out: anything past the look
- * on which the refusal rests, or what it took out meanwhile would be missed.
+ * Requests a wakeup when the receiver dequeues a message. The reference point is `seen_tail`, on
+ * which the refusal was based. A fresh read of the tail would miss messages dequeued in between.
  */
 static void ring_wait_for(struct ring_pair *p)
 {
@@ -378,7 +403,7 @@ static void ring_enqueue(
 	ring_count(&e->stats.sent, 1);
 }
 
-/** Moves what fits from the backlog into the ring. */
+/** Moves as many backlogged messages into the ring as fit. */
 static void ring_backlog_move(struct rp_ring_endpoint *e, unsigned to)
 {
 	struct ring_pair *p = e->out[to];
@@ -398,6 +423,7 @@ static void ring_backlog_move(struct rp_ring_endpoint *e, unsigned to)
 		e->backlog_to &= ~RING_BIT(to);
 }
 
+/* Appends a message to the backlog. Returns false if the backlog is full. */
 static bool ring_backlog_push(
 	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned flags)
 {
@@ -490,7 +516,10 @@ unsigned rp_ring_recv(
 	uint32_t n;
 
 	RP_ASSERT(from < RP_RING_ENDPOINTS_MAX && p);
-	/* Read once: the producer goes on meanwhile. */
+	/*
+	 * RP_MIN evaluates its arguments twice, and the sender keeps enqueuing, so read the count
+	 * first.
+	 */
 	n = ring_unread(p);
 	n = RP_MIN(n, max);
 	if (n == 0)
@@ -530,7 +559,7 @@ unsigned rp_ring_recv_any(
 	return done;
 }
 
-/* ---- wake-ups ---- */
+/* ---- wakeups ---- */
 
 static void wake_if_sleeping(struct rp_ring_endpoint *e, struct rp_ring_endpoint *sleeper)
 {
@@ -538,7 +567,7 @@ static void wake_if_sleeping(struct rp_ring_endpoint *e, struct rp_ring_endpoint
 
 	if (__atomic_load_n(&sleeper->sleeping, __ATOMIC_SEQ_CST) == 0)
 		return;
-	/* Of several senders one rings. */
+	/* If several senders see the flag, only the first writes to the eventfd. */
 	if (__atomic_exchange_n(&sleeper->sleeping, 0, __ATOMIC_SEQ_CST) == 0)
 		return;
 	RP_ASSERT(write(sleeper->fd, &one, sizeof(one)) == sizeof(one));
@@ -557,8 +586,10 @@ uint32_t rp_ring_flush(struct rp_ring_endpoint *e)
 	}
 	if ((e->sent_to | e->taken_from) == 0)
 		return left;
-	/* What was put into and taken out of the rings is visible before `sleeping` and
-	 * `wants_space` are read: the other half of the handshake in rp_ring_sleep_begin(). */
+	/*
+	 * The enqueues and dequeues must be visible before `sleeping` and `wants_space` are read.
+	 * This barrier pairs with the barrier in rp_ring_sleep_begin().
+	 */
 	rte_smp_mb();
 	for (uint64_t m = e->sent_to; m != 0; m &= m - 1)
 		wake_if_sleeping(e, e->x->endpoints[__builtin_ctzll(m)]);
@@ -568,7 +599,10 @@ uint32_t rp_ring_flush(struct rp_ring_endpoint *e)
 
 		if (__atomic_load_n(&p->wants_space, __ATOMIC_RELAXED) == 0)
 			continue;
-		/* Cleared before `sleeping` is read: the other half of rearm_space_wakeups(). */
+		/*
+		 * Clear the flag before reading `sleeping`. This order pairs with
+		 * rearm_space_wakeups().
+		 */
 		__atomic_exchange_n(&p->wants_space, 0, __ATOMIC_SEQ_CST);
 		wake_if_sleeping(e, e->x->endpoints[from]);
 	}
@@ -601,9 +635,11 @@ int rp_ring_fd(const struct rp_ring_endpoint *e)
 }
 
 /**
- * Says again which pairs wait, once `sleeping` is set. A consumer that took something out before
- * the look on which a refusal rests may have found the flag after it: it cleared it and rang
- * nobody, as this end was awake, and would not ring for what it takes out next.
+ * Sets `wants_space` again on every ring that is waiting, after `sleeping` has been set.
+ *
+ * A receiver may have dequeued messages before the refusal, but seen `wants_space` only after the
+ * refusal. That receiver cleared the flag while this endpoint was still awake, and would send no
+ * wakeup for later dequeues.
  */
 static void rearm_space_wakeups(struct rp_ring_endpoint *e)
 {
@@ -631,7 +667,7 @@ void rp_ring_sleep_end(struct rp_ring_endpoint *e)
 	uint64_t value;
 
 	__atomic_store_n(&e->sleeping, 0, __ATOMIC_SEQ_CST);
-	/* Non-blocking; nothing to read is as good. */
+	/* The descriptor is non-blocking, and EAGAIN only means that no wakeup was sent. */
 	if (read(e->fd, &value, sizeof(value)) < 0)
 		RP_ASSERT(errno == EAGAIN || errno == EINTR);
 }

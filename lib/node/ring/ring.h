@@ -2,53 +2,55 @@
 #pragma once
 
 /*
- * The rings between the planes: one single-producer single-consumer rte_ring per ordered pair
- * (shard to shard, control to shard, shard to control) that carries struct rp_ring_msg by value
- * (design 2.3). What the messages mean is in message.h; this file only moves them.
+ * The rings that connect the threads of a node.
  *
- *   1. rp_ring_set_create() on the control thread after EAL's start, before any shard runs.
- *   2. Each side takes its end: rp_ring_endpoint(x, shard) or rp_ring_endpoint(x, RP_RING_CONTROL).
- * An end is used by one thread only.
- *   3. A turn of either loop: rp_ring_recv() until it gives nothing or the turn's budget is used,
- *      work, rp_ring_send(), and once at the turn's end rp_ring_flush(): it moves the backlog and
- *      rings whoever sleeps. Without the flush a sleeper may not learn of what was sent to it.
- *   4. To sleep: rp_ring_sleep() (shard), or rp_ring_sleep_begin(), epoll on rp_ring_fd(),
- *      rp_ring_sleep_end() (control).
- *   5. After the threads have stopped: recv on every end frees what the messages hold, then
- *      rp_ring_set_destroy().
+ * Every shard and the control thread own an endpoint. Each ordered pair of endpoints has a
+ * single-producer, single-consumer rte_ring that carries struct rp_ring_msg by value. message.h
+ * defines the messages; this file only transports them.
  *
- * Token rule of the control<->shard rings. A ring of N usable slots is cut in three parts, normal,
- * reserve and answers: N = n + r + a. The producer knows the class of each message that it has in
- * the ring, and what the consumer has taken out.
+ * Unless a comment says otherwise, only the thread that owns an endpoint may pass that endpoint to
+ * a function. The usual sequence is:
  *
- *   - Class NORMAL is sent while the ring holds fewer than n NORMAL messages and fewer than n + r
- *     NORMAL and RESERVE ones together; otherwise send() says -EAGAIN and nothing is taken: the
- *     caller holds its message.
- *   - Class RESERVE (acknowledges, cancels, withdrawals) needs the second only. Past it the message
- *     waits in a bounded backlog of the sender, in order, and NORMAL ones are refused meanwhile;
- *     -EAGAIN only when the backlog is full too.
- *   - A message that wants an answer is sent with RP_RING_REQUEST. It also takes one of the `a`
- *     answer slots of the ring that comes back, and holds it until the answer has been received
- *     here; NORMAL asks may hold all but an eighth of them, RESERVE asks all.
- *   - Class ANSWER answers one message received with RP_RING_REQUEST, exactly one for each.
+ * 1. The control thread calls rp_ring_set_create() after the EAL has started and before any shard
+ * runs.
+ * 2. Each thread obtains its endpoint from rp_ring_endpoint().
+ * 3. In each loop iteration, a thread receives messages, sends messages, and finally calls
+ * rp_ring_flush(). Only the flush wakes a sleeping receiver.
+ * 4. An idle thread calls rp_ring_sleep_begin(), waits for rp_ring_fd(), and calls
+ * rp_ring_sleep_end().
+ * 5. After the threads have stopped, the owner drains every endpoint to free the mbufs, and calls
+ * rp_ring_set_destroy().
  *
- * Answers always fit. At any moment the answers that lie in a ring were each requests_pending for
- * by a message whose answer slot is still held by the asker, so there are at most a of them; NORMAL
- * and RESERVE together are at most n + r by the first rule; a + n + r = N. So send() of an ANSWER
- * never fails, no side ever waits with an answer in its hand, and both sides can always go on
- * draining what comes in: there is no cycle of waits. RP_ASSERT holds the callers to "exactly one
- * answer for each ask".
+ * Backpressure between the control thread and a shard
  *
- * Shard<->shard rings have no classes. When the ring is full, send() puts the message into a
- * bounded backlog of the sender, in order; flush() moves it on; the sender goes on draining its own
- * inputs. When the backlog is full as well, send() says -ENOBUFS, nothing is taken, and the caller
- * drops and counts, or holds.
+ * The slots of a ring are divided into n normal, r reserve and a response slots. The sender tracks
+ * how many messages of each class (enum rp_ring_send_flags) are in the ring.
  *
- * Wake-ups. Each end has an eventfd and a `sleeping` word. The sleeper stores sleeping = 1, passes
- * a full barrier and looks once more at everything that could wake it; a sender publishes its
- * messages, passes a full barrier (once a flush, not once a message) and reads the word. One of the
- * two sees the other, so no wake-up is lost, and nobody makes a system call for an end that is
- * awake. The same handshake tells an end that ran out of tokens when there are some again.
+ * - A NORMAL message is accepted while the ring has fewer than n NORMAL messages, and fewer than n
+ *   + r NORMAL and RESERVE messages together. Otherwise the send fails with -EAGAIN.
+ * - A RESERVE message needs only the second condition. When that fails, the message waits in the
+ *   sender's bounded backlog. NORMAL messages are refused while the backlog is not empty, which
+ *   preserves the order.
+ * - A message with RP_RING_REQUEST also reserves a response slot in the opposite ring, until the
+ *   response has been received. NORMAL requests may reserve seven eighths of the response slots,
+ *   and RESERVE requests may reserve all.
+ * - A RESPONSE message completes exactly one request, and bypasses the backlog.
+ *
+ * Every response in a ring has a reserved slot, so sending a response never fails. Both threads can
+ * therefore always keep receiving, and full rings cannot cause a deadlock.
+ *
+ * Backpressure between shards
+ *
+ * Rings between shards have no classes. A message that finds the ring full waits in the sender's
+ * backlog. When the backlog is full too, the send fails with -ENOBUFS.
+ *
+ * Wakeups
+ *
+ * Each endpoint has an eventfd and a `sleeping` flag. A thread that wants to sleep sets the flag,
+ * executes a full memory barrier, and checks its rings again. A sender enqueues messages, executes
+ * a full barrier in rp_ring_flush(), and reads the flag. At least one of the two threads sees the
+ * other's write, so no wakeup is lost, and a thread that is awake costs the sender no system call.
+ * The same handshake wakes a sender when a full ring has space again.
  */
 
 #include <stdbool.h>
@@ -60,11 +62,11 @@
 struct rp_ring_set;
 struct rp_ring_endpoint;
 
-/** The control thread's end; shards are 0 .. shard_count - 1. */
+/** The id of the control thread's endpoint. The id of a shard's endpoint is the shard's index. */
 #define RP_RING_CONTROL RP_SHARDS_MAX
 #define RP_RING_ENDPOINTS_MAX (RP_SHARDS_MAX + 1)
 
-/** Counters of an end; any thread may read them, relaxed. */
+/** The counters of an endpoint. Any thread may read the counters with rp_ring_get_stats(). */
 #define RP_RING_COUNTERS(X)                                                                       \
 	X(sent, "Messages that the thread put into rings")                                        \
 	X(received, "Messages that the thread took from rings")                                   \
@@ -80,93 +82,177 @@ struct rp_ring_stats {
 #undef X
 };
 
+/** The sizes and placement of the rings. A size of 0 selects the default. */
 struct rp_ring_config {
-	unsigned shard_count;		 /**< 1 .. RP_SHARDS_MAX */
-	int control_socket;		 /**< NUMA socket, or SOCKET_ID_ANY (-1) */
-	int shard_socket[RP_SHARDS_MAX]; /**< of the rings that the shard reads */
-	uint32_t control_slots; /**< N of each control<->shard ring; 0 = 8191 (2^n - 1 wastes none)
-				 */
-	uint32_t control_reserve_slots;	 /**< r; 0 = N / 8 */
-	uint32_t control_response_slots; /**< a; 0 = N / 2; n = N - r - a must be >= 1 */
-	uint32_t control_backlog_slots;	 /**< for RESERVE messages of either side; 0 = 4096 */
-	uint32_t shard_slots;		 /**< of each shard->shard ring; 0 = 1023 */
-	uint32_t shard_backlog_slots;	 /**< of each shard->shard backlog; 0 = 1024 */
+	unsigned shard_count; /**< 1 to RP_SHARDS_MAX. */
+	/** NUMA socket of the rings that the control thread reads, or SOCKET_ID_ANY. */
+	int control_socket;
+	int shard_socket[RP_SHARDS_MAX]; /**< NUMA socket of the rings that each shard reads. */
+	/**
+	 * Total slots of each ring to or from the control thread. The default is 8191, because an
+	 * rte_ring of 2^k - 1 slots wastes no memory.
+	 */
+	uint32_t control_slots;
+	/** Reserve slots among control_slots. The default is an eighth. */
+	uint32_t control_reserve_slots;
+	/**
+	 * Response slots among control_slots. The default is half. At least one normal slot must
+	 * remain.
+	 */
+	uint32_t control_response_slots;
+	/** Backlog of each ring to or from the control thread. The default is 4096. */
+	uint32_t control_backlog_slots;
+	/** Slots of each ring between shards. The default is 1023. */
+	uint32_t shard_slots;
+	/** Backlog of each ring between shards. The default is 1024. */
+	uint32_t shard_backlog_slots;
 };
 
-/** Returns the bytes of DPDK memory that the rings of `shards` shards take at default sizes. */
+/**
+ * Estimates the DPDK memory that the rings need at their default sizes. Any thread may call this
+ * function.
+ *
+ * @param shards The number of shards, at least 1.
+ * @return The size in bytes.
+ */
 uint64_t rp_ring_memory_bytes(unsigned shards);
 
-/** NULL and errno: EINVAL, ENOMEM, EMFILE. Control thread, EAL running. */
+/**
+ * Creates all endpoints and rings of a node. Call this function on the control thread, with the EAL
+ * running.
+ *
+ * @param config Copied.
+ * @return The set, or NULL with errno set to EINVAL, ENOMEM or EMFILE.
+ */
 struct rp_ring_set *rp_ring_set_create(const struct rp_ring_config *config);
-/** NULL is fine. Messages still inside are forgotten, not freed: drain first. */
+
+/**
+ * Frees the endpoints and rings after all threads have stopped using them. The mbufs of unread
+ * messages are not freed, so drain the rings first.
+ *
+ * @param x The set, or NULL.
+ */
 void rp_ring_set_destroy(struct rp_ring_set *x);
 
-/** borrow, valid until destroy; RP_ASSERT on an id that does not exist. */
+/**
+ * Looks up an endpoint. Any thread may call this function.
+ *
+ * @param id A shard index or RP_RING_CONTROL. An unknown id fails an assertion.
+ * @return The endpoint, which is valid until the set is destroyed.
+ */
 struct rp_ring_endpoint *rp_ring_endpoint(struct rp_ring_set *x, unsigned id);
+
+/** Returns the endpoint's shard index, or RP_RING_CONTROL. Any thread may call this function. */
 unsigned rp_ring_endpoint_id(const struct rp_ring_endpoint *e);
 
 /**
- * Copies *m into the ring to `to` (not this end itself). take on 0: what the message holds (mbufs)
- * is the receiver's. -EAGAIN: out of tokens, hold it and try again when rp_ring_space() is not 0
- * (the end is woken for that); -ENOBUFS: shard->shard, ring and backlog full. `flags` is an
- * enum rp_ring_how; between shards it must be RP_RING_NORMAL.
+ * Sends a message with explicit flags. Most callers use rp_ring_post() instead.
+ *
+ * @param to The id of another endpoint.
+ * @param m Copied. On success the receiver becomes the owner of the message's mbufs. On failure the
+ *   caller keeps the mbufs.
+ * @param flags A combination of enum rp_ring_send_flags. Between shards the value must be
+ *   RP_RING_NORMAL.
+ * @return 0 on success. -EAGAIN if a ring to or from the control thread has no space for this
+ *   class; the endpoint is woken when the caller should retry. -ENOBUFS if a ring between shards
+ *   and its backlog are both full.
  */
 int rp_ring_send(
 	struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m, unsigned flags);
 
-/** rp_ring_send() with the `flags` of m->type (between shards: NORMAL). */
+/**
+ * Sends a message with the flags that message.h defines for its type.
+ *
+ * @return The result of rp_ring_send(), whose ownership rules also apply.
+ */
 int rp_ring_post(struct rp_ring_endpoint *e, unsigned to, const struct rp_ring_msg *m);
 
 /**
- * How many messages sent with `flags` would be taken now; UINT32_MAX is never returned. For ANSWER:
- * flags many answers are responses_owed to `to`. 0 also marks the end as one that waits for tokens,
- * so that it is woken when there are some.
+ * Counts the messages that rp_ring_send() would accept now. If the ring is full, the endpoint is
+ * woken when the receiver makes space.
+ *
+ * @param to The id of another endpoint.
+ * @param flags The flags that the messages would be sent with.
+ * @return The number of messages. For RP_RING_RESPONSE, the number of responses owed to `to`.
  */
 uint32_t rp_ring_space(struct rp_ring_endpoint *e, unsigned to, unsigned flags);
 
-/** Up to `max` messages of one sender, oldest first. take: what they hold is the caller's. */
+/**
+ * Receives messages from one sender, oldest first.
+ *
+ * @param from The id of the sender.
+ * @param out Receives up to `max` messages. The caller becomes the owner of their mbufs.
+ * @return The number of messages received, which may be 0.
+ */
 unsigned rp_ring_recv(
 	struct rp_ring_endpoint *e, unsigned from, struct rp_ring_msg *out, unsigned max);
 
 /**
- * Up to `max` messages from whoever has some, each sender's in order, the senders in turn: the next
- * call begins behind the one that this call ended with. `from` (may be NULL) gets the sender of
- * each.
+ * Receives messages from all senders. Each sender's messages stay in order. Successive calls serve
+ * the senders round-robin, so a busy sender cannot starve the others.
+ *
+ * @param out Receives up to `max` messages. The caller becomes the owner of their mbufs.
+ * @param from Receives the sender's id for each message. May be NULL.
+ * @return The number of messages received, which may be 0.
  */
 unsigned rp_ring_recv_any(
 	struct rp_ring_endpoint *e, struct rp_ring_msg *out, uint8_t *from, unsigned max);
 
-/** How many messages to that end wait in the backlog. */
+/** Returns the number of messages for endpoint `to` that wait in this endpoint's backlog. */
 uint32_t rp_ring_backlog(const struct rp_ring_endpoint *e, unsigned to);
 
-/** Moves the backlog, rings sleepers. How many messages are still in the backlog. */
+/**
+ * Moves backlogged messages into their rings and wakes the endpoints that have new messages or new
+ * space. Call this function at the end of every loop iteration.
+ *
+ * @return The number of messages that remain in the backlogs.
+ */
 uint32_t rp_ring_flush(struct rp_ring_endpoint *e);
 
 /**
- * Is there something to receive, or did the receiver of a backlog or of a refused message take
- * something out? The latter is told once: then try again.
+ * Checks whether the endpoint has work to do.
+ *
+ * @return True if a message can be received, or if a ring that was full has gained space. New space
+ *   is reported only once, so the caller must retry its sends.
  */
 bool rp_ring_pending(struct rp_ring_endpoint *e);
 
-/** The eventfd of this end (borrow), for epoll; readable when it was is_woken. */
+/**
+ * Returns the eventfd that becomes readable when the endpoint is woken. The endpoint owns the
+ * descriptor.
+ */
 int rp_ring_fd(const struct rp_ring_endpoint *e);
 
 /**
- * Declares this end asleep. False: there is work, do not sleep (and the end is awake again). True:
- * now block on rp_ring_fd(), then rp_ring_sleep_end(). Flushes first.
+ * Flushes the endpoint and announces that its thread is about to sleep.
+ *
+ * @return True if the thread may now wait for rp_ring_fd(), and must then call rp_ring_sleep_end().
+ *   False if work is pending and the thread must stay awake.
  */
 bool rp_ring_sleep_begin(struct rp_ring_endpoint *e);
-/** Declares this end awake and clears its eventfd. Harmless when it did not sleep. */
+
+/**
+ * Marks the endpoint as awake and resets its eventfd. The call is harmless if the thread did not
+ * sleep.
+ */
 void rp_ring_sleep_end(struct rp_ring_endpoint *e);
 
-/** Wakes end `to`, asleep or not (a stop, a signal). Any thread. */
+/**
+ * Wakes an endpoint unconditionally, for example to make its thread notice a stop request. Any
+ * thread may call this function.
+ *
+ * @param to The id of the endpoint.
+ */
 void rp_ring_wake(struct rp_ring_set *x, unsigned to);
 
-/** Messages in the ring between two endpoints, and flags many it takes; 0, 0: there is none. Any
- * thread.
+/**
+ * Reports how full the ring from one endpoint to another is. Any thread may call this function.
+ *
+ * @param used Receives the number of unread messages, or 0 if the ring does not exist.
+ * @param size Receives the capacity in messages, or 0 if the ring does not exist.
  */
 void rp_ring_usage(
 	const struct rp_ring_set *x, unsigned from, unsigned to, uint32_t *used, uint32_t *size);
 
-/** A copy of the counters. Any thread. */
+/** Copies the endpoint's counters to `out`. Any thread may call this function. */
 void rp_ring_get_stats(const struct rp_ring_endpoint *e, struct rp_ring_stats *out);

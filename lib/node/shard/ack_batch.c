@@ -1,8 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Acknowledges that come together: who writes what a queue brings in batches acknowledges a batch,
- * and one message on each ring does for all of it.
+ * Batched acks. A consumer that processes messages in batches, such as a sink, acks a whole batch
+ * with one ACK_BATCH message and receives one RESPONSE.
+ *
+ * The queues complete each ack separately, and possibly later, if another node is the dispatcher.
+ * This file counts those results in a slot of rp_engine.acks. The broker keeps at most
+ * RP_RING_ACK_BATCHES_PENDING_MAX batches pending, so a slot is always free.
  */
 
 #include <string.h>
@@ -13,8 +17,12 @@
 #include <base/util/mbuf.h>
 #include <node/shard/engine_priv.h>
 
-/** In the tokens of single ones; control's have bits above it, or are far below. */
+/**
+ * The token of an ack in a batch is this value plus the batch's slot index. The control thread uses
+ * no tokens in that range.
+ */
 #define BATCH_TOKEN_FLAG (1ull << 55)
+/* Message ids are copied out of the mbuf in chunks of this size. */
 #define CHUNK 32
 
 static RP_APART void send_response(struct rp_engine *e, const struct engine_ack_batch *g)
@@ -30,6 +38,7 @@ static RP_APART void send_response(struct rp_engine *e, const struct engine_ack_
 	engine_send_control(e, &m);
 }
 
+/* Drops one pending count, and sends the response if the count was the last. */
 static void release_batch(struct rp_engine *e, struct engine_ack_batch *g)
 {
 	RP_ASSERT(g->open > 0);
@@ -47,7 +56,7 @@ void engine_on_ack_batch(
 		RP_ASSERT(++g < e->acks + RP_RING_ACK_BATCHES_PENDING_MAX);
 	RP_ASSERT(m->ack_batch.count <= RP_RING_ACK_BATCH_MAX &&
 		  m->mbuf->pkt_len == m->name_length + m->ack_batch.count * sizeof(idx[0]));
-	/* One more than found are, so that it is not over while they are begun. */
+	/* The extra count prevents the batch from completing before all its acks have started. */
 	*g = (struct engine_ack_batch){
 		.token = m->ack_batch.token, .open = m->ack_batch.count + 1, .status = RP_Q_OK};
 	for (uint32_t i = 0; i < m->ack_batch.count; i += CHUNK) {

@@ -1,6 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* x */
+/*
+ * Creation of the shard engine, and the poll functions that run its layers in order.
+ *
+ * The other files of the engine are:
+ *
+ *   inbox.c       handles the messages from the rings
+ *   outbox.c      sends messages to the control thread and to other shards
+ *   queue_ops.c   turns the callbacks of the queues into ring messages
+ *   stream_ops.c  passes the callbacks of the streams to the queues
+ *   links.c       moves frames between links and streams, across shards if necessary
+ *   ports.c       owns the TCP stacks, and moves packets between shards
+ *   peers.c       tracks which nodes are reachable
+ *   ack_batch.c   combines the results of batched acks
+ *   snapshot.c    copies statistics for metrics and the Admin service
+ *   view.c        lists queues, consumers, streams and messages in pages
+ */
 
 #include <errno.h>
 #include <stdlib.h>
@@ -9,6 +24,7 @@
 
 /* ---- creation ---- */
 
+/* Listens for links on the TCP stack of every port, and on kernel TCP if configured. */
 static int listen_links(struct rp_engine *e, const struct rp_engine_config *c)
 {
 	e->ktcp = c->ktcp;
@@ -21,7 +37,10 @@ static int listen_links(struct rp_engine *e, const struct rp_engine_config *c)
 	return c->ktcp ? rp_links_listen(e->links, c->ktcp, c->listen_port) : 0;
 }
 
-/* Every shard has links, to know of them; those of link_shards carry some. */
+/*
+ * Creates the links object. Every shard needs the object to learn the state of bundles, but only
+ * the shards in `link_shards` listen and own connections.
+ */
 static int create_links(struct rp_engine *e, const struct rp_engine_config *c)
 {
 	struct rp_links_config links = c->links;
@@ -108,10 +127,13 @@ void rp_engine_set_rto_floor(struct rp_engine *e, uint64_t rto_min_ns)
 		rp_tcp_set_rto_floor(e->tcp[i], rto_min_ns);
 }
 
-/* ---- a iterate ---- */
+/* ---- polling ---- */
 
-/* Phase 1 is over when nothing is to go to another node, or on its way found; phase 2 when no link
- * is up. */
+/*
+ * Sends STOPPED when the current stop phase has finished. The first phase ends when no message
+ * waits for another node and no queue remains to be transferred. The second phase ends when no
+ * bundle is up.
+ */
 static void stop_check(struct rp_engine *e)
 {
 	struct rp_deliver_info info;
@@ -129,6 +151,7 @@ static void stop_check(struct rp_engine *e)
 	e->stop_phase = RP_RING_STOP_NONE;
 }
 
+/* Lets the streams retry after a full ring to a link's shard refused a frame. */
 static void unblock(struct rp_engine *e, uint64_t now_ns)
 {
 	e->out_blocked = false;

@@ -2,18 +2,27 @@
 #pragma once
 
 /*
- * One shard's machine: TCP stacks, links, Deliver and queues, wired together. It reads no clock and
- * touches no device or ring; lib/node/shard and test/sim feed it and carry out what it asks.
+ * The shard engine: everything that a shard does, except I/O.
  *
- *   1. rp_engine_create(). The shards of `link_shards` own links; a shard reaches a peer's link
- *      through its owner, by FRAME_OUT and FRAME_IN, and `link_shard` leads them. A shard may have
- *      a stack of its own on each port, with a queue of the port that its lcore polls, or without:
- *      then another one's is used.
- *   2. Each loop iterate: rp_engine_on_message() for what the rings brought, rp_engine_rx() for
- * each port's burst, then rp_engine_poll(), then rp_engine_tx() of each port until it is empty.
- *   3. rp_engine_next_deadline() says how long the loop may sleep.
+ * The engine creates and connects the layers of the data path: a TCP stack for each port (net/tcp),
+ * the links to peers (cluster/link), the streams on the links (cluster/stream) and the queues
+ * (queue). The engine reads no clock and touches no device or ring. The loop in shard.c, the
+ * simulator and ringperf supply its input and carry out its output.
  *
- * One lcore owns it.
+ * A queue belongs to the shard that the hash of its name selects, and a link belongs to the shard
+ * that has its TCP connection. When the two shards differ, frames cross a ring as FRAME_OUT or
+ * FRAME_IN.
+ *
+ * Each loop iteration makes these calls:
+ *
+ * 1. rp_engine_on_message() for each message from the rings.
+ * 2. rp_engine_rx() for each burst from a port.
+ * 3. rp_engine_poll().
+ * 4. rp_engine_tx() for each port, until no frame is left.
+ * 5. rp_engine_next_deadline(), if the loop wants to sleep.
+ *
+ * Only one thread at a time may use an engine. Every `now_ns` is the monotonic time in nanoseconds.
+ * See docs/internals/architecture.md.
  */
 
 #include <stdbool.h>
@@ -30,83 +39,169 @@
 
 struct rp_engine;
 
+/** The services that the engine requires from its caller. */
 struct rp_engine_ops {
 	/**
-	 * Sends to another shard, or to control (to = RP_ENGINE_CONTROL). take on 0. -EAGAIN,
-	 * -ENOBUFS: not taken; a class R message to control is refused only when its sender's
-	 * backlog is full.
+	 * Sends a message to another shard, or to RP_ENGINE_CONTROL. Returns 0 and takes the
+	 * message's mbufs, or returns -EAGAIN or -ENOBUFS and leaves the mbufs with the engine. The
+	 * rules of node/ring/ring.h determine which messages may be refused.
 	 */
 	int (*post)(void *ctx, unsigned to, const struct rp_ring_msg *m);
-	/** Whether messages to control wait in that backlog. NULL: they never do. */
+	/**
+	 * Returns true if messages to the control thread are backlogged. The queues then postpone
+	 * optional work. May be NULL.
+	 */
 	bool (*behind)(void *ctx);
-	/** Bytes nobody can guess. */
+	/** Fills `out` with cryptographically secure random bytes. */
 	void (*random)(void *ctx, void *out, size_t length);
 };
 
+/** Stands for the control thread where a shard index is expected. */
 #define RP_ENGINE_CONTROL UINT32_MAX
 
+/** The configuration of one shard's engine. */
 struct rp_engine_config {
+	/**
+	 * This shard's index, the number of shards, and the shard that leads the node's bundles.
+	 */
 	uint32_t shard, shards, link_shard;
-	uint32_t link_shards; /**< bit of each that has transports; 0 = the node has no links */
-	/** Of the ports, where this shard has stacks: `place` and `shard` in them as below. */
+	/** Bit mask of the shards that may own links. 0 means that the node has no links. */
+	uint32_t link_shards;
+	/** The TCP stack of each port. The engine fills in the fields for packet redirect. */
 	struct rp_tcp_config tcp[RP_ENGINE_PORTS_MAX];
-	uint32_t port_count; /**< 0: this shard has no stacks */
-	/** A bit of each port of which this shard polls no queue; then, by whose our frames leave.
+	uint32_t port_count; /**< 0 if this shard has no TCP stacks. */
+	/**
+	 * Bit mask of the ports on which this shard has no device queue. The frames for such a port
+	 * leave through the shard that `queue_shard` names.
 	 */
 	uint32_t ports_foreign;
 	uint8_t queue_shard[RP_ENGINE_PORTS_MAX];
 	/**
-	 * Of a port: which shard a flow belongs to; borrowed. What arrives here and is another's
-	 * goes to it by PACKETS_IN. NULL: all is ours.
+	 * For each port, the table that maps a TCP flow to its shard. Borrowed. Packets of other
+	 * shards' flows are redirected with PACKETS_IN. NULL means that all flows belong to this
+	 * shard.
 	 */
 	const struct rp_place *place[RP_ENGINE_PORTS_MAX];
 	/**
-	 * Bit of each shard that has stacks on queues of the same ports, this one included: what
-	 * one learns of a neighbour the others are told by NEIGH, since an answer arrives on
-	 * whatever queue the device chooses.
+	 * Bit mask of the shards that have TCP stacks on the same ports, including this shard.
+	 * These shards share neighbour entries with NEIGH, because an ARP or NDP reply can arrive
+	 * on any queue.
 	 */
 	uint64_t stack_shards;
-	struct rp_transport *ktcp;    /**< borrow: kernel sockets, on the link shard; NULL = none */
-	uint16_t listen_port;	      /**< links.listen, on every transport */
-	struct rp_links_config links; /**< shard, shards, lead and owners are filled in */
+	struct rp_transport *ktcp; /**< The kernel TCP transport, or NULL. Borrowed. */
+	uint16_t listen_port;	   /**< The TCP port of links.listen, used on every transport. */
+	/** The engine fills in shard, shards, lead and owner_shards. */
+	struct rp_links_config links;
 	struct rp_deliver_config deliver;
 	struct rp_queue_config queue;
 };
 
-/** NULL and errno. borrow: ops, pools, ktcp. */
+/**
+ * Creates an engine, and starts listening for links if this shard may own links.
+ *
+ * @param config Copied. The pools, placement tables and transport must outlive the engine.
+ * @param ops Borrowed for the engine's lifetime.
+ * @param ctx Passed to every function of `ops`.
+ * @return The engine, or NULL with errno set to EINVAL, ENOMEM or the error of a failed listen.
+ */
 struct rp_engine *rp_engine_create(const struct rp_engine_config *config,
 	const struct rp_engine_ops *ops, void *ctx, uint64_t now_ns);
-/** Frees all mbufs held; no callback. NULL is fine. */
+
+/**
+ * Frees the engine and all its mbufs, without calling any function of rp_engine_ops.
+ *
+ * @param e The engine, or NULL.
+ */
 void rp_engine_destroy(struct rp_engine *e);
 
-/** Wall clock minus `now_ns`, at start and when it changes. */
+/**
+ * Sets the offset of the wall clock, from which queues derive revisions and epochs. Call this
+ * function at startup and whenever the offset changes.
+ *
+ * @param wall_minus_now_ns Wall-clock time minus monotonic time.
+ */
 void rp_engine_set_wall_offset(struct rp_engine *e, int64_t wall_minus_now_ns);
 
-/** take: what the message holds. `from` is a shard, or RP_ENGINE_CONTROL. */
+/**
+ * Processes a message from a ring.
+ *
+ * @param from The index of the sending shard, or RP_ENGINE_CONTROL.
+ * @param m A message for shards, other than IMPAIR and TAP, which the loop handles. The engine
+ *   takes the message's mbufs.
+ */
 void rp_engine_on_message(
 	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
-/** A hint: operations on the queues with these hashes come next, so fetch their state. */
+
+/**
+ * Prefetches the state of queues into the CPU cache. The call is only a performance hint.
+ *
+ * @param hashes The name hashes of the `n` queues that the next messages refer to.
+ */
 void rp_engine_prefetch(struct rp_engine *e, const uint32_t *hashes, unsigned n);
-/** take: frames received on a port. */
+
+/**
+ * Passes received Ethernet frames to the TCP stack of a port.
+ *
+ * @param port An index below the configured port_count.
+ * @param frames The `n` frames. The engine takes the mbufs.
+ */
 void rp_engine_rx(
 	struct rp_engine *e, uint32_t port, struct rte_mbuf **frames, unsigned n, uint64_t now_ns);
-/** Events, timers, output. True: something was done, or more is to be done now. */
-bool rp_engine_poll(struct rp_engine *e, uint64_t now_ns);
+
 /**
- * Its two halves, for who has something to say that comes of the first and is to leave with the
- * second: what came in, timers and queues; what goes out.
+ * Runs the timers and pending work of all layers, and prepares output for rp_engine_tx().
+ *
+ * @return True if the engine did work or has more work to do immediately.
+ */
+bool rp_engine_poll(struct rp_engine *e, uint64_t now_ns);
+
+/**
+ * Runs the first half of rp_engine_poll(): TCP events, link input, and the queues. A caller that
+ * runs the halves separately can react to deliveries in between, so that its replies leave in the
+ * same iteration.
+ *
+ * @return True if the engine did work or has more work to do immediately.
  */
 bool rp_engine_poll_in(struct rp_engine *e, uint64_t now_ns);
+
+/**
+ * Runs the second half of rp_engine_poll(): stream, link and TCP output.
+ *
+ * @return True if the engine did work or has more work to do immediately.
+ */
 bool rp_engine_poll_out(struct rp_engine *e, uint64_t now_ns);
-/** Up to `max` frames for the port; take. */
+
+/**
+ * Fetches Ethernet frames to transmit, including frames that other shards send through this shard.
+ *
+ * @param port A port on which this shard has a device queue.
+ * @param out Receives up to `max` frames. The caller takes the mbufs.
+ * @return The number of frames.
+ */
 unsigned rp_engine_tx(struct rp_engine *e, uint32_t port, struct rte_mbuf **out, unsigned max);
+
+/**
+ * Computes when rp_engine_poll() must run next if no input arrives.
+ *
+ * @return A monotonic time in nanoseconds, 0 if work is pending, or RP_NEVER.
+ */
 uint64_t rp_engine_next_deadline(const struct rp_engine *e);
 
-/** Twice the worst loop gap seen, as the floor of retransmission towards appliances. */
+/**
+ * Sets the floor of the retransmission timeout on every TCP stack. See rp_tcp_set_rto_floor().
+ *
+ * @param rto_min_ns The floor. The loop uses twice its longest recent iteration.
+ */
 void rp_engine_set_rto_floor(struct rp_engine *e, uint64_t rto_min_ns);
 
-/** For tests: the parts. */
+/** Returns the shard's queues, for inspection. The engine owns the object. */
 struct rp_queues *rp_engine_queues(struct rp_engine *e);
+
+/** Returns the shard's links, or NULL if the node has no links. The engine owns the object. */
 struct rp_links *rp_engine_links(struct rp_engine *e);
+
+/** Returns the shard's stream layer, for inspection. The engine owns the object. */
 struct rp_deliver *rp_engine_deliver(struct rp_engine *e);
+
+/** Returns the TCP stack of a port, or NULL if this shard has none. The engine owns the stack. */
 struct rp_tcp_stack *rp_engine_tcp(struct rp_engine *e, uint32_t port);

@@ -1,151 +1,256 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * The state of the shard engine, and the functions that the engine's files share. engine.c lists
+ * the files. Only the engine's thread calls these functions.
+ */
+
 #include <base/util/hmap.h>
 #include <node/shard/engine.h>
 
 #include <model/zone_rules.h>
 
+/** The peer hash table has 2^ENGINE_PEER_BITS chains. */
 #define ENGINE_PEER_BITS 9
 
-/** What a shard knows of another node. */
+/** The paths from this shard to another node. */
 struct engine_peer {
 	struct rp_hmap_node by_node;
-	uint32_t bundle;  /**< 0 = no link */
-	uint32_t broken;  /**< the bundle of which no more frames are taken */
-	bool unary;	  /**< the gRPC path is found */
-	bool unreachable; /**< the queues were told that no way is left */
-	uint64_t ping_sent_ns,
-		ping_answered_ns; /**< of the last PING answered, see rp_queue_peer_lost() */
+	uint32_t bundle; /**< The id of the bundle that is up, or 0. */
+	/** A bundle that violated the protocol. Its remaining frames are dropped. */
+	uint32_t broken;
+	bool unary;	  /**< The gRPC fallback is available. */
+	bool unreachable; /**< No path is available, and the queues know of the loss. */
+	/**
+	 * When this node sent the last PING that the peer answered, and when this node last
+	 * answered a PING from the peer. rp_queue_peer_lost() starts its timeouts from these times.
+	 */
+	uint64_t ping_sent_ns, ping_answered_ns;
 };
 
-/** News of a bundle that found a ring full. */
+/** The capacity of the outbox, in messages. */
 #define ENGINE_OUTBOX 1024
+/** A LINK message that waits for space in the ring to shard `to`. */
 struct engine_outbox {
 	uint8_t to;
 	struct rp_ring_msg m;
 };
 
-/** Acknowledges that came together, until the last of them is answered. */
+/** An ACK_BATCH whose individual acks have not all completed. */
 struct engine_ack_batch {
 	uint64_t token;
-	uint32_t open; /**< not answered; 0 = the slot is free */
+	uint32_t open; /**< Acks still pending. 0 marks a free slot. */
 	uint32_t deleted;
-	enum rp_qstatus status; /**< of one that failed; OK */
+	enum rp_qstatus status; /**< The status of the last failed ack, or RP_Q_OK. */
 };
 
-/** Frames of other shards that wait for the queue of this one; a power of 2. */
+/** The capacity of engine_port.forward. The value must be a power of two. */
 #define ENGINE_FORWARD_MAX 1024
 
-/** A port, as this shard sees it: what a stack's callbacks need, and what waits. */
+/**
+ * The shard's state for one port. The TCP stack's callbacks receive this struct as their context.
+ */
 struct engine_port {
 	struct rp_engine *engine;
 	uint32_t port;
+	/** The shard whose device queue transmits this shard's frames. */
 	unsigned queue_shard;
-	/** To that shard: count is 0 where nothing waits. */
+	/**
+	 * A PACKETS_OUT that waits for space in the ring to `queue_shard`. Unused while its count
+	 * is 0.
+	 */
 	struct rp_ring_msg out;
-	/** From other shards, where the queue is ours; NULL: found are none. */
+	/** A circular buffer of frames that other shards transmit through this shard, or NULL. */
 	struct rte_mbuf **forward;
 	uint32_t forward_head, forward_tail;
 };
 
+/** The state of a shard. struct rp_engine_config explains the fields that are copied from there. */
 struct rp_engine {
 	uint32_t shard, shards, link_shard, link_shards, port_count;
 	const struct rp_engine_ops *ops;
 	void *ctx;
-	struct rte_mempool *pool; /**< for texts to control */
+	struct rte_mempool *pool; /**< Supplies the mbufs of messages to the control thread. */
 	struct rp_tcp_stack *tcp[RP_ENGINE_PORTS_MAX];
 	struct engine_port port[RP_ENGINE_PORTS_MAX];
 	uint64_t stack_shards;
-	/** Packets of one burst for each other shard; count is 0 between bursts. */
+	/** The packets of the current burst that are redirected to each other shard. */
 	struct rp_ring_msg packets_in[RP_SHARDS_MAX];
 	struct rp_transport *ktcp;
-	struct rp_links *links; /**< NULL: the node has none */
+	struct rp_links *links; /**< NULL if the node has no links. */
 	struct rp_deliver *deliver;
 	struct rp_queues *queues;
-	const struct engine_rules *rules; /**< control's; NULL: every key may go everywhere */
+	/** The zone rules, borrowed from the control thread. May be NULL. */
+	const struct engine_rules *rules;
 	struct rp_hmap peers;
 	struct rp_hmap_node *peer_chains[1u << ENGINE_PEER_BITS];
 	struct engine_peer peer_slots[RP_PEERS_MAX];
-	struct rp_place *peer_places; /**< RP_PEERS_MAX of them, by slot; NULL without stacks */
+	/**
+	 * Each peer's RSS table, indexed like `peer_slots`. NULL if this shard has no TCP stacks.
+	 */
+	struct rp_place *peer_places;
 	uint32_t peer_count;
-	bool out_blocked;		    /**< a frame for the link shard found no space */
-	enum rp_ring_stop_phase stop_phase; /**< asked for and not answered yet; 0 = none */
+	/** A FRAME_OUT was refused, so the streams wait for a retry. */
+	bool out_blocked;
+	enum rp_ring_stop_phase stop_phase; /**< The phase of the STOP that awaits its response. */
 	struct rp_engine_counters counters;
 	struct engine_ack_batch acks[RP_RING_ACK_BATCHES_PENDING_MAX];
-	/* News of bundles that found a ring full, oldest first. */
+	/*
+	 * A circular buffer, oldest message first. `outbox_pending` counts the messages for each
+	 * shard.
+	 */
 	struct engine_outbox outbox[ENGINE_OUTBOX];
 	uint32_t outbox_head, outbox_tail, outbox_pending[RP_SHARDS_MAX];
-	uint64_t now_ns; /**< of the call that is running, for callbacks without one */
+	uint64_t now_ns; /**< The time of the current call, for callbacks that receive no time. */
 };
 
 /* ---- outbox.c ---- */
 
+/**
+ * Sends a message that cannot be retried to the control thread. If the ring and its backlog are
+ * both full, the message is dropped, counted and logged.
+ *
+ * @param m A message of the class RESERVE or RESPONSE. The function always takes the mbuf.
+ */
 void engine_send_control(struct rp_engine *e, const struct rp_ring_msg *m);
 
+/**
+ * Sends a message to another shard, unless the message would overtake the outbox.
+ *
+ * @return 0 if the message and its mbuf were taken, or -ENOBUFS if the caller keeps both.
+ */
 int engine_send_shard(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
 
+/**
+ * Sends a message to another shard, or keeps the message in the outbox if the ring is full.
+ *
+ * @param m A message without mbufs. Only an overflow of the outbox drops the message.
+ */
 void engine_send_shard_reliably(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m);
 
+/** Retries the messages in the outbox, preserving their order for each target shard. */
 void engine_outbox_flush(struct rp_engine *e);
 
 /* ---- peers.c ---- */
 
+/**
+ * Finds the entry for a node, and creates the entry if necessary.
+ *
+ * @return The entry, or NULL if all RP_PEERS_MAX entries belong to reachable peers.
+ */
 struct engine_peer *engine_peer_get(struct rp_engine *e, uint64_t node);
 
+/**
+ * Records that the bundle to a node came up or went down, and notifies the streams and queues.
+ *
+ * @param bundle The id of the new bundle, or 0 if no bundle is up.
+ */
 void engine_peer_set_bundle(struct rp_engine *e, uint64_t node, uint32_t bundle, uint64_t now_ns);
 
+/**
+ * Records whether the gRPC fallback to a node is available, and notifies the streams and queues.
+ */
 void engine_peer_set_fallback(struct rp_engine *e, uint64_t node, bool available, uint64_t now_ns);
 
 /* ---- ports.c ---- */
 
+/**
+ * Creates the TCP stack of each port. engine_ports_destroy() cleans up after a failure.
+ *
+ * @return 0, -EINVAL for an inconsistent assignment of ports to shards, or -ENOMEM.
+ */
 int engine_ports_create(struct rp_engine *e, const struct rp_engine_config *c, uint64_t now_ns);
 
+/** Destroys the TCP stacks and frees the frames that wait for transmission. */
 void engine_ports_destroy(struct rp_engine *e);
 
+/** Processes a PACKETS_IN, PACKETS_OUT, ICMP_IN or NEIGH message, and takes its mbufs. */
 void engine_ports_message(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
 
+/**
+ * Sends the output of the ports without a local device queue to the shards that transmit for this
+ * shard.
+ *
+ * @return True if a TCP stack produced frames.
+ */
 bool engine_ports_send(struct rp_engine *e);
 
+/**
+ * Returns true if frames wait for a ring or for rp_engine_tx(), so that the loop must not sleep.
+ */
 bool engine_ports_waiting(const struct rp_engine *e);
 
 /* ---- links.c ---- */
 
+/** The callbacks of cluster/link. The context is the engine. */
 extern const struct rp_links_ops engine_links_ops;
 
+/** Passes a LINK message from shard `from` to this shard's links. */
 void engine_on_link(
 	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
 
+/**
+ * Implements rp_deliver_ops.frame_out. Sends a frame on the link that `hash` selects, through the
+ * link's shard if necessary.
+ *
+ * @return 0 if the frame was taken, -EAGAIN for backpressure, or -ENOTCONN if the bundle is down.
+ */
 int engine_frame_out(
 	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
 
+/**
+ * Implements rp_deliver_ops.frame_append. Reserves space for a small frame in the link's output.
+ *
+ * @return The space, or NULL if the link is on another shard or has no space.
+ */
 uint8_t *engine_frame_append(
 	void *ctx, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes);
 
+/** Sends the frame of a FRAME_OUT on a link of this shard, and takes the mbuf. */
 void engine_on_frame_out(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
 
+/** Passes the frame of a FRAME_IN to this shard's streams, and takes the mbuf. */
 void engine_on_frame_in(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns);
 
+/** Implements rp_deliver_ops.violation. Logs the violation and closes the bundle to the node. */
 void engine_violation(void *ctx, uint64_t node, enum rp_deliver_violation why);
 
 /* ---- ack_batch.c ---- */
 
+/**
+ * Starts the acks of an ACK_BATCH, and takes the mbuf.
+ *
+ * @param name The queue name, copied out of the mbuf.
+ */
 void engine_on_ack_batch(
 	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns);
 
+/**
+ * Counts the result of an ack towards its batch, and responds if the batch is complete.
+ *
+ * @return False, without any effect, if `token` does not belong to a batch.
+ */
 bool engine_ack_batch_complete(
 	struct rp_engine *e, uint64_t token, const struct rp_queue_answer *a);
 
 /* ---- stream_ops.c ---- */
 
+/** The callbacks of cluster/stream. The context is the engine. */
 extern const struct rp_deliver_ops engine_stream_ops;
 
 /* ---- queue_ops.c ---- */
 
+/** The callbacks of the queues. The context is the engine. */
 extern const struct rp_queue_ops engine_queue_ops;
 
+/**
+ * Returns true if the zone rules forbid sending the messages of queue `name` to `node`. `ctx` is
+ * the engine.
+ */
 bool engine_is_zone_isolated(void *ctx, struct rp_span name, uint64_t node);
 
 /* ---- view.c ---- */
 
+/** Fills the output fields of a view with the page that its input fields select. */
 void engine_view_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns);

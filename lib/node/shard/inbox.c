@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* x */
+/*
+ * Handles the messages that a shard receives from the control thread and from other shards.
+ *
+ * rp_engine_on_message() dispatches on the message type. Most handlers unpack the message and call
+ * one function of the queues, streams or links. Each handler either passes the message's mbuf on or
+ * frees the mbuf. node/ring/message.h describes the messages.
+ */
 
 #include <errno.h>
 #include <string.h>
@@ -13,14 +19,15 @@
 #include <base/util/mbuf.h>
 #include <node/shard/engine_priv.h>
 
+/* Returns the queue name at the start of the mbuf. The span is valid until the mbuf is freed. */
 static struct rp_span name_of(const struct rp_ring_msg *m)
 {
 	return (struct rp_span){rte_pktmbuf_mtod(m->mbuf, const uint8_t *), m->name_length};
 }
 
 /*
- * The name stays readable in the buffer after it was cut off the chain's front: adj moves only the
- * start of the data.
+ * Removes the queue name from the mbuf and returns the name. rte_pktmbuf_adj() only advances the
+ * data offset, so the name stays readable in the headroom.
  */
 static struct rp_span cut_name(const struct rp_ring_msg *m)
 {
@@ -30,7 +37,9 @@ static struct rp_span cut_name(const struct rp_ring_msg *m)
 	return name;
 }
 
-/* The text behind the name, made contiguous in `buffer` when it is not. */
+/*
+ * Copies the record text that follows the name into `buffer`, because the text may span segments.
+ */
 static struct rp_span text_of(const struct rp_ring_msg *m, uint8_t buffer[RP_RECORD_BYTES_MAX])
 {
 	size_t length = m->mbuf->pkt_len - m->name_length;
@@ -43,7 +52,7 @@ static struct rp_span text_of(const struct rp_ring_msg *m, uint8_t buffer[RP_REC
 static void put_job(
 	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns)
 {
-	/* On the ring it has waited, too. */
+	/* Deduct the time that the job spent in the ring from its remaining time. */
 	struct rp_qmsg_process p = m->put.job;
 
 	p.left_us = rp_process_left_us(p.left_us, p.left_ns, now_ns);
@@ -51,7 +60,10 @@ static void put_job(
 	rp_queue_put_process(e->queues, m->put.token, name, m->put.key_length, &p, m->mbuf, now_ns);
 }
 
-/* What goes with it stays when the name is cut off; NULL: nothing does. */
+/*
+ * Handles an ACK or JOB_CANCEL. The queues receive the data after the name, or NULL if there is
+ * none.
+ */
 static void on_ack_or_cancel(
 	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns)
 {
@@ -77,13 +89,16 @@ static struct rp_span span_after_name(const struct rp_ring_msg *m)
 		(size_t)m->mbuf->data_len - m->name_length};
 }
 
-/* A plain put: the queues read the name before they do anything with the payload. */
+/*
+ * The fast path for a plain PUT. The name needs no copy, because rp_queue_put() reads the name
+ * before it can free the payload.
+ */
 static void on_put(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	rp_queue_put(e->queues, m->put.token, cut_name(m), m->put.key_length, m->mbuf, now_ns);
 }
 
-/* With nothing behind the name, which is read before it goes. */
+/* The fast path for an ACK whose mbuf contains only the queue name. */
 static void on_ack(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	rp_queue_ack(e->queues, m->ack.token, name_of(m), m->ack.message_id, m->ack.consumer_uuid,
@@ -91,9 +106,10 @@ static void on_ack(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t no
 	rp_mbuf_free(m->mbuf);
 }
 
+/* The general path for all operations on messages and jobs. */
 static void on_operation(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
-	/* The name must be read before the payload can go. */
+	/* Copy the name, because the queues may free the mbuf while they still need the name. */
 	uint8_t name_bytes[RP_NAME_BYTES_MAX];
 	struct rp_span name = name_of(m);
 
@@ -159,6 +175,7 @@ static void on_pin(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t no
 	rte_pktmbuf_free(m->mbuf);
 }
 
+/* Handles a SET_DISPATCHER or SET_CONSUMER. */
 static void on_record(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	uint8_t text[RP_RECORD_BYTES_MAX];
@@ -168,11 +185,15 @@ static void on_record(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t
 	else if (rp_queue_set_consumer(e->queues, name_of(m), m->set_consumer.consumer_uuid,
 			 text_of(m, text), now_ns) != 0)
 		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
-			"shard %u: too many consumers, one is not known", e->shard);
+			"shard %u: consumer table is full; ignored a consumer record, so that consumer may receive no messages",
+			e->shard);
 	rte_pktmbuf_free(m->mbuf);
 }
 
-/* The stack whose prefix the address is in, else the first with a gateway of its family. */
+/*
+ * Chooses the TCP stack for reaching an address. A port on the same subnet takes precedence over a
+ * port with a gateway. Returns NULL if no port has a route.
+ */
 static struct rp_transport *tcp_towards(struct rp_engine *e, const struct rp_endpoint *at)
 {
 	enum rp_net_reach best = RP_NET_UNREACHABLE;
@@ -192,7 +213,10 @@ static struct rp_transport *tcp_towards(struct rp_engine *e, const struct rp_end
 	return t;
 }
 
-/* The peer's spread of flows, kept for as long as the shard runs. */
+/*
+ * Rebuilds the peer's RSS table, so that the links can choose source ports that reach the right
+ * shard of the peer.
+ */
 static void place_peer(struct rp_engine *e, uint64_t node, const struct rp_ring_set_peer *peer)
 {
 	struct engine_peer *p = engine_peer_get(e, node);
@@ -204,6 +228,7 @@ static void place_peer(struct rp_engine *e, uint64_t node, const struct rp_ring_
 	rp_links_place_peer(e->links, node, place, peer->shards, peer->owners);
 }
 
+/* Registers a peer with the links. The userspace stack is preferred to kernel TCP. */
 static void on_set_peer(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	const struct rp_ring_set_peer *peer = &m->set_peer;
@@ -225,11 +250,12 @@ static void on_set_peer(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 		memcpy(at.addr, peer->ktcp_addr, sizeof(at.addr));
 	}
 	if (rp_links_add_peer(e->links, peer->node, t, t ? &at : NULL, now_ns) == -ENOSPC)
-		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR, "more peers than limits.peers; one gets no link");
+		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
+			"cannot add a link to a new peer: the node already has limits.peers peers; raise limits.peers");
 	place_peer(e, peer->node, peer);
 	if (!t && e->shard == e->link_shard)
 		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING,
-			"no transport in common with node %s: no link, only the unary path",
+			"no transport in common with node %s: messages will use the gRPC fallback; check links.transport and the link addresses of both nodes",
 			RP_NODE_TEXT(peer->node));
 }
 
@@ -336,6 +362,10 @@ static void on_snapshot(struct rp_engine *e, const struct rp_ring_msg *m, uint64
 	engine_send_control(e, &done);
 }
 
+/*
+ * Begins a stop phase. A previous phase that is still running gets its response first, because the
+ * ring requires one response for every request.
+ */
 static void on_stop(struct rp_engine *e, const struct rp_ring_msg *m, uint64_t now_ns)
 {
 	if (e->stop_phase != RP_RING_STOP_NONE)
@@ -454,7 +484,7 @@ void rp_engine_on_message(
 	case RP_RING_MSG_LINK:
 		engine_on_link(e, from, m, now_ns);
 		return;
-	case RP_RING_MSG_IMPAIR: /* lib/node/shard's own, as is TAP: found is no port here */
+	case RP_RING_MSG_IMPAIR: /* The loop in shard.c handles IMPAIR and TAP. */
 	case RP_RING_MSG_TAP:
 	case RP_RING_MSG_CAPTURE:
 	case RP_RING_MSG_JOB_RELEASED:
@@ -480,7 +510,7 @@ void rp_engine_on_message(
 	case RP_RING_MSG_TYPE_COUNT:
 		break;
 	}
-	RP_ASSERT(!"a message that a shard is never sent");
+	RP_ASSERT(!"unexpected message type for a shard");
 }
 
 void rp_engine_prefetch(struct rp_engine *e, const uint32_t *hashes, unsigned n)

@@ -1,8 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Links and the shard: every shard has an object of lib/cluster/link; what they say to each other
- * crosses the rings here, and so do frames between a link's owner and the shard of a queue.
+ * Connects the links (cluster/link) to the streams (cluster/stream), across shards.
+ *
+ * A frame belongs to the shard of its queue, but travels on a link that another shard may own. This
+ * file passes such frames over the rings in both directions. The file also carries the LINK
+ * messages with which the shards coordinate a bundle.
+ *
+ * Streams rely on frames arriving in order and without gaps. If a frame has to be dropped, the
+ * shard closes the bundle. The nodes then reconnect, and the sender repeats every message that
+ * lacks a hop ack.
  */
 
 #include <errno.h>
@@ -32,7 +39,7 @@ void engine_on_link(
 		rp_links_on_msg(e->links, from, &m->link, now_ns);
 }
 
-/* ---- links ---- */
+/* ---- callbacks of the links ---- */
 
 static void links_random(void *ctx, void *out, size_t length)
 {
@@ -41,7 +48,10 @@ static void links_random(void *ctx, void *out, size_t length)
 	e->ops->random(e->ctx, out, length);
 }
 
-/* Of the shards, one tells control. */
+/*
+ * Reports a bundle's state to the control thread. Every shard sees the event, but only the lead
+ * reports.
+ */
 static void send_link_state(struct rp_engine *e, uint64_t node, bool up)
 {
 	struct rp_ring_msg m = {
@@ -63,6 +73,9 @@ static void links_on_down(void *ctx, uint64_t node, enum rp_link_down why, uint6
 	send_link_state(ctx, node, false);
 }
 
+/*
+ * Returns the shard that a received frame belongs to, or a negative value if the header is invalid.
+ */
 static int frame_shard(const struct rp_engine *e, const struct rte_mbuf *frame)
 {
 	struct rp_frame_header h;
@@ -71,7 +84,10 @@ static int frame_shard(const struct rp_engine *e, const struct rte_mbuf *frame)
 	return rp_frame_shard(&h, e->shards);
 }
 
-/* A frame for another shard, or for none. False: it is unreachable, and its bundle with it. */
+/*
+ * Passes a received frame to another shard. If the shard is invalid or its ring is full, drops the
+ * frame, closes the bundle and returns false.
+ */
 static bool frame_reroute(
 	struct rp_engine *e, uint64_t node, int shard, struct rte_mbuf *frame, uint64_t now_ns)
 {
@@ -92,14 +108,16 @@ static bool frame_reroute(
 	} else {
 		e->counters.frames_misrouted++;
 	}
-	/* A hole in an ordered stream: the bundle starts anew, and what was unreachable is
-	 * repeated. */
+	/* The stream now has a gap, so the bundle must restart. */
 	rte_pktmbuf_free(frame);
 	rp_links_violation(e->links, node, now_ns);
 	return false;
 }
 
-/* Those of this shard go on together. */
+/*
+ * Distributes received frames to their shards. Consecutive frames for this shard form one batch.
+ * After an error, the remaining frames are dropped.
+ */
 static void links_on_frames(
 	void *ctx, uint64_t node, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
@@ -158,9 +176,12 @@ const struct rp_links_ops engine_links_ops = {
 	.on_ping = links_on_ping,
 };
 
-/* ---- frames out ---- */
+/* ---- frames from the streams and from other shards ---- */
 
-/* To the shard that has the link. */
+/*
+ * Passes an outgoing frame to the shard that owns the link. Returns 0, or -EAGAIN if the ring is
+ * full.
+ */
 static int frame_post(struct rp_engine *e, unsigned owner, uint64_t node, uint32_t bundle,
 	uint32_t hash, struct rte_mbuf *frame)
 {
@@ -210,8 +231,10 @@ void engine_on_frame_out(struct rp_engine *e, const struct rp_ring_msg *m, uint6
 		return;
 	rte_pktmbuf_free(m->mbuf);
 	if (rc == -EAGAIN) {
-		/* A hole in an ordered stream: the bundle starts anew, and what was unreachable is
-		 * repeated. */
+		/*
+		 * The sending shard cannot take the frame back, so the stream has a gap and the
+		 * bundle must restart.
+		 */
 		e->counters.frames_overrun++;
 		rp_links_violation(e->links, m->frame_out.node, now_ns);
 	}
@@ -234,9 +257,10 @@ void engine_violation(void *ctx, uint64_t node, enum rp_deliver_violation why)
 	struct rp_engine *e = ctx;
 	struct engine_peer *p = engine_peer_get(e, node);
 
-	RP_LOG(RP_LOG_LINK, RP_LOG_ERROR, "node %s broke the protocol: %s", RP_NODE_TEXT(node),
+	RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
+		"node %s violated the link protocol: %s; closing the bundle", RP_NODE_TEXT(node),
 		rp_deliver_violation_text(why));
-	/* Frames that are on their way from other shards come to nobody. */
+	/* Drop the frames of this bundle that are still in the rings from other shards. */
 	if (p)
 		p->broken = p->bundle;
 	if (e->links)

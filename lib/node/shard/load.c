@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The utilisation statistics of a shard's loop. See load_priv.h. */
+
 #include "load_priv.h"
 
-/** A iterate that took longer was held up: it has a bound on its work. */
+/** The work of an iteration is bounded, so a longer iteration indicates preemption or a stall. */
 #define SLOW_NS RP_NS_PER_MS
 
 void shard_load_init(struct shard_load *l, uint64_t tsc_hz, uint64_t now_ns)

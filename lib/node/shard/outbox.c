@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* x */
+/*
+ * Sends ring messages to the control thread and to other shards, and handles full rings.
+ *
+ * A frame can be refused: the stream either retries, or restarts its bundle. A LINK message, which
+ * coordinates a bundle between shards, must not be lost, and frames must not overtake it. A LINK
+ * message that finds the ring full therefore waits in the outbox, and the ring counts as full until
+ * the outbox has no message for that shard.
+ */
 
 #include <errno.h>
 
@@ -14,16 +21,12 @@ void engine_send_control(struct rp_engine *e, const struct rp_ring_msg *m)
 	if (e->ops->post(e->ctx, RP_ENGINE_CONTROL, m) == 0)
 		return;
 	e->counters.control_messages_lost++;
-	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "shard %u: a message %s to control found no room",
-		e->shard, rp_ring_msg_type_name(m->type));
+	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR,
+		"shard %u: ring to the control thread is full; dropped %s", e->shard,
+		rp_ring_msg_type_name(m->type));
 	rte_pktmbuf_free(m->mbuf);
 }
 
-/*
- * Frames may find a ring full: they are held, or their bundle starts anew. News of bundles may not
- * be unreachable, nor may a frame overtake it: it waits here, and the ring counts as full
- * meanwhile.
- */
 int engine_send_shard(struct rp_engine *e, unsigned to, const struct rp_ring_msg *m)
 {
 	if (e->outbox_pending[to] > 0)
@@ -39,8 +42,9 @@ void engine_send_shard_reliably(struct rp_engine *e, unsigned to, const struct r
 		return;
 	if (e->outbox_tail - e->outbox_head == ENGINE_OUTBOX) {
 		e->counters.control_messages_lost++;
-		RP_LOG(RP_LOG_LINK, RP_LOG_CRIT, "shard %u: a message %s to shard %u found no room",
-			e->shard, rp_ring_msg_type_name(m->type), to);
+		RP_LOG(RP_LOG_LINK, RP_LOG_CRIT,
+			"shard %u: ring to shard %u and its outbox are full; dropped %s", e->shard,
+			to, rp_ring_msg_type_name(m->type));
 		return;
 	}
 	o = &e->outbox[e->outbox_tail++ % ENGINE_OUTBOX];
@@ -59,7 +63,7 @@ void engine_outbox_flush(struct rp_engine *e)
 			e->outbox_pending[o.to]--;
 			continue;
 		}
-		/* The order of those to one shard stays: all that follow wait as well. */
+		/* Keep all later messages for this shard too, so that their order is preserved. */
 		full |= 1u << o.to;
 		e->outbox[e->outbox_tail++ % ENGINE_OUTBOX] = o;
 	}

@@ -1,12 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* x */
+/*
+ * The shard's table of peers.
+ *
+ * A peer is reachable while its bundle is up or its gRPC fallback is available. The streams need to
+ * know about each of the two paths. The queues only need to know when the last path disappears and
+ * when a path returns.
+ */
 
 #include <node/shard/engine_priv.h>
 
 /*
- * Nodes come and go, with every reload and every start without a uuid of their own: one that no way
- * leads to gives its slot to the next.
+ * Takes over the slot of an unreachable peer, or returns NULL. Node ids accumulate through reloads
+ * and through restarts of nodes without a fixed id, so the table would otherwise fill up.
  */
 static struct engine_peer *reuse_unreachable_slot(struct rp_engine *e)
 {
@@ -39,6 +45,7 @@ struct engine_peer *engine_peer_get(struct rp_engine *e, uint64_t node)
 	return p;
 }
 
+/* Notifies the queues if the peer has lost its last path or gained its first path. */
 static void update_reachability(struct rp_engine *e, struct engine_peer *p, uint64_t now_ns)
 {
 	bool unreachable = p->bundle == 0 && !p->unary;

@@ -1,8 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The stacks of a shard on the ports of the node, and what they have to do with those of other
- * shards: packets of flows that are another's, frames that leave by another's queue, neighbours.
+ * The shard's TCP stacks, and the packets that the stacks exchange with other shards.
+ *
+ * Each shard that takes part in networking has its own TCP stack on every port. Three kinds of
+ * traffic cross the rings between these stacks:
+ *
+ * - A received packet is redirected if the device delivered the packet to a shard that does not own
+ *   its connection.
+ * - A shard without a device queue on a port transmits through a shard that has a queue.
+ * - A stack shares every neighbour address that it learns.
  */
 
 #include <errno.h>
@@ -14,7 +21,10 @@
 #include <base/util/assert.h>
 #include <node/shard/engine_priv.h>
 
-/* A stack learned of a neighbour: its copies on other shards follow. */
+/*
+ * Shares a newly learned neighbour with the other shards. A lost message only costs the other shard
+ * an ARP or NDP request.
+ */
 static void on_neigh_learned(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
 {
 	const struct engine_port *p = ctx;
@@ -41,8 +51,9 @@ static void on_neigh_message(struct rp_engine *e, const struct rp_ring_neigh *n,
 	rp_net_neigh_learn(rp_tcp_net(stack_of(e, n->port)), &n->ip, n->mac, n->confirmed, now_ns);
 }
 
-/* ---- packets of another shard's flows ---- */
+/* ---- packet redirect ---- */
 
+/* Sends the packets collected for a shard. A full ring drops the packets, and TCP retransmits. */
 static void post_packets_in(struct rp_engine *e, unsigned shard)
 {
 	struct rp_ring_msg *m = &e->packets_in[shard];
@@ -77,7 +88,10 @@ static void redirect_icmp(
 		e->counters.packets_dropped++;
 }
 
-/* rp_tcp_config.redirect */
+/*
+ * Implements rp_tcp_config.redirect. Collects a packet that belongs to another shard's connection.
+ * rp_engine_rx() sends partial batches at the end of the burst.
+ */
 static void redirect_packet(void *ctx, uint32_t shard, const struct rp_net_packet *packet)
 {
 	const struct engine_port *p = ctx;
@@ -111,14 +125,16 @@ static void on_icmp(struct rp_engine *e, const struct rp_ring_icmp *icmp, uint64
 	rp_tcp_rx_error(stack_of(e, icmp->port), &packet, now_ns);
 }
 
-/* ---- frames that leave by another shard's queue ---- */
+/* ---- transmission through another shard ---- */
 
+/* Sends the port's pending PACKETS_OUT, if any. Returns false if the ring is full. */
 static bool post_packets_out(struct rp_engine *e, struct engine_port *p)
 {
 	if (p->out.packets.count == 0)
 		return true;
 	if (e->ops->post(e->ctx, p->queue_shard, &p->out) != 0)
-		return false; /* they wait here, and the stack's own queue fills up behind them */
+		/* The frames stay here, and the TCP stack's transmit queue applies backpressure. */
+		return false;
 	e->counters.packets_out += p->out.packets.count;
 	p->out.packets.count = 0;
 	return true;
@@ -155,6 +171,7 @@ bool engine_ports_waiting(const struct rp_engine *e)
 	return false;
 }
 
+/* Queues another shard's frames for rp_engine_tx(), and drops the frames that do not fit. */
 static void on_packets_out(struct rp_engine *e, const struct rp_ring_msg *m)
 {
 	struct engine_port *p = &e->port[m->packets.port];
@@ -200,7 +217,10 @@ void rp_engine_rx(
 		post_packets_in(e, (unsigned)__builtin_ctzll(left));
 }
 
-/* Those of other shards have been on their way for longer, but get no more than half of a burst. */
+/*
+ * Frames from other shards go first, because they are older. Those frames get at most half of a
+ * burst while the local stack has frames to send.
+ */
 unsigned rp_engine_tx(struct rp_engine *e, uint32_t port, struct rte_mbuf **out, unsigned max)
 {
 	struct engine_port *p = &e->port[port];
@@ -215,8 +235,11 @@ unsigned rp_engine_tx(struct rp_engine *e, uint32_t port, struct rte_mbuf **out,
 	return n;
 }
 
-/* ---- life ---- */
+/* ---- creation ---- */
 
+/*
+ * Creates the TCP stack of a port. Packet redirect is set up only if other shards have stacks too.
+ */
 static int create_stack(
 	struct rp_engine *e, const struct rp_engine_config *c, uint32_t port, uint64_t now_ns)
 {

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* x */
+/*
+ * The callbacks through which the shard's queues act (struct rp_queue_ops in queue/queue.h).
+ *
+ * queue_send() passes a message for another node to the streams. Nearly every other callback
+ * becomes a ring message to the control thread, which owns the clients and the key-value store.
+ *
+ * A callback that returns int may report -EAGAIN when the ring is full, and the queues then retry.
+ * A callback that returns nothing uses the ring's reserve through engine_send_control().
+ */
 
 #include <errno.h>
 #include <string.h>
@@ -11,13 +19,16 @@
 #include <base/util/mbuf.h>
 #include <node/shard/engine_priv.h>
 
+/* Allocates an mbuf that contains `a` followed by `b`. Returns NULL if the pool is empty. */
 static struct rte_mbuf *text_mbuf(struct rp_engine *e, struct rp_span a, struct rp_span b)
 {
 	struct rte_mbuf *m = rte_pktmbuf_alloc(e->pool);
 
 	if (!m)
 		return NULL;
-	/* Names and tails: two of them fit any buffer. */
+	/*
+	 * The spans are queue names, message keys or job metadata, which always fit into one mbuf.
+	 */
 	if (a.length > 0)
 		memcpy(rte_pktmbuf_append(m, (uint16_t)a.length), a.data, a.length);
 	if (b.length > 0)
@@ -58,6 +69,7 @@ static void send_response(struct rp_engine *e, uint64_t token, const struct rp_q
 	engine_send_control(e, &m);
 }
 
+/* Completes an operation. The result either counts towards an ack batch or becomes a RESPONSE. */
 static void queue_answer(void *ctx, uint64_t token, const struct rp_queue_answer *a)
 {
 	if (!engine_ack_batch_complete(ctx, token, a))
@@ -86,7 +98,10 @@ static int queue_deliver(void *ctx, uint64_t consumer, const struct rp_queue_del
 	return e->ops->post(e->ctx, RP_ENGINE_CONTROL, &m) == 0 ? 0 : -EAGAIN;
 }
 
-/* Of what its client has seen, tail and meta are enough. */
+/*
+ * Announces a job that the client received through another node. The control thread needs only a
+ * copy of the key and the metadata, and the queue keeps the payload.
+ */
 static int queue_job_here(void *ctx, uint64_t consumer, const struct rp_queue_delivery *d)
 {
 	struct rp_engine *e = ctx;
@@ -137,14 +152,17 @@ static void queue_recall(void *ctx, uint64_t consumer, uint64_t idx)
 					 .recall = {.consumer = consumer, .message_id = idx}});
 }
 
-/* Tells control something with a text; without a buffer it cannot be said, which is counted. */
+/*
+ * Sends a message whose mbuf contains `text`. If no mbuf is free, the loss is counted and logged.
+ */
 static void send_with_text(struct rp_engine *e, struct rp_ring_msg *m, struct rp_span text)
 {
 	m->mbuf = text_mbuf(e, text, (struct rp_span){0});
 	if (!m->mbuf) {
 		e->counters.control_messages_lost++;
-		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "shard %u: no buffer for a message %s", e->shard,
-			rp_ring_msg_type_name(m->type));
+		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR,
+			"shard %u: out of message buffers; dropped %s to the control thread; raise dpdk.memory_mib",
+			e->shard, rp_ring_msg_type_name(m->type));
 		return;
 	}
 
@@ -195,12 +213,15 @@ static void queue_claimed(void *ctx, struct rp_span name, uint32_t epoch, bool p
 	send_with_text(ctx, &m, name);
 }
 
-/* Puts `payload` (shared) behind `m->mbuf`, and posts it; 0 or -EAGAIN: nothing is taken. */
+/*
+ * Chains `payload` after the message's mbuf and sends the message. Returns 0 if the payload was
+ * taken. On -EAGAIN the message's own mbuf is freed, and the caller keeps the payload.
+ */
 static int send_with_payload(struct rp_engine *e, struct rp_ring_msg *m, struct rte_mbuf *payload)
 {
 	struct rte_mbuf *last = rte_pktmbuf_lastseg(m->mbuf);
 
-	/* Not rte_pktmbuf_chain(), which writes into the payload: that is shared. */
+	/* rte_pktmbuf_chain() would modify the payload's first mbuf, which has other owners. */
 	if (payload) {
 		last->next = payload;
 		m->mbuf->nb_segs += payload->nb_segs;
@@ -248,7 +269,7 @@ static void queue_cancel(void *ctx, struct rp_span name, struct rp_span tail, ui
 		.job_abandoned = {.job_id = request, .key_length = (uint16_t)tail.length},
 	};
 
-	/* Asked again in a while. */
+	/* If no mbuf is free, the queue repeats the request later. */
 	if (m.mbuf)
 		engine_send_control(e, &m);
 }

@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The loop of a shard, which is the only file in this folder that does I/O. An iteration reads the
+ * rings, receives from the ports, polls the engine, transmits, and flushes the rings. Between
+ * iterations, rp_shard_main() records statistics and sleeps if the shard has been idle for long
+ * enough.
+ */
+
 #include <errno.h>
 #include <poll.h>
 #include <stdlib.h>
@@ -17,34 +25,42 @@
 #include "load_priv.h"
 #include "sleep_priv.h"
 
+/* Ethernet frames that are received or transmitted in one call. */
 #define BURST 32
-/** Messages of the rings in one iterate. */
+/** Ring messages that are processed in one iteration. */
 #define RING_BUDGET 64
-/** Bursts that one port may bring in one iterate, before the others have theirs. */
+/** Bursts that are received from one port in one iteration, so that no port starves the others. */
 #define RX_BURSTS_MAX 4
-/** Floor of retransmission towards appliances, and how long a loop gap is remembered. */
+/** The range of the retransmission timeout's floor. See record_gap(). */
 #define RTO_FLOOR_NS (5 * RP_NS_PER_MS)
 #define RTO_FLOOR_NS_MAX (200 * RP_NS_PER_MS)
+/* A long iteration is remembered for one to two windows of this length. */
 #define GAP_WINDOW_NS (10 * RP_NS_PER_S)
 
 struct rp_shard {
 	struct rp_engine *engine;
 	struct rp_ring_endpoint *endpoint;
 	struct rp_clock_reader clock;
-	struct rp_port_queue *ports[RP_ENGINE_PORTS_MAX]; /* NULL: another shard's queue is used */
+	struct rp_port_queue *ports[RP_ENGINE_PORTS_MAX]; /* NULL where another shard transmits. */
 	uint32_t port_count;
-	bool polls; /* some queue is ours */
+	bool polls; /* The shard has at least one device queue. */
 	struct rp_ktcp *ktcp;
 	bool poll;
 	uint64_t idle_spin_ns, idle_since_ns;
 	int64_t wall_offset_ns;
+	/*
+	 * Lets another thread pause this lcore while a port is reconfigured. See net/port/park.h.
+	 */
 	struct rp_park_slot *park;
 	struct rp_tap tap;
-	/* Loop gaps: two windows, so that the worst of the last ten seconds is always known. */
+	/*
+	 * The longest iterations of the current and the previous window, the start of the current
+	 * window, and the floor that was last set.
+	 */
 	uint64_t gap_ns_max[2], gap_window_ns, rto_floor_ns;
 	struct shard_load load;
-	_Atomic uint32_t iterations; /* written by the shard, read by any thread */
-	/* Written by any thread. */
+	_Atomic uint32_t iterations; /* Written by the shard and read by any thread. */
+	/* Any thread may write `stop`, so the flag has its own cache line. */
 	_Alignas(RP_CACHE_LINE) atomic_bool stop;
 	struct rp_ring_set *rings;
 };
@@ -92,7 +108,7 @@ static const struct rp_engine_ops shard_engine_ops = {
 	.random = shard_random,
 };
 
-/* ---- life ---- */
+/* ---- creation ---- */
 
 struct rp_shard *rp_shard_create(const struct rp_shard_config *config)
 {
@@ -129,7 +145,7 @@ void rp_shard_destroy(struct rp_shard *s)
 {
 	if (!s)
 		return;
-	/* Control has gone: what the tap still has goes nowhere. */
+	/* The control thread no longer reads the rings, so discard the last capture block. */
 	rte_pktmbuf_free(s->tap.block);
 	rp_engine_destroy(s->engine);
 	free(s);
@@ -146,7 +162,7 @@ void rp_shard_request_stop(struct rp_shard *s)
 	rp_ring_wake(s->rings, rp_ring_endpoint_id(s->endpoint));
 }
 
-/* ---- one iterate ---- */
+/* ---- one iteration ---- */
 
 static void on_impair(struct rp_shard *s, const struct rp_ring_msg *m)
 {
@@ -159,7 +175,10 @@ static void on_impair(struct rp_shard *s, const struct rp_ring_msg *m)
 	shard_post(s, RP_ENGINE_CONTROL, &done);
 }
 
-/* Its last block goes before the answer: control has all of it then. */
+/*
+ * Starts or stops a capture. Stopping sends the last block before the response, so the control
+ * thread then has the complete capture.
+ */
 static void on_tap(struct rp_shard *s, const struct rp_ring_msg *m)
 {
 	struct rp_ring_msg done = {
@@ -172,7 +191,10 @@ static void on_tap(struct rp_shard *s, const struct rp_ring_msg *m)
 	shard_post(s, RP_ENGINE_CONTROL, &done);
 }
 
-/* Frames of one iterate differ in time, which a capture is read for. */
+/*
+ * Returns the wall-clock time for captured frames. The clock is read again, because a capture needs
+ * finer timestamps than one per iteration.
+ */
 static uint64_t tap_now(struct rp_shard *s)
 {
 	uint64_t now_ns = rp_clock_now(&s->clock);
@@ -180,6 +202,7 @@ static uint64_t tap_now(struct rp_shard *s)
 	return now_ns + (uint64_t)s->clock.wall_offset_ns;
 }
 
+/* Fills the fields of a snapshot that the engine does not know. */
 static void fill_snapshot(struct rp_shard *s, struct rp_engine_snapshot *snap)
 {
 	snap->loop = s->load.loop;
@@ -190,6 +213,7 @@ static void fill_snapshot(struct rp_shard *s, struct rp_engine_snapshot *snap)
 		memcpy(snap->ktcp, rp_ktcp_counters(s->ktcp), sizeof(struct rp_ktcp_counters));
 }
 
+/* Prefetches the queues of a batch of puts and acks, so that their cache misses overlap. */
 static void prefetch_queues(struct rp_shard *s, const struct rp_ring_msg *m, unsigned n)
 {
 	uint32_t hashes[RING_BUDGET];
@@ -202,6 +226,10 @@ static void prefetch_queues(struct rp_shard *s, const struct rp_ring_msg *m, uns
 		rp_engine_prefetch(s->engine, hashes, count);
 }
 
+/*
+ * Processes a batch of ring messages, and returns true if there were any. The loop handles the
+ * messages that concern devices or the loop itself, and the engine handles the rest.
+ */
 static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rp_ring_msg m[RING_BUDGET];
@@ -230,6 +258,7 @@ static bool poll_rings(struct rp_shard *s, uint64_t now_ns)
 	return n > 0;
 }
 
+/* Notifies the IP layer when a port's carrier comes up or a bond fails over. */
 static void follow_link(struct rp_shard *s, uint32_t port, uint64_t now_ns)
 {
 	enum rp_port_link_event event = rp_port_link_event(s->ports[port]);
@@ -240,6 +269,7 @@ static void follow_link(struct rp_shard *s, uint32_t port, uint64_t now_ns)
 		rp_net_announce(rp_tcp_net(rp_engine_tcp(s->engine, port)), now_ns);
 }
 
+/* Receives from the ports and the kernel sockets. Returns true if anything arrived. */
 static bool poll_receive(struct rp_shard *s, uint64_t now_ns)
 {
 	struct rte_mbuf *burst[BURST];
@@ -267,7 +297,9 @@ static bool poll_receive(struct rp_shard *s, uint64_t now_ns)
 	return busy;
 }
 
-/* Frames stay with the stack while the port has no space, so that none is dropped for want of it.
+/*
+ * Transmits the engine's output, and returns true if there was any. Frames that the port cannot
+ * accept stay in the TCP stack, so a full device causes no drops.
  */
 static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
 {
@@ -293,6 +325,7 @@ static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
 	return busy;
 }
 
+/* Runs one iteration. Returns true if the iteration did work or left work for the next. */
 static bool iterate(struct rp_shard *s, uint64_t now_ns)
 {
 	bool busy = poll_rings(s, now_ns);
@@ -316,7 +349,11 @@ static void follow_wall_clock(struct rp_shard *s)
 	rp_engine_set_wall_offset(s->engine, s->wall_offset_ns);
 }
 
-/* A loop that was held up for g ns cannot acknowledge for as long: no timer may be shorter. */
+/*
+ * Records the duration of an iteration and adapts the floor of the retransmission timeout. A loop
+ * that stalls processes no ACKs during the stall, so a timeout shorter than the stall would cause
+ * spurious retransmissions.
+ */
 static void record_gap(struct rp_shard *s, uint64_t gap_ns, uint64_t now_ns)
 {
 	uint64_t floor_ns;
@@ -337,6 +374,7 @@ static void record_gap(struct rp_shard *s, uint64_t gap_ns, uint64_t now_ns)
 	}
 }
 
+/* Returns the earliest deadline of the engine and the ports. */
 static uint64_t wake_at(const struct rp_shard *s)
 {
 	uint64_t at = rp_engine_next_deadline(s->engine);
@@ -347,6 +385,7 @@ static uint64_t wake_at(const struct rp_shard *s)
 	return at;
 }
 
+/* Returns true if a port still has frames that its device did not accept. */
 static bool is_full(const struct rp_shard *s)
 {
 	for (uint32_t p = 0; p < s->port_count; p++)
@@ -355,6 +394,10 @@ static bool is_full(const struct rp_shard *s)
 	return false;
 }
 
+/*
+ * Sleeps until a ring or a kernel socket wakes the shard, or for as long as shard_sleep_ns()
+ * allows.
+ */
 static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
 {
 	uint64_t sleep_ns = shard_sleep_ns(wake_at(s), now_ns, s->polls, is_full(s));
@@ -378,7 +421,7 @@ static void idle_sleep(struct rp_shard *s, uint64_t now_ns)
 	rp_ring_sleep_end(s->endpoint);
 }
 
-/* What was put here, or sent here to be dispatched. */
+/* Returns the total number of messages that clients put here or that other nodes forwarded here. */
 static uint64_t messages_of(const struct rp_shard *s)
 {
 	struct rp_queue_totals t;

@@ -2,13 +2,16 @@
 #pragma once
 
 /*
- * One shard on one lcore: the loop that moves messages between rings, ports and the engine.
+ * A shard: the loop that runs one shard engine (engine.h) on one lcore.
  *
- *   1. The control thread fills struct rp_shard_config and calls rp_shard_create().
- *   2. rte_eal_remote_launch(rp_shard_main, shard, lcore).
- *   3. RP_RING_MSG_STOP with phases 1 and 2 over the rings; then rp_shard_request_stop() ends the
- * loop.
- *   4. rte_eal_wait_lcore(), then rp_shard_destroy().
+ * The loop does all of the shard's I/O. It reads the clock, the rings and the ports, passes their
+ * input to the engine, and transmits the engine's output. The control thread manages a shard in
+ * these steps:
+ *
+ * 1. Call rp_shard_create().
+ * 2. Launch rp_shard_main() with rte_eal_remote_launch().
+ * 3. To shut down, send a STOP message for each phase and wait for STOPPED.
+ * 4. Call rp_shard_request_stop(), rte_eal_wait_lcore() and rp_shard_destroy().
  */
 
 #include <stdatomic.h>
@@ -23,29 +26,56 @@
 
 struct rp_shard;
 
+/** The configuration of a shard. Every object that a field points to must outlive the shard. */
 struct rp_shard_config {
-	struct rp_engine_config engine; /**< `ktcp` in it is set from `ktcp` below */
-	struct rp_ring_set *rings;	/**< borrow */
-	const struct rp_clock *clock;	/**< borrow */
+	struct rp_engine_config engine; /**< The shard fills in `ktcp` and `ports_foreign`. */
+	struct rp_ring_set *rings;
+	const struct rp_clock *clock;
 	/**
-	 * borrow; engine.port_count of them. NULL: this shard polls none, and sends by that of
-	 * engine.queue_shard. engine.ports_foreign follows from it.
+	 * This shard's device queue on each of the engine.port_count ports. A NULL entry means that
+	 * the shard transmits through the shard in engine.queue_shard.
 	 */
 	struct rp_port_queue *ports[RP_ENGINE_PORTS_MAX];
-	struct rp_ktcp *ktcp;  /**< borrow; NULL = none */
-	bool poll;	       /**< never sleeps */
-	uint64_t idle_spin_ns; /**< adaptive: spins so long before it sleeps */
+	struct rp_ktcp *ktcp;  /**< Kernel TCP sockets, or NULL. */
+	bool poll;	       /**< Busy-poll and never sleep. */
+	uint64_t idle_spin_ns; /**< Otherwise, how long to poll without work before sleeping. */
 };
 
-/** Control thread. NULL and errno. */
+/**
+ * Creates a shard and its engine. Call this function on the control thread.
+ *
+ * @param config Copied.
+ * @return The shard, or NULL with errno set as by rp_engine_create().
+ */
 struct rp_shard *rp_shard_create(const struct rp_shard_config *config);
-/** Control thread, after the loop has ended. NULL is fine. */
+
+/**
+ * Frees a shard and its messages. Call this function on the control thread after the loop has
+ * ended.
+ *
+ * @param s The shard, or NULL.
+ */
 void rp_shard_destroy(struct rp_shard *s);
-/** The lcore's function; `arg` is the shard. Returns 0. */
+
+/**
+ * Runs the loop on the calling lcore until rp_shard_request_stop() is called.
+ *
+ * @param arg The struct rp_shard.
+ * @return Always 0.
+ */
 int rp_shard_main(void *arg);
-/** Returns the number of loop iterations so far, modulo 2^32. Any thread may call it. */
+
+/** Returns the number of loop iterations so far, modulo 2^32. Any thread may call this function. */
 uint32_t rp_shard_iterations(const struct rp_shard *s);
-/** Any thread: the loop ends with this iterate. */
+
+/**
+ * Makes the loop end after its current iteration, waking the shard if necessary. Any thread may
+ * call this function.
+ */
 void rp_shard_request_stop(struct rp_shard *s);
-/** Returns the number of messages in the shard's queues. Call it only after the loop has ended. */
+
+/**
+ * Returns the number of messages in the shard's queues. Call this function only after the loop has
+ * ended.
+ */
 uint64_t rp_shard_message_count(struct rp_shard *s);

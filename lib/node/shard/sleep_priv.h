@@ -1,21 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* How long an adaptive shard may sleep between two iterations that had nothing to do. Pure. */
+/*
+ * The rule for how long an idle shard sleeps. The rule is a pure function so that it can be tested.
+ */
 
 #include <stdbool.h>
 
 #include <base/util/units.h>
 
-/** Longest sleep of a shard that polls a port: nothing rings when a frame comes. */
+/** The longest sleep of a shard that polls a port. An arriving frame does not wake the shard. */
 #define SHARD_SLEEP_NS_POLLING (20 * RP_NS_PER_US)
-/** Longest sleep of one that does not: rings and sockets wake it, timers are in its deadline. */
+/** The longest sleep of other shards, which rings and sockets do wake. */
 #define SHARD_SLEEP_NS_MAX (100 * RP_NS_PER_MS)
 
 /**
- * 0: not at all. `at_ns`: when something is due; `polls`: a port; `full`: a device had no space for
- * all that the iterate had for it. What waits for such a device looks due at all times, though the
- * iterate did what it could; and whoever takes the frames may need this very CPU for that.
+ * Computes how long to sleep after an iteration without work.
+ *
+ * @param at_ns The next deadline.
+ * @param polls The shard polls a port.
+ * @param full A device has refused frames. The deadline is then always in the past, but the shard
+ *   sleeps anyway, because the reader of a virtual device may need this CPU to make space.
+ * @return The duration in nanoseconds, or 0 to stay awake.
  */
 static inline uint64_t shard_sleep_ns(uint64_t at_ns, uint64_t now_ns, bool polls, bool full)
 {

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* x */
+/* Copies the counters and tables of all layers into a struct rp_engine_snapshot. See snapshot.h. */
 
 #include <string.h>
 
 #include <node/shard/engine_priv.h>
 
+/* Adds two structs that consist only of uint64_t counters. `size` is in bytes. */
 static void add_counters(void *sum, const void *part, size_t size)
 {
 	uint64_t *s = sum;
@@ -15,7 +16,7 @@ static void add_counters(void *sum, const void *part, size_t size)
 		s[i] += p[i];
 }
 
-/** A snapshot under way, and the port that it is at. */
+/** The context of the iterators below: the snapshot being filled and the current port. */
 struct view_filler {
 	struct rp_engine *e;
 	struct rp_engine_snapshot *s;
@@ -56,6 +57,7 @@ static void add_address(void *ctx, const struct rp_net_address_info *info)
 			(struct rp_engine_address_view){.port = f->port, .info = *info};
 }
 
+/* Sums the counters of all TCP stacks, and lists their connections, neighbours and addresses. */
 static void snapshot_tcp(struct rp_engine *e, struct rp_engine_snapshot *s)
 {
 	memset(&s->tcp, 0, sizeof(s->tcp));
@@ -81,7 +83,7 @@ static void snapshot_tcp(struct rp_engine *e, struct rp_engine_snapshot *s)
 	}
 }
 
-/* k times the peers is bounded, so found is space for all (links.md, "Placement"). */
+/* Appends a link to the snapshot. Links beyond the capacity of RP_PEERS_MAX are omitted. */
 static void add_line(void *ctx, const struct rp_link_line_info *info)
 {
 	struct view_filler *f = ctx;
@@ -96,7 +98,7 @@ static void add_line(void *ctx, const struct rp_link_line_info *info)
 			v->port = i;
 }
 
-/* Streams of this shard's queues go by links of any shard. */
+/* Counts this shard's streams on each link of the bundle, including links that other shards own. */
 static void link_streams(struct rp_engine *e, struct rp_engine_peer_view *v)
 {
 	memset(v->streams_out, 0, sizeof(v->streams_out));
@@ -106,6 +108,7 @@ static void link_streams(struct rp_engine *e, struct rp_engine_peer_view *v)
 			e->deliver, v->node, j, &v->streams_out[j], &v->streams_in[j]);
 }
 
+/* Lists the peers, and the links to each peer that this shard owns. */
 static void snapshot_links(struct rp_engine *e, struct rp_engine_snapshot *s)
 {
 	struct view_filler f = {.e = e, .s = s};

@@ -1,7 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* x */
+/*
+ * A copy of a shard's statistics and tables, for metrics and the Admin service.
+ *
+ * The control thread may not read a shard's state. Instead, the control thread allocates a struct
+ * rp_engine_snapshot and lends it to the shard in a SNAPSHOT message. The shard fills the struct
+ * between two loop iterations, and responds with COMMAND_DONE.
+ *
+ * Spans and pointers inside the copied structs refer to the shard's memory and must not be used.
+ * The names are copied into separate arrays instead.
+ */
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -15,6 +24,7 @@
 
 struct rp_engine;
 
+/** The maximum number of ports of a node. */
 #define RP_ENGINE_PORTS_MAX 16
 
 #define RP_ENGINE_COUNTERS(X)                                                                       \
@@ -44,169 +54,204 @@ struct rp_engine_counters {
 #undef X
 };
 
-/** What SNAPSHOT fills: allocated by control, read by it after SNAPSHOT_DONE. */
+/** A queue in a snapshot. */
 struct rp_engine_queue_view {
 	char name[RP_NAME_BYTES_MAX + 1];
-	struct rp_queue_info info; /**< its name span is not valid */
+	struct rp_queue_info info; /**< info.name is not valid. */
 };
 
+/** A TCP connection and the index of its port. */
 struct rp_engine_connection_view {
 	uint32_t port;
 	struct rp_tcp_info info;
 };
 
+/** An ARP or NDP entry and the index of its port. */
 struct rp_engine_neighbour_view {
 	uint32_t port;
 	struct rp_neigh_info info;
 };
 
+/** A local IP address and the index of its port. */
 struct rp_engine_address_view {
 	uint32_t port;
 	struct rp_net_address_info info;
 };
 
-/** A peer on one shard: what Deliver has for it found, and its links, as far as it knows them. */
+/** The state of a peer on one shard: the bundle and this shard's streams. */
 struct rp_engine_peer_view {
 	uint64_t node;
-	bool linked; /**< this shard leads, and the peer may have links */
+	bool linked; /**< This shard is the lead and knows the peer, so `info` is authoritative. */
 	struct rp_link_info info;
-	bool unary; /**< the gRPC path is found */
+	bool unary; /**< The gRPC fallback is available. */
 	struct rp_deliver_info deliver;
-	/** Streams of this shard's queues, by the link of the bundle that they go by. */
+	/** The number of this shard's streams on each link of the bundle. */
 	uint32_t streams_out[RP_SHARDS_MAX], streams_in[RP_SHARDS_MAX];
 };
 
 #define RP_ENGINE_NO_PORT UINT32_MAX
 
-/** A link that this shard has. */
+/** A link that this shard owns. */
 struct rp_engine_line_view {
-	uint32_t port; /**< RP_ENGINE_NO_PORT: a kernel socket */
+	uint32_t port; /**< The port's index, or RP_ENGINE_NO_PORT for a kernel socket. */
 	struct rp_link_line_info info;
 };
 
+/** The table that a view lists. */
 enum rp_engine_view_kind {
 	RP_ENGINE_VIEW_QUEUES,
 	RP_ENGINE_VIEW_CONSUMERS,
 	RP_ENGINE_VIEW_STREAMS,
-	RP_ENGINE_VIEW_MESSAGES, /**< of an exact queue; cursor: how many to skip */
-	RP_ENGINE_VIEW_TRACES,	 /**< of an exact queue, by what `trace` says */
+	/** The messages of one queue. The cursor is the number of messages to skip. */
+	RP_ENGINE_VIEW_MESSAGES,
+	RP_ENGINE_VIEW_TRACES, /**< The traces of one queue, selected by rp_engine_view.trace. */
 };
 
+/** The maximum number of rows in a page. */
 #define RP_ENGINE_VIEW_ROWS 512
-/** Positions of a table that one view looks at: it bounds what it costs the shard. */
+/** The maximum number of table slots scanned for a page, which bounds the shard's pause. */
 #define RP_ENGINE_VIEW_SLOTS 8192
 
-/** Texts and numbers of a row; which of the three infos, its kind says. */
+/**
+ * A row of a view. The view's kind selects the union member. `match` is a consumer's key filter.
+ */
 struct rp_engine_view_row {
 	char name[RP_NAME_BYTES_MAX + 1];
 	char match[RP_TAIL_BYTES_MAX + 1];
 	union {
-		struct rp_queue_info queue; /**< spans in these are not valid */
+		struct rp_queue_info queue;
 		struct rp_queue_consumer_info consumer;
 		struct rp_deliver_stream_info stream;
 	};
 };
 
-/** Messages of one page, and bytes of each value. */
+/** The maximum number of messages in a page, and the bytes that are copied from each value. */
 #define RP_ENGINE_VIEW_MESSAGES_MAX 64
 #define RP_ENGINE_VIEW_VALUE_BYTES 4096
 
+/** A queued message with its key (`tail`) and the start of its value. */
 struct rp_engine_view_message {
-	struct rp_queue_message_info info; /**< its payload is not valid */
+	struct rp_queue_message_info info; /**< info.payload is NULL. */
 	uint8_t tail[RP_TAIL_BYTES_MAX];
-	uint32_t value_length; /**< of the whole */
+	uint32_t value_length; /**< The full length, which may exceed the size of `value`. */
 	uint8_t value[RP_ENGINE_VIEW_VALUE_BYTES];
 };
 
-/** Which traces are meant. */
+/** Selects message traces, or starts recording traces. */
 struct rp_engine_view_trace {
-	uint64_t idx;	/**< that message; 0: those above */
-	uint64_t above; /**< a serial */
-	uint32_t next;	/**< first follow the next so many; above is set by it */
+	uint64_t idx;	/**< If not 0, return the trace of the message with this id. */
+	uint64_t above; /**< Otherwise, return the traces with a serial number above this value. */
+	/**
+	 * If not 0, start tracing this many messages for at most `for_ns`, and set `above` for
+	 * later requests.
+	 */
+	uint32_t next;
 	uint64_t for_ns;
 };
 
-/** One page of a shard's queues, consumers or streams; the whole is too large for one snapshot. */
+/** A request for one page of a table, and the resulting page. */
 struct rp_engine_view {
-	/* in */
+	/* Set by the control thread. */
 	enum rp_engine_view_kind kind;
-	char name[RP_NAME_BYTES_MAX + 1]; /**< only queues that begin with it, or are it */
+	/** A prefix of the queue names to list, or the whole name if `exact` is set. */
+	char name[RP_NAME_BYTES_MAX + 1];
 	bool exact;
-	uint32_t cursor; /**< 0, or `next` of the page before */
+	uint32_t cursor; /**< 0 for the first page, then `next` of the previous page. */
 	struct rp_engine_view_trace trace;
-	/* out */
+	/* Set by the shard. */
 	bool filled;
 	uint64_t now_ns;
-	uint32_t next; /**< 0: that was the last page */
+	uint32_t next; /**< The cursor of the next page, or 0 after the last page. */
 	uint32_t row_count;
-	bool has_times; /**< of an exact queue: as rp_queue_times_of() */
+	/** For a single queue: `wait` and `accept` are valid. See rp_queue_times_of(). */
+	bool has_times;
 	struct rp_queue_times wait, accept;
-	uint32_t place_count; /**< of an exact queue: where its consumers are */
+	/** For a single queue: the number of nodes in `places` that have consumers. */
+	uint32_t place_count;
 	struct rp_queue_place places[RP_PEERS_MAX];
-	struct rp_engine_view_row rows[RP_ENGINE_VIEW_ROWS]; /**< MESSAGES, TRACES: the queue */
+	/** In a view of messages or traces, the only row describes the queue. */
+	struct rp_engine_view_row rows[RP_ENGINE_VIEW_ROWS];
 	uint32_t message_count;
 	struct rp_engine_view_message messages[RP_ENGINE_VIEW_MESSAGES_MAX];
 	uint32_t trace_count;
 	struct rp_queue_trace traces[RP_QUEUE_TRACES];
 };
 
-/** Of kernel sockets, which this layer knows nothing of. */
+/** Capacity for a struct rp_ktcp_counters, whose header the sans-I/O engine does not include. */
 #define RP_ENGINE_KTCP_COUNTERS 16
 #define RP_ENGINE_ADDRESSES_MAX (RP_ENGINE_PORTS_MAX * (RP_NET_ADDRESSES_MAX + 1))
 
-/** Bucket i counts bursts of up to 2^i, the last one the rest. */
+/** Bucket i counts bursts of up to 2^i items, and one extra bucket counts all larger bursts. */
 #define RP_ENGINE_BURST_BUCKETS 7
+/** A histogram of burst sizes. */
 struct rp_engine_bursts {
 	uint64_t counts[RP_ENGINE_BURST_BUCKETS + 1];
-	uint64_t sum; /**< of what was in them */
+	uint64_t sum; /**< The total number of items in all bursts. */
 };
 
-/** How the loop of the shard's lcore goes; kept by lib/node/shard. */
+/** Statistics of the shard's loop. load.c maintains the values. */
 struct rp_engine_loop {
+	/**
+	 * Counts of all iterations, iterations with work, iterations longer than 1 ms, and sleeps.
+	 */
 	uint64_t loops, busy_loops, slow_loops, sleeps;
-	uint64_t busy_ns, idle_ns; /**< iterations with work; those without, and sleep */
-	uint64_t gap_ns_max;	   /**< longest iterate of the last seconds */
-	uint64_t items;		   /**< frames and ring messages */
-	/* Of the last second that had some. */
+	uint64_t busy_ns, idle_ns; /**< Time in iterations with work, and all other time. */
+	uint64_t gap_ns_max;	   /**< The longest iteration of the last 10 to 20 seconds. */
+	uint64_t items;		   /**< Ethernet frames and ring messages received. */
+	/*
+	 * The busy share of the last second in parts per million, and the busy TSC cycles per item
+	 * and per queued message in the last second that had any.
+	 */
 	uint64_t busy_ppm, item_cycles, message_cycles;
 	struct rp_engine_bursts rx_bursts, ring_bursts;
 };
 
+/**
+ * The statistics of a shard. The control thread provides the arrays and their capacities (the
+ * `_max` fields), and the shard fills in everything else.
+ */
 struct rp_engine_snapshot {
-	uint32_t queues_max; /**< in: space in queues[] */
+	uint32_t queues_max;
 	uint32_t queue_count;
 	uint32_t connections_max;
 	uint32_t connection_count;
 	uint32_t neighbours_max;
 	uint32_t neighbour_count;
 	uint32_t address_count;
-	/** What found was no space for. */
+	/** Entries that did not fit into their array. */
 	uint32_t connections_omitted, neighbours_omitted;
-	uint64_t now_ns; /**< when it was taken: what the times in it are measured from */
+	uint64_t now_ns; /**< When the snapshot was taken, on the shard's clock. */
 	struct rp_engine_counters engine;
 	struct rp_queue_totals queue;
 	struct rp_deliver_counters deliver;
 	struct rp_deliver_info deliver_info;
 	bool has_links, has_tcp;
 	struct rp_link_counters links;
-	uint32_t links_up;	    /**< bundles; on the leading shard */
-	struct rp_tcp_counters tcp; /**< of all ports together */
+	/** Bundles that are up. Only the lead shard reports this number. */
+	uint32_t links_up;
+	struct rp_tcp_counters tcp; /**< The sum over all ports, as in `net` and `tcp_usage`. */
 	struct rp_net_counters net;
 	struct rp_tcp_usage tcp_usage;
-	struct rp_engine_queue_view *queues;	       /**< queues_max of them */
-	struct rp_engine_connection_view *connections; /**< connections_max of them */
-	struct rp_engine_neighbour_view *neighbours;   /**< neighbours_max of them */
-	struct rp_engine_address_view *addresses; /**< RP_ENGINE_ADDRESSES_MAX of them, or NULL */
-	struct rp_engine_peer_view *links_known;  /**< RP_PEERS_MAX of them, or NULL */
+	struct rp_engine_queue_view *queues;	       /**< queues_max entries. */
+	struct rp_engine_connection_view *connections; /**< connections_max entries. */
+	struct rp_engine_neighbour_view *neighbours;   /**< neighbours_max entries. */
+	struct rp_engine_address_view *addresses; /**< RP_ENGINE_ADDRESSES_MAX entries, or NULL. */
+	struct rp_engine_peer_view *links_known;  /**< RP_PEERS_MAX entries, or NULL. */
 	uint32_t link_count;
-	struct rp_engine_line_view *lines; /**< RP_PEERS_MAX of them, or NULL */
+	struct rp_engine_line_view *lines; /**< RP_PEERS_MAX entries, or NULL. */
 	uint32_t line_count;
-	struct rp_engine_view *view; /**< to be filled as well; NULL = none is wanted */
-	/* The shard's own, filled by lib/node/shard. */
+	struct rp_engine_view *view; /**< A page to fill in addition, or NULL. */
+	/* The loop in shard.c fills the remaining fields. */
 	bool has_ktcp;
-	uint64_t ktcp[RP_ENGINE_KTCP_COUNTERS]; /**< a struct rp_ktcp_counters */
+	uint64_t ktcp[RP_ENGINE_KTCP_COUNTERS]; /**< A struct rp_ktcp_counters. */
 	struct rp_engine_loop loop;
 };
 
-/** Fills *s but for the shard's own part. */
+/**
+ * Fills a snapshot, except for the fields that belong to the loop. Only the engine's thread may
+ * call this function.
+ *
+ * @param s A snapshot whose arrays, capacities and view have been set.
+ * @param now_ns The monotonic time, from which ages are computed.
+ */
 void rp_engine_snapshot(struct rp_engine *e, struct rp_engine_snapshot *s, uint64_t now_ns);

@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* x */
+/*
+ * The callbacks through which the shard's streams act (struct rp_deliver_ops in
+ * cluster/stream/deliver.h).
+ *
+ * Received messages and the results of sent messages go to the queues. Outgoing frames go to the
+ * links (links.c), or to the control thread if they take the gRPC fallback.
+ */
 
 #include <node/shard/engine_priv.h>
 
@@ -62,6 +68,7 @@ static void stream_on_prefetch(void *ctx, const uint32_t *hashes, unsigned n)
 	rp_queue_fetch(e->queues, hashes, n, NULL);
 }
 
+/* Translates a stream event into the event that the queue counts. */
 static void stream_on_event(void *ctx, const uint8_t *name, size_t length,
 	enum rp_deliver_event what, enum rp_deliver_fallback why)
 {

@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Pages of a shard's tables, for people. */
+/*
+ * Lists a shard's queues, consumers, streams, messages and traces for the Admin service.
+ *
+ * The tables can have millions of entries, and the shard forwards no traffic while it fills a view.
+ * Each request therefore returns one page of bounded cost. See struct rp_engine_view in snapshot.h.
+ */
 
 #include <string.h>
 
@@ -16,6 +21,7 @@ static bool name_matches(const struct rp_engine_view *v, struct rp_span name)
 	return memcmp(name.data, v->name, length) == 0;
 }
 
+/* Copies a span to `out` and appends a NUL. */
 static void text_of(char *out, struct rp_span text)
 {
 	if (text.length > 0)
@@ -23,6 +29,7 @@ static void text_of(char *out, struct rp_span text)
 	out[text.length] = '\0';
 }
 
+/* Returns the size of the table that a paged view scans. */
 static uint32_t slots_of(struct rp_engine *e, enum rp_engine_view_kind kind)
 {
 	switch (kind) {
@@ -38,7 +45,10 @@ static uint32_t slots_of(struct rp_engine *e, enum rp_engine_view_kind kind)
 	return rp_deliver_stream_slots(e->deliver);
 }
 
-/* False: nothing is at that position, or nothing that is wanted. */
+/*
+ * Fills a row from a table slot. Returns false if the slot is empty or the queue name does not
+ * match.
+ */
 static bool row_fill(struct rp_engine *e, const struct rp_engine_view *v, uint32_t slot,
 	struct rp_engine_view_row *row, uint64_t now_ns)
 {
@@ -70,7 +80,10 @@ static bool row_fill(struct rp_engine *e, const struct rp_engine_view *v, uint32
 	return true;
 }
 
-/* One queue by its name, wherever it lies. */
+/*
+ * Fills the first row and the details of the queue that the view names, if this shard has the
+ * queue.
+ */
 static void queue_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
 {
 	struct rp_span name = {(const uint8_t *)v->name, strlen(v->name)};
@@ -83,6 +96,7 @@ static void queue_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t n
 	v->place_count = rp_queue_places(e->queues, name, v->places, RP_PEERS_MAX);
 }
 
+/* Copies a page of the queue's messages. Long values are truncated. */
 static void messages_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
 {
 	struct rp_span name = {(const uint8_t *)v->name, strlen(v->name)};
@@ -107,6 +121,7 @@ static void messages_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_
 		v->next = v->cursor + v->message_count;
 }
 
+/* Returns the trace of one message, starts tracing, or returns the traces recorded so far. */
 static void traces_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
 {
 	struct rp_span name = {(const uint8_t *)v->name, strlen(v->name)};
@@ -124,7 +139,7 @@ static void traces_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t 
 			e->queues, name, t->above, v->traces, RP_QUEUE_TRACES, now_ns);
 }
 
-/* Of one queue by its name; false: the view is a page of a table. */
+/* Fills a view of a single named queue. Returns false if the view is a page of a table instead. */
 static bool named_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t now_ns)
 {
 	if (v->kind != RP_ENGINE_VIEW_MESSAGES && v->kind != RP_ENGINE_VIEW_TRACES &&

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests that the shards' clock follows CLOCK_MONOTONIC and never runs backwards. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -35,8 +38,7 @@ static void follows_the_monotonic_clock(void **state)
 		seen = rp_clock_now(&r);
 		high = mono_ns();
 		assert_true(seen >= last);
-		/* 5 ms of measuring are good for 100 ppm at least; 1 ms leaves space for a stall.
-		 */
+		/* A 5 ms measurement is accurate to 100 ppm, so a tolerance of 1 ms is ample. */
 		assert_true(seen + RP_NS_PER_MS > low && seen < high + RP_NS_PER_MS);
 		last = seen;
 	}
@@ -64,7 +66,7 @@ static void never_goes_backwards(void **state)
 	rp_clock_init(&c, RP_NS_PER_MS);
 	rp_clock_reader_init(&r, &c);
 	before = rp_clock_now(&r);
-	/* An anchor from the past, as a bad publication would give. */
+	/* Publish a faulty anchor that lies one second in the past. */
 	c.mono_ns = c.mono_ns - RP_NS_PER_S;
 	c.sequence = c.sequence + 2;
 	assert_true(rp_clock_now(&r) >= before);

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Three threads on tiny rings, full nearly all the time: the control end and two shards. Each
- * requests, responses and sends one-way messages as fast as tokens allow, and sleeps without a
- * time-out when it has nothing to do; a lost wake-up therefore hangs the test, and the watchdog
- * fails it.
+ * Stress test of the rings, with a control thread and two shards on tiny rings that are nearly
+ * always full.
+ *
+ * Each thread sends requests, responses and one-way messages as fast as the rings allow, and sleeps
+ * without a timeout when idle. A lost wakeup therefore hangs the test until meson's timeout. The
+ * optional argument is the random seed.
  */
 
 #include <poll.h>
@@ -31,13 +33,15 @@
 #define PARTIES 3
 static const unsigned party_id[PARTIES] = {RP_RING_CONTROL, 0, 1};
 
+/* A thread's record of its traffic with one other thread. */
 struct channel {
-	uint64_t sent[2], got[2]; /**< one-way, by class */
+	uint64_t sent[2], got[2]; /**< One-way messages, by class. */
 	uint64_t requests_pending, responded, responses_received, requests_received;
-	uint64_t responses_owed[64]; /**< tokens of requests received and not responded yet */
+	uint64_t responses_owed[64]; /**< Tokens of the requests that await a response. */
 	unsigned owed_count;
 };
 
+/* The state of one thread. */
 struct party {
 	struct rp_ring_set *x;
 	unsigned index;
@@ -52,6 +56,7 @@ static bool between_shards(unsigned a, unsigned b)
 	return a != 0 && b != 0;
 }
 
+/* Counts a message and checks that one-way messages arrive in order. */
 static void party_receive(struct party *p, unsigned other, const struct rp_ring_msg *m)
 {
 	struct channel *l = &p->channel[other];
@@ -84,7 +89,7 @@ static bool party_send(struct party *p, struct rp_ring_endpoint *e, unsigned oth
 	return rp_ring_send(e, party_id[other], &m, flags) == 0;
 }
 
-/** True when something was sent. */
+/** Sends a random amount of each kind of message. Returns true if anything was sent. */
 static bool party_work(
 	struct party *p, struct rp_ring_endpoint *e, unsigned other, struct rp_rand *rand)
 {
@@ -132,7 +137,7 @@ static bool channel_done(const struct party *p, unsigned other)
 	       (l->responses_received == p->per_channel && l->responded == p->per_channel);
 }
 
-/** Is there something that this party would do without any event? */
+/** Returns true if the thread could send a message now, and therefore must not sleep. */
 static bool channel_busy(const struct party *p, struct rp_ring_endpoint *e, unsigned other)
 {
 	const struct channel *l = &p->channel[other];
@@ -169,7 +174,7 @@ static void *party_run(void *arg)
 	struct rp_rand rand = {.state = p->seed + p->index};
 	cpu_set_t all;
 
-	/* EAL has bound the main thread to one core, and threads inherit that. */
+	/* The EAL has pinned the main thread to one core, and new threads inherit that affinity. */
 	memset(&all, 0xff, sizeof(all));
 	pthread_setaffinity_np(pthread_self(), sizeof(all), &all);
 	for (;;) {
@@ -238,7 +243,9 @@ static void run(unsigned control_slots, uint64_t per_channel, uint64_t seed)
 		total.sleeps += s.sleeps;
 		total.backlogged += s.backlogged;
 	}
-	/* Four control lanes with four kinds, two between shards with two. */
+	/*
+	 * The four rings of the control thread carry four kinds each, and the two others two kinds.
+	 */
 	assert_int_equal(total.sent, per_channel * (4 * 4 + 2 * 2));
 	assert_int_equal(total.received, total.sent);
 	assert_true(total.no_token > 0);

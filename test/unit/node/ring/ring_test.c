@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/* Tests the slot classes, backlogs and wakeups of the rings, with all endpoints on one thread. */
+
 #include <errno.h>
 #include <poll.h>
 #include <setjmp.h>
@@ -15,7 +17,7 @@
 
 #include "../../../eal.h"
 
-/* n = 10, r = 2, a = 8 (of which NORMAL requests may hold 7). */
+/* Control rings with 10 normal, 2 reserve and 8 response slots. NORMAL requests may reserve 7. */
 static const struct rp_ring_config small = {
 	.shard_count = 2,
 	.control_socket = -1,
@@ -77,7 +79,7 @@ static void each_class_is_limited_to_its_slots(void **state)
 	for (uint64_t i = 0; i < 10; i++)
 		assert_int_equal(send_token(c, 0, i, RP_RING_NORMAL), 0);
 	assert_int_equal(send_token(c, 0, 99, RP_RING_NORMAL), -EAGAIN);
-	/* Two slots of the reserve, three of the backlog. */
+	/* Two messages fit into the reserve and three into the backlog. */
 	for (uint64_t i = 10; i < 15; i++)
 		assert_int_equal(send_token(c, 0, i, RP_RING_RESERVE), 0);
 	assert_int_equal(send_token(c, 0, 99, RP_RING_RESERVE), -EAGAIN);
@@ -85,7 +87,7 @@ static void each_class_is_limited_to_its_slots(void **state)
 	assert_int_equal(stats.sent, 12);
 	assert_int_equal(stats.backlogged, 3);
 	assert_int_equal(stats.no_token, 2);
-	/* A normal one must not overtake the backlog. */
+	/* A NORMAL message must not overtake the backlog. */
 	expect(s, RP_RING_CONTROL, 0);
 	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL), 0);
 	assert_int_equal(send_token(c, 0, 15, RP_RING_NORMAL), -EAGAIN);
@@ -98,7 +100,9 @@ static void each_class_is_limited_to_its_slots(void **state)
 	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL), 10);
 }
 
-/** Both sides ask all they may and fill both rings; then every answer still fits. */
+/**
+ * Both sides send the maximum number of requests and fill both rings. Every response still fits.
+ */
 static void responses_always_fit(void **state)
 {
 	struct rp_ring_endpoint *e[2] = {
@@ -121,7 +125,7 @@ static void responses_always_fit(void **state)
 				send_token(e[k], other[k], 9, RP_RING_RESERVE | RP_RING_REQUEST),
 				-EAGAIN);
 		}
-		/* Each takes the requests out, and the rings are filled up again by others. */
+		/* Both sides receive the requests, and other messages then fill the rings again. */
 		for (unsigned k = 0; k < 2; k++)
 			assert_int_equal(rp_ring_recv(e[k], other[k], got, 32), 8);
 		for (unsigned k = 0; k < 2; k++) {
@@ -156,7 +160,7 @@ static void response_returns_the_request_budget(void **state)
 		assert_int_equal(send_token(c, 0, i, RP_RING_NORMAL | RP_RING_REQUEST), 0);
 	for (uint64_t i = 0; i < 7; i++)
 		expect(s, RP_RING_CONTROL, i);
-	/* Taking the ask out gives its slot back, not its answer slot. */
+	/* Receiving a request frees the request's slot, but not the response slot. */
 	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL), 10);
 	assert_int_equal(rp_ring_space(c, 0, RP_RING_NORMAL | RP_RING_REQUEST), 0);
 	assert_int_equal(send_token(s, RP_RING_CONTROL, 70, RP_RING_RESPONSE), 0);
@@ -174,7 +178,7 @@ static void full_shard_ring_waits_in_the_backlog(void **state)
 	for (uint64_t i = 0; i < 7; i++)
 		assert_int_equal(send_token(a, 1, i, RP_RING_NORMAL), 0);
 	assert_int_equal(send_token(a, 1, 99, RP_RING_NORMAL), -ENOBUFS);
-	/* With its output stuck, it goes on draining its input. */
+	/* A shard whose output is blocked can still receive. */
 	assert_int_equal(send_token(b, 0, 50, RP_RING_NORMAL), 0);
 	expect(a, 1, 50);
 	assert_int_equal(rp_ring_flush(a), 3);
@@ -206,7 +210,7 @@ static void senders_are_served_round_robin(void **state)
 	assert_int_equal(rp_ring_recv_any(s0, m, from, 3), 3);
 	assert_int_equal(from[0], 1);
 	assert_int_equal(from[2], 1);
-	/* The first sender has one left, yet the other is next. */
+	/* Shard 1 has a message left, but the control thread is served next. */
 	assert_int_equal(rp_ring_recv_any(s0, m, from, 1), 1);
 	assert_int_equal(from[0], RP_RING_CONTROL);
 	assert_int_equal(m[0].ack.token, 10);
@@ -243,7 +247,7 @@ static void only_sleeping_endpoints_are_woken(void **state)
 	rp_ring_sleep_end(c);
 	assert_false(is_woken(c));
 	expect(c, 0, 2);
-	/* Out of tokens: woken when the other side takes something out. */
+	/* A sender that found the ring full is woken when the receiver makes space. */
 	while (send_token(s, RP_RING_CONTROL, 3, RP_RING_NORMAL) == 0)
 		;
 	assert_true(rp_ring_sleep_begin(s));
@@ -252,7 +256,7 @@ static void only_sleeping_endpoints_are_woken(void **state)
 	assert_true(is_woken(s));
 	rp_ring_sleep_end(s);
 	assert_int_equal(rp_ring_space(s, RP_RING_CONTROL, RP_RING_NORMAL), 10);
-	/* Told once: a caller that has nothing left to send may sleep. */
+	/* New space is reported only once, so a thread with nothing left to send can sleep. */
 	assert_true(rp_ring_pending(s));
 	assert_false(rp_ring_pending(s));
 	assert_true(rp_ring_sleep_begin(s));
@@ -263,7 +267,10 @@ static void only_sleeping_endpoints_are_woken(void **state)
 	assert_false(rp_ring_pending(s));
 }
 
-/** The consumer is between taking something out and telling so when a refusal marks the pair. */
+/**
+ * A send is refused between the receiver's dequeue and the receiver's flush. The flush then
+ * consumes the wakeup request while the sender is still awake.
+ */
 static void early_space_notification_does_not_lose_a_wakeup(void **state)
 {
 	struct rp_ring_endpoint *c = rp_ring_endpoint(*state, RP_RING_CONTROL);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Acknowledges that come together: each is settled as one alone would be, and one response does. */
+/* Tests that an ACK_BATCH has the effect of the individual acks and produces a single response. */
 
 #include <stdarg.h>
 #include <stddef.h>
@@ -56,6 +56,10 @@ static struct rte_mbuf *chain(const void *data, size_t length)
 	return m;
 }
 
+/*
+ * Sends a message about the test queue, with `data` after the name, and polls until the engine is
+ * idle.
+ */
 static void send_to_engine(
 	struct rp_engine *e, struct rp_ring_msg m, const void *data, size_t length)
 {
@@ -67,6 +71,9 @@ static void send_to_engine(
 		;
 }
 
+/*
+ * Sends an ACK_BATCH for the consumer whose UUID repeats `consumer_byte`, and checks the response.
+ */
 static void acks(struct rp_engine *e, const uint64_t *idx, unsigned count, uint8_t consumer_byte)
 {
 	struct rp_ring_msg m = {
@@ -126,12 +133,12 @@ static void batch_has_one_response(void **state)
 	assert_int_equal(delivered_count, MESSAGES);
 	assert_int_equal(message_count(e), MESSAGES);
 
-	/* Another one's: refused, and nothing goes. */
+	/* Acks from another consumer are refused and delete nothing. */
 	acks(e, delivered, 4, 4);
 	assert_int_equal(response.status, RP_Q_NOT_HOLDER);
 	assert_int_equal(response.deleted, 0);
 	assert_int_equal(message_count(e), MESSAGES);
-	/* What is unknown is none; what is said twice went once. */
+	/* An unknown id deletes nothing, and a repeated id counts once. */
 	some[0] = some[3] = delivered[0];
 	some[1] = delivered[MESSAGES - 1];
 	some[2] = delivered[MESSAGES - 1] + 1000;
@@ -139,7 +146,7 @@ static void batch_has_one_response(void **state)
 	assert_int_equal(response.status, RP_Q_OK);
 	assert_int_equal(response.deleted, 2);
 	assert_int_equal(message_count(e), MESSAGES - 2);
-	/* As many as one carries, and the rest. */
+	/* Ack a batch of the maximum size, and then the remaining messages. */
 	acks(e, delivered + 1, RP_RING_ACK_BATCH_MAX, 3);
 	assert_int_equal(response.deleted, RP_RING_ACK_BATCH_MAX);
 	acks(e, delivered + 1 + RP_RING_ACK_BATCH_MAX, MESSAGES - 2 - RP_RING_ACK_BATCH_MAX, 3);

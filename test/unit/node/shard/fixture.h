@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* An engine of one shard without links, small, for the tests of what it does with its control. */
+/* A small engine configuration for the tests that drive one shard with ring messages. */
 
 #include <node/shard/engine_priv.h>
 
+/** Returns the configuration of node 1 with one shard, no ports and no links. */
 static inline struct rp_engine_config small_engine_config(
 	struct rte_mempool *pool, uint32_t messages_max)
 {

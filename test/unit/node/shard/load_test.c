@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How busy the loop is: shares, cycles, bursts. */
+/* Tests the loop statistics: burst histograms, utilisation and cycles per item. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -38,7 +38,7 @@ static void sample_computes_utilisation_and_cycles(void **state)
 	struct shard_load l;
 
 	shard_load_init(&l, 2 * GHZ, 5 * RP_NS_PER_S);
-	/* A quarter of the second busy, a iterate of it slow. */
+	/* The loop is busy for a quarter of the second. Two iterations take longer than 1 ms. */
 	shard_load_iteration(&l, true, 240 * RP_NS_PER_MS);
 	for (unsigned i = 0; i < 10; i++)
 		shard_load_iteration(&l, true, RP_NS_PER_MS);
@@ -53,7 +53,7 @@ static void sample_computes_utilisation_and_cycles(void **state)
 	assert_int_equal(l.loop.busy_ppm, 250000);
 	assert_int_equal(l.loop.item_cycles, 500000000 / 1000);
 	assert_int_equal(l.loop.message_cycles, 500000000 / 100);
-	/* Only what is of this second counts; without any, what was known stays. */
+	/* A sample covers only its own period. A ratio without new items keeps its value. */
 	shard_load_iteration(&l, true, 10 * RP_NS_PER_MS);
 	shard_load_sample(&l, 150, 7 * RP_NS_PER_S);
 	assert_int_equal(l.loop.busy_ppm, 10000);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Nodes that come and go leave nothing behind: their places are used again. */
+/* Tests that the peer tables reuse the slots of nodes that have left the cluster. */
 
 #include <stdarg.h>
 #include <stddef.h>
@@ -54,7 +54,7 @@ static void slots_of_removed_peers_are_reused(void **state)
 	assert_non_null(pool);
 	e = rp_engine_create(&c, &ops, NULL, 0);
 	assert_non_null(e);
-	/* As control tells it: a way to the node, then it is none of ours any more. */
+	/* Add and remove twice as many nodes as the tables can contain. */
 	for (uint64_t node = 2; node < 2 * RP_PEERS_MAX; node++) {
 		set_fallback(e, node, true);
 		assert_true(engine_peer_get(e, node)->unary);
@@ -64,7 +64,7 @@ static void slots_of_removed_peers_are_reused(void **state)
 		set_fallback(e, node, false);
 		assert_false(rp_deliver_reachable(e->deliver, node));
 	}
-	/* Those that are there keep their places, and one too many gets none. */
+	/* Reachable peers keep their slots, so a further peer gets no slot. */
 	for (uint64_t node = 10000; node < 10000 + RP_PEERS_MAX; node++)
 		engine_peer_get(e, node)->unreachable = false;
 	assert_null(engine_peer_get(e, 9999));

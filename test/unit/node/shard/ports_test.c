@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A link whose shard has no queue of the port: what comes is handed over to it, what it sends
- * leaves by the queue of another. And no pattern of full rings loses an mbuf.
+ * Tests packet redirect and transmission through another shard.
+ *
+ * Two nodes have three shards each. Shard 0 has the only device queue and shard 2 owns the link, so
+ * every packet of the link crosses a ring in both directions. The rings are emulated with arrays.
  */
 
 #include <errno.h>
@@ -50,7 +52,7 @@ struct node {
 
 static struct node nodes[2];
 static struct rp_rand chance;
-static unsigned lose_percent; /* of messages between shards, as a full ring refuses them */
+static unsigned lose_percent; /* The chance that a ring between shards refuses a message. */
 static uint64_t now = 1000 * RP_NS_PER_S;
 
 static int post(void *ctx, unsigned to, const struct rp_ring_msg *m)
@@ -180,6 +182,7 @@ static void add_peer(struct node *n)
 	rp_engine_on_message(n->shard[LINK_SHARD].engine, RP_ENGINE_CONTROL, &m, now);
 }
 
+/* Runs one loop iteration of a shard, and copies its frames to shard 0 of the other node. */
 static void iterate(struct shard *s)
 {
 	struct rte_mbuf *out[32];
@@ -192,7 +195,7 @@ static void iterate(struct shard *s)
 	}
 	rp_engine_poll(s->engine, now);
 	if (s->index != 0)
-		return; /* only the first one has a queue */
+		return; /* Only shard 0 has a device queue. */
 	while ((n = rp_engine_tx(s->engine, 0, out, 32)) > 0) {
 		struct node *peer = &nodes[1 - s->node->index];
 
@@ -213,6 +216,7 @@ static void run(uint64_t ns)
 				iterate(&nodes[n].shard[s]);
 }
 
+/* Destroys both nodes and checks that every mbuf has returned to its pool. */
 static void nodes_free(void)
 {
 	for (unsigned i = 0; i < 2; i++) {
@@ -262,7 +266,7 @@ static void link_works_on_a_shard_without_a_port_queue(void **state)
 	nodes_free();
 }
 
-/* Rings that refuse what they are given: the link comes up all the same, and nothing leaks. */
+/* The link comes up although the rings refuse a fifth of the messages. */
 static void full_rings_leak_no_mbufs(void **state)
 {
 	struct rp_engine_snapshot snap;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How long an adaptive shard sleeps. */
+/* Tests the rule for how long an idle shard sleeps. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -24,8 +24,7 @@ static void polling_a_port_shortens_the_sleep(void **state)
 	assert_int_equal(shard_sleep_ns(RP_NEVER, NOW, false, false), 100 * RP_NS_PER_MS);
 }
 
-/* Frames wait for it at all times then: to iterate in between is to hold up consumer_byte takes
- * them. */
+/* Waiting frames make the deadline 0, but spinning would take the CPU from the device's reader. */
 static void full_device_does_not_cause_spinning(void **state)
 {
 	assert_int_equal(shard_sleep_ns(0, NOW, true, true), 20 * RP_NS_PER_US);
