@@ -1,29 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Credit-based flow control, on the receiver's side.
+ *
+ * Credit bounds the memory that peers can make this shard use. All credit comes out of two budgets:
+ * peer_budget_bytes for each peer, and budget_bytes for all peers. A stream's `reserved` bytes are
+ * charged to both budgets, and each CREDIT frame lets the sender send up to bytes_resolved +
+ * reserved.
+ *
+ * Normally `reserved` equals `base`, which grows up to the stream's share. The share is the
+ * configured window, or less if many streams are active. Shares use at most half of a budget.
+ * Granted credit cannot be revoked, so a stream above its share shrinks only as the stream uses its
+ * credit. A new stream therefore starts with a quarter of a share, and n streams that open in
+ * succession reserve only O(log n) of the budget.
+ *
+ * A message that exceeds the credit announces its length in its first frame, and the receiver
+ * raises `reserved` to cover the message. An announcement costs a round trip, so a small share for
+ * every stream is better than a full window for a few streams.
+ *
+ * If the budget cannot cover an announced message, one stream of the peer gets an overdraft, and
+ * the other streams wait in credit_wait. At most OVERDRAFTS_MAX peers have an overdraft at a time.
+ * Every announced message therefore completes eventually, and memory is bounded by the budget plus
+ * OVERDRAFTS_MAX messages.
+ */
+
 #include <rte_branch_prediction.h>
 
 #include <base/util/seq32.h>
 
 #include "deliver_priv.h"
 
-/*
- * Credit. A stream may have sent us bytes up to bytes_limit = bytes_resolved + reserved at the time
- * it was told. `reserved` is what the stream has of the peer's budget: `base` (its share, or 0
- * while the budget was exhausted), raised to what an announced message needs. When the budget
- * cannot give that, one stream a peer gets it all the same (`overdraft`), of OVERDRAFTS_MAX peers,
- * and the others wait in `credit_wait`; so every announced message is completed in its turn, and
- * what is backlog_messages is bounded by the budget of all peers + OVERDRAFTS_MAX messages.
- *
- * A share is the window, or less where many streams are busy: an announced message costs a round
- * trip and two frames more, so that a little credit for each stream is worth far more than a window
- * for a few. Half of the budget is for shares, the rest for messages that need more than that. What
- * was promised cannot be taken back: a stream that has more than its share by now gives it up as it
- * uses it. So a stream starts with a quarter of a share; that many streams come one after the other
- * then takes of the budget a logarithm of their number.
- */
 #define OVERDRAFTS_MAX 4
 #define SHARE_PART 2u
 #define START_PART 8u
-/* Less than this is not worth a share; some small messages. */
+/* The smallest share, which is enough for a few small messages. */
 #define SHARE_BYTES_MIN 512u
 #define SHARE_MESSAGES_MIN 8u
 
@@ -39,6 +49,7 @@ static void budget_return(struct dl_peer *p, uint64_t bytes)
 	p->d->credit_given -= bytes;
 }
 
+/* Charges bytes to both budgets. Returns false, without charging, if either budget is exceeded. */
 static bool budget_take(struct dl_peer *p, uint64_t bytes)
 {
 	struct rp_deliver *d = p->d;
@@ -53,12 +64,13 @@ static bool budget_take(struct dl_peer *p, uint64_t bytes)
 	return true;
 }
 
-/* What a stream of the peer is to have while it announces nothing. */
+/* Returns the credit that a stream of this peer should have while no message is announced. */
 static uint32_t rx_share(const struct dl_peer *p)
 {
 	return RP_MIN(p->share, p->d->share);
 }
 
+/* Divides 1/part of a budget among n streams, within SHARE_BYTES_MIN and the window. */
 static uint32_t share_of(const struct rp_deliver *d, uint32_t budget, uint32_t part, uint32_t n)
 {
 	uint32_t window = d->config.window_bytes, least = RP_MIN(window, SHARE_BYTES_MIN);
@@ -66,6 +78,7 @@ static uint32_t share_of(const struct rp_deliver *d, uint32_t budget, uint32_t p
 	return RP_MIN(RP_MAX(budget / part / RP_MAX(n, 1u), least), window);
 }
 
+/* Returns the initial credit of a new stream. */
 static uint32_t rx_start(const struct dl_peer *p)
 {
 	const struct rp_deliver_config *c = &p->d->config;
@@ -76,7 +89,7 @@ static uint32_t rx_start(const struct dl_peer *p)
 	return start;
 }
 
-/* Streams came or went: divisions are for here, not for each message. */
+/* The shares are cached, so that the path of a message needs no division. */
 void dl_credit_shares(struct dl_peer *p)
 {
 	struct rp_deliver *d = p->d;
@@ -84,7 +97,10 @@ void dl_credit_shares(struct dl_peer *p)
 
 	p->share = share_of(d, d->config.peer_budget_bytes, SHARE_PART, p->rx_count - p->rx_quiet);
 	d->share = budget ? share_of(d, budget, SHARE_PART, all) : d->config.window_bytes;
-	/* What a backlog_messages stream has got is parked, and there is space for so many. */
+	/*
+	 * The messages of paused streams are stored in d->parked, so the credit must fit into that
+	 * slab.
+	 */
 	d->share_messages = d->config.messages_max / 2 / RP_MAX(all, 1u);
 	d->share_messages = RP_MAX(d->share_messages, SHARE_MESSAGES_MIN);
 	d->share_messages = RP_MIN(d->share_messages, d->config.window_messages);
@@ -108,7 +124,9 @@ static void overdraft_end(struct dl_rx *rx)
 	rx->peer->d->overdrafts--;
 }
 
-/* What the announced message needs of the budget; 0: nothing is announced. */
+/*
+ * Returns the bytes that the incomplete message needs reserved, or 0 if there is no such message.
+ */
 static uint64_t rx_need(const struct dl_rx *rx)
 {
 	uint64_t window = rx->peer->d->config.window_bytes;
@@ -120,6 +138,10 @@ static uint64_t rx_need(const struct dl_rx *rx)
 	return rx->partial_end - rx->bytes_resolved;
 }
 
+/*
+ * Reserves credit for the incomplete message, with an overdraft if necessary. Returns false if the
+ * stream must wait.
+ */
 static bool rx_reserve(struct dl_rx *rx)
 {
 	struct dl_peer *p = rx->peer;
@@ -143,7 +165,7 @@ static bool rx_reserve(struct dl_rx *rx)
 	return true;
 }
 
-/* Half of what the stream has is used up: worth a frame. */
+/* Returns true if the sender has used half of its credit, which justifies a CREDIT frame. */
 static bool rx_is_used(const struct dl_rx *rx)
 {
 	uint64_t half = RP_MIN(rx->reserved, (uint64_t)rx->peer->d->config.window_bytes) / 2;
@@ -151,7 +173,10 @@ static bool rx_is_used(const struct dl_rx *rx)
 	return rx->bytes_resolved + rx->reserved >= rx->bytes_limit + RP_MAX(half, 1u);
 }
 
-/* A CREDIT is due by then, in messages likewise, or for a message that cannot end without. */
+/*
+ * Schedules a CREDIT frame if half of the bytes or messages are used, or if an incomplete message
+ * needs the credit.
+ */
 static void rx_credit(struct dl_rx *rx)
 {
 	uint64_t bytes = rx->bytes_resolved + rx->reserved;
@@ -163,7 +188,7 @@ static void rx_credit(struct dl_rx *rx)
 		dl_rx_want(rx, DL_RX_WANT_CREDIT);
 }
 
-/* Who uses what it has gets more of it with the next CREDIT, up to its share. */
+/* Doubles the base credit of a stream that uses its credit, up to the stream's share. */
 static void rx_grow(struct dl_rx *rx)
 {
 	struct dl_peer *p = rx->peer;
@@ -197,7 +222,10 @@ void dl_credit_serve(struct dl_peer *p)
 	peer_serve(p);
 	if (likely(!d->budget_short))
 		return;
-	/* Whoever finds too little again says so again; not always the same one comes first. */
+	/*
+	 * The global budget may have space for other peers. Starting after this peer is fair to
+	 * all.
+	 */
 	d->budget_short = false;
 	for (uint32_t i = 1; i < d->peer_count; i++) {
 		struct dl_peer *other = &d->peers[(p - d->peers + i) % d->peer_count];
@@ -207,7 +235,10 @@ void dl_credit_serve(struct dl_peer *p)
 	}
 }
 
-/* The one that has the grant and is backlog_messages must not keep the others from coming. */
+/*
+ * A paused stream must not keep the overdraft from other streams. dl_rx_process() resets the
+ * stream.
+ */
 void dl_credit_check_paused(struct dl_peer *p)
 {
 	if (p->overdraft && p->overdraft->paused && !rp_list_empty(&p->credit_wait))
@@ -215,9 +246,8 @@ void dl_credit_check_paused(struct dl_peer *p)
 }
 
 /*
- * Asks for what the incomplete message needs, and queues for it when there is none to be had. With
- * messages backlog_messages before it only the budget gives: what is beyond it is for one message,
- * not for a row of them. It asks again when they are resolved.
+ * A stream with waiting messages cannot get the overdraft, which is meant for a single message.
+ * Such a stream tries again when its waiting messages are resolved.
  */
 void dl_credit_announce(struct dl_rx *rx)
 {
@@ -237,7 +267,7 @@ void dl_credit_announce(struct dl_rx *rx)
 	rx_credit(rx);
 }
 
-/* Gives back what was reserved beyond the base and is not in use any more, nor promised. */
+/* Credit above the base returns to the budget, unless the sender may still use that credit. */
 void dl_credit_release(struct dl_rx *rx)
 {
 	struct dl_peer *p = rx->peer;

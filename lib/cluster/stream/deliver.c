@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Creation of the stream layer, its table of peers, and rp_deliver_poll(), which sends the frames
+ * that the other files schedule. deliver_priv.h gives an overview of the files.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 
@@ -131,6 +137,7 @@ struct rp_deliver *rp_deliver_create(
 	return d;
 }
 
+/* Frees all state that belongs to the peer's current bundle. The flows keep their messages. */
 static void peer_drop_streams(struct dl_peer *p)
 {
 	dl_backlog_drop(p);
@@ -203,12 +210,13 @@ void dl_violation(struct dl_peer *p, enum rp_deliver_violation why)
 	d->ops.violation(d->ctx, p->node, why);
 }
 
+/* Finds or creates a peer. Returns NULL if peers_max is reached. */
 static struct dl_peer *peer_get(struct rp_deliver *d, uint64_t node)
 {
 	struct dl_peer *p = dl_peer_of(d, node);
 	uint32_t index = d->peer_count;
 
-	/* A place of a peer that was removed is used again; its node is 0. */
+	/* A removed peer has the node id 0, and its slot can be reused. */
 	if (!p)
 		p = dl_peer_of(d, 0);
 	else
@@ -238,6 +246,7 @@ static struct dl_peer *peer_get(struct rp_deliver *d, uint64_t node)
 	return p;
 }
 
+/* Makes the next poll call ops.on_space for the peer. */
 static void peer_notify_space(struct dl_peer *p)
 {
 	p->space_wanted = false;
@@ -299,6 +308,7 @@ void rp_deliver_peer_down(struct rp_deliver *d, uint64_t node, uint64_t now_ns)
 	}
 }
 
+/* Reroutes the peer's flows after the gRPC fallback has become usable or unusable. */
 static void peer_fallback_changed(struct dl_peer *p, uint64_t now_ns)
 {
 	struct rp_list *n, *t;
@@ -325,7 +335,7 @@ int rp_deliver_peer_set_fallback(
 {
 	struct dl_peer *p = dl_peer_of(d, node);
 
-	/* Of a peer that was removed the way's end is no news, and takes no place. */
+	/* The loss of the fallback to an unknown peer must not allocate a slot. */
 	if (!available && (!p || node == 0))
 		return 0;
 	p = node != 0 ? peer_get(d, node) : NULL;
@@ -396,7 +406,10 @@ void rp_deliver_resume(struct rp_deliver *d, uint64_t now_ns)
 	}
 }
 
-/* Streams and acknowledgements first: they never need credit, and free what the peer holds. */
+/*
+ * Sends the scheduled OPEN, CLOSE, credit and hop ack frames. These frames go before any payload,
+ * because they need no credit and they free resources at the peer.
+ */
 static void peer_service(struct dl_peer *p, uint64_t now_ns)
 {
 	struct rp_list rx, tx;
@@ -415,7 +428,10 @@ static void peer_service(struct dl_peer *p, uint64_t now_ns)
 	rp_list_splice_back(&p->dirty_tx, &tx);
 }
 
-/* One control frame, then one frame of the next stream in turn, and so on. */
+/*
+ * Sends messages, alternating between a control frame and a frame of the next stream in round-robin
+ * order.
+ */
 static void peer_send(struct dl_peer *p)
 {
 	uint32_t left = DL_PUMP_FRAMES;
@@ -433,7 +449,10 @@ static void peer_send(struct dl_peer *p)
 
 			bool sent = dl_flow_pump(f);
 
-			/* One that may not begin a message makes way for those that have. */
+			/*
+			 * A flow that peer_frames_max stopped must not block flows that are in
+			 * mid-message.
+			 */
 			moved |= sent || !rp_list_empty(&f->ready);
 			left -= sent;
 			dl_flow_update(f);
@@ -448,6 +467,7 @@ static bool peer_has_work(const struct dl_peer *p)
 	       (!rp_list_empty(&p->control_queue) && (p->control_started || dl_head_allowed(p)));
 }
 
+/* Does one poll's work for a peer, and reschedules the peer if work remains. */
 static void peer_pump(struct dl_peer *p, uint64_t now_ns)
 {
 	struct rp_deliver *d = p->d;
@@ -469,8 +489,9 @@ static void peer_pump(struct dl_peer *p, uint64_t now_ns)
 }
 
 /*
- * What waits in links' queues leaves buffers to answers, heartbeats and local deliveries. What the
- * lcores' caches hold is not counted, since a sum over all of them is too much.
+ * Returns how many frames the streams may allocate now. A part of the pool stays free for hop acks,
+ * heartbeats and local deliveries. The lcores' caches are not counted, because summing the caches
+ * would be too slow.
  */
 static uint32_t frames_spare(const struct rp_deliver *d)
 {

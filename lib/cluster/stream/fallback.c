@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The gRPC fallback, for sending and receiving. Each message travels as a single frame in its own
+ * call. A flow has at most one call in progress, which preserves the order of its messages. See
+ * docs/reference/wire-protocol.md.
+ */
+
 #include <errno.h>
 
 #include <base/util/assert.h>
@@ -7,11 +14,13 @@
 
 #include "deliver_priv.h"
 
+/* Returns the token of a flow's current call: the call's generation and the flow's index plus 1. */
 static uint64_t token_of(const struct dl_flow *f)
 {
 	return (uint64_t)f->call_generation << 32 | (dl_slab_index(&f->peer->d->flows, f) + 1);
 }
 
+/* Returns the flow that waits for the call with this token, or NULL if the token is stale. */
 static struct dl_flow *flow_of(struct rp_deliver *d, uint64_t token)
 {
 	uint32_t index = (uint32_t)token;
@@ -29,7 +38,7 @@ void dl_fallback_next(struct dl_flow *f, uint64_t now_ns)
 		dl_flow_release(f);
 		return;
 	}
-	/* Waiting out a STALL keeps its time, whatever comes in behind. */
+	/* After RP_Q_STALL the flow waits for its retry time, even if new messages arrive. */
 	if (f->retry_ns > now_ns && !rp_list_empty(&f->wait_entry) && dl_peer_can_fall_back(p))
 		return;
 	if (p->up && ((f->reopen && f->fallback_left == 0) || !dl_peer_can_fall_back(p))) {
@@ -42,6 +51,7 @@ void dl_fallback_next(struct dl_flow *f, uint64_t now_ns)
 	}
 }
 
+/* Suspends calls to the peer, with exponential backoff. */
 static void peer_back_off(struct dl_peer *p, uint64_t now_ns)
 {
 	p->call_backoff_ns = RP_MIN(RP_MAX(2 * p->call_backoff_ns, DL_FALLBACK_BACKOFF_NS_MIN),
@@ -50,6 +60,7 @@ static void peer_back_off(struct dl_peer *p, uint64_t now_ns)
 	p->d->retry_at_ns = RP_MIN(p->d->retry_at_ns, p->call_retry_at_ns);
 }
 
+/* Encodes a whole message, including the queue name, as a single frame. */
 static struct rte_mbuf *flat_frame(struct rp_deliver *d, const struct dl_msg *m)
 {
 	struct rp_frame_header h = {.handle = m->q.hash, .length = m->bytes};
@@ -66,6 +77,7 @@ static struct rte_mbuf *flat_frame(struct rp_deliver *d, const struct dl_msg *m)
 	return dl_frame_build(d, head, n, &cursor, m->bytes);
 }
 
+/* Starts a call for the flow's first message. Returns false if the call could not be started. */
 static bool flow_call(struct dl_flow *f, uint64_t now_ns)
 {
 	struct dl_peer *p = f->peer;
@@ -76,7 +88,9 @@ static bool flow_call(struct dl_flow *f, uint64_t now_ns)
 	f->call_generation++;
 	if (!frame)
 		return false;
-	/* Before the call: its response may come from inside of it. */
+	/*
+	 * Update the state first, because fallback_send() may deliver the result before it returns.
+	 */
 	f->call_pending = true;
 	p->calls_pending++;
 	m->sent = true;
@@ -110,7 +124,7 @@ static void call_failed(struct dl_flow *f, uint64_t now_ns)
 	struct dl_msg *m = rp_list_entry(f->messages.next, struct dl_msg, entry);
 
 	p->d->counters.grpc_failures++;
-	/* It may have arrived before the call failed. */
+	/* The message may have arrived although the call failed. */
 	if (!(m->q.flags & RP_QMSG_REPEAT))
 		p->d->counters.retransmissions++;
 	m->q.flags |= RP_QMSG_REPEAT;
@@ -123,6 +137,7 @@ static void call_failed(struct dl_flow *f, uint64_t now_ns)
 		dl_fallback_next(f, now_ns);
 }
 
+/* Reports the peer's response to the flow's first message, and advances the flow. */
 static void call_completed(
 	struct dl_flow *f, const struct rp_deliver_response *response, uint64_t now_ns)
 {
@@ -147,7 +162,9 @@ static void call_completed(
 		m->q.payload = NULL;
 	}
 	dl_msg_free(d, m);
-	/* Only now: what the upcall sent must not have started the flow again. */
+	/*
+	 * Clear the flag only now, so that a send from the callbacks could not start another call.
+	 */
 	f->call_pending = false;
 	if (f->fallback_left > 0)
 		f->fallback_left--;
@@ -228,6 +245,10 @@ int rp_deliver_fallback_shard(const void *frame, size_t length, uint32_t shards)
 	return (int)rp_hash_pick(h.handle, shards);
 }
 
+/*
+ * Decodes and validates a frame that flat_frame() built. The queue name is copied to `name`.
+ * *head_length receives the offset of the payload, or 0 if there is no payload.
+ */
 static bool flat_decode(struct rp_deliver *d, const struct rte_mbuf *frame, struct rp_qmsg *m,
 	uint8_t *name, uint32_t *head_length)
 {

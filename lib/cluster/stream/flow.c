@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Flows, the ordered lists of outgoing messages. rp_deliver_send() appends a message to the flow
+ * for its queue, node and kind. The message stays in the flow until the peer confirms or refuses
+ * it, so that the message can be sent again after a failure. This file also sends the frames of
+ * streams and of control messages, and switches flows between the link and the gRPC fallback.
+ */
+
 #include <errno.h>
 
 #include <base/util/assert.h>
@@ -38,8 +46,7 @@ static struct dl_flow *flow_create(
 		.peer = p,
 		.hash = m->hash,
 		.name_length = (uint8_t)m->name_length,
-		/* Never twice the same for one place, so that a late response finds no other flow.
-		 */
+		/* Keep the slot's generation, so that a late response cannot match the new flow. */
 		.call_generation = gen,
 		.hash_next = d->flow_heads[slot],
 	};
@@ -125,14 +132,14 @@ bool dl_head_allowed(const struct dl_peer *p)
 	return max == 0 || p->frames_open < max;
 }
 
-/* One more frame of the message is out. */
+/* Counts a sent frame against peer_frames_max. */
 static void frame_count(struct dl_peer *p, struct dl_msg *m)
 {
 	m->frames++;
 	p->frames_open++;
 }
 
-/* The message is answered, or its frames are lost. */
+/* Stops counting a message's frames, and releases the flows that peer_frames_max had stopped. */
 static void frames_done(struct dl_peer *p, struct dl_msg *m)
 {
 	p->frames_open -= m->frames;
@@ -149,6 +156,9 @@ void dl_msg_free(struct rp_deliver *d, struct dl_msg *m)
 	dl_slab_put(&d->messages, m);
 }
 
+/*
+ * Schedules ops.on_space when a flow or peer that refused a message has drained to half its limit.
+ */
 static void space_check(struct dl_flow *f)
 {
 	struct dl_peer *p = f->peer;
@@ -197,6 +207,7 @@ void dl_flow_touch(struct dl_flow *f, uint64_t now_ns)
 	rp_list_push_back(f->count > 0 ? &d->busy : &d->quiet, &f->timer);
 }
 
+/* Returns true if the flow has an open stream, an unsent message, and credit for the next frame. */
 static bool flow_sendable(const struct dl_flow *f)
 {
 	const struct dl_tx *tx = f->tx;
@@ -299,7 +310,7 @@ void dl_flow_refuse(struct dl_flow *f, enum rp_qstatus status, uint64_t now_ns)
 	struct rp_deliver *d = f->peer->d;
 	struct dl_msg *m;
 
-	/* Bounded: what the upcalls add to the flow stays for the next time. */
+	/* The callbacks may add messages to the flow. Those messages stay for the next attempt. */
 	for (uint32_t n = f->count; n > 0 && (m = dl_flow_pop(f)) != NULL; n--) {
 		d->counters.refused[status]++;
 		d->ops.on_refused(
@@ -313,7 +324,10 @@ void dl_flow_refuse(struct dl_flow *f, enum rp_qstatus status, uint64_t now_ns)
 		dl_flow_release(f);
 }
 
-/* Out of the table first: an upcall may send again, and must not find it. */
+/*
+ * Moves a flow from the tables to the list `gone`. This step precedes on_lost, because the callback
+ * may send again and must then get a new flow.
+ */
 static void flow_take_out(struct dl_flow *f, struct rp_list *gone)
 {
 	if (f->call_pending)
@@ -329,6 +343,7 @@ static void flow_take_out(struct dl_flow *f, struct rp_list *gone)
 	rp_list_push_back(gone, &f->in_peer);
 }
 
+/* Returns the messages of the flows in `gone` through ops.on_lost, and frees the flows. */
 static void flows_return_messages(struct dl_peer *p, struct rp_list *gone, uint64_t now_ns)
 {
 	struct rp_deliver *d = p->d;
@@ -383,7 +398,6 @@ void rp_deliver_isolate(struct rp_deliver *d,
 	}
 }
 
-/* One frame of the flow's next message. False: nothing sent (no credit, or no buffers). */
 bool dl_flow_pump(struct dl_flow *f)
 {
 	struct rp_deliver *d = f->peer->d;
@@ -429,7 +443,6 @@ bool dl_flow_pump(struct dl_flow *f)
 	return true;
 }
 
-/* One frame of the control message at the head of the control_queue. */
 bool dl_control_pump(struct dl_peer *p)
 {
 	struct rp_deliver *d = p->d;
@@ -476,7 +489,10 @@ void dl_control_confirm(struct dl_peer *p, const struct dl_control_took *t)
 		struct dl_msg **at = &p->ring[s & d->ring_mask], *m = *at;
 		struct dl_flow *f;
 
-		/* The message whose chunks are still going out cannot have been taken. */
+		/*
+		 * A hop ack covers one shard and one link of the peer, and only fully sent
+		 * messages.
+		 */
 		if (!m || rp_hash_pick(m->q.hash, t->shards) != t->shard ||
 			rp_hash_pick(m->q.hash, t->links) != t->link ||
 			!rp_list_empty(&m->control_queue))
@@ -500,7 +516,7 @@ void dl_control_reset(struct dl_peer *p)
 	for (; p->ring_head != p->ring_tail; p->ring_head++)
 		p->ring[p->ring_head & p->d->ring_mask] = NULL;
 	p->control_started = false;
-	/* Sequences begin anew with each bundle, as the peer's memory of them does. */
+	/* Both nodes restart the sequence at 1 for each bundle. */
 	p->ring_head = p->ring_tail = 1;
 }
 
@@ -515,7 +531,7 @@ static int send_check(struct rp_deliver *d, const struct rp_qmsg *m)
 	return bytes - rp_qmsg_head_bytes(m) > d->config.message_bytes_max ? -EMSGSIZE : 0;
 }
 
-/* The flow for a message that is about to be sent; NULL: there is no space. */
+/* Finds or creates the flow for a new message. Returns NULL if a limit is reached. */
 static struct dl_flow *flow_for(struct rp_deliver *d, struct dl_peer *p, const struct rp_qmsg *m)
 {
 	enum dl_kind kind = kind_of(m->type);
@@ -531,7 +547,10 @@ static struct dl_flow *flow_for(struct rp_deliver *d, struct dl_peer *p, const s
 	}
 	if (f)
 		return f;
-	/* No stream to be had, and no other way: say so before anything is taken. */
+	/*
+	 * With neither a free stream nor the fallback, refuse the message before taking the
+	 * payload.
+	 */
 	if (kind != DL_CONTROL && p->up && !dl_peer_can_fall_back(p) &&
 		d->txs.taken == d->txs.count) {
 		p->space_wanted = true;
@@ -602,7 +621,7 @@ int rp_deliver_send(struct rp_deliver *d, uint64_t node, const struct rp_qmsg *m
 		dl_peer_schedule(p);
 		return 0;
 	}
-	/* A parked flow waits its time out. */
+	/* A parked flow waits for its retry time. */
 	if (!f->tx && !rp_list_empty(&f->wait_entry))
 		return 0;
 	if (!f->next)

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The entry point for frames from a link. This file validates each frame and dispatches the frame
+ * to an incoming stream (rx.c) or an outgoing stream (tx.c). Control messages belong to no stream,
+ * so this file reassembles and confirms them itself.
+ */
+
 #include <base/util/assert.h>
 #include <base/util/fetch.h>
 #include <base/util/mbuf.h>
@@ -33,7 +40,7 @@ static void on_open(struct dl_peer *p, const struct rp_frame_header *h, struct r
 		dl_rx_open(p, h, &o);
 }
 
-/* A stream frame for one of the peer's streams towards us. */
+/* Processes the CLOSE or the credit return of an incoming stream. */
 static void on_rx_frame(struct dl_peer *p, const struct rp_frame_header *h, struct rp_reader *r)
 {
 	struct dl_rx *rx = rx_of(p, h->handle);
@@ -56,7 +63,10 @@ static void on_payload(struct dl_peer *p, const struct rp_frame_header *h, struc
 	struct dl_rx *rx = h->handle & DL_SLOT_RX ? rx_of(p, h->handle) : NULL;
 
 	if (unlikely(rx && rx->resetting && !rx->peer_closed)) {
-		/* Sent before the opener knew; it sends all of it again. */
+		/*
+		 * The peer sent this frame before learning of the reset, and will repeat the
+		 * message.
+		 */
 		rte_pktmbuf_free(frame);
 		return;
 	}
@@ -97,7 +107,9 @@ static struct dl_partial *partial_of(struct dl_peer *p, uint32_t hash)
 	return NULL;
 }
 
-/* The message goes up, and its sender's shard is told so at the end of the turn. */
+/*
+ * Passes a complete control message to on_msg(), and schedules the hop ack for the sender's shard.
+ */
 static void control_done(
 	struct dl_peer *p, struct rp_qmsg *m, const struct dl_extra *extra, uint64_t now_ns)
 {
@@ -107,7 +119,10 @@ static void control_done(
 	struct dl_acks *acks;
 
 	if (m->payload && !dl_payload_gather(d, &m->payload, rp_qmsg_head_bytes(m))) {
-		/* Not confirmed: its sender has it still, and repeats it with the next bundle. */
+		/*
+		 * The message stays unconfirmed, so the sender repeats the message on the next
+		 * bundle.
+		 */
 		rte_pktmbuf_free(m->payload);
 		dl_violation(p, RP_DELIVER_VIOLATION_NO_BUFFERS);
 		return;
@@ -121,6 +136,7 @@ static void control_done(
 	d->ops.on_msg(d->ctx, p->node, m, &epoch, &dispatcher, now_ns);
 }
 
+/* Stores the first frame of a control message that has several frames. */
 static void control_begin(
 	struct dl_peer *p, struct rp_qmsg *m, const struct dl_extra *extra, uint32_t hash)
 {
@@ -145,6 +161,7 @@ static void control_begin(
 	p->partial_count++;
 }
 
+/* Appends a continuation frame to an incomplete control message. */
 static void control_continue(
 	struct dl_peer *p, const struct rp_frame_header *h, struct rte_mbuf *frame, uint64_t now_ns)
 {
@@ -171,7 +188,10 @@ static void control_continue(
 	}
 	if (more)
 		return;
-	/* Off the peer first: should this end in a violation, nothing is left to be freed twice. */
+	/*
+	 * Detach the message from the peer first, so that a violation cannot free the payload
+	 * twice.
+	 */
 	m = part->q;
 	done = *part;
 	m.name = done.name;
@@ -180,6 +200,7 @@ static void control_continue(
 	control_done(p, &m, &done.extra, now_ns);
 }
 
+/* Validates and processes a frame of a control message, and takes the mbuf. */
 static void on_control(struct dl_peer *p, const struct rp_frame_header *h, struct rp_reader *r,
 	struct rte_mbuf *frame, uint64_t now_ns)
 {
@@ -215,7 +236,7 @@ static void on_control(struct dl_peer *p, const struct rp_frame_header *h, struc
 		rte_pktmbuf_free(frame);
 		return;
 	}
-	/* The name lies in the head, which is trimmed off: it has to outlive it. */
+	/* Copy the name, because the name is in the part of the frame that is removed next. */
 	memcpy(name, m.name, m.name_length);
 	m.name = name;
 	rp_chain_skip(&frame, RP_FRAME_HEADER_BYTES + h->length - n);
@@ -287,6 +308,7 @@ static void on_stream_frame(
 		dl_tx_on_frame(p, h, r, now_ns);
 }
 
+/* Checks a frame's length and shard. Reports a violation and returns false if either is wrong. */
 static bool frame_check(struct dl_peer *p, const struct rp_frame_header *h, uint32_t bytes)
 {
 	const struct rp_deliver_config *config = &p->d->config;
@@ -305,6 +327,7 @@ static bool frame_check(struct dl_peer *p, const struct rp_frame_header *h, uint
 	return true;
 }
 
+/* Dispatches a received frame by its type, and takes the mbuf. */
 static void frame_take(struct dl_peer *p, struct rte_mbuf *frame, uint64_t now_ns)
 {
 	struct rp_deliver *d = p->d;
@@ -340,12 +363,12 @@ static void frame_take(struct dl_peer *p, struct rte_mbuf *frame, uint64_t now_n
 	}
 }
 
-/* ---- many streams ---- */
+/* ---- prefetching ---- */
 
-/* With fewer their state is near anyway. */
+/* With fewer streams, their state is likely to be in the CPU cache already. */
 #define FETCH_STREAMS_MIN 64
 
-/* What begins a frame says which stream it is of. */
+/* First pass: prefetches the stream that the frame's handle names. */
 static void stream_prefetch(const struct rp_deliver *d, const struct rte_mbuf *frame)
 {
 	const uint8_t *head = rte_pktmbuf_mtod(frame, const uint8_t *);
@@ -360,7 +383,7 @@ static void stream_prefetch(const struct rp_deliver *d, const struct rte_mbuf *f
 		rp_fetch(dl_slab_at(&d->txs, slot), DL_TX_LINES * RP_CACHE_LINE);
 }
 
-/* The stream is near by now: what it leads to. */
+/* Second pass: prefetches the stream's flow, and appends the queue's hash to `hashes`. */
 static void flow_prefetch(
 	const struct rp_deliver *d, const struct rte_mbuf *frame, uint32_t *hashes, unsigned *n)
 {
@@ -413,7 +436,7 @@ bool rp_deliver_on_frames(
 	RP_ASSERT(n <= RP_LINK_BURST);
 	if (n > 1 && d->rxs.taken + d->txs.taken >= FETCH_STREAMS_MIN)
 		frames_prefetch(d, frames, n);
-	/* What is behind one that breaks the rules is of a bundle that is over. */
+	/* A violation closes the bundle, so the remaining frames are stale. */
 	while (i < n && p && p->up && d->violation_count == violations)
 		frame_take(p, frames[i++], now_ns);
 	d->counters.frames_stale += n - i;

@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Builds frames and passes them to the link. A small frame is written directly into the link's
+ * output, and a large payload is attached by reference. A frame that the link refuses waits in the
+ * peer's backlog, and the peer is blocked until the backlog is empty. The file also has two
+ * helpers that copy received payloads.
+ */
+
 #include <errno.h>
 
 #include <base/util/assert.h>
@@ -7,7 +15,7 @@
 
 #include "deliver_priv.h"
 
-/* True: the frame is gone from here, sent or dropped. */
+/* Passes a frame to the link. Returns false if the link is full and the caller keeps the frame. */
 static bool frame_try(struct dl_peer *p, uint32_t hash, struct rte_mbuf *frame)
 {
 	struct rp_deliver *d = p->d;
@@ -20,7 +28,9 @@ static bool frame_try(struct dl_peer *p, uint32_t hash, struct rte_mbuf *frame)
 	}
 	if (rc == -EAGAIN)
 		return false;
-	/* The bundle is gone: peer_down() is on its way, and what matters is sent again. */
+	/*
+	 * The bundle has closed. rp_deliver_peer_down() follows and repeats unconfirmed messages.
+	 */
 	p->gone = true;
 	d->counters.frames_unsent++;
 	rte_pktmbuf_free(frame);
@@ -56,7 +66,9 @@ void dl_backlog_drop(struct dl_peer *p)
 	p->blocked = false;
 }
 
-/* Where a small frame may be written for the link; NULL: it goes as an mbuf of its own. */
+/*
+ * Reserves space for a small frame in the link's output. NULL means that the frame needs an mbuf.
+ */
 static uint8_t *frame_append(struct dl_peer *p, uint32_t hash, uint32_t bytes)
 {
 	struct rp_deliver *d = p->d;
@@ -96,6 +108,7 @@ bool dl_emit_small(struct dl_peer *p, uint32_t hash, struct rp_frame_header *h, 
 	return true;
 }
 
+/* Advances the cursor past exhausted segments. */
 static void cursor_settle(struct dl_cursor *c)
 {
 	while (c->segment && c->offset == c->segment->data_len) {
@@ -104,7 +117,7 @@ static void cursor_settle(struct dl_cursor *c)
 	}
 }
 
-/* The next piece of payload within one segment, as a reference. */
+/* Returns an indirect mbuf for the `n` bytes at the cursor, which lie in one segment. */
 static struct rte_mbuf *cursor_reference(struct rp_deliver *d, struct dl_cursor *c, uint32_t n)
 {
 	struct rte_mbuf *m = rte_pktmbuf_alloc(d->config.pool);
@@ -164,7 +177,7 @@ struct rte_mbuf *dl_frame_build(struct rp_deliver *d, const uint8_t *head, uint3
 	return frame;
 }
 
-/* The time in which it waited here is taken off as well. */
+/* Encodes the head of a job, after deducting the time that the job has waited on this node. */
 static uint32_t process_head(struct rp_deliver *d, const struct dl_msg *m,
 	struct rp_frame_header *h, const struct dl_extra *extra, bool with_name, uint8_t *head)
 {
@@ -174,7 +187,9 @@ static uint32_t process_head(struct rp_deliver *d, const struct dl_msg *m,
 	return dl_encode(h, &q, extra, with_name, head);
 }
 
-/* Header and fields of a message's next frame, with `n` of its bytes that are left; their length.
+/*
+ * Encodes the header and fields of a message's next frame, which carries `n` of the `left`
+ * remaining payload bytes. Returns the encoded length.
  */
 static uint32_t head_write(struct rp_deliver *d, const struct dl_msg *m, struct rp_frame_header *h,
 	bool started, uint32_t n, uint32_t left, const struct dl_extra *extra, bool with_name,

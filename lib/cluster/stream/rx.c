@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The receiver's side of a stream. This file reassembles messages from frames, offers each message
+ * to on_msg() in order, and responds with a hop ack or a refusal. credit.c decides how much the
+ * sender may send.
+ */
+
 #include <base/util/assert.h>
 #include <base/util/mbuf.h>
 #include <base/util/seq32.h>
@@ -14,6 +21,7 @@ void dl_rx_want(struct dl_rx *rx, uint8_t want)
 	dl_peer_schedule(rx->peer);
 }
 
+/* Returns the handle by which the peer addresses the stream: the shard's index and the slot. */
 static uint32_t rx_handle(const struct dl_rx *rx)
 {
 	const struct rp_deliver *d = rx->peer->d;
@@ -44,7 +52,9 @@ void dl_rx_open(struct dl_peer *p, const struct rp_frame_header *h, const struct
 		const struct dl_opened refusal = {.status = RP_Q_LIMIT};
 
 		d->counters.refused_here[RP_Q_LIMIT]++;
-		/* Beyond the backlog the opener's own patience has to do. */
+		/*
+		 * If the refusal cannot be sent, the sender's stall timeout takes effect instead.
+		 */
 		if (p->backlog_count >= DL_BACKLOG_FRAMES ||
 			!emit_opened(p, h->handle, o->handle, &refusal, h->epoch, h->dispatcher))
 			d->counters.frames_unsent++;
@@ -126,7 +136,7 @@ void dl_rx_close(struct dl_rx *rx, const struct rp_frame_header *h)
 	}
 	rx_drop_messages(rx);
 	dl_credit_end(rx);
-	/* Credit and process are moot; an OPENED that waits still has to go before the CLOSE. */
+	/* Cancel all scheduled frames except an OPENED, which must precede the CLOSE. */
 	rx->wants &= DL_RX_WANT_OPENED;
 	dl_rx_want(rx, DL_RX_WANT_CLOSE);
 	dl_credit_serve(p);
@@ -160,6 +170,7 @@ void dl_rx_return(struct dl_rx *rx)
 	dl_credit_serve(rx->peer);
 }
 
+/* Sends a cumulative hop ack if any is due. Returns false if the frame could not be sent. */
 static bool rx_emit_hop_ack(struct dl_rx *rx)
 {
 	uint8_t body[DL_TOOK_BYTES];
@@ -193,13 +204,18 @@ static bool rx_emit_refused(struct dl_rx *rx, const struct dl_msg *m)
 	if (!rx_emit_hop_ack(rx) || rx->peer->blocked ||
 		!dl_emit_small(rx->peer, rx->hash, &h, body, dl_refused_write(&f, body)))
 		return false;
-	/* Whatever was taken before is answered too; a later TOOK counts from here. */
+	/*
+	 * The refusal follows the hop ack of all earlier messages, so the next hop ack counts from
+	 * here.
+	 */
 	rx->acked = rx->acked_sent = f.seq;
 	rx->peer->d->counters.refused_here[m->response]++;
 	return true;
 }
 
-/* The response to one message; false: it has to wait (backlog_messages, or the link has no space).
+/*
+ * Offers a message to on_msg() and responds to the sender. Returns false if the message must wait,
+ * because on_msg() postponed the message or the link is full.
  */
 static bool rx_respond(struct dl_rx *rx, struct dl_msg *m, uint64_t now_ns)
 {
@@ -259,13 +275,14 @@ void dl_rx_process(struct dl_rx *rx, uint64_t now_ns)
 	}
 	if (done)
 		dl_credit_release(rx);
-	/* Asked once more and still backlog_messages: it is given up for those that wait for its
-	 * grant. */
+	/* Reset a stream that is still paused while other streams wait for its overdraft. */
 	if (rx->paused && rx->peer->overdraft == rx && !rp_list_empty(&rx->peer->credit_wait))
 		dl_rx_reset(rx);
 }
 
-/* A message is overdraft. The common case is answered on the spot and never parked. */
+/*
+ * Handles a complete message. Usually the response is immediate, and the message is never stored.
+ */
 static void rx_complete(struct dl_rx *rx, struct dl_msg *now, uint64_t now_ns)
 {
 	struct dl_peer *p = rx->peer;
@@ -282,7 +299,10 @@ static void rx_complete(struct dl_rx *rx, struct dl_msg *now, uint64_t now_ns)
 	}
 	m = dl_slab_get(&d->parked);
 	if (!m) {
-		/* Only a peer that gets far more backlog_messages than it may is met by this. */
+		/*
+		 * The shares keep the credit within the slab, so only an excess of paused messages
+		 * gets here.
+		 */
 		rte_pktmbuf_free(now->q.payload);
 		dl_violation(p, RP_DELIVER_VIOLATION_CREDIT);
 		return;
@@ -293,7 +313,7 @@ static void rx_complete(struct dl_rx *rx, struct dl_msg *now, uint64_t now_ns)
 	dl_credit_check_paused(p);
 }
 
-/* Fields and sequence of a message's first frame, into `q`; false: it broke the rules. */
+/* Decodes a message's first frame into `q`. Reports a violation and returns false on an error. */
 static bool rx_head(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_reader *r,
 	struct rp_qmsg *q, struct dl_extra *extra)
 {
@@ -323,6 +343,7 @@ static bool is_too_large(const struct dl_rx *rx, const struct rp_qmsg *q, uint32
 	return total - rp_qmsg_head_bytes(q) > rx->peer->d->config.message_bytes_max;
 }
 
+/* Starts a message that has several frames. Returns false after a violation. */
 static bool rx_begin(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_reader *r)
 {
 	struct dl_extra extra;
@@ -338,7 +359,10 @@ static bool rx_begin(struct dl_rx *rx, const struct rp_frame_header *h, struct r
 	return true;
 }
 
-/* `n` more bytes came. False: more than the credit, or than was announced. */
+/*
+ * Counts `n` payload bytes of a message that ends at offset `end`. Reports a violation and returns
+ * false if the bytes exceed the credit or contradict the announced length.
+ */
 static bool rx_count(struct dl_rx *rx, uint32_t n, uint64_t end, bool more)
 {
 	rx->bytes_received += n;
@@ -350,7 +374,7 @@ static bool rx_count(struct dl_rx *rx, uint32_t n, uint64_t end, bool more)
 	return false;
 }
 
-/* The frame without its first bytes; NULL, and freed: there is nothing more in it. */
+/* Removes the first bytes of a frame. If nothing remains, frees the frame and returns NULL. */
 static struct rte_mbuf *frame_trim(struct rte_mbuf *frame, uint32_t bytes)
 {
 	if (frame->data_len > bytes) {
@@ -361,7 +385,7 @@ static struct rte_mbuf *frame_trim(struct rte_mbuf *frame, uint32_t bytes)
 	return frame;
 }
 
-/* A message in one frame, as most are: it never lies in the stream. */
+/* The fast path for a message in a single frame, which needs no reassembly state. */
 static void rx_single_frame(struct dl_rx *rx, const struct rp_frame_header *h, struct rp_reader *r,
 	struct rte_mbuf *frame, uint64_t now_ns)
 {
@@ -471,6 +495,7 @@ void dl_rx_supersede(struct dl_peer *p, const struct rp_qmsg *m)
 	}
 }
 
+/* Grants new credit, or confirms the sender's return of credit if `flags` has RP_FRAME_RETURN. */
 static bool rx_emit_credit(struct dl_rx *rx, uint8_t flags)
 {
 	uint8_t body[DL_CREDIT_BYTES];
@@ -518,7 +543,7 @@ static bool rx_emit_close(struct dl_rx *rx)
 	return !rx->peer->blocked && dl_emit_small(rx->peer, rx->hash, &h, NULL, 0);
 }
 
-/* Emits what is wanted, in the order in which it must go; what does not get out stays wanted. */
+/* A frame that cannot be sent stays scheduled, and so do all frames after that frame. */
 void dl_rx_service(struct dl_rx *rx, uint64_t now_ns)
 {
 	bool ok = true;

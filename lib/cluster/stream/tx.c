@@ -1,10 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The sender's side of a stream: opening and closing, the receiver's hop acks, refusals and
+ * credit, and the timers for stalled and idle streams. flow.c sends the payload.
+ */
+
 #include <base/util/assert.h>
 #include <base/util/mbuf.h>
 #include <base/util/seq32.h>
 
 #include "deliver_priv.h"
 
+/* Returns the handle by which the peer addresses the stream: the shard's index and the slot. */
 static uint32_t tx_handle(const struct dl_tx *tx)
 {
 	const struct rp_deliver *d = tx->peer->d;
@@ -55,7 +62,6 @@ void dl_tx_want(struct dl_tx *tx, uint8_t want)
 	dl_peer_schedule(tx->peer);
 }
 
-/* The stream is given up by its flow, and closed as soon as the peer's handle is known. */
 void dl_tx_orphan(struct dl_tx *tx)
 {
 	tx->flow->tx = NULL;
@@ -150,7 +156,7 @@ static void tx_on_opened(struct dl_tx *tx, const struct dl_opened *o, uint64_t n
 		dl_tx_free(tx);
 		if (!f)
 			return;
-		/* The stream is not asked for again with every message. */
+		/* Delay the next OPEN, so that not every message causes another refusal. */
 		f->reopen_ns = now_ns + p->d->config.credit_idle_ns;
 		if (dl_peer_can_fall_back(p))
 			dl_flow_fall_back(f, RP_DELIVER_FALLBACK_OPEN_REFUSED, now_ns);
@@ -172,6 +178,7 @@ static void tx_on_opened(struct dl_tx *tx, const struct dl_opened *o, uint64_t n
 	dl_flow_update(f);
 }
 
+/* Completes all messages up to `seq`. Hop acks are cumulative. */
 static void tx_on_hop_ack(struct dl_tx *tx, uint32_t seq, uint64_t now_ns)
 {
 	struct dl_peer *p = tx->peer;
@@ -236,7 +243,9 @@ static void tx_on_credit(struct dl_tx *tx, const struct rp_frame_header *h,
 		dl_violation(tx->peer, RP_DELIVER_VIOLATION_CREDIT);
 		return;
 	}
-	/* What crossed our RETURN on its way was taken back with the rest. */
+	/*
+	 * Ignore a grant that crossed the RETURN frame, because the return cancels that grant too.
+	 */
 	if (!returned && tx->returning)
 		return;
 	if (returned)
@@ -250,7 +259,10 @@ static void tx_on_credit(struct dl_tx *tx, const struct rp_frame_header *h,
 	dl_flow_update(tx->flow);
 }
 
-/* The receiver gave the stream up. What it has not taken by now it will not take. */
+/*
+ * Handles a reset by the receiver. The unconfirmed messages were not accepted, so the flow sends
+ * them again later without RP_QMSG_REPEAT.
+ */
 static void tx_on_reset(struct dl_tx *tx, uint64_t now_ns)
 {
 	struct dl_flow *f = tx->flow;
@@ -274,7 +286,7 @@ static void tx_on_close(struct dl_tx *tx, const struct rp_frame_header *h, uint6
 {
 	struct dl_flow *f = tx->flow;
 
-	/* Each end says CLOSE once; a stream is gone when both have. */
+	/* Each side sends CLOSE once, and the stream ends when both sides have done so. */
 	if ((h->flags & RP_FRAME_RESET) && !tx->peer_closed &&
 		(tx->state == DL_TX_OPEN || (tx->wants & DL_TX_WANT_CLOSE))) {
 		tx_on_reset(tx, now_ns);
@@ -328,6 +340,7 @@ void dl_tx_on_frame(
 		dl_violation(p, RP_DELIVER_VIOLATION_FIELDS);
 }
 
+/* Returns the list's oldest flow if that flow has made no progress for after_ns. */
 static struct dl_flow *timer_due(struct rp_list *list, uint64_t after_ns, uint64_t now_ns)
 {
 	struct dl_flow *f;
@@ -338,6 +351,7 @@ static struct dl_flow *timer_due(struct rp_list *list, uint64_t after_ns, uint64
 	return f->progress_ns + after_ns <= now_ns ? f : NULL;
 }
 
+/* Returns the unused credit of a flow that has had no messages for credit_idle_ns. */
 static void flow_quiet(struct dl_flow *f)
 {
 	struct dl_tx *tx = f->tx;
@@ -351,6 +365,7 @@ static void flow_quiet(struct dl_flow *f)
 	f->peer->d->counters.credit_returns++;
 }
 
+/* Closes the stream of a flow that has had no messages for idle_ns. */
 static void flow_idle(struct dl_flow *f)
 {
 	struct dl_tx *tx = f->tx;
@@ -369,7 +384,7 @@ void dl_tx_timers(struct rp_deliver *d, uint64_t now_ns)
 	struct dl_flow *f;
 
 	while ((f = timer_due(&d->busy, d->config.stall_ns, now_ns)) != NULL) {
-		/* With no other way there is nothing better than to wait. */
+		/* Without the fallback, a stalled stream can only keep waiting. */
 		if (dl_peer_can_fall_back(f->peer))
 			dl_flow_fall_back(f, RP_DELIVER_FALLBACK_STALL, now_ns);
 		else

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Streams, for people: first the flows of this node, then the streams of others towards it. */
+/*
+ * Describes streams for the Admin service. The table that callers iterate over consists of the
+ * outgoing flows, followed by the incoming streams.
+ */
 
 #include "deliver_priv.h"
 
