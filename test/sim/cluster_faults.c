@@ -1,34 +1,36 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* What befalls the nodes of a sim_cluster: faults, and action an operator does meanwhile. */
+/* Fault injection for sim_cluster: crashes, network faults, and operator actions such as drains. */
 
 #include <rte_mbuf.h>
 
 #include "sim_cluster.h"
 
+/* The kinds of faults. Bit i of the option --kinds enables kind i. */
 enum kind {
 	FAULT_CRASH,
-	FAULT_PARTITION, /* one node from all others */
-	FAULT_CUT,	 /* a pair, everything */
+	FAULT_PARTITION, /* Cuts one node off from all others. */
+	FAULT_CUT,	 /* Cuts a pair of nodes in both directions. */
 	FAULT_ONE_WAY,
-	FAULT_HALF_OPEN, /* a pair: frames, not calls */
+	FAULT_HALF_OPEN, /* Drops a pair's frames, but not its gRPC calls. */
 	FAULT_SKEW,
 	FAULT_SLOW,
-	FAULT_LEAVE,	 /* a consumer closes its watch */
-	FAULT_LIMITS,	 /* a new configuration: limits, times, the fallback */
-	FAULT_DRAIN,	 /* a node is drained, and is to serve again */
-	FAULT_ZONE,	 /* a new configuration: a node is in a zone of its own */
-	FAULT_MEMBER,	 /* a new configuration: a node is no peer of the others */
-	FAULT_RECONNECT, /* a consumer's watch ends, and it is back at once */
-	FAULT_ZONE_PAIR, /* a new configuration: two nodes are isolated, and the others see both */
-	FAULT_ONE_WAY_FRAMES, /* frames one way, not calls: action arrives is not confirmed */
+	FAULT_LEAVE,	      /* A consumer closes its watch. */
+	FAULT_LIMITS,	      /* A reload sets random limits, timeouts and fallback. */
+	FAULT_DRAIN,	      /* Drains a node, and later cancels the drain. */
+	FAULT_ZONE,	      /* A reload puts a node into a zone of its own. */
+	FAULT_MEMBER,	      /* A reload removes a node from the cluster. */
+	FAULT_RECONNECT,      /* A consumer disconnects and resumes at once. */
+	FAULT_ZONE_PAIR,      /* Zone rules separate two nodes that all others can reach. */
+	FAULT_ONE_WAY_FRAMES, /* Drops frames in one direction, so that hop acks are lost. */
 	FAULT_KINDS,
 };
 
 static const char *const kind_names[] = {"crash", "partition", "cut", "one way", "half open",
-	"skew", "slow", "leave", "limits", "drain", "zone", "member", "return", "labels", "deaf"};
+	"skew", "slow", "leave", "limits", "drain", "zone", "member", "reconnect", "zone pair",
+	"one-way frames"};
 
-/* What follows the letter that all names of queues and messages here begin with. */
+/* Parses the number in a queue name or message key, such as "q3" or "m17". */
 static unsigned number_of(const uint8_t *text, size_t length)
 {
 	unsigned n = 0;
@@ -45,7 +47,7 @@ static void excuse_queue(struct run *r, unsigned queue)
 			r->messages[i].excused = true;
 }
 
-/* Those that are in the queue there. */
+/* Excuses the messages that a queue currently stores on this shard. */
 static void excuse_enqueued(struct run *r, struct rp_queues *qs, struct rp_span name)
 {
 	struct rp_queue_message_info infos[32];
@@ -65,8 +67,8 @@ static void excuse_enqueued(struct run *r, struct rp_queues *qs, struct rp_span 
 }
 
 /*
- * A message that the node held when it died may be lost with it, and no other one: where something
- * is on its way from one dispatcher to another, it may be any of its queue.
+ * Excuses the messages that a crash of the node may destroy: the messages that the node stores. If
+ * the node is forwarding messages of a queue, all unacked messages of that queue are excused.
  */
 static void excuse(struct run *r, unsigned node)
 {
@@ -96,7 +98,7 @@ static void crash(struct run *r, unsigned node)
 	for (unsigned k = 0; k < CONSUMERS_MAX; k++)
 		if (r->consumers[k].node == node)
 			consumer_release(r, k);
-	/* Puts there that nobody answers any more were not accepted. */
+	/* The node's pending puts never complete, and so do not count as accepted. */
 }
 
 static void set_path(struct run *r, unsigned a, unsigned b, bool frames, bool calls)
@@ -111,7 +113,7 @@ static void cut(struct run *r, unsigned a, unsigned b, bool on)
 	set_path(r, b, a, on, on);
 }
 
-/* Each node has a configuration of its own, as a file that is edited on one of them. */
+/* Gives a single node random limits, or restores the defaults. */
 static void reconfigure(struct run *r, unsigned node, bool on)
 {
 	struct rp_broker_limits l = sim_limits(r->sim);
@@ -127,7 +129,7 @@ static void reconfigure(struct run *r, unsigned node, bool on)
 	sim_set_limits(r->sim, node, &l);
 }
 
-/* Both nodes' files run_log so. */
+/* Sets the zone rule on both nodes. */
 static void set_isolated(struct run *r, unsigned a, unsigned b, bool isolated)
 {
 	r->isolated[a][b] = r->isolated[b][a] = isolated;
@@ -191,7 +193,9 @@ static void set_fault(struct run *r, const struct fault *f, bool on)
 			c->handle = 0;
 			c->returns = true;
 			sim_consumer_close(r->sim, c->node, handle);
-			/* Less than the least queues.resume_ms. */
+			/*
+			 * The delay is below the smallest queues.resume_ms that reconfigure() sets.
+			 */
 			run_schedule(r, 20 * RP_NS_PER_MS, ACTION_OPEN, f->a * 3 + f->b);
 		}
 		return;
@@ -257,7 +261,10 @@ void faults_clear(struct run *r)
 	}
 }
 
-/* Within microseconds to seconds of that moment, each order of magnitude as often. */
+/*
+ * Returns a time up to 1.6 s after `at`. Each order of magnitude of the delay is about equally
+ * likely.
+ */
 static uint64_t soon_after(struct run *r, uint64_t at)
 {
 	return at + rp_rand_below(&r->rand, 100 * RP_NS_PER_US << rp_rand_below(&r->rand, 15));

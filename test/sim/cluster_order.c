@@ -1,20 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Order is promised for each producer's node (spec/queues.md): of two accepted messages of one
- * queue from one node, the one that was put first is shown first to whoever is shown both. Four
- * things are no breach of it:
+ * Checks the ordering guarantee (docs/reference/guarantees.md) for sim_cluster.
  *
- *   - action was offered before and comes again, of a queue with several consumers, or that another
- *     node dispatches since: somebody was shown action is newer meanwhile;
- *   - a message of which the producer was told that nobody knows action became of it;
- *   - action a node held that others could not reach, when the newer message was accepted by
- * another dispatcher meanwhile. That is: not all nodes saw each other then, and it was not the same
- *     dispatcher that accepted both;
- *   - action two dispatchers accepted of two lives of a node: its producers are others, and it does
- *     not know whom to ask for action is left.
+ * If two messages were put on the same queue through the same node, a consumer that receives both
+ * must receive the earlier message first. The guarantee has these exceptions:
  *
- * Whether a put succeeds is known run_schedule than its message is shown, so the end decides.
+ * - A message is redelivered, and the queue has several consumers or a new dispatcher.
+ * - The put of either message did not succeed, so its outcome is unknown.
+ * - Different dispatchers accepted the messages while not all nodes were connected.
+ * - Different dispatchers accepted the messages from different incarnations of the node.
+ *
+ * A message can be delivered before its put completes. Reorderings are therefore only noted during
+ * the run, and judged at the end.
  */
 
 #include <stdio.h>
@@ -24,6 +22,7 @@
 
 #define WATCH_NS (10 * RP_NS_PER_MS)
 
+/* Returns the dispatcher of a message's queue, according to the node where the message was put. */
 static struct owner current_owner(struct run *r, const struct message *m)
 {
 	char name[16];
@@ -49,6 +48,7 @@ void order_put(struct run *r, unsigned i)
 	r->messages[i].owner_at_put = current_owner(r, &r->messages[i]);
 }
 
+/* Returns true if all nodes are running, are in one zone, and consider each other online. */
 static bool all_connected(struct run *r)
 {
 	for (unsigned a = 0; a < r->nodes; a++) {
@@ -101,6 +101,7 @@ void order_delivered(struct run *r, unsigned i, unsigned k, uint32_t attempt)
 	}
 }
 
+/* Returns true if the dispatcher and epoch stayed the same throughout both puts. */
 static bool same_dispatcher(const struct message *a, const struct message *b)
 {
 	return owner_equal(&a->owner_at_put, &a->owner_at_response) &&
@@ -120,9 +121,9 @@ void order_check(struct run *r)
 		if (!same_dispatcher(a, b) &&
 			(!b->connected || a->first_attempt > 1 || a->incarnation != b->incarnation))
 			continue;
-		fail(r, "message %u of q%u, put at node %u, came after %u at consumer %u, though %s",
+		fail(r, "message %u of q%u, put at node %u, arrived after message %u at consumer %u, though %s",
 			w->earlier, a->queue, a->node, w->run_schedule, w->consumer,
-			b->connected ? "all nodes saw each other"
+			b->connected ? "all nodes were connected"
 				     : "the same dispatcher accepted both");
 	}
 }

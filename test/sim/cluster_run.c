@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* x */
+/*
+ * Helpers for all parts of sim_cluster: failing the run, logging, timers and releasing a consumer.
+ */
 
 #include <stdarg.h>
 #include <stdio.h>

@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* x */
+/*
+ * The simulator's clock and event queue.
+ *
+ * The queue is a binary min-heap ordered by time. Events with the same time run in the order in
+ * which they were scheduled, which makes a run deterministic.
+ */
 
 #include <stdlib.h>
 

@@ -13,7 +13,7 @@ sim_place = executable('sim_place', 'sim_place.c', dependencies: dep_sim)
 test('sim/place', sim_place, suite: 'sim', timeout: 300)
 test('sim/settings', executable('sim_settings', 'sim_settings.c', dependencies: dep_sim),
 	suite: 'sim', timeout: 300)
-# Sixty-odd seeds in all, over the shapes of a cluster; more by `tools/check --long`.
+# About sixty seeds, spread over several cluster shapes. `tools/check --long` runs many more.
 foreach t : [
 	['loss', ['--seeds', '30', '--messages', '2000']],
 	['shards', ['--seed', '100', '--seeds', '10', '--messages', '2000', '--shards', '2']],
@@ -31,11 +31,11 @@ foreach t : [
 endforeach
 test('sim/queues/full', sim_queues, args: ['--seed', '400', '--messages', '10000'], suite: 'sim',
 	timeout: 600)
-# Clusters in trouble: all kinds of faults, and ways that are cut in one direction, which find most.
+# Fault injection: all kinds of faults, then only one-way cuts, which have found the most bugs.
 test('sim/cluster/all', sim_cluster, args: ['--seed', '1', '--seeds', '20'], suite: 'sim', timeout: 600)
 test('sim/cluster/one_way', sim_cluster, args: ['--seed', '1', '--seeds', '12', '--kinds', '0x8'],
 	suite: 'sim', timeout: 600)
-# Seeds that have found something.
+# Regression tests: seeds that once found a bug.
 foreach seed : ['2874', '3121', '4280', '4526', '4702', '4858', '4997', '5130', '5700', '20356', '21517']
 	test('sim/cluster/' + seed, sim_cluster, args: ['--seed', seed, '--kinds', '0x4f0d'], suite: 'sim')
 endforeach
@@ -47,7 +47,7 @@ foreach seed : ['92', '666', '922', '1151', '1474', '1838', '2002', '2126', '232
 		suite: 'sim')
 endforeach
 test('sim/cluster/chained/552', sim_cluster, args: ['--seed', '552', '--chained'], suite: 'sim')
-# A benchmark to meson, since a plain `meson test` is not to take an hour.
+# The long runs are registered as benchmarks, so that a plain `meson test` skips them.
 foreach t : [
 	['many', ['--seed', '1000', '--seeds', '1000', '--messages', '2000']],
 	['many-shards', ['--seed', '3000', '--seeds', '500', '--messages', '2000', '--shards', '2']],

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * A simulated node. This file configures the real broker and shard engines, and implements their
+ * callbacks. A ring message or gRPC call becomes a delayed event, and a result for a client
+ * becomes a call of the scenario's hooks.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -15,6 +22,10 @@
 
 #include "sim_priv.h"
 
+/*
+ * The capacity of an emulated control ring, and the part that new work may not use. Rings between
+ * shards never fill up.
+ */
 #define RING_SLOTS 1024
 #define RING_RESERVE 512
 
@@ -106,7 +117,7 @@ static int control_post(void *ctx, unsigned shard, const struct rp_ring_msg *m)
 	return 0;
 }
 
-/* ---- calls between control engines ---- */
+/* ---- gRPC calls between nodes ---- */
 
 static unsigned node_of_peer(const struct sim_node *n, rp_repl_peer_id peer)
 {
@@ -133,7 +144,9 @@ static void control_hangup(void *ctx, rp_repl_peer_id peer)
 	n->peer_open[node_of_peer(n, peer)] = false;
 }
 
-/* On their way, one that is cut is told of when the caller gives up. */
+/*
+ * Returns when a request or response arrives. On a cut path, sets *failed and returns the timeout.
+ */
 static uint64_t call_at(const struct sim_node *from, unsigned to, bool *failed)
 {
 	const struct sim *s = from->sim;
@@ -398,7 +411,7 @@ static void tcp_config(struct sim_node *n, struct rp_tcp_config *t)
 		t->secret[i] = (uint8_t)rp_rand_u64(&n->sim->rand);
 }
 
-/* Every shard may own links where stacks are on all of them. */
+/* Returns the bit mask of the shards that have a TCP stack and may own links. */
 static uint32_t stack_shards(const struct sim_options *o)
 {
 	if (o->stacks != SIM_STACKS_ONE)
@@ -444,7 +457,7 @@ static void shard_new(struct sim_node *n, unsigned shard)
 			.message_bytes_max = o->message_bytes_max,
 			.window_bytes = 64 << 10,
 			.peer_budget_bytes = 16 << 20,
-			/* Little, so that peers wait for each other. */
+			/* A small budget makes the peers compete for credit. */
 			.budget_bytes = 256 << 10,
 			.streams_max = 1024,
 			.peers_max = SIM_NODES_MAX,

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Executes the simulator's events, and implements the functions that scenarios call: client
+ * operations, faults and operator actions. See sim.h.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -47,8 +53,12 @@ struct sim *sim_create(const struct sim_options *options, const struct sim_hooks
 	return s;
 }
 
-/* ---- stepping ---- */
+/* ---- executing events ---- */
 
+/*
+ * Acts as an Ethernet switch. Delivers a copy of a frame to each addressed node, subject to cuts
+ * and impairments, and frees the frame.
+ */
 static void transmit(struct sim_node *n, struct rte_mbuf *frame)
 {
 	struct sim *s = n->sim;
@@ -78,7 +88,10 @@ static void transmit(struct sim_node *n, struct rte_mbuf *frame)
 	rte_pktmbuf_free(frame);
 }
 
-/* What is out of all proportion was not add_cycles here: the CPU was another's meanwhile. */
+/*
+ * Adds the cycles since `begin` to a total. The cap keeps preemption of the simulator out of the
+ * total.
+ */
 static void add_cycles(uint64_t *cycles, uint64_t begin)
 {
 	uint64_t took = rte_rdtsc() - begin;
@@ -86,6 +99,7 @@ static void add_cycles(uint64_t *cycles, uint64_t begin)
 	*cycles += RP_MIN(took, CYCLES_MAX);
 }
 
+/* Runs one loop iteration of a shard and schedules the next iteration. */
 static void run_shard(struct sim_node *n, unsigned shard)
 {
 	struct rp_engine *e = n->shards[shard].engine;
@@ -106,7 +120,7 @@ static void run_shard(struct sim_node *n, unsigned shard)
 				transmit(n, out[i]);
 		} while (got > 0);
 	}
-	/* A turn takes time: a busy one comes again a little later. */
+	/* An iteration takes at least a microsecond, so time advances even for a busy shard. */
 	sim_wake_shard(n, shard,
 		RP_MAX(busy ? 0 : rp_engine_next_deadline(e), n->sim->now_ns + 1000 + n->slow_ns));
 }
@@ -178,7 +192,7 @@ static void on_response(struct sim_node *n, const struct event *e)
 	sim_wake_control(n, n->sim->now_ns);
 }
 
-/* A connection needs both ways. */
+/* Returns true if two nodes cannot connect. A connection needs both directions. */
 static bool is_disconnected(const struct sim *s, unsigned a, unsigned b)
 {
 	return s->nodes[a].down || s->nodes[b].down || s->calls_cut_from[a][b] ||
@@ -190,9 +204,12 @@ static void on_dialed(struct sim_node *n, const struct event *e)
 	static const uint8_t uuid[RP_UUID_BYTES] = "a cluster's uuid";
 
 	if (n->peers[e->peer] == RP_REPL_NO_PEER)
-		return; /* it is none any more */
+		return; /* The peer was removed during the dial. */
 	if (n->sim->calls_cut || is_disconnected(n->sim, n->index, e->peer)) {
-		/* Nobody answers there at all; behind a cut somebody may be. */
+		/*
+		 * The third argument tells the broker that the peer is absent, and not merely
+		 * unreachable.
+		 */
 		rp_broker_peer_failed(n->control, n->peers[e->peer],
 			n->sim->calls_cut || n->sim->nodes[e->peer].down, sim_now_of(n));
 	} else {
@@ -204,7 +221,10 @@ static void on_dialed(struct sim_node *n, const struct event *e)
 	sim_wake_control(n, n->sim->now_ns);
 }
 
-/* The device's queue, which is a shard's: by the hash of the flow where it spreads flows. */
+/*
+ * Returns the shard that receives a frame: the RSS hash decides for TCP over IPv4, if RSS is
+ * enabled.
+ */
 static unsigned queue_of(const struct sim_node *n, const struct rte_mbuf *frame)
 {
 	const uint8_t *p = rte_pktmbuf_mtod(frame, const uint8_t *), *ip = p + 14;
@@ -221,7 +241,10 @@ static unsigned queue_of(const struct sim_node *n, const struct rte_mbuf *frame)
 	return rp_place_shard_of(&n->place, &flow);
 }
 
-/* The node died on the way: what was for it is gone, and who called hears so. */
+/*
+ * Drops an event whose node has crashed since the event was scheduled. A dropped request fails at
+ * its caller. Returns true if the event was dropped.
+ */
 static bool drop_if_node_crashed(struct sim *s, struct event *e)
 {
 	struct sim_node *n = &s->nodes[e->node];
@@ -285,6 +308,7 @@ static void dispatch(struct sim *s, struct event *e)
 	free(e->bytes);
 }
 
+/* Adds an event to the digest that RP_SIM_DIGEST prints. */
 static void trace_event(struct sim *s, const struct event *e)
 {
 	uint64_t fields[] = {
@@ -339,7 +363,7 @@ void sim_crash(struct sim *s, unsigned node)
 		if (i == node || o->down || !o->peer_open[node])
 			continue;
 		o->peer_open[node] = false;
-		/* Its host resets the connections, where it can. */
+		/* The kernel of the crashed node resets the gRPC connections. */
 		rp_broker_peer_failed(o->control, o->peers[node], true, sim_now_of(o));
 		sim_wake_control(o, s->now_ns);
 	}
@@ -380,7 +404,7 @@ void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns)
 	s->nodes[node].slow_ns = slow_ns;
 }
 
-/* ---- an operator ---- */
+/* ---- operator actions ---- */
 
 static void apply_limits(struct sim_node *n)
 {
@@ -435,6 +459,7 @@ void sim_set_peer(struct sim *s, unsigned node, unsigned other, bool is_peer)
 	sim_wake_control(n, s->now_ns);
 }
 
+/* Reads the next key after `at` that is not a tombstone, and stores that key in `at`. */
 static bool next_live(struct rp_kv *kv, struct rp_kv_record *r, uint8_t *at, size_t *length)
 {
 	struct rp_span from = {at, *length}, end = {(const uint8_t *)"\xff", 1};
@@ -638,14 +663,14 @@ bool sim_is_joined(struct sim *s)
 	return true;
 }
 
-/* ---- the end ---- */
+/* ---- teardown ---- */
 
 static void check_pool(struct sim *s, struct rte_mempool *pool)
 {
 	unsigned in_use = rte_mempool_in_use_count(pool);
 
 	if (in_use > 0 && s->fault[0] == '\0')
-		snprintf(s->fault, sizeof(s->fault), "%u buffers of %s did not come back", in_use,
+		snprintf(s->fault, sizeof(s->fault), "%u buffers of %s have leaked", in_use,
 			pool->name);
 }
 
@@ -668,7 +693,10 @@ const char *sim_destroy(struct sim *s)
 		if (!s->nodes[i].down)
 			sim_node_free(&s->nodes[i]);
 	}
-	/* A frame may hold references to another pool's buffers: all must be gone first. */
+	/*
+	 * An mbuf may refer to another node's pool, so check the pools only after all nodes are
+	 * freed.
+	 */
 	for (unsigned i = 0; i < s->options.nodes; i++) {
 		check_pool(s, s->nodes[i].queue_pool);
 		check_pool(s, s->nodes[i].frame_pool);

@@ -2,13 +2,19 @@
 #pragma once
 
 /*
- * A cluster in one process: N nodes of the real cores (tcp, link, deliver, queue, route, kv, repl,
- * wired by lib/node/broker) on a virtual clock, an impaired network between their ports, and calls
- * between their control engines. One seed decides everything, so a failing seed replays.
+ * A deterministic simulator that runs a whole cluster in one thread.
  *
- *   1. sim_create() with the options; sim_run_until() steps the clock.
- *   2. sim_put(), sim_consumer() and the hooks are the clients.
- *   3. sim_destroy() checks that every buffer came back.
+ * Each simulated node consists of the real broker and the real shard engines, including TCP, links,
+ * streams, queues and replication. The simulator replaces the clock, the rings, the network between
+ * the ports, and the gRPC calls between the control threads. All randomness derives from one seed,
+ * so a failing seed can be replayed exactly.
+ *
+ * A scenario calls sim_eal_start() and sim_create(), acts as the clients through sim_put(),
+ * sim_consumer_open() and struct sim_hooks, and advances time with sim_run_until(). Finally,
+ * sim_destroy() checks for leaked buffers.
+ *
+ * Nodes are identified by their index, starting at 0. Times are simulated nanoseconds. No function
+ * is thread-safe.
  */
 
 #include <stdbool.h>
@@ -24,105 +30,201 @@
 struct sim;
 struct sim_node;
 
-/** Which shards have stacks, and how packets come to them. */
+/** Selects which shards have a TCP stack, and how packets reach those shards. */
 enum sim_stacks {
-	SIM_STACKS_ONE,	     /**< one shard has them all */
-	SIM_STACKS_RSS,	     /**< all shards, and the device spreads flows over them */
-	SIM_STACKS_REDIRECT, /**< all shards, but one polls the device */
+	SIM_STACKS_ONE, /**< One shard has the only stack. */
+	SIM_STACKS_RSS, /**< Every shard has a stack, and the device spreads flows with RSS. */
+	/** Every shard has a stack, but one shard polls the device and redirects the packets. */
+	SIM_STACKS_REDIRECT,
 };
 
+/** The shape of the cluster and the behaviour of its network. */
 struct sim_options {
 	unsigned nodes, shards;
-	unsigned links; /**< k: links a peer; 0 = 1 */
+	unsigned links; /**< Links in each bundle. 0 means 1. */
 	enum sim_stacks stacks;
 	uint64_t seed;
-	struct rp_impair_spec network; /**< of each frame, on its way */
-	uint64_t call_delay_ns;	       /**< of a call between control engines, each way */
+	struct rp_impair_spec network; /**< Loss, delay and reordering of Ethernet frames. */
+	uint64_t call_delay_ns;	       /**< The one-way delay of a gRPC call between nodes. */
 	bool unary_fallback;
 	uint32_t message_bytes_max;
-	unsigned buffers; /**< for messages of each node, and twice that for frames; 0 = 16383 */
+	/**
+	 * Message buffers of each node, which also gets twice as many frame buffers. 0 means 16383.
+	 */
+	unsigned buffers;
 	bool verbose;
 };
 
-/** The clients' side. Any may be NULL. */
+/** The callbacks through which a scenario acts as the clients. Unused callbacks may be NULL. */
 struct sim_hooks {
 	void *ctx;
 	void (*answered)(void *ctx, unsigned node, uint64_t token, const struct rp_result *a);
-	/** A delivery event reached the client of `consumer`. */
+	/** A message was delivered to `consumer`. The value is valid during the call. */
 	void (*delivered)(void *ctx, unsigned node, uint64_t consumer, const struct rp_delivery *d,
 		const uint8_t *value, size_t value_length);
 	void (*withdrawn)(void *ctx, unsigned node, uint64_t consumer, uint64_t idx);
 	void (*ended)(void *ctx, unsigned node, uint64_t consumer, const char *reason);
-	/** Called by sim_at(). */
+	/** A timer of sim_at() has expired. */
 	void (*timer)(void *ctx, uint64_t id);
 };
 
-/** Starts the EAL with memory of its own, as each of these programs needs it. Once. */
+/** Starts DPDK's EAL without hugepages. Call this function once, before sim_create(). */
 void sim_eal_start(void);
 
+/**
+ * Creates and starts all nodes. The nodes join each other as time advances.
+ *
+ * @param options Copied.
+ * @param hooks Copied.
+ * @return The simulator. A failure aborts the program.
+ */
 struct sim *sim_create(const struct sim_options *options, const struct sim_hooks *hooks);
-/** NULL when all memory is back, else what is not. Frees everything. */
+
+/**
+ * Frees the simulator and checks that every mbuf has returned to its pool.
+ *
+ * @return NULL, or a static string that describes the leak.
+ */
 const char *sim_destroy(struct sim *s);
+
+/** Returns the current simulated time. */
 uint64_t sim_now(const struct sim *s);
+
+/**
+ * Returns the simulator's random generator. Drawing from the generator changes the rest of the run.
+ */
 struct rp_rand *sim_rand(struct sim *s);
-/** Steps until `done` says so or the time is reached. True: done. */
+
+/**
+ * Processes events in time order.
+ *
+ * @param until_ns The time at which to stop.
+ * @param done Called with `ctx` after each event, and stops the run early by returning true. May be
+ *   NULL.
+ * @return False if `done` was given and never returned true.
+ */
 bool sim_run_until(struct sim *s, uint64_t until_ns, bool (*done)(void *ctx), void *ctx);
-/** hooks.timer(id) at that time. */
+
+/** Schedules a call of hooks.timer with `id`. A time in the past means now. */
 void sim_at(struct sim *s, uint64_t at_ns, uint64_t id);
 
-/** 0 or -EAGAIN: try again later. */
+/**
+ * Puts a message through a node. The result is passed to the hooks with `token`.
+ *
+ * @param tail The message key.
+ * @return 0 if the put has started, or a negative errno if the caller should retry later.
+ */
 int sim_put(struct sim *s, unsigned node, const char *queue, const char *tail, const void *value,
 	size_t length, uint64_t token);
+
+/**
+ * Acks a message through a node. The result is passed to the hooks with `token`.
+ *
+ * @param idx The message id from the delivery.
+ * @param uuid The consumer that received the message.
+ * @return 0 if the ack has started, or a negative errno if the caller should retry later.
+ */
 int sim_ack(struct sim *s, unsigned node, const char *queue, uint64_t idx,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t token);
+
+/**
+ * Attaches a consumer to a queue at a node, as a new generation.
+ *
+ * @param consumer A handle of the scenario's choice, which the hooks receive.
+ * @return 0, or a negative errno if the node is down, is draining or refuses the consumer.
+ */
 int sim_consumer_open(struct sim *s, unsigned node, const char *queue,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t consumer);
-/** It comes back, and has all that was shown below that revision. */
+
+/**
+ * Attaches a consumer like sim_consumer_open(), but continues its previous generation.
+ *
+ * @param start_revision The last revision that the consumer received, plus one. 0 starts a new
+ *   generation.
+ */
 int sim_consumer_resume(struct sim *s, unsigned node, const char *queue,
 	const uint8_t uuid[RP_UUID_BYTES], uint64_t consumer, int64_t start_revision);
+
+/** Disconnects a consumer, which may still resume. The call does nothing if the node is down. */
 void sim_consumer_close(struct sim *s, unsigned node, uint64_t consumer);
+
+/** Reports that the delivery of message `idx` has been written to the consumer's socket. */
 void sim_consumer_written(struct sim *s, unsigned node, uint64_t consumer, uint64_t idx);
 
-/** The network between the ports of two nodes; both ways. */
+/** Replaces the impairments of the network between all ports. */
 void sim_network(struct sim *s, const struct rp_impair_spec *spec);
-/** Calls between the control engines of two nodes fail while cut. */
+
+/** Makes all gRPC calls between nodes fail while `cut` is true. */
 void sim_calls_cut(struct sim *s, bool cut);
 
-/** The node is gone at once, its memory with it; the others' connections to it are reset. */
+/**
+ * Crashes a running node. The node loses all its state, and the gRPC connections to the node are
+ * reset.
+ */
 void sim_crash(struct sim *s, unsigned node);
-/** A new life of it: another boot id, nothing remembered. */
+
+/** Restarts a crashed node as a new incarnation without any state. */
 void sim_restart(struct sim *s, unsigned node);
+
+/** Returns true if the node has crashed and has not been restarted. */
 bool sim_is_down(const struct sim *s, unsigned node);
-/** Frames, and calls, from one node to another do not arrive; one way. */
+
+/**
+ * Cuts or restores the path from one node to another, in that direction only.
+ *
+ * @param frames Drop the Ethernet frames on this path.
+ * @param calls Drop the gRPC requests and responses on this path.
+ */
 void sim_cut(struct sim *s, unsigned from, unsigned to, bool frames, bool calls);
-/** Its wall clock is off by so much. */
+
+/** Sets the error of a node's wall clock, in microseconds. */
 void sim_set_skew(struct sim *s, unsigned node, int64_t skew_us);
-/** Each frame, call and turn of the node takes so much more. */
+
+/** Adds a delay to every frame, gRPC call and loop iteration of a node. 0 removes the delay. */
 void sim_set_slow(struct sim *s, unsigned node, uint64_t slow_ns);
 
-/* What an operator does to a running node. */
+/* ---- operator actions ---- */
 
-/** Its limits as struct rp_broker_limits has them, but for draining. */
+/** Changes a node's limits, as a reload does. The field `draining` is ignored. */
 void sim_set_limits(struct sim *s, unsigned node, const struct rp_broker_limits *limits);
-/** What a node begins with. */
+
+/** Returns the limits with which every node starts. */
 struct rp_broker_limits sim_limits(const struct sim *s);
-/** It gives its queues away and takes no consumer. */
+
+/** Starts or cancels a drain. A draining node transfers its queues and refuses new consumers. */
 void sim_drain(struct sim *s, unsigned node, bool on);
-/** Its rules keep the keys of queues from the other node, and do not. */
+
+/** Sets whether the zone rules of `node` forbid sending queues and their records to `other`. */
 void sim_set_zone_isolated(struct sim *s, unsigned node, unsigned other, bool apart);
-/** The other node is a peer by its configuration, or not. */
+
+/** Adds `other` to the configured peers of `node`, or removes that peer. */
 void sim_set_peer(struct sim *s, unsigned node, unsigned other, bool is_peer);
 
-/** The live keys of two nodes are the same; else where they differ first. */
+/**
+ * Compares the live keys and values of two nodes.
+ *
+ * @param why Receives a description of the first difference, of at most `size` bytes.
+ * @return True if the stores are equal.
+ */
 bool sim_stores_equal(struct sim *s, unsigned a, unsigned b, char *why, size_t size);
 
 /**
- * Cycles of the TSC that the shard's engine has taken, or with RP_ENGINE_CONTROL the control's: of
- * the thread of this process that plays them all, and without what the simulation itself takes.
+ * Returns the real TSC cycles that a shard's engine has used, excluding the simulator's overhead.
+ *
+ * @param shard A shard index, or RP_ENGINE_CONTROL for the broker.
  */
 uint64_t sim_cycles(const struct sim *s, unsigned node, unsigned shard);
+
+/** Returns the broker of a running node. A crash invalidates the pointer. */
 struct rp_broker *sim_broker(struct sim *s, unsigned node);
+
+/** Returns the engine of a shard of a running node. A crash invalidates the pointer. */
 struct rp_engine *sim_engine(struct sim *s, unsigned node, unsigned shard);
+
+/** Converts a node's index to the id by which the cluster knows the node. */
 uint64_t sim_node_id(unsigned node);
-/** All nodes see each other Online and have their links up. */
+
+/**
+ * Returns true if all nodes consider each other online and all bundles are up. No node may be down.
+ */
 bool sim_is_joined(struct sim *s);

@@ -1,19 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Clusters that have a hard time: nodes crash and come back, ways between them are cut, both ways
- * or one, clocks are off by minutes, nodes are slow, links are half open while calls go on; and
- * meanwhile nodes are configured anew and drained. What holds all the while, and when all has
- * healed:
+ * Runs producers and consumers on a cluster that suffers random faults (cluster_faults.c).
  *
- *   - no message that was accepted is lost, unless a node that held it crashed;
- *   - none is delivered to a second consumer while the first may still act on it: that one was
- *     closed, was ended, died with its node, or was told that the message is taken back;
- *   - first deliveries to a consumer come in the order of each producer's node, see sim_order.c;
- *   - the nodes' stores are equal, no stream stays, no queue is wedged, no buffer is missing;
- *   - no node floods another with questions.
+ *   sim_cluster [--seed N] [--seeds COUNT] [--kinds MASK] [--chained] [--trace MSG] [--verbose]
  *
- * One seed decides everything.
+ * The seed determines the cluster's shape, the faults and the traffic. Each run checks that:
+ *
+ * - no accepted message is lost, unless a node that stored the message crashed;
+ * - no message is redelivered while its previous consumer may still ack the message;
+ * - first deliveries are in the order of the puts at each node (cluster_order.c);
+ * - after the faults have ended, the nodes' stores are equal, all streams close, every queue works,
+ *   and no buffer has leaked;
+ * - no node floods another node with control messages.
  */
 
 #include <errno.h>
@@ -28,7 +27,7 @@
 
 #include "sim_cluster.h"
 
-/* Frames without a payload that a shard sends in a run; some thousands are action it takes. */
+/* The most control messages that a shard may send in a run. A few thousand are normal. */
 #define CONTROLS_MAX 200000
 
 static void queue_name(unsigned queue, char out[16])
@@ -69,7 +68,7 @@ static void acknowledge(struct run *r, unsigned i)
 	if (m->acked || m->released)
 		return;
 	if (c->handle == 0) {
-		/* It goes on, here or elsewhere, in a moment. */
+		/* The consumer is about to resume, so try again later. */
 		if (c->resumes || c->returns)
 			run_schedule(r, 200 * RP_NS_PER_MS, ACTION_ACK, i);
 		return;
@@ -102,7 +101,7 @@ static void open_consumer(struct run *r, unsigned k)
 		c->resumes = c->returns = false;
 		return;
 	}
-	/* It could not come back in time. */
+	/* The consumer missed its chance to resume. */
 	if (c->returns)
 		consumer_release(r, k);
 	c->handle = 0;
@@ -125,40 +124,46 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 		return;
 	}
 	if (i == r->trace)
-		run_log(r, "message %u: acknowledge at node %u: %s, deleted %u", i, node,
+		run_log(r, "message %u: ack at node %u: %s, deleted %u", i, node,
 			rp_qstatus_name(a->status), a->deleted);
 	if (m->released)
 		return;
 	if (a->status == RP_Q_OK) {
-		/* With nothing deleted its client knows that it is not, or no longer, its own. */
+		/* If nothing was deleted, the message no longer belongs to this consumer. */
 		m->acked = a->deleted > 0;
 		m->released = !m->acked;
 		return;
 	}
-	/* Refused is final; all else is tried again. */
+	/* Retry after a temporary error. Other refusals are final. */
 	if (a->status == RP_Q_UNREACHABLE || a->status == RP_Q_NO_DISPATCHER ||
 		a->status == RP_Q_STOPPING)
 		run_schedule(r, 300 * RP_NS_PER_MS, ACTION_ACK, i);
 	else
-		run_log(r, "acknowledge of %u at node %u: %s", i, node, rp_qstatus_name(a->status));
+		run_log(r, "ack of message %u at node %u: %s", i, node, rp_qstatus_name(a->status));
 }
 
+/*
+ * Fails the run if a message is redelivered while its previous consumer may still ack the message.
+ */
 static void check_second(struct run *r, unsigned i, unsigned k, uint32_t attempt)
 {
 	struct message *m = &r->messages[i];
 
 	if (m->deliveries == 0 || m->released)
 		return;
-	/* The same one, at its next node: the one before could not tell action it had shown. */
+	/*
+	 * A consumer that failed over during a network fault may receive a duplicate, because its
+	 * previous node could not report the delivery.
+	 */
 	if (k == m->consumer && m->delivered_at != r->consumers[k].node &&
 		(r->consumers[k].evicted_ns <= r->connected_since_ns ||
 			r->consumers[k].evicted_while_cut))
 		return;
 	fail(r,
 		"message %u of q%u was delivered to consumer %u at node %u, then (attempt %u) to %u "
-		"at node %u, while the first had it still%s",
+		"at node %u, while the first consumer could still ack it%s",
 		i, m->queue, m->consumer, r->consumers[m->consumer].node, attempt, k,
-		r->consumers[k].node, m->acked ? ", and had acknowledged it" : "");
+		r->consumers[k].node, m->acked ? " (and had acked it)" : "");
 }
 
 static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct rp_delivery *d,
@@ -171,9 +176,9 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct
 	uint32_t i;
 
 	if (c->handle != handle)
-		return; /* the watch was closed while it was on its way */
+		return; /* The watch closed while the delivery was under way. */
 	if (length != sizeof(i) || (memcpy(&i, value, sizeof(i)), i >= r->count)) {
-		fail(r, "a delivery of nothing that was put");
+		fail(r, "a consumer received a message that was never put");
 		return;
 	}
 	m = &r->messages[i];
@@ -183,7 +188,8 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct
 			", attempt %u",
 			i, node, k, d->message_id, d->attempt);
 	if (m->queue != c->queue)
-		fail(r, "message %u of q%u at a consumer of q%u", i, m->queue, c->queue);
+		fail(r, "message %u of q%u was delivered to a consumer of q%u", i, m->queue,
+			c->queue);
 	check_second(r, i, k, d->attempt);
 	if (m->deliveries == 0)
 		order_delivered(r, i, k, d->attempt);
@@ -194,7 +200,7 @@ static void on_delivered(void *ctx, unsigned node, uint64_t handle, const struct
 	m->idx = d->message_id;
 	m->released = false;
 	sim_consumer_written(r->sim, node, handle, d->message_id);
-	/* Some take their time, so that a fault finds messages with their consumers. */
+	/* Some acks are slow, so that faults hit unacked messages. */
 	run_schedule(r,
 		rp_rand_below(&r->rand,
 			rp_rand_below(&r->rand, 8) == 0 ? 8 * RP_NS_PER_S : 20 * RP_NS_PER_MS),
@@ -213,7 +219,7 @@ static void on_withdrawn(void *ctx, unsigned node, uint64_t handle, uint64_t idx
 			continue;
 		m->released = true;
 		if (i == r->trace)
-			run_log(r, "message %u: taken back from consumer %u", i, k);
+			run_log(r, "message %u: withdrawn from consumer %u", i, k);
 	}
 }
 
@@ -224,9 +230,11 @@ static void on_ended(void *ctx, unsigned node, uint64_t handle, const char *reas
 
 	if (r->consumers[k].handle != handle)
 		return;
-	run_log(r, "consumer %u at node %u was ended: %s", k, node, reason);
+	run_log(r, "consumer %u at node %u was disconnected: %s", k, node, reason);
 	if (strcmp(reason, RP_BROKER_TEXT_DRAINING) == 0 && r->consumers[k].revision > 0) {
-		/* What it holds stays its own, wherever it goes on. */
+		/*
+		 * An evicted consumer keeps its unacked messages when it resumes at another node.
+		 */
 		r->consumers[k].handle = 0;
 		r->consumers[k].resumes = true;
 		r->consumers[k].evicted_ns = sim_now(r->sim);
@@ -268,13 +276,14 @@ static void on_timer(void *ctx, uint64_t id)
 	}
 }
 
-/* ---- a run ---- */
+/* ---- running a seed ---- */
 
 static bool joined(void *ctx)
 {
 	return sim_is_joined(((struct run *)ctx)->sim);
 }
 
+/* Returns true if the cluster still owes the delivery or the ack of a message. */
 static bool is_outstanding(const struct message *m)
 {
 	return m->accepted && !m->excused && !m->acked && !(m->released && m->maybe_acked);
@@ -288,6 +297,7 @@ static bool settled(const struct run *r)
 	return true;
 }
 
+/* Checks the state of the cluster after all traffic has ended and idle streams have closed. */
 static void check_end(struct run *r)
 {
 	char why[400];
@@ -298,9 +308,8 @@ static void check_end(struct run *r)
 		if (is_outstanding(m))
 			fail(r, "message %u of q%u, accepted at node %u, %s", i, m->queue, m->node,
 				m->deliveries == 0 ? "was never delivered"
-				: m->released
-					? "was taken from its consumer and not delivered again"
-					: "could not be acknowledged");
+				: m->released ? "was released by its consumer and never redelivered"
+					      : "could not be acked");
 	}
 	order_check(r);
 	for (unsigned n = 1; n < r->nodes; n++)
@@ -319,17 +328,17 @@ static void check_end(struct run *r)
 				fail(r, "node %u shard %u has %u+%u streams, %u messages on them",
 					n, s, info.streams_out, info.streams_in, info.messages);
 			if (t.requests > 0)
-				fail(r, "node %u shard %u: %u requests are not answered", n, s,
+				fail(r, "node %u shard %u: %u requests have no response", n, s,
 					t.requests);
 			if (rp_deliver_counters(rp_engine_deliver(e))->controls_framed >
 				CONTROLS_MAX)
-				fail(r, "node %u shard %u asks without a pause", n, s);
+				fail(r, "node %u shard %u sent too many control messages", n, s);
 			if (audit)
 				fail(r, "node %u shard %u: %s", n, s, audit);
 		}
 }
 
-/* Each queue takes and gives a message at the end, from every node. */
+/* Checks that every queue still accepts and delivers a message after the faults have ended. */
 static void check_alive(struct run *r)
 {
 	unsigned first = r->count;
@@ -343,20 +352,22 @@ static void check_alive(struct run *r)
 		queue_name(q, queue);
 		if (sim_put(r->sim, m->node, queue, "last", &value, sizeof(value),
 			    token_of(ACTION_PUT, r->count)) != 0)
-			fail(r, "a put at node %u is not taken after all has healed", m->node);
+			fail(r, "a put at node %u could not start after the faults had ended",
+				m->node);
 		order_put(r, r->count);
 		r->count++;
 	}
 	sim_run_until(r->sim, sim_now(r->sim) + 20 * RP_NS_PER_S, NULL, NULL);
 	for (unsigned i = first; i < r->count; i++)
 		if (!r->messages[i].accepted || !r->messages[i].acked)
-			fail(r, "q%u is wedged: a message at node %u is %s", r->messages[i].queue,
+			fail(r, "q%u is stuck: a put at node %u was %s", r->messages[i].queue,
 				r->messages[i].node,
-				!r->messages[i].answered   ? "not answered"
+				!r->messages[i].answered   ? "never completed"
 				: !r->messages[i].accepted ? "refused"
 							   : "not delivered");
 }
 
+/* Runs the phases of a seed: joining, traffic with faults, recovery, and the final checks. */
 static void drive(struct run *r, unsigned kinds)
 {
 	if (!sim_run_until(r->sim, sim_now(r->sim) + 30 * RP_NS_PER_S, joined, r)) {
@@ -473,7 +484,7 @@ int main(int argc, char **argv)
 			return fprintf(stderr, "unknown argument %s\n", argv[i - 1]), 2;
 	}
 	if (kinds == 0)
-		return fprintf(stderr, "no kind of fault\n"), 2;
+		return fprintf(stderr, "--kinds selects no valid kind of fault\n"), 2;
 	rp_log_set_level(verbose ? RP_LOG_WARNING : RP_LOG_CRIT);
 	sim_eal_start();
 	for (uint64_t s = seed; s < seed + seeds; s++)

@@ -2,8 +2,14 @@
 #pragma once
 
 /*
- * A run of sim_cluster: its clients and action they saw (sim_cluster.c), action befalls its nodes
- * (sim_trouble.c), and in action order messages came (sim_order.c).
+ * The state of one run of sim_cluster, which these files share:
+ *
+ *   sim_cluster.c     the clients, the main checks and the command line
+ *   cluster_faults.c  fault injection
+ *   cluster_order.c   the check of message order
+ *   cluster_run.c     logging, timers and other helpers
+ *
+ * Messages and consumers are identified by their index in struct run.
  */
 
 #include <inttypes.h>
@@ -12,70 +18,78 @@
 
 #define QUEUES 12
 #define CONSUMERS_MAX (QUEUES * 3)
-/* Queues below have one consumer, the others three. */
+/* The first SINGLE_QUEUES queues have one consumer each, and the other queues have three. */
 #define SINGLE_QUEUES 4
 #define MESSAGES_MAX 4096
-/* Puts on one queue, within 6 ms, amid which each fault begins. */
+/* Each fault begins in the middle of a 6 ms burst of puts on one queue. */
 #define BURST_MESSAGES 300
 #define BURST_STEP_NS (20 * RP_NS_PER_US)
 #define FAULTS_MAX 64
+/** The period in which faults begin. */
 #define FAULT_PERIOD_NS (40 * RP_NS_PER_S)
 
-/* Timers and tokens: action they are for in the upper half, which one in the lower. */
+/*
+ * The purpose of a timer or request. A token has the action in its upper half and an index below.
+ */
 enum action {
 	ACTION_PUT = 1,
-	ACTION_BURST, /* a put of one, on that queue */
+	ACTION_BURST, /* A put of a burst. The index is the queue. */
 	ACTION_ACK,
 	ACTION_OPEN,
 	ACTION_FAULT_BEGIN,
 	ACTION_FAULT_END,
-	ACTION_CHECK_MEMBERSHIP, /* who sees whom */
+	ACTION_CHECK_MEMBERSHIP, /* Checks whether all nodes are connected. */
 };
 
-/* Who dispatched a queue, in the eyes of a producer's node. */
+/* A queue's dispatcher and epoch, as the producer's node knew them at some moment. */
 struct owner {
 	uint64_t dispatcher;
 	uint32_t epoch;
 };
 
+/**
+ * The history of a message. `accepted` means that its put succeeded, and `excused` means that a
+ * crash may have destroyed the message.
+ */
 struct message {
-	unsigned delivered_at; /* the node of its last delivery */
+	unsigned delivered_at; /* The node of the last delivery. */
 	unsigned queue, node;
 	bool put, accepted, answered, acked, excused;
-	bool maybe_acked; /* it was asked for, and nobody knows action came of it */
+	bool maybe_acked; /* An ack was sent, and may have succeeded. */
 	uint64_t put_ns;
-	unsigned incarnation; /* of its node */
+	unsigned incarnation; /* The incarnation of the producer's node. */
 	struct owner owner_at_put, owner_at_response;
-	bool connected; /* all nodes saw each other from before its put until its answer */
+	bool connected; /* All nodes were connected from before the put until its response. */
 	unsigned deliveries;
-	/* The last one. */
+	/* The last delivery. */
 	unsigned consumer;
 	uint32_t generation;
 	uint64_t idx;
-	bool released; /* that consumer cannot act on it any more */
-	/* The first one. */
+	bool released; /* The consumer can no longer ack the message. */
+	/* The first delivery. */
 	unsigned first_consumer;
 	uint32_t first_generation, first_attempt;
 };
 
+/** A client that consumes from one queue. */
 struct consumer {
 	unsigned queue, node;
 	uint8_t uuid[RP_UUID_BYTES];
-	uint64_t handle;	/* 0: closed */
-	uint32_t generation;	/* of action it holds: goes on where it resumes */
-	int64_t revision;	/* of the last event */
-	bool resumes;		/* at another node, behind its last event */
-	bool returns;		/* likewise, where it was */
-	uint64_t evicted_ns;	/* when it was sent away by a node that drained; 0: never */
-	bool evicted_while_cut; /* a way from that node was cut then, known to anybody or not */
+	uint64_t handle;	/* 0 while the consumer is disconnected. */
+	uint32_t generation;	/* Grows with each watch that does not resume. */
+	int64_t revision;	/* The revision of the last delivery. */
+	bool resumes;		/* The consumer is about to resume at another node. */
+	bool returns;		/* The consumer is about to resume at the same node. */
+	uint64_t evicted_ns;	/* When a draining node evicted the consumer, or 0. */
+	bool evicted_while_cut; /* A path from the evicting node was cut at that time. */
 };
 
-/* The first delivery of `run_schedule` came before that of `earlier`, of the same producer's node.
- */
+/* Two messages from the same node that a consumer received in the wrong order. */
 struct swapped {
 	unsigned earlier, run_schedule, consumer;
 };
 
+/** A fault and its targets: two nodes, or a queue and one of its consumers. */
 struct fault {
 	unsigned kind, a, b;
 };
@@ -84,44 +98,71 @@ struct run {
 	struct sim *sim;
 	struct rp_rand rand;
 	unsigned nodes, shards, links, count, done;
-	bool chained; /* two of three faults begin just behind the begin or end of the one before */
-	bool faults_ended; /* no more faults, no more puts */
+	/* Two of three faults begin shortly after the previous fault began or ended. */
+	bool chained;
+	bool faults_ended; /* The run makes no more faults and no more random puts. */
 	struct message messages[MESSAGES_MAX];
 	struct consumer consumers[CONSUMERS_MAX];
 	uint64_t handles;
 	struct fault faults[FAULTS_MAX];
 	unsigned fault_count;
 	unsigned incarnations[SIM_NODES_MAX];
-	unsigned cut[SIM_NODES_MAX]; /* a bit for each node that it cannot reach at all */
-	bool isolated[SIM_NODES_MAX][SIM_NODES_MAX]; /* by a rule */
+	/* For each node, a bit mask of the nodes that it cannot reach. */
+	unsigned cut[SIM_NODES_MAX];
+	bool isolated[SIM_NODES_MAX][SIM_NODES_MAX]; /* Pairs that zone rules separate. */
 	uint64_t
-		connected_since_ns; /* since when all nodes see each other; RP_NEVER: they do not */
+		connected_since_ns; /* The time since which all nodes are connected, or RP_NEVER. */
 	struct swapped swapped[MESSAGES_MAX];
 	unsigned swapped_count;
 	bool verbose;
-	unsigned trace; /* a message that is told of */
+	unsigned trace; /* The message whose steps are logged. */
 	char fault[512];
 };
 
 __attribute__((format(printf, 2, 3))) void fail(struct run *r, const char *format, ...);
 __attribute__((format(printf, 2, 3))) void run_log(struct run *r, const char *format, ...);
+
+/** Combines an action and an index into a token for a timer or a request. */
 uint64_t token_of(enum action action, unsigned i);
+
+/** Schedules an action with index `i`, to run `ns` nanoseconds from now. */
 void run_schedule(struct run *r, uint64_t ns, enum action action, unsigned i);
-/** What the consumer has and did not acknowledge is none of its business any more. */
+
+/**
+ * Records that consumer `k` has disconnected for good, so that its unacked messages may be
+ * redelivered.
+ */
 void consumer_release(struct run *r, unsigned k);
 
-/* sim_trouble.c */
-/** The kinds of `kinds` that there are. */
+/** Returns the bit mask `kinds` without the bits that name no kind of fault. */
 unsigned faults_valid_kinds(unsigned kinds);
+
+/** Draws two to nine random faults of the given kinds, and schedules their beginnings and ends. */
 void faults_schedule(struct run *r, unsigned kinds);
+
+/** Begins or ends the fault with index `i`. */
 void faults_set(struct run *r, unsigned i, bool on);
-/** Whatever overlapped, all is mended. */
+
+/** Restores all nodes, paths and options, regardless of how the faults overlapped. */
 void faults_clear(struct run *r);
 
-/* sim_order.c */
+/* Records the dispatcher and the node's incarnation at the time that message `i` is put. */
 void order_put(struct run *r, unsigned i);
+
+/** Records the dispatcher and the cluster's connectivity when the put of message `i` completes. */
 void order_put_completed(struct run *r, unsigned i);
+
+/** Updates run.connected_since_ns, and schedules itself again. */
 void order_check_membership(struct run *r);
-/** The first delivery of a message, before it counts as one. */
+
+/**
+ * Records the first delivery of message `i` to consumer `k`, and notes a possible reordering. Call
+ * this function before counting the delivery.
+ */
 void order_delivered(struct run *r, unsigned i, unsigned k, uint32_t attempt);
+
+/**
+ * Fails the run if a noted reordering violates the guarantee. Call this function at the end of the
+ * run.
+ */
 void order_check(struct run *r);

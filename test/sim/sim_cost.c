@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The cost model (queues.md) by the counters of nine simulated nodes: calls between nodes that
- * carry a payload, for a round trip, and what is said for the two acknowledges of it, a call being
- * a question and its answer; no other node than those named hears of either.
+ * Checks the cost model of queue placement (rp_route_cost_round_trip()) on nine simulated nodes.
+ *
+ * For several placements of a request queue and a reply queue, the test counts how often a payload
+ * crosses between nodes in a round trip, and how many remote calls the two acks need. Nodes that
+ * have no role in the placement must receive no message.
  */
 
 #include <inttypes.h>
@@ -21,11 +23,12 @@
 #define TRIPS 20
 #define SEC RP_NS_PER_S
 
+/* A placement: the nodes of the two clients and the two dispatchers, and the expected costs. */
 struct row {
 	const char *what;
 	unsigned requester, worker, request_at, reply_at;
 	uint32_t trip;
-	uint32_t acks; /* calls, of both */
+	uint32_t acks; /* Remote calls for both acks together. */
 };
 
 static const struct row rows[] = {
@@ -76,6 +79,7 @@ static void settle(struct run *r)
 	sim_run_until(r->sim, sim_now(r->sim) + SEC / 2, never, r);
 }
 
+/* Returns the number of messages with a payload that a node has sent. */
 static uint64_t payloads(struct run *r, unsigned node)
 {
 	const struct rp_deliver_counters *c =
@@ -85,7 +89,7 @@ static uint64_t payloads(struct run *r, unsigned node)
 	       c->deliveries_grpc;
 }
 
-/* Questions and answers, and reports; none has a payload. */
+/* Returns the number of control messages that all nodes have sent. */
 static uint64_t controls(struct run *r)
 {
 	uint64_t sum = 0;
@@ -111,7 +115,7 @@ static void uuid_of(uint8_t uuid[RP_UUID_BYTES], uint64_t number)
 	uuid[15] = (uint8_t)number;
 }
 
-/* Its number. */
+/* Opens a consumer with the given settings, and returns its handle. */
 static uint64_t consumer(struct run *r, unsigned node, const char *queue, const char *fields)
 {
 	uint8_t uuid[RP_UUID_BYTES], key[RP_REGISTRY_KEY_BYTES_MAX];
@@ -134,9 +138,13 @@ static uint64_t consumer(struct run *r, unsigned node, const char *queue, const 
 	return r->consumer_last;
 }
 
+/*
+ * Creates a queue with the given dispatcher and a consumer at node `at`. Returns the consumer's
+ * handle.
+ */
 static uint64_t place(struct run *r, const char *queue, unsigned dispatcher, unsigned at)
 {
-	/* One that nothing is for keeps the queue where it is. */
+	/* A consumer whose filter matches no message keeps the queue at its node. */
 	if (dispatcher != at)
 		consumer(r, dispatcher, queue, ";match=nothing");
 	return consumer(r, at, queue, "");
@@ -151,7 +159,9 @@ static void one_way(struct run *r, unsigned from, const char *queue)
 	RP_ASSERT(r->delivered == was + 1);
 }
 
-/* What was delivered last: how many calls that takes. */
+/*
+ * Acks the last delivery and returns the number of remote calls. A call is a request and a reply.
+ */
 static uint64_t acknowledge(struct run *r, unsigned node, const char *queue, uint64_t consumer)
 {
 	uint64_t before = controls(r);
@@ -165,6 +175,7 @@ static uint64_t acknowledge(struct run *r, unsigned node, const char *queue, uin
 	return (controls(r) - before) / 2;
 }
 
+/* Makes round trips with one placement. Returns true if the costs match the model. */
 static bool run_scenario(struct run *r, const struct row *w, unsigned number)
 {
 	char ask[16], tell[16];
@@ -197,9 +208,8 @@ static bool run_scenario(struct run *r, const struct row *w, unsigned number)
 	       w->acks == rp_route_cost_ack(sim_node_id(w->worker), sim_node_id(w->request_at)) +
 				  rp_route_cost_ack(
 					  sim_node_id(w->requester), sim_node_id(w->reply_at));
-	printf("%s: %g calls a round trip, %g for its acknowledges%s\n", w->what,
-		(double)trip / TRIPS, (double)acks / TRIPS,
-		good ? "" : " <- not as the model says");
+	printf("%s: %g calls per round trip, %g for its acks%s\n", w->what, (double)trip / TRIPS,
+		(double)acks / TRIPS, good ? "" : " <- differs from the model");
 	good = good && w->trip == rp_route_cost_round_trip(NODES, sim_node_id(w->requester),
 					  sim_node_id(w->worker), sim_node_id(w->request_at),
 					  sim_node_id(w->reply_at));
@@ -226,10 +236,10 @@ int main(int argc, char **argv)
 	RP_ASSERT(sim_run_until(r.sim, 60 * SEC, is_joined, &r));
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(rows); i++)
 		good = run_scenario(&r, &rows[i], i) && good;
-	/* Broadcast is in the model only: 2(N - 1). */
+	/* Without dispatchers, the model assumes a broadcast, which costs 2(N - 1). */
 	good = good && rp_route_cost_round_trip(NODES, 1, 2, 0, 0) == 16;
 	left = sim_destroy(r.sim);
 	if (left)
-		printf("left: %s\n", left);
+		printf("leak: %s\n", left);
 	return good && !left ? 0 : 1;
 }

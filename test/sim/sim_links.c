@@ -1,14 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * What each shard of two nodes works for a message, against the number of links between them: all
- * shards take turns in one thread, so that there is no CPU that they wait for, and each one's
- * cycles are its own. What the busiest needs bounds what the pair can do with a CPU for each.
+ * Measures the CPU time that each shard spends on a message, for 1, 2 and 4 links between two
+ * nodes.
  *
- *	sim_links [--size 64] [--messages 40000] [--runs 3]
+ *   sim_links [--size 64] [--messages 40000] [--runs 3]
  *
- * Node 0 puts on 64 queues that node 1 dispatches and consumes; each message crosses as a FORWARD.
- * A line of JSON for each k of each run. That each queue's messages come once and in order is held.
+ * All shards run in one thread, so the result does not depend on the number of CPUs. The busiest
+ * shard limits the throughput that the nodes could reach with one CPU for each shard.
+ *
+ * Node 0 puts messages on 64 queues that node 1 dispatches and consumes. The program prints a line
+ * of JSON for each run and number of links. The program also checks that every message arrives once
+ * and in order.
  */
 
 #include <inttypes.h>
@@ -33,9 +36,11 @@
 struct run {
 	struct sim *sim;
 	uint32_t size, count, next, done, open;
-	uint32_t expected[QUEUES]; /* the next number of each queue's messages */
+	uint32_t expected[QUEUES]; /* The next message number of each queue. */
 	uint64_t cycles[2][SHARDS + 1];
-	/* Acknowledges to be made, outside of the node that shows the message. */
+	/*
+	 * Pending acks. A timer sends each ack, because a delivery hook must not call the broker.
+	 */
 	struct {
 		uint64_t idx;
 		unsigned queue;
@@ -92,12 +97,12 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const stru
 	unsigned q = (unsigned)consumer - 1;
 
 	if (length != r->size) {
-		r->fault = "a message is not as long as it was";
+		r->fault = "a message arrived with the wrong length";
 		return;
 	}
 	memcpy(&number, value, sizeof(number));
 	if (number != r->expected[q]++)
-		r->fault = "a message came twice, or not in order";
+		r->fault = "a message arrived twice or out of order";
 	sim_consumer_written(r->sim, node, consumer, d->message_id);
 	r->acks[r->ack_last % ACKS].idx = d->message_id;
 	r->acks[r->ack_last % ACKS].queue = q;
@@ -131,6 +136,10 @@ static bool finished(void *ctx)
 	return r->done == r->count || r->fault;
 }
 
+/*
+ * Reads the cycle counters at the beginning of the measurement, or computes their differences at
+ * the end.
+ */
 static void cycles_take(struct run *r, bool begin)
 {
 	for (unsigned n = 0; n < 2; n++)
@@ -180,7 +189,7 @@ static void drive(struct run *r)
 	cycles_take(r, true);
 	feed(r);
 	if (!sim_run_until(r->sim, sim_now(r->sim) + 600 * RP_NS_PER_S, finished, r))
-		r->fault = "it does not end";
+		r->fault = "the puts did not complete within 600 s";
 	cycles_take(r, false);
 	sim_run_until(r->sim, sim_now(r->sim) + RP_NS_PER_S, NULL, NULL);
 	for (unsigned q = 0; q < QUEUES && !r->fault; q++)

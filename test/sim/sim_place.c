@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Who dispatches (spec/queues.md, "Election, epoch and placement"), by the records of nine
- * simulated nodes: a pair of queues that is linked, a pin that holds and then follows its consumer,
- * and what an election keeps of a record.
+ * Tests which node becomes a queue's dispatcher, by inspecting the records of nine simulated nodes.
+ * The three tests cover linked request and reply queues, pins, and the election after a crash. Each
+ * test builds on the state that the previous test left.
  */
 
 #include <inttypes.h>
@@ -73,7 +73,7 @@ static struct rp_repl_now now_of(struct run *r)
 		.ns = sim_now(r->sim), .wall_us = 1800000000000000ull + sim_now(r->sim) / 1000};
 }
 
-/* The dispatcher's record as that node has it; `text` keeps what it points at. */
+/* Returns a node's copy of a queue's dispatcher record. The record's spans point into `text`. */
 static struct rp_dispatcher_record record(
 	struct run *r, unsigned node, const char *queue, char text[RP_RECORD_BYTES_MAX + 1])
 {
@@ -93,7 +93,7 @@ static struct rp_dispatcher_record record(
 	return d;
 }
 
-/* All nodes have the same record, which names that one. */
+/* Returns true if the records of all running nodes name this dispatcher and pin state. */
 static bool is_at(struct run *r, const char *queue, unsigned node, bool pinned)
 {
 	char text[RP_RECORD_BYTES_MAX + 1];
@@ -148,11 +148,14 @@ static void queue_link(struct run *r, unsigned node, const char *request, const 
 {
 	CHECK(r, rp_broker_queue_link(sim_broker(r->sim, node), span_of(request), span_of(reply),
 			 now_of(r)) == 0);
-	/* The tick of the control thread, which a call of the embedding program asks for. */
+	/* The direct call did not wake the broker, so wait for its next periodic run. */
 	wait(r, 2 * SEC);
 }
 
-/* What nobody dispatches is claimed, and what one without consumers does is taken over. */
+/*
+ * Linking a reply queue claims the queue if it has no dispatcher, and takes the queue over from a
+ * dispatcher without consumers.
+ */
 static void test_queue_link(struct run *r)
 {
 	char text[RP_RECORD_BYTES_MAX + 1];
@@ -174,7 +177,10 @@ static void test_queue_link(struct run *r)
 	CHECK(r, is_at(r, "told", 1, false));
 	queue_link(r, 2, "ask", "told");
 	CHECK(r, is_at(r, "told", 2, true));
-	/* All of the backlog came along: a consumer at the pinned node is shown it. */
+	/*
+	 * The transfer included the backlog, so a consumer at the new dispatcher receives all
+	 * messages.
+	 */
 	r->delivered = 0;
 	handle = consumer(r, 2, "told", uuid);
 	CHECK(r, r->delivered == 20);
@@ -182,7 +188,7 @@ static void test_queue_link(struct run *r)
 	wait(r, 2 * SEC);
 }
 
-/* The consumer of the pair's reply queue goes elsewhere. */
+/* A pinned queue follows its only consumer, but only after 30 s and once no message is unacked. */
 static void test_pin(struct run *r)
 {
 	uint8_t uuid[RP_UUID_BYTES];
@@ -195,14 +201,17 @@ static void test_pin(struct run *r)
 	wait(r, 25 * SEC);
 	CHECK(r, is_at(r, "tell", 2, true));
 	wait(r, 10 * SEC);
-	/* It is not acknowledged yet. */
+	/* The unacked message still prevents the transfer. */
 	CHECK(r, is_at(r, "tell", 2, true));
 	CHECK(r, sim_ack(r->sim, 6, "tell", r->idx, uuid, 9) == 0);
 	wait(r, SEC);
 	CHECK(r, is_at(r, "tell", 6, false));
 }
 
-/* Its node dies: elected anew, at a higher epoch; what clients wrote stays. */
+/*
+ * After the dispatcher crashes, a new dispatcher claims a higher epoch and keeps the record's other
+ * fields.
+ */
 static void test_election(struct run *r)
 {
 	char text[RP_RECORD_BYTES_MAX + 1];

@@ -2,8 +2,11 @@
 #pragma once
 
 /*
- * The state behind sim.h: sim.c has the clock, the network and what tests call; sim_node.c a node,
- * from its creation to its crash, and what its engines ask for.
+ * The internal state of the simulator.
+ *
+ * events.c has the clock and the event queue. node.c builds a node and implements the callbacks of
+ * its broker and engines, mostly by scheduling events. sim.c executes the events and implements the
+ * functions of sim.h.
  */
 
 #include <base/util/list.h>
@@ -11,9 +14,11 @@
 
 #include "sim.h"
 
+/** The wall-clock time at simulated time 0. */
 #define WALL_US 1800000000000000ull
+/** The latency of a ring between two threads. */
 #define RING_NS 2000
-/* A call whose way there or back is cut fails after so long. */
+/* A gRPC call over a cut path fails after this time. */
 #define CALL_TIMEOUT_NS RP_NS_PER_S
 
 enum event_type {
@@ -22,11 +27,15 @@ enum event_type {
 	EVENT_FRAME,
 	EVENT_RING,
 	EVENT_DIALED,
-	EVENT_REQUEST,	/* at the called node */
-	EVENT_RESPONSE, /* at the caller */
+	EVENT_REQUEST,	/* A gRPC request arrives at the called node. */
+	EVENT_RESPONSE, /* A gRPC response or failure arrives at the caller. */
 	EVENT_TIMER,
 };
 
+/**
+ * Something that happens to node `node` at time `at_ns`. The type determines which other fields are
+ * used.
+ */
 struct event {
 	uint64_t at_ns;
 	enum event_type type;
@@ -34,27 +43,29 @@ struct event {
 	struct rte_mbuf *frame;
 	struct rp_ring_msg m;
 	unsigned from;
-	uint32_t incarnation; /* of the node that it is for: one that died since gets nothing */
+	/* The target node's incarnation. The event is dropped if that incarnation has crashed. */
+	uint32_t incarnation;
 	uint64_t token;
-	int kind; /* rp_repl_kind, or -1: DeliverOne */
+	int kind; /* The gRPC method: an enum rp_repl_kind, or -1 for DeliverOne. */
 	bool failed;
 	uint8_t *bytes;
 	size_t length;
 };
 
-/* What the heap moves about of an event. */
+/* An entry of the event heap. `serial` keeps simultaneous events in the order of scheduling. */
 struct heap_entry {
 	uint64_t at_ns, serial;
 	struct event *event;
 };
 
+/** A shard's engine, the time of its next iteration, and the cycles that the engine has used. */
 struct sim_shard {
 	struct rp_engine *engine;
 	uint64_t wake_ns;
 	uint64_t cycles;
 };
 
-/** A DeliverOne call that waits at the called node. */
+/** A DeliverOne call that awaits its response at the called node. */
 struct fallback_call {
 	struct rp_list node;
 	uint64_t id, token;
@@ -63,37 +74,39 @@ struct fallback_call {
 
 /* A request or a consumer of a scenario, as the context of the broker's callbacks. */
 struct sim_client {
-	struct rp_list link; /* in sim_node.requests or sim_node.consumers */
+	struct rp_list link; /* In sim_node.requests or sim_node.consumers. */
 	struct sim_node *node;
-	uint64_t handle;   /* the scenario's token or consumer handle */
-	uint64_t consumer; /* the broker's id of a consumer */
+	uint64_t handle;   /* The scenario's token or consumer handle. */
+	uint64_t consumer; /* The broker's id of a consumer. */
 };
 
+/** A simulated node. The pools and the injected faults survive a crash. */
 struct sim_node {
 	struct sim *sim;
 	unsigned index;
 	uint64_t id;
 	bool down;
-	uint32_t incarnation; /* how often it has started */
-	int64_t skew_us;      /* of its wall clock */
-	uint64_t slow_ns;     /* what each of its frames, calls and turns takes more */
+	uint32_t incarnation; /* The number of crashes so far. */
+	int64_t skew_us;      /* The error of the wall clock. */
+	uint64_t slow_ns;     /* Extra delay of every frame, call and iteration. */
 	struct rp_broker *control;
 	uint64_t control_wake_ns, control_cycles;
 	struct sim_shard shards[SIM_SHARDS_MAX];
 	struct rte_mempool *queue_pool, *frame_pool;
 	struct rp_impair impair;
 	struct rp_place place;
-	/* Messages on the rings, per shard: to it, and from it. */
+	/* The number of messages in the rings from and to the control thread, for each shard. */
 	uint32_t to_shard[SIM_SHARDS_MAX], to_control[SIM_SHARDS_MAX];
 	rp_repl_peer_id peers[SIM_NODES_MAX];
 	bool peer_open[SIM_NODES_MAX];
-	bool isolated[SIM_NODES_MAX]; /* queues' keys do not leave for it */
+	bool isolated[SIM_NODES_MAX]; /* The nodes that the zone rules exclude. */
 	struct rp_broker_limits limits;
-	struct rp_list requests, consumers; /* struct sim_client */
+	struct rp_list requests, consumers; /* Lists of struct sim_client. */
 	struct rp_list fallback_calls;
 	uint64_t fallback_call_id_last;
 };
 
+/** The context of a shard engine's callbacks. */
 struct shard_ctx {
 	struct sim_node *node;
 	unsigned shard;
@@ -109,30 +122,48 @@ struct sim {
 	struct sim_node nodes[SIM_NODES_MAX];
 	struct shard_ctx shard_ctx[SIM_NODES_MAX][SIM_SHARDS_MAX];
 	bool calls_cut;
-	/* One way each, from the first to the second. */
+	/* The paths that are cut, indexed by source and destination. */
 	bool frames_cut[SIM_NODES_MAX][SIM_NODES_MAX], calls_cut_from[SIM_NODES_MAX][SIM_NODES_MAX];
 	char fault[256];
 	/** The number of events so far, and a hash of their times, types, places and sizes. */
 	uint64_t event_count, event_digest;
 };
 
-/* sim.c */
+/* Returns the node's monotonic time and its wall-clock time, including skew. */
 
 struct rp_repl_now sim_now_of(const struct sim_node *n);
+
+/** Adds an event to the queue. The event takes over its frame, message and bytes. */
 void sim_schedule(struct sim *s, struct event e);
+
+/** Removes and returns the earliest event. The queue must not be empty. */
 struct event sim_next_event(struct sim *s);
+
+/** Schedules an iteration of a shard, unless an iteration is already due by `at_ns`. */
 void sim_wake_shard(struct sim_node *n, unsigned shard, uint64_t at_ns);
+
+/** Schedules a run of the node's broker, unless a run is already due by `at_ns`. */
 void sim_wake_control(struct sim_node *n, uint64_t at_ns);
 
-/* sim_node.c */
+/* Returns the index of the shard that leads the bundles on every node. */
 unsigned sim_link_shard(const struct sim_options *o);
+
+/** Creates the broker and the shard engines of a node, for the first start or after a crash. */
 void sim_node_new(struct sim *s, unsigned index);
-/** Dials the other one from now on. */
+
+/** Adds another node as a configured peer, which the broker then dials. */
 void sim_peer_add(struct sim_node *n, unsigned other);
-/** Adds the peers and begins. */
+
+/** Adds all other nodes as peers and starts the broker. */
 void sim_node_start(struct sim_node *n);
+
+/** Passes the broker the zone rules that correspond to n->isolated. */
 void sim_apply_zone_rules(struct sim_node *n);
+
+/** Destroys the node's broker and engines, and fails the gRPC calls that wait at the node. */
 void sim_node_free(struct sim_node *n);
+
+/** Schedules the response to a gRPC call that node `caller` made to `n`. The bytes are copied. */
 void sim_response(struct sim_node *n, unsigned caller, int kind, struct rp_span bytes,
 	uint64_t token, bool failed);
 

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Property: every message that was put is delivered once and acknowledged once, whole, in order of
- * each producer node at each consumer, and afterwards all memory is back.
+ * Runs many queues over a lossy network, without crashing any node.
+ *
+ * The test checks that every message is delivered and acked exactly once and with its value intact,
+ * that each consumer receives the messages of each node in order, and that no buffer leaks. main()
+ * lists the options. A failure prints the command that replays the seed.
  */
 
 #include <errno.h>
@@ -27,9 +30,10 @@ struct message {
 	unsigned queue, node;
 	uint32_t length;
 	bool sent, answered, acked;
-	bool ack_retried; /* the first may have had its effect, so "deleted" may be 0 */
+	/* An earlier attempt may have succeeded, so the ack may delete nothing. */
+	bool ack_retried;
 	unsigned delivered;
-	/* Where it was delivered, for the acknowledge. */
+	/* The delivery, which the ack refers to. */
 	uint64_t idx;
 	unsigned consumer, ack_node;
 };
@@ -37,7 +41,8 @@ struct message {
 struct consumer {
 	unsigned queue, node;
 	uint8_t uuid[RP_UUID_BYTES];
-	uint32_t last[SIM_NODES_MAX]; /* highest message number + 1 of each producer node */
+	/* For each producer node: the highest message number received, plus one. */
+	uint32_t last[SIM_NODES_MAX];
 };
 
 struct run {
@@ -52,7 +57,7 @@ struct run {
 struct parameters {
 	unsigned nodes, shards, links, messages, queues, window;
 	double loss;
-	uint64_t cut_ns; /* the network is cut for so long, midway */
+	uint64_t cut_ns; /* How long to cut the network after half of the messages. */
 	bool fallback, verbose;
 	enum sim_stacks stacks;
 };
@@ -73,7 +78,7 @@ static void queue_name(unsigned queue, char out[16])
 	snprintf(out, 16, "q%u", queue);
 }
 
-/* The value of message `i`: its number, then bytes that follow from it. */
+/* Generates the pseudo-random value of message `i`. */
 static void value_fill(uint32_t i, uint32_t length, uint8_t *out)
 {
 	struct rp_rand rand = {i * 77ull + 5};
@@ -98,8 +103,8 @@ static void put(struct run *r, unsigned i)
 }
 
 /*
- * One put at a time a node and queue has its order kept by the client; here they overlap, so order
- * is that in which the puts were made, which a retry would break: a node waits for its turn.
+ * Starts puts until the window is full. The loop stops at a put that must be retried, so that the
+ * next puts do not overtake that put.
  */
 static void feed(struct run *r)
 {
@@ -133,7 +138,7 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 			fail(r, "put of message %u at node %u: %s", i, node,
 				rp_qstatus_name(a->status));
 		if (m->answered)
-			fail(r, "put of message %u was answered twice", i);
+			fail(r, "put of message %u completed twice", i);
 		m->answered = true;
 		return;
 	}
@@ -143,10 +148,10 @@ static void on_answered(void *ctx, unsigned node, uint64_t token, const struct r
 		return;
 	}
 	if (a->status != RP_Q_OK || (a->deleted != 1 && !m->ack_retried))
-		fail(r, "acknowledge of message %u at node %u: %s, deleted %u", i, node,
+		fail(r, "ack of message %u at node %u: %s, deleted %u", i, node,
 			rp_qstatus_name(a->status), a->deleted);
 	if (m->acked)
-		fail(r, "message %u was acknowledged twice", i);
+		fail(r, "message %u was acked twice", i);
 	m->acked = true;
 	r->done++;
 	r->in_flight--;
@@ -166,13 +171,14 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const stru
 	memcpy(tail, d->key.data, RP_MIN(d->key.length, sizeof(tail) - 1));
 	i = (unsigned)strtoul(tail + 1, NULL, 10);
 	if (i >= r->count) {
-		fail(r, "a delivery of nothing that was put: tail %s", tail);
+		fail(r, "a consumer received a message that was never put: key %s", tail);
 		return;
 	}
 	m = &r->messages[i];
 	value_fill(i, m->length, expected);
 	if (length != m->length || memcmp(value, expected, length) != 0)
-		fail(r, "message %u arrived changed: %zu bytes for %u", i, length, m->length);
+		fail(r, "message %u arrived corrupted: %zu bytes, expected %u", i, length,
+			m->length);
 	if (++m->delivered > 1)
 		fail(r, "message %u was delivered %u times (attempt %u)", i, m->delivered,
 			d->attempt);
@@ -180,12 +186,12 @@ static void on_delivered(void *ctx, unsigned node, uint64_t consumer, const stru
 		fail(r, "message %u of queue %u reached a consumer of queue %u", i, m->queue,
 			k->queue);
 	if (i < k->last[m->node])
-		fail(r, "message %u of node %u came after %u at consumer %" PRIu64, i, m->node,
-			k->last[m->node] - 1, consumer);
+		fail(r, "message %u of node %u arrived after message %u at consumer %" PRIu64, i,
+			m->node, k->last[m->node] - 1, consumer);
 	k->last[m->node] = i + 1;
 	m->idx = d->message_id;
 	m->consumer = (unsigned)consumer - 1;
-	/* One in eight is acknowledged at another node than the consumer's. */
+	/* Send one ack in eight through a random node. */
 	m->ack_node = rp_rand_below(sim_rand(r->sim), 8) == 0
 			      ? (unsigned)rp_rand_below(sim_rand(r->sim), r->nodes)
 			      : k->node;
@@ -198,7 +204,7 @@ static void on_withdrawn(void *ctx, unsigned node, uint64_t consumer, uint64_t i
 {
 	struct run *r = ctx;
 
-	fail(r, "a delivery (idx %" PRIu64 ") was taken back from consumer %" PRIu64, idx,
+	fail(r, "a delivery (message id %" PRIu64 ") was withdrawn from consumer %" PRIu64, idx,
 		consumer);
 }
 
@@ -206,7 +212,7 @@ static void on_ended(void *ctx, unsigned node, uint64_t consumer, const char *re
 {
 	struct run *r = ctx;
 
-	fail(r, "consumer %" PRIu64 " was ended: %s", consumer, reason);
+	fail(r, "consumer %" PRIu64 " was disconnected: %s", consumer, reason);
 }
 
 static void on_timer(void *ctx, uint64_t id)
@@ -288,7 +294,7 @@ static void check_idle(struct run *r, const struct parameters *p)
 			rp_queue_get_totals(q, &t);
 			if (t.messages > 0 || t.holds > 0 || t.requests > 0)
 				fail(r,
-					"node %u shard %u holds %u messages, %u deliveries, %u requests at "
+					"node %u shard %u still has %u messages, %u deliveries, %u requests at "
 					"the end",
 					n, s, t.messages, t.holds, t.requests);
 			if (audit)
@@ -303,7 +309,7 @@ static void drive(struct run *r, const struct parameters *p)
 		return;
 	}
 	open_consumers(r);
-	/* Registrations settle: a queue put before its consumers are known is another test. */
+	/* Let the consumers' records reach all nodes before the first put. */
 	sim_run_until(r->sim, sim_now(r->sim) + 200 * RP_NS_PER_MS, NULL, NULL);
 	feed(r);
 	if (p->cut_ns > 0) {
@@ -316,7 +322,7 @@ static void drive(struct run *r, const struct parameters *p)
 	}
 	if (!sim_run_until(r->sim, sim_now(r->sim) + 600 * RP_NS_PER_S, finished, r))
 		fail(r, "after 600 s %u of %u messages are done", r->done, r->count);
-	/* What is on its way at the end may land. */
+	/* Let the last frames arrive. */
 	sim_run_until(r->sim, sim_now(r->sim) + RP_NS_PER_S, NULL, NULL);
 	check_idle(r, p);
 }
@@ -435,7 +441,9 @@ int main(int argc, char **argv)
 	if (p.nodes < 1 || p.nodes > SIM_NODES_MAX || p.shards < 1 || p.shards > SIM_SHARDS_MAX ||
 		p.links < 1 || p.links > p.shards || p.queues < 1 || p.queues > QUEUES_MAX ||
 		p.messages < 1)
-		return fprintf(stderr, "a value is out of range\n"), 2;
+		return fprintf(stderr,
+			       "--nodes, --shards, --links, --queues or --messages is out of range\n"),
+		       2;
 	if (!p.verbose)
 		rp_log_set_level(RP_LOG_CRIT);
 	sim_eal_start();
