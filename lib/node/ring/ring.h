@@ -12,14 +12,14 @@
  * a function. The usual sequence is:
  *
  * 1. The control thread calls rp_ring_set_create() after the EAL has started and before any shard
- * runs.
+ *    runs.
  * 2. Each thread obtains its endpoint from rp_ring_endpoint().
  * 3. In each loop iteration, a thread receives messages, sends messages, and finally calls
- * rp_ring_flush(). Only the flush wakes a sleeping receiver.
+ *    rp_ring_flush(). Only the flush wakes a sleeping receiver.
  * 4. An idle thread calls rp_ring_sleep_begin(), waits for rp_ring_fd(), and calls
- * rp_ring_sleep_end().
+ *    rp_ring_sleep_end().
  * 5. After the threads have stopped, the owner drains every endpoint to free the mbufs, and calls
- * rp_ring_set_destroy().
+ *    rp_ring_set_destroy().
  *
  * Backpressure between the control thread and a shard
  *

@@ -1,0 +1,123 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * A cmocka fixture that runs shard 0 of a node with three shards, and records the ring messages
+ * that the shard sends. The test plays the control thread and the other shards.
+ */
+
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <cmocka.h>
+#include <rte_mbuf.h>
+
+#include "../../../eal.h"
+#include "fixture.h"
+
+#define POOL_SIZE 1023
+#define SENT_MAX 2048
+#define NOW_NS RP_NS_PER_S
+
+/** The engine under test and its output. */
+static struct {
+	struct rte_mempool *pool;
+	struct rp_engine *engine;
+	/** The messages sent so far, without their mbufs, and the receiver of each message. */
+	struct rp_ring_msg sent[SENT_MAX];
+	unsigned to[SENT_MAX];
+	unsigned count;
+	uint32_t full_shards; /**< Bit mask of the shards whose ring refuses messages. */
+	bool control_full;
+} h;
+
+/** Implements rp_engine_ops.post. */
+static inline int harness_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
+{
+	if (to == RP_ENGINE_CONTROL ? h.control_full : h.full_shards >> to & 1)
+		return to == RP_ENGINE_CONTROL ? -EAGAIN : -ENOBUFS;
+	assert_true(h.count < SENT_MAX);
+	rp_ring_msg_free(m);
+	h.to[h.count] = to;
+	h.sent[h.count] = *m;
+	h.sent[h.count++].mbuf = NULL;
+	return 0;
+}
+
+/** Passes the engine a message from the control thread, and polls until the engine is idle. */
+static inline void harness_send(struct rp_ring_msg m)
+{
+	rp_engine_on_message(h.engine, RP_ENGINE_CONTROL, &m, NOW_NS);
+	for (unsigned i = 0; i < 100 && rp_engine_poll(h.engine, NOW_NS); i++)
+		;
+}
+
+/** Sends a message whose mbuf contains a queue name followed by `rest`. */
+static inline void harness_send_named(struct rp_ring_msg m, const char *name, const char *rest)
+{
+	m.name_length = (uint16_t)strlen(name);
+	m.hash = rp_queue_hash(name, m.name_length);
+	m.mbuf = rte_pktmbuf_alloc(h.pool);
+	assert_non_null(m.mbuf);
+	memcpy(rte_pktmbuf_append(m.mbuf, m.name_length), name, m.name_length);
+	memcpy(rte_pktmbuf_append(m.mbuf, (uint16_t)strlen(rest)), rest, strlen(rest));
+	harness_send(m);
+}
+
+/** Returns the latest message of a type that the engine has sent. Fails the test if none exists. */
+static inline const struct rp_ring_msg *harness_last(enum rp_ring_msg_type type)
+{
+	for (unsigned i = h.count; i-- > 0;)
+		if (h.sent[i].type == type)
+			return &h.sent[i];
+	fail_msg("the engine sent no %s", rp_ring_msg_type_name(type));
+	return NULL;
+}
+
+/** Puts a message with the key "k" and the given value, and returns the status of the put. */
+static inline enum rp_qstatus harness_put(const char *queue, const char *value)
+{
+	static uint64_t token = 1000;
+	char rest[64];
+
+	snprintf(rest, sizeof(rest), "k%s", value);
+	harness_send_named((struct rp_ring_msg){.type = RP_RING_MSG_PUT,
+				   .put = {.token = ++token, .key_length = 1}},
+		queue, rest);
+	assert_int_equal(harness_last(RP_RING_MSG_RESPONSE)->response.token, token);
+	return harness_last(RP_RING_MSG_RESPONSE)->response.status;
+}
+
+/** Creates the engine and marks its node as online. */
+static inline int harness_setup(void **state)
+{
+	static const struct rp_engine_ops ops = {.post = harness_post};
+	struct rp_engine_config c;
+
+	memset(&h, 0, sizeof(h));
+	h.pool = rte_pktmbuf_pool_create_by_ops(
+		"pool", POOL_SIZE, 0, 0, RTE_PKTMBUF_HEADROOM + 2048, SOCKET_ID_ANY, "ring_mp_mc");
+	assert_non_null(h.pool);
+	c = small_engine_config(h.pool, 64);
+	c.shards = 3;
+	h.engine = rp_engine_create(&c, &ops, NULL, 0);
+	assert_non_null(h.engine);
+	harness_send((struct rp_ring_msg){
+		.type = RP_RING_MSG_SET_NODE, .set_node = {.node = 1, .state = RP_NODE_ONLINE}});
+	return 0;
+}
+
+/** Destroys the engine and checks that no mbuf has leaked. */
+static inline int harness_teardown(void **state)
+{
+	rp_engine_destroy(h.engine);
+	assert_int_equal(rte_mempool_avail_count(h.pool), POOL_SIZE);
+	rte_mempool_free(h.pool);
+	return 0;
+}
+
+#define HARNESS_TEST(f) cmocka_unit_test_setup_teardown(f, harness_setup, harness_teardown)

@@ -1,0 +1,72 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests how a shard handles full rings to other shards and to the control thread. */
+
+#include "harness.h"
+
+static void send_link(unsigned to, uint32_t number)
+{
+	engine_send_shard_reliably(h.engine, to,
+		&(struct rp_ring_msg){.type = RP_RING_MSG_LINK, .link.token = number});
+}
+
+static void link_messages_wait_in_order(void **state)
+{
+	const struct rp_ring_msg frame = {.type = RP_RING_MSG_FRAME_OUT};
+
+	h.full_shards = 1 << 1 | 1 << 2;
+	send_link(1, 10);
+	send_link(2, 20);
+	send_link(1, 11);
+	assert_int_equal(rp_engine_next_deadline(h.engine), 0);
+
+	/* A full ring does not delay the messages for another shard. */
+	h.full_shards = 1 << 1;
+	rp_engine_poll(h.engine, NOW_NS);
+	assert_int_equal(h.count, 1);
+	assert_int_equal(h.to[0], 2);
+	assert_int_equal(h.sent[0].link.token, 20);
+
+	/* Neither a frame nor a newer message overtakes the outbox. */
+	h.full_shards = 0;
+	assert_int_equal(engine_send_shard(h.engine, 1, &frame), -ENOBUFS);
+	send_link(1, 12);
+	rp_engine_poll(h.engine, NOW_NS);
+	assert_int_equal(h.count, 4);
+	for (unsigned i = 0; i < 3; i++)
+		assert_int_equal(h.sent[1 + i].link.token, 10 + i);
+	assert_int_equal(engine_send_shard(h.engine, 1, &frame), 0);
+}
+
+static void outbox_overflow_is_counted(void **state)
+{
+	h.full_shards = 1 << 1;
+	for (uint32_t i = 0; i <= ENGINE_OUTBOX; i++)
+		send_link(1, i);
+	assert_int_equal(h.engine->counters.posts_lost, 1);
+	h.full_shards = 0;
+	engine_outbox_flush(h.engine);
+	assert_int_equal(h.count, ENGINE_OUTBOX);
+}
+
+/* The fixture's teardown checks that the mbuf was freed. */
+static void refused_control_message_is_counted_and_freed(void **state)
+{
+	h.control_full = true;
+	engine_send_control(h.engine, &(struct rp_ring_msg){.type = RP_RING_MSG_CLAIMED,
+					      .mbuf = rte_pktmbuf_alloc(h.pool)});
+	assert_int_equal(h.engine->counters.posts_lost, 1);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		HARNESS_TEST(link_messages_wait_in_order),
+		HARNESS_TEST(outbox_overflow_is_counted),
+		HARNESS_TEST(refused_control_message_is_counted_and_freed),
+	};
+
+	if (test_eal_init(64) < 0)
+		return 1;
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
