@@ -119,7 +119,10 @@ struct run {
 	char fault[512];
 };
 
+/** Marks the run as failed, with a printf-style reason. Only the first reason is kept. */
 __attribute__((format(printf, 2, 3))) void fail(struct run *r, const char *format, ...);
+
+/** Prints a line with the simulated time, if the run is verbose. */
 __attribute__((format(printf, 2, 3))) void run_log(struct run *r, const char *format, ...);
 
 /** Combines an action and an index into a token for a timer or a request. */
