@@ -43,7 +43,7 @@ static void outbox_overflow_is_counted(void **state)
 	h.full_shards = 1 << 1;
 	for (uint32_t i = 0; i <= ENGINE_OUTBOX; i++)
 		send_link(1, i);
-	assert_int_equal(h.engine->counters.posts_lost, 1);
+	assert_int_equal(h.engine->counters.control_messages_lost, 1);
 	h.full_shards = 0;
 	engine_outbox_flush(h.engine);
 	assert_int_equal(h.count, ENGINE_OUTBOX);
@@ -55,7 +55,7 @@ static void refused_control_message_is_counted_and_freed(void **state)
 	h.control_full = true;
 	engine_send_control(h.engine, &(struct rp_ring_msg){.type = RP_RING_MSG_CLAIMED,
 					      .mbuf = rte_pktmbuf_alloc(h.pool)});
-	assert_int_equal(h.engine->counters.posts_lost, 1);
+	assert_int_equal(h.engine->counters.control_messages_lost, 1);
 }
 
 int main(void)
