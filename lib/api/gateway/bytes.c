@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The growing byte buffer and the base64 conversions that the JSON converter uses. */
+
 #include <stdlib.h>
 #include <string.h>
 #include <sys/types.h>

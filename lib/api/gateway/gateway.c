@@ -1,4 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The JSON gateway: translates HTTP POST requests with JSON bodies into gRPC calls and back.
+ *
+ * A unary method returns one JSON object. A streaming method returns one line for each message,
+ * either {"result": ...} or {"error": ...}. The body of a bidirectional method may contain several
+ * JSON values, and each value becomes one request message. The formats are those of etcd's gateway.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -14,9 +23,9 @@
 /* The most values in one request body. The parser needs up to 250 bytes for each value. */
 #define GATEWAY_VALUES_MAX 65536
 
-/* The paths of etcd's gateway. */
+/* The paths of etcd's gateway, and the gRPC method behind each path. */
 static const struct {
-	const char *path, *method; /* below /v3/ */
+	const char *path, *method; /* `path` is relative to a prefix such as "/v3/". */
 } gateway_paths[] = {
 	{"kv/range", "etcdserverpb.KV/Range"},
 	{"kv/put", "etcdserverpb.KV/Put"},
@@ -40,7 +49,7 @@ static const struct {
 	{"maintenance/alarm", "etcdserverpb.Maintenance/Alarm"},
 	{"maintenance/status", "etcdserverpb.Maintenance/Status"},
 	{"maintenance/defragment", "etcdserverpb.Maintenance/Defragment"},
-	/* etcd 3.4 and 3.5 have HashKV under the first name, 3.6 under the second. */
+	/* etcd 3.4 and 3.5 serve HashKV under the first path, and etcd 3.6 under the second. */
 	{"maintenance/hash", "etcdserverpb.Maintenance/HashKV"},
 	{"maintenance/hashkv", "etcdserverpb.Maintenance/HashKV"},
 	{"maintenance/snapshot", "etcdserverpb.Maintenance/Snapshot"},
@@ -72,11 +81,12 @@ static const struct {
 	{"election/resign", "v3electionpb.Election/Resign"},
 };
 
-/* Names of the same API before it was finished, too. */
+/* Older clients use the prefixes from the API's alpha and beta versions. */
 static const char *const gateway_prefixes[] = {"/v3/", "/v3beta/", "/v3alpha/"};
 
+/* The method and message types of one entry of `gateway_paths`. */
 struct gateway_route {
-	const struct rp_grpc_method *method; /* NULL: not served */
+	const struct rp_grpc_method *method; /* NULL if the server does not have the method. */
 	const ProtobufCMessageDescriptor *input, *output;
 };
 
@@ -86,27 +96,31 @@ struct rp_gateway {
 	struct gateway_route routes[RP_ARRAY_SIZE(gateway_paths)];
 };
 
-/* One request, until its answer is complete or its client is gone. */
+/* The state of one request. The struct is freed when both the request and the call have ended. */
 struct gateway_call {
 	const struct gateway_route *route;
-	struct rp_http_request *request; /* NULL: it is over */
-	struct rp_grpc_call *call;	 /* NULL: it has ended */
-	struct rp_gateway_bytes answer;	 /* of a unary method */
-	const char *body;		 /* of the request: what was not looked at yet */
+	struct rp_http_request *request; /* NULL after the response ended or the client left. */
+	struct rp_grpc_call *call;	 /* NULL after the gRPC call ended. */
+	struct rp_gateway_bytes answer;	 /* The JSON response of a unary method. */
+	/* The part of the request body that has not been parsed yet. */
+	const char *body;
 	size_t body_left;
 	bool streams, begun, first, told, busy;
 };
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-/* JSON text of an error, to be freed. NULL without memory. */
+/*
+ * Formats an error in the unary or the streaming format. Returns JSON text that the caller frees,
+ * or NULL if memory runs out.
+ */
 static char *error_text(bool streams, enum rp_grpc_code code, const char *text)
 {
 	int status = rp_grpc_code_to_http(code);
 	json_t *message = json_string(text), *error;
 	char *out;
 
-	/* A text with a client's own bytes in it may be no UTF-8. */
+	/* An error text can quote bytes from the client, which may not be valid UTF-8. */
 	if (!message)
 		message = json_string(rp_grpc_code_name(code));
 	error = streams ? json_pack("{s:{s:i,s:i,s:O,s:s}}", "error", "grpc_code", (int)code,
@@ -138,6 +152,7 @@ static void reply_plain(struct rp_http_request *request, int status)
 	rp_http_reply(request, status, "text/plain; charset=utf-8", text, (size_t)n);
 }
 
+/* Frees the state, unless the request, the call or a function on the stack still uses the state. */
 static void call_free(struct gateway_call *g)
 {
 	if (g->busy || g->request || g->call)
@@ -161,11 +176,18 @@ static int call_write_line(struct gateway_call *g, struct rp_gateway_bytes *line
 	return error;
 }
 
+/*
+ * Converts one response message to JSON. A stream sends the text at once, and a unary call keeps
+ * the text until on_finish().
+ */
 static int on_answer(void *ctx, const uint8_t *data, size_t length, uint64_t cookie)
 {
 	static const char result[] = "{\"result\":";
 	struct gateway_call *g = ctx;
-	/* A stream's service cannot know the size as JSON, and would retry a refused message. */
+	/*
+	 * Streams have no limit, because the service cannot predict the JSON size and would retry
+	 * forever.
+	 */
 	size_t bytes_max = g->streams ? SIZE_MAX : rp_grpc_call_response_bytes_max(g->call);
 	struct rp_gateway_bytes text = {0};
 	int error;
@@ -186,6 +208,7 @@ static int on_answer(void *ctx, const uint8_t *data, size_t length, uint64_t coo
 	return 0;
 }
 
+/* Ends a streamed response. An error sets the HTTP status only if no line has been sent yet. */
 static void finish_stream(struct gateway_call *g, enum rp_grpc_code code, const char *text)
 {
 	struct rp_http_request *request = g->request;
@@ -228,7 +251,7 @@ static void on_finish(void *ctx, enum rp_grpc_code code, const char *text)
 
 /* ---- requests ---- */
 
-/* Ends a call that has got a request it cannot be told. */
+/* Cancels the call and responds with INVALID_ARGUMENT, because the body cannot be converted. */
 static void call_refuse(struct gateway_call *g, const char *why)
 {
 	struct rp_grpc_call *call = g->call;
@@ -255,7 +278,10 @@ static bool has_too_many_values(const char *text, size_t length)
 	return count > GATEWAY_VALUES_MAX;
 }
 
-/* The next value of the body; NULL: there is none, or it is bad (*why). */
+/*
+ * Parses the next JSON value of the body. Returns NULL at the end, or NULL with `*why` set on an
+ * error.
+ */
 static json_t *next_value(struct gateway_call *g, const char **why)
 {
 	json_error_t error;
@@ -279,7 +305,7 @@ static json_t *next_value(struct gateway_call *g, const char **why)
 	return json;
 }
 
-/* One message to the service. False: nothing more is to be told. */
+/* Passes the next request message to the service. Returns false if no further message follows. */
 static bool tell_next(struct gateway_call *g)
 {
 	struct rp_gateway_bytes bytes = {0};
@@ -291,7 +317,10 @@ static bool tell_next(struct gateway_call *g)
 		call_refuse(g, why);
 		return false;
 	}
-	/* An empty body is an empty request, as etcd takes it, and a stream without any. */
+	/*
+	 * As in etcd, an empty body is one empty request, except that a bidirectional call gets no
+	 * message.
+	 */
 	if (!json && (!g->first || g->route->method->kind == RP_GRPC_BIDI))
 		return false;
 	g->first = false;
@@ -306,7 +335,7 @@ static bool tell_next(struct gateway_call *g)
 	return good && g->call && g->route->method->kind == RP_GRPC_BIDI;
 }
 
-/* Tells the service all it reads now. */
+/* Passes request messages to the service until the body ends or the service pauses reading. */
 static void tell(void *ctx)
 {
 	struct gateway_call *g = ctx;
@@ -423,6 +452,7 @@ static void on_written(struct rp_http_request *request, uint64_t cookie, void *c
 
 /* ---- creation ---- */
 
+/* Looks up the message types and the server's handler for `method`, given as "service/method". */
 static void route_fill(struct rp_gateway *gateway, struct gateway_route *route, const char *method,
 	const ProtobufCServiceDescriptor *const *services)
 {

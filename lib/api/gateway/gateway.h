@@ -2,15 +2,12 @@
 #pragma once
 
 /*
- * etcd's JSON gateway: POST /v3/kv/range and the others, for every method that etcd's own gateway
- * has a path for and that the server serves (spec/etcd-semantics.md section 13). It knows no
- * service: requests and answers are translated by their protobuf descriptors, and the call goes the
- * way of every other (api/grpc/bridge.h).
+ * etcd's JSON gateway, which serves paths such as POST /v3/kv/range for clients without gRPC. See
+ * docs/reference/etcd-compatibility.md.
  *
- *   1. rp_gateway_new() after the services are registered at the server, before it serves.
- *   2. rp_gateway_destroy() after the server.
- *
- * Everything belongs to the loop's thread.
+ * The gateway contains no service logic. Requests and responses are converted with their protobuf
+ * descriptors, and api/grpc/bridge.h passes each request to the ordinary gRPC handler. All
+ * functions run on the thread of the event loop.
  */
 
 #include <stdint.h>
@@ -21,11 +18,13 @@ struct rp_gateway;
 struct rp_grpc_server;
 
 /**
- * Borrows the server, and `services` (NULL at the end): where requests and answers of methods are
- * described. A path whose method the server does not have answers 501. Returns NULL and sets
- * errno on failure.
+ * Creates the gateway and registers its HTTP handlers. Register the gRPC services first; a path
+ * whose method is missing responds with 501.
+ * @param services A NULL-terminated array that describes the messages of the methods.
+ * @return The gateway, or NULL with errno set.
  */
 struct rp_gateway *rp_gateway_new(
 	struct rp_grpc_server *server, const ProtobufCServiceDescriptor *const *services);
-/** NULL is fine. */
+
+/** Frees the gateway, after the server has been destroyed. `gateway` may be NULL. */
 void rp_gateway_destroy(struct rp_gateway *gateway);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The methods Check, Watch and List of the standard gRPC health service, grpc.health.v1.Health. */
+
 #include <errno.h>
 #include <stdlib.h>
 
@@ -15,7 +18,7 @@ typedef Grpc__Health__V1__HealthCheckRequest Request;
 typedef Grpc__Health__V1__HealthCheckResponse Answer;
 typedef Grpc__Health__V1__HealthCheckResponse__ServingStatus Status;
 
-/* Who watches the service "". */
+/* One open Watch call for the service "". */
 struct watcher {
 	struct rp_list node;
 	struct rp_grpc_call *call;
@@ -33,7 +36,7 @@ static Status status_of(const struct rp_health *h)
 			  : GRPC__HEALTH__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__NOT_SERVING;
 }
 
-/* NULL: the call has been refused. */
+/* Decodes a request. Returns NULL after finishing the call with an error. */
 static Request *request_of(struct rp_grpc_call *call, const uint8_t *data, size_t length)
 {
 	Request *q = grpc__health__v1__health_check_request__unpack(NULL, length, data);
@@ -75,7 +78,10 @@ static void on_watch(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 
 	if (!q)
 		return;
-	/* A service that is not known may become so: its watch stays, and hears nothing more. */
+	/*
+	 * The protocol keeps a watch of an unknown service open. Such a watch receives no further
+	 * updates.
+	 */
 	if (q->service[0] == '\0') {
 		struct watcher *w = calloc(1, sizeof(*w));
 
@@ -133,7 +139,10 @@ void rp_health_set(struct rp_health *h, bool serving)
 
 		if (rp_grpc_call_send(call, out, answer_pack(out, status_of(h)), 0) == 0)
 			continue;
-		/* One that reads nothing shall not think that it knows. */
+		/*
+		 * A watcher that cannot receive the update is disconnected, so that it does not
+		 * rely on a stale status.
+		 */
 		rp_list_unlink(&w->node);
 		free(w);
 		rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED, "health: not read");

@@ -2,8 +2,9 @@
 #pragma once
 
 /*
- * grpc.health.v1.Health for the server as a whole, the service "": SERVING or NOT_SERVING. Others
- * are unknown, as with etcd (spec/etcd-semantics.md section 12.5). Loop's thread.
+ * The standard gRPC health service, grpc.health.v1.Health, which load balancers and probes use. As
+ * in etcd, only the empty service name is known; that name stands for the whole server. All
+ * functions run on the thread of the event loop.
  */
 
 #include <stdbool.h>
@@ -11,9 +12,14 @@
 struct rp_health;
 struct rp_grpc_server;
 
-/** Registers the service; not serving at first. Destroyed behind the server. NULL and errno. */
+/**
+ * Registers the service with the initial status NOT_SERVING. Returns NULL and sets errno on
+ * failure.
+ */
 struct rp_health *rp_health_new(struct rp_grpc_server *server);
-/** Tells all who watch. */
+
+/** Sets the status to SERVING or NOT_SERVING, and notifies all watchers of a change. */
 void rp_health_set(struct rp_health *health, bool serving);
-/** NULL is fine. */
+
+/** Frees the service, after the server has been destroyed. `health` may be NULL. */
 void rp_health_destroy(struct rp_health *health);

@@ -2,9 +2,12 @@
 #pragma once
 
 /*
- * Proto3 JSON from and to the bytes of a protobuf message, by its descriptor: no message structs
- * in between. As etcd's gateway does it: names of the .proto file in answers, those and lowerCamel
- * ones in requests, bytes in base64, 64-bit integers as strings, default values left out.
+ * Converts between encoded protobuf messages and proto3 JSON, using the message descriptors. The
+ * JSON gateway and ringpostctl use these functions, which run on any thread.
+ *
+ * The default mapping is that of etcd's gateway. Output uses the field names of the .proto file,
+ * and input also accepts lowerCamelCase. Bytes are base64, 64-bit integers are strings, and fields
+ * with default values are omitted.
  */
 
 #include <stdbool.h>
@@ -14,27 +17,46 @@
 #include <jansson.h>
 #include <protobuf-c/protobuf-c.h>
 
-/** Objects and lists in each other. */
+/** The deepest nesting of messages that is converted. */
 #define RP_GATEWAY_DEPTH_MAX 512
 
-/** A growing piece of memory; bad: it could not grow. */
+/**
+ * A growing byte buffer. A zeroed struct is empty. After a failed allocation, `bad` is set and
+ * further data is dropped.
+ */
 struct rp_gateway_bytes {
 	uint8_t *data;
 	size_t length, size;
 	bool bad;
 };
+
+/** Appends a copy of `length` bytes to the buffer. */
 void rp_gateway_bytes_add(struct rp_gateway_bytes *b, const void *data, size_t length);
+
+/** Appends `value` to the buffer as a protobuf varint. */
 void rp_gateway_bytes_varint(struct rp_gateway_bytes *b, uint64_t value);
+
+/** Frees the buffer's memory and leaves the buffer empty. */
 void rp_gateway_bytes_free(struct rp_gateway_bytes *b);
 
-/** Base64, standard alphabet, with padding; to be freed. NULL without memory. */
+/**
+ * Encodes bytes as standard, padded base64. Returns a string that the caller frees, or NULL if
+ * memory runs out.
+ */
 char *rp_gateway_base64(const uint8_t *data, size_t length);
-/** Standard or URL alphabet, padding optional: adds the bytes. False: not base64. */
+
+/**
+ * Decodes base64 and appends the bytes to `out`. The standard and URL alphabets are accepted,
+ * padding is optional, and line breaks are ignored.
+ * @return False if the text is not base64. A failed allocation sets `out->bad`.
+ */
 bool rp_gateway_unbase64(struct rp_gateway_bytes *out, const char *text, size_t length);
 
 /**
- * The message that a JSON object describes. Unknown members are left out, null is absent. False:
- * *why is what is wrong (not freed), `out` is to be freed all the same.
+ * Encodes a JSON object as a protobuf message of type `d`, and appends the bytes to `out`. Unknown
+ * members and null values are ignored.
+ * @param why Receives a static error message on failure.
+ * @return True on success. The caller frees `out` in either case.
  */
 bool rp_gateway_json_in(struct rp_gateway_bytes *out, const ProtobufCMessageDescriptor *d,
 	const json_t *json, const char **why);

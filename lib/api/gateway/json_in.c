@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Converts a parsed JSON value to the protobuf wire format, following the proto3 JSON mapping. Each
+ * in_* function converts one kind of value, and returns false after storing the reason in struct
+ * json_in.
+ */
+
 #include <ctype.h>
 #include <errno.h>
 #include <stdlib.h>
@@ -24,7 +31,10 @@ static void in_tag(
 	rp_gateway_bytes_varint(out, (uint64_t)f->id << 3 | t);
 }
 
-/* rangeEnd is range_end; the name of the file itself is always right. */
+/*
+ * Returns whether the JSON member `name` is the field's name, or its lowerCamelCase form such as
+ * "rangeEnd".
+ */
 static bool in_same_name(const char *field, const char *name)
 {
 	const char *p = name;
@@ -51,7 +61,7 @@ static const ProtobufCFieldDescriptor *in_field(
 	return NULL;
 }
 
-/* An integer, also in a string; within `least` and `most`, which are of 64 bits. */
+/* Parses an integer from a JSON number or string, and checks the range from `least` to `most`. */
 static bool in_integer(
 	struct json_in *in, const json_t *v, int64_t least, uint64_t most, uint64_t *out)
 {
@@ -105,6 +115,7 @@ static bool in_enum(
 static bool in_message(struct json_in *in, struct rp_gateway_bytes *out,
 	const ProtobufCMessageDescriptor *d, const json_t *json);
 
+/* Encodes a length-delimited field: a nested message, a string or base64 bytes. */
 static bool in_bytes(struct json_in *in, struct rp_gateway_bytes *out,
 	const ProtobufCFieldDescriptor *f, const json_t *v)
 {
@@ -117,7 +128,7 @@ static bool in_bytes(struct json_in *in, struct rp_gateway_bytes *out,
 		good = in_fail(in, "json: a string is expected");
 	} else if (f->type == PROTOBUF_C_TYPE_STRING) {
 		rp_gateway_bytes_add(&inner, json_string_value(v), json_string_length(v));
-		/* The services' strings end at their first zero byte. */
+		/* protobuf-c uses C strings, so a zero byte would silently truncate the value. */
 		good = strlen(json_string_value(v)) == json_string_length(v);
 		if (!good)
 			in_fail(in, "json: a zero byte in a string");
@@ -149,6 +160,7 @@ static uint64_t zigzag(uint64_t v)
 	return v << 1 ^ (uint64_t)((int64_t)v >> 63);
 }
 
+/* Parses the integer value of a field, with the range that the field's type allows. */
 static bool in_varint(
 	struct json_in *in, const ProtobufCFieldDescriptor *f, const json_t *v, uint64_t *out)
 {
@@ -185,6 +197,7 @@ static bool in_varint(
 	return in_integer(in, v, 0, UINT64_MAX, out);
 }
 
+/* Encodes a fixed-size integer or a floating-point field. */
 static bool in_fixed(struct json_in *in, struct rp_gateway_bytes *out,
 	const ProtobufCFieldDescriptor *f, const json_t *v)
 {
@@ -249,7 +262,7 @@ static bool in_list(struct json_in *in, struct rp_gateway_bytes *out,
 
 	if (!json_is_array(v))
 		return in_fail(in, "json: a list is expected");
-	/* Not packed: every reader takes either form. */
+	/* Items are written unpacked. Protobuf decoders must accept both forms. */
 	json_array_foreach(v, i, item)
 	{
 		if (!in_value(in, out, f, item))
@@ -288,7 +301,7 @@ bool rp_gateway_json_in(struct rp_gateway_bytes *out, const ProtobufCMessageDesc
 {
 	struct json_in in = {0};
 
-	/* As etcd takes it: a message with nothing in it. */
+	/* etcd treats a body of null as an empty message. */
 	if (json_is_null(json))
 		return true;
 	if (in_message(&in, out, d, json) && !out->bad)

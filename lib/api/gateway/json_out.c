@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Converts an encoded protobuf message to JSON text. The converter walks the wire format with the
+ * message's descriptor and writes the text directly, because a tree of JSON values would need many
+ * times the size of the message.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -9,7 +16,7 @@
 #include <base/util/protobuf.h>
 #include <api/gateway/json.h>
 
-/* The text is written directly, because a tree of JSON values takes many times its size. */
+/* The output buffer and the options of one conversion. */
 struct json_out {
 	struct rp_gateway_bytes *text;
 	struct rp_gateway_json_style style;
@@ -91,6 +98,7 @@ static json_t *out_text(const char *format, uint64_t value)
 	return json_string(text);
 }
 
+/* Converts the raw value of a numeric field. Returns NULL if JSON cannot represent the value. */
 static json_t *out_number(
 	const struct json_out *out, const ProtobufCFieldDescriptor *f, uint64_t number)
 {
@@ -135,6 +143,7 @@ static json_t *out_number(
 	return NULL;
 }
 
+/* Writes one value. Returns -EINVAL if the wire type does not match the field's type. */
 static int out_value(const struct json_out *out, const ProtobufCFieldDescriptor *d,
 	const struct rp_pb_field *f, unsigned depth)
 {
@@ -151,6 +160,7 @@ static int out_value(const struct json_out *out, const ProtobufCFieldDescriptor 
 								 : out_number(out, d, f->value));
 }
 
+/* Returns the wire type in which one value of the field is encoded. */
 static enum rp_pb_type packed_type(const ProtobufCFieldDescriptor *d)
 {
 	switch (d->type) {
@@ -188,6 +198,7 @@ static void out_separate(const struct json_out *out)
 		out_add(out, ",");
 }
 
+/* Writes the items of a packed repeated field. */
 static int out_packed(
 	const struct json_out *out, const ProtobufCFieldDescriptor *d, const struct rp_pb_field *f)
 {
@@ -249,7 +260,8 @@ static int out_message(const struct json_out *out, const ProtobufCMessageDescrip
 	const uint8_t *data, size_t length, unsigned depth)
 {
 	struct rp_reader w = rp_pb_reader((struct rp_span){.data = data, .length = length});
-	const ProtobufCFieldDescriptor *list = NULL; /* the repeated field whose list is open */
+	/* The repeated field whose JSON array is still open. */
+	const ProtobufCFieldDescriptor *list = NULL;
 	const ProtobufCFieldDescriptor *unwritten = d->fields;
 	int error = depth < RP_GATEWAY_DEPTH_MAX ? 0 : -EINVAL;
 	struct rp_pb_field f;

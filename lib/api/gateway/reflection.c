@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The gRPC reflection service. The build embeds all .proto files as one encoded FileDescriptorSet
+ * (services.h). This file searches those bytes with the protobuf wire reader and returns the
+ * encoded file descriptors unchanged.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,7 +23,7 @@
 #define SERVICES_MAX 64
 #define DEPTH_MAX 16
 
-/* Fields of google/protobuf/descriptor.proto. */
+/* Field numbers from google/protobuf/descriptor.proto. */
 enum {
 	SET_FILE = 1,
 	FILE_NAME = 1,
@@ -43,6 +50,7 @@ struct rp_reflection {
 
 /* ---- descriptors ---- */
 
+/* Returns the first length-delimited field with the number `id`, or an empty span. */
 static struct rp_span first_field(struct rp_span message, uint32_t id)
 {
 	struct rp_reader w = rp_pb_reader(message);
@@ -59,7 +67,10 @@ static bool span_is(struct rp_span s, const char *text, size_t length)
 	return s.length == length && memcmp(s.data, text, length) == 0;
 }
 
-/* Takes "name" or "name." off the front of *path: 1 when that was all, 0 when more follows. */
+/*
+ * Removes the leading component `name` from the dotted `*path`. Returns 1 if the path is now empty,
+ * 0 if more components follow, or -1 if the component differs.
+ */
 static int path_take(struct rp_span name, const char **path)
 {
 	size_t n = strcspn(*path, ".");
@@ -70,6 +81,7 @@ static int path_take(struct rp_span name, const char **path)
 	return **path == '\0';
 }
 
+/* Returns whether `parent` has a field `id` that describes something named `path`. */
 static bool has_child(struct rp_span parent, uint32_t id, const char *path)
 {
 	struct rp_reader w = rp_pb_reader(parent);
@@ -85,7 +97,7 @@ static bool has_child(struct rp_span parent, uint32_t id, const char *path)
 	return false;
 }
 
-/* Whether `path` names the message, or what is inside it. */
+/* Returns whether `path` names the message, or a message or enum nested in the message. */
 static bool message_has(struct rp_span message, const char *path, unsigned depth)
 {
 	int taken = path_take(first_field(message, ANY_NAME), &path);
@@ -108,6 +120,7 @@ static bool service_has(struct rp_span service, const char *path)
 	return taken == 0 ? has_child(service, SERVICE_METHOD, path) : taken == 1;
 }
 
+/* Returns whether the file defines the fully qualified `symbol`. */
 static bool file_has(struct rp_span file, const char *symbol)
 {
 	struct rp_span package = first_field(file, FILE_PACKAGE);
@@ -129,6 +142,7 @@ static bool file_has(struct rp_span file, const char *symbol)
 	return has_child(file, FILE_ENUM, symbol);
 }
 
+/* Returns the index of the .proto file with this name, or -1. */
 static int file_of_name(const struct rp_reflection *r, const char *name, size_t length)
 {
 	for (unsigned i = 0; i < r->file_count; i++)
@@ -137,7 +151,7 @@ static int file_of_name(const struct rp_reflection *r, const char *name, size_t 
 	return -1;
 }
 
-/* The file and what it imports, each once. */
+/* Appends a file and all of its transitive imports to `out`, each at most once. */
 static void files_add(const struct rp_reflection *r, int file, bool *seen, ProtobufCBinaryData *out,
 	size_t *count)
 {
@@ -208,6 +222,7 @@ static void answer_file(
 	answer_send(call, q, &a);
 }
 
+/* Returns whether the server has registered at least one method of the service. */
 static bool is_served(const struct rp_reflection *r, const ProtobufCServiceDescriptor *s)
 {
 	char path[256];
@@ -255,7 +270,10 @@ static void answer_symbol(
 	answer_file(r, call, q, file);
 }
 
-/* No message here has extensions. */
+/*
+ * Lists the extension numbers of a type. The list is always empty, because no message has
+ * extensions.
+ */
 static void answer_numbers(
 	const struct rp_reflection *r, struct rp_grpc_call *call, const Request *q)
 {
@@ -306,7 +324,7 @@ static void answer(const struct rp_reflection *r, struct rp_grpc_call *call, con
 
 static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
-	/* v1alpha's messages have the same fields. */
+	/* The v1 types also decode v1alpha requests, because both versions have the same fields. */
 	Request *q = grpc__reflection__v1__server_reflection_request__unpack(NULL, length, data);
 
 	if (!q) {

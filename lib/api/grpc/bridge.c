@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * gRPC calls that are made from plain HTTP requests; bridge.h describes the interface.
+ *
+ * A bridged call is a struct rp_grpc_call without an HTTP/2 stream. The functions in call.c check
+ * `call->bridge` and send the output to the gateway's callbacks instead.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -23,7 +31,10 @@ static void bridge_free(struct rp_grpc_call *call)
 	http_heap_free(heap_bytes, call);
 }
 
-/* The server ends it: the service is told why, the request the rest. */
+/*
+ * Ends a call on the server's initiative: cancels the service, then reports the status to the
+ * gateway.
+ */
 static void bridge_abort(struct rp_grpc_call *call, enum rp_grpc_code code, const char *text,
 	enum rp_grpc_cancel why)
 {
@@ -54,7 +65,10 @@ static void bridge_on_resume(void *ctx)
 	call->bridge->resumed(call->bridge_ctx);
 }
 
-/* What the service shall see of the request's headers. 0 or -errno. */
+/*
+ * Copies Authorization and the "grpc-metadata-*" headers into the call's metadata. Returns 0 or
+ * -errno.
+ */
 static int bridge_headers(struct rp_grpc_call *call, const struct rp_http_request *r)
 {
 	const struct http_headers *from = r->headers;
@@ -81,6 +95,7 @@ static int bridge_headers(struct rp_grpc_call *call, const struct rp_http_reques
 	return 0;
 }
 
+/* Starts the deadline timer from the grpc-timeout header, if present. Returns 0 or -EINVAL. */
 static int bridge_deadline(struct rp_grpc_call *call, const struct rp_http_request *r)
 {
 	struct rp_loop *loop = r->conn->io.loop;

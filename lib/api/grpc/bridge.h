@@ -2,40 +2,54 @@
 #pragma once
 
 /*
- * A gRPC call made out of a plain HTTP request (http.h): the service sees a call like every other,
- * and what it answers comes back as messages. For the JSON gateway.
+ * Runs a gRPC call on behalf of a plain HTTP request. The service sees an ordinary call, and its
+ * responses come back through callbacks. The JSON gateway uses this interface.
  *
- *   1. In the handler's on_request(): rp_grpc_bridge_open() with a method of the same server.
- *   2. rp_grpc_bridge_message() per message of the request, then rp_grpc_bridge_half_close(). Stop
- *      as soon as finish() came; while rp_grpc_bridge_paused(), wait for resumed().
- *   3. Answers come by message(), the end by finish(): then the handle is gone.
- *   4. The handler's on_cancel(): rp_grpc_bridge_cancel(). Its on_space() and on_written():
- *      rp_grpc_bridge_space() and rp_grpc_bridge_written().
+ * 1. In the HTTP handler's on_request(), call rp_grpc_bridge_open().
+ * 2. Pass each request message to rp_grpc_bridge_message(), then call rp_grpc_bridge_half_close().
+ * While rp_grpc_bridge_paused() is true, wait for resumed().
+ * 3. Receive the responses through message(), and the status through finish().
+ * 4. Forward the handler's on_cancel(), on_space() and on_written() to the functions of those
+ * names.
  *
- * The service's view: metadata is the request's "authorization", what was sent as
- * "grpc-metadata-*", and the deadline of "grpc-timeout"; rp_grpc_call_peer_cn() is NULL, since who
- * holds a certificate is not who asks (spec/etcd-semantics.md section 11). All belongs to the
- * loop's thread.
+ * Any function that calls into the service may trigger finish(), which invalidates the handle.
+ *
+ * The call's metadata consists of the Authorization header and the "grpc-metadata-*" headers. The
+ * grpc-timeout header sets the deadline. As in etcd, a client certificate does not identify the
+ * user of a bridged call. All functions run on the thread of the event loop.
  */
 
 #include <api/http/request.h>
 #include <api/grpc/server.h>
 
 struct rp_grpc_bridge_ops {
-	/** One message of the answer, borrowed; see rp_grpc_call_send() for cookie and result. */
+	/**
+	 * Receives one response message, valid during the call. rp_grpc_call_send() defines the
+	 * cookie and the result.
+	 */
 	int (*message)(void *ctx, const uint8_t *data, size_t length, uint64_t cookie);
-	/** The end; also after the deadline, and after a message over the method's size. */
+	/**
+	 * Receives the call's final status, from the service or from the server. No callback
+	 * follows.
+	 */
 	void (*finish)(void *ctx, enum rp_grpc_code code, const char *text);
-	/** The service reads on, after rp_grpc_bridge_paused(). */
+	/**
+	 * Reports that the service accepts messages again after rp_grpc_bridge_paused() returned
+	 * true.
+	 */
 	void (*resumed)(void *ctx);
 };
 
-/** The method of that path, NULL when there is none. */
+/** Returns the registered method with the path "/service/method", or NULL. */
 const struct rp_grpc_method *rp_grpc_server_find(
 	const struct rp_grpc_server *server, const char *path);
+
 /**
- * The service's on_start() may finish the call before this returns, with NULL and errno 0 then;
- * NULL and errno EINVAL is a grpc-timeout that is none, ENOMEM no memory: finish() does not come.
+ * Starts a call of `method`, which must be registered with the request's server.
+ * @param ops Must outlive the call. The callbacks receive `ctx`.
+ * @return The call, or NULL with errno set. errno is 0 if the service has already finished the call
+ *   and finish() has run. errno is EINVAL for a malformed grpc-timeout, E2BIG for too much
+ *   metadata, or ENOMEM; finish() does not run in those cases.
  */
 struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *request,
 	const struct rp_grpc_method *method, const struct rp_grpc_bridge_ops *ops, void *ctx);
@@ -44,12 +58,20 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *request,
  * @return false if the service has restricted the call to less. The call has ended then.
  */
 bool rp_grpc_bridge_admit(struct rp_grpc_call *call, size_t body_bytes);
-/** May finish the call, as all of these. */
+
+/** Passes one encoded request message to the service. An oversized message ends the call. */
 void rp_grpc_bridge_message(struct rp_grpc_call *call, const uint8_t *data, size_t length);
+
+/** Tells the service that no more request messages follow. */
 void rp_grpc_bridge_half_close(struct rp_grpc_call *call);
 /** Returns whether the next message must wait for resumed(). */
 bool rp_grpc_bridge_paused(struct rp_grpc_call *call);
+
+/** Forwards the HTTP handler's on_space() to the service. */
 void rp_grpc_bridge_space(struct rp_grpc_call *call);
+
+/** Forwards the HTTP handler's on_written() to the service. */
 void rp_grpc_bridge_written(struct rp_grpc_call *call, uint64_t cookie);
-/** The request is gone; finish() does not come, the handle is gone. */
+
+/** Cancels the service's work and frees the call, without calling finish(). */
 void rp_grpc_bridge_cancel(struct rp_grpc_call *call);

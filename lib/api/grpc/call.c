@@ -1,4 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The server side of a gRPC call, as specified in gRPC's PROTOCOL-HTTP2 document.
+ *
+ * The HTTP server reports the events of each stream through `grpc_protocol`. This file validates
+ * the request, finds the method and calls the service. The second half implements the
+ * rp_grpc_call_* functions with which the service responds. Error texts that grpc-go also sends are
+ * kept verbatim, because clients match on them.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,14 +35,16 @@ static struct rp_grpc_call *call_of(struct http2_exchange *x)
 	return RP_CONTAINER_OF(x, struct rp_grpc_call, exchange);
 }
 
-/* Answers. */
+/* ---- responses ---- */
 
+/* Storage for the values of the grpc-status and grpc-message fields. */
 struct call_status {
 	char code[4];
 	char message[GRPC_MESSAGE_BYTES];
 	size_t message_length;
 };
 
+/* Fills `nv` with the status fields, which point into `st`. Returns the number of fields. */
 static size_t call_status_fill(
 	struct call_status *st, nghttp2_nv *nv, enum rp_grpc_code code, const char *message)
 {
@@ -48,6 +60,7 @@ static size_t call_status_fill(
 	return n;
 }
 
+/* Returns the response's Content-Type, which repeats the request's subtype such as "+proto". */
 static nghttp2_nv call_content_type(const struct rp_grpc_call *call)
 {
 	static const char plain[] = "application/grpc";
@@ -59,6 +72,7 @@ static nghttp2_nv call_content_type(const struct rp_grpc_call *call)
 	return NV("content-type", type, length);
 }
 
+/* Queues the response's HEADERS frame, unless the frame has been queued already. */
 static void call_submit_headers(struct http2_exchange *x)
 {
 	struct rp_grpc_call *call = call_of(x);
@@ -80,6 +94,9 @@ static void call_submit_headers(struct http2_exchange *x)
 	http_io_post_flush(&conn->io);
 }
 
+/*
+ * Sends a "Trailers-Only" response: one HEADERS frame that carries the status and ends the stream.
+ */
 static void call_trailers_only(
 	struct rp_grpc_call *call, int http_status, enum rp_grpc_code code, const char *message)
 {
@@ -112,7 +129,7 @@ static void call_submit_trailers(struct http2_exchange *x)
 	(void)nghttp2_submit_trailer(s->io->session, s->id, nv, n);
 }
 
-/* The output side of an end: what is queued, then the status. */
+/* Ends the response with a status after the queued messages, and discards further input. */
 static void call_end_output(struct rp_grpc_call *call, enum rp_grpc_code code, const char *message)
 {
 	struct h2_stream *s = &call->exchange.stream;
@@ -125,13 +142,17 @@ static void call_end_output(struct rp_grpc_call *call, enum rp_grpc_code code, c
 		return;
 	}
 	call->code = code;
-	/* Without memory for the text the code goes alone. */
+	/* If the copy fails, the code is sent without a message. */
 	call->message = message && message[0] ? strdup(message) : NULL;
 	s->io->heap_bytes += http_heap_size(call->message);
 	call_submit_headers(&call->exchange);
 	h2_stream_end_output(s);
 }
 
+/*
+ * Ends a call on the server's initiative. The client receives the status, and the service receives
+ * on_cancel().
+ */
 static void call_abort(struct rp_grpc_call *call, enum rp_grpc_code code, const char *message,
 	enum rp_grpc_cancel why)
 {
@@ -170,7 +191,7 @@ static void call_on_open(struct http2_exchange *x)
 	rp_loop_timer_setup(&call->deadline, call_on_deadline, call);
 }
 
-/* Answers a request that the service does not get to see. */
+/* Rejects a request before the service has seen the request. */
 static void call_refuse(
 	struct rp_grpc_call *call, int http_status, enum rp_grpc_code code, const char *message)
 {
@@ -202,7 +223,7 @@ static void call_on_abort(struct http2_exchange *x, enum http2_abort why)
 	}
 }
 
-/* Requests. */
+/* ---- requests ---- */
 
 static bool call_is_grpc(const char *type)
 {
@@ -213,6 +234,7 @@ static bool call_is_grpc(const char *type)
 	       (type[n] == 0 || type[n] == '+' || type[n] == ';');
 }
 
+/* Starts the deadline timer from grpc-timeout. Returns false after rejecting a malformed value. */
 static bool call_set_deadline(struct rp_grpc_call *call)
 {
 	size_t length;
@@ -239,6 +261,7 @@ static bool call_set_deadline(struct rp_grpc_call *call)
 	return true;
 }
 
+/* Rejects a call of an unknown method with UNIMPLEMENTED. */
 static void call_refuse_path(struct rp_grpc_call *call, const char *path)
 {
 	struct rp_grpc_server *server = call->server;
@@ -257,7 +280,7 @@ static void call_refuse_path(struct rp_grpc_call *call, const char *path)
 	call_refuse(call, 200, RP_GRPC_UNIMPLEMENTED, message);
 }
 
-/* Answers are compressed for a client that compresses its requests and says that it takes it. */
+/* Returns whether to compress responses. The client must both send and accept gzip. */
 static bool call_wants_gzip(const struct rp_grpc_call *call)
 {
 	const char *sent = http_headers_get(&call->exchange.headers, "grpc-encoding", NULL);
@@ -278,7 +301,10 @@ static void call_start(struct rp_grpc_call *call)
 	call->server->stats.calls_started++;
 	call->counts->started++;
 	call->dispatched = true;
-	/* Streams answer with HEADERS before any message, unless they end first. */
+	/*
+	 * A streaming call sends HEADERS with the next flush, even if the service has sent no
+	 * message yet.
+	 */
 	if (m->kind == RP_GRPC_SERVER_STREAM || m->kind == RP_GRPC_BIDI) {
 		rp_list_push_back(&conn->headers_due, &call->exchange.due_node);
 		http_io_post_flush(&conn->io);
@@ -323,7 +349,10 @@ static bool call_serves_path(struct http2_exchange *x, const char *path)
 	return grpc_server_method(call_of(x)->server, path) != NULL;
 }
 
-/* Once an answer has found no room, until half of what waits has been read. */
+/*
+ * Returns whether the connection's output is full. The state begins when a response is refused, and
+ * ends when the queue has shrunk to half of the limit.
+ */
 static bool conn_output_full(struct rp_http_conn *conn)
 {
 	if (conn->output_full)
@@ -332,17 +361,18 @@ static bool conn_output_full(struct rp_http_conn *conn)
 	return conn->output_full;
 }
 
+/* Passes one uncompressed request message to the service. */
 static void call_message(struct rp_grpc_call *call, const uint8_t *data, size_t length)
 {
 	const struct rp_grpc_method *m = call->method;
 	bool one = m->kind == RP_GRPC_UNARY || m->kind == RP_GRPC_SERVER_STREAM;
 
-	/* Of a method that takes one message, further ones are not looked at. */
+	/* A method that takes one message ignores any further messages. */
 	if ((one && call->got_message) || call->exchange.stream.io->dead)
 		return;
 	call->got_message = true;
 	call->counts->messages_in++;
-	/* An answer that nobody reads is not worked for. */
+	/* The client is not reading its responses, so the service is spared the work. */
 	if (one && !call->bridge && conn_output_full(grpc_call_conn(call))) {
 		call->server->stats.calls_refused_memory++;
 		call_abort(
@@ -375,6 +405,7 @@ static void call_refuse_size(struct rp_grpc_call *call, size_t length, size_t ma
 	call_abort(call, RP_GRPC_RESOURCE_EXHAUSTED, text, RP_GRPC_CANCEL_REFUSED);
 }
 
+/* Decompresses a request message and passes it on, or ends the call with an error. */
 static void call_compressed(struct rp_grpc_call *call, const uint8_t *data, size_t length)
 {
 	size_t max = call->exchange.stream.message_bytes_max, inflated;
@@ -478,6 +509,7 @@ static void call_on_written(struct http2_exchange *x, uint64_t cookie)
 		call->method->ops->on_written(call, cookie, call->method->ctx);
 }
 
+/* Releases the call when its stream has closed, and cancels a service that has not finished. */
 static void call_on_close(struct http2_exchange *x)
 {
 	struct rp_grpc_call *call = call_of(x);
@@ -514,9 +546,9 @@ const struct http_protocol grpc_protocol = {
 	.close = call_on_close,
 };
 
-/* The service's side. */
+/* ---- the interface for services ---- */
 
-/* Small answers gain nothing, and what does not shrink goes as it is. */
+/* Queues a message. A message is compressed only if it is large and compression shrinks it. */
 static int call_push(
 	struct rp_grpc_call *call, void *data, size_t length, bool take, uint64_t cookie)
 {
@@ -540,6 +572,7 @@ static int call_push(
 	return error;
 }
 
+/* Implements rp_grpc_call_send(). With `take`, this function owns `data`, also on failure. */
 static int call_send(
 	struct rp_grpc_call *call, void *data, size_t length, bool take, uint64_t cookie)
 {
@@ -633,7 +666,7 @@ size_t rp_grpc_call_space(const struct rp_grpc_call *call)
 
 bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length)
 {
-	/* As JSON it grows: base64, names. */
+	/* JSON needs about twice the space, because of base64 and the field names. */
 	if (call->bridge)
 		return rp_http_fits(call->bridge_request, length * 2);
 	return http2_exchange_fits(&call->exchange, length);
@@ -756,7 +789,7 @@ ssize_t rp_grpc_call_metadata_bin(
 
 	if (!text)
 		return -ENOENT;
-	/* Padding may be left out on the wire; the decoder wants it. */
+	/* gRPC allows base64 without padding, but mbedtls requires the padding. */
 	if (length + 3 > sizeof(padded))
 		return -EINVAL;
 	memcpy(padded, text, length);

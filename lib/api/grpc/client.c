@@ -1,4 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The connection of a gRPC client channel: name resolution, connecting, TLS, the HTTP/2 session and
+ * keepalive pings. client_call.c implements the calls.
+ *
+ * A callback may reconnect or destroy the channel. Failures are therefore reported from loop tasks,
+ * and memory is freed only when no function of the channel is on the stack.
+ */
+
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netinet/in.h>
@@ -30,7 +39,10 @@ struct rp_grpc_channel_config rp_grpc_channel_config_default(void)
 	};
 }
 
-/* The end of a connection, or of an attempt, is told by a task: never within what caused it. */
+/*
+ * Marks the connection or the connection attempt as failed. channel_lost_task() reports the failure
+ * later.
+ */
 
 static void channel_lost(struct rp_grpc_channel *c, const char *reason)
 {
@@ -38,7 +50,7 @@ static void channel_lost(struct rp_grpc_channel *c, const char *reason)
 		return;
 	c->state = RP_GRPC_CHANNEL_LOST;
 	c->io.dead = true;
-	/* A server that has said why it goes has said it. */
+	/* The reason from the server's GOAWAY is more useful than the error that follows. */
 	if (!c->going_away)
 		snprintf(c->reason, sizeof(c->reason), "%s", reason);
 	rp_loop_timer_cancel(&c->timer);
@@ -67,8 +79,8 @@ static void channel_close_sockets(struct rp_grpc_channel *c)
 static const struct http_io_ops channel_ops;
 
 /*
- * Frees the connection and its calls; every one has been told its end before. Calls that were
- * started since, without a connection, stay: the task tells them.
+ * Frees the connection and its calls, which have all been finished. Calls that a callback started
+ * in the meantime have no stream; they are kept for grpc_client_fail_task().
  */
 static void channel_release(struct rp_grpc_channel *c)
 {
@@ -106,6 +118,7 @@ static void channel_free(struct rp_grpc_channel *c)
 	free(c);
 }
 
+/* Performs the deferred cleanup once no function of the channel is on the stack. */
 static void channel_on_orphaned(struct http_io *io)
 {
 	struct rp_grpc_channel *c = grpc_channel_of(io);
@@ -116,6 +129,7 @@ static void channel_on_orphaned(struct http_io *io)
 		channel_release(c);
 }
 
+/* Fails all calls with UNAVAILABLE, and reports the state LOST to the owner. */
 static void channel_lost_task(void *ctx)
 {
 	struct rp_grpc_channel *c = ctx;
@@ -131,7 +145,7 @@ static void channel_lost_task(void *ctx)
 	http_io_leave(&c->io);
 }
 
-/* HTTP/2 events. */
+/* ---- HTTP/2 events ---- */
 
 static int channel_on_header(nghttp2_session *session, const nghttp2_frame *frame,
 	const uint8_t *name, size_t name_length, const uint8_t *value, size_t value_length,
@@ -155,6 +169,7 @@ static void channel_arm_keepalive(struct rp_grpc_channel *c)
 		rp_loop_timer_cancel(&c->timer);
 }
 
+/* Makes the channel READY when the server's first SETTINGS frame arrives. */
 static void channel_on_settings(struct rp_grpc_channel *c)
 {
 	if (c->state != RP_GRPC_CHANNEL_CONNECTING)
@@ -231,11 +246,12 @@ static int channel_session_new(struct rp_grpc_channel *c)
 	return error != 0 ? -ENOMEM : 0;
 }
 
+/* Ignores raw input. A channel always has an HTTP/2 session while its socket is open. */
 static void channel_input(struct http_io *io, const uint8_t *data, size_t length)
 {
 }
 
-/* With TLS the peer must have agreed on HTTP/2 before anything is said. */
+/* Checks that ALPN selected HTTP/2 before the first frame is sent over TLS. */
 static void channel_before_flush(struct http_io *io)
 {
 	struct rp_grpc_channel *c = grpc_channel_of(io);
@@ -262,8 +278,9 @@ static const struct http_io_ops channel_ops = {
 	.orphaned = channel_on_orphaned,
 };
 
-/* Connecting. */
+/* ---- connecting ---- */
 
+/* Creates a TLS session that verifies the server's DNS name or IP address. */
 static struct rp_tls_session *channel_tls_new(struct rp_grpc_channel *c)
 {
 	const char *name = c->server_name ? c->server_name : c->target.host;
@@ -277,7 +294,7 @@ static struct rp_tls_session *channel_tls_new(struct rp_grpc_channel *c)
 	return rp_tls_session_new(c->config.tls, span.length > 0 ? NULL : name, span);
 }
 
-/* Speaks HTTP/2 on a connected socket, which is taken. */
+/* Starts TLS and HTTP/2 on the connected socket `fd`, which the channel now owns. */
 static void channel_open(struct rp_grpc_channel *c, int fd)
 {
 	struct rp_tls_session *tls = NULL;
@@ -307,7 +324,7 @@ static void channel_open(struct rp_grpc_channel *c, int fd)
 		return;
 	}
 	http_io_post_flush(&c->io);
-	/* Reading is what starts a handshake. */
+	/* The first read starts the TLS handshake. */
 	if (tls)
 		http_io_on_events(&c->io, EPOLLIN);
 }
@@ -332,7 +349,10 @@ static void channel_on_connected(void *ctx, uint32_t events)
 	channel_try_next(c, error);
 }
 
-/* Tries the addresses one after the other; `error` is why the one before did not do. */
+/*
+ * Connects to the next resolved address. `error` is the errno of the previous attempt, which is
+ * reported if no address is left.
+ */
 static void channel_try_next(struct rp_grpc_channel *c, int error)
 {
 	while (c->addr_next < c->addr_count) {
@@ -394,6 +414,7 @@ static void channel_start(void *ctx)
 		channel_lost(c, strerror(errno));
 }
 
+/* Handles the connect timeout while connecting, and the keepalive ping afterwards. */
 static void channel_on_timer(void *ctx)
 {
 	struct rp_grpc_channel *c = ctx;
@@ -424,7 +445,7 @@ int rp_grpc_channel_connect(struct rp_grpc_channel *c)
 		return 0;
 	c->state = RP_GRPC_CHANNEL_CONNECTING;
 	c->going_away = false;
-	/* By a task: what is left of a connection before is gone by then. */
+	/* A task starts the attempt, so that the previous connection has been freed by then. */
 	rp_loop_task_post(c->loop, &c->start_task);
 	return 0;
 }
@@ -439,7 +460,10 @@ int rp_grpc_channel_attach(struct rp_grpc_channel *c, int fd)
 	return rp_grpc_channel_connect(c);
 }
 
-/* Ends calls and closes; within a callback, memory goes when that has returned. */
+/*
+ * Finishes all calls and closes the connection. Inside a callback, memory is freed after the
+ * callback returns.
+ */
 static void channel_end(struct rp_grpc_channel *c, enum rp_grpc_code code, const char *message)
 {
 	http_io_enter(&c->io);
@@ -460,7 +484,7 @@ void rp_grpc_channel_disconnect(struct rp_grpc_channel *c)
 	channel_end(c, RP_GRPC_UNAVAILABLE, "grpc: disconnected");
 }
 
-/* Life. */
+/* ---- life cycle ---- */
 
 struct rp_grpc_channel *rp_grpc_channel_new(
 	struct rp_loop *loop, const char *address, const struct rp_grpc_channel_config *config)

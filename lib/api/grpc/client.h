@@ -2,19 +2,19 @@
 #pragma once
 
 /*
- * A gRPC client channel: one HTTP/2 connection to one address, plain or TLS, on an rp_loop.
+ * A gRPC client. A channel is one HTTP/2 connection to one address, with or without TLS. Nodes use
+ * channels to call their peers, and ringpostctl uses a channel to call a node.
  *
- *   1. rp_grpc_channel_new() with a configuration from rp_grpc_channel_config_default().
- *   2. rp_grpc_channel_connect(). on_state tells READY, or LOST with a reason. When to try again is
- *      the caller's: call connect once more (rp_grpc_backoff_ns() computes a delay).
- *   3. rp_grpc_channel_unary() or rp_grpc_channel_call() while READY. A call without a connection
- *      fails with UNAVAILABLE; nothing is queued for a connection to come.
- *   4. rp_grpc_channel_destroy().
+ * 1. Create a channel with rp_grpc_channel_new().
+ * 2. Call rp_grpc_channel_connect(). on_state() reports READY or LOST. The channel never reconnects
+ * by itself.
+ * 3. While the channel is READY, start calls with rp_grpc_channel_unary() or
+ * rp_grpc_channel_call(). In other states, calls fail with UNAVAILABLE instead of waiting.
+ * 4. Call rp_grpc_channel_destroy().
  *
- * Every call that was started ends in exactly one on_finish (or unary done), never from within the
- * function that started it; after it the handle is gone. rp_grpc_channel_destroy() ends what is
- * open with CANCELLED. All functions belong to the loop's thread. A channel may be destroyed within
- * its callbacks.
+ * Every call that is not cancelled ends with exactly one on_finish() or `done` callback, which
+ * invalidates the handle. That callback never runs inside the function that started the call. A
+ * callback may destroy the channel. All functions run on the thread of the event loop.
  */
 
 #include <stdbool.h>
@@ -29,100 +29,156 @@ struct rp_grpc_channel;
 struct rp_grpc_client_call;
 struct rp_tls_config;
 
+/** A channel is IDLE before the first attempt and after a disconnect, and LOST after a failure. */
 #define RP_GRPC_CHANNEL_STATES(X) \
 	X(IDLE)                   \
 	X(CONNECTING)             \
 	X(READY)                  \
 	X(LOST)
 
+/** Returns the channel's current state. */
 enum rp_grpc_channel_state {
 #define X(name) RP_GRPC_CHANNEL_##name,
 	RP_GRPC_CHANNEL_STATES(X)
 #undef X
 };
 
+/** One metadata field of a request. */
 struct rp_grpc_header {
-	const char *name; /* lower case */
+	const char *name; /* Must be in lower case. */
 	const char *value;
 };
 
 struct rp_grpc_channel_config {
-	struct rp_tls_config *tls;   /* NULL: plain. A reference is taken */
-	const char *server_name;     /* TLS name to verify; NULL: the host of the address */
-	const char *user_agent;	     /* NULL: "ringpost/<version>" */
-	uint64_t connect_timeout_ns; /* name, TCP, TLS and the peer's SETTINGS together */
-	/** PING after this much silence, 0: never; the peer is dead without an answer in `timeout`.
-	 */
+	struct rp_tls_config *tls; /* NULL selects plaintext. The channel takes a reference. */
+	/* The name that TLS verifies. NULL selects the address's host. */
+	const char *server_name;
+	const char *user_agent; /* NULL selects "ringpost/<version>". */
+	/* Covers name resolution, TCP, TLS and the server's SETTINGS. */
+	uint64_t connect_timeout_ns;
+	/** The channel sends a PING after this much silence. 0 disables pings. */
 	uint64_t ping_interval_ns;
+	/** The channel is LOST if the server stays silent for this long after a PING. */
 	uint64_t ping_timeout_ns;
-	size_t message_bytes_max; /* one answer */
-	size_t out_bytes_max;	  /* queued by all calls */
-	/** READY, or LOST with a text why. May destroy the channel or connect again. */
+	size_t message_bytes_max; /* The largest response message. */
+	size_t out_bytes_max;	  /* The limit on the unsent output of all calls. */
+	/**
+	 * Reports READY, or LOST with a reason. The callback may destroy the channel or connect
+	 * again.
+	 */
 	void (*on_state)(struct rp_grpc_channel *channel, enum rp_grpc_channel_state state,
 		const char *reason, void *ctx);
 	void *ctx;
 };
 
+/** The callbacks of a streaming call. */
 struct rp_grpc_client_ops {
-	/** One whole message, borrowed for the call. */
+	/** Receives one response message, which is valid during the callback. May be NULL. */
 	void (*on_message)(
 		struct rp_grpc_client_call *call, const uint8_t *data, size_t length, void *ctx);
-	/** After rp_grpc_client_call_fits() said no: it fits now. May be NULL. */
+	/**
+	 * Reports that the message for which rp_grpc_client_call_fits() returned false fits now.
+	 * May be NULL.
+	 */
 	void (*on_space)(struct rp_grpc_client_call *call, void *ctx);
-	/** Last callback. `message` is decoded, terminated, borrowed. */
+	/**
+	 * Receives the final status. `message` is valid during the callback. No callback follows.
+	 */
 	void (*on_finish)(struct rp_grpc_client_call *call, enum rp_grpc_code code,
 		const char *message, void *ctx);
 };
 
-/** `data` is the answer when the code is OK, else NULL and 0; borrowed, as is `message`. */
+/**
+ * Receives the result of a unary call. `data` is the response if `code` is OK, and NULL otherwise.
+ * `data` and `message` are valid during the callback.
+ */
 typedef void (*rp_grpc_unary_fn)(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length);
 
+/** Returns the default configuration: plaintext, a connect timeout of 5 s and no pings. */
 struct rp_grpc_channel_config rp_grpc_channel_config_default(void);
 
-/** `address` as in rp_grpc_server_listen(). Copies strings. NULL and errno (EINVAL: no address). */
+/**
+ * Creates an IDLE channel. The function copies `config` and its strings.
+ * @param address An address in the syntax of rp_grpc_server_listen().
+ * @return The channel, or NULL with errno set to EINVAL for a malformed address or to ENOMEM.
+ */
 struct rp_grpc_channel *rp_grpc_channel_new(
 	struct rp_loop *loop, const char *address, const struct rp_grpc_channel_config *config);
-/** Ends calls with CANCELLED; on_state is not called. destroy(NULL) is fine. */
+
+/**
+ * Finishes all calls with CANCELLED and frees the channel, without calling on_state(). `channel`
+ * may be NULL.
+ */
 void rp_grpc_channel_destroy(struct rp_grpc_channel *channel);
 
-/** Starts to connect. 0, also while CONNECTING or READY; failures are told by on_state LOST. */
+/**
+ * Starts connecting, unless the channel is CONNECTING or READY. Returns 0; on_state() reports
+ * failures.
+ */
 int rp_grpc_channel_connect(struct rp_grpc_channel *channel);
-/** Speaks over a connected stream socket (taken, also on failure) in place of connecting. 0 or
- * -errno. */
+
+/**
+ * Uses the connected socket `fd` instead of connecting. The channel owns `fd`, also on failure.
+ * @return 0, or -EISCONN if the channel is CONNECTING or READY.
+ */
 int rp_grpc_channel_attach(struct rp_grpc_channel *channel, int fd);
-/** Ends calls with UNAVAILABLE; the state is IDLE; on_state is not called. */
+
+/**
+ * Closes the connection and finishes all calls with UNAVAILABLE. The channel becomes IDLE without a
+ * call of on_state().
+ */
 void rp_grpc_channel_disconnect(struct rp_grpc_channel *channel);
 enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *channel);
 /** Returns the channel's socket, which the channel keeps, or -1 while it has none. */
 int rp_grpc_channel_socket(const struct rp_grpc_channel *channel);
-/** Bytes queued by all calls and not yet given to the kernel. */
+
+/** Returns the bytes that the calls have queued and the kernel has not accepted yet. */
 size_t rp_grpc_channel_queued_bytes(const struct rp_grpc_channel *channel);
 
 /**
- * One request, one answer. `headers` are sent as metadata. `deadline_ns` is absolute loop time or
- * RP_NEVER; it is sent as grpc-timeout, and past it `done` gets DEADLINE_EXCEEDED. Copies what it
- * is given. NULL only with errno ENOMEM, or ESHUTDOWN while the channel is being destroyed; then
- * `done` is not called. Every other failure is told by `done`. The handle may be used for
- * rp_grpc_client_call_cancel() until `done` comes.
+ * Starts a call with one request and one response. The function copies all arguments.
+ * @param path The method, as "/service/method".
+ * @param headers `header_count` metadata fields.
+ * @param deadline_ns An absolute loop time, or RP_NEVER. The server receives the deadline as
+ *   grpc-timeout.
+ * @param done Receives the response or the failure, with `ctx`.
+ * @return A handle for rp_grpc_client_call_cancel(), valid until `done` runs. NULL with errno
+ *   ENOMEM, or ESHUTDOWN while the channel is being destroyed; `done` is not called then.
  */
 struct rp_grpc_client_call *rp_grpc_channel_unary(struct rp_grpc_channel *channel, const char *path,
 	const struct rp_grpc_header *headers, size_t header_count, uint64_t deadline_ns,
 	const void *data, size_t length, rp_grpc_unary_fn done, void *ctx);
 
-/** A call with streams either way. `ops` is borrowed for the life of the call. */
+/**
+ * Starts a streaming call. `ops` must outlive the call. The other parameters and the result are
+ * those of rp_grpc_channel_unary().
+ */
 struct rp_grpc_client_call *rp_grpc_channel_call(struct rp_grpc_channel *channel, const char *path,
 	const struct rp_grpc_header *headers, size_t header_count, uint64_t deadline_ns,
 	const struct rp_grpc_client_ops *ops, void *ctx);
-/** Queues a copy. 0, -ENOBUFS over out_bytes_max (see rp_grpc_call_send()), -EPIPE after half-close
- * or when the call has failed (on_finish comes), -ENOMEM. */
+
+/**
+ * Queues a copy of one request message. A message is always accepted while the channel has no
+ * unsent output.
+ * @return 0, -ENOBUFS above `out_bytes_max`, -EPIPE after a half-close or a failure, or -ENOMEM.
+ */
 int rp_grpc_client_call_send(struct rp_grpc_client_call *call, const void *data, size_t length);
-/** No more messages from this side. */
+
+/** Tells the server that no more request messages follow. */
 void rp_grpc_client_call_half_close(struct rp_grpc_client_call *call);
-/** RST_STREAM; on_finish is not called, the handle is gone. */
+
+/** Cancels the call with RST_STREAM. The handle becomes invalid, and no callback follows. */
 void rp_grpc_client_call_cancel(struct rp_grpc_client_call *call);
-/** As rp_grpc_call_space() and rp_grpc_call_fits(). */
+
+/**
+ * Returns whether a message of `length` bytes can be sent now. After false, on_space() follows
+ * once.
+ */
 bool rp_grpc_client_call_fits(struct rp_grpc_client_call *call, size_t length);
-/** As for the server's calls. */
+
+/** Stops on_message(). The server sees backpressure when the stream's window is full. */
 void rp_grpc_client_call_pause_reading(struct rp_grpc_client_call *call);
+
+/** Resumes on_message(). Buffered messages are delivered after this function has returned. */
 void rp_grpc_client_call_resume_reading(struct rp_grpc_client_call *call);

@@ -1,4 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The calls of a gRPC client channel: sending the request, receiving messages, and deriving the
+ * final status.
+ *
+ * Finishing a call and freeing a call are separate steps. A call finishes when the caller is
+ * notified. The memory is freed when nghttp2 closes the stream or, if there is no stream, in
+ * grpc_client_fail_task().
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -23,7 +33,7 @@ static void call_free(struct rp_grpc_client_call *call)
 	free(call);
 }
 
-/* Tells the caller, once. */
+/* Reports the final status to the caller, unless the call has already finished. */
 static void call_finish(
 	struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message)
 {
@@ -44,7 +54,9 @@ static void call_finish(
 		call->ops->on_finish(call, code, message, call->ctx);
 }
 
-/* Ends the stream; its memory goes when nghttp2 has closed it, or by the task when it has none. */
+/*
+ * Resets the stream, which later frees the call. A call without a stream is freed by `fail_task`.
+ */
 static void call_reset(struct rp_grpc_client_call *call, uint32_t error_code)
 {
 	struct http_io *io = &call->channel->io;
@@ -58,6 +70,7 @@ static void call_reset(struct rp_grpc_client_call *call, uint32_t error_code)
 	http_io_post_flush(io);
 }
 
+/* Resets the stream and finishes the call with an error that the client detected. */
 static void call_fail(struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message)
 {
 	if (call->done)
@@ -77,8 +90,8 @@ static void call_on_deadline(void *ctx)
 }
 
 /*
- * Within enter and leave a callback frees no call, so walking on from one is safe; what it starts
- * comes behind `last` and is not walked over.
+ * Callbacks cannot free a call while the I/O engine is entered, so the iteration is safe. Calls
+ * that a callback starts are appended after `last` and are not visited.
  */
 void grpc_channel_end_calls(
 	struct rp_grpc_channel *channel, enum rp_grpc_code code, const char *message)
@@ -93,7 +106,6 @@ void grpc_channel_end_calls(
 	}
 }
 
-/* Calls without a stream: told here, since not within the function that started them. */
 void grpc_client_fail_task(void *ctx)
 {
 	struct rp_grpc_channel *channel = ctx;
@@ -116,7 +128,7 @@ void grpc_client_fail_task(void *ctx)
 	http_io_leave(&channel->io);
 }
 
-/* What the server's answer says. */
+/* ---- responses ---- */
 
 void grpc_client_on_header(struct rp_grpc_client_call *call, const uint8_t *name,
 	size_t name_length, const uint8_t *value, size_t value_length)
@@ -143,6 +155,10 @@ void grpc_client_on_header(struct rp_grpc_client_call *call, const uint8_t *name
 #undef IS
 }
 
+/*
+ * Finishes the call with the server's grpc-status. Without that field, the status is derived from
+ * the HTTP status or from the HTTP/2 `error_code`, as the gRPC specification defines.
+ */
 static void call_conclude(struct rp_grpc_client_call *call, uint32_t error_code)
 {
 	char text[160];
@@ -222,7 +238,7 @@ void grpc_client_on_half_closed(struct h2_stream *s)
 	struct rp_grpc_client_call *call = call_of(s);
 	nghttp2_session *session = s->io->session;
 	bool detached = call->detached;
-	/* Our half, when it is open still, is of no use any more. */
+	/* If the client's side of the stream is still open, the stream must be reset. */
 	bool open = nghttp2_session_get_stream_local_close(session, s->id) == 0;
 
 	call_conclude(call, NGHTTP2_NO_ERROR);
@@ -249,7 +265,10 @@ void grpc_client_on_bad_input(struct h2_stream *s, enum h2_input_error why, size
 		call_fail(call, RP_GRPC_RESOURCE_EXHAUSTED, text);
 		break;
 	case H2_INPUT_TRUNCATED:
-		/* With a status of its own the server has said why it ended early. */
+		/*
+		 * An error status from the server explains the truncation better than "unexpected
+		 * EOF".
+		 */
 		if (call->code > 0)
 			call_conclude(call, NGHTTP2_NO_ERROR);
 		call_fail(call, RP_GRPC_INTERNAL, "unexpected EOF");
@@ -277,7 +296,10 @@ void grpc_client_on_closed(struct h2_stream *s, uint32_t error_code)
 {
 	struct rp_grpc_client_call *call = call_of(s);
 
-	/* What is held comes first; the end follows when the caller reads on. */
+	/*
+	 * The caller has paused reading. The call finishes after the buffered messages have been
+	 * delivered.
+	 */
 	if (!call->done && s->in_eof && !s->in_done && !s->in_discard && !s->io->dead) {
 		call->detached = true;
 		return;
@@ -291,7 +313,7 @@ void grpc_client_input_end(struct rp_grpc_client_call *call)
 	h2_stream_input_end(&call->stream);
 }
 
-/* Starting. */
+/* ---- requests ---- */
 
 static nghttp2_nv call_nv(const char *name, const char *value)
 {
@@ -301,6 +323,7 @@ static nghttp2_nv call_nv(const char *name, const char *value)
 		.valuelen = strlen(value)};
 }
 
+/* Queues the request's HEADERS and assigns the stream. Returns 0, -E2BIG or -EPIPE. */
 static int call_submit(struct rp_grpc_client_call *call, const char *path,
 	const struct rp_grpc_header *headers, size_t header_count, uint64_t deadline_ns)
 {
@@ -338,6 +361,9 @@ static int call_submit(struct rp_grpc_client_call *call, const char *path,
 	return 0;
 }
 
+/*
+ * Creates a call. If no stream can be opened, `fail_task` later finishes the call with UNAVAILABLE.
+ */
 static struct rp_grpc_client_call *call_start(struct rp_grpc_channel *channel, const char *path,
 	const struct rp_grpc_header *headers, size_t header_count, uint64_t deadline_ns)
 {
@@ -392,7 +418,10 @@ struct rp_grpc_client_call *rp_grpc_channel_unary(struct rp_grpc_channel *channe
 		rp_grpc_client_call_half_close(call);
 		return call;
 	}
-	/* Told later, as any failure: the stream is reset, and the code stands for its end. */
+	/*
+	 * `done` must not run inside this function. The stored status is reported when the reset
+	 * closes the stream.
+	 */
 	call->code = RP_GRPC_RESOURCE_EXHAUSTED;
 	snprintf(call->message, sizeof(call->message), "grpc: too many bytes queued");
 	call_reset(call, NGHTTP2_CANCEL);

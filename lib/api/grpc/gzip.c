@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Compresses and decompresses whole gRPC messages with zlib. Decompression stops at a size limit,
+ * so a small message cannot expand without bound.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <zlib.h>
@@ -6,7 +12,8 @@
 #include <base/util/units.h>
 #include "server_priv.h"
 
-#define GZIP_WINDOW_BITS (15 + 16) /* a gzip header is asked for */
+/* Adding 16 selects the gzip format instead of the zlib format. */
+#define GZIP_WINDOW_BITS (15 + 16)
 #define GZIP_MEMORY_LEVEL 8
 
 int grpc_gzip_deflate(const uint8_t *data, size_t length, uint8_t **out, size_t *out_length)
@@ -49,7 +56,10 @@ int grpc_gzip_inflate(
 		if (have == size) {
 			uint8_t *grown;
 
-			/* One byte more than allowed tells a message that is too large. */
+			/*
+			 * The buffer may grow one byte beyond the limit, which reveals an oversized
+			 * message.
+			 */
 			size = RP_MIN(RP_MAX(size * 2, RP_MAX(length * 2, 1024u)), size_max + 1);
 			grown = have == size ? NULL : realloc(buf, size);
 			if (!grown) {

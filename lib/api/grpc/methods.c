@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The server's methods, and what became of their calls. */
+/*
+ * The gRPC server's method table, which maps a path such as "/etcdserverpb.KV/Range" to the
+ * service's callbacks and to that method's statistics.
+ */
 
 #include <errno.h>
 #include <stdlib.h>

@@ -2,31 +2,27 @@
 #pragma once
 
 /*
- * gRPC over HTTP/2, and plain HTTP on the same ports (http.h), on one rp_loop.
+ * The gRPC server, on which services such as the etcd API register their methods. The same ports
+ * also serve plain HTTP (api/http/request.h).
  *
- *   1. rp_grpc_server_new() with a configuration from rp_grpc_server_config_default().
- *   2. rp_grpc_server_add_methods() per service, rp_grpc_server_add_http() per HTTP path.
- *   3. rp_grpc_server_listen() per address: TCP plain or TLS, or a unix socket.
- *   4. Calls arrive as callbacks. Answer at once or later, in any order:
- *        unary          on_start?, on_message, then rp_grpc_call_send() + rp_grpc_call_finish()
- *        client stream  on_start?, on_message..., on_half_close, then send + finish
- *        server stream  on_start?, on_message, then send..., finish
- *        bidi           on_start?, on_message..., on_half_close?; send at any time; finish
- *   5. rp_grpc_server_drain() for a graceful stop, rp_grpc_server_destroy().
+ * 1. Create the server with rp_grpc_server_new().
+ * 2. Register services with rp_grpc_server_add_methods() and rp_grpc_server_add_http().
+ * 3. Open ports with rp_grpc_server_listen().
+ * 4. Handle calls in the callbacks of struct rp_grpc_call_ops. A service responds at once or later
+ * with rp_grpc_call_send(), and ends every call with rp_grpc_call_finish().
+ * 5. Stop with rp_grpc_server_drain() and rp_grpc_server_destroy().
  *
- * Life of a call: its handle is valid from on_start (or on_message) until rp_grpc_call_finish()
- * returns or on_cancel() returns, whichever is first; exactly one of the two happens, and no
- * callback comes after it. Each is allowed inside any callback of the call, and outside.
+ * A call's handle is valid from the first callback until rp_grpc_call_finish() or on_cancel()
+ * returns. Exactly one of those two ends each call, and no callback follows. A service may finish a
+ * call inside or outside a callback. Output is batched and written at the end of the loop
+ * iteration.
  *
- * Limits. The server counts the memory of every connection against rp_http_limits.memory_bytes.
- * When memory or connections run out, it closes connections of the caller that has the most. A
- * service takes part in two ways: rp_http_conn_identify() tells the server who the caller is, and
- * rp_grpc_call_charge() reports the service's own state for a call. See docs/reference/limits.md.
+ * The server charges the memory of every connection against rp_http_limits.memory_bytes. When
+ * memory or connections run out, the server closes connections of the largest caller. A service
+ * identifies the caller with rp_http_conn_identify(), and reports its own memory with
+ * rp_grpc_call_charge(). See docs/reference/limits.md.
  *
- * The output of one loop iteration leaves in one write for each connection.
- *
- * All functions belong to the loop's thread. A server is not destroyed from within a callback.
- * Spec page: etcd-semantics, sections 1 (transport level), 12 and 13.
+ * All functions run on the thread of the event loop.
  */
 
 #include <stdbool.h>
@@ -49,6 +45,7 @@ struct rp_http_caller;
 struct rp_http_handler;
 struct rp_tls_config;
 
+/** Which directions of a method carry a stream of messages instead of exactly one message. */
 enum rp_grpc_kind {
 	RP_GRPC_UNARY,
 	RP_GRPC_CLIENT_STREAM,
@@ -58,11 +55,12 @@ enum rp_grpc_kind {
 
 /** Why a call ended before the service finished it. */
 enum rp_grpc_cancel {
-	RP_GRPC_CANCEL_RESET,	 /* the client's RST_STREAM */
-	RP_GRPC_CANCEL_LOST,	 /* the connection is gone */
-	RP_GRPC_CANCEL_DEADLINE, /* grpc-timeout; the client has been answered */
-	RP_GRPC_CANCEL_REFUSED,	 /* a limit or bad framing; the client has been answered */
-	RP_GRPC_CANCEL_STOPPED,	 /* the server ends; the client has been answered UNAVAILABLE */
+	RP_GRPC_CANCEL_RESET,	 /* The client cancelled with RST_STREAM. */
+	RP_GRPC_CANCEL_LOST,	 /* The connection has closed. */
+	RP_GRPC_CANCEL_DEADLINE, /* The deadline passed. The client has received the error. */
+	/* The request broke a limit or the framing. The client has received the error. */
+	RP_GRPC_CANCEL_REFUSED,
+	RP_GRPC_CANCEL_STOPPED, /* The server is shutting down. */
 };
 
 /** Keeps a request on its caller's account until the work ends, even if the call ends earlier. */
@@ -71,31 +69,39 @@ struct rp_grpc_hold {
 	size_t bytes;
 };
 
-/** What happens to a call. Any member may be NULL. `ctx` is the method's. */
+/** The callbacks of a method. Any member may be NULL. `ctx` is rp_grpc_method.ctx. */
 struct rp_grpc_call_ops {
-	/** Request headers are there, no message yet. */
+	/** Reports a new call whose metadata is available. No message has been delivered yet. */
 	void (*on_start)(struct rp_grpc_call *call, void *ctx);
-	/** One whole message, borrowed for the call. Unary and server stream: exactly once. */
+	/**
+	 * Receives one request message, valid during the callback. Unary and server-stream methods
+	 * receive at most one.
+	 */
 	void (*on_message)(
 		struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx);
-	/** The client sends no more messages. Not called for unary and server-stream methods. */
-	void (*on_half_close)(struct rp_grpc_call *call, void *ctx);
-	/** Last callback: stop the work, forget the handle. */
-	void (*on_cancel)(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
-	/** After rp_grpc_call_fits() said no: what was asked for fits now. */
-	void (*on_space)(struct rp_grpc_call *call, void *ctx);
-	/** The last byte of the message sent with this cookie (never 0) is in the kernel's socket.
+	/**
+	 * Reports the end of the request stream. Unary and server-stream methods do not receive
+	 * this callback.
 	 */
+	void (*on_half_close)(struct rp_grpc_call *call, void *ctx);
+	/**
+	 * Reports that the call has ended. The service must stop its work and must not use the
+	 * handle afterwards.
+	 */
+	void (*on_cancel)(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
+	/** Reports that the message for which rp_grpc_call_fits() returned false fits now. */
+	void (*on_space)(struct rp_grpc_call *call, void *ctx);
+	/** Reports that the kernel has accepted the last byte of the message with this cookie. */
 	void (*on_written)(struct rp_grpc_call *call, uint64_t cookie, void *ctx);
 };
 
-/** One line of a service's table; borrowed by the server until it is destroyed. */
+/** One entry of a service's method table. The entry must outlive the server. */
 struct rp_grpc_method {
-	const char *path; /* "/etcdserverpb.KV/Range" */
+	const char *path; /* For example "/etcdserverpb.KV/Range". */
 	enum rp_grpc_kind kind;
 	const struct rp_grpc_call_ops *ops;
 	void *ctx;
-	/** Largest request message of this method, bytes; 0: the server's limit. */
+	/** The largest request message of this method in bytes. 0 selects the server's limit. */
 	size_t message_bytes_max;
 };
 
@@ -104,14 +110,14 @@ struct rp_grpc_server_config {
 	/** A server on the same loop whose `connections` and `memory_bytes` are shared, or NULL. */
 	struct rp_grpc_server *shares_limits_with;
 	/**
-	 * Accept compressed requests (gzip), and compress answers to those who send them; else
-	 * UNIMPLEMENTED, which is what etcd does.
+	 * Accepts gzip-compressed requests, and compresses the responses to those requests. If
+	 * false, such requests fail with UNIMPLEMENTED, as in etcd.
 	 */
 	bool accept_gzip;
 };
 
 /* clang-format off */
-/** Each only grows. */
+/** The server's counters, which only increase. */
 #define RP_GRPC_SERVER_COUNTERS(X)                                                        \
 	X(conns_accepted, "Client connections accepted")                                         \
 	X(conns_refused_limit, "Client connections refused because limits.connections was reached")        \
@@ -141,7 +147,7 @@ struct rp_grpc_server_config {
 	X(received_bytes, "Bytes read from client connections")                                            \
 	X(sent_bytes, "Bytes written to client connections")                                          \
 	X(socket_writes, "Write system calls on client connections")
-/** What there is now. */
+/** The server's gauges, which show current values. */
 #define RP_GRPC_SERVER_GAUGES(X)                                                          \
 	X(conns_open, "Open client connections")                                                 \
 	X(calls_open, "gRPC calls in progress")                                                       \
@@ -153,23 +159,25 @@ struct rp_grpc_server_config {
 	RP_GRPC_SERVER_GAUGES(X)
 /* clang-format on */
 
+/** Returns a snapshot of the server's counters and gauges. */
 struct rp_grpc_server_stats {
 #define X(name, help) uint64_t name;
 	RP_GRPC_SERVER_STATS(X)
 #undef X
 };
 
-/** What became of a method's calls; HTTP requests that were made calls (bridge.h) count as well. */
+/** The statistics of one method. Calls from the JSON gateway are included. */
 struct rp_grpc_method_stats {
 	uint64_t started, messages_in, messages_out;
-	uint64_t handled[RP_GRPC_CODE_COUNT]; /**< by code; CANCELLED: reset, or the connection lost
-					       */
+	/** Ended calls by status code. A reset or a lost connection counts as CANCELLED. */
+	uint64_t handled[RP_GRPC_CODE_COUNT];
 };
 
+/** Returns the default configuration, which does not accept gzip. */
 struct rp_grpc_server_config rp_grpc_server_config_default(void);
 
 /**
- * Replaces the limits. Open connections keep the number of streams that they were told, and stay
+ * Replaces the limits. Open connections keep the stream limit that was announced to them, and stay
  * open above a lower connection limit. A lower memory limit takes effect with the next request.
  */
 void rp_grpc_server_set_limits(struct rp_grpc_server *server, const struct rp_http_limits *limits);
@@ -184,52 +192,80 @@ void rp_grpc_server_set_limits(struct rp_grpc_server *server, const struct rp_ht
 int rp_grpc_server_allow_browsers(struct rp_grpc_server *server, const char *const *origins,
 	size_t origin_count, const char *const *hosts, size_t host_count);
 
-/** Borrows `loop`; copies `config`. NULL and errno. */
+/**
+ * Creates a server without listeners. `loop` must outlive the server, and `config` is copied.
+ * @return The server, or NULL with errno set.
+ */
 struct rp_grpc_server *rp_grpc_server_new(
 	struct rp_loop *loop, const struct rp_grpc_server_config *config);
-/** Cancels what is open (RP_GRPC_CANCEL_STOPPED, then connections closed). destroy(NULL) is fine.
+
+/**
+ * Closes all connections and frees the server. Open calls are cancelled with
+ * RP_GRPC_CANCEL_STOPPED. Do not call this function from a callback of a call. `server` may be
+ * NULL.
  */
 void rp_grpc_server_destroy(struct rp_grpc_server *server);
 
-/** 0, -EEXIST for a path that is there, -EINVAL for one that is not "/service/method", -ENOMEM. */
+/**
+ * Registers `count` methods, which must outlive the server.
+ * @return 0, -EEXIST for a duplicate path, -EINVAL for a path that is not "/service/method", or
+ *   -ENOMEM. The methods before the faulty one stay registered.
+ */
 int rp_grpc_server_add_methods(
 	struct rp_grpc_server *server, const struct rp_grpc_method *methods, size_t count);
-/** Borrows the table until destroy; see http.h. 0, -EEXIST, -ENOMEM. */
+
+/**
+ * Registers `count` handlers of plain HTTP requests, which must outlive the server.
+ * @return 0, -EEXIST for a duplicate path, or -ENOMEM.
+ */
 int rp_grpc_server_add_http(
 	struct rp_grpc_server *server, const struct rp_http_handler *handlers, size_t count);
 
 /**
- * Listens on "host:port", "[v6]:port", ":port" (every address) or "unix:/path" ("unix:@name" is
- * abstract). "localhost" is 127.0.0.1 and ::1 where the host has it. Port 0 takes a free one. `tls`
- * (a reference is taken) makes it a TLS port with ALPN h2 and http/1.1. A unix path that no process
- * listens on any more is replaced.
- * Returns a listener number >= 0 for the functions below, or -errno. *port (may be NULL) is the
- * port got. Names are resolved with getaddrinfo(3), which may block: call it at start.
+ * Starts listening on an address. Resolving a host name can block, so call this function at
+ * startup.
+ * @param address "host:port", "[v6]:port", ":port" (all interfaces), "unix:/path" or
+ *   "unix:@abstract". "localhost" means 127.0.0.1 and, if available, ::1. Port 0 selects a free
+ *   port. A stale unix socket file is replaced.
+ * @param tls The TLS configuration, of which the listener takes a reference, or NULL for plaintext.
+ * @param port Receives the bound port. May be NULL.
+ * @return The listener's number, which is 0 or greater, or -errno.
  */
 int rp_grpc_server_listen(struct rp_grpc_server *server, const char *address,
 	struct rp_tls_config *tls, uint16_t *port);
-/** New connections of this listener use `tls` from now on; those open keep what they have. */
+
+/**
+ * Replaces a listener's TLS configuration, and takes a reference to `tls`. Open connections keep
+ * the old configuration.
+ */
 void rp_grpc_server_set_tls(struct rp_grpc_server *server, int listener, struct rp_tls_config *tls);
 /** Puts the new connections of a listener into the class RP_HTTP_TRUSTED. */
 void rp_grpc_server_trust_listener(struct rp_grpc_server *server, int listener);
-/** Closes the listening sockets; connections stay. Unix paths are unlinked. */
+
+/** Closes the listening sockets and removes their unix paths. Open connections continue. */
 void rp_grpc_server_close_listeners(struct rp_grpc_server *server);
+
 /**
- * Serves a connected stream socket as if it had been accepted (takes the descriptor, also on
- * failure). 0 or -errno.
+ * Serves a connected stream socket as if a listener had accepted it. The server owns `fd`, also on
+ * failure.
+ * @param tls The TLS configuration, or NULL for plaintext.
+ * @return 0 or -errno.
  */
 int rp_grpc_server_attach(struct rp_grpc_server *server, int fd, struct rp_tls_config *tls);
 
 /**
- * Graceful stop: listeners closed; GOAWAY to every connection; calls in flight may finish; after
- * `grace_ns` what is left is cancelled with UNAVAILABLE `text` and connections are closed.
- * Streaming calls are the services' to end: they would last for ever. `on_drained` is called once,
- * when no connection is left; the server may be destroyed in it.
+ * Starts a graceful shutdown. The server closes its listeners and sends GOAWAY on every connection.
+ * Calls in progress may finish. Services should end their streaming calls themselves.
+ * @param grace_ns After this time, the remaining calls fail with UNAVAILABLE and the connections
+ *   close.
+ * @param text The status message for those calls. The server copies the text.
+ * @param on_drained Called once with `ctx` when no connection is left, and may destroy the server.
+ *   May be NULL.
  */
 void rp_grpc_server_drain(struct rp_grpc_server *server, uint64_t grace_ns, const char *text,
 	rp_loop_fn on_drained, void *ctx);
 
-/** `fn` is called once for each method, in no order. */
+/** Calls `fn` with `ctx` for each method and its statistics, in the order of registration. */
 void rp_grpc_server_each_method(const struct rp_grpc_server *server,
 	void (*fn)(void *ctx, const struct rp_grpc_method *method,
 		const struct rp_grpc_method_stats *stats),
@@ -237,42 +273,52 @@ void rp_grpc_server_each_method(const struct rp_grpc_server *server,
 
 struct rp_grpc_server_stats rp_grpc_server_stats(const struct rp_grpc_server *server);
 
-/* A call. */
+/* ---- calls ---- */
 
 /**
- * Queues one message, copied. `cookie` other than 0 asks for on_written(). 0, or
- *   -ENOBUFS  over call_out_bytes (streaming calls) or conn_out_bytes: nothing was queued. A
- * message is always taken while nothing else is queued there, so the bound is limit + 1 message;
- *   -E2BIG    for a call of the JSON gateway whose message is too large as JSON;
- *   -ENOMEM.
+ * Queues a copy of one response message. A message is always accepted while nothing else is queued,
+ * so the queue can exceed its limit by one message.
+ * @param cookie A nonzero value requests on_written() for this message.
+ * @return 0; -ENOBUFS above `call_out_bytes` (streaming calls only) or `conn_out_bytes`; -E2BIG if
+ *   the call came from the JSON gateway and the JSON text is too large; or -ENOMEM.
  */
 int rp_grpc_call_send(struct rp_grpc_call *call, const void *data, size_t length, uint64_t cookie);
-/** The same without a copy: takes `data` from malloc(3), also on failure. */
-int rp_grpc_call_send_take(struct rp_grpc_call *call, void *data, size_t length, uint64_t cookie);
+
 /**
- * Ends the call, after the messages queued. `message` (NULL is "") is copied. The handle is gone.
- * Without any message sent, an error goes out as Trailers-Only.
+ * Works as rp_grpc_call_send() without a copy. `data` comes from malloc(3), and the server frees
+ * it, also on failure.
+ */
+int rp_grpc_call_send_take(struct rp_grpc_call *call, void *data, size_t length, uint64_t cookie);
+
+/**
+ * Ends the call with a status, which the client receives after the queued messages. The handle
+ * becomes invalid.
+ * @param message The status message, which is copied. May be NULL.
  */
 void rp_grpc_call_finish(struct rp_grpc_call *call, enum rp_grpc_code code, const char *message);
-/** send() of one message, then finish() OK; finishes with RESOURCE_EXHAUSTED when it cannot queue.
+
+/**
+ * Sends one message and finishes the call with OK, or with RESOURCE_EXHAUSTED if the message cannot
+ * be queued.
  */
 void rp_grpc_call_reply(struct rp_grpc_call *call, const void *data, size_t length);
 /** Works as rp_grpc_call_reply() without a copy. Takes `data`, which comes from malloc(3). */
 void rp_grpc_call_reply_take(struct rp_grpc_call *call, void *data, size_t length);
 
 /**
- * Bytes of messages (5 more each are framing) that can be written now without being parked: what is
- * left of the HTTP/2 windows of stream and connection and of the connection's own buffer, less what
- * is queued already; 0 while the socket takes no more.
+ * Returns how many message bytes can be sent now without waiting for the client. The result
+ * considers the HTTP/2 windows and the queued output, and is 0 while the socket is blocked.
  */
 size_t rp_grpc_call_space(const struct rp_grpc_call *call);
+
 /**
- * Whether a message of `length` bytes can be written now without being parked. One that is larger
- * than half of the peer's whole window counts as fitting when half of the window is free. When
- * false, on_space() comes once, as soon as it would be true.
+ * Checks for backpressure before a message of `length` bytes is sent. A message larger than half of
+ * the client's window fits as soon as half of that window is free.
+ * @return True if the message should be sent now. After false, on_space() follows once.
  */
 bool rp_grpc_call_fits(struct rp_grpc_call *call, size_t length);
-/** Bytes queued and not yet given to the kernel's socket. */
+
+/** Returns the bytes that the call has queued and that have not been sent yet. */
 size_t rp_grpc_call_queued_bytes(const struct rp_grpc_call *call);
 
 /**
@@ -301,28 +347,52 @@ void rp_grpc_hold_end(struct rp_grpc_hold *hold);
 /** Returns the number of holds that the caller of `call` has. */
 uint32_t rp_grpc_call_caller_holds(const struct rp_grpc_call *call);
 
-/** No on_message() until resume; the client's window is not renewed meanwhile. Does not nest. */
+/**
+ * Stops on_message() and stops renewing the client's window, which applies backpressure. Pauses do
+ * not nest.
+ */
 void rp_grpc_call_pause_reading(struct rp_grpc_call *call);
-/** Messages held come in the next turn of the loop. */
+
+/** Resumes on_message(). Buffered messages are delivered after this function has returned. */
 void rp_grpc_call_resume_reading(struct rp_grpc_call *call);
 
+/** Attaches the service's own state to the call. The server never frees `user`. */
 void rp_grpc_call_set_user(struct rp_grpc_call *call, void *user);
+
+/** Returns the pointer that was passed to rp_grpc_call_set_user(), or NULL. */
 void *rp_grpc_call_user(const struct rp_grpc_call *call);
+
+/** Returns the connection that carries the call. */
 struct rp_http_conn *rp_grpc_call_conn(const struct rp_grpc_call *call);
+
+/** Returns the table entry of the method that was called. */
 const struct rp_grpc_method *rp_grpc_call_method(const struct rp_grpc_call *call);
-/** As rp_http_conn_peer_cn(), but NULL for a call that came as plain HTTP (bridge.h). */
+
+/**
+ * Returns the common name of the verified client certificate, or NULL. The result is always NULL
+ * for a call from the JSON gateway.
+ */
 const char *rp_grpc_call_peer_cn(const struct rp_grpc_call *call);
-/** Unique among the calls of the process's life; for logs and tokens. */
+
+/** Returns a number that is unique among all calls of this server. */
 uint64_t rp_grpc_call_id(const struct rp_grpc_call *call);
-/** When grpc-timeout runs out, RP_NEVER without one. */
+
+/** Returns the loop time at which the call's grpc-timeout expires, or RP_NEVER. */
 uint64_t rp_grpc_call_deadline_ns(const struct rp_grpc_call *call);
 
 /**
- * First value of a request header (lower-case name, e.g. "token", "authorization", ":authority"),
- * terminated, borrowed for the life of the call; NULL when absent. `length` may be NULL.
+ * Looks up a request header, such as "token" or ":authority".
+ * @param name The name in lower case.
+ * @param length Receives the value's length in bytes. May be NULL.
+ * @return The first value, which is terminated and valid as long as the call, or NULL.
  */
 const char *rp_grpc_call_metadata(
 	const struct rp_grpc_call *call, const char *name, size_t *length);
-/** The same for a "-bin" header, base64 decoded: bytes written, -ENOENT, -EINVAL or -ENOSPC. */
+
+/**
+ * Decodes the base64 value of a "-bin" request header into `out`, which has `size` bytes.
+ * @return The number of bytes, -ENOENT if the header is absent, -EINVAL for invalid base64, or
+ *   -ENOSPC.
+ */
 ssize_t rp_grpc_call_metadata_bin(
 	const struct rp_grpc_call *call, const char *name, uint8_t *out, size_t size);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Converts gRPC status codes, status messages and timeouts to and from their wire formats. */
+
 #include <api/grpc/status.h>
 
 #include <errno.h>
@@ -143,7 +146,9 @@ int rp_grpc_timeout_parse(const char *text, size_t length, uint64_t *ns)
 	for (size_t i = 0; i < RP_ARRAY_SIZE(status_units); i++) {
 		if (status_units[i].letter != text[length - 1])
 			continue;
-		/* 99999999 hours are more than 2^63 ns: RP_NEVER is as good. */
+		/*
+		 * The largest timeouts overflow 64 bits of nanoseconds, and count as no deadline.
+		 */
 		if (__builtin_mul_overflow(v, status_units[i].ns, ns))
 			*ns = RP_NEVER;
 		return 0;

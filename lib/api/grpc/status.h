@@ -2,14 +2,14 @@
 #pragma once
 
 /*
- * gRPC status codes, and the text forms that the protocol gives to status messages and timeouts
- * (PROTOCOL-HTTP2 of gRPC; spec page etcd-semantics, sections 1 and 12). Pure functions.
+ * gRPC status codes, and the text encodings of the grpc-status, grpc-message and grpc-timeout
+ * fields (gRPC's PROTOCOL-HTTP2 document). The functions have no state and run on any thread.
  */
 
 #include <stddef.h>
 #include <stdint.h>
 
-/** code, name as gRPC prints it, HTTP status of the JSON gateway. */
+/** Lists each code as X(name, value, HTTP status that the JSON gateway uses). */
 #define RP_GRPC_CODES(X)               \
 	X(OK, 0, 200)                  \
 	X(CANCELLED, 1, 499)           \
@@ -36,25 +36,43 @@ enum rp_grpc_code {
 };
 #define RP_GRPC_CODE_COUNT 17
 
-/** "OK", "NOT_FOUND", ...; "UNKNOWN" for a number that is no code. */
+/** Returns the static name of a code, such as "NOT_FOUND". An invalid code yields "UNKNOWN". */
 const char *rp_grpc_code_name(enum rp_grpc_code code);
-/** HTTP status with which the JSON gateway answers. */
+
+/** Returns the HTTP status with which the JSON gateway reports `code`. */
 int rp_grpc_code_to_http(enum rp_grpc_code code);
-/** What a client concludes from an answer without grpc-status (gRPC's http-grpc-status-mapping). */
+
+/**
+ * Returns the code for an HTTP response without grpc-status (gRPC's http-grpc-status-mapping
+ * document).
+ */
 enum rp_grpc_code rp_grpc_code_from_http(int status);
-/** The code of decimal text; UNKNOWN when it is none. */
+
+/** Parses the `length` bytes of a grpc-status value. Invalid text yields RP_GRPC_UNKNOWN. */
 enum rp_grpc_code rp_grpc_code_parse(const char *text, size_t length);
 
 /**
- * grpc-message: bytes below 0x20, above 0x7e and '%' as %XX. Writes at most `size` bytes without a
- * terminator, never half an escape, and returns how many.
+ * Percent-encodes a status message: '%' and all bytes outside 0x20 to 0x7e become %XX. A message
+ * that exceeds `size` bytes is truncated, but never inside an escape.
+ * @return The number of bytes written to `out`, which is not terminated.
  */
 size_t rp_grpc_message_encode(char *out, size_t size, const char *text, size_t length);
-/** The way back; a '%' without two hex digits stays as it is. `out` may be `text`. */
+
+/**
+ * Decodes a grpc-message value. An invalid escape is copied unchanged. `out` may equal `text`.
+ * @return The number of bytes written to `out`, at most `size`. `out` is not terminated.
+ */
 size_t rp_grpc_message_decode(char *out, size_t size, const char *text, size_t length);
 
-/** grpc-timeout: 1 to 8 digits and one of H M S m u n. 0 and *ns, or -EINVAL. Saturates. */
+/**
+ * Parses a grpc-timeout value, which is one to eight digits followed by H, M, S, m, u or n.
+ * @param ns Receives the timeout in nanoseconds, or RP_NEVER on overflow.
+ * @return 0 or -EINVAL.
+ */
 int rp_grpc_timeout_parse(const char *text, size_t length, uint64_t *ns);
-/** Writes the timeout with the finest unit that fits eight digits, terminated; returns the length.
+
+/**
+ * Formats a terminated grpc-timeout value in the finest unit that fits eight digits. Returns the
+ * length.
  */
 size_t rp_grpc_timeout_format(char out[16], uint64_t ns);

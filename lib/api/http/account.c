@@ -1,4 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Divides connections, memory and CPU time among callers. account.h explains callers and classes.
+ *
+ * Connections and memory are reclaimed by evicting a connection of the largest caller. CPU time is
+ * scheduled: each class has a budget for each loop iteration, and connections that exceed the
+ * budget wait in a round-robin queue of callers.
+ */
+
 #include <errno.h>
 #include <netinet/in.h>
 #include <stdlib.h>
@@ -20,7 +29,7 @@
 #define ACCOUNT_MEMORY_RETRY_NS (10 * RP_NS_PER_MS)
 /* Connections are evicted when no waiting message could be queued for this long. */
 #define ACCOUNT_MEMORY_WAIT_NS RP_NS_PER_S
-/* A connection counts as busy when its last turn took longer than this. */
+/* A connection counts as busy when its last time slice took longer than this. */
 #define ACCOUNT_BUSY_NS (RP_NS_PER_MS / 4)
 /* A value of `used_ns` that stops a class for the rest of the loop iteration. */
 #define ACCOUNT_PAUSED (UINT64_MAX / 2)
@@ -32,33 +41,38 @@ static const uint64_t class_budget_ns[] = {
 	[RP_HTTP_CLIENT] = 20 * RP_NS_PER_MS,
 };
 
+/* One source address or one user, with the resources charged to that caller. */
 struct rp_http_caller {
 	struct rp_hmap_node by_key;
 	struct rp_list class_node;
-	struct rp_list wait_node; /* in the class's round, while a connection waits for its turn */
+	/* In the class's `round`, while a connection waits for a slice. */
+	struct rp_list wait_node;
 	struct http_accounts *accounts;
 	enum rp_http_class class;
 	struct rp_list conns;
-	struct rp_list waiting[2]; /* connections that wait for their turn, indexed by `busy` */
-	bool busy_next;		   /* the queue that is served next */
-	uint64_t slice_ns;	   /* the time that the caller has used in its current turn */
+	struct rp_list waiting[2]; /* Connections that wait for a slice, indexed by `busy`. */
+	bool busy_next;		   /* The index of the `waiting` queue that is served next. */
+	/* The time used since the caller reached the head of the round. */
+	uint64_t slice_ns;
 	uint32_t conn_count, hold_count;
 	uint64_t bytes;
 };
 
+/* The callers of one enum rp_http_class, with their totals. */
 struct caller_class {
 	struct rp_hmap by_key;
 	struct rp_hmap_node *chains[1u << ACCOUNT_HASH_BITS];
-	struct rp_list callers; /* oldest first */
-	struct rp_list round;	/* callers with a connection that waits for its turn */
+	struct rp_list callers; /* All callers of the class, oldest first. */
+	struct rp_list round;	/* The callers that have a connection waiting for a slice. */
 	uint32_t conn_count;
 	uint64_t bytes;
-	uint64_t iteration_ns; /* the start of the loop iteration that `used_ns` belongs to */
+	uint64_t iteration_ns; /* The start of the loop iteration that `used_ns` belongs to. */
 	uint64_t used_ns;
 };
 
+/* The shared limits and all callers. Several servers on one loop may share this object. */
 struct http_accounts {
-	unsigned references; /* one for each server and one for each caller */
+	unsigned references; /* Each server and each caller has one reference. */
 	struct rp_loop *loop;
 	void (*evict)(struct rp_http_conn *conn);
 	uint32_t conns_max;
@@ -66,10 +80,10 @@ struct http_accounts {
 	uint64_t hash_seed;
 	struct caller_class classes[RP_HTTP_TRUSTED + 1];
 	struct rp_loop_timer round_timer, memory_timer, trim_timer;
-	uint64_t evicted_bytes; /* since the heap was last trimmed */
+	uint64_t evicted_bytes; /* The memory evicted since the heap was last trimmed. */
 	struct rp_list memory_waiters;
-	size_t memory_wanted;	  /* the size of the last message that had to wait */
-	uint64_t memory_short_ns; /* when messages began to wait without progress; 0 if none does */
+	size_t memory_wanted;	  /* The size of the last message that had to wait. */
+	uint64_t memory_short_ns; /* When messages began to wait without progress, or 0. */
 	uint64_t next_log_ns;
 };
 
@@ -211,6 +225,7 @@ static struct rp_http_conn *caller_least_needed(struct rp_http_caller *c)
 	return conn_in_caller(c->conns.next);
 }
 
+/* Returns the caller's connection that uses the most memory. */
 static struct rp_http_conn *caller_largest(struct rp_http_caller *c)
 {
 	struct rp_http_conn *largest = caller_least_needed(c);
@@ -231,6 +246,10 @@ uint64_t http_accounts_bytes(const struct http_accounts *a)
 	return a->classes[RP_HTTP_ANONYMOUS].bytes + a->classes[RP_HTTP_CLIENT].bytes;
 }
 
+/*
+ * Returns whether callers use more than `bytes_max`, or anonymous callers more than a third of the
+ * limit.
+ */
 static bool accounts_exceed(const struct http_accounts *a, uint64_t bytes_max)
 {
 	return http_accounts_bytes(a) > bytes_max ||
@@ -330,8 +349,7 @@ int http_account_open(struct rp_http_conn *conn, const struct http_addr *peer, b
 	c = caller_get(a, trusted ? RP_HTTP_TRUSTED : RP_HTTP_ANONYMOUS, account->address_key);
 	if (!c)
 		return -ENOMEM;
-	/* The first turn is short, so that it costs little to learn whether a connection is busy.
-	 */
+	/* The first slice is short, so the server learns cheaply whether a connection is busy. */
 	conn->io.slice_ns = ACCOUNT_BUSY_NS;
 	conn->io.read_bytes = HTTP_READ_BYTES_MIN;
 	caller_add(c, account);
@@ -360,7 +378,7 @@ void rp_http_conn_identify(struct rp_http_conn *conn, enum rp_http_class class, 
 		user ? rp_fnv1a(~a->hash_seed, user, strlen(user)) : account->address_key);
 	if (!c || c == account->caller)
 		return;
-	/* A connection that waits for its turn asks again as its new caller. */
+	/* A connection that waits for a slice must ask again under its new caller. */
 	if (!rp_list_empty(&account->wait_node)) {
 		http_socket_set_waiting(&conn->io.socket, false);
 		http_io_post_work(&conn->io);
@@ -424,6 +442,9 @@ bool http_account_has_memory(struct rp_http_conn *conn, size_t length)
 	return false;
 }
 
+/*
+ * Lets waiting streams retry, and evicts connections if no stream has made progress for too long.
+ */
 static void accounts_on_memory_timer(void *ctx)
 {
 	struct http_accounts *a = ctx;
@@ -498,7 +519,10 @@ bool http_account_may_work(struct rp_http_conn *conn)
 		(class_has_time(a, c->class) &&
 			(!account->busy || rp_list_empty(&class_of(c)->round))))
 		return true;
-	/* The socket leaves the poll set, so that a crowd cannot delay the events of others. */
+	/*
+	 * The socket leaves the poll set, so that many waiting connections cannot delay other
+	 * events.
+	 */
 	http_socket_set_waiting(&conn->io.socket, true);
 	rp_list_push_back(&c->waiting[account->busy], &account->wait_node);
 	if (rp_list_empty(&c->wait_node))
@@ -523,8 +547,8 @@ void http_account_worked(struct rp_http_conn *conn, uint64_t cost_ns)
 }
 
 /*
- * Takes the next connection from a class's round, or returns NULL. Callers get turns of equal time.
- * A caller's turns go to its busy and its quiet connections alternately, so a flood delays a quiet
+ * Takes the next connection from a class's round, or returns NULL. All callers get equal time. A
+ * caller's slices go to its busy and its quiet connections alternately, so a flood delays a quiet
  * connection from the same address only briefly.
  */
 static struct rp_http_conn *class_next(struct caller_class *class)
@@ -552,6 +576,7 @@ static struct rp_http_conn *class_next(struct caller_class *class)
 	return NULL;
 }
 
+/* Runs waiting connections until each class has used up its budget for this loop iteration. */
 static void accounts_on_round_timer(void *ctx)
 {
 	struct http_accounts *a = ctx;
@@ -559,7 +584,7 @@ static void accounts_on_round_timer(void *ctx)
 	for (enum rp_http_class i = RP_HTTP_ANONYMOUS; i < RP_HTTP_TRUSTED; i++) {
 		struct rp_http_conn *conn;
 
-		/* The queue has a slice of its own, because quiet connections may bypass it. */
+		/* The queue gets a fresh budget, because quiet connections may bypass the queue. */
 		if (a->classes[i].used_ns < ACCOUNT_PAUSED)
 			a->classes[i].used_ns = 0;
 		while (class_has_time(a, i) && (conn = class_next(&a->classes[i]))) {

@@ -21,14 +21,14 @@ struct http_accounts;
 
 /** The part of a connection that the accounts own. */
 struct http_account {
-	struct rp_http_caller *caller; /* NULL after the connection was evicted */
-	struct rp_list caller_node;    /* in the caller's connections, oldest first */
-	struct rp_list wait_node;      /* in a queue of connections that wait for their turn */
-	struct rp_list memory_node;    /* in the list of connections that wait for memory */
-	uint64_t address_key;	       /* hash of the source address */
-	uint64_t bytes;		       /* what the caller has been charged for the connection */
-	bool is_user;		       /* the caller is a user, not an address */
-	bool busy;		       /* the connection's last turn was expensive */
+	struct rp_http_caller *caller; /* NULL after the connection was evicted. */
+	struct rp_list caller_node;    /* In the caller's list of connections, oldest first. */
+	struct rp_list wait_node;      /* In a queue of connections that wait for a time slice. */
+	struct rp_list memory_node;    /* In the list of connections that wait for memory. */
+	uint64_t address_key;	       /* A hash of the source address. */
+	uint64_t bytes;		       /* The memory charged to the caller for this connection. */
+	bool is_user;		       /* The caller is a user rather than an address. */
+	bool busy;		       /* The connection's last time slice was expensive. */
 };
 
 /**
@@ -40,7 +40,8 @@ struct http_accounts *http_accounts_new(
 	struct rp_loop *loop, void (*evict)(struct rp_http_conn *conn));
 /** Takes one more reference, and returns `accounts`. */
 struct http_accounts *http_accounts_ref(struct http_accounts *accounts);
-/** Drops one reference. */
+
+/** Drops one reference, and frees the accounts with the last reference. */
 void http_accounts_unref(struct http_accounts *accounts);
 /** Sets the number of connections and the bytes that all untrusted callers share. */
 void http_accounts_set_limits(struct http_accounts *accounts, uint32_t connections, uint64_t bytes);
@@ -67,9 +68,10 @@ void http_account_update(struct rp_http_conn *conn);
  * is flushed again shortly, which notifies the streams that wait for space.
  */
 bool http_account_has_memory(struct rp_http_conn *conn, size_t length);
+
 /**
  * Returns whether the connection may process input now. After false, the connection waits in a
- * queue, and the accounts call http_io_work() when its turn has come.
+ * queue, and the accounts call http_io_work() when the connection's time slice begins.
  */
 bool http_account_may_work(struct rp_http_conn *conn);
 /** Records that the connection has processed input for `cost_ns`. */

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Parses the address syntax of addr.h, and converts addresses to and from struct sockaddr. */
+
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netdb.h>
@@ -29,7 +32,10 @@ int http_target_parse(struct http_target *t, const char *address)
 		colon = end ? end + 1 : NULL;
 	} else {
 		end = colon = strrchr(host, ':');
-		/* More than one colon without brackets is not to be cut at a guess. */
+		/*
+		 * An IPv6 address without brackets is ambiguous, because the last group could be
+		 * the port.
+		 */
 		if (end && memchr(host, ':', (size_t)(end - host)))
 			return -EINVAL;
 	}
@@ -53,6 +59,7 @@ static void addr_set_port(struct http_addr *a, const char *port)
 		((struct sockaddr_in6 *)&a->sa)->sin6_port = n;
 }
 
+/* Converts a numeric IPv4 or IPv6 address. Returns 0, or -ENOENT if `host` is a name. */
 static int addr_of_text(struct http_addr *a, const char *host, const char *port)
 {
 	struct sockaddr_in *v4 = (struct sockaddr_in *)&a->sa;
@@ -72,6 +79,7 @@ static int addr_of_text(struct http_addr *a, const char *host, const char *port)
 	return 0;
 }
 
+/* Converts a unix path, where a leading '@' selects the abstract namespace. Returns 1. */
 static int addr_of_unix(struct http_addr *a, const char *path)
 {
 	struct sockaddr_un *un = (struct sockaddr_un *)&a->sa;
@@ -97,7 +105,7 @@ int http_target_addresses(const struct http_target *t, struct http_addr out[HTTP
 		(void)addr_of_text(&out[1], "::1", t->port);
 		return 2;
 	}
-	/* One socket that takes both families, where the host has both. */
+	/* An empty host becomes "::", which accepts both IPv4 and IPv6 on one socket. */
 	if (addr_of_text(&out[0], t->host[0] ? t->host : "::", t->port) < 0)
 		return -ENOENT;
 	return 1;

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/*
- * Addresses: "host:port", "[v6]:port", ":port", "unix:/path", "unix:@abstract".
+/**
+ * Socket addresses for listeners and client channels. The text forms are "host:port", "[v6]:port",
+ * ":port" (all interfaces), "unix:/path" and "unix:@abstract". Any thread may call these functions.
  */
 
 #include <stdbool.h>
@@ -11,30 +12,40 @@
 
 #define HTTP_HOST_BYTES 256
 #define HTTP_PEER_BYTES 64
-/* Addresses of one name that are used. */
+/* The most addresses that are used for one host name. */
 #define HTTP_ADDR_MAX 8
 
+/** One resolved socket address. */
 struct http_addr {
 	struct sockaddr_storage sa;
 	socklen_t length;
 };
 
+/** An address that has been parsed but not resolved. */
 struct http_target {
 	bool is_unix;
-	char host[HTTP_HOST_BYTES]; /* or the unix path, with its '@' */
+	char host[HTTP_HOST_BYTES]; /* The host, or the unix path including any leading '@'. */
 	char port[8];
 };
 
-/** Cuts an address into its parts. 0 or -EINVAL. */
+/** Splits the text `address` into host and port. Returns 0 or -EINVAL. */
 int http_target_parse(struct http_target *t, const char *address);
+
 /**
- * Addresses that need no resolver: numeric, "localhost" (127.0.0.1 and ::1), "" (any), unix.
- * Returns how many, or -ENOENT when a name has to be looked up.
+ * Converts a target that needs no DNS lookup: a numeric address, "localhost" (127.0.0.1 and ::1),
+ * an empty host or a unix path.
+ * @return The number of addresses stored in `out`, or -ENOENT if the name must be resolved.
  */
 int http_target_addresses(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX]);
-/** getaddrinfo(3): blocks. Returns how many (> 0), or -ENOENT. */
+
+/**
+ * Resolves a host name with getaddrinfo(3), which blocks. Returns the number of addresses or
+ * -ENOENT.
+ */
 int http_target_resolve(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX]);
-/** "127.0.0.1:4711", "[::1]:4711", "unix". */
+
+/** Formats an address as "127.0.0.1:4711", "[::1]:4711" or "unix". */
 void http_addr_format(const struct http_addr *a, char out[HTTP_PEER_BYTES]);
-/** Loopback or unix. */
+
+/** Returns whether the address is a loopback address or a unix socket. */
 bool http_addr_is_local(const struct http_addr *a);

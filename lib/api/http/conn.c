@@ -1,10 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The operations on a server connection that services and the two HTTP versions share: accessors
+ * and requests to close. conn_driver.c creates and destroys connections.
+ */
+
 #include <errno.h>
 #include <fcntl.h>
 
 #include "http_priv.h"
 
-/* How long the last output of a connection may take. */
+/* The time allowed for writing the last output of a closing connection. */
 #define CONN_FINISH_NS (10 * RP_NS_PER_S)
 
 void http_conn_finish(struct rp_http_conn *conn)
@@ -68,7 +74,10 @@ int rp_http_conn_dup_socket(struct rp_http_conn *conn)
 
 void rp_http_conn_close(struct rp_http_conn *conn)
 {
-	/* By a task: the caller may be within the connection's own input. */
+	/*
+	 * A task destroys the connection, because the caller may be running inside the connection's
+	 * input.
+	 */
 	conn->finishing = true;
 	http_io_lost(&conn->io, 0, "closed here");
 }

@@ -1,4 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Drives a server connection from accept to destruction.
+ *
+ * A new connection first detects its HTTP version. This file then routes the events of the I/O
+ * engine to http1.c or http2.c, runs the connection's timers, and updates the server's statistics
+ * and the caller's account.
+ */
+
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
@@ -13,9 +22,9 @@
 #include "liveness_priv.h"
 #include "http_priv.h"
 
-/* A persistent HTTP/1.1 connection without a request. */
+/* An HTTP/1.1 connection is closed after this long without a request. */
 #define CONN_HTTP1_IDLE_NS (75 * RP_NS_PER_S)
-/* How long a peer may take to end a connection that we have ended. */
+/* The time that the client has to close its side after the server has closed. */
 #define CONN_LINGER_NS RP_NS_PER_S
 
 static void conn_open_http1(struct rp_http_conn *conn)
@@ -27,11 +36,14 @@ static void conn_open_http1(struct rp_http_conn *conn)
 		rp_loop_timer_in(conn->io.loop, &conn->timer, CONN_HTTP1_IDLE_NS);
 }
 
-/* ops of the wire and the session */
+/* ---- callbacks of the I/O engine ---- */
 
 static void conn_input(struct http_io *io, const uint8_t *data, size_t length);
 
-/* Decides by ALPN, else by the first bytes, which protocol is spoken. */
+/*
+ * Selects the HTTP version by ALPN or, without ALPN, by comparing the first bytes with the HTTP/2
+ * preface. The collected bytes are then replayed to that version's parser.
+ */
 static void conn_sniff(struct rp_http_conn *conn, const uint8_t *data, size_t length)
 {
 	const char *alpn = conn->io.socket.tls ? rp_tls_alpn(conn->io.socket.tls) : NULL;
@@ -81,6 +93,7 @@ static bool conn_ended(struct http_io *io)
 	return conn->mode == HTTP_CONN_HTTP1 && http1_input_ended(conn);
 }
 
+/* Adds the connection's activity since the previous call to the server's statistics. */
 static void conn_update_stats(struct rp_http_conn *conn)
 {
 	struct http_stats *st = &conn->server->stats;
@@ -146,6 +159,7 @@ static void conn_linger(struct http_io *io)
 	rp_loop_timer_in(io->loop, &http_conn_of(io)->timer, CONN_LINGER_NS);
 }
 
+/* Counts the cause of the close, and schedules the connection's destruction. */
 static void conn_lost(struct http_io *io, int error, const char *reason)
 {
 	struct rp_http_conn *conn = http_conn_of(io);
@@ -189,8 +203,12 @@ static const struct http_io_ops conn_ops = {
 	.worked = conn_worked,
 };
 
-/* Life. */
+/* ---- timers and life cycle ---- */
 
+/*
+ * Handles the connection's main timer. Depending on the state, the timer limits the close, the
+ * handshake or HTTP/1.1 idleness, or drives the HTTP/2 keepalive ping.
+ */
 static void conn_on_timer(void *ctx)
 {
 	struct rp_http_conn *conn = ctx;
@@ -225,6 +243,7 @@ static void conn_on_timer(void *ctx)
 	rp_loop_timer_in(conn->io.loop, &conn->timer, config->ping_timeout_ns);
 }
 
+/* Closes the connection if the client's host has stopped acknowledging TCP segments. */
 static void conn_on_liveness_timer(void *ctx)
 {
 	struct rp_http_conn *conn = ctx;
@@ -282,8 +301,10 @@ int http_conn_new(struct http_server *server, int fd, const struct http_addr *pe
 	http_io_init(&conn->io, server->loop, &conn_ops);
 	conn->io.in_bytes_max = server->config.limits.conn_in_bytes;
 	conn->io.in_window_bytes = server->config.limits.conn_window_bytes;
-	/* Writes are collected already; waiting for more would only delay (not a TCP socket: no
-	 * matter). */
+	/*
+	 * The I/O engine batches writes, so Nagle's algorithm would only add delay. The call fails
+	 * harmlessly on a unix socket.
+	 */
 	(void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
 	error = http_socket_open(
 		&conn->io.socket, server->loop, fd, EPOLLIN, session, http_io_on_events, &conn->io);
@@ -322,7 +343,7 @@ void http_conn_destroy(struct rp_http_conn *conn, enum http_close_reason why)
 	http1_close(conn);
 	conn_update_stats(conn);
 	http_io_release(&conn->io);
-	conn_update_stats(conn); /* what was held is not any more */
+	conn_update_stats(conn); /* This second update removes the freed buffers from the gauges. */
 	rp_loop_timer_cancel(&conn->timer);
 	rp_loop_timer_cancel(&conn->liveness_timer);
 	rp_loop_task_cancel(&conn->close_task);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Reads PEM files and builds TLS configurations from them. The file buffers are wiped after use,
+ * because one of the files contains a private key.
+ */
+
 #include <api/http/credentials.h>
 
 #include <errno.h>
@@ -9,7 +15,7 @@
 #include <base/util/units.h>
 #include <base/tls/tls.h>
 
-/* More is no certificate chain. */
+/* A file of this size cannot be a certificate chain, so reading stops here. */
 #define CREDENTIALS_FILE_BYTES_MAX (1u << 20)
 
 struct credentials_file {
@@ -18,6 +24,7 @@ struct credentials_file {
 	size_t length;
 };
 
+/* Reads a whole file. A NULL or empty path yields no data. Returns 0 or -errno. */
 static int credentials_read(struct credentials_file *f, const char *path)
 {
 	FILE *in;
@@ -51,6 +58,7 @@ static struct rp_span credentials_span(const struct credentials_file *f)
 	return (struct rp_span){.data = f->data, .length = f->length};
 }
 
+/* Completes `params` with the contents of the files, and creates the configuration. */
 static struct rp_tls_config *credentials_load(const struct rp_http_tls_files *files,
 	struct rp_tls_params *params, char *error, size_t error_size)
 {

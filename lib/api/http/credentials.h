@@ -2,7 +2,8 @@
 #pragma once
 
 /*
- * TLS configuration from files. Reading files blocks: at start and on reload only.
+ * Loads TLS configurations for HTTP servers and gRPC clients from files. The functions block while
+ * they read, so call them only at startup and on reload.
  */
 
 #include <stdbool.h>
@@ -10,22 +11,24 @@
 
 struct rp_tls_config;
 
-/** PEM files; NULL or "" where there is none. */
+/** The paths of the PEM files, and the TLS options. An unused path is NULL or "". */
 struct rp_http_tls_files {
 	const char *cert, *key;
 	const char *ca;
-	const char *crl;	   /* of certificates that `ca` has taken back */
-	const char *const *suites; /* see rp_tls_params */
+	const char *crl;	   /* The list of certificates that `ca` has revoked. */
+	const char *const *suites; /* See rp_tls_params.suites. */
 	bool require_client_cert;
 	bool skip_verify;
 };
 
 /**
- * A server's configuration, ALPN h2 and http/1.1. One reference (rp_tls_config_unref()), or NULL
- * with a text in `error` that names the file.
+ * Creates a server configuration that offers the ALPN protocols h2 and http/1.1.
+ * @param error Receives a message that names the faulty file, in at most `error_size` bytes.
+ * @return A configuration that the caller releases with rp_tls_config_unref(), or NULL on failure.
  */
 struct rp_tls_config *rp_http_tls_server(
 	const struct rp_http_tls_files *files, char *error, size_t error_size);
-/** A client's, ALPN h2. */
+
+/** Creates a client configuration that offers h2. Otherwise works as rp_http_tls_server(). */
 struct rp_tls_config *rp_http_tls_client(
 	const struct rp_http_tls_files *files, char *error, size_t error_size);

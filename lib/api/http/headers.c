@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Stores the header fields of a request, and checks the HTTP/2 rules for a request's header list.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -9,8 +14,10 @@
 #include <api/http/headers.h>
 #include <api/http/heap.h>
 
+/* HTTP/2 adds this much to the size of each field (RFC 9113, 6.5.2). */
 #define HEADERS_OVERHEAD_BYTES 32u
 
+/* Makes space for one more entry and `text` more bytes. Returns 0 or -ENOMEM. */
 static int headers_reserve(struct http_headers *h, size_t text)
 {
 	if (h->text_length + text > h->text_size) {
@@ -35,6 +42,7 @@ static int headers_reserve(struct http_headers *h, size_t text)
 	return 0;
 }
 
+/* Appends a terminated copy of `text`, and returns the offset of the copy. */
 static uint32_t headers_put(struct http_headers *h, const char *text, size_t length)
 {
 	uint32_t at = h->text_length;
@@ -90,7 +98,7 @@ unsigned http_headers_count(const struct http_headers *h, const char *name)
 	return count;
 }
 
-/* Fields of one connection, which HTTP/2 has not (RFC 9113, 8.2.2). */
+/* Returns whether a field is connection-specific, which HTTP/2 forbids (RFC 9113, 8.2.2). */
 static bool headers_forbid(const char *name, const char *value)
 {
 	static const char *const names[] = {

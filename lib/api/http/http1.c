@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * HTTP/1.1 (RFC 9112) for plain requests: persistent connections, one request at a time, bodies by
- * length or in chunks. What follows a request waits in the input buffer until it is answered.
+ * The HTTP/1.1 side of the server (RFC 9112). Connections are persistent and handle one request at
+ * a time. A pipelined request waits in the input buffer until the previous response has ended.
  *
- * The parser is strict wherever a proxy could see the end of a request elsewhere (request
+ * The parser is strict wherever a proxy could disagree about the end of a request (request
  * smuggling). Lines end with CR LF only, and a request has at most one framing header. A request
- * that breaks a rule ends the connection.
+ * that breaks a rule closes the connection.
  */
 
 #include <ctype.h>
@@ -19,29 +19,31 @@
 #include <base/util/assert.h>
 #include "http_priv.h"
 
-/* Input read ahead of the request in work. */
+/* Reading pauses when this much pipelined input waits behind the current request. */
 #define HTTP1_AHEAD_BYTES (64u << 10)
 /* The next request waits while more than this many bytes of responses are unread. */
 #define HTTP1_UNREAD_BYTES (64u << 10)
 #define HTTP1_CHUNK_LINE_BYTES 256
 #define HTTP1_HEX_DIGITS "0123456789abcdefABCDEF"
 
+/* The part of a request that the parser expects next. */
 enum http1_state {
 	HTTP1_REQUEST_LINE,
 	HTTP1_FIELDS,
-	HTTP1_BODY,	  /* `body_left` bytes */
-	HTTP1_CHUNK_SIZE, /* a line with the next chunk's size */
-	HTTP1_CHUNK,	  /* `body_left` bytes, then CR LF */
+	HTTP1_BODY,	  /* The remaining `body_left` bytes of the body. */
+	HTTP1_CHUNK_SIZE, /* The line with the next chunk's size. */
+	HTTP1_CHUNK,	  /* The remaining `body_left` bytes of a chunk. */
 	HTTP1_CHUNK_END,
 	HTTP1_TRAILERS,
-	HTTP1_RESPONDING, /* the request is its handler's */
-	HTTP1_CLOSE,	  /* nothing is read any more */
+	HTTP1_RESPONDING, /* The handler has the request, so the parser waits. */
+	HTTP1_CLOSE,	  /* The connection is closing, so input is ignored. */
 };
 
-/* A piece of an answer whose way to the socket is asked for. */
+/* A chunk of the response for which the handler wants on_written(). */
 struct http1_mark {
 	struct rp_list node;
-	uint64_t cookie, position; /* among the plain bytes of the wire */
+	/* The chunk is written when the socket's `plain_sent` reaches `position`. */
+	uint64_t cookie, position;
 };
 
 /* A queue of bytes. The bytes from `head` up to `tail` are valid. */
@@ -50,20 +52,22 @@ struct http1_buffer {
 	size_t head, tail, size;
 };
 
+/* The parser and the output buffer of one connection. */
 struct http1_conn {
 	enum http1_state state;
 	struct http1_buffer in, out;
-	size_t scanned;	    /* bytes at the start of the input that contain no line end */
-	size_t field_bytes; /* the size of the request's head and trailers so far */
+	size_t scanned;	    /* The bytes at the start of the input that contain no line end. */
+	size_t field_bytes; /* The size of the request's head and trailers so far. */
 	struct http_headers headers;
 	struct rp_http_request *request;
 	char method[24];
 	uint64_t body_left;
 	bool keep_alive, chunked_response, http10, ended;
-	bool parsing;	      /* http1_resume() is on the stack */
-	bool backlogged;      /* the next request waits until the client has read its responses */
-	struct rp_list marks; /* of the request's answer */
-	size_t space_wanted;  /* 0: nobody waits for room */
+	bool parsing;	      /* http1_resume() is on the stack. */
+	bool backlogged;      /* The next request waits until the client has read its responses. */
+	struct rp_list marks; /* The struct http1_mark entries of the current response. */
+	/* The space that triggers on_space(), or 0 if the handler is not waiting. */
+	size_t space_wanted;
 };
 
 static size_t buffer_length(const struct http1_buffer *b)
@@ -134,7 +138,7 @@ void http1_close(struct rp_http_conn *conn)
 	conn->http1 = NULL;
 }
 
-/* Output. */
+/* ---- output ---- */
 
 static int http1_out(struct rp_http_conn *conn, const void *data, size_t length)
 {
@@ -155,7 +159,10 @@ void http1_flush(struct rp_http_conn *conn)
 {
 	struct http1_buffer *out = &conn->http1->out;
 
-	/* The wire copies what the kernel does not take, so it gets the output in pieces. */
+	/*
+	 * The socket copies whatever the kernel does not accept, so the output is passed in small
+	 * parts.
+	 */
 	while (buffer_length(out) > 0 && !conn->io.socket.blocked) {
 		size_t n = RP_MIN(buffer_length(out), (size_t)HTTP_WRITE_BYTES);
 		int error = http_socket_write(&conn->io.socket, out->data + out->head, n);
@@ -202,7 +209,8 @@ void http1_begin(struct rp_http_request *r, int status, const char *content_type
 	else if (h->chunked_response)
 		n += snprintf(head + n, sizeof(head) - (size_t)n, "Transfer-Encoding: chunked\r\n");
 	else
-		h->keep_alive = false; /* its end is the end of the connection */
+		/* HTTP/1.0 has no chunks, so closing the connection ends the body. */
+		h->keep_alive = false;
 	for (unsigned i = 0; i < cors_count; i++)
 		n += snprintf(head + n, sizeof(head) - (size_t)n, "%s: %.300s\r\n", cors[i][0],
 			cors[i][1]);
@@ -214,6 +222,7 @@ void http1_begin(struct rp_http_request *r, int status, const char *content_type
 		rp_http_conn_close(r->conn);
 }
 
+/* Queues body bytes, with chunk framing if the response is chunked. */
 static int http1_out_chunk(struct rp_http_conn *conn, const void *data, size_t length)
 {
 	char line[24];
@@ -241,7 +250,7 @@ int http1_write(struct rp_http_request *r, const void *data, size_t length, uint
 	struct http1_mark *m = NULL;
 	int error;
 
-	/* The first piece of a response is always taken, also behind earlier responses. */
+	/* The first chunk of a response is always accepted, even behind earlier responses. */
 	if (queued > HTTP1_UNREAD_BYTES + 2048 &&
 		queued + length > conn->server->config.limits.call_out_bytes)
 		return -ENOBUFS;
@@ -316,9 +325,12 @@ void http1_end(struct rp_http_request *r)
 		http_io_post_work(&conn->io);
 }
 
-/* Input. */
+/* ---- input ---- */
 
-/* Answers that the request is bad and ends the connection: where the next one starts is unknown. */
+/*
+ * Responds with an error and closes the connection, because the start of the next request is
+ * unknown.
+ */
 static void http1_refuse(struct rp_http_conn *conn, int status)
 {
 	struct http1_conn *h = conn->http1;
@@ -383,6 +395,7 @@ static bool http1_is_field(const char *line)
 	return colon && http1_is_token(line, (size_t)(colon - line));
 }
 
+/* Stores one header line. Returns 0 or an HTTP status. */
 static int http1_add_header(struct rp_http_conn *conn, char *line)
 {
 	char *colon = strchr(line, ':'), *value, *end;
@@ -437,6 +450,7 @@ static int http1_request_line(struct rp_http_conn *conn, char *line)
 	return h->request ? 0 : 500;
 }
 
+/* Returns whether the comma-separated `list`, which may be NULL, contains `word`. */
 static bool http1_has_word(const char *list, const char *word)
 {
 	size_t n = strlen(word);
@@ -450,7 +464,9 @@ static bool http1_has_word(const char *list, const char *word)
 	return false;
 }
 
-/* How the body comes. 0 or a status. */
+/*
+ * Validates the complete headers and selects the framing of the body. Returns 0 or an HTTP status.
+ */
 static int http1_body_kind(struct rp_http_conn *conn)
 {
 	struct http1_conn *h = conn->http1;
@@ -580,7 +596,7 @@ static bool http1_line(struct rp_http_conn *conn)
 	return line && status == 0;
 }
 
-/* One step; false: wait for input, for an answer, or for the end. */
+/* Advances the parser by one step. Returns false when the parser must wait or has stopped. */
 static bool http1_step(struct rp_http_conn *conn)
 {
 	struct http1_conn *h = conn->http1;

@@ -1,16 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The HTTP/2 side of the server (RFC 9113), built on nghttp2.
+ *
+ * Every stream that a client opens becomes a struct http2_exchange. When the headers are complete,
+ * the exchange is offered to the server's protocol (gRPC) and otherwise becomes a plain request.
+ * This file also enforces the policy for client PINGs and completes the GOAWAY sequence of a drain.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "http_priv.h"
 
-/* Without a x, etcd's strict rule allows a PING each two hours. */
+/* With `client_ping_needs_call`, a client without a stream may ping once in two hours. */
 #define CONN_PING_IDLE_NS (7200 * RP_NS_PER_S)
 #define CONN_PING_STRIKES_MAX 2
 #define CONN_OUTBOUND_ACKS_MAX 100000
 #define RESPONSE_HEADERS_MAX 8
 
+/*
+ * Creates the exchange for a new stream, with space for the protocol's state behind the exchange.
+ */
 static struct http2_exchange *exchange_new(struct rp_http_conn *conn, int32_t id)
 {
 	struct http_server *server = conn->server;
@@ -34,6 +46,9 @@ static const struct http_protocol *protocol_of(const struct http2_exchange *x)
 	return http2_exchange_conn(x)->server->protocol;
 }
 
+/*
+ * Asks the protocol to end an exchange, unless the exchange is a plain request or has been reset.
+ */
 static void exchange_abort(struct http2_exchange *x, enum http2_abort why)
 {
 	if (!x->request && !x->reset)
@@ -61,6 +76,7 @@ bool http2_exchange_fits(struct http2_exchange *x, size_t length)
 	return false;
 }
 
+/* Returns whether the size of the complete body differs from Content-Length. */
 static bool exchange_length_wrong(const struct http2_exchange *x)
 {
 	uint64_t declared;
@@ -84,6 +100,9 @@ static void exchange_begin_plain(struct http2_exchange *x, const char *method, c
 		http_request_refuse(x->request, 415);
 }
 
+/*
+ * Validates the complete request headers, and passes the request to the protocol or makes it plain.
+ */
 static void exchange_begin(struct http2_exchange *x)
 {
 	const char *method = http_headers_get(&x->headers, ":method", NULL);
@@ -224,7 +243,9 @@ int http2_write(struct rp_http_request *r, const void *data, size_t length, uint
 	const struct rp_http_limits *limits = &r->conn->server->config.limits;
 	size_t queued = http_io_queued_bytes(&r->conn->io);
 
-	/* The whole of an answer in one piece is always taken. */
+	/*
+	 * A chunk is always accepted while nothing is queued, so a large single reply can be sent.
+	 */
 	if ((s->out_bytes > 0 && s->out_bytes + length > limits->call_out_bytes) ||
 		(queued > 0 && queued + length > limits->conn_out_bytes))
 		return -ENOBUFS;
@@ -263,7 +284,10 @@ static int conn_on_header(nghttp2_session *session, const nghttp2_frame *frame, 
 	if (!x || frame->hd.type != NGHTTP2_HEADERS || x->overflow)
 		return 0;
 	trailer = frame->headers.cat != NGHTTP2_HCAT_REQUEST;
-	/* Our own checks in place of nghttp2's: those know no :authority of gRPC clients. */
+	/*
+	 * nghttp2's own HTTP checks are disabled, because they reject the :authority values that
+	 * some gRPC clients send. These checks and http_headers_check_request() replace them.
+	 */
 	if (!nghttp2_check_header_name(name, name_length) ||
 		!nghttp2_check_header_value(value, value_length) ||
 		(trailer && name_length > 0 && name[0] == ':'))
@@ -279,6 +303,9 @@ static int conn_on_header(nghttp2_session *session, const nghttp2_frame *frame, 
 	return 0;
 }
 
+/*
+ * Counts PINGs that arrive too early, and closes the connection after too many, as gRPC servers do.
+ */
 static void conn_on_client_ping(struct rp_http_conn *conn)
 {
 	static const char text[] = "too_many_pings";
@@ -310,6 +337,7 @@ void http2_arm_keepalive(struct rp_http_conn *conn)
 		rp_loop_timer_cancel(&conn->timer);
 }
 
+/* Handles a PING frame. An ack completes a keepalive ping, or the first step of a drain. */
 static void conn_on_ping(struct rp_http_conn *conn, bool ack)
 {
 	if (!ack) {
@@ -322,15 +350,20 @@ static void conn_on_ping(struct rp_http_conn *conn, bool ack)
 	}
 	if (!conn->server->draining || conn->final_goaway_sent)
 		return;
-	/* The client has seen the first GOAWAY: what it sent before is here. */
+	/*
+	 * The client has seen the first GOAWAY, so all earlier requests have arrived (RFC 9113,
+	 * 6.8).
+	 */
 	conn->final_goaway_sent = true;
 	(void)nghttp2_submit_goaway(conn->io.session, NGHTTP2_FLAG_NONE,
 		nghttp2_session_get_last_proc_stream_id(conn->io.session), NGHTTP2_NO_ERROR, NULL,
 		0);
 }
 
-/* The client's END_STREAM: its content-length was right (RFC 9113, 8.1.1), its trailers are none of
- * a request (8.1). */
+/*
+ * Handles the client's END_STREAM. A request with invalid trailers (RFC 9113, 8.1) or a wrong
+ * Content-Length (8.1.1) is reset.
+ */
 static void conn_request_ended(struct http2_exchange *x)
 {
 	if (!x->reset && (x->malformed || exchange_length_wrong(x))) {
@@ -369,7 +402,10 @@ static int conn_on_frame_recv(nghttp2_session *session, const nghttp2_frame *fra
 	default:
 		break;
 	}
-	/* A few bytes of compressed headers can stand for many, so every frame is accounted for. */
+	/*
+	 * A few bytes of compressed headers can expand greatly, so the account is updated after
+	 * every frame.
+	 */
 	http_account_update(conn);
 	return conn->io.dead ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
 }
@@ -386,8 +422,11 @@ static int conn_on_frame_send(nghttp2_session *session, const nghttp2_frame *fra
 	if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA)
 		return 0;
 	conn->ping_strikes = 0;
-	/* An end before the client's own: it shall send no more (RFC 9113, 8.1). HTTP clients are
-	 * let finish: curl drops an answer that a reset follows. */
+	/*
+	 * If the response ends before the request, RST_STREAM tells the client to stop sending (RFC
+	 * 9113, 8.1). Plain requests are exempt, because curl discards a response that is followed
+	 * by a reset.
+	 */
 	if (x && !x->request && (frame->hd.flags & NGHTTP2_FLAG_END_STREAM) &&
 		nghttp2_session_get_stream_remote_close(session, id) == 0)
 		(void)nghttp2_submit_rst_stream(session, NGHTTP2_FLAG_NONE, id, x->reset_code);
@@ -416,6 +455,10 @@ static void *conn_mem_realloc(void *p, size_t size, void *count)
 	return http_heap_realloc(count, p, RP_MAX(size, (size_t)1));
 }
 
+/*
+ * Creates the nghttp2 session. Window updates are manual, so that a paused stream applies
+ * backpressure.
+ */
 static int conn_session_new(struct rp_http_conn *conn)
 {
 	const struct rp_http_limits *limits = &conn->server->config.limits;

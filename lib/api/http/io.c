@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The I/O engine of one connection; io.h describes the interface.
+ *
+ * Input is processed in time slices by http_io_work(). Output is written by a late task of the
+ * event loop, so everything that one loop iteration queued leaves in as few writes as possible.
+ */
+
 #include <errno.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -7,7 +15,7 @@
 #include <base/util/units.h>
 #include <api/http/stream.h>
 
-/* A frame that nghttp2 hands out at once: 16 KiB and its header. */
+/* The largest frame that nghttp2 returns at once: 16 KiB and the frame header. */
 #define IO_FRAME_BYTES ((16u << 10) + 64)
 
 static void io_flush_task(void *ctx);
@@ -78,9 +86,9 @@ void http_io_leave(struct http_io *io)
 		io->ops->orphaned(io);
 }
 
-/* Output. */
+/* ---- output ---- */
 
-/* Messages whose last byte is in what was just collected end there. */
+/* Records `position` as the end of the messages that the latest frame completed. */
 static void io_mark(struct http_io *io, uint64_t position)
 {
 	struct rp_list *n;
@@ -91,6 +99,7 @@ static void io_mark(struct http_io *io, uint64_t position)
 	}
 }
 
+/* Calls `written` for the messages whose last byte has reached the kernel. */
 static void io_report_written(struct http_io *io)
 {
 	while (!rp_list_empty(&io->written)) {
@@ -107,7 +116,10 @@ static void io_report_written(struct http_io *io)
 	}
 }
 
-/* Collects frames and writes them at once. 0, -errno; *more: there may be more to send. */
+/*
+ * Collects frames from nghttp2 and writes them together. Sets `*more` if the buffer filled up
+ * before nghttp2 ran out of frames. Returns 0 or -errno.
+ */
 static int io_write_batch(struct http_io *io, bool *more)
 {
 	uint8_t buf[HTTP_WRITE_BYTES];
@@ -143,6 +155,7 @@ static int io_write_batch(struct http_io *io, bool *more)
 	return http_socket_write(&io->socket, buf, n);
 }
 
+/* Writes batches until the session is empty, the socket blocks or the quota is used up. */
 static int io_flush_session(struct http_io *io)
 {
 	bool more = true;
@@ -150,7 +163,7 @@ static int io_flush_session(struct http_io *io)
 
 	for (int i = 0; more && !io->socket.blocked; i++) {
 		if (i == HTTP_WRITES_MAX) {
-			/* Others' turn; the rest follows in the next one. */
+			/* Other connections run first. The next loop iteration sends the rest. */
 			http_io_post_flush(io);
 			return 0;
 		}
@@ -163,6 +176,7 @@ static int io_flush_session(struct http_io *io)
 	return 0;
 }
 
+/* Calls `space` for each waiting stream that now has the space that it asked for. */
 static void io_notify_space(struct http_io *io)
 {
 	struct rp_list waiting, *n;
@@ -182,9 +196,11 @@ static void io_notify_space(struct http_io *io)
 }
 
 /*
- * The session is at its end when nghttp2 wants nothing any more. Closing a socket that has unread
- * input resets it, and the reset may overtake our last words: so what still comes is read and
- * dropped until the peer ends too.
+ * Ends the connection once the session is finished and all output has been written.
+ *
+ * Closing a socket with unread input sends a RST, which can destroy the last response before the
+ * peer reads it. The server therefore lingers: it shuts down its sending side and discards input
+ * until the peer closes too.
  */
 static void io_check_end(struct http_io *io)
 {
@@ -247,14 +263,17 @@ static void io_flush_task(void *ctx)
 	http_io_leave(io);
 }
 
-/* Input. */
+/* ---- input ---- */
 
 void http_io_input(struct http_io *io, const uint8_t *data, size_t length)
 {
 	ssize_t n = nghttp2_session_mem_recv(io->session, data, length);
 
 	if (n < 0) {
-		/* What nghttp2 wants to say to it (a GOAWAY at a flood) goes out before the end. */
+		/*
+		 * nghttp2 may have queued a GOAWAY, for example after a flood. That frame is sent
+		 * before the close.
+		 */
 		io->closing = true;
 		io->end_error = -EPROTO;
 		if (n == NGHTTP2_ERR_NOMEM || n == NGHTTP2_ERR_CALLBACK_FAILURE ||
@@ -264,7 +283,10 @@ void http_io_input(struct http_io *io, const uint8_t *data, size_t length)
 	http_io_post_flush(io);
 }
 
-/* Sizes the next read by what this one of n bytes cost; returns the time. */
+/*
+ * Adapts the read size to the time that the last `n` bytes took to process. Returns the current
+ * time.
+ */
 static uint64_t io_measure(struct http_io *io, size_t n, uint64_t before)
 {
 	uint64_t now = rp_loop_clock_ns(), cost = now - before;
@@ -282,7 +304,7 @@ void http_io_post_work(struct http_io *io)
 		rp_loop_task_post_late(io->loop, &io->read_task);
 }
 
-/* Reads and processes input until the socket is empty or the turn is over. */
+/* Reads and processes input until the socket is empty or the time slice is over. */
 static void io_read(struct http_io *io, uint64_t before)
 {
 	uint8_t buf[HTTP_READ_BYTES];
@@ -290,7 +312,10 @@ static void io_read(struct http_io *io, uint64_t before)
 	for (int i = 0; i < HTTP_READS_MAX && before < io->deadline_ns; i++) {
 		ssize_t n = http_socket_read(&io->socket, buf, io->read_bytes);
 
-		/* A handshake goes on, or has ended and lets the session's frames out. */
+		/*
+		 * Reading may have produced handshake output, or completed the handshake and
+		 * unblocked frames.
+		 */
 		if (io->socket.tls)
 			http_io_post_flush(io);
 		if (n == -EAGAIN)
@@ -304,7 +329,8 @@ static void io_read(struct http_io *io, uint64_t before)
 
 			if (io->socket.tls && (n == -EPROTO || n == -EACCES)) {
 				why = rp_tls_error(io->socket.tls);
-				(void)http_socket_flush(&io->socket); /* the alert */
+				/* This sends the TLS alert. */
+				(void)http_socket_flush(&io->socket);
 			}
 			if (n == 0 && io->ops->ended && io->ops->ended(io))
 				return;
@@ -320,11 +346,14 @@ static void io_read(struct http_io *io, uint64_t before)
 			return;
 		before = io_measure(io, (size_t)n, before);
 	}
-	/* Bytes that TLS has decrypted already wake no epoll. */
+	/*
+	 * Input that TLS has already buffered triggers no epoll event, so the next slice is
+	 * requested here.
+	 */
 	http_io_post_work(io);
 }
 
-/* Continues with the input that an earlier turn left. Returns the time afterwards. */
+/* Continues with the input that an earlier slice left. Returns the time afterwards. */
 static uint64_t io_resume(struct http_io *io, uint64_t now)
 {
 	struct rp_list *n;
@@ -396,7 +425,7 @@ void http_io_on_events(void *ctx, uint32_t events)
 	http_io_leave(io);
 }
 
-/* nghttp2's events that mean the same on both sides. */
+/* ---- nghttp2 callbacks that the server and the client share ---- */
 
 static int io_on_data_chunk(nghttp2_session *session, uint8_t flags, int32_t id,
 	const uint8_t *data, size_t length, void *user)

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The server's listening sockets. A listener is one configured address. A name can resolve to
+ * several addresses, such as 127.0.0.1 and ::1, so a listener has one socket for each address, all
+ * on the same port.
+ */
+
 #include <errno.h>
 #include <netinet/in.h>
 #include <stdlib.h>
@@ -17,7 +24,10 @@
 #define LISTENER_ACCEPTS_MAX 64
 /* The time that one listener may spend accepting in one loop iteration. */
 #define LISTENER_ACCEPT_NS (2 * RP_NS_PER_MS)
-/* With port 0 the second address of a name must find the first one's port free. */
+/*
+ * With port 0, the port chosen for the first address may be in use on the second. Binding is then
+ * retried.
+ */
 #define LISTENER_PORT_TRIES_MAX 16
 #define LISTENER_RETRY_NS (100 * RP_NS_PER_MS)
 
@@ -28,10 +38,13 @@ struct http_listener {
 	bool trusted;
 	unsigned socket_count;
 	struct rp_loop_fd sockets[HTTP_ADDR_MAX];
+	/* Resumes accepting after listener_pause(). */
 	struct rp_loop_timer retry;
+	/* The unix socket file to remove on close, or NULL. */
 	char *unlink_path;
 };
 
+/* Closes the sockets and releases the TLS configuration. The struct itself stays allocated. */
 static void listener_destroy(struct http_listener *l)
 {
 	for (unsigned i = 0; i < l->socket_count; i++) {
@@ -56,7 +69,10 @@ static void listener_retry(void *ctx)
 		rp_loop_fd_modify(&l->sockets[i], EPOLLIN);
 }
 
-/* Out of descriptors the backlog stays: a pause, or the loop would spin on it. */
+/*
+ * Stops accepting for a moment when descriptors or memory run out. The backlog stays readable, so
+ * the loop would otherwise spin.
+ */
 static void listener_pause(struct http_listener *l, int error)
 {
 	RP_LOG(RP_LOG_GRPC, RP_LOG_WARNING, "accept: %s", strerror(error));
@@ -90,6 +106,7 @@ static void listener_accept(struct http_listener *l, int listen_fd)
 	}
 }
 
+/* The event loop passes only a context, so each socket index needs its own callback. */
 #define LISTENER_READY(i)                                          \
 	static void listener_ready_##i(void *ctx, uint32_t events) \
 	{                                                          \
@@ -110,7 +127,9 @@ static const rp_loop_fd_fn listener_ready[HTTP_ADDR_MAX] = {listener_ready_0, li
 	listener_ready_2, listener_ready_3, listener_ready_4, listener_ready_5, listener_ready_6,
 	listener_ready_7};
 
-/* A socket file that nobody listens on any more is in the way of a new one. */
+/*
+ * Removes a socket file that a dead process left behind, because the file would make bind() fail.
+ */
 static void listener_remove_stale(const struct http_addr *a)
 {
 	const struct sockaddr_un *un = (const struct sockaddr_un *)&a->sa;
@@ -173,12 +192,16 @@ static uint16_t listener_port(const struct http_listener *l)
 	return 0;
 }
 
-/* The family, or the address, is not there on this host: others of the name may be. */
+/*
+ * Returns whether the host lacks this address or family, in which case other addresses may still
+ * work.
+ */
 static bool listener_absent(int error)
 {
 	return error == -EAFNOSUPPORT || error == -EADDRNOTAVAIL;
 }
 
+/* Binds every address that exists on this host to one port. Returns 0 if at least one is bound. */
 static int listener_bind_all(struct http_listener *l, struct http_addr *addrs, int count)
 {
 	uint16_t port = 0;
@@ -202,6 +225,7 @@ static int listener_bind_all(struct http_listener *l, struct http_addr *addrs, i
 	return l->socket_count > 0 ? 0 : error;
 }
 
+/* Resolves and binds the target. The wildcard address falls back to IPv4 on a host without IPv6. */
 static int listener_open(struct http_listener *l, const struct http_target *t)
 {
 	bool free_port = strcmp(t->port, "0") == 0;

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Detects a vanished client host with TCP keepalive probes and TCP_INFO. liveness_priv.h explains
+ * why.
+ */
+
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Plain HTTP requests, independent of the HTTP version. This file collects the body, applies the
+ * browser checks, calls the handler, and passes the response to http1.c or http2.c.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -166,8 +172,9 @@ void http_request_dispatch(struct rp_http_request *r)
 	r->handler->on_request(r, r->handler->ctx);
 }
 
-/* Answers. */
+/* ---- responses ---- */
 
+/* Queues the response's headers. `length` is the size of the body, or -1 for a streamed body. */
 static void http_begin(
 	struct rp_http_request *r, int status, const char *content_type, ssize_t length)
 {
@@ -257,7 +264,9 @@ void rp_http_reply(struct rp_http_request *r, int status, const char *content_ty
 {
 	http_begin(r, status, content_type, (ssize_t)length);
 	if (http_write(r, body, length, 0) < 0) {
-		/* Its length is announced already: only an end of the stream says that it is cut.
+		/*
+		 * Content-Length has already been sent, so only a reset or a close can signal the
+		 * missing body.
 		 */
 		r->done = true;
 		if (r->exchange)
@@ -269,7 +278,7 @@ void rp_http_reply(struct rp_http_request *r, int status, const char *content_ty
 	rp_http_end(r);
 }
 
-/* Accessors. */
+/* ---- accessors ---- */
 
 const char *rp_http_method(const struct rp_http_request *r)
 {

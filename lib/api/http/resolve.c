@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Asynchronous name resolution. Each lookup runs getaddrinfo(3) on a detached thread, which signals
+ * an eventfd when the result is ready.
+ */
+
 #include <api/http/resolve.h>
 
 #include <errno.h>
@@ -11,12 +17,13 @@
 #include <unistd.h>
 
 struct http_resolve {
-	atomic_uint refs; /* the asker's and the thread's */
+	atomic_uint refs; /* The loop and the thread each have one reference. */
 	int event_fd;
 	struct http_target target;
-	struct http_addr addrs[HTTP_ADDR_MAX]; /* the thread's until it rings */
+	/* Only the thread uses the result until the eventfd is signalled. */
+	struct http_addr addrs[HTTP_ADDR_MAX];
 	int count;
-	/* the asker's */
+	/* Only the loop's thread uses the following fields. */
 	struct rp_loop_fd watch;
 	void (*done)(void *ctx, const struct http_addr *addrs, int count);
 	void *ctx;
@@ -36,7 +43,7 @@ static void *resolve_thread(void *arg)
 	uint64_t one = 1;
 
 	r->count = http_target_resolve(&r->target, r->addrs);
-	/* The write orders what was found before the read that follows it. */
+	/* The write publishes the result to the loop's thread, which reads the eventfd first. */
 	while (write(r->event_fd, &one, sizeof(one)) < 0 && errno == EINTR)
 		;
 	resolve_unref(r);
@@ -74,7 +81,7 @@ struct http_resolve *http_resolve_start(struct rp_loop *loop, const struct http_
 	r->event_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
 	error = r->event_fd < 0 ? errno : -rp_loop_fd_add(loop, &r->watch, r->event_fd, EPOLLIN);
 	if (error == 0) {
-		/* Signals are the loop's: the thread starts with all of them blocked. */
+		/* The event loop handles signals, so the thread starts with all signals blocked. */
 		sigfillset(&all);
 		/* The exception is the signal that makes a thread drop its privileges. */
 		sigdelset(&all, SIGURG);

@@ -2,9 +2,9 @@
 #pragma once
 
 /*
- * A name looked up off the loop: getaddrinfo(3) may block for seconds, so a thread of its own does
- * it and rings an eventfd. The thread touches nothing but its job, and outlives who asked if need
- * be.
+ * Resolves a host name without blocking the event loop. getaddrinfo(3) can block for seconds, so
+ * each lookup runs on its own thread. That thread uses only the lookup's own state and may outlive
+ * the caller. Call these functions on the loop's thread.
  */
 
 #include <api/http/addr.h>
@@ -12,8 +12,14 @@
 
 struct http_resolve;
 
-/** `done` comes once, in the loop: how many addresses (borrowed) or -errno. NULL and errno. */
+/**
+ * Starts resolving a copy of `target`.
+ * @param done Called once on the loop's thread. `count` is the number of addresses, or -errno.
+ *   `addrs` is valid during the call.
+ * @return A handle that is valid until `done` is called, or NULL with errno set.
+ */
 struct http_resolve *http_resolve_start(struct rp_loop *loop, const struct http_target *target,
 	void (*done)(void *ctx, const struct http_addr *addrs, int count), void *ctx);
-/** Before `done`: it does not come. After it: not to be called. cancel(NULL) is fine. */
+
+/** Cancels a lookup whose `done` has not been called yet. `resolve` may be NULL. */
 void http_resolve_cancel(struct http_resolve *resolve);

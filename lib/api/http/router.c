@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Maps request paths to the handlers of plain HTTP requests. A server has only a few handlers, so
+ * the table is an array that is searched linearly.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>

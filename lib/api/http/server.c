@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Creates, drains and destroys the HTTP server. server.h has an overview of the folder. */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -7,7 +10,7 @@
 
 #include "http_priv.h"
 
-/* After the grace period: time for the last words to be written. */
+/* After the grace period of a drain, connections have this long to write their last output. */
 #define SERVER_FINAL_FLUSH_NS RP_NS_PER_S
 
 struct rp_http_config rp_http_config_default(void)
@@ -44,6 +47,10 @@ static void server_on_drained(void *ctx)
 	server->on_drained(server->drained_ctx);
 }
 
+/*
+ * Aborts the remaining calls when the grace period ends. Fires once more to destroy the remaining
+ * connections.
+ */
 static void server_on_drain_timer(void *ctx)
 {
 	struct http_server *server = ctx;

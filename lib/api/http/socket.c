@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Non-blocking reads and writes on one socket, with or without TLS. socket.h describes the
+ * interface.
+ */
+
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -41,6 +47,7 @@ void http_socket_close(struct http_socket *w)
 	w->unsent_head = w->unsent_tail = 0;
 }
 
+/* Updates the epoll events to match the socket's flags. */
 static void socket_watch(struct http_socket *w)
 {
 	uint32_t events =
@@ -73,7 +80,7 @@ static void socket_set_blocked(struct http_socket *w, bool blocked)
 	socket_watch(w);
 }
 
-/* How many bytes the kernel took, or -errno. */
+/* Sends until the kernel accepts no more. Returns the number of bytes sent, or -errno. */
 static ssize_t socket_send(struct http_socket *w, const uint8_t *data, size_t length)
 {
 	size_t done = 0;
@@ -94,6 +101,7 @@ static ssize_t socket_send(struct http_socket *w, const uint8_t *data, size_t le
 	return (ssize_t)done;
 }
 
+/* Sends pending ciphertext. Plaintext counts as sent only when no ciphertext remains. */
 static int socket_flush_tls(struct http_socket *w)
 {
 	struct rp_span out = rp_tls_pending(w->tls);
@@ -137,6 +145,7 @@ int http_socket_flush(struct http_socket *w)
 	return 0;
 }
 
+/* Appends to the unsent output and waits for EPOLLOUT. Returns 0 or -ENOMEM. */
 static int socket_buffer(struct http_socket *w, const uint8_t *data, size_t length)
 {
 	size_t have = w->unsent_tail - w->unsent_head;
@@ -198,7 +207,10 @@ ssize_t http_socket_read(struct http_socket *w, uint8_t *out, size_t size)
 		w->bytes_in += (uint64_t)n;
 		if (!tls || n == 0)
 			return n;
-		/* Reading until -EAGAIN has emptied the session's buffer, so all of it is taken. */
+		/*
+		 * rp_tls_read() has emptied the session's input buffer, so the session accepts all
+		 * `n` bytes.
+		 */
 		(void)rp_tls_feed(w->tls, cipher, (size_t)n);
 	}
 }

@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The output queue, message reassembly and flow control of one HTTP/2 stream.
+ *
+ * Received bytes are returned to the stream's window only when they are parsed. A paused stream
+ * buffers its input unparsed, so the peer runs out of window and stops sending.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -30,7 +38,7 @@ void h2_message_free(struct h2_message *m)
 	http_heap_free(heap_bytes, m);
 }
 
-/* Messages of this stream on a list of the connection. */
+/* Frees this stream's messages on one of the connection's lists. */
 static void stream_drop_listed(struct h2_stream *s, struct rp_list *list)
 {
 	struct rp_list *n, *t;
@@ -62,6 +70,7 @@ static void stream_free_body(struct h2_stream *s)
 	s->body_have = s->body_size = 0;
 }
 
+/* Returns the withheld bytes to the connection's receive window. */
 static void stream_return_window(struct h2_stream *s)
 {
 	if (s->owed > 0 && s->io->session)
@@ -92,7 +101,7 @@ void h2_stream_release(struct h2_stream *s)
 	io->stream_count--;
 }
 
-/* Output. */
+/* ---- output ---- */
 
 int h2_stream_push(struct h2_stream *s, const void *data, size_t length, bool take, uint64_t cookie)
 {
@@ -159,7 +168,10 @@ void h2_stream_drop_output(struct h2_stream *s)
 	}
 }
 
-/* Copies what fits of one message; true when it is complete. */
+/*
+ * Copies as much of a message as fits into `buf`, and adds the count to `*done`. Returns true when
+ * the message is complete.
+ */
 static bool stream_read_message(struct h2_message *m, uint8_t *buf, size_t size, size_t *done)
 {
 	size_t total = H2_PREFIX_BYTES + m->length;
@@ -237,7 +249,10 @@ size_t h2_stream_space(const struct h2_stream *s)
 		return 0;
 	stream_window = nghttp2_session_get_stream_remote_window_size(io->session, s->id);
 	conn_window = nghttp2_session_get_remote_window_size(io->session);
-	/* Bytes of other streams that wait for their own window take none of the connection's. */
+	/*
+	 * Older output of other streams may be blocked by their own windows, so only unflushed
+	 * bytes count here.
+	 */
 	space = RP_MIN(window_left(stream_window, s->out_bytes),
 		window_left(conn_window, io->unflushed_bytes));
 	space = RP_MIN(space, window_left(HTTP_SPACE_BYTES, io->unflushed_bytes));
@@ -276,7 +291,7 @@ void h2_stream_wait_for_flush(struct h2_stream *s)
 		rp_list_push_back(&s->io->space_waiters, &s->space_node);
 }
 
-/* Input. */
+/* ---- input ---- */
 
 void h2_stream_postpone(struct h2_stream *s)
 {
@@ -291,6 +306,7 @@ static void stream_reject(struct h2_stream *s, enum h2_input_error why, size_t l
 	s->io->ops->bad_input(s, why, length);
 }
 
+/* Returns whether the connection may buffer `more` additional bytes of input. */
 static bool stream_admit(struct h2_stream *s, size_t more)
 {
 	return s->io->in_bytes + more <= s->io->in_bytes_max;
@@ -304,6 +320,10 @@ static void stream_deliver(struct h2_stream *s, const uint8_t *data, size_t leng
 	http_io_check_time(s->io);
 }
 
+/*
+ * Collects and validates the five-byte prefix of a message. Returns true when the prefix is
+ * complete.
+ */
 static bool stream_read_prefix(
 	struct h2_stream *s, const uint8_t *data, size_t length, size_t *used)
 {
@@ -325,7 +345,10 @@ static bool stream_read_prefix(
 	return true;
 }
 
-/* Adds a piece of a message in parts; memory grows with what came, not with what was announced. */
+/*
+ * Appends to an incomplete message, and delivers the message when complete. The buffer grows with
+ * the received bytes, so announcing a large message costs no memory.
+ */
 static void stream_add_body(struct h2_stream *s, const uint8_t *data, size_t length)
 {
 	if (s->body_have + length > s->body_size) {
@@ -360,7 +383,7 @@ static void stream_add_body(struct h2_stream *s, const uint8_t *data, size_t len
 
 /*
  * Delivers the complete messages, and returns the bytes used. Bytes are left over only when the
- * stream is paused or the connection's turn is over.
+ * stream is paused or the connection's time slice is over.
  */
 static size_t stream_deframe(struct h2_stream *s, const uint8_t *data, size_t length)
 {
@@ -387,6 +410,7 @@ static size_t stream_deframe(struct h2_stream *s, const uint8_t *data, size_t le
 	return s->in_discard ? length : used;
 }
 
+/* Keeps unparsed input for stream_continue(). */
 static void stream_buffer(struct h2_stream *s, const uint8_t *data, size_t length)
 {
 	size_t have = s->buffered_tail - s->buffered_head;
@@ -417,6 +441,7 @@ static void stream_buffer(struct h2_stream *s, const uint8_t *data, size_t lengt
 	s->io->in_bytes += length;
 }
 
+/* Returns `n` bytes to the stream's receive window. */
 static void stream_consume(struct h2_stream *s, size_t n)
 {
 	if (n > 0)
@@ -429,7 +454,10 @@ void h2_stream_input(struct h2_stream *s, const uint8_t *data, size_t length)
 	size_t used = length;
 
 	s->in_total += length;
-	/* Past the connection's window in held bytes, paused streams stop renewing it. */
+	/*
+	 * Once a whole window of input is buffered, paused streams stop renewing the connection's
+	 * window.
+	 */
 	if (s->paused && io->in_bytes > io->in_window_bytes)
 		s->owed += length;
 	else
@@ -449,11 +477,12 @@ void h2_stream_input(struct h2_stream *s, const uint8_t *data, size_t length)
 	stream_consume(s, used);
 }
 
+/* Reports the end of input to the owner, once. */
 static void stream_finish_input(struct h2_stream *s)
 {
 	if (s->in_done || s->in_discard)
 		return;
-	/* The end of a raw stream starts the work on its request. */
+	/* The end of a raw stream dispatches its request, so that work needs a time slice. */
 	if (s->raw && s->io->out_of_time) {
 		h2_stream_postpone(s);
 		return;
@@ -482,7 +511,10 @@ void h2_stream_discard_input(struct h2_stream *s)
 	if (buffered > 0 && s->io->session)
 		stream_consume(s, buffered);
 	stream_return_window(s);
-	/* Freed by a task: this may be called while the bytes are being read. */
+	/*
+	 * A task frees the buffers, because a callback may call this function while they are being
+	 * parsed.
+	 */
 	rp_loop_task_post(s->io->loop, &s->resume_task);
 }
 
@@ -499,6 +531,7 @@ void h2_stream_resume(struct h2_stream *s)
 	rp_loop_task_post(s->io->loop, &s->resume_task);
 }
 
+/* Parses the buffered input after a pause or a postponement, or frees input that was discarded. */
 static void stream_continue(struct h2_stream *s)
 {
 	struct http_io *io = s->io;
@@ -513,7 +546,10 @@ static void stream_continue(struct h2_stream *s)
 	}
 	if (have > 0) {
 		used = stream_deframe(s, s->buffered + s->buffered_head, have);
-		/* What was discarded meanwhile has been given back already. */
+		/*
+		 * If a callback discarded the input, the bytes have already been returned to the
+		 * window.
+		 */
 		if (!s->in_discard) {
 			s->buffered_head += used;
 			io->in_bytes -= used;

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The event loop: an epoll instance, a pairing heap of timers and two lists of tasks. loop.h
+ * describes the order of events in one iteration.
+ */
+
 #include <base/loop/loop.h>
 
 #include <errno.h>
@@ -12,17 +18,19 @@
 #include <base/util/assert.h>
 
 #define LOOP_EVENTS_MAX 256
-/* Tasks that post tasks: after so many rounds the rest waits for the next turn. */
+/* Tasks can post further tasks. After this many rounds, the rest waits for the next iteration. */
 #define LOOP_TASK_ROUNDS_MAX 8
 
 struct rp_loop {
 	int epoll_fd;
 	bool stopping;
 	uint64_t now_ns;
-	struct rp_loop_timer *timers; /* root of a pairing heap */
+	/* The root of the pairing heap, which is the earliest timer. */
+	struct rp_loop_timer *timers;
 	struct rp_list tasks, late;
+	/* The eventfd of rp_loop_wake(). */
 	struct rp_loop_fd wake;
-	int event_count, event_next; /* of the events being handed out */
+	int event_count, event_next; /* The size of `events`, and the next entry to dispatch. */
 	struct epoll_event events[LOOP_EVENTS_MAX];
 };
 
@@ -39,7 +47,7 @@ static void loop_on_wake(void *ctx, uint32_t events)
 	struct rp_loop *loop = ctx;
 	uint64_t count;
 
-	/* Only to empty it: that the wait ended is all that was asked for. */
+	/* The read only resets the counter. Ending the wait was the purpose of the event. */
 	while (read(loop->wake.fd, &count, sizeof(count)) < 0 && errno == EINTR)
 		;
 }
@@ -106,12 +114,12 @@ void rp_loop_wake(struct rp_loop *loop)
 {
 	uint64_t one = 1;
 
-	/* A full counter (EAGAIN) wakes as well. */
+	/* EAGAIN means that the counter is full, so the loop wakes up anyway. */
 	while (write(loop->wake.fd, &one, sizeof(one)) < 0 && errno == EINTR)
 		;
 }
 
-/* Watches. */
+/* ---- file descriptors ---- */
 
 int rp_loop_fd_add(struct rp_loop *loop, struct rp_loop_fd *w, int fd, uint32_t events)
 {
@@ -134,7 +142,7 @@ void rp_loop_fd_modify(struct rp_loop_fd *w, uint32_t events)
 	if (w->events == events)
 		return;
 	w->events = events;
-	/* It was added, so this cannot fail but for lack of kernel memory at add. */
+	/* The descriptor is already registered, so the modification cannot fail. */
 	(void)epoll_ctl(w->loop->epoll_fd, EPOLL_CTL_MOD, w->fd, &e);
 }
 
@@ -152,8 +160,12 @@ void rp_loop_fd_remove(struct rp_loop_fd *w)
 	w->loop = NULL;
 }
 
-/* Timers: an intrusive pairing heap. `prev` is the left sibling, or the parent of a first child. */
+/* ---- timers ---- */
 
+/*
+ * Merges two pairing heaps and returns the new root. `prev` points to the left sibling, or to the
+ * parent of a first child.
+ */
 static struct rp_loop_timer *timer_meld(struct rp_loop_timer *a, struct rp_loop_timer *b)
 {
 	if (!a)
@@ -175,7 +187,10 @@ static struct rp_loop_timer *timer_meld(struct rp_loop_timer *a, struct rp_loop_
 	return a;
 }
 
-/* Melds a list of siblings in two passes, the second from the right. */
+/*
+ * Merges a list of siblings into one heap: first in pairs from the left, then the pairs from the
+ * right.
+ */
 static struct rp_loop_timer *timer_meld_siblings(struct rp_loop_timer *first)
 {
 	struct rp_loop_timer *pairs = NULL, *root = NULL;
@@ -230,7 +245,10 @@ void rp_loop_timer_at(struct rp_loop *loop, struct rp_loop_timer *t, uint64_t de
 	if (deadline_ns == RP_NEVER)
 		return;
 	RP_ASSERT(t->fn != NULL);
-	/* Never due in the turn that armed it: a timer that re-arms itself cannot hold the loop. */
+	/*
+	 * A timer never fires in the iteration that armed it, so a timer that re-arms itself cannot
+	 * starve the loop.
+	 */
 	t->deadline_ns = RP_MAX(deadline_ns, loop->now_ns + 1);
 	t->loop = loop;
 	t->child = t->next = t->prev = NULL;
@@ -263,7 +281,7 @@ static int loop_run_timers(struct rp_loop *loop)
 	return ran;
 }
 
-/* Tasks. */
+/* ---- tasks ---- */
 
 void rp_loop_task_post(struct rp_loop *loop, struct rp_loop_task *t)
 {
@@ -284,7 +302,7 @@ void rp_loop_task_cancel(struct rp_loop_task *t)
 		rp_list_unlink(&t->node);
 }
 
-/* Runs what waits now; what is posted meanwhile stays for the next round. */
+/* Runs the tasks that are on the list now. Tasks posted meanwhile wait for the next round. */
 static int loop_run_list(struct rp_list *list)
 {
 	struct rp_list batch, *n;
@@ -301,8 +319,9 @@ static int loop_run_list(struct rp_list *list)
 	return ran;
 }
 
-/* The turn. */
+/* ---- the iteration ---- */
 
+/* Waits for events, but not beyond the next timer. Returns the number of events, or -errno. */
 static int loop_wait(struct rp_loop *loop, uint64_t timeout_ns)
 {
 	uint64_t now = rp_loop_clock_ns();
@@ -369,14 +388,17 @@ int rp_loop_run(struct rp_loop *loop)
 	return 0;
 }
 
-/* Signals. */
+/* ---- signals ---- */
 
 static void loop_on_signal(void *ctx, uint32_t events)
 {
 	struct rp_loop_signals *s = ctx;
 	struct signalfd_siginfo info;
 
-	/* Level-triggered: a further one comes in the next turn, so the callback may remove `s`. */
+	/*
+	 * Only one signal is read, because the callback may remove `s`. epoll reports the next
+	 * signal again.
+	 */
 	if (read(s->watch.fd, &info, sizeof(info)) == (ssize_t)sizeof(info))
 		s->fn(s->ctx, (int)info.ssi_signo);
 }

@@ -2,21 +2,19 @@
 #pragma once
 
 /*
- * The control thread's event loop: one thread, epoll, timers, deferred calls. Everything that the
- * control thread waits for hangs on it: client sockets, eventfds of the shards' rings, signals,
- * periodic work.
+ * A single-threaded event loop on epoll. The control thread uses the loop to wait for client
+ * sockets, the eventfds of the shards' rings, signals and timers.
  *
- *   1. rp_loop_new().
- *   2. Embed a struct rp_loop_fd, rp_loop_timer or rp_loop_task in your own object, set it up with
- *      its function and context, then add, arm or post it. The loop allocates nothing for them.
- *   3. Call rp_loop_run_once() until done, or rp_loop_run() until rp_loop_stop().
- *   4. Remove what you added; rp_loop_destroy().
+ * To use the loop, embed a struct rp_loop_fd, rp_loop_timer or rp_loop_task in an object,
+ * initialize the struct with its setup function, and then add, arm or post it. The loop allocates
+ * no memory for these structs.
  *
- * One turn: wait; refresh the clock; ready fds; due timers; tasks; late tasks. A connection posts
- * itself as a late task when something is to be written, so all that a turn queued for it leaves in
- * one write. All functions belong to the loop's thread, but for rp_loop_wake(). A callback may
- * remove, free or re-add any watch, timer or task, its own included. A loop is not destroyed from
- * within a callback.
+ * One iteration waits for events, reads the clock, and then runs the callbacks of ready
+ * descriptors, due timers, tasks and late tasks, in that order. Connections flush in a late task,
+ * so all output of one iteration leaves in one write.
+ *
+ * All functions run on the loop's thread unless stated otherwise. A callback may remove, free or
+ * re-add any watch, timer or task, including its own, but must not destroy the loop.
  */
 
 #include <signal.h>
@@ -28,93 +26,127 @@
 
 struct rp_loop;
 
-/** Reader of readiness: `events` as epoll_wait(2) gives them (EPOLLIN, EPOLLOUT, EPOLLERR, ...). */
+/**
+ * Receives the readiness of a descriptor. `events` is a mask from epoll_wait(2), such as EPOLLIN.
+ */
 typedef void (*rp_loop_fd_fn)(void *ctx, uint32_t events);
 typedef void (*rp_loop_fn)(void *ctx);
 
-/** A watched descriptor; it stays its owner's, who closes it after rp_loop_fd_remove(). */
+/** A watch on a file descriptor. The owner closes the descriptor after rp_loop_fd_remove(). */
 struct rp_loop_fd {
-	struct rp_loop *loop; /* NULL while not added */
+	struct rp_loop *loop; /* NULL while the watch is not added. */
 	rp_loop_fd_fn fn;
 	void *ctx;
 	int fd;
 	uint32_t events;
 };
 
-/** A one-shot timer. Zero it, or set it up, before its first use. */
+/** A one-shot timer. Zero the struct or call rp_loop_timer_setup() before any other use. */
 struct rp_loop_timer {
-	struct rp_loop *loop; /* NULL while not armed */
+	struct rp_loop *loop; /* NULL while the timer is not armed. */
 	rp_loop_fn fn;
 	void *ctx;
 	uint64_t deadline_ns;
-	struct rp_loop_timer *child, *next, *prev; /* the loop's heap */
+	struct rp_loop_timer *child, *next, *prev; /* Links in the loop's heap of timers. */
 };
 
-/** A call that runs later in this turn, or in the next turn when posted from a late task. */
+/**
+ * A deferred call. A task runs later in the current iteration, or in the next iteration if a late
+ * task posted it.
+ */
 struct rp_loop_task {
 	struct rp_list node;
 	rp_loop_fn fn;
 	void *ctx;
 };
 
+/** A signalfd that delivers signals as callbacks of the loop. */
 struct rp_loop_signals {
 	struct rp_loop_fd watch;
 	void (*fn)(void *ctx, int signo);
 	void *ctx;
 };
 
-/** NULL and errno when descriptors or memory are missing. */
+/** Creates a loop. Returns NULL and sets errno if descriptors or memory run out. */
 struct rp_loop *rp_loop_new(void);
-/** Nothing may be added, armed or posted any more. destroy(NULL) is fine. */
+
+/** Frees the loop, which must have no watches, armed timers or posted tasks. `loop` may be NULL. */
 void rp_loop_destroy(struct rp_loop *loop);
 
-/** CLOCK_MONOTONIC in ns as read once in this turn. Before the first turn: time of creation. */
+/**
+ * Returns the "loop time": CLOCK_MONOTONIC in nanoseconds, as read at the start of this iteration
+ * or at creation.
+ */
 uint64_t rp_loop_now_ns(const struct rp_loop *loop);
-/** The same clock read anew: for how long something takes. */
+
+/**
+ * Reads CLOCK_MONOTONIC in nanoseconds now, for measuring durations. Any thread may call this
+ * function.
+ */
 uint64_t rp_loop_clock_ns(void);
 
 /**
- * One turn. Waits at most `timeout_ns` (0: not at all; RP_NEVER: until something happens), less if
- * a timer is due or a task is waiting. Returns how many callbacks ran (0: the wait just ended), or
- * -errno when epoll itself fails.
+ * Runs one iteration.
+ * @param timeout_ns The longest wait. 0 polls, and RP_NEVER waits for an event. A due timer or a
+ *   posted task shortens the wait.
+ * @return The number of callbacks that ran, or -errno if epoll failed.
  */
 int rp_loop_run_once(struct rp_loop *loop, uint64_t timeout_ns);
-/** Turns until rp_loop_stop(). 0 or -errno. */
+
+/** Runs iterations until rp_loop_stop() is called. Returns 0, or -errno if epoll failed. */
 int rp_loop_run(struct rp_loop *loop);
+
+/** Makes rp_loop_run() return after the current iteration. */
 void rp_loop_stop(struct rp_loop *loop);
-/** Ends the wait of the loop's thread. Any thread, and a signal handler. */
+
+/** Interrupts the loop's wait. Any thread or signal handler may call this function. */
 void rp_loop_wake(struct rp_loop *loop);
 
+/** Initializes a watch that will call `fn` with `ctx`. */
 static inline void rp_loop_fd_setup(struct rp_loop_fd *w, rp_loop_fd_fn fn, void *ctx)
 {
 	*w = (struct rp_loop_fd){.fn = fn, .ctx = ctx, .fd = -1};
 }
 
-/** Watches `fd` for `events` (level-triggered EPOLLIN, EPOLLOUT). 0 or -errno. */
+/** Starts watching `fd` for the level-triggered epoll `events`. Returns 0 or -errno. */
 int rp_loop_fd_add(struct rp_loop *loop, struct rp_loop_fd *w, int fd, uint32_t events);
-/** Changes what is waited for; 0 leaves only errors and hang-ups. */
+
+/** Replaces the events of an added watch. With 0, only errors and hang-ups are reported. */
 void rp_loop_fd_modify(struct rp_loop_fd *w, uint32_t events);
-/** Its function is not called again, also not for what this turn has already seen. Idempotent. */
+
+/**
+ * Stops a watch, including events that this iteration has already collected. Removing a watch twice
+ * is harmless.
+ */
 void rp_loop_fd_remove(struct rp_loop_fd *w);
 
+/** Initializes an unarmed timer that will call `fn` with `ctx`. */
 static inline void rp_loop_timer_setup(struct rp_loop_timer *t, rp_loop_fn fn, void *ctx)
 {
 	*t = (struct rp_loop_timer){.fn = fn, .ctx = ctx};
 }
 
-/** Arms, or re-arms, for an absolute time of rp_loop_now_ns(). RP_NEVER disarms. */
+/** Arms or re-arms a timer for the absolute loop time `deadline_ns`. RP_NEVER cancels the timer. */
 void rp_loop_timer_at(struct rp_loop *loop, struct rp_loop_timer *t, uint64_t deadline_ns);
-/** The same, `delay_ns` from now. */
+
+/**
+ * Arms or re-arms a timer for `delay_ns` after the loop time. A delay of 0 fires in the next
+ * iteration.
+ */
 void rp_loop_timer_in(struct rp_loop *loop, struct rp_loop_timer *t, uint64_t delay_ns);
-/** Idempotent. */
+
+/** Cancels a timer. Cancelling an unarmed timer is harmless. */
 void rp_loop_timer_cancel(struct rp_loop_timer *t);
+
+/** Returns whether the timer is armed. A timer is unarmed during its own callback. */
 static inline bool rp_loop_timer_armed(const struct rp_loop_timer *t)
 {
 	return t->loop != NULL;
 }
-/** When the next timer is due, RP_NEVER if none is armed. */
+/** Returns the loop time at which the next timer is due, or RP_NEVER if no timer is armed. */
 uint64_t rp_loop_next_timer_ns(const struct rp_loop *loop);
 
+/** Initializes a task that will call `fn` with `ctx`. */
 static inline void rp_loop_task_setup(struct rp_loop_task *t, rp_loop_fn fn, void *ctx)
 {
 	rp_list_init(&t->node);
@@ -122,18 +154,25 @@ static inline void rp_loop_task_setup(struct rp_loop_task *t, rp_loop_fn fn, voi
 	t->ctx = ctx;
 }
 
-/** Runs the task once; posting one that waits already changes nothing. */
+/** Schedules one run of the task. Posting a task that is already scheduled has no effect. */
 void rp_loop_task_post(struct rp_loop *loop, struct rp_loop_task *t);
-/** The same, after all other tasks of the turn: for flushing what they queued. */
+
+/**
+ * Schedules the task to run after all ordinary tasks of the iteration, typically to flush their
+ * output.
+ */
 void rp_loop_task_post_late(struct rp_loop *loop, struct rp_loop_task *t);
-/** Idempotent. */
+
+/** Unschedules a task. Cancelling a task that is not scheduled is harmless. */
 void rp_loop_task_cancel(struct rp_loop_task *t);
 
 /**
- * Blocks the signals of `set` for this thread and hands them to `fn` in the loop, by signalfd. Call
- * before other threads start, or they take the signals. 0 or -errno.
+ * Blocks the signals in `set` for this thread, and delivers them to `fn` in the loop. Call this
+ * function before other threads start; otherwise those threads can receive the signals.
+ * @return 0 or -errno.
  */
 int rp_loop_signals_add(struct rp_loop *loop, struct rp_loop_signals *s, const sigset_t *set,
 	void (*fn)(void *ctx, int signo), void *ctx);
-/** Closes the signalfd; the signals stay blocked. Idempotent. */
+
+/** Closes the signalfd. The signals stay blocked. A second call is harmless. */
 void rp_loop_signals_remove(struct rp_loop_signals *s);

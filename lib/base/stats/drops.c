@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Expands drop_reason.def and message_outcome.def into the tables that drops.h declares. */
+
 #include <base/stats/drops.h>
 
 #include <string.h>

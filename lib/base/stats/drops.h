@@ -2,15 +2,22 @@
 #pragma once
 
 /*
- * The registry of drops, over drop_reason.def: which counters of which modules count a frame or a
- * message that ends. In = delivered + held + their sum. It holds names only, since the counters
- * belong to modules of higher layers; who reads counters asks here which of them are losses.
+ * Constant tables that classify counters: which counters count dropped packets and frames, and
+ * which counters count the outcomes of queue messages.
+ *
+ * The tables contain only names, because the counters belong to higher layers. Code that displays
+ * counters uses the tables to recognize losses and their severity. Any thread may read the tables.
  */
 
 #include <stdint.h>
 
+/**
+ * NORMAL drops occur on a healthy network, ODD drops deserve investigation, and BAD drops lose
+ * accepted data.
+ */
 enum rp_drop_severity { RP_DROP_NORMAL, RP_DROP_ODD, RP_DROP_BAD };
 
+/** One counter of drops, from drop_reason.def. */
 struct rp_drop_reason {
 	const char *module, *counter;
 	enum rp_drop_severity severity;
@@ -19,14 +26,15 @@ struct rp_drop_reason {
 extern const struct rp_drop_reason rp_drop_reasons[];
 extern const unsigned rp_drop_reasons_count;
 
-/** NULL when the counter counts no drop. */
+/** Returns the entry for a module's counter, or NULL if that counter does not count drops. */
 const struct rp_drop_reason *rp_drop_reason_find(const char *module, const char *counter);
 
-/** Where a message of a queue ends, by message_fate.def. */
+/** The role of a counter in the balance of messages that message_outcome.def describes. */
 enum rp_fate { RP_FATE_IN, RP_FATE_DELIVERED, RP_FATE_PASSED, RP_FATE_REASON };
 
+/** One counter of message outcomes, from message_outcome.def. */
 struct rp_message_fate {
-	const char *counter; /**< of lib/queue */
+	const char *counter; /**< The name of a counter of lib/queue. */
 	enum rp_fate fate;
 	enum rp_drop_severity severity;
 };
@@ -34,4 +42,5 @@ struct rp_message_fate {
 extern const struct rp_message_fate rp_message_fates[];
 extern const unsigned rp_message_fates_count;
 
+/** Returns the static name "normal", "odd" or "bad". */
 const char *rp_drop_severity_name(enum rp_drop_severity severity);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The reading side of the histogram in hist.h: merging, bucket bounds and percentiles. */
+
 #include <base/stats/hist.h>
 
 #include <string.h>
@@ -24,8 +27,10 @@ void rp_hist_merge(struct rp_hist *to, const struct rp_hist *from)
 	uint64_t count = 0;
 
 	RP_ASSERT(to != from);
-	/* The count is that of the buckets seen, so that percentiles add up while `from` is
-	 * written. */
+	/*
+	 * The count is summed from the buckets, so that both stay consistent while `from` is being
+	 * written.
+	 */
 	for (unsigned i = 0; i < RP_HIST_BUCKETS; i++) {
 		uint64_t n = read_u64(&from->buckets[i]);
 

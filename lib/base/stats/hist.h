@@ -2,16 +2,14 @@
 #pragma once
 
 /*
- * Log-linear histogram of durations in nanoseconds: each power of two is cut into 64 equal parts,
- * so a reported value is within 1/64 of the recorded one. Values up to 2^40 ns (18 minutes) have
- * buckets of their own, longer ones share the last; least, most and sum are exact.
+ * A log-linear histogram of durations in nanoseconds, in the style of HdrHistogram.
  *
- *   1. rp_hist_init(), or a zeroed struct and one rp_hist_init() before use.
- *   2. rp_hist_record() by the owner; no allocation, no loop.
- *   3. rp_hist_merge() into the reader's own, rp_hist_percentile() there.
+ * Each power of two is divided into 64 buckets, so a reported value is within 1/64 of the recorded
+ * value. Values of 2^40 ns (18 minutes) and more share the last bucket. The minimum, maximum and
+ * sum are exact.
  *
- * One writer. A reader of another thread sees each bucket whole, the set of them not at one
- * instant.
+ * One thread records. Another thread may copy the histogram with rp_hist_merge(); each bucket is
+ * read atomically, but the copy is not a snapshot of one instant.
  */
 
 #include <stdint.h>
@@ -25,24 +23,30 @@ struct rp_hist {
 	uint64_t buckets[RP_HIST_BUCKETS];
 };
 
+/** Initializes an empty histogram. A zeroed struct is not sufficient. */
 void rp_hist_init(struct rp_hist *h);
 
-/** Adds `from` to `to`, bucket by bucket. `from` may be another thread's. */
+/** Adds the values of `from` to `to`. Another thread may be recording into `from`. */
 void rp_hist_merge(struct rp_hist *to, const struct rp_hist *from);
 
 /**
- * The value below or at which `percent` (0 to 100) of the recorded ones lie: the upper edge of its
- * bucket, never above max_ns. 0 when nothing was recorded.
+ * Computes a percentile.
+ * @param percent A value from 0 to 100.
+ * @return The upper bound in nanoseconds of the bucket that contains the percentile, at most
+ *   `max_ns`. An empty histogram yields 0.
  */
 uint64_t rp_hist_percentile(const struct rp_hist *h, double percent);
 
-/** Mean in ns, 0 when nothing was recorded. */
+/** Returns the mean in nanoseconds, or 0 for an empty histogram. */
 uint64_t rp_hist_mean(const struct rp_hist *h);
 
-/** Least and most value of a bucket. */
+/** Returns the smallest value, in nanoseconds, that falls into `bucket`. */
 uint64_t rp_hist_bucket_low(unsigned bucket);
+
+/** Returns the largest value, in nanoseconds, that falls into `bucket`. */
 uint64_t rp_hist_bucket_high(unsigned bucket);
 
+/** Returns the index of the bucket for `value_ns`. */
 static inline unsigned rp_hist_bucket_of(uint64_t value_ns)
 {
 	unsigned shift;
@@ -56,6 +60,7 @@ static inline unsigned rp_hist_bucket_of(uint64_t value_ns)
 	       (unsigned)((value_ns >> shift) - (1u << RP_HIST_SUB_BITS));
 }
 
+/** Records `n` occurrences of `value_ns` in constant time. Only the owning thread may record. */
 static inline void rp_hist_record_n(struct rp_hist *h, uint64_t value_ns, uint64_t n)
 {
 	uint64_t *b = &h->buckets[rp_hist_bucket_of(value_ns)];
@@ -69,6 +74,7 @@ static inline void rp_hist_record_n(struct rp_hist *h, uint64_t value_ns, uint64
 		__atomic_store_n(&h->max_ns, value_ns, __ATOMIC_RELAXED);
 }
 
+/** Records one occurrence of `value_ns`. */
 static inline void rp_hist_record(struct rp_hist *h, uint64_t value_ns)
 {
 	rp_hist_record_n(h, value_ns, 1);

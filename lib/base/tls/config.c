@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Builds a reference-counted mbedtls configuration from PEM text: certificates, key, revocation
+ * list, cipher suites and ALPN. The file supports mbedtls 2.28 and 3.x.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -43,6 +49,7 @@ static mbedtls_ssl_protocol_version config_version(int suite)
 }
 #endif
 
+/* Adapts the caller's entropy source to the error convention of mbedtls. */
 static int config_entropy(void *ctx, unsigned char *out, size_t length)
 {
 	struct rp_tls_config *c = ctx;
@@ -51,7 +58,7 @@ static int config_entropy(void *ctx, unsigned char *out, size_t length)
 							       : MBEDTLS_ERR_ENTROPY_SOURCE_FAILED;
 }
 
-/* Joins "what: why" into the caller's text, cut to its size. */
+/* Writes "`what`: description of the mbedtls `code`" to `error`, truncated to `size` bytes. */
 static void config_error(char *error, size_t size, const char *what, int code)
 {
 	struct rp_writer w;
@@ -67,7 +74,10 @@ static void config_error(char *error, size_t size, const char *what, int code)
 	*w.pos = 0;
 }
 
-/* mbedtls wants a PEM with its terminator counted; spans have none. */
+/*
+ * Returns a terminated copy of `pem`, which the caller frees. mbedtls requires the terminator for
+ * PEM.
+ */
 static char *config_text(struct rp_span pem)
 {
 	char *text = malloc(pem.length + 1);
@@ -88,7 +98,7 @@ static int config_parse_crt(mbedtls_x509_crt *crt, struct rp_span pem)
 		return MBEDTLS_ERR_X509_ALLOC_FAILED;
 	ret = mbedtls_x509_crt_parse(crt, (const unsigned char *)text, pem.length + 1);
 	free(text);
-	/* A positive result counts the certificates of a chain that were not understood. */
+	/* A positive result is the number of certificates in the chain that failed to parse. */
 	return ret > 0 ? MBEDTLS_ERR_X509_INVALID_FORMAT : ret;
 }
 
@@ -102,7 +112,10 @@ static int config_parse_crl(mbedtls_x509_crl *crl, struct rp_span pem)
 	text = config_text(pem);
 	if (!text)
 		return MBEDTLS_ERR_X509_ALLOC_FAILED;
-	/* A list in DER ends where it ends; PEM wants its terminator. */
+	/*
+	 * The length of PEM input includes the terminator, but the length of DER input must be
+	 * exact.
+	 */
 	if (memmem(pem.data, pem.length, "-----BEGIN", 10))
 		ret = mbedtls_x509_crl_parse(crl, (const unsigned char *)text, pem.length + 1);
 	else
@@ -111,7 +124,10 @@ static int config_parse_crl(mbedtls_x509_crl *crl, struct rp_span pem)
 	return ret;
 }
 
-/* As etcd: a list that has had its time still says who is revoked, and refuses nobody else. */
+/*
+ * Ignores the validity period of a revocation list, as etcd does. An expired list still revokes its
+ * entries and rejects nothing else.
+ */
 static int config_stale_crl(void *ctx, mbedtls_x509_crt *crt, int depth, uint32_t *flags)
 {
 	*flags &= ~(uint32_t)(MBEDTLS_X509_BADCRL_EXPIRED | MBEDTLS_X509_BADCRL_FUTURE);
@@ -132,6 +148,7 @@ static int config_parse_key(struct rp_tls_config *c, struct rp_span pem)
 	return ret;
 }
 
+/* Copies the protocol names, because mbedtls keeps only the pointer. */
 static int config_set_alpn(struct rp_tls_config *c, const char *const *alpn)
 {
 	size_t count = 0, bytes = 0;
@@ -169,8 +186,7 @@ static bool config_suite_is(int suite, const char *name)
 	return *name == 0 && (*ours == 0 || strcmp(ours, "-SHA256") == 0);
 }
 
-/* Enables the named suites, or all suites, and the protocol versions that those suites belong to.
- */
+/* Enables the named suites, or all suites, and the protocol versions of those suites. */
 static int config_set_suites(struct rp_tls_config *c, const char *const *names)
 {
 	unsigned count = 0;
@@ -198,6 +214,9 @@ static int config_set_suites(struct rp_tls_config *c, const char *const *names)
 	return 0;
 }
 
+/*
+ * Applies the parameters. Returns 0, or an mbedtls error code with `*what` naming the failed step.
+ */
 static int config_setup(struct rp_tls_config *c, const struct rp_tls_params *p, const char **what)
 {
 	int ret;

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * One TLS connection over memory buffers. mbedtls reads ciphertext from the session's `in` buffer
+ * and appends ciphertext to the `out` buffer. The caller moves those bytes to and from the network.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,7 +17,7 @@
 
 #define SESSION_CN_BYTES 256
 #define SESSION_BINDING_LABEL "EXPORTER-Channel-Binding"
-/* Output space kept between flushes. */
+/* An empty output buffer larger than this is freed. */
 #define SESSION_OUT_KEEP_BYTES (8u << 10)
 
 struct rp_tls_session {
@@ -19,9 +25,10 @@ struct rp_tls_session {
 	mbedtls_ssl_context ssl;
 	bool open, failed, closed, no_memory, bound;
 	uint8_t binding[RP_TLS_BINDING_BYTES];
-	int failure; /* -errno of a failed session */
+	int failure; /* The -errno that every call returns after a failure. */
 	uint8_t address[16];
-	size_t address_length; /* the peer must show this address; 0: none */
+	/* The size of the IP address that the peer's certificate must contain, or 0. */
+	size_t address_length;
 	uint8_t *out;
 	size_t out_head, out_tail, out_size;
 	uint8_t in[RP_TLS_IN_BYTES];
@@ -30,6 +37,7 @@ struct rp_tls_session {
 	char error[160];
 };
 
+/* Appends ciphertext from mbedtls to the output buffer, which grows as needed. */
 static int session_bio_send(void *ctx, const unsigned char *data, size_t length)
 {
 	struct rp_tls_session *s = ctx;
@@ -52,6 +60,7 @@ static int session_bio_send(void *ctx, const unsigned char *data, size_t length)
 	return (int)length;
 }
 
+/* Passes buffered ciphertext to mbedtls. */
 static int session_bio_recv(void *ctx, unsigned char *out, size_t size)
 {
 	struct rp_tls_session *s = ctx;
@@ -110,7 +119,10 @@ int tls_session_keys(void *config, const unsigned char *master, const unsigned c
 }
 #endif
 
-/* A name is verified, and sent as SNI, by mbedtls; an address we compare ourselves. */
+/*
+ * Sets the expected identity of the server. mbedtls verifies a name and sends the name as SNI.
+ * session_handshake() verifies an IP address.
+ */
 static int session_set_peer(struct rp_tls_session *s, const char *name, struct rp_span address)
 {
 	if (address.length > sizeof(s->address))
@@ -170,6 +182,7 @@ size_t rp_tls_feed(struct rp_tls_session *s, const void *data, size_t length)
 	return n;
 }
 
+/* Marks the session as failed, and returns the -errno for the mbedtls error `code`. */
 static int session_fail(struct rp_tls_session *s, int code)
 {
 	s->failed = true;
@@ -183,12 +196,16 @@ static int session_fail(struct rp_tls_session *s, int code)
 	return s->failure;
 }
 
+/* Stores the common name of the peer's certificate. */
 static void session_read_cn(struct rp_tls_session *s, const mbedtls_x509_crt *crt)
 {
 	for (const mbedtls_x509_name *n = &crt->subject; n; n = n->next) {
 		if (n->oid.p == NULL || MBEDTLS_OID_CMP(MBEDTLS_OID_AT_CN, &n->oid) != 0)
 			continue;
-		/* A cut name, or one with a zero in it, could be taken for another user's. */
+		/*
+		 * A truncated name, or a name with a zero byte, could be mistaken for another
+		 * user's name.
+		 */
 		if (n->val.len < sizeof(s->cn) && !memchr(n->val.p, 0, n->val.len)) {
 			memcpy(s->cn, n->val.p, n->val.len);
 			s->cn[n->val.len] = 0;
@@ -212,6 +229,9 @@ bool rp_tls_peer_has_address(const struct rp_tls_session *s, struct rp_span addr
 	return false;
 }
 
+/*
+ * Advances the handshake. Returns 0 when complete, -EAGAIN if more input is needed, or the failure.
+ */
 static int session_handshake(struct rp_tls_session *s)
 {
 	const mbedtls_x509_crt *crt;

@@ -2,22 +2,21 @@
 #pragma once
 
 /*
- * TLS by mbedtls over memory buffers: bytes in, bytes out, no socket. For gRPC connections and
- * for links.
+ * TLS sessions over memory buffers, using mbedtls. A session has no socket, so the same code
+ * protects client connections and the links between nodes.
  *
- *   1. rp_tls_config_new() from PEM texts; one object serves any number of sessions.
- *   2. rp_tls_session_new() per connection.
- *   3. rp_tls_feed() what came from the network; rp_tls_read() the plain bytes, until -EAGAIN.
- *   4. rp_tls_write() plain bytes; rp_tls_pending() and rp_tls_sent() move what is to go out.
- *      Reading drives the handshake: after feed and read there may be something to send.
- *   5. Reload: make a new configuration and use it for new sessions; unref the old one. Sessions
- *      hold a reference to the one they began with.
+ * 1. Create a configuration with rp_tls_config_new(). One configuration serves many sessions.
+ * 2. Create a session for each connection with rp_tls_session_new().
+ * 3. Pass received ciphertext to rp_tls_feed(), then call rp_tls_read() until -EAGAIN.
+ * 4. Encrypt with rp_tls_write(). Send the bytes of rp_tls_pending() and confirm them with
+ * rp_tls_sent(). Reading drives the handshake, so check for pending bytes after reading too.
  *
- * Sessions use TLS 1.3 where rp_tls_has_1_3() is true and the peer supports it, and TLS 1.2
- * otherwise. All suites use ECDHE with AES-GCM or CHACHA20-POLY1305, and renegotiation is off (RFC
- * 9113, 9.2). Only one thread at a time may use a configuration and its sessions.
- * Memory is allocated at creation and by mbedtls while shaking hands; a session's own buffers are
- * bounded by RP_TLS_IN_BYTES and by what rp_tls_write() was given.
+ * To reload certificates, create a new configuration for new sessions. Each open session keeps a
+ * reference to its own configuration.
+ *
+ * Sessions use TLS 1.3 where rp_tls_has_1_3() is true and the peer supports that version, and TLS
+ * 1.2 otherwise. All suites use ECDHE with AES-GCM or CHACHA20-POLY1305, and renegotiation is off
+ * (RFC 9113, 9.2). Only one thread at a time may use a configuration and its sessions.
  */
 
 #include <stdbool.h>
@@ -30,31 +29,37 @@
 struct rp_tls_config;
 struct rp_tls_session;
 
-/** Ciphertext a session holds undecrypted at most: one record and its header, and then some. */
+/** The size of a session's input buffer, which exceeds the largest TLS record. */
 #define RP_TLS_IN_BYTES (32u << 10)
-/** Most plain bytes of one record. */
+/** The most plaintext bytes in one TLS record. */
 #define RP_TLS_RECORD_BYTES (16u << 10)
 
+/** The input of rp_tls_config_new(), which copies everything except `entropy_ctx`. */
 struct rp_tls_params {
 	bool server;
-	/** PEM; certificate chain and key. A client may have none. Borrowed for the call. */
+	/** The certificate chain and private key in PEM. Both are optional for a client. */
 	struct rp_span cert, key;
-	/** PEM of the authorities that the other side's certificate must come from. */
+	/** The certificate authorities in PEM that must have signed the peer's certificate. */
 	struct rp_span ca;
-	/** PEM or DER of certificates of `ca` that are not good any more; may be empty. */
+	/** A certificate revocation list in PEM or DER. May be empty. */
 	struct rp_span crl;
-	/** Server: the client must show a certificate of `ca`. Without it one is not asked for. */
+	/**
+	 * Makes a server require a client certificate from `ca`. Otherwise the server asks for
+	 * none.
+	 */
 	bool require_peer_cert;
-	/** Client: accept any certificate (etcdctl's --insecure-skip-tls-verify). */
+	/** Makes a client accept any certificate, like etcdctl's --insecure-skip-tls-verify. */
 	bool skip_verify;
-	/** Protocol names in order of preference, NULL-terminated; NULL: no ALPN. Copied. */
+	/** The ALPN protocol names in order of preference, NULL-terminated. NULL disables ALPN. */
 	const char *const *alpn;
 	/**
 	 * IANA names of the suites to enable, NULL-terminated; NULL enables all suites. A protocol
 	 * version is enabled only if the list names one of its suites.
 	 */
 	const char *const *suites;
-	/** Source of entropy, 0 on success; NULL: the system's. */
+	/**
+	 * Fills `out` with random bytes and returns 0. NULL selects the system's entropy source.
+	 */
 	int (*entropy)(void *ctx, uint8_t *out, size_t length);
 	void *entropy_ctx;
 };
@@ -62,45 +67,74 @@ struct rp_tls_params {
 /** Returns whether the mbedtls of this build supports TLS 1.3. Any thread may call it. */
 bool rp_tls_has_1_3(void);
 
-/** One reference. NULL, and a text in `error`, when a PEM does not parse or key and cert differ. */
+/**
+ * Creates a configuration with one reference.
+ * @param error Receives the cause of a failure in at most `error_size` bytes. May be NULL.
+ * @return The configuration, or NULL if a PEM text is invalid, the key does not match the
+ *   certificate, or a required CA is missing.
+ */
 struct rp_tls_config *rp_tls_config_new(
 	const struct rp_tls_params *params, char *error, size_t error_size);
+
+/** Takes another reference to the configuration, and returns `config`. */
 struct rp_tls_config *rp_tls_config_ref(struct rp_tls_config *config);
-/** unref(NULL) is fine. */
+
+/** Drops a reference, and frees the configuration with the last reference. `config` may be NULL. */
 void rp_tls_config_unref(struct rp_tls_config *config);
 
 /**
- * Takes a reference to `config`. For a client, what the peer's certificate must carry:
- * `server_name`, a DNS name that is also sent as SNI, or NULL; `server_address`, 4 or 16 bytes of
- * an IP address, or empty. NULL and errno.
+ * Creates a session, which takes a reference to `config`. A server ignores the last two parameters.
+ * @param server_name The DNS name that the server's certificate must contain, also sent as SNI. May
+ *   be NULL.
+ * @param server_address The IP address, 4 or 16 bytes, that the server's certificate must contain.
+ *   May be empty.
+ * @return The session, or NULL with errno set.
  */
 struct rp_tls_session *rp_tls_session_new(
 	struct rp_tls_config *config, const char *server_name, struct rp_span server_address);
+
+/** Frees a session without sending close_notify. `session` may be NULL. */
 void rp_tls_session_destroy(struct rp_tls_session *session);
 
-/** Copies ciphertext in; returns how much was taken (less when the buffer is full: read first). */
-size_t rp_tls_feed(struct rp_tls_session *session, const void *data, size_t length);
 /**
- * Plain bytes, also drives the handshake. > 0: bytes; -EAGAIN: feed more; 0: the peer closed
- * (close_notify); -EPROTO, -EACCES (certificate): failed, see rp_tls_error(); an alert may be
- * pending.
+ * Copies received ciphertext into the session.
+ * @return The number of bytes accepted. If that is less than `length`, call rp_tls_read() and feed
+ *   the rest.
+ */
+size_t rp_tls_feed(struct rp_tls_session *session, const void *data, size_t length);
+
+/**
+ * Advances the handshake and decrypts up to `size` bytes into `out`.
+ * @return The number of bytes; 0 after the peer's close_notify; -EAGAIN if more ciphertext is
+ *   needed; -EACCES for a rejected certificate; -EPROTO or -ENOMEM. After a failure, rp_tls_error()
+ *   has the cause, and an alert may be pending.
  */
 ssize_t rp_tls_read(struct rp_tls_session *session, void *out, size_t size);
-/** Encrypts; > 0: plain bytes taken (whole records); -EAGAIN while shaking hands; -EPROTO, -ENOMEM.
+
+/**
+ * Encrypts all of `data` and appends the records to the pending output, which has no size limit.
+ * @return `length`, -EAGAIN during the handshake, or the -errno of a failed session.
  */
 ssize_t rp_tls_write(struct rp_tls_session *session, const void *data, size_t length);
-/** Sends close_notify into the pending bytes. */
+
+/** Appends a close_notify alert to the pending output of an open session. */
 void rp_tls_close(struct rp_tls_session *session);
-/** Ciphertext to be sent, borrowed until the next call of any function of the session. */
+
+/**
+ * Returns the ciphertext that must be sent. The span is valid until the next call on the session.
+ */
 struct rp_span rp_tls_pending(const struct rp_tls_session *session);
-/** The first `length` bytes of pending are sent. */
+
+/** Removes the first `length` bytes from the pending output, after the caller has sent them. */
 void rp_tls_sent(struct rp_tls_session *session, size_t length);
 
-/** The handshake is complete. */
+/** Returns whether the handshake has completed. */
 bool rp_tls_open(const struct rp_tls_session *session);
-/** Protocol agreed on, NULL without. */
+
+/** Returns the protocol that ALPN selected, or NULL. */
 const char *rp_tls_alpn(const struct rp_tls_session *session);
-/** Common name of the verified peer certificate, NULL without one; borrowed. */
+
+/** Returns the common name of the verified peer certificate, or NULL. The session owns the text. */
 const char *rp_tls_peer_cn(const struct rp_tls_session *session);
 /** Returns true if the peer's certificate has this IP address (4 or 16 bytes) among its names. */
 bool rp_tls_peer_has_address(const struct rp_tls_session *session, struct rp_span address);
@@ -108,9 +142,11 @@ bool rp_tls_peer_has_address(const struct rp_tls_session *session, struct rp_spa
 const char *rp_tls_suite(const struct rp_tls_session *session);
 #define RP_TLS_BINDING_BYTES 32
 /**
- * What only the two ends of this connection know (RFC 9266, the exporter with the label
- * "EXPORTER-Channel-Binding"), once open. False: not open, or there is none.
+ * Copies the channel binding of RFC 9266, a secret that only the two ends of this session share.
+ * Signing the binding ties an authentication to this session.
+ * @return False if the handshake is incomplete or no binding could be derived.
  */
 bool rp_tls_binding(const struct rp_tls_session *session, uint8_t out[RP_TLS_BINDING_BYTES]);
-/** Why it failed, "" while it has not. */
+
+/** Returns the cause of the session's failure, or "" if the session has not failed. */
 const char *rp_tls_error(const struct rp_tls_session *session);

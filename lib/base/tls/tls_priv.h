@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/* The TLS configuration struct and the mbedtls feature tests that config.c and session.c share. */
+
 #include <mbedtls/ctr_drbg.h>
 #include <mbedtls/entropy.h>
 #include <mbedtls/pk.h>
@@ -12,9 +14,9 @@
 #include <base/tls/tls.h>
 
 /*
- * TLS 1.3 keeps its keys in the process-wide PSA key store. Shards and the control thread shake
- * hands concurrently, so the store must have locks and must grow on demand. Links also need the
- * exporter for their channel binding.
+ * TLS 1.3 keeps its keys in the process-wide PSA key store. Shards and the control thread perform
+ * handshakes concurrently, so the store must have locks and must grow on demand. Links also need
+ * the exporter for their channel binding.
  */
 #if defined(MBEDTLS_SSL_PROTO_TLS1_3) && defined(MBEDTLS_THREADING_C) && \
 	defined(MBEDTLS_PSA_KEY_STORE_DYNAMIC) && defined(MBEDTLS_SSL_KEYING_MATERIAL_EXPORT)
@@ -27,7 +29,7 @@
 #define TLS_SUITES_MAX 9
 
 #if MBEDTLS_VERSION_MAJOR < 3
-/* mbedtls_ssl_export_keys_ext_t; the context is the configuration. */
+/* Derives the channel binding when mbedtls 2.28 exports the keys of a handshake. Returns 0. */
 int tls_session_keys(void *config, const unsigned char *master, const unsigned char *keys,
 	size_t mac_length, size_t key_length, size_t iv_length,
 	const unsigned char client_random[32], const unsigned char server_random[32],
@@ -37,7 +39,7 @@ int tls_session_keys(void *config, const unsigned char *master, const unsigned c
 struct rp_tls_config {
 	unsigned refs;
 	bool server;
-	bool verify; /* the peer's certificate was asked for and must be good */
+	bool verify; /* The peer must present a valid certificate. */
 	mbedtls_ssl_config ssl;
 	mbedtls_x509_crt cert, ca;
 	mbedtls_x509_crl crl;
@@ -47,6 +49,11 @@ struct rp_tls_config {
 	int (*entropy_fn)(void *ctx, uint8_t *out, size_t length);
 	void *entropy_ctx;
 	int suites[TLS_SUITES_MAX + 1];
-	const char **alpn;		/* one block: pointers, then texts */
-	struct rp_tls_session *shaking; /* whose handshake runs now: mbedtls tells no session */
+	/* One allocation that contains the pointers and then the strings. */
+	const char **alpn;
+	/*
+	 * The session whose handshake is running. The key callback of mbedtls 2.28 does not
+	 * identify the session.
+	 */
+	struct rp_tls_session *shaking;
 };

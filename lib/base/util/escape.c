@@ -1,10 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Validates UTF-8 and escapes unprintable bytes. escape.h describes the output. */
+
 #include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 
 #include <base/util/escape.h>
 
+/* Rejects control characters, line separators, bidirectional overrides and invalid code points. */
 static bool code_point_is_printable(uint32_t c)
 {
 	bool control = c < 0x20 || (c >= 0x7f && c < 0xa0);

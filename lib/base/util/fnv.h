@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * FNV-1a, 64 bits (RFC 9923): for tables of this process and digests, not against people who choose
- * what is hashed.
+ * The 64-bit FNV-1a hash (RFC 9923), for hash tables and digests. The hash is not cryptographic, so
+ * an attacker who chooses the input can produce collisions.
  */
 
 #include <stddef.h>
@@ -11,7 +11,10 @@
 
 #define RP_FNV1A_BASIS UINT64_C(0xcbf29ce484222325)
 
-/** Goes on from `h`: RP_FNV1A_BASIS, or what it gave for the bytes before. */
+/**
+ * Hashes `length` bytes and returns the new hash value.
+ * @param h RP_FNV1A_BASIS to start a hash, or an earlier result to continue that hash.
+ */
 static inline uint64_t rp_fnv1a(uint64_t h, const void *data, size_t length)
 {
 	const uint8_t *p = data;

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Wildcard matching without recursion. After a mismatch, matching resumes at the most recent '*',
+ * so the cost is at most the pattern's length times the name's length.
+ */
+
 #include <base/util/glob.h>
 
 bool rp_glob_match(const char *pattern, const void *bytes, size_t name_length)

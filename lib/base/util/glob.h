@@ -1,10 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Patterns of names, as policies have them. */
+/* Shell-style wildcard patterns, with which queue policies select queue names. */
 
 #include <stdbool.h>
 #include <stddef.h>
 
-/** True when all of `name` matches: * is any run of bytes, ? one byte, others are themselves. */
+/**
+ * Returns whether the whole name matches `pattern`. '*' matches any sequence of bytes, '?' matches
+ * one byte, and there is no escape character.
+ * @param name `name_length` bytes, which need no terminator.
+ */
 bool rp_glob_match(const char *pattern, const void *name, size_t name_length);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Reads the host's hugepage pools from sysfs and procfs, and its usable CPUs from the scheduler.
+ * Startup uses this information to plan memory and to explain a shortage.
+ */
+
 #include <dirent.h>
 #include <errno.h>
 #include <inttypes.h>
@@ -116,6 +122,7 @@ void rp_hugepages_read(struct rp_hugepages *pages, const char *root)
 	qsort(pages->pools, pages->pools_count, sizeof(pages->pools[0]), larger_first);
 }
 
+/* Returns the count of one NUMA node, or the sum of all nodes for RP_NUMA_ANY. */
 static uint64_t on_node(const uint64_t counts[RP_NUMA_NODES_MAX], int node)
 {
 	uint64_t sum = 0;
@@ -153,6 +160,7 @@ bool rp_hugepages_choose(const struct rp_hugepages *pages, int node, uint64_t by
 	return bytes == 0;
 }
 
+/* Returns the pool with the most memory, preferring the default page size on a tie. */
 static const struct rp_hugepage_pool *pool_to_grow(const struct rp_hugepages *pages)
 {
 	const struct rp_hugepage_pool *best = NULL;

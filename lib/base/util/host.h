@@ -25,10 +25,11 @@ struct rp_hugepage_pool {
 };
 
 struct rp_hugepages {
-	struct rp_hugepage_pool pools[RP_HUGEPAGE_SIZES_MAX]; /**< the largest page size first */
+	/** Sorted by page size, largest first. */
+	struct rp_hugepage_pool pools[RP_HUGEPAGE_SIZES_MAX];
 	unsigned pools_count;
 	uint64_t default_page_bytes;
-	bool numa; /**< the host has more than one NUMA node */
+	bool numa; /**< The host has more than one NUMA node. */
 };
 
 /**

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Decides the impairment of each packet, and parses impairment specifications. See impair.h. */
+
 #include <errno.h>
 #include <math.h>
 #include <stdio.h>
@@ -18,6 +21,7 @@ void rp_impair_set(struct rp_impair *im, const struct rp_impair_spec *spec)
 	im->spec = *spec;
 }
 
+/* Draws the delay of one copy of a packet, in nanoseconds. */
 static uint64_t delay_of(struct rp_impair *im)
 {
 	const struct rp_impair_spec *s = &im->spec;
@@ -54,6 +58,7 @@ struct rp_impair_verdict rp_impair_decide(struct rp_impair *im)
 	return v;
 }
 
+/* Applies one "key=value" pair to `spec`. Returns 0, or -EINVAL with a message in `error`. */
 static int parse_pair(char *pair, struct rp_impair_spec *spec, char *error, size_t error_size)
 {
 	char *eq = strchr(pair, '='), *end;

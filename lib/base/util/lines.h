@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/*
- * Memory for tables that are made once and touched at random, a line or a few at a time.
- */
+/* Allocates long-lived tables that the data plane accesses at random, such as connection tables. */
 
 #include <stdlib.h>
 #include <string.h>
@@ -14,9 +12,9 @@
 #define RP_HUGE_BYTES (2ul << 20)
 
 /**
- * Zeros, `count` records of `size` bytes, from the begin of a cache line; free() them. NULL: there
- * is no memory. A large table asks for huge pages: with pages of 4 KiB, of thousands of records
- * each is on one that the processor has to look up first.
+ * Allocates a zeroed, cache-line-aligned table of `count` records of `size` bytes. A large table
+ * requests transparent huge pages, because random access to 4 KiB pages causes many TLB misses.
+ * @return The table, which the caller releases with free(), or NULL if memory runs out.
  */
 static inline void *rp_lines_alloc(size_t count, size_t size)
 {
@@ -31,7 +29,8 @@ static inline void *rp_lines_alloc(size_t count, size_t size)
 		return NULL;
 #ifdef MADV_HUGEPAGE
 	if (huge)
-		madvise(p, bytes, MADV_HUGEPAGE); /* or it does without */
+		/* If this fails, the table uses ordinary pages. */
+		madvise(p, bytes, MADV_HUGEPAGE);
 #endif
 	memset(p, 0, bytes);
 	return p;

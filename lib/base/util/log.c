@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The process-wide log levels and log sink. Both are atomic, so any thread can log without a lock.
+ */
+
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -7,7 +12,7 @@
 #include <base/util/escape.h>
 #include <base/util/log.h>
 
-/* Written at start and on reload by the control thread, read by all. */
+/* The control thread writes the levels at startup and on reload. All threads read them. */
 static _Atomic int levels[RP_LOG_SUBJECT_COUNT] = {
 #define X(upper, lower) [RP_LOG_##upper] = RP_LOG_INFO,
 	RP_LOG_SUBJECTS(X)
@@ -73,7 +78,7 @@ void rp_log(enum rp_log_subject subject, enum rp_log_level level, const char *fo
 	va_start(ap, format);
 	vsnprintf(text, sizeof(text), format, ap);
 	va_end(ap);
-	/* Arguments can be names that a client chose, which must not forge a line. */
+	/* Arguments can contain names that a client chose. Escaping prevents forged log lines. */
 	rp_escape(escaped, sizeof(escaped), text, strlen(text));
 	atomic_load (&current_sink)(subject, level, escaped);
 }

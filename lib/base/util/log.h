@@ -2,13 +2,14 @@
 #pragma once
 
 /*
- * One line an event, the subject first: "[queue] ...". Cores get a sink and a context at creation
- * through nothing at all: they do not log on the fast path; what they have to say is rare (a claim,
- * a link that closes) and goes through rp_log(), whose sink the process installs once at start.
+ * Logging. Each line has a component, such as "queue", and a level. Each component has its own
+ * threshold, which is RP_LOG_INFO at first.
  *
- *   1. rp_log_set_sink() in main, or never: the default sink writes to stderr.
- *   2. rp_log_set_level() per subject or for all.
- *   3. RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO, "claimed %s", name).
+ *   RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO, "claimed %s", name);
+ *
+ * Lines go to stderr unless the program installs another sink. Any thread may call these functions.
+ * Logging can block, so the data plane logs only rare events and never logs for each packet or
+ * message.
  */
 
 #include <stdbool.h>
@@ -23,6 +24,7 @@ enum rp_log_level {
 	RP_LOG_TRACE,
 };
 
+/** Lists the log components as X(enum suffix, name in log lines and in the configuration). */
 #define RP_LOG_SUBJECTS(X) \
 	X(NODE, node)      \
 	X(ETCD, etcd)      \
@@ -42,21 +44,40 @@ enum rp_log_subject {
 		RP_LOG_SUBJECT_COUNT,
 };
 
-/** Receives one line of printable UTF-8 (base/util/escape.h) without a line end. Any thread. */
+/**
+ * Receives one line of printable UTF-8 without a newline. The sink runs on the thread that logs.
+ */
 typedef void (*rp_log_sink_fn)(
 	enum rp_log_subject subject, enum rp_log_level level, const char *text);
 
+/**
+ * Installs the function that writes log lines. NULL restores the default, which writes to stderr.
+ */
 void rp_log_set_sink(rp_log_sink_fn sink);
+
+/** Sets the most verbose level that is logged, for all components. */
 void rp_log_set_level(enum rp_log_level level);
+
+/** Sets the most verbose level that is logged, for one component. */
 void rp_log_set_subject_level(enum rp_log_subject subject, enum rp_log_level level);
+
+/** Returns the most verbose level that the component logs. */
 enum rp_log_level rp_log_subject_level(enum rp_log_subject subject);
+
+/** Returns whether the component logs lines of `level`. */
 bool rp_log_enabled(enum rp_log_subject subject, enum rp_log_level level);
+
+/** Returns the static name of a component, such as "queue". */
 const char *rp_log_subject_name(enum rp_log_subject subject);
+
+/** Returns the static name of a level, such as "warning". */
 const char *rp_log_level_name(enum rp_log_level level);
 
+/** Formats and escapes a line, and passes the line to the sink regardless of the threshold. */
 __attribute__((format(printf, 3, 4))) void rp_log(
 	enum rp_log_subject subject, enum rp_log_level level, const char *format, ...);
 
+/** Logs a printf-style line if the level is enabled. Otherwise the arguments are not evaluated. */
 #define RP_LOG(subject, level, ...)                          \
 	do {                                                 \
 		if (rp_log_enabled(subject, level))          \

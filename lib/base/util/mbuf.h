@@ -2,9 +2,9 @@
 #pragma once
 
 /*
- * Small operations on mbuf chains that several cores need. This header is the one place of base/
- * that touches DPDK: mbufs are data here, and pools come in as arguments. Chains carry pkt_len and
- * nb_segs in their first segment, as DPDK has it.
+ * Helpers for chains of DPDK mbufs. This is the only header in lib/base that includes DPDK. As in
+ * DPDK, the first segment of a chain carries `pkt_len` and `nb_segs`. The calling thread must own
+ * the chains that it passes.
  */
 
 #include <errno.h>
@@ -15,7 +15,10 @@
 
 #include <base/util/units.h>
 
-/** Appends `b` (take) behind `*a`; *a may be NULL. Works past DPDK's limit of segments a packet. */
+/**
+ * Appends chain `b` to chain `*a`, which takes ownership of `b`. `*a` may be NULL. Unlike
+ * rte_pktmbuf_chain(), this function does not limit the number of segments.
+ */
 static inline void rp_mbuf_append(struct rte_mbuf **a, struct rte_mbuf *b)
 {
 	if (!*a) {
@@ -27,19 +30,25 @@ static inline void rp_mbuf_append(struct rte_mbuf **a, struct rte_mbuf *b)
 	(*a)->pkt_len += b->pkt_len;
 }
 
-/** One mbuf with a buffer of its own that nobody else refers to: it may go straight to its pool. */
+/**
+ * Returns whether `m` is a single, direct, unshared mbuf, which can return straight to its pool.
+ */
 static inline bool rp_mbuf_is_plain(const struct rte_mbuf *m)
 {
 	return likely(m && !m->next && RTE_MBUF_DIRECT(m) && rte_mbuf_refcnt_read(m) == 1 &&
 		      m->nb_segs == 1);
 }
 
+/** Frees any chain. This is the out-of-line slow path of rp_mbuf_free(). */
 static RP_APART __rte_unused void mbuf_free_any(struct rte_mbuf *m)
 {
 	rte_pktmbuf_free(m);
 }
 
-/** rte_pktmbuf_free() of what is mostly one mbuf that nobody else refers to, or NULL. */
+/**
+ * Frees a chain like rte_pktmbuf_free(), with a fast path for a single unshared mbuf. `m` may be
+ * NULL.
+ */
 static RP_INLINE void rp_mbuf_free(struct rte_mbuf *m)
 {
 	if (rp_mbuf_is_plain(m))
@@ -48,8 +57,11 @@ static RP_INLINE void rp_mbuf_free(struct rte_mbuf *m)
 		mbuf_free_any(m);
 }
 
-/** A chain from `pool` with a copy of the bytes, `headroom` kept in front; NULL when the pool is
- * empty. */
+/**
+ * Copies `length` bytes into a new chain from `pool`. Each segment keeps the pool's default
+ * headroom.
+ * @return The chain, which the caller owns, or NULL if the pool is exhausted.
+ */
 static inline struct rte_mbuf *rp_mbuf_from(
 	struct rte_mempool *pool, const void *data, size_t length)
 {
@@ -79,7 +91,10 @@ static inline struct rte_mbuf *rp_mbuf_from(
 	}
 }
 
-/** Copies `length` bytes from offset `offset` of the chain to `out`; how many there were. */
+/**
+ * Copies up to `length` bytes, starting at byte `offset` of the chain, to `out`. Returns the number
+ * of bytes copied.
+ */
 static inline size_t rp_mbuf_copy_out(
 	const struct rte_mbuf *m, size_t offset, void *out, size_t length)
 {

@@ -2,8 +2,9 @@
 #pragma once
 
 /*
- * Memory for tables whose bound is large and seldom reached: a page is real from its first write
- * until it is released. Each of these is a system call, and not for the fast path.
+ * Lazily backed memory for tables whose maximum size is large but seldom reached. A page uses
+ * physical memory only from its first write until its release. Each function makes a system call,
+ * so keep these functions off the fast path.
  */
 
 #include <stddef.h>
@@ -11,7 +12,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-/** Zeros, from the begin of a page. NULL: there are no addresses for it. */
+/** Reserves `size` bytes of zeroed, page-aligned address space. Returns NULL on failure. */
 static inline void *rp_pages_reserve(size_t size)
 {
 	void *p = mmap(NULL, size, PROT_READ | PROT_WRITE,
@@ -20,19 +21,23 @@ static inline void *rp_pages_reserve(size_t size)
 	return p == MAP_FAILED ? NULL : p;
 }
 
-/** `size` as it was reserved; NULL is fine. */
+/** Frees a reservation. `size` must be the reserved size. `p` may be NULL. */
 static inline void rp_pages_free(void *p, size_t size)
 {
 	if (p)
 		munmap(p, size);
 }
 
-/** The pages that lie wholly in that part go back to the system, and read as zeros afterwards. */
+/**
+ * Returns the pages that lie entirely within `length` bytes at `p` to the kernel. Those pages read
+ * as zeros afterwards.
+ */
 static inline void rp_pages_release(void *p, size_t length)
 {
 	uintptr_t mask = (uintptr_t)sysconf(_SC_PAGESIZE) - 1;
 	uintptr_t first = ((uintptr_t)p + mask) & ~mask, end = ((uintptr_t)p + length) & ~mask;
 
 	if (first < end)
-		madvise((void *)first, end - first, MADV_DONTNEED); /* or they stay */
+		/* If this fails, the pages stay allocated. */
+		madvise((void *)first, end - first, MADV_DONTNEED);
 }

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/* Derives etcd revisions from the wall clock, so that revisions keep increasing across restarts. */
+
 #include <stdint.h>
 
 /** 2026-01-01 00:00:00 UTC in microseconds since 1970. */

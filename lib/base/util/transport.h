@@ -2,20 +2,18 @@
 #pragma once
 
 /*
- * What a link needs of a byte stream, whoever carries it: our TCP on a port (lib/net/tcp), or a
- * kernel socket (lib/net/ktcp). A link knows nothing else of its connection.
+ * The interface between links and the byte streams that carry them. Ringpost's own TCP stack
+ * (lib/net/tcp) and kernel sockets (lib/net/ktcp) both implement this interface.
  *
- *   1. The owner of a transport (tcp stack, ktcp) is created elsewhere and hands out rp_transport.
- *   2. dial() gives a connection in the opening state; listen() makes accept() be called with one
- *      that is already open. Both bind a `struct rp_conn_events` and a context to it.
- *   3. on_data() hands over received bytes as an mbuf chain (take). The receive window stays closed
- *      for those bytes until consume() gives them back.
- *   4. send() takes a chain whole or refuses it with -EAGAIN; on_writable() says when there is room
- *      again after a refusal.
- *   5. on_close() is the last event of a connection, whatever the cause; the pointer is dead when
- * it returns. After close() the events go on until on_close(); after abort() none follows.
+ * 1. dial() starts an outgoing connection. listen() reports incoming connections, which are already
+ * established. Each connection is bound to a struct rp_conn_events and a context.
+ * 2. on_data() passes received bytes as an mbuf chain. Those bytes occupy the receive window until
+ * consume() releases them.
+ * 3. send() accepts a whole chain or returns -EAGAIN. After -EAGAIN, on_writable() reports space.
+ * 4. on_close() is the last event, and the connection is invalid when that callback returns. Events
+ * continue after close() until on_close(). No event follows abort().
  *
- * All calls and events are on the lcore that owns the transport. Time comes in as an argument.
+ * All functions and events run on the lcore that owns the transport. `now_ns` is the current time.
  */
 
 #include <stdbool.h>
@@ -26,127 +24,172 @@ struct rte_mbuf;
 struct rp_conn;
 struct rp_transport;
 
-/** IPv4 or IPv6 endpoint; addresses in network byte order, port in host byte order. */
+/**
+ * An IPv4 or IPv6 endpoint. The address is in network byte order, and the port is in host byte
+ * order.
+ */
 struct rp_endpoint {
-	uint8_t family; /**< 4 or 6 */
+	uint8_t family; /**< Either 4 or 6. */
 	uint16_t port;
-	uint8_t addr[16]; /**< the first 4 bytes for IPv4 */
+	uint8_t addr[16]; /**< IPv4 uses the first 4 bytes. */
 };
 
 /** Why a connection ended. */
 enum rp_close_reason {
-	RP_CLOSE_FIN,	      /**< both directions closed in order */
-	RP_CLOSE_RESET,	      /**< RST received */
-	RP_CLOSE_TIMEOUT,     /**< user timeout, or retransmissions gave up */
-	RP_CLOSE_REFUSED,     /**< nobody listens there */
-	RP_CLOSE_UNREACHABLE, /**< no neighbour or no route */
-	RP_CLOSE_ABORTED,     /**< the local side aborted, or the transport went away */
-	RP_CLOSE_NOMEM,	      /**< out of buffers or connections */
+	RP_CLOSE_FIN,	      /**< Both sides closed in order. */
+	RP_CLOSE_RESET,	      /**< The peer sent RST. */
+	RP_CLOSE_TIMEOUT,     /**< The user timeout or the retransmission limit was reached. */
+	RP_CLOSE_REFUSED,     /**< The peer does not listen on that port. */
+	RP_CLOSE_UNREACHABLE, /**< There is no route, or address resolution failed. */
+	RP_CLOSE_ABORTED,     /**< The local side aborted, or the transport was destroyed. */
+	RP_CLOSE_NOMEM,	      /**< Buffers or connection slots ran out. */
 };
 
+/** The callbacks through which a transport reports the events of one connection. */
 struct rp_conn_events {
+	/** Reports that a dialed connection is established. */
 	void (*on_open)(void *ctx, struct rp_conn *c, uint64_t now_ns);
-	/** take: the chain is the callee's. */
+	/** Passes received bytes. The callback takes ownership of `chain`. */
 	void (*on_data)(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64_t now_ns);
+	/** Reports that send() has space again after returning -EAGAIN. */
 	void (*on_writable)(void *ctx, struct rp_conn *c, uint64_t now_ns);
-	/** The peer sent FIN: no more on_data. The callee calls close() when it has sent its rest.
+	/**
+	 * Reports the peer's FIN, so no more data follows. The owner calls close() after sending
+	 * its remaining data.
 	 */
 	void (*on_peer_fin)(void *ctx, struct rp_conn *c, uint64_t now_ns);
+	/** Reports the end of the connection. No event follows. */
 	void (*on_close)(void *ctx, struct rp_conn *c, enum rp_close_reason why, uint64_t now_ns);
 };
 
-/** A connection was accepted: fill *events and *ctx and return 0, or -errno to have it reset. */
+/**
+ * Receives an incoming connection. The callback sets `*events` and `*ctx` and returns 0, or returns
+ * -errno to reset the connection.
+ */
 typedef int (*rp_accept_fn)(void *listen_ctx, struct rp_conn *c, const struct rp_endpoint *peer,
 	const struct rp_conn_events **events, void **ctx, uint64_t now_ns);
 
+/** The congestion control algorithm. */
 enum rp_congestion {
-	RP_CONGESTION_DEFAULT, /**< of the route, else CUBIC */
-	RP_CONGESTION_CUBIC,   /**< RFC 9438 */
-	RP_CONGESTION_DCTCP,   /**< RFC 8257, where both sides do ECN; CUBIC where not */
-	RP_CONGESTION_RENO,    /**< RFC 5681 */
+	RP_CONGESTION_DEFAULT, /**< The route's algorithm, or else CUBIC. */
+	RP_CONGESTION_CUBIC,   /**< See RFC 9438. */
+	RP_CONGESTION_DCTCP,   /**< See RFC 8257. Falls back to CUBIC unless both sides use ECN. */
+	RP_CONGESTION_RENO,    /**< See RFC 5681. */
 };
 
+/** How a connection negotiates Explicit Congestion Notification (RFC 3168). */
 enum rp_ecn {
-	RP_ECN_DEFAULT, /**< of the route, else accepted */
+	RP_ECN_DEFAULT, /**< The route's setting, or else RP_ECN_ACCEPT. */
 	RP_ECN_OFF,
-	RP_ECN_ACCEPT, /**< used where the peer asks for it */
-	RP_ECN_ASK,    /**< asked for when dialling, and accepted (RFC 3168) */
-	/** Likewise, but a SYN that is lost goes again with the question: for peers known to do it.
+	RP_ECN_ACCEPT, /**< Use ECN if the peer requests it. */
+	RP_ECN_ASK,    /**< Also request ECN when dialing. */
+	/**
+	 * Also request ECN in retransmitted SYNs. Use this setting for peers that are known to
+	 * support ECN.
 	 */
 	RP_ECN_INSIST,
 };
 
+/**
+ * When a connection sends ACKs. Every profile also sends an ACK when the delayed-ACK timer expires.
+ */
 enum rp_ack_profile {
-	RP_ACK_DEFAULT, /**< of the route, else RP_ACK_DELAYED */
-	RP_ACK_DELAYED, /**< every second segment, or when the delay is over (RFC 5681 4.2) */
-	RP_ACK_QUICK,	/**< the first ones at once, so that the peer's window opens; then so */
-	RP_ACK_SECOND,	/**< every second segment, full or not, or when the delay is over */
+	RP_ACK_DEFAULT, /**< The route's profile, or else RP_ACK_DELAYED. */
+	RP_ACK_DELAYED, /**< Acknowledge every second full segment (RFC 5681, 4.2). */
+	/** Acknowledge the first segments at once to speed up slow start, then delay. */
+	RP_ACK_QUICK,
+	RP_ACK_SECOND, /**< Acknowledge every second segment, whether or not it is full. */
 };
 
 /**
- * What a connection may be told about its way to the peer. A field of 0 has the value of the route
- * (net/tcp/tcp.h), else the transport's default. A kernel socket heeds the user timeout and the
- * keepalive only: the rest is the system's business.
+ * The options of one connection. A field that is 0 takes its value from the route (net/tcp/tcp.h),
+ * or else from the transport's default. Kernel sockets apply only the user timeout and the
+ * keepalive options.
  */
 struct rp_conn_options {
-	uint64_t user_timeout_ns;  /**< 0 = the transport's default (RFC 9293 3.8.3 R2) */
-	uint64_t rto_min_ns;	   /**< floor of the retransmission timeout; 0 = default */
-	uint64_t ack_delay_max_ns; /**< 0 = default */
-	/** How late the peer may acknowledge a lone segment; 0 = as late as we do (RFC 8985 7.2) */
+	/** How long sent data may stay unacknowledged (R2 in RFC 9293, 3.8.3). */
+	uint64_t user_timeout_ns;
+	uint64_t rto_min_ns;	   /**< The lower bound of the retransmission timeout. */
+	uint64_t ack_delay_max_ns; /**< The longest delay of an ACK. */
+	/**
+	 * The peer's longest ACK delay, for the loss probe timer (RFC 8985, 7.2). 0 assumes the
+	 * local delay.
+	 */
 	uint64_t peer_ack_delay_ns;
-	/** After so much silence the peer is asked whether it is there; 0 = never (RFC 9293 3.8.4)
+	/**
+	 * The idle time before the first keepalive probe (RFC 9293, 3.8.4). 0 disables keepalive.
 	 */
 	uint64_t keepalive_idle_ns;
-	uint64_t keepalive_interval_ns; /**< from one question to the next; 0 = 75 s */
-	uint32_t keepalive_probes; /**< questions without an answer end it; 0 = 9; at most 255 */
+	uint64_t keepalive_interval_ns; /**< The time between probes. The default is 75 s. */
+	/** Unacknowledged probes that end the connection: 9 by default, at most 255. */
+	uint32_t keepalive_probes;
 	enum rp_congestion congestion;
 	enum rp_ecn ecn;
 	enum rp_ack_profile ack_profile;
-	uint16_t mtu; /**< IP packets are no larger, in either direction; 0 = the interface's */
+	/** The largest IP packet in either direction. The default is the interface's MTU. */
+	uint16_t mtu;
 	/**
-	 * dial() only: how the peer spreads flows over its shards (net/ip/place.h; borrowed for the
-	 * call), and which of them shall get this one, a bit each. NULL: unknown, or all the same.
+	 * For dial() only: how the peer's NIC assigns flows to shards (net/ip/place.h), or NULL if
+	 * that is unknown or irrelevant. The transport chooses a source port that reaches one of
+	 * the peer's shards in the bit mask `far_shards`. The pointer must be valid only during the
+	 * call.
 	 */
 	const struct rp_place *far_place;
 	uint64_t far_shards;
 };
 
+/** The operations that a transport implements. */
 struct rp_transport_ops {
-	/** NULL and errno when it cannot even begin; otherwise on_open() or on_close() follows. */
+	/**
+	 * Starts connecting to `peer`; on_open() or on_close() follows. Returns NULL and sets errno
+	 * if the attempt cannot start.
+	 */
 	struct rp_conn *(*dial)(struct rp_transport *t, const struct rp_endpoint *peer,
 		const struct rp_conn_options *options, const struct rp_conn_events *events,
 		void *ctx, uint64_t now_ns);
-	/** One listener a port number. 0 or -errno (EADDRINUSE). `options` go to accepted ones. */
+	/**
+	 * Listens on `port`. Accepted connections use `options`. Returns 0, -EADDRINUSE or another
+	 * -errno.
+	 */
 	int (*listen)(struct rp_transport *t, uint16_t port, const struct rp_conn_options *options,
 		rp_accept_fn accept, void *listen_ctx);
-	/** take on 0; -EAGAIN: not taken, on_writable() follows; -EPIPE: closed, not taken. */
+	/**
+	 * Queues a whole chain. Returns 0 and takes ownership, -EAGAIN if there is no space, or
+	 * -EPIPE if the connection is closed. The caller keeps the chain on failure.
+	 */
 	int (*send)(struct rp_conn *c, struct rte_mbuf *chain, uint64_t now_ns);
-	/** Bytes that send() would take now. */
+	/** Returns the number of bytes that send() would accept now. */
 	uint32_t (*send_space)(const struct rp_conn *c);
 	/**
-	 * The payload of one full segment, 0: it does not matter. A chain of many mbufs that hold
-	 * so much each is sent as it is; others are cut at the borders of segments, which costs a
-	 * reference and an mbuf each.
+	 * Returns the payload size of a full segment, or 0 if the size does not matter. Mbufs of
+	 * exactly this size are sent as they are. Other mbufs must be split, which costs an
+	 * additional mbuf for each cut.
 	 */
 	uint32_t (*piece)(const struct rp_conn *c);
-	/** Its two ends, for people; family 0: not known, as the local one may be before on_open().
+	/**
+	 * Stores both endpoints, for display. An unknown endpoint, such as the local one before
+	 * on_open(), has family 0.
 	 */
 	void (*ends)(const struct rp_conn *c, struct rp_endpoint *local, struct rp_endpoint *peer);
-	/** Gives `bytes` of received data back to the receive window. */
+	/** Returns `bytes` of received data to the receive window. */
 	void (*consume)(struct rp_conn *c, uint32_t bytes, uint64_t now_ns);
-	/** Orderly close: what was sent goes out, then FIN. */
+	/** Closes in order: the queued data is sent, followed by FIN. */
 	void (*close)(struct rp_conn *c, uint64_t now_ns);
-	/** RST now; no event follows and the pointer is dead. */
+	/** Sends RST and frees the connection. No event follows. */
 	void (*abort)(struct rp_conn *c, uint64_t now_ns);
 };
 
 struct rp_transport {
 	const struct rp_transport_ops *ops;
-	const char *name; /**< "tcp" or "ktcp" */
-	bool lone;	  /**< one shard of the node has it: all links over it are there */
+	const char *name; /**< Either "tcp" or "ktcp". */
+	/** Only one shard has this transport, so that shard owns all links that use it. */
+	bool lone;
 };
 
-/** Every connection starts with its transport, so that a link can call through it. */
+/**
+ * The first member of every transport's connection struct. Links reach the operations through this
+ * member.
+ */
 struct rp_conn {
 	struct rp_transport *transport;
 };

@@ -2,7 +2,8 @@
 #pragma once
 
 /*
- * Units, limits of names and small arithmetic. Time is u64 nanoseconds everywhere inside.
+ * Definitions that the whole program shares: time units, global limits, small macros and the span
+ * type. Internally, every time and duration is a uint64_t in nanoseconds.
  */
 
 #include <stddef.h>
@@ -12,16 +13,18 @@
 #define RP_NS_PER_US 1000ull
 #define RP_NS_PER_MS 1000000ull
 #define RP_NS_PER_S 1000000000ull
-/** No deadline. */
+/** A deadline that never expires. */
 #define RP_NEVER UINT64_MAX
 
-/** Most bytes of a queue's name and of a message's tail (one key segment each). */
+/**
+ * The longest queue name and the longest message key, in bytes. Each is one segment of an etcd key.
+ */
 #define RP_NAME_BYTES_MAX 255
 #define RP_TAIL_BYTES_MAX 255
 #define RP_UUID_BYTES 16
-/** Most shards (lcores of the data plane) of one node. */
+/** The most shards (data-plane lcores) that one node can have. */
 #define RP_SHARDS_MAX 32
-/** Most peers of one node; slots of peer tables. */
+/** The most peers that one node can have. */
 #define RP_PEERS_MAX 256
 
 #define RP_MIN(a, b) ((a) < (b) ? (a) : (b))
@@ -29,14 +32,20 @@
 #define RP_ARRAY_SIZE(a) (sizeof(a) / sizeof((a)[0]))
 #define RP_CONTAINER_OF(ptr, type, member) ((type *)((char *)(ptr)-offsetof(type, member)))
 #define RP_CACHE_LINE 64
-/** Called seldom: stays out of the way of what calls it, which then saves fewer registers. */
+/**
+ * Marks a rarely called function. Keeping the function out of line makes its callers smaller and
+ * faster.
+ */
 #define RP_SELDOM __attribute__((noinline, cold))
-/** Neither rare nor common: stays out of the way only. */
+/** Keeps a function out of line without marking the function as rarely called. */
 #define RP_APART __attribute__((noinline))
-/** On the way of each segment or message: inlined, whatever its size. */
+/** Forces inlining of a function that runs for every packet or message. */
 #define RP_INLINE inline __attribute__((always_inline))
 
-/** Bytes somebody else owns, valid for the call. */
+/**
+ * A read-only view of bytes that the span does not own. A span parameter is valid only during the
+ * call.
+ */
 struct rp_span {
 	const uint8_t *data;
 	size_t length;

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The hierarchical timing wheel of wheel.h. A timer waits in the finest level that reaches its
+ * deadline. When time reaches a slot of a coarser level, that slot's timers cascade into finer
+ * levels. A bitmap of the occupied slots lets the wheel skip idle time.
+ */
+
 #include <base/util/wheel.h>
 
+/* The index in `slots` at which the second and the third level begin. */
 #define LEVEL1 RP_WHEEL_SLOTS
 #define LEVEL2 (2 * RP_WHEEL_SLOTS)
 #define SLOT_BITS 10
@@ -21,7 +29,10 @@ void rp_wheel_node_init(struct rp_wheel_node *n)
 	n->slot = 0;
 }
 
-/* Distance in slots from `from` to the first one in use, going round once; -1: none. */
+/*
+ * Returns the distance from slot `from` to the next occupied slot of the level at `base`, wrapping
+ * around. Returns -1 if the level is empty.
+ */
 static int wheel_scan(const struct rp_wheel *w, unsigned base, unsigned slots, unsigned from)
 {
 	const uint64_t *bits = &w->bits[base / 64];
@@ -40,6 +51,7 @@ static int wheel_scan(const struct rp_wheel *w, unsigned base, unsigned slots, u
 	return -1;
 }
 
+/* Returns the next tick at which a slot expires or cascades, or UINT64_MAX. */
 static uint64_t wheel_find_next(const struct rp_wheel *w)
 {
 	uint64_t next = UINT64_MAX;
@@ -58,11 +70,13 @@ static uint64_t wheel_find_next(const struct rp_wheel *w)
 	return next;
 }
 
-/* Puts the node where its deadline says; returns the tick at which something is to be done for it.
+/*
+ * Inserts a node into the slot for its deadline. Returns the tick at which that slot must be
+ * processed.
  */
 static RP_INLINE uint64_t wheel_place(struct rp_wheel *w, struct rp_wheel_node *n)
 {
-	/* Rounded up: it must not fire early. */
+	/* The deadline is rounded up, because a timer must not fire early. */
 	uint64_t due = (n->deadline_ns >> RP_WHEEL_SHIFT) +
 		       ((n->deadline_ns & (RP_WHEEL_TICK_NS - 1)) != 0);
 	uint64_t at;
@@ -105,6 +119,7 @@ static void wheel_empty_slot(struct rp_wheel *w, unsigned slot, struct rp_list *
 	w->bits[slot / 64] &= ~(1ull << (slot % 64));
 }
 
+/* Redistributes the nodes of a coarse slot according to their deadlines. */
 static void wheel_cascade(struct rp_wheel *w, unsigned slot)
 {
 	struct rp_list moved, *l;

@@ -2,13 +2,14 @@
 #pragma once
 
 /*
- * A timing wheel of three levels with a tick of 8.192 us: 1024 ticks, 1024 times that (8.6 s), 64
- * times that (9 min); what is farther away goes round again. A node never fires early, and at most
- * one tick late: a quarter of a round trip of 50 us is to be told from a whole one.
+ * A hierarchical timing wheel for the data plane's timers. Adding and deleting take constant time.
  *
- *   1. rp_wheel_add() a node with its deadline; rp_wheel_del() takes it out, fired or not.
- *   2. rp_wheel_advance() to now; then rp_wheel_pop() gives the nodes that are due, until NULL.
- *   3. rp_wheel_next() is a time before which nothing is due.
+ * A tick is 8.192 us, which resolves a fraction of a 50 us round trip. The three levels span 8.4
+ * ms, 8.6 s and 9 minutes. A later deadline passes through the top level repeatedly. A timer never
+ * fires early, and fires at most one tick late.
+ *
+ * The owner calls rp_wheel_advance() with the current time, and then rp_wheel_pop() until NULL. A
+ * wheel belongs to one thread and never allocates.
  */
 
 #include <stdbool.h>
@@ -21,27 +22,37 @@
 #define RP_WHEEL_SLOTS 1024
 #define RP_WHEEL_TOP_SLOTS 64
 
+/** One timer, embedded in the object that the timer belongs to. */
 struct rp_wheel_node {
 	struct rp_list link;
 	uint64_t deadline_ns;
-	uint16_t slot; /* that it was put into last */
+	uint16_t slot; /* The slot into which the node was last inserted. */
 };
 
 struct rp_wheel {
-	uint64_t tick;	    /* everything before it has fired */
-	uint64_t next_tick; /* nothing is to be done before it; may be early */
-	uint32_t count;	    /* nodes in slots and due */
+	uint64_t tick;	    /* The current tick. All earlier timers have expired. */
+	uint64_t next_tick; /* A lower bound for the next tick that needs processing. */
+	uint32_t count;	    /* The number of nodes in `slots` and `due`. */
+	/** Expired nodes that have not been popped yet. */
 	struct rp_list due;
+	/** One bit for each slot, set while the slot is occupied. */
 	uint64_t bits[(2 * RP_WHEEL_SLOTS + RP_WHEEL_TOP_SLOTS) / 64];
 	struct rp_list slots[2 * RP_WHEEL_SLOTS + RP_WHEEL_TOP_SLOTS];
 };
 
+/** Initializes an empty wheel whose current time is `now_ns`. */
 void rp_wheel_init(struct rp_wheel *w, uint64_t now_ns);
+
+/** Initializes a node as unarmed. */
 void rp_wheel_node_init(struct rp_wheel_node *n);
-/** The node is not in the wheel. */
+
+/** Arms a node for the absolute time `deadline_ns`. The node must not be armed already. */
 void rp_wheel_add(struct rp_wheel *w, struct rp_wheel_node *n, uint64_t deadline_ns);
-/** Moves what is due up to the tick `target`. */
+
+/** Expires all timers up to the tick `target`. This is the slow path of rp_wheel_advance(). */
 void rp_wheel_turn(struct rp_wheel *w, uint64_t target);
+
+/** Advances the wheel to `now_ns`, and makes the expired nodes available to rp_wheel_pop(). */
 static inline void rp_wheel_advance(struct rp_wheel *w, uint64_t now_ns)
 {
 	uint64_t target = now_ns >> RP_WHEEL_SHIFT;
@@ -50,6 +61,7 @@ static inline void rp_wheel_advance(struct rp_wheel *w, uint64_t now_ns)
 		rp_wheel_turn(w, target);
 	w->tick = RP_MAX(w->tick, target);
 }
+/** Returns the next expired node, which is now unarmed, or NULL if there is none. */
 static inline struct rp_wheel_node *rp_wheel_pop(struct rp_wheel *w)
 {
 	struct rp_list *l = rp_list_pop_front(&w->due);
@@ -59,15 +71,19 @@ static inline struct rp_wheel_node *rp_wheel_pop(struct rp_wheel *w)
 	w->count--;
 	return rp_list_entry(l, struct rp_wheel_node, link);
 }
-/** RP_NEVER where it is empty. */
+/**
+ * Returns a time before which no timer expires: 0 if a node is ready to pop, or RP_NEVER if nothing
+ * is scheduled.
+ */
 uint64_t rp_wheel_next(const struct rp_wheel *w);
 
+/** Returns whether the node is waiting, or has expired but has not been popped. */
 static inline bool rp_wheel_armed(const struct rp_wheel_node *n)
 {
 	return !rp_list_empty(&n->link);
 }
 
-/** Harmless where the node is not in the wheel. */
+/** Disarms a node, even if the node has expired. Deleting an unarmed node is harmless. */
 static inline void rp_wheel_del(struct rp_wheel *w, struct rp_wheel_node *n)
 {
 	bool last = n->link.next == n->link.prev;
@@ -76,7 +92,10 @@ static inline void rp_wheel_del(struct rp_wheel *w, struct rp_wheel_node *n)
 		return;
 	rp_list_unlink(&n->link);
 	w->count--;
-	/* Of a node that is due its slot, where it is empty, has no bit any more. */
+	/*
+	 * An expired node has already left its slot, so the bit is cleared only if that slot is
+	 * really empty.
+	 */
 	if (last && rp_list_empty(&w->slots[n->slot]))
 		w->bits[n->slot / 64] &= ~(1ull << (n->slot % 64));
 }

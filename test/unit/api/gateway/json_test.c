@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the conversion between protobuf and JSON in both directions, using etcd's message types. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>
@@ -89,7 +92,7 @@ static void requests(void **state)
 		w->request_union_case, ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_CREATE_REQUEST);
 	assert_int_equal(w->create_request->n_filters, 2);
 	assert_int_equal(w->create_request->watch_id, -1);
-	/* A member of a union is there though it has its default value. */
+	/* A member of a oneof is present even if it has the default value. */
 	assert_int_equal(
 		t->compare[0]->target_union_case, ETCDSERVERPB__COMPARE__TARGET_UNION_VERSION);
 	assert_int_equal(
@@ -99,7 +102,7 @@ static void requests(void **state)
 	protobuf_c_message_free_unpacked(&t->base, NULL);
 }
 
-/* Encoders break the lines of base64, and a client may say null for nothing. */
+/* Line breaks in base64 are ignored, and a body of null is an empty request. */
 static void lenient_requests(void **state)
 {
 	Etcdserverpb__RangeRequest *r = unpacked(&etcdserverpb__range_request__descriptor,
@@ -143,7 +146,7 @@ static void depth(void **state)
 	struct rp_gateway_bytes bytes = {0};
 	const char *why = NULL;
 
-	/* An operation and a txn a turn. */
+	/* Each repetition nests two messages: an operation and a transaction. */
 	for (size_t i = 0; i < levels / 2; i++)
 		n += (size_t)sprintf(text + n, "{\"success\":[{\"request_txn\":");
 	n += (size_t)sprintf(text + n, "{}");
@@ -181,7 +184,9 @@ static void answers(void **state)
 		"\"dbSize\":\"5\",\"errors\":[\"one\",\"no ? utf-8\"],\"isLearner\":true}");
 	free(text);
 	json_decref(json);
-	/* Cut anywhere but between two fields it is no message. */
+	/*
+	 * The converter rejects a truncated message exactly when protobuf-c rejects that message.
+	 */
 	for (size_t n = 1; n < length; n++) {
 		ProtobufCMessage *whole =
 			protobuf_c_message_unpack(m.base.descriptor, NULL, n, data);

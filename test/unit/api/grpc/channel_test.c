@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Connections: made, lost, watched over, ended, with and without TLS. */
+/*
+ * Tests the connection of a gRPC channel against a server in the same process: connecting,
+ * keepalive, connection loss, drain, reentrant callbacks and TLS.
+ */
 
 #include <base/tls/tls.h>
 
@@ -22,7 +25,7 @@ static void test_lost(void **state)
 	assert_int_equal(got.finished, 1);
 	assert_int_equal(got.code, RP_GRPC_UNAVAILABLE);
 	(void)call;
-	/* Calls without a connection fail, but not within the call. */
+	/* A call without a connection fails, but only after the starting function has returned. */
 	unary("/t.S/Echo", "x", 1);
 	assert_int_equal(got.code, RP_GRPC_UNAVAILABLE);
 	got.finished = 0;
@@ -35,24 +38,28 @@ static void test_lost(void **state)
 	turns(3);
 }
 
-/* A peer that takes bytes and says nothing is dead within interval + timeout. */
+/*
+ * A server that accepts bytes but never responds is detected after the ping interval plus the
+ * timeout.
+ */
 static void test_keepalive(void **state)
 {
 	uint64_t before;
 	int fds[2];
 
 	channel_config.ping_interval_ns = 40 * RP_NS_PER_MS;
-	channel_config.ping_timeout_ns = 500 * RP_NS_PER_MS; /* a busy machine stalls */
+	/* The timeout is generous, because a busy machine can stall. */
+	channel_config.ping_timeout_ns = 500 * RP_NS_PER_MS;
 	server_config.http.client_ping_min_ns = 0;
 	start();
 	for (uint64_t end = rp_loop_now_ns(loop) + 300 * RP_NS_PER_MS; rp_loop_now_ns(loop) < end;)
 		turns(1);
-	assert_int_equal(got.state, RP_GRPC_CHANNEL_READY); /* pings are answered */
+	assert_int_equal(got.state, RP_GRPC_CHANNEL_READY); /* The server acknowledges the pings. */
 	rp_grpc_channel_disconnect(channel);
 	assert_int_equal(rp_grpc_channel_state(channel), RP_GRPC_CHANNEL_IDLE);
 	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, fds), 0);
 	assert_int_equal(rp_grpc_channel_attach(channel, fds[0]), 0);
-	/* SETTINGS, and then silence. */
+	/* The fake server sends SETTINGS and then stays silent. */
 	assert_int_equal(write(fds[1], "\0\0\0\4\0\0\0\0\0", 9), 9);
 	got.state = RP_GRPC_CHANNEL_IDLE;
 	turn_until(is_ready);
@@ -64,7 +71,7 @@ static void test_keepalive(void **state)
 	close(fds[1]);
 }
 
-/* A client that pings more often than allowed is sent away, with the reason. */
+/* A client that pings too often receives a GOAWAY that names the reason. */
 static void test_too_many_pings(void **state)
 {
 	channel_config.ping_interval_ns = 20 * RP_NS_PER_MS;
@@ -88,7 +95,10 @@ static void test_server_keepalive(void **state)
 		turns(1);
 	assert_int_equal(got.state, RP_GRPC_CHANNEL_READY);
 	assert_int_equal(rp_grpc_server_stats(server).conns_open, 1);
-	/* One that is silent after its preface, and one from the start. */
+	/*
+	 * The first client goes silent after its preface, and the second client never sends
+	 * anything.
+	 */
 	for (int i = 0; i < 2; i++) {
 		assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, fds), 0);
 		assert_int_equal(rp_grpc_server_attach(server, fds[0], NULL), 0);
@@ -120,7 +130,7 @@ static void test_connect(void **state)
 	turn_until(is_ready);
 	unary("/t.S/Echo", "hello", 5);
 	assert_int_equal(got.code, RP_GRPC_OK);
-	/* The listener's end is not the connection's; a new attempt is refused. */
+	/* Closing the listener keeps the open connection, but a new attempt is refused. */
 	rp_grpc_server_close_listeners(server);
 	unary("/t.S/Echo", "hello", 5);
 	rp_grpc_channel_disconnect(channel);
@@ -140,7 +150,7 @@ static void test_resolve(void **state)
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
 	turn_until(is_lost);
 	assert_string_equal(got.reason, "no address for the name");
-	/* Given up while the thread is at it. */
+	/* Disconnect while the resolver thread is still running. */
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
 	turns(1);
 	rp_grpc_channel_disconnect(channel);
@@ -183,7 +193,7 @@ static void test_drain(void **state)
 	assert_int_equal(rp_grpc_server_stats(server).conns_open, 0);
 }
 
-/* Reconnecting, calling, cancelling and destroying from within callbacks. */
+/* Counts completions in the tests that start calls or destroy the channel inside callbacks. */
 static unsigned nested;
 
 static void nested_done(
@@ -208,7 +218,8 @@ static void test_nested_destroy(void **state)
 	for (int i = 0; i < 200 && channel; i++)
 		turns(1);
 	assert_null(channel);
-	assert_int_equal(nested, 10); /* each ended once, the last five by the destroy */
+	/* Each call finishes once. Destroying the channel finishes the last five. */
+	assert_int_equal(nested, 10);
 	turns(5);
 }
 
@@ -271,7 +282,7 @@ static void test_reconnect(void **state)
 	assert_int_equal(got.states, 11);
 }
 
-/* TLS: the same calls, then certificates that do not do, then a reload. */
+/* The IP address in the first server certificate. */
 static const uint8_t loopback[4] = {127, 0, 0, 1};
 
 static struct rp_tls_config *tls_config(
@@ -336,8 +347,10 @@ static void test_tls(void **state)
 	assert_int_equal(got.messages, 50);
 	assert_int_equal(seen.written, 50);
 	(void)call;
-	/* Reload: the open connection stays, a new one sees the new certificate, whose name
-	 * differs. */
+	/*
+	 * After a reload, the open connection continues. A new connection sees the new certificate,
+	 * which has a different name.
+	 */
 	tls = tls_config(true, &second, &ca);
 	rp_grpc_server_set_tls(server, listener, tls);
 	rp_tls_config_unref(tls);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Implements the fixture of client_fixture.h: the test service, the client's callbacks and the
+ * setup.
+ */
+
 #include "client_fixture.h"
 
 struct rp_loop *loop;
@@ -34,7 +40,7 @@ UNTIL(is_started, seen.starts > 0)
 UNTIL(is_cancelled, seen.cancels > 0)
 UNTIL(is_half_closed, seen.half_closes > 0)
 
-/* Server methods. */
+/* ---- server methods ---- */
 
 static void on_conn_close(void *user)
 {
@@ -87,7 +93,8 @@ static void manual_room(struct rp_grpc_call *call, void *ctx)
 
 static void manual_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)
 {
-	assert_int_equal(cookie, seen.written + 1); /* in order, each once */
+	/* Cookies arrive in order, each exactly once. */
+	assert_int_equal(cookie, seen.written + 1);
 	seen.written = cookie;
 }
 
@@ -109,7 +116,7 @@ static const struct rp_grpc_method methods[] = {
 	{"/t.S/Small", RP_GRPC_BIDI, &manual_ops, &seen, 1000},
 };
 
-/* Client callbacks. */
+/* ---- client callbacks ---- */
 
 void on_state(
 	struct rp_grpc_channel *c, enum rp_grpc_channel_state state, const char *reason, void *ctx)
@@ -162,7 +169,7 @@ void on_finish(
 const struct rp_grpc_client_ops client_ops = {
 	.on_message = on_message, .on_space = on_client_room, .on_finish = on_finish};
 
-/* Set-up. */
+/* ---- setup ---- */
 
 struct rp_grpc_server_config server_config;
 struct rp_grpc_channel_config channel_config;

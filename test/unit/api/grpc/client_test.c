@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Calls: a client against a server in one process. */
+/*
+ * Tests gRPC calls between a client and a server in one process: messages, errors, deadlines and
+ * backpressure.
+ */
 
 #include "client_fixture.h"
 
@@ -66,7 +69,7 @@ static void test_small_limit(void **state)
 	assert_int_equal(rp_grpc_server_stats(server).calls_refused_size, 1);
 }
 
-/* An answer that is too large for the client. */
+/* The client rejects a response that exceeds its own size limit. */
 static void test_answer_limit(void **state)
 {
 	uint8_t data[2000] = {0};
@@ -96,7 +99,7 @@ static void test_late_answer(void **state)
 	assert_int_equal(got.code, RP_GRPC_OK);
 	assert_memory_equal(got.data, "late", 4);
 	assert_int_equal(seen.cancels, 0);
-	/* Without a message an OK is no answer. */
+	/* A unary call that ends with OK but without a message is an error. */
 	got.finished = seen.starts = 0;
 	rp_grpc_channel_unary(channel, "/t.S/Unary", NULL, 0, RP_NEVER, "ask", 3, on_done, NULL);
 	turn_until(is_started);
@@ -128,7 +131,7 @@ static void test_cancel(void **state)
 	rp_grpc_client_call_cancel(call);
 	turn_until(is_cancelled);
 	assert_int_equal(seen.why, RP_GRPC_CANCEL_RESET);
-	/* Before the request has left. */
+	/* Cancel before the request has been sent. */
 	call = rp_grpc_channel_call(channel, "/t.S/Bidi", NULL, 0, RP_NEVER, &client_ops, NULL);
 	rp_grpc_client_call_cancel(call);
 	unary("/t.S/Echo", "x", 1);
@@ -160,7 +163,7 @@ static void test_bidi(void **state)
 	expect(RP_GRPC_ABORTED, "enough");
 }
 
-/* Many messages of one turn leave in one write. */
+/* All messages of one loop iteration leave in one write. */
 static void test_batch(void **state)
 {
 	uint64_t writes;
@@ -175,11 +178,14 @@ static void test_batch(void **state)
 	assert_int_equal(seen.written, 1000);
 	turns(3);
 	assert_int_equal(got.messages, 1000);
-	/* One for the batch, one for a SETTINGS or a WINDOW_UPDATE at most. */
+	/* The batch needs one write. A SETTINGS or WINDOW_UPDATE frame may need another. */
 	assert_true(rp_grpc_server_stats(server).socket_writes - writes <= 2);
 }
 
-/* Server ends while the client still sends: it is told, and the stream goes. */
+/*
+ * The server finishes while the client is still sending. The client receives the status, and the
+ * stream is freed.
+ */
 static void test_early_end(void **state)
 {
 	struct rp_grpc_client_call *call;
@@ -194,7 +200,7 @@ static void test_early_end(void **state)
 	assert_int_equal(rp_grpc_server_stats(server).calls_open, 0);
 }
 
-/* Room and acceptance: what fits is written at once; a reader that stops makes it not fit. */
+/* Messages that fit are written at once. When the client stops reading, messages stop fitting. */
 static void test_room(void **state)
 {
 	struct rp_grpc_client_call *call;
@@ -220,7 +226,10 @@ static void test_room(void **state)
 		if (seen.written == sent && !rp_grpc_call_fits(seen.call, sizeof(data)))
 			break;
 	}
-	/* All that fitted is written though nobody reads; the client holds one window of it. */
+	/*
+	 * Every message that fitted has been written, and the paused client buffers one window of
+	 * data.
+	 */
 	assert_int_equal(seen.written, sent);
 	assert_true(sent * sizeof(data) <= (1u << 20));
 	assert_true(sent * sizeof(data) > (1u << 20) - 3 * sizeof(data));
@@ -237,7 +246,7 @@ static void test_room(void **state)
 	assert_true(rp_grpc_call_fits(seen.call, 10u << 20));
 }
 
-/* One stream that is not read takes nothing from the others of its connection. */
+/* A stream whose client does not read leaves space for the other streams of the connection. */
 static void test_room_of_others(void **state)
 {
 	struct rp_grpc_client_call *call;
@@ -275,7 +284,7 @@ static void test_out_bounds(void **state)
 	assert_int_equal(n, 10);
 	assert_int_equal(rp_grpc_call_send(seen.call, data, sizeof(data), 0), -ENOBUFS);
 	turns(20);
-	/* What is over any limit is taken when nothing else waits. */
+	/* A message above the limit is accepted when nothing else is queued. */
 	uint8_t *large = calloc(1, 3u << 20);
 	assert_int_equal(rp_grpc_call_send_take(seen.call, large, 3u << 20, 0), 0);
 	assert_int_equal(rp_grpc_call_send_take(seen.call, calloc(1, 10), 10, 0), -ENOBUFS);
@@ -284,7 +293,10 @@ static void test_out_bounds(void **state)
 	assert_int_equal(got.bytes, 10 * sizeof(data) + (3u << 20));
 }
 
-/* A server that reads no more: the client's sends are bounded, nothing is lost when it goes on. */
+/*
+ * While the server pauses reading, the client's queue is bounded. No message is lost when the
+ * server resumes.
+ */
 static void test_pause(void **state)
 {
 	struct rp_grpc_client_call *call;
@@ -300,7 +312,7 @@ static void test_pause(void **state)
 			n++;
 		turns(1);
 	}
-	/* One window at the server, out_bytes_max here. */
+	/* The server buffers one window, and the client buffers `out_bytes_max`. */
 	assert_true(n >= 19 && n <= 22);
 	assert_int_equal(seen.messages, 0);
 	assert_true(rp_grpc_server_stats(server).request_buffer_bytes <= 1u << 20);
@@ -313,10 +325,10 @@ static void test_pause(void **state)
 	assert_int_equal(seen.bytes, n * sizeof(data));
 	assert_int_equal(rp_grpc_server_stats(server).request_buffer_bytes, 0);
 	turns(3);
-	assert_int_equal(got.rooms, 0); /* half-closed: nothing to tell */
+	assert_int_equal(got.rooms, 0); /* A half-closed call receives no on_space(). */
 }
 
-/* Messages one by one, by a pause in each. */
+/* Pauses after every message, and resumes at once after every odd message. */
 static void stepping_message(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
@@ -358,7 +370,7 @@ static void test_pause_steps(void **state)
 	assert_int_equal(got.code, RP_GRPC_OK);
 }
 
-/* The stream is over on the wire, and the client still holds messages. */
+/* The stream closes while the paused client still has buffered messages. */
 static void test_detached(void **state)
 {
 	struct rp_grpc_client_call *call;
@@ -378,7 +390,7 @@ static void test_detached(void **state)
 	turn_until(is_finished);
 	assert_int_equal(got.messages, 10);
 	expect(RP_GRPC_ABORTED, "over");
-	/* The same, cancelled in place of read. */
+	/* Repeat the scenario, but cancel instead of resuming. */
 	seen.starts = seen.half_closes = 0;
 	call = bidi("/t.S/Bidi");
 	rp_grpc_client_call_pause_reading(call);
@@ -392,7 +404,7 @@ static void test_detached(void **state)
 	assert_int_equal(got.finished, 1);
 }
 
-/* A thousand calls at once, and as many again that wait for the stream limit. */
+/* Counts the successes of 2000 simultaneous calls, half of which must wait for the stream limit. */
 static unsigned many_ok;
 
 static void many_done(

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A server with handlers of plain bytes, for clients of other makes. Prints "port <n>" per
- * listener, serves until its input ends, then prints its counters.
+ * A gRPC and HTTP test server for interop.py, which calls the server with third-party clients.
+ * Messages are raw bytes rather than protobuf.
+ *
+ * The program prints "port <n>" for each listener. A line on stdin that starts with 'd' begins a
+ * drain. At the end of stdin, the program prints its counters and exits.
  *
  *   echo_server [--tls cert key] [--ca file] [--gzip] [--ping-min-ms n] address...
  */
@@ -32,7 +35,7 @@ static void unary_message(struct rp_grpc_call *call, const uint8_t *data, size_t
 	rp_grpc_call_reply(call, data, length);
 }
 
-/* "<code> <text>": ends the call so. */
+/* Finishes the call with the status that the request gives as "<code> <text>". */
 static void fail_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	char text[4096];
@@ -105,7 +108,7 @@ static void down_pump(struct rp_grpc_call *call, void *ctx)
 	rp_grpc_call_finish(call, RP_GRPC_OK, NULL);
 }
 
-/* "<count> <size>": so many messages of that size, as the client has room for them. */
+/* Responds to "<count> <size>" with that many messages of that size, respecting backpressure. */
 static void down_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct down *d = calloc(1, sizeof(*d));
@@ -188,7 +191,7 @@ static void mirror(struct rp_http_request *r, void *ctx)
 	rp_http_reply(r, 200, "application/octet-stream", body, length);
 }
 
-/* In pieces, of a length not known before. */
+/* Sends a streamed response without a Content-Length. */
 static void pieces(struct rp_http_request *r, void *ctx)
 {
 	rp_http_begin(r, 200, "text/plain");

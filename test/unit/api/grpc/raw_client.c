@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Builds HTTP/2 frames byte by byte, and parses the server's frames. See raw_client.h. */
+
 #include "raw_client.h"
 
 #include <errno.h>
@@ -37,7 +40,7 @@ void raw_preface(struct raw_buf *b)
 	raw_frame(b, NGHTTP2_SETTINGS, 0, 0, NULL, 0);
 }
 
-/* An HPACK string without Huffman coding (RFC 7541, 5.1 and 5.2). */
+/* Appends an HPACK string without Huffman coding (RFC 7541, 5.1 and 5.2). */
 static void raw_string(struct raw_buf *b, const char *text)
 {
 	size_t n = strlen(text);
@@ -132,6 +135,7 @@ static void raw_keep(char *out, size_t size, const uint8_t *value, size_t length
 	out[length] = 0;
 }
 
+/* Decodes a header block, and records the fields that the tests check. */
 static void raw_on_block(struct raw_client *c, const uint8_t *data, size_t length)
 {
 	for (;;) {
@@ -199,6 +203,7 @@ static void raw_on_frame(
 	}
 }
 
+/* Processes the complete frames in the input buffer. */
 static void raw_cut(struct raw_client *c)
 {
 	size_t pos = 0;

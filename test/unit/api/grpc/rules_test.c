@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The rules of HTTP/2 (RFC 9113) and of its headers (RFC 7541), one case each, in the order of the
- * RFC's sections: what a server answers to a peer that breaks one, and to one that stays just
- * inside. After each the other connection works.
+ * Conformance tests for HTTP/2 (RFC 9113) and HPACK (RFC 7541), in the style of h2spec. Each case
+ * breaks one rule, or stays just within the rule, and checks the server's reaction. A second
+ * connection must keep working after every case.
  */
 
 #include <setjmp.h>
@@ -86,7 +86,7 @@ static int teardown(void **state)
 	return 0;
 }
 
-/* ---- frames of the cases ---- */
+/* ---- frame builders ---- */
 
 static void frame(uint8_t type, uint8_t flags, uint32_t stream, const void *data, size_t length)
 {
@@ -118,7 +118,7 @@ static void request_block(void)
 	raw_header(block, "content-type", "application/grpc");
 }
 
-/* HEADERS of a request with what was added to the block, then its message. */
+/* Appends a request with the current header block and one message. */
 static void send_block(uint32_t stream)
 {
 	frame(NGHTTP2_HEADERS, NGHTTP2_FLAG_END_HEADERS, stream, block->data, block->length);
@@ -131,7 +131,7 @@ static void echo(uint32_t stream)
 	raw_message(out, stream, "x", 1, true);
 }
 
-/* ---- 4: frames ---- */
+/* ---- section 4: frames ---- */
 
 static void unknown_type(void)
 {
@@ -194,7 +194,7 @@ static void block_then_data(void)
 	block_then(NGHTTP2_DATA, 1, "x", 1);
 }
 
-/* ---- 5: streams ---- */
+/* ---- section 5: streams ---- */
 
 static void half_closed_data(void)
 {
@@ -214,7 +214,7 @@ static void half_closed_continuation(void)
 	frame(NGHTTP2_CONTINUATION, NGHTTP2_FLAG_END_HEADERS, 1, "x", 1);
 }
 
-/* What was on its way when a stream was reset is not told from more that came later. */
+/* DATA after a reset is ignored, because the frame could have been in flight. */
 static void reset_then_data(void)
 {
 	raw_request(out, 1, HOLD, false);
@@ -263,7 +263,7 @@ static void own_dependency(void)
 		block->length + 5);
 }
 
-/* ---- 6: each frame's own rules ---- */
+/* ---- section 6: frame definitions ---- */
 
 static void data_all_padding(void)
 {
@@ -312,7 +312,7 @@ static void continuation_after_data(void)
 	frame(NGHTTP2_CONTINUATION, NGHTTP2_FLAG_END_HEADERS, 1, "x", 1);
 }
 
-/* ---- 8: requests ---- */
+/* ---- section 8: requests ---- */
 
 static void header_upgrade_alone(void)
 {
@@ -368,25 +368,28 @@ static void hpack_table_late(void)
 	send_block(1);
 }
 
-/* ---- the table ---- */
+/* ---- the table of cases ---- */
 
 struct rule {
 	const char *name;
-	/** Of GOAWAY and of RST_STREAM; UINT32_MAX: none. */
+	/** The expected error codes of GOAWAY and RST_STREAM. UINT32_MAX expects no such frame. */
 	uint32_t goaway, reset;
-	/** The gRPC status of the last answer, -1: none. */
+	/** The expected gRPC status of the last response, or -1 for none. */
 	int status;
-	/** What is sent: by this function, */
+	/** If set, this function builds the input. */
 	void (*send)(void);
-	/** or a request with one more header, */
+	/** Otherwise, if set, the input is a request with this additional header. */
 	const char *header, *value;
-	/** or one frame, behind the HEADERS of stream 1 with `open`, */
+	/**
+	 * Otherwise the input is this one frame. With `open`, a request on stream 1 precedes the
+	 * frame.
+	 */
 	uint8_t type, flags;
 	bool open;
 	uint32_t stream;
 	const char *data;
 	size_t length;
-	/** and then a request that is answered, on this stream. */
+	/** If nonzero, an echo request on this stream follows the frame. */
 	uint32_t echo;
 };
 
@@ -397,9 +400,9 @@ struct rule {
 #define WITH(text, content) .header = (text), .value = (content)
 
 /*
- * In three places nghttp2 is milder than the RFC, by intent: HEADERS on a stream that is closed or
- * was passed over are ignored, since a peer may have sent them before it heard of the stream's end;
- * a window that SETTINGS makes too large ends its stream, not all of the connection.
+ * nghttp2 is deliberately more lenient than the RFC in three cases. HEADERS on a closed stream and
+ * HEADERS on a skipped stream are ignored, because the frames could have been in flight. A window
+ * that overflows through SETTINGS resets only its stream.
  */
 static const struct rule rules[] = {
 	{"4.1 a frame of no known type", FINE, 0, .send = unknown_type},

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The server against peers that break rules: each costs its own connection or stream at most.
+ * Tests the HTTP and gRPC server against clients that violate the protocol or exceed limits. Such a
+ * client may lose its own stream or connection, but must not affect other clients.
  */
 
 #include <arpa/inet.h>
@@ -129,7 +130,7 @@ static int teardown(void **state)
 	return 0;
 }
 
-/* The other connection works as if nothing had been. */
+/* Asserts that a call on the second, well-behaved connection still succeeds. */
 static void other_works(void)
 {
 	static uint32_t stream;
@@ -173,7 +174,7 @@ static void test_bytewise(void **state)
 	free(piece);
 }
 
-/* One message over many DATA frames, and many messages in one. */
+/* Messages are reassembled when they span DATA frames, and split when they share a frame. */
 static void test_borders(void **state)
 {
 	uint8_t body[400];
@@ -199,7 +200,7 @@ static void test_borders(void **state)
 	}
 }
 
-/* The connection's end at each byte of a session leaves nothing behind. */
+/* A connection that ends after any prefix of a valid session leaks nothing. */
 static void test_truncated(void **state)
 {
 	struct raw_buf *whole = calloc(1, sizeof(*whole));
@@ -228,7 +229,7 @@ static void test_truncated(void **state)
 	other_works();
 }
 
-/* A wrong frame after the preface, and the error that ends the connection. */
+/* Sends `out` on a new connection, and expects the server to close with this GOAWAY error. */
 static void expect_goaway(uint32_t error)
 {
 	disconnect(&client);
@@ -273,7 +274,7 @@ static void test_connection_errors(void **state)
 	expect_goaway(NGHTTP2_PROTOCOL_ERROR);
 	raw_frame(out, NGHTTP2_PING, 0, 0, "short", 5);
 	expect_goaway(NGHTTP2_FRAME_SIZE_ERROR);
-	/* A frame that nobody knows is ignored. */
+	/* A frame of an unknown type is ignored. */
 	raw_frame(out, 0xf7, 0x5a, 0, "whatever", 8);
 	raw_request(out, 1, "/t.S/Echo", false);
 	raw_message(out, 1, "x", 1, true);
@@ -401,7 +402,7 @@ static void test_header_list(void **state)
 	free(big);
 }
 
-/* Few bytes that stand for many: one entry of the table, named a thousand times. */
+/* An HPACK bomb refers to one large table entry thousands of times. */
 static void test_header_bomb(void **state)
 {
 	struct raw_buf *block = calloc(1, sizeof(*block));
@@ -412,7 +413,7 @@ static void test_header_bomb(void **state)
 	big[3000] = 0;
 	raw_preface(out);
 	raw_header(block, "bomb", big);
-	block->data[0] = 0x40; /* into the table */
+	block->data[0] = 0x40; /* This representation adds the field to the dynamic table. */
 	for (int i = 0; i < 8000; i++)
 		raw_put(block, "\xbe", 1);
 	raw_frame(out, NGHTTP2_HEADERS, NGHTTP2_FLAG_END_HEADERS | NGHTTP2_FLAG_END_STREAM, 1,
@@ -422,7 +423,7 @@ static void test_header_bomb(void **state)
 	assert_true(client->grpc_status == RP_GRPC_RESOURCE_EXHAUSTED ||
 		    client->reset_error != UINT32_MAX || client->goaway_error != UINT32_MAX);
 	other_works();
-	/* CONTINUATION without an end. */
+	/* A flood of CONTINUATION frames never ends its header block. */
 	disconnect(&client);
 	client = connect_raw();
 	out->length = 0;
@@ -438,7 +439,10 @@ static void test_header_bomb(void **state)
 	free(big);
 }
 
-/* Streams over the limit, from a peer that may not have seen the limit yet. */
+/*
+ * Streams above the limit are refused individually, because the client may not have seen SETTINGS
+ * yet.
+ */
 static void test_stream_limit(void **state)
 {
 	config.http.limits.streams = 10;
@@ -487,7 +491,7 @@ static void test_conn_limit(void **state)
 	assert_true(rp_grpc_server_listen(server, "192.0.2.1:0", NULL, NULL) < 0);
 }
 
-/* Requests that are taken back at once: thousands are a busy client, not an attack. */
+/* The default limit tolerates thousands of immediate resets. A low limit closes the connection. */
 static void test_resets(void **state)
 {
 	start();
@@ -514,7 +518,7 @@ static void test_resets(void **state)
 	other_works();
 }
 
-/* SETTINGS and PINGs without end from a peer that reads nothing. */
+/* A client floods the server with SETTINGS or PING frames and never reads the acks. */
 static void test_floods(void **state)
 {
 	config.http.client_ping_min_ns = 0;
@@ -553,7 +557,7 @@ static void test_floods(void **state)
 	}
 }
 
-/* A peer that asks much and reads nothing. */
+/* The output for a client that sends many requests and never reads is bounded. */
 static void test_no_reader(void **state)
 {
 	static uint8_t body[16000];
@@ -592,7 +596,7 @@ static void test_no_reader(void **state)
 	assert_int_equal(rp_grpc_server_stats(server).response_buffer_bytes, 0);
 }
 
-/* Parts of messages that are never finished are bounded, whatever their number. */
+/* The memory for incomplete messages is bounded, regardless of the number of streams. */
 static void test_unfinished(void **state)
 {
 	static uint8_t body[16000];
@@ -601,7 +605,7 @@ static void test_unfinished(void **state)
 	config.http.limits.conn_in_bytes = 1u << 20;
 	start();
 	raw_preface(out);
-	memcpy(body, "\0\0\x10\0\0", 5); /* a MiB is announced, 16 KB come */
+	memcpy(body, "\0\0\x10\0\0", 5); /* The prefix announces 1 MiB, but only 16 kB follow. */
 	for (uint32_t i = 0; i < 120; i++) {
 		raw_request(out, 1 + 2 * i, "/t.S/HoldUnary", false);
 		raw_frame(out, NGHTTP2_DATA, 0, 1 + 2 * i, body, sizeof(body));
@@ -617,7 +621,7 @@ static void test_unfinished(void **state)
 	other_works();
 }
 
-/* More than the window on a stream whose reader has stopped. */
+/* A client sends more than the window on a stream that the service has paused. */
 static void test_window_overflow(void **state)
 {
 	static uint8_t body[16000];
@@ -641,7 +645,10 @@ static void test_window_overflow(void **state)
 	other_works();
 }
 
-/* HTTP/1.1: what is sent, and how the answer starts. */
+/*
+ * Sends an HTTP/1.1 request on a new connection, and checks the start of the response. "" expects
+ * no response.
+ */
 static void expect_http(const char *request, const char *start_of_answer)
 {
 	char text[4096];

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the conversions of gRPC status codes, status messages and timeouts. */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -47,7 +50,7 @@ static void test_messages(void **state)
 	expect_encoded("etcdserver: no leader", "etcdserver: no leader");
 	expect_encoded("100% \n\x7f~", "100%25 %0A%7F~");
 	expect_encoded("\xc3\xa4", "%C3%A4");
-	/* Cut at an escape, never inside it. */
+	/* Truncation never splits an escape. */
 	assert_int_equal(rp_grpc_message_encode(out, 5, "abcd\n", 5), 4);
 	assert_int_equal(rp_grpc_message_encode(out, 2, "abcd", 4), 2);
 	assert_int_equal(rp_grpc_message_decode(out, sizeof(out), "%4", 2), 2);
@@ -55,7 +58,7 @@ static void test_messages(void **state)
 	assert_memory_equal(out, "%zzA", 4);
 }
 
-/* Any bytes come back, in whatever room: a prefix. */
+/* Random bytes survive a round trip. With a small buffer, a prefix of the bytes survives. */
 static void test_messages_random(void **state)
 {
 	struct rp_rand rand = {5};

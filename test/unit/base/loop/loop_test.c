@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the event loop's timers, tasks, descriptor watches, wakeups and signals. */
+
 #include <errno.h>
 #include <pthread.h>
 #include <setjmp.h>
@@ -28,12 +31,12 @@ static int teardown(void **state)
 	return 0;
 }
 
-/* Timers against a plain array: armed, re-armed and cancelled at random, then run in order. */
+/* The number of timers that the randomized test arms, re-arms and cancels. */
 #define TIMERS 300
 
 struct timed {
 	struct rp_loop_timer timer;
-	uint64_t deadline_ns; /* RP_NEVER: not armed */
+	uint64_t deadline_ns; /* The expected deadline, or RP_NEVER while unarmed. */
 	unsigned runs;
 };
 
@@ -104,7 +107,7 @@ static void on_again(void *ctx)
 	rp_loop_timer_at(loop, &a->timer, 0);
 }
 
-/* A timer that re-arms itself for now runs once a turn. */
+/* A timer that re-arms itself for the past fires once in each iteration. */
 static void test_timer_again(void **state)
 {
 	struct again a = {.runs = 0};
@@ -148,7 +151,10 @@ static void on_step(void *ctx)
 		rp_loop_task_post(loop, &s->then->task);
 }
 
-/* Tasks in order, late ones last; what a late one posts is for the next turn. */
+/*
+ * Tasks run in order, and late tasks run last. A task that a late task posts runs in the next
+ * iteration.
+ */
 static void test_tasks(void **state)
 {
 	struct step next = {.name = 'n'}, late = {.name = 'l', .late = true, .then = &next};
@@ -171,7 +177,7 @@ static void test_tasks(void **state)
 	assert_int_equal(rp_loop_run_once(loop, 0), 0);
 }
 
-/* Tasks that post each other do not hold the turn. */
+/* Two tasks that post each other forever do not prevent an iteration from ending. */
 static void test_tasks_endless(void **state)
 {
 	struct step a = {.name = '.'}, b = {.name = '.', .then = &a};
@@ -202,7 +208,10 @@ static void on_watched(void *ctx, uint32_t events)
 	rp_loop_fd_remove(&w->watch);
 }
 
-/* Two are ready in one turn; the first removes both: the second is not called. */
+/*
+ * Two descriptors are ready at once. The first callback removes both watches, so the second
+ * callback never runs.
+ */
 static void test_watch_removed(void **state)
 {
 	struct watched a = {.other = NULL}, b = {.other = NULL};
@@ -217,7 +226,7 @@ static void test_watch_removed(void **state)
 	assert_int_equal(rp_loop_run_once(loop, RP_NEVER), 1);
 	assert_int_equal(a.runs + b.runs, 1);
 	assert_int_equal(rp_loop_run_once(loop, 0), 0);
-	/* Added again, with nothing to wait for but errors. */
+	/* A watch with an empty event mask ignores readable data. */
 	assert_int_equal(rp_loop_fd_add(loop, &a.watch, fds[0], EPOLLIN), 0);
 	rp_loop_fd_modify(&a.watch, 0);
 	assert_int_equal(rp_loop_run_once(loop, 0), 0);
@@ -258,7 +267,7 @@ static void test_stop(void **state)
 	assert_int_equal(rp_loop_run(loop), 0);
 }
 
-/* The wait lasts as asked, within what a busy machine needs. */
+/* The wait lasts at least as long as requested. The upper bound allows for a busy machine. */
 static void test_timeout(void **state)
 {
 	uint64_t before;

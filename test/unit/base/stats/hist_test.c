@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the bucket layout and the percentiles of the latency histogram. */
+
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>
@@ -18,7 +21,7 @@ static int compare_u64(const void *a, const void *b)
 	return x < y ? -1 : x > y;
 }
 
-/* Edges meet without a gap, and each value lies in its bucket, within 1/64. */
+/* The buckets are contiguous, and each bucket is at most 1/64 as wide as its lower bound. */
 static void test_buckets(void **state)
 {
 	for (unsigned b = 0; b < RP_HIST_BUCKETS; b++) {
@@ -59,7 +62,9 @@ static void test_one(void **state)
 	assert_int_equal(rp_hist_mean(&h), 123456789);
 }
 
-/* Against sorting: log-uniform values, two halves merged. */
+/*
+ * Merges two histograms of log-uniform values, and compares the percentiles with the sorted values.
+ */
 static void test_percentiles(void **state)
 {
 	static struct rp_hist a, b;

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests TLS sessions by connecting a client and a server in memory: handshakes, certificate checks,
+ * ALPN, data transfer and corrupt input.
+ */
+
 #include <errno.h>
 #include <pthread.h>
 #include <setjmp.h>
@@ -51,7 +57,9 @@ static struct rp_tls_config *make(bool server, const struct test_cert *cert,
 	return c;
 }
 
-/* Moves at most `piece` bytes; true when something moved. */
+/*
+ * Moves at most `piece` bytes of ciphertext between two sessions. Returns whether any byte moved.
+ */
 static bool carry(struct rp_tls_session *from, struct rp_tls_session *to, size_t piece)
 {
 	struct rp_span out = rp_tls_pending(from);
@@ -61,7 +69,9 @@ static bool carry(struct rp_tls_session *from, struct rp_tls_session *to, size_t
 	return n > 0;
 }
 
-/* Both ends until nothing moves: the last result of either's read. */
+/*
+ * Runs the handshake until neither session has output, and stores each session's last read result.
+ */
 static void shake(
 	struct rp_tls_session *a, struct rp_tls_session *b, size_t piece, ssize_t *ra, ssize_t *rb)
 {
@@ -229,13 +239,13 @@ static void test_alpn(void **state)
 	assert_string_equal(rp_tls_alpn(p.server), "http/1.1");
 	assert_null(rp_tls_peer_cn(p.server));
 	pair_close(&p);
-	/* None offered: none agreed on, and no failure. */
+	/* A client that offers no protocol connects without ALPN. */
 	pair_open(&p, make(false, NULL, &ca, NULL), make(true, &server_cert, NULL, alpn_both),
 		"node.test", NULL, 4096);
 	assert_true(rp_tls_open(p.server));
 	assert_null(rp_tls_alpn(p.server));
 	pair_close(&p);
-	/* Nothing in common fails. */
+	/* The handshake fails if the two sides share no protocol. */
 	pair_open(&p, make(false, NULL, &ca, alpn_old), make(true, &server_cert, NULL, alpn_h2),
 		"node.test", NULL, 4096);
 	assert_int_equal(p.server_result, -EPROTO);
@@ -270,7 +280,7 @@ static void test_certificates(void **state)
 		NULL, address, 4096);
 	assert_true(rp_tls_open(p.client));
 	pair_close(&p);
-	/* Not verified when the caller says so. */
+	/* A client with `skip_verify` accepts any certificate and reports no common name. */
 	pair_open(&p, make(false, NULL, NULL, alpn_h2), make(true, &stranger_cert, NULL, alpn_h2),
 		"other.test", NULL, 4096);
 	assert_true(rp_tls_open(p.client));
@@ -299,7 +309,9 @@ static void test_bad_parameters(void **state)
 	assert_null(rp_tls_config_new(&p, NULL, 0));
 }
 
-/* Random sizes both ways, in random pieces, the content checked. */
+/*
+ * Sends data of random sizes in both directions, split at random points, and verifies the content.
+ */
 static void test_bytes(void **state)
 {
 	const char *text = getenv("RP_SEED");
@@ -341,7 +353,7 @@ static void test_bytes(void **state)
 	pair_close(&p);
 }
 
-/* A flipped bit anywhere ends the session, and nothing wrong is handed out. */
+/* A flipped bit in a record fails the session, and no plaintext is returned. */
 static void test_tampering(void **state)
 {
 	uint8_t buf[64], wire[2048];
@@ -376,7 +388,8 @@ static void test_garbage(void **state)
 		for (size_t j = 0; j < sizeof(buf); j++)
 			buf[j] = (uint8_t)rp_rand_u64(&rand);
 		if (i % 2) {
-			buf[0] = 0x16; /* a handshake record, so that it gets further */
+			/* A valid record header lets the input reach the handshake parser. */
+			buf[0] = 0x16;
 			buf[1] = buf[2] = 3;
 			buf[3] = 0;
 			buf[4] = (uint8_t)(i % 200);
@@ -390,7 +403,7 @@ static void test_garbage(void **state)
 	rp_tls_config_unref(config);
 }
 
-/* Sessions live on with the configuration they began with. */
+/* A session keeps working after the owner has released the session's configuration. */
 static void test_reload(void **state)
 {
 	struct rp_tls_config *old = make(true, &server_cert, NULL, alpn_h2);
@@ -398,7 +411,7 @@ static void test_reload(void **state)
 	struct pair p;
 
 	pair_open(&p, make(false, NULL, &ca, alpn_h2), old, "node.test", NULL, 4096);
-	rp_tls_config_unref(old); /* ours; the session's stays */
+	rp_tls_config_unref(old); /* The session still has its own reference. */
 	p.server_config = make(true, &stranger_cert, NULL, alpn_h2);
 	assert_int_equal(rp_tls_write(p.server, "still", 5), 5);
 	(void)carry(p.server, p.client, 4096);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Generates P-256 keys and X.509 certificates with mbedtls, so that the tests need no certificate
+ * files.
+ */
+
 #include "test_certs.h"
 
 #include <stdio.h>
@@ -21,7 +27,10 @@ struct rp_span test_span(const char *pem)
 	return (struct rp_span){.data = (const uint8_t *)pem, .length = strlen(pem)};
 }
 
-/* SubjectAltName with a dNSName and an iPAddress; written from the end, as mbedtls does. */
+/*
+ * Adds a SubjectAltName with a DNS name and an IP address. The DER is written back to front, as
+ * mbedtls does.
+ */
 static void cert_set_san(mbedtls_x509write_cert *crt, const char *dns, const uint8_t *address)
 {
 	unsigned char buf[256], *p = buf + sizeof(buf);
@@ -98,7 +107,7 @@ void test_cert_make(struct test_cert *out, const struct test_cert *issuer, const
 	unsigned char serial_bytes[15];
 
 	CHECK(mbedtls_mpi_write_binary(&serial, serial_bytes, sizeof(serial_bytes)));
-	serial_bytes[0] |= 1; /* DER forbids a leading zero byte */
+	serial_bytes[0] |= 1; /* DER forbids a leading zero byte. */
 	CHECK(mbedtls_x509write_crt_set_serial_raw(&crt, serial_bytes, sizeof(serial_bytes)));
 #else
 	CHECK(mbedtls_x509write_crt_set_serial(&crt, &serial));

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the escaping of control characters and invalid UTF-8. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -28,17 +31,18 @@ static void printable_text_is_kept(void **state)
 static void controls_are_escaped(void **state)
 {
 	assert_escapes("\x1b[2J\r\n\x7f", "\\x1b[2J\\x0d\\x0a\\x7f");
-	assert_escapes("\xc2\x9b", "\\xc2\\x9b");	   /* the one-character form of ESC [ */
-	assert_escapes("\xe2\x80\xa8", "\\xe2\\x80\\xa8"); /* line separator */
+	/* U+009B is the one-character form of ESC [. */
+	assert_escapes("\xc2\x9b", "\\xc2\\x9b");
+	assert_escapes("\xe2\x80\xa8", "\\xe2\\x80\\xa8"); /* U+2028 is a line separator. */
 }
 
 static void invalid_utf8_is_escaped(void **state)
 {
 	assert_escapes("\xff\x80", "\\xff\\x80");
-	assert_escapes("\xc0\xaf", "\\xc0\\xaf");		    /* overlong */
-	assert_escapes("\xed\xa0\x80", "\\xed\\xa0\\x80");	    /* surrogate */
-	assert_escapes("\xf4\x90\x80\x80", "\\xf4\\x90\\x80\\x80"); /* above U+10FFFF */
-	assert_escapes("\xe2\x82", "\\xe2\\x82");		    /* cut short */
+	assert_escapes("\xc0\xaf", "\\xc0\\xaf");		    /* An overlong encoding. */
+	assert_escapes("\xed\xa0\x80", "\\xed\\xa0\\x80");	    /* A surrogate. */
+	assert_escapes("\xf4\x90\x80\x80", "\\xf4\\x90\\x80\\x80"); /* Above U+10FFFF. */
+	assert_escapes("\xe2\x82", "\\xe2\\x82");		    /* A truncated sequence. */
 }
 
 static void text_is_cut_between_characters(void **state)

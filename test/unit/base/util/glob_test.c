@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests wildcard matching of names. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -27,7 +30,7 @@ static void names_match(void **state)
 	assert_true(matches("", ""));
 	assert_false(matches("", "a"));
 	assert_true(matches("**", "x"));
-	/* Backtracking stays linear in the pattern times the name. */
+	/* This pattern would take exponential time with naive backtracking. */
 	assert_false(matches("*a*a*a*a*a*a*a*a*b",
 		"aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"));
 }

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the parser and the deterministic decisions of the network impairment model. */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>

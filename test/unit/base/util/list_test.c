@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the intrusive doubly linked list. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -34,7 +37,7 @@ static void keeps_order_and_unlinks(void **state)
 	assert_null(rp_list_pop_front(&m));
 }
 
-/* Each run of five nodes, to the front of a list of two. */
+/* Moves every possible range of a five-node list to the front of a two-node list. */
 static void moves_a_run(void **state)
 {
 	for (unsigned from = 0; from < 5; from++)

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests that the timing wheel fires every timer once, never early and at most one tick late. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -49,21 +52,21 @@ static void taken_out(void **state)
 
 	rp_wheel_init(&w, 0);
 	rp_wheel_node_init(&n);
-	rp_wheel_del(&w, &n); /* harmless */
+	rp_wheel_del(&w, &n); /* Deleting an unarmed node is harmless. */
 	rp_wheel_add(&w, &n, S);
 	rp_wheel_del(&w, &n);
 	assert_int_equal(w.count, 0);
 	rp_wheel_advance(&w, 2 * S);
 	assert_null(rp_wheel_pop(&w));
 	rp_wheel_add(&w, &n, 2 * S);
-	rp_wheel_advance(&w, 3 * S); /* due, and then taken out */
+	rp_wheel_advance(&w, 3 * S); /* The node expires, and is deleted before it is popped. */
 	assert_int_equal(rp_wheel_next(&w), 0);
 	rp_wheel_del(&w, &n);
 	assert_null(rp_wheel_pop(&w));
 	assert_int_equal(w.count, 0);
 }
 
-/* Against a plain list, for a long virtual time. */
+/* Compares the wheel with a linear search during random operations over a long virtual time. */
 static void like_a_list(void **state)
 {
 	enum { NODES = 200 };
