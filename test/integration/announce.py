@@ -46,7 +46,7 @@ def main():
         assert d.stop() == 0
         d.start()
         wait_until("it is back", 30, d.ready)
-        wait_until("it has asked", 30, lambda: "does not take this node in" in d.log_text())
+        wait_until("it has asked", 30, lambda: "refused to add this node as a member" in d.log_text())
         assert members(a) == 2 and members(b) == 3
         a.etcdctl("member", "add", "n2", f"--peer-urls=http://{d.client}")
         wait_until("it is in again", 30, lambda: states(a).get("n2") == "online")

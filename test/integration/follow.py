@@ -109,8 +109,8 @@ def held(a, b, putter):
     assert re.search(r"written +1 +\d+ +" + worker, text) and "ended" in text.splitlines()[0], text
     print("  " + text.replace("\n", "\n  "))
     refused(a, 1, "send the request there", "trace", "far", row["idx"])
-    refused(b, 1, "no such message here", "trace", "far", "7")
-    refused(b, 1, "knows no such queue", "trace", "nobody")
+    refused(b, 1, "no such message on this node", "trace", "far", "7")
+    refused(b, 1, "no such queue on this node", "trace", "nobody")
     refused(b, 1, "no message came", "trace", "far", "--seconds", "0.2")
     refused(b, 2, "is no index", "trace", "far", "first")
     refused(b, 2, "are to come", "trace", "far", "7", "-n", "2")

@@ -166,7 +166,7 @@ def other_rings(binaries):
         rings = [n.stats("ringpost_port_queues")["port_queues"] for n in c.nodes]
         assert rings[0] != rings[1], rings
         for n, (here, there) in zip(c.nodes, (rings, rings[::-1])):
-            text = f"ports[0]: memif wants as many rings at both ends: {here} here, {there} there"
+            text = f"ports[0]: memif requires the same number of rings at both ends: {here} here, {there} there"
             wait_until("both say why", 20, lambda n=n, text=text: links_of(n)[0]["obstacle"] == text)
             wait_until("so does the log", 5, lambda n=n, text=text: text in n.log_text())
             assert n.log_text().count(text) == 1 and text[:40] in n.ctl("links"), n.log_text()
@@ -192,7 +192,7 @@ def another_authority(binaries, port):
             shutil.copy(os.path.join(c.dir, "good", name), os.path.join(path, name))
         wait_until("good files are used", 20, lambda: all(
             link["state"] == "up" for n in c.nodes for link in links_of(n)))
-        assert "certificates loaded anew" in c.nodes[1].log_text()
+        assert "certificates reloaded" in c.nodes[1].log_text()
 
 
 def stranger(binaries, port):

@@ -175,7 +175,7 @@ def log_levels(a):
     assert got == dict(before, link="debug", repl="trace") == levels(), got
     ask(a, "log", "error")
     assert set(levels().values()) == {"error"}
-    refused(a, 1, "is no level", "log", "tcp=info", "tcp=loud")
+    refused(a, 1, "is not a log level", "log", "tcp=info", "tcp=loud")
     assert set(levels().values()) == {"error"}, "half of a refused change was made"
     ask(a, "log", "--reset", "port=debug")
     assert levels() == dict(before, port="debug")

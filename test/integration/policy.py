@@ -199,8 +199,8 @@ def labels(a, b):
     reload(a, zone="east", zone_prefix="/zone/", peer_zones=f"{b.client}=east")
     for n, own, other in ((a, "east", b), (b, "west", a)):
         label = own
-        wait_until("it is said", 10, lambda: f"zone {own}: peer_zones says {label} of" in n.log_text()
-                   and f"{other.client}, which says of itself" in n.log_text())
+        wait_until("it is said", 10, lambda: f"zone {own}: peer_zones assigns {label} to" in n.log_text()
+                   and f"{other.client}, but that peer reports zone" in n.log_text())
     a.etcdctl("put", "/zone/d", "4")
     b.etcdctl("put", "/zone/e", "4")
     a.etcdctl("put", "/free/d", "4")
@@ -214,7 +214,7 @@ def labels(a, b):
     arrives(a, "/zone/e", "4")
     # One that says it is inside, and is not labelled here.
     reload(a, peer_zones=None)
-    wait_until("it is said", 10, lambda: "zone east: peer_zones says nothing of" in a.log_text())
+    wait_until("it is said", 10, lambda: "zone east: peer_zones assigns no zone to" in a.log_text())
 
 
 def parted(a, b):

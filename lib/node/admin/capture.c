@@ -180,7 +180,8 @@ static void capture_end(struct rp_admin *admin, const char *why)
 {
 	struct admin_capture *c = admin->capture;
 
-	RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "capture ends, %s: %lu frames, %lu found no room", why,
+	RP_LOG(RP_LOG_PORT, RP_LOG_INFO,
+		"capture ended (%s): %lu packets captured, %lu dropped for lack of buffers", why,
 		(unsigned long)c->packets, (unsigned long)dropped_sum(admin));
 	rp_loop_timer_cancel(&c->timer);
 	c->state = ADMIN_CAPTURE_NONE;
@@ -266,9 +267,9 @@ static void capture_pump(struct rp_admin *admin)
 		send_statistics(admin);
 		c->call = NULL;
 		rp_grpc_call_finish(call, RP_GRPC_OK, NULL);
-		capture_end(admin, "all of it");
+		capture_end(admin, "complete");
 	} else {
-		capture_end(admin, "its client has gone");
+		capture_end(admin, "the client disconnected");
 	}
 }
 
@@ -363,13 +364,14 @@ static int read_request(
 		.snaplen = q->snaplen_bytes ? q->snaplen_bytes : SNAPLEN_DEFAULT};
 	for (size_t i = 0; i < q->n_ports; i++) {
 		if (q->ports[i] >= admin->config.port_count) {
-			rp_grpc_call_finish(call, RP_GRPC_NOT_FOUND, "ringpost: no such port");
+			rp_grpc_call_finish(call, RP_GRPC_NOT_FOUND,
+				"ringpost: no such port; give an index into the option ports");
 			return -1;
 		}
 		c->tap.ports |= 1u << q->ports[i];
 	}
 	if (c->tap.snaplen > RP_TAP_SNAPLEN_MAX)
-		wrong = "ringpost: snaplen is 9216 bytes at most";
+		wrong = "ringpost: snaplen must be 9216 bytes at most";
 	else if (rp_endpoint_filter_parse(&c->tap.peer, q->peer) != 0)
 		wrong = "ringpost: not an endpoint: expected ADDRESS, ADDRESS:PORT or "
 			"[ADDRESS]:PORT";
@@ -386,13 +388,12 @@ static void capture_start(
 
 	if (admin->config.port_count == 0) {
 		rp_grpc_call_finish(call, RP_GRPC_FAILED_PRECONDITION,
-			"ringpost: this node has no ports; links over kernel sockets are seen with "
-			"tcpdump");
+			"ringpost: this node has no ports; use tcpdump to capture links over kernel sockets");
 		return;
 	}
 	if (c->state != ADMIN_CAPTURE_NONE) {
-		rp_grpc_call_finish(
-			call, RP_GRPC_UNAVAILABLE, "ringpost: another capture is under way");
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
+			"ringpost: another capture is in progress; wait for it to end");
 		return;
 	}
 	if (read_request(admin, call, q) != 0)
@@ -410,7 +411,7 @@ static void capture_start(
 	c->start_wall_ns = wall_now();
 	c->reported_seen = 0;
 	c->state = ADMIN_CAPTURE_STARTING;
-	RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "capture begins");
+	RP_LOG(RP_LOG_PORT, RP_LOG_INFO, "capture started");
 	/*
 	 * Send the file's header before switching the taps on, so that the header precedes every
 	 * packet.

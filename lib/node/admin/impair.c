@@ -52,8 +52,8 @@ static void impair_begin(struct rp_admin *admin, struct rp_grpc_call *call, uint
 	}
 	admin->impair->call = all ? call : NULL;
 	if (!all)
-		rp_grpc_call_finish(
-			call, RP_GRPC_UNAVAILABLE, "ringpost: the ring to a shard is full");
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
+			"ringpost: the ring to a shard is full; try again");
 	admin_kick(admin);
 }
 
@@ -67,12 +67,13 @@ static void on_impair(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	if (admin_reject_malformed(call, q))
 		return;
 	if (q->port >= admin->config.port_count) {
-		rp_grpc_call_finish(call, RP_GRPC_NOT_FOUND, "ringpost: no such port");
+		rp_grpc_call_finish(call, RP_GRPC_NOT_FOUND,
+			"ringpost: no such port; give an index into the option ports");
 	} else if (rp_impair_parse(q->spec, &spec, error, sizeof(error)) != 0) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT, error);
 	} else if (admin->impair->shards_pending > 0) {
-		rp_grpc_call_finish(
-			call, RP_GRPC_UNAVAILABLE, "ringpost: another change is under way");
+		rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE,
+			"ringpost: another impairment change is in progress; try again");
 	} else {
 		admin->impair->spec = spec;
 		impair_begin(admin, call, q->port);

@@ -76,8 +76,7 @@ static void on_log(struct rp_grpc_call *call, const uint8_t *data, size_t length
 		if (level_parse(q->set[i], &subject, &level) == 0)
 			continue;
 		snprintf(text, sizeof(text),
-			"ringpost: \"%.60s\" is no level: expected LEVEL or SUBJECT=LEVEL, "
-			"nothing was changed",
+			"ringpost: \"%.60s\" is not a log level: expected LEVEL or COMPONENT=LEVEL; nothing was changed",
 			q->set[i]);
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT, text);
 		goto out;

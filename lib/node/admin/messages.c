@@ -151,8 +151,7 @@ static void on_result(void *ctx, const struct rp_result *answer)
 		cancel_reply(admin, x, answer);
 	} else if (answer->status == RP_Q_NOT_HOLDER) {
 		rp_grpc_call_finish(x->call, RP_GRPC_FAILED_PRECONDITION,
-			"another node dispatches the queue: ask there (ringpostctl queues says "
-			"which)");
+			"another node dispatches the queue; send the request to the dispatcher that `ringpostctl queues` shows");
 	} else if (answer->status != RP_Q_OK) {
 		rp_grpc_call_finish(x->call, RP_GRPC_ABORTED,
 			"the queue is being purged or replayed for another caller");
@@ -191,7 +190,7 @@ static void clear_send(struct rp_admin *admin, struct clear_call *x, struct rp_r
 	op->ctx = x;
 	if (rp_broker_submit(admin->broker, op, admin_now(admin)) != 0) {
 		rp_grpc_call_finish(x->call, RP_GRPC_UNAVAILABLE,
-			"ringpost: the shard's ring is full, ask again");
+			"ringpost: the ring to the shard is full; try again");
 		clear_free(x);
 	}
 	admin_kick(admin);
@@ -212,7 +211,7 @@ static void clear_ask(
 
 	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
-			"queue key: the queue's name has 1 to 255 bytes");
+			"queue key: the queue name must have 1 to 255 bytes");
 		return;
 	}
 	if (!replay && strcmp(q->act, "purge") != 0) {
@@ -258,7 +257,7 @@ static void cancel_ask(
 	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX || tail.length == 0 ||
 		tail.length > RP_TAIL_BYTES_MAX) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
-			"queue key: the queue's name and the tail have 1 to 255 bytes");
+			"queue key: the queue name and the message key must each have 1 to 255 bytes");
 		return;
 	}
 	x = clear_new(admin, call, q->queue);

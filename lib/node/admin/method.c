@@ -27,7 +27,8 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
 		return rp_etcd_auth_check_root(admin->config.etcd, call, login, message);
 	if (rp_http_conn_is_local(conn))
 		return RP_GRPC_OK;
-	*message = "ringpost: Admin is served to callers on this host only, while auth is off";
+	*message =
+		"ringpost: while auth is off, Admin is served to callers on this host only; run the command on the node's host, or enable auth";
 	return RP_GRPC_PERMISSION_DENIED;
 }
 

@@ -16,7 +16,7 @@ bool admin_reject_missing_page(struct rp_admin *admin, struct rp_grpc_call *call
 	if (admin->snapshots->view->filled)
 		return false;
 	rp_grpc_call_finish(
-		call, RP_GRPC_UNAVAILABLE, "ringpost: the shard's ring is full, ask again");
+		call, RP_GRPC_UNAVAILABLE, "ringpost: the ring to the shard is full; try again");
 	return true;
 }
 

@@ -79,12 +79,12 @@ static bool trace_refused(struct rp_admin *admin, const struct admin_request *a)
 		admin_reject_not_dispatcher(admin, a->call, a->args.query.name, q->dispatcher);
 	else if (a->args.query.trace.idx)
 		rp_grpc_call_finish(a->call, RP_GRPC_NOT_FOUND,
-			"the queue has no such message here, and it was not followed");
+			"the queue has no such message on this node, and no trace of it was recorded");
 	else if (v->row_count == 0)
-		rp_grpc_call_finish(a->call, RP_GRPC_NOT_FOUND, "this node knows no such queue");
+		rp_grpc_call_finish(a->call, RP_GRPC_NOT_FOUND, "no such queue on this node");
 	else if (a->args.query.trace.next && !v->trace.above)
 		rp_grpc_call_finish(a->call, RP_GRPC_RESOURCE_EXHAUSTED,
-			"the messages of too many queues are waited for; ask again later");
+			"too many queues are being traced; try again later");
 	else
 		return false;
 	return true;

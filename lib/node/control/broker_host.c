@@ -49,7 +49,8 @@ static void on_ready(void *ctx, bool alone)
 	control_broadcast_warn(ctl);
 	control_sinks_ready(ctl);
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
-		alone ? "ready: no peer was there, serving alone" : "ready: synced with the peers");
+		alone ? "ready: no peer was reachable, serving alone"
+		      : "ready: synced with the peers");
 	if (ctl->config.events.ready)
 		ctl->config.events.ready(ctl->config.events.ctx, alone);
 }

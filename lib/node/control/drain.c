@@ -25,7 +25,7 @@ static void set_state(struct rp_control *ctl, enum control_drain_state state)
 		return;
 	d->state = state;
 	if (state == CONTROL_DRAIN_OFF) {
-		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "draining no more");
+		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "drain cancelled");
 	} else if (state == CONTROL_DRAIN_FLUSHING_SINKS) {
 		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "draining");
 	} else if (state == CONTROL_DRAIN_DRAINED) {

@@ -52,8 +52,8 @@ static bool rings_differ(
 			!(reaches(&conf->ipv4, &r->tcp) || reaches(&conf->ipv6, &r->tcp)))
 			continue;
 		snprintf(text, text_size,
-			"ports[%u]: memif wants as many rings at both ends: %u here, %u there", i,
-			info.queues, r->rings);
+			"ports[%u]: memif requires the same number of rings at both ends: %u here, %u there",
+			i, info.queues, r->rings);
 		return true;
 	}
 	return false;

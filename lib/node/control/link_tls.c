@@ -61,7 +61,8 @@ int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
 		tls->server[s] = rp_tls_config_new(&p, why, sizeof(why));
 		if (tls->client[s] && tls->server[s])
 			continue;
-		snprintf(error, error_size, "links.tls: the peers' certificates: %s", why);
+		snprintf(
+			error, error_size, "links.tls: cannot load the peer certificates: %s", why);
 		rc = -EINVAL;
 	}
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(paths); i++)

@@ -171,8 +171,9 @@ static void write_key(struct client_call *x)
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
 			k.kind == RP_KEY_SINK
 				? rp_key_reason_text(RP_KEY_REASON_CLICKHOUSE_CONSUMER)
-			: k.kind == RP_KEY_INVALID ? rp_key_reason_text(k.reason)
-						   : "queue key: a message is no key",
+			: k.kind == RP_KEY_INVALID
+				? rp_key_reason_text(k.reason)
+				: "queue key: this key names a message; send and ack messages with the queue functions",
 			0);
 		return;
 	}
@@ -409,10 +410,12 @@ void rp_control_send(struct rp_control *ctl, struct rp_span queue, struct rp_spa
 	};
 	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX ||
 		memchr(queue.data, '/', queue.length))
-		finish(x, RP_GRPC_INVALID_ARGUMENT, "queue key: no name of a queue", 0);
+		finish(x, RP_GRPC_INVALID_ARGUMENT,
+			"queue key: the queue name must have 1 to 255 bytes and no slash", 0);
 	else if (tail.length == 0 || tail.length > RP_TAIL_BYTES_MAX ||
 		 memchr(tail.data, '/', tail.length))
-		finish(x, RP_GRPC_INVALID_ARGUMENT, "queue key: no tail of a message", 0);
+		finish(x, RP_GRPC_INVALID_ARGUMENT,
+			"queue key: the message key must have 1 to 255 bytes and no slash", 0);
 	else if (value.length > rp_conf_message_bytes(ctl->conf))
 		finish(x, RP_GRPC_INVALID_ARGUMENT, rp_qstatus_text(RP_Q_TOO_LARGE), 0);
 	else

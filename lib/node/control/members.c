@@ -169,7 +169,8 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 	rp_repl_peer_id id;
 
 	if (!ctl->config.has_cluster) {
-		*message = "ringpost: this node has no cluster uuid and peers with nobody";
+		*message =
+			"ringpost: this node has no cluster UUID and runs standalone; set the option cluster to add members";
 		return RP_GRPC_FAILED_PRECONDITION;
 	}
 	for (uint32_t u = 0; u < count; u++) {
@@ -192,8 +193,7 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 
 		if (rc == -EPERM) {
 			*message =
-				"ringpost: the member was removed; etcdctl member add takes it in "
-				"again";
+				"ringpost: the member was removed; run `etcdctl member add` to add it again";
 			return RP_GRPC_PERMISSION_DENIED;
 		}
 		if (rc == 1) {
@@ -210,8 +210,9 @@ static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t 
 	}
 	/* Only the first URL is used, because a member's other URLs lead to the same node. */
 	if (count == 0 || peer_add(ctl, peer_urls[0], &id) != 0) {
-		*message = count ? "ringpost: limits.peers is reached"
-				 : "etcdserver: given member URLs are invalid";
+		*message =
+			count ? "ringpost: limits.peers is reached; remove a member or raise that option"
+			      : "etcdserver: given member URLs are invalid";
 		return count ? RP_GRPC_RESOURCE_EXHAUSTED : RP_GRPC_INVALID_ARGUMENT;
 	}
 	member_fill(ctl, RP_PEERS_MAX, id, 0, peer_urls[0]);
@@ -279,7 +280,7 @@ static int backend_member_update(void *ctx, uint64_t id, const char *const *peer
 		ctl->members.ids[peer] = id;
 		return RP_GRPC_OK;
 	}
-	*message = "ringpost: limits.peers is reached";
+	*message = "ringpost: limits.peers is reached; remove a member or raise that option";
 	return RP_GRPC_RESOURCE_EXHAUSTED;
 }
 
@@ -350,7 +351,8 @@ static void members_reload(struct rp_control *ctl, const struct rp_conf *next)
 	control_kick(ctl);
 	if (failed > 0)
 		RP_LOG(RP_LOG_CONF, RP_LOG_ERROR,
-			"%u peers found no room among those that were added as members", failed);
+			"%u configured peers were not added because the member list is full; remove unused members",
+			failed);
 }
 
 void control_members_add_configured(struct rp_control *ctl)

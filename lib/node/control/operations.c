@@ -56,7 +56,8 @@ void rp_control_restart(struct rp_control *ctl)
 {
 	uint64_t term = control_services_next_term(ctl);
 
-	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "restart: term %" PRIu64 ", all peers anew", term);
+	RP_LOG(RP_LOG_NODE, RP_LOG_INFO,
+		"restart: the term is now %" PRIu64 "; reconnecting to all peers", term);
 	control_peers_restart(ctl);
 }
 

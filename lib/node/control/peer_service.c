@@ -19,8 +19,8 @@ static void on_repl_request(struct rp_control *ctl, uint64_t token, uint64_t nod
 	if (rc == 0)
 		rp_etcd_peer_answer(ctl->etcd, token, answer);
 	else if (rc == -EPERM)
-		rp_etcd_peer_fail(
-			ctl->etcd, token, RP_GRPC_PERMISSION_DENIED, "ringpost: another cluster");
+		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED,
+			"ringpost: the caller belongs to another cluster");
 	else
 		rp_etcd_peer_fail(
 			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: malformed message");
@@ -43,11 +43,11 @@ static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_s
 	int rc = rp_broker_fallback_receive(ctl->broker, node, frame, token);
 
 	if (rc == -EINVAL)
-		rp_etcd_peer_fail(
-			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: not a frame");
+		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT,
+			"ringpost: the request is not a valid frame");
 	else if (rc != 0)
 		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_UNAVAILABLE,
-			"ringpost: the shard's ring is full");
+			"ringpost: the ring to the shard is full");
 }
 
 void control_peer_service_respond(void *ctx, uint64_t token, struct rp_span answer)
@@ -55,8 +55,8 @@ void control_peer_service_respond(void *ctx, uint64_t token, struct rp_span answ
 	struct rp_control *ctl = ctx;
 
 	if (answer.length == 0)
-		rp_etcd_peer_fail(
-			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: not a frame");
+		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT,
+			"ringpost: the request is not a valid frame");
 	else
 		rp_etcd_peer_answer(ctl->etcd, token, answer);
 }

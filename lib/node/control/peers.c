@@ -88,8 +88,8 @@ static void on_added(
 	if (code == RP_GRPC_OK)
 		RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "announced to %s", p->address);
 	else
-		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "%s does not take this node in: %s", p->address,
-			message);
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "%s refused to add this node as a member: %s",
+			p->address, message);
 }
 
 /* Announces this node with MemberAdd, unless the peer has dialed this node in the meantime. */
@@ -133,7 +133,8 @@ static void peer_end(struct control_peer *p, enum control_dial_result result, co
 	if (p->state == CONTROL_PEER_IDLE)
 		return;
 	if (p->state == CONTROL_PEER_CONNECTED)
-		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "lost %s: %s", p->address, why);
+		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING, "lost the connection to %s: %s", p->address,
+			why);
 	else
 		RP_LOG(RP_LOG_REPL, RP_LOG_DEBUG, "no connection to %s: %s", p->address, why);
 	p->dial_result = result;
@@ -364,7 +365,7 @@ static void dial_now(struct control_peer *p)
 	RP_ASSERT(!p->channel);
 	if (rp_conf_endpoint_parse(p->address, 2379, &e) != 0) {
 		p->state = CONTROL_PEER_CONNECTING;
-		peer_failed(p, "not an address");
+		peer_failed(p, "the URL is invalid");
 		return;
 	}
 	/* Check on every dial, because a reload can make a member's URL unacceptable. */
@@ -392,7 +393,7 @@ static void dial_now(struct control_peer *p)
 	p->channel = rp_grpc_channel_new(ctl->loop, address, &config);
 	p->state = CONTROL_PEER_CONNECTING;
 	if (!p->channel || rp_grpc_channel_connect(p->channel) != 0)
-		peer_failed(p, "the address cannot be dialled");
+		peer_failed(p, "the address cannot be dialed");
 }
 
 /*
@@ -590,7 +591,7 @@ void control_peers_restart(struct rp_control *ctl)
 {
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i])
-			peer_failed(ctl->peers.slots[i], "a restart was asked for");
+			peer_failed(ctl->peers.slots[i], "a restart was requested");
 }
 
 static int peers_init(struct rp_control *ctl, struct control_error *error)

@@ -161,8 +161,7 @@ static void prove_proof(struct rp_control *ctl, uint64_t token, uint64_t connect
 			!prove_check(ctl, f, prove, c->secret_previous, c->secret_previous_length,
 				answer))) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
-			"a caller as node %s did not prove the "
-			"secret",
+			"a caller that claims to be node %s did not prove the secret; check links.secret_file on both nodes",
 			RP_NODE_TEXT(node));
 		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED,
 			"ringpost: the secret is wrong");
@@ -209,8 +208,8 @@ void control_proof_on_prove(
 
 	if (!ctl->config.has_cluster || prove->cluster.length != RP_UUID_BYTES ||
 		memcmp(prove->cluster.data, ctl->config.cluster_uuid, RP_UUID_BYTES) != 0) {
-		rp_etcd_peer_fail(
-			ctl->etcd, token, RP_GRPC_PERMISSION_DENIED, "ringpost: another cluster");
+		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED,
+			"ringpost: the caller belongs to another cluster");
 		return;
 	}
 	if (prove->node == ctl->config.self.node) {
@@ -223,8 +222,8 @@ void control_proof_on_prove(
 		return;
 	}
 	if (prove->node == 0 || prove->frame.length != CONTROL_NONCE_BYTES) {
-		rp_etcd_peer_fail(
-			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: not a proof");
+		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT,
+			"ringpost: the Prove request is malformed");
 		return;
 	}
 	if (refusal) {
@@ -234,8 +233,7 @@ void control_proof_on_prove(
 		rp_etcd_peer_proved(ctl->etcd, token, prove->node, &reply);
 	} else if (!ctl->config.secret) {
 		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED,
-			"ringpost: without links.secret_file only configured peer addresses are "
-			"trusted, and this is none");
+			"ringpost: without links.secret_file only configured peer addresses are trusted, and the caller's address is not one of them");
 	} else if (!f) {
 		prove_hello(ctl, token, connection, prove);
 	} else {

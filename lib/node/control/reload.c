@@ -49,8 +49,8 @@ static int read_all(struct rp_control *ctl, struct rp_conf *next, struct control
 	int rc;
 
 	if (!ctl->config.source.argv) {
-		rp_conf_report_error(
-			&r->report, "", "this node was not started from a file or flags");
+		rp_conf_report_error(&r->report, "",
+			"cannot reload, because this node was not started from a file or flags");
 		return -EINVAL;
 	}
 	rc = rp_conf_reload(ctl->conf, &ctl->config.source, next, &r->report, &r->changes);
@@ -73,7 +73,7 @@ static int read_all(struct rp_control *ctl, struct rp_conf *next, struct control
 	rc = control_secrets_use(ctl, next, secrets, &r->changes);
 	if (rc != 0) {
 		rp_conf_report_error(&r->report, "links.secret_file",
-			"no buffers to tell the shards with, try again");
+			"no buffer is free to send the new secret to the shards; reload again");
 		control_tls_free(tls);
 	}
 	return rc;
@@ -97,18 +97,19 @@ static void log_outcome(const struct rp_admin_reload *r)
 
 		if (c->fixed)
 			RP_LOG(RP_LOG_CONF, RP_LOG_WARNING,
-				"%s: %.200s stays, %.200s wants a restart", c->path, c->was, c->is);
+				"%s: keeping %.200s; the change to %.200s requires a restart",
+				c->path, c->was, c->is);
 		else
 			RP_LOG(RP_LOG_CONF, RP_LOG_INFO, "%s: %.200s -> %.200s", c->path, c->was,
 				c->is);
 	}
 	if (r->done)
 		RP_LOG(RP_LOG_CONF, RP_LOG_INFO,
-			"configuration read again: %u changed, %u want a restart, %u as before",
+			"configuration reloaded: %u changed, %u require a restart, %u unchanged",
 			r->changes.live, r->changes.fixed, r->changes.same);
 	else
 		RP_LOG(RP_LOG_CONF, RP_LOG_ERROR,
-			"configuration read again: %u errors, nothing has changed",
+			"configuration reload failed: %u errors, nothing has changed",
 			r->report.errors);
 }
 

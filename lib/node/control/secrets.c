@@ -84,7 +84,7 @@ void control_secrets_note_change(
 	if (strcmp(was, is) != 0)
 		return;
 	snprintf(before, sizeof(before), "%.200s", was);
-	snprintf(after, sizeof(after), "%.200s (other contents)", is);
+	snprintf(after, sizeof(after), "%.200s (new contents)", is);
 	rp_conf_changes_note(changes, option, before, after);
 }
 

@@ -292,11 +292,9 @@ static int telemetry_init(struct rp_control *ctl, struct control_error *error)
 		{"/ringpost/shard", on_shard,
 			"Returns metrics of a shard. Parameters: shard, prefix"},
 		{"/ringpost/drops", on_drops,
-			"Returns what became of messages: in, delivered, passed on, held, reasons. No "
-			"parameters"},
+			"Returns message totals by outcome, and the drop reasons. No parameters"},
 		{"/ringpost/tcp", on_tcp,
-			"Returns the connections of the links, or one. Parameters: address[:port] of "
-			"an end, number among those it fits"},
+			"Returns the links' TCP connections, or one. Parameters: address[:port] of either end, index among the matches"},
 	};
 
 	pthread_mutex_lock(&telemetry.lock);
@@ -305,7 +303,8 @@ static int telemetry_init(struct rp_control *ctl, struct control_error *error)
 	for (size_t i = 0; !telemetry.registered && i < RP_ARRAY_SIZE(commands); i++)
 		if (rte_telemetry_register_cmd(
 			    commands[i].command, commands[i].fn, commands[i].help) < 0)
-			RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "telemetry: %s is not taken",
+			RP_LOG(RP_LOG_NODE, RP_LOG_ERROR,
+				"telemetry: DPDK refused to register the command %s",
 				commands[i].command);
 	telemetry.registered = true;
 	return 0;

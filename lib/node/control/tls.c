@@ -122,12 +122,13 @@ void control_tls_check(struct rp_control *ctl)
 		return;
 	if (control_tls_load(ctl->conf, ctl->config.self.shards, &tls, error, sizeof(error)) == 0) {
 		control_tls_use(ctl, &tls);
-		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "certificates loaded anew");
+		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "certificates reloaded");
 		return;
 	}
 	/* Remember the stamp, so that the error is not logged again until the files change. */
 	ctl->tls.stamp = tls.stamp;
-	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR, "certificates stay as they are: %s", error);
+	RP_LOG(RP_LOG_NODE, RP_LOG_ERROR,
+		"cannot reload the certificates, so the old ones stay in use: %s", error);
 }
 
 static int tls_init(struct rp_control *ctl, struct control_error *error)

@@ -74,8 +74,8 @@ static bool zone_of_peer(
 	/* A record truncates a long zone name, so compare only the part that fits. */
 	agrees = strncmp(c->zone, r.zone, sizeof(r.zone) - 1) == 0;
 	if (inside != agrees)
-		snprintf(text, text_size, "%s of %s, which says of itself %s",
-			label[0] != '\0' ? label : "nothing", p->address, r.zone);
+		snprintf(text, text_size, "%s to %s, but that peer reports zone %s",
+			label[0] != '\0' ? label : "no zone", p->address, r.zone);
 	return inside && agrees;
 }
 
@@ -91,9 +91,7 @@ bool control_zone_update(struct control_peer *p, const struct rp_conf *c)
 		snprintf(p->zones, sizeof(p->zones), "%s", text);
 		if (text[0] != '\0')
 			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR,
-				"zone %s: peer_zones says %s: it counts as outside, and keys below "
-				"zone_prefix do not go there; give all nodes of a zone the same "
-				"peer_zones",
+				"zone %s: peer_zones assigns %s; the peer counts as outside and receives no keys below zone_prefix; give all nodes of a zone the same peer_zones",
 				c->zone, text);
 	}
 	return p->in_zone != was;

@@ -144,8 +144,7 @@ static int make_identity(struct rp_node *n, const struct failure *f)
 	n->id = rp_conf_uuid_id(n->uuid);
 	random_bytes(random, sizeof(random));
 	if (rp_conf_uuid_or_random(n->conf->cluster, random, n->cluster_uuid))
-		RP_LOG(RP_LOG_NODE, RP_LOG_ERROR,
-			"cluster: no uuid is configured; this node peers with nobody");
+		RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "no cluster UUID is set; running standalone");
 	random_bytes(&n->boot, sizeof(n->boot));
 	n->boot |= 1;
 	if (n->id == 0)
@@ -302,7 +301,8 @@ static int create_ktcp(struct rp_node *n, const struct failure *f)
 
 	n->ktcp = rp_ktcp_create(&c);
 	if (!n->ktcp) {
-		snprintf(f->error, f->error_size, "links: kernel sockets: %s", strerror(errno));
+		snprintf(f->error, f->error_size, "links: cannot set up kernel sockets: %s",
+			strerror(errno));
 		return fail(f, RP_EXIT_LISTEN, NULL);
 	}
 	n->record.ktcp = n->advertise.link;
@@ -528,7 +528,9 @@ static int create_rings(struct rp_node *n, const struct failure *f)
 		c.shard_socket[s] = n->plan.home_node;
 	c.control_backlog_slots = 65536;
 	n->rings = rp_ring_set_create(&c);
-	return n->rings ? 0 : fail(f, RP_EXIT_HOST, "dpdk.memory_mib: no memory for the rings");
+	return n->rings ? 0
+			: fail(f, RP_EXIT_HOST,
+				  "dpdk.memory_mib: no memory for the rings; raise this option");
 }
 
 /* Completes the record with which the node announces itself to its peers. */
@@ -638,7 +640,7 @@ static int create_all(struct rp_node *n, const struct failure *f)
 	bool ktcp = !n->plan.over_tcp;
 
 	if (n->conf->ports_count > RP_ENGINE_PORTS_MAX)
-		return fail(f, RP_EXIT_CONF, "ports: too many");
+		return fail(f, RP_EXIT_CONF, "ports: too many ports are configured; remove some");
 	if (n->plan.over_tcp && n->conf->ports_count == 0)
 		return fail(
 			f, RP_EXIT_CONF, "links.transport: tcp needs a port; configure ports[]");

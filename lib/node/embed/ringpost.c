@@ -162,7 +162,8 @@ static int conf_load(struct rp_ringpost *rp, char *error, size_t error_size)
 	rp_conf_load(rp->config.argc + 1, rp->argv, &rp->conf, &report);
 	rc = report.exit_code;
 	if (rc == RP_EXIT_OK && report.request != RP_CONF_RUN) {
-		snprintf(error, error_size, "a flag that only prints is none for a node inside");
+		snprintf(error, error_size,
+			"an embedded node does not accept flags that only print, such as --help");
 		rc = RP_EXIT_USAGE;
 	} else if (rc == RP_EXIT_OK) {
 		unsigned first = report.count;

@@ -151,7 +151,7 @@ def reload(ca):
         # A file that is no certificate is told, and changes nothing.
         with open(ca.path("live.pem"), "w", encoding="utf-8") as f:
             f.write("no certificate")
-        wait_for("the complaint", lambda: "certificates stay as they are" in node.text())
+        wait_for("the complaint", lambda: "cannot reload the certificates" in node.text())
         assert node.shown() == "two"
         put_live(ca, "one")
         node.process.send_signal(signal.SIGHUP)

@@ -42,9 +42,9 @@ def reload(node, how):
     """By the command, or by the signal."""
     if how == "command":
         return json.loads(node.ctl("reload", "-j"))
-    said = node.log_text().count("configuration read again")
+    said = node.log_text().count("configuration reload")
     node.process.send_signal(signal.SIGHUP)
-    wait_until("the signal is done", 20, lambda: node.log_text().count("configuration read again") > said)
+    wait_until("the signal is done", 20, lambda: node.log_text().count("configuration reload") > said)
     return None
 
 
@@ -114,7 +114,7 @@ def other_contents(c, path):
     for n in c.nodes:
         said = reload(n, "command")
         assert [x["knob"] for x in said["changed"]] == ["links.secret_file"], said
-        assert said["changed"][0]["is"].endswith("(other contents)"), said
+        assert said["changed"][0]["is"].endswith("(new contents)"), said
     renew(c)
 
 
