@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach t : ['endpoint_filter']
+foreach t : ['endpoint_filter', 'snapshots']
 	test('unit/node/admin/' + t,
-		executable('admin_' + t + '_test', t + '_test.c', dependencies: [dep_admin, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
+		executable('admin_' + t + '_test', t + '_test.c',
+			dependencies: [dep_admin, dep_cmocka]),
+		suite: 'unit', protocol: 'exitcode', timeout: 120)
 endforeach

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-foreach t : ['proof']
+foreach t : ['admin_backend', 'component', 'drain', 'health', 'proof', 'prove_service', 'reload']
 	test('unit/node/control/' + t,
-		executable('control_' + t + '_test', t + '_test.c', dependencies: [dep_control, dep_cmocka]),
-		suite: 'unit', protocol: 'exitcode')
+		executable('control_' + t + '_test', t + '_test.c',
+			dependencies: [dep_control, dep_cmocka, cc.find_library('rte_mempool_ring', required: false)]),
+		suite: 'unit', protocol: 'exitcode', timeout: 120)
 endforeach

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the MAC with which nodes prove that they know the cluster secret. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -8,7 +9,7 @@
 
 #include <node/control/proof.h>
 
-/* Every part of the input, and the secret and the direction, changes the MAC. */
+/* Changing the secret, the sender or any part of the input changes the MAC. */
 static void mac_covers_everything(void **state)
 {
 	uint8_t uuid[RP_UUID_BYTES] = {1}, a[CONTROL_NONCE_BYTES] = {2},

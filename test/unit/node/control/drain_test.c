@@ -1,0 +1,115 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the state machines of a drain and of a stop.
+ */
+
+#include <errno.h>
+#include <sys/socket.h>
+
+#include <node/control/local_client.h>
+
+#include "fixture.h"
+
+static uint32_t queues_left;
+
+static void fill_queues(unsigned shard, struct rp_engine_snapshot *buffer)
+{
+	buffer->queue.dispatched = shard == 1 ? queues_left : 0;
+}
+
+static void drain_completes_when_the_shards_are_empty(void **state)
+{
+	node_start("");
+	fixture.fill_snapshot = fill_queues;
+	queues_left = 3;
+	control_drain_begin(ctl, false, -1);
+	run_until(ctl->snapshots.round >= 2);
+	assert_int_equal(ctl->drain.state, CONTROL_DRAIN_TRANSFERRING);
+	assert_int_equal(control_drain_report(ctl).queues, 3);
+	queues_left = 0;
+	run_until(ctl->drain.state == CONTROL_DRAIN_DRAINED);
+	queues_left = 1;
+	run_until(ctl->drain.state == CONTROL_DRAIN_TRANSFERRING);
+	assert_false(ctl->stop.requested);
+}
+
+static void draining_node_refuses_consumers(void **state)
+{
+	static const struct rp_control_consumer_ops ops;
+	const struct rp_span queue = {(const uint8_t *)"jobs", 4};
+
+	node_start("");
+	run_until(rp_repl_ready(rp_broker_repl(ctl->broker)));
+	control_drain_begin(ctl, false, -1);
+	assert_null(rp_control_consume(ctl, queue, NULL, "", 0, &ops, NULL));
+	assert_int_equal(errno, EBUSY);
+	control_drain_cancel(ctl);
+	assert_non_null(rp_control_consume(ctl, queue, NULL, "", 0, &ops, NULL));
+	assert_int_equal(control_drain_report(ctl).consumers, 1);
+}
+
+static void exit_survives_a_second_begin(void **state)
+{
+	node_start("");
+	control_drain_begin(ctl, true, -1);
+	control_drain_begin(ctl, false, -1);
+	run_until(ctl->stop.requested);
+	assert_int_equal(ctl->drain.state, CONTROL_DRAIN_DRAINED);
+}
+
+static void cancel_releases_the_clients_that_wait_for_the_exit(void **state)
+{
+	int pair[2];
+	char byte;
+
+	node_start("");
+	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
+	control_drain_begin(ctl, true, pair[0]);
+	assert_int_equal(read(pair[1], &byte, 1), -1);
+	control_drain_cancel(ctl);
+	assert_int_equal(read(pair[1], &byte, 1), 0);
+	assert_false(control_is_draining(ctl) || ctl->drain.exit);
+	close(pair[1]);
+}
+
+static void stop_advances_when_every_shard_has_finished_the_phase(void **state)
+{
+	node_start("");
+	control_stop_begin(ctl);
+	control_stop_on_shard_done(ctl, 0, 1);
+	assert_int_equal(ctl->stop.state, CONTROL_STOP_TRANSFERRING);
+	control_stop_on_shard_done(ctl, 1, 1);
+	assert_int_equal(ctl->stop.state, CONTROL_STOP_CLOSING);
+	/* A late report of the first phase does not count for the second. */
+	control_stop_on_shard_done(ctl, 0, 1);
+	control_stop_on_shard_done(ctl, 0, 2);
+	assert_int_equal(ctl->stop.state, CONTROL_STOP_CLOSING);
+	control_stop_on_shard_done(ctl, 1, 2);
+	assert_int_equal(ctl->stop.state, CONTROL_STOP_DONE);
+}
+
+static void second_stop_request_ends_the_loop_at_once(void **state)
+{
+	node_start("");
+	control_stop_begin(ctl);
+	assert_true(control_is_stopping(ctl));
+	control_stop_begin(ctl);
+	assert_int_equal(ctl->stop.state, CONTROL_STOP_DONE);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test_teardown(drain_completes_when_the_shards_are_empty, node_stop),
+		cmocka_unit_test_teardown(draining_node_refuses_consumers, node_stop),
+		cmocka_unit_test_teardown(exit_survives_a_second_begin, node_stop),
+		cmocka_unit_test_teardown(
+			cancel_releases_the_clients_that_wait_for_the_exit, node_stop),
+		cmocka_unit_test_teardown(
+			stop_advances_when_every_shard_has_finished_the_phase, node_stop),
+		cmocka_unit_test_teardown(second_stop_request_ends_the_loop_at_once, node_stop),
+	};
+
+	return cmocka_run_group_tests(tests, fixture_setup, fixture_teardown);
+}
