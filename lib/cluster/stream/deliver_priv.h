@@ -99,7 +99,6 @@ enum dl_tx_state {
 	DL_TX_CLOSING,
 };
 
-/** Schedules the frames in `want`, a mask of enum dl_tx_want, for the next poll. */
 /** The frames that an outgoing stream has yet to send. */
 enum dl_tx_want {
 	DL_TX_WANT_OPEN = 1,
@@ -164,7 +163,6 @@ struct dl_flow {
 };
 #define DL_FLOW_LINES 5
 
-/** Schedules the frames in `want`, a mask of enum dl_rx_want, and any pending hop ack. */
 /** The frames that an incoming stream has yet to send. PROCESS asks for dl_rx_process(). */
 enum dl_rx_want {
 	DL_RX_WANT_OPENED = 1,
@@ -459,6 +457,8 @@ void dl_tx_free(struct dl_tx *tx);
 
 /** Detaches the stream from its flow, and resets the stream once the peer's handle is known. */
 void dl_tx_orphan(struct dl_tx *tx);
+
+/** Schedules the frames in `want`, a mask of enum dl_tx_want, for the next poll. */
 void dl_tx_want(struct dl_tx *tx, uint8_t want);
 
 /** Sends the stream's scheduled frames. The stream is freed if both sides have closed. */
@@ -532,6 +532,8 @@ void dl_rx_process(struct dl_rx *rx, uint64_t now_ns);
 
 /** Sends the stream's scheduled frames in protocol order. The stream may be freed. */
 void dl_rx_service(struct dl_rx *rx, uint64_t now_ns);
+
+/** Schedules the frames in `want`, a mask of enum dl_rx_want, and any pending hop ack. */
 void dl_rx_want(struct dl_rx *rx, uint8_t want);
 
 /* ---- inbound.c ---- */
