@@ -157,12 +157,11 @@ static void check_gateways(const struct checker *c, unsigned i)
 			continue;
 		a = address_of(bytes, six, 0);
 		if (seen[six]++ == 1)
-			say(c, RP_CONF_ERROR, at, "%s is a second one, expected one a family",
+			say(c, RP_CONF_ERROR, at, "%s is a second gateway for its address family; keep only one",
 				text);
 		if (!on_link(p, &a))
 			say(c, RP_CONF_ERROR, at,
-				"%s is not in the port's network, expected another host's address "
-				"within %s",
+				"%s is not in the port's network, expected another host's address within %s",
 				text, six ? "ipv6" : "ipv4");
 	}
 }
@@ -189,10 +188,10 @@ static void check_neighbours(const struct checker *c, unsigned i)
 				"%s is not in the port's network, expected another host's address",
 				text);
 		if (mac[0] & 1)
-			say(c, RP_CONF_ERROR, at, "%s is a group, expected one host's MAC", text);
+			say(c, RP_CONF_ERROR, at, "%s has a multicast MAC address, expected a unicast one", text);
 		for (unsigned j = 0; j < k; j++)
 			if (memcmp(seen[j], a.bytes, 16) == 0)
-				say(c, RP_CONF_ERROR, at, "%s is there twice", text);
+				say(c, RP_CONF_ERROR, at, "%s is listed twice", text);
 	}
 }
 
@@ -213,23 +212,23 @@ static void check_addresses(const struct checker *c, unsigned i)
 
 		has_wide |= !is_link_local(&own[k]);
 		if (!is_unicast(&own[k]))
-			say(c, RP_CONF_ERROR, at, "not an address that a host can have");
+			say(c, RP_CONF_ERROR, at, "not a unicast address");
 		for (unsigned j = 0; j < k; j++)
 			if (memcmp(own[j].bytes, own[k].bytes, 16) == 0)
-				say(c, RP_CONF_ERROR, at, "the same address twice");
+				say(c, RP_CONF_ERROR, at, "an address is listed twice");
 		for (unsigned q = 0; q < i; q++) {
 			addresses_of(&c->conf->ports[q], others, RP_ARRAY_SIZE(others), &m);
 			for (unsigned j = 0; j < m && !is_link_local(&own[k]); j++) {
 				if (memcmp(others[j].bytes, own[k].bytes, 16) != 0)
 					continue;
-				say(c, RP_CONF_ERROR, at, "the same address as ports[%u]", q);
+				say(c, RP_CONF_ERROR, at, "ports[%u] has the same address; give each port its own", q);
 				break;
 			}
 		}
 	}
 	if (n > 0 && p->ipv4.count == 0 && !has_wide)
 		say(c, RP_CONF_ERROR, at_item("", "ports", i, "ipv6"),
-			"link-local only, expected an address that peers can be told as well");
+			"has only link-local addresses; add an address that the node can advertise to peers");
 	if (p->ipv6.count > 0 && p->mtu < 1280)
 		say(c, RP_CONF_ERROR, at_item("", "ports", i, "mtu"),
 			"got %u, expected 1280 or more with ipv6 (RFC 8200)", p->mtu);
@@ -262,12 +261,12 @@ static void check_port(const struct checker *c, unsigned i)
 
 	if (p->device[0] == '\0')
 		say(c, RP_CONF_ERROR, at_item("", "ports", i, "device"),
-			"missing, expected a PCI address, a vdev as net_memif0,role=server or a MAC");
+			"missing, expected a PCI address, a MAC address or a virtual device such as net_memif0,role=server");
 	/* What was given and did not fit has been spoken of. */
 	if (p->ipv4.count == 0 && p->ipv6.count == 0 &&
 		!conf_origin(c->conf, at_item("", "ports", i, "ipv6"))->bad)
 		say(c, RP_CONF_ERROR, at_item("", "ports", i, "ipv4"),
-			"missing, expected ipv4 or ipv6 as 10.0.0.1/24");
+			"missing, expected an ipv4 or ipv6 address such as 10.0.0.1/24");
 	check_bond(c, i);
 	check_addresses(c, i);
 	check_gateways(c, i);
@@ -278,7 +277,7 @@ static void check_port(const struct checker *c, unsigned i)
 	for (unsigned j = 0; j < i; j++) {
 		if (p->device[0] && strcmp(p->device, c->conf->ports[j].device) == 0) {
 			say(c, RP_CONF_ERROR, at_item("", "ports", i, "device"),
-				"the same as ports[%u].device, expected a port of its own", j);
+				"ports[%u] uses the same device; give each port its own", j);
 			break;
 		}
 	}
@@ -308,7 +307,7 @@ static void check_letters(const struct checker *c, unsigned policy)
 		if (!at || strcmp(at, first) != 0)
 			continue;
 		say(c, RP_CONF_ERROR, at_item("queues", "policies", policy, "dead_letter"),
-			"dead letters of \"%.64s\" come back to it by other policies, expected an end",
+			"the dead-letter queues form a cycle through \"%.64s\"; remove one dead_letter option",
 			first);
 		return;
 	}
@@ -345,11 +344,11 @@ static void check_backend(const struct checker *c, unsigned policy)
 	for (size_t i = 0; i < RP_ARRAY_SIZE(fields); i++)
 		if (p->backend == RP_CONF_BACKEND_STORE && fields[i].set)
 			say(c, RP_CONF_ERROR, at_item("queues", "policies", policy, fields[i].name),
-				"set with backend: store, whose queues have depth_max only");
+				"not supported with backend: store, which supports only depth_max; remove this option");
 	to = p->dead_letter[0] ? policy_of(c->conf, p->dead_letter) : NULL;
 	if (to && to->backend == RP_CONF_BACKEND_STORE)
 		say(c, RP_CONF_ERROR, at_item("queues", "policies", policy, "dead_letter"),
-			"\"%.64s\" has backend: store, expected a queue of backend memory",
+			"\"%.64s\" has backend: store, but a dead-letter queue needs backend: memory",
 			p->dead_letter);
 }
 
@@ -362,15 +361,14 @@ static void check_policies(const struct checker *c)
 
 		if (p->match[0] == '\0')
 			say(c, RP_CONF_ERROR, at_item("queues", "policies", i, "match"),
-				"missing, expected a pattern of queue names as jobs-*");
+				"missing, expected a pattern of queue names such as jobs-*");
 		if (strlen(p->dead_letter) > RP_NAME_BYTES_MAX || strchr(p->dead_letter, '/'))
 			say(c, RP_CONF_ERROR, at_item("queues", "policies", i, "dead_letter"),
 				"got \"%.64s\", expected a queue name: at most %u bytes, no /",
 				p->dead_letter, RP_NAME_BYTES_MAX);
 		if (p->durability != RP_CONF_DURABILITY_MEMORY)
 			say(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
-				"this version cannot store messages on disk; remove the option or "
-				"set it to memory");
+				"this version cannot store messages on disk; remove the option or set it to memory");
 		check_letters(c, i);
 		check_backend(c, i);
 	}
@@ -387,7 +385,7 @@ static void check_routes(const struct checker *c)
 
 		if (rp_conf_ipnet_parse(r->peers, address, &six, &bits) != 0)
 			say(c, RP_CONF_ERROR, at_item("tcp", "routes", i, "peers"),
-				"got \"%.64s\", expected address/prefix length as 10.0.0.0/8",
+				"got \"%.64s\", expected address/prefix length such as 10.0.0.0/8",
 				r->peers);
 	}
 }
@@ -397,8 +395,7 @@ const char *rp_conf_peer_fault(const struct rp_conf *conf, const struct rp_conf_
 	if (peer->tls && conf->tls.peer_ca_file[0] == '\0')
 		return "the peer's URL is https, but no CA verifies its certificate; set tls.peer_ca_file";
 	if (!peer->tls && conf->links.tls)
-		return "links.tls is on, but the peer's URL is plaintext and would expose keys and "
-		       "messages; use an https URL";
+		return "links.tls is on, but the peer's URL is plaintext and would expose keys and messages; use an https URL";
 	return NULL;
 }
 
@@ -459,7 +456,7 @@ static void check_links(const struct checker *c)
 			"%u peers, expected at most limits.peers = %u", count, conf->limits.peers);
 	else if (count * conf->links.per_peer > RP_PEERS_MAX)
 		say(c, RP_CONF_ERROR, at_option("links", "per_peer"),
-			"%u links to each of %u peers are %u, expected at most %u",
+			"%u links to each of %u peers make %u links, expected at most %u",
 			conf->links.per_peer, count, count * conf->links.per_peer, RP_PEERS_MAX);
 	if (conf->links.dead_after_ms < 2 * conf->links.heartbeat_ms)
 		say(c, RP_CONF_ERROR, at_option("links", "dead_after_ms"),
@@ -467,18 +464,18 @@ static void check_links(const struct checker *c)
 			conf->links.dead_after_ms, conf->links.heartbeat_ms);
 	if (conf->links.transport == RP_CONF_TRANSPORT_TCP && conf->ports_count == 0)
 		say(c, RP_CONF_ERROR, at_option("links", "transport"),
-			"tcp needs a port, expected ports[] or transport ktcp");
+			"tcp needs a DPDK port; add one to ports, or set the transport to ktcp");
 	if (conf->links.previous_secret_file[0] && conf->links.secret_file[0] == '\0')
 		say(c, RP_CONF_ERROR, at_option("links", "previous_secret_file"),
-			"without a secret_file, expected both or none");
+			"needs links.secret_file; set that option, or remove this one");
 	if (conf->links.tls && (!conf->tls.peer_cert_file[0] || !conf->tls.peer_key_file[0] ||
 				       !conf->tls.peer_ca_file[0]))
 		say(c, RP_CONF_ERROR, at_option("links", "tls"),
-			"on, expected tls.peer_cert_file, peer_key_file and peer_ca_file");
+			"TLS needs certificates; set tls.peer_cert_file, tls.peer_key_file and tls.peer_ca_file");
 	check_peer_tls(c, peers, count);
 	if (count > 0 && conf->cluster[0] == '\0')
 		say(c, RP_CONF_WARNING, at_option("", "cluster"),
-			"empty: this node peers with nobody, not even with the %u peers it is given",
+			"no cluster UUID is set, so the node runs standalone and ignores its %u peers; set the same UUID on every node",
 			count);
 }
 
@@ -496,7 +493,7 @@ static void check_tls(const struct checker *c)
 			"missing, expected peer_cert_file and peer_key_file together");
 	if (t->client_cert_auth && t->ca_file[0] == '\0')
 		say(c, RP_CONF_ERROR, at_option("tls", "ca_file"),
-			"missing, expected the CA by which client_cert_auth checks");
+			"missing, but tls.client_cert_auth needs a CA to verify client certificates");
 	for (unsigned i = 0; i < conf->listen_client_urls.count; i++) {
 		struct rp_conf_endpoint e;
 
@@ -521,8 +518,7 @@ static void check_advertise(const struct checker *c)
 			continue;
 		if (rp_conf_endpoint_is_wildcard(&e))
 			say(c, RP_CONF_ERROR, at,
-				"%s is a wildcard address, which nobody can connect to; give an "
-				"address or a name of this host",
+				"%s is a wildcard address, which nobody can connect to; give an address or a name of this host",
 				urls->items[i]);
 		length += (size_t)rp_conf_endpoint_format(&e, NULL, 0) + sizeof("https://");
 	}
@@ -538,14 +534,13 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 
 	if (rp_conf_uuid_parse(conf->node, uuid) == 0 && rp_conf_uuid_id(uuid) == 0)
 		say(&c, RP_CONF_ERROR, at_option("", "node"),
-			"its two halves are equal, which makes the id 0, expected another UUID");
+			"the two halves of the UUID are equal, which gives the invalid node id 0; choose another UUID");
 	if (conf->node[0] == '\0')
 		say(&c, RP_CONF_WARNING, at_option("", "node"),
-			"empty: a random id at each start, so records of this run will name a node that is gone after it");
+			"no UUID is set, so the node gets a new id at each start; set a UUID to keep its identity across restarts");
 	if (conf->data_dir[0] != '\0')
 		say(&c, RP_CONF_ERROR, at_option("", "data_dir"),
-			"this version cannot store data on disk, and loses keys, users and messages "
-			"when the node stops; remove the option to run in memory only");
+			"this version cannot store data on disk, and loses keys, users and messages when the node stops; remove the option to run in memory only");
 	if (conf->listen_client_urls.count == 0)
 		say(&c, RP_CONF_ERROR, at_option("", "listen_client_urls"),
 			"empty, expected at least one host:port");
@@ -559,7 +554,7 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	check_auth(&c);
 	if (rp_conf_message_bytes(conf) > conf->limits.queue_bytes)
 		say(&c, RP_CONF_ERROR, at_option("limits", "queue_bytes"),
-			"%llu bytes, expected room for one message of %llu",
+			"%llu bytes, expected at least the size of one message, %llu bytes",
 			(unsigned long long)conf->limits.queue_bytes,
 			(unsigned long long)rp_conf_message_bytes(conf));
 	if (conf->keepalive.timeout_s != 0 &&

@@ -205,7 +205,7 @@ static bool scan_request(struct conf_loader *l, struct flag *f, const char *argu
 		if (f->value)
 			usage(l, argument, "takes no value", "");
 		if (flags->request != RP_CONF_RUN && flags->request != requests[i].request)
-			usage(l, argument, "a second request, expected one at a time", "");
+			usage(l, argument, "conflicts with an earlier flag; give only one of --check-config, --dump-config, --dry-run, --version and --help", "");
 		flags->request = requests[i].request;
 		return true;
 	}
@@ -236,7 +236,7 @@ void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct
 			}
 			take_value(&f, next);
 			if (!f.value && !f.other && !is_bool(&f))
-				usage(l, argv[i], "needs a value, as --flag=value", "");
+				usage(l, argv[i], "needs a value; write --flag=value", "");
 		}
 		i += f.taken_next;
 	}
@@ -277,7 +277,7 @@ static void apply(struct conf_loader *l, struct flag *f, struct seen *seen)
 
 			snprintf(name, sizeof(name), "--%.*s", (int)f->name_length, f->name);
 			conf_say(l->report, RP_CONF_ERROR, at_flag, name,
-				"entry %u, expected at most %u: entries come without gaps",
+				"index %u leaves a gap in the list; the next free index is %u",
 				f->at.index, count);
 			l->report->exit_code = RP_EXIT_USAGE;
 			return;

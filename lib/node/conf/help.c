@@ -9,30 +9,30 @@ static const struct {
 	const char *flag, *help;
 } request_flags[] = {
 	{"--config FILE",
-		"read FILE; without it config.yml of the working directory, if it is there"},
-	{"--check-config", "say what is wrong with the configuration and end"},
-	{"--dump-config", "print the whole configuration with each value's origin and end"},
-	{"--dry-run", "print the plan for host, memory and cores and end"},
-	{"--version", "print the version and end"},
-	{"--help", "print this and end"},
+		"Read the configuration from FILE (default: ./config.yml, if it exists)"},
+	{"--check-config", "Check the configuration, print any errors and exit"},
+	{"--dump-config", "Print the whole configuration with the origin of each value and exit"},
+	{"--dry-run", "Print the CPUs and the memory that the node would use and exit"},
+	{"--version", "Print the version and exit"},
+	{"--help", "Print this help and exit"},
 };
 
 static const struct {
 	int status;
 	const char *help, *remedy;
 } statuses[] = {
-	{RP_EXIT_OK, "a stop that lost no message, or a request that only prints", ""},
-	{RP_EXIT_USAGE, "usage: a flag that does not exist, or without a value that fits",
-		"--help lists them"},
-	{RP_EXIT_LISTEN, "a listener or a signal could not be set up",
-		"the address is taken, or its folder is not there: choose another"},
-	{RP_EXIT_CONF, "configuration, each error with file:line:column", "mend the file"},
-	{RP_EXIT_SERVE, "serving failed", "the log's last line says why"},
-	{RP_EXIT_START, "start failed: secret, certificates, uuid", "the message names the file"},
-	{RP_EXIT_HOST, "the host is not prepared: hugepages, CPUs, memory",
+	{RP_EXIT_OK, "The node stopped without losing messages, or a flag such as --help succeeded", ""},
+	{RP_EXIT_USAGE, "A flag is unknown, or its value is missing or invalid",
+		"see --help for the flags"},
+	{RP_EXIT_LISTEN, "A listener or a signal handler could not be set up",
+		"check that the address is free and that the directory of a unix socket exists"},
+	{RP_EXIT_CONF, "The configuration is invalid", "fix the errors, which are printed with file, line and column"},
+	{RP_EXIT_SERVE, "The node failed while it was serving", "see the last line of the log"},
+	{RP_EXIT_START, "The secret, a certificate or a UUID could not be loaded", "check the file that the error names"},
+	{RP_EXIT_HOST, "The host lacks hugepages, CPUs or memory",
 		"run the command that the error gives; ringpost-check-host checks the whole host"},
-	{RP_EXIT_PORT, "a port cannot be had", "the message names the port, and what DPDK said"},
-	{RP_EXIT_MESSAGES_LOST, "the node stopped and lost messages; the log says how many",
+	{RP_EXIT_PORT, "A DPDK port could not be opened", "see the error, which names the port and gives DPDK's reason"},
+	{RP_EXIT_MESSAGES_LOST, "The node stopped and lost messages; the log says how many",
 		"empty the queues or run ringpostctl drain --exit before a stop"},
 };
 
@@ -78,7 +78,7 @@ static void help_head(const struct conf_entry *e, FILE *out)
 	}
 	conf_flag_name((struct conf_at){.entry = e}, flag, sizeof(flag));
 	fprintf(out, "\n%s%s%s[]: %s\n", e->section, e->section[0] ? "." : "", e->name, e->help);
-	fprintf(out, "  The n-th time a flag is given is for entry n; %s-0-... names the entry.\n",
+	fprintf(out, "  Repeat a flag to set successive entries, or give the index, as in %s-0-....\n",
 		flag);
 }
 
@@ -90,7 +90,7 @@ static void help_option(struct conf_at at, FILE *out)
 	conf_flag_name(at, flag, sizeof(flag));
 	conf_expected(e, expected, sizeof(expected));
 	fprintf(out, "  %s\n        %s\n        %s; default %s%s\n", flag, e->help, expected,
-		default_text(e), change_text(e, "; can change live", ""));
+		default_text(e), change_text(e, "; reloadable", ""));
 }
 
 void rp_conf_help(FILE *out)
@@ -98,16 +98,16 @@ void rp_conf_help(FILE *out)
 	fputs("usage: ringpostd [--config FILE] [--flag=value ...]\n\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(request_flags); i++)
 		fprintf(out, "  %-18s %s\n", request_flags[i].flag, request_flags[i].help);
-	fputs("\nEvery option of the file is a flag, and a flag wins:\n\n", out);
+	fputs("\nEvery option of the configuration file is also a flag. Flags override the file.\n\n", out);
 	each_option(help_head, help_option, out);
-	fputs("\nstatus\n", out);
+	fputs("\nExit status:\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		fprintf(out, "  %2d  %s\n", statuses[i].status, statuses[i].help);
 }
 
 static void markdown_table_head(FILE *out)
 {
-	fputs("\n| key | default | expected | live | meaning |\n|---|---|---|---|---|\n", out);
+	fputs("\n| option | default | values | reloadable | description |\n|---|---|---|---|---|\n", out);
 }
 
 static void markdown_head(const struct conf_entry *e, FILE *out)
@@ -143,14 +143,15 @@ static void markdown_option(struct conf_at at, FILE *out)
 void rp_conf_help_markdown(FILE *out)
 {
 	fputs("# Configuration\n\n"
-	      "This page is made from the table in `lib/node/conf/options.def` (`conf_docs markdown` writes it, a test compares it).\n\n"
-	      "`ringpostd` reads `config.yml` of its working directory, or the file of `--config`. Without a file the\n"
-	      "defaults stand. Every key is also a flag: `links.per_peer` is `--links-per-peer`, and a flag wins over the\n"
-	      "file. Flags of a list are counted (`--ports-device a --ports-device b`) or name their entry\n"
-	      "(`--ports-1-device b`). Keys of etcd that have no use here are accepted and named in one warning; a hyphen in\n"
-	      "a key counts as an underscore. `--dump-config` prints every value with its origin.\n\n"
-	      "A key marked live changes while the node runs: SIGHUP or `ringpostctl reload` reads file and flags again, as a whole,\n"
-	      "and names what wants a restart ([operations.md](../how-to/operations.md#reload)). `ringpostctl config` prints what is in force.\n"
+	      "This page lists every configuration option of `ringpostd`. It is generated from `lib/node/conf/options.def` by `conf_docs markdown`.\n\n"
+"`ringpostd` reads the file that `--config` names, or `config.yml` in its working directory. Without a file it uses the defaults.\n"
+"Every option is also a flag: `links.per_peer` is `--links-per-peer`. Flags override the file. To set the entries of a list, repeat\n"
+"the flag (`--ports-device a --ports-device b`) or give the index (`--ports-1-device b`). In the file, a hyphen in a name is the same as\n"
+"an underscore. Options of etcd that have no effect in Ringpost are accepted and listed in one warning. `--dump-config` prints every\n"
+"value with its origin.\n\n"
+"On SIGHUP or `ringpostctl reload`, the node reads the file and the flags again and applies the changes to *reloadable* options.\n"
+"The node reports changes to other options and keeps their old values until it restarts. If the new configuration has an error,\n"
+"nothing changes. `ringpostctl config` prints the configuration in use.\n\n"
 	      "The node refuses to start with `data_dir`, `durability: disk` or etcd's `initial_cluster`, because this version implements none of them.\n\n"
 	      "## Top level\n",
 		out);
@@ -194,29 +195,30 @@ static void man_option(struct conf_at at, FILE *out)
 	man_text(e->name, out);
 	fputs(")\n\t", out);
 	man_text(e->help, out);
-	fputs(". Expected: ", out);
+	fputs(". Values: ", out);
 	man_text(expected, out);
 	fputs(". Default: ", out);
 	man_text(default_text(e), out);
-	fputs(change_text(e, ". Can change live.\n", ".\n"), out);
+	fputs(change_text(e, ". A reload applies changes.\n", ".\n"), out);
 }
 
 static void man_status(int status, const char *help, const char *remedy, FILE *out)
 {
 	fprintf(out, "\n*%d*\n\t", status);
 	man_text(help, out);
-	fputs(remedy[0] ? "; " : "", out);
+	fputs(remedy[0] ? ". Remedy: " : "", out);
 	man_text(remedy, out);
-	fputs("\n", out);
+	fputs(".\n", out);
 }
 
 void rp_conf_help_man(FILE *out)
 {
-	fputs("ringpostd(8)\n\n# NAME\n\nringpostd - dispatcher appliance with the etcd v3 API\n\n"
+	fputs("ringpostd(8)\n\n# NAME\n\nringpostd - work-queue and job dispatcher with the etcd v3 API\n\n"
 	      "# SYNOPSIS\n\n*ringpostd* [*--config* _FILE_] [*--flag*=_value_]...\n\n"
 	      "# DESCRIPTION\n\n"
-	      "Takes messages and process requests in through the etcd v3 API and hands each to exactly one\n"
-	      "consumer, on this host or on another. Without any configuration it is one node on localhost:2379.\n\n"
+	      "*ringpostd* accepts messages and jobs through the etcd v3 API and delivers each of them at least once\n"
+"to one consumer, on this host or on another node. Without a configuration it runs as a standalone\n"
+"node on localhost:2379.\n\n"
 	      "# OPTIONS\n",
 		out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(request_flags); i++) {
@@ -226,18 +228,18 @@ void rp_conf_help_man(FILE *out)
 		man_text(request_flags[i].help, out);
 		fputs("\n", out);
 	}
-	fputs("\n# CONFIGURATION\n\nEvery key of the file is a flag, and a flag wins.\n", out);
+	fputs("\n# CONFIGURATION\n\nEvery option of the configuration file is also a flag. Flags override the file.\n", out);
 	each_option(man_head, man_option, out);
 	fputs("\n# EXIT STATUS\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		man_status(statuses[i].status, statuses[i].help, statuses[i].remedy, out);
 	fputs("\n# SIGNALS\n\n*SIGTERM*, *SIGINT*\n"
-	      "\tStop in order, within *stop.grace\\_ms*; a second one ends at once.\n\n"
-	      "*SIGHUP*\n\tReads file and flags again, and the certificates. What can change live does; what wants a\n"
-	      "\trestart is named in the log and left; with an error nothing changes. *ringpostctl reload*\n"
-	      "\tdoes the same and prints what came of it.\n\n"
-	      "# FILES\n\n_config.yml_\n\tThe configuration, in the working directory.\n\n"
-	      "_/run/dpdk/ringpost-<uuid>_\n\tDPDK's files of the node; removed at its start and stop.\n",
+	      "\tStop gracefully within *stop.grace\\_ms*. A second signal stops the node immediately.\n\n"
+"*SIGHUP*\n\tRead the configuration file, the flags and the certificates again, and apply the changes to\n"
+"\treloadable options. Changes that require a restart are logged. If there is an error, nothing\n"
+"\tchanges. *ringpostctl reload* does the same and prints the result.\n\n"
+"# FILES\n\n_config.yml_\n\tThe default configuration file, in the working directory.\n\n"
+"_/run/dpdk/ringpost-<uuid>_\n\tDPDK's runtime files. The node removes them when it starts and when it stops.\n",
 		out);
 	fputs("\n# SEE ALSO\n\n*ringpostctl*(1), *etcdctl*(1)\n", out);
 }

@@ -19,9 +19,7 @@ void conf_note_unused(struct conf_loader *l, const struct conf_other_key *key, b
 	/* Ignoring this option would start several unrelated nodes that all look healthy. */
 	if (has_value && strcmp(name, "initial_cluster") == 0) {
 		conf_say(l->report, RP_CONF_ERROR, place, name,
-			"this version cannot form a Raft cluster; remove the option, give every node "
-			"the same cluster UUID, and list the client URLs of all nodes in "
-			"initial_advertise_peer_urls");
+			"this version cannot form a Raft cluster; remove the option, give every node the same cluster UUID, and list the client URLs of all nodes in initial_advertise_peer_urls");
 		return;
 	}
 	if (!l->others_seen)
@@ -30,7 +28,7 @@ void conf_note_unused(struct conf_loader *l, const struct conf_other_key *key, b
 		l->others + at, sizeof(l->others) - at, "%s%s", l->others_seen ? ", " : "", name);
 	l->others_seen = true;
 	if (instead && at < sizeof(l->others))
-		snprintf(l->others + at, sizeof(l->others) - at, " (here: %s)", instead);
+		snprintf(l->others + at, sizeof(l->others) - at, " (use %s)", instead);
 }
 
 static void mark(struct conf_loader *l, struct conf_at at, struct conf_place place)
@@ -65,7 +63,7 @@ static void set_log_level_critical(
 
 	conf_path(at, path, sizeof(path));
 	conf_say(l->report, RP_CONF_WARNING, place, path,
-		"\"%.64s\" is not one of error, warning, info, debug and trace: critical messages only",
+		"\"%.64s\" is not one of error, warning, info, debug and trace, so only critical messages are logged",
 		text);
 	*(enum rp_log_level *)conf_field(l->conf, at) = RP_LOG_CRIT;
 	mark(l, at, place);
@@ -95,7 +93,7 @@ static void set_split(
 		if (*p == '\0')
 			continue;
 		if (count == RP_ARRAY_SIZE(items)) {
-			say_bad_value(l, at, text, place, "more than 256 entries in one text");
+			say_bad_value(l, at, text, place, "more than 256 entries in one string");
 			break;
 		}
 		places[count] = place;
@@ -206,7 +204,7 @@ static void set_all_defaults(struct conf_loader *l)
 static void say_others(struct conf_loader *l)
 {
 	if (l->others_seen)
-		conf_say(l->report, RP_CONF_WARNING, l->others_place, "", "known and not used: %s",
+		conf_say(l->report, RP_CONF_WARNING, l->others_place, "", "these etcd options are ignored: %s",
 			l->others);
 }
 
@@ -254,7 +252,7 @@ static void load_file(struct conf_loader *l, const struct conf_flags *flags)
 		return;
 	} else if (errno == ENOENT) {
 		conf_say(l->report, RP_CONF_WARNING, (struct conf_place){path, 0, 0}, "",
-			"no such file: flags and defaults stand");
+			"the file does not exist; using flags and defaults only");
 	} else {
 		conf_say(l->report, RP_CONF_ERROR, (struct conf_place){path, 0, 0}, "",
 			"cannot be read: %s; expected a YAML file of at most 1 MiB",

@@ -79,7 +79,7 @@ static void say_kept(struct compare *k, struct conf_place place, const char *pat
 {
 	if (k->report)
 		conf_say(k->report, RP_CONF_WARNING, place, path,
-			"cannot change in a running node, left as it is");
+			"cannot change while the node runs; restart the node to apply it");
 }
 
 static void set_back(struct compare *k, struct rp_conf *next, struct conf_at at)
@@ -207,7 +207,7 @@ static void check_together(struct rp_conf *next, struct rp_conf_report *report)
 		if (m->severity == RP_CONF_ERROR)
 			conf_say(report, RP_CONF_ERROR,
 				(struct conf_place){m->origin, m->line, m->column}, m->path,
-				"%s (with what cannot change in a running node)", m->text);
+				"%s (together with the options that keep their value until a restart)", m->text);
 	}
 	rp_conf_report_free(&again);
 }
@@ -221,7 +221,7 @@ int rp_conf_reload(const struct rp_conf *running, const struct rp_conf_source *s
 	/* At start a missing file is fine; in its absence all of it would go back to defaults. */
 	if (next->memory && running->memory->file && !next->memory->file && report->errors == 0)
 		conf_say(report, RP_CONF_ERROR, (struct conf_place){running->memory->file, 0, 0},
-			"", "no such file, expected the one that this node was started with");
+			"", "no such file; restore the file that this node was started with");
 	if (rc != 0 || report->errors > 0)
 		return rc ? rc : -EINVAL;
 	rp_conf_keep_fixed(running, next, NULL, changes);

@@ -43,8 +43,8 @@ static int private_file_read(
 	}
 	if (!S_ISREG(st.st_mode) || (st.st_mode & 077) != 0) {
 		snprintf(why, why_size,
-			S_ISREG(st.st_mode) ? "%s has mode %03o, others may use it; chmod 600 it"
-					    : "%s is no regular file (mode %03o)",
+			S_ISREG(st.st_mode) ? "%s has mode %03o, so other users can access it; run chmod 600 on it"
+					    : "%s is not a regular file (mode %03o)",
 			path, st.st_mode & 0777);
 		close(fd);
 		return -EINVAL;

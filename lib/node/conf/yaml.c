@@ -48,7 +48,7 @@ static bool text_ok(struct reader *r, const yaml_node_t *n, const char *path)
 {
 	if (strlen(scalar(n)) == n->data.scalar.length)
 		return true;
-	conf_say(r->l->report, RP_CONF_ERROR, place_of(r, n), path, "holds a zero byte");
+	conf_say(r->l->report, RP_CONF_ERROR, place_of(r, n), path, "contains a zero byte");
 	return false;
 }
 
@@ -70,7 +70,7 @@ static void read_items(struct reader *r, struct conf_at at, const yaml_node_t *n
 			yaml_document_get_node(&r->doc, n->data.sequence.items.start[i]);
 
 		if (item->type != YAML_SCALAR_NODE) {
-			say_kind(r, item, path, "a text");
+			say_kind(r, item, path, "a string");
 		} else if (text_ok(r, item, path)) {
 			items[used] = scalar(item);
 			places[used++] = place_of(r, item);
@@ -317,7 +317,7 @@ static void say_problem(
 			place.line += text[i] == '\n';
 		}
 	}
-	conf_say(l->report, RP_CONF_ERROR, place, "", "not YAML: %s%s%s",
+	conf_say(l->report, RP_CONF_ERROR, place, "", "invalid YAML: %s%s%s",
 		p->problem ? p->problem : "cannot be parsed", p->context ? ", " : "",
 		p->context ? p->context : "");
 }
@@ -349,7 +349,7 @@ void conf_read_yaml(struct conf_loader *l, const void *text, size_t length)
 
 		if (more)
 			conf_say(l->report, RP_CONF_ERROR, place_of(&r, more), "",
-				"a second document, expected one");
+				"the file has a second YAML document; remove it");
 		yaml_document_delete(&second);
 	}
 	yaml_document_delete(&r.doc);
