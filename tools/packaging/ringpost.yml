@@ -4,7 +4,7 @@
 # ringpostd(8) lists every option. /usr/share/doc/ringpost/how-to/nics.md shows how to link two hosts.
 #
 #   ringpostd --config /etc/ringpost/ringpost.yml --check-config    checks this file
-#   systemctl reload ringpost                                       applies the options that can change live
+#   systemctl reload ringpost                                       applies the reloadable options
 #   systemctl restart ringpost                                      applies the others
 #
 # The service runs as the user ringpost, which must be able to read every file that is named here.

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Validates a configuration as a whole. value.c checks each value against its type and range; this
+ * file checks the rules that involve several values, such as a gateway that must be in its port's
+ * network.
+ */
+
 #include "conf_priv.h"
 
 #include <stdarg.h>
@@ -7,11 +14,12 @@
 #include <base/util/assert.h>
 #include <base/util/glob.h>
 
-/* What no single value tells: values against each other. */
-
 /* The largest number of NICs in one bond. */
 #define BOND_MEMBERS_MAX 4u
-/* Of a port; the network layer keeps room for the link-local address that it makes itself. */
+/*
+ * The limit for one port. The IP layer has one more slot for the link-local address that it
+ * derives.
+ */
 #define RP_CONF_ADDRESSES_MAX 15u
 #define RP_CONF_NEIGHBOURS_MAX 64u
 
@@ -51,8 +59,10 @@ static struct conf_place place_of(const struct rp_conf *conf, struct conf_at at)
 		o->line, o->column};
 }
 
-/* An option whose value did not fit has been spoken of: what follows from it is no news. */
-__attribute__((format(printf, 4, 5))) static void say(const struct checker *c,
+/*
+ * Reports a problem with an option, unless the option's value has already been reported as invalid.
+ */
+__attribute__((format(printf, 4, 5))) static void report_option(const struct checker *c,
 	enum rp_conf_severity severity, struct conf_at at, const char *format, ...)
 {
 	char path[128], text[512];
@@ -64,10 +74,13 @@ __attribute__((format(printf, 4, 5))) static void say(const struct checker *c,
 	vsnprintf(text, sizeof(text), format, args);
 	va_end(args);
 	conf_path(at, path, sizeof(path));
-	conf_say(c->report, severity, place_of(c->conf, at), path, "%s", text);
+	conf_report_add(c->report, severity, place_of(c->conf, at), path, "%s", text);
 }
 
-/* An address of either family: IPv4 as ::ffff:a.b.c.d, and its prefix counted likewise. */
+/*
+ * An IPv4 or IPv6 address with a prefix length. IPv4 is stored as ::ffff:a.b.c.d, with 96 added to
+ * the prefix length.
+ */
 struct address {
 	uint8_t bytes[16];
 	unsigned bits;
@@ -84,7 +97,7 @@ static struct address address_of(const uint8_t *bytes, bool six, unsigned bits)
 	return a;
 }
 
-/* The port's own ones; *count is how many of `max` there are. */
+/* Writes up to `max` of the port's addresses to `out`, and their number to `count`. */
 static void addresses_of(
 	const struct rp_conf_port *p, struct address *out, unsigned max, unsigned *count)
 {
@@ -112,7 +125,7 @@ static bool is_link_local(const struct address *a)
 	return a->six && a->bytes[0] == 0xfe && (a->bytes[1] & 0xc0) == 0x80;
 }
 
-/* Can a host have it? */
+/* Returns true if the address is one that a host can be configured with. */
 static bool is_unicast(const struct address *a)
 {
 	static const uint8_t zeros[8];
@@ -123,7 +136,7 @@ static bool is_unicast(const struct address *a)
 	return first != 0 && first != 127 && first < 224;
 }
 
-/* Is the neighbour in a network of the port, and not the port itself? */
+/* Returns true if the address belongs to another host in one of the port's networks. */
 static bool on_link(const struct rp_conf_port *p, const struct address *a)
 {
 	struct address own[RP_CONF_ADDRESSES_MAX];
@@ -157,10 +170,11 @@ static void check_gateways(const struct checker *c, unsigned i)
 			continue;
 		a = address_of(bytes, six, 0);
 		if (seen[six]++ == 1)
-			say(c, RP_CONF_ERROR, at, "%s is a second gateway for its address family; keep only one",
+			report_option(c, RP_CONF_ERROR, at,
+				"%s is a second gateway for its address family; keep only one",
 				text);
 		if (!on_link(p, &a))
-			say(c, RP_CONF_ERROR, at,
+			report_option(c, RP_CONF_ERROR, at,
 				"%s is not in the port's network, expected another host's address within %s",
 				text, six ? "ipv6" : "ipv4");
 	}
@@ -173,7 +187,7 @@ static void check_neighbours(const struct checker *c, unsigned i)
 	uint8_t seen[RP_CONF_NEIGHBOURS_MAX][16];
 
 	if (p->neighbours.count > RP_CONF_NEIGHBOURS_MAX)
-		say(c, RP_CONF_ERROR, at, "more than %u entries", RP_CONF_NEIGHBOURS_MAX);
+		report_option(c, RP_CONF_ERROR, at, "more than %u entries", RP_CONF_NEIGHBOURS_MAX);
 	for (unsigned k = 0; k < p->neighbours.count && k < RP_CONF_NEIGHBOURS_MAX; k++) {
 		const char *text = p->neighbours.items[k];
 		uint8_t bytes[16], mac[6];
@@ -184,18 +198,19 @@ static void check_neighbours(const struct checker *c, unsigned i)
 			a = address_of(bytes, six, 0);
 		memcpy(seen[k], a.bytes, 16);
 		if (!on_link(p, &a))
-			say(c, RP_CONF_ERROR, at,
+			report_option(c, RP_CONF_ERROR, at,
 				"%s is not in the port's network, expected another host's address",
 				text);
 		if (mac[0] & 1)
-			say(c, RP_CONF_ERROR, at, "%s has a multicast MAC address, expected a unicast one", text);
+			report_option(c, RP_CONF_ERROR, at,
+				"%s has a multicast MAC address, expected a unicast one", text);
 		for (unsigned j = 0; j < k; j++)
 			if (memcmp(seen[j], a.bytes, 16) == 0)
-				say(c, RP_CONF_ERROR, at, "%s is listed twice", text);
+				report_option(c, RP_CONF_ERROR, at, "%s is listed twice", text);
 	}
 }
 
-/* The port's addresses, and whether they or another port's are the same. */
+/* Checks that the addresses of port `i` are unicast and unique among all ports. */
 static void check_addresses(const struct checker *c, unsigned i)
 {
 	const struct rp_conf_port *p = &c->conf->ports[i];
@@ -205,32 +220,34 @@ static void check_addresses(const struct checker *c, unsigned i)
 
 	addresses_of(p, own, RP_ARRAY_SIZE(own), &n);
 	if (n > RP_CONF_ADDRESSES_MAX)
-		say(c, RP_CONF_ERROR, at_item("", "ports", i, "ipv4"), "more than %u addresses",
-			RP_CONF_ADDRESSES_MAX);
+		report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "ipv4"),
+			"more than %u addresses", RP_CONF_ADDRESSES_MAX);
 	for (unsigned k = 0; k < n; k++) {
 		struct conf_at at = at_item("", "ports", i, own[k].six ? "ipv6" : "ipv4");
 
 		has_wide |= !is_link_local(&own[k]);
 		if (!is_unicast(&own[k]))
-			say(c, RP_CONF_ERROR, at, "not a unicast address");
+			report_option(c, RP_CONF_ERROR, at, "not a unicast address");
 		for (unsigned j = 0; j < k; j++)
 			if (memcmp(own[j].bytes, own[k].bytes, 16) == 0)
-				say(c, RP_CONF_ERROR, at, "an address is listed twice");
+				report_option(c, RP_CONF_ERROR, at, "an address is listed twice");
 		for (unsigned q = 0; q < i; q++) {
 			addresses_of(&c->conf->ports[q], others, RP_ARRAY_SIZE(others), &m);
 			for (unsigned j = 0; j < m && !is_link_local(&own[k]); j++) {
 				if (memcmp(others[j].bytes, own[k].bytes, 16) != 0)
 					continue;
-				say(c, RP_CONF_ERROR, at, "ports[%u] has the same address; give each port its own", q);
+				report_option(c, RP_CONF_ERROR, at,
+					"ports[%u] has the same address; give each port its own",
+					q);
 				break;
 			}
 		}
 	}
 	if (n > 0 && p->ipv4.count == 0 && !has_wide)
-		say(c, RP_CONF_ERROR, at_item("", "ports", i, "ipv6"),
+		report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "ipv6"),
 			"has only link-local addresses; add an address that the node can advertise to peers");
 	if (p->ipv6.count > 0 && p->mtu < 1280)
-		say(c, RP_CONF_ERROR, at_item("", "ports", i, "mtu"),
+		report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "mtu"),
 			"got %u, expected 1280 or more with ipv6 (RFC 8200)", p->mtu);
 }
 
@@ -240,18 +257,18 @@ static void check_bond(const struct checker *c, unsigned i)
 	bool is_bond = strncmp(p->device, "net_bonding", strlen("net_bonding")) == 0;
 
 	if (is_bond && (p->members.count < 2 || p->members.count > BOND_MEMBERS_MAX))
-		say(c, RP_CONF_ERROR, at_item("", "ports", i, "members"),
+		report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "members"),
 			"the bond %s has %u members; list 2 to %u NICs", p->device,
 			p->members.count, BOND_MEMBERS_MAX);
 	if (!is_bond && p->members.count > 0)
-		say(c, RP_CONF_ERROR, at_item("", "ports", i, "members"),
+		report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "members"),
 			"only a bond has members; set device to net_bonding%u, or remove them", i);
 	if (!is_bond && p->bond_mode != RP_CONF_BOND_ACTIVE_BACKUP)
-		say(c, RP_CONF_ERROR, at_item("", "ports", i, "bond_mode"),
+		report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "bond_mode"),
 			"only a bond has a mode; set device to net_bonding%u and list its members",
 			i);
 	if (is_bond && p->flow_isolation == RP_CONF_TRI_ON)
-		say(c, RP_CONF_ERROR, at_item("", "ports", i, "flow_isolation"),
+		report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "flow_isolation"),
 			"a bond cannot share its members with the kernel; remove this option");
 }
 
@@ -260,31 +277,31 @@ static void check_port(const struct checker *c, unsigned i)
 	const struct rp_conf_port *p = &c->conf->ports[i];
 
 	if (p->device[0] == '\0')
-		say(c, RP_CONF_ERROR, at_item("", "ports", i, "device"),
+		report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "device"),
 			"missing, expected a PCI address, a MAC address or a virtual device such as net_memif0,role=server");
-	/* What was given and did not fit has been spoken of. */
+	/* An invalid address has been reported already and must not also be reported as missing. */
 	if (p->ipv4.count == 0 && p->ipv6.count == 0 &&
 		!conf_origin(c->conf, at_item("", "ports", i, "ipv6"))->bad)
-		say(c, RP_CONF_ERROR, at_item("", "ports", i, "ipv4"),
+		report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "ipv4"),
 			"missing, expected an ipv4 or ipv6 address such as 10.0.0.1/24");
 	check_bond(c, i);
 	check_addresses(c, i);
 	check_gateways(c, i);
 	check_neighbours(c, i);
 	if (p->impair[0])
-		say(c, RP_CONF_WARNING, at_item("", "ports", i, "impair"),
+		report_option(c, RP_CONF_WARNING, at_item("", "ports", i, "impair"),
 			"this port loses or delays packets on purpose: %s", p->impair);
 	for (unsigned j = 0; j < i; j++) {
 		if (p->device[0] && strcmp(p->device, c->conf->ports[j].device) == 0) {
-			say(c, RP_CONF_ERROR, at_item("", "ports", i, "device"),
+			report_option(c, RP_CONF_ERROR, at_item("", "ports", i, "device"),
 				"ports[%u] uses the same device; give each port its own", j);
 			break;
 		}
 	}
 }
 
-/* Where messages of that queue go when they end; NULL: nowhere. */
-static const char *letters_of(const struct rp_conf *conf, const char *queue)
+/* Returns the dead-letter queue of a queue, or NULL if there is none. */
+static const char *dead_letter_queue_of(const struct rp_conf *conf, const char *queue)
 {
 	for (unsigned i = 0; i < conf->queues.policies_count; i++) {
 		const struct rp_conf_policy *p = &conf->queues.policies[i];
@@ -297,23 +314,27 @@ static const char *letters_of(const struct rp_conf *conf, const char *queue)
 	return NULL;
 }
 
-/* A message must not go round for ever. */
-static void check_letters(const struct checker *c, unsigned policy)
+/*
+ * Follows the chain of dead-letter queues, and reports a cycle in which messages would circulate
+ * forever.
+ */
+static void check_dead_letter_cycle(const struct checker *c, unsigned policy)
 {
 	const char *first = c->conf->queues.policies[policy].dead_letter, *at = first;
 
 	for (unsigned i = 0; at && at[0] && i <= c->conf->queues.policies_count; i++) {
-		at = letters_of(c->conf, at);
+		at = dead_letter_queue_of(c->conf, at);
 		if (!at || strcmp(at, first) != 0)
 			continue;
-		say(c, RP_CONF_ERROR, at_item("queues", "policies", policy, "dead_letter"),
+		report_option(c, RP_CONF_ERROR,
+			at_item("queues", "policies", policy, "dead_letter"),
 			"the dead-letter queues form a cycle through \"%.64s\"; remove one dead_letter option",
 			first);
 		return;
 	}
 }
 
-/* The policy that counts for a queue; NULL: none. */
+/* Returns the first policy that matches a queue, or NULL. */
 static const struct rp_conf_policy *policy_of(const struct rp_conf *conf, const char *queue)
 {
 	for (unsigned i = 0; i < conf->queues.policies_count; i++)
@@ -322,7 +343,9 @@ static const struct rp_conf_policy *policy_of(const struct rp_conf *conf, const 
 	return NULL;
 }
 
-/* What the message bus does not do, and letters that it would not get. */
+/*
+ * Refuses the policy options that the Redis backend lacks, and a dead-letter queue on that backend.
+ */
 static void check_backend(const struct checker *c, unsigned policy)
 {
 	const struct rp_conf_policy *p = &c->conf->queues.policies[policy], *to;
@@ -343,11 +366,13 @@ static void check_backend(const struct checker *c, unsigned policy)
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(fields); i++)
 		if (p->backend == RP_CONF_BACKEND_STORE && fields[i].set)
-			say(c, RP_CONF_ERROR, at_item("queues", "policies", policy, fields[i].name),
+			report_option(c, RP_CONF_ERROR,
+				at_item("queues", "policies", policy, fields[i].name),
 				"not supported with backend: store, which supports only depth_max; remove this option");
 	to = p->dead_letter[0] ? policy_of(c->conf, p->dead_letter) : NULL;
 	if (to && to->backend == RP_CONF_BACKEND_STORE)
-		say(c, RP_CONF_ERROR, at_item("queues", "policies", policy, "dead_letter"),
+		report_option(c, RP_CONF_ERROR,
+			at_item("queues", "policies", policy, "dead_letter"),
 			"\"%.64s\" has backend: store, but a dead-letter queue needs backend: memory",
 			p->dead_letter);
 }
@@ -360,16 +385,18 @@ static void check_policies(const struct checker *c)
 		const struct rp_conf_policy *p = &conf->queues.policies[i];
 
 		if (p->match[0] == '\0')
-			say(c, RP_CONF_ERROR, at_item("queues", "policies", i, "match"),
+			report_option(c, RP_CONF_ERROR, at_item("queues", "policies", i, "match"),
 				"missing, expected a pattern of queue names such as jobs-*");
 		if (strlen(p->dead_letter) > RP_NAME_BYTES_MAX || strchr(p->dead_letter, '/'))
-			say(c, RP_CONF_ERROR, at_item("queues", "policies", i, "dead_letter"),
+			report_option(c, RP_CONF_ERROR,
+				at_item("queues", "policies", i, "dead_letter"),
 				"got \"%.64s\", expected a queue name: at most %u bytes, no /",
 				p->dead_letter, RP_NAME_BYTES_MAX);
 		if (p->durability != RP_CONF_DURABILITY_MEMORY)
-			say(c, RP_CONF_ERROR, at_item("queues", "policies", i, "durability"),
+			report_option(c, RP_CONF_ERROR,
+				at_item("queues", "policies", i, "durability"),
 				"this version cannot store messages on disk; remove the option or set it to memory");
-		check_letters(c, i);
+		check_dead_letter_cycle(c, i);
 		check_backend(c, i);
 	}
 }
@@ -384,7 +411,7 @@ static void check_routes(const struct checker *c)
 		bool six;
 
 		if (rp_conf_ipnet_parse(r->peers, address, &six, &bits) != 0)
-			say(c, RP_CONF_ERROR, at_item("tcp", "routes", i, "peers"),
+			report_option(c, RP_CONF_ERROR, at_item("tcp", "routes", i, "peers"),
 				"got \"%.64s\", expected address/prefix length such as 10.0.0.0/8",
 				r->peers);
 	}
@@ -413,16 +440,16 @@ static void check_peer_tls(
 		https += peers[i].tls;
 		rp_conf_endpoint_format(&peers[i], address, sizeof(address));
 		if (fault)
-			say(c, RP_CONF_ERROR, urls, "%s: %s", address, fault);
+			report_option(c, RP_CONF_ERROR, urls, "%s: %s", address, fault);
 	}
 	if (conf->links.tls || conf->tls.peer_ca_file[0] == '\0')
 		return;
 	if (https < count)
-		say(c, RP_CONF_WARNING, urls,
+		report_option(c, RP_CONF_WARNING, urls,
 			"tls.peer_ca_file is set, but %u of %u peer URLs are plaintext; use https URLs",
 			count - https, count);
 	else if (count > 0)
-		say(c, RP_CONF_WARNING, at_option("links", "tls"),
+		report_option(c, RP_CONF_WARNING, at_option("links", "tls"),
 			"the peer URLs are https, but links carry messages in plaintext; set links.tls to encrypt them");
 }
 
@@ -432,16 +459,16 @@ static void check_auth(const struct checker *c)
 	bool has_password = conf->auth.root_password_file[0] != '\0';
 
 	if (conf->auth.required && !has_password)
-		say(c, RP_CONF_ERROR, at_option("auth", "required"),
+		report_option(c, RP_CONF_ERROR, at_option("auth", "required"),
 			"nobody could log in; set auth.root_password_file");
 	if (!conf->auth.required && has_password)
-		say(c, RP_CONF_ERROR, at_option("auth", "root_password_file"),
+		report_option(c, RP_CONF_ERROR, at_option("auth", "root_password_file"),
 			"the node would start with authentication off; set auth.required, or remove this option");
 	if (conf->auth.required && conf->cluster[0] != '\0' && conf->links.secret_file[0] == '\0')
-		say(c, RP_CONF_ERROR, at_option("auth", "required"),
+		report_option(c, RP_CONF_ERROR, at_option("auth", "required"),
 			"without a cluster secret, a stranger could join as a peer and add users; set links.secret_file");
 	if (conf->admin_socket[0] == '@')
-		say(c, RP_CONF_ERROR, at_option("", "admin_socket"),
+		report_option(c, RP_CONF_ERROR, at_option("", "admin_socket"),
 			"an abstract socket has no file permissions, so every local account could use it; give a file path");
 }
 
@@ -452,29 +479,29 @@ static void check_links(const struct checker *c)
 	const struct rp_conf *conf = c->conf;
 
 	if (count > conf->limits.peers)
-		say(c, RP_CONF_ERROR, at_option("", "initial_advertise_peer_urls"),
+		report_option(c, RP_CONF_ERROR, at_option("", "initial_advertise_peer_urls"),
 			"%u peers, expected at most limits.peers = %u", count, conf->limits.peers);
 	else if (count * conf->links.per_peer > RP_PEERS_MAX)
-		say(c, RP_CONF_ERROR, at_option("links", "per_peer"),
+		report_option(c, RP_CONF_ERROR, at_option("links", "per_peer"),
 			"%u links to each of %u peers make %u links, expected at most %u",
 			conf->links.per_peer, count, count * conf->links.per_peer, RP_PEERS_MAX);
 	if (conf->links.dead_after_ms < 2 * conf->links.heartbeat_ms)
-		say(c, RP_CONF_ERROR, at_option("links", "dead_after_ms"),
+		report_option(c, RP_CONF_ERROR, at_option("links", "dead_after_ms"),
 			"%u, expected at least twice links.heartbeat_ms = %u",
 			conf->links.dead_after_ms, conf->links.heartbeat_ms);
 	if (conf->links.transport == RP_CONF_TRANSPORT_TCP && conf->ports_count == 0)
-		say(c, RP_CONF_ERROR, at_option("links", "transport"),
+		report_option(c, RP_CONF_ERROR, at_option("links", "transport"),
 			"tcp needs a DPDK port; add one to ports, or set the transport to ktcp");
 	if (conf->links.previous_secret_file[0] && conf->links.secret_file[0] == '\0')
-		say(c, RP_CONF_ERROR, at_option("links", "previous_secret_file"),
+		report_option(c, RP_CONF_ERROR, at_option("links", "previous_secret_file"),
 			"needs links.secret_file; set that option, or remove this one");
 	if (conf->links.tls && (!conf->tls.peer_cert_file[0] || !conf->tls.peer_key_file[0] ||
 				       !conf->tls.peer_ca_file[0]))
-		say(c, RP_CONF_ERROR, at_option("links", "tls"),
+		report_option(c, RP_CONF_ERROR, at_option("links", "tls"),
 			"TLS needs certificates; set tls.peer_cert_file, tls.peer_key_file and tls.peer_ca_file");
 	check_peer_tls(c, peers, count);
 	if (count > 0 && conf->cluster[0] == '\0')
-		say(c, RP_CONF_WARNING, at_option("", "cluster"),
+		report_option(c, RP_CONF_WARNING, at_option("", "cluster"),
 			"no cluster UUID is set, so the node runs standalone and ignores its %u peers; set the same UUID on every node",
 			count);
 }
@@ -485,21 +512,22 @@ static void check_tls(const struct checker *c)
 	const struct rp_conf_tls *t = &conf->tls;
 
 	if ((t->cert_file[0] == '\0') != (t->key_file[0] == '\0'))
-		say(c, RP_CONF_ERROR, at_option("tls", t->cert_file[0] ? "key_file" : "cert_file"),
+		report_option(c, RP_CONF_ERROR,
+			at_option("tls", t->cert_file[0] ? "key_file" : "cert_file"),
 			"missing, expected cert_file and key_file together");
 	if ((t->peer_cert_file[0] == '\0') != (t->peer_key_file[0] == '\0'))
-		say(c, RP_CONF_ERROR,
+		report_option(c, RP_CONF_ERROR,
 			at_option("tls", t->peer_cert_file[0] ? "peer_key_file" : "peer_cert_file"),
 			"missing, expected peer_cert_file and peer_key_file together");
 	if (t->client_cert_auth && t->ca_file[0] == '\0')
-		say(c, RP_CONF_ERROR, at_option("tls", "ca_file"),
+		report_option(c, RP_CONF_ERROR, at_option("tls", "ca_file"),
 			"missing, but tls.client_cert_auth needs a CA to verify client certificates");
 	for (unsigned i = 0; i < conf->listen_client_urls.count; i++) {
 		struct rp_conf_endpoint e;
 
 		if (rp_conf_endpoint_parse(conf->listen_client_urls.items[i], 2379, &e) == 0 &&
 			e.tls && t->cert_file[0] == '\0')
-			say(c, RP_CONF_ERROR, at_option("", "listen_client_urls"),
+			report_option(c, RP_CONF_ERROR, at_option("", "listen_client_urls"),
 				"%s needs a certificate, expected tls.cert_file and tls.key_file",
 				conf->listen_client_urls.items[i]);
 	}
@@ -517,13 +545,14 @@ static void check_advertise(const struct checker *c)
 		if (rp_conf_endpoint_parse(urls->items[i], 2379, &e) != 0)
 			continue;
 		if (rp_conf_endpoint_is_wildcard(&e))
-			say(c, RP_CONF_ERROR, at,
+			report_option(c, RP_CONF_ERROR, at,
 				"%s is a wildcard address, which nobody can connect to; give an address or a name of this host",
 				urls->items[i]);
 		length += (size_t)rp_conf_endpoint_format(&e, NULL, 0) + sizeof("https://");
 	}
 	if (length > RP_CONF_ADVERTISE_BYTES_MAX)
-		say(c, RP_CONF_ERROR, at, "the URLs are longer than %u bytes together; list fewer",
+		report_option(c, RP_CONF_ERROR, at,
+			"the URLs are longer than %u bytes together; list fewer",
 			RP_CONF_ADVERTISE_BYTES_MAX);
 }
 
@@ -533,16 +562,16 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	uint8_t uuid[RP_UUID_BYTES];
 
 	if (rp_conf_uuid_parse(conf->node, uuid) == 0 && rp_conf_uuid_id(uuid) == 0)
-		say(&c, RP_CONF_ERROR, at_option("", "node"),
+		report_option(&c, RP_CONF_ERROR, at_option("", "node"),
 			"the two halves of the UUID are equal, which gives the invalid node id 0; choose another UUID");
 	if (conf->node[0] == '\0')
-		say(&c, RP_CONF_WARNING, at_option("", "node"),
+		report_option(&c, RP_CONF_WARNING, at_option("", "node"),
 			"no UUID is set, so the node gets a new id at each start; set a UUID to keep its identity across restarts");
 	if (conf->data_dir[0] != '\0')
-		say(&c, RP_CONF_ERROR, at_option("", "data_dir"),
+		report_option(&c, RP_CONF_ERROR, at_option("", "data_dir"),
 			"this version cannot store data on disk, and loses keys, users and messages when the node stops; remove the option to run in memory only");
 	if (conf->listen_client_urls.count == 0)
-		say(&c, RP_CONF_ERROR, at_option("", "listen_client_urls"),
+		report_option(&c, RP_CONF_ERROR, at_option("", "listen_client_urls"),
 			"empty, expected at least one host:port");
 	for (unsigned i = 0; i < conf->ports_count; i++)
 		check_port(&c, i);
@@ -553,17 +582,17 @@ void conf_check(struct rp_conf *conf, struct rp_conf_report *report)
 	check_tls(&c);
 	check_auth(&c);
 	if (rp_conf_message_bytes(conf) > conf->limits.queue_bytes)
-		say(&c, RP_CONF_ERROR, at_option("limits", "queue_bytes"),
+		report_option(&c, RP_CONF_ERROR, at_option("limits", "queue_bytes"),
 			"%llu bytes, expected at least the size of one message, %llu bytes",
 			(unsigned long long)conf->limits.queue_bytes,
 			(unsigned long long)rp_conf_message_bytes(conf));
 	if (conf->keepalive.timeout_s != 0 &&
 		conf->keepalive.timeout_s < conf->keepalive.idle_s + 2)
-		say(&c, RP_CONF_ERROR, at_option("keepalive", "timeout_s"),
+		report_option(&c, RP_CONF_ERROR, at_option("keepalive", "timeout_s"),
 			"%u leaves no time for probes, expected 0 or at least keepalive.idle_s + 2 = %u",
 			conf->keepalive.timeout_s, conf->keepalive.idle_s + 2);
 	if (conf->repl.tombstone_max_s < conf->repl.tombstone_s)
-		say(&c, RP_CONF_ERROR, at_option("repl", "tombstone_max_s"),
+		report_option(&c, RP_CONF_ERROR, at_option("repl", "tombstone_max_s"),
 			"%u, expected at least repl.tombstone_s = %u", conf->repl.tombstone_max_s,
 			conf->repl.tombstone_s);
 }

@@ -2,19 +2,19 @@
 #pragma once
 
 /*
- * The configuration of a node: struct rp_conf has one field for each line of options.def. Spec page
- * "Cluster, replication, policy, configuration".
+ * The configuration of a node. struct rp_conf has one field for each option in options.def, and
+ * docs/reference/configuration.md describes the options for operators.
  *
- *   1. rp_conf_load() with the arguments of main: defaults, then the file, then the flags.
- *   2. rp_conf_report_print() for what it found; leave with report.exit_code when that is not 0.
- *   3. report.request says what the caller asked for: to run, or one of the requests that only
- * print.
- *   4. rp_conf_resolve() of plan.h replaces each `auto` with a value and makes the host plan.
- *   5. On SIGHUP: rp_conf_reload() with the same arguments; use new, free old.
+ *   1. rp_conf_load() reads the defaults, the file and the flags.
+ *   2. rp_conf_report_print() prints errors and warnings. Exit if report.exit_code is not 0.
+ *   3. report.request says whether to run the node or only to print something.
+ *   4. rp_conf_resolve() in plan.h replaces each `auto` with a value that suits the host.
+ *   5. On SIGHUP, rp_conf_reload() produces a new configuration that replaces the old one.
  *
- * All texts belong to the configuration and end with rp_conf_free(). Nothing here keeps a global,
- * so any thread may use its own configuration. Paths are written as in the file: `links.per_peer`,
- * `ports[0].mtu`.
+ * An option's path is its name as in the file, such as `links.per_peer` or `ports[0].mtu`. A
+ * configuration owns its strings until rp_conf_free(). The library has no global state, so any
+ * thread may work on a configuration of its own. The parsers at the end of this file cannot fail on
+ * a value of a configuration that loaded without errors.
  */
 
 #include <stdbool.h>
@@ -24,20 +24,32 @@
 #include <base/util/log.h>
 #include <base/util/units.h>
 
-/** Statuses with which ringpostd ends. */
+/** The exit statuses of ringpostd. */
 enum rp_exit {
-	RP_EXIT_OK = 0,		    /**< ended by a signal, or a request that only prints */
-	RP_EXIT_USAGE = 2,	    /**< a flag that does not exist, or has no or a bad value */
-	RP_EXIT_LISTEN = 10,	    /**< listener or signal set-up failed */
-	RP_EXIT_CONF = 11,	    /**< configuration */
-	RP_EXIT_SERVE = 12,	    /**< serving failed */
-	RP_EXIT_START = 13,	    /**< start: peers, uuid */
-	RP_EXIT_HOST = 14,	    /**< the host is not prepared: hugepages, cores */
-	RP_EXIT_PORT = 15,	    /**< a port cannot be had */
-	RP_EXIT_MESSAGES_LOST = 16, /**< the node stopped with messages that no other node took */
+	/** A clean stop, or a successful --help or similar flag. */
+	RP_EXIT_OK = 0,
+	/** A flag is unknown, or its value is missing or invalid. */
+	RP_EXIT_USAGE = 2,
+	/** A listener or a signal handler could not be set up. */
+	RP_EXIT_LISTEN = 10,
+	/** The configuration is invalid. */
+	RP_EXIT_CONF = 11,
+	/** The node failed while it was serving. */
+	RP_EXIT_SERVE = 12,
+	/** The secret, a certificate or a UUID could not be loaded. */
+	RP_EXIT_START = 13,
+	/** The host lacks hugepages, CPUs or memory. */
+	RP_EXIT_HOST = 14,
+	/** A DPDK port could not be opened. */
+	RP_EXIT_PORT = 15,
+	/** The node stopped with messages that no other node took. */
+	RP_EXIT_MESSAGES_LOST = 16,
 };
 
-/* Choices: X(UPPER, the text of the file), the first is the zero value. */
+/**
+ * The values of the enumerated options, as X(enumerator, spelling in the file). types.def turns
+ * each list into an enum whose first value is 0.
+ */
 #define RP_CONF_TRI_NAMES(X) X(TRI_AUTO, "auto") X(TRI_ON, "on") X(TRI_OFF, "off")
 #define RP_CONF_IDLE_NAMES(X) X(IDLE_AUTO, "auto") X(IDLE_POLL, "poll") X(IDLE_ADAPTIVE, "adaptive")
 #define RP_CONF_OFFLOAD_NAMES(X) X(OFFLOAD_AUTO, "auto") X(OFFLOAD_HW, "hw") X(OFFLOAD_SW, "sw")
@@ -71,21 +83,22 @@ enum rp_exit {
 #include <node/conf/types.def>
 #undef RP_CONF_ENUM_VALUE
 
-/** `auto` in a number that has not been resolved. */
+/** The value of a numeric option that is set to `auto` and has not been resolved yet. */
 #define RP_CONF_AUTO_U32 UINT32_MAX
 #define RP_CONF_AUTO_U64 UINT64_MAX
 
+/** The value of an option that is a list of strings. */
 struct rp_conf_list {
 	const char **items;
 	unsigned count;
 };
 
-/* Each TYPE of options.def by its C type. */
+/* Defines rp_conf_ctype_<TYPE>, the C type of each option type. */
 #define RP_TYPE(type, ctype, ...) typedef ctype rp_conf_ctype_##type;
 #define RP_ENUM(type, tag, names) typedef enum rp_conf_##tag rp_conf_ctype_##type;
 #include <node/conf/types.def>
 
-/* struct rp_conf_port, struct rp_conf_policy */
+/* Defines the structs of list items: rp_conf_port, rp_conf_route and rp_conf_policy. */
 #define RP_ITEM_BEGIN(item) struct rp_conf_##item {
 #define RP_ITEM(item, name, type, ...) rp_conf_ctype_##type name;
 #define RP_ITEM_END(item) \
@@ -93,13 +106,13 @@ struct rp_conf_list {
 	;
 #include <node/conf/options.def>
 
-/** Holds the texts, and where each value came from; private. */
+/** The private storage of a configuration: its strings and the origin of each value. */
 struct rp_conf_memory;
 
 /**
- * Top-level keys are fields (`conf->listen_client_urls`), sections are structs
- * (`conf->links.per_peer`), lists are arrays with a count (`conf->ports[i].mtu`,
- * `conf->ports_count`, `conf->queues.policies[i].match`). Texts are never NULL.
+ * A whole configuration. Top-level options are fields (`conf->name`), sections are nested structs
+ * (`conf->links.per_peer`), and lists are arrays with a count (`conf->ports[i].mtu`,
+ * `conf->ports_count`). No string is NULL.
  */
 struct rp_conf {
 #define RP_TOP(name, type, ...) rp_conf_ctype_##type name;
@@ -115,143 +128,215 @@ struct rp_conf {
 	struct rp_conf_memory *memory;
 };
 
-/** What the command line asks for. */
+/** The action that the command line selects. */
 enum rp_conf_request {
 	RP_CONF_RUN,
-	RP_CONF_CHECK,	 /**< --check-config: print the report, leave with its status */
-	RP_CONF_DUMP,	 /**< --dump-config: rp_conf_dump() */
-	RP_CONF_DRY_RUN, /**< --dry-run: print the plan for host, memory and cores */
+	/** --check-config: print the report and exit with its status. */
+	RP_CONF_CHECK,
+	/** --dump-config: call rp_conf_dump(). */
+	RP_CONF_DUMP,
+	/** --dry-run: print the host plan (plan.h). */
+	RP_CONF_DRY_RUN,
 	RP_CONF_VERSION,
 	RP_CONF_HELP,
 };
 
 enum rp_conf_severity { RP_CONF_WARNING, RP_CONF_ERROR };
 
-/** One thing to say. All texts are never NULL; `line` is 0 where there is no place in a file. */
+/** One error or warning. No string is NULL. */
 struct rp_conf_message {
 	enum rp_conf_severity severity;
-	char *origin; /**< the file, or "flag", or "" */
+	/** The file name, "flag", or "" if the message has no single source. */
+	char *origin;
+	/** The position in the file, counted from 1; 0 if there is no position. */
 	unsigned line, column;
-	char *path; /**< of the option, or "" */
-	char *text; /**< cause, what was expected, the nearest known key */
+	/** The path of the option, or "". */
+	char *path;
+	/** The cause and the remedy. */
+	char *text;
 };
 
+/** The result of loading a configuration. */
 struct rp_conf_report {
 	enum rp_conf_request request;
-	int exit_code; /**< of enum rp_exit: 0 when there is no error */
+	/** An enum rp_exit; RP_EXIT_OK if there is no error. */
+	int exit_code;
 	struct rp_conf_message *messages;
 	unsigned count, errors, warnings;
 };
 
 /**
- * Reads defaults, the file of --config (or config.yml of the working directory, which may be
- * missing) and the flags, checks everything and reports every error at once. Fills both results
- * whatever happens, so rp_conf_free() and rp_conf_report_free() are always due. Returns 0, or
- * -EINVAL when there was an error, or -ENOMEM.
+ * Loads a configuration from the defaults, the file and the flags, in that order, and validates it.
+ * The file is the one that --config names, or else config.yml in the working directory. A missing
+ * file is not an error. The report lists all errors, not only the first.
+ *
+ * @param argc, argv The arguments of main().
+ * @param conf Receives the configuration. Call rp_conf_free() even after a failure.
+ * @param report Receives errors and warnings. Call rp_conf_report_free() even after a failure.
+ * @return 0, -EINVAL if the report has an error, or -ENOMEM.
  */
 int rp_conf_load(int argc, char *const argv[], struct rp_conf *conf, struct rp_conf_report *report);
 
-/** The same from a text in memory in place of a file: `file` is its name in messages. */
+/**
+ * Loads a configuration as rp_conf_load() does, but reads the YAML from memory.
+ *
+ * @param file The file name to use in messages.
+ * @param text, length The YAML text, which need not be NUL-terminated.
+ * @return As for rp_conf_load().
+ */
 int rp_conf_load_text(const char *file, const void *text, size_t length, int argc,
+	/** NULL if the configuration cannot be reloaded. */
 	char *const argv[], struct rp_conf *conf, struct rp_conf_report *report);
 
 /** Returns the path of the file that `conf` was read from, or NULL. `conf` owns the string. */
 const char *rp_conf_file(const struct rp_conf *conf);
 
-/** Frees what a load took; a zeroed or a freed configuration is fine. */
+/** Frees all strings of a configuration and zeroes it. A zeroed configuration is allowed. */
 void rp_conf_free(struct rp_conf *conf);
+
+/** Frees the messages of a report and zeroes the report. */
 void rp_conf_report_free(struct rp_conf_report *report);
 
-/** An error that was found elsewhere: a file that an option names, say. */
+/**
+ * Adds an error that the caller found, such as an unreadable file that an option names.
+ *
+ * @param path The path of the option; copied.
+ * @param text The cause and the remedy; copied.
+ */
 void rp_conf_report_error(struct rp_conf_report *report, const char *path, const char *text);
-/** file:line:column: severity: path: text, without a newline. Returns the length as snprintf. */
+
+/**
+ * Formats a message as "file:line:column: severity: path: text", without a newline.
+ *
+ * @return The length of the whole text, as for snprintf().
+ */
 int rp_conf_message_format(const struct rp_conf_message *message, char *text, size_t size);
-/** One line a message. */
+
+/** Prints the messages of a report to `out`, one per line. */
 void rp_conf_report_print(const struct rp_conf_report *report, FILE *out);
 
-/** The whole configuration as YAML that loads to the same values, with each value's origin behind
- * it. */
+/**
+ * Prints the whole configuration as YAML that loads to the same values. A comment after each value
+ * gives the value's origin. Passwords are included.
+ */
 void rp_conf_dump(const struct rp_conf *conf, FILE *out);
-/** The same of a running node, to whoever may ask it: what may hold a password is hidden. */
+
+/**
+ * Prints the configuration as rp_conf_dump() does, but hides values that may contain a password. A
+ * running node uses this form for `ringpostctl config`.
+ */
 void rp_conf_dump_hidden(const struct rp_conf *conf, FILE *out);
 
-/** Usage, requests and every option as a flag, from the table. */
+/** Prints the text of `ringpostd --help`: the usage, every option and the exit statuses. */
 void rp_conf_help(FILE *out);
 
-/** The table as a Markdown page (docs/reference/configuration.md) and as the part of a scdoc page.
- */
+/** Prints the page docs/reference/configuration.md. */
 void rp_conf_help_markdown(FILE *out);
+
+/** Prints the manual page ringpostd(8) in scdoc format. */
 void rp_conf_help_man(FILE *out);
 
-/** One option of which two configurations say different things. Texts are as in a file. */
+/** An option whose value differs between the running and the reloaded configuration. */
 struct rp_conf_change {
 	char *path;
-	char *was, *is; /**< "(hidden)" where it may hold a password */
-	bool fixed;	/**< wants a restart: it stays `was` */
+	/**
+	 * The old and the new value as YAML, or "(hidden)" for a value that may contain a password.
+	 */
+	char *was, *is;
+	/** The change requires a restart, so the old value stays in use. */
+	bool fixed;
 };
 
+/** The differences that a reload found. */
 struct rp_conf_changes {
 	struct rp_conf_change *items;
 	unsigned count;
-	unsigned live, fixed, same; /**< numbers of options */
+	/** The numbers of options that changed, that require a restart, and that are unchanged. */
+	unsigned live, fixed, same;
 };
 
-/** The arguments of main, from which a configuration can be read again. */
+/** The arguments of main(), which a reload parses again. */
 struct rp_conf_source {
 	int argc;
-	char *const *argv; /**< NULL: it cannot */
+	char *const *argv;
 };
 
 /**
- * The sources once more, as a whole: loads them into `next`, checks it, and sets what cannot change
- * in a running node back to the running value, with the rest checked against that. `changes` says
- * what differs. Fills all three results, so all three are to be freed. 0; -EINVAL: an error in the
- * report, `next` is of no use, also when the file that the running one came from is not there any
- * more; -ENOMEM.
+ * Loads the configuration again for a running node. Options that cannot change at run time are
+ * reset to their running values, and the resulting combination is validated again. The caller must
+ * free `next`, `report` and `changes` even after a failure.
+ *
+ * @param running The configuration in use.
+ * @param next Receives the configuration to switch to; unusable after a failure.
+ * @param changes Receives the options that differ.
+ * @return 0; -EINVAL if the report has an error, which includes a configuration file that has
+ *   disappeared; or -ENOMEM.
  */
 int rp_conf_reload(const struct rp_conf *running, const struct rp_conf_source *source,
 	struct rp_conf *next, struct rp_conf_report *report, struct rp_conf_changes *changes);
+
+/** Frees the entries of a list of changes and zeroes the list. */
 void rp_conf_changes_free(struct rp_conf_changes *changes);
-/** A live option whose value is the same while what it names is not: a file with other contents. */
+
+/**
+ * Records a change to a reloadable option whose value is the same but whose file has new contents.
+ * The strings are copied.
+ */
 void rp_conf_changes_note(
 	struct rp_conf_changes *changes, const char *path, const char *was, const char *is);
 
 /**
- * A part of it: each option of `next` that differs from `running` and cannot change live is set
- * back to the running value and named in a warning. Either result may be NULL. Returns how many.
+ * Resets each option of `next` that differs from `running` and requires a restart. rp_conf_reload()
+ * calls this function.
+ *
+ * @param report Receives a warning for each such option; may be NULL.
+ * @param changes Receives all differences; may be NULL.
+ * @return The number of options that were reset.
  */
 unsigned rp_conf_keep_fixed(const struct rp_conf *running, struct rp_conf *next,
 	struct rp_conf_report *report, struct rp_conf_changes *changes);
 
-/** The smaller of limits.message_bytes and max_request_bytes. */
+/**
+ * Returns the maximum size of a queue message: the smaller of limits.message_bytes and
+ * max_request_bytes.
+ */
 static inline uint64_t rp_conf_message_bytes(const struct rp_conf *conf)
 {
 	return RP_MIN(conf->limits.message_bytes, conf->max_request_bytes);
 }
 
-/* Texts of the configuration, parsed. On a loaded configuration they do not fail. */
-
-/** 32 hexadecimal digits with or without hyphens. 0 or -EINVAL. */
-int rp_conf_uuid_parse(const char *text, uint8_t uuid[RP_UUID_BYTES]);
-/** High half xor low half, big-endian: the node id. */
-uint64_t rp_conf_uuid_id(const uint8_t uuid[RP_UUID_BYTES]);
 /**
- * The uuid of `text`, or where it is empty a version 4 one made of the 16 random bytes given.
- * Returns true when it is random.
+ * Parses a UUID of 32 hexadecimal digits, with or without hyphens.
+ *
+ * @return 0 or -EINVAL.
+ */
+int rp_conf_uuid_parse(const char *text, uint8_t uuid[RP_UUID_BYTES]);
+
+/** Derives the 64-bit node or cluster id from a UUID: the XOR of the two big-endian halves. */
+uint64_t rp_conf_uuid_id(const uint8_t uuid[RP_UUID_BYTES]);
+
+/**
+ * Parses `text` as a UUID, or makes a version 4 UUID if `text` is empty or invalid.
+ *
+ * @param random 16 random bytes for the version 4 UUID.
+ * @return True if the UUID is random.
  */
 bool rp_conf_uuid_or_random(
 	const char *text, const uint8_t random[RP_UUID_BYTES], uint8_t uuid[RP_UUID_BYTES]);
-/** 36 characters and the zero. */
+
+/** Formats a UUID as 36 lower-case characters with hyphens, followed by a NUL. */
 void rp_conf_uuid_format(const uint8_t uuid[RP_UUID_BYTES], char text[37]);
 
-/** Least and most bytes of a cluster's secret. */
+/** The limits on the length of the cluster secret. */
 #define RP_CONF_SECRET_BYTES_MIN 32
 #define RP_CONF_SECRET_BYTES_MAX 256
 
 /**
- * Reads links.secret_file: a regular file that only its owner may read, of RP_CONF_SECRET_BYTES_MIN
- * to RP_CONF_SECRET_BYTES_MAX bytes without the line ends behind them. Returns the length, or
- * -EINVAL with cause, evidence and remedy in `why`.
+ * Reads the cluster secret from a regular file that only its owner may access. Trailing line ends
+ * are removed. The call blocks.
+ *
+ * @param secret Receives the secret. The caller wipes the buffer after use.
+ * @return The length in bytes, or -EINVAL with the cause and the remedy in `why`.
  */
 int rp_conf_secret_read(
 	const char *path, uint8_t secret[RP_CONF_SECRET_BYTES_MAX], char *why, size_t why_size);
@@ -260,63 +345,126 @@ int rp_conf_secret_read(
 #define RP_CONF_PASSWORD_BYTES_MAX 72
 
 /**
- * Reads a password from a regular file that only its owner may access. Blocks; any thread.
+ * Reads a password from a regular file that only its owner may access. The call blocks.
  *
- * @param password Receives the terminated text without trailing line ends. The caller wipes it.
+ * @param password Receives the NUL-terminated text without trailing line ends. The caller wipes the
+ *   buffer after use.
  * @return 0, or -EINVAL with the cause and the remedy in `why`.
  */
 int rp_conf_password_read(const char *path, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	char *why, size_t why_size);
 
+/** A parsed URL of a listener or a peer. */
 struct rp_conf_endpoint {
-	char host[256]; /**< name or address without brackets; the path of a unix socket */
-	uint16_t port;	/**< 0 for a unix socket */
-	bool tls;	/**< https:// */
+	/** A host name, an IP address without brackets, or the path of a unix socket. */
+	char host[256];
+	/** 0 for a unix socket. */
+	uint16_t port;
+	/** The scheme is https. */
+	bool tls;
 	bool is_unix;
 };
 
-/** [http://|https://]host[:port], [v6]:port, unix:///path; a port that is not there is
- * `port_default`. */
+/**
+ * Parses [http://|https://]host[:port], [IPv6 address]:port or unix:///path.
+ *
+ * @param port_default The port to use if the text has none.
+ * @return 0 or -EINVAL.
+ */
 int rp_conf_endpoint_parse(const char *text, uint16_t port_default, struct rp_conf_endpoint *e);
-/** "host:port", brackets around an IPv6 address. Returns the length as snprintf does. */
+
+/**
+ * Formats an endpoint as host:port, with brackets around an IPv6 address, or as unix://path.
+ *
+ * @return The length of the whole text, as for snprintf().
+ */
 int rp_conf_endpoint_format(const struct rp_conf_endpoint *e, char *text, size_t size);
+
 /** Returns true if the host is 0.0.0.0 or ::, in any spelling. */
 bool rp_conf_endpoint_is_wildcard(const struct rp_conf_endpoint *e);
+
 /** Size of the buffer that holds advertise_client_urls as one comma-separated string. */
 #define RP_CONF_ADVERTISE_BYTES_MAX 256u
-/** Same host (loopback names are one) and port. */
+/**
+ * Returns true if two endpoints have the same host and port. localhost, 127.0.0.1 and ::1 count as
+ * the same host. Names are not resolved.
+ */
 bool rp_conf_endpoint_equal(const struct rp_conf_endpoint *a, const struct rp_conf_endpoint *b);
 
 /**
- * The peers to dial: initial_advertise_peer_urls without duplicates and without what this node
- * listens on. Returns how many were written, at most `max`.
+ * Lists the peers to dial: initial_advertise_peer_urls without duplicates and without this node's
+ * own listeners.
+ *
+ * @param peers An array of `max` entries to fill.
+ * @return The number of entries written.
  */
 unsigned rp_conf_peers(const struct rp_conf *conf, struct rp_conf_endpoint *peers, unsigned max);
 
 /**
  * Checks that the node can dial a peer with the protection that the configuration promises.
  *
- * @return NULL if it can; otherwise a static text with the cause and the remedy.
+ * @return NULL if the node can; otherwise a static string with the cause and the remedy.
  */
 const char *rp_conf_peer_fault(const struct rp_conf *conf, const struct rp_conf_endpoint *peer);
 
-/** "1-3,5" to CPUs in the order written. Returns how many or -EINVAL; more than `max` is -EINVAL.
+/**
+ * Parses a CPU list such as "1-3,5", keeping the order in which the CPUs are written.
+ *
+ * @param cpus An array of `max` entries to fill.
+ * @return The number of CPUs, or -EINVAL if the list is invalid or has more than `max` CPUs.
  */
 int rp_conf_cpus_parse(const char *text, unsigned *cpus, unsigned max);
 
-/** "10.0.0.1/24": address in network order and prefix length. 0 or -EINVAL. */
+/**
+ * Parses "10.0.0.1/24" into an address in network byte order and a prefix length.
+ *
+ * @return 0 or -EINVAL.
+ */
 int rp_conf_ip4net_parse(const char *text, uint8_t address[4], uint8_t *prefix_bits);
+
+/**
+ * Parses "fd00::1/64" into an address in network byte order and a prefix length.
+ *
+ * @return 0 or -EINVAL.
+ */
 int rp_conf_ip6net_parse(const char *text, uint8_t address[16], uint8_t *prefix_bits);
-/** An address of either family; an IPv4 one is in the first four bytes. 0 or -EINVAL. */
+
+/**
+ * Parses an IPv4 or IPv6 address.
+ *
+ * @param address Receives the address; an IPv4 address fills the first four bytes.
+ * @param six Set to true for IPv6.
+ * @return 0 or -EINVAL.
+ */
 int rp_conf_ip_parse(const char *text, uint8_t address[16], bool *six);
-/** Either of the two; an IPv4 address is in the first four bytes. 0 or -EINVAL. */
+
+/**
+ * Parses an IPv4 or IPv6 address with a prefix length. `address` and `six` are as for
+ * rp_conf_ip_parse().
+ *
+ * @return 0 or -EINVAL.
+ */
 int rp_conf_ipnet_parse(const char *text, uint8_t address[16], bool *six, uint8_t *prefix_bits);
-/** "address=02:00:00:00:00:09". 0 or -EINVAL. */
+
+/**
+ * Parses a static neighbour such as "10.0.0.9=02:00:00:00:00:09". `address` and `six` are as for
+ * rp_conf_ip_parse().
+ *
+ * @return 0 or -EINVAL.
+ */
 int rp_conf_neighbour_parse(const char *text, uint8_t address[16], bool *six, uint8_t mac[6]);
 
-/** "subject=level" of log_levels. 0 or -EINVAL. */
+/**
+ * Parses one entry of log_levels, of the form "component=level".
+ *
+ * @return 0, or -EINVAL if the component or the level is unknown.
+ */
 int rp_conf_level_parse(const char *text, enum rp_log_subject *subject, enum rp_log_level *level);
-/** What log_level and log_levels say of the subject. */
+
+/**
+ * Returns the level of a log component: the last matching entry of log_levels, or else log_level.
+ */
 enum rp_log_level rp_conf_level_of(const struct rp_conf *conf, enum rp_log_subject subject);
-/** The log is as they say, from now on. */
+
+/** Applies log_level and log_levels to the process's log. */
 void rp_conf_levels_use(const struct rp_conf *conf);

@@ -2,7 +2,9 @@
 #pragma once
 
 /*
- * What the parts of lib/node/conf share: the table as data, values by type, places, messages.
+ * The interfaces between the files of lib/node/conf: options.def as run-time tables (table.c),
+ * access to fields (memory.c), values by type (value.c), messages (report.c), and the loader
+ * (load.c) with its two readers (yaml.c and flags.c).
  */
 
 #include <stdbool.h>
@@ -12,6 +14,7 @@
 
 #include <node/conf/conf.h>
 
+/** One value for each line of types.def. */
 enum conf_type {
 #define RP_TYPE(type, ...) CONF_T_##type,
 #define RP_ENUM(type, tag, names) CONF_T_##type,
@@ -19,44 +22,62 @@ enum conf_type {
 	CONF_T_COUNT,
 };
 
+/** How a value is written; see types.def. */
 enum conf_shape { CONF_ONE, CONF_JOINED, CONF_SPLIT, CONF_WHOLE };
 
+/** The properties of one option type. */
 struct conf_type_info {
 	enum conf_shape shape;
+	/** The phrase that describes a valid value in errors and in the help. */
 	const char *expected;
-	const char *const *choices; /**< NULL but for a choice */
+	/** The spellings of an enumerated type; NULL for other types. */
+	const char *const *choices;
 	unsigned choices_count;
 };
 
-/** What a reload does to an option. */
+/** Whether an option requires a restart (FIXED) or is applied by a reload (LIVE). */
 enum conf_change { CONF_FIXED, CONF_LIVE };
 
 enum conf_kind { CONF_OPTION, CONF_SECTION, CONF_LIST };
 
-/** One line of options.def. */
+/** One line of options.def: an option, a section or a list. */
 struct conf_entry {
+	/** The source that is being read. */
 	enum conf_kind kind;
-	const char *section;		       /**< "" at the top; of an item option: the item */
-	const char *name, *unit, *text, *help; /**< text: the default as a user writes it */
+	/**
+	 * The enclosing section, or "" at the top level. For an option of a list item, the item's
+	 * type name.
+	 */
+	const char *section;
+	/** `text` is the default value as a user would write it. */
+	const char *name, *unit, *text, *help;
 	enum conf_type type;
 	uint64_t min, max;
 	enum conf_change change;
-	size_t offset; /**< in struct rp_conf; of an item option: in the item */
-	/* lists only */
+	/**
+	 * The offset of the field in struct rp_conf, or in the item's struct for an option of a
+	 * list item.
+	 */
+	size_t offset;
+	/**
+	 * Lists only: the item's type name. `bound` is the maximum number of items.
+	 * +conf_type_info(enum Returns the properties of an option type.
+	 */
 	const char *item;
 	unsigned bound;
 	size_t count_offset, item_size;
 };
 
-/** Options, sections and lists in the order of the table; item options apart. */
+/** The options, sections and lists in the order of options.def, and the options of list items. */
 extern const struct conf_entry conf_entries[];
 extern const unsigned conf_entries_count;
 extern const struct conf_entry conf_item_entries[];
 extern const unsigned conf_item_entries_count;
 
+/** Returns the properties of an option type. */
 const struct conf_type_info *conf_type_info(enum conf_type type);
 
-/** Is the field a struct rp_conf_list? */
+/** Returns true if the option's field is a struct rp_conf_list. */
 static inline bool conf_is_list(const struct conf_entry *e)
 {
 	enum conf_shape shape = conf_type_info(e->type)->shape;
@@ -64,140 +85,257 @@ static inline bool conf_is_list(const struct conf_entry *e)
 	return shape == CONF_SPLIT || shape == CONF_WHOLE;
 }
 
-/** The entry of that name in a section ("" is the top), NULL when there is none. */
+/**
+ * Finds an option, section or list by name. Hyphens and underscores are equivalent.
+ *
+ * @param section The section's name, or "" for the top level.
+ * @return The entry, or NULL.
+ */
 const struct conf_entry *conf_find(const char *section, const char *name);
+
+/**
+ * Finds an option of the list item type `item`, such as "port".
+ *
+ * @return The entry, or NULL.
+ */
 const struct conf_entry *conf_item_find(const char *item, const char *name);
 
-/** Keys of etcd and of its Rust relative that a file may hold and that we do not use. */
+/** An option of etcd that Ringpost accepts and ignores. */
 struct conf_other_key {
 	const char *name;
-	const char *instead; /**< the option with that purpose here, or NULL */
+	/** The Ringpost option with the same purpose, or NULL. */
+	const char *instead;
 };
+
+/**
+ * Finds an ignored etcd option by name (etcd_options.def).
+ *
+ * @return The option, or NULL if etcd has no such option.
+ */
 const struct conf_other_key *conf_other_find(const char *name);
 
-/** The known name nearest to `name` in a section, or a path elsewhere with that name; "" when none.
+/**
+ * Suggests a replacement for an unknown name: the most similar name in the section, or else the
+ * path of an option with that exact name in another section.
+ *
+ * @param is_item True if `section` is a list item's type name.
+ * @param text Receives the suggestion, or "" if there is none.
  */
 void conf_nearest(const char *section, bool is_item, const char *name, char *text, size_t size);
+
+/**
+ * Returns the number of insertions, deletions, substitutions and transpositions between two
+ * strings, or UINT32_MAX if a string is longer than 64 bytes.
+ */
 unsigned conf_edit_distance(const char *a, const char *b);
 
-/** Where a value stands. */
+/** The source of a value. */
 enum conf_origin_kind { CONF_FROM_DEFAULT, CONF_FROM_FILE, CONF_FROM_FLAG };
+/** Where one value came from. */
 struct conf_origin {
 	enum conf_origin_kind kind;
-	bool resolved; /**< was auto */
-	bool bad;      /**< a value that did not fit has been reported */
-	/** In the file; of a default in a list's entry: where the entry begins. */
+	/** The value was `auto`, and rp_conf_resolve() replaced it. */
+	bool resolved;
+	/** An invalid value has been reported, so later checks skip the option. */
+	bool bad;
+	/** The position in the file. A default in a list item has the position of the item. */
 	unsigned line, column;
 };
 
+/** The header of one allocation that belongs to a configuration. */
 struct conf_block {
 	struct conf_block *next;
 };
 
+/** The storage behind a struct rp_conf. */
 struct rp_conf_memory {
-	struct conf_block *blocks; /**< texts and lists */
+	/** All strings and string arrays. */
+	struct conf_block *blocks;
 	bool out_of_memory;
-	char *file;		     /**< name of the file that was read, "" without one */
-	struct conf_origin *origins; /**< by slot */
+	/** The name of the file that was read, or NULL. */
+	char *file;
+	/** The origin of each value; see conf_origin(). */
+	struct conf_origin *origins;
 };
 
-/* memory.c: never NULL; after a failure out_of_memory is set and texts are "". */
+/**
+ * Allocates empty storage for a configuration.
+ *
+ * @return The storage, which rp_conf_free() releases, or NULL if memory is short.
+ */
 struct rp_conf_memory *conf_memory_new(void);
+
+/**
+ * Copies `length` bytes into the configuration's storage and appends a NUL.
+ *
+ * @return The copy. If memory is short, the function sets out_of_memory and returns "".
+ */
 const char *conf_text_copy(struct rp_conf_memory *m, const char *text, size_t length);
+
+/**
+ * Allocates an array of `count` string pointers in the configuration's storage.
+ *
+ * @return The array, or NULL if `count` is 0 or memory is short. A shortage sets out_of_memory.
+ */
 const char **conf_items_new(struct rp_conf_memory *m, unsigned count);
 
-/** One value of a configuration: its line of the table, and which entry of a list. */
+/** Identifies one value of a configuration. */
 struct conf_at {
 	const struct conf_entry *entry;
-	const struct conf_entry *list; /**< NULL but for an item option */
-	unsigned index;		       /**< in the list */
+	/** The list, for an option of a list item; otherwise NULL. */
+	const struct conf_entry *list;
+	/** The item's index in the list. */
+	unsigned index;
 };
 
+/** Returns the address of the field that holds a value. */
 void *conf_field(struct rp_conf *conf, struct conf_at at);
+/** Returns the record of where a value came from. */
 struct conf_origin *conf_origin(const struct rp_conf *conf, struct conf_at at);
-/** "links.per_peer", "ports[0].mtu". */
+
+/** Formats the path of a value, such as "links.per_peer" or "ports[0].mtu". */
 void conf_path(struct conf_at at, char *text, size_t size);
+
+/** Returns the length of the array rp_conf_memory.origins. */
 unsigned conf_slots_count(void);
+
+/** Returns the address of the field that holds the number of items in a list. */
 unsigned *conf_list_count(struct rp_conf *conf, const struct conf_entry *list);
 
-/** Calls `visit` for each value of `conf`, in the order of the table. */
+/** Calls `visit` for each value of `conf`, in the order of options.def. */
 void conf_visit(struct rp_conf *conf,
 	void (*visit)(struct rp_conf *conf, struct conf_at at, void *arg), void *arg);
 
-/* value.c */
-
 /**
- * Parses `text` into the field of an option. On false the field is unchanged and `why` says more
- * than conf_expected() would, or is "".
+ * Parses `text` into the field of an option that is not a list.
+ *
+ * @param why Receives details beyond conf_expected() after a failure, or "".
+ * @return True on success. The field is unchanged after a failure.
  */
 bool conf_value_parse(const struct conf_entry *e, const char *text, void *field,
 	struct rp_conf_memory *m, char *why, size_t why_size);
-/** Checks one entry of a list type. */
+
+/** Returns true if `text` is a valid entry for the list option `e`. */
 bool conf_value_item_ok(const struct conf_entry *e, const char *text);
-/** As YAML, without a newline. */
+
+/** Prints the value in `field` as YAML, without a newline. */
 void conf_value_print(const struct conf_entry *e, const void *field, FILE *out);
+
+/** Returns true if the fields `a` and `b` of option `e` hold the same value. */
 bool conf_value_equal(const struct conf_entry *e, const void *a, const void *b);
-/** Copies a value into another configuration, texts included. */
+
+/**
+ * Copies a value to another configuration. Strings are copied into that configuration's storage
+ * `m`.
+ */
 void conf_value_copy(
 	const struct conf_entry *e, void *to, const void *from, struct rp_conf_memory *m);
-/** "a number from 1 to 32", "auto, tcp or ktcp". */
+
+/**
+ * Describes the valid values of an option, such as "a number from 1 to 32" or "auto, tcp or ktcp".
+ */
 void conf_expected(const struct conf_entry *e, char *text, size_t size);
+
+/** Parses true, yes, on, false, no or off, in any case. Returns false for any other text. */
 bool conf_bool_parse(const char *text, bool *value);
+
+/** Parses a string of decimal digits. Returns false for any other text and on overflow. */
 bool conf_u64_parse(const char *text, uint64_t *value);
+
+/** Returns true if `text` is well-formed UTF-8. */
 bool conf_utf8_ok(const char *text);
+
+/** Prints a string as a YAML scalar, with quotes and escapes where necessary. */
 void conf_text_print_yaml(const char *text, FILE *out);
 
-/* report.c */
-
+/** The source position that a message refers to. */
 struct conf_place {
-	const char *origin; /**< the file, "flag" or "" */
+	/** The file name, "flag" or "". */
+	const char *origin;
 	unsigned line, column;
 };
 
+/** The state of one load, shared by the YAML reader and the flag parser. */
 struct conf_loader {
 	struct rp_conf *conf;
 	struct rp_conf_report *report;
 	enum conf_origin_kind kind;
 	const char *file;
-	char others[1024]; /**< names of known keys that are not used */
+	/** The names of the ignored etcd options seen so far, for one combined warning. */
+	char others[1024];
 	struct conf_place others_place;
 	bool others_seen;
 };
 
-__attribute__((format(printf, 5, 6))) void conf_say(struct rp_conf_report *r,
+/**
+ * Adds an error or a warning to a report. The first error sets the exit code to RP_EXIT_CONF unless
+ * a code is already set.
+ *
+ * @param path The path of the option, or "".
+ */
+__attribute__((format(printf, 5, 6))) void conf_report_add(struct rp_conf_report *r,
 	enum rp_conf_severity severity, struct conf_place place, const char *path,
 	const char *format, ...);
 
-/* load.c: what the two readers do with a value they found */
-
+/** Returns the identifier of option `e` in item `index` of `list`. */
 struct conf_at conf_at_item(
 	const struct conf_entry *list, unsigned index, const struct conf_entry *e);
+
+/**
+ * Parses `text`, stores the value and records the value's origin. An invalid value is reported at
+ * `place`.
+ */
 void conf_set(struct conf_loader *l, struct conf_at at, const char *text, struct conf_place place);
+
+/**
+ * Stores `count` strings as the value of a list option. A repeated flag appends to the list.
+ * Invalid entries are reported at their position in `places` and skipped.
+ */
 void conf_set_items(struct conf_loader *l, struct conf_at at, const char *const *items,
 	const struct conf_place *places, unsigned count, struct conf_place place);
-/** Every option of entry `index` becomes its default. */
+
+/** Sets every option of item `index` of `list` to its default. */
 void conf_set_item_defaults(struct conf_loader *l, const struct conf_entry *list, unsigned index);
-/** Appends an item with its defaults; false, with a message, when the list is full. */
-bool conf_list_add(struct conf_loader *l, const struct conf_entry *list, struct conf_place place);
+
 /**
- * Records an etcd option that has no effect here. One warning names all such options. An option
- * that is unsafe to ignore causes an error if `has_value` is true.
+ * Appends an item with default values to a list.
+ *
+ * @return True, or false after reporting that the list is full.
+ */
+bool conf_list_add(struct conf_loader *l, const struct conf_entry *list, struct conf_place place);
+
+/**
+ * Records an etcd option that has no effect in Ringpost. One warning names all such options. An
+ * option that is unsafe to ignore causes an error if `has_value` is true.
  */
 void conf_note_unused(struct conf_loader *l, const struct conf_other_key *key, bool has_value,
 	struct conf_place place);
 
-/* yaml.c, flags.c, check.c */
+/** Reads a YAML document of `length` bytes into the configuration, and reports every error. */
 void conf_read_yaml(struct conf_loader *l, const void *text, size_t length);
 
+/** The flags that must be known before the file is read. */
 struct conf_flags {
 	enum rp_conf_request request;
-	const char *file; /**< of --config, or NULL */
+	const char *file;
 };
-/** First pass: requests, --config, unknown flags. */
+
+/**
+ * Makes the first pass over the command line. The pass finds --config and the action flags, and
+ * reports unknown flags and missing values.
+ */
 void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct conf_flags *flags);
-/** Second pass: the options. */
+
+/**
+ * Makes the second pass over the command line, after the file has been read, and stores the
+ * options.
+ */
 void conf_flags_apply(struct conf_loader *l, int argc, char *const argv[]);
-/** "--links-per-peer"; for an item option the form without an index. */
+
+/**
+ * Formats the flag of an option, such as "--links-per-peer". The flag of a list item has no index.
+ */
 void conf_flag_name(struct conf_at at, char *text, size_t size);
 
+/** Validates the relations between options, and adds errors and warnings to the report. */
 void conf_check(struct rp_conf *conf, struct rp_conf_report *report);

@@ -1,9 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Prints a configuration as YAML, for --dump-config and `ringpostctl config`.
+ */
+
 #include "conf_priv.h"
 
 #include <string.h>
 
-/* The origin behind each value is a comment, so that the dump is itself a configuration. */
+/* Prints a value's origin as a YAML comment, so that the dump remains a valid configuration. */
 static void print_origin(const struct rp_conf *conf, struct conf_at at, FILE *out)
 {
 	const struct conf_origin *o = conf_origin(conf, at);
@@ -15,7 +20,10 @@ static void print_origin(const struct rp_conf *conf, struct conf_at at, FILE *ou
 		break;
 	case CONF_FROM_FILE:
 		fputs(" # ", out);
-		/* A name with a newline would end the comment. */
+		/*
+		 * Replace control characters, because a newline in the file name would end the
+		 * comment.
+		 */
 		for (const char *c = conf->memory->file; *c; c++)
 			fputc((unsigned char)*c < 0x20 || *c == 0x7f ? '?' : *c, out);
 		fprintf(out, ":%u%s\n", o->line, was);
@@ -26,7 +34,7 @@ static void print_origin(const struct rp_conf *conf, struct conf_at at, FILE *ou
 	}
 }
 
-/* What is printed, and how. */
+/* The arguments of one dump. `hides` replaces values that may contain a password. */
 struct dump {
 	struct rp_conf *conf;
 	FILE *out;
@@ -75,7 +83,7 @@ static void print_list(const struct dump *d, const struct conf_entry *list)
 
 static void dump(const struct rp_conf *conf, FILE *out, bool hides)
 {
-	/* conf_field() takes what it may write to; nothing is written here. */
+	/* conf_field() takes a pointer that is not const, but the dump only reads. */
 	const struct dump d = {(struct rp_conf *)(uintptr_t)conf, out, hides};
 
 	for (unsigned i = 0; i < conf_entries_count; i++) {

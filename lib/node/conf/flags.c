@@ -1,15 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Parses the command line of ringpostd. Every option is a flag: links.per_peer is --links-per-peer.
+ * The command line is read twice, because --config must be known before the file is read and the
+ * other flags must override the file.
+ *
+ * The parser does not use getopt_long(), for four reasons. The flags of list items contain an index
+ * (--ports-1-mtu), and etcd's --experimental-* flags are an open set, so no fixed table lists them
+ * all. A boolean flag may be followed by its value or stand alone. getopt_long() accepts
+ * abbreviations, which would turn an unknown flag into a different one. Finally, getopt_long()
+ * keeps global state, and a reload or an embedded node would disturb the host program's use of that
+ * state.
+ */
+
 #include "conf_priv.h"
 
 #include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
 
-/* One argument of the command line, and the next where it is its value. */
+/* One parsed flag, with its value. */
 struct flag {
-	const char *name, *value; /**< without "--"; value NULL when there is none */
+	/** `name` excludes the "--"; `value` is NULL if the flag has no value */
+	const char *name, *value;
 	size_t name_length;
-	struct conf_at at; /**< entry NULL when it is no option */
+	struct conf_at at; /**< the option; at.entry is NULL if the flag is not a Ringpost option */
 	bool indexed;
 	const struct conf_other_key *other;
 	bool taken_next;
@@ -30,7 +45,7 @@ static const struct conf_place at_flag = {"flag", 0, 0};
 
 static void usage(struct conf_loader *l, const char *argument, const char *text, const char *more)
 {
-	conf_say(l->report, RP_CONF_ERROR, at_flag, argument, "%s%s", text, more);
+	conf_report_add(l->report, RP_CONF_ERROR, at_flag, argument, "%s%s", text, more);
 	l->report->exit_code = RP_EXIT_USAGE;
 }
 
@@ -68,7 +83,7 @@ static bool name_is(const struct flag *f, const char *name)
 	return strlen(name) == f->name_length && memcmp(name, f->name, f->name_length) == 0;
 }
 
-/* "ports-mtu" and "ports-0-mtu". */
+/* Matches a flag of a list item, with or without an index: "ports-mtu" or "ports-0-mtu". */
 static bool find_item(struct flag *f, const struct conf_entry *list)
 {
 	char name[128], head[64];
@@ -104,6 +119,7 @@ static bool find_item(struct flag *f, const struct conf_entry *list)
 	return false;
 }
 
+/* Looks a flag up among Ringpost's options and then among the ignored etcd options. */
 static bool find_option(struct flag *f)
 {
 	char name[128], copy[128];
@@ -134,7 +150,10 @@ static const struct conf_entry *is_bool(const struct flag *f)
 	return f->at.entry && f->at.entry->type == CONF_T_BOOL ? f->at.entry : NULL;
 }
 
-/* Takes "--name=value" or "--name value"; a switch may stand alone. */
+/*
+ * Takes the next argument as the flag's value, if that argument can be a value. A boolean flag and
+ * an ignored etcd flag may have no value.
+ */
 static void take_value(struct flag *f, const char *next)
 {
 	bool boolean;
@@ -161,7 +180,7 @@ static struct flag split(const char *argument)
 	return f;
 }
 
-/* The flag whose name is nearest to one that does not exist. */
+/* Suggests the existing flag that is most similar to an unknown flag. */
 static void nearest_flag(const struct flag *f, char *text, size_t size)
 {
 	char wanted[64], name[128];
@@ -186,7 +205,7 @@ static void nearest_flag(const struct flag *f, char *text, size_t size)
 	}
 }
 
-/* True when the argument was a request or --config. */
+/* Handles --config and the action flags such as --help. Returns false for any other flag. */
 static bool scan_request(struct conf_loader *l, struct flag *f, const char *argument,
 	const char *next, struct conf_flags *flags)
 {
@@ -205,7 +224,9 @@ static bool scan_request(struct conf_loader *l, struct flag *f, const char *argu
 		if (f->value)
 			usage(l, argument, "takes no value", "");
 		if (flags->request != RP_CONF_RUN && flags->request != requests[i].request)
-			usage(l, argument, "conflicts with an earlier flag; give only one of --check-config, --dump-config, --dry-run, --version and --help", "");
+			usage(l, argument,
+				"conflicts with an earlier flag; give only one of --check-config, --dump-config, --dry-run, --version and --help",
+				"");
 		flags->request = requests[i].request;
 		return true;
 	}
@@ -229,7 +250,10 @@ void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct
 			if (!find_option(&f)) {
 				nearest_flag(&f, nearest, sizeof(nearest));
 				unknown(l, argv[i], "unknown flag", nearest);
-				/* Its value, if it has one, is not an error of its own. */
+				/*
+				 * Skip the unknown flag's value, so that the value causes no second
+				 * error.
+				 */
 				if (!f.value && next && next[0] != '-')
 					i++;
 				continue;
@@ -244,7 +268,10 @@ void conf_flags_scan(struct conf_loader *l, int argc, char *const argv[], struct
 
 #define COUNTED_MAX (64)
 
-/* How often each item flag without an index was seen: the n-th is for the n-th entry. */
+/*
+ * Counts the occurrences of each list flag without an index. The n-th occurrence sets the n-th
+ * item.
+ */
 struct seen {
 	const struct conf_entry *list[COUNTED_MAX], *entry[COUNTED_MAX];
 	unsigned times[COUNTED_MAX], count;
@@ -263,6 +290,9 @@ static unsigned seen_next(struct seen *s, struct conf_at at)
 	return 0;
 }
 
+/*
+ * Stores the value of one flag, and appends a list item if the flag addresses the next free index.
+ */
 static void apply(struct conf_loader *l, struct flag *f, struct seen *seen)
 {
 	unsigned errors = l->report->errors;
@@ -276,7 +306,7 @@ static void apply(struct conf_loader *l, struct flag *f, struct seen *seen)
 			char name[160];
 
 			snprintf(name, sizeof(name), "--%.*s", (int)f->name_length, f->name);
-			conf_say(l->report, RP_CONF_ERROR, at_flag, name,
+			conf_report_add(l->report, RP_CONF_ERROR, at_flag, name,
 				"index %u leaves a gap in the list; the next free index is %u",
 				f->at.index, count);
 			l->report->exit_code = RP_EXIT_USAGE;

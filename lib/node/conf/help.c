@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Generates the three descriptions of the options from options.def: the text of --help, the page
+ * docs/reference/configuration.md and the manual page ringpostd(8).
+ */
+
 #include "conf_priv.h"
 
 #include <string.h>
@@ -8,8 +14,7 @@
 static const struct {
 	const char *flag, *help;
 } request_flags[] = {
-	{"--config FILE",
-		"Read the configuration from FILE (default: ./config.yml, if it exists)"},
+	{"--config FILE", "Read the configuration from FILE (default: ./config.yml, if it exists)"},
 	{"--check-config", "Check the configuration, print any errors and exit"},
 	{"--dump-config", "Print the whole configuration with the origin of each value and exit"},
 	{"--dry-run", "Print the CPUs and the memory that the node would use and exit"},
@@ -21,23 +26,29 @@ static const struct {
 	int status;
 	const char *help, *remedy;
 } statuses[] = {
-	{RP_EXIT_OK, "The node stopped without losing messages, or a flag such as --help succeeded", ""},
+	{RP_EXIT_OK, "The node stopped without losing messages, or a flag such as --help succeeded",
+		""},
 	{RP_EXIT_USAGE, "A flag is unknown, or its value is missing or invalid",
 		"see --help for the flags"},
 	{RP_EXIT_LISTEN, "A listener or a signal handler could not be set up",
 		"check that the address is free and that the directory of a unix socket exists"},
-	{RP_EXIT_CONF, "The configuration is invalid", "fix the errors, which are printed with file, line and column"},
+	{RP_EXIT_CONF, "The configuration is invalid",
+		"fix the errors, which are printed with file, line and column"},
 	{RP_EXIT_SERVE, "The node failed while it was serving", "see the last line of the log"},
-	{RP_EXIT_START, "The secret, a certificate or a UUID could not be loaded", "check the file that the error names"},
+	{RP_EXIT_START, "The secret, a certificate or a UUID could not be loaded",
+		"check the file that the error names"},
 	{RP_EXIT_HOST, "The host lacks hugepages, CPUs or memory",
 		"run the command that the error gives; ringpost-check-host checks the whole host"},
-	{RP_EXIT_PORT, "A DPDK port could not be opened", "see the error, which names the port and gives DPDK's reason"},
+	{RP_EXIT_PORT, "A DPDK port could not be opened",
+		"see the error, which names the port and gives DPDK's reason"},
 	{RP_EXIT_MESSAGES_LOST, "The node stopped and lost messages; the log says how many",
 		"empty the queues or run ringpostctl drain --exit before a stop"},
 };
 
-/* Calls `each` for every option, item options at their list, with the help of section or list at
- * its start. */
+/*
+ * Calls `head` for each section and list, and `each` for each option. The options of a list item
+ * follow their list.
+ */
 static void each_option(void (*head)(const struct conf_entry *e, FILE *out),
 	void (*each)(struct conf_at at, FILE *out), FILE *out)
 {
@@ -78,7 +89,8 @@ static void help_head(const struct conf_entry *e, FILE *out)
 	}
 	conf_flag_name((struct conf_at){.entry = e}, flag, sizeof(flag));
 	fprintf(out, "\n%s%s%s[]: %s\n", e->section, e->section[0] ? "." : "", e->name, e->help);
-	fprintf(out, "  Repeat a flag to set successive entries, or give the index, as in %s-0-....\n",
+	fprintf(out,
+		"  Repeat a flag to set successive entries, or give the index, as in %s-0-....\n",
 		flag);
 }
 
@@ -98,7 +110,8 @@ void rp_conf_help(FILE *out)
 	fputs("usage: ringpostd [--config FILE] [--flag=value ...]\n\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(request_flags); i++)
 		fprintf(out, "  %-18s %s\n", request_flags[i].flag, request_flags[i].help);
-	fputs("\nEvery option of the configuration file is also a flag. Flags override the file.\n\n", out);
+	fputs("\nEvery option of the configuration file is also a flag. Flags override the file.\n\n",
+		out);
 	each_option(help_head, help_option, out);
 	fputs("\nExit status:\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
@@ -107,7 +120,8 @@ void rp_conf_help(FILE *out)
 
 static void markdown_table_head(FILE *out)
 {
-	fputs("\n| option | default | values | reloadable | description |\n|---|---|---|---|---|\n", out);
+	fputs("\n| option | default | values | reloadable | description |\n|---|---|---|---|---|\n",
+		out);
 }
 
 static void markdown_head(const struct conf_entry *e, FILE *out)
@@ -120,7 +134,7 @@ static void markdown_head(const struct conf_entry *e, FILE *out)
 	markdown_table_head(out);
 }
 
-/* A cell of a table ends at a bar. */
+/* Prints a Markdown table cell, escaping the bar that would end the cell. */
 static void markdown_cell(const char *text, FILE *out)
 {
 	for (; *text; text++)
@@ -144,14 +158,14 @@ void rp_conf_help_markdown(FILE *out)
 {
 	fputs("# Configuration\n\n"
 	      "This page lists every configuration option of `ringpostd`. It is generated from `lib/node/conf/options.def` by `conf_docs markdown`.\n\n"
-"`ringpostd` reads the file that `--config` names, or `config.yml` in its working directory. Without a file it uses the defaults.\n"
-"Every option is also a flag: `links.per_peer` is `--links-per-peer`. Flags override the file. To set the entries of a list, repeat\n"
-"the flag (`--ports-device a --ports-device b`) or give the index (`--ports-1-device b`). In the file, a hyphen in a name is the same as\n"
-"an underscore. Options of etcd that have no effect in Ringpost are accepted and listed in one warning. `--dump-config` prints every\n"
-"value with its origin.\n\n"
-"On SIGHUP or `ringpostctl reload`, the node reads the file and the flags again and applies the changes to *reloadable* options.\n"
-"The node reports changes to other options and keeps their old values until it restarts. If the new configuration has an error,\n"
-"nothing changes. `ringpostctl config` prints the configuration in use.\n\n"
+	      "`ringpostd` reads the file that `--config` names, or `config.yml` in its working directory. Without a file it uses the defaults.\n"
+	      "Every option is also a flag: `links.per_peer` is `--links-per-peer`. Flags override the file. To set the entries of a list, repeat\n"
+	      "the flag (`--ports-device a --ports-device b`) or give the index (`--ports-1-device b`). In the file, a hyphen in a name is the same as\n"
+	      "an underscore. Options of etcd that have no effect in Ringpost are accepted and listed in one warning. `--dump-config` prints every\n"
+	      "value with its origin.\n\n"
+	      "On SIGHUP or `ringpostctl reload`, the node reads the file and the flags again and applies the changes to *reloadable* options.\n"
+	      "The node reports changes to other options and keeps their old values until it restarts. If the new configuration has an error,\n"
+	      "nothing changes. `ringpostctl config` prints the configuration in use.\n\n"
 	      "The node refuses to start with `data_dir`, `durability: disk` or etcd's `initial_cluster`, because this version implements none of them.\n\n"
 	      "## Top level\n",
 		out);
@@ -163,7 +177,7 @@ void rp_conf_help_markdown(FILE *out)
 			statuses[i].remedy);
 }
 
-/* scdoc takes a backslash before what it would read as markup. */
+/* Prints text for scdoc, escaping the characters that scdoc treats as markup. */
 static void man_text(const char *text, FILE *out)
 {
 	for (; *text; text++) {
@@ -217,8 +231,8 @@ void rp_conf_help_man(FILE *out)
 	      "# SYNOPSIS\n\n*ringpostd* [*--config* _FILE_] [*--flag*=_value_]...\n\n"
 	      "# DESCRIPTION\n\n"
 	      "*ringpostd* accepts messages and jobs through the etcd v3 API and delivers each of them at least once\n"
-"to one consumer, on this host or on another node. Without a configuration it runs as a standalone\n"
-"node on localhost:2379.\n\n"
+	      "to one consumer, on this host or on another node. Without a configuration it runs as a standalone\n"
+	      "node on localhost:2379.\n\n"
 	      "# OPTIONS\n",
 		out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(request_flags); i++) {
@@ -228,18 +242,19 @@ void rp_conf_help_man(FILE *out)
 		man_text(request_flags[i].help, out);
 		fputs("\n", out);
 	}
-	fputs("\n# CONFIGURATION\n\nEvery option of the configuration file is also a flag. Flags override the file.\n", out);
+	fputs("\n# CONFIGURATION\n\nEvery option of the configuration file is also a flag. Flags override the file.\n",
+		out);
 	each_option(man_head, man_option, out);
 	fputs("\n# EXIT STATUS\n", out);
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
 		man_status(statuses[i].status, statuses[i].help, statuses[i].remedy, out);
 	fputs("\n# SIGNALS\n\n*SIGTERM*, *SIGINT*\n"
 	      "\tStop gracefully within *stop.grace\\_ms*. A second signal stops the node immediately.\n\n"
-"*SIGHUP*\n\tRead the configuration file, the flags and the certificates again, and apply the changes to\n"
-"\treloadable options. Changes that require a restart are logged. If there is an error, nothing\n"
-"\tchanges. *ringpostctl reload* does the same and prints the result.\n\n"
-"# FILES\n\n_config.yml_\n\tThe default configuration file, in the working directory.\n\n"
-"_/run/dpdk/ringpost-<uuid>_\n\tDPDK's runtime files. The node removes them when it starts and when it stops.\n",
+	      "*SIGHUP*\n\tRead the configuration file, the flags and the certificates again, and apply the changes to\n"
+	      "\treloadable options. Changes that require a restart are logged. If there is an error, nothing\n"
+	      "\tchanges. *ringpostctl reload* does the same and prints the result.\n\n"
+	      "# FILES\n\n_config.yml_\n\tThe default configuration file, in the working directory.\n\n"
+	      "_/run/dpdk/ringpost-<uuid>_\n\tDPDK's runtime files. The node removes them when it starts and when it stops.\n",
 		out);
 	fputs("\n# SEE ALSO\n\n*ringpostctl*(1), *etcdctl*(1)\n", out);
 }

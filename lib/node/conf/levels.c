@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* log_level and log_levels: what they make of each subject. */
+/* Computes the level of each log component from the options log_level and log_levels. */
 
 #include <node/conf/conf.h>
 
@@ -8,7 +8,7 @@ enum rp_log_level rp_conf_level_of(const struct rp_conf *conf, enum rp_log_subje
 {
 	enum rp_log_level result = conf->log_level;
 
-	/* The last one that names the subject holds. */
+	/* If several entries name the component, the last entry wins. */
 	for (unsigned i = 0; i < conf->log_levels.count; i++) {
 		enum rp_log_subject s;
 		enum rp_log_level level;

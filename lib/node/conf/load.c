@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Loads a configuration: the defaults first, then the file (yaml.c), then the flags (flags.c), and
+ * finally the validation (check.c). Both readers store their values through conf_set() in this
+ * file.
+ */
+
 #include "conf_priv.h"
 
 #include <errno.h>
@@ -18,7 +25,7 @@ void conf_note_unused(struct conf_loader *l, const struct conf_other_key *key, b
 
 	/* Ignoring this option would start several unrelated nodes that all look healthy. */
 	if (has_value && strcmp(name, "initial_cluster") == 0) {
-		conf_say(l->report, RP_CONF_ERROR, place, name,
+		conf_report_add(l->report, RP_CONF_ERROR, place, name,
 			"this version cannot form a Raft cluster; remove the option, give every node the same cluster UUID, and list the client URLs of all nodes in initial_advertise_peer_urls");
 		return;
 	}
@@ -31,6 +38,7 @@ void conf_note_unused(struct conf_loader *l, const struct conf_other_key *key, b
 		snprintf(l->others + at, sizeof(l->others) - at, " (use %s)", instead);
 }
 
+/* Records the origin of a value that was just stored. */
 static void mark(struct conf_loader *l, struct conf_at at, struct conf_place place)
 {
 	struct conf_origin *o = conf_origin(l->conf, at);
@@ -40,36 +48,41 @@ static void mark(struct conf_loader *l, struct conf_at at, struct conf_place pla
 	o->column = place.column;
 }
 
-/* What a user sees of a value that does not fit. */
-static void say_bad_value(struct conf_loader *l, struct conf_at at, const char *text,
+/* Reports an invalid value together with a description of the valid values. */
+static void report_bad_value(struct conf_loader *l, struct conf_at at, const char *text,
 	struct conf_place place, const char *why)
 {
-	/* In a URL, a password stands before the last '@'. */
+	/* Hide everything before the last '@', because that part of a URL can be a password. */
 	const char *host = strrchr(text, '@');
 	char path[128], expected[256];
 
 	conf_path(at, path, sizeof(path));
 	conf_expected(at.entry, expected, sizeof(expected));
-	conf_say(l->report, RP_CONF_ERROR, place, path, "got \"%s%.64s\", expected %s%s%s",
+	conf_report_add(l->report, RP_CONF_ERROR, place, path, "got \"%s%.64s\", expected %s%s%s",
 		host ? "(hidden)" : "", host ? host : text, expected, why[0] ? ": " : "", why);
 	conf_origin(l->conf, at)->bad = true;
 }
 
-/* The rule of the documents: a level that is none of the five logs critical messages only. */
+/*
+ * Handles an unknown log level. As in etcds, the node still starts and logs only critical messages.
+ */
 static void set_log_level_critical(
 	struct conf_loader *l, struct conf_at at, const char *text, struct conf_place place)
 {
 	char path[128];
 
 	conf_path(at, path, sizeof(path));
-	conf_say(l->report, RP_CONF_WARNING, place, path,
+	conf_report_add(l->report, RP_CONF_WARNING, place, path,
 		"\"%.64s\" is not one of error, warning, info, debug and trace, so only critical messages are logged",
 		text);
 	*(enum rp_log_level *)conf_field(l->conf, at) = RP_LOG_CRIT;
 	mark(l, at, place);
 }
 
-/* "a, b" as entries without the spaces around; an empty text is no entry. */
+/*
+ * Stores one string as the value of a list option. A SPLIT type is split at commas. Spaces around
+ * an entry are removed, and empty entries are skipped.
+ */
 static void set_split(
 	struct conf_loader *l, struct conf_at at, const char *text, struct conf_place place)
 {
@@ -93,7 +106,7 @@ static void set_split(
 		if (*p == '\0')
 			continue;
 		if (count == RP_ARRAY_SIZE(items)) {
-			say_bad_value(l, at, text, place, "more than 256 entries in one string");
+			report_bad_value(l, at, text, place, "more than 256 entries in one string");
 			break;
 		}
 		places[count] = place;
@@ -117,7 +130,7 @@ void conf_set(struct conf_loader *l, struct conf_at at, const char *text, struct
 	else if (at.entry->type == CONF_T_LOGLEVEL)
 		set_log_level_critical(l, at, text, place);
 	else
-		say_bad_value(l, at, text, place, why);
+		report_bad_value(l, at, text, place, why);
 }
 
 void conf_set_items(struct conf_loader *l, struct conf_at at, const char *const *items,
@@ -125,7 +138,9 @@ void conf_set_items(struct conf_loader *l, struct conf_at at, const char *const 
 {
 	struct rp_conf_list *list = conf_field(l->conf, at);
 	struct rp_conf_memory *m = l->conf->memory;
-	/* A flag given again adds to what the first one began. */
+	/*
+	 * The first flag replaces the list from the file, and each repetition appends to the list.
+	 */
 	bool adds = l->kind == CONF_FROM_FLAG && conf_origin(l->conf, at)->kind == CONF_FROM_FLAG;
 	struct rp_conf_list old = adds ? *list : (struct rp_conf_list){0};
 	const char **merged = conf_items_new(m, old.count + count);
@@ -139,7 +154,7 @@ void conf_set_items(struct conf_loader *l, struct conf_at at, const char *const 
 		if (conf_value_item_ok(at.entry, items[i]))
 			merged[n++] = conf_text_copy(m, items[i], strlen(items[i]));
 		else
-			say_bad_value(l, at, items[i], places[i], "");
+			report_bad_value(l, at, items[i], places[i], "");
 	}
 	list->items = merged;
 	list->count = n;
@@ -175,7 +190,7 @@ bool conf_list_add(struct conf_loader *l, const struct conf_entry *list, struct 
 
 	if (*count == list->bound) {
 		conf_path((struct conf_at){.entry = list}, path, sizeof(path));
-		conf_say(
+		conf_report_add(
 			l->report, RP_CONF_ERROR, place, path, "more than %u entries", list->bound);
 		return false;
 	}
@@ -201,14 +216,16 @@ static void set_all_defaults(struct conf_loader *l)
 	}
 }
 
-static void say_others(struct conf_loader *l)
+static void report_ignored_options(struct conf_loader *l)
 {
 	if (l->others_seen)
-		conf_say(l->report, RP_CONF_WARNING, l->others_place, "", "these etcd options are ignored: %s",
-			l->others);
+		conf_report_add(l->report, RP_CONF_WARNING, l->others_place, "",
+			"these etcd options are ignored: %s", l->others);
 }
 
-/* The whole file, at most FILE_BYTES_MAX; NULL with errno. */
+/*
+ * Reads a file of at most FILE_BYTES_MAX bytes. Returns a buffer to free, or NULL with errno set.
+ */
 static char *file_read(const char *path, size_t *length)
 {
 	FILE *f = fopen(path, "re");
@@ -251,10 +268,10 @@ static void load_file(struct conf_loader *l, const struct conf_flags *flags)
 	} else if (errno == ENOENT && !flags->file) {
 		return;
 	} else if (errno == ENOENT) {
-		conf_say(l->report, RP_CONF_WARNING, (struct conf_place){path, 0, 0}, "",
+		conf_report_add(l->report, RP_CONF_WARNING, (struct conf_place){path, 0, 0}, "",
 			"the file does not exist; using flags and defaults only");
 	} else {
-		conf_say(l->report, RP_CONF_ERROR, (struct conf_place){path, 0, 0}, "",
+		conf_report_add(l->report, RP_CONF_ERROR, (struct conf_place){path, 0, 0}, "",
 			"cannot be read: %s; expected a YAML file of at most 1 MiB",
 			strerror(errno));
 	}
@@ -288,7 +305,7 @@ static int load(const char *file, const void *text, size_t length, int argc, cha
 	}
 	l.kind = CONF_FROM_FLAG;
 	conf_flags_apply(&l, argc, argv);
-	say_others(&l);
+	report_ignored_options(&l);
 	conf_check(conf, report);
 	if (conf->memory->out_of_memory) {
 		report->exit_code = RP_EXIT_CONF;

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Manages the storage of a configuration, and locates the field and the origin of each value. A
+ * configuration's strings are allocated one by one and freed together.
+ */
+
 #include "conf_priv.h"
 
 #include <stdlib.h>
@@ -89,8 +95,9 @@ struct conf_at conf_at_item(
 	return (struct conf_at){.entry = e, .list = list, .index = index};
 }
 
-/* Slots: one an option outside lists, in the table's order, then bound times item options for each
- * list.
+/*
+ * Returns the number of origin slots of a list. The array of origins has one slot for each entry of
+ * conf_entries, followed by the slots of each list.
  */
 static unsigned list_slots(const struct conf_entry *list)
 {

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* A configuration that is read again while the node runs: what differs, and what of it may. */
+/*
+ * Reloads the configuration of a running node. The new configuration is compared with the running
+ * one, option by option. An option that requires a restart is reset to its running value, and the
+ * result is validated again.
+ */
 
 #include "conf_priv.h"
 
@@ -13,17 +17,21 @@
 #define HIDDEN "(hidden)"
 #define LISTS_MAX 8
 
+/* The state of one comparison between the running and the new configuration. */
 struct compare {
 	const struct rp_conf *running;
 	struct rp_conf_report *report;	 /**< may be NULL */
 	struct rp_conf_changes *changes; /**< may be NULL */
 	unsigned kept;
-	/** Entries that both have, of each list. */
+	/** For each list, the number of items that exist in both configurations. */
 	const struct conf_entry *lists[LISTS_MAX];
 	unsigned seen[LISTS_MAX], list_count;
 };
 
-/* conf_field() takes what it may write to; what is only read comes in here. */
+/*
+ * Returns the field of a value for reading. conf_field() itself needs a configuration that is not
+ * const.
+ */
 static const void *field_of(const struct rp_conf *conf, struct conf_at at)
 {
 	return conf_field((struct rp_conf *)(uintptr_t)conf, at);
@@ -52,7 +60,10 @@ static void change_free(struct rp_conf_change *c)
 	free(c->is);
 }
 
-/* take: the texts. Out of memory the counts still tell. */
+/*
+ * Records one difference, and takes ownership of `was` and `is`. If memory is short, only the
+ * counts are updated.
+ */
 static void change_add(struct compare *k, const char *path, char *was, char *is, bool fixed)
 {
 	struct rp_conf_changes *list = k->changes;
@@ -75,10 +86,10 @@ static void change_add(struct compare *k, const char *path, char *was, char *is,
 	list->items[list->count++] = c;
 }
 
-static void say_kept(struct compare *k, struct conf_place place, const char *path)
+static void report_restart_needed(struct compare *k, struct conf_place place, const char *path)
 {
 	if (k->report)
-		conf_say(k->report, RP_CONF_WARNING, place, path,
+		conf_report_add(k->report, RP_CONF_WARNING, place, path,
 			"cannot change while the node runs; restart the node to apply it");
 }
 
@@ -102,6 +113,7 @@ static unsigned seen_of(const struct compare *k, const struct conf_entry *list)
 	return 0;
 }
 
+/* Compares one value, and resets the value if a change requires a restart. */
 static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 {
 	struct compare *k = arg;
@@ -110,7 +122,7 @@ static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 	char path[128], *was, *is;
 
 	if (at.list && fixed && at.index >= seen_of(k, at.list)) {
-		/* An entry that came back has been told of with its list. */
+		/* compare_list() restored this item and has already reported the list. */
 		set_back(k, next, at);
 		return;
 	}
@@ -120,7 +132,10 @@ static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 	}
 	was = value_text(at.entry, field_of(k->running, at));
 	is = value_text(at.entry, field_of(next, at));
-	/* What was resolved at start differs from "auto" written again, and is the same wish. */
+	/*
+	 * An `auto` that was resolved at startup is unchanged if the new configuration also says
+	 * `auto`.
+	 */
 	if (fixed && conf_origin(k->running, at)->resolved && is && strcmp(is, "auto") == 0) {
 		same(k);
 		free(was);
@@ -128,7 +143,7 @@ static void compare_one(struct rp_conf *next, struct conf_at at, void *arg)
 	} else {
 		conf_path(at, path, sizeof(path));
 		if (fixed)
-			say_kept(k,
+			report_restart_needed(k,
 				(struct conf_place){
 					origin->kind == CONF_FROM_FILE ? next->memory->file : "",
 					origin->line, origin->column},
@@ -156,7 +171,10 @@ static bool list_is_fixed(const struct conf_entry *list)
 	return false;
 }
 
-/* How many entries a list has; what is in those that both have is compared one by one. */
+/*
+ * Compares the lengths of a list, and restores the running length if the list requires a restart.
+ * compare_one() then compares the items.
+ */
 static void compare_list(struct compare *k, struct rp_conf *next, const struct conf_entry *list)
 {
 	unsigned was = *conf_list_count((struct rp_conf *)(uintptr_t)k->running, list);
@@ -172,9 +190,11 @@ static void compare_list(struct compare *k, struct rp_conf *next, const struct c
 		return;
 	snprintf(path, sizeof(path), "%s%s%s", list->section, list->section[0] ? "." : "",
 		list->name);
-	say_kept(k, (struct conf_place){"", 0, 0}, path);
+	report_restart_needed(k, (struct conf_place){"", 0, 0}, path);
 	change_add(k, path, entries_text(was), entries_text(*is), true);
-	/* Entries that come back hold defaults, so that all of them are set right one by one. */
+	/*
+	 * Initialize the restored items, so that compare_one() can overwrite each of their values.
+	 */
 	for (; *is < was; ++*is)
 		conf_set_item_defaults(&l, list, *is);
 	*is = was;
@@ -193,8 +213,8 @@ unsigned rp_conf_keep_fixed(const struct rp_conf *running, struct rp_conf *next,
 }
 
 /*
- * What is left of the new configuration and what stays of the old one must go together, too. Only
- * errors count: the warnings have been given.
+ * Validates the combination of the new values and the retained old values. Only errors are
+ * reported, because the load has already given the warnings.
  */
 static void check_together(struct rp_conf *next, struct rp_conf_report *report)
 {
@@ -205,9 +225,10 @@ static void check_together(struct rp_conf *next, struct rp_conf_report *report)
 		const struct rp_conf_message *m = &again.messages[i];
 
 		if (m->severity == RP_CONF_ERROR)
-			conf_say(report, RP_CONF_ERROR,
+			conf_report_add(report, RP_CONF_ERROR,
 				(struct conf_place){m->origin, m->line, m->column}, m->path,
-				"%s (together with the options that keep their value until a restart)", m->text);
+				"%s (together with the options that keep their value until a restart)",
+				m->text);
 	}
 	rp_conf_report_free(&again);
 }
@@ -218,10 +239,14 @@ int rp_conf_reload(const struct rp_conf *running, const struct rp_conf_source *s
 	int rc = rp_conf_load(source->argc, source->argv, next, report);
 
 	memset(changes, 0, sizeof(*changes));
-	/* At start a missing file is fine; in its absence all of it would go back to defaults. */
+	/*
+	 * A missing file is allowed at startup, but in a reload it would reset every option to its
+	 * default.
+	 */
 	if (next->memory && running->memory->file && !next->memory->file && report->errors == 0)
-		conf_say(report, RP_CONF_ERROR, (struct conf_place){running->memory->file, 0, 0},
-			"", "no such file; restore the file that this node was started with");
+		conf_report_add(report, RP_CONF_ERROR,
+			(struct conf_place){running->memory->file, 0, 0}, "",
+			"no such file; restore the file that this node was started with");
 	if (rc != 0 || report->errors > 0)
 		return rc ? rc : -EINVAL;
 	rp_conf_keep_fixed(running, next, NULL, changes);

@@ -1,11 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Collects and prints the errors and warnings that loading a configuration produces.
+ */
+
 #include "conf_priv.h"
 
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
 
-/* A file that is wrong in every line is cut off here; the count goes on. */
+/* Messages beyond this number are counted but not stored. */
 #define MESSAGES_MAX 1000
 
 static char *text_or_null(const char *text)
@@ -20,8 +25,8 @@ static void message_free(struct rp_conf_message *m)
 	free(m->text);
 }
 
-void conf_say(struct rp_conf_report *r, enum rp_conf_severity severity, struct conf_place place,
-	const char *path, const char *format, ...)
+void conf_report_add(struct rp_conf_report *r, enum rp_conf_severity severity,
+	struct conf_place place, const char *path, const char *format, ...)
 {
 	struct rp_conf_message m = {.severity = severity}, *grown;
 	va_list args;
@@ -46,7 +51,10 @@ void conf_say(struct rp_conf_report *r, enum rp_conf_severity severity, struct c
 	grown = realloc(r->messages, (r->count + 1) * sizeof(m));
 	if (grown)
 		r->messages = grown;
-	/* Out of memory: the counts and the status still tell. */
+	/*
+	 * If memory is short, the message is lost, but the counts and the exit code are still
+	 * right.
+	 */
 	if (!grown || !m.origin || !m.path || !m.text) {
 		message_free(&m);
 		return;
@@ -56,7 +64,7 @@ void conf_say(struct rp_conf_report *r, enum rp_conf_severity severity, struct c
 
 void rp_conf_report_error(struct rp_conf_report *r, const char *path, const char *text)
 {
-	conf_say(r, RP_CONF_ERROR, (struct conf_place){"", 0, 0}, path, "%s", text);
+	conf_report_add(r, RP_CONF_ERROR, (struct conf_place){"", 0, 0}, path, "%s", text);
 }
 
 int rp_conf_message_format(const struct rp_conf_message *m, char *text, size_t size)

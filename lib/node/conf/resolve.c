@@ -18,10 +18,13 @@
  * initializing the pools takes most of its start time.
  */
 #define MESSAGES_MIB_PER_THREAD 32u
-/* A node with ports gets room for one full queue, up to this size, plus a quarter. */
+/* A node with ports gets buffers for one full queue, up to this size, plus a quarter. */
 #define AUTO_QUEUE_MIB_MAX 512u
 #define AUTO_STEP_MIB 16u
-/* On each further NUMA node with a NIC: the driver's own structures, and fragmentation. */
+/*
+ * The memory for the driver's structures and for fragmentation on each further NUMA node with a
+ * NIC.
+ */
 #define REMOTE_NODE_MIB 16u
 
 struct resolver {
@@ -46,7 +49,7 @@ __attribute__((format(printf, 4, 5))) static void report(struct resolver *r,
 			r->report->exit_code = RP_EXIT_HOST;
 		r->failed = true;
 	}
-	conf_say(r->report, severity, (struct conf_place){"", 0, 0}, path, "%s", text);
+	conf_report_add(r->report, severity, (struct conf_place){"", 0, 0}, path, "%s", text);
 }
 
 static void mark(struct resolver *r, const char *section, const char *name)

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Reads the cluster secret and the root password from files that only their owner may access.
+ */
+
 #include <node/conf/conf.h>
 
 #include <errno.h>
@@ -29,9 +34,9 @@ static int read_all(int fd, uint8_t *to, size_t size)
 static int private_file_read(
 	const char *path, uint8_t *secret, int min, int max, char *why, size_t why_size)
 {
-	/* Room to see that the file is longer, its line ends included. */
+	/* The extra bytes take line ends, and show whether the file is too long. */
 	uint8_t bytes[RP_CONF_SECRET_BYTES_MAX + 8];
-	/* A pipe or device in its place must not hold the start up. */
+	/* O_NONBLOCK keeps a FIFO or a device at this path from blocking the start. */
 	int fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK), length;
 	struct stat st;
 
@@ -43,8 +48,9 @@ static int private_file_read(
 	}
 	if (!S_ISREG(st.st_mode) || (st.st_mode & 077) != 0) {
 		snprintf(why, why_size,
-			S_ISREG(st.st_mode) ? "%s has mode %03o, so other users can access it; run chmod 600 on it"
-					    : "%s is not a regular file (mode %03o)",
+			S_ISREG(st.st_mode)
+				? "%s has mode %03o, so other users can access it; run chmod 600 on it"
+				: "%s is not a regular file (mode %03o)",
 			path, st.st_mode & 0777);
 		close(fd);
 		return -EINVAL;

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Expands options.def, types.def and etcd_options.def into run-time tables, looks names up in these
+ * tables, and suggests corrections for unknown names.
+ */
+
 #include "conf_priv.h"
 
 #include <ctype.h>
@@ -7,7 +13,7 @@
 #define FIXED CONF_FIXED
 #define LIVE CONF_LIVE
 
-/* The place of a list: at the top or in its section. */
+/* These macros translate the section of an RP_LIST into a member prefix and a section name. */
 #define CONF_AT_top
 #define CONF_AT_queues queues.
 #define CONF_AT_tcp tcp.
@@ -58,7 +64,7 @@ static const struct conf_type_info type_infos[CONF_T_COUNT] = {
 
 static const struct conf_other_key other_keys[] = {
 #define X(name, instead) {#name, instead},
-#include <node/conf/other_keys.def>
+#include <node/conf/etcd_options.def>
 #undef X
 };
 
@@ -67,7 +73,7 @@ const struct conf_type_info *conf_type_info(enum conf_type type)
 	return &type_infos[type];
 }
 
-/* A hyphen and an underscore are one in a key: etcd's files are written with hyphens. */
+/* Compares two names. Hyphens and underscores are equivalent, because etcd's files use hyphens. */
 static bool name_is(const char *a, const char *b)
 {
 	for (; *a && *b; a++, b++) {
@@ -116,7 +122,7 @@ const struct conf_other_key *conf_other_find(const char *name)
 
 #define NAME_MAX_COMPARED 64
 
-/* Insertions, deletions, replacements and swaps of neighbours. */
+/* Computes the optimal string alignment distance, keeping the last three rows of the matrix. */
 unsigned conf_edit_distance(const char *a, const char *b)
 {
 	unsigned rows[3][NAME_MAX_COMPARED + 1], *two = rows[0], *one = rows[1], *row = rows[2];
@@ -174,7 +180,7 @@ void conf_nearest(const char *section, bool is_item, const char *name, char *tex
 		if (strcmp(table[i].section, section) == 0)
 			nearest_try(&n, &table[i]);
 	}
-	/* A right name in the wrong place. */
+	/* If no similar name exists in the section, look for the exact name in another section. */
 	for (unsigned i = 0; text[0] == '\0' && i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Parses and formats the structured strings in a configuration: UUIDs, URLs, CPU lists, IP
+ * addresses and log levels. The loader uses these functions for validation, and the rest of the
+ * node uses them to read the values.
+ */
+
 #include "conf_priv.h"
 
 #include <arpa/inet.h>
@@ -115,7 +122,7 @@ static bool port_parse(const char *text, uint16_t *port)
 	return true;
 }
 
-/* `text` is host[:port] or [v6][:port], cut at the right places; it is written to. */
+/* Parses host[:port] or [IPv6 address][:port]. The function modifies `text`. */
 static int host_port_parse(char *text, struct rp_conf_endpoint *e)
 {
 	struct in6_addr v6;
@@ -213,7 +220,10 @@ bool rp_conf_endpoint_equal(const struct rp_conf_endpoint *a, const struct rp_co
 	return strcasecmp(a->host, b->host) == 0 || (is_loopback(a->host) && is_loopback(b->host));
 }
 
-/* Does this node listen there? Other names of its own show when the answer carries its own id. */
+/*
+ * Returns true if this node listens on the endpoint. The node recognizes its other names only
+ * later, when a dial returns its own id.
+ */
 static bool is_self(const struct rp_conf *conf, const struct rp_conf_endpoint *peer)
 {
 	for (unsigned i = 0; i < conf->listen_client_urls.count; i++) {
@@ -248,7 +258,7 @@ unsigned rp_conf_peers(const struct rp_conf *conf, struct rp_conf_endpoint *peer
 	return count;
 }
 
-/* "7" or "2-5"; moves `text` behind it. */
+/* Parses "7" or "2-5" and advances `text` past the range. */
 static bool cpu_range_parse(const char **text, unsigned *first, unsigned *last)
 {
 	unsigned *out[2] = {first, last};

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Parses, prints, compares and copies the value of one option according to its type in types.def.
+ */
+
 #include "conf_priv.h"
 
 #include <ctype.h>
@@ -24,7 +29,9 @@ bool conf_bool_parse(const char *text, bool *value)
 	return false;
 }
 
-/* Millionths, so that "1.5 MiB" is exact. */
+/*
+ * Parses an optional decimal fraction into millionths, so that "1.5 MiB" needs no floating point.
+ */
 static bool fraction_parse(const char **text, uint64_t *millionths)
 {
 	uint64_t scale = 100000;
@@ -87,7 +94,10 @@ static bool bytes_parse(const char *text, uint64_t *value)
 	return false;
 }
 
-/* Length of the well-formed UTF-8 character at `s` with its code point, 0 when it is none. */
+/*
+ * Decodes the UTF-8 character at `s` into `code`. Returns the character's length, or 0 if it is
+ * malformed.
+ */
 static unsigned utf8_next(const unsigned char *s, uint32_t *code)
 {
 	static const uint32_t least[] = {0, 0, 0x80, 0x800, 0x10000};
@@ -184,7 +194,7 @@ bool conf_value_item_ok(const struct conf_entry *e, const char *text)
 	return text[0] != '\0';
 }
 
-/* Is `text` good for an option that stays a text? */
+/* Validates the value of an option that is stored as a string. */
 static bool text_ok(const struct conf_entry *e, const char *text, char *why, size_t why_size)
 {
 	uint8_t address[16];
@@ -272,7 +282,7 @@ static bool choice_parse(const struct conf_type_info *info, const char *text, un
 			return true;
 		}
 	}
-	/* YAML's other spellings of on and off. */
+	/* Accept YAML's other spellings of on and off, such as true and no. */
 	if (!conf_bool_parse(text, &on))
 		return false;
 	for (unsigned i = 0; i < info->choices_count; i++) {
@@ -314,7 +324,7 @@ bool conf_value_parse(const struct conf_entry *e, const char *text, void *field,
 	return true;
 }
 
-/* Code points that a YAML stream may hold as they are, line breaks apart. */
+/* Returns true if a code point may appear unescaped in a quoted YAML scalar. */
 static bool yaml_printable(uint32_t code)
 {
 	return (code >= 0x20 && code <= 0x7e) ||
@@ -463,7 +473,7 @@ void conf_value_copy(
 	}
 }
 
-/* "auto, tcp or ktcp" */
+/* Lists the values of an enumerated type, such as "auto, tcp or ktcp". */
 static void choices_print(const struct conf_type_info *info, char *text, size_t size)
 {
 	size_t at = 0;

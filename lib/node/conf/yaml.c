@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Reads the configuration file. libyaml parses the file into a tree, and the reader walks the tree
+ * along the table of options. The table limits the depth of the walk, so recursive aliases cannot
+ * cause a loop.
+ */
+
 #include "conf_priv.h"
 
 #include <stdlib.h>
 #include <string.h>
 #include <yaml.h>
 
-/*
- * The file as a tree of libyaml, walked along the table: depth is that of the table, whatever
- * anchors and aliases the file holds.
- */
-
-/* Of one mapping; the largest of the table has some thirty. */
+/* The limit on the keys of one mapping, far above the size of any section. */
 #define KEYS_MAX 4096
 
 struct reader {
@@ -36,7 +38,7 @@ static const char *scalar(const yaml_node_t *n)
 	return (const char *)n->data.scalar.value;
 }
 
-/* "key:" with nothing behind it, or null: the default stands. */
+/* Returns true for an empty value, "~" or "null". Such a value leaves the default in place. */
 static bool is_null(const yaml_node_t *n)
 {
 	return n->type == YAML_SCALAR_NODE && n->data.scalar.style == YAML_PLAIN_SCALAR_STYLE &&
@@ -48,13 +50,14 @@ static bool text_ok(struct reader *r, const yaml_node_t *n, const char *path)
 {
 	if (strlen(scalar(n)) == n->data.scalar.length)
 		return true;
-	conf_say(r->l->report, RP_CONF_ERROR, place_of(r, n), path, "contains a zero byte");
+	conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, n), path, "contains a zero byte");
 	return false;
 }
 
-static void say_kind(struct reader *r, const yaml_node_t *n, const char *path, const char *expected)
+static void report_wrong_kind(
+	struct reader *r, const yaml_node_t *n, const char *path, const char *expected)
 {
-	conf_say(r->l->report, RP_CONF_ERROR, place_of(r, n), path, "got %s, expected %s",
+	conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, n), path, "got %s, expected %s",
 		kind_name(n), expected);
 }
 
@@ -70,7 +73,7 @@ static void read_items(struct reader *r, struct conf_at at, const yaml_node_t *n
 			yaml_document_get_node(&r->doc, n->data.sequence.items.start[i]);
 
 		if (item->type != YAML_SCALAR_NODE) {
-			say_kind(r, item, path, "a string");
+			report_wrong_kind(r, item, path, "a string");
 		} else if (text_ok(r, item, path)) {
 			items[used] = scalar(item);
 			places[used++] = place_of(r, item);
@@ -84,7 +87,7 @@ static void read_items(struct reader *r, struct conf_at at, const yaml_node_t *n
 	free(places);
 }
 
-/* [0, 1] as "0,1". */
+/* Reads a sequence such as [0, 1] as the string "0,1". */
 static void read_joined(struct reader *r, struct conf_at at, const yaml_node_t *n, const char *path)
 {
 	char text[256] = "";
@@ -95,7 +98,7 @@ static void read_joined(struct reader *r, struct conf_at at, const yaml_node_t *
 		const yaml_node_t *item = yaml_document_get_node(&r->doc, *i);
 
 		if (item->type != YAML_SCALAR_NODE) {
-			say_kind(r, item, path, "a scalar");
+			report_wrong_kind(r, item, path, "a scalar");
 			return;
 		}
 		if (!text_ok(r, item, path))
@@ -121,13 +124,15 @@ static void read_option(struct reader *r, struct conf_at at, const yaml_node_t *
 		read_joined(r, at, n, path);
 	} else if (n->type != YAML_SCALAR_NODE) {
 		conf_expected(at.entry, expected, sizeof(expected));
-		say_kind(r, n, path, expected);
+		report_wrong_kind(r, n, path, expected);
 	} else if (text_ok(r, n, path)) {
 		conf_set(r->l, at, scalar(n), place_of(r, n));
 	}
 }
 
-/* Reports a key that was there before in the same mapping; hyphens and underscores are one. */
+/*
+ * Reports a key that occurred earlier in the same mapping. Hyphens and underscores are equivalent.
+ */
 static bool is_duplicate(struct reader *r, const yaml_node_t *mapping, const yaml_node_pair_t *pair,
 	const char *path)
 {
@@ -143,35 +148,38 @@ static bool is_duplicate(struct reader *r, const yaml_node_t *mapping, const yam
 			b++;
 		if (*a || *b)
 			continue;
-		conf_say(r->l->report, RP_CONF_ERROR, place_of(r, key), path,
+		conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, key), path,
 			"given twice, first in line %zu", k->start_mark.line + 1);
 		return true;
 	}
 	return false;
 }
 
-static void say_unknown(struct reader *r, const yaml_node_t *key, const char *prefix,
+static void report_unknown_key(struct reader *r, const yaml_node_t *key, const char *prefix,
 	const char *section, bool is_item)
 {
 	char path[256], nearest[128];
 
 	snprintf(path, sizeof(path), "%s%s%.64s", prefix, prefix[0] ? "." : "", scalar(key));
 	conf_nearest(section, is_item, scalar(key), nearest, sizeof(nearest));
-	conf_say(r->l->report, RP_CONF_ERROR, place_of(r, key), path,
+	conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, key), path,
 		"unknown key, expected a key of %s%s%s%s", prefix[0] ? prefix : "the configuration",
 		nearest[0] ? "; did you mean " : "", nearest, nearest[0] ? "?" : "");
 }
 
-/* The pairs of a mapping whose keys are sound, one by one; false at the end. */
+/*
+ * Advances to the next pair of a mapping, reporting and skipping invalid and duplicate keys.
+ * `*pair` is NULL for the first call. Returns false at the end.
+ */
 static bool next_pair(struct reader *r, const yaml_node_t *mapping, const char *prefix,
 	yaml_node_pair_t **pair, const yaml_node_t **key, const yaml_node_t **value)
 {
 	char path[256];
 
-	/* Duplicates are looked for key by key, so their number is bounded. */
+	/* The search for duplicates is quadratic, so the number of keys is limited. */
 	if (!*pair &&
 		mapping->data.mapping.pairs.top - mapping->data.mapping.pairs.start > KEYS_MAX) {
-		conf_say(r->l->report, RP_CONF_ERROR, place_of(r, mapping), prefix,
+		conf_report_add(r->l->report, RP_CONF_ERROR, place_of(r, mapping), prefix,
 			"more than %d keys in one mapping", KEYS_MAX);
 		return false;
 	}
@@ -180,7 +188,7 @@ static bool next_pair(struct reader *r, const yaml_node_t *mapping, const char *
 		*key = yaml_document_get_node(&r->doc, (*pair)->key);
 		*value = yaml_document_get_node(&r->doc, (*pair)->value);
 		if ((*key)->type != YAML_SCALAR_NODE) {
-			say_kind(r, *key, prefix, "a key");
+			report_wrong_kind(r, *key, prefix, "a key");
 			continue;
 		}
 		snprintf(path, sizeof(path), "%s%s%.64s", prefix, prefix[0] ? "." : "",
@@ -206,7 +214,7 @@ static void read_list_item(
 		if (e)
 			read_option(r, conf_at_item(list, index, e), value);
 		else
-			say_unknown(r, key, prefix, list->item, true);
+			report_unknown_key(r, key, prefix, list->item, true);
 	}
 }
 
@@ -218,7 +226,7 @@ static void read_list(struct reader *r, const struct conf_entry *list, const yam
 	if (is_null(n))
 		return;
 	if (n->type != YAML_SEQUENCE_NODE) {
-		say_kind(r, n, path, "a sequence of mappings");
+		report_wrong_kind(r, n, path, "a sequence of mappings");
 		return;
 	}
 	for (yaml_node_item_t *i = n->data.sequence.items.start; i < n->data.sequence.items.top;
@@ -226,7 +234,7 @@ static void read_list(struct reader *r, const struct conf_entry *list, const yam
 		const yaml_node_t *item = yaml_document_get_node(&r->doc, *i);
 
 		if (item->type != YAML_MAPPING_NODE) {
-			say_kind(r, item, path, "a mapping");
+			report_wrong_kind(r, item, path, "a mapping");
 			continue;
 		}
 		if (!conf_list_add(r->l, list, place_of(r, item)))
@@ -239,7 +247,10 @@ static void read_section(struct reader *r, const struct conf_entry *section, con
 {
 	const yaml_node_t *key, *value;
 	yaml_node_pair_t *pair = NULL;
-	/* A scalar under a name that is etcd's too (metrics: basic) is etcd's. */
+	/*
+	 * A section's name with a scalar value, such as "metrics: basic", is etcd's option of that
+	 * name.
+	 */
 	const struct conf_other_key *other = conf_other_find(section->name);
 
 	if (is_null(n))
@@ -249,14 +260,14 @@ static void read_section(struct reader *r, const struct conf_entry *section, con
 		return;
 	}
 	if (n->type != YAML_MAPPING_NODE) {
-		say_kind(r, n, section->name, "a mapping");
+		report_wrong_kind(r, n, section->name, "a mapping");
 		return;
 	}
 	while (next_pair(r, n, section->name, &pair, &key, &value)) {
 		const struct conf_entry *e = conf_find(section->name, scalar(key));
 
 		if (!e)
-			say_unknown(r, key, section->name, section->name, false);
+			report_unknown_key(r, key, section->name, section->name, false);
 		else if (e->kind == CONF_LIST)
 			read_list(r, e, value);
 		else
@@ -277,7 +288,7 @@ static void read_top(struct reader *r, const yaml_node_t *n)
 	if (is_null(n))
 		return;
 	if (n->type != YAML_MAPPING_NODE) {
-		say_kind(r, n, "", "a mapping of options");
+		report_wrong_kind(r, n, "", "a mapping of options");
 		return;
 	}
 	while (next_pair(r, n, "", &pair, &key, &value)) {
@@ -293,12 +304,15 @@ static void read_top(struct reader *r, const yaml_node_t *n)
 		else if (other)
 			conf_note_unused(r->l, other, has_value(value), place_of(r, key));
 		else
-			say_unknown(r, key, "", "", false);
+			report_unknown_key(r, key, "", "", false);
 	}
 }
 
-/* libyaml gives a byte offset in place of a line for what is not UTF-8 or not printable. */
-static void say_problem(
+/*
+ * Reports an error of libyaml. For an encoding error, libyaml gives only a byte offset, so this
+ * function computes the line and the column.
+ */
+static void report_parser_error(
 	struct conf_loader *l, const yaml_parser_t *p, const char *text, size_t length)
 {
 	struct conf_place place = {
@@ -317,7 +331,7 @@ static void say_problem(
 			place.line += text[i] == '\n';
 		}
 	}
-	conf_say(l->report, RP_CONF_ERROR, place, "", "invalid YAML: %s%s%s",
+	conf_report_add(l->report, RP_CONF_ERROR, place, "", "invalid YAML: %s%s%s",
 		p->problem ? p->problem : "cannot be parsed", p->context ? ", " : "",
 		p->context ? p->context : "");
 }
@@ -335,7 +349,7 @@ void conf_read_yaml(struct conf_loader *l, const void *text, size_t length)
 	}
 	yaml_parser_set_input_string(&parser, text, length);
 	if (!yaml_parser_load(&parser, &r.doc)) {
-		say_problem(l, &parser, text, length);
+		report_parser_error(l, &parser, text, length);
 		yaml_parser_delete(&parser);
 		return;
 	}
@@ -343,12 +357,12 @@ void conf_read_yaml(struct conf_loader *l, const void *text, size_t length)
 	if (root)
 		read_top(&r, root);
 	if (root && !yaml_parser_load(&parser, &second)) {
-		say_problem(l, &parser, text, length);
+		report_parser_error(l, &parser, text, length);
 	} else if (root) {
 		const yaml_node_t *more = yaml_document_get_root_node(&second);
 
 		if (more)
-			conf_say(l->report, RP_CONF_ERROR, place_of(&r, more), "",
+			conf_report_add(l->report, RP_CONF_ERROR, place_of(&r, more), "",
 				"the file has a second YAML document; remove it");
 		yaml_document_delete(&second);
 	}
