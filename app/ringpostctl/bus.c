@@ -22,8 +22,8 @@ static void bus_print(const Ringpost__V1__BusReply *r)
 		r->error[0] ? ": " : "", r->error);
 	printf("%" PRIu64 " puts, %" PRIu64 " taken, %" PRIu64 " acknowledged, %" PRIu64
 	       " rejected, %" PRIu64 " given back\n",
-		r->puts, r->taken, r->acks, r->rejects, r->returned);
-	printf("%" PRIu64 " held here, %s, %" PRIu32 " calls open\n", r->held,
+		r->puts, r->fetched, r->acks, r->rejects, r->returned);
+	printf("%" PRIu64 " held here, %s, %" PRIu32 " calls open\n", r->unacked,
 		text_bytes(bytes, r->bytes), r->calls);
 	table_init(&t, heads, 0x1e);
 	for (size_t i = 0; i < r->n_queues; i++) {
@@ -31,7 +31,7 @@ static void bus_print(const Ringpost__V1__BusReply *r)
 		char(*cells)[TABLE_CELL_SIZE] = table_row(&t);
 
 		snprintf(cells[0], TABLE_CELL_SIZE, "%s", q->name);
-		snprintf(cells[1], TABLE_CELL_SIZE, "%" PRIu64, q->waiting);
+		snprintf(cells[1], TABLE_CELL_SIZE, "%" PRIu64, q->ready);
 		snprintf(cells[2], TABLE_CELL_SIZE, "%" PRIu64, q->in_flight);
 		snprintf(cells[3], TABLE_CELL_SIZE, "%" PRIu64, q->rejected);
 		snprintf(cells[4], TABLE_CELL_SIZE, "%" PRIu32, q->consumers);

@@ -26,8 +26,8 @@ static void drain_print(FILE *out, const Ringpost__V1__DrainReply *r)
 {
 	fprintf(out, "%s: %u queues, %u messages, %u consumers left%s\n", r->state, r->dispatched,
 		r->messages, r->consumers,
-		r->takers == 0 && r->dispatched > 0 ? "; no other node is online to take them"
-						    : "");
+		r->targets == 0 && r->dispatched > 0 ? "; no other node is online to take them"
+						     : "");
 	fflush(out);
 }
 

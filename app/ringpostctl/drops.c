@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `show drops`: in = delivered + passed on + held + the sum of the reasons, from one look at all
+/* `show drops`: in = delivered + passed on + stored + the sum of the reasons, from one look at all
  * shards. */
 
 #include <inttypes.h>
@@ -36,14 +36,14 @@ static uint64_t sum_of(
 
 struct balance {
 	uint64_t fates[RP_FATE_REASON + 1];
-	uint64_t held;
+	uint64_t stored;
 };
 
 static void balance_of(const Ringpost__V1__StatsReply *r, struct balance *b)
 {
 	*b = (struct balance){
-		.held = sum_of(r, "queue", "messages", NULL) -
-			sum_of(r, "queue", "transferring", NULL),
+		.stored = sum_of(r, "queue", "messages", NULL) -
+			  sum_of(r, "queue", "transferring", NULL),
 	};
 	for (unsigned i = 0; i < rp_message_fates_count; i++)
 		b->fates[rp_message_fates[i].fate] +=
@@ -54,7 +54,7 @@ static void balance_of(const Ringpost__V1__StatsReply *r, struct balance *b)
 static int64_t lost(const struct balance *b)
 {
 	return (int64_t)(b->fates[RP_FATE_IN] - b->fates[RP_FATE_DELIVERED] -
-			 b->fates[RP_FATE_PASSED] - b->fates[RP_FATE_REASON] - b->held);
+			 b->fates[RP_FATE_PASSED] - b->fates[RP_FATE_REASON] - b->stored);
 }
 
 static void print_line(const char *what, uint64_t n, const char *note)
@@ -73,7 +73,7 @@ static void print_text(const Ringpost__V1__StatsReply *r, const struct balance *
 	print_line("in", b->fates[RP_FATE_IN], "");
 	print_line("delivered", b->fates[RP_FATE_DELIVERED], "");
 	print_line("passed on", b->fates[RP_FATE_PASSED], "");
-	print_line("held", b->held, "");
+	print_line("stored", b->stored, "");
 	for (unsigned i = 0; i < rp_message_fates_count; i++) {
 		const struct rp_message_fate *f = &rp_message_fates[i];
 		uint64_t n = sum_of(r, "queue", f->counter, NULL);
@@ -117,7 +117,7 @@ static int print_json(const Ringpost__V1__StatsReply *r, const struct balance *b
 	messages =
 		json_pack("{s:I, s:I, s:I, s:I, s:o, s:I}", "in", (json_int_t)b->fates[RP_FATE_IN],
 			"delivered", (json_int_t)b->fates[RP_FATE_DELIVERED], "passed_on",
-			(json_int_t)b->fates[RP_FATE_PASSED], "held", (json_int_t)b->held,
+			(json_int_t)b->fates[RP_FATE_PASSED], "stored", (json_int_t)b->stored,
 			"reasons", reasons, "lost", (json_int_t)lost(b));
 	for (unsigned i = 0; i < rp_drop_reasons_count; i++) {
 		const struct rp_drop_reason *d = &rp_drop_reasons[i];

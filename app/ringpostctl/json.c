@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/node_name.h>
 #include <api/gateway/json.h>
 
 #include "client.h"
@@ -29,8 +30,27 @@ static json_t *json_id(uint64_t id)
 {
 	char text[24];
 
-	snprintf(text, sizeof(text), "%" PRIu64, id);
+	snprintf(text, sizeof(text), "%" RP_PRI_NODE, id);
 	return json_string(text);
+}
+
+void json_format_node_ids(json_t *value)
+{
+	static const char *const members[] = {
+		"node", "dispatcher", "reply_dispatcher", "consumer_node", "from", "to"};
+	const char *key;
+	json_t *child;
+	size_t index;
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(members); i++) {
+		const char *decimal = json_string_value(json_object_get(value, members[i]));
+
+		if (decimal)
+			json_object_set_new(
+				value, members[i], json_id(strtoull(decimal, NULL, 10)));
+	}
+	json_object_foreach(value, key, child) json_format_node_ids(child);
+	json_array_foreach(value, index, child) json_format_node_ids(child);
 }
 
 json_t *json_head(const char *kind, uint64_t node)
@@ -62,6 +82,7 @@ json_t *json_message(const ProtobufCMessage *message)
 	if (rp_gateway_json_out(&text, message->descriptor, packed, length, &style, SIZE_MAX) == 0)
 		value = json_loadb((const char *)text.data, text.length, 0, NULL);
 	RP_ASSERT(value != NULL);
+	json_format_node_ids(value);
 	rp_gateway_bytes_free(&text);
 	free(packed);
 	return value;

@@ -11,7 +11,7 @@
 #include <jansson.h>
 #include <protobuf-c/protobuf-c.h>
 
-#define JSON_VERSION 1
+#define JSON_VERSION 2
 
 /** {"kind", "version", "node"}. Ids of nodes are texts: 64 bits are no number for everybody. */
 json_t *json_head(const char *kind, uint64_t node);
@@ -23,3 +23,4 @@ int json_answer(const char *kind, const ProtobufCMessage *message);
 json_t *json_text(const char *text);
 /** take: on standard output. 0 or 1. */
 int json_print(json_t *root);
+void json_format_node_ids(json_t *value);

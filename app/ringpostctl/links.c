@@ -41,8 +41,8 @@ static void link_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__LinkView 
 	snprintf(row[5], TABLE_CELL_SIZE, "%u", l->queued_frames);
 	snprintf(row[6], TABLE_CELL_SIZE, "%u+%u", l->streams_out, l->streams_in);
 	snprintf(row[7], TABLE_CELL_SIZE, "%u", l->messages);
-	snprintf(row[8], TABLE_CELL_SIZE, "%s, %u queues", l->unary ? "up" : "down",
-		l->unary_queues);
+	snprintf(row[8], TABLE_CELL_SIZE, "%s, %u queues", l->grpc_up ? "up" : "down",
+		l->fallback_queues);
 	text_shards(row[9], l);
 	snprintf(row[10], TABLE_CELL_SIZE, "%u", l->downs);
 	snprintf(row[11], TABLE_CELL_SIZE, "%.63s", why_not(l));
@@ -51,7 +51,7 @@ static void link_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__LinkView 
 /* How a packet comes to the shard; and whether the queues of the link lie elsewhere. */
 static void text_placement(char out[TABLE_CELL_SIZE], const Ringpost__V1__BundleLink *b)
 {
-	bool many = !strcmp(b->placement, "rss") || !strcmp(b->placement, "hand-over");
+	bool many = !strcmp(b->placement, "rss") || !strcmp(b->placement, "redirect");
 
 	snprintf(out, TABLE_CELL_SIZE, "%.40s%s", b->placement,
 		many && !b->in_range ? ", out of range" : "");

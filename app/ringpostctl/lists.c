@@ -70,7 +70,7 @@ static json_t *row_json(const ProtobufCMessage *m)
 
 	json_object_del(o, "counters");
 	json_object_del(o, "wait_times");
-	json_object_del(o, "accept_times");
+	json_object_del(o, "write_times");
 	return o;
 }
 
@@ -156,11 +156,11 @@ static void queue_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m)
 	else
 		text_id(cells[1], q->dispatcher);
 	text_count(cells[2], q->messages);
-	text_count(cells[3], q->waiting);
+	text_count(cells[3], q->ready);
 	text_count(cells[4], q->in_flight);
 	text_bytes(cells[5], q->bytes);
 	snprintf(cells[6], TABLE_CELL_SIZE, "%u+%u", q->consumers_local, q->consumers_remote);
-	text_age(cells[7], q->waiting_oldest_ns);
+	text_age(cells[7], q->ready_oldest_ns);
 	text_age(cells[8], q->in_flight_oldest_ns);
 	text_count(cells[9], q->forwards);
 	text_count(cells[10], q->refused);
@@ -195,8 +195,8 @@ static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage 
 	else
 		text_id(cells[2], x->node);
 	snprintf(cells[3], TABLE_CELL_SIZE, "%s", x->state);
-	text_count(cells[4], x->outstanding);
-	text_count(cells[5], x->holds);
+	text_count(cells[4], x->unacked);
+	text_count(cells[5], x->local_unacked);
 	text_count(cells[6], x->prefetch);
 	text_name(cells[7], x->match);
 }

@@ -73,27 +73,27 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	else
 		printf("%-22s none is known\n", "dispatcher");
 	line_count("messages", q->messages);
-	line_count("  waiting", q->waiting);
+	line_count("  waiting", q->ready);
 	line_count("  held by consumers", q->in_flight);
 	line_count("  delayed", q->delayed);
-	line_count("  ending", q->ending);
+	line_count("  ending", q->dead_lettering);
 	printf("%-22s %s\n", "bytes", text_bytes(text, q->bytes));
-	line_ns("oldest waiting", q->waiting_oldest_ns);
+	line_ns("oldest waiting", q->ready_oldest_ns);
 	line_ns("longest held", q->in_flight_oldest_ns);
 	line_count("between nodes", q->forwards);
 	printf("%-22s %u here, %u on other nodes\n", "consumers", q->consumers_local,
 		q->consumers_remote);
-	line_count("taken in", q->indexed);
+	line_count("taken in", q->enqueued);
 	line_count("acknowledged", q->acks);
 	line_count("delivered again", q->redeliveries);
-	line_count("ended undelivered", q->ended);
+	line_count("ended undelivered", q->discarded);
 	line_count("  dead letters", q->dead_letters);
 	line_count("refused", q->refused);
 	line_ns("waited, mean", q->wait_mean_ns);
 	line_ns("waited, longest", q->wait_max_ns);
-	line_ns("offer to client, mean", q->accept_mean_ns);
+	line_ns("offer to client, mean", q->write_mean_ns);
 	line_times("waited", q->wait_times, q->n_wait_times);
-	line_times("offer to client", q->accept_times, q->n_accept_times);
+	line_times("offer to client", q->write_times, q->n_write_times);
 }
 
 /** A queue and its consumers, looked at once. */
@@ -146,7 +146,7 @@ static const Ringpost__V1__ConsumerView *consumer_before(
 
 /** What went through in a second; nothing without a look before. */
 struct rates {
-	double interval_s, puts, accepts, acks;
+	double interval_s, puts, written, acks;
 };
 
 static struct rates queue_rates(const struct look *l, const struct look *before)
@@ -162,10 +162,10 @@ static struct rates queue_rates(const struct look *l, const struct look *before)
 	return (struct rates){
 		.interval_s = (double)ns / RP_NS_PER_S,
 		/* Where it is dispatched, all that was taken in. */
-		.puts = x->here == was->here ? per_second(x->here ? x->indexed : x->puts,
-						       was->here ? was->indexed : was->puts, ns)
+		.puts = x->here == was->here ? per_second(x->here ? x->enqueued : x->puts,
+						       was->here ? was->enqueued : was->puts, ns)
 					     : 0,
-		.accepts = per_second(x->accepts, was->accepts, ns),
+		.written = per_second(x->written, was->written, ns),
 		.acks = per_second(x->acks, was->acks, ns),
 	};
 }
@@ -177,7 +177,7 @@ static struct rates consumer_rates(
 	uint64_t ns = was ? l->consumers->at_ns - before->consumers->at_ns : 0;
 
 	return (struct rates){
-		.accepts = was ? per_second(x->offers, was->offers, ns) : 0,
+		.written = was ? per_second(x->deliveries, was->deliveries, ns) : 0,
 		.acks = was ? per_second(x->acks, was->acks, ns) : 0,
 	};
 }
@@ -191,7 +191,7 @@ static void rates_print(const struct look *l, const struct look *before)
 
 	if (before->queues)
 		printf("%-22s puts %.1f, deliveries %.1f, acknowledges %.1f, over %.1f s\n",
-			"a second", r.puts, r.accepts, r.acks, r.interval_s);
+			"a second", r.puts, r.written, r.acks, r.interval_s);
 	if (l->consumers->n_consumers == 0)
 		return;
 	table_init(&t, heads, 0x78);
@@ -207,10 +207,10 @@ static void rates_print(const struct look *l, const struct look *before)
 			snprintf(row[1], TABLE_CELL_SIZE, "%" PRIu64, x->node);
 		snprintf(row[2], TABLE_CELL_SIZE, "%s", x->state);
 		if (before->queues) {
-			snprintf(row[3], TABLE_CELL_SIZE, "%.1f", r.accepts);
+			snprintf(row[3], TABLE_CELL_SIZE, "%.1f", r.written);
 			snprintf(row[4], TABLE_CELL_SIZE, "%.1f", r.acks);
 		}
-		snprintf(row[5], TABLE_CELL_SIZE, "%u", RP_MAX(x->outstanding, x->holds));
+		snprintf(row[5], TABLE_CELL_SIZE, "%u", RP_MAX(x->unacked, x->local_unacked));
 		if (x->oldest_ns)
 			text_ns(row[6], x->oldest_ns);
 		else
@@ -250,14 +250,14 @@ static int show_json(const struct look *l, const struct look *before)
 	if (before->queues)
 		json_object_set_new(root, "rates",
 			json_pack("{s:f, s:f, s:f, s:f}", "interval_s", r.interval_s, "puts_per_s",
-				r.puts, "deliveries_per_s", r.accepts, "acks_per_s", r.acks));
+				r.puts, "deliveries_per_s", r.written, "acks_per_s", r.acks));
 	for (size_t i = 0; i < l->consumers->n_consumers; i++) {
 		const Ringpost__V1__ConsumerView *x = l->consumers->consumers[i];
 		json_t *o = json_message(&x->base);
 
 		r = consumer_rates(l, before, x);
 		if (before->queues) {
-			json_object_set_new(o, "deliveries_per_s", json_real(r.accepts));
+			json_object_set_new(o, "deliveries_per_s", json_real(r.written));
 			json_object_set_new(o, "acks_per_s", json_real(r.acks));
 		}
 		json_array_append_new(list, o);
@@ -323,14 +323,14 @@ static void text_cell(char *cell, const char *text)
 
 static void peek_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMessage *m)
 {
-	snprintf(cells[0], TABLE_CELL_SIZE, "%" PRIu64, m->idx);
-	text_cell(cells[1], m->tail);
+	snprintf(cells[0], TABLE_CELL_SIZE, "%" PRIu64, m->id);
+	text_cell(cells[1], m->key);
 	text_cell(cells[2], m->state);
 	text_ns(cells[3], m->age_ns);
 	snprintf(cells[4], TABLE_CELL_SIZE, "%u", m->attempt);
 	text_bytes(cells[5], m->size);
 	text_value(cells[6], m->value.data, m->value.len, m->value.len == m->size);
-	text_cell(cells[7], m->holder[0] ? m->holder : "-");
+	text_cell(cells[7], m->consumer[0] ? m->consumer : "-");
 }
 
 /* The first line of a dead letter; NULL: it is none. */
@@ -360,9 +360,9 @@ static void letter_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__Queue
 	size_t head;
 	json_t *letter = letter_head(m, &head);
 
-	snprintf(cells[0], TABLE_CELL_SIZE, "%" PRIu64, m->idx);
+	snprintf(cells[0], TABLE_CELL_SIZE, "%" PRIu64, m->id);
 	text_cell(cells[1], string_of(letter, "queue"));
-	text_cell(cells[2], m->tail);
+	text_cell(cells[2], m->key);
 	text_cell(cells[3], letter ? string_of(letter, "reason") : "no letter");
 	if (letter) {
 		text_ns(cells[4], (uint64_t)json_integer_value(json_object_get(letter, "age_ms")) *
@@ -382,6 +382,7 @@ static json_t *message_json(const Ringpost__V1__QueueMessage *m)
 	size_t head;
 	json_t *letter = letter_head(m, &head);
 
+	json_format_node_ids(letter);
 	if (letter)
 		json_object_set_new(o, "dead_letter", letter);
 	return o;
@@ -392,7 +393,7 @@ static void peek_page(const struct peek *p, const Ringpost__V1__MessagesReply *r
 	struct table *t, json_t *rows)
 {
 	for (size_t i = 0; i<r->n_messages && * left> 0; i++) {
-		if (p->jobs && !r->messages[i]->request)
+		if (p->jobs && !r->messages[i]->job)
 			continue;
 		--*left;
 		if (rows)
@@ -471,15 +472,15 @@ int dead_letters_list(struct client *c, int argc, char **argv)
 
 static void job_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMessage *m)
 {
-	snprintf(cells[0], TABLE_CELL_SIZE, "%" PRIu64, m->request);
-	text_cell(cells[1], m->tail);
+	snprintf(cells[0], TABLE_CELL_SIZE, "%" PRIu64, m->job);
+	text_cell(cells[1], m->key);
 	text_cell(cells[2], m->state);
 	text_ns(cells[3], m->age_ns);
 	text_ns(cells[4], m->left_us * RP_NS_PER_US);
 	snprintf(cells[5], TABLE_CELL_SIZE, "%u", m->priority);
 	snprintf(cells[6], TABLE_CELL_SIZE, "%u", m->attempt);
 	text_bytes(cells[7], m->size);
-	text_cell(cells[8], m->holder[0] ? m->holder : "-");
+	text_cell(cells[8], m->consumer[0] ? m->consumer : "-");
 }
 
 int job_list(struct client *c, int argc, char **argv)
@@ -502,10 +503,10 @@ int job_cancel(struct client *c, int argc, char **argv)
 	if (options_take(&o, "j", 2, 3, argc, argv) != 0)
 		return 2;
 	q.queue = o.argv[0];
-	q.tail = o.argv[1];
+	q.key = o.argv[1];
 	if (o.argc > 2) {
-		q.request = strtoull(o.argv[2], &end, 10);
-		if (*end != '\0' || q.request == 0)
+		q.job = strtoull(o.argv[2], &end, 10);
+		if (*end != '\0' || q.job == 0)
 			return bad_usage("\"%s\" is no request", o.argv[2]);
 	}
 	r = ask(c, "/ringpost.v1.Admin/Cancel", &q.base, &ringpost__v1__cancel_reply__descriptor);
@@ -514,7 +515,7 @@ int job_cancel(struct client *c, int argc, char **argv)
 	if (o.json)
 		rc = json_answer("ringpost.job_cancel", &r->base);
 	else
-		printf("%u requests cancelled\n", r->requests);
+		printf("%u requests cancelled\n", r->jobs);
 	ringpost__v1__cancel_reply__free_unpacked(r, NULL);
 	return rc;
 }

@@ -37,10 +37,10 @@ static int print_reload(const Ringpost__V1__ReloadReply *r)
 		return 1;
 	}
 	for (size_t i = 0; i < r->n_changed; i++)
-		printf("%s: %s -> %s\n", r->changed[i]->knob, r->changed[i]->was,
+		printf("%s: %s -> %s\n", r->changed[i]->option, r->changed[i]->was,
 			r->changed[i]->is);
 	for (size_t i = 0; i < r->n_kept; i++)
-		printf("%s: %s stays, %s wants a restart\n", r->kept[i]->knob, r->kept[i]->was,
+		printf("%s: %s stays, %s wants a restart\n", r->kept[i]->option, r->kept[i]->was,
 			r->kept[i]->is);
 	printf("%zu changed, %zu want a restart, %" PRIu32 " as before\n", r->n_changed, r->n_kept,
 		r->unchanged);
@@ -88,7 +88,7 @@ int log_levels(struct client *c, int argc, char **argv)
 	for (size_t i = 0; i < r->n_levels && !o.json; i++) {
 		char(*row)[TABLE_CELL_SIZE] = table_row(&t);
 
-		snprintf(row[0], TABLE_CELL_SIZE, "%s", r->levels[i]->subject);
+		snprintf(row[0], TABLE_CELL_SIZE, "%s", r->levels[i]->component);
 		snprintf(row[1], TABLE_CELL_SIZE, "%s", r->levels[i]->level);
 		snprintf(row[2], TABLE_CELL_SIZE, "%s", r->levels[i]->configured);
 	}

@@ -36,7 +36,7 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 		printf("  cluster    none\n");
 	printf("  queues     %u known, %u dispatched here\n", r->queues, r->dispatched);
 	printf("  messages   %u, %s bytes\n", r->messages, text_bytes(t[1], r->message_bytes));
-	printf("  consumers  %u here, %u deliveries not acknowledged\n", r->consumers, r->holds);
+	printf("  consumers  %u here, %u deliveries not acknowledged\n", r->consumers, r->unacked);
 	printf("  streams    %u open\n", r->streams);
 	printf("  clients    %u connections; %" PRIu64 " keys, revision %" PRIu64 "\n",
 		r->connections, r->keys, r->revision);
@@ -126,7 +126,7 @@ static void place_print(const Ringpost__V1__RoutePlace *p)
 		if (h->from == h->to)
 			printf("at node %" PRIu64, h->from);
 		else
-			printf("node %" PRIu64 " -> node %" PRIu64 ", %s", h->from, h->to, h->way);
+			printf("node %" PRIu64 " -> node %" PRIu64 ", %s", h->from, h->to, h->path);
 		printf(", peer RPCs: %u\n", h->rpcs);
 	}
 	printf("    cost in peer RPCs: a message %u, its acknowledge %u", p->cost_put, p->cost_ack);
@@ -148,7 +148,7 @@ static void bus_print(const Ringpost__V1__RouteReply *r)
 			p->name[0] ? " " : "", p->name, p->state, p->consumers);
 		for (size_t k = 0; k < p->n_hops; k++)
 			printf("    %-8sat node %" PRIu64 ", %s\n", p->hops[k]->step,
-				p->hops[k]->from, p->hops[k]->way);
+				p->hops[k]->from, p->hops[k]->path);
 	}
 	printf("messages that wait: %u, in flight here %u\n", r->depth, r->in_flight);
 }

@@ -125,10 +125,10 @@ static void rates_fill(struct top_look *l, const struct top_look *before)
 		if (!was)
 			continue;
 		x->puts = rate(top_puts(x->v), top_puts(was->v), ns);
-		x->accepts = rate(x->v->accepts, was->v->accepts, ns);
+		x->written = rate(x->v->written, was->v->written, ns);
 		x->acks = rate(x->v->acks, was->v->acks, ns);
 		l->sum.puts += x->puts;
-		l->sum.accepts += x->accepts;
+		l->sum.written += x->written;
 		l->sum.acks += x->acks;
 	}
 	for (size_t i = 0; i < l->consumer_count; i++) {
@@ -141,7 +141,7 @@ static void rates_fill(struct top_look *l, const struct top_look *before)
 
 		if (!was)
 			continue;
-		x->offers = rate(x->v->offers, was->v->offers, x->at_ns - was->at_ns);
+		x->deliveries = rate(x->v->deliveries, was->v->deliveries, x->at_ns - was->at_ns);
 		x->acks = rate(x->v->acks, was->v->acks, x->at_ns - was->at_ns);
 	}
 }
@@ -178,9 +178,9 @@ static json_t *queue_json(const struct top_queue *x)
 
 	json_object_del(o, "counters");
 	json_object_del(o, "wait_times");
-	json_object_del(o, "accept_times");
+	json_object_del(o, "write_times");
 	json_object_set_new(o, "puts_per_s", json_real(x->puts));
-	json_object_set_new(o, "deliveries_per_s", json_real(x->accepts));
+	json_object_set_new(o, "deliveries_per_s", json_real(x->written));
 	json_object_set_new(o, "acks_per_s", json_real(x->acks));
 	return o;
 }
@@ -189,7 +189,7 @@ static json_t *consumer_json(const struct top_consumer *x)
 {
 	json_t *o = json_message(&x->v->base);
 
-	json_object_set_new(o, "deliveries_per_s", json_real(x->offers));
+	json_object_set_new(o, "deliveries_per_s", json_real(x->deliveries));
 	json_object_set_new(o, "acks_per_s", json_real(x->acks));
 	return o;
 }
@@ -207,7 +207,7 @@ static int look_json(const struct top_look *l)
 	json_object_set_new(root, "interval_s", json_real(l->interval_s));
 	json_object_set_new(root, "status", json_message(&l->status->base));
 	json_object_set_new(root, "puts_per_s", json_real(l->sum.puts));
-	json_object_set_new(root, "deliveries_per_s", json_real(l->sum.accepts));
+	json_object_set_new(root, "deliveries_per_s", json_real(l->sum.written));
 	json_object_set_new(root, "acks_per_s", json_real(l->sum.acks));
 	json_object_set_new(root, "more", json_boolean(l->more));
 	json_object_set_new(root, "queues", queues);

@@ -16,13 +16,13 @@
 struct top_queue {
 	const Ringpost__V1__QueueView *v;
 	uint64_t at_ns;
-	double puts, accepts, acks;
+	double puts, written, acks;
 };
 
 struct top_consumer {
 	const Ringpost__V1__ConsumerView *v;
 	uint64_t at_ns;
-	double offers, acks;
+	double deliveries, acks;
 };
 
 /** Pages of one look at the node, and rows that point into them. */
@@ -41,7 +41,7 @@ struct top_look {
 /** What a queue took in: where it is dispatched, all that was indexed. */
 static inline uint64_t top_puts(const Ringpost__V1__QueueView *v)
 {
-	return v->here ? v->indexed : v->puts;
+	return v->here ? v->enqueued : v->puts;
 }
 
 /** What the keys chose. */

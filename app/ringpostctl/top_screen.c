@@ -42,7 +42,7 @@ static int queue_order(const void *a, const void *b)
 		d = by_number(x->puts, y->puts);
 		break;
 	case 'd':
-		d = by_number(x->accepts, y->accepts);
+		d = by_number(x->written, y->written);
 		break;
 	case 'a':
 		d = by_number(x->acks, y->acks);
@@ -51,7 +51,7 @@ static int queue_order(const void *a, const void *b)
 		d = by_number(x->v->messages, y->v->messages);
 		break;
 	case 'w':
-		d = by_number((double)x->v->waiting_oldest_ns, (double)y->v->waiting_oldest_ns);
+		d = by_number((double)x->v->ready_oldest_ns, (double)y->v->ready_oldest_ns);
 		break;
 	case 'f':
 		d = by_number((double)x->v->in_flight_oldest_ns, (double)y->v->in_flight_oldest_ns);
@@ -78,13 +78,13 @@ static int consumer_order(const void *a, const void *b)
 	switch (order->sort) {
 	case 'p':
 	case 'd':
-		d = by_number(x->offers, y->offers);
+		d = by_number(x->deliveries, y->deliveries);
 		break;
 	case 'a':
 		d = by_number(x->acks, y->acks);
 		break;
 	case 'm':
-		d = by_number(x->v->outstanding, y->v->outstanding);
+		d = by_number(x->v->unacked, y->v->unacked);
 		break;
 	case 'w':
 	case 'f':
@@ -164,7 +164,7 @@ static void head_write(const struct page *p, const struct top_look *l)
 		s->consumers, s->buffers_free, s->buffers);
 	if (l->interval_s > 0)
 		line(p, "puts/s %s, deliveries/s %s, acks/s %s, over %.1f s%s",
-			text_rate(t[0], l->sum.puts), text_rate(t[1], l->sum.accepts),
+			text_rate(t[0], l->sum.puts), text_rate(t[1], l->sum.written),
 			text_rate(t[2], l->sum.acks), l->interval_s,
 			l->more ? "; of the queues looked at, and there are more" : "");
 	else
@@ -183,8 +183,8 @@ static void queues_write(const struct page *p, const struct top_look *l, size_t 
 
 		line(p, "%-*s %9s %9s %9s %9u %9u %9u %8s %8s %9s %u+%u%s", NAME_WIDTH,
 			text_name(t[0], x->v->name), text_rate(t[1], x->puts),
-			text_rate(t[2], x->accepts), text_rate(t[3], x->acks), x->v->messages,
-			x->v->waiting, x->v->in_flight, text_age(t[4], x->v->waiting_oldest_ns),
+			text_rate(t[2], x->written), text_rate(t[3], x->acks), x->v->messages,
+			x->v->ready, x->v->in_flight, text_age(t[4], x->v->ready_oldest_ns),
 			text_age(t[5], x->v->in_flight_oldest_ns), text_bytes(t[6], x->v->bytes),
 			x->v->consumers_local, x->v->consumers_remote,
 			x->v->here ? "" : ", dispatched elsewhere");
@@ -205,8 +205,8 @@ static void consumers_write(const struct page *p, const struct top_look *l, size
 		else
 			snprintf(t[4], TABLE_CELL_SIZE, "%" PRIu64, x->v->node);
 		line(p, "%-*s %-36s %9s %9s %9u %9u %8s %-12s %s", NAME_WIDTH,
-			text_name(t[0], x->v->queue), x->v->uuid, text_rate(t[1], x->offers),
-			text_rate(t[2], x->acks), RP_MAX(x->v->outstanding, x->v->holds),
+			text_name(t[0], x->v->queue), x->v->uuid, text_rate(t[1], x->deliveries),
+			text_rate(t[2], x->acks), RP_MAX(x->v->unacked, x->v->local_unacked),
 			x->v->prefetch, text_age(t[3], x->v->oldest_ns), x->v->state, t[4]);
 	}
 }

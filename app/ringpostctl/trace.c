@@ -37,7 +37,7 @@ static void trace_print(const Ringpost__V1__Trace *t)
 	struct table table;
 	uint64_t before_ns = 0;
 
-	printf("message %" PRIu64 ", tail %s, %" PRIu64 " bytes: ", t->idx, ESCAPED(t->tail),
+	printf("message %" PRIu64 ", tail %s, %" PRIu64 " bytes: ", t->id, ESCAPED(t->key),
 		t->size);
 	printf(t->ended ? "ended %.1f us after its put\n" : "put %.1f us ago\n",
 		(double)t->age_ns / RP_NS_PER_US);
@@ -139,14 +139,14 @@ int trace(struct client *c, int argc, char **argv)
 	if (options_take(&o, "jnt", 1, 2, argc, argv) != 0)
 		return 2;
 	q.queue = o.argv[0];
-	if (o.argc > 1 && !index_take(o.argv[1], &q.idx))
+	if (o.argc > 1 && !index_take(o.argv[1], &q.id))
 		return bad_usage("\"%s\" is no index of a message", o.argv[1]);
-	if (q.idx && (o.count || o.seconds >= 0))
+	if (q.id && (o.count || o.seconds >= 0))
 		return bad_usage("--count and --seconds are for messages that are to come");
 	if (o.count > TRACES_MAX)
 		return bad_usage("--count: %u at most", TRACES_MAX);
-	q.next = q.idx ? 0 : RP_MAX(o.count, 1u);
-	r = q.idx ? trace_ask(c, &q) : trace_wait(c, &q, o.seconds >= 0 ? o.seconds : WAIT_S);
+	q.next = q.id ? 0 : RP_MAX(o.count, 1u);
+	r = q.id ? trace_ask(c, &q) : trace_wait(c, &q, o.seconds >= 0 ? o.seconds : WAIT_S);
 	if (!r)
 		return 1;
 	rc = reply_print(r, o.json);

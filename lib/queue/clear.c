@@ -186,14 +186,14 @@ uint32_t rp_queue_messages(const struct rp_queues *qs, struct rp_span name, uint
 	for (unsigned i = 0; i < LANE_COUNT; i++) {
 		const struct rp_list *lane = lane_at(q, i);
 
-		if (lane && !look_through(&l, lane, "waiting"))
+		if (lane && !look_through(&l, lane, "ready"))
 			return l.count;
 	}
 	if (q->more && (!look_through(&l, &q->more->delayed, "delayed") ||
-			       !look_through(&l, &q->more->ending, "ending")))
+			       !look_through(&l, &q->more->ending, "dead-lettering")))
 		return l.count;
 	rp_list_foreach (n, &q->consumers) {
-		if (!look_through(&l, &rp_list_entry(n, struct consumer, link)->bound, "held"))
+		if (!look_through(&l, &rp_list_entry(n, struct consumer, link)->bound, "unacked"))
 			break;
 	}
 	return l.count;

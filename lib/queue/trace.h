@@ -28,19 +28,19 @@ struct rp_queues;
 /** X(name, word): `consumer` in brackets where the step is about one. */
 #define RP_QUEUE_STEPS(X)                                                                         \
 	X(PUT, "put")		 /* a node took it from its client */                             \
-	X(INDEXED, "indexed")	 /* the dispatcher, this node, took it into the queue */          \
-	X(OFFERED, "offered")	 /* bound to the consumer, and sent to its node */                \
+	X(INDEXED, "enqueued")	 /* the dispatcher, this node, took it into the queue */          \
+	X(OFFERED, "delivered")	 /* bound to the consumer, and sent to its node */                \
 	X(SENT_AGAIN, "resent")	 /* to the same consumer, which may not have got it */            \
-	X(TAKEN, "taken")	 /* the consumer's node has it */                                 \
+	X(TAKEN, "hop ack")	 /* the consumer's node has it */                                 \
 	X(WRITTEN, "written")	 /* it is in the client's connection */                           \
-	X(LATE, "not accepted")	 /* the accept timeout is over */                                 \
+	X(LATE, "write timeout") /* the accept timeout is over */                                 \
 	X(REJECTED, "rejected")	 /* by the consumer */                                            \
 	X(RETURNED, "returned")	 /* the consumer has it no more: it waits again */                \
 	X(ACKED, "acknowledged") /* the end, as what follows */                                   \
-	X(DIED, "ended")	 /* its word says why */                                          \
+	X(DIED, "finished")	 /* its word says why */                                          \
 	X(PURGED, "purged")	 /* by an operator */                                             \
 	X(HANDED,                                                                                 \
-		"handed over") /* to the dispatcher that is newer, which knows what came later */ \
+		"transferred") /* to the dispatcher that is newer, which knows what came later */ \
 	X(GONE, "gone")	       /* in another way, soon after the step before */
 
 enum rp_queue_step {

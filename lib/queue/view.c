@@ -13,7 +13,7 @@ static const char *host_state(const struct host *h)
 {
 	if (!h->open)
 		return rp_list_empty(&h->timer) ? "closed by the server" : "resuming";
-	return h->stalled ? "no room" : NULL;
+	return h->stalled ? "backpressure" : NULL;
 }
 
 static const char *consumer_state(const struct rp_queues *qs, const struct consumer *c)
@@ -23,7 +23,7 @@ static const char *consumer_state(const struct rp_queues *qs, const struct consu
 	if (text)
 		return text;
 	if (consumer_is_apart(qs, c))
-		return "kept apart";
+		return "zone-isolated";
 	/* Only the dispatcher offers; what other nodes know of it is where it is. */
 	if (!c->q->own)
 		return c->host ? "open" : "known";
@@ -31,18 +31,18 @@ static const char *consumer_state(const struct rp_queues *qs, const struct consu
 	case PAUSE_RETRY:
 		return "retry";
 	case PAUSE_STALL:
-		return "no room";
+		return "backpressure";
 	case PAUSE_SUSPENDED:
 		return "suspended";
 	case PAUSE_DOUBT:
-		return "in doubt";
+		return "suspect";
 	case PAUSE_PATH:
 		return "unreachable";
 	case PAUSE_NONE:
 		break;
 	}
 	if (c->away || !c->life)
-		return "away";
+		return "detached";
 	return c->outstanding >= c->prefetch ? "full" : "ready";
 }
 

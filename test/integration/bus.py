@@ -93,7 +93,7 @@ def explained(node, source, storage, peer=None):
     w = node.watch(key)
     delivered = w.wait("waits")
     me = str(json.loads(node.ctl("status", "-j"))["node"])
-    assert node.etcdctl("get", key).stdout.splitlines()[1] == f"{me};prefetch=3"
+    assert node.etcdctl("get", key).stdout.splitlines()[1] == f"{int(me, 16)};prefetch=3"
     now = route(node, source, "calc.who")
     assert (now["consumers_local"], now["depth"], now["in_flight"], now["dispatcher"]) == (1, 0, 1, "0"), now
     assert [(p["node"], p["consumers"], [h["step"] for h in p["hops"]]) for p in now["places"]] == [

@@ -64,7 +64,7 @@ def place(nodes, queue, dispatcher, consumer):
 
 def explained(node, queue, at):
     r = json.loads(node.ctl("route", "explain", queue, "-j"))
-    p, = [p for p in r["places"] if p["node"] == str(node_id(at)) and p["consumers"] > 0]
+    p, = [p for p in r["places"] if p["node"] == f"{node_id(at):x}" and p["consumers"] > 0]
     return p["cost_put"], p["cost_ack"]
 
 

@@ -28,7 +28,7 @@ SOURCE = pathlib.Path(sys.argv[2])
 
 def node_id(node):
     bits = uuid.UUID(node.uuid).int
-    return str(bits >> 64 ^ bits & (1 << 64) - 1)
+    return f"{bits >> 64 ^ bits & (1 << 64) - 1:x}"
 
 
 def program(node, *words):
@@ -40,7 +40,7 @@ def valid(name, text):
     schema = json.loads((SOURCE / "docs/reference/schema" / f"{name}.schema.json").read_text())
     jsonschema.Draft202012Validator.check_schema(schema)
     jsonschema.Draft202012Validator(schema).validate(value)
-    assert value["kind"] == f"ringpost.{name}" and value["version"] == 1, value
+    assert value["kind"] == f"ringpost.{name}" and value["version"] == 2, value
     return value
 
 
@@ -90,25 +90,25 @@ def held(a, b, putter):
     wait_until("both are held", 10, lambda: ask(b, "queues", "queues", "far", "-x")["queues"][0]["in_flight"] == 2)
     wait_until("a client has each", 10, lambda: "PUT" in v.lines() and "PUT" in w.lines())
     rows = ask(b, "queue_peek", "queue", "peek", "far")["messages"]
-    row, = [m for m in rows if m["holder"] == worker]
-    wait_until("B has heard of it", 10, lambda: "written" in words_of(ask(b, "trace", "trace", "far", row["idx"])["traces"][0]))
-    shown = ask(b, "trace", "trace", "far", row["idx"])
+    row, = [m for m in rows if m["consumer"] == worker]
+    wait_until("B has heard of it", 10, lambda: "written" in words_of(ask(b, "trace", "trace", "far", row["id"])["traces"][0]))
+    shown = ask(b, "trace", "trace", "far", row["id"])
     one, = shown["traces"]
-    assert shown["queue"] == "far" and one["idx"] == row["idx"] and not one["ended"], shown
-    assert words_of(one) == ["put", "indexed", "offered", "written"], one
+    assert shown["queue"] == "far" and one["id"] == row["id"] and not one["ended"], shown
+    assert words_of(one) == ["put", "enqueued", "delivered", "written"], one
     assert [s["node"] for s in one["steps"]] == [node_id(a), node_id(b), node_id(a), node_id(a)], one
     assert one["steps"][2]["consumer"] == worker and one["steps"][2]["attempt"] == 1, one
     # Over the link and into the socket: it takes some time, and little.
     assert 0 < one["steps"][3]["at_ns"] < one["age_ns"] < 60_000_000_000, one
-    assert one["size"] == len("walk 0") and one["tail"] == row["tail"], one
-    a.etcdctl("del", f"/q/far/consumer/{worker}/{row['idx']}/{row['tail']}")
-    wait_until("its end is seen", 10, lambda: ask(b, "trace", "trace", "far", row["idx"])["traces"][0]["ended"])
-    one, = ask(b, "trace", "trace", "far", row["idx"])["traces"]
+    assert one["size"] == len("walk 0") and one["key"] == row["key"], one
+    a.etcdctl("del", f"/q/far/consumer/{worker}/{row['id']}/{row['key']}")
+    wait_until("its end is seen", 10, lambda: ask(b, "trace", "trace", "far", row["id"])["traces"][0]["ended"])
+    one, = ask(b, "trace", "trace", "far", row["id"])["traces"]
     assert words_of(one)[-1] == "acknowledged" and one["age_ns"] == one["steps"][-1]["at_ns"], one
-    text = b.ctl("trace", "far", row["idx"])
-    assert re.search(r"written +1 +\d+ +" + worker, text) and "ended" in text.splitlines()[0], text
+    text = b.ctl("trace", "far", row["id"])
+    assert re.search(r"written +1 +n0 +" + worker, text) and "ended" in text.splitlines()[0], text
     print("  " + text.replace("\n", "\n  "))
-    refused(a, 1, "send the request there", "trace", "far", row["idx"])
+    refused(a, 1, "send the request there", "trace", "far", row["id"])
     refused(b, 1, "no such message on this node", "trace", "far", "7")
     refused(b, 1, "no such queue on this node", "trace", "nobody")
     refused(b, 1, "no message came", "trace", "far", "--seconds", "0.2")
@@ -139,9 +139,9 @@ def next_ones(a, b, putter):
     out = p.communicate(timeout=30)[0]
     assert p.returncode == 0, out
     got = valid("trace", out)
-    assert [t["tail"] for t in got["traces"]] == ["next-0", "next-1"], got
+    assert [t["key"] for t in got["traces"]] == ["next-0", "next-1"], got
     # Its only consumer does not want it: it waits, when the time is over.
-    assert words_of(got["traces"][0])[:6] == ["put", "indexed", "offered", "written", "rejected", "returned"], got
+    assert words_of(got["traces"][0])[:6] == ["put", "enqueued", "delivered", "written", "rejected", "returned"], got
     assert got["traces"][1]["ended"] and words_of(got["traces"][1])[-1] == "acknowledged", got
 
 
@@ -239,9 +239,9 @@ COUNTERS = {
     "depth": ("queue_messages queue_depth", "messages"),
     "bytes": ("queue_bytes", "bytes"),
     "in flight": ("queue_in_flight queue_local_unacked", "in_flight"),
-    "age of the oldest": ("queue_ready_oldest_seconds queue_in_flight_oldest_seconds", "waiting_oldest_ns in_flight_oldest_ns"),
+    "age of the oldest": ("queue_ready_oldest_seconds queue_in_flight_oldest_seconds", "ready_oldest_ns in_flight_oldest_ns"),
     "time in queue": ("queue_wait_seconds_count", "wait_mean_ns wait_max_ns wait_times"),
-    "accept time": ("queue_write_seconds_count", "accept_mean_ns accept_times"),
+    "accept time": ("queue_write_seconds_count", "write_mean_ns write_times"),
 }
 
 
@@ -260,7 +260,7 @@ def counters(b):
     assert set(one["counters"]) == set(listed) and len(listed) > 30, one["counters"]
     assert one["counters"]["acks"] == one["acks"] == 3 and one["counters"]["rejects"] == 1, one
     rows = ask(b, "queue_show", "queue", "show", "far", "-d", "0.1")["consumers"]
-    assert sum(x["offers"] for x in rows) >= 4 and sum(x["acks"] for x in rows) >= 2, rows
+    assert sum(x["deliveries"] for x in rows) >= 4 and sum(x["acks"] for x in rows) >= 2, rows
     assert any(x["oldest_ns"] > 0 for x in rows), rows
     text = b.ctl("queue", "show", "far", "-d", "0.1")
     assert "a second" in text and re.search(r"^  acks +3 ", text, re.M) and "DELIVERIES/s" in text, text

@@ -73,7 +73,7 @@ def each_link(c, k, secure):
             assert a["local"] == b["peer"] and a["peer"] == b["local"] and a["dialed"] != b["dialed"], (a, b)
             assert a["transport"] == ("tcp" if c.port else "ktcp") and a["port"] == 0, a
             assert a["placement"] == mine["placement"], a
-            if a["placement"] in ("rss", "hand-over"):
+            if a["placement"] in ("rss", "redirect"):
                 assert a["in_range"] == (a["shard"] * k // SHARDS == a["link"]) is True, a
                 assert a["aimed"] == a["dialed"], a
             assert a["bytes_sent"] > 0 and a["bytes_received"] > 0, a
@@ -106,7 +106,7 @@ def bundle(binaries, port, k, kind=Cluster):
             (link,) = links_of(n)
             assert link["state"] == "up" and len(link["shards"]) == k, link
             # Each link lies in its range of shards, at both ends, where all shards have stacks.
-            if link["placement"] in ("rss", "hand-over"):
+            if link["placement"] in ("rss", "redirect"):
                 assert [s * k // SHARDS for s in link["shards"]] == list(range(k)), link
             else:
                 assert len(set(link["shards"])) == 1, link
@@ -144,7 +144,7 @@ def another_k(binaries, port):
         for n, text in zip(c.nodes, ("links.per_peer: 2 here, 4 there", "links.per_peer: 4 here, 2 there")):
             wait_until("both say why", 10, lambda n=n, text=text: links_of(n)[0]["obstacle"] == text)
             peer = links_of(n)[0]
-            said = f"no link to node {peer['name']} ({int(peer['node']):x}): {text}"
+            said = f"no link to node {peer['name']} ({peer['node']}): {text}"
             wait_until("so does the log", 5, lambda n=n, said=said: said in n.log_text())
         # The unary path carries what there is meanwhile.
         w = c.nodes[1].watch(f"/q/k/consumer/{uuid.uuid4()}")

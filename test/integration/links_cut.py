@@ -162,7 +162,7 @@ def by_reason(node, name):
 
 def acceptor(c):
     """The two nodes, that which accepts behind, and where it listens."""
-    low, high = sorted(c.nodes, key=lambda n: int(json.loads(n.ctl("links", "-j"))["node"]))
+    low, high = sorted(c.nodes, key=lambda n: int(json.loads(n.ctl("links", "-j"))["node"], 16))
     net, port = ("10.77.0", 7400) if c.port else ("10.99.0", high.link_port)
     return low, high, ["%s.%d" % (net, high.index + 1), str(port)]
 
@@ -200,7 +200,7 @@ def wrong_secret(c):
 
 
 def secret(host, port, cluster, low, high):
-    nodes = [int(n).to_bytes(8, "little") for n in (low, high)]
+    nodes = [int(n, 16).to_bytes(8, "little") for n in (low, high)]
     hello = (b"\x01\x01\x58\x00" + uuid.UUID(cluster).bytes + nodes[0] + nodes[1] + b"\x07" * 8
              + b"\xff" * 7 + b"\x00" + os.urandom(32) + b"\x02\x00\x00\x00")
     got = 0

@@ -22,7 +22,7 @@ MANY = 1800  # queues on three shards: more than a page of 512 on some
 
 def node_id(node):
     bits = uuid.UUID(node.uuid).int
-    return str(bits >> 64 ^ bits & (1 << 64) - 1)
+    return f"{bits >> 64 ^ bits & (1 << 64) - 1:x}"
 
 
 def ask(node, *words):
@@ -34,7 +34,7 @@ def ask(node, *words):
     jsonschema.Draft202012Validator.check_schema(schema)
     jsonschema.Draft202012Validator(schema).validate(value)
     assert value["kind"] == f"ringpost.{name}" and value["node"] == node_id(node), value
-    assert value["version"] == 1, value
+    assert value["version"] == 2, value
     return value
 
 
@@ -69,7 +69,7 @@ def show_status(a, b, c):
     assert one["name"] == "n1" and one["state"] == "ready" and one["node_version"], one
     assert one["peers"] == one["peers_online"] == one["links_up"] == 2, one
     assert one["messages"] == 8 and one["dispatched"] == 1 and one["consumers"] == 1, one
-    assert one["holds"] == 2 and one["keys"] > 0 and one["uptime_ns"] > 0, one
+    assert one["unacked"] == 2 and one["keys"] > 0 and one["uptime_ns"] > 0, one
     assert 0 < one["buffers_free"] < one["buffers"], one
     assert ask(a, "status")["dispatched"] == ask(c, "status")["dispatched"] == 0
     text = b.ctl("status")
@@ -86,28 +86,28 @@ def show_nodes(a, b, c):
     assert all(n["connected"] and n["link_up"] and n["synced_ago_ns"] > 0 for n in others), rows
     links = ask(a, "links")["links"]
     assert {x["node"] for x in links} == {node_id(b), node_id(c)}, links
-    assert all(x["state"] == "up" and x["unary"] and x["rtt_ns"] > 0 for x in links), links
+    assert all(x["state"] == "up" and x["grpc_up"] and x["rtt_ns"] > 0 for x in links), links
     assert {x["name"] for x in links} == {"n1", "n2"}, links
     print("  " + a.ctl("nodes").replace("\n", "\n  ") + a.ctl("links").replace("\n", "\n  "))
 
 
 def show_queues(a, b, c, consumers):
     here, = ask(b, "queues", "jobs")["queues"]
-    assert here["here"] and here["messages"] == 8 and here["waiting"] == 3, here
-    assert here["in_flight"] == 5 and here["indexed"] == 8 and here["acks"] == 0, here
+    assert here["here"] and here["messages"] == 8 and here["ready"] == 3, here
+    assert here["in_flight"] == 5 and here["enqueued"] == 8 and here["acks"] == 0, here
     assert (here["consumers_local"], here["consumers_remote"]) == (1, 1), here
-    assert here["waiting_oldest_ns"] > 0 and here["in_flight_oldest_ns"] > 0, here
+    assert here["ready_oldest_ns"] > 0 and here["in_flight_oldest_ns"] > 0, here
     there, = ask(a, "queues", "jo")["queues"]
     assert not there["here"] and there["dispatcher"] == node_id(b), there
     assert ask(a, "queues", "jo", "--exact")["queues"] == ask(a, "queues", "nobody")["queues"] == []
     rows = {x["uuid"]: x for x in ask(b, "consumers")["consumers"]}
     one, other = rows[str(consumers[0])], rows[str(consumers[1])]
     assert one["here"] and one["node"] == node_id(b) and one["state"] == "full", one
-    assert one["outstanding"] == one["holds"] == one["prefetch"] == 2, one
-    assert not other["here"] and other["node"] == node_id(c) and other["outstanding"] == 3, other
+    assert one["unacked"] == one["local_unacked"] == one["prefetch"] == 2, one
+    assert not other["here"] and other["node"] == node_id(c) and other["unacked"] == 3, other
     assert other["match"] == "job" and other["state"] == "full", other
     rows = {x["uuid"]: x for x in ask(c, "consumers", "jobs")["consumers"]}
-    assert rows[str(consumers[1])]["holds"] == 3 and rows[str(consumers[1])]["state"] == "open", rows
+    assert rows[str(consumers[1])]["local_unacked"] == 3 and rows[str(consumers[1])]["state"] == "open", rows
     assert "full" in b.ctl("consumers") and "this node" in b.ctl("queues")
 
 
@@ -118,7 +118,7 @@ def show_streams(a, b, c):
     rows = {(x["direction"], x["kind"], x["node"]) for x in ask(b, "streams", "jobs")["streams"]}
     assert rows == {("in", "forward", node_id(a)), ("out", "deliver", node_id(c))}, rows
     link, = [x for x in ask(b, "links")["links"] if x["node"] == node_id(c)]
-    assert (link["streams_out"], link["streams_in"], link["unary_queues"]) == (1, 0, 0), link
+    assert (link["streams_out"], link["streams_in"], link["fallback_queues"]) == (1, 0, 0), link
     print("  " + b.ctl("streams").replace("\n", "\n  "))
 
 
@@ -132,7 +132,7 @@ def explain(a, b, c):
     assert r["state"] == "online" and not r["dispatching_here"] and r["reply_to"] == "answers", r
     places = {p["node"]: p for p in r["places"]}
     near, far = places[node_id(b)], places[node_id(c)]
-    assert [(h["step"], h["way"], h["rpcs"]) for h in near["hops"]] == [
+    assert [(h["step"], h["path"], h["rpcs"]) for h in near["hops"]] == [
         ("put", "local", 0), ("forward", "stream", 1), ("deliver", "local", 0)], near
     assert [(h["step"], h["to"], h["rpcs"]) for h in far["hops"]] == [
         ("put", node_id(a), 0), ("forward", node_id(b), 1), ("deliver", node_id(c), 1)], far
@@ -157,7 +157,7 @@ def many_queues(a, c):
     names = [q["name"] for q in ask(a, "queues", "many-")["queues"] if q["here"]]
     assert len(names) == MANY and set(names) == {f"many-{i}" for i in range(MANY)}, len(names)
     one, = ask(a, "queues", "many-1799", "-x")["queues"]
-    assert one["messages"] == one["waiting"] == 1, one
+    assert one["messages"] == one["ready"] == 1, one
     lines = a.ctl("queues").splitlines()
     assert len(lines) == MANY + 3, lines[:5]  # a head, jobs and answers
     c.wait_dispatcher("many-1799")
@@ -167,11 +167,11 @@ def many_queues(a, c):
 
 def log_levels(a):
     def levels():
-        return {x["subject"]: x["level"] for x in ask(a, "log")["levels"]}
+        return {x["component"]: x["level"] for x in ask(a, "log")["levels"]}
 
     before = levels()
     assert set(before.values()) == {"info"} and "tcp" in before, before
-    got = {x["subject"]: x["level"] for x in ask(a, "log", "link=debug", "repl=trace")["levels"]}
+    got = {x["component"]: x["level"] for x in ask(a, "log", "link=debug", "repl=trace")["levels"]}
     assert got == dict(before, link="debug", repl="trace") == levels(), got
     ask(a, "log", "error")
     assert set(levels().values()) == {"error"}

@@ -178,8 +178,8 @@ def operators(a, b):
     wait_until("five dead letters", 10, lambda: len(
         ask(home, "queue_peek", "dead-letters", "list", "dead")["messages"]) == 5)
     listed = ask(home, "queue_peek", "dead-letters", "list", "dead", "-n", "2")["messages"]
-    assert [(m["dead_letter"]["queue"], m["dead_letter"]["reason"], m["tail"], m["state"]) for m in listed] == \
-        [("short", "expired", f"back-{i}", "waiting") for i in range(2)], listed
+    assert [(m["dead_letter"]["queue"], m["dead_letter"]["reason"], m["key"], m["state"]) for m in listed] == \
+        [("short", "expired", f"back-{i}", "ready") for i in range(2)], listed
     assert base64.b64decode(listed[0]["value"]).endswith(b"\nagain-0\n\x01"), listed
     print("\n".join("  " + x for x in home.ctl("dead-letters", "list", "dead").splitlines()[:2]))
     refused(other, "send the request there", "queue", "peek", "dead")
@@ -196,7 +196,7 @@ def operators(a, b):
         """The queue may be on its way to its consumer's node just now."""
         held = ask(a if ask(a, "queue_show", "queue", "show", "short", "-d", "0")["queue"]["here"] else b,
                    "queue_peek", "queue", "peek", "short")["messages"]
-        assert [m["state"] for m in held] == ["held"] * 3 and all(m["holder"] in w.process.args[-1] for m in held), held
+        assert [m["state"] for m in held] == ["unacked"] * 3 and all(m["consumer"] in w.process.args[-1] for m in held), held
         return True
     wait_until("its consumer holds them", 10, are_held)
     w.stop()
@@ -213,7 +213,7 @@ def raw(a):
     assert head["raw"] is True and head["queue"].startswith("raw\u00ff"), head
     refused(a, "1 messages were not replayed", "dead-letters", "replay", "dead-raw")
     wait_until("it stays", 10, lambda: [m["state"] for m in ask(
-        a, "queue_peek", "queue", "peek", "dead-raw")["messages"]] == ["waiting"])
+        a, "queue_peek", "queue", "peek", "dead-raw")["messages"]] == ["ready"])
 
 
 def main():

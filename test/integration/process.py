@@ -207,7 +207,7 @@ def cancels(a, b):
     job, m = w.assigned(b"three")
     listed = [json.loads(n.ctl("job", "list", "cancels", "-j"))["jobs"] for n in (a, b)
               if json.loads(n.ctl("queues", "cancels", "-x", "-j"))["queues"][0]["here"]]
-    assert [x["tail"].encode() for x in listed[0]] == [m.tail] and listed[0][0]["holder"] == w.uuid, listed
+    assert [x["key"].encode() for x in listed[0]] == [m.tail] and listed[0][0]["consumer"] == w.uuid, listed
     assert 0 < listed[0][0]["left_us"] <= 20_000_000, listed
     assert a.ctl("job", "cancel", "cancels", m.tail.decode()) == "1 requests cancelled\n"
     r.failed("CANCELLED")

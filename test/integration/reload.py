@@ -196,7 +196,7 @@ def every_option(a, source):
             a.extra[name] = value
         a.write_config()
         said = json.loads(a.ctl("reload", "-j"))
-        changed, kept = ({x["knob"]: x for x in said[k]} for k in ("changed", "kept"))
+        changed, kept = ({x["option"]: x for x in said[k]} for k in ("changed", "kept"))
         if change == "LIVE":
             assert said["done"] and path in changed and path not in kept, (path, value, said)
         else:
@@ -206,7 +206,7 @@ def every_option(a, source):
         a.extra = before
         a.write_config()
         said = json.loads(a.ctl("reload", "-j"))
-        back = [x["knob"] for x in said["changed"]]
+        back = [x["option"] for x in said["changed"]]
         assert said["done"] and back == ([path] if change == "LIVE" else []), (path, said)
         a.etcdctl("put", "still", path)
         assert value_of(a, "still") == path

@@ -117,7 +117,7 @@ def who_writes(ch, binaries):
 
 def sinks_record(node, writer):
     """A sink's own record can be read everywhere, and no client takes its place."""
-    me = str(json.loads(writer.ctl("status", "-j"))["node"])
+    me = str(int(json.loads(writer.ctl("status", "-j"))["node"], 16))
 
     def records():
         lines = node.etcdctl("get", "--prefix", "/q/ch:shared/c/").stdout.splitlines()

@@ -63,7 +63,7 @@ def drops(node):
     except ImportError:
         pass
     m = value["messages"]
-    out = m["delivered"] + m["passed_on"] + m["held"] + sum(r["count"] for r in m["reasons"])
+    out = m["delivered"] + m["passed_on"] + m["stored"] + sum(r["count"] for r in m["reasons"])
     assert m["lost"] == 0 and m["in"] == out, m
     return m
 

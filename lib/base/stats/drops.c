@@ -35,7 +35,7 @@ const struct rp_drop_reason *rp_drop_reason_find(const char *module, const char 
 
 const char *rp_drop_severity_name(enum rp_drop_severity severity)
 {
-	static const char *const names[] = {"normal", "odd", "bad"};
+	static const char *const names[] = {"normal", "warning", "error"};
 
 	RP_ASSERT((unsigned)severity < RP_ARRAY_SIZE(names));
 	return names[severity];

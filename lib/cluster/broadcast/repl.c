@@ -26,7 +26,7 @@ _Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_SPARE == (
 
 const char *rp_repl_state_name(enum rp_repl_state state)
 {
-	static const char *const names[] = {"gone", "spare", "in progress", "online"};
+	static const char *const names[] = {"gone", "down", "syncing", "online"};
 
 	RP_ASSERT(state <= RP_REPL_ONLINE);
 	return names[state];

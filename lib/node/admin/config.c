@@ -30,7 +30,7 @@ static Ringpost__V1__Change **changes_of(
 		if (c->fixed != fixed)
 			continue;
 		ringpost__v1__change__init(&out[i]);
-		out[i].knob = c->path;
+		out[i].option = c->path;
 		out[i].was = c->was;
 		out[i].is = c->is;
 		list[(*count)++] = &out[i];

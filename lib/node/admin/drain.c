@@ -23,7 +23,7 @@ static void drain_reply(struct rp_admin *admin, struct admin_request *a)
 	r.dispatched = left.queues;
 	r.messages = left.messages;
 	r.consumers = left.consumers;
-	r.takers = left.peers_online;
+	r.targets = left.peers_online;
 	admin_reply(a->call, &r.base);
 }
 

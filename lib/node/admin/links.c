@@ -48,7 +48,7 @@ static void link_sum(struct rp_admin *admin, struct link_item *x, uint64_t *answ
 			x->l.streams_out += v->deliver.streams_out;
 			x->l.streams_in += v->deliver.streams_in;
 			x->l.messages += v->deliver.messages;
-			x->l.unary_queues += v->deliver.flows_unary;
+			x->l.fallback_queues += v->deliver.flows_unary;
 		}
 	}
 }
@@ -146,9 +146,9 @@ static void link_fill(struct rp_admin *admin, struct link_item *x, uint32_t shar
 	x->l.name = x->name;
 	x->l.shard = shard;
 	x->l.state = (char *)(v->info.up ? "up" : v->info.dialing ? "dialing" : "down");
-	x->l.unary = v->unary;
+	x->l.grpc_up = v->unary;
 	x->l.bundle = v->info.bundle;
-	x->l.boot = v->info.boot;
+	x->l.incarnation = v->info.boot;
 	if (v->info.up)
 		x->l.up_ns = now_ns - RP_MIN(v->info.up_since_ns, now_ns);
 	if (v->info.last_refusal != RP_LINK_REFUSAL_NONE)

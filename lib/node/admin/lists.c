@@ -31,29 +31,29 @@ static void queue_fill(Ringpost__V1__QueueView *x, struct rp_engine_view_row *ro
 	x->epoch = q->epoch;
 	x->here = q->dispatching;
 	x->messages = q->depth;
-	x->waiting = q->waiting;
+	x->ready = q->waiting;
 	x->in_flight = q->in_flight;
 	x->forwards = q->forwards;
 	x->bytes = q->bytes;
 	x->consumers_local = q->consumers_local;
 	x->consumers_remote = q->consumers_remote;
-	x->waiting_oldest_ns = q->waiting_oldest_ns;
+	x->ready_oldest_ns = q->waiting_oldest_ns;
 	x->in_flight_oldest_ns = q->in_flight_oldest_ns;
-	x->indexed = c->enqueued;
+	x->enqueued = c->enqueued;
 	x->acks = c->acks;
 	x->redeliveries = c->redeliveries;
 	x->refused = c->refused_too_large + c->refused_depth + c->refused_bytes +
 		     c->refused_buffers + c->refused_limit + c->refused_no_consumer +
 		     c->refused_dispatcher + c->refused_stopping;
 	x->delayed = q->delayed;
-	x->ending = q->ending;
-	x->ended = c->expired + c->overflowed + c->deliveries_exhausted + c->rejected;
+	x->dead_lettering = q->ending;
+	x->discarded = c->expired + c->overflowed + c->deliveries_exhausted + c->rejected;
 	x->dead_letters = c->dead_letters;
 	x->puts = c->puts;
-	x->accepts = c->deliveries_written;
+	x->written = c->deliveries_written;
 	x->wait_mean_ns = q->wait_mean_ns;
 	x->wait_max_ns = q->wait_max_ns;
-	x->accept_mean_ns = q->accept_mean_ns;
+	x->write_mean_ns = q->accept_mean_ns;
 }
 
 /*
@@ -102,14 +102,14 @@ static void counters_fill(Ringpost__V1__QueueView *x, const struct rp_engine_vie
 	if (!v->has_times)
 		return;
 	x->wait_times = times_fill(&v->wait);
-	x->accept_times = times_fill(&v->accept);
-	x->n_wait_times = x->n_accept_times = RP_QUEUE_TIMES_BUCKETS;
+	x->write_times = times_fill(&v->accept);
+	x->n_wait_times = x->n_write_times = RP_QUEUE_TIMES_BUCKETS;
 }
 
 static void counters_free(Ringpost__V1__QueueView *x)
 {
 	times_free(x->n_wait_times ? x->wait_times : NULL);
-	times_free(x->n_accept_times ? x->accept_times : NULL);
+	times_free(x->n_write_times ? x->write_times : NULL);
 	if (x->n_counters > 0)
 		free(x->counters[0]);
 	free(x->counters);
@@ -167,12 +167,12 @@ static void consumer_fill(struct consumer_item *x, struct rp_engine_view_row *ro
 	x->c.here = c->here;
 	x->c.state = (char *)c->state;
 	x->c.prefetch = c->prefetch;
-	x->c.outstanding = c->outstanding;
-	x->c.unaccepted = c->unaccepted;
-	x->c.holds = c->holds;
+	x->c.unacked = c->outstanding;
+	x->c.unwritten = c->unaccepted;
+	x->c.local_unacked = c->holds;
 	x->c.max_bytes = c->max_bytes;
 	x->c.match = row->match;
-	x->c.offers = c->offers;
+	x->c.deliveries = c->offers;
 	x->c.acks = c->acks;
 	x->c.oldest_ns = c->oldest_ns;
 }

@@ -21,7 +21,7 @@ static void log_reply(struct rp_admin *admin, struct rp_grpc_call *call)
 		enum rp_log_level configured = rp_conf_level_of(admin->conf, i);
 
 		ringpost__v1__log_level__init(&items[i]);
-		items[i].subject = (char *)rp_log_subject_name(i);
+		items[i].component = (char *)rp_log_subject_name(i);
 		items[i].level = (char *)rp_log_level_name(rp_log_subject_level(i));
 		items[i].configured = (char *)rp_log_level_name(configured);
 		list[i] = &items[i];

@@ -37,18 +37,18 @@ static void message_fill(struct message_item *x, struct rp_engine_view_message *
 		rp_uuid_format(i->uuid, x->uuid);
 		x->uuid[RP_UUID_TEXT_BYTES] = '\0';
 	}
-	x->m.idx = i->idx;
-	x->m.tail = x->tail;
+	x->m.id = i->idx;
+	x->m.key = x->tail;
 	x->m.state = (char *)i->state;
 	x->m.age_ns = i->age_ns;
-	x->m.ends = i->ends_in_ns != RP_NEVER;
-	x->m.ends_in_ns = x->m.ends ? i->ends_in_ns : 0;
+	x->m.expires = i->ends_in_ns != RP_NEVER;
+	x->m.expires_in_ns = x->m.expires ? i->ends_in_ns : 0;
 	x->m.attempt = i->attempt;
-	x->m.holder_node = i->node;
-	x->m.holder = x->uuid;
+	x->m.consumer_node = i->node;
+	x->m.consumer = x->uuid;
 	x->m.size = v->value_length;
 	if (i->process.kind == RP_PROCESS_REQUEST) {
-		x->m.request = i->process.request;
+		x->m.job = i->process.request;
 		x->m.left_us = i->left_us;
 		x->m.priority = i->process.priority;
 	}
@@ -120,8 +120,8 @@ static void cancel_reply(
 	}
 	r.node = admin->config.self.node;
 	r.queue = x->queue;
-	r.tail = x->tail;
-	r.requests = answer->deleted;
+	r.key = x->tail;
+	r.jobs = answer->deleted;
 	admin_reply(x->call, &r.base);
 }
 
@@ -244,13 +244,13 @@ static void cancel_ask(
 	struct rp_admin *admin, struct rp_grpc_call *call, const Ringpost__V1__CancelRequest *q)
 {
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
-	struct rp_span tail = {(const uint8_t *)q->tail, strlen(q->tail)};
+	struct rp_span tail = {(const uint8_t *)q->key, strlen(q->key)};
 	struct rp_request op = {
 		.type = RP_REQUEST_CANCEL,
 		.hash = rp_queue_hash(name.data, name.length),
 		.name = name,
 		.key = tail,
-		.job_id = q->request,
+		.job_id = q->job,
 	};
 	struct clear_call *x;
 
@@ -262,7 +262,7 @@ static void cancel_ask(
 	}
 	x = clear_new(admin, call, q->queue);
 	x->cancel = true;
-	snprintf(x->tail, sizeof(x->tail), "%s", q->tail);
+	snprintf(x->tail, sizeof(x->tail), "%s", q->key);
 	clear_send(admin, x, &op);
 }
 

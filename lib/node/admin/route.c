@@ -42,7 +42,7 @@ static const char *path_to(struct rp_admin *admin, uint64_t node)
 			if (snap->links_known[i].node != node || !snap->links_known[i].linked)
 				continue;
 			return snap->links_known[i].info.up ? "stream"
-			       : snap->links_known[i].unary ? "unary"
+			       : snap->links_known[i].unary ? "grpc"
 							    : "none";
 		}
 	}
@@ -83,7 +83,7 @@ void admin_place_hop(Ringpost__V1__RoutePlace *place, const char *step, uint64_t
 	h->step = (char *)step;
 	h->from = from;
 	h->to = to;
-	h->way = (char *)way;
+	h->path = (char *)way;
 	h->rpcs = from != to;
 	x->list[place->n_hops++] = h;
 }

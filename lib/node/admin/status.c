@@ -43,7 +43,7 @@ static void status_shards(struct rp_admin *admin, Ringpost__V1__StatusReply *r)
 		r->messages += snap->queue.messages;
 		r->message_bytes += snap->queue.bytes;
 		r->consumers += snap->queue.hosts;
-		r->holds += snap->queue.holds;
+		r->unacked += snap->queue.holds;
 		r->streams += snap->deliver_info.streams_out + snap->deliver_info.streams_in;
 	}
 }
@@ -88,7 +88,7 @@ static void status_reply(struct rp_admin *admin, struct admin_request *a)
 	r.node_version = (char *)RP_VERSION;
 	r.state = (char *)admin_node_state(admin).name;
 	r.cluster = cluster;
-	r.boot = c->self.boot;
+	r.incarnation = c->self.boot;
 	r.uptime_ns = rp_loop_now_ns(admin->loop) - admin_node_state(admin).started_ns;
 	r.client_url = (char *)c->self.client_url;
 	r.shards = c->self.shards;
@@ -135,7 +135,7 @@ static void node_record_fill(struct node_item *x)
 	x->n.name = x->record.name;
 	x->n.version = x->record.version;
 	x->n.client_url = x->record.client_url;
-	x->n.boot = x->record.boot;
+	x->n.incarnation = x->record.boot;
 	x->n.draining = x->record.draining;
 	x->n.shards = x->record.shards;
 	x->n.links = x->record.per_peer;

@@ -50,8 +50,8 @@ static void trace_fill(struct trace_item *x, const struct rp_queue_trace *t)
 	memcpy(x->tail, t->tail, t->tail_length);
 	x->tail[t->tail_length] = '\0';
 	x->t.serial = t->serial;
-	x->t.idx = t->idx;
-	x->t.tail = x->tail;
+	x->t.id = t->idx;
+	x->t.key = x->tail;
 	x->t.size = t->bytes;
 	x->t.age_ns = t->age_ns;
 	x->t.ended = t->ended;
@@ -129,7 +129,7 @@ static void on_trace(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	query.shard = rp_hash_pick(
 		rp_queue_hash(query.name, strlen(query.name)), admin->config.self.shards);
 	query.trace = (struct rp_engine_view_trace){
-		.idx = q->idx, .above = q->above, .next = q->next, .for_ns = q->for_ns};
+		.idx = q->id, .above = q->above, .next = q->next, .for_ns = q->for_ns};
 	admin_defer(admin, call, &(struct admin_args){.query = query}, trace_reply);
 out:
 	ringpost__v1__trace_request__free_unpacked(q, NULL);

@@ -57,7 +57,7 @@ static void on_ready(void *ctx, bool alone)
 
 static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
 {
-	static const char *const names[] = {"gone", "spare", "in progress", "online"};
+	static const char *const names[] = {"gone", "down", "syncing", "online"};
 	struct rp_control *ctl = ctx;
 
 	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %s is %s", RP_NODE_TEXT(node), names[state]);

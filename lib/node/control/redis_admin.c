@@ -56,10 +56,10 @@ static void reply(struct bus_call *a)
 	r.connected = state.connected;
 	r.error = a->error[0] ? a->error : state.error;
 	r.calls = state.calls;
-	r.held = state.held;
+	r.unacked = state.held;
 	r.bytes = state.bytes;
 	r.puts = stats->puts;
-	r.taken = stats->reads;
+	r.fetched = stats->reads;
 	r.acks = stats->acks;
 	r.rejects = stats->rejects;
 	r.returned = stats->requeues;
@@ -75,7 +75,7 @@ static void on_length(void *ctx, const struct rp_redis_result *r)
 	struct bus_row *row = ctx;
 	struct bus_call *a = row->owner;
 
-	row->view.waiting = r->status == RP_REDIS_OK ? r->count : 0;
+	row->view.ready = r->status == RP_REDIS_OK ? r->count : 0;
 	if (r->status != RP_REDIS_OK && !a->error[0])
 		snprintf(a->error, sizeof(a->error), "%s", r->text);
 	if (--a->pending > 0)

@@ -572,7 +572,7 @@ static const char *placement_of(const struct rp_node *n, const struct rp_port *p
 	if (stacks == 1)
 		return "one shard";
 	rp_port_info(port, &info);
-	return info.flags & RP_PORT_RSS && info.queues >= stacks ? "rss" : "hand-over";
+	return info.flags & RP_PORT_RSS && info.queues >= stacks ? "rss" : "redirect";
 }
 
 /* Describes the placement of each port. The summary shows the slowest placement of any port. */
@@ -581,7 +581,7 @@ static void fill_placement(const struct rp_node *n, struct rp_control_config *c)
 	c->placement = n->ktcp ? "kernel" : "";
 	for (uint32_t p = n->port_count; p-- > 0;) {
 		c->port_placement[p] = placement_of(n, n->ports[p]);
-		if (p + 1 == n->port_count || !strcmp(c->port_placement[p], "hand-over"))
+		if (p + 1 == n->port_count || !strcmp(c->port_placement[p], "redirect"))
 			c->placement = c->port_placement[p];
 	}
 }

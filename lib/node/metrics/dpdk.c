@@ -93,7 +93,7 @@ static uint64_t queue_sum(const struct rp_metrics *m, const char *counter)
 int rp_telem_drops(struct rte_tel_data *d, const struct rp_metrics *m)
 {
 	uint64_t fates[RP_FATE_REASON + 1] = {0};
-	uint64_t held = queue_sum(m, "messages") - queue_sum(m, "transferring");
+	uint64_t stored = queue_sum(m, "messages") - queue_sum(m, "transferring");
 
 	rte_tel_data_start_dict(d);
 	for (unsigned i = 0; i < rp_message_fates_count; i++) {
@@ -108,8 +108,8 @@ int rp_telem_drops(struct rte_tel_data *d, const struct rp_metrics *m)
 	rte_tel_data_add_dict_uint(d, "in", fates[RP_FATE_IN]);
 	rte_tel_data_add_dict_uint(d, "delivered", fates[RP_FATE_DELIVERED]);
 	rte_tel_data_add_dict_uint(d, "passed_on", fates[RP_FATE_PASSED]);
-	rte_tel_data_add_dict_uint(d, "held", held);
+	rte_tel_data_add_dict_uint(d, "stored", stored);
 	return rte_tel_data_add_dict_uint(d, "lost",
 		fates[RP_FATE_IN] - fates[RP_FATE_DELIVERED] - fates[RP_FATE_PASSED] -
-			fates[RP_FATE_REASON] - held);
+			fates[RP_FATE_REASON] - stored);
 }

@@ -38,10 +38,10 @@ def upgrade(load, node, others):
     roamed = load.last["roamed"]
     said = json.loads(node.ctl("drain", "--exit", "--seconds", "60", "-j"))
     assert said["state"] == "drained" and said["dispatched"] == 0, said
-    assert said["messages"] == said["consumers"] == 0 and said["takers"] == 2, said
+    assert said["messages"] == said["consumers"] == 0 and said["targets"] == 2, said
     drained = time.monotonic() - begin
     wait_until("the others know", 10, lambda: state_seen(others[0], node) in (
-        ("online", True), ("spare", True)))
+        ("online", True), ("down", True)))
     # By itself: that is what --exit is for.
     assert node.process.wait(timeout=60) == 0, "it ended with a fault"
     node.process = None
@@ -90,7 +90,7 @@ def alone():
         n.etcdctl("put", "/q/mine/producer/a", "one")
         w.wait("one")
         said = left(n)
-        assert said["state"] == "draining" and said["dispatched"] == 1 and said["takers"] == 0, said
+        assert said["state"] == "draining" and said["dispatched"] == 1 and said["targets"] == 0, said
         n.etcdctl("put", "/q/mine/producer/b", "two")
         w.wait("two")
         time.sleep(1.5)

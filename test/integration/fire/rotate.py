@@ -88,7 +88,7 @@ def rotate(c, load, old, new):
             said = reload(n, how)
             if said:
                 assert said["done"] and not said["kept"], said
-                assert all(x["knob"].startswith("links.") for x in said["changed"]) and said["changed"], said
+                assert all(x["option"].startswith("links.") for x in said["changed"]) and said["changed"], said
             time.sleep(0.3)
             assert downs(c.nodes) == ended, "a reload has ended a bundle"
             if n is c.nodes[0] or name == "sent":
@@ -113,7 +113,7 @@ def other_contents(c, path):
     secret(path)
     for n in c.nodes:
         said = reload(n, "command")
-        assert [x["knob"] for x in said["changed"]] == ["links.secret_file"], said
+        assert [x["option"] for x in said["changed"]] == ["links.secret_file"], said
         assert said["changed"][0]["is"].endswith("(new contents)"), said
     renew(c)
 

@@ -43,7 +43,7 @@ static void test_drops(void **state)
 	const struct rp_drop_reason *r = rp_drop_reason_find("tcp", "drop_malformed");
 
 	assert_non_null(r);
-	assert_string_equal(rp_drop_severity_name(r->severity), "odd");
+	assert_string_equal(rp_drop_severity_name(r->severity), "warning");
 	assert_null(rp_drop_reason_find("tcp", "rx_segments"));
 	assert_null(rp_drop_reason_find("net", "drop_malformed"));
 	for (unsigned i = 0; i < rp_drop_reasons_count; i++) {
