@@ -1,30 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `bus`: the message bus of a node. */
-
 #include <inttypes.h>
 #include <stdio.h>
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include "client.h"
+#include "commands.h"
 #include "json.h"
 #include "table.h"
 
 static void bus_print(const Ringpost__V1__BusReply *r)
 {
 	static const char *const heads[] = {
-		"QUEUE", "WAITING", "IN FLIGHT", "REJECTED", "CONSUMERS", NULL};
+		"QUEUE", "READY", "UNACKED", "REJECTED", "CONSUMERS", NULL};
 	char bytes[TABLE_CELL_SIZE];
 	struct table t;
 
-	printf("%s %s: %s%s%s\n", r->storage, r->address, r->connected ? "up" : "not reached",
+	printf("%s %s: %s%s%s\n", r->storage, r->address, r->connected ? "up" : "unreachable",
 		r->error[0] ? ": " : "", r->error);
-	printf("%" PRIu64 " puts, %" PRIu64 " taken, %" PRIu64 " acknowledged, %" PRIu64
-	       " rejected, %" PRIu64 " given back\n",
+	printf("%" PRIu64 " puts, %" PRIu64 " fetched, %" PRIu64 " acknowledged, %" PRIu64
+	       " rejected, %" PRIu64 " returned\n",
 		r->puts, r->fetched, r->acks, r->rejects, r->returned);
-	printf("%" PRIu64 " held here, %s, %" PRIu32 " calls open\n", r->unacked,
-		text_bytes(bytes, r->bytes), r->calls);
+	printf("%" PRIu64 " unacked on this node, %s bytes, %" PRIu32 " calls pending\n",
+		r->unacked, text_bytes(bytes, r->bytes), r->calls);
 	table_init(&t, heads, 0x1e);
 	for (size_t i = 0; i < r->n_queues; i++) {
 		const Ringpost__V1__BusQueue *q = r->queues[i];
@@ -39,20 +37,17 @@ static void bus_print(const Ringpost__V1__BusReply *r)
 	table_print(&t);
 }
 
-int bus(struct client *c, int argc, char **argv)
+int bus(struct client *c, const struct options *o)
 {
 	Ringpost__V1__BusRequest q = RINGPOST__V1__BUS_REQUEST__INIT;
 	Ringpost__V1__BusReply *r;
-	struct options o;
 	int rc = 0;
 
-	if (options_take(&o, "j", 0, 0, argc, argv) != 0)
-		return 2;
-	r = ask(c, "/ringpost.v1.Admin/Bus", &q.base, &ringpost__v1__bus_reply__descriptor);
+	r = call_unpack(c, "/ringpost.v1.Admin/Bus", &q.base, &ringpost__v1__bus_reply__descriptor);
 	if (!r)
 		return 1;
-	if (o.json)
-		rc = json_answer("ringpost.bus", &r->base) != 0 ? 1 : 0;
+	if (o->json)
+		rc = json_print_response("ringpost.bus", &r->base) != 0 ? 1 : 0;
 	else
 		bus_print(r);
 	ringpost__v1__bus_reply__free_unpacked(r, NULL);

@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* ringpostctl capture: the node sends a pcapng file, piece by piece; here it becomes one. */
-
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -15,98 +13,17 @@
 
 #include <base/util/units.h>
 
-#include "client.h"
-
-#define PORTS_MAX 16
+#include "commands.h"
 
 struct capture {
 	Ringpost__V1__CaptureRequest request;
-	uint32_t ports[PORTS_MAX];
-	const char *path; /* "-": standard output */
+	uint32_t ports[OPTIONS_PORTS_MAX];
+	const char *path;
 	int fd;
 	bool ended, failed;
 	uint64_t packets, dropped;
 	struct rp_loop_signals signals;
 };
-
-/* ---- options ---- */
-
-static int complain(const char *option, const char *value)
-{
-	fprintf(stderr, "ringpostctl: %s: \"%s\" is no number that fits\n", option, value);
-	return -1;
-}
-
-static int number(const char *option, const char *value, uint64_t max, uint64_t *out)
-{
-	char *end;
-
-	errno = 0;
-	*out = strtoull(value, &end, 10);
-	if (value[0] < '0' || value[0] > '9' || *end != '\0' || errno || *out > max)
-		return complain(option, value);
-	return 0;
-}
-
-static int seconds(const char *option, const char *value, uint64_t *out_ns)
-{
-	char *end;
-	double s = strtod(value, &end);
-
-	if (end == value || *end != '\0' || !(s > 0 && s < 1e9))
-		return complain(option, value);
-	*out_ns = (uint64_t)(s * 1e9);
-	return 0;
-}
-
-static int option(struct capture *x, const char *name, char *value)
-{
-	uint64_t n = 0;
-	int rc = 0;
-
-	if (!strcmp(name, "-w")) {
-		x->path = value;
-	} else if (!strcmp(name, "--peer")) {
-		x->request.peer = value;
-	} else if (!strcmp(name, "--seconds")) {
-		rc = seconds(name, value, &x->request.duration_ns);
-	} else if (!strcmp(name, "--packets")) {
-		rc = number(name, value, UINT64_MAX, &x->request.packets_max);
-	} else if (!strcmp(name, "--snaplen")) {
-		rc = number(name, value, UINT32_MAX, &n);
-		x->request.snaplen_bytes = (uint32_t)n;
-	} else if (!strcmp(name, "--port") && x->request.n_ports < PORTS_MAX) {
-		rc = number(name, value, UINT32_MAX, &n);
-		x->ports[x->request.n_ports++] = (uint32_t)n;
-	} else {
-		rc = -1;
-	}
-	return rc;
-}
-
-/* "--name value" or "--name=value". */
-static int options_read(struct capture *x, int argc, char **argv)
-{
-	for (int i = 0; i < argc; i++) {
-		char *equals = strncmp(argv[i], "--", 2) == 0 ? strchr(argv[i], '=') : NULL;
-		char *value = equals ? equals + 1 : i + 1 < argc ? argv[i + 1] : NULL;
-
-		if (!value)
-			return -1;
-		if (equals)
-			*equals = '\0';
-		if (option(x, argv[i], value) != 0)
-			return -1;
-		i += !equals;
-	}
-	if (!x->path && isatty(STDOUT_FILENO)) {
-		fprintf(stderr, "ringpostctl: a capture is not for a terminal: -w FILE\n");
-		return -1;
-	}
-	return 0;
-}
-
-/* ---- the call ---- */
 
 static bool write_all(int fd, const uint8_t *data, size_t length)
 {
@@ -134,7 +51,6 @@ static void on_message(
 	x->packets = r->packets;
 	x->dropped = r->dropped;
 	if (!write_all(x->fd, r->data.data, r->data.len)) {
-		/* Who reads a pipe may go when he has seen enough. */
 		x->failed = errno != EPIPE;
 		if (x->failed)
 			fprintf(stderr, "ringpostctl: %s: %s\n", x->path, strerror(errno));
@@ -150,7 +66,6 @@ static void on_finish(
 {
 	struct capture *x = ctx;
 
-	/* Ended here before: this is our own hanging up. */
 	if (x->ended)
 		return;
 	x->ended = true;
@@ -190,8 +105,8 @@ static int capture_run(struct client *c, struct capture *x)
 	while (rpc && !x->ended && rc >= 0)
 		rc = rp_loop_run_once(c->loop, RP_NEVER);
 	if (x->packets > 0 || !x->failed)
-		fprintf(stderr, "%" PRIu64 " packets captured, %" PRIu64 " found no room\n",
-			x->packets, x->dropped);
+		fprintf(stderr, "%" PRIu64 " packets captured, %" PRIu64 " dropped\n", x->packets,
+			x->dropped);
 	return !rpc || x->failed || rc < 0 ? 1 : 0;
 }
 
@@ -209,15 +124,25 @@ static int output_open(struct capture *x)
 	return 1;
 }
 
-int capture(struct client *c, int argc, char **argv)
+int capture(struct client *c, const struct options *o)
 {
 	struct capture x = {.request = RINGPOST__V1__CAPTURE_REQUEST__INIT};
 	sigset_t set;
 	int rc;
 
+	if (!o->output && isatty(STDOUT_FILENO))
+		return bad_usage("a capture cannot be written to a terminal; give -w FILE");
+	if (o->seconds == 0)
+		return bad_usage("--seconds must be greater than 0");
+	x.path = o->output;
+	memcpy(x.ports, o->ports, sizeof(x.ports));
 	x.request.ports = x.ports;
-	if (options_read(&x, argc, argv) != 0)
-		return 2;
+	x.request.n_ports = o->port_count;
+	x.request.snaplen_bytes = o->snaplen;
+	x.request.packets_max = o->packets;
+	x.request.duration_ns = o->seconds > 0 ? (uint64_t)(o->seconds * 1e9) : 0;
+	if (o->peer)
+		x.request.peer = o->peer;
 	signal(SIGPIPE, SIG_IGN);
 	sigemptyset(&set);
 	sigaddset(&set, SIGINT);
@@ -229,7 +154,6 @@ int capture(struct client *c, int argc, char **argv)
 	rp_loop_signals_remove(&x.signals);
 	if (x.fd != STDOUT_FILENO && close(x.fd) != 0)
 		rc = 1;
-	/* What the channel still has is not for x. */
 	rp_grpc_channel_disconnect(c->channel);
 	return rc;
 }

@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `drain` and `undrain`. */
-
 #include <errno.h>
 #include <poll.h>
 #include <stdio.h>
@@ -14,12 +12,11 @@
 
 #include <base/util/units.h>
 
-#include "client.h"
+#include "commands.h"
 #include "json.h"
 
-#define ASK_NS (200 * RP_NS_PER_MS)
-#define TELL_NS (2 * RP_NS_PER_S)
-/* The longest wait between the closing of a process's sockets and the end of that process. */
+#define POLL_NS (200 * RP_NS_PER_MS)
+#define PROGRESS_NS (2 * RP_NS_PER_S)
 #define REAP_MS 2000
 
 static void drain_print(FILE *out, const Ringpost__V1__DrainReply *r)
@@ -34,7 +31,7 @@ static void drain_print(FILE *out, const Ringpost__V1__DrainReply *r)
 static int drain_end(Ringpost__V1__DrainReply *r, bool json, int rc)
 {
 	if (json)
-		rc = json_answer("ringpost.drain", &r->base) != 0 ? 1 : rc;
+		rc = json_print_response("ringpost.drain", &r->base) != 0 ? 1 : rc;
 	else
 		drain_print(stdout, r);
 	ringpost__v1__drain_reply__free_unpacked(r, NULL);
@@ -49,45 +46,8 @@ static Ringpost__V1__DrainReply *drain_ask(
 	q.act = (char *)act;
 	q.exit = exit;
 	q.wait_for_exit = wait_for_exit;
-	return ask(c, "/ringpost.v1.Admin/Drain", &q.base, &ringpost__v1__drain_reply__descriptor);
-}
-
-struct drain_options {
-	bool json, exit;
-	uint64_t wait_ns;
-};
-
-static int drain_options_take(struct drain_options *o, int argc, char **argv)
-{
-	*o = (struct drain_options){.wait_ns = RP_NEVER};
-	for (int i = 0; i < argc; i++) {
-		const char *value = NULL;
-		char *end;
-
-		if (!strcmp(argv[i], "-j") || !strcmp(argv[i], "--json"))
-			o->json = true;
-		else if (!strcmp(argv[i], "--exit"))
-			o->exit = true;
-		else if (!strncmp(argv[i], "--seconds=", 10))
-			value = argv[i] + 10;
-		else if (!strcmp(argv[i], "--seconds") && i + 1 < argc)
-			value = argv[++i];
-		else if (!strcmp(argv[i], "--seconds"))
-			return bad_usage("--seconds: a value is missing");
-		else if (argv[i][0] == '-')
-			return bad_usage("%s: no such option of this command", argv[i]);
-		else
-			return bad_usage("unexpected argument \"%s\"", argv[i]);
-		if (value) {
-			double s = strtod(value, &end);
-
-			if (end == value || *end != '\0' || !(s >= 0 && s < 1e9))
-				return bad_usage(
-					"--seconds: \"%s\" is no number of seconds", value);
-			o->wait_ns = (uint64_t)(s * 1e9);
-		}
-	}
-	return 0;
+	return call_unpack(
+		c, "/ringpost.v1.Admin/Drain", &q.base, &ringpost__v1__drain_reply__descriptor);
 }
 
 static bool is_empty(const Ringpost__V1__DrainReply *r)
@@ -95,7 +55,6 @@ static bool is_empty(const Ringpost__V1__DrainReply *r)
 	return strcmp(r->state, "drained") == 0;
 }
 
-/* Discards what the node still sends. Returns false if the socket is open after `timeout_ns`. */
 static bool wait_for_close(int fd, uint64_t timeout_ns)
 {
 	struct pollfd p = {.fd = fd, .events = POLLIN};
@@ -106,24 +65,19 @@ static bool wait_for_close(int fd, uint64_t timeout_ns)
 
 		if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR))
 			return true;
-		if (poll(&p, 1, ASK_NS / RP_NS_PER_MS) == 0)
-			waited_ns += ASK_NS;
+		if (poll(&p, 1, POLL_NS / RP_NS_PER_MS) == 0)
+			waited_ns += POLL_NS;
 	}
 	return false;
 }
 
-/*
- * Waits until the node's process has exited. The node leaves this client's socket for the kernel
- * to close, which also works from another host. On the node's own host, the process id covers the
- * last moments of the exit. Elsewhere the id may belong to another process, so that wait is short.
- */
 static bool wait_for_exit(struct client *c, uint32_t pid, uint64_t timeout_ns)
 {
 	struct pollfd process = {.events = POLLIN};
 
 	if (!wait_for_close(rp_grpc_channel_socket(c->channel), timeout_ns)) {
-		fprintf(stderr, "ringpostctl: the node is drained, but its process has not exited "
-				"within --seconds\n");
+		fprintf(stderr,
+			"ringpostctl: the node is drained, but its process has not exited within --seconds\n");
 		return false;
 	}
 	process.fd = (int)syscall(SYS_pidfd_open, pid, 0);
@@ -134,25 +88,22 @@ static bool wait_for_exit(struct client *c, uint32_t pid, uint64_t timeout_ns)
 	return true;
 }
 
-/* Returns 0 when the node is empty and, with --exit, gone; 1 if that takes too long or fails. */
-int drain(struct client *c, int argc, char **argv)
+int drain(struct client *c, const struct options *o)
 {
 	Ringpost__V1__DrainReply *r;
-	struct drain_options o;
-	uint64_t begin_ns, told_ns, spent_ns;
+	uint64_t wait_ns = o->seconds >= 0 ? (uint64_t)(o->seconds * 1e9) : RP_NEVER;
+	uint64_t begin_ns, reported_ns, spent_ns;
 	bool done;
 
-	if (drain_options_take(&o, argc, argv) != 0)
-		return 2;
-	begin_ns = told_ns = rp_loop_now_ns(c->loop);
-	r = drain_ask(c, "begin", o.exit, o.exit && o.wait_ns > 0);
-	while (r && !is_empty(r) && rp_loop_now_ns(c->loop) - begin_ns < o.wait_ns) {
+	begin_ns = reported_ns = rp_loop_now_ns(c->loop);
+	r = drain_ask(c, "begin", o->exit, o->exit && wait_ns > 0);
+	while (r && !is_empty(r) && rp_loop_now_ns(c->loop) - begin_ns < wait_ns) {
 		Ringpost__V1__DrainReply *next;
 
-		pause_for(c, ASK_NS, NULL);
-		if (rp_loop_now_ns(c->loop) - told_ns >= TELL_NS) {
+		pause_for(c, POLL_NS, NULL);
+		if (rp_loop_now_ns(c->loop) - reported_ns >= PROGRESS_NS) {
 			drain_print(stderr, r);
-			told_ns = rp_loop_now_ns(c->loop);
+			reported_ns = rp_loop_now_ns(c->loop);
 		}
 		next = drain_ask(c, "ask", false, false);
 		ringpost__v1__drain_reply__free_unpacked(r, NULL);
@@ -160,26 +111,23 @@ int drain(struct client *c, int argc, char **argv)
 	}
 	if (!r)
 		return 1;
-	done = o.wait_ns == 0 || is_empty(r);
-	spent_ns = RP_MIN(rp_loop_now_ns(c->loop) - begin_ns, o.wait_ns);
-	if (done && o.exit && o.wait_ns > 0)
-		done = wait_for_exit(c, r->pid, o.wait_ns - spent_ns);
-	return drain_end(r, o.json, done ? 0 : 1);
+	done = wait_ns == 0 || is_empty(r);
+	spent_ns = RP_MIN(rp_loop_now_ns(c->loop) - begin_ns, wait_ns);
+	if (done && o->exit && wait_ns > 0)
+		done = wait_for_exit(c, r->pid, wait_ns - spent_ns);
+	return drain_end(r, o->json, done ? 0 : 1);
 }
 
-int undrain(struct client *c, int argc, char **argv)
+int undrain(struct client *c, const struct options *o)
 {
 	Ringpost__V1__DrainReply *r;
-	struct options o;
 
-	if (options_take(&o, "j", 0, 0, argc, argv) != 0)
-		return 2;
 	r = drain_ask(c, "end", false, false);
 	if (!r)
 		return 1;
-	if (o.json)
+	if (o->json)
 		return drain_end(r, true, 0);
-	printf("%s: it takes queues and consumers again\n", r->state);
+	printf("%s: the node accepts queues and consumers again\n", r->state);
 	ringpost__v1__drain_reply__free_unpacked(r, NULL);
 	return 0;
 }

@@ -1,8 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `show drops`: in = delivered + passed on + stored + the sum of the reasons, from one look at all
- * shards. */
-
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -14,7 +11,7 @@
 #include <base/util/units.h>
 #include <base/stats/drops.h>
 
-#include "client.h"
+#include "commands.h"
 #include "json.h"
 
 static uint64_t sum_of(
@@ -50,7 +47,6 @@ static void balance_of(const Ringpost__V1__StatsReply *r, struct balance *b)
 			sum_of(r, "queue", rp_message_fates[i].counter, NULL);
 }
 
-/* 0 where nothing is lost; more out than in is as wrong. */
 static int64_t lost(const struct balance *b)
 {
 	return (int64_t)(b->fates[RP_FATE_IN] - b->fates[RP_FATE_DELIVERED] -
@@ -133,22 +129,20 @@ static int print_json(const Ringpost__V1__StatsReply *r, const struct balance *b
 	return json_print(root);
 }
 
-int show_drops(struct client *c, int argc, char **argv)
+int show_drops(struct client *c, const struct options *o)
 {
 	Ringpost__V1__StatsRequest q = RINGPOST__V1__STATS_REQUEST__INIT;
 	Ringpost__V1__StatsReply *r;
 	struct balance b;
-	struct options o;
 	int rc = 0;
 
-	if (options_take(&o, "j", 0, 0, argc, argv) != 0)
-		return 2;
 	q.prefix = (char *)"ringpost_";
-	r = ask(c, "/ringpost.v1.Admin/Stats", &q.base, &ringpost__v1__stats_reply__descriptor);
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Stats", &q.base, &ringpost__v1__stats_reply__descriptor);
 	if (!r)
 		return 1;
 	balance_of(r, &b);
-	if (o.json)
+	if (o->json)
 		rc = print_json(r, &b);
 	else
 		print_text(r, &b);

@@ -20,7 +20,7 @@ int json_print(json_t *root)
 	json_decref(root);
 	putchar('\n');
 	if (rc != 0 || fflush(stdout) != 0) {
-		fprintf(stderr, "ringpostctl: the answer cannot be written as JSON\n");
+		fprintf(stderr, "ringpostctl: cannot write the response as JSON\n");
 		return 1;
 	}
 	return 0;
@@ -59,7 +59,6 @@ json_t *json_head(const char *kind, uint64_t node)
 		"{s:s, s:i, s:o}", "kind", kind, "version", JSON_VERSION, "node", json_id(node));
 }
 
-/* A name of a queue may be any bytes; what is no UTF-8 is shown as it can be. */
 json_t *json_text(const char *text)
 {
 	json_t *value = json_string(text);
@@ -69,7 +68,6 @@ json_t *json_text(const char *text)
 
 json_t *json_message(const ProtobufCMessage *message)
 {
-	/* The "page" field is a cursor that only ringpostctl and the node use. */
 	static const struct rp_gateway_json_style style = {
 		.defaults = true, .uint64_as_number = true, .escape_invalid = true, .omit = "page"};
 	uint8_t *packed = malloc(protobuf_c_message_get_packed_size(message) + 1);
@@ -88,7 +86,7 @@ json_t *json_message(const ProtobufCMessage *message)
 	return value;
 }
 
-int json_answer(const char *kind, const ProtobufCMessage *message)
+int json_print_response(const char *kind, const ProtobufCMessage *message)
 {
 	json_t *root = json_head(kind, 0), *fields = json_message(message);
 

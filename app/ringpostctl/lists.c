@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `queues`, `consumers` and `streams`: tables that may be long, asked for page by page. */
-
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,26 +9,17 @@
 
 #include <base/util/units.h>
 
-#include "client.h"
+#include "commands.h"
 #include "json.h"
 #include "table.h"
 
-/** One of the three commands. */
 struct list {
-	const char *path, *kind, *rows; /**< rows: the field with them */
-	const ProtobufCMessageDescriptor *answer;
+	const char *path, *kind, *rows;
+	const ProtobufCMessageDescriptor *response;
 	const char *const *heads;
 	uint32_t right;
 	void (*row)(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *message);
 };
-
-static void text_id(char *cell, uint64_t node)
-{
-	if (node)
-		snprintf(cell, TABLE_CELL_SIZE, "%" PRIu64, node);
-	else
-		snprintf(cell, TABLE_CELL_SIZE, "-");
-}
 
 static void text_age(char *cell, uint64_t ns)
 {
@@ -47,7 +36,6 @@ static void text_count(char *cell, uint64_t count)
 
 static void text_name(char *cell, const char *name)
 {
-	/* A long name is cut, and JSON has the whole. */
 	snprintf(cell, TABLE_CELL_SIZE, strlen(name) < TABLE_CELL_SIZE ? "%s" : "%.60s...", name);
 }
 
@@ -63,7 +51,6 @@ static const void *field_at(const ProtobufCMessage *m, const char *name, size_t 
 	return *(void *const *)((const char *)m + f->offset);
 }
 
-/* Counters and times are one queue's: `queue show`. */
 static json_t *row_json(const ProtobufCMessage *m)
 {
 	json_t *o = json_message(m);
@@ -102,27 +89,26 @@ static int list_print(const struct list *l, uint64_t node, struct table *t, json
 	return json_print(root);
 }
 
-static int list_run(struct client *c, const struct list *l, int argc, char **argv)
+static int list_run(struct client *c, const struct list *l, const struct options *o)
 {
 	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
 	Ringpost__V1__Page page = RINGPOST__V1__PAGE__INIT;
 	uint64_t node = 0;
-	struct options o;
 	json_t *rows;
 	struct table t;
 	bool more;
 
-	if (options_take(&o, "jx", 0, 1, argc, argv) != 0)
-		return 2;
-	if (o.exact && o.argc == 0)
-		return bad_usage("--exact: of which queue?");
-	if (o.argc > 0)
-		q.queue = o.argv[0];
-	q.exact = o.exact;
+	if (o->exact && o->argc == 0)
+		return bad_usage("--exact needs a queue name");
+	if (o->argc > 0)
+		q.queue = o->argv[0];
+	q.exact = o->exact;
+	if (!o->json && client_load_node_names(c) != 0)
+		return 1;
 	table_init(&t, l->heads, l->right);
-	rows = o.json ? json_array() : NULL;
+	rows = o->json ? json_array() : NULL;
 	do {
-		ProtobufCMessage *m = ask(c, l->path, &q.base, l->answer);
+		ProtobufCMessage *m = call_unpack(c, l->path, &q.base, l->response);
 		const Ringpost__V1__Page *next = m ? field_at(m, "page", NULL) : NULL;
 
 		if (!m) {
@@ -131,7 +117,6 @@ static int list_run(struct client *c, const struct list *l, int argc, char **arg
 			return 1;
 		}
 		page_rows(l, m, &t, rows);
-		/* The first field of all three, as it is of every answer. */
 		node = ((const Ringpost__V1__QueuesReply *)m)->node;
 		more = next && next->more;
 		if (more) {
@@ -154,7 +139,7 @@ static void queue_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m)
 	if (q->here)
 		snprintf(cells[1], TABLE_CELL_SIZE, "this node");
 	else
-		text_id(cells[1], q->dispatcher);
+		text_node(cells[1], q->dispatcher);
 	text_count(cells[2], q->messages);
 	text_count(cells[3], q->ready);
 	text_count(cells[4], q->in_flight);
@@ -167,21 +152,22 @@ static void queue_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m)
 	text_count(cells[11], q->shard);
 }
 
-int queues(struct client *c, int argc, char **argv)
+int queues(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {"QUEUE", "DISPATCHER", "MESSAGES", "WAITING", "HELD",
-		"BYTES", "CONSUMERS", "OLDEST", "HELD FOR", "FORWARDS", "REFUSED", "SHARD", NULL};
+	static const char *const heads[] = {"QUEUE", "DISPATCHER", "MESSAGES", "READY", "UNACKED",
+		"BYTES", "CONSUMERS", "OLDEST READY", "OLDEST UNACKED", "IN TRANSIT", "REFUSED",
+		"SHARD", NULL};
 	static const struct list l = {
 		.path = "/ringpost.v1.Admin/Queues",
 		.kind = "ringpost.queues",
 		.rows = "queues",
-		.answer = &ringpost__v1__queues_reply__descriptor,
+		.response = &ringpost__v1__queues_reply__descriptor,
 		.heads = heads,
 		.right = 0xffc,
 		.row = queue_row,
 	};
 
-	return list_run(c, &l, argc, argv);
+	return list_run(c, &l, o);
 }
 
 static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m)
@@ -193,7 +179,7 @@ static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage 
 	if (x->here)
 		snprintf(cells[2], TABLE_CELL_SIZE, "this node");
 	else
-		text_id(cells[2], x->node);
+		text_node(cells[2], x->node);
 	snprintf(cells[3], TABLE_CELL_SIZE, "%s", x->state);
 	text_count(cells[4], x->unacked);
 	text_count(cells[5], x->local_unacked);
@@ -201,21 +187,21 @@ static void consumer_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage 
 	text_name(cells[7], x->match);
 }
 
-int consumers(struct client *c, int argc, char **argv)
+int consumers(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {
-		"QUEUE", "CONSUMER", "NODE", "STATE", "OFFERED", "HELD", "PREFETCH", "MATCH", NULL};
+	static const char *const heads[] = {"QUEUE", "CONSUMER", "NODE", "STATE", "UNACKED",
+		"LOCAL UNACKED", "PREFETCH", "MATCH", NULL};
 	static const struct list l = {
 		.path = "/ringpost.v1.Admin/Consumers",
 		.kind = "ringpost.consumers",
 		.rows = "consumers",
-		.answer = &ringpost__v1__consumers_reply__descriptor,
+		.response = &ringpost__v1__consumers_reply__descriptor,
 		.heads = heads,
 		.right = 0x70,
 		.row = consumer_row,
 	};
 
-	return list_run(c, &l, argc, argv);
+	return list_run(c, &l, o);
 }
 
 static void stream_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m)
@@ -224,7 +210,7 @@ static void stream_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m
 
 	text_name(cells[0], x->queue);
 	snprintf(cells[1], TABLE_CELL_SIZE, "%s %s", x->direction, x->kind);
-	text_id(cells[2], x->node);
+	text_node(cells[2], x->node);
 	snprintf(cells[3], TABLE_CELL_SIZE, "%s", x->state);
 	text_count(cells[4], x->messages);
 	text_count(cells[5], x->answered);
@@ -234,19 +220,19 @@ static void stream_row(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *m
 	text_count(cells[9], x->shard);
 }
 
-int streams(struct client *c, int argc, char **argv)
+int streams(struct client *c, const struct options *o)
 {
 	static const char *const heads[] = {"QUEUE", "STREAM", "NODE", "STATE", "MESSAGES",
-		"ANSWERED", "CREDIT", "BYTES", "QUIET", "SHARD", NULL};
+		"HOP ACKS", "CREDIT", "CREDIT BYTES", "IDLE", "SHARD", NULL};
 	static const struct list l = {
 		.path = "/ringpost.v1.Admin/Streams",
 		.kind = "ringpost.streams",
 		.rows = "streams",
-		.answer = &ringpost__v1__streams_reply__descriptor,
+		.response = &ringpost__v1__streams_reply__descriptor,
 		.heads = heads,
 		.right = 0x3f0,
 		.row = stream_row,
 	};
 
-	return list_run(c, &l, argc, argv);
+	return list_run(c, &l, o);
 }

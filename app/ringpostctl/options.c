@@ -1,15 +1,44 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-
-/* What stands behind a command: its options, and what is wrong with them. */
-
+#include <errno.h>
+#include <getopt.h>
+#include <inttypes.h>
+#include <limits.h>
 #include <stdarg.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <base/util/units.h>
 
-#include "client.h"
+#include "options.h"
+
+/** getopt_long() returns this value plus the index in `table` for a long option. */
+#define LONG_OPTION_BASE 256
+/** The value that getopt_long() returns for a positional argument. */
+#define POSITIONAL 1
+
+/** The lines of commands.def. The options before the first command are global. */
+static const struct entry {
+	const char *words; /**< the command's name, or NULL for an option */
+	const char *arguments, *short_name, *long_name, *help;
+} table[] = {
+#define RP_COMMAND(words, arguments, function, help) {words, arguments, NULL, NULL, help},
+#define RP_OPTION(short_name, long_name, value, help) {NULL, value, short_name, long_name, help},
+#include "commands.def"
+};
+
+#define TABLE_END (table + RP_ARRAY_SIZE(table))
+
+/** The state of one parse. */
+struct parser {
+	struct options *o;
+	const struct entry *command; /**< NULL until the command's last word has been read */
+	char typed[128];	     /**< the words of the command's name so far */
+	/* The arguments for getopt_long(): the global options, and later also the command's. */
+	char shorts[2 * RP_ARRAY_SIZE(table)];
+	struct option longs[RP_ARRAY_SIZE(table)];
+	const struct entry *by_letter[UCHAR_MAX + 1];
+	size_t long_count;
+};
 
 int bad_usage(const char *format, ...)
 {
@@ -23,100 +52,140 @@ int bad_usage(const char *format, ...)
 	return 2;
 }
 
-static const struct {
-	char letter;
-	const char *short_name, *long_name;
-} names[] = {{'j', "-j", "--json"}, {'l', "-l", "--long"}, {'x', "-x", "--exact"},
-	{'r', "-r", "--reset"}, {'c', "", "--conn"}, {'s', "", "--sum"}, {'n', "-n", "--count"},
-	{'d', "-d", "--delay"}, {'t', "", "--seconds"}};
-/** Of them, those that take a value. */
-static const char valued[] = "cndt";
+/* ---- usage ---- */
 
-/* Its letter; 0: none of `known` has that name. */
-static char letter_of(const char *known, const char *a, size_t length)
+static void print_options(FILE *out, const struct entry *first)
 {
-	for (size_t n = 0; n < RP_ARRAY_SIZE(names); n++) {
-		const char *longer = names[n].long_name;
+	for (const struct entry *o = first; o < TABLE_END && !o->words; o++) {
+		bool both = o->short_name[0] && o->long_name[0];
+		char text[80];
 
-		if (strchr(known, names[n].letter) &&
-			((names[n].short_name[0] && strcmp(a, names[n].short_name) == 0) ||
-				(strlen(longer) == length && memcmp(a, longer, length) == 0)))
-			return names[n].letter;
+		snprintf(text, sizeof(text), "%s%s%s%s%s", o->short_name, both ? ", " : "",
+			o->long_name, o->arguments[0] ? " " : "", o->arguments);
+		fprintf(out, "      %-23s  %s\n", text, o->help);
 	}
-	return '\0';
 }
 
-static bool number_take(const char *text, uint32_t *number)
+void options_usage(FILE *out, int command)
+{
+	int position = 0;
+
+	fputs("usage: ringpostctl [OPTION...] COMMAND [ARGUMENT...]\n\n", out);
+	for (const struct entry *e = table; e < TABLE_END; e++) {
+		char text[80];
+
+		if (!e->words || (position++ != command && command >= 0))
+			continue;
+		snprintf(text, sizeof(text), "%s%s%s", e->words, e->arguments[0] ? " " : "",
+			e->arguments);
+		fprintf(out, "  %-27s  %s\n", text, e->help);
+		print_options(out, e + 1);
+	}
+	if (command >= 0) {
+		fputs("\nringpostctl --help lists the options for connecting to a node.\n", out);
+		return;
+	}
+	fputs("\nOptions of all commands:\n", out);
+	print_options(out, table);
+}
+
+/* ---- option values ---- */
+
+/* Parses a decimal number from `min` to `max`. Returns 0 or 2. */
+static int number_parse(
+	const char *name, const char *text, uint64_t min, uint64_t max, uint64_t *number)
 {
 	char *end;
-	unsigned long n = strtoul(text, &end, 10);
 
-	*number = (uint32_t)n;
-	return text[0] >= '0' && text[0] <= '9' && *end == '\0' && n > 0 && n <= UINT32_MAX;
+	errno = 0;
+	*number = strtoull(text, &end, 10);
+	if (text[0] < '0' || text[0] > '9' || *end != '\0' || errno || *number < min ||
+		*number > max)
+		return bad_usage("%s: \"%s\" is not a number from %" PRIu64 " to %" PRIu64, name,
+			text, min, max);
+	return 0;
 }
 
-static bool seconds_take(const char *text, double *seconds)
+static int u32_parse(const char *name, const char *text, uint32_t min, uint32_t *number)
+{
+	uint64_t wide;
+	int rc = number_parse(name, text, min, UINT32_MAX, &wide);
+
+	*number = (uint32_t)wide;
+	return rc;
+}
+
+/* Parses a duration, which may have a fraction. The limit keeps it within 64-bit nanoseconds. */
+static int seconds_parse(const char *name, const char *text, double *seconds)
 {
 	char *end;
 
 	*seconds = strtod(text, &end);
-	return end != text && *end == '\0' && *seconds >= 0 && *seconds < 1e9;
-}
-
-/* 0, or 2 having said why. */
-static int value_take(struct options *o, char letter, char *value)
-{
-	if (letter == 'c' && !value)
-		return bad_usage("--conn: a value is missing");
-	if (letter == 'c')
-		o->endpoint = value;
-	else if (letter == 'n' && !number_take(value ? value : "", &o->count))
-		return bad_usage("--count: \"%s\" is no number from 1 on", value ? value : "");
-	else if (letter != 'n' &&
-		 !seconds_take(value ? value : "", letter == 'd' ? &o->delay : &o->seconds))
-		return bad_usage("--%s: \"%s\" is no number of seconds",
-			letter == 'd' ? "delay" : "seconds", value ? value : "");
+	if (end == text || *end != '\0' || !(*seconds >= 0 && *seconds < 1e9))
+		return bad_usage("%s: \"%s\" is not a number of seconds", name, text);
 	return 0;
 }
 
-int options_take(struct options *o, const char *known, int least, int most, int argc, char **argv)
+static const char *option_name(const struct entry *e)
 {
-	*o = (struct options){.argv = argv, .delay = -1, .seconds = -1};
-	for (int i = 0; i < argc; i++) {
-		const char *a = argv[i], *equals = strchr(a, '=');
-		size_t length = equals ? (size_t)(equals - a) : strlen(a);
-		char letter;
+	return e->long_name[0] ? e->long_name : e->short_name;
+}
 
-		if (a[0] != '-') {
-			argv[o->argc++] = argv[i];
+/* Stores one option in its field. Returns 0 or 2. */
+static int option_store(struct options *o, const char *name, char *value)
+{
+	const struct {
+		const char *name;
+		bool *flag;
+		char **text;
+	} plain[] = {
+		{"--help", &o->help},
+		{"--version", &o->version},
+		{"--json", &o->json},
+		{"--long", &o->details},
+		{"--exact", &o->exact},
+		{"--reset", &o->reset},
+		{"--sum", &o->sum},
+		{"--exit", &o->exit},
+		{"--endpoint", NULL, &o->endpoint},
+		{"--user", NULL, &o->user},
+		{"--cacert", NULL, &o->cacert},
+		{"--cert", NULL, &o->cert},
+		{"--key", NULL, &o->key},
+		{"--conn", NULL, &o->conn},
+		{"--peer", NULL, &o->peer},
+		{"-w", NULL, &o->output},
+	};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(plain); i++) {
+		if (strcmp(name, plain[i].name) != 0)
 			continue;
-		}
-		letter = letter_of(known, a, length);
-		if (letter == '\0')
-			return bad_usage("%s: no such option of this command", a);
-		if (equals && !strchr(valued, letter))
-			return bad_usage("%.*s: takes no value", (int)length, a);
-		o->json |= letter == 'j';
-		o->details |= letter == 'l';
-		o->exact |= letter == 'x';
-		o->reset |= letter == 'r';
-		o->sum |= letter == 's';
-		if (!strchr(valued, letter))
-			continue;
-		if (value_take(o, letter,
-			    equals	   ? argv[i] + length + 1
-			    : i + 1 < argc ? argv[++i]
-					   : NULL) != 0)
-			return 2;
+		if (plain[i].flag)
+			*plain[i].flag = true;
+		else
+			*plain[i].text = value;
+		return 0;
 	}
-	if (o->argc > most)
-		return bad_usage("unexpected argument \"%s\"", o->argv[most]);
-	if (o->argc < least || (least > 0 && o->argv[0][0] == '\0'))
-		return bad_usage("an argument is missing");
-	return 0;
+	if (!strcmp(name, "--count"))
+		return u32_parse(name, value, 1, &o->count);
+	if (!strcmp(name, "--delay"))
+		return seconds_parse(name, value, &o->delay);
+	if (!strcmp(name, "--seconds"))
+		return seconds_parse(name, value, &o->seconds);
+	if (!strcmp(name, "--snaplen"))
+		return u32_parse(name, value, 0, &o->snaplen);
+	if (!strcmp(name, "--packets"))
+		return number_parse(name, value, 0, UINT64_MAX, &o->packets);
+	RP_ASSERT(!strcmp(name, "--port"));
+	if (o->port_count == OPTIONS_PORTS_MAX)
+		return bad_usage("--port may be given at most %d times", OPTIONS_PORTS_MAX);
+	return u32_parse(name, value, 0, &o->ports[o->port_count++]);
 }
 
-unsigned text_distance(const char *a, const char *b)
+/* ---- commands ---- */
+
+/* Returns the Levenshtein distance between two strings. */
+static unsigned text_distance(const char *a, const char *b)
 {
 	unsigned row[64];
 	size_t n = strlen(b);
@@ -137,4 +206,155 @@ unsigned text_distance(const char *a, const char *b)
 		}
 	}
 	return row[n];
+}
+
+/* Reports an unknown or incomplete command, and suggests the most similar command. Returns 2. */
+static int unknown_command(const char *typed)
+{
+	const char *best = NULL;
+	unsigned least = 3;
+
+	for (const struct entry *e = table; e < TABLE_END; e++) {
+		unsigned distance;
+
+		if (!e->words)
+			continue;
+		distance = strncmp(typed, e->words, strlen(typed)) == 0
+				   ? 0
+				   : text_distance(typed, e->words);
+		if (distance < least) {
+			least = distance;
+			best = e->words;
+		}
+	}
+	if (best)
+		return bad_usage("unknown command \"%s\"; did you mean \"%s\"?", typed, best);
+	return bad_usage("unknown command \"%s\"; see ringpostctl --help", typed);
+}
+
+/* Makes getopt_long() accept the options from `first` up to the next command. */
+static void accept_options(struct parser *p, const struct entry *first)
+{
+	for (const struct entry *e = first; e < TABLE_END && !e->words; e++) {
+		bool has_value = e->arguments[0] != '\0';
+
+		if (e->short_name[0]) {
+			p->by_letter[(unsigned char)e->short_name[1]] = e;
+			strcat(p->shorts, e->short_name + 1);
+			strcat(p->shorts, has_value ? ":" : "");
+		}
+		if (e->long_name[0])
+			p->longs[p->long_count++] = (struct option){e->long_name + 2,
+				has_value ? required_argument : no_argument, NULL,
+				LONG_OPTION_BASE + (int)(e - table)};
+	}
+}
+
+/* Takes a word of the command's name or, once the command is known, an argument. Returns 0 or 2. */
+static int on_positional(struct parser *p, char *word)
+{
+	size_t length = strlen(p->typed);
+	bool is_prefix = false;
+	int position = 0;
+
+	if (p->command) {
+		p->o->argv[p->o->argc++] = word;
+		return 0;
+	}
+	if (length == 0 && strcmp(word, "help") == 0) {
+		p->o->help = true;
+		return 0;
+	}
+	snprintf(p->typed + length, sizeof(p->typed) - length, "%s%.50s", length ? " " : "", word);
+	length = strlen(p->typed);
+	for (const struct entry *e = table; e < TABLE_END; e++) {
+		if (!e->words)
+			continue;
+		if (strcmp(e->words, p->typed) == 0) {
+			p->command = e;
+			p->o->command = position;
+			accept_options(p, e + 1);
+			return 0;
+		}
+		is_prefix |= strncmp(e->words, p->typed, length) == 0 && e->words[length] == ' ';
+		position++;
+	}
+	return is_prefix ? 0 : unknown_command(p->typed);
+}
+
+/* Returns the option for a result of getopt_long() or for optopt, or NULL if it is unknown. */
+static const struct entry *option_of(const struct parser *p, int code)
+{
+	return code >= LONG_OPTION_BASE ? &table[code - LONG_OPTION_BASE]
+					: p->by_letter[(unsigned char)code];
+}
+
+/* Reports the error `code` of getopt_long(). `argument` is the last argument that it consumed. */
+static int option_error(const struct parser *p, int code, const char *argument)
+{
+	const struct entry *e = option_of(p, optopt);
+	char name[64];
+
+	if (e)
+		return bad_usage(code == ':' ? "%s: a value is missing" : "%s: takes no value",
+			option_name(e));
+	/* Leave out the value, because a mistyped --user can carry a password. */
+	if (optopt)
+		snprintf(name, sizeof(name), "-%c", optopt);
+	else
+		snprintf(name, sizeof(name), "%.*s", (int)strcspn(argument, "="), argument);
+	if (p->command)
+		return bad_usage("%s: unknown option for this command", name);
+	return bad_usage("%s: unknown option; the options of a command go after the command", name);
+}
+
+/* Checks the positional arguments against a synopsis such as "QUEUE KEY [JOB]". Returns 0 or 2. */
+static int arguments_check(const struct options *o, const char *synopsis)
+{
+	int count = 0;
+
+	for (const char *word = synopsis; *word; count++) {
+		int length = (int)strcspn(word, " ");
+
+		if (word[0] != '[' && (count >= o->argc || (count == 0 && o->argv[0][0] == '\0')))
+			return bad_usage("%.*s is missing", length, word);
+		word += length + (word[length] == ' ');
+	}
+	if (o->argc > count && !strstr(synopsis, "..."))
+		return bad_usage("unexpected argument \"%s\"", o->argv[count]);
+	return 0;
+}
+
+int options_parse(struct options *o, int argc, char **argv)
+{
+	/* "-" returns positional arguments in order, and ":" leaves the error messages to us. */
+	struct parser p = {.o = o, .shorts = "-:"};
+	int code, rc = 0;
+
+	*o = (struct options){.command = -1, .delay = -1, .seconds = -1};
+	o->argv = calloc((size_t)argc + 1, sizeof(*o->argv));
+	RP_ASSERT(o->argv != NULL);
+	accept_options(&p, table);
+	while (rc == 0 && (code = getopt_long(argc, argv, p.shorts, p.longs, NULL)) != -1) {
+		if (code == POSITIONAL)
+			rc = on_positional(&p, optarg);
+		else if (code == '?' || code == ':')
+			rc = option_error(&p, code, argv[optind - 1]);
+		else
+			rc = option_store(o, option_name(option_of(&p, code)), optarg);
+	}
+	/* Everything after "--" is positional. */
+	for (int i = optind; rc == 0 && i < argc; i++)
+		rc = on_positional(&p, argv[i]);
+	if (rc != 0)
+		return rc;
+	if (!p.command && p.typed[0])
+		return unknown_command(p.typed);
+	if (o->help || o->version)
+		return 0;
+	if (!p.command) {
+		options_usage(stderr, -1);
+		return 2;
+	}
+	return arguments_check(o, p.command->arguments);
 }

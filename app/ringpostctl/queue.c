@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `queue` and `dead-letters`: one queue and its messages. */
-
 #include <ctype.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -12,16 +10,14 @@
 
 #include <base/util/units.h>
 
-#include "client.h"
+#include "commands.h"
 #include "json.h"
 #include "table.h"
 
 #define PEEK_COUNT 10
 #define RATES_S 0.5
-#define LETTERS_COUNT 100
-/** A replay is answered only when the destination of every message has answered. */
+#define LIST_COUNT 100
 #define CLEAR_TIMEOUT_NS (600 * RP_NS_PER_S)
-/** Of a value, in a table. */
 #define VALUE_SHOWN 60
 
 /* ---- show ---- */
@@ -38,7 +34,6 @@ static void line_ns(const char *name, uint64_t ns)
 	printf("%-22s %s\n", name, ns ? text_ns(text, ns) : "-");
 }
 
-/* The bound of the bucket that the part of all lies in. */
 static void line_times(const char *name, Ringpost__V1__TimesBucket *const *list, size_t count)
 {
 	static const unsigned parts[] = {50, 99};
@@ -54,9 +49,8 @@ static void line_times(const char *name, Ringpost__V1__TimesBucket *const *list,
 		for (sum = list[0]->count; i + 1 < count && sum * 100 < all * parts[p];
 			sum += list[i]->count)
 			i++;
-		printf("%s%u %% at most %s", p ? ", " : "", parts[p],
-			list[i]->le_us ? text_ns(text, list[i]->le_us * RP_NS_PER_US)
-				       : "very long");
+		printf("%sp%u <= %s", p ? ", " : "", parts[p],
+			list[i]->le_us ? text_ns(text, list[i]->le_us * RP_NS_PER_US) : "infinity");
 	}
 	puts(all > 0 ? "" : "-");
 }
@@ -69,63 +63,61 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	if (q->here)
 		printf("%-22s this node, epoch %u, shard %u\n", "dispatcher", q->epoch, q->shard);
 	else if (q->dispatcher)
-		printf("%-22s %" PRIu64 ", epoch %u\n", "dispatcher", q->dispatcher, q->epoch);
+		printf("%-22s %s, epoch %u\n", "dispatcher", NODE_TEXT(q->dispatcher), q->epoch);
 	else
-		printf("%-22s none is known\n", "dispatcher");
+		printf("%-22s unknown\n", "dispatcher");
 	line_count("messages", q->messages);
-	line_count("  waiting", q->ready);
-	line_count("  held by consumers", q->in_flight);
+	line_count("  ready", q->ready);
+	line_count("  unacked", q->in_flight);
 	line_count("  delayed", q->delayed);
-	line_count("  ending", q->dead_lettering);
+	line_count("  dead-lettering", q->dead_lettering);
 	printf("%-22s %s\n", "bytes", text_bytes(text, q->bytes));
-	line_ns("oldest waiting", q->ready_oldest_ns);
-	line_ns("longest held", q->in_flight_oldest_ns);
-	line_count("between nodes", q->forwards);
+	line_ns("oldest ready", q->ready_oldest_ns);
+	line_ns("oldest unacked", q->in_flight_oldest_ns);
+	line_count("in transit", q->forwards);
 	printf("%-22s %u here, %u on other nodes\n", "consumers", q->consumers_local,
 		q->consumers_remote);
-	line_count("taken in", q->enqueued);
+	line_count("enqueued", q->enqueued);
 	line_count("acknowledged", q->acks);
-	line_count("delivered again", q->redeliveries);
-	line_count("ended undelivered", q->discarded);
-	line_count("  dead letters", q->dead_letters);
+	line_count("redelivered", q->redeliveries);
+	line_count("discarded", q->discarded);
+	line_count("  dead-lettered", q->dead_letters);
 	line_count("refused", q->refused);
-	line_ns("waited, mean", q->wait_mean_ns);
-	line_ns("waited, longest", q->wait_max_ns);
-	line_ns("offer to client, mean", q->write_mean_ns);
-	line_times("waited", q->wait_times, q->n_wait_times);
-	line_times("offer to client", q->write_times, q->n_write_times);
+	line_ns("wait time, mean", q->wait_mean_ns);
+	line_ns("wait time, max", q->wait_max_ns);
+	line_ns("write time, mean", q->write_mean_ns);
+	line_times("wait time", q->wait_times, q->n_wait_times);
+	line_times("write time", q->write_times, q->n_write_times);
 }
 
-/** A queue and its consumers, looked at once. */
-struct look {
+struct sample {
 	Ringpost__V1__QueuesReply *queues;
 	Ringpost__V1__ConsumersReply *consumers;
 };
 
-static void look_free(struct look *l)
+static void sample_free(struct sample *l)
 {
 	ringpost__v1__queues_reply__free_unpacked(l->queues, NULL);
 	ringpost__v1__consumers_reply__free_unpacked(l->consumers, NULL);
-	*l = (struct look){0};
+	*l = (struct sample){0};
 }
 
-/* 0; 1: there is no such queue, or no answer, which is told. */
-static int look_take(struct client *c, struct look *l, char *name)
+static int sample_take(struct client *c, struct sample *l, char *name)
 {
 	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
 
 	q.queue = name;
 	q.exact = true;
-	l->queues = ask(
+	l->queues = call_unpack(
 		c, "/ringpost.v1.Admin/Queues", &q.base, &ringpost__v1__queues_reply__descriptor);
 	if (l->queues && l->queues->n_queues == 0)
-		fprintf(stderr, "ringpostctl: this node knows no queue \"%s\"\n", name);
+		fprintf(stderr, "ringpostctl: queue \"%s\" does not exist on this node\n", name);
 	else if (l->queues)
-		l->consumers = ask(c, "/ringpost.v1.Admin/Consumers", &q.base,
+		l->consumers = call_unpack(c, "/ringpost.v1.Admin/Consumers", &q.base,
 			&ringpost__v1__consumers_reply__descriptor);
 	if (l->consumers)
 		return 0;
-	look_free(l);
+	sample_free(l);
 	return 1;
 }
 
@@ -134,9 +126,8 @@ static double per_second(uint64_t now, uint64_t before, uint64_t ns)
 	return now > before && ns > 0 ? (double)(now - before) * RP_NS_PER_S / (double)ns : 0;
 }
 
-/* The same consumer, a while before; NULL: it is new. */
 static const Ringpost__V1__ConsumerView *consumer_before(
-	const struct look *before, const Ringpost__V1__ConsumerView *x)
+	const struct sample *before, const Ringpost__V1__ConsumerView *x)
 {
 	for (size_t i = 0; before->consumers && i < before->consumers->n_consumers; i++)
 		if (strcmp(before->consumers->consumers[i]->uuid, x->uuid) == 0)
@@ -144,12 +135,11 @@ static const Ringpost__V1__ConsumerView *consumer_before(
 	return NULL;
 }
 
-/** What went through in a second; nothing without a look before. */
 struct rates {
 	double interval_s, puts, written, acks;
 };
 
-static struct rates queue_rates(const struct look *l, const struct look *before)
+static struct rates queue_rates(const struct sample *l, const struct sample *before)
 {
 	const Ringpost__V1__QueueView *x, *was;
 	uint64_t ns;
@@ -161,7 +151,6 @@ static struct rates queue_rates(const struct look *l, const struct look *before)
 	ns = l->queues->at_ns - before->queues->at_ns;
 	return (struct rates){
 		.interval_s = (double)ns / RP_NS_PER_S,
-		/* Where it is dispatched, all that was taken in. */
 		.puts = x->here == was->here ? per_second(x->here ? x->enqueued : x->puts,
 						       was->here ? was->enqueued : was->puts, ns)
 					     : 0,
@@ -171,7 +160,7 @@ static struct rates queue_rates(const struct look *l, const struct look *before)
 }
 
 static struct rates consumer_rates(
-	const struct look *l, const struct look *before, const Ringpost__V1__ConsumerView *x)
+	const struct sample *l, const struct sample *before, const Ringpost__V1__ConsumerView *x)
 {
 	const Ringpost__V1__ConsumerView *was = consumer_before(before, x);
 	uint64_t ns = was ? l->consumers->at_ns - before->consumers->at_ns : 0;
@@ -182,16 +171,16 @@ static struct rates consumer_rates(
 	};
 }
 
-static void rates_print(const struct look *l, const struct look *before)
+static void rates_print(const struct sample *l, const struct sample *before)
 {
-	static const char *const heads[] = {
-		"CONSUMER", "NODE", "STATE", "DELIVERIES/s", "ACKS/s", "OFFERED", "HELD FOR", NULL};
+	static const char *const heads[] = {"CONSUMER", "NODE", "STATE", "DELIVERIES/s", "ACKS/s",
+		"UNACKED", "OLDEST UNACKED", NULL};
 	struct rates r = queue_rates(l, before);
 	struct table t;
 
 	if (before->queues)
-		printf("%-22s puts %.1f, deliveries %.1f, acknowledges %.1f, over %.1f s\n",
-			"a second", r.puts, r.written, r.acks, r.interval_s);
+		printf("%-22s puts %.1f, deliveries %.1f, acks %.1f, over %.1f s\n", "per second",
+			r.puts, r.written, r.acks, r.interval_s);
 	if (l->consumers->n_consumers == 0)
 		return;
 	table_init(&t, heads, 0x78);
@@ -204,7 +193,7 @@ static void rates_print(const struct look *l, const struct look *before)
 		if (x->here)
 			snprintf(row[1], TABLE_CELL_SIZE, "this node");
 		else
-			snprintf(row[1], TABLE_CELL_SIZE, "%" PRIu64, x->node);
+			text_node(row[1], x->node);
 		snprintf(row[2], TABLE_CELL_SIZE, "%s", x->state);
 		if (before->queues) {
 			snprintf(row[3], TABLE_CELL_SIZE, "%.1f", r.written);
@@ -220,13 +209,12 @@ static void rates_print(const struct look *l, const struct look *before)
 	table_print(&t);
 }
 
-/* Those that are not 0: what few queues count is only noise in the others. */
 static void counters_print(const Ringpost__V1__QueueView *q)
 {
-	puts("\ncounted here:");
+	puts("\ncounters on this node:");
 	for (size_t i = 0; i < q->n_counters; i++)
 		if (q->counters[i]->value > 0)
-			printf("  %-20s %-12" PRIu64 " %s\n", q->counters[i]->name,
+			printf("  %-25s %-12" PRIu64 " %s\n", q->counters[i]->name,
 				q->counters[i]->value, q->counters[i]->text);
 }
 
@@ -241,7 +229,7 @@ static json_t *queue_json(const Ringpost__V1__QueueView *q)
 	return o;
 }
 
-static int show_json(const struct look *l, const struct look *before)
+static int show_json(const struct sample *l, const struct sample *before)
 {
 	json_t *root = json_head("ringpost.queue_show", l->queues->node), *list = json_array();
 	struct rates r = queue_rates(l, before);
@@ -266,43 +254,41 @@ static int show_json(const struct look *l, const struct look *before)
 	return json_print(root);
 }
 
-int queue_show(struct client *c, int argc, char **argv)
+int queue_show(struct client *c, const struct options *o)
 {
-	struct look before = {0}, l = {0};
-	struct options o;
+	struct sample before = {0}, l = {0};
 	double delay;
 	int rc;
 
-	if (options_take(&o, "jd", 1, 1, argc, argv) != 0)
-		return 2;
-	delay = o.delay >= 0 ? o.delay : RATES_S;
-	rc = look_take(c, &l, o.argv[0]);
+	if (!o->json && client_load_node_names(c) != 0)
+		return 1;
+	delay = o->delay >= 0 ? o->delay : RATES_S;
+	rc = sample_take(c, &l, o->argv[0]);
 	if (rc == 0 && delay > 0) {
 		before = l;
-		l = (struct look){0};
+		l = (struct sample){0};
 		pause_for(c, (uint64_t)(delay * 1e9), NULL);
-		rc = look_take(c, &l, o.argv[0]);
+		rc = sample_take(c, &l, o->argv[0]);
 	}
-	if (rc == 0 && o.json) {
+	if (rc == 0 && o->json) {
 		rc = show_json(&l, &before);
 	} else if (rc == 0) {
 		show_print(l.queues->queues[0]);
 		rates_print(&l, &before);
 		counters_print(l.queues->queues[0]);
 	}
-	look_free(&before);
-	look_free(&l);
+	sample_free(&before);
+	sample_free(&l);
 	return rc;
 }
 
 /* ---- messages ---- */
 
-/** A command that prints messages. */
 struct peek {
 	const char *const *heads;
 	uint32_t right;
 	void (*row)(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMessage *m);
-	bool jobs; /**< process requests only */
+	bool jobs;
 };
 
 static void text_value(char *cell, const uint8_t *data, size_t length, bool whole)
@@ -333,19 +319,18 @@ static void peek_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMe
 	text_cell(cells[7], m->consumer[0] ? m->consumer : "-");
 }
 
-/* The first line of a dead letter; NULL: it is none. */
-static json_t *letter_head(const Ringpost__V1__QueueMessage *m, size_t *head_length)
+static json_t *dead_letter_header(const Ringpost__V1__QueueMessage *m, size_t *head_length)
 {
 	const uint8_t *end = m->value.len > 0 ? memchr(m->value.data, '\n', m->value.len) : NULL;
-	json_t *head = NULL, *letter;
+	json_t *head = NULL, *dead_letter;
 
 	if (end)
 		head = json_loadb(
 			(const char *)m->value.data, (size_t)(end - m->value.data), 0, NULL);
-	letter = json_incref(json_object_get(head, "dead_letter"));
+	dead_letter = json_incref(json_object_get(head, "dead_letter"));
 	json_decref(head);
-	*head_length = letter ? (size_t)(end - m->value.data) + 1 : 0;
-	return letter;
+	*head_length = dead_letter ? (size_t)(end - m->value.data) + 1 : 0;
+	return dead_letter;
 }
 
 static const char *string_of(const json_t *o, const char *name)
@@ -355,40 +340,40 @@ static const char *string_of(const json_t *o, const char *name)
 	return text ? text : "-";
 }
 
-static void letter_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMessage *m)
+static void dead_letter_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMessage *m)
 {
 	size_t head;
-	json_t *letter = letter_head(m, &head);
+	json_t *dead_letter = dead_letter_header(m, &head);
 
 	snprintf(cells[0], TABLE_CELL_SIZE, "%" PRIu64, m->id);
-	text_cell(cells[1], string_of(letter, "queue"));
+	text_cell(cells[1], string_of(dead_letter, "queue"));
 	text_cell(cells[2], m->key);
-	text_cell(cells[3], letter ? string_of(letter, "reason") : "no letter");
-	if (letter) {
-		text_ns(cells[4], (uint64_t)json_integer_value(json_object_get(letter, "age_ms")) *
-					  RP_NS_PER_MS);
+	text_cell(cells[3], dead_letter ? string_of(dead_letter, "reason") : "not a dead letter");
+	if (dead_letter) {
+		text_ns(cells[4],
+			(uint64_t)json_integer_value(json_object_get(dead_letter, "age_ms")) *
+				RP_NS_PER_MS);
 		snprintf(cells[5], TABLE_CELL_SIZE, "%" JSON_INTEGER_FORMAT,
-			json_integer_value(json_object_get(letter, "deliveries")));
+			json_integer_value(json_object_get(dead_letter, "deliveries")));
 	}
 	text_ns(cells[6], m->age_ns);
 	text_bytes(cells[7], m->size - head);
 	text_value(cells[8], m->value.data + head, m->value.len - head, m->value.len == m->size);
-	json_decref(letter);
+	json_decref(dead_letter);
 }
 
 static json_t *message_json(const Ringpost__V1__QueueMessage *m)
 {
 	json_t *o = json_message(&m->base);
 	size_t head;
-	json_t *letter = letter_head(m, &head);
+	json_t *dead_letter = dead_letter_header(m, &head);
 
-	json_format_node_ids(letter);
-	if (letter)
-		json_object_set_new(o, "dead_letter", letter);
+	json_format_node_ids(dead_letter);
+	if (dead_letter)
+		json_object_set_new(o, "dead_letter", dead_letter);
 	return o;
 }
 
-/* A page's messages, as many as are still wanted. */
 static void peek_page(const struct peek *p, const Ringpost__V1__MessagesReply *r, uint32_t *left,
 	struct table *t, json_t *rows)
 {
@@ -403,26 +388,23 @@ static void peek_page(const struct peek *p, const Ringpost__V1__MessagesReply *r
 	}
 }
 
-static int peek_run(struct client *c, const struct peek *p, uint32_t count, int argc, char **argv)
+static int peek_run(struct client *c, const struct peek *p, uint32_t count, const struct options *o)
 {
 	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
 	Ringpost__V1__Page page = RINGPOST__V1__PAGE__INIT;
 	json_t *rows, *root;
-	struct options o;
 	struct table t;
 	bool more = true;
 	uint64_t node = 0;
 
-	if (options_take(&o, "jn", 1, 1, argc, argv) != 0)
-		return 2;
-	q.queue = o.argv[0];
+	q.queue = o->argv[0];
 	q.exact = true;
-	count = o.count ? o.count : count;
-	rows = o.json ? json_array() : NULL;
+	count = o->count ? o->count : count;
+	rows = o->json ? json_array() : NULL;
 	table_init(&t, p->heads, p->right);
 	while (more && count > 0) {
-		Ringpost__V1__MessagesReply *r = ask(c, "/ringpost.v1.Admin/Messages", &q.base,
-			&ringpost__v1__messages_reply__descriptor);
+		Ringpost__V1__MessagesReply *r = call_unpack(c, "/ringpost.v1.Admin/Messages",
+			&q.base, &ringpost__v1__messages_reply__descriptor);
 
 		if (!r) {
 			table_free(&t);
@@ -445,27 +427,27 @@ static int peek_run(struct client *c, const struct peek *p, uint32_t count, int 
 	}
 	table_free(&t);
 	root = json_head(p->jobs ? "ringpost.jobs" : "ringpost.queue_peek", node);
-	json_object_set_new(root, "queue", json_text(o.argv[0]));
+	json_object_set_new(root, "queue", json_text(o->argv[0]));
 	json_object_set_new(root, p->jobs ? "jobs" : "messages", rows);
 	return json_print(root);
 }
 
-int queue_peek(struct client *c, int argc, char **argv)
+int queue_peek(struct client *c, const struct options *o)
 {
 	static const char *const heads[] = {
-		"INDEX", "TAIL", "STATE", "AGE", "OFFERS", "BYTES", "VALUE", "HOLDER", NULL};
+		"ID", "KEY", "STATE", "AGE", "DELIVERIES", "BYTES", "VALUE", "CONSUMER", NULL};
 	static const struct peek p = {.heads = heads, .right = 0x39, .row = peek_row};
 
-	return peek_run(c, &p, PEEK_COUNT, argc, argv);
+	return peek_run(c, &p, PEEK_COUNT, o);
 }
 
-int dead_letters_list(struct client *c, int argc, char **argv)
+int dead_letters_list(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {"INDEX", "FROM", "TAIL", "REASON", "AGE THEN",
-		"DELIVERIES", "HERE FOR", "BYTES", "VALUE", NULL};
-	static const struct peek p = {.heads = heads, .right = 0xf1, .row = letter_row};
+	static const char *const heads[] = {"ID", "FROM", "KEY", "REASON", "ORIGINAL AGE",
+		"DELIVERIES", "AGE", "BYTES", "VALUE", NULL};
+	static const struct peek p = {.heads = heads, .right = 0xf1, .row = dead_letter_row};
 
-	return peek_run(c, &p, LETTERS_COUNT, argc, argv);
+	return peek_run(c, &p, LIST_COUNT, o);
 }
 
 /* ---- jobs ---- */
@@ -483,85 +465,81 @@ static void job_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMes
 	text_cell(cells[8], m->consumer[0] ? m->consumer : "-");
 }
 
-int job_list(struct client *c, int argc, char **argv)
+int job_list(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {"REQUEST", "TAIL", "STATE", "AGE", "LEFT", "PRIORITY",
-		"OFFERS", "BYTES", "WORKER", NULL};
+	static const char *const heads[] = {"JOB", "KEY", "STATE", "AGE", "DEADLINE IN", "PRIORITY",
+		"DELIVERIES", "BYTES", "WORKER", NULL};
 	static const struct peek p = {.heads = heads, .right = 0xf9, .row = job_row, .jobs = true};
 
-	return peek_run(c, &p, LETTERS_COUNT, argc, argv);
+	return peek_run(c, &p, LIST_COUNT, o);
 }
 
-int job_cancel(struct client *c, int argc, char **argv)
+int job_cancel(struct client *c, const struct options *o)
 {
 	Ringpost__V1__CancelRequest q = RINGPOST__V1__CANCEL_REQUEST__INIT;
 	Ringpost__V1__CancelReply *r;
-	struct options o;
 	char *end;
 	int rc = 0;
 
-	if (options_take(&o, "j", 2, 3, argc, argv) != 0)
-		return 2;
-	q.queue = o.argv[0];
-	q.key = o.argv[1];
-	if (o.argc > 2) {
-		q.job = strtoull(o.argv[2], &end, 10);
+	q.queue = o->argv[0];
+	q.key = o->argv[1];
+	if (o->argc > 2) {
+		q.job = strtoull(o->argv[2], &end, 10);
 		if (*end != '\0' || q.job == 0)
-			return bad_usage("\"%s\" is no request", o.argv[2]);
+			return bad_usage("\"%s\" is not a job id", o->argv[2]);
 	}
-	r = ask(c, "/ringpost.v1.Admin/Cancel", &q.base, &ringpost__v1__cancel_reply__descriptor);
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Cancel", &q.base, &ringpost__v1__cancel_reply__descriptor);
 	if (!r)
 		return 1;
-	if (o.json)
-		rc = json_answer("ringpost.job_cancel", &r->base);
+	if (o->json)
+		rc = json_print_response("ringpost.job_cancel", &r->base);
 	else
-		printf("%u requests cancelled\n", r->jobs);
+		printf("%u jobs cancelled\n", r->jobs);
 	ringpost__v1__cancel_reply__free_unpacked(r, NULL);
 	return rc;
 }
 
 /* ---- clearing ---- */
 
-static int clear_run(struct client *c, const char *act, const char *what, int argc, char **argv)
+static int clear_run(struct client *c, const char *act, const char *what, const struct options *o)
 {
 	Ringpost__V1__ClearRequest q = RINGPOST__V1__CLEAR_REQUEST__INIT;
 	Ringpost__V1__ClearReply *r;
-	struct options o;
 	int rc = 0;
 
-	if (options_take(&o, "jn", 1, 1, argc, argv) != 0)
-		return 2;
-	q.queue = o.argv[0];
+	q.queue = o->argv[0];
 	q.act = (char *)act;
-	q.max = o.count;
+	q.max = o->count;
 	c->timeout_ns = CLEAR_TIMEOUT_NS;
-	r = ask(c, "/ringpost.v1.Admin/Clear", &q.base, &ringpost__v1__clear_reply__descriptor);
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Clear", &q.base, &ringpost__v1__clear_reply__descriptor);
 	if (!r)
 		return 1;
-	if (o.json)
-		rc = json_answer("ringpost.clear", &r->base);
+	if (o->json)
+		rc = json_print_response("ringpost.clear", &r->base);
 	else
 		printf("%u %s\n", r->messages, what);
 	if (r->kept > 0) {
 		fprintf(stderr, "ringpostctl: %u messages were not replayed and remain in %s: %s\n",
-			r->kept, o.argv[0], r->reason);
+			r->kept, o->argv[0], r->reason);
 		rc = 1;
 	}
 	ringpost__v1__clear_reply__free_unpacked(r, NULL);
 	return rc;
 }
 
-int queue_purge(struct client *c, int argc, char **argv)
+int queue_purge(struct client *c, const struct options *o)
 {
-	return clear_run(c, "purge", "messages removed", argc, argv);
+	return clear_run(c, "purge", "messages removed", o);
 }
 
-int dead_letters_replay(struct client *c, int argc, char **argv)
+int dead_letters_replay(struct client *c, const struct options *o)
 {
-	return clear_run(c, "replay", "messages replayed", argc, argv);
+	return clear_run(c, "replay", "messages replayed", o);
 }
 
-int dead_letters_drop(struct client *c, int argc, char **argv)
+int dead_letters_drop(struct client *c, const struct options *o)
 {
-	return clear_run(c, "purge", "dead letters removed", argc, argv);
+	return clear_run(c, "purge", "dead letters removed", o);
 }

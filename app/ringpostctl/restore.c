@@ -1,10 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * ringpostctl restore FILE: the keys of an etcd snapshot, as they were last, into a running node
- * that has none; and its users and roles (restore_auth.c).
- */
-
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -24,11 +19,11 @@
 #include <leasepb/lease.pb-c.h>
 #include <mvccpb/kv.pb-c.h>
 
+#include "commands.h"
 #include "restore.h"
 
 #define HASH_BYTES 32u
 #define REVISION_BYTES 17u
-/* One txn: well below what a node takes, and few enough round trips. */
 #define BATCH_OPS_MAX 64u
 #define BATCH_BYTES_MAX (256u << 10)
 
@@ -44,7 +39,7 @@ struct lease {
 };
 
 struct keys {
-	struct lease *leases; /* by id */
+	struct lease *leases;
 	size_t lease_count, lease_size;
 	struct item *items;
 	size_t count, size;
@@ -52,10 +47,9 @@ struct keys {
 	struct restore_auth auth;
 };
 
-/* What the nodes write themselves: a restored one would say what is no longer so. */
-static const char *const own_prefixes[] = {"/_ringpost/", "/q/", "/queue/"};
+static const char *const internal_prefixes[] = {"/_ringpost/", "/q/", "/queue/"};
 
-static int complain(const char *path, const char *why)
+static int file_error(const char *path, const char *why)
 {
 	fprintf(stderr, "ringpostctl: %s: %s\n", path, why);
 	return 1;
@@ -123,18 +117,17 @@ static int by_key(const void *a, const void *b)
 	return c != 0 ? c : (x->order > y->order) - (x->order < y->order);
 }
 
-static bool is_own(const Mvccpb__KeyValue *kv)
+static bool is_internal(const Mvccpb__KeyValue *kv)
 {
-	for (size_t i = 0; i < RP_ARRAY_SIZE(own_prefixes); i++) {
-		size_t n = strlen(own_prefixes[i]);
+	for (size_t i = 0; i < RP_ARRAY_SIZE(internal_prefixes); i++) {
+		size_t n = strlen(internal_prefixes[i]);
 
-		if (kv->key.len >= n && memcmp(kv->key.data, own_prefixes[i], n) == 0)
+		if (kv->key.len >= n && memcmp(kv->key.data, internal_prefixes[i], n) == 0)
 			return true;
 	}
 	return false;
 }
 
-/* Of each key the last version stays, unless it was deleted or is a node's own. */
 static void keep_last(struct keys *k, size_t *own)
 {
 	size_t kept = 0;
@@ -147,7 +140,7 @@ static void keep_last(struct keys *k, size_t *own)
 		bool last = i + 1 == k->count || kv->key.len != k->items[i + 1].kv->key.len ||
 			    memcmp(kv->key.data, k->items[i + 1].kv->key.data, kv->key.len) != 0;
 
-		if (last && !k->items[i].deleted && !is_own(kv)) {
+		if (last && !k->items[i].deleted && !is_internal(kv)) {
 			k->items[kept++] = k->items[i];
 			continue;
 		}
@@ -166,7 +159,6 @@ static void keys_free(struct keys *k)
 	restore_auth_free(&k->auth);
 }
 
-/* The file without the sum that etcdctl and Snapshot put behind it. */
 static int strip_sum(const char *path, struct rp_span *file)
 {
 	uint8_t hash[HASH_BYTES];
@@ -177,7 +169,7 @@ static int strip_sum(const char *path, struct rp_span *file)
 	mbedtls_md(mbedtls_md_info_from_type(MBEDTLS_MD_SHA256), file->data, file->length, hash);
 	if (memcmp(hash, file->data + file->length, HASH_BYTES) == 0)
 		return 0;
-	return complain(path, "its SHA-256 is wrong: the file is not whole");
+	return file_error(path, "the SHA-256 checksum is wrong; the file is damaged or incomplete");
 }
 
 static int read_keys(const char *path, struct rp_span file, struct keys *k)
@@ -189,18 +181,19 @@ static int read_keys(const char *path, struct rp_span file, struct keys *k)
 	if (strip_sum(path, &file) != 0)
 		return 1;
 	if (rp_bolt_open(&f, file, &why) < 0)
-		return complain(path, why);
+		return file_error(path, why);
 	error = rp_bolt_each(&f, "key", on_pair, k, &why);
 	if (error == -ENOENT)
-		return complain(path, "no snapshot of etcd 3: there is no bucket \"key\"");
+		return file_error(path, "not an etcd 3 snapshot: the file has no bucket \"key\"");
 	if (k->broken)
-		return complain(path, "no snapshot of etcd 3: a pair is no version of a key");
+		return file_error(
+			path, "not an etcd 3 snapshot: an entry of the bucket \"key\" is invalid");
 	if (error == 0)
 		error = rp_bolt_each(&f, "lease", on_lease, k, &why);
 	if (error == 0 || error == -ENOENT)
 		error = restore_auth_read(&k->auth, &f, &why);
 	if (error < 0 && error != -ENOENT)
-		return complain(path, why ? why : strerror(-error));
+		return file_error(path, why ? why : strerror(-error));
 	if (k->lease_count > 0)
 		qsort(k->leases, k->lease_count, sizeof(k->leases[0]), by_id);
 	return 0;
@@ -208,13 +201,12 @@ static int read_keys(const char *path, struct rp_span file, struct keys *k)
 
 /* ---- the node ---- */
 
-/* Keys in [from, end), -1 after a failure. */
 static int64_t count_keys(
 	struct client *c, const char *from, size_t from_length, const char *end, size_t end_length)
 {
 	Etcdserverpb__RangeRequest q = ETCDSERVERPB__RANGE_REQUEST__INIT;
 	Etcdserverpb__RangeResponse *r;
-	struct answer a;
+	struct response a;
 	int64_t n;
 
 	q.key = (ProtobufCBinaryData){.data = (uint8_t *)from, .len = from_length};
@@ -237,19 +229,18 @@ static bool is_empty(struct client *c)
 
 	if (count > 0)
 		fprintf(stderr,
-			"ringpostctl: the node has %" PRId64 " keys: restore wants an empty one\n",
+			"ringpostctl: the node has %" PRId64 " keys; restore needs an empty node\n",
 			count);
 	return count == 0;
 }
 
-/* Grants what keys refer to, with the full time, as etcd does after a restart. */
 static void grant_all(struct client *c, struct keys *k, size_t *lost)
 {
 	for (size_t i = 0; i < k->count; i++) {
 		Etcdserverpb__LeaseGrantRequest q = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
 		Mvccpb__KeyValue *kv = k->items[i].kv;
 		struct lease wanted = {.id = kv->lease}, *l;
-		struct answer a;
+		struct response a;
 
 		if (kv->lease == 0)
 			continue;
@@ -269,13 +260,12 @@ static void grant_all(struct client *c, struct keys *k, size_t *lost)
 	}
 }
 
-/* Puts the items in one txn. */
 static int put_batch(struct client *c, const struct item *items, size_t count)
 {
 	Etcdserverpb__TxnRequest q = ETCDSERVERPB__TXN_REQUEST__INIT;
 	Etcdserverpb__RequestOp ops[BATCH_OPS_MAX], *list[BATCH_OPS_MAX];
 	Etcdserverpb__PutRequest puts[BATCH_OPS_MAX];
-	struct answer a;
+	struct response a;
 	int rc;
 
 	for (size_t i = 0; i < count; i++) {
@@ -309,7 +299,8 @@ static int put_all(struct client *c, const struct keys *k)
 			n++;
 		}
 		if (put_batch(c, &k->items[i], n) != 0) {
-			fprintf(stderr, "ringpostctl: %zu of %zu keys are there\n", i, k->count);
+			fprintf(stderr, "ringpostctl: only %zu of %zu keys were restored\n", i,
+				k->count);
 			return 1;
 		}
 		i += n;
@@ -334,31 +325,28 @@ static int restore_from(struct client *c, const char *path, struct rp_span file)
 	if (rc == 0)
 		printf("restored %zu keys\n", k.count);
 	if (rc == 0 && own > 0)
-		printf("left out %zu keys of queues and nodes: they write their own\n", own);
+		printf("skipped %zu internal keys of queues and nodes\n", own);
 	if (rc == 0 && lost > 0)
-		printf("%zu keys had a lease that is not in the file, and have none now\n", lost);
-	/* Last: from then on a caller has to say who he is. */
+		printf("%zu keys were restored without a lease, because their lease could not be restored\n",
+			lost);
 	if (rc == 0)
 		rc = restore_auth(c, &k.auth);
 	keys_free(&k);
 	return rc;
 }
 
-int restore(struct client *c, int argc, char **argv)
+int restore(struct client *c, const struct options *o)
 {
 	const char *path;
-	struct options o;
 	struct stat st;
 	void *data;
 	int fd, rc;
 
-	if (options_take(&o, "", 1, 1, argc, argv) != 0)
-		return 2;
-	path = o.argv[0];
+	path = o->argv[0];
 	fd = open(path, O_RDONLY | O_CLOEXEC);
 
 	if (fd < 0 || fstat(fd, &st) < 0) {
-		rc = complain(path, strerror(errno));
+		rc = file_error(path, strerror(errno));
 		if (fd >= 0)
 			close(fd);
 		return rc;
@@ -367,7 +355,7 @@ int restore(struct client *c, int argc, char **argv)
 			      : MAP_FAILED;
 	close(fd);
 	if (data == MAP_FAILED)
-		return complain(path, st.st_size > 0 ? strerror(errno) : "the file is empty");
+		return file_error(path, st.st_size > 0 ? strerror(errno) : "the file is empty");
 	rc = restore_from(c, path, (struct rp_span){.data = data, .length = (size_t)st.st_size});
 	munmap(data, (size_t)st.st_size);
 	return rc;

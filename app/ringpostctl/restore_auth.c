@@ -1,10 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Users, roles and whether auth is on, of an etcd snapshot, into a running node that has none. By
- * the calls of the Auth service; passwords go as their bcrypt hashes.
- */
-
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -18,7 +13,6 @@
 #include "restore.h"
 
 #define AUTH(method) "/etcdserverpb.Auth/" method
-/* Base64 of a bcrypt hash, and some more. */
 #define HASH_TEXT_BYTES 256
 
 static bool on_role(void *ctx, struct rp_span key, struct rp_span value)
@@ -69,7 +63,7 @@ int restore_auth_read(struct restore_auth *a, const struct rp_bolt_file *f, cons
 		int error = rp_bolt_each(f, buckets[i].bucket, buckets[i].fn, a, why);
 
 		if (a->broken) {
-			*why = "a user or role of it does not decode";
+			*why = "a user or role in the snapshot cannot be decoded";
 			return -EBADMSG;
 		}
 		if (error < 0 && error != -ENOENT)
@@ -88,7 +82,6 @@ void restore_auth_free(struct restore_auth *a)
 	free(a->users);
 }
 
-/* The name, terminated; to be freed. */
 static char *text_of(ProtobufCBinaryData b)
 {
 	char *text = strndup(b.len > 0 ? (const char *)b.data : "", b.len);
@@ -100,7 +93,7 @@ static char *text_of(ProtobufCBinaryData b)
 
 static int call_empty(struct client *c, const char *path, const ProtobufCMessage *m)
 {
-	struct answer a;
+	struct response a;
 	int rc = call(c, path, m, &a);
 
 	free(a.data);
@@ -118,7 +111,6 @@ static int restore_role(struct client *c, const Authpb__Role *role)
 	add.name = grant.name = name;
 	rc = call_empty(c, AUTH("RoleAdd"), &add.base);
 	for (size_t i = 0; rc == 0 && i < role->n_keypermission; i++) {
-		/* etcd before 3.6 keeps ones without a key, which permit nothing. */
 		if (role->keypermission[i]->key.len == 0)
 			continue;
 		grant.perm = role->keypermission[i];
@@ -142,7 +134,6 @@ static int restore_user(struct client *c, const Authpb__User *user)
 	no_password.no_password = true;
 	add.name = grant.user = name;
 	add.options = user->options;
-	/* One without a hash has none to log in with. */
 	if (user->password.len == 0 || mbedtls_base64_encode(hash, sizeof(hash), &length,
 					       user->password.data, user->password.len) != 0)
 		add.options = &no_password;
@@ -162,17 +153,13 @@ static bool is_root(ProtobufCBinaryData name)
 	return name.len == strlen("root") && memcmp(name.data, "root", name.len) == 0;
 }
 
-/*
- * Returns 1 if the node has roles, or users other than root; 0 if not; -1 after a failure.
- * A node with auth.required always has the user root.
- */
 static int has_auth(struct client *c, bool *has_root)
 {
 	Etcdserverpb__AuthUserListRequest users = ETCDSERVERPB__AUTH_USER_LIST_REQUEST__INIT;
 	Etcdserverpb__AuthRoleListRequest roles = ETCDSERVERPB__AUTH_ROLE_LIST_REQUEST__INIT;
-	Etcdserverpb__AuthUserListResponse *u = ask(c, AUTH("UserList"), &users.base,
+	Etcdserverpb__AuthUserListResponse *u = call_unpack(c, AUTH("UserList"), &users.base,
 		&etcdserverpb__auth_user_list_response__descriptor);
-	Etcdserverpb__AuthRoleListResponse *r = ask(c, AUTH("RoleList"), &roles.base,
+	Etcdserverpb__AuthRoleListResponse *r = call_unpack(c, AUTH("RoleList"), &roles.base,
 		&etcdserverpb__auth_role_list_response__descriptor);
 	int has;
 
@@ -197,7 +184,7 @@ int restore_auth(struct client *c, const struct restore_auth *a)
 	has = has_auth(c, &has_root);
 	if (has != 0) {
 		if (has > 0)
-			printf("left out %zu users and %zu roles: the node has its own\n",
+			printf("skipped %zu users and %zu roles, because the node already has users or roles\n",
 				a->user_count, a->role_count);
 		return has > 0 ? 0 : 1;
 	}
@@ -205,7 +192,7 @@ int restore_auth(struct client *c, const struct restore_auth *a)
 		rc = restore_role(c, a->roles[i]);
 	for (size_t i = 0; rc == 0 && i < a->user_count; i++) {
 		if (has_root && is_root(a->users[i]->name)) {
-			puts("left out the user root: the node has its own");
+			puts("skipped the user root, because the node already has that user");
 			continue;
 		}
 		rc = restore_user(c, a->users[i]);

@@ -1,10 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * ringpostctl show tcp|neighbours: a table for people, or JSON by the schemas in
- * docs/reference/schema/, whose `version` changes when a member goes or changes its meaning.
- */
-
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,14 +11,12 @@
 
 #include <base/util/units.h>
 
-#include "client.h"
+#include "commands.h"
 #include "json.h"
 #include "table.h"
 
-/** From here on ssthresh means that no loss has set it. */
 #define SSTHRESH_UNSET (UINT32_MAX / 2)
 
-/* The head of these answers, which JSON of other commands has without `omitted`. */
 static json_t *show_head(const char *kind, uint64_t node, uint32_t omitted)
 {
 	json_t *root = json_head(kind, node);
@@ -32,7 +25,7 @@ static json_t *show_head(const char *kind, uint64_t node, uint32_t omitted)
 	return root;
 }
 
-static void say_omitted(uint32_t omitted, const char *what)
+static void print_omitted(uint32_t omitted, const char *what)
 {
 	if (omitted > 0)
 		printf("and %u more %s\n", omitted, what);
@@ -45,7 +38,6 @@ static void set_int(json_t *o, const char *name, uint64_t value)
 	json_object_set_new(o, name, json_integer((json_int_t)value));
 }
 
-/* Zero means that there is none. */
 static void set_known(json_t *o, const char *name, uint64_t value)
 {
 	json_object_set_new(o, name, value ? json_integer((json_int_t)value) : json_null());
@@ -173,7 +165,7 @@ static void tcp_long_times(const Ringpost__V1__Connection *c)
 {
 	char t[8][TABLE_CELL_SIZE];
 
-	printf("  round trip   srtt %s, variance %s, least %s; rto %s, floor %s, backoff %u\n",
+	printf("  round trip   srtt %s, rttvar %s, min %s; rto %s, floor %s, backoff %u\n",
 		text_ns(t[0], c->srtt_ns), text_ns(t[1], c->rttvar_ns),
 		text_ns(t[2], c->rtt_min_ns), text_ns(t[3], c->rto_ns),
 		text_ns(t[4], c->rto_floor_ns), c->backoff);
@@ -184,7 +176,7 @@ static void tcp_long_times(const Ringpost__V1__Connection *c)
 	if (strcmp(c->timer, "none") != 0)
 		printf("  next timer   %s in %s\n", c->timer, text_ns(t[0], c->timer_in_ns));
 	if (c->keepalive_idle_ns)
-		printf("  keepalive    after %s, each %s, %u times; %u without an answer\n",
+		printf("  keepalive    idle %s, interval %s, %u probes; %u unanswered\n",
 			text_ns(t[0], c->keepalive_idle_ns),
 			text_ns(t[1], c->keepalive_interval_ns), c->keepalive_probes,
 			c->keepalive_sent);
@@ -192,14 +184,14 @@ static void tcp_long_times(const Ringpost__V1__Connection *c)
 
 static void tcp_long(const Ringpost__V1__Connection *c)
 {
-	char t[4][TABLE_CELL_SIZE], mtu[16] = "none learned", ssthresh[TABLE_CELL_SIZE] = "none";
+	char t[4][TABLE_CELL_SIZE], mtu[16] = "unknown", ssthresh[TABLE_CELL_SIZE] = "none";
 
 	if (c->path_mtu)
 		snprintf(mtu, sizeof(mtu), "%u", c->path_mtu);
 	if (c->ssthresh < SSTHRESH_UNSET)
 		text_bytes(ssthresh, c->ssthresh);
 	printf("%s -> %s  %s, %s, port %u, shard %u, age %s\n", c->local, c->peer, c->state,
-		c->passive ? "accepted" : "dialled", c->port, c->shard, text_ns(t[0], c->age_ns));
+		c->passive ? "accepted" : "dialed", c->port, c->shard, text_ns(t[0], c->age_ns));
 	printf("  options      mss %u, path mtu %s%s%s%s, scale %u/%u\n", c->mss, mtu,
 		c->sack ? ", sack" : "", c->timestamps ? ", timestamps" : "", c->ecn ? ", ecn" : "",
 		c->send_shift, c->receive_shift);
@@ -215,33 +207,29 @@ static void tcp_long(const Ringpost__V1__Connection *c)
 		c->bytes_received);
 }
 
-int show_tcp(struct client *c, int argc, char **argv)
+int show_tcp(struct client *c, const struct options *o)
 {
 	Ringpost__V1__ConnectionsRequest q = RINGPOST__V1__CONNECTIONS_REQUEST__INIT;
 	Ringpost__V1__ConnectionsReply *r;
-	struct options o;
 	int rc = 0;
 
-	if (options_take(&o, "jlc", 0, 0, argc, argv) != 0)
-		return 2;
-	if (o.endpoint)
-		q.endpoint = o.endpoint;
-	r = ask(c, "/ringpost.v1.Admin/Connections", &q.base,
+	if (o->conn)
+		q.endpoint = o->conn;
+	r = call_unpack(c, "/ringpost.v1.Admin/Connections", &q.base,
 		&ringpost__v1__connections_reply__descriptor);
 	if (!r)
 		return 1;
-	if (o.json) {
+	if (o->json) {
 		rc = tcp_json(r);
-	} else if (o.details || o.endpoint) {
+	} else if (o->details || o->conn) {
 		for (size_t i = 0; i < r->n_connections; i++)
 			tcp_long(r->connections[i]);
-		say_omitted(r->omitted, "connections");
+		print_omitted(r->omitted, "connections");
 	} else {
 		tcp_table(r);
-		say_omitted(r->omitted, "connections");
+		print_omitted(r->omitted, "connections");
 		if (r->n_connections == 0)
-			fputs("no connection over a port; links over kernel sockets are shown by "
-			      "ringpostctl links\n",
+			fputs("no connections on DPDK ports; see ringpostctl links for links over kernel sockets\n",
 				stderr);
 	}
 	ringpost__v1__connections_reply__free_unpacked(r, NULL);
@@ -293,7 +281,7 @@ static void neighbours_table(const Ringpost__V1__NeighboursReply *r)
 		snprintf(row[0], TABLE_CELL_SIZE, "%u", x->port);
 		snprintf(row[1], TABLE_CELL_SIZE, "%s", x->address);
 		snprintf(row[2], TABLE_CELL_SIZE, "%s", x->mac);
-		snprintf(row[3], TABLE_CELL_SIZE, "own, %.40s", x->state);
+		snprintf(row[3], TABLE_CELL_SIZE, "local, %.40s", x->state);
 		snprintf(row[7], TABLE_CELL_SIZE, "%u", x->shard);
 	}
 	for (size_t i = 0; i < r->n_neighbours; i++) {
@@ -311,23 +299,20 @@ static void neighbours_table(const Ringpost__V1__NeighboursReply *r)
 		snprintf(row[7], TABLE_CELL_SIZE, "%u", x->shard);
 	}
 	table_print(&t);
-	say_omitted(r->omitted, "neighbours");
+	print_omitted(r->omitted, "neighbours");
 }
 
-int show_neighbours(struct client *c, int argc, char **argv)
+int show_neighbours(struct client *c, const struct options *o)
 {
 	Ringpost__V1__NeighboursRequest q = RINGPOST__V1__NEIGHBOURS_REQUEST__INIT;
 	Ringpost__V1__NeighboursReply *r;
-	struct options o;
 	int rc = 0;
 
-	if (options_take(&o, "j", 0, 0, argc, argv) != 0)
-		return 2;
-	r = ask(c, "/ringpost.v1.Admin/Neighbours", &q.base,
+	r = call_unpack(c, "/ringpost.v1.Admin/Neighbours", &q.base,
 		&ringpost__v1__neighbours_reply__descriptor);
 	if (!r)
 		return 1;
-	if (o.json)
+	if (o->json)
 		rc = neighbours_json(r);
 	else
 		neighbours_table(r);

@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `stats`: counters and gauges. */
-
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,7 +9,7 @@
 
 #include <ringpost/v1/admin.pb-c.h>
 
-#include "client.h"
+#include "commands.h"
 #include "json.h"
 
 static int by_name(const void *a, const void *b)
@@ -22,7 +20,6 @@ static int by_name(const void *a, const void *b)
 	return c ? c : strcmp((*x)->labels, (*y)->labels);
 }
 
-/* One metric a name: the first has the sum, and no labels. */
 static void sum_up(Ringpost__V1__StatsReply *r)
 {
 	size_t n = 0;
@@ -35,7 +32,6 @@ static void sum_up(Ringpost__V1__StatsReply *r)
 			ringpost__v1__metric__free_unpacked(m, NULL);
 			continue;
 		}
-		/* An empty one is a constant. */
 		if (m->labels[0] != '\0')
 			m->labels[0] = '\0';
 		r->metrics[n++] = m;
@@ -61,7 +57,6 @@ static void print_text(const Ringpost__V1__StatsReply *r)
 	}
 }
 
-/* name="text",name="text": with a backslash before quotes and backslashes in the text. */
 static json_t *labels_json(const char *labels)
 {
 	json_t *o = json_object();
@@ -106,25 +101,23 @@ static int print_json(const Ringpost__V1__StatsReply *r)
 	return json_print(root);
 }
 
-int stats(struct client *c, int argc, char **argv)
+int stats(struct client *c, const struct options *o)
 {
 	Ringpost__V1__StatsRequest q = RINGPOST__V1__STATS_REQUEST__INIT;
 	Ringpost__V1__StatsReply *r;
-	struct options o;
 	int rc = 0;
 
-	if (options_take(&o, "js", 0, 1, argc, argv) != 0)
-		return 2;
-	if (o.argc > 0)
-		q.prefix = o.argv[0];
-	r = ask(c, "/ringpost.v1.Admin/Stats", &q.base, &ringpost__v1__stats_reply__descriptor);
+	if (o->argc > 0)
+		q.prefix = o->argv[0];
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Stats", &q.base, &ringpost__v1__stats_reply__descriptor);
 	if (!r)
 		return 1;
 	if (r->n_metrics > 0)
 		qsort(r->metrics, r->n_metrics, sizeof(*r->metrics), by_name);
-	if (o.sum)
+	if (o->sum)
 		sum_up(r);
-	if (o.json)
+	if (o->json)
 		rc = print_json(r);
 	else
 		print_text(r);

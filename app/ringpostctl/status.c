@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `status`, `nodes` and `route explain`. */
-
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,7 +9,7 @@
 
 #include <base/util/units.h>
 
-#include "client.h"
+#include "commands.h"
 #include "json.h"
 #include "table.h"
 
@@ -21,7 +19,7 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 {
 	char t[4][TABLE_CELL_SIZE];
 
-	printf("node %" PRIu64 "%s%s: %s\n", r->node, r->name[0] ? " " : "", r->name, r->state);
+	printf("node %s (%" RP_PRI_NODE "): %s\n", ESCAPED(r->name), r->node, r->state);
 	for (size_t i = 0; i < r->n_conditions; i++)
 		printf("  %-10s %s for %s: %s\n",
 			r->conditions[i]->fails_readiness ? "unhealthy" : "degraded",
@@ -33,10 +31,10 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 		printf("  cluster    %s: %u of %u other nodes online, links to %u (%s)\n",
 			r->cluster, r->peers_online, r->peers, r->links_up, r->transport);
 	else
-		printf("  cluster    none\n");
+		printf("  cluster    none (standalone)\n");
 	printf("  queues     %u known, %u dispatched here\n", r->queues, r->dispatched);
 	printf("  messages   %u, %s bytes\n", r->messages, text_bytes(t[1], r->message_bytes));
-	printf("  consumers  %u here, %u deliveries not acknowledged\n", r->consumers, r->unacked);
+	printf("  consumers  %u here, %u unacked messages\n", r->consumers, r->unacked);
 	printf("  streams    %u open\n", r->streams);
 	printf("  clients    %u connections; %" PRIu64 " keys, revision %" PRIu64 "\n",
 		r->connections, r->keys, r->revision);
@@ -44,20 +42,18 @@ static void status_print(const Ringpost__V1__StatusReply *r)
 		r->buffers_free, r->buffers);
 }
 
-int status(struct client *c, int argc, char **argv)
+int status(struct client *c, const struct options *o)
 {
 	Ringpost__V1__StatusRequest q = RINGPOST__V1__STATUS_REQUEST__INIT;
 	Ringpost__V1__StatusReply *r;
-	struct options o;
 	int rc = 0;
 
-	if (options_take(&o, "j", 0, 0, argc, argv) != 0)
-		return 2;
-	r = ask(c, "/ringpost.v1.Admin/Status", &q.base, &ringpost__v1__status_reply__descriptor);
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Status", &q.base, &ringpost__v1__status_reply__descriptor);
 	if (!r)
 		return 1;
-	if (o.json)
-		rc = json_answer("ringpost.status", &r->base);
+	if (o->json)
+		rc = json_print_response("ringpost.status", &r->base);
 	else
 		status_print(r);
 	ringpost__v1__status_reply__free_unpacked(r, NULL);
@@ -68,11 +64,11 @@ int status(struct client *c, int argc, char **argv)
 
 static void node_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__NodeView *n)
 {
+	snprintf(row[0], TABLE_CELL_SIZE, "%.60s", n->name[0] ? n->name : "-");
 	if (n->node)
-		snprintf(row[0], TABLE_CELL_SIZE, "%" PRIu64, n->node);
+		snprintf(row[1], TABLE_CELL_SIZE, "%" RP_PRI_NODE, n->node);
 	else
-		snprintf(row[0], TABLE_CELL_SIZE, "-");
-	snprintf(row[1], TABLE_CELL_SIZE, "%.60s", n->name);
+		snprintf(row[1], TABLE_CELL_SIZE, "-");
 	snprintf(row[2], TABLE_CELL_SIZE, "%s%s%s", n->state, n->self ? ", this node" : "",
 		n->draining ? ", draining" : "");
 	snprintf(row[3], TABLE_CELL_SIZE, "%s", n->self ? "-" : n->connected ? "up" : "down");
@@ -86,23 +82,21 @@ static void node_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__NodeView 
 	snprintf(row[8], TABLE_CELL_SIZE, "%.60s", n->address[0] ? n->address : n->client_url);
 }
 
-int nodes(struct client *c, int argc, char **argv)
+int nodes(struct client *c, const struct options *o)
 {
-	static const char *const heads[] = {"NODE", "NAME", "STATE", "GRPC", "LINK", "SYNCED",
-		"WRITES", "VERSION", "ADDRESS", NULL};
+	static const char *const heads[] = {"NODE", "ID", "STATE", "GRPC", "LINK", "LAST SYNC",
+		"QUEUED WRITES", "VERSION", "ADDRESS", NULL};
 	Ringpost__V1__NodesRequest q = RINGPOST__V1__NODES_REQUEST__INIT;
 	Ringpost__V1__NodesReply *r;
-	struct options o;
 	struct table t;
 	int rc = 0;
 
-	if (options_take(&o, "j", 0, 0, argc, argv) != 0)
-		return 2;
-	r = ask(c, "/ringpost.v1.Admin/Nodes", &q.base, &ringpost__v1__nodes_reply__descriptor);
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Nodes", &q.base, &ringpost__v1__nodes_reply__descriptor);
 	if (!r)
 		return 1;
-	if (o.json) {
-		rc = json_answer("ringpost.nodes", &r->base);
+	if (o->json) {
+		rc = json_print_response("ringpost.nodes", &r->base);
 	} else {
 		table_init(&t, heads, 0x60);
 		for (size_t i = 0; i < r->n_nodes; i++)
@@ -117,40 +111,38 @@ int nodes(struct client *c, int argc, char **argv)
 
 static void place_print(const Ringpost__V1__RoutePlace *p)
 {
-	printf("  node %" PRIu64 "%s%s (%s): %u consumers\n", p->node, p->name[0] ? " " : "",
-		p->name, p->state, p->consumers);
+	printf("  node %s, %s: %u consumers\n", NODE_TEXT(p->node), p->state, p->consumers);
 	for (size_t i = 0; i < p->n_hops; i++) {
 		const Ringpost__V1__RouteHop *h = p->hops[i];
 
 		printf("    %-8s", h->step);
 		if (h->from == h->to)
-			printf("at node %" PRIu64, h->from);
+			printf("at node %s", ESCAPED(RP_NODE_NAME(h->from)));
 		else
-			printf("node %" PRIu64 " -> node %" PRIu64 ", %s", h->from, h->to, h->path);
+			printf("node %s -> node %s, %s", ESCAPED(RP_NODE_NAME(h->from)),
+				ESCAPED(RP_NODE_NAME(h->to)), h->path);
 		printf(", peer RPCs: %u\n", h->rpcs);
 	}
-	printf("    cost in peer RPCs: a message %u, its acknowledge %u", p->cost_put, p->cost_ack);
+	printf("    cost in peer RPCs: message %u, ack %u", p->cost_put, p->cost_ack);
 	if (p->cost_round_trip || p->cost_put)
 		printf(", round trip with the reply %u", p->cost_round_trip);
 	printf("\n");
 }
 
-/* Of a queue that rides on the message bus. */
 static void bus_print(const Ringpost__V1__RouteReply *r)
 {
-	printf("queue %s rides on the message bus (%s), which hands out: it has no dispatcher\n",
-		ESCAPED(r->queue), r->bus);
+	printf("queue %s uses the Redis backend (%s) and has no dispatcher\n", ESCAPED(r->queue),
+		r->bus);
 	printf("consumers: %u here, %u on other nodes\n", r->consumers_local, r->consumers_remote);
 	for (size_t i = 0; i < r->n_places; i++) {
 		const Ringpost__V1__RoutePlace *p = r->places[i];
 
-		printf("  node %" PRIu64 "%s%s (%s): %u consumers\n", p->node,
-			p->name[0] ? " " : "", p->name, p->state, p->consumers);
+		printf("  node %s, %s: %u consumers\n", NODE_TEXT(p->node), p->state, p->consumers);
 		for (size_t k = 0; k < p->n_hops; k++)
-			printf("    %-8sat node %" PRIu64 ", %s\n", p->hops[k]->step,
-				p->hops[k]->from, p->hops[k]->path);
+			printf("    %-8sat node %s, %s\n", p->hops[k]->step,
+				ESCAPED(RP_NODE_NAME(p->hops[k]->from)), p->hops[k]->path);
 	}
-	printf("messages that wait: %u, in flight here %u\n", r->depth, r->in_flight);
+	printf("messages: %u ready, %u unacked on this node\n", r->depth, r->in_flight);
 }
 
 static void route_print(const Ringpost__V1__RouteReply *r)
@@ -161,39 +153,39 @@ static void route_print(const Ringpost__V1__RouteReply *r)
 	}
 	printf("queue %s, shard %u\n", ESCAPED(r->queue), r->shard);
 	if (r->dispatcher == 0)
-		printf("dispatcher: none known here\n");
+		printf("dispatcher: unknown\n");
 	else
-		printf("dispatcher: node %" PRIu64 "%s%s (%s%s), epoch %u%s\n", r->dispatcher,
-			r->dispatcher_name[0] ? " " : "", r->dispatcher_name, r->state,
+		printf("dispatcher: node %s (%s%s), epoch %u%s\n",
+			ESCAPED(RP_NODE_NAME(r->dispatcher)), r->state,
 			r->dispatching_here ? ", this node" : "", r->epoch,
 			r->pinned ? ", pinned" : "");
 	if (r->reply_to[0])
-		printf("replies: queue %s, dispatcher: node %" PRIu64 "\n", ESCAPED(r->reply_to),
-			r->reply_dispatcher);
+		printf("replies: queue %s, dispatcher: %s\n", ESCAPED(r->reply_to),
+			r->reply_dispatcher ? ESCAPED(RP_NODE_NAME(r->reply_dispatcher))
+					    : "unknown");
 	printf("consumers: %u here, %u on other nodes\n", r->consumers_local, r->consumers_remote);
 	for (size_t i = 0; i < r->n_places; i++)
 		place_print(r->places[i]);
-	printf("messages here: %u, in flight %u\n", r->depth, r->in_flight);
-	printf("cost in peer RPCs: a put from here %u, an acknowledge %u\n", r->cost_put,
-		r->cost_ack);
-	printf("one endpoint a client: revisions are each node's own\n");
+	printf("messages here: %u, unacked %u\n", r->depth, r->in_flight);
+	printf("cost in peer RPCs: put from this node %u, ack %u\n", r->cost_put, r->cost_ack);
+	printf("note: revisions are local to each node, so a client should use one endpoint\n");
 }
 
-int route_explain(struct client *c, int argc, char **argv)
+int route_explain(struct client *c, const struct options *o)
 {
 	Ringpost__V1__RouteRequest q = RINGPOST__V1__ROUTE_REQUEST__INIT;
 	Ringpost__V1__RouteReply *r;
-	struct options o;
 	int rc = 0;
 
-	if (options_take(&o, "j", 1, 1, argc, argv) != 0)
-		return 2;
-	q.queue = o.argv[0];
-	r = ask(c, "/ringpost.v1.Admin/Route", &q.base, &ringpost__v1__route_reply__descriptor);
+	if (!o->json && client_load_node_names(c) != 0)
+		return 1;
+	q.queue = o->argv[0];
+	r = call_unpack(
+		c, "/ringpost.v1.Admin/Route", &q.base, &ringpost__v1__route_reply__descriptor);
 	if (!r)
 		return 1;
-	if (o.json)
-		rc = json_answer("ringpost.route_explain", &r->base);
+	if (o->json)
+		rc = json_print_response("ringpost.route_explain", &r->base);
 	else
 		route_print(r);
 	ringpost__v1__route_reply__free_unpacked(r, NULL);

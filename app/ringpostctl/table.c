@@ -6,6 +6,7 @@
 #include <sys/ioctl.h>
 #include <unistd.h>
 
+#include <base/util/node_name.h>
 #include <base/util/units.h>
 
 #include "client.h"
@@ -37,7 +38,6 @@ char (*table_row(struct table *t))[TABLE_CELL_SIZE]
 	return &t->cells[t->rows++ * t->columns];
 }
 
-/* What the terminal has; without one there is no bound. */
 static size_t width_max(void)
 {
 	struct winsize w;
@@ -79,6 +79,13 @@ void table_free(struct table *t)
 {
 	free(t->cells);
 	t->cells = NULL;
+}
+
+const char *text_node(char text[TABLE_CELL_SIZE], uint64_t node)
+{
+	snprintf(text, TABLE_CELL_SIZE, "%.*s", TABLE_CELL_SIZE - 1,
+		node ? RP_NODE_NAME(node) : "-");
+	return text;
 }
 
 const char *text_bytes(char text[TABLE_CELL_SIZE], uint64_t bytes)

@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `top`: looks at the node again and again, and what changed meanwhile. */
-
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -11,15 +9,13 @@
 
 #include <base/util/assert.h>
 
+#include "commands.h"
 #include "json.h"
 #include "top.h"
 
 #define DELAY_S 2.0
-/** The first rates are of so long. */
 #define FIRST_S 0.5
-/** Pages of a table that one look takes: 512 rows each. */
 #define PAGES_MAX 64
-/** Rows of a snapshot that is no screen. */
 #define ROWS_TEXT 40
 
 static void *grown(void *array, size_t count, size_t item)
@@ -29,7 +25,7 @@ static void *grown(void *array, size_t count, size_t item)
 	return array;
 }
 
-static void look_free(struct top_look *l)
+static void sample_free(struct top_sample *l)
 {
 	for (size_t i = 0; i < l->page_count; i++)
 		protobuf_c_message_free_unpacked(l->pages[i], NULL);
@@ -38,10 +34,10 @@ static void look_free(struct top_look *l)
 	free(l->pages);
 	free(l->queues);
 	free(l->consumers);
-	*l = (struct top_look){0};
+	*l = (struct top_sample){0};
 }
 
-static void rows_add(struct top_look *l, const Ringpost__V1__QueuesReply *q,
+static void rows_add(struct top_sample *l, const Ringpost__V1__QueuesReply *q,
 	const Ringpost__V1__ConsumersReply *k)
 {
 	for (size_t i = 0; q && i < q->n_queues; i++) {
@@ -56,15 +52,14 @@ static void rows_add(struct top_look *l, const Ringpost__V1__QueuesReply *q,
 	}
 }
 
-/* All pages of a table, as far as one look goes. False: the node does not answer. */
-static bool pages_take(struct client *c, struct top_look *l, const char *prefix, bool consumers)
+static bool pages_take(struct client *c, struct top_sample *l, const char *prefix, bool consumers)
 {
 	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
 	Ringpost__V1__Page page = RINGPOST__V1__PAGE__INIT;
 
 	q.queue = (char *)prefix;
 	for (unsigned n = 0; n < PAGES_MAX; n++) {
-		ProtobufCMessage *m = ask(c,
+		ProtobufCMessage *m = call_unpack(c,
 			consumers ? "/ringpost.v1.Admin/Consumers" : "/ringpost.v1.Admin/Queues",
 			&q.base,
 			consumers ? &ringpost__v1__consumers_reply__descriptor
@@ -106,13 +101,12 @@ static int by_uuid(const void *a, const void *b)
 	return d ? d : strcmp(x->v->uuid, y->v->uuid);
 }
 
-/* A second's part of what was counted; 0 where it began anew. */
 static double rate(uint64_t now, uint64_t before, uint64_t ns)
 {
 	return now > before && ns > 0 ? (double)(now - before) * RP_NS_PER_S / (double)ns : 0;
 }
 
-static void rates_fill(struct top_look *l, const struct top_look *before)
+static void rates_fill(struct top_sample *l, const struct top_sample *before)
 {
 	for (size_t i = 0; i < l->queue_count; i++) {
 		struct top_queue *x = &l->queues[i];
@@ -146,15 +140,14 @@ static void rates_fill(struct top_look *l, const struct top_look *before)
 	}
 }
 
-/* The node now; `before` is used up. False: it does not answer. */
-static bool look_take(struct client *c, struct top_look *l, const char *prefix)
+static bool sample_take(struct client *c, struct top_sample *l, const char *prefix)
 {
 	Ringpost__V1__StatusRequest q = RINGPOST__V1__STATUS_REQUEST__INIT;
-	struct top_look before = *l;
+	struct top_sample before = *l;
 	bool done;
 
-	*l = (struct top_look){0};
-	l->status = ask(
+	*l = (struct top_sample){0};
+	l->status = call_unpack(
 		c, "/ringpost.v1.Admin/Status", &q.base, &ringpost__v1__status_reply__descriptor);
 	done = l->status && pages_take(c, l, prefix, false) && pages_take(c, l, prefix, true);
 	if (done && before.status) {
@@ -166,7 +159,7 @@ static bool look_take(struct client *c, struct top_look *l, const char *prefix)
 				by_uuid);
 		rates_fill(l, &before);
 	}
-	look_free(&before);
+	sample_free(&before);
 	return done;
 }
 
@@ -194,7 +187,7 @@ static json_t *consumer_json(const struct top_consumer *x)
 	return o;
 }
 
-static int look_json(const struct top_look *l)
+static int sample_json(const struct top_sample *l)
 {
 	json_t *root = json_head("ringpost.top", l->status->node);
 	json_t *queues = json_array(), *consumers = json_array();
@@ -220,16 +213,16 @@ static int look_json(const struct top_look *l)
 
 /* ---- the command ---- */
 
-static int run_text(struct client *c, const struct options *o, struct top_look *l,
+static int run_text(struct client *c, const struct options *o, struct top_sample *l,
 	const char *prefix, double delay)
 {
 	struct top_choice choice = {.sort = 'p'};
 	uint32_t shown = 0;
 
 	pause_for(c, (uint64_t)(RP_MIN(delay, FIRST_S) * 1e9), NULL);
-	while (look_take(c, l, prefix)) {
+	while (sample_take(c, l, prefix)) {
 		top_sort(l, &choice);
-		if (o->json && look_json(l) != 0)
+		if (o->json && sample_json(l) != 0)
 			return 1;
 		if (!o->json && shown > 0)
 			putchar('\n');
@@ -244,7 +237,7 @@ static int run_text(struct client *c, const struct options *o, struct top_look *
 	return 1;
 }
 
-static int run_screen(struct client *c, const struct options *o, struct top_look *l,
+static int run_screen(struct client *c, const struct options *o, struct top_sample *l,
 	const char *prefix, double delay)
 {
 	struct top_choice choice = {.sort = 'p'};
@@ -254,7 +247,7 @@ static int run_screen(struct client *c, const struct options *o, struct top_look
 	int rc = top_screen_begin(&s, c->loop, &choice);
 
 	if (rc < 0) {
-		fprintf(stderr, "ringpostctl: the terminal: %s\n", strerror(-rc));
+		fprintf(stderr, "ringpostctl: cannot set up the terminal: %s\n", strerror(-rc));
 		return 1;
 	}
 	top_screen_draw(&s, l);
@@ -264,12 +257,11 @@ static int run_screen(struct client *c, const struct options *o, struct top_look
 		if (now_ns < next_ns && !choice.now) {
 			s.woken = false;
 			pause_for(c, next_ns - now_ns, &s.woken);
-		} else if (look_take(c, l, prefix)) {
+		} else if (sample_take(c, l, prefix)) {
 			next_ns = rp_loop_now_ns(c->loop) + (uint64_t)(delay * 1e9);
 			choice.now = false;
 			shown++;
 		} else {
-			/* What it says of that stays on the screen that was before. */
 			rc = 1;
 			break;
 		}
@@ -278,28 +270,28 @@ static int run_screen(struct client *c, const struct options *o, struct top_look
 	}
 	top_screen_end(&s);
 	if (rc)
-		fprintf(stderr, "ringpostctl: %s does not answer any more\n", c->endpoint);
+		fprintf(stderr, "ringpostctl: the node at %s has stopped responding\n",
+			c->endpoint);
 	return rc;
 }
 
-int top(struct client *c, int argc, char **argv)
+int top(struct client *c, const struct options *o)
 {
-	struct top_look l = {0};
+	struct top_sample l = {0};
 	const char *prefix;
-	struct options o;
 	double delay;
 	int rc = 1;
 
-	if (options_take(&o, "jnd", 0, 1, argc, argv) != 0)
-		return 2;
-	prefix = o.argc > 0 ? o.argv[0] : "";
-	delay = o.delay >= 0 ? o.delay : DELAY_S;
+	prefix = o->argc > 0 ? o->argv[0] : "";
+	delay = o->delay >= 0 ? o->delay : DELAY_S;
 	if (delay < 0.05)
-		return bad_usage("--delay: 0.05 s at least");
-	if (look_take(c, &l, prefix))
-		rc = o.json || !isatty(STDOUT_FILENO) || !isatty(STDIN_FILENO)
-			     ? run_text(c, &o, &l, prefix, delay)
-			     : run_screen(c, &o, &l, prefix, delay);
-	look_free(&l);
+		return bad_usage("--delay must be at least 0.05 s");
+	if (!o->json && client_load_node_names(c) != 0)
+		return 1;
+	if (sample_take(c, &l, prefix))
+		rc = o->json || !isatty(STDOUT_FILENO) || !isatty(STDIN_FILENO)
+			     ? run_text(c, o, &l, prefix, delay)
+			     : run_screen(c, o, &l, prefix, delay);
+	sample_free(&l);
 	return rc;
 }

@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The screen of `top`: rows in an order, keys, and a terminal that is as before at the end. */
-
 #include <errno.h>
 #include <inttypes.h>
 #include <signal.h>
@@ -21,11 +19,11 @@
 #define WIDTH_TEXT 132
 #define NAME_WIDTH 28
 
-static struct termios was; /* of the terminal; there is one */
+static struct termios was;
 
 /* ---- order ---- */
 
-static const struct top_choice *order; /* of the sort under way */
+static const struct top_choice *order;
 
 static int by_number(double a, double b)
 {
@@ -62,7 +60,6 @@ static int queue_order(const void *a, const void *b)
 	default:
 		break;
 	}
-	/* Where nothing happens, those that hold something come first. */
 	if (d == 0 && order->sort != 'n')
 		d = by_number(x->v->messages, y->v->messages);
 	if (d == 0)
@@ -100,7 +97,7 @@ static int consumer_order(const void *a, const void *b)
 	return order->reversed ? -d : d;
 }
 
-void top_sort(struct top_look *l, const struct top_choice *choice)
+void top_sort(struct top_sample *l, const struct top_choice *choice)
 {
 	order = choice;
 	if (l->queue_count)
@@ -114,10 +111,9 @@ void top_sort(struct top_look *l, const struct top_choice *choice)
 struct page {
 	FILE *out;
 	int width;
-	const char *end; /**< of each line */
+	const char *end;
 };
 
-/* A line, no wider than the page. */
 __attribute__((format(printf, 2, 3))) static void line(
 	const struct page *p, const char *format, ...)
 {
@@ -141,7 +137,6 @@ static const char *text_age(char text[TABLE_CELL_SIZE], uint64_t ns)
 	return ns ? text_ns(text, ns) : "-";
 }
 
-/* Bytes that a terminal would take for orders are none of a name. */
 static const char *text_name(char text[TABLE_CELL_SIZE], const char *name)
 {
 	snprintf(text, TABLE_CELL_SIZE, strlen(name) > NAME_WIDTH ? "%.25s..." : "%s", name);
@@ -151,13 +146,13 @@ static const char *text_name(char text[TABLE_CELL_SIZE], const char *name)
 	return text;
 }
 
-static void head_write(const struct page *p, const struct top_look *l)
+static void head_write(const struct page *p, const struct top_sample *l)
 {
 	const Ringpost__V1__StatusReply *s = l->status;
 	char t[4][TABLE_CELL_SIZE];
 
-	line(p, "node %" PRIu64 " %s: %s, up %s; %u of %u other nodes online, %u links", s->node,
-		s->name, s->state, text_ns(t[0], s->uptime_ns), s->peers_online, s->peers,
+	line(p, "node %s (%" RP_PRI_NODE "): %s, up %s; %u of %u other nodes online, %u links",
+		s->name, s->node, s->state, text_ns(t[0], s->uptime_ns), s->peers_online, s->peers,
 		s->links_up);
 	line(p, "%u queues (%u here), %u messages, %s bytes; %u consumers; %u of %u buffers free",
 		s->queues, s->dispatched, s->messages, text_bytes(t[1], s->message_bytes),
@@ -166,22 +161,22 @@ static void head_write(const struct page *p, const struct top_look *l)
 		line(p, "puts/s %s, deliveries/s %s, acks/s %s, over %.1f s%s",
 			text_rate(t[0], l->sum.puts), text_rate(t[1], l->sum.written),
 			text_rate(t[2], l->sum.acks), l->interval_s,
-			l->more ? "; of the queues looked at, and there are more" : "");
+			l->more ? "; some queues are not included" : "");
 	else
-		line(p, "the first rates come in a moment");
+		line(p, "measuring rates...");
 }
 
-static void queues_write(const struct page *p, const struct top_look *l, size_t rows)
+static void queues_write(const struct page *p, const struct top_sample *l, size_t rows)
 {
 	char t[8][TABLE_CELL_SIZE];
 
-	line(p, "%-*s %9s %9s %9s %9s %9s %9s %8s %8s %9s %s", NAME_WIDTH, "QUEUE", "PUTS/s",
-		"DELIV/s", "ACKS/s", "MESSAGES", "WAITING", "HELD", "OLDEST", "HELD FOR", "BYTES",
-		"CONSUMERS");
+	line(p, "%-*s %9s %9s %9s %9s %9s %9s %8s %9s %9s %s", NAME_WIDTH, "QUEUE", "PUTS/s",
+		"DELIV/s", "ACKS/s", "MESSAGES", "READY", "UNACKED", "RDY AGE", "UNACK AGE",
+		"BYTES", "CONSUMERS");
 	for (size_t i = 0; i < l->queue_count && i < rows; i++) {
 		const struct top_queue *x = &l->queues[i];
 
-		line(p, "%-*s %9s %9s %9s %9u %9u %9u %8s %8s %9s %u+%u%s", NAME_WIDTH,
+		line(p, "%-*s %9s %9s %9s %9u %9u %9u %8s %9s %9s %u+%u%s", NAME_WIDTH,
 			text_name(t[0], x->v->name), text_rate(t[1], x->puts),
 			text_rate(t[2], x->written), text_rate(t[3], x->acks), x->v->messages,
 			x->v->ready, x->v->in_flight, text_age(t[4], x->v->ready_oldest_ns),
@@ -191,20 +186,20 @@ static void queues_write(const struct page *p, const struct top_look *l, size_t 
 	}
 }
 
-static void consumers_write(const struct page *p, const struct top_look *l, size_t rows)
+static void consumers_write(const struct page *p, const struct top_sample *l, size_t rows)
 {
 	char t[8][TABLE_CELL_SIZE];
 
-	line(p, "%-*s %-36s %9s %9s %9s %9s %8s %-12s %s", NAME_WIDTH, "QUEUE", "CONSUMER",
-		"DELIV/s", "ACKS/s", "OFFERED", "PREFETCH", "HELD FOR", "STATE", "NODE");
+	line(p, "%-*s %-36s %9s %9s %9s %9s %9s %-13s %s", NAME_WIDTH, "QUEUE", "CONSUMER",
+		"DELIV/s", "ACKS/s", "UNACKED", "PREFETCH", "UNACK AGE", "STATE", "NODE");
 	for (size_t i = 0; i < l->consumer_count && i < rows; i++) {
 		const struct top_consumer *x = &l->consumers[i];
 
 		if (x->v->here)
 			snprintf(t[4], TABLE_CELL_SIZE, "this node");
 		else
-			snprintf(t[4], TABLE_CELL_SIZE, "%" PRIu64, x->v->node);
-		line(p, "%-*s %-36s %9s %9s %9u %9u %8s %-12s %s", NAME_WIDTH,
+			text_node(t[4], x->v->node);
+		line(p, "%-*s %-36s %9s %9s %9u %9u %9s %-13s %s", NAME_WIDTH,
 			text_name(t[0], x->v->queue), x->v->uuid, text_rate(t[1], x->deliveries),
 			text_rate(t[2], x->acks), RP_MAX(x->v->unacked, x->v->local_unacked),
 			x->v->prefetch, text_age(t[3], x->v->oldest_ns), x->v->state, t[4]);
@@ -213,12 +208,12 @@ static void consumers_write(const struct page *p, const struct top_look *l, size
 
 static void help_write(const struct page *p)
 {
-	line(p, "keys, for the order:  p puts/s   d deliveries/s   a acks/s   m messages   b bytes");
-	line(p, "                      w oldest waiting   f longest held   n name   r reversed");
-	line(p, "c queues or consumers   space a new look now   h this help   q the end");
+	line(p, "sort by:  p puts/s   d deliveries/s   a acks/s   m messages   b bytes");
+	line(p, "          w oldest ready   f oldest unacked   n name   r reverse order");
+	line(p, "c switch between queues and consumers   space refresh   h help   q quit");
 }
 
-static void page_write(const struct page *p, const struct top_look *l,
+static void page_write(const struct page *p, const struct top_sample *l,
 	const struct top_choice *choice, size_t rows)
 {
 	head_write(p, l);
@@ -231,7 +226,7 @@ static void page_write(const struct page *p, const struct top_look *l,
 		queues_write(p, l, rows);
 }
 
-void top_write(FILE *out, const struct top_look *l, const struct top_choice *choice, size_t rows)
+void top_write(FILE *out, const struct top_sample *l, const struct top_choice *choice, size_t rows)
 {
 	const struct page p = {.out = out, .width = WIDTH_TEXT, .end = "\n"};
 
@@ -240,7 +235,7 @@ void top_write(FILE *out, const struct top_look *l, const struct top_choice *cho
 
 /* ---- the terminal ---- */
 
-void top_screen_draw(struct top_screen *s, struct top_look *l)
+void top_screen_draw(struct top_screen *s, struct top_sample *l)
 {
 	struct page p = {.out = stdout, .width = 80, .end = "\x1b[K\r\n"};
 	struct winsize w;
@@ -252,7 +247,6 @@ void top_screen_draw(struct top_screen *s, struct top_look *l)
 	}
 	top_sort(l, s->choice);
 	fputs("\x1b[H", stdout);
-	/* Five lines are not rows, and what is written last leaves no line below it. */
 	page_write(&p, l, s->choice, rows > 6 ? rows - 6 : 1);
 	fputs("\x1b[J", stdout);
 	fflush(stdout);
@@ -262,7 +256,7 @@ static void key_take(struct top_choice *c, char key)
 {
 	switch (key) {
 	case 'q':
-	case 3: /* Ctrl-C, where the terminal does not make it a signal */
+	case 3:
 		c->quit = true;
 		break;
 	case 'c':
@@ -338,7 +332,6 @@ int top_screen_begin(struct top_screen *s, struct rp_loop *loop, struct top_choi
 	raw.c_cc[VMIN] = 0;
 	raw.c_cc[VTIME] = 0;
 	tcsetattr(STDIN_FILENO, TCSANOW, &raw);
-	/* The other screen, without a cursor. */
 	fputs("\x1b[?1049h\x1b[?25l\x1b[2J", stdout);
 	fflush(stdout);
 	return 0;

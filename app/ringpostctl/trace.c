@@ -1,7 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `trace`: what became of a message, step by step. */
-
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,18 +9,18 @@
 
 #include <base/util/units.h>
 
-#include "client.h"
+#include "commands.h"
 #include "json.h"
 #include "table.h"
 
 #define WAIT_S 10
-/** As many as a node keeps. */
 #define TRACES_MAX 64u
 #define ASK_NS (50 * RP_NS_PER_MS)
 
 static Ringpost__V1__TraceReply *trace_ask(struct client *c, const Ringpost__V1__TraceRequest *q)
 {
-	return ask(c, "/ringpost.v1.Admin/Trace", &q->base, &ringpost__v1__trace_reply__descriptor);
+	return call_unpack(
+		c, "/ringpost.v1.Admin/Trace", &q->base, &ringpost__v1__trace_reply__descriptor);
 }
 
 static void text_us(char *cell, uint64_t ns)
@@ -33,16 +31,15 @@ static void text_us(char *cell, uint64_t ns)
 static void trace_print(const Ringpost__V1__Trace *t)
 {
 	static const char *const heads[] = {
-		"AT us", "AFTER us", "STEP", "OFFER", "NODE", "CONSUMER", NULL};
+		"TIME us", "DELTA us", "STEP", "DELIVERY", "NODE", "CONSUMER", NULL};
 	struct table table;
 	uint64_t before_ns = 0;
 
-	printf("message %" PRIu64 ", tail %s, %" PRIu64 " bytes: ", t->id, ESCAPED(t->key),
-		t->size);
-	printf(t->ended ? "ended %.1f us after its put\n" : "put %.1f us ago\n",
+	printf("message %" PRIu64 ", key %s, %" PRIu64 " bytes: ", t->id, ESCAPED(t->key), t->size);
+	printf(t->ended ? "finished %.1f us after the put\n" : "put %.1f us ago\n",
 		(double)t->age_ns / RP_NS_PER_US);
 	if (t->omitted)
-		puts("  what was before its last offers is left out");
+		puts("  earlier deliveries are omitted");
 	table_init(&table, heads, 0x0b);
 	for (size_t i = 0; i < t->n_steps; i++) {
 		const Ringpost__V1__TraceStep *s = t->steps[i];
@@ -56,7 +53,7 @@ static void trace_print(const Ringpost__V1__Trace *t)
 		if (s->attempt)
 			snprintf(row[3], TABLE_CELL_SIZE, "%u", s->attempt);
 		if (s->node)
-			snprintf(row[4], TABLE_CELL_SIZE, "%" PRIu64, s->node);
+			text_node(row[4], s->node);
 		snprintf(row[5], TABLE_CELL_SIZE, "%s", s->consumer);
 		before_ns = s->at_ns;
 	}
@@ -84,7 +81,7 @@ static int reply_print(const Ringpost__V1__TraceReply *r, bool json)
 	return json_print(root);
 }
 
-static bool is_over(const Ringpost__V1__TraceReply *r, uint32_t count)
+static bool all_finished(const Ringpost__V1__TraceReply *r, uint32_t count)
 {
 	uint32_t ended = 0;
 
@@ -93,7 +90,6 @@ static bool is_over(const Ringpost__V1__TraceReply *r, uint32_t count)
 	return ended >= count;
 }
 
-/* Those that come from now on, when they have ended, or what there is of them in that time. */
 static Ringpost__V1__TraceReply *trace_wait(
 	struct client *c, Ringpost__V1__TraceRequest *q, double seconds)
 {
@@ -107,7 +103,7 @@ static Ringpost__V1__TraceReply *trace_wait(
 		return NULL;
 	q->above = r->above;
 	q->next = 0;
-	while (r && !is_over(r, count) && rp_loop_now_ns(c->loop) < end_ns) {
+	while (r && !all_finished(r, count) && rp_loop_now_ns(c->loop) < end_ns) {
 		ringpost__v1__trace_reply__free_unpacked(r, NULL);
 		pause_for(c, ASK_NS, NULL);
 		r = trace_ask(c, q);
@@ -115,13 +111,13 @@ static Ringpost__V1__TraceReply *trace_wait(
 	if (r && r->n_traces > 0)
 		return r;
 	if (r)
-		fprintf(stderr, "ringpostctl: no message came to queue \"%s\" in %g s\n", q->queue,
-			seconds);
+		fprintf(stderr, "ringpostctl: no message arrived in queue \"%s\" within %g s\n",
+			q->queue, seconds);
 	ringpost__v1__trace_reply__free_unpacked(r, NULL);
 	return NULL;
 }
 
-static bool index_take(const char *text, uint64_t *idx)
+static bool id_parse(const char *text, uint64_t *idx)
 {
 	char *end;
 
@@ -129,27 +125,26 @@ static bool index_take(const char *text, uint64_t *idx)
 	return text[0] >= '1' && text[0] <= '9' && *end == '\0';
 }
 
-int trace(struct client *c, int argc, char **argv)
+int trace(struct client *c, const struct options *o)
 {
 	Ringpost__V1__TraceRequest q = RINGPOST__V1__TRACE_REQUEST__INIT;
 	Ringpost__V1__TraceReply *r;
-	struct options o;
 	int rc;
 
-	if (options_take(&o, "jnt", 1, 2, argc, argv) != 0)
-		return 2;
-	q.queue = o.argv[0];
-	if (o.argc > 1 && !index_take(o.argv[1], &q.id))
-		return bad_usage("\"%s\" is no index of a message", o.argv[1]);
-	if (q.id && (o.count || o.seconds >= 0))
-		return bad_usage("--count and --seconds are for messages that are to come");
-	if (o.count > TRACES_MAX)
-		return bad_usage("--count: %u at most", TRACES_MAX);
-	q.next = q.id ? 0 : RP_MAX(o.count, 1u);
-	r = q.id ? trace_ask(c, &q) : trace_wait(c, &q, o.seconds >= 0 ? o.seconds : WAIT_S);
+	q.queue = o->argv[0];
+	if (o->argc > 1 && !id_parse(o->argv[1], &q.id))
+		return bad_usage("\"%s\" is not a message id", o->argv[1]);
+	if (q.id && (o->count || o->seconds >= 0))
+		return bad_usage("--count and --seconds cannot be combined with a message id");
+	if (o->count > TRACES_MAX)
+		return bad_usage("--count must be at most %u", TRACES_MAX);
+	if (!o->json && client_load_node_names(c) != 0)
+		return 1;
+	q.next = q.id ? 0 : RP_MAX(o->count, 1u);
+	r = q.id ? trace_ask(c, &q) : trace_wait(c, &q, o->seconds >= 0 ? o->seconds : WAIT_S);
 	if (!r)
 		return 1;
-	rc = reply_print(r, o.json);
+	rc = reply_print(r, o->json);
 	ringpost__v1__trace_reply__free_unpacked(r, NULL);
 	return rc;
 }

@@ -102,7 +102,7 @@ def explained(node, source, storage, peer=None):
         wait_until("the other node knows", 5, lambda: route(peer, source, "calc.who")["consumers_remote"] == 1)
         # None of its shards has a queue of that name for it.
         assert "calc.who" not in peer.ctl("queues", "-j") + node.ctl("queues", "-j")
-    assert f"rides on the message bus ({storage})" in node.ctl("route", "explain", "calc.who")
+    assert f"uses the Redis backend ({storage})" in node.ctl("route", "explain", "calc.who")
     node.etcdctl("del", delivered)
     w.stop()
     node.watches.remove(w)

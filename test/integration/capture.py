@@ -90,7 +90,7 @@ def both_ways(a, b, traffic, folder):
     time.sleep(1.2)  # the counts are written once a second
     p.send_signal(signal.SIGINT)
     said = p.communicate(timeout=20)[1].decode()
-    assert p.returncode == 0 and "packets captured, 0 found no room" in said, said
+    assert p.returncode == 0 and "packets captured, 0 dropped" in said, said
     packets = fields(file, "frame.len", "frame.cap_len", "frame.packet_flags_direction", "tcp.stream",
                      "ip.src", "ipv6.src", "frame.interface_name", "frame.time_epoch")
     assert int(said.split()[0]) == len(packets) > 20, said

@@ -106,14 +106,14 @@ def held(a, b, putter):
     one, = ask(b, "trace", "trace", "far", row["id"])["traces"]
     assert words_of(one)[-1] == "acknowledged" and one["age_ns"] == one["steps"][-1]["at_ns"], one
     text = b.ctl("trace", "far", row["id"])
-    assert re.search(r"written +1 +n0 +" + worker, text) and "ended" in text.splitlines()[0], text
+    assert re.search(r"written +1 +n0 +" + worker, text) and "finished" in text.splitlines()[0], text
     print("  " + text.replace("\n", "\n  "))
     refused(a, 1, "send the request there", "trace", "far", row["id"])
     refused(b, 1, "no such message on this node", "trace", "far", "7")
     refused(b, 1, "no such queue on this node", "trace", "nobody")
-    refused(b, 1, "no message came", "trace", "far", "--seconds", "0.2")
-    refused(b, 2, "is no index", "trace", "far", "first")
-    refused(b, 2, "are to come", "trace", "far", "7", "-n", "2")
+    refused(b, 1, "no message arrived", "trace", "far", "--seconds", "0.2")
+    refused(b, 2, "is not a message id", "trace", "far", "first")
+    refused(b, 2, "cannot be combined", "trace", "far", "7", "-n", "2")
     v.stop()
     wait_until("A's consumer has gone for good", 10, lambda: len(
         ask(b, "consumers", "consumers", "far", "-x")["consumers"]) == 1)
@@ -179,7 +179,7 @@ def tops(a, b, putter):
         stop.set()
         thread.join()
     assert "rates" not in ask(a, "queue_show", "queue", "show", "busy", "-d", "0")
-    refused(a, 2, "0.05 s at least", "top", "-d", "0")
+    refused(a, 2, "at least 0.05 s", "top", "-d", "0")
 
 
 def screen(node):
@@ -263,7 +263,7 @@ def counters(b):
     assert sum(x["deliveries"] for x in rows) >= 4 and sum(x["acks"] for x in rows) >= 2, rows
     assert any(x["oldest_ns"] > 0 for x in rows), rows
     text = b.ctl("queue", "show", "far", "-d", "0.1")
-    assert "a second" in text and re.search(r"^  acks +3 ", text, re.M) and "DELIVERIES/s" in text, text
+    assert "per second" in text and re.search(r"^  acks +3 ", text, re.M) and "DELIVERIES/s" in text, text
     print("  " + text.replace("\n", "\n  "))
 
 

@@ -219,25 +219,25 @@ def completion(node, path):
 
 WRONG = {
     ("queues", "a", "b"): 'unexpected argument "b"',
-    ("queues", "-x"): "of which queue?",
+    ("queues", "-x"): "needs a queue name",
     ("status", "x"): 'unexpected argument "x"',
-    ("nodes", "-l"): "-l: no such option of this command",
+    ("nodes", "-l"): "-l: unknown option for this command",
     ("nodes", "--json=yes"): "--json: takes no value",
-    ("route", "explain"): "an argument is missing",
-    ("route", "explain", ""): "an argument is missing",
-    ("log", "--nope"): "--nope: no such option of this command",
+    ("route", "explain"): "QUEUE is missing",
+    ("route", "explain", ""): "QUEUE is missing",
+    ("log", "--nope"): "--nope: unknown option for this command",
     ("show", "tcp", "--conn"): "--conn: a value is missing",
     ("drain", "--seconds"): "--seconds: a value is missing",
-    ("drain", "--seconds", "soon"): '"soon" is no number of seconds',
-    ("trace",): "an argument is missing",
-    ("trace", "q", "--count", "99"): "64 at most",
-    ("top", "-n", "none"): '"none" is no number',
-    ("queue", "show", "q", "-d", "soon"): '--delay: "soon" is no number of seconds',
+    ("drain", "--seconds", "soon"): '"soon" is not a number of seconds',
+    ("trace",): "QUEUE is missing",
+    ("trace", "q", "--count", "99"): "at most 64",
+    ("top", "-n", "none"): '"none" is not a number',
+    ("queue", "show", "q", "-d", "soon"): '--delay: "soon" is not a number of seconds',
     ("drain", "now"): 'unexpected argument "now"',
-    ("impair", "x"): '"x" is no port',
+    ("impair", "x"): '"x" is not a port',
     ("impair",): "PORT is missing",
-    ("restore",): "an argument is missing",
-    ("capture", "--packets", "few"): '"few" is no number that fits',
+    ("restore",): "FILE is missing",
+    ("capture", "--packets", "few"): '"few" is not a number',
 }
 
 
@@ -253,13 +253,13 @@ def usage(a):
         refused(a, 2, text, *words)
         refused(a, 2, "usage:", *words)
     refused(a, 1, "longer than 255", "queues", "q" * 256)
-    for words, text in {("statsu",): 'no command "statsu", perhaps "stats"', ("stat",): 'perhaps "stat',
-                        ("show", "tpc"): 'no command "show tpc", perhaps "show tcp"', ("route",): '"route explain"',
-                        ("xyzzyx",): 'no command "xyzzyx"; usage'}.items():
+    for words, text in {("statsu",): 'unknown command "statsu"; did you mean "stats"', ("stat",): 'did you mean "stat',
+                        ("show", "tpc"): 'unknown command "show tpc"; did you mean "show tcp"', ("route",): '"route explain"',
+                        ("xyzzyx",): 'unknown command "xyzzyx"; see'}.items():
         r = bare(a.cluster, *words)
         assert r.returncode == 2 and text in r.stderr and len(r.stderr.splitlines()) == 1, r
     r = bare(a.cluster, "-j", "status")
-    assert r.returncode == 2 and "behind it" in r.stderr, r
+    assert r.returncode == 2 and "after the command" in r.stderr, r
     assert bare(a.cluster).returncode == 2 and "usage:" in bare(a.cluster).stderr
     for words in (["--help"], ["help"], ["help", "links"], ["links", "-h"], ["show", "tcp", "-l", "--help"]):
         r = bare(a.cluster, *words)
@@ -276,8 +276,8 @@ def endpoints(a):
     for endpoint, status, text in (
             ("127.0.0.1:1", 1, "cannot reach the node at 127.0.0.1:1: Connection refused"),
             ("unix:/nowhere", 1, "cannot reach the node at unix:/nowhere: No such file"),
-            (f"https://{address}", 2, "ask by the node's admin_socket"),
-            ("nowhere:port", 2, "is no address")):
+            (f"https://{address}", 2, "use the node's admin_socket"),
+            ("nowhere:port", 2, "is not an address")):
         r = bare(a.cluster, "--endpoint", endpoint, "status")
         assert r.returncode == status and text in r.stderr and not r.stdout, r
     r = bare(a.cluster, "status", "--endpoint")
@@ -314,7 +314,7 @@ def jq(a):
 
 def tools(a):
     a.ctl("drain", "--seconds", "0")
-    assert a.ctl("undrain") == "ready: it takes queues and consumers again\n"
+    assert a.ctl("undrain") == "ready: the node accepts queues and consumers again\n"
     if shutil.which("jq"):
         jq(a)
 

@@ -65,7 +65,7 @@ def simple_values(a, b):
     assert "] debug: " not in a.log_text()
     assert "name: renamed # config.yml:" in a.ctl("config")
     # The same again is no change, and what is taken out goes back to its default.
-    assert a.ctl("reload").startswith("0 changed, 0 want a restart"), "changes without a change"
+    assert a.ctl("reload").startswith("0 changed, 0 require a restart"), "changes without a change"
     said = reload(a, term=None, log_level=None, log_levels=None, log_format="json")
     assert "term: 7 -> 1" in said and "log_format: text -> json" in said, said
     last = a.log_text().strip().split("\n")[-1]
@@ -124,8 +124,8 @@ def fixed(a):
     print("what cannot change live is named and left, and the rest is done; by SIGHUP, too")
     a.extra["links"] = {"heartbeat_ms": 600}
     said = reload(a, term=11)
-    assert "links.heartbeat_ms: 500 stays, 600 wants a restart" in said, said
-    assert "term: 1 -> 11" in said and "1 changed, 1 want a restart" in said, said
+    assert "links.heartbeat_ms: keeping 500; 600 requires a restart" in said, said
+    assert "term: 1 -> 11" in said and "1 changed, 1 require a restart" in said, said
     assert "heartbeat_ms: 500" in a.ctl("config")
     del a.extra["links"]
     a.extra["term"] = 12

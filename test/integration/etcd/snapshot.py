@@ -186,7 +186,7 @@ def main():
         assert "restored 2 users and 1 roles; auth is off" in r.stdout, r
         check_users(two)
         r = ctl(two, "restore", file)
-        assert r.returncode == 1 and "wants an empty one" in r.stderr, r
+        assert r.returncode == 1 and "needs an empty node" in r.stderr, r
         check_etcd(file, os.path.join(folder, "data"), keys)
         # The stream in JSON is the same file.
         status, lines, _ = one.ask("POST", "/v3/maintenance/snapshot", b"{}")

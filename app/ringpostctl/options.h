@@ -1,0 +1,53 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+
+/** The admin socket that ringpost.service gives its node. */
+#define SERVICE_SOCKET "/run/ringpost/admin.sock"
+/** How often --port may be given. */
+#define OPTIONS_PORTS_MAX 16
+
+/** A parsed command line. An option that was not given is NULL, 0 or false unless noted. */
+struct options {
+	/** The command's position among the commands of commands.def, or -1 if there is none. */
+	int command;
+	bool help, version;
+	char *endpoint, *user, *cacert, *cert, *key;
+
+	bool json, details, exact, reset, sum, exit; /**< `details` is --long */
+	uint32_t count;
+	double delay, seconds;	    /**< in seconds; negative if the option was not given */
+	char *conn, *peer, *output; /**< `output` is -w */
+	uint32_t ports[OPTIONS_PORTS_MAX], port_count;
+	uint32_t snaplen;
+	uint64_t packets;
+
+	int argc;    /**< the number of the command's positional arguments */
+	char **argv; /**< the positional arguments; the array is allocated, the strings are main()'s
+		      */
+};
+
+/**
+ * Parses the command line, and checks the options and the number of arguments against commands.def.
+ *
+ * @param o Receives the result. The caller frees o->argv, also after a failure.
+ * @return 0, or 2 after printing the error on standard error.
+ */
+int options_parse(struct options *o, int argc, char **argv);
+
+/**
+ * Prints the usage of one command, or of all commands.
+ *
+ * @param command A value of options.command; -1 selects all commands.
+ */
+void options_usage(FILE *out, int command);
+
+/**
+ * Prints a usage error on standard error.
+ *
+ * @return 2, the exit status for a usage error.
+ */
+__attribute__((format(printf, 1, 2))) int bad_usage(const char *format, ...);
