@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Generates the manual page, the Markdown reference and the bash completion of ringpostctl from
+ * app/ringpostctl/commands.def.
+ */
+
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
@@ -8,9 +14,12 @@
 
 #include "ctl_docs.h"
 
-/** A command, or an option of the command before it. */
+/**
+ * The lines of commands.def. `words` is NULL for an option, which belongs to the preceding command.
+ * The options before the first command are global.
+ */
 static const struct entry {
-	const char *words; /**< NULL: an option */
+	const char *words;
 	const char *arguments, *short_name, *long_name, *help;
 } table[] = {
 #define RP_COMMAND(words, arguments, function, help) {words, arguments, "", "", help},
@@ -20,9 +29,22 @@ static const struct entry {
 
 #define TABLE_END (table + RP_ARRAY_SIZE(table))
 
-/* ---- man page ---- */
+/* The paragraphs that the manual page and the Markdown page share. */
+static const char description[] =
+	"ringpostctl inspects and administers one Ringpost node through the gRPC service ringpost.v1.Admin.\n"
+	"The unix socket that the option admin_socket names needs no login. On a client URL, the caller\n"
+	"needs the role root if authentication is on, and must be on the node's host if it is off.\n";
+static const char json_rules[] =
+	"With --json, a command prints an object with the members kind, version and node. The version\n"
+	"changes when a member is removed or changes its meaning, but not when a member is added. Node ids\n"
+	"are hexadecimal strings, as etcdctl member list prints them. Message and job ids are decimal strings.\n";
+static const char *const statuses[] = {
+	"Success.",
+	"The node is unreachable or the command failed. The reason is on standard error.",
+	"The command line is invalid.",
+};
 
-/* scdoc takes a backslash before what it would read as markup. */
+/* Prints text for scdoc, escaping the characters that scdoc treats as markup. */
 static void man_text(const char *text)
 {
 	for (; *text; text++) {
@@ -60,22 +82,17 @@ static void man_option(const struct entry *o)
 
 void ctl_man(void)
 {
-	fputs("ringpostctl(1)\n\n# NAME\n\nringpostctl - asks a ringpostd how it is\n\n"
-	      "# SYNOPSIS\n\n*ringpostctl* [*--endpoint* _ADDRESS_] [*--user* _NAME_[:_PASSWORD_]] _COMMAND_\n\n"
-	      "# DESCRIPTION\n\n"
-	      "Calls the node's service ringpost.v1.Admin. The unix socket of the option admin\\_socket needs no login.\n"
-	      "On a client port, the caller needs the role root if auth is on, and must be on the node's host if auth is off.\n\n"
-	      "# OPTIONS\n\n*--endpoint* _ADDRESS_\n"
-	      "\tHost:port or unix:/path of the node. The default is the socket of the systemd "
-	      "service, /run/ringpost/admin.sock, if it exists, and otherwise localhost:2379.\n\n"
-	      "*--user* _NAME_[:_PASSWORD_]\n"
-	      "\tLog in as this user. Without _PASSWORD_, the password comes from the environment variable RINGPOSTCTL\\_PASSWORD or from a prompt.\n\n"
-	      "*--cacert* _FILE_, *--cert* _FILE_, *--key* _FILE_\n"
-	      "\tFor an _ADDRESS_ that begins with https://: the CA that signed the node's certificate, and a client certificate with its key.\n\n"
-	      "*--version*, *--help*\n\tPrint it and end. After a command, *--help* is about that one.\n\n"
-	      "# COMMANDS\n",
+	const struct entry *e = table;
+
+	fputs("ringpostctl(1)\n\n# NAME\n\nringpostctl - inspect and administer a Ringpost node\n\n"
+	      "# SYNOPSIS\n\n*ringpostctl* [_OPTION_...] _COMMAND_ [_ARGUMENT_...]\n\n# DESCRIPTION\n\n",
 		stdout);
-	for (const struct entry *e = table; e < TABLE_END; e++) {
+	man_text(description);
+	fputs("\n# OPTIONS\n", stdout);
+	for (; !e->words; e++)
+		man_option(e);
+	fputs("\n# COMMANDS\n", stdout);
+	for (; e < TABLE_END; e++) {
 		if (!e->words) {
 			man_option(e);
 			continue;
@@ -90,18 +107,60 @@ void ctl_man(void)
 		man_text(e->help);
 		fputs("\n", stdout);
 	}
-	fputs("\n# JSON\n\n"
-	      "Each answer has a _kind_ and a _version_, which changes when a member goes or changes its\n"
-	      "meaning; new members may come. Ids of nodes are texts: 64 bits are no number for everybody.\n"
-	      "\n# EXIT STATUS\n\n*0*\n\tdone\n\n"
-	      "*1*\n\tthe node cannot be reached, or refused; the reason is on standard error\n\n"
-	      "*2*\n\tusage\n\n# SEE ALSO\n\n*ringpostd*(8), *etcdctl*(1)\n",
-		stdout);
+	fputs("\n# JSON\n\n", stdout);
+	man_text(json_rules);
+	fputs("\n# EXIT STATUS\n", stdout);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
+		printf("\n*%u*\n\t%s\n", i, statuses[i]);
+	fputs("\n# SEE ALSO\n\n*ringpostd*(8), *etcdctl*(1)\n", stdout);
 }
 
-/* ---- bash ---- */
+/* Prints a table of the options from `o` up to the next command, and links to their schemas. */
+static void markdown_options(const struct entry *o)
+{
+	static const char marker[] = "(schema: ";
 
-/* What stands for the value, as the script's function offers it. */
+	if (o < TABLE_END && !o->words)
+		fputs("\n| option | description |\n|---|---|\n", stdout);
+	for (; o < TABLE_END && !o->words; o++) {
+		const char *schema = strstr(o->help, marker);
+
+		printf("| `%s%s%s%s%s` | ", o->short_name,
+			o->short_name[0] && o->long_name[0] ? ", " : "", o->long_name,
+			o->arguments[0] ? " " : "", o->arguments);
+		if (schema) {
+			const char *file = schema + strlen(marker);
+
+			printf("%.*s([schema](schema/%.*s)) |\n", (int)(schema - o->help), o->help,
+				(int)strcspn(file, ")"), file);
+		} else {
+			printf("%s |\n", o->help);
+		}
+	}
+}
+
+void ctl_markdown(void)
+{
+	printf("# ringpostctl\n\nThis page is generated from `app/ringpostctl/commands.def` by `conf_docs ctl-markdown`.\n\n"
+	       "```\nringpostctl [OPTION...] COMMAND [ARGUMENT...]\n```\n\n%s\n"
+	       "Tables show a node by its name. A node whose name is unknown or not unique is shown by its id.\n"
+	       "The [glossary](glossary.md) defines the terms in the output.\n\n## Options of all commands\n",
+		description);
+	markdown_options(table);
+	fputs("\n## Commands\n", stdout);
+	for (const struct entry *e = table; e < TABLE_END; e++) {
+		if (!e->words)
+			continue;
+		printf("\n### %s\n\n`ringpostctl %s%s%s`\n\n%s.\n", e->words, e->words,
+			e->arguments[0] ? " " : "", e->arguments, e->help);
+		markdown_options(e + 1);
+	}
+	printf("\n## JSON\n\n%s\n## Exit status\n\n| status | meaning |\n|---|---|\n", json_rules);
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(statuses); i++)
+		printf("| %u | %s |\n", i, statuses[i]);
+}
+
+/* Returns how the script completes a value: as a file, as a log level, or not at all. */
 static const char *kind_of(const char *value)
 {
 	return strstr(value, "FILE") ? "file" : strstr(value, "LEVEL") ? "level" : "none";
@@ -112,10 +171,11 @@ static void bash_commands(void)
 	fputs("\tlocal commands=(", stdout);
 	for (const struct entry *e = table; e < TABLE_END; e++)
 		if (e->words)
-			printf("%s'%s'", e == table ? "" : " ", e->words);
+			printf(" '%s'", e->words);
 	fputs(")\n", stdout);
 }
 
+/* Prints the shell assignments that describe the options and the argument of one command. */
 static void bash_options(const struct entry *e)
 {
 	fputs("\t\toptions='--help", stdout);
@@ -143,7 +203,7 @@ static void bash_levels(void)
 	fputs("\tlocal levels='", stdout);
 	for (unsigned l = 0; l < RP_ARRAY_SIZE(levels); l++)
 		printf("%s%s", l ? " " : "", rp_log_level_name(levels[l]));
-	fputs("' subjects='", stdout);
+	fputs("' components='", stdout);
 	for (unsigned s = 0; s < RP_LOG_SUBJECT_COUNT; s++)
 		printf("%s%s=", s ? " " : "", rp_log_subject_name((enum rp_log_subject)s));
 	fputs("'\n", stdout);
@@ -152,7 +212,7 @@ static void bash_levels(void)
 void ctl_bash(void)
 {
 	fputs("# SPDX-License-Identifier: Apache-2.0\n"
-	      "# Completion of ringpostctl for bash, made from the table of its commands.\n\n"
+	      "# Bash completion for ringpostctl, generated from its table of commands.\n\n"
 	      "_ringpostctl()\n{\n"
 	      "\tlocal cur=${COMP_WORDS[COMP_CWORD]} prev=${COMP_WORDS[COMP_CWORD-1]}\n"
 	      "\tlocal typed='' command='' options='--endpoint --user --cacert --cert --key --help --version' argument=none values=' '\n"
@@ -165,7 +225,7 @@ void ctl_bash(void)
 	      "\t\tword=${COMP_WORDS[i]}\n"
 	      "\t\tif [[ $word =~ ^--(endpoint|user|cacert|cert|key)$ ]]; then\n"
 	      "\t\t\t((i++))\n"
-	      "\t\t\t# An address comes in pieces: bash parts words at colons.\n"
+	      "\t\t\t# Bash splits words at colons, so skip the remaining pieces of an address.\n"
 	      "\t\t\twhile [[ ${COMP_WORDS[i+1]} == : ]]; do ((i += 2)); done\n"
 	      "\t\telif [[ $word != -* && -z $command ]]; then\n"
 	      "\t\t\ttyped+=\"${typed:+ }$word\"\n"
@@ -198,8 +258,8 @@ void ctl_bash(void)
 	      "\telif [[ $cur == -* ]]; then\n"
 	      "\t\toffer=$options\n"
 	      "\telif [[ $kind == level ]]; then\n"
-	      "\t\toffer=\"$levels $subjects\"\n"
-	      "\t\t# Bash parts words at the equals sign, too.\n"
+	      "\t\toffer=\"$levels $components\"\n"
+	      "\t\t# Bash also splits words at the equals sign.\n"
 	      "\t\t[[ $cur == '=' || $prev == '=' ]] && offer=$levels && cur=${cur#=}\n"
 	      "\t\tcompopt -o nospace 2>/dev/null\n"
 	      "\telif [[ $kind == file ]]; then\n"

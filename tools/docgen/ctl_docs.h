@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What is made from the table of ringpostctl's commands, app/ringpostctl/commands.def. */
+/* The documents that are generated from the command table of ringpostctl. */
 
-/** The manual page, as scdoc takes it. */
+/** Prints the manual page ringpostctl(1) in scdoc format on standard output. */
 void ctl_man(void);
-/** The completion of bash. */
+/** Prints the page docs/reference/cli.md on standard output. */
+void ctl_markdown(void);
+/** Prints the bash completion script on standard output. */
 void ctl_bash(void);

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 
-# Pages made from tables of the code. docs/reference/configuration.md is kept in the tree, and a test says when it is old:
-# write it again with <build>/tools/docgen/conf_docs markdown > docs/reference/configuration.md.
+# Generators of the reference pages. The pages are checked in, and a lint test fails when a page differs from its
+# generator's output. The failure prints the command that regenerates the page.
 conf_docs = executable('conf_docs', 'conf_docs.c', 'ctl_docs.c', dependencies: [dep_util, dep_conf])
 
 install_data('../grafana/alerts.yml', '../grafana/ringpost.json',
 	install_dir: get_option('datadir') / 'ringpost')
 
-# What bash completes of ringpostctl, from the table of its commands.
+# The bash completion of ringpostctl.
 ctl_bash = custom_target('ringpostctl.bash',
 	output: 'ringpostctl', command: [conf_docs, 'ctl-bash'], capture: true,
 	build_by_default: true, install: true,
@@ -26,12 +26,15 @@ test('docs/drivers', find_program('same.py'),
 test('docs/configuration', find_program('same.py'),
 	args: [files('../../docs/reference/configuration.md'), conf_docs, 'markdown'], suite: 'lint')
 
-# docs/reference/metrics.md likewise, from the list of metrics.
+test('docs/cli', find_program('same.py'),
+	args: [files('../../docs/reference/cli.md'), conf_docs, 'ctl-markdown'], suite: 'lint')
+
+# docs/reference/metrics.md comes from the table of metrics.
 counters_docs = executable('counters_docs', 'counters_docs.c', dependencies: [dep_util, dep_metrics])
 test('docs/metrics', find_program('same.py'),
 	args: [files('../../docs/reference/metrics.md'), counters_docs], suite: 'lint')
 
-# The bytes that docs/reference/wire-protocol.md explains, of two nodes that talk; written again likewise.
+# docs/reference/wire-protocol-example.md is a capture of two nodes that run in one process.
 protocol_capture = executable('protocol_capture', 'protocol_capture.c',
 	include_directories: include_directories('../../test/unit/cluster/link'), dependencies: [dep_stream])
 test('docs/wire-protocol-example', find_program('same.py'),

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Compares a page of the tree with what makes it: same.py PAGE PROGRAM ARGUMENT..."""
+"""Fails if a checked-in page differs from its generator's output: same.py PAGE PROGRAM ARGUMENT..."""
 import difflib
 import pathlib
 import subprocess
@@ -11,6 +11,6 @@ made = subprocess.run(sys.argv[2:], check=True, capture_output=True, text=True).
 kept = page.read_text()
 if made != kept:
     sys.stdout.writelines(difflib.unified_diff(kept.splitlines(True), made.splitlines(True),
-                                               str(page), "made now"))
-    print(f"{page} is old; write it again: {' '.join(sys.argv[2:])} > {page}")
+                                               str(page), "generated"))
+    print(f"{page} is out of date; regenerate it: {' '.join(sys.argv[2:])} > {page}")
     sys.exit(1)
