@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The command `bus`, which shows the state of the node's Redis backend.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The command `capture`. The node produces a pcapng file and streams it in whole blocks, and this
+ * file writes the blocks to the output.
+ */
+
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -15,12 +20,14 @@
 
 #include "commands.h"
 
+/* The state of one capture. */
 struct capture {
 	Ringpost__V1__CaptureRequest request;
 	uint32_t ports[OPTIONS_PORTS_MAX];
 	const char *path;
 	int fd;
 	bool ended, failed;
+	/* The totals from the node's latest message. */
 	uint64_t packets, dropped;
 	struct rp_loop_signals signals;
 };
@@ -40,6 +47,10 @@ static bool write_all(int fd, const uint8_t *data, size_t length)
 	return true;
 }
 
+/*
+ * Appends the blocks of one message to the file. EPIPE is a normal end, because the reader of a
+ * pipe may quit at any time.
+ */
 static void on_message(
 	struct rp_grpc_client_call *rpc, const uint8_t *data, size_t length, void *ctx)
 {
@@ -61,6 +72,10 @@ out:
 		ringpost__v1__capture_reply__free_unpacked(r, NULL);
 }
 
+/*
+ * Handles the end of the call. If the capture has already ended locally, the status only reflects
+ * the client's own disconnect.
+ */
 static void on_finish(
 	struct rp_grpc_client_call *rpc, enum rp_grpc_code code, const char *message, void *ctx)
 {
@@ -84,6 +99,7 @@ static void on_signal(void *ctx, int signo)
 static const struct rp_grpc_client_ops capture_ops = {
 	.on_message = on_message, .on_finish = on_finish};
 
+/* Starts the streaming call, and runs the event loop until the capture ends. */
 static int capture_run(struct client *c, struct capture *x)
 {
 	size_t length = ringpost__v1__capture_request__get_packed_size(&x->request);
@@ -154,6 +170,7 @@ int capture(struct client *c, const struct options *o)
 	rp_loop_signals_remove(&x.signals);
 	if (x.fd != STDOUT_FILENO && close(x.fd) != 0)
 		rc = 1;
+	/* Disconnect now, so that no callback reaches `x` after this function has returned. */
 	rp_grpc_channel_disconnect(c->channel);
 	return rc;
 }

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The connection to the node, the login, and blocking unary calls; see client.h.
+ */
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -44,6 +49,7 @@ static void on_response(
 	a->length = length;
 }
 
+/* Makes one call and waits for the response, without printing anything. */
 static void call_once(
 	struct client *c, const char *path, const ProtobufCMessage *request, struct response *a)
 {
@@ -64,6 +70,10 @@ static void call_once(
 	free(data);
 }
 
+/*
+ * Gets a token for --user. Like etcdctl, the client continues without a token if the node has
+ * authentication off. Returns 0, or 1 after printing the failure.
+ */
 static int login(struct client *c)
 {
 	Etcdserverpb__AuthenticateRequest request = ETCDSERVERPB__AUTHENTICATE_REQUEST__INIT;
@@ -108,6 +118,7 @@ int call(struct client *c, const char *path, const ProtobufCMessage *request, st
 	if (client_connect(c) != 0)
 		return 1;
 	call_once(c, path, request, a);
+	/* A token expires, and any change of users or roles makes a JWT invalid. */
 	if (c->token &&
 		(a->code == RP_GRPC_UNAUTHENTICATED || strstr(a->text, "auth store is old"))) {
 		if (login(c) != 0)
@@ -156,6 +167,10 @@ void pause_for(struct client *c, uint64_t ns, const bool *woken)
 	rp_loop_timer_cancel(&timer);
 }
 
+/*
+ * Returns a copy of the password for --user, or NULL after printing why there is none. A password
+ * on the command line is erased, because other accounts can read a process's arguments.
+ */
 static char *password_take(char *user)
 {
 	char *colon = strchr(user, ':'), *copy;
@@ -174,6 +189,7 @@ static char *password_take(char *user)
 	return copy;
 }
 
+/* Creates the channel for an endpoint, which may begin with http:// or https://. Returns 0 or 2. */
 static int channel_make(struct client *c, const struct rp_http_tls_files *files)
 {
 	struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
@@ -204,6 +220,10 @@ static int channel_make(struct client *c, const struct rp_http_tls_files *files)
 	return 0;
 }
 
+/*
+ * Returns the socket of the systemd service, which exists only while the service runs, or else
+ * etcd's default address.
+ */
 static const char *default_endpoint(void)
 {
 	return access(SERVICE_SOCKET, F_OK) == 0 ? "unix:" SERVICE_SOCKET : "localhost:2379";

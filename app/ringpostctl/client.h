@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * A blocking gRPC client for the commands of ringpostctl. The client has one connection to one node
+ * and makes one call at a time. Each call runs the event loop until the response arrives. The
+ * program has only one thread.
+ */
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -15,39 +21,94 @@
 
 #include "options.h"
 
+/** A connection to one node. */
 struct client {
 	struct rp_loop *loop;
 	struct rp_grpc_channel *channel;
+	/** NULL for a plaintext endpoint. */
 	struct rp_tls_config *tls;
 	const char *endpoint;
+	/** The credentials of --user, or NULL. */
 	char *user, *password;
+	/**
+	 * The authentication token. NULL before the login, and if the node has authentication off.
+	 */
 	char *token;
 	bool logged_in;
+	/** The deadline of each call; 0 selects the default of 5 s. */
 	uint64_t timeout_ns;
+	/** The state of the channel. `reason` says why the connection was lost. */
 	bool ready, lost;
 	char reason[256];
 };
 
+/**
+ * Escapes a string from the node for the terminal. The result lives until the enclosing block ends.
+ */
 #define ESCAPED(text) \
 	rp_escape((char[RP_ESCAPE_BYTES(512)]){0}, RP_ESCAPE_BYTES(512), text, strlen(text))
+/** Returns the escaped "NAME (ID)" of a node; see client_load_node_names(). */
 #define NODE_TEXT(node) ESCAPED(RP_NODE_TEXT(node))
 
+/** The result of one call. */
 struct response {
 	bool done, failed;
 	enum rp_grpc_code code;
+	/** The encoded response. The caller frees the buffer, also after a failure. */
 	uint8_t *data;
 	size_t length;
+	/** The status code and the message of a failure. */
 	char text[512];
 };
 
+/**
+ * Starts to connect to the endpoint in `o`, and reads the password if --user has none.
+ *
+ * @param c The client to initialize. Call client_close() even after a failure.
+ * @return 0, or 2 after printing a usage error.
+ */
 int client_open(struct client *c, const struct options *o);
+
+/** Closes the connection and frees everything that the client owns. */
 void client_close(struct client *c);
+
+/**
+ * Waits for the connection and logs in. call() does this by itself; only streaming calls need it.
+ *
+ * @return 0, or 1 after printing the failure.
+ */
 int client_connect(struct client *c);
+
+/**
+ * Makes a unary call and waits for the response. If the token has expired, the function logs in
+ * again and retries once.
+ *
+ * @param path The gRPC method, such as "/ringpost.v1.Admin/Status".
+ * @param a Receives the result.
+ * @return 0, or 1 after printing the failure.
+ */
 int call(struct client *c, const char *path, const ProtobufCMessage *request, struct response *a);
 
+/**
+ * Makes a unary call as call() does, and decodes the response as the type `response`.
+ *
+ * @return The message, which the caller frees with protobuf_c_message_free_unpacked(), or NULL
+ *   after printing the failure.
+ */
 void *call_unpack(struct client *c, const char *path, const ProtobufCMessage *request,
 	const ProtobufCMessageDescriptor *response);
 
+/**
+ * Runs the event loop for `ns` nanoseconds.
+ *
+ * @param woken If not NULL, the function returns early when a callback sets this flag.
+ */
 void pause_for(struct client *c, uint64_t ns, const bool *woken);
 
+/**
+ * Fetches the names of all nodes, so that NODE_TEXT() and text_node() can show them. A name that
+ * several nodes share is ignored, and those nodes are shown by id.
+ *
+ * @return 0, or 1 after printing the failure.
+ */
 int client_load_node_names(struct client *c);

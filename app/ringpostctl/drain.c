@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The commands `drain` and `undrain`. `drain` starts the drain and then polls the node until the
+ * node is empty.
+ */
+
 #include <errno.h>
 #include <poll.h>
 #include <stdio.h>
@@ -15,8 +20,11 @@
 #include "commands.h"
 #include "json.h"
 
+/* The interval between status requests. */
 #define POLL_NS (200 * RP_NS_PER_MS)
+/* The interval between progress lines. */
 #define PROGRESS_NS (2 * RP_NS_PER_S)
+/* The longest wait between the closing of a process's sockets and the end of that process. */
 #define REAP_MS 2000
 
 static void drain_print(FILE *out, const Ringpost__V1__DrainReply *r)
@@ -28,6 +36,7 @@ static void drain_print(FILE *out, const Ringpost__V1__DrainReply *r)
 	fflush(out);
 }
 
+/* Prints the final state, frees the response and returns the exit status. */
 static int drain_end(Ringpost__V1__DrainReply *r, bool json, int rc)
 {
 	if (json)
@@ -55,6 +64,7 @@ static bool is_empty(const Ringpost__V1__DrainReply *r)
 	return strcmp(r->state, "drained") == 0;
 }
 
+/* Discards what the node still sends. Returns false if the socket is open after `timeout_ns`. */
 static bool wait_for_close(int fd, uint64_t timeout_ns)
 {
 	struct pollfd p = {.fd = fd, .events = POLLIN};
@@ -71,6 +81,11 @@ static bool wait_for_close(int fd, uint64_t timeout_ns)
 	return false;
 }
 
+/*
+ * Waits until the node's process has exited. The node leaves this client's socket for the kernel to
+ * close, which also works from another host. On the node's own host, the process id covers the last
+ * moments of the exit. Elsewhere the id may belong to another process, so that wait is short.
+ */
 static bool wait_for_exit(struct client *c, uint32_t pid, uint64_t timeout_ns)
 {
 	struct pollfd process = {.events = POLLIN};
@@ -88,6 +103,10 @@ static bool wait_for_exit(struct client *c, uint32_t pid, uint64_t timeout_ns)
 	return true;
 }
 
+/*
+ * Returns 0 when the node is empty and, with --exit, has exited. Returns 1 after a timeout or a
+ * failure.
+ */
 int drain(struct client *c, const struct options *o)
 {
 	Ringpost__V1__DrainReply *r;

@@ -1,5 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The command `show drops`. The command reads all counters in one call and prints the node's
+ * message balance: in = delivered + passed on + stored + the sum of the reasons.
+ * lib/base/stats/message_fate.def assigns the counters to these terms, and drop_reason.def lists
+ * the counters of dropped frames.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -14,6 +21,10 @@
 #include "commands.h"
 #include "json.h"
 
+/*
+ * Sums ringpost_<module>_<counter> over all labels. Sets `*known`, unless `known` is NULL, if the
+ * node has the metric.
+ */
 static uint64_t sum_of(
 	const Ringpost__V1__StatsReply *r, const char *module, const char *counter, bool *known)
 {
@@ -31,6 +42,7 @@ static uint64_t sum_of(
 	return sum;
 }
 
+/* The number of messages with each outcome, and the number still stored on the node. */
 struct balance {
 	uint64_t fates[RP_FATE_REASON + 1];
 	uint64_t stored;
@@ -47,6 +59,7 @@ static void balance_of(const Ringpost__V1__StatsReply *r, struct balance *b)
 			sum_of(r, "queue", rp_message_fates[i].counter, NULL);
 }
 
+/* Returns the number of messages that are unaccounted for. Any value other than 0 is a bug. */
 static int64_t lost(const struct balance *b)
 {
 	return (int64_t)(b->fates[RP_FATE_IN] - b->fates[RP_FATE_DELIVERED] -

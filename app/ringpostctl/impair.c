@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The command `impair`, with which tests make a port drop, delay or reorder frames.
+ */
+
 #include <stdlib.h>
 
 #include <ringpost/v1/admin.pb-c.h>

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Converts responses to JSON documents; see json.h. The gateway's converter does the work on
+ * protobuf messages.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -68,6 +74,7 @@ json_t *json_text(const char *text)
 
 json_t *json_message(const ProtobufCMessage *message)
 {
+	/* The field "page" is a cursor that only ringpostctl and the node use. */
 	static const struct rp_gateway_json_style style = {
 		.defaults = true, .uint64_as_number = true, .escape_invalid = true, .omit = "page"};
 	uint8_t *packed = malloc(protobuf_c_message_get_packed_size(message) + 1);

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The command `links`. The first table has one row for the bundle to each peer, and the second
+ * table has one row for each link.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -10,6 +15,7 @@
 #include "json.h"
 #include "table.h"
 
+/* Formats the number of links and their shards, such as "2 on 1 2 (rss)". */
 static void text_shards(char out[TABLE_CELL_SIZE], const Ringpost__V1__LinkView *l)
 {
 	int n = snprintf(out, TABLE_CELL_SIZE, "%zu%s", l->n_shards, l->n_shards ? " on" : "");
@@ -20,6 +26,7 @@ static void text_shards(char out[TABLE_CELL_SIZE], const Ringpost__V1__LinkView 
 		snprintf(out + n, (size_t)(TABLE_CELL_SIZE - n), " (%s)", l->placement);
 }
 
+/* Returns the most specific known reason why a bundle is not up, or "" if the bundle is up. */
 static const char *down_reason(const Ringpost__V1__LinkView *l)
 {
 	if (strcmp(l->state, "up") == 0)
@@ -44,6 +51,10 @@ static void bundle_row(char (*row)[TABLE_CELL_SIZE], const Ringpost__V1__LinkVie
 	snprintf(row[11], TABLE_CELL_SIZE, "%.63s", down_reason(l));
 }
 
+/*
+ * Formats how packets reach a link's shard. "out of range" means that the link's queues are on
+ * other shards.
+ */
 static void text_placement(char out[TABLE_CELL_SIZE], const Ringpost__V1__BundleLink *b)
 {
 	bool many = !strcmp(b->placement, "rss") || !strcmp(b->placement, "redirect");

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The commands `queues`, `consumers` and `streams`. These lists can be long, so the node returns
+ * them in pages.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,11 +18,17 @@
 #include "json.h"
 #include "table.h"
 
+/* The description of one list command. */
 struct list {
+	/*
+	 * The gRPC method, the `kind` of the JSON document, and the name of the repeated field with
+	 * the rows.
+	 */
 	const char *path, *kind, *rows;
 	const ProtobufCMessageDescriptor *response;
 	const char *const *heads;
 	uint32_t right;
+	/* Fills the cells of one table row. */
 	void (*row)(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *message);
 };
 
@@ -34,6 +45,7 @@ static void text_count(char *cell, uint64_t count)
 	snprintf(cell, TABLE_CELL_SIZE, "%" PRIu64, count);
 }
 
+/* Copies a name into a cell, and shortens a long name. The JSON output has the whole name. */
 static void text_name(char *cell, const char *name)
 {
 	snprintf(cell, TABLE_CELL_SIZE, strlen(name) < TABLE_CELL_SIZE ? "%s" : "%.60s...", name);
@@ -41,6 +53,9 @@ static void text_name(char *cell, const char *name)
 
 /* ---- pages ---- */
 
+/*
+ * Returns a pointer field of a message by name. For a repeated field, `*count` receives the length.
+ */
 static const void *field_at(const ProtobufCMessage *m, const char *name, size_t *count)
 {
 	const ProtobufCFieldDescriptor *f =
@@ -51,6 +66,7 @@ static const void *field_at(const ProtobufCMessage *m, const char *name, size_t 
 	return *(void *const *)((const char *)m + f->offset);
 }
 
+/* Converts a row to JSON, without the details that only `queue show` requests. */
 static json_t *row_json(const ProtobufCMessage *m)
 {
 	json_t *o = json_message(m);
@@ -89,6 +105,7 @@ static int list_print(const struct list *l, uint64_t node, struct table *t, json
 	return json_print(root);
 }
 
+/* Fetches all pages and prints them. The three response types all start with the field `node`. */
 static int list_run(struct client *c, const struct list *l, const struct options *o)
 {
 	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;

@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * ringpostctl, the administration tool for a Ringpost node. The program parses its command line
+ * (options.c), connects to one node (client.c), and runs one of the commands in commands.def. Most
+ * commands call the gRPC service ringpost.v1.Admin and print the response as a table or as JSON.
+ * docs/reference/cli.md describes the commands for operators.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Parses the command line with getopt_long(), driven by commands.def. The parser starts with only
+ * the global options, and adds a command's options as soon as it has read the command's name.
+ */
+
 #include <errno.h>
 #include <getopt.h>
 #include <inttypes.h>
@@ -7,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <base/util/assert.h>
 #include <base/util/units.h>
 
 #include "options.h"
@@ -327,7 +334,7 @@ static int arguments_check(const struct options *o, const char *synopsis)
 
 int options_parse(struct options *o, int argc, char **argv)
 {
-	/* "-" returns positional arguments in order, and ":" leaves the error messages to us. */
+	/* "-" returns positional arguments in order, and ":" suppresses its error messages. */
 	struct parser p = {.o = o, .shorts = "-:"};
 	int code, rc = 0;
 

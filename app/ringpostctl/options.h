@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * The command line of ringpostctl. The global options may appear anywhere, and the options of a
+ * command must follow the command.
+ */
+
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>

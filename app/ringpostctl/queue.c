@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The commands that work on one queue: `queue show`, `queue peek`, `queue purge`, `dead-letters`
+ * and `job`.
+ */
+
 #include <ctype.h>
 #include <inttypes.h>
 #include <stdio.h>

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The commands `config`, `reload` and `log`, which show and change the configuration of a running
+ * node.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The command `restore`. The command reads an etcd snapshot, which is a bbolt file, and writes the
+ * latest version of each key to an empty running node through the etcd API. History and revisions
+ * are not restored. restore_auth.c handles users and roles.
+ */
+
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -22,11 +28,17 @@
 #include "commands.h"
 #include "restore.h"
 
+/* The size of the SHA-256 checksum at the end of a snapshot. */
 #define HASH_BYTES 32u
+/* The size of a key in the bucket "key", which is a revision. A tombstone has an extra 't'. */
 #define REVISION_BYTES 17u
+/* The limits of one transaction, well below a node's default limits. */
 #define BATCH_OPS_MAX 64u
 #define BATCH_BYTES_MAX (256u << 10)
 
+/*
+ * One version of a key. `order` is the version's position in the file, which is in revision order.
+ */
 struct item {
 	Mvccpb__KeyValue *kv;
 	uint64_t order;
@@ -38,6 +50,7 @@ struct lease {
 	bool granted;
 };
 
+/* Everything that was read from the snapshot. The leases are sorted by id. */
 struct keys {
 	struct lease *leases;
 	size_t lease_count, lease_size;
@@ -47,6 +60,10 @@ struct keys {
 	struct restore_auth auth;
 };
 
+/*
+ * The prefixes of keys that nodes write themselves. Restored copies would describe nodes and queues
+ * that no longer exist.
+ */
 static const char *const internal_prefixes[] = {"/_ringpost/", "/q/", "/queue/"};
 
 static int file_error(const char *path, const char *why)
@@ -128,6 +145,10 @@ static bool is_internal(const Mvccpb__KeyValue *kv)
 	return false;
 }
 
+/*
+ * Keeps only the latest version of each key, and drops deleted and internal keys. `*own` receives
+ * the number of internal keys.
+ */
 static void keep_last(struct keys *k, size_t *own)
 {
 	size_t kept = 0;
@@ -159,6 +180,10 @@ static void keys_free(struct keys *k)
 	restore_auth_free(&k->auth);
 }
 
+/*
+ * Verifies and removes the checksum, if the file has one. A bbolt file is a multiple of 512 bytes
+ * long, so the remainder reveals the checksum.
+ */
 static int strip_sum(const char *path, struct rp_span *file)
 {
 	uint8_t hash[HASH_BYTES];
@@ -201,6 +226,7 @@ static int read_keys(const char *path, struct rp_span file, struct keys *k)
 
 /* ---- the node ---- */
 
+/* Returns the number of keys in [from, end) on the node, or -1 after a failure. */
 static int64_t count_keys(
 	struct client *c, const char *from, size_t from_length, const char *end, size_t end_length)
 {
@@ -234,6 +260,10 @@ static bool is_empty(struct client *c)
 	return count == 0;
 }
 
+/*
+ * Grants the leases that keys refer to, with their full TTL, as etcd does after a restart. `*lost`
+ * counts the keys whose lease could not be granted.
+ */
 static void grant_all(struct client *c, struct keys *k, size_t *lost)
 {
 	for (size_t i = 0; i < k->count; i++) {
@@ -260,6 +290,7 @@ static void grant_all(struct client *c, struct keys *k, size_t *lost)
 	}
 }
 
+/* Puts the items in one transaction. */
 static int put_batch(struct client *c, const struct item *items, size_t count)
 {
 	Etcdserverpb__TxnRequest q = ETCDSERVERPB__TXN_REQUEST__INIT;
@@ -308,6 +339,10 @@ static int put_all(struct client *c, const struct keys *k)
 	return 0;
 }
 
+/*
+ * Restores leases, then keys, then authentication. Authentication comes last because later calls
+ * would need a login.
+ */
 static int restore_from(struct client *c, const char *path, struct rp_span file)
 {
 	struct keys k = {0};

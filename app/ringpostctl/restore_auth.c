@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * Restores the users, the roles and the authentication state of an etcd snapshot through the node's
+ * Auth service. Passwords are transferred as their bcrypt hashes.
+ */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,6 +18,7 @@
 #include "restore.h"
 
 #define AUTH(method) "/etcdserverpb.Auth/" method
+/* Enough for a bcrypt hash in base64. */
 #define HASH_TEXT_BYTES 256
 
 static bool on_role(void *ctx, struct rp_span key, struct rp_span value)
@@ -82,6 +88,7 @@ void restore_auth_free(struct restore_auth *a)
 	free(a->users);
 }
 
+/* Returns a NUL-terminated copy of a name. The caller frees the copy. */
 static char *text_of(ProtobufCBinaryData b)
 {
 	char *text = strndup(b.len > 0 ? (const char *)b.data : "", b.len);
@@ -100,6 +107,10 @@ static int call_empty(struct client *c, const char *path, const ProtobufCMessage
 	return rc;
 }
 
+/*
+ * Adds a role with its permissions. Permissions without a key, which etcd before 3.6 stores, grant
+ * nothing and are skipped.
+ */
 static int restore_role(struct client *c, const Authpb__Role *role)
 {
 	Etcdserverpb__AuthRoleAddRequest add = ETCDSERVERPB__AUTH_ROLE_ADD_REQUEST__INIT;
@@ -120,6 +131,10 @@ static int restore_role(struct client *c, const Authpb__Role *role)
 	return rc;
 }
 
+/*
+ * Adds a user with the password hash and the roles. A user without a hash is added without a
+ * password.
+ */
 static int restore_user(struct client *c, const Authpb__User *user)
 {
 	Etcdserverpb__AuthUserAddRequest add = ETCDSERVERPB__AUTH_USER_ADD_REQUEST__INIT;
@@ -153,6 +168,10 @@ static bool is_root(ProtobufCBinaryData name)
 	return name.len == strlen("root") && memcmp(name.data, "root", name.len) == 0;
 }
 
+/*
+ * Returns 1 if the node has roles or users other than root, 0 if not, and -1 after a failure. A
+ * node with auth.required always has the user root.
+ */
 static int has_auth(struct client *c, bool *has_root)
 {
 	Etcdserverpb__AuthUserListRequest users = ETCDSERVERPB__AUTH_USER_LIST_REQUEST__INIT;

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The commands `show tcp` and `show neighbours`, which show the state of the userspace network
+ * stack.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The command `stats`, which prints the node's metrics.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

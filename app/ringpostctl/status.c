@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The commands `status`, `nodes` and `route explain`, which show the node and its view of the
+ * cluster.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Collects the rows of a table and prints them with aligned columns; see table.h.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,6 +17,7 @@
 #include "client.h"
 #include "table.h"
 
+/* The number of spaces between columns. */
 #define GAP 2
 
 void table_init(struct table *t, const char *const *heads, uint32_t right)
@@ -38,6 +44,7 @@ char (*table_row(struct table *t))[TABLE_CELL_SIZE]
 	return &t->cells[t->rows++ * t->columns];
 }
 
+/* Returns the width of the terminal, or SIZE_MAX if standard output is not a terminal. */
 static size_t width_max(void)
 {
 	struct winsize w;

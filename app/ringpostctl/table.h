@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * Text tables with aligned columns, and short formats for nodes, sizes and durations.
+ */
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -8,18 +12,43 @@
 #define TABLE_COLUMNS_MAX 16
 #define TABLE_CELL_SIZE 64
 
+/** A table under construction. The first row holds the headings. */
 struct table {
 	unsigned columns;
+	/** Bit i is set if column i is aligned to the right. */
 	uint32_t right;
+	/** The rows in use, and the rows allocated. */
 	size_t rows, size;
 	char (*cells)[TABLE_CELL_SIZE];
 };
 
+/**
+ * Starts a table.
+ *
+ * @param heads The column headings, ending with NULL.
+ * @param right Bit i is set if column i is aligned to the right.
+ */
 void table_init(struct table *t, const char *const *heads, uint32_t right);
+/** Appends a row and returns its empty cells, which are valid until the next call. */
 char (*table_row(struct table *t))[TABLE_CELL_SIZE];
+
+/**
+ * Prints a table on standard output and frees it. On a terminal, the rightmost columns are omitted
+ * if they do not fit. Cells are escaped.
+ */
 void table_print(struct table *t);
+
+/** Frees a table without printing it. */
 void table_free(struct table *t);
 
+/**
+ * Formats a node for a cell as its name, as its id if the name is unknown, or as "-" for the id 0.
+ * Returns `text`.
+ */
 const char *text_node(char text[TABLE_CELL_SIZE], uint64_t node);
+
+/** Formats a size in binary units, such as "914", "14.2K" or "3.1M". Returns `text`. */
 const char *text_bytes(char text[TABLE_CELL_SIZE], uint64_t bytes);
+
+/** Formats a duration, such as "85us", "1.2ms", "3.0s", "5m", "2h" or "4d". Returns `text`. */
 const char *text_ns(char text[TABLE_CELL_SIZE], uint64_t ns);

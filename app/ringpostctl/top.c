@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The command `top`. The command samples the node's status, queues and consumers at an interval,
+ * and computes rates from the counters of consecutive samples.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -13,11 +18,16 @@
 #include "json.h"
 #include "top.h"
 
+/* The default interval between samples. */
 #define DELAY_S 2.0
+/* The first interval is short, so that rates appear quickly. */
 #define FIRST_S 0.5
+/* The limit on the pages of one list in a sample. A page has up to 512 rows. */
 #define PAGES_MAX 64
+/* The number of rows to print when the output is not a terminal. */
 #define ROWS_TEXT 40
 
+/* Extends an array of `count` items by one item. */
 static void *grown(void *array, size_t count, size_t item)
 {
 	array = realloc(array, (count + 1) * item);
@@ -52,6 +62,9 @@ static void rows_add(struct top_sample *l, const Ringpost__V1__QueuesReply *q,
 	}
 }
 
+/*
+ * Fetches the queues or the consumers into a sample, page by page. Returns false if a call fails.
+ */
 static bool pages_take(struct client *c, struct top_sample *l, const char *prefix, bool consumers)
 {
 	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
@@ -101,11 +114,16 @@ static int by_uuid(const void *a, const void *b)
 	return d ? d : strcmp(x->v->uuid, y->v->uuid);
 }
 
+/* Returns the increase of a counter per second, or 0 if the counter has been reset. */
 static double rate(uint64_t now, uint64_t before, uint64_t ns)
 {
 	return now > before && ns > 0 ? (double)(now - before) * RP_NS_PER_S / (double)ns : 0;
 }
 
+/*
+ * Computes the rates of each row by finding the row in the previous sample, which must be sorted by
+ * name.
+ */
 static void rates_fill(struct top_sample *l, const struct top_sample *before)
 {
 	for (size_t i = 0; i < l->queue_count; i++) {
@@ -140,6 +158,9 @@ static void rates_fill(struct top_sample *l, const struct top_sample *before)
 	}
 }
 
+/*
+ * Replaces `l` with a new sample, using the old one for the rates. Returns false if a call fails.
+ */
 static bool sample_take(struct client *c, struct top_sample *l, const char *prefix)
 {
 	Ringpost__V1__StatusRequest q = RINGPOST__V1__STATUS_REQUEST__INIT;
@@ -213,6 +234,7 @@ static int sample_json(const struct top_sample *l)
 
 /* ---- the command ---- */
 
+/* Prints one sample after another, as text or as JSON lines. */
 static int run_text(struct client *c, const struct options *o, struct top_sample *l,
 	const char *prefix, double delay)
 {
@@ -237,6 +259,7 @@ static int run_text(struct client *c, const struct options *o, struct top_sample
 	return 1;
 }
 
+/* Runs the interactive screen until the user quits or the node stops responding. */
 static int run_screen(struct client *c, const struct options *o, struct top_sample *l,
 	const char *prefix, double delay)
 {

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The display of the command `top`: sorting, formatting, keys, and the setup and restoration of the
+ * terminal.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <signal.h>
@@ -16,20 +21,25 @@
 #include "table.h"
 #include "top.h"
 
+/* The line width when the output is not a terminal. */
 #define WIDTH_TEXT 132
 #define NAME_WIDTH 28
 
+/* The terminal's settings before top_screen_begin(). */
 static struct termios was;
 
 /* ---- order ---- */
 
+/* The order for the running qsort(), which cannot pass a context to its comparison function. */
 static const struct top_choice *order;
 
+/* Compares two numbers for a descending order. */
 static int by_number(double a, double b)
 {
 	return a < b ? 1 : a > b ? -1 : 0;
 }
 
+/* Compares two queues by the selected column, then by depth, then by name. */
 static int queue_order(const void *a, const void *b)
 {
 	const struct top_queue *x = a, *y = b;
@@ -108,6 +118,7 @@ void top_sort(struct top_sample *l, const struct top_choice *choice)
 
 /* ---- text ---- */
 
+/* The destination of the text. `end` terminates each line. */
 struct page {
 	FILE *out;
 	int width;
@@ -137,6 +148,7 @@ static const char *text_age(char text[TABLE_CELL_SIZE], uint64_t ns)
 	return ns ? text_ns(text, ns) : "-";
 }
 
+/* Shortens a name to its column, and replaces control characters. */
 static const char *text_name(char text[TABLE_CELL_SIZE], const char *name)
 {
 	snprintf(text, TABLE_CELL_SIZE, strlen(name) > NAME_WIDTH ? "%.25s..." : "%s", name);
@@ -247,11 +259,17 @@ void top_screen_draw(struct top_screen *s, struct top_sample *l)
 	}
 	top_sort(l, s->choice);
 	fputs("\x1b[H", stdout);
+	/* Five lines are headings, and the last line stays empty so that the screen does not
+	 * scroll. */
 	page_write(&p, l, s->choice, rows > 6 ? rows - 6 : 1);
 	fputs("\x1b[J", stdout);
 	fflush(stdout);
 }
 
+/*
+ * Applies one key to the view. The value 3 is Ctrl-C on a terminal that does not turn it into a
+ * signal.
+ */
 static void key_take(struct top_choice *c, char key)
 {
 	switch (key) {
@@ -332,6 +350,7 @@ int top_screen_begin(struct top_screen *s, struct rp_loop *loop, struct top_choi
 	raw.c_cc[VMIN] = 0;
 	raw.c_cc[VTIME] = 0;
 	tcsetattr(STDIN_FILENO, TCSANOW, &raw);
+	/* Switch to the alternate screen, hide the cursor and clear the screen. */
 	fputs("\x1b[?1049h\x1b[?25l\x1b[2J", stdout);
 	fflush(stdout);
 	return 0;

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
+/*
+ * The command `trace`, which prints the timeline of a message as its dispatcher recorded it.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

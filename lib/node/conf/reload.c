@@ -227,7 +227,7 @@ static void check_together(struct rp_conf *next, struct rp_conf_report *report)
 		if (m->severity == RP_CONF_ERROR)
 			conf_report_add(report, RP_CONF_ERROR,
 				(struct conf_place){m->origin, m->line, m->column}, m->path,
-				"%s (together with the options that keep their value until a restart)",
+				"%s (together with the options that cannot change without a restart)",
 				m->text);
 	}
 	rp_conf_report_free(&again);

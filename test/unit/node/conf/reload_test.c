@@ -429,7 +429,7 @@ static void test_errors(void **state)
 }
 
 /* What is fine in itself, and not with what cannot change. */
-static void batch_has_one_response(void **state)
+static void test_invalid_combination(void **state)
 {
 	start_with("cluster: 6d0f4ad0-9f3b-4f0e-8c4e-0b7f8f2f1a01\nlimits: {peers: 1}\n"
 		   "initial_advertise_peer_urls: [h1:1]\n",
@@ -501,7 +501,7 @@ int main(void)
 		cmocka_unit_test(test_each_item_option),
 		cmocka_unit_test(test_flags_win),
 		cmocka_unit_test(test_errors),
-		cmocka_unit_test(batch_has_one_response),
+		cmocka_unit_test(test_invalid_combination),
 		cmocka_unit_test(test_auth_required),
 		cmocka_unit_test(test_file_gone),
 		cmocka_unit_test(test_hidden),
