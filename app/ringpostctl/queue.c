@@ -19,10 +19,15 @@
 #include "json.h"
 #include "table.h"
 
+/** The defaults of --count and --delay. */
 #define PEEK_COUNT 10
 #define RATES_S 0.5
 #define LIST_COUNT 100
+/**
+ * A replay gets its response only after the destination of every message has responded.
+ */
 #define CLEAR_TIMEOUT_NS (600 * RP_NS_PER_S)
+/** The number of bytes of a value that a table shows. */
 #define VALUE_SHOWN 60
 
 /* ---- show ---- */
@@ -39,6 +44,9 @@ static void line_ns(const char *name, uint64_t ns)
 	printf("%-22s %s\n", name, ns ? text_ns(text, ns) : "-");
 }
 
+/*
+ * Prints the median and the 99th percentile of a histogram, each as the upper bound of its bucket.
+ */
 static void line_times(const char *name, Ringpost__V1__TimesBucket *const *list, size_t count)
 {
 	static const unsigned parts[] = {50, 99};
@@ -95,6 +103,7 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_times("write time", q->write_times, q->n_write_times);
 }
 
+/** The state of one queue and its consumers at one moment. */
 struct sample {
 	Ringpost__V1__QueuesReply *queues;
 	Ringpost__V1__ConsumersReply *consumers;
@@ -107,6 +116,10 @@ static void sample_free(struct sample *l)
 	*l = (struct sample){0};
 }
 
+/*
+ * Fetches a sample. Returns 0, or 1 after printing that the queue is unknown or that a call
+ * failed.
+ */
 static int sample_take(struct client *c, struct sample *l, char *name)
 {
 	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
@@ -131,6 +144,7 @@ static double per_second(uint64_t now, uint64_t before, uint64_t ns)
 	return now > before && ns > 0 ? (double)(now - before) * RP_NS_PER_S / (double)ns : 0;
 }
 
+/* Finds a consumer in the earlier sample. Returns NULL for a new consumer. */
 static const Ringpost__V1__ConsumerView *consumer_before(
 	const struct sample *before, const Ringpost__V1__ConsumerView *x)
 {
@@ -140,10 +154,15 @@ static const Ringpost__V1__ConsumerView *consumer_before(
 	return NULL;
 }
 
+/** Rates per second between two samples. All are 0 without an earlier sample. */
 struct rates {
 	double interval_s, puts, written, acks;
 };
 
+/*
+ * Computes the rates of the queue. On the dispatcher, the put rate includes the messages from
+ * other nodes.
+ */
 static struct rates queue_rates(const struct sample *l, const struct sample *before)
 {
 	const Ringpost__V1__QueueView *x, *was;
@@ -214,6 +233,7 @@ static void rates_print(const struct sample *l, const struct sample *before)
 	table_print(&t);
 }
 
+/* Prints the queue's counters that are not 0. */
 static void counters_print(const Ringpost__V1__QueueView *q)
 {
 	puts("\ncounters on this node:");
@@ -289,6 +309,7 @@ int queue_show(struct client *c, const struct options *o)
 
 /* ---- messages ---- */
 
+/** The description of a command that lists messages. `jobs` selects only jobs. */
 struct peek {
 	const char *const *heads;
 	uint32_t right;
@@ -296,6 +317,10 @@ struct peek {
 	bool jobs;
 };
 
+/*
+ * Copies the start of a value into a cell, with dots for unprintable bytes. `whole` is false if
+ * `data` is already truncated.
+ */
 static void text_value(char *cell, const uint8_t *data, size_t length, bool whole)
 {
 	size_t n = RP_MIN(length, (size_t)VALUE_SHOWN);
@@ -324,6 +349,10 @@ static void peek_row(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMe
 	text_cell(cells[7], m->consumer[0] ? m->consumer : "-");
 }
 
+/*
+ * Parses the JSON line at the start of a dead letter. Returns a new reference, or NULL if the
+ * message is not a dead letter.
+ */
 static json_t *dead_letter_header(const Ringpost__V1__QueueMessage *m, size_t *head_length)
 {
 	const uint8_t *end = m->value.len > 0 ? memchr(m->value.data, '\n', m->value.len) : NULL;
@@ -379,6 +408,10 @@ static json_t *message_json(const Ringpost__V1__QueueMessage *m)
 	return o;
 }
 
+/*
+ * Adds up to `*left` messages of one page to the JSON array `rows`, or to the table if `rows` is
+ * NULL.
+ */
 static void peek_page(const struct peek *p, const Ringpost__V1__MessagesReply *r, uint32_t *left,
 	struct table *t, json_t *rows)
 {
@@ -393,6 +426,7 @@ static void peek_page(const struct peek *p, const Ringpost__V1__MessagesReply *r
 	}
 }
 
+/* Fetches and prints messages. `count` is the default for --count. */
 static int peek_run(struct client *c, const struct peek *p, uint32_t count, const struct options *o)
 {
 	Ringpost__V1__ListRequest q = RINGPOST__V1__LIST_REQUEST__INIT;
@@ -507,6 +541,7 @@ int job_cancel(struct client *c, const struct options *o)
 
 /* ---- clearing ---- */
 
+/* Purges or replays messages, and prints their number followed by `what`. */
 static int clear_run(struct client *c, const char *act, const char *what, const struct options *o)
 {
 	Ringpost__V1__ClearRequest q = RINGPOST__V1__CLEAR_REQUEST__INIT;

@@ -20,8 +20,12 @@
 #include "json.h"
 #include "table.h"
 
+/** A slow start threshold at or above this value has never been lowered. */
 #define SSTHRESH_UNSET (UINT32_MAX / 2)
 
+/*
+ * Creates the root object, with the number of entries that did not fit into the response.
+ */
 static json_t *show_head(const char *kind, uint64_t node, uint32_t omitted)
 {
 	json_t *root = json_head(kind, node);
@@ -43,6 +47,7 @@ static void set_int(json_t *o, const char *name, uint64_t value)
 	json_object_set_new(o, name, json_integer((json_int_t)value));
 }
 
+/* Sets an integer member, or null if the value is 0 and therefore unknown. */
 static void set_known(json_t *o, const char *name, uint64_t value)
 {
 	json_object_set_new(o, name, value ? json_integer((json_int_t)value) : json_null());
@@ -187,6 +192,7 @@ static void tcp_long_times(const Ringpost__V1__Connection *c)
 			c->keepalive_sent);
 }
 
+/* Prints all details of one connection. */
 static void tcp_long(const Ringpost__V1__Connection *c)
 {
 	char t[4][TABLE_CELL_SIZE], mtu[16] = "unknown", ssthresh[TABLE_CELL_SIZE] = "none";

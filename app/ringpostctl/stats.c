@@ -24,6 +24,10 @@ static int by_name(const void *a, const void *b)
 	return c ? c : strcmp((*x)->labels, (*y)->labels);
 }
 
+/*
+ * Merges the samples of each metric into one sample without labels. The samples must be sorted by
+ * name. An empty label string is a constant of protobuf-c and must not be written to.
+ */
 static void sum_up(Ringpost__V1__StatsReply *r)
 {
 	size_t n = 0;
@@ -43,6 +47,7 @@ static void sum_up(Ringpost__V1__StatsReply *r)
 	r->n_metrics = n;
 }
 
+/* Returns true if the value is an integer in the metric's unit, and needs no scaling. */
 static bool is_whole(const Ringpost__V1__Metric *m)
 {
 	return m->parts <= 1;
@@ -61,6 +66,9 @@ static void print_text(const Ringpost__V1__StatsReply *r)
 	}
 }
 
+/*
+ * Converts labels in the exposition format, name="value",name="value", to a JSON object.
+ */
 static json_t *labels_json(const char *labels)
 {
 	json_t *o = json_object();

@@ -114,6 +114,10 @@ int nodes(struct client *c, const struct options *o)
 
 /* ---- route explain ---- */
 
+/*
+ * Prints one node that has consumers of the queue, with the hops and the cost of reaching that
+ * node.
+ */
 static void place_print(const Ringpost__V1__RoutePlace *p)
 {
 	printf("  node %s, %s: %u consumers\n", NODE_TEXT(p->node), p->state, p->consumers);
@@ -134,6 +138,7 @@ static void place_print(const Ringpost__V1__RoutePlace *p)
 	printf("\n");
 }
 
+/* Prints the route of a queue on the Redis backend. */
 static void bus_print(const Ringpost__V1__RouteReply *r)
 {
 	printf("queue %s uses the Redis backend (%s) and has no dispatcher\n", ESCAPED(r->queue),

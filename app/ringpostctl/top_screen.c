@@ -125,6 +125,7 @@ struct page {
 	const char *end;
 };
 
+/* Prints one escaped line, cut to the width of the page. */
 __attribute__((format(printf, 2, 3))) static void line(
 	const struct page *p, const char *format, ...)
 {

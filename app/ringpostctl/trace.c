@@ -17,8 +17,11 @@
 #include "json.h"
 #include "table.h"
 
+/** The default of --seconds. */
 #define WAIT_S 10
+/** The number of traces that a node keeps. */
 #define TRACES_MAX 64u
+/** The interval between polls. */
 #define ASK_NS (50 * RP_NS_PER_MS)
 
 static Ringpost__V1__TraceReply *trace_ask(struct client *c, const Ringpost__V1__TraceRequest *q)
@@ -94,6 +97,10 @@ static bool all_finished(const Ringpost__V1__TraceReply *r, uint32_t count)
 	return ended >= count;
 }
 
+/*
+ * Asks the node to trace the next messages, and polls until they have finished or `seconds` have
+ * passed. Returns the traces so far, or NULL after printing that there are none.
+ */
 static Ringpost__V1__TraceReply *trace_wait(
 	struct client *c, Ringpost__V1__TraceRequest *q, double seconds)
 {
