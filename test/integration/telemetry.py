@@ -246,7 +246,12 @@ def dpdk(node):
     try:
         assert "/ringpost/metrics" in command("/")
         assert command("/ringpost/info")["shards"] == 1, command("/ringpost/info")
-        assert "ringpost_queue_puts" in command("/ringpost/names")
+        names = []
+        while page := command(f"/ringpost/names,{len(names)}"):
+            names += page
+            assert len(names) == len(set(names)), names
+        documented = re.findall(r"^\| `(\w+)` \| (\w+) ", (SOURCE / "docs/reference/metrics.md").read_text(), re.M)
+        assert names == [n.removesuffix("_total") if kind == "counter" else n for n, kind in documented], names
         puts = command("/ringpost/metrics,ringpost_queue_puts")["ringpost_queue_puts"]
         assert puts == node.stats("ringpost_queue_puts")["queue_puts"] > 0, puts
         shard = command("/ringpost/shard,0")

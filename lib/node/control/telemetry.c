@@ -29,6 +29,8 @@
 
 /** How long a command waits for the control thread. */
 #define WAIT_S 3
+/** DPDK silently truncates a response at 16 KiB. This many names of up to 60 bytes always fit. */
+#define NAMES_PER_RESPONSE 250
 
 enum wanted { WANTED_NONE, WANTED_METRICS, WANTED_CONNECTIONS };
 
@@ -163,10 +165,16 @@ static int answer_take(enum wanted what, struct answer *a)
 	return rc;
 }
 
+/*
+ * Handles "/ringpost/names[,SKIP]". There are more names than fit into one response, so the caller
+ * passes the number of names that it already has, until the response is empty.
+ */
 static int on_names(const char *cmd, const char *params, struct rte_tel_data *d)
 {
+	unsigned long skip = params ? strtoul(params, NULL, 10) : 0;
+
 	rte_tel_data_start_array(d, RTE_TEL_STRING_VAL);
-	for (unsigned i = 0; i < RP_METRIC_COUNT && i < RTE_TEL_MAX_ARRAY_ENTRIES; i++)
+	for (unsigned long i = skip; i < RP_METRIC_COUNT && i - skip < NAMES_PER_RESPONSE; i++)
 		rte_tel_data_add_array_string(d, rp_metric_infos[i].name);
 	return 0;
 }
@@ -285,7 +293,8 @@ static int telemetry_init(struct rp_control *ctl, struct control_error *error)
 		const char *help;
 	} commands[] = {
 		{"/ringpost/info", on_info, "Returns node id, version and shards. No parameters"},
-		{"/ringpost/names", on_names, "Returns the names of all metrics. No parameters"},
+		{"/ringpost/names", on_names,
+			"Returns up to 250 metric names. Parameters: how many names to skip"},
 		{"/ringpost/metrics", on_metrics,
 			"Returns metrics, summed over their labels. Parameters: prefix, how many to "
 			"skip"},
