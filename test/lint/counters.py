@@ -28,4 +28,9 @@ for module, name in sorted(registered - counters):
 for module, name in sorted(counters - registered - NOT_FRAMES):
     if DROP.search(name):
         faults.append(f"lib/{module}: {name} counts drops and is not in lib/base/stats/drop_reason.def")
+# `ringpostctl show drops` finds each counter by the name of its metric.
+metrics = (tree.ROOT / "docs/reference/metrics.md").read_text()
+for module, name in sorted(registered):
+    if f"`ringpost_{module}_{name}_total`" not in metrics:
+        faults.append(f"lib/base/stats/drop_reason.def: there is no metric ringpost_{module}_{name}")
 tree.verdict("counters", faults, checked=len(counters))

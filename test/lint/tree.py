@@ -39,6 +39,8 @@ def layers():
 def counter_module(path):
     """Returns the prefix of the counters that a file of lib/ defines."""
     prefixes = {"ip": "net", "broadcast": "repl", "broker": "control"}
+    if path.parent.name == "sink":
+        return path.stem
     return prefixes.get(path.parent.name, path.parent.name)
 
 
