@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Writes docs/reference/wire-protocol-example.md: what two nodes say to each other, byte for byte,
- * when one forwards a message and the other accepts it. Both run the code of lib/cluster/link and
- * lib/cluster/stream on a wire in memory, with a clock and nonces that are always the same.
+ * Prints docs/reference/wire-protocol-example.md. The program runs the links and streams of two
+ * nodes over a fake transport, and decodes every byte that the nodes send. Time and nonces are
+ * fixed, so the output is reproducible.
  */
 
 #include <stdio.h>
@@ -31,7 +31,7 @@ static struct fake_net net;
 static struct node nodes[2];
 static uint64_t now;
 
-/* One line of the page: bytes, and what they are. */
+/* Prints the next `n` bytes with their description. */
 static void line(struct rp_reader *r, size_t n, const char *what)
 {
 	const uint8_t *p = rp_read_bytes(r, n);
@@ -226,7 +226,7 @@ static void show_frame(struct rp_reader *r)
 	show_body(r, &h);
 }
 
-/* Each send is shown, whole, before it goes. */
+/* Prints each write before passing it to the fake transport. */
 static int capture_send(struct rp_conn *conn, struct rte_mbuf *chain, uint64_t t)
 {
 	static uint8_t bytes[FAKE_WINDOW];
@@ -286,7 +286,7 @@ static void violation(void *ctx, uint64_t node, enum rp_deliver_violation why)
 	RP_ASSERT(!"a violation");
 }
 
-/* B's queue: what is forwarded is taken, and A's consumer gets nothing; A is told of an event. */
+/* Stands in for the queue engine of both nodes. */
 static int on_msg(void *ctx, uint64_t node, const struct rp_qmsg *m, uint32_t *epoch,
 	uint64_t *dispatcher, uint64_t t)
 {

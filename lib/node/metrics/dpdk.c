@@ -1,11 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The telemetry responses that are built from metrics; see dpdk.h.
+ */
+
 #include <stdio.h>
 #include <string.h>
 
 #include <base/stats/drops.h>
 #include <node/metrics/dpdk.h>
 
-/** An entry is for what was left out. */
+/** One entry of a dictionary is reserved for `next`. */
 #define ENTRIES_MAX (RTE_TEL_MAX_DICT_ENTRIES - 1)
 
 static bool has_label(const char *labels, const char *label)
@@ -18,7 +23,10 @@ static bool has_label(const char *labels, const char *label)
 	return false;
 }
 
-/* Sums by id; a histogram's is how many values it has. False: there is none. */
+/*
+ * Sums the samples of a metric, or only those with `label`. A histogram counts its observations.
+ * Returns false if there is no such sample.
+ */
 static bool sum_of(
 	const struct rp_metrics *m, enum rp_metric_id id, const char *label, uint64_t *sum)
 {
@@ -33,6 +41,7 @@ static bool sum_of(
 	return any;
 }
 
+/* Builds the telemetry name of a metric, which ends with the stored unit. */
 static void name_of(const struct rp_metric_info *info, char *out, size_t size)
 {
 	const char *unit = rp_metric_unit_name(info->unit), *as = "";

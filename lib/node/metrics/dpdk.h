@@ -2,11 +2,12 @@
 #pragma once
 
 /*
- * Answers of DPDK's telemetry, made of metrics and of connections. Names may hold no label, so that
- * of metrics of the same name there is the sum; and numbers are whole ones: seconds are nanoseconds
- * there, in a name that ends with _ns, ratios parts of a million (_ppm).
+ * Builds the responses to the /ringpost/ commands of DPDK's telemetry socket. Telemetry has no
+ * labels, so each metric is the sum of its samples. Telemetry has only integers, so a metric in
+ * seconds becomes one in nanoseconds (_ns) or microseconds (_us), and a ratio becomes parts per
+ * million (_ppm).
  *
- * Any thread; metrics and connections are the caller's.
+ * Any thread may call these functions. The caller keeps ownership of all arguments.
  */
 
 #include <rte_telemetry.h>
@@ -21,27 +22,47 @@
 #endif
 
 /**
- * The names that begin with `prefix` with their sums over those with `label` (as shard="0"; NULL:
- * all), from the one with number `skip` on; where there are more than an answer holds, `next` says
- * where to go on. 0 or -errno for the library.
+ * Fills a dictionary with metrics, each summed over its labels. If the metrics do not all fit, the
+ * entry `next` gives the value of `skip` for the following call.
+ *
+ * @param prefix Only metrics whose name starts with this string are included.
+ * @param label Only samples with this label, such as shard="0", are summed; NULL selects all
+ * samples.
+ * @param skip The number of matching metrics to omit at the start.
+ * @return 0, or a negative value if DPDK refuses an entry.
  */
 int rp_telem_metrics(struct rte_tel_data *d, const struct rp_metrics *m, const char *prefix,
 	const char *label, unsigned skip);
-/** What came, what became of it, and what is lost. 0 or -errno. */
+/**
+ * Fills a dictionary with the message balance, as `ringpostctl show drops` prints it.
+ *
+ * @return 0, or a negative value if DPDK refuses an entry.
+ */
 int rp_telem_drops(struct rte_tel_data *d, const struct rp_metrics *m);
 
-/** A connection of the links, as a snapshot has it. */
+/**
+ * One TCP connection from a shard's snapshot. `port` is an index in ports[], and `now_ns` is the
+ * time of the snapshot.
+ */
 struct rp_telem_connection {
-	uint32_t shard, port; /**< port: index in ports[] */
-	uint64_t now_ns;      /**< of the snapshot */
+	uint32_t shard, port;
+	uint64_t now_ns;
 	struct rp_tcp_info info;
 };
 
-/** "LOCAL PEER STATE" of each, as many as an answer holds. 0 or -errno. */
+/**
+ * Fills an array with "LOCAL PEER STATE" for each of `n` connections, up to DPDK's limit of 512.
+ *
+ * @return 0, or a negative value if DPDK refuses an entry.
+ */
 int rp_telem_connections(struct rte_tel_data *d, const struct rp_telem_connection *all, uint32_t n);
 /**
- * All of one, by the names that `ringpostctl show tcp -j` has, what is not known left out; with
- * `connections`, of how many it is one. NULL: there is none. 0 or -errno.
+ * Fills a dictionary with the details of one connection, using the names of
+ * `ringpostctl show tcp -j`. Unknown values are omitted.
+ *
+ * @param c The connection, or NULL if no connection matched.
+ * @param connections The number of matching connections.
+ * @return 0, or a negative value if DPDK refuses an entry.
  */
 int rp_telem_connection(
 	struct rte_tel_data *d, const struct rp_telem_connection *c, uint32_t connections);

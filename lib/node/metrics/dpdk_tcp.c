@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The telemetry responses that describe TCP connections; see dpdk.h.
+ */
+
 #include <stdio.h>
 #include <string.h>
 
@@ -6,7 +11,7 @@
 #include <cluster/membership/node_record.h>
 #include <node/metrics/dpdk.h>
 
-/** From here on ssthresh means that no loss has set it. */
+/** A slow start threshold at or above this value has never been lowered. */
 #define SSTHRESH_UNSET (UINT32_MAX / 2)
 
 int rp_telem_connections(struct rte_tel_data *d, const struct rp_telem_connection *all, uint32_t n)
@@ -32,7 +37,7 @@ static void add_endpoint(struct rte_tel_data *d, const char *name, const struct 
 	rte_tel_data_add_dict_string(d, name, text);
 }
 
-/* Zero means that there is none. */
+/* Adds a value unless it is 0, which means unknown. */
 static void add_known(struct rte_tel_data *d, const char *name, uint64_t value)
 {
 	if (value > 0)

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Builds a list of samples, and converts the counters in a shard's snapshot to samples.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -79,8 +84,7 @@ void rp_metrics_label(char *out, size_t size, const char *value)
 	out[used] = '\0';
 }
 
-/* ---- one shard ---- */
-
+/* Adds a latency histogram of lib/queue, whose bucket i ends at 4^i microseconds. */
 static void add_times(struct rp_metrics *m, enum rp_metric_id id, const char *labels,
 	const struct rp_queue_times *t)
 {
@@ -95,7 +99,7 @@ static void add_times(struct rp_metrics *m, enum rp_metric_id id, const char *la
 	rp_metrics_add_histogram(m, id, labels, &h);
 }
 
-/* Bucket i of a burst has up to 2^i. */
+/* Adds a histogram of burst sizes, whose bucket i ends at 2^i. */
 static void add_bursts(struct rp_metrics *m, enum rp_metric_id id, const char *labels,
 	const struct rp_engine_bursts *b)
 {
@@ -150,6 +154,7 @@ static void add_queue(struct rp_metrics *m, const char *labels, const struct rp_
 	add_times(m, RP_METRIC_queue_write, labels, &q->accept);
 }
 
+/* Adds the gauges that have the label `queue`. */
 static void add_one_queue(
 	struct rp_metrics *m, unsigned shard, const struct rp_engine_queue_view *v)
 {
@@ -166,7 +171,7 @@ static void add_one_queue(
 	rp_metrics_add(m, RP_METRIC_queue_in_flight_oldest, labels, i->in_flight_oldest_ns);
 }
 
-/** Values of the label `reason` of ringpost_stream_fallbacks. */
+/** The values of the label `reason`, one table for each metric that has the label. */
 static const char *const fallback_reasons[] = {
 	[RP_DELIVER_FALLBACK_LINK_DOWN] = "link_down",
 	[RP_DELIVER_FALLBACK_STALL] = "backpressure",
@@ -176,7 +181,6 @@ static const char *const fallback_reasons[] = {
 _Static_assert(
 	RP_ARRAY_SIZE(fallback_reasons) == RP_DELIVER_FALLBACK_COUNT, "each reason needs a label");
 
-/** Values of the label `reason` of ringpost_stream_violations. */
 static const char *const violation_reasons[] = {
 	[RP_DELIVER_VIOLATION_HEADER] = "bad_header",
 	[RP_DELIVER_VIOLATION_TYPE] = "bad_frame_type",
@@ -192,7 +196,6 @@ static const char *const violation_reasons[] = {
 _Static_assert(RP_ARRAY_SIZE(violation_reasons) == RP_DELIVER_VIOLATION_COUNT,
 	"each reason needs a label");
 
-/** Values of the label `reason` of ringpost_link_downs. */
 static const char *const down_reasons[] = {
 	[RP_LINK_DOWN_CLOSED] = "closed_by_peer",
 	[RP_LINK_DOWN_RESET] = "reset",
@@ -208,7 +211,6 @@ static const char *const down_reasons[] = {
 };
 _Static_assert(RP_ARRAY_SIZE(down_reasons) == RP_LINK_DOWN_COUNT, "each reason needs a label");
 
-/** Values of the label `reason` of refused handshakes and dials. */
 static const char *const refusal_reasons[] = {
 	[RP_LINK_REFUSAL_NONE] = "none",
 	[RP_LINK_REFUSAL_VERSION] = "unknown_version",

@@ -2,15 +2,16 @@
 #pragma once
 
 /*
- * Metrics as a list, and their text. What there is stands in metrics.def, each name once, with its
- * type, unit and help.
+ * A list of metric samples, and its rendering for Prometheus. metrics.def describes every metric.
+ * The control thread builds a new list for each request:
  *
- *   1. rp_metrics_init(); rp_metrics_shard() for each shard's snapshot, rp_metrics_add() for
- * others.
- *   2. rp_metrics_text() for /metrics, or walk `items`.
- *   3. rp_metrics_free().
+ *   1. rp_metrics_init().
+ *   2. rp_metrics_shard() for each shard's snapshot, and rp_metrics_add() for all other values.
+ *   3. rp_metrics_text() for /metrics, or a loop over `items`.
+ *   4. rp_metrics_free().
  *
- * Control thread; it allocates.
+ * A list belongs to one thread at a time. The functions allocate memory, and abort the process if
+ * the allocation fails.
  */
 
 #include <stdbool.h>
@@ -29,7 +30,10 @@
 #include <connector/redis/client.h>
 #include <node/ring/ring.h>
 
-/** X(name, unit of OpenMetrics, how many of what is given are one of them) */
+/**
+ * The units in which values are stored: X(name, OpenMetrics unit, stored values per OpenMetrics
+ * unit). Values are integers, so a time is stored in nanoseconds and printed in seconds.
+ */
 #define RP_METRIC_UNITS(X)           \
 	X(ONE, "", 1)                \
 	X(BYTES, "bytes", 1)         \
@@ -45,85 +49,125 @@ enum rp_metric_unit {
 };
 
 enum rp_metric_kind {
-	RP_METRIC_KIND_COUNTER, /**< only grows; its text adds "_total" to the name */
+	/** Never decreases. The text format appends "_total" to the name. */
+	RP_METRIC_KIND_COUNTER,
 	RP_METRIC_KIND_GAUGE,
 	RP_METRIC_KIND_HISTOGRAM,
 };
 
+/** One value for each metric of metrics.def. */
 enum rp_metric_id {
 #define RP_METRIC(id, name, kind, unit, labels, help) RP_METRIC_##id,
 #include <node/metrics/metrics.def>
 	RP_METRIC_COUNT,
 };
 
+/**
+ * The description of a metric. `name` lacks the suffix "_total", and `labels` is a comma-separated
+ * list of label names for the documentation.
+ */
 struct rp_metric_info {
-	const char *name;   /**< without "_total" */
-	const char *labels; /**< names, with commas between */
+	const char *name;
+	const char *labels;
 	const char *help;
 	enum rp_metric_kind kind;
 	enum rp_metric_unit unit;
 };
 
+/** The descriptions of all metrics, indexed by enum rp_metric_id. */
 extern const struct rp_metric_info rp_metric_infos[RP_METRIC_COUNT];
 
-/** As OpenMetrics names it, "" = none; how many parts of it a value is in. */
+/** Returns the OpenMetrics name of a unit, or "" for a plain number. */
 const char *rp_metric_unit_name(enum rp_metric_unit unit);
+/** Returns the divisor that converts a stored value to the OpenMetrics unit. */
 uint64_t rp_metric_unit_parts(enum rp_metric_unit unit);
 
 #define RP_METRIC_BUCKETS_MAX 16
-/** Values in buckets: bucket i counts those above bounds[i - 1], up to bounds[i]; the last the
- * rest. */
+/**
+ * A histogram whose buckets are not cumulative. Bucket i counts the values above bounds[i - 1] and
+ * up to bounds[i]. The last of the `buckets` buckets has no upper bound.
+ */
 struct rp_metric_histogram {
-	unsigned buckets; /**< the last one has no bound */
+	unsigned buckets;
 	uint64_t bounds[RP_METRIC_BUCKETS_MAX];
 	uint64_t counts[RP_METRIC_BUCKETS_MAX];
 	uint64_t sum;
 };
 
+/**
+ * One sample. `labels` has the form name="value",name="value" and may be empty. `value` is in the
+ * stored unit. For a histogram, `value` is the number of observations; other samples have no
+ * `histogram`.
+ */
 struct rp_metric {
 	enum rp_metric_id id;
-	char *labels;	/**< name="text",name="text"; "" = none */
-	uint64_t value; /**< in parts of the unit; of a histogram how many values there were */
-	struct rp_metric_histogram *histogram; /**< NULL: it is none */
+	char *labels;
+	uint64_t value;
+	struct rp_metric_histogram *histogram;
 };
 
+/** Returns the description of a sample's metric. */
 static inline const struct rp_metric_info *rp_metric_info(const struct rp_metric *m)
 {
 	return &rp_metric_infos[m->id];
 }
 
 enum rp_metrics_format {
-	RP_METRICS_PROMETHEUS,	/**< text/plain; version=0.0.4, which every scraper reads */
-	RP_METRICS_OPENMETRICS, /**< application/openmetrics-text; version=1.0.0 */
+	/** The Prometheus text format 0.0.4, which every scraper reads. */
+	RP_METRICS_PROMETHEUS,
+	RP_METRICS_OPENMETRICS,
 };
 
+/** A growing array of samples, with `count` used and `size` allocated entries. */
 struct rp_metrics {
 	struct rp_metric *items;
 	size_t count, size;
 };
 
+/** Initializes an empty list of samples. */
 void rp_metrics_init(struct rp_metrics *m);
+/** Frees all samples and leaves the list empty. */
 void rp_metrics_free(struct rp_metrics *m);
-/** `labels` is copied. `value` is in parts of the metric's unit. */
+/**
+ * Appends a sample of a counter or a gauge.
+ *
+ * @param labels The labels as name="value",name="value", or ""; copied. Use rp_metrics_label() for
+ * a value that a client chose.
+ * @param value The value in the metric's stored unit.
+ */
 void rp_metrics_add(struct rp_metrics *m, enum rp_metric_id id, const char *labels, uint64_t value);
-/** Copied; bounds and sum are in parts of the metric's unit. */
+/** Appends a copy of a histogram, whose bounds and sum are in the metric's stored unit. */
 void rp_metrics_add_histogram(struct rp_metrics *m, enum rp_metric_id id, const char *labels,
 	const struct rp_metric_histogram *h);
 /** The size of a buffer that holds the label value for a text of `length` bytes. */
 #define RP_METRICS_LABEL_BYTES(length) (5 * (length) + 1)
 /**
- * Writes any text as a label value in the exposition format, without the quotes. A byte that is not
- * printable UTF-8 reaches the scraper as \xNN. Text that does not fit in `size` bytes is cut.
+ * Escapes any text as a label value of the exposition format, without the quotes. A byte that is
+ * not printable UTF-8 reaches the scraper as \xNN. Text that does not fit in `size` bytes is cut.
  */
 void rp_metrics_label(char *out, size_t size, const char *value);
-/** Everything in a shard's snapshot: engine, queues, deliver, links, tcp, net and the loop. */
+/**
+ * Appends all samples of one shard's snapshot: the loop, queues, streams, links, TCP and IP.
+ *
+ * @param shard The value of the label `shard`.
+ */
 void rp_metrics_shard(struct rp_metrics *m, unsigned shard, const struct rp_engine_snapshot *s);
-/** The text of all, grouped by name; malloc'd, free it. */
+/**
+ * Sorts the samples by name, and renders them as the body of /metrics.
+ *
+ * @param length Receives the length of the text.
+ * @return The text, which the caller frees.
+ */
 char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format, size_t *length);
-/** What `accept` (a request's header, NULL = none) asks for, and the Content-Type of that. */
+/**
+ * Selects the format for a request.
+ *
+ * @param accept The request's Accept header, or NULL.
+ * @param content_type Receives the static Content-Type of the response.
+ */
 enum rp_metrics_format rp_metrics_format_of(const char *accept, const char **content_type);
-/** The value of a metric in its unit, "12.000034"; not of a histogram. */
+/** Prints a stored value in its OpenMetrics unit, such as "12.000034". */
 void rp_metrics_value_write(FILE *f, enum rp_metric_unit unit, uint64_t value);
 
-/** docs/reference/metrics.md: a table of all, a line each. */
+/** Prints one Markdown table row for each metric, for docs/reference/metrics.md. */
 void rp_metrics_markdown(FILE *f);

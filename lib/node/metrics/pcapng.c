@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Encodes pcapng blocks; see pcapng.h.
+ */
+
 #include <string.h>
 
 #include <base/util/assert.h>
@@ -33,7 +38,7 @@ enum {
 #define FLAGS_OUTBOUND 2
 #define NANOSECONDS 9
 
-/** A block under way; once it did not fit, nothing more is written. */
+/** A block under construction. After `over` is set, nothing more is written. */
 struct block {
 	uint8_t *out;
 	size_t size, length;
@@ -86,7 +91,7 @@ static void put_option_le(struct block *b, uint16_t code, uint64_t value, size_t
 	put_le(b, value, bytes);
 }
 
-/* A time is two halves, the upper one first. */
+/* Appends a timestamp as two 32-bit words, the high word first. */
 static void put_time(struct block *b, uint64_t ns)
 {
 	put_le(b, ns >> 32, 4);
@@ -102,7 +107,10 @@ static struct block begin(uint8_t *out, size_t size, uint32_t type)
 	return b;
 }
 
-/* The end of the options, and the length, which stands at either end. */
+/*
+ * Ends the options, and writes the total length at both ends of the block. Returns the length, or
+ * 0 if the block did not fit.
+ */
 static size_t finish(struct block *b)
 {
 	struct block length;
@@ -123,7 +131,7 @@ size_t rp_pcapng_section(uint8_t *out, size_t size, const char *application)
 	put_le(&b, BYTE_ORDER_MAGIC, 4);
 	put_le(&b, 1, 2);
 	put_le(&b, 0, 2);
-	put_le(&b, UINT64_MAX, 8); /* the section's length: not known */
+	put_le(&b, UINT64_MAX, 8); /* The section length is unspecified. */
 	put_text(&b, OPT_SHB_USERAPPL, application);
 	return finish(&b);
 }

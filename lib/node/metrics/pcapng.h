@@ -2,49 +2,63 @@
 #pragma once
 
 /*
- * pcapng blocks (draft-ietf-opsawg-pcapng), as Wireshark reads them: little-endian, Ethernet, times
- * in nanoseconds since 1970.
+ * Encodes the blocks of a pcapng file (draft-ietf-opsawg-pcapng) for `ringpostctl capture`. The
+ * file is little-endian, and times are nanoseconds since the Unix epoch. A file has one section
+ * block, then one block for each interface, and then packet and statistics blocks in any order.
  *
- *   1. rp_pcapng_section(), then rp_pcapng_interface() for each interface: their ids count from 0.
- *   2. rp_pcapng_packet() for each packet, and rp_pcapng_statistics() where there is news: of
- *      several of an interface the last one counts.
- *
- * Each writes one block to `out` and returns its bytes, or 0 where `size` is too small; then
- * nothing of `out` counts. Pure.
+ * Each function writes one block into the `size` bytes at `out` and returns the block's length. If
+ * the block does not fit, the function returns 0 and the contents of `out` are undefined. The
+ * functions have no state, so any thread may call them.
  */
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
+/**
+ * An Ethernet interface. `name`, `description` and the six-byte `mac` may each be NULL.
+ */
 struct rp_pcapng_interface {
-	const char *name, *description; /**< NULL: none */
-	const uint8_t *mac;		/**< six bytes; NULL: none */
+	const char *name, *description;
+	const uint8_t *mac;
 	uint32_t snaplen;
 };
 
+/**
+ * One packet. `captured` is the number of bytes in `data`, and `length` is the packet's original
+ * size. `sent` is false for a received packet.
+ */
 struct rp_pcapng_packet {
 	uint32_t interface;
 	uint64_t wall_ns;
 	const uint8_t *data;
-	uint32_t captured, length; /**< bytes of `data`, bytes of the packet */
+	uint32_t captured, length;
 	bool sent;
 };
 
+/**
+ * The totals of one interface, with wall-clock times. `received` counts the packets in both
+ * directions, `accepted` those that passed the filter, and `dropped` the accepted packets that are
+ * missing from the file.
+ */
 struct rp_pcapng_statistics {
 	uint32_t interface;
-	uint64_t start_ns, now_ns; /**< wall clock */
-	uint64_t received;	   /**< packets seen, both ways */
-	uint64_t accepted;	   /**< of these, by the filter */
-	uint64_t dropped;	   /**< of these, for want of room: not in the file */
+	uint64_t start_ns, now_ns;
+	uint64_t received;
+	uint64_t accepted;
+	uint64_t dropped;
 };
 
+/** Writes the Section Header Block that starts a file. `application` names the writer. */
 size_t rp_pcapng_section(uint8_t *out, size_t size, const char *application);
+/** Writes an Interface Description Block. Interfaces are numbered from 0 in the order written. */
 size_t rp_pcapng_interface(uint8_t *out, size_t size, const struct rp_pcapng_interface *i);
+/** Writes an Enhanced Packet Block with the data and the direction of one packet. */
 size_t rp_pcapng_packet(uint8_t *out, size_t size, const struct rp_pcapng_packet *p);
+/** Writes an Interface Statistics Block. Readers use the last such block of each interface. */
 size_t rp_pcapng_statistics(uint8_t *out, size_t size, const struct rp_pcapng_statistics *s);
 
-/** Bytes of a packet's block beyond its `captured` ones, padding included, at most. */
+/** The most bytes that a packet's block needs besides the captured data. */
 #define RP_PCAPNG_PACKET_OVERHEAD 48
-/** Bytes of rp_pcapng_statistics(). */
+/** The size of an Interface Statistics Block. */
 #define RP_PCAPNG_STATISTICS_BYTES 88

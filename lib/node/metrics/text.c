@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Names, and texts of metrics: Prometheus, OpenMetrics, and the page of docs. */
+/*
+ * The descriptions of all metrics, and the rendering of samples in the Prometheus and OpenMetrics
+ * text formats.
+ */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -74,7 +77,7 @@ enum rp_metrics_format rp_metrics_format_of(const char *accept, const char **con
 	return RP_METRICS_PROMETHEUS;
 }
 
-/* Buckets are cumulative. */
+/* Prints the series of a histogram. The exposition format needs cumulative buckets. */
 static void histogram_write(FILE *f, const struct rp_metric *x)
 {
 	const struct rp_metric_info *info = rp_metric_info(x);
@@ -104,8 +107,9 @@ static bool ends_with(const char *text, const char *end)
 }
 
 /*
- * OpenMetrics names a counter's family without "_total", the older format with it; and a unit can
- * only be told of a name that ends with it.
+ * Prints the HELP, TYPE and UNIT lines. OpenMetrics names a counter's family without "_total", and
+ * the Prometheus format names it with the suffix. OpenMetrics allows a UNIT line only if the name
+ * ends with the unit.
  */
 static void family_write(FILE *f, const struct rp_metric_info *info, bool open)
 {

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests how log_level and log_levels combine.
+ */
+
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The command line and files on disk; what files say is shown by test/integration/conf.
+ * Tests the command line and the handling of files. test/integration/conf tests the contents of
+ * configuration files.
  */
 
 #include <stdarg.h>
@@ -82,7 +83,7 @@ static void test_default_file(void **state)
 	assert_int_equal(LOAD("--term=6"), 0);
 	assert_int_equal(conf.term, 6);
 	assert_int_equal(conf.links.listen, 1);
-	/* The last flag of a single value counts. */
+	/* If a flag with a single value is repeated, the last value wins. */
 	assert_int_equal(LOAD("--term=6", "--term=7"), 0);
 	assert_int_equal(conf.term, 7);
 }
@@ -132,7 +133,7 @@ static void test_switches(void **state)
 	assert_int_equal(LOAD("--deliver-unary-fallback", "off", "--tcp-pmtu-blackhole=no"), 0);
 	assert_false(conf.deliver.unary_fallback);
 	assert_false(conf.tcp.pmtu_blackhole);
-	/* A switch that stands alone does not eat what follows. */
+	/* A boolean flag without a value does not consume the next argument. */
 	assert_int_equal(LOAD("--tcp-pmtu-blackhole", "--term", "3"), 0);
 	assert_true(conf.tcp.pmtu_blackhole);
 	assert_int_equal(conf.term, 3);
@@ -211,7 +212,7 @@ static void test_secret(void **state)
 	unlink("secret");
 }
 
-/* A file that is wrong in every line: the first thousand are told, all are counted. */
+/* The report stores the first thousand errors and counts all errors. */
 static void test_many_errors(void **state)
 {
 	char *text = NULL, *printed = NULL, *argv[] = {(char *)"ringpostd"};
@@ -235,7 +236,7 @@ static void test_many_errors(void **state)
 	/* The warning about the node is among those that are only counted. */
 	assert_non_null(strstr(printed, "and 501 more"));
 	free(printed);
-	/* What cannot be a configuration ends soon. */
+	/* A malformed file must be rejected quickly. */
 	f = open_memstream(&text, &length);
 	for (unsigned i = 0; i < 200000; i++)
 		fputs("a:\n", f);

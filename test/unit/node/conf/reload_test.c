@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A configuration that is read again: what differs by kind of option, and what makes all of it no
- * good.
+ * Tests reloads: which changes are applied, which require a restart, and which errors reject the
+ * whole reload.
  */
 
 #include <stdarg.h>
@@ -74,7 +74,7 @@ static struct rp_conf_source source_of(char **argv)
 
 static char *no_flags[] = {(char *)"ringpostd", NULL};
 
-/* As a node starts: loaded, and with each auto resolved. */
+/* Loads a configuration and resolves each `auto`, as a starting node does. */
 static bool start_is(const char *text, char **argv)
 {
 	struct rp_conf_source s = source_of(argv);
@@ -128,7 +128,7 @@ static void test_same(void **state)
 	assert_int_equal(changes.count, 0);
 	assert_int_equal(changes.live + changes.fixed, 0);
 	assert_true(changes.same > 50);
-	/* Written or not, auto is the wish that was resolved at start. */
+	/* An explicit or default `auto` equals the value that was resolved at startup. */
 	file_is("term: 3\nshards: {idle: auto, cpus: auto}\n");
 	assert_int_equal(reload(no_flags), 0);
 	assert_int_equal(changes.count, 0);
@@ -196,12 +196,12 @@ static void test_routes(void **state)
 
 /* ---- every option of the table ---- */
 
-/** What an option wants: another value, one at the start, others beside it in both files. */
+/** Options that need a special new value, start value, or other options in both files. */
 static const struct {
 	const char *section, *name, *was, *value, *same, *top;
 } wants[] = {
 	{"links", "previous_secret_file", "", "b", "secret_file: a", ""},
-	/* Where auto came to tcp. */
+	/* With a port, `auto` resolves to tcp. */
 	{"links", "transport", "", "ktcp", "", "ports: [{device: a, ipv4: 10.0.0.1/24}]\n"},
 	{"links", "tls", "", "true", "",
 		"tls: {peer_cert_file: a, peer_key_file: b, peer_ca_file: c}\n"},
@@ -248,7 +248,7 @@ static const char *value_for(const struct conf_entry *e)
 										  : "true";
 	if (e->type == CONF_T_BYTES && strchr(e->text, ' '))
 		return "64 MiB";
-	/* The default, one up; or where that is too much, or no number, the least. */
+	/* Use the default plus one, or the minimum if that is too large or not a number. */
 	snprintf(text, sizeof(text), "%llu",
 		strtoull(e->text, NULL, 10) + 1 >= e->min &&
 				strtoull(e->text, NULL, 10) + 1 <= e->max && e->text[0] != 'a' &&
@@ -296,7 +296,7 @@ static void say_report(const char *path, const char *file)
 	fail_msg("%s: not taken:\n%s", path, file);
 }
 
-/* What an option's line in the table says of it is what a reload does with it. */
+/* Checks that a reload treats an option as LIVE or FIXED according to options.def. */
 static void follows_the_table(struct conf_at at, const char *before, const char *after)
 {
 	const struct rp_conf_change *c;
@@ -373,12 +373,13 @@ static void test_each_item_option(void **state)
 				value = "11.0.0.0/8";
 			if (strcmp(e->name, "mtu") == 0)
 				value = "1400";
-			/* What auto has come to at the start is no change. */
+			/* A value that `auto` resolved to at startup is not a change. */
 			if (strcmp(e->name, "rings") == 0)
 				value = "7";
 			snprintf(before, sizeof(before), "%s%s%s: [{%s}]%s\n", lists[k].section,
 				open, list->name, lists[k].required, close);
-			/* What is required is changed, all else comes beside it. */
+			/* Change a required option in place, and add any other option to the
+			 * required ones. */
 			snprintf(item, sizeof(item), "%s: %s", e->name, value);
 			if (strcmp(e->name, "device") == 0)
 				snprintf(item, sizeof(item), "device: b, ipv4: 10.0.0.1/24");
@@ -428,7 +429,7 @@ static void test_errors(void **state)
 	assert_non_null(strstr(line, "error: term: got \"many\""));
 }
 
-/* What is fine in itself, and not with what cannot change. */
+/* A new value that is valid alone is refused if it conflicts with a retained old value. */
 static void test_invalid_combination(void **state)
 {
 	start_with("cluster: 6d0f4ad0-9f3b-4f0e-8c4e-0b7f8f2f1a01\nlimits: {peers: 1}\n"
@@ -465,7 +466,7 @@ static void test_file_gone(void **state)
 	assert_true(reload(no_flags) < 0);
 	assert_int_equal(report.errors, 1);
 	assert_non_null(strstr(report.messages[report.count - 1].text, "no such file"));
-	/* Without one at the start there may be one later. */
+	/* A node that started without a file may find one at a reload. */
 	rp_conf_free(&running);
 	results_free();
 	rp_conf_load(1, no_flags, &running, &report);

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The table as a whole: every option by its flag and by the file, at random, and back through the
- * dump.
+ * Tests every option of options.def: its flag, its default, its range, its help, and a round trip
+ * through the dump.
  */
 
 #include <stdarg.h>
@@ -21,7 +21,7 @@
 
 static struct rp_conf conf_a, conf_b;
 
-/* A text that the option takes. */
+/* Generates a random valid value for an option. */
 static void make_value(struct rp_rand *r, const struct conf_entry *e, char *text, size_t size)
 {
 	static const char *const samples[CONF_T_COUNT][3] = {
@@ -77,7 +77,7 @@ static void expect_equal_one(struct rp_conf *a, struct conf_at at, void *arg)
 		fail_msg("%s differs", path);
 }
 
-/* Each flag is understood as the option it is made from, and no two options share one. */
+/* Each flag selects its own option, and no two options share a flag. */
 static void test_flags_unique(void **state)
 {
 	char names[256][160];
@@ -101,7 +101,7 @@ static void test_flags_unique(void **state)
 	assert_true(count > 90);
 }
 
-/* A seed's key that is also a section or an option of ours must be meant as such. */
+/* An ignored etcd option may share its name with a Ringpost option or section only on purpose. */
 static void test_other_keys_apart(void **state)
 {
 	for (unsigned i = 0; i < conf_entries_count; i++) {
@@ -160,7 +160,7 @@ static void args_free(struct args *a)
 		free(a->argv[i]);
 }
 
-/* What conf_check() wants of values together is not what this test is about. */
+/* Returns true for options whose validity depends on other options. The random test skips them. */
 static bool crossed(const struct conf_entry *e)
 {
 	static const char *const names[] = {"per_peer", "heartbeat_ms", "dead_after_ms",
@@ -261,7 +261,7 @@ static void test_random_round_trip(void **state)
 	}
 }
 
-/* One below and one above each range is refused, the ends are taken. */
+/* Both ends of each range are accepted, and the values just outside are refused. */
 static void test_ranges(void **state)
 {
 	unsigned checked = 0;
@@ -320,7 +320,7 @@ static void test_keep_fixed(void **state)
 	assert_true(r.warnings >= 3);
 	rp_conf_report_free(&r);
 	rp_conf_free(&conf_a);
-	/* Texts were copied, not borrowed. */
+	/* The strings must be copies that outlive the running configuration. */
 	assert_string_equal(conf_b.ports[1].device, "b");
 	rp_conf_free(&conf_b);
 }

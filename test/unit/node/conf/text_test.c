@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the parsers for UUIDs, URLs, CPU lists, networks and log levels.
+ */
+
 #include <stdarg.h>
 #include <stddef.h>
 #include <setjmp.h>

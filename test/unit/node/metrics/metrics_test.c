@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Metrics as text, in both formats. */
+
+/*
+ * Tests the names of the metrics, and their rendering in the Prometheus and OpenMetrics formats.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdbool.h>
@@ -78,7 +82,7 @@ static void openmetrics_is_for_who_asks(void **state)
 	assert_string_equal(type, "application/openmetrics-text; version=1.0.0; charset=utf-8");
 }
 
-/* Buckets hold what is at most their edge, those below included. */
+/* Each bucket includes the observations of all lower buckets. */
 static void histograms_are_cumulative(void **state)
 {
 	struct rp_metric_histogram h = {
@@ -110,8 +114,8 @@ static bool ends_with(const char *text, const char *end)
 	return n >= k && strcmp(text + n - k, end) == 0;
 }
 
-/* What parsers and promtool refuse: a name twice, one that looks like a part of another, no help.
- */
+/* Parsers and promtool refuse duplicate names, names that collide with a suffix, and empty help
+ * texts. */
 static void names_are_sound(void **state)
 {
 	for (unsigned i = 0; i < RP_METRIC_COUNT; i++) {
@@ -143,7 +147,7 @@ static void labels_are_escaped(void **state)
 	assert_string_equal(text, "ab");
 	rp_metrics_label(text, sizeof(text), "\xff\xc3\xa4");
 	assert_string_equal(text, "\\\\xff\xc3\xa4");
-	/* A name that spells out an escape gets another label than the byte does. */
+	/* The literal text of an escape must get a different label than the escaped byte. */
 	rp_metrics_label(text, sizeof(text), "\\xff");
 	assert_string_equal(text, "\\\\x5cxff");
 }

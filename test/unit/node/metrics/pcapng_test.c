@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Blocks of pcapng, byte by byte as draft-ietf-opsawg-pcapng has them. */
+
+/*
+ * Compares pcapng blocks byte by byte with the layout in draft-ietf-opsawg-pcapng.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -13,7 +17,7 @@
 
 static uint8_t out[512];
 
-/* Every smaller buffer is refused, and nothing behind it is touched. */
+/* Also checks that every smaller buffer is refused and is not overrun. */
 #define assert_bytes(write, expected)                                        \
 	do {                                                                 \
 		size_t need = sizeof(expected);                              \
