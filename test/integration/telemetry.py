@@ -185,7 +185,7 @@ scrape_configs:
                        lambda: [r["value"][1] for r in query(port, 'up{job="ringpost"}')] == ["1", "1"])
             for e in expressions():
                 query(port, e.replace("$__rate_interval", "1m").replace("$instance", ".*"))
-            alerts = 'ALERTS{alertname=~"RingpostMessagesUnaccounted|RingpostTakesNoWrites"}'
+            alerts = 'ALERTS{alertname=~"RingpostMessagesUnaccounted|RingpostNotAcceptingWrites"}'
             assert not query(port, alerts), query(port, alerts)
             wait_until("no node is reported down", 60, lambda: not query(port, 'ALERTS{alertname="RingpostDown"}'))
         except Exception:

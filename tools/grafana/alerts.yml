@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 #
-# Alert rules for Prometheus (rule_files). The job is called ringpost, as in docs/how-to/monitoring.md.
+# Alert rules for Prometheus (rule_files). The rules expect the scrape job to be named ringpost, as in docs/how-to/monitoring.md.
 groups:
   - name: ringpost
     rules:
@@ -8,14 +8,14 @@ groups:
         expr: up{job="ringpost"} == 0
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} does not answer"}
-      - alert: RingpostTakesNoWrites
+        annotations: {summary: "{{ $labels.instance }} does not respond to scrapes"}
+      - alert: RingpostNotAcceptingWrites
         expr: etcd_server_has_leader{job="ringpost"} == 0
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} takes no writes: it has not synced with its peers"}
+        annotations: {summary: "{{ $labels.instance }} refuses writes because it has not finished its first sync"}
       - alert: RingpostMessagesUnaccounted
-        # in - delivered - passed on - reasons - held, docs/how-to/monitoring.md
+        # in - delivered - passed on - reasons - stored must be 0; see docs/how-to/monitoring.md
         expr: |
           abs(sum by (instance) (
               ringpost_queue_puts_total
@@ -55,7 +55,7 @@ groups:
             - ringpost_queue_refused_stopping_total
             - ringpost_queue_messages + ringpost_queue_transferring)) > 0
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} cannot say what became of {{ $value }} messages: a fault of Ringpost"}
+        annotations: {summary: "{{ $labels.instance }} cannot account for {{ $value }} messages, which is a bug in Ringpost"}
       - alert: RingpostIsolated
         expr: ringpost_health_condition{condition="isolated"} > 0
         for: 30s
@@ -96,24 +96,24 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} accepts writes that its peers do not confirm"}
-      - alert: RingpostQueueWaits
+      - alert: RingpostQueueBacklog
         expr: max by (instance, queue) (ringpost_queue_ready_oldest_seconds) > 300
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "a message of {{ $labels.queue }} waits for {{ $value | humanizeDuration }}"}
-      - alert: RingpostConsumerHolds
+        annotations: {summary: "A message in {{ $labels.queue }} has been waiting for a consumer for {{ $value | humanizeDuration }}"}
+      - alert: RingpostMessageUnacked
         expr: max by (instance, queue) (ringpost_queue_in_flight_oldest_seconds) > 900
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "a consumer of {{ $labels.queue }} has not acknowledged for {{ $value | humanizeDuration }}"}
-      - alert: RingpostRefuses
+        annotations: {summary: "A delivery from {{ $labels.queue }} has been unacknowledged for {{ $value | humanizeDuration }}"}
+      - alert: RingpostPutsRefused
         expr: |
           sum by (instance) (rate(ringpost_queue_refused_depth_total[5m]) + rate(ringpost_queue_refused_bytes_total[5m])
             + rate(ringpost_queue_refused_buffers_total[5m]) + rate(ringpost_queue_refused_limit_total[5m])
             + rate(ringpost_queue_refused_dispatcher_total[5m])) > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} refuses messages; ringpostctl show drops says why"}
+        annotations: {summary: "{{ $labels.instance }} refuses puts; ringpostctl show drops lists the reasons"}
       - alert: RingpostDeadLetters
         expr: sum by (instance) (increase(ringpost_queue_dead_letters_total[15m])) > 0
         labels: {severity: warning}
@@ -122,30 +122,30 @@ groups:
         expr: ringpost_pool_free{pool="queue"} / ringpost_pool_size{pool="queue"} < 0.125
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} has few buffers left: raise dpdk.memory_mib, or look for queues that wait"}
+        annotations: {summary: "{{ $labels.instance }} has few free buffers; raise dpdk.memory_mib, or check for queues with a backlog"}
       - alert: RingpostShardSaturated
         expr: ringpost_shard_busy_ratio > 0.95
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "shard {{ $labels.shard }} of {{ $labels.instance }} works without a pause"}
-      - alert: RingpostSlowTurns
+        annotations: {summary: "Shard {{ $labels.shard }} of {{ $labels.instance }} is busy more than 95 % of the time"}
+      - alert: RingpostSlowLoop
         expr: rate(ringpost_shard_slow_loops_total[5m]) > 10
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "shard {{ $labels.shard }} of {{ $labels.instance }} is held up: its CPU is not its own"}
+        annotations: {summary: "Shard {{ $labels.shard }} of {{ $labels.instance }} is often preempted; give the shard a CPU of its own"}
       - alert: RingpostRingFull
         expr: max by (instance, from, to) (ringpost_ring_used / ringpost_ring_size) > 0.8
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "the ring from {{ $labels.from }} to {{ $labels.to }} of {{ $labels.instance }} is nearly full"}
+        annotations: {summary: "The ring from {{ $labels.from }} to {{ $labels.to }} of {{ $labels.instance }} is nearly full"}
       - alert: RingpostRetransmits
         expr: |
           sum by (instance) (rate(ringpost_tcp_rtx_segments_total[5m]))
             / sum by (instance) (rate(ringpost_tcp_tx_segments_total[5m])) > 0.01
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} sends one segment of a hundred again"}
+        annotations: {summary: "{{ $labels.instance }} retransmits more than 1 % of its TCP segments"}
       - alert: RingpostLinksFlap
         expr: sum by (instance) (increase(ringpost_link_downs_total[15m])) > 3
         labels: {severity: warning}
-        annotations: {summary: "links of {{ $labels.instance }} went down {{ $value }} times in 15 minutes"}
+        annotations: {summary: "Links of {{ $labels.instance }} went down {{ $value }} times in 15 minutes"}

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Writes tools/grafana/ringpost.json, a dashboard for Grafana 9 and later, from the rows below, and in alerts.yml the sum
-of what becomes of messages, from lib/base/stats/message_fate.def.
+"""Generates the Grafana dashboard ringpost.json (Grafana 9 and later) from the table ROWS below.
 
-usage: tools/grafana/make.py [--check]     status 1 with --check where the file is not what would be written
+The script also regenerates the message balance in alerts.yml from lib/base/stats/message_fate.def.
+
+usage: tools/grafana/make.py [--check]     --check writes nothing, and exits with 1 if a file is out of date
 """
 import json
 import re
@@ -33,62 +34,62 @@ def fates(which):
     return re.findall(rf'^X\((\w+),\s*{which},', FATES.read_text(), re.M)
 
 
-# (title, unit of Grafana, [(expression, legend)])
+# Each row is (title, panels), and each panel is (title, Grafana unit, [(expression, legend)]).
 ROWS = [
     ('Overview', [
         ('Nodes up', 'short', [('up{job="ringpost"}', '{{instance}}')]),
-        ('Takes writes', 'short', [(f'etcd_server_has_leader{{{I}}}', '{{instance}}')]),
+        ('Accepts writes', 'short', [(f'etcd_server_has_leader{{{I}}}', '{{instance}}')]),
         ('Links and peers', 'short', [(total('ringpost_link_bundles_up'), '{{instance}} links'),
                                       (total('ringpost_repl_peers_online'), '{{instance}} peers')]),
         ('Memory', 'bytes', [(f'process_resident_memory_bytes{{{I}}}', '{{instance}}')]),
     ]),
     ('Messages', [
-        ('In', 'ops', [(rate('ringpost_queue_puts_total'), '{{instance}} puts'),
+        ('Messages received', 'ops', [(rate('ringpost_queue_puts_total'), '{{instance}} puts'),
                        (rate('ringpost_queue_forwards_received_total'), '{{instance}} forwards')]),
         ('Acknowledged', 'ops', [(rate('ringpost_queue_acks_total'), '{{instance}}')]),
-        ('Held', 'short', [(total('ringpost_queue_messages'), '{{instance}}')]),
-        ('Oldest waiting, by queue', 's',
+        ('Messages stored', 'short', [(total('ringpost_queue_messages'), '{{instance}}')]),
+        ('Oldest ready message, by queue', 's',
          [(f'topk(10, max by (instance, queue) (ringpost_queue_ready_oldest_seconds{{{I}}}))', '{{instance}} {{queue}}')]),
-        ('From put to consumer', 's', [(quantile(0.5, 'ringpost_queue_wait_seconds'), '{{instance}} p50'),
+        ('Time from put to delivery', 's', [(quantile(0.5, 'ringpost_queue_wait_seconds'), '{{instance}} p50'),
                                        (quantile(0.99, 'ringpost_queue_wait_seconds'), '{{instance}} p99')]),
-        ('Not delivered, by reason', 'ops',
+        ('Refused or discarded, by reason', 'ops',
          [(rate(f'ringpost_queue_{name}_total'), '{{instance}} ' + name) for name in fates('REASON')]),
         ('Dead letters', 'ops', [(rate('ringpost_queue_dead_letters_total'), '{{instance}}')]),
         ('Redelivered', 'ops', [(rate('ringpost_queue_redeliveries_total'), '{{instance}}')]),
     ]),
     ('Shards', [
-        ('Busy', 'percentunit', [(f'ringpost_shard_busy_ratio{{{I}}}', '{{instance}} {{shard}}')]),
-        ('Cycles a message', 'short', [(f'ringpost_shard_message_cycles{{{I}}}', '{{instance}} {{shard}}')]),
-        ('Frames a burst', 'short',
+        ('Utilization', 'percentunit', [(f'ringpost_shard_busy_ratio{{{I}}}', '{{instance}} {{shard}}')]),
+        ('Cycles per message', 'short', [(f'ringpost_shard_message_cycles{{{I}}}', '{{instance}} {{shard}}')]),
+        ('Frames per receive burst', 'short',
          [(f'{rate("ringpost_shard_rx_burst_frames_sum", "instance, shard")} / '
            f'{rate("ringpost_shard_rx_burst_frames_count", "instance, shard")}', '{{instance}} {{shard}}')]),
-        ('Rings, fullest', 'percentunit',
+        ('Fill level of the fullest ring', 'percentunit',
          [(f'max by (instance) (ringpost_ring_used{{{I}}} / ringpost_ring_size{{{I}}})', '{{instance}}')]),
-        ('Slow turns', 'ops', [(rate('ringpost_shard_slow_loops_total', 'instance, shard'), '{{instance}} {{shard}}')]),
-        ('Longest turn', 's', [(f'ringpost_shard_loop_gap_max_seconds{{{I}}}', '{{instance}} {{shard}}')]),
-        ('Buffers free', 'percentunit',
+        ('Loop iterations over 1 ms', 'ops', [(rate('ringpost_shard_slow_loops_total', 'instance, shard'), '{{instance}} {{shard}}')]),
+        ('Longest loop iteration', 's', [(f'ringpost_shard_loop_gap_max_seconds{{{I}}}', '{{instance}} {{shard}}')]),
+        ('Free buffers', 'percentunit',
          [(f'ringpost_pool_free{{{I}}} / ringpost_pool_size{{{I}}}', '{{instance}} {{pool}}')]),
     ]),
     ('Network', [
-        ('Frames of ports', 'pps', [(rate('ringpost_port_rx_packets_total'), '{{instance}} in'),
+        ('Frames on DPDK ports', 'pps', [(rate('ringpost_port_rx_packets_total'), '{{instance}} in'),
                                     (rate('ringpost_port_tx_packets_total'), '{{instance}} out')]),
-        ('Sent again', 'percentunit',
+        ('TCP retransmission ratio', 'percentunit',
          [(f'{rate("ringpost_tcp_rtx_segments_total")} / {rate("ringpost_tcp_tx_segments_total")}', '{{instance}}')]),
-        ('Links that went down', 'short',
+        ('Link failures, by reason', 'short',
          [(f'sum by (instance, reason) (increase(ringpost_link_downs_total{{{I}}}{R})) > 0', '{{instance}} {{reason}}')]),
-        ('From stream to unary', 'ops',
+        ('Switches to the gRPC fallback', 'ops',
          [(rate('ringpost_stream_fallbacks_total', 'instance, reason') + ' > 0', '{{instance}} {{reason}}')]),
     ]),
     ('Clients', [
-        ('Calls', 'ops', [(f'sum by (instance, grpc_method) (rate(grpc_server_handled_total{{{I}}}{R}))',
+        ('gRPC calls', 'ops', [(f'sum by (instance, grpc_method) (rate(grpc_server_handled_total{{{I}}}{R}))',
                            '{{instance}} {{grpc_method}}')]),
-        ('Calls that failed', 'ops',
+        ('Failed gRPC calls', 'ops',
          [(f'sum by (instance, grpc_method, grpc_code) (rate(grpc_server_handled_total{{{I},grpc_code!="OK"}}{R}))',
            '{{instance}} {{grpc_method}} {{grpc_code}}')]),
         ('Connections', 'short', [(f'ringpost_grpc_conns_open{{{I}}}', '{{instance}}')]),
         ('Keys', 'short', [(f'ringpost_kv_keys{{{I}}}', '{{instance}}')]),
         ('Watchers', 'short', [(f'etcd_debugging_mvcc_watcher_total{{{I}}}', '{{instance}}')]),
-        ('Events', 'ops', [(rate('etcd_debugging_mvcc_events_total'), '{{instance}}')]),
+        ('Watch events', 'ops', [(rate('etcd_debugging_mvcc_events_total'), '{{instance}}')]),
     ]),
 ]
 
@@ -126,7 +127,7 @@ def dashboard():
 
 
 def balance():
-    """in - delivered - passed on - reasons - held, a line for each."""
+    """Returns the PromQL for in - delivered - passed on - reasons - stored, with one term per line."""
     words = [('+', n) for n in fates('IN')] + [('-', n) for f in ('DELIVERED', 'PASSED', 'REASON') for n in fates(f)]
     lines = [f'{" " * 12}{sign} ringpost_queue_{name}_total' for sign, name in words]
     lines[0] = lines[0].replace('+ ', '  ', 1)
@@ -144,7 +145,7 @@ def main():
     old = [path for path, text in files.items() if path.read_text() != text]
     if '--check' in sys.argv[1:]:
         for path in old:
-            print(f'{path} is old; write it again: {sys.argv[0]}')
+            print(f'{path} is out of date; regenerate it: {sys.argv[0]}')
         return 1 if old else 0
     for path in old:
         path.write_text(files[path])
