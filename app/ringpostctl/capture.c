@@ -20,7 +20,7 @@
 
 #include "commands.h"
 
-/* The state of one capture. */
+/* The state of a capture. */
 struct capture {
 	Ringpost__V1__CaptureRequest request;
 	uint32_t ports[OPTIONS_PORTS_MAX];
@@ -48,7 +48,7 @@ static bool write_all(int fd, const uint8_t *data, size_t length)
 }
 
 /*
- * Appends the blocks of one message to the file. EPIPE is a normal end, because the reader of a
+ * Appends the blocks of a message to the file. EPIPE is a normal end, because the reader of a
  * pipe may quit at any time.
  */
 static void on_message(

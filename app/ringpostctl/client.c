@@ -49,7 +49,7 @@ static void on_response(
 	a->length = length;
 }
 
-/* Makes one call and waits for the response, without printing anything. */
+/* Makes a call and waits for the response, without printing anything. */
 static void call_once(
 	struct client *c, const char *path, const ProtobufCMessage *request, struct response *a)
 {

@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * A blocking gRPC client for the commands of ringpostctl. The client has one connection to one node
+ * A blocking gRPC client for the commands of ringpostctl. The client has one connection to a node
  * and makes one call at a time. Each call runs the event loop until the response arrives. The
  * program has only one thread.
  */
@@ -21,7 +21,7 @@
 
 #include "options.h"
 
-/** A connection to one node. */
+/** A connection to a node. */
 struct client {
 	struct rp_loop *loop;
 	struct rp_grpc_channel *channel;
@@ -50,7 +50,7 @@ struct client {
 /** Returns the escaped "NAME (ID)" of a node; see client_load_node_names(). */
 #define NODE_TEXT(node) ESCAPED(RP_NODE_TEXT(node))
 
-/** The result of one call. */
+/** The result of a call. */
 struct response {
 	bool done, failed;
 	enum rp_grpc_code code;

@@ -18,7 +18,7 @@
 #include "json.h"
 #include "table.h"
 
-/* The description of one list command. */
+/* The description of a list command. */
 struct list {
 	/*
 	 * The gRPC method, the `kind` of the JSON document, and the name of the repeated field with
@@ -28,7 +28,7 @@ struct list {
 	const ProtobufCMessageDescriptor *response;
 	const char *const *heads;
 	uint32_t right;
-	/* Fills the cells of one table row. */
+	/* Fills the cells of a table row. */
 	void (*row)(char (*cells)[TABLE_CELL_SIZE], const ProtobufCMessage *message);
 };
 

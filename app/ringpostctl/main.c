@@ -2,7 +2,7 @@
 
 /*
  * ringpostctl, the administration tool for a Ringpost node. The program parses its command line
- * (options.c), connects to one node (client.c), and runs one of the commands in commands.def. Most
+ * (options.c), connects to a node (client.c), and runs one of the commands in commands.def. Most
  * commands call the gRPC service ringpost.v1.Admin and print the response as a table or as JSON.
  * docs/reference/cli.md describes the commands for operators.
  */

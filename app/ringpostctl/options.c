@@ -35,7 +35,7 @@ static const struct entry {
 
 #define TABLE_END (table + RP_ARRAY_SIZE(table))
 
-/** The state of one parse. */
+/** The state of a parse. */
 struct parser {
 	struct options *o;
 	const struct entry *command; /**< NULL until the command's last word has been read */

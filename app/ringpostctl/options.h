@@ -44,7 +44,7 @@ struct options {
 int options_parse(struct options *o, int argc, char **argv);
 
 /**
- * Prints the usage of one command, or of all commands.
+ * Prints the usage of a command, or of all commands.
  *
  * @param command A value of options.command; -1 selects all commands.
  */

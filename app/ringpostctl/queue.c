@@ -103,7 +103,7 @@ static void show_print(const Ringpost__V1__QueueView *q)
 	line_times("write time", q->write_times, q->n_write_times);
 }
 
-/** The state of one queue and its consumers at one moment. */
+/** The state of a queue and its consumers at one moment. */
 struct sample {
 	Ringpost__V1__QueuesReply *queues;
 	Ringpost__V1__ConsumersReply *consumers;
@@ -409,7 +409,7 @@ static json_t *message_json(const Ringpost__V1__QueueMessage *m)
 }
 
 /*
- * Adds up to `*left` messages of one page to the JSON array `rows`, or to the table if `rows` is
+ * Adds up to `*left` messages of a page to the JSON array `rows`, or to the table if `rows` is
  * NULL.
  */
 static void peek_page(const struct peek *p, const Ringpost__V1__MessagesReply *r, uint32_t *left,

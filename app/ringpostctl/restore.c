@@ -37,7 +37,7 @@
 #define BATCH_BYTES_MAX (256u << 10)
 
 /*
- * One version of a key. `order` is the version's position in the file, which is in revision order.
+ * A version of a key. `order` is the version's position in the file, which is in revision order.
  */
 struct item {
 	Mvccpb__KeyValue *kv;

@@ -192,7 +192,7 @@ static void tcp_long_times(const Ringpost__V1__Connection *c)
 			c->keepalive_sent);
 }
 
-/* Prints all details of one connection. */
+/* Prints all details of a connection. */
 static void tcp_long(const Ringpost__V1__Connection *c)
 {
 	char t[4][TABLE_CELL_SIZE], mtu[16] = "unknown", ssthresh[TABLE_CELL_SIZE] = "none";

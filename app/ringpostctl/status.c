@@ -115,7 +115,7 @@ int nodes(struct client *c, const struct options *o)
 /* ---- route explain ---- */
 
 /*
- * Prints one node that has consumers of the queue, with the hops and the cost of reaching that
+ * Prints a node that has consumers of the queue, with the hops and the cost of reaching that
  * node.
  */
 static void place_print(const Ringpost__V1__RoutePlace *p)

@@ -22,7 +22,7 @@
 #define DELAY_S 2.0
 /* The first interval is short, so that rates appear quickly. */
 #define FIRST_S 0.5
-/* The limit on the pages of one list in a sample. A page has up to 512 rows. */
+/* The limit on the pages of a list in a sample. A page has up to 512 rows. */
 #define PAGES_MAX 64
 /* The number of rows to print when the output is not a terminal. */
 #define ROWS_TEXT 40

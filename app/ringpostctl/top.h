@@ -15,7 +15,7 @@
 
 #include "client.h"
 
-/** One queue in a sample, with its rates per second since the previous sample. */
+/** A queue in a sample, with its rates per second since the previous sample. */
 struct top_queue {
 	const Ringpost__V1__QueueView *v;
 	/** The node's clock when the row was read. */
@@ -23,7 +23,7 @@ struct top_queue {
 	double puts, written, acks;
 };
 
-/** One consumer in a sample, with its rates per second since the previous sample. */
+/** A consumer in a sample, with its rates per second since the previous sample. */
 struct top_consumer {
 	const Ringpost__V1__ConsumerView *v;
 	uint64_t at_ns;

@@ -125,7 +125,7 @@ struct page {
 	const char *end;
 };
 
-/* Prints one escaped line, cut to the width of the page. */
+/* Prints an escaped line, cut to the width of the page. */
 __attribute__((format(printf, 2, 3))) static void line(
 	const struct page *p, const char *format, ...)
 {
@@ -268,7 +268,7 @@ void top_screen_draw(struct top_screen *s, struct top_sample *l)
 }
 
 /*
- * Applies one key to the view. The value 3 is Ctrl-C on a terminal that does not turn it into a
+ * Applies a key to the view. The value 3 is Ctrl-C on a terminal that does not turn it into a
  * signal.
  */
 static void key_take(struct top_choice *c, char key)

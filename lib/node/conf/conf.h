@@ -143,7 +143,7 @@ enum rp_conf_request {
 
 enum rp_conf_severity { RP_CONF_WARNING, RP_CONF_ERROR };
 
-/** One error or warning. No string is NULL. */
+/** An error or warning. No string is NULL. */
 struct rp_conf_message {
 	enum rp_conf_severity severity;
 	/** The file name, "flag", or "" if the message has no single source. */

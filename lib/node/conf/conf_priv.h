@@ -14,7 +14,7 @@
 
 #include <node/conf/conf.h>
 
-/** One value for each line of types.def. */
+/** The option types of types.def. */
 enum conf_type {
 #define RP_TYPE(type, ...) CONF_T_##type,
 #define RP_ENUM(type, tag, names) CONF_T_##type,
@@ -25,7 +25,7 @@ enum conf_type {
 /** How a value is written; see types.def. */
 enum conf_shape { CONF_ONE, CONF_JOINED, CONF_SPLIT, CONF_WHOLE };
 
-/** The properties of one option type. */
+/** The properties of an option type. */
 struct conf_type_info {
 	enum conf_shape shape;
 	/** The phrase that describes a valid value in errors and in the help. */
@@ -40,7 +40,7 @@ enum conf_change { CONF_FIXED, CONF_LIVE };
 
 enum conf_kind { CONF_OPTION, CONF_SECTION, CONF_LIST };
 
-/** One line of options.def: an option, a section or a list. */
+/** A line of options.def: an option, a section or a list. */
 struct conf_entry {
 	/** The source that is being read. */
 	enum conf_kind kind;

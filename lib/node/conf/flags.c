@@ -19,7 +19,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* One parsed flag, with its value. */
+/* A parsed flag, with its value. */
 struct flag {
 	/** `name` excludes the "--"; `value` is NULL if the flag has no value */
 	const char *name, *value;

@@ -10,7 +10,7 @@
 #include <base/stats/drops.h>
 #include <node/metrics/dpdk.h>
 
-/** One entry of a dictionary is reserved for `next`. */
+/** The last entry of a dictionary is reserved for `next`. */
 #define ENTRIES_MAX (RTE_TEL_MAX_DICT_ENTRIES - 1)
 
 static bool has_label(const char *labels, const char *label)

@@ -41,7 +41,7 @@ int rp_telem_metrics(struct rte_tel_data *d, const struct rp_metrics *m, const c
 int rp_telem_drops(struct rte_tel_data *d, const struct rp_metrics *m);
 
 /**
- * One TCP connection from a shard's snapshot. `port` is an index in ports[], and `now_ns` is the
+ * A TCP connection from a shard's snapshot. `port` is an index in ports[], and `now_ns` is the
  * time of the snapshot.
  */
 struct rp_telem_connection {
@@ -57,7 +57,7 @@ struct rp_telem_connection {
  */
 int rp_telem_connections(struct rte_tel_data *d, const struct rp_telem_connection *all, uint32_t n);
 /**
- * Fills a dictionary with the details of one connection, using the names of
+ * Fills a dictionary with the details of a connection, using the names of
  * `ringpostctl show tcp -j`. Unknown values are omitted.
  *
  * @param c The connection, or NULL if no connection matched.

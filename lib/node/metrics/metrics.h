@@ -55,7 +55,7 @@ enum rp_metric_kind {
 	RP_METRIC_KIND_HISTOGRAM,
 };
 
-/** One value for each metric of metrics.def. */
+/** The ids of the metrics in metrics.def. */
 enum rp_metric_id {
 #define RP_METRIC(id, name, kind, unit, labels, help) RP_METRIC_##id,
 #include <node/metrics/metrics.def>
@@ -95,7 +95,7 @@ struct rp_metric_histogram {
 };
 
 /**
- * One sample. `labels` has the form name="value",name="value" and may be empty. `value` is in the
+ * A sample. `labels` has the form name="value",name="value" and may be empty. `value` is in the
  * stored unit. For a histogram, `value` is the number of observations; other samples have no
  * `histogram`.
  */
@@ -147,7 +147,7 @@ void rp_metrics_add_histogram(struct rp_metrics *m, enum rp_metric_id id, const 
  */
 void rp_metrics_label(char *out, size_t size, const char *value);
 /**
- * Appends all samples of one shard's snapshot: the loop, queues, streams, links, TCP and IP.
+ * Appends all samples of a shard's snapshot: the loop, queues, streams, links, TCP and IP.
  *
  * @param shard The value of the label `shard`.
  */

@@ -25,7 +25,7 @@ struct rp_pcapng_interface {
 };
 
 /**
- * One packet. `captured` is the number of bytes in `data`, and `length` is the packet's original
+ * A packet. `captured` is the number of bytes in `data`, and `length` is the packet's original
  * size. `sent` is false for a received packet.
  */
 struct rp_pcapng_packet {
@@ -37,7 +37,7 @@ struct rp_pcapng_packet {
 };
 
 /**
- * The totals of one interface, with wall-clock times. `received` counts the packets in both
+ * The totals of an interface, with wall-clock times. `received` counts the packets in both
  * directions, `accepted` those that passed the filter, and `dropped` the accepted packets that are
  * missing from the file.
  */
@@ -53,7 +53,7 @@ struct rp_pcapng_statistics {
 size_t rp_pcapng_section(uint8_t *out, size_t size, const char *application);
 /** Writes an Interface Description Block. Interfaces are numbered from 0 in the order written. */
 size_t rp_pcapng_interface(uint8_t *out, size_t size, const struct rp_pcapng_interface *i);
-/** Writes an Enhanced Packet Block with the data and the direction of one packet. */
+/** Writes an Enhanced Packet Block with the data and the direction of a packet. */
 size_t rp_pcapng_packet(uint8_t *out, size_t size, const struct rp_pcapng_packet *p);
 /** Writes an Interface Statistics Block. Readers use the last such block of each interface. */
 size_t rp_pcapng_statistics(uint8_t *out, size_t size, const struct rp_pcapng_statistics *s);
