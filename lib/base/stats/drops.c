@@ -4,8 +4,6 @@
 
 #include <base/stats/drops.h>
 
-#include <string.h>
-
 #include <base/util/assert.h>
 #include <base/util/units.h>
 
@@ -21,17 +19,6 @@ const struct rp_message_fate rp_message_fates[] = {
 #include <base/stats/message_fate.def>
 };
 const unsigned rp_message_fates_count = RP_ARRAY_SIZE(rp_message_fates);
-
-const struct rp_drop_reason *rp_drop_reason_find(const char *module, const char *counter)
-{
-	for (unsigned i = 0; i < rp_drop_reasons_count; i++) {
-		const struct rp_drop_reason *r = &rp_drop_reasons[i];
-
-		if (strcmp(r->module, module) == 0 && strcmp(r->counter, counter) == 0)
-			return r;
-	}
-	return NULL;
-}
 
 const char *rp_drop_severity_name(enum rp_drop_severity severity)
 {

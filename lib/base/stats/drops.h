@@ -26,9 +26,6 @@ struct rp_drop_reason {
 extern const struct rp_drop_reason rp_drop_reasons[];
 extern const unsigned rp_drop_reasons_count;
 
-/** Returns the entry for a module's counter, or NULL if that counter does not count drops. */
-const struct rp_drop_reason *rp_drop_reason_find(const char *module, const char *counter);
-
 /** The role of a counter in the balance of messages that message_outcome.def describes. */
 enum rp_fate { RP_FATE_IN, RP_FATE_DELIVERED, RP_FATE_PASSED, RP_FATE_REASON };
 

@@ -8,8 +8,8 @@
  * value. Values of 2^40 ns (18 minutes) and more share the last bucket. The minimum, maximum and
  * sum are exact.
  *
- * One thread records. Another thread may copy the histogram with rp_hist_merge(); each bucket is
- * read atomically, but the copy is not a snapshot of one instant.
+ * One thread records. The stores are atomic, so another thread may read single fields and buckets,
+ * but does not see a snapshot of one instant.
  */
 
 #include <stdint.h>
@@ -25,9 +25,6 @@ struct rp_hist {
 
 /** Initializes an empty histogram. A zeroed struct is not sufficient. */
 void rp_hist_init(struct rp_hist *h);
-
-/** Adds the values of `from` to `to`. Another thread may be recording into `from`. */
-void rp_hist_merge(struct rp_hist *to, const struct rp_hist *from);
 
 /**
  * Computes a percentile.

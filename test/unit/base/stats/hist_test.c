@@ -62,12 +62,10 @@ static void test_one(void **state)
 	assert_int_equal(rp_hist_mean(&h), 123456789);
 }
 
-/*
- * Merges two histograms of log-uniform values, and compares the percentiles with the sorted values.
- */
+/* Compares the percentiles of log-uniform values with those of the sorted values. */
 static void test_percentiles(void **state)
 {
-	static struct rp_hist a, b;
+	static struct rp_hist a;
 	static uint64_t values[N];
 	const double percents[] = {0.1, 1, 25, 50, 90, 99, 99.9, 100};
 	uint64_t seed = getenv("RP_SEED") ? strtoull(getenv("RP_SEED"), NULL, 0) : 42;
@@ -76,13 +74,11 @@ static void test_percentiles(void **state)
 
 	print_message("seed %llu (RP_SEED)\n", (unsigned long long)seed);
 	rp_hist_init(&a);
-	rp_hist_init(&b);
 	for (unsigned i = 0; i < N; i++) {
 		values[i] = rp_rand_u64(&r) >> (24 + rp_rand_below(&r, 40));
 		sum += values[i];
-		rp_hist_record(i & 1 ? &a : &b, values[i]);
+		rp_hist_record(&a, values[i]);
 	}
-	rp_hist_merge(&a, &b);
 	qsort(values, N, sizeof(values[0]), compare_u64);
 	assert_int_equal(a.count, N);
 	assert_int_equal(a.sum_ns, sum);
