@@ -3,7 +3,7 @@
 /*
  * The command `show drops`. The command reads all counters in one call and prints the node's
  * message balance: in = delivered + passed on + stored + the sum of the reasons.
- * lib/base/stats/message_fate.def assigns the counters to these terms, and drop_reason.def lists
+ * lib/base/stats/message_outcome.def assigns the counters to these terms, and drop_reason.def lists
  * the counters of dropped frames.
  */
 
@@ -44,7 +44,7 @@ static uint64_t sum_of(
 
 /* The number of messages with each outcome, and the number still stored on the node. */
 struct balance {
-	uint64_t fates[RP_FATE_REASON + 1];
+	uint64_t outcomes[RP_OUTCOME_REASON + 1];
 	uint64_t stored;
 };
 
@@ -54,16 +54,17 @@ static void balance_of(const Ringpost__V1__StatsReply *r, struct balance *b)
 		.stored = sum_of(r, "queue", "messages", NULL) -
 			  sum_of(r, "queue", "transferring", NULL),
 	};
-	for (unsigned i = 0; i < rp_message_fates_count; i++)
-		b->fates[rp_message_fates[i].fate] +=
-			sum_of(r, "queue", rp_message_fates[i].counter, NULL);
+	for (unsigned i = 0; i < rp_message_outcomes_count; i++)
+		b->outcomes[rp_message_outcomes[i].outcome] +=
+			sum_of(r, "queue", rp_message_outcomes[i].counter, NULL);
 }
 
 /* Returns the number of messages that are unaccounted for. Any value other than 0 is a bug. */
 static int64_t lost(const struct balance *b)
 {
-	return (int64_t)(b->fates[RP_FATE_IN] - b->fates[RP_FATE_DELIVERED] -
-			 b->fates[RP_FATE_PASSED] - b->fates[RP_FATE_REASON] - b->stored);
+	return (int64_t)(b->outcomes[RP_OUTCOME_IN] - b->outcomes[RP_OUTCOME_DELIVERED] -
+			 b->outcomes[RP_OUTCOME_PASSED] - b->outcomes[RP_OUTCOME_REASON] -
+			 b->stored);
 }
 
 static void print_line(const char *what, uint64_t n, const char *note)
@@ -79,15 +80,15 @@ static const char *note_of(enum rp_drop_severity severity)
 static void print_text(const Ringpost__V1__StatsReply *r, const struct balance *b)
 {
 	printf("messages\n");
-	print_line("in", b->fates[RP_FATE_IN], "");
-	print_line("delivered", b->fates[RP_FATE_DELIVERED], "");
-	print_line("passed on", b->fates[RP_FATE_PASSED], "");
+	print_line("in", b->outcomes[RP_OUTCOME_IN], "");
+	print_line("delivered", b->outcomes[RP_OUTCOME_DELIVERED], "");
+	print_line("passed on", b->outcomes[RP_OUTCOME_PASSED], "");
 	print_line("stored", b->stored, "");
-	for (unsigned i = 0; i < rp_message_fates_count; i++) {
-		const struct rp_message_fate *f = &rp_message_fates[i];
+	for (unsigned i = 0; i < rp_message_outcomes_count; i++) {
+		const struct rp_message_outcome *f = &rp_message_outcomes[i];
 		uint64_t n = sum_of(r, "queue", f->counter, NULL);
 
-		if (f->fate == RP_FATE_REASON && n > 0)
+		if (f->outcome == RP_OUTCOME_REASON && n > 0)
 			print_line(f->counter, n, note_of(f->severity));
 	}
 	printf("  %-32s %14" PRId64 "\n", "lost", lost(b));
@@ -115,19 +116,19 @@ static int print_json(const Ringpost__V1__StatsReply *r, const struct balance *b
 	json_t *root = json_head("ringpost.drops", r->node), *messages, *frames = json_array();
 	json_t *reasons = json_array();
 
-	for (unsigned i = 0; i < rp_message_fates_count; i++) {
-		const struct rp_message_fate *f = &rp_message_fates[i];
+	for (unsigned i = 0; i < rp_message_outcomes_count; i++) {
+		const struct rp_message_outcome *f = &rp_message_outcomes[i];
 
-		if (f->fate == RP_FATE_REASON)
+		if (f->outcome == RP_OUTCOME_REASON)
 			json_array_append_new(reasons,
 				reason_json("queue", f->counter,
 					sum_of(r, "queue", f->counter, NULL), f->severity));
 	}
-	messages =
-		json_pack("{s:I, s:I, s:I, s:I, s:o, s:I}", "in", (json_int_t)b->fates[RP_FATE_IN],
-			"delivered", (json_int_t)b->fates[RP_FATE_DELIVERED], "passed_on",
-			(json_int_t)b->fates[RP_FATE_PASSED], "stored", (json_int_t)b->stored,
-			"reasons", reasons, "lost", (json_int_t)lost(b));
+	messages = json_pack("{s:I, s:I, s:I, s:I, s:o, s:I}", "in",
+		(json_int_t)b->outcomes[RP_OUTCOME_IN], "delivered",
+		(json_int_t)b->outcomes[RP_OUTCOME_DELIVERED], "passed_on",
+		(json_int_t)b->outcomes[RP_OUTCOME_PASSED], "stored", (json_int_t)b->stored,
+		"reasons", reasons, "lost", (json_int_t)lost(b));
 	for (unsigned i = 0; i < rp_drop_reasons_count; i++) {
 		const struct rp_drop_reason *d = &rp_drop_reasons[i];
 		bool known = false;

@@ -301,7 +301,7 @@ static bool nothing_is_lost(const struct rp_queues *qs)
 	const struct rp_queue_counters *k = &qs->counters;
 	uint64_t here = 0
 #define X(counter, fate, severity) FATE_##fate k->counter
-#include <base/stats/message_fate.def>
+#include <base/stats/message_outcome.def>
 		;
 
 	return here == qs->messages.used - qs->handing;

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Generates the Grafana dashboard ringpost.json (Grafana 9 and later) from the table ROWS below.
 
-The script also regenerates the message balance in alerts.yml from lib/base/stats/message_fate.def.
+The script also regenerates the message balance in alerts.yml from lib/base/stats/message_outcome.def.
 
 usage: tools/grafana/make.py [--check]     --check writes nothing, and exits with 1 if a file is out of date
 """
@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-FATES = HERE.parent.parent / 'lib/base/stats/message_fate.def'
+FATES = HERE.parent.parent / 'lib/base/stats/message_outcome.def'
 
 R = '[$__rate_interval]'
 I = 'instance=~"$instance"'

@@ -14,11 +14,11 @@ const struct rp_drop_reason rp_drop_reasons[] = {
 };
 const unsigned rp_drop_reasons_count = RP_ARRAY_SIZE(rp_drop_reasons);
 
-const struct rp_message_fate rp_message_fates[] = {
-#define X(counter, fate, severity) {#counter, RP_FATE_##fate, RP_DROP_##severity},
-#include <base/stats/message_fate.def>
+const struct rp_message_outcome rp_message_outcomes[] = {
+#define X(counter, outcome, severity) {#counter, RP_OUTCOME_##outcome, RP_DROP_##severity},
+#include <base/stats/message_outcome.def>
 };
-const unsigned rp_message_fates_count = RP_ARRAY_SIZE(rp_message_fates);
+const unsigned rp_message_outcomes_count = RP_ARRAY_SIZE(rp_message_outcomes);
 
 const char *rp_drop_severity_name(enum rp_drop_severity severity)
 {

@@ -27,17 +27,17 @@ extern const struct rp_drop_reason rp_drop_reasons[];
 extern const unsigned rp_drop_reasons_count;
 
 /** The role of a counter in the balance of messages that message_outcome.def describes. */
-enum rp_fate { RP_FATE_IN, RP_FATE_DELIVERED, RP_FATE_PASSED, RP_FATE_REASON };
+enum rp_outcome { RP_OUTCOME_IN, RP_OUTCOME_DELIVERED, RP_OUTCOME_PASSED, RP_OUTCOME_REASON };
 
 /** One counter of message outcomes, from message_outcome.def. */
-struct rp_message_fate {
+struct rp_message_outcome {
 	const char *counter; /**< The name of a counter of lib/queue. */
-	enum rp_fate fate;
+	enum rp_outcome outcome;
 	enum rp_drop_severity severity;
 };
 
-extern const struct rp_message_fate rp_message_fates[];
-extern const unsigned rp_message_fates_count;
+extern const struct rp_message_outcome rp_message_outcomes[];
+extern const unsigned rp_message_outcomes_count;
 
 /** Returns the static name "normal", "odd" or "bad". */
 const char *rp_drop_severity_name(enum rp_drop_severity severity);

@@ -101,24 +101,24 @@ static uint64_t queue_sum(const struct rp_metrics *m, const char *counter)
 
 int rp_telem_drops(struct rte_tel_data *d, const struct rp_metrics *m)
 {
-	uint64_t fates[RP_FATE_REASON + 1] = {0};
+	uint64_t outcomes[RP_OUTCOME_REASON + 1] = {0};
 	uint64_t stored = queue_sum(m, "messages") - queue_sum(m, "transferring");
 
 	rte_tel_data_start_dict(d);
-	for (unsigned i = 0; i < rp_message_fates_count; i++) {
-		const struct rp_message_fate *f = &rp_message_fates[i];
+	for (unsigned i = 0; i < rp_message_outcomes_count; i++) {
+		const struct rp_message_outcome *f = &rp_message_outcomes[i];
 		uint64_t n = queue_sum(m, f->counter);
 
-		fates[f->fate] += n;
-		if (f->fate == RP_FATE_REASON && n > 0 &&
+		outcomes[f->outcome] += n;
+		if (f->outcome == RP_OUTCOME_REASON && n > 0 &&
 			rte_tel_data_add_dict_uint(d, f->counter, n) < 0)
 			return -1;
 	}
-	rte_tel_data_add_dict_uint(d, "in", fates[RP_FATE_IN]);
-	rte_tel_data_add_dict_uint(d, "delivered", fates[RP_FATE_DELIVERED]);
-	rte_tel_data_add_dict_uint(d, "passed_on", fates[RP_FATE_PASSED]);
+	rte_tel_data_add_dict_uint(d, "in", outcomes[RP_OUTCOME_IN]);
+	rte_tel_data_add_dict_uint(d, "delivered", outcomes[RP_OUTCOME_DELIVERED]);
+	rte_tel_data_add_dict_uint(d, "passed_on", outcomes[RP_OUTCOME_PASSED]);
 	rte_tel_data_add_dict_uint(d, "stored", stored);
 	return rte_tel_data_add_dict_uint(d, "lost",
-		fates[RP_FATE_IN] - fates[RP_FATE_DELIVERED] - fates[RP_FATE_PASSED] -
-			fates[RP_FATE_REASON] - stored);
+		outcomes[RP_OUTCOME_IN] - outcomes[RP_OUTCOME_DELIVERED] -
+			outcomes[RP_OUTCOME_PASSED] - outcomes[RP_OUTCOME_REASON] - stored);
 }
