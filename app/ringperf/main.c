@@ -37,7 +37,7 @@ static void on_signal(int number)
 	atomic_store(&perf_told_to_stop, true);
 }
 
-static void on_log(enum rp_log_subject subject, enum rp_log_level level, const char *text)
+static void on_log(enum rp_log_component subject, enum rp_log_level level, const char *text)
 {
 	fprintf(stderr, "ringperf: %s\n", text);
 }

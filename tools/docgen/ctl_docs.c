@@ -204,8 +204,8 @@ static void bash_levels(void)
 	for (unsigned l = 0; l < RP_ARRAY_SIZE(levels); l++)
 		printf("%s%s", l ? " " : "", rp_log_level_name(levels[l]));
 	fputs("' components='", stdout);
-	for (unsigned s = 0; s < RP_LOG_SUBJECT_COUNT; s++)
-		printf("%s%s=", s ? " " : "", rp_log_subject_name((enum rp_log_subject)s));
+	for (unsigned s = 0; s < RP_LOG_COMPONENT_COUNT; s++)
+		printf("%s%s=", s ? " " : "", rp_log_component_name((enum rp_log_component)s));
 	fputs("'\n", stdout);
 }
 

@@ -25,30 +25,30 @@ enum rp_log_level {
 };
 
 /** Lists the log components as X(enum suffix, name in log lines and in the configuration). */
-#define RP_LOG_SUBJECTS(X) \
-	X(NODE, node)      \
-	X(ETCD, etcd)      \
-	X(QUEUE, queue)    \
-	X(ROUTE, route)    \
-	X(LINK, link)      \
-	X(TCP, tcp)        \
-	X(PORT, port)      \
-	X(REPL, repl)      \
-	X(GRPC, grpc)      \
+#define RP_LOG_COMPONENTS(X) \
+	X(NODE, node)        \
+	X(ETCD, etcd)        \
+	X(QUEUE, queue)      \
+	X(ROUTE, route)      \
+	X(LINK, link)        \
+	X(TCP, tcp)          \
+	X(PORT, port)        \
+	X(REPL, repl)        \
+	X(GRPC, grpc)        \
 	X(CONF, conf)
 
-enum rp_log_subject {
+enum rp_log_component {
 #define X(upper, lower) RP_LOG_##upper,
-	RP_LOG_SUBJECTS(X)
+	RP_LOG_COMPONENTS(X)
 #undef X
-		RP_LOG_SUBJECT_COUNT,
+		RP_LOG_COMPONENT_COUNT,
 };
 
 /**
  * Receives one line of printable UTF-8 without a newline. The sink runs on the thread that logs.
  */
 typedef void (*rp_log_sink_fn)(
-	enum rp_log_subject subject, enum rp_log_level level, const char *text);
+	enum rp_log_component component, enum rp_log_level level, const char *text);
 
 /**
  * Installs the function that writes log lines. NULL restores the default, which writes to stderr.
@@ -59,27 +59,27 @@ void rp_log_set_sink(rp_log_sink_fn sink);
 void rp_log_set_level(enum rp_log_level level);
 
 /** Sets the most verbose level that is logged, for one component. */
-void rp_log_set_subject_level(enum rp_log_subject subject, enum rp_log_level level);
+void rp_log_set_component_level(enum rp_log_component component, enum rp_log_level level);
 
 /** Returns the most verbose level that the component logs. */
-enum rp_log_level rp_log_subject_level(enum rp_log_subject subject);
+enum rp_log_level rp_log_component_level(enum rp_log_component component);
 
 /** Returns whether the component logs lines of `level`. */
-bool rp_log_enabled(enum rp_log_subject subject, enum rp_log_level level);
+bool rp_log_enabled(enum rp_log_component component, enum rp_log_level level);
 
 /** Returns the static name of a component, such as "queue". */
-const char *rp_log_subject_name(enum rp_log_subject subject);
+const char *rp_log_component_name(enum rp_log_component component);
 
 /** Returns the static name of a level, such as "warning". */
 const char *rp_log_level_name(enum rp_log_level level);
 
 /** Formats and escapes a line, and passes the line to the sink regardless of the threshold. */
 __attribute__((format(printf, 3, 4))) void rp_log(
-	enum rp_log_subject subject, enum rp_log_level level, const char *format, ...);
+	enum rp_log_component component, enum rp_log_level level, const char *format, ...);
 
 /** Logs a printf-style line if the level is enabled. Otherwise the arguments are not evaluated. */
-#define RP_LOG(subject, level, ...)                          \
-	do {                                                 \
-		if (rp_log_enabled(subject, level))          \
-			rp_log(subject, level, __VA_ARGS__); \
+#define RP_LOG(component, level, ...)                          \
+	do {                                                   \
+		if (rp_log_enabled(component, level))          \
+			rp_log(component, level, __VA_ARGS__); \
 	} while (0)

@@ -15,49 +15,49 @@
 static void log_reply(struct rp_admin *admin, struct rp_grpc_call *call)
 {
 	Ringpost__V1__LogReply r = RINGPOST__V1__LOG_REPLY__INIT;
-	Ringpost__V1__LogLevel items[RP_LOG_SUBJECT_COUNT], *list[RP_LOG_SUBJECT_COUNT];
+	Ringpost__V1__LogLevel items[RP_LOG_COMPONENT_COUNT], *list[RP_LOG_COMPONENT_COUNT];
 
-	for (unsigned i = 0; i < RP_LOG_SUBJECT_COUNT; i++) {
+	for (unsigned i = 0; i < RP_LOG_COMPONENT_COUNT; i++) {
 		enum rp_log_level configured = rp_conf_level_of(admin->conf, i);
 
 		ringpost__v1__log_level__init(&items[i]);
-		items[i].component = (char *)rp_log_subject_name(i);
-		items[i].level = (char *)rp_log_level_name(rp_log_subject_level(i));
+		items[i].component = (char *)rp_log_component_name(i);
+		items[i].level = (char *)rp_log_level_name(rp_log_component_level(i));
 		items[i].configured = (char *)rp_log_level_name(configured);
 		list[i] = &items[i];
 	}
 	r.node = admin->config.self.node;
-	r.n_levels = RP_LOG_SUBJECT_COUNT;
+	r.n_levels = RP_LOG_COMPONENT_COUNT;
 	r.levels = list;
 	admin_reply(call, &r.base);
 }
 
 /*
  * Parses "COMPONENT=LEVEL", or a bare level. A bare level applies to all components, which *subject
- * shows as RP_LOG_SUBJECT_COUNT.
+ * shows as RP_LOG_COMPONENT_COUNT.
  */
-static int level_parse(const char *text, enum rp_log_subject *subject, enum rp_log_level *level)
+static int level_parse(const char *text, enum rp_log_component *subject, enum rp_log_level *level)
 {
 	char all[64];
 
 	if (strchr(text, '='))
 		return rp_conf_level_parse(text, subject, level);
-	*subject = RP_LOG_SUBJECT_COUNT;
-	snprintf(all, sizeof(all), "%s=%.20s", rp_log_subject_name(RP_LOG_NODE), text);
-	return rp_conf_level_parse(all, &(enum rp_log_subject){0}, level);
+	*subject = RP_LOG_COMPONENT_COUNT;
+	snprintf(all, sizeof(all), "%s=%.20s", rp_log_component_name(RP_LOG_NODE), text);
+	return rp_conf_level_parse(all, &(enum rp_log_component){0}, level);
 }
 
 static void log_set(const char *text)
 {
-	enum rp_log_subject subject;
+	enum rp_log_component subject;
 	enum rp_log_level level;
 
 	if (level_parse(text, &subject, &level) != 0)
 		return;
-	if (subject == RP_LOG_SUBJECT_COUNT)
+	if (subject == RP_LOG_COMPONENT_COUNT)
 		rp_log_set_level(level);
 	else
-		rp_log_set_subject_level(subject, level);
+		rp_log_set_component_level(subject, level);
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "log levels: %s, until the next reload", text);
 }
 
@@ -65,7 +65,7 @@ static void on_log(struct rp_grpc_call *call, const uint8_t *data, size_t length
 {
 	struct rp_admin *admin = ctx;
 	Ringpost__V1__LogRequest *q = ringpost__v1__log_request__unpack(NULL, length, data);
-	enum rp_log_subject subject;
+	enum rp_log_component subject;
 	enum rp_log_level level;
 
 	if (admin_reject_malformed(call, q))

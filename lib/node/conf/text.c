@@ -374,20 +374,20 @@ int rp_conf_neighbour_parse(const char *text, uint8_t address[16], bool *six, ui
 	return rp_conf_ip_parse(host, address, six);
 }
 
-int rp_conf_level_parse(const char *text, enum rp_log_subject *subject, enum rp_log_level *level)
+int rp_conf_level_parse(const char *text, enum rp_log_component *subject, enum rp_log_level *level)
 {
 	const char *equal = strchr(text, '=');
 
 	if (!equal)
 		return -EINVAL;
-	for (unsigned s = 0; s < RP_LOG_SUBJECT_COUNT; s++) {
-		const char *name = rp_log_subject_name((enum rp_log_subject)s);
+	for (unsigned s = 0; s < RP_LOG_COMPONENT_COUNT; s++) {
+		const char *name = rp_log_component_name((enum rp_log_component)s);
 
 		if (strlen(name) != (size_t)(equal - text) || memcmp(name, text, strlen(name)) != 0)
 			continue;
 		for (unsigned l = RP_LOG_ERROR; l <= RP_LOG_TRACE; l++) {
 			if (strcmp(rp_log_level_name((enum rp_log_level)l), equal + 1) == 0) {
-				*subject = (enum rp_log_subject)s;
+				*subject = (enum rp_log_component)s;
 				*level = (enum rp_log_level)l;
 				return 0;
 			}

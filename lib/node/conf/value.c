@@ -166,7 +166,7 @@ static bool zone_ok(const char *text)
 bool conf_value_item_ok(const struct conf_entry *e, const char *text)
 {
 	struct rp_conf_endpoint endpoint;
-	enum rp_log_subject subject;
+	enum rp_log_component subject;
 	enum rp_log_level level;
 	uint8_t address[16], bits, mac[6];
 	bool six;

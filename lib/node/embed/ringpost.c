@@ -90,9 +90,9 @@ static void *alloc(size_t size)
 /* The program's log function. It is global because the log is global to the process. */
 static void (*log_fn)(const char *subject, const char *level, const char *text);
 
-static void log_sink(enum rp_log_subject subject, enum rp_log_level level, const char *text)
+static void log_sink(enum rp_log_component subject, enum rp_log_level level, const char *text)
 {
-	log_fn(rp_log_subject_name(subject), rp_log_level_name(level), text);
+	log_fn(rp_log_component_name(subject), rp_log_level_name(level), text);
 }
 
 /* ---- creation and destruction ---- */

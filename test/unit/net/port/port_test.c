@@ -30,7 +30,7 @@ static struct rte_mempool *source; /* of frames to send */
 static char runtime_dir[256];
 static unsigned not_given_back;
 
-static void on_log(enum rp_log_subject subject, enum rp_log_level level, const char *text)
+static void on_log(enum rp_log_component subject, enum rp_log_level level, const char *text)
 {
 	not_given_back += strstr(text, "still in use at close") != NULL;
 }

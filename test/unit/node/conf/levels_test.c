@@ -23,9 +23,9 @@ static void test_levels(void **state)
 	assert_int_equal(rp_conf_level_of(&conf, RP_LOG_LINK), RP_LOG_WARNING);
 	rp_log_set_level(RP_LOG_DEBUG);
 	rp_conf_levels_use(&conf);
-	for (unsigned i = 0; i < RP_LOG_SUBJECT_COUNT; i++)
+	for (unsigned i = 0; i < RP_LOG_COMPONENT_COUNT; i++)
 		assert_int_equal(
-			rp_log_subject_level(i), i == RP_LOG_TCP ? RP_LOG_TRACE : RP_LOG_WARNING);
+			rp_log_component_level(i), i == RP_LOG_TCP ? RP_LOG_TRACE : RP_LOG_WARNING);
 }
 
 int main(void)

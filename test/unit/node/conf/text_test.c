@@ -180,7 +180,7 @@ static void test_nets(void **state)
 
 static void test_levels(void **state)
 {
-	enum rp_log_subject s;
+	enum rp_log_component s;
 	enum rp_log_level l;
 
 	assert_int_equal(rp_conf_level_parse("tcp=trace", &s, &l), 0);
