@@ -160,7 +160,7 @@ static void key_tail(struct rp_route_key *out, struct rp_span tail, enum rp_key_
 		key_invalid(out, RP_KEY_REASON_NO_TAIL);
 	} else if (memchr(tail.data, '/', tail.length)) {
 		key_invalid(out, RP_KEY_REASON_DEEP);
-	} else if (tail.length > RP_TAIL_BYTES_MAX) {
+	} else if (tail.length > RP_MESSAGE_KEY_BYTES_MAX) {
 		key_invalid(out, RP_KEY_REASON_TAIL_LONG);
 	} else {
 		out->kind = kind;

@@ -115,7 +115,7 @@ const char *rp_key_reason_text(enum rp_key_reason reason);
 #define RP_REGISTRY_KEY_BYTES_MAX (3 + RP_NAME_BYTES_MAX + 3 + 36)
 /** Longest key of a delivered message: the longest consumer spelling, '/', 20 digits, '/', tail. */
 #define RP_DELIVERED_KEY_BYTES_MAX \
-	(7 + RP_NAME_BYTES_MAX + 10 + 36 + 1 + 20 + 1 + RP_TAIL_BYTES_MAX)
+	(7 + RP_NAME_BYTES_MAX + 10 + 36 + 1 + 20 + 1 + RP_MESSAGE_KEY_BYTES_MAX)
 
 /**
  * The one spelling under which a registry key is stored: /q/{name} or /q/{name}/c/{uuid, 36

@@ -159,7 +159,7 @@ static void consumer_field(struct rp_consumer_record *r, const struct record_fie
 	if (span_is(f->name, "cap")) {
 		r->cap = f->value;
 	} else if (span_is(f->name, "match")) {
-		if (f->value.length <= RP_TAIL_BYTES_MAX)
+		if (f->value.length <= RP_MESSAGE_KEY_BYTES_MAX)
 			r->match = f->value;
 	} else if (span_is(f->name, "max_bytes")) {
 		if (f->value.length == 0 || record_u64(f->value, UINT64_MAX, &value) == 0)
@@ -241,7 +241,7 @@ static const char *consumer_field_fault(const struct record_field *f)
 	if (span_is(f->name, "cap") && !cap_is_valid(f->value))
 		return "must be a comma-separated list of words, at most 255 bytes in all";
 	if (span_is(f->name, "match") &&
-		(f->value.length > RP_TAIL_BYTES_MAX || span_has(f->value, '/')))
+		(f->value.length > RP_MESSAGE_KEY_BYTES_MAX || span_has(f->value, '/')))
 		return "must be a prefix of a message key: at most 255 bytes, without '/'";
 	if (span_is(f->name, "max_bytes") && !number_is_valid(f->value, UINT64_MAX))
 		return "must be a positive number of bytes, or empty for no limit";

@@ -669,8 +669,8 @@ enum rp_qstatus forward_receive(struct rp_queues *qs, uint64_t from, const struc
 	struct queue *q;
 
 	if (!m->payload || m->tail_length == 0 || m->tail_length > m->payload->data_len ||
-		m->tail_length > RP_TAIL_BYTES_MAX || !m->producer_node || !m->producer_boot ||
-		!process_is_sound(&m->process, m->payload, m->tail_length))
+		m->tail_length > RP_MESSAGE_KEY_BYTES_MAX || !m->producer_node ||
+		!m->producer_boot || !process_is_sound(&m->process, m->payload, m->tail_length))
 		return RP_Q_INVALID;
 	q = queue_get_by(qs, name, m->hash, now_ns);
 	if (!q) {

@@ -115,7 +115,7 @@ static bool event_read(struct rp_reader *r, struct event_word *e)
 	e->request = rp_read_le64(r);
 	e->tail.length = rp_read_u8(r);
 	e->tail.data = rp_read_bytes(r, e->tail.length);
-	return !r->bad && e->tail.length > 0 && e->tail.length <= RP_TAIL_BYTES_MAX;
+	return !r->bad && e->tail.length > 0 && e->tail.length <= RP_MESSAGE_KEY_BYTES_MAX;
 }
 
 static struct rp_qmsg word_of(
@@ -158,7 +158,7 @@ static struct rp_qmsg word_back(const struct rp_qmsg *m, enum witness_word word)
 bool ledger_tell(struct rp_queues *qs, const struct hold *hold, uint64_t node, uint64_t token,
 	uint64_t now_ns)
 {
-	uint8_t bytes[ENTRY_HEAD_BYTES + RP_TAIL_BYTES_MAX];
+	uint8_t bytes[ENTRY_HEAD_BYTES + RP_MESSAGE_KEY_BYTES_MAX];
 	struct rp_writer w = rp_writer_of(bytes, sizeof(bytes));
 	struct rp_qmsg m = ledger_word(hold->host, WORD_SHOWS);
 

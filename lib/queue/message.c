@@ -143,7 +143,7 @@ static int on_deliver(struct rp_queues *qs, struct queue *q, uint64_t from, cons
 	struct consumer *c;
 
 	if (!m->payload || m->tail_length == 0 || m->tail_length > m->payload->data_len ||
-		m->tail_length > RP_TAIL_BYTES_MAX || !m->idx || !m->alloc_node ||
+		m->tail_length > RP_MESSAGE_KEY_BYTES_MAX || !m->idx || !m->alloc_node ||
 		!process_is_sound(&m->process, m->payload, m->tail_length))
 		return RP_Q_INVALID;
 	o.process.left_ns = now_ns;

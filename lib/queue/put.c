@@ -35,7 +35,7 @@ static void queue_put(struct rp_queues *qs, uint64_t token, struct rp_span name,
 	struct queue *q = NULL;
 	struct message *m = NULL;
 
-	if (unlikely(!payload || tail_length == 0 || tail_length > RP_TAIL_BYTES_MAX ||
+	if (unlikely(!payload || tail_length == 0 || tail_length > RP_MESSAGE_KEY_BYTES_MAX ||
 		     tail_length > payload->data_len || name.length == 0 ||
 		     name.length > RP_NAME_BYTES_MAX ||
 		     !process_is_sound(process, payload, tail_length))) {

@@ -367,7 +367,7 @@ int consumer_set_fields(struct rp_queues *qs, struct consumer *c,
 	uint8_t *match, *cap_copy;
 	bool other;
 
-	if (r->match.length > RP_TAIL_BYTES_MAX)
+	if (r->match.length > RP_MESSAGE_KEY_BYTES_MAX)
 		return -EINVAL;
 	match = blob_get(&qs->matches, r->match.data, (uint32_t)r->match.length);
 	cap_copy = blob_get(&qs->matches, cap.data, (uint32_t)cap.length);

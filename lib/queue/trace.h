@@ -73,7 +73,7 @@ struct rp_queue_trace {
 	bool ended;
 	uint32_t bytes; /**< of the value */
 	uint16_t tail_length;
-	uint8_t tail[RP_TAIL_BYTES_MAX];
+	uint8_t tail[RP_MESSAGE_KEY_BYTES_MAX];
 	uint32_t omitted; /**< steps between the first and the last that are not there */
 	uint32_t step_count;
 	struct rp_queue_trace_step steps[RP_QUEUE_TRACE_STEPS];

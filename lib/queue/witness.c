@@ -121,7 +121,7 @@ static void witnesses_later(struct rp_queues *qs, uint64_t now_ns)
 bool witness_tell(
 	struct rp_queues *qs, struct session *s, unsigned slot, uint64_t token, uint64_t now_ns)
 {
-	uint8_t bytes[SESSION_HEAD_BYTES + RP_TAIL_BYTES_MAX + RP_NAME_BYTES_MAX];
+	uint8_t bytes[SESSION_HEAD_BYTES + RP_MESSAGE_KEY_BYTES_MAX + RP_NAME_BYTES_MAX];
 	struct rp_writer w = rp_writer_of(bytes, sizeof(bytes));
 
 	session_write(&w, s, SESSION_COPY, now_ns);

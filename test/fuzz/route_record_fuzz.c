@@ -40,7 +40,7 @@ static void check_consumer(const struct rp_consumer_record *r)
 	struct rp_consumer_record again;
 	int n = rp_route_consumer_format(r, one, sizeof(one)), m;
 
-	RP_ASSERT(n > 0 && r->match.length <= RP_TAIL_BYTES_MAX);
+	RP_ASSERT(n > 0 && r->match.length <= RP_MESSAGE_KEY_BYTES_MAX);
 	RP_ASSERT(rp_route_consumer_parse(&again, one, (size_t)n) == (r->node ? 0 : -ENOENT));
 	RP_ASSERT(again.node == r->node && again.prefetch == r->prefetch);
 	RP_ASSERT(again.max_bytes == r->max_bytes);

@@ -614,7 +614,7 @@ static const char *register_error(struct work_stream *s, const Ringpost__V1__Reg
 	for (size_t i = 0; i < r->n_cap; i++)
 		if (r->cap[i][0] == '\0' || strpbrk(r->cap[i], " ,;"))
 			return "job: a capability must not be empty or contain a space, ',' or ';'";
-	if (strpbrk(r->match, ";/") || strlen(r->match) > RP_TAIL_BYTES_MAX)
+	if (strpbrk(r->match, ";/") || strlen(r->match) > RP_MESSAGE_KEY_BYTES_MAX)
 		return "job: match must be a message key prefix of at most 255 bytes, without ';' or '/'";
 	return NULL;
 }

@@ -20,7 +20,7 @@
  * The longest queue name and the longest message key, in bytes. Each is one segment of an etcd key.
  */
 #define RP_NAME_BYTES_MAX 255
-#define RP_TAIL_BYTES_MAX 255
+#define RP_MESSAGE_KEY_BYTES_MAX 255
 #define RP_UUID_BYTES 16
 /** The most shards (data-plane lcores) that one node can have. */
 #define RP_SHARDS_MAX 32

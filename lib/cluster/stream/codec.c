@@ -215,7 +215,8 @@ uint32_t dl_encode(struct rp_frame_header *header, const struct rp_qmsg *m,
 	const uint8_t *end;
 	uint32_t n;
 
-	RP_ASSERT(m->tail_length <= RP_TAIL_BYTES_MAX && m->name_length <= RP_NAME_BYTES_MAX);
+	RP_ASSERT(
+		m->tail_length <= RP_MESSAGE_KEY_BYTES_MAX && m->name_length <= RP_NAME_BYTES_MAX);
 	RP_ASSERT(m->process.meta_length <= RP_QMSG_META_BYTES_MAX);
 	header->type = dl_frame_type(m->type);
 	header->flags |= m->flags & RP_FRAME_QMSG_FLAGS;

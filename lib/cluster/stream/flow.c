@@ -525,7 +525,7 @@ static int send_check(struct rp_deliver *d, const struct rp_qmsg *m)
 	uint32_t bytes = m->payload ? m->payload->pkt_len : 0;
 
 	if ((unsigned)m->type >= RP_QMSG_TYPE_COUNT || m->name_length == 0 ||
-		m->name_length > RP_NAME_BYTES_MAX || m->tail_length > RP_TAIL_BYTES_MAX ||
+		m->name_length > RP_NAME_BYTES_MAX || m->tail_length > RP_MESSAGE_KEY_BYTES_MAX ||
 		rp_qmsg_head_bytes(m) > bytes || (unsigned)m->status >= RP_QSTATUS_COUNT)
 		return -EINVAL;
 	return bytes - rp_qmsg_head_bytes(m) > d->config.message_bytes_max ? -EMSGSIZE : 0;

@@ -225,8 +225,8 @@ static void on_control(struct dl_peer *p, const struct rp_frame_header *h, struc
 	n = h->length - (uint32_t)(r->pos - fields);
 	why = RP_DELIVER_VIOLATION_LENGTH;
 	if (n > extra.total || more != (n < extra.total) || (more && n == 0) ||
-		extra.total >
-			d->config.message_bytes_max + RP_TAIL_BYTES_MAX + RP_QMSG_META_BYTES_MAX)
+		extra.total > d->config.message_bytes_max + RP_MESSAGE_KEY_BYTES_MAX +
+				      RP_QMSG_META_BYTES_MAX)
 		goto bad;
 	why = RP_DELIVER_VIOLATION_ORDER;
 	if (partial_of(p, h->handle))

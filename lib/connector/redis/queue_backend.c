@@ -132,7 +132,7 @@ static struct rp_span message_value(const struct message *m)
 /* Chooses the message key of an entry: the tag, else the id, else "raw". */
 static const char *key_of(const struct rp_msgbus_message *m)
 {
-	if (m && m->tag[0] && !strchr(m->tag, '/') && strlen(m->tag) <= RP_TAIL_BYTES_MAX)
+	if (m && m->tag[0] && !strchr(m->tag, '/') && strlen(m->tag) <= RP_MESSAGE_KEY_BYTES_MAX)
 		return m->tag;
 	return m && m->id[0] && !strchr(m->id, '/') ? m->id : "raw";
 }
@@ -145,7 +145,7 @@ static struct message *message_new(struct queue *q, uint64_t entry, struct rp_sp
 {
 	struct rp_msgbus_message *parsed = rp_msgbus_message_parse(json);
 	const char *key = key_of(parsed);
-	size_t key_length = RP_MIN(strlen(key), (size_t)RP_TAIL_BYTES_MAX);
+	size_t key_length = RP_MIN(strlen(key), (size_t)RP_MESSAGE_KEY_BYTES_MAX);
 	struct rp_span value = json;
 	uint8_t *decoded = parsed ? rp_msgbus_message_data(parsed, &value.length) : NULL;
 	struct message *m;
@@ -388,7 +388,7 @@ static void on_pushed(void *ctx, const struct rp_redis_result *pushed)
 static char *format_put(const struct rp_request *r, size_t *length)
 {
 	struct rp_msgbus_message *m = rp_msgbus_message_new();
-	char id[RP_MSGBUS_ID_SIZE], text[RP_TAIL_BYTES_MAX + 1];
+	char id[RP_MSGBUS_ID_SIZE], text[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	char *json;
 
 	rp_msgbus_id_new(id);

@@ -130,7 +130,7 @@ static void on_lettered(void *ctx, int status, const char *message, int64_t resu
 static void letter_send(struct pg_value *v)
 {
 	struct rp_postgres *p = v->e->p;
-	char tail[RP_TAIL_BYTES_MAX + 1];
+	char tail[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	struct rp_span name = {v->name, v->name_length}, letter;
 	char *text = pg_letter(v, &letter.length);
 

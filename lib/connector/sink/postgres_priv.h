@@ -148,7 +148,7 @@ bool pg_is_final(const char *sqlstate);
 /** The letter of a value that is dead: a line about it, then itself. malloc'd. */
 char *pg_letter(const struct pg_value *v, size_t *length);
 /** A tail of a message for a key: 255 bytes, no slash. */
-void pg_tail_of_key(struct rp_span key, char tail[RP_TAIL_BYTES_MAX + 1]);
+void pg_tail_of_key(struct rp_span key, char tail[RP_MESSAGE_KEY_BYTES_MAX + 1]);
 
 void *pg_alloc(size_t size);
 char *pg_format(const char *format, ...) __attribute__((format(printf, 1, 2)));

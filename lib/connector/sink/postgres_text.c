@@ -432,11 +432,11 @@ char *pg_letter(const struct pg_value *v, size_t *length)
 	return text;
 }
 
-void pg_tail_of_key(struct rp_span key, char tail[RP_TAIL_BYTES_MAX + 1])
+void pg_tail_of_key(struct rp_span key, char tail[RP_MESSAGE_KEY_BYTES_MAX + 1])
 {
 	size_t n = 0;
 
-	for (size_t i = 0; i < key.length && n + 3 <= RP_TAIL_BYTES_MAX; i++) {
+	for (size_t i = 0; i < key.length && n + 3 <= RP_MESSAGE_KEY_BYTES_MAX; i++) {
 		if (key.data[i] == '/' || key.data[i] == '%')
 			n += (size_t)sprintf(tail + n, "%%%02X", key.data[i]);
 		else

@@ -22,7 +22,7 @@
 
 struct message_item {
 	Ringpost__V1__QueueMessage m;
-	char tail[RP_TAIL_BYTES_MAX + 1], uuid[RP_UUID_TEXT_BYTES + 1];
+	char tail[RP_MESSAGE_KEY_BYTES_MAX + 1], uuid[RP_UUID_TEXT_BYTES + 1];
 };
 
 static void message_fill(struct message_item *x, struct rp_engine_view_message *v)
@@ -97,7 +97,7 @@ struct clear_call {
 	struct rp_list node;
 	struct rp_admin *admin;
 	struct rp_grpc_call *call; /**< NULL if the client has gone */
-	char queue[RP_NAME_BYTES_MAX + 1], tail[RP_TAIL_BYTES_MAX + 1];
+	char queue[RP_NAME_BYTES_MAX + 1], tail[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	bool replay, cancel;
 };
 
@@ -255,7 +255,7 @@ static void cancel_ask(
 	struct clear_call *x;
 
 	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX || tail.length == 0 ||
-		tail.length > RP_TAIL_BYTES_MAX) {
+		tail.length > RP_MESSAGE_KEY_BYTES_MAX) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the queue name and the message key must each have 1 to 255 bytes");
 		return;

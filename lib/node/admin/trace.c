@@ -25,7 +25,7 @@ struct trace_item {
 	Ringpost__V1__Trace t;
 	struct step_item steps[RP_QUEUE_TRACE_STEPS];
 	Ringpost__V1__TraceStep *list[RP_QUEUE_TRACE_STEPS];
-	char tail[RP_TAIL_BYTES_MAX + 1];
+	char tail[RP_MESSAGE_KEY_BYTES_MAX + 1];
 };
 
 static void step_fill(struct step_item *x, const struct rp_queue_trace_step *s)

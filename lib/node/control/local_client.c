@@ -412,7 +412,7 @@ void rp_control_send(struct rp_control *ctl, struct rp_span queue, struct rp_spa
 		memchr(queue.data, '/', queue.length))
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the queue name must have 1 to 255 bytes and no slash", 0);
-	else if (tail.length == 0 || tail.length > RP_TAIL_BYTES_MAX ||
+	else if (tail.length == 0 || tail.length > RP_MESSAGE_KEY_BYTES_MAX ||
 		 memchr(tail.data, '/', tail.length))
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the message key must have 1 to 255 bytes and no slash", 0);

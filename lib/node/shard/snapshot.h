@@ -117,7 +117,7 @@ enum rp_engine_view_kind {
  */
 struct rp_engine_view_row {
 	char name[RP_NAME_BYTES_MAX + 1];
-	char match[RP_TAIL_BYTES_MAX + 1];
+	char match[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	union {
 		struct rp_queue_info queue;
 		struct rp_queue_consumer_info consumer;
@@ -132,7 +132,7 @@ struct rp_engine_view_row {
 /** A queued message with its key (`tail`) and the start of its value. */
 struct rp_engine_view_message {
 	struct rp_queue_message_info info; /**< info.payload is NULL. */
-	uint8_t tail[RP_TAIL_BYTES_MAX];
+	uint8_t tail[RP_MESSAGE_KEY_BYTES_MAX];
 	uint32_t value_length; /**< The full length, which may exceed the size of `value`. */
 	uint8_t value[RP_ENGINE_VIEW_VALUE_BYTES];
 };

@@ -138,7 +138,7 @@ static void errors(void **state)
 
 static void tails_of_keys(void **state)
 {
-	char tail[RP_TAIL_BYTES_MAX + 1], key[400];
+	char tail[RP_MESSAGE_KEY_BYTES_MAX + 1], key[400];
 
 	pg_tail_of_key((struct rp_span){(const uint8_t *)"/a/b%c", 6}, tail);
 	assert_string_equal(tail, "%2Fa%2Fb%25c");
