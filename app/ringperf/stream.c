@@ -3,7 +3,7 @@
 #include <stdlib.h>
 #include <sys/prctl.h>
 
-#include <base/util/lines.h>
+#include <base/util/table_alloc.h>
 
 #include "worker.h"
 
@@ -381,7 +381,7 @@ int perf_stream_loop(void *arg)
 	int rc = 0;
 
 	prctl(PR_SET_TIMERSLACK, 1, 0, 0, 0);
-	st.lanes = rp_lines_alloc(w->options->connections, sizeof(*st.lanes));
+	st.lanes = rp_table_alloc(w->options->connections, sizeof(*st.lanes));
 	if (!st.lanes) {
 		w->why = "no memory";
 		st.over = true;

@@ -6,7 +6,7 @@
  * all of them, so that they wait for memory once.
  */
 
-#include <base/util/fetch.h>
+#include <base/util/prefetch.h>
 
 #include "queue_priv.h"
 
@@ -23,18 +23,18 @@ static const struct consumer *first_consumer(const struct queue *q)
 /* What the next message of a queue that is dispatched here meets. */
 static void own_fetch(const struct rp_queues *qs, const struct queue *q)
 {
-	rp_fetch(idx_bucket(qs, q, rp_route_idx_pack(q->epoch, q->sequence + 1)), 1);
-	rp_fetch(&q->wait, sizeof(q->wait) + sizeof(q->accept));
-	rp_fetch(q->producers, offsetof(struct producer, seen));
-	rp_fetch(first_consumer(q), sizeof(struct consumer));
+	rp_prefetch(idx_bucket(qs, q, rp_route_idx_pack(q->epoch, q->sequence + 1)), 1);
+	rp_prefetch(&q->wait, sizeof(q->wait) + sizeof(q->accept));
+	rp_prefetch(q->producers, offsetof(struct producer, seen));
+	rp_prefetch(first_consumer(q), sizeof(struct consumer));
 }
 
 static void host_fetch(const struct rp_queues *qs, const struct queue *q, const struct host *h)
 {
-	rp_fetch(h, sizeof(*h));
-	rp_fetch(hold_bucket(qs, h, rp_route_idx_pack(q->epoch, q->sequence + 1)), 1);
+	rp_prefetch(h, sizeof(*h));
+	rp_prefetch(hold_bucket(qs, h, rp_route_idx_pack(q->epoch, q->sequence + 1)), 1);
 	if (q->producers)
-		rp_fetch(&q->producers->seen[q->producers->high % DEDUPE_WINDOW / 64], 1);
+		rp_prefetch(&q->producers->seen[q->producers->high % DEDUPE_WINDOW / 64], 1);
 }
 
 bool rp_queue_fetch(
@@ -50,7 +50,7 @@ bool rp_queue_fetch(
 		__builtin_prefetch(&qs->queue_table[hashes[i] & qs->queue_mask]);
 	for (unsigned i = 0; i < n; i++) {
 		q[i] = qs->queue_table[hashes[i] & qs->queue_mask];
-		rp_fetch(q[i], offsetof(struct queue, wait));
+		rp_prefetch(q[i], offsetof(struct queue, wait));
 	}
 	for (unsigned i = 0; i < n; i++) {
 		while (q[i] && q[i]->hash != hashes[i])
@@ -59,11 +59,11 @@ bool rp_queue_fetch(
 			dispatchers[i] = q[i] && !q[i]->own ? q[i]->dispatcher : 0;
 		if (!q[i])
 			continue;
-		rp_fetch(q[i]->name, 1);
+		rp_prefetch(q[i]->name, 1);
 		if (q[i]->own)
 			own_fetch(qs, q[i]);
 		else if (q[i]->more)
-			rp_fetch(q[i]->more->took, 1);
+			rp_prefetch(q[i]->more->took, 1);
 	}
 	for (unsigned i = 0; i < n; i++) {
 		const struct consumer *c = q[i] ? first_consumer(q[i]) : NULL;
@@ -74,7 +74,7 @@ bool rp_queue_fetch(
 	}
 	for (unsigned i = 0; i < n; i++)
 		if (h[i])
-			rp_fetch(handle_bucket(qs, h[i]->handle), 1);
+			rp_prefetch(handle_bucket(qs, h[i]->handle), 1);
 	return true;
 }
 
@@ -89,11 +89,11 @@ void waiting_fetch(const struct message *m)
 		const struct message *next = rp_list_entry(n, struct message, link);
 
 		if (ahead == 2)
-			rp_fetch(rte_pktmbuf_mtod(next->payload, const void *), 1);
+			rp_prefetch(rte_pktmbuf_mtod(next->payload, const void *), 1);
 		else if (ahead == 4)
-			rp_fetch(next->payload, sizeof(*next->payload));
+			rp_prefetch(next->payload, sizeof(*next->payload));
 		else if (ahead == 6)
-			rp_fetch(next, sizeof(*next));
+			rp_prefetch(next, sizeof(*next));
 	}
 }
 
@@ -104,8 +104,8 @@ void bound_fetch(
 
 	/* Two lines of the tables ahead. */
 	if (m->idx % 8 == 0) {
-		rp_fetch(idx_bucket(qs, m->q, m->idx + 16), 1);
-		rp_fetch(hold_bucket(qs, h->host, m->idx + 16), 1);
+		rp_prefetch(idx_bucket(qs, m->q, m->idx + 16), 1);
+		rp_prefetch(hold_bucket(qs, h->host, m->idx + 16), 1);
 	}
 	for (unsigned ahead = 1; ahead <= 4; ahead++) {
 		n = n->next;
@@ -113,9 +113,9 @@ void bound_fetch(
 		if (n == &m->consumer->bound || k == &h->host->holds)
 			return;
 		if (ahead == 2 && ends)
-			rp_fetch(rp_list_entry(n, struct message, link)->payload,
+			rp_prefetch(rp_list_entry(n, struct message, link)->payload,
 				sizeof(*m->payload));
 	}
-	rp_fetch(rp_list_entry(n, struct message, link), sizeof(*m));
-	rp_fetch(rp_list_entry(k, struct hold, link), sizeof(*h));
+	rp_prefetch(rp_list_entry(n, struct message, link), sizeof(*m));
+	rp_prefetch(rp_list_entry(k, struct hold, link), sizeof(*h));
 }

@@ -282,7 +282,7 @@ void gate_watch(struct rp_queues *qs, struct host *h, uint64_t now_ns)
 	}
 }
 
-RP_APART int gate_deliver(
+RP_NOINLINE int gate_deliver(
 	struct rp_queues *qs, struct hold *hold, const struct rp_queue_delivery *d, uint64_t now_ns)
 {
 	struct host *h = hold->host;

@@ -257,9 +257,9 @@ void rp_loop_timer_at(struct rp_loop *loop, struct rp_loop_timer *t, uint64_t de
 
 void rp_loop_timer_in(struct rp_loop *loop, struct rp_loop_timer *t, uint64_t delay_ns)
 {
-	uint64_t room = RP_NEVER - 1 - loop->now_ns;
+	uint64_t delay_max_ns = RP_NEVER - 1 - loop->now_ns;
 
-	rp_loop_timer_at(loop, t, loop->now_ns + RP_MIN(delay_ns, room));
+	rp_loop_timer_at(loop, t, loop->now_ns + RP_MIN(delay_ns, delay_max_ns));
 }
 
 uint64_t rp_loop_next_timer_ns(const struct rp_loop *loop)

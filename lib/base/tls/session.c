@@ -111,7 +111,7 @@ int tls_session_keys(void *config, const unsigned char *master, const unsigned c
 	const unsigned char client_random[32], const unsigned char server_random[32],
 	mbedtls_tls_prf_types prf)
 {
-	struct rp_tls_session *s = ((struct rp_tls_config *)config)->shaking;
+	struct rp_tls_session *s = ((struct rp_tls_config *)config)->handshaking;
 
 	if (s)
 		session_bind_1_2(s, master, client_random, server_random, prf);
@@ -237,9 +237,9 @@ static int session_handshake(struct rp_tls_session *s)
 	const mbedtls_x509_crt *crt;
 	int ret;
 
-	s->config->shaking = s;
+	s->config->handshaking = s;
 	ret = mbedtls_ssl_handshake(&s->ssl);
-	s->config->shaking = NULL;
+	s->config->handshaking = NULL;
 
 	if (ret == MBEDTLS_ERR_SSL_WANT_READ || ret == MBEDTLS_ERR_SSL_WANT_WRITE)
 		return -EAGAIN;

@@ -55,5 +55,5 @@ struct rp_tls_config {
 	 * The session whose handshake is running. The key callback of mbedtls 2.28 does not
 	 * identify the session.
 	 */
-	struct rp_tls_session *shaking;
+	struct rp_tls_session *handshaking;
 };

@@ -40,7 +40,7 @@ static inline bool rp_mbuf_is_plain(const struct rte_mbuf *m)
 }
 
 /** Frees any chain. This is the out-of-line slow path of rp_mbuf_free(). */
-static RP_APART __rte_unused void mbuf_free_any(struct rte_mbuf *m)
+static RP_NOINLINE __rte_unused void mbuf_free_any(struct rte_mbuf *m)
 {
 	rte_pktmbuf_free(m);
 }

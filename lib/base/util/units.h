@@ -36,9 +36,9 @@
  * Marks a rarely called function. Keeping the function out of line makes its callers smaller and
  * faster.
  */
-#define RP_SELDOM __attribute__((noinline, cold))
+#define RP_COLD __attribute__((noinline, cold))
 /** Keeps a function out of line without marking the function as rarely called. */
-#define RP_APART __attribute__((noinline))
+#define RP_NOINLINE __attribute__((noinline))
 /** Forces inlining of a function that runs for every packet or message. */
 #define RP_INLINE inline __attribute__((always_inline))
 

@@ -129,7 +129,7 @@ static void wheel_cascade(struct rp_wheel *w, unsigned slot)
 		wheel_place(w, rp_list_entry(l, struct rp_wheel_node, link));
 }
 
-void rp_wheel_turn(struct rp_wheel *w, uint64_t target)
+void rp_wheel_expire(struct rp_wheel *w, uint64_t target)
 {
 	while (w->next_tick <= target) {
 		struct rp_list fired;

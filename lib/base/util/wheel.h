@@ -50,7 +50,7 @@ void rp_wheel_node_init(struct rp_wheel_node *n);
 void rp_wheel_add(struct rp_wheel *w, struct rp_wheel_node *n, uint64_t deadline_ns);
 
 /** Expires all timers up to the tick `target`. This is the slow path of rp_wheel_advance(). */
-void rp_wheel_turn(struct rp_wheel *w, uint64_t target);
+void rp_wheel_expire(struct rp_wheel *w, uint64_t target);
 
 /** Advances the wheel to `now_ns`, and makes the expired nodes available to rp_wheel_pop(). */
 static inline void rp_wheel_advance(struct rp_wheel *w, uint64_t now_ns)
@@ -58,7 +58,7 @@ static inline void rp_wheel_advance(struct rp_wheel *w, uint64_t now_ns)
 	uint64_t target = now_ns >> RP_WHEEL_SHIFT;
 
 	if (w->next_tick <= target)
-		rp_wheel_turn(w, target);
+		rp_wheel_expire(w, target);
 	w->tick = RP_MAX(w->tick, target);
 }
 /** Returns the next expired node, which is now unarmed, or NULL if there is none. */

@@ -10,7 +10,7 @@
 #include <errno.h>
 
 #include <base/util/assert.h>
-#include <base/util/fetch.h>
+#include <base/util/prefetch.h>
 #include <base/util/mbuf.h>
 #include <base/util/seq32.h>
 
@@ -86,13 +86,13 @@ void rp_deliver_prefetch(
 		if (!p)
 			continue;
 		heads[count] = &d->flow_heads[flow_slot(d, p, DL_FORWARD, hashes[i])];
-		rp_fetch(heads[count++], 1);
+		rp_prefetch(heads[count++], 1);
 	}
 	for (unsigned i = 0; i < count; i++)
-		rp_fetch(*heads[i], DL_FLOW_LINES * RP_CACHE_LINE);
+		rp_prefetch(*heads[i], DL_FLOW_LINES * RP_CACHE_LINE);
 	for (unsigned i = 0; i < count; i++)
 		if (*heads[i])
-			rp_fetch((*heads[i])->tx, sizeof(struct dl_tx));
+			rp_prefetch((*heads[i])->tx, sizeof(struct dl_tx));
 }
 
 static void flow_unhash(struct dl_flow *f)

@@ -7,7 +7,7 @@
  */
 
 #include <base/util/assert.h>
-#include <base/util/fetch.h>
+#include <base/util/prefetch.h>
 #include <base/util/mbuf.h>
 #include <cluster/link/chain.h>
 
@@ -378,9 +378,9 @@ static void stream_prefetch(const struct rp_deliver *d, const struct rte_mbuf *f
 	if (rp_frame_routing(head[0]) != RP_FRAME_ROUTE_STREAM || slot == DL_SLOT_CONTROL)
 		return;
 	if (slot & DL_SLOT_RX)
-		rp_fetch(dl_slab_at(&d->rxs, slot & ~DL_SLOT_RX), DL_RX_LINES * RP_CACHE_LINE);
+		rp_prefetch(dl_slab_at(&d->rxs, slot & ~DL_SLOT_RX), DL_RX_LINES * RP_CACHE_LINE);
 	else
-		rp_fetch(dl_slab_at(&d->txs, slot), DL_TX_LINES * RP_CACHE_LINE);
+		rp_prefetch(dl_slab_at(&d->txs, slot), DL_TX_LINES * RP_CACHE_LINE);
 }
 
 /* Second pass: prefetches the stream's flow, and appends the queue's hash to `hashes`. */
@@ -410,7 +410,7 @@ static void flow_prefetch(
 	if (!tx || !tx->live)
 		return;
 	hashes[(*n)++] = tx->hash;
-	rp_fetch(tx->flow, DL_FLOW_LINES * RP_CACHE_LINE);
+	rp_prefetch(tx->flow, DL_FLOW_LINES * RP_CACHE_LINE);
 }
 
 static void frames_prefetch(struct rp_deliver *d, struct rte_mbuf *const *frames, unsigned n)

@@ -160,7 +160,7 @@ static bool ip_to_tcp(struct rp_net *net, struct rte_mbuf *m, const struct net_i
 	return ip_tcp_input(net, m, ihl, length, pseudo, out);
 }
 
-static RP_APART bool ip_input_slow(
+static RP_NOINLINE bool ip_input_slow(
 	struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out, uint64_t now_ns)
 {
 	struct rp_net_counters *c = net->counters;

@@ -23,8 +23,8 @@ static inline uint8_t net_tos(const struct rp_net *net, const struct rp_net_segm
 	return (uint8_t)(net->iface.dscp << 2 | s->ecn);
 }
 
-static RP_APART void net_output_tcp4(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,
-	const struct rp_net_segment *s, uint64_t now_ns)
+static RP_NOINLINE void net_output_tcp4(struct rp_net *net, struct rp_neigh *neigh,
+	struct rte_mbuf *m, const struct rp_net_segment *s, uint64_t now_ns)
 {
 	struct net_ip4 *ip = rte_pktmbuf_mtod_offset(m, struct net_ip4 *, NET_ETH_BYTES);
 	uint8_t *tcp = (uint8_t *)(ip + 1);
@@ -68,8 +68,8 @@ static uint32_t net_flow_label(
 	return (uint32_t)(h >> 44);
 }
 
-static RP_APART void net_output_tcp6(struct rp_net *net, struct rp_neigh *neigh, struct rte_mbuf *m,
-	const struct rp_net_segment *s, uint64_t now_ns)
+static RP_NOINLINE void net_output_tcp6(struct rp_net *net, struct rp_neigh *neigh,
+	struct rte_mbuf *m, const struct rp_net_segment *s, uint64_t now_ns)
 {
 	const uint16_t more = NET_IP6_BYTES - sizeof(struct net_ip4);
 	const union rp_ip *local = &net->addrs[s->local].ip;

@@ -37,7 +37,7 @@ static void count_rx(struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t 
  * Passes a received burst through the impairment, and refills the burst with the frames that are
  * due.
  */
-static RP_SELDOM uint16_t impair_rx(
+static RP_COLD uint16_t impair_rx(
 	struct rp_port_queue *q, struct rte_mbuf **burst, uint16_t n, uint16_t max, uint64_t now_ns)
 {
 	for (uint16_t i = 0; i < n; i++)
@@ -107,7 +107,7 @@ static bool send_pending(struct rp_port_queue *q)
  * Copies a chain into a single mbuf with the same offload flags, and frees the chain. Returns NULL
  * after counting a failure.
  */
-static RP_APART struct rte_mbuf *linearise(struct rp_port_queue *q, struct rte_mbuf *frame)
+static RP_NOINLINE struct rte_mbuf *linearise(struct rp_port_queue *q, struct rte_mbuf *frame)
 {
 	struct rte_mbuf *copy = rte_pktmbuf_copy(frame, q->linear_pool, 0, UINT32_MAX);
 
@@ -225,7 +225,7 @@ void rp_port_tx(struct rp_port_queue *q, struct rte_mbuf *frame, uint64_t now_ns
 		enqueue(q, frame);
 }
 
-static RP_APART void tx_each(
+static RP_NOINLINE void tx_each(
 	struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
 	for (unsigned i = 0; i < n; i++)
@@ -233,7 +233,7 @@ static RP_APART void tx_each(
 }
 
 /* Keeps the prepared frames that the device did not take. Returns their bytes. */
-static RP_APART uint64_t tx_left(struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n)
+static RP_NOINLINE uint64_t tx_left(struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n)
 {
 	uint64_t bytes = 0;
 
@@ -247,7 +247,7 @@ static RP_APART uint64_t tx_left(struct rp_port_queue *q, struct rte_mbuf **fram
 }
 
 /* Prepares a burst and counts its TSO frames. Returns how many frames the driver accepted. */
-static RP_APART unsigned prepare_burst(
+static RP_NOINLINE unsigned prepare_burst(
 	struct rp_port_queue *q, struct rte_mbuf **frames, unsigned n, uint64_t *bytes)
 {
 	unsigned ready = rte_eth_tx_prepare(q->ethdev_id, q->index, frames, (uint16_t)n), tso = 0;
@@ -285,7 +285,7 @@ void rp_port_tx_burst(
 		tx_each(q, frames + ready, n - ready, now_ns);
 }
 
-static RP_SELDOM void drop_pending(struct rp_port_queue *q)
+static RP_COLD void drop_pending(struct rp_port_queue *q)
 {
 	PORT_COUNT(&q->counters, tx_down_drops, q->pending_count);
 	for (; q->pending_count > 0; q->pending_count--) {
@@ -294,7 +294,7 @@ static RP_SELDOM void drop_pending(struct rp_port_queue *q)
 	}
 }
 
-static RP_APART bool flush(struct rp_port_queue *q, uint64_t now_ns)
+static RP_NOINLINE bool flush(struct rp_port_queue *q, uint64_t now_ns)
 {
 	bool worked = false;
 

@@ -9,7 +9,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <base/util/lines.h>
+#include <base/util/table_alloc.h>
 #include <net/tcp/siphash.h>
 #include <net/tcp/tcp_priv.h>
 
@@ -136,9 +136,9 @@ static int stack_alloc(struct rp_tcp_stack *s)
 	memcpy(secret, c->secret, sizeof(secret));
 	secret[0] ^= siphash24(c->secret, "flow", 4);
 	secret[1] ^= siphash24(c->secret, "table", 5);
-	s->conns = rp_lines_alloc(c->connections_max, sizeof(*s->conns));
+	s->conns = rp_table_alloc(c->connections_max, sizeof(*s->conns));
 	s->dead = calloc(c->connections_max, sizeof(*s->dead));
-	s->tsegs = rp_lines_alloc(c->segments_max, sizeof(*s->tsegs));
+	s->tsegs = rp_table_alloc(c->segments_max, sizeof(*s->tsegs));
 	s->ooos = calloc(c->reassembly_max, sizeof(*s->ooos));
 	s->listeners = calloc(c->listeners_max, sizeof(*s->listeners));
 	if (!s->conns || !s->dead || !s->tsegs || !s->ooos || !s->listeners || tcp_tw_init(s) ||
@@ -263,7 +263,7 @@ static void stack_fetch_acked(struct tcp_conn *const *conns, unsigned n)
  * prefetch the flow table slots, the connections and their send queues, so that the cache misses
  * overlap.
  */
-static RP_APART void stack_input_many(
+static RP_NOINLINE void stack_input_many(
 	struct rp_tcp_stack *s, struct rp_net_packet *packets, unsigned k, uint64_t now_ns)
 {
 	struct tcp_conn *conns[RP_NET_BURST];
@@ -315,7 +315,7 @@ static void stack_input(
 	}
 }
 
-static RP_APART void stack_rx_bursts(
+static RP_NOINLINE void stack_rx_bursts(
 	struct rp_tcp_stack *s, struct rte_mbuf **frames, unsigned n, uint64_t now_ns)
 {
 	struct rp_net_packet packets[RP_NET_BURST];
@@ -370,7 +370,7 @@ void rp_tcp_rx_error(struct rp_tcp_stack *s, const struct rp_net_packet *error, 
  * Offers a new connection to the listener's accept callback. Returns false if the connection was
  * rejected or closed.
  */
-static RP_APART bool serve_accept(struct tcp_conn *c, uint64_t now_ns)
+static RP_NOINLINE bool serve_accept(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct tcp_listener *l = c->listener;
 	struct rp_endpoint peer = rp_ip_to_endpoint(&c->key.remote, c->key.remote_port);
@@ -410,7 +410,7 @@ static void serve_writable(struct tcp_conn *c, uint64_t now_ns)
  * Delivers the events that precede data: accept and open. Returns false if the connection has
  * ended.
  */
-static RP_APART bool serve_before_data(struct tcp_conn *c, uint64_t now_ns)
+static RP_NOINLINE bool serve_before_data(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_NEIGH_FAILED) {
 		c->flags &= ~TCPF_NEIGH_FAILED;
@@ -430,7 +430,7 @@ static RP_APART bool serve_before_data(struct tcp_conn *c, uint64_t now_ns)
  * Delivers the events that follow data: peer FIN, writable and close. Returns false if the
  * connection has ended.
  */
-static RP_APART bool serve_after_data(struct tcp_conn *c, uint64_t now_ns)
+static RP_NOINLINE bool serve_after_data(struct tcp_conn *c, uint64_t now_ns)
 {
 	if (c->flags & TCPF_EV_FIN && !(c->flags & TCPF_DEAD)) {
 		c->flags &= ~TCPF_EV_FIN;
@@ -480,7 +480,7 @@ static bool stack_has_segments(const struct rp_tcp_stack *s)
 }
 
 /* Wakes the senders that were refused, once a quarter of the segment records is free again. */
-static RP_SELDOM void stack_wake_starved(struct rp_tcp_stack *s)
+static RP_COLD void stack_wake_starved(struct rp_tcp_stack *s)
 {
 	if (!stack_has_segments(s))
 		return;
@@ -490,7 +490,7 @@ static RP_SELDOM void stack_wake_starved(struct rp_tcp_stack *s)
 			tcp_mark_dirty(&s->conns[i]);
 }
 
-static RP_SELDOM void stack_unblock(struct rp_tcp_stack *s, uint64_t now_ns)
+static RP_COLD void stack_unblock(struct rp_tcp_stack *s, uint64_t now_ns)
 {
 	struct rp_list *l;
 
@@ -513,7 +513,7 @@ static inline void stack_prefetch_owner(const struct tcp_conn *c)
 	}
 }
 
-static RP_APART unsigned stack_timers(struct rp_tcp_stack *s, uint64_t now_ns)
+static RP_NOINLINE unsigned stack_timers(struct rp_tcp_stack *s, uint64_t now_ns)
 {
 	struct rp_wheel_node *n;
 	unsigned fired = 0;

@@ -19,7 +19,7 @@
 #include <rte_mbuf.h>
 
 #include <base/util/assert.h>
-#include <base/util/fetch.h>
+#include <base/util/prefetch.h>
 #include <base/util/list.h>
 #include <base/util/mbuf.h>
 #include <base/util/seq32.h>
@@ -329,7 +329,7 @@ _Static_assert(offsetof(struct tcp_conn, cc_state) + sizeof(struct tcp_dctcp) <=
 /** Prefetches the hot fields of a connection. */
 static inline void tcp_conn_prefetch(const struct tcp_conn *c)
 {
-	rp_fetch(c, TCP_CONN_HOT_LINES * RP_CACHE_LINE);
+	rp_prefetch(c, TCP_CONN_HOT_LINES * RP_CACHE_LINE);
 }
 
 /** A cached path MTU (RFC 1191, RFC 8201). */

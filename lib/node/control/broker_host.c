@@ -11,7 +11,7 @@
 
 #include <rte_mbuf.h>
 
-#include <base/util/fetch.h>
+#include <base/util/prefetch.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
 #include <base/util/revision.h>
@@ -123,7 +123,7 @@ void control_broker_host_after_events(struct rp_control *ctl)
 
 static void payload_fetch(const struct rte_mbuf *m)
 {
-	rp_fetch(rte_pktmbuf_mtod(m, const void *), RP_MIN(m->data_len, 8 * RP_CACHE_LINE));
+	rp_prefetch(rte_pktmbuf_mtod(m, const void *), RP_MIN(m->data_len, 8 * RP_CACHE_LINE));
 }
 
 bool control_broker_host_receive(struct rp_control *ctl)
@@ -143,7 +143,7 @@ bool control_broker_host_receive(struct rp_control *ctl)
 		 * first, and its payload a few messages later.
 		 */
 		if (i + 2 * RING_AHEAD < n)
-			rp_fetch(m[i + 2 * RING_AHEAD].mbuf, sizeof(struct rte_mbuf));
+			rp_prefetch(m[i + 2 * RING_AHEAD].mbuf, sizeof(struct rte_mbuf));
 		if (i + RING_AHEAD < n && m[i + RING_AHEAD].mbuf)
 			payload_fetch(m[i + RING_AHEAD].mbuf);
 		rp_broker_on_message(ctl->broker, from[i], &m[i], now);

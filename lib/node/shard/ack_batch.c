@@ -25,7 +25,7 @@
 /* Message ids are copied out of the mbuf in chunks of this size. */
 #define CHUNK 32
 
-static RP_APART void send_response(struct rp_engine *e, const struct engine_ack_batch *g)
+static RP_NOINLINE void send_response(struct rp_engine *e, const struct engine_ack_batch *g)
 {
 	const struct rp_ring_msg m = {
 		.type = RP_RING_MSG_RESPONSE,

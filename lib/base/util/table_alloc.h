@@ -16,7 +16,7 @@
  * requests transparent huge pages, because random access to 4 KiB pages causes many TLB misses.
  * @return The table, which the caller releases with free(), or NULL if memory runs out.
  */
-static inline void *rp_lines_alloc(size_t count, size_t size)
+static inline void *rp_table_alloc(size_t count, size_t size)
 {
 	size_t bytes = (count * size + RP_CACHE_LINE - 1) & ~(size_t)(RP_CACHE_LINE - 1);
 	bool huge = bytes >= RP_HUGE_BYTES / 2;

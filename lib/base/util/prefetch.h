@@ -9,7 +9,7 @@
 #include <base/util/units.h>
 
 /** Prefetches every cache line of the `bytes` at `object` for writing. `object` may be NULL. */
-static inline void rp_fetch(const void *object, size_t bytes)
+static inline void rp_prefetch(const void *object, size_t bytes)
 {
 	const uint8_t *p = object;
 
