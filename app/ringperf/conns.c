@@ -235,7 +235,7 @@ bool conns_send(struct conns_conn *c, uint32_t size, uint64_t now_ns)
 	const struct rp_transport_ops *ops = c->c->transport->ops;
 	struct rte_mempool *pool = c->conns->run->worker->pool;
 	uint32_t room = (uint32_t)rte_pktmbuf_data_room_size(pool) - RTE_PKTMBUF_HEADROOM;
-	uint32_t piece = ops->piece(c->c), left = size;
+	uint32_t piece = ops->segment_bytes(c->c), left = size;
 	struct rte_mbuf *first = NULL, *last = NULL;
 
 	piece = piece > 0 ? RP_MIN(piece, room) : room;

@@ -77,7 +77,7 @@ static void start_session(struct stream *st)
 {
 	struct perf_worker *w = st->worker;
 
-	st->channel.piece = w->transport->ops->piece(st->conn);
+	st->channel.piece = w->transport->ops->segment_bytes(st->conn);
 	st->channel.lanes = w->options->server ? 0 : w->options->connections;
 	perf_session_init(&st->session, w->options, &st->channel, w->pool, &w->reader, w->results);
 	st->open = true;

@@ -165,12 +165,13 @@ struct rp_transport_ops {
 	 * exactly this size are sent as they are. Other mbufs must be split, which costs an
 	 * additional mbuf for each cut.
 	 */
-	uint32_t (*piece)(const struct rp_conn *c);
+	uint32_t (*segment_bytes)(const struct rp_conn *c);
 	/**
 	 * Stores both endpoints, for display. An unknown endpoint, such as the local one before
 	 * on_open(), has family 0.
 	 */
-	void (*ends)(const struct rp_conn *c, struct rp_endpoint *local, struct rp_endpoint *peer);
+	void (*endpoints)(
+		const struct rp_conn *c, struct rp_endpoint *local, struct rp_endpoint *peer);
 	/** Returns `bytes` of received data to the receive window. */
 	void (*consume)(struct rp_conn *c, uint32_t bytes, uint64_t now_ns);
 	/** Closes in order: the queued data is sent, followed by FIN. */
@@ -183,7 +184,7 @@ struct rp_transport {
 	const struct rp_transport_ops *ops;
 	const char *name; /**< Either "tcp" or "ktcp". */
 	/** Only one shard has this transport, so that shard owns all links that use it. */
-	bool lone;
+	bool single_shard;
 };
 
 /**

@@ -70,7 +70,8 @@ static void dial(struct link_peer *p, uint64_t now_ns)
 	struct rp_links *l = p->links;
 	struct link_lead *lead = &p->lead;
 	struct rp_link_msg m = {.type = LINK_MSG_OPEN, .node = p->node};
-	uint32_t usable = p->transport->lone ? 1u << l->config.lead : l->config.owner_shards;
+	uint32_t usable =
+		p->transport->single_shard ? 1u << l->config.lead : l->config.owner_shards;
 
 	lead->redial_at_ns = RP_NEVER;
 	begin(p, lead->epoch + 1, 0, now_ns);

@@ -176,7 +176,7 @@ static void on_ask_open(struct rp_links *l, const struct rp_link_msg *m, uint64_
 	c->state = LINK_DIALING;
 	c->hello.epoch = m->epoch;
 	c->deadline_ns = now_ns + RP_MIN(wait_ns, l->config.handshake_grace_ns);
-	c->aimed = options.far_place && !p->transport->lone;
+	c->aimed = options.far_place && !p->transport->single_shard;
 	c->conn = p->transport->ops->dial(
 		p->transport, &p->endpoint, &options, &link_events, c, now_ns);
 	if (!c->conn) {

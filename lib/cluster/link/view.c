@@ -86,7 +86,7 @@ static void line_info(const struct link_line *line, struct rp_link_line_info *in
 	if (!c->conn)
 		return;
 	info->transport = c->conn->transport;
-	info->transport->ops->ends(c->conn, &info->local, &info->peer);
+	info->transport->ops->endpoints(c->conn, &info->local, &info->peer);
 }
 
 void rp_links_lines(const struct rp_links *l, uint64_t node,

@@ -216,8 +216,8 @@ static const struct rp_transport_ops ktcp_ops = {
 	.listen = ktcp_listen,
 	.send = ktcp_send,
 	.send_space = ktcp_send_space,
-	.piece = ktcp_piece,
-	.ends = ktcp_ends,
+	.segment_bytes = ktcp_piece,
+	.endpoints = ktcp_ends,
 	.consume = ktcp_consume,
 	.close = ktcp_close,
 	.abort = ktcp_abort,
@@ -242,7 +242,7 @@ struct rp_ktcp *rp_ktcp_create(const struct rp_ktcp_config *config)
 		k->config.receive_bytes_max = KTCP_BUFFER_BYTES;
 	k->transport.ops = &ktcp_ops;
 	k->transport.name = "ktcp";
-	k->transport.lone = true;
+	k->transport.single_shard = true;
 	rp_list_init(&k->conns_free);
 	rp_list_init(&k->conns_used);
 	rp_list_init(&k->pending);

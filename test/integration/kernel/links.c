@@ -209,7 +209,7 @@ static void pump(void)
 
 	while (!closed) {
 		struct rte_mbuf *chain = NULL;
-		uint32_t piece = ops->piece(conn);
+		uint32_t piece = ops->segment_bytes(conn);
 
 		for (uint32_t at = 0; at < CHUNK; at += piece) {
 			struct rte_mbuf *m =

@@ -301,7 +301,7 @@ static void send_segments(struct end *e, uint64_t now_ns)
 {
 	for (unsigned k = 0; k < BURST && queued < wanted; k++) {
 		struct rp_conn *c = e->conns[next_conn];
-		uint32_t piece = c->transport->ops->piece(c);
+		uint32_t piece = c->transport->ops->segment_bytes(c);
 
 		if (in_row == 0 && connections > AHEAD)
 			rp_tcp_prefetch(e->conns[(next_conn + AHEAD) % connections]);
@@ -322,7 +322,7 @@ static double stream(uint64_t segments)
 	double ns;
 
 	open_all(connections);
-	bytes = segments * ends[0].conns[0]->transport->ops->piece(ends[0].conns[0]);
+	bytes = segments * ends[0].conns[0]->transport->ops->segment_bytes(ends[0].conns[0]);
 	rtx = tx->rtx_segments;
 	ends[0].ticks = ends[1].ticks = ends[1].received = queued = 0;
 	wanted = segments;

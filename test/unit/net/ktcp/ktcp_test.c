@@ -245,8 +245,8 @@ static void both_see_the_same_ends(void **state)
 
 	start();
 	dial();
-	c_side.conn->transport->ops->ends(c_side.conn, &local[0], &peer[0]);
-	s_side.conn->transport->ops->ends(s_side.conn, &local[1], &peer[1]);
+	c_side.conn->transport->ops->endpoints(c_side.conn, &local[0], &peer[0]);
+	s_side.conn->transport->ops->endpoints(s_side.conn, &local[1], &peer[1]);
 	assert_int_equal(peer[0].port, rp_ktcp_port(server, 0));
 	assert_int_equal(local[0].family, 4);
 	assert_true(local[0].port != 0 && local[0].port != peer[0].port);

@@ -573,7 +573,7 @@ void app_close(struct app *a)
 static struct rte_mbuf *app_chain(struct app *a, const uint8_t *data, uint64_t n)
 {
 	struct rte_mempool *pool = a->sim->host[a->host].payload_pool;
-	uint32_t piece = a->pieces ? app_ops(a)->piece(a->conn) : (uint32_t)n;
+	uint32_t piece = a->pieces ? app_ops(a)->segment_bytes(a->conn) : (uint32_t)n;
 	struct rte_mbuf *chain = NULL;
 
 	for (uint64_t at = 0; at < n; at += piece) {
