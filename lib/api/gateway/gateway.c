@@ -99,13 +99,17 @@ struct rp_gateway {
 /* The state of one request. The struct is freed when both the request and the call have ended. */
 struct gateway_call {
 	const struct gateway_route *route;
-	struct rp_http_request *request; /* NULL after the response ended or the client left. */
-	struct rp_grpc_call *call;	 /* NULL after the gRPC call ended. */
-	struct rp_gateway_bytes answer;	 /* The JSON response of a unary method. */
+	struct rp_http_request *request;  /* NULL after the response ended or the client left. */
+	struct rp_grpc_call *call;	  /* NULL after the gRPC call ended. */
+	struct rp_gateway_bytes response; /* The JSON response of a unary method. */
 	/* The part of the request body that has not been parsed yet. */
 	const char *body;
 	size_t body_left;
-	bool streams, begun, first, told, busy;
+	bool streams;	    /* The method returns a stream of messages. */
+	bool begun;	    /* The response's headers have been sent. */
+	bool first;	    /* No request message has been sent yet. */
+	bool requests_done; /* All request messages have been sent. */
+	bool busy;	    /* A function that uses this struct is on the stack. */
 };
 
 /* ---- responses ---- */
@@ -157,7 +161,7 @@ static void call_free(struct gateway_call *g)
 {
 	if (g->busy || g->request || g->call)
 		return;
-	rp_gateway_bytes_free(&g->answer);
+	rp_gateway_bytes_free(&g->response);
 	free(g);
 }
 
@@ -180,7 +184,7 @@ static int call_write_line(struct gateway_call *g, struct rp_gateway_bytes *line
  * Converts one response message to JSON. A stream sends the text at once, and a unary call keeps
  * the text until on_finish().
  */
-static int on_answer(void *ctx, const uint8_t *data, size_t length, uint64_t cookie)
+static int on_response(void *ctx, const uint8_t *data, size_t length, uint64_t cookie)
 {
 	static const char result[] = "{\"result\":";
 	struct gateway_call *g = ctx;
@@ -203,8 +207,8 @@ static int on_answer(void *ctx, const uint8_t *data, size_t length, uint64_t coo
 		rp_gateway_bytes_add(&text, "}", 1);
 		return call_write_line(g, &text, cookie);
 	}
-	rp_gateway_bytes_free(&g->answer);
-	g->answer = text;
+	rp_gateway_bytes_free(&g->response);
+	g->response = text;
 	return 0;
 }
 
@@ -241,8 +245,8 @@ static void on_finish(void *ctx, enum rp_grpc_code code, const char *text)
 		finish_stream(g, code, text);
 	else if (code != RP_GRPC_OK)
 		reply_error(g->request, false, code, text);
-	else if (g->answer.length > 0)
-		rp_http_reply(g->request, 200, GATEWAY_TYPE, g->answer.data, g->answer.length);
+	else if (g->response.length > 0)
+		rp_http_reply(g->request, 200, GATEWAY_TYPE, g->response.data, g->response.length);
 	else
 		rp_http_reply(g->request, 200, GATEWAY_TYPE, "{}", 2);
 	g->request = NULL;
@@ -306,7 +310,7 @@ static json_t *next_value(struct gateway_call *g, const char **why)
 }
 
 /* Passes the next request message to the service. Returns false if no further message follows. */
-static bool tell_next(struct gateway_call *g)
+static bool send_next_request(struct gateway_call *g)
 {
 	struct rp_gateway_bytes bytes = {0};
 	const char *why;
@@ -336,14 +340,14 @@ static bool tell_next(struct gateway_call *g)
 }
 
 /* Passes request messages to the service until the body ends or the service pauses reading. */
-static void tell(void *ctx)
+static void send_requests(void *ctx)
 {
 	struct gateway_call *g = ctx;
 
 	g->busy = true;
-	while (g->call && !g->told && !rp_grpc_bridge_paused(g->call)) {
-		g->told = !tell_next(g);
-		if (g->told && g->call)
+	while (g->call && !g->requests_done && !rp_grpc_bridge_paused(g->call)) {
+		g->requests_done = !send_next_request(g);
+		if (g->requests_done && g->call)
 			rp_grpc_bridge_half_close(g->call);
 	}
 	g->busy = false;
@@ -351,9 +355,9 @@ static void tell(void *ctx)
 }
 
 static const struct rp_grpc_bridge_ops bridge_ops = {
-	.message = on_answer,
+	.message = on_response,
 	.finish = on_finish,
-	.resumed = tell,
+	.resumed = send_requests,
 };
 
 static const struct gateway_route *route_of(const struct rp_gateway *gateway, const char *path)
@@ -375,7 +379,7 @@ static void call_begin(struct gateway_call *g)
 			has_too_many_values(g->body, g->body_left))
 			call_refuse(g, "json: the body has more than 65536 values; send several "
 				       "smaller requests, or use gRPC");
-		tell(g);
+		send_requests(g);
 		return;
 	}
 	g->busy = false;

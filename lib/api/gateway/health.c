@@ -12,10 +12,10 @@
 #include <api/grpc/server.h>
 
 #define HEALTH_MESSAGE_BYTES 4096
-#define ANSWER_BYTES 64
+#define RESPONSE_BYTES 64
 
 typedef Grpc__Health__V1__HealthCheckRequest Request;
-typedef Grpc__Health__V1__HealthCheckResponse Answer;
+typedef Grpc__Health__V1__HealthCheckResponse Response;
 typedef Grpc__Health__V1__HealthCheckResponse__ServingStatus Status;
 
 /* One open Watch call for the service "". */
@@ -47,9 +47,9 @@ static Request *request_of(struct rp_grpc_call *call, const uint8_t *data, size_
 	return q;
 }
 
-static size_t answer_pack(uint8_t out[ANSWER_BYTES], Status status)
+static size_t response_pack(uint8_t out[RESPONSE_BYTES], Status status)
 {
-	Answer m = GRPC__HEALTH__V1__HEALTH_CHECK_RESPONSE__INIT;
+	Response m = GRPC__HEALTH__V1__HEALTH_CHECK_RESPONSE__INIT;
 
 	m.status = status;
 	return grpc__health__v1__health_check_response__pack(&m, out);
@@ -58,14 +58,14 @@ static size_t answer_pack(uint8_t out[ANSWER_BYTES], Status status)
 static void on_check(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	Request *q = request_of(call, data, length);
-	uint8_t out[ANSWER_BYTES];
+	uint8_t out[RESPONSE_BYTES];
 
 	if (!q)
 		return;
 	if (q->service[0] != '\0')
 		rp_grpc_call_finish(call, RP_GRPC_NOT_FOUND, "unknown service");
 	else
-		rp_grpc_call_reply(call, out, answer_pack(out, status_of(ctx)));
+		rp_grpc_call_reply(call, out, response_pack(out, status_of(ctx)));
 	grpc__health__v1__health_check_request__free_unpacked(q, NULL);
 }
 
@@ -74,7 +74,7 @@ static void on_watch(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	struct rp_health *h = ctx;
 	Request *q = request_of(call, data, length);
 	Status status = GRPC__HEALTH__V1__HEALTH_CHECK_RESPONSE__SERVING_STATUS__SERVICE_UNKNOWN;
-	uint8_t out[ANSWER_BYTES];
+	uint8_t out[RESPONSE_BYTES];
 
 	if (!q)
 		return;
@@ -92,7 +92,7 @@ static void on_watch(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 		status = status_of(h);
 	}
 	grpc__health__v1__health_check_request__free_unpacked(q, NULL);
-	(void)rp_grpc_call_send(call, out, answer_pack(out, status), 0);
+	(void)rp_grpc_call_send(call, out, response_pack(out, status), 0);
 }
 
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
@@ -111,8 +111,8 @@ static void on_list(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 	Grpc__Health__V1__HealthListResponse__StatusesEntry e =
 		GRPC__HEALTH__V1__HEALTH_LIST_RESPONSE__STATUSES_ENTRY__INIT;
 	Grpc__Health__V1__HealthListResponse__StatusesEntry *list[] = {&e};
-	Answer value = GRPC__HEALTH__V1__HEALTH_CHECK_RESPONSE__INIT;
-	uint8_t out[ANSWER_BYTES];
+	Response value = GRPC__HEALTH__V1__HEALTH_CHECK_RESPONSE__INIT;
+	uint8_t out[RESPONSE_BYTES];
 
 	value.status = status_of(ctx);
 	e.value = &value;
@@ -127,7 +127,7 @@ static const struct rp_grpc_call_ops list_ops = {.on_message = on_list};
 
 void rp_health_set(struct rp_health *h, bool serving)
 {
-	uint8_t out[ANSWER_BYTES];
+	uint8_t out[RESPONSE_BYTES];
 	struct rp_list *n, *t;
 
 	if (h->serving == serving)
@@ -137,7 +137,7 @@ void rp_health_set(struct rp_health *h, bool serving)
 		struct watcher *w = rp_list_entry(n, struct watcher, node);
 		struct rp_grpc_call *call = w->call;
 
-		if (rp_grpc_call_send(call, out, answer_pack(out, status_of(h)), 0) == 0)
+		if (rp_grpc_call_send(call, out, response_pack(out, status_of(h)), 0) == 0)
 			continue;
 		/*
 		 * A watcher that cannot receive the update is disconnected, so that it does not

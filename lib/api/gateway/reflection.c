@@ -39,7 +39,7 @@ enum {
 };
 
 typedef Grpc__Reflection__V1__ServerReflectionRequest Request;
-typedef Grpc__Reflection__V1__ServerReflectionResponse Answer;
+typedef Grpc__Reflection__V1__ServerReflectionResponse Response;
 
 struct rp_reflection {
 	const struct rp_grpc_server *server;
@@ -172,7 +172,7 @@ static void files_add(const struct rp_reflection *r, int file, bool *seen, Proto
 
 /* ---- the service ---- */
 
-static void answer_send(struct rp_grpc_call *call, const Request *q, Answer *a)
+static void send_response(struct rp_grpc_call *call, const Request *q, Response *a)
 {
 	size_t length;
 	uint8_t *data;
@@ -188,30 +188,30 @@ static void answer_send(struct rp_grpc_call *call, const Request *q, Answer *a)
 			call, RP_GRPC_RESOURCE_EXHAUSTED, "reflection: answers are not read");
 }
 
-static void answer_error(struct rp_grpc_call *call, const Request *q, int code, const char *text)
+static void respond_error(struct rp_grpc_call *call, const Request *q, int code, const char *text)
 {
 	Grpc__Reflection__V1__ErrorResponse e = GRPC__REFLECTION__V1__ERROR_RESPONSE__INIT;
-	Answer a = GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__INIT;
+	Response a = GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__INIT;
 
 	e.error_code = code;
 	e.error_message = (char *)text;
 	a.message_response_case =
 		GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__MESSAGE_RESPONSE_ERROR_RESPONSE;
 	a.error_response = &e;
-	answer_send(call, q, &a);
+	send_response(call, q, &a);
 }
 
-static void answer_file(
+static void respond_file(
 	const struct rp_reflection *r, struct rp_grpc_call *call, const Request *q, int file)
 {
 	Grpc__Reflection__V1__FileDescriptorResponse m =
 		GRPC__REFLECTION__V1__FILE_DESCRIPTOR_RESPONSE__INIT;
-	Answer a = GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__INIT;
+	Response a = GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__INIT;
 	ProtobufCBinaryData list[FILES_MAX];
 	bool seen[FILES_MAX] = {0};
 
 	if (file < 0) {
-		answer_error(call, q, RP_GRPC_NOT_FOUND, "not found");
+		respond_error(call, q, RP_GRPC_NOT_FOUND, "not found");
 		return;
 	}
 	m.file_descriptor_proto = list;
@@ -219,7 +219,7 @@ static void answer_file(
 	a.message_response_case =
 		GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__MESSAGE_RESPONSE_FILE_DESCRIPTOR_RESPONSE;
 	a.file_descriptor_response = &m;
-	answer_send(call, q, &a);
+	send_response(call, q, &a);
 }
 
 /* Returns whether the server has registered at least one method of the service. */
@@ -235,13 +235,13 @@ static bool is_served(const struct rp_reflection *r, const ProtobufCServiceDescr
 	return false;
 }
 
-static void answer_services(
+static void respond_services(
 	const struct rp_reflection *r, struct rp_grpc_call *call, const Request *q)
 {
 	Grpc__Reflection__V1__ListServiceResponse m =
 		GRPC__REFLECTION__V1__LIST_SERVICE_RESPONSE__INIT;
 	Grpc__Reflection__V1__ServiceResponse services[SERVICES_MAX], *list[SERVICES_MAX];
-	Answer a = GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__INIT;
+	Response a = GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__INIT;
 
 	m.service = list;
 	for (unsigned i = 0; rp_proto_services[i] && m.n_service < SERVICES_MAX; i++) {
@@ -256,10 +256,10 @@ static void answer_services(
 	a.message_response_case =
 		GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__MESSAGE_RESPONSE_LIST_SERVICES_RESPONSE;
 	a.list_services_response = &m;
-	answer_send(call, q, &a);
+	send_response(call, q, &a);
 }
 
-static void answer_symbol(
+static void respond_symbol(
 	const struct rp_reflection *r, struct rp_grpc_call *call, const Request *q)
 {
 	int file = -1;
@@ -267,58 +267,58 @@ static void answer_symbol(
 	for (unsigned i = 0; file < 0 && i < r->file_count; i++)
 		if (file_has(r->files[i], q->file_containing_symbol))
 			file = (int)i;
-	answer_file(r, call, q, file);
+	respond_file(r, call, q, file);
 }
 
 /*
  * Lists the extension numbers of a type. The list is always empty, because no message has
  * extensions.
  */
-static void answer_numbers(
+static void respond_numbers(
 	const struct rp_reflection *r, struct rp_grpc_call *call, const Request *q)
 {
 	Grpc__Reflection__V1__ExtensionNumberResponse m =
 		GRPC__REFLECTION__V1__EXTENSION_NUMBER_RESPONSE__INIT;
-	Answer a = GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__INIT;
+	Response a = GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__INIT;
 	const char *type = q->all_extension_numbers_of_type;
 	bool known = false;
 
 	for (unsigned i = 0; !known && i < r->file_count; i++)
 		known = file_has(r->files[i], type);
 	if (!known) {
-		answer_error(call, q, RP_GRPC_NOT_FOUND, "not found");
+		respond_error(call, q, RP_GRPC_NOT_FOUND, "not found");
 		return;
 	}
 	m.base_type_name = (char *)type;
 	a.message_response_case =
 		GRPC__REFLECTION__V1__SERVER_REFLECTION_RESPONSE__MESSAGE_RESPONSE_ALL_EXTENSION_NUMBERS_RESPONSE;
 	a.all_extension_numbers_response = &m;
-	answer_send(call, q, &a);
+	send_response(call, q, &a);
 }
 
-static void answer(const struct rp_reflection *r, struct rp_grpc_call *call, const Request *q)
+static void respond(const struct rp_reflection *r, struct rp_grpc_call *call, const Request *q)
 {
 	const char *name;
 
 	switch ((int)q->message_request_case) {
 	case GRPC__REFLECTION__V1__SERVER_REFLECTION_REQUEST__MESSAGE_REQUEST_FILE_BY_FILENAME:
 		name = q->file_by_filename;
-		answer_file(r, call, q, file_of_name(r, name, strlen(name)));
+		respond_file(r, call, q, file_of_name(r, name, strlen(name)));
 		break;
 	case GRPC__REFLECTION__V1__SERVER_REFLECTION_REQUEST__MESSAGE_REQUEST_FILE_CONTAINING_SYMBOL:
-		answer_symbol(r, call, q);
+		respond_symbol(r, call, q);
 		break;
 	case GRPC__REFLECTION__V1__SERVER_REFLECTION_REQUEST__MESSAGE_REQUEST_FILE_CONTAINING_EXTENSION:
-		answer_error(call, q, RP_GRPC_NOT_FOUND, "not found");
+		respond_error(call, q, RP_GRPC_NOT_FOUND, "not found");
 		break;
 	case GRPC__REFLECTION__V1__SERVER_REFLECTION_REQUEST__MESSAGE_REQUEST_ALL_EXTENSION_NUMBERS_OF_TYPE:
-		answer_numbers(r, call, q);
+		respond_numbers(r, call, q);
 		break;
 	case GRPC__REFLECTION__V1__SERVER_REFLECTION_REQUEST__MESSAGE_REQUEST_LIST_SERVICES:
-		answer_services(r, call, q);
+		respond_services(r, call, q);
 		break;
 	default:
-		answer_error(call, q, RP_GRPC_INVALID_ARGUMENT, "the request asks nothing");
+		respond_error(call, q, RP_GRPC_INVALID_ARGUMENT, "the request asks nothing");
 	}
 }
 
@@ -333,7 +333,7 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 			"decode");
 		return;
 	}
-	answer(ctx, call, q);
+	respond(ctx, call, q);
 	grpc__reflection__v1__server_reflection_request__free_unpacked(q, NULL);
 }
 

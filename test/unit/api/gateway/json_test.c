@@ -158,7 +158,7 @@ static void depth(void **state)
 	free(text);
 }
 
-static void answers(void **state)
+static void responses(void **state)
 {
 	Etcdserverpb__ResponseHeader h = ETCDSERVERPB__RESPONSE_HEADER__INIT;
 	Etcdserverpb__StatusResponse m = ETCDSERVERPB__STATUS_RESPONSE__INIT;
@@ -270,7 +270,7 @@ int main(void)
 		cmocka_unit_test(lenient_requests),
 		cmocka_unit_test(bad_requests),
 		cmocka_unit_test(depth),
-		cmocka_unit_test(answers),
+		cmocka_unit_test(responses),
 		cmocka_unit_test(events),
 		cmocka_unit_test(style_with_defaults),
 		cmocka_unit_test(base64),

@@ -10,7 +10,7 @@
 #include "../../base/tls/test_certs.h"
 #include "client_fixture.h"
 
-static void test_lost(void **state)
+static void test_connection_lost(void **state)
 {
 	struct rp_grpc_client_call *call;
 
@@ -19,7 +19,7 @@ static void test_lost(void **state)
 	call = bidi("/t.S/Bidi");
 	got.finished = 0;
 	rp_http_conn_close(rp_grpc_call_conn(seen.call));
-	turn_until(is_lost);
+	run_until(is_lost);
 	assert_int_equal(seen.why, RP_GRPC_CANCEL_LOST);
 	assert_int_equal(seen.conns_closed, 1);
 	assert_int_equal(got.finished, 1);
@@ -31,11 +31,11 @@ static void test_lost(void **state)
 	got.finished = 0;
 	call = rp_grpc_channel_call(channel, "/t.S/Bidi", NULL, 0, RP_NEVER, &client_ops, NULL);
 	assert_int_equal(rp_grpc_client_call_send(call, "x", 1), -EPIPE);
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_int_equal(got.code, RP_GRPC_UNAVAILABLE);
 	call = rp_grpc_channel_call(channel, "/t.S/Bidi", NULL, 0, RP_NEVER, &client_ops, NULL);
 	rp_grpc_client_call_cancel(call);
-	turns(3);
+	run_iterations(3);
 }
 
 /*
@@ -53,7 +53,7 @@ static void test_keepalive(void **state)
 	server_config.http.client_ping_min_ns = 0;
 	start();
 	for (uint64_t end = rp_loop_now_ns(loop) + 300 * RP_NS_PER_MS; rp_loop_now_ns(loop) < end;)
-		turns(1);
+		run_iterations(1);
 	assert_int_equal(got.state, RP_GRPC_CHANNEL_READY); /* The server acknowledges the pings. */
 	rp_grpc_channel_disconnect(channel);
 	assert_int_equal(rp_grpc_channel_state(channel), RP_GRPC_CHANNEL_IDLE);
@@ -62,9 +62,9 @@ static void test_keepalive(void **state)
 	/* The fake server sends SETTINGS and then stays silent. */
 	assert_int_equal(write(fds[1], "\0\0\0\4\0\0\0\0\0", 9), 9);
 	got.state = RP_GRPC_CHANNEL_IDLE;
-	turn_until(is_ready);
+	run_until(is_ready);
 	before = rp_loop_now_ns(loop);
-	turn_until(is_lost);
+	run_until(is_lost);
 	assert_string_equal(got.reason, "keepalive ping not answered");
 	assert_true(rp_loop_now_ns(loop) - before >= 500 * RP_NS_PER_MS);
 	assert_true(rp_loop_now_ns(loop) - before < 5 * RP_NS_PER_S);
@@ -76,10 +76,10 @@ static void test_too_many_pings(void **state)
 {
 	channel_config.ping_interval_ns = 20 * RP_NS_PER_MS;
 	start();
-	turn_until(is_lost);
+	run_until(is_lost);
 	assert_string_equal(got.reason, "grpc: the server is going away: too_many_pings");
 	for (int i = 0; i < 200 && rp_grpc_server_stats(server).conns_open > 0; i++)
-		turns(1);
+		run_iterations(1);
 	assert_int_equal(rp_grpc_server_stats(server).conns_closed_pings, 1);
 }
 
@@ -92,7 +92,7 @@ static void test_server_keepalive(void **state)
 	server_config.http.handshake_timeout_ns = 500 * RP_NS_PER_MS;
 	start();
 	for (uint64_t end = rp_loop_now_ns(loop) + 200 * RP_NS_PER_MS; rp_loop_now_ns(loop) < end;)
-		turns(1);
+		run_iterations(1);
 	assert_int_equal(got.state, RP_GRPC_CHANNEL_READY);
 	assert_int_equal(rp_grpc_server_stats(server).conns_open, 1);
 	/*
@@ -109,7 +109,7 @@ static void test_server_keepalive(void **state)
 						 33),
 				33);
 		for (int j = 0; j < 2000 && rp_grpc_server_stats(server).conns_open > 1; j++)
-			turns(1);
+			run_iterations(1);
 		assert_int_equal(
 			rp_grpc_server_stats(server).conns_closed_timeout, (unsigned)i + 1);
 		close(fds[1]);
@@ -127,7 +127,7 @@ static void test_connect(void **state)
 	channel = rp_grpc_channel_new(loop, address, &channel_config);
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
-	turn_until(is_ready);
+	run_until(is_ready);
 	unary("/t.S/Echo", "hello", 5);
 	assert_int_equal(got.code, RP_GRPC_OK);
 	/* Closing the listener keeps the open connection, but a new attempt is refused. */
@@ -135,11 +135,11 @@ static void test_connect(void **state)
 	unary("/t.S/Echo", "hello", 5);
 	rp_grpc_channel_disconnect(channel);
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
-	turn_until(is_lost);
+	run_until(is_lost);
 	assert_string_equal(got.reason, strerror(ECONNREFUSED));
 	assert_int_equal(rp_grpc_server_listen(server, address, NULL, NULL), 1);
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
-	turn_until(is_ready);
+	run_until(is_ready);
 	unary("/t.S/Echo", "again", 5);
 	assert_int_equal(got.code, RP_GRPC_OK);
 }
@@ -148,13 +148,13 @@ static void test_resolve(void **state)
 {
 	channel = rp_grpc_channel_new(loop, "no-such-name.invalid:1", &channel_config);
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
-	turn_until(is_lost);
+	run_until(is_lost);
 	assert_string_equal(got.reason, "no address for the name");
 	/* Disconnect while the resolver thread is still running. */
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
-	turns(1);
+	run_iterations(1);
 	rp_grpc_channel_disconnect(channel);
-	turns(3);
+	run_iterations(3);
 	assert_null(rp_grpc_channel_new(loop, "nonsense", &channel_config));
 	assert_int_equal(errno, EINVAL);
 	assert_null(rp_grpc_channel_new(loop, "a:b:1", &channel_config));
@@ -169,7 +169,7 @@ static void test_connect_timeout(void **state)
 	channel = rp_grpc_channel_new(loop, "test:1", &channel_config);
 	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, fds), 0);
 	assert_int_equal(rp_grpc_channel_attach(channel, fds[0]), 0);
-	turn_until(is_lost);
+	run_until(is_lost);
 	assert_string_equal(got.reason, "no connection in time");
 	close(fds[1]);
 }
@@ -182,14 +182,14 @@ static void test_drain(void **state)
 	call = bidi("/t.S/Bidi");
 	rp_grpc_server_drain(server, 500 * RP_NS_PER_MS, "etcdserver: server stopped", NULL, NULL);
 	rp_grpc_client_call_send(call, "x", 1);
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_int_equal(seen.messages, 1);
 	expect(RP_GRPC_UNAVAILABLE, "etcdserver: server stopped");
 	assert_int_equal(seen.why, RP_GRPC_CANCEL_STOPPED);
-	turn_until(is_lost);
+	run_until(is_lost);
 	assert_non_null(strstr(got.reason, "going away"));
 	for (int i = 0; i < 2000 && rp_grpc_server_stats(server).conns_open > 0; i++)
-		turns(1);
+		run_iterations(1);
 	assert_int_equal(rp_grpc_server_stats(server).conns_open, 0);
 }
 
@@ -216,11 +216,11 @@ static void test_nested_destroy(void **state)
 		rp_grpc_channel_unary(
 			channel, "/t.S/Echo", NULL, 0, RP_NEVER, "x", 1, nested_done, NULL);
 	for (int i = 0; i < 200 && channel; i++)
-		turns(1);
+		run_iterations(1);
 	assert_null(channel);
 	/* Each call finishes once. Destroying the channel finishes the last five. */
 	assert_int_equal(nested, 10);
-	turns(5);
+	run_iterations(5);
 }
 
 static void destroying_message(
@@ -238,13 +238,13 @@ static void test_destroy_in_message(void **state)
 {
 	start();
 	rp_grpc_channel_call(channel, "/t.S/Bidi", NULL, 0, RP_NEVER, &destroying_ops, NULL);
-	turn_until(is_started);
+	run_until(is_started);
 	for (int i = 0; i < 10; i++)
 		rp_grpc_call_send(seen.call, "x", 1, 0);
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_int_equal(got.messages, 1);
 	assert_int_equal(got.code, RP_GRPC_CANCELLED);
-	turn_until(is_cancelled);
+	run_until(is_cancelled);
 }
 
 static void reconnecting_state(
@@ -269,16 +269,16 @@ static void test_reconnect(void **state)
 	channel = rp_grpc_channel_new(loop, address, &channel_config);
 	rp_grpc_channel_connect(channel);
 	for (unsigned i = 1; i <= 5; i++) {
-		turn_until(is_finished);
+		run_until(is_finished);
 		assert_int_equal(got.code, RP_GRPC_OK);
 		got.finished = seen.starts = 0;
 		(void)bidi("/t.S/Bidi");
 		rp_http_conn_close(rp_grpc_call_conn(seen.call));
-		turn_until(is_finished);
+		run_until(is_finished);
 		assert_int_equal(got.code, RP_GRPC_UNAVAILABLE);
 		got.finished = 0;
 	}
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_int_equal(got.states, 11);
 }
 
@@ -333,7 +333,7 @@ static void test_tls(void **state)
 	listener = rp_grpc_server_listen(server, "127.0.0.1:0", tls, &port);
 	rp_tls_config_unref(tls);
 	tls_connect(port, tls_config(false, &client, &ca));
-	turn_until(is_ready);
+	run_until(is_ready);
 	unary("/t.S/Echo", data, sizeof(data));
 	assert_int_equal(got.code, RP_GRPC_OK);
 	assert_int_equal(got.length, sizeof(data));
@@ -343,7 +343,7 @@ static void test_tls(void **state)
 	for (uint64_t i = 1; i <= 50; i++)
 		assert_int_equal(rp_grpc_call_send(seen.call, data, 10000, i), 0);
 	for (int i = 0; i < 200 && got.messages < 50; i++)
-		turns(1);
+		run_iterations(1);
 	assert_int_equal(got.messages, 50);
 	assert_int_equal(seen.written, 50);
 	(void)call;
@@ -357,14 +357,14 @@ static void test_tls(void **state)
 	unary("/t.S/Echo", "x", 1);
 	assert_int_equal(got.code, RP_GRPC_OK);
 	tls_connect(port, tls_config(false, &client, &ca));
-	turn_until(is_lost);
+	run_until(is_lost);
 	channel_config.server_name = "node.test";
 	tls_connect(port, tls_config(false, &client, &ca));
-	turn_until(is_ready);
+	run_until(is_ready);
 	tls_connect(port, tls_config(false, &stranger, &ca));
-	turn_until(is_lost);
+	run_until(is_lost);
 	tls_connect(port, tls_config(false, &client, &stranger));
-	turn_until(is_lost);
+	run_until(is_lost);
 	assert_int_equal(rp_grpc_server_stats(server).conns_closed_protocol, 0);
 }
 
@@ -372,7 +372,7 @@ int main(void)
 {
 #define T(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 	const struct CMUnitTest tests[] = {
-		T(test_lost),
+		T(test_connection_lost),
 		T(test_keepalive),
 		T(test_too_many_pings),
 		T(test_server_keepalive),

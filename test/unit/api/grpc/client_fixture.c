@@ -15,14 +15,14 @@ struct seen seen;
 
 struct got got;
 
-void turn_until(bool (*cond)(void))
+void run_until(bool (*cond)(void))
 {
 	for (int i = 0; i < 20000 && !cond(); i++)
 		assert_true(rp_loop_run_once(loop, 10 * RP_NS_PER_MS) >= 0);
 	assert_true(cond());
 }
 
-void turns(int n)
+void run_iterations(int n)
 {
 	for (int i = 0; i < n; i++)
 		assert_true(rp_loop_run_once(loop, RP_NS_PER_MS) >= 0);
@@ -86,9 +86,9 @@ static void manual_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, vo
 	seen.call = NULL;
 }
 
-static void manual_room(struct rp_grpc_call *call, void *ctx)
+static void manual_space(struct rp_grpc_call *call, void *ctx)
 {
-	seen.rooms++;
+	seen.spaces++;
 }
 
 static void manual_written(struct rp_grpc_call *call, uint64_t cookie, void *ctx)
@@ -105,7 +105,7 @@ static const struct rp_grpc_call_ops manual_ops = {
 	.on_message = manual_message,
 	.on_half_close = manual_half_close,
 	.on_cancel = manual_cancel,
-	.on_space = manual_room,
+	.on_space = manual_space,
 	.on_written = manual_written,
 };
 static const struct rp_grpc_method methods[] = {
@@ -155,9 +155,9 @@ static void on_message(
 	got.bytes += length;
 }
 
-static void on_client_room(struct rp_grpc_client_call *call, void *ctx)
+static void on_client_space(struct rp_grpc_client_call *call, void *ctx)
 {
-	got.rooms++;
+	got.spaces++;
 }
 
 void on_finish(
@@ -167,7 +167,7 @@ void on_finish(
 }
 
 const struct rp_grpc_client_ops client_ops = {
-	.on_message = on_message, .on_space = on_client_room, .on_finish = on_finish};
+	.on_message = on_message, .on_space = on_client_space, .on_finish = on_finish};
 
 /* ---- setup ---- */
 
@@ -202,7 +202,7 @@ void start(void)
 	channel = rp_grpc_channel_new(loop, "test:1", &channel_config);
 	assert_non_null(channel);
 	assert_int_equal(rp_grpc_channel_attach(channel, fds[1]), 0);
-	turn_until(is_ready);
+	run_until(is_ready);
 }
 
 int teardown(void **state)
@@ -223,7 +223,7 @@ void unary(const char *path, const void *data, size_t length)
 	assert_non_null(rp_grpc_channel_unary(
 		channel, path, NULL, 0, RP_NEVER, data, length, on_done, NULL));
 	assert_int_equal(got.finished, 0);
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_int_equal(got.finished, 1);
 }
 
@@ -239,6 +239,6 @@ struct rp_grpc_client_call *bidi(const char *path)
 		rp_grpc_channel_call(channel, path, NULL, 0, RP_NEVER, &client_ops, NULL);
 
 	assert_non_null(call);
-	turn_until(is_started);
+	run_until(is_started);
 	return call;
 }

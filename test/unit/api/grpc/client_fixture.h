@@ -33,7 +33,7 @@ extern struct rp_grpc_channel_config channel_config;
 /* The events on the server side. */
 struct seen {
 	struct rp_grpc_call *call; /* The most recent call of a manual method. */
-	unsigned starts, messages, half_closes, cancels, rooms, conns_closed;
+	unsigned starts, messages, half_closes, cancels, spaces, conns_closed;
 	enum rp_grpc_cancel why;
 	size_t bytes;
 	uint64_t written;
@@ -46,7 +46,7 @@ struct got {
 	enum rp_grpc_channel_state state;
 	unsigned states;
 	char reason[200];
-	unsigned finished, messages, rooms;
+	unsigned finished, messages, spaces;
 	enum rp_grpc_code code;
 	char message[256];
 	uint8_t *data;
@@ -70,10 +70,10 @@ void start_server(void);
 void start(void);
 
 /** Runs the loop until `cond` is true, and fails the test if that takes too long. */
-void turn_until(bool (*cond)(void));
+void run_until(bool (*cond)(void));
 
 /** Runs `n` loop iterations. */
-void turns(int n);
+void run_iterations(int n);
 
 /** Returns whether the channel has reported READY. */
 bool is_ready(void);

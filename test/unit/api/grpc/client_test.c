@@ -24,7 +24,7 @@ static void test_unary(void **state)
 	}
 	got.finished = 0;
 	rp_grpc_channel_unary(channel, "/t.S/Echo", &token, 1, RP_NEVER, "x", 1, on_done, NULL);
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_string_equal(seen.text, "secret");
 	free(data);
 	assert_int_equal(rp_grpc_server_stats(server).request_buffer_bytes, 0);
@@ -52,7 +52,7 @@ static void test_errors(void **state)
 	free(data);
 }
 
-static void test_small_limit(void **state)
+static void test_method_size_limit(void **state)
 {
 	struct rp_grpc_client_call *call;
 	uint8_t data[1001] = {0};
@@ -61,7 +61,7 @@ static void test_small_limit(void **state)
 	call = bidi("/t.S/Small");
 	assert_int_equal(rp_grpc_client_call_send(call, data, 1000), 0);
 	assert_int_equal(rp_grpc_client_call_send(call, data, 1001), 0);
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_int_equal(seen.messages, 1);
 	expect(RP_GRPC_RESOURCE_EXHAUSTED,
 		"grpc: received message larger than max (1001 vs. 1000)");
@@ -70,7 +70,7 @@ static void test_small_limit(void **state)
 }
 
 /* The client rejects a response that exceeds its own size limit. */
-static void test_answer_limit(void **state)
+static void test_client_size_limit(void **state)
 {
 	uint8_t data[2000] = {0};
 
@@ -83,28 +83,28 @@ static void test_answer_limit(void **state)
 	assert_int_equal(got.code, RP_GRPC_OK);
 }
 
-static void test_late_answer(void **state)
+static void test_deferred_response(void **state)
 {
 	start();
 	rp_grpc_channel_unary(channel, "/t.S/Unary", NULL, 0, RP_NEVER, "ask", 3, on_done, NULL);
-	turn_until(is_started);
-	turns(5);
+	run_until(is_started);
+	run_iterations(5);
 	assert_int_equal(got.finished, 0);
 	assert_int_equal(seen.messages, 1);
 	assert_true(rp_grpc_call_deadline_ns(seen.call) == RP_NEVER);
 	rp_grpc_call_set_user(seen.call, &got);
 	assert_ptr_equal(rp_grpc_call_user(seen.call), &got);
 	rp_grpc_call_reply(seen.call, "late", 4);
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_int_equal(got.code, RP_GRPC_OK);
 	assert_memory_equal(got.data, "late", 4);
 	assert_int_equal(seen.cancels, 0);
 	/* A unary call that ends with OK but without a message is an error. */
 	got.finished = seen.starts = 0;
 	rp_grpc_channel_unary(channel, "/t.S/Unary", NULL, 0, RP_NEVER, "ask", 3, on_done, NULL);
-	turn_until(is_started);
+	run_until(is_started);
 	rp_grpc_call_finish(seen.call, RP_GRPC_OK, NULL);
-	turn_until(is_finished);
+	run_until(is_finished);
 	expect(RP_GRPC_INTERNAL, "grpc: the server sent no message");
 }
 
@@ -113,9 +113,9 @@ static void test_deadline(void **state)
 	start();
 	rp_grpc_channel_unary(channel, "/t.S/Unary", NULL, 0,
 		rp_loop_now_ns(loop) + 30 * RP_NS_PER_MS, "ask", 3, on_done, NULL);
-	turn_until(is_finished);
+	run_until(is_finished);
 	expect(RP_GRPC_DEADLINE_EXCEEDED, "context deadline exceeded");
-	turn_until(is_cancelled);
+	run_until(is_cancelled);
 	assert_true(seen.why == RP_GRPC_CANCEL_DEADLINE || seen.why == RP_GRPC_CANCEL_RESET);
 	assert_int_equal(seen.cancels, 1);
 	unary("/t.S/Echo", "x", 1);
@@ -129,7 +129,7 @@ static void test_cancel(void **state)
 	start();
 	call = bidi("/t.S/Bidi");
 	rp_grpc_client_call_cancel(call);
-	turn_until(is_cancelled);
+	run_until(is_cancelled);
 	assert_int_equal(seen.why, RP_GRPC_CANCEL_RESET);
 	/* Cancel before the request has been sent. */
 	call = rp_grpc_channel_call(channel, "/t.S/Bidi", NULL, 0, RP_NEVER, &client_ops, NULL);
@@ -149,17 +149,17 @@ static void test_bidi(void **state)
 		assert_int_equal(rp_grpc_client_call_send(call, "12345", 5), 0);
 	rp_grpc_client_call_half_close(call);
 	assert_int_equal(rp_grpc_client_call_send(call, "x", 1), -EPIPE);
-	turn_until(is_half_closed);
+	run_until(is_half_closed);
 	assert_int_equal(seen.messages, 100);
 	assert_int_equal(seen.bytes, 500);
 	for (uint64_t i = 1; i <= 100; i++)
 		assert_int_equal(rp_grpc_call_send(seen.call, "1234567", 7, i), 0);
-	turns(5);
+	run_iterations(5);
 	assert_int_equal(seen.written, 100);
 	assert_int_equal(got.messages, 100);
 	assert_int_equal(got.bytes, 700);
 	rp_grpc_call_finish(seen.call, RP_GRPC_ABORTED, "enough");
-	turn_until(is_finished);
+	run_until(is_finished);
 	expect(RP_GRPC_ABORTED, "enough");
 }
 
@@ -170,13 +170,13 @@ static void test_batch(void **state)
 
 	start();
 	(void)bidi("/t.S/Bidi");
-	turns(3);
+	run_iterations(3);
 	writes = rp_grpc_server_stats(server).socket_writes;
 	for (uint64_t i = 1; i <= 1000; i++)
 		assert_int_equal(rp_grpc_call_send(seen.call, "12345678901234567890", 20, i), 0);
 	rp_loop_run_once(loop, 0);
 	assert_int_equal(seen.written, 1000);
-	turns(3);
+	run_iterations(3);
 	assert_int_equal(got.messages, 1000);
 	/* The batch needs one write. A SETTINGS or WINDOW_UPDATE frame may need another. */
 	assert_true(rp_grpc_server_stats(server).socket_writes - writes <= 2);
@@ -186,7 +186,7 @@ static void test_batch(void **state)
  * The server finishes while the client is still sending. The client receives the status, and the
  * stream is freed.
  */
-static void test_early_end(void **state)
+static void test_server_finishes_first(void **state)
 {
 	struct rp_grpc_client_call *call;
 
@@ -194,14 +194,14 @@ static void test_early_end(void **state)
 	call = bidi("/t.S/Bidi");
 	rp_grpc_client_call_send(call, "x", 1);
 	rp_grpc_call_finish(seen.call, RP_GRPC_NOT_FOUND, "gone");
-	turn_until(is_finished);
+	run_until(is_finished);
 	expect(RP_GRPC_NOT_FOUND, "gone");
-	turns(5);
+	run_iterations(5);
 	assert_int_equal(rp_grpc_server_stats(server).calls_open, 0);
 }
 
 /* Messages that fit are written at once. When the client stops reading, messages stop fitting. */
-static void test_room(void **state)
+static void test_backpressure(void **state)
 {
 	struct rp_grpc_client_call *call;
 	static uint8_t data[10000];
@@ -210,19 +210,19 @@ static void test_room(void **state)
 
 	start();
 	call = bidi("/t.S/Bidi");
-	turns(3);
+	run_iterations(3);
 	assert_true(rp_grpc_call_space(seen.call) > 100000);
 	rp_grpc_client_call_pause_reading(call);
-	for (int i = 0; i < 2000 && seen.rooms == 0; i++) {
+	for (int i = 0; i < 2000 && seen.spaces == 0; i++) {
 		while (rp_grpc_call_fits(seen.call, sizeof(data))) {
 			assert_int_equal(
 				rp_grpc_call_send(seen.call, data, sizeof(data), ++sent), 0);
 			before = rp_grpc_call_queued_bytes(seen.call);
 			assert_true(before <= 300000);
 		}
-		turns(1);
-		if (seen.rooms > 0)
-			seen.rooms = 0;
+		run_iterations(1);
+		if (seen.spaces > 0)
+			seen.spaces = 0;
 		if (seen.written == sent && !rp_grpc_call_fits(seen.call, sizeof(data)))
 			break;
 	}
@@ -234,20 +234,20 @@ static void test_room(void **state)
 	assert_true(sent * sizeof(data) <= (1u << 20));
 	assert_true(sent * sizeof(data) > (1u << 20) - 3 * sizeof(data));
 	assert_int_equal(got.messages, 0);
-	turns(20);
-	assert_int_equal(seen.rooms, 0);
+	run_iterations(20);
+	assert_int_equal(seen.spaces, 0);
 	assert_false(rp_grpc_call_fits(seen.call, sizeof(data)));
 	rp_grpc_client_call_resume_reading(call);
-	turns(20);
+	run_iterations(20);
 	assert_int_equal(got.messages, sent);
-	assert_int_equal(seen.rooms, 1);
+	assert_int_equal(seen.spaces, 1);
 	assert_true(rp_grpc_call_fits(seen.call, sizeof(data)));
 	/* A message larger than the whole window fits when half of the window is free. */
 	assert_true(rp_grpc_call_fits(seen.call, 10u << 20));
 }
 
 /* A stream whose client does not read leaves space for the other streams of the connection. */
-static void test_room_of_others(void **state)
+static void test_backpressure_is_per_stream(void **state)
 {
 	struct rp_grpc_client_call *call;
 	struct rp_grpc_call *stuck;
@@ -260,18 +260,18 @@ static void test_room_of_others(void **state)
 	while (rp_grpc_call_send(stuck, data, sizeof(data), 0) == 0)
 		;
 	assert_true(rp_grpc_call_queued_bytes(stuck) <= server_config.http.limits.call_out_bytes);
-	turns(20);
+	run_iterations(20);
 	assert_int_equal(rp_grpc_call_space(stuck), 0);
 	seen.starts = 0;
 	(void)bidi("/t.S/Bidi");
-	turns(5);
+	run_iterations(5);
 	assert_true(rp_grpc_call_space(seen.call) > 100000);
 	rp_grpc_client_call_cancel(call);
-	turn_until(is_cancelled);
+	run_until(is_cancelled);
 	assert_int_equal(rp_grpc_server_stats(server).response_buffer_bytes, 0);
 }
 
-static void test_out_bounds(void **state)
+static void test_output_limit(void **state)
 {
 	static uint8_t data[100000];
 	int n = 0;
@@ -283,12 +283,12 @@ static void test_out_bounds(void **state)
 		n++;
 	assert_int_equal(n, 10);
 	assert_int_equal(rp_grpc_call_send(seen.call, data, sizeof(data), 0), -ENOBUFS);
-	turns(20);
+	run_iterations(20);
 	/* A message above the limit is accepted when nothing else is queued. */
 	uint8_t *large = calloc(1, 3u << 20);
 	assert_int_equal(rp_grpc_call_send_take(seen.call, large, 3u << 20, 0), 0);
 	assert_int_equal(rp_grpc_call_send_take(seen.call, calloc(1, 10), 10, 0), -ENOBUFS);
-	turns(50);
+	run_iterations(50);
 	assert_int_equal(got.messages, 11);
 	assert_int_equal(got.bytes, 10 * sizeof(data) + (3u << 20));
 }
@@ -310,7 +310,7 @@ static void test_pause(void **state)
 	for (int i = 0; i < 200; i++) {
 		if (rp_grpc_client_call_send(call, data, sizeof(data)) == 0)
 			n++;
-		turns(1);
+		run_iterations(1);
 	}
 	/* The server buffers one window, and the client buffers `out_bytes_max`. */
 	assert_true(n >= 19 && n <= 22);
@@ -320,12 +320,12 @@ static void test_pause(void **state)
 	unary("/t.S/Echo", "others", 6);
 	rp_grpc_client_call_half_close(call);
 	rp_grpc_call_resume_reading(seen.call);
-	turn_until(is_half_closed);
+	run_until(is_half_closed);
 	assert_int_equal(seen.messages, n);
 	assert_int_equal(seen.bytes, n * sizeof(data));
 	assert_int_equal(rp_grpc_server_stats(server).request_buffer_bytes, 0);
-	turns(3);
-	assert_int_equal(got.rooms, 0); /* A half-closed call receives no on_space(). */
+	run_iterations(3);
+	assert_int_equal(got.spaces, 0); /* A half-closed call receives no on_space(). */
 }
 
 /* Pauses after every message, and resumes at once after every odd message. */
@@ -345,7 +345,7 @@ static const struct rp_grpc_call_ops stepping_ops = {.on_start = manual_start,
 static const struct rp_grpc_method stepping[] = {
 	{"/t.S/Step", RP_GRPC_CLIENT_STREAM, &stepping_ops, &seen}};
 
-static void test_pause_steps(void **state)
+static void test_pause_after_each_message(void **state)
 {
 	struct rp_grpc_client_call *call;
 	uint8_t data[300] = {0};
@@ -359,19 +359,19 @@ static void test_pause_steps(void **state)
 	}
 	rp_grpc_client_call_half_close(call);
 	for (unsigned i = 2; i <= 20; i += 2) {
-		turns(5);
+		run_iterations(5);
 		assert_int_equal(seen.messages, i);
 		assert_int_equal(seen.half_closes, 0);
 		rp_grpc_call_resume_reading(seen.call);
 	}
-	turn_until(is_half_closed);
+	run_until(is_half_closed);
 	rp_grpc_call_reply(seen.call, "ok", 2);
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_int_equal(got.code, RP_GRPC_OK);
 }
 
 /* The stream closes while the paused client still has buffered messages. */
-static void test_detached(void **state)
+static void test_buffered_messages_outlive_stream(void **state)
 {
 	struct rp_grpc_client_call *call;
 
@@ -379,15 +379,15 @@ static void test_detached(void **state)
 	call = bidi("/t.S/Bidi");
 	rp_grpc_client_call_pause_reading(call);
 	rp_grpc_client_call_half_close(call);
-	turn_until(is_half_closed);
+	run_until(is_half_closed);
 	for (int i = 0; i < 10; i++)
 		rp_grpc_call_send(seen.call, "held", 4, 0);
 	rp_grpc_call_finish(seen.call, RP_GRPC_ABORTED, "over");
-	turns(20);
+	run_iterations(20);
 	assert_int_equal(got.messages, 0);
 	assert_int_equal(got.finished, 0);
 	rp_grpc_client_call_resume_reading(call);
-	turn_until(is_finished);
+	run_until(is_finished);
 	assert_int_equal(got.messages, 10);
 	expect(RP_GRPC_ABORTED, "over");
 	/* Repeat the scenario, but cancel instead of resuming. */
@@ -395,12 +395,12 @@ static void test_detached(void **state)
 	call = bidi("/t.S/Bidi");
 	rp_grpc_client_call_pause_reading(call);
 	rp_grpc_client_call_half_close(call);
-	turn_until(is_half_closed);
+	run_until(is_half_closed);
 	rp_grpc_call_send(seen.call, "held", 4, 0);
 	rp_grpc_call_finish(seen.call, RP_GRPC_OK, NULL);
-	turns(20);
+	run_iterations(20);
 	rp_grpc_client_call_cancel(call);
-	turns(5);
+	run_iterations(5);
 	assert_int_equal(got.finished, 1);
 }
 
@@ -418,7 +418,7 @@ static bool is_many(void)
 	return many_ok == 2000;
 }
 
-static void test_many(void **state)
+static void test_concurrent_calls(void **state)
 {
 	server_config.http.limits.streams = 1000;
 	start();
@@ -426,7 +426,7 @@ static void test_many(void **state)
 	for (int i = 0; i < 2000; i++)
 		rp_grpc_channel_unary(
 			channel, "/t.S/Echo", NULL, 0, RP_NEVER, "many", 4, many_done, NULL);
-	turn_until(is_many);
+	run_until(is_many);
 }
 
 int main(void)
@@ -435,21 +435,21 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		T(test_unary),
 		T(test_errors),
-		T(test_small_limit),
-		T(test_answer_limit),
-		T(test_late_answer),
+		T(test_method_size_limit),
+		T(test_client_size_limit),
+		T(test_deferred_response),
 		T(test_deadline),
 		T(test_cancel),
 		T(test_bidi),
 		T(test_batch),
-		T(test_early_end),
-		T(test_room),
-		T(test_room_of_others),
-		T(test_out_bounds),
+		T(test_server_finishes_first),
+		T(test_backpressure),
+		T(test_backpressure_is_per_stream),
+		T(test_output_limit),
 		T(test_pause),
-		T(test_pause_steps),
-		T(test_detached),
-		T(test_many),
+		T(test_pause_after_each_message),
+		T(test_buffered_messages_outlive_stream),
+		T(test_concurrent_calls),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clients of other makes (grpc's C core, curl) against the server: interop.py <echo_server>."""
+"""Test the server with third-party clients (grpcio and curl). Usage: interop.py ECHO_SERVER"""
 import gzip
 import os
 import random
@@ -50,7 +50,7 @@ class Server:
 
 
 class Echo:
-    """The server's methods with plain bytes."""
+    """Stubs for the echo server's methods, whose messages are raw bytes."""
 
     def __init__(self, channel):
         self.channel = channel
@@ -115,7 +115,7 @@ def test_deadline(echo):
     except grpc.RpcError as error:
         assert error.code() == grpc.StatusCode.DEADLINE_EXCEEDED
     assert 0.2 < time.monotonic() - start < 3
-    # The client's reset and our own timer race: either ends the work.
+    # The client's reset races with the server's deadline timer. Either one cancels the call.
     eventually(lambda: sum(map(int, echo.counters(b"").split()[:2])) ==
         sum(map(int, before[:2])) + 1)
 
@@ -157,7 +157,7 @@ def test_many_streams(echo):
 
 
 def test_slow_reader(server, echo):
-    """A stream that nobody reads: bounded memory, and the others go on."""
+    """An unread stream uses bounded memory and does not block other calls."""
     before = server.rss_kib()
     with grpc.insecure_channel(server.target, options=OPTIONS) as channel:
         slow = Echo(channel).down(b"3000 100000")
@@ -267,7 +267,7 @@ def test_gzip():
         expect(lambda: unary(bytes(30 << 20), compression=grpc.Compression.Gzip),
             grpc.StatusCode.RESOURCE_EXHAUSTED,
             "grpc: received message larger than max (2097153 vs. 2097152)")
-        # What was not asked for is not compressed, nor what does not shrink.
+        # A response is compressed only if the client asks for gzip and the data shrinks.
         assert unary(data) == data
         noise = os.urandom(5000)
         assert unary(noise, compression=grpc.Compression.Gzip) == noise
@@ -284,7 +284,7 @@ def test_gzip():
         assert (gzip.decompress(message) if flag else message) == data
         assert b"grpc-accept-encoding: gzip" in head
     stats = server.stop()
-    # Once in full for the call without compression, once for the one that takes none.
+    # Two responses are uncompressed: one call sent no gzip, and one call accepted no gzip.
     assert 2 * len(data) < stats["sent_bytes"] < 2.5 * len(data), stats["sent_bytes"]
 
 
@@ -299,7 +299,7 @@ def test_drain():
         server.drain()
         time.sleep(0.3)
         requests.put(b"two")
-        assert next(stream) == b"two"  # a call in flight goes on
+        assert next(stream) == b"two"  # a call in progress continues
         expect(lambda: next(stream), grpc.StatusCode.UNAVAILABLE, "etcdserver: server stopped")
         requests.end()
     stats = server.stop()

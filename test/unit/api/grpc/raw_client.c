@@ -13,7 +13,7 @@
 
 #include <base/util/assert.h>
 
-#define QUIET_TURNS 6
+#define QUIET_ITERATIONS 6
 
 void raw_put(struct raw_buf *b, const void *data, size_t length)
 {
@@ -223,7 +223,7 @@ static void raw_cut(struct raw_client *c)
 
 void raw_settle(struct raw_client *c)
 {
-	for (int quiet = 0; quiet < QUIET_TURNS; quiet++) {
+	for (int quiet = 0; quiet < QUIET_ITERATIONS; quiet++) {
 		ssize_t n;
 
 		RP_ASSERT(rp_loop_run_once(c->loop, 0) >= 0);

@@ -175,7 +175,7 @@ static void test_bytewise(void **state)
 }
 
 /* Messages are reassembled when they span DATA frames, and split when they share a frame. */
-static void test_borders(void **state)
+static void test_messages_across_frames(void **state)
 {
 	uint8_t body[400];
 	size_t length = 0;
@@ -558,7 +558,7 @@ static void test_floods(void **state)
 }
 
 /* The output for a client that sends many requests and never reads is bounded. */
-static void test_no_reader(void **state)
+static void test_client_never_reads(void **state)
 {
 	static uint8_t body[16000];
 	uint64_t held = 0;
@@ -597,7 +597,7 @@ static void test_no_reader(void **state)
 }
 
 /* The memory for incomplete messages is bounded, regardless of the number of streams. */
-static void test_unfinished(void **state)
+static void test_incomplete_messages_are_bounded(void **state)
 {
 	static uint8_t body[16000];
 	uint64_t most = 0;
@@ -649,7 +649,7 @@ static void test_window_overflow(void **state)
  * Sends an HTTP/1.1 request on a new connection, and checks the start of the response. "" expects
  * no response.
  */
-static void expect_http(const char *request, const char *start_of_answer)
+static void expect_http(const char *request, const char *response_start)
 {
 	char text[4096];
 	size_t length = 0;
@@ -664,9 +664,9 @@ static void expect_http(const char *request, const char *start_of_answer)
 		length += n > 0 ? (size_t)n : 0;
 	}
 	text[length] = 0;
-	if (strncmp(text, start_of_answer, strlen(start_of_answer)) != 0)
+	if (strncmp(text, response_start, strlen(response_start)) != 0)
 		fail_msg("%s\ngave\n%s", request, text);
-	if (start_of_answer[0] == 0)
+	if (response_start[0] == 0)
 		assert_int_equal(length, 0);
 }
 
@@ -738,7 +738,7 @@ int main(void)
 #define T(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 	const struct CMUnitTest tests[] = {
 		T(test_bytewise),
-		T(test_borders),
+		T(test_messages_across_frames),
 		T(test_truncated),
 		T(test_connection_errors),
 		T(test_header_errors),
@@ -749,8 +749,8 @@ int main(void)
 		T(test_conn_limit),
 		T(test_resets),
 		T(test_floods),
-		T(test_no_reader),
-		T(test_unfinished),
+		T(test_client_never_reads),
+		T(test_incomplete_messages_are_bounded),
 		T(test_window_overflow),
 		T(test_http1),
 		T(test_http1_large_head),

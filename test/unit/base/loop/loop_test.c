@@ -108,7 +108,7 @@ static void on_again(void *ctx)
 }
 
 /* A timer that re-arms itself for the past fires once in each iteration. */
-static void test_timer_again(void **state)
+static void test_timer_rearms_itself(void **state)
 {
 	struct again a = {.runs = 0};
 
@@ -306,7 +306,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test_setup_teardown(test_timers, setup, teardown),
-		cmocka_unit_test_setup_teardown(test_timer_again, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_timer_rearms_itself, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_tasks, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_tasks_endless, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_watch_removed, setup, teardown),

@@ -60,7 +60,7 @@ static struct rp_tls_config *make(bool server, const struct test_cert *cert,
 /*
  * Moves at most `piece` bytes of ciphertext between two sessions. Returns whether any byte moved.
  */
-static bool carry(struct rp_tls_session *from, struct rp_tls_session *to, size_t piece)
+static bool transfer(struct rp_tls_session *from, struct rp_tls_session *to, size_t piece)
 {
 	struct rp_span out = rp_tls_pending(from);
 	size_t n = rp_tls_feed(to, out.data, RP_MIN(out.length, piece));
@@ -72,7 +72,7 @@ static bool carry(struct rp_tls_session *from, struct rp_tls_session *to, size_t
 /*
  * Runs the handshake until neither session has output, and stores each session's last read result.
  */
-static void shake(
+static void handshake(
 	struct rp_tls_session *a, struct rp_tls_session *b, size_t piece, ssize_t *ra, ssize_t *rb)
 {
 	uint8_t buf[64];
@@ -80,9 +80,9 @@ static void shake(
 
 	while (moved) {
 		*ra = rp_tls_read(a, buf, sizeof(buf));
-		moved = carry(a, b, piece);
+		moved = transfer(a, b, piece);
 		*rb = rp_tls_read(b, buf, sizeof(buf));
-		moved |= carry(b, a, piece);
+		moved |= transfer(b, a, piece);
 	}
 }
 
@@ -103,7 +103,7 @@ static void pair_open(struct pair *p, struct rp_tls_config *client_config,
 	p->server = rp_tls_session_new(server_config, NULL, (struct rp_span){0});
 	assert_non_null(p->client);
 	assert_non_null(p->server);
-	shake(p->client, p->server, piece, &p->client_result, &p->server_result);
+	handshake(p->client, p->server, piece, &p->client_result, &p->server_result);
 }
 
 static void pair_close(struct pair *p)
@@ -192,7 +192,7 @@ static void test_versions(void **state)
 #define THREAD_PAIRS 12
 
 /* Starts all handshakes before it finishes any, as a shard with many peers does. */
-static void *shake_many(void *failures)
+static void *handshake_many(void *failures)
 {
 	struct rp_tls_config *client_config = make_with_suite(false, NULL);
 	struct rp_tls_config *server_config = make_with_suite(true, NULL);
@@ -206,7 +206,7 @@ static void *shake_many(void *failures)
 		(void)rp_tls_read(client[i], &byte, 1);
 	}
 	for (int i = 0; i < THREAD_PAIRS; i++) {
-		shake(client[i], server[i], 4096, &a, &b);
+		handshake(client[i], server[i], 4096, &a, &b);
 		*(int *)failures += !bindings_agree(client[i], server[i]);
 		rp_tls_session_destroy(client[i]);
 		rp_tls_session_destroy(server[i]);
@@ -223,7 +223,8 @@ static void test_threads(void **state)
 	int failures[THREADS] = {0};
 
 	for (int i = 0; i < THREADS; i++)
-		assert_int_equal(pthread_create(&threads[i], NULL, shake_many, &failures[i]), 0);
+		assert_int_equal(
+			pthread_create(&threads[i], NULL, handshake_many, &failures[i]), 0);
 	for (int i = 0; i < THREADS; i++)
 		pthread_join(threads[i], NULL);
 	for (int i = 0; i < THREADS; i++)
@@ -324,30 +325,31 @@ static void test_bytes(void **state)
 	pair_open(&p, make(false, NULL, &ca, alpn_h2), make(true, &server_cert, NULL, alpn_h2),
 		"node.test", NULL, 4096);
 	for (int round = 0; round < 3000; round++) {
-		int way = (int)rp_rand_below(&rand, 2);
-		struct rp_tls_session *from = way ? p.server : p.client;
-		struct rp_tls_session *to = way ? p.client : p.server;
+		int direction = (int)rp_rand_below(&rand, 2);
+		struct rp_tls_session *from = direction ? p.server : p.client;
+		struct rp_tls_session *to = direction ? p.client : p.server;
 		size_t n = (size_t)rp_rand_below(&rand, rp_rand_below(&rand, 10) ? 500 : 70000);
 		ssize_t got;
 
 		for (size_t i = 0; i < n; i++)
-			buf[i] = (uint8_t)((sent[way] + i) * 31);
+			buf[i] = (uint8_t)((sent[direction] + i) * 31);
 		assert_int_equal(rp_tls_write(from, buf, n), n);
-		sent[way] += n;
+		sent[direction] += n;
 		while (rp_tls_pending(from).length > 0) {
-			(void)carry(from, to, 1 + (size_t)rp_rand_below(&rand, 40000));
+			(void)transfer(from, to, 1 + (size_t)rp_rand_below(&rand, 40000));
 			while ((got = rp_tls_read(to, buf, sizeof(buf))) > 0) {
 				for (ssize_t i = 0; i < got; i++)
 					assert_int_equal(buf[i],
-						(uint8_t)((received[way] + (uint64_t)i) * 31));
-				received[way] += (uint64_t)got;
+						(uint8_t)((received[direction] + (uint64_t)i) *
+							  31));
+				received[direction] += (uint64_t)got;
 			}
 			assert_int_equal(got, -EAGAIN);
 		}
-		assert_int_equal(received[way], sent[way]);
+		assert_int_equal(received[direction], sent[direction]);
 	}
 	rp_tls_close(p.client);
-	(void)carry(p.client, p.server, 4096);
+	(void)transfer(p.client, p.server, 4096);
 	assert_int_equal(rp_tls_read(p.server, buf, sizeof(buf)), 0);
 	assert_int_equal(rp_tls_read(p.server, buf, sizeof(buf)), 0);
 	pair_close(&p);
@@ -414,7 +416,7 @@ static void test_reload(void **state)
 	rp_tls_config_unref(old); /* The session still has its own reference. */
 	p.server_config = make(true, &stranger_cert, NULL, alpn_h2);
 	assert_int_equal(rp_tls_write(p.server, "still", 5), 5);
-	(void)carry(p.server, p.client, 4096);
+	(void)transfer(p.server, p.client, 4096);
 	assert_int_equal(rp_tls_read(p.client, buf, sizeof(buf)), 5);
 	pair_close(&p);
 }

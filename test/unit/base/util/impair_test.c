@@ -27,7 +27,7 @@ static void parses_every_field(void **state)
 	assert_int_equal(s.jitter_ns, 4000);
 }
 
-static void refuses_what_it_does_not_know(void **state)
+static void rejects_invalid_specifications(void **state)
 {
 	static const char *const bad[] = {"drop", "drop=", "drop=2", "drop=-1", "x=1", "drop=nan",
 		"cut=0.5", "delay_us=1e300", "drop=0.1x"};
@@ -41,7 +41,7 @@ static void refuses_what_it_does_not_know(void **state)
 	}
 }
 
-static void same_seed_same_fate(void **state)
+static void same_seed_same_decisions(void **state)
 {
 	struct rp_impair_spec s = {.drop = 0.1, .duplicate = 0.1, .reorder = 0.2, .reorder_ns = 5};
 	struct rp_impair a, b;
@@ -75,8 +75,8 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(parses_every_field),
-		cmocka_unit_test(refuses_what_it_does_not_know),
-		cmocka_unit_test(same_seed_same_fate),
+		cmocka_unit_test(rejects_invalid_specifications),
+		cmocka_unit_test(same_seed_same_decisions),
 		cmocka_unit_test(a_cut_drops_everything),
 	};
 

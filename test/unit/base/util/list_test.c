@@ -38,7 +38,7 @@ static void keeps_order_and_unlinks(void **state)
 }
 
 /* Moves every possible range of a five-node list to the front of a two-node list. */
-static void moves_a_run(void **state)
+static void moves_a_range_to_the_front(void **state)
 {
 	for (unsigned from = 0; from < 5; from++)
 		for (unsigned to = from; to < 5; to++) {
@@ -73,7 +73,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(keeps_order_and_unlinks),
-		cmocka_unit_test(moves_a_run),
+		cmocka_unit_test(moves_a_range_to_the_front),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

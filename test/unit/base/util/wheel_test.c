@@ -46,7 +46,7 @@ static void fires_once_and_not_early(void **state)
 	}
 }
 
-static void taken_out(void **state)
+static void deleted_timer_does_not_fire(void **state)
 {
 	struct rp_wheel_node n;
 
@@ -67,7 +67,7 @@ static void taken_out(void **state)
 }
 
 /* Compares the wheel with a linear search during random operations over a long virtual time. */
-static void like_a_list(void **state)
+static void matches_a_linear_search(void **state)
 {
 	enum { NODES = 200 };
 	static struct rp_wheel_node nodes[NODES];
@@ -109,8 +109,8 @@ int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(fires_once_and_not_early),
-		cmocka_unit_test(taken_out),
-		cmocka_unit_test(like_a_list),
+		cmocka_unit_test(deleted_timer_does_not_fire),
+		cmocka_unit_test(matches_a_linear_search),
 	};
 
 	if (argc > 1)
