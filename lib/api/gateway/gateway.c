@@ -301,7 +301,7 @@ static json_t *next_value(struct gateway_call *g, const char **why)
 	json = json_loadb(g->body, g->body_left,
 		JSON_DISABLE_EOF_CHECK | JSON_DECODE_ANY | JSON_ALLOW_NUL, &error);
 	if (!json) {
-		*why = "json: the body is not JSON";
+		*why = "json: the request body is not valid JSON";
 		return NULL;
 	}
 	g->body += error.position;
@@ -421,7 +421,8 @@ static void on_request(struct rp_http_request *request, void *ctx)
 	else if (strcmp(rp_http_method(request), "POST") != 0)
 		reply_plain(request, 405);
 	else if (!route->method)
-		reply_error(request, false, RP_GRPC_UNIMPLEMENTED, "not served here");
+		reply_error(request, false, RP_GRPC_UNIMPLEMENTED,
+			"this node does not implement the method");
 	else
 		call_open(request, route);
 }

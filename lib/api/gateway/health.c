@@ -145,7 +145,8 @@ void rp_health_set(struct rp_health *h, bool serving)
 		 */
 		rp_list_unlink(&w->node);
 		free(w);
-		rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED, "health: not read");
+		rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED,
+			"health: the client is not reading status updates");
 	}
 }
 

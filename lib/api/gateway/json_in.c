@@ -131,7 +131,7 @@ static bool in_bytes(struct json_in *in, struct rp_gateway_bytes *out,
 		/* protobuf-c uses C strings, so a zero byte would silently truncate the value. */
 		good = strlen(json_string_value(v)) == json_string_length(v);
 		if (!good)
-			in_fail(in, "json: a zero byte in a string");
+			in_fail(in, "json: a string field must not contain a zero byte");
 	} else {
 		good = rp_gateway_unbase64(&inner, json_string_value(v), json_string_length(v));
 		if (!good)

@@ -184,8 +184,8 @@ static void send_response(struct rp_grpc_call *call, const Request *q, Response 
 	RP_ASSERT(data != NULL);
 	protobuf_c_message_pack(&a->base, data);
 	if (rp_grpc_call_send_take(call, data, length, 0) < 0)
-		rp_grpc_call_finish(
-			call, RP_GRPC_RESOURCE_EXHAUSTED, "reflection: answers are not read");
+		rp_grpc_call_finish(call, RP_GRPC_RESOURCE_EXHAUSTED,
+			"reflection: the client is not reading the responses");
 }
 
 static void respond_error(struct rp_grpc_call *call, const Request *q, int code, const char *text)
@@ -318,7 +318,8 @@ static void respond(const struct rp_reflection *r, struct rp_grpc_call *call, co
 		respond_services(r, call, q);
 		break;
 	default:
-		respond_error(call, q, RP_GRPC_INVALID_ARGUMENT, "the request asks nothing");
+		respond_error(call, q, RP_GRPC_INVALID_ARGUMENT,
+			"reflection: the request contains no query");
 	}
 }
 

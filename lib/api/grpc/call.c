@@ -28,7 +28,8 @@
 	}
 
 #define CALL_GZIP_BYTES_MIN 1024
-#define CALL_TEXT_FULL "grpc: too many bytes of answers not read by the client"
+#define CALL_TEXT_FULL \
+	"grpc: too many bytes of responses are waiting on this connection; read the earlier responses, then retry"
 
 static struct rp_grpc_call *call_of(struct http2_exchange *x)
 {
@@ -207,10 +208,11 @@ static void call_on_abort(struct http2_exchange *x, enum http2_abort why)
 	switch (why) {
 	case HTTP2_ABORT_HEADERS_TOO_LARGE:
 		call_refuse(call, 200, RP_GRPC_RESOURCE_EXHAUSTED,
-			"grpc: header list larger than the limit");
+			"grpc: the request headers exceed the size limit; send less metadata");
 		break;
 	case HTTP2_ABORT_UNEXPECTED_HEADERS:
-		call_abort(call, RP_GRPC_INTERNAL, "grpc: headers inside a stream",
+		call_abort(call, RP_GRPC_INTERNAL,
+			"grpc: received a second HEADERS frame that does not end the stream",
 			RP_GRPC_CANCEL_REFUSED);
 		break;
 	case HTTP2_ABORT_MALFORMED:

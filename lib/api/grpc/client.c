@@ -304,7 +304,7 @@ static void channel_open(struct rp_grpc_channel *c, int fd)
 		tls = channel_tls_new(c);
 		if (!tls) {
 			close(fd);
-			channel_lost(c, "no memory for TLS");
+			channel_lost(c, "out of memory for the TLS session");
 			return;
 		}
 	}
@@ -382,7 +382,7 @@ static void channel_on_resolved(void *ctx, const struct http_addr *addrs, int co
 
 	c->resolve = NULL;
 	if (count <= 0) {
-		channel_lost(c, "no address for the name");
+		channel_lost(c, "cannot resolve the host name");
 		return;
 	}
 	memcpy(c->addrs, addrs, (size_t)count * sizeof(*addrs));
@@ -421,11 +421,11 @@ static void channel_on_timer(void *ctx)
 	uint64_t now = rp_loop_now_ns(c->loop);
 
 	if (c->state == RP_GRPC_CHANNEL_CONNECTING) {
-		channel_lost(c, "no connection in time");
+		channel_lost(c, "connection attempt timed out");
 		return;
 	}
 	if (c->ping_sent_ns != 0 && c->io.last_input_ns < c->ping_sent_ns) {
-		channel_lost(c, "keepalive ping not answered");
+		channel_lost(c, "keepalive ping timed out");
 		return;
 	}
 	c->ping_sent_ns = 0;

@@ -211,7 +211,7 @@ void grpc_client_on_message(
 		return;
 	if (compressed) {
 		call_fail(call, RP_GRPC_INTERNAL,
-			"grpc: compressed message, and no encoding was offered");
+			"grpc: the server sent a compressed message, but the client does not accept compression");
 		return;
 	}
 	if (!call->unary) {
@@ -220,12 +220,13 @@ void grpc_client_on_message(
 		return;
 	}
 	if (call->responded) {
-		call_fail(call, RP_GRPC_INTERNAL, "grpc: more than one message in answer");
+		call_fail(call, RP_GRPC_INTERNAL,
+			"grpc: the server sent more than one response to a unary call");
 		return;
 	}
 	call->response = malloc(length + 1);
 	if (!call->response) {
-		call_fail(call, RP_GRPC_RESOURCE_EXHAUSTED, "grpc: no memory for the answer");
+		call_fail(call, RP_GRPC_RESOURCE_EXHAUSTED, "grpc: out of memory for the response");
 		return;
 	}
 	memcpy(call->response, data, length);
@@ -275,7 +276,7 @@ void grpc_client_on_bad_input(struct h2_stream *s, enum h2_input_error why, size
 		break;
 	case H2_INPUT_NO_MEMORY:
 		call_fail(call, RP_GRPC_RESOURCE_EXHAUSTED,
-			"grpc: too many bytes of unfinished answers");
+			"grpc: incomplete responses exceed the memory limit of the channel");
 		break;
 	}
 }
@@ -353,7 +354,7 @@ static int call_submit(struct rp_grpc_client_call *call, const char *path,
 		nv[n++] = call_nv(headers[i].name, headers[i].value);
 	id = nghttp2_submit_request(channel->io.session, NULL, nv, n, &source, &call->stream);
 	if (id == NGHTTP2_ERR_STREAM_ID_NOT_AVAILABLE)
-		http_io_lost(&channel->io, 0, "stream numbers are used up");
+		http_io_lost(&channel->io, 0, "the connection has run out of HTTP/2 stream ids");
 	if (id < 0)
 		return -EPIPE;
 	call->stream.id = id;

@@ -79,5 +79,5 @@ void rp_http_conn_close(struct rp_http_conn *conn)
 	 * input.
 	 */
 	conn->finishing = true;
-	http_io_lost(&conn->io, 0, "closed here");
+	http_io_lost(&conn->io, 0, "closed by the server");
 }

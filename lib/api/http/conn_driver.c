@@ -31,7 +31,7 @@ static void conn_open_http1(struct rp_http_conn *conn)
 {
 	conn->mode = HTTP_CONN_HTTP1;
 	if (http1_open(conn) < 0)
-		http_io_lost(&conn->io, -ENOMEM, "no memory");
+		http_io_lost(&conn->io, -ENOMEM, "out of memory");
 	else
 		rp_loop_timer_in(conn->io.loop, &conn->timer, CONN_HTTP1_IDLE_NS);
 }
@@ -179,7 +179,8 @@ static void conn_lost(struct http_io *io, int error, const char *reason)
 		st->conns_closed_local++;
 	else
 		st->conns_closed_peer++;
-	RP_LOG(RP_LOG_GRPC, RP_LOG_DEBUG, "connection of %s closed: %s", conn->peer, reason);
+	RP_LOG(RP_LOG_GRPC, RP_LOG_DEBUG, "connection from client %s closed: %s", conn->peer,
+		reason);
 	rp_loop_task_post(io->loop, &conn->close_task);
 }
 
@@ -221,7 +222,7 @@ static void conn_on_timer(void *ctx)
 	}
 	if (conn->mode == HTTP_CONN_SNIFF || (conn->mode == HTTP_CONN_HTTP1 && !conn->http1) ||
 		(conn->mode == HTTP_CONN_HTTP1 && !http1_responding(conn))) {
-		http_io_lost(&conn->io, -ETIMEDOUT, "no request in time");
+		http_io_lost(&conn->io, -ETIMEDOUT, "timed out waiting for a request");
 		return;
 	}
 	if (conn->mode == HTTP_CONN_HTTP1) {
@@ -229,7 +230,7 @@ static void conn_on_timer(void *ctx)
 		return;
 	}
 	if (conn->ping_sent_ns != 0 && conn->io.last_input_ns < conn->ping_sent_ns) {
-		http_io_lost(&conn->io, -ETIMEDOUT, "keepalive ping not answered");
+		http_io_lost(&conn->io, -ETIMEDOUT, "keepalive ping timed out");
 		return;
 	}
 	conn->ping_sent_ns = 0;
@@ -257,7 +258,7 @@ static void conn_on_liveness_timer(void *ctx)
 	RP_LOG(RP_LOG_GRPC, RP_LOG_INFO,
 		"client %s has not answered for %u s (keepalive.timeout_s); closing its connection",
 		conn->peer, (unsigned)(timeout_ns / RP_NS_PER_S));
-	http_io_lost(&conn->io, -EHOSTDOWN, "the client's host does not answer");
+	http_io_lost(&conn->io, -EHOSTDOWN, "the client's host does not respond");
 }
 
 static void conn_start_liveness(struct rp_http_conn *conn, int fd)
@@ -318,7 +319,7 @@ int http_conn_new(struct http_server *server, int fd, const struct http_addr *pe
 	server->stats.conns_open++;
 	rp_loop_timer_in(server->loop, &conn->timer, server->config.handshake_timeout_ns);
 	if (http_account_open(conn, peer, trusted) < 0)
-		http_io_lost(&conn->io, -ENOMEM, "no memory");
+		http_io_lost(&conn->io, -ENOMEM, "out of memory");
 	return 0;
 }
 

@@ -504,7 +504,7 @@ void http2_open(struct rp_http_conn *conn)
 	if (conn_session_new(conn) < 0 ||
 		http_io_submit_settings(&conn->io, settings, RP_ARRAY_SIZE(settings),
 			limits->conn_window_bytes) != 0) {
-		http_io_lost(&conn->io, -ENOMEM, "no memory");
+		http_io_lost(&conn->io, -ENOMEM, "out of memory");
 		return;
 	}
 	http2_arm_keepalive(conn);

@@ -75,7 +75,9 @@ static void listener_retry(void *ctx)
  */
 static void listener_pause(struct http_listener *l, int error)
 {
-	RP_LOG(RP_LOG_GRPC, RP_LOG_WARNING, "accept: %s", strerror(error));
+	RP_LOG(RP_LOG_GRPC, RP_LOG_WARNING,
+		"cannot accept a client connection: %s; raise the limit on open files or lower limits.connections",
+		strerror(error));
 	for (unsigned i = 0; i < l->socket_count; i++)
 		rp_loop_fd_modify(&l->sockets[i], 0);
 	rp_loop_timer_in(l->server->loop, &l->retry, LISTENER_RETRY_NS);

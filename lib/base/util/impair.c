@@ -104,7 +104,8 @@ int rp_impair_parse(const char *text, struct rp_impair_spec *spec, char *error, 
 
 	memset(spec, 0, sizeof(*spec));
 	if (strlen(text) >= sizeof(copy)) {
-		snprintf(error, error_size, "longer than %zu bytes", sizeof(copy) - 1);
+		snprintf(error, error_size, "the impairment is longer than %zu bytes",
+			sizeof(copy) - 1);
 		return -EINVAL;
 	}
 	strcpy(copy, text);

@@ -65,7 +65,7 @@ static void test_keepalive(void **state)
 	run_until(is_ready);
 	before = rp_loop_now_ns(loop);
 	run_until(is_lost);
-	assert_string_equal(got.reason, "keepalive ping not answered");
+	assert_string_equal(got.reason, "keepalive ping timed out");
 	assert_true(rp_loop_now_ns(loop) - before >= 500 * RP_NS_PER_MS);
 	assert_true(rp_loop_now_ns(loop) - before < 5 * RP_NS_PER_S);
 	close(fds[1]);
@@ -149,7 +149,7 @@ static void test_resolve(void **state)
 	channel = rp_grpc_channel_new(loop, "no-such-name.invalid:1", &channel_config);
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
 	run_until(is_lost);
-	assert_string_equal(got.reason, "no address for the name");
+	assert_string_equal(got.reason, "cannot resolve the host name");
 	/* Disconnect while the resolver thread is still running. */
 	assert_int_equal(rp_grpc_channel_connect(channel), 0);
 	run_iterations(1);
@@ -170,7 +170,7 @@ static void test_connect_timeout(void **state)
 	assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, fds), 0);
 	assert_int_equal(rp_grpc_channel_attach(channel, fds[0]), 0);
 	run_until(is_lost);
-	assert_string_equal(got.reason, "no connection in time");
+	assert_string_equal(got.reason, "connection attempt timed out");
 	close(fds[1]);
 }
 
