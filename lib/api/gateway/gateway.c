@@ -20,10 +20,10 @@
 #include <api/gateway/json.h>
 
 #define GATEWAY_TYPE "application/json"
-/* The most values in one request body. The parser needs up to 250 bytes for each value. */
+/* A request body may have this many values. The parser needs up to 250 bytes for each value. */
 #define GATEWAY_VALUES_MAX 65536
 
-/* The paths of etcd's gateway, and the gRPC method behind each path. */
+/* This table maps the paths of etcd's gateway to gRPC methods. */
 static const struct {
 	const char *path, *method; /* `path` is relative to a prefix such as "/v3/". */
 } gateway_paths[] = {
@@ -86,7 +86,7 @@ static const char *const gateway_prefixes[] = {"/v3/", "/v3beta/", "/v3alpha/"};
 
 /* The method and message types of one entry of `gateway_paths`. */
 struct gateway_route {
-	const struct rp_grpc_method *method; /* NULL if the server does not have the method. */
+	const struct rp_grpc_method *method; /* This is NULL if the server lacks the method. */
 	const ProtobufCMessageDescriptor *input, *output;
 };
 

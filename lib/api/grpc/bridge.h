@@ -7,10 +7,10 @@
  *
  * 1. In the HTTP handler's on_request(), call rp_grpc_bridge_open().
  * 2. Pass each request message to rp_grpc_bridge_message(), then call rp_grpc_bridge_half_close().
- * While rp_grpc_bridge_paused() is true, wait for resumed().
+ *    While rp_grpc_bridge_paused() is true, wait for resumed().
  * 3. Receive the responses through message(), and the status through finish().
  * 4. Forward the handler's on_cancel(), on_space() and on_written() to the functions of those
- * names.
+ *    names.
  *
  * Any function that calls into the service may trigger finish(), which invalidates the handle.
  *

@@ -7,9 +7,9 @@
  *
  * 1. Create a channel with rp_grpc_channel_new().
  * 2. Call rp_grpc_channel_connect(). on_state() reports READY or LOST. The channel never reconnects
- * by itself.
+ *    by itself.
  * 3. While the channel is READY, start calls with rp_grpc_channel_unary() or
- * rp_grpc_channel_call(). In other states, calls fail with UNAVAILABLE instead of waiting.
+ *    rp_grpc_channel_call(). In other states, calls fail with UNAVAILABLE instead of waiting.
  * 4. Call rp_grpc_channel_destroy().
  *
  * Every call that is not cancelled ends with exactly one on_finish() or `done` callback, which
@@ -36,7 +36,6 @@ struct rp_tls_config;
 	X(READY)                  \
 	X(LOST)
 
-/** Returns the channel's current state. */
 enum rp_grpc_channel_state {
 #define X(name) RP_GRPC_CHANNEL_##name,
 	RP_GRPC_CHANNEL_STATES(X)
@@ -129,6 +128,7 @@ int rp_grpc_channel_attach(struct rp_grpc_channel *channel, int fd);
  * call of on_state().
  */
 void rp_grpc_channel_disconnect(struct rp_grpc_channel *channel);
+/** Returns the channel's current state. */
 enum rp_grpc_channel_state rp_grpc_channel_state(const struct rp_grpc_channel *channel);
 /** Returns the channel's socket, which the channel keeps, or -1 while it has none. */
 int rp_grpc_channel_socket(const struct rp_grpc_channel *channel);

@@ -9,7 +9,7 @@
  * 2. Register services with rp_grpc_server_add_methods() and rp_grpc_server_add_http().
  * 3. Open ports with rp_grpc_server_listen().
  * 4. Handle calls in the callbacks of struct rp_grpc_call_ops. A service responds at once or later
- * with rp_grpc_call_send(), and ends every call with rp_grpc_call_finish().
+ *    with rp_grpc_call_send(), and ends every call with rp_grpc_call_finish().
  * 5. Stop with rp_grpc_server_drain() and rp_grpc_server_destroy().
  *
  * A call's handle is valid from the first callback until rp_grpc_call_finish() or on_cancel()
@@ -159,7 +159,6 @@ struct rp_grpc_server_config {
 	RP_GRPC_SERVER_GAUGES(X)
 /* clang-format on */
 
-/** Returns a snapshot of the server's counters and gauges. */
 struct rp_grpc_server_stats {
 #define X(name, help) uint64_t name;
 	RP_GRPC_SERVER_STATS(X)
@@ -271,6 +270,7 @@ void rp_grpc_server_each_method(const struct rp_grpc_server *server,
 		const struct rp_grpc_method_stats *stats),
 	void *ctx);
 
+/** Returns a snapshot of the server's counters and gauges. */
 struct rp_grpc_server_stats rp_grpc_server_stats(const struct rp_grpc_server *server);
 
 /* ---- calls ---- */

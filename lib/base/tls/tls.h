@@ -9,7 +9,7 @@
  * 2. Create a session for each connection with rp_tls_session_new().
  * 3. Pass received ciphertext to rp_tls_feed(), then call rp_tls_read() until -EAGAIN.
  * 4. Encrypt with rp_tls_write(). Send the bytes of rp_tls_pending() and confirm them with
- * rp_tls_sent(). Reading drives the handshake, so check for pending bytes after reading too.
+ *    rp_tls_sent(). Reading drives the handshake, so check for pending bytes after reading too.
  *
  * To reload certificates, create a new configuration for new sessions. Each open session keeps a
  * reference to its own configuration.

@@ -6,12 +6,12 @@
  * (lib/net/tcp) and kernel sockets (lib/net/ktcp) both implement this interface.
  *
  * 1. dial() starts an outgoing connection. listen() reports incoming connections, which are already
- * established. Each connection is bound to a struct rp_conn_events and a context.
+ *    established. Each connection is bound to a struct rp_conn_events and a context.
  * 2. on_data() passes received bytes as an mbuf chain. Those bytes occupy the receive window until
- * consume() releases them.
+ *    consume() releases them.
  * 3. send() accepts a whole chain or returns -EAGAIN. After -EAGAIN, on_writable() reports space.
  * 4. on_close() is the last event, and the connection is invalid when that callback returns. Events
- * continue after close() until on_close(). No event follows abort().
+ *    continue after close() until on_close(). No event follows abort().
  *
  * All functions and events run on the lcore that owns the transport. `now_ns` is the current time.
  */
