@@ -95,11 +95,13 @@ int ktcp_send(struct rp_conn *conn, struct rte_mbuf *chain, uint64_t now_ns);
  */
 uint32_t ktcp_send_space(const struct rp_conn *conn);
 
-/** Implements piece(): returns 0, because the kernel copies the data and prefers no mbuf size. */
-uint32_t ktcp_piece(const struct rp_conn *conn);
+/** Implements segment_bytes(): returns 0, because the kernel copies the data and prefers no mbuf
+ * size. */
+uint32_t ktcp_segment_bytes(const struct rp_conn *conn);
 
-/** Implements ends(): copies the connection's local and remote endpoints to the caller. */
-void ktcp_ends(const struct rp_conn *conn, struct rp_endpoint *local, struct rp_endpoint *peer);
+/** Implements endpoints(): copies the connection's local and remote endpoints to the caller. */
+void ktcp_endpoints(
+	const struct rp_conn *conn, struct rp_endpoint *local, struct rp_endpoint *peer);
 
 /**
  * Implements consume(): releases `bytes` of the receive limit, and resumes reading when half is

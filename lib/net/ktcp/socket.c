@@ -181,12 +181,12 @@ uint32_t ktcp_send_space(const struct rp_conn *conn)
 	return c->state == KTCP_OPEN && c->tx_bytes < max ? max - c->tx_bytes : 0;
 }
 
-uint32_t ktcp_piece(const struct rp_conn *conn)
+uint32_t ktcp_segment_bytes(const struct rp_conn *conn)
 {
 	return 0;
 }
 
-void ktcp_ends(const struct rp_conn *conn, struct rp_endpoint *local, struct rp_endpoint *peer)
+void ktcp_endpoints(const struct rp_conn *conn, struct rp_endpoint *local, struct rp_endpoint *peer)
 {
 	const struct ktcp_conn *c = conn_of(conn);
 

@@ -120,7 +120,7 @@ static uint32_t api_send_space(const struct rp_conn *conn)
 	return c->state == TCPS_CLOSED || c->flags & TCPF_FIN_QUEUED ? 0 : send_space(c);
 }
 
-static uint32_t api_piece(const struct rp_conn *conn)
+static uint32_t api_segment_bytes(const struct rp_conn *conn)
 {
 	return tcp_conn_of(conn)->mss;
 }
@@ -171,7 +171,7 @@ static int api_send(struct rp_conn *conn, struct rte_mbuf *chain, uint64_t now_n
 	return 0;
 }
 
-static void api_ends(
+static void api_endpoints(
 	const struct rp_conn *conn, struct rp_endpoint *local, struct rp_endpoint *peer)
 {
 	const struct tcp_conn *c = tcp_conn_of(conn);
@@ -244,8 +244,8 @@ static const struct rp_transport_ops api_ops = {
 	.listen = api_listen,
 	.send = api_send,
 	.send_space = api_send_space,
-	.segment_bytes = api_piece,
-	.endpoints = api_ends,
+	.segment_bytes = api_segment_bytes,
+	.endpoints = api_endpoints,
 	.consume = api_consume,
 	.close = api_close,
 	.abort = api_abort,
