@@ -322,7 +322,7 @@ static bool send_next_request(struct gateway_call *g)
 		return false;
 	}
 	/*
-	 * As in etcd, an empty body is one empty request, except that a bidirectional call gets no
+	 * An empty body is one empty request, as in etcd. A bidirectional call then gets no
 	 * message.
 	 */
 	if (!json && (!g->first || g->route->method->kind == RP_GRPC_BIDI))

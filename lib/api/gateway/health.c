@@ -18,7 +18,7 @@ typedef Grpc__Health__V1__HealthCheckRequest Request;
 typedef Grpc__Health__V1__HealthCheckResponse Response;
 typedef Grpc__Health__V1__HealthCheckResponse__ServingStatus Status;
 
-/* One open Watch call for the service "". */
+/* An open Watch call for the service "". */
 struct watcher {
 	struct rp_list node;
 	struct rp_grpc_call *call;
