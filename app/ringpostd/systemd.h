@@ -30,7 +30,7 @@ struct rp_control_events systemd_events(struct systemd *s);
 /** Starts to feed the watchdog, if systemd asks for that. `node` is borrowed. */
 void systemd_start(struct systemd *s, struct rp_node *node);
 
-/** Stops feeding the watchdog. Call it before rp_node_destroy(). */
+/** Stops feeding the watchdog. Call this function before rp_node_destroy(). */
 void systemd_stop(struct systemd *s);
 
 /** Shows `error` in `systemctl status` as the reason why the node did not start. */

@@ -53,7 +53,7 @@ struct rp_admin_reload {
 	struct rp_conf_changes changes;
 };
 
-/** What the service needs from the control thread. Every callback receives config.ctx. */
+/** The operations that the service needs. Every callback receives config.ctx. */
 struct rp_admin_ops {
 	/** Schedules a run of the broker, after the service has given the broker work. */
 	void (*kick)(void *ctx);
@@ -90,7 +90,7 @@ struct rp_admin_ops {
 struct rp_admin_config {
 	const struct rp_admin_ops *ops;
 	void *ctx;
-	const struct rp_conf *conf; /**< borrowed until rp_admin_set_conf() replaces it */
+	const struct rp_conf *conf; /**< borrowed until rp_admin_set_conf() is called */
 	struct rp_loop *loop;
 	struct rp_grpc_server *server;
 	struct rp_etcd *etcd; /**< checks the credentials of callers */
@@ -112,7 +112,7 @@ struct rp_admin_config {
  * Creates the service and registers its methods with config->server.
  *
  * @param config Copied.
- * @param admin Receives the service, even on failure: the server may already refer to it.
+ * @param admin Receives the service, even on failure: the server may already refer to the service.
  * @return 0 or -errno.
  */
 int rp_admin_create(const struct rp_admin_config *config, struct rp_admin **admin);

@@ -39,7 +39,7 @@ struct rp_admin {
 	struct rp_list clears;	       /**< calls of Clear and Cancel that wait for their shard */
 };
 
-/** Schedules a run of the broker. Call it after giving the broker work. */
+/** Schedules a run of the broker. Call this function after giving the broker work. */
 static inline void admin_kick(struct rp_admin *admin)
 {
 	admin->ops->kick(admin->ctx);

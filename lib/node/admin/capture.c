@@ -52,7 +52,7 @@ struct admin_capture {
 	struct rp_grpc_call *call;  /**< NULL once the call has ended */
 	struct rp_etcd_login login; /**< the caller, who is checked again while the capture runs */
 	struct rp_tap_config tap;   /**< the filter, which the shards read */
-	struct rp_tap_counters *counters; /**< one for each port; the shards write them */
+	struct rp_tap_counters *counters; /**< one for each port; written by the shards */
 	/** a circular buffer with one slot for each block of the pool */
 	struct rte_mbuf **blocks;
 	uint32_t block_first, block_count;

@@ -2,7 +2,7 @@
 
 /*
  * Admin.Config returns the configuration in force, with secrets hidden. Admin.Reload reloads the
- * configuration and reports what has changed.
+ * configuration and reports the changes.
  */
 
 #include <stdio.h>

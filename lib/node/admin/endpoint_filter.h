@@ -3,7 +3,7 @@
 
 /*
  * Endpoint filters. An operator gives an address, with or without a port, to select TCP connections
- * or captured packets. The functions are pure, so any thread may call them.
+ * or captured packets. The functions are pure, so any thread may call these functions.
  */
 
 #include <stdbool.h>

@@ -15,8 +15,8 @@
 /** The change in progress. The service applies one change at a time. */
 struct admin_impair {
 	struct rp_impair_spec spec; /**< the shards read this until they have responded */
-	uint32_t shards_pending; /**< shards that have not responded; 0 if no change is in progress
-				  */
+	/** shards that have not responded; 0 if no change is in progress */
+	uint32_t shards_pending;
 	struct rp_grpc_call *call; /**< NULL if the call has been cancelled or has failed */
 };
 

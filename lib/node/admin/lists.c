@@ -82,7 +82,9 @@ static void times_free(Ringpost__V1__TimesBucket **list)
 	free(list);
 }
 
-/* Adds all counters and histograms of the page's only queue. Free them with counters_free(). */
+/*
+ * Adds all counters and histograms of the page's only queue. Free the arrays with counters_free().
+ */
 static void counters_fill(Ringpost__V1__QueueView *x, const struct rp_engine_view *v)
 {
 	const struct rp_queue_counters *c = &v->rows[0].queue.counters;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The Admin methods for the messages of one queue. Admin.Messages lists them. Admin.Clear purges
- * them or replays dead letters. Admin.Cancel cancels jobs. Listing, purging and replaying work only
- * on the queue's dispatcher.
+ * The Admin methods for the messages of one queue. Admin.Messages lists the messages. Admin.Clear
+ * purges messages or replays dead letters. Admin.Cancel cancels jobs. Listing, purging and
+ * replaying work only on the queue's dispatcher.
  */
 
 #include <errno.h>

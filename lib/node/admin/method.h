@@ -2,11 +2,12 @@
 #pragma once
 
 /*
- * What every Admin method uses: registration, the access check, and helpers for responses.
+ * The parts that every Admin method uses: registration, the access check, and helpers for
+ * responses.
  *
- * A file that implements methods lists them in a table and passes the table to admin_add_methods().
- * An interceptor then checks the caller before any handler runs, so a method cannot forget the
- * check. All functions run on the control thread.
+ * A file that implements methods lists the methods in a table and passes the table to
+ * admin_add_methods(). An interceptor then checks the caller before any handler runs, so a method
+ * cannot forget the check. All functions run on the control thread.
  */
 
 #include <protobuf-c/protobuf-c.h>
@@ -69,16 +70,18 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
  * admin_on_cancel().
  *
  * @param args Copied into the request; may be NULL.
- * @param reply Responds to the call. It is not called if the client cancels first.
+ * @param reply Responds to the call. The function is not called if the client cancels first.
  */
 void admin_defer(struct rp_admin *admin, struct rp_grpc_call *call, const struct admin_args *args,
 	admin_reply_fn reply);
 
-/** Frees the deferred request of a cancelled call, if there is one. Use it as a method's on_cancel.
+/**
+ * Frees the deferred request of a cancelled call, if there is one. Use this function as a method's
+ * on_cancel.
  */
 void admin_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
 
-/** Serializes `message`, sends it as the response and completes the call. */
+/** Sends `message` as the response and completes the call. */
 void admin_reply(struct rp_grpc_call *call, const ProtobufCMessage *message);
 
 /** Fails the call and returns true if `message`, the result of unpacking the request, is NULL. */

@@ -5,7 +5,7 @@
  * Paging for the methods that list a shard's table.
  *
  * A response contains one page from one shard, and a cursor. The client repeats the call with that
- * cursor until it has seen every page of every shard. All functions run on the control thread.
+ * cursor until no shard has a further page. All functions run on the control thread.
  */
 
 #include <ringpost/v1/admin.pb-c.h>

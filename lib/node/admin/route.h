@@ -15,7 +15,8 @@ struct Ringpost__V1__RoutePlace;
 struct admin_place;
 
 /**
- * Allocates an array of RP_PEERS_MAX places, and aborts if memory runs out. Release it with free().
+ * Allocates an array of RP_PEERS_MAX places, and aborts if memory runs out. Release the array with
+ * free().
  */
 struct admin_place *admin_places_new(void);
 
@@ -34,6 +35,8 @@ struct Ringpost__V1__RoutePlace *admin_place_init(
 void admin_place_hop(struct Ringpost__V1__RoutePlace *place, const char *step, uint64_t from,
 	uint64_t to, const char *way);
 
-/** Returns the value of the key /q/{name}, or an empty span. It is valid until the store changes.
+/**
+ * Returns the value of the key /q/{name}, or an empty span. The span is valid until the store
+ * changes.
  */
 struct rp_span admin_dispatcher_record(struct rp_kv *kv, struct rp_span name);

@@ -20,8 +20,8 @@
 
 /** Selects one page of a table of one shard. */
 struct rp_snapshot_query {
-	bool wanted; /**< false if the caller needs only counters; the other fields are then ignored
-		      */
+	/** false if the caller needs only counters; the other fields are then ignored */
+	bool wanted;
 	enum rp_engine_view_kind kind;
 	bool exact; /**< `name` is a whole queue name, not a prefix */
 	uint32_t shard;
@@ -73,7 +73,8 @@ void rp_snapshots_fini(struct rp_snapshots *s);
 struct rp_snapshot_wait *rp_snapshots_add(struct rp_snapshots *s,
 	const struct rp_snapshot_query *query, void (*done)(void *arg), void *arg);
 
-/** Starts a round unless one is in progress. If no shard can be asked, calls the waiters at once.
+/**
+ * Starts a round unless one is in progress. If no shard can be asked, calls the waiters at once.
  */
 void rp_snapshots_start(struct rp_snapshots *s);
 

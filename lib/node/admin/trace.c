@@ -2,7 +2,7 @@
 
 /*
  * Admin.Trace: returns the timeline of a message, step by step. The queue's dispatcher records the
- * steps (queue/trace.h), and this file copies them into the response.
+ * steps (queue/trace.h), and this file copies the steps into the response.
  */
 
 #include <stdio.h>

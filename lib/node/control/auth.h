@@ -19,16 +19,23 @@
 int control_auth_load(const struct rp_conf *conf, char password[RP_CONF_PASSWORD_BYTES_MAX + 1],
 	struct rp_conf_report *report);
 
-/** Sets root's password to the result of control_auth_load(), and records a new one in `changes`.
+/**
+ * Sets root's password to the result of control_auth_load(), and records a new one in `changes`.
  */
 void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const char *password,
 	struct rp_conf_changes *changes);
 
-/** Returns a static text that explains why the node must not dial a peer, or NULL if it may. */
+/**
+ * Returns a static text that explains why the node must not dial a peer, or NULL if that is
+ * allowed.
+ */
 const char *control_auth_dial_refusal(
 	const struct rp_control *ctl, const struct rp_conf_endpoint *peer);
 
-/** Returns a static text that explains why the node must not accept a peer, or NULL if it may. */
+/**
+ * Returns a static text that explains why the node must not accept a peer, or NULL if that is
+ * allowed.
+ */
 const char *control_auth_prove_refusal(
 	const struct rp_control *ctl, const struct rp_etcd_peer_prove *prove);
 

@@ -15,20 +15,23 @@
 /** The state of the component. The broker itself is in struct rp_control. */
 struct control_broker_host {
 	struct rp_loop_task task; /**< runs the broker and the etcd services; see control_kick() */
-	struct rp_loop_timer timer; /**< runs them at their next deadline */
+	struct rp_loop_timer timer; /**< triggers the next run at the earliest deadline */
 	uint64_t timer_ns;	    /**< the loop time for which `timer` is set */
 };
 
-/** Passes one burst of messages from the shards' rings to the broker. Returns false if none came.
+/**
+ * Passes one burst of messages from the shards' rings to the broker. Returns false if none came.
  */
 bool control_broker_host_receive(struct rp_control *ctl);
 
 /**
  * Runs the work that event handlers have left for the etcd services and the key-value store. Call
- * it after every loop iteration that handled an event, because that work has no event of its own.
+ * this function after every loop iteration that handled an event, because that work has no event of
+ * its own.
  */
 void control_broker_host_after_events(struct rp_control *ctl);
 
-/** Creates and destroys the broker, and publishes changes of name, zone and drain state to peers.
+/**
+ * Creates and destroys the broker, and publishes changes of name, zone and drain state to peers.
  */
 extern const struct control_component control_broker_host_component;

@@ -28,7 +28,8 @@ struct control_component {
 	const char *name; /**< for error messages */
 	/** Starts the component. Returns 0, or -errno with an optional message in `error`. */
 	int (*init)(struct rp_control *ctl, struct control_error *error);
-	/** Applies a validated configuration, and cannot fail. ctl->conf is still the previous one.
+	/**
+	 * Applies a validated configuration, and cannot fail. ctl->conf is still the previous one.
 	 */
 	void (*reload)(struct rp_control *ctl, const struct rp_conf *next);
 	/** Reacts to the start of a drain (`on` is true) or to its cancellation. */

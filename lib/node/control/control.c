@@ -26,7 +26,8 @@
 #include <node/control/sinks.h>
 #include <node/control/telemetry.h>
 
-/* The init, reload and drain hooks run from top to bottom. The fini hooks run from bottom to top.
+/*
+ * The init, reload and drain hooks run from top to bottom. The fini hooks run from bottom to top.
  */
 static const struct control_component *const components[] = {
 	/* Passive state, which the components below use until they have been freed. */
@@ -37,7 +38,7 @@ static const struct control_component *const components[] = {
 	&control_tls_component,
 	&control_proof_component,
 	&control_health_component,
-	/* The broker, and the services on top of it. */
+	/* The broker, and the services on top of the broker. */
 	&control_broker_host_component,
 	&control_services_component,
 	&control_members_component,
@@ -47,8 +48,10 @@ static const struct control_component *const components[] = {
 	&control_admin_backend_component,
 	&control_prometheus_component,
 	&control_telemetry_component,
-	/* The listeners follow the services, so that open calls are cancelled before a service is
-	   freed. */
+	/*
+	 * The listeners follow the services, so that open calls are cancelled before a service is
+	 * freed.
+	 */
 	&control_listeners_component,
 	/* Users of the broker and the services. */
 	&control_peers_component,

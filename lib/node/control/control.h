@@ -3,8 +3,8 @@
 
 /*
  * The control thread. The thread runs the event loop that serves gRPC clients, talks to peers, and
- * runs the broker. It exchanges messages with the shards through rings. component.h describes its
- * parts.
+ * runs the broker. The thread exchanges messages with the shards through rings. component.h
+ * describes its parts.
  *
  *   1. Create the rings, pools and ports, then call rp_control_create(). The shards may start
  *      before or after that call.
@@ -41,7 +41,7 @@ struct rp_control_events {
 	void (*node_state)(void *ctx, uint64_t node, enum rp_node_state state);
 	void (*reconfigured)(void *ctx);
 	void (*reloading)(void *ctx); /**< a reload begins */
-	/** a reload has ended; `applied` is false if it failed */
+	/** a reload has ended; `applied` is false if the reload failed */
 	void (*reloaded)(void *ctx, bool applied);
 	void (*stopping)(void *ctx);
 	void *ctx;
@@ -97,7 +97,8 @@ struct rp_control_link_tls {
  * one thread may use a configuration.
  *
  * @param shards The number of shards.
- * @param tls Receives the configurations. Release them with rp_control_link_tls_free().
+ * @param tls Receives the configurations. Release the configurations with
+ * rp_control_link_tls_free().
  * @return 0, or -errno with a message in `error`. A failure leaves nothing to free.
  */
 int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
@@ -123,7 +124,7 @@ void rp_control_destroy(struct rp_control *ctl);
  */
 int rp_control_listen(struct rp_control *ctl, char *error, size_t error_size);
 
-/** Returns the port of the first client listener. Call it after rp_control_listen(). */
+/** Returns the port of the first client listener. Call this function after rp_control_listen(). */
 uint16_t rp_control_client_port(const struct rp_control *ctl);
 
 /**
@@ -133,18 +134,19 @@ uint16_t rp_control_client_port(const struct rp_control *ctl);
 int rp_control_run(struct rp_control *ctl);
 
 /**
- * Starts a graceful stop (see stop.h). Any thread may call it, and it is safe in a signal handler.
+ * Starts a graceful stop (see stop.h). Any thread may call this function, even from a signal
+ * handler.
  */
 void rp_control_request_stop(struct rp_control *ctl);
 
 /** Returns the event loop, to which the caller may add timers and file descriptors. */
 struct rp_loop *rp_control_loop(struct rp_control *ctl);
 
-/** Returns the gRPC server. An embedding program may add services to it before rp_control_run(). */
+/** Returns the gRPC server. An embedding program may add services before rp_control_run(). */
 struct rp_grpc_server *rp_control_server(struct rp_control *ctl);
 
 /**
  * Returns the number of messages that the control thread stores in memory, and that a stop would
- * lose. Messages in the shards are not included. Call it on the control thread.
+ * lose. Messages in the shards are not included. Call this function on the control thread.
  */
 uint64_t rp_control_messages_in_memory(struct rp_control *ctl);

@@ -3,8 +3,8 @@
 
 /*
  * The state of the control thread: a few objects that all components share, followed by the state
- * of each component. A component's header describes its state, and only that component writes it.
- * All functions run on the control thread.
+ * of each component. A component's header describes its state, and only that component writes that
+ * state. All functions run on the control thread.
  */
 
 #include <stdatomic.h>
@@ -56,7 +56,8 @@ struct rp_control {
 	struct rp_loop_signals signals;
 	void (*wake_fn)(void *ctx); /**< see rp_control_on_wake() */
 	void *wake_ctx;
-	_Atomic bool woken; /**< set by any thread; the event loop clears it and calls wake_fn */
+	_Atomic bool
+		woken; /**< set by any thread; the event loop clears the flag and calls wake_fn */
 
 	/* The state of each component. */
 	struct control_broker_host broker_host;
@@ -92,7 +93,10 @@ static inline struct rp_repl_now control_now(const struct rp_control *ctl)
 	};
 }
 
-/** Schedules a run of the broker in this loop iteration. Call it after giving the broker work. */
+/**
+ * Schedules a run of the broker in this loop iteration. Call this function after giving the broker
+ * work.
+ */
 static inline void control_kick(struct rp_control *ctl)
 {
 	rp_loop_task_post(ctl->loop, &ctl->broker_host.task);

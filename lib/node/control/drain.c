@@ -157,8 +157,10 @@ static int drain_init(struct rp_control *ctl, struct control_error *error)
 static void drain_fini(struct rp_control *ctl)
 {
 	rp_loop_timer_cancel(&ctl->drain.timer);
-	/* If the process is about to exit, the kernel closes the sockets at the true moment of
-	 * exit. */
+	/*
+	 * If the process is about to exit, the kernel closes the sockets at the true moment of
+	 * exit.
+	 */
 	if (!ctl->config.process_exits)
 		exit_waiters_close(&ctl->drain);
 }

@@ -19,7 +19,8 @@
 /** The stages of a drain, in order. A cancellation returns from any stage to CONTROL_DRAIN_OFF. */
 enum control_drain_state {
 	CONTROL_DRAIN_OFF,
-	/** The sinks finish their writes. The queues stay, so that the sinks can send their acks.
+	/**
+	 * The sinks finish their writes. The queues stay, so that the sinks can send their acks.
 	 */
 	CONTROL_DRAIN_FLUSHING_SINKS,
 	/** The shards transfer their queues and evict their consumers. */
@@ -34,9 +35,9 @@ struct control_drain {
 	bool exit;	     /**< stop the node when the drain is complete */
 	uint64_t drained_ns; /**< loop time from which the delay before the exit counts */
 	struct rp_loop_timer timer;
-	int exit_waiters[CONTROL_EXIT_WAITERS_MAX]; /**< sockets of `drain --exit`; a circular
-						       buffer */
-	uint32_t exit_waiter_count;		    /**< the number of sockets ever added */
+	/** sockets of `drain --exit`; a circular buffer */
+	int exit_waiters[CONTROL_EXIT_WAITERS_MAX];
+	uint32_t exit_waiter_count; /**< the number of sockets ever added */
 	bool exit_waiter_unaware; /**< no response has said "drained" since the last waiter came */
 };
 
@@ -45,14 +46,16 @@ struct control_drain {
  *
  * @param exit Stop the node when the drain is complete. Only a cancellation undoes this.
  * @param exit_fd -1, or the socket of a client that waits for the exit. The component takes over
- * the socket and keeps it open, so the client sees the connection close when the node has gone.
+ * the socket and keeps the socket open, so the client sees the connection close when the node has
+ * gone.
  */
 void control_drain_begin(struct rp_control *ctl, bool exit, int exit_fd);
 
 /** Cancels a drain, if one is in progress, and closes the sockets of the waiting clients. */
 void control_drain_cancel(struct rp_control *ctl);
 
-/** Returns the remaining work from the latest snapshots, and notes that a client is being informed.
+/**
+ * Returns the remaining work from the latest snapshots, and notes that a client is being informed.
  */
 struct rp_admin_drain_progress control_drain_report(struct rp_control *ctl);
 

@@ -24,7 +24,8 @@ struct control_etcd_backend {
 #define CONTROL_TEXT_NOT_READY RP_ETCD_TEXT_NOT_READY
 #define CONTROL_TEXT_RESERVED "ringpost: keys under /_ringpost/ are written by the nodes only"
 /**
- * Returns true for a key below /_ringpost/. Only nodes write these keys, and clients may read them.
+ * Returns true for a key below /_ringpost/. Only nodes write these keys, and clients may read the
+ * keys.
  */
 bool control_key_is_reserved(struct rp_span key);
 

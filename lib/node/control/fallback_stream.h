@@ -4,8 +4,8 @@
 /*
  * The client side of the streaming method ringpost.v1.Peer.Deliver, which carries frames to a peer
  * that accepts no links. Each such peer has one stream, which the first frame opens. When the
- * stream ends, its unanswered frames fail and the shards send them again. All functions run on the
- * control thread.
+ * stream ends, its unanswered frames fail and the shards send the frames again. All functions run
+ * on the control thread.
  */
 
 #include <node/control/peers.h>
@@ -20,5 +20,5 @@
  */
 int control_fallback_stream_send(struct control_peer *p, struct rp_span frame, uint64_t token);
 
-/** Cancels the peer's stream, if it has one, and reports its unanswered frames as failed. */
+/** Cancels the peer's stream, if there is a stream, and reports its unanswered frames as failed. */
 void control_fallback_stream_close(struct control_peer *p);

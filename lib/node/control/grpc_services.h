@@ -16,11 +16,13 @@ struct control_services {
 	struct rp_health *health;
 	struct rp_reflection *reflection;
 	struct rp_etcd_peer_backend peer_backend;
-	uint64_t restarts; /**< calls of rp_control_restart(), each of which raises the reported
-			      term */
+	/** calls of rp_control_restart(), each of which raises the reported term */
+	uint64_t restarts;
 };
 
-/** Reports a Raft term that is one higher from now on, as etcd does after an election. Returns it.
+/**
+ * Reports a Raft term that is one higher from now on, as etcd does after an election. Returns the
+ * new term.
  */
 uint64_t control_services_next_term(struct rp_control *ctl);
 

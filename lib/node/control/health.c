@@ -2,7 +2,8 @@
 
 /*
  * Detects the health conditions that health.h lists. Each check reports the faults that exist now.
- * A fault becomes an active condition when consecutive checks have reported it for health.grace_ms.
+ * A fault becomes an active condition when consecutive checks have reported the fault for
+ * health.grace_ms.
  */
 
 #include <errno.h>
@@ -50,7 +51,8 @@ struct control_health {
 	uint32_t active_kind_count;
 	bool fails_readiness;
 
-	/* The link shard fills this snapshot, which leaves out the queues and is therefore cheap.
+	/*
+	 * The link shard fills this snapshot, which leaves out the queues and is therefore cheap.
 	 */
 	struct rp_engine_snapshot snapshot;
 	struct rp_engine_peer_view links[RP_PEERS_MAX];

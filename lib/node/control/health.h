@@ -7,7 +7,7 @@
  * Once a second the control thread checks every port and every peer. A fault that has lasted for
  * health.grace_ms becomes an active condition. The log, `ringpostctl status`, /health, /readyz, the
  * gRPC health service and the metric ringpost_health_condition all report the active conditions.
- * To add a condition, add a row below, detect it in health.c, and add an alert to
+ * To add a condition, add a row below, detect the fault in health.c, and add an alert to
  * tools/grafana/alerts.yml. All functions run on the control thread.
  */
 
@@ -22,7 +22,7 @@ struct rp_metrics;
 
 /*
  * X(name, fails readiness, description). A condition that does not fail readiness makes the node
- * degraded. Anyone can read the description, so it names no address.
+ * degraded. Anyone can read the description, so the description names no address.
  */
 /* clang-format off */
 #define CONTROL_CONDITIONS(X) \
@@ -42,9 +42,12 @@ enum control_condition_kind {
 		CONTROL_CONDITION_COUNT
 };
 
-/** Checks all ports and peers, and logs what has changed. Call it once a second. */
+/** Checks all ports and peers, and logs what has changed. Call this function once a second. */
 void control_health_check(struct rp_control *ctl);
-/** Updates the gRPC health service. Call it when the node becomes ready, drains or stops. */
+
+/**
+ * Updates the gRPC health service. Call this function when the node becomes ready, drains or stops.
+ */
 void control_health_publish(struct rp_control *ctl);
 
 /**
@@ -58,7 +61,7 @@ bool control_health_next(
 	const struct rp_control *ctl, uint32_t *cursor, struct rp_admin_condition *out);
 /** Returns "unhealthy" if a condition fails readiness, "degraded" if any is active, or "ready". */
 const char *control_health_state(const struct rp_control *ctl);
-/** Adds the active kinds of conditions to `status`. They are valid until the next check. */
+/** Adds the active kinds of conditions to `status`. The entries are valid until the next check. */
 void control_health_status(const struct rp_control *ctl, struct rp_etcd_status *status);
 /** Adds one sample of ringpost_health_condition for each kind of condition. */
 void control_health_metrics(const struct rp_control *ctl, struct rp_metrics *m);

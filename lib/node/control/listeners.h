@@ -3,7 +3,7 @@
 
 /*
  * The sockets on which the gRPC server accepts clients, peers and administrators.
- * rp_control_listen() opens them. All functions run on the control thread.
+ * rp_control_listen() opens the sockets. All functions run on the control thread.
  */
 
 #include <stdint.h>
@@ -12,8 +12,8 @@
 
 /** The state of the component. */
 struct control_listeners {
-	int *tls; /**< the numbers of the https listeners, which need new certificates on a change
-		   */
+	/** the numbers of the https listeners, which need new certificates on a change */
+	int *tls;
 	unsigned tls_count;
 	uint16_t client_port; /**< the port of the first client listener */
 };

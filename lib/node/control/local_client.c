@@ -462,7 +462,10 @@ static int on_deliver(void *ctx, uint64_t id, const struct rp_delivery *d)
 
 	if (!k)
 		return -ENOENT;
-	/* Report the message as written first, because the program may ack it in its callback. */
+	/*
+	 * Report the message as written first, because the program may ack the message in its
+	 * callback.
+	 */
 	rp_broker_consumer_written(k->ctl->broker, id, d->message_id);
 	if (d->value_count == 1) {
 		m.value = d->value[0];

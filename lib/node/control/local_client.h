@@ -3,7 +3,7 @@
 
 /*
  * A client inside the process, which uses keys and queues without gRPC. The sinks and the embedding
- * API are built on it, and node/embed/ringpost.h describes the semantics in more detail.
+ * API are built on this client, and node/embed/ringpost.h describes the semantics in more detail.
  *
  * All functions run on the control thread. Spans are borrowed only during the call. Every `done`
  * callback may be NULL.
@@ -38,8 +38,8 @@ struct control_local_client {
 };
 
 /**
- * Reports the outcome of an operation. It is called once, and never from inside the function that
- * started the operation. `status` is a gRPC code.
+ * Reports the outcome of an operation. The callback runs once, and never from inside the function
+ * that started the operation. `status` is a gRPC code.
  */
 typedef void (*rp_control_done_fn)(void *ctx, int status, const char *message, int64_t result);
 
@@ -136,7 +136,7 @@ void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *idx
 
 /**
  * Opens a consumer as rp_control_consume() does, but also accepts ClickHouse queues. Only the sinks
- * may call it.
+ * may call this function.
  */
 struct rp_control_consumer *control_consume_any(struct rp_control *ctl, struct rp_span queue,
 	const uint8_t *uuid, const char *fields, int64_t start_revision,

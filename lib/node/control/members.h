@@ -2,11 +2,11 @@
 #pragma once
 
 /*
- * The member list: the peers that this node knows, and etcd's Cluster service on top of them.
+ * The member list: the peers that this node knows, and etcd's Cluster service on top of that list.
  *
  * Members come from the configuration, from MemberAdd calls of an operator, and from nodes that
  * announce themselves. A member that an operator has removed cannot announce itself until an
- * operator adds it again. All functions run on the control thread.
+ * operator adds the member again. All functions run on the control thread.
  */
 
 #include <api/rpc/backend.h>
@@ -29,18 +29,20 @@ struct control_members {
 	/* The response to the latest call, rebuilt by every call. */
 	struct control_member strings[RP_PEERS_MAX + 1];
 	struct rp_etcd_member list[RP_PEERS_MAX + 1];
-	/** By peer slot, the id that an updated member keeps until it responds at its new URL, or
-	 * 0. */
+	/**
+	 * By peer slot, the id that an updated member keeps until it responds at its new URL, or 0.
+	 */
 	uint64_t ids[RP_PEERS_MAX];
 	char own_url[300]; /**< the peer URL that MemberUpdate gave this node, or "" */
 	char removed[CONTROL_REMOVED_MAX][280]; /**< URLs of removed members; a circular buffer */
 	uint32_t removed_next;
 };
 
-/** Adds the peers that the configuration names. Call it once, at startup. */
+/** Adds the peers that the configuration names. Call this function once, at startup. */
 void control_members_add_configured(struct rp_control *ctl);
 
-/** Sets the callbacks of the Cluster service in `backend`, whose context must be the struct
+/**
+ * Sets the callbacks of the Cluster service in `backend`, whose context must be the struct
  * rp_control.
  */
 void control_members_backend(struct rp_etcd_backend *backend);

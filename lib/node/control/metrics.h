@@ -9,6 +9,8 @@
 #include <node/metrics/metrics.h>
 #include <node/control/component.h>
 
-/** Adds every metric of the node to `m`. Call it from a snapshot callback; see rp_snapshots_wait().
+/**
+ * Adds every metric of the node to `m`. Call this function from a snapshot callback; see
+ * rp_snapshots_wait().
  */
 void control_metrics_collect(struct rp_control *ctl, struct rp_metrics *m);

@@ -27,7 +27,10 @@ uint64_t rp_control_queue_dispatcher(struct rp_control *ctl, struct rp_span queu
  */
 void rp_control_on_wake(struct rp_control *ctl, void (*fn)(void *ctx), void *ctx);
 
-/** Makes the control thread call the function of rp_control_on_wake(). Any thread may call it. */
+/**
+ * Makes the control thread call the function of rp_control_on_wake(). Any thread may call this
+ * function.
+ */
 void rp_control_wake(struct rp_control *ctl);
 
 /**
@@ -40,8 +43,8 @@ bool rp_control_reload(struct rp_control *ctl, char *error, size_t error_size);
 void rp_control_restart(struct rp_control *ctl);
 
 /**
- * Blocks the control thread for `ns` nanoseconds, or until a stop is requested. Tests use it to
- * simulate a stall.
+ * Blocks the control thread for `ns` nanoseconds, or until a stop is requested. Tests use this
+ * function to simulate a stall.
  */
 void rp_control_pause(struct rp_control *ctl, uint64_t ns);
 

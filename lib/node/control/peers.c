@@ -167,8 +167,8 @@ static struct control_peer *connected_peer(struct rp_control *ctl, uint64_t node
 }
 
 /*
- * Reports a completed dial to the broker. The broker may refuse the peer; it then logs the reason
- * once and dials less often.
+ * Reports a completed dial to the broker. The broker may refuse the peer; the broker then logs the
+ * reason once and dials less often.
  */
 static void peer_connected(struct control_peer *p, const uint8_t cluster_uuid[RP_UUID_BYTES])
 {
@@ -397,8 +397,8 @@ static void dial_now(struct control_peer *p)
 }
 
 /*
- * Carries out the requested dials and hangups. They are deferred to this task because the broker
- * requests them from inside its own calls, and must not be reentered.
+ * Carries out the requested dials and hangups. The work is deferred to this task because the broker
+ * makes the requests from inside its own calls, and must not be reentered.
  */
 static void on_peer_task(void *ctx)
 {

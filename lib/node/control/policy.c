@@ -87,7 +87,9 @@ static void queue_policies_use(struct rp_control *ctl, const struct rp_conf *c)
 	rp_broker_set_policies(ctl->broker, policies, c->queues.policies_count);
 }
 
-/* A node that calls before this node has dialed it has no zone yet, and counts as outside. */
+/*
+ * A node that calls before this node has dialed that node has no zone yet, and counts as outside.
+ */
 bool control_policy_same_zone(void *ctx, uint64_t node)
 {
 	const struct rp_control *ctl = ctx;

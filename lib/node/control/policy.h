@@ -11,7 +11,9 @@
 #include <base/util/bytes.h>
 #include <node/control/component.h>
 
-/** Checks the zone of every peer again, and notifies the broker of a change. Call it once a second.
+/**
+ * Checks the zone of every peer again, and notifies the broker of a change. Call this function once
+ * a second.
  */
 void control_policy_check_zones(struct rp_control *ctl);
 

@@ -27,8 +27,9 @@ struct control_prometheus {
 	struct rp_loop_task release; /**< frees the pages once the round's requests are served */
 };
 
-/** Listens on metrics.listen, if that option is set. Returns 0, or -errno with a message in
- * `error`. */
+/**
+ * Listens on metrics.listen, if that option is set. Returns 0, or -errno with a message in `error`.
+ */
 int control_prometheus_listen(struct rp_control *ctl, char *error, size_t error_size);
 
 /** Registers /metrics with the gRPC server. */

@@ -52,7 +52,8 @@ bool control_proof_equal(const uint8_t a[CONTROL_MAC_BYTES], const uint8_t b[CON
 /** Returns true if `node` has dialed this node and authenticated itself. */
 bool control_proof_has_node(const struct rp_control *ctl, uint64_t node);
 
-/** Handles either step of a Prove call; see rp_etcd_peer_backend.prove. `ctx` is the struct
+/**
+ * Handles either step of a Prove call; see rp_etcd_peer_backend.prove. `ctx` is the struct
  * rp_control.
  */
 void control_proof_on_prove(

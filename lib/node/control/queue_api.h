@@ -30,7 +30,8 @@ void control_queue_backend(struct rp_etcd_backend *backend);
 /** Fills in the backend of the job service. The broker must exist. */
 void control_job_backend(struct rp_control *ctl, struct rp_etcd_process_backend *backend);
 
-/** Passes the broker's run_started() event on to the job service. `ctx` is the struct rp_control.
+/**
+ * Passes the broker's run_started() event on to the job service. `ctx` is the struct rp_control.
  */
 void control_run_started(void *ctx, uint64_t run, enum rp_qstatus status, const char *error);
 

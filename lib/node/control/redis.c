@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Runs the Redis backend, and supplies it with the node's configuration and state; see redis.h. */
+/*
+ * Runs the Redis backend, and supplies the backend with the node's configuration and state; see
+ * redis.h.
+ */
 
 #include <errno.h>
 #include <inttypes.h>

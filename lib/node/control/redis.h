@@ -3,8 +3,8 @@
 
 /*
  * The component that runs the Redis backend (connector/redis/queue_backend.h). The component
- * creates the backend from the `store` options, installs it in the broker, and decides from the
- * queue policies which queues it serves. All functions run on the control thread.
+ * creates the backend from the `store` options, installs the backend in the broker, and decides
+ * from the queue policies which queues the backend serves. All functions run on the control thread.
  */
 
 #include <base/util/list.h>

@@ -15,7 +15,7 @@
 /**
  * Reloads the configuration and logs the outcome.
  *
- * @param result Receives the outcome. Free it with control_reload_free().
+ * @param result Receives the outcome. Free the result with control_reload_free().
  */
 void control_reload(struct rp_control *ctl, struct rp_admin_reload *result);
 

@@ -2,7 +2,7 @@
 
 /*
  * Derives the limits of the gRPC server, the shards and the store from the configuration, and
- * applies them on a reload.
+ * applies the limits on a reload.
  */
 
 #include <stdlib.h>
@@ -103,7 +103,7 @@ void control_limits_update_shards(struct rp_control *ctl, const struct rp_conf *
 		.idle_ns = c->queues.idle_s * RP_NS_PER_S,
 		.spin_ns = c->shards.idle_spin_us * RP_NS_PER_US,
 		.unary_fallback = c->deliver.unary_fallback,
-		/* The queues stay here until the sinks have acked what they have written. */
+		/* The queues stay here until the sinks have acked their written rows. */
 		.draining = ctl->drain.state >= CONTROL_DRAIN_TRANSFERRING,
 		.auto_compaction_ns = c->kv.auto_compaction_s * RP_NS_PER_S,
 	};

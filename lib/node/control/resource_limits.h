@@ -9,14 +9,19 @@
 #include <api/grpc/server.h>
 #include <node/control/component.h>
 
-/** Returns the gRPC server's limits. Logs a warning if the open-file limit lowers
- * limits.connections. */
+/**
+ * Returns the gRPC server's limits. Logs a warning if the open-file limit lowers
+ * limits.connections.
+ */
 struct rp_http_limits control_limits_of(const struct rp_conf *conf);
 
 /** Applies the options cors and host_whitelist to a server. */
 void control_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf);
 
-/** Sends the shards their limits, together with the flag that makes them transfer their queues. */
+/**
+ * Sends the shards their limits, together with the flag that makes the shards transfer their
+ * queues.
+ */
 void control_limits_update_shards(struct rp_control *ctl, const struct rp_conf *conf);
 
 /** Applies the limits again on a reload. */

@@ -4,9 +4,9 @@
 /*
  * The cluster secret, with which nodes authenticate each other.
  *
- * The control thread uses the secret on gRPC connections, and the shards use it on links. During a
- * rotation a node also accepts the previous secret. A reload reads both files again. Connections
- * that are already authenticated stay open. All functions run on the control thread.
+ * The control thread uses the secret on gRPC connections, and the shards use the secret on links.
+ * During a rotation a node also accepts the previous secret. A reload reads both files again.
+ * Connections that are already authenticated stay open. All functions run on the control thread.
  */
 
 #include <node/conf/conf.h>

@@ -8,7 +8,7 @@
  *   dispatcher delivers such a queue only to its own sink, and a dispatcher without a sink
  *   transfers the queue.
  * - PostgreSQL queues: the dispatcher consumes the queue. If no other online node has a consumer,
- *   this node consumes the queue as well, so that it can become the dispatcher. One consumer keeps
+ *   this node consumes the queue as well, in order to become the dispatcher. One consumer keeps
  *   the rows in order.
  * - PostgreSQL prefixes: a put below a configured prefix is written by the node that received the
  *   put from its client.
@@ -342,7 +342,7 @@ static void prefix_watch(struct sink_prefix *x)
 	char *end = strndup((const char *)key.data, key.length);
 	struct rp_kv_watch_options o = {.key = key, .ops = &ops, .ctx = x};
 
-	/* The prefix starts with '/', so it contains a byte that can be incremented. */
+	/* The prefix starts with '/', so the prefix contains a byte that can be incremented. */
 	RP_ASSERT(end != NULL);
 	o.end = (struct rp_span){(const uint8_t *)end, key.length};
 	while ((uint8_t)end[o.end.length - 1] == 0xff)

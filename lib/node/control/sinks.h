@@ -9,10 +9,13 @@
 #include <node/metrics/metrics.h>
 #include <node/control/component.h>
 
-/** Lets the sinks start consuming. Call it when the node has synchronized with its peers. */
+/**
+ * Lets the sinks start consuming. Call this function when the node has synchronized with its peers.
+ */
 void control_sinks_ready(struct rp_control *ctl);
 
-/** Pauses or resumes the sinks. A paused sink finishes its current writes and starts no new ones.
+/**
+ * Pauses or resumes the sinks. A paused sink finishes its current writes and starts no new ones.
  */
 void control_sinks_pause(struct rp_control *ctl, bool on);
 

@@ -44,8 +44,10 @@ static void next_phase(struct rp_control *ctl)
 	control_kick(ctl);
 }
 
-/* Ends a phase that has timed out. Waits for busy sinks, whose rows would otherwise be written
- * twice. */
+/*
+ * Ends a phase that has timed out. Waits for busy sinks, whose rows would otherwise be written
+ * twice.
+ */
 static void on_timer(void *ctx)
 {
 	struct rp_control *ctl = ctx;

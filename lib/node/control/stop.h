@@ -17,7 +17,8 @@ enum control_stop_state {
 	CONTROL_STOP_NONE,
 	/** The node still serves while the sinks finish their writes, for up to stop.grace_ms. */
 	CONTROL_STOP_FLUSHING_SINKS,
-	/** The listeners are closed, and the shards transfer their queues, for up to stop.grace_ms.
+	/**
+	 * The listeners are closed, and the shards transfer their queues, for up to stop.grace_ms.
 	 */
 	CONTROL_STOP_TRANSFERRING,
 	/** The client connections and the links close. */
@@ -32,14 +33,15 @@ struct control_stop {
 	uint64_t sinks_deadline_ns; /**< loop time at which CONTROL_STOP_FLUSHING_SINKS times out */
 	uint32_t shards_done;	    /**< shards that have finished the current phase */
 	struct rp_loop_timer timer;
-	_Atomic bool
-		requested; /**< set by any thread; the event loop clears it and begins the stop */
+	/** set by any thread; the event loop clears the flag and begins the stop */
+	_Atomic bool requested;
 };
 
 /** Starts the stop. A repeated call skips the wait for the sinks, or else ends the loop at once. */
 void control_stop_begin(struct rp_control *ctl);
 
-/** Records that a shard has finished a phase; a callback of the broker. `ctx` is the struct
+/**
+ * Records that a shard has finished a phase; a callback of the broker. `ctx` is the struct
  * rp_control.
  */
 void control_stop_on_shard_done(void *ctx, unsigned shard, uint32_t phase);

@@ -34,7 +34,7 @@
 
 enum wanted { WANTED_NONE, WANTED_METRICS, WANTED_CONNECTIONS };
 
-/** The data for one command, either metrics or connections. The command frees it. */
+/** The data for one command, either metrics or connections. The command frees the data. */
 struct answer {
 	struct rp_metrics metrics;
 	struct rp_telem_connection *connections;
@@ -49,7 +49,7 @@ static struct {
 	struct rp_control *ctl; /* NULL while no node exists */
 	enum wanted answered;
 	struct answer answer;
-	/* An enum wanted. The command sets it, and the control thread clears it. */
+	/* An enum wanted. The command sets the value, and the control thread clears the value. */
 	atomic_int wanted;
 	bool registered;
 } telemetry = {

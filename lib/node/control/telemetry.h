@@ -8,8 +8,10 @@
 
 #include <node/control/component.h>
 
-/** Starts collecting the data that a telemetry thread has requested. Call it in every loop
- * iteration. */
+/**
+ * Starts collecting the data that a telemetry thread has requested. Call this function in every
+ * loop iteration.
+ */
 void control_telemetry_poll(struct rp_control *ctl);
 
 /** Registers the commands. At shutdown, makes waiting and later commands fail. */

@@ -17,8 +17,9 @@
 struct control_tls {
 	struct rp_tls_config *server; /**< for client listeners; NULL without an https listener */
 	struct rp_tls_config *peer;   /**< for dialing peers; NULL without a CA file for peers */
-	struct rp_control_link_tls links; /**< for the shards; empty once the shards own it */
-	uint64_t stamp;			  /**< a hash of the files' metadata, to detect changes */
+	struct rp_control_link_tls
+		links;	/**< for the shards; empty once the shards own the references */
+	uint64_t stamp; /**< a hash of the files' metadata, to detect changes */
 };
 
 /**

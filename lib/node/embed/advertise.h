@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The addresses that a node publishes to its peers and clients. None of them is a wildcard. */
+/*
+ * The addresses that a node publishes to its peers and clients. None of these addresses is a
+ * wildcard.
+ */
 
 #include <base/util/transport.h>
 #include <node/conf/conf.h>
@@ -20,8 +23,9 @@ struct node_advertise {
 /**
  * Chooses the addresses to advertise from the configuration and the host's routing table.
  *
- * The function may block while it resolves host names, so call it during startup only. It sends no
- * packet to a peer. If no better address exists, the result is the loopback address.
+ * The function may block while it resolves host names, so call the function during startup only.
+ * The function sends no packet to a peer. If no better address exists, the result is the loopback
+ * address.
  *
  * @param conf A configuration that has passed the checks.
  * @param out Receives the addresses.

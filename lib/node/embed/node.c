@@ -62,8 +62,8 @@ struct rp_node {
 	uint8_t *secret, *secret_previous;
 	size_t secret_length, secret_previous_length;
 	/*
-	 * The TLS configurations for links, one pair for each shard. They are needed only during
-	 * startup.
+	 * The TLS configurations for links, one pair for each shard. The node needs the pairs only
+	 * during startup.
 	 */
 	struct rp_control_link_tls tls;
 	bool eal_started;

@@ -46,7 +46,7 @@ struct rp_node_process {
  * @param conf A configuration that rp_node_plan() has completed; borrowed until the node is
  *   destroyed.
  * @param plan The result of rp_node_plan(); copied.
- * @param process Copied. If it is NULL, the node cannot reload its configuration.
+ * @param process Copied. With NULL, the node cannot reload its configuration.
  * @param exit_code Receives an enum rp_exit on failure.
  * @param error Receives the cause and the remedy on failure; RP_NODE_ERROR_SIZE bytes are enough.
  * @return The node, or NULL on failure.
@@ -61,7 +61,7 @@ struct rp_node *rp_node_create(const struct rp_conf *conf, const struct rp_conf_
  */
 int rp_node_run(struct rp_node *node);
 
-/** Starts a graceful stop. Any thread may call it, and it is safe in a signal handler. */
+/** Starts a graceful stop. Any thread may call this function, even from a signal handler. */
 void rp_node_request_stop(struct rp_node *node);
 
 /** Returns the node's control thread, which is valid until the node is destroyed. */
@@ -70,7 +70,8 @@ struct rp_control *rp_node_control(struct rp_node *node);
 /** Returns the node's id, which is also its etcd member id. */
 uint64_t rp_node_id(const struct rp_node *node);
 /**
- * Reads how many loop iterations each shard has made, modulo 2^32. Any thread may call it.
+ * Reads how many loop iterations each shard has made, modulo 2^32. Any thread may call this
+ * function.
  *
  * @param[out] iterations one count for each shard
  * @return the number of shards

@@ -27,7 +27,9 @@ struct node_sizes {
 	uint32_t tap_blocks;  /**< for packet captures; 0 without ports */
 };
 
-/** Computes the memory that the node needs. It is the rp_conf_need_fn of the host plan. */
+/**
+ * Computes the memory that the node needs. This function is the rp_conf_need_fn of the host plan.
+ */
 void node_need(const struct rp_conf *conf, unsigned shards, struct rp_conf_need *need);
 /** Divides the plan's memory among the pools. The message pool gets what the others leave. */
 struct node_sizes node_sizes(const struct rp_conf *conf, const struct rp_conf_plan *plan);

@@ -13,7 +13,7 @@ struct rp_conf;
 
 /**
  * Fills in the addresses, routes, buffer sizes and limits of a node's TCP stack on port `port`. The
- * emulated-link tests call it too, so every setting that affects the protocol belongs here. The
- * caller adds the pools, the device's properties and the secret.
+ * emulated-link tests call this function too, so every setting that affects the protocol belongs
+ * here. The caller adds the pools, the device's properties and the secret.
  */
 void node_tcp_config(const struct rp_conf *conf, uint32_t port, struct rp_tcp_config *t);

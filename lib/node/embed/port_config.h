@@ -3,7 +3,7 @@
 
 /*
  * Translates the option ports[] into the configuration of a DPDK port. The functions only read the
- * configuration, so the host plan can call them before EAL starts.
+ * configuration, so the host plan can use these functions before EAL starts.
  */
 
 #include <net/port/port.h>

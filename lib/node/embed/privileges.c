@@ -3,7 +3,7 @@
 /*
  * Capabilities and no_new_privs belong to a thread, and only the thread itself can change them. The
  * control thread therefore has every other thread make the system calls in a signal handler. libpsx
- * does the same, but before version 2.72 it misses threads that a shared library such as EAL
+ * does the same, but before version 2.72 libpsx misses threads that a shared library such as EAL
  * started.
  */
 
@@ -75,7 +75,7 @@ static int restrict_thread(uint64_t keep)
 
 	if (rc < 0)
 		return rc;
-	/* Without CAP_SETPCAP the bounding set stays, and no_new_privs makes it harmless. */
+	/* Without CAP_SETPCAP the bounding set stays, and no_new_privs makes that set harmless. */
 	for (unsigned cap = 0; (permitted & CAP(SETPCAP)) && cap < 64; cap++)
 		if (!(keep >> cap & 1) && prctl(PR_CAPBSET_DROP, cap, 0, 0, 0) < 0 &&
 			errno != EINVAL)
@@ -291,7 +291,10 @@ static void check_reloaded_files(struct files *files)
 	check_readable(files, rp_conf_file(files->conf));
 }
 
-/* CAP_DAC_OVERRIDE would undo a change of user, so only a node without `user` keeps it. */
+/*
+ * CAP_DAC_OVERRIDE would undo a change of user, so only a node without `user` keeps that
+ * capability.
+ */
 static void check_removable(struct files *files, const char *path)
 {
 	char copy[PATH_MAX];

@@ -13,8 +13,8 @@ struct rp_port;
  * Changes to the user that the option `user` names, if any. Then sets no_new_privs and drops the
  * capabilities that the node does not need, in every thread of the process.
  *
- * Call it once, on the control thread, after the ports and listeners are open. The function
- * interrupts the other threads with SIGURG, so they must not block that signal.
+ * Call this function once, on the control thread, after the ports and listeners are open. The
+ * function interrupts the other threads with SIGURG, so no thread may block that signal.
  *
  * @param ports the node's ports, `port_count` of them; borrowed
  * @return 0, or -errno with `error` filled. After an error the process must not serve.

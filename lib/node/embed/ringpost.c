@@ -87,7 +87,7 @@ static void *alloc(size_t size)
 
 /* ---- log ---- */
 
-/* The program's log function. It is global because the log is global to the process. */
+/* The program's log function. The pointer is global because the log is global to the process. */
 static void (*log_fn)(const char *subject, const char *level, const char *text);
 
 static void log_sink(enum rp_log_component subject, enum rp_log_level level, const char *text)
@@ -578,7 +578,7 @@ struct rp_ringpost_consumer *rp_ringpost_consume(struct rp_ringpost *rp,
 	struct rp_ringpost_bytes queue, const uint8_t *uuid, const char *fields,
 	int64_t start_revision, const struct rp_ringpost_consumer_ops *ops, void *ctx)
 {
-	static const struct rp_control_consumer_ops ctl_ops = {.message = on_consumer_message,
+	static const struct rp_control_consumer_ops control_ops = {.message = on_consumer_message,
 		.withdrawn = on_consumer_withdrawn,
 		.end = on_consumer_end};
 	struct rp_ringpost_consumer *c = alloc(sizeof(*c));
@@ -586,7 +586,7 @@ struct rp_ringpost_consumer *rp_ringpost_consume(struct rp_ringpost *rp,
 	c->ops = *ops;
 	c->ctx = ctx;
 	c->consumer = rp_control_consume(
-		rp->ctl, span_of(queue), uuid, fields, start_revision, &ctl_ops, c);
+		rp->ctl, span_of(queue), uuid, fields, start_revision, &control_ops, c);
 	if (c->consumer) {
 		rp_list_push_back(&rp->consumers, &c->node);
 		return c;

@@ -2,14 +2,14 @@
 #pragma once
 
 /*
- * The embedding API. It runs a whole Ringpost node inside another program. The program uses keys
+ * The embedding API, which runs a whole Ringpost node inside another program. The program uses keys
  * and queues through function calls, and can add its own gRPC services to the node's listeners.
  *
  *   1. Call rp_ringpost_create() with the flags of ringpostd(8), such as --config FILE. A process
  *      can have only one node, because DPDK starts only once.
  *   2. Add your own services with rp_grpc_server_add_methods(rp_ringpost_server(), ...).
- *   3. Call rp_ringpost_run() on the same thread. It returns when the node has stopped. The event
- *      `ready` reports when the node starts to accept writes.
+ *   3. Call rp_ringpost_run() on the same thread. The call returns when the node has stopped. The
+ * event `ready` reports when the node starts to accept writes.
  *   4. Call rp_ringpost_destroy() on that thread.
  *
  * Threads. The thread that creates the node is the node's thread. All events and callbacks run on
@@ -123,7 +123,10 @@ struct rp_ringpost *rp_ringpost_create(
  */
 int rp_ringpost_run(struct rp_ringpost *rp);
 
-/** Starts a graceful stop, as SIGTERM does. Any thread may call it, even from a signal handler. */
+/**
+ * Starts a graceful stop, as SIGTERM does. Any thread may call this function, even from a signal
+ * handler.
+ */
 void rp_ringpost_stop(struct rp_ringpost *rp);
 
 /** Frees the node together with its remaining watches and consumers. `rp` may be NULL. */
@@ -228,7 +231,7 @@ bool rp_ringpost_get(
  * Iterates in order over the keys that start with `prefix`, including the registry records of
  * queues.
  *
- * @param fn Returns false to stop the iteration. It must not call the node.
+ * @param fn Returns false to stop the iteration. The callback must not call the node.
  * @return The number of calls of `fn`.
  */
 size_t rp_ringpost_prefix(struct rp_ringpost *rp, struct rp_ringpost_bytes prefix,
@@ -284,8 +287,8 @@ struct rp_ringpost_message {
 /** The callbacks of a consumer. */
 struct rp_ringpost_consumer_ops {
 	/**
-	 * Delivers a message. The message is unacked until the consumer acks or rejects it, which
-	 * the callback may do at once.
+	 * Delivers a message. The message is unacked until the consumer acks or rejects the
+	 * message, which the callback may do at once.
 	 */
 	void (*message)(
 		void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m);
@@ -342,8 +345,8 @@ void rp_ringpost_reject(
  *
  * The record of `request` gets `reply` as its reply_to. This node becomes the dispatcher of `reply`
  * shortly after the call. If the current dispatcher has consumers of `reply`, the move waits until
- * the last of them has left. A pinned queue later follows its only consumer, once that consumer has
- * been on another node for 30 seconds.
+ * the last such consumer has left. A pinned queue later follows its only consumer, once that
+ * consumer has been on another node for 30 seconds.
  *
  * @return 0, -EINVAL if a name is invalid, or -EAGAIN if the node is not ready.
  */
