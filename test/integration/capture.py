@@ -140,7 +140,7 @@ def filters(a, b, traffic, folder):
     traffic.send(2)
     assert p.wait(timeout=20) == 0 and fields(file, "frame.number") == []
     for args, text in ((["--port", "7"], "no such port"), (["--peer", "somewhere"], "not an endpoint"),
-                       (["--snaplen", "70000"], "snaplen is 9216")):
+                       (["--snaplen", "70000"], "snaplen must be 9216")):
         p = capture(a, "-w", os.devnull, *args)
         assert text in p.communicate(timeout=20)[1].decode() and p.returncode == 1, (args, text)
     for args in (["--packets", "x"], ["--seconds", "-1"], ["--what", "1"], ["-w"]):
