@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include <base/util/bytes.h>
-#include <api/rpc/backend.h>
+#include <api/services/services.h>
 
 #include "fake_grpc.h"
 #include "fake_node.h"
@@ -40,8 +40,8 @@ static void rig_new(struct rig *r)
 	config.backend = &r->node.backend;
 	config.progress_interval_ns = 10 * RP_NS_PER_MS;
 	config.bcrypt_cost = 4;
-	r->node.etcd = rp_etcd_create(&config);
-	if (!r->node.etcd)
+	r->node.api = rp_etcd_create(&config);
+	if (!r->node.api)
 		abort();
 	r->conn = fake_conn_new(false);
 	r->stream = fake_call_new(r->server, "/etcdserverpb.Watch/Watch", r->conn);
@@ -51,7 +51,7 @@ static void rig_free(struct rig *r)
 {
 	fake_call_free(r->stream);
 	fake_conn_free(r->conn);
-	rp_etcd_destroy(r->node.etcd);
+	rp_etcd_destroy(r->node.api);
 	fake_node_free(&r->node);
 	fake_server_free(r->server);
 }
@@ -68,7 +68,7 @@ static void turn(struct rig *r, uint8_t how)
 	if (how & 32)
 		fake_call_written(r->stream);
 	rp_kv_step(r->node.kv, 100);
-	rp_etcd_run(r->node.etcd, r->now_ns);
+	rp_etcd_run(r->node.api, r->now_ns);
 }
 
 static void message(struct rig *r, uint8_t which, const uint8_t *data, size_t length)

@@ -10,8 +10,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
-#include <api/rpc/backend.h>
-#include <api/job/job.h>
+#include <api/services/services.h>
 
 #include "fake_grpc.h"
 #include "fake_node.h"
@@ -72,7 +71,7 @@ static void run_start(void *ctx, struct rp_span queue, struct rp_span value, uin
 	if (slot)
 		*slot = run;
 	else
-		rp_etcd_run_answer(r->node.etcd, run, RP_Q_LIMIT, NULL);
+		rp_job_enqueued(rp_api_jobs(r->node.api), run, RP_Q_LIMIT, NULL);
 }
 
 static void run_read(void *ctx, uint64_t run, uint32_t bytes)
@@ -152,7 +151,7 @@ static void run_event(struct rig *r, uint16_t argument)
 		return;
 	if (e.kind != RP_RUN_OUTPUT)
 		*slot = 0;
-	rp_etcd_run_event(r->node.etcd, run, &e);
+	rp_job_notify(rp_api_jobs(r->node.api), run, &e);
 }
 
 static void say_answer(struct rig *r, uint16_t argument)
@@ -190,7 +189,7 @@ static void turn(struct rig *r)
 	fake_node_clock(&r->node, r->now_ns);
 	fake_call_written(r->streams[0]);
 	fake_call_written(r->streams[1]);
-	rp_etcd_run(r->node.etcd, r->now_ns);
+	rp_etcd_run(r->node.api, r->now_ns);
 }
 
 static void step(struct rig *r, enum act act, uint16_t argument)
@@ -200,7 +199,8 @@ static void step(struct rig *r, enum act act, uint16_t argument)
 	switch (act) {
 	case RUN_ANSWER:
 		if (r->runs[argument % 8])
-			rp_etcd_run_answer(r->node.etcd, r->runs[argument % 8], RP_Q_OK, NULL);
+			rp_job_enqueued(
+				rp_api_jobs(r->node.api), r->runs[argument % 8], RP_Q_OK, NULL);
 		break;
 	case RUN_EVENT:
 		run_event(r, argument);
@@ -271,8 +271,8 @@ static void rig_new(struct rig *r)
 	config.server = r->server;
 	config.backend = &r->node.backend;
 	config.bcrypt_cost = 4;
-	r->node.etcd = rp_etcd_create(&config);
-	if (!r->node.etcd)
+	r->node.api = rp_etcd_create(&config);
+	if (!r->node.api)
 		abort();
 	for (unsigned i = 0; i < 2; i++)
 		r->streams[i] = fake_call_new(r->server, paths[i], NULL);
@@ -285,7 +285,7 @@ static void rig_free(struct rig *r)
 	/* Every request has ended, or was dropped. */
 	for (unsigned i = 0; i < RUNS; i++)
 		RP_ASSERT(r->runs[i] == 0);
-	rp_etcd_destroy(r->node.etcd);
+	rp_etcd_destroy(r->node.api);
 	fake_node_free(&r->node);
 	fake_server_free(r->server);
 }

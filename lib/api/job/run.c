@@ -15,6 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <api/rpc/queue_status.h>
 #include <base/util/assert.h>
 #include <model/envelope.h>
 #include <ringpost/v1/process.pb-c.h>

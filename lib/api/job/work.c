@@ -17,6 +17,7 @@
 #include <string.h>
 #include <sys/random.h>
 
+#include <api/rpc/queue_status.h>
 #include <base/util/assert.h>
 #include <model/envelope.h>
 #include <ringpost/v1/process.pb-c.h>

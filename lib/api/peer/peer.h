@@ -2,17 +2,15 @@
 #pragma once
 
 /*
- * ringpost.v1.Peer, the calls between control threads (proto/ringpost/v1/peer.proto): the server
- * side's callbacks, and the codec of what is not replication's own.
+ * The types and the codec of ringpost.v1.Peer, the gRPC service between the control threads of a
+ * cluster (proto/ringpost/v1/peer.proto).
  *
- *   1. The server: fill struct rp_etcd_peer_backend. Each callback gets a token and is answered
- *      once, at once or later: by rp_etcd_peer_proved(), _answer() or _fail(). Lease is answered
- *      here, from the store.
- *   2. The client: encode, call RP_ETCD_PEER_PATH_*, decode. The messages of Apply and Sync are
- *      bytes here; lib/cluster/broadcast makes and reads them.
+ * To serve the methods, the node fills in a struct rp_etcd_peer_backend; see service.h. To call a
+ * peer, the node encodes a request, calls one of the paths below, and decodes the response. The
+ * messages of Apply and Sync are opaque bytes here, which lib/cluster/broadcast encodes and
+ * decodes.
  *
- * Prove is the only call that a connection may make before it has proved itself. All others are
- * refused with PERMISSION_DENIED until then, and counted.
+ * The codec has no state, and may be used on any thread. The callbacks run on the control thread.
  */
 
 #include <stdbool.h>
@@ -21,7 +19,6 @@
 
 #include <base/util/units.h>
 
-struct rp_etcd;
 struct rp_etcd_lease_time;
 
 #define RP_ETCD_PEER_PATH_PROVE "/ringpost.v1.Peer/Prove"
@@ -31,66 +28,97 @@ struct rp_etcd_lease_time;
 #define RP_ETCD_PEER_PATH_DELIVER "/ringpost.v1.Peer/Deliver"
 #define RP_ETCD_PEER_PATH_LEASE "/ringpost.v1.Peer/Lease"
 
-/** Prove: who calls, and a step of the handshake, opaque here. */
+/** One step of the Prove handshake, in which the caller shows that it knows the cluster secret. */
 struct rp_etcd_peer_prove {
+	/** The node id that the caller claims. */
 	uint64_t node;
-	struct rp_span cluster; /**< uuid, 16 bytes */
+	struct rp_span cluster; /**< The caller's cluster UUID, 16 bytes. */
+	/** The handshake message, which is opaque to the service. */
 	struct rp_span frame;
-	bool auth_required; /**< the caller's option auth.required */
-	bool tls;	    /**< the connection is encrypted; server side only */
-	const char
-		*address; /**< of the caller, "10.0.0.1:4711" or "unix"; server side only, borrow */
+	bool auth_required; /**< The caller's value of the option auth.required. */
+	bool tls;	    /**< Server side only: the connection is encrypted. */
+	/** Server side only: the address of the caller, such as "10.0.0.1:4711" or "unix". */
+	const char *address;
 };
 
+/** The response to one step of the Prove handshake. */
 struct rp_etcd_peer_prove_reply {
 	struct rp_span frame;
+	/** The handshake is complete, and the server accepts the caller as a peer. */
 	bool proved;
-	uint64_t node; /**< the server's */
-	uint64_t boot; /**< identifies this run of the server; 0 if unknown */
+	uint64_t node; /**< The server's node id. */
+	uint64_t boot; /**< Identifies the server's incarnation; 0 if unknown. */
 };
 
-/** Spans are borrowed for the call. `node` is the one that the connection has proved to be. */
+/**
+ * The node's side of the Peer service. The node completes each `token` exactly once (service.h).
+ * `node` is the verified id of the caller. Spans are valid only during the callback.
+ */
 struct rp_etcd_peer_backend {
 	void *ctx;
 	/**
-	 * `connection` is non-zero and the same for all calls of one connection: the state of a
-	 * handshake of several steps hangs on it. connection_closed() ends it.
+	 * Handles one step of the handshake. `connection` is a non-zero id that is the same for all
+	 * calls on one connection, so the node can keep the state of the handshake under that id.
 	 */
 	void (*prove)(void *ctx, uint64_t token, uint64_t connection,
 		const struct rp_etcd_peer_prove *prove);
-	void (*connection_closed)(void *ctx, uint64_t connection); /**< may be NULL */
+	/** Reports that a connection that called Prove has closed. May be NULL. */
+	void (*connection_closed)(void *ctx, uint64_t connection);
+	/** Handles an encoded Apply request, which carries replicated writes. */
 	void (*apply)(void *ctx, uint64_t token, uint64_t node, struct rp_span message);
+	/** Handles an encoded Sync request, by which a peer catches up. */
 	void (*sync)(void *ctx, uint64_t token, uint64_t node, struct rp_span message);
-	/** A frame by the unary path; the response is a frame too. */
+	/**
+	 * Handles a frame that arrived by the gRPC fallback, through DeliverOne or Deliver. The
+	 * response is a frame too.
+	 */
 	void (*deliver_one)(void *ctx, uint64_t token, uint64_t node, struct rp_span frame);
 };
 
 /**
- * Answers Apply and Sync with a message, DeliverOne with a frame; copied. An unknown token (the
- * call was cancelled) is counted.
+ * Encodes a ProveRequest.
+ *
+ * @param length Receives the size of the message.
+ * @return The message, which the caller frees; never NULL.
  */
-void rp_etcd_peer_answer(struct rp_etcd *e, uint64_t token, struct rp_span response);
-/** Answers any of them with an error; `text` is copied. */
-void rp_etcd_peer_fail(struct rp_etcd *e, uint64_t token, int grpc_status, const char *text);
-/**
- * Answers Prove. With `proved` the connection is that of `peer_node` from now on, until it closes;
- * reply->node is this node.
- */
-void rp_etcd_peer_proved(struct rp_etcd *e, uint64_t token, uint64_t peer_node,
-	const struct rp_etcd_peer_prove_reply *reply);
-
-/* Encoders return a malloc'd message (free it) and its length. */
 void *rp_etcd_peer_encode_prove(const struct rp_etcd_peer_prove *prove, size_t *length);
+
+/** Encodes a ProveReply; see rp_etcd_peer_encode_prove(). */
 void *rp_etcd_peer_encode_prove_reply(const struct rp_etcd_peer_prove_reply *reply, size_t *length);
+
+/** Wraps a frame in a Frame message; see rp_etcd_peer_encode_prove(). */
 void *rp_etcd_peer_encode_frame(struct rp_span frame, size_t *length);
 
+/**
+ * Encodes the request of Lease, which with `renew` also renews the lease; see
+ * rp_etcd_peer_encode_prove().
+ */
 void *rp_etcd_peer_encode_lease_ask(int64_t lease, bool renew, size_t *length);
 
-/* Decoders fill spans that point into `data`; 0 or -EBADMSG. */
+/**
+ * Decodes a ProveRequest.
+ *
+ * @param out Receives spans that point into `data`.
+ * @return 0, or -EBADMSG if the message is malformed.
+ */
 int rp_etcd_peer_decode_prove(struct rp_span data, struct rp_etcd_peer_prove *out);
+
+/** Decodes a ProveReply; see rp_etcd_peer_decode_prove(). */
 int rp_etcd_peer_decode_prove_reply(struct rp_span data, struct rp_etcd_peer_prove_reply *out);
+
+/** Extracts the frame from a Frame message; see rp_etcd_peer_decode_prove(). */
 int rp_etcd_peer_decode_frame(struct rp_span data, struct rp_span *frame);
+
+/**
+ * Decodes the response of Lease. Returns 0, or -EBADMSG if the message is malformed or has an
+ * unknown state.
+ */
 int rp_etcd_peer_decode_lease_time(struct rp_span data, struct rp_etcd_lease_time *out);
 
-/** What a dialling node wants from Maintenance.Status: node id and cluster id. 0 or -EBADMSG. */
+/**
+ * Extracts the node id and the cluster id from a Maintenance.Status response. A dialling node calls
+ * Status first, to learn which node answers at an address.
+ *
+ * @return 0, or -EBADMSG if the message is malformed.
+ */
 int rp_etcd_peer_decode_status(struct rp_span data, uint64_t *member_id, uint64_t *cluster_id);

@@ -17,3 +17,9 @@
  */
 void rp_rpc_queue_status_text(
 	const struct rp_result *answer, struct rp_span name, char *out, size_t size);
+
+/**
+ * Returns the gRPC status code for the status of a queue operation. RP_Q_NOT_FOUND maps to OK,
+ * because a missing message is usually an empty result.
+ */
+int rp_etcd_qstatus_code(enum rp_qstatus status);

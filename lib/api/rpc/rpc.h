@@ -15,7 +15,7 @@
 
 #include <api/grpc/server.h>
 #include <api/rpc/arena.h>
-#include <api/rpc/backend.h>
+#include <api/rpc/config.h>
 #include <base/util/hmap.h>
 
 typedef struct Etcdserverpb__ResponseHeader Etcdserverpb__ResponseHeader;

@@ -1,17 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * Creates the gRPC services of a node and drives them together.
- */
+/* Creates the gRPC services of a node and drives them together. See services.h. */
 
 #include <errno.h>
 #include <stdlib.h>
 
 #include <api/auth/interceptor.h>
 #include <api/etcd/service.h>
-#include <api/job/service.h>
-#include <api/peer/service.h>
 #include <api/rpc/call.h>
+#include <api/services/services.h>
 #include <base/util/assert.h>
 
 struct rp_etcd {
@@ -139,52 +136,17 @@ void rp_etcd_each_client(const struct rp_etcd *api,
 	rp_interceptor_each_client(api->interceptor, fn, ctx);
 }
 
-/* ---- forwarders ---- */
-
-void rp_etcd_set_policy(struct rp_etcd *api, const struct rp_policy *policy)
+struct rp_auth *rp_api_auth(struct rp_etcd *api)
 {
-	rp_auth_set_policy(api->auth, policy);
+	return api->auth;
 }
 
-int rp_etcd_auth_require(struct rp_etcd *api, const char *root_password)
+struct rp_job_service *rp_api_jobs(struct rp_etcd *api)
 {
-	return rp_auth_enforce(api->auth, root_password);
+	return api->jobs;
 }
 
-bool rp_etcd_auth_is_on(const struct rp_etcd *api)
+struct rp_peer_service *rp_api_peer(struct rp_etcd *api)
 {
-	return rp_auth_is_enabled(api->auth);
-}
-
-int rp_etcd_auth_check_root(struct rp_etcd *api, struct rp_grpc_call *call,
-	struct rp_etcd_login *login, const char **message)
-{
-	return rp_auth_check_admin(api->auth, call, login, message);
-}
-
-void rp_etcd_run_answer(
-	struct rp_etcd *api, uint64_t run, enum rp_qstatus status, const char *message)
-{
-	rp_job_enqueued(api->jobs, run, status, message);
-}
-
-void rp_etcd_run_event(struct rp_etcd *api, uint64_t run, const struct rp_run_event *event)
-{
-	rp_job_notify(api->jobs, run, event);
-}
-
-void rp_etcd_peer_answer(struct rp_etcd *api, uint64_t token, struct rp_span answer)
-{
-	rp_peer_reply(api->peer, token, answer);
-}
-
-void rp_etcd_peer_fail(struct rp_etcd *api, uint64_t token, int grpc_status, const char *text)
-{
-	rp_peer_fail(api->peer, token, grpc_status, text);
-}
-
-void rp_etcd_peer_proved(struct rp_etcd *api, uint64_t token, uint64_t peer_node,
-	const struct rp_etcd_peer_prove_reply *reply)
-{
-	rp_peer_reply_prove(api->peer, token, peer_node, reply);
+	return api->peer;
 }

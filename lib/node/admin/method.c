@@ -23,8 +23,8 @@ int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
 	/* File permissions protect admin_socket. A unix socket for clients is not exempt. */
 	if (admin->trusted_listener >= 0 && rp_http_conn_listener(conn) == admin->trusted_listener)
 		return RP_GRPC_OK;
-	if (rp_etcd_auth_is_on(admin->config.etcd))
-		return rp_etcd_auth_check_root(admin->config.etcd, call, login, message);
+	if (rp_auth_is_enabled(rp_api_auth(admin->config.api)))
+		return rp_auth_check_admin(rp_api_auth(admin->config.api), call, login, message);
 	if (rp_http_conn_is_local(conn))
 		return RP_GRPC_OK;
 	*message =

@@ -58,7 +58,7 @@ void *admin_owner(const struct rp_admin *admin);
  * admin_socket always may. Other callers need the role root if authentication is on, and must be on
  * this host if authentication is off.
  *
- * @param login NULL, or state for repeated checks of one call; see rp_etcd_auth_check_root().
+ * @param login NULL, or state for repeated checks of one call; see rp_auth_check_admin().
  * @param message Receives a static error text on failure.
  * @return RP_GRPC_OK, or the gRPC status with which to fail the call.
  */

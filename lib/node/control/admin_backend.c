@@ -126,7 +126,7 @@ static int admin_init(struct rp_control *ctl, struct control_error *error)
 		.conf = ctl->conf,
 		.loop = ctl->loop,
 		.server = ctl->server,
-		.etcd = ctl->etcd,
+		.api = ctl->api,
 		.broker = ctl->broker,
 		.snapshots = &ctl->snapshots,
 		.cluster_uuid = c->has_cluster ? c->cluster_uuid : NULL,

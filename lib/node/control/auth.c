@@ -24,7 +24,7 @@ static int auth_init(struct rp_control *ctl, struct control_error *error)
 		return 0;
 	rc = rp_conf_password_read(ctl->conf->auth.root_password_file, password, why, sizeof(why));
 	if (rc == 0)
-		rc = rp_etcd_auth_require(ctl->etcd, password);
+		rc = rp_auth_enforce(rp_api_auth(ctl->api), password);
 	explicit_bzero(password, sizeof(password));
 	if (rc < 0) {
 		snprintf(error->text, error->size, PASSWORD_OPTION ": %s", why);
@@ -50,7 +50,7 @@ int control_auth_load(const struct rp_conf *c, char password[RP_CONF_PASSWORD_BY
 void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const char *password,
 	struct rp_conf_changes *changes)
 {
-	int rc = password[0] != '\0' ? rp_etcd_auth_require(ctl->etcd, password) : 0;
+	int rc = password[0] != '\0' ? rp_auth_enforce(rp_api_auth(ctl->api), password) : 0;
 
 	if (rc < 0)
 		RP_LOG(RP_LOG_ETCD, RP_LOG_ERROR,
@@ -71,7 +71,7 @@ void control_auth_use(struct rp_control *ctl, const struct rp_conf *next, const 
  */
 static const char *standalone_refusal(const struct rp_control *ctl)
 {
-	if (!rp_etcd_auth_is_on(ctl->etcd) || ctl->conf->auth.required)
+	if (!rp_auth_is_enabled(rp_api_auth(ctl->api)) || ctl->conf->auth.required)
 		return NULL;
 	return "ringpost: a node whose auth was enabled at run time cannot have peers; set "
 	       "auth.required and auth.root_password_file on every node";

@@ -11,7 +11,7 @@
 #include <stdlib.h>
 #include <time.h>
 
-#include <api/job/job.h>
+#include <api/services/services.h>
 #include <base/util/assert.h>
 #include <base/util/hmap.h>
 #include <base/util/list.h>
@@ -45,7 +45,7 @@ struct rp_control {
 	struct rp_ring_endpoint *end; /**< this thread's end of the rings to the shards */
 	struct rp_broker *broker;
 	struct rp_grpc_server *server;
-	struct rp_etcd *etcd;
+	struct rp_etcd *api;
 	struct rp_admin *admin;
 	struct rp_snapshots snapshots;
 

@@ -39,7 +39,7 @@ static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
 	struct rp_admin_drain_progress left = {0};
 	struct rp_etcd_stats etcd;
 
-	rp_etcd_stats_get(ctl->etcd, &etcd);
+	rp_etcd_stats_get(ctl->api, &etcd);
 	left.consumers = (uint32_t)(etcd.consumers + etcd.workers + ctl->client.consumers.count);
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
 		left.queues += ctl->snapshots.shards[s].queue.dispatched;

@@ -102,7 +102,7 @@ static void metrics_mvcc(struct rp_control *ctl, struct rp_metrics *m)
 	struct rp_etcd_stats e;
 
 	rp_kv_stats_get(kv, &s);
-	rp_etcd_stats_get(ctl->etcd, &e);
+	rp_etcd_stats_get(ctl->api, &e);
 #define ADD(name, value) rp_metrics_add(m, RP_METRIC_##name, "", value)
 	ADD(mvcc_put, s.puts);
 	ADD(mvcc_delete, s.deletes);
@@ -200,7 +200,7 @@ static void metrics_etcd(struct rp_control *ctl, struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_cluster_version, labels, 1);
 	snprintf(labels, sizeof(labels), "server_id=\"%" RP_PRI_NODE "\"", ctl->config.self.node);
 	rp_metrics_add(m, RP_METRIC_server_id, labels, 1);
-	rp_etcd_each_client(ctl->etcd, metrics_client, m);
+	rp_etcd_each_client(ctl->api, metrics_client, m);
 	rp_grpc_server_each_method(ctl->server, metrics_method, m);
 }
 
@@ -300,7 +300,7 @@ static void metrics_control(struct rp_control *ctl, struct rp_metrics *m)
 	struct rp_etcd_stats e;
 
 	rp_kv_stats_get(rp_broker_kv(ctl->broker), &kv);
-	rp_etcd_stats_get(ctl->etcd, &e);
+	rp_etcd_stats_get(ctl->api, &e);
 #define X(field, text) rp_metrics_add(m, RP_METRIC_control_##field, "", c->field);
 	RP_CONTROL_COUNTERS(X)
 #undef X

@@ -17,13 +17,13 @@ static void on_repl_request(struct rp_control *ctl, uint64_t token, uint64_t nod
 	int rc = rp_broker_on_request(ctl->broker, node, kind, message, &answer, control_now(ctl));
 
 	if (rc == 0)
-		rp_etcd_peer_answer(ctl->etcd, token, answer);
+		rp_peer_reply(rp_api_peer(ctl->api), token, answer);
 	else if (rc == -EPERM)
-		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED,
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
 			"ringpost: the caller belongs to another cluster");
 	else
-		rp_etcd_peer_fail(
-			ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT, "ringpost: malformed message");
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_INVALID_ARGUMENT,
+			"ringpost: malformed message");
 	control_kick(ctl);
 }
 
@@ -43,10 +43,10 @@ static void on_deliver_one(void *ctx, uint64_t token, uint64_t node, struct rp_s
 	int rc = rp_broker_fallback_receive(ctl->broker, node, frame, token);
 
 	if (rc == -EINVAL)
-		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT,
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: the request is not a valid frame");
 	else if (rc != 0)
-		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_UNAVAILABLE,
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_UNAVAILABLE,
 			"ringpost: the ring to the shard is full");
 }
 
@@ -55,10 +55,10 @@ void control_peer_service_respond(void *ctx, uint64_t token, struct rp_span answ
 	struct rp_control *ctl = ctx;
 
 	if (answer.length == 0)
-		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT,
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: the request is not a valid frame");
 	else
-		rp_etcd_peer_answer(ctl->etcd, token, answer);
+		rp_peer_reply(rp_api_peer(ctl->api), token, answer);
 }
 
 struct rp_etcd_peer_backend control_peer_service_backend(struct rp_control *ctl)

@@ -49,7 +49,7 @@ static void prefix_policy_use(struct rp_control *ctl, const struct rp_conf *c)
 
 	ctl->policy = rp_policy_create(&config);
 	RP_ASSERT(ctl->policy != NULL);
-	rp_etcd_set_policy(ctl->etcd, ctl->policy);
+	rp_auth_set_policy(rp_api_auth(ctl->api), ctl->policy);
 	rp_policy_destroy(old);
 	for (uint32_t i = 0; i < RP_PEERS_MAX; i++)
 		if (ctl->peers.slots[i])

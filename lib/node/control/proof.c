@@ -114,7 +114,7 @@ static void prove_hello(struct rp_control *ctl, uint64_t token, uint64_t connect
 	memcpy(f->peer_nonce, prove->frame.data, CONTROL_NONCE_BYTES);
 	control_proof_nonce(f->nonce);
 	reply.frame = (struct rp_span){f->nonce, sizeof(f->nonce)};
-	rp_etcd_peer_proved(ctl->etcd, token, 0, &reply);
+	rp_peer_reply_prove(rp_api_peer(ctl->api), token, 0, &reply);
 }
 
 /*
@@ -163,12 +163,12 @@ static void prove_proof(struct rp_control *ctl, uint64_t token, uint64_t connect
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
 			"a caller that claims to be node %s did not prove the secret; check links.secret_file on both nodes",
 			RP_NODE_TEXT(node));
-		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED,
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
 			"ringpost: the secret is wrong");
 	} else {
 		reply.frame = (struct rp_span){answer, sizeof(answer)};
 		remember_node(ctl, node);
-		rp_etcd_peer_proved(ctl->etcd, token, node, &reply);
+		rp_peer_reply_prove(rp_api_peer(ctl->api), token, node, &reply);
 	}
 	if (f)
 		proof_free(ctl, f);
@@ -208,7 +208,7 @@ void control_proof_on_prove(
 
 	if (!ctl->config.has_cluster || prove->cluster.length != RP_UUID_BYTES ||
 		memcmp(prove->cluster.data, ctl->config.cluster_uuid, RP_UUID_BYTES) != 0) {
-		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED,
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
 			"ringpost: the caller belongs to another cluster");
 		return;
 	}
@@ -218,21 +218,21 @@ void control_proof_on_prove(
 		 * duplicate.
 		 */
 		reply.proved = false;
-		rp_etcd_peer_proved(ctl->etcd, token, 0, &reply);
+		rp_peer_reply_prove(rp_api_peer(ctl->api), token, 0, &reply);
 		return;
 	}
 	if (prove->node == 0 || prove->frame.length != CONTROL_NONCE_BYTES) {
-		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_INVALID_ARGUMENT,
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_INVALID_ARGUMENT,
 			"ringpost: the Prove request is malformed");
 		return;
 	}
 	if (refusal) {
-		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED, refusal);
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED, refusal);
 	} else if (!ctl->config.secret && is_peer_address(ctl, prove->address)) {
 		remember_node(ctl, prove->node);
-		rp_etcd_peer_proved(ctl->etcd, token, prove->node, &reply);
+		rp_peer_reply_prove(rp_api_peer(ctl->api), token, prove->node, &reply);
 	} else if (!ctl->config.secret) {
-		rp_etcd_peer_fail(ctl->etcd, token, RP_GRPC_PERMISSION_DENIED,
+		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
 			"ringpost: without links.secret_file only configured peer addresses are trusted, and the caller's address is not one of them");
 	} else if (!f) {
 		prove_hello(ctl, token, connection, prove);

@@ -180,12 +180,12 @@ void control_run_started(void *ctx, uint64_t run, enum rp_qstatus status, const 
 {
 	struct rp_control *ctl = ctx;
 
-	rp_etcd_run_answer(ctl->etcd, run, status, error);
+	rp_job_enqueued(rp_api_jobs(ctl->api), run, status, error);
 }
 
 void control_run_event(void *ctx, uint64_t run, const struct rp_run_event *event)
 {
 	struct rp_control *ctl = ctx;
 
-	rp_etcd_run_event(ctl->etcd, run, event);
+	rp_job_notify(rp_api_jobs(ctl->api), run, event);
 }

@@ -215,7 +215,7 @@ static inline int setup_with(void **state, enum rp_etcd_token token, const char 
 	config.token = token;
 	config.jwt_private_key = key;
 	r->now_ns = r->node.now_ns = RP_NS_PER_S;
-	r->e = r->node.etcd = rp_etcd_create(&config);
+	r->e = r->node.api = rp_etcd_create(&config);
 	fake_token = fake_authorization = fake_cn = NULL;
 	*state = r;
 	return r->e ? 0 : -1;

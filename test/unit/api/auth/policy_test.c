@@ -27,7 +27,7 @@ static struct rp_policy *policy_new(const char *local_only, const char *readonly
 
 static void policy_free(struct rig *r, struct rp_policy *p)
 {
-	rp_etcd_set_policy(r->e, NULL);
+	rp_auth_set_policy(rp_api_auth(r->e), NULL);
 	rp_policy_destroy(p);
 }
 
@@ -49,7 +49,7 @@ static void test_readonly(void **state)
 
 	rig_put(r, "ro/k", "before");
 	assert_int_equal(r->code, 0);
-	rp_etcd_set_policy(r->e, p);
+	rp_auth_set_policy(rp_api_auth(r->e), p);
 	rig_put(r, "ro/k", "after");
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, TEXT_READONLY);
 	rig_delete(r, "ro/k", "");
@@ -90,7 +90,7 @@ static void test_local_only(void **state)
 	V3lockpb__LockRequest lock = V3LOCKPB__LOCK_REQUEST__INIT;
 	V3electionpb__LeaderRequest leader = V3ELECTIONPB__LEADER_REQUEST__INIT;
 
-	rp_etcd_set_policy(r->e, p);
+	rp_auth_set_policy(rp_api_auth(r->e), p);
 	rig_put(r, "host/k", "v");
 	assert_int_equal(r->code, 0);
 	get.key = put.key = compare.key = B("host/k");
@@ -141,7 +141,7 @@ static void test_leases(void **state)
 		CALL(NULL, RIG_PUT, &put, etcdserverpb__put_response);
 		assert_int_equal(r->code, 0);
 	}
-	rp_etcd_set_policy(r->e, p);
+	rp_auth_set_policy(rp_api_auth(r->e), p);
 	revoke.id = put.lease = 7;
 	CALL(NULL, "/etcdserverpb.Lease/LeaseRevoke", &revoke, etcdserverpb__lease_revoke_response);
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, TEXT_READONLY);
@@ -170,7 +170,7 @@ static void test_snapshot(void **state)
 	struct rp_http_conn *remote = fake_conn_new(true);
 	Etcdserverpb__SnapshotRequest m = ETCDSERVERPB__SNAPSHOT_REQUEST__INIT;
 
-	rp_etcd_set_policy(r->e, p);
+	rp_auth_set_policy(rp_api_auth(r->e), p);
 	CALL(remote, "/etcdserverpb.Maintenance/Snapshot", &m, etcdserverpb__snapshot_response);
 	assert_refused(r, RP_GRPC_PERMISSION_DENIED, TEXT_LOCAL);
 	policy_free(r, p);
@@ -229,7 +229,7 @@ static void test_watches(void **state)
 		assert_true(next(r, far)->created);
 	assert_true(next(r, near)->created);
 	rp_etcd_stats_get(r->e, &before);
-	rp_etcd_set_policy(r->e, p);
+	rp_auth_set_policy(rp_api_auth(r->e), p);
 	rp_etcd_stats_get(r->e, &after);
 	assert_int_equal(before.watches - after.watches, 2);
 	for (int i = 0; i < 2; i++) {
@@ -246,7 +246,7 @@ static void test_watches(void **state)
 	assert_null(next(r, far));
 	assert_int_equal(next(r, near)->n_events, 1);
 	/* A consumer's watch is cancelled too, which closes the consumer. */
-	rp_etcd_set_policy(r->e, q);
+	rp_auth_set_policy(rp_api_auth(r->e), q);
 	expect_end(r, far, 3);
 	rp_etcd_stats_get(r->e, &after);
 	assert_int_equal(after.consumers, 0);
@@ -271,7 +271,7 @@ static void test_observer(void **state)
 	m.name = B("host/election");
 	rig_send(far, &m);
 	assert_false(far->over);
-	rp_etcd_set_policy(r->e, p);
+	rp_auth_set_policy(rp_api_auth(r->e), p);
 	assert_true(far->over);
 	assert_int_equal(far->code, RP_GRPC_UNKNOWN);
 	assert_string_equal(far->message, TEXT_LOCAL);

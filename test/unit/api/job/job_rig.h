@@ -49,7 +49,7 @@ static void run_start(void *ctx, struct rp_span queue, struct rp_span value, uin
 	keep(asked.queue, sizeof(asked.queue), queue);
 	keep(asked.value, sizeof(asked.value), value);
 	if (!asked.hold)
-		rp_etcd_run_answer(asked.rig->e, run, asked.answer, NULL);
+		rp_job_enqueued(rp_api_jobs(asked.rig->e), run, asked.answer, NULL);
 }
 
 static void run_read(void *ctx, uint64_t run, uint32_t bytes)

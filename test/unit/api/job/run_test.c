@@ -75,7 +75,7 @@ static size_t notify(struct rig *r, uint64_t run, enum rp_run_event_kind kind, c
 	size_t length = e.value.length;
 
 	e.value.data = (const uint8_t *)json;
-	rp_etcd_run_event(r->e, run, &e);
+	rp_job_notify(rp_api_jobs(r->e), run, &e);
 	free(json);
 	return length;
 }
@@ -158,7 +158,7 @@ static void test_values(void **state)
 
 	run_job(c, 9, "x");
 	expect_taken(r, c, 9);
-	rp_etcd_run_event(r->e, asked.run, &raw);
+	rp_job_notify(rp_api_jobs(r->e), asked.run, &raw);
 	m = event_next(r, c);
 	assert_int_equal(m->output->data.len, 5);
 	assert_memory_equal(m->output->data.data, "raw\0x", 5);
@@ -302,7 +302,7 @@ static void test_cancel(void **state)
 	expect_failed(r, c, 1, "CANCELLED", NULL);
 	/* Events after the end of a job are ignored. */
 	notify(r, one, RP_RUN_OUTPUT, "late");
-	rp_etcd_run_answer(r->e, one, RP_Q_OK, NULL);
+	rp_job_enqueued(rp_api_jobs(r->e), one, RP_Q_OK, NULL);
 	assert_null(event_next(r, c));
 	fake_call_cancel(c, RP_GRPC_CANCEL_RESET);
 	assert_int_equal(asked.drops, 1);

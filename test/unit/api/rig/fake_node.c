@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The fake backend of the services; see fake_node.h. */
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -84,6 +87,7 @@ static void record_write(void *ctx, const struct rp_route_key *key, struct rp_sp
 	propose(n, &t, done, done_ctx);
 }
 
+/* Refuses remote callers access to the keys that begin with `denied`. */
 static int check(void *ctx, enum rp_etcd_access access, struct rp_span key, struct rp_span end,
 	const struct rp_etcd_caller *caller, const char **message)
 {
@@ -218,6 +222,7 @@ static enum rp_qstatus queue_put(struct fake_node *n, const struct rp_request *o
 	return RP_Q_OK;
 }
 
+/* Performs an ack, get or reject, except for the removal of an acked message. */
 static enum rp_qstatus queue_take(
 	struct fake_node *n, const struct rp_request *op, struct rp_result *a)
 {
@@ -289,7 +294,10 @@ static void queue_run(struct fake_node *n, const struct rp_request *op, struct r
 	}
 }
 
-/* After the answer was given: an acknowledged message goes. */
+/*
+ * Removes an acked message. Runs after the result has been reported, because the result points into
+ * the message.
+ */
 static void queue_finish(struct fake_node *n, const struct rp_request *op, uint32_t deleted)
 {
 	struct fake_message *m = message_find(n, op->name, op->message_id);
@@ -314,7 +322,7 @@ static int queue_op(void *ctx, const struct rp_request *op)
 		return 0;
 	}
 	queue_run(n, op, &a);
-	/* The answer ends the call, and with it the operation's bytes. */
+	/* Reporting the result frees the call, and with the call the bytes of the request. */
 	name_copy(name, op->name);
 	name_copy(tail, op->key);
 	kept.name.data = (const uint8_t *)name;
@@ -325,6 +333,7 @@ static int queue_op(void *ctx, const struct rp_request *op)
 	return 0;
 }
 
+/* Opens a consumer. The queue "closed" refuses all consumers. */
 static int consumer_open(void *ctx, const struct rp_consumer_params *open, uint64_t *handle,
 	int64_t *revision, const char **reason)
 {
@@ -350,7 +359,7 @@ static int consumer_open(void *ctx, const struct rp_consumer_params *open, uint6
 		if (!m->bound || strcmp(m->name, c->name) != 0 || memcmp(m->uuid, c->uuid, 16) != 0)
 			continue;
 		if (open->start_revision == 0) {
-			m->bound = m->sent = false; /* a new life */
+			m->bound = m->sent = false; /* A new generation: requeue the message. */
 		} else if (m->mod_revision >= open->start_revision) {
 			m->sent = false;
 			c->held++;
@@ -458,6 +467,7 @@ static void status(void *ctx, struct rp_etcd_status *out)
 
 /* ---- peers ---- */
 
+/* Accepts a caller whose frame is "secret". */
 static void prove(
 	void *ctx, uint64_t token, uint64_t connection, const struct rp_etcd_peer_prove *p)
 {
@@ -466,17 +476,18 @@ static void prove(
 
 	reply.proved = p->frame.length == 6 && memcmp(p->frame.data, "secret", 6) == 0;
 	reply.frame = p->frame;
-	rp_etcd_peer_proved(n->etcd, token, p->node, &reply);
+	rp_peer_reply_prove(rp_api_peer(n->api), token, p->node, &reply);
 }
 
+/* Returns the request as the response, and fails an empty request. */
 static void peer_echo(void *ctx, uint64_t token, uint64_t node, struct rp_span message)
 {
 	struct fake_node *n = ctx;
 
 	if (message.length == 0)
-		rp_etcd_peer_fail(n->etcd, token, 3, "peer: empty");
+		rp_peer_fail(rp_api_peer(n->api), token, 3, "peer: empty");
 	else
-		rp_etcd_peer_answer(n->etcd, token, message);
+		rp_peer_reply(rp_api_peer(n->api), token, message);
 }
 
 static uint64_t now_ns(void *ctx)

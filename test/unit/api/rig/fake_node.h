@@ -2,23 +2,29 @@
 #pragma once
 
 /*
- * A node for tests of the services: a store, and queues that live in one list each. It answers at
- * once, or with `hold` when the test says so. Real in what a client can see: binding to the
- * consumer with the fewest messages, acknowledge by holder, revisions of a consumer's own.
+ * A fake node for the tests of the services: a real key-value store, and a minimal queue engine
+ * that keeps all messages in one list.
+ *
+ * The node reports results at once, unless a test asks the node to hold them. The behaviour that a
+ * client can see is realistic: a message goes to the consumer with the fewest unacked messages,
+ * only that consumer can ack the message, and each consumer has its own revisions.
  */
 
 #include <stdbool.h>
 #include <stdint.h>
 
 #include <base/util/list.h>
-#include <api/rpc/backend.h>
-#include <api/peer/peer.h>
+#include <api/services/services.h>
 #include <kv/mvcc/lease.h>
 
-#define FAKE_DEPTH_MAX 16 /* messages of one queue */
+#define FAKE_DEPTH_MAX 16 /* The most messages in one queue. */
 #define FAKE_MESSAGE_BYTES_MAX 1048576
 #define FAKE_LOG 64
 
+/**
+ * A message. `bound` means assigned to the consumer `uuid`, and `sent` means delivered to that
+ * consumer's stream.
+ */
 struct fake_message {
 	struct rp_list link;
 	uint64_t idx;
@@ -33,6 +39,7 @@ struct fake_message {
 	uint8_t uuid[RP_UUID_BYTES];
 };
 
+/** An open consumer. `held` counts its unacked messages. */
 struct fake_consumer {
 	struct rp_list link;
 	uint64_t handle;
@@ -45,13 +52,13 @@ struct fake_consumer {
 
 struct fake_node {
 	struct rp_kv *kv;
-	struct rp_etcd *etcd;
+	struct rp_etcd *api;
 	struct rp_etcd_backend backend;
 	struct rp_etcd_peer_backend peer;
 	struct rp_list messages, consumers;
 	uint64_t idx_last;
-	uint64_t consumer_last; /* the id of the newest consumer */
-	int64_t clock_us;	/* of consumers' revisions */
+	uint64_t consumer_last; /* The id of the newest consumer. */
+	int64_t clock_us;	/* The source of the consumers' revisions. */
 	struct rp_etcd_member members[8];
 	uint32_t member_count;
 	char member_url[8][128];
@@ -59,26 +66,28 @@ struct fake_node {
 	const char *self_url[1];
 	uint64_t wall_us, now_ns;
 
-	/* What a test may set. */
-	bool no_tokens;		/* queue operations: -EAGAIN */
-	bool hold;		/* they are kept unanswered in held[] */
-	enum rp_qstatus refuse; /* they are answered with this, unless OK */
+	/* Settings that a test may change. */
+	bool no_tokens; /* Refuse queue operations with -EAGAIN. */
+	bool hold;	/* Keep queue operations in held[] without a result. */
+	/* Fail queue operations with this status, unless the status is RP_Q_OK. */
+	enum rp_qstatus refuse;
 	const char *refuse_message;
 	struct rp_request held[FAKE_LOG];
 	uint32_t held_count;
+	/** Keep the next write until fake_node_write_held(). */
 	bool hold_writes;
-	bool hold_expiry; /* leases that are over stay */
+	bool hold_expiry; /* Do not revoke expired leases. */
 	const struct rp_kv_txn *held_txn;
 	rp_etcd_done_fn held_done;
 	void *held_ctx;
 	uint64_t leader;
-	struct rp_etcd_lease_time told; /* what the node that counts a lease says */
-	bool hold_question;		/* not at once: fake_node_tell() */
+	struct rp_etcd_lease_time told; /* The response of a lease's owner. */
+	bool hold_question;		/* Delay that response until fake_node_tell(). */
 	rp_etcd_lease_fn question_done;
 	void *question_ctx;
-	const char *denied; /* keys that begin with it are refused to all but loopback */
+	const char *denied; /* Remote callers may not access keys with this prefix. */
 
-	/* What a test may look at. */
+	/* Records that a test may inspect. */
 	uint64_t asked_node;
 	int64_t asked_lease;
 	uint32_t asked, asked_renew;
@@ -89,14 +98,22 @@ struct fake_node {
 	uint64_t last_accepted_idx;
 };
 
-/** `identity` 0 = 1. rp_etcd_create() is the caller's, with n->backend; then n->etcd. */
+/**
+ * Initialises the node and creates its store. The caller then creates the services with n->backend,
+ * and stores the services in n->api.
+ */
 void fake_node_init(struct fake_node *n, int64_t initial_revision);
+
+/** Frees the messages, the consumers and the store. */
 void fake_node_free(struct fake_node *n);
-/** Gives unbound messages to consumers. */
+
+/** Assigns the ready messages to consumers, and delivers the messages. */
 void fake_node_dispatch(struct fake_node *n);
-/** Monotonic time goes on: leases that are over go. */
+
+/** Sets the monotonic time, and revokes the leases that have expired. */
 void fake_node_clock(struct fake_node *n, uint64_t now_ns);
-/** Carries out the write that hold_writes kept. */
-/** The question that was held is answered. */
+/** Responds to the lease query that `hold_question` delayed. */
 void fake_node_tell(struct fake_node *n);
+
+/** Applies the write that `hold_writes` delayed, and clears `hold_writes`. */
 void fake_node_write_held(struct fake_node *n);

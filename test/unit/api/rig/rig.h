@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* A node's services on a stand-in for gRPC, and short ways to call them. */
+/*
+ * The test fixture of the services: the real services between a fake gRPC server and a fake node,
+ * with helpers for common calls.
+ */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -12,9 +15,7 @@
 #include <string.h>
 #include <cmocka.h>
 
-#include <api/rpc/backend.h>
-#include <api/peer/peer.h>
-#include <api/job/job.h>
+#include <api/services/services.h>
 #include <etcdserverpb/rpc.pb-c.h>
 
 #include "fake_grpc.h"
@@ -26,10 +27,10 @@ struct rig {
 	struct rp_etcd *e;
 	struct rp_kv *kv;
 	uint64_t now_ns;
-	/* Of the last unary call. */
+	/* The status and the response of the last unary call. */
 	int code;
 	char message[1024];
-	void *answer; /* unpacked */
+	void *answer; /* Decoded; freed by the next call. */
 };
 
 #define RIG_CLUSTER 0xc1
@@ -37,9 +38,10 @@ struct rig {
 #define UUID "00112233-4455-6677-8899-aabbccddeeff"
 #define UUID2 "10112233-4455-6677-8899-aabbccddeeff"
 
-/* The node's part of ringpost.v1.Process; NULL: it is not served. */
+/* The job backend for rig_setup(). If NULL, the job service is not offered. */
 static const struct rp_etcd_process_backend *rig_process __attribute__((unused));
 
+/** Creates a rig with small limits. This function is a cmocka setup function. */
 static inline int rig_setup(void **state)
 {
 	struct rig *r = calloc(1, sizeof(*r));
@@ -56,7 +58,7 @@ static inline int rig_setup(void **state)
 	config.watches_per_stream_max = 64;
 	config.waiting_calls_max = 16;
 	config.progress_interval_ns = 100 * RP_NS_PER_MS;
-	r->e = r->node.etcd = rp_etcd_create(&config);
+	r->e = r->node.api = rp_etcd_create(&config);
 	assert_non_null(r->e);
 	*state = r;
 	return 0;
@@ -81,6 +83,7 @@ static inline int rig_teardown(void **state)
 	return 0;
 }
 
+/** Encodes a protobuf message and sends the message on a call. */
 static inline void rig_send(struct rp_grpc_call *c, const void *m)
 {
 	size_t length = protobuf_c_message_get_packed_size(m);
@@ -91,7 +94,10 @@ static inline void rig_send(struct rp_grpc_call *c, const void *m)
 	free(data);
 }
 
-/* What a unary call came to; the call is freed. */
+/*
+ * Stores the status and the response of a finished unary call in the rig, and frees the call.
+ * Returns the response, or NULL if the call failed.
+ */
 static inline void *rig_take(
 	struct rig *r, struct rp_grpc_call *c, const ProtobufCMessageDescriptor *d)
 {
@@ -108,6 +114,10 @@ static inline void *rig_take(
 	return r->answer;
 }
 
+/**
+ * Makes a unary call that must finish at once; see rig_take(). A NULL `conn` means a loopback
+ * connection.
+ */
 static inline void *rig_call_on(struct rig *r, struct rp_http_conn *conn, const char *path,
 	const void *m, const ProtobufCMessageDescriptor *d)
 {
@@ -124,12 +134,13 @@ static inline void *rig_call_on(struct rig *r, struct rp_http_conn *conn, const 
 #define RIG_COMPACT "/etcdserverpb.KV/Compact"
 #define RIG_WATCH "/etcdserverpb.Watch/Watch"
 
+/** Converts a string to a protobuf bytes field. */
 static inline ProtobufCBinaryData B(const char *text)
 {
 	return (ProtobufCBinaryData){.data = (uint8_t *)text, .len = strlen(text)};
 }
 
-/* "\0": from the key on. */
+/* Returns the range end "\0", which means no upper bound. */
 static inline ProtobufCBinaryData B_from(void)
 {
 	return (ProtobufCBinaryData){.data = (uint8_t *)"", .len = 1};
@@ -170,6 +181,7 @@ static inline Etcdserverpb__DeleteRangeResponse *rig_delete(
 		r, NULL, RIG_DELETE, &m, &etcdserverpb__delete_range_response__descriptor);
 }
 
+/** Advances the clock by 1 ms, and runs the store and the services. */
 static inline void rig_run(struct rig *r)
 {
 	while (rp_kv_step(r->kv, 1000))
@@ -181,6 +193,7 @@ static inline void rig_run(struct rig *r)
 		;
 }
 
+/** Asserts the status code and the exact message of the last unary call. */
 #define assert_refused(r, want_code, want_message)               \
 	do {                                                     \
 		assert_string_equal((r)->message, want_message); \
