@@ -30,7 +30,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static void rig_new(struct rig *r)
 {
-	struct rp_etcd_config config = {
+	struct rp_api_config config = {
 		.cluster_id = 1, .member_id = 200, .raft_term = 2, .request_bytes_max = 4096};
 
 	fake_node_init(&r->node, 1);
@@ -40,7 +40,7 @@ static void rig_new(struct rig *r)
 	config.backend = &r->node.backend;
 	config.progress_interval_ns = 10 * RP_NS_PER_MS;
 	config.bcrypt_cost = 4;
-	r->node.api = rp_etcd_create(&config);
+	r->node.api = rp_api_create(&config);
 	if (!r->node.api)
 		abort();
 	r->conn = fake_conn_new(false);
@@ -51,7 +51,7 @@ static void rig_free(struct rig *r)
 {
 	fake_call_free(r->stream);
 	fake_conn_free(r->conn);
-	rp_etcd_destroy(r->node.api);
+	rp_api_destroy(r->node.api);
 	fake_node_free(&r->node);
 	fake_server_free(r->server);
 }
@@ -68,7 +68,7 @@ static void turn(struct rig *r, uint8_t how)
 	if (how & 32)
 		fake_call_written(r->stream);
 	rp_kv_step(r->node.kv, 100);
-	rp_etcd_run(r->node.api, r->now_ns);
+	rp_api_run(r->node.api, r->now_ns);
 }
 
 static void message(struct rig *r, uint8_t which, const uint8_t *data, size_t length)

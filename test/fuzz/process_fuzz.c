@@ -40,7 +40,7 @@ static const char *const paths[2] = {"/ringpost.v1.Process/Run", "/ringpost.v1.P
 
 struct rig {
 	struct fake_node node;
-	struct rp_etcd_process_backend process;
+	struct rp_job_backend process;
 	struct rp_grpc_server *server;
 	struct rp_grpc_call *streams[2];
 	uint64_t now_ns, idx_last;
@@ -112,7 +112,7 @@ static void work_leave(void *ctx, uint64_t consumer)
 {
 	struct rig *r = ctx;
 
-	r->node.backend.consumer_close(&r->node, consumer, RP_ETCD_CONSUMER_CANCELLED);
+	r->node.backend.consumer_close(&r->node, consumer, RP_API_CONSUMER_CANCELLED);
 }
 
 static struct fake_consumer *worker(struct rig *r)
@@ -189,7 +189,7 @@ static void turn(struct rig *r)
 	fake_node_clock(&r->node, r->now_ns);
 	fake_call_written(r->streams[0]);
 	fake_call_written(r->streams[1]);
-	rp_etcd_run(r->node.api, r->now_ns);
+	rp_api_run(r->node.api, r->now_ns);
 }
 
 static void step(struct rig *r, enum act act, uint16_t argument)
@@ -221,7 +221,7 @@ static void step(struct rig *r, enum act act, uint16_t argument)
 			const struct fake_consumer closed = *worker(r);
 
 			r->node.backend.consumer_close(
-				&r->node, closed.handle, RP_ETCD_CONSUMER_CANCELLED);
+				&r->node, closed.handle, RP_API_CONSUMER_CANCELLED);
 			closed.ops->end(closed.ctx, closed.handle,
 				argument & 1 ? "queue consumer: replaced" : NULL, false);
 		}
@@ -254,11 +254,11 @@ static void step(struct rig *r, enum act act, uint16_t argument)
 
 static void rig_new(struct rig *r)
 {
-	struct rp_etcd_config config = {
+	struct rp_api_config config = {
 		.cluster_id = 1, .member_id = 200, .raft_term = 2, .request_bytes_max = 4096};
 
 	fake_node_init(&r->node, 1);
-	r->process = (struct rp_etcd_process_backend){.ctx = r,
+	r->process = (struct rp_job_backend){.ctx = r,
 		.run_start = run_start,
 		.run_read = run_read,
 		.run_cancel = run_cancel,
@@ -271,7 +271,7 @@ static void rig_new(struct rig *r)
 	config.server = r->server;
 	config.backend = &r->node.backend;
 	config.bcrypt_cost = 4;
-	r->node.api = rp_etcd_create(&config);
+	r->node.api = rp_api_create(&config);
 	if (!r->node.api)
 		abort();
 	for (unsigned i = 0; i < 2; i++)
@@ -285,7 +285,7 @@ static void rig_free(struct rig *r)
 	/* Every request has ended, or was dropped. */
 	for (unsigned i = 0; i < RUNS; i++)
 		RP_ASSERT(r->runs[i] == 0);
-	rp_etcd_destroy(r->node.api);
+	rp_api_destroy(r->node.api);
 	fake_node_free(&r->node);
 	fake_server_free(r->server);
 }

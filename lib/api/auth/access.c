@@ -14,14 +14,14 @@ bool rp_auth_policy_is_active(const struct rp_auth *auth)
 	return auth->policy && rp_policy_limits_calls(auth->policy);
 }
 
-int rp_auth_check_policy(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
-	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
+int rp_auth_check_policy(struct rp_auth *auth, enum rp_api_access access, struct rp_span key,
+	struct rp_span end, const struct rp_api_caller *caller, const char **message)
 {
 	enum rp_policy_verdict v = RP_POLICY_ALLOWED;
 
 	if (auth->policy)
 		v = rp_policy_check(
-			auth->policy, access == RP_ETCD_WRITE, key, end, caller->loopback);
+			auth->policy, access == RP_API_WRITE, key, end, caller->loopback);
 	if (v == RP_POLICY_ALLOWED)
 		return RP_GRPC_OK;
 	auth->rpc->stats.policy_refused++;
@@ -30,7 +30,7 @@ int rp_auth_check_policy(struct rp_auth *auth, enum rp_etcd_access access, struc
 }
 
 /* Looks up the caller's user. Fails if the token is invalid or outdated, or if no user is known. */
-static int caller_user(struct rp_auth *auth, const struct rp_etcd_caller *caller,
+static int caller_user(struct rp_auth *auth, const struct rp_api_caller *caller,
 	struct auth_user **user, const char **message)
 {
 	*user = NULL;
@@ -59,8 +59,8 @@ bool rp_auth_is_enabled(const struct rp_auth *auth)
 }
 
 /* Checks a range against the caller's roles only. Passes while authentication is disabled. */
-static int check_roles(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
-	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
+static int check_roles(struct rp_auth *auth, enum rp_api_access access, struct rp_span key,
+	struct rp_span end, const struct rp_api_caller *caller, const char **message)
 {
 	struct auth_user *u;
 	int code;
@@ -76,7 +76,7 @@ static int check_roles(struct rp_auth *auth, enum rp_etcd_access access, struct 
 }
 
 int rp_auth_check_user(
-	struct rp_auth *auth, const struct rp_etcd_caller *caller, bool root, const char **message)
+	struct rp_auth *auth, const struct rp_api_caller *caller, bool root, const char **message)
 {
 	struct auth_user *u;
 	int code;
@@ -91,10 +91,10 @@ int rp_auth_check_user(
 	return RP_GRPC_PERMISSION_DENIED;
 }
 
-int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call,
-	struct rp_etcd_login *login, const char **message)
+int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_login *login,
+	const char **message)
 {
-	struct rp_etcd_caller caller =
+	struct rp_api_caller caller =
 		login ? rp_auth_login_caller(auth, call, login) : rp_auth_identify(auth, call);
 	int code = rp_auth_check_user(auth, &caller, true, message);
 	struct rp_arena arena = {0};
@@ -111,8 +111,8 @@ int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call,
 /* The arguments and the first failure of a check over all keys of a lease. */
 struct lease_check {
 	struct rp_auth *auth;
-	const struct rp_etcd_caller *caller;
-	enum rp_etcd_access access;
+	const struct rp_api_caller *caller;
+	enum rp_api_access access;
 	int code;
 	const char **message;
 };
@@ -129,8 +129,8 @@ static void lease_check_key(void *ctx, struct rp_span key)
 			l->auth, l->access, key, (struct rp_span){0}, l->caller, l->message);
 }
 
-int rp_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_t lease,
-	const struct rp_etcd_caller *caller, const char **message)
+int rp_auth_check_lease(struct rp_auth *auth, enum rp_api_access access, int64_t lease,
+	const struct rp_api_caller *caller, const char **message)
 {
 	struct lease_check l = {
 		.auth = auth, .caller = caller, .access = access, .message = message};
@@ -140,8 +140,8 @@ int rp_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_
 	return l.code;
 }
 
-int rp_auth_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
-	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
+int rp_auth_check(struct rp_auth *auth, enum rp_api_access access, struct rp_span key,
+	struct rp_span end, const struct rp_api_caller *caller, const char **message)
 {
 	int code = check_roles(auth, access, key, end, caller, message);
 
@@ -154,13 +154,13 @@ int rp_auth_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_sp
 }
 
 int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
-	const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_api_caller *caller, const char **message)
 {
 	struct rp_span none = {0};
-	int code = rp_auth_check(auth, RP_ETCD_READ, key, none, caller, message);
+	int code = rp_auth_check(auth, RP_API_READ, key, none, caller, message);
 
 	return code != RP_GRPC_OK ? code
-				  : rp_auth_check(auth, RP_ETCD_WRITE, key, none, caller, message);
+				  : rp_auth_check(auth, RP_API_WRITE, key, none, caller, message);
 }
 
 /*
@@ -177,23 +177,23 @@ struct checked_leases {
  * lease already has.
  */
 static int check_lease(struct rp_auth *auth, int64_t lease, struct checked_leases *leases,
-	const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_api_caller *caller, const char **message)
 {
 	if (lease == 0 || rp_hmap_find(&leases->ids, (uint64_t)lease))
 		return RP_GRPC_OK;
 	rp_hmap_add(&leases->ids, rp_arena_alloc(&leases->arena, sizeof(struct rp_hmap_node)),
 		(uint64_t)lease);
-	return rp_auth_check_lease(auth, RP_ETCD_WRITE, lease, caller, message);
+	return rp_auth_check_lease(auth, RP_API_WRITE, lease, caller, message);
 }
 
 static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct checked_leases *leases,
-	const struct rp_etcd_caller *caller, const char **message);
+	const struct rp_api_caller *caller, const char **message);
 
 /*
  * Checks one operation. With prev_kv a write also returns the old value, which needs read access.
  */
 static int check_op(struct rp_auth *auth, const struct rp_kv_op *op, struct checked_leases *leases,
-	const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_api_caller *caller, const char **message)
 {
 	struct rp_span none = {0};
 	int code;
@@ -203,21 +203,19 @@ static int check_op(struct rp_auth *auth, const struct rp_kv_op *op, struct chec
 		break;
 	case RP_KV_OP_RANGE:
 		return rp_auth_check(
-			auth, RP_ETCD_READ, op->range.key, op->range.end, caller, message);
+			auth, RP_API_READ, op->range.key, op->range.end, caller, message);
 	case RP_KV_OP_PUT:
-		code = rp_auth_check(auth, RP_ETCD_WRITE, op->put.key, none, caller, message);
+		code = rp_auth_check(auth, RP_API_WRITE, op->put.key, none, caller, message);
 		if (code == RP_GRPC_OK)
 			code = check_lease(auth, op->put.lease, leases, caller, message);
 		if (code == RP_GRPC_OK && op->put.prev_kv)
-			code = rp_auth_check(
-				auth, RP_ETCD_READ, op->put.key, none, caller, message);
+			code = rp_auth_check(auth, RP_API_READ, op->put.key, none, caller, message);
 		return code;
 	case RP_KV_OP_DELETE:
-		code = rp_auth_check(
-			auth, RP_ETCD_WRITE, op->del.key, op->del.end, caller, message);
+		code = rp_auth_check(auth, RP_API_WRITE, op->del.key, op->del.end, caller, message);
 		if (code == RP_GRPC_OK && op->del.prev_kv)
 			code = rp_auth_check(
-				auth, RP_ETCD_READ, op->del.key, op->del.end, caller, message);
+				auth, RP_API_READ, op->del.key, op->del.end, caller, message);
 		return code;
 	case RP_KV_OP_TXN:
 		return check_txn(auth, op->txn, leases, caller, message);
@@ -226,7 +224,7 @@ static int check_op(struct rp_auth *auth, const struct rp_kv_op *op, struct chec
 }
 
 static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct checked_leases *leases,
-	const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_api_caller *caller, const char **message)
 {
 	int code = caller->auth_code;
 
@@ -234,8 +232,8 @@ static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct che
 	if (code != RP_GRPC_OK)
 		*message = "etcdserver: invalid auth token";
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->compare_count; i++)
-		code = rp_auth_check(auth, RP_ETCD_READ, t->compares[i].key, t->compares[i].end,
-			caller, message);
+		code = rp_auth_check(
+			auth, RP_API_READ, t->compares[i].key, t->compares[i].end, caller, message);
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->success_count; i++)
 		code = check_op(auth, &t->success[i], leases, caller, message);
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < t->failure_count; i++)
@@ -244,7 +242,7 @@ static int check_txn(struct rp_auth *auth, const struct rp_kv_txn *t, struct che
 }
 
 int rp_auth_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
-	const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_api_caller *caller, const char **message)
 {
 	struct checked_leases leases = {0};
 	int code = check_txn(auth, t, &leases, caller, message);

@@ -61,7 +61,7 @@ struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), v
 	rp_list_init(&auth->by_use);
 	auth->hasher = auth_hasher_new();
 	auth_store_init(auth, auth_tokens_clear);
-	if (rpc->config.token == RP_ETCD_TOKEN_SIMPLE)
+	if (rpc->config.token == RP_API_TOKEN_SIMPLE)
 		return auth;
 	auth->jwt = auth_jwt_new(&rpc->config);
 	if (auth->jwt)

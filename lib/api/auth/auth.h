@@ -15,7 +15,7 @@
  * RP_GRPC_OK, or a gRPC status code together with a static text in `*message`.
  *
  * A stream can outlive its token and its permissions. A service therefore records the user of each
- * stream in a struct rp_etcd_login, and checks all open streams again after a change.
+ * stream in a struct rp_api_login, and checks all open streams again after a change.
  *
  * All functions run on the control thread.
  */
@@ -93,10 +93,10 @@ void rp_auth_export(const struct rp_auth *auth,
  *
  * @return The caller. An invalid token is recorded in `auth_code`, and every later check fails.
  */
-struct rp_etcd_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call *call);
+struct rp_api_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call *call);
 
 /** Returns a non-zero hash of the caller's user name, or 0 for an anonymous caller. */
-uint64_t rp_auth_user_hash(const struct rp_etcd_caller *caller);
+uint64_t rp_auth_user_hash(const struct rp_api_caller *caller);
 
 /**
  * Records the user of a stream. Call this function only after `caller` has passed a check.
@@ -104,7 +104,7 @@ uint64_t rp_auth_user_hash(const struct rp_etcd_caller *caller);
  * @param login Stays unchanged if the caller is anonymous.
  */
 void rp_auth_login_save(
-	struct rp_auth *auth, const struct rp_etcd_caller *caller, struct rp_etcd_login *login);
+	struct rp_auth *auth, const struct rp_api_caller *caller, struct rp_api_login *login);
 
 /**
  * Identifies the caller of an open stream, whose token may have expired since the stream began.
@@ -112,36 +112,36 @@ void rp_auth_login_save(
  * @return The caller, which borrows the user name from `login`. The caller is unauthenticated if
  *   the user has been deleted or has a new password.
  */
-struct rp_etcd_caller rp_auth_login_caller(
-	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_etcd_login *login);
+struct rp_api_caller rp_auth_login_caller(
+	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_api_login *login);
 
 /**
  * Checks access to a key or range against the caller's roles, the prefix policy and the backend.
  *
  * @param key,end A range in etcd's notation; an empty `end` means the single key.
  */
-int rp_auth_check(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
-	struct rp_span end, const struct rp_etcd_caller *caller, const char **message);
+int rp_auth_check(struct rp_auth *auth, enum rp_api_access access, struct rp_span key,
+	struct rp_span end, const struct rp_api_caller *caller, const char **message);
 
 /** Checks access like rp_auth_check(), but against the prefix policy only. */
-int rp_auth_check_policy(struct rp_auth *auth, enum rp_etcd_access access, struct rp_span key,
-	struct rp_span end, const struct rp_etcd_caller *caller, const char **message);
+int rp_auth_check_policy(struct rp_auth *auth, enum rp_api_access access, struct rp_span key,
+	struct rp_span end, const struct rp_api_caller *caller, const char **message);
 
 /** Checks every compare and operation in both branches of a txn, including nested txns. */
 int rp_auth_check_txn(struct rp_auth *auth, const struct rp_kv_txn *t,
-	const struct rp_etcd_caller *caller, const char **message);
+	const struct rp_api_caller *caller, const char **message);
 
 /** Checks that the caller may consume with a consumer key, which needs read and write access. */
 int rp_auth_check_consumer(struct rp_auth *auth, struct rp_span key,
-	const struct rp_etcd_caller *caller, const char **message);
+	const struct rp_api_caller *caller, const char **message);
 
 /**
  * Checks access to every key that is attached to a lease.
  *
  * @param lease The lease id. The check passes for 0 and for a lease without keys.
  */
-int rp_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_t lease,
-	const struct rp_etcd_caller *caller, const char **message);
+int rp_auth_check_lease(struct rp_auth *auth, enum rp_api_access access, int64_t lease,
+	const struct rp_api_caller *caller, const char **message);
 
 /**
  * Checks that the caller is a known user. Every caller passes while authentication is disabled.
@@ -149,7 +149,7 @@ int rp_auth_check_lease(struct rp_auth *auth, enum rp_etcd_access access, int64_
  * @param root If true, the user must also have the role root.
  */
 int rp_auth_check_user(
-	struct rp_auth *auth, const struct rp_etcd_caller *caller, bool root, const char **message);
+	struct rp_auth *auth, const struct rp_api_caller *caller, bool root, const char **message);
 
 /**
  * Checks that the caller of an Admin method has the role root, and logs a refusal. Every caller
@@ -158,5 +158,5 @@ int rp_auth_check_user(
  * @param login NULL for a unary call. A stream passes the same record to every check, and zeroes
  *   the record before the first check.
  */
-int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call,
-	struct rp_etcd_login *login, const char **message);
+int rp_auth_check_admin(struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_login *login,
+	const char **message);

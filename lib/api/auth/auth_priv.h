@@ -76,7 +76,7 @@ struct auth_user {
 	uint64_t built;
 	/** Cached: the user has the role root. */
 	bool root;
-	/** Cached: the permitted keys, indexed by enum rp_etcd_access. */
+	/** Cached: the permitted keys, indexed by enum rp_api_access. */
 	struct auth_intervals intervals[2];
 	struct rp_arena arena; /**< Holds the keys that the intervals point to. */
 };
@@ -177,7 +177,7 @@ bool auth_user_has_role(const struct auth_user *u, const char *role);
  * @param key,end A range in etcd's notation; an empty `end` means the single key.
  * @return true if access is permitted.
  */
-bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_access access,
+bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_api_access access,
 	struct rp_span key, struct rp_span end);
 
 /**
@@ -228,7 +228,7 @@ struct auth_token *auth_token_check(struct rp_auth *auth, const char *text, size
  * @param caller Receives `user` and `auth_revision`, or `auth_code` if the token is invalid.
  */
 void auth_identify_user(
-	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_etcd_caller *caller);
+	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_caller *caller);
 
 /**
  * Describes a caller for the log, for example 'user "alice" at 10.0.0.1:4711'.
@@ -255,7 +255,7 @@ bool auth_log_run(struct rp_auth *auth);
  *
  * @return The keys, or NULL if a key is unreadable or unsafe. The reason is logged.
  */
-struct auth_jwt *auth_jwt_new(const struct rp_etcd_config *config);
+struct auth_jwt *auth_jwt_new(const struct rp_api_config *config);
 
 /** Frees the keys and erases the shared secret. `j` may be NULL. */
 void auth_jwt_free(struct auth_jwt *j);

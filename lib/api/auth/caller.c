@@ -17,7 +17,7 @@
 #define BEARER "Bearer "
 
 void auth_identify_user(
-	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_etcd_caller *caller)
+	struct rp_auth *auth, struct rp_grpc_call *call, struct rp_api_caller *caller)
 {
 	const char *text, *cn;
 	struct auth_token *t;
@@ -52,11 +52,11 @@ void auth_identify_user(
 	caller->auth_revision = t->revision;
 }
 
-struct rp_etcd_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call *call)
+struct rp_api_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call *call)
 {
 	struct rp_http_conn *conn = rp_grpc_call_conn(call);
 	struct rp_rpc_peer_conn *peer = rp_http_conn_user(conn);
-	struct rp_etcd_caller caller = {.loopback = rp_http_conn_is_local(conn)};
+	struct rp_api_caller caller = {.loopback = rp_http_conn_is_local(conn)};
 
 	/*
 	 * Any client can send x-peer, so the header counts only on a connection that has passed
@@ -73,7 +73,7 @@ struct rp_etcd_caller rp_auth_identify(struct rp_auth *auth, struct rp_grpc_call
 	return caller;
 }
 
-uint64_t rp_auth_user_hash(const struct rp_etcd_caller *caller)
+uint64_t rp_auth_user_hash(const struct rp_api_caller *caller)
 {
 	uint64_t h;
 
@@ -84,7 +84,7 @@ uint64_t rp_auth_user_hash(const struct rp_etcd_caller *caller)
 }
 
 void rp_auth_login_save(
-	struct rp_auth *auth, const struct rp_etcd_caller *caller, struct rp_etcd_login *login)
+	struct rp_auth *auth, const struct rp_api_caller *caller, struct rp_api_login *login)
 {
 	const struct auth_user *u = caller->user ? auth_user_find(auth, caller->user) : NULL;
 
@@ -94,10 +94,10 @@ void rp_auth_login_save(
 	login->password_id = u->password_id;
 }
 
-struct rp_etcd_caller rp_auth_login_caller(
-	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_etcd_login *login)
+struct rp_api_caller rp_auth_login_caller(
+	struct rp_auth *auth, struct rp_grpc_call *call, const struct rp_api_login *login)
 {
-	struct rp_etcd_caller caller = {.loopback = rp_http_conn_is_local(rp_grpc_call_conn(call))};
+	struct rp_api_caller caller = {.loopback = rp_http_conn_is_local(rp_grpc_call_conn(call))};
 	const struct auth_user *u;
 
 	/*

@@ -65,7 +65,7 @@ static void admit(const struct method *m, struct rp_grpc_call *call)
 {
 	struct rp_http_conn *conn = rp_grpc_call_conn(call);
 	const struct rp_rpc_peer_conn *peer = rp_http_conn_user(conn);
-	struct rp_etcd_caller caller = {0};
+	struct rp_api_caller caller = {0};
 
 	if (peer && peer->proved)
 		return;
@@ -119,12 +119,12 @@ static void reply_with_ids(struct rp_auth *auth, struct rp_grpc_call *call)
  */
 static bool refused_before_sync(const struct method *m, struct rp_grpc_call *call)
 {
-	const struct rp_etcd_backend *b = m->ic->auth->rpc->backend;
+	const struct rp_api_backend *b = m->ic->auth->rpc->backend;
 
 	if (m->peers_only || m->access == RP_RPC_ACCESS_STATUS || m->access == RP_RPC_ACCESS_JOIN ||
 		!b->synced || b->synced(b->ctx))
 		return false;
-	rp_rpc_refuse(call, RP_GRPC_UNAVAILABLE, RP_ETCD_TEXT_NOT_READY);
+	rp_rpc_refuse(call, RP_GRPC_UNAVAILABLE, RP_API_TEXT_NOT_READY);
 	return true;
 }
 
@@ -135,7 +135,7 @@ static bool refused_before_sync(const struct method *m, struct rp_grpc_call *cal
 static bool access_refused(struct rp_auth *auth, struct rp_grpc_call *call,
 	enum rp_rpc_access class, const uint8_t *data, size_t length)
 {
-	struct rp_etcd_caller caller;
+	struct rp_api_caller caller;
 	const char *message = NULL;
 	bool root = class == RP_RPC_ACCESS_ROOT || class == RP_RPC_ACCESS_JOIN;
 	int code;

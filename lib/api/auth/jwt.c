@@ -135,7 +135,7 @@ static bool shared_key_is_safe(const char *path, size_t length)
 	return false;
 }
 
-struct auth_jwt *auth_jwt_new(const struct rp_etcd_config *config)
+struct auth_jwt *auth_jwt_new(const struct rp_api_config *config)
 {
 	struct auth_jwt *j = calloc(1, sizeof(*j));
 	const char *private = config->jwt_private_key ? config->jwt_private_key : "";
@@ -145,7 +145,7 @@ struct auth_jwt *auth_jwt_new(const struct rp_etcd_config *config)
 	RP_ASSERT(j != NULL);
 	mbedtls_pk_init(&j->sign_key);
 	mbedtls_pk_init(&j->verify_key);
-	j->rsa = config->token == RP_ETCD_TOKEN_JWT_RS256;
+	j->rsa = config->token == RP_API_TOKEN_JWT_RS256;
 	j->alg = j->rsa ? "RS256" : "HS256";
 	j->can_sign = private[0] != '\0';
 	if (j->rsa) {

@@ -11,7 +11,7 @@
 #include "auth_priv.h"
 
 #define REFUSALS_PER_SECOND_MAX 10
-#define ACTOR_BYTES (RP_ETCD_USER_BYTES_MAX + 96)
+#define ACTOR_BYTES (RP_API_USER_BYTES_MAX + 96)
 
 const char *auth_log_actor(struct rp_arena *arena, struct rp_grpc_call *call, const char *user)
 {
@@ -19,7 +19,7 @@ const char *auth_log_actor(struct rp_arena *arena, struct rp_grpc_call *call, co
 	char *text = rp_arena_alloc(arena, ACTOR_BYTES);
 
 	if (user)
-		snprintf(text, ACTOR_BYTES, "user \"%.*s\" at %s", RP_ETCD_USER_BYTES_MAX, user,
+		snprintf(text, ACTOR_BYTES, "user \"%.*s\" at %s", RP_API_USER_BYTES_MAX, user,
 			address);
 	else
 		snprintf(text, ACTOR_BYTES, "an anonymous caller at %s", address);

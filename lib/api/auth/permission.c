@@ -74,7 +74,7 @@ static void intervals_merge(struct auth_intervals *s)
 }
 
 static void interval_add(
-	struct auth_user *u, enum rp_etcd_access access, struct rp_span key, struct rp_span end)
+	struct auth_user *u, enum rp_api_access access, struct rp_span key, struct rp_span end)
 {
 	struct auth_intervals *s = &u->intervals[access];
 
@@ -101,7 +101,7 @@ static struct rp_span prefix_end(struct rp_arena *a, struct rp_span prefix)
  * keys, also covers the canonical spelling.
  */
 static void intervals_add(
-	struct auth_user *u, enum rp_etcd_access access, const Authpb__Permission *p)
+	struct auth_user *u, enum rp_api_access access, const Authpb__Permission *p)
 {
 	struct rp_span key = rp_rpc_span(p->key), end = rp_rpc_span(p->range_end), none = {0};
 	struct rp_span canonical, record;
@@ -134,16 +134,16 @@ static void user_build_intervals(struct rp_auth *auth, struct auth_user *u)
 			const Authpb__Permission *p = r->m->keypermission[j];
 
 			if (p->permtype != AUTHPB__PERMISSION__TYPE__WRITE)
-				intervals_add(u, RP_ETCD_READ, p);
+				intervals_add(u, RP_API_READ, p);
 			if (p->permtype != AUTHPB__PERMISSION__TYPE__READ)
-				intervals_add(u, RP_ETCD_WRITE, p);
+				intervals_add(u, RP_API_WRITE, p);
 		}
 	}
-	intervals_merge(&u->intervals[RP_ETCD_READ]);
-	intervals_merge(&u->intervals[RP_ETCD_WRITE]);
+	intervals_merge(&u->intervals[RP_API_READ]);
+	intervals_merge(&u->intervals[RP_API_WRITE]);
 }
 
-bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_etcd_access access,
+bool auth_permitted(struct rp_auth *auth, struct auth_user *u, enum rp_api_access access,
 	struct rp_span key, struct rp_span end)
 {
 	const struct auth_intervals *s = &u->intervals[access];

@@ -30,7 +30,7 @@ AUTH_HANDLER(role_add, AuthRoleAddRequest, auth_role_add_request, true)
 }
 
 static bool caller_has_role(
-	struct rp_auth *auth, const struct rp_etcd_caller *caller, const char *role)
+	struct rp_auth *auth, const struct rp_api_caller *caller, const char *role)
 {
 	struct auth_user *u = caller->user ? auth_user_find(auth, caller->user) : NULL;
 
@@ -41,7 +41,7 @@ AUTH_HANDLER(role_get, AuthRoleGetRequest, auth_role_get_request, false)
 {
 	Etcdserverpb__AuthRoleGetResponse m = ETCDSERVERPB__AUTH_ROLE_GET_RESPONSE__INIT;
 	Authpb__Permission all = AUTHPB__PERMISSION__INIT, *list[1] = {&all};
-	struct rp_etcd_caller caller;
+	struct rp_api_caller caller;
 	const char *message = NULL;
 	struct auth_role *role;
 	int code;

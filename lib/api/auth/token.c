@@ -126,7 +126,7 @@ static uint64_t wall_s(void)
 
 char *auth_token_new(struct rp_auth *auth, const struct auth_user *u)
 {
-	char text[LETTERS + 32], name[RP_ETCD_USER_BYTES_MAX + 1];
+	char text[LETTERS + 32], name[RP_API_USER_BYTES_MAX + 1];
 	uint8_t random[LETTERS];
 	struct auth_token *t;
 	int n;

@@ -109,7 +109,7 @@ AUTH_HANDLER(user_add, AuthUserAddRequest, auth_user_add_request, true)
 {
 	if (r->name[0] == '\0')
 		auth_refuse(c, AUTH_TEXT_USER_EMPTY);
-	else if (strlen(r->name) > RP_ETCD_USER_BYTES_MAX)
+	else if (strlen(r->name) > RP_API_USER_BYTES_MAX)
 		rp_call_fail(&c->base, RP_GRPC_INVALID_ARGUMENT, AUTH_TEXT_USER_LONG);
 	else if (auth_user_find(auth, r->name))
 		auth_refuse(c, AUTH_TEXT_USER_EXISTS);
@@ -161,7 +161,7 @@ AUTH_HANDLER(user_change_password, AuthUserChangePasswordRequest, auth_user_chan
 AUTH_HANDLER(user_get, AuthUserGetRequest, auth_user_get_request, false)
 {
 	Etcdserverpb__AuthUserGetResponse m = ETCDSERVERPB__AUTH_USER_GET_RESPONSE__INIT;
-	struct rp_etcd_caller caller;
+	struct rp_api_caller caller;
 	const char *message = NULL;
 	struct auth_user *u;
 	int code;

@@ -11,12 +11,12 @@
 	" in a broadcast cluster: the nodes do not agree on revisions, so two clients could both " \
 	"win; if all clients use the same endpoint, set repl.single_endpoint"
 
-static bool is_unsafe(const struct rp_etcd_backend *b, struct rp_span key, struct rp_span end)
+static bool is_unsafe(const struct rp_api_backend *b, struct rp_span key, struct rp_span end)
 {
 	return b->coordination_unsafe && b->coordination_unsafe(b->ctx, key, end);
 }
 
-const char *etcd_broadcast_service_refusal(const struct rp_etcd_backend *backend)
+const char *etcd_broadcast_service_refusal(const struct rp_api_backend *backend)
 {
 	return is_unsafe(backend, (struct rp_span){0}, (struct rp_span){0})
 		       ? "ringpost: locks and elections are refused" REASON
@@ -24,7 +24,7 @@ const char *etcd_broadcast_service_refusal(const struct rp_etcd_backend *backend
 }
 
 const char *etcd_broadcast_txn_refusal(
-	const struct rp_etcd_backend *backend, const struct rp_kv_txn *txn)
+	const struct rp_api_backend *backend, const struct rp_kv_txn *txn)
 {
 	const char *refusal = NULL;
 
@@ -48,7 +48,7 @@ const char *etcd_broadcast_txn_refusal(
 }
 
 bool etcd_broadcast_revision_is_foreign(
-	const struct rp_etcd_backend *backend, const struct rp_kv *kv, int64_t start_revision)
+	const struct rp_api_backend *backend, const struct rp_kv *kv, int64_t start_revision)
 {
 	return start_revision > rp_kv_revision(kv) + 1 && backend->has_peers &&
 	       backend->has_peers(backend->ctx);

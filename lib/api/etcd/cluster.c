@@ -13,7 +13,7 @@
 #include "etcd_priv.h"
 
 /* Builds a Member message in the arena. The strings stay owned by `member`. */
-static Etcdserverpb__Member *member_new(struct rp_arena *a, const struct rp_etcd_member *member)
+static Etcdserverpb__Member *member_new(struct rp_arena *a, const struct rp_api_member *member)
 {
 	Etcdserverpb__Member *m = rp_arena_alloc(a, sizeof(*m));
 
@@ -40,7 +40,7 @@ static int member_order(const void *a, const void *b)
 static Etcdserverpb__Member **members_new(
 	struct rp_etcd_service *e, struct rp_arena *a, size_t *count)
 {
-	const struct rp_etcd_member *members = NULL;
+	const struct rp_api_member *members = NULL;
 	Etcdserverpb__Member **out;
 
 	*count = e->backend->members(e->backend->ctx, &members);
@@ -95,7 +95,7 @@ static bool url_valid(const char *url)
 static bool urls_known(
 	struct rp_etcd_service *e, char *const *urls, size_t url_count, uint64_t except_id)
 {
-	const struct rp_etcd_member *members = NULL;
+	const struct rp_api_member *members = NULL;
 	uint32_t count = e->backend->members(e->backend->ctx, &members);
 
 	for (uint32_t i = 0; i < count; i++)
@@ -107,9 +107,9 @@ static bool urls_known(
 	return false;
 }
 
-static const struct rp_etcd_member *member_of(struct rp_etcd_service *e, uint64_t id)
+static const struct rp_api_member *member_of(struct rp_etcd_service *e, uint64_t id)
 {
-	const struct rp_etcd_member *members = NULL;
+	const struct rp_api_member *members = NULL;
 	uint32_t count = e->backend->members(e->backend->ctx, &members);
 
 	for (uint32_t i = 0; i < count; i++)
@@ -140,10 +140,10 @@ static bool urls_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, c
 static void member_add(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const Etcdserverpb__MemberAddRequest *r)
 {
-	const struct rp_etcd_backend *b = e->backend;
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
+	const struct rp_api_backend *b = e->backend;
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
 	Etcdserverpb__MemberAddResponse m = ETCDSERVERPB__MEMBER_ADD_RESPONSE__INIT;
-	struct rp_etcd_member member = {0};
+	struct rp_api_member member = {0};
 	const char *message = NULL;
 	struct rp_arena a = {0};
 	int code;
@@ -187,11 +187,11 @@ static void on_member_remove(
 	struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	const struct rp_etcd_backend *b = e->backend;
+	const struct rp_api_backend *b = e->backend;
 	Etcdserverpb__MemberRemoveRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__member_remove_request__descriptor, data, length);
 	Etcdserverpb__MemberRemoveResponse m = ETCDSERVERPB__MEMBER_REMOVE_RESPONSE__INIT;
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = "";
 	struct rp_arena a = {0};
 	int code = RP_GRPC_OK;
@@ -225,9 +225,9 @@ static void on_member_remove(
 static void member_update(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	const Etcdserverpb__MemberUpdateRequest *r)
 {
-	const struct rp_etcd_backend *b = e->backend;
+	const struct rp_api_backend *b = e->backend;
 	Etcdserverpb__MemberUpdateResponse m = ETCDSERVERPB__MEMBER_UPDATE_RESPONSE__INIT;
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = "";
 	struct rp_arena a = {0};
 	int code = RP_GRPC_UNIMPLEMENTED;

@@ -105,7 +105,7 @@ static void replace_previous(struct rp_etcd_service *e, const struct rp_route_ke
 		return;
 	handle = first->handle.key;
 	consumer_end(first, "queue: another watch has taken over this consumer");
-	e->backend->consumer_close(e->backend->ctx, handle, RP_ETCD_CONSUMER_REPLACED);
+	e->backend->consumer_close(e->backend->ctx, handle, RP_API_CONSUMER_REPLACED);
 }
 
 static bool filters_puts(const Etcdserverpb__WatchCreateRequest *r)
@@ -122,8 +122,8 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	int64_t id, const struct rp_route_key *key)
 {
 	struct rp_etcd_service *e = s->e;
-	const struct rp_etcd_backend *b = e->backend;
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, s->call);
+	const struct rp_api_backend *b = e->backend;
+	struct rp_api_caller caller = rp_auth_identify(e->auth, s->call);
 	struct rp_consumer_params open = {
 		.name = key->name,
 		.hash = rp_queue_hash(key->name.data, key->name.length),
@@ -164,7 +164,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	etcd_watch_created(w, revision);
 }
 
-void etcd_consumer_close(struct etcd_watch *w, enum rp_etcd_consumer_end why)
+void etcd_consumer_close(struct etcd_watch *w, enum rp_api_consumer_end why)
 {
 	struct rp_etcd_service *e = w->stream->e;
 	uint64_t handle = w->handle.key;

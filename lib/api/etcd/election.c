@@ -60,7 +60,7 @@ const struct rp_grpc_call_ops etcd_campaign_ops = {
  * revision.
  */
 static void leader_write(struct rp_etcd_service *e, struct rp_call *c,
-	const V3electionpb__LeaderKey *leader, struct rp_kv_op op, rp_etcd_done_fn done)
+	const V3electionpb__LeaderKey *leader, struct rp_kv_op op, rp_api_done_fn done)
 {
 	struct rp_kv_compare *compare = rp_arena_alloc(&c->arena, sizeof(*compare));
 	struct rp_kv_op *ops = rp_arena_alloc(&c->arena, sizeof(*ops));
@@ -227,7 +227,7 @@ struct etcd_observer {
 	struct rp_grpc_call *call;
 	struct rp_arena arena;
 	struct rp_span prefix, end;
-	struct rp_etcd_login login;
+	struct rp_api_login login;
 	struct rp_kv_watcher *watcher;
 	/** A reference to the leader's key as last sent; NULL if no leader exists. */
 	struct rp_kv_version *leader;
@@ -411,11 +411,11 @@ void etcd_observers_recheck(struct rp_etcd_service *e)
 
 	rp_list_foreach_safe (n, t, &e->observers) {
 		struct etcd_observer *o = rp_list_entry(n, struct etcd_observer, link);
-		struct rp_etcd_caller caller = rp_auth_login_caller(e->auth, o->call, &o->login);
+		struct rp_api_caller caller = rp_auth_login_caller(e->auth, o->call, &o->login);
 		struct rp_grpc_call *call = o->call;
 		const char *message = NULL;
 
-		if (rp_auth_check(e->auth, RP_ETCD_READ, o->prefix, o->end, &caller, &message) ==
+		if (rp_auth_check(e->auth, RP_API_READ, o->prefix, o->end, &caller, &message) ==
 			RP_GRPC_OK)
 			continue;
 		rp_grpc_call_set_user(call, NULL);

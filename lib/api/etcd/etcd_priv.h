@@ -56,7 +56,7 @@ struct rp_etcd_service {
 	struct rp_rpc *rpc;
 	struct rp_auth *auth;
 	/** Copies of the pointers in `rpc`. */
-	const struct rp_etcd_backend *backend;
+	const struct rp_api_backend *backend;
 	struct rp_kv *kv;
 	struct rp_http_handler http[4]; /**< The health endpoints; borrowed by the server. */
 
@@ -125,7 +125,7 @@ extern const struct rp_grpc_call_ops etcd_lease_grant_ops, etcd_lease_revoke_ops
  * @param done Called exactly once with `done_ctx`, possibly before this function returns.
  */
 void etcd_lease_query_owner(struct rp_etcd_service *e, const struct rp_kv_lease *lease, bool renew,
-	rp_etcd_lease_fn done, void *done_ctx);
+	rp_api_lease_fn done, void *done_ctx);
 
 /** Retries the keepalive responses that found no space, and the queries that no owner answered. */
 void etcd_keepalives_run(struct rp_etcd_service *e);

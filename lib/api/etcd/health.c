@@ -27,7 +27,7 @@ static bool excluded(struct rp_http_request *request, const char *check)
 	return query_is(request, "exclude", check);
 }
 
-static bool condition_fails(struct rp_http_request *request, const struct rp_etcd_condition *c)
+static bool condition_fails(struct rp_http_request *request, const struct rp_api_condition *c)
 {
 	return c->fails_readiness && !excluded(request, c->name);
 }
@@ -62,7 +62,7 @@ static bool only_get(struct rp_http_request *request)
 static void on_health(struct rp_http_request *request, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	struct rp_etcd_status status = {0};
+	struct rp_api_status status = {0};
 	const char *reason = NULL;
 	struct body body = {0};
 
@@ -133,7 +133,7 @@ static void on_livez(struct rp_http_request *request, void *ctx)
 static void on_readyz(struct rp_http_request *request, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
-	struct rp_etcd_status status = {0};
+	struct rp_api_status status = {0};
 	struct probe probe = {0};
 
 	if (!only_get(request))
@@ -148,7 +148,7 @@ static void on_readyz(struct rp_http_request *request, void *ctx)
 	if (status.draining && !excluded(request, "drain"))
 		probe_add(&probe, "drain", "this node is draining");
 	for (uint32_t i = 0; i < status.condition_count; i++) {
-		const struct rp_etcd_condition *c = &status.conditions[i];
+		const struct rp_api_condition *c = &status.conditions[i];
 
 		if (condition_fails(request, c))
 			probe_add(&probe, c->name, c->description);

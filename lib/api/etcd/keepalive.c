@@ -145,7 +145,7 @@ static void keepalive_wait(struct etcd_keepalive *k)
 	rp_list_push_back(&k->e->keepalives_waiting, &k->wait_link);
 }
 
-static void keepalive_on_owner_response(void *done_ctx, const struct rp_etcd_lease_time *t)
+static void keepalive_on_owner_response(void *done_ctx, const struct rp_api_lease_time *t)
 {
 	struct etcd_keepalive *k = done_ctx;
 
@@ -155,16 +155,16 @@ static void keepalive_on_owner_response(void *done_ctx, const struct rp_etcd_lea
 		return;
 	}
 	switch (t->state) {
-	case RP_ETCD_LEASE_COUNTED:
-	case RP_ETCD_LEASE_NONE:
+	case RP_API_LEASE_LIVE:
+	case RP_API_LEASE_NONE:
 		rp_grpc_call_resume_reading(k->call);
-		keepalive_respond(k, t->state == RP_ETCD_LEASE_COUNTED ? t->ttl_s : 0);
+		keepalive_respond(k, t->state == RP_API_LEASE_LIVE ? t->ttl_s : 0);
 		break;
-	case RP_ETCD_LEASE_OVER:
+	case RP_API_LEASE_EXPIRED:
 		keepalive_revoke(k);
 		break;
-	case RP_ETCD_LEASE_MOVED:
-	case RP_ETCD_LEASE_NO_ANSWER:
+	case RP_API_LEASE_MOVED:
+	case RP_API_LEASE_NO_RESPONSE:
 		keepalive_wait(k);
 		break;
 	}
@@ -229,7 +229,7 @@ static void keepalive_message(
 	struct etcd_keepalive *k = rp_grpc_call_user(call);
 	Etcdserverpb__LeaseKeepAliveRequest *m =
 		etcdserverpb__lease_keep_alive_request__unpack(NULL, length, data);
-	struct rp_etcd_caller caller;
+	struct rp_api_caller caller;
 	const char *message = NULL;
 	int code;
 
@@ -246,7 +246,7 @@ static void keepalive_message(
 	caller = rp_auth_identify(e->auth, call);
 	code = rp_auth_check_user(e->auth, &caller, false, &message);
 	if (code == RP_GRPC_OK)
-		code = rp_auth_check_lease(e->auth, RP_ETCD_WRITE, k->id, &caller, &message);
+		code = rp_auth_check_lease(e->auth, RP_API_WRITE, k->id, &caller, &message);
 	if (code != RP_GRPC_OK)
 		keepalive_finish(k, code, message);
 	else

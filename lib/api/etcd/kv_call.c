@@ -88,7 +88,7 @@ void etcd_propose(struct etcd_call *c, const struct rp_kv_txn *txn)
  */
 static int call_try(struct etcd_call *c)
 {
-	const struct rp_etcd_backend *b = c->e->backend;
+	const struct rp_api_backend *b = c->e->backend;
 
 	return b->submit(b->ctx, c->ops);
 }

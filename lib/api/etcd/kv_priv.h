@@ -68,7 +68,7 @@ void etcd_calls_run(struct rp_etcd_service *e);
 
 /**
  * Completes the Put, DeleteRange or Txn call `done_ctx` with the result of its write. This function
- * is an rp_etcd_done_fn.
+ * is an rp_api_done_fn.
  */
 void etcd_write_done(void *done_ctx, int status, const char *message, const struct rp_kv_result *r);
 
@@ -121,17 +121,17 @@ void etcd_queue_get(struct rp_etcd_service *e, struct rp_grpc_call *call,
  * @return 0, or a gRPC status with a static text in `*message`.
  */
 int etcd_queue_op_of(struct rp_request *out, const struct rp_kv_op *op,
-	const struct rp_route_key *key, const struct rp_etcd_caller *caller, const char **message);
+	const struct rp_route_key *key, const struct rp_api_caller *caller, const char **message);
 /**
  * Checks that the caller may write to every queue that the node can later write to because of this
  * put: the reply queue of a job, and the replay destination in the head of a dead letter.
  * Returns 0, or a gRPC status with a text in *message.
  */
 int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_request *op,
-	const struct rp_etcd_caller *caller, const char **message);
+	const struct rp_api_caller *caller, const char **message);
 /** Checks that the caller may write to the reply queue that a put on a queue's record names. */
 int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
-	const struct rp_etcd_caller *caller, const char **message);
+	const struct rp_api_caller *caller, const char **message);
 
 /**
  * Builds a KeyValue, in the arena `a`, for the message in a result. `key` is the key that the

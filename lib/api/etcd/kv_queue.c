@@ -77,7 +77,7 @@ static int put_op_of(struct rp_request *out, const struct rp_kv_put *p,
 }
 
 int etcd_queue_op_of(struct rp_request *out, const struct rp_kv_op *op,
-	const struct rp_route_key *key, const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_route_key *key, const struct rp_api_caller *caller, const char **message)
 {
 	*out = (struct rp_request){
 		.name = key->name,
@@ -117,7 +117,7 @@ int etcd_queue_op_of(struct rp_request *out, const struct rp_kv_op *op,
  * name passes.
  */
 static int check_destination(struct rp_etcd_service *e, struct rp_span queue, struct rp_span tail,
-	const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_api_caller *caller, const char **message)
 {
 	uint8_t key[RP_CANONICAL_BYTES_MAX];
 	int length = rp_route_key_produce(queue, tail, key, sizeof(key));
@@ -128,7 +128,7 @@ static int check_destination(struct rp_etcd_service *e, struct rp_span queue, st
 		*message = rp_key_reason_text(RP_KEY_REASON_NAME_LONG);
 		return RP_GRPC_INVALID_ARGUMENT;
 	}
-	return rp_auth_check(e->auth, RP_ETCD_WRITE, (struct rp_span){key, (size_t)length},
+	return rp_auth_check(e->auth, RP_API_WRITE, (struct rp_span){key, (size_t)length},
 		(struct rp_span){0}, caller, message);
 }
 
@@ -146,7 +146,7 @@ static struct rp_span record_reply_to(struct rp_etcd_service *e, struct rp_span 
 }
 
 int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_request *op,
-	const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_api_caller *caller, const char **message)
 {
 	struct rp_span value = op->value, queue = op->name;
 	char origin[RP_NAME_BYTES_MAX + 1];
@@ -180,7 +180,7 @@ int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_req
 }
 
 int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
-	const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_api_caller *caller, const char **message)
 {
 	uint8_t key[RP_REGISTRY_KEY_BYTES_MAX], end[RP_REGISTRY_KEY_BYTES_MAX];
 	struct rp_dispatcher_record fields;
@@ -197,7 +197,7 @@ int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
 		fields.reply_to, (struct rp_span){(const uint8_t *)"", 0}, key, sizeof(key));
 	memcpy(end, key, length);
 	end[length - 1]++;
-	return rp_auth_check(e->auth, RP_ETCD_WRITE, (struct rp_span){key, length},
+	return rp_auth_check(e->auth, RP_API_WRITE, (struct rp_span){key, length},
 		(struct rp_span){end, length}, caller, message);
 }
 
@@ -237,7 +237,7 @@ static void queue_one(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	ProtobufCMessage *request, enum etcd_call_kind kind, const struct rp_kv_op *op,
 	const struct rp_route_key *key, struct rp_span client_key)
 {
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
 	struct rp_request queue_op;
 	const char *message;
 	int code = etcd_queue_op_of(&queue_op, op, key, &caller, &message);
@@ -334,7 +334,7 @@ static void on_result(void *ctx, const struct rp_result *answer)
 {
 	struct etcd_call *c = ctx;
 	struct rp_etcd_service *e = c->e;
-	int code = rp_etcd_qstatus_code(answer->status);
+	int code = rp_rpc_queue_status_code(answer->status);
 	char text[512];
 
 	/* A missing message is an empty result for a get or an ack, but an error for a reject. */

@@ -47,9 +47,9 @@ static bool write_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, 
 
 /* Refuses the call unless the caller may access the range. Returns true if the call was refused. */
 static bool access_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
-	enum rp_etcd_access access, struct rp_span key, struct rp_span end)
+	enum rp_api_access access, struct rp_span key, struct rp_span end)
 {
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = NULL;
 	int code = rp_auth_check(e->auth, access, key, end, &caller, &message);
 
@@ -64,9 +64,9 @@ static bool access_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
  */
 static bool lease_refused(struct rp_etcd_service *e, struct rp_grpc_call *call, int64_t lease)
 {
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = NULL;
-	int code = rp_auth_check_lease(e->auth, RP_ETCD_WRITE, lease, &caller, &message);
+	int code = rp_auth_check_lease(e->auth, RP_API_WRITE, lease, &caller, &message);
 
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, code, message);
@@ -181,7 +181,7 @@ static void on_range(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	error = rp_kv_range_check(&r);
 	if (error)
 		rp_rpc_refuse_kv(call, error);
-	else if (!access_refused(e, call, RP_ETCD_READ, r.key, r.end) &&
+	else if (!access_refused(e, call, RP_API_READ, r.key, r.end) &&
 		 range_dispatch(e, call, m, &r))
 		return;
 	rp_rpc_message_free(&m->base);
@@ -212,9 +212,9 @@ static void write_one(struct etcd_call *c, struct rp_kv_op op)
  */
 static void write_record(struct etcd_call *c, const struct rp_route_key *key, struct rp_kv_op op)
 {
-	const struct rp_etcd_backend *b = c->e->backend;
+	const struct rp_api_backend *b = c->e->backend;
 	bool put = op.type == RP_KV_OP_PUT;
-	struct rp_etcd_caller caller = rp_auth_identify(c->e->auth, c->base.call);
+	struct rp_api_caller caller = rp_auth_identify(c->e->auth, c->base.call);
 	struct rp_span value = {0};
 	const char *message = NULL;
 	int code = RP_GRPC_OK;
@@ -296,10 +296,10 @@ static void on_put(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	if (error) {
 		rp_rpc_refuse_kv(call, error);
 	} else if (!write_refused(e, call, length) &&
-		   !access_refused(e, call, RP_ETCD_WRITE, p.key, (struct rp_span){0}) &&
+		   !access_refused(e, call, RP_API_WRITE, p.key, (struct rp_span){0}) &&
 		   !(p.lease != 0 && lease_refused(e, call, p.lease)) &&
 		   !(p.prev_kv &&
-			   access_refused(e, call, RP_ETCD_READ, p.key, (struct rp_span){0}))) {
+			   access_refused(e, call, RP_API_READ, p.key, (struct rp_span){0}))) {
 		write_dispatch(
 			e, call, &m->base, (struct rp_kv_op){.type = RP_KV_OP_PUT, .put = p});
 		return;
@@ -329,8 +329,8 @@ static void on_delete(struct rp_grpc_call *call, const uint8_t *data, size_t len
 		rp_rpc_refuse(call, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: messages and records are deleted one by one, not by range");
 	} else if (!write_refused(e, call, length) &&
-		   !access_refused(e, call, RP_ETCD_WRITE, d.key, d.end) &&
-		   !(d.prev_kv && access_refused(e, call, RP_ETCD_READ, d.key, d.end))) {
+		   !access_refused(e, call, RP_API_WRITE, d.key, d.end) &&
+		   !(d.prev_kv && access_refused(e, call, RP_API_READ, d.key, d.end))) {
 		write_dispatch(
 			e, call, &m->base, (struct rp_kv_op){.type = RP_KV_OP_DELETE, .del = d});
 		return;

@@ -294,7 +294,7 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_result *answer)
 	if (answer && answer_refuses(answer->status)) {
 		c->e->rpc->stats.queue_refused++;
 		rp_rpc_queue_status_text(answer, c->ops[0].name, text, sizeof(text));
-		rp_call_fail(&c->base, rp_etcd_qstatus_code(answer->status), text);
+		rp_call_fail(&c->base, rp_rpc_queue_status_code(answer->status), text);
 		return;
 	}
 	reads.success = keep_reads(&c->base.arena, ops, op_count, &reads.success_count);
@@ -325,7 +325,7 @@ static void on_queue_result(void *ctx, const struct rp_result *result)
 static void queue_txn(struct etcd_call *c)
 {
 	struct rp_etcd_service *e = c->e;
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, c->base.call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, c->base.call);
 	enum rp_kv_error error = guard_run(c);
 	const struct rp_kv_op *ops;
 	struct rp_route_key k;
@@ -410,7 +410,7 @@ static void txn_read_only(struct etcd_call *c, const struct rp_kv_txn *t)
 static void txn_run(struct etcd_call *c, size_t length)
 {
 	struct rp_etcd_service *e = c->e;
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, c->base.call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, c->base.call);
 	struct rp_kv_txn *t =
 		etcd_txn_of(&c->base.arena, (const Etcdserverpb__TxnRequest *)c->base.request);
 	enum rp_kv_error error = rp_kv_txn_check(t, rp_kv_txn_ops_max(e->kv));
@@ -455,7 +455,7 @@ static void txn_run(struct etcd_call *c, size_t length)
 static bool txn_needs_login(struct rp_etcd_service *e, struct rp_grpc_call *call, size_t length)
 {
 	const char *message = NULL;
-	struct rp_etcd_caller caller;
+	struct rp_api_caller caller;
 	int code;
 
 	if (length == 0 || rp_http_conn_has_user(rp_grpc_call_conn(call)))

@@ -16,7 +16,7 @@
 #include "etcd_priv.h"
 
 /* Proposes one grant or revoke. `done` receives the call as its context. */
-static void propose_system(struct rp_call *c, struct rp_kv_system_op op, rp_etcd_done_fn done)
+static void propose_system(struct rp_call *c, struct rp_kv_system_op op, rp_api_done_fn done)
 {
 	struct rp_kv_system_op *ops = rp_arena_alloc(&c->arena, sizeof(*ops));
 	struct rp_kv_txn *t = rp_arena_alloc(&c->arena, sizeof(*t));
@@ -87,9 +87,9 @@ const struct rp_grpc_call_ops etcd_lease_grant_ops = {
 
 /* Checks the caller's access to all keys of a lease. Returns 0 or a gRPC status. */
 static int lease_access(struct rp_etcd_service *e, struct rp_grpc_call *call,
-	enum rp_etcd_access access, int64_t id, const char **message)
+	enum rp_api_access access, int64_t id, const char **message)
 {
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
 
 	return rp_auth_check_lease(e->auth, access, id, &caller, message);
 }
@@ -128,7 +128,7 @@ static void on_revoke(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	c = rp_call_new(e->rpc, call, &rp_call_plain, &m->base);
 	if (!c)
 		return;
-	code = lease_access(e, call, RP_ETCD_WRITE, m->id, &message);
+	code = lease_access(e, call, RP_API_WRITE, m->id, &message);
 	if (code != RP_GRPC_OK) {
 		rp_call_fail(c, code, message);
 		return;
@@ -165,9 +165,9 @@ static void key_list_add(void *ctx, struct rp_span key)
 }
 
 void etcd_lease_query_owner(struct rp_etcd_service *e, const struct rp_kv_lease *lease, bool renew,
-	rp_etcd_lease_fn done, void *done_ctx)
+	rp_api_lease_fn done, void *done_ctx)
 {
-	static const struct rp_etcd_lease_time no_response = {.state = RP_ETCD_LEASE_NO_ANSWER};
+	static const struct rp_api_lease_time no_response = {.state = RP_API_LEASE_NO_RESPONSE};
 
 	if (e->backend->lease_ask)
 		e->backend->lease_ask(
@@ -201,20 +201,20 @@ static void time_reply(struct rp_call *c, bool there, int64_t ttl_s, int64_t lef
 	rp_call_reply(c, &m.base);
 }
 
-static void on_owner_response(void *done_ctx, const struct rp_etcd_lease_time *t)
+static void on_owner_response(void *done_ctx, const struct rp_api_lease_time *t)
 {
 	struct rp_call *c = done_ctx;
 
 	switch (t->state) {
-	case RP_ETCD_LEASE_COUNTED:
+	case RP_API_LEASE_LIVE:
 		time_reply(c, true, t->ttl_s, t->left_s);
 		break;
-	case RP_ETCD_LEASE_NONE:
-	case RP_ETCD_LEASE_OVER:
+	case RP_API_LEASE_NONE:
+	case RP_API_LEASE_EXPIRED:
 		time_reply(c, false, 0, 0);
 		break;
-	case RP_ETCD_LEASE_MOVED:
-	case RP_ETCD_LEASE_NO_ANSWER:
+	case RP_API_LEASE_MOVED:
+	case RP_API_LEASE_NO_RESPONSE:
 		rp_call_fail(c, RP_GRPC_UNAVAILABLE, RP_RPC_TEXT_TIMED_OUT);
 		break;
 	}
@@ -236,7 +236,7 @@ static void on_time_to_live(
 	c = rp_call_new(e->rpc, call, &rp_call_plain, &request->base);
 	if (!c)
 		return;
-	code = request->keys ? lease_access(e, call, RP_ETCD_READ, request->id, &message) : 0;
+	code = request->keys ? lease_access(e, call, RP_API_READ, request->id, &message) : 0;
 	if (code != RP_GRPC_OK)
 		rp_call_fail(c, code, message);
 	else if (!rp_kv_lease_get(e->kv, request->id, rp_rpc_now_ns(e->rpc), &lease))
@@ -267,7 +267,7 @@ static void on_leases(struct rp_grpc_call *call, const uint8_t *data, size_t len
 		return;
 	ids = rp_kv_lease_list(e->kv, &count);
 	for (uint32_t i = 0; code == RP_GRPC_OK && i < count; i++)
-		code = lease_access(e, call, RP_ETCD_READ, ids[i], &message);
+		code = lease_access(e, call, RP_API_READ, ids[i], &message);
 	if (code != RP_GRPC_OK) {
 		rp_rpc_refuse(call, code, message);
 		free(ids);

@@ -111,7 +111,7 @@ static void alarms_list(const struct rp_etcd_service *e, struct rp_arena *a,
 
 /* Fills StatusResponse.errors with the backend's errors and the active alarms. */
 static void status_errors(struct rp_etcd_service *e, struct rp_arena *a,
-	const struct rp_etcd_status *status, Etcdserverpb__StatusResponse *m)
+	const struct rp_api_status *status, Etcdserverpb__StatusResponse *m)
 {
 	Etcdserverpb__AlarmResponse active = ETCDSERVERPB__ALARM_RESPONSE__INIT;
 
@@ -144,7 +144,7 @@ static void on_status(struct rp_grpc_call *call, const uint8_t *data, size_t len
 	Etcdserverpb__StatusResponse m = ETCDSERVERPB__STATUS_RESPONSE__INIT;
 	Etcdserverpb__DowngradeInfo downgrade = ETCDSERVERPB__DOWNGRADE_INFO__INIT;
 	int64_t revision = rp_kv_revision(e->kv);
-	struct rp_etcd_status status = {0};
+	struct rp_api_status status = {0};
 	struct rp_kv_stats stats;
 	struct rp_arena a = {0};
 

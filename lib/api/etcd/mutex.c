@@ -87,9 +87,9 @@ static bool service_refused(struct rp_etcd_service *e, struct rp_grpc_call *call
 }
 
 bool etcd_mutex_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
-	struct rp_span prefix, struct rp_etcd_login *login)
+	struct rp_span prefix, struct rp_api_login *login)
 {
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = NULL;
 	struct rp_arena a = {0};
 	int code;
@@ -97,7 +97,7 @@ bool etcd_mutex_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *cal
 	if (service_refused(e, call))
 		return true;
 	code = rp_auth_check(
-		e->auth, RP_ETCD_READ, prefix, etcd_mutex_range_end(&a, prefix), &caller, &message);
+		e->auth, RP_API_READ, prefix, etcd_mutex_range_end(&a, prefix), &caller, &message);
 	rp_arena_free(&a);
 	if (code != RP_GRPC_OK)
 		rp_rpc_refuse(call, RP_GRPC_UNKNOWN, message);
@@ -113,7 +113,7 @@ bool etcd_mutex_write_refused(
 	bool put = op->type == RP_KV_OP_PUT;
 	struct rp_span key = put ? op->put.key : op->del.key;
 	enum rp_kv_error error = rp_kv_txn_check(txn, rp_kv_txn_ops_max(e->kv));
-	struct rp_etcd_caller caller = rp_auth_identify(e->auth, call);
+	struct rp_api_caller caller = rp_auth_identify(e->auth, call);
 	const char *message = NULL;
 	struct rp_route_key parsed;
 
@@ -167,7 +167,7 @@ void etcd_mutex_reply(struct etcd_mutex *c, const ProtobufCMessage *m)
 /* ---- steps ---- */
 
 static void mutex_propose(struct etcd_mutex *c, enum etcd_mutex_state state,
-	const struct rp_kv_txn *txn, rp_etcd_done_fn done)
+	const struct rp_kv_txn *txn, rp_api_done_fn done)
 {
 	c->state = state;
 	c->txn = *txn;
@@ -259,17 +259,17 @@ static bool mutex_holds_key(struct etcd_mutex *c)
  */
 static bool mutex_revoked(struct etcd_mutex *c)
 {
-	struct rp_etcd_caller caller = rp_auth_login_caller(c->e->auth, c->call, &c->login);
+	struct rp_api_caller caller = rp_auth_login_caller(c->e->auth, c->call, &c->login);
 	struct rp_grpc_call *call = c->call;
 	const char *message = NULL;
 	struct rp_arena a = {0};
-	int code = rp_auth_check(c->e->auth, RP_ETCD_READ, c->prefix,
+	int code = rp_auth_check(c->e->auth, RP_API_READ, c->prefix,
 		etcd_mutex_range_end(&a, c->prefix), &caller, &message);
 
 	rp_arena_free(&a);
 	if (code == RP_GRPC_OK)
 		code = rp_auth_check(
-			c->e->auth, RP_ETCD_WRITE, c->key, (struct rp_span){0}, &caller, &message);
+			c->e->auth, RP_API_WRITE, c->key, (struct rp_span){0}, &caller, &message);
 	if (code == RP_GRPC_OK)
 		return false;
 	c->call = NULL;

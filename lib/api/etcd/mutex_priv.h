@@ -65,7 +65,7 @@ struct etcd_mutex {
 	 * the arena.
 	 */
 	struct rp_span name, prefix, key, value;
-	struct rp_etcd_login login;
+	struct rp_api_login login;
 	int64_t lease;
 	int64_t revision;	 /**< The create revision of the contender's key. */
 	int64_t header_revision; /**< The revision for the header of the response. */
@@ -118,7 +118,7 @@ struct rp_kv_version *etcd_mutex_owner(struct rp_etcd_service *e, struct rp_span
  * that is NULL. Returns true if the call was refused, with UNKNOWN.
  */
 bool etcd_mutex_read_refused(struct rp_etcd_service *e, struct rp_grpc_call *call,
-	struct rp_span prefix, struct rp_etcd_login *login);
+	struct rp_span prefix, struct rp_api_login *login);
 /**
  * Applies the checks of KV.Txn to a txn that a service makes from a client's request. The first
  * operation of `txn` is a put or a delete of one key, which must be an ordinary key.

@@ -344,7 +344,7 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	Etcdserverpb__SnapshotRequest *request = rp_rpc_unpack(
 		e->rpc, call, &etcdserverpb__snapshot_request__descriptor, data, length);
 	const struct rp_span zero = {.data = (const uint8_t *)"", .length = 1};
-	struct rp_etcd_caller caller;
+	struct rp_api_caller caller;
 	const char *message = NULL;
 	struct etcd_snapshot *s;
 
@@ -356,7 +356,7 @@ static void on_snapshot(struct rp_grpc_call *call, const uint8_t *data, size_t l
 	 * A snapshot reveals every key, so the prefix policy must allow a read of the whole key
 	 * space.
 	 */
-	if (rp_auth_check_policy(e->auth, RP_ETCD_READ, zero, zero, &caller, &message) !=
+	if (rp_auth_check_policy(e->auth, RP_API_READ, zero, zero, &caller, &message) !=
 		RP_GRPC_OK) {
 		rp_rpc_refuse(call, RP_GRPC_PERMISSION_DENIED, message);
 		return;

@@ -93,7 +93,7 @@ static void watch_progress(struct etcd_watch *w)
 /* ---- watches ---- */
 
 /* Detaches a watch from the store or from its queue. The watch id stays in use. */
-static void watch_stop(struct etcd_watch *w, enum rp_etcd_consumer_end why)
+static void watch_stop(struct etcd_watch *w, enum rp_api_consumer_end why)
 {
 	bool blocked = !rp_list_empty(&w->link);
 
@@ -225,7 +225,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *watcher, int64_t revision
 	int status;
 
 	if (events_bytes(events, count) > rp_grpc_call_response_bytes_max(s->call)) {
-		watch_stop(w, RP_ETCD_CONSUMER_STOPPED);
+		watch_stop(w, RP_API_CONSUMER_STOPPED);
 		etcd_watch_end(w, RP_GRPC_TEXT_RESPONSE_TOO_LARGE, 0);
 		return true;
 	}
@@ -365,12 +365,12 @@ static void refusal_text(char *text, size_t size, int code, const char *message)
 static const char *create_refusal(struct etcd_stream *s, const Etcdserverpb__WatchCreateRequest *r,
 	const struct rp_route_key *key, char *text, size_t size)
 {
-	struct rp_etcd_caller caller = rp_auth_identify(s->e->auth, s->call);
+	struct rp_api_caller caller = rp_auth_identify(s->e->auth, s->call);
 	const char *message = NULL;
 	int code =
 		key->kind == RP_KEY_CONSUMER
 			? rp_auth_check_consumer(s->e->auth, rp_rpc_span(r->key), &caller, &message)
-			: rp_auth_check(s->e->auth, RP_ETCD_READ, rp_rpc_span(r->key),
+			: rp_auth_check(s->e->auth, RP_API_READ, rp_rpc_span(r->key),
 				  rp_rpc_span(r->range_end), &caller, &message);
 
 	if (code != RP_GRPC_OK) {
@@ -424,7 +424,7 @@ static void on_cancel_request(struct etcd_stream *s, int64_t id)
 		return;
 	w = watch_of_node(n);
 	revision = etcd_watch_revision(w);
-	watch_stop(w, RP_ETCD_CONSUMER_CANCELLED);
+	watch_stop(w, RP_API_CONSUMER_CANCELLED);
 	{
 		Etcdserverpb__WatchResponse m = ETCDSERVERPB__WATCH_RESPONSE__INIT;
 
@@ -480,7 +480,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 {
 	struct rp_etcd_service *e = ctx;
 	bool leader_missing = rp_rpc_leader_missing(e->rpc, call);
-	struct rp_etcd_status status = {0};
+	struct rp_api_status status = {0};
 	struct etcd_stream *s;
 
 	if (e->rpc->stopped) {
@@ -515,7 +515,7 @@ static void on_start(struct rp_grpc_call *call, void *ctx)
 }
 
 struct stop_context {
-	enum rp_etcd_consumer_end why;
+	enum rp_api_consumer_end why;
 };
 
 static void stop_each(struct rp_hmap_node *n, void *ctx)
@@ -528,7 +528,7 @@ static void stop_each(struct rp_hmap_node *n, void *ctx)
 }
 
 /* Closes all watches of a stream and frees the stream. Does not finish the gRPC call. */
-static void stream_destroy(struct etcd_stream *s, enum rp_etcd_consumer_end why)
+static void stream_destroy(struct etcd_stream *s, enum rp_api_consumer_end why)
 {
 	struct stop_context stop = {.why = why};
 	struct rp_list *n;
@@ -561,7 +561,7 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 		return;
 	m = rp_rpc_decode(e->rpc, &etcdserverpb__watch_request__descriptor, data, length, NULL);
 	if (!m) {
-		stream_destroy(s, RP_ETCD_CONSUMER_LOST);
+		stream_destroy(s, RP_API_CONSUMER_LOST);
 		rp_rpc_refuse_malformed(e->rpc, call, "WatchRequest");
 		return;
 	}
@@ -585,14 +585,14 @@ static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t le
 static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx)
 {
 	struct etcd_stream *s = rp_grpc_call_user(call);
-	enum rp_etcd_consumer_end end = RP_ETCD_CONSUMER_LOST;
+	enum rp_api_consumer_end end = RP_API_CONSUMER_LOST;
 
 	if (!s)
 		return;
 	if (why == RP_GRPC_CANCEL_RESET)
-		end = RP_ETCD_CONSUMER_CANCELLED;
+		end = RP_API_CONSUMER_CANCELLED;
 	else if (why == RP_GRPC_CANCEL_STOPPED)
-		end = RP_ETCD_CONSUMER_STOPPED;
+		end = RP_API_CONSUMER_STOPPED;
 	stream_destroy(s, end);
 }
 
@@ -640,7 +640,7 @@ void etcd_streams_progress(struct rp_etcd_service *e)
 
 static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 {
-	const struct rp_etcd_caller *caller = ctx;
+	const struct rp_api_caller *caller = ctx;
 	struct etcd_watch *w = watch_of_node(n);
 	struct rp_span key = etcd_watch_client_key(w), end = {0};
 	const char *message = NULL;
@@ -651,7 +651,7 @@ static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 		return;
 	if (w->kind == ETCD_WATCH_KEYS) {
 		rp_kv_watcher_range(w->watcher, &key, &end);
-		code = rp_auth_check(w->stream->e->auth, RP_ETCD_READ, key, end, caller, &message);
+		code = rp_auth_check(w->stream->e->auth, RP_API_READ, key, end, caller, &message);
 	} else {
 		code = rp_auth_check_consumer(w->stream->e->auth, key, caller, &message);
 	}
@@ -661,7 +661,7 @@ static void watch_recheck(struct rp_hmap_node *n, void *ctx)
 	/*
 	 * Close the consumer as lost, because a stopped consumer would keep its unacked messages.
 	 */
-	watch_stop(w, RP_ETCD_CONSUMER_LOST);
+	watch_stop(w, RP_API_CONSUMER_LOST);
 	etcd_watch_end(w, text, 0);
 }
 
@@ -671,7 +671,7 @@ void etcd_streams_recheck(struct rp_etcd_service *e)
 
 	rp_list_foreach_safe (n, t, &e->streams) {
 		struct etcd_stream *s = rp_list_entry(n, struct etcd_stream, link);
-		struct rp_etcd_caller caller = rp_auth_login_caller(e->auth, s->call, &s->login);
+		struct rp_api_caller caller = rp_auth_login_caller(e->auth, s->call, &s->login);
 
 		rp_hmap_each(&s->watches, watch_recheck, &caller);
 	}
@@ -681,7 +681,7 @@ static void stream_end_unavailable(struct etcd_stream *s, const char *reason)
 {
 	struct rp_grpc_call *call = s->call;
 
-	stream_destroy(s, RP_ETCD_CONSUMER_STOPPED);
+	stream_destroy(s, RP_API_CONSUMER_STOPPED);
 	rp_grpc_call_set_user(call, NULL);
 	rp_grpc_call_finish(call, RP_GRPC_UNAVAILABLE, reason);
 }

@@ -47,7 +47,7 @@ struct etcd_stream {
 	struct rp_list backlog;
 	/** The deliveries in the connection (struct etcd_unwritten), oldest first. */
 	struct rp_list unwritten;
-	struct rp_etcd_login login;
+	struct rp_api_login login;
 	/** The next candidate for an automatically assigned watch id. */
 	int64_t id_next;
 	/** If not NULL, the stream ends with UNAVAILABLE and this text at `end_ns`. */
@@ -198,7 +198,7 @@ void etcd_consumer_create(struct etcd_stream *s, const Etcdserverpb__WatchCreate
 	int64_t id, const struct rp_route_key *key);
 
 /** Closes the consumer of a watch and notifies the backend. The watch stays in its stream. */
-void etcd_consumer_close(struct etcd_watch *w, enum rp_etcd_consumer_end why);
+void etcd_consumer_close(struct etcd_watch *w, enum rp_api_consumer_end why);
 
 /** Tells the backend that a consumer that refused a delivery can take deliveries again. */
 void etcd_consumer_notify_space(struct etcd_watch *w);

@@ -18,7 +18,7 @@
  * The node's side of the job service. `run` is the handle of a job; a handle is never 0 and is
  * never reused.
  */
-struct rp_etcd_process_backend {
+struct rp_job_backend {
 	void *ctx;
 	/**
 	 * The reply queue for all jobs from Run streams. Workers that use the etcd API put their
@@ -43,7 +43,7 @@ struct rp_etcd_process_backend {
 	void (*run_cancel)(void *ctx, uint64_t run);
 	/** Cancels a job whose requester has gone. No further event is wanted. */
 	void (*run_drop)(void *ctx, uint64_t run);
-	/** Submits an RP_REQUEST_JOB_OUTPUT. Returns 0 or -EAGAIN, as rp_etcd_backend.submit()
+	/** Submits an RP_REQUEST_JOB_OUTPUT. Returns 0 or -EAGAIN, as rp_api_backend.submit()
 	 * does. */
 	int (*job_output)(void *ctx, const struct rp_request *request);
 	/**

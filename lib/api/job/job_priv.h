@@ -47,7 +47,7 @@ struct job_stream_ops {
 	/** Ends the stream because the node is shutting down. */
 	void (*stop)(struct job_stream *s, int code, const char *message);
 	/** Ends the stream if `caller` has lost a permission that the stream needs. */
-	void (*recheck)(struct job_stream *s, const struct rp_etcd_caller *caller);
+	void (*recheck)(struct job_stream *s, const struct rp_api_caller *caller);
 	/** Retries work that the backend refused. Returns true if work still waits. May be NULL. */
 	bool (*retry)(struct job_stream *s);
 };
@@ -57,7 +57,7 @@ struct rp_job_service {
 	struct rp_rpc *rpc;
 	struct rp_auth *auth;
 	/** NULL if the node does not offer jobs. */
-	const struct rp_etcd_process_backend *backend;
+	const struct rp_job_backend *backend;
 	struct rp_list streams; /**< All open streams (struct job_stream). */
 	/** The worker records being written (struct work_registration). */
 	struct rp_list registrations;
@@ -86,7 +86,7 @@ struct job_stream {
 	 * The messages that the connection has taken but not yet written to the socket, in order.
 	 */
 	struct rp_list unwritten;
-	struct rp_etcd_login login;
+	struct rp_api_login login;
 	/** The client has finished sending. */
 	bool half_closed;
 	/**
@@ -152,7 +152,7 @@ void job_status_text(
  * @param worker The uuid of a worker that consumes from the queue, or NULL to submit a job.
  * @return 0, or a gRPC status with a text in *message.
  */
-int job_stream_check_access(struct job_stream *s, const struct rp_etcd_caller *caller,
+int job_stream_check_access(struct job_stream *s, const struct rp_api_caller *caller,
 	struct rp_span queue, const uint8_t *worker, const char **message);
 
 /**

@@ -164,7 +164,7 @@ void rp_job_enqueued(
 	s = r->stream;
 	if (status != RP_Q_OK) {
 		job_status_text(status, message, r->queue, text, sizeof(text));
-		send_refused(s, r->id, rp_etcd_qstatus_code(status), text);
+		send_refused(s, r->id, rp_rpc_queue_status_code(status), text);
 		job_free(r);
 		run_finish_if_done(&s->s);
 		return;
@@ -261,8 +261,7 @@ static const char *job_error(const Ringpost__V1__Job *j)
 }
 
 /* Returns the JSON envelope for a job, which the caller frees, or NULL on failure. */
-static char *envelope_of(
-	const struct rp_etcd_process_backend *b, const Ringpost__V1__Job *j, size_t *length)
+static char *envelope_of(const struct rp_job_backend *b, const Ringpost__V1__Job *j, size_t *length)
 {
 	struct rp_envelope x = {
 		.ttl_ms = j->ttl_ms,
@@ -285,7 +284,7 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 {
 	struct rp_job_service *p = s->s.p;
 	struct rp_span queue = {(const uint8_t *)j->queue, strlen(j->queue)};
-	struct rp_etcd_caller caller = rp_auth_identify(p->auth, s->s.call);
+	struct rp_api_caller caller = rp_auth_identify(p->auth, s->s.call);
 	const char *message = job_error(j);
 	struct rp_span value;
 	char *json;
@@ -368,7 +367,7 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 		stream_free(stream_of(s));
 }
 
-static void run_stream_recheck(struct job_stream *s, const struct rp_etcd_caller *caller)
+static void run_stream_recheck(struct job_stream *s, const struct rp_api_caller *caller)
 {
 	struct rp_list *n;
 

@@ -72,7 +72,7 @@ void rp_job_service_recheck(struct rp_job_service *p)
 
 	rp_list_foreach_safe (n, t, &p->streams) {
 		struct job_stream *s = rp_list_entry(n, struct job_stream, link);
-		struct rp_etcd_caller caller = rp_auth_login_caller(p->auth, s->call, &s->login);
+		struct rp_api_caller caller = rp_auth_login_caller(p->auth, s->call, &s->login);
 
 		s->ops->recheck(s, &caller);
 	}

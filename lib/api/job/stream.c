@@ -155,7 +155,7 @@ const char *job_queue_name_error(struct rp_span queue)
 	return NULL;
 }
 
-int job_stream_check_access(struct job_stream *s, const struct rp_etcd_caller *caller,
+int job_stream_check_access(struct job_stream *s, const struct rp_api_caller *caller,
 	struct rp_span queue, const uint8_t *worker, const char **message)
 {
 	static const struct rp_span run = {(const uint8_t *)"run", 3};
@@ -169,7 +169,7 @@ int job_stream_check_access(struct job_stream *s, const struct rp_etcd_caller *c
 	} else {
 		key.length = (size_t)rp_route_key_produce(queue, run, bytes, sizeof(bytes));
 		code = rp_auth_check(
-			s->p->auth, RP_ETCD_WRITE, key, (struct rp_span){0}, caller, message);
+			s->p->auth, RP_API_WRITE, key, (struct rp_span){0}, caller, message);
 	}
 	if (code == RP_GRPC_OK)
 		rp_auth_login_save(s->p->auth, caller, &s->login);

@@ -180,15 +180,15 @@ static void work_unregister(struct work_stream *s)
  * are redelivered at once. The same applies to an anonymous worker, which is not expected to
  * reconnect, unless the server ended the stream.
  */
-static void work_close(struct work_stream *s, enum rp_etcd_consumer_end why, bool left)
+static void work_close(struct work_stream *s, enum rp_api_consumer_end why, bool left)
 {
-	const struct rp_etcd_backend *b = s->s.p->rpc->backend;
+	const struct rp_api_backend *b = s->s.p->rpc->backend;
 	uint64_t handle = s->node.key;
 
 	if (!s->consuming)
 		return;
 	work_unregister(s);
-	if (left || (s->anonymous && why != RP_ETCD_CONSUMER_STOPPED))
+	if (left || (s->anonymous && why != RP_API_CONSUMER_STOPPED))
 		b->process->work_leave(b->process->ctx, handle);
 	else
 		b->consumer_close(b->ctx, handle, why);
@@ -233,14 +233,14 @@ static void stream_finish(struct work_stream *s, int code, const char *message)
 
 static void work_stream_stop(struct job_stream *s, int code, const char *message)
 {
-	work_close(stream_of(s), RP_ETCD_CONSUMER_STOPPED, false);
+	work_close(stream_of(s), RP_API_CONSUMER_STOPPED, false);
 	stream_finish(stream_of(s), code, message);
 }
 
 /* Ends the stream because of an error by the client. The worker counts as having left. */
 static void work_refuse(struct work_stream *s, int code, const char *message)
 {
-	work_close(s, RP_ETCD_CONSUMER_CANCELLED, true);
+	work_close(s, RP_API_CONSUMER_CANCELLED, true);
 	stream_finish(s, code, message);
 }
 
@@ -258,7 +258,7 @@ static void work_finish_if_done(struct work_stream *s)
 	if (!s->s.half_closed || s->registration || s->submitting || !rp_list_empty(&s->unsent) ||
 		!rp_list_empty(&s->sent) || !rp_list_empty(&s->s.backlog))
 		return;
-	work_close(s, RP_ETCD_CONSUMER_CANCELLED, true);
+	work_close(s, RP_API_CONSUMER_CANCELLED, true);
 	stream_finish(s, RP_GRPC_OK, "");
 }
 
@@ -346,7 +346,7 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_delivery *d)
 static void work_on_written(struct job_stream *p, const struct job_message *m)
 {
 	struct work_stream *s = stream_of(p);
-	const struct rp_etcd_backend *b = p->p->rpc->backend;
+	const struct rp_api_backend *b = p->p->rpc->backend;
 	const struct assignment *j =
 		m->is_delivery && s->consuming ? assignment_find(s, m->id) : NULL;
 
@@ -390,7 +390,7 @@ static void on_end(void *ctx, uint64_t handle, const char *reason, bool reconnec
 static void work_stream_on_space(struct job_stream *p)
 {
 	struct work_stream *s = stream_of(p);
-	const struct rp_etcd_backend *b = p->p->rpc->backend;
+	const struct rp_api_backend *b = p->p->rpc->backend;
 
 	if (s->consuming && s->starved && rp_list_empty(&p->backlog)) {
 		s->starved = false;
@@ -427,7 +427,7 @@ static void on_report_result(void *ctx, const struct rp_result *answer);
 static int report_submit(struct work_stream *s, struct work_report *x)
 {
 	struct rp_job_service *p = s->s.p;
-	struct rp_etcd_caller caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login);
+	struct rp_api_caller caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login);
 	struct rp_request request = {
 		.type = RP_REQUEST_JOB_OUTPUT,
 		.name = s->queue,
@@ -538,7 +538,7 @@ static void on_report_result(void *ctx, const struct rp_result *answer)
 	if (answer->status != RP_Q_OK || x->kind != REPORT_OUTPUT)
 		send_settled(s, x->idx,
 			answer->status == RP_Q_NOT_FOUND ? RP_GRPC_NOT_FOUND
-							 : rp_etcd_qstatus_code(answer->status),
+							 : rp_rpc_queue_status_code(answer->status),
 			text);
 	if (assignment_is_gone(answer->status) ||
 		(answer->status == RP_Q_OK && x->kind != REPORT_OUTPUT))
@@ -648,10 +648,10 @@ static void work_open(struct work_stream *s)
 	static const struct rp_consumer_ops ops = {
 		.deliver = on_deliver, .withdraw = on_withdraw, .end = on_end};
 	struct rp_job_service *p = s->s.p;
-	const struct rp_etcd_backend *b = p->rpc->backend;
+	const struct rp_api_backend *b = p->rpc->backend;
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Registered registered = RINGPOST__V1__REGISTERED__INIT;
-	struct rp_etcd_caller caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login);
+	struct rp_api_caller caller = rp_auth_login_caller(p->auth, s->s.call, &s->s.login);
 	struct rp_consumer_params open = {
 		.name = s->queue,
 		.hash = s->hash,
@@ -703,8 +703,8 @@ static void on_record_written(
 /* Starts the write of the worker's consumer record. */
 static void record_write(struct work_stream *s, const Ringpost__V1__Register *r)
 {
-	const struct rp_etcd_backend *b = s->s.p->rpc->backend;
-	struct rp_etcd_caller caller = rp_auth_identify(s->s.p->auth, s->s.call);
+	const struct rp_api_backend *b = s->s.p->rpc->backend;
+	struct rp_api_caller caller = rp_auth_identify(s->s.p->auth, s->s.call);
 	uint8_t text[RP_REGISTRY_KEY_BYTES_MAX];
 	int length = rp_route_key_consumer(s->queue, s->uuid, text, sizeof(text));
 	struct rp_route_key key;
@@ -723,7 +723,7 @@ static void record_write(struct work_stream *s, const Ringpost__V1__Register *r)
 
 static void on_register(struct work_stream *s, const Ringpost__V1__Register *r)
 {
-	struct rp_etcd_caller caller = rp_auth_identify(s->s.p->auth, s->s.call);
+	struct rp_api_caller caller = rp_auth_identify(s->s.p->auth, s->s.call);
 	const char *message = register_error(s, r);
 	size_t length = strlen(r->queue);
 	int code;
@@ -788,14 +788,14 @@ static void on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *
 	if (!s)
 		return;
 	work_close(stream_of(s),
-		why == RP_GRPC_CANCEL_STOPPED ? RP_ETCD_CONSUMER_STOPPED
-		: why == RP_GRPC_CANCEL_RESET ? RP_ETCD_CONSUMER_CANCELLED
-					      : RP_ETCD_CONSUMER_LOST,
+		why == RP_GRPC_CANCEL_STOPPED ? RP_API_CONSUMER_STOPPED
+		: why == RP_GRPC_CANCEL_RESET ? RP_API_CONSUMER_CANCELLED
+					      : RP_API_CONSUMER_LOST,
 		false);
 	stream_free(stream_of(s));
 }
 
-static void work_stream_recheck(struct job_stream *s, const struct rp_etcd_caller *caller)
+static void work_stream_recheck(struct job_stream *s, const struct rp_api_caller *caller)
 {
 	const struct work_stream *w = stream_of(s);
 	const char *message = NULL;
@@ -805,7 +805,7 @@ static void work_stream_recheck(struct job_stream *s, const struct rp_etcd_calle
 	if (code == RP_GRPC_OK)
 		return;
 	/* Close the consumer as lost, because a stopped consumer would keep its unacked jobs. */
-	work_close(stream_of(s), RP_ETCD_CONSUMER_LOST, false);
+	work_close(stream_of(s), RP_API_CONSUMER_LOST, false);
 	stream_finish(stream_of(s), code, message);
 }
 

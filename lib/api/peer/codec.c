@@ -28,7 +28,7 @@ static void *encode(const ProtobufCMessage *m, size_t *length)
 	return data;
 }
 
-void *rp_etcd_peer_encode_prove(const struct rp_etcd_peer_prove *prove, size_t *length)
+void *rp_peer_encode_prove(const struct rp_peer_prove *prove, size_t *length)
 {
 	Ringpost__V1__ProveRequest m = RINGPOST__V1__PROVE_REQUEST__INIT;
 
@@ -39,7 +39,7 @@ void *rp_etcd_peer_encode_prove(const struct rp_etcd_peer_prove *prove, size_t *
 	return encode(&m.base, length);
 }
 
-void *rp_etcd_peer_encode_prove_reply(const struct rp_etcd_peer_prove_reply *reply, size_t *length)
+void *rp_peer_encode_prove_reply(const struct rp_peer_prove_reply *reply, size_t *length)
 {
 	Ringpost__V1__ProveReply m = RINGPOST__V1__PROVE_REPLY__INIT;
 
@@ -50,7 +50,7 @@ void *rp_etcd_peer_encode_prove_reply(const struct rp_etcd_peer_prove_reply *rep
 	return encode(&m.base, length);
 }
 
-void *rp_etcd_peer_encode_frame(struct rp_span frame, size_t *length)
+void *rp_peer_encode_frame(struct rp_span frame, size_t *length)
 {
 	Ringpost__V1__Frame m = RINGPOST__V1__FRAME__INIT;
 
@@ -58,7 +58,7 @@ void *rp_etcd_peer_encode_frame(struct rp_span frame, size_t *length)
 	return encode(&m.base, length);
 }
 
-void *rp_etcd_peer_encode_lease_ask(int64_t lease, bool renew, size_t *length)
+void *rp_peer_encode_lease_request(int64_t lease, bool renew, size_t *length)
 {
 	Ringpost__V1__LeaseAsk m = RINGPOST__V1__LEASE_ASK__INIT;
 
@@ -67,28 +67,27 @@ void *rp_etcd_peer_encode_lease_ask(int64_t lease, bool renew, size_t *length)
 	return encode(&m.base, length);
 }
 
-int rp_etcd_peer_decode_lease_time(struct rp_span data, struct rp_etcd_lease_time *out)
+int rp_peer_decode_lease_time(struct rp_span data, struct rp_api_lease_time *out)
 {
 	Ringpost__V1__LeaseTime *m = ringpost__v1__lease_time__unpack(NULL, data.length, data.data);
 
-	if (!m || (int)m->state < RP_ETCD_LEASE_NONE || (int)m->state > RP_ETCD_LEASE_MOVED) {
+	if (!m || (int)m->state < RP_API_LEASE_NONE || (int)m->state > RP_API_LEASE_MOVED) {
 		if (m)
 			ringpost__v1__lease_time__free_unpacked(m, NULL);
 		return -EBADMSG;
 	}
-	*out = (struct rp_etcd_lease_time){.state = (enum rp_etcd_lease_state)m->state,
-		.ttl_s = m->ttl_s,
-		.left_s = m->left_s};
+	*out = (struct rp_api_lease_time){
+		.state = (enum rp_api_lease_state)m->state, .ttl_s = m->ttl_s, .left_s = m->left_s};
 	ringpost__v1__lease_time__free_unpacked(m, NULL);
 	return 0;
 }
 
-int rp_etcd_peer_decode_prove(struct rp_span data, struct rp_etcd_peer_prove *out)
+int rp_peer_decode_prove(struct rp_span data, struct rp_peer_prove *out)
 {
 	struct rp_reader w = rp_pb_reader(data);
 	struct rp_pb_field f;
 
-	*out = (struct rp_etcd_peer_prove){0};
+	*out = (struct rp_peer_prove){0};
 	while (rp_pb_next(&w, &f)) {
 		if (f.number == 1 && f.type == RP_PB_FIXED64)
 			out->node = f.value;
@@ -102,12 +101,12 @@ int rp_etcd_peer_decode_prove(struct rp_span data, struct rp_etcd_peer_prove *ou
 	return w.bad ? -EBADMSG : 0;
 }
 
-int rp_etcd_peer_decode_prove_reply(struct rp_span data, struct rp_etcd_peer_prove_reply *out)
+int rp_peer_decode_prove_reply(struct rp_span data, struct rp_peer_prove_reply *out)
 {
 	struct rp_reader w = rp_pb_reader(data);
 	struct rp_pb_field f;
 
-	*out = (struct rp_etcd_peer_prove_reply){0};
+	*out = (struct rp_peer_prove_reply){0};
 	while (rp_pb_next(&w, &f)) {
 		if (f.number == 1 && f.type == RP_PB_BYTES)
 			out->frame = f.bytes;
@@ -121,7 +120,7 @@ int rp_etcd_peer_decode_prove_reply(struct rp_span data, struct rp_etcd_peer_pro
 	return w.bad ? -EBADMSG : 0;
 }
 
-int rp_etcd_peer_decode_frame(struct rp_span data, struct rp_span *frame)
+int rp_peer_decode_frame(struct rp_span data, struct rp_span *frame)
 {
 	struct rp_reader w = rp_pb_reader(data);
 	struct rp_pb_field f;
@@ -133,7 +132,7 @@ int rp_etcd_peer_decode_frame(struct rp_span data, struct rp_span *frame)
 	return w.bad ? -EBADMSG : 0;
 }
 
-int rp_etcd_peer_decode_status(struct rp_span data, uint64_t *member_id, uint64_t *cluster_id)
+int rp_peer_decode_status(struct rp_span data, uint64_t *member_id, uint64_t *cluster_id)
 {
 	struct rp_reader w = rp_pb_reader(data), header = {0};
 	struct rp_pb_field f;

@@ -14,7 +14,7 @@
 static void on_conn_close(void *user)
 {
 	struct rp_rpc_peer_conn *conn = user;
-	const struct rp_etcd_peer_backend *p = conn->rpc->backend->peer;
+	const struct rp_peer_backend *p = conn->rpc->backend->peer;
 
 	if (p && p->connection_closed)
 		p->connection_closed(p->ctx, conn->id);

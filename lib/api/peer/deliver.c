@@ -82,7 +82,7 @@ static void stream_end(struct deliver_stream *s, int code, const char *text)
 static void on_message(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct deliver_stream *s = rp_grpc_call_user(call);
-	const struct rp_etcd_peer_backend *p = s->service->rpc->backend->peer;
+	const struct rp_peer_backend *p = s->service->rpc->backend->peer;
 	Ringpost__V1__Frame *m = ringpost__v1__frame__unpack(NULL, length, data);
 	struct deliver_frame *x;
 

@@ -5,7 +5,7 @@
  * The types and the codec of ringpost.v1.Peer, the gRPC service between the control threads of a
  * cluster (proto/ringpost/v1/peer.proto).
  *
- * To serve the methods, the node fills in a struct rp_etcd_peer_backend; see service.h. To call a
+ * To serve the methods, the node fills in a struct rp_peer_backend; see service.h. To call a
  * peer, the node encodes a request, calls one of the paths below, and decodes the response. The
  * messages of Apply and Sync are opaque bytes here, which lib/cluster/broadcast encodes and
  * decodes.
@@ -19,17 +19,17 @@
 
 #include <base/util/units.h>
 
-struct rp_etcd_lease_time;
+struct rp_api_lease_time;
 
-#define RP_ETCD_PEER_PATH_PROVE "/ringpost.v1.Peer/Prove"
-#define RP_ETCD_PEER_PATH_APPLY "/ringpost.v1.Peer/Apply"
-#define RP_ETCD_PEER_PATH_SYNC "/ringpost.v1.Peer/Sync"
-#define RP_ETCD_PEER_PATH_DELIVER_ONE "/ringpost.v1.Peer/DeliverOne"
-#define RP_ETCD_PEER_PATH_DELIVER "/ringpost.v1.Peer/Deliver"
-#define RP_ETCD_PEER_PATH_LEASE "/ringpost.v1.Peer/Lease"
+#define RP_PEER_PATH_PROVE "/ringpost.v1.Peer/Prove"
+#define RP_PEER_PATH_APPLY "/ringpost.v1.Peer/Apply"
+#define RP_PEER_PATH_SYNC "/ringpost.v1.Peer/Sync"
+#define RP_PEER_PATH_DELIVER_ONE "/ringpost.v1.Peer/DeliverOne"
+#define RP_PEER_PATH_DELIVER "/ringpost.v1.Peer/Deliver"
+#define RP_PEER_PATH_LEASE "/ringpost.v1.Peer/Lease"
 
 /** One step of the Prove handshake, in which the caller shows that it knows the cluster secret. */
-struct rp_etcd_peer_prove {
+struct rp_peer_prove {
 	/** The node id that the caller claims. */
 	uint64_t node;
 	struct rp_span cluster; /**< The caller's cluster UUID, 16 bytes. */
@@ -42,7 +42,7 @@ struct rp_etcd_peer_prove {
 };
 
 /** The response to one step of the Prove handshake. */
-struct rp_etcd_peer_prove_reply {
+struct rp_peer_prove_reply {
 	struct rp_span frame;
 	/** The handshake is complete, and the server accepts the caller as a peer. */
 	bool proved;
@@ -54,14 +54,14 @@ struct rp_etcd_peer_prove_reply {
  * The node's side of the Peer service. The node completes each `token` exactly once (service.h).
  * `node` is the verified id of the caller. Spans are valid only during the callback.
  */
-struct rp_etcd_peer_backend {
+struct rp_peer_backend {
 	void *ctx;
 	/**
 	 * Handles one step of the handshake. `connection` is a non-zero id that is the same for all
 	 * calls on one connection, so the node can keep the state of the handshake under that id.
 	 */
-	void (*prove)(void *ctx, uint64_t token, uint64_t connection,
-		const struct rp_etcd_peer_prove *prove);
+	void (*prove)(
+		void *ctx, uint64_t token, uint64_t connection, const struct rp_peer_prove *prove);
 	/** Reports that a connection that called Prove has closed. May be NULL. */
 	void (*connection_closed)(void *ctx, uint64_t connection);
 	/** Handles an encoded Apply request, which carries replicated writes. */
@@ -81,19 +81,19 @@ struct rp_etcd_peer_backend {
  * @param length Receives the size of the message.
  * @return The message, which the caller frees; never NULL.
  */
-void *rp_etcd_peer_encode_prove(const struct rp_etcd_peer_prove *prove, size_t *length);
+void *rp_peer_encode_prove(const struct rp_peer_prove *prove, size_t *length);
 
-/** Encodes a ProveReply; see rp_etcd_peer_encode_prove(). */
-void *rp_etcd_peer_encode_prove_reply(const struct rp_etcd_peer_prove_reply *reply, size_t *length);
+/** Encodes a ProveReply; see rp_peer_encode_prove(). */
+void *rp_peer_encode_prove_reply(const struct rp_peer_prove_reply *reply, size_t *length);
 
-/** Wraps a frame in a Frame message; see rp_etcd_peer_encode_prove(). */
-void *rp_etcd_peer_encode_frame(struct rp_span frame, size_t *length);
+/** Wraps a frame in a Frame message; see rp_peer_encode_prove(). */
+void *rp_peer_encode_frame(struct rp_span frame, size_t *length);
 
 /**
  * Encodes the request of Lease, which with `renew` also renews the lease; see
- * rp_etcd_peer_encode_prove().
+ * rp_peer_encode_prove().
  */
-void *rp_etcd_peer_encode_lease_ask(int64_t lease, bool renew, size_t *length);
+void *rp_peer_encode_lease_request(int64_t lease, bool renew, size_t *length);
 
 /**
  * Decodes a ProveRequest.
@@ -101,19 +101,19 @@ void *rp_etcd_peer_encode_lease_ask(int64_t lease, bool renew, size_t *length);
  * @param out Receives spans that point into `data`.
  * @return 0, or -EBADMSG if the message is malformed.
  */
-int rp_etcd_peer_decode_prove(struct rp_span data, struct rp_etcd_peer_prove *out);
+int rp_peer_decode_prove(struct rp_span data, struct rp_peer_prove *out);
 
-/** Decodes a ProveReply; see rp_etcd_peer_decode_prove(). */
-int rp_etcd_peer_decode_prove_reply(struct rp_span data, struct rp_etcd_peer_prove_reply *out);
+/** Decodes a ProveReply; see rp_peer_decode_prove(). */
+int rp_peer_decode_prove_reply(struct rp_span data, struct rp_peer_prove_reply *out);
 
-/** Extracts the frame from a Frame message; see rp_etcd_peer_decode_prove(). */
-int rp_etcd_peer_decode_frame(struct rp_span data, struct rp_span *frame);
+/** Extracts the frame from a Frame message; see rp_peer_decode_prove(). */
+int rp_peer_decode_frame(struct rp_span data, struct rp_span *frame);
 
 /**
  * Decodes the response of Lease. Returns 0, or -EBADMSG if the message is malformed or has an
  * unknown state.
  */
-int rp_etcd_peer_decode_lease_time(struct rp_span data, struct rp_etcd_lease_time *out);
+int rp_peer_decode_lease_time(struct rp_span data, struct rp_api_lease_time *out);
 
 /**
  * Extracts the node id and the cluster id from a Maintenance.Status response. A dialling node calls
@@ -121,4 +121,4 @@ int rp_etcd_peer_decode_lease_time(struct rp_span data, struct rp_etcd_lease_tim
  *
  * @return 0, or -EBADMSG if the message is malformed.
  */
-int rp_etcd_peer_decode_status(struct rp_span data, uint64_t *member_id, uint64_t *cluster_id);
+int rp_peer_decode_status(struct rp_span data, uint64_t *member_id, uint64_t *cluster_id);

@@ -22,11 +22,11 @@ static const struct rp_call_type call_type = {.bytes = sizeof(struct peer_call)}
 static void on_prove(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_peer_service *service = ctx;
-	const struct rp_etcd_peer_backend *p = service->rpc->backend->peer;
-	struct rp_etcd_peer_prove prove;
+	const struct rp_peer_backend *p = service->rpc->backend->peer;
+	struct rp_peer_prove prove;
 	struct peer_call *c;
 
-	if (rp_etcd_peer_decode_prove((struct rp_span){.data = data, .length = length}, &prove)) {
+	if (rp_peer_decode_prove((struct rp_span){.data = data, .length = length}, &prove)) {
 		rp_rpc_refuse_malformed(service->rpc, call, "ProveRequest");
 		return;
 	}
@@ -56,7 +56,7 @@ static struct peer_call *peer_call_new(
 static void on_apply(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_peer_service *service = ctx;
-	const struct rp_etcd_peer_backend *p = service->rpc->backend->peer;
+	const struct rp_peer_backend *p = service->rpc->backend->peer;
 	uint64_t node;
 	struct peer_call *c = peer_call_new(service, call, &node);
 
@@ -68,7 +68,7 @@ static void on_apply(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 static void on_sync(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_peer_service *service = ctx;
-	const struct rp_etcd_peer_backend *p = service->rpc->backend->peer;
+	const struct rp_peer_backend *p = service->rpc->backend->peer;
 	uint64_t node;
 	struct peer_call *c = peer_call_new(service, call, &node);
 
@@ -80,12 +80,12 @@ static void on_sync(struct rp_grpc_call *call, const uint8_t *data, size_t lengt
 static void on_deliver_one(struct rp_grpc_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct rp_peer_service *service = ctx;
-	const struct rp_etcd_peer_backend *p = service->rpc->backend->peer;
+	const struct rp_peer_backend *p = service->rpc->backend->peer;
 	struct rp_span frame;
 	struct peer_call *c;
 	uint64_t node;
 
-	if (rp_etcd_peer_decode_frame((struct rp_span){.data = data, .length = length}, &frame)) {
+	if (rp_peer_decode_frame((struct rp_span){.data = data, .length = length}, &frame)) {
 		rp_rpc_refuse_malformed(service->rpc, call, "Frame");
 		return;
 	}
@@ -100,21 +100,21 @@ static void on_deliver_one(struct rp_grpc_call *call, const uint8_t *data, size_
  * Returns the state and the remaining time of a lease as this node sees them. With `renew`, a live
  * lease that this node owns is renewed first.
  */
-static struct rp_etcd_lease_time lease_time(struct rp_peer_service *service, int64_t id, bool renew)
+static struct rp_api_lease_time lease_time(struct rp_peer_service *service, int64_t id, bool renew)
 {
-	struct rp_etcd_lease_time t = {.state = RP_ETCD_LEASE_NONE};
+	struct rp_api_lease_time t = {.state = RP_API_LEASE_NONE};
 	uint64_t now_ns = rp_rpc_now_ns(service->rpc);
 	struct rp_kv_lease l;
 
 	if (rp_kv_lease_get(service->rpc->kv, id, 0, &l)) {
 		if (l.expiry_ns == RP_NEVER)
-			t.state = RP_ETCD_LEASE_MOVED;
+			t.state = RP_API_LEASE_MOVED;
 		else if (l.expiry_ns <= now_ns)
-			t.state = RP_ETCD_LEASE_OVER;
+			t.state = RP_API_LEASE_EXPIRED;
 		else
-			t.state = RP_ETCD_LEASE_COUNTED;
+			t.state = RP_API_LEASE_LIVE;
 	}
-	if (t.state != RP_ETCD_LEASE_COUNTED)
+	if (t.state != RP_API_LEASE_LIVE)
 		return t;
 	if (renew)
 		(void)rp_kv_lease_keepalive(service->rpc->kv, id, now_ns);
@@ -131,7 +131,7 @@ static void on_lease(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	Ringpost__V1__LeaseTime response = RINGPOST__V1__LEASE_TIME__INIT;
 	Ringpost__V1__LeaseAsk *m = rp_rpc_unpack(
 		service->rpc, call, &ringpost__v1__lease_ask__descriptor, data, length);
-	struct rp_etcd_lease_time t;
+	struct rp_api_lease_time t;
 
 	if (!m)
 		return;
@@ -180,7 +180,7 @@ void rp_peer_reply(struct rp_peer_service *service, uint64_t token, struct rp_sp
 		reply_bytes(c, response.data, response.length);
 		return;
 	}
-	message = rp_etcd_peer_encode_frame(response, &length);
+	message = rp_peer_encode_frame(response, &length);
 	reply_bytes(c, message, length);
 	free(message);
 }
@@ -198,7 +198,7 @@ void rp_peer_fail(
 }
 
 void rp_peer_reply_prove(struct rp_peer_service *service, uint64_t token, uint64_t peer_node,
-	const struct rp_etcd_peer_prove_reply *reply)
+	const struct rp_peer_prove_reply *reply)
 {
 	struct peer_call *c = rp_call_find(service->rpc, token, &call_type);
 	size_t length;
@@ -213,18 +213,18 @@ void rp_peer_reply_prove(struct rp_peer_service *service, uint64_t token, uint64
 		conn->node = peer_node;
 		rp_http_conn_identify(rp_grpc_call_conn(c->base.call), RP_HTTP_TRUSTED, NULL);
 	}
-	message = rp_etcd_peer_encode_prove_reply(reply, &length);
+	message = rp_peer_encode_prove_reply(reply, &length);
 	reply_bytes(c, message, length);
 	free(message);
 }
 
 static const struct rp_rpc_method methods[] = {
-	{RP_ETCD_PEER_PATH_PROVE, RP_GRPC_UNARY, &prove_ops, true},
-	{RP_ETCD_PEER_PATH_APPLY, RP_GRPC_UNARY, &apply_ops, false},
-	{RP_ETCD_PEER_PATH_SYNC, RP_GRPC_UNARY, &sync_ops, false},
-	{RP_ETCD_PEER_PATH_DELIVER_ONE, RP_GRPC_UNARY, &deliver_one_ops, false},
-	{RP_ETCD_PEER_PATH_DELIVER, RP_GRPC_BIDI, &peer_deliver_ops, false},
-	{RP_ETCD_PEER_PATH_LEASE, RP_GRPC_UNARY, &lease_ops, true},
+	{RP_PEER_PATH_PROVE, RP_GRPC_UNARY, &prove_ops, true},
+	{RP_PEER_PATH_APPLY, RP_GRPC_UNARY, &apply_ops, false},
+	{RP_PEER_PATH_SYNC, RP_GRPC_UNARY, &sync_ops, false},
+	{RP_PEER_PATH_DELIVER_ONE, RP_GRPC_UNARY, &deliver_one_ops, false},
+	{RP_PEER_PATH_DELIVER, RP_GRPC_BIDI, &peer_deliver_ops, false},
+	{RP_PEER_PATH_LEASE, RP_GRPC_UNARY, &lease_ops, true},
 };
 
 struct rp_rpc_service rp_peer_service_methods(struct rp_peer_service *service)

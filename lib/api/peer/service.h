@@ -7,7 +7,7 @@
  *
  * A connection must first call Prove to show that the other side knows the cluster secret. Until
  * then every other method is refused with PERMISSION_DENIED. The service answers Lease from the
- * store. Every other request goes to a callback of struct rp_etcd_peer_backend (peer.h) with a
+ * store. Every other request goes to a callback of struct rp_peer_backend (peer.h) with a
  * token. The node completes each token exactly once, during the callback or later, with one of the
  * functions below. A result for a call that no longer exists is counted and dropped.
  *
@@ -57,4 +57,4 @@ void rp_peer_fail(
  * @param reply The response, which is copied.
  */
 void rp_peer_reply_prove(struct rp_peer_service *service, uint64_t token, uint64_t peer_node,
-	const struct rp_etcd_peer_prove_reply *reply);
+	const struct rp_peer_prove_reply *reply);

@@ -5,7 +5,7 @@
  * The interface from the gRPC services to the rest of the node.
  *
  * The services understand requests, responses and streams, and read the key-value store directly.
- * For everything else the services call a struct rp_etcd_backend, which the node implements:
+ * For everything else the services call a struct rp_api_backend, which the node implements:
  * replicating a write, operating on a queue, opening a consumer, and listing the members. The unit
  * tests supply a fake backend instead.
  *
@@ -28,10 +28,10 @@
 #define RP_ETCD_VERSION "3.6.0"
 
 /** The message of the UNAVAILABLE status that clients get before the node's first sync. */
-#define RP_ETCD_TEXT_NOT_READY "etcdserver: not ready: the first sync with the peers is not done"
+#define RP_API_TEXT_NOT_READY "etcdserver: not ready: the first sync with the peers is not done"
 
 /** The identity of a caller, as far as access checks need the identity. */
-struct rp_etcd_caller {
+struct rp_api_caller {
 	bool loopback; /**< The connection comes from 127.0.0.0/8, ::1 or a unix socket. */
 	bool peer;     /**< The call carries x-peer, and its connection has passed Peer.Prove. */
 	/**
@@ -44,22 +44,22 @@ struct rp_etcd_caller {
 };
 
 /** The maximum length of a user name. */
-#define RP_ETCD_USER_BYTES_MAX 255
+#define RP_API_USER_BYTES_MAX 255
 
 /**
  * The user that opened a stream. A stream can outlive its token, so later checks of the stream use
  * this record. The record becomes invalid when the user is deleted or gets another password. A
  * zeroed record names no user.
  */
-struct rp_etcd_login {
+struct rp_api_login {
 	uint64_t password_id;
-	char user[RP_ETCD_USER_BYTES_MAX + 1];
+	char user[RP_API_USER_BYTES_MAX + 1];
 };
 
 /** The kind of access that a check is about. */
-enum rp_etcd_access {
-	RP_ETCD_READ,
-	RP_ETCD_WRITE,
+enum rp_api_access {
+	RP_API_READ,
+	RP_API_WRITE,
 };
 
 /**
@@ -70,45 +70,45 @@ enum rp_etcd_access {
  * @param result The result if `grpc_status` is 0. The result may still contain an error of the
  *   store.
  */
-typedef void (*rp_etcd_done_fn)(
+typedef void (*rp_api_done_fn)(
 	void *done_ctx, int grpc_status, const char *message, const struct rp_kv_result *result);
 
 /** The reason why a service closes a consumer. */
-enum rp_etcd_consumer_end {
-	RP_ETCD_CONSUMER_CANCELLED, /**< The client cancelled the watch or the call. */
+enum rp_api_consumer_end {
+	RP_API_CONSUMER_CANCELLED, /**< The client cancelled the watch or the call. */
 	/**
 	 * The connection failed, or the caller lost access. The client has queues.resume_ms to
 	 * return.
 	 */
-	RP_ETCD_CONSUMER_LOST,
-	RP_ETCD_CONSUMER_REPLACED, /**< Another watch on this node has the same queue and UUID. */
+	RP_API_CONSUMER_LOST,
+	RP_API_CONSUMER_REPLACED, /**< Another watch on this node has the same queue and UUID. */
 	/** The server ended the stream, and the client may still be working. */
-	RP_ETCD_CONSUMER_STOPPED,
+	RP_API_CONSUMER_STOPPED,
 };
 
 /**
  * The state of a lease, as reported by the node that was asked as the lease's owner. The first four
  * values match LeaseState in peer.proto.
  */
-enum rp_etcd_lease_state {
-	RP_ETCD_LEASE_NONE,	 /**< The node does not know the lease. */
-	RP_ETCD_LEASE_COUNTED,	 /**< The lease is live; `ttl_s` and `left_s` are set. */
-	RP_ETCD_LEASE_OVER,	 /**< The lease has expired, but has not been revoked yet. */
-	RP_ETCD_LEASE_MOVED,	 /**< Another node owns the lease. */
-	RP_ETCD_LEASE_NO_ANSWER, /**< The node is unreachable or did not respond in time. */
+enum rp_api_lease_state {
+	RP_API_LEASE_NONE,	  /**< The node does not know the lease. */
+	RP_API_LEASE_LIVE,	  /**< The lease is live; `ttl_s` and `left_s` are set. */
+	RP_API_LEASE_EXPIRED,	  /**< The lease has expired, but has not been revoked yet. */
+	RP_API_LEASE_MOVED,	  /**< Another node owns the lease. */
+	RP_API_LEASE_NO_RESPONSE, /**< The node is unreachable or did not respond in time. */
 };
 
 /** The response of a lease's owner. */
-struct rp_etcd_lease_time {
-	enum rp_etcd_lease_state state;
+struct rp_api_lease_time {
+	enum rp_api_lease_state state;
 	int64_t ttl_s, left_s; /**< The granted TTL, and the whole seconds that remain. */
 };
 
 /** Receives the response of a lease's owner, which is valid only during the call. */
-typedef void (*rp_etcd_lease_fn)(void *done_ctx, const struct rp_etcd_lease_time *time);
+typedef void (*rp_api_lease_fn)(void *done_ctx, const struct rp_api_lease_time *time);
 
 /** One node of the cluster, as Cluster.MemberList shows the node. */
-struct rp_etcd_member {
+struct rp_api_member {
 	uint64_t id;
 	const char *name; /**< "" if the member has not started yet. */
 	const char *const *peer_urls, *const *client_urls;
@@ -117,13 +117,13 @@ struct rp_etcd_member {
 };
 
 /** An active health condition. The strings are plain text that needs no escaping in JSON. */
-struct rp_etcd_condition {
+struct rp_api_condition {
 	const char *name, *description;
 	bool fails_readiness; /**< If false, the node is only degraded. */
 };
 
 /** The state of the node, for Maintenance.Status and the health endpoints. */
-struct rp_etcd_status {
+struct rp_api_status {
 	uint64_t leader; /**< A member id. 0 means no leader, which clients treat as an outage. */
 	bool starting;	 /**< The node has not finished its first sync. */
 	/** If these fields are 0, Status reports the store's revision instead. */
@@ -133,7 +133,7 @@ struct rp_etcd_status {
 	uint32_t error_count;
 	const char *unhealthy; /**< NULL, or the reason why /health must report a failure. */
 	bool draining;	       /**< /readyz fails, so that load balancers send no new clients. */
-	const struct rp_etcd_condition *conditions;
+	const struct rp_api_condition *conditions;
 	uint32_t condition_count;
 };
 
@@ -142,7 +142,7 @@ struct rp_etcd_status {
  * allows NULL. A callback with a `message` parameter returns 0, or a gRPC status with a text in
  * `*message`.
  */
-struct rp_etcd_backend {
+struct rp_api_backend {
 	void *ctx;
 
 	/**
@@ -152,7 +152,7 @@ struct rp_etcd_backend {
 	 * @param done Called exactly once with `done_ctx`.
 	 */
 	void (*propose)(
-		void *ctx, const struct rp_kv_txn *txn, rp_etcd_done_fn done, void *done_ctx);
+		void *ctx, const struct rp_kv_txn *txn, rp_api_done_fn done, void *done_ctx);
 
 	/**
 	 * Applies a further access check, after the roles and the prefix policy have passed. NULL
@@ -161,14 +161,14 @@ struct rp_etcd_backend {
 	 * @param key,end One key or range of the request, as the client spelled the key
 	 *   (model/key.h).
 	 */
-	int (*check)(void *ctx, enum rp_etcd_access access, struct rp_span key, struct rp_span end,
-		const struct rp_etcd_caller *caller, const char **message);
+	int (*check)(void *ctx, enum rp_api_access access, struct rp_span key, struct rp_span end,
+		const struct rp_api_caller *caller, const char **message);
 
 	/**
 	 * Submits a request to a queue.
 	 *
 	 * @return 0 if request->done() will run, possibly before this callback returns. -EAGAIN if
-	 * the node has no space now, in which case rp_etcd_run() submits the request again.
+	 * the node has no space now, in which case rp_api_run() submits the request again.
 	 */
 	int (*submit)(void *ctx, const struct rp_request *request);
 
@@ -184,8 +184,8 @@ struct rp_etcd_backend {
 	 * @param done Called exactly once, as for propose(), with the result of one put or delete.
 	 */
 	void (*record_write)(void *ctx, const struct rp_route_key *key, struct rp_span value,
-		int64_t lease, bool prev_kv, const struct rp_etcd_caller *caller,
-		rp_etcd_done_fn done, void *done_ctx);
+		int64_t lease, bool prev_kv, const struct rp_api_caller *caller,
+		rp_api_done_fn done, void *done_ctx);
 
 	/**
 	 * Opens a consumer. Its messages arrive through params->ops after this callback returns.
@@ -199,7 +199,7 @@ struct rp_etcd_backend {
 	int (*consumer_open)(void *ctx, const struct rp_consumer_params *params, uint64_t *consumer,
 		int64_t *revision, const char **reason);
 	/** Closes a consumer. The id is invalid afterwards. */
-	void (*consumer_close)(void *ctx, uint64_t consumer, enum rp_etcd_consumer_end why);
+	void (*consumer_close)(void *ctx, uint64_t consumer, enum rp_api_consumer_end why);
 	/**
 	 * Reports that the delivery of message `idx` has been written to the client's socket. May
 	 * be NULL.
@@ -216,35 +216,35 @@ struct rp_etcd_backend {
 	 * @param renew If true, the owner also renews the lease.
 	 * @param done Called exactly once with `done_ctx`.
 	 */
-	void (*lease_ask)(void *ctx, uint64_t node, int64_t lease, bool renew,
-		rp_etcd_lease_fn done, void *done_ctx);
+	void (*lease_ask)(void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done,
+		void *done_ctx);
 
 	/**
 	 * Lists the members, including this node, and returns their number. The list is valid until
 	 * the next call.
 	 */
-	uint32_t (*members)(void *ctx, const struct rp_etcd_member **members);
+	uint32_t (*members)(void *ctx, const struct rp_api_member **members);
 	/**
 	 * Adds a member with the given peer URLs, and describes the new member in `*member`. If
 	 * this callback is NULL, the request fails with UNIMPLEMENTED.
 	 */
 	int (*member_add)(void *ctx, const char *const *peer_urls, uint32_t count, bool is_learner,
-		const struct rp_etcd_caller *caller, struct rp_etcd_member *member,
+		const struct rp_api_caller *caller, struct rp_api_member *member,
 		const char **message);
 	/**
 	 * Removes a member, so that this node stops peering with the member. May be NULL, like
 	 * member_add.
 	 */
 	int (*member_remove)(
-		void *ctx, uint64_t id, const struct rp_etcd_caller *caller, const char **message);
+		void *ctx, uint64_t id, const struct rp_api_caller *caller, const char **message);
 	/**
 	 * Replaces the peer URLs of a member with URLs that the service has validated. May be NULL,
 	 * like member_add.
 	 */
 	int (*member_update)(void *ctx, uint64_t id, const char *const *peer_urls, uint32_t count,
-		const struct rp_etcd_caller *caller, const char **message);
+		const struct rp_api_caller *caller, const char **message);
 	/** Fills in a zeroed status. The strings must stay valid until the next call. */
-	void (*status)(void *ctx, struct rp_etcd_status *status);
+	void (*status)(void *ctx, struct rp_api_status *status);
 	/** Returns true if the node has peers. NULL means that the node is standalone. */
 	bool (*has_peers)(void *ctx);
 	/**
@@ -260,7 +260,7 @@ struct rp_etcd_backend {
 	bool (*coordination_unsafe)(void *ctx, struct rp_span key, struct rp_span end);
 	/**
 	 * Returns the monotonic time of this loop iteration. If NULL, the time of the last
-	 * rp_etcd_run() is used.
+	 * rp_api_run() is used.
 	 */
 	uint64_t (*now_ns)(void *ctx);
 
@@ -268,10 +268,10 @@ struct rp_etcd_backend {
 	 * The callbacks for ringpost.v1.Peer (api/peer/peer.h). If NULL, the service is not
 	 * offered.
 	 */
-	const struct rp_etcd_peer_backend *peer;
+	const struct rp_peer_backend *peer;
 	/**
 	 * The callbacks for ringpost.v1.Process (api/job/job.h). If NULL, the service is not
 	 * offered.
 	 */
-	const struct rp_etcd_process_backend *process;
+	const struct rp_job_backend *process;
 };

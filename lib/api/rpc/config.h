@@ -9,21 +9,21 @@
 struct rp_grpc_server;
 
 /** The type of token that Auth.Authenticate issues. */
-enum rp_etcd_token {
+enum rp_api_token {
 	/** A random string that is valid on one node and is extended by use. */
-	RP_ETCD_TOKEN_SIMPLE,
-	RP_ETCD_TOKEN_JWT_HS256,
-	RP_ETCD_TOKEN_JWT_RS256,
+	RP_API_TOKEN_SIMPLE,
+	RP_API_TOKEN_JWT_HS256,
+	RP_API_TOKEN_JWT_RS256,
 };
 
 /**
  * The configuration of the services. The objects that the first three fields point to must outlive
  * the services.
  */
-struct rp_etcd_config {
+struct rp_api_config {
 	struct rp_kv *kv;
 	struct rp_grpc_server *server; /**< Must not be serving yet. */
-	const struct rp_etcd_backend *backend;
+	const struct rp_api_backend *backend;
 	uint64_t cluster_id, member_id;	 /**< Not 0, and stable across restarts. */
 	uint64_t raft_term;		 /**< The term in response headers; not 0. */
 	uint32_t request_bytes_max;	 /**< The size limit of a write; 0 means 1.5 MiB. */
@@ -33,7 +33,7 @@ struct rp_etcd_config {
 	/** The interval of watch progress notifications; 0 means 10 minutes. */
 	uint64_t progress_interval_ns;
 
-	enum rp_etcd_token token;
+	enum rp_api_token token;
 	uint64_t token_ttl_ns; /**< 0 means 300 s. */
 	uint32_t bcrypt_cost;  /**< From 4 to 31; 0 means 10. */
 	/** Without a token, the common name of a verified client certificate is the user. */
@@ -49,7 +49,7 @@ struct rp_etcd_config {
  * The counters and gauges of the services. A field is a cumulative count unless the comment says
  * gauge.
  */
-struct rp_etcd_stats {
+struct rp_api_stats {
 	/** Gauges. */
 	uint64_t watch_streams, watches, consumers;
 	uint64_t calls_waiting; /**< Gauge: the pending unary calls. */

@@ -7,7 +7,7 @@
 #include <api/grpc/status.h>
 #include <api/rpc/queue_status.h>
 
-int rp_etcd_qstatus_code(enum rp_qstatus status)
+int rp_rpc_queue_status_code(enum rp_qstatus status)
 {
 	switch (status) {
 	case RP_Q_OK:

@@ -22,4 +22,4 @@ void rp_rpc_queue_status_text(
  * Returns the gRPC status code for the status of a queue operation. RP_Q_NOT_FOUND maps to OK,
  * because a missing message is usually an empty result.
  */
-int rp_etcd_qstatus_code(enum rp_qstatus status);
+int rp_rpc_queue_status_code(enum rp_qstatus status);

@@ -23,7 +23,7 @@ void rp_rpc_set_request_limit(struct rp_rpc *rpc, uint32_t request_bytes_max)
 		request_bytes_max > 0 ? request_bytes_max : DEFAULT_REQUEST_BYTES;
 }
 
-void rp_rpc_init(struct rp_rpc *rpc, const struct rp_etcd_config *config)
+void rp_rpc_init(struct rp_rpc *rpc, const struct rp_api_config *config)
 {
 	*rpc = (struct rp_rpc){.config = *config, .backend = config->backend, .kv = config->kv};
 	rp_rpc_set_request_limit(rpc, config->request_bytes_max);
@@ -132,7 +132,7 @@ uint64_t rp_rpc_now_ns(const struct rp_rpc *rpc)
 bool rp_rpc_leader_missing(struct rp_rpc *rpc, struct rp_grpc_call *call)
 {
 	const char *asked = rp_grpc_call_metadata(call, "hasleader", NULL);
-	struct rp_etcd_status status = {0};
+	struct rp_api_status status = {0};
 
 	if (!asked || strcmp(asked, "true") != 0)
 		return false;

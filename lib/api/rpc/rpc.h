@@ -30,16 +30,16 @@ typedef struct Etcdserverpb__ResponseHeader Etcdserverpb__ResponseHeader;
 
 /** The context that all services of one node share. */
 struct rp_rpc {
-	struct rp_etcd_config config; /**< A copy, with defaults filled in for the limits. */
-	const struct rp_etcd_backend *backend;
+	struct rp_api_config config; /**< A copy, with defaults filled in for the limits. */
+	const struct rp_api_backend *backend;
 	struct rp_kv *kv;
-	uint64_t now_ns; /**< The monotonic time of the latest rp_etcd_run(). */
+	uint64_t now_ns; /**< The monotonic time of the latest rp_api_run(). */
 	bool stopped;	 /**< The node is shutting down and refuses new writes and streams. */
 
 	struct rp_hmap calls; /**< The pending unary calls (struct rp_call), by token. */
 	uint64_t token_last;  /**< The token of the newest pending call. */
 
-	struct rp_etcd_stats stats;
+	struct rp_api_stats stats;
 };
 
 /**
@@ -58,7 +58,7 @@ struct rp_rpc_peer_conn {
  *
  * @param config Copied. The objects that `config` points to must outlive `rpc`.
  */
-void rp_rpc_init(struct rp_rpc *rpc, const struct rp_etcd_config *config);
+void rp_rpc_init(struct rp_rpc *rpc, const struct rp_api_config *config);
 
 /**
  * Sets the size limit of a write request.

@@ -11,7 +11,7 @@
 #include <api/services/services.h>
 #include <base/util/assert.h>
 
-struct rp_etcd {
+struct rp_api {
 	struct rp_rpc rpc;
 	struct rp_auth *auth;
 	struct rp_etcd_service *etcd;
@@ -23,7 +23,7 @@ struct rp_etcd {
 /* Ends the open streams and waiting calls that the current roles or prefix policy would refuse. */
 static void recheck(void *ctx)
 {
-	struct rp_etcd *api = ctx;
+	struct rp_api *api = ctx;
 
 	if (!rp_auth_is_enabled(api->auth) && !rp_auth_policy_is_active(api->auth))
 		return;
@@ -32,7 +32,7 @@ static void recheck(void *ctx)
 }
 
 /* Registers the gRPC methods and the HTTP handlers. Returns 0 or a negative errno. */
-static int register_services(struct rp_etcd *api)
+static int register_services(struct rp_api *api)
 {
 	const struct rp_rpc_service services[] = {
 		rp_etcd_service_methods(api->etcd),
@@ -45,9 +45,9 @@ static int register_services(struct rp_etcd *api)
 	return api->interceptor ? rp_etcd_service_add_http(api->etcd) : -errno;
 }
 
-struct rp_etcd *rp_etcd_create(const struct rp_etcd_config *config)
+struct rp_api *rp_api_create(const struct rp_api_config *config)
 {
-	struct rp_etcd *api;
+	struct rp_api *api;
 	int status = -EINVAL;
 
 	if (config->cluster_id == 0 || config->member_id == 0 || config->raft_term == 0) {
@@ -65,14 +65,14 @@ struct rp_etcd *rp_etcd_create(const struct rp_etcd_config *config)
 		status = register_services(api);
 	}
 	if (status != 0) {
-		rp_etcd_destroy(api);
+		rp_api_destroy(api);
 		errno = -status;
 		return NULL;
 	}
 	return api;
 }
 
-void rp_etcd_destroy(struct rp_etcd *api)
+void rp_api_destroy(struct rp_api *api)
 {
 	if (!api)
 		return;
@@ -86,7 +86,7 @@ void rp_etcd_destroy(struct rp_etcd *api)
 	free(api);
 }
 
-uint64_t rp_etcd_run(struct rp_etcd *api, uint64_t now_ns)
+uint64_t rp_api_run(struct rp_api *api, uint64_t now_ns)
 {
 	bool busy;
 
@@ -98,7 +98,7 @@ uint64_t rp_etcd_run(struct rp_etcd *api, uint64_t now_ns)
 	return busy ? now_ns + RP_NS_PER_MS : rp_etcd_service_next_ns(api->etcd);
 }
 
-void rp_etcd_stop(struct rp_etcd *api)
+void rp_api_stop(struct rp_api *api)
 {
 	if (api->rpc.stopped)
 		return;
@@ -107,46 +107,46 @@ void rp_etcd_stop(struct rp_etcd *api)
 	rp_job_service_stop(api->jobs);
 }
 
-void rp_etcd_set_term(struct rp_etcd *api, uint64_t raft_term)
+void rp_api_set_term(struct rp_api *api, uint64_t raft_term)
 {
 	api->rpc.config.raft_term = raft_term;
 }
 
-void rp_etcd_set_limits(struct rp_etcd *api, uint32_t request_bytes_max)
+void rp_api_set_limits(struct rp_api *api, uint32_t request_bytes_max)
 {
 	rp_rpc_set_request_limit(&api->rpc, request_bytes_max);
 	rp_interceptor_update_limits(api->interceptor);
 }
 
-void rp_etcd_set_token_ttl(struct rp_etcd *api, uint64_t token_ttl_ns)
+void rp_api_set_token_ttl(struct rp_api *api, uint64_t token_ttl_ns)
 {
 	api->rpc.config.token_ttl_ns = token_ttl_ns;
 }
 
-void rp_etcd_stats_get(const struct rp_etcd *api, struct rp_etcd_stats *stats)
+void rp_api_stats_get(const struct rp_api *api, struct rp_api_stats *stats)
 {
 	*stats = api->rpc.stats;
 	stats->calls_waiting = api->rpc.calls.count;
 	stats->auth_tokens = rp_auth_token_count(api->auth);
 }
 
-void rp_etcd_each_client(const struct rp_etcd *api,
+void rp_api_each_client(const struct rp_api *api,
 	void (*fn)(void *ctx, const char *version, bool stream, uint64_t requests), void *ctx)
 {
 	rp_interceptor_each_client(api->interceptor, fn, ctx);
 }
 
-struct rp_auth *rp_api_auth(struct rp_etcd *api)
+struct rp_auth *rp_api_auth(struct rp_api *api)
 {
 	return api->auth;
 }
 
-struct rp_job_service *rp_api_jobs(struct rp_etcd *api)
+struct rp_job_service *rp_api_jobs(struct rp_api *api)
 {
 	return api->jobs;
 }
 
-struct rp_peer_service *rp_api_peer(struct rp_etcd *api)
+struct rp_peer_service *rp_api_peer(struct rp_api *api)
 {
 	return api->peer;
 }

@@ -93,7 +93,7 @@ struct rp_admin_config {
 	const struct rp_conf *conf; /**< borrowed until rp_admin_set_conf() is called */
 	struct rp_loop *loop;
 	struct rp_grpc_server *server;
-	struct rp_etcd *api; /**< checks the credentials of callers */
+	struct rp_api *api; /**< checks the credentials of callers */
 	struct rp_broker *broker;
 	struct rp_snapshots *snapshots;
 	struct rp_node_record self;

@@ -49,9 +49,9 @@ enum admin_capture_state {
 struct admin_capture {
 	enum admin_capture_state state;
 	uint32_t open; /**< shards that have not yet confirmed the last switch of their tap */
-	struct rp_grpc_call *call;  /**< NULL once the call has ended */
-	struct rp_etcd_login login; /**< the caller, who is checked again while the capture runs */
-	struct rp_tap_config tap;   /**< the filter, which the shards read */
+	struct rp_grpc_call *call; /**< NULL once the call has ended */
+	struct rp_api_login login; /**< the caller, who is checked again while the capture runs */
+	struct rp_tap_config tap;  /**< the filter, which the shards read */
 	struct rp_tap_counters *counters; /**< one for each port; written by the shards */
 	/** a circular buffer with one slot for each block of the pool */
 	struct rte_mbuf **blocks;
@@ -400,7 +400,7 @@ static void capture_start(
 		return;
 	memset(c->counters, 0, admin->config.port_count * sizeof(*c->counters));
 	c->call = call;
-	c->login = (struct rp_etcd_login){0};
+	c->login = (struct rp_api_login){0};
 	if (caller_refused(admin))
 		return;
 	c->packets = 0;

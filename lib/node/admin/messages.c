@@ -114,7 +114,7 @@ static void cancel_reply(
 
 	if (answer->status != RP_Q_OK && answer->status != RP_Q_NOT_FOUND) {
 		rp_grpc_call_finish(x->call,
-			(enum rp_grpc_code)rp_etcd_qstatus_code(answer->status),
+			(enum rp_grpc_code)rp_rpc_queue_status_code(answer->status),
 			rp_qstatus_text(answer->status));
 		return;
 	}

@@ -16,7 +16,7 @@
 /* ---- access ---- */
 
 int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
-	struct rp_etcd_login *login, const char **message)
+	struct rp_api_login *login, const char **message)
 {
 	const struct rp_http_conn *conn = rp_grpc_call_conn(call);
 

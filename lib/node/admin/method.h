@@ -63,7 +63,7 @@ void *admin_owner(const struct rp_admin *admin);
  * @return RP_GRPC_OK, or the gRPC status with which to fail the call.
  */
 int admin_check_access(struct rp_admin *admin, struct rp_grpc_call *call,
-	struct rp_etcd_login *login, const char **message);
+	struct rp_api_login *login, const char **message);
 
 /**
  * Postpones the response until a fresh snapshot is available. The method must use

@@ -86,7 +86,7 @@ const char *control_auth_dial_refusal(
 }
 
 const char *control_auth_prove_refusal(
-	const struct rp_control *ctl, const struct rp_etcd_peer_prove *prove)
+	const struct rp_control *ctl, const struct rp_peer_prove *prove)
 {
 	if (prove->auth_required != ctl->conf->auth.required)
 		return "ringpost: auth.required differs between the two nodes; set it alike on every node";

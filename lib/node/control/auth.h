@@ -37,7 +37,7 @@ const char *control_auth_dial_refusal(
  * allowed.
  */
 const char *control_auth_prove_refusal(
-	const struct rp_control *ctl, const struct rp_etcd_peer_prove *prove);
+	const struct rp_control *ctl, const struct rp_peer_prove *prove);
 
 /** Enables authentication at startup if auth.required is set. */
 extern const struct control_component control_auth_component;

@@ -103,7 +103,7 @@ static void on_run(void *ctx)
 {
 	struct rp_control *ctl = ctx;
 	uint64_t control_ns = rp_broker_run(ctl->broker, control_now(ctl));
-	uint64_t etcd_ns = rp_etcd_run(ctl->api, rp_loop_now_ns(ctl->loop));
+	uint64_t etcd_ns = rp_api_run(ctl->api, rp_loop_now_ns(ctl->loop));
 
 	ctl->broker_host.timer_ns = RP_MIN(control_ns, etcd_ns);
 	rp_loop_timer_at(ctl->loop, &ctl->broker_host.timer, ctl->broker_host.timer_ns);
@@ -111,7 +111,7 @@ static void on_run(void *ctx)
 
 void control_broker_host_after_events(struct rp_control *ctl)
 {
-	uint64_t etcd_ns = rp_etcd_run(ctl->api, rp_loop_now_ns(ctl->loop));
+	uint64_t etcd_ns = rp_api_run(ctl->api, rp_loop_now_ns(ctl->loop));
 
 	if (rp_kv_step_wanted(rp_broker_kv(ctl->broker)))
 		control_kick(ctl);

@@ -45,7 +45,7 @@ struct rp_control {
 	struct rp_ring_endpoint *end; /**< this thread's end of the rings to the shards */
 	struct rp_broker *broker;
 	struct rp_grpc_server *server;
-	struct rp_etcd *api;
+	struct rp_api *api;
 	struct rp_admin *admin;
 	struct rp_snapshots snapshots;
 

@@ -37,9 +37,9 @@ static void set_state(struct rp_control *ctl, enum control_drain_state state)
 static struct rp_admin_drain_progress count_remaining(struct rp_control *ctl)
 {
 	struct rp_admin_drain_progress left = {0};
-	struct rp_etcd_stats etcd;
+	struct rp_api_stats etcd;
 
-	rp_etcd_stats_get(ctl->api, &etcd);
+	rp_api_stats_get(ctl->api, &etcd);
 	left.consumers = (uint32_t)(etcd.consumers + etcd.workers + ctl->client.consumers.count);
 	for (uint32_t s = 0; s < ctl->config.self.shards; s++) {
 		left.queues += ctl->snapshots.shards[s].queue.dispatched;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Implements struct rp_etcd_backend; see etcd_backend.h. */
+/* Implements struct rp_api_backend; see etcd_backend.h. */
 
 #include <errno.h>
 #include <stdio.h>
@@ -19,11 +19,11 @@
 /** A write that waits for the broker's result. */
 struct control_write {
 	struct rp_hmap_node by_token;
-	rp_etcd_done_fn done;
+	rp_api_done_fn done;
 	void *done_ctx;
 };
 
-static struct control_write *write_new(struct rp_control *ctl, rp_etcd_done_fn done, void *done_ctx)
+static struct control_write *write_new(struct rp_control *ctl, rp_api_done_fn done, void *done_ctx)
 {
 	struct control_write *w = calloc(1, sizeof(*w));
 
@@ -55,7 +55,7 @@ bool control_key_is_reserved(struct rp_span key)
 }
 
 static void backend_propose(
-	void *ctx, const struct rp_kv_txn *txn, rp_etcd_done_fn done, void *done_ctx)
+	void *ctx, const struct rp_kv_txn *txn, rp_api_done_fn done, void *done_ctx)
 {
 	struct rp_control *ctl = ctx;
 	struct control_write *w = write_new(ctl, done, done_ctx);
@@ -66,7 +66,7 @@ static void backend_propose(
 }
 
 static void backend_record_write(void *ctx, const struct rp_route_key *key, struct rp_span value,
-	int64_t lease, bool prev_kv, const struct rp_etcd_caller *caller, rp_etcd_done_fn done,
+	int64_t lease, bool prev_kv, const struct rp_api_caller *caller, rp_api_done_fn done,
 	void *done_ctx)
 {
 	struct rp_control *ctl = ctx;
@@ -110,10 +110,10 @@ void control_writes_free(struct rp_control *ctl)
 		}
 }
 
-static int backend_check(void *ctx, enum rp_etcd_access access, struct rp_span key,
-	struct rp_span end, const struct rp_etcd_caller *caller, const char **message)
+static int backend_check(void *ctx, enum rp_api_access access, struct rp_span key,
+	struct rp_span end, const struct rp_api_caller *caller, const char **message)
 {
-	if (access == RP_ETCD_WRITE && control_key_is_reserved(key)) {
+	if (access == RP_API_WRITE && control_key_is_reserved(key)) {
 		*message = CONTROL_TEXT_RESERVED;
 		return RP_GRPC_PERMISSION_DENIED;
 	}
@@ -122,13 +122,13 @@ static int backend_check(void *ctx, enum rp_etcd_access access, struct rp_span k
 
 /* ---- status ---- */
 
-static void backend_status(void *ctx, struct rp_etcd_status *status)
+static void backend_status(void *ctx, struct rp_api_status *status)
 {
 	struct rp_control *ctl = ctx;
 	bool ready = rp_repl_ready(rp_broker_repl(ctl->broker));
 	uint64_t revision = (uint64_t)rp_kv_revision(rp_broker_kv(ctl->broker));
 
-	*status = (struct rp_etcd_status){
+	*status = (struct rp_api_status){
 		/*
 		 * Every ready node accepts writes, so every ready node reports itself as the
 		 * leader.
@@ -197,9 +197,9 @@ static uint64_t backend_now_ns(void *ctx)
 	return rp_loop_now_ns(ctl->loop);
 }
 
-void control_etcd_backend(struct rp_control *ctl, struct rp_etcd_backend *backend)
+void control_etcd_backend(struct rp_control *ctl, struct rp_api_backend *backend)
 {
-	*backend = (struct rp_etcd_backend){
+	*backend = (struct rp_api_backend){
 		.ctx = ctl,
 		.propose = backend_propose,
 		.check = backend_check,

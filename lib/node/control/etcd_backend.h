@@ -14,14 +14,14 @@
 
 /** The callback tables that the services borrow, and the writes in progress. */
 struct control_etcd_backend {
-	struct rp_etcd_backend ops;
-	struct rp_etcd_process_backend job_ops;
+	struct rp_api_backend ops;
+	struct rp_job_backend job_ops;
 	struct rp_hmap writes; /**< writes that wait for the broker, by token */
 	uint64_t write_token_last;
 	bool broadcast_warned; /**< control_broadcast_warn() has logged its warning */
 };
 
-#define CONTROL_TEXT_NOT_READY RP_ETCD_TEXT_NOT_READY
+#define CONTROL_TEXT_NOT_READY RP_API_TEXT_NOT_READY
 #define CONTROL_TEXT_RESERVED "ringpost: keys under /_ringpost/ are written by the nodes only"
 /**
  * Returns true for a key below /_ringpost/. Only nodes write these keys, and clients may read the
@@ -36,7 +36,7 @@ void control_broadcast_warn(struct rp_control *ctl);
  * Fills in the callbacks of the etcd services. The other backends in `ctl` must be filled in
  * already.
  */
-void control_etcd_backend(struct rp_control *ctl, struct rp_etcd_backend *backend);
+void control_etcd_backend(struct rp_control *ctl, struct rp_api_backend *backend);
 
 /**
  * Completes the write that `token` identifies; a callback of the broker. `ctx` is the struct

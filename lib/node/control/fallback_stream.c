@@ -90,7 +90,7 @@ int control_fallback_stream_send(struct control_peer *p, struct rp_span frame, u
 		return -ENOTSUP;
 	if (!p->deliver)
 		p->deliver = rp_grpc_channel_call(
-			p->channel, RP_ETCD_PEER_PATH_DELIVER, NULL, 0, RP_NEVER, &deliver_ops, p);
+			p->channel, RP_PEER_PATH_DELIVER, NULL, 0, RP_NEVER, &deliver_ops, p);
 	if (!p->deliver)
 		return -ENOTSUP;
 	m.frame = (ProtobufCBinaryData){.data = (uint8_t *)frame.data, .len = frame.length};

@@ -19,7 +19,7 @@
 static int services_init(struct rp_control *ctl, struct control_error *error)
 {
 	struct rp_grpc_server_config server = rp_grpc_server_config_default();
-	struct rp_etcd_config etcd = {
+	struct rp_api_config etcd = {
 		.kv = rp_broker_kv(ctl->broker),
 		.backend = &ctl->etcd_backend.ops,
 		.cluster_id = ctl->cluster_id,
@@ -28,7 +28,7 @@ static int services_init(struct rp_control *ctl, struct control_error *error)
 		.request_bytes_max = (uint32_t)ctl->conf->max_request_bytes,
 	};
 
-	etcd.token = (enum rp_etcd_token)ctl->conf->auth.token;
+	etcd.token = (enum rp_api_token)ctl->conf->auth.token;
 	etcd.token_ttl_ns = ctl->conf->auth.token_ttl_s * RP_NS_PER_S;
 	etcd.bcrypt_cost = ctl->conf->auth.bcrypt_cost;
 	etcd.jwt_private_key = ctl->conf->auth.jwt_private_key;
@@ -50,7 +50,7 @@ static int services_init(struct rp_control *ctl, struct control_error *error)
 	ctl->services.peer_backend = control_peer_service_backend(ctl);
 	control_job_backend(ctl, &ctl->etcd_backend.job_ops);
 	control_etcd_backend(ctl, &ctl->etcd_backend.ops);
-	ctl->api = rp_etcd_create(&etcd);
+	ctl->api = rp_api_create(&etcd);
 	if (!ctl->api)
 		return -errno;
 	ctl->services.health = rp_health_new(ctl->server);
@@ -65,14 +65,14 @@ uint64_t control_services_next_term(struct rp_control *ctl)
 {
 	uint64_t term = ctl->conf->term + ++ctl->services.restarts;
 
-	rp_etcd_set_term(ctl->api, term);
+	rp_api_set_term(ctl->api, term);
 	return term;
 }
 
 static void services_reload(struct rp_control *ctl, const struct rp_conf *next)
 {
-	rp_etcd_set_term(ctl->api, next->term + ctl->services.restarts);
-	rp_etcd_set_token_ttl(ctl->api, next->auth.token_ttl_s * RP_NS_PER_S);
+	rp_api_set_term(ctl->api, next->term + ctl->services.restarts);
+	rp_api_set_token_ttl(ctl->api, next->auth.token_ttl_s * RP_NS_PER_S);
 }
 
 /* The listeners component has already destroyed the server, because open calls use the services. */
@@ -81,7 +81,7 @@ static void services_fini(struct rp_control *ctl)
 	rp_gateway_destroy(ctl->services.gateway);
 	rp_health_destroy(ctl->services.health);
 	rp_reflection_destroy(ctl->services.reflection);
-	rp_etcd_destroy(ctl->api);
+	rp_api_destroy(ctl->api);
 }
 
 const struct control_component control_services_component = {

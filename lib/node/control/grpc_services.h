@@ -15,7 +15,7 @@ struct control_services {
 	struct rp_gateway *gateway;
 	struct rp_health *health;
 	struct rp_reflection *reflection;
-	struct rp_etcd_peer_backend peer_backend;
+	struct rp_peer_backend peer_backend;
 	/** calls of rp_control_restart(), each of which raises the reported term */
 	uint64_t restarts;
 };

@@ -20,7 +20,7 @@
 #include <node/control/link_mismatch.h>
 #include <api/gateway/health.h>
 
-static const struct rp_etcd_condition kinds[] = {
+static const struct rp_api_condition kinds[] = {
 #define X(name, fails, description) {#name, description, fails},
 	CONTROL_CONDITIONS(X)
 #undef X
@@ -47,7 +47,7 @@ struct fault {
 struct control_health {
 	struct rp_list faults;
 	uint32_t active[CONTROL_CONDITION_COUNT];
-	struct rp_etcd_condition active_kinds[CONTROL_CONDITION_COUNT];
+	struct rp_api_condition active_kinds[CONTROL_CONDITION_COUNT];
 	uint32_t active_kind_count;
 	bool fails_readiness;
 
@@ -215,7 +215,7 @@ static void on_link_snapshot(void *ctx)
 static void set_state(
 	struct control_health *h, struct fault *f, enum fault_state state, uint64_t now_ns)
 {
-	const struct rp_etcd_condition *kind = &kinds[f->kind];
+	const struct rp_api_condition *kind = &kinds[f->kind];
 
 	if (state == FAULT_ACTIVE && f->state != FAULT_ACTIVE) {
 		h->active[f->kind]++;
@@ -335,7 +335,7 @@ const char *control_health_state(const struct rp_control *ctl)
 	return ctl->health->active_kind_count > 0 ? "degraded" : "ready";
 }
 
-void control_health_status(const struct rp_control *ctl, struct rp_etcd_status *status)
+void control_health_status(const struct rp_control *ctl, struct rp_api_status *status)
 {
 	status->conditions = ctl->health->active_kinds;
 	status->condition_count = ctl->health->active_kind_count;

@@ -17,7 +17,7 @@
 #include <node/control/component.h>
 
 struct rp_admin_condition;
-struct rp_etcd_status;
+struct rp_api_status;
 struct rp_metrics;
 
 /*
@@ -62,7 +62,7 @@ bool control_health_next(
 /** Returns "unhealthy" if a condition fails readiness, "degraded" if any is active, or "ready". */
 const char *control_health_state(const struct rp_control *ctl);
 /** Adds the active kinds of conditions to `status`. The entries are valid until the next check. */
-void control_health_status(const struct rp_control *ctl, struct rp_etcd_status *status);
+void control_health_status(const struct rp_control *ctl, struct rp_api_status *status);
 /** Adds one sample of ringpost_health_condition for each kind of condition. */
 void control_health_metrics(const struct rp_control *ctl, struct rp_metrics *m);
 

@@ -357,7 +357,7 @@ static void on_result(void *ctx, const struct rp_result *result)
 	/* The shard is making progress, so its ring may have space for the waiting calls. */
 	if (!rp_list_empty(&e->waiting))
 		rp_loop_task_post(x->ctl->loop, &e->again);
-	finish(x, rp_etcd_qstatus_code(result->status),
+	finish(x, rp_rpc_queue_status_code(result->status),
 		result->status == RP_Q_OK ? "" : rp_qstatus_text(result->status), result->deleted);
 }
 

@@ -119,7 +119,7 @@ static void member_fill(
 	t->peer = t->peer_url;
 	while (known && rest && rest[0] != '\0' && clients < CONTROL_MEMBER_URLS_MAX)
 		t->clients[clients++] = strsep(&rest, ",");
-	ctl->members.list[i] = (struct rp_etcd_member){
+	ctl->members.list[i] = (struct rp_api_member){
 		.id = member_id(ctl, peer, node, peer_url),
 		.name = t->name,
 		.peer_urls = &t->peer,
@@ -129,7 +129,7 @@ static void member_fill(
 	};
 }
 
-static uint32_t backend_members(void *ctx, const struct rp_etcd_member **members)
+static uint32_t backend_members(void *ctx, const struct rp_api_member **members)
 {
 	struct rp_control *ctl = ctx;
 	struct rp_repl *repl = rp_broker_repl(ctl->broker);
@@ -161,7 +161,7 @@ static int check_peer_url(struct rp_control *ctl, const char *url, const char **
 
 /* Handles MemberAdd. The caller is an operator, or a node that announces itself (caller->peer). */
 static int backend_member_add(void *ctx, const char *const *peer_urls, uint32_t count,
-	bool is_learner, const struct rp_etcd_caller *caller, struct rp_etcd_member *member,
+	bool is_learner, const struct rp_api_caller *caller, struct rp_api_member *member,
 	const char **message)
 {
 	struct rp_control *ctl = ctx;
@@ -236,7 +236,7 @@ static rp_repl_peer_id peer_of_member(struct rp_control *ctl, uint64_t id)
 }
 
 static int backend_member_remove(
-	void *ctx, uint64_t id, const struct rp_etcd_caller *caller, const char **message)
+	void *ctx, uint64_t id, const struct rp_api_caller *caller, const char **message)
 {
 	struct rp_control *ctl = ctx;
 	rp_repl_peer_id peer = peer_of_member(ctl, id);
@@ -254,7 +254,7 @@ static int backend_member_remove(
 }
 
 static int backend_member_update(void *ctx, uint64_t id, const char *const *peer_urls,
-	uint32_t count, const struct rp_etcd_caller *caller, const char **message)
+	uint32_t count, const struct rp_api_caller *caller, const char **message)
 {
 	struct rp_control *ctl = ctx;
 	rp_repl_peer_id peer = peer_of_member(ctl, id);
@@ -284,7 +284,7 @@ static int backend_member_update(void *ctx, uint64_t id, const char *const *peer
 	return RP_GRPC_RESOURCE_EXHAUSTED;
 }
 
-void control_members_backend(struct rp_etcd_backend *backend)
+void control_members_backend(struct rp_api_backend *backend)
 {
 	backend->members = backend_members;
 	backend->member_add = backend_member_add;

@@ -18,7 +18,7 @@
 /** A node record has no space for more client URLs than this. */
 #define CONTROL_MEMBER_URLS_MAX 24
 
-/** The strings that one struct rp_etcd_member points to. */
+/** The strings that one struct rp_api_member points to. */
 struct control_member {
 	char name[128], peer_url[300], client_url[300];
 	const char *peer, *clients[CONTROL_MEMBER_URLS_MAX];
@@ -28,7 +28,7 @@ struct control_member {
 struct control_members {
 	/* The response to the latest call, rebuilt by every call. */
 	struct control_member strings[RP_PEERS_MAX + 1];
-	struct rp_etcd_member list[RP_PEERS_MAX + 1];
+	struct rp_api_member list[RP_PEERS_MAX + 1];
 	/**
 	 * By peer slot, the id that an updated member keeps until it responds at its new URL, or 0.
 	 */
@@ -45,7 +45,7 @@ void control_members_add_configured(struct rp_control *ctl);
  * Sets the callbacks of the Cluster service in `backend`, whose context must be the struct
  * rp_control.
  */
-void control_members_backend(struct rp_etcd_backend *backend);
+void control_members_backend(struct rp_api_backend *backend);
 
 /** Returns true if the member list contains a node besides this one. */
 bool control_has_peers(struct rp_control *ctl);

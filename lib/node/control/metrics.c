@@ -99,10 +99,10 @@ static void metrics_mvcc(struct rp_control *ctl, struct rp_metrics *m)
 	struct rp_kv *kv = rp_broker_kv(ctl->broker);
 	int64_t compacted = rp_kv_compacted_revision(kv);
 	struct rp_kv_stats s;
-	struct rp_etcd_stats e;
+	struct rp_api_stats e;
 
 	rp_kv_stats_get(kv, &s);
-	rp_etcd_stats_get(ctl->api, &e);
+	rp_api_stats_get(ctl->api, &e);
 #define ADD(name, value) rp_metrics_add(m, RP_METRIC_##name, "", value)
 	ADD(mvcc_put, s.puts);
 	ADD(mvcc_delete, s.deletes);
@@ -200,7 +200,7 @@ static void metrics_etcd(struct rp_control *ctl, struct rp_metrics *m)
 	rp_metrics_add(m, RP_METRIC_cluster_version, labels, 1);
 	snprintf(labels, sizeof(labels), "server_id=\"%" RP_PRI_NODE "\"", ctl->config.self.node);
 	rp_metrics_add(m, RP_METRIC_server_id, labels, 1);
-	rp_etcd_each_client(ctl->api, metrics_client, m);
+	rp_api_each_client(ctl->api, metrics_client, m);
 	rp_grpc_server_each_method(ctl->server, metrics_method, m);
 }
 
@@ -297,10 +297,10 @@ static void metrics_control(struct rp_control *ctl, struct rp_metrics *m)
 	const struct rp_repl_stats *r = rp_repl_get_stats(rp_broker_repl(ctl->broker));
 	struct rp_grpc_server_stats g = rp_grpc_server_stats(ctl->server);
 	struct rp_kv_stats kv;
-	struct rp_etcd_stats e;
+	struct rp_api_stats e;
 
 	rp_kv_stats_get(rp_broker_kv(ctl->broker), &kv);
-	rp_etcd_stats_get(ctl->api, &e);
+	rp_api_stats_get(ctl->api, &e);
 #define X(field, text) rp_metrics_add(m, RP_METRIC_control_##field, "", c->field);
 	RP_CONTROL_COUNTERS(X)
 #undef X

@@ -61,9 +61,9 @@ void control_peer_service_respond(void *ctx, uint64_t token, struct rp_span answ
 		rp_peer_reply(rp_api_peer(ctl->api), token, answer);
 }
 
-struct rp_etcd_peer_backend control_peer_service_backend(struct rp_control *ctl)
+struct rp_peer_backend control_peer_service_backend(struct rp_control *ctl)
 {
-	return (struct rp_etcd_peer_backend){
+	return (struct rp_peer_backend){
 		.ctx = ctl,
 		.prove = control_proof_on_prove,
 		.connection_closed = control_proof_on_closed,

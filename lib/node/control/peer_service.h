@@ -10,7 +10,7 @@
 #include <node/control/component.h>
 
 /** Returns the callbacks that connect the peer service to this node. */
-struct rp_etcd_peer_backend control_peer_service_backend(struct rp_control *ctl);
+struct rp_peer_backend control_peer_service_backend(struct rp_control *ctl);
 
 /**
  * Completes a peer's DeliverOne call; a callback of the broker.

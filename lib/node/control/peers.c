@@ -227,7 +227,7 @@ static void on_proof(
 	struct control_peer *p = ctx;
 	const struct rp_control_config *c = &p->ctl->config;
 	struct control_proof_input in = proof_input(p);
-	struct rp_etcd_peer_prove_reply reply;
+	struct rp_peer_prove_reply reply;
 	uint8_t mac[CONTROL_MAC_BYTES];
 
 	p->calls_open--;
@@ -243,7 +243,7 @@ static void on_proof(
 		return;
 	}
 	control_proof_mac(c->secret, c->secret_length, &in, CONTROL_PROOF_SERVER, mac);
-	if (rp_etcd_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0 ||
+	if (rp_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0 ||
 		!reply.proved || reply.frame.length != CONTROL_MAC_BYTES ||
 		!control_proof_equal(reply.frame.data, mac)) {
 		peer_rejected(p, "the secret is wrong");
@@ -255,17 +255,17 @@ static void on_proof(
 static void send_prove(
 	struct control_peer *p, const uint8_t *frame, size_t frame_length, rp_grpc_unary_fn done)
 {
-	struct rp_etcd_peer_prove prove = {
+	struct rp_peer_prove prove = {
 		.node = p->ctl->config.self.node,
 		.cluster = {p->ctl->config.cluster_uuid, RP_UUID_BYTES},
 		.frame = {frame, frame_length},
 		.auth_required = p->ctl->conf->auth.required,
 	};
 	size_t length;
-	void *data = rp_etcd_peer_encode_prove(&prove, &length);
+	void *data = rp_peer_encode_prove(&prove, &length);
 
 	p->calls_open++;
-	call_unary(p, RP_ETCD_PEER_PATH_PROVE, data, length, CALL_TIMEOUT_NS, done, p);
+	call_unary(p, RP_PEER_PATH_PROVE, data, length, CALL_TIMEOUT_NS, done, p);
 	free(data);
 }
 
@@ -274,7 +274,7 @@ static void on_hello(
 {
 	struct control_peer *p = ctx;
 	const struct rp_control_config *c = &p->ctl->config;
-	struct rp_etcd_peer_prove_reply reply;
+	struct rp_peer_prove_reply reply;
 	struct control_proof_input in;
 	uint8_t mac[CONTROL_MAC_BYTES];
 
@@ -282,7 +282,7 @@ static void on_hello(
 	if (p->state != CONTROL_PEER_HELLO)
 		return;
 	if (code != RP_GRPC_OK ||
-		rp_etcd_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0) {
+		rp_peer_decode_prove_reply((struct rp_span){data, length}, &reply) != 0) {
 		peer_end(p, dial_result_of(code), message);
 		return;
 	}
@@ -322,8 +322,8 @@ static void on_status(
 	p->calls_open--;
 	if (p->state != CONTROL_PEER_STATUS)
 		return;
-	if (code != RP_GRPC_OK || rp_etcd_peer_decode_status((struct rp_span){data, length},
-					  &p->node, &cluster_id) != 0) {
+	if (code != RP_GRPC_OK ||
+		rp_peer_decode_status((struct rp_span){data, length}, &p->node, &cluster_id) != 0) {
 		peer_failed(p, message);
 		return;
 	}
@@ -483,7 +483,7 @@ static void on_call_done(
 	} else {
 		struct rp_span frame = {0};
 
-		failed = failed || rp_etcd_peer_decode_frame(answer, &frame) != 0;
+		failed = failed || rp_peer_decode_frame(answer, &frame) != 0;
 		rp_broker_fallback_result(ctl->broker, call->token, failed, frame);
 	}
 	free(call);
@@ -511,13 +511,13 @@ int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, s
 	struct rp_control *ctl = ctx;
 
 	return start_call(ctl->peers.slots[peer],
-		kind == RP_REPL_APPLY ? RP_ETCD_PEER_PATH_APPLY : RP_ETCD_PEER_PATH_SYNC, bytes,
-		token, false);
+		kind == RP_REPL_APPLY ? RP_PEER_PATH_APPLY : RP_PEER_PATH_SYNC, bytes, token,
+		false);
 }
 
 struct lease_call {
 	struct control_peer *peer;
-	rp_etcd_lease_fn done;
+	rp_api_lease_fn done;
 	void *done_ctx;
 };
 
@@ -525,21 +525,21 @@ static void on_lease_time(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
 {
 	struct lease_call *call = ctx;
-	struct rp_etcd_lease_time t;
+	struct rp_api_lease_time t;
 
 	call->peer->calls_open--;
 	if (code != RP_GRPC_OK ||
-		rp_etcd_peer_decode_lease_time((struct rp_span){data, length}, &t) != 0)
-		t = (struct rp_etcd_lease_time){.state = RP_ETCD_LEASE_NO_ANSWER};
+		rp_peer_decode_lease_time((struct rp_span){data, length}, &t) != 0)
+		t = (struct rp_api_lease_time){.state = RP_API_LEASE_NO_RESPONSE};
 	call->done(call->done_ctx, &t);
 	control_kick(call->peer->ctl);
 	free(call);
 }
 
 void control_peer_lease_query(
-	void *ctx, uint64_t node, int64_t lease, bool renew, rp_etcd_lease_fn done, void *done_ctx)
+	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx)
 {
-	static const struct rp_etcd_lease_time nobody = {.state = RP_ETCD_LEASE_NO_ANSWER};
+	static const struct rp_api_lease_time nobody = {.state = RP_API_LEASE_NO_RESPONSE};
 	struct control_peer *p = connected_peer(ctx, node);
 	struct lease_call *call;
 	size_t length;
@@ -552,10 +552,9 @@ void control_peer_lease_query(
 	call = malloc(sizeof(*call));
 	RP_ASSERT(call != NULL);
 	*call = (struct lease_call){.peer = p, .done = done, .done_ctx = done_ctx};
-	message = rp_etcd_peer_encode_lease_ask(lease, renew, &length);
+	message = rp_peer_encode_lease_request(lease, renew, &length);
 	p->calls_open++;
-	call_unary(
-		p, RP_ETCD_PEER_PATH_LEASE, message, length, LEASE_TIMEOUT_NS, on_lease_time, call);
+	call_unary(p, RP_PEER_PATH_LEASE, message, length, LEASE_TIMEOUT_NS, on_lease_time, call);
 	free(message);
 }
 
@@ -578,9 +577,9 @@ int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, u
 		return -ENOTCONN;
 	if (control_peer_offers_no_links(p) && control_fallback_stream_send(p, frame, token) == 0)
 		return 0;
-	message = rp_etcd_peer_encode_frame(frame, &length);
+	message = rp_peer_encode_frame(frame, &length);
 	rc = start_call(
-		p, RP_ETCD_PEER_PATH_DELIVER_ONE, (struct rp_span){message, length}, token, true);
+		p, RP_PEER_PATH_DELIVER_ONE, (struct rp_span){message, length}, token, true);
 	free(message);
 	return rc;
 }

@@ -88,11 +88,11 @@ int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, s
 int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
 
 /**
- * Asks the node that owns a lease for its remaining time; see rp_etcd_backend.lease_ask. Calls
- * `done` at once with RP_ETCD_LEASE_NO_ANSWER if that node is not connected.
+ * Asks the node that owns a lease for its remaining time; see rp_api_backend.lease_ask. Calls
+ * `done` at once with RP_API_LEASE_NO_RESPONSE if that node is not connected.
  */
 void control_peer_lease_query(
-	void *ctx, uint64_t node, int64_t lease, bool renew, rp_etcd_lease_fn done, void *done_ctx);
+	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx);
 
 /** Returns true if a peer's node record offers no links, so that all of its frames use gRPC. */
 bool control_peer_offers_no_links(struct control_peer *p);

@@ -99,9 +99,9 @@ static void proof_free(struct rp_control *ctl, struct control_proof *f)
 
 /* Handles the first step: stores the client's nonce, and responds with a new nonce. */
 static void prove_hello(struct rp_control *ctl, uint64_t token, uint64_t connection,
-	const struct rp_etcd_peer_prove *prove)
+	const struct rp_peer_prove *prove)
 {
-	struct rp_etcd_peer_prove_reply reply = {
+	struct rp_peer_prove_reply reply = {
 		.node = ctl->config.self.node, .boot = ctl->config.self.boot};
 	struct control_proof *f = proof_find(ctl, connection);
 
@@ -122,7 +122,7 @@ static void prove_hello(struct rp_control *ctl, uint64_t token, uint64_t connect
  * `answer`.
  */
 static bool prove_check(struct rp_control *ctl, const struct control_proof *f,
-	const struct rp_etcd_peer_prove *prove, const void *secret, size_t secret_length,
+	const struct rp_peer_prove *prove, const void *secret, size_t secret_length,
 	uint8_t answer[CONTROL_MAC_BYTES])
 {
 	struct control_proof_input in = {
@@ -148,11 +148,11 @@ static bool prove_check(struct rp_control *ctl, const struct control_proof *f,
  * nonces allows one attempt.
  */
 static void prove_proof(struct rp_control *ctl, uint64_t token, uint64_t connection,
-	const struct rp_etcd_peer_prove *prove)
+	const struct rp_peer_prove *prove)
 {
 	const struct rp_control_config *c = &ctl->config;
 	struct control_proof *f = proof_find(ctl, connection);
-	struct rp_etcd_peer_prove_reply reply = {.node = c->self.node, .proved = true};
+	struct rp_peer_prove_reply reply = {.node = c->self.node, .proved = true};
 	uint8_t answer[CONTROL_MAC_BYTES];
 	uint64_t node = prove->node;
 
@@ -198,10 +198,10 @@ static bool is_peer_address(struct rp_control *ctl, const char *address)
 }
 
 void control_proof_on_prove(
-	void *ctx, uint64_t token, uint64_t connection, const struct rp_etcd_peer_prove *prove)
+	void *ctx, uint64_t token, uint64_t connection, const struct rp_peer_prove *prove)
 {
 	struct rp_control *ctl = ctx;
-	struct rp_etcd_peer_prove_reply reply = {
+	struct rp_peer_prove_reply reply = {
 		.node = ctl->config.self.node, .boot = ctl->config.self.boot, .proved = true};
 	struct control_proof *f = proof_find(ctl, connection);
 	const char *refusal = control_auth_prove_refusal(ctl, prove);

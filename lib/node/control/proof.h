@@ -53,11 +53,11 @@ bool control_proof_equal(const uint8_t a[CONTROL_MAC_BYTES], const uint8_t b[CON
 bool control_proof_has_node(const struct rp_control *ctl, uint64_t node);
 
 /**
- * Handles either step of a Prove call; see rp_etcd_peer_backend.prove. `ctx` is the struct
+ * Handles either step of a Prove call; see rp_peer_backend.prove. `ctx` is the struct
  * rp_control.
  */
 void control_proof_on_prove(
-	void *ctx, uint64_t token, uint64_t connection, const struct rp_etcd_peer_prove *prove);
+	void *ctx, uint64_t token, uint64_t connection, const struct rp_peer_prove *prove);
 
 /** Discards the unfinished exchange of a closed connection. `ctx` is the struct rp_control. */
 void control_proof_on_closed(void *ctx, uint64_t connection);

@@ -12,7 +12,7 @@ static struct rp_result admit(struct rp_control *ctl, struct rp_span value)
 {
 	if (!rp_repl_ready(rp_broker_repl(ctl->broker)))
 		return (struct rp_result){
-			.status = RP_Q_NO_DISPATCHER, .error = RP_ETCD_TEXT_NOT_READY};
+			.status = RP_Q_NO_DISPATCHER, .error = RP_API_TEXT_NOT_READY};
 	/* max_request_bytes may admit a value that would not even fit in the message buffers. */
 	if (value.length > ctl->conf->limits.message_bytes)
 		return (struct rp_result){.status = RP_Q_TOO_LARGE};
@@ -61,7 +61,7 @@ static int consumer_open(void *ctx, const struct rp_consumer_params *params, uin
 	}
 	/* Before the first sync, a new record would overwrite the settings that peers have kept. */
 	if (!rp_repl_ready(rp_broker_repl(ctl->broker))) {
-		*reason = RP_ETCD_TEXT_NOT_READY;
+		*reason = RP_API_TEXT_NOT_READY;
 		return -EAGAIN;
 	}
 	rc = rp_broker_consumer_open(ctl->broker, params, consumer, revision, control_now(ctl));
@@ -71,13 +71,13 @@ static int consumer_open(void *ctx, const struct rp_consumer_params *params, uin
 	return rc;
 }
 
-static void consumer_close(void *ctx, uint64_t consumer, enum rp_etcd_consumer_end why)
+static void consumer_close(void *ctx, uint64_t consumer, enum rp_api_consumer_end why)
 {
 	struct rp_control *ctl = ctx;
 
 	rp_broker_consumer_close(ctl->broker, consumer,
-		why == RP_ETCD_CONSUMER_STOPPED ? RP_CONSUMER_CLOSE_SHUTDOWN
-						: RP_CONSUMER_CLOSE_DISCONNECTED);
+		why == RP_API_CONSUMER_STOPPED ? RP_CONSUMER_CLOSE_SHUTDOWN
+					       : RP_CONSUMER_CLOSE_DISCONNECTED);
 	control_kick(ctl);
 }
 
@@ -97,7 +97,7 @@ static void consumer_writable(void *ctx, uint64_t consumer)
 	control_kick(ctl);
 }
 
-void control_queue_backend(struct rp_etcd_backend *backend)
+void control_queue_backend(struct rp_api_backend *backend)
 {
 	backend->submit = control_queue_submit;
 	backend->consumer_open = consumer_open;
@@ -162,9 +162,9 @@ static void work_leave(void *ctx, uint64_t consumer)
 	control_kick(ctl);
 }
 
-void control_job_backend(struct rp_control *ctl, struct rp_etcd_process_backend *backend)
+void control_job_backend(struct rp_control *ctl, struct rp_job_backend *backend)
 {
-	*backend = (struct rp_etcd_process_backend){
+	*backend = (struct rp_job_backend){
 		.ctx = ctl,
 		.run_start = run_start,
 		.run_read = run_read,

@@ -25,10 +25,10 @@ struct rp_control;
 int control_queue_submit(void *ctx, const struct rp_request *request);
 
 /** Sets the request and consumer callbacks in the backend of the gRPC services. */
-void control_queue_backend(struct rp_etcd_backend *backend);
+void control_queue_backend(struct rp_api_backend *backend);
 
 /** Fills in the backend of the job service. The broker must exist. */
-void control_job_backend(struct rp_control *ctl, struct rp_etcd_process_backend *backend);
+void control_job_backend(struct rp_control *ctl, struct rp_job_backend *backend);
 
 /**
  * Passes the broker's run_started() event on to the job service. `ctx` is the struct rp_control.

@@ -126,7 +126,7 @@ static void limits_reload(struct rp_control *ctl, const struct rp_conf *c)
 	control_limits_update_shards(ctl, c);
 	rp_repl_set_times(rp_broker_repl(ctl->broker), &times, control_now(ctl));
 	rp_kv_set_limits(rp_broker_kv(ctl->broker), c->quota_backend_bytes, c->max_txn_ops);
-	rp_etcd_set_limits(ctl->api, request_bytes);
+	rp_api_set_limits(ctl->api, request_bytes);
 	rp_grpc_server_set_limits(ctl->server, &limits);
 	control_limits_allow_browsers(ctl->server, c);
 }

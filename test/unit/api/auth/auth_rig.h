@@ -31,7 +31,7 @@ static inline void *call(
 	rig_send(c, m);
 	for (int i = 0; !c->over && i < 20000; i++) {
 		usleep(500);
-		rp_etcd_run(r->e, r->now_ns);
+		rp_api_run(r->e, r->now_ns);
 	}
 	return rig_take(r, c, d);
 }
@@ -198,10 +198,10 @@ static inline const char *authenticate(struct rig *r, const char *name, const ch
 #define INVALID RP_GRPC_INVALID_ARGUMENT
 
 /** Creates a rig that issues this type of token. `key` is the path of the JWT key, or NULL. */
-static inline int setup_with(void **state, enum rp_etcd_token token, const char *key)
+static inline int setup_with(void **state, enum rp_api_token token, const char *key)
 {
 	struct rig *r = calloc(1, sizeof(*r));
-	struct rp_etcd_config config = {
+	struct rp_api_config config = {
 		.cluster_id = RIG_CLUSTER, .member_id = RIG_MEMBER, .raft_term = 2};
 
 	fake_node_init(&r->node, 1);
@@ -215,7 +215,7 @@ static inline int setup_with(void **state, enum rp_etcd_token token, const char 
 	config.token = token;
 	config.jwt_private_key = key;
 	r->now_ns = r->node.now_ns = RP_NS_PER_S;
-	r->e = r->node.api = rp_etcd_create(&config);
+	r->e = r->node.api = rp_api_create(&config);
 	fake_token = fake_authorization = fake_cn = NULL;
 	*state = r;
 	return r->e ? 0 : -1;
@@ -223,7 +223,7 @@ static inline int setup_with(void **state, enum rp_etcd_token token, const char 
 
 static inline int setup(void **state)
 {
-	return setup_with(state, RP_ETCD_TOKEN_SIMPLE, NULL);
+	return setup_with(state, RP_API_TOKEN_SIMPLE, NULL);
 }
 
 static inline int teardown(void **state)

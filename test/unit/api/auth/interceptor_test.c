@@ -56,7 +56,7 @@ static void test_client_counts(void **state)
 	struct rig *r = *state;
 	char text[1024] = "", version[32];
 
-	rp_etcd_each_client(r->e, client_add, text);
+	rp_api_each_client(r->e, client_add, text);
 	assert_string_equal(text, "");
 	client_calls(r, RIG_RANGE, NULL);
 	client_calls(r, RIG_RANGE, "3.5");
@@ -64,7 +64,7 @@ static void test_client_counts(void **state)
 	client_calls(r, RIG_WATCH, "3.5");
 	client_calls(r, RIG_RANGE, "3.\"6}\n");
 	client_calls(r, RIG_RANGE, "\" ");
-	rp_etcd_each_client(r->e, client_add, text);
+	rp_api_each_client(r->e, client_add, text);
 	assert_string_equal(text, "unknown unary 2;3.5 unary 2;3.5 stream 1;3.6 unary 1;");
 	for (int i = 0; i < 100; i++) {
 		snprintf(version, sizeof(version), "9.%d.0123456789012345678", i);
@@ -72,7 +72,7 @@ static void test_client_counts(void **state)
 	}
 	client_calls(r, RIG_RANGE, "3.5");
 	text[0] = '\0';
-	rp_etcd_each_client(r->e, client_add, text);
+	rp_api_each_client(r->e, client_add, text);
 	assert_non_null(strstr(text, "3.5 unary 3;"));
 	assert_non_null(strstr(text, "9.11.012345678901234567 unary 1;other unary 88;"));
 }

@@ -33,9 +33,9 @@ static void policy_free(struct rig *r, struct rp_policy *p)
 
 static uint64_t refused(struct rig *r)
 {
-	struct rp_etcd_stats s;
+	struct rp_api_stats s;
 
-	rp_etcd_stats_get(r->e, &s);
+	rp_api_stats_get(r->e, &s);
 	return s.policy_refused;
 }
 
@@ -218,7 +218,7 @@ static void test_watches(void **state)
 	struct rp_http_conn *remote = fake_conn_new(true);
 	struct rp_grpc_call *far = fake_call_new(r->server, RIG_WATCH, remote);
 	struct rp_grpc_call *near = fake_call_new(r->server, RIG_WATCH, NULL);
-	struct rp_etcd_stats before, after;
+	struct rp_api_stats before, after;
 
 	watch(far, "host/k", "");
 	watch(far, "free", "");
@@ -228,9 +228,9 @@ static void test_watches(void **state)
 	for (int i = 0; i < 4; i++)
 		assert_true(next(r, far)->created);
 	assert_true(next(r, near)->created);
-	rp_etcd_stats_get(r->e, &before);
+	rp_api_stats_get(r->e, &before);
 	rp_auth_set_policy(rp_api_auth(r->e), p);
-	rp_etcd_stats_get(r->e, &after);
+	rp_api_stats_get(r->e, &after);
 	assert_int_equal(before.watches - after.watches, 2);
 	for (int i = 0; i < 2; i++) {
 		const Etcdserverpb__WatchResponse *w = next(r, far);
@@ -248,7 +248,7 @@ static void test_watches(void **state)
 	/* A consumer's watch is cancelled too, which closes the consumer. */
 	rp_auth_set_policy(rp_api_auth(r->e), q);
 	expect_end(r, far, 3);
-	rp_etcd_stats_get(r->e, &after);
+	rp_api_stats_get(r->e, &after);
 	assert_int_equal(after.consumers, 0);
 	watch(far, "/queue/jobs/consumer/" UUID, "");
 	assert_true(next(r, far)->canceled);

@@ -203,7 +203,7 @@ static void test_cancelled(void **state)
 	fake_call_free(c);
 	for (int i = 0; i < 100; i++) {
 		usleep(1000);
-		rp_etcd_run(r->e, r->now_ns);
+		rp_api_run(r->e, r->now_ns);
 	}
 	/* This task is still outstanding when the services are destroyed. */
 	c = fake_call_new(r->server, AUTH("UserAdd"), NULL);

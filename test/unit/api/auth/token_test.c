@@ -95,7 +95,7 @@ static int setup_hs256(void **state)
 	fputs("a secret that is long enough to be one", f);
 	fchmod(fileno(f), 0600);
 	fclose(f);
-	return setup_with(state, RP_ETCD_TOKEN_JWT_HS256, "etcd_auth_token_test.key");
+	return setup_with(state, RP_API_TOKEN_JWT_HS256, "etcd_auth_token_test.key");
 }
 
 static void test_jwt(void **state)
@@ -160,7 +160,7 @@ static int setup_rs256(void **state)
 	f = fopen("etcd_auth_token_test.pem", "w");
 	fputs((const char *)pem, f);
 	fclose(f);
-	return setup_with(state, RP_ETCD_TOKEN_JWT_RS256, "etcd_auth_token_test.pem");
+	return setup_with(state, RP_API_TOKEN_JWT_RS256, "etcd_auth_token_test.pem");
 }
 
 static void test_jwt_rs256(void **state)
@@ -185,17 +185,17 @@ static void test_jwt_rs256(void **state)
 static void test_bad_key(void **state)
 {
 	struct rig *r = *state;
-	struct rp_etcd_config config = {.cluster_id = 1, .member_id = 1, .raft_term = 1};
+	struct rp_api_config config = {.cluster_id = 1, .member_id = 1, .raft_term = 1};
 
 	config.kv = r->kv;
 	config.server = r->server;
 	config.backend = &r->node.backend;
-	config.token = RP_ETCD_TOKEN_JWT_RS256;
+	config.token = RP_API_TOKEN_JWT_RS256;
 	config.jwt_private_key = "/dev/null";
-	assert_null(rp_etcd_create(&config));
-	config.token = RP_ETCD_TOKEN_JWT_HS256;
+	assert_null(rp_api_create(&config));
+	config.token = RP_API_TOKEN_JWT_HS256;
 	config.jwt_private_key = NULL;
-	assert_null(rp_etcd_create(&config));
+	assert_null(rp_api_create(&config));
 }
 
 int main(void)

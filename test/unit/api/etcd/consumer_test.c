@@ -76,7 +76,7 @@ static void test_delivery(void **state)
 	assert_int_equal(r->node.accepted, 1);
 	assert_int_equal(r->node.last_accepted_idx, 1);
 	fake_call_free(c);
-	assert_int_equal(r->node.last_close, RP_ETCD_CONSUMER_LOST);
+	assert_int_equal(r->node.last_close, RP_API_CONSUMER_LOST);
 }
 
 static void test_withdraw(void **state)
@@ -102,12 +102,12 @@ static void test_backpressure(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = consumer(r, CONSUMER, 0, NULL);
-	struct rp_etcd_stats stats;
+	struct rp_api_stats stats;
 
 	fake_call_window(c, 10);
 	rig_put(r, "/q/jobs/p/t", "a value that does not fit");
 	assert_null(next(r, c));
-	rp_etcd_stats_get(r->e, &stats);
+	rp_api_stats_get(r->e, &stats);
 	assert_int_equal(stats.deliveries_no_room, 1);
 	assert_int_equal(r->node.rooms, 0);
 	fake_call_window(c, 20); /* The delivery still does not fit. */
@@ -129,7 +129,7 @@ static void test_second_watch(void **state)
 	assert_true(m->canceled);
 	assert_string_equal(m->cancel_reason, "queue: another watch has taken over this consumer");
 	assert_int_equal(r->node.closes, 1);
-	assert_int_equal(r->node.last_close, RP_ETCD_CONSUMER_REPLACED);
+	assert_int_equal(r->node.last_close, RP_API_CONSUMER_REPLACED);
 	rig_put(r, "/q/jobs/p/t", "x");
 	assert_null(next(r, a));
 	assert_true(b_is(next(r, b)->events[0]->kv->key, "/queue/jobs/c/" UUID "/1/t"));
@@ -266,8 +266,8 @@ static void test_many(void **state)
 	fake_call_written(c);
 	fake_call_written(d);
 	assert_int_equal(r->node.accepted, 16);
-	rp_etcd_stop(r->e);
-	assert_int_equal(r->node.last_close, RP_ETCD_CONSUMER_STOPPED);
+	rp_api_stop(r->e);
+	assert_int_equal(r->node.last_close, RP_API_CONSUMER_STOPPED);
 	fake_call_free(c);
 	fake_call_free(d);
 }

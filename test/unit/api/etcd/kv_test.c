@@ -99,7 +99,7 @@ static void test_malformed(void **state)
 		"/etcdserverpb.Maintenance/Alarm", "/etcdserverpb.Maintenance/Status",
 		"/etcdserverpb.Maintenance/HashKV", "/ringpost.v1.Peer/Prove"};
 	struct rig *r = *state;
-	struct rp_etcd_stats stats;
+	struct rp_api_stats stats;
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(paths); i++) {
 		struct rp_grpc_call *c = fake_call_new(r->server, paths[i], NULL);
@@ -109,7 +109,7 @@ static void test_malformed(void **state)
 		assert_int_equal(r->code, RP_GRPC_INTERNAL);
 		assert_memory_equal(r->message, "grpc: error unmarshalling request: ", 35);
 	}
-	rp_etcd_stats_get(r->e, &stats);
+	rp_api_stats_get(r->e, &stats);
 	assert_int_equal(stats.malformed, RP_ARRAY_SIZE(paths));
 }
 
@@ -154,7 +154,7 @@ static void test_compact(void **state)
 	c = fake_call_new(r->server, RIG_COMPACT, NULL);
 	rig_send(c, &m);
 	assert_false(c->over);
-	rp_etcd_run(r->e, 1);
+	rp_api_run(r->e, 1);
 	assert_false(c->over);
 	rig_run(r);
 	rig_take(r, c, &etcdserverpb__compaction_response__descriptor);
@@ -200,7 +200,7 @@ static void test_late_result(void **state)
 	struct rig *r = *state;
 	Etcdserverpb__PutRequest m = ETCDSERVERPB__PUT_REQUEST__INIT;
 	struct rp_grpc_call *c = fake_call_new(r->server, RIG_PUT, NULL);
-	struct rp_etcd_stats stats;
+	struct rp_api_stats stats;
 
 	m.key = B("k");
 	r->node.hold_writes = true;
@@ -208,7 +208,7 @@ static void test_late_result(void **state)
 	assert_false(c->over);
 	fake_call_free(c); /* The client goes while the backend has the write. */
 	fake_node_write_held(&r->node);
-	rp_etcd_stats_get(r->e, &stats);
+	rp_api_stats_get(r->e, &stats);
 	assert_int_equal(stats.answers_dropped, 1);
 	assert_int_equal(stats.calls_waiting, 0);
 	c = fake_call_new(r->server, RIG_PUT, NULL);
@@ -223,7 +223,7 @@ static void test_stopped(void **state)
 	struct rig *r = *state;
 
 	rig_put(r, "k", "v");
-	rp_etcd_stop(r->e);
+	rp_api_stop(r->e);
 	rig_put(r, "k", "v");
 	assert_refused(r, RP_GRPC_UNAVAILABLE, "etcdserver: server stopped");
 	assert_non_null(rig_get(r, "k", ""));

@@ -235,7 +235,7 @@ static void test_keepalive_cancelled(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, LEASE("LeaseKeepAlive"), NULL);
-	struct rp_etcd_stats s;
+	struct rp_api_stats s;
 
 	grant(r, 1, 5);
 	r->node.hold_expiry = true;
@@ -243,10 +243,10 @@ static void test_keepalive_cancelled(void **state)
 	r->node.hold_writes = true;
 	keepalive_send(c, 1);
 	fake_call_free(c);
-	rp_etcd_stats_get(r->e, &s);
+	rp_api_stats_get(r->e, &s);
 	assert_int_equal(s.lease_streams, 1);
 	fake_node_write_held(&r->node);
-	rp_etcd_stats_get(r->e, &s);
+	rp_api_stats_get(r->e, &s);
 	assert_int_equal(s.lease_streams, 0);
 }
 
@@ -280,8 +280,8 @@ static void test_remote_owner(void **state)
 	struct rp_kv_lease l;
 
 	grant_remote(r, 77, 8);
-	r->node.told = (struct rp_etcd_lease_time){
-		.state = RP_ETCD_LEASE_COUNTED, .ttl_s = 8, .left_s = 3};
+	r->node.told =
+		(struct rp_api_lease_time){.state = RP_API_LEASE_LIVE, .ttl_s = 8, .left_s = 3};
 	assert_int_equal(time_to_live(r, 77, false)->ttl, 3);
 	assert_int_equal(r->node.asked_renew, 0);
 	assert_int_equal(keepalive(c, 77), 8);
@@ -295,10 +295,10 @@ static void test_remote_owner(void **state)
 	 * The owner reports first an unknown lease, and then an expired lease, which this node
 	 * revokes.
 	 */
-	r->node.told.state = RP_ETCD_LEASE_NONE;
+	r->node.told.state = RP_API_LEASE_NONE;
 	assert_int_equal(time_to_live(r, 77, false)->ttl, -1);
 	assert_int_equal(keepalive(c, 77), 0);
-	r->node.told.state = RP_ETCD_LEASE_OVER;
+	r->node.told.state = RP_API_LEASE_EXPIRED;
 	assert_int_equal(keepalive(c, 77), 0);
 	assert_false(rp_kv_lease_get(r->kv, 77, 0, &l));
 	fake_call_free(c);
@@ -316,7 +316,7 @@ static void test_remote_owner_unreachable(void **state)
 	struct rp_grpc_call *t;
 
 	grant_remote(r, 77, 8);
-	r->node.told.state = RP_ETCD_LEASE_NO_ANSWER;
+	r->node.told.state = RP_API_LEASE_NO_RESPONSE;
 	ttl.id = 77;
 	t = fake_call_new(r->server, LEASE("LeaseTimeToLive"), NULL);
 	rig_send(t, &ttl);
@@ -327,11 +327,11 @@ static void test_remote_owner_unreachable(void **state)
 	pass(r, RP_NS_PER_S);
 	assert_true(r->node.asked > 2);
 	assert_true(c->paused && !c->over);
-	r->node.told = (struct rp_etcd_lease_time){.state = RP_ETCD_LEASE_COUNTED, .ttl_s = 8};
+	r->node.told = (struct rp_api_lease_time){.state = RP_API_LEASE_LIVE, .ttl_s = 8};
 	pass(r, RP_NS_PER_S);
 	assert_int_equal(keepalive_ttl(c, 77), 8);
 	assert_false(c->paused);
-	r->node.told.state = RP_ETCD_LEASE_MOVED;
+	r->node.told.state = RP_API_LEASE_MOVED;
 	keepalive_send(c, 77);
 	pass(r, 6 * RP_NS_PER_S);
 	assert_false(c->over);
@@ -354,17 +354,17 @@ static void test_remote_owner_query_pending(void **state)
 	struct rp_kv_txn txn = {.system = &take, .system_count = 1};
 	struct rp_kv_writer w = {.wall_us = 9, .now_ns = r->node.now_ns};
 	struct rp_kv_result result;
-	struct rp_etcd_stats s;
+	struct rp_api_stats s;
 
 	grant_remote(r, 77, 8);
 	r->node.hold_question = true;
-	r->node.told.state = RP_ETCD_LEASE_NO_ANSWER;
+	r->node.told.state = RP_API_LEASE_NO_RESPONSE;
 	keepalive_send(c, 77);
 	fake_call_free(c);
-	rp_etcd_stats_get(r->e, &s);
+	rp_api_stats_get(r->e, &s);
 	assert_int_equal(s.lease_streams, 1);
 	fake_node_tell(&r->node);
-	rp_etcd_stats_get(r->e, &s);
+	rp_api_stats_get(r->e, &s);
 	assert_int_equal(s.lease_streams, 0);
 	c = fake_call_new(r->server, LEASE("LeaseKeepAlive"), NULL);
 	keepalive_send(c, 77);
@@ -412,7 +412,7 @@ static void test_no_leader_and_stop(void **state)
 	assert_int_equal(c->code, RP_GRPC_INTERNAL);
 	fake_call_free(c);
 	c = fake_call_new(r->server, LEASE("LeaseKeepAlive"), NULL);
-	rp_etcd_stop(r->e);
+	rp_api_stop(r->e);
 	assert_int_equal(c->code, RP_GRPC_UNAVAILABLE);
 	fake_call_free(c);
 	grant(r, 1, 5);

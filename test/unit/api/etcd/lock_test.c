@@ -106,7 +106,7 @@ static void test_lock_cancelled(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *second, *third;
-	struct rp_etcd_stats s;
+	struct rp_api_stats s;
 
 	for (int64_t id = 1; id <= 3; id++)
 		grant(r, id, 60);
@@ -122,7 +122,7 @@ static void test_lock_cancelled(void **state)
 	unlock(r, "m/1");
 	rig_run(r);
 	assert_true(b_is(lock_end(r, third)->key, "m/3"));
-	rp_etcd_stats_get(r->e, &s);
+	rp_api_stats_get(r->e, &s);
 	assert_int_equal(s.contests, 0);
 }
 
@@ -131,7 +131,7 @@ static void test_lock_cancelled_early(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c;
-	struct rp_etcd_stats s;
+	struct rp_api_stats s;
 
 	grant(r, 1, 60);
 	r->node.hold_writes = true;
@@ -139,7 +139,7 @@ static void test_lock_cancelled_early(void **state)
 	fake_call_free(c);
 	fake_node_write_held(&r->node);
 	assert_int_equal(count_under(r, "m/", "m0"), 0);
-	rp_etcd_stats_get(r->e, &s);
+	rp_api_stats_get(r->e, &s);
 	assert_int_equal(s.contests, 0);
 }
 
@@ -185,7 +185,7 @@ static void test_stop(void **state)
 	grant(r, 2, 60);
 	lock_end(r, lock_begin(r, "m", 1));
 	c = lock_begin(r, "m", 2);
-	rp_etcd_stop(r->e);
+	rp_api_stop(r->e);
 	lock_end(r, c);
 	assert_refused(r, RP_GRPC_UNAVAILABLE, "etcdserver: server stopped");
 	lock_end(r, lock_begin(r, "m", 2));
@@ -354,7 +354,7 @@ static void test_observe(void **state)
 	/* A new observer receives the current leader at once. */
 	c = observe(r, "e");
 	assert_string_equal(observed(c), "e/other x");
-	rp_etcd_stop(r->e);
+	rp_api_stop(r->e);
 	assert_int_equal(c->code, RP_GRPC_UNAVAILABLE);
 	fake_call_free(c);
 }

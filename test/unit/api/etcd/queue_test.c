@@ -254,7 +254,7 @@ static void test_late_result(void **state)
 	Etcdserverpb__PutRequest m = ETCDSERVERPB__PUT_REQUEST__INIT;
 	struct rp_result ok = {.status = RP_Q_OK};
 	struct rp_grpc_call *c[2];
-	struct rp_etcd_stats stats;
+	struct rp_api_stats stats;
 
 	m.key = B("/q/jobs/p/t");
 	r->node.hold = true;
@@ -268,7 +268,7 @@ static void test_late_result(void **state)
 	r->node.held[0].done(r->node.held[0].ctx, &ok);
 	assert_true(c[1]->over);
 	assert_int_equal(c[1]->code, RP_GRPC_OK);
-	rp_etcd_stats_get(r->e, &stats);
+	rp_api_stats_get(r->e, &stats);
 	assert_int_equal(stats.answers_dropped, 1);
 	fake_call_free(c[0]);
 	fake_call_free(c[1]);

@@ -312,7 +312,7 @@ static void test_ranged_delete_inside(void **state)
 	run(r, a, NULL, NULL);
 	assert_refused(r, RP_GRPC_INVALID_ARGUMENT,
 		"queue key: messages and records are deleted one by one, not by range");
-	rp_etcd_stop(r->e);
+	rp_api_stop(r->e);
 	a->count = 0;
 	add_put(a, "k", "");
 	run(r, a, NULL, NULL);

@@ -494,7 +494,7 @@ static void test_stream_ends(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *bad = stream(r), *c = stream(r), *late;
-	struct rp_etcd_stats stats;
+	struct rp_api_stats stats;
 
 	watch(bad, "k", B(""), 0);
 	fake_call_send(bad, "", 0); /* An empty request is ignored. */
@@ -503,12 +503,12 @@ static void test_stream_ends(void **state)
 	assert_true(bad->over);
 	assert_int_equal(bad->code, RP_GRPC_INTERNAL);
 	watch(c, "k", B(""), 0);
-	rp_etcd_stop(r->e);
+	rp_api_stop(r->e);
 	assert_int_equal(c->code, RP_GRPC_UNAVAILABLE);
 	assert_string_equal(c->message, "etcdserver: server stopped");
 	late = stream(r);
 	assert_int_equal(late->code, RP_GRPC_UNAVAILABLE);
-	rp_etcd_stats_get(r->e, &stats);
+	rp_api_stats_get(r->e, &stats);
 	assert_int_equal(stats.watches, 0);
 	assert_int_equal(stats.watch_streams, 0);
 	fake_call_free(bad);

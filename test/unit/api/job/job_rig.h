@@ -87,10 +87,10 @@ static void work_leave(void *ctx, uint64_t consumer)
 	asked.leaves++;
 	asked.last_leave = consumer;
 	asked.rig->node.backend.consumer_close(
-		&asked.rig->node, consumer, RP_ETCD_CONSUMER_CANCELLED);
+		&asked.rig->node, consumer, RP_API_CONSUMER_CANCELLED);
 }
 
-static const struct rp_etcd_process_backend backend = {
+static const struct rp_job_backend backend = {
 	.reply_to = "runs",
 	.run_start = run_start,
 	.run_read = run_read,

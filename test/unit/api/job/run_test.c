@@ -194,7 +194,7 @@ static void test_run_refused(void **state)
 		{"jobs", "", "a capability must not be empty or contain", 1, 0, 1},
 		{"jobs", "0123456789012345678901234567890123456789", "too long", 1, 0, 16},
 	};
-	struct rp_etcd_stats stats;
+	struct rp_api_stats stats;
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++) {
 		Ringpost__V1__Job job = RINGPOST__V1__JOB__INIT;
@@ -227,7 +227,7 @@ static void test_run_refused(void **state)
 	}
 	run_job(c, 128, "x");
 	expect_failed(r, c, 128, "RESOURCE_EXHAUSTED", "open another");
-	rp_etcd_stats_get(r->e, &stats);
+	rp_api_stats_get(r->e, &stats);
 	assert_int_equal(stats.runs, RP_ARRAY_SIZE(bad) + 2 + 128 + 1);
 	assert_int_equal(stats.runs_refused, RP_ARRAY_SIZE(bad) + 3);
 	/* Reusing the id of a job in progress ends the stream. */
@@ -312,7 +312,7 @@ static void test_cancel(void **state)
 	/* Stopping the node ends the stream and drops its jobs. */
 	c = fake_call_new(r->server, RUN, NULL);
 	run_job(c, 1, "x");
-	rp_etcd_stop(r->e);
+	rp_api_stop(r->e);
 	assert_int_equal(c->code, RP_GRPC_UNAVAILABLE);
 	assert_int_equal(asked.drops, 2);
 	fake_call_free(c);

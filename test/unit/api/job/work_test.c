@@ -189,7 +189,7 @@ static void test_work(void **state)
 	assert_int_equal(r->node.last_op.type, RP_REQUEST_REJECT);
 	expect_settled(r, c, 8, RP_GRPC_NOT_FOUND, "");
 	fake_call_free(c);
-	assert_int_equal(r->node.last_close, RP_ETCD_CONSUMER_LOST);
+	assert_int_equal(r->node.last_close, RP_API_CONSUMER_LOST);
 	assert_int_equal(asked.leaves, 0);
 }
 
@@ -237,7 +237,7 @@ static void test_register(void **state)
 		{"jobs", "", "x", "a;b", "a message key prefix", false},
 	};
 	const Etcdserverpb__RangeResponse *record;
-	struct rp_etcd_stats stats;
+	struct rp_api_stats stats;
 
 	what.queue = (char *)"jobs";
 	what.uuid = (char *)UUID;
@@ -250,7 +250,7 @@ static void test_register(void **state)
 	record = rig_get(r, "/q/jobs/c/" UUID, "");
 	assert_int_equal(record->count, 1);
 	assert_true(b_is(record->kvs[0]->value, ";cap=a,b;max_bytes=99;prefetch=3;match=t-"));
-	rp_etcd_stats_get(r->e, &stats);
+	rp_api_stats_get(r->e, &stats);
 	assert_int_equal(stats.workers, 1);
 	register_send(c, &what);
 	assert_int_equal(c->code, RP_GRPC_INVALID_ARGUMENT);
@@ -286,16 +286,16 @@ static void test_register(void **state)
 	assert_int_equal(c->code, RP_GRPC_UNAVAILABLE);
 	assert_non_null(strstr(c->message, "closed for the test"));
 	fake_call_free(c);
-	rp_etcd_stats_get(r->e, &stats);
+	rp_api_stats_get(r->e, &stats);
 	assert_int_equal(stats.workers, 0);
 }
 
-static rp_etcd_done_fn held_done;
+static rp_api_done_fn held_done;
 static void *held_ctx;
 
 /* A record_write callback that never completes by itself. */
 static void record_held(void *ctx, const struct rp_route_key *key, struct rp_span value,
-	int64_t lease, bool prev_kv, const struct rp_etcd_caller *caller, rp_etcd_done_fn done,
+	int64_t lease, bool prev_kv, const struct rp_api_caller *caller, rp_api_done_fn done,
 	void *done_ctx)
 {
 	held_done = done;
@@ -312,7 +312,7 @@ static void test_reconnect(void **state)
 	Ringpost__V1__Register what = RINGPOST__V1__REGISTER__INIT;
 	struct rp_grpc_call *c = fake_call_new(r->server, WORK, NULL);
 	void (*record_write)(void *, const struct rp_route_key *, struct rp_span, int64_t, bool,
-		const struct rp_etcd_caller *, rp_etcd_done_fn, void *);
+		const struct rp_api_caller *, rp_api_done_fn, void *);
 	const struct rp_kv_result done = {.error = RP_KV_OK};
 	const Ringpost__V1__WorkItem *m;
 	uint64_t job;
@@ -411,7 +411,7 @@ static void test_throttle(void **state)
 	assert_int_equal(asked.outputs, sent);
 	rig_run(r);
 	assert_int_equal(asked.outputs, sent);
-	assert_true(rp_etcd_run(r->e, r->now_ns) <= r->now_ns + RP_NS_PER_MS);
+	assert_true(rp_api_run(r->e, r->now_ns) <= r->now_ns + RP_NS_PER_MS);
 	asked.full = false;
 	rig_run(r);
 	assert_int_equal(asked.outputs, sent + 64);
@@ -437,7 +437,7 @@ static void test_leaves(void **state)
 	struct rp_grpc_call *c = worker(r, UUID);
 	Ringpost__V1__Register what;
 	void (*record_write)(void *, const struct rp_route_key *, struct rp_span, int64_t, bool,
-		const struct rp_etcd_caller *, rp_etcd_done_fn, void *) =
+		const struct rp_api_caller *, rp_api_done_fn, void *) =
 		r->node.backend.record_write;
 
 	take(r, c, 1, "x");
@@ -475,9 +475,9 @@ static void test_leaves(void **state)
 	/* Stopping the node ends the stream. */
 	asked.full = false;
 	c = worker(r, UUID);
-	rp_etcd_stop(r->e);
+	rp_api_stop(r->e);
 	assert_int_equal(c->code, RP_GRPC_UNAVAILABLE);
-	assert_int_equal(r->node.last_close, RP_ETCD_CONSUMER_STOPPED);
+	assert_int_equal(r->node.last_close, RP_API_CONSUMER_STOPPED);
 	fake_call_free(c);
 }
 

@@ -20,20 +20,20 @@ static struct rp_grpc_call *peer_send(
 /* Calls Prove with `secret`. Returns non-zero if the connection now counts as a peer. */
 static int prove(struct rig *r, struct rp_http_conn *conn, const char *secret)
 {
-	struct rp_etcd_peer_prove p = {
+	struct rp_peer_prove p = {
 		.node = 42, .frame = {.data = (const uint8_t *)secret, .length = strlen(secret)}};
-	struct rp_etcd_peer_prove_reply reply;
+	struct rp_peer_prove_reply reply;
 	const struct fake_answer *a;
 	struct rp_grpc_call *c;
 	size_t length;
-	void *m = rp_etcd_peer_encode_prove(&p, &length);
+	void *m = rp_peer_encode_prove(&p, &length);
 	int proved;
 
-	c = peer_send(r, conn, RP_ETCD_PEER_PATH_PROVE, m, length);
+	c = peer_send(r, conn, RP_PEER_PATH_PROVE, m, length);
 	free(m);
 	a = fake_call_next(c);
 	assert_non_null(a);
-	assert_int_equal(rp_etcd_peer_decode_prove_reply(
+	assert_int_equal(rp_peer_decode_prove_reply(
 				 (struct rp_span){.data = a->data, .length = a->length}, &reply),
 		0);
 	assert_int_equal(reply.frame.length, strlen(secret));
@@ -49,40 +49,40 @@ static void test_peer(void **state)
 	struct rig *r = *state;
 	struct rp_http_conn *conn = fake_conn_new(true);
 	struct rp_span frame = {.data = (const uint8_t *)"frame", .length = 5}, got;
-	struct rp_etcd_stats stats;
+	struct rp_api_stats stats;
 	struct rp_grpc_call *c;
 	const struct fake_answer *a;
 	size_t length;
-	void *m = rp_etcd_peer_encode_frame(frame, &length);
+	void *m = rp_peer_encode_frame(frame, &length);
 
-	c = peer_send(r, conn, RP_ETCD_PEER_PATH_DELIVER_ONE, m, length);
+	c = peer_send(r, conn, RP_PEER_PATH_DELIVER_ONE, m, length);
 	assert_int_equal(c->code, RP_GRPC_PERMISSION_DENIED);
 	fake_call_free(c);
 	assert_false(prove(r, conn, "guess"));
-	c = peer_send(r, conn, RP_ETCD_PEER_PATH_APPLY, "x", 1);
+	c = peer_send(r, conn, RP_PEER_PATH_APPLY, "x", 1);
 	assert_int_equal(c->code, RP_GRPC_PERMISSION_DENIED);
 	fake_call_free(c);
-	rp_etcd_stats_get(r->e, &stats);
+	rp_api_stats_get(r->e, &stats);
 	assert_int_equal(stats.peer_unproved, 2);
 	assert_true(prove(r, conn, "secret"));
-	c = peer_send(r, conn, RP_ETCD_PEER_PATH_DELIVER_ONE, m, length);
+	c = peer_send(r, conn, RP_PEER_PATH_DELIVER_ONE, m, length);
 	a = fake_call_next(c);
-	assert_int_equal(rp_etcd_peer_decode_frame(
-				 (struct rp_span){.data = a->data, .length = a->length}, &got),
+	assert_int_equal(
+		rp_peer_decode_frame((struct rp_span){.data = a->data, .length = a->length}, &got),
 		0);
 	assert_int_equal(got.length, 5);
 	fake_call_free(c);
-	c = peer_send(r, conn, RP_ETCD_PEER_PATH_APPLY, "bytes", 5);
+	c = peer_send(r, conn, RP_PEER_PATH_APPLY, "bytes", 5);
 	a = fake_call_next(c);
 	assert_int_equal(a->length, 5); /* The response is not wrapped. */
 	fake_call_free(c);
-	c = peer_send(r, conn, RP_ETCD_PEER_PATH_SYNC, "", 0);
+	c = peer_send(r, conn, RP_PEER_PATH_SYNC, "", 0);
 	assert_int_equal(c->code, RP_GRPC_INVALID_ARGUMENT);
 	fake_call_free(c);
 	fake_conn_free(conn);
 	/* A new connection must call Prove again. */
 	conn = fake_conn_new(true);
-	c = peer_send(r, conn, RP_ETCD_PEER_PATH_DELIVER_ONE, m, length);
+	c = peer_send(r, conn, RP_PEER_PATH_DELIVER_ONE, m, length);
 	assert_int_equal(c->code, RP_GRPC_PERMISSION_DENIED);
 	fake_call_free(c);
 	fake_conn_free(conn);
@@ -127,14 +127,14 @@ static void test_decode_status(void **state)
 	rig_send(c, &m);
 	a = fake_call_next(c);
 	assert_int_equal(
-		rp_etcd_peer_decode_status(
+		rp_peer_decode_status(
 			(struct rp_span){.data = a->data, .length = a->length}, &member, &cluster),
 		0);
 	assert_int_equal(member, RIG_MEMBER);
 	assert_int_equal(cluster, RIG_CLUSTER);
-	assert_int_equal(rp_etcd_peer_decode_status(
-				 (struct rp_span){.data = a->data, .length = a->length - 1},
-				 &member, &cluster),
+	assert_int_equal(
+		rp_peer_decode_status((struct rp_span){.data = a->data, .length = a->length - 1},
+			&member, &cluster),
 		-EBADMSG);
 	fake_call_free(c);
 }

@@ -40,14 +40,14 @@ static void turn_run(void *ctx)
 	bool more = rp_kv_step(t->node->kv, STEP_BUDGET);
 
 	fake_node_clock(t->node, rp_loop_now_ns(t->loop));
-	rp_etcd_run(t->node->api, rp_loop_now_ns(t->loop));
+	rp_api_run(t->node->api, rp_loop_now_ns(t->loop));
 	rp_loop_timer_in(t->loop, &t->timer, more ? 0 : RP_NS_PER_MS);
 }
 
 int main(int argc, char **argv)
 {
 	struct rp_grpc_server_config config = rp_grpc_server_config_default();
-	struct rp_etcd_config etcd = {.cluster_id = 0xc1, .member_id = 200, .raft_term = 2};
+	struct rp_api_config etcd = {.cluster_id = 0xc1, .member_id = 200, .raft_term = 2};
 	static struct fake_node node;
 	struct rp_loop_signals signals;
 	struct turn turn = {.node = &node};
@@ -70,7 +70,7 @@ int main(int argc, char **argv)
 	etcd.server = server;
 	etcd.backend = &node.backend;
 	etcd.progress_interval_ns = 200 * RP_NS_PER_MS;
-	node.api = rp_etcd_create(&etcd);
+	node.api = rp_api_create(&etcd);
 	if (!node.api || rp_grpc_server_listen(server, argv[1], NULL, &port) < 0) {
 		fprintf(stderr, "cannot serve on %s\n", argv[1]);
 		return 1;
@@ -81,9 +81,9 @@ int main(int argc, char **argv)
 	turn_run(&turn);
 	rp_loop_run(turn.loop);
 	rp_loop_timer_cancel(&turn.timer);
-	rp_etcd_stop(node.api);
+	rp_api_stop(node.api);
 	rp_grpc_server_destroy(server);
-	rp_etcd_destroy(node.api);
+	rp_api_destroy(node.api);
 	fake_node_free(&node);
 	rp_loop_signals_remove(&signals);
 	rp_loop_destroy(turn.loop);

@@ -24,7 +24,7 @@ static void name_copy(char *to, struct rp_span s)
 /* ---- writes ---- */
 
 static void lease_ask(
-	void *ctx, uint64_t node, int64_t lease, bool renew, rp_etcd_lease_fn done, void *done_ctx)
+	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx)
 {
 	struct fake_node *n = ctx;
 
@@ -45,7 +45,7 @@ void fake_node_tell(struct fake_node *n)
 	n->question_done(n->question_ctx, &n->told);
 }
 
-static void propose(void *ctx, const struct rp_kv_txn *txn, rp_etcd_done_fn done, void *done_ctx)
+static void propose(void *ctx, const struct rp_kv_txn *txn, rp_api_done_fn done, void *done_ctx)
 {
 	struct fake_node *n = ctx;
 	struct rp_kv_writer w = {.wall_us = ++n->wall_us, .now_ns = n->now_ns};
@@ -69,7 +69,7 @@ void fake_node_write_held(struct fake_node *n)
 }
 
 static void record_write(void *ctx, const struct rp_route_key *key, struct rp_span value,
-	int64_t lease, bool prev_kv, const struct rp_etcd_caller *caller, rp_etcd_done_fn done,
+	int64_t lease, bool prev_kv, const struct rp_api_caller *caller, rp_api_done_fn done,
 	void *done_ctx)
 {
 	struct fake_node *n = ctx;
@@ -88,8 +88,8 @@ static void record_write(void *ctx, const struct rp_route_key *key, struct rp_sp
 }
 
 /* Refuses remote callers access to the keys that begin with `denied`. */
-static int check(void *ctx, enum rp_etcd_access access, struct rp_span key, struct rp_span end,
-	const struct rp_etcd_caller *caller, const char **message)
+static int check(void *ctx, enum rp_api_access access, struct rp_span key, struct rp_span end,
+	const struct rp_api_caller *caller, const char **message)
 {
 	struct fake_node *n = ctx;
 
@@ -368,7 +368,7 @@ static int consumer_open(void *ctx, const struct rp_consumer_params *open, uint6
 	return 0;
 }
 
-static void consumer_close(void *ctx, uint64_t handle, enum rp_etcd_consumer_end why)
+static void consumer_close(void *ctx, uint64_t handle, enum rp_api_consumer_end why)
 {
 	struct fake_node *n = ctx;
 	struct rp_list *l, *t;
@@ -403,7 +403,7 @@ static void consumer_writable(void *ctx, uint64_t handle)
 
 /* ---- members ---- */
 
-static uint32_t members(void *ctx, const struct rp_etcd_member **out)
+static uint32_t members(void *ctx, const struct rp_api_member **out)
 {
 	struct fake_node *n = ctx;
 
@@ -412,7 +412,7 @@ static uint32_t members(void *ctx, const struct rp_etcd_member **out)
 }
 
 static int member_add(void *ctx, const char *const *urls, uint32_t count, bool is_learner,
-	const struct rp_etcd_caller *caller, struct rp_etcd_member *member, const char **message)
+	const struct rp_api_caller *caller, struct rp_api_member *member, const char **message)
 {
 	struct fake_node *n = ctx;
 	uint32_t i = n->member_count;
@@ -423,7 +423,7 @@ static int member_add(void *ctx, const char *const *urls, uint32_t count, bool i
 	}
 	snprintf(n->member_url[i], sizeof(n->member_url[i]), "%s", urls[0]);
 	n->member_urls[i][0] = n->member_url[i];
-	n->members[i] = (struct rp_etcd_member){.id = 100 - i,
+	n->members[i] = (struct rp_api_member){.id = 100 - i,
 		.name = "",
 		.peer_urls = n->member_urls[i],
 		.peer_url_count = 1,
@@ -434,7 +434,7 @@ static int member_add(void *ctx, const char *const *urls, uint32_t count, bool i
 }
 
 static int member_remove(
-	void *ctx, uint64_t id, const struct rp_etcd_caller *caller, const char **message)
+	void *ctx, uint64_t id, const struct rp_api_caller *caller, const char **message)
 {
 	struct fake_node *n = ctx;
 
@@ -448,7 +448,7 @@ static int member_remove(
 }
 
 static int member_update(void *ctx, uint64_t id, const char *const *urls, uint32_t count,
-	const struct rp_etcd_caller *caller, const char **message)
+	const struct rp_api_caller *caller, const char **message)
 {
 	struct fake_node *n = ctx;
 
@@ -458,7 +458,7 @@ static int member_update(void *ctx, uint64_t id, const char *const *urls, uint32
 	return 0;
 }
 
-static void status(void *ctx, struct rp_etcd_status *out)
+static void status(void *ctx, struct rp_api_status *out)
 {
 	struct fake_node *n = ctx;
 
@@ -468,11 +468,10 @@ static void status(void *ctx, struct rp_etcd_status *out)
 /* ---- peers ---- */
 
 /* Accepts a caller whose frame is "secret". */
-static void prove(
-	void *ctx, uint64_t token, uint64_t connection, const struct rp_etcd_peer_prove *p)
+static void prove(void *ctx, uint64_t token, uint64_t connection, const struct rp_peer_prove *p)
 {
 	struct fake_node *n = ctx;
-	struct rp_etcd_peer_prove_reply reply = {.node = 1};
+	struct rp_peer_prove_reply reply = {.node = 1};
 
 	reply.proved = p->frame.length == 6 && memcmp(p->frame.data, "secret", 6) == 0;
 	reply.frame = p->frame;
@@ -524,19 +523,19 @@ void fake_node_init(struct fake_node *n, int64_t initial_revision)
 	n->clock_us = 1000000;
 	n->leader = 200;
 	n->self_url[0] = "http://127.0.0.1:2379";
-	n->members[0] = (struct rp_etcd_member){.id = 200,
+	n->members[0] = (struct rp_api_member){.id = 200,
 		.name = "fake",
 		.peer_urls = n->self_url,
 		.peer_url_count = 1,
 		.client_urls = n->self_url,
 		.client_url_count = 1};
 	n->member_count = 1;
-	n->peer = (struct rp_etcd_peer_backend){.ctx = n,
+	n->peer = (struct rp_peer_backend){.ctx = n,
 		.prove = prove,
 		.apply = peer_echo,
 		.sync = peer_echo,
 		.deliver_one = peer_echo};
-	n->backend = (struct rp_etcd_backend){
+	n->backend = (struct rp_api_backend){
 		.ctx = n,
 		.propose = propose,
 		.lease_ask = lease_ask,

@@ -52,14 +52,14 @@ struct fake_consumer {
 
 struct fake_node {
 	struct rp_kv *kv;
-	struct rp_etcd *api;
-	struct rp_etcd_backend backend;
-	struct rp_etcd_peer_backend peer;
+	struct rp_api *api;
+	struct rp_api_backend backend;
+	struct rp_peer_backend peer;
 	struct rp_list messages, consumers;
 	uint64_t idx_last;
 	uint64_t consumer_last; /* The id of the newest consumer. */
 	int64_t clock_us;	/* The source of the consumers' revisions. */
-	struct rp_etcd_member members[8];
+	struct rp_api_member members[8];
 	uint32_t member_count;
 	char member_url[8][128];
 	const char *member_urls[8][1];
@@ -78,12 +78,12 @@ struct fake_node {
 	bool hold_writes;
 	bool hold_expiry; /* Do not revoke expired leases. */
 	const struct rp_kv_txn *held_txn;
-	rp_etcd_done_fn held_done;
+	rp_api_done_fn held_done;
 	void *held_ctx;
 	uint64_t leader;
-	struct rp_etcd_lease_time told; /* The response of a lease's owner. */
-	bool hold_question;		/* Delay that response until fake_node_tell(). */
-	rp_etcd_lease_fn question_done;
+	struct rp_api_lease_time told; /* The response of a lease's owner. */
+	bool hold_question;	       /* Delay that response until fake_node_tell(). */
+	rp_api_lease_fn question_done;
 	void *question_ctx;
 	const char *denied; /* Remote callers may not access keys with this prefix. */
 
@@ -92,9 +92,9 @@ struct fake_node {
 	int64_t asked_lease;
 	uint32_t asked, asked_renew;
 	struct rp_request last_op;
-	struct rp_etcd_caller last_caller; /* the caller in the latest access check */
+	struct rp_api_caller last_caller; /* the caller in the latest access check */
 	uint32_t ops, closes, accepted, rooms, records;
-	enum rp_etcd_consumer_end last_close;
+	enum rp_api_consumer_end last_close;
 	uint64_t last_accepted_idx;
 };
 

@@ -24,7 +24,7 @@
 struct rig {
 	struct fake_node node;
 	struct rp_grpc_server *server;
-	struct rp_etcd *e;
+	struct rp_api *e;
 	struct rp_kv *kv;
 	uint64_t now_ns;
 	/* The status and the response of the last unary call. */
@@ -39,13 +39,13 @@ struct rig {
 #define UUID2 "10112233-4455-6677-8899-aabbccddeeff"
 
 /* The job backend for rig_setup(). If NULL, the job service is not offered. */
-static const struct rp_etcd_process_backend *rig_process __attribute__((unused));
+static const struct rp_job_backend *rig_process __attribute__((unused));
 
 /** Creates a rig with small limits. This function is a cmocka setup function. */
 static inline int rig_setup(void **state)
 {
 	struct rig *r = calloc(1, sizeof(*r));
-	struct rp_etcd_config config = {
+	struct rp_api_config config = {
 		.cluster_id = RIG_CLUSTER, .member_id = RIG_MEMBER, .raft_term = 2};
 
 	fake_node_init(&r->node, 1);
@@ -58,7 +58,7 @@ static inline int rig_setup(void **state)
 	config.watches_per_stream_max = 64;
 	config.waiting_calls_max = 16;
 	config.progress_interval_ns = 100 * RP_NS_PER_MS;
-	r->e = r->node.api = rp_etcd_create(&config);
+	r->e = r->node.api = rp_api_create(&config);
 	assert_non_null(r->e);
 	*state = r;
 	return 0;
@@ -76,7 +76,7 @@ static inline int rig_teardown(void **state)
 	struct rig *r = *state;
 
 	rig_answer_free(r);
-	rp_etcd_destroy(r->e);
+	rp_api_destroy(r->e);
 	fake_node_free(&r->node);
 	fake_server_free(r->server);
 	free(r);
@@ -188,7 +188,7 @@ static inline void rig_run(struct rig *r)
 		;
 	r->now_ns += RP_NS_PER_MS;
 	fake_node_clock(&r->node, r->now_ns);
-	rp_etcd_run(r->e, r->now_ns);
+	rp_api_run(r->e, r->now_ns);
 	while (rp_kv_step(r->kv, 1000))
 		;
 }

@@ -8,12 +8,12 @@
 
 static void test_config(void **state)
 {
-	struct rp_etcd_config config = {.cluster_id = 1, .member_id = 0, .raft_term = 1};
+	struct rp_api_config config = {.cluster_id = 1, .member_id = 0, .raft_term = 1};
 
 	errno = 0;
-	assert_null(rp_etcd_create(&config));
+	assert_null(rp_api_create(&config));
 	assert_int_equal(errno, EINVAL);
-	rp_etcd_destroy(NULL);
+	rp_api_destroy(NULL);
 }
 
 int main(void)

@@ -17,18 +17,18 @@ static const struct control_proof_input input = {.cluster_uuid = cluster,
 	.server_node = NODE_ID,
 	.client_nonce = client_nonce,
 	.server_nonce = server_nonce};
-static struct rp_etcd_peer_prove_reply reply;
+static struct rp_peer_prove_reply reply;
 
 static enum rp_grpc_code prove(const uint8_t frame[CONTROL_NONCE_BYTES])
 {
-	const struct rp_etcd_peer_prove request = {.node = PEER_ID,
+	const struct rp_peer_prove request = {.node = PEER_ID,
 		.cluster = {cluster, sizeof(cluster)},
 		.frame = {frame, CONTROL_NONCE_BYTES}};
 	size_t length;
-	void *data = rp_etcd_peer_encode_prove(&request, &length);
+	void *data = rp_peer_encode_prove(&request, &length);
 
-	if (call(fixture.client, RP_ETCD_PEER_PATH_PROVE, data, length) == RP_GRPC_OK)
-		assert_int_equal(rp_etcd_peer_decode_prove_reply(
+	if (call(fixture.client, RP_PEER_PATH_PROVE, data, length) == RP_GRPC_OK)
+		assert_int_equal(rp_peer_decode_prove_reply(
 					 (struct rp_span){response.data, response.length}, &reply),
 			0);
 	free(data);
