@@ -289,7 +289,7 @@ static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
 	if (status != 0) {
 		rp_list_unlink(&a->link);
 		free(a);
-		e->rpc->stats.deliveries_no_room++;
+		e->rpc->stats.deliveries_no_space++;
 		if (rp_list_empty(&w->link))
 			rp_list_push_back(&w->stream->starved, &w->link);
 		return -EAGAIN;

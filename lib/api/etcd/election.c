@@ -278,7 +278,7 @@ static void observer_send(struct etcd_observer *o, int64_t revision)
 	 * the client catches up at the next change.
 	 */
 	if (rp_grpc_call_send_take(o->call, data, length, 0) != 0)
-		o->e->rpc->stats.answers_dropped++;
+		o->e->rpc->stats.results_dropped++;
 }
 
 /* Reads the current leader from the store, and sends the leader to the client if one exists. */

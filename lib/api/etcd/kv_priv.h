@@ -138,4 +138,4 @@ int etcd_queue_check_record(struct rp_etcd_service *e, struct rp_span value,
  * client sent.
  */
 Mvccpb__KeyValue *etcd_queue_kv(
-	struct rp_arena *a, const struct rp_result *answer, struct rp_span key);
+	struct rp_arena *a, const struct rp_result *result, struct rp_span key);

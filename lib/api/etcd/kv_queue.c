@@ -25,15 +25,15 @@
 #define LETTER_HEADS_MAX 8
 
 Mvccpb__KeyValue *etcd_queue_kv(
-	struct rp_arena *a, const struct rp_result *answer, struct rp_span key)
+	struct rp_arena *a, const struct rp_result *result, struct rp_span key)
 {
 	Mvccpb__KeyValue *kv = rp_arena_alloc(a, sizeof(*kv));
 
 	mvccpb__key_value__init(kv);
 	kv->key = rp_rpc_bytes(key);
-	kv->value = rp_rpc_bytes(answer->value);
-	kv->mod_revision = kv->create_revision = (int64_t)answer->revision;
-	kv->version = answer->attempt;
+	kv->value = rp_rpc_bytes(result->value);
+	kv->mod_revision = kv->create_revision = (int64_t)result->revision;
+	kv->version = result->attempt;
 	return kv;
 }
 
@@ -227,7 +227,7 @@ static void count_op(struct rp_etcd_service *e, enum rp_request_type type)
 	}
 }
 
-static void on_result(void *ctx, const struct rp_result *answer);
+static void on_result(void *ctx, const struct rp_result *result);
 
 /*
  * Validates one queue operation and submits the operation as a pending call. Takes ownership of
@@ -287,7 +287,7 @@ void etcd_queue_get(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	queue_one(e, call, &request->base, ETCD_CALL_QUEUE_GET, &op, key, op.range.key);
 }
 
-static void reply_get(struct etcd_call *c, const struct rp_result *answer)
+static void reply_get(struct etcd_call *c, const struct rp_result *result)
 {
 	const Etcdserverpb__RangeRequest *request =
 		(const Etcdserverpb__RangeRequest *)c->base.request;
@@ -295,9 +295,9 @@ static void reply_get(struct etcd_call *c, const struct rp_result *answer)
 	Mvccpb__KeyValue *kv;
 
 	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
-	if (answer->has_message) {
+	if (result->has_message) {
 		m.count = 1;
-		kv = etcd_queue_kv(&c->base.arena, answer, c->key);
+		kv = etcd_queue_kv(&c->base.arena, result, c->key);
 		if (request->keys_only)
 			kv->value = (ProtobufCBinaryData){0};
 		m.kvs = &kv;
@@ -306,15 +306,15 @@ static void reply_get(struct etcd_call *c, const struct rp_result *answer)
 	rp_call_reply(&c->base, &m.base);
 }
 
-static void reply_ack(struct etcd_call *c, const struct rp_result *answer)
+static void reply_ack(struct etcd_call *c, const struct rp_result *result)
 {
 	Etcdserverpb__DeleteRangeResponse m = ETCDSERVERPB__DELETE_RANGE_RESPONSE__INIT;
 	Mvccpb__KeyValue *kv;
 
 	m.header = rp_rpc_header_new(&c->base.arena, c->e->rpc, rp_kv_revision(c->e->kv));
-	m.deleted = answer->deleted;
-	if (answer->has_message) {
-		kv = etcd_queue_kv(&c->base.arena, answer, c->key);
+	m.deleted = result->deleted;
+	if (result->has_message) {
+		kv = etcd_queue_kv(&c->base.arena, result, c->key);
 		m.prev_kvs = &kv;
 		m.n_prev_kvs = 1;
 	}
@@ -330,24 +330,24 @@ static void reply_put(struct etcd_call *c)
 }
 
 /* Completes a Put, Range or DeleteRange call with the result of its request. */
-static void on_result(void *ctx, const struct rp_result *answer)
+static void on_result(void *ctx, const struct rp_result *result)
 {
 	struct etcd_call *c = ctx;
 	struct rp_etcd_service *e = c->e;
-	int code = rp_rpc_queue_status_code(answer->status);
+	int code = rp_rpc_queue_status_code(result->status);
 	char text[512];
 
 	/* A missing message is an empty result for a get or an ack, but an error for a reject. */
-	if (answer->status == RP_Q_NOT_FOUND && c->kind == ETCD_CALL_QUEUE_PUT)
+	if (result->status == RP_Q_NOT_FOUND && c->kind == ETCD_CALL_QUEUE_PUT)
 		code = RP_GRPC_NOT_FOUND;
 	if (code != RP_GRPC_OK) {
 		e->rpc->stats.queue_refused++;
-		rp_rpc_queue_status_text(answer, c->ops[0].name, text, sizeof(text));
+		rp_rpc_queue_status_text(result, c->ops[0].name, text, sizeof(text));
 		rp_call_fail(&c->base, code, text);
 	} else if (c->kind == ETCD_CALL_QUEUE_GET) {
-		reply_get(c, answer);
+		reply_get(c, result);
 	} else if (c->kind == ETCD_CALL_QUEUE_ACK) {
-		reply_ack(c, answer);
+		reply_ack(c, result);
 	} else {
 		reply_put(c);
 	}

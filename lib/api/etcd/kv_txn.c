@@ -227,7 +227,7 @@ static bool is_queue_op(const struct rp_kv_op *op, struct rp_route_key *k)
 
 /* Builds the entry of a TxnResponse for the queue operation `op`. */
 static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struct rp_kv_op *op,
-	const struct rp_result *answer, int64_t revision)
+	const struct rp_result *result, int64_t revision)
 {
 	Etcdserverpb__ResponseOp *out = rp_arena_alloc(&c->base.arena, sizeof(*out));
 	struct rp_kv_range_result none = {0};
@@ -236,8 +236,8 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 	struct rp_span end, key = op_key(op, &end);
 
 	etcdserverpb__response_op__init(out);
-	if (answer->has_message)
-		kv = etcd_queue_kv(&c->base.arena, answer, key);
+	if (result->has_message)
+		kv = etcd_queue_kv(&c->base.arena, result, key);
 	if (op->type == RP_KV_OP_PUT) {
 		out->response_case = ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_PUT;
 		out->response_put = etcd_put_response(&c->base.arena, NULL, key);
@@ -245,7 +245,7 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
 	} else if (op->type == RP_KV_OP_DELETE) {
 		Etcdserverpb__DeleteRangeResponse *m;
 
-		deleted.del.deleted = answer->deleted;
+		deleted.del.deleted = result->deleted;
 		m = etcd_delete_response(&c->base.arena, &deleted, key);
 		m->header = etcd_nested_header(&c->base.arena, revision);
 		if (kv) {
@@ -273,16 +273,16 @@ static Etcdserverpb__ResponseOp *queue_response(struct etcd_call *c, const struc
  * Returns true if the status fails the txn. A missing message is an empty result, like a missing
  * key.
  */
-static bool answer_refuses(enum rp_qstatus status)
+static bool status_fails_txn(enum rp_qstatus status)
 {
 	return status != RP_Q_OK && status != RP_Q_NOT_FOUND;
 }
 
 /*
  * Completes a txn by merging the results of the guard and of the queue operation, in request order.
- * `answer` is NULL if the chosen branch has no queue operation.
+ * `result` is NULL if the chosen branch has no queue operation.
  */
-static void queue_txn_reply(struct etcd_call *c, const struct rp_result *answer)
+static void queue_txn_reply(struct etcd_call *c, const struct rp_result *result)
 {
 	int64_t revision = rp_kv_revision(c->e->kv);
 	Etcdserverpb__TxnResponse *plain, *m = rp_arena_alloc(&c->base.arena, sizeof(*m));
@@ -291,10 +291,10 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_result *answer)
 	const struct rp_kv_op *ops = chosen_branch(c, &op_count);
 	char text[512];
 
-	if (answer && answer_refuses(answer->status)) {
+	if (result && status_fails_txn(result->status)) {
 		c->e->rpc->stats.queue_refused++;
-		rp_rpc_queue_status_text(answer, c->ops[0].name, text, sizeof(text));
-		rp_call_fail(&c->base, rp_rpc_queue_status_code(answer->status), text);
+		rp_rpc_queue_status_text(result, c->ops[0].name, text, sizeof(text));
+		rp_call_fail(&c->base, rp_rpc_queue_status_code(result->status), text);
 		return;
 	}
 	reads.success = keep_reads(&c->base.arena, ops, op_count, &reads.success_count);
@@ -309,8 +309,8 @@ static void queue_txn_reply(struct etcd_call *c, const struct rp_result *answer)
 		struct rp_route_key k;
 
 		m->responses[m->n_responses++] =
-			answer && is_queue_op(&ops[i], &k)
-				? queue_response(c, &ops[i], answer, revision)
+			result && is_queue_op(&ops[i], &k)
+				? queue_response(c, &ops[i], result, revision)
 				: plain->responses[next_read++];
 	}
 	rp_call_reply(&c->base, &m->base);

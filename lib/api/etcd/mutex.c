@@ -138,7 +138,7 @@ static void mutex_free(struct etcd_mutex *c)
 	rp_kv_watcher_cancel(c->watcher);
 	rp_list_unlink(&c->link);
 	rp_list_unlink(&c->ready_link);
-	c->e->rpc->stats.contests--;
+	c->e->rpc->stats.mutexes--;
 	rp_grpc_hold_end(&c->hold);
 	rp_arena_free(&c->arena);
 	free(c);
@@ -423,13 +423,13 @@ void etcd_mutex_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 
 	if (rp_rpc_refuse_if_stopped(e->rpc, call))
 		return;
-	if (rp_call_refuse_if_full(e->rpc, call, e->rpc->stats.contests))
+	if (rp_call_refuse_if_full(e->rpc, call, e->rpc->stats.mutexes))
 		return;
 	c = calloc(1, sizeof(*c));
 	RP_ASSERT(c != NULL);
 	rp_list_init(&c->ready_link);
 	rp_list_push_back(&e->mutexes, &c->link);
-	e->rpc->stats.contests++;
+	e->rpc->stats.mutexes++;
 	c->e = e;
 	c->call = call;
 	c->ops = ops;

@@ -146,7 +146,7 @@ static void send_failed(struct run_stream *s, uint64_t id, const char *code, con
 /* Sends Failed for a job that was never enqueued. The failure code is the name of a gRPC status. */
 static void send_refused(struct run_stream *s, uint64_t id, int code, const char *reason)
 {
-	s->s.p->rpc->stats.runs_refused++;
+	s->s.p->rpc->stats.jobs_refused++;
 	send_failed(s, id, rp_grpc_code_name((enum rp_grpc_code)code), reason);
 }
 
@@ -216,14 +216,14 @@ void rp_job_notify(struct rp_job_service *p, uint64_t handle, const struct rp_ru
 	s = r->stream;
 	switch (event->kind) {
 	case RP_RUN_OUTPUT:
-		p->rpc->stats.run_outputs++;
+		p->rpc->stats.job_outputs++;
 		send_value(r, event);
 		return;
 	case RP_RUN_FINAL:
 		send_value(r, event);
 		break;
 	case RP_RUN_FAILED:
-		p->rpc->stats.runs_failed++;
+		p->rpc->stats.jobs_failed++;
 		send_failed(s, r->id, rp_process_code_name(event->code),
 			event->reason ? event->reason : rp_process_code_text(event->code));
 		break;
@@ -290,7 +290,7 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 	char *json;
 	int code;
 
-	p->rpc->stats.runs++;
+	p->rpc->stats.jobs++;
 	if (message) {
 		send_refused(s, id, RP_GRPC_INVALID_ARGUMENT, message);
 		return;

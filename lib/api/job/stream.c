@@ -139,9 +139,9 @@ void job_stream_fini(struct job_stream *s)
 void job_status_text(
 	enum rp_qstatus status, const char *message, struct rp_span name, char *out, size_t size)
 {
-	const struct rp_result answer = {.status = status, .error = message};
+	const struct rp_result result = {.status = status, .error = message};
 
-	rp_rpc_queue_status_text(&answer, name, out, size);
+	rp_rpc_queue_status_text(&result, name, out, size);
 }
 
 const char *job_queue_name_error(struct rp_span queue)

@@ -331,7 +331,7 @@ static int on_deliver(void *ctx, uint64_t handle, const struct rp_delivery *d)
 	free(value);
 	free(data);
 	if (rc != 0) {
-		p->rpc->stats.deliveries_no_room++;
+		p->rpc->stats.deliveries_no_space++;
 		s->starved = true;
 		return rc;
 	}
@@ -421,7 +421,7 @@ static void work_throttle(struct work_stream *s)
 	}
 }
 
-static void on_report_result(void *ctx, const struct rp_result *answer);
+static void on_report_result(void *ctx, const struct rp_result *result);
 
 /* Passes one report to the backend. Returns 0, or -EAGAIN if the backend has no space. */
 static int report_submit(struct work_stream *s, struct work_report *x)
@@ -516,7 +516,7 @@ static bool assignment_is_gone(enum rp_qstatus status)
 }
 
 /* Completes a worker's chunk, ack or reject. */
-static void on_report_result(void *ctx, const struct rp_result *answer)
+static void on_report_result(void *ctx, const struct rp_result *result)
 {
 	struct work_report *x = ctx;
 	struct work_stream *s = x->s;
@@ -531,17 +531,17 @@ static void on_report_result(void *ctx, const struct rp_result *answer)
 	s->pending--;
 	s->pending_bytes -= x->length;
 	rp_grpc_call_charge(s->s.call, -(ssize_t)(sizeof(*x) + x->length));
-	if (answer->status != RP_Q_OK) {
+	if (result->status != RP_Q_OK) {
 		s->s.p->rpc->stats.queue_refused++;
-		job_status_text(answer->status, answer->error, s->queue, text, sizeof(text));
+		job_status_text(result->status, result->error, s->queue, text, sizeof(text));
 	}
-	if (answer->status != RP_Q_OK || x->kind != REPORT_OUTPUT)
+	if (result->status != RP_Q_OK || x->kind != REPORT_OUTPUT)
 		send_settled(s, x->idx,
-			answer->status == RP_Q_NOT_FOUND ? RP_GRPC_NOT_FOUND
-							 : rp_rpc_queue_status_code(answer->status),
+			result->status == RP_Q_NOT_FOUND ? RP_GRPC_NOT_FOUND
+							 : rp_rpc_queue_status_code(result->status),
 			text);
-	if (assignment_is_gone(answer->status) ||
-		(answer->status == RP_Q_OK && x->kind != REPORT_OUTPUT))
+	if (assignment_is_gone(result->status) ||
+		(result->status == RP_Q_OK && x->kind != REPORT_OUTPUT))
 		assignment_free(s, j);
 	else if (j && x->kind != REPORT_OUTPUT)
 		j->settling = false; /* The worker may try again. */

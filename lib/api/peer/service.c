@@ -161,7 +161,7 @@ static void reply_bytes(struct peer_call *c, const void *data, size_t length)
 	if (c->base.call)
 		rp_grpc_call_reply(c->base.call, data, length);
 	else
-		c->base.rpc->stats.answers_dropped++;
+		c->base.rpc->stats.results_dropped++;
 	rp_call_free(&c->base);
 }
 

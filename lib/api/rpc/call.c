@@ -70,7 +70,7 @@ void *rp_call_find(struct rp_rpc *rpc, uint64_t token, const struct rp_call_type
 	struct rp_call *c;
 
 	if (!n) {
-		rpc->stats.answers_dropped++;
+		rpc->stats.results_dropped++;
 		return NULL;
 	}
 	c = RP_CONTAINER_OF(n, struct rp_call, node);
@@ -97,7 +97,7 @@ void rp_call_fail(struct rp_call *c, int code, const char *message)
 	if (c->call)
 		rp_rpc_refuse(c->call, code, message);
 	else
-		c->rpc->stats.answers_dropped++;
+		c->rpc->stats.results_dropped++;
 	rp_call_free(c);
 }
 
@@ -106,6 +106,6 @@ void rp_call_reply(struct rp_call *c, const ProtobufCMessage *m)
 	if (c->call)
 		rp_rpc_reply(c->call, m);
 	else
-		c->rpc->stats.answers_dropped++;
+		c->rpc->stats.results_dropped++;
 	rp_call_free(c);
 }

@@ -47,13 +47,13 @@ int rp_rpc_queue_status_code(enum rp_qstatus status)
 }
 
 void rp_rpc_queue_status_text(
-	const struct rp_result *answer, struct rp_span name, char *out, size_t size)
+	const struct rp_result *result, struct rp_span name, char *out, size_t size)
 {
-	if (answer->error)
-		snprintf(out, size, "%s", answer->error);
-	else if (answer->status == RP_Q_TOO_LARGE)
-		snprintf(out, size, "%s", rp_qstatus_text(answer->status));
+	if (result->error)
+		snprintf(out, size, "%s", result->error);
+	else if (result->status == RP_Q_TOO_LARGE)
+		snprintf(out, size, "%s", rp_qstatus_text(result->status));
 	else
 		snprintf(out, size, "queue \"%.*s\": %s", (int)name.length, (const char *)name.data,
-			rp_qstatus_text(answer->status));
+			rp_qstatus_text(result->status));
 }

@@ -11,12 +11,12 @@
 /**
  * Formats the gRPC status message for a failed queue operation.
  *
- * @param answer The result of the operation. A message in the result replaces the default text.
+ * @param result The result of the operation. A message in the result replaces the default text.
  * @param name The name of the queue.
  * @param out,size The buffer for the text, which is truncated if necessary and always terminated.
  */
 void rp_rpc_queue_status_text(
-	const struct rp_result *answer, struct rp_span name, char *out, size_t size);
+	const struct rp_result *result, struct rp_span name, char *out, size_t size);
 
 /**
  * Returns the gRPC status code for the status of a queue operation. RP_Q_NOT_FOUND maps to OK,

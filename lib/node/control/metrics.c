@@ -123,7 +123,7 @@ static void metrics_mvcc(struct rp_control *ctl, struct rp_metrics *m)
 	ADD(lease_renewed, s.leases_renewed);
 	ADD(lease_expired, rp_broker_counters(ctl->broker)->leases_expired);
 	ADD(leases, s.leases);
-	ADD(locks_waiting, e.contests);
+	ADD(locks_waiting, e.mutexes);
 	ADD(auth_tokens, e.auth_tokens);
 	ADD(auth_authenticated, e.authenticated);
 	ADD(auth_failed, e.auth_failed);
@@ -320,10 +320,10 @@ static void metrics_control(struct rp_control *ctl, struct rp_metrics *m)
 	ADD(etcd_malformed, e.malformed);
 	ADD(etcd_policy_refused, e.policy_refused);
 	ADD(etcd_peer_unauthenticated, e.peer_unproved);
-	ADD(job_requests, e.runs);
-	ADD(job_requests_refused, e.runs_refused);
-	ADD(job_requests_failed, e.runs_failed);
-	ADD(job_response_chunks, e.run_outputs);
+	ADD(job_requests, e.jobs);
+	ADD(job_requests_refused, e.jobs_refused);
+	ADD(job_requests_failed, e.jobs_failed);
+	ADD(job_response_chunks, e.job_outputs);
 	ADD(job_workers, e.workers);
 }
 

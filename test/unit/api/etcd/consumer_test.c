@@ -108,7 +108,7 @@ static void test_backpressure(void **state)
 	rig_put(r, "/q/jobs/p/t", "a value that does not fit");
 	assert_null(next(r, c));
 	rp_api_stats_get(r->e, &stats);
-	assert_int_equal(stats.deliveries_no_room, 1);
+	assert_int_equal(stats.deliveries_no_space, 1);
 	assert_int_equal(r->node.rooms, 0);
 	fake_call_window(c, 20); /* The delivery still does not fit. */
 	assert_int_equal(r->node.rooms, 1);

@@ -209,7 +209,7 @@ static void test_late_result(void **state)
 	fake_call_free(c); /* The client goes while the backend has the write. */
 	fake_node_write_held(&r->node);
 	rp_api_stats_get(r->e, &stats);
-	assert_int_equal(stats.answers_dropped, 1);
+	assert_int_equal(stats.results_dropped, 1);
 	assert_int_equal(stats.calls_waiting, 0);
 	c = fake_call_new(r->server, RIG_PUT, NULL);
 	r->node.hold_writes = true;

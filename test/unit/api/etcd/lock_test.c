@@ -123,7 +123,7 @@ static void test_lock_cancelled(void **state)
 	rig_run(r);
 	assert_true(b_is(lock_end(r, third)->key, "m/3"));
 	rp_api_stats_get(r->e, &s);
-	assert_int_equal(s.contests, 0);
+	assert_int_equal(s.mutexes, 0);
 }
 
 /* The client cancels while its key is being written. */
@@ -140,7 +140,7 @@ static void test_lock_cancelled_early(void **state)
 	fake_node_write_held(&r->node);
 	assert_int_equal(count_under(r, "m/", "m0"), 0);
 	rp_api_stats_get(r->e, &s);
-	assert_int_equal(s.contests, 0);
+	assert_int_equal(s.mutexes, 0);
 }
 
 static void test_lock_errors(void **state)

@@ -269,7 +269,7 @@ static void test_late_result(void **state)
 	assert_true(c[1]->over);
 	assert_int_equal(c[1]->code, RP_GRPC_OK);
 	rp_api_stats_get(r->e, &stats);
-	assert_int_equal(stats.answers_dropped, 1);
+	assert_int_equal(stats.results_dropped, 1);
 	fake_call_free(c[0]);
 	fake_call_free(c[1]);
 }

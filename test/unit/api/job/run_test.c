@@ -228,8 +228,8 @@ static void test_run_refused(void **state)
 	run_job(c, 128, "x");
 	expect_failed(r, c, 128, "RESOURCE_EXHAUSTED", "open another");
 	rp_api_stats_get(r->e, &stats);
-	assert_int_equal(stats.runs, RP_ARRAY_SIZE(bad) + 2 + 128 + 1);
-	assert_int_equal(stats.runs_refused, RP_ARRAY_SIZE(bad) + 3);
+	assert_int_equal(stats.jobs, RP_ARRAY_SIZE(bad) + 2 + 128 + 1);
+	assert_int_equal(stats.jobs_refused, RP_ARRAY_SIZE(bad) + 3);
 	/* Reusing the id of a job in progress ends the stream. */
 	run_job(c, 5, "x");
 	assert_true(c->over);
