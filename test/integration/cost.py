@@ -26,7 +26,7 @@ def node_id(node):
 
 
 def total(nodes, names):
-    return sum(n.stats("ringpost_deliver").get(name, 0) for n in nodes for name in names)
+    return sum(n.stats("ringpost_stream").get(name, 0) for n in nodes for name in names)
 
 
 def still(nodes, names):

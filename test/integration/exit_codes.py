@@ -155,7 +155,7 @@ def ctl():
     for what, status, text, *args in (
             ("ringpostctl without a command", 2, "usage:"),
             ("ringpostctl with an unknown flag", 2, "--nope", "--nope"),
-            ("ringpostctl to an address that is none", 2, "is no address", "--endpoint", "::::", "stats"),
+            ("ringpostctl to an address that is none", 2, "is not an address", "--endpoint", "::::", "stats"),
             ("ringpostctl to nobody", 1, "cannot reach", f"--endpoint=127.0.0.1:{free_port()}", "stats")):
         r = subprocess.run([ringpostctl, *args], capture_output=True, text=True, timeout=20, check=False)
         assert r.returncode == status and text in r.stderr, f"{what}: {r}"

@@ -144,7 +144,7 @@ def reload(a):
     a.extra["queues"] = "{policies: [{match: a, dead_letter: b}, {match: b, dead_letter: a}]}"
     a.write_config()
     a.process.send_signal(signal.SIGHUP)
-    wait_until("the reload is refused", 10, lambda: "come back to it" in a.log_text())
+    wait_until("the reload is refused", 10, lambda: "form a cycle" in a.log_text())
     put(a, "small", "t", "and more")
     assert put(a, "small", "t", "too much", check=False).returncode != 0
     print("  reload: policies change in a running node")

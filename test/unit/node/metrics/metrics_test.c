@@ -43,26 +43,26 @@ static void assert_text(enum rp_metrics_format format, const char *expected)
 static void both_formats_group_by_name(void **state)
 {
 	assert_text(RP_METRICS_PROMETHEUS,
-		"# HELP process_cpu_seconds_total user and system time\n"
+		"# HELP process_cpu_seconds_total User and system CPU time of the process in seconds\n"
 		"# TYPE process_cpu_seconds_total counter\n"
 		"process_cpu_seconds_total 12.000034\n"
-		"# HELP ringpost_kv_bytes bytes held\n# TYPE ringpost_kv_bytes gauge\n"
+		"# HELP ringpost_kv_bytes Bytes that the key-value store uses, including history\n# TYPE ringpost_kv_bytes gauge\n"
 		"ringpost_kv_bytes 18446744073709551615\n"
-		"# HELP ringpost_leases leases known\n# TYPE ringpost_leases gauge\n"
+		"# HELP ringpost_leases Leases that this node knows\n# TYPE ringpost_leases gauge\n"
 		"ringpost_leases 7\n"
-		"# HELP ringpost_queue_puts_total messages put by clients of this node\n"
+		"# HELP ringpost_queue_puts_total Messages that clients of this node put into queues\n"
 		"# TYPE ringpost_queue_puts_total counter\n"
 		"ringpost_queue_puts_total{x=\"1\"} 0\nringpost_queue_puts_total{x=\"2\"} 5\n");
 	assert_text(RP_METRICS_OPENMETRICS,
-		"# HELP process_cpu_seconds user and system time\n"
+		"# HELP process_cpu_seconds User and system CPU time of the process in seconds\n"
 		"# TYPE process_cpu_seconds counter\n# UNIT process_cpu_seconds seconds\n"
 		"process_cpu_seconds_total 12.000034\n"
-		"# HELP ringpost_kv_bytes bytes held\n# TYPE ringpost_kv_bytes gauge\n"
+		"# HELP ringpost_kv_bytes Bytes that the key-value store uses, including history\n# TYPE ringpost_kv_bytes gauge\n"
 		"# UNIT ringpost_kv_bytes bytes\n"
 		"ringpost_kv_bytes 18446744073709551615\n"
-		"# HELP ringpost_leases leases known\n# TYPE ringpost_leases gauge\n"
+		"# HELP ringpost_leases Leases that this node knows\n# TYPE ringpost_leases gauge\n"
 		"ringpost_leases 7\n"
-		"# HELP ringpost_queue_puts messages put by clients of this node\n"
+		"# HELP ringpost_queue_puts Messages that clients of this node put into queues\n"
 		"# TYPE ringpost_queue_puts counter\n"
 		"ringpost_queue_puts_total{x=\"1\"} 0\nringpost_queue_puts_total{x=\"2\"} 5\n"
 		"# EOF\n");
@@ -75,9 +75,10 @@ static void openmetrics_is_for_who_asks(void **state)
 	assert_int_equal(rp_metrics_format_of(NULL, &type), RP_METRICS_PROMETHEUS);
 	assert_string_equal(type, "text/plain; version=0.0.4; charset=utf-8");
 	assert_int_equal(rp_metrics_format_of("*/*", &type), RP_METRICS_PROMETHEUS);
-	assert_int_equal(rp_metrics_format_of("text/plain;version=0.0.4;q=0.5,"
-					      "application/openmetrics-text; version=1.0.0",
-				 &type),
+	assert_int_equal(
+		rp_metrics_format_of(
+			"text/plain;version=0.0.4;q=0.5,application/openmetrics-text; version=1.0.0",
+			&type),
 		RP_METRICS_OPENMETRICS);
 	assert_string_equal(type, "application/openmetrics-text; version=1.0.0; charset=utf-8");
 }
