@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 driver: generic
-description: any driver without a file of its own; a NIC with a DPDK driver, mostly
+description: any driver that has no file of its own, usually a PCI NIC
 remedy: bind the device to a DPDK driver (dpdk-devbind.py --status shows them)
 tested: read
 tested_note: The port relies on the limits that the device reports.
@@ -18,4 +18,4 @@ offloads:
 redial:
   action: none
 quirks:
-  - MBUF_FAST_FREE is never asked for, since the retransmit queue holds a second reference to each mbuf
+  - The port never enables MBUF_FAST_FREE, because TCP keeps a second reference to each mbuf for retransmission.

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 driver: net_af_packet
 match: [net_af_packet]
-description: a kernel interface through a memory-mapped packet socket; any interface, needs CAP_NET_RAW
+description: any kernel interface, through a memory-mapped packet socket; needs CAP_NET_RAW
 remedy: the interface of iface= must exist and be up, and the process needs CAP_NET_RAW
 tested: run
 tested_note: A veth pair, with the Linux stack as the peer.
@@ -23,6 +23,7 @@ devargs:
   framesz: 2048
   framecnt: 512
 quirks:
-  - no checksum offload either way, and partial checksums of a local peer arrive as they are, so turn its transmit checksum off (ethtool -K <peer> tx off)
-  - give the interface no kernel address, or the kernel answers, too
-  - longest frame 1518 bytes
+  - The driver has no checksum offload.
+  - Frames from a local peer can have incomplete checksums, so turn off its transmit checksum offload (ethtool -K <peer> tx off).
+  - Give the interface no kernel address, or the kernel will also respond to the traffic.
+  - The largest frame is 1518 bytes.

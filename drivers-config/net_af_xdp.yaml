@@ -20,8 +20,8 @@ offloads:
 redial:
   action: none
 quirks:
-  - takes no chains, so frames are copied into one buffer (tx_linearised counts them)
-  - partial checksums of a local peer arrive as they are, so turn its transmit checksum off (ethtool -K <peer> tx off)
-  - give the interface no kernel address, or the kernel answers, too
-  - the mbufs of its fill ring do not come back when it is closed
-  - longest frame 3560 bytes
+  - The driver cannot send mbuf chains, so the port copies each chain into one buffer.
+  - Frames from a local peer can have incomplete checksums, so turn off its transmit checksum offload (ethtool -K <peer> tx off).
+  - Give the interface no kernel address, or the kernel will also respond to the traffic.
+  - The driver does not free the mbufs of its fill ring when the device is closed.
+  - The largest frame is 3560 bytes.

@@ -33,9 +33,10 @@ devargs:
   rsize: 11
   socket-abstract: no
 quirks:
-  - longest frame 1518 bytes; no checksum offload either way; no RSS, so the sender's queue chooses the receiver's
-  - the client never dials again by itself, so the port is stopped and started until it has a peer
-  - redialled more often than once a second it crashed against a server that was just starting
-  - a killed server leaves its socket file, and the next bind gets EADDRINUSE; a lock file tells dead from alive
-  - rings are unmapped on EAL's interrupt thread, so every callback runs with the lcores parked
-  - no receive interrupts in 22.11
+  - The largest frame is 1518 bytes, and the driver has no checksum offload.
+  - The driver has no RSS. A frame arrives on the queue that its sender used.
+  - A client never reconnects by itself, so the port restarts the device until a peer responds.
+  - Reconnecting more than once per second has crashed a server that was starting.
+  - A killed server leaves its socket file behind. The port uses a lock file to decide whether the socket can be removed.
+  - The driver unmaps its rings on EAL's interrupt thread, so its callbacks run with the shards parked.
+  - The driver has no receive interrupts in DPDK 22.11.

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 driver: net_pcap
 match: [net_pcap]
-description: capture files as a port, for replay and record; rx_pcap= is read, tx_pcap= is written
+description: capture files, for replay and recording; the port reads rx_pcap= and writes tx_pcap=
 remedy: the file of rx_pcap= must exist, and the folder of tx_pcap= must be writable
 tested: run
 tested_note: Capture files.
@@ -19,5 +19,5 @@ offloads:
 redial:
   action: none
 quirks:
-  - takes no chains, so frames are copied into one buffer (tx_linearised counts them)
-  - a file is read once, or for ever with infinite_rx=1
+  - The driver cannot send mbuf chains, so the port copies each chain into one buffer.
+  - The input file is read once, or repeatedly with infinite_rx=1.

@@ -19,5 +19,5 @@ offloads:
 redial:
   action: none
 quirks:
-  - passes mbufs by reference, so the receiver sees chains and shared data that it must not write
-  - a device made by its name alone (net_ring0) loops back to itself
+  - The driver passes mbufs by reference, so the receiver gets chains and shared data that it must not modify.
+  - A device without arguments (net_ring0) is a loopback.

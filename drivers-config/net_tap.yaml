@@ -19,7 +19,7 @@ offloads:
 redial:
   action: none
 quirks:
-  - the device reports the MAC address of the kernel's end, so the port makes one of its own
-  - its checksum and segmentation offloads are software inside the driver, so ours are used
-  - it refuses, for ever, super-segments whose segments with their headers are longer than the MTU, which full ones are by 14 bytes
-  - more than one queue wants a queueing discipline that not every kernel has
+  - The device reports the MAC address of the kernel's end, so the port generates its own address.
+  - The driver implements its checksum and segmentation offloads in software, so the port does not use them.
+  - The driver counts the Ethernet header against the MTU in TSO frames, and therefore refuses full-sized segments.
+  - Several queues require a queueing discipline that some kernels lack.

@@ -28,7 +28,7 @@ devargs:
   client: 0
   tso: 1
 quirks:
-  - its MAC address is the same in every process, so the port makes one of its own
-  - with checksum hw at both ends nothing is summed, since nothing leaves the host; the peer's stack must go by the mbuf flags, as ours does
-  - cannot cut super-segments, but takes those of its peer (tso=1)
-  - a peer that leaves and comes back is taken up by the vhost library itself
+  - The device has the same MAC address in every process, so the port generates its own address.
+  - With checksum offload at both ends, no checksums are computed. The peer's stack must honour the mbuf flags, as Ringpost does.
+  - The device has no TSO for sending, but accepts its peer's TSO frames (tso=1).
+  - The vhost library accepts a returning peer by itself.

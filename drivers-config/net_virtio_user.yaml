@@ -32,7 +32,7 @@ devargs:
   server: 0
   queue_size: 1024
 quirks:
-  - the device cannot be added while nobody listens at path=, and never dials again, so it is removed and added until it has a peer
-  - with server=1 adding the device blocks until the peer has connected, so that mode is not the default
-  - with checksum hw it leaves checksums and super-segments to the other end, which takes them whole
-  - sent mbufs are given back at the next transmission only; tx_free makes that as soon as can be
+  - The device cannot be added until a peer listens at path=, and never reconnects. The port removes and adds the device until a peer responds.
+  - With server=1, adding the device blocks until the peer connects, so that mode is not the default.
+  - With checksum offload, the device passes frames to its peer without checksums and without segmenting them.
+  - The driver frees sent mbufs only during a later transmission. The high tx_free value makes that happen as early as possible.

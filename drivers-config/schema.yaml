@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-# Form of a driver file, in the words of JSON Schema: type, required, properties, enum, minimum,
-# maximum, maxLength, items; a mapping takes no other keys unless additionalProperties says so.
+# The schema of a driver file, in a subset of JSON Schema. Unlike in JSON Schema, a mapping accepts
+# unknown keys only if it sets additionalProperties.
 type: object
 required: [driver, description, rings, wire, offloads, redial]
 properties:
-  driver: {type: string, maxLength: 31, description: "name of the DPDK driver; the file is called after it"}
+  driver: {type: string, maxLength: 31, description: "name of the DPDK driver; the file has the same name"}
   match:
     type: array
     items: {type: string, maxLength: 31}
@@ -13,35 +13,35 @@ properties:
   binding: {type: string, enum: [vfio-pci, kernel], description: "the kernel driver that a PCI device needs: vfio-pci, or its own (a bifurcated driver); absent for virtual devices"}
   tested: {type: string, enum: [run, read], description: "run: the project's tests use the driver; read: the values come from documentation and source code only"}
   tested_note: {type: string, maxLength: 255, description: "what the driver was run on, or what was read"}
-  remedy: {type: string, maxLength: 255, description: "what to do when the device cannot be added; ends the error text"}
+  remedy: {type: string, maxLength: 255, description: "advice that is appended to the error when the device cannot be added"}
   rings:
     type: object
     required: [rx, tx]
     properties:
-      rx: {type: integer, minimum: 1, maximum: 32768, description: "receive descriptors a queue"}
-      tx: {type: integer, minimum: 1, maximum: 32768, description: "transmit descriptors a queue"}
-      keeps: {type: boolean, description: "mbufs of the receive ring do not come back when the device is closed"}
-      tx_free: {type: integer, minimum: 0, maximum: 32768, description: "tx_free_thresh; 0 = the driver's own"}
+      rx: {type: integer, minimum: 1, maximum: 32768, description: "receive descriptors per queue"}
+      tx: {type: integer, minimum: 1, maximum: 32768, description: "transmit descriptors per queue"}
+      keeps: {type: boolean, description: "the driver does not free the mbufs of its receive ring when the device is closed"}
+      tx_free: {type: integer, minimum: 0, maximum: 32768, description: "tx_free_thresh; 0 = the driver's default"}
   queues:
     type: object
     properties:
-      max: {type: integer, minimum: 1, maximum: 256, description: "queue pairs that are used at most"}
-      devarg: {type: string, maxLength: 31, description: "device argument that names their number"}
+      max: {type: integer, minimum: 1, maximum: 256, description: "maximum number of queue pairs to use"}
+      devarg: {type: string, maxLength: 31, description: "the device argument that sets the number of queue pairs"}
   wire:
     type: object
     properties:
       mtu_max: {type: integer, minimum: 68, maximum: 65535}
-      isolated: {type: boolean, description: "no other host can be on it"}
-      own_mac: {type: boolean, description: "the device's address is of no use: the port makes one"}
-      mac_devarg: {type: boolean, description: "the device takes mac=, so that it keeps it when added anew"}
+      isolated: {type: boolean, description: "the device is a virtual point-to-point link without other hosts"}
+      own_mac: {type: boolean, description: "the port generates a MAC address instead of using that of the device"}
+      mac_devarg: {type: boolean, description: "the device accepts a mac= argument, so it keeps its address when it is added again"}
       promiscuous: {type: boolean}
   offloads:
     type: object
     required: [checksum, chains]
     properties:
-      checksum: {type: string, enum: [sw, hw], description: "what checksum: auto means"}
+      checksum: {type: string, enum: [sw, hw], description: "the setting that checksum: auto selects"}
       chains: {type: boolean, description: "false: frames are copied into one buffer"}
-      tso: {type: boolean, description: "the device may cut super-segments"}
+      tso: {type: boolean, description: "the port may use TSO on this device"}
   segments:
     type: object
     properties:
@@ -57,20 +57,20 @@ properties:
     required: [devarg, bound_when]
     properties:
       devarg: {type: string, maxLength: 31, description: "device argument with the path of the unix socket"}
-      bound_when: {type: string, maxLength: 63, description: "argument=value with which this end binds it"}
-      abstract_when: {type: string, maxLength: 63, description: "argument=value with which it is no file"}
+      bound_when: {type: string, maxLength: 63, description: "the argument=value that makes this end bind the socket"}
+      abstract_when: {type: string, maxLength: 63, description: "the argument=value that makes the socket abstract instead of a file"}
   redial:
     type: object
     required: [action]
     properties:
       action: {type: string, enum: [none, restart, replug]}
-      when: {type: string, maxLength: 63, description: "argument=value; absent: always"}
-      after_ms: {type: integer, minimum: 100, maximum: 600000, description: "link down this long, and between two redials"}
-  devargs: {type: object, additionalProperties: true, description: "device arguments that are added when the configuration has none of the name"}
+      when: {type: string, maxLength: 63, description: "the argument=value for which the port redials; if absent, the port always redials"}
+      after_ms: {type: integer, minimum: 100, maximum: 600000, description: "time that the link must be down before a redial, and between redials"}
+  devargs: {type: object, additionalProperties: true, description: "default device arguments, which the device string can override"}
   quirks:
     type: array
     items: {type: string}
-    description: "for the reader"
+    description: "notes about the driver, for documentation only"
   sources:
     type: array
     items: {type: string}

@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""docs/internals/tcp.md against the tests: each that it names exists and runs; each RFC, MUST and class has one; none is missing."""
+"""Checks that the tests named in test/tcp/conformance.md exist, and that every RFC, MUST and fault class has a test."""
 import re
 
 import tree
 
-PAGE = tree.ROOT / "docs/internals/tcp.md"
+PAGE = tree.ROOT / "test/tcp/conformance.md"
 CLASSES, MUSTS = "Faults of other stacks", "The MUSTs of RFC 9293"
-MUSTS_NOT_DONE = {32, 33, 47, 51, 52, 53}  # the page says so
+MUSTS_NOT_DONE = {32, 33, 47, 51, 52, 53}  # listed on the page as not implemented
 
 known = {}
 for path in tree.files("*_test.c", under=["test"]):
@@ -31,20 +31,20 @@ for number, line in enumerate(PAGE.read_text().splitlines(), 1):
             continue
         found += 1
         if test not in known.get(file, set()):
-            faults.append(f"docs/internals/tcp.md:{number}: no test {file}.{test}")
+            faults.append(f"test/tcp/conformance.md:{number}: no test {file}.{test}")
     for script in re.findall(r"`script:([\w./-]+)`", cells[-1]):
         found += 1
         if not (tree.ROOT / "test/tcp/script" / script).exists():
-            faults.append(f"docs/internals/tcp.md:{number}: no script {script}")
+            faults.append(f"test/tcp/conformance.md:{number}: no script {script}")
     checked += found
     if section == CLASSES:
         classes.append(cells[0])
     elif section == MUSTS:
         musts += map(int, cells[0].split(","))
     if found == 0:
-        faults.append(f"docs/internals/tcp.md:{number}: names no test")
+        faults.append(f"test/tcp/conformance.md:{number}: names no test")
 if classes != [str(i) for i in range(1, 34)]:
-    faults.append(f"docs/internals/tcp.md: classes {classes}, expected 1 to 33")
+    faults.append(f"test/tcp/conformance.md: classes {classes}, expected 1 to 33")
 if sorted(musts) != sorted(set(range(1, 70)) - MUSTS_NOT_DONE):
-    faults.append(f"docs/internals/tcp.md: MUSTs {sorted(musts)}, expected 1 to 69 but for {MUSTS_NOT_DONE}")
+    faults.append(f"test/tcp/conformance.md: MUSTs {sorted(musts)}, expected 1 to 69 except {MUSTS_NOT_DONE}")
 tree.verdict("tcp_tests", faults, checked=checked)

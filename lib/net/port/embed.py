@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Turns driver files into a C table of texts, so that the library needs no file at run time.
+"""Compiles the driver files into a C table of strings, so that the library needs no file at run time.
 
 usage: embed.py OUTPUT FILE.yaml...
 """

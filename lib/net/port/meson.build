@@ -38,7 +38,7 @@ lib_port = static_library('rp_port',
 	include_directories: [inc_lib, include_directories('.')],
 	dependencies: [dep_util, dep_dpdk, dep_yaml, dep_threads],
 )
-# PMDs are plugins: they find the interposed functions only in the dynamic symbol table of the
+# Drivers are plugins, which find the interposed functions only in the dynamic symbol table of the
 # executable.
 dep_port = declare_dependency(
 	link_with: lib_port,

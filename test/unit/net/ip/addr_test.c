@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests of VLAN tags, source address and next-hop selection, static neighbours, and neighbour
+ * updates between lcores.
+ */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -11,13 +17,13 @@
 static uint8_t f[4096], out[10000];
 static struct rp_net_packet p;
 
-/* Turns a frame into one of a VLAN. */
+/* Inserts a VLAN tag into a frame and returns the new length. */
 static uint32_t tag(uint8_t *frame, uint32_t n, uint16_t vlan)
 {
 	memmove(frame + 16, frame + 12, n - 12);
 	frame[12] = 0x81;
 	frame[13] = 0;
-	frame[14] = (uint8_t)(0x60 | vlan >> 8); /* with a priority */
+	frame[14] = (uint8_t)(0x60 | vlan >> 8); /* also sets priority bits */
 	frame[15] = (uint8_t)vlan;
 	return n + 4;
 }
@@ -67,7 +73,7 @@ static void a_tag_that_the_device_took_off(void **state)
 			if (taken)
 				rte_pktmbuf_free(p.m);
 		}
-		/* A tag of priority only is none. */
+		/* A priority tag (VLAN 0) counts as untagged. */
 		if (!tagged) {
 			assert_true(bench_rx(&b, f, tag(f, frame_tcp(f, 9), 0), 0, &p));
 			rte_pktmbuf_free(p.m);
@@ -76,7 +82,7 @@ static void a_tag_that_the_device_took_off(void **state)
 	bench_end(&b);
 }
 
-/* All that is sent has the tag: what waits for a neighbour as well. */
+/* Every outgoing frame has the tag, including frames that waited for address resolution. */
 static void vlan_out(void **state)
 {
 	const union rp_ip peer4 = rp_ip_from4(peer_ip), *peers[] = {&peer4, &peer_ip6};
@@ -157,15 +163,18 @@ static void several_addresses(void **state)
 	bench_restart(&b);
 	while (bench_tx(&b, out))
 		;
-	/* Of the peer's own prefix, else of the gateway's; IPv6: of the longest common part. */
+	/*
+	 * Prefer the peer's subnet. Otherwise IPv4 uses the gateway's subnet, and IPv6 the longest
+	 * common prefix.
+	 */
 	assert_ip(source(&b, "::ffff:10.0.0.9"), "::ffff:10.0.0.1");
 	assert_ip(source(&b, "::ffff:10.1.7.9"), "::ffff:10.1.0.1");
 	assert_ip(source(&b, "::ffff:8.8.8.8"), "::ffff:10.1.0.1");
 	assert_ip(source(&b, "fd00::9"), "fd00::1");
 	assert_ip(source(&b, "2001:db8:1:2::9"), "2001:db8:1::1");
 	assert_ip(source(&b, "2001:db8:2::9"), "2001:db8:1::1");
-	assert_ip(source(&b, "fe80::9"), "fe80::ff:fe00:1"); /* made from 02:00:00:00:00:01 */
-	/* On the link or by the gateway. */
+	assert_ip(source(&b, "fe80::9"), "fe80::ff:fe00:1"); /* derived from 02:00:00:00:00:01 */
+	/* The next hop is the peer itself or the gateway. */
 	assert_int_equal(hop_of(&b, "::ffff:10.0.0.9", &hop), 0);
 	assert_ip(hop, "::ffff:10.0.0.9");
 	assert_int_equal(hop_of(&b, "::ffff:192.0.2.0", &hop), 0); /* RFC 3021 */
@@ -181,7 +190,7 @@ static void several_addresses(void **state)
 	assert_int_equal(hop_of(&b, "ff02::1", &hop), -EADDRNOTAVAIL);
 	assert_int_equal(hop_of(&b, "fd00::1", &hop), -EADDRNOTAVAIL);
 	assert_int_equal(hop_of(&b, "::ffff:10.1.255.255", &hop), -EADDRNOTAVAIL);
-	/* Each is answered for, and takes TCP. */
+	/* A secondary address receives TCP and replies to ARP. */
 	frame_tcp(f, 0);
 	memcpy(f + 30, (const uint8_t[]){10, 1, 0, 1}, 4);
 	frame_seal(f);
@@ -264,7 +273,7 @@ static void configured_neighbours(void **state)
 	for (unsigned i = 0; i < 2; i++) {
 		rp_list_init(&user);
 		n = rp_neigh_ref(b.net, &two[i].ip, &user, b.now_ns);
-		/* Whatever is said of it. */
+		/* No message or timer changes a static entry. */
 		bench_rx(&b, f, frame_nd(f, 136, 0x60, &peer_ip6, &our_ip6, &peer_ip6, other), 0,
 			&p);
 		bench_rx(&b, f, frame_arp(f, 2, other, peer_ip, our_ip), 0, &p);
@@ -284,7 +293,10 @@ static void configured_neighbours(void **state)
 	bench_end(&b);
 }
 
-/* Two lcores' stacks of one port: the device gives ARP and neighbour discovery to one of them. */
+/*
+ * The network layers of two lcores on the same port. The device delivers ARP and ND to only the
+ * first.
+ */
 
 static struct rp_net *shared[2];
 static unsigned told;
@@ -315,7 +327,10 @@ static void an_answer_reaches_who_asked(void **state)
 	}
 	told = 0;
 	rp_list_init(&user);
-	/* The second asks, the first gets the answer: the first packet is not lost. */
+	/*
+	 * The second lcore solicits and the first receives the reply. The queued packet is still
+	 * sent.
+	 */
 	n = rp_neigh_ref(b[1].net, &peer_ip6, &user, b[1].now_ns);
 	bench_output(&b[1], n, bench_packet(&b[1], 0, &sum), &peer_ip6, 0);
 	assert_int_equal(bench_tx(&b[1], out), 86);
@@ -323,16 +338,16 @@ static void an_answer_reaches_who_asked(void **state)
 	bench_rx(&b[0], f, frame_nd(f, 136, 0x60, &peer_ip6, &our_ip6, &peer_ip6, peer_mac), 0, &p);
 	assert_int_equal(bench_tx(&b[1], out), 74);
 	assert_memory_equal(out, peer_mac, 6);
-	assert_int_equal(told, 1); /* and not back again */
+	assert_int_equal(told, 1); /* the update is not passed back */
 	assert_int_equal(n->state, NEIGH_REACHABLE);
-	/* It is asked again later, and the answer confirms it again. */
+	/* The reply to a later probe also reaches the second lcore. */
 	b[0].now_ns = b[1].now_ns += 60 * RP_NS_PER_S;
 	rp_net_poll(b[1].net, b[1].now_ns);
 	bench_output(&b[1], n, bench_packet(&b[1], 0, &sum), &peer_ip6, 0);
 	assert_int_equal(n->state, NEIGH_PROBE);
 	bench_rx(&b[0], f, frame_nd(f, 136, 0x60, &peer_ip6, &our_ip6, &peer_ip6, peer_mac), 0, &p);
 	assert_int_equal(n->state, NEIGH_REACHABLE);
-	/* A neighbour that moves: both follow at once. */
+	/* The second lcore follows a change of the MAC address immediately. */
 	bench_rx(&b[0], f, frame_arp(f, 1, (const uint8_t[]){2, 0, 0, 0, 0, 9}, peer_ip, our_ip), 0,
 		&p);
 	frame_nd(f, 136, 0x20, &peer_ip6, &our_ip6, &peer_ip6, (const uint8_t[]){2, 0, 0, 0, 0, 9});
@@ -342,7 +357,7 @@ static void an_answer_reaches_who_asked(void **state)
 	bench_output(&b[1], n, bench_packet(&b[1], 0, &sum), &peer_ip6, 0);
 	assert_int_equal(bench_tx(&b[1], out), 74);
 	assert_int_equal(out[5], 9);
-	/* Answers that nobody asked for do not flood the rings. */
+	/* Notifications for unsolicited replies are rate-limited. */
 	told = 0;
 	for (unsigned i = 0; i < 1000; i++) {
 		union rp_ip ip = peer_ip6;

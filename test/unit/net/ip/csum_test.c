@@ -13,7 +13,7 @@
 #include <base/util/units.h>
 #include <net/ip/csum.h>
 
-/* Sums by vectors and by parts against RFC 1071 taken literally. */
+/* Compares the vectorized and the chained checksums with a direct implementation of RFC 1071. */
 
 static uint64_t seed = 1;
 
@@ -22,7 +22,7 @@ static uint16_t plain_sum(const uint8_t *p, size_t n)
 	uint64_t sum = 0;
 
 	for (size_t i = 0; i < n; i++)
-		sum += i & 1 ? (uint64_t)p[i] << 8 : p[i]; /* little endian words */
+		sum += i & 1 ? (uint64_t)p[i] << 8 : p[i]; /* little-endian words */
 	while (sum >> 16)
 		sum = (sum & 0xffff) + (sum >> 16);
 	return (uint16_t)sum;
@@ -36,7 +36,7 @@ static void fill(uint8_t *p, size_t n, uint8_t constant)
 		p[i] = constant ? constant : (uint8_t)rp_rand_u64(&r);
 }
 
-/* 0 and 0xffff are the same number, and both come out of either way of adding. */
+/* In ones' complement, 0 and 0xffff are the same number. */
 static void assert_same(uint16_t a, uint16_t b, size_t n, size_t at)
 {
 	if (a == b || (a == 0xffff && b == 0) || (a == 0 && b == 0xffff))
@@ -58,7 +58,7 @@ static void every_length_and_alignment(void **state)
 	}
 }
 
-/* The processor at hand takes one of them. */
+/* Tests every implementation that this CPU supports. */
 static void every_way(void **state)
 {
 	static uint8_t data[66000];
@@ -98,7 +98,7 @@ static void headers(void **state)
 		assert_same(rp_csum_fold(rp_csum_header(data, n)), plain_sum(data, n), n, 0);
 }
 
-/* A chain cut at odd places has the sum of its bytes in a row. */
+/* A chain split at odd offsets has the same sum as the contiguous bytes. */
 static void chains(void **state)
 {
 	struct rp_rand r = {.state = seed + 1};
@@ -125,7 +125,7 @@ static void chains(void **state)
 	}
 }
 
-/* Upper halves of vector registers that are left in use slow down all SSE code that follows. */
+/* Dirty upper halves of the vector registers would slow down later SSE code. */
 static void vectors_are_left_clean(void **state)
 {
 #ifdef __x86_64__

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The fixture and the frame builders that frames.h declares. */
+
 #include <arpa/inet.h>
 #include <stdio.h>
 #include <stdlib.h>

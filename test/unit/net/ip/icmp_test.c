@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests of ICMP for IPv4: echo replies, their rate limit, and errors that quote a TCP segment. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -65,7 +68,7 @@ static void echoes_are_limited(void **state)
 			n++;
 		b.now_ns += RP_NS_PER_MS;
 	}
-	assert_in_range(n, 100, 170); /* a second of them, and a burst */
+	assert_in_range(n, 100, 170); /* a second's worth of replies, plus the burst */
 	assert_int_equal(b.counters.drop_icmp_rate, 1000 - n);
 	bench_end(&b);
 }
@@ -82,7 +85,7 @@ static void what_is_not_for_us(void **state)
 	assert_false(bench_rx(&b, f, frame_ip(f, 1, icmp, 20), 0, &p));
 	assert_int_equal(b.counters.drop_icmp_type, 1);
 	icmp[0] = 3;
-	assert_false(bench_rx(&b, f, frame_ip(f, 1, icmp, 20), 0, &p)); /* nothing quoted */
+	assert_false(bench_rx(&b, f, frame_ip(f, 1, icmp, 20), 0, &p)); /* quotes no packet */
 	assert_int_equal(b.counters.drop_icmp_embedded, 1);
 	assert_false(bench_rx(&b, f, frame_ip(f, 1, icmp, 7), 0, &p));
 	assert_int_equal(b.counters.drop_l4_short, 1);
@@ -126,7 +129,7 @@ static void errors_name_their_connection(void **state)
 			assert_int_equal(p.mtu, 1400);
 			assert_memory_equal(&p.remote.b[12], peer_ip, 4);
 		}
-	icmp[23] = 9; /* about a packet that was not ours */
+	icmp[23] = 9; /* the quoted source is not a local address */
 	assert_false(bench_rx(&b, f, frame_ip(f, 1, icmp, 36), 0, &p));
 	assert_int_equal(b.counters.drop_icmp_embedded, 1);
 	bench_end(&b);

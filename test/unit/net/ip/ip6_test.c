@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests of IPv6 input and output, extension headers and ICMPv6. */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -26,7 +29,9 @@ static uint32_t tcp6(uint32_t payload)
 	return n;
 }
 
-/* A TCP packet behind `n` bytes of extension headers, the first of which is `first`. */
+/*
+ * Builds a TCP packet after n bytes of extension headers. `first` is the type of the first header.
+ */
 static uint32_t extended(uint8_t first, const uint8_t *headers, uint32_t n)
 {
 	uint8_t b[1000];
@@ -50,7 +55,7 @@ static void whole_segments_are_handed_up(void **state)
 
 			f[14] |= 0x00;
 			f[15] = 0x30;		/* ECN: CE */
-			memset(f + n, 0xee, 9); /* padding of Ethernet */
+			memset(f + n, 0xee, 9); /* Ethernet padding */
 			assert_true(bench_rx(&b, f, n + 9, piece, &p));
 			assert_int_equal(p.kind, RP_NET_TCP);
 			assert_int_equal(p.l4_offset, 40);
@@ -120,12 +125,12 @@ static void each_fault_has_its_counter(void **state)
 	DROPS(drop_not_for_us, tcp6(0), f[5] = 9);
 	DROPS(drop_multicast, tcp6(0), (memcpy(f, "\x33\x33\0\0\1\2", 6)));
 	DROPS(drop_multicast, tcp6(0), (f[38] = 0xff, f[39] = 2, f[53] = 2));
-	DROPS(drop_not_for_us, tcp6(0), (f[38] = 0xff, f[39] = 2)); /* all nodes: not by TCP */
+	DROPS(drop_not_for_us, tcp6(0), (f[38] = 0xff, f[39] = 2)); /* TCP to all nodes */
 	DROPS(drop_ip_source, tcp6(0), memset(f + 22, 0, 16));
 	DROPS(drop_ip_source, tcp6(0), (memset(f + 22, 0, 16), f[37] = 1));
 	DROPS(drop_ip_source, tcp6(0), f[22] = 0xff);
 	DROPS(drop_ip_source, tcp6(0), memcpy(f + 22, &our_ip6, 16));
-	/* An IPv4 address in IPv6's clothes is nobody's. */
+	/* An IPv4-mapped source address is invalid on the wire. */
 	DROPS(drop_ip_source, tcp6(0), (memset(f + 22, 0, 16), f[32] = f[33] = 0xff, f[34] = 10));
 	DROPS(drop_ip_protocol, tcp6(0), f[20] = 17);
 	DROPS(drop_ip_protocol, tcp6(0), f[20] = 59);
@@ -137,9 +142,10 @@ static void each_fault_has_its_counter(void **state)
 	DROPS(drop_ip_fragment, extended(44, later, 8), );
 	DROPS(drop_ip6_extension, extended(43, routing, 8), );
 	DROPS(drop_ip6_extension, EXTENSION(6, 9, 1, 4, 0, 0, 0, 0), ); /* longer than the packet */
-	DROPS(drop_ip6_extension, EXTENSION(0, 0, 1, 4, 0, 0, 0, 0), ); /* twice */
+	/* second hop-by-hop header */
+	DROPS(drop_ip6_extension, EXTENSION(0, 0, 1, 4, 0, 0, 0, 0), );
 	DROPS(drop_ip6_extension, DESTINATION(6, 0, 1, 5, 0, 0, 0, 0), ); /* option too long */
-	DROPS(drop_ip6_extension, DESTINATION(6, 0, 0, 0, 0, 0, 0, 1), ); /* option cut */
+	DROPS(drop_ip6_extension, DESTINATION(6, 0, 0, 0, 0, 0, 0, 1), ); /* truncated option */
 	DROPS(drop_ip6_extension, DESTINATION(6, 0, 0x41, 4, 0, 0, 0, 0), );
 	DROPS(drop_ip6_extension, DESTINATION(6, 0, 0xc2, 4, 0, 0, 0, 0), ); /* jumbo */
 	DROPS(drop_ip6_extension, extended(60, chain, sizeof(chain)), );
@@ -150,11 +156,11 @@ static void each_fault_has_its_counter(void **state)
 		counted += b.counters.name;
 #include <net/ip/net_counters.def>
 #undef X
-	assert_int_equal(counted, drops); /* each exactly once */
+	assert_int_equal(counted, drops); /* each drop is counted exactly once */
 	bench_end(&b);
 }
 
-/* What options that are not known say of themselves counts: 00 may be passed over. */
+/* An unknown option whose type starts with the bits 00 is skipped. */
 static void an_option_may_be_skipped(void **state)
 {
 	struct bench b;
@@ -224,7 +230,7 @@ static void output_with_and_without_a_device(void **state)
 		if (hw == 0)
 			label = flow_label(out);
 		assert_int_equal(flow_label(out), label);
-		/* What we send we take: swapped addresses have the same sum. */
+		/* Feed the packet back in. Swapping the addresses does not change the checksum. */
 		memcpy(out, our_mac, 6);
 		memcpy(out + 22, &peer_ip6, 16);
 		memcpy(out + 38, &our_ip6, 16);
@@ -313,7 +319,7 @@ static void errors_about_our_segments(void **state)
 		assert_int_equal(p.seq, 0x01020304);
 		assert_int_equal(p.mtu, 1400);
 	}
-	m[16 + 15] = 7; /* not ours */
+	m[16 + 15] = 7; /* the quoted source is not a local address */
 	assert_false(bench_rx(&b, f, frame_icmp6(f, &peer_ip6, &our_ip6, m, sizeof(m)), 0, &p));
 	m[16 + 15] = 1;
 	m[8 + 6] = 17;

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests of IPv4 input and output: validation, drop counters and checksum offload. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -82,7 +85,7 @@ static uint64_t drop_each(struct bench *b)
 	DROPS(drop_not_for_us, f[5] = 9, false);
 	DROPS(drop_not_for_us, f[33] = 9, true);
 	DROPS(drop_ethertype, (f[12] = 0x88, f[13] = 0xcc), false);
-	DROPS(drop_ethertype, (f[12] = 0x86, f[13] = 0xdd), false); /* without an address of it */
+	DROPS(drop_ethertype, (f[12] = 0x86, f[13] = 0xdd), false); /* IPv6 is not configured */
 	DROPS(drop_vlan, (f[12] = 0x81, f[13] = 0), false);
 	DROPS(drop_short, n = 13, false);
 	DROPS(drop_short, n = 30, false);
@@ -116,7 +119,7 @@ static void each_fault_has_its_counter(void **state)
 
 	bench_start(&b);
 	drops = drop_each(&b);
-	/* The same of a sender that is known. */
+	/* Repeat with the source address cached, so that the frames try the fast path first. */
 	assert_true(bench_rx(&b, f, frame_tcp(f, 100), 0, &p));
 	rte_pktmbuf_free(p.m);
 	drops += drop_each(&b);
@@ -125,7 +128,7 @@ static void each_fault_has_its_counter(void **state)
 		counted += b.counters.name;
 #include <net/ip/net_counters.def>
 #undef X
-	assert_int_equal(counted, drops); /* each in exactly one */
+	assert_int_equal(counted, drops); /* each drop is counted exactly once */
 	bench_end(&b);
 }
 
@@ -200,7 +203,7 @@ static void output_with_and_without_a_device(void **state)
 		if (hw & 2)
 			assert_int_equal(m->l4_len, 20);
 		rp_mbuf_copy_out(m, 0, f, sizeof(f));
-		/* What a device would do, from what it was given. */
+		/* Complete the checksums as a device would. */
 		if (hw & 1)
 			memcpy(f + 24, &(uint16_t){(uint16_t)~rp_csum_bytes(f + 14, 20)}, 2);
 		if (hw & 2)
@@ -209,12 +212,12 @@ static void output_with_and_without_a_device(void **state)
 		assert_memory_equal(f + 6, our_mac, 6);
 		rte_pktmbuf_free(m);
 		rp_neigh_unref(b.net, neigh, &user);
-		/* It is taken by one like us, the addresses exchanged. */
+		/* Feed the packet back in with the addresses swapped. */
 		memcpy(f, our_mac, 6);
 		memcpy(f + 26, peer_ip, 4);
 		memcpy(f + 30, our_ip, 4);
 		assert_true(bench_rx(&b, f, 14 + 20 + 797, 0, &p));
-		assert_int_equal(p.ecn, hw); /* each of the four codepoints, both ways */
+		assert_int_equal(p.ecn, hw); /* each ECN codepoint survives output and input */
 		rte_pktmbuf_free(p.m);
 	}
 	bench_end(&b);
@@ -232,7 +235,7 @@ static void segments_shared_with_the_sender(void **state)
 	rte_mbuf_refcnt_update(m, 1);
 	assert_int_equal(rp_net_rx(b.net, &(struct rte_mbuf *){m}, 1, &p, b.now_ns), 1);
 	assert_ptr_not_equal(p.m, m);
-	assert_int_equal(m->pkt_len, 154); /* untouched */
+	assert_int_equal(m->pkt_len, 154); /* the sender's mbuf is unchanged */
 	assert_int_equal(p.m->pkt_len, 140);
 	assert_int_equal(b.counters.rx_cloned, 1);
 	rte_pktmbuf_free(p.m);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests of IPv6 neighbour discovery, duplicate address detection and MLD. */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -53,7 +56,7 @@ static void put(struct bench *b, struct rp_neigh *n)
 	bench_output(b, n, m, &peer_ip6, 0);
 }
 
-/* Checks that `out` is a well formed message of ours. */
+/* Checks that `out` is a well-formed neighbour discovery message from the local interface. */
 static void check_nd(uint8_t type, uint8_t flags, const union rp_ip *src, const union rp_ip *dst,
 	const union rp_ip *target, uint32_t n)
 {
@@ -108,15 +111,15 @@ static void answers_for_itself_only(void **state)
 	assert_int_equal(bench_tx(&b, out), 86);
 	check_nd(136, SOLICITED | OVERRIDE, &our_ip6, &peer_ip6, &our_ip6, 86);
 	assert_memory_equal(out, peer_mac, 6);
-	assert_string_equal(state_of(&b), "stale");  /* what it says of itself is used */
+	assert_string_equal(state_of(&b), "stale");  /* the sender's address was learned */
 	solicitation(&b, &peer_ip6, &our_ip6, NULL); /* by unicast, without an option */
 	assert_int_equal(bench_tx(&b, out), 86);
 	assert_memory_equal(out, peer_mac, 6);
-	/* Somebody asks whether he may have our address: all are told. */
+	/* A duplicate address probe gets an advertisement to all nodes. */
 	solicitation(&b, &nobody, &group, NULL);
 	assert_int_equal(bench_tx(&b, out), 86);
 	check_nd(136, OVERRIDE, &our_ip6, &all_nodes, &our_ip6, 86);
-	/* A target that is not ours. */
+	/* A solicitation for another host's address is ignored. */
 	bench_rx(&b, f, frame_nd(f, 135, 0, &peer_ip6, &group, &peer_ip6, peer_mac), 0, &p);
 	assert_int_equal(b.counters.drop_nd_target, 1);
 	assert_int_equal(bench_tx(&b, out), 0);
@@ -134,7 +137,7 @@ static void answers_for_itself_only(void **state)
 #define NS(src, dst, mac) frame_nd(f, 135, 0, src, dst, &our_ip6, mac)
 #define NA(flags, dst, mac) frame_nd(f, 136, flags, &peer_ip6, dst, &peer_ip6, mac)
 
-/* RFC 4861 7.1.1 and 7.1.2, rule by rule. */
+/* Violates each validation rule of RFC 4861 sections 7.1.1 and 7.1.2. */
 static void what_is_to_be_ignored(void **state)
 {
 	union rp_ip group = net_solicited_node(&our_ip6);
@@ -147,24 +150,24 @@ static void what_is_to_be_ignored(void **state)
 	MALFORMED(NS(&peer_ip6, &group, peer_mac), f[55] = 1);
 	MALFORMED(NS(&peer_ip6, &group, NULL), (f[19] -= 1, n--));
 	MALFORMED(NS(&peer_ip6, &group, peer_mac), f[62] = 0xff);
-	MALFORMED(NS(&peer_ip6, &group, peer_mac), f[79] = 0); /* option of no length */
+	MALFORMED(NS(&peer_ip6, &group, peer_mac), f[79] = 0); /* zero-length option */
 	MALFORMED(NS(&peer_ip6, &group, peer_mac), f[79] = 2); /* longer than the message */
 	MALFORMED(NS(&nobody, &our_ip6, NULL), );
 	MALFORMED(NS(&nobody, &group, peer_mac), );
-	MALFORMED(NS(&peer_ip6, &group, all_nodes.b), ); /* a group's hardware address */
+	MALFORMED(NS(&peer_ip6, &group, all_nodes.b), ); /* multicast MAC address */
 	MALFORMED(NA(0, &our_ip6, peer_mac), f[21] = 1);
 	MALFORMED(NA(SOLICITED, &all_nodes, peer_mac), );
 	MALFORMED(NA(0, &our_ip6, peer_mac), memset(f + 22, 0, 16));
 	MALFORMED(NA(0, &our_ip6, peer_mac), f[79] = 0);
 	assert_string_equal(state_of(&b), "none");
 	assert_int_equal(bench_tx(&b, out), 0);
-	/* Unknown options are passed over. */
+	/* Unknown options are skipped. */
 	frame_nd(f, 135, 0, &peer_ip6, &group, &our_ip6, peer_mac);
 	f[78] = 14;
 	frame_seal6(f, 0, 58);
 	bench_rx(&b, f, 86, 0, &p);
 	assert_int_equal(bench_tx(&b, out), 86);
-	/* Routers are configured. */
+	/* Router messages and redirects are ignored. */
 	bench_rx(&b, f, frame_icmp6(f, &peer_ip6, &all_nodes, router, 16), 0, &p);
 	router[0] = 133;
 	bench_rx(&b, f, frame_icmp6(f, &peer_ip6, &our_ip6, router, 16), 0, &p);
@@ -191,8 +194,8 @@ static void packets_wait_for_the_answer(void **state)
 	for (unsigned i = 0; i < 20; i++)
 		put(&b, n);
 	assert_int_equal(bench_tx(&b, out), 0);
-	assert_int_equal(b.counters.drop_neigh_full, 4); /* 16 wait, the newest */
-	advertisement(&b, SOLICITED | OVERRIDE, NULL);	 /* says nothing */
+	assert_int_equal(b.counters.drop_neigh_full, 4); /* only the latest 16 are kept */
+	advertisement(&b, SOLICITED | OVERRIDE, NULL);	 /* has no link-layer address */
 	assert_string_equal(state_of(&b), "incomplete");
 	advertisement(&b, SOLICITED, peer_mac);
 	assert_string_equal(state_of(&b), "reachable");
@@ -205,7 +208,7 @@ static void packets_wait_for_the_answer(void **state)
 	bench_end(&b);
 }
 
-/* RFC 4861 appendix C. */
+/* Checks the state transitions of RFC 4861 appendix C. */
 static void an_answer_counts_by_its_flags(void **state)
 {
 	static const struct {
@@ -261,7 +264,7 @@ static void it_is_asked_again(void **state)
 		;
 	put(&b, n);
 	assert_string_equal(state_of(&b), "probe");
-	assert_int_equal(bench_tx(&b, out), 74); /* used meanwhile */
+	assert_int_equal(bench_tx(&b, out), 74); /* sent during the probe */
 	for (unsigned i = 0; i < 60 && strcmp(state_of(&b), "failed"); i++) {
 		b.now_ns += 250 * RP_NS_PER_MS;
 		rp_net_poll(b.net, b.now_ns);
@@ -316,9 +319,10 @@ static void an_address_is_used_when_nobody_has_it(void **state)
 	dad_start(&b);
 	assert_string_equal(our_state(&b), "tentative");
 	assert_int_equal(rp_net_source(b.net, &peer_ip6), -EADDRNOTAVAIL);
-	solicitation(&b, &peer_ip6, &group, peer_mac); /* not answered yet (RFC 4862 5.4.3) */
+	/* ignored while tentative (RFC 4862 5.4.3) */
+	solicitation(&b, &peer_ip6, &group, peer_mac);
 	assert_int_equal(bench_tx(&b, out), 0);
-	/* Our own probe that came back is nobody else's. */
+	/* A looped-back probe is not a conflict. */
 	frame_nd(f, 135, 0, &nobody, &group, &our_ip6, NULL);
 	memcpy(f + 6, our_mac, 6);
 	bench_rx(&b, f, 78, 0, &p);
@@ -340,12 +344,12 @@ static void an_address_that_is_taken_is_not_used(void **state)
 		struct bench b;
 
 		dad_start(&b);
-		if (how == 0) /* somebody has it */
+		if (how == 0) /* another host uses the address */
 			bench_rx(&b, f,
 				frame_nd(
 					f, 136, OVERRIDE, &our_ip6, &all_nodes, &our_ip6, peer_mac),
 				0, &p);
-		else /* somebody wants it */
+		else /* another host probes for the address */
 			solicitation(&b, &nobody, &group, NULL);
 		assert_string_equal(our_state(&b), "duplicate");
 		assert_int_equal(b.counters.nd_duplicates, 1);
@@ -371,7 +375,7 @@ static void a_claim_of_our_address_is_counted(void **state)
 	assert_int_equal(b.counters.address_conflicts, 1);
 	frame_nd(f, 136, OVERRIDE, &our_ip6, &all_nodes, &our_ip6, our_mac);
 	memcpy(f + 6, our_mac, 6);
-	bench_rx(&b, f, 86, 0, &p); /* our own, come back */
+	bench_rx(&b, f, 86, 0, &p); /* a looped-back announcement */
 	assert_int_equal(b.counters.address_conflicts, 1);
 	bench_end(&b);
 }
@@ -411,7 +415,7 @@ static void switches_are_told_of_groups(void **state)
 	rp_net_destroy(b.net);
 	b.config.mld = true;
 	b.net = rp_net_create(&b.config, b.now_ns);
-	/* Both addresses have the same group. */
+	/* Both addresses have the same solicited-node group. */
 	assert_int_equal(reports(&b, 4), 1);
 	b.now_ns += RP_NS_PER_S;
 	rp_net_poll(b.net, b.now_ns);
@@ -420,7 +424,7 @@ static void switches_are_told_of_groups(void **state)
 	rp_net_poll(b.net, b.now_ns);
 	assert_int_equal(reports(&b, 4), 0);
 	frame_icmp6(f, &querier, &all_nodes, query, sizeof(query));
-	bench_rx(&b, f, 82, 0, &p); /* from beyond the link: ignored */
+	bench_rx(&b, f, 82, 0, &p); /* ignored because the hop limit is not 1 */
 	f[21] = 1;
 	bench_rx(&b, f, 82, 0, &p);
 	assert_int_equal(b.counters.mld_queries, 1);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests of ARP and the neighbour cache: resolution, retries, probing, eviction and the transmit
+ * queue.
+ */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -11,7 +17,10 @@
 static uint8_t f[2048], out[10000];
 static struct rp_net_packet packet;
 
-/* Lets time pass, polling where it is due; counts the ARP requests sent, broadcast and unicast. */
+/*
+ * Advances the clock. Returns the number of broadcast ARP requests, and adds the unicast requests
+ * to *unicast.
+ */
 static unsigned wait(struct bench *b, uint64_t ns, unsigned *unicast)
 {
 	uint64_t end_ns = b->now_ns + ns;
@@ -152,7 +161,7 @@ static void failure_is_told(void **state)
 	n = ref(&b, 2, &user[0]);
 	assert_ptr_equal(ref(&b, 2, &user[1]), n);
 	put(&b, n);
-	/* 250 ms, then twice as long each time. */
+	/* The retry interval starts at 250 ms and doubles. */
 	assert_int_equal(wait(&b, 249 * RP_NS_PER_MS, &unicast), 1);
 	assert_int_equal(wait(&b, 2 * RP_NS_PER_MS, &unicast), 1);
 	assert_int_equal(wait(&b, 500 * RP_NS_PER_MS, &unicast), 1);
@@ -162,7 +171,7 @@ static void failure_is_told(void **state)
 	assert_int_equal(b.failed, 2);
 	assert_int_equal(b.counters.neigh_failed, 1);
 	assert_int_equal(b.counters.drop_neigh_failed, 1);
-	put(&b, n); /* the next use starts over */
+	put(&b, n); /* the next packet restarts resolution */
 	assert_int_equal(wait(&b, 0, &unicast), 1);
 	reply(&b, peer_mac);
 	assert_int_equal(bench_tx(&b, out), 154);
@@ -181,23 +190,23 @@ static void used_entries_are_asked_again(void **state)
 	bench_start(&b);
 	n = ref(&b, 2, &user);
 	reply(&b, peer_mac);
-	wait(&b, 100 * RP_NS_PER_S, &unicast); /* unused: nobody asks */
+	wait(&b, 100 * RP_NS_PER_S, &unicast); /* an unused entry is not probed */
 	assert_int_equal(unicast, 0);
 	put(&b, n);
-	assert_int_equal(bench_tx(&b, out), 154); /* it goes at once, to where it was */
+	assert_int_equal(bench_tx(&b, out), 154); /* sent at once to the cached address */
 	wait(&b, 300 * RP_NS_PER_MS, &unicast);
 	assert_int_equal(unicast, 1);
 	reply(&b, peer_mac);
 	wait(&b, 10 * RP_NS_PER_S, &unicast);
 	assert_int_equal(unicast, 1);
-	/* What TCP sees counts as well. */
+	/* Confirmations from TCP prevent probes. */
 	for (unsigned i = 0; i < 100; i++) {
 		rp_neigh_confirm(b.net, n, b.now_ns);
 		put(&b, n);
 		wait(&b, 2 * RP_NS_PER_S, &unicast);
 	}
 	assert_int_equal(unicast, 1);
-	/* A black hole: by unicast, then by broadcast, then it has failed. */
+	/* A silent neighbour is probed by unicast, then by broadcast, and then fails. */
 	rp_neigh_suspect(b.net, n, b.now_ns);
 	assert_int_equal(wait(&b, 20 * RP_NS_PER_S, &unicast), 4);
 	assert_int_equal(unicast, 5);
@@ -218,14 +227,14 @@ static void traffic_follows_the_address(void **state)
 	n = ref(&b, 2, &user);
 	bench_tx(&b, out);
 	reply(&b, peer_mac);
-	/* Gratuitous. */
+	/* A gratuitous ARP changes the address. */
 	bench_rx(&b, f, frame_arp(f, 1, moved, peer_ip, peer_ip), 0, &packet);
 	put(&b, n);
 	assert_int_equal(bench_tx(&b, out), 154);
 	assert_memory_equal(out, moved, 6);
 	assert_int_equal(b.counters.neigh_moved, 1);
 	assert_int_equal(b.learned, 2);
-	/* Another lcore's word is not told on. */
+	/* An update from another lcore is not reported again. */
 	rp_net_neigh_learn(b.net, &ip, peer_mac, false, b.now_ns);
 	rp_net_neigh_learn(b.net, &ip, peer_mac, false, b.now_ns);
 	assert_int_equal(b.learned, 2);
@@ -255,7 +264,7 @@ static void routes(void **state)
 	}
 	n = rp_neigh_ref(b.net, &far, &user, b.now_ns);
 	assert_non_null(n);
-	assert_int_equal(n->ip.b[15], 254); /* by the gateway */
+	assert_int_equal(n->ip.b[15], 254); /* the gateway */
 	rp_neigh_unref(b.net, n, &user);
 	memset(&b.config.iface.gateway4, 0, 16);
 	bench_restart(&b);
@@ -272,7 +281,7 @@ static void the_table_is_bounded(void **state)
 	bench_start(&b);
 	b.config.neighbours_max = 4;
 	bench_restart(&b);
-	/* Those that ask us come and go. */
+	/* Entries without references are evicted. */
 	for (unsigned i = 0; i < 100; i++) {
 		uint8_t mac[6] = {2, 0, 0, 0, 1, (uint8_t)i};
 

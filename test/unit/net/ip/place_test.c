@@ -16,7 +16,9 @@
 #include <base/util/units.h>
 #include <net/ip/place.h>
 
-/* The Toeplitz hash against published values and DPDK's, and the search against trying each port.
+/*
+ * Compares the Toeplitz hash with published values and with DPDK, and the port search with an
+ * exhaustive search.
  */
 
 static uint64_t seed = 1;
@@ -121,7 +123,9 @@ struct pair {
 	uint16_t remote_port;
 };
 
-/* Does the port put the flow where both ends want it? By the hashes themselves. */
+/*
+ * Returns true if the port steers the flow to the wanted shards, by computing both hashes in full.
+ */
 static bool fits(const struct rp_place_search_config *c, uint16_t port)
 {
 	struct rp_place_flow in = {c->remote, c->local, c->remote_port, port};
@@ -131,7 +135,7 @@ static bool fits(const struct rp_place_search_config *c, uint16_t port)
 	       (!c->far.place || c->far.shards >> rp_place_shard_of(c->far.place, &out) & 1);
 }
 
-/* Each port that fits exactly once, and no other. */
+/* Checks that the search returns every suitable port exactly once, and no other port. */
 static void check_search(const struct rp_place_search_config *c)
 {
 	static uint8_t seen[65536];
@@ -185,7 +189,7 @@ static void every_port_that_fits_once(void **state)
 	}
 }
 
-/* Any shard of either end is reached from the ports there are, and each about as often. */
+/* Every pair of shards is reachable, from a similar number of ports. */
 static void every_pair_of_shards(void **state)
 {
 	struct rp_place *near = place_of(rp_place_key_default, 128, 8),
@@ -225,14 +229,17 @@ static void every_pair_of_shards(void **state)
 			}
 		}
 	}
-	/* Half as many tries as there are pairs, and some for ports that are out of range. */
+	/*
+	 * Expect about half as many steps as there are pairs, plus steps on ports outside the
+	 * range.
+	 */
 	assert_in_range(steps / searches, 20, 80);
 	print_message("steps a search for one of 8 x 8: %.1f\n", (double)steps / (double)searches);
 	free(near);
 	free(far);
 }
 
-/* The first 4^j ports of a search have each pair of j bits of either end's hash once. */
+/* With the default key, the first 4^j ports produce every pair of j-bit hashes exactly once. */
 static void the_default_key(void **state)
 {
 	const uint16_t first = 32768, last = 65535;
@@ -271,7 +278,7 @@ static void the_default_key(void **state)
 	}
 }
 
-/* Consecutive searches go on from where the last one stopped. */
+/* A search continues where the previous search stopped. */
 static void searches_go_on(void **state)
 {
 	struct rp_place *near = place_of(rp_place_key_default, 128, 4);
@@ -293,7 +300,7 @@ static void searches_go_on(void **state)
 		assert_int_equal(rp_place_search_next(&s), rp_place_search_next(&whole));
 		c.step = s.step;
 	}
-	/* Another salt is another order. */
+	/* A different salt gives a different order. */
 	c.salt = 54321;
 	c.step = 0;
 	rp_place_search_begin(&s, &c);
@@ -303,7 +310,7 @@ static void searches_go_on(void **state)
 	free(near);
 }
 
-/* What a step costs is printed: the spec has 1.7 cycles for one end, 220 for a search of 8 x 8. */
+/* Prints the cost of a step and of a search. The times are not asserted. */
 static void what_it_costs(void **state)
 {
 	struct rp_place *near = place_of(rp_place_key_default, 128, 8);
@@ -314,7 +321,7 @@ static void what_it_costs(void **state)
 		.remote_port = 7400,
 		.port_first = 32768,
 		.port_last = 65535,
-		.near = {near, 0}, /* none: the whole walk */
+		.near = {near, 0}, /* no shard matches, so the search visits every port */
 	};
 	struct timespec a, b;
 	struct rp_place_search s;
