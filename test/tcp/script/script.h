@@ -128,6 +128,8 @@ __attribute__((format(printf, 2, 3))) void script_defer(struct script *s, const 
 
 /** Fails the script if script_defer() has recorded a failure. */
 void script_settle(struct script *s);
+
+/** Adds a line to the packet trace that a failure report shows. */
 __attribute__((format(printf, 2, 3))) void script_trace(struct script *s, const char *format, ...);
 
 /** Reads a script file and splits it into lines. Returns false on failure. */

@@ -54,7 +54,7 @@ static void vlan_in(void **state)
 	bench_end(&b);
 }
 
-static void a_tag_that_the_device_took_off(void **state)
+static void vlan_tag_stripped_by_the_device(void **state)
 {
 	struct bench b;
 
@@ -299,17 +299,17 @@ static void configured_neighbours(void **state)
  */
 
 static struct rp_net *shared[2];
-static unsigned told;
+static unsigned notified;
 
-static void tell_other(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
+static void notify_other(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
 {
 	struct bench *b = ctx;
 
-	told++;
+	notified++;
 	rp_net_neigh_learn(shared[shared[0] == b->net], ip, mac, confirmed, b->now_ns);
 }
 
-static void an_answer_reaches_who_asked(void **state)
+static void a_resolved_neighbour_is_reported(void **state)
 {
 	struct bench b[2];
 	struct rp_list user;
@@ -320,12 +320,12 @@ static void an_answer_reaches_who_asked(void **state)
 		bench_start6(&b[i]);
 		b[i].now_ns = b[0].now_ns;
 		rp_net_destroy(b[i].net);
-		b[i].config.on_neigh = tell_other;
+		b[i].config.on_neigh = notify_other;
 		b[i].net = shared[i] = rp_net_create(&b[i].config, b[i].now_ns);
 		while (bench_tx(&b[i], out))
 			;
 	}
-	told = 0;
+	notified = 0;
 	rp_list_init(&user);
 	/*
 	 * The second lcore solicits and the first receives the reply. The queued packet is still
@@ -338,7 +338,7 @@ static void an_answer_reaches_who_asked(void **state)
 	bench_rx(&b[0], f, frame_nd(f, 136, 0x60, &peer_ip6, &our_ip6, &peer_ip6, peer_mac), 0, &p);
 	assert_int_equal(bench_tx(&b[1], out), 74);
 	assert_memory_equal(out, peer_mac, 6);
-	assert_int_equal(told, 1); /* the update is not passed back */
+	assert_int_equal(notified, 1); /* the update is not passed back */
 	assert_int_equal(n->state, NEIGH_REACHABLE);
 	/* The reply to a later probe also reaches the second lcore. */
 	b[0].now_ns = b[1].now_ns += 60 * RP_NS_PER_S;
@@ -358,7 +358,7 @@ static void an_answer_reaches_who_asked(void **state)
 	assert_int_equal(bench_tx(&b[1], out), 74);
 	assert_int_equal(out[5], 9);
 	/* Notifications for unsolicited replies are rate-limited. */
-	told = 0;
+	notified = 0;
 	for (unsigned i = 0; i < 1000; i++) {
 		union rp_ip ip = peer_ip6;
 
@@ -366,8 +366,8 @@ static void an_answer_reaches_who_asked(void **state)
 		ip.b[15] = (uint8_t)(1 + i % 200);
 		bench_rx(&b[0], f, frame_nd(f, 136, 0x60, &ip, &our_ip6, &ip, peer_mac), 0, &p);
 	}
-	assert_in_range(told, 1, 66);
-	assert_int_equal(told + b[0].counters.neigh_updates_limited, 1000);
+	assert_in_range(notified, 1, 66);
+	assert_int_equal(notified + b[0].counters.neigh_updates_limited, 1000);
 	rp_neigh_unref(b[1].net, n, &user);
 	bench_end(&b[0]);
 	bench_end(&b[1]);
@@ -377,13 +377,13 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(vlan_in),
-		cmocka_unit_test(a_tag_that_the_device_took_off),
+		cmocka_unit_test(vlan_tag_stripped_by_the_device),
 		cmocka_unit_test(vlan_out),
 		cmocka_unit_test(several_addresses),
 		cmocka_unit_test(groups),
 		cmocka_unit_test(bad_addresses),
 		cmocka_unit_test(configured_neighbours),
-		cmocka_unit_test(an_answer_reaches_who_asked),
+		cmocka_unit_test(a_resolved_neighbour_is_reported),
 	};
 
 	return bench_eal() < 0 ? 1 : cmocka_run_group_tests(tests, NULL, NULL);

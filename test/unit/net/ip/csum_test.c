@@ -59,7 +59,7 @@ static void every_length_and_alignment(void **state)
 }
 
 /* Tests every implementation that this CPU supports. */
-static void every_way(void **state)
+static void every_implementation(void **state)
 {
 	static uint8_t data[66000];
 	uint16_t sum;
@@ -76,7 +76,7 @@ static void every_way(void **state)
 	assert_false(csum_by(CSUM_PLAIN, data, 65537, &sum));
 }
 
-static void carries_of_a_long_one(void **state)
+static void carries_in_a_long_buffer(void **state)
 {
 	size_t n = 1 << 20;
 	uint8_t *data = malloc(n);
@@ -151,8 +151,8 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(vectors_are_left_clean),
 		cmocka_unit_test(every_length_and_alignment),
-		cmocka_unit_test(every_way),
-		cmocka_unit_test(carries_of_a_long_one),
+		cmocka_unit_test(every_implementation),
+		cmocka_unit_test(carries_in_a_long_buffer),
 		cmocka_unit_test(headers),
 		cmocka_unit_test(chains),
 	};

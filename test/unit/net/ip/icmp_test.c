@@ -73,7 +73,7 @@ static void echoes_are_limited(void **state)
 	bench_end(&b);
 }
 
-static void what_is_not_for_us(void **state)
+static void foreign_packets_are_ignored(void **state)
 {
 	uint8_t f[2048], icmp[64] = {0};
 	struct rp_net_packet p;
@@ -140,7 +140,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(echoes_of_any_size),
 		cmocka_unit_test(echoes_are_limited),
-		cmocka_unit_test(what_is_not_for_us),
+		cmocka_unit_test(foreign_packets_are_ignored),
 		cmocka_unit_test(errors_name_their_connection),
 	};
 

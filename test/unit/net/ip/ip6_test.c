@@ -44,7 +44,7 @@ static uint32_t extended(uint8_t first, const uint8_t *headers, uint32_t n)
 	return length;
 }
 
-static void whole_segments_are_handed_up(void **state)
+static void valid_segments_are_delivered(void **state)
 {
 	struct bench b;
 
@@ -336,7 +336,7 @@ static void errors_about_our_segments(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(whole_segments_are_handed_up),
+		cmocka_unit_test(valid_segments_are_delivered),
 		cmocka_unit_test(extension_headers),
 		cmocka_unit_test(each_fault_has_its_counter),
 		cmocka_unit_test(an_option_may_be_skipped),

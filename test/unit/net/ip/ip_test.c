@@ -10,7 +10,7 @@
 
 #include "frames.h"
 
-static void whole_segments_are_handed_up(void **state)
+static void valid_segments_are_delivered(void **state)
 {
 	static const uint32_t pieces[] = {0, 1, 7, 14, 15, 34, 40, 54, 55, 100};
 	uint8_t f[2048];
@@ -132,7 +132,7 @@ static void each_fault_has_its_counter(void **state)
 	bench_end(&b);
 }
 
-static void the_device_is_believed(void **state)
+static void rx_checksum_offload_is_trusted(void **state)
 {
 	static const struct {
 		uint64_t flags;
@@ -274,10 +274,10 @@ static void bad_configurations(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(whole_segments_are_handed_up),
+		cmocka_unit_test(valid_segments_are_delivered),
 		cmocka_unit_test(options_of_the_header),
 		cmocka_unit_test(each_fault_has_its_counter),
-		cmocka_unit_test(the_device_is_believed),
+		cmocka_unit_test(rx_checksum_offload_is_trusted),
 		cmocka_unit_test(output_with_and_without_a_device),
 		cmocka_unit_test(segments_shared_with_the_sender),
 		cmocka_unit_test(bad_configurations),

@@ -101,7 +101,7 @@ static void announces_each_address_twice(void **state)
 	bench_end(&b);
 }
 
-static void answers_for_itself_only(void **state)
+static void responds_only_for_own_addresses(void **state)
 {
 	union rp_ip group = net_solicited_node(&our_ip6);
 	struct bench b;
@@ -138,7 +138,7 @@ static void answers_for_itself_only(void **state)
 #define NA(flags, dst, mac) frame_nd(f, 136, flags, &peer_ip6, dst, &peer_ip6, mac)
 
 /* Violates each validation rule of RFC 4861 sections 7.1.1 and 7.1.2. */
-static void what_is_to_be_ignored(void **state)
+static void invalid_messages_are_ignored(void **state)
 {
 	union rp_ip group = net_solicited_node(&our_ip6);
 	uint8_t router[16] = {134};
@@ -179,7 +179,7 @@ static void what_is_to_be_ignored(void **state)
 	bench_end(&b);
 }
 
-static void packets_wait_for_the_answer(void **state)
+static void packets_wait_for_resolution(void **state)
 {
 	union rp_ip group = net_solicited_node(&peer_ip6);
 	struct rp_list user;
@@ -209,7 +209,7 @@ static void packets_wait_for_the_answer(void **state)
 }
 
 /* Checks the state transitions of RFC 4861 appendix C. */
-static void an_answer_counts_by_its_flags(void **state)
+static void advertisement_flags_are_honoured(void **state)
 {
 	static const struct {
 		const char *from;
@@ -247,7 +247,7 @@ static void an_answer_counts_by_its_flags(void **state)
 	}
 }
 
-static void it_is_asked_again(void **state)
+static void stale_entries_are_probed(void **state)
 {
 	struct rp_list user;
 	struct rp_neigh *n;
@@ -311,7 +311,7 @@ static const char *our_state(struct bench *b)
 	return address_state;
 }
 
-static void an_address_is_used_when_nobody_has_it(void **state)
+static void a_unique_address_is_used(void **state)
 {
 	union rp_ip group = net_solicited_node(&our_ip6);
 	struct bench b;
@@ -336,7 +336,7 @@ static void an_address_is_used_when_nobody_has_it(void **state)
 	bench_end(&b);
 }
 
-static void an_address_that_is_taken_is_not_used(void **state)
+static void a_duplicate_address_is_not_used(void **state)
 {
 	union rp_ip group = net_solicited_node(&our_ip6);
 
@@ -405,7 +405,7 @@ static unsigned reports(struct bench *b, uint8_t type)
 	return n;
 }
 
-static void switches_are_told_of_groups(void **state)
+static void multicast_groups_are_reported(void **state)
 {
 	const union rp_ip querier = ip6_of("fe80::77");
 	uint8_t query[28] = {130, [4] = 3, [5] = 0xe8};
@@ -441,15 +441,15 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(announces_each_address_twice),
-		cmocka_unit_test(answers_for_itself_only),
-		cmocka_unit_test(what_is_to_be_ignored),
-		cmocka_unit_test(packets_wait_for_the_answer),
-		cmocka_unit_test(an_answer_counts_by_its_flags),
-		cmocka_unit_test(it_is_asked_again),
-		cmocka_unit_test(an_address_is_used_when_nobody_has_it),
-		cmocka_unit_test(an_address_that_is_taken_is_not_used),
+		cmocka_unit_test(responds_only_for_own_addresses),
+		cmocka_unit_test(invalid_messages_are_ignored),
+		cmocka_unit_test(packets_wait_for_resolution),
+		cmocka_unit_test(advertisement_flags_are_honoured),
+		cmocka_unit_test(stale_entries_are_probed),
+		cmocka_unit_test(a_unique_address_is_used),
+		cmocka_unit_test(a_duplicate_address_is_not_used),
 		cmocka_unit_test(a_claim_of_our_address_is_counted),
-		cmocka_unit_test(switches_are_told_of_groups),
+		cmocka_unit_test(multicast_groups_are_reported),
 	};
 
 	return bench_eal() < 0 ? 1 : cmocka_run_group_tests(tests, NULL, NULL);

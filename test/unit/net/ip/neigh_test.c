@@ -92,7 +92,7 @@ static void announces_itself_twice(void **state)
 	bench_end(&b);
 }
 
-static void answers_for_itself_only(void **state)
+static void responds_only_for_own_addresses(void **state)
 {
 	static const uint8_t zero[4], other[4] = {10, 0, 0, 3};
 	struct bench b;
@@ -123,7 +123,7 @@ static void answers_for_itself_only(void **state)
 	bench_end(&b);
 }
 
-static void packets_wait_for_the_answer(void **state)
+static void packets_wait_for_resolution(void **state)
 {
 	struct rp_list user;
 	struct rp_neigh *n;
@@ -150,7 +150,7 @@ static void packets_wait_for_the_answer(void **state)
 	bench_end(&b);
 }
 
-static void failure_is_told(void **state)
+static void resolution_failure_is_reported(void **state)
 {
 	struct rp_list user[2];
 	struct rp_neigh *n;
@@ -180,7 +180,7 @@ static void failure_is_told(void **state)
 	bench_end(&b);
 }
 
-static void used_entries_are_asked_again(void **state)
+static void used_entries_are_refreshed(void **state)
 {
 	struct rp_list user;
 	struct rp_neigh *n;
@@ -343,10 +343,10 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(announces_itself_twice),
-		cmocka_unit_test(answers_for_itself_only),
-		cmocka_unit_test(packets_wait_for_the_answer),
-		cmocka_unit_test(failure_is_told),
-		cmocka_unit_test(used_entries_are_asked_again),
+		cmocka_unit_test(responds_only_for_own_addresses),
+		cmocka_unit_test(packets_wait_for_resolution),
+		cmocka_unit_test(resolution_failure_is_reported),
+		cmocka_unit_test(used_entries_are_refreshed),
 		cmocka_unit_test(traffic_follows_the_address),
 		cmocka_unit_test(routes),
 		cmocka_unit_test(the_table_is_bounded),

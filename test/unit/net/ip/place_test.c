@@ -101,7 +101,7 @@ static void like_dpdk(void **state)
 	}
 }
 
-static void tables_that_cannot_be(void **state)
+static void invalid_tables_are_rejected(void **state)
 {
 	static struct rp_place p;
 	uint8_t table[RP_PLACE_TABLE_MAX] = {0};
@@ -279,7 +279,7 @@ static void the_default_key(void **state)
 }
 
 /* A search continues where the previous search stopped. */
-static void searches_go_on(void **state)
+static void port_search_resumes(void **state)
 {
 	struct rp_place *near = place_of(rp_place_key_default, 128, 4);
 	const union rp_ip local = RP_IP4(10, 0, 0, 1), remote = RP_IP4(10, 0, 0, 2);
@@ -311,7 +311,7 @@ static void searches_go_on(void **state)
 }
 
 /* Prints the cost of a step and of a search. The times are not asserted. */
-static void what_it_costs(void **state)
+static void port_search_cost(void **state)
 {
 	struct rp_place *near = place_of(rp_place_key_default, 128, 8);
 	const union rp_ip local = RP_IP4(10, 0, 0, 1), remote = RP_IP4(10, 0, 0, 2);
@@ -357,12 +357,12 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(published_hashes),
 		cmocka_unit_test(like_dpdk),
-		cmocka_unit_test(tables_that_cannot_be),
+		cmocka_unit_test(invalid_tables_are_rejected),
 		cmocka_unit_test(every_port_that_fits_once),
 		cmocka_unit_test(every_pair_of_shards),
 		cmocka_unit_test(the_default_key),
-		cmocka_unit_test(searches_go_on),
-		cmocka_unit_test(what_it_costs),
+		cmocka_unit_test(port_search_resumes),
+		cmocka_unit_test(port_search_cost),
 	};
 
 	if (getenv("RP_SEED"))

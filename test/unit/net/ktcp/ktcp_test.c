@@ -21,9 +21,12 @@
 
 #include "../../../eal.h"
 
-/* Two transports over loopback, turned in one loop with bounds in turns and in time. */
+/*
+ * Tests the kernel TCP transport with a client and a server on loopback. One loop polls both, and
+ * every wait is bounded in iterations and in time.
+ */
 
-#define TURNS_MAX 2000000
+#define ITERATIONS_MAX 2000000
 
 struct side {
 	struct rp_conn *conn;
@@ -129,18 +132,18 @@ static struct rp_ktcp_config config(void)
 	};
 }
 
-static void turn(void)
+static void poll_both(void)
 {
 	rp_ktcp_poll(client, clock_ns());
 	rp_ktcp_poll(server, clock_ns());
 }
 
-#define RUN_UNTIL(cond)                                                                     \
-	do {                                                                                \
-		uint64_t end_ = clock_ns() + 20 * RP_NS_PER_S;                              \
-		for (uint64_t i_ = 0; i_ < TURNS_MAX && !(cond) && clock_ns() < end_; i_++) \
-			turn();                                                             \
-		assert_true(cond);                                                          \
+#define RUN_UNTIL(cond)                                                                          \
+	do {                                                                                     \
+		uint64_t end_ = clock_ns() + 20 * RP_NS_PER_S;                                   \
+		for (uint64_t i_ = 0; i_ < ITERATIONS_MAX && !(cond) && clock_ns() < end_; i_++) \
+			poll_both();                                                             \
+		assert_true(cond);                                                               \
 	} while (0)
 
 static void start(void)
@@ -192,7 +195,7 @@ static struct rte_mbuf *chain_of(uint64_t from, uint32_t n)
 	return rp_mbuf_from(pool, bytes, n);
 }
 
-/* Sends [*sent, total) as far as it goes. */
+/* Sends the stream bytes [*sent, total) until the transport refuses a chain. */
 static void push(struct side *s, uint64_t *sent, uint64_t total, struct rp_rand *r)
 {
 	while (*sent < total) {
@@ -211,7 +214,7 @@ static void push(struct side *s, uint64_t *sent, uint64_t total, struct rp_rand 
 	}
 }
 
-static void bytes_both_ways(void **state)
+static void bytes_in_both_directions(void **state)
 {
 	const uint64_t total = 30 << 20;
 	uint64_t c_sent = 0, s_sent = 0;
@@ -219,11 +222,11 @@ static void bytes_both_ways(void **state)
 
 	start();
 	dial();
-	for (int i = 0; i < TURNS_MAX && (c_side.received < total || s_side.received < total);
+	for (int i = 0; i < ITERATIONS_MAX && (c_side.received < total || s_side.received < total);
 		i++) {
 		push(&c_side, &c_sent, total, &r);
 		push(&s_side, &s_sent, total, &r);
-		turn();
+		poll_both();
 	}
 	assert_int_equal(c_side.received, total);
 	assert_int_equal(s_side.received, total);
@@ -233,13 +236,13 @@ static void bytes_both_ways(void **state)
 	assert_true(rp_ktcp_counters(server)->received_bytes == total);
 	assert_int_equal(rp_ktcp_counters(client)->dials, 1);
 	assert_int_equal(rp_ktcp_counters(server)->accepts, 1);
-	/* A call moves many bytes, and not all that there are. */
+	/* Each system call moves many bytes, but one call does not move the whole stream. */
 	assert_in_range(rp_ktcp_counters(client)->writes, 2, total / 1000);
 	assert_in_range(rp_ktcp_counters(server)->reads, 2, total / 1000);
 	finish();
 }
 
-static void both_see_the_same_ends(void **state)
+static void both_sides_report_the_same_endpoints(void **state)
 {
 	struct rp_endpoint local[2], peer[2];
 
@@ -255,7 +258,7 @@ static void both_see_the_same_ends(void **state)
 	finish();
 }
 
-static void an_unread_side_stops_the_other(void **state)
+static void a_slow_reader_blocks_the_sender(void **state)
 {
 	uint64_t sent = 0, before;
 	struct rp_rand r = {8};
@@ -265,7 +268,7 @@ static void an_unread_side_stops_the_other(void **state)
 	s_side.consume = false;
 	for (int i = 0; i < 3000; i++) {
 		push(&c_side, &sent, 64 << 20, &r);
-		turn();
+		poll_both();
 	}
 	assert_true(s_side.unconsumed <= 256 << 10);
 	assert_true(sent < 32 << 20);
@@ -290,13 +293,13 @@ static void close_sends_the_rest(void **state)
 	while (sent < 8 << 20) {
 		push(&c_side, &sent, 8 << 20, &r);
 		if (sent < 8 << 20)
-			turn();
+			poll_both();
 	}
 	c_side.conn->transport->ops->close(c_side.conn, clock_ns());
 	RUN_UNTIL(s_side.fin);
 	assert_int_equal(s_side.received, 8 << 20);
 	assert_false(s_side.closed || c_side.closed);
-	/* The other half still works until it is closed, too. */
+	/* The other direction works until the server closes too. */
 	sent = 0;
 	push(&s_side, &sent, 1000, &r);
 	RUN_UNTIL(c_side.received == 1000);
@@ -321,7 +324,7 @@ static void abort_resets(void **state)
 	assert_int_equal(s_side.why, RP_CLOSE_RESET);
 	assert_false(c_side.closed);
 	assert_int_equal(rp_ktcp_connections(client), 0);
-	/* A place that is used again does not get the events of its earlier life. */
+	/* A reused connection slot receives no events of its previous connection. */
 	s_side = c_side = (struct side){.consume = true};
 	dial();
 	m = chain_of(0, 10);
@@ -340,7 +343,7 @@ static void refusals(void **state)
 	socklen_t length = sizeof(a);
 
 	start();
-	/* A port that nobody listens on: bound by us, and not listening. */
+	/* Dials a port that is bound but not listening. */
 	fd = socket(AF_INET, SOCK_STREAM, 0);
 	assert_int_equal(bind(fd, (struct sockaddr *)&a, sizeof(a)), 0);
 	assert_int_equal(getsockname(fd, (struct sockaddr *)&a, &length), 0);
@@ -355,11 +358,11 @@ static void refusals(void **state)
 	}
 	assert_false(c_side.open);
 	close(fd);
-	/* The same port twice, here and in another object. */
+	/* A second transport cannot listen on the same port. */
 	assert_int_equal(rp_ktcp_transport(client)->ops->listen(rp_ktcp_transport(client),
 				 rp_ktcp_port(server, 0), &options, accept_one, NULL),
 		-EADDRINUSE);
-	/* An accept() that says no. */
+	/* The accept callback refuses the connection. */
 	c_side = (struct side){.consume = true};
 	s_side.conn = (struct rp_conn *)&i;
 	to = server_endpoint();
@@ -368,7 +371,7 @@ static void refusals(void **state)
 	RUN_UNTIL(c_side.closed);
 	assert_int_equal(c_side.why, RP_CLOSE_RESET);
 	assert_int_equal(rp_ktcp_counters(server)->accepts_refused, 1);
-	/* More than connections_max. */
+	/* Dials more than connections_max connections. */
 	for (i = 0; i < 100; i++) {
 		static struct side many[100];
 
@@ -382,7 +385,7 @@ static void refusals(void **state)
 	finish();
 }
 
-static void an_empty_pool_is_waited_out(void **state)
+static void reading_resumes_after_an_empty_pool(void **state)
 {
 	static struct rte_mbuf *all[16384];
 	struct rte_mbuf *m;
@@ -395,7 +398,7 @@ static void an_empty_pool_is_waited_out(void **state)
 	while ((all[n] = rte_pktmbuf_alloc(pool)) != NULL)
 		n++;
 	for (int i = 0; i < 100; i++)
-		turn();
+		poll_both();
 	assert_int_equal(s_side.received, 0);
 	assert_true(rp_ktcp_counters(server)->no_buffers > 0);
 	while (n > 0)
@@ -404,7 +407,7 @@ static void an_empty_pool_is_waited_out(void **state)
 	finish();
 }
 
-static void the_descriptor_wakes(void **state)
+static void the_descriptor_signals_input(void **state)
 {
 	struct rte_mbuf *m;
 	struct pollfd p;
@@ -412,20 +415,20 @@ static void the_descriptor_wakes(void **state)
 	start();
 	dial();
 	for (int i = 0; i < 10; i++)
-		turn();
+		poll_both();
 	p = (struct pollfd){.fd = rp_ktcp_fd(server), .events = POLLIN};
 	assert_int_equal(poll(&p, 1, 0), 0);
 	assert_false(rp_ktcp_pending(server));
 	m = chain_of(0, 10);
 	assert_int_equal(c_side.conn->transport->ops->send(c_side.conn, m, clock_ns()), 0);
 	assert_int_equal(poll(&p, 1, 30000), 1);
-	turn();
+	poll_both();
 	assert_int_equal(s_side.received, 10);
 	assert_int_equal(poll(&p, 1, 0), 0);
 	finish();
 }
 
-/* Links over it: two nodes, frames both ways, and a listener that meets random bytes. */
+/* A node for the tests that run links over the kernel transport. */
 struct node {
 	struct rp_links *links;
 	struct rp_rand rand;
@@ -466,7 +469,7 @@ static void node_frames(
 		node_frame(ctx, frames[i]);
 }
 
-static void node_room(void *ctx, uint64_t peer, uint64_t now)
+static void node_space(void *ctx, uint64_t peer, uint64_t now)
 {
 }
 
@@ -475,7 +478,7 @@ static const struct rp_links_ops node_ops = {
 	.on_up = node_up,
 	.on_down = node_down,
 	.on_frames = node_frames,
-	.on_room = node_room,
+	.on_room = node_space,
 };
 
 static struct rp_links_config node_config(uint64_t id)
@@ -504,9 +507,9 @@ static void node_start(struct node *n, struct rp_ktcp *k, const struct rp_links_
 	assert_int_equal(rp_links_listen(n->links, rp_ktcp_transport(k), 0), 0);
 }
 
-static void nodes_turn(struct node *a, struct node *b)
+static void nodes_poll(struct node *a, struct node *b)
 {
-	turn();
+	poll_both();
 	rp_links_poll(a->links, clock_ns());
 	rp_links_poll(b->links, clock_ns());
 	rp_links_flush(a->links, clock_ns());
@@ -548,7 +551,10 @@ static void nodes_start(struct node *a, struct node *b, struct rp_links_config a
 		rp_links_add_peer(b->links, 1, rp_ktcp_transport(server), NULL, clock_ns()), 0);
 }
 
-/* The reason is there before the socket closes; who has not proved the secret gets none. */
+/*
+ * The reason for a refusal arrives before the socket closes. A peer that has not proved the secret
+ * receives no reason.
+ */
 static void refusals_over_sockets(void **state)
 {
 	static const enum rp_link_refusal cases[] = {RP_LINK_REFUSAL_K, RP_LINK_REFUSAL_CLUSTER,
@@ -566,14 +572,17 @@ static void refusals_over_sockets(void **state)
 			c.cluster_uuid[0] = 1;
 		if (cases[i] == RP_LINK_REFUSAL_MAC)
 			c.secret = "fedcba9876543210fedcba9876543210";
-		/* It trusts whoever answers, and is not trusted. */
+		/*
+		 * Without a secret, the dialer accepts any acceptor, but the acceptor refuses the
+		 * dialer.
+		 */
 		if (cases[i] == RP_LINK_REFUSAL_GONE)
 			c.secret = NULL;
 		nodes_start(&a, &b, c, node_config(2));
 		dialer = rp_links_counters(a.links);
 		acceptor = rp_links_counters(b.links);
 		while (dialer->refused_out[cases[i]] == 0 && clock_ns() < end)
-			nodes_turn(&a, &b);
+			nodes_poll(&a, &b);
 		assert_true(dialer->refused_out[cases[i]] > 0);
 		if (cases[i] == RP_LINK_REFUSAL_GONE)
 			assert_true(acceptor->refused[RP_LINK_REFUSAL_MAC] > 0);
@@ -599,19 +608,19 @@ static void links_over_sockets(void **state)
 	nodes_start(&a, &b, node_config(1), node_config(2));
 	to = server_endpoint();
 	while ((!a.bundle || !b.bundle) && clock_ns() < end)
-		nodes_turn(&a, &b);
+		nodes_poll(&a, &b);
 	assert_true(a.bundle && b.bundle);
 	address.sin_port = htons(to.port);
 	while ((a.frames < 20000 || b.frames < 20000) && clock_ns() < end) {
 		send_frames(&a, 2, &a_sent, 20000);
 		send_frames(&b, 1, &b_sent, 20000);
-		nodes_turn(&a, &b);
+		nodes_poll(&a, &b);
 		if (noise < 20 && b.frames > (uint32_t)noise * 500) {
 			fd = socket(AF_INET, SOCK_STREAM, 0);
 			assert_int_equal(
 				connect(fd, (struct sockaddr *)&address, sizeof(address)), 0);
 			assert_int_equal(write(fd, "GET / HTTP/1.1\r\nHost: x\r\n\r\n", 27), 27);
-			nodes_turn(&a, &b);
+			nodes_poll(&a, &b);
 			close(fd);
 			noise++;
 		}
@@ -622,7 +631,7 @@ static void links_over_sockets(void **state)
 	assert_int_equal(noise, 20);
 	rp_links_stop(a.links, clock_ns());
 	while (rp_ktcp_connections(client) + rp_ktcp_connections(server) > 0 && clock_ns() < end)
-		nodes_turn(&a, &b);
+		nodes_poll(&a, &b);
 	assert_int_equal(rp_links_counters(b.links)->downs[RP_LINK_DOWN_CLOSED], 1);
 	rp_links_destroy(a.links);
 	rp_links_destroy(b.links);
@@ -632,14 +641,14 @@ static void links_over_sockets(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(bytes_both_ways),
-		cmocka_unit_test(both_see_the_same_ends),
-		cmocka_unit_test(an_unread_side_stops_the_other),
+		cmocka_unit_test(bytes_in_both_directions),
+		cmocka_unit_test(both_sides_report_the_same_endpoints),
+		cmocka_unit_test(a_slow_reader_blocks_the_sender),
 		cmocka_unit_test(close_sends_the_rest),
 		cmocka_unit_test(abort_resets),
 		cmocka_unit_test(refusals),
-		cmocka_unit_test(an_empty_pool_is_waited_out),
-		cmocka_unit_test(the_descriptor_wakes),
+		cmocka_unit_test(reading_resumes_after_an_empty_pool),
+		cmocka_unit_test(the_descriptor_signals_input),
 		cmocka_unit_test(links_over_sockets),
 		cmocka_unit_test(refusals_over_sockets),
 	};

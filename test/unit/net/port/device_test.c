@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the parsing of device strings and the locking of a virtual device's Unix socket. */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -67,7 +70,7 @@ static void parses_device_strings(void **state)
 	assert_int_equal(port_device_parse(NULL, &(struct port_device){0}, NULL, 0), -EINVAL);
 }
 
-static void refuses_too_much(void **state)
+static void rejects_oversized_device_strings(void **state)
 {
 	char text[4096] = "net_ring0";
 	struct port_device d;
@@ -123,13 +126,13 @@ static void claims_a_socket(void **state)
 	snprintf(path, sizeof(path), "%s/s", folder);
 	snprintf(lock, sizeof(lock), "%s.lock", path);
 
-	/* A socket whose process was killed is removed. */
+	/* The socket of a killed process is removed. */
 	close(listen_at(path));
 	assert_int_equal(access(path, F_OK), 0);
 	assert_int_equal(port_socket_claim(&s, path, error, sizeof(error)), 0);
 	assert_int_equal(access(path, F_OK), -1);
 
-	/* A live holder is respected, and named. */
+	/* The socket of a live process stays, and the error names that process. */
 	fd = listen_at(path);
 	assert_int_equal(port_socket_claim(&second, path, error, sizeof(error)), -EADDRINUSE);
 	snprintf(lock, sizeof(lock), "%d", (int)getpid());
@@ -142,7 +145,7 @@ static void claims_a_socket(void **state)
 	snprintf(lock, sizeof(lock), "%s.lock", path);
 	assert_int_equal(access(lock, F_OK), -1);
 
-	/* What is no socket is not removed. */
+	/* A file that is not a socket stays. */
 	fclose(fopen(path, "w"));
 	assert_int_equal(port_socket_claim(&s, path, error, sizeof(error)), -EADDRINUSE);
 	assert_int_equal(access(path, F_OK), 0);
@@ -155,8 +158,8 @@ static void claims_a_socket(void **state)
 	rmdir(folder);
 }
 
-/* A lock goes with its process, whatever ended it. */
-static void a_dead_holder_lets_go(void **state)
+/* The lock is released when its process exits without cleaning up. */
+static void a_dead_process_releases_the_lock(void **state)
 {
 	char folder[] = "/tmp/port-test-XXXXXX", path[64], error[RP_PORT_ERROR_SIZE] = "";
 	struct port_socket s = {0};
@@ -183,10 +186,10 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(parses_device_strings),
-		cmocka_unit_test(refuses_too_much),
+		cmocka_unit_test(rejects_oversized_device_strings),
 		cmocka_unit_test(sets_and_formats),
 		cmocka_unit_test(claims_a_socket),
-		cmocka_unit_test(a_dead_holder_lets_go),
+		cmocka_unit_test(a_dead_process_releases_the_lock),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the driver files of drivers-config/ against their schema, and tests how a port parses and
+ * selects a driver file.
+ */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -14,7 +20,7 @@
 #include <net/port/port.h>
 #include <net/port/port_priv.h>
 
-/** One document of YAML, in memory. */
+/** A parsed YAML document. */
 struct tree {
 	yaml_document_t doc;
 	const yaml_node_t *root;
@@ -114,7 +120,7 @@ static const char *check_scalar(
 	return words ? value : NULL;
 }
 
-/* What of the file breaks the rule; NULL when nothing does. */
+/* Returns the key or value that violates `rule`, or NULL if the node is valid. */
 static const char *check(
 	struct tree *schema, const yaml_node_t *rule, struct tree *file, const yaml_node_t *n)
 {
@@ -175,7 +181,7 @@ static void files_follow_the_schema(void **state)
 			fail_msg("%s: %s", t->name, wrong);
 	}
 	assert_true(count >= 21);
-	/* The check itself can fail. */
+	/* The validator detects invalid files. */
 	assert_string_equal(check_text(&schema, "driver: x\ndescription: x\nrings: {rx: 1}\n"
 						"wire: {}\noffloads: {}\nredial: {}\n"),
 		"tx");
@@ -188,7 +194,7 @@ static void files_follow_the_schema(void **state)
 	yaml_document_delete(&schema.doc);
 }
 
-/* Each key of the schema is one that the reader knows, and the other way round for bounds. */
+/* The parser accepts every key of the schema, with values at the schema's bounds. */
 static void reader_and_schema_agree(void **state)
 {
 	static const char whole[] =
@@ -227,7 +233,7 @@ static void reader_and_schema_agree(void **state)
 	assert_int_equal(d.frame_segments_max, 8);
 	assert_int_equal(d.tso_segments_max, 255);
 	assert_int_equal(d.tso_window_segments_max, 7);
-	/* `whole` names every key there is, two levels deep. */
+	/* Checks that `whole` contains every key of the schema's first two levels. */
 	load_text(&file, whole, strlen(whole));
 	properties = child(&schema, schema.root, "properties");
 	for (const yaml_node_pair_t *p = properties->data.mapping.pairs.start;
@@ -251,7 +257,7 @@ static void reader_and_schema_agree(void **state)
 	yaml_document_delete(&schema.doc);
 }
 
-static void errors_name_the_place(void **state)
+static void errors_name_line_and_column(void **state)
 {
 	static const struct {
 		const char *text, *error;
@@ -337,7 +343,7 @@ static void matches_driver_names(void **state)
 		assert_string_equal(d.name, cases[i][1]);
 		assert_int_equal(d.bifurcated, strcmp(d.name, "net_mlx5") == 0);
 		assert_int_equal(d.park_interrupts, strcmp(d.name, "net_memif") == 0);
-		/* The memory plan uses the generic rings, because it precedes the probe. */
+		/* The memory plan precedes the probe, so the plan uses the generic ring sizes. */
 		if (d.pci)
 			assert_true(
 				d.rings_rx <= generic.rings_rx && d.rings_tx <= generic.rings_tx);
@@ -380,7 +386,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(files_follow_the_schema),
 		cmocka_unit_test(reader_and_schema_agree),
-		cmocka_unit_test(errors_name_the_place),
+		cmocka_unit_test(errors_name_line_and_column),
 		cmocka_unit_test(chooses_the_file),
 		cmocka_unit_test(matches_driver_names),
 		cmocka_unit_test(checks_a_configuration),

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Offloads: what software makes of a super-segment, RSS programmed and read back, devices that lie.
+/*
+ * Tests the offloads of a port: software segmentation (GSO), RSS programming, and the detection of
+ * a device that reports wrong checksums as good.
  */
 #include <errno.h>
 #include <setjmp.h>
@@ -30,10 +32,10 @@ static const uint8_t key[RP_PORT_RSS_KEY_BYTES] = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10
 	15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37,
 	38, 39, 40};
 
-/* A super-segment as the stack makes it, in bytes. */
+/* The parameters and the bytes of a TSO frame as the stack builds it. */
 struct super {
 	bool six, tagged;
-	unsigned options, size, payload, piece; /* piece: bytes of an mbuf of the chain */
+	unsigned options, size, payload, piece; /* `piece` is the size of each payload mbuf */
 	uint8_t flags;
 	uint8_t bytes[70000];
 	unsigned l2, l3, l4, length;
@@ -51,7 +53,7 @@ static void put32(uint8_t *p, uint32_t v)
 	put16(p + 2, v & 0xffff);
 }
 
-#define SEQ 0xfffff000u /* wraps within the segment */
+#define SEQ 0xfffff000u /* wraps within the TSO frame */
 
 static void super_fill(struct super *s)
 {
@@ -124,7 +126,9 @@ static uint32_t slow_sum(const uint8_t *p, unsigned n, uint32_t sum)
 	return sum;
 }
 
-/* What a device with TSO sends as its segment `i`, by the book; `left`: TCP checksums left to it.
+/*
+ * Writes segment `i` as a NIC with TSO would send it, and returns its length. With `left`, the TCP
+ * checksum field holds only the pseudo-header sum for checksum offload.
  */
 static unsigned expected(const struct super *s, unsigned i, bool left, uint8_t *out)
 {
@@ -137,9 +141,9 @@ static unsigned expected(const struct super *s, unsigned i, bool left, uint8_t *
 	memcpy(out + headers, s->bytes + headers + offset, n);
 	put32(tcp + 4, SEQ + offset);
 	if (offset + n < s->payload)
-		tcp[13] &= 0xf6; /* FIN and PSH are of the last one */
+		tcp[13] &= 0xf6; /* only the last segment has FIN and PSH */
 	if (i > 0)
-		tcp[13] &= 0x7f; /* CWR is of the first one */
+		tcp[13] &= 0x7f; /* only the first segment has CWR */
 	if (s->six) {
 		put16(ip + 4, l4_length);
 		sum = slow_sum(ip + 8, 32, l4_length + 6);
@@ -152,7 +156,7 @@ static unsigned expected(const struct super *s, unsigned i, bool left, uint8_t *
 	return headers + n;
 }
 
-static void check_cut(const struct super *s, bool chains, bool left)
+static void check_gso(const struct super *s, bool chains, bool left)
 {
 	struct rte_mbuf *out[PORT_GSO_SEGMENTS_MAX];
 	unsigned want = (s->payload + s->size - 1) / s->size;
@@ -179,8 +183,8 @@ static void check_cut(const struct super *s, bool chains, bool left)
 	assert_true(rte_mempool_full(source) && rte_mempool_full(cuts));
 }
 
-/* Class 27: each length of options, and payloads around the borders of segments. */
-static void cut_to_the_bytes_of_a_device(void **state)
+/* Fault class 27: covers every option length, and payload sizes around the segment boundaries. */
+static void gso_matches_hardware_tso(void **state)
 {
 	static struct super s;
 	static const unsigned payloads[] = {1448, 1449, 2895, 2896, 2897, 20000, 65000};
@@ -196,13 +200,13 @@ static void cut_to_the_bytes_of_a_device(void **state)
 				s.piece = p % 3 == 0 ? 1448 : p % 3 == 1 ? 700 : 1999;
 				s.flags = 0xd9; /* CWR, ECE, ACK, PSH, FIN */
 				super_fill(&s);
-				check_cut(&s, true, options & 4);
-				check_cut(&s, false, !(options & 4));
+				check_gso(&s, true, options & 4);
+				check_gso(&s, false, !(options & 4));
 			}
 }
 
-/* DPDK's own library cuts IPv4: the same bytes, but for the identification that it counts up. */
-static void cut_as_dpdk_does(void **state)
+/* Compares the segments with those of DPDK's GSO library, which supports only IPv4. */
+static void gso_matches_dpdk(void **state)
 {
 	struct rte_gso_ctx ctx = {.direct_pool = cuts,
 		.indirect_pool = cuts,
@@ -228,7 +232,7 @@ static void cut_as_dpdk_does(void **state)
 		assert_int_equal(theirs[i]->pkt_len, length);
 		rp_mbuf_copy_out(ours[i], 0, a, sizeof(a));
 		rp_mbuf_copy_out(theirs[i], 0, b, sizeof(b));
-		/* Checksums are not made by the library. */
+		/* The library does not compute checksums. */
 		memset(a + 24, 0, 2);
 		memset(b + 24, 0, 2);
 		memset(a + 50, 0, 2);
@@ -240,8 +244,8 @@ static void cut_as_dpdk_does(void **state)
 	assert_true(rte_mempool_full(source) && rte_mempool_full(cuts));
 }
 
-/* Each allocation fails in turn: nothing comes out, and nothing is kept. */
-static void cut_without_buffers(void **state)
+/* Makes each allocation fail in turn. GSO must then return no segment and leak no mbuf. */
+static void gso_without_mbufs(void **state)
 {
 	static struct super s = {.size = 1448, .payload = 20000, .piece = 900, .flags = 0x10};
 	struct rte_mbuf *out[PORT_GSO_SEGMENTS_MAX], *hog[4096];
@@ -265,8 +269,8 @@ static void cut_without_buffers(void **state)
 	rte_pktmbuf_free_bulk(hog, all);
 }
 
-/* Lengths that cannot be are dropped. */
-static void nonsense_is_not_cut(void **state)
+/* GSO drops a frame with impossible lengths. */
+static void gso_drops_invalid_frames(void **state)
 {
 	static struct super s = {.size = 1448, .payload = 3000, .piece = 1448, .flags = 0x10};
 	struct rte_mbuf *out[PORT_GSO_SEGMENTS_MAX], *m;
@@ -276,7 +280,7 @@ static void nonsense_is_not_cut(void **state)
 	m->tso_segsz = 0;
 	assert_int_equal(port_gso(cuts, m, true, 0, out), 0);
 	m = super_mbuf(&s);
-	m->tso_segsz = 20; /* more segments than there may be */
+	m->tso_segsz = 20; /* needs more than PORT_GSO_SEGMENTS_MAX segments */
 	assert_int_equal(port_gso(cuts, m, true, 0, out), 0);
 	m = super_mbuf(&s);
 	m->l3_len = 300;
@@ -289,8 +293,8 @@ static uint64_t count(const _Atomic uint64_t *c)
 	return atomic_load(c);
 }
 
-/* Between two ports: cut by the port where the device does not, and that is counted. */
-static void a_port_cuts_by_itself(void **state)
+/* A port segments in software if its device has no TSO, and counts that. */
+static void a_port_falls_back_to_gso(void **state)
 {
 	struct rp_port_config c = {.queues = 1, .rx_mbufs_extra = 256, .tso = RP_PORT_CHOICE_ON};
 	static struct super s = {
@@ -329,7 +333,7 @@ static void a_port_cuts_by_itself(void **state)
 	assert_true(rte_mempool_full(source));
 }
 
-/* net_null keeps what it is told of RSS, and has four queues to spread to. */
+/* net_null stores its RSS configuration and supports four queues. */
 static void rss_is_programmed_and_read_back(void **state)
 {
 	for (unsigned spread = 0; spread <= 6; spread += 6) {
@@ -364,7 +368,7 @@ static void rss_is_programmed_and_read_back(void **state)
 	}
 }
 
-/* A device with one queue, and two wanted: it gets one. */
+/* A port that requests two queues from a single-queue device gets one. */
 static void fewer_queues_than_wanted(void **state)
 {
 	struct rp_port_config c = {.queues = 2, .rx_mbufs_extra = 64};
@@ -374,7 +378,9 @@ static void fewer_queues_than_wanted(void **state)
 	struct rp_port *p;
 	int fd = mkstemp(name);
 
-	/* An empty capture, and the driver file of NICs, which asks for more than the device has.
+	/*
+	 * Uses an empty capture file and the generic driver file, which requests more features than
+	 * the pcap device has.
 	 */
 	assert_int_equal(
 		write(fd, "\xd4\xc3\xb2\xa1\2\0\4\0\0\0\0\0\0\0\0\0\xff\xff\0\0\1\0\0\0", 24), 24);
@@ -399,7 +405,7 @@ static void fewer_queues_than_wanted(void **state)
 	rp_port_destroy(p);
 }
 
-static void rss_that_cannot_be(void **state)
+static void unsupported_rss(void **state)
 {
 	struct rp_port_config c = {.queues = 2, .rx_mbufs_extra = 64, .rss_key = key};
 	char error[RP_PORT_ERROR_SIZE] = "";
@@ -415,7 +421,7 @@ static void rss_that_cannot_be(void **state)
 	c.rss = RP_PORT_CHOICE_ON;
 	assert_int_equal(rp_port_create_pair(&c, ports, error, sizeof(error)), -ENOTSUP);
 	assert_non_null(strstr(error, "does not support RSS for TCP"));
-	/* Off is never asked for. */
+	/* With RSS off, the port does not request RSS. */
 	c.rss = RP_PORT_CHOICE_OFF;
 	assert_int_equal(rp_port_create_pair(&c, ports, error, sizeof(error)), 0);
 	assert_int_equal(count(&rp_port_counters(ports[0])->refused_rss), 0);
@@ -423,8 +429,8 @@ static void rss_that_cannot_be(void **state)
 	rp_port_destroy(ports[1]);
 }
 
-/* A device that calls a wrong checksum sound is not believed any more. */
-static void a_device_that_lies(void **state)
+/* After a device reports a wrong checksum as good, the port ignores the device's checksum flags. */
+static void wrong_checksum_flags_are_detected(void **state)
 {
 	static struct super s = {.size = 1448, .payload = 900, .piece = 900, .flags = 0x10};
 	struct rp_port port = {.nic.device.name = "net_liar0"};
@@ -453,7 +459,7 @@ static void a_device_that_lies(void **state)
 		assert_int_equal(count(&q.counters.rx_checksum_offload_errors), 1);
 		assert_true(burst[0]->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_GOOD);
 		assert_false(burst[1]->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_MASK);
-		/* What never left the host has no sum to be checked. */
+		/* A frame from the same host has no checksum to verify. */
 		burst[1]->ol_flags |= RTE_MBUF_F_RX_L4_CKSUM_NONE;
 		port_check_rx(&q, burst, 2);
 		assert_false(burst[0]->ol_flags & RTE_MBUF_F_RX_L4_CKSUM_MASK);
@@ -495,15 +501,15 @@ static int tear_down(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(cut_to_the_bytes_of_a_device),
-		cmocka_unit_test(cut_as_dpdk_does),
-		cmocka_unit_test(cut_without_buffers),
-		cmocka_unit_test(nonsense_is_not_cut),
-		cmocka_unit_test(a_port_cuts_by_itself),
+		cmocka_unit_test(gso_matches_hardware_tso),
+		cmocka_unit_test(gso_matches_dpdk),
+		cmocka_unit_test(gso_without_mbufs),
+		cmocka_unit_test(gso_drops_invalid_frames),
+		cmocka_unit_test(a_port_falls_back_to_gso),
 		cmocka_unit_test(rss_is_programmed_and_read_back),
-		cmocka_unit_test(rss_that_cannot_be),
+		cmocka_unit_test(unsupported_rss),
 		cmocka_unit_test(fewer_queues_than_wanted),
-		cmocka_unit_test(a_device_that_lies),
+		cmocka_unit_test(wrong_checksum_flags_are_detected),
 	};
 
 	return cmocka_run_group_tests(tests, set_up, tear_down);

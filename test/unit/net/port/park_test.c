@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Parking with real threads, and with EAL's own interrupt thread. The witness is a plain variable
- * that a lcore sets while it touches a port, and that nobody may see set while the lcores are
- * parked.
+ * Tests lcore parking with real threads and with EAL's interrupt thread. Each poller sets the flag
+ * `inside` while it would use a port. No thread may see that flag set while the lcores are parked.
  */
 #include <errno.h>
 #include <pthread.h>
@@ -30,8 +29,8 @@
 struct poller {
 	pthread_t thread;
 	atomic_bool stop;
-	atomic_bool sleeps; /* long, at rest */
-	atomic_uint inside; /* touches a port now */
+	atomic_bool sleeps; /* the poller sleeps for 200 ms in each iteration */
+	atomic_uint inside; /* set while the poller would use a port */
 	_Atomic uint64_t loops;
 	struct rp_park_slot *slot;
 	atomic_bool joined;
@@ -109,7 +108,7 @@ static uint64_t loops(void)
 	return n;
 }
 
-static void nobody_is_inside_while_parked(void **state)
+static void no_lcore_polls_while_parked(void **state)
 {
 	struct rp_park_stats before, after;
 
@@ -140,7 +139,7 @@ static void a_sleeping_lcore_is_parked_at_once(void **state)
 	int64_t ns;
 
 	start(true);
-	nap(20 * RP_NS_PER_MS); /* all of them sleep by now, for 180 ms more */
+	nap(20 * RP_NS_PER_MS); /* all pollers now sleep for another 180 ms */
 	clock_gettime(CLOCK_MONOTONIC, &a);
 	rp_park_all();
 	clock_gettime(CLOCK_MONOTONIC, &b);
@@ -164,7 +163,7 @@ static void one_thread_may_nest(void **state)
 	stop();
 }
 
-/* A parker that polls, too, does not wait for itself. */
+/* A polling thread that parks the others does not wait for its own slot. */
 static void a_poller_may_park(void **state)
 {
 	struct rp_park_slot *own = rp_park_join();
@@ -209,7 +208,7 @@ static void parkers_exclude_each_other(void **state)
 	stop();
 }
 
-static void slots_are_used_again(void **state)
+static void slots_are_reused(void **state)
 {
 	for (unsigned i = 0; i < 3 * RP_PARK_SLOTS_MAX; i++) {
 		struct rp_park_slot *slot = rp_park_join();
@@ -219,7 +218,7 @@ static void slots_are_used_again(void **state)
 	}
 }
 
-/* --- With EAL's interrupt thread --- */
+/* The state of the tests that use EAL's interrupt thread. */
 
 static struct {
 	atomic_uint calls, unsafe, unregistered;
@@ -233,7 +232,7 @@ static void on_unregistered(struct rte_intr_handle *handle, void *arg)
 {
 	source.arg_seen = arg;
 	atomic_fetch_add(&source.unregistered, 1);
-	/* Who unregisters it meanwhile finds it still. */
+	/* During this delay, a concurrent unregister call still finds the callback. */
 	nap(20 * RP_NS_PER_MS);
 }
 
@@ -247,7 +246,7 @@ static void on_event(void *arg)
 		if (inside() != 0)
 			atomic_fetch_add(&source.unsafe, 1);
 	if (source.unregisters_itself) {
-		/* As memif does when its peer says good-bye. */
+		/* memif does the same when its peer disconnects. */
 		if (rte_intr_callback_unregister(source.handle, on_event, arg) != -EAGAIN)
 			atomic_fetch_add(&source.unsafe, 1);
 		if (rte_intr_callback_unregister_pending(
@@ -287,7 +286,7 @@ static void close_source(void)
 	rte_intr_instance_free(source.handle);
 }
 
-/* Registers a callback as a driver does whose file asks for parking. */
+/* Registers a callback like a driver whose driver file enables parking. */
 static void register_parked(rte_intr_callback_fn callback)
 {
 	park_mutex_lock(NULL);
@@ -295,7 +294,7 @@ static void register_parked(rte_intr_callback_fn callback)
 	park_mutex_unlock();
 }
 
-static void other_callbacks_do_not_wait_for_the_gate(void **state)
+static void other_callbacks_do_not_wait_for_the_mutex(void **state)
 {
 	struct rp_park_stats before, after;
 
@@ -352,7 +351,7 @@ static void a_callback_may_unregister_itself(void **state)
 	stop();
 }
 
-/* A port is stopped while its callback waits for the very thread that stops it. */
+/* A thread stops a port while the port's callback waits for that thread. */
 static void a_waiting_callback_is_cancelled(void **state)
 {
 	struct rp_park_stats before, after;
@@ -363,7 +362,7 @@ static void a_waiting_callback_is_cancelled(void **state)
 	register_parked(on_event);
 	rp_park_all();
 	fire();
-	nap(500 * RP_NS_PER_MS); /* the interrupt thread is at the park_mutex by now */
+	nap(500 * RP_NS_PER_MS); /* the interrupt thread now waits for the park mutex */
 	assert_int_equal(rte_intr_callback_unregister_sync(source.handle, on_event, (void *)-1), 1);
 	rp_park_release();
 	nap(20 * RP_NS_PER_MS);
@@ -379,7 +378,7 @@ static void on_forgotten(void *arg)
 	atomic_fetch_add(&source.unsafe, 1);
 }
 
-/* As memif's listener does when a client has gone before it was greeted. */
+/* Imitates memif's listener when a client disconnects before the hello message. */
 static void on_hasty_client(void *arg)
 {
 	struct rte_intr_handle *handle = rte_intr_instance_alloc(RTE_INTR_INSTANCE_F_PRIVATE);
@@ -428,8 +427,8 @@ static void on_alarm(void *arg)
 }
 
 /*
- * EAL's alarms register their callback from inside librte_eal: that they run parked shows that a
- * shared library's call ends up in ours.
+ * EAL's alarms register their callback from inside librte_eal. If the alarms run parked, the
+ * interposed function also receives the calls of shared libraries.
  */
 static void alarms_of_the_library_run_parked(void **state)
 {
@@ -474,13 +473,13 @@ static int stop_eal(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(nobody_is_inside_while_parked),
+		cmocka_unit_test(no_lcore_polls_while_parked),
 		cmocka_unit_test(a_sleeping_lcore_is_parked_at_once),
 		cmocka_unit_test(one_thread_may_nest),
 		cmocka_unit_test(a_poller_may_park),
 		cmocka_unit_test(parkers_exclude_each_other),
-		cmocka_unit_test(slots_are_used_again),
-		cmocka_unit_test(other_callbacks_do_not_wait_for_the_gate),
+		cmocka_unit_test(slots_are_reused),
+		cmocka_unit_test(other_callbacks_do_not_wait_for_the_mutex),
 		cmocka_unit_test(callbacks_run_parked),
 		cmocka_unit_test(a_callback_may_unregister_itself),
 		cmocka_unit_test(a_waiting_callback_is_cancelled),

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Ports inside one process: a pair of rings, capture files, the impairment, what goes wrong. */
+/*
+ * Tests ports within one process: a pair of rings, capture files, impairment, start-up errors and
+ * redialling.
+ */
 #include <dirent.h>
 #include <errno.h>
 #include <inttypes.h>
@@ -26,13 +29,13 @@
 #define SEED 7
 #define US RP_NS_PER_US
 
-static struct rte_mempool *source; /* of frames to send */
+static struct rte_mempool *source; /* the pool of the frames to send */
 static char runtime_dir[256];
-static unsigned not_given_back;
+static unsigned leak_reports;
 
 static void on_log(enum rp_log_component subject, enum rp_log_level level, const char *text)
 {
-	not_given_back += strstr(text, "still in use at close") != NULL;
+	leak_reports += strstr(text, "still in use at close") != NULL;
 }
 
 static uint64_t get(const _Atomic uint64_t *counter)
@@ -40,7 +43,7 @@ static uint64_t get(const _Atomic uint64_t *counter)
 	return atomic_load(counter);
 }
 
-/* A frame of `size` bytes that carries `number`, in `segments` pieces. */
+/* Builds a frame of `size` bytes in `segments` mbufs, with contents derived from `number`. */
 static struct rte_mbuf *frame(uint32_t number, uint32_t size, unsigned segments)
 {
 	struct rte_mbuf *first = NULL;
@@ -60,7 +63,7 @@ static struct rte_mbuf *frame(uint32_t number, uint32_t size, unsigned segments)
 	return first;
 }
 
-/* Frees the frame and gives its number; fails when a byte is wrong. */
+/* Verifies and frees the frame, and returns its number. */
 static uint32_t take(struct rte_mbuf *m, uint32_t size)
 {
 	uint8_t bytes[2048];
@@ -91,10 +94,10 @@ static void make_pair(
 
 static void drop_pair(struct rp_port *ports[2])
 {
-	not_given_back = 0;
+	leak_reports = 0;
 	rp_port_destroy(ports[0]);
 	rp_port_destroy(ports[1]);
-	assert_int_equal(not_given_back, 0);
+	assert_int_equal(leak_reports, 0);
 	assert_true(rte_mempool_full(source));
 }
 
@@ -139,7 +142,7 @@ static void a_pair_carries_frames(void **state)
 	drop_pair(ports);
 }
 
-static void a_full_device_holds_back_then_drops(void **state)
+static void a_full_device_queues_then_drops(void **state)
 {
 	struct rp_port *ports[2];
 	struct rp_port_queue *a, *b;
@@ -153,7 +156,7 @@ static void a_full_device_holds_back_then_drops(void **state)
 	c = rp_port_queue_counters(a);
 	while (get(&c->tx_full_drops) < 3)
 		rp_port_tx(a, frame(sent++, 64, 1), 0);
-	/* What the ring holds, what is pending, and the drops make up all. */
+	/* Every frame is in the ring, pending or counted as dropped. */
 	assert_int_equal(sent, get(&c->tx_packets) + RP_PORT_TX_PENDING_MAX + 3);
 	assert_int_equal(rp_port_tx_room(a), 0);
 	assert_int_equal(rp_port_next_ns(a), 0);
@@ -166,14 +169,17 @@ static void a_full_device_holds_back_then_drops(void **state)
 			assert_int_equal(take(burst[i], 64), next++);
 		rp_port_tx_flush(a, 0);
 	}
-	/* Nothing was lost but the drops, and the order kept. */
+	/* All frames except the counted drops arrive in order. */
 	assert_int_equal(next, sent - 3);
 	assert_int_equal(rp_port_tx_room(a), RP_PORT_TX_PENDING_MAX);
 	assert_int_equal(rp_port_next_ns(a), RP_NEVER);
 	drop_pair(ports);
 }
 
-/* Behind a frame that waits, with one that is too long, and into a device that takes a part. */
+/*
+ * Sends bursts behind a pending frame, with an oversized frame, and to a device that accepts only
+ * part of a burst.
+ */
 static void bursts_keep_order_and_counts(void **state)
 {
 	struct rte_mbuf *burst[RP_PORT_BURST_MAX];
@@ -219,8 +225,8 @@ static void a_frame_too_long_is_dropped(void **state)
 	drop_pair(ports);
 }
 
-/* Frames that are on their way when a port goes are given back. */
-static void a_port_goes_with_frames_in_it(void **state)
+/* Destroying a port frees the frames that are still in transit. */
+static void destroy_frees_frames_in_transit(void **state)
 {
 	struct rp_impair_spec late = {.delay_ns = RP_NS_PER_S};
 	struct rp_port *ports[2];
@@ -241,12 +247,13 @@ static void a_port_goes_with_frames_in_it(void **state)
 	drop_pair(ports);
 }
 
-/* Sends `count` frames, one each 10 us, and lists what came, with its time. */
+/* A frame that exchange() received, and its arrival time. */
 struct arrival {
 	uint32_t number;
 	uint64_t ns;
 };
 
+/* Sends `count` frames 10 us apart, records the arrivals and returns their number. */
 static unsigned exchange(struct rp_port_queue *a, struct rp_port_queue *b, uint32_t count,
 	uint64_t begin_ns, struct arrival *arrivals, unsigned max)
 {
@@ -288,7 +295,7 @@ static void loss_is_counted_and_repeats(void **state)
 		b = rp_port_queue(ports[1], 0);
 		c = rp_port_queue_counters(b);
 		n[run] = exchange(a, b, 2000, 0, run == 0 ? arrivals : again, ARRIVALS);
-		/* Each frame is delivered, or dropped and counted; copies are counted, too. */
+		/* The counters account for every dropped and every duplicated frame. */
 		assert_int_equal(
 			n[run], 2000 - get(&c->impair_rx_drops) + get(&c->impair_duplicated));
 		assert_in_range(get(&c->impair_rx_drops), 120, 280);
@@ -346,7 +353,7 @@ static void a_cut_can_be_set_and_lifted(void **state)
 	drop_pair(ports);
 }
 
-static void what_is_held_is_bounded(void **state)
+static void the_delay_queue_is_bounded(void **state)
 {
 	struct rp_impair_spec late = {.delay_ns = RP_NS_PER_S};
 	struct rp_port *ports[2];
@@ -372,7 +379,7 @@ static void what_is_held_is_bounded(void **state)
 	drop_pair(ports);
 }
 
-/* --- Capture files --- */
+/* Writes a pcap file with `frames` numbered frames of `size` bytes. */
 
 static void write_capture(const char *path, uint32_t frames, uint32_t size)
 {
@@ -421,18 +428,18 @@ static void captures_are_played_and_written(void **state)
 			assert_int_equal(take(burst[i], 90), next++);
 	}
 	assert_int_equal(next, 70);
-	/* The device takes no chains: they are copied, and each byte arrives. */
+	/* The device does not accept chains, so the port linearizes them. */
 	for (uint32_t i = 0; i < 70; i++)
 		rp_port_tx(q, frame(i, 90, 1 + i % 2), 0);
 	rp_port_tx_flush(q, 0);
 	assert_int_equal(get(&q->counters.tx_linearised), 35);
 	assert_int_equal(get(&q->counters.tx_packets), 70);
-	not_given_back = 0;
+	leak_reports = 0;
 	rp_port_destroy(p);
-	assert_int_equal(not_given_back, 0);
+	assert_int_equal(leak_reports, 0);
 	assert_int_equal(stat(out, &st), 0);
 	assert_int_equal(st.st_size, 24 + 70 * (16 + 90));
-	/* What was written plays back. */
+	/* Replays the capture that the port wrote. */
 	snprintf(device, sizeof(device), "net_pcap0,rx_pcap=%s,tx_pcap=%s", out, in);
 	p = rp_port_create(&c, error, sizeof(error));
 	if (!p)
@@ -452,9 +459,9 @@ static void captures_are_played_and_written(void **state)
 	assert_int_equal(rmdir(folder), 0);
 }
 
-/* --- What goes wrong --- */
+/* Each failure of rp_port_create() sets errno and explains the cause. */
 
-static void failures_say_why(void **state)
+static void errors_explain_the_cause(void **state)
 {
 	static const struct {
 		const char *device;
@@ -501,18 +508,18 @@ static void a_name_is_used_once(void **state)
 	assert_null(rp_port_create(&c, error, sizeof(error)));
 	assert_int_equal(errno, EEXIST);
 	rp_port_destroy(p);
-	p = rp_port_create(&c, error, sizeof(error)); /* it is free again */
+	p = rp_port_create(&c, error, sizeof(error)); /* the name is free again */
 	assert_non_null(p);
 	rp_port_destroy(p);
 	rp_port_destroy(NULL);
 }
 
-/* A memif client without a server is no fault: it goes on dialling. */
+/* A client device without a server starts with its link down and keeps dialling. */
 static void a_port_waits_for_its_peer(void **state)
 {
 	static const char *const devices[] = {"net_memif3,role=client,socket=/tmp/port-test-none",
 		"net_virtio_user3,path=/tmp/port-test-none"};
-	static const unsigned redials[] = {3, 13}; /* a second apart, and 300 ms */
+	static const unsigned redials[] = {3, 13}; /* intervals of 1 s and 300 ms */
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(devices); i++) {
 		struct rp_port_config c = {
@@ -537,9 +544,9 @@ static void a_port_waits_for_its_peer(void **state)
 		rp_port_tx(rp_port_queue(p, 0), frame(0, 64, 1), 0);
 		rp_port_tx_flush(rp_port_queue(p, 0), 0);
 		assert_int_equal(get(&rp_port_queue(p, 0)->counters.tx_down_drops), 1);
-		not_given_back = 0;
+		leak_reports = 0;
 		rp_port_destroy(p);
-		assert_int_equal(not_given_back, 0);
+		assert_int_equal(leak_reports, 0);
 	}
 }
 
@@ -563,8 +570,8 @@ static size_t heap_bytes(void)
 	return stats.heap_allocsz_bytes;
 }
 
-/* A peer may be away for days: dialling must not use anything up. */
-static void dialling_uses_nothing_up(void **state)
+/* A peer can be down for days, so redialling must leak no descriptors and no memory. */
+static void redialling_leaks_nothing(void **state)
 {
 	static const char *const devices[] = {"net_memif4,role=client,socket=/tmp/port-test-none",
 		"net_virtio_user4,path=/tmp/port-test-none"};
@@ -667,19 +674,19 @@ int main(void)
 		cmocka_unit_test(eal_starts_once),
 		cmocka_unit_test(pools_are_packed_and_refused),
 		cmocka_unit_test(a_pair_carries_frames),
-		cmocka_unit_test(a_full_device_holds_back_then_drops),
+		cmocka_unit_test(a_full_device_queues_then_drops),
 		cmocka_unit_test(bursts_keep_order_and_counts),
 		cmocka_unit_test(a_frame_too_long_is_dropped),
-		cmocka_unit_test(a_port_goes_with_frames_in_it),
+		cmocka_unit_test(destroy_frees_frames_in_transit),
 		cmocka_unit_test(loss_is_counted_and_repeats),
 		cmocka_unit_test(delay_is_kept_in_order),
 		cmocka_unit_test(a_cut_can_be_set_and_lifted),
-		cmocka_unit_test(what_is_held_is_bounded),
+		cmocka_unit_test(the_delay_queue_is_bounded),
 		cmocka_unit_test(captures_are_played_and_written),
-		cmocka_unit_test(failures_say_why),
+		cmocka_unit_test(errors_explain_the_cause),
 		cmocka_unit_test(a_name_is_used_once),
 		cmocka_unit_test(a_port_waits_for_its_peer),
-		cmocka_unit_test(dialling_uses_nothing_up),
+		cmocka_unit_test(redialling_leaks_nothing),
 	};
 
 	return cmocka_run_group_tests(tests, start_eal, stop_eal);

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The tap: which frames fit the filter, what is kept of them, and that its memory is all it takes.
- */
+/* Tests the packet capture tap: its filter, its records and the bound on its memory. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -24,7 +23,7 @@
 static struct rte_mempool *frames, *blocks;
 static struct rp_tap_counters counters[2];
 
-/* Where blocks go. */
+/* The blocks that the tap has posted. */
 static struct rte_mbuf *got[64];
 static unsigned got_count;
 static bool refuse;
@@ -83,7 +82,7 @@ static void tap_one(
 	rte_pktmbuf_free(m);
 }
 
-/* ---- frames ---- */
+/* Writes an Ethernet header and returns its length. */
 
 static uint32_t eth(uint8_t *f, bool tagged, uint16_t type)
 {
@@ -97,7 +96,7 @@ static uint32_t eth(uint8_t *f, bool tagged, uint16_t type)
 	return tagged ? 18 : 14;
 }
 
-/* 10.0.0.1:1000 -> 10.0.0.2:2000 with `words` of header. */
+/* Builds a frame from 10.0.0.1:1000 to 10.0.0.2:2000 with an IP header of `words` words. */
 static uint32_t ip4_frame(uint8_t *f, bool tagged, unsigned words, uint8_t protocol)
 {
 	uint32_t at = eth(f, tagged, 0x0800);
@@ -110,7 +109,7 @@ static uint32_t ip4_frame(uint8_t *f, bool tagged, unsigned words, uint8_t proto
 	return at + words * 4 + 20;
 }
 
-/* fd00::1 port 1000 -> fd00::2 port 2000. */
+/* Builds a frame from [fd00::1]:1000 to [fd00::2]:2000. */
 static uint32_t ip6_frame(uint8_t *f, bool tagged, uint8_t protocol)
 {
 	uint32_t at = eth(f, tagged, 0x86dd);
@@ -140,8 +139,6 @@ static bool fits(struct rp_endpoint peer, const uint8_t *f, uint32_t length, boo
 	return rp_tap_fits(&peer, f, length, sent);
 }
 
-/* ---- the filter ---- */
-
 static void ip4_by_address_and_port(void **state)
 {
 	uint8_t f[256];
@@ -150,7 +147,10 @@ static void ip4_by_address_and_port(void **state)
 		for (unsigned words = 5; words <= 15; words += 5) {
 			uint32_t n = ip4_frame(f, tagged, words, 6);
 
-			/* Received: the peer is where it came from; sent: where it goes. */
+			/*
+			 * The peer is the source of a received frame and the destination of a sent
+			 * frame.
+			 */
 			assert_true(fits(peer4(1, 0), f, n, false));
 			assert_false(fits(peer4(2, 0), f, n, false));
 			assert_true(fits(peer4(2, 0), f, n, true));
@@ -171,7 +171,7 @@ static void fragments_have_no_ports(void **state)
 	uint8_t f[256];
 	uint32_t n = ip4_frame(f, false, 5, 6);
 
-	f[14 + 6] = 0x20; /* the first of several has them */
+	f[14 + 6] = 0x20; /* the first fragment has the ports */
 	assert_true(fits(peer4(1, 1000), f, n, false));
 	f[14 + 7] = 1;
 	assert_false(fits(peer4(1, 1000), f, n, false));
@@ -194,7 +194,7 @@ static void ip6_by_address_and_port(void **state)
 	}
 }
 
-static void who_is_asked_for_counts(void **state)
+static void arp_and_nd_match_by_target(void **state)
 {
 	uint8_t f[256];
 	uint32_t at = eth(f, false, 0x0806);
@@ -205,7 +205,7 @@ static void who_is_asked_for_counts(void **state)
 	assert_true(fits(peer4(2, 0), f, at + 28, true));
 	assert_false(fits(peer4(1, 0), f, at + 28, true));
 	assert_false(fits(peer4(1, 80), f, at + 28, false));
-	/* A solicitation goes to a group, and asks for fd00::7. */
+	/* A Neighbor Solicitation goes to a multicast group and has the target fd00::7. */
 	at = ip6_frame(f, false, 58) - 20;
 	memset(f + at, 0, 24);
 	f[at] = 135;
@@ -218,8 +218,8 @@ static void who_is_asked_for_counts(void **state)
 	assert_false(fits(peer6(7, 0), f, at + 24, true));
 }
 
-/* The bytes stand at the end of their buffer, so that the sanitizer sees a byte too far. */
-static void short_frames_fit_nothing_and_are_not_overread(void **state)
+/* Each frame ends at the end of its allocation, so the sanitizer detects an over-read. */
+static void truncated_frames_are_not_overread(void **state)
 {
 	struct rp_endpoint peers[] = {peer4(1, 0), peer4(1, 1000), peer6(1, 0), peer6(1, 1000)};
 	uint8_t whole[256];
@@ -240,15 +240,13 @@ static void short_frames_fit_nothing_and_are_not_overread(void **state)
 			test_free(f);
 		}
 	}
-	/* A header that says it is shorter than one can be. */
+	/* The IP header length is below the minimum. */
 	ip4_frame(whole, false, 5, 6);
 	whole[14] = 0x41;
 	assert_false(fits(peer4(1, 1000), whole, 54, false));
 }
 
-/* ---- records ---- */
-
-static void records_keep_time_way_and_head(void **state)
+static void records_keep_time_direction_and_data(void **state)
 {
 	struct rp_tap tap = tap_new((struct rp_tap_config){.ports = UINT32_MAX, .snaplen = 100});
 	const struct rp_tap_record *r;
@@ -259,7 +257,10 @@ static void records_keep_time_way_and_head(void **state)
 
 	for (unsigned i = 0; i < sizeof(whole); i++)
 		whole[i] = (uint8_t)i;
-	/* A chain whose border lies within what is kept, and one that is kept whole. */
+	/*
+	 * The first frame has an mbuf boundary within the snap length. The second frame is captured
+	 * whole.
+	 */
 	m[0] = frame_of(whole, 300, 7);
 	m[1] = frame_of(whole + 5, 61, 1);
 	rp_tap_frames(&tap, 0, true, &m[0], 1, 5000);
@@ -285,7 +286,7 @@ static void records_keep_time_way_and_head(void **state)
 	rte_pktmbuf_free_bulk(m, 2);
 }
 
-static void only_what_was_asked_for(void **state)
+static void only_matching_frames_are_captured(void **state)
 {
 	struct rp_tap tap = tap_new(
 		(struct rp_tap_config){.ports = 1u << 1, .peer = peer4(1, 1000), .snaplen = 64});
@@ -305,7 +306,7 @@ static void only_what_was_asked_for(void **state)
 	assert_int_equal(got_free(), 1);
 }
 
-/* ---- the budget ---- */
+/* Counts the records in `block`. */
 
 static uint64_t records_of(const struct rte_mbuf *block)
 {
@@ -318,7 +319,9 @@ static uint64_t records_of(const struct rte_mbuf *block)
 	return n;
 }
 
-/* A reader that takes nothing back: the pool is the bound, what is beyond it is counted. */
+/*
+ * If the reader frees no blocks, the pool bounds the memory and the tap counts the dropped frames.
+ */
 static void a_slow_reader_costs_frames_not_memory(void **state)
 {
 	struct rp_tap tap = tap_new((struct rp_tap_config){.ports = 1, .snaplen = 9216});
@@ -335,7 +338,7 @@ static void a_slow_reader_costs_frames_not_memory(void **state)
 		kept += records_of(got[i]);
 	kept += tap.block ? records_of(tap.block) : 0;
 	assert_int_equal(kept, get(&counters[0].taken));
-	/* It reads again: frames are taken again. */
+	/* Capture resumes when the reader frees the blocks. */
 	got_free();
 	tap_one(&tap, 0, false, f, sizeof(f));
 	assert_int_equal(get(&counters[0].taken), kept + 1);
@@ -344,7 +347,10 @@ static void a_slow_reader_costs_frames_not_memory(void **state)
 	assert_int_equal(rte_mempool_avail_count(blocks), BLOCKS);
 }
 
-/* A ring without room: the block stays and goes later; at the end it is given up, and counted. */
+/*
+ * While the ring is full, the tap keeps its block and posts it later. Stopping the tap drops the
+ * block and counts its frames.
+ */
 static void a_full_ring_holds_the_block(void **state)
 {
 	struct rp_tap tap = tap_new((struct rp_tap_config){.ports = 1, .snaplen = 64});
@@ -415,10 +421,10 @@ int main(void)
 		cmocka_unit_test(ip4_by_address_and_port),
 		cmocka_unit_test(fragments_have_no_ports),
 		cmocka_unit_test(ip6_by_address_and_port),
-		cmocka_unit_test(who_is_asked_for_counts),
-		cmocka_unit_test(short_frames_fit_nothing_and_are_not_overread),
-		cmocka_unit_test(records_keep_time_way_and_head),
-		cmocka_unit_test(only_what_was_asked_for),
+		cmocka_unit_test(arp_and_nd_match_by_target),
+		cmocka_unit_test(truncated_frames_are_not_overread),
+		cmocka_unit_test(records_keep_time_direction_and_data),
+		cmocka_unit_test(only_matching_frames_are_captured),
 		cmocka_unit_test(a_slow_reader_costs_frames_not_memory),
 		cmocka_unit_test(a_full_ring_holds_the_block),
 		cmocka_unit_test(a_busy_lcore_fills_blocks),

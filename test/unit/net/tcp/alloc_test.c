@@ -15,14 +15,14 @@
 #include "sim.h"
 
 /*
- * Class 29: each allocation fails once, alone and together with those behind it. Of mbufs in a
- * conversation from its first SYN to its last ACK: it ends as it should, a little later. Of memory
- * at the creation of a stack: none is kept.
+ * Fault class 29: makes each allocation fail, alone and together with the following ones. A
+ * connection must still complete when mbuf allocations fail between the first SYN and the last ACK.
+ * A failed rp_tcp_create() must leak no memory.
  */
 
 #define MS RP_NS_PER_MS
 
-/* A mempool that fails when it is told to: mbufs in a stack. */
+/* A mempool driver that keeps its objects on a stack and fails on request. */
 struct pile {
 	void **objects;
 	unsigned count;
@@ -61,7 +61,7 @@ static int pile_dequeue(struct rte_mempool *mp, void **objects, unsigned n)
 {
 	struct pile *p = mp->pool_data;
 
-	/* The pools of the stacks: the wire's own ("r") is not what is tested. */
+	/* Only the stacks' pools fail. The pool of the simulated wire starts with "r". */
 	if (armed && mp->name[0] != 'r') {
 		allocations++;
 		if (allocations >= fail_at && allocations < fail_at + fail_count)
@@ -89,14 +89,19 @@ static const struct rte_mempool_ops pile_ops = {
 };
 RTE_MEMPOOL_REGISTER_OPS(pile_ops);
 
-/* True: the conversation got as far as the allocation that fails. */
+/*
+ * Runs one connection in which `count` allocations fail, starting with number `at`. Returns true if
+ * the connection reached that allocation.
+ */
 static bool conversation(struct sim_config *c, uint64_t at, uint64_t count)
 {
 	struct app a[2];
 	struct sim *s;
 	uint64_t until;
 
-	/* The last ACK may be what had no buffer: who waits for it asks after a second. */
+	/*
+	 * If the last ACK gets no mbuf, TIME-WAIT must outlast the FIN's retransmission after 1 s.
+	 */
 	c->tcp[0].time_wait_ns = c->tcp[1].time_wait_ns = 20 * RP_NS_PER_S;
 	c->header_mbufs = c->payload_mbufs = 511;
 	s = sim_new(c);
@@ -116,7 +121,7 @@ static bool conversation(struct sim_config *c, uint64_t at, uint64_t count)
 	SIM_CHECK(s, app_dial(&a[0], 7, NULL) == 0);
 	while (!a[0].closed || !a[1].closed) {
 		SIM_CHECK(s, s->now_ns < until);
-		/* Who found no buffer for what he sends asks again. */
+		/* An application that got no mbuf for its data retries. */
 		if (!sim_step(s, s->now_ns + MS))
 			for (unsigned i = 0; i < 2; i++)
 				if (a[i].opened && !a[i].closed && a[i].sent < a[i].to_send)
@@ -127,7 +132,7 @@ static bool conversation(struct sim_config *c, uint64_t at, uint64_t count)
 		SIM_CHECK(s, a[i].received == 9000);
 		SIM_CHECK(s, a[i].reason == RP_CLOSE_FIN);
 	}
-	/* Nothing is kept: it looks at each pool. */
+	/* sim_free() checks every pool for leaks. */
 	sim_free(s);
 	return allocations >= at;
 }
@@ -149,7 +154,7 @@ static void each_mbuf(void **state)
 	sweep((struct sim_config){.seed = 3, .rtt_ns = MS}, 7);
 }
 
-static void each_mbuf_on_a_bad_wire(void **state)
+static void each_mbuf_on_a_lossy_network(void **state)
 {
 	struct sim_config c = {
 		.seed = 4, .rtt_ns = MS, .impair = {.drop = 0.1, .reorder = 0.2, .reorder_ns = MS}};
@@ -158,7 +163,7 @@ static void each_mbuf_on_a_bad_wire(void **state)
 	sweep(c, 5);
 }
 
-static void each_mbuf_of_super_segments(void **state)
+static void each_mbuf_with_tso(void **state)
 {
 	struct sim_config c = {.seed = 5, .rtt_ns = MS, .impair = {.drop = 0.05}};
 
@@ -175,7 +180,7 @@ static void each_mbuf_with_cookies(void **state)
 	sweep(c, 1);
 }
 
-/* Memory of the system, by --wrap. */
+/* The linker's --wrap option redirects the heap functions to these wrappers. */
 
 void *__real_calloc(size_t n, size_t size);
 void *__real_malloc(size_t size);
@@ -260,8 +265,8 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(each_mbuf),
-		cmocka_unit_test(each_mbuf_on_a_bad_wire),
-		cmocka_unit_test(each_mbuf_of_super_segments),
+		cmocka_unit_test(each_mbuf_on_a_lossy_network),
+		cmocka_unit_test(each_mbuf_with_tso),
 		cmocka_unit_test(each_mbuf_with_cookies),
 		cmocka_unit_test(each_allocation_of_a_creation),
 	};

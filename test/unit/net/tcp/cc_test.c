@@ -12,8 +12,8 @@
 #include "sim.h"
 
 /*
- * Congestion control by itself, against the formulas of the RFCs in floating point, and over links
- * with a queue. `tcp_cc_test [seed]`.
+ * Tests the congestion control algorithms, first in isolation against the RFCs' formulas in
+ * floating point, then over simulated links with a queue. Usage: `tcp_cc_test [seed]`.
  */
 
 static uint64_t base_seed = 1;
@@ -21,7 +21,7 @@ static uint64_t base_seed = 1;
 #define MSS 1000u
 #define MS RP_NS_PER_MS
 
-/* A connection as far as congestion control looks at it. */
+/* Creates a connection with only the fields that congestion control uses. */
 static struct tcp_conn *conn_new(const struct tcp_cc_ops *ops, uint32_t cwnd, uint64_t srtt_ns)
 {
 	struct rp_tcp_stack *s = calloc(1, sizeof(*s));
@@ -54,7 +54,7 @@ static void congestion(struct tcp_conn *c, enum tcp_congestion why)
 	c->pipe = c->cwnd;
 }
 
-/* A window's worth of acknowledgements, two segments each, evenly over a round trip. */
+/* Acknowledges one window, two segments at a time, evenly over one RTT. Returns the new time. */
 static uint64_t round_trip(struct tcp_conn *c, uint64_t now_ns)
 {
 	uint32_t acks = RP_MAX(c->cwnd / (2 * MSS), 1u);
@@ -80,7 +80,7 @@ static void cube_roots(void **state)
 	assert_int_equal(tcp_cubic_root(27), 3);
 }
 
-/* RFC 9438 (1), in segments and seconds. */
+/* Computes equation 1 of RFC 9438, in segments and seconds. */
 static double curve(double t, double k, double w_max)
 {
 	double d = t - k;
@@ -106,7 +106,7 @@ static double square_root(double x)
 	return r;
 }
 
-/* A long path: the window follows the curve, through its plateau and beyond. */
+/* With a long RTT, cwnd follows the cubic function through its plateau and beyond. */
 static void cubic_follows_its_curve(void **state)
 {
 	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 1000 * MSS, 100 * MS);
@@ -125,12 +125,12 @@ static void cubic_follows_its_curve(void **state)
 			c->cwnd > curve(t + 0.15, k, 1000) * 1.03 * MSS)
 			fail_msg("%u bytes after %g s, expected %g", c->cwnd, t, expected * MSS);
 	}
-	assert_true(c->cwnd > 1500 * MSS); /* convex by now */
+	assert_true(c->cwnd > 1500 * MSS); /* cwnd has reached the convex region */
 	conn_free(c);
 }
 
-/* 4.7: a second loss before the window was back where it had been. */
-static void cubic_makes_room(void **state)
+/* RFC 9438 4.7: a second loss occurs before cwnd has returned to W_max. */
+static void cubic_fast_convergence(void **state)
 {
 	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 1000 * MSS, 100 * MS);
 
@@ -142,7 +142,7 @@ static void cubic_makes_room(void **state)
 	conn_free(c);
 }
 
-/* 4.3: on a short path it grows as Reno with the same reduction would. */
+/* RFC 9438 4.3: with a short RTT, cwnd grows like that of Reno with the same decrease factor. */
 static void cubic_is_no_slower_than_reno(void **state)
 {
 	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 100 * MSS, MS / 10);
@@ -153,7 +153,7 @@ static void cubic_is_no_slower_than_reno(void **state)
 	before = c->cwnd;
 	for (unsigned i = 0; i < 20; i++)
 		now_ns = round_trip(c, now_ns);
-	/* 9/17 of a segment a round trip, up to where it was; then one. */
+	/* cwnd grows by 9/17 of a segment per RTT up to its previous size, then by one segment. */
 	assert_in_range(c->cwnd - before, 9 * MSS, 12 * MSS);
 	for (unsigned i = 0; i < 60; i++)
 		now_ns = round_trip(c, now_ns);
@@ -165,7 +165,7 @@ static void cubic_is_no_slower_than_reno(void **state)
 	conn_free(c);
 }
 
-/* 4.8: after a timeout, slow start up to ssthresh; from there the convex part. */
+/* RFC 9438 4.8: a timeout leads to slow start up to ssthresh, and then to the convex region. */
 static void cubic_after_a_timeout(void **state)
 {
 	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 400 * MSS, 50 * MS);
@@ -182,8 +182,8 @@ static void cubic_after_a_timeout(void **state)
 	conn_free(c);
 }
 
-/* 5.8: a pause of the sender is no time in which the window could have grown. */
-static void cubic_does_not_grow_by_waiting(void **state)
+/* RFC 9438 5.8: idle time does not count towards the growth of cwnd. */
+static void cubic_does_not_grow_while_idle(void **state)
 {
 	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 1000 * MSS, 50 * MS);
 	uint64_t now_ns = RP_NS_PER_S;
@@ -198,7 +198,7 @@ static void cubic_does_not_grow_by_waiting(void **state)
 	conn_free(c);
 }
 
-/* 4.9. */
+/* RFC 9438 4.9: undoing a spurious reduction restores the CUBIC state. */
 static void cubic_undo(void **state)
 {
 	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 1000 * MSS, 50 * MS);
@@ -217,8 +217,11 @@ static void cubic_undo(void **state)
 	conn_free(c);
 }
 
-/* 4.3 in bytes: a small window is reduced again before it has grown by a whole segment. */
-static void cubic_grows_by_parts(void **state)
+/*
+ * RFC 9438 4.3: cwnd grows in bytes, because a small window can be reduced again before it has
+ * grown by a whole segment.
+ */
+static void cubic_grows_in_bytes(void **state)
 {
 	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 5 * MSS, 50000);
 	uint64_t now_ns = RP_NS_PER_S;
@@ -228,12 +231,12 @@ static void cubic_grows_by_parts(void **state)
 	before = c->cwnd;
 	assert_int_equal(before, 5 * MSS * 7 / 10);
 	c->cc->on_ack(c, 2 * MSS, now_ns);
-	/* 9/17 of a segment for a window. */
+	/* cwnd grows by 9/17 of a segment per window. */
 	assert_in_range(c->cwnd, before + MSS / 4, before + MSS / 3);
 	conn_free(c);
 }
 
-static void cubic_rounds_between_appliances(void **state)
+static void cubic_rounds_cwnd_for_near_peers(void **state)
 {
 	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 5 * MSS, 50000);
 
@@ -241,13 +244,13 @@ static void cubic_rounds_between_appliances(void **state)
 	congestion(c, TCP_CONGESTION_LOSS);
 	c->cc->on_ack(c, 2 * MSS, RP_NS_PER_S);
 	assert_int_equal(c->cwnd, 4 * MSS);
-	/* Seven tenths of 3.8, not of 4. */
+	/* The reduction is 0.7 times the unrounded 3.8 segments. */
 	assert_in_range(c->cc->reduce(c, TCP_CONGESTION_LOSS), 2640, 2680);
 	conn_free(c);
 }
 
-/* 4.6: what cannot be used of a window, since it is less than a segment, is no reason to shrink. */
-static void cubic_keeps_the_rest_of_a_segment(void **state)
+/* RFC 9438 4.6: an unusable fraction of a segment in cwnd does not deepen the reduction. */
+static void cubic_keeps_a_fractional_segment(void **state)
 {
 	struct tcp_conn *c = conn_new(&tcp_cc_cubic, 5 * MSS, 50000);
 
@@ -262,7 +265,7 @@ static void reno_grows_and_halves(void **state)
 	struct tcp_conn *c = conn_new(&tcp_cc_reno, 10 * MSS, 50 * MS);
 	uint64_t now_ns = RP_NS_PER_S;
 
-	now_ns = round_trip(c, now_ns); /* slow start doubles */
+	now_ns = round_trip(c, now_ns); /* slow start doubles cwnd */
 	assert_int_equal(c->cwnd, 20 * MSS);
 	congestion(c, TCP_CONGESTION_LOSS);
 	assert_int_equal(c->cwnd, 10 * MSS);
@@ -271,11 +274,11 @@ static void reno_grows_and_halves(void **state)
 	assert_in_range(c->cwnd, 19 * MSS, 20 * MSS);
 	c->cwnd = c->pipe = 3 * MSS;
 	congestion(c, TCP_CONGESTION_LOSS);
-	assert_int_equal(c->cwnd, 2 * MSS); /* never below */
+	assert_int_equal(c->cwnd, 2 * MSS); /* the minimum is two segments */
 	conn_free(c);
 }
 
-/* RFC 8257 3.3: alpha comes to be the part of the bytes that is marked. */
+/* RFC 8257 3.3: alpha converges to the fraction of marked bytes. */
 static void dctcp_estimates_the_marks(void **state)
 {
 	static const unsigned parts[] = {0, 1, 10, 50, 100};
@@ -300,12 +303,12 @@ static void dctcp_estimates_the_marks(void **state)
 			c->cwnd, (99.0 - parts[i] / 2.0) * MSS, (100.7 - parts[i] / 2.0) * MSS);
 		c->cwnd = c->pipe = 100 * MSS;
 		congestion(c, TCP_CONGESTION_LOSS);
-		assert_int_equal(c->cwnd, 50 * MSS); /* 3.5 */
+		assert_int_equal(c->cwnd, 50 * MSS); /* RFC 8257 3.5 */
 		conn_free(c);
 	}
 }
 
-/* Over links. */
+/* A transfer from `a` to `b` over a simulated link. */
 
 struct flow {
 	struct sim *sim;
@@ -360,20 +363,23 @@ static void flow_end(struct flow *f)
 	sim_free(f->sim);
 }
 
-/* A queue that marks: DCTCP fills the link, keeps the queue at the threshold, and loses nothing. */
+/*
+ * With a queue that marks, DCTCP fills the link, keeps the queue near the marking threshold and
+ * loses no segment.
+ */
 static void dctcp_keeps_the_queue_short(void **state)
 {
 	const struct rp_conn_options options = {
 		.congestion = RP_CONGESTION_DCTCP, .ecn = RP_ECN_ASK};
 	struct sim_config config = {.seed = base_seed,
 		.rtt_ns = 100000,
-		.byte_ps = 800, /* 10 Gb/s: 83 frames fill it */
+		.byte_ps = 800, /* 10 Gb/s, so the path holds 83 frames */
 		.mark_frames = 30,
 		.check_every = 50};
 	struct flow f;
 	double rate;
 
-	flow_start(&f, &config, &options, 8 << 20); /* alpha comes down from 1 */
+	flow_start(&f, &config, &options, 8 << 20); /* lets alpha fall from its initial 1 */
 	SIM_CHECK(f.sim, sim_run(f.sim, f.open_ns + RP_NS_PER_S, all_received, &f));
 	assert_string_equal(info_of(&f.a).congestion, "dctcp");
 	assert_true(info_of(&f.a).ecn);
@@ -389,7 +395,7 @@ static void dctcp_keeps_the_queue_short(void **state)
 	flow_end(&f);
 }
 
-/* The same queue with CUBIC and ECN: marks in the place of losses. */
+/* With the same queue, CUBIC with ECN reacts to marks and loses no segment. */
 static void cubic_reacts_to_marks(void **state)
 {
 	const struct rp_conn_options options = {.ecn = RP_ECN_ASK};
@@ -409,7 +415,7 @@ static void cubic_reacts_to_marks(void **state)
 	flow_end(&f);
 }
 
-/* DCTCP was asked for, but the other side does not do ECN. */
+/* A DCTCP connection falls back to CUBIC if the peer does not negotiate ECN. */
 static void without_ecn_dctcp_is_cubic(void **state)
 {
 	const struct rp_conn_options off = {.ecn = RP_ECN_OFF},
@@ -432,8 +438,8 @@ static void without_ecn_dctcp_is_cubic(void **state)
 }
 
 /*
- * RFC 9438 5.1: what CUBIC gets at a loss rate, or the link's rate where that is less. 0.9 of it,
- * over enough data that the losses are the mean.
+ * Goodput must reach the fraction `part` of CUBIC's response function (RFC 9438 5.1), or of the
+ * link rate if that is lower. Each transfer is long enough for the losses to average out.
  */
 static void goodput_by_the_response_function(void **state)
 {
@@ -445,7 +451,7 @@ static void goodput_by_the_response_function(void **state)
 	} cases[] = {
 		{50000, 0.0001, 64 << 20, 0.9},
 		{50000, 0.01, 16 << 20, 0.9},
-		{50000, 0.05, 4 << 20, 0.7}, /* see links.c for what is between it and 0.9 */
+		{50000, 0.05, 4 << 20, 0.7}, /* links.c examines why this case stays below 0.9 */
 		{MS, 0.001, 16 << 20, 0.9},
 		{MS, 0.01, 8 << 20, 0.9},
 		{MS, 0.05, 4 << 20, 0.9},
@@ -459,7 +465,10 @@ static void goodput_by_the_response_function(void **state)
 			.rtt_ns = cases[i].rtt_ns,
 			.byte_ps = 8000, /* 1 Gb/s */
 			.impair = {.drop = cases[i].loss},
-			/* Twice what fills the link; what is on the way counts as well. */
+			/*
+			 * Twice the bandwidth-delay product, because frames in transit count as
+			 * queued.
+			 */
 			.queue_frames = 100 + (uint32_t)(cases[i].rtt_ns / 6000),
 			.check_every = 97};
 		double rtt = (double)cases[i].rtt_ns / 1e9, p = cases[i].loss, rate, aimd, cubic;
@@ -472,19 +481,22 @@ static void goodput_by_the_response_function(void **state)
 		}
 		config.payload_mbufs = config.header_mbufs = 32767;
 		flow_start(&f, &config, NULL, 0);
-		while (!f.a.opened || !f.b.opened) /* a SYN that is lost costs a second */
+		while (!f.a.opened || !f.b.opened) /* a lost SYN costs one second */
 			sim_step(f.sim, f.sim->now_ns + RP_NS_PER_S);
 		rate = flow_run(&f, cases[i].bytes);
 		assert_true(p > 0.02 || info_of(&f.a).rtos <= 2);
-		/* What went again was lost: less than 1 % for nothing. */
+		/* Spurious retransmissions are at most 1 % of all segments. */
 		assert_true(rp_tcp_counters(f.sim->host[0].stack)->dsack_rx * 100 <=
 			    rp_tcp_counters(f.sim->host[0].stack)->tx_segments);
-		/* Segments in a round trip: (6) with C = 0.4, and Reno's with the same beta. */
+		/*
+		 * Computes the segments per RTT for Reno, and for CUBIC from equation 6 with C =
+		 * 0.4.
+		 */
 		aimd = 1.22 / square_root(p);
 		cubic = 1.054 * square_root(square_root(rtt * rtt * rtt / (p * p * p)));
 		aimd = RP_MAX(aimd, cubic) * 1448 / rtt;
 		aimd = RP_MIN(aimd, 1.25e8 * 1448 / 1514);
-		/* What overflows the queue goes again; no more, and not in each round trip. */
+		/* The queue overflows only occasionally, and not in every RTT. */
 		assert_true(f.sim->dropped_queue[0] <= 500);
 		if (rate < cases[i].part * aimd)
 			sim_fail(f.sim, "case %u: %g bytes/s of %g", i, rate, aimd);
@@ -493,7 +505,7 @@ static void goodput_by_the_response_function(void **state)
 	}
 }
 
-/* What the sender does not use, it does not get to keep growing (RFC 7661, RFC 5681 4.1). */
+/* cwnd does not grow while the sender does not use it (RFC 7661, RFC 5681 4.1). */
 static void an_idle_or_slow_sender_gains_nothing(void **state)
 {
 	struct sim_config config = {.seed = base_seed, .rtt_ns = 1000000};
@@ -511,11 +523,11 @@ static void an_idle_or_slow_sender_gains_nothing(void **state)
 	assert_true(info_of(&f.a).cwnd > 4 * cwnd);
 	sim_run(f.sim, f.sim->now_ns + RP_NS_PER_S, NULL, NULL);
 	flow_run(&f, 1000);
-	assert_int_equal(info_of(&f.a).cwnd, 65536); /* a pause leaves a burst of it: RFC 7661 */
+	assert_int_equal(info_of(&f.a).cwnd, 65536); /* a pause leaves one burst (RFC 7661) */
 	sim_run(f.sim, f.sim->now_ns + 301 * RP_NS_PER_S, NULL, NULL);
 	flow_run(&f, 1000);
-	assert_int_equal(info_of(&f.a).cwnd, cwnd);	/* after minutes, as at the start */
-	assert_true(info_of(&f.a).ssthresh > 2 * cwnd); /* but it gets there fast */
+	assert_int_equal(info_of(&f.a).cwnd, cwnd);	/* minutes restore the initial window */
+	assert_true(info_of(&f.a).ssthresh > 2 * cwnd); /* ssthresh allows fast growth */
 	flow_end(&f);
 }
 
@@ -524,14 +536,14 @@ int main(int argc, char **argv)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(cube_roots),
 		cmocka_unit_test(cubic_follows_its_curve),
-		cmocka_unit_test(cubic_makes_room),
+		cmocka_unit_test(cubic_fast_convergence),
 		cmocka_unit_test(cubic_is_no_slower_than_reno),
 		cmocka_unit_test(cubic_after_a_timeout),
-		cmocka_unit_test(cubic_does_not_grow_by_waiting),
+		cmocka_unit_test(cubic_does_not_grow_while_idle),
 		cmocka_unit_test(cubic_undo),
-		cmocka_unit_test(cubic_grows_by_parts),
-		cmocka_unit_test(cubic_rounds_between_appliances),
-		cmocka_unit_test(cubic_keeps_the_rest_of_a_segment),
+		cmocka_unit_test(cubic_grows_in_bytes),
+		cmocka_unit_test(cubic_rounds_cwnd_for_near_peers),
+		cmocka_unit_test(cubic_keeps_a_fractional_segment),
 		cmocka_unit_test(reno_grows_and_halves),
 		cmocka_unit_test(dctcp_estimates_the_marks),
 		cmocka_unit_test(dctcp_keeps_the_queue_short),

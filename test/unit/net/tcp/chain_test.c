@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the mbuf chain operations of TCP: cutting, slicing, joining and collapsing. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -14,7 +17,7 @@
 static struct rte_mempool *pool;
 static uint8_t bytes[1000];
 
-/* bytes[from, from + n) in mbufs of `piece`. */
+/* Returns a chain with bytes[from, from + n) in mbufs of `piece` bytes. */
 static struct rte_mbuf *make(uint32_t from, uint32_t n, uint32_t piece)
 {
 	struct rte_mbuf *first = NULL;
@@ -60,7 +63,7 @@ static void slicing_shares(void **state)
 
 	a = tcp_mbuf_slice(pool, m, 20, 50);
 	is(a, 20, 50);
-	b = tcp_mbuf_slice(pool, a, 5, 40); /* of a slice */
+	b = tcp_mbuf_slice(pool, a, 5, 40); /* a slice of a slice */
 	is(b, 25, 40);
 	rte_pktmbuf_free(m);
 	is(a, 20, 50);
@@ -101,7 +104,7 @@ static void slicing_without_buffers(void **state)
 	while ((hog[n] = rte_pktmbuf_alloc(pool)))
 		n++;
 	rte_pktmbuf_free(hog[--n]);
-	assert_null(tcp_mbuf_slice(pool, m, 0, 100)); /* eight are needed */
+	assert_null(tcp_mbuf_slice(pool, m, 0, 100)); /* needs eight mbufs */
 	assert_int_equal(rte_mempool_avail_count(pool), 1);
 	is(m, 0, 100);
 	rte_pktmbuf_free_bulk(hog, n);
@@ -109,7 +112,7 @@ static void slicing_without_buffers(void **state)
 	assert_int_equal(rte_mempool_in_use_count(pool), 0);
 }
 
-/* Pieces are put together in the room of buffers that are nobody else's. */
+/* Collapsing copies small pieces into the tailroom of unshared mbufs. */
 static void collapsing(void **state)
 {
 	struct rte_mbuf *shared = make(300, 20, 20), *m;
@@ -122,7 +125,7 @@ static void collapsing(void **state)
 	tcp_chain_append(&chain, shared);
 	tcp_chain_append(&chain, make(320, 100, 10));
 	tcp_chain_collapse(&chain);
-	/* 120, 120, 60 with the 20 of the shared one and 40, 60. */
+	/* The mbufs hold 120, 120, 120 (60 + the shared 20 + 40) and 60 bytes. */
 	assert_int_equal(chain.mbufs, 4);
 	assert_int_equal(chain.bytes, 420);
 	assert_null(chain.tail->next);
@@ -132,7 +135,7 @@ static void collapsing(void **state)
 	m = tcp_chain_take(&chain);
 	is(m, 0, 420);
 	rte_pktmbuf_free(m);
-	/* What is appended behind one that is shared: a buffer of its own. */
+	/* Data that follows a shared mbuf stays in a separate mbuf. */
 	tcp_mbuf_ref(shared = make(0, 10, 10));
 	tcp_chain_append(&chain, shared);
 	tcp_chain_append(&chain, make(10, 40, 10));

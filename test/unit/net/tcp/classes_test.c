@@ -14,8 +14,8 @@
 #include "wire.h"
 
 /*
- * Faults that other stacks had, those that no other file here has a test of; docs/internals/tcp.md
- * lists them all. `tcp_classes_test [seed]`.
+ * Tests for the known faults of other TCP stacks that no other test file covers.
+ * test/tcp/conformance.md lists the fault classes. Usage: `tcp_classes_test [seed]`.
  */
 
 static uint64_t base_seed = 1;
@@ -42,8 +42,8 @@ static void put_bytes(struct wire *w, uint32_t offset, uint32_t n)
 	wire_put(w, ACK, 1 + offset, 1, data, n);
 }
 
-/* Class 5: the SYN comes again, without the options of the first: what was agreed on stays. */
-static void a_syn_that_comes_again_plain(void **state)
+/* Class 5: a retransmitted SYN without options does not change the negotiated options. */
+static void a_retransmitted_syn_without_options(void **state)
 {
 	static const uint8_t rich[20] = {
 		2, 4, 0x05, 0xb4, 4, 2, 8, 10, 0, 0, 0, 100, 0, 0, 0, 0, 1, 3, 3, 7};
@@ -72,8 +72,8 @@ static void a_syn_that_comes_again_plain(void **state)
 }
 
 /*
- * Class 8: round trips of less than a tick, a peer that acknowledges late: no timeout, and nothing
- * sent twice but probes of the tail.
+ * Class 8: with an RTT below one timestamp tick and a peer that delays ACKs, no timeout occurs and
+ * the only retransmissions are tail loss probes.
  */
 static void tiny_round_trips(void **state)
 {
@@ -106,7 +106,7 @@ static void tiny_round_trips(void **state)
 			n = rp_tcp_counters(s->host[0].stack);
 			SIM_CHECK(s, b.received == a.sent && n->rto == 0);
 			SIM_CHECK(s, n->rtx_segments <= n->tlp);
-			/* The probe waits as long as the peer may. */
+			/* The probe timeout allows for the peer's ACK delay. */
 			SIM_CHECK(s, n->tlp <= 2);
 			app_close(&a);
 			sim_run(s, s->now_ns + 3 * S, NULL, NULL);
@@ -114,7 +114,7 @@ static void tiny_round_trips(void **state)
 		}
 }
 
-/* Class 9: what is in flight is never more than the window when something new goes. */
+/* Class 9: whenever the stack sends new data, the bytes in flight do not exceed cwnd. */
 static struct app *watched;
 static uint64_t watched_new;
 static uint32_t watched_end;
@@ -126,7 +126,7 @@ static bool watch_window(void *ctx, const struct sim_frame_info *f)
 	if (f->from != 0 || f->payload == 0 || !watched || !watched->conn)
 		return true;
 	if (watched_new > 0 && (int32_t)(f->seq - watched_end) < 0)
-		return true; /* sent before */
+		return true; /* a retransmission */
 	watched_end = f->seq + f->payload;
 	watched_new++;
 	rp_tcp_conn_info(watched->conn, &i);
@@ -135,7 +135,7 @@ static bool watch_window(void *ctx, const struct sim_frame_info *f)
 	return true;
 }
 
-static void the_window_bounds_what_is_in_flight(void **state)
+static void cwnd_bounds_the_flight_size(void **state)
 {
 	for (uint64_t k = 0; k < 10; k++) {
 		struct sim_config c = {.seed = base_seed * 100 + k,
@@ -165,8 +165,9 @@ static void the_window_bounds_what_is_in_flight(void **state)
 }
 
 /*
- * Class 11: reordering of every share and extent, without loss: less than 1 % goes again for
- * nothing, once the reordering is known, and the rate is the link's.
+ * Class 11: covers reordering of every share and extent, without loss. Once the sender has detected
+ * the reordering, at most 1 % of the segments are retransmitted and the transfer reaches the link
+ * rate.
  */
 static void reordering_without_loss(void **state)
 {
@@ -177,7 +178,10 @@ static void reordering_without_loss(void **state)
 	for (unsigned i = 0; i < 27; i++) {
 		uint64_t rtt_ns = rtts_ns[i / 9];
 		double extent = extents[i % 3];
-		/* 1 Gb/s, and a tenth of it where more would be out of order than is kept. */
+		/*
+		 * 1 Gb/s, or 100 Mb/s where the out-of-order data would exceed the receiver's
+		 * limit.
+		 */
 		uint64_t byte_ps = rtt_ns > 10 * MS ? 80000 : 8000;
 		uint64_t bytes = 4 << 20, rtx, sent, start_ns;
 		struct sim_config c = {.seed = base_seed + i,
@@ -223,7 +227,10 @@ static void reordering_without_loss(void **state)
 				(double)rtt_ns / 1e6, shares[i / 3 % 3], extent,
 				(unsigned long long)rtx, (unsigned long long)sent,
 				(unsigned long long)n->rto);
-		/* The link's rate, or a buffer a round trip; and slow start, as after a pause. */
+		/*
+		 * The best rate is the link rate or one buffer per RTT. The 14 RTTs allow for slow
+		 * start.
+		 */
 		best = (double)bytes /
 		       RP_MIN(1e12 / (double)byte_ps * 1448 / 1514, 7e6 / ((double)rtt_ns / 1e9));
 		if (seconds > 1.25 * best + 14 * (double)rtt_ns / 1e9)
@@ -236,12 +243,12 @@ static void reordering_without_loss(void **state)
 }
 
 /*
- * Class 12: the device gives nothing back for ten seconds. What is lost goes again all the same,
- * and no byte of what the device holds is touched.
+ * Class 12: the device holds all transmitted mbufs for ten seconds. The stack must still
+ * retransmit, and must not modify the mbufs that the device holds.
  */
 #define HELD_MAX 256
 
-static void a_device_that_gives_nothing_back(void **state)
+static void a_device_that_holds_all_mbufs(void **state)
 {
 	static struct {
 		struct rte_mbuf *m;
@@ -272,14 +279,14 @@ static void a_device_that_gives_nothing_back(void **state)
 				firsts += memcmp(held[count].copy + 38, held[0].copy + 38, 4) == 0;
 		}
 	}
-	assert_true(firsts >= 8); /* by timeouts that double from 5 ms on */
+	assert_true(firsts >= 8); /* the RTO doubles, starting at 5 ms */
 	for (unsigned i = 0; i < count; i++) {
 		uint8_t now[2048];
 
 		assert_int_equal(rp_mbuf_copy_out(held[i].m, 0, now, 2048), held[i].length);
 		assert_memory_equal(now, held[i].copy, held[i].length);
 	}
-	wire_put(w, ACK, 1, 15001, NULL, 0); /* acknowledged while the device has it */
+	wire_put(w, ACK, 1, 15001, NULL, 0); /* the device still holds the data */
 	assert_int_equal(info_of(&w->app).unacked, 0);
 	for (unsigned i = 0; i < count; i++) {
 		uint8_t now[2048];
@@ -291,7 +298,7 @@ static void a_device_that_gives_nothing_back(void **state)
 	wire_free(w);
 }
 
-/* Class 14: five segments in each of their 120 orders: each is answered as its place demands. */
+/* Class 14: delivers five segments in all 120 orders and checks each ACK. */
 static void every_order_of_five(void **state)
 {
 	for (unsigned code = 0; code < 120; code++) {
@@ -311,7 +318,10 @@ static void every_order_of_five(void **state)
 				next++;
 			put_bytes(w, k * 1000, 1000);
 			o = wire_take(w);
-			/* At once: out of order, or behind it something waited (RFC 5681 4.2). */
+			/*
+			 * A segment that is out of order or fills a hole gets an immediate ACK (RFC
+			 * 5681 4.2).
+			 */
 			if (k != before || next > before + 1)
 				assert_non_null(o);
 			if (o)
@@ -325,8 +335,7 @@ static void every_order_of_five(void **state)
 	}
 }
 
-/* Class 14: two pieces in every relation to each other, and a third that fills: each is answered.
- */
+/* Class 14: delivers two segments with every possible overlap, then a third that covers both. */
 static void every_overlap_of_two(void **state)
 {
 	for (unsigned a = 0; a < 5; a++)
@@ -342,7 +351,10 @@ static void every_overlap_of_two(void **state)
 						assert_non_null(wire_take(w));
 					w->out_next = w->out_count;
 					put_bytes(w, c * 100, (d - c) * 100);
-					/* Neither in order alone nor without overlap: at once. */
+					/*
+					 * An out-of-order or overlapping segment gets an immediate
+					 * ACK.
+					 */
 					if (c > (a == 0 ? b : 0) || (a == 0 && c < b) || a > 0)
 						assert_non_null(wire_take(w));
 					w->out_next = w->out_count;
@@ -355,7 +367,10 @@ static void every_overlap_of_two(void **state)
 				}
 }
 
-/* Class 20: closed while no buffer is left: the FIN goes as soon as there is one. */
+/*
+ * Class 20: a connection that is closed while the pool is empty sends its FIN as soon as an mbuf is
+ * free.
+ */
 static void a_close_without_buffers(void **state)
 {
 	struct sim_config c = plain;
@@ -384,19 +399,19 @@ static void a_close_without_buffers(void **state)
 	wire_free(w);
 }
 
-/* Class 23: timestamps were agreed on, and then some segments have none: they count. */
+/* Class 23: the stack accepts segments without timestamps although timestamps were negotiated. */
 static void segments_without_timestamps(void **state)
 {
 	struct wire *w = wire_new(&plain);
 
 	wire_accept(w, true);
 	assert_true(info_of(&w->app).timestamps);
-	w->ts = 0; /* as old peers send keepalives, and middleboxes everything */
+	w->ts = 0; /* old peers omit them in keepalives, and some middleboxes strip them */
 	put_bytes(w, 0, 100);
 	assert_int_equal(w->app.received, 100);
 	w->app.chunk = w->app.to_send = 500;
 	app_pump(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	w->out_next = w->out_count;
 	wire_put(w, ACK, 101, 501, NULL, 0);
 	assert_int_equal(info_of(&w->app).unacked, 0);
@@ -415,7 +430,7 @@ static void forget_out(struct wire *w)
 	w->out_count = w->out_next = 0;
 }
 
-/* Class 6: segments of a byte, in any order, do not hold a buffer each. */
+/* Class 6: one-byte segments do not occupy one mbuf each, in any order of arrival. */
 static void tiny_segments_share_buffers(void **state)
 {
 	struct rp_rand rand = {base_seed};
@@ -443,7 +458,7 @@ static void tiny_segments_share_buffers(void **state)
 			most = RP_MAX(most, rx_used(w));
 			forget_out(w);
 		}
-		/* At random they are in many ranges for a while. */
+		/* In random order, the segments form many separate ranges for a while. */
 		assert_in_range(most, 1, way < 2 ? 40 : n * 3 / 4);
 		assert_in_range(rx_used(w), 1, 40);
 		put_bytes(w, 0, 1);
@@ -458,7 +473,7 @@ static void fill(struct wire *w, uint32_t from, uint32_t to)
 		forget_out(w);
 		put_bytes(w, from, RP_MIN(1460u, to - from));
 	}
-	wire_wait(w, 2 * MS); /* a delayed acknowledgement */
+	wire_wait(w, 2 * MS); /* waits for the delayed ACK */
 }
 
 static unsigned take_buffers(struct wire *w, struct rte_mbuf **taken, unsigned have, unsigned leave)
@@ -478,14 +493,17 @@ static void dial_by_hand(struct wire *w)
 	w->remote_port--;
 }
 
-/* A millisecond, and a turn of the loop. */
+/* Advances the clock by 1 ms and polls the stack. */
 static void pass(struct wire *w)
 {
 	wire_wait(w, MS);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 }
 
-/* Class 29: what fills the receive pool is held back in steps; what is in order is not dropped. */
+/*
+ * Class 29: as the receive pool empties, the stack reduces its memory use in steps. The stack never
+ * drops in-order data.
+ */
 static void receive_buffers_run_short(void **state)
 {
 	struct sim_config c = plain;
@@ -509,7 +527,10 @@ static void receive_buffers_run_short(void **state)
 	have = take_buffers(w, taken, have, 240);
 	pass(w);
 	assert_int_equal(n->memory_pressure_events, 1);
-	/* Nobody new; what was offered stays, and then a quarter is. */
+	/*
+	 * The stack refuses new connections. It honours the advertised window, and then advertises
+	 * a quarter of its buffer.
+	 */
 	dial_by_hand(w);
 	wire_none(w);
 	assert_int_equal(n->drop_pressure, 1);
@@ -520,7 +541,7 @@ static void receive_buffers_run_short(void **state)
 	assert_in_range(w->out[w->out_count - 1].window, 15000 - 1460, 15000);
 	rp_tcp_usage(w->sim->host[0].stack, &u);
 	assert_int_equal(u.ranges, 10);
-	/* Then what is out of order goes, which the peer has still. */
+	/* The next step drops the out-of-order data, which the peer can retransmit. */
 	have = take_buffers(w, taken, have, 90);
 	pass(w);
 	rp_tcp_usage(w->sim->host[0].stack, &u);
@@ -528,7 +549,7 @@ static void receive_buffers_run_short(void **state)
 	assert_int_equal(n->ooo_ranges_pruned, 10);
 	fill(w, 49640, 60000);
 	assert_int_equal(w->app.received, 60000);
-	/* All is well again: the peer is told, and others come. */
+	/* When the pressure ends, the stack sends a window update and accepts connections again. */
 	forget_out(w);
 	rte_pktmbuf_free_bulk(taken, have);
 	pass(w);
@@ -545,11 +566,11 @@ static void receive_buffers_run_short(void **state)
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(a_syn_that_comes_again_plain),
+		cmocka_unit_test(a_retransmitted_syn_without_options),
 		cmocka_unit_test(tiny_round_trips),
-		cmocka_unit_test(the_window_bounds_what_is_in_flight),
+		cmocka_unit_test(cwnd_bounds_the_flight_size),
 		cmocka_unit_test(reordering_without_loss),
-		cmocka_unit_test(a_device_that_gives_nothing_back),
+		cmocka_unit_test(a_device_that_holds_all_mbufs),
 		cmocka_unit_test(every_order_of_five),
 		cmocka_unit_test(every_overlap_of_two),
 		cmocka_unit_test(a_close_without_buffers),

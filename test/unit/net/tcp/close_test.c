@@ -10,7 +10,10 @@
 
 #include "sim.h"
 
-/* The ends of connections, in every order, over networks good and bad. `tcp_close_test [seed]`. */
+/*
+ * Tests closing and aborting connections in every order, with and without loss. Usage:
+ * `tcp_close_test [seed]`.
+ */
 
 static uint64_t base_seed = 1;
 
@@ -45,8 +48,8 @@ static void pair_start(struct pair *p, uint64_t seed, double loss)
 		.impair = {
 			.drop = loss, .reorder = loss * 4, .reorder_ns = 30000, .duplicate = loss}};
 
-	c.header_mbufs = c.payload_mbufs = c.rx_mbufs = 1023; /* larger ones take long to make */
-	/* Five losses in a row after a lost SYN take longer than the default. */
+	c.header_mbufs = c.payload_mbufs = c.rx_mbufs = 1023; /* larger pools are slow to create */
+	/* Five consecutive losses after a lost SYN exceed the default FIN-WAIT timeout. */
 	c.tcp[0].fin_wait_ns = c.tcp[1].fin_wait_ns = 400 * RP_NS_PER_S;
 	p->sim = sim_new(&c);
 	app_init(&p->a, p->sim, 0, 11, 22);
@@ -83,7 +86,7 @@ static uint32_t time_waits(struct pair *p)
 	return u[0].time_wait + u[1].time_wait;
 }
 
-static void one_after_the_other(void **state)
+static void sequential_close(void **state)
 {
 	struct pair p;
 	struct rp_tcp_usage u;
@@ -94,19 +97,19 @@ static void one_after_the_other(void **state)
 	sim_run(p.sim, p.sim->now_ns + RP_NS_PER_MS, NULL, NULL);
 	assert_true(p.b.peer_fin && !p.b.closed && !p.a.closed);
 	assert_int_equal(p.b.received, 5000);
-	add(&p.b, 70000); /* half closed: the other direction goes on */
+	add(&p.b, 70000); /* the other direction stays open after a half-close */
 	app_close(&p.b);
 	pair_end(&p);
 	assert_int_equal(p.a.received, 70000);
 	assert_true(p.a.reason == RP_CLOSE_FIN && p.b.reason == RP_CLOSE_FIN);
-	/* Who closed first waits. */
+	/* The side that closed first is in TIME-WAIT. */
 	rp_tcp_usage(p.sim->host[0].stack, &u);
 	assert_int_equal(u.time_wait, 1);
 	assert_int_equal(time_waits(&p), 1);
 	sim_free(p.sim);
 }
 
-static void both_at_once(void **state)
+static void simultaneous_close(void **state)
 {
 	struct pair p;
 
@@ -150,14 +153,14 @@ static void abort_from_within_an_event(void **state)
 	pair_start(&p, base_seed, 0);
 	p.b.on_data = abort_self;
 	SIM_CHECK(p.sim, app_dial(&p.a, 9, NULL) == 0);
-	add(&p.a, 3000); /* before it is open: goes with the handshake's end */
+	add(&p.a, 3000); /* queued until the handshake completes */
 	sim_run(p.sim, p.sim->now_ns + RP_NS_PER_MS, NULL, NULL);
 	assert_int_equal(p.a.reason, RP_CLOSE_RESET);
 	assert_true(p.a.closed && p.b.datas == 1 && p.b.closes == 0);
 	sim_free(p.sim);
 }
 
-static void nobody_listens(void **state)
+static void dial_to_a_closed_port(void **state)
 {
 	struct pair p;
 
@@ -169,12 +172,12 @@ static void nobody_listens(void **state)
 	sim_free(p.sim);
 }
 
-static void owner_refuses(void **state)
+static void accept_callback_refuses(void **state)
 {
 	struct pair p;
 
 	pair_start(&p, base_seed, 0);
-	p.b.closed = true; /* its accept says no */
+	p.b.closed = true; /* makes the accept callback refuse */
 	SIM_CHECK(p.sim, app_dial(&p.a, 9, NULL) == 0);
 	SIM_CHECK(p.sim, sim_run(p.sim, p.sim->now_ns + RP_NS_PER_MS, a_closed, &p));
 	assert_int_equal(p.a.reason, RP_CLOSE_RESET);
@@ -198,7 +201,7 @@ static void no_such_neighbour(void **state)
 	assert_int_equal(errno, ENETUNREACH);
 	assert_null(t->ops->dial(t, &other, NULL, NULL, NULL, p.sim->now_ns));
 	assert_int_equal(errno, EAFNOSUPPORT);
-	/* Borrow the events of an app by dialling as it does. */
+	/* Dials through app_dial() to get the application's event callbacks. */
 	p.sim->cut = true;
 	SIM_CHECK(p.sim, app_dial(&p.a, 9, NULL) == 0);
 	SIM_CHECK(p.sim, sim_run(p.sim, p.sim->now_ns + 60 * RP_NS_PER_S, a_closed, &p));
@@ -223,7 +226,7 @@ static void peer_that_vanished(void **state)
 	struct pair p;
 
 	pair_open(&p, base_seed, 0);
-	/* Host 1 forgets: as after a restart. The next segment is answered by a reset. */
+	/* Host 1 loses the connection, as in a restart, and resets the next segment. */
 	abort_self(&p.b);
 	p.sim->cut = true;
 	sim_run(p.sim, p.sim->now_ns + RP_NS_PER_MS, NULL, NULL);
@@ -234,7 +237,7 @@ static void peer_that_vanished(void **state)
 	sim_free(p.sim);
 }
 
-static void a_cut_of_ten_seconds(void **state)
+static void an_outage_of_ten_seconds(void **state)
 {
 	struct pair p;
 
@@ -252,7 +255,7 @@ static void a_cut_of_ten_seconds(void **state)
 	sim_free(p.sim);
 }
 
-/* Everything at random times, the network losing a part of it. */
+/* Sends, closes and aborts at random times on a lossy network. */
 static void any_order_with_loss(void **state)
 {
 	for (uint64_t i = 0; i < 300; i++) {
@@ -291,14 +294,14 @@ static void any_order_with_loss(void **state)
 		pair_end(&p);
 		if (fin && p.a.reason == RP_CLOSE_FIN && p.b.reason == RP_CLOSE_FIN)
 			SIM_CHECK(p.sim, p.a.received == p.b.sent && p.b.received == p.a.sent);
-		/* Nobody may be left waiting: with a record in TIME-WAIT on one side, in order. */
+		/* Without an abort, at least one side must close in order. */
 		if (fin && p.a.reason != RP_CLOSE_FIN && p.b.reason != RP_CLOSE_FIN)
 			sim_fail(p.sim, "ended by %d and %d", p.a.reason, p.b.reason);
 		sim_free(p.sim);
 	}
 }
 
-/* Connections by the thousand: each table and record is used again. */
+/* Opens thousands of connections, so that every table entry and TIME-WAIT record is reused. */
 static void many_connections(void **state)
 {
 	struct sim_config c = {.seed = base_seed, .rtt_ns = 5000, .check_every = 50};
@@ -339,7 +342,7 @@ static void limits_of_connections(void **state)
 	}
 	for (unsigned i = 0; i < 4; i++)
 		abort_self(&apps[i]);
-	sim_turn(s, 0);
+	sim_poll(s, 0);
 	assert_int_equal(app_dial(&apps[0], 9, NULL), 0);
 	abort_self(&apps[0]);
 	app_init(&apps[0], s, 1, 11, 22);
@@ -357,16 +360,16 @@ static void limits_of_connections(void **state)
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(one_after_the_other),
-		cmocka_unit_test(both_at_once),
+		cmocka_unit_test(sequential_close),
+		cmocka_unit_test(simultaneous_close),
 		cmocka_unit_test(abort_resets),
 		cmocka_unit_test(abort_from_within_an_event),
-		cmocka_unit_test(nobody_listens),
-		cmocka_unit_test(owner_refuses),
+		cmocka_unit_test(dial_to_a_closed_port),
+		cmocka_unit_test(accept_callback_refuses),
 		cmocka_unit_test(no_such_neighbour),
 		cmocka_unit_test(close_before_it_is_open),
 		cmocka_unit_test(peer_that_vanished),
-		cmocka_unit_test(a_cut_of_ten_seconds),
+		cmocka_unit_test(an_outage_of_ten_seconds),
 		cmocka_unit_test(any_order_with_loss),
 		cmocka_unit_test(many_connections),
 		cmocka_unit_test(limits_of_connections),

@@ -7,7 +7,10 @@
 
 #include "wire.h"
 
-/* ECN by hand: negotiation, marks, echoes (RFC 3168), DCTCP's echo (RFC 8257 3.2). */
+/*
+ * Tests ECN with hand-made segments: negotiation, marks and echoes (RFC 3168), and the echo of
+ * DCTCP (RFC 8257 3.2).
+ */
 
 static const struct sim_config plain = {.seed = 9, .rtt_ns = 1000};
 #define MS RP_NS_PER_MS
@@ -17,7 +20,7 @@ static const struct sim_config plain = {.seed = 9, .rtt_ns = 1000};
 
 static const uint8_t syn_options[4] = {2, 4, 0x05, 0xb4};
 
-/* A SYN with these flags; what the SYN-ACK has besides. */
+/* Sends a SYN with `flags` and returns the ECE and CWR flags of the SYN-ACK. */
 static uint8_t accept_with(struct wire *w, const struct rp_conn_options *o, uint8_t flags)
 {
 	struct wire_out *out;
@@ -58,7 +61,7 @@ static void more(struct wire *w, uint32_t bytes)
 	w->app.chunk = bytes;
 	w->app.to_send += bytes;
 	app_pump(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 }
 
 static void data(struct wire *w, uint8_t flags, uint32_t seq, uint32_t ack, uint32_t n, uint8_t ecn)
@@ -76,7 +79,7 @@ static void data(struct wire *w, uint8_t flags, uint32_t seq, uint32_t ack, uint
 			     .ecn = ecn});
 }
 
-static void who_offers_and_who_accepts(void **state)
+static void passive_negotiation(void **state)
 {
 	static const struct {
 		enum rp_ecn ecn;
@@ -84,7 +87,7 @@ static void who_offers_and_who_accepts(void **state)
 	} cases[] = {
 		{RP_ECN_DEFAULT, ECE | CWR, ECE}, {RP_ECN_ACCEPT, ECE | CWR, ECE},
 		{RP_ECN_ASK, ECE | CWR, ECE}, {RP_ECN_OFF, ECE | CWR, 0}, {RP_ECN_ASK, 0, 0},
-		{RP_ECN_ASK, ECE, 0}, /* no offer */
+		{RP_ECN_ASK, ECE, 0}, /* not an ECN-setup SYN */
 	};
 
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(cases); i++) {
@@ -109,9 +112,9 @@ static void dialling(void **state)
 	} cases[] = {
 		{RP_ECN_ASK, ECE | CWR, ECE, true},
 		{RP_ECN_ASK, ECE | CWR, 0, false},
-		{RP_ECN_ASK, ECE | CWR, ECE | CWR, false}, /* our own flags, reflected */
+		{RP_ECN_ASK, ECE | CWR, ECE | CWR, false}, /* the peer reflects the SYN's flags */
 		{RP_ECN_DEFAULT, 0, 0, false},
-		{RP_ECN_DEFAULT, 0, ECE, false}, /* nobody asked */
+		{RP_ECN_DEFAULT, 0, ECE, false}, /* the SYN did not request ECN */
 		{RP_ECN_OFF, 0, ECE, false},
 	};
 
@@ -121,7 +124,7 @@ static void dialling(void **state)
 		struct wire_out *out;
 
 		assert_int_equal(app_dial(&w->app, 1234, &o), 0);
-		sim_turn(w->sim, 0);
+		sim_poll(w->sim, 0);
 		out = wire_take(w);
 		assert_int_equal(out->flags, SYN | cases[i].offer);
 		assert_int_equal(out->ecn, 0);
@@ -133,7 +136,7 @@ static void dialling(void **state)
 	}
 }
 
-/* RFC 3168 6.1.1.1: a SYN that gets no answer goes again without the offer. */
+/* RFC 3168 6.1.1.1: a retransmitted SYN does not request ECN. */
 static void fallback_of_a_lost_syn(void **state)
 {
 	struct rp_conn_options o = {.ecn = RP_ECN_ASK};
@@ -146,7 +149,10 @@ static void fallback_of_a_lost_syn(void **state)
 		w->irs = w->out[0].seq;
 		assert_int_equal(wire_take(w)->flags, SYN | ECE | CWR);
 		assert_int_equal(wire_take(w)->flags, SYN);
-		/* It was the first that was answered, after all: its sender may mark, we do not. */
+		/*
+		 * If the SYN-ACK answers the first SYN, the stack echoes marks but does not send
+		 * ECT.
+		 */
 		wire_put(w, late ? SYN | ACK | ECE : SYN | ACK, 0, 1, NULL, 0);
 		assert_int_equal(wire_take(w)->flags, ACK);
 		assert_false(info(w).ecn);
@@ -159,7 +165,7 @@ static void fallback_of_a_lost_syn(void **state)
 	}
 }
 
-/* RP_ECN_INSIST: the question goes with each SYN, so one that is lost costs nothing but time. */
+/* With RP_ECN_INSIST, every SYN requests ECN, so a lost SYN does not disable ECN. */
 static void a_lost_syn_with_insistence(void **state)
 {
 	struct rp_conn_options o = {.congestion = RP_CONGESTION_DCTCP, .ecn = RP_ECN_INSIST};
@@ -177,7 +183,7 @@ static void a_lost_syn_with_insistence(void **state)
 	wire_free(w);
 }
 
-/* The peer's SYN comes again, without its offer: it gave ECN up. */
+/* A retransmitted SYN without the ECN flags withdraws the peer's request. */
 static void peer_falls_back(void **state)
 {
 	struct wire *w = wire_new(&plain);
@@ -195,8 +201,8 @@ static void peer_falls_back(void **state)
 	wire_free(w);
 }
 
-/* ECT on new data only: not on what goes again, not on acknowledgements (6.1.4, 6.1.5). */
-static void what_may_be_marked(void **state)
+/* RFC 3168 6.1.4, 6.1.5: only new data carries ECT. Retransmissions and pure ACKs do not. */
+static void only_new_data_carries_ect(void **state)
 {
 	struct wire *w = start(NULL);
 
@@ -207,7 +213,7 @@ static void what_may_be_marked(void **state)
 	data(w, 0, 1, 101, 100, ECT0);
 	wire_wait(w, 2 * MS);
 	assert_int_equal(wire_expect(w, ACK, 101, 101, 0)->ecn, 0);
-	/* New data after the timeout says that the window was reduced. */
+	/* The first new data after the timeout carries CWR. */
 	more(w, 100);
 	assert_int_equal(wire_expect(w, ACK | CWR, 101, 101, 100)->ecn, ECT0);
 	wire_put(w, ACK, 101, 201, NULL, 0);
@@ -216,7 +222,7 @@ static void what_may_be_marked(void **state)
 	wire_free(w);
 }
 
-/* 6.1.3: ECE on every acknowledgement until CWR. */
+/* RFC 3168 6.1.3: every ACK carries ECE until a segment with CWR arrives. */
 static void marks_are_echoed_until_cwr(void **state)
 {
 	struct wire *w = start(NULL);
@@ -235,14 +241,14 @@ static void marks_are_echoed_until_cwr(void **state)
 	data(w, CWR, 31, 11, 10, ECT0);
 	wire_wait(w, 2 * MS);
 	wire_expect(w, ACK, 11, 41, 0);
-	data(w, CWR, 41, 11, 10, CE); /* a new mark on the segment that ends the echo */
+	data(w, CWR, 41, 11, 10, CE); /* the segment with CWR has a new mark */
 	wire_wait(w, 2 * MS);
 	wire_expect(w, ACK | ECE, 11, 51, 0);
 	assert_int_equal(rp_tcp_counters(w->sim->host[0].stack)->ecn_ce_rx, 2);
 	wire_free(w);
 }
 
-/* Marks on segments outside of the window, or without data, mean nothing. */
+/* The stack ignores marks on segments outside the window and on segments without data. */
 static void marks_that_do_not_count(void **state)
 {
 	struct wire *w = start(NULL);
@@ -256,7 +262,10 @@ static void marks_that_do_not_count(void **state)
 	wire_free(w);
 }
 
-/* 6.1.2: one reduction a window of data, then CWR; no growth by acknowledgements with ECE. */
+/*
+ * RFC 3168 6.1.2: ECE reduces cwnd once per window, and the next data carries CWR. An ACK with ECE
+ * does not increase cwnd.
+ */
 static void echoes_reduce_once_a_window(void **state)
 {
 	struct wire *w = start(NULL);
@@ -276,7 +285,7 @@ static void echoes_reduce_once_a_window(void **state)
 	wire_expect(w, ACK, 1 + 11 * MSS, 1, MSS);
 	wire_expect(w, ACK, 1 + 12 * MSS, 1, MSS);
 	wire_put(w, ACK | ECE, 1, 1 + 10 * MSS, NULL, 0);
-	assert_int_equal(info(w).cwnd, reduced); /* still of the old window */
+	assert_int_equal(info(w).cwnd, reduced); /* the ACK belongs to the old window */
 	wire_put(w, ACK | ECE, 1, 1 + 12 * MSS, NULL, 0);
 	assert_true(info(w).cwnd < reduced);
 	assert_int_equal(rp_tcp_counters(w->sim->host[0].stack)->ecn_reductions, 2);
@@ -284,8 +293,11 @@ static void echoes_reduce_once_a_window(void **state)
 	wire_free(w);
 }
 
-/* RFC 8257 3.2: when the mark changes, what waits is acknowledged at once, with the old echo. */
-static void dctcp_tells_each_change(void **state)
+/*
+ * RFC 8257 3.2: when the CE state changes, the stack acknowledges pending data at once with the
+ * previous ECE value.
+ */
+static void dctcp_acknowledges_each_ce_change(void **state)
 {
 	struct rp_conn_options o = {.congestion = RP_CONGESTION_DCTCP, .ecn = RP_ECN_ASK};
 	struct wire *w = start(&o);
@@ -301,7 +313,7 @@ static void dctcp_tells_each_change(void **state)
 	wire_expect(w, ACK | ECE, 1, 31, 0);
 	wire_wait(w, 2 * MS);
 	wire_expect(w, ACK, 1, 41, 0);
-	/* CWR means nothing to it. */
+	/* A DCTCP receiver ignores CWR. */
 	data(w, 0, 41, 1, 10, CE);
 	data(w, CWR, 51, 1, 10, CE);
 	wire_wait(w, 2 * MS);
@@ -315,7 +327,7 @@ static void dctcp_reduces_by_the_marked_part(void **state)
 	struct wire *w = start(&o);
 	uint32_t end = 0, cwnd;
 
-	/* Windows without marks bring alpha down. */
+	/* Windows without marks lower alpha. */
 	for (unsigned i = 0; i < 40; i++) {
 		more(w, MSS);
 		end += MSS;
@@ -334,16 +346,16 @@ static void dctcp_reduces_by_the_marked_part(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(who_offers_and_who_accepts),
+		cmocka_unit_test(passive_negotiation),
 		cmocka_unit_test(dialling),
 		cmocka_unit_test(fallback_of_a_lost_syn),
 		cmocka_unit_test(a_lost_syn_with_insistence),
 		cmocka_unit_test(peer_falls_back),
-		cmocka_unit_test(what_may_be_marked),
+		cmocka_unit_test(only_new_data_carries_ect),
 		cmocka_unit_test(marks_are_echoed_until_cwr),
 		cmocka_unit_test(marks_that_do_not_count),
 		cmocka_unit_test(echoes_reduce_once_a_window),
-		cmocka_unit_test(dctcp_tells_each_change),
+		cmocka_unit_test(dctcp_acknowledges_each_ce_change),
 		cmocka_unit_test(dctcp_reduces_by_the_marked_part),
 	};
 

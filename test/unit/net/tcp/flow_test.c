@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the flow table, which maps a connection's addresses and ports to its record, and the
+ * SipHash function. Usage: `tcp_flow_test [seed]`.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -13,7 +19,7 @@
 
 static uint64_t seed = 1;
 
-/* Two kinds of records, as in the stack. */
+/* The table indexes two arrays with different record sizes, as it does in the stack. */
 struct small {
 	struct flow_key key;
 	bool in;
@@ -40,7 +46,7 @@ static bool *in_of(uint32_t i)
 	return i < A ? &a[i].in : &b[i - A].in;
 }
 
-static void finds_what_is_there(void **state)
+static void random_inserts_and_removals(void **state)
 {
 	struct flow_table f;
 	struct rp_rand r = {seed};
@@ -52,7 +58,7 @@ static void finds_what_is_there(void **state)
 	f.b_stride = sizeof(b[0]);
 	f.split = A;
 	for (uint32_t i = 0; i < A + B; i++) {
-		/* Keys that differ in one field only. */
+		/* The keys differ in only one field. */
 		*key_of(i) =
 			(struct flow_key){.remote = {.b = {[10] = 0xff, [11] = 0xff, [12] = 10}},
 				.local_port = 80,
@@ -100,7 +106,7 @@ static void collisions_and_replacement(void **state)
 	f.split = A;
 	for (uint32_t i = 0; i < 10; i++) {
 		a[i].key = (struct flow_key){.local_port = (uint16_t)i};
-		flow_insert(&f, 62, i); /* at the end: they wrap around */
+		flow_insert(&f, 62, i); /* the probe sequence wraps around the table's end */
 	}
 	for (uint32_t i = 0; i < 10; i += 2)
 		flow_remove(&f, 62, i);
@@ -112,7 +118,7 @@ static void collisions_and_replacement(void **state)
 	flow_free(&f);
 }
 
-static void siphash_is_the_published_one(void **state)
+static void siphash_matches_the_test_vectors(void **state)
 {
 	static const uint64_t expected[] = {0x726fdb47dd0e0e31ull, 0x74f839c593dc67fdull,
 		0x0d6c8009d9a94f5aull, 0x85676696d7fb7e2dull};
@@ -128,9 +134,9 @@ static void siphash_is_the_published_one(void **state)
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(finds_what_is_there),
+		cmocka_unit_test(random_inserts_and_removals),
 		cmocka_unit_test(collisions_and_replacement),
-		cmocka_unit_test(siphash_is_the_published_one),
+		cmocka_unit_test(siphash_matches_the_test_vectors),
 	};
 
 	if (argc > 1)

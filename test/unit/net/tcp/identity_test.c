@@ -9,8 +9,8 @@
 #include "wire.h"
 
 /*
- * Which connection is it: floods of SYNs and cookies, backlogs, ports, TIME-WAIT and who may come
- * after (RFC 4987, RFC 6191).
+ * Tests how connections are admitted and identified: SYN floods and cookies (RFC 4987), the
+ * backlog, ephemeral ports, and reuse in TIME-WAIT (RFC 6191).
  */
 
 static const struct sim_config plain = {.seed = 12, .rtt_ns = 1000};
@@ -57,7 +57,9 @@ static void syn(struct wire *w, uint32_t seq, const uint8_t *options, unsigned n
 			     .options_length = n});
 }
 
-/* An ACK (with a byte where `byte` is set) that echoes `echo`. */
+/*
+ * Sends an ACK with the timestamps `ts` and `echo`, and with one data byte unless `byte` is NULL.
+ */
 static void ack_ts(struct wire *w, uint32_t ts, uint32_t echo, const uint8_t *byte)
 {
 	uint8_t o[12] = {1, 1, 8, 10};
@@ -86,7 +88,7 @@ static struct wire *cookies_always(uint32_t receive_buffer)
 	return w;
 }
 
-/* With timestamps nothing is lost: scale, SACK, MSS. Class 19. */
+/* Class 19: with timestamps, a cookie preserves the window scale, SACK and the MSS. */
 static void cookie_with_timestamps(void **state)
 {
 	uint8_t byte = app_byte(2, 0);
@@ -108,10 +110,10 @@ static void cookie_with_timestamps(void **state)
 			assert_true(out->has_ts && out->ts_echo == 100 && out->mss == 1460);
 			assert_int_equal(out->has_sack, sack);
 			assert_int_equal(out->has_shift, scaled);
-			assert_int_equal(usage(w).connections, 0); /* nothing is kept */
+			assert_int_equal(usage(w).connections, 0); /* the stack keeps no state */
 			w->irs = out->seq;
 			wire_wait(w, 500 * MS);
-			wire_none(w); /* nothing to send again either */
+			wire_none(w); /* the SYN-ACK is not retransmitted */
 			ack_ts(w, 600, out->ts_value, &byte);
 			assert_true(w->app.opened);
 			assert_int_equal(w->app.received, 1);
@@ -121,17 +123,20 @@ static void cookie_with_timestamps(void **state)
 			assert_int_equal(info(w).send_shift, scaled ? 7 : 0);
 			assert_int_equal(info(w).send_window, scaled ? 128000 : 1000);
 			assert_int_equal(info(w).receive_shift, scaled ? 7 : 0);
-			/* Its timestamps go on: never behind that of the cookie. */
+			/*
+			 * Later timestamps are not older than the timestamp of the cookie's
+			 * SYN-ACK.
+			 */
 			w->app.chunk = w->app.to_send = 10;
 			app_pump(&w->app);
-			sim_turn(w->sim, 0);
+			sim_poll(w->sim, 0);
 			assert_true((int32_t)(wire_take(w)->ts_value - out->ts_value) >= 0);
 			assert_int_equal(counters(w)->cookies_good, 1);
 			wire_free(w);
 		}
 }
 
-/* Without them it is a plain connection, and works. Class 19. */
+/* Class 19: without timestamps, a cookie opens a connection that has only the MSS option. */
 static void cookie_without_timestamps(void **state)
 {
 	static const struct {
@@ -155,12 +160,12 @@ static void cookie_without_timestamps(void **state)
 	}
 }
 
-/* Guessed, of another connection, or too old: a reset, as for any ACK. Class 19. */
-static void cookies_that_are_none(void **state)
+/* Class 19: a cookie that is guessed, expired or made for another connection causes a reset. */
+static void invalid_cookies_are_reset(void **state)
 {
 	struct wire *w = cookies_always(0);
 
-	wire_put(w, ACK, 1, 1, NULL, 0); /* none was sent yet */
+	wire_put(w, ACK, 1, 1, NULL, 0); /* the stack has not sent a cookie yet */
 	assert_int_equal(wire_take(w)->flags, RST);
 	assert_int_equal(counters(w)->cookies_bad, 0);
 	syn(w, w->iss, mss_only, 4);
@@ -177,7 +182,7 @@ static void cookies_that_are_none(void **state)
 	w->remote_port--;
 	assert_int_equal(counters(w)->cookies_bad, 34);
 	wire_wait(w, 140 * S);
-	syn(w, w->iss, mss_only, 4); /* so that they are looked at */
+	syn(w, w->iss, mss_only, 4); /* makes the stack validate cookies again */
 	wire_take(w);
 	wire_put(w, ACK, 1, 1, NULL, 0);
 	assert_int_equal(wire_take(w)->flags, RST);
@@ -185,7 +190,7 @@ static void cookies_that_are_none(void **state)
 	wire_free(w);
 }
 
-/* A cookie is good for a minute at least. */
+/* A cookie is valid for at least one minute. */
 static void cookies_last_a_minute(void **state)
 {
 	struct wire *w = cookies_always(0);
@@ -199,8 +204,8 @@ static void cookies_last_a_minute(void **state)
 }
 
 /*
- * Ten times the backlog of SYNs that nobody completes, and one client that does: it is served, at
- * once, and never reset. Class 18.
+ * Class 18: sends 320 SYNs that never complete. A real client must then connect at once and receive
+ * no reset.
  */
 static void flood(uint32_t connections, uint32_t backlog, uint32_t half_open)
 {
@@ -234,12 +239,13 @@ static void flood(uint32_t connections, uint32_t backlog, uint32_t half_open)
 static void a_flood_of_syns(void **state)
 {
 	flood(64, 32, 32);
-	/* A backlog larger than the table leaves half of it to those that complete. */
+	/* Half-open connections fill at most half of the table, even with a larger backlog. */
 	flood(16, 128, 8);
 }
 
-/* Full with cookies off: SYNs are dropped, nobody is reset; one place free, and it goes on.
- * Class 18.
+/*
+ * Class 18: without cookies, a full backlog drops SYNs silently. The listener accepts a SYN again
+ * as soon as one entry is free.
  */
 static void a_full_backlog_without_cookies(void **state)
 {
@@ -254,7 +260,7 @@ static void a_full_backlog_without_cookies(void **state)
 		w->remote_port = (uint16_t)(2000 + i);
 		syn(w, 1000, mss_only, 4);
 		if (i < 4)
-			w->irs = wire_take(w)->seq; /* the last one's */
+			w->irs = wire_take(w)->seq; /* keeps the last ISN */
 	}
 	wire_none(w);
 	assert_int_equal(counters(w)->listen_overflow, 36);
@@ -264,14 +270,16 @@ static void a_full_backlog_without_cookies(void **state)
 	assert_true(w->app.opened);
 	w->remote_port = 3000;
 	wire_none(w);
-	syn(w, 5, mss_only, 4); /* within the same moment, let alone a second */
+	syn(w, 5, mss_only, 4); /* no time has passed */
 	assert_int_equal(wire_take(w)->flags, SYN | ACK);
 	assert_int_equal(rp_tcp_unlisten(w->sim->host[0].stack, 80, w->sim->now_ns), 0);
 	wire_free(w);
 }
 
-/* No connection is left: a good cookie is not answered by a reset, and works later. Class 18. */
-static void a_cookie_without_a_place(void **state)
+/*
+ * Class 18: if the connection table is full, a valid cookie causes no reset and still works later.
+ */
+static void a_cookie_with_a_full_table(void **state)
 {
 	struct sim_config c = plain;
 	struct app other;
@@ -283,7 +291,7 @@ static void a_cookie_without_a_place(void **state)
 	assert_int_equal(app_listen(&w->app, 80, NULL), 0);
 	app_init(&other, w->sim, 0, 1, 2);
 	assert_int_equal(app_dial(&other, 99, NULL), 0);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	w->out_count = w->out_next = 0;
 	w->local_port = 80;
 	w->remote_port = 1234;
@@ -292,7 +300,7 @@ static void a_cookie_without_a_place(void **state)
 	wire_put(w, ACK, 1, 1, NULL, 0);
 	wire_none(w);
 	other.conn->transport->ops->abort(other.conn, w->sim->now_ns);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	w->out_count = w->out_next = 0;
 	w->local_port = 80;
 	w->remote_port = 1234;
@@ -301,7 +309,7 @@ static void a_cookie_without_a_place(void **state)
 	wire_free(w);
 }
 
-/* Over a bad network, with data both ways and the client speaking first. Class 19. */
+/* Class 19: connections opened by cookies transfer data in both directions on a lossy network. */
 static void transfers_by_cookie(void **state)
 {
 	for (uint64_t seed = 1; seed <= 10; seed++) {
@@ -328,7 +336,7 @@ static void transfers_by_cookie(void **state)
 	}
 }
 
-/* Closes the connection of wire_accept() so that a record of it is left. */
+/* Closes the connection of wire_accept() so that the stack enters TIME-WAIT. */
 static void to_time_wait(struct wire *w)
 {
 	app_close(&w->app);
@@ -341,12 +349,15 @@ static void to_time_wait(struct wire *w)
 	w->app.close = APP_CLOSE_NEVER;
 }
 
-/* RFC 6191 2, case by case: who may open a connection that is in TIME-WAIT. Class 17. */
-static void time_wait_and_who_comes_next(void **state)
+/*
+ * Class 17: covers each case of RFC 6191 2, which decides whether a SYN may reopen a connection in
+ * TIME-WAIT.
+ */
+static void syn_acceptance_in_time_wait(void **state)
 {
 	static const struct {
 		bool had_ts, has_ts;
-		int ts, seq; /* relative to what was last seen */
+		int ts, seq; /* relative to the last values of the old connection */
 		bool taken;
 	} cases[] = {
 		{true, true, 1, -1000, true},
@@ -375,7 +386,7 @@ static void time_wait_and_who_comes_next(void **state)
 		out = wire_take(w);
 		if (!out || (out->flags == (SYN | ACK)) != cases[i].taken)
 			fail_msg("case %u: flags %x", i, out ? out->flags : 0);
-		if (cases[i].taken) /* its numbers are behind those of the old one */
+		if (cases[i].taken) /* the new ISN follows the old sequence numbers */
 			assert_true((int32_t)(out->seq - last) > 0);
 		assert_int_equal(counters(w)->time_wait_reused, cases[i].taken);
 		rp_tcp_unlisten(w->sim->host[0].stack, 80, w->sim->now_ns);
@@ -383,8 +394,11 @@ static void time_wait_and_who_comes_next(void **state)
 	}
 }
 
-/* A connection that sent more than the clock of sequence numbers advanced. Class 17. */
-static void numbers_go_on_after_a_fast_connection(void **state)
+/*
+ * Class 17: the new ISN follows the old sequence numbers even if the old connection sent faster
+ * than the ISN clock.
+ */
+static void isn_follows_a_fast_connection(void **state)
 {
 	struct wire *w = wire_new(&plain);
 	struct wire_out *out;
@@ -395,7 +409,7 @@ static void numbers_go_on_after_a_fast_connection(void **state)
 		w->app.chunk = 14480;
 		w->app.to_send += 14480;
 		app_pump(&w->app);
-		sim_turn(w->sim, 0);
+		sim_poll(w->sim, 0);
 		w->out_count = w->out_next = 0;
 		sent += 14480;
 		wire_put(w, ACK, 1, 1 + sent, NULL, 0);
@@ -408,7 +422,7 @@ static void numbers_go_on_after_a_fast_connection(void **state)
 	end = w->irs + sent + 2;
 	syn(w, w->iss + 1000, rich, 20);
 	out = wire_take(w);
-	if (out->flags != (SYN | ACK)) { /* the timestamp is the same: once more, a later one */
+	if (out->flags != (SYN | ACK)) { /* retries with a later timestamp */
 		uint8_t o[20];
 
 		memcpy(o, rich, 20);
@@ -423,8 +437,8 @@ static void numbers_go_on_after_a_fast_connection(void **state)
 }
 
 /*
- * All ports towards one peer: each once; then none is free, until a second of TIME-WAIT is over for
- * one that had timestamps. Class 17.
+ * Class 17: connections to one peer use each ephemeral port once. A port in TIME-WAIT is free again
+ * after one second if its connection used timestamps.
  */
 static void every_port_once(void **state)
 {
@@ -474,14 +488,14 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(cookie_with_timestamps),
 		cmocka_unit_test(cookie_without_timestamps),
-		cmocka_unit_test(cookies_that_are_none),
+		cmocka_unit_test(invalid_cookies_are_reset),
 		cmocka_unit_test(cookies_last_a_minute),
 		cmocka_unit_test(a_flood_of_syns),
 		cmocka_unit_test(a_full_backlog_without_cookies),
-		cmocka_unit_test(a_cookie_without_a_place),
+		cmocka_unit_test(a_cookie_with_a_full_table),
 		cmocka_unit_test(transfers_by_cookie),
-		cmocka_unit_test(time_wait_and_who_comes_next),
-		cmocka_unit_test(numbers_go_on_after_a_fast_connection),
+		cmocka_unit_test(syn_acceptance_in_time_wait),
+		cmocka_unit_test(isn_follows_a_fast_connection),
 		cmocka_unit_test(every_port_once),
 	};
 

@@ -1,26 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * One bulk connection over emulated links: what it gets of what there is, by round trip, rate, loss
- * and reordering; on the virtual clock, by a seed.
+ * Measures the goodput of one bulk connection over simulated links with different RTTs, rates, loss
+ * and reordering. The simulation uses a virtual clock and is deterministic for a seed.
  *
- *   links [--quick] [--seed N] [--runs N] [--only TEXT] [--table] [--verbose] [--config YAML]
- *         [--least PART]
+ *   links [--quick] [--seed N] [--runs N] [--only TEXT] [--table] [--verbose]
+ *         [--config YAML] [--least PART]
  *
- * Both ends have a node's TCP configuration: the defaults, or the options in --config.
+ * Both ends use a node's TCP configuration, with the options in --config. Each cell of the matrix
+ * is one link with a drop-tail buffer of one bandwidth-delay product, and at least BUFFER_LEAST
+ * frames. In both directions, the link loses a share of the frames and delays another share by a
+ * fraction of the RTT.
  *
- * Each cell is a link: a rate, a drop-tail buffer of one product of rate and round trip (at least
- * BUFFER_LEAST frames), a round trip, and impairment in both directions: a share of all frames is
- * lost, a share held back by a part of the round trip. What there is, is the least of
+ * The attainable rate of a cell is the minimum of:
+ * - the link rate times 1448/1514, less the loss behind the bottleneck;
+ * - the response function at the mean RTT, of Reno or of CUBIC (RFC 9438 5.1);
+ * - one receive window per longest RTT.
  *
- *   the link's rate, times 1448/1514, less what is lost behind the bottleneck;
- *   the response function for the mean round trip: Reno's, or with CUBIC that of RFC 9438 5.1;
- *   the node's receive window, once for each longest round trip.
+ * A cell's result is the median of its runs, which use the seeds N, N+1 and so on. The cell passes
+ * if:
+ * - the goodput is at least --least (default 0.9) times the attainable rate;
+ * - less than 1 % of the data is retransmitted spuriously;
+ * - the timeouts per segment do not exceed RTO_MOST;
+ * - the receiver discards no segment.
  *
- * A cell is the median of its runs (seeds N, N+1, ...): goodput at least --least (0.9) of what
- * there is, less than 1 % sent again for nothing, no timeout where the peer was heard of within a
- * round trip or a probe had not been sent, and no segment discarded by the receiver. Status 1 where
- * a cell fails.
- * --table prints Markdown.
+ * The exit status is 1 if a cell fails. --table prints the results as Markdown.
  */
 #include <getopt.h>
 #include <inttypes.h>
@@ -36,7 +39,10 @@
 #define FRAME 1514
 #define BUFFER_LEAST 100u
 #define RUNS_MAX 9
-/* Of the segments: where all that is in flight is lost, probe included. */
+/*
+ * The allowed timeouts per sent segment. A timeout is unavoidable when a whole flight and its probe
+ * are lost.
+ */
 #define RTO_MOST 0.0005
 
 struct cell {
@@ -46,11 +52,11 @@ struct cell {
 };
 
 struct result {
-	double goodput, seconds; /* bytes a second */
-	double spurious;	 /* of the segments sent, those that had arrived before */
-	uint64_t rto, tlp, rtx, sent, dropped; /* dropped: by the buffer */
+	double goodput, seconds; /* goodput in bytes per second */
+	double spurious;	 /* the share of the sent data that had already arrived */
+	uint64_t rto, tlp, rtx, sent, dropped; /* `dropped` counts buffer overflows */
 	uint64_t undo;
-	uint64_t discarded; /* out-of-order segments that the receiver had no room for */
+	uint64_t discarded; /* out-of-order segments that exceeded the receiver's limit */
 };
 
 static struct {
@@ -85,26 +91,28 @@ static unsigned buffer_frames(const struct cell *c)
 	return n > BUFFER_LEAST ? n : BUFFER_LEAST;
 }
 
-/* What is there. */
+/* Returns the payload rate that the link delivers, in bytes per second. */
 
 static double link_rate(const struct cell *c)
 {
 	return MSS / frame_s(c) * (1 - c->loss);
 }
 
-/* Segments in flight at a loss rate, in a round trip of so many seconds. */
+/*
+ * Returns the window in segments that the response function gives for the loss rate `p` and an RTT
+ * of `rtt` seconds.
+ */
 static double response_window(double p, double rtt)
 {
 	double reno = 1.22 / sqrt(p), cubic = 1.054 * pow(rtt / p, 0.75);
 
-	/* These links do not mark, so DCTCP behaves as Reno does. */
+	/* These links do not mark, so DCTCP behaves like Reno. */
 	return node.routes[0].options.congestion == RP_CONGESTION_CUBIC ? fmax(reno, cubic) : reno;
 }
 
 /*
- * Mean time from a transmission to the knowledge that it arrived. A segment that is held back takes
- * so much longer; an acknowledgement that is held back matters until the next one comes, two
- * segments later.
+ * Returns the mean time from a transmission to its acknowledgement. A delayed data segment adds its
+ * whole delay. A delayed ACK matters only until the next ACK, two segments later.
  */
 static double mean_rtt(const struct cell *c, double window)
 {
@@ -126,8 +134,8 @@ static double response_rate(const struct cell *c)
 }
 
 /*
- * The stack offers 15/16 of its receive buffer. A segment that is held back keeps the left edge of
- * the window in place until it is acknowledged.
+ * Returns the rate that the receive window allows. The stack advertises 15/16 of its receive
+ * buffer. A delayed segment holds the left edge of the window until that segment is acknowledged.
  */
 static double window_rate(const struct cell *c)
 {
@@ -139,12 +147,12 @@ static double wanted(const struct cell *c)
 	return fmin(fmin(link_rate(c), window_rate(c)), response_rate(c));
 }
 
-/* A run. */
+/* The state of one run. */
 
 struct flow {
 	struct sim *sim;
 	struct app a, b;
-	uint64_t warm; /* bytes that are not counted */
+	uint64_t warm; /* the warm-up bytes, which are not measured */
 };
 
 static bool all_received(void *ctx)
@@ -170,7 +178,7 @@ static void flow_config(const struct cell *c, uint64_t seed, struct sim_config *
 	config->payload_mbufs = config->header_mbufs = node.send_buffer_bytes / MSS + 8192;
 }
 
-/* Twice a round trip, what the sender is at. */
+/* Prints the sender's state twice per RTT, and returns true when the transfer is complete. */
 static bool print_flow(void *ctx)
 {
 	const struct flow *f = ctx;
@@ -209,8 +217,8 @@ static void flow_run(struct flow *f, bool (*done)(void *ctx))
 }
 
 /*
- * Enough of them that losses are the mean; where there are none, that the window finds its place,
- * which takes CUBIC seconds on a long way, whatever the rate.
+ * Returns the number of segments to send. With loss, the losses must average out. Without loss,
+ * cwnd must converge, which takes CUBIC several seconds on a long path at any rate.
  */
 static uint64_t cell_segments(const struct cell *c)
 {
@@ -235,13 +243,13 @@ static struct result run(const struct cell *c, uint64_t seed)
 	f.sim = sim_new(&config);
 	app_init(&f.a, f.sim, 0, 11, 22);
 	app_init(&f.b, f.sim, 1, 22, 11);
-	f.a.pieces = true; /* each a segment: a buffer never lacks for a cut */
+	f.a.pieces = true; /* one mbuf per segment, so no segment needs a split */
 	f.a.chunk = 8 * MSS;
 	f.a.close = APP_CLOSE_NEVER;
 	f.b.close = APP_CLOSE_ON_FIN;
 	SIM_CHECK(f.sim, app_listen(&f.b, 9, NULL) == 0);
 	SIM_CHECK(f.sim, app_dial(&f.a, 9, NULL) == 0);
-	while (!f.a.opened || !f.b.opened) /* a SYN that is lost costs a second */
+	while (!f.a.opened || !f.b.opened) /* a lost SYN costs one second */
 		sim_step(f.sim, f.sim->now_ns + RP_NS_PER_S);
 	f.warm = bytes / 2;
 	f.a.to_send = f.warm + bytes;
@@ -265,7 +273,7 @@ static struct result run(const struct cell *c, uint64_t seed)
 	app_close(&f.a);
 	sim_run(f.sim, f.sim->now_ns + 100 * RP_NS_PER_S, NULL, NULL);
 	SIM_CHECK(f.sim, f.a.closed && f.b.closed);
-	/* What came to the other end more often than once. */
+	/* Counts the bytes that arrived more than once. */
 	r.spurious =
 		(double)(f.sim->payload_through[0] - f.b.received) / (double)f.sim->payload_sent[0];
 	sim_free(f.sim);
@@ -338,7 +346,9 @@ static bool matrix(void)
 				for (unsigned e = 0; e < RP_ARRAY_SIZE(extents); e++) {
 					bool part = l == 0 || l == 2 || l == 3;
 
-					/* The quick part: the three round trips, two reorderings.
+					/*
+					 * --quick uses one link per RTT and two reordering
+					 * patterns.
 					 */
 					if (opt.quick &&
 						(!part || (s > 0 && (s != 2 || e % 2 == 0))))

@@ -8,8 +8,8 @@
 #include "wire.h"
 
 /*
- * Is the other side still there, and still the one it was: keepalive (RFC 9293 3.8.4), peers that
- * start again, blind attacks (RFC 5961), errors that must not end a connection.
+ * Tests what may and may not end a connection: keepalive (RFC 9293 3.8.4), peers that restart,
+ * blind attacks (RFC 5961) and ICMP errors.
  */
 
 static const struct sim_config plain = {.seed = 8, .rtt_ns = 1000};
@@ -38,7 +38,7 @@ static struct wire *dialled(const struct rp_conn_options *o)
 	struct wire *w = wire_new(&plain);
 
 	assert_int_equal(app_dial(&w->app, 1234, o), 0);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	w->irs = wire_take(w)->seq;
 	wire_put(w, SYN | ACK, 0, 1, NULL, 0);
 	wire_expect(w, ACK, 1, 1, 0);
@@ -50,10 +50,10 @@ static void more(struct wire *w, uint32_t bytes)
 	w->app.chunk = bytes;
 	w->app.to_send += bytes;
 	app_pump(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 }
 
-/* What `show tcp` says of timers is the one that is due first, and when. */
+/* The connection info, which `show tcp` prints, names the next timer and its deadline. */
 static void the_next_timer_is_named(void **state)
 {
 	const struct rp_conn_options o = {.keepalive_idle_ns = 60 * S};
@@ -76,7 +76,7 @@ static void the_next_timer_is_named(void **state)
 	wire_put(w, ACK, 2, 101, NULL, 0);
 	assert_string_equal(info(w).timer, "keepalive");
 	app_close(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	wire_expect(w, FIN | ACK, 101, 2, 0);
 	wire_put(w, ACK, 2, 102, NULL, 0);
 	assert_string_equal(info(w).state, "FIN-WAIT-2");
@@ -84,7 +84,7 @@ static void the_next_timer_is_named(void **state)
 	wire_free(w);
 }
 
-/* By default there is none, however long the silence (MUST-25). Class 22. */
+/* Class 22: keepalive is off by default (MUST-25). */
 static void no_keepalive_unless_asked_for(void **state)
 {
 	struct wire *w = dialled(NULL);
@@ -95,8 +95,11 @@ static void no_keepalive_unless_asked_for(void **state)
 	wire_free(w);
 }
 
-/* Hours of silence: asked once each, answered, and it goes on. Class 22. */
-static void keepalive_of_a_peer_that_is_there(void **state)
+/*
+ * Class 22: an idle connection sends one probe per idle period and stays open while the peer
+ * responds.
+ */
+static void keepalive_with_a_live_peer(void **state)
 {
 	const struct rp_conn_options o = {.keepalive_idle_ns = 7200 * S};
 	struct wire *w = dialled(&o);
@@ -107,7 +110,7 @@ static void keepalive_of_a_peer_that_is_there(void **state)
 
 		wire_wait(w, 7200 * S + S);
 		out = wire_take(w);
-		/* An old byte's number, and nothing with it; ACK, as any other (MUST-26). */
+		/* A probe is an ACK with an old sequence number and no data. */
 		assert_true(out && out->flags == ACK && out->seq == w->irs && out->length == 0);
 		assert_in_range(out->now_ns - last_ns, 7200 * S, 7200 * S + 2 * S);
 		wire_none(w);
@@ -120,8 +123,11 @@ static void keepalive_of_a_peer_that_is_there(void **state)
 	wire_free(w);
 }
 
-/* Nobody answers: so many probes, so far apart, then it is over, with a reset. Class 22. */
-static void keepalive_of_a_peer_that_is_gone(void **state)
+/*
+ * Class 22: without a response, the stack sends the configured probes and then resets the
+ * connection.
+ */
+static void keepalive_with_a_dead_peer(void **state)
 {
 	const struct rp_conn_options o = {.keepalive_idle_ns = 60 * S,
 		.keepalive_interval_ns = 10 * S,
@@ -145,7 +151,7 @@ static void keepalive_of_a_peer_that_is_gone(void **state)
 	wire_free(w);
 }
 
-/* One lost answer ends nothing (MUST-24). Class 22. */
+/* Class 22: one unanswered probe does not end the connection. */
 static void keepalive_outlives_a_loss(void **state)
 {
 	const struct rp_conn_options o = {.keepalive_idle_ns = 60 * S,
@@ -156,14 +162,16 @@ static void keepalive_outlives_a_loss(void **state)
 	for (unsigned i = 0; i < 10; i++) {
 		wire_wait(w, 72 * S);
 		wire_expect(w, ACK, 0, 1, 0);
-		wire_expect(w, ACK, 0, 1, 0); /* the second one is answered */
+		wire_expect(w, ACK, 0, 1, 0); /* the peer responds to the second probe */
 		wire_put(w, ACK, 1, 1, NULL, 0);
 	}
 	assert_false(w->app.closed);
 	wire_free(w);
 }
 
-/* While data is under way, retransmission asks, and the user timeout decides. */
+/*
+ * While data is unacknowledged, the stack sends no keepalive probes and the user timeout applies.
+ */
 static void keepalive_waits_for_data(void **state)
 {
 	const struct rp_conn_options o = {.keepalive_idle_ns = 2 * S,
@@ -181,7 +189,7 @@ static void keepalive_waits_for_data(void **state)
 	w->out_count = w->out_next = 0;
 	wire_free(w);
 
-	/* The user timeout ends the questions as well (RFC 5482 4). */
+	/* The user timeout also limits keepalive probing (RFC 5482 4). */
 	w = dialled(&(struct rp_conn_options){.keepalive_idle_ns = 2 * S,
 		.keepalive_interval_ns = S,
 		.keepalive_probes = 200,
@@ -194,14 +202,14 @@ static void keepalive_waits_for_data(void **state)
 	wire_free(w);
 }
 
-/* Set later, and after our half of it is closed; and taken back. */
+/* Keepalive can be enabled and disabled on an open connection, also after a half-close. */
 static void keepalive_set_later(void **state)
 {
 	struct wire *w = dialled(NULL);
 
 	wire_wait(w, 100 * S);
 	rp_tcp_shutdown(w->app.conn, w->sim->now_ns);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	wire_expect(w, FIN | ACK, 1, 1, 0);
 	wire_put(w, ACK, 1, 2, NULL, 0);
 	wire_wait(w, 1000 * S);
@@ -220,10 +228,10 @@ static void keepalive_set_later(void **state)
 }
 
 /*
- * The peer has started again and dials from the same port: it is asked, it answers with a reset,
- * and its next SYN is a new connection, within two round trips. Class 22.
+ * Class 22: a restarted peer dials from the same port. The stack sends a challenge ACK, the peer
+ * resets, and the peer's next SYN opens a new connection.
  */
-static void peer_starts_again_and_dials(void **state)
+static void peer_restarts_and_dials(void **state)
 {
 	struct wire *w = wire_new(&plain);
 	struct wire_out *o;
@@ -231,7 +239,7 @@ static void peer_starts_again_and_dials(void **state)
 	wire_accept(w, true);
 	w->app.to_send = 0;
 	for (unsigned i = 0; i < 2; i++) {
-		/* Its new timestamps may be older or newer than those we know (RFC 7323 5.4). */
+		/* The peer's new timestamps can be older or newer than TS.Recent. */
 		uint8_t ts[12] = {1, 1, 8, 10, 0, 0, i ? 2 : 0, 0, 0, 0, 0, 0};
 		uint32_t seq = w->iss + 5000000 + 1000 * i;
 
@@ -244,7 +252,7 @@ static void peer_starts_again_and_dials(void **state)
 		assert_true(o && o->flags == ACK && o->seq == w->irs + 1 && o->ack == w->iss + 1);
 		assert_false(w->app.closed);
 	}
-	/* Nothing but its sequence number: that is what a host without a connection sends. */
+	/* A host without the connection sends a bare RST with the acknowledged number. */
 	wire_send(w, &(struct wire_segment){.flags = RST, .seq = o->ack});
 	assert_true(w->app.closed);
 	assert_int_equal(w->app.reason, RP_CLOSE_RESET);
@@ -262,8 +270,11 @@ static void peer_starts_again_and_dials(void **state)
 	wire_free(w);
 }
 
-/* RFC 5961 3.2: a reset counts with exactly the next number; in the window it is asked back. */
-static void resets_by_their_number(void **state)
+/*
+ * RFC 5961 3.2: only a RST at RCV.NXT resets the connection. Any other RST in the window causes a
+ * challenge ACK.
+ */
+static void rst_sequence_validation(void **state)
 {
 	static const struct {
 		uint32_t seq;
@@ -285,8 +296,11 @@ static void resets_by_their_number(void **state)
 	}
 }
 
-/* RFC 5961 4.2: a SYN gets one answer wherever it lies, and ends nothing. */
-static void syns_wherever_they_lie(void **state)
+/*
+ * RFC 5961 4.2: a SYN with any sequence number causes one challenge ACK and leaves the connection
+ * open.
+ */
+static void any_syn_is_challenged(void **state)
 {
 	static const uint32_t seqs[] = {0, 1, 2, 60000, 0u - 70000, 1u << 30};
 
@@ -305,8 +319,11 @@ static void syns_wherever_they_lie(void **state)
 	}
 }
 
-/* RFC 5961 5.2: acknowledgements of what was never sent, or of what is too long ago. */
-static void acks_by_their_number(void **state)
+/*
+ * RFC 5961 5.2: the stack drops a segment that acknowledges unsent data or has a very old ACK
+ * number.
+ */
+static void ack_number_validation(void **state)
 {
 	struct wire *w = wire_new(&plain);
 	uint8_t byte = app_byte(2, 0);
@@ -314,20 +331,20 @@ static void acks_by_their_number(void **state)
 	wire_accept(w, false);
 	more(w, 100);
 	wire_take(w);
-	wire_put(w, ACK, 1, 102, &byte, 1); /* never sent: its data is not taken either */
+	wire_put(w, ACK, 1, 102, &byte, 1); /* acknowledges unsent data */
 	wire_expect(w, ACK, 101, 1, 0);
 	wire_put(w, ACK, 1, 1u - 70000, &byte, 1);
 	wire_expect(w, ACK, 101, 1, 0);
 	assert_int_equal(w->app.received, 0);
 	assert_int_equal(counters(w)->drop_ack, 2);
-	wire_put(w, ACK, 1, 0, &byte, 1); /* old, within the largest window: taken */
+	wire_put(w, ACK, 1, 0, &byte, 1); /* old, but within the maximum window */
 	assert_int_equal(w->app.received, 1);
 	wire_free(w);
 }
 
 /*
- * A peer that answers each challenge with something that is challenged again: it comes to an end,
- * of the connection first, then of the whole stack (RFC 5961 7). Class 21.
+ * Class 21: challenge ACKs are rate-limited (RFC 5961 7), so two hosts cannot exchange them
+ * forever.
  */
 static void challenges_are_limited(void **state)
 {
@@ -348,13 +365,13 @@ static void challenges_are_limited(void **state)
 		while (wire_take(w))
 			sent++;
 	}
-	assert_in_range(sent, 15, 31); /* 20 a second, and what had gathered */
+	assert_in_range(sent, 15, 31); /* 20 per second, plus the burst */
 	assert_false(w->app.closed);
 	wire_free(w);
 }
 
-/* The same with old timestamps, which are acknowledged as well (RFC 7323 5.3). Class 21. */
-static void old_timestamps_do_not_echo_for_ever(void **state)
+/* Class 21: the same limit applies to the ACKs for segments that PAWS rejects (RFC 7323 5.3). */
+static void paws_acks_are_limited(void **state)
 {
 	struct wire *w = wire_new(&plain);
 	unsigned sent = 0;
@@ -371,7 +388,7 @@ static void old_timestamps_do_not_echo_for_ever(void **state)
 	wire_free(w);
 }
 
-/* Both windows closed, both sides probing: no storm. Class 21. */
+/* Class 21: two sides that both probe a zero window cause no ACK storm. */
 static void two_closed_windows(void **state)
 {
 	struct sim_config c = {.seed = 3, .rtt_ns = 100000};
@@ -406,7 +423,7 @@ static void two_closed_windows(void **state)
 }
 
 /* RFC 1122 4.2.3.9, RFC 5927 5.2: no ICMP error ends an open connection (MUST-55, MUST-56). */
-static void errors_that_end_nothing(void **state)
+static void icmp_errors_are_soft(void **state)
 {
 	static const uint8_t kinds[][2] = {{ICMP_UNREACHABLE, 0}, {ICMP_UNREACHABLE, 1},
 		{ICMP_UNREACHABLE, 2}, {ICMP_UNREACHABLE, 3}, {ICMP_UNREACHABLE, 5},
@@ -423,8 +440,8 @@ static void errors_that_end_nothing(void **state)
 		wire_icmp(w, kinds[i][0], kinds[i][1], 0, w->irs + 5000);
 		assert_false(w->app.closed);
 	}
-	assert_int_equal(info(w).cwnd, cwnd); /* source quench means nothing (RFC 6633) */
-	/* ICMPv6 has no source quench: the test sends another one in its place. */
+	assert_int_equal(info(w).cwnd, cwnd); /* Source Quench is ignored (RFC 6633) */
+	/* ICMPv6 has no Source Quench, so the test sends another error instead. */
 	assert_int_equal(counters(w)->icmp_soft, sim_family() == 6 ? 8 : 7);
 	wire_put(w, ACK, 1, 101, NULL, 0);
 	assert_int_equal(info(w).unacked, 0);
@@ -436,19 +453,19 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(the_next_timer_is_named),
 		cmocka_unit_test(no_keepalive_unless_asked_for),
-		cmocka_unit_test(keepalive_of_a_peer_that_is_there),
-		cmocka_unit_test(keepalive_of_a_peer_that_is_gone),
+		cmocka_unit_test(keepalive_with_a_live_peer),
+		cmocka_unit_test(keepalive_with_a_dead_peer),
 		cmocka_unit_test(keepalive_outlives_a_loss),
 		cmocka_unit_test(keepalive_waits_for_data),
 		cmocka_unit_test(keepalive_set_later),
-		cmocka_unit_test(peer_starts_again_and_dials),
-		cmocka_unit_test(resets_by_their_number),
-		cmocka_unit_test(syns_wherever_they_lie),
-		cmocka_unit_test(acks_by_their_number),
+		cmocka_unit_test(peer_restarts_and_dials),
+		cmocka_unit_test(rst_sequence_validation),
+		cmocka_unit_test(any_syn_is_challenged),
+		cmocka_unit_test(ack_number_validation),
 		cmocka_unit_test(challenges_are_limited),
-		cmocka_unit_test(old_timestamps_do_not_echo_for_ever),
+		cmocka_unit_test(paws_acks_are_limited),
 		cmocka_unit_test(two_closed_windows),
-		cmocka_unit_test(errors_that_end_nothing),
+		cmocka_unit_test(icmp_errors_are_soft),
 	};
 
 	if (sim_eal())

@@ -8,7 +8,7 @@ dep_tcp_sim = declare_dependency(
 foreach t : ['cc', 'chain', 'classes', 'close', 'ecn', 'flow', 'identity', 'liveness', 'options', 'place', 'pmtu', 'recovery', 'route', 'segment', 'socket', 'transfer', 'tso', 'undo', 'window']
 	tcp_test = executable('tcp_' + t + '_test', t + '_test.c', dependencies: [dep_tcp_sim, dep_cmocka])
 	test('unit/net/tcp/' + t, tcp_test, suite: 'unit', protocol: 'exitcode', timeout: 120)
-	# The same over IPv6, where there are addresses in it.
+	# Tests that depend on addresses also run over IPv6.
 	if t in ['close', 'ecn', 'identity', 'liveness', 'place', 'pmtu', 'recovery', 'segment', 'transfer', 'tso', 'undo', 'window']
 		test('unit/net/tcp/' + t + '6', tcp_test, env: ['RP_FAMILY=6'],
 			suite: 'unit', protocol: 'exitcode', timeout: 120)
@@ -18,10 +18,10 @@ endforeach
 test('unit/net/tcp/path', executable('tcp_path_test', 'path_test.c', dependencies: [dep_tcp_sim, dep_embed, dep_cmocka]),
 	suite: 'unit', protocol: 'exitcode', timeout: 240)
 
-# One connection over emulated links; a part of the matrix in the check, the whole of it, which takes
-# a quarter of an hour, by `meson test --benchmark --suite long`.
+# Measures one connection over simulated links. The unit suite runs part of the matrix.
+# `meson test --benchmark --suite long` runs the whole matrix, which takes about 15 minutes.
 tcp_links = executable('tcp_links', 'links.c', dependencies: [dep_tcp_sim, dep_embed, cc.find_library('m')])
-# With the default, DCTCP, a loss halves the window, which can leave a short link idle (docs/internals/tcp.md).
+# With the default, DCTCP, a loss halves cwnd. That can leave a short link idle, so the bound is lower.
 test('unit/net/tcp/links', tcp_links, args: ['--quick', '--least', '0.78'], suite: 'unit', protocol: 'exitcode', timeout: 240)
 test('unit/net/tcp/links/cubic', tcp_links, args: ['--quick', '--config', 'links: {congestion: cubic}'],
 	suite: 'unit', protocol: 'exitcode', timeout: 240)

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the parser of TCP options with valid, malformed and random input. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -28,7 +31,7 @@ static void each_kind(void **state)
 	assert_true(o.has_sack_permitted);
 	assert_true(o.has_ts && o.ts_value == 256 && o.ts_echo == 2);
 	assert_int_equal(o.sack_count, 0);
-	/* These mean something on a SYN only. */
+	/* These options are valid only in a SYN. */
 	assert_true(PARSE("\2\4\5\xb4\1\3\3\x7\4\2\1\1", false));
 	assert_false(o.has_mss || o.has_shift || o.has_sack_permitted || o.has_ts);
 	assert_true(PARSE("\1\1\5\x12\0\0\0\1\0\0\0\2\0\0\0\3\0\0\0\4", false));
@@ -38,10 +41,10 @@ static void each_kind(void **state)
 	assert_true(o.has_ts && o.ts_value == 1 && o.ts_echo == 2 && o.sack_count == 0);
 	assert_true(PARSE("\3\3\xff\0", true));
 	assert_int_equal(o.shift, 14);
-	assert_true(PARSE("\0\2\2\2", true)); /* behind the end: whatever */
+	assert_true(PARSE("\0\2\2\2", true)); /* bytes after End of Option List are ignored */
 }
 
-static void lengths_that_cannot_be(void **state)
+static void invalid_lengths(void **state)
 {
 	struct tcp_options o;
 
@@ -50,7 +53,7 @@ static void lengths_that_cannot_be(void **state)
 	assert_false(PARSE("\2", true));
 	assert_false(PARSE("\2\5\0\0", true));
 	assert_false(PARSE("\xfd\xff\0\0", true));
-	/* Of a known kind, but of another length: skipped. */
+	/* The parser skips a known option with a wrong length. */
 	assert_true(PARSE("\2\3\5\x3\4\1\1\5\x3\0", true));
 	assert_false(o.has_mss || o.has_shift || o.has_ts || o.sack_count);
 }
@@ -80,7 +83,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(each_kind),
-		cmocka_unit_test(lengths_that_cannot_be),
+		cmocka_unit_test(invalid_lengths),
 		cmocka_unit_test(any_bytes),
 	};
 

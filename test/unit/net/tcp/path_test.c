@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Two stacks with a node's configuration, on a path that becomes longer or loses segments. */
+/* Tests two stacks with a node's configuration on a path whose RTT grows or that loses segments. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -66,7 +66,7 @@ static void path_send(struct path *p, unsigned flow, uint64_t bytes)
 {
 	p->sender[flow].to_send += bytes;
 	app_pump(&p->sender[flow]);
-	sim_turn(p->sim, 0);
+	sim_poll(p->sim, 0);
 }
 
 static void path_close(struct path *p)
@@ -112,7 +112,7 @@ static void grow_round_trip(const struct rp_tcp_config *tcp, uint64_t rtt_ns, ui
 	path_close(&p);
 }
 
-/* The sender learns a longer round trip within a few messages, whichever options the peer has. */
+/* The sender learns a longer RTT within a few messages, with and without timestamps and SACK. */
 static void a_longer_round_trip_is_learned(void **state)
 {
 	static const uint64_t rtts_us[] = {450, 1700, 8000, 120000};
@@ -128,7 +128,7 @@ static void a_longer_round_trip_is_learned(void **state)
 	}
 }
 
-/* Opens the congestion window, then sends a whole receive window behind a hole that stays. */
+/* Opens the congestion window, then sends a whole receive window behind a persistent hole. */
 static void fill_behind_a_hole(struct path *p, const char *options, bool alternate)
 {
 	const struct rp_tcp_config tcp = test_node_tcp_config(options);
@@ -177,7 +177,10 @@ static void every_second_segment_is_kept(void **state)
 	path_close(&p);
 }
 
-/* While one connection holds most of the shared mbufs, another offers only what it could keep. */
+/*
+ * While one connection holds most of the shared mbufs, another advertises only the window that it
+ * could buffer.
+ */
 static void the_window_follows_the_shared_budget(void **state)
 {
 	const struct rp_tcp_config tcp = test_node_tcp_config("");

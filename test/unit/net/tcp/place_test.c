@@ -19,9 +19,9 @@
 #include "sim.h"
 
 /*
- * Class 16 and 17: several stacks a node, on queues of one device. The device between them spreads
- * frames by RSS, of its own making (DPDK's function, not ours), has one queue, or throws each frame
- * into any queue.
+ * Classes 16 and 17: tests nodes that run one stack per shard on the queues of one device. The
+ * simulated device uses RSS, a single queue, or a random queue for each frame. Its RSS uses DPDK's
+ * hash function, which is independent of the function under test.
  */
 
 #define SHARDS_MAX 8
@@ -31,8 +31,11 @@
 
 enum nic { NIC_RSS, NIC_ONE_QUEUE, NIC_ANY_QUEUE };
 
-/* What lies in a ring to a shard: a frame of its queue, a packet or an error handed over, news. */
-enum kind { FRAME, PACKET, ICMP, NEWS };
+/*
+ * The kinds of items in a shard's ring: a received frame, a redirected packet, a redirected ICMP
+ * error and a neighbour update.
+ */
+enum kind { FRAME, PACKET, ICMP, NEIGHBOUR };
 
 struct item {
 	enum kind kind;
@@ -63,7 +66,7 @@ struct node {
 struct link {
 	struct rig *rig;
 	struct rp_conn *conn;
-	unsigned near_shard, far_shard; /* that it was accepted on; SHARDS_MAX: not yet */
+	unsigned near_shard, far_shard; /* the shards that dialled and accepted */
 	uint32_t received;
 	bool opened, closed;
 	enum rp_close_reason reason;
@@ -76,7 +79,7 @@ struct rig {
 	unsigned pool_free;
 	uint64_t now_ns;
 	struct rp_rand rand;
-	bool icmp_only; /* node 1 answers each SYN by an ICMP error */
+	bool icmp_only; /* every SYN causes an ICMP error from node 1 */
 };
 
 static uint64_t seed = 1;
@@ -87,7 +90,7 @@ static void put(struct end *e, struct item item)
 	e->ring[e->tail++ % FIFO] = item;
 }
 
-/* The queue of a frame, as a device with our key and table has it. */
+/* Returns the queue that a NIC with the node's RSS key and table selects for the frame. */
 static unsigned rss_queue(const struct node *n, const uint8_t *f)
 {
 	uint32_t words[9], count = 0;
@@ -106,8 +109,11 @@ static unsigned rss_queue(const struct node *n, const uint8_t *f)
 	return n->place->table[rte_softrss(words, count, n->place->key) % TABLE];
 }
 
-/* An ICMP error about a frame, from its destination; it arrives where no hash of ports decides. */
-static void answer_icmp(struct rig *r, struct end *from, const uint8_t *f)
+/*
+ * Sends an ICMP error about frame `f` back to its sender. The error arrives on queue 0, because RSS
+ * cannot see the quoted ports.
+ */
+static void send_icmp_error(struct rig *r, struct end *from, const uint8_t *f)
 {
 	uint8_t e[70] = {0};
 	uint32_t sum = 0;
@@ -142,7 +148,7 @@ static void wire(struct rig *r, struct end *from, struct rte_mbuf *m)
 
 	rp_mbuf_copy_out(m, 0, f, m->pkt_len);
 	if (r->icmp_only && f[12] == 8 && f[13] == 0 && f[23] == 6) {
-		answer_icmp(r, from, f);
+		send_icmp_error(r, from, f);
 		rte_pktmbuf_free(m);
 		return;
 	}
@@ -154,7 +160,7 @@ static void wire(struct rig *r, struct end *from, struct rte_mbuf *m)
 	rte_pktmbuf_free(m);
 }
 
-static void hand_over(void *ctx, uint32_t shard, const struct rp_net_packet *p)
+static void redirect(void *ctx, uint32_t shard, const struct rp_net_packet *p)
 {
 	struct end *e = ctx;
 
@@ -168,7 +174,7 @@ static void hand_over(void *ctx, uint32_t shard, const struct rp_net_packet *p)
 static void on_neigh(void *ctx, const union rp_ip *ip, const uint8_t mac[6], bool confirmed)
 {
 	struct end *e = ctx;
-	struct item item = {.kind = NEWS, .ip = *ip, .confirmed = confirmed};
+	struct item item = {.kind = NEIGHBOUR, .ip = *ip, .confirmed = confirmed};
 
 	memcpy(item.mac, mac, 6);
 	for (unsigned s = 0; s < e->node->shards; s++)
@@ -190,14 +196,14 @@ static void take(struct end *e, const struct item *item, uint64_t now_ns)
 	case ICMP:
 		rp_tcp_rx_error(e->stack, &item->error, now_ns);
 		return;
-	case NEWS:
+	case NEIGHBOUR:
 		rp_net_neigh_learn(
 			rp_tcp_net(e->stack), &item->ip, item->mac, item->confirmed, now_ns);
 		return;
 	}
 }
 
-static void turn(struct rig *r, struct end *e)
+static void poll_shard(struct rig *r, struct end *e)
 {
 	struct rte_mbuf *out[32];
 	unsigned n;
@@ -210,13 +216,13 @@ static void turn(struct rig *r, struct end *e)
 			wire(r, e, out[i]);
 }
 
-/* Turns of all shards until everybody rests or the time is over. */
+/* Polls all shards for `ns` of simulated time. */
 static void run(struct rig *r, uint64_t ns)
 {
 	for (uint64_t until = r->now_ns + ns; r->now_ns < until; r->now_ns += 20000)
 		for (unsigned n = 0; n < 2; n++)
 			for (unsigned s = 0; s < r->node[n].shards; s++)
-				turn(r, &r->node[n].end[s]);
+				poll_shard(r, &r->node[n].end[s]);
 }
 
 static void node_init(struct rig *r, unsigned index, unsigned shards, uint32_t connections)
@@ -243,7 +249,7 @@ static void node_init(struct rig *r, unsigned index, unsigned shards, uint32_t c
 			.time_wait_max = 64,
 			.place = n->place,
 			.shard = s,
-			.redirect = hand_over,
+			.redirect = redirect,
 			.place_ctx = e,
 			.secret = {(uint8_t)seed, (uint8_t)(7 * s + index)},
 			.seed = seed + s,
@@ -275,7 +281,7 @@ static struct rig *rig_new(enum nic nic, unsigned near, unsigned far, uint32_t c
 	return r;
 }
 
-static uint64_t handed(const struct rig *r)
+static uint64_t redirected(const struct rig *r)
 {
 	uint64_t sum = 0;
 
@@ -305,7 +311,7 @@ static void rig_free(struct rig *r)
 	free(r);
 }
 
-/* Applications: who dials sends some bytes, who accepts sends them back. */
+/* The dialling application sends BYTES bytes, and the accepting application echoes them. */
 
 #define BYTES 6000
 
@@ -376,7 +382,7 @@ static int on_accept(void *ctx, struct rp_conn *c, const struct rp_endpoint *pee
 	rp_tcp_conn_info(c, &info);
 	assert_int_equal(rp_ip_from_endpoint(&src, &info.peer), 0);
 	assert_int_equal(rp_ip_from_endpoint(&dst, &info.local), 0);
-	/* It is accepted by the shard that it belongs to. */
+	/* The accepting shard must own the flow. */
 	assert_int_equal(
 		rp_place_shard_of(e->node->place,
 			&(struct rp_place_flow){&src, &dst, info.peer.port, info.local.port}),
@@ -408,7 +414,7 @@ static void dial(struct rig *r, struct link *l, unsigned near, const struct rp_c
 	assert_non_null(l->conn);
 }
 
-/* Each shard dials; everything arrives, whatever the device does with the frames. */
+/* Dials from every shard. All transfers must complete, whichever queues the device selects. */
 static void transfers(enum nic nic, unsigned near, unsigned far, bool far_known)
 {
 	struct rig *r = rig_new(nic, near, far, 256);
@@ -434,11 +440,11 @@ static void transfers(enum nic nic, unsigned near, unsigned far, bool far_known)
 	}
 	if (far_known)
 		assert_memory_equal(accepted, wanted, sizeof(wanted));
-	/* A device that spreads by the hash has put every single segment where it belongs. */
+	/* With RSS, every segment arrives on its owner's queue and needs no redirection. */
 	if (nic == NIC_RSS)
-		assert_int_equal(handed(r), 0);
+		assert_int_equal(redirected(r), 0);
 	else
-		assert_true(handed(r) > 100);
+		assert_true(redirected(r) > 100);
 	rig_free(r);
 }
 
@@ -449,7 +455,7 @@ static void a_device_with_rss(void **state)
 	transfers(NIC_RSS, 8, 2, false);
 }
 
-static void one_queue_and_hand_over(void **state)
+static void one_queue_with_redirection(void **state)
 {
 	transfers(NIC_ONE_QUEUE, 4, 4, true);
 	transfers(NIC_ONE_QUEUE, 3, 2, false);
@@ -461,7 +467,9 @@ static void frames_in_any_queue(void **state)
 	transfers(NIC_ANY_QUEUE, 2, 7, false);
 }
 
-/* Errors are quoted segments: the quoted ports decide, though the device cannot see them. */
+/*
+ * The ports that an ICMP error quotes select the shard, although the device cannot see those ports.
+ */
 static void icmp_errors_find_their_shard(void **state)
 {
 	struct rig *r = rig_new(NIC_RSS, 4, 1, 64);
@@ -470,11 +478,11 @@ static void icmp_errors_find_their_shard(void **state)
 
 	if (sim_family() == 6) {
 		rig_free(r);
-		return; /* the frames of the test are of IPv4 */
+		return; /* the test builds only IPv4 errors */
 	}
 	listen_everywhere(r, 7400);
 	dial(r, &links[0], 0, NULL);
-	run(r, 20 * MS); /* the neighbour is known */
+	run(r, 20 * MS); /* resolves the neighbour */
 	r->icmp_only = true;
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(links); i++)
 		dial(r, &links[i], i % 4, NULL);
@@ -489,7 +497,7 @@ static void icmp_errors_find_their_shard(void **state)
 	rig_free(r);
 }
 
-/* All ports of four shards: each once, and none of two shards; then there is truly none left. */
+/* Four shards together use every ephemeral port exactly once. */
 static void every_port_of_four_shards(void **state)
 {
 	struct rig *r = rig_new(NIC_RSS, 4, 1, 17000);
@@ -519,7 +527,9 @@ static void every_port_of_four_shards(void **state)
 	rig_free(r);
 }
 
-/* Where the peer's wish cannot be met, the flow is at least ours. */
+/*
+ * If no port reaches the requested shard of the peer, the flow still belongs to the dialling shard.
+ */
 static void a_far_shard_that_no_flow_reaches(void **state)
 {
 	struct rig *r = rig_new(NIC_RSS, 2, 2, 64);
@@ -531,7 +541,7 @@ static void a_far_shard_that_no_flow_reaches(void **state)
 	run(r, 50 * MS);
 	assert_true(link.closed && link.received == BYTES);
 	assert_int_equal(rp_tcp_counters(r->node[0].end[1].stack)->ports_misplaced, 1);
-	assert_int_equal(handed(r), 0);
+	assert_int_equal(redirected(r), 0);
 	rig_free(r);
 }
 
@@ -539,7 +549,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(a_device_with_rss),
-		cmocka_unit_test(one_queue_and_hand_over),
+		cmocka_unit_test(one_queue_with_redirection),
 		cmocka_unit_test(frames_in_any_queue),
 		cmocka_unit_test(icmp_errors_find_their_shard),
 		cmocka_unit_test(every_port_of_four_shards),

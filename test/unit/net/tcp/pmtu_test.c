@@ -7,9 +7,12 @@
 
 #include "wire.h"
 
-/* The path MTU: what is believed, what follows, how long (RFC 1191, RFC 5927). Class 32. */
+/*
+ * Class 32: tests path MTU discovery, including the validation of ICMP errors and the expiry of a
+ * learned MTU (RFC 1191, RFC 5927).
+ */
 
-/* A narrow path; no IPv6 one has less than 1280. */
+/* The MTU of a narrow path. IPv6 requires at least 1280. */
 #define PATH (uint16_t)(sim_family() == 6 ? 1300 : 1000)
 #define PATH_MSS (PATH - (sim_family() == 6 ? 60 : 40))
 
@@ -36,7 +39,7 @@ static void more(struct wire *w, uint32_t bytes)
 	w->app.chunk = bytes;
 	w->app.to_send += bytes;
 	app_pump(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 }
 
 static struct wire *start(const struct sim_config *c, uint32_t bytes)
@@ -48,8 +51,8 @@ static struct wire *start(const struct sim_config *c, uint32_t bytes)
 	return w;
 }
 
-/* Lowered, and what is in flight goes again at once, though nothing was acknowledged. */
-static void a_true_one_is_followed_at_once(void **state)
+/* A valid error lowers the MTU, and the stack retransmits the data in flight at once. */
+static void a_valid_error_lowers_the_mtu(void **state)
 {
 	struct wire *w = start(&plain, 3 * MSS);
 	uint32_t cwnd = info(w).cwnd, seq = 1;
@@ -67,22 +70,23 @@ static void a_true_one_is_followed_at_once(void **state)
 	wire_none(w);
 	assert_int_equal(info(w).mss, PATH_MSS);
 	assert_int_equal(info(w).path_mtu, PATH);
-	/* It is no congestion (RFC 1191 6.4). */
+	/* The error is not a congestion signal (RFC 1191 6.4). */
 	wire_put(w, ACK, 1, 1 + 3 * MSS, NULL, 0);
 	assert_false(info(w).recovery);
 	assert_true(info(w).cwnd >= cwnd);
 	wire_free(w);
 }
 
-static void what_is_not_believed(void **state)
+static void invalid_errors_are_ignored(void **state)
 {
 	struct wire *w = start(&plain, 2 * MSS);
 
 	wire_take(w);
 	wire_take(w);
 	wire_icmp(w, ICMP_UNREACHABLE, 4, 300, w->irs + 1); /* below 576 */
-	wire_icmp(w, ICMP_UNREACHABLE, 4, 0, w->irs + 1);   /* a router that does not say */
-	wire_icmp(w, ICMP_UNREACHABLE, 4, sim_mtu(&plain), w->irs + 1); /* that fits */
+	wire_icmp(w, ICMP_UNREACHABLE, 4, 0, w->irs + 1);   /* the router reports no MTU */
+	/* not below the current MTU */
+	wire_icmp(w, ICMP_UNREACHABLE, 4, sim_mtu(&plain), w->irs + 1);
 	wire_icmp(w, ICMP_UNREACHABLE, 4, 9000, w->irs + 1);
 	wire_icmp(w, ICMP_UNREACHABLE, 4, PATH, w->irs + 2 * MSS + 1); /* not sent yet */
 	wire_icmp(w, ICMP_UNREACHABLE, 4, PATH, w->irs);	       /* acknowledged */
@@ -90,7 +94,7 @@ static void what_is_not_believed(void **state)
 	wire_none(w);
 	assert_int_equal(info(w).mss, MSS);
 	assert_int_equal(counters(w)->drop_icmp_invalid, 7);
-	/* About a segment that would have fitted. */
+	/* The error quotes a segment that fits the reported MTU. */
 	wire_put(w, ACK, 1, 1 + 2 * MSS, NULL, 0);
 	more(w, 100);
 	wire_take(w);
@@ -100,7 +104,7 @@ static void what_is_not_believed(void **state)
 	wire_free(w);
 }
 
-/* One after the other, each a little less: no more than a few of them count. */
+/* The stack accepts only a few errors from a flood with ever smaller MTUs. */
 static void a_flood_is_bounded(void **state)
 {
 	struct wire *w = start(&plain, 10 * MSS);
@@ -120,8 +124,8 @@ static void a_flood_is_bounded(void **state)
 	wire_free(w);
 }
 
-/* RFC 1191 6.3: after ten minutes the whole size is tried again. */
-static void it_is_forgotten(void **state)
+/* RFC 1191 6.3: after ten minutes, the stack tries the full MTU again. */
+static void the_path_mtu_expires(void **state)
 {
 	struct wire *w = start(&plain, MSS);
 
@@ -147,8 +151,11 @@ static void window(struct wire *w, uint32_t ack, uint16_t bytes)
 	wire_send(w, &s);
 }
 
-/* What was full, and was summed as such, is not added to when segments may be longer. */
-static void a_full_segment_stays_as_it_is(void **state)
+/*
+ * When the MSS grows again, the stack does not append to a full segment whose checksum is already
+ * computed.
+ */
+static void a_full_segment_is_not_extended(void **state)
 {
 	struct wire *w = start(&plain, MSS);
 	struct wire_out *o;
@@ -173,8 +180,8 @@ static void a_full_segment_stays_as_it_is(void **state)
 	wire_free(w);
 }
 
-/* Another connection to the same peer knows it; one to another peer does not. */
-static void the_next_connection_knows(void **state)
+/* A new connection to the same peer starts with the learned MTU. */
+static void the_path_mtu_is_cached(void **state)
 {
 	struct wire *w = start(&plain, MSS);
 	struct rp_conn *first = w->app.conn;
@@ -183,7 +190,7 @@ static void the_next_connection_knows(void **state)
 	wire_take(w);
 	wire_icmp(w, ICMP_UNREACHABLE, 4, PATH, w->irs + 1);
 	t->ops->abort(first, w->sim->now_ns);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	app_init(&w->app, w->sim, 0, 1, 2);
 	w->app.close = APP_CLOSE_NEVER;
 	w->out_count = w->out_next = 0;
@@ -195,7 +202,9 @@ static void the_next_connection_knows(void **state)
 	wire_free(w);
 }
 
-/* Large segments vanish without a word: after three timeouts smaller ones go. */
+/*
+ * If large segments are lost without an ICMP error, the stack lowers the MSS after three timeouts.
+ */
 static void a_black_hole(void **state)
 {
 	struct sim_config c = plain;
@@ -218,12 +227,12 @@ static void a_black_hole(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(a_true_one_is_followed_at_once),
-		cmocka_unit_test(what_is_not_believed),
+		cmocka_unit_test(a_valid_error_lowers_the_mtu),
+		cmocka_unit_test(invalid_errors_are_ignored),
 		cmocka_unit_test(a_flood_is_bounded),
-		cmocka_unit_test(it_is_forgotten),
-		cmocka_unit_test(a_full_segment_stays_as_it_is),
-		cmocka_unit_test(the_next_connection_knows),
+		cmocka_unit_test(the_path_mtu_expires),
+		cmocka_unit_test(a_full_segment_is_not_extended),
+		cmocka_unit_test(the_path_mtu_is_cached),
 		cmocka_unit_test(a_black_hole),
 	};
 

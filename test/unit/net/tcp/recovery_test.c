@@ -9,9 +9,12 @@
 
 #include "wire.h"
 
-/* Retransmission timeout, fast retransmit with and without SACK, RACK, tail loss probe, undo. */
+/*
+ * Tests loss recovery: the retransmission timeout, fast retransmit with and without SACK, RACK, the
+ * tail loss probe and undo.
+ */
 
-/* A peer that may delay its acknowledgements: others are probed more than once. */
+/* This peer may delay its ACKs. The stack would probe a near peer more than once. */
 static const struct sim_config plain = {
 	.seed = 6, .rtt_ns = 1000, .tcp = {{.ack_delay_max_ns = 11 * RP_NS_PER_MS}}};
 #define MSS 1460
@@ -25,7 +28,7 @@ static struct wire *start(bool rich, uint32_t bytes)
 	w->app.chunk = bytes;
 	w->app.to_send += bytes;
 	app_pump(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	return w;
 }
 
@@ -34,7 +37,7 @@ static void more(struct wire *w, uint32_t bytes)
 	w->app.chunk = bytes;
 	w->app.to_send += bytes;
 	app_pump(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 }
 
 static struct rp_tcp_info info(struct wire *w)
@@ -51,7 +54,9 @@ static void put32(uint8_t *p, uint32_t v)
 		p[i] = (uint8_t)(v >> (24 - 8 * i));
 }
 
-/* A segment with SACK blocks, all relative to the stack's first byte. */
+/*
+ * Sends a segment with SACK blocks. The ACK number and the blocks are relative to the stack's ISN.
+ */
 static void sack_with(struct wire *w, uint32_t seq, uint32_t length, uint32_t ack, unsigned n,
 	const uint32_t (*blocks)[2])
 {
@@ -77,7 +82,7 @@ static void sack_with(struct wire *w, uint32_t seq, uint32_t length, uint32_t ac
 			     .options_length = 16 + 8 * n});
 }
 
-/* The same as an ACK without data, later than all before. */
+/* Sends a pure ACK with SACK blocks and a new timestamp. */
 static void sack(struct wire *w, uint32_t ack, unsigned n, const uint32_t (*blocks)[2])
 {
 	w->ts++;
@@ -102,12 +107,12 @@ static void timeout_backs_off(void **state)
 	assert_int_equal(info(w).rtos, 6);
 	assert_int_equal(info(w).cwnd, MSS);
 	wire_put(w, ACK, 1, 101, NULL, 0);
-	assert_int_equal(info(w).backoff, 6); /* Karn's algorithm: this ACK measures nothing */
+	assert_int_equal(info(w).backoff, 6); /* Karn's algorithm: this ACK gives no RTT sample */
 	more(w, 25);
 	wire_expect(w, ACK, 101, 1, 25);
 	wire_put(w, ACK, 1, 126, NULL, 0);
 	assert_int_equal(info(w).backoff, 0);
-	more(w, 50); /* the timeout is what it was */
+	more(w, 50); /* the RTO is back at its original value */
 	last_ns = wire_expect(w, ACK, 126, 1, 50)->now_ns;
 	wire_wait(w, 6 * MS);
 	assert_in_range(wire_expect(w, ACK, 126, 1, 50)->now_ns - last_ns, 5 * MS, 5 * MS + 100000);
@@ -160,13 +165,13 @@ static void three_duplicates_without_sack(void **state)
 	wire_put(w, ACK, 1, 1, NULL, 0);
 	wire_expect(w, ACK, 1, 1, MSS);
 	assert_true(info(w).recovery);
-	/* A partial one: the next hole, at once (RFC 6582 3.2). */
+	/* A partial ACK retransmits the next hole at once (RFC 6582 3.2). */
 	wire_put(w, ACK, 1, 1 + 3 * MSS, NULL, 0);
 	wire_expect(w, ACK, 1 + 3 * MSS, 1, MSS);
 	wire_put(w, ACK, 1, 1 + 12 * MSS, NULL, 0);
 	assert_false(info(w).recovery);
 	cwnd = info(w).cwnd;
-	assert_in_range(cwnd, 6 * MSS, 9 * MSS); /* 0.7 of what was in flight */
+	assert_in_range(cwnd, 6 * MSS, 9 * MSS); /* 0.7 times the flight size */
 	assert_int_equal(info(w).rtos, 0);
 	wire_free(w);
 }
@@ -180,7 +185,7 @@ static void losses_found_by_sack(void **state)
 	for (unsigned i = 0; i < 10; i++)
 		wire_expect(w, ACK, 1 + i * RICH, 1, RICH);
 	wire_wait(w, 20000);
-	/* 0 and 3 are missing; three are reported behind them. */
+	/* Segments 0 and 3 are missing, and the SACK blocks cover segments 1, 2, 4 and 5. */
 	sack(w, 1, 2,
 		(const uint32_t[][2]){{1 + 4 * RICH, 1 + 6 * RICH}, {1 + RICH, 1 + 3 * RICH}});
 	wire_expect(w, ACK, 1, 1, RICH);
@@ -210,7 +215,10 @@ static void lost_retransmission_needs_no_timeout(void **state)
 	more(w, 2 * RICH);
 	wire_expect(w, ACK, 1 + 10 * RICH, 1, RICH);
 	wire_take(w);
-	/* What was sent after the retransmission arrives: the retransmission is lost (RFC 8985). */
+	/*
+	 * A segment sent after the retransmission arrives, so RACK marks the retransmission as lost
+	 * (RFC 8985).
+	 */
 	wire_wait(w, 20000);
 	sack(w, 1, 2,
 		(const uint32_t[][2]){{1 + 10 * RICH, 1 + 11 * RICH}, {1 + RICH, 1 + 9 * RICH}});
@@ -220,7 +228,7 @@ static void lost_retransmission_needs_no_timeout(void **state)
 	wire_free(w);
 }
 
-static void nonsense_in_sack_blocks(void **state)
+static void invalid_sack_blocks(void **state)
 {
 	static const uint32_t bad[][2] = {{500, 100}, {0u - 5000, 0u - 100}, {1, 1u << 31},
 		{100 * RICH, 101 * RICH}, {1, 1}, {1 + RICH / 2, 1 + RICH}, {5, 1 + 20 * RICH}};
@@ -246,7 +254,7 @@ static void peer_that_reneges(void **state)
 		wire_take(w);
 	sack(w, 1, 1, (const uint32_t[][2]){{1 + RICH, 1 + 3 * RICH}});
 	wire_wait(w, 20 * MS);
-	sack(w, 1 + RICH, 0, NULL); /* and of the rest it knows nothing any more */
+	sack(w, 1 + RICH, 0, NULL); /* the peer has discarded the SACKed data */
 	wire_wait(w, 100 * MS);
 	assert_int_equal(rp_tcp_counters(w->sim->host[0].stack)->reneged, 1);
 	for (struct wire_out *o = wire_take(w); o; o = wire_take(w))
@@ -265,11 +273,11 @@ static void tail_loss_probe(void **state)
 
 	wire_take(w);
 	wire_wait(w, 4 * MS);
-	o = wire_expect(w, ACK, 1 + RICH, 1, RICH); /* the last one, well before the timeout */
+	o = wire_expect(w, ACK, 1 + RICH, 1, RICH); /* the last segment, well before the RTO */
 	assert_in_range(o->now_ns - sent_ns, 200000, 2 * MS);
 	wire_none(w);
 	assert_int_equal(info(w).tlps, 1);
-	/* It tells that the first is missing. */
+	/* The probe's ACK shows that the first segment is missing. */
 	sack(w, 1, 1, (const uint32_t[][2]){{1 + RICH, 1 + 2 * RICH}});
 	wire_wait(w, MS);
 	wire_expect(w, ACK, 1, 1, RICH);
@@ -278,8 +286,8 @@ static void tail_loss_probe(void **state)
 }
 
 /*
- * The lcore was away: when it comes back, the acknowledgement is there and the timer has run out,
- * in the same turn. What was acknowledged needs no probe and no retransmission.
+ * After a pause of the lcore, the ACK and the expired timer fall into the same loop iteration. The
+ * stack must not probe or retransmit the acknowledged data.
  */
 static void acknowledged_while_the_lcore_paused(void **state)
 {
@@ -297,8 +305,7 @@ static void acknowledged_while_the_lcore_paused(void **state)
 		assert_int_equal(info(w).rtos, 0);
 		assert_null(rp_tcp_check(w->sim->host[0].stack));
 
-		/* Likewise, where a part is acknowledged: that is progress, and the timer starts
-		 * anew. */
+		/* A partial ACK also counts as progress and restarts the timer. */
 		more(w, 2 * RICH);
 		wire_take(w);
 		wire_take(w);
@@ -321,7 +328,7 @@ static void false_recovery_is_undone(void **state)
 	wire_wait(w, 20000);
 	sack(w, 1, 1, (const uint32_t[][2]){{1 + RICH, 1 + 5 * RICH}});
 	wire_expect(w, ACK, 1, 1, RICH);
-	sack(w, 1 + 10 * RICH, 0, NULL); /* it was only late */
+	sack(w, 1 + 10 * RICH, 0, NULL); /* the segment was only delayed */
 	assert_true(info(w).cwnd < cwnd);
 	sack(w, 1 + 10 * RICH, 1, (const uint32_t[][2]){{1, 1 + RICH}});
 	assert_int_equal(info(w).undos, 1);
@@ -330,7 +337,10 @@ static void false_recovery_is_undone(void **state)
 	wire_free(w);
 }
 
-/* One report in each piece of a large segment (segmentation offload) is one report. */
+/*
+ * Segmentation offload copies one D-SACK block into every segment of a large frame. The copies
+ * count as one report.
+ */
 static void copies_of_a_duplicate_sack_undo_nothing(void **state)
 {
 	static const uint32_t again[][2] = {{1, 1 + RICH}};
@@ -347,14 +357,17 @@ static void copies_of_a_duplicate_sack_undo_nothing(void **state)
 	sack(w, 1 + 10 * RICH, 0, NULL);
 	assert_int_equal(info(w).rtx_segments, 3);
 	cwnd = info(w).cwnd;
-	/* The first of three was only late, and a client that sends says so in four pieces. */
+	/*
+	 * Only the first of the three segments was delayed. The peer reports its duplicate in four
+	 * data segments.
+	 */
 	w->ts++;
 	for (unsigned i = 0; i < 4; i++)
 		sack_with(w, 1 + i * 100, 100, 1 + 10 * RICH, 1, again);
 	assert_int_equal(n->dsack_rx, 1);
 	assert_int_equal(info(w).undos, 0);
 	assert_int_equal(info(w).cwnd, cwnd);
-	/* Each ACK of its own is another duplicate. */
+	/* Each pure ACK reports a separate duplicate. */
 	for (unsigned i = 0; i < 2; i++)
 		sack_with(w, 401, 0, 1 + 10 * RICH, 1, again);
 	assert_int_equal(n->dsack_rx, 3);
@@ -362,7 +375,7 @@ static void copies_of_a_duplicate_sack_undo_nothing(void **state)
 	wire_free(w);
 }
 
-static void owner_hears_of_the_timeout(void **state)
+static void user_timeout_closes_the_connection(void **state)
 {
 	struct wire *w = wire_new(&plain);
 	struct rp_conn_options o = {.user_timeout_ns = RP_NS_PER_S};
@@ -375,7 +388,7 @@ static void owner_hears_of_the_timeout(void **state)
 	assert_int_equal(w->app.reason, RP_CLOSE_TIMEOUT);
 	wire_free(w);
 
-	w = start(false, 100); /* by default, three minutes (RFC 9293 3.8.3 R2) */
+	w = start(false, 100); /* the default is three minutes (RFC 9293 3.8.3, R2) */
 	for (unsigned i = 0; i < 179; i++)
 		wire_wait(w, RP_NS_PER_S);
 	assert_false(w->app.closed);
@@ -391,7 +404,7 @@ static void lost_syn(void **state)
 	uint64_t first_ns;
 
 	assert_int_equal(app_dial(&w->app, 1234, NULL), 0);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	first_ns = wire_take(w)->now_ns;
 	wire_wait(w, 3100 * MS);
 	assert_in_range(wire_take(w)->now_ns - first_ns, RP_NS_PER_S, RP_NS_PER_S + 100000);
@@ -415,13 +428,13 @@ int main(void)
 		cmocka_unit_test(three_duplicates_without_sack),
 		cmocka_unit_test(losses_found_by_sack),
 		cmocka_unit_test(lost_retransmission_needs_no_timeout),
-		cmocka_unit_test(nonsense_in_sack_blocks),
+		cmocka_unit_test(invalid_sack_blocks),
 		cmocka_unit_test(peer_that_reneges),
 		cmocka_unit_test(tail_loss_probe),
 		cmocka_unit_test(acknowledged_while_the_lcore_paused),
 		cmocka_unit_test(false_recovery_is_undone),
 		cmocka_unit_test(copies_of_a_duplicate_sack_undo_nothing),
-		cmocka_unit_test(owner_hears_of_the_timeout),
+		cmocka_unit_test(user_timeout_closes_the_connection),
 		cmocka_unit_test(lost_syn),
 	};
 

@@ -7,12 +7,12 @@
 
 #include "wire.h"
 
-/* Attributes of a connection by its peer's address, and by the options given with it. */
+/* Tests how a connection gets its options from the route to its peer and from the caller. */
 
 #define MS RP_NS_PER_MS
 #define MSS 1460
 
-/* 10.0.0.0/8 and within it the peer's 10.0.0.0/30; and one for all. */
+/* Configures three routes: 10.0.0.0/8, the peer's 10.0.0.0/30 within it, and a default route. */
 static struct sim_config config_of(void)
 {
 	struct sim_config c = {.seed = 4, .rtt_ns = 1000};
@@ -49,7 +49,7 @@ static struct wire_out *dial(struct wire *w, const struct rp_conn_options *o)
 	struct wire_out *out;
 
 	assert_int_equal(app_dial(&w->app, 1234, o), 0);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	out = wire_take(w);
 	w->irs = out->seq;
 	return out;
@@ -71,7 +71,7 @@ static void the_longest_prefix_counts(void **state)
 	wire_put(w, ACK, 1, 1, "", 0);
 	wire_free(w);
 
-	c.tcp[0].routes[1].prefix.b[15] = 8; /* 10.0.0.8/30: not the peer's any more */
+	c.tcp[0].routes[1].prefix.b[15] = 8; /* 10.0.0.8/30 does not contain the peer */
 	w = wire_new(&c);
 	out = dial(w, NULL);
 	assert_int_equal(out->flags, SYN);
@@ -90,7 +90,7 @@ static void the_longest_prefix_counts(void **state)
 	wire_free(w);
 }
 
-static void options_come_before_the_route(void **state)
+static void options_override_the_route(void **state)
 {
 	struct rp_conn_options o = {
 		.congestion = RP_CONGESTION_CUBIC, .ecn = RP_ECN_OFF, .mtu = 600};
@@ -102,11 +102,11 @@ static void options_come_before_the_route(void **state)
 	assert_int_equal(out->mss, 560);
 	wire_put(w, SYN | ACK, 0, 1, NULL, 0);
 	assert_string_equal(info(w).congestion, "cubic");
-	assert_true(info(w).rto_floor_ns == 5 * MS); /* not given: the route's */
+	assert_true(info(w).rto_floor_ns == 5 * MS); /* the route supplies the unset option */
 	wire_free(w);
 }
 
-static void accepted_connections_have_them_too(void **state)
+static void accepted_connections_use_the_route(void **state)
 {
 	struct sim_config c = config_of();
 	struct wire *w = wire_new(&c);
@@ -115,7 +115,7 @@ static void accepted_connections_have_them_too(void **state)
 
 	wire_accept(w, false);
 	assert_true(info(w).rto_floor_ns == 5 * MS);
-	assert_int_equal(info(w).mss, 960); /* the peer's is more */
+	assert_int_equal(info(w).mss, 960); /* the peer's MSS is larger */
 	sent_ns = w->sim->now_ns;
 	wire_put(w, ACK, 1, 1, &byte, 1);
 	wire_wait(w, 10 * MS);
@@ -123,8 +123,8 @@ static void accepted_connections_have_them_too(void **state)
 	wire_free(w);
 }
 
-/* The floor that the loop's pauses set holds for all; a route's own may be higher. */
-static void floor_of_the_loop(void **state)
+/* The stack-wide RTO floor applies to every connection, unless the route's minimum is higher. */
+static void stack_wide_rto_floor(void **state)
 {
 	struct sim_config c = config_of();
 	struct wire *w = wire_new(&c);
@@ -137,7 +137,7 @@ static void floor_of_the_loop(void **state)
 	wire_free(w);
 }
 
-/* RP_ACK_QUICK: sixteen at once, then every second one. */
+/* RP_ACK_QUICK acknowledges the first 16 segments at once and delays later ACKs. */
 static void quick_acknowledgements(void **state)
 {
 	struct rp_conn_options o = {.ack_profile = RP_ACK_QUICK, .ack_delay_max_ns = 40 * MS};
@@ -165,9 +165,9 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(the_longest_prefix_counts),
-		cmocka_unit_test(options_come_before_the_route),
-		cmocka_unit_test(accepted_connections_have_them_too),
-		cmocka_unit_test(floor_of_the_loop),
+		cmocka_unit_test(options_override_the_route),
+		cmocka_unit_test(accepted_connections_use_the_route),
+		cmocka_unit_test(stack_wide_rto_floor),
 		cmocka_unit_test(quick_acknowledgements),
 	};
 

@@ -9,11 +9,11 @@
 
 #include "wire.h"
 
-/* Segments in, segments out: the rules of RFC 9293, 5961, 7323 and 2018 one by one. */
+/* Tests the rules of RFC 9293, 5961, 7323 and 2018 one by one, with hand-made segments. */
 
 static const struct sim_config plain = {.seed = 5, .rtt_ns = 1000};
 
-/* The byte that the app expects at this offset of our stream. */
+/* Writes the `n` bytes that the application expects at `offset` of the peer's stream. */
 static void fill(uint8_t *p, uint32_t offset, uint32_t n)
 {
 	for (uint32_t i = 0; i < n; i++)
@@ -42,7 +42,7 @@ static void options_of_the_handshake(void **state)
 		{{1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0}, 12, false, true, false},
 		{{2, 4, 5, 0xb4, 4, 2, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0, 1, 3, 3, 7}, 20, true, true,
 			true},
-		/* Unknown kinds are skipped, known ones with an impossible length ignored. */
+		/* The stack skips unknown options, and known options with a wrong length. */
 		{{253, 4, 0, 0, 3, 4, 1, 1, 4, 2, 1, 1}, 12, false, false, true},
 	};
 
@@ -64,7 +64,7 @@ static void options_of_the_handshake(void **state)
 		assert_int_equal(o->has_shift, cases[i].shift);
 		assert_int_equal(o->has_ts, cases[i].ts);
 		assert_int_equal(o->has_sack, cases[i].sack);
-		assert_int_equal(o->window, 0xffff); /* never scaled in a SYN */
+		assert_int_equal(o->window, 0xffff); /* the window of a SYN is never scaled */
 		if (o->has_ts)
 			assert_int_equal(o->ts_echo, 1);
 		w->irs = o->seq;
@@ -129,7 +129,7 @@ static void isn_differs_by_tuple_and_time(void **state)
 		wire_wait(w, RP_NS_PER_MS);
 	}
 	assert_true(isn[0] != isn[1]);
-	/* The same tuple, 2 ms later: 4 us a step (RFC 6528). */
+	/* The same tuple 2 ms later: the ISN advances by one every 4 us (RFC 6528). */
 	assert_in_range(isn[2] - isn[0], 400, 600);
 	wire_free(w);
 }
@@ -148,7 +148,7 @@ static void unknown_segments_are_reset(void **state)
 	assert_true(o && o->flags == (RST | ACK) && o->seq == 0 && o->ack == 6);
 	wire_send(w, &(struct wire_segment){.flags = RST, .seq = 5, .window = 9});
 	wire_none(w);
-	/* No more than the limit, whatever comes. */
+	/* The resets are rate-limited. */
 	for (unsigned i = 0; i < 1000; i++) {
 		wire_send(
 			w, &(struct wire_segment){.flags = ACK, .seq = 5, .ack = 77, .window = 9});
@@ -164,9 +164,9 @@ static void resets_are_checked(void **state)
 	struct wire *w = wire_new(&plain);
 
 	wire_accept(w, false);
-	wire_put(w, RST, 5, 0, NULL, 0); /* in the window, not exact: RFC 5961 3.2 */
+	wire_put(w, RST, 5, 0, NULL, 0); /* in the window, but not RCV.NXT (RFC 5961 3.2) */
 	wire_expect(w, ACK, 1, 1, 0);
-	wire_put(w, RST, 1u << 30, 0, NULL, 0); /* outside */
+	wire_put(w, RST, 1u << 30, 0, NULL, 0); /* outside the window */
 	wire_put(w, RST, 0, 0, NULL, 0);
 	wire_none(w);
 	assert_false(w->app.closed);
@@ -192,7 +192,7 @@ static void syn_in_established_is_challenged(void **state)
 	}
 	while (wire_take(w))
 		n++;
-	assert_in_range(n, 1, 30); /* RFC 5961 7: in 0.4 s */
+	assert_in_range(n, 1, 30); /* the limit for 0.4 s (RFC 5961 7) */
 	assert_false(w->app.closed);
 	wire_free(w);
 }
@@ -202,13 +202,13 @@ static void acks_out_of_range(void **state)
 	struct wire *w = wire_new(&plain);
 
 	wire_accept(w, false);
-	wire_put(w, ACK, 1, 2, NULL, 0); /* of what was not sent */
+	wire_put(w, ACK, 1, 2, NULL, 0); /* acknowledges unsent data */
 	wire_expect(w, ACK, 1, 1, 0);
 	wire_put(w, ACK, 1, 1u - 100000, NULL, 0);
 	wire_expect(w, ACK, 1, 1, 0);
-	wire_put(w, ACK, 1, 0, NULL, 0); /* a little old: fine */
+	wire_put(w, ACK, 1, 0, NULL, 0); /* slightly old, which is acceptable */
 	wire_none(w);
-	wire_put(w, 0, 1, 0, "x", 1); /* no ACK at all */
+	wire_put(w, 0, 1, 0, "x", 1); /* no ACK flag */
 	wire_none(w);
 	assert_int_equal(w->app.received, 0);
 	assert_int_equal(rp_tcp_counters(w->sim->host[0].stack)->drop_ack, 2);
@@ -223,13 +223,13 @@ static void delayed_acks(void **state)
 	put_data(w, 0, 100, 0);
 	wire_wait(w, 900 * RP_NS_PER_US);
 	wire_none(w);
-	wire_wait(w, 200 * RP_NS_PER_US); /* 1 ms is this simulation's delay */
+	wire_wait(w, 200 * RP_NS_PER_US); /* the simulation's ACK delay is 1 ms */
 	wire_expect(w, ACK, 1, 101, 0);
 	put_data(w, 100, 1460, 0);
 	wire_none(w);
 	put_data(w, 1560, 1460, 0); /* the second full segment */
 	wire_expect(w, ACK, 1, 3021, 0);
-	put_data(w, 3020, 10, FIN); /* at once */
+	put_data(w, 3020, 10, FIN); /* a FIN is acknowledged at once */
 	wire_expect(w, ACK, 1, 3032, 0);
 	assert_true(w->app.peer_fin);
 	assert_int_equal(w->app.received, 3030);
@@ -249,27 +249,27 @@ static void reassembly_and_sack(void **state)
 	assert_int_equal(o->block[0][1], w->iss + 301);
 	put_data(w, 400, 100, 0);
 	o = wire_expect(w, ACK, 1, 1, 0);
-	assert_int_equal(o->blocks, 2); /* the most recent first */
+	assert_int_equal(o->blocks, 2); /* the most recent block comes first */
 	assert_int_equal(o->block[0][0], w->iss + 401);
 	assert_int_equal(o->block[1][0], w->iss + 201);
-	put_data(w, 300, 50, 0); /* grows the older one, which is the most recent now */
+	put_data(w, 300, 50, 0); /* extends the older block and moves it to the front */
 	o = wire_expect(w, ACK, 1, 1, 0);
 	assert_int_equal(o->block[0][0], w->iss + 201);
 	assert_int_equal(o->block[0][1], w->iss + 351);
-	put_data(w, 350, 50, 0); /* joins both */
+	put_data(w, 350, 50, 0); /* joins both blocks */
 	o = wire_expect(w, ACK, 1, 1, 0);
 	assert_int_equal(o->blocks, 1);
 	assert_int_equal(o->block[0][1], w->iss + 501);
-	put_data(w, 250, 20, 0); /* a duplicate: D-SACK first (RFC 2883) */
+	put_data(w, 250, 20, 0); /* a duplicate, so the first block is a D-SACK (RFC 2883) */
 	o = wire_expect(w, ACK, 1, 1, 0);
 	assert_int_equal(o->blocks, 2);
 	assert_int_equal(o->block[0][0], w->iss + 251);
 	assert_int_equal(o->block[0][1], w->iss + 271);
 	assert_int_equal(o->block[1][0], w->iss + 201);
 	assert_int_equal(w->app.received, 0);
-	put_data(w, 0, 220, 0); /* overlaps */
+	put_data(w, 0, 220, 0); /* overlaps the queued data */
 	o = wire_expect(w, ACK, 1, 501, 0);
-	assert_int_equal(o->blocks, 1); /* what came twice of it */
+	assert_int_equal(o->blocks, 1); /* a D-SACK for the overlap */
 	assert_int_equal(o->block[0][0], w->iss + 201);
 	assert_int_equal(o->block[0][1], w->iss + 221);
 	assert_int_equal(w->app.received, 500);
@@ -288,7 +288,9 @@ static void first_arrived_bytes_stay(void **state)
 	wire_accept(w, true);
 	put_data(w, 50, 10, 0);
 	put_data(w, 80, 10, 0);
-	/* Covers both, with other bytes where they are: the app's check would see them. */
+	/*
+	 * This segment overlaps both ranges with wrong bytes, which the application would detect.
+	 */
 	fill(data, 0, 120);
 	memset(data + 50, 0xee, 10);
 	memset(data + 80, 0xee, 10);
@@ -307,7 +309,7 @@ static void fin_out_of_order(void **state)
 	wire_accept(w, false);
 	put_data(w, 100, 50, FIN);
 	wire_expect(w, ACK, 1, 1, 0);
-	put_data(w, 150, 50, 0); /* behind the end of the stream */
+	put_data(w, 150, 50, 0); /* beyond the FIN */
 	wire_take(w);
 	assert_false(w->app.peer_fin);
 	put_data(w, 0, 100, 0);
@@ -320,13 +322,13 @@ static void fin_out_of_order(void **state)
 	wire_free(w);
 }
 
-static void fin_before_bytes_that_came(void **state)
+static void fin_before_received_data(void **state)
 {
 	struct wire *w = wire_new(&plain);
 
 	wire_accept(w, true);
 	put_data(w, 200, 100, 0);
-	put_data(w, 50, 0, FIN); /* cannot be: bytes behind it are here */
+	put_data(w, 50, 0, FIN); /* invalid, because later bytes have arrived */
 	put_data(w, 0, 200, 0);
 	assert_int_equal(w->app.received, 300);
 	assert_false(w->app.peer_fin);
@@ -359,7 +361,7 @@ static void reassembly_is_bounded(void **state)
 	wire_free(w);
 }
 
-/* What all connections may have: one leaves an eighth of it to the others. */
+/* One connection leaves an eighth of the shared reassembly budget to the others. */
 static void reassembly_is_shared(void **state)
 {
 	struct sim_config c = plain;
@@ -391,19 +393,19 @@ static void timestamps(void **state)
 	wire_accept(w, true);
 	w->ts = 1200;
 	put_data(w, 0, 10, 0);
-	w->ts = 1200 - 257; /* PAWS: older than anything that was merely held back by a near peer */
+	w->ts = 1200 - 257; /* too old for reordering on a near path, so PAWS drops it */
 	put_data(w, 10, 10, 0);
 	wire_expect(w, ACK, 1, 11, 0);
 	assert_int_equal(w->app.received, 10);
 	assert_int_equal(rp_tcp_counters(w->sim->host[0].stack)->drop_paws, 1);
-	w->ts = 0; /* none at all: taken */
+	w->ts = 0; /* a segment without timestamps is accepted */
 	put_data(w, 10, 10, 0);
 	assert_int_equal(w->app.received, 20);
 	w->ts = 1300;
 	put_data(w, 20, 2000, 0);
 	received = w->app.received;
 	assert_int_equal(received, 2020);
-	w->ts = 150; /* after 25 days of silence what we know means nothing (RFC 7323 5.5) */
+	w->ts = 150; /* TS.Recent is invalid after 25 idle days (RFC 7323 5.5) */
 	wire_wait(w, 25ull * 86400 * RP_NS_PER_S);
 	w->out_count = w->out_next = 0;
 	put_data(w, 2020, 10, 0);
@@ -424,12 +426,12 @@ static void half_open(void **state)
 		wire_wait(w, 2 * RP_NS_PER_MS);
 	}
 	w->irs = o->seq;
-	wire_put(w, ACK, 1, 2, NULL, 0); /* of another life: RFC 9293 3.10.7.4 */
+	wire_put(w, ACK, 1, 2, NULL, 0); /* an unacceptable ACK (RFC 9293 3.10.7.4) */
 	o = wire_take(w);
 	assert_true(o && o->flags == RST && o->seq == w->irs + 2);
 	wire_put(w, RST, 1, 0, NULL, 0);
 	wire_wait(w, 10 * RP_NS_PER_S);
-	wire_none(w); /* it is gone, nothing is sent again */
+	wire_none(w); /* the connection is gone, so the SYN-ACK is not retransmitted */
 	assert_false(w->app.opened);
 	wire_free(w);
 }
@@ -451,7 +453,7 @@ static void backlog(void **state)
 	rp_tcp_usage(w->sim->host[0].stack, &u);
 	assert_int_equal(u.half_open, 10);
 	assert_int_equal(rp_tcp_counters(w->sim->host[0].stack)->listen_overflow, 90);
-	/* They give up in time, and it listens again. */
+	/* The half-open connections time out, and the listener accepts SYNs again. */
 	for (unsigned i = 0; i < 400; i++) {
 		wire_wait(w, RP_NS_PER_S);
 		w->out_count = w->out_next = 0;
@@ -465,7 +467,7 @@ static void backlog(void **state)
 	wire_free(w);
 }
 
-/* Dials and takes the SYN. */
+/* Dials, and consumes and checks the stack's SYN. */
 static void dial(struct wire *w)
 {
 	struct wire_out *o;
@@ -483,9 +485,9 @@ static void active_open_refused(void **state)
 	struct wire *w = wire_new(&plain);
 
 	dial(w);
-	wire_put(w, ACK, 0, 5, NULL, 0); /* not ours */
+	wire_put(w, ACK, 0, 5, NULL, 0); /* does not acknowledge the SYN */
 	assert_int_equal(wire_take(w)->flags, RST);
-	wire_put(w, RST, 0, 0, NULL, 0); /* without ACK: could be anybody's */
+	wire_put(w, RST, 0, 0, NULL, 0); /* a RST without ACK is ignored */
 	wire_put(w, RST | ACK, 0, 9, NULL, 0);
 	assert_false(w->app.closed);
 	wire_put(w, RST | ACK, 0, 1, NULL, 0);
@@ -516,9 +518,9 @@ static void icmp_errors(void **state)
 	struct wire *w = wire_new(&plain);
 
 	dial(w);
-	wire_icmp(w, 3, 3, 0, w->irs + 5); /* about nothing in flight */
+	wire_icmp(w, 3, 3, 0, w->irs + 5); /* quotes an unsent sequence number */
 	assert_false(w->app.closed);
-	wire_icmp(w, 3, 1, 0, w->irs); /* host unreachable: soft */
+	wire_icmp(w, 3, 1, 0, w->irs); /* Host Unreachable is a soft error */
 	assert_false(w->app.closed);
 	wire_icmp(w, 3, 3, 0, w->irs);
 	assert_true(w->app.closed);
@@ -529,12 +531,12 @@ static void icmp_errors(void **state)
 static void path_mtu(void **state)
 {
 	struct wire *w = wire_new(&plain);
-	/* Below 1280 an IPv6 path does not go. */
+	/* An IPv6 path has an MTU of at least 1280. */
 	uint16_t mtu = sim_family() == 6 ? 1300 : 1000;
 	uint32_t seq = 1, mss = mtu - (sim_family() == 6 ? 60u : 40u);
 
 	dial(w);
-	wire_put(w, SYN | ACK, 0, 1, NULL, 0); /* no options: 536 */
+	wire_put(w, SYN | ACK, 0, 1, NULL, 0); /* no MSS option, so the default applies */
 	wire_expect(w, ACK, 1, 1, 0);
 	wire_free(w);
 	w = wire_new(&plain);
@@ -550,11 +552,11 @@ static void path_mtu(void **state)
 	wire_put(w, ACK, 1, 1, NULL, 0);
 	wire_expect(w, ACK, 1, 1, 1460);
 	wire_expect(w, ACK, 1461, 1, 1460);
-	wire_icmp(w, 3, 4, 300, w->irs + 1); /* too small to be true */
+	wire_icmp(w, 3, 4, 300, w->irs + 1); /* below the minimum MTU */
 	wire_icmp(w, 3, 4, mtu, w->irs + 50000);
 	wire_none(w);
 	wire_icmp(w, 3, 4, mtu, w->irs + 1);
-	while (seq < 2921) { /* again at once, in pieces that fit */
+	while (seq < 2921) { /* the stack retransmits at once, with the new MSS */
 		uint32_t n = RP_MIN(mss, seq <= 1460 ? 1461 - seq : 2921 - seq);
 
 		wire_expect(w, ACK, seq, 1, n);
@@ -585,12 +587,12 @@ static void time_wait(void **state)
 	wire_wait(w, 900 * RP_NS_PER_MS);
 	wire_put(w, RST, 2, 0, NULL, 0); /* RFC 1337 */
 	wire_none(w);
-	wire_put(w, FIN | ACK, 1, 2, NULL, 0); /* again: it waits again */
+	wire_put(w, FIN | ACK, 1, 2, NULL, 0); /* a retransmitted FIN restarts the timer */
 	wire_expect(w, ACK, 2, 2, 0);
 	wire_wait(w, 900 * RP_NS_PER_MS);
 	rp_tcp_usage(w->sim->host[0].stack, &u);
 	assert_int_equal(u.time_wait, 1);
-	/* An old SYN is not, a newer one is the begin of another connection. */
+	/* An old SYN is only acknowledged, but a newer SYN opens a new connection. */
 	wire_send(w, &(struct wire_segment){.flags = SYN, .seq = w->iss - 1000, .window = 9});
 	wire_expect(w, ACK, 2, 2, 0);
 	w->app.closed = false;
@@ -627,7 +629,7 @@ static void fin_wait_2_ends(void **state)
 	wire_wait(w, 0);
 	wire_put(w, ACK, 1, 2, NULL, 0);
 	wire_wait(w, 59 * RP_NS_PER_S);
-	put_data(w, 0, 10, 0); /* not silent */
+	put_data(w, 0, 10, 0); /* data restarts the timeout */
 	wire_wait(w, 59 * RP_NS_PER_S);
 	assert_false(w->app.closed);
 	wire_wait(w, 2 * RP_NS_PER_S);
@@ -651,7 +653,7 @@ int main(void)
 		cmocka_unit_test(reassembly_and_sack),
 		cmocka_unit_test(first_arrived_bytes_stay),
 		cmocka_unit_test(fin_out_of_order),
-		cmocka_unit_test(fin_before_bytes_that_came),
+		cmocka_unit_test(fin_before_received_data),
 		cmocka_unit_test(reassembly_is_bounded),
 		cmocka_unit_test(reassembly_is_shared),
 		cmocka_unit_test(timestamps),

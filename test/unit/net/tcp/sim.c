@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Implements the simulated network and the test application of sim.h. */
+
 #include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -185,7 +188,7 @@ static uint32_t load32(const uint8_t *p)
 	return (uint32_t)p[0] << 24 | (uint32_t)p[1] << 16 | (uint32_t)p[2] << 8 | p[3];
 }
 
-/* An Internet checksum that shares nothing with the one under test. */
+/* Computes the Internet checksum independently of the code under test. */
 static uint32_t slow_sum(const uint8_t *p, uint32_t n, uint32_t sum)
 {
 	for (uint32_t i = 0; i < n; i++)
@@ -247,7 +250,10 @@ static void frame_send(struct sim *s, unsigned from, struct rte_mbuf *m, uint64_
 	s->in_queue[from]++;
 }
 
-/* A private copy in the receiver's pool, or the sender's own mbufs with one more reference. */
+/*
+ * Returns a copy of the frame in the receiver's pool or, with `share_mbufs`, another reference to
+ * the sender's mbufs.
+ */
 static struct rte_mbuf *frame_copy(
 	struct sim *s, unsigned to, struct rte_mbuf *m, const uint8_t *data, uint32_t length)
 {
@@ -263,7 +269,10 @@ static struct rte_mbuf *frame_copy(
 	return copy;
 }
 
-/* A queue with a threshold, as DCTCP wants it (RFC 8257 3.1). False: the frame is dropped. */
+/*
+ * Applies the link's buffer limit and its marking threshold (RFC 8257 3.1). Returns false if the
+ * frame is dropped.
+ */
 static bool frame_mark(struct sim *s, struct sim_frame_info *f, uint8_t *data)
 {
 	uint8_t *ip = data + 14;
@@ -302,7 +311,10 @@ static void store16(uint8_t *p, uint32_t v)
 	p[1] = (uint8_t)v;
 }
 
-/* Lengths, numbers, flags and checksums of a segment cut at `offset`, as a device makes them. */
+/*
+ * Sets the lengths, sequence number, flags and checksums of the segment at `offset` of a TSO frame,
+ * as a NIC does.
+ */
 static void super_segment(
 	const struct rte_mbuf *m, uint8_t *f, uint32_t offset, uint32_t length, bool last)
 {
@@ -324,7 +336,10 @@ static void super_segment(
 	store16(tcp + 16, ~slow_sum(tcp, l4, sum));
 }
 
-/* Cuts a super-segment; take. The pseudo header's sum in it must be as devices want it. */
+/*
+ * Segments and frees a TSO frame. Checks that the frame holds the pseudo-header sum that NICs
+ * expect.
+ */
 static void super_out(struct sim *s, unsigned from, struct rte_mbuf *m)
 {
 	static uint8_t data[70000], f[16384];
@@ -392,7 +407,7 @@ out:
 	rte_pktmbuf_free(m);
 }
 
-void sim_turn(struct sim *s, unsigned i)
+void sim_poll(struct sim *s, unsigned i)
 {
 	struct sim_host *h = &s->host[i];
 	struct sim_heap *q = &s->heap[i];
@@ -423,7 +438,7 @@ static void sim_check(struct sim *s)
 	}
 }
 
-/* When a host has something to do, and can. */
+/* Returns the time of host `i`'s next event, or the end of its pause if that is later. */
 static uint64_t sim_host_next(const struct sim *s, unsigned i)
 {
 	uint64_t next = rp_tcp_next_deadline(s->host[i].stack);
@@ -446,7 +461,7 @@ bool sim_step(struct sim *s, uint64_t until_ns)
 	for (unsigned i = 0; i < 2; i++) {
 		if (s->paused_ns[i] > s->now_ns)
 			continue;
-		sim_turn(s, i);
+		sim_poll(s, i);
 		if (s->config.pause_every && rp_rand_below(&s->rand, s->config.pause_every) == 0)
 			s->paused_ns[i] = s->now_ns + rp_rand_below(&s->rand, s->config.pause_ns);
 	}
@@ -463,7 +478,7 @@ bool sim_run(struct sim *s, uint64_t until_ns, bool (*done)(void *ctx), void *ct
 			return done && done(ctx);
 		same = s->now_ns == last_ns ? same + 1 : 0;
 		last_ns = s->now_ns;
-		SIM_CHECK(s, same < 100000); /* time must go on */
+		SIM_CHECK(s, same < 100000); /* the clock must advance */
 	}
 	return true;
 }
@@ -489,7 +504,7 @@ void sim_free(struct sim *s)
 	for (unsigned i = 0; i < 2; i++) {
 		struct rp_tcp_usage u;
 
-		sim_turn(s, i);
+		sim_poll(s, i);
 		rp_tcp_usage(s->host[i].stack, &u);
 		SIM_CHECK(s, u.connections == 0);
 		SIM_CHECK(s, u.half_open == 0);
@@ -515,8 +530,6 @@ void sim_free(struct sim *s)
 	free(s);
 }
 
-/* Applications. */
-
 uint8_t app_byte(uint64_t pattern, uint64_t offset)
 {
 	uint64_t x = (pattern + offset / 8) * 0x9e3779b97f4a7c15ull;
@@ -525,7 +538,7 @@ uint8_t app_byte(uint64_t pattern, uint64_t offset)
 	return (uint8_t)(x >> (8 * (offset % 8)));
 }
 
-/* The bytes of the pattern from an offset on, a word at a time where that is whole. */
+/* Returns the aligned 8-byte word of the pattern that contains `offset`. */
 static uint64_t app_word(uint64_t pattern, uint64_t offset)
 {
 	uint64_t x = (pattern + offset / 8) * 0x9e3779b97f4a7c15ull;
@@ -539,7 +552,7 @@ static void app_fill(uint64_t pattern, uint64_t offset, uint8_t *p, uint64_t n)
 		uint64_t words = offset % 8 == 0 ? n / 8 : 0, step = words > 0 ? 8 * words : 1;
 
 		*p = (uint8_t)(app_word(pattern, offset) >> 8 * (offset % 8));
-		/* Little-endian machines only, as the products. */
+		/* Like Ringpost itself, this code assumes a little-endian machine. */
 		for (uint64_t i = 0; i < words; i++)
 			memcpy(p + 8 * i, &(uint64_t){app_word(pattern + i, offset)}, 8);
 		offset += step;

@@ -10,7 +10,7 @@
 
 #include "wire.h"
 
-/* What a layer of sockets needs of the stack (lib/net/tcp/socket.c). */
+/* Tests the functions of lib/net/tcp/socket.c, which a socket layer needs. */
 
 static const struct sim_config plain = {.seed = 5, .rtt_ns = 1000};
 
@@ -24,16 +24,16 @@ static struct rp_conn *dial_from(struct wire *w, uint16_t local, uint16_t remote
 		w->sim->host[0].stack, &peer, local, NULL, &silent, NULL, w->sim->now_ns);
 }
 
-static void a_port_of_ones_own(void **state)
+static void dial_from_a_chosen_port(void **state)
 {
 	struct wire *w = wire_new(&plain);
 	struct rp_conn *c = dial_from(w, 4242, 80), *d, *any;
 
 	assert_non_null(c);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	assert_non_null(wire_take(w));
 	assert_int_equal(w->local_port, 4242);
-	/* The flow is taken, the port is not. */
+	/* The same flow cannot be dialled twice, but another flow can use the local port. */
 	assert_null(dial_from(w, 4242, 80));
 	assert_int_equal(errno, EADDRINUSE);
 	d = dial_from(w, 4242, 81);
@@ -52,15 +52,15 @@ static void half_closed_for_hours(void **state)
 
 	wire_accept(w, false);
 	rp_tcp_shutdown(w->app.conn, w->sim->now_ns);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	wire_expect(w, ACK | FIN, 1, 1, 0);
 	wire_put(w, ACK, 1, 2, NULL, 0);
 	wire_wait(w, 7200 * RP_NS_PER_S);
 	assert_false(w->app.closed);
-	/* Twice is once; close() sets the limit. */
+	/* A second shutdown has no effect. close() starts the FIN-WAIT-2 timeout. */
 	rp_tcp_shutdown(w->app.conn, w->sim->now_ns);
 	w->app.conn->transport->ops->close(w->app.conn, w->sim->now_ns);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	wire_none(w);
 	wire_wait(w, 59 * RP_NS_PER_S);
 	assert_false(w->app.closed);
@@ -79,7 +79,7 @@ static void refused_data(void **state)
 	c = w->app.conn;
 	w->app.conn = NULL;
 	rp_tcp_refuse(c, w->sim->now_ns);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	o = wire_take(w);
 	assert_non_null(o);
 	assert_int_equal(o->flags, RST);
@@ -89,19 +89,19 @@ static void refused_data(void **state)
 	wire_free(w);
 }
 
-static void an_ack_that_is_owed(void **state)
+static void ack_now_sends_a_pending_ack(void **state)
 {
 	struct wire *w = wire_new(&plain);
 	uint8_t byte = app_byte(2, 0);
 
 	wire_accept(w, false);
-	rp_tcp_ack_now(w->app.conn); /* nothing is */
-	sim_turn(w->sim, 0);
+	rp_tcp_ack_now(w->app.conn); /* no ACK is pending */
+	sim_poll(w->sim, 0);
 	wire_none(w);
 	wire_put(w, ACK, 1, 1, &byte, 1);
 	wire_none(w);
 	rp_tcp_ack_now(w->app.conn);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	wire_expect(w, ACK, 1, 2, 0);
 	wire_wait(w, RP_NS_PER_S);
 	wire_none(w);
@@ -118,12 +118,12 @@ static void segments_are_counted(void **state)
 	w->app.chunk = 3 * 1460;
 	app_pump(&w->app);
 	rp_tcp_conn_segments(w->app.conn, &g);
-	assert_int_equal(g.unacked, 0); /* none was sent yet */
-	sim_turn(w->sim, 0);
+	assert_int_equal(g.unacked, 0); /* no segment has been sent yet */
+	sim_poll(w->sim, 0);
 	rp_tcp_conn_segments(w->app.conn, &g);
 	assert_int_equal(g.unacked, 3);
 	assert_int_equal(g.lost + g.sacked + g.retransmitted + g.head_retransmits, 0);
-	wire_wait(w, 8 * RP_NS_PER_MS); /* the timeout of this simulation is 5 ms */
+	wire_wait(w, 8 * RP_NS_PER_MS); /* the simulation's RTO is 5 ms */
 	rp_tcp_conn_segments(w->app.conn, &g);
 	assert_int_equal(g.unacked, 3);
 	assert_int_equal(g.retransmitted, 1);
@@ -144,7 +144,7 @@ static void a_timeout_set_later(void **state)
 	wire_accept(w, false);
 	w->app.to_send = w->app.chunk = 100;
 	app_pump(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	rp_tcp_set_user_timeout(w->app.conn, 2 * RP_NS_PER_S, w->sim->now_ns);
 	wire_wait(w, 1900 * RP_NS_PER_MS);
 	assert_false(w->app.closed);
@@ -157,10 +157,10 @@ static void a_timeout_set_later(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(a_port_of_ones_own),
+		cmocka_unit_test(dial_from_a_chosen_port),
 		cmocka_unit_test(half_closed_for_hours),
 		cmocka_unit_test(refused_data),
-		cmocka_unit_test(an_ack_that_is_owed),
+		cmocka_unit_test(ack_now_sends_a_pending_ack),
 		cmocka_unit_test(segments_are_counted),
 		cmocka_unit_test(a_timeout_set_later),
 	};

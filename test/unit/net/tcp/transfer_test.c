@@ -10,8 +10,9 @@
 #include "sim.h"
 
 /*
- * Bytes between two stacks over networks good and bad: all arrive, in order, once; nothing is left
- * behind; and the rate is what the network allows. `tcp_transfer_test [seed]`.
+ * Transfers data between two stacks over clean and impaired networks. Every byte must arrive once
+ * and in order, no mbuf may leak, and the rate must be close to what the network allows. Usage:
+ * `tcp_transfer_test [seed]`.
  */
 
 static uint64_t base_seed = 1;
@@ -36,7 +37,7 @@ static bool both_closed(void *ctx)
 
 static uint64_t opened_ns;
 
-/* The handshake is not what is measured: a SYN that is lost costs a second. */
+/* The measurement starts after the handshake, because a lost SYN costs one second. */
 static void note_open(struct app *a)
 {
 	opened_ns = a->sim->now_ns;
@@ -83,7 +84,10 @@ static void a_clean_network(void **state)
 		struct sim_config c = {.seed = base_seed, .rtt_ns = rtts_ns[i], .byte_ps = 800};
 		struct outcome o = transfer(&c, 4 << 20, 4 << 20, NULL);
 		double rtt = (double)rtts_ns[i] / 1e9;
-		/* The rate of the link, or a buffer a round trip; and the time to get there. */
+		/*
+		 * The best rate is the link rate or one buffer per RTT. The 12 RTTs allow for slow
+		 * start.
+		 */
 		double best =
 			RP_MAX((4 << 20) * 0.8e-9 * 1.06, (4 << 20) / (1048576 / rtt)) + 12 * rtt;
 
@@ -105,14 +109,14 @@ static void a_lossy_network(void **state)
 				.impair = {.drop = losses[k]}};
 			struct outcome o = transfer(&c, 2 << 20, 1 << 20, NULL);
 			double bytes = 2 << 20, rtt = (double)rtts_ns[i] / 1e9;
-			/* Mathis: MSS/RTT * 1.22/sqrt(p). */
+			/* The Mathis formula: MSS/RTT * 1.22/sqrt(p). */
 			double rate = 1448 / rtt * 1.22 / (k ? 0.2236 : 0.1);
 			double best = bytes / RP_MIN(rate, 1.25e9);
 
 			if (o.seconds > 2.5 * best + 0.03)
 				sim_fail(&(struct sim){.config = c}, "%g s, expected %g", o.seconds,
 					best);
-			/* Not much more goes again than was lost. */
+			/* The retransmissions do not exceed the losses by much. */
 			assert_true((double)o.rtx <= 1.5 * losses[k] * (double)o.segments + 20);
 			assert_true(o.dsacks <= 10);
 			if (k == 0)
@@ -133,8 +137,9 @@ static void a_reordering_network(void **state)
 		struct outcome o = transfer(&c, 2 << 20, 1 << 20, NULL);
 
 		/*
-		 * Before reordering is known, what is late in a window goes again (RFC 8985 6.2): a
-		 * tenth of it, and a window is most of such a transfer.
+		 * Until the sender detects reordering, it retransmits the delayed segments (RFC
+		 * 8985 6.2). These are a tenth of a window, and one window is most of this
+		 * transfer.
 		 */
 		assert_true((double)o.rtx <= 0.06 * (double)o.segments + 150);
 		assert_true(o.rtos <= 10);
@@ -210,7 +215,10 @@ static void small_pools(void **state)
 	}
 }
 
-/* One that waits must not wait for ever: echoes of single messages, each lost now and then. */
+/*
+ * The number of round trips that ping_pong() has left. Each lost message must be recovered without
+ * later data.
+ */
 static uint64_t echo_left;
 
 static void echo_next(struct app *a)
@@ -244,7 +252,9 @@ static void ping_pong(void **state)
 	start_ns = p.sim->now_ns;
 	SIM_CHECK(p.sim, sim_run(p.sim, start_ns + 60 * RP_NS_PER_S, both_closed, &p));
 	assert_int_equal(p.a.received, 2000 * 64);
-	/* A probe repairs each loss, in 2 ms or so: 2 % of 2000 times. */
+	/*
+	 * About 2 % of the 2000 round trips lose a segment, and a probe repairs each in about 2 ms.
+	 */
 	assert_true(p.sim->now_ns - start_ns < 2000 * 11000 + 60 * 3 * RP_NS_PER_MS);
 	sim_free(p.sim);
 }
@@ -262,13 +272,15 @@ static void small_messages_are_joined(void **state)
 	SIM_CHECK(p.sim, app_listen(&p.b, 7, NULL) == 0);
 	SIM_CHECK(p.sim, app_dial(&p.a, 7, NULL) == 0);
 	SIM_CHECK(p.sim, sim_run(p.sim, p.sim->now_ns + RP_NS_PER_S, both_closed, &p));
-	/* 64000 / 1448, and the handshake, the acknowledgements, the FINs. */
+	/* Allows 64000 / 1448 data segments, plus the handshake, ACKs and FINs. */
 	assert_true(rp_tcp_counters(p.sim->host[0].stack)->tx_segments < 45 + 6);
 	sim_free(p.sim);
 }
 
-/* 16 KiB are 11 whole pieces and one of 456 bytes: 12 segments each, however they lie behind each
- * other, and whatever happens to them on their way. */
+/*
+ * A 16 KiB message consists of 11 full mbufs and one of 456 bytes. Each message must use 12
+ * segments, regardless of its neighbours and of losses.
+ */
 static void whole_pieces_stay_whole(void **state)
 {
 	for (unsigned bad = 0; bad < 4; bad++) {
@@ -290,7 +302,7 @@ static void whole_pieces_stay_whole(void **state)
 		SIM_CHECK(p.sim, sim_run(p.sim, p.sim->now_ns + 60 * RP_NS_PER_S, both_closed, &p));
 		SIM_CHECK(p.sim, p.b.received == p.a.to_send);
 		n = rp_tcp_counters(p.sim->host[0].stack);
-		/* Beside the data: handshake, FIN, acknowledgements. */
+		/* Allows for the handshake and the FIN in addition to the data. */
 		SIM_CHECK(p.sim,
 			n->tx_segments - n->rtx_segments - n->acks_sent >= 200 * 12 &&
 				n->tx_segments - n->rtx_segments - n->acks_sent <= 200 * 12 + 3);

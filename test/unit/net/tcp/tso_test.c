@@ -10,15 +10,16 @@
 #include "sim.h"
 
 /*
- * Class 27: what a device cuts out of super-segments is byte for byte what would have been sent
- * without. The simulation cuts by the book; lib/net/port's cutting is held against the same book.
+ * Class 27: the segments that a NIC makes from TSO frames must be identical to those that the stack
+ * sends without TSO. The simulation segments by the same rules against which
+ * test/unit/net/port/offload_test.c checks GSO.
  */
 
 #define MS RP_NS_PER_MS
 
 static uint64_t seed = 1;
 
-/* Everything that a host put on the wire, in order. */
+/* A hash and totals of all frames that a host sent. */
 struct record {
 	uint64_t hash, frames, bytes;
 };
@@ -82,7 +83,7 @@ static void check(struct sim_config c)
 	}
 }
 
-static void the_same_bytes_on_a_clean_wire(void **state)
+static void the_same_bytes_without_losses(void **state)
 {
 	check((struct sim_config){.rtt_ns = MS, .byte_ps = 800});
 	check((struct sim_config){.rtt_ns = 20 * MS, .mtu = 9000});
@@ -97,7 +98,7 @@ static void the_same_bytes_with_losses(void **state)
 		.impair = {.reorder = 0.05, .reorder_ns = 300000}});
 }
 
-/* Marks: what answers one leaves in a segment of its own. */
+/* A segment with CWR, the response to a mark, is sent separately. */
 static void the_same_bytes_with_marks(void **state)
 {
 	struct sim_config c = {.rtt_ns = MS, .byte_ps = 8000, .mark_frames = 20};
@@ -105,8 +106,8 @@ static void the_same_bytes_with_marks(void **state)
 	check(c);
 }
 
-/* Pools of which each allocation may fail: nothing stalls, nothing is lost. */
-static void super_segments_without_buffers(void **state)
+/* With a pool so small that allocations fail, the transfer still completes. */
+static void tso_without_mbufs(void **state)
 {
 	struct sim_config c = {.rtt_ns = MS, .seed = seed, .header_mbufs = 63};
 	struct record r[2];
@@ -119,10 +120,10 @@ static void super_segments_without_buffers(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(the_same_bytes_on_a_clean_wire),
+		cmocka_unit_test(the_same_bytes_without_losses),
 		cmocka_unit_test(the_same_bytes_with_losses),
 		cmocka_unit_test(the_same_bytes_with_marks),
-		cmocka_unit_test(super_segments_without_buffers),
+		cmocka_unit_test(tso_without_mbufs),
 	};
 
 	if (getenv("RP_SEED"))

@@ -8,9 +8,9 @@
 
 #include "wire.h"
 
-/* Timeouts and recoveries that were for nothing, and their undoing; and those that were not. */
+/* Tests that the stack undoes spurious timeouts and recoveries, and does not undo real ones. */
 
-/* A peer that may delay its acknowledgements: with others a timeout comes after several probes. */
+/* This peer may delay its ACKs. With a near peer, several probes would precede a timeout. */
 static const struct sim_config plain = {
 	.seed = 6, .rtt_ns = 1000, .tcp = {{.ack_delay_max_ns = 40 * RP_NS_PER_MS}}};
 #define MSS 1448
@@ -36,10 +36,13 @@ static void more(struct wire *w, uint32_t bytes)
 	w->app.chunk = bytes;
 	w->app.to_send += bytes;
 	app_pump(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 }
 
-/* An ACK that echoes `echo` (0: no timestamps at all), with one SACK block where `to` is not 0. */
+/*
+ * Sends an ACK that echoes the timestamp `echo`, or has no timestamps if `echo` is 0. If `to` is
+ * not 0, the ACK has the SACK block [from, to).
+ */
 static void ack(struct wire *w, uint32_t number, uint32_t echo, uint32_t from, uint32_t to)
 {
 	uint8_t o[28] = {1, 1, 8, 10};
@@ -64,7 +67,10 @@ static void ack(struct wire *w, uint32_t number, uint32_t echo, uint32_t from, u
 			     .options_length = n});
 }
 
-/* Accepts with SACK, and timestamps where `ts`; one round trip of 2 ms more is measured. */
+/*
+ * Accepts a connection with SACK, and with timestamps if `ts`. Then gives the stack one RTT sample
+ * of `rtt_ns` plus 2 ms.
+ */
 static struct wire *start_at(bool ts, uint64_t rtt_ns)
 {
 	static const uint8_t with[20] = {
@@ -101,8 +107,8 @@ static struct wire *start(bool ts)
 #define FIRST (1 + MSS)
 
 /*
- * The path stalls: the timeout fires, the first segment goes again; then the acknowledgements of
- * the first transmissions come. Eifel by the timestamp (RFC 3522), and nothing else goes again.
+ * The path stalls until the RTO expires, and then the ACKs of the original segments arrive. Eifel
+ * detection (RFC 3522) undoes the timeout, and no further segment is retransmitted.
  */
 static void a_stall_with_timestamps(void **state)
 {
@@ -126,13 +132,13 @@ static void a_stall_with_timestamps(void **state)
 		ack(w, FIRST + i * MSS, ts, 0, 0);
 	wire_none(w);
 	assert_int_equal(info(w).unacked, 0);
-	/* RFC 4015: the timeout has learned. */
+	/* RFC 4015: the RTT estimate and the RTO adapt to the stall. */
 	assert_true(info(w).srtt_ns > srtt_ns + 3 * MS);
 	assert_true(info(w).rto_ns > 40 * MS);
 	wire_free(w);
 }
 
-/* A true loss of everything: the echo is that of the retransmission. */
+/* All segments are lost, so the ACK echoes the timestamp of the retransmission. */
 static void a_true_timeout_with_timestamps(void **state)
 {
 	struct wire *w = start(true);
@@ -152,13 +158,16 @@ static void a_true_timeout_with_timestamps(void **state)
 	assert_true(info(w).recovery);
 	assert_true(info(w).cwnd < cwnd);
 	assert_int_equal(wire_take(w)->seq, w->irs + FIRST + MSS); /* the next hole */
-	/* A later ACK with an old echo is nothing to go by any more. */
+	/* Only the first ACK can prove a timeout spurious. A later old echo is ignored. */
 	ack(w, FIRST + 2 * MSS, out->ts_value - 50, 0, 0);
 	assert_int_equal(info(w).undos, 0);
 	wire_free(w);
 }
 
-/* No timestamps: an ACK that takes what was sent before, once, together with the first (F-RTO). */
+/*
+ * Without timestamps, an ACK for segments that were never retransmitted proves the timeout spurious
+ * (F-RTO).
+ */
 static void a_stall_without_timestamps(void **state)
 {
 	struct wire *w = start(false);
@@ -180,8 +189,11 @@ static void a_stall_without_timestamps(void **state)
 	wire_free(w);
 }
 
-/* Without SACK as well: it may be that only the first was lost, and the rest waited for it. */
-static void nothing_to_go_by(void **state)
+/*
+ * Without timestamps and SACK, such an ACK proves nothing, because the receiver may have queued the
+ * later segments behind a lost first one.
+ */
+static void no_undo_without_sack_or_timestamps(void **state)
 {
 	struct wire *w = wire_new(&plain);
 
@@ -195,7 +207,7 @@ static void nothing_to_go_by(void **state)
 	wire_free(w);
 }
 
-/* Only what went again is acknowledged: a timeout as it should be. */
+/* The ACK covers only the retransmitted segment, so the timeout was real. */
 static void a_true_timeout_without_timestamps(void **state)
 {
 	struct wire *w = start(false);
@@ -204,14 +216,14 @@ static void a_true_timeout_without_timestamps(void **state)
 	wire_wait(w, 12 * MS);
 	ack(w, FIRST + MSS, 0, 0, 0);
 	assert_int_equal(info(w).undos, 0);
-	/* And from then on every ACK is one of retransmissions, as far as can be known. */
+	/* Later ACKs could all be responses to retransmissions. */
 	ack(w, FIRST + 3 * MSS, 0, 0, 0);
 	assert_int_equal(info(w).undos, 0);
 	assert_true(info(w).recovery);
 	wire_free(w);
 }
 
-/* Reordering by more than RACK allows for: the recovery is undone by the echo (RFC 3522). */
+/* Reordering beyond RACK's window starts a recovery, which the timestamp echo undoes (RFC 3522). */
 static void a_late_segment_with_timestamps(void **state)
 {
 	struct wire *w = start(true);
@@ -225,7 +237,7 @@ static void a_late_segment_with_timestamps(void **state)
 	wire_wait(w, 2 * MS);
 	assert_true(info(w).recovery);
 	assert_true(info(w).rtx_segments >= 1);
-	ack(w, FIRST + 5 * MSS, ts, 0, 0); /* the first one was only late */
+	ack(w, FIRST + 5 * MSS, ts, 0, 0); /* the first segment was only delayed */
 	assert_int_equal(info(w).undos, 1);
 	assert_true(info(w).cwnd >= cwnd && info(w).cwnd < 100 * MSS);
 	assert_true(info(w).reordering);
@@ -233,7 +245,7 @@ static void a_late_segment_with_timestamps(void **state)
 	wire_free(w);
 }
 
-static void found_before_it_went_again(void **state)
+static void undo_before_the_retransmission(void **state)
 {
 	struct wire *w = start(true);
 	uint32_t ts, ssthresh = info(w).ssthresh;
@@ -250,8 +262,11 @@ static void found_before_it_went_again(void **state)
 	wire_free(w);
 }
 
-/* A retransmission overtakes what is late, and must not have the peer's PAWS drop that. */
-static void a_retransmission_spares_the_late(void **state)
+/*
+ * A retransmission can overtake delayed segments. Its timestamp must not make the peer's PAWS check
+ * drop them.
+ */
+static void a_retransmission_keeps_delayed_segments_valid(void **state)
 {
 	struct wire *w = start_at(true, 50 * MS);
 	const uint32_t hole = FIRST + 2 * MSS;
@@ -278,7 +293,7 @@ static void a_retransmission_spares_the_late(void **state)
 	assert_int_equal(again->seq, w->irs + hole);
 	assert_true((int32_t)(again->ts_value - ts) > 0);
 	assert_true((int32_t)(late_ts - again->ts_value) >= 0);
-	/* Its echo is not taken for the original's. */
+	/* The stack does not mistake the retransmission's echo for the original's. */
 	wire_wait(w, 50 * MS);
 	ack(w, hole + 4 * MSS, again->ts_value, 0, 0);
 	assert_int_equal(info(w).undos, 0);
@@ -286,7 +301,7 @@ static void a_retransmission_spares_the_late(void **state)
 	wire_free(w);
 }
 
-/* An undo in the middle, with more to send again: no window without a bound comes of it. */
+/* An undo while other segments are still marked as lost keeps cwnd bounded. */
 static void an_undo_with_losses_left(void **state)
 {
 	struct wire *w = start(true);
@@ -306,7 +321,7 @@ static void an_undo_with_losses_left(void **state)
 	wire_free(w);
 }
 
-/* In bulk: a path that stalls for longer than the timeout, again and again, loses no window. */
+/* A bulk transfer keeps its window although the path repeatedly stalls for longer than the RTO. */
 static void stalls_in_bulk(void **state)
 {
 	struct sim_config c = {.seed = 5, .rtt_ns = 4 * MS, .byte_ps = 8000, .check_every = 10};
@@ -321,7 +336,7 @@ static void stalls_in_bulk(void **state)
 	SIM_CHECK(s, app_dial(&a, 9, NULL) == 0);
 	for (unsigned i = 0; i < 20; i++) {
 		sim_run(s, s->now_ns + 10 * MS, NULL, NULL);
-		/* Nothing is received for a while; it is all there afterwards. */
+		/* The receiver pauses, and then receives all queued frames. */
 		s->paused_ns[1] = s->now_ns + 60 * MS;
 	}
 	sim_run(s, s->now_ns + 20 * S, NULL, NULL);
@@ -338,11 +353,11 @@ int main(void)
 		cmocka_unit_test(a_stall_with_timestamps),
 		cmocka_unit_test(a_true_timeout_with_timestamps),
 		cmocka_unit_test(a_stall_without_timestamps),
-		cmocka_unit_test(nothing_to_go_by),
+		cmocka_unit_test(no_undo_without_sack_or_timestamps),
 		cmocka_unit_test(a_true_timeout_without_timestamps),
 		cmocka_unit_test(a_late_segment_with_timestamps),
-		cmocka_unit_test(found_before_it_went_again),
-		cmocka_unit_test(a_retransmission_spares_the_late),
+		cmocka_unit_test(undo_before_the_retransmission),
+		cmocka_unit_test(a_retransmission_keeps_delayed_segments_valid),
 		cmocka_unit_test(an_undo_with_losses_left),
 		cmocka_unit_test(stalls_in_bulk),
 	};

@@ -9,7 +9,10 @@
 
 #include "wire.h"
 
-/* Windows: closed, small, silly, scaled; ours and the peer's. */
+/*
+ * Tests the send and receive windows: zero windows, small windows, silly window avoidance and the
+ * limit on unsent data.
+ */
 
 static const struct sim_config plain = {.seed = 7, .rtt_ns = 1000};
 #define MS RP_NS_PER_MS
@@ -26,10 +29,10 @@ static void more(struct wire *w, uint32_t bytes)
 	w->app.chunk = bytes;
 	w->app.to_send += bytes;
 	app_pump(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 }
 
-static void a_minute_of_closed_window(void **state)
+static void a_long_zero_window(void **state)
 {
 	struct wire *w = wire_new(&plain);
 	uint64_t last_ns = 0, gap_ns = 0;
@@ -40,13 +43,16 @@ static void a_minute_of_closed_window(void **state)
 	ack_window(w, 1, 0);
 	more(w, 5000);
 	wire_none(w);
-	end_ns = w->sim->now_ns + 300 * RP_NS_PER_S; /* five of them: longer than R2 */
+	end_ns = w->sim->now_ns + 300 * RP_NS_PER_S; /* five minutes, which is longer than R2 */
 	while (w->sim->now_ns < end_ns) {
 		struct wire_out *o;
 
 		wire_wait(w, MS);
 		while ((o = wire_take(w))) {
-			/* One before what is expected: it must be answered, and moves nothing. */
+			/*
+			 * A probe has the sequence number SND.UNA - 1, which forces an ACK and
+			 * carries no data.
+			 */
 			assert_int_equal(o->seq, w->irs);
 			assert_int_equal(o->length, 0);
 			if (last_ns && gap_ns)
@@ -66,7 +72,7 @@ static void a_minute_of_closed_window(void **state)
 	wire_expect(w, ACK, 1461, 1, 1460);
 	wire_expect(w, ACK, 2921, 1, 1460);
 	wire_expect(w, ACK, 4381, 1, 620);
-	/* The back-off of the probes is not that of the data. */
+	/* The probes' backoff does not apply to the RTO of data. */
 	wire_wait(w, 6 * MS);
 	wire_expect(w, ACK, 1, 1, 1460);
 	wire_free(w);
@@ -93,7 +99,7 @@ static void user_timeout_counts_a_closed_window(void **state)
 	struct rp_conn_options o = {.user_timeout_ns = 2 * RP_NS_PER_S};
 
 	assert_int_equal(app_dial(&w->app, 1234, &o), 0);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	w->irs = wire_take(w)->seq;
 	wire_put(w, SYN | ACK, 0, 1, NULL, 0);
 	ack_window(w, 1, 0);
@@ -141,11 +147,11 @@ static void silly_window_waits_for_the_timer(void **state)
 	struct wire *w = wire_new(&plain);
 
 	wire_accept(w, false);
-	ack_window(w, 1, 50); /* it has offered 65535 before */
+	ack_window(w, 1, 50); /* the peer's largest window was 65535 */
 	more(w, 3000);
 	wire_none(w);
 	wire_wait(w, 10 * MS);
-	wire_expect(w, ACK, 1, 1, 50); /* the override */
+	wire_expect(w, ACK, 1, 1, 50); /* the override timer has expired */
 	ack_window(w, 51, 50);
 	wire_none(w);
 	wire_free(w);
@@ -158,7 +164,7 @@ static void lost_window_update(void **state)
 	wire_accept(w, false);
 	ack_window(w, 1, 0);
 	more(w, 1000);
-	/* The peer opens again, and the update is lost: the next probe's answer says it. */
+	/* The peer's window update is lost, so the response to the next probe opens the window. */
 	wire_wait(w, 10 * MS);
 	assert_non_null(wire_take(w));
 	while (wire_take(w))
@@ -176,31 +182,34 @@ static void old_windows_do_not_count(void **state)
 	wire_accept(w, false);
 	for (unsigned i = 0; i < 10; i++)
 		data[i] = app_byte(2, i);
-	wire_put(w, ACK, 1, 1, data, 10); /* WL1 is here now */
+	wire_put(w, ACK, 1, 1, data, 10); /* advances SND.WL1 */
 	wire_send(w, &(struct wire_segment){
 			     .flags = ACK, .seq = w->iss + 1, .ack = w->irs + 1, .window = 0});
 	w->out_count = w->out_next = 0;
 	more(w, 100);
-	wire_expect(w, ACK, 1, 11, 100); /* the zero came from before */
+	wire_expect(w, ACK, 1, 11, 100); /* the zero window came in an older segment */
 	wire_send(w, &(struct wire_segment){
 			     .flags = ACK, .seq = w->iss + 11, .ack = w->irs + 101, .window = 0});
 	more(w, 100);
 	wire_none(w);
-	/* The same sequence number with an older ACK (WL2). */
+	/* This segment has the same sequence number but an ACK older than SND.WL2. */
 	wire_send(w, &(struct wire_segment){
 			     .flags = ACK, .seq = w->iss + 11, .ack = w->irs + 50, .window = 500});
 	wire_none(w);
 	wire_free(w);
 }
 
-/* Fills our buffer; returns the bytes taken. Checks that the right edge never moves left. */
+/*
+ * Fills the stack's receive buffer and returns the number of accepted bytes. Checks that the right
+ * edge of the window never moves left.
+ */
 static uint32_t fill_up(struct wire *w, uint32_t piece, uint32_t most)
 {
 	uint32_t sent = 0, edge = 0;
 	uint8_t data[1460];
 
 	for (;;) {
-		uint32_t n, told;
+		uint32_t n, advertised;
 		struct wire_out *o;
 
 		for (uint32_t i = 0; i < piece; i++)
@@ -209,10 +218,10 @@ static uint32_t fill_up(struct wire *w, uint32_t piece, uint32_t most)
 		wire_wait(w, 2 * MS);
 		o = wire_take(w);
 		assert_non_null(o);
-		told = (uint32_t)o->window << 5;
+		advertised = (uint32_t)o->window << 5;
 		n = o->ack - w->iss - 1;
-		assert_true(n + told >= edge);
-		edge = RP_MAX(edge, n + told);
+		assert_true(n + advertised >= edge);
+		edge = RP_MAX(edge, n + advertised);
 		w->out_count = w->out_next = 0;
 		if (n == sent)
 			return sent;
@@ -226,7 +235,7 @@ static struct wire *held(void)
 	struct sim_config c = plain;
 	struct wire *w;
 
-	c.tcp[0].receive_buffer_bytes = 1 << 20; /* shift 5 */
+	c.tcp[0].receive_buffer_bytes = 1 << 20; /* gives a window scale of 5 */
 	w = wire_new(&c);
 	wire_accept(w, true);
 	w->app.hold = true;
@@ -241,20 +250,20 @@ static void reopening_is_announced(void **state)
 	struct wire_out *o;
 
 	assert_in_range(taken, (1 << 20) / 16 * 15 - 1460, (1 << 20) + 64);
-	/* A little is not told: it would be a silly window. */
+	/* Silly window avoidance suppresses small window updates. */
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(drains); i++) {
 		w->app.held -= drains[i];
 		w->app.conn->transport->ops->consume(w->app.conn, drains[i], w->sim->now_ns);
-		sim_turn(w->sim, 0);
+		sim_poll(w->sim, 0);
 		if (i < 2)
 			wire_none(w);
 	}
-	o = wire_take(w); /* within the same turn */
+	o = wire_take(w); /* sent in the same loop iteration */
 	assert_non_null(o);
 	assert_int_equal(o->ack, w->iss + 1 + taken);
 	assert_in_range((uint32_t)o->window << 5, 1448, 140000);
 	app_consume(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	o = wire_take(w);
 	assert_non_null(o);
 	assert_in_range((uint32_t)o->window << 5, (1 << 20) / 16 * 15 - 64, 1 << 20);
@@ -279,12 +288,12 @@ static void single_bytes_do_not_creep_past_the_buffer(void **state)
 	}
 	assert_in_range(w->app.received, 4096 - 1460, 4096 + 64);
 	app_consume(&w->app);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	assert_int_equal(wire_take(w)->window, 4096);
 	wire_free(w);
 }
 
-/* What cannot go yet stays with its owner, but for a bounded part; all of it goes in the end. */
+/* The stack queues at most unsent_bytes_max of unsent data, and eventually sends all data. */
 static void the_unsent_part_is_bounded(void **state)
 {
 	static const uint32_t chunks[] = {64, 1000, 4096, 16384};
@@ -304,11 +313,11 @@ static void the_unsent_part_is_bounded(void **state)
 		w->app.chunk = chunks[i];
 		w->app.to_send = total;
 		app_pump(&w->app);
-		sim_turn(w->sim, 0);
+		sim_poll(w->sim, 0);
 		rp_tcp_conn_info(w->app.conn, &info);
 		assert_in_range(info.unsent, max - w->app.chunk + 1, max);
 		assert_int_equal(w->app.sent, info.unsent);
-		/* The window opens, and goes on: the owner hears of the room each time. */
+		/* Each ACK opens the window, and on_writable lets the application send more. */
 		for (unsigned k = 0; k < 2000 && w->app.sent < total; k++) {
 			rp_tcp_conn_info(w->app.conn, &info);
 			ack_window(w, 1 + (uint32_t)w->app.sent - info.unsent, 0xffff);
@@ -321,7 +330,7 @@ static void the_unsent_part_is_bounded(void **state)
 	}
 }
 
-/* A message larger than the unsent part goes when nothing waits before it. */
+/* The stack accepts a message larger than unsent_bytes_max when no other data is unsent. */
 static void a_large_message_goes_alone(void **state)
 {
 	struct sim_config c = plain;
@@ -337,7 +346,7 @@ static void a_large_message_goes_alone(void **state)
 	w->app.to_send += 10000;
 	app_pump(&w->app);
 	assert_int_equal(w->app.sent, 100);
-	sim_turn(w->sim, 0);
+	sim_poll(w->sim, 0);
 	assert_int_equal(w->app.sent, 100);
 	ack_window(w, 1, 0xffff);
 	assert_int_equal(w->app.sent, 10100);
@@ -349,7 +358,7 @@ static void a_large_message_goes_alone(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(a_minute_of_closed_window),
+		cmocka_unit_test(a_long_zero_window),
 		cmocka_unit_test(unanswered_probes_end),
 		cmocka_unit_test(user_timeout_counts_a_closed_window),
 		cmocka_unit_test(window_smaller_than_a_segment),

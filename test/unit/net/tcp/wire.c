@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Implements wire.h: builds segments and ICMP errors, and parses the segments that the stack sends.
+ */
+
 #include <stdlib.h>
 #include <string.h>
 
@@ -138,10 +143,13 @@ void wire_ip(struct wire *w, const void *packet, uint32_t length)
 	memcpy(f + 14, packet, length);
 	sim_inject(w->sim, 0, f, 14 + length);
 	if (!w->burst)
-		sim_turn(w->sim, 0);
+		sim_poll(w->sim, 0);
 }
 
-/* An IP header between two hosts; returns its length. *sum: of the pseudo header. */
+/*
+ * Writes an IP header from host `from` to the other host and returns its length. Stores the
+ * pseudo-header sum in `*sum`.
+ */
 static unsigned put_ip(
 	uint8_t *p, unsigned from, uint8_t protocol, uint8_t ecn, uint32_t l4_length, uint32_t *sum)
 {
@@ -193,7 +201,7 @@ void wire_send(struct wire *w, const struct wire_segment *s)
 	wire_ip(w, p, (uint32_t)(tcp - p) + l4);
 }
 
-/* ICMPv6 has numbers of its own (RFC 4443), and room for four bytes of MTU. */
+/* Translates an ICMP type and code to ICMPv6 (RFC 4443). */
 static void translate_icmp(uint8_t *type, uint8_t *code)
 {
 	if (*type == 11) {

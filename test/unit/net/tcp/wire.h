@@ -2,13 +2,13 @@
 #pragma once
 
 /*
- * One stack (host 0 of a simulation) against segments written by hand. What it sends is caught;
- * host 1 answers its ARP only.
+ * Lets a test act as the peer of one stack (host 0 of a simulation), with hand-made segments. The
+ * wire captures every TCP segment that the stack sends.
  *
- *   1. wire_new(); an app on host 0 listens or dials.
- *   2. wire_send() gives it a segment, as from 10.0.0.2; then it is polled.
- *   3. wire_take() is the next segment it sent, in order; NULL: none.
- *   4. wire_wait() lets time pass; wire_free().
+ * 1. Call wire_new(), then make `app` listen or dial.
+ * 2. Call wire_send() or wire_put() to deliver a segment from 10.0.0.2 and poll the stack.
+ * 3. Call wire_take() or wire_expect() to get the stack's segments in order.
+ * 4. Call wire_wait() to advance the clock, and wire_free() at the end.
  */
 
 #include "sim.h"
@@ -28,7 +28,7 @@ struct wire_out {
 	uint32_t seq, ack, length;
 	uint8_t flags, ecn;
 	uint16_t window;
-	/* Options. */
+	/* The parsed TCP options. */
 	bool has_mss, has_shift, has_sack, has_ts;
 	uint16_t mss;
 	uint8_t shift;
@@ -41,13 +41,12 @@ struct wire_out {
 struct wire {
 	struct sim *sim;
 	struct app app;
-	uint16_t local_port, remote_port; /* of the stack, of us */
-	uint32_t iss, irs;		  /* ours, the stack's, after wire_accept() */
-	uint32_t ts;			  /* our next timestamp; 0: none is sent */
+	uint16_t local_port, remote_port; /* the stack's port and the test's port */
+	uint32_t iss, irs;		  /* the ISNs of the test and of the stack */
+	uint32_t ts;			  /* the test's next timestamp, or 0 to send none */
 	struct wire_out *out;
 	unsigned out_count, out_next;
-	uint8_t arp_done;
-	bool burst; /* more follows in the same turn: it is not polled */
+	bool burst; /* delivers segments without polling the stack */
 };
 
 struct wire_segment {
@@ -59,28 +58,47 @@ struct wire_segment {
 	const uint8_t *options;
 	unsigned options_length; /* multiple of 4 */
 	bool bad_checksum;
-	uint8_t ecn; /* of the IP header */
+	uint8_t ecn; /* the ECN field of the IP header */
 };
 
+/** Creates a simulation whose host 0 already knows the peer's MAC address. */
 struct wire *wire_new(const struct sim_config *config);
+
+/** Aborts the application's connection and destroys the simulation. */
 void wire_free(struct wire *w);
+
+/** Delivers a segment with absolute sequence numbers. */
 void wire_send(struct wire *w, const struct wire_segment *s);
-/** A plain one: flags, sequence numbers relative to ours and the stack's initial ones. */
+
+/** Delivers a segment whose `seq` is relative to `iss` and whose `ack` is relative to `irs`. */
 void wire_put(struct wire *w, uint8_t flags, uint32_t seq, uint32_t ack, const void *data,
 	uint32_t length);
-/** Raw IPv4 or IPv6 packet. */
+
+/** Delivers a raw IPv4 or IPv6 packet. */
 void wire_ip(struct wire *w, const void *packet, uint32_t length);
+
 /**
- * An ICMP error about a segment of the stack's with this sequence number: type and code of ICMP,
- * which for IPv6 are translated; `mtu` where it says one.
+ * Delivers an ICMP error that quotes the stack's segment `seq`. `type` and `code` are ICMPv4
+ * values, which are translated for IPv6. `mtu` is the next-hop MTU of a "fragmentation needed"
+ * error.
  */
 void wire_icmp(struct wire *w, uint8_t type, uint8_t code, uint16_t mtu, uint32_t seq);
+
+/** Returns the next segment that the stack sent, or NULL. */
 struct wire_out *wire_take(struct wire *w);
-/** Nothing more was sent. */
+
+/** Fails if the stack has sent another segment. */
 void wire_none(struct wire *w);
-/** Takes the next one and checks flags and numbers, relative as in wire_put(). */
+
+/** Takes the next segment and checks it. `seq` is relative to `irs`, and `ack` to `iss`. */
 struct wire_out *wire_expect(
 	struct wire *w, uint8_t flags, uint32_t seq, uint32_t ack, uint32_t length);
+
+/** Runs the simulation for `ns`. */
 void wire_wait(struct wire *w, uint64_t ns);
-/** The app listens on port 80 and we connect: MSS, and with `rich` timestamps, SACK, scale 7. */
+
+/**
+ * Makes the application listen on port 80 and completes a handshake. The SYN has an MSS option and,
+ * if `rich`, timestamps, SACK and a window scale of 7.
+ */
 void wire_accept(struct wire *w, bool rich);
