@@ -137,9 +137,9 @@ CSUM_VNNI static uint16_t csum_by_masks(const uint8_t *p, size_t length)
 	return csum_finish(csum_narrow(s[0]), words, 0);
 }
 
-static bool csum_supported(enum csum_way way)
+static bool csum_supported(enum csum_method method)
 {
-	switch (way) {
+	switch (method) {
 	case CSUM_PLAIN:
 	case CSUM_BY_16:
 		return true;
@@ -152,9 +152,9 @@ static bool csum_supported(enum csum_way way)
 	return false;
 }
 
-static uint64_t csum_pass_by(enum csum_way way, const uint8_t *p, size_t length)
+static uint64_t csum_pass_by(enum csum_method method, const uint8_t *p, size_t length)
 {
-	switch (way) {
+	switch (method) {
 	case CSUM_PLAIN:
 		break;
 	case CSUM_BY_16:
@@ -176,12 +176,12 @@ static uint16_t csum_pass(const uint8_t *p, size_t length)
 	return csum_supported(CSUM_BY_32) ? csum_by_32(p, length) : csum_by_16(p, length);
 }
 #else
-static bool csum_supported(enum csum_way way)
+static bool csum_supported(enum csum_method method)
 {
-	return way == CSUM_PLAIN;
+	return method == CSUM_PLAIN;
 }
 
-static uint64_t csum_pass_by(enum csum_way way, const uint8_t *p, size_t length)
+static uint64_t csum_pass_by(enum csum_method method, const uint8_t *p, size_t length)
 {
 	return rp_csum_few(p, length);
 }
@@ -192,11 +192,11 @@ static uint16_t csum_pass(const uint8_t *p, size_t length)
 }
 #endif
 
-bool csum_by(enum csum_way way, const void *data, size_t length, uint16_t *sum)
+bool csum_by(enum csum_method method, const void *data, size_t length, uint16_t *sum)
 {
-	if (!csum_supported(way) || length > CSUM_PASS_BYTES)
+	if (!csum_supported(method) || length > CSUM_PASS_BYTES)
 		return false;
-	*sum = rp_csum_fold(csum_pass_by(way, data, length));
+	*sum = rp_csum_fold(csum_pass_by(method, data, length));
 	return true;
 }
 

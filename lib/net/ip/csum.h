@@ -73,7 +73,7 @@ static inline uint64_t rp_csum_20(const void *header)
 }
 
 /** The implementations of long sums. rp_csum_bytes() uses the last that the CPU supports. */
-enum csum_way {
+enum csum_method {
 	CSUM_PLAIN,
 	CSUM_BY_16,    /* SSE2, available on every x86-64 CPU */
 	CSUM_BY_32,    /* AVX2 */
@@ -86,7 +86,7 @@ enum csum_way {
  * @param sum Receives the folded sum.
  * @return False if the CPU lacks the instructions or length exceeds 64 KiB.
  */
-bool csum_by(enum csum_way way, const void *data, size_t length, uint16_t *sum);
+bool csum_by(enum csum_method method, const void *data, size_t length, uint16_t *sum);
 
 /**
  * Returns the folded sum of a buffer. An odd last byte is padded with a zero.

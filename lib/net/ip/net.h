@@ -402,11 +402,11 @@ void rp_net_neigh_learn(struct rp_net *net, const union rp_ip *ip, const uint8_t
 static inline uint32_t rp_net_tx_space(const struct rp_net *net, bool control)
 {
 	const struct rp_net_front *f = (const struct rp_net_front *)net;
-	uint32_t room = f->mask + 1 - (f->tail - f->head);
+	uint32_t space = f->mask + 1 - (f->tail - f->head);
 
 	if (control)
-		return room;
-	return room > RP_NET_TX_RESERVE ? room - RP_NET_TX_RESERVE : 0;
+		return space;
+	return space > RP_NET_TX_RESERVE ? space - RP_NET_TX_RESERVE : 0;
 }
 
 /** The properties of an outgoing TCP segment that the IP layer needs. */

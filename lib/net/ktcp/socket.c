@@ -261,17 +261,17 @@ void ktcp_abort(struct rp_conn *conn, uint64_t now_ns)
 static struct rte_mbuf *rx_alloc(struct ktcp_conn *c, uint32_t want, struct iovec *iov, int *count)
 {
 	struct rte_mbuf *first = NULL, *last = NULL;
-	uint32_t room = 0;
+	uint32_t space = 0;
 
-	for (*count = 0; *count < KTCP_IOVECS && room < want; ++*count) {
+	for (*count = 0; *count < KTCP_IOVECS && space < want; ++*count) {
 		struct rte_mbuf *m = rte_pktmbuf_alloc(c->k->config.pool);
 		uint32_t n;
 
 		if (!m)
 			break;
-		n = RP_MIN((uint32_t)rte_pktmbuf_tailroom(m), want - room);
+		n = RP_MIN((uint32_t)rte_pktmbuf_tailroom(m), want - space);
 		iov[*count] = (struct iovec){rte_pktmbuf_mtod(m, void *), n};
-		room += n;
+		space += n;
 		if (last)
 			last->next = m;
 		else

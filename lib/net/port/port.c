@@ -71,7 +71,7 @@ static uint32_t gso_mbufs_of(uint32_t queues, uint32_t tx_descriptors, bool chai
 		       POOL_CACHES);
 }
 
-static uint16_t gso_room_of(const struct rp_port_config *c, const struct port_driver *d)
+static uint16_t gso_data_room(const struct rp_port_config *c, const struct port_driver *d)
 {
 	return d->chains ? GSO_HEADERS_MAX : data_room_of(c);
 }
@@ -215,7 +215,7 @@ uint64_t rp_port_memory_bytes(const struct rp_port_config *c)
 	       (driver.chains ? 0
 			      : rp_pool_bytes(linear_mbufs_of(c->queues, tx), data_room_of(c), 0)) +
 	       (may_segment(c, &driver) ? rp_pool_bytes(gso_mbufs_of(c->queues, tx, driver.chains),
-						  gso_room_of(c, &driver), 0)
+						  gso_data_room(c, &driver), 0)
 					: 0) +
 	       DEVICE_BYTES * (1 + c->member_count);
 }
@@ -382,7 +382,7 @@ static int create_queues(struct rp_port *p, char *error, size_t error_size)
 		snprintf(name, sizeof(name), "port%u_gso", p->serial);
 		p->gso_pool = create_pool(p, name,
 			gso_mbufs_of(p->queue_count, p->tx_descriptors, p->driver.chains),
-			gso_room_of(&p->config, &p->driver), 0, error, error_size);
+			gso_data_room(&p->config, &p->driver), 0, error, error_size);
 		if (!p->gso_pool)
 			return -errno;
 	}

@@ -358,7 +358,7 @@ struct rp_port {
 	struct port_socket socket;
 	unsigned serial; /* makes the names of pools and rings unique */
 	enum port_state state;
-	bool created;	/* the stack has been told the port's MAC address, queues and offloads */
+	bool created;	/* the stack knows the port's MAC address, queues and offloads */
 	bool redials;	/* this end of a shared-memory device dials its peer */
 	bool peer_lost; /* the link stays down until the device is added again */
 	bool flow_isolation;

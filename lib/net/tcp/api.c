@@ -96,10 +96,10 @@ static inline bool send_has_space(const struct tcp_conn *c, uint32_t bytes)
 {
 	const struct rp_tcp_config *config = &tcp_stack_of(c)->config;
 	/* The limits are below 2^31 and can be exceeded, so the differences are signed. */
-	int32_t room = (int32_t)(config->send_buffer_bytes - tcp_queued(c));
+	int32_t space = (int32_t)(config->send_buffer_bytes - tcp_queued(c));
 	int32_t unsent = (int32_t)(config->unsent_bytes_max - (c->queue_end - c->snd_nxt));
 
-	return (int64_t)RP_MIN(room, unsent) >= (int64_t)bytes;
+	return (int64_t)RP_MIN(space, unsent) >= (int64_t)bytes;
 }
 
 /* Returns the bytes that fit within both the send buffer and the limit on unsent data. */

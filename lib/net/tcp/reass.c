@@ -418,7 +418,7 @@ unsigned tcp_sack_blocks(const struct tcp_conn *c, struct tcp_range *out, unsign
 	} else if (c->flags & TCPF_DSACK && (around = ooo_around_dsack(c))) {
 		/*
 		 * Above the cumulative ACK, the sender recognises a D-SACK only by a second block
-		 * that contains it (RFC 2883 4, rule 4). Without room for both, a pure ACK carries
+		 * that contains it (RFC 2883 4, rule 4). Without space for both, a pure ACK carries
 		 * them.
 		 */
 		if (max < 2)

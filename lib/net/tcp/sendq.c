@@ -168,14 +168,14 @@ static void sendq_push_mbuf(struct tcp_conn *c, struct rte_mbuf *m)
 	for (;;) {
 		struct tseg *t = sendq_open_tail(c);
 		struct rte_mbuf *front;
-		uint32_t room, n;
+		uint32_t space, n;
 
 		if (t && t->payload->nb_segs >= TCP_CHAIN_MAX && m->data_len > SENDQ_COPY_MAX)
 			t = NULL;
 		if (!t)
 			t = sendq_new_tail(c);
-		room = c->mss - t->length;
-		n = RP_MIN(room, (uint32_t)m->data_len);
+		space = c->mss - t->length;
+		n = RP_MIN(space, (uint32_t)m->data_len);
 		if (sendq_copy(c, t, m, n) == n) {
 			if (n == m->data_len) {
 				rte_pktmbuf_free_seg(m);
@@ -186,13 +186,13 @@ static void sendq_push_mbuf(struct tcp_conn *c, struct rte_mbuf *m)
 		}
 		if (t->payload && t->payload->nb_segs >= TCP_CHAIN_MAX) {
 			t = sendq_new_tail(c);
-			room = c->mss;
+			space = c->mss;
 		}
-		if (m->data_len <= room) {
+		if (m->data_len <= space) {
 			sendq_link(c, t, m);
 			return;
 		}
-		front = tcp_mbuf_slice(s->net_config.payload_pool, m, 0, room);
+		front = tcp_mbuf_slice(s->net_config.payload_pool, m, 0, space);
 		if (!front) {
 			/* Queue an oversized segment; the output path splits it later. */
 			s->counters->alloc_failed++;
@@ -200,7 +200,7 @@ static void sendq_push_mbuf(struct tcp_conn *c, struct rte_mbuf *m)
 			return;
 		}
 		sendq_link(c, t, front);
-		rte_pktmbuf_adj(m, (uint16_t)room);
+		rte_pktmbuf_adj(m, (uint16_t)space);
 	}
 }
 

@@ -81,11 +81,11 @@ static uint32_t stack_mbuf_payload_bytes(const struct rp_tcp_config *c)
 {
 	const uint32_t mtu = RP_MAX((uint32_t)c->net.iface.mtu, (uint32_t)RP_NET_MTU_MIN);
 	const uint32_t frame = mtu + 18; /* with the Ethernet header and a VLAN tag */
-	uint32_t room = RTE_MBUF_DEFAULT_DATAROOM;
+	uint32_t data_room = RTE_MBUF_DEFAULT_DATAROOM;
 
 	if (c->rx_pool && rte_pktmbuf_data_room_size(c->rx_pool) > RTE_PKTMBUF_HEADROOM)
-		room = rte_pktmbuf_data_room_size(c->rx_pool) - RTE_PKTMBUF_HEADROOM;
-	return (mtu - 40 - TCP_HEADER_BYTES - TCP_TS_BYTES) / ((frame + room - 1) / room);
+		data_room = rte_pktmbuf_data_room_size(c->rx_pool) - RTE_PKTMBUF_HEADROOM;
+	return (mtu - 40 - TCP_HEADER_BYTES - TCP_TS_BYTES) / ((frame + data_room - 1) / data_room);
 }
 
 /*

@@ -191,17 +191,17 @@ void tcp_arm(struct tcp_conn *c, uint64_t now_ns)
 static void timer_persist(struct tcp_conn *c, uint64_t now_ns)
 {
 	struct tseg *t = c->next_unsent;
-	uint32_t room = c->snd_una + c->snd_wnd - c->snd_nxt;
+	uint32_t space = c->snd_una + c->snd_wnd - c->snd_nxt;
 
 	c->persists = (uint8_t)RP_MIN(c->persists + 1, 30);
 	c->rto_start_ns = now_ns;
-	if (t && (int32_t)room > 0 && t->length > 0) {
+	if (t && (int32_t)space > 0 && t->length > 0) {
 		/*
 		 * Override silly window avoidance and send the bytes that fit (RFC 9293 section
 		 * 3.8.6.2.1).
 		 */
-		room = RP_MIN(room, c->mss);
-		if (t->length > room && !tcp_sendq_split(c, t, room))
+		space = RP_MIN(space, c->mss);
+		if (t->length > space && !tcp_sendq_split(c, t, space))
 			return;
 		tcp_xmit(c, t, now_ns);
 		return;

@@ -129,14 +129,14 @@ struct info_more {
 	uint32_t total_rto_time, later[16];
 };
 
-size_t pd_tcp_info(struct pd_sock *s, void *out, size_t room)
+size_t pd_tcp_info(struct pd_sock *s, void *out, size_t space)
 {
 	struct info_more more = {.info.tcpi_state = STATE_CLOSE};
 	struct tcp_info o = more.info;
 	struct rp_tcp_segments segments;
 	struct rp_tcp_info i;
 	uint32_t headers;
-	size_t n = RP_MIN(room, sizeof(more));
+	size_t n = RP_MIN(space, sizeof(more));
 
 	if (s->state == PD_LISTEN) {
 		o.tcpi_state = STATE_LISTEN;

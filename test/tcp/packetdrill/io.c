@@ -80,25 +80,25 @@ static bool bad_address(const struct iovec *iov, size_t iovcnt)
 static ssize_t do_recv(int fd, const struct iovec *iov, size_t iovcnt, int flags)
 {
 	struct pd_sock *s = pd_sock_get(fd);
-	size_t room = 0, done = 0;
+	size_t space = 0, done = 0;
 
 	if (!s)
 		return -1;
 	for (size_t i = 0; i < iovcnt; i++)
-		room += iov[i].iov_len;
+		space += iov[i].iov_len;
 	if (flags & MSG_OOB)
 		return pd_fail(EINVAL); /* urgent data is delivered inline */
 	if (flags & MSG_ERRQUEUE)
 		return pd_fail(EAGAIN);
 	if (s->state == PD_NEW || s->state == PD_LISTEN)
 		return pd_fail(ENOTCONN);
-	if (s->rx_length < RP_MAX(s->opt.rcvlowat, 1) && room > 0 && is_blocking(s, flags)) {
-		struct reading r = {s, flags & MSG_WAITALL ? room : 1};
+	if (s->rx_length < RP_MAX(s->opt.rcvlowat, 1) && space > 0 && is_blocking(s, flags)) {
+		struct reading r = {s, flags & MSG_WAITALL ? space : 1};
 
-		r.want = RP_MAX(r.want, RP_MIN(room, (size_t)RP_MAX(s->opt.rcvlowat, 1)));
+		r.want = RP_MAX(r.want, RP_MIN(space, (size_t)RP_MAX(s->opt.rcvlowat, 1)));
 		pd_block(read_ready, &r, deadline_in(s->opt.rcvtimeo_ns));
 	}
-	if (room == 0)
+	if (space == 0)
 		return 0;
 	if (s->rx_length == 0)
 		return read_nothing(s);
@@ -198,7 +198,7 @@ ssize_t pd_recvmsg(void *u, int fd, struct msghdr *msg, int flags)
 
 /* Writing. */
 
-static uint32_t send_room(const struct pd_sock *s)
+static uint32_t send_space(const struct pd_sock *s)
 {
 	uint32_t limit =
 		(uint32_t)(s->opt.sndbuf ? 2 * s->opt.sndbuf : RP_MAX(pd.sysctls.wmem[2], 2048));
@@ -251,7 +251,7 @@ static ssize_t send_bytes(
 	do {
 		size_t n;
 
-		if (s->state == PD_CONNECTING || (s->state == PD_CONNECTED && send_room(s) == 0)) {
+		if (s->state == PD_CONNECTING || (s->state == PD_CONNECTED && send_space(s) == 0)) {
 			s->full = true;
 			if (!is_blocking(s, flags))
 				return done ? (ssize_t)done : pd_fail(EAGAIN);
@@ -262,7 +262,7 @@ static ssize_t send_bytes(
 			     : write_error(s);
 		if (error)
 			return done ? (ssize_t)done : pd_fail(error);
-		n = RP_MIN(length - done, (size_t)send_room(s));
+		n = RP_MIN(length - done, (size_t)send_space(s));
 		tx_append(s, data + done, n);
 		done += n;
 		if (n > 0 && !*notified && done == length) {

@@ -327,8 +327,8 @@ ssize_t pd_errqueue_read(struct pd_sock *s, struct msghdr *msg);
 
 /* info.c */
 
-/** Writes up to `room` bytes of struct tcp_info, and returns their number. */
-size_t pd_tcp_info(struct pd_sock *s, void *out, size_t room);
+/** Writes up to `space` bytes of struct tcp_info, and returns their number. */
+size_t pd_tcp_info(struct pd_sock *s, void *out, size_t space);
 
 /* poll.c */
 

@@ -28,13 +28,13 @@ int rig_eal(unsigned megabytes)
 	return test_eal_init(megabytes);
 }
 
-static struct rte_mempool *rig_pool(const char *name, uint32_t n, uint16_t room)
+static struct rte_mempool *rig_pool(const char *name, uint32_t n, uint16_t data_room)
 {
 	static unsigned serial;
 	char full[32];
 
 	snprintf(full, sizeof(full), "rig_%s_%u", name, serial++);
-	return rte_pktmbuf_pool_create(full, n, 0, 0, room, SOCKET_ID_ANY);
+	return rte_pktmbuf_pool_create(full, n, 0, 0, data_room, SOCKET_ID_ANY);
 }
 
 static void rig_pools_free(struct rig *rig)
@@ -190,10 +190,10 @@ void rig_poll(struct rig *rig)
 {
 	struct rte_mbuf *burst[RIG_BURST];
 
-	for (unsigned turns = 0;; turns++) {
+	for (unsigned polls = 0;; polls++) {
 		unsigned n;
 
-		if (turns == RIG_POLLS_MAX) {
+		if (polls == RIG_POLLS_MAX) {
 			rig->config.on_fault(rig->config.ctx, "the stack never becomes idle");
 			return;
 		}

@@ -66,10 +66,10 @@ static void every_implementation(void **state)
 
 	for (unsigned constant = 0; constant < 256; constant += 255) {
 		fill(data, sizeof(data), (uint8_t)constant);
-		for (enum csum_way way = CSUM_PLAIN; way <= CSUM_BY_MASKS; way++)
+		for (enum csum_method method = CSUM_PLAIN; method <= CSUM_BY_MASKS; method++)
 			for (size_t n = 0; n <= 65536; n += n < 700 ? 1 : n < 1600 ? 7 : 12787)
 				for (size_t at = 0; at < 33; at += n < 320 ? 3 : 16)
-					if (csum_by(way, data + at, n, &sum))
+					if (csum_by(method, data + at, n, &sum))
 						assert_same(sum, plain_sum(data + at, n), n, at);
 	}
 	assert_true(csum_by(CSUM_PLAIN, data, 10, &sum));
@@ -131,11 +131,11 @@ static void vectors_are_left_clean(void **state)
 #ifdef __x86_64__
 	static const uint8_t bytes[1448] = {1};
 
-	for (enum csum_way way = CSUM_BY_32; way <= CSUM_BY_MASKS; way++) {
+	for (enum csum_method method = CSUM_BY_32; method <= CSUM_BY_MASKS; method++) {
 		uint64_t upper[2];
 		uint16_t sum;
 
-		if (!csum_by(way, bytes, sizeof(bytes), &sum))
+		if (!csum_by(method, bytes, sizeof(bytes), &sum))
 			continue;
 		__asm__ volatile("vpor %%ymm1, %%ymm2, %%ymm0; vextracti128 $1, %%ymm0, %0"
 				 : "=m"(upper)

@@ -436,7 +436,7 @@ static void tiny_segments_share_buffers(void **state)
 	struct rp_rand rand = {base_seed};
 	uint32_t order[600], n = RP_ARRAY_SIZE(order);
 
-	for (unsigned way = 0; way < 3; way++) {
+	for (unsigned pattern = 0; pattern < 3; pattern++) {
 		struct sim_config c = plain;
 		unsigned most = 0;
 		struct wire *w;
@@ -446,8 +446,8 @@ static void tiny_segments_share_buffers(void **state)
 
 		wire_accept(w, true);
 		for (uint32_t i = 0; i < n; i++)
-			order[i] = way == 0 ? 1 + i : n - i;
-		for (uint32_t i = n - 1; way == 2 && i > 0; i--) {
+			order[i] = pattern == 0 ? 1 + i : n - i;
+		for (uint32_t i = n - 1; pattern == 2 && i > 0; i--) {
 			uint32_t k = rp_rand_below(&rand, i + 1), swap = order[i];
 
 			order[i] = order[k];
@@ -459,7 +459,7 @@ static void tiny_segments_share_buffers(void **state)
 			forget_out(w);
 		}
 		/* In random order, the segments form many separate ranges for a while. */
-		assert_in_range(most, 1, way < 2 ? 40 : n * 3 / 4);
+		assert_in_range(most, 1, pattern < 2 ? 40 : n * 3 / 4);
 		assert_in_range(rx_used(w), 1, 40);
 		put_bytes(w, 0, 1);
 		assert_int_equal(w->app.received, 1 + n);

@@ -63,14 +63,14 @@ uint16_t sim_mtu(const struct sim_config *config)
 	return (uint16_t)RP_MIN(mtu, (unsigned)RP_NET_MTU_MAX);
 }
 
-static struct rte_mempool *sim_pool(const char *name, unsigned host, unsigned n, unsigned room)
+static struct rte_mempool *sim_pool(const char *name, unsigned host, unsigned n, unsigned data_room)
 {
 	static unsigned serial;
 	char full[32];
 	struct rte_mempool *p;
 
 	snprintf(full, sizeof(full), "%s%u_%u", name, host, serial++);
-	p = rte_pktmbuf_pool_create(full, n, 0, 0, (uint16_t)room, SOCKET_ID_ANY);
+	p = rte_pktmbuf_pool_create(full, n, 0, 0, (uint16_t)data_room, SOCKET_ID_ANY);
 	if (!p) {
 		fprintf(stderr, "pool %s: %s\n", full, rte_strerror(rte_errno));
 		abort();
