@@ -263,7 +263,7 @@ static bool transmit(struct end *e, uint64_t now_ns)
 	if (!q)
 		return false;
 	do {
-		n = rp_engine_tx(e->engine, 0, out, RP_MIN((unsigned)rp_port_tx_room(q), BURST));
+		n = rp_engine_tx(e->engine, 0, out, RP_MIN((unsigned)rp_port_tx_space(q), BURST));
 		rp_port_tx_burst(q, out, n, now_ns);
 		total += n;
 	} while (n == BURST);

@@ -22,9 +22,9 @@ void frames_send(
 	struct perf_forward *f = &r->forward[port];
 
 	for (unsigned i = 0; i < n; i++) {
-		if (rp_port_tx_room(q) == 0)
+		if (rp_port_tx_space(q) == 0)
 			rp_port_tx_flush(q, now_ns);
-		if (rp_port_tx_room(q) == 0) {
+		if (rp_port_tx_space(q) == 0) {
 			rte_pktmbuf_free(burst[i]);
 			f->tx_dropped++;
 			continue;

@@ -381,7 +381,7 @@ static bool transmit(struct perf_worker *w, const struct perf_run *r, uint64_t n
 		worked = rp_tcp_poll(w->stack, now_ns) > 0;
 		do {
 			unsigned room = RP_MIN(
-				(unsigned)rp_port_tx_room(w->queue), (unsigned)RP_PORT_BURST_MAX);
+				(unsigned)rp_port_tx_space(w->queue), (unsigned)RP_PORT_BURST_MAX);
 
 			n = rp_tcp_tx(w->stack, burst, room);
 			rp_port_tx_burst(w->queue, burst, n, now_ns);

@@ -28,7 +28,7 @@ static int raw_send(struct perf_channel *c, unsigned lane, struct rte_mbuf *m, u
 
 static uint32_t raw_room(struct perf_channel *c, unsigned lane, uint32_t bytes)
 {
-	return rp_port_tx_room(RP_CONTAINER_OF(c, struct raw, channel)->worker->queue);
+	return rp_port_tx_space(RP_CONTAINER_OF(c, struct raw, channel)->worker->queue);
 }
 
 static void raw_input(struct raw *r, struct rte_mbuf *m, uint64_t now_ns)

@@ -317,7 +317,7 @@ static bool tx_port(struct perf_worker *w, uint64_t now_ns)
 	unsigned n, room, total = 0;
 
 	do {
-		room = RP_MIN((unsigned)rp_port_tx_room(w->queue), (unsigned)RP_PORT_BURST_MAX);
+		room = RP_MIN((unsigned)rp_port_tx_space(w->queue), (unsigned)RP_PORT_BURST_MAX);
 		n = rp_tcp_tx(w->stack, burst, room);
 		rp_port_tx_burst(w->queue, burst, n, now_ns);
 		total += n;

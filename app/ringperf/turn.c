@@ -47,7 +47,7 @@ void perf_turn_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_ns)
 	struct pollfd fd = {.events = POLLIN};
 	/* What waits for a device without room looks due at all times, as lib/node/shard has it
 	 * too. */
-	bool full = w->queue && rp_port_tx_room(w->queue) < RP_PORT_TX_PENDING_MAX;
+	bool full = w->queue && rp_port_tx_space(w->queue) < RP_PORT_TX_PENDING_MAX;
 
 	if (next_ns <= now_ns && !full)
 		return;

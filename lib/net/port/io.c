@@ -332,7 +332,7 @@ bool rp_port_tx_flush(struct rp_port_queue *q, uint64_t now_ns)
 	return flush(q, now_ns);
 }
 
-uint16_t rp_port_tx_room(const struct rp_port_queue *q)
+uint16_t rp_port_tx_space(const struct rp_port_queue *q)
 {
 	return (uint16_t)(RP_PORT_TX_PENDING_MAX - q->pending_count);
 }

@@ -335,7 +335,7 @@ bool rp_port_tx_flush(struct rp_port_queue *queue, uint64_t now_ns);
  * Returns how many more frames rp_port_tx() can queue without dropping any. Only the queue's lcore
  * calls this function.
  */
-uint16_t rp_port_tx_room(const struct rp_port_queue *queue);
+uint16_t rp_port_tx_space(const struct rp_port_queue *queue);
 
 /**
  * Returns the time in nanoseconds when the queue next needs attention. Only the queue's lcore calls

@@ -310,7 +310,7 @@ static bool poll_transmit(struct rp_shard *s, uint64_t now_ns)
 		if (!s->ports[p])
 			continue;
 		for (;;) {
-			unsigned space = rp_port_tx_room(s->ports[p]);
+			unsigned space = rp_port_tx_space(s->ports[p]);
 			unsigned n = rp_engine_tx(s->engine, p, out, RP_MIN(space, BURST));
 
 			if (rp_tap_is_on(&s->tap))
@@ -389,7 +389,7 @@ static uint64_t wake_at(const struct rp_shard *s)
 static bool is_full(const struct rp_shard *s)
 {
 	for (uint32_t p = 0; p < s->port_count; p++)
-		if (s->ports[p] && rp_port_tx_room(s->ports[p]) < RP_PORT_TX_PENDING_MAX)
+		if (s->ports[p] && rp_port_tx_space(s->ports[p]) < RP_PORT_TX_PENDING_MAX)
 			return true;
 	return false;
 }

@@ -288,7 +288,7 @@ static void mark(struct rte_mbuf *m)
 
 static unsigned tx_room(struct rp_port_queue *q)
 {
-	return q ? RP_MIN(rp_port_tx_room(q), BURST) : BURST;
+	return q ? RP_MIN(rp_port_tx_space(q), BURST) : BURST;
 }
 
 static bool transmit(struct rp_port_queue *q, uint64_t now_ns)

@@ -204,7 +204,7 @@ static void tx_all(struct end *e, uint64_t now_ns)
 	unsigned n, room;
 
 	do {
-		room = RP_MIN((unsigned)rp_port_tx_room(e->queue), (unsigned)BURST);
+		room = RP_MIN((unsigned)rp_port_tx_space(e->queue), (unsigned)BURST);
 		n = rp_tcp_tx(e->stack, burst, room);
 		rp_port_tx_burst(e->queue, burst, n, now_ns);
 	} while (n == BURST);

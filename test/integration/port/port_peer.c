@@ -216,7 +216,7 @@ static int poll_port(void *arg)
 			take(q, burst[i], now);
 		waiting = waiting && n == 0;
 		if (opt.mode == MODE_LOAD) {
-			for (unsigned i = 0; i < 32 && rp_port_tx_room(q) > 0 &&
+			for (unsigned i = 0; i < 32 && rp_port_tx_space(q) > 0 &&
 					     (opt.frames_max == 0 || seq < opt.frames_max);
 				i++) {
 				struct rte_mbuf *m = make_frame(pool, seq, now);

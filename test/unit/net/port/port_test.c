@@ -158,7 +158,7 @@ static void a_full_device_queues_then_drops(void **state)
 		rp_port_tx(a, frame(sent++, 64, 1), 0);
 	/* Every frame is in the ring, pending or counted as dropped. */
 	assert_int_equal(sent, get(&c->tx_packets) + RP_PORT_TX_PENDING_MAX + 3);
-	assert_int_equal(rp_port_tx_room(a), 0);
+	assert_int_equal(rp_port_tx_space(a), 0);
 	assert_int_equal(rp_port_next_ns(a), 0);
 	assert_true(get(&c->tx_full) > 0);
 	assert_false(rp_port_tx_flush(a, 0));
@@ -171,7 +171,7 @@ static void a_full_device_queues_then_drops(void **state)
 	}
 	/* All frames except the counted drops arrive in order. */
 	assert_int_equal(next, sent - 3);
-	assert_int_equal(rp_port_tx_room(a), RP_PORT_TX_PENDING_MAX);
+	assert_int_equal(rp_port_tx_space(a), RP_PORT_TX_PENDING_MAX);
 	assert_int_equal(rp_port_next_ns(a), RP_NEVER);
 	drop_pair(ports);
 }
@@ -190,7 +190,7 @@ static void bursts_keep_order_and_counts(void **state)
 	make_pair(ports, NULL, NULL);
 	a = rp_port_queue(ports[0], 0);
 	b = rp_port_queue(ports[1], 0);
-	for (unsigned round = 0; rp_port_tx_room(a) > RP_PORT_TX_PENDING_MAX / 2; round++) {
+	for (unsigned round = 0; rp_port_tx_space(a) > RP_PORT_TX_PENDING_MAX / 2; round++) {
 		if (round == 1)
 			rp_port_tx(a, frame(sent++, 64, 1), 0);
 		for (unsigned i = 0; i < 13; i++)
