@@ -100,7 +100,7 @@ def show_neighbours(a, b):
     used = [n for n in peers if n["users"] == 1]
     assert len(used) == 1 and used[0]["confirmed_ago_ns"] is not None, va
     table = a.ctl("show", "neighbours")
-    assert "own, valid" in table and used[0]["mac"] in table, table
+    assert "local, valid" in table and used[0]["mac"] in table, table
     print("  " + table.replace("\n", "\n  "))
 
 
