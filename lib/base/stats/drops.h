@@ -39,5 +39,5 @@ struct rp_message_outcome {
 extern const struct rp_message_outcome rp_message_outcomes[];
 extern const unsigned rp_message_outcomes_count;
 
-/** Returns the static name "normal", "odd" or "bad". */
+/** Returns the static name that users see: "normal", "warning" (ODD) or "error" (BAD). */
 const char *rp_drop_severity_name(enum rp_drop_severity severity);
