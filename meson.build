@@ -85,7 +85,7 @@ lib_folders = [
 	'net/ip', 'net/tcp', 'net/port', 'net/ktcp',
 	'kv/mvcc', 'kv/snapshot',
 	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast',
-	'queue',
+	'queue', 'queue/v2',
 	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services',
 	'connector/redis', 'connector/sink',
 	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/admin', 'node/control', 'node/embed',
@@ -108,6 +108,6 @@ subdir('test/unit/api/rig')
 foreach f : lib_folders
 	subdir('test/unit' / f)
 endforeach
-foreach f : ['sim', 'fuzz', 'tcp/script', 'tcp/packetdrill', 'integration', 'clients', 'nic', 'lint']
+foreach f : ['sim', 'model', 'fuzz', 'tcp/script', 'tcp/packetdrill', 'integration', 'clients', 'nic', 'lint']
 	subdir('test' / f)
 endforeach

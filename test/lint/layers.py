@@ -69,7 +69,7 @@ for folder in sorted(str(p.parent.relative_to(tree.LIB)) for p in tree.LIB.rglob
         faults.append(f"lib/{folder}: not in docs/internals/layers.md")
         continue
     used = set()
-    for path in tree.files("*.c", "*.h", "*.def", under=[f"lib/{folder}"]):
+    for path in tree.folder_files(folder, "*.c", "*.h", "*.def"):
         checked += 1
         for number, quote, target in includes(path):
             where = f"{tree.name(path)}:{number}"

@@ -47,7 +47,7 @@ def is_relro(library):
 
 
 def check_allocations(folder):
-    for path in tree.files("*.c", under=[f"lib/{folder}"]):
+    for path in tree.folder_files(folder, "*.c"):
         text = path.read_text()
         lines = tree.without_comments(text).splitlines()
         for function, first, last in tree.functions(text):

@@ -17,6 +17,11 @@ def files(*patterns, under=("lib", "app", "test", "tools", "proto", "docs")):
     return sorted(p for p in found if "__pycache__" not in p.parts)
 
 
+def folder_files(folder, *patterns):
+    """Returns the matching files of one folder of lib/, without those of its subfolders."""
+    return [p for p in files(*patterns, under=[f"lib/{folder}"]) if p.parent == LIB / folder]
+
+
 def name(path):
     return str(path.relative_to(ROOT))
 
@@ -32,7 +37,7 @@ class Folder:
 
 def layers():
     """Returns the table of docs/internals/layers.md as a dictionary from the path below lib/ to its Folder."""
-    rows = re.findall(r"^\| ([a-z/]+) \|([^|]*)\|", (ROOT / "docs/internals/layers.md").read_text(), re.M)
+    rows = re.findall(r"^\| ([a-z0-9/]+) \|([^|]*)\|", (ROOT / "docs/internals/layers.md").read_text(), re.M)
     return {folder: Folder(position, kind) for position, (folder, kind) in enumerate(rows[1:])}
 
 

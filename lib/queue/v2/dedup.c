@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The deduplication window. See dedup.h. */
+
+#include <queue/v2/dedup.h>
+
+bool dedup_add(struct state *s, struct rp_span key, uint64_t for_ns)
+{
+	uint64_t hash = state_hash(s, key);
+	struct dedup *d = &s->dedup;
+	struct dedup_key *k;
+
+	for (struct rp_hmap_node *n = rp_hmap_find(&d->by_key, hash); n; n = n->next) {
+		k = RP_CONTAINER_OF(n, struct dedup_key, by_key);
+		if (k->expires_ns > s->qs->now_ns &&
+			span_equal((struct rp_span){k->key, k->length}, key))
+			return false;
+	}
+	k = memory_alloc(&s->qs->memory, sizeof(*k) + key.length);
+	*k = (struct dedup_key){
+		.expires_ns = s->qs->now_ns + for_ns, .length = (uint8_t)key.length};
+	memcpy(k->key, key.data, key.length);
+	rp_hmap_add(&d->by_key, &k->by_key, hash);
+	*(d->newest ? &d->newest->next : &d->oldest) = k;
+	d->newest = k;
+	return true;
+}
+
+void dedup_expire(struct state *s, uint64_t now_ns)
+{
+	struct dedup *d = &s->dedup;
+	struct dedup_key *k;
+
+	while ((k = d->oldest) && k->expires_ns <= now_ns) {
+		d->oldest = k->next;
+		if (d->copied == k)
+			d->copied = NULL;
+		rp_hmap_remove(&d->by_key, &k->by_key);
+		memory_free(&s->qs->memory, k, sizeof(*k) + k->length);
+	}
+	if (!d->oldest) {
+		d->newest = NULL;
+		rp_hmap_free(&d->by_key);
+	}
+}

@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The engine's allocator and byte buffers. See memory.h. */
+
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <queue/v2/memory.h>
+
+#define SMALL_BYTES_MIN 64
+#define SMALL_BYTES_MAX 4096
+#define CACHE_BYTES_MAX (1u << 20)
+/* A shard updates the shared budget only when its usage has changed by this much. */
+#define REPORT_BYTES 65536
+
+/* Rounds *bytes up to its size class, and returns the class's cache, or NULL for an uncached size.
+ */
+static struct memory_cache *cache_for(struct memory *m, size_t *bytes)
+{
+	unsigned index;
+
+	if (*bytes > SMALL_BYTES_MAX)
+		return *bytes == MEMORY_SEGMENT_BYTES ? &m->cache[MEMORY_CLASSES - 1] : NULL;
+	index = 31 - (unsigned)__builtin_clz((unsigned)((*bytes - 1) / (SMALL_BYTES_MIN / 2)) | 1);
+	*bytes = (size_t)SMALL_BYTES_MIN << index;
+	return &m->cache[index];
+}
+
+static void report(struct memory *m)
+{
+	__atomic_fetch_add(
+		&m->budget->used_bytes, m->used_bytes - m->reported_bytes, __ATOMIC_RELAXED);
+	m->reported_bytes = m->used_bytes;
+}
+
+void memory_charge(struct memory *m, int64_t delta)
+{
+	m->used_bytes += (uint64_t)delta;
+	if (m->used_bytes - m->reported_bytes + REPORT_BYTES > 2 * REPORT_BYTES)
+		report(m);
+}
+
+void *memory_alloc(struct memory *m, size_t bytes)
+{
+	struct memory_cache *cache = cache_for(m, &bytes);
+	void *block = cache ? cache->head : NULL;
+
+	memory_charge(m, (int64_t)bytes);
+	if (block) {
+		cache->head = *(void **)block;
+		cache->bytes -= (uint32_t)bytes;
+		return block;
+	}
+	block = malloc(bytes);
+	RP_ASSERT(block != NULL);
+	return block;
+}
+
+void memory_free(struct memory *m, void *block, size_t bytes)
+{
+	struct memory_cache *cache;
+
+	if (!block)
+		return;
+	cache = cache_for(m, &bytes);
+	memory_charge(m, -(int64_t)bytes);
+#ifdef __SANITIZE_ADDRESS__
+	/* A cached block would hide a use after free. */
+	cache = NULL;
+#endif
+	if (!cache || cache->bytes >= CACHE_BYTES_MAX) {
+		free(block);
+		return;
+	}
+	*(void **)block = cache->head;
+	cache->head = block;
+	cache->bytes += (uint32_t)bytes;
+}
+
+bool memory_fits(const struct memory *m, uint64_t bytes, bool use_reserve)
+{
+	uint64_t limit = __atomic_load_n(&m->budget->limit_bytes, __ATOMIC_RELAXED);
+	uint64_t used = __atomic_load_n(&m->budget->used_bytes, __ATOMIC_RELAXED) + m->used_bytes -
+			m->reported_bytes;
+
+	limit -= use_reserve ? 0 : limit / 8;
+	return bytes <= limit && used <= limit - bytes;
+}
+
+void memory_fini(struct memory *m)
+{
+	for (unsigned i = 0; i < MEMORY_CLASSES; i++) {
+		for (void *block = m->cache[i].head, *next; block; block = next) {
+			next = *(void **)block;
+			free(block);
+		}
+	}
+	m->used_bytes = 0;
+	report(m);
+}
+
+void buffer_grow(struct memory *m, struct buffer *b, size_t capacity)
+{
+	uint8_t *data;
+
+	capacity = RP_MAX(capacity, RP_MAX(2 * b->capacity, (size_t)SMALL_BYTES_MIN));
+	data = memory_alloc(m, capacity);
+	rp_span_write(data, (struct rp_span){b->data, b->length});
+	memory_free(m, b->data, b->capacity);
+	b->data = data;
+	b->capacity = capacity;
+}
+
+void buffer_free(struct memory *m, struct buffer *b)
+{
+	memory_free(m, b->data, b->capacity);
+	*b = (struct buffer){0};
+}

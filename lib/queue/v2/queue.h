@@ -1,0 +1,387 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The queue engine of one shard. docs/internals/queue-engine.md describes the design.
+ *
+ * A queue has one dispatcher for each epoch. The dispatcher has all of the queue's state, and that
+ * state moves between nodes as a whole. The engine plays three roles for each queue:
+ *
+ * - The publisher forwards this node's commands to the dispatcher and resends them until they are
+ *   answered.
+ * - The dispatcher stores the messages and assigns each one to one consumer at a time.
+ * - The subscriber relays deliveries to the consumers that are connected to this node.
+ *
+ * The roles exchange frames. A frame for this node loops back in memory, so the local and the
+ * remote path are the same code.
+ *
+ * The engine is sans-I/O. The owner supplies time, carries frames between nodes and calls
+ * rp_queues_poll() in every loop iteration. One thread owns an engine. Callbacks run inside the
+ * engine's functions and must not call the engine. Every `now_ns` is a monotonic time.
+ */
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <model/qmsg.h>
+#include <model/record.h>
+#include <queue/v2/command.h>
+
+struct rp_queues;
+
+/** The message memory of a node, which all its shards share. Shards update `used` atomically. */
+struct rp_queue_budget {
+	uint64_t limit_bytes;
+	uint64_t used_bytes;
+};
+
+/** The policy of the queues whose name matches a pattern. A zero field has no effect. */
+struct rp_queue_policy {
+	const char *match;	 /**< A glob pattern. The first policy that matches applies. */
+	const char *dead_letter; /**< The queue that receives discarded messages. */
+	uint32_t depth_max;	 /**< Overrides rp_queue_limits.depth_max. */
+	uint64_t bytes_max;	 /**< Overrides rp_queue_limits.bytes_max. */
+	bool drop_oldest;	 /**< A full queue discards ready messages instead of refusing. */
+	bool fail_fast;		 /**< A queue without a consumer refuses messages. */
+	uint8_t priority;	 /**< The priority of messages that name none, from 0 to 9. */
+	uint32_t prefetch;	 /**< The prefetch of consumers that set none. */
+	uint32_t deliveries_max; /**< A message is discarded after this many failed deliveries. */
+	uint64_t ttl_ns;	 /**< A message that no consumer has is discarded at this age. */
+	uint64_t delay_ns;	 /**< A message is not delivered before this age. */
+	uint64_t dedup_ns;  /**< A message is skipped if its key was enqueued within this time. */
+	uint64_t resume_ns; /**< Overrides rp_queue_limits.resume_ns. */
+	uint64_t ack_timeout_ns; /**< A plain message is requeued if it stays unacked this long. */
+};
+
+/** The limits that can change while the node runs. Every field must be set. */
+struct rp_queue_limits {
+	uint32_t value_bytes_max; /**< The size of the largest value. */
+	uint32_t depth_max;	  /**< The number of messages in one queue. */
+	uint64_t bytes_max;	  /**< The encoded size of the messages in one queue. */
+	uint64_t replay_bytes;	  /**< The size of the written outputs that the shard can resend. */
+	uint64_t resume_ns;	  /**< How long a disconnected consumer keeps its messages. */
+	uint64_t idle_ns;	  /**< An empty queue without consumers ends after this time. */
+};
+
+struct rp_queues_config {
+	uint64_t node;		/**< This node's id. */
+	uint64_t seed;		/**< A random number that differs for each shard and each start. */
+	uint32_t shard, shards; /**< This shard's index, and the number of shards on the node. */
+	uint32_t queues_max;	/**< The number of queues that the shard may know. */
+	uint32_t consumers_max; /**< The limit for consumers, and separately for subscriptions. */
+	uint64_t dead_after_ns; /**< How long a silent node is waited for. */
+	uint64_t accept_ns;	/**< How long a delivery may wait to be written to its client. */
+	uint64_t pin_ns; /**< How long an only consumer must stay to attract a pinned queue. */
+	struct rp_queue_limits limits;
+	struct rp_queue_budget *budget; /**< Must outlive the engine. */
+};
+
+/** A command that is being submitted. */
+struct rp_queue_request {
+	enum rp_queue_command type;
+	uint64_t token;	     /**< Identifies the request in rp_queue_ops.result(). */
+	struct rp_span name; /**< The queue, of 1 to RP_NAME_BYTES_MAX bytes. */
+	uint32_t hash;	     /**< rp_queue_hash() of the name. */
+	uint32_t body_bytes;
+	uint64_t age_ns; /**< How long the command has already waited on this node. */
+};
+
+/** The result of a command. */
+struct rp_queue_result {
+	/** RP_Q_UNREACHABLE means that the command may or may not have been executed. */
+	enum rp_qstatus status;
+	/**
+	 * For a publish, the number of duplicates that were skipped. For an ack, the number of ids
+	 * that were not found. For a cancel, purge or replay, the number of messages removed.
+	 */
+	uint32_t count;
+	uint32_t kept;		 /**< For a replay, the number of dead letters that were refused. */
+	enum rp_qstatus refusal; /**< For a replay, the reason for the last refusal. */
+	uint32_t published;	 /**< For a publish that has succeeded, the number of messages. */
+	uint64_t node;		 /**< The dispatcher that answered, or 0. */
+	uint64_t first_id;	 /**< For a publish, the first message's id, or 0 if unknown. */
+	/**
+	 * A sequence of struct rp_queue_found. A get returns one. An ack lists the messages that it
+	 * removed if the messages were requested or if some id was not found.
+	 */
+	struct rp_span data;
+};
+
+/** Messages for one consumer, with consecutive ids. Event numbers increase in steps of 2. */
+struct rp_queue_delivery {
+	uint64_t first_event, first_id;
+	uint32_t count;
+	uint32_t deliveries; /**< 1 for the first delivery of these messages, and so on. */
+	uint64_t age_ns;     /**< The age of the first message. */
+	struct rp_span batch;
+};
+
+/** The reasons for which the engine ends a subscription. */
+enum rp_queue_end {
+	RP_QUEUE_END_REPLACED,	   /**< Another client uses the consumer's uuid. */
+	RP_QUEUE_END_REMOVED,	   /**< The consumer's record was deleted. */
+	RP_QUEUE_END_LIMIT,	   /**< The node has too many queues or consumers. */
+	RP_QUEUE_END_OUTPUTS_LOST, /**< The client resumed at outputs that are no longer kept. */
+	/* After the reasons below, the client should reconnect, preferably to another node. */
+	RP_QUEUE_END_DRAINING,
+	RP_QUEUE_END_UNAVAILABLE, /**< This node cannot reach a dispatcher. */
+};
+
+/** The ways in which a subscription's client goes away. */
+enum rp_queue_close {
+	RP_QUEUE_CLOSE_LOST,	/**< The client disconnected, and may resume. */
+	RP_QUEUE_CLOSE_LEFT,	/**< The client has left for good. */
+	RP_QUEUE_CLOSE_EVICTED, /**< The server ended the stream, so the client is probably alive.
+				 */
+};
+
+/** The changes that the engine requests for a consumer's record. */
+enum rp_queue_presence {
+	RP_QUEUE_CONSUMER_LEFT, /**< Delete the record if it names this node. */
+	RP_QUEUE_CONSUMER_HERE, /**< Name this node in the record. */
+	RP_QUEUE_CONSUMER_AWAY, /**< If the record names this node, keep only the settings. */
+};
+
+/** A discarded message on its way to a dead-letter queue, or a dead letter on its way back. */
+struct rp_queue_dead_letter {
+	struct rp_span from;
+	const char *to; /**< NULL for a replay, whose destination is in the message's value. */
+	enum rp_queue_outcome outcome;
+	const char *reason; /**< The text of the last reject or retry, or NULL. */
+	uint64_t age_ns;
+	uint32_t deliveries;
+	struct rp_message message;
+};
+
+/** The engine's callbacks. Pointers and spans in arguments are valid only during the call. */
+struct rp_queue_ops {
+	/**
+	 * Appends `bytes` bytes to the stream that carries the queues with `hash` to `node`, and
+	 * returns their address, which the engine fills before its next callback. Returns NULL if
+	 * the node is unreachable. A stream is reliable and ordered until rp_queues_peer_reset().
+	 */
+	uint8_t *(*send)(void *ctx, uint64_t node, uint32_t hash, uint32_t bytes);
+	/** Returns true if that stream has a backlog. rp_queues_unblock() must then follow. */
+	bool (*congested)(void *ctx, uint64_t node, uint32_t hash);
+	/** Returns true if the zone policy keeps a queue from a node. See rp_queues_set_zones(). */
+	bool (*isolated)(void *ctx, struct rp_span name, uint64_t node);
+
+	/** Completes the request with this token. */
+	void (*result)(void *ctx, uint64_t token, const struct rp_queue_result *result);
+	/**
+	 * Passes deliveries to a subscription's client. Returns 0, or -EAGAIN if the owner can take
+	 * no event for any subscription at the moment. rp_queue_written() follows a success.
+	 */
+	int (*deliver)(void *ctx, uint64_t handle, const struct rp_queue_delivery *delivery);
+	/**
+	 * Tells a client that it no longer has a message. An id of 0 only advances the client's
+	 * revision, as a progress notification does. Returns as deliver() does.
+	 */
+	int (*revoke)(void *ctx, uint64_t handle, uint64_t event, uint64_t id, struct rp_span key);
+	/** Asks the owner to drop a client's unwritten events, and to call rp_queue_recalled(). */
+	void (*recall)(void *ctx, uint64_t handle);
+	/** Reports that a subscription has ended and that its handle is invalid. */
+	void (*ended)(void *ctx, uint64_t handle, enum rp_queue_end reason);
+
+	/**
+	 * Submits a command for a queue on another shard of this node. The owner passes the status
+	 * to rp_queues_call_done() with the request's token. Returns 0, or -EAGAIN to be asked
+	 * again.
+	 */
+	int (*call)(void *ctx, const struct rp_queue_request *request, const uint8_t *body);
+	/** Publishes a dead letter. Completes and returns as call() does. */
+	int (*dead_letter)(void *ctx, uint64_t token, const struct rp_queue_dead_letter *letter);
+
+	/** Writes the ownership record that names this node as the dispatcher. */
+	void (*claimed)(void *ctx, struct rp_span name, uint32_t epoch, bool pinned);
+	/** Deletes the ownership record if it still names this node and this epoch. */
+	void (*released)(void *ctx, struct rp_span name, uint32_t epoch);
+	/** Updates a consumer's record. */
+	void (*presence)(void *ctx, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES],
+		enum rp_queue_presence presence);
+	/** Returns true while record writes have a backlog, which postpones background work. */
+	bool (*records_congested)(void *ctx);
+};
+
+/**
+ * Creates an engine.
+ *
+ * @param config Copied.
+ * @param ops Every callback must be set. `ops` and `ctx` must outlive the engine.
+ * @return The engine, or NULL with errno set to EINVAL or ENOMEM.
+ */
+struct rp_queues *rp_queues_create(const struct rp_queues_config *config,
+	const struct rp_queue_ops *ops, void *ctx, uint64_t now_ns);
+
+/** Frees an engine and its messages without making callbacks. `qs` may be NULL. */
+void rp_queues_destroy(struct rp_queues *qs);
+
+/** Does a bounded amount of the work that is due. Returns true if more work is due now. */
+bool rp_queues_poll(struct rp_queues *qs, uint64_t now_ns);
+
+/** Returns the time by which rp_queues_poll() must be called again, or RP_NEVER. */
+uint64_t rp_queues_next_deadline(const struct rp_queues *qs);
+
+/* ---- Configuration and cluster state ---- */
+
+/** Sets the wall clock minus the monotonic clock, in nanoseconds. New epochs derive from it. */
+void rp_queues_set_wall_offset(struct rp_queues *qs, int64_t offset_ns);
+
+/** Replaces the limits. Messages above a lowered limit stay, and new ones are refused. */
+void rp_queues_set_limits(struct rp_queues *qs, const struct rp_queue_limits *limits);
+
+/** Replaces the policies, also for stored messages. The array must live until the next call. */
+void rp_queues_set_policies(
+	struct rp_queues *qs, const struct rp_queue_policy *policies, uint32_t count);
+
+/** Reports that rp_queue_ops.isolated() has changed. If `any` is false, it is not called. */
+void rp_queues_set_zones(struct rp_queues *qs, bool any, uint64_t now_ns);
+
+enum rp_queues_mode {
+	RP_QUEUES_SERVING,
+	/** The node claims no queue, transfers its queues away, and then evicts its consumers. */
+	RP_QUEUES_DRAINING,
+	/** The node drains, and also refuses messages from its own clients. */
+	RP_QUEUES_STOPPING,
+};
+
+/** Starts or ends a drain. */
+void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t now_ns);
+
+/** Returns true if a draining shard has unfinished work that another node could still take. */
+bool rp_queues_is_handing_over(const struct rp_queues *qs);
+
+/** Sets the membership state of a node. This node claims no queue until it is online itself. */
+void rp_queues_set_node(
+	struct rp_queues *qs, uint64_t node, enum rp_node_state state, uint64_t now_ns);
+
+/** Applies the text of the ownership record /q/NAME. An empty text means a deleted record. */
+void rp_queue_set_record(
+	struct rp_queues *qs, struct rp_span name, struct rp_span text, uint64_t now_ns);
+
+/** Applies the text of the consumer record /q/NAME/c/UUID. An empty text means a deleted record. */
+void rp_queue_set_consumer(struct rp_queues *qs, struct rp_span name,
+	const uint8_t uuid[RP_UUID_BYTES], struct rp_span text, uint64_t now_ns);
+
+/* ---- Other nodes ---- */
+
+/** Reports whether any path, a link or the gRPC fallback, leads to a node. */
+void rp_queues_set_reachable(struct rp_queues *qs, uint64_t node, bool reachable, uint64_t now_ns);
+
+/**
+ * Reports that frames to or from `node` may have been lost, for the queues whose hash is between
+ * `first_hash` and `last_hash` inclusive. Both ends of a stream must be told, each before it
+ * receives a frame that was sent after the loss.
+ */
+void rp_queues_peer_reset(struct rp_queues *qs, uint64_t node, uint32_t first_hash,
+	uint32_t last_hash, uint64_t now_ns);
+
+/** Reports that a stream for which rp_queue_ops.congested() returned true has room again. */
+void rp_queues_unblock(struct rp_queues *qs);
+
+/** The size of the largest frame. A frame starts with its size, as a 32-bit integer. */
+#define RP_QUEUE_FRAME_BYTES_MAX (1u << 30)
+
+/**
+ * Processes the complete frames at the start of `bytes`, which came from `node`.
+ *
+ * @return The number of bytes consumed, or -EPROTO if a frame is malformed. After an error, the
+ *   owner must reset the stream.
+ */
+int64_t rp_queues_receive(
+	struct rp_queues *qs, uint64_t node, struct rp_span bytes, uint64_t now_ns);
+
+/* ---- Clients ---- */
+
+/**
+ * Submits a command. rp_queue_ops.result() is called exactly once for the request's token.
+ *
+ * @return The address of `body_bytes` bytes, into which the caller copies the body before it calls
+ *   the engine again. NULL means that the request was refused and has been completed.
+ */
+uint8_t *rp_queue_submit(
+	struct rp_queues *qs, const struct rp_queue_request *request, uint64_t now_ns);
+
+/** Completes rp_queue_ops.call() or rp_queue_ops.dead_letter(). */
+void rp_queues_call_done(
+	struct rp_queues *qs, uint64_t token, enum rp_qstatus status, uint64_t now_ns);
+
+/**
+ * Purges or replays the messages of a queue that no consumer has, oldest first.
+ *
+ * The result is RP_Q_NOT_HOLDER if another node is the dispatcher, and RP_Q_STALL if a purge, a
+ * replay or a transfer is in progress.
+ *
+ * @param outcome RP_QUEUE_PURGED or RP_QUEUE_REPLAYED.
+ * @param count_max The largest number of messages to remove, or 0 for all.
+ */
+void rp_queue_clear(struct rp_queues *qs, uint64_t token, struct rp_span name,
+	enum rp_queue_outcome outcome, uint32_t count_max, uint64_t now_ns);
+
+/** A client that wants to consume from a queue. */
+struct rp_queue_subscription {
+	uint64_t handle; /**< Identifies the subscription. The owner never reuses a handle. */
+	struct rp_span name;
+	uint8_t uuid[RP_UUID_BYTES];
+	/** 0 starts afresh and requeues the consumer's messages. Otherwise, the next event wanted.
+	 */
+	uint64_t start_revision;
+	struct rp_span settings; /**< The text of the consumer's record; may be empty. */
+};
+
+/** Opens a subscription. A refusal is reported through rp_queue_ops.ended(). */
+void rp_queue_subscribe(
+	struct rp_queues *qs, const struct rp_queue_subscription *request, uint64_t now_ns);
+
+/** Closes a subscription. This function and the two below ignore a handle that has ended. */
+void rp_queue_unsubscribe(
+	struct rp_queues *qs, uint64_t handle, enum rp_queue_close how, uint64_t now_ns);
+
+/** Reports that all events up to and including `event` are written to the client's socket. */
+void rp_queue_written(struct rp_queues *qs, uint64_t handle, uint64_t event, uint64_t now_ns);
+
+/**
+ * Answers rp_queue_ops.recall().
+ *
+ * @param first_dropped The owner has dropped this event and all later ones. 0 means none.
+ */
+void rp_queue_recalled(
+	struct rp_queues *qs, uint64_t handle, uint64_t first_dropped, uint64_t now_ns);
+
+/* ---- Inspection ---- */
+
+struct rp_queue_counters {
+#define X(name, help) uint64_t name;
+#include <queue/v2/counters.def>
+#undef X
+	uint64_t outcomes[RP_QUEUE_OUTCOME_COUNT];
+};
+
+/** The state of one queue on this node. */
+struct rp_queue_info {
+	struct rp_span name; /**< Valid until the next call of the engine. */
+	uint64_t dispatcher; /**< The dispatcher's node, or 0 if it is unknown. */
+	uint32_t epoch;
+	bool local; /**< This node dispatches the queue, and the figures below are set. */
+	uint32_t depth, ready, unacked, delayed, ending;
+	uint64_t bytes;
+	uint32_t consumers_local, consumers_remote;
+	uint32_t pending; /**< The commands of this node that wait for a result. */
+	struct rp_queue_counters counters;
+};
+
+/** Fills `info` for the named queue. Returns false if the shard does not know the queue. */
+bool rp_queue_info(const struct rp_queues *qs, struct rp_span name, struct rp_queue_info *info);
+
+/** The state of the whole shard. */
+struct rp_queues_totals {
+	uint32_t queues, local_queues, consumers, subscriptions;
+	uint32_t pending;   /**< The commands that wait for a result. */
+	uint32_t transfers; /**< The transfers and merges in progress from this shard. */
+	uint64_t messages;  /**< The stored messages, including those of transfers and merges. */
+	uint64_t memory_bytes;
+	struct rp_queue_counters counters;
+};
+
+/** Fills `totals`. */
+void rp_queues_totals(const struct rp_queues *qs, struct rp_queues_totals *totals);

@@ -1,0 +1,472 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the policies, commands and placement rules of the queue engine, one scenario each. */
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <cmocka.h>
+
+#include <base/util/log.h>
+
+#include "cluster.h"
+
+#define CLIENTS 8
+
+/* What the consumer with uuid and handle N has received. */
+static struct client {
+	char keys[1024]; /* The keys since the last check, with "-" before a revocation. */
+	char last_value[256];
+	uint64_t ids[512], last_event;
+	uint32_t count, deliveries;
+	bool stalled;
+	int end;
+} clients[CLIENTS];
+
+static struct cluster cluster, *const c = &cluster;
+static struct rp_queue_policy policy;
+static struct rp_queue_result last;
+
+static void on_event(uint64_t handle, uint64_t event, uint64_t id, uint32_t deliveries,
+	const struct rp_message *m)
+{
+	struct client *k = &clients[handle % CLIENTS];
+	size_t at = strlen(k->keys);
+
+	k->last_event = event;
+	if (id == 0)
+		return;
+	snprintf(k->keys + at, sizeof(k->keys) - at, "%s%s%.*s", at ? " " : "",
+		deliveries ? "" : "-", (int)m->key.length, m->key.data);
+	snprintf(k->last_value, sizeof(k->last_value), "%.*s", (int)m->value.length, m->value.data);
+	k->ids[k->count++ % RP_ARRAY_SIZE(k->ids)] = id;
+	k->deliveries = deliveries;
+}
+
+static void on_ended(uint64_t handle, enum rp_queue_end reason)
+{
+	clients[handle % CLIENTS].end = 1 + (int)reason;
+}
+
+static bool is_stalled(uint64_t handle)
+{
+	return clients[handle % CLIENTS].stalled;
+}
+
+static void keep_result(void *ctx, const struct rp_queue_result *result)
+{
+	last = *result;
+}
+
+/* Starts a cluster in which the queue "q" has this policy. */
+static void start(unsigned nodes, struct rp_queue_policy p, uint64_t memory_bytes)
+{
+	memset(clients, 0, sizeof(clients));
+	cluster_init(c, 1, nodes);
+	policy = p;
+	policy.match = "q";
+	c->policies = &policy;
+	c->policy_count = 1;
+	c->hooks = (struct cluster_hooks){on_event, on_ended, is_stalled};
+	c->memory_bytes = memory_bytes ? memory_bytes : c->memory_bytes;
+	for (unsigned i = 0; i < nodes; i++)
+		cluster_start(c, i);
+	cluster_run(c, 5 * SEC);
+}
+
+static int stop(void **state)
+{
+	for (unsigned i = 0; i < c->node_count; i++)
+		cluster_totals(c, i);
+	cluster_fini(c);
+	return 0;
+}
+
+/* Runs the cluster briefly, and returns the status of the last command. */
+static enum rp_qstatus status(void)
+{
+	last = (struct rp_queue_result){.status = RP_QSTATUS_COUNT};
+	cluster_run(c, 10 * MS);
+	return last.status;
+}
+
+/* Publishes one batch with a message for each character of `keys`. */
+static enum rp_qstatus put_sized(unsigned node, const char *queue, const char *keys, size_t bytes)
+{
+	static const uint8_t value[1u << 20];
+	struct rp_queue_publish head = {.count = (uint32_t)strlen(keys)};
+	uint8_t *batch = malloc(head.count * (bytes + 16)), *end = batch;
+
+	for (; *keys; keys++)
+		end = rp_message_write(end, &(struct rp_message){.key = {(const uint8_t *)keys, 1},
+						    .value = {value, bytes}});
+	cluster_submit(c, node, queue, RP_QUEUE_PUBLISH,
+		(struct rp_span){(uint8_t *)&head, sizeof(head)},
+		(struct rp_span){batch, (size_t)(end - batch)}, keep_result, NULL);
+	free(batch);
+	return status();
+}
+
+static enum rp_qstatus put(const char *keys)
+{
+	return put_sized(0, "q", keys, 1);
+}
+
+static void subscribe(unsigned node, const char *queue, uint8_t k, const char *settings)
+{
+	cluster_subscribe(c, node, queue, k, k, 0, settings);
+	status();
+}
+
+static uint64_t last_id(uint8_t k)
+{
+	return clients[k].ids[(clients[k].count - 1) % RP_ARRAY_SIZE(clients[k].ids)];
+}
+
+static enum rp_qstatus ack(uint8_t k, uint64_t id, uint32_t count)
+{
+	cluster_ack(c, 0, "q", k, id, count, keep_result, NULL);
+	return status();
+}
+
+static enum rp_qstatus requeue(enum rp_queue_command type, uint8_t k, uint32_t delay_ms)
+{
+	struct rp_queue_message_ref ref = {{k}, last_id(k), delay_ms};
+
+	cluster_submit(c, 0, "q", type, (struct rp_span){(uint8_t *)&ref, sizeof(ref)}, text("why"),
+		keep_result, NULL);
+	return status();
+}
+
+static struct rp_queue_info info(unsigned node, const char *queue)
+{
+	struct rp_queue_info found = {0};
+
+	rp_queue_info(cluster_engine(c, node, queue), text(queue), &found);
+	return found;
+}
+
+#define RECEIVED(k, expected)                                   \
+	do {                                                    \
+		assert_string_equal(clients[k].keys, expected); \
+		clients[k].keys[0] = '\0';                      \
+	} while (0)
+
+static void test_batches_are_all_or_none(void **state)
+{
+	start(1, (struct rp_queue_policy){.depth_max = 3}, 0);
+	assert_int_equal(put("ab"), RP_Q_OK);
+	assert_int_equal(put("cd"), RP_Q_QUEUE_DEPTH);
+	subscribe(0, "q", 1, ";prefetch=1");
+	subscribe(0, "q", 2, "");
+	RECEIVED(1, "a");
+	RECEIVED(2, "b");
+	assert_int_equal(ack(1, last_id(1), 2), RP_Q_NOT_HOLDER);
+	assert_int_equal(info(0, "q").depth, 2);
+	assert_int_equal(ack(2, last_id(2), 2), RP_Q_OK);
+	assert_int_equal(last.count, 1);
+	assert_int_equal(info(0, "q").depth, 1);
+}
+
+static void test_filters_and_policy_prefetch(void **state)
+{
+	start(1, (struct rp_queue_policy){.prefetch = 2}, 0);
+	put("abab");
+	put_sized(0, "q", "b", 100);
+	subscribe(0, "q", 1, ";match=b;max_bytes=10;prefetch=9");
+	RECEIVED(1, "b b");
+	put("c");
+	subscribe(0, "q", 2, "");
+	RECEIVED(2, "a a");
+	ack(2, last_id(2), 1);
+	RECEIVED(2, "b");
+}
+
+static void test_retry_waits_and_reject_backs_off(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, "");
+	put("a");
+	assert_int_equal(requeue(RP_QUEUE_RETRY, 1, 500), RP_Q_OK);
+	cluster_run(c, 400 * MS);
+	RECEIVED(1, "a");
+	cluster_run(c, 200 * MS);
+	RECEIVED(1, "a");
+	for (uint64_t backoff_ns = SEC; backoff_ns <= 4 * SEC; backoff_ns *= 2) {
+		requeue(RP_QUEUE_REJECT, 1, 0);
+		cluster_run(c, backoff_ns - 100 * MS);
+		RECEIVED(1, "");
+		cluster_run(c, 200 * MS);
+		RECEIVED(1, "a");
+	}
+	subscribe(0, "q", 2, "");
+	requeue(RP_QUEUE_REJECT, 1, 0);
+	RECEIVED(2, "a");
+	assert_int_equal(clients[2].deliveries, 6);
+}
+
+static void test_dead_letters_keep_the_reason_and_replay(void **state)
+{
+	start(2, (struct rp_queue_policy){.dead_letter = "dead", .dedup_ns = 60 * SEC}, 0);
+	subscribe(0, "q", 1, "");
+	put("aa");
+	assert_int_equal(last.count, 1);
+	requeue(RP_QUEUE_REJECT, 1, 0);
+	assert_int_equal(info(0, "q").depth, 0);
+	subscribe(0, "dead", 2, "");
+	RECEIVED(2, "q/4/why");
+	cluster_unsubscribe(c, 0, "dead", 2, RP_QUEUE_CLOSE_LEFT);
+	status();
+	cluster_clear(c, 0, "dead", RP_QUEUE_REPLAYED, keep_result, NULL);
+	assert_int_equal(status(), RP_Q_OK);
+	assert_int_equal(last.count, 1);
+	assert_int_equal(info(0, "q").unacked, 1);
+	assert_int_equal(info(0, "dead").depth, 0);
+}
+
+static void test_a_poison_message_takes_no_others_with_it(void **state)
+{
+	start(1, (struct rp_queue_policy){.deliveries_max = 2}, 0);
+	put("Xab");
+	for (uint64_t life = 0; life < 3; life++) {
+		cluster_subscribe(c, 0, "q", 1, 1 + CLIENTS * life, 0, "");
+		status();
+		RECEIVED(1, life == 0 ? "X a b" : "X");
+		cluster_unsubscribe(c, 0, "q", 1 + CLIENTS * life, RP_QUEUE_CLOSE_LOST);
+		cluster_run(c, RESUME_NS + SEC);
+	}
+	subscribe(0, "q", 2, "");
+	RECEIVED(2, "a");
+	ack(2, last_id(2), 1);
+	RECEIVED(2, "b");
+	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_EXHAUSTED], 1);
+}
+
+static void test_delay_ttl_and_ack_timeout(void **state)
+{
+	start(1,
+		(struct rp_queue_policy){
+			.delay_ns = SEC, .ttl_ns = 4 * SEC, .ack_timeout_ns = 2 * SEC},
+		0);
+	subscribe(0, "q", 1, ";prefetch=1");
+	put("ab");
+	RECEIVED(1, "");
+	cluster_run(c, SEC);
+	RECEIVED(1, "a");
+	cluster_run(c, 2100 * MS);
+	RECEIVED(1, "-a a");
+	cluster_run(c, 3 * SEC);
+	RECEIVED(1, "-a");
+	assert_int_equal(info(0, "q").counters.outcomes[RP_QUEUE_EXPIRED], 2);
+}
+
+static void test_drop_oldest_applies_to_depth_and_memory(void **state)
+{
+	start(1, (struct rp_queue_policy){.drop_oldest = true, .depth_max = 1000}, 4u << 20);
+	for (unsigned i = 0; i < 1500; i++)
+		assert_int_equal(put_sized(0, "q", "a", 10), RP_Q_OK);
+	assert_int_equal(info(0, "q").depth, 1000);
+	for (unsigned i = 0; i < 1500; i++)
+		assert_int_equal(put_sized(0, "q", "b", 10000), RP_Q_OK);
+	assert_in_range(info(0, "q").bytes, 2u << 20, 4u << 20);
+}
+
+static void test_a_full_node_still_serves_small_and_consumed_queues(void **state)
+{
+	start(1, (struct rp_queue_policy){.fail_fast = true}, 16u << 20);
+	while (put_sized(0, "hog", "a", 100000) == RP_Q_OK)
+		continue;
+	assert_int_equal(last.status, RP_Q_QUEUE_BUFFERS);
+	assert_int_equal(put_sized(0, "small", "a", 5000), RP_Q_OK);
+	assert_int_equal(put_sized(0, "q", "a", 200000), RP_Q_NO_CONSUMER);
+	subscribe(0, "q", 1, "");
+	assert_int_equal(put_sized(0, "q", "a", 200000), RP_Q_OK);
+	cluster_clear(c, 0, "hog", RP_QUEUE_PURGED, keep_result, NULL);
+	assert_int_equal(status(), RP_Q_OK);
+	assert_int_equal(put_sized(0, "hog", "a", 100000), RP_Q_OK);
+}
+
+static void test_a_client_that_does_not_read_gives_its_deliveries_back(void **state)
+{
+	start(1, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, "");
+	clients[1].stalled = true;
+	put("ab");
+	subscribe(0, "q", 2, "");
+	cluster_run(c, 5100 * MS);
+	RECEIVED(2, "a b");
+	assert_int_equal(clients[2].deliveries, 1);
+	clients[1].stalled = false;
+	cluster_run(c, SEC);
+	put("c");
+	RECEIVED(1, "c");
+}
+
+static void test_a_queue_follows_its_consumer_unless_it_is_pinned(void **state)
+{
+	start(3, (struct rp_queue_policy){.dedup_ns = 100 * SEC}, 0);
+	put("ab");
+	assert_true(info(0, "q").local);
+	subscribe(1, "q", 1, "");
+	RECEIVED(1, "a b");
+	assert_true(info(1, "q").local);
+	assert_int_equal(ack(1, last_id(1) - 1, 2), RP_Q_OK);
+	assert_int_equal(last.count, 0);
+	put("a");
+	RECEIVED(1, "");
+
+	cluster_submit(c, 0, "pinned", RP_QUEUE_PIN, text(""), text(""), NULL, NULL);
+	subscribe(2, "pinned", 2, "");
+	cluster_run(c, 25 * SEC);
+	assert_true(info(0, "pinned").local);
+	cluster_run(c, 7 * SEC);
+	assert_true(info(2, "pinned").local);
+}
+
+static void test_a_large_queue_moves_while_it_is_in_use(void **state)
+{
+	char keys[501] = "";
+
+	start(2, (struct rp_queue_policy){0}, 0);
+	memset(keys, 'a', 500);
+	for (unsigned i = 0; i < 100; i++)
+		put_sized(0, "q", keys, 100);
+	subscribe(0, "q", 1, ";prefetch=10");
+	cluster_set_mode(c, 0, RP_QUEUES_DRAINING);
+	for (unsigned i = 0; i < 10; i++) {
+		cluster_ack(c, 1, "q", 1, clients[1].ids[i], 1, NULL, NULL);
+		cluster_run(c, 500 * RP_NS_PER_US);
+	}
+	cluster_run(c, SEC);
+	assert_int_equal(cluster_totals(c, 0).messages, 0);
+	assert_int_equal(info(1, "q").depth, 50000 - 10);
+	assert_int_equal(info(1, "q").unacked, 10);
+	assert_int_equal(clients[1].end, 1 + RP_QUEUE_END_DRAINING);
+}
+
+static void test_a_zone_rule_splits_a_queue_and_its_removal_merges_it(void **state)
+{
+	start(2, (struct rp_queue_policy){0}, 0);
+	put("a");
+	for (unsigned i = 0; i < 2; i++)
+		rp_queues_set_zones(cluster_engine(c, i, "q"), true, c->now_ns);
+	subscribe(1, "q", 1, "");
+	put_sized(1, "q", "b", 1);
+	put("c");
+	cluster_run(c, 10 * SEC);
+	RECEIVED(1, "b");
+	for (unsigned i = 0; i < 2; i++)
+		rp_queues_set_zones(cluster_engine(c, i, "q"), false, c->now_ns);
+	cluster_run(c, SEC);
+	RECEIVED(1, "a c");
+}
+
+static enum rp_qstatus submit_job(uint64_t id, const char *key, uint64_t ttl_ns)
+{
+	cluster_submit_job(c, 1, "q", "reply", id, key, ttl_ns, keep_result, NULL);
+	return status();
+}
+
+static enum rp_qstatus output(size_t bytes, uint8_t flags)
+{
+	static const uint8_t value[200000];
+
+	cluster_publish(c, 0, "reply", &(struct rp_message){text("j"), {0}, {value, bytes}, flags},
+		keep_result, NULL);
+	return status();
+}
+
+static void start_jobs(void)
+{
+	start(2, (struct rp_queue_policy){0}, 0);
+	subscribe(0, "q", 1, "");
+	subscribe(1, "reply", 2, "");
+	assert_int_equal(submit_job(1, "j", 20 * SEC), RP_Q_OK);
+	RECEIVED(1, "j");
+}
+
+static void test_a_job_ends_once_and_its_key_can_be_reused(void **state)
+{
+	start_jobs();
+	assert_int_equal(submit_job(2, "j", SEC), RP_Q_EXISTS);
+	assert_int_equal(submit_job(3, "k", 100 * SEC), RP_Q_OK);
+	RECEIVED(1, "");
+	assert_int_equal(output(1, 0), RP_Q_OK);
+	assert_int_equal(output(1, RP_MESSAGE_FINAL), RP_Q_OK);
+	assert_int_equal(output(1, 0), RP_Q_NOT_LIVE);
+	RECEIVED(2, "j j");
+	RECEIVED(1, "k");
+	assert_int_equal(submit_job(4, "j", SEC), RP_Q_OK);
+	cluster_run(c, 2 * SEC);
+	RECEIVED(2, "j");
+	assert_non_null(strstr(clients[2].last_value, "DEADLINE_EXCEEDED"));
+}
+
+static void test_a_job_with_output_is_never_redelivered(void **state)
+{
+	start_jobs();
+	subscribe(0, "q", 3, "");
+	requeue(RP_QUEUE_REJECT, 1, 0);
+	RECEIVED(3, "j");
+	output(1, 0);
+	subscribe(0, "q", 4, "");
+	cluster_unsubscribe(c, 0, "q", 3, RP_QUEUE_CLOSE_LOST);
+	cluster_run(c, RESUME_NS + SEC);
+	RECEIVED(4, "");
+	assert_non_null(strstr(clients[2].last_value, "WORKER_LOST"));
+}
+
+static void test_a_slow_requester_makes_the_worker_wait(void **state)
+{
+	start_jobs();
+	clients[2].stalled = true;
+	assert_int_equal(output(200000, 0), RP_Q_OK);
+	assert_int_equal(output(200000, 0), RP_QSTATUS_COUNT);
+	cluster_run(c, 8 * SEC);
+	assert_int_equal(last.status, RP_QSTATUS_COUNT);
+	clients[2].stalled = false;
+	cluster_run(c, SEC);
+	assert_int_equal(last.status, RP_Q_OK);
+	RECEIVED(2, "j j");
+}
+
+static void test_a_requester_that_leaves_cancels_its_jobs(void **state)
+{
+	start_jobs();
+	cluster_unsubscribe(c, 1, "reply", 2, RP_QUEUE_CLOSE_LOST);
+	cluster_run(c, RESUME_NS + SEC);
+	RECEIVED(1, "-j");
+	assert_int_equal(info(0, "q").depth, 0);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test_teardown(test_batches_are_all_or_none, stop),
+		cmocka_unit_test_teardown(test_filters_and_policy_prefetch, stop),
+		cmocka_unit_test_teardown(test_retry_waits_and_reject_backs_off, stop),
+		cmocka_unit_test_teardown(test_dead_letters_keep_the_reason_and_replay, stop),
+		cmocka_unit_test_teardown(test_a_poison_message_takes_no_others_with_it, stop),
+		cmocka_unit_test_teardown(test_delay_ttl_and_ack_timeout, stop),
+		cmocka_unit_test_teardown(test_drop_oldest_applies_to_depth_and_memory, stop),
+		cmocka_unit_test_teardown(
+			test_a_full_node_still_serves_small_and_consumed_queues, stop),
+		cmocka_unit_test_teardown(
+			test_a_client_that_does_not_read_gives_its_deliveries_back, stop),
+		cmocka_unit_test_teardown(
+			test_a_queue_follows_its_consumer_unless_it_is_pinned, stop),
+		cmocka_unit_test_teardown(test_a_large_queue_moves_while_it_is_in_use, stop),
+		cmocka_unit_test_teardown(
+			test_a_zone_rule_splits_a_queue_and_its_removal_merges_it, stop),
+		cmocka_unit_test_teardown(test_a_job_ends_once_and_its_key_can_be_reused, stop),
+		cmocka_unit_test_teardown(test_a_job_with_output_is_never_redelivered, stop),
+		cmocka_unit_test_teardown(test_a_slow_requester_makes_the_worker_wait, stop),
+		cmocka_unit_test_teardown(test_a_requester_that_leaves_cancels_its_jobs, stop),
+	};
+
+	rp_log_set_level(RP_LOG_ERROR);
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,15 @@
+# SPDX-License-Identifier: Apache-2.0
+queue_cluster = declare_dependency(
+	link_with: static_library('queue_v2_cluster', 'cluster.c', dependencies: dep_v2),
+	dependencies: dep_v2)
+foreach t : ['behaviour', 'log']
+	test('unit/queue/v2/' + t,
+		executable('queue_v2_' + t + '_test', t + '_test.c', dependencies: [queue_cluster, dep_cmocka]),
+		suite: 'unit', timeout: 120)
+endforeach
+
+queue_guarantees = executable('queue_guarantees', 'guarantees.c', dependencies: queue_cluster)
+test('unit/queue/v2/guarantees', queue_guarantees, args: ['0', '300'], suite: 'unit', timeout: 300)
+test('unit/queue/v2/corrupt_frames', queue_guarantees, args: ['0', '100', 'corrupt'], suite: 'unit', timeout: 300)
+benchmark('unit/queue/v2/guarantees/many', queue_guarantees, args: ['0', '10000'], suite: 'long', timeout: 3600)
+executable('queue_cost', 'cost.c', dependencies: dep_v2)
