@@ -168,7 +168,7 @@ void entry_set_state(struct entry *e, enum entry_state state)
 		at_ns = RP_MIN(at_ns, e->until_ns);
 	if (state == ENTRY_ASKING || state == ENTRY_ENDING)
 		rp_list_push_back(&s->backlog.calls_due, &e->link);
-	timer_set(s->qs, &e->timer, at_ns);
+	queue_timer_set(s->qs, &e->timer, at_ns);
 }
 
 void entry_ready_at(struct entry *e, uint64_t at_ns)
@@ -210,7 +210,7 @@ struct entry *backlog_entry(struct state *s, const struct log_ref *r)
 	*e = (struct entry){.owner = s, .id = log_id(r), .born_ns = slot->born_ns};
 	rp_list_init(&e->link);
 	rp_list_push_back(&s->backlog.entry_list, &e->all);
-	timer_init(&e->timer, TIMER_ENTRY);
+	queue_timer_init(&e->timer, TIMER_ENTRY);
 	m = log_message(r);
 	entry_read_headers(e, &m);
 	if (slot->state == SLOT_ASSIGNED) {
@@ -234,7 +234,7 @@ static void entry_free(struct entry *e)
 
 	entry_leave_state(e);
 	rp_list_remove(&e->all);
-	timer_set(s->qs, &e->timer, RP_NEVER);
+	queue_timer_set(s->qs, &e->timer, RP_NEVER);
 	if (e->kind == ENTRY_JOB)
 		rp_hmap_remove(&s->backlog.jobs_by_key, &e->by_key);
 	buffer_free(&s->qs->memory, &e->rejectors);

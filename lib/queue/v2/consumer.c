@@ -128,7 +128,7 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 	rp_list_init(&c->turn);
 	rp_list_init(&c->runs);
 	rp_list_init(&c->unwritten);
-	timer_init(&c->timer, TIMER_CONSUMER);
+	queue_timer_init(&c->timer, TIMER_CONSUMER);
 	rp_list_push_back(&s->consumers.all, &c->link);
 	rp_hmap_add(&s->consumers.by_uuid, &c->by_uuid, half[0] ^ half[1]);
 	set_node(c, node);
@@ -138,7 +138,7 @@ struct consumer *consumer_new(struct state *s, const uint8_t uuid[RP_UUID_BYTES]
 void consumer_detach(struct consumer *c, enum consumer_state state, uint64_t wait_ns)
 {
 	set_state(c, state);
-	timer_set(c->owner->qs, &c->timer, c->owner->qs->now_ns + wait_ns);
+	queue_timer_set(c->owner->qs, &c->timer, c->owner->qs->now_ns + wait_ns);
 }
 
 void consumer_suspect(struct consumer *c)
@@ -567,7 +567,7 @@ void consumer_check_ack_timeout(struct consumer *c)
 			(run->kind == RUN_ENTRY && run_entry(run)->kind != ENTRY_PLAIN))
 			continue;
 		if (qs->now_ns - run->since_ns < timeout_ns) {
-			timer_set(qs, &c->timer, run->since_ns + timeout_ns);
+			queue_timer_set(qs, &c->timer, run->since_ns + timeout_ns);
 			return;
 		}
 		STATE_COUNT(c->owner, ack_timeouts, run->unacked);
@@ -616,7 +616,7 @@ void consumer_free(struct consumer *c)
 	while (!rp_list_empty(&c->runs))
 		run_free(run_of(c->runs.next));
 	set_node(c, 0);
-	timer_set(s->qs, &c->timer, RP_NEVER);
+	queue_timer_set(s->qs, &c->timer, RP_NEVER);
 	rp_list_remove(&c->link);
 	rp_hmap_remove(&s->consumers.by_uuid, &c->by_uuid);
 	if (s->consumers.by_uuid.count == 0)
@@ -692,7 +692,7 @@ enum rp_qstatus consumer_attach(struct state *s, uint64_t node, const struct fra
 	c->unwritten_bytes = 0;
 	c->resend_event = from;
 	set_resend(c, first_run_from(c, from));
-	timer_set(s->qs, &c->timer, s->policy->ack_timeout_ns ? s->qs->now_ns : RP_NEVER);
+	queue_timer_set(s->qs, &c->timer, s->policy->ack_timeout_ns ? s->qs->now_ns : RP_NEVER);
 	return RP_Q_OK;
 }
 
@@ -747,7 +747,7 @@ static void count_deliveries(struct consumer *c, uint32_t count)
 	else
 		STATE_COUNT(s, deliveries_remote, count);
 	if (s->policy->ack_timeout_ns)
-		timer_by(s->qs, &c->timer, s->qs->now_ns + s->policy->ack_timeout_ns);
+		queue_timer_by(s->qs, &c->timer, s->qs->now_ns + s->policy->ack_timeout_ns);
 }
 
 static void deliver_entry(struct consumer *c, struct entry *e)

@@ -19,7 +19,7 @@ void directory_init(struct rp_queues *qs)
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(lists); i++)
 		rp_list_init(lists[i]);
 	rp_wheel_init(&qs->wheel, qs->now_ns);
-	timer_init(&qs->sweep, TIMER_SWEEP);
+	queue_timer_init(&qs->sweep, TIMER_SWEEP);
 	qs->memory.budget = qs->config.budget;
 	qs->rand.state = qs->config.seed;
 	qs->incarnation = rp_rand_u64(&qs->rand) | 1;
@@ -105,7 +105,7 @@ void directory_activate(struct rp_queues *qs, struct queue *q)
 		rp_list_init(&r->work);
 		rp_list_init(&r->subscriptions);
 		rp_list_init(&r->transfers);
-		timer_init(&r->timer, TIMER_QUEUE);
+		queue_timer_init(&r->timer, TIMER_QUEUE);
 	}
 	qs->idle_count -= r->idle;
 	r->idle = false;
@@ -122,7 +122,7 @@ void directory_park(struct rp_queues *qs, struct queue *q)
 	else
 		q->idle_ns = qs->now_ns;
 	rp_list_remove(&r->work);
-	timer_set(qs, &r->timer, RP_NEVER);
+	queue_timer_set(qs, &r->timer, RP_NEVER);
 	memory_free(&qs->memory, r, sizeof(*r));
 	q->roles = NULL;
 	rp_list_unlink(&q->link);
@@ -137,7 +137,7 @@ void directory_rest(struct rp_queues *qs, struct queue *q)
 {
 	q->roles->idle = true;
 	q->idle_ns = qs->now_ns;
-	timer_set(qs, &q->roles->timer, RP_NEVER);
+	queue_timer_set(qs, &q->roles->timer, RP_NEVER);
 	rp_list_unlink(&q->roles->work);
 	rp_list_remove(&q->link);
 	rp_list_push_back(&qs->idle, &q->link);
@@ -157,13 +157,13 @@ void directory_remove(struct rp_queues *qs, struct queue *q)
 	free(q);
 }
 
-void timer_init(struct timer *t, enum timer_type type)
+void queue_timer_init(struct timer *t, enum timer_type type)
 {
 	rp_wheel_node_init(&t->node);
 	t->type = type;
 }
 
-void timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
+void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
 {
 	rp_wheel_del(&qs->wheel, &t->node);
 	if (at_ns != RP_NEVER)

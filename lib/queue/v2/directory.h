@@ -232,28 +232,28 @@ static inline void queue_wake(struct rp_queues *qs, struct queue *q)
 }
 
 /** Prepares a timer that is not armed. */
-void timer_init(struct timer *t, enum timer_type type);
+void queue_timer_init(struct timer *t, enum timer_type type);
 
 /** Arms a timer for `at_ns`, or disarms it if `at_ns` is RP_NEVER. */
-void timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns);
+void queue_timer_set(struct rp_queues *qs, struct timer *t, uint64_t at_ns);
 
 /** Makes a timer fire no later than `at_ns`. The handler must tolerate an early call. */
-static inline void timer_by(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
+static inline void queue_timer_by(struct rp_queues *qs, struct timer *t, uint64_t at_ns)
 {
 	if (!rp_wheel_armed(&t->node) || at_ns < t->node.deadline_ns)
-		timer_set(qs, t, at_ns);
+		queue_timer_set(qs, t, at_ns);
 }
 
 /** Schedules a step for a queue with roles, no later than `at_ns`. */
 static inline void queue_wake_by(struct rp_queues *qs, struct queue *q, uint64_t at_ns)
 {
-	timer_by(qs, &q->roles->timer, at_ns);
+	queue_timer_by(qs, &q->roles->timer, at_ns);
 }
 
 /** Makes sure that the shard's sweep of expired objects runs within a second. */
 static inline void sweep_soon(struct rp_queues *qs)
 {
-	timer_by(qs, &qs->sweep, qs->now_ns + RP_NS_PER_S);
+	queue_timer_by(qs, &qs->sweep, qs->now_ns + RP_NS_PER_S);
 }
 
 /** Returns the peer with this id, or NULL. */

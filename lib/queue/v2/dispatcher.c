@@ -534,7 +534,7 @@ void dispatcher_on_entry_timer(struct entry *e)
 	} else if (e->state == ENTRY_DELAYED || e->state == ENTRY_READY) {
 		consumers_requeue(e);
 	} else {
-		timer_set(s->qs, &e->timer, entry_expiry(e));
+		queue_timer_set(s->qs, &e->timer, entry_expiry(e));
 	}
 }
 

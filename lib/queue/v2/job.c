@@ -97,7 +97,7 @@ static void stream_free(struct stream *t)
 		rp_hmap_remove(&s->streams.by_key, &t->by_key);
 	if (s->streams.by_key.count == 0)
 		rp_hmap_free(&s->streams.by_key);
-	timer_set(s->qs, &t->timer, RP_NEVER);
+	queue_timer_set(s->qs, &t->timer, RP_NEVER);
 	memory_free(&s->qs->memory, t, sizeof(*t) + t->key_bytes + t->queue_bytes);
 }
 
@@ -118,7 +118,7 @@ struct stream *stream_new(struct state *s, uint64_t job_id, struct rp_span key,
 		.queue_bytes = (uint8_t)queue.length};
 	rp_span_write(rp_span_write(t->text, key), queue);
 	rp_list_init(&t->finished);
-	timer_init(&t->timer, TIMER_STREAM);
+	queue_timer_init(&t->timer, TIMER_STREAM);
 	rp_list_push_back(&s->streams.all, &t->link);
 	rp_hmap_add(&s->streams.by_key, &t->by_key, state_hash(s, key));
 	stream_set_state(t, STREAM_OPEN);
@@ -131,14 +131,14 @@ void stream_set_state(struct stream *t, enum stream_state state)
 
 	t->state = state;
 	if (state == STREAM_FINISHED) {
-		timer_set(qs, &t->timer, RP_NEVER);
+		queue_timer_set(qs, &t->timer, RP_NEVER);
 		t->until_ns = qs->now_ns + JOB_MEMORY_NS;
 		rp_list_push_back(&qs->finished, &t->finished);
 		qs->finished_count++;
-		timer_by(qs, &qs->sweep,
+		queue_timer_by(qs, &qs->sweep,
 			qs->now_ns + (qs->finished_count > 2 * FINISHED_MAX ? 0 : RP_NS_PER_S));
 	} else {
-		timer_set(qs, &t->timer,
+		queue_timer_set(qs, &t->timer,
 			state == STREAM_SETTLING ? qs->now_ns : t->until_ns + DEADLINE_GRACE_NS);
 	}
 }
@@ -163,7 +163,7 @@ static void stream_settle(struct stream *t)
 	struct state *s = t->owner;
 
 	t->state = STREAM_SETTLING;
-	timer_set(s->qs, &t->timer,
+	queue_timer_set(s->qs, &t->timer,
 		s->phase == PHASE_SERVING ? RP_NEVER : s->qs->now_ns + CALL_RETRY_NS);
 	if (s->phase == PHASE_SERVING)
 		call_about_job(s, RP_QUEUE_JOB_SETTLE, stream_queue(t), stream_key(t), t->job_id,
@@ -288,7 +288,7 @@ static void on_settle_done(struct stream *t, enum rp_qstatus status)
 	if (status == RP_Q_OK || status == RP_Q_NOT_FOUND || qs->now_ns > t->until_ns)
 		stream_set_state(t, STREAM_FINISHED);
 	else
-		timer_set(qs, &t->timer, qs->now_ns + CALL_RETRY_NS);
+		queue_timer_set(qs, &t->timer, qs->now_ns + CALL_RETRY_NS);
 }
 
 void streams_free(struct state *s)
@@ -436,7 +436,7 @@ void jobs_on_consumer_closed(struct consumer *c)
 static void entry_retry_call(struct entry *e)
 {
 	e->call = 0;
-	timer_set(e->owner->qs, &e->timer, e->owner->qs->now_ns + CALL_RETRY_NS);
+	queue_timer_set(e->owner->qs, &e->timer, e->owner->qs->now_ns + CALL_RETRY_NS);
 }
 
 static void entry_call(struct entry *e)

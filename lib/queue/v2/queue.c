@@ -257,7 +257,7 @@ static void expire_list(struct rp_queues *qs, struct rp_list *list, uint64_t idl
 
 		if (at_ns > qs->now_ns || i == SWEEP_QUEUES ||
 			qs->ops->records_congested(qs->ctx)) {
-			timer_by(qs, &qs->sweep, RP_MAX(at_ns, qs->now_ns + RP_NS_PER_MS));
+			queue_timer_by(qs, &qs->sweep, RP_MAX(at_ns, qs->now_ns + RP_NS_PER_MS));
 			return;
 		}
 		forget(qs, queue_of(list->next));
@@ -270,7 +270,7 @@ static void drain_step(struct rp_queues *qs)
 	struct rp_list *n, *next;
 	unsigned woken = 0;
 
-	timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
+	queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS);
 	if (qs->local_count == 0) {
 		rp_list_foreach (n, &qs->active)
 			subscriber_evict(qs, queue_of(n));
@@ -289,7 +289,7 @@ static void drain_step(struct rp_queues *qs)
 	while (woken++ < SWEEP_QUEUES && !rp_list_empty(&qs->parked))
 		queue_wake(qs, queue_of(qs->parked.next));
 	if (woken > SWEEP_QUEUES)
-		timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS / 10);
+		queue_timer_by(qs, &qs->sweep, qs->now_ns + DRAIN_RETRY_NS / 10);
 }
 
 static void sweep(struct rp_queues *qs)
@@ -309,7 +309,7 @@ static void sweep(struct rp_queues *qs)
 static bool state_timer_runs(struct state *s, struct timer *t)
 {
 	if (s->phase == PHASE_FROZEN)
-		timer_set(s->qs, t, s->qs->now_ns + DRAIN_RETRY_NS);
+		queue_timer_set(s->qs, t, s->qs->now_ns + DRAIN_RETRY_NS);
 	else
 		queue_wake(s->qs, s->queue);
 	return s->phase != PHASE_FROZEN;
@@ -483,7 +483,7 @@ void rp_queues_set_mode(struct rp_queues *qs, enum rp_queues_mode mode, uint64_t
 {
 	qs->now_ns = now_ns;
 	qs->mode = mode;
-	timer_by(qs, &qs->sweep, now_ns);
+	queue_timer_by(qs, &qs->sweep, now_ns);
 }
 
 bool rp_queues_is_handing_over(const struct rp_queues *qs)

@@ -100,7 +100,7 @@ static void subscription_free(struct rp_queues *qs, struct subscription *sub)
 	rp_hmap_remove(&qs->subscriptions, &sub->by_id);
 	drop_held(qs, sub);
 	rp_list_remove(&sub->link);
-	timer_set(qs, &sub->timer, RP_NEVER);
+	queue_timer_set(qs, &sub->timer, RP_NEVER);
 	buffer_free(&qs->memory, &sub->settings);
 	queue_wake(qs, sub->queue);
 	memory_free(&qs->memory, sub, sizeof(*sub));
@@ -131,7 +131,7 @@ static void subscription_close(
 	rp_hmap_remove(&qs->handles, &sub->by_handle);
 	drop_held(qs, sub);
 	sub->state = SUBSCRIPTION_CLOSED;
-	timer_set(qs, &sub->timer,
+	queue_timer_set(qs, &sub->timer,
 		qs->now_ns + (policy->resume_ns ? policy->resume_ns : qs->config.limits.resume_ns));
 }
 
@@ -161,7 +161,7 @@ static void on_attached(
 		sub->was_attached = true;
 		sub->node = result->node;
 		sub->since_ns = qs->now_ns;
-		timer_set(qs, &sub->timer,
+		queue_timer_set(qs, &sub->timer,
 			is_behind(sub) ? qs->now_ns + qs->config.accept_ns : RP_NEVER);
 		/* The view may have changed while the command was on its way. */
 		q->roles->recheck |= sub->node != queue_dispatcher(qs, q);
@@ -169,7 +169,7 @@ static void on_attached(
 		subscription_end(qs, sub, RP_QUEUE_END_LIMIT);
 	} else {
 		sub->state = SUBSCRIPTION_WAITING;
-		timer_by(qs, &sub->timer, qs->now_ns + ATTACH_RETRY_NS);
+		queue_timer_by(qs, &sub->timer, qs->now_ns + ATTACH_RETRY_NS);
 	}
 }
 
@@ -184,7 +184,7 @@ static void attach(struct rp_queues *qs, struct subscription *sub)
 	sub->node = 0;
 	sub->mark_bytes = sub->later_bytes = sub->credit_bytes = 0;
 	drop_held(qs, sub);
-	timer_set(qs, &sub->timer, sub->since_ns + qs->config.dead_after_ns);
+	queue_timer_set(qs, &sub->timer, sub->since_ns + qs->config.dead_after_ns);
 	out = publisher_submit(qs, sub->queue, RP_QUEUE_ATTACH,
 		(uint32_t)(sizeof(*out) + sub->settings.length), qs->now_ns - sub->opened_ns,
 		on_attached, sub->attach_id);
@@ -239,7 +239,7 @@ void subscriber_open(
 	memcpy(sub->uuid, request->uuid, RP_UUID_BYTES);
 	rp_list_init(&sub->stalled);
 	rp_list_init(&sub->held);
-	timer_init(&sub->timer, TIMER_SUBSCRIPTION);
+	queue_timer_init(&sub->timer, TIMER_SUBSCRIPTION);
 	rp_list_push_back(&q->roles->subscriptions, &sub->link);
 	rp_hmap_add(&qs->subscriptions, &sub->by_id, next_serial(qs));
 	rp_hmap_add(&qs->handles, &sub->by_handle, request->handle);
@@ -327,7 +327,7 @@ static bool pass(struct rp_queues *qs, struct subscription *sub, uint8_t type, c
 	sub->next_event = sub->passed_event + 1;
 	if (caught_up) {
 		sub->since_ns = qs->now_ns;
-		timer_by(qs, &sub->timer, qs->now_ns + qs->config.accept_ns);
+		queue_timer_by(qs, &sub->timer, qs->now_ns + qs->config.accept_ns);
 	}
 	return true;
 }
@@ -450,7 +450,7 @@ void subscriber_recalled(struct rp_queues *qs, uint64_t handle, uint64_t first_d
 	}
 	send_detach(qs, sub, RP_QUEUE_RETURN, sub->next_event, 0);
 	sub->state = SUBSCRIPTION_BLOCKED;
-	timer_set(qs, &sub->timer, qs->now_ns + qs->config.dead_after_ns / 4);
+	queue_timer_set(qs, &sub->timer, qs->now_ns + qs->config.dead_after_ns / 4);
 }
 
 void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
@@ -470,7 +470,7 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 		if (sub->written_event >= sub->passed_event)
 			break;
 		if (waited_ns < qs->config.accept_ns) {
-			timer_set(qs, timer, sub->since_ns + qs->config.accept_ns);
+			queue_timer_set(qs, timer, sub->since_ns + qs->config.accept_ns);
 			break;
 		}
 		sub->state = SUBSCRIPTION_RECALLING;
@@ -484,7 +484,7 @@ void subscriber_on_timer(struct rp_queues *qs, struct timer *timer)
 		if (!is_behind(sub) || !sub->node)
 			attach(qs, sub);
 		else
-			timer_set(qs, timer, qs->now_ns + qs->config.dead_after_ns / 4);
+			queue_timer_set(qs, timer, qs->now_ns + qs->config.dead_after_ns / 4);
 		break;
 	case SUBSCRIPTION_CLOSED:
 		qs->ops->presence(
