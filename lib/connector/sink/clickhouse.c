@@ -1,6 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Queues into ClickHouse: what comes is gathered, inserted, and acknowledged. */
+/*
+ * The ClickHouse sink's state machine: consumers, batching, inserts and acks.
+ *
+ * A message passes through these steps:
+ * - on_message() appends the value to the open batch of its queue.
+ * - on_run() sends a batch that is full or old enough, as one INSERT.
+ * - on_inserted() acks the batch, retries the batch, or halves the batch to find an invalid row.
+ *
+ * Callbacks mostly record what happened and schedule on_run(), which starts new work.
+ */
 
 #include <connector/sink/clickhouse.h>
 
@@ -15,14 +24,14 @@
 #include <connector/sink/clickhouse_priv.h>
 #include <connector/sink/row_priv.h>
 
-/** A consumer that was not to be had is asked for again. */
+/** The delay before the sink tries again to open a consumer. */
 #define CONSUME_RETRY_NS RP_NS_PER_S
 #define ACK_RETRY_NS RP_NS_PER_S
 #define PREFETCH_MAX 1000000u
 
-/** Rows that are in their table and not yet acknowledged. */
+/** A group of messages that ClickHouse has stored and whose ack has not completed. */
 struct ch_ack {
-	struct rp_list node; /**< queue->acks, queue->again */
+	struct rp_list node; /**< In ch_queue.acks or ch_queue.ack_retries. */
 	struct ch_queue *q;
 	uint64_t life, again_ns;
 	uint32_t count;
@@ -39,7 +48,7 @@ static uint64_t now_ns(const struct rp_clickhouse *c)
 	return rp_loop_now_ns(c->loop);
 }
 
-/* ---- acknowledges ---- */
+/* ---- Acks ---- */
 
 static void ack_send(struct ch_ack *a);
 
@@ -64,11 +73,14 @@ static void on_acked(void *ctx, int status, const char *message, int64_t result)
 		want_run(c);
 		return;
 	}
-	/* What was said again may have gone the first time. */
+	/*
+	 * The first attempt of a retried ack may have succeeded, so only first attempts count as
+	 * late.
+	 */
 	if (!a->again_ns)
 		c->counters.acks_late += a->count - (status == 0 ? (uint32_t)result : 0);
 	ack_free(a);
-	/* Who waits for the last of them is told. */
+	/* A queue that is closing waits for the last ack. */
 	if (c->acking == 0)
 		want_run(c);
 }
@@ -81,7 +93,10 @@ static void ack_send(struct ch_ack *a)
 	a->q->c->host->acks(a->q->consumer, a->idx, a->count, on_acked, a);
 }
 
-/* All of the batch that are this node's still: together, which is one message to the shard. */
+/*
+ * Acks the rows of a batch that were not withdrawn. Each group of RP_SINK_ACKS_MAX rows costs one
+ * message to the shard.
+ */
 static void batch_ack(const struct ch_batch *b)
 {
 	struct ch_ack *a = NULL;
@@ -107,7 +122,7 @@ static void batch_ack(const struct ch_batch *b)
 		ack_send(a);
 }
 
-/* An acknowledge of it is under way, or to be said again: its row is written. */
+/* Returns true if the message is already in the table and only its ack is outstanding. */
 static bool is_written(struct ch_queue *q, uint64_t idx)
 {
 	struct rp_list *lists[2] = {&q->acks, &q->again}, *n;
@@ -123,6 +138,7 @@ static bool is_written(struct ch_queue *q, uint64_t idx)
 	return false;
 }
 
+/* Resends the failed acks that are due. Returns the time of the next retry, or RP_NEVER. */
 static uint64_t acks_again(struct ch_queue *q)
 {
 	while (!rp_list_empty(&q->again)) {
@@ -138,8 +154,11 @@ static uint64_t acks_again(struct ch_queue *q)
 	return RP_NEVER;
 }
 
-/* ---- what comes ---- */
+/* ---- Consumer callbacks ---- */
 
+/*
+ * Rejects a message that ClickHouse can never store. Only the consumer's first rejection is logged.
+ */
 static void refuse(struct ch_queue *q, uint64_t idx, const char *why)
 {
 	struct rp_clickhouse *c = q->c;
@@ -153,6 +172,7 @@ static void refuse(struct ch_queue *q, uint64_t idx, const char *why)
 	c->host->reject(q->consumer, idx, NULL, NULL);
 }
 
+/* Returns the batch that collects new rows, and creates one if necessary. */
 static struct ch_batch *open_batch(struct ch_queue *q)
 {
 	struct ch_batch *b;
@@ -185,7 +205,7 @@ static void on_message(void *ctx, const struct rp_sink_message *m)
 		refuse(q, m->idx, "the value is no JSON object");
 		return;
 	}
-	/* It was written, and its acknowledge is not through yet. */
+	/* Ignore the redelivery of a message that is already in the table. */
 	if (m->attempt > 1 && is_written(q, m->idx))
 		return;
 	b = open_batch(q);
@@ -229,7 +249,10 @@ static void batch_end(struct ch_batch *b)
 	ch_batch_free(b);
 }
 
-/* What is not being inserted is somebody else's now, or comes again. */
+/*
+ * Drops the batches that are not being sent. The consumer has ended, so the queue redelivers their
+ * messages.
+ */
 static void batches_forget(struct ch_queue *q)
 {
 	struct rp_list *n, *t;
@@ -254,13 +277,17 @@ static void on_end(void *ctx, const char *reason)
 	want_run(q->c);
 }
 
-/* ---- inserts ---- */
+/* ---- Inserts ---- */
 
+/*
+ * Starts the queue's backoff. `why` is libcurl's error; if that is empty, the response body is
+ * reported.
+ */
 static void queue_failed(struct ch_queue *q, const char *why, const char *body)
 {
 	uint64_t wait_ns;
 
-	/* Several that failed together are one failure. */
+	/* Concurrent inserts that fail during one backoff count as one failure. */
 	if (q->next_ns > now_ns(q->c))
 		return;
 	q->failures++;
@@ -292,6 +319,9 @@ static void batch_done(struct ch_batch *b)
 	batch_end(b);
 }
 
+/*
+ * Handles an invalid row: halves the batch, or rejects the message if the batch has only one row.
+ */
 static void batch_refused(struct ch_batch *b, const char *body)
 {
 	struct ch_queue *q = b->q;
@@ -321,7 +351,10 @@ static void on_inserted(void *ctx, const struct sink_answer *a)
 	b->state = CH_BATCH_READY;
 	c->sending--;
 	q->sending--;
-	/* Rows of a consumer that is gone come again: they are not inserted a second time here. */
+	/*
+	 * The queue redelivers the rows of a consumer that has ended. A retry here would duplicate
+	 * those rows.
+	 */
 	if (outcome != CH_OUTCOME_DONE && (!q->consumer || b->life != q->life)) {
 		batch_end(b);
 	} else if (outcome == CH_OUTCOME_DONE) {
@@ -332,7 +365,7 @@ static void on_inserted(void *ctx, const struct sink_answer *a)
 		c->counters.inserts_failed++;
 		queue_failed(q, a->error, a->body);
 		if (a->status == 0)
-			c->probed = false; /* what answers next may be another version */
+			c->probed = false; /* the server may come back with another version */
 		if (outcome == CH_OUTCOME_LARGE && b->count > 1)
 			ch_batch_halve(b);
 	}
@@ -359,7 +392,10 @@ static void batch_send(struct ch_batch *b)
 	b->q->sending++;
 }
 
-/* The next batch of the queue that may go; when there is one later, *next_ns. */
+/*
+ * Returns the queue's next batch that is ready to send, or NULL. If a batch becomes due later,
+ * lowers *next_ns to that time.
+ */
 static struct ch_batch *next_batch(struct ch_queue *q, uint64_t *next_ns)
 {
 	struct rp_list *n, *t;
@@ -385,7 +421,7 @@ static struct ch_batch *next_batch(struct ch_queue *q, uint64_t *next_ns)
 	return NULL;
 }
 
-/* ---- the server's abilities ---- */
+/* ---- Feature detection ---- */
 
 static void on_probed(void *ctx, const struct sink_answer *a)
 {
@@ -409,7 +445,10 @@ static void on_probed(void *ctx, const struct sink_answer *a)
 	want_run(c);
 }
 
-/* True: it is known. */
+/*
+ * Returns true if the server's optional settings are known. Otherwise starts the query for them,
+ * subject to a backoff.
+ */
 static bool probe(struct rp_clickhouse *c, uint64_t *next_ns)
 {
 	char *url;
@@ -430,9 +469,12 @@ static bool probe(struct rp_clickhouse *c, uint64_t *next_ns)
 	return false;
 }
 
-/* ---- the queues ---- */
+/* ---- Queues ---- */
 
-/* Inserts that run together end together: as many batches are ready to follow them. */
+/*
+ * Returns a prefetch of twice the rows that can be in flight. Concurrent inserts tend to finish
+ * together, so the same number of batches must be ready to follow.
+ */
 static uint32_t prefetch_of(const struct rp_clickhouse *c)
 {
 	uint64_t rows = (uint64_t)c->limits.batch_rows * 2 * c->limits.in_flight;
@@ -481,7 +523,10 @@ static void queue_free(struct ch_queue *q)
 	free(q);
 }
 
-/* Opens and closes it, and begins one insert at most. True: it did. */
+/*
+ * Opens or closes the queue's consumer as needed, and starts at most one insert. Returns true if an
+ * insert was started.
+ */
 static bool queue_run(struct ch_queue *q, bool may_send, uint64_t *next_ns)
 {
 	struct rp_clickhouse *c = q->c;
@@ -509,13 +554,14 @@ static bool queue_run(struct ch_queue *q, bool may_send, uint64_t *next_ns)
 	b = next_batch(q, next_ns);
 	if (!b)
 		return false;
-	/* While the last insert failed, one at a time shows whether it passes again. */
+	/* After a failure, send one insert at a time until an insert succeeds. */
 	if (q->failures > 0 && q->sending > 0)
 		return false;
 	batch_send(b);
 	return true;
 }
 
+/* Starts all work that is due, and sets the timer for the next deadline. */
 static void on_run(void *ctx)
 {
 	struct rp_clickhouse *c = ctx;
@@ -529,7 +575,7 @@ static void on_run(void *ctx)
 		if (!q->on && !q->consumer && !queue_busy(q))
 			queue_free(q);
 	}
-	/* One insert a queue and round, as long as there are some to begin. */
+	/* Serve the queues round-robin, one insert each, until no queue can start another. */
 	for (bool more = true; more;) {
 		more = false;
 		rp_list_init(&round);
@@ -578,7 +624,7 @@ void rp_clickhouse_queue(struct rp_clickhouse *c, struct rp_span name, bool on)
 	want_run(c);
 }
 
-/* ---- creation ---- */
+/* ---- Lifecycle and status ---- */
 
 static const struct rp_clickhouse_limits *limits_ok(const struct rp_clickhouse_limits *l)
 {

@@ -2,16 +2,15 @@
 #pragma once
 
 /*
- * Queues that are written into ClickHouse: what comes on ch:{table} or clickhouse:{table} goes into
- * `table`, or `db.table`, as INSERT ... FORMAT JSONEachRow over HTTP (spec/storage.md).
+ * The ClickHouse sink. The sink consumes the queues ch:{table} and clickhouse:{table}, and writes
+ * their messages over HTTP with INSERT ... FORMAT JSONEachRow. The table is `name` or `db.name`.
  *
- *   1. rp_clickhouse_create().
- *   2. rp_clickhouse_queue() for each queue that this node is to write, and again with `on` false
- *      when it is not any more.
- *   3. rp_clickhouse_destroy().
+ * The sink collects rows until a batch is full or its first row has waited batch_ms, and acks the
+ * messages when the server confirms the insert. A failed batch is resent byte for byte, which lets
+ * ClickHouse deduplicate the block. Rows are written at least once; see docs/how-to/sinks.md.
  *
- * Rows gather until a batch is full or its first row has waited long enough, and are acknowledged
- * when the server has answered. A batch that failed is sent again as it was, byte for byte.
+ * The owner creates the sink and then calls rp_clickhouse_queue() whenever this node starts or
+ * stops being responsible for a queue. All functions run on the thread of the event loop.
  */
 
 #include <connector/sink/sink.h>
@@ -34,58 +33,88 @@ struct rp_clickhouse;
 	X(withdrawn, "Messages withdrawn from the ClickHouse sink before they were written")                           \
 	X(probes, "Queries that checked which features the ClickHouse server supports")
 
+/** Totals since the sink was created. */
 struct rp_clickhouse_counters {
 #define X(name, help) uint64_t name;
 	RP_CLICKHOUSE_COUNTERS(X)
 #undef X
 };
 
+/** Batching limits. All except batch_ms must be greater than 0. */
 struct rp_clickhouse_limits {
-	uint32_t batch_rows;  /**< [10000] */
-	uint64_t batch_bytes; /**< [8 MiB] */
-	uint32_t batch_ms;    /**< [100] */
-	uint32_t in_flight;   /**< [4] */
+	uint32_t batch_rows;  /**< Maximum messages in one insert. */
+	uint64_t batch_bytes; /**< Maximum size of one insert, unless a single message is larger. */
+	uint32_t batch_ms;    /**< Maximum time that a row waits for its batch to fill. */
+	uint32_t in_flight;   /**< Maximum concurrent inserts, over all queues. */
 };
 
+/** Parameters of rp_clickhouse_create(). The strings are copied. */
 struct rp_clickhouse_config {
-	struct rp_loop *loop;		 /**< borrow */
-	const struct rp_sink_host *host; /**< borrow */
-	const char *url;		 /**< http://[user[:password]@]host:port */
-	const char *database;		 /**< of a table that names none; "" = default */
-	uint64_t node;			 /**< in the tokens of its blocks */
-	uint64_t timeout_ms;		 /**< of an insert; 0 = 30000 */
+	struct rp_loop *loop;		 /**< Must outlive the sink. */
+	const struct rp_sink_host *host; /**< Must outlive the sink. */
+	const char *url;		 /**< http[s]://[user[:password]@]host:port */
+	/** Database of tables that name none; "" means "default". */
+	const char *database;
+	uint64_t node;	     /**< This node's id, used in deduplication tokens. */
+	uint64_t timeout_ms; /**< Timeout of one request; 0 means 30 s. */
 	struct rp_clickhouse_limits limits;
 };
 
-/** Whether the name is that of a queue for ClickHouse. */
+/** Returns true if a queue name begins with "ch:" or "clickhouse:". */
 bool rp_clickhouse_is_queue(struct rp_span name);
 
-/** NULL and errno EINVAL: no such URL. */
+/**
+ * Creates a sink that consumes no queue yet.
+ *
+ * @return The sink, or NULL with errno EINVAL if the URL is not a valid HTTP or HTTPS URL.
+ */
 struct rp_clickhouse *rp_clickhouse_create(const struct rp_clickhouse_config *config);
-/** What was not acknowledged is offered again. NULL is fine. */
+
+/**
+ * Cancels the inserts in progress, closes the consumers and frees the sink. The queues redeliver
+ * the unacked messages.
+ *
+ * @param c The sink, or NULL.
+ */
 void rp_clickhouse_destroy(struct rp_clickhouse *c);
+
+/** Replaces the batching limits. Open consumers keep their prefetch. */
 void rp_clickhouse_set_limits(struct rp_clickhouse *c, const struct rp_clickhouse_limits *l);
 
-/** Whether this node writes the queue. Off: what is being inserted is waited for first. */
+/**
+ * Starts or stops writing a queue to ClickHouse.
+ *
+ * @param name The queue's name, which is copied. A name without a table is logged and not consumed.
+ * @param on False closes the consumer once the queue's inserts and acks have completed.
+ */
 void rp_clickhouse_queue(struct rp_clickhouse *c, struct rp_span name, bool on);
-/** No insert is begun any more, of any queue; see rp_clickhouse_busy(). */
+
+/**
+ * Pauses or resumes the sink. A paused sink starts no insert and closes idle consumers. A drain
+ * pauses the sink and then polls rp_clickhouse_busy().
+ */
 void rp_clickhouse_pause(struct rp_clickhouse *c, bool on);
-/** Inserts under way, and acknowledges that are not answered. */
+
+/** Returns true while an insert or an ack is in progress. */
 bool rp_clickhouse_busy(const struct rp_clickhouse *c);
 
 const struct rp_clickhouse_counters *rp_clickhouse_counters(const struct rp_clickhouse *c);
 
+/** The status of one queue, as reported by rp_clickhouse_each(). */
 struct rp_clickhouse_state {
 	struct rp_span queue;
-	const char *table; /**< quoted */
+	const char *table; /**< Quoted `db`.`table`; "" if the queue's name has no table. */
 	bool consuming;
-	uint64_t held; /**< messages here that are not acknowledged */
+	uint64_t held; /**< Messages that wait in batches or are being inserted. */
 	uint64_t held_bytes;
-	uint64_t refused;  /**< since the queue was opened */
-	uint32_t failures; /**< in a row; the next attempt waits */
-	const char *error; /**< the last one; "" */
+	uint64_t refused;  /**< Messages rejected since the consumer was opened. */
+	uint32_t failures; /**< Consecutive failures, which set the backoff. */
+	const char *error; /**< The last error, or "". */
 };
+
+/** Calls `fn` with the status of each queue. The status is valid only during the call. */
 void rp_clickhouse_each(struct rp_clickhouse *c,
 	void (*fn)(void *ctx, const struct rp_clickhouse_state *state), void *ctx);
-/** Inserts under way, of all queues. */
+
+/** Returns the number of inserts in progress, over all queues. */
 uint32_t rp_clickhouse_in_flight(const struct rp_clickhouse *c);

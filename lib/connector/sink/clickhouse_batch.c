@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Rows that go in together. */
+/*
+ * Batches of the ClickHouse sink. A batch stores the body of one INSERT, with a newline after each
+ * message, and an index of the messages in that body.
+ */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -69,7 +72,10 @@ void ch_batch_add(struct ch_batch *b, uint64_t idx, struct rp_span value)
 	b->length = need;
 }
 
-/* Rows from `first` on, without the line's end that each has. */
+/*
+ * Appends the rows of `from`, starting at row `first`, to `to`. ch_batch_add() restores each row's
+ * newline.
+ */
 static void copy_rows(struct ch_batch *to, const struct ch_batch *from, uint32_t first)
 {
 	for (uint32_t i = first; i < from->count; i++) {
@@ -129,7 +135,10 @@ void ch_batch_token(const struct ch_batch *b, char *token, size_t size)
 {
 	uint64_t hash = RP_FNV1A_BASIS;
 
-	/* A message is known by its queue and number for its whole life. */
+	/*
+	 * A queue name and a message id identify a message permanently, so the values need not be
+	 * hashed.
+	 */
 	for (uint32_t i = 0; i < b->count; i++) {
 		const uint64_t row[] = {b->rows[i].idx, b->rows[i].length};
 

@@ -7,55 +7,65 @@
 
 struct ch_queue;
 
+/** One message of a batch. */
 struct ch_row {
 	uint64_t idx;
-	size_t offset, length; /**< in the batch's body */
+	size_t offset, length; /**< Position in ch_batch.body, including the newline. */
+	/** The queue took the message back, so the sink must not ack it. */
 	bool withdrawn;
 };
 
 enum ch_batch_state {
-	CH_BATCH_OPEN,	/**< gathers */
-	CH_BATCH_READY, /**< waits for its turn */
+	CH_BATCH_OPEN,	/**< Collecting rows. */
+	CH_BATCH_READY, /**< Complete, and waiting to be sent. */
 	CH_BATCH_SENDING,
 };
 
-/** What is inserted at once; its body does not change once it was sent. */
+/** The rows of one INSERT. */
 struct ch_batch {
-	struct rp_list node; /**< queue->batches */
+	struct rp_list node; /**< In ch_queue.batches. */
 	struct ch_queue *q;
 	enum ch_batch_state state;
-	uint64_t life; /**< of the consumer that its rows came by */
+	uint64_t life; /**< Generation of the consumer that received the rows. */
+	/** Arrival time of the first row. */
 	uint64_t first_ns;
 	struct ch_row *rows;
+	/** Rows used, rows allocated, and rows that are marked as withdrawn. */
 	uint32_t count, size, withdrawn;
 	uint8_t *body;
 	size_t length, body_size;
-	bool sent; /**< once; from then on it is sent as it was */
-	bool part; /**< of a batch that was refused */
+	/** The batch was sent at least once, so retries must send the identical body. */
+	bool sent;
+	bool part;
+	/** The HTTP request while the state is CH_BATCH_SENDING. */
 	struct sink_request *request;
 };
 
+/** A queue that the sink writes to one table. */
 struct ch_queue {
-	struct rp_list node; /**< clickhouse->queues, the one served last at the back */
+	struct rp_list node; /**< In rp_clickhouse.queues. */
 	struct rp_clickhouse *c;
+	/** This node is responsible for the queue. */
 	bool on;
-	void *consumer;		/**< NULL: none */
-	uint64_t life;		/**< one more with each consumer */
-	struct rp_list batches; /**< struct ch_batch; what failed stands before what came later */
-	struct rp_list acks;	/**< struct ch_ack: under way */
-	struct rp_list again;	/**< struct ch_ack: to be said again, the first due first */
-	size_t last_length; /**< of the batch that was sent last: the next is given as much room */
+	void *consumer; /**< The host's consumer handle, or NULL. */
+	/** Incremented for each consumer, to recognise the rows of earlier consumers. */
+	uint64_t life;
+	struct rp_list batches; /**< struct ch_batch, oldest first. */
+	struct rp_list acks;	/**< struct ch_ack that are in progress. */
+	struct rp_list again;	/**< struct ch_ack that failed, ordered by retry time. */
+	size_t last_length; /**< Size of the last batch sent, used to preallocate the next batch. */
 	uint32_t last_count;
 	uint32_t sending;
 	uint64_t held, held_bytes, refused;
 	uint32_t failures;
-	uint64_t next_ns; /**< no insert before */
+	uint64_t next_ns; /**< End of the backoff. */
 	char error[256];
-	char *table; /**< `db`.`table`; NULL: the name says none */
+	char *table; /**< Quoted `db`.`table`, or NULL if the queue's name has no table. */
 	size_t name_length;
 	uint8_t name[RP_NAME_BYTES_MAX];
 };
 
+/** The sink: one server and any number of queues. */
 struct rp_clickhouse {
 	struct rp_loop *loop;
 	const struct rp_sink_host *host;
@@ -66,7 +76,10 @@ struct rp_clickhouse {
 	struct rp_list queues;
 	uint32_t sending, acking;
 	bool paused;
-	/* What the server knows. */
+	/*
+	 * Feature detection: whether the probe has succeeded, and whether the server has the
+	 * settings insert_deduplication_token and input_format_parallel_parsing.
+	 */
 	bool probed, has_token, has_parallel;
 	struct sink_request *probe;
 	uint32_t probe_failures;
@@ -76,34 +89,76 @@ struct rp_clickhouse {
 	struct rp_clickhouse_counters counters;
 };
 
-/** What became of an insert. */
+/** The outcome of an insert. */
 enum ch_outcome {
 	CH_OUTCOME_DONE,
-	CH_OUTCOME_ROW,	  /**< a row is at fault */
-	CH_OUTCOME_LATER, /**< anything else: it is tried again */
-	CH_OUTCOME_LARGE, /**< too much at once: smaller, then later */
+	CH_OUTCOME_ROW,	  /**< A row is invalid. */
+	CH_OUTCOME_LATER, /**< A temporary failure; retry after a backoff. */
+	CH_OUTCOME_LARGE, /**< The batch is too large; halve the batch and retry after a backoff. */
 };
+
+/** Classifies the response to an insert by its HTTP status and ClickHouse error code. */
 enum ch_outcome ch_outcome_of(const struct sink_answer *a);
 
-/** `db`.`table` of a queue's name, malloc'd; NULL: it names none. */
+/**
+ * Derives the quoted `db`.`table` from a queue name.
+ *
+ * @param database The database to use if the name has none.
+ * @return A string that the caller frees, or NULL if the name contains no valid table.
+ */
 char *ch_table_of(struct rp_span name, const char *database);
-/** Cuts user and password out of it. 0 or -EINVAL; texts are malloc'd. */
+
+/**
+ * Splits the configured URL into the credentials and a URL without credentials. The caller frees
+ * the three results; `user` and `password` are NULL if absent.
+ *
+ * @return 0, or -EINVAL if `text` is not an HTTP or HTTPS URL.
+ */
 int ch_url_parse(const char *text, char **url, char **user, char **password);
-/** The URL of an insert, malloc'd; `token` may be NULL. */
+
+/**
+ * Builds the URL of an insert. The caller frees the result.
+ *
+ * @param table A result of ch_table_of().
+ * @param token The deduplication token, or NULL for none.
+ */
 char *ch_insert_url(const struct rp_clickhouse *c, const char *table, const char *token);
+
+/**
+ * Builds the URL of the query that detects the server's optional settings. The caller frees the
+ * result.
+ */
 char *ch_probe_url(const struct rp_clickhouse *c);
 
-/* clickhouse_batch.c */
+/**
+ * Creates an empty, open batch for the queue's current consumer. The caller links the batch into a
+ * list.
+ */
 struct ch_batch *ch_batch_new(struct ch_queue *q);
-/** Room for so much in all. */
+
+/** Grows the batch's buffers to hold at least `rows` rows and `bytes` bytes in total. */
 void ch_batch_reserve(struct ch_batch *b, uint32_t rows, size_t bytes);
+
+/** Unlinks a batch, cancels its request and frees the batch. */
 void ch_batch_free(struct ch_batch *b);
+
+/** Appends a copy of a message's value, followed by a newline. */
 void ch_batch_add(struct ch_batch *b, uint64_t idx, struct rp_span value);
-/** The second half of its rows goes into a new one, which stands behind it. */
+
+/**
+ * Moves the second half of the rows into a new batch, which is linked directly after `b`. The batch
+ * must have at least two rows.
+ */
 void ch_batch_halve(struct ch_batch *b);
-/** Rows that were withdrawn leave it. Before it is sent only. */
+
+/** Removes the withdrawn rows and updates the queue's totals. The batch must not have been sent. */
 void ch_batch_clean(struct ch_batch *b);
-/** Of its queue and rows: who inserts the same again says the same. */
+
+/**
+ * Formats the batch's insert_deduplication_token into `token`. The token depends only on the node,
+ * the queue and the rows, so a retry has the same token.
+ */
 void ch_batch_token(const struct ch_batch *b, char *token, size_t size);
 
+/** Allocates zeroed memory, and aborts if there is none. */
 void *ch_alloc(size_t size);

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Names, URLs and answers of ClickHouse. */
+/*
+ * The text formats of ClickHouse's HTTP interface: quoted table names, request URLs and error
+ * codes. This file does no I/O.
+ */
 
 #include <errno.h>
 #include <stdio.h>
@@ -14,6 +17,10 @@
 
 static const char *const prefixes[] = {"ch:", "clickhouse:"};
 
+/*
+ * Returns the queue name without its prefix. The data pointer is NULL if the name has no ClickHouse
+ * prefix.
+ */
 static struct rp_span name_rest(struct rp_span name)
 {
 	for (size_t i = 0; i < RP_ARRAY_SIZE(prefixes); i++) {
@@ -103,7 +110,7 @@ static void query_add(CURLU *u, const char *name, const char *value)
 	char *pair;
 
 	RP_ASSERT(asprintf(&pair, "%s=%s", name, value) >= 0);
-	/* The first '=' is left as it is. */
+	/* libcurl encodes everything except the first '='. */
 	RP_ASSERT(curl_url_set(u, CURLUPART_QUERY, pair, CURLU_APPENDQUERY | CURLU_URLENCODE) ==
 		  CURLUE_OK);
 	free(pair);
@@ -134,7 +141,7 @@ char *ch_insert_url(const struct rp_clickhouse *c, const char *table, const char
 	RP_ASSERT(asprintf(&query, "INSERT INTO %s FORMAT JSONEachRow", table) >= 0);
 	query_add(u, "query", query);
 	free(query);
-	/* A batch is one block: it goes in whole, or not at all. */
+	/* Make the batch a single block, so that a parse error stores no row. */
 	query_add(u, "max_insert_block_size", "100000000");
 	if (c->has_parallel)
 		query_add(u, "input_format_parallel_parsing", "0");
@@ -154,8 +161,8 @@ char *ch_probe_url(const struct rp_clickhouse *c)
 }
 
 /*
- * Codes of the server (its ErrorCodes) that say something about a row: what cannot be parsed, what
- * its column does not take, a field that is no column.
+ * Returns true for the codes in ClickHouse's ErrorCodes.cpp that blame a row: a parse error, a
+ * value that does not fit its column, or an unknown field.
  */
 static bool is_row_code(unsigned long code)
 {
@@ -175,7 +182,10 @@ enum ch_outcome ch_outcome_of(const struct sink_answer *a)
 
 	if (a->status == 200 && !code)
 		return CH_OUTCOME_DONE;
-	/* 241: its limit of memory; 307, 396: of bytes; 413: of a proxy before it. */
+	/*
+	 * Code 241 is the server's memory limit, and 307 and 396 are its byte limits. Status 413
+	 * comes from a proxy.
+	 */
 	if (number == 241 || number == 307 || number == 396 || a->status == 413)
 		return CH_OUTCOME_LARGE;
 	return is_row_code(number) ? CH_OUTCOME_ROW : CH_OUTCOME_LATER;

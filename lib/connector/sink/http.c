@@ -11,7 +11,7 @@
 #include <base/util/list.h>
 
 struct sink_request {
-	struct rp_list node; /**< http->requests */
+	struct rp_list node; /**< In ch_http.requests. */
 	struct sink_http *h;
 	CURL *easy;
 	struct curl_slist *headers;
@@ -22,8 +22,9 @@ struct sink_request {
 	char error[CURL_ERROR_SIZE];
 };
 
+/* A socket that libcurl asked the event loop to watch. */
 struct http_socket {
-	struct rp_list node; /**< http->sockets */
+	struct rp_list node; /**< In ch_http.sockets. */
 	struct sink_http *h;
 	struct rp_loop_fd watch;
 };
@@ -52,8 +53,9 @@ static void request_free(struct sink_request *r)
 	free(r);
 }
 
-/* ---- libcurl's events ---- */
+/* ---- libcurl's multi-socket interface ---- */
 
+/* Calls the callback of each completed request, and frees the request. */
 static void finish_all(struct sink_http *h)
 {
 	CURLMsg *m;
@@ -74,7 +76,10 @@ static void finish_all(struct sink_http *h)
 			a.status = 0;
 			a.error = r->error[0] ? r->error : curl_easy_strerror(rc);
 		}
-		/* The handle leaves first: what `done` begins may use its connection. */
+		/*
+		 * Remove the handle first, so that a request started by the callback can reuse the
+		 * connection.
+		 */
 		curl_multi_remove_handle(h->multi, r->easy);
 		r->done(r->ctx, &a);
 		request_free(r);
@@ -154,6 +159,7 @@ static int socket_wanted(CURL *easy, curl_socket_t fd, int what, void *ctx, void
 	return 0;
 }
 
+/* Stores the beginning of the response body and discards the rest. */
 static size_t on_body(char *data, size_t size, size_t count, void *ctx)
 {
 	struct sink_request *r = ctx;
@@ -164,7 +170,7 @@ static size_t on_body(char *data, size_t size, size_t count, void *ctx)
 	return size * count;
 }
 
-/* ---- requests ---- */
+/* ---- Requests ---- */
 
 struct sink_request *sink_http_post(struct sink_http *h, const char *url, const char *user,
 	const char *password, struct rp_span body, uint64_t timeout_ms, sink_answer_fn done,
@@ -178,7 +184,7 @@ struct sink_request *sink_http_post(struct sink_http *h, const char *url, const 
 	rp_list_init(&r->node);
 	r->easy = curl_easy_init();
 	RP_ASSERT(r->easy != NULL);
-	/* A server that is asked to go on before the body comes answers a trip later. */
+	/* Disable "Expect: 100-continue", which would add a round trip before the body. */
 	r->headers = curl_slist_append(NULL, "Expect:");
 	r->headers = curl_slist_append(r->headers, "Content-Type: application/x-ndjson");
 	curl_easy_setopt(r->easy, CURLOPT_URL, url);

@@ -1,31 +1,45 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Requests over HTTP on the loop: libcurl does the protocol. */
+/*
+ * A non-blocking HTTP client for the ClickHouse sink, built on libcurl and the event loop. All
+ * functions and callbacks run on the loop's thread.
+ */
 
 #include <base/loop/loop.h>
 #include <connector/sink/sink.h>
 
-/** Of an answer so much is kept: enough for a text of why. */
+/** Size of the buffer for a response body, which is enough for an error message. */
 #define SINK_ANSWER_MAX 65536
 
 struct sink_http;
 struct sink_request;
 
+/** The result of a request. The strings are valid only during the callback. */
 struct sink_answer {
-	long status;	   /**< of HTTP; 0: there was no answer */
-	const char *error; /**< why there was none */
-	const char *body;  /**< ended by a NUL */
+	long status;	   /**< HTTP status, or 0 if no complete response arrived. */
+	const char *error; /**< libcurl's error if the status is 0, otherwise "". */
+	const char *body;  /**< NUL-terminated, and possibly truncated. */
 };
 typedef void (*sink_answer_fn)(void *ctx, const struct sink_answer *a);
 
+/** Creates a client. The loop must outlive the client. */
 struct sink_http *sink_http_new(struct rp_loop *loop);
-/** Requests end without a word. NULL is fine. */
+
+/** Frees a client and cancels its requests without calling their callbacks. `h` may be NULL. */
 void sink_http_free(struct sink_http *h);
+
 /**
- * POST; `body` is borrowed until it is done or cancelled, texts are copied. NULL: libcurl refused.
+ * Starts a POST request. The URL and the credentials are copied.
+ *
+ * @param user The user for Basic authentication, or NULL or "" for none.
+ * @param body Must stay valid until the request completes or is cancelled.
+ * @param done Called once on completion. The request is freed afterwards.
+ * @return The request, or NULL if libcurl refused to start it.
  */
 struct sink_request *sink_http_post(struct sink_http *h, const char *url, const char *user,
 	const char *password, struct rp_span body, uint64_t timeout_ms, sink_answer_fn done,
 	void *ctx);
+
+/** Cancels and frees a request without calling its callback. `r` may be NULL. */
 void sink_http_cancel(struct sink_request *r);

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Values into PostgreSQL: of each entry one at a time, in their order, on a connection of its own.
- * What is on the connection is in postgres_conn.c.
+ * The PostgreSQL sink's public functions and scheduler. This file receives values from queues and
+ * key prefixes, and decides when each entry opens its consumer and uses its connection.
+ *
+ * connection.c sends the values to the server. value.c acks or dead-letters each value afterwards.
  */
 
 #include <connector/sink/postgres.h>
@@ -17,7 +19,6 @@
 #include <connector/sink/postgres_conn_priv.h>
 
 #define PREFETCH 256
-/** Values of a prefix that wait here; the rest stays in the store's history. */
 #define PREFIX_MAX 256
 #define RETRY_NS RP_NS_PER_S
 
@@ -30,8 +31,6 @@ static uint64_t now_ns(const struct rp_postgres *p)
 {
 	return rp_loop_now_ns(p->loop);
 }
-
-/* ---- values ---- */
 
 static void value_free(struct pg_value *v)
 {
@@ -61,11 +60,13 @@ static struct pg_value *value_add(
 	return v;
 }
 
+/* Returns false if the value's message was withdrawn or its consumer has ended. */
 static bool is_ours(const struct pg_value *v)
 {
 	return v->e->spec.is_prefix || (v->e->consumer && v->life == v->e->life && !v->withdrawn);
 }
 
+/* Resumes a key prefix under backpressure once half of its backlog is gone. */
 static void told_room(struct pg_entry *e)
 {
 	if (!e->starved || e->value_count > PREFIX_MAX / 2)
@@ -90,7 +91,7 @@ static void on_acked(void *ctx, int status, const char *message, int64_t result)
 	want_run(e->p);
 }
 
-/* Done with: a message is acknowledged, a put just goes. */
+/* Finishes with a value: acks a queue's message, or frees the value of a key. */
 static void value_ack(struct pg_value *v)
 {
 	struct pg_entry *e = v->e;
@@ -108,7 +109,7 @@ static void value_ack(struct pg_value *v)
 	e->p->host->ack(e->consumer, v->idx, on_acked, v);
 }
 
-/* ---- values that can never go in ---- */
+/* ---- Dead letters ---- */
 
 static void on_lettered(void *ctx, int status, const char *message, int64_t result)
 {
@@ -164,7 +165,10 @@ void pg_value_dead(struct pg_value *v, const char *why)
 		return;
 	}
 	p->counters.kept++;
-	/* The queue keeps it, or has dead letters of its own; a key is in the store. */
+	/*
+	 * The queue keeps the message or moves it to its own dead-letter queue. A key simply stays
+	 * in the store.
+	 */
 	if (!e->spec.is_prefix && is_ours(v))
 		p->host->reject(e->consumer, v->idx, NULL, NULL);
 	value_free(v);
@@ -214,14 +218,14 @@ struct pg_value *pg_entry_next(struct pg_entry *e)
 	return NULL;
 }
 
-/* ---- what comes ---- */
+/* ---- Incoming values ---- */
 
 static void on_message(void *ctx, const struct rp_sink_message *m)
 {
 	struct pg_entry *e = ctx;
 	struct rp_list *n;
 
-	/* It is committed, or dead, and its acknowledge is not through yet. */
+	/* Ignore the redelivery of a message that only waits for its ack or dead letter. */
 	rp_list_foreach (n, &e->settling)
 		if (rp_list_entry(n, struct pg_value, node)->idx == m->idx)
 			return;
@@ -282,7 +286,7 @@ void rp_postgres_missed(struct rp_postgres *p, unsigned entry)
 		p->entries[entry].spec.event);
 }
 
-/* ---- the turn ---- */
+/* ---- Scheduling ---- */
 
 static void entry_open(struct pg_entry *e)
 {
@@ -310,7 +314,6 @@ static void entry_close(struct pg_entry *e)
 	e->life++;
 }
 
-/* Acknowledges and letters that were not taken. Returns when the next is due. */
 static uint64_t settle_again(struct pg_entry *e)
 {
 	uint64_t next_ns = RP_NEVER;
@@ -335,6 +338,7 @@ static uint64_t settle_again(struct pg_entry *e)
 	return next_ns;
 }
 
+/* Starts the entry's work that is due. Returns the entry's next deadline, or RP_NEVER. */
 static uint64_t entry_run(struct pg_entry *e)
 {
 	struct rp_postgres *p = e->p;
@@ -366,7 +370,7 @@ static void on_run(void *ctx)
 
 	for (unsigned i = 0; i < p->entry_count; i++)
 		next_ns = RP_MIN(next_ns, entry_run(&p->entries[i]));
-	/* An entry that failed in this turn has a time of its own. */
+	/* An entry that failed in the loop above has a new backoff deadline. */
 	for (unsigned i = 0; i < p->entry_count; i++)
 		if (p->entries[i].next_ns > now_ns(p))
 			next_ns = RP_MIN(next_ns, p->entries[i].next_ns);
@@ -396,7 +400,7 @@ bool rp_postgres_busy(const struct rp_postgres *p)
 	return false;
 }
 
-/* ---- creation ---- */
+/* ---- Lifecycle and status ---- */
 
 struct rp_postgres *rp_postgres_create(
 	const struct rp_postgres_config *config, char *error, size_t error_size)

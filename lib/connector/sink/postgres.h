@@ -2,18 +2,19 @@
 #pragma once
 
 /*
- * Queues and key prefixes whose values, JSON objects or arrays of them, are upserted into tables of
- * PostgreSQL, one transaction a value (spec/storage.md):
+ * The PostgreSQL sink. The sink upserts values into tables, with one transaction for each value. A
+ * value is a JSON object or an array of objects. docs/how-to/sinks.md describes the guarantees.
  *
- *	<event>=<schema.table>:<column>[,<column>]	further ones behind ; or on a new line
+ * The option postgres.upsert lists the entries, separated by semicolons or newlines:
  *
- * An event that begins with '/' is a key prefix, but for /q/<name> and /queue/<name>, which like
- * any other text name a queue. The columns are those that make a row the same one.
+ *   <event>=<schema.table>:<column>[,<column>]
  *
- *   1. rp_postgres_create(), which gives each entry a connection of its own.
- *   2. rp_postgres_queue() where this node is to apply a queue, and again with `on` false when not
- *      any more; rp_postgres_put() for each put below a prefix.
- *   3. rp_postgres_destroy().
+ * The event is the source of the values. An event that begins with '/' is a key prefix, except for
+ * /q/<name> and /queue/<name>. Any other event is a queue name. The columns are those of a unique
+ * index. Each entry has its own connection and writes its values in order.
+ *
+ * Functions identify an entry by its position in the list. All functions run on the thread of the
+ * event loop.
  */
 
 #include <connector/sink/sink.h>
@@ -42,59 +43,114 @@ struct rp_postgres;
 	X(acks_late,                                                                                              \
 		"Values committed to PostgreSQL that had meanwhile returned to their queue, and so are applied twice")
 
+/** Totals since the sink was created. */
 struct rp_postgres_counters {
 #define X(name, help) uint64_t name;
 	RP_POSTGRES_COUNTERS(X)
 #undef X
 };
 
+/** Parameters of rp_postgres_create(). The strings are copied. */
 struct rp_postgres_config {
-	struct rp_loop *loop;		 /**< borrow */
-	const struct rp_sink_host *host; /**< borrow */
-	const char *url;		 /**< of libpq: a connection string or URL */
-	const char *upsert;		 /**< the entries */
-	const char *dead_letter;	 /**< a queue; "" = none */
-	/** There is room for puts again; may be NULL. */
+	struct rp_loop *loop;		 /**< Must outlive the sink. */
+	const struct rp_sink_host *host; /**< Must outlive the sink. */
+	const char *url;		 /**< A libpq connection string or URL. */
+	const char *upsert;		 /**< The list of entries. */
+	const char *dead_letter;	 /**< Name of the dead-letter queue, or "" for none. */
+	/**
+	 * Called when an entry accepts puts again after rp_postgres_has_space() returned false. May
+	 * be NULL.
+	 */
 	void (*room)(void *ctx, unsigned entry);
 	void *ctx;
 };
 
-/** Most entries. */
+/** The largest number of entries in postgres.upsert. */
 #define RP_POSTGRES_ENTRIES_MAX 64
 
-/** 0; -EINVAL with what is wrong in `error`. */
+/**
+ * Validates a list of entries without creating a sink.
+ *
+ * @param dead_letter The dead-letter queue, which no entry may consume.
+ * @return 0, or -EINVAL with a message in `error`.
+ */
 int rp_postgres_check(const char *upsert, const char *dead_letter, char *error, size_t error_size);
-/** NULL with `error` filled. */
+
+/**
+ * Creates a sink. An entry connects to the server when its first value arrives.
+ *
+ * @return The sink, or NULL with a message in `error` if an entry is invalid.
+ */
 struct rp_postgres *rp_postgres_create(
 	const struct rp_postgres_config *config, char *error, size_t error_size);
-/** What was not acknowledged is offered again. NULL is fine. */
+
+/**
+ * Closes the connections and consumers, and frees the sink. The queues redeliver the unacked
+ * messages.
+ *
+ * @param p The sink, or NULL.
+ */
 void rp_postgres_destroy(struct rp_postgres *p);
 
+/** Returns the number of configured entries. */
 unsigned rp_postgres_entry_count(const struct rp_postgres *p);
-/** Its prefix, or its queue's name. Borrowed. */
+
+/**
+ * Returns the key prefix or queue name of an entry. The span belongs to the sink.
+ *
+ * @param is_prefix Set to true for a key prefix and to false for a queue.
+ */
 struct rp_span rp_postgres_event(const struct rp_postgres *p, unsigned entry, bool *is_prefix);
+
+/**
+ * Starts or stops consuming the queue of an entry. Stopping waits for the transactions and acks in
+ * progress.
+ */
 void rp_postgres_queue(struct rp_postgres *p, unsigned entry, bool on);
-/** Whether there is room for puts; else `room` is called when there is. */
+
+/**
+ * Returns true if a key-prefix entry can accept another put. After a result of false, the sink
+ * calls the `on_space` callback when the backlog has shrunk.
+ */
 bool rp_postgres_has_room(struct rp_postgres *p, unsigned entry);
+
+/**
+ * Adds a put to the backlog of a key-prefix entry. The key and the value are copied. Call
+ * rp_postgres_has_space() first.
+ */
 void rp_postgres_put(
 	struct rp_postgres *p, unsigned entry, struct rp_span key, struct rp_span value);
-/** A delete below a prefix, and a gap in what was seen of it. */
+
+/** Counts a delete under the entry's key prefix. The sink does not apply deletes. */
 void rp_postgres_deleted(struct rp_postgres *p, unsigned entry);
+
+/**
+ * Counts and logs that compaction removed puts under the entry's key prefix before the sink
+ * received them.
+ */
 void rp_postgres_missed(struct rp_postgres *p, unsigned entry);
 
-/** No transaction is begun any more; see rp_postgres_busy(). */
+/**
+ * Pauses or resumes the sink. A paused sink starts no transaction and closes idle consumers. A
+ * drain pauses the sink and then polls rp_postgres_busy().
+ */
 void rp_postgres_pause(struct rp_postgres *p, bool on);
+
+/** Returns true while a transaction, an ack or a dead letter is outstanding. */
 bool rp_postgres_busy(const struct rp_postgres *p);
 const struct rp_postgres_counters *rp_postgres_counters(const struct rp_postgres *p);
 
+/** The status of one entry, as reported by rp_postgres_each(). */
 struct rp_postgres_state {
 	struct rp_span event;
 	bool is_prefix, consuming, connected;
 	const char *table;
-	uint64_t held;	   /**< values here that are not done with */
-	uint32_t failures; /**< in a row */
-	const char *error; /**< the last one; "" */
+	uint64_t held;	   /**< Values that the sink has received and not finished. */
+	uint32_t failures; /**< Consecutive failures, which set the backoff. */
+	const char *error; /**< The last error, or "". */
 };
+
+/** Calls `fn` with the status of each entry. The status is valid only during the call. */
 void rp_postgres_each(struct rp_postgres *p,
 	void (*fn)(void *ctx, const struct rp_postgres_state *state), void *ctx);
 

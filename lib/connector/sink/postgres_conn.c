@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* One connection to PostgreSQL, by libpq's calls that do not wait. */
+/*
+ * The connection of one entry to PostgreSQL, using libpq's non-blocking interface.
+ *
+ * A new connection sets its session options and reads the table's columns from the catalog. The
+ * connection then writes the entry's values in order. A single value is sent as one statement.
+ * Several waiting values are sent as a group in pipeline mode, each in its own transaction. enum
+ * pg_state lists the states.
+ */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,7 +20,10 @@
 #include <connector/sink/postgres_conn_priv.h>
 
 #define CONNECT_NS (10 * RP_NS_PER_S)
-/** Above the server's own limit: who says nothing for so long is not there any more. */
+/**
+ * The connection counts as lost after this long without a response. The value exceeds
+ * statement_timeout below.
+ */
 #define ANSWER_NS (60 * RP_NS_PER_S)
 #define SETTINGS "set statement_timeout = '50s'; set client_encoding = 'UTF8'"
 #define CATALOG                                                             \
@@ -21,7 +31,10 @@
 	" from pg_catalog.pg_attribute a"                                   \
 	" where a.attrelid = pg_catalog.to_regclass($1) and a.attnum > 0"   \
 	" and not a.attisdropped"
-/** Statements of the connection, beside the one without a name, which is that of the values. */
+/**
+ * Names of the prepared statements "begin" and "commit". The upsert is the unnamed prepared
+ * statement.
+ */
 #define BEGIN "ringpost_begin"
 #define COMMIT "ringpost_commit"
 
@@ -49,7 +62,7 @@ static void columns_free(struct pg_entry *e)
 	e->column_count = 0;
 }
 
-/* What was not committed is next again, in its order. */
+/* Moves the group's uncommitted values back to the front of the backlog, in order. */
 static void group_back(struct pg_entry *e)
 {
 	struct rp_list *n;
@@ -82,7 +95,10 @@ bool rp_postgres_url_is_valid(const char *url)
 	PQconninfoOption *options = PQconninfoParse(url, NULL);
 	bool valid = options != NULL;
 
-	/* With an unencoded '@' or '/' in it, a part of the password ends up in these fields. */
+	/*
+	 * If the password contains an unencoded '@' or '/', a part of the password ends up in these
+	 * fields.
+	 */
 	for (const PQconninfoOption *o = options; valid && o->keyword; o++) {
 		if (o->val && o->val[0] != '\0' && strcmp(o->keyword, "host") == 0)
 			valid = o->val[0] == '/' || strchr(o->val + 1, '@') == NULL;
@@ -93,6 +109,7 @@ bool rp_postgres_url_is_valid(const char *url)
 	return valid;
 }
 
+/* Closes a failed connection and starts the entry's backoff. */
 static void lost(struct pg_entry *e)
 {
 	const char *text = e->conn ? PQerrorMessage(e->conn) : "";
@@ -106,8 +123,9 @@ static void lost(struct pg_entry *e)
 	pg_entry_failed(e, why[0] ? why : "the connection is lost");
 }
 
-/* ---- commands ---- */
+/* ---- Sending commands ---- */
 
+/* Enters `state` to wait for a command's results. `sent` is the result of the PQsend call. */
 static void command_begin(struct pg_entry *e, enum pg_state state, int sent)
 {
 	if (!sent) {
@@ -127,14 +145,17 @@ static void catalog_ask(struct pg_entry *e)
 
 	columns_free(e);
 	e->stale = false;
-	/* The one without a name takes the other's place. */
+	/* The catalog query replaces the unnamed prepared statement. */
 	free(e->prepared);
 	e->prepared = NULL;
 	command_begin(
 		e, PG_CATALOG, PQsendQueryParams(e->conn, CATALOG, 1, NULL, values, NULL, NULL, 0));
 }
 
-/* The statement is the same for as long as the values have the same fields. */
+/*
+ * Sends a single value. If the value needs another statement, only prepares the statement;
+ * send_next() then comes back here.
+ */
 static void value_send(struct pg_entry *e, const char *sql, const char *json)
 {
 	const char *values[1] = {json};
@@ -149,15 +170,18 @@ static void value_send(struct pg_entry *e, const char *sql, const char *json)
 	command_begin(e, PG_PREPARE, PQsendPrepare(e->conn, "", sql, 1, NULL));
 }
 
-/* ---- values ---- */
+/* ---- Sending values ---- */
 
-/** A value that is about to go. */
+/** A value with its statement and its parameter, ready to send. */
 struct outgoing {
 	struct pg_value *v;
 	char *sql, *json;
 };
 
-/* The next value, if it can go; what cannot ends here, and the one behind it is looked at. */
+/*
+ * Finds the next value that can be sent, and finishes empty or invalid values on the way. Returns
+ * false if no value is left or the catalog must be read again.
+ */
 static bool value_take(struct pg_entry *e, struct outgoing *o)
 {
 	char why[PG_ERROR_SIZE] = "";
@@ -176,7 +200,10 @@ static bool value_take(struct pg_entry *e, struct outgoing *o)
 			pg_value_dead(v, why);
 			break;
 		case PG_SHAPE_UNKNOWN:
-			/* The table may be younger than what is known of it: asked once a value. */
+			/*
+			 * The table may have changed. Reload the catalog, at most once for each
+			 * value.
+			 */
 			if (v->looked)
 				pg_value_dead(v, why);
 			else
@@ -194,6 +221,7 @@ static bool step_add(struct pg_entry *e, enum pg_step_kind kind, struct pg_value
 	return sent != 0;
 }
 
+/* Adds the commands of one transaction to the pipeline. */
 static bool value_steps(struct pg_entry *e, const struct outgoing *o)
 {
 	const char *values[1] = {o->json};
@@ -215,8 +243,8 @@ static bool value_steps(struct pg_entry *e, const struct outgoing *o)
 }
 
 /*
- * Several at once, a transaction each: the server does them one after the other and, behind one
- * that failed, none, so that they stay in order; and nobody waits for an answer between two.
+ * Sends several values in pipeline mode, each in its own transaction. The server skips all commands
+ * after a failure, which preserves the order without a round trip between values.
  */
 static void group_send(struct pg_entry *e, const struct outgoing *out, unsigned count)
 {
@@ -235,7 +263,10 @@ static void group_send(struct pg_entry *e, const struct outgoing *out, unsigned 
 	command_begin(e, PG_GROUP, ok && PQpipelineSync(e->conn));
 }
 
-/* What can go goes: one alone, or those that wait together. */
+/*
+ * Sends the waiting values if the connection is ready. After a failure, values go one at a time
+ * until a value succeeds.
+ */
 static void go_on(struct pg_entry *e)
 {
 	struct outgoing out[PG_GROUP_MAX];
@@ -266,7 +297,7 @@ static void go_on(struct pg_entry *e)
 	}
 }
 
-/* ---- answers ---- */
+/* ---- Results ---- */
 
 static void catalog_take(struct pg_entry *e, const PGresult *r)
 {
@@ -280,7 +311,10 @@ static void catalog_take(struct pg_entry *e, const PGresult *r)
 		};
 }
 
-/* The first error says why; one behind a result that was good is the commit's. */
+/*
+ * Records the first error of a command or group. An error after a successful result comes from the
+ * commit.
+ */
 static void failure_note(struct pg_entry *e, const PGresult *r)
 {
 	const char *code = PQresultErrorField(r, PG_DIAG_SQLSTATE);
@@ -306,7 +340,7 @@ static void result_take(struct pg_entry *e, const PGresult *r)
 		catalog_take(e, r);
 }
 
-/* ---- answers to a group ---- */
+/* ---- Results of a group ---- */
 
 static void step_result(struct pg_entry *e, const PGresult *r)
 {
@@ -334,14 +368,17 @@ static void step_result(struct pg_entry *e, const PGresult *r)
 		s->v->rows = strtoull(PQcmdTuples((PGresult *)r), NULL, 10);
 		break;
 	case PG_STEP_COMMIT:
-		/* It may be gone with that. */
+		/* pg_value_done() may free the value. */
 		pg_value_done(s->v, s->v->rows);
 		s->v = NULL;
 		break;
 	}
 }
 
-/* What failed can never go in, or is tried again with all that stands behind it. */
+/*
+ * Handles a failed statement. A permanent error dead-letters the value. A temporary error retries
+ * the value and its successors after a backoff.
+ */
 static void value_failed(struct pg_entry *e, struct pg_value *v)
 {
 	char why[PG_ERROR_SIZE];
@@ -351,14 +388,14 @@ static void value_failed(struct pg_entry *e, struct pg_value *v)
 		e->p->counters.retries++;
 		pg_entry_failed(e, why);
 	} else if (!v->looked && strncmp(e->sqlstate, "42", 2) == 0) {
-		/* What is known of the table may be older than the table. */
+		/* The cached columns may be out of date. */
 		v->looked = e->stale = true;
 	} else {
 		pg_value_dead(v, why);
 	}
 }
 
-/* All answers are there. */
+/* Leaves pipeline mode after the group's last result, and handles the first failure. */
 static void group_end(struct pg_entry *e)
 {
 	struct pg_value *v = e->failed;
@@ -382,9 +419,9 @@ static void group_end(struct pg_entry *e)
 		go_on(e);
 }
 
-/* ---- answers to a command ---- */
+/* ---- Results of a single command ---- */
 
-/* The command is over: all that it had to say has been read. */
+/* Advances the state after the last result of a command. */
 static void command_end(struct pg_entry *e)
 {
 	enum pg_state was = e->state;
@@ -417,7 +454,10 @@ static void command_end(struct pg_entry *e)
 	go_on(e);
 }
 
-/* take: r, NULL at the end of a command's results. True: the command is over. */
+/*
+ * Processes and frees one result; NULL marks the end of the results. Returns true if the command is
+ * complete.
+ */
 static bool command_take(struct pg_entry *e, PGresult *r)
 {
 	if (r)
@@ -428,7 +468,10 @@ static bool command_take(struct pg_entry *e, PGresult *r)
 	return !r;
 }
 
-/* As above; a group is over with what answers its end. */
+/*
+ * Processes and frees one result of a group. Returns true if the group is complete or the
+ * connection was lost.
+ */
 static bool group_take(struct pg_entry *e, PGresult *r)
 {
 	bool end = PQresultStatus(r) == PGRES_PIPELINE_SYNC;
@@ -464,12 +507,12 @@ static void on_readable(struct pg_entry *e)
 		if (e->state == PG_GROUP ? group_take(e, r) : command_take(e, r))
 			return;
 	}
-	/* Nothing was asked: the server says goodbye, or has a notice. */
+	/* No command is outstanding, so the server sent a notice or closed the connection. */
 	if (e->conn && PQstatus(e->conn) != CONNECTION_OK)
 		lost(e);
 }
 
-/* ---- connecting ---- */
+/* ---- Connecting ---- */
 
 static void connected(struct pg_entry *e)
 {
@@ -502,7 +545,7 @@ static void on_event(void *ctx, uint32_t events)
 	struct pg_entry *e = ctx;
 
 	if (e->state == PG_CONNECTING) {
-		/* libpq may close the socket and open another one under the same number. */
+		/* libpq may close the socket and open another with the same descriptor number. */
 		rp_loop_fd_remove(&e->watch);
 		connect_step(e);
 		return;
@@ -525,7 +568,7 @@ static void on_watchdog(void *ctx)
 	lost(ctx);
 }
 
-/* What the server has to tell besides goes to nobody's terminal. */
+/* Discards the server's notices, which libpq would print on stderr. */
 static void on_notice(void *ctx, const PGresult *r)
 {
 }

@@ -1,25 +1,45 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What postgres.c and postgres_conn.c call of each other. */
+/*
+ * The connection of an entry of the PostgreSQL sink. postgres.c drives the connection through these
+ * functions.
+ */
 
 #include <connector/sink/postgres_priv.h>
 
-/* postgres_conn.c */
+/** Initialises the socket watch and the timer of a new entry, without connecting. */
 void pg_conn_init(struct pg_entry *e);
-/** Closed; nothing comes of it any more. Idempotent. */
+
+/** Closes the connection, if there is one, and returns the uncommitted values to the backlog. */
 void pg_conn_drop(struct pg_entry *e);
-/** There is a value: connects, asks for the table's columns, or sends it, whatever is next. */
+
+/**
+ * Makes progress on an entry that has a waiting value: connects, or sends if the connection is
+ * ready.
+ */
 void pg_conn_run(struct pg_entry *e);
 
-/* postgres.c */
-/** The next value to apply; NULL: none. */
+/**
+ * Returns the next value to write, or NULL. Frees the values before it that the sink no longer
+ * owns.
+ */
 struct pg_value *pg_entry_next(struct pg_entry *e);
-/** It is committed. */
+
+/**
+ * Records that a value was committed and changed `rows` rows, and acks the value. The value may be
+ * freed.
+ */
 void pg_value_done(struct pg_value *v, uint64_t rows);
-/** There was nothing in it. */
+
+/** Acks a value that contains no object. The value may be freed. */
 void pg_value_empty(struct pg_value *v);
-/** It can never go in. */
+
+/**
+ * Handles a value with the permanent error `why`: sends the value to the dead-letter queue, or
+ * rejects the message if there is none. The value may be freed.
+ */
 void pg_value_dead(struct pg_value *v, const char *why);
-/** What was tried may pass another time: the entry waits. */
+
+/** Logs the temporary error `why` and starts the entry's backoff. */
 void pg_entry_failed(struct pg_entry *e, const char *why);

@@ -5,110 +5,123 @@
 #include <base/loop/loop.h>
 #include <connector/sink/postgres.h>
 
-struct pg_conn; /* libpq's */
+struct pg_conn; /* libpq's PGconn */
 
-#define PG_COLUMNS_MAX 16 /* of a key */
+#define PG_COLUMNS_MAX 16 /* Maximum key columns of an entry. */
 #define PG_ERROR_SIZE 256
-/** Values that are on a connection at once, and their bytes but for the last one's. */
+/** Limits of one pipelined group. The last value may exceed the byte limit. */
 #define PG_GROUP_MAX 64
 #define PG_GROUP_BYTES (256u << 10)
 
+/** A parsed entry of the option postgres.upsert. */
 struct pg_spec {
 	bool is_prefix;
-	char *event, *table; /**< the table quoted */
+	char *event, *table; /**< The queue name or key prefix, and the quoted "schema"."table". */
 	char *key[PG_COLUMNS_MAX];
 	unsigned key_count;
 };
 
-/** A column of the table, as the catalogue has it. */
+/** A column of the table, as read from pg_attribute. */
 struct pg_column {
 	char *name, *type;
 };
 
+/**
+ * The state of a connection. The order matters: states from PG_READY on are connected, and states
+ * from PG_PREPARE on have values in flight.
+ */
 enum pg_state {
-	PG_IDLE, /**< no connection */
+	PG_IDLE, /**< Not connected. */
 	PG_CONNECTING,
-	PG_SETTING, /**< the session's settings */
-	PG_CATALOG, /**< the table's columns were asked for */
+	PG_SETTING, /**< Setting the session options. */
+	PG_CATALOG, /**< Reading the table's columns. */
 	PG_READY,
-	PG_PREPARE,  /**< the statement of the next value is on its way */
-	PG_SENT,     /**< a value is on its way */
-	PG_GROUP,    /**< several are, a transaction each */
-	PG_ROLLBACK, /**< the transaction of one that failed is ended */
+	PG_PREPARE,  /**< Preparing the statement of a single value. */
+	PG_SENT,     /**< Executing a single value. */
+	PG_GROUP,    /**< Executing a pipeline of values. */
+	PG_ROLLBACK, /**< Rolling back a failed transaction of a pipeline. */
 };
 
 enum pg_value_state {
 	PG_VALUE_WAITS,
-	PG_VALUE_ACKED,	 /**< committed, or dead: the acknowledge is under way */
-	PG_VALUE_LETTER, /**< it goes to the dead letters */
+	PG_VALUE_ACKED,	 /**< Committed or dead-lettered; the ack is outstanding. */
+	PG_VALUE_LETTER, /**< The put to the dead-letter queue is outstanding. */
 };
 
+/** A queue's message or a key's value that the sink has to write. */
 struct pg_value {
-	struct rp_list node; /**< entry->values, entry->group, entry->settling */
+	struct rp_list node; /**< In pg_entry.values, .group or .settling. */
 	struct pg_entry *e;
 	enum pg_value_state state;
+	/** Incremented for each consumer, to recognise the values of earlier consumers. */
 	uint64_t life, idx, again_ns;
-	bool under_way; /**< an answer of the host is to come */
+	bool under_way; /**< A callback from the host is outstanding. */
 	bool withdrawn;
-	bool looked;   /**< the catalogue was asked anew for it */
-	uint64_t rows; /**< that it changed, of one in a group */
+	bool looked;   /**< The catalog was already reloaded because of this value. */
+	uint64_t rows; /**< Rows changed, kept until the commit in a group. */
 	uint32_t attempt;
 	char error[PG_ERROR_SIZE];
 	size_t name_length, length;
-	uint8_t *value; /**< behind the name, ended by a NUL */
-	uint8_t name[]; /**< tail, or key */
+	uint8_t *value; /**< NUL-terminated; stored after `name`. */
+	uint8_t name[]; /**< The message key, or the etcd key. */
 };
 
 enum pg_step_kind {
 	PG_STEP_PREPARE_BEGIN,
 	PG_STEP_PREPARE_COMMIT,
-	PG_STEP_PREPARE, /**< the statement of `v` */
+	PG_STEP_PREPARE, /**< Prepares the upsert for the step's value. */
 	PG_STEP_BEGIN,
 	PG_STEP_VALUE,
 	PG_STEP_COMMIT,
 };
 
-/** A command of a group, whose answer is to come. */
+/** A command in the pipeline of a group. */
 struct pg_step {
 	enum pg_step_kind kind;
-	struct pg_value *v; /**< NULL: of none */
+	struct pg_value *v; /**< The value that the command belongs to, or NULL. */
 };
 
+/** One source and its table, with the backlog of values and the connection. */
 struct pg_entry {
 	struct rp_postgres *p;
 	unsigned index;
 	struct pg_spec spec;
+	/** This node is responsible for the entry's queue. */
 	bool on;
 	void *consumer;
 	uint64_t life;
-	struct rp_list values;	  /**< to be applied, in order */
-	struct pg_value *current; /**< the one on its way alone, at their head; NULL */
-	struct rp_list group;	  /**< on their way together, in order; older than `values` */
+	struct rp_list values; /**< The backlog, oldest first. */
+	/** The single value in flight, at the head of the backlog, or NULL. */
+	struct pg_value *current;
+	struct rp_list group; /**< The values in the pipeline, oldest first. */
 	struct pg_step steps[2 + 4 * PG_GROUP_MAX];
 	unsigned step_count, step_at;
-	struct pg_value *failed; /**< the first of the group that failed; NULL: none */
-	struct rp_list settling; /**< done with, but for the acknowledge or the letter */
+	struct pg_value *failed; /**< The first value of the group that failed, or NULL. */
+	struct rp_list settling; /**< Values that wait for their ack or dead letter. */
 	uint32_t value_count;
-	bool starved; /**< a put was refused */
+	/** rp_postgres_has_space() returned false, and the owner waits for the callback. */
+	bool starved;
 	enum pg_state state;
 	struct pg_conn *conn;
 	struct rp_loop_fd watch;
 	struct rp_loop_timer watchdog;
-	char *prepared;		    /**< the statement that the connection has; NULL: none */
-	bool has_begin, has_commit; /**< prepared on the connection as well */
-	bool stale;		    /**< the catalogue is to be asked before the next value */
-	/* The statement of the last value, for the next with the same fields. */
+	char *prepared;		    /**< Text of the unnamed prepared statement, or NULL. */
+	bool has_begin, has_commit; /**< "begin" and "commit" are prepared. */
+	bool stale;		    /**< The catalog must be reloaded before the next value. */
+	/* The last statement built, cached for values with the same fields. */
 	struct json_t *last_fields;
 	char *last_sql;
 	struct pg_column *columns;
 	unsigned column_count;
-	char sqlstate[6], failure[PG_ERROR_SIZE]; /**< of the command under way */
-	uint64_t changed;			  /**< rows of it */
+	char sqlstate[6], failure[PG_ERROR_SIZE]; /**< First error of the current command. */
+	uint64_t changed;			  /**< Rows changed by the current command. */
 	uint32_t failures;
+	/** End of the backoff. */
 	uint64_t next_ns;
 	char error[PG_ERROR_SIZE];
 };
 
+/** The sink. */
 struct rp_postgres {
 	struct rp_loop *loop;
 	const struct rp_sink_host *host;
@@ -123,32 +136,57 @@ struct rp_postgres {
 	struct rp_postgres_counters counters;
 };
 
-/* postgres_text.c */
-/** How many entries; -EINVAL with what is wrong. Each is to be freed. */
+/**
+ * Parses the option postgres.upsert. The caller frees each result with pg_spec_free().
+ *
+ * @return The number of entries, or -EINVAL with a message in `error`.
+ */
 int pg_specs_parse(const char *text, const char *dead_letter,
 	struct pg_spec specs[RP_POSTGRES_ENTRIES_MAX], char *error, size_t error_size);
+
+/** Frees the strings of a parsed entry and clears the struct. */
 void pg_spec_free(struct pg_spec *s);
 
+/** The result of checking a value against its table. */
 enum pg_shape {
 	PG_SHAPE_OK,
-	PG_SHAPE_EMPTY,	  /**< no object in it */
-	PG_SHAPE_BAD,	  /**< never; `error` says why */
-	PG_SHAPE_UNKNOWN, /**< a field is none of the known columns */
+	PG_SHAPE_EMPTY,	  /**< An empty array. */
+	PG_SHAPE_BAD,	  /**< Not an object or an array of objects. */
+	PG_SHAPE_UNKNOWN, /**< A field is not among the cached columns. */
 };
+
 /**
- * The statement for a value: its columns are the fields of its objects. Both malloc'd; `json` is
- * the value as an array.
+ * Builds the upsert for a value. The statement's columns are the fields of the value's objects.
+ *
+ * @param sql Receives the statement on PG_SHAPE_OK. The caller frees the string.
+ * @param json Receives the parameter, a JSON array, on PG_SHAPE_OK. The caller frees the string.
+ * @param error Receives a message on PG_SHAPE_BAD and PG_SHAPE_UNKNOWN.
  */
 enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql, char **json,
 	char error[PG_ERROR_SIZE]);
-/** The table's columns are others: no statement is known. */
+
+/** Drops the cached statement, which is necessary when the table's columns change. */
 void pg_statement_forget(struct pg_entry *e);
-/** What was refused can never go in: not by time, and not by another state of the server. */
+
+/** Returns true if an SQLSTATE blames the value, so that a retry cannot succeed. */
 bool pg_is_final(const char *sqlstate);
-/** The letter of a value that is dead: a line about it, then itself. malloc'd. */
+
+/**
+ * Formats a dead letter: one line of JSON that describes the error, followed by the value.
+ *
+ * @param length Receives the length in bytes.
+ * @return A buffer that the caller frees.
+ */
 char *pg_letter(const struct pg_value *v, size_t *length);
-/** A tail of a message for a key: 255 bytes, no slash. */
+
+/**
+ * Converts an etcd key into a message key for a dead letter, by percent-encoding '/' and '%' and
+ * truncating to 255 bytes.
+ */
 void pg_tail_of_key(struct rp_span key, char tail[RP_MESSAGE_KEY_BYTES_MAX + 1]);
 
+/** Allocates zeroed memory, and aborts if there is none. */
 void *pg_alloc(size_t size);
+
+/** Formats a string that the caller frees, and aborts if there is no memory. */
 char *pg_format(const char *format, ...) __attribute__((format(printf, 1, 2)));

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Entries, statements, errors and letters of the upsert. */
+/* Parses the option postgres.upsert into entries. postgres.h describes the syntax. */
 
 #include <errno.h>
 #include <stdarg.h>
@@ -33,8 +33,6 @@ char *pg_format(const char *format, ...)
 	RP_ASSERT(n >= 0);
 	return text;
 }
-
-/* ---- entries ---- */
 
 static struct rp_span trim(const char *from, const char *to)
 {
@@ -131,7 +129,7 @@ static const char *columns_parse(struct pg_spec *s, const char *from, const char
 	}
 }
 
-/* NULL, or what is wrong. */
+/* Parses one entry. Returns NULL, or the error message. */
 static const char *spec_parse(struct pg_spec *s, struct rp_span text, const char *dead_letter)
 {
 	const char *from = (const char *)text.data, *end = from + text.length;
@@ -201,9 +199,7 @@ int rp_postgres_check(const char *upsert, const char *dead_letter, char *error, 
 	return count < 0 ? count : 0;
 }
 
-/* ---- statements ---- */
-
-/* The fields of all objects, each once, in the order in which they come. */
+/* Collects the field names of all objects into `fields`, in order of first appearance. */
 static enum pg_shape fields_of(json_t *root, json_t *fields, char error[PG_ERROR_SIZE])
 {
 	json_t *object, *unused;
@@ -248,7 +244,10 @@ static void append(FILE *f, const char *separator, bool *first, const char *text
 	*first = false;
 }
 
-/* Lists of the statement: the columns, with their types, what is set, what makes the row. */
+/*
+ * Builds the upsert from four lists: the columns, the columns with their types, the assignments and
+ * the key columns.
+ */
 static char *statement(const struct pg_entry *e, json_t *fields)
 {
 	char *columns, *typed, *sets, *keys, *sql;
@@ -302,7 +301,7 @@ void pg_statement_forget(struct pg_entry *e)
 	e->last_sql = NULL;
 }
 
-/* The same names in the same order. */
+/* Returns true if two objects have the same field names in the same order. */
 static bool fields_same(json_t *a, json_t *b)
 {
 	void *i = json_object_iter(a), *k = json_object_iter(b);
@@ -314,7 +313,9 @@ static bool fields_same(json_t *a, json_t *b)
 	return !i && !k;
 }
 
-/* What values of these fields are written with: mostly what the last one was. */
+/*
+ * Returns the statement for a set of fields. Consecutive values usually share the cached statement.
+ */
 static const char *statement_of(struct pg_entry *e, json_t *fields)
 {
 	if (!e->last_fields || !fields_same(e->last_fields, fields)) {
@@ -372,9 +373,9 @@ enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql,
 }
 
 /*
- * What the value itself is to blame for, whatever the server's state: its data (22), what the table
- * demands (23), the same row twice in one value (21000), a column or table that is not there, a
- * column that is made by the server, a type that does not fit, a row that is too large (54).
+ * The permanent errors are data exceptions (class 22), constraint violations (23), the same row
+ * twice in one value (21), an exceeded limit (54), a missing column, table or schema, a generated
+ * column, and a type mismatch. See "PostgreSQL Error Codes" in the PostgreSQL manual.
  */
 bool pg_is_final(const char *sqlstate)
 {
@@ -390,9 +391,9 @@ bool pg_is_final(const char *sqlstate)
 	return false;
 }
 
-/* ---- letters ---- */
-
-/* What is no UTF-8 has a question mark for each byte that is none. */
+/*
+ * Makes a JSON string. If the data is not valid UTF-8, each non-ASCII byte becomes a question mark.
+ */
 static json_t *json_text(const uint8_t *data, size_t length)
 {
 	json_t *text = json_stringn((const char *)data, length);

@@ -11,12 +11,12 @@
 #define DEPTH_MAX 256
 #define BLOCK 64u
 
-/** Where the scan is. */
+/** The state of a scan. */
 struct outline {
 	bool in_string, escaped;
-	bool object; /**< one has begun */
+	bool object; /**< At least one object has started. */
 	unsigned depth;
-	uint8_t closes[DEPTH_MAX]; /**< what ends each that is open */
+	uint8_t closes[DEPTH_MAX]; /**< The expected closing character at each depth. */
 };
 
 static bool is_blank(uint8_t c)
@@ -24,7 +24,10 @@ static bool is_blank(uint8_t c)
 	return c == ' ' || c == '\t' || c == '\n' || c == '\r';
 }
 
-/* A brace or bracket, outside of strings. False: it does not fit. */
+/*
+ * Processes a brace or bracket outside a string. Returns false if the nesting is invalid or too
+ * deep.
+ */
 static bool outline_mark(struct outline *o, uint8_t c)
 {
 	if (c == '{' || c == '[') {
@@ -50,7 +53,7 @@ static bool outline_byte(struct outline *o, uint8_t c)
 	}
 	if (c == '{' || c == '}' || c == '[' || c == ']')
 		return outline_mark(o, c);
-	/* Nothing but blanks is between objects. */
+	/* Only whitespace may appear between objects. */
 	if (o->depth == 0)
 		return is_blank(c);
 	o->in_string = c == '"';
@@ -68,7 +71,10 @@ static bool outline_bytes(struct outline *o, const uint8_t *p, size_t length)
 
 #ifdef __SSE2__
 
-/** A bit for each byte of a block that is such. */
+/**
+ * Bit masks with one bit for each byte of a block: quotes, backslashes, braces or brackets, and
+ * whitespace.
+ */
 struct masks {
 	uint64_t quotes, slashes, marks, blanks;
 };
@@ -83,7 +89,7 @@ static __m128i equals(__m128i v, char c)
 	return _mm_cmpeq_epi8(v, _mm_set1_epi8(c));
 }
 
-/* Of 16 bytes or more; the last 16 may overlap those before. */
+/* Classifies a block of 16 to 64 bytes. The last 16-byte load may overlap the previous load. */
 static inline struct masks block_masks(const uint8_t *p, unsigned length)
 {
 	struct masks m = {0};
@@ -91,7 +97,7 @@ static inline struct masks block_masks(const uint8_t *p, unsigned length)
 	for (unsigned next = 0; next < length; next += 16) {
 		unsigned at = RP_MIN(next, length - 16);
 		__m128i v = _mm_loadu_si128((const __m128i *)(p + at));
-		/* Brackets and braces are one bit apart. */
+		/* Setting bit 0x20 turns brackets into braces. */
 		__m128i low = _mm_or_si128(v, _mm_set1_epi8(0x20));
 
 		m.quotes |= bits(equals(v, '"'), at);
@@ -104,7 +110,10 @@ static inline struct masks block_masks(const uint8_t *p, unsigned length)
 	return m;
 }
 
-/* Each bit: whether those up to it, itself included, are odd in number. */
+/*
+ * Computes the prefix XOR of a mask. For a mask of quotes, the result marks the bytes inside
+ * strings.
+ */
 static uint64_t odd_up_to(uint64_t m)
 {
 	for (unsigned i = 1; i < 64; i *= 2)
@@ -112,7 +121,7 @@ static uint64_t odd_up_to(uint64_t m)
 	return m;
 }
 
-/* Bits from `from` on, below `to`; 0 <= from <= to <= 64. */
+/* Returns a mask of the bits in [from, to), where 0 <= from <= to <= 64. */
 static uint64_t between(unsigned from, unsigned to)
 {
 	uint64_t below = to < 64 ? (1ull << to) - 1 : UINT64_MAX;
@@ -126,7 +135,10 @@ static RP_INLINE bool outline_block(struct outline *o, const uint8_t *p, unsigne
 	uint64_t strings, marks;
 	unsigned from = 0;
 
-	/* What an escape stands for depends on what is before it, byte by byte. */
+	/*
+	 * The meaning of a backslash depends on the preceding bytes, so scan such blocks byte by
+	 * byte.
+	 */
 	if (m.slashes != 0 || o->escaped)
 		return outline_bytes(o, p, length);
 	strings = odd_up_to(m.quotes) ^ (o->in_string ? UINT64_MAX : 0);

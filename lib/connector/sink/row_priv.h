@@ -3,15 +3,16 @@
 
 #include <base/util/units.h>
 
-/** What a value is to a table, by its outline alone. */
+/** The classification of a message's value by its structure. */
 enum sink_row {
-	SINK_ROW_EMPTY,	 /**< nothing but blanks */
-	SINK_ROW_OBJECT, /**< one JSON object, or several one after the other */
+	SINK_ROW_EMPTY,	 /**< Only whitespace. */
+	SINK_ROW_OBJECT, /**< One or more JSON objects in sequence. */
 	SINK_ROW_BAD,
 };
 
 /**
- * Whether the value stands by itself: each string and bracket that it opens it closes, so that no
- * row can reach into the one behind it. Whether it is good JSON is for the server to say.
+ * Checks that a value consists of objects whose strings, braces and brackets are all closed. An
+ * unclosed value could swallow the following rows of its batch. Full JSON validation is left to the
+ * server.
  */
 enum sink_row sink_row_outline(struct rp_span value);

@@ -2,10 +2,14 @@
 #pragma once
 
 /*
- * What sinks share: they consume queues of the node that has them, through the calls of struct
- * rp_sink_host, and never wait. docs/how-to/sinks.md says what each guarantees.
+ * The interface between a sink and the node that runs the sink.
  *
- * One thread, that of the loop.
+ * A sink is a consumer inside the node that writes messages to a database. There are two:
+ * connector/clickhouse and connector/postgres. A sink reaches the node's queues only through struct
+ * rp_sink_host, which lib/node/control/sinks.c implements. docs/how-to/sinks.md describes the
+ * guarantees.
+ *
+ * Every call and callback runs on the control thread and must not block.
  */
 
 #include <stdbool.h>
@@ -15,47 +19,81 @@
 
 struct rp_loop;
 
+/** A message that a queue delivers to a sink. */
 struct rp_sink_message {
 	uint64_t idx;
-	struct rp_span tail, value; /**< borrowed */
+	struct rp_span tail, value; /**< The spans are valid only during the callback. */
+	/** Delivery count; 1 for the first delivery. */
 	uint32_t attempt;
 };
 
+/** Callbacks from the node to a sink's consumer. */
 struct rp_sink_consumer_ops {
-	/** It is the sink's until it is acknowledged or rejected. */
+	/** Delivers a message. The message stays unacked until the sink acks or rejects it. */
 	void (*message)(void *ctx, const struct rp_sink_message *m);
-	/** It is the sink's no more. */
+	/**
+	 * Reports that the queue took an unacked message back. The sink should not write that
+	 * message.
+	 */
 	void (*withdrawn)(void *ctx, uint64_t idx);
-	/** The node ended it; the handle is dead, and what it had is offered again. */
+	/**
+	 * Reports that the node closed the consumer. The handle is now invalid, and the queue
+	 * redelivers the unacked messages.
+	 */
 	void (*end)(void *ctx, const char *reason);
 };
 
-/** `status` is a gRPC code, 0 when it was done; `result` of an acknowledge: how many. */
+/**
+ * Reports the completion of an operation of struct rp_sink_host.
+ *
+ * @param status A gRPC status code; 0 on success.
+ * @param message The error text if status is not 0.
+ * @param result For an ack, the number of messages that were still unacked.
+ */
 typedef void (*rp_sink_done_fn)(void *ctx, int status, const char *message, int64_t result);
 
+/** The gRPC status UNAVAILABLE: the operation failed for now and can be retried. */
 #define RP_SINK_STATUS_UNAVAILABLE 14
-/** Acknowledges that go together. */
+/** The largest number of message ids in one call of rp_sink_host.acks. */
 #define RP_SINK_ACKS_MAX 128
 
-/** No `done` comes from inside of the call that it was given to; it may be NULL. */
+/**
+ * The queue operations that the node provides to a sink. A `done` callback may be NULL, and never
+ * runs before the operation has returned.
+ */
 struct rp_sink_host {
 	void *ctx;
-	/** NULL and errno: not now. */
+	/**
+	 * Opens a consumer that has at most `prefetch` unacked messages. Returns the handle, or
+	 * NULL with errno set if the sink should try again later.
+	 */
 	void *(*consume)(void *ctx, struct rp_span queue, uint32_t prefetch,
 		const struct rp_sink_consumer_ops *ops, void *ops_ctx);
-	/** What it had is offered to others. */
+	/** Closes a consumer. The queue redelivers the unacked messages. */
 	void (*close)(void *consumer);
+	/** Acknowledges one message. */
 	void (*ack)(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx);
-	/** So many at once, RP_SINK_ACKS_MAX at most; UNAVAILABLE: some were not. */
+	/**
+	 * Acknowledges up to RP_SINK_ACKS_MAX messages. The status is UNAVAILABLE if some of the
+	 * acks failed.
+	 */
 	void (*acks)(void *consumer, const uint64_t *idx, unsigned count, rp_sink_done_fn done,
 		void *done_ctx);
-	/** To the dead letters of its queue; where it has none the queue keeps it. */
+	/**
+	 * Rejects a message. The message moves to the dead-letter queue of its queue, or stays in
+	 * place if there is none.
+	 */
 	void (*reject)(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx);
+	/** Puts a message on a queue. The node copies the spans. */
 	void (*send)(void *ctx, struct rp_span queue, struct rp_span tail, struct rp_span value,
 		rp_sink_done_fn done, void *done_ctx);
 };
 
-/** 1 s, doubling to 60 s. */
+/**
+ * Returns the delay before the next retry: 1 s, doubling with each failure up to 60 s.
+ *
+ * @param failures The number of consecutive failures.
+ */
 static inline uint64_t rp_sink_backoff_ns(uint32_t failures)
 {
 	uint32_t doublings = failures > 0 ? failures - 1 : 0;

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Names, URLs, answers and batches of the sink for ClickHouse. */
+/*
+ * Tests the parts of the ClickHouse sink that do no I/O: table names, URLs, error codes and
+ * batches.
+ */
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The sink for ClickHouse between a queue and a server of the test's: what goes into a batch, how
- * many are under way, what is sent again, and what is acknowledged.
+ * Tests the ClickHouse sink between a fake queue and a fake HTTP server on loopback: batching, the
+ * limit on concurrent inserts, retries and acks.
  */
 
 #include <setjmp.h>
@@ -29,8 +29,8 @@
 
 enum reply {
 	REPLY_DONE,
-	REPLY_BAD_ROW, /**< refused when there is "bad" in it, else done */
-	REPLY_LOST,    /**< done, and the connection ends without a word */
+	REPLY_BAD_ROW, /**< Refuse a body that contains "bad", and accept any other. */
+	REPLY_LOST,    /**< Not used by the server; rig.lose drops responses. */
 	REPLY_NEVER,
 };
 
@@ -39,7 +39,7 @@ struct conn {
 	struct rig *r;
 	size_t length;
 	char in[8192];
-	bool waits; /**< for an answer that was held back */
+	bool waits; /**< The server is withholding the response. */
 };
 
 struct rig {
@@ -49,13 +49,14 @@ struct rig {
 	struct rp_loop_fd listener;
 	uint16_t port;
 	struct conn conns[CONNS_MAX];
-	/* The server. */
+	/* The fake server. */
 	const char *settings;
 	enum reply reply;
-	unsigned lose; /**< so many of the next answers */
+	/** Number of upcoming inserts whose connection is closed without a response. */
+	unsigned lose;
 	unsigned inserts, authorized;
 	char *urls[INSERTS_MAX], *bodies[INSERTS_MAX];
-	/* The queue. */
+	/* The fake queue. */
 	struct rp_sink_consumer_ops ops;
 	void *ops_ctx;
 	uint32_t prefetch;
@@ -70,7 +71,7 @@ struct rig {
 	unsigned answer_count;
 };
 
-/* ---- the server ---- */
+/* ---- Fake server ---- */
 
 static void conn_close(struct conn *k)
 {
@@ -118,7 +119,7 @@ static void on_insert(struct conn *k, const char *url, size_t url_length, const 
 	}
 }
 
-/* A whole request is in the buffer. */
+/* Handles the complete request in the connection's buffer. */
 static void on_request(struct conn *k, char *body)
 {
 	char *url = strchr(k->in, ' ') + 1, *url_end = strchr(url, ' ');
@@ -186,7 +187,7 @@ static void server_listen(struct rig *r)
 	assert_int_equal(rp_loop_fd_add(r->loop, &r->listener, fd, EPOLLIN), 0);
 }
 
-/* ---- the queue ---- */
+/* ---- Fake queue ---- */
 
 static void *host_consume(void *ctx, struct rp_span queue, uint32_t prefetch,
 	const struct rp_sink_consumer_ops *ops, void *ops_ctx)
@@ -254,7 +255,7 @@ static void message(struct rig *r, uint64_t idx, const char *value)
 	r->ops.message(r->ops_ctx, &m);
 }
 
-/* ---- the rig ---- */
+/* ---- Test rig ---- */
 
 static void turn(struct rig *r)
 {
@@ -274,7 +275,10 @@ static void pass(struct rig *r, unsigned ms)
 		turn(r);
 }
 
-/* Until a count has come to that. Turns are counted, of 1 ms at most: a stall uses up one. */
+/*
+ * Runs the loop until a counter reaches `count`. The deadline is at least `ms` iterations, so a
+ * stalled machine does not fail the test.
+ */
 static void wait_count(struct rig *r, const unsigned *counter, unsigned count, unsigned ms)
 {
 	uint64_t end_ns = rp_loop_clock_ns() + ms * RP_NS_PER_MS;
@@ -289,7 +293,7 @@ static void wait_inserts(struct rig *r, unsigned count, unsigned ms)
 	wait_count(r, &r->inserts, count, ms);
 }
 
-/* And a little longer, in which no more may come. */
+/* Waits for `count` acks, and checks that no further ack follows. */
 static void wait_acked(struct rig *r, unsigned count)
 {
 	wait_count(r, &r->acked, count, 2000);
@@ -342,7 +346,7 @@ static void end(struct rig *r)
 	}
 }
 
-/* ---- the tests ---- */
+/* ---- Tests ---- */
 
 static void a_batch_is_full_by_rows_by_bytes_or_by_time(void **state)
 {
@@ -370,7 +374,7 @@ static void a_batch_is_full_by_rows_by_bytes_or_by_time(void **state)
 	wait_inserts(&r, 4, 500);
 	wait_acked(&r, 6);
 	assert_int_equal(r.acks[0], 1);
-	/* A batch is acknowledged together. */
+	/* Each batch is acked with one call. */
 	assert_int_equal(r.ack_calls, 4);
 	assert_int_equal(r.authorized, 5);
 	assert_int_equal(rp_clickhouse_counters(r.c)->rows, 6);
@@ -404,7 +408,7 @@ static void no_more_inserts_than_allowed_are_under_way(void **state)
 	end(&r);
 }
 
-/* The token of its URL, as far as it goes. */
+/* Returns the URL from its deduplication token on, or "" if there is no token. */
 static const char *token_of(const char *url)
 {
 	const char *token = strstr(url, "insert_deduplication_token=");
@@ -414,7 +418,10 @@ static const char *token_of(const char *url)
 
 static void a_lost_answer_sends_the_identical_block(void **state)
 {
-	/* libcurl itself sends it once more where the connection was used before. */
+	/*
+	 * libcurl resends a request once if a reused connection closes, so the server must drop two
+	 * responses.
+	 */
 	struct rig r = {.lose = 2,
 		.settings = "input_format_parallel_parsing\ninsert_deduplication_token\n"};
 
@@ -430,7 +437,9 @@ static void a_lost_answer_sends_the_identical_block(void **state)
 	pass(&r, 500);
 	assert_int_equal(r.inserts, 2);
 	assert_int_equal(r.acked, 0);
-	/* A second later; what came meanwhile is a block of its own. */
+	/*
+	 * The retry follows after a second. The message that arrived meanwhile forms its own block.
+	 */
 	wait_inserts(&r, 4, 1500);
 	for (unsigned i = 1; i < 3; i++) {
 		assert_string_equal(r.bodies[i], r.bodies[0]);
@@ -441,7 +450,10 @@ static void a_lost_answer_sends_the_identical_block(void **state)
 	assert_string_not_equal(token_of(r.urls[3]), token_of(r.urls[0]));
 	wait_acked(&r, 3);
 	assert_int_equal(rp_clickhouse_counters(r.c)->inserts_failed, 1);
-	/* What answers next may be another version: it was asked again. */
+	/*
+	 * The sink probed the server again, because the server may have come back with another
+	 * version.
+	 */
 	assert_int_equal(rp_clickhouse_counters(r.c)->probes, 2);
 	end(&r);
 }
@@ -522,7 +534,7 @@ static void acknowledges_that_fail_are_said_again(void **state)
 	assert_int_equal(r.acked, 0);
 	wait_count(&r, &r.acked, 2, 1000);
 	pass(&r, 20);
-	/* They were written once. */
+	/* The rows were inserted only once. */
 	assert_int_equal(r.inserts, 1);
 	assert_int_equal(rp_clickhouse_counters(r.c)->acks_failed, 2);
 	assert_int_equal(rp_clickhouse_counters(r.c)->acks_late, 0);
@@ -547,7 +559,10 @@ static void what_is_taken_back_is_not_written(void **state)
 	end(&r);
 }
 
-/* What its consumer had comes again to whoever consumes next: it is not written here as well. */
+/*
+ * The queue redelivers the messages of a consumer that has ended, so the sink must not also retry
+ * those messages.
+ */
 static void a_consumer_that_ends_is_one_again_and_nothing_goes_twice(void **state)
 {
 	struct rig r = {.reply = REPLY_NEVER};

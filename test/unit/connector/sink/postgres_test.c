@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Entries, statements, errors and letters of the upsert. */
+/*
+ * Tests the parts of the PostgreSQL sink that need no server: entry parsing, statements, error
+ * classes and message keys.
+ */
 
 #include <errno.h>
 #include <setjmp.h>
@@ -95,7 +98,7 @@ static void statements(void **state)
 	assert_int_equal(statement("x", &sql, &json), PG_SHAPE_BAD);
 }
 
-/* What was known for the last value is taken for those with the same fields only. */
+/* The cached statement is reused only for values with the same fields. */
 static void statements_follow_the_fields(void **state)
 {
 	static const struct {

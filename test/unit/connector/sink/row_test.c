@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Rows by their outline: whether a value stands by itself. */
+/* Tests the structural check that the ClickHouse sink applies to each value. */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -43,7 +43,7 @@ static void outlines(void **state)
 	assert_int_equal(outline(deep), SINK_ROW_BAD);
 }
 
-/* The same in the plainest words: one object after the other, blanks between. */
+/* A simple reference implementation of ch_row_classify(). */
 static enum sink_row plainly(const char *p, size_t length)
 {
 	const char *end = p + length;
@@ -74,8 +74,10 @@ static enum sink_row plainly(const char *p, size_t length)
 	return depth == 0 ? row : SINK_ROW_BAD;
 }
 
-/* Values of every length around the blocks in which they are looked at, most of them well formed
- * but for a byte. */
+/*
+ * Compares the vectorised scan with the reference on random values. The lengths cross the block
+ * boundaries, and up to two bytes are corrupted.
+ */
 static void outlines_are_those_of_plain_words(void **state)
 {
 	static const char alphabet[] = "{}[]\"\\ \n:,a1";
