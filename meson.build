@@ -87,7 +87,7 @@ lib_folders = [
 	'cluster/link', 'cluster/stream', 'cluster/membership', 'cluster/broadcast',
 	'queue', 'queue/v2',
 	'api/http', 'api/grpc', 'api/gateway', 'api/rpc', 'api/auth', 'api/etcd', 'api/job', 'api/peer', 'api/services',
-	'connector/redis', 'connector/sink',
+	'connector/redis', 'connector/sink', 'connector/clickhouse', 'connector/postgres',
 	'node/conf', 'node/ring', 'node/shard', 'node/broker', 'node/metrics', 'node/admin', 'node/control', 'node/embed',
 ]
 foreach f : lib_folders

@@ -11,7 +11,7 @@
 #include <string.h>
 
 #include <base/util/assert.h>
-#include <connector/sink/postgres.h>
+#include <connector/postgres/postgres.h>
 #include <connector/redis/message.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -6,7 +6,7 @@
 fuzz_targets = {
 	'etcd_request': [dep_api_fakes],
 	'bolt': [dep_snapshot],
-	'bus': [dep_redis, dep_sink],
+	'bus': [dep_redis, dep_postgres],
 	'conf': [dep_conf],
 	'deliver': [dep_stream],
 	'envelope': [dep_model],

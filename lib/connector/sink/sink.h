@@ -21,8 +21,8 @@ struct rp_loop;
 
 /** A message that a queue delivers to a sink. */
 struct rp_sink_message {
-	uint64_t idx;
-	struct rp_span tail, value; /**< The spans are valid only during the callback. */
+	uint64_t message_id;
+	struct rp_span key, value; /**< The spans are valid only during the callback. */
 	/** Delivery count; 1 for the first delivery. */
 	uint32_t attempt;
 };
@@ -35,7 +35,7 @@ struct rp_sink_consumer_ops {
 	 * Reports that the queue took an unacked message back. The sink should not write that
 	 * message.
 	 */
-	void (*withdrawn)(void *ctx, uint64_t idx);
+	void (*withdrawn)(void *ctx, uint64_t message_id);
 	/**
 	 * Reports that the node closed the consumer. The handle is now invalid, and the queue
 	 * redelivers the unacked messages.
@@ -72,20 +72,20 @@ struct rp_sink_host {
 	/** Closes a consumer. The queue redelivers the unacked messages. */
 	void (*close)(void *consumer);
 	/** Acknowledges one message. */
-	void (*ack)(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx);
+	void (*ack)(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx);
 	/**
 	 * Acknowledges up to RP_SINK_ACKS_MAX messages. The status is UNAVAILABLE if some of the
 	 * acks failed.
 	 */
-	void (*acks)(void *consumer, const uint64_t *idx, unsigned count, rp_sink_done_fn done,
-		void *done_ctx);
+	void (*acks)(void *consumer, const uint64_t *message_id, unsigned count,
+		rp_sink_done_fn done, void *done_ctx);
 	/**
 	 * Rejects a message. The message moves to the dead-letter queue of its queue, or stays in
 	 * place if there is none.
 	 */
-	void (*reject)(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx);
+	void (*reject)(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx);
 	/** Puts a message on a queue. The node copies the spans. */
-	void (*send)(void *ctx, struct rp_span queue, struct rp_span tail, struct rp_span value,
+	void (*send)(void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value,
 		rp_sink_done_fn done, void *done_ctx);
 };
 
@@ -94,10 +94,4 @@ struct rp_sink_host {
  *
  * @param failures The number of consecutive failures.
  */
-static inline uint64_t rp_sink_backoff_ns(uint32_t failures)
-{
-	uint32_t doublings = failures > 0 ? failures - 1 : 0;
-
-	return RP_MIN(
-		doublings < 6 ? RP_NS_PER_S << doublings : 60 * RP_NS_PER_S, 60 * RP_NS_PER_S);
-}
+uint64_t rp_sink_backoff_ns(uint32_t failures);

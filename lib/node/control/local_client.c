@@ -20,7 +20,7 @@
 #include <node/control/queue_api.h>
 #include <kv/mvcc/watch.h>
 #include <model/key.h>
-#include <connector/sink/clickhouse.h>
+#include <connector/clickhouse/clickhouse.h>
 
 #define RETRY_NS (1 * RP_NS_PER_MS)
 /**

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 control_deps = [dep_admin, dep_conf, dep_broker, dep_shard, dep_services, dep_gateway, dep_grpc, dep_tls, dep_metrics, dep_port, dep_ring,
-		dep_proto, dep_mbedtls, dep_sink, dep_redis]
+		dep_proto, dep_mbedtls, dep_clickhouse, dep_postgres, dep_redis]
 lib_control = static_library('rp_control',
 	'admin_backend.c',
 	'auth.c',

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Connects the sinks (connector/sink) to this node. A sink consumes queues through the local
+ * Connects the sinks (lib/connector) to this node. A sink consumes queues through the local
  * client. This file decides which queues the sinks of this node consume:
  *
  * - ClickHouse: every node with a clickhouse_url consumes every ClickHouse queue that it knows. A
@@ -27,8 +27,8 @@
 #include <node/control/local_client.h>
 #include <kv/mvcc/watch.h>
 #include <model/key.h>
-#include <connector/sink/clickhouse.h>
-#include <connector/sink/postgres.h>
+#include <connector/clickhouse/clickhouse.h>
+#include <connector/postgres/postgres.h>
 
 #define SCAN_NS RP_NS_PER_S
 #define QUEUES_MAX 4096
@@ -75,7 +75,7 @@ static void on_message(void *ctx, const struct rp_control_message *m)
 {
 	struct sink_consumer *s = ctx;
 	const struct rp_sink_message message = {
-		.idx = m->idx, .tail = m->tail, .value = m->value, .attempt = m->attempt};
+		.message_id = m->idx, .key = m->tail, .value = m->value, .attempt = m->attempt};
 
 	s->ops.message(s->ctx, &message);
 }
@@ -307,7 +307,7 @@ static bool on_events(void *ctx, struct rp_kv_watcher *w, int64_t revision,
 	struct sink_prefix *x = ctx;
 	struct control_sinks *s = x->ctl->sinks;
 
-	if (!rp_postgres_has_room(s->postgres, x->entry))
+	if (!rp_postgres_has_space(s->postgres, x->entry))
 		return false;
 	for (uint32_t i = 0; i < count; i++) {
 		const struct rp_kv_version *v = events[i].kv;
@@ -428,7 +428,7 @@ static int create_postgres(struct control_sinks *s, char *error, size_t error_si
 		.url = c->postgres.url,
 		.upsert = c->postgres.upsert,
 		.dead_letter = c->postgres.dead_letter,
-		.room = on_room,
+		.on_space = on_room,
 		.ctx = s,
 	};
 	char why[300];
@@ -536,8 +536,8 @@ static void metrics_clickhouse(void *ctx, const struct rp_clickhouse_state *stat
 	char label[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 32];
 
 	label_of(label, sizeof(label), "queue", state->queue);
-	rp_metrics_add(ctx, RP_METRIC_clickhouse_pending, label, state->held);
-	rp_metrics_add(ctx, RP_METRIC_clickhouse_pending_bytes, label, state->held_bytes);
+	rp_metrics_add(ctx, RP_METRIC_clickhouse_pending, label, state->pending);
+	rp_metrics_add(ctx, RP_METRIC_clickhouse_pending_bytes, label, state->pending_bytes);
 	rp_metrics_add(ctx, RP_METRIC_clickhouse_failures, label, state->failures);
 }
 
@@ -546,7 +546,7 @@ static void metrics_postgres(void *ctx, const struct rp_postgres_state *state)
 	char label[RP_METRICS_LABEL_BYTES(RP_NAME_BYTES_MAX) + 32];
 
 	label_of(label, sizeof(label), "event", state->event);
-	rp_metrics_add(ctx, RP_METRIC_postgres_pending, label, state->held);
+	rp_metrics_add(ctx, RP_METRIC_postgres_pending, label, state->pending);
 	rp_metrics_add(ctx, RP_METRIC_postgres_failures, label, state->failures);
 }
 

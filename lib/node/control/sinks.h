@@ -2,7 +2,7 @@
 #pragma once
 
 /*
- * Connects the ClickHouse and PostgreSQL sinks (connector/sink) to the queues and keys of this
+ * Connects the ClickHouse and PostgreSQL sinks (lib/connector) to the queues and keys of this
  * node. All functions run on the control thread.
  */
 

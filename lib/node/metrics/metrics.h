@@ -25,8 +25,8 @@
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
 #include <cluster/broadcast/repl.h>
-#include <connector/sink/clickhouse.h>
-#include <connector/sink/postgres.h>
+#include <connector/clickhouse/clickhouse.h>
+#include <connector/postgres/postgres.h>
 #include <connector/redis/client.h>
 #include <node/ring/ring.h>
 

@@ -11,7 +11,7 @@
  * Callbacks mostly record what happened and schedule on_run(), which starts new work.
  */
 
-#include <connector/sink/clickhouse.h>
+#include <connector/clickhouse/clickhouse.h>
 
 #include <errno.h>
 #include <inttypes.h>
@@ -21,8 +21,8 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <connector/sink/clickhouse_priv.h>
-#include <connector/sink/row_priv.h>
+#include <connector/clickhouse/clickhouse_priv.h>
+#include <connector/clickhouse/row_priv.h>
 
 /** The delay before the sink tries again to open a consumer. */
 #define CONSUME_RETRY_NS RP_NS_PER_S
@@ -33,12 +33,12 @@
 struct ch_ack {
 	struct rp_list node; /**< In ch_queue.acks or ch_queue.ack_retries. */
 	struct ch_queue *q;
-	uint64_t life, again_ns;
+	uint64_t generation, retry_ns;
 	uint32_t count;
-	uint64_t idx[RP_SINK_ACKS_MAX];
+	uint64_t message_id[RP_SINK_ACKS_MAX];
 };
 
-static void want_run(struct rp_clickhouse *c)
+static void schedule_run(struct rp_clickhouse *c)
 {
 	rp_loop_task_post(c->loop, &c->task);
 }
@@ -65,24 +65,24 @@ static void on_acked(void *ctx, int status, const char *message, int64_t result)
 	struct rp_clickhouse *c = q->c;
 
 	c->acking -= a->count;
-	if (status == RP_SINK_STATUS_UNAVAILABLE && q->consumer && a->life == q->life) {
+	if (status == RP_SINK_STATUS_UNAVAILABLE && q->consumer && a->generation == q->generation) {
 		c->counters.acks_failed += a->count;
-		a->again_ns = now_ns(c) + ACK_RETRY_NS;
+		a->retry_ns = now_ns(c) + ACK_RETRY_NS;
 		rp_list_unlink(&a->node);
-		rp_list_push_back(&q->again, &a->node);
-		want_run(c);
+		rp_list_push_back(&q->ack_retries, &a->node);
+		schedule_run(c);
 		return;
 	}
 	/*
 	 * The first attempt of a retried ack may have succeeded, so only first attempts count as
 	 * late.
 	 */
-	if (!a->again_ns)
+	if (!a->retry_ns)
 		c->counters.acks_late += a->count - (status == 0 ? (uint32_t)result : 0);
 	ack_free(a);
 	/* A queue that is closing waits for the last ack. */
 	if (c->acking == 0)
-		want_run(c);
+		schedule_run(c);
 }
 
 static void ack_send(struct ch_ack *a)
@@ -90,7 +90,7 @@ static void ack_send(struct ch_ack *a)
 	rp_list_unlink(&a->node);
 	rp_list_push_back(&a->q->acks, &a->node);
 	a->q->c->acking += a->count;
-	a->q->c->host->acks(a->q->consumer, a->idx, a->count, on_acked, a);
+	a->q->c->host->acks(a->q->consumer, a->message_id, a->count, on_acked, a);
 }
 
 /*
@@ -109,10 +109,10 @@ static void batch_ack(const struct ch_batch *b)
 		if (!a) {
 			a = ch_alloc(sizeof(*a));
 			a->q = b->q;
-			a->life = b->q->life;
+			a->generation = b->q->generation;
 			rp_list_init(&a->node);
 		}
-		a->idx[a->count++] = b->rows[i].idx;
+		a->message_id[a->count++] = b->rows[i].message_id;
 		if (a->count == RP_SINK_ACKS_MAX) {
 			ack_send(a);
 			a = NULL;
@@ -123,33 +123,33 @@ static void batch_ack(const struct ch_batch *b)
 }
 
 /* Returns true if the message is already in the table and only its ack is outstanding. */
-static bool is_written(struct ch_queue *q, uint64_t idx)
+static bool is_written(struct ch_queue *q, uint64_t message_id)
 {
-	struct rp_list *lists[2] = {&q->acks, &q->again}, *n;
+	struct rp_list *lists[2] = {&q->acks, &q->ack_retries}, *n;
 
 	for (unsigned i = 0; i < 2; i++)
 		rp_list_foreach (n, lists[i]) {
 			const struct ch_ack *a = rp_list_entry(n, struct ch_ack, node);
 
 			for (uint32_t k = 0; k < a->count; k++)
-				if (a->idx[k] == idx)
+				if (a->message_id[k] == message_id)
 					return true;
 		}
 	return false;
 }
 
 /* Resends the failed acks that are due. Returns the time of the next retry, or RP_NEVER. */
-static uint64_t acks_again(struct ch_queue *q)
+static uint64_t retry_acks(struct ch_queue *q)
 {
-	while (!rp_list_empty(&q->again)) {
-		struct ch_ack *a = rp_list_entry(q->again.next, struct ch_ack, node);
+	while (!rp_list_empty(&q->ack_retries)) {
+		struct ch_ack *a = rp_list_entry(q->ack_retries.next, struct ch_ack, node);
 
-		if (!q->consumer || a->life != q->life)
+		if (!q->consumer || a->generation != q->generation)
 			ack_free(a);
-		else if (a->again_ns <= now_ns(q->c))
+		else if (a->retry_ns <= now_ns(q->c))
 			ack_send(a);
 		else
-			return a->again_ns;
+			return a->retry_ns;
 	}
 	return RP_NEVER;
 }
@@ -159,17 +159,18 @@ static uint64_t acks_again(struct ch_queue *q)
 /*
  * Rejects a message that ClickHouse can never store. Only the consumer's first rejection is logged.
  */
-static void refuse(struct ch_queue *q, uint64_t idx, const char *why)
+static void refuse(struct ch_queue *q, uint64_t message_id, const char *why)
 {
 	struct rp_clickhouse *c = q->c;
 
 	if (q->refused == 0)
-		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING, "clickhouse %.*s: a message is refused: %s",
-			(int)q->name_length, (const char *)q->name, why);
+		RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+			"ClickHouse sink: queue %.*s: rejected a message: %s", (int)q->name_length,
+			(const char *)q->name, why);
 	snprintf(q->error, sizeof(q->error), "%s", why);
 	q->refused++;
 	c->counters.rows_refused++;
-	c->host->reject(q->consumer, idx, NULL, NULL);
+	c->host->reject(q->consumer, message_id, NULL, NULL);
 }
 
 /* Returns the batch that collects new rows, and creates one if necessary. */
@@ -193,35 +194,35 @@ static void on_message(void *ctx, const struct rp_sink_message *m)
 {
 	struct ch_queue *q = ctx;
 	struct rp_clickhouse *c = q->c;
-	enum sink_row row = sink_row_outline(m->value);
+	enum ch_row_kind row = ch_row_classify(m->value);
 	struct ch_batch *b;
 
-	if (row == SINK_ROW_EMPTY) {
+	if (row == CH_ROW_EMPTY) {
 		c->counters.rows_empty_dropped++;
-		c->host->ack(q->consumer, m->idx, NULL, NULL);
+		c->host->ack(q->consumer, m->message_id, NULL, NULL);
 		return;
 	}
-	if (row == SINK_ROW_BAD) {
-		refuse(q, m->idx, "the value is no JSON object");
+	if (row == CH_ROW_INVALID) {
+		refuse(q, m->message_id, "the value is not a JSON object");
 		return;
 	}
 	/* Ignore the redelivery of a message that is already in the table. */
-	if (m->attempt > 1 && is_written(q, m->idx))
+	if (m->attempt > 1 && is_written(q, m->message_id))
 		return;
 	b = open_batch(q);
 	if (b->count > 0 && b->length + m->value.length + 1 > c->limits.batch_bytes) {
 		b->state = CH_BATCH_READY;
 		b = open_batch(q);
 	}
-	ch_batch_add(b, m->idx, m->value);
-	q->held++;
-	q->held_bytes += m->value.length + 1;
+	ch_batch_add(b, m->message_id, m->value);
+	q->pending++;
+	q->pending_bytes += m->value.length + 1;
 	if (b->count >= c->limits.batch_rows || b->length >= c->limits.batch_bytes)
 		b->state = CH_BATCH_READY;
-	want_run(c);
+	schedule_run(c);
 }
 
-static void on_withdrawn(void *ctx, uint64_t idx)
+static void on_withdrawn(void *ctx, uint64_t message_id)
 {
 	struct ch_queue *q = ctx;
 	struct rp_list *n;
@@ -230,7 +231,8 @@ static void on_withdrawn(void *ctx, uint64_t idx)
 		struct ch_batch *b = rp_list_entry(n, struct ch_batch, node);
 
 		for (uint32_t i = 0; i < b->count; i++)
-			if (b->rows[i].idx == idx && b->life == q->life && !b->rows[i].withdrawn) {
+			if (b->rows[i].message_id == message_id && b->generation == q->generation &&
+				!b->rows[i].withdrawn) {
 				b->rows[i].withdrawn = true;
 				b->withdrawn++;
 				q->c->counters.withdrawn++;
@@ -243,9 +245,9 @@ static void batch_end(struct ch_batch *b)
 {
 	struct ch_queue *q = b->q;
 
-	q->held -= b->count;
+	q->pending -= b->count;
 	for (uint32_t i = 0; i < b->count; i++)
-		q->held_bytes -= b->rows[i].length;
+		q->pending_bytes -= b->rows[i].length;
 	ch_batch_free(b);
 }
 
@@ -253,7 +255,7 @@ static void batch_end(struct ch_batch *b)
  * Drops the batches that are not being sent. The consumer has ended, so the queue redelivers their
  * messages.
  */
-static void batches_forget(struct ch_queue *q)
+static void drop_idle_batches(struct ch_queue *q)
 {
 	struct rp_list *n, *t;
 
@@ -269,12 +271,12 @@ static void on_end(void *ctx, const char *reason)
 {
 	struct ch_queue *q = ctx;
 
-	RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO, "clickhouse %.*s: %s", (int)q->name_length,
-		(const char *)q->name, reason);
+	RP_LOG(RP_LOG_QUEUE, RP_LOG_INFO, "ClickHouse sink: queue %.*s: consumer closed: %s",
+		(int)q->name_length, (const char *)q->name, reason);
 	q->consumer = NULL;
 	q->next_ns = RP_MAX(q->next_ns, now_ns(q->c) + CONSUME_RETRY_NS);
-	batches_forget(q);
-	want_run(q->c);
+	drop_idle_batches(q);
+	schedule_run(q->c);
 }
 
 /* ---- Inserts ---- */
@@ -296,15 +298,16 @@ static void queue_failed(struct ch_queue *q, const char *why, const char *body)
 	snprintf(q->error, sizeof(q->error), "%.*s", (int)strcspn(*why ? why : body, "\r\n"),
 		*why ? why : body);
 	RP_LOG(RP_LOG_QUEUE, q->failures == 1 ? RP_LOG_WARNING : RP_LOG_INFO,
-		"clickhouse %.*s: %s; again in %" PRIu64 " s", (int)q->name_length,
-		(const char *)q->name, q->error, (uint64_t)(wait_ns / RP_NS_PER_S));
+		"ClickHouse sink: queue %.*s: request failed: %s; retrying in %" PRIu64 " s",
+		(int)q->name_length, (const char *)q->name, q->error,
+		(uint64_t)(wait_ns / RP_NS_PER_S));
 }
 
 static void batch_done(struct ch_batch *b)
 {
 	struct ch_queue *q = b->q;
 	struct rp_clickhouse *c = q->c;
-	bool ours = q->consumer && b->life == q->life;
+	bool ours = q->consumer && b->generation == q->generation;
 
 	c->counters.inserts++;
 	c->counters.rows += b->count;
@@ -335,12 +338,12 @@ static void batch_refused(struct ch_batch *b, const char *body)
 		return;
 	}
 	snprintf(why, sizeof(why), "%.*s", (int)strcspn(body, "\r\n"), body);
-	if (q->consumer && b->life == q->life && !b->rows[0].withdrawn)
-		refuse(q, b->rows[0].idx, why);
+	if (q->consumer && b->generation == q->generation && !b->rows[0].withdrawn)
+		refuse(q, b->rows[0].message_id, why);
 	batch_end(b);
 }
 
-static void on_inserted(void *ctx, const struct sink_answer *a)
+static void on_inserted(void *ctx, const struct ch_http_response *a)
 {
 	struct ch_batch *b = ctx;
 	struct ch_queue *q = b->q;
@@ -355,21 +358,21 @@ static void on_inserted(void *ctx, const struct sink_answer *a)
 	 * The queue redelivers the rows of a consumer that has ended. A retry here would duplicate
 	 * those rows.
 	 */
-	if (outcome != CH_OUTCOME_DONE && (!q->consumer || b->life != q->life)) {
+	if (outcome != CH_OUTCOME_DONE && (!q->consumer || b->generation != q->generation)) {
 		batch_end(b);
 	} else if (outcome == CH_OUTCOME_DONE) {
 		batch_done(b);
-	} else if (outcome == CH_OUTCOME_ROW) {
+	} else if (outcome == CH_OUTCOME_INVALID_ROW) {
 		batch_refused(b, a->body);
 	} else {
 		c->counters.inserts_failed++;
 		queue_failed(q, a->error, a->body);
 		if (a->status == 0)
 			c->probed = false; /* the server may come back with another version */
-		if (outcome == CH_OUTCOME_LARGE && b->count > 1)
+		if (outcome == CH_OUTCOME_TOO_LARGE && b->count > 1)
 			ch_batch_halve(b);
 	}
-	want_run(c);
+	schedule_run(c);
 }
 
 static void batch_send(struct ch_batch *b)
@@ -384,7 +387,7 @@ static void batch_send(struct ch_batch *b)
 	if (c->has_token)
 		ch_batch_token(b, token, sizeof(token));
 	url = ch_insert_url(c, b->q->table, c->has_token ? token : NULL);
-	b->request = sink_http_post(c->http, url, c->user, c->password,
+	b->request = ch_http_post(c->http, url, c->user, c->password,
 		(struct rp_span){b->body, b->length}, c->timeout_ns / RP_NS_PER_MS, on_inserted, b);
 	free(url);
 	RP_ASSERT(b->request != NULL);
@@ -407,7 +410,7 @@ static struct ch_batch *next_batch(struct ch_queue *q, uint64_t *next_ns)
 		if (b->state == CH_BATCH_SENDING)
 			continue;
 		if (!b->sent) {
-			ch_batch_clean(b);
+			ch_batch_remove_withdrawn(b);
 			if (b->count == 0) {
 				batch_end(b);
 				continue;
@@ -423,7 +426,7 @@ static struct ch_batch *next_batch(struct ch_queue *q, uint64_t *next_ns)
 
 /* ---- Feature detection ---- */
 
-static void on_probed(void *ctx, const struct sink_answer *a)
+static void on_probed(void *ctx, const struct ch_http_response *a)
 {
 	struct rp_clickhouse *c = ctx;
 	struct rp_list *n;
@@ -442,7 +445,7 @@ static void on_probed(void *ctx, const struct sink_answer *a)
 				queue_failed(
 					rp_list_entry(n, struct ch_queue, node), a->error, a->body);
 	}
-	want_run(c);
+	schedule_run(c);
 }
 
 /*
@@ -462,7 +465,7 @@ static bool probe(struct rp_clickhouse *c, uint64_t *next_ns)
 		return false;
 	}
 	url = ch_probe_url(c);
-	c->probe = sink_http_post(c->http, url, c->user, c->password, (struct rp_span){0},
+	c->probe = ch_http_post(c->http, url, c->user, c->password, (struct rp_span){0},
 		c->timeout_ns / RP_NS_PER_MS, on_probed, c);
 	free(url);
 	RP_ASSERT(c->probe != NULL);
@@ -488,7 +491,7 @@ static void queue_open(struct ch_queue *q)
 		.message = on_message, .withdrawn = on_withdrawn, .end = on_end};
 	struct rp_clickhouse *c = q->c;
 
-	q->life++;
+	q->generation++;
 	q->refused = 0;
 	q->consumer = c->host->consume(
 		c->host->ctx, (struct rp_span){q->name, q->name_length}, prefetch_of(c), &ops, q);
@@ -501,13 +504,13 @@ static void queue_close(struct ch_queue *q)
 	if (q->consumer)
 		q->c->host->close(q->consumer);
 	q->consumer = NULL;
-	q->life++;
-	batches_forget(q);
+	q->generation++;
+	drop_idle_batches(q);
 }
 
 static bool queue_busy(const struct ch_queue *q)
 {
-	return q->sending > 0 || !rp_list_empty(&q->acks) || !rp_list_empty(&q->again);
+	return q->sending > 0 || !rp_list_empty(&q->acks) || !rp_list_empty(&q->ack_retries);
 }
 
 static void queue_free(struct ch_queue *q)
@@ -516,8 +519,8 @@ static void queue_free(struct ch_queue *q)
 		batch_end(rp_list_entry(q->batches.next, struct ch_batch, node));
 	while (!rp_list_empty(&q->acks))
 		ack_free(rp_list_entry(q->acks.next, struct ch_ack, node));
-	while (!rp_list_empty(&q->again))
-		ack_free(rp_list_entry(q->again.next, struct ch_ack, node));
+	while (!rp_list_empty(&q->ack_retries))
+		ack_free(rp_list_entry(q->ack_retries.next, struct ch_ack, node));
 	rp_list_unlink(&q->node);
 	free(q->table);
 	free(q);
@@ -535,7 +538,7 @@ static bool queue_run(struct ch_queue *q, bool may_send, uint64_t *next_ns)
 	if (!q->on || c->paused) {
 		if (!queue_busy(q) && q->consumer) {
 			queue_close(q);
-			want_run(c);
+			schedule_run(c);
 		}
 		return false;
 	}
@@ -571,7 +574,7 @@ static void on_run(void *ctx)
 	rp_list_foreach_safe (n, t, &c->queues) {
 		struct ch_queue *q = rp_list_entry(n, struct ch_queue, node);
 
-		next_ns = RP_MIN(next_ns, acks_again(q));
+		next_ns = RP_MIN(next_ns, retry_acks(q));
 		if (!q->on && !q->consumer && !queue_busy(q))
 			queue_free(q);
 	}
@@ -608,20 +611,21 @@ void rp_clickhouse_queue(struct rp_clickhouse *c, struct rp_span name, bool on)
 		q->c = c;
 		rp_list_init(&q->batches);
 		rp_list_init(&q->acks);
-		rp_list_init(&q->again);
+		rp_list_init(&q->ack_retries);
 		q->name_length = name.length;
 		memcpy(q->name, name.data, name.length);
 		q->table = ch_table_of(name, c->database);
 		rp_list_push_back(&c->queues, &q->node);
 		if (!q->table)
 			RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
-				"clickhouse %.*s: the name has no table in it; its messages stay",
+				"ClickHouse sink: queue %.*s names no table, so its messages stay queued; "
+				"use ch:TABLE or ch:DB.TABLE",
 				(int)name.length, (const char *)name.data);
 	}
 	if (q->on == (on && q->table))
 		return;
 	q->on = on && q->table;
-	want_run(c);
+	schedule_run(c);
 }
 
 /* ---- Lifecycle and status ---- */
@@ -649,7 +653,7 @@ struct rp_clickhouse *rp_clickhouse_create(const struct rp_clickhouse_config *co
 	c->node = config->node;
 	c->timeout_ns = (config->timeout_ms ? config->timeout_ms : 30000) * RP_NS_PER_MS;
 	c->limits = *limits_ok(&config->limits);
-	c->http = sink_http_new(config->loop);
+	c->http = ch_http_new(config->loop);
 	rp_list_init(&c->queues);
 	rp_loop_timer_setup(&c->timer, on_run, c);
 	rp_loop_task_setup(&c->task, on_run, c);
@@ -666,7 +670,7 @@ void rp_clickhouse_destroy(struct rp_clickhouse *c)
 		queue_close(q);
 		queue_free(q);
 	}
-	sink_http_free(c->http);
+	ch_http_free(c->http);
 	rp_loop_timer_cancel(&c->timer);
 	rp_loop_task_cancel(&c->task);
 	if (c->password)
@@ -681,13 +685,13 @@ void rp_clickhouse_destroy(struct rp_clickhouse *c)
 void rp_clickhouse_set_limits(struct rp_clickhouse *c, const struct rp_clickhouse_limits *l)
 {
 	c->limits = *limits_ok(l);
-	want_run(c);
+	schedule_run(c);
 }
 
 void rp_clickhouse_pause(struct rp_clickhouse *c, bool on)
 {
 	c->paused = on;
-	want_run(c);
+	schedule_run(c);
 }
 
 bool rp_clickhouse_busy(const struct rp_clickhouse *c)
@@ -716,8 +720,8 @@ void rp_clickhouse_each(struct rp_clickhouse *c,
 			.queue = {q->name, q->name_length},
 			.table = q->table ? q->table : "",
 			.consuming = q->consumer != NULL,
-			.held = q->held,
-			.held_bytes = q->held_bytes,
+			.pending = q->pending,
+			.pending_bytes = q->pending_bytes,
 			.refused = q->refused,
 			.failures = q->failures,
 			.error = q->error,

@@ -15,7 +15,7 @@
 
 #include <cmocka.h>
 
-#include <connector/sink/postgres_priv.h>
+#include <connector/postgres/postgres_priv.h>
 
 static void entries(void **state)
 {
@@ -41,7 +41,7 @@ static void entries(void **state)
 	free(s);
 }
 
-static void entries_that_are_none(void **state)
+static void invalid_entries(void **state)
 {
 	static const char *const bad[] = {"x", "a=t:id", "a=s.t", "=s.t:id", "a=s.t:", "a=.t:id",
 		"a=s.:id", "a=s.t:id,", "a/b=s.t:id", "dead=s.t:id", "/q/dead=s.t:id",
@@ -51,7 +51,7 @@ static void entries_that_are_none(void **state)
 	assert_int_equal(rp_postgres_check("", "", error, sizeof(error)), 0);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++)
 		if (rp_postgres_check(bad[i], "dead", error, sizeof(error)) != -EINVAL)
-			fail_msg("%s was taken", bad[i]);
+			fail_msg("%s was accepted", bad[i]);
 }
 
 static struct pg_column columns[] = {{"id", "integer"}, {"a\"b", "text"}};
@@ -134,41 +134,31 @@ static void errors(void **state)
 		"", "40001", "40P01", "08006", "57P01", "53300", "42501", "55P03", "25006"};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(final); i++)
-		assert_true(pg_is_final(final[i]));
+		assert_true(pg_error_is_permanent(final[i]));
 	for (size_t i = 0; i < RP_ARRAY_SIZE(later); i++)
-		assert_false(pg_is_final(later[i]));
+		assert_false(pg_error_is_permanent(later[i]));
 }
 
-static void tails_of_keys(void **state)
+static void message_keys_of_etcd_keys(void **state)
 {
-	char tail[RP_MESSAGE_KEY_BYTES_MAX + 1], key[400];
+	char message_key[RP_MESSAGE_KEY_BYTES_MAX + 1], key[400];
 
-	pg_tail_of_key((struct rp_span){(const uint8_t *)"/a/b%c", 6}, tail);
-	assert_string_equal(tail, "%2Fa%2Fb%25c");
+	pg_message_key_of((struct rp_span){(const uint8_t *)"/a/b%c", 6}, message_key);
+	assert_string_equal(message_key, "%2Fa%2Fb%25c");
 	memset(key, '/', sizeof(key));
-	pg_tail_of_key((struct rp_span){(const uint8_t *)key, sizeof(key)}, tail);
-	assert_int_equal(strlen(tail), 255);
-}
-
-static void back_off(void **state)
-{
-	static const unsigned seconds[] = {1, 1, 2, 4, 8, 16, 32, 60, 60};
-
-	for (uint32_t i = 0; i < RP_ARRAY_SIZE(seconds); i++)
-		assert_int_equal(rp_sink_backoff_ns(i), seconds[i] * RP_NS_PER_S);
-	assert_int_equal(rp_sink_backoff_ns(UINT32_MAX), 60 * RP_NS_PER_S);
+	pg_message_key_of((struct rp_span){(const uint8_t *)key, sizeof(key)}, message_key);
+	assert_int_equal(strlen(message_key), 255);
 }
 
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(entries),
-		cmocka_unit_test(entries_that_are_none),
+		cmocka_unit_test(invalid_entries),
 		cmocka_unit_test(statements),
 		cmocka_unit_test(statements_follow_the_fields),
 		cmocka_unit_test(errors),
-		cmocka_unit_test(tails_of_keys),
-		cmocka_unit_test(back_off),
+		cmocka_unit_test(message_keys_of_etcd_keys),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include <connector/sink/row_priv.h>
+
+/*
+ * Scans the structure of a value before the value joins a batch. The scan runs for every message,
+ * so on x86 it classifies 64 bytes at a time with SSE2, in the manner of simdjson.
+ */
+
+#include <connector/clickhouse/row_priv.h>
 
 #include <stdbool.h>
 #include <string.h>
@@ -12,7 +18,7 @@
 #define BLOCK 64u
 
 /** The state of a scan. */
-struct outline {
+struct scan {
 	bool in_string, escaped;
 	bool object; /**< At least one object has started. */
 	unsigned depth;
@@ -28,7 +34,7 @@ static bool is_blank(uint8_t c)
  * Processes a brace or bracket outside a string. Returns false if the nesting is invalid or too
  * deep.
  */
-static bool outline_mark(struct outline *o, uint8_t c)
+static bool scan_bracket(struct scan *o, uint8_t c)
 {
 	if (c == '{' || c == '[') {
 		if (o->depth == DEPTH_MAX || (o->depth == 0 && c == '['))
@@ -40,7 +46,7 @@ static bool outline_mark(struct outline *o, uint8_t c)
 	return o->depth > 0 && o->closes[--o->depth] == c;
 }
 
-static bool outline_byte(struct outline *o, uint8_t c)
+static bool scan_byte(struct scan *o, uint8_t c)
 {
 	if (o->in_string) {
 		if (o->escaped)
@@ -52,7 +58,7 @@ static bool outline_byte(struct outline *o, uint8_t c)
 		return true;
 	}
 	if (c == '{' || c == '}' || c == '[' || c == ']')
-		return outline_mark(o, c);
+		return scan_bracket(o, c);
 	/* Only whitespace may appear between objects. */
 	if (o->depth == 0)
 		return is_blank(c);
@@ -60,12 +66,12 @@ static bool outline_byte(struct outline *o, uint8_t c)
 	return true;
 }
 
-static bool outline_bytes(struct outline *o, const uint8_t *p, size_t length)
+static bool scan_bytes(struct scan *o, const uint8_t *p, size_t length)
 {
 	bool ok = true;
 
 	for (size_t i = 0; ok && i < length; i++)
-		ok = outline_byte(o, p[i]);
+		ok = scan_byte(o, p[i]);
 	return ok;
 }
 
@@ -114,7 +120,7 @@ static inline struct masks block_masks(const uint8_t *p, unsigned length)
  * Computes the prefix XOR of a mask. For a mask of quotes, the result marks the bytes inside
  * strings.
  */
-static uint64_t odd_up_to(uint64_t m)
+static uint64_t prefix_xor(uint64_t m)
 {
 	for (unsigned i = 1; i < 64; i *= 2)
 		m ^= m << i;
@@ -129,7 +135,7 @@ static uint64_t between(unsigned from, unsigned to)
 	return from < 64 ? below & ~((1ull << from) - 1) : 0;
 }
 
-static RP_INLINE bool outline_block(struct outline *o, const uint8_t *p, unsigned length)
+static RP_INLINE bool scan_block(struct scan *o, const uint8_t *p, unsigned length)
 {
 	struct masks m = block_masks(p, length);
 	uint64_t strings, marks;
@@ -140,14 +146,14 @@ static RP_INLINE bool outline_block(struct outline *o, const uint8_t *p, unsigne
 	 * byte.
 	 */
 	if (m.slashes != 0 || o->escaped)
-		return outline_bytes(o, p, length);
-	strings = odd_up_to(m.quotes) ^ (o->in_string ? UINT64_MAX : 0);
+		return scan_bytes(o, p, length);
+	strings = prefix_xor(m.quotes) ^ (o->in_string ? UINT64_MAX : 0);
 	for (marks = m.marks & ~strings; marks != 0; marks &= marks - 1) {
 		unsigned at = (unsigned)__builtin_ctzll(marks);
 
 		if (o->depth == 0 && (between(from, at) & ~m.blanks) != 0)
 			return false;
-		if (!outline_mark(o, p[at]))
+		if (!scan_bracket(o, p[at]))
 			return false;
 		from = at + 1;
 	}
@@ -157,26 +163,26 @@ static RP_INLINE bool outline_block(struct outline *o, const uint8_t *p, unsigne
 
 #else
 
-static RP_INLINE bool outline_block(struct outline *o, const uint8_t *p, unsigned length)
+static RP_INLINE bool scan_block(struct scan *o, const uint8_t *p, unsigned length)
 {
-	return outline_bytes(o, p, length);
+	return scan_bytes(o, p, length);
 }
 
 #endif
 
-enum sink_row sink_row_outline(struct rp_span value)
+enum ch_row_kind ch_row_classify(struct rp_span value)
 {
 	const uint8_t *p = value.data;
 	size_t left = value.length;
-	struct outline o;
+	struct scan o;
 
 	o.in_string = o.escaped = o.object = false;
 	o.depth = 0;
 	for (; left >= BLOCK; p += BLOCK, left -= BLOCK)
-		if (!outline_block(&o, p, BLOCK))
-			return SINK_ROW_BAD;
-	if (!(left < 16 ? outline_bytes(&o, p, left) : outline_block(&o, p, (unsigned)left)) ||
+		if (!scan_block(&o, p, BLOCK))
+			return CH_ROW_INVALID;
+	if (!(left < 16 ? scan_bytes(&o, p, left) : scan_block(&o, p, (unsigned)left)) ||
 		o.in_string || o.depth > 0)
-		return SINK_ROW_BAD;
-	return o.object ? SINK_ROW_OBJECT : SINK_ROW_EMPTY;
+		return CH_ROW_INVALID;
+	return o.object ? CH_ROW_OBJECT : CH_ROW_EMPTY;
 }

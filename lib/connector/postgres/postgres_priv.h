@@ -1,9 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * The state of the PostgreSQL sink, and its helpers that do no I/O. A sink has entries, and an
+ * entry has a connection and a backlog of values.
+ */
+
 #include <base/util/list.h>
 #include <base/loop/loop.h>
-#include <connector/sink/postgres.h>
+#include <connector/postgres/postgres.h>
 
 struct pg_conn; /* libpq's PGconn */
 
@@ -43,9 +48,9 @@ enum pg_state {
 };
 
 enum pg_value_state {
-	PG_VALUE_WAITS,
-	PG_VALUE_ACKED,	 /**< Committed or dead-lettered; the ack is outstanding. */
-	PG_VALUE_LETTER, /**< The put to the dead-letter queue is outstanding. */
+	PG_VALUE_PENDING,
+	PG_VALUE_ACKED,	      /**< Committed or dead-lettered; the ack is outstanding. */
+	PG_VALUE_DEAD_LETTER, /**< The put to the dead-letter queue is outstanding. */
 };
 
 /** A queue's message or a key's value that the sink has to write. */
@@ -54,11 +59,11 @@ struct pg_value {
 	struct pg_entry *e;
 	enum pg_value_state state;
 	/** Incremented for each consumer, to recognise the values of earlier consumers. */
-	uint64_t life, idx, again_ns;
-	bool under_way; /**< A callback from the host is outstanding. */
+	uint64_t generation, message_id, retry_ns;
+	bool in_progress; /**< A callback from the host is outstanding. */
 	bool withdrawn;
-	bool looked;   /**< The catalog was already reloaded because of this value. */
-	uint64_t rows; /**< Rows changed, kept until the commit in a group. */
+	bool catalog_reloaded; /**< The catalog was already reloaded because of this value. */
+	uint64_t rows;	       /**< Rows changed, kept until the commit in a group. */
 	uint32_t attempt;
 	char error[PG_ERROR_SIZE];
 	size_t name_length, length;
@@ -89,7 +94,7 @@ struct pg_entry {
 	/** This node is responsible for the entry's queue. */
 	bool on;
 	void *consumer;
-	uint64_t life;
+	uint64_t generation;
 	struct rp_list values; /**< The backlog, oldest first. */
 	/** The single value in flight, at the head of the backlog, or NULL. */
 	struct pg_value *current;
@@ -100,7 +105,7 @@ struct pg_entry {
 	struct rp_list settling; /**< Values that wait for their ack or dead letter. */
 	uint32_t value_count;
 	/** rp_postgres_has_space() returned false, and the owner waits for the callback. */
-	bool starved;
+	bool backpressured;
 	enum pg_state state;
 	struct pg_conn *conn;
 	struct rp_loop_fd watch;
@@ -126,7 +131,7 @@ struct rp_postgres {
 	struct rp_loop *loop;
 	const struct rp_sink_host *host;
 	char *url, *dead_letter;
-	void (*room)(void *ctx, unsigned entry);
+	void (*on_space)(void *ctx, unsigned entry);
 	void *ctx;
 	bool paused;
 	struct pg_entry entries[RP_POSTGRES_ENTRIES_MAX];
@@ -146,6 +151,9 @@ int pg_specs_parse(const char *text, const char *dead_letter,
 
 /** Frees the strings of a parsed entry and clears the struct. */
 void pg_spec_free(struct pg_spec *s);
+
+/** Quotes an SQL identifier. The caller frees the result. */
+char *pg_quote(struct rp_span name);
 
 /** The result of checking a value against its table. */
 enum pg_shape {
@@ -169,7 +177,7 @@ enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql,
 void pg_statement_forget(struct pg_entry *e);
 
 /** Returns true if an SQLSTATE blames the value, so that a retry cannot succeed. */
-bool pg_is_final(const char *sqlstate);
+bool pg_error_is_permanent(const char *sqlstate);
 
 /**
  * Formats a dead letter: one line of JSON that describes the error, followed by the value.
@@ -177,13 +185,13 @@ bool pg_is_final(const char *sqlstate);
  * @param length Receives the length in bytes.
  * @return A buffer that the caller frees.
  */
-char *pg_letter(const struct pg_value *v, size_t *length);
+char *pg_dead_letter_format(const struct pg_value *v, size_t *length);
 
 /**
  * Converts an etcd key into a message key for a dead letter, by percent-encoding '/' and '%' and
  * truncating to 255 bytes.
  */
-void pg_tail_of_key(struct rp_span key, char tail[RP_MESSAGE_KEY_BYTES_MAX + 1]);
+void pg_message_key_of(struct rp_span key, char message_key[RP_MESSAGE_KEY_BYTES_MAX + 1]);
 
 /** Allocates zeroed memory, and aborts if there is none. */
 void *pg_alloc(size_t size);

@@ -21,7 +21,7 @@
 #include <cmocka.h>
 
 #include <base/loop/loop.h>
-#include <connector/sink/clickhouse.h>
+#include <connector/clickhouse/clickhouse.h>
 
 #define INSERTS_MAX 64
 #define CONNS_MAX 16
@@ -30,7 +30,6 @@
 enum reply {
 	REPLY_DONE,
 	REPLY_BAD_ROW, /**< Refuse a body that contains "bad", and accept any other. */
-	REPLY_LOST,    /**< Not used by the server; rig.lose drops responses. */
 	REPLY_NEVER,
 };
 
@@ -215,8 +214,8 @@ static void answer_later(struct rig *r, rp_sink_done_fn done, void *ctx, int sta
 	r->answers[r->answer_count++].result = result;
 }
 
-static void host_acks(
-	void *consumer, const uint64_t *idx, unsigned count, rp_sink_done_fn done, void *done_ctx)
+static void host_acks(void *consumer, const uint64_t *message_id, unsigned count,
+	rp_sink_done_fn done, void *done_ctx)
 {
 	struct rig *r = consumer;
 
@@ -227,27 +226,27 @@ static void host_acks(
 		return;
 	}
 	for (unsigned i = 0; i < count; i++)
-		r->acks[r->acked++] = idx[i];
+		r->acks[r->acked++] = message_id[i];
 	answer_later(r, done, done_ctx, 0, count);
 }
 
-static void host_ack(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx)
+static void host_ack(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx)
 {
-	host_acks(consumer, &idx, 1, done, done_ctx);
+	host_acks(consumer, &message_id, 1, done, done_ctx);
 }
 
-static void host_reject(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx)
+static void host_reject(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx)
 {
 	struct rig *r = consumer;
 
-	r->rejects[r->rejected++] = idx;
+	r->rejects[r->rejected++] = message_id;
 }
 
-static void message(struct rig *r, uint64_t idx, const char *value)
+static void message(struct rig *r, uint64_t message_id, const char *value)
 {
 	const struct rp_sink_message m = {
-		.idx = idx,
-		.tail = {(const uint8_t *)"t", 1},
+		.message_id = message_id,
+		.key = {(const uint8_t *)"t", 1},
 		.value = {(const uint8_t *)value, strlen(value)},
 		.attempt = 1,
 	};
@@ -257,7 +256,7 @@ static void message(struct rig *r, uint64_t idx, const char *value)
 
 /* ---- Test rig ---- */
 
-static void turn(struct rig *r)
+static void run_once(struct rig *r)
 {
 	rp_loop_run_once(r->loop, RP_NS_PER_MS);
 	for (unsigned i = 0; i < r->answer_count; i++)
@@ -272,7 +271,7 @@ static void pass(struct rig *r, unsigned ms)
 	uint64_t end_ns = rp_loop_clock_ns() + ms * RP_NS_PER_MS;
 
 	while (rp_loop_clock_ns() < end_ns)
-		turn(r);
+		run_once(r);
 }
 
 /*
@@ -284,7 +283,7 @@ static void wait_count(struct rig *r, const unsigned *counter, unsigned count, u
 	uint64_t end_ns = rp_loop_clock_ns() + ms * RP_NS_PER_MS;
 
 	for (unsigned i = 0; *counter < count && (i < ms || rp_loop_clock_ns() < end_ns); i++)
-		turn(r);
+		run_once(r);
 	assert_int_equal(*counter, count);
 }
 
@@ -327,7 +326,7 @@ static void begin(struct rig *r, struct rp_clickhouse_limits limits, uint64_t ti
 	assert_non_null(r->c);
 	rp_clickhouse_queue(r->c, (struct rp_span){(const uint8_t *)"ch:t", 4}, true);
 	for (unsigned i = 0; i < 100 && r->consumers == 0; i++)
-		turn(r);
+		run_once(r);
 	assert_int_equal(r->consumers, 1);
 }
 
@@ -382,7 +381,7 @@ static void a_batch_is_full_by_rows_by_bytes_or_by_time(void **state)
 	end(&r);
 }
 
-static void no_more_inserts_than_allowed_are_under_way(void **state)
+static void concurrent_inserts_are_limited(void **state)
 {
 	struct rig r = {.reply = REPLY_NEVER};
 
@@ -416,7 +415,7 @@ static const char *token_of(const char *url)
 	return token ? token : "";
 }
 
-static void a_lost_answer_sends_the_identical_block(void **state)
+static void lost_response_resends_the_identical_block(void **state)
 {
 	/*
 	 * libcurl resends a request once if a reused connection closes, so the server must drop two
@@ -461,11 +460,11 @@ static void a_lost_answer_sends_the_identical_block(void **state)
 static void failed_once(void *ctx, const struct rp_clickhouse_state *state)
 {
 	assert_int_equal(state->failures, 1);
-	assert_int_equal(state->held, 1);
+	assert_int_equal(state->pending, 1);
 	assert_non_null(strstr(state->error, "timed out"));
 }
 
-static void an_old_server_gets_no_token_and_no_answer_is_a_failure(void **state)
+static void old_server_gets_no_token_and_timeout_is_a_failure(void **state)
 {
 	struct rig r = {.reply = REPLY_NEVER};
 
@@ -477,7 +476,7 @@ static void an_old_server_gets_no_token_and_no_answer_is_a_failure(void **state)
 	wait_inserts(&r, 1, 500);
 	assert_string_equal(token_of(r.urls[0]), "");
 	for (unsigned i = 0; i < 1000 && rp_clickhouse_counters(r.c)->inserts_failed == 0; i++)
-		turn(&r);
+		run_once(&r);
 	assert_int_equal(rp_clickhouse_counters(r.c)->inserts_failed, 1);
 	rp_clickhouse_each(r.c, failed_once, NULL);
 	assert_int_equal(r.inserts, 1);
@@ -485,7 +484,7 @@ static void an_old_server_gets_no_token_and_no_answer_is_a_failure(void **state)
 	end(&r);
 }
 
-static void a_refused_row_is_found_and_the_others_land(void **state)
+static void invalid_row_is_isolated_and_others_are_written(void **state)
 {
 	struct rig r = {.reply = REPLY_BAD_ROW};
 	char value[32];
@@ -502,7 +501,7 @@ static void a_refused_row_is_found_and_the_others_land(void **state)
 	message(&r, 17, " \n");
 	message(&r, 18, "no object");
 	for (unsigned i = 0; i < 1000 && r.acked + r.rejected < 18; i++)
-		turn(&r);
+		run_once(&r);
 	assert_int_equal(r.rejected, 3);
 	assert_int_equal(r.rejects[0], 18);
 	assert_int_equal(r.rejects[1] + r.rejects[2], 4 + 13);
@@ -518,7 +517,7 @@ static void a_refused_row_is_found_and_the_others_land(void **state)
 	end(&r);
 }
 
-static void acknowledges_that_fail_are_said_again(void **state)
+static void failed_acks_are_retried(void **state)
 {
 	struct rig r = {.refuse_acks = 1};
 
@@ -541,7 +540,7 @@ static void acknowledges_that_fail_are_said_again(void **state)
 	end(&r);
 }
 
-static void what_is_taken_back_is_not_written(void **state)
+static void withdrawn_message_is_not_written(void **state)
 {
 	struct rig r = {0};
 
@@ -563,7 +562,7 @@ static void what_is_taken_back_is_not_written(void **state)
  * The queue redelivers the messages of a consumer that has ended, so the sink must not also retry
  * those messages.
  */
-static void a_consumer_that_ends_is_one_again_and_nothing_goes_twice(void **state)
+static void closed_consumer_reopens_without_duplicates(void **state)
 {
 	struct rig r = {.reply = REPLY_NEVER};
 
@@ -591,13 +590,13 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(a_batch_is_full_by_rows_by_bytes_or_by_time),
-		cmocka_unit_test(no_more_inserts_than_allowed_are_under_way),
-		cmocka_unit_test(a_lost_answer_sends_the_identical_block),
-		cmocka_unit_test(an_old_server_gets_no_token_and_no_answer_is_a_failure),
-		cmocka_unit_test(a_refused_row_is_found_and_the_others_land),
-		cmocka_unit_test(acknowledges_that_fail_are_said_again),
-		cmocka_unit_test(what_is_taken_back_is_not_written),
-		cmocka_unit_test(a_consumer_that_ends_is_one_again_and_nothing_goes_twice),
+		cmocka_unit_test(concurrent_inserts_are_limited),
+		cmocka_unit_test(lost_response_resends_the_identical_block),
+		cmocka_unit_test(old_server_gets_no_token_and_timeout_is_a_failure),
+		cmocka_unit_test(invalid_row_is_isolated_and_others_are_written),
+		cmocka_unit_test(failed_acks_are_retried),
+		cmocka_unit_test(withdrawn_message_is_not_written),
+		cmocka_unit_test(closed_consumer_reopens_without_duplicates),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -98,6 +98,7 @@ void rp_clickhouse_pause(struct rp_clickhouse *c, bool on);
 /** Returns true while an insert or an ack is in progress. */
 bool rp_clickhouse_busy(const struct rp_clickhouse *c);
 
+/** Returns the sink's counters, which are valid until the sink is destroyed. */
 const struct rp_clickhouse_counters *rp_clickhouse_counters(const struct rp_clickhouse *c);
 
 /** The status of one queue, as reported by rp_clickhouse_each(). */
@@ -105,8 +106,8 @@ struct rp_clickhouse_state {
 	struct rp_span queue;
 	const char *table; /**< Quoted `db`.`table`; "" if the queue's name has no table. */
 	bool consuming;
-	uint64_t held; /**< Messages that wait in batches or are being inserted. */
-	uint64_t held_bytes;
+	uint64_t pending; /**< Messages that wait in batches or are being inserted. */
+	uint64_t pending_bytes;
 	uint64_t refused;  /**< Messages rejected since the consumer was opened. */
 	uint32_t failures; /**< Consecutive failures, which set the backoff. */
 	const char *error; /**< The last error, or "". */

@@ -1,15 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * The state of the ClickHouse sink, and the helpers in protocol.c and batch.c. A sink has queues,
+ * a queue has batches, and a batch has rows.
+ */
+
 #include <base/util/list.h>
-#include <connector/sink/clickhouse.h>
-#include <connector/sink/http_priv.h>
+#include <connector/clickhouse/clickhouse.h>
+#include <connector/clickhouse/http_priv.h>
 
 struct ch_queue;
 
 /** One message of a batch. */
 struct ch_row {
-	uint64_t idx;
+	uint64_t message_id;
 	size_t offset, length; /**< Position in ch_batch.body, including the newline. */
 	/** The queue took the message back, so the sink must not ack it. */
 	bool withdrawn;
@@ -26,7 +31,7 @@ struct ch_batch {
 	struct rp_list node; /**< In ch_queue.batches. */
 	struct ch_queue *q;
 	enum ch_batch_state state;
-	uint64_t life; /**< Generation of the consumer that received the rows. */
+	uint64_t generation; /**< Generation of the consumer that received the rows. */
 	/** Arrival time of the first row. */
 	uint64_t first_ns;
 	struct ch_row *rows;
@@ -36,9 +41,8 @@ struct ch_batch {
 	size_t length, body_size;
 	/** The batch was sent at least once, so retries must send the identical body. */
 	bool sent;
-	bool part;
 	/** The HTTP request while the state is CH_BATCH_SENDING. */
-	struct sink_request *request;
+	struct ch_http_request *request;
 };
 
 /** A queue that the sink writes to one table. */
@@ -49,14 +53,14 @@ struct ch_queue {
 	bool on;
 	void *consumer; /**< The host's consumer handle, or NULL. */
 	/** Incremented for each consumer, to recognise the rows of earlier consumers. */
-	uint64_t life;
-	struct rp_list batches; /**< struct ch_batch, oldest first. */
-	struct rp_list acks;	/**< struct ch_ack that are in progress. */
-	struct rp_list again;	/**< struct ch_ack that failed, ordered by retry time. */
+	uint64_t generation;
+	struct rp_list batches;	    /**< struct ch_batch, oldest first. */
+	struct rp_list acks;	    /**< struct ch_ack that are in progress. */
+	struct rp_list ack_retries; /**< struct ch_ack that failed, ordered by retry time. */
 	size_t last_length; /**< Size of the last batch sent, used to preallocate the next batch. */
 	uint32_t last_count;
 	uint32_t sending;
-	uint64_t held, held_bytes, refused;
+	uint64_t pending, pending_bytes, refused;
 	uint32_t failures;
 	uint64_t next_ns; /**< End of the backoff. */
 	char error[256];
@@ -69,7 +73,7 @@ struct ch_queue {
 struct rp_clickhouse {
 	struct rp_loop *loop;
 	const struct rp_sink_host *host;
-	struct sink_http *http;
+	struct ch_http *http;
 	char *url, *user, *password, *database;
 	uint64_t node, timeout_ns;
 	struct rp_clickhouse_limits limits;
@@ -81,7 +85,7 @@ struct rp_clickhouse {
 	 * settings insert_deduplication_token and input_format_parallel_parsing.
 	 */
 	bool probed, has_token, has_parallel;
-	struct sink_request *probe;
+	struct ch_http_request *probe;
 	uint32_t probe_failures;
 	uint64_t probe_at_ns;
 	struct rp_loop_timer timer;
@@ -92,13 +96,14 @@ struct rp_clickhouse {
 /** The outcome of an insert. */
 enum ch_outcome {
 	CH_OUTCOME_DONE,
-	CH_OUTCOME_ROW,	  /**< A row is invalid. */
-	CH_OUTCOME_LATER, /**< A temporary failure; retry after a backoff. */
-	CH_OUTCOME_LARGE, /**< The batch is too large; halve the batch and retry after a backoff. */
+	CH_OUTCOME_INVALID_ROW, /**< A row is invalid. */
+	CH_OUTCOME_RETRY,	/**< A temporary failure; retry after a backoff. */
+	CH_OUTCOME_TOO_LARGE,	/**< The batch is too large; halve the batch and retry after a
+				   backoff. */
 };
 
 /** Classifies the response to an insert by its HTTP status and ClickHouse error code. */
-enum ch_outcome ch_outcome_of(const struct sink_answer *a);
+enum ch_outcome ch_outcome_of(const struct ch_http_response *a);
 
 /**
  * Derives the quoted `db`.`table` from a queue name.
@@ -143,7 +148,7 @@ void ch_batch_reserve(struct ch_batch *b, uint32_t rows, size_t bytes);
 void ch_batch_free(struct ch_batch *b);
 
 /** Appends a copy of a message's value, followed by a newline. */
-void ch_batch_add(struct ch_batch *b, uint64_t idx, struct rp_span value);
+void ch_batch_add(struct ch_batch *b, uint64_t message_id, struct rp_span value);
 
 /**
  * Moves the second half of the rows into a new batch, which is linked directly after `b`. The batch
@@ -152,7 +157,7 @@ void ch_batch_add(struct ch_batch *b, uint64_t idx, struct rp_span value);
 void ch_batch_halve(struct ch_batch *b);
 
 /** Removes the withdrawn rows and updates the queue's totals. The batch must not have been sent. */
-void ch_batch_clean(struct ch_batch *b);
+void ch_batch_remove_withdrawn(struct ch_batch *b);
 
 /**
  * Formats the batch's insert_deduplication_token into `token`. The token depends only on the node,

@@ -12,7 +12,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/fnv.h>
-#include <connector/sink/clickhouse_priv.h>
+#include <connector/clickhouse/clickhouse_priv.h>
 
 void *ch_alloc(size_t size)
 {
@@ -46,7 +46,7 @@ struct ch_batch *ch_batch_new(struct ch_queue *q)
 	struct ch_batch *b = ch_alloc(sizeof(*b));
 
 	b->q = q;
-	b->life = q->life;
+	b->generation = q->generation;
 	rp_list_init(&b->node);
 	return b;
 }
@@ -54,19 +54,19 @@ struct ch_batch *ch_batch_new(struct ch_queue *q)
 void ch_batch_free(struct ch_batch *b)
 {
 	rp_list_unlink(&b->node);
-	sink_http_cancel(b->request);
+	ch_http_cancel(b->request);
 	free(b->rows);
 	free(b->body);
 	free(b);
 }
 
-void ch_batch_add(struct ch_batch *b, uint64_t idx, struct rp_span value)
+void ch_batch_add(struct ch_batch *b, uint64_t message_id, struct rp_span value)
 {
 	size_t need = b->length + value.length + 1;
 
 	ch_batch_reserve(b, b->count + 1, need);
-	b->rows[b->count++] =
-		(struct ch_row){.idx = idx, .offset = b->length, .length = value.length + 1};
+	b->rows[b->count++] = (struct ch_row){
+		.message_id = message_id, .offset = b->length, .length = value.length + 1};
 	memcpy(b->body + b->length, value.data, value.length);
 	b->body[need - 1] = '\n';
 	b->length = need;
@@ -81,7 +81,8 @@ static void copy_rows(struct ch_batch *to, const struct ch_batch *from, uint32_t
 	for (uint32_t i = first; i < from->count; i++) {
 		const struct ch_row *r = &from->rows[i];
 
-		ch_batch_add(to, r->idx, (struct rp_span){from->body + r->offset, r->length - 1});
+		ch_batch_add(
+			to, r->message_id, (struct rp_span){from->body + r->offset, r->length - 1});
 		to->rows[to->count - 1].withdrawn = r->withdrawn;
 		to->withdrawn += r->withdrawn;
 	}
@@ -93,9 +94,8 @@ void ch_batch_halve(struct ch_batch *b)
 	uint32_t first = b->count / 2;
 
 	RP_ASSERT(b->count > 1);
-	half->life = b->life;
+	half->generation = b->generation;
 	half->state = CH_BATCH_READY;
-	half->part = b->part = true;
 	half->first_ns = b->first_ns;
 	copy_rows(half, b, first);
 	b->withdrawn -= half->withdrawn;
@@ -105,7 +105,7 @@ void ch_batch_halve(struct ch_batch *b)
 	rp_list_insert_between(&half->node, &b->node, b->node.next);
 }
 
-void ch_batch_clean(struct ch_batch *b)
+void ch_batch_remove_withdrawn(struct ch_batch *b)
 {
 	uint32_t kept = 0;
 	size_t length = 0;
@@ -113,8 +113,8 @@ void ch_batch_clean(struct ch_batch *b)
 	RP_ASSERT(!b->sent);
 	if (b->withdrawn == 0)
 		return;
-	b->q->held -= b->withdrawn;
-	b->q->held_bytes -= b->length;
+	b->q->pending -= b->withdrawn;
+	b->q->pending_bytes -= b->length;
 	for (uint32_t i = 0; i < b->count; i++) {
 		struct ch_row r = b->rows[i];
 
@@ -128,7 +128,7 @@ void ch_batch_clean(struct ch_batch *b)
 	b->count = kept;
 	b->length = length;
 	b->withdrawn = 0;
-	b->q->held_bytes += length;
+	b->q->pending_bytes += length;
 }
 
 void ch_batch_token(const struct ch_batch *b, char *token, size_t size)
@@ -140,11 +140,11 @@ void ch_batch_token(const struct ch_batch *b, char *token, size_t size)
 	 * hashed.
 	 */
 	for (uint32_t i = 0; i < b->count; i++) {
-		const uint64_t row[] = {b->rows[i].idx, b->rows[i].length};
+		const uint64_t row[] = {b->rows[i].message_id, b->rows[i].length};
 
 		hash = rp_fnv1a(hash, row, sizeof(row));
 	}
 	hash = rp_fnv1a(hash, b->q->name, b->q->name_length);
 	snprintf(token, size, "ringpost-%" PRIx64 "-%" PRIu64 "-%" PRIu32 "-%016" PRIx64,
-		b->q->c->node, b->rows[0].idx, b->count, hash);
+		b->q->c->node, b->rows[0].message_id, b->count, hash);
 }

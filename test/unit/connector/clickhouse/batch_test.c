@@ -16,7 +16,7 @@
 
 #include <cmocka.h>
 
-#include <connector/sink/clickhouse_priv.h>
+#include <connector/clickhouse/clickhouse_priv.h>
 
 static struct rp_span text(const char *s)
 {
@@ -83,20 +83,21 @@ static void outcomes(void **state)
 		enum ch_outcome outcome;
 	} cases[] = {
 		{200, "", CH_OUTCOME_DONE},
-		{0, "", CH_OUTCOME_LATER},
+		{0, "", CH_OUTCOME_RETRY},
 		{500, "Code: 27, e.displayText() = DB::Exception: Cannot parse input",
-			CH_OUTCOME_ROW},
-		{400, "Code: 117. DB::Exception: Unknown field found", CH_OUTCOME_ROW},
+			CH_OUTCOME_INVALID_ROW},
+		{400, "Code: 117. DB::Exception: Unknown field found", CH_OUTCOME_INVALID_ROW},
 		{404, "Code: 60, e.displayText() = DB::Exception: Table x doesn't exist",
-			CH_OUTCOME_LATER},
-		{500, "Code: 241, e.displayText() = DB::Exception: Memory limit", CH_OUTCOME_LARGE},
+			CH_OUTCOME_RETRY},
+		{500, "Code: 241, e.displayText() = DB::Exception: Memory limit",
+			CH_OUTCOME_TOO_LARGE},
 		{200, "Code: 33, e.displayText() = DB::Exception: Cannot read all data",
-			CH_OUTCOME_ROW},
-		{502, "bad gateway", CH_OUTCOME_LATER},
+			CH_OUTCOME_INVALID_ROW},
+		{502, "bad gateway", CH_OUTCOME_RETRY},
 	};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(cases); i++) {
-		const struct sink_answer a = {
+		const struct ch_http_response a = {
 			.status = cases[i].status, .error = "", .body = cases[i].body};
 
 		assert_int_equal(ch_outcome_of(&a), cases[i].outcome);
@@ -105,7 +106,7 @@ static void outcomes(void **state)
 
 static void batches_halve_down_to_the_row(void **state)
 {
-	struct ch_queue q = {.life = 1};
+	struct ch_queue q = {.generation = 1};
 	struct ch_batch *b, *half;
 	char value[16];
 
@@ -116,28 +117,28 @@ static void batches_halve_down_to_the_row(void **state)
 		snprintf(value, sizeof(value), "{\"id\":%u}", i);
 		ch_batch_add(b, i, text(value));
 	}
-	q.held = 7;
-	q.held_bytes = b->length;
+	q.pending = 7;
+	q.pending_bytes = b->length;
 	assert_int_equal(b->length, 7 * 9);
 	ch_batch_halve(b);
 	assert_int_equal(b->count, 3);
 	assert_memory_equal(b->body, "{\"id\":0}\n{\"id\":1}\n{\"id\":2}\n", b->length);
 	half = rp_list_entry(b->node.next, struct ch_batch, node);
 	assert_int_equal(half->count, 4);
-	assert_int_equal(half->rows[0].idx, 3);
+	assert_int_equal(half->rows[0].message_id, 3);
 	assert_memory_equal(half->body, "{\"id\":3}\n", 9);
 	half->rows[1].withdrawn = true;
 	half->withdrawn = 1;
-	ch_batch_clean(half);
+	ch_batch_remove_withdrawn(half);
 	assert_int_equal(half->count, 3);
 	assert_memory_equal(half->body, "{\"id\":3}\n{\"id\":5}\n{\"id\":6}\n", half->length);
-	assert_int_equal(q.held, 6);
-	assert_int_equal(q.held_bytes, 6 * 9);
+	assert_int_equal(q.pending, 6);
+	assert_int_equal(q.pending_bytes, 6 * 9);
 	ch_batch_free(half);
 	ch_batch_free(b);
 }
 
-static void a_token_is_that_of_its_rows(void **state)
+static void token_depends_on_queue_and_rows(void **state)
 {
 	struct rp_clickhouse c = {.node = 5};
 	struct ch_queue q = {.c = &c, .name_length = 4, .name = "ch:t"};
@@ -168,7 +169,7 @@ int main(void)
 		cmocka_unit_test(urls),
 		cmocka_unit_test(outcomes),
 		cmocka_unit_test(batches_halve_down_to_the_row),
-		cmocka_unit_test(a_token_is_that_of_its_rows),
+		cmocka_unit_test(token_depends_on_queue_and_rows),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

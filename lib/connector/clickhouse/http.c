@@ -1,5 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include <connector/sink/http_priv.h>
+
+/*
+ * Runs libcurl's multi-socket interface on the event loop. libcurl says which sockets and timeouts
+ * to watch, and this file reports their events back to libcurl.
+ */
+
+#include <connector/clickhouse/http_priv.h>
 
 #include <stdlib.h>
 #include <string.h>
@@ -10,26 +16,26 @@
 #include <base/util/assert.h>
 #include <base/util/list.h>
 
-struct sink_request {
+struct ch_http_request {
 	struct rp_list node; /**< In ch_http.requests. */
-	struct sink_http *h;
+	struct ch_http *h;
 	CURL *easy;
 	struct curl_slist *headers;
-	sink_answer_fn done;
+	ch_http_response_fn done;
 	void *ctx;
 	size_t length;
-	char body[SINK_ANSWER_MAX];
+	char body[CH_HTTP_BODY_MAX];
 	char error[CURL_ERROR_SIZE];
 };
 
 /* A socket that libcurl asked the event loop to watch. */
 struct http_socket {
 	struct rp_list node; /**< In ch_http.sockets. */
-	struct sink_http *h;
+	struct ch_http *h;
 	struct rp_loop_fd watch;
 };
 
-struct sink_http {
+struct ch_http {
 	struct rp_loop *loop;
 	CURLM *multi;
 	struct rp_loop_timer timer;
@@ -44,7 +50,7 @@ static void *alloc(size_t size)
 	return p;
 }
 
-static void request_free(struct sink_request *r)
+static void request_free(struct ch_http_request *r)
 {
 	rp_list_unlink(&r->node);
 	curl_multi_remove_handle(r->h->multi, r->easy);
@@ -56,14 +62,14 @@ static void request_free(struct sink_request *r)
 /* ---- libcurl's multi-socket interface ---- */
 
 /* Calls the callback of each completed request, and frees the request. */
-static void finish_all(struct sink_http *h)
+static void finish_all(struct ch_http *h)
 {
 	CURLMsg *m;
 	int left;
 
 	while ((m = curl_multi_info_read(h->multi, &left))) {
-		struct sink_answer a = {0};
-		struct sink_request *r;
+		struct ch_http_response a = {0};
+		struct ch_http_request *r;
 		CURLcode rc = m->data.result;
 
 		if (m->msg != CURLMSG_DONE)
@@ -89,7 +95,7 @@ static void finish_all(struct sink_http *h)
 static void on_socket(void *ctx, uint32_t events)
 {
 	struct http_socket *s = ctx;
-	struct sink_http *h = s->h;
+	struct ch_http *h = s->h;
 	int mask = 0, running;
 
 	if (events & EPOLLIN)
@@ -104,7 +110,7 @@ static void on_socket(void *ctx, uint32_t events)
 
 static void on_timer(void *ctx)
 {
-	struct sink_http *h = ctx;
+	struct ch_http *h = ctx;
 	int running;
 
 	curl_multi_socket_action(h->multi, CURL_SOCKET_TIMEOUT, 0, &running);
@@ -113,7 +119,7 @@ static void on_timer(void *ctx)
 
 static int timer_wanted(CURLM *multi, long ms, void *ctx)
 {
-	struct sink_http *h = ctx;
+	struct ch_http *h = ctx;
 
 	if (ms < 0)
 		rp_loop_timer_cancel(&h->timer);
@@ -131,7 +137,7 @@ static void socket_free(struct http_socket *s)
 
 static int socket_wanted(CURL *easy, curl_socket_t fd, int what, void *ctx, void *known)
 {
-	struct sink_http *h = ctx;
+	struct ch_http *h = ctx;
 	struct http_socket *s = known;
 	uint32_t events = 0;
 
@@ -162,7 +168,7 @@ static int socket_wanted(CURL *easy, curl_socket_t fd, int what, void *ctx, void
 /* Stores the beginning of the response body and discards the rest. */
 static size_t on_body(char *data, size_t size, size_t count, void *ctx)
 {
-	struct sink_request *r = ctx;
+	struct ch_http_request *r = ctx;
 	size_t n = RP_MIN(size * count, sizeof(r->body) - 1 - r->length);
 
 	memcpy(r->body + r->length, data, n);
@@ -172,11 +178,11 @@ static size_t on_body(char *data, size_t size, size_t count, void *ctx)
 
 /* ---- Requests ---- */
 
-struct sink_request *sink_http_post(struct sink_http *h, const char *url, const char *user,
-	const char *password, struct rp_span body, uint64_t timeout_ms, sink_answer_fn done,
+struct ch_http_request *ch_http_post(struct ch_http *h, const char *url, const char *user,
+	const char *password, struct rp_span body, uint64_t timeout_ms, ch_http_response_fn done,
 	void *ctx)
 {
-	struct sink_request *r = alloc(sizeof(*r));
+	struct ch_http_request *r = alloc(sizeof(*r));
 
 	r->h = h;
 	r->done = done;
@@ -213,15 +219,15 @@ struct sink_request *sink_http_post(struct sink_http *h, const char *url, const 
 	return r;
 }
 
-void sink_http_cancel(struct sink_request *r)
+void ch_http_cancel(struct ch_http_request *r)
 {
 	if (r)
 		request_free(r);
 }
 
-struct sink_http *sink_http_new(struct rp_loop *loop)
+struct ch_http *ch_http_new(struct rp_loop *loop)
 {
-	struct sink_http *h = alloc(sizeof(*h));
+	struct ch_http *h = alloc(sizeof(*h));
 
 	curl_global_init(CURL_GLOBAL_DEFAULT);
 	h->loop = loop;
@@ -237,12 +243,12 @@ struct sink_http *sink_http_new(struct rp_loop *loop)
 	return h;
 }
 
-void sink_http_free(struct sink_http *h)
+void ch_http_free(struct ch_http *h)
 {
 	if (!h)
 		return;
 	while (!rp_list_empty(&h->requests))
-		request_free(rp_list_entry(h->requests.next, struct sink_request, node));
+		request_free(rp_list_entry(h->requests.next, struct ch_http_request, node));
 	curl_multi_cleanup(h->multi);
 	while (!rp_list_empty(&h->sockets))
 		socket_free(rp_list_entry(h->sockets.next, struct http_socket, node));

@@ -17,14 +17,15 @@
 #include <libpq-fe.h>
 
 #include <base/util/assert.h>
-#include <connector/sink/postgres_conn_priv.h>
+#include <connector/postgres/connection_priv.h>
+#include <connector/postgres/value_priv.h>
 
-#define CONNECT_NS (10 * RP_NS_PER_S)
+#define CONNECT_TIMEOUT_NS (10 * RP_NS_PER_S)
 /**
  * The connection counts as lost after this long without a response. The value exceeds
  * statement_timeout below.
  */
-#define ANSWER_NS (60 * RP_NS_PER_S)
+#define RESPONSE_TIMEOUT_NS (60 * RP_NS_PER_S)
 #define SETTINGS "set statement_timeout = '50s'; set client_encoding = 'UTF8'"
 #define CATALOG                                                             \
 	"select a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod)" \
@@ -63,7 +64,7 @@ static void columns_free(struct pg_entry *e)
 }
 
 /* Moves the group's uncommitted values back to the front of the backlog, in order. */
-static void group_back(struct pg_entry *e)
+static void group_requeue(struct pg_entry *e)
 {
 	struct rp_list *n;
 
@@ -77,7 +78,7 @@ static void group_back(struct pg_entry *e)
 
 void pg_conn_drop(struct pg_entry *e)
 {
-	group_back(e);
+	group_requeue(e);
 	rp_loop_fd_remove(&e->watch);
 	rp_loop_timer_cancel(&e->watchdog);
 	PQfinish(e->conn);
@@ -110,7 +111,7 @@ bool rp_postgres_url_is_valid(const char *url)
 }
 
 /* Closes a failed connection and starts the entry's backoff. */
-static void lost(struct pg_entry *e)
+static void connection_failed(struct pg_entry *e)
 {
 	const char *text = e->conn ? PQerrorMessage(e->conn) : "";
 	char why[PG_ERROR_SIZE];
@@ -120,7 +121,7 @@ static void lost(struct pg_entry *e)
 	if (e->state >= PG_PREPARE)
 		e->p->counters.retries++;
 	pg_conn_drop(e);
-	pg_entry_failed(e, why[0] ? why : "the connection is lost");
+	pg_entry_failed(e, why[0] ? why : "the connection was lost or timed out");
 }
 
 /* ---- Sending commands ---- */
@@ -129,17 +130,17 @@ static void lost(struct pg_entry *e)
 static void command_begin(struct pg_entry *e, enum pg_state state, int sent)
 {
 	if (!sent) {
-		lost(e);
+		connection_failed(e);
 		return;
 	}
 	e->state = state;
 	e->sqlstate[0] = e->failure[0] = '\0';
 	e->changed = 0;
-	rp_loop_timer_in(e->p->loop, &e->watchdog, ANSWER_NS);
+	rp_loop_timer_in(e->p->loop, &e->watchdog, RESPONSE_TIMEOUT_NS);
 	watch(e, PQflush(e->conn) == 1 ? EPOLLIN | EPOLLOUT : EPOLLIN);
 }
 
-static void catalog_ask(struct pg_entry *e)
+static void catalog_query(struct pg_entry *e)
 {
 	const char *values[1] = {e->spec.table};
 
@@ -197,17 +198,17 @@ static bool value_take(struct pg_entry *e, struct outgoing *o)
 			pg_value_empty(v);
 			break;
 		case PG_SHAPE_BAD:
-			pg_value_dead(v, why);
+			pg_value_refuse(v, why);
 			break;
 		case PG_SHAPE_UNKNOWN:
 			/*
 			 * The table may have changed. Reload the catalog, at most once for each
 			 * value.
 			 */
-			if (v->looked)
-				pg_value_dead(v, why);
+			if (v->catalog_reloaded)
+				pg_value_refuse(v, why);
 			else
-				v->looked = e->stale = true;
+				v->catalog_reloaded = e->stale = true;
 			break;
 		}
 	}
@@ -267,7 +268,7 @@ static void group_send(struct pg_entry *e, const struct outgoing *out, unsigned 
  * Sends the waiting values if the connection is ready. After a failure, values go one at a time
  * until a value succeeds.
  */
-static void go_on(struct pg_entry *e)
+static void send_next(struct pg_entry *e)
 {
 	struct outgoing out[PG_GROUP_MAX];
 	unsigned count = 0, most = e->failures == 0 ? PG_GROUP_MAX : 1;
@@ -285,11 +286,11 @@ static void go_on(struct pg_entry *e)
 	if (count > 1) {
 		group_send(e, out, count);
 	} else if (count == 1) {
-		group_back(e);
+		group_requeue(e);
 		e->current = out[0].v;
 		value_send(e, out[0].sql, out[0].json);
 	} else if (e->stale) {
-		catalog_ask(e);
+		catalog_query(e);
 	}
 	for (unsigned i = 0; i < count; i++) {
 		free(out[i].sql);
@@ -322,7 +323,7 @@ static void failure_note(struct pg_entry *e, const PGresult *r)
 	if (e->failure[0])
 		return;
 	snprintf(e->sqlstate, sizeof(e->sqlstate), "%.5s", code ? code : "");
-	snprintf(e->failure, sizeof(e->failure), "%s: %s", code ? code : "no answer",
+	snprintf(e->failure, sizeof(e->failure), "%s: %s", code ? code : "no response",
 		PQresultErrorField(r, PG_DIAG_MESSAGE_PRIMARY)
 			? PQresultErrorField(r, PG_DIAG_MESSAGE_PRIMARY)
 			: PQresultErrorMessage(r));
@@ -384,14 +385,14 @@ static void value_failed(struct pg_entry *e, struct pg_value *v)
 	char why[PG_ERROR_SIZE];
 
 	snprintf(why, sizeof(why), "%s", e->failure);
-	if (!v || !pg_is_final(e->sqlstate)) {
+	if (!v || !pg_error_is_permanent(e->sqlstate)) {
 		e->p->counters.retries++;
 		pg_entry_failed(e, why);
-	} else if (!v->looked && strncmp(e->sqlstate, "42", 2) == 0) {
+	} else if (!v->catalog_reloaded && strncmp(e->sqlstate, "42", 2) == 0) {
 		/* The cached columns may be out of date. */
-		v->looked = e->stale = true;
+		v->catalog_reloaded = e->stale = true;
 	} else {
-		pg_value_dead(v, why);
+		pg_value_refuse(v, why);
 	}
 }
 
@@ -403,10 +404,10 @@ static void group_end(struct pg_entry *e)
 	rp_loop_timer_cancel(&e->watchdog);
 	e->failed = NULL;
 	if (!PQexitPipelineMode(e->conn) || PQstatus(e->conn) != CONNECTION_OK) {
-		lost(e);
+		connection_failed(e);
 		return;
 	}
-	group_back(e);
+	group_requeue(e);
 	e->state = PG_READY;
 	if (e->failure[0]) {
 		free(e->prepared);
@@ -416,7 +417,7 @@ static void group_end(struct pg_entry *e)
 	if (PQtransactionStatus(e->conn) == PQTRANS_INERROR)
 		command_begin(e, PG_ROLLBACK, PQsendQuery(e->conn, "rollback"));
 	else
-		go_on(e);
+		send_next(e);
 }
 
 /* ---- Results of a single command ---- */
@@ -429,16 +430,16 @@ static void command_end(struct pg_entry *e)
 
 	rp_loop_timer_cancel(&e->watchdog);
 	if (PQstatus(e->conn) != CONNECTION_OK) {
-		lost(e);
+		connection_failed(e);
 		return;
 	}
 	e->state = PG_READY;
 	e->current = NULL;
 	if (was == PG_SETTING) {
 		if (e->failure[0])
-			lost(e);
+			connection_failed(e);
 		else
-			catalog_ask(e);
+			catalog_query(e);
 		return;
 	}
 	if (was == PG_PREPARE && e->failure[0]) {
@@ -451,7 +452,7 @@ static void command_end(struct pg_entry *e)
 		value_failed(e, v);
 	else if (e->failure[0])
 		pg_entry_failed(e, e->failure);
-	go_on(e);
+	send_next(e);
 }
 
 /*
@@ -477,7 +478,7 @@ static bool group_take(struct pg_entry *e, PGresult *r)
 	bool end = PQresultStatus(r) == PGRES_PIPELINE_SYNC;
 
 	if (!r) {
-		rp_loop_timer_in(e->p->loop, &e->watchdog, ANSWER_NS);
+		rp_loop_timer_in(e->p->loop, &e->watchdog, RESPONSE_TIMEOUT_NS);
 		e->step_at++;
 	} else if (!end && e->step_at < e->step_count) {
 		step_result(e, r);
@@ -486,7 +487,7 @@ static bool group_take(struct pg_entry *e, PGresult *r)
 	if (end) {
 		group_end(e);
 	} else if (e->step_at > e->step_count || PQstatus(e->conn) != CONNECTION_OK) {
-		lost(e);
+		connection_failed(e);
 		return true;
 	}
 	return end;
@@ -497,7 +498,7 @@ static void on_readable(struct pg_entry *e)
 	PGresult *r;
 
 	if (!PQconsumeInput(e->conn)) {
-		lost(e);
+		connection_failed(e);
 		return;
 	}
 	while (e->conn && e->state > PG_CONNECTING && e->state != PG_READY) {
@@ -509,7 +510,7 @@ static void on_readable(struct pg_entry *e)
 	}
 	/* No command is outstanding, so the server sent a notice or closed the connection. */
 	if (e->conn && PQstatus(e->conn) != CONNECTION_OK)
-		lost(e);
+		connection_failed(e);
 }
 
 /* ---- Connecting ---- */
@@ -537,7 +538,7 @@ static void connect_step(struct pg_entry *e)
 	case PGRES_POLLING_ACTIVE:
 		break;
 	}
-	lost(e);
+	connection_failed(e);
 }
 
 static void on_event(void *ctx, uint32_t events)
@@ -554,7 +555,7 @@ static void on_event(void *ctx, uint32_t events)
 		int left = PQflush(e->conn);
 
 		if (left < 0) {
-			lost(e);
+			connection_failed(e);
 			return;
 		}
 		watch(e, left == 1 ? EPOLLIN | EPOLLOUT : EPOLLIN);
@@ -565,7 +566,7 @@ static void on_event(void *ctx, uint32_t events)
 
 static void on_watchdog(void *ctx)
 {
-	lost(ctx);
+	connection_failed(ctx);
 }
 
 /* Discards the server's notices, which libpq would print on stderr. */
@@ -580,10 +581,10 @@ static void connect_begin(struct pg_entry *e)
 	PQsetNoticeReceiver(e->conn, on_notice, NULL);
 	e->state = PG_CONNECTING;
 	if (PQstatus(e->conn) == CONNECTION_BAD) {
-		lost(e);
+		connection_failed(e);
 		return;
 	}
-	rp_loop_timer_in(e->p->loop, &e->watchdog, CONNECT_NS);
+	rp_loop_timer_in(e->p->loop, &e->watchdog, CONNECT_TIMEOUT_NS);
 	watch(e, EPOLLOUT);
 }
 
@@ -598,5 +599,5 @@ void pg_conn_run(struct pg_entry *e)
 	if (e->state == PG_IDLE)
 		connect_begin(e);
 	else if (e->state == PG_READY)
-		go_on(e);
+		send_next(e);
 }

@@ -1,13 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * The structural check that the ClickHouse sink applies to each value.
+ */
+
 #include <base/util/units.h>
 
 /** The classification of a message's value by its structure. */
-enum sink_row {
-	SINK_ROW_EMPTY,	 /**< Only whitespace. */
-	SINK_ROW_OBJECT, /**< One or more JSON objects in sequence. */
-	SINK_ROW_BAD,
+enum ch_row_kind {
+	CH_ROW_EMPTY,  /**< Only whitespace. */
+	CH_ROW_OBJECT, /**< One or more JSON objects in sequence. */
+	CH_ROW_INVALID,
 };
 
 /**
@@ -15,4 +19,4 @@ enum sink_row {
  * unclosed value could swallow the following rows of its batch. Full JSON validation is left to the
  * server.
  */
-enum sink_row sink_row_outline(struct rp_span value);
+enum ch_row_kind ch_row_classify(struct rp_span value);

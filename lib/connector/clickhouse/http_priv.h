@@ -10,24 +10,24 @@
 #include <connector/sink/sink.h>
 
 /** Size of the buffer for a response body, which is enough for an error message. */
-#define SINK_ANSWER_MAX 65536
+#define CH_HTTP_BODY_MAX 65536
 
-struct sink_http;
-struct sink_request;
+struct ch_http;
+struct ch_http_request;
 
 /** The result of a request. The strings are valid only during the callback. */
-struct sink_answer {
+struct ch_http_response {
 	long status;	   /**< HTTP status, or 0 if no complete response arrived. */
 	const char *error; /**< libcurl's error if the status is 0, otherwise "". */
 	const char *body;  /**< NUL-terminated, and possibly truncated. */
 };
-typedef void (*sink_answer_fn)(void *ctx, const struct sink_answer *a);
+typedef void (*ch_http_response_fn)(void *ctx, const struct ch_http_response *a);
 
 /** Creates a client. The loop must outlive the client. */
-struct sink_http *sink_http_new(struct rp_loop *loop);
+struct ch_http *ch_http_new(struct rp_loop *loop);
 
 /** Frees a client and cancels its requests without calling their callbacks. `h` may be NULL. */
-void sink_http_free(struct sink_http *h);
+void ch_http_free(struct ch_http *h);
 
 /**
  * Starts a POST request. The URL and the credentials are copied.
@@ -37,9 +37,9 @@ void sink_http_free(struct sink_http *h);
  * @param done Called once on completion. The request is freed afterwards.
  * @return The request, or NULL if libcurl refused to start it.
  */
-struct sink_request *sink_http_post(struct sink_http *h, const char *url, const char *user,
-	const char *password, struct rp_span body, uint64_t timeout_ms, sink_answer_fn done,
+struct ch_http_request *ch_http_post(struct ch_http *h, const char *url, const char *user,
+	const char *password, struct rp_span body, uint64_t timeout_ms, ch_http_response_fn done,
 	void *ctx);
 
 /** Cancels and frees a request without calling its callback. `r` may be NULL. */
-void sink_http_cancel(struct sink_request *r);
+void ch_http_cancel(struct ch_http_request *r);

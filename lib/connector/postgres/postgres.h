@@ -61,7 +61,7 @@ struct rp_postgres_config {
 	 * Called when an entry accepts puts again after rp_postgres_has_space() returned false. May
 	 * be NULL.
 	 */
-	void (*room)(void *ctx, unsigned entry);
+	void (*on_space)(void *ctx, unsigned entry);
 	void *ctx;
 };
 
@@ -112,7 +112,7 @@ void rp_postgres_queue(struct rp_postgres *p, unsigned entry, bool on);
  * Returns true if a key-prefix entry can accept another put. After a result of false, the sink
  * calls the `on_space` callback when the backlog has shrunk.
  */
-bool rp_postgres_has_room(struct rp_postgres *p, unsigned entry);
+bool rp_postgres_has_space(struct rp_postgres *p, unsigned entry);
 
 /**
  * Adds a put to the backlog of a key-prefix entry. The key and the value are copied. Call
@@ -138,6 +138,7 @@ void rp_postgres_pause(struct rp_postgres *p, bool on);
 
 /** Returns true while a transaction, an ack or a dead letter is outstanding. */
 bool rp_postgres_busy(const struct rp_postgres *p);
+/** Returns the sink's counters, which are valid until the sink is destroyed. */
 const struct rp_postgres_counters *rp_postgres_counters(const struct rp_postgres *p);
 
 /** The status of one entry, as reported by rp_postgres_each(). */
@@ -145,7 +146,7 @@ struct rp_postgres_state {
 	struct rp_span event;
 	bool is_prefix, consuming, connected;
 	const char *table;
-	uint64_t held;	   /**< Values that the sink has received and not finished. */
+	uint64_t pending;  /**< Values that the sink has received and not finished. */
 	uint32_t failures; /**< Consecutive failures, which set the backoff. */
 	const char *error; /**< The last error, or "". */
 };

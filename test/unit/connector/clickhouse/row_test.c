@@ -13,14 +13,14 @@
 
 #include <base/util/rand.h>
 
-#include <connector/sink/row_priv.h>
+#include <connector/clickhouse/row_priv.h>
 
-static enum sink_row outline(const char *text)
+static enum ch_row_kind scan(const char *text)
 {
-	return sink_row_outline((struct rp_span){(const uint8_t *)text, strlen(text)});
+	return ch_row_classify((struct rp_span){(const uint8_t *)text, strlen(text)});
 }
 
-static void outlines(void **state)
+static void classifies_values(void **state)
 {
 	static const char *const objects[] = {"{}", " {\"a\": 1}\n", "{\"a\":[1,{\"b\":\"}\"}]}",
 		"{\"a\":\"\\\"}{\"}", "{\"a\":\"\\\\\"}", "{\"a\":1}{\"a\":2}",
@@ -31,54 +31,54 @@ static void outlines(void **state)
 	char deep[1024];
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(objects); i++)
-		if (outline(objects[i]) != SINK_ROW_OBJECT)
-			fail_msg("%s was not taken", objects[i]);
+		if (scan(objects[i]) != CH_ROW_OBJECT)
+			fail_msg("%s was rejected", objects[i]);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++)
-		if (outline(bad[i]) != SINK_ROW_BAD)
-			fail_msg("%s was taken", bad[i]);
+		if (scan(bad[i]) != CH_ROW_INVALID)
+			fail_msg("%s was accepted", bad[i]);
 	for (size_t i = 0; i < RP_ARRAY_SIZE(empty); i++)
-		assert_int_equal(outline(empty[i]), SINK_ROW_EMPTY);
+		assert_int_equal(scan(empty[i]), CH_ROW_EMPTY);
 	memset(deep, '{', sizeof(deep) - 1);
 	deep[sizeof(deep) - 1] = '\0';
-	assert_int_equal(outline(deep), SINK_ROW_BAD);
+	assert_int_equal(scan(deep), CH_ROW_INVALID);
 }
 
 /* A simple reference implementation of ch_row_classify(). */
-static enum sink_row plainly(const char *p, size_t length)
+static enum ch_row_kind classify_reference(const char *p, size_t length)
 {
 	const char *end = p + length;
 	char closes[256];
 	unsigned depth = 0;
-	enum sink_row row = SINK_ROW_EMPTY;
+	enum ch_row_kind row = CH_ROW_EMPTY;
 
 	for (; p < end; p++) {
 		if (depth == 0 && strchr(" \t\r\n", *p))
 			continue;
 		if (depth == 0 && *p != '{')
-			return SINK_ROW_BAD;
+			return CH_ROW_INVALID;
 		if (*p == '{' || *p == '[') {
 			if (depth == sizeof(closes))
-				return SINK_ROW_BAD;
+				return CH_ROW_INVALID;
 			closes[depth++] = *p == '{' ? '}' : ']';
-			row = SINK_ROW_OBJECT;
+			row = CH_ROW_OBJECT;
 		} else if (*p == '}' || *p == ']') {
 			if (closes[--depth] != *p)
-				return SINK_ROW_BAD;
+				return CH_ROW_INVALID;
 		} else if (*p == '"') {
 			for (p++; p < end && *p != '"'; p++)
 				p += *p == '\\';
 			if (p >= end)
-				return SINK_ROW_BAD;
+				return CH_ROW_INVALID;
 		}
 	}
-	return depth == 0 ? row : SINK_ROW_BAD;
+	return depth == 0 ? row : CH_ROW_INVALID;
 }
 
 /*
  * Compares the vectorised scan with the reference on random values. The lengths cross the block
  * boundaries, and up to two bytes are corrupted.
  */
-static void outlines_are_those_of_plain_words(void **state)
+static void scan_matches_the_reference(void **state)
 {
 	static const char alphabet[] = "{}[]\"\\ \n:,a1";
 	static const char *const parts[] = {"{\"a\":1}", " ", "\n", "{\"b\":\"}{\"}",
@@ -100,10 +100,10 @@ static void outlines_are_those_of_plain_words(void **state)
 		for (uint64_t k = rp_rand_below(&rand, 3); k > 0 && length > 0; k--)
 			text[rp_rand_below(&rand, length)] =
 				alphabet[rp_rand_below(&rand, sizeof(alphabet) - 1)];
-		if (sink_row_outline((struct rp_span){(const uint8_t *)text, length}) !=
-			plainly(text, length))
+		if (ch_row_classify((struct rp_span){(const uint8_t *)text, length}) !=
+			classify_reference(text, length))
 			fail_msg("round %u: %.*s", i, (int)length, text);
-		seen[plainly(text, length)]++;
+		seen[classify_reference(text, length)]++;
 	}
 	for (unsigned i = 0; i < 3; i++)
 		assert_true(seen[i] > 100);
@@ -112,7 +112,7 @@ static void outlines_are_those_of_plain_words(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(outlines), cmocka_unit_test(outlines_are_those_of_plain_words)};
+		cmocka_unit_test(classifies_values), cmocka_unit_test(scan_matches_the_reference)};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -13,7 +13,7 @@
 #include <curl/curl.h>
 
 #include <base/util/assert.h>
-#include <connector/sink/clickhouse_priv.h>
+#include <connector/clickhouse/clickhouse_priv.h>
 
 static const char *const prefixes[] = {"ch:", "clickhouse:"};
 
@@ -175,7 +175,7 @@ static bool is_row_code(unsigned long code)
 	return false;
 }
 
-enum ch_outcome ch_outcome_of(const struct sink_answer *a)
+enum ch_outcome ch_outcome_of(const struct ch_http_response *a)
 {
 	const char *code = a->status ? strstr(a->body, "Code: ") : NULL;
 	unsigned long number = code ? strtoul(code + 6, NULL, 10) : 0;
@@ -187,6 +187,6 @@ enum ch_outcome ch_outcome_of(const struct sink_answer *a)
 	 * comes from a proxy.
 	 */
 	if (number == 241 || number == 307 || number == 396 || a->status == 413)
-		return CH_OUTCOME_LARGE;
-	return is_row_code(number) ? CH_OUTCOME_ROW : CH_OUTCOME_LATER;
+		return CH_OUTCOME_TOO_LARGE;
+	return is_row_code(number) ? CH_OUTCOME_INVALID_ROW : CH_OUTCOME_RETRY;
 }

@@ -1,0 +1,7 @@
+# SPDX-License-Identifier: Apache-2.0
+lib_clickhouse = static_library('rp_clickhouse',
+	'batch.c', 'clickhouse.c', 'http.c', 'protocol.c', 'row.c',
+	include_directories: inc_lib,
+	dependencies: [dep_sink, dep_curl],
+)
+dep_clickhouse = declare_dependency(link_with: lib_clickhouse, dependencies: [dep_sink, dep_curl])

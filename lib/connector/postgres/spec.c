@@ -1,0 +1,156 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Parses the option postgres.upsert into entries. postgres.h describes the syntax. */
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <connector/postgres/postgres_priv.h>
+
+static struct rp_span trim(const char *from, const char *to)
+{
+	while (from < to && strchr(" \t\r", *from))
+		from++;
+	while (to > from && strchr(" \t\r", to[-1]))
+		to--;
+	return (struct rp_span){(const uint8_t *)from, (size_t)(to - from)};
+}
+
+static bool is_queue_key(struct rp_span event, struct rp_span *name)
+{
+	static const char *const roots[] = {"/q/", "/queue/"};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(roots); i++) {
+		size_t n = strlen(roots[i]);
+
+		if (event.length > n && memcmp(event.data, roots[i], n) == 0) {
+			*name = (struct rp_span){event.data + n, event.length - n};
+			return true;
+		}
+	}
+	return false;
+}
+
+static const char *event_parse(struct pg_spec *s, struct rp_span event)
+{
+	if (event.length == 0)
+		return "the queue name or key prefix before '=' is missing";
+	if (is_queue_key(event, &event)) {
+		s->is_prefix = false;
+	} else if (event.data[0] == '/') {
+		s->is_prefix = true;
+	}
+	if (!s->is_prefix &&
+		(event.length > RP_NAME_BYTES_MAX || memchr(event.data, '/', event.length)))
+		return "the queue name is too long or contains '/'";
+	s->event = pg_format("%.*s", (int)event.length, (const char *)event.data);
+	return NULL;
+}
+
+static const char *table_parse(struct pg_spec *s, struct rp_span table)
+{
+	const uint8_t *dot = table.length ? memchr(table.data, '.', table.length) : NULL;
+	struct rp_span schema = {table.data, dot ? (size_t)(dot - table.data) : 0}, rest = table;
+	char *a, *b;
+
+	if (dot)
+		rest = (struct rp_span){dot + 1, table.length - schema.length - 1};
+	if (!dot || schema.length == 0 || rest.length == 0)
+		return "expected schema.table";
+	a = pg_quote(schema);
+	b = pg_quote(rest);
+	s->table = pg_format("%s.%s", a, b);
+	free(a);
+	free(b);
+	return NULL;
+}
+
+static const char *columns_parse(struct pg_spec *s, const char *from, const char *to)
+{
+	for (;;) {
+		const char *comma = memchr(from, ',', (size_t)(to - from));
+		struct rp_span name = trim(from, comma ? comma : to);
+
+		if (name.length == 0)
+			return "a key column's name is empty";
+		if (s->key_count == PG_COLUMNS_MAX)
+			return "an entry can have at most 16 key columns";
+		s->key[s->key_count++] =
+			pg_format("%.*s", (int)name.length, (const char *)name.data);
+		if (!comma)
+			return NULL;
+		from = comma + 1;
+	}
+}
+
+/* Parses one entry. Returns NULL, or the error message. */
+static const char *spec_parse(struct pg_spec *s, struct rp_span text, const char *dead_letter)
+{
+	const char *from = (const char *)text.data, *end = from + text.length;
+	const char *equal = memrchr(from, '=', text.length);
+	const char *colon = memrchr(from, ':', text.length), *problem;
+
+	if (!equal || !colon || colon < equal)
+		return "expected <event>=<schema.table>:<column>[,<column>]";
+	problem = event_parse(s, trim(from, equal));
+	if (!problem)
+		problem = table_parse(s, trim(equal + 1, colon));
+	if (!problem)
+		problem = columns_parse(s, colon + 1, end);
+	if (!problem && !s->is_prefix && strcmp(s->event, dead_letter) == 0)
+		problem = "an entry cannot consume the queue of postgres.dead_letter";
+	return problem;
+}
+
+void pg_spec_free(struct pg_spec *s)
+{
+	free(s->event);
+	free(s->table);
+	for (unsigned i = 0; i < s->key_count; i++)
+		free(s->key[i]);
+	*s = (struct pg_spec){0};
+}
+
+int pg_specs_parse(const char *text, const char *dead_letter,
+	struct pg_spec specs[RP_POSTGRES_ENTRIES_MAX], char *error, size_t error_size)
+{
+	int count = 0;
+
+	while (*text) {
+		size_t n = strcspn(text, ";\n");
+		struct rp_span entry = trim(text, text + n);
+		const char *problem = NULL;
+
+		text += n + (text[n] != '\0');
+		if (entry.length == 0)
+			continue;
+		if (count == RP_POSTGRES_ENTRIES_MAX) {
+			problem = "at most 64 entries are allowed";
+		} else {
+			specs[count] = (struct pg_spec){0};
+			problem = spec_parse(&specs[count], entry, dead_letter);
+			count++;
+		}
+		if (!problem)
+			continue;
+		snprintf(error, error_size, "%.*s: %s", (int)RP_MIN(entry.length, 200u),
+			(const char *)entry.data, problem);
+		while (count > 0)
+			pg_spec_free(&specs[--count]);
+		return -EINVAL;
+	}
+	return count;
+}
+
+int rp_postgres_check(const char *upsert, const char *dead_letter, char *error, size_t error_size)
+{
+	struct pg_spec *specs = pg_alloc(RP_POSTGRES_ENTRIES_MAX * sizeof(*specs));
+	int count = pg_specs_parse(upsert, dead_letter, specs, error, error_size);
+
+	for (int i = 0; i < count; i++)
+		pg_spec_free(&specs[i]);
+	free(specs);
+	return count < 0 ? count : 0;
+}

@@ -1,0 +1,226 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Builds the upsert statement for a value, and classifies the errors that the statement can cause.
+ * The value travels as a parameter, so only quoted names become SQL text.
+ */
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <jansson.h>
+
+#include <base/util/assert.h>
+#include <connector/postgres/postgres_priv.h>
+
+char *pg_quote(struct rp_span name)
+{
+	char *text = pg_alloc(2 * name.length + 3), *at = text;
+
+	*at++ = '"';
+	for (size_t i = 0; i < name.length; i++) {
+		if (name.data[i] == '"')
+			*at++ = '"';
+		*at++ = (char)name.data[i];
+	}
+	*at = '"';
+	return text;
+}
+
+static char *quote_text(const char *name)
+{
+	return pg_quote((struct rp_span){(const uint8_t *)name, strlen(name)});
+}
+
+/* Collects the field names of all objects into `fields`, in order of first appearance. */
+static enum pg_shape fields_of(json_t *root, json_t *fields, char error[PG_ERROR_SIZE])
+{
+	json_t *object, *unused;
+	const char *name;
+	size_t i;
+
+	json_array_foreach(root, i, object)
+	{
+		if (!json_is_object(object)) {
+			snprintf(error, PG_ERROR_SIZE, "expected an object or an array of objects");
+			return PG_SHAPE_BAD;
+		}
+		json_object_foreach(object, name, unused)
+			json_object_set_new(fields, name, json_true());
+		if (json_object_size(object) == 0) {
+			snprintf(error, PG_ERROR_SIZE, "an object has no fields");
+			return PG_SHAPE_BAD;
+		}
+	}
+	return json_array_size(root) > 0 ? PG_SHAPE_OK : PG_SHAPE_EMPTY;
+}
+
+static const char *type_of(const struct pg_entry *e, const char *name)
+{
+	for (unsigned i = 0; i < e->column_count; i++)
+		if (strcmp(e->columns[i].name, name) == 0)
+			return e->columns[i].type;
+	return NULL;
+}
+
+static bool is_key(const struct pg_spec *s, const char *name)
+{
+	for (unsigned i = 0; i < s->key_count; i++)
+		if (strcmp(s->key[i], name) == 0)
+			return true;
+	return false;
+}
+
+static void append(FILE *f, const char *separator, bool *first, const char *text)
+{
+	fprintf(f, "%s%s", *first ? "" : separator, text);
+	*first = false;
+}
+
+/*
+ * Builds the upsert from four lists: the columns, the columns with their types, the assignments and
+ * the key columns.
+ */
+static char *statement(const struct pg_entry *e, json_t *fields)
+{
+	char *columns, *typed, *sets, *keys, *sql;
+	size_t n;
+	FILE *fc = open_memstream(&columns, &n), *ft = open_memstream(&typed, &n);
+	FILE *fs = open_memstream(&sets, &n), *fk = open_memstream(&keys, &n);
+	bool c = true, t = true, s = true, k = true;
+	const char *name;
+	json_t *unused;
+
+	RP_ASSERT(fc && ft && fs && fk);
+	json_object_foreach(fields, name, unused)
+	{
+		char *quoted = quote_text(name);
+		char *with_type = pg_format("%s %s", quoted, type_of(e, name));
+		char *set = pg_format("%s=excluded.%s", quoted, quoted);
+
+		append(fc, ",", &c, quoted);
+		append(ft, ",", &t, with_type);
+		if (!is_key(&e->spec, name))
+			append(fs, ",", &s, set);
+		free(quoted);
+		free(with_type);
+		free(set);
+	}
+	for (unsigned i = 0; i < e->spec.key_count; i++) {
+		char *quoted = quote_text(e->spec.key[i]);
+
+		append(fk, ",", &k, quoted);
+		free(quoted);
+	}
+	fclose(fc);
+	fclose(ft);
+	fclose(fs);
+	fclose(fk);
+	sql = pg_format("insert into %s (%s) select %s from jsonb_to_recordset($1::jsonb) as x(%s) "
+			"on conflict (%s) do %s%s",
+		e->spec.table, columns, columns, typed, keys, s ? "nothing" : "update set ", sets);
+	free(columns);
+	free(typed);
+	free(sets);
+	free(keys);
+	return sql;
+}
+
+void pg_statement_forget(struct pg_entry *e)
+{
+	json_decref(e->last_fields);
+	free(e->last_sql);
+	e->last_fields = NULL;
+	e->last_sql = NULL;
+}
+
+/* Returns true if two objects have the same field names in the same order. */
+static bool fields_same(json_t *a, json_t *b)
+{
+	void *i = json_object_iter(a), *k = json_object_iter(b);
+
+	while (i && k && strcmp(json_object_iter_key(i), json_object_iter_key(k)) == 0) {
+		i = json_object_iter_next(a, i);
+		k = json_object_iter_next(b, k);
+	}
+	return !i && !k;
+}
+
+/*
+ * Returns the statement for a set of fields. Consecutive values usually share the cached statement.
+ */
+static const char *statement_of(struct pg_entry *e, json_t *fields)
+{
+	if (!e->last_fields || !fields_same(e->last_fields, fields)) {
+		pg_statement_forget(e);
+		e->last_fields = json_incref(fields);
+		e->last_sql = statement(e, fields);
+	}
+	return e->last_sql;
+}
+
+enum pg_shape pg_statement(struct pg_entry *e, struct rp_span value, char **sql, char **json,
+	char error[PG_ERROR_SIZE])
+{
+	json_error_t problem;
+	json_t *root = json_loadb(
+		(const char *)value.data, value.length, JSON_DECODE_INT_AS_REAL, &problem);
+	json_t *fields = json_object(), *list = root, *unused;
+	enum pg_shape shape = PG_SHAPE_BAD;
+	const char *name;
+
+	if (!root) {
+		snprintf(error, PG_ERROR_SIZE, "invalid JSON: %s", problem.text);
+	} else {
+		if (json_is_object(root)) {
+			list = json_array();
+			json_array_append(list, root);
+		}
+		if (json_is_array(list))
+			shape = fields_of(list, fields, error);
+		else
+			snprintf(error, PG_ERROR_SIZE, "expected an object or an array of objects");
+	}
+	if (shape == PG_SHAPE_OK)
+		json_object_foreach(
+			fields, name, unused) if (!type_of(e, name) && shape == PG_SHAPE_OK)
+		{
+			if (e->column_count == 0)
+				snprintf(error, PG_ERROR_SIZE, "table %s does not exist",
+					e->spec.table);
+			else
+				snprintf(error, PG_ERROR_SIZE, "%s has no column %s", e->spec.table,
+					name);
+			shape = PG_SHAPE_UNKNOWN;
+		}
+	if (shape == PG_SHAPE_OK) {
+		*sql = pg_format("%s", statement_of(e, fields));
+		*json = pg_format(list == root ? "%.*s" : "[%.*s]", (int)value.length,
+			(const char *)value.data);
+	}
+	if (list != root)
+		json_decref(list);
+	json_decref(root);
+	json_decref(fields);
+	return shape;
+}
+
+/*
+ * The permanent errors are data exceptions (class 22), constraint violations (23), the same row
+ * twice in one value (21), an exceeded limit (54), a missing column, table or schema, a generated
+ * column, and a type mismatch. See "PostgreSQL Error Codes" in the PostgreSQL manual.
+ */
+bool pg_error_is_permanent(const char *sqlstate)
+{
+	static const char *const classes[] = {"22", "23", "21", "54"};
+	static const char *const codes[] = {"42703", "42P01", "3F000", "428C9", "42804"};
+
+	for (size_t i = 0; i < RP_ARRAY_SIZE(classes); i++)
+		if (strncmp(sqlstate, classes[i], 2) == 0)
+			return true;
+	for (size_t i = 0; i < RP_ARRAY_SIZE(codes); i++)
+		if (strcmp(sqlstate, codes[i]) == 0)
+			return true;
+	return false;
+}

@@ -1,0 +1,6 @@
+# SPDX-License-Identifier: Apache-2.0
+foreach t : ['batch', 'insert', 'row']
+	test('unit/connector/clickhouse/' + t,
+		executable('clickhouse_' + t + '_test', t + '_test.c', dependencies: [dep_clickhouse, dep_cmocka]),
+		suite: 'unit', protocol: 'exitcode')
+endforeach

@@ -1,0 +1,6 @@
+# SPDX-License-Identifier: Apache-2.0
+foreach t : ['statement']
+	test('unit/connector/postgres/' + t,
+		executable('postgres_' + t + '_test', t + '_test.c', dependencies: [dep_postgres, dep_cmocka]),
+		suite: 'unit', protocol: 'exitcode')
+endforeach
