@@ -8,7 +8,7 @@
 #include "calls.h"
 
 #define DRAIN_NS (2 * RP_NS_PER_S)
-/** Calls begun in one turn. */
+/** Maximum calls started in one loop iteration. */
 #define TURN_MAX 64u
 
 void calls_fail(struct calls *c, const char *reason)
@@ -33,7 +33,7 @@ static void on_state(struct rp_grpc_channel *channel, enum rp_grpc_channel_state
 		c->ready_count++;
 		c->ready[i] = true;
 	} else if (state == RP_GRPC_CHANNEL_LOST) {
-		/* The other end may be still to come. */
+		/* The server may not have started yet. */
 		if (!c->started && !c->ready[i])
 			c->again_ns = rp_loop_clock_ns() + PERF_DIAL_AGAIN_NS;
 		else
@@ -154,6 +154,7 @@ static bool begin_one(struct calls *c, uint64_t now_ns)
 	return false;
 }
 
+/* Finishes the run when its time is over and the open calls have completed or timed out. */
 static void finish(struct calls *c, uint64_t now_ns)
 {
 	struct perf_pace *p = &c->run->pace;
@@ -185,7 +186,7 @@ bool calls_turn(struct perf_run *r, uint64_t now_ns)
 		n++;
 	if (c->started)
 		finish(c, now_ns);
-	/* Short of the next plan, since epoll's wait is whole milliseconds. */
+	/* Wake up before the next scheduled call, because epoll waits in whole milliseconds. */
 	next_ns = c->started ? perf_pace_next(&r->pace, now_ns) : RP_NEVER;
 	if (c->free == c->slot_count || next_ns == RP_NEVER)
 		wait_ns = RP_NS_PER_MS;
@@ -202,7 +203,7 @@ void calls_end(struct perf_run *r, uint64_t now_ns)
 
 	if (!c)
 		return;
-	/* The run's result outlives this. */
+	/* Copy the message, because the run outlives this struct. */
 	if (r->why == c->reason)
 		r->why = strcpy(r->reason, c->reason);
 	for (unsigned i = 0; c->channels && i < c->channel_count; i++)

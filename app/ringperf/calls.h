@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Unary calls of gRPC at a pace, over some connections, so many under way on each. */
+/*
+ * The gRPC load generator behind the modes grpc, process and etcd-*. The generator opens
+ * --connections channels, and keeps up to --window calls in progress on each. A mode supplies the
+ * requests through struct calls_ops. All functions run on the run's thread.
+ */
 
 #include <api/grpc/client.h>
 #include <base/loop/loop.h>
@@ -12,48 +16,74 @@
 
 struct calls;
 
+/** A place for one call in progress. */
 struct calls_slot {
 	struct calls *calls;
 	struct rp_grpc_channel *channel;
 	uint64_t planned_ns, begun_ns;
-	unsigned next; /**< of the free ones */
+	unsigned next; /**< Index of the next free slot. */
 };
 
+/** The parts that differ between modes. `path` is the method of a unary call. */
 struct calls_ops {
 	const char *path;
-	/** The nth request; its length, and where it is, until the next. */
+	/**
+	 * Builds request number `n` and returns its length. *data must stay valid until the next
+	 * request.
+	 */
 	size_t (*request)(struct calls *c, uint64_t n, const uint8_t **data);
-	/** Instead of a unary call, on a stream of the mode's: calls_slot_end() ends it. NULL:
-	 * unary. */
+	/**
+	 * Starts an operation on the mode's own stream, which the mode completes with
+	 * calls_slot_end(). NULL selects unary calls.
+	 */
 	bool (*begin)(struct calls *c, struct calls_slot *s);
-	/** All connections are there; calls begin when it says so. May be NULL. */
+	/**
+	 * Polled once all channels are connected; the measurement starts when the result is true.
+	 * May be NULL.
+	 */
 	bool (*ready)(struct calls *c);
-	/** An answer's end is no end of the operation: that is the mode's business. */
+	/** A response frees the slot but is not measured. The mode records completions itself. */
 	bool silent;
 };
 
+/** The generator's state, stored in perf_run.state. */
 struct calls {
 	struct perf_run *run;
 	const struct calls_ops *ops;
 	struct rp_loop *loop;
 	unsigned channel_count, ready_count, slot_count, free;
-	unsigned open; /**< calls under way */
+	unsigned open; /**< Calls in progress. */
 	bool started, failed;
 	uint64_t sent;
-	uint64_t planned_ns; /**< of the call that a request is made for */
+	uint64_t planned_ns; /**< Scheduled time of the request that is being built. */
 	struct rp_grpc_channel **channels;
-	bool *ready;	   /**< of each channel: it was */
-	uint64_t again_ns; /**< what was refused is dialled again then; 0: nothing was */
+	bool *ready;	   /**< For each channel, whether the channel has connected. */
+	uint64_t again_ns; /**< When to redial the refused channels, or 0. */
 	struct calls_slot *slots;
-	uint8_t *buffer; /**< of the mode: CALLS_REQUEST_MAX */
+	uint8_t *buffer; /**< CALLS_REQUEST_MAX bytes in which the mode builds requests. */
 	void *mode;
 	char reason[160];
 };
 
-/** 0 or -errno with run->why. */
+/**
+ * Creates the generator and starts to connect to --peer. Call calls_end() even after a failure.
+ *
+ * @return 0, or a negative errno with run->why set.
+ */
 int calls_begin(struct perf_run *r, const struct calls_ops *ops);
+
+/** Starts the calls that are due and runs the event loop once. Implements perf_mode.poll. */
 bool calls_turn(struct perf_run *r, uint64_t now_ns);
+
+/** Closes the channels and frees the generator. Implements perf_mode.end. */
 void calls_end(struct perf_run *r, uint64_t now_ns);
-/** What was begun on the slot is over; `reason`: it failed. */
+
+/**
+ * Records the completion of a slot's operation and frees the slot.
+ *
+ * @param reason The error, or NULL on success.
+ */
 void calls_slot_end(struct calls_slot *s, const char *reason);
+
+/** Ends the run with an error. The first reason is copied, and later ones are ignored. */
 void calls_fail(struct calls *c, const char *reason);

@@ -7,10 +7,10 @@
 
 #include "conns.h"
 
-/** For what is open when the time of the run is over. */
+/** How long to wait for open requests after the run's time is over. */
 #define DRAIN_NS (500 * RP_NS_PER_MS)
 #define SERVER_PLACES 16384u
-/** Held by a server for a client that does not read. */
+/** The most bytes that the server buffers for a client that does not read. */
 #define HELD_MAX (1u << 20)
 
 static const struct rp_conn_options conn_options = {
@@ -61,7 +61,7 @@ static void fail(struct conns *cs, const char *why)
 	cs->run->finished = true;
 }
 
-/* ---- a server's ---- */
+/* ---- Server ---- */
 
 static void echo_some(struct conns_conn *c, uint64_t now_ns)
 {
@@ -101,7 +101,7 @@ static void serve_bytes(struct conns_conn *c, struct rte_mbuf *chain, uint64_t n
 	echo_some(c, now_ns);
 }
 
-/* ---- events ---- */
+/* ---- Transport callbacks ---- */
 
 static void on_open(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 {
@@ -184,7 +184,7 @@ static int on_accept(void *listen_ctx, struct rp_conn *conn, const struct rp_end
 	return 0;
 }
 
-/* ---- a client's ---- */
+/* ---- Client ---- */
 
 bool conns_dial(struct conns_conn *c, uint64_t now_ns)
 {
@@ -275,7 +275,7 @@ void conns_finish(struct conns *cs, uint64_t now_ns)
 	r->finished |= !busy || now_ns - end_ns >= DRAIN_NS;
 }
 
-/* ---- both ---- */
+/* ---- Lifecycle ---- */
 
 static int serve(struct perf_run *r, struct conns *cs)
 {

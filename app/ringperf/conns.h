@@ -2,58 +2,84 @@
 #pragma once
 
 /*
- * Connections of the tcp modes, over our TCP or kernel sockets. A client's mode gives them work; a
- * server's connections echo what comes, or drop it.
+ * The connections of the modes tcp-stream, tcp-rr and tcp-crr, over Ringpost's TCP or kernel
+ * sockets. On the client, the mode decides what to send. The server echoes or discards what it
+ * receives. All functions run on the lcore.
  */
 
 #include "mode.h"
 
 struct conns;
 
+/** A slot for one connection. */
 struct conns_conn {
 	struct conns *conns;
-	struct rp_conn *c; /**< NULL: none */
-	bool open, busy;   /**< busy: a client's operation is under way on it */
-	bool is_down;	   /**< the peer ended it: nothing is dialled in its place */
-	uint32_t got;	   /**< bytes of the answer that came */
+	struct rp_conn *c; /**< NULL if not connected. */
+	bool open, busy;   /**< `busy` means that a request waits for its reply. */
+	bool is_down;
+	uint32_t got; /**< Bytes of the reply received so far. */
 	uint64_t planned_ns, begun_ns;
-	struct rte_mbuf *held; /**< server: to be echoed, when there is room */
+	struct rte_mbuf *held; /**< Server: data that waits for send space to be echoed. */
 	unsigned next_idle;
 };
 
+/** Callbacks to the client's mode. on_open and on_bytes may be NULL. */
 struct conns_ops {
 	void (*on_open)(struct conns_conn *c, uint64_t now_ns);
 	void (*on_bytes)(struct conns_conn *c, uint32_t bytes, uint64_t now_ns);
-	/** Its pointer c is NULL already. */
+	/** c->c is already NULL when this callback runs. */
 	void (*on_close)(struct conns_conn *c, enum rp_close_reason why, uint64_t now_ns);
 };
 
+/** All connections of a run, stored in perf_run.state. */
 struct conns {
 	struct perf_run *run;
-	const struct conns_ops *ops; /**< NULL: a server */
-	bool echo;		     /**< server */
-	unsigned count;		     /**< a client's connections; a server's places */
+	const struct conns_ops *ops; /**< NULL on the server. */
+	bool echo;		     /**< Server: echo the data instead of discarding it. */
+	unsigned count;		     /**< Number of slots in `all`. */
 	unsigned open;
-	unsigned idle; /**< first of a list, `count` = none */
-	unsigned turn; /**< of a mode that goes round */
-	bool started;  /**< the client's pace has begun */
+	unsigned idle; /**< Head of the list of idle slots, or `count` if the list is empty. */
+	unsigned turn; /**< Round-robin position, for the mode's use. */
+	bool started;  /**< The client's schedule has started. */
 	struct conns_conn *all;
 };
 
-/** Opens a client's connections (`lazy`: the mode dials), or listens. 0 or -errno. */
+/**
+ * Allocates the slots. A server also starts to listen.
+ *
+ * @param echo Whether a server echoes.
+ * @param lazy True if the mode dials each connection itself, so that the schedule starts at once.
+ * @return 0, or a negative errno.
+ */
 int conns_begin(
 	struct perf_run *r, const struct conns_ops *ops, bool echo, bool lazy, uint64_t now_ns);
+
+/** Aborts all connections and frees the slots. Implements perf_mode.end. */
 void conns_end(struct perf_run *r, uint64_t now_ns);
-/** A client: dials what is missing, begins the pace when all are open; true: it has. */
+
+/**
+ * Dials the client's missing connections, and starts the schedule when all are open. Returns true
+ * once the schedule has started.
+ */
 bool conns_ready(struct conns *cs, uint64_t now_ns);
-/** Dials; false: the run has failed. */
+
+/** Dials the peer for one slot. On failure, ends the run and returns false. */
 bool conns_dial(struct conns_conn *c, uint64_t now_ns);
-/** Of `size` bytes; true: the transport has it. */
+
+/** Sends `size` arbitrary bytes. Returns false if mbufs or send space are lacking. */
 bool conns_send(struct conns_conn *c, uint32_t size, uint64_t now_ns);
-/** An idle one, which is none any more; NULL: none. */
+
+/** Removes a slot from the idle list and returns the slot, or NULL if the list is empty. */
 struct conns_conn *conns_take_idle(struct conns *cs);
+
+/** Adds a slot to the idle list. */
 void conns_put_idle(struct conns_conn *c);
-/** So much more of the reply to what was sent; true: it is whole, and its time is counted. */
+
+/**
+ * Accounts for more bytes of a reply. When the reply is complete, records its latency and returns
+ * true.
+ */
 bool conns_reply(struct conns_conn *c, uint32_t bytes);
-/** Ends the run when its time is over and nothing is open, or the wait for that is. */
+
+/** Finishes the run when its time is over and the open requests have completed or timed out. */
 void conns_finish(struct conns *cs, uint64_t now_ns);

@@ -16,10 +16,9 @@
 #define BOX_SLOTS 8192u
 #define MESSAGES_MAX 65536u
 #define BURST 32
-/** Bursts that a port may bring in one turn. */
 #define RX_BURSTS 4
 
-/* Each consumer has one: by its token. */
+/* Derives a consumer's UUID from its number. */
 static void uuid_of(uint64_t token, uint8_t uuid[RP_UUID_BYTES])
 {
 	memset(uuid, 0x5a, RP_UUID_BYTES);
@@ -31,14 +30,14 @@ static bool is_server(const struct end *e)
 	return e->run->options->server;
 }
 
-/* ---- what the engine says ---- */
+/* ---- Messages from the engine ---- */
 
 static int end_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
 	struct end *e = ctx;
 
 	RP_ASSERT(to == RP_ENGINE_CONTROL);
-	/* The half is for answers, which may not be refused. */
+	/* Reserve half of the inbox for responses, which must never be refused. */
 	if (e->box_tail - e->box_head >=
 		(rp_ring_msg_is_new_work(m->type) ? BOX_SLOTS / 2 : BOX_SLOTS))
 		return -EAGAIN;
@@ -53,14 +52,17 @@ static void end_random(void *ctx, void *out, size_t length)
 
 static const struct rp_engine_ops engine_ops = {.post = end_post, .random = end_random};
 
-/* ---- what it is told ---- */
+/* ---- Messages to the engine ---- */
 
 static void tell(struct end *e, const struct rp_ring_msg *m)
 {
 	rp_engine_on_message(e->engine, RP_ENGINE_CONTROL, m, e->now_ns);
 }
 
-/* A message's buffer with two texts in it; without one the run has failed. */
+/*
+ * Allocates an mbuf that holds `name` followed by `more`. Fails the run and returns NULL if the
+ * pool is empty.
+ */
 static struct rte_mbuf *texts(struct end *e, const char *name, const void *more, size_t length)
 {
 	struct rte_mbuf *m = rte_pktmbuf_alloc(e->run->worker->pool);
@@ -97,7 +99,7 @@ void end_consume(struct end *e, const char *queue)
 	tell_text(e, &m, queue, fields, sizeof(fields) - 1);
 }
 
-/* An old claim: what the other node answers says the newer one. */
+/* Epoch 1 is deliberately old. The other node's response supplies the current epoch. */
 void end_dispatcher(struct end *e, const char *queue, uint64_t node)
 {
 	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_DISPATCHER};
@@ -118,7 +120,7 @@ static void on_claimed(struct end *e, const struct rp_ring_msg *claimed)
 	tell_text(e, &m, name, text, strlen(text));
 }
 
-/* ---- messages ---- */
+/* ---- Deliveries and responses ---- */
 
 static void on_delivery(struct end *e, const struct rp_ring_msg *d)
 {
@@ -160,7 +162,7 @@ static void acknowledge(struct end *e)
 
 static void on_answer(struct end *e, const struct rp_ring_msg *a)
 {
-	/* Of an acknowledge, or of the consumer's opening. */
+	/* This is the response to an ack or to the opening of a consumer. */
 	if (a->response.token < END_TOKEN_MIN) {
 		e->run->faults += a->response.status != RP_Q_OK;
 		return;
@@ -229,7 +231,7 @@ bool end_put(struct end *e, const char *queue, uint64_t token, const void *head,
 	return true;
 }
 
-/* ---- turns ---- */
+/* ---- Polling ---- */
 
 static bool drain(struct end *e)
 {
@@ -239,7 +241,7 @@ static bool drain(struct end *e)
 		on_one(e, &e->box[e->box_head % BOX_SLOTS]);
 		e->box_head++;
 	}
-	/* From the start again: the slots that were used last are the nearest ones. */
+	/* Restart at slot 0 when the inbox is empty, so that the same cache lines are reused. */
 	if (e->box_head == e->box_tail)
 		e->box_head = e->box_tail = 0;
 	return n > 0;
@@ -270,7 +272,7 @@ static bool transmit(struct end *e, uint64_t now_ns)
 	return total > 0;
 }
 
-/* The time since the last turn was that one's. */
+/* Counts the time since the previous iteration as busy or idle, according to that iteration. */
 static void turn_count(struct end *e, uint64_t now_ns)
 {
 	uint64_t took_ns = e->turned_ns ? now_ns - e->turned_ns : 0;
@@ -311,7 +313,7 @@ bool end_turn(struct perf_run *r, uint64_t now_ns)
 	return worked;
 }
 
-/* ---- load ---- */
+/* ---- Load statistics ---- */
 
 static void load_now(const struct end *e, struct perf_load *l)
 {
@@ -356,7 +358,7 @@ bool end_is_up(struct end *e, uint64_t now_ns)
 	return false;
 }
 
-/* ---- creation ---- */
+/* ---- Lifecycle ---- */
 
 static void fill(struct end *e, struct rp_engine_config *c)
 {
@@ -386,7 +388,7 @@ static void fill(struct end *e, struct rp_engine_config *c)
 			.shards = 1,
 			.links = 1,
 			.message_bytes_max = PERF_MESSAGE_MAX + 1024,
-			/* As a node's of its size; window_kib as it is by default. */
+			/* These are the defaults of a ringpostd of this size. */
 			.window_bytes = 64u << 10,
 			.peer_budget_bytes = 64u << 20,
 			.budget_bytes = 16u << 20,

@@ -2,49 +2,53 @@
 #pragma once
 
 /*
- * One end of two nodes whose data planes are real (lib/node/broker) and whose control planes are
- * not: this says to the engine what control would say, on the lcore itself, and answers what it
- * asks. Queues have the dispatchers that the modes give them, so that a message's way is the whole
- * one of a cluster, producer - link - dispatcher - consumer, without a client's connection.
+ * A minimal node for the modes deliver and rr. The node has the real data plane of a shard
+ * (lib/node/shard) but no control thread. This module sends the engine the messages that the
+ * control thread would send. A message therefore takes the full path from producer over a link to
+ * dispatcher and consumer, without a client connection.
  *
- *   1. end_begin() makes an engine on the run's port or kernel sockets; the server is node 1, the
- *      client node 2, who dials.
- *   2. end_consume() opens the consumer of a queue here; end_dispatcher() says that the other node
- *      dispatches one.
- *   3. end_frames() and end_turn() each turn; while end_is_up(), end_put().
+ * A mode starts the node, assigns the queues with perf_node_consume() and
+ * perf_node_set_dispatcher(), and then polls the node in each loop iteration. All functions run on
+ * the lcore.
  */
 
 #include "mode.h"
 
 #include <node/shard/engine.h>
 
+/** The node ids of the two processes. */
 #define END_SERVER 1u
 #define END_CLIENT 2u
 
 #define END_QUEUES_MAX 16384u
-/** Tokens below it are of consumers. */
+/** The smallest token for a put. Smaller tokens identify consumers. */
 #define END_TOKEN_MIN (END_QUEUES_MAX + 1u)
 
 struct end;
 
-/** Of a value so much lies in one piece, if it has so much. */
+/** The number of leading bytes of a delivered value that are contiguous. */
 #define END_HEAD_BYTES 512
 
+/** A delivered message, valid during the callback. */
 struct end_message {
-	uint64_t consumer; /**< the nth that end_consume() opened, from 1 */
+	/** The consumer's number, from 1, in the order of the calls of perf_node_consume(). */
+	uint64_t consumer;
 	const uint8_t *value;
 	uint32_t length;
 };
 
+/** Callbacks to the mode. They run inside perf_node_poll(). */
 struct end_ops {
-	/** The dispatcher has it, or (false) not. */
+	/** Reports the response to a put. `good` is true if the dispatcher enqueued the message. */
 	void (*answered)(struct end *e, uint64_t token, bool good, uint64_t now_ns);
 	/**
-	 * A message for a consumer here, at least as long as the run's size. It is acknowledged
-	 * when the turn's frames have gone: who waits for what comes of it does not wait for that.
+	 * Delivers a message of at least --size bytes. The node acks the message after
+	 * transmitting, so that the ack does not delay a reply.
 	 */
 	void (*message)(struct end *e, const struct end_message *m, uint64_t now_ns);
-	/** All of the turn was told: what is put now leaves with what comes of that. May be NULL.
+	/**
+	 * Runs after the iteration's other callbacks. A put made here leaves in the same iteration.
+	 * May be NULL.
 	 */
 	void (*told)(struct end *e, uint64_t now_ns);
 };
@@ -53,48 +57,90 @@ struct end_ack {
 	uint64_t consumer, idx;
 };
 
+/** The node's state, stored in perf_run.state. */
 struct end {
 	struct perf_run *run;
 	const struct end_ops *ops;
 	struct rp_engine *engine;
 	bool up, stopping;
 	int64_t wall_offset_ns;
-	uint64_t now_ns; /**< of the turn */
-	uint64_t open;	 /**< puts without an answer */
+	uint64_t now_ns; /**< Time of the current loop iteration. */
+	uint64_t open;	 /**< Puts that wait for a response. */
 	uint64_t put, answered, received;
-	unsigned consumers; /**< queues consumed here */
-	/* What the engine said, until the turn is over: its callbacks may not call back. */
+	unsigned consumers; /**< Number of local consumers. */
+	/*
+	 * Messages from the engine. They are queued because an engine callback must not call the
+	 * engine.
+	 */
 	struct rp_ring_msg *box;
 	unsigned box_head, box_tail;
-	struct end_ack *acks; /**< of the turn */
+	struct end_ack *acks; /**< Acks to send at the end of this iteration. */
 	unsigned ack_count;
-	bool got; /**< frames came in this turn */
+	bool got; /**< Frames arrived in this iteration. */
 	bool was_busy;
 	uint64_t turned_ns;
-	struct perf_load turned, load_from; /**< the latter: what was so when it began to count */
-	void *mode;			    /**< the mode's own */
+	/** The loop's own totals, and a snapshot of all totals from perf_node_load_begin(). */
+	struct perf_load turned, load_from;
+	void *mode; /**< The mode's state, freed with the node. */
 };
 
-/** 0 or -errno with run->why. */
+/**
+ * Creates the engine on the run's port or kernel sockets, and announces the peer. Call
+ * perf_node_stop() even after a failure.
+ *
+ * @return 0, or a negative errno with run->why set.
+ */
 int end_begin(struct perf_run *r, const struct end_ops *ops, uint64_t now_ns);
-/** At most END_QUEUES_MAX; the name is copied. */
+
+/**
+ * Opens a local consumer of a queue, which makes this node the queue's dispatcher. The name is
+ * copied. A node has at most PERF_NODE_QUEUES_MAX consumers.
+ */
 void end_consume(struct end *e, const char *queue);
+
+/** Tells the engine that the node with id `node` dispatches a queue. */
 void end_dispatcher(struct end *e, const char *queue, uint64_t node);
+
+/** Passes received frames, and their ownership, to the engine. Implements perf_mode.frames. */
 void end_frames(
 	struct perf_run *r, unsigned port, struct rte_mbuf **burst, unsigned n, uint64_t now_ns);
-/** True: something was done. */
+
+/**
+ * Runs the engine once, calls the mode's callbacks and transmits. Returns true if there was work.
+ */
 bool end_turn(struct perf_run *r, uint64_t now_ns);
-/** The link stands. A client fails the run when it does not in time. */
+
+/**
+ * Returns true if the link to the peer is up. A client fails the run after --connect-s without a
+ * link.
+ */
 bool end_is_up(struct end *e, uint64_t now_ns);
-/** `head` begins the value, which has the run's size at least. False: there is no buffer. */
+
+/**
+ * Puts a message on a queue.
+ *
+ * @param token Passed to the on_response callback; at least PERF_NODE_TOKEN_MIN.
+ * @param head The first bytes of the value. Arbitrary bytes pad the value to --size.
+ * @return False if the mbuf pool is empty.
+ */
 bool end_put(struct end *e, const char *queue, uint64_t token, const void *head,
 	uint32_t head_bytes, uint64_t now_ns);
-/** Its load is counted from now on. */
+
+/** Restarts the load statistics. */
 void end_load_begin(struct end *e);
+
+/** Stores the load statistics since perf_node_load_begin() in `load`. */
 void end_load(const struct end *e, struct perf_load *load);
+
+/** Saves the load statistics in the run and frees the node. Implements perf_mode.end. */
 void end_end(struct perf_run *r, uint64_t now_ns);
 
-/** Before each put, of who puts on `count` queues in turn: as a shard does with what its ring has.
+/**
+ * Prefetches the state of the next queues, as a shard does for the puts in its ring. A producer
+ * that cycles through many queues calls this function before each put.
+ *
+ * @param hashes The rp_queue_hash() of each of the `count` queues.
+ * @param next The index of the queue of the next put.
  */
 static inline void end_soon(struct end *e, const uint32_t *hashes, uint32_t turn, uint32_t count)
 {

@@ -42,7 +42,7 @@ unsigned frames_pair(const struct perf_run *r, unsigned port)
 	return other < r->worker->port_count ? other : port;
 }
 
-/* A burst of broadcasts that any other end takes. */
+/* Sends the initial burst for --tx-first. The frames are broadcasts, so any peer accepts them. */
 static void first_burst(struct perf_run *r, unsigned port, uint64_t now_ns)
 {
 	const struct perf_options *o = r->options;

@@ -1,18 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What the modes on bare frames share. */
+/*
+ * Helpers for the modes io and echo, which forward raw Ethernet frames. All functions run on the
+ * lcore.
+ */
 
 #include "mode.h"
 
+/** Starts a run and sends the initial burst if requested. Returns 0, or -1 if there is no port. */
 int frames_begin(struct perf_run *r, uint64_t now_ns);
+
+/** Finishes the run after --seconds, if that option was given. Always returns false. */
 bool frames_turn(struct perf_run *r, uint64_t now_ns);
+
+/** Does nothing, because these modes have no state. Implements perf_mode.end. */
 void frames_end(struct perf_run *r, uint64_t now_ns);
 
-/** Received by that port. */
+/** Adds a received burst to the port's statistics. */
 void frames_count(struct perf_run *r, unsigned port, struct rte_mbuf *const *burst, unsigned n);
-/** take: the burst. What the port has no room for is dropped, and counted. */
+
+/**
+ * Transmits a burst and takes ownership of the mbufs. Frames that do not fit are dropped and
+ * counted.
+ */
 void frames_send(
 	struct perf_run *r, unsigned port, struct rte_mbuf **burst, unsigned n, uint64_t now_ns);
-/** Ports go in pairs, 0 and 1, 2 and 3; one without a partner is its own. */
+
+/**
+ * Returns the port to forward to. As in testpmd, ports are paired 0-1, 2-3 and so on. An unpaired
+ * port forwards to itself.
+ */
 unsigned frames_pair(const struct perf_run *r, unsigned port);

@@ -24,7 +24,7 @@
 #define HEADER_MBUFS 16384u
 #define CONTROL_MBUFS 4096u
 #define KTCP_MBUFS 8192u
-/** Of a mode with an engine: messages and acknowledges under way; frames. */
+/** Pool sizes for the modes that run an engine: messages and stream frames. */
 #define ENGINE_MBUFS 65535u
 #define FRAME_MBUFS 65535u
 #define FRAME_ROOM 640
@@ -32,7 +32,7 @@
 #define HEADER_ROOM 192
 #define EAL_OWN_MIB 32
 
-/** Between two looks of the control thread at port, clock and lcore. */
+/** How often the main thread checks for completion, and how often it supervises the ports. */
 #define WATCH_NS (5 * RP_NS_PER_MS)
 #define SUPERVISE_NS (100 * RP_NS_PER_MS)
 
@@ -56,7 +56,7 @@ unsigned perf_host_lcore(void)
 	return rp_eal_shard_lcore(0);
 }
 
-/* ---- creation ---- */
+/* ---- Setup ---- */
 
 static uint64_t pool_bytes(const struct perf_host *h, bool engine)
 {
@@ -91,7 +91,7 @@ static int start_eal(struct perf_host *h, bool engine)
 	return rp_eal_start(&c, &h->eal, h->error, sizeof(h->error));
 }
 
-/* Bytes to send: the sums should not be over zeros. */
+/* Fills an mbuf with random bytes, so that payload checksums are not computed over zeros. */
 static void fill_mbuf(struct rte_mempool *pool, void *arg, void *object, unsigned index)
 {
 	struct rte_mbuf *m = object;
@@ -284,7 +284,7 @@ void perf_host_destroy(struct perf_host *h)
 	rp_eal_stop();
 }
 
-/* ---- the control thread ---- */
+/* ---- Main thread ---- */
 
 bool perf_host_link_is_up(const struct perf_host *h)
 {
@@ -326,7 +326,7 @@ bool perf_host_watch(struct perf_host *h, uint64_t deadline_ns, bool (*done)(voi
 	return false;
 }
 
-/* ---- the lcore ---- */
+/* ---- Lcore ---- */
 
 static void run_begin(struct perf_run *r, uint64_t now_ns)
 {
@@ -345,7 +345,10 @@ static void run_end(struct perf_run *r, uint64_t now_ns)
 	atomic_store_explicit(&r->ended, true, memory_order_release);
 }
 
-/* Frames are the mode's that wants them, else the stack's, which answers ARP also between runs. */
+/*
+ * Polls the ports. Frames go to the mode if the mode wants them. Otherwise frames go to the TCP
+ * stack, which thus answers ARP between runs too.
+ */
 static bool receive(struct perf_worker *w, struct perf_run *r, uint64_t now_ns)
 {
 	bool mine = r && r->mode->frames && !r->finished, worked = false;
@@ -376,7 +379,7 @@ static bool transmit(struct perf_worker *w, const struct perf_run *r, uint64_t n
 	bool worked = false;
 	unsigned n;
 
-	/* A mode with an engine has a stack of its own. */
+	/* An engine has its own TCP stack. */
 	if (w->stack && !(r && r->mode->needs == PERF_NEEDS_ENGINE)) {
 		worked = rp_tcp_poll(w->stack, now_ns) > 0;
 		do {
@@ -403,6 +406,7 @@ static void rest(struct perf_worker *w, struct perf_run *r, uint64_t now_ns)
 		perf_turn_sleep(w, now_ns, next_ns);
 }
 
+/* Runs the lcore's main loop, which executes one run after another. */
 static int host_loop(void *arg)
 {
 	struct perf_host *h = arg;
@@ -436,7 +440,7 @@ static int host_loop(void *arg)
 	return 0;
 }
 
-/* Of a mode with sockets alone: no EAL, no lcore. */
+/* Executes a run that needs only kernel sockets, on an ordinary thread without EAL. */
 static void *sockets_loop(void *arg)
 {
 	struct perf_run *r = arg;

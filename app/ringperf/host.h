@@ -2,15 +2,12 @@
 #pragma once
 
 /*
- * What a process of ringperf measures with: DPDK's environment, ports, pools, a transport, and the
- * lcore. Made once a process, since EAL starts once.
+ * The resources of a ringperf process: EAL, ports, mbuf pools, a transport and the polling lcore.
+ * EAL starts only once, so all runs of a process share one host.
  *
- *   1. perf_host_make().
- *   2. Batch tests: rte_eal_remote_launch() of their loop on perf_host_lcore(). Modes:
- *      perf_host_launch(), then perf_host_run() for each run, perf_host_end().
- *   3. perf_host_destroy().
- *
- * Of the control thread.
+ * After perf_host_make(), the commands `run` and the shell call perf_host_run() for each run and
+ * finally perf_host_end(). The commands `server` and `client` launch their own loop on
+ * perf_host_lcore(). All functions run on the main thread.
  */
 
 #include "mode.h"
@@ -24,30 +21,64 @@ struct perf_host {
 	struct rp_port_info port_infos[PERF_PORTS_MAX];
 	struct rte_mempool *header_pool, *control_pool, *ktcp_pool;
 	char error[RP_PORT_ERROR_SIZE];
-	/* The control thread gives the lcore a run; the lcore takes it away when it has begun. */
+	/* The next run. The main thread stores the pointer, and the lcore takes it. */
 	_Atomic(struct perf_run *) next;
 };
 
-/** 0, or -errno with `error` filled. Borrows the options, which may change but for the devices. */
+/**
+ * Starts EAL and creates the ports, pools and transport.
+ *
+ * @param options Must outlive the host. Options other than the devices may change between runs.
+ * @param engine Whether to create the larger pools that an engine needs.
+ * @return 0, or a negative errno with a message in h->error.
+ */
 int perf_host_make(struct perf_host *h, const struct perf_options *options, bool engine);
+
+/**
+ * Frees the resources and stops EAL, also after a failed perf_host_make(). The lcore must have
+ * stopped.
+ */
 void perf_host_destroy(struct perf_host *h);
+
+/** Returns true if the host uses a DPDK port, and false if it uses kernel sockets. */
 bool perf_host_has_port(const struct perf_host *h);
+
+/** Returns true if all ports have a link, or if there is no port. */
 bool perf_host_link_is_up(const struct perf_host *h);
+
+/** Returns the id of the polling lcore. */
 unsigned perf_host_lcore(void);
 
-/** CLOCK_MONOTONIC. */
+/** Returns CLOCK_MONOTONIC in nanoseconds. */
 uint64_t perf_now_ns(void);
+
 /**
- * Looks after ports and clock until done(ctx), or until the deadline or a signal: false.
+ * Waits until done(ctx) is true, and calls perf_host_tick() meanwhile.
+ *
+ * @param deadline_ns A time of perf_now_ns(), or RP_NEVER.
+ * @return False if the deadline passed or a signal arrived first.
  */
 bool perf_host_watch(struct perf_host *h, uint64_t deadline_ns, bool (*done)(void *ctx), void *ctx);
-/** One look, of the interactive mode. */
+
+/**
+ * Supervises the ports and recalibrates the clock when due. Call this function every few
+ * milliseconds.
+ */
 void perf_host_look(struct perf_host *h);
-/** SIGINT or SIGTERM came. */
+
+/** Set by the handler of SIGINT and SIGTERM. */
 extern atomic_bool perf_told_to_stop;
 
+/** Starts the lcore's main loop. perf_host_run() calls this function when necessary. */
 void perf_host_launch(struct perf_host *h);
-/** The run is the lcore's until `ended`. A mode that needs sockets only runs in a thread. */
+
+/**
+ * Starts a run on the lcore, or on a new thread if the mode needs only sockets. That thread owns
+ * the run until run->ended is set.
+ *
+ * @return 0, or a negative errno if the thread cannot be started.
+ */
 int perf_host_run(struct perf_host *h, struct perf_run *run);
-/** Ends the lcore's loop; no run is under way. */
+
+/** Stops the lcore's loop and waits for the lcore. No run may be in progress. */
 void perf_host_end(struct perf_host *h);

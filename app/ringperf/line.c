@@ -11,9 +11,9 @@
 #include "line.h"
 
 #define TRIPS 200
-/** An interrupt or another program tears a round: the best of many counts. */
+/** The fastest round counts, because interrupts and other programs disturb some rounds. */
 #define ROUNDS 100
-/** The other CPU may be another program's for a while. */
+/** The time limit, in case another program occupies the other CPU. */
 #define MOST_NS (60 * RP_NS_PER_MS)
 
 struct line {
@@ -40,7 +40,7 @@ int perf_line_pin(uint32_t cpu)
 	return pthread_setaffinity_np(pthread_self(), sizeof(set), &set);
 }
 
-/* Makes each odd value even. */
+/* Runs on the other CPU, and increments the value whenever the value is odd. */
 static void *answer(void *arg)
 {
 	struct line *l = arg;
@@ -55,7 +55,7 @@ static void *answer(void *arg)
 	return NULL;
 }
 
-/* Time of TRIPS there and back; 0: it took too long. */
+/* Returns the duration of TRIPS round trips, or 0 if `until_ns` passed. */
 static uint64_t one_round(struct line *l, uint64_t until_ns)
 {
 	uint64_t begin_ns = now_ns();

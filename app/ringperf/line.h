@@ -2,17 +2,20 @@
 #pragma once
 
 /*
- * How near two CPUs are: the time in which a cache line goes from one to the other and back. On a
- * virtual machine it changes, as the host moves virtual CPUs, and every figure with it.
+ * Measures the round-trip time of a cache line between two CPUs. That time dominates benchmarks
+ * over shared memory, and changes in a virtual machine when the hypervisor moves a virtual CPU. See
+ * "Near and far CPUs" in docs/how-to/benchmarking.md.
  */
 
 #include <stdint.h>
 
-/** Binds the calling thread to a CPU. 0 or an errno. */
+/** Pins the calling thread to a CPU. Returns 0 or a positive errno. */
 int perf_line_pin(uint32_t cpu);
 
 /**
- * From the CPU of the calling thread, which is bound, to `cpu` and back: nanoseconds, the best of
- * many; 0: it could not be measured. Takes 60 ms at most.
+ * Measures the round trip between `cpu` and the CPU to which the caller is pinned. Blocks for about
+ * 60 ms at most.
+ *
+ * @return The best time in nanoseconds, or 0 if the measurement failed.
  */
 double perf_line_ns(uint32_t cpu);

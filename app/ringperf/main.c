@@ -1,7 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * ringperf: messages between two processes over our TCP on a port, over a kernel socket, or as bare
- * frames on a port. The same messages, the same code at both ends, so that the figures compare.
+ * The entry point of ringperf, Ringpost's load generator. docs/how-to/benchmarking.md explains its
+ * use. There are four commands:
+ *
+ * - `run MODE` executes one mode (runs.c, mode.h).
+ * - Without a command, ringperf is a shell that starts and stops modes (shell.c).
+ * - `server` and `client` run the same tests over Ringpost's TCP, kernel TCP or raw frames, so that
+ *   the results are comparable (this file and session.h).
+ * - `line` measures the distance between two CPUs (cache_line.h).
  */
 #include <errno.h>
 #include <inttypes.h>
@@ -28,7 +34,9 @@
 #define STATUS_USAGE 2
 #define STATUS_NO_PORT 15
 
-/** A client gives up when its runs take so much longer than they should, each, and in all. */
+/**
+ * Extra time that a client allows for each test, and for all tests together, before it gives up.
+ */
 #define RUN_SLACK_NS (1 * RP_NS_PER_S)
 #define SLACK_NS (5 * RP_NS_PER_S)
 
@@ -83,7 +91,7 @@ static int report(struct perf_host *p)
 	return good && s.done == p->options->test_count ? 0 : STATUS_FAILED;
 }
 
-/* Polls on the lcore until all is done. */
+/* Runs the tests on the lcore, waits for their end and returns the exit status. */
 static int run(struct perf_host *p)
 {
 	struct perf_worker *w = &p->worker;
@@ -135,7 +143,7 @@ static int measure_line(const uint32_t cpus[2])
 	return 0;
 }
 
-/* Tests between a server and a client, as tools/bench has them. */
+/* Implements the commands `server` and `client`, which `tools/bench tcp` uses. */
 static int batch(struct perf_host *p, const struct perf_options *o)
 {
 	int status = STATUS_NO_PORT;

@@ -2,14 +2,12 @@
 #pragma once
 
 /*
- * What ringperf can do in its lcore, one file a mode: testpmd's forwarding modes, and traffic of
- * TCP, of Deliver and of etcd.
+ * The interface of ringperf's modes. A mode is one kind of traffic, implemented in a file mode_*.c.
+ * A run is one execution of a mode.
  *
- *   1. The host (host.h) makes what a mode needs, and its lcore calls begin() at `start`.
- *   2. Each turn: what the ports received goes to frames(), then turn().
- *   3. finished, or `stop`: end(), which frees what begin() made.
- *
- * All of it on the lcore.
+ * The host (host.h) calls begin(), then frames() and poll() in each loop iteration, and end() when
+ * the run has finished or was stopped. All callbacks run on the lcore, or on the run's own thread
+ * for PERF_NEEDS_SOCKETS.
  */
 
 #include <stdatomic.h>
@@ -20,14 +18,14 @@
 #include "pace.h"
 #include "worker.h"
 
-/** Frames that a mode has forwarded, and what became of them; testpmd's forward statistics. */
+/** The forwarding statistics of one port, as in testpmd. */
 struct perf_forward {
 	uint64_t rx_packets, tx_packets, tx_dropped;
-	uint64_t bursts, bursts_max; /**< rx bursts that had some; the largest */
+	uint64_t bursts, bursts_max; /**< Non-empty receive bursts, and the size of the largest. */
 	uint64_t rx_bytes, tx_bytes;
 };
 
-/** What an end with a data plane had to do for its messages. */
+/** The load statistics of a process that runs an engine. The names are keys of the JSON result. */
 #define PERF_LOADS(X)                                         \
 	X(messages, "put here, or come to a consumer here")   \
 	X(turns, "of the lcore")                              \
@@ -50,62 +48,71 @@ struct perf_load {
 #define PERF_PERCENTS 9
 extern const double perf_percents[PERF_PERCENTS];
 
-/** A histogram, as far as it is told by another end. */
+/** The summary of a latency histogram, small enough to send to the peer. */
 struct perf_times {
 	uint64_t count, mean_ns;
-	uint64_t ns[PERF_PERCENTS]; /**< at perf_percents */
+	uint64_t ns[PERF_PERCENTS]; /**< The latency at each of perf_percents. */
 };
 
-/** What the other end of a one-way mode has seen. */
+/** What the server measured in a one-way mode. */
 struct perf_far {
-	bool known;	/**< it has told all this */
-	bool same_host; /**< its clock is ours: the times mean something */
+	bool known;	/**< The server's report has arrived. */
+	bool same_host; /**< Both processes read the same clock, so the latencies are valid. */
 	struct perf_times corrected, raw;
 	struct perf_load load;
 };
 
+/** One execution of a mode, with its results. */
 struct perf_run {
 	const struct perf_mode *mode;
 	const struct perf_options *options;
 	struct perf_worker *worker;
-	double rate; /**< of this run; options->rate, or what the search tries */
+	/** Target operations per second: --rate, or the rate that a search is trying. */
+	double rate;
 	bool tx_first;
-	/* The lcore's. */
+	/* The remaining fields are written by the lcore. `state` is private to the mode. */
 	void *state;
 	struct perf_pace pace;
 	struct perf_forward forward[PERF_PORTS_MAX];
-	struct perf_load load; /**< of a mode with an engine, since its pace began */
+	struct perf_load load; /**< Only for modes that run an engine. */
 	struct perf_far far;
 	uint64_t begun_ns, ended_ns;
-	uint64_t faults;  /**< answers that are not what was asked for */
-	const char *why;  /**< NULL, or why it ended early */
-	char reason[160]; /**< where that is no constant */
-	bool finished;	  /**< by itself */
-	/* Control thread tells it to end; the lcore says that it has. */
+	uint64_t faults;  /**< Wrong or failed responses. */
+	const char *why;  /**< The error that ended the run early, or NULL. */
+	char reason[160]; /**< Storage for a `why` that is not a constant. */
+	bool finished;	  /**< The mode has ended the run. */
+	/*
+	 * The main thread sets `stop` to end the run. The lcore sets `ended` when it has released
+	 * the run.
+	 */
 	atomic_bool stop, ended;
 };
 
+/** What the host must provide to a mode. */
 enum perf_needs {
-	PERF_NEEDS_FRAMES,    /**< ports, their frames as they are */
-	PERF_NEEDS_TRANSPORT, /**< a byte stream: our TCP on a port, or kernel sockets */
-	PERF_NEEDS_ENGINE,    /**< the same, and a node's data plane on it */
-	PERF_NEEDS_SOCKETS,   /**< the kernel's network alone */
+	PERF_NEEDS_FRAMES,    /**< Raw frames on DPDK ports. */
+	PERF_NEEDS_TRANSPORT, /**< A byte stream: Ringpost's TCP on a port, or kernel sockets. */
+	PERF_NEEDS_ENGINE,    /**< A port or kernel sockets, and pools for an engine. */
+	PERF_NEEDS_SOCKETS,   /**< Nothing; the mode opens its own kernel sockets. */
 };
 
 struct perf_mode {
 	const char *name, *text;
 	enum perf_needs needs;
-	const char *measures; /**< what a time is of: "round trip", ...; NULL: none is taken */
-	const char *one_way;  /**< what those of perf_far are of; NULL: there are none */
-	const char *unit;     /**< what units count: "bytes"; NULL: they are not shown */
-	bool fan_out;	      /**< one that is planned ends for each of the watchers */
-	/** 0, or -errno with run->why. */
+	/** What the latency measures, such as "round trip"; NULL if none is measured. */
+	const char *measures;
+	const char *one_way; /**< What the server's one-way latency measures, or NULL. */
+	/** What perf_pace.units counts, such as "bytes"; NULL if not reported. */
+	const char *unit;
+	bool fan_out; /**< Each operation completes once for each of the --watchers. */
+	/** Starts a run. Returns 0, or a negative value and usually sets run->why. */
 	int (*begin)(struct perf_run *run, uint64_t now_ns);
-	/** FRAMES and ENGINE. take: the frames. */
+	/** Takes ownership of received frames. Only for PERF_NEEDS_FRAMES and PERF_NEEDS_ENGINE. */
 	void (*frames)(struct perf_run *run, unsigned port, struct rte_mbuf **burst, unsigned n,
 		uint64_t now_ns);
-	/** True when it did something. */
+	/** Does the work of one loop iteration. Returns true if there was work. */
 	bool (*turn)(struct perf_run *run, uint64_t now_ns);
+	/** Frees run->state. Also called after begin() has failed. */
 	void (*end)(struct perf_run *run, uint64_t now_ns);
 };
 
@@ -114,9 +121,11 @@ extern const struct perf_mode perf_mode_io, perf_mode_echo, perf_mode_tcp_stream
 	perf_mode_etcd_range, perf_mode_etcd_watch, perf_mode_grpc, perf_mode_nats_rr,
 	perf_mode_nats, perf_mode_process;
 
-/** Begins the run's time, by its options. */
+/** Starts the run's schedule from its options. A mode calls this function once it is connected. */
 void perf_run_pace(struct perf_run *run, uint64_t now_ns);
-/** NULL: there is none of that name. */
+
+/** Returns the mode with this name, or NULL. */
 const struct perf_mode *perf_mode_find(const char *name);
-/** The nth; NULL: there are no more. */
+
+/** Returns mode number `n`, counted from 0, or NULL after the last mode. */
 const struct perf_mode *perf_mode_at(unsigned n);

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Messages one way: a producer here, the queue and its consumer at the other end. A message is over
- * when its dispatcher has answered that it has it. When it came to its consumer only the other end
- * knows: it keeps those times, and at the end of a run the client asks for them, by queues as well.
- * They mean something where both ends read the same clock.
+ * The mode deliver: the client puts messages on queues that the server dispatches and consumes.
+ *
+ * The client measures the time from a put to its response. Only the server knows when a message
+ * reached the consumer, so the server records the one-way latency. After the run, the client
+ * requests that report through two further queues. The one-way latency is valid only if both
+ * processes read the same clock.
  */
 
 #include <stdio.h>
@@ -17,19 +19,19 @@
 #include "end.h"
 #include "result.h"
 
-/** Puts of one turn. */
+/** Maximum puts in one loop iteration. */
 #define TURN_MAX 64u
 #define DRAIN_NS RP_NS_PER_S
-/** The server reads its clock for so many messages at once. */
+/** The server reads the clock once for this many messages. */
 #define CLOCK_MESSAGES 8u
-/** Where the client asks, and where it is told. */
+/** The queues for the report request and for the report. */
 #define ASK_QUEUE "ringperf-ask"
 #define TELL_QUEUE "ringperf-tell"
 
-/** What a message begins with, as far as it is so long; of the client's machine's kind. */
+/** The start of each value, in host byte order. A shorter value has a truncated header. */
 struct head {
 	uint64_t run;
-	uint64_t planned_ns; /**< 0: it does not count */
+	uint64_t planned_ns; /**< 0 if the message is outside the measured window. */
 	uint64_t begun_ns;
 };
 
@@ -46,23 +48,25 @@ _Static_assert(sizeof(struct told) <= END_HEAD_BYTES, "it lies in one piece");
 
 struct slot {
 	uint64_t planned_ns, begun_ns;
-	uint32_t next; /**< of the free ones */
+	uint32_t next; /**< Index of the next free slot. */
 };
 
-/** Those under way; a token is END_TOKEN_MIN and its index. The one behind them is the question's.
+/**
+ * The client's state, with a slot for each put in flight. A put's token is PERF_NODE_TOKEN_MIN plus
+ * its slot index. The report request uses the index `size`.
  */
 struct window {
 	uint64_t run;
 	uint32_t size, first_free;
-	uint32_t turn, round; /**< the next queue, of so many */
+	uint32_t turn, round; /**< The next queue, and the number of queues in the rotation. */
 	bool asked;
 	uint64_t asked_ns;
 	char (*names)[32];
-	uint32_t *hashes; /**< of the names */
+	uint32_t *hashes; /**< The rp_queue_hash() of each name. */
 	struct slot slots[];
 };
 
-/** The server's. */
+/** The server's state. */
 struct served {
 	uint64_t run, now_ns;
 	unsigned clocked;
@@ -74,8 +78,10 @@ static const char *queue_name(char name[32], uint32_t n)
 	return name;
 }
 
-/* What names the clock that CLOCK_MONOTONIC is here: this start of the machine, and the time
- * namespace. 0: not known. */
+/*
+ * Identifies this process's CLOCK_MONOTONIC by the boot id and the time namespace. Returns 0 if
+ * unknown.
+ */
 static uint64_t clock_name(void)
 {
 	char text[128] = "";
@@ -91,7 +97,7 @@ static uint64_t clock_name(void)
 	return rp_fnv1a(RP_FNV1A_BASIS, text, (size_t)(n + RP_MAX(m, 0))) | 1;
 }
 
-/* ---- the server ---- */
+/* ---- Server ---- */
 
 static void served_begin(struct end *e, uint64_t run)
 {
@@ -121,7 +127,9 @@ static void served_asked(struct end *e, const struct end_message *m, uint64_t no
 	perf_times_of(&p->corrected, &t.corrected);
 	perf_times_of(&p->raw, &t.raw);
 	end_load(e, &t.load);
-	/* Without a buffer the client waits for it in vain, and says so. */
+	/*
+	 * If this put fails, the client times out and reports that the one-way latency is missing.
+	 */
 	end_put(e, TELL_QUEUE, END_TOKEN_MIN, &t, sizeof(t), now_ns);
 }
 
@@ -145,7 +153,10 @@ static void served_message(struct end *e, const struct end_message *m, uint64_t 
 		served_begin(e, h.run);
 	if (h.planned_ns == 0)
 		return;
-	/* That the turn's other messages came first is part of the time. */
+	/*
+	 * Refresh the clock within a burst, because waiting behind earlier messages is part of the
+	 * latency.
+	 */
 	if (now_ns > s->now_ns || ++s->clocked >= CLOCK_MESSAGES) {
 		s->clocked = 0;
 		s->now_ns = rp_clock_now(&e->run->worker->reader);
@@ -154,7 +165,7 @@ static void served_message(struct end *e, const struct end_message *m, uint64_t 
 	rp_hist_record(&p->raw, elapsed(h.begun_ns, s->now_ns));
 }
 
-/* ---- the client ---- */
+/* ---- Client ---- */
 
 static void told(struct end *e, const struct end_message *m)
 {
@@ -283,7 +294,7 @@ static bool send_some(struct perf_run *r, struct end *e, uint64_t now_ns)
 	return n > 0;
 }
 
-/* False: there is no buffer. */
+/* Requests the server's report. Returns false if the mbuf pool is empty. */
 static bool ask(struct end *e, uint64_t now_ns)
 {
 	struct window *w = e->mode;
@@ -294,7 +305,10 @@ static bool ask(struct end *e, uint64_t now_ns)
 	return w->asked;
 }
 
-/* The other end is asked what it saw when all is answered, or after a while. */
+/*
+ * Requests the report once all puts have completed or timed out, and finishes when the report
+ * arrives.
+ */
 static void finish(struct perf_run *r, struct end *e, uint64_t now_ns)
 {
 	const struct perf_pace_config *c = &r->pace.config;

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Frames back where they came from, with their hardware addresses changed over: testpmd's macswap
- * on one port. */
+/*
+ * The mode echo: returns each frame on its port with the MAC addresses swapped, like testpmd's
+ * macswap.
+ */
 
 #include <rte_ether.h>
 #include <rte_mbuf.h>

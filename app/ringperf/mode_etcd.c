@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* An etcd server, ours or etcd's own: puts, ranges, and events to many watchers of one key. */
+/*
+ * The modes etcd-put, etcd-range and etcd-watch. They work against any etcd v3 server, so that
+ * ringpostd and etcd can be compared with one client.
+ */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,7 +20,7 @@ static ProtobufCBinaryData bytes_of(const void *data, size_t length)
 	return (ProtobufCBinaryData){.data = (uint8_t *)data, .len = length};
 }
 
-/* A value of the run's size that begins with when it was planned. */
+/* Builds a put whose value has --size bytes and starts with the scheduled time. */
 static size_t put_request(
 	struct calls *c, const char *key, uint64_t planned_ns, const uint8_t **data)
 {
@@ -39,7 +42,7 @@ static const char *key_of(struct calls *c, uint64_t n)
 	return key;
 }
 
-/* ---- put ---- */
+/* ---- etcd-put ---- */
 
 static size_t etcd_put_request(struct calls *c, uint64_t n, const uint8_t **data)
 {
@@ -64,7 +67,7 @@ const struct perf_mode perf_mode_etcd_put = {
 	.end = calls_end,
 };
 
-/* ---- range ---- */
+/* ---- etcd-range ---- */
 
 struct filling {
 	unsigned put, answered;
@@ -81,7 +84,7 @@ static void filled(
 		calls_fail(c, message);
 }
 
-/* The keys that are asked for are put first. */
+/* Writes the keys that the run will read. Returns true when all keys exist. */
 static bool range_ready(struct calls *c)
 {
 	struct filling *f = c->mode;
@@ -133,12 +136,15 @@ const struct perf_mode perf_mode_etcd_range = {
 	.end = calls_end,
 };
 
-/* ---- watch ---- */
+/* ---- etcd-watch ---- */
 
 struct watching {
 	bool asked;
 	unsigned created;
-	/* Of one answer: with malloc for each of its parts this client is slower than a server. */
+	/*
+	 * An arena for decoding one response. With malloc(), this client would be slower than the
+	 * server.
+	 */
 	size_t used;
 	max_align_t parts[1024];
 };
@@ -162,7 +168,7 @@ static void part_free(void *ctx, void *part)
 		free(part);
 }
 
-/* A put is over for one watcher, and counts as a share of it: units are events. */
+/* Records each event as one completion of the put that caused the event. */
 static void watch_message(
 	struct rp_grpc_client_call *call, const uint8_t *data, size_t length, void *ctx)
 {
@@ -216,7 +222,7 @@ static bool watch_ready(struct calls *c)
 	m.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_CREATE_REQUEST;
 	m.create_request = &create;
 	length = etcdserverpb__watch_request__pack(&m, data);
-	/* Each a stream of its own, as clients have them. */
+	/* Give each watcher its own stream, as separate clients would have. */
 	for (unsigned i = 0; i < c->run->options->watchers; i++) {
 		struct rp_grpc_client_call *call =
 			rp_grpc_channel_call(c->channels[i % c->channel_count],

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Unary calls between two ringperfs, whose answer is the request: what gRPC itself costs. */
+/*
+ * The mode grpc: unary echo calls between two ringperf processes, which measure the cost of gRPC
+ * alone.
+ */
 
 #include <errno.h>
 #include <stdio.h>

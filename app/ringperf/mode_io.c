@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Frames from port to port as they are, testpmd's io; with one port, back where they came from. */
+/* The mode io: forwards frames unchanged between paired ports, like testpmd's io mode. */
 
 #include <rte_ether.h>
 #include <rte_mbuf.h>

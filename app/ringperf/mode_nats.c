@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Request and reply, or messages one way, through a nats-server (docs.nats.io, "NATS Protocol"),
- * by its own protocol over kernel sockets or our TCP: the same exchange as that of rr and deliver,
- * for comparison. The server's role here is the one that answers, or that is sent to.
+ * The modes nats and nats-rr: the traffic of deliver and rr, sent through a nats-server for
+ * comparison. Both ringperf processes are NATS clients, and the one with --serve is the subscriber.
+ * This file implements the necessary part of the NATS client protocol (docs.nats.io).
  */
 
 #include <errno.h>
@@ -23,7 +23,7 @@
 #define INPUT_MAX (PERF_MESSAGE_MAX + LINE_MAX_BYTES)
 #define SUBJECT "ringperf"
 #define INBOX "ringperf.inbox"
-/** Messages begun in one turn. */
+/** Maximum messages published in one loop iteration. */
 #define TURN_MAX 64u
 
 struct nats {
@@ -31,13 +31,13 @@ struct nats {
 	struct rp_conn *c;
 	bool rr, open, ready, pong;
 	uint64_t sent, received;
-	uint8_t *input; /**< what is not whole yet */
+	uint8_t *input; /**< Received bytes that do not form a complete message yet. */
 	uint32_t length;
-	uint8_t *out; /**< of one turn */
+	uint8_t *out; /**< Bytes that wait to be sent. */
 	uint32_t out_length;
 };
 
-/** What a message begins with. */
+/** The start of each payload. */
 struct head {
 	uint64_t number, planned_ns, begun_ns;
 };
@@ -49,7 +49,7 @@ static void fail(struct nats *n, const char *why)
 	n->run->finished = true;
 }
 
-/* ---- out ---- */
+/* ---- Sending ---- */
 
 static void say(struct nats *n, const void *data, size_t length)
 {
@@ -109,7 +109,7 @@ static void publish(struct nats *n, const char *subject, const char *reply, cons
 	say(n, "\r\n", 2);
 }
 
-/* ---- in ---- */
+/* ---- Receiving ---- */
 
 static void on_message(struct nats *n, const char *reply, const uint8_t *data, uint32_t length)
 {
@@ -135,7 +135,10 @@ static void on_message(struct nats *n, const char *reply, const uint8_t *data, u
 	perf_pace_done(&r->pace, h.planned_ns, h.begun_ns, 1, rp_clock_now(&r->worker->reader));
 }
 
-/* "MSG subject sid [reply] bytes", its payload behind it. How much it took; 0: it is not whole. */
+/*
+ * Parses "MSG subject sid [reply] bytes" and its payload. Returns the bytes consumed, or 0 if the
+ * message is incomplete.
+ */
 static uint32_t on_msg(struct nats *n, char *line, uint32_t line_bytes)
 {
 	char *words[6] = {NULL}, *rest = NULL;
@@ -154,7 +157,7 @@ static uint32_t on_msg(struct nats *n, char *line, uint32_t line_bytes)
 	return line_bytes + length + 2;
 }
 
-/* One line and what belongs to it. How much it took; 0: it is not whole. */
+/* Parses one protocol message. Returns the bytes consumed, or 0 if the message is incomplete. */
 static uint32_t take_line(struct nats *n)
 {
 	uint8_t *end = memchr(n->input, '\n', n->length);
@@ -251,7 +254,7 @@ static const struct rp_conn_events events = {
 	.on_close = on_close,
 };
 
-/* ---- the mode ---- */
+/* ---- Mode callbacks ---- */
 
 static int begin(struct perf_run *r, bool rr, uint64_t now_ns)
 {
@@ -295,7 +298,9 @@ static int one_way_begin(struct perf_run *r, uint64_t now_ns)
 	return begin(r, false, now_ns);
 }
 
-/* One way, every 64th is answered, which bounds what is under way. */
+/*
+ * Returns the number of messages in flight. In the one-way mode, each reply confirms 64 messages.
+ */
 static uint64_t under_way(const struct nats *n)
 {
 	return n->sent - n->received * (n->rr ? 1 : 64);
@@ -314,8 +319,10 @@ static bool client_turn(struct perf_run *r, struct nats *n, uint64_t now_ns)
 
 		h.planned_ns = perf_pace_take(&r->pace, now_ns);
 		publish(n, SUBJECT, n->rr ? INBOX : "", &h);
-		/* One way, each is over with the 64th behind it: of the others the time is not
-		 * known. */
+		/*
+		 * In the one-way mode, only every 64th message gets a reply and therefore a
+		 * latency.
+		 */
 		if (!n->rr && h.number % 64 != 63)
 			perf_pace_skip(&r->pace, h.planned_ns);
 		sent++;

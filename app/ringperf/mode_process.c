@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Process requests through a ringpostd (docs/reference/job-api.md): jobs, each answered by a stream
- * of outputs and an end. The server's role is the worker; both call the ringpostd.
+ * The mode process: jobs through a running ringpostd (docs/reference/job-api.md). The client
+ * submits jobs. The process with --serve is the worker, and answers each job with --outputs
+ * response chunks.
  */
 
 #include <errno.h>
@@ -18,14 +19,14 @@
 #define QUEUE "ringperf"
 #define JOB_TTL_MS 20000
 #define WORKER_PREFETCH 128u
-/** Jobs open on one stream, at most (docs/reference/job-api.md). */
+/** The server's limit on open jobs for each stream. */
 #define JOBS_MAX 128u
 #define PERF_STREAMS_MAX 1024u
 
 typedef Ringpost__V1__RunEvent RunEvent;
 typedef Ringpost__V1__WorkItem WorkItem;
 
-/** A stream a connection: Run of a requester, Work of a worker. */
+/** One stream for each connection: Run for the requester, Work for the worker. */
 struct process {
 	struct rp_grpc_client_call *streams[PERF_STREAMS_MAX];
 };
@@ -48,7 +49,7 @@ static void on_finish(
 		calls_fail(ctx, message[0] ? message : "the ringpostd ended the stream");
 }
 
-/* True when all streams stand. */
+/* Opens a stream on each channel. Returns false and fails the run on error. */
 static bool open_streams(struct calls *c, const char *path, const struct rp_grpc_client_ops *ops)
 {
 	struct process *p = c->mode;
@@ -64,7 +65,7 @@ static bool open_streams(struct calls *c, const char *path, const struct rp_grpc
 	return true;
 }
 
-/* ---- requester ---- */
+/* ---- Requester ---- */
 
 static void run_message(
 	struct rp_grpc_client_call *call, const uint8_t *data, size_t length, void *ctx)
@@ -110,7 +111,7 @@ static bool run_begin(struct calls *c, struct calls_slot *s)
 	return send_on(c, p->streams[index % c->channel_count], &m.base);
 }
 
-/* ---- worker ---- */
+/* ---- Worker ---- */
 
 static bool work_say(struct calls *c, struct rp_grpc_client_call *call, uint64_t job, bool end)
 {
@@ -174,7 +175,7 @@ static bool work_begin(struct calls *c)
 	return !c->failed;
 }
 
-/* ---- the mode ---- */
+/* ---- Mode callbacks ---- */
 
 static int process_begin(struct perf_run *r, uint64_t now_ns)
 {

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* A request through a queue of the other end, its reply through one of this. */
+/*
+ * The mode rr: a request goes through a queue that the server dispatches, and the reply returns
+ * through a queue that the client dispatches.
+ */
 
 #include <stdlib.h>
 #include <string.h>
@@ -11,14 +14,14 @@
 #define REPLIES "ringperf-replies"
 #define DRAIN_NS RP_NS_PER_S
 
-/** What a request, and its reply, begin with; of this machine's kind at both ends. */
+/** The start of each request and reply, in host byte order. */
 struct head {
 	uint64_t number, planned_ns, begun_ns;
 };
 
 struct rr {
 	uint64_t asked, replied;
-	uint64_t seen; /**< of the latter, in earlier turns */
+	uint64_t seen; /**< The value of `replied` after the previous loop iteration. */
 };
 
 static void rr_answered(struct end *e, uint64_t token, bool good, uint64_t now_ns)
@@ -62,7 +65,7 @@ static void rr_message(struct end *e, const struct end_message *m, uint64_t now_
 
 static bool ask(struct perf_run *r, struct end *e, uint64_t now_ns);
 
-/* Who has its reply asks again at once, and does not wait for the next turn. */
+/* Sends the next request in the iteration in which a reply arrived. */
 static void rr_told(struct end *e, uint64_t now_ns)
 {
 	struct perf_run *r = e->run;

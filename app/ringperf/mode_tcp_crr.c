@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* A connection for each request: opened, one request, its reply, closed. */
+/* The mode tcp-crr: connect, send one request, read the reply and close, like netperf's TCP_CRR. */
 
 #include "conns.h"
 

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* A request and its reply, one under way on each connection; any host that echoes is a peer. */
+/*
+ * The mode tcp-rr: one request in flight on each connection, like netperf's TCP_RR. The peer can be
+ * any echo server.
+ */
 
 #include "conns.h"
 

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Bytes one way over each connection; any host that reads is a peer. What the transport takes is
- * counted: a peer that does not read stops it. */
+/*
+ * The mode tcp-stream: one-way throughput to any discard server. A message counts when the
+ * transport accepts it, so the rate is limited by the peer's flow control.
+ */
 
 #include "conns.h"
 
-/** Messages of one turn. */
+/** Maximum messages in one loop iteration. */
 #define TURN_MAX 64u
 
 static void stream_close(struct conns_conn *c, enum rp_close_reason why, uint64_t now_ns)

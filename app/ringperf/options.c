@@ -18,7 +18,10 @@ const char *const perf_test_names[PERF_TEST_COUNT] = {
 };
 const char *const perf_transport_names[3] = {"tcp", "ktcp", "raw"};
 
-/* X(letter, name, argument, text) */
+/*
+ * The option table, for getopt_long(), --help and the man page: X(getopt value, name, argument,
+ * help).
+ */
 #define OPTIONS(X)                                                                                 \
 	X('t', "transport", "tcp|ktcp|raw", "our stack on a port, a kernel socket, bare frames")   \
 	X('d', "device", "TEXT",                                                                   \
@@ -112,9 +115,9 @@ static void help(void)
 	       "memory.\n");
 }
 
-/* ---- the man page, for scdoc ---- */
+/* ---- The man page, in scdoc format ---- */
 
-/* A backslash before what scdoc would read as markup. */
+/* Prints text with scdoc's markup characters escaped. */
 static void man_text(const char *text)
 {
 	for (; *text; text++) {
@@ -178,7 +181,7 @@ static int word(const char *text, const char *const *words, int count)
 	return -1;
 }
 
-/* True when `text` is a decimal number from `min` to `max`. */
+/* Parses a decimal integer. Returns false if the text is malformed or outside [min, max]. */
 static bool number(const char *text, uint64_t min, uint64_t max, uint64_t *value)
 {
 	char *end;
@@ -240,7 +243,7 @@ static bool tests(char *text, struct perf_options *o)
 	return o->test_count > 0;
 }
 
-/* Words that choose one of an enum; false when it is none of them. */
+/* Sets an option that selects an enum value. Returns false for an unknown word. */
 static bool choice(int letter, const char *text, struct perf_options *o)
 {
 	static const char *const idle[] = {"poll", "adaptive"};
@@ -272,7 +275,7 @@ static bool choice(int letter, const char *text, struct perf_options *o)
 	}
 }
 
-/* Numbers; false when it is out of range. */
+/* Sets a numeric option. Returns false if the value is invalid. */
 static bool quantity(int letter, const char *text, struct perf_options *o)
 {
 	uint64_t value = 0;
@@ -331,7 +334,10 @@ static bool quantity(int letter, const char *text, struct perf_options *o)
 	}
 }
 
-/* What only run and the shell know. True: it is one of these, and `ok` says whether it can be. */
+/*
+ * Sets an option of `run` or the shell. Returns false for any other option. *ok reports whether the
+ * value is valid.
+ */
 static bool set_run(int letter, char *text, struct perf_options *o, bool *ok)
 {
 	uint64_t value = 0;
@@ -393,6 +399,7 @@ static bool set_run(int letter, char *text, struct perf_options *o, bool *ok)
 	}
 }
 
+/* Sets a file name or a flag of `run` or the shell. Returns false for any other option. */
 static bool set_file(int letter, char *text, struct perf_options *o)
 {
 	switch (letter) {
@@ -479,7 +486,10 @@ static bool cpu_usable(uint32_t cpu)
 	return rp_cpus_permitted(&set) == 0 && CPU_ISSET(cpu, &set);
 }
 
-/* Of run and of the shell: the transport is what there is. */
+/*
+ * Validates the options of `run` and the shell. The transport follows from the presence of
+ * --device.
+ */
 static int check_run(struct perf_options *o)
 {
 	const struct perf_mode *m = o->mode ? perf_mode_find(o->mode) : NULL;
@@ -504,7 +514,7 @@ static int check_run(struct perf_options *o)
 	return 0;
 }
 
-/* What belongs together. */
+/* Validates the options of `server` and `client`, and derives the remaining defaults. */
 static int check(struct perf_options *o)
 {
 	bool raw = o->transport == PERF_RAW;

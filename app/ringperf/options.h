@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* The command line of ringperf, checked. */
+/* The parsed and validated command line of ringperf. `ringperf --help` describes each option. */
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -9,7 +9,7 @@
 #include <base/util/transport.h>
 #include <net/port/port.h>
 
-/** What may be measured. */
+/** The tests of the commands `server` and `client`. */
 #define PERF_TESTS(X)                                             \
 	X(RATE, rate, "messages one way, as many as go")          \
 	X(RR, rr, "one request in flight, the time to its reply") \
@@ -26,17 +26,17 @@ enum perf_test {
 #define PERF_CONNECTIONS_MAX 16384
 
 enum perf_transport {
-	PERF_TCP,  /**< our stack on a port */
-	PERF_KTCP, /**< a kernel socket */
-	PERF_RAW,  /**< Ethernet frames on a port, no TCP */
+	PERF_TCP,  /**< Ringpost's TCP on a DPDK port. */
+	PERF_KTCP, /**< Kernel TCP. */
+	PERF_RAW,  /**< Ethernet frames on a DPDK port, without TCP. */
 };
 
-/** What the first argument says. */
+/** The command that the first argument selects. */
 enum perf_command {
-	PERF_BATCH, /**< server, client: the tests above between two ringperfs */
-	PERF_LINE,  /**< measure how near two CPUs are, and nothing else */
-	PERF_RUN,   /**< one mode, once or as a search */
-	PERF_SHELL, /**< commands */
+	PERF_BATCH, /**< `server` or `client`. */
+	PERF_LINE,  /**< `line`. */
+	PERF_RUN,   /**< `run`. */
+	PERF_SHELL, /**< No command: the interactive shell. */
 };
 
 #define PERF_PORTS_MAX 8
@@ -47,46 +47,46 @@ struct perf_options {
 	enum perf_transport transport;
 	const char *devices[PERF_PORTS_MAX], *driver_config;
 	unsigned device_count;
-	uint8_t addr[4];       /**< ours */
-	uint8_t prefix_length; /**< of our subnet */
+	uint8_t addr[4];       /**< The local IPv4 address. */
+	uint8_t prefix_length; /**< Prefix length of the local subnet. */
 	uint8_t gateway[4];
 	uint8_t peer[4];
 	bool has_addr, has_peer;
 	uint16_t tcp_port;
-	enum perf_test tests[PERF_RUNS_MAX]; /**< in order; a test may be there many times */
+	enum perf_test tests[PERF_RUNS_MAX]; /**< In order of execution, with repetitions. */
 	unsigned test_count;
-	unsigned repeat;    /**< the whole list, so many times; in test_count already */
-	uint32_t size;	    /**< of a message of rate and rr, bytes */
-	uint32_t bulk_size; /**< of a message of bulk, bytes */
+	unsigned repeat;    /**< --repeat, already applied to `tests` and `test_count`. */
+	uint32_t size;	    /**< Message size in bytes, except for the bulk test. */
+	uint32_t bulk_size; /**< Message size of the bulk test, in bytes. */
 	uint64_t run_ns, warmup_ns, connect_ns;
-	uint32_t connections; /**< that the messages of bulk go over in turn */
-	uint32_t sessions;    /**< a server ends after so many clients; 0: when it is told */
+	uint32_t connections; /**< Number of connections. */
+	uint32_t sessions;    /**< The server exits after this many clients; 0 means never. */
 	bool adaptive;
 	uint64_t spin_ns;
-	uint32_t cpu; /**< RP_EAL_CPU_ANY: any */
+	uint32_t cpu; /**< CPU of the polling lcore, or RP_EAL_CPU_ANY. */
 	enum rp_eal_hugepages hugepages;
 	enum rp_port_checksum checksum;
 	enum rp_port_choice tso;
 	uint16_t mtu;
 	bool verbose;
 	uint32_t line_cpus[2];
-	bool near; /**< client: measure how near near_cpu is, around each run */
+	bool near; /**< Measure the distance to near_cpu before and after each test. */
 	uint32_t near_cpu;
 
-	/* Of run and of the shell. */
+	/* Options of `run` and the shell. */
 	const char *mode;
-	double rate;	  /**< operations a second; 0: a closed loop */
-	uint32_t window;  /**< under way at once; 0: as the mode has it */
-	uint64_t cool_ns; /**< at the end, not counted */
-	bool run_set;	  /**< --seconds was given */
-	double search;	  /**< look for the highest rate up to this one; 0: no */
+	double rate;	  /**< Operations per second; 0 selects a closed loop. */
+	uint32_t window;  /**< Operations in flight; 0 selects the mode's default. */
+	uint64_t cool_ns; /**< Unmeasured time at the end of a run. */
+	bool run_set;	  /**< --seconds was given. */
+	double search;	  /**< Upper bound of the rate search; 0 disables the search. */
 	uint32_t search_steps;
 	const char *hgrm, *csv, *json_file;
 	uint32_t burst;
-	uint32_t keys, watchers; /**< etcd */
-	uint32_t outputs;	 /**< process: of each job */
-	uint32_t queues;	 /**< deliver: in turn */
-	uint32_t busy;		 /**< of those, from the second round on; 0: all */
+	uint32_t keys, watchers; /**< For the etcd modes. */
+	uint32_t outputs;	 /**< Response chunks for each job of the mode process. */
+	uint32_t queues;	 /**< Queues of the mode deliver. */
+	uint32_t busy;		 /**< Queues that stay in use after the first round; 0 means all. */
 	bool tx_first;
 	bool auto_start, keep_going;
 	uint32_t stats_period_s;
@@ -96,5 +96,9 @@ struct perf_options {
 extern const char *const perf_test_names[PERF_TEST_COUNT];
 extern const char *const perf_transport_names[3];
 
-/** 0: go on; 1: help was printed; -1: what is wrong was said on stderr. */
+/**
+ * Parses the command line into `o`, which keeps pointers into argv.
+ *
+ * @return 0 to continue, 1 if help or the man page was printed, or -1 after printing a usage error.
+ */
 int perf_options_read(int argc, char **argv, struct perf_options *o);

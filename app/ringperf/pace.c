@@ -3,7 +3,7 @@
 
 #include "pace.h"
 
-/** Less than this of the rate is a miss. */
+/** The share of the target rate that a run must achieve. */
 #define MET_SHARE 0.99
 
 static uint64_t from_ns(const struct perf_pace *p)
@@ -109,10 +109,12 @@ bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns)
 void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v)
 {
 	double seconds = (double)p->config.run_ns / (double)RP_NS_PER_S;
-	/* What was never begun, since those before it were not over, is as open as what was. */
+	/*
+	 * Operations that were due but never started count as open, like those without a response.
+	 */
 	unsigned fan_out = RP_MAX(p->config.fan_out, 1u);
 	uint64_t planned = p->planned * fan_out;
-	/* Of 7.5 in the time there may be 7 only. */
+	/* Round down: a window that is scheduled for 7.5 operations may contain only 7. */
 	double whole = (double)(uint64_t)(p->config.rate * seconds) / seconds;
 
 	if (p->config.rate > 0)

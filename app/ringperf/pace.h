@@ -2,18 +2,16 @@
 #pragma once
 
 /*
- * An open loop: when each operation is planned, whatever became of those before it, and how long
- * each took, from its plan and from when it was begun. A stall of what is measured delays all
- * that is planned meanwhile; who only looks at what was begun never sees that (coordinated
- * omission).
+ * The schedule and the latency statistics of a run.
  *
- *   1. perf_pace_begin(). Each turn: while perf_pace_due(), begin one: perf_pace_take() says when
- *      it was planned.
- *   2. perf_pace_done() for each that ended well, perf_pace_lost() for others.
- *   3. After perf_pace_over() wait a little for what is open; then perf_pace_verdict().
+ * With a target rate, the run is an open loop: each operation has a scheduled ("planned") time that
+ * does not depend on earlier operations. The corrected latency counts from that time, and the raw
+ * latency counts from the actual start. A stall delays every operation that is scheduled during the
+ * stall. Only the corrected latency shows that delay; the raw latency suffers from coordinated
+ * omission. With rate 0, the run is a closed loop and the two latencies are equal.
  *
- * It reads no clock and allocates nothing. Rate 0 is a closed loop: each is planned for when it is
- * begun, and both histograms are the same.
+ * A mode calls perf_pace_take() while perf_pace_due() is true, and reports each outcome with
+ * perf_pace_done() or perf_pace_lost(). This module reads no clock and allocates nothing.
  */
 
 #include <stdbool.h>
@@ -22,16 +20,17 @@
 #include <base/util/units.h>
 #include <base/stats/hist.h>
 
-/** Slots of the time series. */
+/** The number of intervals in the time series. */
 #define PERF_SERIES_MAX 600
 
 struct perf_pace_config {
-	double rate;	  /**< operations a second; 0: closed loop */
-	unsigned fan_out; /**< each that is planned ends so often; 0 = 1 */
-	/** What is planned in the first and the last of the three is not counted. */
+	double rate;	  /**< Operations per second; 0 selects a closed loop. */
+	unsigned fan_out; /**< Completions expected for each operation; 0 means 1. */
+	/** The three phases of a run. Only the middle phase, the measured window, counts. */
 	uint64_t warmup_ns, run_ns, cool_ns;
 };
 
+/** The corrected latencies of one interval of the time series. */
 struct perf_pace_slot {
 	uint64_t count, sum_ns, max_ns;
 };
@@ -39,39 +38,68 @@ struct perf_pace_slot {
 struct perf_pace {
 	struct perf_pace_config config;
 	uint64_t begin_ns, slot_ns;
-	uint64_t taken;		  /**< begun, all of the run */
-	uint64_t planned, done;	  /**< of those that count */
-	uint64_t ended_in_window; /**< whenever planned */
-	uint64_t lost;		  /**< of those that count */
-	uint64_t units;		  /**< of ended_in_window: messages, bytes, as the mode says */
+	uint64_t taken; /**< Operations started in all phases. */
+	/** Operations scheduled in the window that were started, and that succeeded. */
+	uint64_t planned, done;
+	/** Completions during the window, whenever they were scheduled. */
+	uint64_t ended_in_window;
+	uint64_t lost;	/**< Operations scheduled in the window that failed. */
+	uint64_t units; /**< Bytes or other units of the completions during the window. */
 	struct rp_hist corrected, raw;
-	struct perf_pace_slot series[PERF_SERIES_MAX]; /**< by plan; corrected */
+	struct perf_pace_slot series[PERF_SERIES_MAX]; /**< Indexed by scheduled time. */
 };
 
-/** What became of it. */
+/** The overall result of a run. */
 struct perf_verdict {
-	double wanted, achieved; /**< operations a second within the window that counts */
-	uint64_t open;		 /**< planned there and without an end */
-	bool met;		 /**< 99 of 100 of the rate, and nothing lost or open */
+	double wanted, achieved; /**< Operations per second in the measured window. */
+	uint64_t open;		 /**< Operations scheduled in the window that never completed. */
+	/** The run achieved 99 % of the rate, with nothing lost or open. */
+	bool met;
 };
 
+/** Clears the statistics and starts the warm-up at `now_ns`. */
 void perf_pace_begin(struct perf_pace *p, const struct perf_pace_config *config, uint64_t now_ns);
-/** When the next one is planned; RP_NEVER: the run is over. */
+
+/** Returns the scheduled time of the next operation, or RP_NEVER if no operation is left. */
 uint64_t perf_pace_next(const struct perf_pace *p, uint64_t now_ns);
+
+/** Returns true if the next operation should start now. */
 static inline bool perf_pace_due(const struct perf_pace *p, uint64_t now_ns)
 {
 	return perf_pace_next(p, now_ns) <= now_ns;
 }
-/** Begins one that is due: its plan. */
+/** Starts the operation that is due, and returns its scheduled time. */
 uint64_t perf_pace_take(struct perf_pace *p, uint64_t now_ns);
-/** Not begun after all: it is due again. The last one taken. */
+
+/**
+ * Undoes the last perf_pace_take() because the operation could not be sent. The operation is due
+ * again.
+ */
 void perf_pace_untake(struct perf_pace *p, uint64_t planned_ns);
+
+/**
+ * Records a successful completion at `now_ns`.
+ *
+ * @param planned_ns The result of perf_pace_take().
+ * @param begun_ns The time at which the operation was actually sent.
+ * @param units The bytes or other units that the operation transferred.
+ */
 void perf_pace_done(struct perf_pace *p, uint64_t planned_ns, uint64_t begun_ns, uint64_t units,
 	uint64_t now_ns);
-/** Over at once, its time is not known: it counts as done where it is planned. */
+
+/** Counts an operation as successful without recording a latency. */
 void perf_pace_skip(struct perf_pace *p, uint64_t planned_ns);
+
+/** Counts an operation as failed. */
 void perf_pace_lost(struct perf_pace *p, uint64_t planned_ns);
-/** It is in the window that counts. */
+
+/** Returns true if a time lies in the measured window. */
 bool perf_pace_in_window(const struct perf_pace *p, uint64_t now_ns);
+
+/**
+ * Returns true when the cool-down has ended. The mode should then wait briefly for open operations.
+ */
 bool perf_pace_over(const struct perf_pace *p, uint64_t now_ns);
+
+/** Computes the achieved rate and whether the run met its target. */
 void perf_pace_verdict(const struct perf_pace *p, struct perf_verdict *v);

@@ -9,7 +9,7 @@ _Static_assert(sizeof(struct rte_ether_hdr) == PERF_ETHER_BYTES, "as on the wire
 
 #define LINGER_NS (50 * RP_NS_PER_MS)
 
-/* Each message is a frame: an Ethernet header in front is all there is. */
+/* A channel that sends each message as one Ethernet frame. */
 struct raw {
 	struct perf_channel channel;
 	struct perf_worker *worker;
@@ -70,7 +70,9 @@ static void turn_raw(struct perf_worker *w, struct raw *r)
 		perf_turn_sleep(w, now_ns, rp_port_next_ns(w->queue));
 }
 
-/* True when the loop has to end. */
+/*
+ * Returns true when the loop must end. A server otherwise starts a new session for the next client.
+ */
 static bool is_over(struct perf_worker *w, struct raw *r)
 {
 	if (!r->session.finished)
@@ -84,7 +86,7 @@ static bool is_over(struct perf_worker *w, struct raw *r)
 	return perf_served(w);
 }
 
-/* What was sent last has to be read by the peer before the port, and its memory, goes. */
+/* Keeps the port alive briefly, so that the peer can read the last frames from shared memory. */
 static void linger(struct perf_worker *w)
 {
 	uint64_t now_ns = perf_turn_begin(w), until_ns = now_ns + LINGER_NS;

@@ -1,20 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Results, for people and for programs. */
+/* Prints the results of `ringperf client`. result.h does the same for `ringperf run`. */
 
 #include "worker.h"
 
+/** The input of a report. */
 struct perf_setting {
 	const struct perf_options *options;
-	const struct rp_port_info *port; /**< NULL: no port */
+	const struct rp_port_info *port; /**< NULL with kernel sockets. */
 	const struct rp_eal_info *eal;
 	const struct perf_worker *worker;
-	unsigned done; /**< results that there are */
+	unsigned done; /**< The number of completed tests in worker->results. */
 };
 
-/** False: the ends do not agree on what was sent and received. */
+/**
+ * Returns true if a test completed without faults, and client and server agree on the counts and
+ * checksums.
+ */
 bool perf_result_good(const struct perf_result *r);
 
+/** Prints the setup and one line for each test on stdout. */
 void perf_report_text(const struct perf_setting *s);
+
+/** Prints the setup, the tests and the TCP counters as one line of JSON on stdout. */
 void perf_report_json(const struct perf_setting *s);

@@ -20,7 +20,7 @@ static bool measures(const struct perf_run *r)
 	return r->mode->measures && !r->options->server;
 }
 
-/* ---- text ---- */
+/* ---- Text ---- */
 
 void perf_trial_text(const struct perf_trial *t)
 {
@@ -155,7 +155,7 @@ void perf_result_text(const struct perf_run *r)
 	}
 }
 
-/* ---- files ---- */
+/* ---- Files ---- */
 
 static double deviation_ns(const struct rp_hist *h)
 {
@@ -173,7 +173,9 @@ static double deviation_ns(const struct rp_hist *h)
 	return h->count > 0 ? sqrt(sum / (double)h->count) : 0;
 }
 
-/* Five lines for each halving of what is left, as HdrHistogram's own output has them. */
+/*
+ * Writes HdrHistogram's percentile format, with five lines for each halving of the remaining tail.
+ */
 static void hgrm_write(FILE *f, const struct rp_hist *h)
 {
 	double q = 0;
@@ -243,7 +245,7 @@ static bool write_csv(FILE *f, const struct perf_result_set *s)
 	return true;
 }
 
-/* ---- all of it ---- */
+/* ---- The complete report ---- */
 
 bool perf_result_good_set(const struct perf_result_set *s)
 {

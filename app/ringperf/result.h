@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* What runs showed: text, JSON, HdrHistogram's .hgrm, CSV. */
+/* Reports the results of modes as text, JSON, CSV or HdrHistogram's .hgrm format. */
 
 #include "host.h"
 
-/** One run of a search. */
+/** One run of a rate search. */
 struct perf_trial {
 	double rate;
 	bool good;
@@ -14,24 +14,39 @@ struct perf_trial {
 
 #define PERF_TRIALS_MAX 64
 
+/** Everything that `ringperf run` measured. */
 struct perf_result_set {
 	struct perf_host *host;
-	struct perf_run *run;	/**< the one that counts; of a search the best that went well */
-	struct perf_run *spare; /**< of the search */
-	bool found;		/**< by the search */
+	/** The run to report. After a search, this is the fastest run that passed. */
+	struct perf_run *run;
+	struct perf_run *spare; /**< Storage for the search's next run. */
+	bool found;		/**< At least one run of the search passed. */
 	struct perf_trial trials[PERF_TRIALS_MAX];
 	unsigned trial_count;
 };
 
+/** Summarises a histogram as its count, mean and percentiles. */
 void perf_times_of(const struct rp_hist *h, struct perf_times *t);
-/** Why it has no times of a way; NULL: it has. */
+
+/**
+ * Returns the reason why the one-way latency is unavailable, or NULL if the latency is available.
+ */
 const char *perf_far_without(const struct perf_far *far);
+
+/** Prints one line of a search's progress on stdout. */
 void perf_trial_text(const struct perf_trial *t);
-/** Nothing was lost or wrong, and the rate was met. */
+
+/** Returns true if the run met its rate without errors or losses. */
 bool perf_result_good_set(const struct perf_result_set *s);
-/** All that the options ask for. True: it went well, and the rate was met. */
+
+/**
+ * Prints the result and writes the files that the options name. Returns true if the run passed and
+ * all output was written.
+ */
 bool perf_result_report(const struct perf_result_set *s);
-/** Of a run that is under way or over, for the shell. */
+
+/** Prints the statistics of a run on stdout. The run may still be in progress. */
 void perf_result_text(const struct perf_run *r);
-/** What went through the ports. */
+
+/** Prints the forwarding statistics of the first `ports` ports in testpmd's format. */
 void perf_forward_text(const struct perf_run *r, unsigned ports);

@@ -70,7 +70,10 @@ static json_t *series_json(const struct perf_pace *p)
 	return a;
 }
 
-/* The value of a line of a file, "" where there is none. */
+/*
+ * Copies the value of the first line that starts with `key` into `out`, or "" if there is no such
+ * line.
+ */
 static void line_of(const char *path, const char *key, char *out, size_t size)
 {
 	FILE *f = fopen(path, "r");

@@ -5,5 +5,8 @@
 
 #include "result.h"
 
-/** By docs/reference/schema/ringperf.schema.json. False: it could not be written. */
+/**
+ * Writes the result in the format of docs/reference/schema/ringperf.schema.json. Returns false on a
+ * write error.
+ */
 bool perf_json_write(FILE *f, const struct perf_result_set *s);

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* One mode from start to end, and the search for the highest rate at which nothing is lost. */
+/*
+ * The command `ringperf run`: executes a mode once, serves a mode, or searches for the highest rate
+ * without loss.
+ */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,7 +15,7 @@
 #define STATUS_FAILED 1
 #define STATUS_NO_PORT 15
 #define SLACK_NS (10 * RP_NS_PER_S)
-/** Between two runs of a search. */
+/** The pause between two runs of a search. */
 #define PAUSE_NS (200 * RP_NS_PER_MS)
 
 static bool has_ended(void *ctx)
@@ -32,7 +35,7 @@ static bool never(void *ctx)
 	return false;
 }
 
-/* True: it ran to its end. */
+/* Executes one run and waits for its end. Returns true if the run completed without an error. */
 static bool run_once(struct perf_host *h, struct perf_run *r, double rate)
 {
 	const struct perf_options *o = h->options;
@@ -50,13 +53,16 @@ static bool run_once(struct perf_host *h, struct perf_run *r, double rate)
 		return false;
 	ended = perf_host_watch(h, until_ns, has_ended, r);
 	atomic_store(&r->stop, true);
-	/* The lcore sees it within a turn. */
+	/* The lcore notices the flag within one loop iteration. */
 	while (!has_ended(r))
 		perf_host_look(h);
 	return ended && !r->why;
 }
 
-/* Rates between one that went well and one that did not. */
+/*
+ * Bisects between the highest rate that passed and the lowest rate that failed (RFC 2544, section
+ * 26.1).
+ */
 static void search(struct perf_host *h, struct perf_result_set *s)
 {
 	const struct perf_options *o = h->options;

@@ -3,5 +3,8 @@
 
 #include "host.h"
 
-/** `ringperf run`: one run, or a search, and its reports. An exit status. */
+/**
+ * Executes the command `ringperf run` on the main thread, including the setup and teardown of the
+ * host. Returns the exit status.
+ */
 int perf_runs(struct perf_host *host, struct perf_options *options);

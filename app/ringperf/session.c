@@ -5,12 +5,12 @@
 
 #include "session.h"
 
-/** Over a lossy channel: a control message, and a request, count as lost after so long. */
+/** On a lossy channel, the timeouts after which a control message and a request are resent. */
 #define ASK_AGAIN_NS (100 * RP_NS_PER_MS)
 #define REQUEST_LOST_NS (1 * RP_NS_PER_S)
-/** Longer than an acknowledgement is delayed. */
+/** The pause before the CPU distance is measured. It exceeds TCP's delayed-ACK timeout. */
 #define REST_NS (3 * RP_NS_PER_MS)
-/** Goodbyes of a client that nobody answers. */
+/** How often a client sends BYE without a response. */
 #define BYES_MAX 5
 
 void perf_session_fail(struct perf_session *s, const char *why)
@@ -20,7 +20,7 @@ void perf_session_fail(struct perf_session *s, const char *why)
 	s->finished = true;
 }
 
-/* Buffers come in bulk, as a sender of many small messages would take them. */
+/* Takes an mbuf from a cache that is refilled in bulk, as a real sender of small messages would. */
 static struct rte_mbuf *take_mbuf(struct perf_session *s)
 {
 	if (s->cache_count == 0) {
@@ -31,7 +31,10 @@ static struct rte_mbuf *take_mbuf(struct perf_session *s)
 	return s->cache[--s->cache_count];
 }
 
-/* A message whose body is what the buffers hold already; NULL: no buffer. */
+/*
+ * Builds a message whose body is the existing content of the mbufs. Returns NULL if the pool is
+ * empty.
+ */
 static struct rte_mbuf *make_message(
 	struct perf_session *s, enum perf_message_kind kind, uint32_t bytes, uint64_t seq)
 {
@@ -99,7 +102,7 @@ static void reset_counts(struct perf_session *s)
 	s->sum = s->done_messages = 0;
 }
 
-/* The next run of a client: each test runs twice, and the first time is not counted. */
+/* Prepares the client's next run. Each test runs twice, and the first run is the warm-up. */
 static void plan_run(struct perf_session *s)
 {
 	const struct perf_options *o = s->options;
@@ -115,8 +118,10 @@ static void plan_run(struct perf_session *s)
 	s->phase = PERF_PHASE_START;
 }
 
-/* Between two counted runs, when all that was sent is acknowledged: what one run ends with, the
- * next begins with. */
+/*
+ * Continues after a measured run. With --near, first pauses to measure the CPU distance, which is
+ * recorded for both adjacent runs.
+ */
 static void rest(struct perf_session *s)
 {
 	s->phase = s->options->near ? PERF_PHASE_NEAR : PERF_PHASE_START;
@@ -235,7 +240,10 @@ static void on_reply(struct perf_session *s, const struct perf_header *in)
 		s->phase = PERF_PHASE_DONE;
 }
 
-/* DATA and REQUEST, at the server. Of many lanes each has only some of the numbers. */
+/*
+ * Handles DATA or REQUEST on the server. With several flows, each flow sees only some of the
+ * sequence numbers.
+ */
 static void on_message(struct perf_session *s, struct perf_input *p, uint64_t now_ns)
 {
 	const struct perf_header *in = &p->in;
@@ -270,17 +278,20 @@ static void on_start(struct perf_session *s, const struct perf_body *b, uint64_t
 		perf_session_fail(s, "an answer found no room");
 }
 
-/* All that the client has sent is there, unless some of it was lost: so the result is. */
+/*
+ * Answers DONE with RESULT, as soon as all of the client's messages have arrived. A lossy channel
+ * answers at once.
+ */
 static void on_done(struct perf_session *s, const struct perf_body *b, uint64_t now_ns)
 {
 	s->done_messages = 0;
 	if (!s->channel->lossy && s->messages < b->messages)
-		s->done_messages = b->messages; /* by other lanes, still */
+		s->done_messages = b->messages; /* data is still in flight on other flows */
 	else if (!send_control(s, PERF_MESSAGE_RESULT, now_ns))
 		perf_session_fail(s, "a result found no room");
 }
 
-/* A whole message is there. */
+/* Dispatches a complete message. */
 static void on_complete(struct perf_session *s, struct perf_input *p, uint64_t now_ns)
 {
 	bool serves = s->phase == PERF_PHASE_SERVE, same_run = p->in.run == s->run;
@@ -345,7 +356,7 @@ static bool on_head(struct perf_session *s, struct perf_input *p, const uint8_t 
 	return true;
 }
 
-/* Bytes of the body, at most what is left of it; how many. */
+/* Consumes up to the remaining bytes of the body, and returns their number. */
 static uint32_t on_body(struct perf_input *p, const uint8_t *data, uint32_t length)
 {
 	uint32_t n = RP_MIN(length, p->body_left), keep;
@@ -402,7 +413,8 @@ void perf_session_input(struct perf_session *s, const struct rte_mbuf *chain, ui
 {
 	perf_session_input_lane(s, &s->input, chain, now_ns);
 	if (s->channel->lossy)
-		s->input.head_bytes = s->input.body_left = 0; /* a frame cut short, or padded */
+		/* discard the state of a truncated or padded frame */
+		s->input.head_bytes = s->input.body_left = 0;
 }
 
 static uint64_t sum_message(const struct rte_mbuf *m)
@@ -429,7 +441,7 @@ static bool send_one(struct perf_session *s, unsigned lane, uint64_t now_ns)
 	return true;
 }
 
-/* By many lanes in turn; one that has no room is passed over. */
+/* Sends on the flows round-robin, and skips flows without send space. */
 static bool send_around(struct perf_session *s, uint32_t most, uint64_t now_ns)
 {
 	uint32_t n = 0;
@@ -477,7 +489,7 @@ static bool turn_run(struct perf_session *s, uint64_t now_ns)
 	return send_data(s, now_ns);
 }
 
-/* Sends `kind` and goes on to `next`, where there is room. */
+/* Sends a control message and enters the phase `next`, if the channel has space. */
 static bool turn_control(
 	struct perf_session *s, enum perf_message_kind kind, enum perf_phase next, uint64_t now_ns)
 {
@@ -488,7 +500,7 @@ static bool turn_control(
 	return true;
 }
 
-/* On a lossy channel it waits to hear that the goodbye has come, a little. */
+/* Sends BYE. On a lossy channel, the session waits for the server's BYE and retries a few times. */
 static bool turn_bye(struct perf_session *s, uint64_t now_ns)
 {
 	if (!turn_control(s, PERF_MESSAGE_BYE, PERF_PHASE_LEAVING, now_ns))

@@ -2,14 +2,11 @@
 #pragma once
 
 /*
- * The runs of a client against a server, over any channel that carries messages in order.
+ * The test protocol of `ringperf server` and `ringperf client`, independent of the transport.
+ * wire.h defines the messages. stream.c and raw.c provide the channels.
  *
- *   1. perf_session_init() with a channel that is open.
- *   2. perf_session_input() with what came: a piece of a stream, or one message of a lossy channel.
- *   3. perf_session_turn() once a turn of the loop: what a client sends.
- *   4. `finished` says that all runs are over, or that it failed; `why` is then the reason.
- *
- * Used by one lcore.
+ * The owner passes received data to perf_session_input(), and calls perf_session_poll() in each
+ * loop iteration until `finished` is set. All functions run on the lcore.
  */
 
 #include <stdbool.h>
@@ -26,59 +23,64 @@
 #include "wire.h"
 
 /**
- * What a client makes a turn, at most: about a burst of full frames. More at once would only leave
- * the cache before it is sent.
+ * The most bytes that a client generates in one loop iteration, about one burst of full frames.
+ * More data would leave the CPU cache before it is sent.
  */
 #define PERF_TURN_BYTES 65536u
 #define PERF_CACHE_MBUFS 64
 
+/** A transport that carries messages in order, over one or more flows (connections). */
 struct perf_channel {
-	/** Takes the message on 0; else it is the caller's still. */
+	/** Sends a message. Takes ownership of the mbuf only if the result is 0. */
 	int (*send)(
 		struct perf_channel *c, unsigned lane, struct rte_mbuf *message, uint64_t now_ns);
-	/** How many messages of so many bytes each it takes now. */
+	/** Returns how many messages of this size the flow accepts now. */
 	uint32_t (*room)(struct perf_channel *c, unsigned lane, uint32_t bytes);
-	/** The messages of bulk take so many ways in turn, 0: one; all else goes over the first. */
+	/**
+	 * The number of flows that the bulk test uses; 0 means 1. All other messages use flow 0.
+	 */
 	unsigned lanes;
-	uint32_t overhead; /**< bytes that it puts in front of a message */
-	uint32_t piece;	   /**< fill buffers so far, 0: as far as they go */
-	bool lossy;	   /**< what is not answered is asked again */
+	uint32_t overhead; /**< Header bytes that the channel adds to each message. */
+	uint32_t piece;	   /**< Preferred bytes for each mbuf; 0 fills the mbufs. */
+	bool lossy;	   /**< The channel can drop messages, so the session must retry. */
 };
 
-/** What one run showed. Bytes are of messages, without the channel's overhead. */
+/** The result of one test. The byte counts exclude the channel's overhead. */
 struct perf_result {
 	enum perf_test test;
 	uint32_t size;
 	uint64_t elapsed_ns;
-	uint64_t sent, received; /**< messages; rr: requests and replies */
+	uint64_t sent, received; /**< Messages that the client sent and the server received. */
 	uint64_t bytes_sent, bytes_received;
-	uint64_t sum_sent, sum_received; /**< bulk */
-	uint64_t faults;		 /**< messages out of order, or of a wrong size */
-	uint64_t lost;			 /**< rr over a lossy channel: requests without a reply */
-	struct rp_hist rtt;		 /**< rr */
-	double near_ns[2]; /**< how near the other CPU was, before and after; 0: not measured */
+	uint64_t sum_sent, sum_received; /**< Checksums of the bulk test. */
+	/** Messages that were out of order or had the wrong size. */
+	uint64_t faults;
+	uint64_t lost;	    /**< Requests without a reply, on a lossy channel. */
+	struct rp_hist rtt; /**< Round-trip times of the rr test, in nanoseconds. */
+	double near_ns[2];  /**< CPU distance before and after the test; 0 if not measured. */
 };
 
+/** The state of a session. A client goes through START to ENDING once for each run. */
 enum perf_phase {
-	PERF_PHASE_NEAR,     /**< at rest: how near the other CPU is */
-	PERF_PHASE_START,    /**< START has to go out */
-	PERF_PHASE_STARTING, /**< until STARTED comes */
+	PERF_PHASE_NEAR,     /**< Pausing to measure the CPU distance. */
+	PERF_PHASE_START,    /**< Must send START. */
+	PERF_PHASE_STARTING, /**< Waiting for STARTED. */
 	PERF_PHASE_RUN,
-	PERF_PHASE_DONE,    /**< DONE has to go out */
-	PERF_PHASE_ENDING,  /**< until RESULT comes */
-	PERF_PHASE_BYE,	    /**< BYE has to go out */
-	PERF_PHASE_LEAVING, /**< lossy: until it is answered */
-	PERF_PHASE_SERVE,   /**< the server's */
+	PERF_PHASE_DONE,    /**< Must send DONE. */
+	PERF_PHASE_ENDING,  /**< Waiting for RESULT. */
+	PERF_PHASE_BYE,	    /**< Must send BYE. */
+	PERF_PHASE_LEAVING, /**< Waiting for the server's BYE on a lossy channel. */
+	PERF_PHASE_SERVE,   /**< The only phase of a server. */
 };
 
-/** The message that is coming in by one lane; what its bytes touch comes first. */
+/** The parser state of one flow. The most frequently used fields come first. */
 struct perf_input {
 	uint32_t head_bytes, body_left, body_bytes;
 	uint16_t run;
 	bool summing;
 	struct perf_header in;
 	struct perf_sum sum;
-	uint64_t seq; /**< of the next one */
+	uint64_t seq; /**< The next expected sequence number. */
 	uint8_t head[PERF_HEADER_BYTES];
 	uint8_t body[PERF_BODY_BYTES];
 };
@@ -88,11 +90,12 @@ struct perf_session {
 	struct perf_channel *channel;
 	struct rte_mempool *pool;
 	struct rp_clock_reader *clock;
-	struct perf_result *results; /**< options->test_count of them; client */
+	/** An array of options->test_count results; NULL on a server. */
+	struct perf_result *results;
 	bool finished;
-	const char *why; /**< NULL: it did not fail */
+	const char *why; /**< The error that ended the session, or NULL. */
 
-	/* The run. */
+	/* The current run. */
 	enum perf_phase phase;
 	enum perf_test test;
 	bool warmup;
@@ -101,35 +104,48 @@ struct perf_session {
 	uint32_t message_bytes;
 	uint64_t begin_ns, end_ns, asked_ns;
 	uint64_t messages, bytes, faults, lost, seq;
-	uint64_t sum;		/**< of the sums of messages */
-	uint64_t done_messages; /**< the result is due when so many are there; 0: not asked for */
-	unsigned lane;		/**< of the next message */
+	uint64_t sum;		/**< Sum of the messages' checksums. */
+	uint64_t done_messages; /**< The message count at which to send RESULT, or 0. */
+	unsigned lane;		/**< The flow of the next bulk message. */
 	bool request_due;
-	bool paused; /**< the session held the lcore up, and no turn; its loop clears it */
+	bool paused; /**< The session blocked the lcore on purpose; see perf_iteration_paused(). */
 	uint64_t requested_ns;
 	unsigned byes;
 
-	struct perf_input input; /**< of the first lane */
+	struct perf_input input; /**< The parser state of flow 0. */
 
 	struct rte_mbuf *cache[PERF_CACHE_MBUFS];
 	uint32_t cache_count;
 	uint32_t segment_bytes;
 };
 
-/** Borrows all. `results` is NULL for a server. */
+/**
+ * Initialises a session on an open channel. All arguments must outlive the session.
+ *
+ * @param results The client's array of results, or NULL for a server.
+ */
 void perf_session_init(struct perf_session *s, const struct perf_options *options,
 	struct perf_channel *channel, struct rte_mempool *pool, struct rp_clock_reader *clock,
 	struct perf_result *results);
-/** Frees the buffers that it keeps. */
+
+/** Frees the session's cached mbufs. */
 void perf_session_fini(struct perf_session *s);
 
-/** Borrows the chain. Over a lossy channel it is one message. */
+/**
+ * Processes data from flow 0. The caller keeps the chain. On a lossy channel, the chain is exactly
+ * one message.
+ */
 void perf_session_input(struct perf_session *s, const struct rte_mbuf *chain, uint64_t now_ns);
-/** The same by another lane than the first. */
+
+/**
+ * Processes data from a further flow, whose parser state the caller owns. The caller keeps the
+ * chain.
+ */
 void perf_session_input_lane(struct perf_session *s, struct perf_input *lane,
 	const struct rte_mbuf *chain, uint64_t now_ns);
-/** True when it sent something. */
+
+/** Sends whatever the client's phase requires. Returns true if there was work. */
 bool perf_session_turn(struct perf_session *s, uint64_t now_ns);
 
-/** The session is over with the first reason that was given. */
+/** Ends the session with an error, unless the session has already finished. `why` is not copied. */
 void perf_session_fail(struct perf_session *s, const char *why);

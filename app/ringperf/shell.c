@@ -45,7 +45,7 @@ static bool prepare(struct cmdline *cl)
 
 	if (shell.mode->needs == PERF_NEEDS_SOCKETS || shell.host->made)
 		return true;
-	/* With what every mode needs: EAL starts once in a process. */
+	/* Create the resources for all modes, because EAL starts only once in a process. */
 	if (perf_host_make(shell.host, o, true) == 0)
 		return true;
 	wrong(cl, "%s", shell.host->error);
@@ -110,7 +110,7 @@ static void stop(struct cmdline *cl)
 	cmdline_printf(cl, "Done.\n");
 }
 
-/* ---- words ---- */
+/* ---- Tokens and command handlers ---- */
 
 struct words {
 	cmdline_fixed_string_t a, b, c, d;
@@ -290,7 +290,7 @@ static void on_set_text(void *parsed, struct cmdline *cl, void *data)
 		wrong(cl, "%s is no IPv4 address", w->c);
 }
 
-/* ---- files ---- */
+/* ---- Command files ---- */
 
 static bool run_line(struct cmdline *cl, const char *path, unsigned number, const char *line)
 {
@@ -309,7 +309,7 @@ static bool run_line(struct cmdline *cl, const char *path, unsigned number, cons
 	return false;
 }
 
-/* Stops at the first error, unless it was told not to. */
+/* Executes the commands in a file. Stops at the first error, unless --keep-going was given. */
 static void load(struct cmdline *cl, const char *path)
 {
 	FILE *f = load_depth < LOAD_DEPTH_MAX ? fopen(path, "r") : NULL;
@@ -346,7 +346,7 @@ static void on_load(void *parsed, struct cmdline *cl, void *data)
 	load(cl, w->b);
 }
 
-/* ---- the list ---- */
+/* ---- Command table ---- */
 
 #define COMMAND(name, fn, help, ...)           \
 	static cmdline_parse_inst_t name = {   \
@@ -396,9 +396,12 @@ static cmdline_parse_ctx_t commands[] = {
 	NULL,
 };
 
-/* ---- the loop ---- */
+/* ---- Main loop ---- */
 
-/* What was typed; false: there is no more. */
+/*
+ * Waits briefly for input and passes the input to the command line. Returns false at the end of the
+ * input.
+ */
 static bool take_input(struct cmdline *cl)
 {
 	struct pollfd p = {.fd = STDIN_FILENO, .events = POLLIN};
@@ -429,7 +432,10 @@ static void show_period(struct cmdline *cl)
 	shown_ns = now_ns;
 }
 
-/* Goes on without input until a signal, as testpmd does with a period. */
+/*
+ * Runs the shell. With --stats-period, the shell continues after the end of the input until a
+ * signal arrives, as testpmd does.
+ */
 static void interact(struct cmdline *cl)
 {
 	bool input = true;

@@ -2,7 +2,8 @@
 #pragma once
 
 /*
- * The interactive ringperf: testpmd's words over librte_cmdline, which has history and completion.
+ * The interactive shell of ringperf. The shell offers testpmd's commands, and uses librte_cmdline
+ * for history and completion. All functions run on the main thread.
  */
 
 #include <cmdline.h>
@@ -13,23 +14,38 @@ struct perf_shell {
 	struct perf_host *host;
 	struct perf_options *options;
 	const struct perf_mode *mode;
-	struct perf_run *run; /**< the last; NULL: none was started */
-	bool running;	      /**< it is under way */
-	bool failed;	      /**< the last command */
+	struct perf_run *run; /**< The current or last run, or NULL. */
+	bool running;	      /**< The run is in progress. */
+	bool failed;	      /**< The last command failed. */
 	bool quit;
-	struct perf_forward cleared[PERF_PORTS_MAX]; /**< what was there at `clear` */
+	/** Counter values at the last `clear`, which `show` subtracts. */
+	struct perf_forward cleared[PERF_PORTS_MAX];
 	uint64_t cleared_port[PERF_PORTS_MAX][64];
 };
 
-/** An exit status. */
+/** Runs the shell until `quit`, the end of the input or a signal. Returns the exit status. */
 int perf_shell(struct perf_host *host, struct perf_options *options);
 
-/* shell_show.c */
+/** Implements `show port info all`: prints each port's address, driver and link status. */
 void shell_show_info(struct perf_shell *s, struct cmdline *cl);
+
+/** Implements `show port stats all`: prints each port's packet and byte counts. */
 void shell_show_stats(struct perf_shell *s, struct cmdline *cl);
+
+/** Implements `show port xstats all`: prints the driver's and Ringpost's detailed counters. */
 void shell_show_xstats(struct perf_shell *s, struct cmdline *cl);
+
+/** Implements `show fwd stats all`: prints the statistics of the current or last run. */
 void shell_show_forward(struct perf_shell *s, struct cmdline *cl);
+
+/** Implements `show config`: prints the settings for the next run. */
 void shell_show_config(struct perf_shell *s, struct cmdline *cl);
+
+/** Implements `clear port stats all`: restarts the displayed port counters from zero. */
 void shell_clear_stats(struct perf_shell *s);
+
+/** Implements `clear port xstats all`: also resets the driver's counters. */
 void shell_clear_xstats(struct perf_shell *s);
+
+/** Implements `clear fwd stats all`: restarts the displayed forwarding counters from zero. */
 void shell_clear_forward(struct perf_shell *s);

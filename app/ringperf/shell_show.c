@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* `show` and `clear`, in testpmd's words and shapes. */
+/* The shell's `show` and `clear` commands, which use testpmd's output format. */
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -20,7 +20,7 @@ enum {
 };
 _Static_assert(COUNTERS <= 64, "they fit into what shell.h keeps of them");
 
-/* Of the port's only queue, since they were cleared. */
+/* Reads the counters of the port's only queue, relative to the last `clear`. */
 static void counters_of(struct perf_shell *s, unsigned port, uint64_t out[COUNTERS])
 {
 	const struct rp_port_queue_counters *q =
@@ -88,7 +88,7 @@ void shell_show_stats(struct perf_shell *s, struct cmdline *cl)
 	}
 }
 
-/* Of the device itself, then ours. */
+/* Prints the driver's extended statistics. */
 static void device_xstats(struct perf_shell *s, struct cmdline *cl, unsigned port)
 {
 	uint16_t id = s->host->port_infos[port].ethdev_id;
@@ -128,7 +128,7 @@ void shell_show_forward(struct perf_shell *s, struct cmdline *cl)
 		SAY("nothing was started\n");
 		return;
 	}
-	/* The lcore goes on counting: a copy is shown. */
+	/* Work on a copy, because the lcore keeps counting. */
 	r = malloc(sizeof(*r));
 	if (!r)
 		return;

@@ -7,37 +7,41 @@
 
 #include "worker.h"
 
-/** Of many connections so many are opened at once. */
+/** Maximum concurrent handshakes when the client opens many connections. */
 #define LANES_OPENING 64u
-/** Over many connections no more than so many segments wait or are in flight: more would be as much
- * delay, and only cost cache. */
+/**
+ * With many connections, the limit on queued and unacknowledged segments. More would only add delay
+ * and cache misses.
+ */
 #define LANES_SEGMENTS 1024u
-/** Ways that are fetched ahead: their connections, and before that what points at these. */
+/** Prefetch distances, in flows: for the connection, and for the pointer to the connection. */
 #define LANES_AHEAD 4u
 #define LANES_POINTERS_AHEAD 8u
 
-/* One of the further connections of a session. */
+/* An additional connection that the bulk test uses. */
 struct lane {
-	struct rp_conn *conn; /* NULL: none */
+	struct rp_conn *conn; /* NULL if closed. */
 	struct stream *stream;
 	struct perf_input input;
 } __attribute__((aligned(RP_CACHE_LINE)));
 
-/* A connection that the session's messages go over, and with it the further ones of bulk; one
- * session at a time. */
+/*
+ * A channel over TCP: the main connection (flow 0) and any additional flows. The channel carries
+ * one session at a time.
+ */
 struct stream {
 	struct perf_channel channel;
 	struct perf_worker *worker;
-	struct rp_conn *conn; /* NULL: none */
+	struct rp_conn *conn; /* NULL if not connected. */
 	struct perf_session session;
 	bool open, over;
-	bool dials_lanes; /* the first connection is open, the session not yet */
+	bool dials_lanes; /* The main connection is open, so the client may dial the other flows. */
 	uint64_t dialled_ns, give_up_ns;
-	struct lane *lanes; /* connections - 1 of them: lane 1 is the first here */
+	struct lane *lanes; /* The additional flows; flow 1 is at index 0. */
 	unsigned lane_count, lanes_open;
 };
 
-/* As between appliances: the peer's acknowledgements are not late. */
+/* Settings for a data-centre link whose peer acknowledges promptly. */
 static const struct rp_conn_options conn_options = {
 	.rto_min_ns = 5 * RP_NS_PER_MS,
 	.ack_delay_max_ns = 1 * RP_NS_PER_MS,
@@ -92,7 +96,7 @@ static void on_open(void *ctx, struct rp_conn *c, uint64_t now_ns)
 		start_session(st);
 }
 
-/* No more than the first connection lives longer than its session. */
+/* Aborts the additional connections. Only the main connection closes gracefully. */
 static void abort_lanes(struct stream *st, uint64_t now_ns)
 {
 	for (unsigned i = 0; i < st->lane_count; i++) {
@@ -141,7 +145,7 @@ static void on_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uin
 	if (!st->open && !w->options->server && now_ns < st->give_up_ns &&
 		(why == RP_CLOSE_REFUSED || why == RP_CLOSE_UNREACHABLE ||
 			why == RP_CLOSE_TIMEOUT || why == RP_CLOSE_RESET))
-		return; /* the server is not there yet */
+		return; /* the server has not started yet */
 	if (st->open) {
 		if (!st->session.finished)
 			perf_session_fail(&st->session, reasons[why]);
@@ -188,7 +192,9 @@ static void lane_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, u
 	struct stream *st = lane->stream;
 
 	lane->conn = NULL;
-	/* A client that has ended resets them, and its first connection may end later. */
+	/*
+	 * A client that has finished resets these connections before it closes the main connection.
+	 */
 	if (st->worker->options->server)
 		return;
 	if (st->open)
@@ -254,7 +260,7 @@ static void dial(struct stream *st, uint64_t now_ns)
 	}
 }
 
-/* The further connections, some at a time; the session begins with the last of them. */
+/* Dials the additional connections, a few at a time. The session starts when all are open. */
 static bool dial_lanes(struct stream *st, uint64_t now_ns)
 {
 	struct perf_worker *w = st->worker;
@@ -278,7 +284,7 @@ static bool dial_lanes(struct stream *st, uint64_t now_ns)
 	return dialled;
 }
 
-/* What the session sends, and its end. */
+/* Connects, polls the session, and closes the connection when the session has finished. */
 static bool turn_session(struct stream *st, uint64_t now_ns)
 {
 	bool worked;
@@ -292,7 +298,7 @@ static bool turn_session(struct stream *st, uint64_t now_ns)
 		return st->dials_lanes && dial_lanes(st, now_ns);
 	worked = perf_session_turn(&st->session, now_ns);
 	perf_turn_paused(st->worker, &st->session);
-	/* A server that is satisfied lets its client close. */
+	/* After a successful session, the server lets the client close first. */
 	if (st->session.finished && (!st->worker->options->server || st->session.why)) {
 		abort_lanes(st, now_ns);
 		st->conn->transport->ops->close(st->conn, now_ns);
@@ -310,7 +316,7 @@ static bool rx_port(struct perf_worker *w, uint64_t now_ns)
 	return n > 0;
 }
 
-/* No more than the port takes: what waits in the stack is not lost. */
+/* Transmits only what the port accepts. The other segments wait in the stack. */
 static bool tx_port(struct perf_worker *w, uint64_t now_ns)
 {
 	struct rte_mbuf *burst[RP_PORT_BURST_MAX];
@@ -349,7 +355,7 @@ static void turn_ktcp(struct perf_worker *w, struct stream *st)
 		perf_turn_sleep(w, now_ns, RP_NEVER);
 }
 
-/* What is left to say goes out: a FIN, an acknowledgement. */
+/* Aborts the connections and keeps polling briefly, so that the last segments reach the peer. */
 static void linger(struct perf_worker *w, struct stream *st)
 {
 	uint64_t until_ns = rp_clock_now(&w->reader) + 50 * RP_NS_PER_MS;

@@ -2,9 +2,9 @@
 #pragma once
 
 /*
- * A sum over a stream of bytes: its 8-byte words (little endian, from the start of the stream)
- * added up modulo 2^64, whatever pieces the stream comes in. Each end makes it over what it sends
- * or receives, so that a figure of goodput includes reading every byte at both ends.
+ * The checksum of the bulk test: the sum, modulo 2^64, of a stream's little-endian 8-byte words.
+ * The result does not depend on how the stream is split. Both processes compute the sum, so the
+ * measured goodput includes reading every byte.
  */
 
 #include <stdint.h>
@@ -14,16 +14,17 @@ _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "words are read as the
 
 struct perf_sum {
 	uint64_t total;
-	uint64_t part; /**< of a word that is not complete */
+	uint64_t part; /**< The bytes of an incomplete word. */
 	unsigned part_bytes;
 };
 
-/** Adds what is left of an incomplete word, with zeros behind it. */
+/** Returns the sum so far, with an incomplete last word padded with zeros. */
 static inline uint64_t perf_sum_value(const struct perf_sum *s)
 {
 	return s->total + s->part;
 }
 
+/** Returns the sum of `words` 8-byte words at any alignment. */
 static inline uint64_t perf_sum_words(const uint8_t *p, size_t words)
 {
 	typedef uint64_t lanes __attribute__((vector_size(16)));
@@ -45,6 +46,7 @@ static inline uint64_t perf_sum_words(const uint8_t *p, size_t words)
 	return total + a[0] + a[1];
 }
 
+/** Adds the next bytes of the stream to a sum that was initialised to zero. */
 static inline void perf_sum_add(struct perf_sum *s, const void *data, size_t length)
 {
 	const uint8_t *p = data;

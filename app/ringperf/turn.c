@@ -4,11 +4,17 @@
 
 #include "worker.h"
 
-/** Longest sleep of an adaptive lcore that nothing can wake. */
+/** The longest sleep on a DPDK port, which cannot wake the lcore. */
 #define SLEEP_NS_MAX (20 * RP_NS_PER_US)
-/** The same where a descriptor wakes it: it only has to see that it shall stop. */
+/**
+ * The longest sleep with kernel sockets. A descriptor wakes the lcore, so this limit only serves
+ * the stop flag.
+ */
 #define SLEEP_NS_FD (10 * RP_NS_PER_MS)
-/** Between two appliances; it also has to outlast a turn that was preempted. */
+/**
+ * The usual minimum retransmission timeout. The timeout is raised to twice the longest iteration,
+ * so that preemption causes no retransmission.
+ */
 #define RTO_MIN_NS (5 * RP_NS_PER_MS)
 
 uint64_t perf_turn_begin(struct perf_worker *w)
@@ -45,8 +51,7 @@ void perf_turn_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_ns)
 	uint64_t most_ns = w->ktcp ? SLEEP_NS_FD : SLEEP_NS_MAX;
 	struct timespec ts = {0};
 	struct pollfd fd = {.events = POLLIN};
-	/* What waits for a device without room looks due at all times, as lib/node/shard has it
-	 * too. */
+	/* Frames that wait for a full device always appear due. Sleep anyway, as a shard does. */
 	bool full = w->queue && rp_port_tx_space(w->queue) < RP_PORT_TX_PENDING_MAX;
 
 	if (next_ns <= now_ns && !full)

@@ -2,13 +2,17 @@
 #pragma once
 
 /*
- * What the two ends of ringperf say to each other. A message is a header and a body; on a stream
- * messages follow each other, raw they are one a frame behind an Ethernet header. Little endian.
+ * The messages between `ringperf client` and `ringperf server`. A message is a little-endian header
+ * and a body. On TCP, messages follow each other. With the raw transport, each message is one
+ * Ethernet frame. Each run is this exchange:
  *
- *   client: START -> server: STARTED
- *   client: DATA ...            (rate, bulk)      or REQUEST -> server: REPLY, one at a time (rr)
- *   client: DONE -> server: RESULT, what it received
- *   ... and so on for each run; client: BYE -> server: BYE where frames may be lost
+ *   client                 server
+ *   START            ->    STARTED
+ *   DATA ...                          (tests rate and bulk)
+ *   REQUEST          ->    REPLY      (test rr, repeated)
+ *   DONE             ->    RESULT
+ *
+ * The client sends BYE after the last run. On a lossy channel, the server answers with BYE.
  */
 
 #include <stdint.h>
@@ -36,22 +40,22 @@ enum perf_message_kind {
 };
 
 struct perf_header {
-	uint32_t bytes; /**< of the message, header included */
+	uint32_t bytes; /**< Length of the message, including the header. */
 	uint16_t kind;
-	uint16_t run; /**< which of the client's runs: what is late from another is not counted */
-	uint64_t seq; /**< of DATA, REQUEST and REPLY: counts from 0 in each run */
+	uint16_t run; /**< The run's number, used to ignore late messages of earlier runs. */
+	uint64_t seq; /**< Sequence number of DATA, REQUEST and REPLY, from 0 in each run. */
 };
 
-/** Body of START, DONE and RESULT. */
+/** The body of the control messages. */
 struct perf_body {
-	uint32_t test, size; /**< START */
+	uint32_t test, size; /**< START: the test and its message size. */
 	uint64_t messages, bytes, sum;
-	uint64_t faults; /**< RESULT: messages out of order, or of a wrong size */
+	uint64_t faults; /**< RESULT: messages that were out of order or had the wrong size. */
 };
 
 #define PERF_HEADER_BYTES 16
 #define PERF_BODY_BYTES 40
-/** A message of rate, rr and bulk has a header at least. */
+/** The smallest message is a header alone. */
 #define PERF_MESSAGE_MIN PERF_HEADER_BYTES
 #define PERF_MESSAGE_MAX (1u << 20)
 #define PERF_CONTROL_BYTES (PERF_HEADER_BYTES + PERF_BODY_BYTES)
@@ -61,6 +65,7 @@ struct perf_body {
 _Static_assert(sizeof(struct perf_header) == PERF_HEADER_BYTES, "as on the wire");
 _Static_assert(sizeof(struct perf_body) == PERF_BODY_BYTES, "as on the wire");
 
+/** Encodes a header into PERF_HEADER_BYTES bytes at any alignment. */
 static inline void perf_header_write(void *to, const struct perf_header *h)
 {
 	struct perf_header w = {
@@ -73,6 +78,7 @@ static inline void perf_header_write(void *to, const struct perf_header *h)
 	memcpy(to, &w, sizeof(w));
 }
 
+/** Decodes a header from PERF_HEADER_BYTES bytes at any alignment. */
 static inline struct perf_header perf_header_read(const void *from)
 {
 	struct perf_header w;
@@ -86,6 +92,7 @@ static inline struct perf_header perf_header_read(const void *from)
 	};
 }
 
+/** Converts a body between host and wire byte order, in either direction. */
 static inline struct perf_body perf_body_swap(struct perf_body b)
 {
 	return (struct perf_body){

@@ -2,8 +2,9 @@
 #pragma once
 
 /*
- * The polling lcore of ringperf, and what it works with. The control thread makes everything,
- * starts perf_stream_loop() or perf_raw_loop() on the lcore, waits for it, and reads the results.
+ * The state of ringperf's polling lcore, and the timing and idle policy that all its loops share.
+ * The main thread creates the resources (host.h), starts a loop on the lcore, and reads the results
+ * afterwards. The functions below run on the lcore.
  */
 
 #include <stdatomic.h>
@@ -16,60 +17,81 @@
 
 #include "session.h"
 
-/** A connection that was refused is dialled again after so long, while the run has not begun. */
+/** The delay before a refused connection is dialed again while the client waits for the server. */
 #define PERF_DIAL_AGAIN_NS (100 * RP_NS_PER_MS)
 
 struct conns;
 
 struct perf_worker {
-	/* Of the control thread; fixed while the lcore runs. */
+	/* Written by the main thread before the lcore starts. */
 	const struct perf_options *options;
 	struct rp_port *ports[PERF_PORTS_MAX];
 	struct rp_port_queue *queues[PERF_PORTS_MAX];
 	unsigned port_count;
-	struct rp_port *port;	     /**< the first; NULL: kernel sockets */
-	struct rp_port_queue *queue; /**< of the port */
+	struct rp_port *port;	     /**< The first port, or NULL with kernel sockets. */
+	struct rp_port_queue *queue; /**< The queue of the first port. */
 	struct rp_tcp_config tcp_config;
-	struct rp_tcp_stack *stack;	/**< on the first port, where that has an address */
-	struct rp_ktcp *ktcp;		/**< where there is no port */
-	struct rte_mempool *frame_pool; /**< of modes with an engine */
+	struct rp_tcp_stack *stack;	/**< The stack on the first port, if --ipv4 was given. */
+	struct rp_ktcp *ktcp;		/**< Kernel sockets, if there is no port. */
+	struct rte_mempool *frame_pool; /**< Mbufs for an engine's stream frames. */
 	struct rp_transport *transport;
-	struct rte_mempool *pool; /**< of messages */
+	struct rte_mempool *pool; /**< Mbufs for messages. */
 	struct rp_clock clock;
-	struct perf_result *results; /**< client */
+	struct perf_result *results; /**< Only for `ringperf client`. */
 	uint8_t mac[6];
 
-	/* Control thread tells the lcore to end; the lcore says that it did. */
+	/*
+	 * The main thread sets `stop` to end the loop. The loops of `server` and `client` set
+	 * `ended` when they return.
+	 */
 	atomic_bool stop, ended;
 
-	/* Of the lcore; read by the control thread when it has ended. */
+	/* Written by the lcore. The main thread reads these fields after the loop has ended. */
 	struct rp_clock_reader reader;
 	struct rp_park_slot *slot;
-	uint64_t busy_ns; /**< when there was work last */
-	uint64_t gap_ns;  /**< longest turn seen */
-	uint64_t turn_ns; /**< begin of the last turn */
+	uint64_t busy_ns; /**< Time of the last iteration that had work. */
+	uint64_t gap_ns;  /**< Duration of the longest iteration. */
+	uint64_t turn_ns; /**< Start of the current iteration. */
 	uint64_t sleeps;
-	uint32_t served;     /**< clients that came and went */
-	const char *why;     /**< NULL, or why it ended early */
-	struct conns *conns; /**< of the run that serves; NULL: none does */
+	uint32_t served;     /**< Client sessions that have ended. */
+	const char *why;     /**< The error that ended the loop, or NULL. */
+	struct conns *conns; /**< The connections of the run that accepts clients, or NULL. */
 	bool listening;
 };
 
-/** Body of the lcore, for rte_eal_remote_launch(): a stream transport, tcp or ktcp. */
+/**
+ * Runs `server` or `client` over tcp or ktcp. Pass this function to rte_eal_remote_launch() with a
+ * struct perf_worker.
+ */
 int perf_stream_loop(void *worker);
-/** Body of the lcore: frames on a port. */
+
+/**
+ * Runs `server` or `client` over raw frames. Pass this function to rte_eal_remote_launch() with a
+ * struct perf_worker.
+ */
 int perf_raw_loop(void *worker);
 
-/** Begins a turn; its time. */
+/** Starts a loop iteration, tracks the longest iteration, and returns the current time. */
 uint64_t perf_turn_begin(struct perf_worker *w);
-/** The session held the lcore up: that is no gap of the loop. */
-void perf_turn_paused(struct perf_worker *w, struct perf_session *s);
+
 /**
- * Ends a turn. True: by the idle policy it is to sleep now, until the next deadline, by
- * perf_turn_sleep().
+ * Excludes the current iteration from the longest-iteration statistic if the session paused on
+ * purpose.
+ */
+void perf_turn_paused(struct perf_worker *w, struct perf_session *s);
+
+/**
+ * Ends a loop iteration. Returns true if the idle policy says to call perf_iteration_sleep().
+ *
+ * @param worked Whether the iteration had work.
  */
 bool perf_turn_end(struct perf_worker *w, bool worked, uint64_t now_ns);
-/** Sleeps, until `next_ns` at most. */
+
+/** Sleeps briefly, and normally not beyond the absolute time `next_ns`. */
 void perf_turn_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_ns);
-/** A client's end. True: the server shall end, too. */
+
+/**
+ * Counts the end of a client's session. Returns true if the server has reached --sessions and must
+ * exit.
+ */
 bool perf_served(struct perf_worker *w);

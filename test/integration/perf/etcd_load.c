@@ -1,16 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Many clients of one etcd server, in one process: etcd_load ADDRESS MODE [NAME VALUE]...
+ * Simulates many clients of one etcd server, for etcd_scale.py.
  *
- *   scale   `connections`, each with its part of `watches` and of `leases`, all at once; the leases
- * are kept alive while `rate` puts a second are made for `seconds` fanout  `connections`, each with
- * a watch of the same prefix, and `rate` puts a second; of `stuck` more the sockets are never read,
- * though their windows are open churn   `total` connections, `connections` at once, that come and
- * go in four ways: after a call, in the midst of a watch and a lease, with half a preface, and as
- * HTTP/1.1
+ *   etcd_load ADDRESS MODE [NAME VALUE]...
  *
- * Prints one line of JSON. Status 1: something that the server owed did not come.
+ * - scale: `connections` clients share `watches` watches and `leases` leases. The clients renew the
+ *   leases, and make `rate` puts per second for `seconds`.
+ * - fanout: `connections` clients watch one prefix that receives `rate` puts per second. Another
+ *   `stuck` clients open their HTTP/2 windows but never read their sockets.
+ * - churn: `total` connections open and close, `connections` at a time. A connection closes after a
+ *   call, with a watch and a lease stream open, after half an HTTP/2 preface, or after an HTTP/1.1
+ *   request.
+ *
+ * The program prints one line of JSON. The exit status is 1 if an expected response or event is
+ * missing.
  */
 
 #include <arpa/inet.h>
@@ -38,13 +42,13 @@
 
 #define WAIT_NS (120 * RP_NS_PER_S)
 #define GRANTS_AT_ONCE 256
-/* Leases are renewed three times in their life, so many slices of them one after the other. */
+/* Each lease is renewed three times per TTL. The renewals are spread over SLICES groups. */
 #define LEASE_TTL_S 60
 #define SLICES 200
 #define STUCK_MAX 64
 #define FILL_PUTS 160
 #define FILL_BYTES 100000
-/* Connections from one source address, so that its ports do not run out. */
+/* Connections for each source address, so that the ephemeral ports do not run out. */
 #define DIALS_AN_ADDRESS 20000
 #define LINE_HEALTH "GET /health HTTP/1.1\r\nHost: x\r\n\r\n"
 
@@ -85,9 +89,9 @@ static void die(const char *what, const char *why)
 	exit(1);
 }
 
-/* ---- connections ---- */
+/* ---- Connections ---- */
 
-/* Each from an address of the loopback's own network: 127.1.x.y. */
+/* Connects to the server from a loopback address 127.1.x.y. */
 static int dial(void)
 {
 	uint32_t host = 0x7f010001u + (uint32_t)(dials++ / DIALS_AN_ADDRESS);
@@ -111,7 +115,7 @@ static void turn(void)
 		die("epoll", strerror(errno));
 }
 
-/* Until *count is at least `wanted`; returns how long it took. */
+/* Runs the loop until *count reaches `wanted`, and returns the elapsed seconds. */
 static double wait_for(const uint64_t *count, uint64_t wanted, const char *what)
 {
 	uint64_t begin = rp_loop_clock_ns();
@@ -197,9 +201,9 @@ static void send_message(struct rp_grpc_client_call *call, const ProtobufCMessag
 	free(data);
 }
 
-/* ---- watches ---- */
+/* ---- Watches ---- */
 
-/* The value of a put begins with when it was made. */
+/* Records an event's latency. Each value starts with the time of its put. */
 static void event_seen(const ProtobufCBinaryData *value)
 {
 	uint64_t sent;
@@ -251,7 +255,7 @@ static void watch_add(struct client *c, const char *key, const char *end)
 	send_message(c->watch, &m.base);
 }
 
-/* Every other watch is of one key, the rest of a prefix. */
+/* Creates the watches, alternately on a single key and on a prefix. */
 static double watches_open(void)
 {
 	uint64_t begin = rp_loop_clock_ns();
@@ -268,7 +272,7 @@ static double watches_open(void)
 	return (double)(rp_loop_clock_ns() - begin) / RP_NS_PER_S;
 }
 
-/* ---- leases ---- */
+/* ---- Leases ---- */
 
 static void grant_next(void);
 
@@ -354,7 +358,7 @@ static void leases_done(
 	etcdserverpb__lease_leases_response__free_unpacked(m, NULL);
 }
 
-/* ---- puts ---- */
+/* ---- Puts ---- */
 
 static void put_done(
 	void *ctx, enum rp_grpc_code code, const char *message, const uint8_t *data, size_t length)
@@ -380,7 +384,7 @@ static void put(struct client *c, const char *key, int64_t lease)
 	free(value);
 }
 
-/* ---- modes ---- */
+/* ---- Modes ---- */
 
 static double ms(const struct rp_hist *h, double percent)
 {
@@ -408,8 +412,7 @@ static void scale_put(void)
 	uint64_t number = puts_begun % opt.watches;
 	char key[64];
 
-	/* The key is in the interval of its own watch alone, single or prefix; now and then leased.
-	 */
+	/* Exactly one watch matches the key. Every fourth put attaches a lease. */
 	snprintf(key, sizeof(key), "/load/%06" PRIu64 "/", number);
 	put(&clients[(puts_begun * 7 + 3) % opt.connections], key,
 		opt.leases && puts_begun % 4 == 0 ? leases[puts_begun % opt.leases] : 0);
@@ -448,7 +451,7 @@ static int scale(void)
 		       : 1;
 }
 
-/* A client whose windows take all, and which reads nothing: what it is sent fills its socket. */
+/* Opens a watch with maximal HTTP/2 windows on a socket that is never read. */
 static int stuck_open(void)
 {
 	nghttp2_session_callbacks *callbacks;
@@ -459,7 +462,7 @@ static int stuck_open(void)
 		NV(":method", "POST"), NV(":scheme", "http"),
 		NV(":path", "/etcdserverpb.Watch/Watch"), NV(":authority", "localhost"),
 		NV("content-type", "application/grpc"), NV("te", "trailers")};
-	/* A gRPC message: create a watch of /fill/ to /load0. */
+	/* A gRPC message that creates a watch on the range from /fill/ to /load0. */
 	static const uint8_t create[] = "\0\0\0\0\x12\x0a\x10\x0a\x06/fill/\x12\x06/load0";
 	uint8_t data[9] = {0, 0, sizeof(create) - 1, NGHTTP2_DATA, 0, 0, 0, 0, 1};
 	int fd = dial(), small = 4096;
@@ -484,7 +487,7 @@ static int stuck_open(void)
 	return fd;
 }
 
-/* More for the stuck ones than the kernel's buffers take. */
+/* Sends the stuck clients more events than the kernel's buffers can hold. */
 static void stuck_fill(void)
 {
 	uint64_t bytes = opt.bytes;
@@ -530,7 +533,7 @@ static int fanout(void)
 	return events_wrong ? 1 : 0;
 }
 
-/* One that comes and goes. */
+/* A short-lived connection of the churn mode. `kind` selects how the connection ends. */
 struct guest {
 	struct rp_grpc_channel *channel;
 	struct rp_loop_fd raw;
@@ -641,7 +644,7 @@ static void guest_begin(struct guest *g)
 		return;
 	g->kind = guests_begun++ % 4;
 	fd = dial();
-	/* Every second one ends by a reset. */
+	/* Half of the connections end with a TCP reset. */
 	if (guests_begun / 4 % 2)
 		(void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &abrupt, sizeof(abrupt));
 	if (g->kind >= 2) {

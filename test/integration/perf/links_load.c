@@ -1,16 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * One peer pair under load, for tools/bench-links: a node inside of this program that makes
- * messages (source), or one that dispatches and consumes them (sink). Flags of the node follow.
+ * Generates the load for `tools/bench links`. The program embeds a node, and either produces
+ * messages (source) or dispatches and consumes them (sink). The FLAGs configure the node.
  *
- *	links_load sink 32 64 FLAG...			queues, bytes of a message
- *	links_load source 32 64 2048 5000 FLAG...	and: messages under way, milliseconds
+ *   links_load sink QUEUES BYTES FLAG...
+ *   links_load source QUEUES BYTES IN_FLIGHT MILLISECONDS FLAG...
  *
- * The source waits until the link is up and each queue has its dispatcher, sends for a fifth of the
- * time without counting, then counts answers: the sink's node has indexed the message. The sink
- * holds that each queue's messages come once and in order, and ends a second after the last. Both
- * print one line of JSON.
+ * The source waits for the link and for each queue's dispatcher, warms up for a fifth of the time,
+ * and then counts completed puts. The sink checks that each queue's messages arrive once and in
+ * order, and exits one second after the last message. Each process prints one line of JSON.
  */
 
 #include <dirent.h>
@@ -32,16 +31,17 @@
 #define THREADS_MAX 256
 #define LOOK_NS (20 * RP_NS_PER_MS)
 
-/** What the node has used by a moment. */
+/** A snapshot of the node's CPU time and counters. */
 struct usage {
 	uint64_t at_ns, cpu_ns;
-	uint64_t thread_ns[THREADS_MAX]; /* by thread id above the process's: 0 is control */
+	/* Indexed by thread id minus process id; 0 is the control thread. */
+	uint64_t thread_ns[THREADS_MAX];
 	uint64_t streamed, unary, up, segments, again, handed, sleeps;
 };
 
 struct queue {
 	char name[32];
-	uint64_t next; /* source: to be sent; sink: expected */
+	uint64_t next; /* The next sequence number to send or to expect. */
 };
 
 static struct {
@@ -64,7 +64,7 @@ static uint64_t now_ns(void)
 	return (uint64_t)t.tv_sec * RP_NS_PER_S + (uint64_t)t.tv_nsec;
 }
 
-/* ---- usage ---- */
+/* ---- Resource usage ---- */
 
 static uint64_t cpu_ns(void)
 {
@@ -95,7 +95,10 @@ static void on_metric(void *ctx, const char *name, const char *labels, uint64_t 
 		u->sleeps += value;
 }
 
-/* CPU time of each thread: what a shard calls busy has the time in it that others had its CPU. */
+/*
+ * Reads each thread's CPU time. A shard's own busy time would include time during which the shard
+ * was preempted.
+ */
 static void threads_take(struct usage *u)
 {
 	DIR *d = opendir("/proc/self/task");
@@ -126,7 +129,10 @@ static void usage_take(struct usage *u, rp_ringpost_fn done)
 	rp_ringpost_metrics(load.node, on_metric, done, NULL);
 }
 
-/* CPU time of an end counts to its last message; that of threads to the end, which is idle. */
+/*
+ * Prints the result. Process CPU time counts up to the last message. Thread times include the idle
+ * period after that message.
+ */
 static void print_result(uint64_t end_ns, uint64_t end_cpu_ns, uint64_t count)
 {
 	const struct usage *a = &load.first, *b = &load.last;
@@ -148,7 +154,7 @@ static void print_result(uint64_t end_ns, uint64_t end_cpu_ns, uint64_t count)
 	rp_ringpost_stop(load.node);
 }
 
-/* ---- source ---- */
+/* ---- Source ---- */
 
 static void send_one(void);
 
@@ -235,7 +241,7 @@ static void source_wait(void *ctx)
 	usage_take(&load.last, source_look);
 }
 
-/* ---- sink ---- */
+/* ---- Sink ---- */
 
 static void sink_print(void *ctx)
 {
@@ -291,7 +297,7 @@ static void sink_begin(void)
 	sink_watch(NULL);
 }
 
-/* ---- both ---- */
+/* ---- Startup ---- */
 
 static void on_ready(void *ctx, bool alone)
 {
@@ -340,6 +346,6 @@ int main(int argc, char *argv[])
 	status = rp_ringpost_run(load.node);
 	rp_ringpost_destroy(load.node);
 	free(load.payload);
-	/* The load ends with messages in flight. */
+	/* The run is expected to end with messages in flight. */
 	return status == RP_EXIT_MESSAGES_LOST ? 0 : status;
 }

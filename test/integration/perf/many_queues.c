@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Very many queues on one real node, which runs in this process: what an idle one costs in resident
- * memory, whether a message takes longer among many, and what is left when all have ended.
+ * Measures an embedded node with very many queues: the resident memory of an idle queue, the
+ * latency among many queues, and the memory that remains after the queues have expired.
  *
  *   many_queues [COUNT]
  *
- * Each queue is given one message, which a consumer is shown and acknowledges, and is left. They
- * stay as idle queues while the first two are measured; then `queues.idle_s` is lowered, and they
- * end by themselves. Nothing here frees or trims for the node. Status 1 where a bound is missed.
+ * Each queue delivers one message and then stays idle for the first two measurements. The program
+ * then lowers queues.idle_s, so that the node removes the queues and releases the memory by itself.
+ * The exit status is 1 if a limit is exceeded.
  */
 
 #include <stdio.h>
@@ -25,7 +25,7 @@
 #define SLOWER_MAX 1.5
 #define AT_ONCE 64
 #define PROBES 2001
-/* History of records lives 20 s at most, tombstones 1 s here, free memory 10 s. */
+/* Covers the expiry of key history (20 s), tombstones (1 s here) and free memory (10 s). */
 #define QUIET_NS (35 * RP_NS_PER_S)
 
 static struct {
@@ -107,8 +107,7 @@ static void judge(const char *what, double figure, double most)
 	run.failed |= figure > most;
 }
 
-/* ---- from a put to its delivery, one at a time, each at another of the queues that there are ----
- */
+/* ---- Latency probes: one put at a time, spread over the existing queues ---- */
 
 static void probe_next(void);
 
@@ -167,7 +166,7 @@ static uint64_t probes_median_ns(void)
 	return run.took_ns[PROBES / 2];
 }
 
-/* ---- the steps, the last one first ---- */
+/* ---- The phases of the run, in reverse order ---- */
 
 static bool count_on(void *ctx, const struct rp_ringpost_kv *kv)
 {

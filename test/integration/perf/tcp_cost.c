@@ -1,20 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * What our TCP costs on one lcore: two stacks on a pair of net_ring ports, which one thread serves
- * in turn, with software checksums made and checked.
+ * Measures the CPU cost of Ringpost's TCP with software checksums. One thread alternately polls two
+ * stacks, which are joined by a pair of net_ring ports.
  *
- *   tcp_cost stream [SEGMENTS]               full segments one way; ns a segment at either end
- *   tcp_cost rr [REQUESTS]                   64 bytes there and back; ns for both ends together
- *   tcp_cost many [CONNECTIONS [SEGMENTS [ROW]]]   as stream, in turn over that many connections,
- *                                            so many segments (1) in a row on each
- *   tcp_cost churn [CONNECTIONS]             opened and closed; a second, and what stays behind
+ *   tcp_cost stream [SEGMENTS]      full segments one way; time per segment at each end
+ *   tcp_cost rr [REQUESTS]          64-byte round trips; time for both ends together
+ *   tcp_cost many [CONNECTIONS [SEGMENTS [ROW]]]
+ *                                   like stream, with ROW segments on each connection in turn
+ *   tcp_cost churn [CONNECTIONS]    connections opened and closed per second
  *
- * With `steps` in front (tcp_cost steps rr 1000) each turn is a microsecond later than the one
- * before, whatever the clock says: the same instructions each time, to be counted by callgrind.
+ * With `steps` as the first argument, a virtual clock advances by 1 us in each loop iteration. The
+ * instruction count under callgrind is then repeatable; see instructions.py.
  *
- * A time is the median of 32 parts of the run. An end's is all between its rx_burst and its
- * tx_burst: device, stack, and the application, which only frees what comes. The status is 1 where
- * memory does not come back.
+ * Each time is the median over 32 parts of the run, and covers the device, the stack and a minimal
+ * application. The exit status is 1 if mbufs or connections leak.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -46,7 +45,7 @@ struct end {
 	struct rp_conn *conns[CONNECTIONS_MAX];
 	uint64_t received, opened, closed, ticks;
 	bool echo;
-	uint64_t again; /* requests that follow an answer each */
+	uint64_t again; /* Remaining requests, each sent when a reply arrives. */
 };
 
 static struct end ends[2];
@@ -54,14 +53,14 @@ static bool close_at_once;
 static double ns_per_tick;
 static uint64_t start_tick, ns_per_tick_q32;
 
-/* In fixed point, as a shard's clock does. */
+/* Converts TSC ticks to nanoseconds in fixed point, as a shard's clock does. */
 static uint64_t tick_ns(uint64_t tick)
 {
 	return RP_NS_PER_S + (uint64_t)((__uint128_t)(tick - start_tick) * ns_per_tick_q32 >> 32);
 }
 
-static uint64_t step_ticks; /* of a turn, where the time goes in steps; else 0 */
-static uint64_t tick;	    /* when the last turn ended, and the next begins */
+static uint64_t step_ticks; /* Ticks per iteration of the virtual clock, or 0 for the real clock. */
+static uint64_t tick;	    /* The time at which the last iteration ended. */
 
 static uint64_t clock_read(void)
 {
@@ -79,7 +78,7 @@ static void die(const char *why)
 	exit(2);
 }
 
-/* ---- the application ---- */
+/* ---- Application ---- */
 
 static struct rte_mbuf *buffer(struct end *e, uint32_t bytes)
 {
@@ -149,7 +148,7 @@ static int on_accept(void *listen_ctx, struct rp_conn *c, const struct rp_endpoi
 	return 0;
 }
 
-/* ---- the ends ---- */
+/* ---- Endpoints ---- */
 
 static struct rte_mempool *pool(const char *name, unsigned i, unsigned n, uint16_t room)
 {
@@ -211,7 +210,7 @@ static void tx_all(struct end *e, uint64_t now_ns)
 	rp_port_tx_flush(e->queue, now_ns);
 }
 
-/* One turn of an end's loop; `work` is what the application does in it. */
+/* Runs one loop iteration of an endpoint. `work` is the application's part, or NULL. */
 static void turn(unsigned i, void (*work)(struct end *e, uint64_t now_ns))
 {
 	struct end *e = &ends[i];
@@ -229,7 +228,7 @@ static void turn(unsigned i, void (*work)(struct end *e, uint64_t now_ns))
 	e->ticks += tick - t0;
 }
 
-/* Turns of both ends, until one began when the time was over. */
+/* Polls both endpoints for at least `ns`, including one iteration that starts after that time. */
 static void rest(uint64_t ns)
 {
 	uint64_t until_ns = now() + ns;
@@ -241,8 +240,10 @@ static void rest(uint64_t ns)
 	}
 }
 
-/* As between appliances, in steps: on a clock that goes on while others run, a timeout of
- * milliseconds would come from them. */
+/*
+ * Data-centre timeouts, used only with the virtual clock. On the real clock, preemption would
+ * trigger them.
+ */
 static const struct rp_conn_options options = {
 	.rto_min_ns = 5 * RP_NS_PER_MS,
 	.ack_delay_max_ns = RP_NS_PER_MS,
@@ -271,9 +272,9 @@ static void open_all(uint32_t count)
 	rest(RP_NS_PER_MS);
 }
 
-/* ---- the measurements ---- */
+/* ---- Measurements ---- */
 
-/* A measurement is cut, and the figure is the median of the parts: other programs disturb some. */
+/* A result is the median over this many parts, because other programs disturb some parts. */
 #define PARTS 32u
 struct parts {
 	double ns[PARTS];
@@ -292,7 +293,7 @@ static double median(struct parts *p)
 	return (p->ns[PARTS / 2 - 1] + p->ns[PARTS / 2]) / 2;
 }
 
-#define AHEAD 4 /* connections that are fetched before they send */
+#define AHEAD 4 /* Prefetch distance, in connections. */
 
 static uint32_t connections = 1, next_conn, row = 1, in_row;
 static uint64_t wanted, queued;
@@ -403,7 +404,7 @@ static void churn(uint64_t count)
 		count, (double)count / s);
 }
 
-/* ---- memory ---- */
+/* ---- Leak check ---- */
 
 static int check_memory(void)
 {
@@ -423,7 +424,7 @@ static int check_memory(void)
 		rp_tcp_destroy(ends[i].stack);
 		ends[i].stack = NULL;
 	}
-	/* What lies in the rings. */
+	/* Free the frames that remain in the rings. */
 	for (unsigned i = 0; i < 2; i++) {
 		struct rte_mbuf *burst[BURST];
 		uint16_t n;
@@ -463,7 +464,7 @@ static void close_all(void)
 
 #define MEMORY_MIB 768u
 
-/* Buffers on pages of 4 KiB cost a look-up each: huge ones are taken where enough are free. */
+/* Returns true if enough hugepages are free. With 4 KiB pages, each mbuf costs a TLB miss. */
 static bool huge_pages(void)
 {
 	FILE *f = fopen("/sys/kernel/mm/hugepages/hugepages-2048kB/free_hugepages", "re");

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Two TCP stacks in one thread, joined by a wire that copies each frame, as a shared memory port
- * does. What a segment costs at either end, without a second processor, a scheduler or a device in
- * the way: for profiles, and for counts of instructions under callgrind, which repeat.
+ * Profiles two TCP stacks in one thread. A simulated wire copies each frame, as a shared-memory
+ * port does. No second CPU, scheduler or device is involved, so profiles and callgrind counts are
+ * repeatable.
  *
- *   tcp_loop [MEBIBYTES] [MESSAGE_BYTES] [BUFFER_BYTES] [SENDS_A_TURN]
+ *   tcp_loop [MEBIBYTES] [MESSAGE_BYTES] [BUFFER_BYTES] [SENDS_PER_ITERATION]
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -102,7 +102,7 @@ static void make_end(unsigned i)
 	ends[i].stack = rp_tcp_create(&c, now_ns);
 }
 
-/* The frames of one end, copied, become the other's. */
+/* Copies the frames that one stack transmits and passes the copies to the other stack. */
 static void wire(unsigned from)
 {
 	struct end *a = &ends[from], *b = &ends[1 - from];

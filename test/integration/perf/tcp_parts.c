@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * What the parts of TCP that each segment or each dial passes cost, in cycles of the TSC, beside
- * the figures of the spec (tcp.md 6):
+ * Microbenchmarks for the parts of TCP that run for each segment or each dial. The results are TSC
+ * cycles, shown next to a budget.
  *
- *   flow     a look-up in the flow table in stages of a burst, with two lines of the connection
- *   wheel    a timer taken out of the wheel and put in elsewhere, of 16384
- *   ports    a candidate in the search for a local port, of one end; and a port right at both
- *   sum      the checksum of 1460 bytes
+ * - A flow-table lookup, staged over a burst, including two cache lines of the connection.
+ * - Moving one of 16384 timers in the timing wheel.
+ * - Testing one candidate for a local port, and finding a port that suits the shards of both ends.
+ * - The checksum of 1460 bytes.
  *
- * Each figure is the least of many passes: what the processor does when it is left alone. They
- * are spread over some seconds, since a core that is shared stays slow for that long.
+ * Each result is the minimum of many passes. The passes span several seconds, because a shared core
+ * can be slow for that long.
  *
- *   tcp_parts [check]     check: status 1 where one is above 1.5 times the spec's
+ * With the argument `check`, the exit status is 1 if a result exceeds 1.5 times its budget.
  */
 #include <inttypes.h>
 #include <stdbool.h>
@@ -35,7 +35,7 @@
 #define TIMERS 16384
 #define RATIO_MAX 1.5
 
-/* As large as a connection: what lies behind its first lines is not touched here. */
+/* A stand-in with the size of a connection. Only the first two cache lines are used. */
 struct record {
 	struct flow_key key;
 	uint64_t hot[13];
@@ -68,7 +68,7 @@ static void *take(size_t bytes)
 	return p;
 }
 
-/* ---- the flow table ---- */
+/* ---- Flow table ---- */
 
 static void look_up(const struct flow_table *f, struct record *records, const uint32_t *order)
 {
@@ -131,7 +131,7 @@ static void measure_flow(void)
 	free(order);
 }
 
-/* ---- the wheel ---- */
+/* ---- Timing wheel ---- */
 
 static void measure_wheel(void)
 {
@@ -162,7 +162,7 @@ static void measure_wheel(void)
 	free(later);
 }
 
-/* ---- ports ---- */
+/* ---- Port search ---- */
 
 static void make_place(struct rp_place *p, unsigned shards)
 {
@@ -174,7 +174,10 @@ static void make_place(struct rp_place *p, unsigned shards)
 		exit(2);
 }
 
-/* Cycles to walk all ports, and how many of them were right. */
+/*
+ * Returns the cycles for a search over all ports, and stores the number of suitable ports in
+ * *found.
+ */
 static uint64_t walk_ports(const struct rp_place_search_config *config, unsigned *found)
 {
 	uint64_t best = UINT64_MAX;
@@ -208,7 +211,7 @@ static void measure_ports(void)
 	};
 	unsigned found, candidates = UINT16_MAX - 1024 + 1;
 
-	/* Where few are right, the walk itself is what takes time. */
+	/* With 64 shards few ports are suitable, so the search itself dominates. */
 	make_place(p, 64);
 	report("port search, a candidate, one end of 64 shards",
 		(double)walk_ports(&config, &found) / candidates, 1.7);
@@ -219,7 +222,7 @@ static void measure_ports(void)
 	free(p);
 }
 
-/* ---- checksums ---- */
+/* ---- Checksum ---- */
 
 static void measure_sum(void)
 {

@@ -1,16 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * What a message through a queue costs: the two ends of ringperf's modes deliver and rr, data
- * planes of two nodes, on a pair of net_ring ports, which one thread serves in turn.
+ * Measures the CPU cost of a message through a queue. One thread alternately polls two of
+ * ringperf's minimal nodes, which are joined by a pair of net_ring ports.
  *
- *   message_cost deliver [MESSAGES]   64 bytes to a queue of the other end, 256 under way, consumed
- *                                     and acknowledged there
- *   message_cost deliver MESSAGES QUEUES   over so many queues in turn
- *   message_cost rr [REQUESTS]        through a queue there, and its reply through one here
- *   message_cost deliver-alone, rr-alone   the same within one node, without links
+ *   message_cost deliver [MESSAGES [QUEUES]]  64-byte messages to the other node, 256 in flight
+ *   message_cost rr [REQUESTS]                a request and a reply through two queues
+ *   message_cost deliver-alone|rr-alone       the same within one node, without a link
  *
- * With `steps` in front each turn is a microsecond later than the one before, whatever the clock
- * says: the same instructions each time, to be counted by callgrind.
+ * With `steps` as the first argument, a virtual clock advances by 1 us in each loop iteration. The
+ * instruction count under callgrind is then repeatable; see test/integration/perf/instructions.py.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -55,7 +53,7 @@ static uint64_t clock_ns(void)
 	return (uint64_t)ts.tv_sec * RP_NS_PER_S + (uint64_t)ts.tv_nsec;
 }
 
-/* ---- the application ---- */
+/* ---- Producer and consumer ---- */
 
 static void answered(struct end *e, uint64_t token, bool good, uint64_t at_ns)
 {
@@ -69,7 +67,7 @@ static void message(struct end *e, const struct end_message *m, uint64_t at_ns)
 {
 	if (!rr)
 		return;
-	/* A reply begins with 1. */
+	/* The first byte is 1 in a reply and 0 in a request. */
 	if (m->value[0] == 1) {
 		over_count++;
 		return;
@@ -80,7 +78,7 @@ static void message(struct end *e, const struct end_message *m, uint64_t at_ns)
 
 static void ask(struct end *e);
 
-/* As ringperf's requester does. */
+/* Sends the next request in the same iteration, as the mode rr does. */
 static void told(struct end *e, uint64_t at_ns)
 {
 	if (rr && e == runs[0].state)
@@ -102,7 +100,7 @@ static void ask(struct end *e)
 	}
 }
 
-/* ---- turns ---- */
+/* ---- Polling ---- */
 
 static void turn(unsigned i)
 {
@@ -135,7 +133,7 @@ static void run_until(uint64_t count, unsigned ends)
 	}
 }
 
-/* ---- set-up ---- */
+/* ---- Setup ---- */
 
 static struct rte_mempool *pool(const char *name, unsigned i, uint32_t count, uint16_t room)
 {

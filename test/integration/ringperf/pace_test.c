@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The open loop of ringperf: what is planned, what counts, and what a stall does to either time. */
+/*
+ * Tests ringperf's open-loop schedule with a virtual clock: the measured window, the verdict, and
+ * the effect of a stall on both latencies.
+ */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -17,8 +20,8 @@ static const struct perf_pace_config config = {
 	.rate = 1000, .warmup_ns = SEC, .run_ns = 4 * SEC, .cool_ns = SEC};
 
 /*
- * One server, one at a time, 100 us each, which stops for `stall_ns` at 3 s; each request waits for
- * the one before.
+ * Simulates a server that handles one request at a time in `took_ns`, and stalls for `stall_ns`
+ * three seconds into the run.
  */
 static struct perf_pace *play(const struct perf_pace_config *c, uint64_t took_ns, uint64_t stall_ns)
 {
@@ -54,7 +57,7 @@ static void steady_rate_is_met(void **state)
 	perf_pace_verdict(p, &v);
 	assert_true(v.met && v.open == 0);
 	assert_true(v.achieved > 999 && v.achieved < 1001);
-	/* Four of six seconds count. */
+	/* Only four of the six seconds are measured. */
 	assert_in_range(p->taken, 5999, 6001);
 	assert_in_range(p->done, 3999, 4001);
 	assert_int_equal(p->corrected.count, p->raw.count);
@@ -74,7 +77,7 @@ static void a_stall_shows_in_what_is_corrected_only(void **state)
 	assert_true(rp_hist_percentile(&p->corrected, 99.9) > 900 * MS);
 	assert_true(rp_hist_percentile(&p->corrected, 90) > 400 * MS);
 	assert_true(rp_hist_percentile(&p->corrected, 50) < MS);
-	/* It was made up for: the rate is met all the same. */
+	/* The server caught up after the stall, so the rate is still met. */
 	assert_true(v.met);
 	for (unsigned i = 0; i < PERF_SERIES_MAX; i++)
 		most_ns = RP_MAX(most_ns, p->series[i].max_ns);
