@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The gRPC load generator: connects the channels, starts calls on schedule and records their
+ * latencies. See calls.h.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -9,7 +15,7 @@
 
 #define DRAIN_NS (2 * RP_NS_PER_S)
 /** Maximum calls started in one loop iteration. */
-#define TURN_MAX 64u
+#define BATCH_MAX 64u
 
 void calls_fail(struct calls *c, const char *reason)
 {
@@ -35,15 +41,15 @@ static void on_state(struct rp_grpc_channel *channel, enum rp_grpc_channel_state
 	} else if (state == RP_GRPC_CHANNEL_LOST) {
 		/* The server may not have started yet. */
 		if (!c->started && !c->ready[i])
-			c->again_ns = rp_loop_clock_ns() + PERF_DIAL_AGAIN_NS;
+			c->redial_ns = rp_loop_clock_ns() + PERF_DIAL_AGAIN_NS;
 		else
 			calls_fail(c, reason);
 	}
 }
 
-static void dial_again(struct calls *c)
+static void redial(struct calls *c)
 {
-	c->again_ns = 0;
+	c->redial_ns = 0;
 	for (unsigned i = 0; i < c->channel_count; i++)
 		if (!c->ready[i] && rp_grpc_channel_connect(c->channels[i]) != 0)
 			calls_fail(c, strerror(errno));
@@ -111,15 +117,15 @@ int calls_begin(struct perf_run *r, const struct calls_ops *ops)
 	c->ready = calloc(c->channel_count, sizeof(*c->ready));
 	c->slots = calloc(c->slot_count, sizeof(*c->slots));
 	if (!c->loop || !c->channels || !c->ready || !c->slots || !c->buffer) {
-		r->why = "no memory or descriptors";
+		r->why = "out of memory or file descriptors";
 		return -ENOMEM;
 	}
 	if (!o->has_peer) {
-		r->why = "--peer is needed";
+		r->why = "--peer is required";
 		return -EINVAL;
 	}
 	if (open_channels(c) != 0) {
-		r->why = "a connection cannot be begun";
+		r->why = "cannot start a connection to --peer";
 		return -EIO;
 	}
 	for (unsigned i = 0; i < c->slot_count; i++)
@@ -142,7 +148,7 @@ static bool begin_one(struct calls *c, uint64_t now_ns)
 	if (c->ops->begin) {
 		if (c->ops->begin(c, s))
 			return true;
-		calls_fail(c, "a stream takes no more");
+		calls_fail(c, "cannot send on a gRPC stream");
 		return false;
 	}
 	length = c->ops->request(c, c->sent++, &data);
@@ -165,7 +171,7 @@ static void finish(struct calls *c, uint64_t now_ns)
 		c->run->finished |= !open || now_ns - end_ns >= DRAIN_NS;
 }
 
-bool calls_turn(struct perf_run *r, uint64_t now_ns)
+bool calls_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct calls *c = r->state;
 	uint64_t next_ns, wait_ns = 0;
@@ -173,15 +179,15 @@ bool calls_turn(struct perf_run *r, uint64_t now_ns)
 
 	if (!c->started) {
 		if (now_ns - r->begun_ns > r->options->connect_ns)
-			calls_fail(c, "the server does not answer");
-		if (c->again_ns && rp_loop_clock_ns() >= c->again_ns)
-			dial_again(c);
+			calls_fail(c, "timed out waiting for the server; check --peer and --port");
+		if (c->redial_ns && rp_loop_clock_ns() >= c->redial_ns)
+			redial(c);
 		c->started =
 			c->ready_count == c->channel_count && (!c->ops->ready || c->ops->ready(c));
 		if (c->started)
 			perf_run_pace(r, now_ns);
 	}
-	while (c->started && n < TURN_MAX && c->free < c->slot_count &&
+	while (c->started && n < BATCH_MAX && c->free < c->slot_count &&
 		perf_pace_due(&r->pace, now_ns) && begin_one(c, now_ns))
 		n++;
 	if (c->started)
@@ -193,7 +199,7 @@ bool calls_turn(struct perf_run *r, uint64_t now_ns)
 	else if (next_ns > now_ns + 2 * RP_NS_PER_MS)
 		wait_ns = next_ns - now_ns - RP_NS_PER_MS;
 	if (rp_loop_run_once(c->loop, r->finished ? 0 : RP_MIN(wait_ns, 10 * RP_NS_PER_MS)) < 0)
-		calls_fail(c, "epoll fails");
+		calls_fail(c, "epoll_wait failed");
 	return true;
 }
 

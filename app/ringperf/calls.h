@@ -57,8 +57,8 @@ struct calls {
 	uint64_t sent;
 	uint64_t planned_ns; /**< Scheduled time of the request that is being built. */
 	struct rp_grpc_channel **channels;
-	bool *ready;	   /**< For each channel, whether the channel has connected. */
-	uint64_t again_ns; /**< When to redial the refused channels, or 0. */
+	bool *ready;	    /**< For each channel, whether the channel has connected. */
+	uint64_t redial_ns; /**< When to redial the refused channels, or 0. */
 	struct calls_slot *slots;
 	uint8_t *buffer; /**< CALLS_REQUEST_MAX bytes in which the mode builds requests. */
 	void *mode;
@@ -73,7 +73,7 @@ struct calls {
 int calls_begin(struct perf_run *r, const struct calls_ops *ops);
 
 /** Starts the calls that are due and runs the event loop once. Implements perf_mode.poll. */
-bool calls_turn(struct perf_run *r, uint64_t now_ns);
+bool calls_poll(struct perf_run *r, uint64_t now_ns);
 
 /** Closes the channels and frees the generator. Implements perf_mode.end. */
 void calls_end(struct perf_run *r, uint64_t now_ns);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Connection handling for the TCP modes: the client's pool of connections, and the echo or discard
+ * server. See conns.h.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,7 +17,7 @@
 #define DRAIN_NS (500 * RP_NS_PER_MS)
 #define SERVER_PLACES 16384u
 /** The most bytes that the server buffers for a client that does not read. */
-#define HELD_MAX (1u << 20)
+#define PENDING_MAX (1u << 20)
 
 static const struct rp_conn_options conn_options = {
 	.rto_min_ns = 5 * RP_NS_PER_MS,
@@ -67,12 +73,12 @@ static void echo_some(struct conns_conn *c, uint64_t now_ns)
 {
 	uint32_t bytes;
 
-	if (!c->held)
+	if (!c->pending)
 		return;
-	bytes = c->held->pkt_len;
-	if (c->c->transport->ops->send(c->c, c->held, now_ns) != 0)
+	bytes = c->pending->pkt_len;
+	if (c->c->transport->ops->send(c->c, c->pending, now_ns) != 0)
 		return;
-	c->held = NULL;
+	c->pending = NULL;
 	c->c->transport->ops->consume(c->c, bytes, now_ns);
 }
 
@@ -88,16 +94,17 @@ static void serve_bytes(struct conns_conn *c, struct rte_mbuf *chain, uint64_t n
 		c->c->transport->ops->consume(c->c, bytes, now_ns);
 		return;
 	}
-	if (c->held && (rte_pktmbuf_chain(c->held, chain) != 0 || c->held->pkt_len > HELD_MAX)) {
+	if (c->pending &&
+		(rte_pktmbuf_chain(c->pending, chain) != 0 || c->pending->pkt_len > PENDING_MAX)) {
 		c->c->transport->ops->abort(c->c, now_ns);
-		rte_pktmbuf_free(c->held);
+		rte_pktmbuf_free(c->pending);
 		*c = (struct conns_conn){.conns = c->conns};
 		c->conns->open--;
 		conns_put_idle(c);
 		return;
 	}
-	if (!c->held)
-		c->held = chain;
+	if (!c->pending)
+		c->pending = chain;
 	echo_some(c, now_ns);
 }
 
@@ -146,8 +153,8 @@ static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, 
 	struct conns_conn *c = ctx;
 	struct conns *cs = c->conns;
 
-	rte_pktmbuf_free(c->held);
-	c->held = NULL;
+	rte_pktmbuf_free(c->pending);
+	c->pending = NULL;
 	c->c = NULL;
 	cs->open -= c->open;
 	if (cs->ops) {
@@ -220,7 +227,7 @@ bool conns_ready(struct conns *cs, uint64_t now_ns)
 	}
 	if (cs->open < cs->count) {
 		if (now_ns - cs->run->begun_ns > o->connect_ns)
-			fail(cs, "nobody answers there");
+			fail(cs, "cannot connect to the server; check --peer and --port");
 		return false;
 	}
 	for (unsigned i = 0; i < cs->count; i++)
@@ -317,7 +324,7 @@ int conns_begin(
 	if (server)
 		return serve(r, cs);
 	if (!r->options->has_peer) {
-		r->why = "--peer is needed";
+		r->why = "--peer is required";
 		return -EINVAL;
 	}
 	if (!lazy)
@@ -340,7 +347,7 @@ void conns_end(struct perf_run *r, uint64_t now_ns)
 	for (unsigned i = 0; cs->all && i < cs->count; i++) {
 		struct conns_conn *c = &cs->all[i];
 
-		rte_pktmbuf_free(c->held);
+		rte_pktmbuf_free(c->pending);
 		if (c->c)
 			c->c->transport->ops->abort(c->c, now_ns);
 	}

@@ -16,10 +16,9 @@ struct conns_conn {
 	struct conns *conns;
 	struct rp_conn *c; /**< NULL if not connected. */
 	bool open, busy;   /**< `busy` means that a request waits for its reply. */
-	bool is_down;
-	uint32_t got; /**< Bytes of the reply received so far. */
+	uint32_t got;	   /**< Bytes of the reply received so far. */
 	uint64_t planned_ns, begun_ns;
-	struct rte_mbuf *held; /**< Server: data that waits for send space to be echoed. */
+	struct rte_mbuf *pending; /**< Server: data that waits for send space to be echoed. */
 	unsigned next_idle;
 };
 
@@ -38,9 +37,9 @@ struct conns {
 	bool echo;		     /**< Server: echo the data instead of discarding it. */
 	unsigned count;		     /**< Number of slots in `all`. */
 	unsigned open;
-	unsigned idle; /**< Head of the list of idle slots, or `count` if the list is empty. */
-	unsigned turn; /**< Round-robin position, for the mode's use. */
-	bool started;  /**< The client's schedule has started. */
+	unsigned idle;	    /**< Head of the list of idle slots, or `count` if the list is empty. */
+	unsigned next_conn; /**< Round-robin position, for the mode's use. */
+	bool started;	    /**< The client's schedule has started. */
 	struct conns_conn *all;
 };
 

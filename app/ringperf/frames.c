@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Transmission and statistics for the modes that forward raw Ethernet frames. See frames.h.
+ */
+
 #include <rte_ether.h>
 #include <rte_mbuf.h>
 
@@ -69,7 +74,7 @@ static void first_burst(struct perf_run *r, unsigned port, uint64_t now_ns)
 int frames_begin(struct perf_run *r, uint64_t now_ns)
 {
 	if (r->worker->port_count == 0) {
-		r->why = "frames need a port: --device";
+		r->why = "this mode needs a DPDK port; use --device";
 		return -1;
 	}
 	for (unsigned p = 0; r->tx_first && p < r->worker->port_count; p++)
@@ -77,7 +82,7 @@ int frames_begin(struct perf_run *r, uint64_t now_ns)
 	return 0;
 }
 
-bool frames_turn(struct perf_run *r, uint64_t now_ns)
+bool frames_poll(struct perf_run *r, uint64_t now_ns)
 {
 	if (r->options->run_set && now_ns - r->begun_ns >= r->options->run_ns)
 		r->finished = true;

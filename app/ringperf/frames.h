@@ -12,7 +12,7 @@
 int frames_begin(struct perf_run *r, uint64_t now_ns);
 
 /** Finishes the run after --seconds, if that option was given. Always returns false. */
-bool frames_turn(struct perf_run *r, uint64_t now_ns);
+bool frames_poll(struct perf_run *r, uint64_t now_ns);
 
 /** Does nothing, because these modes have no state. Implements perf_mode.end. */
 void frames_end(struct perf_run *r, uint64_t now_ns);

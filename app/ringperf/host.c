@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Creates ringperf's DPDK resources and runs modes on them. This file has the main loop of
+ * `ringperf run` and of the shell. See host.h.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <pthread.h>
@@ -36,7 +42,7 @@
 #define WATCH_NS (5 * RP_NS_PER_MS)
 #define SUPERVISE_NS (100 * RP_NS_PER_MS)
 
-atomic_bool perf_told_to_stop;
+atomic_bool perf_stop_requested;
 
 uint64_t perf_now_ns(void)
 {
@@ -145,7 +151,8 @@ static int make_ktcp(struct perf_host *h)
 	memcpy(c.listen.addr, h->options->addr, sizeof(h->options->addr));
 	h->worker.ktcp = rp_ktcp_create(&c);
 	if (!h->worker.ktcp) {
-		snprintf(h->error, sizeof(h->error), "kernel sockets: %s", strerror(errno));
+		snprintf(h->error, sizeof(h->error), "cannot set up kernel sockets: %s",
+			strerror(errno));
 		return -errno;
 	}
 	h->worker.transport = rp_ktcp_transport(h->worker.ktcp);
@@ -194,7 +201,8 @@ static int make_stack(struct perf_host *h)
 		return -EIO;
 	w->stack = rp_tcp_create(&w->tcp_config, perf_now_ns());
 	if (!w->stack) {
-		snprintf(h->error, sizeof(h->error), "the TCP stack: %s", strerror(errno));
+		snprintf(h->error, sizeof(h->error), "cannot create the TCP stack: %s",
+			strerror(errno));
 		return -errno;
 	}
 	w->transport = rp_tcp_transport(w->stack);
@@ -294,7 +302,7 @@ bool perf_host_link_is_up(const struct perf_host *h)
 	return true;
 }
 
-void perf_host_look(struct perf_host *h)
+void perf_host_tick(struct perf_host *h)
 {
 	static uint64_t supervised_ns, published_ns;
 	uint64_t now = perf_now_ns();
@@ -313,14 +321,14 @@ void perf_host_look(struct perf_host *h)
 
 bool perf_host_watch(struct perf_host *h, uint64_t deadline_ns, bool (*done)(void *ctx), void *ctx)
 {
-	while (!atomic_load(&perf_told_to_stop)) {
+	while (!atomic_load(&perf_stop_requested)) {
 		struct timespec ts = {.tv_nsec = WATCH_NS};
 
 		if (done(ctx))
 			return true;
 		if (perf_now_ns() >= deadline_ns)
 			return false;
-		perf_host_look(h);
+		perf_host_tick(h);
 		nanosleep(&ts, NULL);
 	}
 	return false;
@@ -333,7 +341,7 @@ static void run_begin(struct perf_run *r, uint64_t now_ns)
 	r->begun_ns = now_ns;
 	if (r->mode->begin(r, now_ns) != 0) {
 		if (!r->why)
-			r->why = "the mode cannot begin";
+			r->why = "cannot start the mode";
 		r->finished = true;
 	}
 }
@@ -403,7 +411,7 @@ static void rest(struct perf_worker *w, struct perf_run *r, uint64_t now_ns)
 	if (r && r->pace.begin_ns > 0)
 		next_ns = RP_MIN(next_ns, perf_pace_next(&r->pace, now_ns));
 	if (!w->ktcp || !rp_ktcp_pending(w->ktcp))
-		perf_turn_sleep(w, now_ns, next_ns);
+		perf_iteration_sleep(w, now_ns, next_ns);
 }
 
 /* Runs the lcore's main loop, which executes one run after another. */
@@ -417,7 +425,7 @@ static int host_loop(void *arg)
 	w->slot = rp_park_join();
 	rp_clock_reader_init(&w->reader, &w->clock);
 	while (!atomic_load_explicit(&w->stop, memory_order_relaxed) || r) {
-		uint64_t now_ns = perf_turn_begin(w);
+		uint64_t now_ns = perf_iteration_begin(w);
 		bool worked;
 
 		if (!r) {
@@ -427,12 +435,12 @@ static int host_loop(void *arg)
 		}
 		worked = receive(w, r, now_ns);
 		if (r && !r->finished)
-			worked |= r->mode->turn(r, now_ns);
+			worked |= r->mode->poll(r, now_ns);
 		worked |= transmit(w, r, now_ns);
 		if (r && (r->finished || atomic_load_explicit(&r->stop, memory_order_relaxed))) {
 			run_end(r, now_ns);
 			r = NULL;
-		} else if (perf_turn_end(w, worked, now_ns)) {
+		} else if (perf_iteration_end(w, worked, now_ns)) {
 			rest(w, r, now_ns);
 		}
 	}
@@ -448,7 +456,7 @@ static void *sockets_loop(void *arg)
 
 	run_begin(r, now_ns);
 	while (!r->finished && !atomic_load_explicit(&r->stop, memory_order_relaxed))
-		r->mode->turn(r, perf_now_ns());
+		r->mode->poll(r, perf_now_ns());
 	run_end(r, perf_now_ns());
 	return NULL;
 }

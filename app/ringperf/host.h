@@ -64,10 +64,10 @@ bool perf_host_watch(struct perf_host *h, uint64_t deadline_ns, bool (*done)(voi
  * Supervises the ports and recalibrates the clock when due. Call this function every few
  * milliseconds.
  */
-void perf_host_look(struct perf_host *h);
+void perf_host_tick(struct perf_host *h);
 
 /** Set by the handler of SIGINT and SIGTERM. */
-extern atomic_bool perf_told_to_stop;
+extern atomic_bool perf_stop_requested;
 
 /** Starts the lcore's main loop. perf_host_run() calls this function when necessary. */
 void perf_host_launch(struct perf_host *h);

@@ -25,7 +25,7 @@
 #include <base/util/log.h>
 
 #include "host.h"
-#include "line.h"
+#include "cache_line.h"
 #include "report.h"
 #include "runs.h"
 #include "shell.h"
@@ -42,7 +42,7 @@
 
 static void on_signal(int number)
 {
-	atomic_store(&perf_told_to_stop, true);
+	atomic_store(&perf_stop_requested, true);
 }
 
 static void on_log(enum rp_log_component subject, enum rp_log_level level, const char *text)
@@ -102,7 +102,7 @@ static int run(struct perf_host *p)
 		printf("ready\n");
 		fflush(stdout);
 	} else if (!perf_host_watch(p, perf_now_ns() + p->options->connect_ns, link_is_up, p)) {
-		fprintf(stderr, "ringperf: nobody is at the other end of %s\n",
+		fprintf(stderr, "ringperf: device %s has no link; start the server first\n",
 			p->options->devices[0]);
 		return STATUS_FAILED;
 	}
@@ -116,7 +116,8 @@ static int run(struct perf_host *p)
 	if (p->options->server)
 		return w->why ? STATUS_FAILED : 0;
 	if (!ended)
-		fprintf(stderr, "ringperf: the server does not answer\n");
+		fprintf(stderr,
+			"ringperf: timed out waiting for the server; check --peer and --port\n");
 	return report(p) == 0 && ended && !w->why ? 0 : STATUS_FAILED;
 }
 
@@ -136,7 +137,9 @@ static int measure_line(const uint32_t cpus[2])
 	double ns = perf_line_pin(cpus[0]) == 0 ? perf_line_ns(cpus[1]) : 0;
 
 	if (ns <= 0) {
-		fprintf(stderr, "ringperf: CPUs %u and %u cannot be measured\n", cpus[0], cpus[1]);
+		fprintf(stderr,
+			"ringperf: cannot measure CPUs %u and %u; they must be available and idle\n",
+			cpus[0], cpus[1]);
 		return STATUS_FAILED;
 	}
 	printf("%.1f\n", ns);

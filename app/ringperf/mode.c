@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The list of ringperf's modes. A new mode needs an entry here and in the token w_mode of shell.c.
+ */
+
 #include <string.h>
 
 #include "mode.h"

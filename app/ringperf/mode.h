@@ -26,18 +26,18 @@ struct perf_forward {
 };
 
 /** The load statistics of a process that runs an engine. The names are keys of the JSON result. */
-#define PERF_LOADS(X)                                         \
-	X(messages, "put here, or come to a consumer here")   \
-	X(turns, "of the lcore")                              \
-	X(busy_turns, "of these, those with something to do") \
-	X(busy_ns, "time of these")                           \
-	X(idle_ns, "time of the others")                      \
-	X(frames_out, "of Deliver, to the other end")         \
-	X(frames_in, "from it")                               \
-	X(sends, "chains of frames given to the transport")   \
-	X(segments_out, "of our TCP, to the other end")       \
-	X(segments_in, "from it")                             \
-	X(acks_out, "segments without payload")
+#define PERF_LOADS(X)                                           \
+	X(messages, "Messages put or consumed by this process") \
+	X(turns, "Loop iterations")                             \
+	X(busy_turns, "Loop iterations that had work")          \
+	X(busy_ns, "Time in iterations that had work")          \
+	X(idle_ns, "Time in idle iterations")                   \
+	X(frames_out, "Stream frames sent")                     \
+	X(frames_in, "Stream frames received")                  \
+	X(sends, "Batches of frames passed to the transport")   \
+	X(segments_out, "TCP segments sent")                    \
+	X(segments_in, "TCP segments received")                 \
+	X(acks_out, "TCP segments sent without payload")
 
 struct perf_load {
 #define X(name, text) uint64_t name;
@@ -55,7 +55,7 @@ struct perf_times {
 };
 
 /** What the server measured in a one-way mode. */
-struct perf_far {
+struct perf_remote {
 	bool known;	/**< The server's report has arrived. */
 	bool same_host; /**< Both processes read the same clock, so the latencies are valid. */
 	struct perf_times corrected, raw;
@@ -75,7 +75,7 @@ struct perf_run {
 	struct perf_pace pace;
 	struct perf_forward forward[PERF_PORTS_MAX];
 	struct perf_load load; /**< Only for modes that run an engine. */
-	struct perf_far far;
+	struct perf_remote remote;
 	uint64_t begun_ns, ended_ns;
 	uint64_t faults;  /**< Wrong or failed responses. */
 	const char *why;  /**< The error that ended the run early, or NULL. */
@@ -111,7 +111,7 @@ struct perf_mode {
 	void (*frames)(struct perf_run *run, unsigned port, struct rte_mbuf **burst, unsigned n,
 		uint64_t now_ns);
 	/** Does the work of one loop iteration. Returns true if there was work. */
-	bool (*turn)(struct perf_run *run, uint64_t now_ns);
+	bool (*poll)(struct perf_run *run, uint64_t now_ns);
 	/** Frees run->state. Also called after begin() has failed. */
 	void (*end)(struct perf_run *run, uint64_t now_ns);
 };

@@ -16,17 +16,17 @@
 
 #include <base/util/fnv.h>
 
-#include "end.h"
+#include "node.h"
 #include "result.h"
 
 /** Maximum puts in one loop iteration. */
-#define TURN_MAX 64u
+#define BATCH_MAX 64u
 #define DRAIN_NS RP_NS_PER_S
 /** The server reads the clock once for this many messages. */
 #define CLOCK_MESSAGES 8u
 /** The queues for the report request and for the report. */
-#define ASK_QUEUE "ringperf-ask"
-#define TELL_QUEUE "ringperf-tell"
+#define REPORT_REQUEST_QUEUE "ringperf-ask"
+#define REPORT_QUEUE "ringperf-tell"
 
 /** The start of each value, in host byte order. A shorter value has a truncated header. */
 struct head {
@@ -35,16 +35,16 @@ struct head {
 	uint64_t begun_ns;
 };
 
-struct question {
+struct report_request {
 	uint64_t run, clock;
 };
 
-struct told {
+struct report {
 	uint64_t run, same_clock;
 	struct perf_times corrected, raw;
 	struct perf_load load;
 };
-_Static_assert(sizeof(struct told) <= END_HEAD_BYTES, "it lies in one piece");
+_Static_assert(sizeof(struct report) <= PERF_NODE_HEAD_BYTES, "a report must be contiguous");
 
 struct slot {
 	uint64_t planned_ns, begun_ns;
@@ -58,16 +58,17 @@ struct slot {
 struct window {
 	uint64_t run;
 	uint32_t size, first_free;
-	uint32_t turn, round; /**< The next queue, and the number of queues in the rotation. */
-	bool asked;
-	uint64_t asked_ns;
+	uint32_t next_queue,
+		round; /**< The next queue, and the number of queues in the rotation. */
+	bool report_requested;
+	uint64_t requested_ns;
 	char (*names)[32];
 	uint32_t *hashes; /**< The rp_queue_hash() of each name. */
 	struct slot slots[];
 };
 
 /** The server's state. */
-struct served {
+struct server_state {
 	uint64_t run, now_ns;
 	unsigned clocked;
 };
@@ -99,23 +100,23 @@ static uint64_t clock_name(void)
 
 /* ---- Server ---- */
 
-static void served_begin(struct end *e, uint64_t run)
+static void served_begin(struct perf_node *e, uint64_t run)
 {
 	struct perf_pace *p = &e->run->pace;
-	struct served *s = e->mode;
+	struct server_state *s = e->mode;
 
 	s->run = run;
 	rp_hist_init(&p->corrected);
 	rp_hist_init(&p->raw);
-	end_load_begin(e);
+	perf_node_load_begin(e);
 }
 
-static void served_asked(struct end *e, const struct end_message *m, uint64_t now_ns)
+static void send_report(struct perf_node *e, const struct perf_node_message *m, uint64_t now_ns)
 {
 	const struct perf_pace *p = &e->run->pace;
-	const struct served *s = e->mode;
-	struct question q = {0};
-	struct told t = {0};
+	const struct server_state *s = e->mode;
+	struct report_request q = {0};
+	struct report t = {0};
 
 	if (m->length < sizeof(q))
 		return;
@@ -126,11 +127,11 @@ static void served_asked(struct end *e, const struct end_message *m, uint64_t no
 	t.same_clock = q.clock != 0 && q.clock == clock_name();
 	perf_times_of(&p->corrected, &t.corrected);
 	perf_times_of(&p->raw, &t.raw);
-	end_load(e, &t.load);
+	perf_node_load(e, &t.load);
 	/*
 	 * If this put fails, the client times out and reports that the one-way latency is missing.
 	 */
-	end_put(e, TELL_QUEUE, END_TOKEN_MIN, &t, sizeof(t), now_ns);
+	perf_node_put(e, REPORT_QUEUE, PERF_NODE_TOKEN_MIN, &t, sizeof(t), now_ns);
 }
 
 static uint64_t elapsed(uint64_t from_ns, uint64_t to_ns)
@@ -138,10 +139,10 @@ static uint64_t elapsed(uint64_t from_ns, uint64_t to_ns)
 	return to_ns > from_ns ? to_ns - from_ns : 0;
 }
 
-static void served_message(struct end *e, const struct end_message *m, uint64_t now_ns)
+static void served_message(struct perf_node *e, const struct perf_node_message *m, uint64_t now_ns)
 {
 	struct perf_pace *p = &e->run->pace;
-	struct served *s = e->mode;
+	struct server_state *s = e->mode;
 	struct head h;
 
 	p->units += 1;
@@ -167,26 +168,26 @@ static void served_message(struct end *e, const struct end_message *m, uint64_t 
 
 /* ---- Client ---- */
 
-static void told(struct end *e, const struct end_message *m)
+static void on_report(struct perf_node *e, const struct perf_node_message *m)
 {
-	struct perf_far *far = &e->run->far;
+	struct perf_remote *remote = &e->run->remote;
 	const struct window *w = e->mode;
-	struct told t = {0};
+	struct report t = {0};
 
 	memcpy(&t, m->value, RP_MIN(sizeof(t), (size_t)m->length));
 	if (m->length < sizeof(t) || t.run != w->run)
 		return;
-	*far = (struct perf_far){.known = true,
+	*remote = (struct perf_remote){.known = true,
 		.same_host = t.same_clock != 0,
 		.corrected = t.corrected,
 		.raw = t.raw,
 		.load = t.load};
 }
 
-static void deliver_answered(struct end *e, uint64_t token, bool good, uint64_t now_ns)
+static void deliver_response(struct perf_node *e, uint64_t token, bool good, uint64_t now_ns)
 {
 	struct window *w = e->mode;
-	uint32_t i = (uint32_t)(token - END_TOKEN_MIN);
+	uint32_t i = (uint32_t)(token - PERF_NODE_TOKEN_MIN);
 
 	if (e->run->options->server || i == w->size)
 		return;
@@ -199,30 +200,30 @@ static void deliver_answered(struct end *e, uint64_t token, bool good, uint64_t 
 	w->first_free = i;
 }
 
-static void deliver_message(struct end *e, const struct end_message *m, uint64_t now_ns)
+static void deliver_message(struct perf_node *e, const struct perf_node_message *m, uint64_t now_ns)
 {
 	if (!e->run->options->server)
-		told(e, m);
+		on_report(e, m);
 	else if (m->consumer > e->run->options->queues)
-		served_asked(e, m, now_ns);
+		send_report(e, m, now_ns);
 	else
 		served_message(e, m, now_ns);
 }
 
-static const struct end_ops deliver_ops = {
-	.answered = deliver_answered, .message = deliver_message};
+static const struct perf_node_ops deliver_ops = {
+	.on_response = deliver_response, .on_message = deliver_message};
 
-static int serve_begin(struct perf_run *r, struct end *e)
+static int serve_begin(struct perf_run *r, struct perf_node *e)
 {
 	char name[32];
 
-	e->mode = calloc(1, sizeof(struct served));
+	e->mode = calloc(1, sizeof(struct server_state));
 	if (!e->mode)
 		return -1;
 	for (uint32_t q = 0; q < r->options->queues; q++)
-		end_consume(e, queue_name(name, q));
-	end_consume(e, ASK_QUEUE);
-	end_dispatcher(e, TELL_QUEUE, END_CLIENT);
+		perf_node_consume(e, queue_name(name, q));
+	perf_node_consume(e, REPORT_REQUEST_QUEUE);
+	perf_node_set_dispatcher(e, REPORT_QUEUE, PERF_NODE_CLIENT);
 	return 0;
 }
 
@@ -230,8 +231,8 @@ static int deliver_begin(struct perf_run *r, uint64_t now_ns)
 {
 	uint32_t size = r->options->window > 0 ? r->options->window : 1024;
 	struct window *w;
-	int rc = end_begin(r, &deliver_ops, now_ns);
-	struct end *e = r->state;
+	int rc = perf_node_start(r, &deliver_ops, now_ns);
+	struct perf_node *e = r->state;
 
 	if (rc)
 		return rc;
@@ -249,15 +250,15 @@ static int deliver_begin(struct perf_run *r, uint64_t now_ns)
 	if (!w->names || !w->hashes)
 		return -1;
 	for (uint32_t q = 0; q < r->options->queues; q++) {
-		end_dispatcher(e, queue_name(w->names[q], q), END_SERVER);
+		perf_node_set_dispatcher(e, queue_name(w->names[q], q), PERF_NODE_SERVER);
 		w->hashes[q] = rp_queue_hash(w->names[q], strlen(w->names[q]));
 	}
-	end_dispatcher(e, ASK_QUEUE, END_SERVER);
-	end_consume(e, TELL_QUEUE);
+	perf_node_set_dispatcher(e, REPORT_REQUEST_QUEUE, PERF_NODE_SERVER);
+	perf_node_consume(e, REPORT_QUEUE);
 	return 0;
 }
 
-static bool send_one(struct perf_run *r, struct end *e, uint64_t now_ns)
+static bool send_one(struct perf_run *r, struct perf_node *e, uint64_t now_ns)
 {
 	struct window *w = e->mode;
 	uint32_t i = w->first_free, next = w->slots[i].next;
@@ -269,11 +270,11 @@ static bool send_one(struct perf_run *r, struct end *e, uint64_t now_ns)
 	if (perf_pace_in_window(&r->pace, s->planned_ns))
 		h.planned_ns = s->planned_ns;
 	w->first_free = next;
-	end_soon(e, w->hashes, w->turn, w->round);
-	if (end_put(e, w->names[w->turn], i + END_TOKEN_MIN, &h,
+	perf_node_prefetch(e, w->hashes, w->next_queue, w->round);
+	if (perf_node_put(e, w->names[w->next_queue], i + PERF_NODE_TOKEN_MIN, &h,
 		    RP_MIN((uint32_t)sizeof(h), r->options->size), now_ns)) {
-		w->turn = w->turn + 1 < w->round ? w->turn + 1 : 0;
-		if (w->turn == 0 && r->options->busy > 0)
+		w->next_queue = w->next_queue + 1 < w->round ? w->next_queue + 1 : 0;
+		if (w->next_queue == 0 && r->options->busy > 0)
 			w->round = RP_MIN(w->round, r->options->busy);
 		return true;
 	}
@@ -283,80 +284,81 @@ static bool send_one(struct perf_run *r, struct end *e, uint64_t now_ns)
 	return false;
 }
 
-static bool send_some(struct perf_run *r, struct end *e, uint64_t now_ns)
+static bool send_some(struct perf_run *r, struct perf_node *e, uint64_t now_ns)
 {
 	struct window *w = e->mode;
 	unsigned n = 0;
 
-	while (n < TURN_MAX && w->first_free < w->size && perf_pace_due(&r->pace, now_ns) &&
+	while (n < BATCH_MAX && w->first_free < w->size && perf_pace_due(&r->pace, now_ns) &&
 		send_one(r, e, now_ns))
 		n++;
 	return n > 0;
 }
 
 /* Requests the server's report. Returns false if the mbuf pool is empty. */
-static bool ask(struct end *e, uint64_t now_ns)
+static bool request_report(struct perf_node *e, uint64_t now_ns)
 {
 	struct window *w = e->mode;
-	const struct question q = {.run = w->run, .clock = clock_name()};
+	const struct report_request q = {.run = w->run, .clock = clock_name()};
 
-	w->asked_ns = now_ns;
-	w->asked = end_put(e, ASK_QUEUE, w->size + END_TOKEN_MIN, &q, sizeof(q), now_ns);
-	return w->asked;
+	w->requested_ns = now_ns;
+	w->report_requested = perf_node_put(
+		e, REPORT_REQUEST_QUEUE, w->size + PERF_NODE_TOKEN_MIN, &q, sizeof(q), now_ns);
+	return w->report_requested;
 }
 
 /*
  * Requests the report once all puts have completed or timed out, and finishes when the report
  * arrives.
  */
-static void finish(struct perf_run *r, struct end *e, uint64_t now_ns)
+static void finish(struct perf_run *r, struct perf_node *e, uint64_t now_ns)
 {
 	const struct perf_pace_config *c = &r->pace.config;
 	uint64_t end_ns = r->pace.begin_ns + c->warmup_ns + c->run_ns + c->cool_ns;
 	const struct window *w = e->mode;
 
-	if (w->asked)
-		r->finished |= r->far.known || now_ns - w->asked_ns >= DRAIN_NS;
+	if (w->report_requested)
+		r->finished |= r->remote.known || now_ns - w->requested_ns >= DRAIN_NS;
 	else if (e->open == 0 || now_ns - end_ns >= DRAIN_NS)
-		r->finished |= !ask(e, now_ns);
+		r->finished |= !request_report(e, now_ns);
 }
 
-static bool deliver_turn(struct perf_run *r, uint64_t now_ns)
+static bool deliver_poll(struct perf_run *r, uint64_t now_ns)
 {
-	struct end *e = r->state;
+	struct perf_node *e = r->state;
 	bool worked = false;
 
-	if (!r->options->server && end_is_up(e, now_ns)) {
+	if (!r->options->server && perf_node_is_up(e, now_ns)) {
 		if (r->pace.begin_ns == 0) {
 			perf_run_pace(r, now_ns);
-			end_load_begin(e);
+			perf_node_load_begin(e);
 		}
 		worked = send_some(r, e, now_ns);
 		if (perf_pace_over(&r->pace, now_ns))
 			finish(r, e, now_ns);
 	}
-	return end_turn(r, now_ns) || worked;
+	return perf_node_poll(r, now_ns) || worked;
 }
 
 static void deliver_end(struct perf_run *r, uint64_t now_ns)
 {
-	struct end *e = r->state;
+	struct perf_node *e = r->state;
 
 	if (e && e->mode && !r->options->server) {
 		free(((struct window *)e->mode)->names);
 		free(((struct window *)e->mode)->hashes);
 	}
-	end_end(r, now_ns);
+	perf_node_stop(r, now_ns);
 }
 
 const struct perf_mode perf_mode_deliver = {
 	.name = "deliver",
-	.text = "messages to a queue of the other end, and its consumer there",
+	.text = "Put messages on queues that the server dispatches and consumes",
 	.needs = PERF_NEEDS_ENGINE,
-	.measures = "put to its answer, round trip",
-	.one_way = "put to its consumer, one way",
+	.measures = "round trip from put to response",
+	.one_way = "one way from put to consumer",
 	.begin = deliver_begin,
-	.frames = end_frames,
-	.turn = deliver_turn,
+	.frames = perf_node_rx,
+	.poll = deliver_poll,
 	.end = deliver_end,
 };

@@ -34,10 +34,10 @@ static void echo_frames(
 
 const struct perf_mode perf_mode_echo = {
 	.name = "echo",
-	.text = "frames back to who sent them",
+	.text = "Return each Ethernet frame to its sender",
 	.needs = PERF_NEEDS_FRAMES,
 	.begin = frames_begin,
 	.frames = echo_frames,
-	.turn = frames_turn,
+	.poll = frames_poll,
 	.end = frames_end,
 };

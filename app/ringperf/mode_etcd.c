@@ -59,11 +59,11 @@ static int etcd_put_begin(struct perf_run *r, uint64_t now_ns)
 
 const struct perf_mode perf_mode_etcd_put = {
 	.name = "etcd-put",
-	.text = "puts to an etcd server, over many keys in turn",
+	.text = "Put keys on an etcd server",
 	.needs = PERF_NEEDS_SOCKETS,
 	.measures = "round trip",
 	.begin = etcd_put_begin,
-	.turn = calls_turn,
+	.poll = calls_poll,
 	.end = calls_end,
 };
 
@@ -95,7 +95,7 @@ static bool range_ready(struct calls *c)
 
 		if (!rp_grpc_channel_unary(c->channels[0], "/etcdserverpb.KV/Put", NULL, 0,
 			    RP_NEVER, data, length, filled, c)) {
-			calls_fail(c, "no memory");
+			calls_fail(c, "out of memory");
 			return false;
 		}
 		f->put++;
@@ -128,11 +128,11 @@ static int etcd_range_begin(struct perf_run *r, uint64_t now_ns)
 
 const struct perf_mode perf_mode_etcd_range = {
 	.name = "etcd-range",
-	.text = "ranges of one key of an etcd server, over many keys in turn",
+	.text = "Read single keys from an etcd server",
 	.needs = PERF_NEEDS_SOCKETS,
 	.measures = "round trip",
 	.begin = etcd_range_begin,
-	.turn = calls_turn,
+	.poll = calls_poll,
 	.end = calls_end,
 };
 
@@ -180,7 +180,8 @@ static void watch_message(
 
 	w->used = 0;
 	if (!m || m->canceled) {
-		calls_fail(c, m ? "a watch is cancelled" : "an answer is no message");
+		calls_fail(
+			c, m ? "the server cancelled a watch" : "cannot decode a watch response");
 		etcdserverpb__watch_response__free_unpacked(m, &parts);
 		return;
 	}
@@ -229,7 +230,7 @@ static bool watch_ready(struct calls *c)
 				"/etcdserverpb.Watch/Watch", NULL, 0, RP_NEVER, &ops, c);
 
 		if (!call || rp_grpc_client_call_send(call, data, length) != 0) {
-			calls_fail(c, "a watch cannot be begun");
+			calls_fail(c, "cannot start a watch");
 			return false;
 		}
 	}
@@ -251,7 +252,7 @@ static int etcd_watch_begin(struct perf_run *r, uint64_t now_ns)
 	struct calls *c = r->state;
 
 	if (r->options->size < sizeof(uint64_t)) {
-		r->why = "a value has 8 bytes at least";
+		r->why = "--size must be at least 8";
 		return -1;
 	}
 	if (rc == 0)
@@ -261,12 +262,12 @@ static int etcd_watch_begin(struct perf_run *r, uint64_t now_ns)
 
 const struct perf_mode perf_mode_etcd_watch = {
 	.name = "etcd-watch",
-	.text = "events to many watchers of one key of an etcd server",
+	.text = "Put one key on an etcd server and receive the events on many watches",
 	.needs = PERF_NEEDS_SOCKETS,
-	.measures = "put to event, one way",
+	.measures = "one way from put to event",
 	.unit = "events",
 	.fan_out = true,
 	.begin = etcd_watch_begin,
-	.turn = calls_turn,
+	.poll = calls_poll,
 	.end = calls_end,
 };

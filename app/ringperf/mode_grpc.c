@@ -53,7 +53,7 @@ static int serve(struct perf_run *r)
 	if (rc == 0)
 		rc = rp_grpc_server_listen(s->server, address, NULL, NULL);
 	if (rc < 0)
-		r->why = "the address cannot be listened on";
+		r->why = "cannot listen; check --ipv4 and --port";
 	return rc < 0 ? rc : 0;
 }
 
@@ -70,12 +70,12 @@ static int grpc_begin(struct perf_run *r, uint64_t now_ns)
 	return r->options->server ? serve(r) : calls_begin(r, &ops);
 }
 
-static bool grpc_turn(struct perf_run *r, uint64_t now_ns)
+static bool grpc_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct grpc_server *s = r->state;
 
 	if (!r->options->server)
-		return calls_turn(r, now_ns);
+		return calls_poll(r, now_ns);
 	return rp_loop_run_once(s->loop, 10 * RP_NS_PER_MS) > 0;
 }
 
@@ -97,10 +97,10 @@ static void grpc_end(struct perf_run *r, uint64_t now_ns)
 
 const struct perf_mode perf_mode_grpc = {
 	.name = "grpc",
-	.text = "unary calls whose answer is the request",
+	.text = "Make unary gRPC echo calls",
 	.needs = PERF_NEEDS_SOCKETS,
 	.measures = "round trip",
 	.begin = grpc_begin,
-	.turn = grpc_turn,
+	.poll = grpc_poll,
 	.end = grpc_end,
 };

@@ -16,10 +16,10 @@ static void io_frames(
 
 const struct perf_mode perf_mode_io = {
 	.name = "io",
-	.text = "frames from port to port, as they are",
+	.text = "Forward Ethernet frames unchanged between paired ports",
 	.needs = PERF_NEEDS_FRAMES,
 	.begin = frames_begin,
 	.frames = io_frames,
-	.turn = frames_turn,
+	.poll = frames_poll,
 	.end = frames_end,
 };

@@ -24,7 +24,7 @@
 #define SUBJECT "ringperf"
 #define INBOX "ringperf.inbox"
 /** Maximum messages published in one loop iteration. */
-#define TURN_MAX 64u
+#define BATCH_MAX 64u
 
 struct nats {
 	struct perf_run *run;
@@ -51,17 +51,18 @@ static void fail(struct nats *n, const char *why)
 
 /* ---- Sending ---- */
 
-static void say(struct nats *n, const void *data, size_t length)
+static void append(struct nats *n, const void *data, size_t length)
 {
 	if (n->out_length + length > INPUT_MAX) {
-		fail(n, "more is to be sent than there is room for");
+		fail(n, "the send buffer for the nats-server is full");
 		return;
 	}
 	memcpy(n->out + n->out_length, data, length);
 	n->out_length += (uint32_t)length;
 }
 
-__attribute__((format(printf, 2, 3))) static void say_line(struct nats *n, const char *format, ...)
+__attribute__((format(printf, 2, 3))) static void append_line(
+	struct nats *n, const char *format, ...)
 {
 	char line[LINE_MAX_BYTES];
 	va_list args;
@@ -70,7 +71,7 @@ __attribute__((format(printf, 2, 3))) static void say_line(struct nats *n, const
 	va_start(args, format);
 	length = vsnprintf(line, sizeof(line), format, args);
 	va_end(args);
-	say(n, line, (size_t)length);
+	append(n, line, (size_t)length);
 }
 
 static void flush(struct nats *n, uint64_t now_ns)
@@ -103,10 +104,10 @@ static void publish(struct nats *n, const char *subject, const char *reply, cons
 	static const uint8_t zeros[PERF_MESSAGE_MAX];
 	uint32_t size = n->run->options->size;
 
-	say_line(n, "PUB %s %s%s%u\r\n", subject, reply, reply[0] ? " " : "", size);
-	say(n, head, sizeof(struct head));
-	say(n, zeros, size - sizeof(struct head));
-	say(n, "\r\n", 2);
+	append_line(n, "PUB %s %s%s%u\r\n", subject, reply, reply[0] ? " " : "", size);
+	append(n, head, sizeof(struct head));
+	append(n, zeros, size - sizeof(struct head));
+	append(n, "\r\n", 2);
 }
 
 /* ---- Receiving ---- */
@@ -148,7 +149,7 @@ static uint32_t on_msg(struct nats *n, char *line, uint32_t line_bytes)
 		words[count++] = w;
 	length = count >= 4 ? (unsigned)strtoul(words[count - 1], NULL, 10) : PERF_MESSAGE_MAX + 1;
 	if (length > PERF_MESSAGE_MAX) {
-		fail(n, "the nats-server says what is not understood");
+		fail(n, "cannot parse a message from the nats-server");
 		return 0;
 	}
 	if (n->length < line_bytes + length + 2)
@@ -171,11 +172,11 @@ static uint32_t take_line(struct nats *n)
 	if (strncmp(line, "MSG ", 4) == 0)
 		return on_msg(n, line, bytes);
 	if (strncmp(line, "PING", 4) == 0)
-		say_line(n, "PONG\r\n");
+		append_line(n, "PONG\r\n");
 	else if (strncmp(line, "PONG", 4) == 0)
 		n->pong = true;
 	else if (strncmp(line, "-ERR", 4) == 0)
-		fail(n, "the nats-server says -ERR");
+		fail(n, "the nats-server sent -ERR");
 	return bytes;
 }
 
@@ -184,7 +185,7 @@ static void take_input(struct nats *n, const uint8_t *data, uint32_t length)
 	uint32_t at = 0, took;
 
 	if (n->length + length > INPUT_MAX) {
-		fail(n, "a message of the nats-server is too long");
+		fail(n, "a message from the nats-server is too long");
 		return;
 	}
 	memcpy(n->input + n->length, data, length);
@@ -212,7 +213,7 @@ static void on_open(void *ctx, struct rp_conn *c, uint64_t now_ns)
 	bool server = n->run->options->server;
 
 	n->open = true;
-	say_line(n, "CONNECT {\"verbose\":false,\"pedantic\":false}\r\nSUB %s 1\r\nPING\r\n",
+	append_line(n, "CONNECT {\"verbose\":false,\"pedantic\":false}\r\nSUB %s 1\r\nPING\r\n",
 		server ? SUBJECT : INBOX);
 }
 
@@ -243,7 +244,8 @@ static void on_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uin
 	struct nats *n = ctx;
 
 	n->c = NULL;
-	fail(n, n->open ? "the nats-server closed the connection" : "there is no nats-server");
+	fail(n, n->open ? "the nats-server closed the connection"
+			: "cannot connect to the nats-server");
 }
 
 static const struct rp_conn_events events = {
@@ -269,14 +271,14 @@ static int begin(struct perf_run *r, bool rr, uint64_t now_ns)
 		n->out = malloc(INPUT_MAX);
 	}
 	if (!n || !n->input || !n->out) {
-		r->why = "no memory";
+		r->why = "out of memory";
 		return -ENOMEM;
 	}
 	n->run = r;
 	n->rr = rr;
 	if (!r->options->has_peer || r->options->size < sizeof(struct head)) {
-		r->why = r->options->has_peer ? "a message has 24 bytes at least"
-					      : "--peer is needed, the nats-server";
+		r->why = r->options->has_peer ? "--size must be at least 24"
+					      : "--peer must give the address of the nats-server";
 		return -EINVAL;
 	}
 	memcpy(at.addr, r->options->peer, sizeof(r->options->peer));
@@ -301,19 +303,19 @@ static int one_way_begin(struct perf_run *r, uint64_t now_ns)
 /*
  * Returns the number of messages in flight. In the one-way mode, each reply confirms 64 messages.
  */
-static uint64_t under_way(const struct nats *n)
+static uint64_t in_flight(const struct nats *n)
 {
 	return n->sent - n->received * (n->rr ? 1 : 64);
 }
 
-static bool client_turn(struct perf_run *r, struct nats *n, uint64_t now_ns)
+static bool client_poll(struct perf_run *r, struct nats *n, uint64_t now_ns)
 {
 	const struct perf_pace_config *c = &r->pace.config;
 	uint64_t window = r->options->window > 0 ? r->options->window : n->rr ? 1 : 1024;
 	uint64_t end_ns = r->pace.begin_ns + c->warmup_ns + c->run_ns + c->cool_ns;
 	unsigned sent = 0;
 
-	while (sent < TURN_MAX && under_way(n) < window && n->out_length < INPUT_MAX / 2 &&
+	while (sent < BATCH_MAX && in_flight(n) < window && n->out_length < INPUT_MAX / 2 &&
 		perf_pace_due(&r->pace, now_ns)) {
 		struct head h = {.number = n->sent++, .begun_ns = now_ns};
 
@@ -328,11 +330,11 @@ static bool client_turn(struct perf_run *r, struct nats *n, uint64_t now_ns)
 		sent++;
 	}
 	if (perf_pace_over(&r->pace, now_ns))
-		r->finished |= under_way(n) < (n->rr ? 1 : 64) || now_ns - end_ns >= DRAIN_NS;
+		r->finished |= in_flight(n) < (n->rr ? 1 : 64) || now_ns - end_ns >= DRAIN_NS;
 	return sent > 0;
 }
 
-static bool nats_turn(struct perf_run *r, uint64_t now_ns)
+static bool nats_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct nats *n = r->state;
 	bool worked = false;
@@ -342,7 +344,7 @@ static bool nats_turn(struct perf_run *r, uint64_t now_ns)
 		perf_run_pace(r, now_ns);
 	}
 	if (n->ready && !r->options->server)
-		worked = client_turn(r, n, now_ns);
+		worked = client_poll(r, n, now_ns);
 	flush(n, now_ns);
 	return worked;
 }
@@ -363,20 +365,20 @@ static void nats_end(struct perf_run *r, uint64_t now_ns)
 
 const struct perf_mode perf_mode_nats_rr = {
 	.name = "nats-rr",
-	.text = "a request and its reply through a nats-server; --serve answers",
+	.text = "Send requests and replies through a nats-server",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.measures = "round trip",
 	.begin = rr_begin,
-	.turn = nats_turn,
+	.poll = nats_poll,
 	.end = nats_end,
 };
 
 const struct perf_mode perf_mode_nats = {
 	.name = "nats",
-	.text = "messages one way through a nats-server to --serve, which answers every 64th",
+	.text = "Publish through a nats-server; the subscriber replies to every 64th message",
 	.needs = PERF_NEEDS_TRANSPORT,
-	.measures = "round trip of every 64th",
+	.measures = "round trip of every 64th message",
 	.begin = one_way_begin,
-	.turn = nats_turn,
+	.poll = nats_poll,
 	.end = nats_end,
 };

@@ -46,7 +46,7 @@ static void on_finish(
 	struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message, void *ctx)
 {
 	if (code != RP_GRPC_CANCELLED)
-		calls_fail(ctx, message[0] ? message : "the ringpostd ended the stream");
+		calls_fail(ctx, message[0] ? message : "ringpostd ended the stream");
 }
 
 /* Opens a stream on each channel. Returns false and fails the run on error. */
@@ -58,7 +58,7 @@ static bool open_streams(struct calls *c, const char *path, const struct rp_grpc
 		p->streams[i] =
 			rp_grpc_channel_call(c->channels[i], path, NULL, 0, RP_NEVER, ops, c);
 		if (!p->streams[i]) {
-			calls_fail(c, "a stream cannot be begun");
+			calls_fail(c, "cannot open a gRPC stream");
 			return false;
 		}
 	}
@@ -75,7 +75,7 @@ static void run_message(
 	RunEvent *e = ringpost__v1__run_event__unpack(NULL, length, data);
 
 	if (!e || e->id == 0 || e->id > c->slot_count) {
-		calls_fail(c, "an event is not understood");
+		calls_fail(c, "cannot decode a RunEvent");
 	} else if (e->event_case == RINGPOST__V1__RUN_EVENT__EVENT_OUTPUT) {
 		r->pace.units += perf_pace_in_window(&r->pace, rp_loop_clock_ns());
 		r->faults += e->output->data.len != r->options->size;
@@ -113,7 +113,7 @@ static bool run_begin(struct calls *c, struct calls_slot *s)
 
 /* ---- Worker ---- */
 
-static bool work_say(struct calls *c, struct rp_grpc_client_call *call, uint64_t job, bool end)
+static bool work_send(struct calls *c, struct rp_grpc_client_call *call, uint64_t job, bool end)
 {
 	Ringpost__V1__WorkEvent m = RINGPOST__V1__WORK_EVENT__INIT;
 	Ringpost__V1__Output output = RINGPOST__V1__OUTPUT__INIT;
@@ -138,17 +138,17 @@ static void work_message(
 	WorkItem *w = ringpost__v1__work_item__unpack(NULL, length, data);
 
 	if (!w) {
-		calls_fail(c, "an item is not understood");
+		calls_fail(c, "cannot decode a WorkItem");
 		return;
 	}
 	if (w->item_case == RINGPOST__V1__WORK_ITEM__ITEM_ASSIGNED) {
-		bool said = true;
+		bool sent = true;
 
 		c->run->pace.ended_in_window++;
-		for (uint32_t i = 0; i < c->run->options->outputs && said; i++)
-			said = work_say(c, call, w->job, false);
-		if (!said || !work_say(c, call, w->job, true))
-			calls_fail(c, "the ringpostd does not read");
+		for (uint32_t i = 0; i < c->run->options->outputs && sent; i++)
+			sent = work_send(c, call, w->job, false);
+		if (!sent || !work_send(c, call, w->job, true))
+			calls_fail(c, "ringpostd is not reading the Work stream");
 	} else if (w->item_case == RINGPOST__V1__WORK_ITEM__ITEM_SETTLED) {
 		c->run->faults += w->settled->status != 0;
 	}
@@ -171,7 +171,7 @@ static bool work_begin(struct calls *c)
 		return false;
 	for (unsigned i = 0; i < c->channel_count; i++)
 		if (!send_on(c, p->streams[i], &m.base))
-			calls_fail(c, "a worker cannot say who it is");
+			calls_fail(c, "cannot register the worker");
 	return !c->failed;
 }
 
@@ -184,7 +184,7 @@ static int process_begin(struct perf_run *r, uint64_t now_ns)
 	int rc;
 
 	if (r->options->window > JOBS_MAX || r->options->connections > PERF_STREAMS_MAX) {
-		r->why = "a stream has 128 jobs at most, and there are 1024 streams at most";
+		r->why = "--window must be at most 128, and --connections at most 1024";
 		return -EINVAL;
 	}
 	rc = calls_begin(r, &ops);
@@ -195,26 +195,26 @@ static int process_begin(struct perf_run *r, uint64_t now_ns)
 	return c->mode ? 0 : -ENOMEM;
 }
 
-static bool process_turn(struct perf_run *r, uint64_t now_ns)
+static bool process_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct calls *c = r->state;
 
 	if (!r->options->server)
-		return calls_turn(r, now_ns);
+		return calls_poll(r, now_ns);
 	if (!c->started && c->ready_count == c->channel_count)
 		c->started = work_begin(c);
 	if (rp_loop_run_once(c->loop, 10 * RP_NS_PER_MS) < 0)
-		calls_fail(c, "epoll fails");
+		calls_fail(c, "epoll_wait failed");
 	return true;
 }
 
 const struct perf_mode perf_mode_process = {
 	.name = "process",
-	.text = "process requests through a ringpostd, each answered by outputs and an end; --serve works",
+	.text = "Submit jobs to a ringpostd; --serve is the worker",
 	.needs = PERF_NEEDS_SOCKETS,
-	.measures = "job to its end, round trip",
+	.measures = "round trip from job submission to completion",
 	.unit = "outputs",
 	.begin = process_begin,
-	.turn = process_turn,
+	.poll = process_poll,
 	.end = calls_end,
 };

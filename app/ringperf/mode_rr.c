@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "end.h"
+#include "node.h"
 
 #define REQUESTS "ringperf-requests"
 #define REPLIES "ringperf-replies"
@@ -20,11 +20,11 @@ struct head {
 };
 
 struct rr {
-	uint64_t asked, replied;
+	uint64_t sent, replied;
 	uint64_t seen; /**< The value of `replied` after the previous loop iteration. */
 };
 
-static void rr_answered(struct end *e, uint64_t token, bool good, uint64_t now_ns)
+static void rr_response(struct perf_node *e, uint64_t token, bool good, uint64_t now_ns)
 {
 	struct rr *rr = e->mode;
 
@@ -34,19 +34,19 @@ static void rr_answered(struct end *e, uint64_t token, bool good, uint64_t now_n
 		e->run->faults++;
 		return;
 	}
-	perf_pace_lost(&e->run->pace, token - END_TOKEN_MIN);
+	perf_pace_lost(&e->run->pace, token - PERF_NODE_TOKEN_MIN);
 	rr->replied++;
 }
 
-static void on_request(struct end *e, const uint8_t *value)
+static void on_request(struct perf_node *e, const uint8_t *value)
 {
 	e->run->pace.units += 1;
 	e->run->pace.ended_in_window++;
-	if (!end_put(e, REPLIES, END_TOKEN_MIN, value, sizeof(struct head), e->now_ns))
+	if (!perf_node_put(e, REPLIES, PERF_NODE_TOKEN_MIN, value, sizeof(struct head), e->now_ns))
 		e->run->faults++;
 }
 
-static void rr_message(struct end *e, const struct end_message *m, uint64_t now_ns)
+static void rr_message(struct perf_node *e, const struct perf_node_message *m, uint64_t now_ns)
 {
 	struct rr *rr = e->mode;
 	struct head h;
@@ -63,93 +63,95 @@ static void rr_message(struct end *e, const struct end_message *m, uint64_t now_
 		&e->run->pace, h.planned_ns, h.begun_ns, 1, rp_clock_now(&e->run->worker->reader));
 }
 
-static bool ask(struct perf_run *r, struct end *e, uint64_t now_ns);
+static bool send_requests(struct perf_run *r, struct perf_node *e, uint64_t now_ns);
 
 /* Sends the next request in the iteration in which a reply arrived. */
-static void rr_told(struct end *e, uint64_t now_ns)
+static void rr_after_events(struct perf_node *e, uint64_t now_ns)
 {
 	struct perf_run *r = e->run;
 	struct rr *rr = e->mode;
 
 	if (!r->options->server && r->pace.begin_ns > 0 && rr->replied > rr->seen)
-		ask(r, e, rp_clock_now(&r->worker->reader));
+		send_requests(r, e, rp_clock_now(&r->worker->reader));
 	rr->seen = rr->replied;
 }
 
-static const struct end_ops rr_ops = {
-	.answered = rr_answered, .message = rr_message, .told = rr_told};
+static const struct perf_node_ops rr_ops = {
+	.on_response = rr_response, .on_message = rr_message, .after_events = rr_after_events};
 
 static int rr_begin(struct perf_run *r, uint64_t now_ns)
 {
 	bool server = r->options->server;
-	struct end *e;
+	struct perf_node *e;
 	int rc;
 
 	if (r->options->size < sizeof(struct head)) {
-		r->why = "a request has 24 bytes at least";
+		r->why = "--size must be at least 24";
 		return -1;
 	}
-	rc = end_begin(r, &rr_ops, now_ns);
+	rc = perf_node_start(r, &rr_ops, now_ns);
 	e = r->state;
 	if (rc)
 		return rc;
 	e->mode = calloc(1, sizeof(struct rr));
 	if (!e->mode)
 		return -1;
-	end_consume(e, server ? REQUESTS : REPLIES);
-	end_dispatcher(e, server ? REPLIES : REQUESTS, server ? END_CLIENT : END_SERVER);
+	perf_node_consume(e, server ? REQUESTS : REPLIES);
+	perf_node_set_dispatcher(
+		e, server ? REPLIES : REQUESTS, server ? PERF_NODE_CLIENT : PERF_NODE_SERVER);
 	return 0;
 }
 
-static bool ask(struct perf_run *r, struct end *e, uint64_t now_ns)
+static bool send_requests(struct perf_run *r, struct perf_node *e, uint64_t now_ns)
 {
 	uint64_t window = r->options->window > 0 ? r->options->window : 1;
 	struct rr *rr = e->mode;
-	bool asked = false;
+	bool sent = false;
 
-	while (rr->asked - rr->replied < window && perf_pace_due(&r->pace, now_ns)) {
-		struct head h = {.number = rr->asked, .begun_ns = now_ns};
+	while (rr->sent - rr->replied < window && perf_pace_due(&r->pace, now_ns)) {
+		struct head h = {.number = rr->sent, .begun_ns = now_ns};
 
 		h.planned_ns = perf_pace_take(&r->pace, now_ns);
-		if (!end_put(e, REQUESTS, h.planned_ns + END_TOKEN_MIN, &h, sizeof(h), now_ns)) {
+		if (!perf_node_put(e, REQUESTS, h.planned_ns + PERF_NODE_TOKEN_MIN, &h, sizeof(h),
+			    now_ns)) {
 			perf_pace_untake(&r->pace, h.planned_ns);
 			break;
 		}
-		rr->asked++;
-		asked = true;
+		rr->sent++;
+		sent = true;
 	}
-	return asked;
+	return sent;
 }
 
-static bool rr_turn(struct perf_run *r, uint64_t now_ns)
+static bool rr_poll(struct perf_run *r, uint64_t now_ns)
 {
 	const struct perf_pace_config *c = &r->pace.config;
-	struct end *e = r->state;
+	struct perf_node *e = r->state;
 	struct rr *rr = e->mode;
 	bool worked = false;
 
-	if (!r->options->server && end_is_up(e, now_ns)) {
+	if (!r->options->server && perf_node_is_up(e, now_ns)) {
 		if (r->pace.begin_ns == 0) {
 			perf_run_pace(r, now_ns);
-			end_load_begin(e);
+			perf_node_load_begin(e);
 		}
-		worked = ask(r, e, now_ns);
+		worked = send_requests(r, e, now_ns);
 		if (perf_pace_over(&r->pace, now_ns))
 			r->finished |=
-				rr->asked == rr->replied ||
+				rr->sent == rr->replied ||
 				now_ns - r->pace.begin_ns - c->warmup_ns - c->run_ns - c->cool_ns >=
 					DRAIN_NS;
 	}
-	return end_turn(r, now_ns) || worked;
+	return perf_node_poll(r, now_ns) || worked;
 }
 
 const struct perf_mode perf_mode_rr = {
 	.name = "rr",
-	.text = "a request through a queue of the other end, its reply through one of this",
+	.text = "Send requests and replies through two queues",
 	.needs = PERF_NEEDS_ENGINE,
-	.measures = "round trip, put of the request to the reply's consumer",
+	.measures = "round trip from request to reply",
 	.begin = rr_begin,
-	.frames = end_frames,
-	.turn = rr_turn,
-	.end = end_end,
+	.frames = perf_node_rx,
+	.poll = rr_poll,
+	.end = perf_node_stop,
 };

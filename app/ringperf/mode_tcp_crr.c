@@ -37,7 +37,7 @@ static int crr_begin(struct perf_run *r, uint64_t now_ns)
 	return conns_begin(r, &crr_ops, true, true, now_ns);
 }
 
-static bool crr_turn(struct perf_run *r, uint64_t now_ns)
+static bool crr_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct conns *cs = r->state;
 	bool worked = false;
@@ -59,10 +59,10 @@ static bool crr_turn(struct perf_run *r, uint64_t now_ns)
 
 const struct perf_mode perf_mode_tcp_crr = {
 	.name = "tcp-crr",
-	.text = "a connection for each request and its reply",
+	.text = "Open a TCP connection for each request and reply",
 	.needs = PERF_NEEDS_TRANSPORT,
-	.measures = "round trip, the handshake in it",
+	.measures = "round trip including the handshake",
 	.begin = crr_begin,
-	.turn = crr_turn,
+	.poll = crr_poll,
 	.end = conns_end,
 };

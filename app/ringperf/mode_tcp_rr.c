@@ -19,7 +19,7 @@ static void rr_close(struct conns_conn *c, enum rp_close_reason why, uint64_t no
 
 	if (!cs->started)
 		return;
-	cs->run->why = "a connection is lost";
+	cs->run->why = "a connection was lost";
 	cs->run->finished = true;
 }
 
@@ -30,7 +30,7 @@ static int rr_begin(struct perf_run *r, uint64_t now_ns)
 	return conns_begin(r, &rr_ops, true, false, now_ns);
 }
 
-static bool rr_turn(struct perf_run *r, uint64_t now_ns)
+static bool rr_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct conns *cs = r->state;
 	bool worked = false;
@@ -58,10 +58,10 @@ static bool rr_turn(struct perf_run *r, uint64_t now_ns)
 
 const struct perf_mode perf_mode_tcp_rr = {
 	.name = "tcp-rr",
-	.text = "a request and its reply, one under way on each connection",
+	.text = "Send requests and replies, one in flight on each TCP connection",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.measures = "round trip",
 	.begin = rr_begin,
-	.turn = rr_turn,
+	.poll = rr_poll,
 	.end = conns_end,
 };

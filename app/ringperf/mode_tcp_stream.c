@@ -8,7 +8,7 @@
 #include "conns.h"
 
 /** Maximum messages in one loop iteration. */
-#define TURN_MAX 64u
+#define BATCH_MAX 64u
 
 static void stream_close(struct conns_conn *c, enum rp_close_reason why, uint64_t now_ns)
 {
@@ -16,7 +16,7 @@ static void stream_close(struct conns_conn *c, enum rp_close_reason why, uint64_
 
 	if (!cs->started)
 		return;
-	cs->run->why = "a connection is lost";
+	cs->run->why = "a connection was lost";
 	cs->run->finished = true;
 }
 
@@ -27,15 +27,15 @@ static int stream_begin(struct perf_run *r, uint64_t now_ns)
 	return conns_begin(r, &stream_ops, false, false, now_ns);
 }
 
-static bool stream_turn(struct perf_run *r, uint64_t now_ns)
+static bool stream_poll(struct perf_run *r, uint64_t now_ns)
 {
 	struct conns *cs = r->state;
 	unsigned sent = 0, full = 0;
 
 	if (!cs->ops || !conns_ready(cs, now_ns))
 		return false;
-	while (sent < TURN_MAX && full < cs->count && perf_pace_due(&r->pace, now_ns)) {
-		struct conns_conn *c = &cs->all[cs->turn++ % cs->count];
+	while (sent < BATCH_MAX && full < cs->count && perf_pace_due(&r->pace, now_ns)) {
+		struct conns_conn *c = &cs->all[cs->next_conn++ % cs->count];
 		uint64_t planned_ns = perf_pace_take(&r->pace, now_ns);
 
 		if (c->c->transport->ops->send_space(c->c) < r->options->size ||
@@ -53,10 +53,10 @@ static bool stream_turn(struct perf_run *r, uint64_t now_ns)
 
 const struct perf_mode perf_mode_tcp_stream = {
 	.name = "tcp-stream",
-	.text = "bytes one way",
+	.text = "Send a one-way TCP stream",
 	.needs = PERF_NEEDS_TRANSPORT,
 	.unit = "bytes",
 	.begin = stream_begin,
-	.turn = stream_turn,
+	.poll = stream_poll,
 	.end = conns_end,
 };

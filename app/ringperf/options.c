@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Parses and validates ringperf's command line, and prints the help and the man page from the same
+ * option table.
+ */
+
 #include <arpa/inet.h>
 #include <errno.h>
 #include <getopt.h>
@@ -23,60 +29,69 @@ const char *const perf_transport_names[3] = {"tcp", "ktcp", "raw"};
  * help).
  */
 #define OPTIONS(X)                                                                                 \
-	X('t', "transport", "tcp|ktcp|raw", "our stack on a port, a kernel socket, bare frames")   \
-	X('d', "device", "TEXT",                                                                   \
-		"the port, as in port.device: net_memif0,role=server,socket=/run/x")               \
-	X('D', "driver-config", "FILE", "values of its driver; built in")                          \
-	X('a', "ipv4", "ADDRESS[/LENGTH]", "our address; a kernel server listens on it")           \
-	X('g', "gateway", "ADDRESS", "next hop off the subnet")                                    \
-	X('p', "peer", "ADDRESS", "client: the server's address")                                  \
-	X('P', "port", "NUMBER", "TCP port; 7117")                                                 \
-	X('T', "test", "NAME[,NAME]", "client: rate, rr, bulk; all three")                         \
-	X('z', "size", "BYTES", "of a message of rate and rr; 64")                                 \
-	X('Z', "bulk-size", "BYTES", "of a message of bulk; 16384; raw: a full frame")             \
-	X('s', "seconds", "NUMBER", "client: time of each test, as 0.25; 1")                       \
-	X('r', "repeat", "NUMBER", "client: the tests, in their order, so many times; 1")          \
-	X('w', "warmup-ms", "NUMBER", "client: each test runs so long before it counts; 200")      \
-	X('c', "connect-s", "NUMBER", "client: how long to wait for the server; 10")               \
-	X('n', "sessions", "NUMBER", "server: ends after so many clients; 0: at a signal; 0")      \
-	X('i', "idle", "poll|adaptive", "what a turn without work does; poll")                     \
-	X('k', "connections", "NUMBER", "tcp: bulk goes over so many in turn; at both ends; 1")    \
-	X('I', "idle-spin-us", "NUMBER", "adaptive: how long it spins before it sleeps; 50")       \
-	X('C', "cpu", "NUMBER", "of the polling lcore; server 0, client 1; adaptive: any")         \
-	X('N', "near", "CPU", "client: say how near that CPU is, before and after each test")      \
-	X('H', "hugepages", "auto|on|off", "auto")                                                 \
-	X('S', "checksum", "auto|hw|sw", "who makes checksums; auto")                              \
+	X('t', "transport", "tcp|ktcp|raw",                                                        \
+		"server, client: Ringpost's TCP, kernel TCP, or raw frames (default tcp)")         \
+	X('d', "device", "TEXT", "DPDK device, such as net_memif0,role=server,socket=/run/x")      \
+	X('D', "driver-config", "FILE", "Driver settings to use instead of the built-in ones")     \
+	X('a', "ipv4", "ADDRESS[/LENGTH]", "Local address and prefix length")                      \
+	X('g', "gateway", "ADDRESS", "Default gateway of the DPDK port")                           \
+	X('p', "peer", "ADDRESS", "Address of the other process or of the server under test")      \
+	X('P', "port", "NUMBER", "TCP port (default 7117)")                                        \
+	X('T', "test", "NAME[,NAME]",                                                              \
+		"client: tests to run, from rate, rr and bulk (default all)")                      \
+	X('z', "size", "BYTES", "Message size, except in the bulk test (default 64)")              \
+	X('Z', "bulk-size", "BYTES",                                                               \
+		"Message size in the bulk test (default 16384; raw: a full frame)")                \
+	X('s', "seconds", "NUMBER", "Measured time of each test or run, such as 0.25 (default 1)") \
+	X('r', "repeat", "NUMBER", "client: number of times to run the list of tests (default 1)") \
+	X('w', "warmup-ms", "NUMBER", "Unmeasured time before each test or run (default 200)")     \
+	X('c', "connect-s", "NUMBER", "How long to wait for the server (default 10)")              \
+	X('n', "sessions", "NUMBER", "server: exit after this many clients (default 0: never)")    \
+	X('i', "idle", "poll|adaptive",                                                            \
+		"Whether an idle lcore keeps polling or sleeps (default poll)")                    \
+	X('k', "connections", "NUMBER",                                                            \
+		"Number of connections; give it to both server and client (default 1)")            \
+	X('I', "idle-spin-us", "NUMBER",                                                           \
+		"With --idle adaptive, time to poll before sleeping (default 50)")                 \
+	X('C', "cpu", "NUMBER", "CPU of the lcore (default: server 0, client 1; adaptive: any)")   \
+	X('N', "near", "CPU", "client: measure the distance to CPU before and after each test")    \
+	X('H', "hugepages", "auto|on|off", "Whether to use hugepages (default auto)")              \
+	X('S', "checksum", "auto|hw|sw",                                                           \
+		"Compute checksums in hardware or software (default auto)")                        \
 	X('O', "tso", "auto|on|off",                                                               \
-		"who cuts segments: the device, the port (on), our stack; auto")                   \
-	X('m', "mtu", "BYTES", "1500")                                                             \
-	X('j', "json", NULL, "client: the results as JSON")                                        \
-	X('v', "verbose", NULL, "log what the port says")                                          \
-	X('M', "rate", "NUMBER", "run: operations a second, open loop; 0: one after the other; 0") \
-	X('W', "window", "NUMBER", "run: under way at once, of grpc and etcd on each connection")  \
-	X('e', "cool-ms", "NUMBER", "run: the end of it that does not count; 100")                 \
-	X('F', "search", "NUMBER", "run: bisection for the highest rate without loss, up to this") \
-	X('f', "search-steps", "NUMBER", "runs of the search; 8")                                  \
-	X('G', "hgrm", "FILE", "run: percentiles, as HdrHistogram's plotter reads them")           \
-	X('Q', "csv", "FILE", "run: percentiles and time series")                                  \
-	X('J', "json-file", "FILE",                                                                \
-		"run: the result as JSON, docs/reference/schema/ringperf.schema.json")             \
-	X('R', "serve", NULL, "run: the other end, until a signal")                                \
-	X('B', "burst", "NUMBER", "frames of a receive burst; 32")                                 \
-	X('K', "keys", "NUMBER", "etcd: over so many; 10000")                                      \
-	X('V', "watchers", "NUMBER", "etcd-watch: so many; 100")                                   \
-	X('l', "outputs", "NUMBER", "process --serve: of each job; 3")                             \
+		"TCP segmentation offload; on emulates it if necessary (default auto)")            \
+	X('m', "mtu", "BYTES", "MTU of the DPDK port (default 1500)")                              \
+	X('j', "json", NULL, "Print the results as JSON")                                          \
+	X('v', "verbose", NULL, "Print debug log messages")                                        \
+	X('M', "rate", "NUMBER",                                                                   \
+		"run: operations per second, as an open loop (default 0: closed loop)")            \
+	X('W', "window", "NUMBER",                                                                 \
+		"run: operations in flight; per connection in the gRPC-based modes")               \
+	X('e', "cool-ms", "NUMBER", "run: unmeasured time after the measurement (default 100)")    \
+	X('F', "search", "NUMBER", "run: find the highest rate without loss, up to NUMBER")        \
+	X('f', "search-steps", "NUMBER", "run: maximum number of runs in a search (default 8)")    \
+	X('G', "hgrm", "FILE", "run: write the percentiles in HdrHistogram's format")              \
+	X('Q', "csv", "FILE", "run: write the percentiles and the time series as CSV")             \
+	X('J', "json-file", "FILE", "run: write the result as JSON")                               \
+	X('R', "serve", NULL, "run: act as the mode's server until a signal arrives")              \
+	X('B', "burst", "NUMBER", "Maximum frames in a receive burst (default 32)")                \
+	X('K', "keys", "NUMBER", "etcd-put, etcd-range: number of keys (default 10000)")           \
+	X('V', "watchers", "NUMBER", "etcd-watch: number of watchers (default 100)")               \
+	X('l', "outputs", "NUMBER", "process --serve: response chunks for each job (default 3)")   \
 	X('q', "queues", "NUMBER",                                                                 \
-		"deliver: over so many in turn, a stream each; at both ends; 1")                   \
-	X('b', "busy", "NUMBER", "deliver: after a message on each queue, over so many only; all") \
-	X('1', "tx-first", NULL, "io, echo: begin with a burst of our own")                        \
-	X('A', "auto-start", NULL, "shell: start at once")                                         \
-	X('U', "stats-period", "SECONDS", "shell: show port stats all so often")                   \
-	X('x', "cmdline-file", "FILE", "shell: its commands first; an error ends it")              \
-	X('y', "keep-going", NULL, "shell: an error in the file does not")                         \
-	X('o', "mode", "NAME", "shell: as set fwd")                                                \
-	X('h', "help", NULL, "this")
+		"deliver: number of queues; give it to both processes (default 1)")                \
+	X('b', "busy", "NUMBER",                                                                   \
+		"deliver: queues to keep using after the first round (default all)")               \
+	X('1', "tx-first", NULL, "io, echo: start by sending one burst")                           \
+	X('A', "auto-start", NULL, "shell: start the mode immediately")                            \
+	X('U', "stats-period", "SECONDS", "shell: show the statistics at this interval")           \
+	X('x', "cmdline-file", "FILE",                                                             \
+		"shell: run the commands in FILE first, and exit on an error")                     \
+	X('y', "keep-going", NULL, "shell: continue after an error in a command file")             \
+	X('o', "mode", "NAME", "shell: initial mode (default io)")                                 \
+	X('h', "help", NULL, "Print this help")
 
-static int fault(const char *format, ...)
+static int usage_error(const char *format, ...)
 {
 	va_list args;
 
@@ -94,11 +109,10 @@ static void help(void)
 	       "       ringperf run MODE [OPTION]...\n"
 	       "       ringperf server|client [OPTION]...\n"
 	       "       ringperf line [CPU CPU]\n\n"
-	       "Without a word in front: a shell with testpmd's commands; help lists them.\n"
-	       "run: one mode, at a set rate or as fast as it goes, and its report.\n"
-	       "server, client: the same messages between two processes over any transport. Start "
-	       "the\nserver first. line: the time of a cache line between two CPUs and back, in "
-	       "ns.\n\n");
+	       "Without a command, ringperf starts a shell with testpmd's commands; type help.\n"
+	       "  run             Run one mode, at a fixed rate or as fast as possible.\n"
+	       "  server, client  Run the same tests over any transport. Start the server first.\n"
+	       "  line            Print a cache line's round trip between two CPUs, in ns.\n\noptions:\n");
 #define X(letter, name, argument, text)                                                         \
 	printf("  --%s%s%-*s %s\n", name, argument ? " " : "", (int)(34 - sizeof("  --" name)), \
 		argument ? argument : (const char *)"", text);
@@ -111,8 +125,8 @@ static void help(void)
 	printf("\nmodes:\n");
 	for (unsigned i = 0; perf_mode_at(i); i++)
 		printf("  %-11s %s\n", perf_mode_at(i)->name, perf_mode_at(i)->text);
-	printf("\nStatus: 0; 1 a test failed, or a rate was not met; 2 usage; 15 no port or no "
-	       "memory.\n");
+	printf("\nExit status: 0 success; 1 a test failed or missed its rate; 2 usage error;\n"
+	       "15 the port or the memory could not be set up.\n");
 }
 
 /* ---- The man page, in scdoc format ---- */
@@ -144,20 +158,20 @@ static void man_entry(const char *name, const char *argument, const char *text)
 
 static void man(void)
 {
-	printf("ringperf(1)\n\n# NAME\n\nringperf - measures TCP, Deliver and etcd over DPDK "
+	printf("ringperf(1)\n\n# NAME\n\nringperf - measure TCP, queues and the etcd API over DPDK "
 	       "ports and kernel sockets\n\n"
 	       "# SYNOPSIS\n\n*ringperf* [_OPTION_]...++\n*ringperf run* _MODE_ [_OPTION_]...++\n"
 	       "*ringperf server*|*client* [_OPTION_]...++\n*ringperf line* [_CPU_ _CPU_]\n\n"
 	       "# DESCRIPTION\n\n"
-	       "Without a word in front it is a shell with the commands of testpmd; *help* lists "
+	       "Without a command, ringperf starts an interactive shell with the commands of testpmd; *help* lists "
 	       "them.\n\n"
-	       "*run* does one mode and reports. With *--rate* it is an open loop: each operation has "
-	       "its time whatever became of those before, and latencies are from that time "
-	       "(corrected) and from when it was begun (raw). Warm-up and cool-down do not "
-	       "count.\n\n"
-	       "*server* and *client* carry the same messages over any transport, and agree on what "
-	       "was sent and received. *line* says how long a cache line takes between two CPUs and "
-	       "back, in ns.\n\n# MODES\n");
+	       "*run* executes one mode and reports the result. With *--rate*, the run is an open "
+	       "loop: each operation has a scheduled time that does not depend on earlier "
+	       "operations. The corrected latency counts from the scheduled time, and the raw "
+	       "latency counts from the actual start. Warm-up and cool-down are not measured.\n\n"
+	       "*server* and *client* run the same tests over any transport, and verify that "
+	       "everything sent was received. *line* prints the round-trip time of a cache line "
+	       "between two CPUs, in nanoseconds.\n\n# MODES\n");
 	for (unsigned i = 0; perf_mode_at(i); i++)
 		man_entry(perf_mode_at(i)->name, NULL, perf_mode_at(i)->text);
 	printf("\n# TESTS OF SERVER AND CLIENT\n");
@@ -168,12 +182,13 @@ static void man(void)
 #define X(letter, name, argument, text) man_entry("--" name, argument, text);
 	OPTIONS(X)
 #undef X
-	printf("\n# EXIT STATUS\n\n0 in order; 1 a test failed, something was lost, or a rate was "
-	       "not met; 2 wrong usage; 15 no port or no memory.\n\n"
+	printf("\n# EXIT STATUS\n\n0 on success; 1 if a test failed, lost messages or "
+	       "missed its rate; 2 on a usage error; 15 if the port or the memory could not be "
+	       "set up.\n\n"
 	       "# SEE ALSO\n\n*ringpostd*(8), *ringpostctl*(1)\n");
 }
 
-static int word(const char *text, const char *const *words, int count)
+static int find_word(const char *text, const char *const *words, int count)
 {
 	for (int i = 0; i < count; i++)
 		if (strcmp(text, words[i]) == 0)
@@ -182,7 +197,7 @@ static int word(const char *text, const char *const *words, int count)
 }
 
 /* Parses a decimal integer. Returns false if the text is malformed or outside [min, max]. */
-static bool number(const char *text, uint64_t min, uint64_t max, uint64_t *value)
+static bool parse_number(const char *text, uint64_t min, uint64_t max, uint64_t *value)
 {
 	char *end;
 
@@ -192,7 +207,7 @@ static bool number(const char *text, uint64_t min, uint64_t max, uint64_t *value
 	       *value <= max;
 }
 
-static bool real(const char *text, double most, double *value)
+static bool parse_real(const char *text, double most, double *value)
 {
 	char *end;
 
@@ -200,7 +215,7 @@ static bool real(const char *text, double most, double *value)
 	return *text >= '0' && *text <= '9' && *end == '\0' && *value <= most;
 }
 
-static bool seconds(const char *text, uint64_t *ns)
+static bool parse_seconds(const char *text, uint64_t *ns)
 {
 	char *end;
 	double value = strtod(text, &end);
@@ -211,7 +226,7 @@ static bool seconds(const char *text, uint64_t *ns)
 	return true;
 }
 
-static bool address(const char *text, uint8_t addr[4], uint8_t *prefix_length)
+static bool parse_address(const char *text, uint8_t addr[4], uint8_t *prefix_length)
 {
 	char host[INET_ADDRSTRLEN];
 	const char *slash = strchr(text, '/');
@@ -219,7 +234,7 @@ static bool address(const char *text, uint8_t addr[4], uint8_t *prefix_length)
 	uint64_t bits = 24;
 
 	if (length >= sizeof(host) ||
-		(slash && (!prefix_length || !number(slash + 1, 1, 32, &bits))))
+		(slash && (!prefix_length || !parse_number(slash + 1, 1, 32, &bits))))
 		return false;
 	memcpy(host, text, length);
 	host[length] = '\0';
@@ -234,7 +249,7 @@ static bool tests(char *text, struct perf_options *o)
 
 	o->test_count = 0;
 	for (char *t = strtok_r(text, ",", &rest); t; t = strtok_r(NULL, ",", &rest)) {
-		int test = word(t, perf_test_names, PERF_TEST_COUNT);
+		int test = find_word(t, perf_test_names, PERF_TEST_COUNT);
 
 		if (test < 0 || o->test_count >= PERF_RUNS_MAX)
 			return false;
@@ -244,7 +259,7 @@ static bool tests(char *text, struct perf_options *o)
 }
 
 /* Sets an option that selects an enum value. Returns false for an unknown word. */
-static bool choice(int letter, const char *text, struct perf_options *o)
+static bool set_choice(int letter, const char *text, struct perf_options *o)
 {
 	static const char *const idle[] = {"poll", "adaptive"};
 	static const char *const pages[] = {"auto", "on", "off"};
@@ -253,82 +268,82 @@ static bool choice(int letter, const char *text, struct perf_options *o)
 
 	switch (letter) {
 	case 't':
-		i = word(text, perf_transport_names, 3);
+		i = find_word(text, perf_transport_names, 3);
 		o->transport = (enum perf_transport)i;
 		return i >= 0;
 	case 'i':
-		i = word(text, idle, 2);
+		i = find_word(text, idle, 2);
 		o->adaptive = i == 1;
 		return i >= 0;
 	case 'H':
-		i = word(text, pages, 3);
+		i = find_word(text, pages, 3);
 		o->hugepages = (enum rp_eal_hugepages)i;
 		return i >= 0;
 	case 'O':
-		i = word(text, pages, 3);
+		i = find_word(text, pages, 3);
 		o->tso = (enum rp_port_choice)i;
 		return i >= 0;
 	default:
-		i = word(text, sums, 3);
+		i = find_word(text, sums, 3);
 		o->checksum = (enum rp_port_checksum)i;
 		return i >= 0;
 	}
 }
 
 /* Sets a numeric option. Returns false if the value is invalid. */
-static bool quantity(int letter, const char *text, struct perf_options *o)
+static bool set_quantity(int letter, const char *text, struct perf_options *o)
 {
 	uint64_t value = 0;
 	bool ok;
 
 	switch (letter) {
 	case 'P':
-		ok = number(text, 1, 65535, &value);
+		ok = parse_number(text, 1, 65535, &value);
 		o->tcp_port = (uint16_t)value;
 		return ok;
 	case 'z':
-		ok = number(text, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX, &value);
+		ok = parse_number(text, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX, &value);
 		o->size = (uint32_t)value;
 		return ok;
 	case 'Z':
-		ok = number(text, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX, &value);
+		ok = parse_number(text, PERF_MESSAGE_MIN, PERF_MESSAGE_MAX, &value);
 		o->bulk_size = (uint32_t)value;
 		return ok;
 	case 'r':
-		ok = number(text, 1, PERF_RUNS_MAX, &value);
+		ok = parse_number(text, 1, PERF_RUNS_MAX, &value);
 		o->repeat = (unsigned)value;
 		return ok;
 	case 'N':
-		ok = number(text, 0, CPU_SETSIZE - 1, &value);
+		ok = parse_number(text, 0, CPU_SETSIZE - 1, &value);
 		o->near_cpu = (uint32_t)value;
 		o->near = true;
 		return ok;
 	case 'w':
-		ok = number(text, 0, 60000, &value);
+		ok = parse_number(text, 0, 60000, &value);
 		o->warmup_ns = value * RP_NS_PER_MS;
 		return ok;
 	case 'c':
-		ok = number(text, 1, 3600, &value);
+		ok = parse_number(text, 1, 3600, &value);
 		o->connect_ns = value * RP_NS_PER_S;
 		return ok;
 	case 'n':
-		ok = number(text, 0, UINT32_MAX, &value);
+		ok = parse_number(text, 0, UINT32_MAX, &value);
 		o->sessions = (uint32_t)value;
 		return ok;
 	case 'k':
-		ok = number(text, 1, PERF_CONNECTIONS_MAX, &value);
+		ok = parse_number(text, 1, PERF_CONNECTIONS_MAX, &value);
 		o->connections = (uint32_t)value;
 		return ok;
 	case 'I':
-		ok = number(text, 0, 1000000, &value);
+		ok = parse_number(text, 0, 1000000, &value);
 		o->spin_ns = value * RP_NS_PER_US;
 		return ok;
 	case 'C':
-		ok = number(text, 0, CPU_SETSIZE - 1, &value);
+		ok = parse_number(text, 0, CPU_SETSIZE - 1, &value);
 		o->cpu = (uint32_t)value;
 		return ok;
 	default:
-		ok = number(text, 576, 9000, &value);
+		ok = parse_number(text, 576, 9000, &value);
 		o->mtu = (uint16_t)value;
 		return ok;
 	}
@@ -345,49 +360,49 @@ static bool set_run(int letter, char *text, struct perf_options *o, bool *ok)
 	*ok = true;
 	switch (letter) {
 	case 'M':
-		*ok = real(text, 1e9, &o->rate);
+		*ok = parse_real(text, 1e9, &o->rate);
 		return true;
 	case 'F':
-		*ok = real(text, 1e9, &o->search) && o->search > 0;
+		*ok = parse_real(text, 1e9, &o->search) && o->search > 0;
 		return true;
 	case 'f':
-		*ok = number(text, 1, 64, &value);
+		*ok = parse_number(text, 1, 64, &value);
 		o->search_steps = (uint32_t)value;
 		return true;
 	case 'W':
-		*ok = number(text, 1, 16384, &value);
+		*ok = parse_number(text, 1, 16384, &value);
 		o->window = (uint32_t)value;
 		return true;
 	case 'e':
-		*ok = number(text, 0, 60000, &value);
+		*ok = parse_number(text, 0, 60000, &value);
 		o->cool_ns = value * RP_NS_PER_MS;
 		return true;
 	case 'B':
-		*ok = number(text, 1, RP_PORT_BURST_MAX, &value);
+		*ok = parse_number(text, 1, RP_PORT_BURST_MAX, &value);
 		o->burst = (uint32_t)value;
 		return true;
 	case 'K':
-		*ok = number(text, 1, 10000000, &value);
+		*ok = parse_number(text, 1, 10000000, &value);
 		o->keys = (uint32_t)value;
 		return true;
 	case 'V':
-		*ok = number(text, 1, 100000, &value);
+		*ok = parse_number(text, 1, 100000, &value);
 		o->watchers = (uint32_t)value;
 		return true;
 	case 'b':
-		*ok = number(text, 1, 16384, &value);
+		*ok = parse_number(text, 1, 16384, &value);
 		o->busy = (uint32_t)value;
 		return true;
 	case 'q':
-		*ok = number(text, 1, 16384, &value);
+		*ok = parse_number(text, 1, 16384, &value);
 		o->queues = (uint32_t)value;
 		return true;
 	case 'l':
-		*ok = number(text, 0, 1000, &value);
+		*ok = parse_number(text, 0, 1000, &value);
 		o->outputs = (uint32_t)value;
 		return true;
 	case 'U':
-		*ok = number(text, 1, 3600, &value);
+		*ok = parse_number(text, 1, 3600, &value);
 		o->stats_period_s = (uint32_t)value;
 		return true;
 	case 'o':
@@ -450,12 +465,12 @@ static bool set(int letter, char *text, struct perf_options *o)
 		o->driver_config = text;
 		return true;
 	case 'a':
-		o->has_addr = address(text, o->addr, &o->prefix_length);
+		o->has_addr = parse_address(text, o->addr, &o->prefix_length);
 		return o->has_addr;
 	case 'g':
-		return address(text, o->gateway, NULL);
+		return parse_address(text, o->gateway, NULL);
 	case 'p':
-		o->has_peer = address(text, o->peer, NULL);
+		o->has_peer = parse_address(text, o->peer, NULL);
 		return o->has_peer;
 	case 'T':
 		return tests(text, o);
@@ -467,15 +482,15 @@ static bool set(int letter, char *text, struct perf_options *o)
 		return true;
 	case 's':
 		o->run_set = true;
-		return seconds(text, &o->run_ns);
+		return parse_seconds(text, &o->run_ns);
 	case 't':
 	case 'i':
 	case 'H':
 	case 'O':
 	case 'S':
-		return choice(letter, text, o);
+		return set_choice(letter, text, o);
 	default:
-		return quantity(letter, text, o);
+		return set_quantity(letter, text, o);
 	}
 }
 
@@ -493,42 +508,43 @@ static bool cpu_usable(uint32_t cpu)
 static int check_run(struct perf_options *o)
 {
 	const struct perf_mode *m = o->mode ? perf_mode_find(o->mode) : NULL;
-	uint32_t wish = o->server ? 0 : 1;
+	uint32_t default_cpu = o->server ? 0 : 1;
 
 	o->transport = o->device_count > 0 ? PERF_TCP : PERF_KTCP;
-	if (o->cpu == RP_EAL_CPU_ANY && !o->adaptive && cpu_usable(wish))
-		o->cpu = wish;
+	if (o->cpu == RP_EAL_CPU_ANY && !o->adaptive && cpu_usable(default_cpu))
+		o->cpu = default_cpu;
 	if (o->command == PERF_SHELL)
 		return 0;
 	if (m->needs == PERF_NEEDS_FRAMES && o->device_count == 0)
-		return fault("%s needs a --device", m->name);
+		return usage_error("mode %s requires --device", m->name);
 	if (m->needs != PERF_NEEDS_FRAMES && m->needs != PERF_NEEDS_SOCKETS &&
 		o->device_count > 0 && !o->has_addr)
-		return fault("--ipv4 is needed");
+		return usage_error("--ipv4 is required");
 	if (m->needs == PERF_NEEDS_TRANSPORT && !o->server && !o->has_peer)
-		return fault("--peer is needed");
+		return usage_error("--peer is required");
 	if (m->needs == PERF_NEEDS_ENGINE && !o->has_peer)
-		return fault("--peer is needed, at both ends");
+		return usage_error("both processes need --peer");
 	if (o->search > 0 && (o->server || !m->measures))
-		return fault("--search is for a client of a mode that measures");
+		return usage_error("--search requires the client of a mode that measures latency");
 	return 0;
 }
 
 /* Validates the options of `server` and `client`, and derives the remaining defaults. */
-static int check(struct perf_options *o)
+static int check_batch(struct perf_options *o)
 {
 	bool raw = o->transport == PERF_RAW;
 	uint32_t frame_max = o->mtu + PERF_ETHER_BYTES;
-	uint32_t wish = o->server ? 0 : 1;
+	uint32_t default_cpu = o->server ? 0 : 1;
 
 	if (o->transport == PERF_KTCP && o->device_count > 0)
-		return fault("--device is of no use with ktcp");
+		return usage_error("--device cannot be used with --transport ktcp");
 	if (o->transport != PERF_KTCP && o->device_count != 1)
-		return fault("--device is needed with %s", perf_transport_names[o->transport]);
+		return usage_error("--transport %s requires exactly one --device",
+			perf_transport_names[o->transport]);
 	if (!o->has_addr && (o->transport == PERF_TCP || (o->server && !raw)))
-		return fault("--ipv4 is needed");
+		return usage_error("--ipv4 is required");
 	if (!o->server && !raw && !o->has_peer)
-		return fault("--peer is needed");
+		return usage_error("--peer is required");
 	if (raw && o->bulk_size == 0)
 		o->bulk_size = frame_max;
 	if (o->bulk_size == 0)
@@ -536,29 +552,29 @@ static int check(struct perf_options *o)
 	if (raw && (o->size > frame_max || o->bulk_size > frame_max ||
 			   o->size < PERF_MESSAGE_MIN + PERF_ETHER_BYTES ||
 			   o->bulk_size < PERF_MESSAGE_MIN + PERF_ETHER_BYTES))
-		return fault("a frame has %d to %u bytes", PERF_MESSAGE_MIN + PERF_ETHER_BYTES,
-			frame_max);
+		return usage_error("with --transport raw, sizes must be from %d to %u bytes",
+			PERF_MESSAGE_MIN + PERF_ETHER_BYTES, frame_max);
 	if (o->connections > 1 && o->transport != PERF_TCP)
-		return fault("--connections is of no use but with tcp");
+		return usage_error("--connections requires --transport tcp");
 	if (o->test_count * o->repeat > PERF_RUNS_MAX)
-		return fault("%d runs at most", PERF_RUNS_MAX);
+		return usage_error("--test and --repeat allow at most %d runs", PERF_RUNS_MAX);
 	for (unsigned i = o->test_count; i < o->test_count * o->repeat; i++)
 		o->tests[i] = o->tests[i - o->test_count];
 	o->test_count *= o->repeat;
-	if (o->cpu == RP_EAL_CPU_ANY && !o->adaptive && cpu_usable(wish))
-		o->cpu = wish;
+	if (o->cpu == RP_EAL_CPU_ANY && !o->adaptive && cpu_usable(default_cpu))
+		o->cpu = default_cpu;
 	return 0;
 }
 
-static int line(int argc, char **argv, struct perf_options *o)
+static int parse_line_command(int argc, char **argv, struct perf_options *o)
 {
 	uint64_t cpus[2] = {0, 1};
 
 	if (argc != 2 && argc != 4)
-		return fault("line: two CPUs, or none for 0 and 1");
+		return usage_error("line takes two CPU numbers, or none for CPUs 0 and 1");
 	for (int i = 0; i < argc - 2; i++)
-		if (!number(argv[2 + i], 0, CPU_SETSIZE - 1, &cpus[i]))
-			return fault("line: %s is no CPU", argv[2 + i]);
+		if (!parse_number(argv[2 + i], 0, CPU_SETSIZE - 1, &cpus[i]))
+			return usage_error("line: %s is not a CPU number", argv[2 + i]);
 	o->command = PERF_LINE;
 	o->line_cpus[0] = (uint32_t)cpus[0];
 	o->line_cpus[1] = (uint32_t)cpus[1];
@@ -588,7 +604,7 @@ static const struct perf_options defaults = {
 	.outputs = 3,
 };
 
-static int first_word(int argc, char **argv, struct perf_options *o)
+static int parse_command(int argc, char **argv, struct perf_options *o)
 {
 	o->server = strcmp(argv[1], "server") == 0;
 	optind = 2;
@@ -600,9 +616,10 @@ static int first_word(int argc, char **argv, struct perf_options *o)
 		o->mode = argc > 2 ? argv[2] : "";
 		optind = 3;
 		if (!perf_mode_find(o->mode))
-			return fault("run: there is no mode \"%s\"", o->mode);
+			return usage_error("run: unknown mode \"%s\"", o->mode);
 	} else if (!o->server && strcmp(argv[1], "client") != 0) {
-		return fault("the first argument is run, server, client or line, not %s", argv[1]);
+		return usage_error(
+			"the command must be run, server, client or line, not %s", argv[1]);
 	}
 	return 0;
 }
@@ -631,8 +648,8 @@ int perf_options_read(int argc, char **argv, struct perf_options *o)
 		return 1;
 	}
 	if (strcmp(argv[1], "line") == 0)
-		return line(argc, argv, o);
-	if (first_word(argc, argv, o) < 0)
+		return parse_line_command(argc, argv, o);
+	if (parse_command(argc, argv, o) < 0)
 		return -1;
 	while ((letter = getopt_long(argc, argv, "h", options, &index)) != -1) {
 		if (letter == '?')
@@ -642,9 +659,9 @@ int perf_options_read(int argc, char **argv, struct perf_options *o)
 			return 1;
 		}
 		if (!set(letter, optarg, o))
-			return fault("--%s: %s cannot be", options[index].name, optarg);
+			return usage_error("--%s: invalid value %s", options[index].name, optarg);
 	}
 	if (optind < argc)
-		return fault("what is %s", argv[optind]);
-	return o->command == PERF_BATCH ? check(o) : check_run(o);
+		return usage_error("unexpected argument %s", argv[optind]);
+	return o->command == PERF_BATCH ? check_batch(o) : check_run(o);
 }

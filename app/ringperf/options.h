@@ -10,10 +10,10 @@
 #include <net/port/port.h>
 
 /** The tests of the commands `server` and `client`. */
-#define PERF_TESTS(X)                                             \
-	X(RATE, rate, "messages one way, as many as go")          \
-	X(RR, rr, "one request in flight, the time to its reply") \
-	X(BULK, bulk, "large messages, their bytes summed by both ends")
+#define PERF_TESTS(X)                                                    \
+	X(RATE, rate, "Send small messages one way as fast as possible") \
+	X(RR, rr, "Measure the round trip with one request in flight")   \
+	X(BULK, bulk, "Send large messages, which both processes checksum")
 
 enum perf_test {
 #define X(upper, lower, text) PERF_##upper,

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Schedules the operations of a run and records their latencies. pace.h explains the method.
+ */
+
 #include <string.h>
 
 #include "pace.h"

@@ -1,11 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The raw transport of `ringperf server` and `ringperf client`, which sends each message as one
+ * Ethernet frame. Raw frames are the baseline that shows what TCP adds.
+ */
+
 #include <sys/prctl.h>
 
 #include <rte_ether.h>
 
 #include "worker.h"
 
-_Static_assert(sizeof(struct rte_ether_hdr) == PERF_ETHER_BYTES, "as on the wire");
+_Static_assert(sizeof(struct rte_ether_hdr) == PERF_ETHER_BYTES, "must match the wire format");
 
 #define LINGER_NS (50 * RP_NS_PER_MS)
 
@@ -17,7 +23,7 @@ struct raw {
 	struct perf_session session;
 };
 
-static int raw_send(struct perf_channel *c, unsigned lane, struct rte_mbuf *m, uint64_t now_ns)
+static int raw_send(struct perf_channel *c, unsigned flow, struct rte_mbuf *m, uint64_t now_ns)
 {
 	struct raw *r = RP_CONTAINER_OF(c, struct raw, channel);
 
@@ -26,7 +32,7 @@ static int raw_send(struct perf_channel *c, unsigned lane, struct rte_mbuf *m, u
 	return 0;
 }
 
-static uint32_t raw_room(struct perf_channel *c, unsigned lane, uint32_t bytes)
+static uint32_t raw_space(struct perf_channel *c, unsigned flow, uint32_t bytes)
 {
 	return rp_port_tx_space(RP_CONTAINER_OF(c, struct raw, channel)->worker->queue);
 }
@@ -49,10 +55,10 @@ static void start_session(struct raw *r)
 	perf_session_init(&r->session, w->options, &r->channel, w->pool, &w->reader, w->results);
 }
 
-static void turn_raw(struct perf_worker *w, struct raw *r)
+static void poll_raw(struct perf_worker *w, struct raw *r)
 {
 	struct rte_mbuf *burst[RP_PORT_BURST_MAX];
-	uint64_t now_ns = perf_turn_begin(w);
+	uint64_t now_ns = perf_iteration_begin(w);
 	uint16_t n = rp_port_rx(w->queue, burst, RP_PORT_BURST_MAX, now_ns);
 	bool worked = n > 0;
 
@@ -63,11 +69,11 @@ static void turn_raw(struct perf_worker *w, struct raw *r)
 			rte_prefetch0(rte_pktmbuf_mtod(burst[i + 4], void *));
 		raw_input(r, burst[i], now_ns);
 	}
-	worked |= perf_session_turn(&r->session, now_ns);
-	perf_turn_paused(w, &r->session);
+	worked |= perf_session_poll(&r->session, now_ns);
+	perf_iteration_paused(w, &r->session);
 	rp_port_tx_flush(w->queue, now_ns);
-	if (perf_turn_end(w, worked, now_ns))
-		perf_turn_sleep(w, now_ns, rp_port_next_ns(w->queue));
+	if (perf_iteration_end(w, worked, now_ns))
+		perf_iteration_sleep(w, now_ns, rp_port_next_ns(w->queue));
 }
 
 /*
@@ -83,18 +89,18 @@ static bool is_over(struct perf_worker *w, struct raw *r)
 	}
 	perf_session_fini(&r->session);
 	start_session(r);
-	return perf_served(w);
+	return perf_count_session(w);
 }
 
 /* Keeps the port alive briefly, so that the peer can read the last frames from shared memory. */
 static void linger(struct perf_worker *w)
 {
-	uint64_t now_ns = perf_turn_begin(w), until_ns = now_ns + LINGER_NS;
+	uint64_t now_ns = perf_iteration_begin(w), until_ns = now_ns + LINGER_NS;
 
-	for (; now_ns < until_ns; now_ns = perf_turn_begin(w)) {
+	for (; now_ns < until_ns; now_ns = perf_iteration_begin(w)) {
 		rp_port_tx_flush(w->queue, now_ns);
-		if (perf_turn_end(w, false, now_ns))
-			perf_turn_sleep(w, now_ns, until_ns);
+		if (perf_iteration_end(w, false, now_ns))
+			perf_iteration_sleep(w, now_ns, until_ns);
 	}
 }
 
@@ -104,7 +110,7 @@ int perf_raw_loop(void *arg)
 	struct raw r = {
 		.worker = w,
 		.channel = {.send = raw_send,
-			.room = raw_room,
+			.space = raw_space,
 			.overhead = PERF_ETHER_BYTES,
 			.lossy = true},
 		.eth = {.ether_type = RTE_BE16(PERF_ETHER_TYPE)},
@@ -117,7 +123,7 @@ int perf_raw_loop(void *arg)
 	rp_clock_reader_init(&w->reader, &w->clock);
 	start_session(&r);
 	while (!is_over(w, &r) && !atomic_load_explicit(&w->stop, memory_order_relaxed))
-		turn_raw(w, &r);
+		poll_raw(w, &r);
 	linger(w);
 	perf_session_fini(&r.session);
 	rp_park_leave(w->slot);

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Formats the results of `ringperf client` as text or JSON. `tools/bench tcp` reads the JSON.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Formats the result of a mode as text, CSV or an HdrHistogram file, and decides whether the run
+ * passed. result_json.c writes the JSON form.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <math.h>
@@ -25,14 +31,14 @@ static bool measures(const struct perf_run *r)
 void perf_trial_text(const struct perf_trial *t)
 {
 	printf("%12.0f/s  %12.0f/s done, %" PRIu64 " open  %s\n", t->rate, t->verdict.achieved,
-		t->verdict.open, t->good ? "good" : "too much");
+		t->verdict.open, t->good ? "passed" : "failed");
 	fflush(stdout);
 }
 
 static void times_text(
 	const char *of, const struct perf_times *corrected, const struct perf_times *raw)
 {
-	printf("  us of %s\n  %-10s %12s %12s\n", of, "percentile", "corrected", "raw");
+	printf("  Latency in us (%s)\n  %-10s %12s %12s\n", of, "percentile", "corrected", "raw");
 	for (unsigned i = 0; i < PERF_PERCENTS; i++) {
 		char name[16] = "max";
 
@@ -59,23 +65,23 @@ static void percentiles_text(const struct perf_run *r)
 	times_text(r->mode->measures, &corrected, &raw);
 }
 
-const char *perf_far_without(const struct perf_far *far)
+const char *perf_remote_unavailable(const struct perf_remote *remote)
 {
-	if (!far->known)
-		return "the other end has not told it";
-	if (!far->same_host)
-		return "the ends do not read the same clock";
-	return far->corrected.count == 0 ? "no message had room for its time" : NULL;
+	if (!remote->known)
+		return "the server sent no report";
+	if (!remote->same_host)
+		return "client and server use different clocks";
+	return remote->corrected.count == 0 ? "the messages are too small for a timestamp" : NULL;
 }
 
 static void one_way_text(const struct perf_run *r)
 {
-	const char *why = perf_far_without(&r->far);
+	const char *why = perf_remote_unavailable(&r->remote);
 
 	if (why)
-		printf("  us of %s: not available, %s\n", r->mode->one_way, why);
+		printf("  Latency in us (%s): not available, %s\n", r->mode->one_way, why);
 	else
-		times_text(r->mode->one_way, &r->far.corrected, &r->far.raw);
+		times_text(r->mode->one_way, &r->remote.corrected, &r->remote.raw);
 }
 
 static void load_text(const char *end, const struct perf_load *l)
@@ -86,7 +92,7 @@ static void load_text(const char *end, const struct perf_load *l)
 
 	if (l->messages == 0)
 		return;
-	printf("  %s: busy %.0f %% of the time, %.1f messages a busy turn; of a message %.0f ns, "
+	printf("  %s: busy %.0f %% of the time, %.1f messages per busy iteration; per message: %.0f ns, "
 	       "frames %.2f out, %.2f in",
 		end, 100 * (double)l->busy_ns / ns, messages / turns, (double)l->busy_ns / messages,
 		(double)l->frames_out / messages, (double)l->frames_in / messages);
@@ -106,7 +112,7 @@ static void rate_text(const struct perf_run *r)
 	if (v.wanted > 0)
 		printf(" of %.0f/s: %s", v.wanted, v.met ? "met" : "NOT MET");
 	if (v.open > 0 || r->pace.lost > 0)
-		printf(", %" PRIu64 " not over, %" PRIu64 " lost", v.open, r->pace.lost);
+		printf(", %" PRIu64 " incomplete, %" PRIu64 " lost", v.open, r->pace.lost);
 	if (r->faults > 0)
 		printf(", %" PRIu64 " WRONG", r->faults);
 	if (r->mode->unit)
@@ -128,7 +134,7 @@ void perf_forward_text(const struct perf_run *r, unsigned ports)
 			i, f->rx_packets, f->rx_bytes, f->bursts, f->tx_packets, f->tx_dropped,
 			f->tx_bytes);
 		if (f->bursts > 0)
-			printf("  frames a burst: %.1f, most %" PRIu64 "\n",
+			printf("  frames per burst: mean %.1f, max %" PRIu64 "\n",
 				(double)f->rx_packets / (double)f->bursts, f->bursts_max);
 	}
 }
@@ -150,8 +156,8 @@ void perf_result_text(const struct perf_run *r)
 	if (measures(r) && r->pace.done > 0 && r->mode->one_way)
 		one_way_text(r);
 	if (measures(r)) {
-		load_text("this end", &r->load);
-		load_text("the other", &r->far.load);
+		load_text("client", &r->load);
+		load_text("server", &r->remote.load);
 	}
 }
 
@@ -205,7 +211,8 @@ static void csv_write(FILE *f, const struct perf_run *r)
 {
 	const struct perf_pace *p = &r->pace;
 
-	fprintf(f, "# us of %s\nkind,at,corrected_us,raw_us,count,max_us\n", r->mode->measures);
+	fprintf(f, "# Latency in us (%s)\nkind,at,corrected_us,raw_us,count,max_us\n",
+		r->mode->measures);
 	for (unsigned i = 0; i < PERF_PERCENTS; i++)
 		fprintf(f, "percentile,%g,%.3f,%.3f,,\n", perf_percents[i],
 			us(rp_hist_percentile(&p->corrected, perf_percents[i])),
@@ -266,7 +273,8 @@ bool perf_result_report(const struct perf_result_set *s)
 	bool good = perf_result_good_set(s);
 
 	if (s->trial_count > 0 && !s->found) {
-		fprintf(stderr, "ringperf: no rate that was tried went without loss\n");
+		fprintf(stderr,
+			"ringperf: every rate in the search failed; try a lower --search\n");
 		return false;
 	}
 	if (o->json)

@@ -19,8 +19,8 @@ struct perf_result_set {
 	struct perf_host *host;
 	/** The run to report. After a search, this is the fastest run that passed. */
 	struct perf_run *run;
-	struct perf_run *spare; /**< Storage for the search's next run. */
-	bool found;		/**< At least one run of the search passed. */
+	struct perf_run *scratch; /**< Storage for the search's next run. */
+	bool found;		  /**< At least one run of the search passed. */
 	struct perf_trial trials[PERF_TRIALS_MAX];
 	unsigned trial_count;
 };
@@ -31,7 +31,7 @@ void perf_times_of(const struct rp_hist *h, struct perf_times *t);
 /**
  * Returns the reason why the one-way latency is unavailable, or NULL if the latency is available.
  */
-const char *perf_far_without(const struct perf_far *far);
+const char *perf_remote_unavailable(const struct perf_remote *remote);
 
 /** Prints one line of a search's progress on stdout. */
 void perf_trial_text(const struct perf_trial *t);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Writes the result of `ringperf run` as JSON, with the machine and the settings that the result
+ * depends on.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -35,12 +41,12 @@ static json_t *hist_json(const struct rp_hist *h)
 
 static json_t *one_way_json(const struct perf_run *r)
 {
-	const char *why = perf_far_without(&r->far);
+	const char *why = perf_remote_unavailable(&r->remote);
 
 	if (why)
 		return json_pack("{s:s, s:s}", "of", r->mode->one_way, "not_available", why);
 	return json_pack("{s:s, s:o, s:o}", "of", r->mode->one_way, "corrected",
-		times_json(&r->far.corrected), "raw", times_json(&r->far.raw));
+		times_json(&r->remote.corrected), "raw", times_json(&r->remote.raw));
 }
 
 static json_t *load_json(const struct perf_load *l)
@@ -216,8 +222,8 @@ bool perf_json_write(FILE *f, const struct perf_result_set *s)
 		json_object_set_new(root, "one_way_us", one_way_json(r));
 	if (r->load.messages > 0)
 		json_object_set_new(root, "load", load_json(&r->load));
-	if (r->far.known)
-		json_object_set_new(root, "load_other_end", load_json(&r->far.load));
+	if (r->remote.known)
+		json_object_set_new(root, "load_other_end", load_json(&r->remote.load));
 	if (s->trial_count > 0)
 		json_object_set_new(root, "search", trials_json(s));
 	good = json_dumpf(root, f, JSON_INDENT(1)) == 0 && fputc('\n', f) != EOF;

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * The JSON form of the result of `ringperf run`.
+ */
+
 #include <stdio.h>
 
 #include "result.h"

@@ -55,7 +55,7 @@ static bool run_once(struct perf_host *h, struct perf_run *r, double rate)
 	atomic_store(&r->stop, true);
 	/* The lcore notices the flag within one loop iteration. */
 	while (!has_ended(r))
-		perf_host_look(h);
+		perf_host_tick(h);
 	return ended && !r->why;
 }
 
@@ -68,9 +68,9 @@ static void search(struct perf_host *h, struct perf_result_set *s)
 	const struct perf_options *o = h->options;
 	double low = 0, high = o->search, rate = high;
 
-	for (uint32_t i = 0; i < o->search_steps && !atomic_load(&perf_told_to_stop); i++) {
+	for (uint32_t i = 0; i < o->search_steps && !atomic_load(&perf_stop_requested); i++) {
 		struct perf_trial *t = &s->trials[s->trial_count++];
-		struct perf_run *r = s->spare;
+		struct perf_run *r = s->scratch;
 
 		t->rate = rate;
 		t->good = run_once(h, r, rate);
@@ -82,7 +82,7 @@ static void search(struct perf_host *h, struct perf_result_set *s)
 			perf_trial_text(t);
 		if (t->good) {
 			low = rate;
-			s->spare = s->run;
+			s->scratch = s->run;
 			s->run = r;
 			s->found = true;
 		} else {
@@ -102,9 +102,9 @@ static int measure(struct perf_host *h)
 	bool good;
 
 	s.run = calloc(1, sizeof(*s.run));
-	s.spare = calloc(1, sizeof(*s.spare));
-	if (!s.run || !s.spare) {
-		fprintf(stderr, "ringperf: no memory\n");
+	s.scratch = calloc(1, sizeof(*s.scratch));
+	if (!s.run || !s.scratch) {
+		fprintf(stderr, "ringperf: out of memory\n");
 		return STATUS_FAILED;
 	}
 	if (o->search > 0) {
@@ -117,7 +117,7 @@ static int measure(struct perf_host *h)
 	}
 	good = perf_result_report(&s) && good;
 	free(s.run);
-	free(s.spare);
+	free(s.scratch);
 	return good ? 0 : STATUS_FAILED;
 }
 
@@ -153,7 +153,8 @@ int perf_runs(struct perf_host *h, struct perf_options *o)
 		status = o->server ? serve(h) : measure(h);
 		perf_host_end(h);
 	} else if (!perf_host_watch(h, perf_now_ns() + o->connect_ns, link_is_up, h)) {
-		fprintf(stderr, "ringperf: nobody is at the other end of %s\n", o->devices[0]);
+		fprintf(stderr, "ringperf: device %s has no link; start the server first\n",
+			o->devices[0]);
 		status = STATUS_FAILED;
 	} else {
 		status = measure(h);

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+/*
+ * The command `ringperf run`.
+ */
+
 #include "host.h"
 
 /**

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The state machine and the message parser of `ringperf server` and `ringperf client`. wire.h
+ * shows the exchange.
+ */
+
 #include <errno.h>
 
 #include <base/util/mbuf.h>
@@ -6,7 +12,7 @@
 #include "session.h"
 
 /** On a lossy channel, the timeouts after which a control message and a request are resent. */
-#define ASK_AGAIN_NS (100 * RP_NS_PER_MS)
+#define CONTROL_RETRY_NS (100 * RP_NS_PER_MS)
 #define REQUEST_LOST_NS (1 * RP_NS_PER_S)
 /** The pause before the CPU distance is measured. It exceeds TCP's delayed-ACK timeout. */
 #define REST_NS (3 * RP_NS_PER_MS)
@@ -63,9 +69,9 @@ static struct rte_mbuf *make_message(
 	return first;
 }
 
-static bool send_by(struct perf_session *s, unsigned lane, struct rte_mbuf *m, uint64_t now_ns)
+static bool send_by(struct perf_session *s, unsigned flow, struct rte_mbuf *m, uint64_t now_ns)
 {
-	if (m && s->channel->send(s->channel, lane, m, now_ns) == 0)
+	if (m && s->channel->send(s->channel, flow, m, now_ns) == 0)
 		return true;
 	rte_pktmbuf_free(m);
 	return false;
@@ -130,7 +136,7 @@ static void rest(struct perf_session *s)
 		plan_run(s);
 }
 
-static bool turn_near(struct perf_session *s, uint64_t now_ns)
+static bool poll_near(struct perf_session *s, uint64_t now_ns)
 {
 	double ns;
 
@@ -260,14 +266,14 @@ static void on_message(struct perf_session *s, struct perf_input *p, uint64_t no
 	s->sum += perf_sum_value(&p->sum);
 	if (in->kind == PERF_MESSAGE_REQUEST &&
 		!send_message(s, make_message(s, PERF_MESSAGE_REPLY, in->bytes, in->seq), now_ns))
-		perf_session_fail(s, "a reply found no room");
+		perf_session_fail(s, "cannot send a reply: no send space or mbufs");
 }
 
 static void on_start(struct perf_session *s, const struct perf_body *b, uint64_t now_ns)
 {
 	if (b->test >= PERF_TEST_COUNT || b->size < PERF_MESSAGE_MIN ||
 		b->size > PERF_MESSAGE_MAX) {
-		perf_session_fail(s, "the client wants a test that is not known here");
+		perf_session_fail(s, "the client requested an unknown test or an invalid size");
 		return;
 	}
 	s->run = s->input.in.run;
@@ -275,7 +281,7 @@ static void on_start(struct perf_session *s, const struct perf_body *b, uint64_t
 	s->message_bytes = b->size;
 	reset_counts(s);
 	if (!send_control(s, PERF_MESSAGE_STARTED, now_ns))
-		perf_session_fail(s, "an answer found no room");
+		perf_session_fail(s, "cannot send STARTED: no send space or mbufs");
 }
 
 /*
@@ -288,7 +294,7 @@ static void on_done(struct perf_session *s, const struct perf_body *b, uint64_t 
 	if (!s->channel->lossy && s->messages < b->messages)
 		s->done_messages = b->messages; /* data is still in flight on other flows */
 	else if (!send_control(s, PERF_MESSAGE_RESULT, now_ns))
-		perf_session_fail(s, "a result found no room");
+		perf_session_fail(s, "cannot send RESULT: no send space or mbufs");
 }
 
 /* Dispatches a complete message. */
@@ -344,7 +350,7 @@ static bool on_head(struct perf_session *s, struct perf_input *p, const uint8_t 
 	p->in = perf_header_read(head);
 	if (p->in.bytes < PERF_HEADER_BYTES || p->in.bytes > PERF_MESSAGE_MAX ||
 		p->in.kind >= PERF_MESSAGE_KIND_COUNT) {
-		perf_session_fail(s, "what came is not a message");
+		perf_session_fail(s, "received an invalid message header; is the peer a ringperf?");
 		return false;
 	}
 	p->body_left = p->in.bytes - PERF_HEADER_BYTES;
@@ -401,17 +407,17 @@ static void input_piece(struct perf_session *s, struct perf_input *p, const uint
 	}
 }
 
-void perf_session_input_lane(struct perf_session *s, struct perf_input *lane,
+void perf_session_input_flow(struct perf_session *s, struct perf_input *flow,
 	const struct rte_mbuf *chain, uint64_t now_ns)
 {
 	for (; chain && !s->finished; chain = chain->next)
 		input_piece(
-			s, lane, rte_pktmbuf_mtod(chain, const uint8_t *), chain->data_len, now_ns);
+			s, flow, rte_pktmbuf_mtod(chain, const uint8_t *), chain->data_len, now_ns);
 }
 
 void perf_session_input(struct perf_session *s, const struct rte_mbuf *chain, uint64_t now_ns)
 {
-	perf_session_input_lane(s, &s->input, chain, now_ns);
+	perf_session_input_flow(s, &s->input, chain, now_ns);
 	if (s->channel->lossy)
 		/* discard the state of a truncated or padded frame */
 		s->input.head_bytes = s->input.body_left = 0;
@@ -426,14 +432,14 @@ static uint64_t sum_message(const struct rte_mbuf *m)
 	return perf_sum_value(&sum);
 }
 
-static bool send_one(struct perf_session *s, unsigned lane, uint64_t now_ns)
+static bool send_one(struct perf_session *s, unsigned flow, uint64_t now_ns)
 {
 	struct rte_mbuf *m = make_message(s, PERF_MESSAGE_DATA, s->message_bytes, s->messages);
 	uint64_t sum = 0;
 
 	if (m && s->test == PERF_BULK)
 		sum = sum_message(m);
-	if (!send_by(s, lane, m, now_ns))
+	if (!send_by(s, flow, m, now_ns))
 		return false;
 	s->sum += sum;
 	s->messages++;
@@ -447,11 +453,11 @@ static bool send_around(struct perf_session *s, uint32_t most, uint64_t now_ns)
 	uint32_t n = 0;
 
 	for (uint32_t tries = 0; n < most && tries < 2 * most; tries++) {
-		unsigned lane = s->lane;
+		unsigned flow = s->flow;
 
-		s->lane = lane + 1 < s->channel->lanes ? lane + 1 : 0;
-		if (s->channel->room(s->channel, lane, s->message_bytes) > 0 &&
-			send_one(s, lane, now_ns))
+		s->flow = flow + 1 < s->channel->flows ? flow + 1 : 0;
+		if (s->channel->space(s->channel, flow, s->message_bytes) > 0 &&
+			send_one(s, flow, now_ns))
 			n++;
 	}
 	return n > 0;
@@ -459,17 +465,17 @@ static bool send_around(struct perf_session *s, uint32_t most, uint64_t now_ns)
 
 static bool send_data(struct perf_session *s, uint64_t now_ns)
 {
-	uint32_t most = RP_MAX(PERF_TURN_BYTES / s->message_bytes, 1u), n = 0;
+	uint32_t most = RP_MAX(PERF_BATCH_BYTES / s->message_bytes, 1u), n = 0;
 
-	if (s->channel->lanes > 1 && s->test == PERF_BULK)
+	if (s->channel->flows > 1 && s->test == PERF_BULK)
 		return send_around(s, most, now_ns);
-	most = RP_MIN(most, s->channel->room(s->channel, 0, s->message_bytes));
+	most = RP_MIN(most, s->channel->space(s->channel, 0, s->message_bytes));
 	while (n < most && send_one(s, 0, now_ns))
 		n++;
 	return n > 0;
 }
 
-static bool turn_run(struct perf_session *s, uint64_t now_ns)
+static bool poll_run(struct perf_session *s, uint64_t now_ns)
 {
 	if (s->test == PERF_RR) {
 		if (s->channel->lossy && !s->request_due && now_ns > s->requested_ns &&
@@ -490,10 +496,10 @@ static bool turn_run(struct perf_session *s, uint64_t now_ns)
 }
 
 /* Sends a control message and enters the phase `next`, if the channel has space. */
-static bool turn_control(
+static bool poll_control(
 	struct perf_session *s, enum perf_message_kind kind, enum perf_phase next, uint64_t now_ns)
 {
-	if (s->channel->room(s->channel, 0, PERF_CONTROL_BYTES) == 0 ||
+	if (s->channel->space(s->channel, 0, PERF_CONTROL_BYTES) == 0 ||
 		!send_control(s, kind, now_ns))
 		return false;
 	s->phase = next;
@@ -501,18 +507,19 @@ static bool turn_control(
 }
 
 /* Sends BYE. On a lossy channel, the session waits for the server's BYE and retries a few times. */
-static bool turn_bye(struct perf_session *s, uint64_t now_ns)
+static bool poll_bye(struct perf_session *s, uint64_t now_ns)
 {
-	if (!turn_control(s, PERF_MESSAGE_BYE, PERF_PHASE_LEAVING, now_ns))
+	if (!poll_control(s, PERF_MESSAGE_BYE, PERF_PHASE_LEAVING, now_ns))
 		return false;
 	s->byes++;
 	s->finished = !s->channel->lossy || s->byes >= BYES_MAX;
 	return true;
 }
 
-bool perf_session_turn(struct perf_session *s, uint64_t now_ns)
+bool perf_session_poll(struct perf_session *s, uint64_t now_ns)
 {
-	bool ask = s->channel->lossy && now_ns > s->asked_ns && now_ns - s->asked_ns > ASK_AGAIN_NS;
+	bool ask = s->channel->lossy && now_ns > s->asked_ns &&
+		   now_ns - s->asked_ns > CONTROL_RETRY_NS;
 
 	if (s->finished)
 		return false;
@@ -520,21 +527,21 @@ bool perf_session_turn(struct perf_session *s, uint64_t now_ns)
 	case PERF_PHASE_SERVE:
 		return false;
 	case PERF_PHASE_NEAR:
-		return turn_near(s, now_ns);
+		return poll_near(s, now_ns);
 	case PERF_PHASE_START:
-		return turn_control(s, PERF_MESSAGE_START, PERF_PHASE_STARTING, now_ns);
+		return poll_control(s, PERF_MESSAGE_START, PERF_PHASE_STARTING, now_ns);
 	case PERF_PHASE_STARTING:
-		return ask && turn_control(s, PERF_MESSAGE_START, PERF_PHASE_STARTING, now_ns);
+		return ask && poll_control(s, PERF_MESSAGE_START, PERF_PHASE_STARTING, now_ns);
 	case PERF_PHASE_RUN:
-		return turn_run(s, now_ns);
+		return poll_run(s, now_ns);
 	case PERF_PHASE_DONE:
-		return turn_control(s, PERF_MESSAGE_DONE, PERF_PHASE_ENDING, now_ns);
+		return poll_control(s, PERF_MESSAGE_DONE, PERF_PHASE_ENDING, now_ns);
 	case PERF_PHASE_ENDING:
-		return ask && turn_control(s, PERF_MESSAGE_DONE, PERF_PHASE_ENDING, now_ns);
+		return ask && poll_control(s, PERF_MESSAGE_DONE, PERF_PHASE_ENDING, now_ns);
 	case PERF_PHASE_BYE:
-		return turn_bye(s, now_ns);
+		return poll_bye(s, now_ns);
 	case PERF_PHASE_LEAVING:
-		return ask && turn_bye(s, now_ns);
+		return ask && poll_bye(s, now_ns);
 	}
 	return false;
 }

@@ -17,7 +17,7 @@
 #include <base/stats/hist.h>
 #include <node/ring/clock.h>
 
-#include "line.h"
+#include "cache_line.h"
 #include "options.h"
 #include "sum.h"
 #include "wire.h"
@@ -26,20 +26,20 @@
  * The most bytes that a client generates in one loop iteration, about one burst of full frames.
  * More data would leave the CPU cache before it is sent.
  */
-#define PERF_TURN_BYTES 65536u
+#define PERF_BATCH_BYTES 65536u
 #define PERF_CACHE_MBUFS 64
 
 /** A transport that carries messages in order, over one or more flows (connections). */
 struct perf_channel {
 	/** Sends a message. Takes ownership of the mbuf only if the result is 0. */
 	int (*send)(
-		struct perf_channel *c, unsigned lane, struct rte_mbuf *message, uint64_t now_ns);
+		struct perf_channel *c, unsigned flow, struct rte_mbuf *message, uint64_t now_ns);
 	/** Returns how many messages of this size the flow accepts now. */
-	uint32_t (*room)(struct perf_channel *c, unsigned lane, uint32_t bytes);
+	uint32_t (*space)(struct perf_channel *c, unsigned flow, uint32_t bytes);
 	/**
 	 * The number of flows that the bulk test uses; 0 means 1. All other messages use flow 0.
 	 */
-	unsigned lanes;
+	unsigned flows;
 	uint32_t overhead; /**< Header bytes that the channel adds to each message. */
 	uint32_t piece;	   /**< Preferred bytes for each mbuf; 0 fills the mbufs. */
 	bool lossy;	   /**< The channel can drop messages, so the session must retry. */
@@ -106,7 +106,7 @@ struct perf_session {
 	uint64_t messages, bytes, faults, lost, seq;
 	uint64_t sum;		/**< Sum of the messages' checksums. */
 	uint64_t done_messages; /**< The message count at which to send RESULT, or 0. */
-	unsigned lane;		/**< The flow of the next bulk message. */
+	unsigned flow;		/**< The flow of the next bulk message. */
 	bool request_due;
 	bool paused; /**< The session blocked the lcore on purpose; see perf_iteration_paused(). */
 	uint64_t requested_ns;
@@ -141,11 +141,11 @@ void perf_session_input(struct perf_session *s, const struct rte_mbuf *chain, ui
  * Processes data from a further flow, whose parser state the caller owns. The caller keeps the
  * chain.
  */
-void perf_session_input_lane(struct perf_session *s, struct perf_input *lane,
+void perf_session_input_flow(struct perf_session *s, struct perf_input *flow,
 	const struct rte_mbuf *chain, uint64_t now_ns);
 
 /** Sends whatever the client's phase requires. Returns true if there was work. */
-bool perf_session_turn(struct perf_session *s, uint64_t now_ns);
+bool perf_session_poll(struct perf_session *s, uint64_t now_ns);
 
 /** Ends the session with an error, unless the session has already finished. `why` is not copied. */
 void perf_session_fail(struct perf_session *s, const char *why);

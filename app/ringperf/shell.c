@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The commands and the input loop of ringperf's interactive shell. shell_show.c has the commands
+ * that display statistics.
+ */
+
 #include <arpa/inet.h>
 #include <errno.h>
 #include <poll.h>
@@ -18,14 +24,15 @@
 
 #define STATUS_FAILED 1
 #define STATUS_NO_PORT 15
-#define LOOK_MS 20
+#define TICK_MS 20
 #define LINE_MAX_BYTES 512
 #define LOAD_DEPTH_MAX 8
 
 static struct perf_shell shell;
 static unsigned load_depth;
 
-__attribute__((format(printf, 2, 3))) static void wrong(struct cmdline *cl, const char *format, ...)
+__attribute__((format(printf, 2, 3))) static void command_error(
+	struct cmdline *cl, const char *format, ...)
 {
 	char text[256];
 	va_list args;
@@ -48,26 +55,26 @@ static bool prepare(struct cmdline *cl)
 	/* Create the resources for all modes, because EAL starts only once in a process. */
 	if (perf_host_make(shell.host, o, true) == 0)
 		return true;
-	wrong(cl, "%s", shell.host->error);
+	command_error(cl, "%s", shell.host->error);
 	return false;
 }
 
 static void start(struct cmdline *cl, bool tx_first)
 {
 	if (shell.running) {
-		wrong(cl, "Packet forwarding already started");
+		command_error(cl, "Packet forwarding already started");
 		return;
 	}
 	if (!prepare(cl))
 		return;
 	if (shell.mode->needs == PERF_NEEDS_TRANSPORT && !shell.host->worker.transport) {
-		wrong(cl, "%s needs --ipv4", shell.mode->name);
+		command_error(cl, "%s needs --ipv4", shell.mode->name);
 		return;
 	}
 	free(shell.run);
 	shell.run = calloc(1, sizeof(*shell.run));
 	if (!shell.run) {
-		wrong(cl, "no memory");
+		command_error(cl, "out of memory");
 		return;
 	}
 	shell.run->mode = shell.mode;
@@ -75,19 +82,19 @@ static void start(struct cmdline *cl, bool tx_first)
 	shell.run->tx_first = tx_first;
 	memset(shell.cleared, 0, sizeof(shell.cleared));
 	if (perf_host_run(shell.host, shell.run) != 0) {
-		wrong(cl, "no thread for it");
+		command_error(cl, "cannot start a thread for the run");
 		return;
 	}
 	shell.running = true;
 	cmdline_printf(cl, "%s forwarding started\n", shell.mode->name);
 }
 
-static void tell_end(struct cmdline *cl)
+static void report_end(struct cmdline *cl)
 {
 	shell.running = false;
 	cmdline_printf(cl, "\n");
 	if (shell.run->why)
-		wrong(cl, "%s", shell.run->why);
+		command_error(cl, "%s", shell.run->why);
 	shell_show_forward(&shell, cl);
 }
 
@@ -99,14 +106,14 @@ static bool is_over(void)
 static void stop(struct cmdline *cl)
 {
 	if (!shell.running) {
-		wrong(cl, "Packet forwarding not started");
+		command_error(cl, "Packet forwarding not started");
 		return;
 	}
 	cmdline_printf(cl, "Telling cores to stop...\nWaiting for lcores to finish...\n");
 	atomic_store(&shell.run->stop, true);
 	while (!is_over())
-		perf_host_look(shell.host);
-	tell_end(cl);
+		perf_host_tick(shell.host);
+	report_end(cl);
 	cmdline_printf(cl, "Done.\n");
 }
 
@@ -209,7 +216,7 @@ static void on_clear(void *parsed, struct cmdline *cl, void *data)
 static bool is_idle(struct cmdline *cl)
 {
 	if (shell.running)
-		wrong(cl, "Please stop forwarding first");
+		command_error(cl, "Please stop forwarding first");
 	return !shell.running;
 }
 
@@ -253,7 +260,7 @@ static void on_set_number(void *parsed, struct cmdline *cl, void *data)
 			*numbers[i].at = w->number;
 			return;
 		}
-	wrong(cl, "%s cannot be %u", w->b, w->number);
+	command_error(cl, "invalid value for %s: %u", w->b, w->number);
 }
 
 static void on_set_real(void *parsed, struct cmdline *cl, void *data)
@@ -267,7 +274,7 @@ static void on_set_real(void *parsed, struct cmdline *cl, void *data)
 		return;
 	if (w->c[0] < '0' || w->c[0] > '9' || *end != '\0' || value > (rate ? 1e9 : 3600) ||
 		(!rate && value < 0.01)) {
-		wrong(cl, "%s cannot be %s", w->b, w->c);
+		command_error(cl, "invalid value for %s: %s", w->b, w->c);
 	} else if (rate) {
 		shell.options->rate = value;
 	} else {
@@ -287,7 +294,7 @@ static void on_set_text(void *parsed, struct cmdline *cl, void *data)
 	else if (inet_pton(AF_INET, w->c, shell.options->peer) == 1)
 		shell.options->has_peer = true;
 	else
-		wrong(cl, "%s is no IPv4 address", w->c);
+		command_error(cl, "%s is not an IPv4 address", w->c);
 }
 
 /* ---- Command files ---- */
@@ -317,8 +324,9 @@ static void load(struct cmdline *cl, const char *path)
 	bool good = true;
 
 	if (!f) {
-		wrong(cl, "%s: %s", path,
-			load_depth < LOAD_DEPTH_MAX ? strerror(errno) : "loads itself");
+		command_error(cl, "%s: %s", path,
+			load_depth < LOAD_DEPTH_MAX ? strerror(errno)
+						    : "load commands are nested too deeply");
 		return;
 	}
 	load_depth++;
@@ -356,11 +364,11 @@ static void on_load(void *parsed, struct cmdline *cl, void *data)
 	}
 
 COMMAND(c_simple, on_simple, "help, start, stop, quit", (void *)&w_simple);
-COMMAND(c_first, on_start_first, "start tx_first: with a burst of our own", (void *)&w_start,
+COMMAND(c_first, on_start_first, "start tx_first: start by sending one burst", (void *)&w_start,
 	(void *)&w_tx_first);
 COMMAND(c_show_port, on_show, "show port info|stats|xstats all", (void *)&w_show, (void *)&w_port,
 	(void *)&w_show_what, (void *)&w_all);
-COMMAND(c_show_fwd, on_show, "show fwd stats all: the mode's figures", (void *)&w_show,
+COMMAND(c_show_fwd, on_show, "show fwd stats all: show the mode's statistics", (void *)&w_show,
 	(void *)&w_fwd, (void *)&w_stats, (void *)&w_all);
 COMMAND(c_show_config, on_show, "show config", (void *)&w_show, (void *)&w_config);
 COMMAND(c_clear_port, on_clear, "clear port stats|xstats all", (void *)&w_clear, (void *)&w_port,
@@ -371,13 +379,15 @@ COMMAND(c_set_mode, on_set_mode, "set fwd MODE", (void *)&w_set, (void *)&w_fwd,
 COMMAND(c_set_number, on_set_number,
 	"set burst|size|window|connections|tcp_port|keys|watchers|queues NUMBER", (void *)&w_set,
 	(void *)&w_quantity, (void *)&n_number);
-COMMAND(c_set_real, on_set_real, "set rate|seconds NUMBER: operations a second; how long",
-	(void *)&w_set, (void *)&w_real, (void *)&w_any_c);
+COMMAND(c_set_real, on_set_real,
+	"set rate|seconds NUMBER: set the operations per second or the duration", (void *)&w_set,
+	(void *)&w_real, (void *)&w_any_c);
 COMMAND(c_set_peer, on_set_text, "set peer ADDRESS", (void *)&w_set, (void *)&w_peer,
 	(void *)&w_any_c);
 COMMAND(c_set_role, on_set_text, "set role server|client", (void *)&w_set, (void *)&w_role,
 	(void *)&w_roles);
-COMMAND(c_load, on_load, "load FILE: commands of a file", (void *)&w_load, (void *)&w_any_b);
+COMMAND(c_load, on_load, "load FILE: run the commands in a file", (void *)&w_load,
+	(void *)&w_any_b);
 
 static cmdline_parse_ctx_t commands[] = {
 	&c_simple,
@@ -408,7 +418,7 @@ static bool take_input(struct cmdline *cl)
 	char text[256];
 	ssize_t n;
 
-	if (poll(&p, 1, LOOK_MS) <= 0)
+	if (poll(&p, 1, TICK_MS) <= 0)
 		return true;
 	n = read(STDIN_FILENO, text, sizeof(text));
 	if (n < 0)
@@ -440,17 +450,17 @@ static void interact(struct cmdline *cl)
 {
 	bool input = true;
 
-	while (!shell.quit && !atomic_load(&perf_told_to_stop)) {
+	while (!shell.quit && !atomic_load(&perf_stop_requested)) {
 		if (input && !take_input(cl)) {
 			input = false;
 			shell.quit = shell.options->stats_period_s == 0 &&
 				     !(shell.running && shell.options->auto_start);
 		}
 		if (!input)
-			poll(NULL, 0, LOOK_MS);
-		perf_host_look(shell.host);
+			poll(NULL, 0, TICK_MS);
+		perf_host_tick(shell.host);
 		if (shell.running && is_over()) {
-			tell_end(cl);
+			report_end(cl);
 			shell.quit |= !input && shell.options->stats_period_s == 0;
 		}
 		show_period(cl);
@@ -468,7 +478,7 @@ int perf_shell(struct perf_host *host, struct perf_options *options)
 	host->worker.options = options;
 	cl = cmdline_stdin_new(commands, "ringperf> ");
 	if (!cl) {
-		fprintf(stderr, "ringperf: no command line\n");
+		fprintf(stderr, "ringperf: cannot create the interactive command line\n");
 		return STATUS_FAILED;
 	}
 	if (options->device_count > 0 && !prepare(cl))

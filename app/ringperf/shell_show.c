@@ -11,14 +11,14 @@
 #include "result.h"
 #include "shell.h"
 
-#define SAY(...) cmdline_printf(cl, __VA_ARGS__)
+#define PRINT(...) cmdline_printf(cl, __VA_ARGS__)
 
 enum {
 #define RP_PORT_QUEUE_COUNTER(name, text) COUNTER_##name,
 #include <net/port/port_counters.def>
 	COUNTERS,
 };
-_Static_assert(COUNTERS <= 64, "they fit into what shell.h keeps of them");
+_Static_assert(COUNTERS <= 64, "the counters must fit into perf_shell.cleared_port");
 
 /* Reads the counters of the port's only queue, relative to the last `clear`. */
 static void counters_of(struct perf_shell *s, unsigned port, uint64_t out[COUNTERS])
@@ -36,8 +36,8 @@ static bool has_ports(struct perf_shell *s, struct cmdline *cl)
 {
 	if (s->host->worker.port_count > 0)
 		return true;
-	SAY(s->options->device_count > 0 ? "the ports are made by the first start\n"
-					 : "there are no ports\n");
+	PRINT(s->options->device_count > 0 ? "the first start creates the ports\n"
+					   : "there are no ports\n");
 	return false;
 }
 
@@ -48,12 +48,12 @@ void shell_show_info(struct perf_shell *s, struct cmdline *cl)
 	for (unsigned i = 0; i < s->host->worker.port_count; i++) {
 		const struct rp_port_info *p = &s->host->port_infos[i];
 
-		SAY("\n********************* Infos for port %-2u *********************\n"
-		    "MAC address: %02X:%02X:%02X:%02X:%02X:%02X\n"
-		    "Device name: %s\nDriver name: %s\nLink status: %s\nMTU: %u\n"
-		    "Current number of RX queues: %u\nCurrent number of TX queues: %u\n"
-		    "RX descriptors: %u, TX descriptors: %u\nSocket: %d\n"
-		    "Values of the driver: %s\n",
+		PRINT("\n********************* Infos for port %-2u *********************\n"
+		      "MAC address: %02X:%02X:%02X:%02X:%02X:%02X\n"
+		      "Device name: %s\nDriver name: %s\nLink status: %s\nMTU: %u\n"
+		      "Current number of RX queues: %u\nCurrent number of TX queues: %u\n"
+		      "RX descriptors: %u, TX descriptors: %u\nSocket: %d\n"
+		      "Driver configuration: %s\n",
 			i, p->mac[0], p->mac[1], p->mac[2], p->mac[3], p->mac[4], p->mac[5],
 			p->device, p->driver,
 			rp_port_link_up(s->host->worker.ports[i]) ? "up" : "down", p->mtu,
@@ -70,15 +70,15 @@ void shell_show_stats(struct perf_shell *s, struct cmdline *cl)
 		uint64_t c[COUNTERS];
 
 		counters_of(s, i, c);
-		SAY("\n  ######################## NIC statistics for port %-2u "
-		    "########################\n"
-		    "  RX-packets: %-10" PRIu64 " RX-missed: -          RX-bytes:  %-10" PRIu64
-		    "\n  RX-polls: %-10" PRIu64 "   RX-empty: %-10" PRIu64
-		    "\n  TX-packets: %-10" PRIu64 " TX-errors: %-10" PRIu64
-		    " TX-bytes:  %-10" PRIu64 "\n"
-		    "  "
-		    "##########################################################################"
-		    "##\n",
+		PRINT("\n  ######################## NIC statistics for port %-2u "
+		      "########################\n"
+		      "  RX-packets: %-10" PRIu64 " RX-missed: -          RX-bytes:  %-10" PRIu64
+		      "\n  RX-polls: %-10" PRIu64 "   RX-empty: %-10" PRIu64
+		      "\n  TX-packets: %-10" PRIu64 " TX-errors: %-10" PRIu64
+		      " TX-bytes:  %-10" PRIu64 "\n"
+		      "  "
+		      "##########################################################################"
+		      "##\n",
 			i, c[COUNTER_rx_packets], c[COUNTER_rx_bytes], c[COUNTER_rx_polls],
 			c[COUNTER_rx_polls_empty], c[COUNTER_tx_packets],
 			c[COUNTER_tx_full_drops] + c[COUNTER_tx_down_drops] +
@@ -99,7 +99,7 @@ static void device_xstats(struct perf_shell *s, struct cmdline *cl, unsigned por
 	if (names && values && n > 0 && rte_eth_xstats_get_names(id, names, (unsigned)n) == n &&
 		rte_eth_xstats_get(id, values, (unsigned)n) == n)
 		for (int i = 0; i < n; i++)
-			SAY("%s: %" PRIu64 "\n", names[i].name, values[i].value);
+			PRINT("%s: %" PRIu64 "\n", names[i].name, values[i].value);
 	free(names);
 	free(values);
 }
@@ -111,11 +111,11 @@ void shell_show_xstats(struct perf_shell *s, struct cmdline *cl)
 	for (unsigned i = 0; i < s->host->worker.port_count; i++) {
 		uint64_t c[COUNTERS];
 
-		SAY("###### NIC extended statistics for port %-2u\n", i);
+		PRINT("###### NIC extended statistics for port %-2u\n", i);
 		device_xstats(s, cl, i);
 		counters_of(s, i, c);
 #define RP_PORT_QUEUE_COUNTER(name, text) \
-	SAY("ringpost_" #name ": %" PRIu64 "\n", c[COUNTER_##name]);
+	PRINT("ringpost_" #name ": %" PRIu64 "\n", c[COUNTER_##name]);
 #include <net/port/port_counters.def>
 	}
 }
@@ -125,7 +125,7 @@ void shell_show_forward(struct perf_shell *s, struct cmdline *cl)
 	struct perf_run *r;
 
 	if (!s->run) {
-		SAY("nothing was started\n");
+		PRINT("no run has been started\n");
 		return;
 	}
 	/* Work on a copy, because the lcore keeps counting. */
@@ -151,12 +151,12 @@ void shell_show_config(struct perf_shell *s, struct cmdline *cl)
 {
 	const struct perf_options *o = s->options;
 
-	SAY("fwd %s, role %s, burst %u, size %u, rate %.0f, window %u, connections %u, "
-	    "seconds %.2f\n",
+	PRINT("fwd %s, role %s, burst %u, size %u, rate %.0f, window %u, connections %u, "
+	      "seconds %.2f\n",
 		s->mode->name, o->server ? "server" : "client", o->burst, o->size, o->rate,
 		o->window, o->connections, (double)o->run_ns / 1e9);
 	if (o->has_peer)
-		SAY("peer %u.%u.%u.%u port %u\n", o->peer[0], o->peer[1], o->peer[2], o->peer[3],
+		PRINT("peer %u.%u.%u.%u port %u\n", o->peer[0], o->peer[1], o->peer[2], o->peer[3],
 			o->tcp_port);
 }
 

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The tcp and ktcp transports of `ringperf server` and `ringperf client`: the connections that
+ * carry a session, and the lcore's loop.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/prctl.h>
@@ -8,18 +14,18 @@
 #include "worker.h"
 
 /** Maximum concurrent handshakes when the client opens many connections. */
-#define LANES_OPENING 64u
+#define FLOWS_OPENING 64u
 /**
  * With many connections, the limit on queued and unacknowledged segments. More would only add delay
  * and cache misses.
  */
-#define LANES_SEGMENTS 1024u
+#define FLOWS_SEGMENTS 1024u
 /** Prefetch distances, in flows: for the connection, and for the pointer to the connection. */
-#define LANES_AHEAD 4u
-#define LANES_POINTERS_AHEAD 8u
+#define FLOWS_AHEAD 4u
+#define FLOWS_POINTERS_AHEAD 8u
 
 /* An additional connection that the bulk test uses. */
-struct lane {
+struct flow {
 	struct rp_conn *conn; /* NULL if closed. */
 	struct stream *stream;
 	struct perf_input input;
@@ -35,10 +41,10 @@ struct stream {
 	struct rp_conn *conn; /* NULL if not connected. */
 	struct perf_session session;
 	bool open, over;
-	bool dials_lanes; /* The main connection is open, so the client may dial the other flows. */
+	bool dials_flows; /* The main connection is open, so the client may dial the other flows. */
 	uint64_t dialled_ns, give_up_ns;
-	struct lane *lanes; /* The additional flows; flow 1 is at index 0. */
-	unsigned lane_count, lanes_open;
+	struct flow *flows; /* The additional flows; flow 1 is at index 0. */
+	unsigned flow_count, flows_open;
 };
 
 /* Settings for a data-centre link whose peer acknowledges promptly. */
@@ -49,32 +55,32 @@ static const struct rp_conn_options conn_options = {
 	.ecn = RP_ECN_ASK,
 };
 
-static struct rp_conn *conn_of(const struct stream *st, unsigned lane)
+static struct rp_conn *conn_of(const struct stream *st, unsigned flow)
 {
-	return lane == 0 ? st->conn : st->lanes[lane - 1].conn;
+	return flow == 0 ? st->conn : st->flows[flow - 1].conn;
 }
 
-static int stream_send(struct perf_channel *c, unsigned lane, struct rte_mbuf *m, uint64_t now_ns)
+static int stream_send(struct perf_channel *c, unsigned flow, struct rte_mbuf *m, uint64_t now_ns)
 {
 	struct stream *st = RP_CONTAINER_OF(c, struct stream, channel);
 
-	return st->worker->transport->ops->send(conn_of(st, lane), m, now_ns);
+	return st->worker->transport->ops->send(conn_of(st, flow), m, now_ns);
 }
 
-static uint32_t stream_room(struct perf_channel *c, unsigned lane, uint32_t bytes)
+static uint32_t stream_space(struct perf_channel *c, unsigned flow, uint32_t bytes)
 {
 	struct stream *st = RP_CONTAINER_OF(c, struct stream, channel);
 
-	if (c->lanes > 1) {
+	if (c->flows > 1) {
 		struct rp_tcp_usage usage;
 
 		rp_tcp_usage(st->worker->stack, &usage);
-		if (usage.segments >= LANES_SEGMENTS)
+		if (usage.segments >= FLOWS_SEGMENTS)
 			return 0;
-		__builtin_prefetch(&st->lanes[(lane + LANES_POINTERS_AHEAD) % (c->lanes - 1)]);
-		rp_tcp_prefetch(conn_of(st, (lane + LANES_AHEAD) % c->lanes));
+		__builtin_prefetch(&st->flows[(flow + FLOWS_POINTERS_AHEAD) % (c->flows - 1)]);
+		rp_tcp_prefetch(conn_of(st, (flow + FLOWS_AHEAD) % c->flows));
 	}
-	return st->worker->transport->ops->send_space(conn_of(st, lane)) / bytes;
+	return st->worker->transport->ops->send_space(conn_of(st, flow)) / bytes;
 }
 
 static void start_session(struct stream *st)
@@ -82,7 +88,7 @@ static void start_session(struct stream *st)
 	struct perf_worker *w = st->worker;
 
 	st->channel.piece = w->transport->ops->segment_bytes(st->conn);
-	st->channel.lanes = w->options->server ? 0 : w->options->connections;
+	st->channel.flows = w->options->server ? 0 : w->options->connections;
 	perf_session_init(&st->session, w->options, &st->channel, w->pool, &w->reader, w->results);
 	st->open = true;
 }
@@ -91,22 +97,22 @@ static void on_open(void *ctx, struct rp_conn *c, uint64_t now_ns)
 {
 	struct stream *st = ctx;
 
-	st->dials_lanes = st->worker->options->connections > 1;
-	if (!st->dials_lanes)
+	st->dials_flows = st->worker->options->connections > 1;
+	if (!st->dials_flows)
 		start_session(st);
 }
 
 /* Aborts the additional connections. Only the main connection closes gracefully. */
-static void abort_lanes(struct stream *st, uint64_t now_ns)
+static void abort_flows(struct stream *st, uint64_t now_ns)
 {
-	for (unsigned i = 0; i < st->lane_count; i++) {
-		struct rp_conn *c = st->lanes[i].conn;
+	for (unsigned i = 0; i < st->flow_count; i++) {
+		struct rp_conn *c = st->flows[i].conn;
 
-		st->lanes[i].conn = NULL;
+		st->flows[i].conn = NULL;
 		if (c)
 			c->transport->ops->abort(c, now_ns);
 	}
-	st->lane_count = st->lanes_open = 0;
+	st->flow_count = st->flows_open = 0;
 }
 
 static void on_data(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64_t now_ns)
@@ -128,7 +134,7 @@ static const char *const reasons[] = {
 	[RP_CLOSE_FIN] = "the server closed the connection",
 	[RP_CLOSE_RESET] = "the connection was reset",
 	[RP_CLOSE_TIMEOUT] = "the connection timed out",
-	[RP_CLOSE_REFUSED] = "nobody listens there",
+	[RP_CLOSE_REFUSED] = "the server refused the connection; check --peer and --port",
 	[RP_CLOSE_UNREACHABLE] = "the server cannot be reached",
 	[RP_CLOSE_ABORTED] = "the connection was aborted",
 	[RP_CLOSE_NOMEM] = "out of buffers or connections",
@@ -140,8 +146,8 @@ static void on_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uin
 	struct perf_worker *w = st->worker;
 
 	st->conn = NULL;
-	st->dials_lanes = false;
-	abort_lanes(st, now_ns);
+	st->dials_flows = false;
+	abort_flows(st, now_ns);
 	if (!st->open && !w->options->server && now_ns < st->give_up_ns &&
 		(why == RP_CLOSE_REFUSED || why == RP_CLOSE_UNREACHABLE ||
 			why == RP_CLOSE_TIMEOUT || why == RP_CLOSE_RESET))
@@ -153,7 +159,7 @@ static void on_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uin
 	}
 	if (w->options->server) {
 		if (st->open)
-			st->over = perf_served(w);
+			st->over = perf_count_session(w);
 		st->open = false;
 		return;
 	}
@@ -168,30 +174,30 @@ static const struct rp_conn_events stream_events = {
 	.on_close = on_close,
 };
 
-static void lane_open(void *ctx, struct rp_conn *c, uint64_t now_ns)
+static void on_flow_open(void *ctx, struct rp_conn *c, uint64_t now_ns)
 {
-	struct stream *st = ((struct lane *)ctx)->stream;
+	struct stream *st = ((struct flow *)ctx)->stream;
 
-	if (++st->lanes_open + 1 == st->worker->options->connections)
+	if (++st->flows_open + 1 == st->worker->options->connections)
 		start_session(st);
 }
 
-static void lane_data(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64_t now_ns)
+static void on_flow_data(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64_t now_ns)
 {
-	struct lane *lane = ctx;
+	struct flow *flow = ctx;
 	uint32_t bytes = chain->pkt_len;
 
-	perf_session_input_lane(&lane->stream->session, &lane->input, chain, now_ns);
+	perf_session_input_flow(&flow->stream->session, &flow->input, chain, now_ns);
 	rte_pktmbuf_free(chain);
 	c->transport->ops->consume(c, bytes, now_ns);
 }
 
-static void lane_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uint64_t now_ns)
+static void on_flow_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, uint64_t now_ns)
 {
-	struct lane *lane = ctx;
-	struct stream *st = lane->stream;
+	struct flow *flow = ctx;
+	struct stream *st = flow->stream;
 
-	lane->conn = NULL;
+	flow->conn = NULL;
 	/*
 	 * A client that has finished resets these connections before it closes the main connection.
 	 */
@@ -203,19 +209,19 @@ static void lane_close(void *ctx, struct rp_conn *c, enum rp_close_reason why, u
 	st->over = true;
 }
 
-static const struct rp_conn_events lane_events = {
-	.on_open = lane_open,
-	.on_data = lane_data,
+static const struct rp_conn_events flow_events = {
+	.on_open = on_flow_open,
+	.on_data = on_flow_data,
 	.on_peer_fin = on_peer_fin,
-	.on_close = lane_close,
+	.on_close = on_flow_close,
 };
 
-static struct lane *next_lane(struct stream *st)
+static struct flow *next_flow(struct stream *st)
 {
-	struct lane *lane = &st->lanes[st->lane_count++];
+	struct flow *flow = &st->flows[st->flow_count++];
 
-	*lane = (struct lane){.stream = st};
-	return lane;
+	*flow = (struct flow){.stream = st};
+	return flow;
 }
 
 static int on_accept(void *listen_ctx, struct rp_conn *c, const struct rp_endpoint *peer,
@@ -224,14 +230,14 @@ static int on_accept(void *listen_ctx, struct rp_conn *c, const struct rp_endpoi
 	struct stream *st = listen_ctx;
 
 	if (st->conn) {
-		struct lane *lane;
+		struct flow *flow;
 
-		if (!st->open || st->lane_count + 1 >= st->worker->options->connections)
+		if (!st->open || st->flow_count + 1 >= st->worker->options->connections)
 			return -EBUSY;
-		lane = next_lane(st);
-		lane->conn = c;
-		*events = &lane_events;
-		*ctx = lane;
+		flow = next_flow(st);
+		flow->conn = c;
+		*events = &flow_events;
+		*ctx = flow;
 		return 0;
 	}
 	st->conn = c;
@@ -261,20 +267,20 @@ static void dial(struct stream *st, uint64_t now_ns)
 }
 
 /* Dials the additional connections, a few at a time. The session starts when all are open. */
-static bool dial_lanes(struct stream *st, uint64_t now_ns)
+static bool dial_flows(struct stream *st, uint64_t now_ns)
 {
 	struct perf_worker *w = st->worker;
 	struct rp_endpoint peer = {.family = 4, .port = w->options->tcp_port};
 	bool dialled = false;
 
 	memcpy(peer.addr, w->options->peer, sizeof(w->options->peer));
-	while (st->lane_count + 1 < w->options->connections &&
-		st->lane_count - st->lanes_open < LANES_OPENING) {
-		struct lane *lane = next_lane(st);
+	while (st->flow_count + 1 < w->options->connections &&
+		st->flow_count - st->flows_open < FLOWS_OPENING) {
+		struct flow *flow = next_flow(st);
 
-		lane->conn = w->transport->ops->dial(
-			w->transport, &peer, &conn_options, &lane_events, lane, now_ns);
-		if (!lane->conn) {
+		flow->conn = w->transport->ops->dial(
+			w->transport, &peer, &conn_options, &flow_events, flow, now_ns);
+		if (!flow->conn) {
 			w->why = strerror(errno);
 			st->over = true;
 			return false;
@@ -285,7 +291,7 @@ static bool dial_lanes(struct stream *st, uint64_t now_ns)
 }
 
 /* Connects, polls the session, and closes the connection when the session has finished. */
-static bool turn_session(struct stream *st, uint64_t now_ns)
+static bool poll_session(struct stream *st, uint64_t now_ns)
 {
 	bool worked;
 
@@ -295,12 +301,12 @@ static bool turn_session(struct stream *st, uint64_t now_ns)
 		return false;
 	}
 	if (!st->open)
-		return st->dials_lanes && dial_lanes(st, now_ns);
-	worked = perf_session_turn(&st->session, now_ns);
-	perf_turn_paused(st->worker, &st->session);
+		return st->dials_flows && dial_flows(st, now_ns);
+	worked = perf_session_poll(&st->session, now_ns);
+	perf_iteration_paused(st->worker, &st->session);
 	/* After a successful session, the server lets the client close first. */
 	if (st->session.finished && (!st->worker->options->server || st->session.why)) {
-		abort_lanes(st, now_ns);
+		abort_flows(st, now_ns);
 		st->conn->transport->ops->close(st->conn, now_ns);
 	}
 	return worked;
@@ -320,11 +326,11 @@ static bool rx_port(struct perf_worker *w, uint64_t now_ns)
 static bool tx_port(struct perf_worker *w, uint64_t now_ns)
 {
 	struct rte_mbuf *burst[RP_PORT_BURST_MAX];
-	unsigned n, room, total = 0;
+	unsigned n, space, total = 0;
 
 	do {
-		room = RP_MIN((unsigned)rp_port_tx_space(w->queue), (unsigned)RP_PORT_BURST_MAX);
-		n = rp_tcp_tx(w->stack, burst, room);
+		space = RP_MIN((unsigned)rp_port_tx_space(w->queue), (unsigned)RP_PORT_BURST_MAX);
+		n = rp_tcp_tx(w->stack, burst, space);
 		rp_port_tx_burst(w->queue, burst, n, now_ns);
 		total += n;
 	} while (n == RP_PORT_BURST_MAX);
@@ -332,27 +338,27 @@ static bool tx_port(struct perf_worker *w, uint64_t now_ns)
 	return total > 0;
 }
 
-static void turn_tcp(struct perf_worker *w, struct stream *st)
+static void poll_tcp(struct perf_worker *w, struct stream *st)
 {
-	uint64_t now_ns = perf_turn_begin(w);
+	uint64_t now_ns = perf_iteration_begin(w);
 	bool worked = rx_port(w, now_ns);
 
-	worked |= turn_session(st, now_ns);
+	worked |= poll_session(st, now_ns);
 	worked |= rp_tcp_poll(w->stack, now_ns) > 0;
 	worked |= tx_port(w, now_ns);
-	if (perf_turn_end(w, worked, now_ns))
-		perf_turn_sleep(w, now_ns,
+	if (perf_iteration_end(w, worked, now_ns))
+		perf_iteration_sleep(w, now_ns,
 			RP_MIN(rp_tcp_next_deadline(w->stack), rp_port_next_ns(w->queue)));
 }
 
-static void turn_ktcp(struct perf_worker *w, struct stream *st)
+static void poll_ktcp(struct perf_worker *w, struct stream *st)
 {
-	uint64_t now_ns = perf_turn_begin(w);
+	uint64_t now_ns = perf_iteration_begin(w);
 	bool worked = rp_ktcp_poll(w->ktcp, now_ns) > 0;
 
-	worked |= turn_session(st, now_ns);
-	if (perf_turn_end(w, worked, now_ns) && !rp_ktcp_pending(w->ktcp))
-		perf_turn_sleep(w, now_ns, RP_NEVER);
+	worked |= poll_session(st, now_ns);
+	if (perf_iteration_end(w, worked, now_ns) && !rp_ktcp_pending(w->ktcp))
+		perf_iteration_sleep(w, now_ns, RP_NEVER);
 }
 
 /* Aborts the connections and keeps polling briefly, so that the last segments reach the peer. */
@@ -360,7 +366,7 @@ static void linger(struct perf_worker *w, struct stream *st)
 {
 	uint64_t until_ns = rp_clock_now(&w->reader) + 50 * RP_NS_PER_MS;
 
-	abort_lanes(st, rp_clock_now(&w->reader));
+	abort_flows(st, rp_clock_now(&w->reader));
 	if (st->conn) {
 		st->conn->transport->ops->abort(st->conn, rp_clock_now(&w->reader));
 		if (st->open)
@@ -369,7 +375,7 @@ static void linger(struct perf_worker *w, struct stream *st)
 	}
 	st->over = true;
 	while (w->stack && rp_clock_now(&w->reader) < until_ns) {
-		uint64_t now_ns = perf_turn_begin(w);
+		uint64_t now_ns = perf_iteration_begin(w);
 
 		rx_port(w, now_ns);
 		rp_tcp_poll(w->stack, now_ns);
@@ -382,14 +388,14 @@ int perf_stream_loop(void *arg)
 	struct perf_worker *w = arg;
 	struct stream st = {
 		.worker = w,
-		.channel = {.send = stream_send, .room = stream_room},
+		.channel = {.send = stream_send, .space = stream_space},
 	};
 	int rc = 0;
 
 	prctl(PR_SET_TIMERSLACK, 1, 0, 0, 0);
-	st.lanes = rp_table_alloc(w->options->connections, sizeof(*st.lanes));
-	if (!st.lanes) {
-		w->why = "no memory";
+	st.flows = rp_table_alloc(w->options->connections, sizeof(*st.flows));
+	if (!st.flows) {
+		w->why = "out of memory";
 		st.over = true;
 	}
 	w->slot = rp_park_join();
@@ -403,12 +409,12 @@ int perf_stream_loop(void *arg)
 	}
 	while (!st.over && !atomic_load_explicit(&w->stop, memory_order_relaxed)) {
 		if (w->stack)
-			turn_tcp(w, &st);
+			poll_tcp(w, &st);
 		else
-			turn_ktcp(w, &st);
+			poll_ktcp(w, &st);
 	}
 	linger(w, &st);
-	free(st.lanes);
+	free(st.flows);
 	rp_park_leave(w->slot);
 	atomic_store_explicit(&w->ended, true, memory_order_release);
 	return 0;

@@ -62,8 +62,8 @@ struct perf_body {
 #define PERF_ETHER_BYTES 14
 #define PERF_ETHER_TYPE 0x88b5 /* IEEE 802 local experimental 1 */
 
-_Static_assert(sizeof(struct perf_header) == PERF_HEADER_BYTES, "as on the wire");
-_Static_assert(sizeof(struct perf_body) == PERF_BODY_BYTES, "as on the wire");
+_Static_assert(sizeof(struct perf_header) == PERF_HEADER_BYTES, "must match the wire format");
+_Static_assert(sizeof(struct perf_body) == PERF_BODY_BYTES, "must match the wire format");
 
 /** Encodes a header into PERF_HEADER_BYTES bytes at any alignment. */
 static inline void perf_header_write(void *to, const struct perf_header *h)

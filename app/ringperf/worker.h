@@ -49,9 +49,9 @@ struct perf_worker {
 	/* Written by the lcore. The main thread reads these fields after the loop has ended. */
 	struct rp_clock_reader reader;
 	struct rp_park_slot *slot;
-	uint64_t busy_ns; /**< Time of the last iteration that had work. */
-	uint64_t gap_ns;  /**< Duration of the longest iteration. */
-	uint64_t turn_ns; /**< Start of the current iteration. */
+	uint64_t busy_ns;      /**< Time of the last iteration that had work. */
+	uint64_t gap_ns;       /**< Duration of the longest iteration. */
+	uint64_t iteration_ns; /**< Start of the current iteration. */
 	uint64_t sleeps;
 	uint32_t served;     /**< Client sessions that have ended. */
 	const char *why;     /**< The error that ended the loop, or NULL. */
@@ -72,26 +72,26 @@ int perf_stream_loop(void *worker);
 int perf_raw_loop(void *worker);
 
 /** Starts a loop iteration, tracks the longest iteration, and returns the current time. */
-uint64_t perf_turn_begin(struct perf_worker *w);
+uint64_t perf_iteration_begin(struct perf_worker *w);
 
 /**
  * Excludes the current iteration from the longest-iteration statistic if the session paused on
  * purpose.
  */
-void perf_turn_paused(struct perf_worker *w, struct perf_session *s);
+void perf_iteration_paused(struct perf_worker *w, struct perf_session *s);
 
 /**
  * Ends a loop iteration. Returns true if the idle policy says to call perf_iteration_sleep().
  *
  * @param worked Whether the iteration had work.
  */
-bool perf_turn_end(struct perf_worker *w, bool worked, uint64_t now_ns);
+bool perf_iteration_end(struct perf_worker *w, bool worked, uint64_t now_ns);
 
 /** Sleeps briefly, and normally not beyond the absolute time `next_ns`. */
-void perf_turn_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_ns);
+void perf_iteration_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_ns);
 
 /**
  * Counts the end of a client's session. Returns true if the server has reached --sessions and must
  * exit.
  */
-bool perf_served(struct perf_worker *w);
+bool perf_count_session(struct perf_worker *w);

@@ -85,7 +85,7 @@ static uint64_t ready_count, created, granted, grants_begun, renewed, lost, puts
 
 static void die(const char *what, const char *why)
 {
-	fprintf(stderr, "etcd_load: %s: %s\n", what, why ? why : "it takes too long");
+	fprintf(stderr, "etcd_load: %s: %s\n", what, why ? why : "timed out");
 	exit(1);
 }
 
@@ -109,7 +109,7 @@ static int dial(void)
 	return fd;
 }
 
-static void turn(void)
+static void iterate(void)
 {
 	if (rp_loop_run_once(loop, 10 * RP_NS_PER_MS) < 0)
 		die("epoll", strerror(errno));
@@ -123,7 +123,7 @@ static double wait_for(const uint64_t *count, uint64_t wanted, const char *what)
 	while (*count < wanted) {
 		if (rp_loop_clock_ns() - begin > WAIT_NS)
 			die(what, NULL);
-		turn();
+		iterate();
 	}
 	return (double)(rp_loop_clock_ns() - begin) / RP_NS_PER_S;
 }
@@ -134,7 +134,7 @@ static void on_state(struct rp_grpc_channel *channel, enum rp_grpc_channel_state
 	if (state == RP_GRPC_CHANNEL_READY)
 		ready_count++;
 	else if (state == RP_GRPC_CHANNEL_LOST)
-		die("a connection is lost", reason);
+		die("a connection was lost", reason);
 }
 
 static void client_open(struct client *c)
@@ -434,7 +434,7 @@ static int scale(void)
 		if (rp_loop_run_once(loop, RP_NS_PER_MS) < 0)
 			die("epoll", strerror(errno));
 	}
-	(void)wait_for(&puts_done, puts_begun, "answers of puts");
+	(void)wait_for(&puts_done, puts_begun, "responses to puts");
 	(void)wait_for(&events, puts_begun, "events");
 	unary(&clients[0], "/etcdserverpb.Lease/LeaseLeases", &list.base, leases_done, NULL);
 	(void)wait_for(&lists, 1, "the list of leases");
@@ -495,7 +495,7 @@ static void stuck_fill(void)
 	opt.bytes = FILL_BYTES;
 	for (int i = 0; i < FILL_PUTS; i++) {
 		put(&clients[0], "/fill/key", 0);
-		(void)wait_for(&puts_done, puts_begun, "answers of puts");
+		(void)wait_for(&puts_done, puts_begun, "responses to puts");
 	}
 	opt.bytes = bytes;
 	puts_begun = puts_done = 0;
@@ -521,7 +521,7 @@ static int fanout(void)
 		if (rp_loop_run_once(loop, RP_NS_PER_MS) < 0)
 			die("epoll", strerror(errno));
 	}
-	(void)wait_for(&puts_done, puts_begun, "answers of puts");
+	(void)wait_for(&puts_done, puts_begun, "responses to puts");
 	(void)wait_for(&events, puts_begun * opt.connections, "events");
 	printf("{\"connections\": %" PRIu64 ", \"stuck\": %" PRIu64 ", ", opt.connections,
 		opt.stuck);
@@ -584,7 +584,7 @@ static void guest_finish(
 	struct rp_grpc_client_call *call, enum rp_grpc_code code, const char *message, void *ctx)
 {
 	if (code != RP_GRPC_CANCELLED)
-		die("a guest's stream ended", message);
+		die("the stream of a short-lived connection ended", message);
 }
 
 static const struct rp_grpc_client_ops guest_ops = {
@@ -598,7 +598,7 @@ static void guest_state(struct rp_grpc_channel *channel, enum rp_grpc_channel_st
 	Etcdserverpb__RangeRequest m = ETCDSERVERPB__RANGE_REQUEST__INIT;
 
 	if (state == RP_GRPC_CHANNEL_LOST)
-		die("a guest is thrown out", reason);
+		die("the server closed a short-lived connection", reason);
 	if (state != RP_GRPC_CHANNEL_READY)
 		return;
 	if (g->kind == 0) {
@@ -629,7 +629,7 @@ static void guest_begin_raw(struct guest *g, int fd)
 	rp_loop_fd_setup(&g->raw, guest_events, g);
 	if (send(fd, text, strlen(text), MSG_NOSIGNAL) < 0 ||
 		rp_loop_fd_add(loop, &g->raw, fd, g->kind == 2 ? 0 : EPOLLIN) < 0)
-		die("a guest's bytes", strerror(errno));
+		die("cannot send on a short-lived connection", strerror(errno));
 	if (g->kind == 2)
 		rp_loop_task_post(loop, &g->over);
 }
@@ -670,12 +670,12 @@ static int churn(void)
 	while (guests_done < opt.total) {
 		uint64_t before = guests_done;
 
-		turn();
+		iterate();
 		if (guests_done > before)
 			last = rp_loop_clock_ns();
 		most = RP_MAX(most, rp_loop_clock_ns() - last);
 		if (rp_loop_clock_ns() - last > WAIT_NS)
-			die("guests", NULL);
+			die("short-lived connections", NULL);
 	}
 	printf("{\"total\": %" PRIu64 ", \"seconds\": %.1f, \"longest_pause_ms\": %.1f}\n",
 		guests_done, (double)(rp_loop_clock_ns() - begin) / RP_NS_PER_S,
@@ -694,7 +694,7 @@ static void parse(int argc, char *argv[])
 	server.sin_family = AF_INET;
 	server.sin_port = htons((uint16_t)atoi(colon + 1));
 	if (inet_pton(AF_INET, argv[1], &server.sin_addr) != 1)
-		die(argv[1], "no IPv4 address");
+		die(argv[1], "not an IPv4 address");
 	for (int i = 3; i < argc; i += 2) {
 		size_t n = 0;
 
@@ -705,7 +705,7 @@ static void parse(int argc, char *argv[])
 		*option_names[n].at = strtoull(argv[i + 1], NULL, 10);
 	}
 	if (opt.connections == 0 || opt.watches == 0 || opt.stuck > STUCK_MAX)
-		die("usage", "connections and watches from 1, stuck up to 64");
+		die("usage", "connections and watches must be at least 1, and stuck at most 64");
 }
 
 int main(int argc, char *argv[])

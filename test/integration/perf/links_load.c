@@ -29,14 +29,14 @@
 
 #define QUEUES_MAX 256
 #define THREADS_MAX 256
-#define LOOK_NS (20 * RP_NS_PER_MS)
+#define CHECK_NS (20 * RP_NS_PER_MS)
 
 /** A snapshot of the node's CPU time and counters. */
 struct usage {
 	uint64_t at_ns, cpu_ns;
 	/* Indexed by thread id minus process id; 0 is the control thread. */
 	uint64_t thread_ns[THREADS_MAX];
-	uint64_t streamed, unary, up, segments, again, handed, sleeps;
+	uint64_t streamed, grpc_fallback, up, segments, retransmitted, redirected, sleeps;
 };
 
 struct queue {
@@ -50,7 +50,7 @@ static struct {
 	uint32_t queue_count, bytes, window;
 	uint64_t run_ns, began_ns;
 	struct queue queues[QUEUES_MAX];
-	uint32_t turn, open;
+	uint32_t next_queue, open;
 	uint64_t answered, failed, received, faults, last_ns;
 	uint8_t *payload;
 	struct usage first, last, *fill;
@@ -84,13 +84,13 @@ static void on_metric(void *ctx, const char *name, const char *labels, uint64_t 
 	else if (strcmp(name, "ringpost_stream_forwards_streamed") == 0)
 		u->streamed += value;
 	else if (strcmp(name, "ringpost_stream_forwards_grpc") == 0)
-		u->unary += value;
+		u->grpc_fallback += value;
 	else if (strcmp(name, "ringpost_tcp_tx_segments") == 0)
 		u->segments += value;
 	else if (strcmp(name, "ringpost_tcp_rtx_segments") == 0)
-		u->again += value;
+		u->retransmitted += value;
 	else if (strcmp(name, "ringpost_shard_packets_redirected") == 0)
-		u->handed += value;
+		u->redirected += value;
 	else if (strcmp(name, "ringpost_shard_sleeps") == 0)
 		u->sleeps += value;
 }
@@ -143,13 +143,15 @@ static void print_result(uint64_t end_ns, uint64_t end_cpu_ns, uint64_t count)
 			most = RP_MAX(most, b->thread_ns[t] - a->thread_ns[t]);
 	printf("{\"role\": \"%s\", \"messages\": %" PRIu64 ", \"ns\": %" PRIu64
 	       ", \"cpu_ns\": %" PRIu64 ", \"control_ns\": %" PRIu64 ", \"shard_ns_max\": %" PRIu64
-	       ", \"segments\": %" PRIu64 ", \"again\": %" PRIu64 ", \"handed\": %" PRIu64
-	       ", \"sleeps\": %" PRIu64 ", \"faults\": %" PRIu64 ", \"failed\": %" PRIu64
-	       ", \"streamed\": %" PRIu64 ", \"unary\": %" PRIu64 "}\n",
+	       ", \"segments\": %" PRIu64 ", \"retransmitted\": %" PRIu64
+	       ", \"redirected\": %" PRIu64 ", \"sleeps\": %" PRIu64 ", \"faults\": %" PRIu64
+	       ", \"failed\": %" PRIu64 ", \"streamed\": %" PRIu64 ", \"grpc_fallback\": %" PRIu64
+	       "}\n",
 		load.source ? "source" : "sink", count, end_ns - a->at_ns, end_cpu_ns - a->cpu_ns,
 		b->thread_ns[0] - a->thread_ns[0], most, b->segments - a->segments,
-		b->again - a->again, b->handed - a->handed, b->sleeps - a->sleeps, load.faults,
-		load.failed, b->streamed - a->streamed, b->unary - a->unary);
+		b->retransmitted - a->retransmitted, b->redirected - a->redirected,
+		b->sleeps - a->sleeps, load.faults, load.failed, b->streamed - a->streamed,
+		b->grpc_fallback - a->grpc_fallback);
 	fflush(stdout);
 	rp_ringpost_stop(load.node);
 }
@@ -158,7 +160,7 @@ static void print_result(uint64_t end_ns, uint64_t end_cpu_ns, uint64_t count)
 
 static void send_one(void);
 
-static void on_answer(void *ctx, int status, const char *message, int64_t revision)
+static void on_response(void *ctx, int status, const char *message, int64_t revision)
 {
 	load.open--;
 	if (status != 0) {
@@ -173,14 +175,14 @@ static void on_answer(void *ctx, int status, const char *message, int64_t revisi
 
 static void send_one(void)
 {
-	struct queue *q = &load.queues[load.turn++ % load.queue_count];
+	struct queue *q = &load.queues[load.next_queue++ % load.queue_count];
 	struct rp_writer w = rp_writer_of(load.payload, load.bytes);
 	struct rp_ringpost_bytes value = {load.payload, load.bytes};
 
 	rp_write_le64(&w, q->next++);
 	load.open++;
 	rp_ringpost_send(load.node, rp_ringpost_text(q->name), rp_ringpost_text("x"), value,
-		on_answer, NULL);
+		on_response, NULL);
 }
 
 static uint64_t end_at_ns, end_cpu;
@@ -193,7 +195,7 @@ static void source_print(void *ctx)
 static void source_drained(void *ctx)
 {
 	if (load.open > 0)
-		rp_ringpost_after(load.node, LOOK_NS, source_drained, NULL);
+		rp_ringpost_after(load.node, CHECK_NS, source_drained, NULL);
 	else
 		usage_take(&load.last, source_print);
 }
@@ -220,7 +222,7 @@ static void source_warm(void *ctx)
 
 static void source_wait(void *ctx);
 
-static void source_look(void *ctx)
+static void source_check(void *ctx)
 {
 	uint32_t known = 0;
 
@@ -228,7 +230,7 @@ static void source_look(void *ctx)
 		known += rp_ringpost_queue_dispatcher(
 				 load.node, rp_ringpost_text(load.queues[i].name)) != 0;
 	if (known < load.queue_count || load.last.up == 0) {
-		rp_ringpost_after(load.node, LOOK_NS, source_wait, NULL);
+		rp_ringpost_after(load.node, CHECK_NS, source_wait, NULL);
 		return;
 	}
 	for (uint32_t i = 0; i < load.window; i++)
@@ -238,7 +240,7 @@ static void source_look(void *ctx)
 
 static void source_wait(void *ctx)
 {
-	usage_take(&load.last, source_look);
+	usage_take(&load.last, source_check);
 }
 
 /* ---- Sink ---- */
@@ -251,7 +253,7 @@ static void sink_print(void *ctx)
 static void sink_watch(void *ctx)
 {
 	if (load.received == 0 || now_ns() - load.last_ns < RP_NS_PER_S)
-		rp_ringpost_after(load.node, 5 * LOOK_NS, sink_watch, NULL);
+		rp_ringpost_after(load.node, 5 * CHECK_NS, sink_watch, NULL);
 	else
 		usage_take(&load.last, sink_print);
 }
@@ -291,7 +293,7 @@ static void sink_begin(void)
 	for (uint32_t i = 0; i < load.queue_count; i++)
 		if (!rp_ringpost_consume(load.node, rp_ringpost_text(load.queues[i].name), NULL,
 			    ";prefetch=1024", 0, &ops, &load.queues[i])) {
-			fprintf(stderr, "links_load: no consumer of %s\n", load.queues[i].name);
+			fprintf(stderr, "links_load: cannot consume %s\n", load.queues[i].name);
 			rp_ringpost_stop(load.node);
 		}
 	sink_watch(NULL);
@@ -310,7 +312,7 @@ static void on_ready(void *ctx, bool alone)
 static void usage(void)
 {
 	fputs("usage: links_load sink QUEUES BYTES FLAG...\n"
-	      "       links_load source QUEUES BYTES UNDER_WAY MILLISECONDS FLAG...\n",
+	      "       links_load source QUEUES BYTES IN_FLIGHT MILLISECONDS FLAG...\n",
 		stderr);
 	exit(2);
 }

@@ -161,7 +161,7 @@ static int by_size(const void *a, const void *b)
 static uint64_t probes_median_ns(void)
 {
 	qsort(run.took_ns, PROBES, sizeof(run.took_ns[0]), by_size);
-	printf("put to delivery among %u: p50 %.1f us\n", RP_MAX(run.used, 1u),
+	printf("put to delivery with %u queues: p50 %.1f us\n", RP_MAX(run.used, 1u),
 		(double)run.took_ns[PROBES / 2] / 1e3);
 	return run.took_ns[PROBES / 2];
 }
@@ -177,9 +177,9 @@ static void on_all_ended(void *ctx)
 {
 	uint64_t bytes = resident();
 
-	printf("resident: %.1f MiB when they have ended\n", (double)bytes / 1048576);
-	judge("resident at the end to the start", (double)bytes / (double)run.start_bytes,
-		LEFT_MAX);
+	printf("resident: %.1f MiB after the queues expired\n", (double)bytes / 1048576);
+	judge("ratio of resident memory at the end to the start",
+		(double)bytes / (double)run.start_bytes, LEFT_MAX);
 	judge("records left",
 		(double)rp_ringpost_prefix(run.node, rp_ringpost_text("/q/"), count_on, NULL), 0);
 	rp_ringpost_stop(run.node);
@@ -189,8 +189,8 @@ static void on_probed_many(void *ctx)
 {
 	char error[256];
 
-	judge("time among all to among one", (double)probes_median_ns() / (double)run.one_ns,
-		SLOWER_MAX);
+	judge("ratio of latency with all queues to latency with one",
+		(double)probes_median_ns() / (double)run.one_ns, SLOWER_MAX);
 	configure(1);
 	RP_ASSERT(rp_ringpost_reload(run.node, error, sizeof(error)));
 	rp_ringpost_after(run.node, QUIET_NS + 10 * RP_NS_PER_S, on_all_ended, NULL);
@@ -258,7 +258,9 @@ int main(int argc, char **argv)
 	if (argc > 1)
 		run.count = (unsigned)strtoul(argv[1], NULL, 10);
 	if (run.count < PROBES)
-		return fprintf(stderr, "many_queues [COUNT], at least %u\n", PROBES), 2;
+		return fprintf(stderr, "usage: many_queues [COUNT]; COUNT must be at least %u\n",
+			       PROBES),
+		       2;
 	close(mkstemp(run.file));
 	configure(86400);
 	run.node = rp_ringpost_create(&config, &status, error, sizeof(error));

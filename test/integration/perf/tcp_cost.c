@@ -211,7 +211,7 @@ static void tx_all(struct end *e, uint64_t now_ns)
 }
 
 /* Runs one loop iteration of an endpoint. `work` is the application's part, or NULL. */
-static void turn(unsigned i, void (*work)(struct end *e, uint64_t now_ns))
+static void iterate(unsigned i, void (*work)(struct end *e, uint64_t now_ns))
 {
 	struct end *e = &ends[i];
 	uint64_t t0 = tick, now_ns = tick_ns(t0);
@@ -235,8 +235,8 @@ static void rest(uint64_t ns)
 
 	for (bool over = false; !over;) {
 		over = tick_ns(tick) >= until_ns;
-		turn(0, NULL);
-		turn(1, NULL);
+		iterate(0, NULL);
+		iterate(1, NULL);
 	}
 }
 
@@ -265,8 +265,8 @@ static void open_all(uint32_t count)
 		dial(&ends[0], i, now());
 		while (ends[0].opened + OPENING_MAX <= i ||
 			(i + 1 == count && ends[0].opened < count)) {
-			turn(0, NULL);
-			turn(1, NULL);
+			iterate(0, NULL);
+			iterate(1, NULL);
 		}
 	}
 	rest(RP_NS_PER_MS);
@@ -333,8 +333,8 @@ static double stream(uint64_t segments)
 		double part;
 
 		while (ends[1].received < bytes / PARTS * (k + 1)) {
-			turn(0, send_segments);
-			turn(1, NULL);
+			iterate(0, send_segments);
+			iterate(1, NULL);
 		}
 		part = (double)RP_MAX(ends[1].received - from, 1u) * (double)segments /
 		       (double)bytes;
@@ -342,12 +342,12 @@ static double stream(uint64_t segments)
 			parts[i].ns[k] = (double)(ends[i].ticks - at[i]) * ns_per_tick / part;
 	}
 	while (ends[1].received < bytes) {
-		turn(0, send_segments);
-		turn(1, NULL);
+		iterate(0, send_segments);
+		iterate(1, NULL);
 	}
 	ns = (double)(clock_read() - t0) * ns_per_tick / (double)segments;
 	printf("%" PRIu64
-	       " segments over %u connections, %u in a row: receiver %.1f ns, sender %.1f ns a segment; "
+	       " segments over %u connections, %u in a row: receiver %.1f ns, sender %.1f ns per segment; "
 	       "%.2f Gbit/s in one thread; %" PRIu64 " retransmitted\n",
 		segments, connections, row, median(&parts[1]), median(&parts[0]),
 		(double)bytes * 8 / (double)segments / ns, tx->rtx_segments - rtx);
@@ -368,8 +368,8 @@ static void rr(uint64_t requests)
 		uint64_t t0 = clock_read(), from = ends[0].received;
 
 		while (ends[0].received < requests * (k + 1) / PARTS * SMALL_BYTES) {
-			turn(0, NULL);
-			turn(1, NULL);
+			iterate(0, NULL);
+			iterate(1, NULL);
 		}
 		parts.ns[k] = (double)(clock_read() - t0) * ns_per_tick * SMALL_BYTES /
 			      (double)RP_MAX(ends[0].received - from, 1u);
@@ -395,12 +395,12 @@ static void churn(uint64_t count)
 	close_at_once = true;
 	wanted = count;
 	while (ends[0].closed < count || ends[1].closed < count) {
-		turn(0, open_more);
-		turn(1, NULL);
+		iterate(0, open_more);
+		iterate(1, NULL);
 	}
 	s = (double)(clock_read() - t0) * ns_per_tick / 1e9;
 	printf("%" PRIu64
-	       " connections opened and closed: %.0f a second, both ends in one thread\n",
+	       " connections opened and closed: %.0f per second, both ends in one thread\n",
 		count, (double)count / s);
 }
 
@@ -416,7 +416,7 @@ static int check_memory(void)
 		rp_tcp_usage(ends[i].stack, &u);
 		if (u.connections || u.half_open || u.time_wait || u.segments || u.ranges ||
 			u.timers) {
-			printf("end %u: left are %u connections, %u half open, %u in TIME-WAIT, %u "
+			printf("end %u: leaked %u connections, %u half open, %u in TIME-WAIT, %u "
 			       "segments, %u timers\n",
 				i, u.connections, u.half_open, u.time_wait, u.segments, u.timers);
 			rc = 1;
@@ -438,7 +438,7 @@ static int check_memory(void)
 		if (rte_mempool_avail_count(e->headers) != e->headers_free ||
 			rte_mempool_avail_count(e->controls) != e->controls_free ||
 			rte_mempool_avail_count(e->payloads) != e->payloads_free) {
-			printf("end %u: free are %u headers of %u, %u controls of %u, %u payloads of %u\n",
+			printf("end %u: mbufs leaked; free: %u headers of %u, %u controls of %u, %u payloads of %u\n",
 				i, rte_mempool_avail_count(e->headers), e->headers_free,
 				rte_mempool_avail_count(e->controls), e->controls_free,
 				rte_mempool_avail_count(e->payloads), e->payloads_free);
@@ -446,7 +446,7 @@ static int check_memory(void)
 		}
 	}
 	if (rc == 0)
-		printf("memory is back at its start\n");
+		printf("no memory leaked\n");
 	return rc;
 }
 
@@ -457,8 +457,8 @@ static void close_all(void)
 	for (uint32_t i = 0; i < connections; i++)
 		ends[0].conns[i]->transport->ops->close(ends[0].conns[i], now());
 	while (ends[0].closed < closed) {
-		turn(0, NULL);
-		turn(1, NULL);
+		iterate(0, NULL);
+		iterate(1, NULL);
 	}
 }
 
@@ -542,7 +542,7 @@ int main(int argc, char **argv)
 		churn(n ? n : 1000000);
 		connections = 0;
 	} else {
-		die("stream, rr, many or churn; see the head of test/integration/perf/tcp_cost.c");
+		die("expected stream, rr, many or churn; see test/integration/perf/tcp_cost.c");
 	}
 	close_all();
 	rest(20 * RP_NS_PER_MS);

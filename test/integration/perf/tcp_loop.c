@@ -139,7 +139,7 @@ static void poll_end(unsigned i)
 	ends[i].ticks += rte_rdtsc() - t0;
 }
 
-static void turn(void)
+static void iterate(void)
 {
 	now_ns += 5 * RP_NS_PER_US;
 	for (unsigned i = 0; i < 2; i++) {
@@ -191,7 +191,7 @@ static void transfer(uint64_t bytes, uint32_t message_bytes, uint32_t buffer_byt
 			a->ticks += rte_rdtsc() - t0;
 			queued += message_bytes;
 		}
-		turn();
+		iterate();
 	}
 }
 
@@ -205,7 +205,7 @@ static void report(uint64_t bytes, uint32_t message_bytes)
 	       "%.0f\n",
 		n->tx_segments, n->rtx_segments, ends[1].datas, (double)n->tx_bytes / segments);
 	for (unsigned i = 0; i < 2; i++)
-		printf("%s: %.1f ns a segment, %.1f ns a message\n", i ? "receiver" : "sender",
+		printf("%s: %.1f ns per segment, %.1f ns per message\n", i ? "receiver" : "sender",
 			(double)ends[i].ticks / hz * 1e9 / segments,
 			(double)ends[i].ticks / hz * 1e9 / ((double)bytes / message_bytes));
 }
@@ -233,7 +233,7 @@ int main(int argc, char **argv)
 		->ops->dial(
 			rp_tcp_transport(ends[0].stack), &peer, NULL, &events, &ends[0], now_ns);
 	for (unsigned i = 0; i < 1000 && !(ends[0].conn && ends[1].conn); i++)
-		turn();
+		iterate();
 	if (!ends[0].conn)
 		return 1;
 	ends[0].ticks = ends[1].ticks = 0;

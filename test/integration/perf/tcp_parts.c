@@ -46,13 +46,13 @@ static struct rp_rand rnd;
 static volatile uint64_t sink;
 static struct figure {
 	const char *what;
-	double cycles, spec;
+	double cycles, budget;
 } figures[5], *next;
 
-static void report(const char *what, double cycles, double spec)
+static void report(const char *what, double cycles, double budget)
 {
 	if (!next->what || cycles < next->cycles)
-		*next = (struct figure){what, cycles, spec};
+		*next = (struct figure){what, cycles, budget};
 	next++;
 }
 
@@ -217,7 +217,7 @@ static void measure_ports(void)
 		(double)walk_ports(&config, &found) / candidates, 1.7);
 	make_place(p, 8);
 	config.far = config.near;
-	report("port search, a port right at both ends of 8 shards",
+	report("port search, a port that suits both ends of 8 shards",
 		(double)walk_ports(&config, &found) / RP_MAX(found, 1u), 220);
 	free(p);
 }
@@ -255,10 +255,10 @@ int main(int argc, char **argv)
 		measure_sum();
 	}
 	for (const struct figure *f = figures; f < next; f++) {
-		bool over = f->cycles > RATIO_MAX * f->spec;
+		bool over = f->cycles > RATIO_MAX * f->budget;
 
-		printf("%-50s %7.1f cycles, spec %6.1f, ratio %.2f%s\n", f->what, f->cycles,
-			f->spec, f->cycles / f->spec, over ? ", too many" : "");
+		printf("%-50s %7.1f cycles, budget %6.1f, ratio %.2f%s\n", f->what, f->cycles,
+			f->budget, f->cycles / f->budget, over ? ", over budget" : "");
 		too_slow |= over;
 	}
 	return argc > 1 && strcmp(argv[1], "check") == 0 && too_slow;

@@ -16,7 +16,7 @@ endforeach
 
 # What a message costs, in one thread: tools say where, and the count of instructions is held to what is stored.
 # MALLOC_PERTURB_ of meson would have malloc fill all memory first, for minutes.
-message_cost = executable('message_cost', 'message_cost.c', '../../../app/ringperf/end.c',
+message_cost = executable('message_cost', 'message_cost.c', '../../../app/ringperf/node.c',
 	include_directories: include_directories('../../../app/ringperf'),
 	dependencies: [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_shard])
 foreach mode : ['deliver', 'rr', 'deliver-alone', 'rr-alone']

@@ -21,23 +21,23 @@
 
 #include <net/port/port.h>
 
-#include "end.h"
+#include "node.h"
 
 #define BURST 32
 #define WINDOW 256u
 #define SIZE 64
 #define MBUFS 16383u
-#define LIMIT_TURNS 2000000000ull
+#define ITERATIONS_MAX 2000000000ull
 
 static struct perf_options options[2];
 static struct perf_worker workers[2];
 static struct perf_run runs[2];
-static uint64_t wanted, asked, over_count, turn_count, now_ns = RP_NS_PER_S;
+static uint64_t wanted, sent, completed, iterations, now_ns = RP_NS_PER_S;
 static bool steps, rr;
-static unsigned queues = 1, queue_turn;
-static uint32_t hashes[END_QUEUES_MAX];
-static char where_requests[END_QUEUES_MAX][20] = {"requests"};
-static const char *where_replies = "replies";
+static unsigned queues = 1, next_queue;
+static uint32_t hashes[PERF_NODE_QUEUES_MAX];
+static char request_queues[PERF_NODE_QUEUES_MAX][20] = {"requests"};
+static const char *reply_queue = "replies";
 
 static void die(const char *why)
 {
@@ -55,67 +55,69 @@ static uint64_t clock_ns(void)
 
 /* ---- Producer and consumer ---- */
 
-static void answered(struct end *e, uint64_t token, bool good, uint64_t at_ns)
+static void on_response(struct perf_node *e, uint64_t token, bool good, uint64_t at_ns)
 {
 	if (!good)
 		die("a put was refused");
 	if (!rr)
-		over_count++;
+		completed++;
 }
 
-static void message(struct end *e, const struct end_message *m, uint64_t at_ns)
+static void on_message(struct perf_node *e, const struct perf_node_message *m, uint64_t at_ns)
 {
 	if (!rr)
 		return;
 	/* The first byte is 1 in a reply and 0 in a request. */
 	if (m->value[0] == 1) {
-		over_count++;
+		completed++;
 		return;
 	}
-	if (!end_put(e, where_replies, END_TOKEN_MIN, "\1", 1, at_ns))
+	if (!perf_node_put(e, reply_queue, PERF_NODE_TOKEN_MIN, "\1", 1, at_ns))
 		die("no buffer");
 }
 
-static void ask(struct end *e);
+static void send_requests(struct perf_node *e);
 
 /* Sends the next request in the same iteration, as the mode rr does. */
-static void told(struct end *e, uint64_t at_ns)
+static void after_events(struct perf_node *e, uint64_t at_ns)
 {
 	if (rr && e == runs[0].state)
-		ask(e);
+		send_requests(e);
 }
 
-static const struct end_ops ops = {.answered = answered, .message = message, .told = told};
+static const struct perf_node_ops ops = {
+	.on_response = on_response, .on_message = on_message, .after_events = after_events};
 
-static void ask(struct end *e)
+static void send_requests(struct perf_node *e)
 {
 	unsigned window = rr ? 1 : WINDOW;
 
-	while (asked < wanted && asked - over_count < window) {
-		end_soon(e, hashes, queue_turn, queues);
-		if (!end_put(e, where_requests[queue_turn], END_TOKEN_MIN, "\0", 1, now_ns))
+	while (sent < wanted && sent - completed < window) {
+		perf_node_prefetch(e, hashes, next_queue, queues);
+		if (!perf_node_put(
+			    e, request_queues[next_queue], PERF_NODE_TOKEN_MIN, "\0", 1, now_ns))
 			die("no buffer");
-		asked++;
-		queue_turn = queue_turn + 1 < queues ? queue_turn + 1 : 0;
+		sent++;
+		next_queue = next_queue + 1 < queues ? next_queue + 1 : 0;
 	}
 }
 
 /* ---- Polling ---- */
 
-static void turn(unsigned i)
+static void poll_node(unsigned i)
 {
 	struct rte_mbuf *burst[BURST];
 	uint16_t n = 0;
 
-	turn_count++;
+	iterations++;
 	now_ns = steps ? now_ns + RP_NS_PER_US : clock_ns();
 	if (workers[i].queue)
 		n = rp_port_rx(workers[i].queue, burst, BURST, now_ns);
 	if (n > 0)
-		end_frames(&runs[i], 0, burst, n, now_ns);
+		perf_node_rx(&runs[i], 0, burst, n, now_ns);
 	if (i == 0)
-		ask(runs[0].state);
-	end_turn(&runs[i], now_ns);
+		send_requests(runs[0].state);
+	perf_node_poll(&runs[i], now_ns);
 	if (workers[i].queue)
 		rp_port_tx_flush(workers[i].queue, now_ns);
 	if (runs[i].why)
@@ -125,11 +127,11 @@ static void turn(unsigned i)
 static void run_until(uint64_t count, unsigned ends)
 {
 	wanted = count;
-	for (uint64_t turns = 0; over_count < wanted; turns++) {
+	for (uint64_t turns = 0; completed < wanted; turns++) {
 		for (unsigned i = 0; i < ends; i++)
-			turn(i);
-		if (turns > LIMIT_TURNS)
-			die("it does not end");
+			poll_node(i);
+		if (turns > ITERATIONS_MAX)
+			die("the run did not finish");
 	}
 }
 
@@ -147,7 +149,7 @@ static struct rte_mempool *pool(const char *name, unsigned i, uint32_t count, ui
 	return p;
 }
 
-static void make_end(unsigned i, struct rp_port *port)
+static void make_node(unsigned i, struct rp_port *port)
 {
 	struct perf_options *o = &options[i];
 	struct perf_worker *w = &workers[i];
@@ -182,7 +184,7 @@ static void make_end(unsigned i, struct rp_port *port)
 		t->net.payload_pool = t->net.control_pool;
 		memcpy(t->net.iface.mac, info.mac, sizeof(info.mac));
 	}
-	if (end_begin(&runs[i], &ops, now_ns) != 0)
+	if (perf_node_start(&runs[i], &ops, now_ns) != 0)
 		die(runs[i].why);
 }
 
@@ -195,20 +197,20 @@ static void make_pair(void)
 	if (rp_port_create_pair(&config, ports, error, sizeof(error)) < 0)
 		die(error);
 	for (unsigned i = 0; i < 2; i++)
-		make_end(i, ports[i]);
+		make_node(i, ports[i]);
 	for (unsigned i = 0; i < queues; i++) {
 		if (i > 0)
-			snprintf(where_requests[i], sizeof(where_requests[i]), "q-%u", i);
-		hashes[i] = rp_queue_hash(where_requests[i], strlen(where_requests[i]));
-		end_consume(runs[1].state, where_requests[i]);
-		end_dispatcher(runs[0].state, where_requests[i], END_SERVER);
-		turn(1);
+			snprintf(request_queues[i], sizeof(request_queues[i]), "q-%u", i);
+		hashes[i] = rp_queue_hash(request_queues[i], strlen(request_queues[i]));
+		perf_node_consume(runs[1].state, request_queues[i]);
+		perf_node_set_dispatcher(runs[0].state, request_queues[i], PERF_NODE_SERVER);
+		poll_node(1);
 	}
-	end_consume(runs[0].state, where_replies);
-	end_dispatcher(runs[1].state, where_replies, END_CLIENT);
-	while (!end_is_up(runs[0].state, now_ns) || !end_is_up(runs[1].state, now_ns)) {
-		turn(0);
-		turn(1);
+	perf_node_consume(runs[0].state, reply_queue);
+	perf_node_set_dispatcher(runs[1].state, reply_queue, PERF_NODE_CLIENT);
+	while (!perf_node_is_up(runs[0].state, now_ns) || !perf_node_is_up(runs[1].state, now_ns)) {
+		poll_node(0);
+		poll_node(1);
 	}
 }
 
@@ -237,31 +239,31 @@ int main(int argc, char **argv)
 	count = argc > 2 ? strtoull(argv[2], NULL, 10) : 200000;
 	if (argc > 3 && strcmp(argv[1], "deliver") == 0)
 		queues = (unsigned)atoi(argv[3]);
-	if (count == 0 || queues - 1 >= END_QUEUES_MAX ||
+	if (count == 0 || queues - 1 >= PERF_NODE_QUEUES_MAX ||
 		(!rr && strncmp(argv[1], "deliver", 7) != 0) || start_eal() < 0)
-		die("a mode and a count from 1 are wanted, and DPDK's environment");
+		die("invalid mode or count, or EAL failed to start");
 	now_ns = steps ? RP_NS_PER_S : clock_ns();
 	if (strstr(argv[1], "-alone")) {
 		ends = 1;
-		make_end(0, NULL);
-		end_consume(runs[0].state, where_requests[0]);
-		end_consume(runs[0].state, where_replies);
+		make_node(0, NULL);
+		perf_node_consume(runs[0].state, request_queues[0]);
+		perf_node_consume(runs[0].state, reply_queue);
 	} else {
 		make_pair();
 	}
 	run_until(RP_MAX(1000u, 10 * queues), ends);
-	turn_count = 0;
+	iterations = 0;
 	begin_ns = clock_ns();
 	run_until(wanted + count, ends);
-	printf("%s: %" PRIu64 ", %.0f ns each in %.2f turns, both ends in one thread\n", argv[1],
-		count, (double)(clock_ns() - begin_ns) / (double)count,
-		(double)turn_count / (double)count);
+	printf("%s: %" PRIu64 ", %.0f ns each in %.2f loop iterations, both ends in one thread\n",
+		argv[1], count, (double)(clock_ns() - begin_ns) / (double)count,
+		(double)iterations / (double)count);
 	for (unsigned i = 0; i < ends; i++) {
-		const struct end *e = runs[i].state;
+		const struct perf_node *e = runs[i].state;
 
 		if (runs[i].faults > 0 || (rr && e->received < count))
 			die("messages are missing");
-		end_end(&runs[i], now_ns);
+		perf_node_stop(&runs[i], now_ns);
 	}
 	return 0;
 }

@@ -23,7 +23,8 @@ static const struct perf_pace_config config = {
  * Simulates a server that handles one request at a time in `took_ns`, and stalls for `stall_ns`
  * three seconds into the run.
  */
-static struct perf_pace *play(const struct perf_pace_config *c, uint64_t took_ns, uint64_t stall_ns)
+static struct perf_pace *simulate(
+	const struct perf_pace_config *c, uint64_t took_ns, uint64_t stall_ns)
 {
 	struct perf_pace *p = malloc(sizeof(*p));
 	uint64_t now_ns = 7 * SEC;
@@ -51,7 +52,7 @@ static struct perf_pace *play(const struct perf_pace_config *c, uint64_t took_ns
 
 static void steady_rate_is_met(void **state)
 {
-	struct perf_pace *p = play(&config, 100000, 0);
+	struct perf_pace *p = simulate(&config, 100000, 0);
 	struct perf_verdict v;
 
 	perf_pace_verdict(p, &v);
@@ -65,9 +66,9 @@ static void steady_rate_is_met(void **state)
 	free(p);
 }
 
-static void a_stall_shows_in_what_is_corrected_only(void **state)
+static void stall_shows_only_in_corrected_latency(void **state)
 {
-	struct perf_pace *p = play(&config, 100000, SEC);
+	struct perf_pace *p = simulate(&config, 100000, SEC);
 	struct perf_verdict v;
 	uint64_t most_ns = 0;
 
@@ -87,7 +88,7 @@ static void a_stall_shows_in_what_is_corrected_only(void **state)
 
 static void a_rate_out_of_reach_is_not_met(void **state)
 {
-	struct perf_pace *p = play(&config, 2 * MS, 0);
+	struct perf_pace *p = simulate(&config, 2 * MS, 0);
 	struct perf_verdict v;
 
 	perf_pace_verdict(p, &v);
@@ -97,7 +98,7 @@ static void a_rate_out_of_reach_is_not_met(void **state)
 	free(p);
 }
 
-static void what_is_lost_is_no_success(void **state)
+static void lost_operation_fails_the_run(void **state)
 {
 	struct perf_pace_config c = {.rate = 100, .run_ns = SEC};
 	struct perf_pace *p = malloc(sizeof(*p));
@@ -119,7 +120,7 @@ static void what_is_lost_is_no_success(void **state)
 	free(p);
 }
 
-static void what_was_not_begun_is_due_again(void **state)
+static void untaken_operation_is_due_again(void **state)
 {
 	struct perf_pace *p = malloc(sizeof(*p));
 	uint64_t at_ns;
@@ -133,10 +134,10 @@ static void what_was_not_begun_is_due_again(void **state)
 	free(p);
 }
 
-static void a_closed_loop_has_no_plan(void **state)
+static void closed_loop_has_equal_latencies(void **state)
 {
 	const struct perf_pace_config c = {.run_ns = SEC};
-	struct perf_pace *p = play(&c, MS, 0);
+	struct perf_pace *p = simulate(&c, MS, 0);
 	struct perf_verdict v;
 
 	perf_pace_verdict(p, &v);
@@ -146,10 +147,10 @@ static void a_closed_loop_has_no_plan(void **state)
 	free(p);
 }
 
-static void few_are_counted_whole(void **state)
+static void expected_count_is_rounded_down(void **state)
 {
 	const struct perf_pace_config few = {.rate = 25, .warmup_ns = 50 * MS, .run_ns = 300 * MS};
-	struct perf_pace *p = play(&few, MS, 0);
+	struct perf_pace *p = simulate(&few, MS, 0);
 	struct perf_verdict v;
 
 	perf_pace_verdict(p, &v);
@@ -162,12 +163,12 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(steady_rate_is_met),
-		cmocka_unit_test(a_stall_shows_in_what_is_corrected_only),
+		cmocka_unit_test(stall_shows_only_in_corrected_latency),
 		cmocka_unit_test(a_rate_out_of_reach_is_not_met),
-		cmocka_unit_test(few_are_counted_whole),
-		cmocka_unit_test(what_is_lost_is_no_success),
-		cmocka_unit_test(what_was_not_begun_is_due_again),
-		cmocka_unit_test(a_closed_loop_has_no_plan),
+		cmocka_unit_test(expected_count_is_rounded_down),
+		cmocka_unit_test(lost_operation_fails_the_run),
+		cmocka_unit_test(untaken_operation_is_due_again),
+		cmocka_unit_test(closed_loop_has_equal_latencies),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

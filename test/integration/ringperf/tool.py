@@ -292,7 +292,7 @@ def shell():
         for text in ("Infos for port 0", "Driver name: net_memif", "Set io packet forwarding mode", "fwd io, role client",
                      "io forwarding started", "Packet forwarding already started", "Packet forwarding not started",
                      "Forward statistics for port 0", "NIC statistics for port 0", "NIC extended statistics for port 0",
-                     "ringpost_rx_packets", "burst cannot be 0", "Bad arguments", "10.0.0.x is no IPv4 address",
+                     "ringpost_rx_packets", "invalid value for burst: 0", "Bad arguments", "10.0.0.x is not an IPv4 address",
                      "show port info|stats|xstats all", "tcp-crr"):
             assert text in out, (text, out)
         assert "NIC statistics for port 0" in echoed, echoed
@@ -310,8 +310,8 @@ def shell():
                         str(stub.port), "--rate", "500", "--seconds", "0.3")
         # Which of the two it is, is up to the machine; the figure is rounded.
         rate = re.search(r"(\d+)/s of 500/s: (met|NOT MET)", out)
-        assert rate and "us of round trip" in out, out
-        assert int(rate[1]) >= 495 if rate[2] == "met" else int(rate[1]) <= 495 or "not over" in out, out
+        assert rate and "Latency in us (round trip)" in out, out
+        assert int(rate[1]) >= 495 if rate[2] == "met" else int(rate[1]) <= 495 or "incomplete" in out, out
     print("  the shell does what testpmd's does")
 
 

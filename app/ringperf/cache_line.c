@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Measures the distance between two CPUs with two threads that alternately increment one shared
+ * counter. See cache_line.h.
+ */
+
 #include <pthread.h>
 #include <sched.h>
 #include <stdatomic.h>
@@ -8,7 +14,7 @@
 
 #include <base/util/units.h>
 
-#include "line.h"
+#include "cache_line.h"
 
 #define TRIPS 200
 /** The fastest round counts, because interrupts and other programs disturb some rounds. */

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * A minimal node that stands in for the control thread of one engine. The engine's messages are
+ * queued in an inbox and handled once in each loop iteration. See node.h.
+ */
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -11,12 +17,11 @@
 #include <base/util/assert.h>
 #include <base/util/mbuf.h>
 
-#include "end.h"
+#include "node.h"
 
-#define BOX_SLOTS 8192u
+#define INBOX_SLOTS 8192u
 #define MESSAGES_MAX 65536u
 #define BURST 32
-#define RX_BURSTS 4
 
 /* Derives a consumer's UUID from its number. */
 static void uuid_of(uint64_t token, uint8_t uuid[RP_UUID_BYTES])
@@ -25,36 +30,36 @@ static void uuid_of(uint64_t token, uint8_t uuid[RP_UUID_BYTES])
 	memcpy(uuid, &token, sizeof(token));
 }
 
-static bool is_server(const struct end *e)
+static bool is_server(const struct perf_node *e)
 {
 	return e->run->options->server;
 }
 
 /* ---- Messages from the engine ---- */
 
-static int end_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
+static int perf_node_post(void *ctx, unsigned to, const struct rp_ring_msg *m)
 {
-	struct end *e = ctx;
+	struct perf_node *e = ctx;
 
 	RP_ASSERT(to == RP_ENGINE_CONTROL);
 	/* Reserve half of the inbox for responses, which must never be refused. */
-	if (e->box_tail - e->box_head >=
-		(rp_ring_msg_is_new_work(m->type) ? BOX_SLOTS / 2 : BOX_SLOTS))
+	if (e->inbox_tail - e->inbox_head >=
+		(rp_ring_msg_is_new_work(m->type) ? INBOX_SLOTS / 2 : INBOX_SLOTS))
 		return -EAGAIN;
-	e->box[e->box_tail++ % BOX_SLOTS] = *m;
+	e->inbox[e->inbox_tail++ % INBOX_SLOTS] = *m;
 	return 0;
 }
 
-static void end_random(void *ctx, void *out, size_t length)
+static void perf_node_random(void *ctx, void *out, size_t length)
 {
 	RP_ASSERT(getrandom(out, length, 0) == (ssize_t)length);
 }
 
-static const struct rp_engine_ops engine_ops = {.post = end_post, .random = end_random};
+static const struct rp_engine_ops engine_ops = {.post = perf_node_post, .random = perf_node_random};
 
 /* ---- Messages to the engine ---- */
 
-static void tell(struct end *e, const struct rp_ring_msg *m)
+static void to_engine(struct perf_node *e, const struct rp_ring_msg *m)
 {
 	rp_engine_on_message(e->engine, RP_ENGINE_CONTROL, m, e->now_ns);
 }
@@ -63,7 +68,8 @@ static void tell(struct end *e, const struct rp_ring_msg *m)
  * Allocates an mbuf that holds `name` followed by `more`. Fails the run and returns NULL if the
  * pool is empty.
  */
-static struct rte_mbuf *texts(struct end *e, const char *name, const void *more, size_t length)
+static struct rte_mbuf *text_mbuf(
+	struct perf_node *e, const char *name, const void *more, size_t length)
 {
 	struct rte_mbuf *m = rte_pktmbuf_alloc(e->run->worker->pool);
 	size_t n = strlen(name);
@@ -79,16 +85,16 @@ static struct rte_mbuf *texts(struct end *e, const char *name, const void *more,
 	return m;
 }
 
-static void tell_text(
-	struct end *e, struct rp_ring_msg *m, const char *name, const void *more, size_t length)
+static void to_engine_with_text(struct perf_node *e, struct rp_ring_msg *m, const char *name,
+	const void *more, size_t length)
 {
-	m->mbuf = texts(e, name, more, length);
+	m->mbuf = text_mbuf(e, name, more, length);
 	m->name_length = (uint16_t)strlen(name);
 	if (m->mbuf)
-		tell(e, m);
+		to_engine(e, m);
 }
 
-void end_consume(struct end *e, const char *queue)
+void perf_node_consume(struct perf_node *e, const char *queue)
 {
 	static const char fields[] = ";prefetch=1024";
 	struct rp_ring_msg m = {
@@ -96,36 +102,36 @@ void end_consume(struct end *e, const char *queue)
 
 	uuid_of(m.consumer_open.consumer, m.consumer_open.consumer_uuid);
 	e->consumers++;
-	tell_text(e, &m, queue, fields, sizeof(fields) - 1);
+	to_engine_with_text(e, &m, queue, fields, sizeof(fields) - 1);
 }
 
 /* Epoch 1 is deliberately old. The other node's response supplies the current epoch. */
-void end_dispatcher(struct end *e, const char *queue, uint64_t node)
+void perf_node_set_dispatcher(struct perf_node *e, const char *queue, uint64_t node)
 {
 	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_DISPATCHER};
 	char text[64];
 
 	snprintf(text, sizeof(text), "%" PRIu64 ";epoch=1", node);
-	tell_text(e, &m, queue, text, strlen(text));
+	to_engine_with_text(e, &m, queue, text, strlen(text));
 }
 
-static void on_claimed(struct end *e, const struct rp_ring_msg *claimed)
+static void on_claimed(struct perf_node *e, const struct rp_ring_msg *claimed)
 {
 	struct rp_ring_msg m = {.type = RP_RING_MSG_SET_DISPATCHER};
 	char text[64], name[RP_NAME_BYTES_MAX + 1] = "";
 
 	memcpy(name, rte_pktmbuf_mtod(claimed->mbuf, const void *), claimed->name_length);
-	snprintf(text, sizeof(text), "%u;epoch=%u", is_server(e) ? END_SERVER : END_CLIENT,
-		claimed->claimed.epoch);
-	tell_text(e, &m, name, text, strlen(text));
+	snprintf(text, sizeof(text), "%u;epoch=%u",
+		is_server(e) ? PERF_NODE_SERVER : PERF_NODE_CLIENT, claimed->claimed.epoch);
+	to_engine_with_text(e, &m, name, text, strlen(text));
 }
 
 /* ---- Deliveries and responses ---- */
 
-static void on_delivery(struct end *e, const struct rp_ring_msg *d)
+static void on_delivery(struct perf_node *e, const struct rp_ring_msg *d)
 {
-	uint8_t copy[END_HEAD_BYTES];
-	struct end_message m = {
+	uint8_t copy[PERF_NODE_HEAD_BYTES];
+	struct perf_node_message m = {
 		.consumer = d->delivery.consumer,
 		.length = d->mbuf->pkt_len - d->delivery.key_length,
 		.value = rte_pktmbuf_mtod_offset(d->mbuf, const uint8_t *, d->delivery.key_length),
@@ -133,46 +139,47 @@ static void on_delivery(struct end *e, const struct rp_ring_msg *d)
 
 	e->received++;
 	if (d->mbuf->data_len <
-		d->delivery.key_length + RP_MIN(m.length, (uint32_t)END_HEAD_BYTES)) {
+		d->delivery.key_length + RP_MIN(m.length, (uint32_t)PERF_NODE_HEAD_BYTES)) {
 		rp_mbuf_copy_out(d->mbuf, d->delivery.key_length, copy, sizeof(copy));
 		m.value = copy;
 	}
 	if (m.length < e->run->options->size)
 		e->run->faults++;
 	else
-		e->ops->message(e, &m, e->now_ns);
-	e->acks[e->ack_count++] = (struct end_ack){d->delivery.consumer, d->delivery.message_id};
+		e->ops->on_message(e, &m, e->now_ns);
+	e->acks[e->ack_count++] =
+		(struct perf_node_ack){d->delivery.consumer, d->delivery.message_id};
 }
 
-static void acknowledge(struct end *e)
+static void acknowledge(struct perf_node *e)
 {
 	for (unsigned i = 0; i < e->ack_count; i++) {
-		const struct end_ack *a = &e->acks[i];
+		const struct perf_node_ack *a = &e->acks[i];
 		const struct rp_ring_msg ack = {
 			.type = RP_RING_MSG_CONSUMER_ACK,
 			.consumer_ack = {.token = a->consumer,
 				.consumer = a->consumer,
-				.message_id = a->idx},
+				.message_id = a->message_id},
 		};
 
-		tell(e, &ack);
+		to_engine(e, &ack);
 	}
 	e->ack_count = 0;
 }
 
-static void on_answer(struct end *e, const struct rp_ring_msg *a)
+static void on_response(struct perf_node *e, const struct rp_ring_msg *a)
 {
 	/* This is the response to an ack or to the opening of a consumer. */
-	if (a->response.token < END_TOKEN_MIN) {
+	if (a->response.token < PERF_NODE_TOKEN_MIN) {
 		e->run->faults += a->response.status != RP_Q_OK;
 		return;
 	}
 	e->open--;
 	e->answered++;
-	e->ops->answered(e, a->response.token, a->response.status == RP_Q_OK, e->now_ns);
+	e->ops->on_response(e, a->response.token, a->response.status == RP_Q_OK, e->now_ns);
 }
 
-static void on_link(struct end *e, const struct rp_ring_msg *m)
+static void on_link(struct perf_node *e, const struct rp_ring_msg *m)
 {
 	e->up = m->link_state.up;
 	if (!e->up && !is_server(e) && e->put > 0) {
@@ -181,12 +188,12 @@ static void on_link(struct end *e, const struct rp_ring_msg *m)
 	}
 }
 
-static void on_one(struct end *e, struct rp_ring_msg *m)
+static void on_engine_message(struct perf_node *e, struct rp_ring_msg *m)
 {
 	if (m->type == RP_RING_MSG_DELIVERY && !e->stopping)
 		on_delivery(e, m);
 	else if (m->type == RP_RING_MSG_RESPONSE && !e->stopping)
-		on_answer(e, m);
+		on_response(e, m);
 	else if (m->type == RP_RING_MSG_CLAIMED)
 		on_claimed(e, m);
 	else if (m->type == RP_RING_MSG_LINK_STATE)
@@ -194,7 +201,7 @@ static void on_one(struct end *e, struct rp_ring_msg *m)
 	rp_ring_msg_free(m);
 }
 
-bool end_put(struct end *e, const char *queue, uint64_t token, const void *head,
+bool perf_node_put(struct perf_node *e, const char *queue, uint64_t token, const void *head,
 	uint32_t head_bytes, uint64_t now_ns)
 {
 	struct rte_mempool *pool = e->run->worker->pool;
@@ -233,30 +240,30 @@ bool end_put(struct end *e, const char *queue, uint64_t token, const void *head,
 
 /* ---- Polling ---- */
 
-static bool drain(struct end *e)
+static bool drain(struct perf_node *e)
 {
-	unsigned n = e->box_tail - e->box_head;
+	unsigned n = e->inbox_tail - e->inbox_head;
 
 	for (unsigned i = 0; i < n; i++) {
-		on_one(e, &e->box[e->box_head % BOX_SLOTS]);
-		e->box_head++;
+		on_engine_message(e, &e->inbox[e->inbox_head % INBOX_SLOTS]);
+		e->inbox_head++;
 	}
 	/* Restart at slot 0 when the inbox is empty, so that the same cache lines are reused. */
-	if (e->box_head == e->box_tail)
-		e->box_head = e->box_tail = 0;
+	if (e->inbox_head == e->inbox_tail)
+		e->inbox_head = e->inbox_tail = 0;
 	return n > 0;
 }
 
-void end_frames(
+void perf_node_rx(
 	struct perf_run *r, unsigned port, struct rte_mbuf **burst, unsigned n, uint64_t now_ns)
 {
-	struct end *e = r->state;
+	struct perf_node *e = r->state;
 
 	e->got = true;
 	rp_engine_rx(e->engine, port, burst, n, now_ns);
 }
 
-static bool transmit(struct end *e, uint64_t now_ns)
+static bool transmit(struct perf_node *e, uint64_t now_ns)
 {
 	struct rp_port_queue *q = e->run->worker->queue;
 	struct rte_mbuf *out[BURST];
@@ -273,25 +280,25 @@ static bool transmit(struct end *e, uint64_t now_ns)
 }
 
 /* Counts the time since the previous iteration as busy or idle, according to that iteration. */
-static void turn_count(struct end *e, uint64_t now_ns)
+static void count_iteration(struct perf_node *e, uint64_t now_ns)
 {
-	uint64_t took_ns = e->turned_ns ? now_ns - e->turned_ns : 0;
+	uint64_t took_ns = e->iteration_ns ? now_ns - e->iteration_ns : 0;
 
 	if (e->was_busy)
-		e->turned.busy_ns += took_ns;
+		e->loop_load.busy_ns += took_ns;
 	else
-		e->turned.idle_ns += took_ns;
-	e->turned_ns = now_ns;
-	e->turned.turns++;
+		e->loop_load.idle_ns += took_ns;
+	e->iteration_ns = now_ns;
+	e->loop_load.turns++;
 }
 
-bool end_turn(struct perf_run *r, uint64_t now_ns)
+bool perf_node_poll(struct perf_run *r, uint64_t now_ns)
 {
-	struct end *e = r->state;
+	struct perf_node *e = r->state;
 	int64_t offset_ns = r->worker->reader.wall_offset_ns;
 	bool worked;
 
-	turn_count(e, now_ns);
+	count_iteration(e, now_ns);
 	e->now_ns = now_ns;
 	if (offset_ns != e->wall_offset_ns) {
 		e->wall_offset_ns = offset_ns;
@@ -299,8 +306,8 @@ bool end_turn(struct perf_run *r, uint64_t now_ns)
 	}
 	worked = rp_engine_poll_in(e->engine, now_ns);
 	worked |= drain(e);
-	if (e->ops->told)
-		e->ops->told(e, now_ns);
+	if (e->ops->after_events)
+		e->ops->after_events(e, now_ns);
 	worked |= rp_engine_poll_out(e->engine, now_ns);
 	worked |= transmit(e, now_ns);
 	if (r->worker->queue)
@@ -309,18 +316,18 @@ bool end_turn(struct perf_run *r, uint64_t now_ns)
 	worked |= e->got;
 	e->got = false;
 	e->was_busy = worked;
-	e->turned.busy_turns += worked;
+	e->loop_load.busy_turns += worked;
 	return worked;
 }
 
 /* ---- Load statistics ---- */
 
-static void load_now(const struct end *e, struct perf_load *l)
+static void load_now(const struct perf_node *e, struct perf_load *l)
 {
 	const struct rp_deliver_counters *d = rp_deliver_counters(rp_engine_deliver(e->engine));
 	const struct rp_link_counters *k = rp_links_counters(rp_engine_links(e->engine));
 
-	*l = e->turned;
+	*l = e->loop_load;
 	l->messages = e->put + e->received;
 	l->frames_out = d->frames_out;
 	l->frames_in = d->frames_in;
@@ -334,12 +341,12 @@ static void load_now(const struct end *e, struct perf_load *l)
 	}
 }
 
-void end_load_begin(struct end *e)
+void perf_node_load_begin(struct perf_node *e)
 {
 	load_now(e, &e->load_from);
 }
 
-void end_load(const struct end *e, struct perf_load *load)
+void perf_node_load(const struct perf_node *e, struct perf_load *load)
 {
 	load_now(e, load);
 #define X(name, text) load->name -= e->load_from.name;
@@ -347,12 +354,12 @@ void end_load(const struct end *e, struct perf_load *load)
 #undef X
 }
 
-bool end_is_up(struct end *e, uint64_t now_ns)
+bool perf_node_is_up(struct perf_node *e, uint64_t now_ns)
 {
 	if (e->up)
 		return true;
 	if (!is_server(e) && now_ns - e->run->begun_ns > e->run->options->connect_ns) {
-		e->run->why = "no link comes up: is the other end there, with the same mode?";
+		e->run->why = "no link to the peer; check that it runs the same mode with --serve";
 		e->run->finished = true;
 	}
 	return false;
@@ -360,13 +367,13 @@ bool end_is_up(struct end *e, uint64_t now_ns)
 
 /* ---- Lifecycle ---- */
 
-static void fill(struct end *e, struct rp_engine_config *c)
+static void fill_config(struct perf_node *e, struct rp_engine_config *c)
 {
 	const struct perf_options *o = e->run->options;
 	struct perf_worker *w = e->run->worker;
-	uint64_t node = o->server ? END_SERVER : END_CLIENT, boot;
+	uint64_t node = o->server ? PERF_NODE_SERVER : PERF_NODE_CLIENT, boot;
 
-	end_random(NULL, &boot, sizeof(boot));
+	perf_node_random(NULL, &boot, sizeof(boot));
 	boot |= 1;
 	*c = (struct rp_engine_config){
 		.shards = 1,
@@ -393,7 +400,7 @@ static void fill(struct end *e, struct rp_engine_config *c)
 			.peer_budget_bytes = 64u << 20,
 			.budget_bytes = 16u << 20,
 			.payload_pool = w->pool,
-			.streams_max = 2 * END_QUEUES_MAX,
+			.streams_max = 2 * PERF_NODE_QUEUES_MAX,
 			.peers_max = 4,
 			.peer_messages_max = MESSAGES_MAX,
 			.messages_max = 2 * MESSAGES_MAX,
@@ -404,7 +411,7 @@ static void fill(struct end *e, struct rp_engine_config *c)
 			.pool = w->pool,
 			.message_bytes_max = PERF_MESSAGE_MAX,
 			.queue_depth_max = MESSAGES_MAX,
-			.queues_max = 2 * END_QUEUES_MAX,
+			.queues_max = 2 * PERF_NODE_QUEUES_MAX,
 			.messages_max = 2 * MESSAGES_MAX},
 	};
 	if (w->port) {
@@ -415,10 +422,10 @@ static void fill(struct end *e, struct rp_engine_config *c)
 	}
 }
 
-static void tell_peer(struct end *e)
+static void set_peer(struct perf_node *e)
 {
 	const struct perf_options *o = e->run->options;
-	struct rp_ring_set_peer p = {.node = o->server ? END_CLIENT : END_SERVER};
+	struct rp_ring_set_peer p = {.node = o->server ? PERF_NODE_CLIENT : PERF_NODE_SERVER};
 
 	if (e->run->worker->port) {
 		p.tcp_family = o->has_peer ? 4 : 0;
@@ -429,58 +436,59 @@ static void tell_peer(struct end *e)
 		p.ktcp_port = e->run->options->tcp_port;
 		memcpy(p.ktcp_addr, o->peer, sizeof(o->peer));
 	}
-	tell(e, &(struct rp_ring_msg){.type = RP_RING_MSG_SET_PEER, .set_peer = p});
+	to_engine(e, &(struct rp_ring_msg){.type = RP_RING_MSG_SET_PEER, .set_peer = p});
 }
 
-int end_begin(struct perf_run *r, const struct end_ops *ops, uint64_t now_ns)
+int perf_node_start(struct perf_run *r, const struct perf_node_ops *ops, uint64_t now_ns)
 {
 	struct rp_engine_config *c = malloc(sizeof(*c));
-	struct end *e = calloc(1, sizeof(*e));
+	struct perf_node *e = calloc(1, sizeof(*e));
 
 	r->state = e;
 	if (e) {
-		e->box = calloc(BOX_SLOTS, sizeof(*e->box));
-		e->acks = calloc(BOX_SLOTS, sizeof(*e->acks));
+		e->inbox = calloc(INBOX_SLOTS, sizeof(*e->inbox));
+		e->acks = calloc(INBOX_SLOTS, sizeof(*e->acks));
 	}
-	if (!c || !e || !e->box || !e->acks) {
+	if (!c || !e || !e->inbox || !e->acks) {
 		free(c);
-		r->why = "no memory";
+		r->why = "out of memory";
 		return -ENOMEM;
 	}
 	e->run = r;
 	e->ops = ops;
 	e->now_ns = now_ns;
-	fill(e, c);
+	fill_config(e, c);
 	e->engine = rp_engine_create(c, &engine_ops, e, now_ns);
 	free(c);
 	if (!e->engine) {
-		r->why = errno == EADDRINUSE ? "the port is in use" : "the engine cannot be made";
+		r->why = errno == EADDRINUSE ? "the TCP port is in use; choose another with --port"
+					     : "cannot create the engine";
 		return -EIO;
 	}
 	e->wall_offset_ns = r->worker->reader.wall_offset_ns;
 	rp_engine_set_wall_offset(e->engine, e->wall_offset_ns);
-	for (uint64_t node = END_SERVER; node <= END_CLIENT; node++)
-		tell(e, &(struct rp_ring_msg){.type = RP_RING_MSG_SET_NODE,
-				.set_node = {.node = node, .state = RP_NODE_ONLINE}});
-	tell_peer(e);
+	for (uint64_t node = PERF_NODE_SERVER; node <= PERF_NODE_CLIENT; node++)
+		to_engine(e, &(struct rp_ring_msg){.type = RP_RING_MSG_SET_NODE,
+				     .set_node = {.node = node, .state = RP_NODE_ONLINE}});
+	set_peer(e);
 	return 0;
 }
 
-void end_end(struct perf_run *r, uint64_t now_ns)
+void perf_node_stop(struct perf_run *r, uint64_t now_ns)
 {
-	struct end *e = r->state;
+	struct perf_node *e = r->state;
 
 	if (!e)
 		return;
 	e->stopping = true;
 	if (e->engine) {
-		end_load(e, &r->load);
+		perf_node_load(e, &r->load);
 		drain(e);
 	}
 	rp_engine_destroy(e->engine);
 	free(e->mode);
 	free(e->acks);
-	free(e->box);
+	free(e->inbox);
 	free(e);
 	r->state = NULL;
 }

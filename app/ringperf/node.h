@@ -17,20 +17,20 @@
 #include <node/shard/engine.h>
 
 /** The node ids of the two processes. */
-#define END_SERVER 1u
-#define END_CLIENT 2u
+#define PERF_NODE_SERVER 1u
+#define PERF_NODE_CLIENT 2u
 
-#define END_QUEUES_MAX 16384u
+#define PERF_NODE_QUEUES_MAX 16384u
 /** The smallest token for a put. Smaller tokens identify consumers. */
-#define END_TOKEN_MIN (END_QUEUES_MAX + 1u)
+#define PERF_NODE_TOKEN_MIN (PERF_NODE_QUEUES_MAX + 1u)
 
-struct end;
+struct perf_node;
 
 /** The number of leading bytes of a delivered value that are contiguous. */
-#define END_HEAD_BYTES 512
+#define PERF_NODE_HEAD_BYTES 512
 
 /** A delivered message, valid during the callback. */
-struct end_message {
+struct perf_node_message {
 	/** The consumer's number, from 1, in the order of the calls of perf_node_consume(). */
 	uint64_t consumer;
 	const uint8_t *value;
@@ -38,29 +38,29 @@ struct end_message {
 };
 
 /** Callbacks to the mode. They run inside perf_node_poll(). */
-struct end_ops {
+struct perf_node_ops {
 	/** Reports the response to a put. `good` is true if the dispatcher enqueued the message. */
-	void (*answered)(struct end *e, uint64_t token, bool good, uint64_t now_ns);
+	void (*on_response)(struct perf_node *e, uint64_t token, bool good, uint64_t now_ns);
 	/**
 	 * Delivers a message of at least --size bytes. The node acks the message after
 	 * transmitting, so that the ack does not delay a reply.
 	 */
-	void (*message)(struct end *e, const struct end_message *m, uint64_t now_ns);
+	void (*on_message)(struct perf_node *e, const struct perf_node_message *m, uint64_t now_ns);
 	/**
 	 * Runs after the iteration's other callbacks. A put made here leaves in the same iteration.
 	 * May be NULL.
 	 */
-	void (*told)(struct end *e, uint64_t now_ns);
+	void (*after_events)(struct perf_node *e, uint64_t now_ns);
 };
 
-struct end_ack {
-	uint64_t consumer, idx;
+struct perf_node_ack {
+	uint64_t consumer, message_id;
 };
 
 /** The node's state, stored in perf_run.state. */
-struct end {
+struct perf_node {
 	struct perf_run *run;
-	const struct end_ops *ops;
+	const struct perf_node_ops *ops;
 	struct rp_engine *engine;
 	bool up, stopping;
 	int64_t wall_offset_ns;
@@ -72,15 +72,15 @@ struct end {
 	 * Messages from the engine. They are queued because an engine callback must not call the
 	 * engine.
 	 */
-	struct rp_ring_msg *box;
-	unsigned box_head, box_tail;
-	struct end_ack *acks; /**< Acks to send at the end of this iteration. */
+	struct rp_ring_msg *inbox;
+	unsigned inbox_head, inbox_tail;
+	struct perf_node_ack *acks; /**< Acks to send at the end of this iteration. */
 	unsigned ack_count;
 	bool got; /**< Frames arrived in this iteration. */
 	bool was_busy;
-	uint64_t turned_ns;
+	uint64_t iteration_ns;
 	/** The loop's own totals, and a snapshot of all totals from perf_node_load_begin(). */
-	struct perf_load turned, load_from;
+	struct perf_load loop_load, load_from;
 	void *mode; /**< The mode's state, freed with the node. */
 };
 
@@ -90,31 +90,31 @@ struct end {
  *
  * @return 0, or a negative errno with run->why set.
  */
-int end_begin(struct perf_run *r, const struct end_ops *ops, uint64_t now_ns);
+int perf_node_start(struct perf_run *r, const struct perf_node_ops *ops, uint64_t now_ns);
 
 /**
  * Opens a local consumer of a queue, which makes this node the queue's dispatcher. The name is
  * copied. A node has at most PERF_NODE_QUEUES_MAX consumers.
  */
-void end_consume(struct end *e, const char *queue);
+void perf_node_consume(struct perf_node *e, const char *queue);
 
 /** Tells the engine that the node with id `node` dispatches a queue. */
-void end_dispatcher(struct end *e, const char *queue, uint64_t node);
+void perf_node_set_dispatcher(struct perf_node *e, const char *queue, uint64_t node);
 
 /** Passes received frames, and their ownership, to the engine. Implements perf_mode.frames. */
-void end_frames(
+void perf_node_rx(
 	struct perf_run *r, unsigned port, struct rte_mbuf **burst, unsigned n, uint64_t now_ns);
 
 /**
  * Runs the engine once, calls the mode's callbacks and transmits. Returns true if there was work.
  */
-bool end_turn(struct perf_run *r, uint64_t now_ns);
+bool perf_node_poll(struct perf_run *r, uint64_t now_ns);
 
 /**
  * Returns true if the link to the peer is up. A client fails the run after --connect-s without a
  * link.
  */
-bool end_is_up(struct end *e, uint64_t now_ns);
+bool perf_node_is_up(struct perf_node *e, uint64_t now_ns);
 
 /**
  * Puts a message on a queue.
@@ -123,17 +123,17 @@ bool end_is_up(struct end *e, uint64_t now_ns);
  * @param head The first bytes of the value. Arbitrary bytes pad the value to --size.
  * @return False if the mbuf pool is empty.
  */
-bool end_put(struct end *e, const char *queue, uint64_t token, const void *head,
+bool perf_node_put(struct perf_node *e, const char *queue, uint64_t token, const void *head,
 	uint32_t head_bytes, uint64_t now_ns);
 
 /** Restarts the load statistics. */
-void end_load_begin(struct end *e);
+void perf_node_load_begin(struct perf_node *e);
 
 /** Stores the load statistics since perf_node_load_begin() in `load`. */
-void end_load(const struct end *e, struct perf_load *load);
+void perf_node_load(const struct perf_node *e, struct perf_load *load);
 
 /** Saves the load statistics in the run and frees the node. Implements perf_mode.end. */
-void end_end(struct perf_run *r, uint64_t now_ns);
+void perf_node_stop(struct perf_run *r, uint64_t now_ns);
 
 /**
  * Prefetches the state of the next queues, as a shard does for the puts in its ring. A producer
@@ -142,9 +142,10 @@ void end_end(struct perf_run *r, uint64_t now_ns);
  * @param hashes The rp_queue_hash() of each of the `count` queues.
  * @param next The index of the queue of the next put.
  */
-static inline void end_soon(struct end *e, const uint32_t *hashes, uint32_t turn, uint32_t count)
+static inline void perf_node_prefetch(
+	struct perf_node *e, const uint32_t *hashes, uint32_t next, uint32_t count)
 {
-	if (count > RP_QUEUE_FETCH_MAX && turn % RP_QUEUE_FETCH_MAX == 0)
-		rp_engine_prefetch(e->engine, hashes + turn,
-			RP_MIN(count - turn, (uint32_t)RP_QUEUE_FETCH_MAX));
+	if (count > RP_QUEUE_FETCH_MAX && next % RP_QUEUE_FETCH_MAX == 0)
+		rp_engine_prefetch(e->engine, hashes + next,
+			RP_MIN(count - next, (uint32_t)RP_QUEUE_FETCH_MAX));
 }

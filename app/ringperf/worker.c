@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The timing of the lcore's loop iterations, and the idle policy. See worker.h.
+ */
+
 #include <poll.h>
 #include <time.h>
 
@@ -17,36 +22,36 @@
  */
 #define RTO_MIN_NS (5 * RP_NS_PER_MS)
 
-uint64_t perf_turn_begin(struct perf_worker *w)
+uint64_t perf_iteration_begin(struct perf_worker *w)
 {
-	uint64_t now_ns = rp_clock_now(&w->reader), gap_ns = now_ns - w->turn_ns;
+	uint64_t now_ns = rp_clock_now(&w->reader), gap_ns = now_ns - w->iteration_ns;
 
 	rp_park_point(w->slot);
-	if (w->turn_ns > 0 && gap_ns > w->gap_ns) {
+	if (w->iteration_ns > 0 && gap_ns > w->gap_ns) {
 		w->gap_ns = gap_ns;
 		if (w->stack && 2 * gap_ns > RTO_MIN_NS)
 			rp_tcp_set_rto_floor(w->stack, 2 * gap_ns);
 	}
-	w->turn_ns = now_ns;
+	w->iteration_ns = now_ns;
 	return now_ns;
 }
 
-void perf_turn_paused(struct perf_worker *w, struct perf_session *s)
+void perf_iteration_paused(struct perf_worker *w, struct perf_session *s)
 {
 	if (!s->paused)
 		return;
 	s->paused = false;
-	w->turn_ns = 0;
+	w->iteration_ns = 0;
 }
 
-bool perf_turn_end(struct perf_worker *w, bool worked, uint64_t now_ns)
+bool perf_iteration_end(struct perf_worker *w, bool worked, uint64_t now_ns)
 {
 	if (worked)
 		w->busy_ns = now_ns;
 	return !worked && w->options->adaptive && now_ns - w->busy_ns >= w->options->spin_ns;
 }
 
-void perf_turn_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_ns)
+void perf_iteration_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_ns)
 {
 	uint64_t most_ns = w->ktcp ? SLEEP_NS_FD : SLEEP_NS_MAX;
 	struct timespec ts = {0};
@@ -68,7 +73,7 @@ void perf_turn_sleep(struct perf_worker *w, uint64_t now_ns, uint64_t next_ns)
 	rp_park_rest_end(w->slot);
 }
 
-bool perf_served(struct perf_worker *w)
+bool perf_count_session(struct perf_worker *w)
 {
 	w->served++;
 	return w->options->sessions > 0 && w->served >= w->options->sessions;
