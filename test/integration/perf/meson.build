@@ -9,7 +9,7 @@ tcp_cost = executable('tcp_cost', 'tcp_cost.c', dependencies: [dep_util, dep_tcp
 tcp_parts = executable('tcp_parts', 'tcp_parts.c', dependencies: [dep_util, dep_tcp])
 foreach t : [['stream', ['stream', '20000']], ['rr', ['rr', '20000']], ['many', ['many', '2000', '40000']],
 	['churn', ['churn', '20000']]]
-	# Alone: two that start together both count on the same free hugepages.
+	# Run these tests one at a time, because concurrent tests would compete for the same free hugepages.
 	test('unit/perf/tcp_cost/' + t[0], tcp_cost, args: t[1], suite: 'unit', timeout: 60, is_parallel: false)
 endforeach
 valgrind = find_program('valgrind', required: false)
@@ -18,7 +18,7 @@ if get_option('optimization') == '3' and get_option('b_sanitize') == 'none' and 
 		args: [tcp_cost, cc.get_id() + ' ' + cc.version()], suite: 'unit', timeout: 300, is_parallel: false)
 endif
 
-# How many clients one node carries; the whole of it takes a quarter of an hour.
+# Many etcd clients on one node. The full version takes about 15 minutes.
 etcd_load = executable('etcd_load', 'etcd_load.c',
 	dependencies: [dep_util, dep_stats, dep_grpc, dep_proto, dep_nghttp2])
 foreach name, args : {'etcd_scale': [], 'etcd_scale/full': ['--full']}
@@ -27,10 +27,10 @@ foreach name, args : {'etcd_scale': [], 'etcd_scale/full': ['--full']}
 		depends: ringpostd, is_parallel: false, suite: args == [] ? 'integration' : 'long', timeout: 2400)
 endforeach
 
-# One peer pair over k links: tools/bench-links measures, this only that it runs.
+# This test checks that `tools/bench links` works. It does not judge the results.
 links_load = executable('links_load', 'links_load.c', dependencies: [dep_util, dep_embed])
-test('integration/perf/links', find_program('../../../tools/bench-links'),
-	args: ['--build', meson.project_build_root(), '--smoke'],
+test('integration/perf/links', find_program('../../../tools/bench'),
+	args: ['links', '--build', meson.project_build_root(), '--smoke'],
 	depends: links_load, suite: ['integration', 'long'], timeout: 240)
 
 benchmark('queues/million', executable('many_queues', 'many_queues.c', dependencies: [dep_embed]),

@@ -7,15 +7,15 @@ foreach part : ['latency', 'modes', 'all_modes', 'shell', 'etcd', 'nats']
 		args: [ringperf, meson.project_source_root(), meson.project_build_root() / 'app', part],
 		depends: ringpostd, suite: part == 'all_modes' ? ['integration', 'long'] : 'integration', timeout: 240)
 endforeach
-# That the comparison runs; figures are not judged.
+# These tests check that `tools/bench messages` works. They do not judge the results.
 foreach name, only : {'messages': ['--only', 'rr-memif,put-ringpost'], 'messages/all': []}
-	test('integration/bench/' + name, find_program('../../../tools/bench-messages'),
-		args: ['--smoke', '--ringperf', ringperf] + only, depends: ringpostd,
+	test('integration/bench/' + name, find_program('../../../tools/bench'),
+		args: ['messages', '--smoke', '--ringperf', ringperf] + only, depends: ringpostd,
 		suite: only == [] ? ['integration', 'long'] : 'integration', is_parallel: false, timeout: 300)
 endforeach
 
-# What a message costs, in one thread: tools say where, and the count of instructions is held to what is stored.
-# MALLOC_PERTURB_ of meson would have malloc fill all memory first, for minutes.
+# The CPU cost of a message, for profiling and for the instruction-count regression test.
+# With meson's MALLOC_PERTURB_, malloc would spend minutes filling the reserved memory.
 message_cost = executable('message_cost', 'message_cost.c', '../../../app/ringperf/node.c',
 	include_directories: include_directories('../../../app/ringperf'),
 	dependencies: [dep_util, dep_stats, dep_tcp, dep_port, dep_ktcp, dep_ring, dep_shard])

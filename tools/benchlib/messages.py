@@ -1,21 +1,15 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Measures messages through queues against what else carries messages, side by side in one run.
+"""Compares Ringpost's queues with other ways to carry messages.
 
-Ringpost's Deliver and request/reply over memif and over kernel sockets, bare frames, unary calls of gRPC, a
-nats-server; puts, ranges and events of an etcd-server and of a ringpostd in memory, through the same client. The
-measurements take turns, and a figure is the median of all turns. docs/how-to/benchmarking.md says what the figures mean.
-
-usage: tools/bench-messages [--runs 5] [--seconds 1] [--only NAME,...] [--json FILE] [--write] [--check] [--smoke]
+One-way and request/reply traffic through queues, over memif and kernel sockets, is compared with raw frames,
+unary gRPC calls and a nats-server. The puts, ranges and watch events of ringpostd are compared with those of etcd,
+using the same client. The measurements are interleaved, and each result is the median of all runs.
 """
 import argparse
 import contextlib
-import importlib.machinery
-import importlib.util
 import json
 import os
 import shutil
-import signal
 import socket
 import statistics
 import subprocess
@@ -25,48 +19,35 @@ import time
 import typing
 from pathlib import Path
 
-sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "../test/integration"))
-from ports import free_port  # noqa: E402
+from ports import free_port
 
-HERE = Path(__file__).resolve().parent
-
-
-def load_bench():
-    loader = importlib.machinery.SourceFileLoader('bench', str(HERE / 'bench'))
-    module = importlib.util.module_from_spec(importlib.util.spec_from_loader('bench', loader))
-    sys.dont_write_bytecode = True
-    loader.exec_module(module)
-    return module
-
-
-bench = load_bench()
-BEGIN, END = '<!-- messages: begin -->', '<!-- messages: end -->'
+from . import common
 
 
 class Measurement(typing.NamedTuple):
     title: str
-    kind: str                # memif, veth: two ringperfs; raw: ringperf's own rr; nats, etcd, ringpost: a server
+    kind: str                # memif or veth: two ringperfs; raw: raw frames; nats, etcd or ringpost: that server
     mode: str
-    more: tuple = ()         # of both ends
-    needs: str = ''          # a program; without it the measurement is left out
-    rate: float = 1e6        # what a unit of the rate is
+    more: tuple = ()         # options for both processes
+    needs: str = ''          # a program without which the measurement is skipped
+    rate: float = 1e6        # the unit in which the rate is shown
 
 
 ETCD = ('--connections', '4', '--window', '16', '--keys', '10000')
 WATCH = ('--connections', '4', '--window', '4', '--watchers', '100')
 WARM = ('--warmup-ms', '2500')
 MEASUREMENTS = {
-    'deliver-memif': Measurement('Deliver, our TCP, memif', 'memif', 'deliver'),
-    'deliver-ktcp': Measurement('Deliver, kernel TCP, veth', 'veth', 'deliver'),
+    'deliver-memif': Measurement('one way through a queue, Ringpost TCP, memif', 'memif', 'deliver'),
+    'deliver-ktcp': Measurement('one way through a queue, kernel TCP, veth', 'veth', 'deliver'),
     'grpc-veth': Measurement('gRPC unary, veth', 'veth', 'grpc', ('--window', '1024')),
     'grpc-ordered': Measurement('gRPC unary, one call at a time, veth', 'veth', 'grpc', ('--window', '1')),
-    'deliver-10': Measurement('Deliver over 10 queues, memif', 'memif', 'deliver', ('--queues', '10', *WARM)),
-    'deliver-10k': Measurement('Deliver over 10,000 queues, memif', 'memif', 'deliver', ('--queues', '10000', *WARM)),
-    'deliver-10k-open': Measurement('Deliver over 10 queues, 10,000 streams open, memif', 'memif', 'deliver',
+    'deliver-10': Measurement('one way over 10 queues, memif', 'memif', 'deliver', ('--queues', '10', *WARM)),
+    'deliver-10k': Measurement('one way over 10,000 queues, memif', 'memif', 'deliver', ('--queues', '10000', *WARM)),
+    'deliver-10k-open': Measurement('one way over 10 queues, 10,000 streams open, memif', 'memif', 'deliver',
                                     ('--queues', '10000', '--busy', '10', *WARM)),
     'nats': Measurement('nats-server, one way', 'nats', 'nats', needs='nats-server'),
-    'raw': Measurement('bare frames, memif', 'raw', 'rr'),
-    'rr-memif': Measurement('request/reply through two queues, our TCP, memif', 'memif', 'rr'),
+    'raw': Measurement('raw frames, memif', 'raw', 'rr'),
+    'rr-memif': Measurement('request/reply through two queues, Ringpost TCP, memif', 'memif', 'rr'),
     'rr-ktcp': Measurement('request/reply through two queues, kernel TCP, veth', 'veth', 'rr'),
     'rr-nats': Measurement('request/reply through a nats-server', 'nats', 'nats-rr', needs='nats-server'),
     'put-ringpost': Measurement('puts, ringpostd in memory', 'ringpost', 'etcd-put', ETCD, rate=1e3),
@@ -82,20 +63,20 @@ def over(a, b):
     return a / b
 
 
-# (what, the figures it is made of: (measurement, figure), how, 'at least' or 'at most', bound)
+# (description, inputs as (measurement, figure), function of the inputs, comparison, bound)
 TARGETS = [
-    ('Deliver, 64 B one way, memif, M messages/s', (('deliver-memif', 'rate'),), lambda a: a, '≥', 3.0),
-    ('Deliver, 64 B one way: memif / gRPC unary', (('deliver-memif', 'rate'), ('grpc-veth', 'rate')), over, '≥', 20.0),
+    ('one way through a queue, 64 B, memif, M messages/s', (('deliver-memif', 'rate'),), lambda a: a, '≥', 3.0),
+    ('one way through a queue, 64 B: memif / gRPC unary', (('deliver-memif', 'rate'), ('grpc-veth', 'rate')), over, '≥', 20.0),
     ('the same, one call at a time', (('deliver-memif', 'rate'), ('grpc-ordered', 'rate')), over, '≥', 20.0),
-    ('Deliver, 64 B one way: memif / kernel TCP', (('deliver-memif', 'rate'), ('deliver-ktcp', 'rate')), over, '≥', 5.0),
-    ('Deliver: 10,000 streams open, 10 busy / 10', (('deliver-10k-open', 'rate'), ('deliver-10', 'rate')), over, '≥', 0.8),
-    ('Deliver: 10,000 streams, all in turn / 10', (('deliver-10k', 'rate'), ('deliver-10', 'rate')), over, '≥', 0.8),
-    ('request/reply p50: queues less bare frames, µs', (('rr-memif', 'p50'), ('raw', 'p50')), lambda a, b: a - b, '≤', 2.5),
+    ('one way through a queue, 64 B: memif / kernel TCP', (('deliver-memif', 'rate'), ('deliver-ktcp', 'rate')), over, '≥', 5.0),
+    ('one way: 10,000 streams open, 10 busy / 10', (('deliver-10k-open', 'rate'), ('deliver-10', 'rate')), over, '≥', 0.8),
+    ('one way: 10,000 streams, all busy / 10', (('deliver-10k', 'rate'), ('deliver-10', 'rate')), over, '≥', 0.8),
+    ('request/reply p50: queues minus raw frames, µs', (('rr-memif', 'p50'), ('raw', 'p50')), lambda a, b: a - b, '≤', 2.5),
     ('request/reply p50: kernel TCP / memif', (('rr-ktcp', 'p50'), ('rr-memif', 'p50')), over, '≥', 4.0),
     ('request/reply p50: nats-server / memif', (('rr-nats', 'p50'), ('rr-memif', 'p50')), over, '≥', 5.0),
 ] + [row for what, name in (('puts', 'put'), ('ranges', 'range'), ('events', 'watch')) for row in (
-    (f'{what} a second: ours / etcd-server', ((f'{name}-ringpost', 'rate'), (f'{name}-etcd', 'rate')), over, '≥', 3.0),
-    (f'{what}, p99: etcd-server / ours', ((f'{name}-etcd', 'p99'), (f'{name}-ringpost', 'p99')), over, '≥', 1.0))]
+    (f'{what} per second: Ringpost / etcd-server', ((f'{name}-ringpost', 'rate'), (f'{name}-etcd', 'rate')), over, '≥', 3.0),
+    (f'{what}, p99: etcd-server / Ringpost', ((f'{name}-etcd', 'p99'), (f'{name}-ringpost', 'p99')), over, '≥', 1.0))]
 
 
 @contextlib.contextmanager
@@ -104,12 +85,12 @@ def program(words, **more):
     try:
         yield p
     finally:
-        bench.stop(p)
+        common.stop(p)
 
 
 @contextlib.contextmanager
 def listening(words, port, **more):
-    """A server, from when it takes connections."""
+    """Starts a server and enters the context once the server accepts connections."""
     with open(os.devnull, 'wb') as null:
         p = subprocess.Popen(words, stdout=null, stderr=null, **more)
     try:
@@ -119,22 +100,22 @@ def listening(words, port, **more):
                 socket.create_connection(('127.0.0.1', port), timeout=1).close()
                 break
             if p.poll() is not None or time.monotonic() > end:
-                raise bench.Failed('%s does not start' % words[0])
+                raise common.Failed('%s did not start' % words[0])
             time.sleep(0.05)
         yield p
     finally:
-        bench.stop(p)
+        common.stop(p)
 
 
 def client(args, words, name):
     r = subprocess.run([args.ringperf, *words], capture_output=True, text=True, timeout=120, check=False)
     if r.returncode not in (0, 1) or not r.stdout.startswith('{'):
-        raise bench.Failed('%s: %s%s' % (name, r.stdout, r.stderr))
+        raise common.Failed('%s: %s%s' % (name, r.stdout, r.stderr))
     value = json.loads(r.stdout)
     if value.get('rate', {}).get('wrong', 0) > 0 or value.get('rate', {}).get('done', 1) == 0:
-        raise bench.Failed('%s: answers are wrong, or there are none: %s' % (name, value['rate']))
+        raise common.Failed('%s: responses were wrong or missing: %s' % (name, value['rate']))
     if not value.get('good', True):
-        print('%s: not all went well: %s %s' % (name, json.dumps(value.get('rate')), r.stderr.strip()), flush=True)
+        print('%s: the run did not pass: %s %s' % (name, json.dumps(value.get('rate')), r.stderr.strip()), flush=True)
     return value
 
 
@@ -145,8 +126,8 @@ def run_words(args, m, *more):
     return words + list(m.more)
 
 
-def two_ends(args, name, folder, veth):
-    """A server and a client of ringperf, on a memif port, or in two network namespaces."""
+def with_ringperf(args, name, folder, veth):
+    """Runs a ringperf server and client over a memif port or between two network namespaces."""
     m = MEASUREMENTS[name]
     idle = ['--idle', args.idle]
     ends = []
@@ -160,30 +141,31 @@ def two_ends(args, name, folder, veth):
     inside = veth.inside if m.kind == 'veth' else lambda end: []
     with program([*inside(0), args.ringperf, 'run', m.mode, '--serve', *idle, *ends[0], *m.more]) as server:
         if server.stdout.readline() != 'ready\n':
-            raise bench.Failed('%s: the server does not start: %s' % (name, bench.stop(server)[1].strip()))
+            raise common.Failed('%s: the server did not start: %s' % (name, common.stop(server)[1].strip()))
         words = [*inside(1), args.ringperf, *run_words(args, m, *idle, *ends[1])]
         return client(argparse.Namespace(ringperf=words[0]), words[1:], name)
 
 
 def raw(args, name, folder):
-    """Bare frames there and back: ringperf's test rr over raw."""
-    devices = [d.format(os.path.join(folder, name)) for d in bench.MEMIF]
-    common = ['--transport', 'raw', '--idle', args.idle]
-    with program([args.ringperf, 'server', *common, '--sessions', '1', '--device', devices[0]]) as server:
+    """Measures the round trip of raw frames, the baseline for request/reply."""
+    devices = [d.format(os.path.join(folder, name)) for d in common.MEMIF]
+    options = ['--transport', 'raw', '--idle', args.idle]
+    with program([args.ringperf, 'server', *options, '--sessions', '1', '--device', devices[0]]) as server:
         server.stdout.readline()
-        v = client(args, ['client', *common, '--device', devices[1], '--test', 'rr', '--json', '--seconds',
+        v = client(args, ['client', *options, '--device', devices[1], '--test', 'rr', '--json', '--seconds',
                           '%g' % args.seconds], name)
     return {'hugepages': v['hugepages'], 'rr': v['tests'][0]}
 
 
 def with_nats(args, name, folder):
-    """On the loopback; the ends block, so that the nats-server has a CPU."""
+    """Runs both ringperf processes through a nats-server on loopback. They sleep when idle, so that the server gets a
+    CPU."""
     m, port = MEASUREMENTS[name], free_port()
     to = ['--peer', '127.0.0.1', '--port', str(port), '--idle', 'adaptive', '--idle-spin-us', '0']
     with listening(['nats-server', '-a', '127.0.0.1', '-p', str(port)], port, cwd=folder):
         with program([args.ringperf, 'run', m.mode, '--serve', *to]) as server:
             if server.stdout.readline() != 'ready\n':
-                raise bench.Failed('%s: the other end does not start' % name)
+                raise common.Failed('%s: the subscriber did not start' % name)
             time.sleep(1)
             return client(args, run_words(args, m, *to), name)
 
@@ -209,7 +191,7 @@ def with_etcd(args, name, folder):
 def measure(args, name, folder, veth):
     kind = MEASUREMENTS[name].kind
     if kind in ('memif', 'veth'):
-        return two_ends(args, name, folder, veth)
+        return with_ringperf(args, name, folder, veth)
     return {'raw': raw, 'nats': with_nats, 'etcd': with_etcd, 'ringpost': with_etcd}[kind](args, name, folder)
 
 
@@ -223,39 +205,39 @@ def figures_of(name, report):
 
 
 def run_all(args, names):
-    """{name: [(figures, [distance before, after], report)]}, how many turns began on a busy machine."""
-    results, quiet = {name: [] for name in names}, bench.Quiet()
+    """Returns {name: [(figures, [CPU distance before, after], report)]} and the number of runs on a busy machine."""
+    results, quiet = {name: [] for name in names}, common.Quiet()
     shm = '/dev/shm' if os.path.isdir('/dev/shm') else None
     with tempfile.TemporaryDirectory(prefix='rpbench-', dir=shm) as folder:
-        veth = bench.Veth()
+        veth = common.Veth()
         try:
             if any(MEASUREMENTS[name].kind == 'veth' for name in names):
                 veth.__enter__()
-            for turn in range(args.runs):
+            for number in range(args.runs):
                 for name in names:
                     if not args.smoke:
                         quiet.wait()
-                    near = [bench.near_ns(args)]
+                    near = [common.near_ns(args)]
                     report = measure(args, name, folder, veth)
-                    near.append(bench.near_ns(args))
+                    near.append(common.near_ns(args))
                     figures = figures_of(name, report)
                     results[name].append((figures, near, report))
-                    print('turn %d of %d, %-15s %s' % (turn + 1, args.runs, name, '  '.join(
+                    print('run %d of %d, %-15s %s' % (number + 1, args.runs, name, '  '.join(
                         '%s %.2f' % item for item in figures.items())), flush=True)
         finally:
             veth.__exit__()
-    return results, quiet.busy_turns
+    return results, quiet.busy_runs
 
 
 def medians(results):
-    """{(name, class): {figure: median}}, the border of the classes."""
-    limit = bench.border_of(ns for turns in results.values() for _, near, _ in turns for ns in near)
+    """Returns {(name, CPU class): {figure: (median, minimum, maximum)}} and the border between the classes."""
+    limit = common.border_of(ns for runs in results.values() for _, near, _ in runs for ns in near)
     found = {}
-    for name, turns in results.items():
-        # Where a server of another program decides, and clients block, distance says little.
+    for name, runs in results.items():
+        # The CPU distance hardly matters with an external server and blocking clients.
         free = MEASUREMENTS[name].kind in ('nats', 'etcd', 'ringpost')
-        for f, near, _ in turns:
-            where = '' if free else bench.place(near, limit)
+        for f, near, _ in runs:
+            where = '' if free else common.place(near, limit)
             for key, value in f.items() if where is not None else ():
                 found.setdefault((name, where), {}).setdefault(key, []).append(value)
     return {k: {key: (statistics.median(v), min(v), max(v)) for key, v in values.items()}
@@ -263,6 +245,7 @@ def medians(results):
 
 
 def targets(middle):
+    """Yields (description, CPU class, value, comparison, bound, whether reached) for each measured target."""
     for what, parts, how, sign, bound in TARGETS:
         for where in sorted({w for _, w in middle}, reverse=True):
             found = [middle.get((name, where)) or middle.get((name, '')) for name, _ in parts]
@@ -275,10 +258,8 @@ def targets(middle):
 
 
 def page(facts, middle, limit):
-    lines = ['| | |', '|---|---|'] + ['| %s | %s |' % f for f in facts]
-    if limit:
-        lines.append('| near, far | a cache line to the other CPU and back takes less, more than %.0f ns |' % limit)
-    lines += ['', '| | CPUs | a second | p50, µs | p99, µs |', '|---|---|---|---|---|']
+    lines = common.facts_table(facts, limit)
+    lines += ['', '| | CPUs | per second | p50, µs | p99, µs |', '|---|---|---|---|---|']
     for where in sorted({w for _, w in middle}, reverse=True):
         for name, m in MEASUREMENTS.items():
             f = middle.get((name, where))
@@ -286,70 +267,41 @@ def page(facts, middle, limit):
                 unit = ' M' if m.rate == 1e6 else ' k'
                 lines.append('| %s | %s | %.3f%s (%.3f–%.3f) | %.2f (%.2f–%.2f) | %.2f |' % (
                     m.title, where or '-', f['rate'][0], unit, *f['rate'][1:], *f['p50'], f['p99'][0]))
-    lines += ['', '| of medians | CPUs | measured | wanted | |', '|---|---|---|---|---|']
+    lines += ['', '| comparison of medians | CPUs | measured | target | |', '|---|---|---|---|---|']
     for what, where, value, sign, bound, good in targets(middle):
         lines.append('| %s | %s | %.2f | %s %.1f | %s |' % (what, where or '-', value, sign, bound,
                                                           'reached' if good else 'not reached'))
     return '\n'.join(lines) + '\n'
 
 
-def arguments():
-    parser = argparse.ArgumentParser(description=__doc__.split('\n\n', maxsplit=1)[0])
-    parser.add_argument('--runs', type=int, default=5, help='turns of each measurement; 5')
-    parser.add_argument('--seconds', type=float, default=1, help='time of each measurement in a turn; 1')
-    parser.add_argument('--only', help='names of measurements: ' + ', '.join(MEASUREMENTS))
-    parser.add_argument('--idle', choices=['poll', 'adaptive'], default='poll', help='of both ends on ports and veth')
-    parser.add_argument('--ringperf', help='a binary that is built already, ringpostd beside it')
-    parser.add_argument('--json', metavar='FILE', help='all results of all turns go there')
-    parser.add_argument('--write', action='store_true', help='put the tables into docs/results/benchmarks.md')
-    parser.add_argument('--check', action='store_true', help='status 1 where a target is not reached')
-    parser.add_argument('--smoke', action='store_true', help='only that it runs: short, on a busy machine, no figure judged')
-    args = parser.parse_args()
-    if args.smoke:
-        args.runs, args.seconds, args.idle = 1, 0.2, 'adaptive'
-    if args.runs < 1 or not 0.1 <= args.seconds <= 600:
-        parser.error('--runs is 1 at least, --seconds 0.1 to 600')
-    names = args.only.split(',') if args.only else list(MEASUREMENTS)
-    for name in names:
-        if name not in MEASUREMENTS:
-            parser.error('--only: %s is not one of %s' % (name, ', '.join(MEASUREMENTS)))
+def add_arguments(parser):
+    common.add_ringperf_arguments(parser, MEASUREMENTS)
+    parser.add_argument('--smoke', action='store_true', help='only check that the benchmark works, with one short run')
+
+
+def available(names):
+    """Returns the measurements whose programs are installed, and reports the missing programs."""
     missing = sorted({MEASUREMENTS[n].needs for n in names if MEASUREMENTS[n].needs
                       and not shutil.which(MEASUREMENTS[n].needs)})
     if missing:
-        print('bench-messages: left out, since they are not installed: %s' % ', '.join(missing), file=sys.stderr)
-    return args, [n for n in names if MEASUREMENTS[n].needs not in missing]
+        print('bench messages: not installed, so skipped: %s' % ', '.join(missing), file=sys.stderr)
+    return [n for n in names if MEASUREMENTS[n].needs not in missing]
 
 
-def main():
-    args, names = arguments()
-    if os.geteuid() != 0:
-        print('bench-messages: not root: it needs network namespaces and DPDK runtime folders', file=sys.stderr)
-        return 1
-    signal.signal(signal.SIGTERM, bench.on_signal)
-    try:
-        args.ringperf = os.path.abspath(args.ringperf) if args.ringperf else bench.build()
-        results, busy_turns = run_all(args, names)
-    except bench.Failed as e:
-        print('bench-messages: %s' % e, file=sys.stderr)
-        return 1
-    except KeyboardInterrupt:
-        print('bench-messages: stopped', file=sys.stderr)
-        return 1
+def run(args):
+    if args.smoke:
+        args.runs, args.seconds, args.idle = 1, 0.2, 'adaptive'
+    common.require_root()
+    args.ringperf = common.find_ringperf(args)
+    results, busy_runs = run_all(args, available(args.only or list(MEASUREMENTS)))
     middle, limit = medians(results)
-    pages = {r['machine']['hugepages'] for n, turns in results.items() for _, _, r in turns
+    pages = {r['machine']['hugepages'] for n, runs in results.items() for _, _, r in runs
              if MEASUREMENTS[n].kind == 'memif'}
-    facts = bench.facts_of(args, 'bench-messages', pages, busy_turns, sum(len(t) for t in results.values()))
-    text = page(facts, middle, limit)
-    print('\n' + text)
+    facts = common.facts_of(args, 'messages', pages, busy_runs, sum(len(t) for t in results.values()))
+    common.report(args, page(facts, middle, limit))
     if args.json:
         Path(args.json).write_text(json.dumps({'machine': dict(facts), 'results': {
-            n: [{'near_ns': near, 'report': r} for _, near, r in turns] for n, turns in results.items()}}, indent=1) + '\n')
-    if args.write:
-        bench.write_page(text, BEGIN, END)
+            n: [{'near_ns': near, 'report': r} for _, near, r in runs] for n, runs in results.items()}}, indent=1) + '\n')
     reached = list(targets(middle))
     missing = {t[0] for t in TARGETS} - {t[0] for t in reached}
     return 1 if args.check and (missing or not all(t[-1] for t in reached)) else 0
-
-
-if __name__ == '__main__':
-    sys.exit(main())

@@ -1,40 +1,33 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Rows/s of the sinks beside plain clients that send the same: tools/bench-sinks [--build DIR] [--rounds N] [--only NAME] [--shared]
+"""Compares the throughput of each sink with a plain database client that sends the same rows.
 
-Each round fills a queue while the server is away, which is not timed, then starts the server and times how the sink
-empties the queue, between the first and the last look that find it at work; then a plain client sends as many rows in
-as large inserts to the same server: to ClickHouse over 4 connections, what is sent made before; to PostgreSQL over one
-connection, a prepared upsert a transaction (pgbench). Server, node and client are on this host. The last line is JSON
-with the medians of the rounds and of their ratios; status 1 when a ratio is below 0.8.
+Each run fills a queue while the database is down, starts the database, and times how fast the sink empties the
+queue. A plain client then sends the same number of rows: to ClickHouse in inserts of the same size over four
+connections, or to PostgreSQL with pgbench over one connection, one upsert in each transaction.
 
-The server has one half of the CPUs, and node or client the other, as where the database has a host of its own. With
---shared all have all: then what the node spends on a message is taken from the server.
+The database gets half of the CPUs, and the node or the client gets the other half, as if the database had its own
+host. ClickHouse is measured with twenty 35-byte rows in a message, one 300-byte row, and one 35-byte row.
 
-To ClickHouse go rows of three kinds: some 35 bytes, twenty in a message; 300 bytes, one in a message; some 35 bytes,
-one in a message. Sink and client each begin with an empty table and a server that has just started.
+The last line is JSON with the median rates and ratios. The exit status is 1 if a ratio is below 0.8.
 """
-import argparse
 import http.client
 import json
 import os
-import pathlib
 import re
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 import urllib.parse
 import urllib.request
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
-sys.path.insert(0, str(ROOT / "test/integration"))
-from cluster import Cluster, wait_until  # noqa: E402
-from servers import ClickHouse, Postgres  # noqa: E402
+from cluster import Cluster, wait_until
+from servers import ClickHouse, Postgres
+
+from . import common
 
 BATCH = 10000
-#: Rows of a message, bytes of a row (0: as it is), messages of a round.
+# (rows in a message, bytes in a row or 0 for no padding, messages in a run)
 KINDS = {
     "clickhouse": (20, 0, 100000),
     "clickhouse 300 bytes": (1, 300, 600000),
@@ -44,13 +37,14 @@ CPUS = sorted(os.sched_getaffinity(0))
 
 
 def start_server(a, server):
-    """A process has the CPUs that this one has when it starts it."""
+    """Starts the database on the server's CPUs. A child process inherits this process's affinity."""
     os.sched_setaffinity(0, a.server_cpus)
     server.start()
     os.sched_setaffinity(0, a.client_cpus)
 
 
 def confine(a, node):
+    """Moves all threads of the node to the client's CPUs."""
     for thread in os.listdir(f"/proc/{node.process.pid}/task"):
         os.sched_setaffinity(int(thread), a.client_cpus)
 
@@ -61,29 +55,30 @@ def fill(a, node, queue, first, messages, rows, size):
 
 
 def counted(node, counter):
-    """By /metrics: to start a ringpostctl for each look took a tenth of the node's CPU."""
+    """Reads a counter from /metrics. Starting ringpostctl for each sample would use a tenth of the node's CPU."""
     with urllib.request.urlopen(f"http://{node.client}/metrics") as r:
         return sum(map(int, re.findall(rf"\nringpost_{counter}_total\S* (\d+)", r.read().decode())))
 
 
 def timed(a, server, node, counter, total):
-    """Starts the server. Per second, between the first and the last look that find it at work."""
-    base, looks = counted(node, counter), []
+    """Starts the database and returns the counter's rate between the first and the last sample with the sink at
+    work."""
+    base, samples = counted(node, counter), []
     start_server(a, server)
     end = time.monotonic() + 300 * max(a.scale, 1)
     while True:
         seen = counted(node, counter) - base
         if 0 < seen:
-            looks.append((time.monotonic(), min(seen, total)))
+            samples.append((time.monotonic(), min(seen, total)))
         if seen >= total:
             break
         if time.monotonic() > end:
-            sys.exit(f"{counter}: {seen} of {total}, and the time is over")
-        # To ask is work for the node as well.
+            raise common.Failed(f"timed out with {counter} at {seen} of {total}")
+        # Sample rarely, because each request costs the node CPU time.
         time.sleep(0.1)
-    if len(looks) > 2:
-        looks.pop()
-    return (looks[-1][1] - looks[0][1]) / (looks[-1][0] - looks[0][0])
+    if len(samples) > 2:
+        samples.pop()
+    return (samples[-1][1] - samples[0][1]) / (samples[-1][0] - samples[0][0])
 
 
 def row(i, size):
@@ -95,14 +90,14 @@ def plain_clickhouse(ch, table, rows, size):
     path = "/?" + urllib.parse.urlencode({"query": f"INSERT INTO {table} FORMAT JSONEachRow"})
     bodies = ["".join(row(i, size) for i in range(at, min(at + BATCH, rows))).encode() for at in range(0, rows, BATCH)]
 
-    def run(mine):
+    def send(mine):
         c = http.client.HTTPConnection("127.0.0.1", ch.port)
         for body in mine:
             c.request("POST", path, body)
             r = c.getresponse()
             assert r.read() == b"" and r.status == 200
 
-    threads = [threading.Thread(target=run, args=(bodies[i::4],)) for i in range(4)]
+    threads = [threading.Thread(target=send, args=(bodies[i::4],)) for i in range(4)]
     begin = time.monotonic()
     for t in threads:
         t.start()
@@ -111,8 +106,8 @@ def plain_clickhouse(ch, table, rows, size):
     return rows / (time.monotonic() - begin)
 
 
-def empty_and_away(ch):
-    """So no turn meets the merges that the one before has left, or a server that another has warmed."""
+def reset_and_stop(ch):
+    """Recreates the table and stops ClickHouse, so that a run inherits neither merges nor warm caches."""
     ch.query("DROP TABLE IF EXISTS a")
     ch.query("CREATE TABLE a (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
     ch.kill()
@@ -123,7 +118,7 @@ def bench_clickhouse(a, name):
     sink, plain = [], []
     messages = int(messages * a.scale)
     with ClickHouse() as ch:
-        # The same batches as the plain client's: so many messages are 10,000 rows.
+        # Use batches of 10,000 rows, like the plain client. batch_rows counts messages.
         config = {"clickhouse_url": ch.url, "clickhouse": f"{{batch_rows: {BATCH // rows}}}",
                   "limits": "{queue_depth: 10000000, queue_bytes: 4 GiB}",
                   "dpdk": "{hugepages: off, memory_mib: 4096}"}
@@ -132,12 +127,12 @@ def bench_clickhouse(a, name):
             wait_until("the node is ready", 30, node.ready)
             confine(a, node)
             total = messages * rows
-            for _ in range(a.rounds):
-                empty_and_away(ch)
+            for _ in range(a.runs):
+                reset_and_stop(ch)
                 fill(a, node, "ch:a", 0, messages, rows, size)
                 sink.append(timed(a, ch, node, "clickhouse_rows", messages) * rows)
                 assert ch.query("SELECT uniqExact(id), count() FROM a") == f"{total}\t{total}"
-                empty_and_away(ch)
+                reset_and_stop(ch)
                 start_server(a, ch)
                 plain.append(plain_clickhouse(ch, "a", total, size))
                 print(f"{name}: sink {sink[-1]:.0f} rows/s, plain client {plain[-1]:.0f}", flush=True)
@@ -168,13 +163,13 @@ def bench_postgres(a):
             node = c.nodes[0]
             wait_until("the node is ready", 30, node.ready)
             confine(a, node)
-            for i in range(a.rounds):
+            for i in range(a.runs):
                 pg.kill()
                 fill(a, node, "pa", i * values, values, 1, 0)
                 sink.append(timed(a, pg, node, "postgres_values", values))
                 plain.append(plain_postgres(pg, values))
                 print(f"postgres: sink {sink[-1]:.0f} values/s, plain client {plain[-1]:.0f}", flush=True)
-            wait_until("all values", 60, lambda: pg.query("select count(*) from a") == str(a.rounds * values))
+            wait_until("all values", 60, lambda: pg.query("select count(*) from a") == str(a.runs * values))
     return sink, plain
 
 
@@ -182,14 +177,16 @@ def median(figures):
     return sorted(figures)[len(figures) // 2]
 
 
-def main():
-    p = argparse.ArgumentParser(description=__doc__.split("\n\n", maxsplit=1)[0])
-    p.add_argument("--build", default=ROOT / "build-release")
-    p.add_argument("--rounds", type=int, default=5)
-    p.add_argument("--scale", type=float, default=1, help="so many times as many messages")
-    p.add_argument("--only", help="postgres, or a kind of rows to ClickHouse", choices=[*KINDS, "postgres"])
-    p.add_argument("--shared", action="store_true", help="server, node and client on the same CPUs")
-    a = p.parse_args()
+def add_arguments(parser):
+    parser.add_argument("--build", metavar="DIR", help="use this build folder instead of building a release")
+    parser.add_argument("--runs", type=int, default=5, help="runs of each measurement (default 5)")
+    parser.add_argument("--scale", type=float, default=1, help="factor for the number of messages (default 1)")
+    parser.add_argument("--only", choices=[*KINDS, "postgres"], help="run only this measurement")
+    parser.add_argument("--shared", action="store_true", help="let the database, the node and the client share all CPUs")
+
+
+def run(a):
+    a.build = a.build or common.build()
     half = len(CPUS) // 2
     a.client_cpus, a.server_cpus = (CPUS, CPUS) if a.shared or half == 0 else (CPUS[:half], CPUS[half:])
     result, low = {}, False
@@ -198,8 +195,5 @@ def main():
         ratio = median([s / p for s, p in zip(sink, plain)])
         result[name] = {"sink": round(median(sink)), "plain": round(median(plain)), "ratio": round(ratio, 2)}
         low |= ratio < 0.8
-    print(json.dumps(result))
-    sys.exit(low)
-
-
-main()
+    common.report(a, json.dumps(result) + "\n")
+    return int(low)

@@ -1,47 +1,38 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Measures one peer pair over bundles of k = 1, 2 and 4 links, in one run.
+"""Measures the throughput between two nodes with k = 1, 2 and 4 links.
 
-First played in one thread (sim_links): what each shard works for a message, whatever CPUs there are. Then on this
-machine. Two nodes of four shards each, inside of links_load: a source puts on queues that the sink's node dispatches and
-consumes; each message crosses as a FORWARD and is counted when it is answered. The k take turns, and a figure is the
-median of all turns. The sink holds that every queue's messages come once and in order.
-
-usage: tools/bench-links [--runs 3] [--ms 3000] [--ports vhost,memif,none] [--sizes 64,16384] [--build FOLDER] [--write] [--smoke]
+First, the simulator (sim_links) runs all shards in one thread and counts each shard's work for a message. That
+result does not depend on the number of CPUs. Then two real nodes with four shards each (links_load) run on this
+machine. The source puts messages on queues that the sink dispatches and consumes, and the sink checks that each
+queue's messages arrive once and in order. The values of k are interleaved, and each result is the median of all runs.
 """
-import argparse
 import json
 import os
-import platform
-import re
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 import uuid
 from pathlib import Path
 
-sys.path.append(os.path.join(os.path.dirname(os.path.realpath(__file__)), "../test/integration"))
-from ports import free_port  # noqa: E402
+from ports import free_port
 
-ROOT = Path(__file__).resolve().parent.parent
-PAGE = ROOT / "docs" / "results" / "links_k.md"
-BEGIN, END = "<!-- bench-links: begin -->", "<!-- bench-links: end -->"
-BUILD = "build-release"
-KS, SHARDS, QUEUES = (1, 2, 4), 4, 32
-# Bytes of a message, and how many are under way.
+from . import common
+from .common import Failed
+
+KS, QUEUES = (1, 2, 4), 32
+# Maps the message size in bytes to the number of messages in flight.
 SIZES = {64: 2048, 16384: 512}
 PORTS = {
-    "vhost": ("our TCP, vhost/virtio-user", "net_vhost0,iface={}", "net_virtio_user0,path={}"),
-    "memif": ("our TCP, memif", "net_memif0,role=server,bsize=2048,rsize=11,socket={}",
+    "vhost": ("Ringpost TCP, vhost/virtio-user", "net_vhost0,iface={}", "net_virtio_user0,path={}"),
+    "memif": ("Ringpost TCP, memif", "net_memif0,role=server,bsize=2048,rsize=11,socket={}",
               "net_memif0,role=client,bsize=2048,rsize=11,socket={}"),
     "none": ("kernel sockets over loopback", None, None),
 }
 
 
 class Pair:
-    """The two programs, each with a configuration of its own."""
+    """The source and the sink process, with a configuration file for each."""
 
     def __init__(self, build, folder, port, k):
         self.program = str(Path(build) / "test/integration/perf/links_load")
@@ -55,7 +46,7 @@ class Pair:
                 f"node: {uuid.uuid4()}", f"cluster: {cluster}", "log_level: warning",
                 f"listen_client_urls: http://127.0.0.1:{clients[i]}",
                 "initial_advertise_peer_urls: " + ",".join(f"http://127.0.0.1:{c}" for c in clients),
-                # Ten threads share the CPUs: a shard that spins takes the time of one that works.
+                # Ten threads share the CPUs, so a spinning shard would take time from a working shard.
                 "shards: {idle: adaptive, idle_spin_us: 0, cpus: \"0,1,0,1\"}",
                 "dpdk: {hugepages: off, memory_mib: 768}",
                 f"links: {{listen: {free_port() if not device else 7400}, secret_file: {secret}, per_peer: {k}}}",
@@ -65,9 +56,9 @@ class Pair:
                           f"    ipv4: 10.77.0.{i + 1}/24"]
             (self.folder / f"{i}.yml").write_text("\n".join(lines) + "\n")
 
-    def run(self, size, under_way, ms):
+    def run(self, size, in_flight, ms):
         words = [[self.program, "sink", str(QUEUES), str(size)],
-                 [self.program, "source", str(QUEUES), str(size), str(under_way), str(ms)]]
+                 [self.program, "source", str(QUEUES), str(size), str(in_flight), str(ms)]]
         programs = [subprocess.Popen([*w, "--config", str(self.folder / f"{i}.yml")], stdout=subprocess.PIPE, text=True)
                     for i, w in enumerate(words)]
         try:
@@ -78,14 +69,14 @@ class Pair:
                 if p.poll() is None:
                     p.kill()
                     p.wait()
-        if source["failed"] or sink["faults"] or source["unary"]:
-            sys.exit(f"not as it should be: {source} {sink}")
+        if source["failed"] or sink["faults"] or source["grpc_fallback"]:
+            raise Failed(f"messages failed, were reordered or used the gRPC fallback: {source} {sink}")
         return figures(size, source, sink)
 
 
 def figures(size, source, sink):
     rate = source["messages"] / source["ns"] * 1e9
-    # Each end counts the messages that its own time is of.
+    # Each process's CPU time is divided by the messages that this process counted.
     sent = max(source["streamed"], 1)
     return {
         "rate": rate,
@@ -96,8 +87,8 @@ def figures(size, source, sink):
         "sink_shard_ns": sink["shard_ns_max"] / sink["messages"],
         "source_control_ns": source["control_ns"] / sent,
         "sink_control_ns": sink["control_ns"] / sink["messages"],
-        "again": 100 * (source["again"] + sink["again"]) / max(source["segments"] + sink["segments"], 1),
-        "handed": 100 * (source["handed"] + sink["handed"]) / max(source["segments"] + sink["segments"], 1),
+        "retransmitted": 100 * (source["retransmitted"] + sink["retransmitted"]) / max(source["segments"] + sink["segments"], 1),
+        "redirected": 100 * (source["redirected"] + sink["redirected"]) / max(source["segments"] + sink["segments"], 1),
         "sleeps": source["sleeps"] / source["ns"] * 1e9 + sink["sleeps"] / max(sink["ns"], 1) * 1e9,
     }
 
@@ -119,9 +110,9 @@ def cell(rows, name, scale=1.0, digits=None):
 
 
 def table(port, size, results):
-    lines = [f"**{PORTS[port][0]}, messages of {size:,} B, {SIZES[size]:,} under way**", "",
-             "| k | messages a second, thousands | Mbit/s | CPUs in use | CPU time a message, µs | "
-             "busiest shard: source | sink | control thread: source | sink | shards' sleeps a second, thousands |",
+    lines = [f"**{PORTS[port][0]}, messages of {size:,} B, {SIZES[size]:,} in flight**", "",
+             "| k | messages per second, thousands | Mbit/s | CPUs in use | CPU time per message, µs | "
+             "busiest shard: source | sink | control thread: source | sink | shards' sleeps per second, thousands |",
              "|---|---|---|---|---|---|---|---|---|---|"]
     for k in KS:
         r = results[k]
@@ -133,16 +124,16 @@ def table(port, size, results):
     return lines + [""]
 
 
-def played(o, size):
-    """All shards in one thread: what each works for a message, whatever CPUs there are."""
+def simulated(o, size):
+    """Returns the table of the simulator, which measures each shard's work for a message in one thread."""
     count = 40000 if size < 1000 else 6400
     out = subprocess.run([str(Path(o.build) / "test" / "sim" / "sim_links"), "--size", str(size), "--messages",
                           str(count), "--runs", str(o.runs)], stdout=subprocess.PIPE, text=True, check=False)
     if out.returncode:
-        sys.exit("sim_links has found a fault")
+        raise Failed("sim_links failed")
     rows = [json.loads(line) for line in out.stdout.splitlines()]
-    lines = [f"**Played in one thread, messages of {size:,} B**", "",
-             "| k | busiest shard, µs a message | with a CPU for each shard: messages a second, thousands | Mbit/s | "
+    lines = [f"**Simulated in one thread, messages of {size:,} B**", "",
+             "| k | busiest shard, µs per message | with a CPU for each shard: messages per second, thousands | Mbit/s | "
              "all eight shards, µs | control thread: source | sink |",
              "|---|---|---|---|---|---|---|"]
     for k in KS:
@@ -154,47 +145,27 @@ def played(o, size):
     return lines + [""]
 
 
-def machine():
-    model = re.search(r"^model name\s*:\s*(.*)$", Path("/proc/cpuinfo").read_text(), re.M)
-    return f"{model.group(1) if model else platform.machine()}, {os.cpu_count()} CPUs"
+def add_arguments(parser):
+    parser.add_argument("--runs", type=int, default=3, help="runs of each measurement (default 3)")
+    parser.add_argument("--ms", type=int, default=3000, help="duration of each run in milliseconds (default 3000)")
+    parser.add_argument("--ports", default="vhost,memif,none", help="ports to use; none means kernel sockets (default all)")
+    parser.add_argument("--sizes", default="64,16384", help="message sizes, from 64 and 16384 (default both)")
+    parser.add_argument("--build", metavar="DIR", help="use this build folder instead of building a release")
+    parser.add_argument("--smoke", action="store_true", help="only check that the benchmark works, with one short run")
 
 
-def build():
-    script = f". tools/common.sh && build_in {BUILD} --buildtype=release"
-    if subprocess.run(["bash", "-c", script], cwd=ROOT, check=False).returncode != 0:
-        sys.exit("it does not build")
-    return str(ROOT / BUILD)
-
-
-def main():
-    p = argparse.ArgumentParser(usage=__doc__)
-    p.add_argument("--runs", type=int, default=3)
-    p.add_argument("--ms", type=int, default=3000)
-    p.add_argument("--ports", default="vhost,memif,none")
-    p.add_argument("--sizes", default="64,16384")
-    p.add_argument("--build", help="a build folder; without it the release build is brought up to date")
-    p.add_argument("--write", action="store_true")
-    p.add_argument("--smoke", action="store_true", help="one short turn, and no figures")
-    o = p.parse_args()
-    # As tests run, all that tables reserve would become real: over a gigabyte a shard.
+def run(o):
+    # Meson sets this variable for tests. malloc would then touch all reserved memory, over 1 GiB for each shard.
     os.environ.pop("MALLOC_PERTURB_", None)
     if o.smoke:
         o.runs, o.ms, o.ports, o.sizes = 1, 500, "vhost", "64"
-    o.build = o.build or build()
-    lines = [f"{time.strftime('%Y-%m-%d')}, {machine()}, load average {os.getloadavg()[0]:.0f} at the beginning; {o.runs} turns "
-             f"of {o.ms / 1000:g} s each: the median, with the least and the most.", ""]
+    o.build = o.build or common.build()
+    lines = [f"{time.strftime('%Y-%m-%d')}, {common.processor()}, initial load average {os.getloadavg()[0]:.0f}. "
+             f"Each result is the median of {o.runs} runs of {o.ms / 1000:g} s, with the minimum and the maximum.", ""]
     for size in map(int, o.sizes.split(",")) if not o.smoke else ():
-        lines += played(o, size)
+        lines += simulated(o, size)
     for port in o.ports.split(","):
         for size in map(int, o.sizes.split(",")):
             lines += table(port, size, measure(o, port, size))
-    text = "\n".join(lines)
-    print(text)
-    if o.write:
-        page = PAGE.read_text()
-        head, rest = page.split(BEGIN)
-        PAGE.write_text(f"{head}{BEGIN}\n{text}{END}{rest.split(END)[1]}")
-
-
-if __name__ == "__main__":
-    main()
+    common.report(o, "\n".join(lines))
+    return 0
