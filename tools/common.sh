@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Sourced by the tools: packages, hugepages, what was changed and how it goes back.
+# Shell functions that the tools share: installing packages, reserving and restoring hugepages, and building.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 state_dir=${RP_STATE_DIR:-${XDG_STATE_HOME:-$HOME/.local/state}/ringpost}
@@ -19,8 +19,8 @@ packages_of() {
 	done | awk -v release="$release" 'NF == 1 || $2 == release { print $1 }'
 }
 
-# packages_install SECTION...: installs what is missing. Services that packages bring are not started: a
-# file that forbids it stands in /usr/sbin meanwhile, where there is none.
+# packages_install SECTION...: installs the missing packages. A temporary /usr/sbin/policy-rc.d keeps their
+# services from starting, unless the host already has that file.
 packages_install() {
 	local missing=() name policy=/usr/sbin/policy-rc.d made_policy=
 	for name in $(packages_of "$@"); do
@@ -31,9 +31,9 @@ packages_install() {
 		die "these Debian packages are missing and there is no apt-get: ${missing[*]}"
 	fi
 	if [ "$(id -u)" != 0 ]; then
-		die "not root, and these packages are missing. As root: apt-get install -y --no-install-recommends ${missing[*]}"
+		die "packages are missing. Install them as root: apt-get install -y --no-install-recommends ${missing[*]}"
 	fi
-	say "installs ${missing[*]}"
+	say "installing ${missing[*]}"
 	if [ ! -e $policy ]; then
 		printf '#!/bin/sh\nexit 101\n' >$policy
 		chmod +x $policy
@@ -48,7 +48,7 @@ packages_install() {
 	[ -z "$made_policy" ] || rm -f $policy
 	if [ $status -ne 0 ]; then
 		tail -n 20 "$log" >&2
-		die "apt-get failed with status $status; its whole output is in $log"
+		die "apt-get failed with status $status; the full output is in $log"
 	fi
 	rm -f "$log"
 }
@@ -59,23 +59,23 @@ nr_hugepages=$hugepages_dir/nr_hugepages
 
 free_hugepages() { cat $hugepages_dir/free_hugepages 2>/dev/null || echo 0; }
 
-# hugepages_take COUNT: sees to COUNT free pages where that is allowed; tells what it changed, and
-# remembers the count that was there before the first change. Never a reason to stop: all works without.
+# hugepages_take COUNT: tries to make COUNT hugepages free, reports the change, and saves the original count for
+# hugepages_undo. A failure is not fatal, because Ringpost also works without hugepages.
 hugepages_take() {
 	local want=$1 free now
 	free=$(free_hugepages)
 	[ "${free:-0}" -lt "$want" ] || return 0
 	if [ ! -w $nr_hugepages ]; then
-		say "hugepages: $free free, $want wanted, $nr_hugepages cannot be written: goes on without"
+		say "hugepages: $free free, $want needed, and $nr_hugepages is not writable; continuing without more"
 		return 0
 	fi
 	now=$(cat $nr_hugepages)
 	mkdir -p "$state_dir"
 	[ -e "$state_dir/nr_hugepages" ] || echo "$now" >"$state_dir/nr_hugepages"
 	if ! echo $((now + want - free)) >$nr_hugepages 2>/dev/null || [ "$(free_hugepages)" -lt "$want" ]; then
-		say "hugepages: the kernel gave $(free_hugepages) of $want: goes on with those"
+		say "hugepages: the kernel provided only $(free_hugepages) of $want; continuing"
 	fi
-	say "changed $nr_hugepages from $now to $(cat $nr_hugepages); --undo puts $(cat "$state_dir/nr_hugepages") back"
+	say "changed $nr_hugepages from $now to $(cat $nr_hugepages); --undo restores $(cat "$state_dir/nr_hugepages")"
 }
 
 hugepages_undo() {
@@ -87,14 +87,14 @@ hugepages_undo() {
 	before=$(cat "$state_dir/nr_hugepages")
 	echo "$before" >$nr_hugepages || die "cannot write $nr_hugepages"
 	rm -f "$state_dir/nr_hugepages"
-	say "put $nr_hugepages back to $before"
+	say "restored $nr_hugepages to $before"
 }
 
-# One release tree for all tools, so that one does not rebuild what another built.
+# The tools use the same release options, so that they can share one build folder without rebuilding.
 release_options=(--buildtype=release -Dwerror=true)
 
-# build_in DIR OPTION... [-- TARGET...]: sets a build folder up once, then builds what is new, one caller
-# at a time. Quiet unless it fails.
+# build_in DIR OPTION... [-- TARGET...]: configures a build folder and builds the targets. A lock serialises
+# concurrent callers. Output appears only on failure.
 build_in() {
 	local dir=$1 log status=0 options=() lock
 	shift
@@ -116,7 +116,7 @@ build_in() {
 	exec {lock}>&-
 	if [ $status -ne 0 ]; then
 		grep -E 'error|warning|ERROR|FAILED' "$log" | head -n 40 >&2
-		printf 'the build in %s failed; its whole output is in %s\n' "$dir" "$log" >&2
+		printf 'the build in %s failed; the full output is in %s\n' "$dir" "$log" >&2
 		return $status
 	fi
 	rm -f "$log"

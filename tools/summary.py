@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Sums meson's JSON test logs up: summary.py [--failed-builds N] [--page FILE] NAME=LOG...
+"""Summarises meson's JSON test logs: summary.py [--failed-builds N] [--page FILE] NAME=LOG...
 
 Failed tests are printed with the end of their output, skipped ones with their reason. The last line is
-"N passed, N failed, N skipped"; the one before names what failed. --page writes a Markdown page with every test.
+"N passed, N failed, N skipped"; the line before it names the failed tests.
+--page writes a Markdown page with every test.
 """
 import argparse
 import datetime
