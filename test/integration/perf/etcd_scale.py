@@ -1,16 +1,16 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""How many clients one ringpostd carries.
+"""Checks that one ringpostd can serve many etcd clients.
 
     etcd_scale.py BINARIES ETCD_LOAD [--full] [--only NAME,...] [--page FILE]
 
-  scale   many connections, watches and leases at once: nothing is lost, memory is bounded
-  stuck   one client of many that reads nothing: how long events take for the others, with it and without
-  churn   connections that come and go: memory does not grow
-  perf    `etcdctl check perf` (with --full): passes wherever etcd passes
+  scale   With many connections, watches and leases, nothing is lost and memory stays bounded.
+  stuck   A client that never reads does not delay the events of the other clients.
+  churn   Memory does not grow while connections open and close.
+  perf    `etcdctl check perf` passes at each load at which etcd passes (only with --full).
 
-Without --full a smaller version, of a quarter of a minute; with it a real etcd, where there is one, does the
-same beside it. --page writes the figures to a Markdown page.
+The default is a short version of about 15 seconds. --full uses larger loads, and also measures etcd if it is
+installed. --page writes the results to a Markdown file.
 """
 import argparse
 import datetime
@@ -24,14 +24,14 @@ import subprocess
 import sys
 import tempfile
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), os.pardir, "integration", "etcd"))
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), os.pardir, "etcd"))
 from gateway_server import Server, free_port, ringpost
 from stalls import Stalls
 
 MIB = 1024.0
 RSS_MAX_MIB = 1024
-# What times may differ by, with one stuck client and without: with --full the p99, in the median of pairs. The p99 of
-# the short run is its one slowest put, which any stall of the machine makes: there the median event counts, and the work.
+# The largest allowed slowdown from one stuck client. --full compares the p99 latency, as the median over several pairs
+# of runs. In the short run a single stall decides the p99, so that run compares the median latency and the CPU time.
 RATIO_MAX, RATIO_SHORT_MAX = 1.2, 3.0
 GROWTH_MAX = 0.02
 SCALE = {"connections": 1000, "watches": 10000, "leases": 50000, "rate": 500, "seconds": 30}
@@ -41,7 +41,7 @@ FAN_OUT_SHORT = {"connections": 200, "rate": 20, "seconds": 3}
 CHURN, CHURN_SHORT = (20000, 100000), (8000, 8000)
 PAIRS = 5
 LOADS = "s", "m", "l"
-# etcd's files are on tmpfs, as far as there is one.
+# etcd keeps its files on tmpfs if possible.
 TMPFS = "/dev/shm"
 
 
@@ -59,19 +59,19 @@ def etcd():
 
 
 def memory(server):
-    """Resident now, and the most so far, MiB."""
+    """Returns the server's current and peak resident memory in MiB."""
     text = open(f"/proc/{server.process.pid}/status", encoding="ascii").read()
     return tuple(int(re.search(rf"^{name}:\s+(\d+)", text, re.M)[1]) / MIB for name in ("VmRSS", "VmHWM"))
 
 
 def cpu_s(server):
-    """User and system time so far."""
+    """Returns the server's user and system CPU time in seconds."""
     fields = open(f"/proc/{server.process.pid}/stat", encoding="ascii").read().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def overloaded():
-    """Others have so much to run that times are theirs."""
+    """Returns True if other programs load the machine so much that latencies are meaningless."""
     return os.getloadavg()[0] > 2 * os.cpu_count()
 
 
@@ -92,12 +92,13 @@ class Run:
         return json.loads(p.stdout)
 
     def want(self, what, holds, who="ringpostd"):
-        print(f"{who}: {what}{'' if holds else ': NOT as wanted'}", flush=True)
+        """Prints the result of a check. Only a failure of ringpostd fails the test."""
+        print(f"{who}: {what}{'' if holds else ': FAILED'}", flush=True)
         if not holds and who == "ringpostd":
             self.faults.append(what)
 
     def with_server(self, who, action):
-        """What the action returns; None when the real etcd did not stand it."""
+        """Starts a server and returns the result of action(server), or None if etcd failed under the load."""
         server = self.starts[who]()
         try:
             return action(server)
@@ -105,7 +106,7 @@ class Run:
             if who == "ringpostd":
                 raise
             print(f"{who}: {e}", flush=True)
-            self.rows.append(f"| {who} | did not stand it: {str(e).strip().rpartition(': etcd_load: ')[2]} |")
+            self.rows.append(f"| {who} | failed under the load: {str(e).strip().rpartition(': etcd_load: ')[2]} |")
             return None
         finally:
             status = server.stop()
@@ -117,7 +118,7 @@ class Run:
         self.rows.append("\n## " + ", ".join(f"{options[n]:,} {n}" for n in ("connections", "watches", "leases")) +
                          f"\n\n`etcd_load ADDRESS scale {' '.join(f'{k} {v}' for k, v in options.items())}`: all are open while "
                          "puts are made, each seen by one watch, and all leases are renewed three times a minute.\n\n"
-                         "| server | resident at start | at most | connect s | watches s | grants a s | put p50 / p99 ms | event p99 ms "
+                         "| server | resident at start | peak | connect s | watches s | grants/s | put p50 / p99 ms | event p99 ms "
                          "| leases lost |\n|---|---|---|---|---|---|---|---|---|")
 
         def action(server):
@@ -142,8 +143,8 @@ class Run:
         self.rows.append(f"\n## One stuck reader among {options['connections']:,}\n\n"
                          f"`etcd_load ADDRESS fanout {' '.join(f'{k} {v}' for k, v in options.items())} stuck 0|1`, in turn. Each put "
                          f"goes to all {options['connections']:,} watches; the stuck client's windows are open and its socket is never "
-                         "read; 16 MB for it alone come first.\n\n| server | event p99 ms, without and with, each pair | "
-                         "median of the ratios | CPU ms of the server a put and what came before | median of the ratios | "
+                         "read; it first receives 16 MB of events of its own.\n\n| server | event p99 ms, without and with, each pair | "
+                         "median of the ratios | server CPU ms per put, including setup | median of the ratios | "
                          "resident |\n|---|---|---|---|---|---|")
         for who in self.starts:
             def once(server, n):
@@ -161,7 +162,7 @@ class Run:
             runs, most = got
             ratio, work = (statistics.median(b[i] / max(a[i], 0.001) for a, b in runs) for i in (0, 1))
             busy = overloaded()
-            # Where others leave it no processor, what it has to do is compared, not how long it waited.
+            # On an overloaded machine, compare the server's CPU time instead of the latency.
             if self.args.full:
                 holds = (work if busy else ratio) <= RATIO_MAX
             else:
@@ -170,16 +171,16 @@ class Run:
                       f"{stuck[3]:.1f} ms")
                 holds = work <= RATIO_SHORT_MAX and (busy or stuck[2] <= RATIO_SHORT_MAX * without[2] + stuck[3])
             self.want(f"one stuck reader among {options['connections']}: p99 of the others {ratio:.2f} times, the server's "
-                      f"work a put {work:.2f} times{', on an overloaded machine' if busy else ''}", holds, who)
+                      f"CPU time per put {work:.2f} times{', on an overloaded machine' if busy else ''}", holds, who)
             self.rows.append(f"| {who} | {', '.join(f'{a[0]:.0f} {b[0]:.0f}' for a, b in runs)} | {ratio:.2f} | "
                              f"{', '.join(f'{a[1]:.1f} {b[1]:.1f}' for a, b in runs)} | {work:.2f} | {most:.0f} MiB |")
 
     def churn(self):
         first, then = CHURN if self.args.full else CHURN_SHORT
-        self.rows.append(f"\n## {then:,} connections that come and go\n\n`etcd_load ADDRESS churn connections 64 total N`: {first:,} "
-                         f"first, then {then:,}. A quarter each ends after a call, in the midst of a watch and a lease's stream, with half "
+        self.rows.append(f"\n## {then:,} short-lived connections\n\n`etcd_load ADDRESS churn connections 64 total N`: {first:,} "
+                         f"first, then {then:,}. A quarter each ends after a call, with a watch and a lease stream open, with half "
                          "a preface, and as HTTP/1.1; half of them by a reset.\n\n| server | resident after the first | after the rest | growth "
-                         "| connections a s |\n|---|---|---|---|---|")
+                         "| connections/s |\n|---|---|---|---|---|")
 
         def action(server):
             self.load(server, "churn", connections=64, total=first)
@@ -196,10 +197,10 @@ class Run:
             self.rows.append(f"| {who} | {before:.1f} MiB | {after:.1f} MiB | {growth * 100:+.1f} % | {rate:,.0f} |")
 
     def check_perf(self, server, load):
-        """Whether etcdctl says PASS, and its figures."""
+        """Runs `etcdctl check perf`, and returns whether it passed and its result lines."""
         p = subprocess.run(["etcdctl", "--endpoints", f"127.0.0.1:{server.port}", "check", "perf", "--load", load],
                            env=dict(os.environ, ETCDCTL_API="3"), capture_output=True, text=True, timeout=300, check=False)
-        # A bar of progress may stand before the first.
+        # A progress bar may precede the first result on its line.
         lines = [m[1].strip() for m in re.finditer(r"((?:PASS|FAIL)[^\r\n]*)", p.stdout + p.stderr)]
         return bool(lines) and lines[-1] == "PASS", lines[:-1]
 
@@ -211,7 +212,7 @@ class Run:
             return
         self.rows.append("\n## `etcdctl check perf`\n\nEach load for a minute, the servers in turn, on the same host as the client, up to the "
                          "first that etcd does not pass.\n\n"
-                         "| load | server | result | what etcdctl says |\n|---|---|---|---|")
+                         "| load | server | result | output of etcdctl |\n|---|---|---|---|")
         for load in LOADS:
             passed = {}
             for who in reversed(list(self.starts)):
@@ -225,10 +226,10 @@ class Run:
         commit = subprocess.run(["git", "describe", "--always", "--dirty"], cwd=os.path.dirname(os.path.abspath(__file__)),
                                 capture_output=True, text=True, check=False).stdout.strip()
         head = ["# Many etcd clients", "",
-                "What one `ringpostd` without a port carries, beside etcd 3.4.23 with its files on tmpfs; clients on the same host.",
+                "One `ringpostd` without a DPDK port, compared with etcd on tmpfs. The clients run on the same host.",
                 "", "    test/integration/perf/etcd_scale.py build/app build/test/integration/perf/etcd_load --full --page FILE", "",
                 f"{datetime.date.today()}, commit {commit or 'unknown'}, {os.cpu_count()} CPUs, {platform.system()} "
-                f"{'.'.join(platform.release().split('.')[:2])}, load average {os.getloadavg()[1]:.1f} of other work besides."]
+                f"{'.'.join(platform.release().split('.')[:2])}, load average {os.getloadavg()[1]:.1f} from other work."]
         with open(path, "w", encoding="utf-8") as f:
             f.write("\n".join(head + self.rows) + "\n")
 
@@ -243,7 +244,7 @@ def main():
     args = p.parse_args()
     if os.access(TMPFS, os.W_OK):
         tempfile.tempdir = TMPFS
-    # Which meson sets: memory that is taken and not used yet would be resident.
+    # Meson sets this variable, which would make all reserved memory resident.
     os.environ.pop("MALLOC_PERTURB_", None)
     run = Run(args)
     try:

@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""How many instructions our TCP takes, by callgrind, and whether that has grown.
+"""Counts the instructions of the hot paths with callgrind, and fails if a count has grown.
 
-Runs tcp_cost, or message_cost, with N and with 2N requests, segments or messages on a clock of steps: the difference, divided by N, is
-exact within an instruction or two. It may be 0.5 % above what instructions.json has for this compiler. With
---update that is set to what was measured. Another compiler or a processor without AVX2 makes other code or
-takes other ways: then there is nothing to compare with, and the status is 77.
+The script runs tcp_cost or message_cost on a virtual clock, with N and with 2N operations. The difference divided
+by N is the cost of one operation, accurate to an instruction or two. That cost may exceed the value in
+instructions.json by 0.5 %. --update stores the measured values.
+
+The counts depend on the compiler and on AVX2. Without a stored value or without AVX2, the test is skipped (status 77).
 """
 import argparse
 import json
@@ -17,7 +18,7 @@ from pathlib import Path
 
 STORED = Path(__file__).with_name('instructions.json')
 BOUND = 0.005
-# what: (mode of the program, N)
+# Maps a description, which is the key in instructions.json, to (the program's mode, N).
 MODES = {
     'tcp': {
         'request and reply of 64 bytes, both ends': ('rr', 5000),
@@ -43,9 +44,9 @@ def count(program, mode, n):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split('\n\n', maxsplit=1)[0])
     parser.add_argument('program', help='tcp_cost, or message_cost of test/integration/ringperf')
-    parser.add_argument('compiler', help='its name and version')
+    parser.add_argument('compiler', help='name and version of the compiler')
     parser.add_argument('--of', choices=list(MODES), default='tcp', help='what the program measures')
-    parser.add_argument('--update', action='store_true', help='store what is measured')
+    parser.add_argument('--update', action='store_true', help='store the measured counts')
     args = parser.parse_args()
     stored = json.loads(STORED.read_text())
     avx2 = re.search(r'^flags.*\bavx2\b', Path('/proc/cpuinfo').read_text(), re.M)
@@ -53,7 +54,7 @@ def main():
     if known and not known.keys() >= MODES[args.of].keys():
         known = None
     if not avx2 or not (known or args.update):
-        print('nothing to compare with: %s, AVX2: %s' % (args.compiler, bool(avx2)))
+        print('skipped: no comparable counts for %s, AVX2: %s' % (args.compiler, bool(avx2)))
         return 77
     measured, grown = {}, False
     for what, (mode, n) in MODES[args.of].items():
@@ -63,7 +64,7 @@ def main():
         if known and not args.update:
             over = measured[what] / known[what] - 1
             grown |= over > BOUND
-            print('%s: %.1f instructions, %+.2f %% of what is stored%s' % (
+            print('%s: %.1f instructions, %+.2f %% against the stored count%s' % (
                 what, measured[what], 100 * over, ', too many' if over > BOUND else ''))
         else:
             print('%s: %.1f instructions' % (what, measured[what]))

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Puts what a measurement printed into its place on a page.
+"""Inserts the output of a measurement into a Markdown page.
 
 usage: MEASUREMENT | page.py PAGE PLACE [--command TEXT]
 
-The place is what stands between <!-- PLACE: begin --> and <!-- PLACE: end -->. In front of it comes when
-that was, and of which version.
+The output replaces the text between <!-- PLACE: begin --> and <!-- PLACE: end -->, after a line with the date, the
+version and the command.
 """
 import argparse
 import datetime
@@ -21,7 +21,7 @@ def version():
 
 
 def put(page, place, text, command):
-    """Replaces the place's text; False: the page has no such place."""
+    """Replaces the text between the markers of `place`. Returns False if the page lacks the markers."""
     page = Path(page)
     begin, end = '<!-- %s: begin -->' % place, '<!-- %s: end -->' % place
     whole = page.read_text(encoding='utf-8')
@@ -39,13 +39,13 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.split('\n\n', maxsplit=1)[0])
     parser.add_argument('page')
     parser.add_argument('place')
-    parser.add_argument('--command', default='', help='what was run')
+    parser.add_argument('--command', default='', help='the command that produced the output')
     args = parser.parse_args()
     text = sys.stdin.read()
     if not text.strip():
-        sys.exit('nothing was measured')
+        sys.exit('the input is empty')
     if not put(args.page, args.place, text, args.command):
-        sys.exit('%s has no place %s' % (args.page, args.place))
+        sys.exit('%s has no markers for %s' % (args.page, args.place))
 
 
 if __name__ == '__main__':

@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""ringperf end to end, a second for each test: two processes on one kind of port, tcp and raw, or ktcp on
-the loopback. Both ends must agree on what was sent and received, sums included; figures are not judged.
+"""Runs `ringperf server` and `ringperf client` against each other, for one second in each test.
+
+A DPDK port is tested with the transports tcp and raw, and loopback with ktcp. Client and server must agree on
+the message counts and checksums. The rates are not judged.
 
 usage: ringperf_smoke.py --ringperf build/app/ringperf/ringperf --kind memif|vhost|vhost-offloads|ktcp
-Status 0, 1 (it failed), 77 (it cannot be run here).
+The exit status is 0 on success, 1 on failure, and 77 if the test cannot run on this host.
 """
 import argparse
 import json
@@ -51,7 +53,7 @@ def exchange(args, transport, server_more, client_more):
             server.kill()
         _, err = server.communicate()
     if client.returncode != 0:
-        raise Failed('%s: the client ended with %d: %s%s; the server said: %s'
+        raise Failed('%s: the client ended with %d: %s%s; server output: %s'
                      % (transport, client.returncode, client.stdout, client.stderr, err))
     if status != 0:
         raise Failed('%s: the server ended with %s: %s' % (transport, status, err))
@@ -60,10 +62,10 @@ def exchange(args, transport, server_more, client_more):
 
 def judge(transport, report):
     if [t['test'] for t in report['tests']] != TESTS:
-        raise Failed('%s: not all tests are there: %s' % (transport, report))
+        raise Failed('%s: tests are missing from the report: %s' % (transport, report))
     for t in report['tests']:
         if not t['good'] or t['messages_received'] == 0:
-            raise Failed('%s: the ends do not agree: %s' % (transport, t))
+            raise Failed('%s: client and server disagree: %s' % (transport, t))
         if t['messages_sent'] != t['messages_received']:
             raise Failed('%s: messages are missing: %s' % (transport, t))
         if t['test'] == 'rr' and not 0 < t['rtt_us']['p50'] <= t['rtt_us']['p99.9']:

@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""What ringperf says must be true: tool.py RINGPERF SOURCE BINARIES latency|modes|all_modes|shell|etcd|nats
+"""Checks ringperf's measurements and reports: tool.py RINGPERF SOURCE BINARIES PART
 
-- latency: a stub that stalls for a second shows in the corrected p99.9 and not in the raw; a rate that it cannot
-  reach gives a status; the search finds about what it can do; reports follow their schema, and are drawn.
-- modes: the modes with queues, and connections that come and go, between two ringperfs over a memif port; all_modes:
-  all of them, and over kernel sockets.
-- shell: testpmd's words; a file of commands stops at an error.
-- etcd: puts, ranges and events of a ringpostd; unary calls of gRPC.
-- nats: both exchanges through a nats-server.
+- latency: a one-second stall of the server shows in the corrected p99.9 but not in the raw p99.9. An unreachable
+  rate fails, the search finds the server's capacity, and the reports match their schema and can be plotted.
+- modes: the modes deliver, rr and tcp-crr work between two processes over memif.
+- all_modes: all TCP and queue modes work over memif and over kernel sockets.
+- shell: the testpmd commands work, and a command file stops at its first error.
+- etcd: the etcd and process modes work against a ringpostd, and the grpc mode between two processes.
+- nats: both NATS modes work through a nats-server.
 """
 import json
 import os
@@ -33,7 +33,7 @@ SOURCE = pathlib.Path(SOURCE)
 
 
 class Stub:
-    """Echoes on one connection after another; stands still for a second once, or takes so long for each."""
+    """A TCP echo server that can stall once for a second after `stall_at` seconds, or delay each reply by `each_s`."""
 
     def __init__(self, stall_at=None, each_s=0.0):
         self.stall_at, self.each_s = stall_at, each_s
@@ -75,8 +75,8 @@ def run(*words, status=0, timeout=60):
 
 
 def check_verdict(r, v):
-    """Everything that was planned was answered, and verdict and status are those of the figures. Whether a given rate
-    is met is up to the machine: a stall of a hundredth of the run, at its end, is a miss."""
+    """Checks that every operation completed, and that the verdict and the exit status match the figures. The rate
+    itself is not required, because a short stall of the machine at the end of a run would miss it."""
     rate = v["rate"]
     assert rate["open"] == rate["lost"] == rate["wrong"] == 0, v
     assert rate["met"] or "ringperf: " not in r.stderr, r.stderr
@@ -126,7 +126,7 @@ def latency():
     stub = Stub(each_s=0.005)
     r = run(*against(stub.port, "--rate", "1000", "--seconds", "0.5"), status=1)
     assert "NOT MET" in r.stdout and "of 1000/s" in r.stdout, r.stdout
-    # Four of its halves are within the stub's reach, and each is a whole number of requests in the time.
+    # Four halvings of 640/s are within the stub's capacity, and each gives a whole number of requests in 0.3 s.
     found = result(*against(stub.port, "--search", "640", "--search-steps", "6", "--seconds", "0.3", "--warmup-ms", "50"))
     assert len(found["search"]) == 6 and found["rate"]["met"], found
     print(f"  the search: {[round(t['rate']) for t in found['search']]}, {found['rate']['wanted']:.0f}/s")
@@ -138,7 +138,7 @@ def draw(folder, files):
     try:
         subprocess.run(["/usr/bin/python3", "-c", "import matplotlib"], check=True, capture_output=True)
     except (OSError, subprocess.CalledProcessError):
-        print("  no matplotlib: nothing is drawn")
+        print("  matplotlib is not installed; skipped the plots")
         return
     png, svg = (os.path.join(folder, f"picture.{ending}") for ending in ("png", "svg"))
     subprocess.run(["/usr/bin/python3", str(plot), files["json-file"], files["hgrm"], "-o", png, "-o", svg], check=True,
@@ -166,8 +166,8 @@ class Server:
             assert self.p.returncode in (0, -15), (self.p.returncode, out, err)
 
 
-def check_far(v, other_clock):
-    """What the other end of `deliver` saw: times where both ends read one clock, and its load."""
+def check_server_report(v, other_clock):
+    """Checks the server's report in the mode deliver. One-way latencies exist only if both processes share a clock."""
     way = v["one_way_us"]
     assert "one way" in way["of"] and "round trip" in v["latency_us"]["of"], v
     if other_clock:
@@ -183,13 +183,14 @@ def check_far(v, other_clock):
 
 
 def both(mode, folder, transport, *more, server_more=(), inside=()):
+    """Runs a mode between a server and a client, checks the client's result and returns it."""
     if transport == "memif":
         sock = os.path.join(folder, mode)
         ends = [["--device", f"net_memif0,role={role},socket-abstract=no,socket={sock}", "--ipv4", f"10.9.0.{i}/24",
                  "--peer", f"10.9.0.{3 - i}"] for i, role in ((1, "server"), (2, "client"))]
     else:
         port = str(free_port())
-        # A kernel node listens and is dialled on an address of the loopback's own.
+        # Each process gets its own loopback address, because both listen on the same port.
         ends = [["--ipv4", "127.0.0.1", "--peer", "127.0.0.2", "--port", port],
                 ["--ipv4", "127.0.0.2", "--peer", "127.0.0.1", "--port", port]]
     with Server(mode, *ends[0], *server_more, inside=inside):
@@ -197,7 +198,7 @@ def both(mode, folder, transport, *more, server_more=(), inside=()):
                    "100", "--connect-s", "20", *more)
     assert v["rate"]["done"] > 10, v
     if mode == "deliver":
-        check_far(v, inside)
+        check_server_report(v, inside)
     print(f"  {mode} over {transport}: {v['rate']['achieved']:.0f}/s", end="")
     if "latency_us" in v:
         assert v["latency_us"]["of"] and 0 < v["latency_us"]["raw"]["p50"] <= v["latency_us"]["raw"]["p99.9"], v
@@ -224,7 +225,7 @@ def all_modes():
             both("deliver", folder, transport, "--rate", "2000", "--size", "3000", server_more=("--size", "3000"))
             both("rr", folder, transport)
         if os.geteuid() == 0:
-            # An end whose clock is another one, as on another host.
+            # A time namespace gives the server a different clock, as on another host.
             both("deliver", folder, "memif", "--rate", "2000",
                  inside=("unshare", "--time", "--monotonic", "1000"))
 
@@ -237,18 +238,18 @@ def shell_run(lines, *more, status=0):
 
 
 class Shell:
-    """One that goes on, and what it has said so far."""
+    """A running ringperf shell. `output` collects its output."""
 
     def __init__(self, *more):
         self.p = subprocess.Popen([RINGPERF, "--idle", "adaptive", "--hugepages", "off", *more], stdin=subprocess.PIPE,
                                   stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        self.said = ""
+        self.output = ""
         self.reader = threading.Thread(target=self.read, daemon=True)
         self.reader.start()
 
     def read(self):
         for line in self.p.stdout:
-            self.said += line
+            self.output += line
 
     def type(self, *lines):
         self.p.stdin.write("\n".join(lines) + "\n")
@@ -256,7 +257,7 @@ class Shell:
 
     def has_link(self):
         self.type("show port info all")
-        return "Link status: up" in self.said
+        return "Link status: up" in self.output
 
     def __enter__(self):
         return self
@@ -266,7 +267,7 @@ class Shell:
         self.p.wait(timeout=20)
         self.reader.join()
         if exception[0]:
-            print("a shell:", self.said[-3000:])
+            print("a shell:", self.output[-3000:])
 
 
 def shell():
@@ -277,18 +278,18 @@ def shell():
         pathlib.Path(file).write_text("# the other end\nset fwd echo\nset burst 16\nstart\n")
         with Shell(device[0], device[1] % "server", "--cmdline-file", file, "--stats-period", "1") as echo:
             echo.p.stdin.close()
-            wait_until("the other end echoes", 30, lambda: "echo forwarding started" in echo.said)
+            wait_until("the server echoes", 30, lambda: "echo forwarding started" in echo.output)
             with Shell(device[0], device[1] % "client") as client:
-                # The first burst is sent once: without a link it is lost.
+                # Wait for the link, because the initial burst is sent only once.
                 wait_until("the link", 30, client.has_link)
                 client.type("help", "set fwd io", "show config", "start tx_first")
                 wait_until("a burst goes round", 20,
-                           lambda: max(int(n) for n in re.findall(r"RX-packets: (\d+)", echo.said)) >= 32)
+                           lambda: max(int(n) for n in re.findall(r"RX-packets: (\d+)", echo.output)) >= 32)
                 client.type("stop", "start", "start", "stop", "stop", "show fwd stats all", "show port stats all",
                             "show port xstats all", "clear port stats all", "clear fwd stats all", "clear port xstats all",
                             "set burst 0", "set fwd nothing", "set rate 10", "set peer 10.0.0.x", "quit")
                 assert client.p.wait(timeout=60) == 0
-        out, echoed = client.said, echo.said
+        out, echoed = client.output, echo.output
         for text in ("Infos for port 0", "Driver name: net_memif", "Set io packet forwarding mode", "fwd io, role client",
                      "io forwarding started", "Packet forwarding already started", "Packet forwarding not started",
                      "Forward statistics for port 0", "NIC statistics for port 0", "NIC extended statistics for port 0",
@@ -308,11 +309,11 @@ def shell():
         out = shell_run(["set fwd tcp-rr", "set peer 127.0.0.1", f"set tcp_port {stub.port}", "set rate 500",
                          "set seconds 0.3", "start"], "--auto-start", "--mode", "tcp-rr", "--peer", "127.0.0.1", "--port",
                         str(stub.port), "--rate", "500", "--seconds", "0.3")
-        # Which of the two it is, is up to the machine; the figure is rounded.
+        # Whether the rate is met depends on the machine. The printed rate is rounded.
         rate = re.search(r"(\d+)/s of 500/s: (met|NOT MET)", out)
         assert rate and "Latency in us (round trip)" in out, out
         assert int(rate[1]) >= 495 if rate[2] == "met" else int(rate[1]) <= 495 or "incomplete" in out, out
-    print("  the shell does what testpmd's does")
+    print("  the shell's testpmd commands work")
 
 
 def etcd():
@@ -355,7 +356,7 @@ def etcd():
 
 
 def subscribers(port):
-    """The connections of a nats-server that have subscribed."""
+    """Returns the ids of the nats-server's connections that have a subscription."""
     with urllib.request.urlopen(f"http://127.0.0.1:{port}/connz", timeout=10) as r:
         return {c["cid"] for c in json.load(r)["connections"] or [] if c["subscriptions"] > 0}
 
@@ -380,7 +381,7 @@ def nats():
             for mode in ("nats-rr", "nats"):
                 wait_until("nobody has subscribed", 20, lambda: not subscribers(monitor))
                 with Server(mode, *to):
-                    wait_until("the other end has subscribed", 20, lambda: subscribers(monitor))
+                    wait_until("the server has subscribed", 20, lambda: subscribers(monitor))
                     v = result("run", mode, *to, "--idle", "adaptive", "--hugepages", "off", "--seconds", "0.8")
                 assert v["good"] and v["rate"]["done"] > 20, v
                 print(f"  {mode}: {v['rate']['achieved']:.0f}/s, p50 {v['latency_us']['corrected']['p50']:.0f} us of "
