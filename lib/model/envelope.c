@@ -1,17 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Recognizes, validates and writes the JSON envelope that turns a put into a job (envelope.h).
+ */
+
 #include <string.h>
 
 #include <jansson.h>
 
 #include <base/util/assert.h>
 #include <model/envelope.h>
-#include <model/output.h>
+#include <model/job_output.h>
 
-#include "process_priv.h"
+#include "job_priv.h"
 
 #define TTL "\"ttl_ms\""
 
-/* Most values are none, and are not read further: an envelope spells this name as it is. */
+/*
+ * Filters out most plain messages without parsing them. An envelope starts with '{' and contains
+ * "ttl_ms" literally, without JSON escapes.
+ */
 static bool may_be_envelope(struct rp_span value)
 {
 	size_t i = 0;
@@ -41,8 +49,9 @@ static json_t *load(struct rp_span value, size_t flags, enum json_error_code *co
 }
 
 /*
- * What does not parse by the strict rules may be an envelope all the same, whose sender is to know
- * what is wrong with it: it is read once more without them.
+ * Explains why a value failed strict parsing, if the value is otherwise an envelope. The value is
+ * parsed again with duplicate names and huge integers allowed. Returns the error text, or NULL for
+ * a plain message.
  */
 static const char *fault_of_unparsed(struct rp_span value, enum json_error_code code)
 {
@@ -50,9 +59,9 @@ static const char *fault_of_unparsed(struct rp_span value, enum json_error_code 
 	json_t *doc;
 
 	if (code == json_error_duplicate_key)
-		why = "process request: a name is there twice";
+		why = "job envelope: a field name appears twice";
 	else if (code == json_error_numeric_overflow)
-		why = "process request: a number is out of range";
+		why = "job envelope: a number is out of range";
 	else
 		return NULL;
 	doc = load(value, JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, &code);
@@ -62,7 +71,10 @@ static const char *fault_of_unparsed(struct rp_span value, enum json_error_code 
 	return why;
 }
 
-/* The parser itself goes no deeper than its own bound, so this does not either. */
+/*
+ * Returns true if objects and arrays are nested more than `depth` levels. `depth` bounds the
+ * recursion.
+ */
 static bool is_deeper(json_t *value, unsigned depth)
 {
 	const char *key;
@@ -91,13 +103,13 @@ static struct rp_span text_of(const json_t *s)
 	return (struct rp_span){(const uint8_t *)json_string_value(s), json_string_length(s)};
 }
 
-/* ---- the fields: each says what is wrong with it, or NULL ---- */
+/* ---- Field readers: `v` is NULL if absent. Each returns an error text or NULL. ---- */
 
 static const char *read_ttl(struct rp_envelope *e, json_t *v)
 {
 	if (!json_is_integer(v) || json_integer_value(v) < 1 ||
 		json_integer_value(v) > (json_int_t)RP_ENVELOPE_TTL_MS_MAX)
-		return "process request: ttl_ms: expected a whole number of milliseconds, from 1 "
+		return "job envelope: ttl_ms: expected a whole number of milliseconds, from 1 "
 		       "to 2^40";
 	e->ttl_ms = (uint64_t)json_integer_value(v);
 	return NULL;
@@ -111,7 +123,7 @@ static const char *read_reply_to(struct rp_envelope *e, json_t *v)
 	if (e->reply_to.length == 0 || e->reply_to.length > RP_NAME_BYTES_MAX ||
 		memchr(e->reply_to.data, '/', e->reply_to.length) ||
 		memchr(e->reply_to.data, '\0', e->reply_to.length))
-		return "process request: reply_to: expected a queue's name, 1 to 255 bytes "
+		return "job envelope: reply_to: expected a queue name, 1 to 255 bytes "
 		       "without a slash";
 	return NULL;
 }
@@ -121,7 +133,7 @@ static const char *read_max_bytes(struct rp_envelope *e, json_t *v)
 	if (!v)
 		return NULL;
 	if (!json_is_integer(v) || json_integer_value(v) < 1)
-		return "process request: max_bytes: expected a whole number, 1 or more";
+		return "job envelope: max_bytes: expected a whole number, 1 or more";
 	e->max_bytes = (uint64_t)json_integer_value(v);
 	return NULL;
 }
@@ -132,7 +144,7 @@ static const char *read_priority(struct rp_envelope *e, json_t *v)
 		return NULL;
 	if (!json_is_integer(v) || json_integer_value(v) < 0 ||
 		json_integer_value(v) > RP_PROCESS_PRIORITY_MAX)
-		return "process request: priority: expected a whole number from 0 to 9";
+		return "job envelope: priority: expected a whole number from 0 to 9";
 	e->priority = (uint8_t)json_integer_value(v);
 	e->has_priority = true;
 	return NULL;
@@ -143,12 +155,15 @@ static const char *read_fail_fast(struct rp_envelope *e, json_t *v)
 	if (!v)
 		return NULL;
 	if (!json_is_boolean(v))
-		return "process request: fail_fast: expected true or false";
+		return "job envelope: fail_fast: expected true or false";
 	e->fail_fast = json_is_true(v);
 	return NULL;
 }
 
-/* A record's list is cut at commas, and its fields at semicolons. */
+/*
+ * Returns true if `s` can appear in a consumer record, which uses commas and semicolons as
+ * separators.
+ */
 static bool is_capability(struct rp_span s)
 {
 	for (size_t i = 0; i < s.length; i++) {
@@ -166,19 +181,19 @@ static const char *read_need(struct rp_envelope *e, json_t *v)
 	if (!v)
 		return NULL;
 	if (!json_is_array(v))
-		return "process request: need: expected a list of texts";
+		return "job envelope: need: expected a list of strings";
 	if (json_array_size(v) > RP_PROCESS_NEEDS_MAX)
-		return "process request: need: more than 16 capabilities";
+		return "job envelope: need: more than 16 capabilities";
 	json_array_foreach(v, i, item)
 	{
 		struct rp_span s = json_is_string(item) ? text_of(item) : (struct rp_span){0};
 
 		if (!is_capability(s))
-			return "process request: need: a capability is a text without spaces, "
-			       "commas and semicolons";
+			return "job envelope: need: a capability must be a string without spaces, "
+			       "commas or semicolons";
 		bytes += s.length;
 		if (bytes > RP_PROCESS_NEED_BYTES_MAX)
-			return "process request: need: more than 255 bytes together";
+			return "job envelope: need: the capabilities exceed 255 bytes in total";
 		e->need[e->need_count++] = s;
 	}
 	return NULL;
@@ -199,9 +214,9 @@ static const char *read_fields(struct rp_envelope *e)
 	};
 
 	if (!json_is_integer(json_object_get(e->doc, "v")))
-		return "process request: v: expected the whole number 1";
+		return "job envelope: v: expected the whole number 1";
 	if (is_deeper(e->doc, RP_ENVELOPE_DEPTH_MAX))
-		return "process request: nested deeper than 64";
+		return "job envelope: the JSON is nested more than 64 levels deep";
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(fields); i++) {
 		const char *why = fields[i].read(e, json_object_get(e->doc, fields[i].name));
 

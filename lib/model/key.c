@@ -1,11 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Parses and formats queue keys, and converts them to the canonical form for access rules. key.h
+ * describes the grammar.
+ */
+
 #include <errno.h>
 #include <string.h>
 
 #include <base/util/bytes.h>
 #include <model/key.h>
 
-/* One more than the deepest valid key has, behind the name: c, uuid, idx, tail. */
+/*
+ * The most segments that are split off after the queue name. A valid key has at most four (c, uuid,
+ * idx, tail), so a fifth segment shows that the key is too deep.
+ */
 #define KEY_PARTS_MAX 5
 
 const char *rp_key_kind_name(enum rp_key_kind kind)
@@ -14,7 +23,7 @@ const char *rp_key_kind_name(enum rp_key_kind kind)
 		[RP_KEY_ORDINARY] = "ordinary",
 		[RP_KEY_DISPATCHER] = "dispatcher record",
 		[RP_KEY_CONSUMER] = "consumer record",
-		[RP_KEY_SINK] = "sink's record",
+		[RP_KEY_SINK] = "sink record",
 		[RP_KEY_PRODUCE] = "produce",
 		[RP_KEY_DELIVERED] = "delivered",
 		[RP_KEY_DELIVERED_SHORT] = "delivered (short form)",
@@ -51,7 +60,7 @@ static void key_invalid(struct rp_route_key *out, enum rp_key_reason reason)
 	out->reason = reason;
 }
 
-/* Bytes of the namespace's prefix, with both slashes; 0 when the key is in none. */
+/* Returns the length of the key's "/q/" or "/queue/" prefix, or 0 for an ordinary key. */
 static size_t key_namespace(struct rp_span key)
 {
 	if (span_starts(key, "/q/"))
@@ -71,7 +80,10 @@ static bool key_is_consumer(struct rp_span s)
 	return span_is(s, "c") || span_is(s, "consumer");
 }
 
-/* Splits at '/', up to `max` parts; the last one holds what is left when there are more. */
+/*
+ * Splits `rest` at slashes and returns the number of parts. Part number `max` holds the whole
+ * remainder.
+ */
 static unsigned key_split(struct rp_span rest, struct rp_span *parts, unsigned max)
 {
 	unsigned count = 0;
@@ -90,7 +102,7 @@ static unsigned key_split(struct rp_span rest, struct rp_span *parts, unsigned m
 	}
 }
 
-/* Decimal, as the server writes it: no sign, no leading zero. */
+/* Parses a message id as the server writes it: decimal, without a sign or leading zeros. */
 static int key_idx(struct rp_span s, uint64_t *idx)
 {
 	uint64_t value = 0;
@@ -108,7 +120,7 @@ static int key_idx(struct rp_span s, uint64_t *idx)
 	return 0;
 }
 
-/* `db.table` or `table`: at most one dot, and no empty part. */
+/* Returns true if `t` has the form `table` or `db.table`. */
 static bool key_table_valid(struct rp_span t)
 {
 	const uint8_t *dot = t.length ? memchr(t.data, '.', t.length) : NULL;
@@ -121,6 +133,7 @@ static bool key_table_valid(struct rp_span t)
 	return before + 1 < t.length && !memchr(dot + 1, '.', t.length - before - 1);
 }
 
+/* Validates and stores the queue name. Returns false after marking the key as invalid. */
 static bool key_name(struct rp_route_key *out, struct rp_span name)
 {
 	size_t prefix = 0;
@@ -154,6 +167,7 @@ static bool key_name(struct rp_route_key *out, struct rp_span name)
 	return true;
 }
 
+/* Validates and stores the message key, and sets the key's kind if the message key is valid. */
 static void key_tail(struct rp_route_key *out, struct rp_span tail, enum rp_key_kind kind)
 {
 	if (tail.length == 0) {
@@ -168,7 +182,7 @@ static void key_tail(struct rp_route_key *out, struct rp_span tail, enum rp_key_
 	}
 }
 
-/* /q/{name}/c/{uuid}, and with {idx}/{tail} behind it. `parts` begin with c. */
+/* Parses a consumer key, optionally followed by {idx}/{tail}. parts[0] is "c" or "consumer". */
 static void key_consumer(
 	struct rp_route_key *out, const uint8_t *key, const struct rp_span *parts, unsigned count)
 {
@@ -178,7 +192,9 @@ static void key_consumer(
 		key_invalid(out, RP_KEY_REASON_BAD_UUID);
 		return;
 	}
-	/* Its sink is no client: what is delivered there has no key. */
+	/*
+	 * Only the built-in sink consumes a ClickHouse queue, so the queue has no delivered keys.
+	 */
 	if (out->clickhouse && count > 2) {
 		key_invalid(out, RP_KEY_REASON_CLICKHOUSE_CONSUMER);
 		return;
@@ -198,14 +214,14 @@ static void key_consumer(
 	}
 }
 
-/* Everything behind the namespace, `parts` beginning with the segment after the name. */
+/* Parses the segments that follow the queue name. */
 static void key_parts(
 	struct rp_route_key *out, const uint8_t *key, const struct rp_span *parts, unsigned count)
 {
 	if (count < 2) {
 		key_invalid(out, RP_KEY_REASON_SHAPE);
 	} else if (key_is_consumer(parts[0])) {
-		/* One trailing '/' of a registry key is ignored. */
+		/* A registry key may have a single trailing '/'. */
 		if (count == 3 && parts[2].length == 0)
 			count = 2;
 		key_consumer(out, key, parts, count);
@@ -438,7 +454,7 @@ static int span_compare(struct rp_span a, struct rp_span b)
 enum rp_range_kind rp_route_range_classify(
 	const void *key, size_t key_length, const void *end, size_t end_length)
 {
-	/* Each namespace is the range [prefix, prefix with its last '/' raised to '0'). */
+	/* The keys below a prefix end at the prefix with '/' incremented to '0'. */
 	static const char *const bounds[][2] = {{"/q/", "/q0"}, {"/queue/", "/queue0"}};
 	const struct rp_span from = {key, key_length}, to = {end, end_length};
 	bool open = end_length == 1 && to.data[0] == 0;

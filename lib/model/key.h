@@ -2,17 +2,19 @@
 #pragma once
 
 /*
- * The grammar of keys: what a key of the etcd API means to Ringpost. One pure function decides, so
- * that the API, the registry and the queue engine can never disagree on whether a key is a key or a
- * message (spec/queues.md, "Keys").
+ * The grammar of queue keys (docs/reference/keys.md).
  *
- *   1. rp_route_key_parse() says which kind a key is, and where its parts lie.
- *   2. Ordinary keys and records are keys of the store; a record key has one canonical spelling
- *      (rp_route_key_canonical), under which it is stored whatever the client wrote.
- *   3. Produce, and the delivered forms, are queue traffic: they never reach the store.
- *   4. Ranges go through rp_route_range_classify().
+ * Clients use queues through the etcd API, by putting, watching and deleting keys below /q/ or
+ * /queue/. All layers call rp_route_key_parse() to classify a key, so the layers always agree.
+ * There are three classes of keys:
  *
- * Nothing here allocates, copies or keeps what it is given: spans point into the key.
+ * - Ordinary keys lie outside /q/ and /queue/ and behave as in etcd.
+ * - Registry keys hold the records of queues and consumers (model/record.h). A client may spell
+ *   such a key in several ways, and the store uses the canonical spelling.
+ * - Traffic keys enqueue a message or name a delivered message. They are never stored.
+ *
+ * In the key patterns below, {idx} is the message id and {tail} is the message key that the
+ * producer chose. The functions have no state and do not allocate. Any thread may call them.
  */
 
 #include <stdbool.h>
@@ -22,44 +24,46 @@
 #include <base/util/units.h>
 
 enum rp_key_kind {
-	/** Not below /q/ or /queue/: stored, watched, replicated as any key. */
+	/** A key outside /q/ and /queue/. */
 	RP_KEY_ORDINARY,
-	/** /q/{name}: the dispatcher record. A registry key. */
+	/** /q/{name}: the registry key of a queue's dispatcher record. */
 	RP_KEY_DISPATCHER,
 	/**
-	 * /q/{name}/c/{uuid}: the consumer record, a registry key. The same key watched alone,
-	 * without a range end, is a consumer of the queue.
+	 * /q/{name}/c/{uuid}: the registry key of a consumer record. A client becomes a consumer by
+	 * watching this key without a range end.
 	 */
 	RP_KEY_CONSUMER,
 	/**
-	 * The same shape below a ClickHouse queue: the record of a node's own consumer, its sink. A
-	 * registry key that anybody may read; its node alone writes it, no client watches it as a
-	 * consumer, and no other node delivers to it.
+	 * A consumer key of a ClickHouse queue: the registry key of a node's built-in sink. Clients
+	 * may read the record, but cannot write it or consume through it. Other nodes never deliver
+	 * to the sink.
 	 */
 	RP_KEY_SINK,
-	/** /q/{name}/p/{tail}: a put enqueues; a delete cancels. Never stored. */
+	/** /q/{name}/p/{tail}: a put enqueues a message, and a delete cancels by message key. */
 	RP_KEY_PRODUCE,
-	/** /q/{name}/c/{uuid}/{idx}/{tail}: a delivered message, with its holder. */
+	/** /q/{name}/c/{uuid}/{idx}/{tail}: a message that was delivered to the consumer {uuid}. */
 	RP_KEY_DELIVERED,
-	/** /q/{name}/{idx}/{tail}: the seed's short form, without the holder check. */
+	/**
+	 * /q/{name}/{idx}/{tail}: etcds's short form of a delivered key, valid for any consumer.
+	 */
 	RP_KEY_DELIVERED_SHORT,
-	/** Below /q/ or /queue/, but of no shape above: INVALID_ARGUMENT; `reason` says why. */
+	/** A malformed key below /q/ or /queue/. The client receives INVALID_ARGUMENT. */
 	RP_KEY_INVALID,
 };
 
-/** Why a key is RP_KEY_INVALID, with the text for the client. */
-#define RP_KEY_REASONS(X)                                                                       \
-	X(NONE, "valid")                                                                        \
-	X(NO_NAME, "queue key: the queue's name is empty")                                      \
-	X(NAME_LONG, "queue key: the queue's name is longer than 255 bytes")                    \
-	X(NAME_ZERO, "queue key: the queue's name contains a zero byte")                        \
-	X(SHAPE, "queue key: neither a record, a producer, a consumer nor a delivered message") \
-	X(NO_TAIL, "queue key: the message's tail is empty")                                    \
-	X(TAIL_LONG, "queue key: the message's tail is longer than 255 bytes")                  \
-	X(DEEP, "queue key: too many segments")                                                 \
-	X(BAD_UUID, "queue key: the consumer is not a uuid")                                    \
-	X(BAD_IDX, "queue key: the index is not a decimal number of 64 bits")                   \
-	X(CLICKHOUSE_CONSUMER, "queue key: a ClickHouse queue has no consumers")                \
+/** The reasons for RP_KEY_INVALID, each with the error text for the client. */
+#define RP_KEY_REASONS(X)                                                                    \
+	X(NONE, "valid")                                                                     \
+	X(NO_NAME, "queue key: the queue's name is empty")                                   \
+	X(NAME_LONG, "queue key: the queue's name is longer than 255 bytes")                 \
+	X(NAME_ZERO, "queue key: the queue's name contains a zero byte")                     \
+	X(SHAPE, "queue key: expected a queue, producer, consumer or delivered message key") \
+	X(NO_TAIL, "queue key: the message key is empty")                                    \
+	X(TAIL_LONG, "queue key: the message key is longer than 255 bytes")                  \
+	X(DEEP, "queue key: too many segments")                                              \
+	X(BAD_UUID, "queue key: the consumer is not a uuid")                                 \
+	X(BAD_IDX, "queue key: the message id is not a 64-bit decimal number")               \
+	X(CLICKHOUSE_CONSUMER, "queue key: a ClickHouse queue has no consumers")             \
 	X(CLICKHOUSE_TABLE, "queue key: the ClickHouse table is not `table` or `db.table`")
 
 enum rp_key_reason {
@@ -69,91 +73,138 @@ enum rp_key_reason {
 		RP_KEY_REASON_COUNT,
 };
 
+/** A parsed key. The spans point into the bytes that were parsed. */
 struct rp_route_key {
 	enum rp_key_kind kind;
-	enum rp_key_reason reason; /**< NONE unless kind is INVALID */
-	struct rp_span name;	   /**< the queue's; all kinds but ORDINARY and some INVALID */
-	struct rp_span tail;	   /**< PRODUCE and both delivered forms; 1..255 bytes */
-	struct rp_span uuid_text;  /**< as spelled: CONSUMER, SINK, DELIVERED */
-	struct rp_span consumer; /**< the consumer key as spelled, without a trailing '/': CONSUMER,
-				    SINK, DELIVERED. A delivered key is this, '/', idx, '/', tail */
-	uint8_t uuid[RP_UUID_BYTES]; /**< CONSUMER, SINK, DELIVERED; else zeros */
-	uint64_t idx;		     /**< both delivered forms */
-	bool clickhouse;	     /**< the queue is a ClickHouse queue */
-	struct rp_span table;	     /**< of a ClickHouse queue: `table` or `db.table` */
+	enum rp_key_reason reason; /**< NONE unless `kind` is INVALID. */
+	/** The queue name. Empty for ORDINARY and for an invalid name. */
+	struct rp_span name;
+	/** The message key, 1 to 255 bytes. Set for PRODUCE and both delivered forms. */
+	struct rp_span tail;
+	/** The consumer's UUID as the client wrote it. Set for CONSUMER, SINK and DELIVERED. */
+	struct rp_span uuid_text;
+	/**
+	 * The consumer key as the client wrote it, without a trailing '/'. Set for CONSUMER, SINK
+	 * and DELIVERED.
+	 */
+	struct rp_span consumer;
+	uint8_t uuid[RP_UUID_BYTES]; /**< `uuid_text` in binary, or zeros. */
+	uint64_t idx;		     /**< The message id. Set for both delivered forms. */
+	/** True if the queue name begins with "ch:" or "clickhouse:". */
+	bool clickhouse;
+	struct rp_span table; /**< The table of a ClickHouse queue: `table` or `db.table`. */
 };
 
 /**
- * Parses any bytes, at any length; never fails: what does not fit is RP_KEY_INVALID with a reason.
- * borrow: `key` must outlive the spans of *out.
+ * Classifies a key and locates its parts. A malformed queue key yields RP_KEY_INVALID with a
+ * reason.
+ *
+ * @param out Receives the result, which borrows from `key`.
+ * @param key, length Arbitrary bytes of any length.
  */
 void rp_route_key_parse(struct rp_route_key *out, const void *key, size_t length);
 
-/** Registry keys are stored keys below /q/: DISPATCHER, CONSUMER and SINK. */
+/** Returns true if the key names a dispatcher record, a consumer record or a sink record. */
 static inline bool rp_route_key_is_registry(const struct rp_route_key *k)
 {
 	return k->kind == RP_KEY_DISPATCHER || k->kind == RP_KEY_CONSUMER || k->kind == RP_KEY_SINK;
 }
 
-/** Keys that the store holds: ordinary ones and the registry's. */
+/** Returns true if the key belongs in the key-value store: an ordinary key or a registry key. */
 static inline bool rp_route_key_is_stored(const struct rp_route_key *k)
 {
 	return k->kind == RP_KEY_ORDINARY || rp_route_key_is_registry(k);
 }
 
-/** Queue traffic, never stored: PRODUCE and both delivered forms. */
+/** Returns true if the key enqueues a message or names a delivered message. */
 static inline bool rp_route_key_is_traffic(const struct rp_route_key *k)
 {
 	return k->kind == RP_KEY_PRODUCE || k->kind == RP_KEY_DELIVERED ||
 	       k->kind == RP_KEY_DELIVERED_SHORT;
 }
 
+/** Returns a static name of the kind for diagnostics, or "?" for an unknown value. */
 const char *rp_key_kind_name(enum rp_key_kind kind);
+
+/**
+ * Returns the static error text that a client receives for `reason`, or "?" for an unknown value.
+ */
 const char *rp_key_reason_text(enum rp_key_reason reason);
 
-/** Longest canonical registry key: "/q/" name "/c/" uuid. */
+/** The length of the longest canonical registry key, /q/{name}/c/{uuid}. */
 #define RP_REGISTRY_KEY_BYTES_MAX (3 + RP_NAME_BYTES_MAX + 3 + 36)
-/** Longest key of a delivered message: the longest consumer spelling, '/', 20 digits, '/', tail. */
+/** The length of the longest delivered key, /queue/{name}/consumer/{uuid}/{idx}/{tail}. */
 #define RP_DELIVERED_KEY_BYTES_MAX \
 	(7 + RP_NAME_BYTES_MAX + 10 + 36 + 1 + 20 + 1 + RP_MESSAGE_KEY_BYTES_MAX)
 
 /**
- * The one spelling under which a registry key is stored: /q/{name} or /q/{name}/c/{uuid, 36
- * characters, lower case}. Length written to `out` (of `size`), or -EINVAL when `k` is no registry
- * key, -ENOSPC when it does not fit.
+ * Writes the spelling under which a registry key is stored: /q/{name} or /q/{name}/c/{uuid}, with
+ * the UUID in lower case and with dashes.
+ *
+ * @param out, size The buffer. No function of this file writes a terminator.
+ * @return The length in bytes, -EINVAL if `k` is not a registry key, or -ENOSPC.
  */
 int rp_route_key_canonical(const struct rp_route_key *k, void *out, size_t size);
 
-/** The canonical dispatcher key of a queue; length or -ENOSPC, -EINVAL (name empty or too long). */
+/**
+ * Writes /q/{name}, the canonical key of a queue's dispatcher record, to `out`.
+ *
+ * @return The length in bytes, -EINVAL if the name is empty or too long, or -ENOSPC if the key
+ *   needs more than `size` bytes.
+ */
 int rp_route_key_dispatcher(struct rp_span name, void *out, size_t size);
-/** Writes the canonical key that enqueues a message. Returns its length or -ENOSPC. */
+
+/**
+ * Writes /q/{name}/p/{tail}, the canonical key that enqueues a message, to `out`.
+ *
+ * @param tail The message key. Neither `name` nor `tail` is validated.
+ * @return The length in bytes, or -ENOSPC if the key needs more than `size` bytes.
+ */
 int rp_route_key_produce(struct rp_span name, struct rp_span tail, void *out, size_t size);
-/** The canonical consumer key; as above. */
+
+/**
+ * Writes /q/{name}/c/{uuid}, the canonical key of a consumer record, to `out`.
+ *
+ * @return The length in bytes, -EINVAL if the name is empty or too long, or -ENOSPC if the key
+ *   needs more than `size` bytes.
+ */
 int rp_route_key_consumer(
 	struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], void *out, size_t size);
+
 /**
- * The key of a delivered message: `consumer` (the watched key as the client spelled it, without a
- * trailing '/'), '/', idx, '/', tail. Length or -ENOSPC.
+ * Writes {consumer}/{idx}/{tail}, the key under which a consumer receives a message, to `out`.
+ *
+ * @param consumer The watched key as the client wrote it, without a trailing '/'.
+ * @param idx, tail The message id and the message key.
+ * @return The length in bytes, or -ENOSPC if the key needs more than `size` bytes.
  */
 int rp_route_key_delivered(
 	struct rp_span consumer, uint64_t idx, struct rp_span tail, void *out, size_t size);
 
-/** What an etcd range [key, range_end) has to do with queues. */
+/** The position of an etcd range [key, range_end) relative to the queue keys. */
 enum rp_range_kind {
-	/** range_end is empty: one key; rp_route_key_parse() says the rest. */
+	/** range_end is empty, so the request names a single key. Use rp_route_key_parse(). */
 	RP_RANGE_SINGLE,
-	/** Touches nothing below /q/ or /queue/. */
+	/** The range contains no key below /q/ or /queue/. */
 	RP_RANGE_OUTSIDE,
-	/** Some keys below /q/ or /queue/ and some that are not. */
+	/** The range contains both queue keys and ordinary keys. */
 	RP_RANGE_OVERLAPS,
-	/** Lies wholly below /q/, or wholly below /queue/. A ranged delete here is
-	   INVALID_ARGUMENT. */
+	/**
+	 * The range lies entirely below /q/ or entirely below /queue/. A delete of such a range
+	 * fails with INVALID_ARGUMENT.
+	 */
 	RP_RANGE_INSIDE,
-	/** range_end <= key: holds no key at all. */
+	/** range_end <= key, so the range contains no keys. */
 	RP_RANGE_EMPTY,
 };
 
-/** `end` as etcd has it: empty = single, one zero byte = every key from `key` on. */
+/**
+ * Determines whether the range [key, end) contains queue keys.
+ *
+ * @param end, end_length etcd's range_end. An empty end means a single key, and a single zero byte
+ *   means all keys from `key` on.
+ * @return The position of the range relative to /q/ and /queue/.
+ */
 enum rp_range_kind rp_route_range_classify(
 	const void *key, size_t key_length, const void *end, size_t end_length);
 
@@ -192,14 +243,17 @@ struct rp_span rp_route_rule_record(struct rp_span prefix);
 void rp_route_rule_target(
 	struct rp_span *key, struct rp_span *end, uint8_t buffer[RP_CANONICAL_BYTES_MAX]);
 
-/** Characters of a formatted uuid, without a terminator. */
+/** The length of a formatted UUID, without a terminator. */
 #define RP_UUID_TEXT_BYTES 36
 
 /**
- * Parses 8-4-4-4-12 hexadecimal digits of any case, or the same 32 digits without dashes. 0 or
- * -EINVAL.
+ * Parses a UUID of 32 hexadecimal digits in either case, with or without the 8-4-4-4-12 dashes (RFC
+ * 9562, section 4).
+ *
+ * @param uuid Receives the bytes. Unchanged on failure.
+ * @return 0 on success, or -EINVAL.
  */
 int rp_uuid_parse(const void *text, size_t length, uint8_t uuid[RP_UUID_BYTES]);
 
-/** Writes 36 characters, lower case, no terminator. */
+/** Formats a UUID in lower case with dashes. Writes exactly 36 characters and no terminator. */
 void rp_uuid_format(const uint8_t uuid[RP_UUID_BYTES], char out[RP_UUID_TEXT_BYTES]);

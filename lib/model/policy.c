@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Each prefix becomes ranges of keys. A prefix of queue keys and the key of a request are both
- * converted to the canonical form (model/key.h) before their bytes are compared.
+ * The prefix policy (policy.h). Each prefix is stored as a range of keys. Prefixes of queue keys
+ * and the keys of requests are converted to the canonical form (model/key.h) before the comparison.
  */
 
 #include <stdio.h>
@@ -12,7 +12,7 @@
 #include <model/key.h>
 #include <model/policy.h>
 
-/** Keys from `begin` on and below `end`; no end: to the last key. */
+/** The keys in [begin, end). An empty `end` means that the range has no upper bound. */
 struct range {
 	struct rp_span begin, end;
 };
@@ -29,7 +29,7 @@ struct rp_policy {
 
 /* ---- creation ---- */
 
-/* A copy with one byte more, 0. */
+/* Copies `text` and appends a zero byte that the span's length does not include. */
 static struct rp_span span_new(const char *text, size_t length)
 {
 	uint8_t *data = malloc(length + 1);
@@ -41,7 +41,10 @@ static struct rp_span span_new(const char *text, size_t length)
 	return (struct rp_span){data, data ? length : 0};
 }
 
-/* All keys with that prefix, or with `exact` that key alone. False: no memory. */
+/*
+ * Adds the range of all keys with a prefix, or of a single key if `exact`. Returns false if memory
+ * runs out.
+ */
 static bool range_new(struct ranges *r, const char *text, size_t length, bool exact)
 {
 	struct range *grown = realloc(r->items, (r->count + 1) * sizeof(*grown));
@@ -61,7 +64,7 @@ static bool range_new(struct ranges *r, const char *text, size_t length, bool ex
 	}
 	r->count++;
 	if (exact) {
-		x->end.length++; /* the 0 behind it: the next key that there is */
+		x->end.length++; /* The key plus a zero byte is the next possible key. */
 		return true;
 	}
 	end = (uint8_t *)(uintptr_t)x->end.data;
@@ -94,7 +97,7 @@ static bool prefix_add(struct ranges *r, const char *prefix)
 	if (canonical.data == buffer)
 		return queue_range_new(r, canonical, false) &&
 		       (record.length == 0 || queue_range_new(r, record, true));
-	/* Within "/queue/" it means all queues, by either spelling. */
+	/* A prefix of "/queue/", such as "/que", covers all queues, so add the spelling /q/. */
 	if (length > 2 && strncmp("/queue/", prefix, length) == 0 && !range_new(r, "/q/", 3, false))
 		return false;
 	return range_new(r, prefix, length, false);
@@ -148,7 +151,7 @@ void rp_policy_destroy(struct rp_policy *p)
 	free(p);
 }
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
 static int compare(struct rp_span a, struct rp_span b)
 {
@@ -163,7 +166,7 @@ static struct rp_span later(struct rp_span a, struct rp_span b)
 	return compare(a, b) > 0 ? a : b;
 }
 
-/* Of two ends, where none is after all others. */
+/* Returns the lower of two range ends. An empty end is unbounded. */
 static struct rp_span sooner_end(struct rp_span a, struct rp_span b)
 {
 	if (a.length == 0 || b.length == 0)
@@ -183,7 +186,10 @@ static bool is_inside(const struct range *r, const struct range *outer)
 	return outer->end.length == 0 || (r->end.length > 0 && compare(r->end, outer->end) <= 0);
 }
 
-/* Is there a key of `asked` in `in` that no entry of `except` lets through? */
+/*
+ * Returns true if `asked` overlaps a range of `in`, and no single range of `except` covers that
+ * overlap.
+ */
 static bool meets(const struct ranges *in, const struct ranges *except, const struct range *asked)
 {
 	for (unsigned i = 0; i < in->count; i++) {
@@ -212,6 +218,7 @@ static bool has_prefix_in(const struct ranges *in, struct rp_span key)
 	return false;
 }
 
+/* Returns true if the single key or the range of a request includes a key that `in` restricts. */
 static bool touches(const struct ranges *in, const struct ranges *except, struct rp_span key,
 	struct rp_span end)
 {
@@ -221,7 +228,7 @@ static bool touches(const struct ranges *in, const struct ranges *except, struct
 		return false;
 	if (end.length == 0)
 		return has_prefix_in(in, key) && !(except && has_prefix_in(except, key));
-	/* etcd's word for no end. */
+	/* In etcd, a range_end of a single zero byte means no upper bound. */
 	if (end.length == 1 && end.data[0] == 0)
 		asked.end.length = 0;
 	return meets(in, except, &asked);
@@ -248,9 +255,9 @@ const char *rp_policy_text(enum rp_policy_verdict verdict)
 	case RP_POLICY_ALLOWED:
 		break;
 	case RP_POLICY_LOCAL_ONLY:
-		return "ringpost: local_only_prefix: served to callers on the node's host only";
+		return "ringpost: local_only_prefix: only clients on the node's host may access the key";
 	case RP_POLICY_READONLY:
-		return "ringpost: readonly_prefix: no call writes here";
+		return "ringpost: readonly_prefix: the key is read-only for clients";
 	}
 	return "";
 }

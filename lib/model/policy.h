@@ -2,15 +2,18 @@
 #pragma once
 
 /*
- * Which keys may go where, and who may touch them (spec/cluster.md, Policy): a pure function of the
- * prefix lists of the configuration.
+ * The prefix policy: which clients may access a key, and to which peers a key may be sent
+ * (docs/how-to/zones.md).
  *
- *   1. rp_policy_create() from the lists; a new object for each new configuration.
- *   2. rp_policy_check() for each key or range of a client's call.
- *   3. rp_policy_may_leave() for each key on its way to a peer, and from it.
+ * A policy is an immutable object built from the prefix options of the configuration. A reload
+ * creates a new policy. The API calls rp_policy_check() for each key or range of a request.
+ * Replication calls rp_policy_may_leave() for each key sent to or received from a peer.
  *
- * A prefix of queues means all spellings of its keys: /queue/ is /q/, `producer` is `p`, `consumer`
- * is `c`; and one that ends with a queue's name and '/' means the queue's own record as well.
+ * A prefix of queue keys covers all spellings of those keys, such as /queue/ for /q/ and `producer`
+ * for `p`. The prefix /q/jobs/ also covers the queue's record, /q/jobs.
+ *
+ * The control thread creates, references and destroys policies. Any thread may query a policy while
+ * a reference exists.
  */
 
 #include <stdbool.h>
@@ -20,55 +23,98 @@
 
 struct rp_policy;
 
-/** Borrowed for the call. */
+/** A list of key prefixes, as terminated strings. */
 struct rp_policy_list {
 	const char *const *items;
 	unsigned count;
 };
 
+/** The prefix options. An `_except` list exempts keys from the list of the same name. */
 struct rp_policy_config {
+	/** Keys that are never exchanged with peers (local_prefix). */
 	struct rp_policy_list local, local_except;
+	/** Keys that only clients on this host may access (local_only_prefix). */
 	struct rp_policy_list local_only, local_only_except;
+	/** Keys that no client may write (readonly_prefix). */
 	struct rp_policy_list readonly;
+	/** Keys that are exchanged only within the node's zone (zone_prefix). */
 	struct rp_policy_list zone;
 };
 
+/** The result of an access check: allowed, or the option that refuses the access. */
 enum rp_policy_verdict {
 	RP_POLICY_ALLOWED,
 	RP_POLICY_LOCAL_ONLY,
 	RP_POLICY_READONLY,
 };
 
-/** NULL: no memory. */
+/**
+ * Creates a policy with a single reference.
+ *
+ * @param config The prefixes, which are copied.
+ * @return The policy, or NULL if memory runs out.
+ */
 struct rp_policy *rp_policy_create(const struct rp_policy_config *config);
-/** One more owner of the same policy, each of which destroys it once; one thread for all of that.
+
+/**
+ * Adds a reference, which the caller releases with rp_policy_destroy(). The count is not atomic.
+ *
+ * @return `p`.
  */
 struct rp_policy *rp_policy_ref(struct rp_policy *p);
-/** NULL is fine. */
+
+/** Releases a reference, and frees the policy with the last reference. `p` may be NULL. */
 void rp_policy_destroy(struct rp_policy *p);
 
 /**
- * May a client read, or write, [key, end)? `end` as etcd has it: empty = one key, one zero byte =
- * every key from `key` on. A range is refused when any key in it would be. `loopback`: the caller
- * is on this host.
+ * Checks whether a client may access the range [key, end). A range is refused if any key in the
+ * range would be refused.
+ *
+ * @param write True for a write, false for a read.
+ * @param end etcd's range_end. An empty end means a single key, and a single zero byte means all
+ *   keys from `key` on.
+ * @param loopback True if the client runs on this host.
+ * @return The verdict. LOCAL_ONLY takes precedence over READONLY.
  */
 enum rp_policy_verdict rp_policy_check(const struct rp_policy *p, bool write, struct rp_span key,
 	struct rp_span end, bool loopback);
-/** What a client is told; names the rule and not the key. "" when allowed. */
+
+/**
+ * Returns the static error text for a verdict, or "" for ALLOWED. The text names the option but
+ * does not reveal the key.
+ */
 const char *rp_policy_text(enum rp_policy_verdict verdict);
 
-/** May the key go to a peer? `same_zone`: the peer is known to be in the zone of this node. */
-bool rp_policy_may_leave(const struct rp_policy *p, struct rp_span key, bool same_zone);
 /**
- * Likewise all keys of a queue: its record, its messages, its consumers. Any thread may ask while
- * the policy has an owner.
+ * Checks whether a key may be exchanged with a peer.
+ *
+ * @param same_zone True if the peer is known to be in this node's zone.
+ * @return False if local_prefix or zone_prefix restricts the key.
+ */
+bool rp_policy_may_leave(const struct rp_policy *p, struct rp_span key, bool same_zone);
+
+/**
+ * Checks whether a queue may be shared with a peer.
+ *
+ * @param name The queue name.
+ * @param same_zone True if the peer is known to be in this node's zone.
+ * @return True only if the queue's record, producer keys and consumer keys may all go to the peer.
  */
 bool rp_policy_queue_may_leave(const struct rp_policy *p, struct rp_span name, bool same_zone);
 /** Returns true if no key in [key, end) is ever replicated. `end` is as in rp_policy_check(). */
 bool rp_policy_is_local(const struct rp_policy *p, struct rp_span key, struct rp_span end);
-/** Does rp_policy_check() ever refuse? */
+
+/**
+ * Returns true if local_only_prefix or readonly_prefix is set, so that rp_policy_check() can refuse
+ * a request.
+ */
 bool rp_policy_limits_calls(const struct rp_policy *p);
-/** Does rp_policy_may_leave() ever refuse? */
+
+/**
+ * Returns true if local_prefix or zone_prefix is set, so that rp_policy_may_leave() can refuse a
+ * key.
+ */
 bool rp_policy_limits_leaving(const struct rp_policy *p);
-/** Does any key depend on zones? */
+
+/** Returns true if zone_prefix is set, so that the zone of a peer affects the results. */
 bool rp_policy_has_zones(const struct rp_policy *p);

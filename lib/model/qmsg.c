@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The out-of-line helpers for the frames and status codes that qmsg.h defines.
+ */
+
 #include <base/util/assert.h>
 #include <model/qmsg.h>
 

@@ -2,12 +2,14 @@
 #pragma once
 
 /*
- * A queue message between nodes, as `queue` and `deliver` exchange it: `queue` decides what is said
- * to whom, `deliver` carries it (streams, credit, chunks, or the unary fallback). The byte layout
- * on the wire is in docs/reference/wire-protocol.md.
+ * The frames that the queue engines of different nodes exchange, the status codes of queue
+ * operations, and the hash of a queue name.
  *
- * Payload is always the tail followed by the value in one mbuf chain, with the meta of a process
- * request between them; tail and meta lie in the first segment.
+ * lib/queue decides which frames to send to which node. lib/cluster/stream carries the frames over
+ * links, or over the gRPC fallback. docs/reference/wire-protocol.md gives the byte layout.
+ *
+ * A payload is an mbuf chain with the message key ("tail"), then the metadata if the message is a
+ * job (model/job_meta.h), and then the value. The key and the metadata are in the first segment.
  */
 
 #include <stdbool.h>
@@ -153,7 +155,7 @@ struct rp_qmsg_process {
 	uint64_t request; /**< names it; made by the requester's node */
 	/** Time left at `left_ns` of the sender's clock, which does not travel. */
 	uint64_t left_us, left_ns;
-	uint16_t meta_length; /**< of model/meta.h, between tail and value */
+	uint16_t meta_length; /**< of model/job_meta.h, between tail and value */
 	uint8_t kind;	      /**< enum rp_process_kind */
 	uint8_t priority;     /**< 0..9 */
 	uint8_t flags;	      /**< RP_PROCESS_ */

@@ -1,11 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Parses, merges and formats the dispatcher and consumer records of the queue registry. record.h
+ * gives the formats. Parsing a stored record is lenient, while a client's put is validated
+ * strictly.
+ */
+
 #include <errno.h>
 #include <string.h>
 
 #include <base/util/bytes.h>
 #include <model/record.h>
 
-/* One `name[=value]` part of a record, trimmed; the first part of a record has no name. */
+/* A `name[=value]` field of a record, without surrounding white space. */
 struct record_field {
 	struct rp_span name, value;
 	bool has_value;
@@ -22,7 +29,9 @@ static struct rp_span record_trim(struct rp_span s)
 	return s;
 }
 
-/* Cuts the text up to the next `mark` off *rest; false when nothing is left. data NULL = the end.
+/*
+ * Removes the text up to the next `mark` from *rest and stores it, trimmed, in *part. Sets
+ * rest->data to NULL after the last part. Returns false if no part is left.
  */
 static bool record_cut(struct rp_span *rest, char mark, struct rp_span *part)
 {
@@ -90,7 +99,7 @@ static int record_u64(struct rp_span s, uint64_t max, uint64_t *out)
 	return 0;
 }
 
-/* The first part of a record: the node, or 0. */
+/* Consumes the first part of a record. Returns the node id, or 0 if the part is not a number. */
 static uint64_t record_node(struct rp_span *rest)
 {
 	struct rp_span part;
@@ -118,7 +127,7 @@ static void dispatcher_field(struct rp_dispatcher_record *r, const struct record
 	uint64_t value = 0;
 
 	if (span_is(f->name, "reply_to")) {
-		/* A name is one key segment: what cannot be one counts as absent. */
+		/* A value that is not a valid queue name counts as absent. */
 		if (f->value.length <= RP_NAME_BYTES_MAX &&
 			!(f->value.length && memchr(f->value.data, '/', f->value.length)))
 			r->reply_to = f->value;
@@ -184,12 +193,13 @@ int rp_route_consumer_parse(struct rp_consumer_record *out, const void *text, si
 
 /* ---- merging ---- */
 
-/* What the text itself says, and whether it names a node in its first part. */
+/* Stores the part before the first ';' in *first. Returns true if that part is not empty. */
 static bool record_first(struct rp_span text, struct rp_span *first)
 {
 	return record_cut(&text, ';', first) && first->length > 0;
 }
 
+/* Returns true if the record `text` has a field called `name`. */
 static bool record_names(struct rp_span text, struct rp_span name)
 {
 	struct record_field field;
@@ -385,7 +395,9 @@ static void write_field(struct rp_writer *w, const char *name, struct rp_span va
 	rp_write_bytes(w, value.data, value.length);
 }
 
-/* Unknown fields of both texts; of a name in both, those of the later text. */
+/*
+ * Writes the unknown fields of both texts. If both texts have a field, texts[1] takes precedence.
+ */
 static void write_unknown(
 	struct rp_writer *w, const struct rp_span texts[2], bool (*known)(struct rp_span name))
 {

@@ -2,16 +2,21 @@
 #pragma once
 
 /*
- * The two records of the registry, the rules by which they merge, the identity of messages, the
- * election and the cost of a route: pure functions (spec/queues.md, "Records", "Election, epoch and
- * placement", "Cost model").
+ * The records of the queue registry, and the rules that choose a queue's dispatcher.
  *
- *	dispatcher	<node>[;reply_to=<queue>][;pinned][;epoch=<n>]
- *	consumer	<node>[;cap=<a,b,...>][;max_bytes=<n>][;prefetch=<n>][;match=<tail prefix>]
+ * The registry is the set of replicated keys that tell every node where queues and consumers are
+ * (model/key.h). The values are text in these formats (docs/reference/keys.md):
  *
- *   1. *_parse() a value from the store. Spans point into the text, which must outlive the struct.
- *   2. *_merge() what a client put, or compare with rp_route_dispatcher_compare().
- *   3. *_format() writes the value back, unknown fields included.
+ *   dispatcher  <node>[;reply_to=<queue>][;pinned][;epoch=<n>]
+ *   consumer    <node>[;cap=<a,b,...>][;max_bytes=<n>][;prefetch=<n>][;match=<key prefix>]
+ *
+ * To apply a client's put, parse the stored value, merge the put into the result, and format the
+ * new value. Unknown fields survive these steps, so nodes of different versions can share a record.
+ *
+ * The second half of this file covers epochs, the election of a dispatcher and the cost of a route
+ * (docs/internals/queues.md, "Ownership").
+ *
+ * The functions have no state and do not allocate. Any thread may call them.
  */
 
 #include <stdbool.h>
@@ -20,67 +25,112 @@
 
 #include <base/util/units.h>
 
-/** Longest value of a record that a client may put, and that format() is sure to fit. */
+/** The longest value that a client may put on a registry key. */
 #define RP_RECORD_BYTES_MAX 4096
 
 /** The longest `cap` list of a consumer. */
 #define RP_CAP_BYTES_MAX 255
 
+/** A message id consists of the dispatcher's epoch (high bits) and a sequence number (low bits). */
 #define RP_EPOCH_BITS 24
 #define RP_EPOCH_MAX ((1u << RP_EPOCH_BITS) - 1)
 #define RP_SEQUENCE_BITS 40
 #define RP_SEQUENCE_MAX ((1ull << RP_SEQUENCE_BITS) - 1)
 
+/** The value of /q/{name}: the node that owns the queue, and the queue's settings. */
 struct rp_dispatcher_record {
-	uint64_t node;	/**< 0 = nobody */
-	uint32_t epoch; /**< 0 = not given */
+	uint64_t node;	/**< The dispatcher's node id, or 0 if the queue has no dispatcher. */
+	uint32_t epoch; /**< Increases with each change of dispatcher. 0 if absent. */
+	/** A consumer's node does not take the queue over from a live dispatcher. */
 	bool pinned;
-	struct rp_span reply_to; /**< length 0 = none */
-	/** Texts whose unknown fields format() keeps; the later one wins for a name in both. */
+	struct rp_span reply_to; /**< The default reply queue of jobs. Empty if absent. */
+	/**
+	 * The stored text and the merged put. Formatting copies the unknown fields of both texts,
+	 * and the put takes precedence.
+	 */
 	struct rp_span texts[2];
 };
 
+/** The value of /q/{name}/c/{uuid}: the consumer's node and settings. */
 struct rp_consumer_record {
-	uint64_t node; /**< 0: the consumer is not connected, and the record only keeps settings */
-	uint64_t max_bytes;   /**< 0 = no limit of its own */
-	uint32_t prefetch;    /**< 0 = the node's default */
-	struct rp_span cap;   /**< comma list; length 0 = none */
-	struct rp_span match; /**< prefix of the tail; length 0 = all */
+	/**
+	 * The consumer's node id. 0 if the consumer is not connected and the record only keeps
+	 * settings.
+	 */
+	uint64_t node;
+	uint64_t max_bytes;   /**< The largest message to deliver, or 0 for any. */
+	uint32_t prefetch;    /**< The limit on unacked messages, or 0 for the node's default. */
+	struct rp_span cap;   /**< Comma-separated capabilities. May be empty. */
+	struct rp_span match; /**< The consumer receives only message keys with this prefix. */
 	struct rp_span texts[2];
 };
 
 /**
- * 0, or -ENOENT when the first field is no node (0, empty or junk): there is no record then, but
- * what other fields there are is in *out. A field that does not parse counts as absent.
+ * Parses a dispatcher record. A malformed field counts as absent.
+ *
+ * @param out Receives the record, which borrows from `text`.
+ * @return 0, or -ENOENT if the first field is not a non-zero node id. The other fields are filled
+ *   in either way.
  */
 int rp_route_dispatcher_parse(struct rp_dispatcher_record *out, const void *text, size_t length);
+
+/**
+ * Parses a consumer record. A malformed field counts as absent.
+ *
+ * @param out Receives the record, which borrows from `text`.
+ * @return 0, or -ENOENT if the first field is not a non-zero node id. The other fields are filled
+ *   in either way.
+ */
 int rp_route_consumer_parse(struct rp_consumer_record *out, const void *text, size_t length);
 
-/** Length written, or -ENOSPC. Known fields in the order above, then the unknown ones. */
+/**
+ * Formats a dispatcher record, with the unknown fields last and without a terminator.
+ *
+ * @return The number of bytes written to `out`, or -ENOSPC if `size` is too small.
+ */
 int rp_route_dispatcher_format(const struct rp_dispatcher_record *r, void *out, size_t size);
+
+/**
+ * Formats a consumer record, with the unknown fields last and without a terminator.
+ *
+ * @return The number of bytes written to `out`, or -ENOSPC if `size` is too small.
+ */
 int rp_route_consumer_format(const struct rp_consumer_record *r, void *out, size_t size);
 
 /** Describes the setting for which a client's put was refused. */
 struct rp_record_fault {
-	struct rp_span name; /**< points into the client's text */
-	const char *reason;  /**< continues "setting NAME ..."; NULL if no setting is at fault */
+	struct rp_span name; /**< The setting's name, which points into the client's text. */
+	/**
+	 * A static text that continues "setting NAME ...", or NULL if no setting caused the error.
+	 */
+	const char *reason;
 };
 
 /**
- * A client's put on /q/{name}: only reply_to and pinned change. A text without a node (";pinned")
- * changes the fields it names ("reply_to=" and "pinned=0" clear); a whole record replaces both, and
- * must name the same node and epoch as `current` (as parse() gave it). 0, -EPERM (node or epoch
- * differ), -EINVAL (too long, neither form, or an unknown or invalid setting, which *fault
- * describes). On 0 *out borrows from both texts.
+ * Applies a client's put to a dispatcher record. A client can change only reply_to and pinned.
+ *
+ * A text without a node, such as ";pinned", changes the named fields; "reply_to=" and "pinned=0"
+ * clear them. A complete record replaces both settings and must repeat the current node and epoch.
+ *
+ * @param out Receives the new record, which borrows from `text` and from the text of `current`.
+ * @param current The parsed stored record.
+ * @param fault Receives the offending setting, if any.
+ * @return 0 on success. -EPERM if the put would change the node or the epoch. -EINVAL if the text
+ *   is empty, too long or malformed, or has an unknown or invalid setting.
  */
 int rp_route_dispatcher_merge(struct rp_dispatcher_record *out,
 	const struct rp_dispatcher_record *current, const void *text, size_t length,
 	struct rp_record_fault *fault);
 
 /**
- * A client's put on a consumer key: ";field=..." parts only, each replacing the field of `current`;
- * an empty value clears it. 0, -EPERM (it names a node), -EINVAL (too long, or an unknown or
- * invalid setting, which *fault describes). On 0 *out borrows from both texts.
+ * Applies a client's put to a consumer record. The text consists of ";name=value" fields. Each
+ * field replaces the current setting, and an empty value clears the setting.
+ *
+ * @param out Receives the new record, which borrows from `text` and from the text of `current`.
+ * @param current The parsed stored record.
+ * @param fault Receives the offending setting, if any.
+ * @return 0 on success. -EPERM if the text does not start with ';'. -EINVAL if the text is empty or
+ *   too long, or has an unknown or invalid setting.
  */
 int rp_route_consumer_merge(struct rp_consumer_record *out,
 	const struct rp_consumer_record *current, const void *text, size_t length,
@@ -89,30 +139,46 @@ int rp_route_consumer_merge(struct rp_consumer_record *out,
 /** Returns true if the record sets cap, match, max_bytes or prefetch. */
 bool rp_route_consumer_has_settings(const struct rp_consumer_record *r);
 
-/** Dispatcher records merge by (epoch, node): <0, 0, >0 as `a` is older, the same, newer. */
+/**
+ * Orders two claims to a queue. The higher epoch wins, and the higher node id breaks a tie.
+ *
+ * @return A negative value if claim a loses, 0 if the claims are equal, and a positive value if
+ *   claim a wins.
+ */
 int rp_route_dispatcher_compare(
 	uint32_t epoch_a, uint64_t node_a, uint32_t epoch_b, uint64_t node_b);
 
-/** True when a consumer's `cap` list holds `need`; an empty need is held by all. */
+/**
+ * Checks whether a consumer has a capability. Spaces around the items are ignored.
+ *
+ * @param cap The consumer's comma-separated list.
+ * @return True if the list contains `need`, or if `need` is empty.
+ */
 bool rp_route_cap_has(struct rp_span cap, struct rp_span need);
 
 /**
- * The epoch of a new claim: max(newest epoch seen for the name + 1, minutes since 2026-01-01 UTC).
- * 0 when the 24 bits are used up: the claim must not be made.
+ * Chooses the epoch for a new claim: the larger of epoch_seen + 1 and the minutes since 2026-01-01
+ * UTC. The time keeps epochs increasing after all nodes have forgotten a queue.
+ *
+ * @param epoch_seen The highest epoch that this node has seen for the queue.
+ * @param wall_us The wall-clock time in microseconds since 1970.
+ * @return The epoch, or 0 if the epochs are exhausted and the node must not claim the queue.
  */
 uint32_t rp_route_epoch_next(uint32_t epoch_seen, uint64_t wall_us);
 
-/** idx = epoch (24 bits), sequence (40 bits). */
+/** Builds a message id from the dispatcher's epoch and the low 40 bits of a sequence number. */
 static inline uint64_t rp_route_idx_pack(uint32_t epoch, uint64_t sequence)
 {
 	return (uint64_t)epoch << RP_SEQUENCE_BITS | (sequence & RP_SEQUENCE_MAX);
 }
 
+/** Returns the epoch of the dispatcher that assigned the message id `idx`. */
 static inline uint32_t rp_route_idx_epoch(uint64_t idx)
 {
 	return (uint32_t)(idx >> RP_SEQUENCE_BITS);
 }
 
+/** Returns the sequence number of the message id `idx` within its epoch. */
 static inline uint64_t rp_route_idx_sequence(uint64_t idx)
 {
 	return idx & RP_SEQUENCE_MAX;
@@ -120,50 +186,71 @@ static inline uint64_t rp_route_idx_sequence(uint64_t idx)
 
 /* ---- election ---- */
 
-/** State of a node (spec/cluster.md, "Membership"). Only Online nodes dispatch. */
+/** The membership state of a node. Only an online node can be a dispatcher. */
 enum rp_node_state {
-	RP_NODE_GONE,	     /**< not a member */
-	RP_NODE_SPARE,	     /**< timed out, or not synced */
-	RP_NODE_IN_PROGRESS, /**< syncing: gets writes, does not dispatch */
+	RP_NODE_GONE,	     /**< The node is not a member. */
+	RP_NODE_SPARE,	     /**< The node is down: timed out or not yet synced. */
+	RP_NODE_IN_PROGRESS, /**< The node is syncing and already receives writes. */
 	RP_NODE_ONLINE,
 };
 
-/** Why a node wants to know who dispatches. */
+/**
+ * The reason why a node looks up a queue's dispatcher, which decides whether the node may claim the
+ * queue.
+ */
 enum rp_claim {
-	RP_CLAIM_NONE,	   /**< an acknowledge, a look: never claims */
-	RP_CLAIM_PRODUCER, /**< it has a producer */
-	RP_CLAIM_CONSUMER, /**< it hosts a consumer */
+	RP_CLAIM_NONE,	   /**< An ack or a read. The node never claims the queue. */
+	RP_CLAIM_PRODUCER, /**< The node has a message to enqueue. */
+	RP_CLAIM_CONSUMER, /**< The node has a consumer of the queue. */
 };
 
-/** Where a queue's messages go. Never an optional id. */
+/** The location of a queue's dispatcher: this node, a peer, or none that is usable. */
 enum rp_dispatch {
 	RP_DISPATCH_LOCAL,
 	RP_DISPATCH_REMOTE,
 	RP_DISPATCH_UNKNOWN,
 };
 
-/** What a node knows of one queue. */
+/** The input of an election: this node's view of itself and of the queue's dispatcher record. */
 struct rp_election {
 	uint64_t self;
 	enum rp_node_state self_state;
-	uint64_t node; /**< of the record; 0 = unclaimed */
+	uint64_t node; /**< The node in the record, or 0 if the queue is unclaimed. */
 	enum rp_node_state node_state;
-	bool own_claim;		  /**< the record is a claim that this node made in this life */
-	bool node_hosts_consumer; /**< as the registry has it; only CONSUMER looks */
-	bool pinned;		  /**< the record says so: nobody takes it over */
+	bool own_claim; /**< The current incarnation of this node wrote the record. */
+	/** The registry lists a consumer on `node`. Used only for RP_CLAIM_CONSUMER. */
+	bool node_hosts_consumer;
+	bool pinned; /**< The record forbids a takeover from a live dispatcher. */
 };
 
 enum rp_election_verdict {
-	RP_ELECT_LOCAL,	      /**< this node dispatches */
-	RP_ELECT_REMOTE,      /**< the record's node does */
-	RP_ELECT_CLAIM,	      /**< write the record for this node with the next epoch */
-	RP_ELECT_TAKE_OVER,   /**< ask the live dispatcher for the queue; until then as REMOTE */
-	RP_ELECT_UNAVAILABLE, /**< nobody dispatches and this node may not */
+	RP_ELECT_LOCAL,	 /**< This node is the dispatcher. */
+	RP_ELECT_REMOTE, /**< The node in the record is the dispatcher. */
+	RP_ELECT_CLAIM,	 /**< This node must write itself into the record with a new epoch. */
+	/**
+	 * This node must ask the dispatcher to transfer the queue, and route as for REMOTE
+	 * meanwhile.
+	 */
+	RP_ELECT_TAKE_OVER,
+	/** The queue has no usable dispatcher, and this node may not claim the queue. */
+	RP_ELECT_UNAVAILABLE,
 };
 
+/**
+ * Decides which node should dispatch a queue. There is no vote: each node decides from its own
+ * view, and rp_route_dispatcher_compare() resolves conflicting claims.
+ *
+ * An online dispatcher keeps the queue, unless the dispatcher has no consumers, the queue is not
+ * pinned and this node has a consumer. Without an online dispatcher, an online node with a producer
+ * or a consumer claims the queue.
+ *
+ * @param e This node's view. `self` must not be 0.
+ * @param claim The reason for the lookup.
+ * @return The action that the caller must take.
+ */
 enum rp_election_verdict rp_route_elect(const struct rp_election *e, enum rp_claim claim);
 
-/** The verdict as the three cases. */
+/** Returns where this node sends a queue's messages after an election with verdict `v`. */
 static inline enum rp_dispatch rp_route_dispatch_of(enum rp_election_verdict v)
 {
 	switch (v) {
@@ -181,11 +268,27 @@ static inline enum rp_dispatch rp_route_dispatch_of(enum rp_election_verdict v)
 
 /* ---- cost model ---- */
 
-/** Peer RPCs that one message costs from producer to consumer; dispatcher 0 = broadcast. */
+/**
+ * Counts the network hops of a message from the producer through the dispatcher to the consumer.
+ *
+ * @param nodes The size of the cluster. Used only if `dispatcher` is 0, which models a broadcast to
+ *   all other nodes.
+ * @param producer, dispatcher, consumer Node ids.
+ * @return The number of hops.
+ */
 uint32_t rp_route_cost_leg(
 	uint32_t nodes, uint64_t producer, uint64_t dispatcher, uint64_t consumer);
-/** Request there and reply back between two nodes; a dispatcher for each queue. */
+
+/**
+ * Counts the network hops of a job and its response, as the sum of two rp_route_cost_leg() calls.
+ *
+ * @param requester, worker The node ids of the job's submitter and worker.
+ * @param request_dispatcher, reply_dispatcher The dispatchers of the job's queue and of the reply
+ *   queue.
+ * @return The number of hops.
+ */
 uint32_t rp_route_cost_round_trip(uint32_t nodes, uint64_t requester, uint64_t worker,
 	uint64_t request_dispatcher, uint64_t reply_dispatcher);
-/** Peer RPCs of an acknowledge: 1 to a remote dispatcher, 0 to a local one. */
+
+/** Counts the network hops of an ack sent from `node`: 0 on the dispatcher itself, otherwise 1. */
 uint32_t rp_route_cost_ack(uint64_t node, uint64_t dispatcher);

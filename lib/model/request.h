@@ -17,7 +17,7 @@
 #include <stdint.h>
 
 #include <base/util/units.h>
-#include <model/output.h>
+#include <model/job_output.h>
 #include <model/qmsg.h>
 
 /* ---- Requests ---- */

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Converts UUIDs between text and binary. key.h declares the functions, because queue keys identify
+ * consumers by UUID.
+ */
+
 #include <errno.h>
 #include <string.h>
 
@@ -15,7 +21,7 @@ static int uuid_digit(uint8_t c)
 	return -1;
 }
 
-/* The dashes stand before these digits, counted without dashes. */
+/* Returns true if the 8-4-4-4-12 form has a dash before this hexadecimal digit, counted from 0. */
 static bool uuid_dash_before(unsigned digit)
 {
 	return digit == 8 || digit == 12 || digit == 16 || digit == 20;

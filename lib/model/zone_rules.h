@@ -2,26 +2,36 @@
 #pragma once
 
 /*
- * Whom the keys of a queue may not go to, as the shards ask it: made by control for SET_POLICIES,
- * read by every shard until each has said that it uses the next (spec/cluster.md, Policy).
+ * A read-only snapshot that tells the shards which peers are excluded from a queue by
+ * `local_prefix` or `zone_prefix` (docs/how-to/zones.md).
+ *
+ * The control thread builds the snapshot and sends a pointer to all shards in a SET_POLICIES
+ * message. The control thread frees a snapshot after every shard has confirmed the next snapshot.
  */
 
 #include <model/policy.h>
 
+/** The zone of a peer, relative to this node. */
 struct engine_zone {
 	uint64_t node;
-	bool same; /**< it is known to be in the zone of this node */
+	bool same; /**< True if the peer is known to be in this node's zone. */
 };
 
+/** The prefix policy together with the first `count` entries of `nodes`. */
 struct engine_rules {
-	struct rp_policy *policy; /**< an owner of it */
+	struct rp_policy *policy; /**< The snapshot holds a reference. */
 	uint32_t count;
 	struct engine_zone nodes[RP_PEERS_MAX];
 };
 
 /**
- * Of a node that was never dialled the zone is not known, and nothing is kept from it until it is.
- * `rules` NULL: nothing is kept from anybody.
+ * Checks whether the policy isolates a queue from a peer. Shards call this function.
+ *
+ * @param rules The snapshot, or NULL if there are no restrictions.
+ * @param name The queue name.
+ * @param node The peer's node id. A peer that was never dialled is missing from the snapshot and is
+ *   not isolated.
+ * @return True if the queue's records and messages must not go to the peer.
  */
 static inline bool engine_rules_part(
 	const struct engine_rules *rules, struct rp_span name, uint64_t node)

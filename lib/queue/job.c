@@ -7,7 +7,7 @@
 
 #include <string.h>
 
-#include <model/meta.h>
+#include <model/job_meta.h>
 
 #include <base/util/fnv.h>
 

@@ -9,7 +9,7 @@
 
 #include <string.h>
 
-#include <model/meta.h>
+#include <model/job_meta.h>
 
 #include "queue_priv.h"
 

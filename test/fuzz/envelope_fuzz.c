@@ -12,7 +12,7 @@
 
 #include <base/util/assert.h>
 #include <model/envelope.h>
-#include <model/output.h>
+#include <model/job_output.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

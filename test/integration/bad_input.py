@@ -51,7 +51,7 @@ def requests(node, message_bytes):
     refused("a delivered key with two tails", put(f"/q/jobs/consumer/{consumer}/1/a/b"), invalid,
             "too many segments")
     refused("a consumer that is no uuid", put("/q/jobs/consumer/me"), invalid, "not a uuid")
-    refused("no tail", put("/q/jobs/producer/"), invalid, "tail is empty")
+    refused("no tail", put("/q/jobs/producer/"), invalid, "message key is empty")
     refused("a message over the limit", put("/q/jobs/producer/big", bytes(message_bytes + 1)), invalid,
             "etcdserver: request is too large")
     # An ordinary key is bounded by max_request_bytes (1.5 MiB by default), not by limits.message_bytes.

@@ -16,7 +16,7 @@
 
 #include <etcdserverpb/rpc.pb-c.h>
 #include <model/envelope.h>
-#include <model/letter.h>
+#include <model/dead_letter.h>
 #include <model/record.h>
 
 #include "kv_priv.h"

@@ -11,7 +11,7 @@
 
 #include <model/qmsg.h>
 #include <base/util/units.h>
-#include <model/output.h>
+#include <model/job_output.h>
 #include <model/request.h>
 
 /**

@@ -22,7 +22,7 @@
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
 #include <model/key.h>
-#include <model/letter.h>
+#include <model/dead_letter.h>
 #include <node/broker/broker_priv.h>
 
 /** The minimum time between two log lines about refused dead letters. */

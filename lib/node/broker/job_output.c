@@ -19,8 +19,8 @@
 
 #include <rte_mbuf.h>
 
-#include <model/meta.h>
-#include <model/output.h>
+#include <model/job_meta.h>
+#include <model/job_output.h>
 #include <node/broker/broker_priv.h>
 
 /** The limits of the exponential backoff, which covers the loss of a REPLY_CREDIT. */

@@ -16,8 +16,8 @@
 #include <base/util/mbuf.h>
 #include <model/envelope.h>
 #include <model/key.h>
-#include <model/meta.h>
-#include <model/output.h>
+#include <model/job_meta.h>
+#include <model/job_output.h>
 #include <node/broker/broker_priv.h>
 
 /** How long a job's outcome, or the CLOSE of the reply stream, stays valid beyond the job. */

@@ -16,7 +16,7 @@
 #include <base/util/log.h>
 #include <base/util/mbuf.h>
 #include <base/util/revision.h>
-#include <model/meta.h>
+#include <model/job_meta.h>
 #include <node/broker/broker_priv.h>
 
 /** A value with more mbuf segments than this is copied into one buffer for the delivery. */

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests which values count as job envelopes, the validation of each field, the node's limits, and
+ * formatting.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -10,7 +16,7 @@
 #include <string.h>
 
 #include <model/envelope.h>
-#include <model/output.h>
+#include <model/job_output.h>
 
 static struct rp_span span(const char *text)
 {
@@ -27,7 +33,7 @@ static enum rp_envelope_kind kind_of(const char *text, const char **why)
 	return kind;
 }
 
-static void test_whole(void **state)
+static void test_all_fields(void **state)
 {
 	const char *text =
 		"{\"v\":1,\"ttl_ms\":12000,\"reply_to\":\"rpc-reply-A\",\"max_bytes\":65536,"
@@ -53,7 +59,7 @@ static void test_whole(void **state)
 	rp_envelope_clear(&e);
 }
 
-static void test_plain(void **state)
+static void test_plain_messages(void **state)
 {
 	static const char *const plain[] = {"", "{", "hello", "[1,2]", "{}", "{\"v\":1}",
 		"{\"ttl_ms\":5}", "{\"v\":2,\"ttl_ms\":5}", "{\"v\":\"1\",\"ttl_ms\":5}",
@@ -70,7 +76,7 @@ static void test_plain(void **state)
 	}
 }
 
-static void test_bad(void **state)
+static void test_invalid_fields(void **state)
 {
 	static const struct {
 		const char *fields, *says;
@@ -111,7 +117,7 @@ static void test_bad(void **state)
 
 		snprintf(text, sizeof(text), "{\"v\":1,%s}", bad[i].fields);
 		if (kind_of(text, &why) != RP_ENVELOPE_BAD)
-			fail_msg("taken: %s", text);
+			fail_msg("not refused: %s", text);
 		if (!strstr(why, bad[i].says))
 			fail_msg("%s: %s", text, why);
 	}
@@ -130,7 +136,7 @@ static char *nested(unsigned depth)
 	return text;
 }
 
-static void test_deep(void **state)
+static void test_nesting_limit(void **state)
 {
 	static const struct {
 		unsigned depth;
@@ -139,7 +145,9 @@ static void test_deep(void **state)
 		{RP_ENVELOPE_DEPTH_MAX - 1, RP_ENVELOPE_OK},
 		{RP_ENVELOPE_DEPTH_MAX, RP_ENVELOPE_BAD},
 		{1000, RP_ENVELOPE_BAD},
-		/* Not even the parser goes there. */
+		/*
+		 * This depth exceeds jansson's own limit, so the value counts as a plain message.
+		 */
 		{100000, RP_ENVELOPE_NONE},
 	};
 
@@ -152,7 +160,7 @@ static void test_deep(void **state)
 	}
 }
 
-static void test_long_need(void **state)
+static void test_capability_length_limit(void **state)
 {
 	char text[400], need[300];
 	const char *why;
@@ -167,7 +175,7 @@ static void test_long_need(void **state)
 	assert_int_equal(kind_of(text, &why), RP_ENVELOPE_BAD);
 }
 
-static void test_ceiling(void **state)
+static void test_node_limits(void **state)
 {
 	static const struct {
 		uint64_t ttl, max, limit_ttl, limit_max, ttl_is, max_is;
@@ -191,7 +199,7 @@ static void test_ceiling(void **state)
 	}
 }
 
-static void test_written(void **state)
+static void test_round_trip(void **state)
 {
 	static const uint8_t binary[] = {0, 0xff, 1, 2};
 	const struct rp_span datas[] = {{(const uint8_t *)"text", 4}, {binary, 4}, {0}};
@@ -232,13 +240,13 @@ static void test_written(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(test_whole),
-		cmocka_unit_test(test_plain),
-		cmocka_unit_test(test_bad),
-		cmocka_unit_test(test_deep),
-		cmocka_unit_test(test_long_need),
-		cmocka_unit_test(test_ceiling),
-		cmocka_unit_test(test_written),
+		cmocka_unit_test(test_all_fields),
+		cmocka_unit_test(test_plain_messages),
+		cmocka_unit_test(test_invalid_fields),
+		cmocka_unit_test(test_nesting_limit),
+		cmocka_unit_test(test_capability_length_limit),
+		cmocka_unit_test(test_node_limits),
+		cmocka_unit_test(test_round_trip),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

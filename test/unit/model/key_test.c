@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the grammar of queue keys with a table of valid and invalid keys. Also tests canonical
+ * keys, the classification of ranges, and UUIDs.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the encoding of job metadata, the matching of capabilities, and the countdown of a job's
+ * remaining time.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -9,14 +15,14 @@
 #include <string.h>
 
 #include <model/qmsg.h>
-#include <model/meta.h>
+#include <model/job_meta.h>
 
 static struct rp_span span(const char *text)
 {
 	return (struct rp_span){(const uint8_t *)text, strlen(text)};
 }
 
-static void test_round(void **state)
+static void test_round_trip(void **state)
 {
 	const struct rp_meta m = {.max_bytes = 0x01020304,
 		.reply_to = span("replies"),
@@ -31,7 +37,7 @@ static void test_round(void **state)
 	assert_int_equal(back.reply_to.length, 7);
 	assert_int_equal(back.need_count, 2);
 	assert_memory_equal(back.need[1].data, "model-x", 7);
-	/* None of its beginnings, and nothing longer, is one. */
+	/* Every truncation is rejected, and so is a trailing byte. */
 	for (uint32_t i = 0; i < n; i++) {
 		uint8_t *cut = malloc(i + 1);
 
@@ -43,7 +49,7 @@ static void test_round(void **state)
 	assert_false(rp_meta_read(&back, (struct rp_span){bytes, n + 1}));
 }
 
-static void test_met(void **state)
+static void test_capabilities(void **state)
 {
 	static const struct {
 		const char *cap;
@@ -68,8 +74,8 @@ static void test_met(void **state)
 	}
 }
 
-/* It falls at each step, whatever the clock does, and never below zero. */
-static void test_left(void **state)
+/* A job's remaining time decreases at every hop, even if the clock jumps, and stops at zero. */
+static void test_remaining_time(void **state)
 {
 	static const struct {
 		uint64_t left, since, now, is;
@@ -78,8 +84,8 @@ static void test_left(void **state)
 		{1000, 5000, 5000, 999},
 		{1000, 5000, 5999, 999},
 		{1000, 5000, 6000, 998},
-		{1000, 5000, 4000, 999},       /* backwards */
-		{1000, 5000, UINT64_MAX, 999}, /* backwards, past zero */
+		{1000, 5000, 4000, 999},       /* The clock went backwards. */
+		{1000, 5000, UINT64_MAX, 999}, /* The clock went backwards and wrapped. */
 		{1000, 0, 998 * 1000, 1},
 		{1000, 0, 999 * 1000, 0},
 		{1000, 0, 1ull << 60, 0},
@@ -95,15 +101,15 @@ static void test_left(void **state)
 	for (unsigned hop = 0; hop < 1000; hop++) {
 		uint64_t since = now, was = left;
 
-		/* A clock that jumps, in both directions. */
+		/* The clock jumps in both directions. */
 		now += (uint64_t)(int64_t)(rand() % 2000000 - 1000000);
 		left = rp_process_left_us(left, since, now);
 		assert_true(left < was || was == 0);
 	}
 }
 
-/* Where an output stands in its worker's stream. */
-static void test_number(void **state)
+/* The stream and sequence number of a response chunk survive encoding. */
+static void test_chunk_number(void **state)
 {
 	uint8_t bytes[RP_META_BYTES_MAX];
 	struct rp_span meta = {bytes, 0};
@@ -114,7 +120,7 @@ static void test_number(void **state)
 	assert_true(rp_meta_number_read(meta, &stream, &number));
 	assert_int_equal(stream, 0xfedcba98);
 	assert_int_equal(number, 77);
-	/* Of a node that knows of none, and what no node writes. */
+	/* Missing, truncated and unrelated metadata has no number, and 0 is invalid. */
 	assert_false(rp_meta_number_read((struct rp_span){0}, &stream, &number));
 	meta.length--;
 	assert_false(rp_meta_number_read(meta, &stream, &number));
@@ -127,10 +133,10 @@ static void test_number(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(test_round),
-		cmocka_unit_test(test_met),
-		cmocka_unit_test(test_left),
-		cmocka_unit_test(test_number),
+		cmocka_unit_test(test_round_trip),
+		cmocka_unit_test(test_capabilities),
+		cmocka_unit_test(test_remaining_time),
+		cmocka_unit_test(test_chunk_number),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the JSON of response chunks: failure codes, the detection of the final chunk, and the
+ * extraction of text and binary data.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -10,7 +16,7 @@
 #include <string.h>
 
 #include <model/envelope.h>
-#include <model/output.h>
+#include <model/job_output.h>
 
 static void test_failures(void **state)
 {
@@ -62,7 +68,7 @@ static void test_read(void **state)
 			(struct rp_span){(const uint8_t *)rows[i].text, strlen(rows[i].text)});
 		if (out.final != rows[i].final || out.failed != rows[i].failed ||
 			(out.failed && out.code != rows[i].code))
-			fail_msg("read otherwise: %s", rows[i].text);
+			fail_msg("wrong status for: %s", rows[i].text);
 	}
 }
 
@@ -92,7 +98,7 @@ static void test_outputs(void **state)
 	}
 }
 
-static void test_data_of_others(void **state)
+static void test_data_extraction(void **state)
 {
 	static const struct {
 		const char *text, *data;
@@ -123,7 +129,7 @@ int main(void)
 		cmocka_unit_test(test_failures),
 		cmocka_unit_test(test_read),
 		cmocka_unit_test(test_outputs),
-		cmocka_unit_test(test_data_of_others),
+		cmocka_unit_test(test_data_extraction),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

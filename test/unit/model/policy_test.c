@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/*
- * The prefix policy as tables: which keys and ranges each rule meets.
- */
+/* Tests which keys, ranges and queues each option of the prefix policy restricts. */
 
 #include <stdarg.h>
 #include <stddef.h>
@@ -26,7 +24,7 @@ static struct rp_span span_of(const char *text)
 	return (struct rp_span){(const uint8_t *)text, strlen(text)};
 }
 
-/* "\0" as etcd's word for no end cannot be written as a text. */
+/* Stands for etcd's unbounded range_end, a single zero byte, which a C string cannot hold. */
 #define NO_END "(no end)"
 
 static struct rp_span end_of(const char *text)
@@ -42,7 +40,7 @@ static enum rp_policy_verdict ask(
 	return rp_policy_check(p, write, span_of(key), end_of(end), loopback);
 }
 
-static void test_nothing(void **state)
+static void test_empty_policy(void **state)
 {
 	struct rp_policy *p = rp_policy_create(&(struct rp_policy_config){0});
 
@@ -57,7 +55,7 @@ static void test_nothing(void **state)
 	rp_policy_destroy(NULL);
 }
 
-static void test_calls(void **state)
+static void test_client_access(void **state)
 {
 	struct rp_policy *p = rp_policy_create(&(struct rp_policy_config){
 		.local_only = LIST("/secret/", "/s2"),
@@ -81,9 +79,9 @@ static void test_calls(void **state)
 		{"/s3", "", true, false, RP_POLICY_ALLOWED},
 		{"/secret/public/a", "", false, false, RP_POLICY_ALLOWED},
 		{"/secret/public", "", false, false, RP_POLICY_LOCAL_ONLY},
-		/* An exception of one rule is none of another. */
+		/* An exception to local_only does not exempt the key from readonly. */
 		{"/secret/public/a", "", true, false, RP_POLICY_READONLY},
-		/* Ranges: any key in them counts. */
+		/* A range is refused if any key in the range is refused. */
 		{"/", "0", false, false, RP_POLICY_LOCAL_ONLY},
 		{"/", "0", true, true, RP_POLICY_READONLY},
 		{"", NO_END, false, false, RP_POLICY_LOCAL_ONLY},
@@ -95,9 +93,9 @@ static void test_calls(void **state)
 		{"/secret/public/", "/secret/public0", false, false, RP_POLICY_ALLOWED},
 		{"/secret/public/", "/secret/public1", false, false, RP_POLICY_LOCAL_ONLY},
 		{"/secret/public/x", NO_END, false, false, RP_POLICY_LOCAL_ONLY},
-		/* An end at or below the key holds nothing. */
+		/* A range whose end is not above its start is empty. */
 		{"/secret/b", "/secret/a", true, false, RP_POLICY_ALLOWED},
-		/* The last byte of a prefix may have none after it. */
+		/* A prefix may end in 0xff, which cannot be incremented. */
 		{"/ro\xff", "", true, true, RP_POLICY_READONLY},
 		{"/ro\xff\xff", "", true, true, RP_POLICY_READONLY},
 		{"/rp", "", true, true, RP_POLICY_ALLOWED},
@@ -115,14 +113,14 @@ static void test_calls(void **state)
 	}
 	assert_true(rp_policy_limits_calls(p));
 	rp_policy_destroy(p);
-	/* What a client is told names the rule. */
+	/* The error text names the option. */
 	assert_non_null(strstr(rp_policy_text(RP_POLICY_LOCAL_ONLY), "local_only_prefix"));
 	assert_non_null(strstr(rp_policy_text(RP_POLICY_READONLY), "readonly_prefix"));
 	assert_string_equal(rp_policy_text(RP_POLICY_ALLOWED), "");
 }
 
-/* However a client spells a key of a queue, and however the prefix is spelled. */
-static void test_queues(void **state)
+/* A queue prefix matches regardless of the spelling of the prefix and of the key. */
+static void test_queue_spellings(void **state)
 {
 	static const char *const prefixes[] = {"/q/jobs/", "/queue/jobs/"};
 	static const struct {
@@ -162,7 +160,7 @@ static void test_queues(void **state)
 	}
 }
 
-static void test_queue_words(void **state)
+static void test_segment_spellings(void **state)
 {
 	static const struct {
 		const char *prefix, *key;
@@ -197,7 +195,7 @@ static void test_queue_words(void **state)
 	}
 }
 
-static void test_leaving(void **state)
+static void test_key_replication(void **state)
 {
 	struct rp_policy *p = rp_policy_create(&(struct rp_policy_config){
 		.local = LIST("/local/"),
@@ -226,13 +224,13 @@ static void test_leaving(void **state)
 	assert_true(rp_policy_has_zones(p));
 	assert_true(rp_policy_limits_leaving(p));
 	assert_false(rp_policy_limits_calls(p));
-	/* What may not leave may still be read and written here. */
+	/* A key that is not replicated can still be written locally. */
 	assert_int_equal(ask(p, true, "/local/a", "", false), RP_POLICY_ALLOWED);
 	rp_policy_destroy(p);
 }
 
-/* All keys of a queue, or it is parted; and a policy has as many owners as took it. */
-static void test_queue_leaving(void **state)
+/* A queue is isolated if any of its keys is restricted. The test also checks reference counting. */
+static void test_queue_isolation(void **state)
 {
 	static const struct {
 		const char *local, *zone, *name;
@@ -266,12 +264,12 @@ static void test_queue_leaving(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(test_nothing),
-		cmocka_unit_test(test_calls),
-		cmocka_unit_test(test_queues),
-		cmocka_unit_test(test_queue_words),
-		cmocka_unit_test(test_leaving),
-		cmocka_unit_test(test_queue_leaving),
+		cmocka_unit_test(test_empty_policy),
+		cmocka_unit_test(test_client_access),
+		cmocka_unit_test(test_queue_spellings),
+		cmocka_unit_test(test_segment_spellings),
+		cmocka_unit_test(test_key_replication),
+		cmocka_unit_test(test_queue_isolation),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the hash of a queue name, which must be equal on all nodes, and the mapping of a hash to a
+ * shard.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -16,7 +22,7 @@ static void hash_is_crc32c(void **state)
 	assert_int_equal(rp_queue_hash(zeros, sizeof(zeros)), 0x8a9136aa);
 }
 
-/* By the processor's instruction, where it has one, and by the table. */
+/* The hardware CRC, where available, must match the portable implementation. */
 static void hash_is_the_same_on_every_processor(void **state)
 {
 	uint8_t name[67];

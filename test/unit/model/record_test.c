@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the parsing, merging and formatting of registry records, and the rules for epochs,
+ * elections and route costs.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -206,26 +212,26 @@ static void test_election(void **state)
 		struct rp_election e;
 		enum rp_election_verdict none, producer, consumer;
 	} rows[] = {
-		/* unclaimed */
+		/* The queue is unclaimed. */
 		{{1, RP_NODE_ONLINE, 0, RP_NODE_GONE, false, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-		/* unclaimed, and this node is not Online */
+		/* The queue is unclaimed, and this node is not online. */
 		{{1, RP_NODE_IN_PROGRESS, 0, RP_NODE_GONE, false, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_UNAVAILABLE, RP_ELECT_UNAVAILABLE},
-		/* another node, Online, with a consumer */
+		/* The dispatcher is an online peer with a consumer. */
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_ONLINE, false, true}, RP_ELECT_REMOTE,
 			RP_ELECT_REMOTE, RP_ELECT_REMOTE},
-		/* another node, Online, without: a consumer's node takes over */
+		/* The dispatcher has no consumer, so an online node with a consumer takes over. */
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_ONLINE, false, false}, RP_ELECT_REMOTE,
 			RP_ELECT_REMOTE, RP_ELECT_TAKE_OVER},
 		{{1, RP_NODE_SPARE, 2, RP_NODE_ONLINE, false, false}, RP_ELECT_REMOTE,
 			RP_ELECT_REMOTE, RP_ELECT_REMOTE},
-		/* pinned there: nobody takes it over, while it is Online */
+		/* A pinned queue stays with its dispatcher while the dispatcher is online. */
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_ONLINE, false, false, true}, RP_ELECT_REMOTE,
 			RP_ELECT_REMOTE, RP_ELECT_REMOTE},
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_SPARE, false, false, true}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-		/* another node that is not Online: the record is unusable */
+		/* The dispatcher is not online, so the queue can be claimed. */
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_IN_PROGRESS, false, true}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_SPARE, false, true}, RP_ELECT_UNAVAILABLE,
@@ -234,12 +240,12 @@ static void test_election(void **state)
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
 		{{1, RP_NODE_SPARE, 2, RP_NODE_SPARE, false, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_UNAVAILABLE, RP_ELECT_UNAVAILABLE},
-		/* this node's own claim */
+		/* This node has claimed the queue. */
 		{{1, RP_NODE_ONLINE, 1, RP_NODE_ONLINE, true, false}, RP_ELECT_LOCAL,
 			RP_ELECT_LOCAL, RP_ELECT_LOCAL},
 		{{1, RP_NODE_SPARE, 1, RP_NODE_SPARE, true, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_UNAVAILABLE, RP_ELECT_UNAVAILABLE},
-		/* this node's claim of an earlier life */
+		/* A previous incarnation of this node claimed the queue. */
 		{{1, RP_NODE_ONLINE, 1, RP_NODE_ONLINE, false, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
 	};
@@ -256,9 +262,8 @@ static void test_election(void **state)
 	assert_int_equal(rp_route_dispatch_of(RP_ELECT_UNAVAILABLE), RP_DISPATCH_UNKNOWN);
 }
 
-/* spec/queues.md, "Cost model": peer RPCs a round trip between A (1) and B (2), third party C (3).
- */
-static void test_the_cost_model_holds(void **state)
+/* Counts the hops of a round trip between nodes 1 and 2 for each placement of the two queues. */
+static void test_route_costs(void **state)
 {
 	for (uint32_t nodes = 2; nodes <= 9; nodes++)
 		assert_int_equal(rp_route_cost_round_trip(nodes, 1, 2, 0, 0), 2 * (nodes - 1));
@@ -282,7 +287,7 @@ int main(void)
 		cmocka_unit_test(test_cap),
 		cmocka_unit_test(test_epoch),
 		cmocka_unit_test(test_election),
-		cmocka_unit_test(test_the_cost_model_holds),
+		cmocka_unit_test(test_route_costs),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <model/meta.h>
+#include <model/job_meta.h>
 
 #include "cluster.h"
 

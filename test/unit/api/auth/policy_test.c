@@ -9,8 +9,8 @@
 #include <v3electionpb/v3election.pb-c.h>
 #include <v3lockpb/v3lock.pb-c.h>
 
-#define TEXT_LOCAL "ringpost: local_only_prefix: served to callers on the node's host only"
-#define TEXT_READONLY "ringpost: readonly_prefix: no call writes here"
+#define TEXT_LOCAL "ringpost: local_only_prefix: only clients on the node's host may access the key"
+#define TEXT_READONLY "ringpost: readonly_prefix: the key is read-only for clients"
 #define CALL(conn, path, m, d) rig_call_on(r, conn, path, m, &d##__descriptor)
 
 static struct rp_policy *policy_new(const char *local_only, const char *readonly)

@@ -75,7 +75,7 @@ struct key_row {
 
 static const struct key_row invalid_keys[] = {
 	{"/q/jobs/p/a/b", "queue key: too many segments"},
-	{"/q/jobs/p/", "queue key: the message's tail is empty"},
+	{"/q/jobs/p/", "queue key: the message key is empty"},
 	{"/q/", "queue key: the queue's name is empty"},
 	{"/q/jobs/c/nobody", "queue key: the consumer is not a uuid"},
 };

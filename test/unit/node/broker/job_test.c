@@ -18,7 +18,7 @@
 #include <base/util/bytes.h>
 #include <base/util/mbuf.h>
 #include <node/broker/broker.h>
-#include <model/meta.h>
+#include <model/job_meta.h>
 
 #include "../../../eal.h"
 

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Writes and reads the JSON of a job's response chunks and failures (job_output.h).
+ */
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -7,9 +12,9 @@
 #include <mbedtls/base64.h>
 
 #include <base/util/assert.h>
-#include <model/output.h>
+#include <model/job_output.h>
 
-#include "process_priv.h"
+#include "job_priv.h"
 
 #define FINAL "\"final\""
 #define DATA "\"data"
@@ -93,11 +98,14 @@ char *rp_output_write(struct rp_span data, bool final, size_t *length)
 
 /* ---- reading ---- */
 
+/*
+ * Parses `value` as a JSON object if the value contains the text `holds`. Returns NULL otherwise.
+ */
 static json_t *object_of(struct rp_span value, const char *holds)
 {
 	json_t *doc;
 
-	/* Most outputs are none of these, and are not read. */
+	/* A substring search rules out most chunks more cheaply than the parser. */
 	if (value.length == 0 || !memmem(value.data, value.length, holds, strlen(holds)))
 		return NULL;
 	doc = json_loadb((const char *)value.data, value.length, JSON_ALLOW_NUL, NULL);
@@ -143,6 +151,7 @@ static bool copy_out(uint8_t **copy, size_t *length, const void *data, size_t n)
 	return true;
 }
 
+/* Decodes a base64 JSON string into a new buffer that the caller frees. */
 static bool decode(uint8_t **copy, size_t *length, const json_t *text)
 {
 	const unsigned char *in = (const unsigned char *)json_string_value(text);

@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Encodes and decodes the binary metadata of a job. job_meta.h gives the layout.
+ */
+
 #include <base/util/assert.h>
 #include <base/util/bytes.h>
-#include <model/meta.h>
+#include <model/job_meta.h>
 #include <model/record.h>
 
 uint32_t rp_meta_write(const struct rp_meta *m, uint8_t out[RP_META_BYTES_MAX])

@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Chooses a queue's dispatcher and epoch, and counts the network hops of a route. record.h declares
+ * and documents the functions.
+ */
+
 #include <base/util/assert.h>
 #include <model/record.h>
 
-/* 2026-01-01 00:00:00 UTC, in minutes since 1970. */
+/* Time-based epochs count from 2026-01-01 00:00:00 UTC, given here in minutes since 1970. */
 #define EPOCH_ORIGIN_MINUTES (1767225600ull / 60)
 #define US_PER_MINUTE 60000000ull
 
@@ -20,7 +26,7 @@ uint32_t rp_route_epoch_next(uint32_t epoch_seen, uint64_t wall_us)
 	uint64_t next = (uint64_t)epoch_seen + 1;
 
 	minutes = minutes > EPOCH_ORIGIN_MINUTES ? minutes - EPOCH_ORIGIN_MINUTES : 0;
-	/* A clock that is far ahead must not use the epochs up. */
+	/* Ignore a clock that is beyond the range of epochs, so that claims remain possible. */
 	if (minutes <= RP_EPOCH_MAX)
 		next = RP_MAX(next, minutes);
 	return next <= RP_EPOCH_MAX ? (uint32_t)next : 0;
@@ -37,7 +43,10 @@ enum rp_election_verdict rp_route_elect(const struct rp_election *e, enum rp_cla
 			return RP_ELECT_UNAVAILABLE;
 		if (e->own_claim)
 			return RP_ELECT_LOCAL;
-		/* From an earlier life: its indexes must not be given out again. */
+		/*
+		 * A previous incarnation of this node wrote the record. A new claim with a new
+		 * epoch prevents the reuse of message ids.
+		 */
 		return claim == RP_CLAIM_NONE ? RP_ELECT_UNAVAILABLE : RP_ELECT_CLAIM;
 	}
 	if (usable) {
@@ -51,7 +60,7 @@ enum rp_election_verdict rp_route_elect(const struct rp_election *e, enum rp_cla
 	return RP_ELECT_CLAIM;
 }
 
-/* From node to node is one call, on a node none. */
+/* Returns the number of network hops between two nodes: 0 for the same node, otherwise 1. */
 static uint32_t route_hop(uint64_t from, uint64_t to)
 {
 	return from != to;

@@ -2,9 +2,11 @@
 #pragma once
 
 /*
- * Reads the head of a dead letter: the line of JSON in front of the original value that names the
- * queue where the message was (docs/reference/policies.md). A replay sends the message back to that
- * queue.
+ * Parses the head of a dead letter (docs/reference/policies.md).
+ *
+ * A dead letter is a discarded message that was put into a dead-letter queue. Its value starts with
+ * a line of JSON, the head, which names the message's original queue. The original value follows
+ * the head. A replay uses the head to return the message to the original queue.
  */
 
 #include <stdbool.h>

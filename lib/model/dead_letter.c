@@ -1,10 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Parses the JSON line at the start of a dead letter. dead_letter.h describes its purpose.
+ */
+
 #include <string.h>
 
 #include <jansson.h>
 
 #include <model/qmsg.h>
-#include <model/letter.h>
+#include <model/dead_letter.h>
 
 #define HEAD_BEGINS "{\"v\":1,\"dead_letter\":{"
 

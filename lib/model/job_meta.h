@@ -1,0 +1,90 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/*
+ * The compact binary metadata of a job (docs/internals/queues.md, "Jobs").
+ *
+ * Shards never parse JSON. The control thread therefore extracts the fields that the queue engine
+ * needs from the job's envelope. The metadata travels in the payload, between the message key and
+ * the value, in this layout:
+ *
+ *   u32  max_bytes, little-endian
+ *   u8   length of reply_to, followed by the bytes
+ *   u8   number of required capabilities
+ *   u8   length of a capability, followed by the bytes (repeated)
+ *
+ * Two frame types reuse the layout. In an OPEN frame, reply_to names the queue that receives the
+ * job. In an OUTPUT frame, the metadata holds the sequence number of a response chunk; see
+ * rp_meta_number_write().
+ *
+ * The functions have no state. Any thread may call them.
+ */
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <model/qmsg.h>
+#include <base/util/units.h>
+
+/** The most capabilities that a job may require, and the limit on their total length. */
+#define RP_PROCESS_NEEDS_MAX 16
+#define RP_PROCESS_NEED_BYTES_MAX 255
+#define RP_PROCESS_PRIORITY_MAX 9
+
+/** The size of the largest encoded metadata. */
+#define RP_META_BYTES_MAX \
+	(4 + 1 + RP_NAME_BYTES_MAX + 1 + RP_PROCESS_NEEDS_MAX + RP_PROCESS_NEED_BYTES_MAX)
+
+_Static_assert(RP_META_BYTES_MAX <= RP_QMSG_META_BYTES_MAX, "the metadata must fit in a frame");
+
+/** Decoded job metadata. The spans are borrowed. */
+struct rp_meta {
+	/** The size limit of a response chunk, or 0 if the job sets none. */
+	uint32_t max_bytes;
+	struct rp_span reply_to; /**< The queue for the responses. Empty if none is expected. */
+	uint32_t need_count;
+	struct rp_span need[RP_PROCESS_NEEDS_MAX]; /**< Required capabilities; none is empty. */
+};
+
+/**
+ * Encodes job metadata.
+ *
+ * @param m The metadata. The caller ensures that `reply_to` and the capabilities are within their
+ *   limits; the function asserts that they fit.
+ * @return The number of bytes written to `out`.
+ */
+uint32_t rp_meta_write(const struct rp_meta *m, uint8_t out[RP_META_BYTES_MAX]);
+
+/**
+ * Decodes job metadata, which may come from another node.
+ *
+ * @param out Receives the fields, whose spans point into `bytes`.
+ * @return False if the bytes are truncated, malformed or followed by extra bytes.
+ */
+bool rp_meta_read(struct rp_meta *out, struct rp_span bytes);
+
+/**
+ * Encodes the position of a response chunk, so that the receiver can keep a worker's chunks in
+ * order. The number is stored in max_bytes, and the stream in a 4-byte reply_to.
+ *
+ * @param stream Identifies the worker's sequence of chunks.
+ * @param number The chunk's position in that sequence, from 1.
+ * @return The number of bytes written to `out`.
+ */
+uint32_t rp_meta_number_write(uint32_t stream, uint32_t number, uint8_t out[RP_META_BYTES_MAX]);
+
+/**
+ * Decodes the `stream` and `number` that rp_meta_number_write() encoded.
+ *
+ * @return False if the metadata holds no valid number. Such a chunk is accepted in the order of
+ *   arrival.
+ */
+bool rp_meta_number_read(struct rp_span bytes, uint32_t *stream, uint32_t *number);
+
+/**
+ * Checks whether a consumer has every capability that a job requires.
+ *
+ * @param cap The comma-separated `cap` list of the consumer's record.
+ * @return True if the consumer may receive the job.
+ */
+bool rp_meta_is_met(const struct rp_meta *m, struct rp_span cap);
