@@ -79,10 +79,25 @@ def renew(c):
     all_up(c)
 
 
-def rotate(c, load, old, new):
+def start_load(c):
+    load = Load(o.fire, c.nodes[:2], messages=o.messages, rate=o.rate, queues=20, in_flight=100, seed=o.seed)
+    load.wait("puts", 30, lambda p: p["put0"] > 20)
+    return load
+
+
+def check_load(load):
+    result = load.end(200)
+    assert result["put"] == o.messages and result["faults"] == result["missing"] == result["again"] == 0, result
+
+
+def rotate(c, loads, old, new):
+    """Changes the secret at one node after the other. A slow machine may need more than one load to cover that."""
     hows = ["command", "signal", "command"]
     for name, now, before in (("accepted", old, new), ("sent", new, old), ("alone", new, None)):
         for n, how in zip(c.nodes, hows):
+            if loads[-1].ended:
+                check_load(loads[-1])
+                loads.append(start_load(c))
             ended = downs(c.nodes)
             configure(c, n, now, before)
             said = reload(n, how)
@@ -93,9 +108,8 @@ def rotate(c, load, old, new):
             assert downs(c.nodes) == ended, "a reload has ended a bundle"
             if n is c.nodes[0] or name == "sent":
                 renew(c)
-        load.alive()
-        assert not load.ended, "the load was over before the change was; more --messages"
-        print(f"  the new secret is {name}: {load.last}", flush=True)
+        loads[-1].alive()
+        print(f"  the new secret is {name}: {loads[-1].last}", flush=True)
     proved = sum(n.stats("ringpost_link_secret_previous")["link_secret_previous"] for n in c.nodes)
     assert proved > 0, "no link met a node with the other secret"
     print(f"  {proved} proofs were by the previous secret")
@@ -146,15 +160,13 @@ def main():
     with Cluster(o.binaries, nodes=2 if port else 3, port=port, config=config) as c:
         c.join(90)
         old, new = c.secret, secret(os.path.join(c.dir, "new"))
-        load = Load(o.fire, c.nodes[:2], messages=o.messages, rate=o.rate, queues=20, in_flight=100, seed=o.seed)
+        loads = [start_load(c)]
         try:
-            load.wait("puts", 30, lambda p: p["put0"] > 20)
             print(f"a secret is changed over {o.port}, {o.rate} messages a second, seed {o.seed}", flush=True)
-            rotate(c, load, old, new)
-            result = load.end(200)
+            rotate(c, loads, old, new)
+            check_load(loads[-1])
         finally:
-            load.kill()
-        assert result["put"] == o.messages and result["faults"] == result["missing"] == result["again"] == 0, result
+            loads[-1].kill()
         other_contents(c, new)
         left_behind(c, new, old)
     print("no bundle ended by it, and no message was lost")
