@@ -15,11 +15,13 @@ wire:
   own_mac: true
 offloads:
   checksum: sw
+  checksum_trims: true
   chains: true
 redial:
   action: none
 quirks:
   - The device reports the MAC address of the kernel's end, so the port generates its own address.
   - The driver implements its checksum and segmentation offloads in software, so the port does not use them.
+  - In DPDK 24.11, the checksum offload cuts the headers off the transmitted mbuf. If the offload is forced on, the port therefore copies every frame.
   - The driver counts the Ethernet header against the MTU in TSO frames, and therefore refuses full-sized segments.
   - Several queues require a queueing discipline that some kernels lack.

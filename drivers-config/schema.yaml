@@ -40,6 +40,7 @@ properties:
     required: [checksum, chains]
     properties:
       checksum: {type: string, enum: [sw, hw], description: "the setting that checksum: auto selects"}
+      checksum_trims: {type: boolean, description: "the checksum offload changes the transmitted mbuf, so frames are copied when it is on"}
       chains: {type: boolean, description: "false: frames are copied into one buffer"}
       tso: {type: boolean, description: "the port may use TSO on this device"}
   segments:

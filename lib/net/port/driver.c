@@ -85,6 +85,7 @@ static const struct field fields[] = {
 	OTHER("wire", "promiscuous", KIND_BOOL, promiscuous),
 	OTHER("offloads", "checksum", KIND_CHECKSUM, checksum_hw),
 	OTHER("offloads", "chains", KIND_BOOL, chains),
+	OTHER("offloads", "checksum_trims", KIND_BOOL, checksum_trims),
 	OTHER("offloads", "tso", KIND_BOOL, tso),
 	TEXT("socket", "devarg", socket_devarg),
 	TEXT("socket", "bound_when", socket_bound_when),

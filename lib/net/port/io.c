@@ -167,7 +167,10 @@ static void enqueue_one(struct rp_port_queue *q, struct rte_mbuf *frame)
 		rte_pktmbuf_free(frame);
 		return;
 	}
-	while (frame->nb_segs > q->limits.frame || !prepare(q, frame)) {
+	/* A limit of 0 buffers means that the driver must get a copy of every frame. */
+	if (q->limits.frame == 0 && !(frame = linearise(q, frame)))
+		return;
+	while (frame->nb_segs > RP_MAX(q->limits.frame, 1) || !prepare(q, frame)) {
 		if (frame->nb_segs == 1) {
 			PORT_COUNT(&q->counters, tx_refused_drops, 1);
 			rte_pktmbuf_free(frame);

@@ -104,6 +104,9 @@ static void negotiate_limits(
 	if (!(n->flags & RP_PORT_TX_CHAINS))
 		any = 1;
 	n->limits.frame = lower_limit(RP_MIN(any, wire), p->driver.frame_segments_max);
+	/* TCP keeps a reference to the mbufs that it sends, so such a driver must get copies. */
+	if (p->driver.checksum_trims && (n->flags & RP_PORT_TX_TCP_CKSUM))
+		n->limits.frame = 0;
 	n->limits.tso = lower_limit(any, p->driver.tso_segments_max);
 	n->limits.tso_window = lower_limit(wire, p->driver.tso_window_segments_max);
 }

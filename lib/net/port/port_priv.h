@@ -185,6 +185,8 @@ struct port_driver {
 	char queues_devarg[PORT_KEY_SIZE];
 	uint32_t mtu_max;
 	bool checksum_hw, chains, tso;
+	/** The driver's checksum offload cuts the headers off the mbuf that it is given. */
+	bool checksum_trims;
 	bool isolated, own_mac, mac_devarg, promiscuous;
 	char socket_devarg[PORT_KEY_SIZE];
 	char socket_bound_when[64];
