@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that everything the docs refer to exists: links, anchors, paths, functions and metrics."""
+"""Checks that everything the docs and the comments refer to exists: links, anchors, paths, functions and metrics."""
 import re
 
 import tree
@@ -58,6 +58,16 @@ def check_page(path, defined, metrics):
                 check(known, path, number, f"docs/reference/metrics.md has no metric {name}")
 
 
+def check_comments(path):
+    """Checks the pages and source files that the comments of a C, protobuf or table file cite."""
+    text = path.read_text()
+    for comment in re.finditer(r'"(?:\\.|[^"\\\n])*"|(/\*.*?\*/|//[^\n]*)', text, re.S):
+        cited = re.findall(rf"(?<![\w/.-])((?:{FOLDERS})/[\w./-]*\.(?:md|[ch]|def|py|json|proto))\b", comment[1] or "")
+        for target in cited:
+            check((tree.ROOT / target).exists(), path, text.count("\n", 0, comment.start()) + 1,
+                  f"the comment cites {target}, which does not exist")
+
+
 def main():
     defined = functions()
     listed = re.findall(r"\bringpost_\w+", (tree.ROOT / "docs/reference/metrics.md").read_text())
@@ -65,6 +75,9 @@ def main():
     for path in [*sorted(tree.ROOT.glob("*.md")), *tree.files("*.md", under=["docs", "drivers-config", "test"])]:
         if "node_modules" not in path.parts:
             check_page(path, defined, metrics)
+    # The etcd protocol files in proto/ cite paths of their own repository.
+    for path in tree.files("*.c", "*.h", "*.def", "*.proto", under=["lib", "app", "test", "tools", "proto/ringpost"]):
+        check_comments(path)
     tree.verdict("docs", faults, checked=checked)
 
 
