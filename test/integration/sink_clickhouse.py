@@ -62,7 +62,7 @@ def no_table_yet(ch, node, producer):
     producer.put("ch:later", [("a", '{"id": 1}')])
     wait_until("a failed insert", 10, lambda: node.stats("ringpost_clickhouse_")
                ["clickhouse_inserts_failed"] > 0)
-    wait_until("its reason", 10, lambda: "ch:later: Code: 60" in node.log_text())
+    wait_until("its reason", 10, lambda: "ch:later: request failed: Code: 60" in node.log_text())
     ch.query("CREATE TABLE later (id UInt32) ENGINE = MergeTree ORDER BY id")
     wait_until("the row", 20, lambda: ch.query("SELECT count() FROM later") == "1")
 
