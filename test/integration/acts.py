@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The two acts of the first slice, between two real nodes: acts.py BINARIES PORT [SHARDS]
+"""Tests that a message travels between two nodes over a link, is delivered once and can be acked.
 
-PORT is memif, vhost or none (kernel sockets)."""
+usage: acts.py BINARIES PORT [SHARDS]
+
+PORT is memif, vhost or none (kernel sockets). Counters prove that the gRPC fallback was not used.
+"""
 import json
 import sys
 import uuid
@@ -20,7 +23,7 @@ def check(what, got, expected):
 
 
 def act1(a, b):
-    print("act 1: the consumer is at B, so B dispatches; A forwards")
+    print("forwarding: B has the consumer and dispatches the queue; A forwards a put to B")
     consumer = uuid.uuid4()
     w = b.watch(f"/q/jobs/consumer/{consumer}")
     wait_until("A knows the dispatcher", 10,
@@ -35,14 +38,14 @@ def act1(a, b):
     na, nb = a.stats(), b.stats()
     check("forwards streamed", differ(na, sa, "stream_forwards_streamed"), 1)
     check("deliveries local", differ(nb, sb, "queue_deliveries_local"), 1)
-    check("by unary", differ(na, sa, "stream_forwards_grpc")
+    check("gRPC fallback calls", differ(na, sa, "stream_forwards_grpc")
           + differ(nb, sb, "stream_deliveries_grpc"), 0)
     check("held", nb["queue_messages"] + na["queue_messages"], 0)
     w.stop()
 
 
 def act2(a, b):
-    print("act 2: consumers at both nodes, A dispatches, its own consumer's prefetch is full")
+    print("remote delivery: A dispatches, and delivers to B because the prefetch of A's consumer is full")
     ca, cb = uuid.uuid4(), uuid.uuid4()
     a.etcdctl("put", f"/q/work/consumer/{ca}", ";prefetch=1")
     wa = a.watch(f"/q/work/consumer/{ca}")
@@ -60,10 +63,10 @@ def act2(a, b):
     assert b.etcdctl("del", second).stdout.strip() == "1"
     na, nb = a.stats(), b.stats()
     check("deliveries streamed", differ(na, sa, "stream_deliveries_streamed"), 1)
-    check("acknowledged at A", differ(na, sa, "queue_acks"), 1)
-    check("by unary", differ(na, sa, "stream_deliveries_grpc"), 0)
+    check("acks at A", differ(na, sa, "queue_acks"), 1)
+    check("gRPC fallback calls", differ(na, sa, "stream_deliveries_grpc"), 0)
     assert a.etcdctl("del", first).stdout.strip() == "1"
-    wait_until("nothing is held", 5, lambda: a.stats()["queue_messages"]
+    wait_until("all messages are acked", 5, lambda: a.stats()["queue_messages"]
                + b.stats()["queue_messages"] + b.stats()["queue_local_unacked"] == 0)
 
 
@@ -74,7 +77,7 @@ def play(cluster, over_port):
     act1(a, b)
     act2(a, b)
     if over_port:
-        # As between appliances: marks in the place of losses, and a floor of 5 ms or more.
+        # Links on a DPDK port use DCTCP with ECN, and a minimum retransmission timeout of at least 5 ms.
         shown = json.loads(a.ctl("show", "tcp", "-j"))["connections"]
         assert [(c["congestion"], c["ecn"]) for c in shown] == [("dctcp", True)], shown
         assert 5_000_000 <= shown[0]["rto_floor_ns"] <= 200_000_000, shown
@@ -85,12 +88,12 @@ def main():
     port = None if sys.argv[2] == "none" else sys.argv[2]
     config = {}
     if len(sys.argv) > 3:
-        # Queues spread over the shards, links stay on one: frames cross the rings between them.
+        # The queues spread over the shards while the link stays on one, so frames cross the rings between shards.
         cpus = ",".join(str(i % 2) for i in range(int(sys.argv[3])))
         config["shards"] = '{idle: adaptive, cpus: "%s"}' % cpus
     with Cluster(sys.argv[1], nodes=2, port=port, config=config) as c:
         play(c, port is not None)
-    print("both acts hold")
+    print("forwarding and remote delivery passed")
 
 
 if __name__ == "__main__":

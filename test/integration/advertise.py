@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Links come up, and the member list shows usable URLs, whatever the nodes listen on.
+"""Tests that links come up and the member list shows usable URLs with wildcard, loopback and advertised addresses.
 
-usage: advertise.py BINARIES"""
+usage: advertise.py BINARIES
+"""
 import json
 import sys
 
@@ -35,5 +36,5 @@ def lists_all(node):
 with c:
     c.join()
     for n in c.nodes:
-        wait_until(f"the member list of node {n.index}", 60, lambda n=n: lists_all(n))
+        wait_until(f"node {n.index} lists all members with the right URLs", 60, lambda n=n: lists_all(n))
         assert "0.0.0.0" not in n.etcdctl("get", "--prefix", "/_ringpost/").stdout

@@ -1,6 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tries the attacks of docs/reference/threat-model.md on real nodes: auth.py BINARIES SOURCE_ROOT SCENARIO"""
+"""Tests authentication and permissions by running the attacks of docs/reference/threat-model.md on real nodes.
+
+usage: auth.py BINARIES SOURCE_ROOT SCENARIO
+
+SCENARIO is the name of a function in this file.
+"""
 import base64
 import contextlib
 import hashlib
@@ -248,7 +253,7 @@ def run(program, *args, **env):
 
 
 def start_fails(text, *flags):
-    """Checks that a node refuses to start and says `text`. Returns its output."""
+    """Checks that a node refuses to start and prints `text`. Returns its output."""
     r = run("ringpostd", "--dpdk-hugepages=off", "--dpdk-memory-mib=224", f"--links-listen={free_port()}",
             f"--listen-client-urls=http://127.0.0.1:{free_port()}", *flags, MALLOC_PERTURB_="0")
     assert r.returncode != 0 and raw(text) in r.stderr, r
@@ -297,7 +302,7 @@ def required():
 
 
 def restart_alone():
-    """A restarted node serves no client before its first sync, and no stranger if it then starts alone."""
+    """A restarted node serves no client before its first sync, and no anonymous client if it then runs alone."""
     with make_cluster(nodes=2, links={"dead_after_ms": 6000}) as c:
         a, b = c.nodes
         wait_joined(c)
@@ -314,7 +319,7 @@ def restart_alone():
                 errors.append(Watch(stranger, consumer("jobs")).refusal)
             except grpc.RpcError as e:
                 errors.append(e.details())
-            # Unless this machine was too slow to see that time, the node had not synced yet.
+            # On a slow machine, the node may have finished its sync before these requests arrived.
             synced = "ready:" in b.log_text()
             assert all("not ready" in e or (synced and NO_USER in e) for e in errors), errors
             wait_ready(b)
@@ -354,7 +359,7 @@ def cluster_enable():
 
 
 def mixed_cluster():
-    """A node that lacks auth.required is no peer of one that has it, so its users do not replicate."""
+    """Nodes that differ in auth.required do not become peers, so users do not replicate between them."""
     c = make_cluster(nodes=2)
     a, b = c.nodes
     b.extra["auth"] = "{bcrypt_cost: 4}"
@@ -483,7 +488,7 @@ def dead_letters():
         n.write_config()
         n.ctl("reload")
         run("ringpostctl", "--endpoint", f"unix:{n.admin}", "dead-letters", "replay", "dead")
-        wait_until("the allowed letter is replayed", DEADLINE_S, lambda: depth(n, "mine") == depth(n, "dead") == 1)
+        wait_until("the permitted dead letter is replayed", DEADLINE_S, lambda: depth(n, "mine") == depth(n, "dead") == 1)
         assert depth(n, "frozen") == 0
 
 
@@ -608,7 +613,7 @@ def admin():
 
 
 def prove(client, c, secret):
-    """Makes the client's connection a peer's. Returns the last response."""
+    """Authenticates the client's connection as a peer. Returns the last response."""
     me, nonce, cluster = 4711, os.urandom(32), uuid.UUID(c.uuid).bytes
 
     def step(frame):
@@ -648,7 +653,7 @@ def peer_options():
 
 
 def peer_identity():
-    """The cluster secret opens the Peer service, and no other."""
+    """The cluster secret grants access to the Peer service only."""
     with make_cluster(nodes=2) as c, open(c.secret, "rb") as f:
         a, mark = c.nodes[0], [("x-peer", "4711")]
         wait_joined(c)
@@ -719,7 +724,7 @@ def output():
             passed(alice.put(b"/q/" + names[2], b";reply_to=" + names[3]))
             Watch(alice, b"/q/" + names[0] + b"/c/" + raw(str(uuid.uuid4()))).value()
             Client(n).post("auth/authenticate", name=names[2].decode(), password="x")
-            wait_until("the dead letter", DEADLINE_S, lambda: depth(n, "dead") == 1)
+            wait_until("the dead letter arrives", DEADLINE_S, lambda: depth(n, "dead") == 1)
 
             series = re.findall(r'^ringpost_queue_depth\{queue="t(?!x)(?:[^"\\]|\\["\\n])*",shard="\d+"\}',
                                 check("/metrics", Client(n).http("GET", "/metrics")[1]), re.M)

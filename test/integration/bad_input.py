@@ -1,9 +1,12 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""What a node does with bad requests and bad bytes: bad_input.py BINARIES [SEED]
+"""Tests how a node handles invalid requests and random bytes.
 
-Each request gets its gRPC status and text; bytes that are no protocol close their connection only,
-on the client port and on the link port, while a client of the same node goes on."""
+usage: bad_input.py BINARIES [SEED]
+
+Each invalid request gets the right gRPC status and text. Garbage on the client port or the link port closes only
+that connection, and another client is not disturbed.
+"""
 import os
 import random
 import socket
@@ -21,7 +24,7 @@ except ImportError as e:
     skip(f"python3-etcd3: {e}")
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-# Bytes that could be the beginning of something are waited on: 10 s on either port.
+# Both ports wait 10 s for the rest of an incomplete request before they close the connection.
 CLOSED_S = 20
 
 
@@ -47,11 +50,11 @@ def requests(node, message_bytes):
         return lambda: kv.Put(rpc_pb2.PutRequest(key=key.encode(), value=value), timeout=10)
 
     invalid = grpc.StatusCode.INVALID_ARGUMENT
-    refused("a producer key with two tails", put("/q/jobs/producer/a/b"), invalid, "too many segments")
-    refused("a delivered key with two tails", put(f"/q/jobs/consumer/{consumer}/1/a/b"), invalid,
+    refused("a producer key with an extra segment", put("/q/jobs/producer/a/b"), invalid, "too many segments")
+    refused("a delivered key with an extra segment", put(f"/q/jobs/consumer/{consumer}/1/a/b"), invalid,
             "too many segments")
-    refused("a consumer that is no uuid", put("/q/jobs/consumer/me"), invalid, "not a uuid")
-    refused("no tail", put("/q/jobs/producer/"), invalid, "message key is empty")
+    refused("a consumer id that is not a UUID", put("/q/jobs/consumer/me"), invalid, "not a uuid")
+    refused("an empty message key", put("/q/jobs/producer/"), invalid, "message key is empty")
     refused("a message over the limit", put("/q/jobs/producer/big", bytes(message_bytes + 1)), invalid,
             "etcdserver: request is too large")
     # An ordinary key is bounded by max_request_bytes (1.5 MiB by default), not by limits.message_bytes.
@@ -63,17 +66,17 @@ def requests(node, message_bytes):
     refused("a put to a full queue", put("/q/full/producer/2", b"x"),
             grpc.StatusCode.RESOURCE_EXHAUSTED, "full", "limits.queue_depth")
     put("/q/other/producer/1", b"x")()
-    refused("a request that is no protobuf",
+    refused("a request that is not valid protobuf",
             lambda: channel.unary_unary("/etcdserverpb.KV/Put")(b"\xff" * 20, timeout=10),
             grpc.StatusCode.INTERNAL, "unmarshal")
-    refused("a method that is not there",
+    refused("an unknown method",
             lambda: channel.unary_unary("/etcdserverpb.KV/NoSuch")(b"", timeout=10),
             grpc.StatusCode.UNIMPLEMENTED)
     channel.close()
 
 
 class Client(threading.Thread):
-    """Puts on one connection all the while; a failure of any is a failure of the test."""
+    """A well-behaved client that puts continuously on one connection. Any failed put fails the test."""
 
     def __init__(self, node):
         super().__init__(daemon=True)
@@ -101,7 +104,7 @@ class Client(threading.Thread):
 
 
 def closes(port, data, what, host="127.0.0.1"):
-    """The server closes the connection on which `data` came."""
+    """Sends `data` on a new connection and checks that the server closes the connection."""
     with socket.create_connection((host, port), timeout=CLOSED_S) as s:
         try:
             s.sendall(data)
@@ -125,14 +128,14 @@ def bytes_on_ports(cluster, seed):
     client.start()
     print(f"random bytes, seed {seed}")
     for i in range(40):
-        # A letter could begin a request of HTTP/1, which would be waited for.
+        # The first byte is not a letter, because the server would wait for the rest of an HTTP/1 request.
         closes(node.port, noise(rng, b"\xff"), f"client port, {i}")
         closes(node.port, noise(rng, PREFACE), f"client port after a preface, {i}")
         closes(node.link_port, noise(rng, b""), f"link port, {i}")
     with socket.create_connection(("127.0.0.1", node.port)) as s:
         s.sendall(PREFACE[:10])
     client.stop()
-    print(f"  {client.puts} puts went on meanwhile")
+    print(f"  the other client completed {client.puts} puts")
     for n in cluster.nodes:
         assert n.process.poll() is None, n.log_text()[-3000:]
         assert n.stats("ringpost_link_bundles_up")["link_bundles_up"] == 1
@@ -149,7 +152,7 @@ def main():
         c.join(90)
         requests(c.nodes[0], 65536)
         bytes_on_ports(c, seed)
-    print("bad input stays where it is")
+    print("bad input affected only its own connection")
 
 
 if __name__ == "__main__":

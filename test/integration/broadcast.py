@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""What etcd clients meet in a cluster: refused coordination, foreign watch revisions, short revisions, large values.
+"""Tests the limits that broadcast replication puts on etcd clients: refused locks and elections, watch revisions
+from another node, the size of revisions, and large values.
 
-usage: broadcast.py BINARIES"""
+usage: broadcast.py BINARIES
+"""
 import base64
 import json
 import subprocess

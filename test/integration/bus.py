@@ -1,9 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""The message bus with a real Redis: bus.py BINARIES SOURCES STORE_BUS.
+"""Tests the Redis backend against a real Redis server.
 
-Programs written as those of the original bus, with its keys and its JSON, and ours, in both directions: through the
-storage alone, and through queues of a node that ride on it.
+usage: bus.py BINARIES SOURCES STORE_BUS
+
+The backend uses the keys and the JSON format of the rmb message bus. The test exchanges messages in both directions
+between simulated rmb programs and Ringpost, first through the storage layer alone and then through a node's queues.
 """
 import base64
 import json
@@ -18,7 +20,7 @@ from servers import Redis
 
 
 class Program:
-    """A client of the original bus, as its libraries do it."""
+    """A client that uses Redis in the same way as rmb's libraries."""
 
     def __init__(self, redis):
         self.redis = redis
@@ -46,7 +48,7 @@ def text(message):
 
 
 def storage(redis, store_bus):
-    """A request goes round: client, storage, worker, storage, client."""
+    """A request reaches two workers through the storage layer, and both responses return to the client."""
     program = Program(redis)
     bus = subprocess.Popen([store_bus, redis.url, "60"])
     try:
@@ -62,7 +64,7 @@ def storage(redis, store_bus):
         assert [text(a) for a in answers] == ["5", "5"]
         ttl = redis.ask("PTTL", f"msgbus.backlog.{jobs[0]['uid']}")
         assert 10000 < ttl <= 20000, ttl
-        wait_until("nothing held", 5, lambda: not [k for k in redis.ask("KEYS", "msgbus.*") if "held" in k])
+        wait_until("no message is unacked", 5, lambda: not [k for k in redis.ask("KEYS", "msgbus.*") if "held" in k])
     finally:
         bus.kill()
         bus.wait()
@@ -83,7 +85,7 @@ def route(node, source, queue):
 
 
 def explained(node, source, storage, peer=None):
-    """Its consumers have records, as those of other queues have, and `route explain` says who takes."""
+    """A consumer of a Redis queue has a record like any other consumer, and `route explain` shows its node."""
     uuid_text = "11111111-1111-4111-8111-111111111111"
     key = f"/q/calc.who/c/{uuid_text}"
     node.etcdctl("put", key, ";prefetch=3")
@@ -99,15 +101,15 @@ def explained(node, source, storage, peer=None):
     assert [(p["node"], p["consumers"], [h["step"] for h in p["hops"]]) for p in now["places"]] == [
         (me, 1, ["put", "take"])], now
     if peer:
-        wait_until("the other node knows", 5, lambda: route(peer, source, "calc.who")["consumers_remote"] == 1)
-        # None of its shards has a queue of that name for it.
+        wait_until("the peer knows the consumer", 5, lambda: route(peer, source, "calc.who")["consumers_remote"] == 1)
+        # Neither node creates a queue on its shards for this consumer.
         assert "calc.who" not in peer.ctl("queues", "-j") + node.ctl("queues", "-j")
     assert f"uses the Redis backend ({storage})" in node.ctl("route", "explain", "calc.who")
     node.etcdctl("del", delivered)
     w.stop()
     node.watches.remove(w)
     for n in filter(None, (node, peer)):
-        wait_until("only its settings remain", 10,
+        wait_until("only the consumer's settings remain", 10,
                    lambda n=n: n.etcdctl("get", key).stdout.split() == [key, "0;prefetch=3"])
 
 
@@ -136,20 +138,20 @@ def theirs_to_ours(redis, node, source):
     other = keys[3].replace("11111111-1111", "22222222-1111")
     assert "held by another" in node.etcdctl("del", other, check=False).stderr
     held = next(k for k in redis.ask("KEYS", "msgbus.held.*"))
-    wait_until("one is held", 5, lambda: redis.ask("LLEN", held) == 1)
-    # It dies, and another one gets what it did not acknowledge.
+    wait_until("one message is unacked", 5, lambda: redis.ask("LLEN", held) == 1)
+    # The consumer exits, and another consumer receives the unacked message.
     w.stop()
     node.watches.remove(w)
     second = node.watch("/q/calc.mul/c/33333333-1111-4111-8111-111111111111")
     key = second.wait("no message at all")
-    # A reject puts it back after a second.
+    # A rejected message returns to the queue after a second.
     begin = time.monotonic()
     node.etcdctl("put", key, "reject: not mine")
-    wait_until("it comes again", 10, lambda: second.lines().count("no message at all") == 2)
+    wait_until("the message is redelivered", 10, lambda: second.lines().count("no message at all") == 2)
     assert time.monotonic() - begin > 0.9
     again = [line for line in second.lines() if line.endswith("/raw")][-1]
     assert node.etcdctl("del", again).stdout.strip() == "1"
-    wait_until("nothing held", 5, lambda: not redis.ask("KEYS", "msgbus.held.*"))
+    wait_until("no message is unacked", 5, lambda: not redis.ask("KEYS", "msgbus.held.*"))
 
 
 def limits(redis, node):
@@ -168,20 +170,20 @@ def gone(redis, node, source):
     r = node.etcdctl("put", "/q/calc.div/p/b", "meanwhile", check=False)
     assert r.returncode != 0 and "cannot be reached" in r.stderr, r.stderr
     assert time.monotonic() - begin < 5
-    # Its acknowledge is told to the server when it is back.
+    # The node accepts the ack now and sends it to Redis after reconnecting.
     assert node.etcdctl("del", before).stdout.strip() == "1"
     assert not shown(node, source)[0]["connected"]
     redis.start()
-    wait_until("it is connected", 10, lambda: shown(node, source)[0]["connected"])
+    wait_until("the node has reconnected to Redis", 10, lambda: shown(node, source)[0]["connected"])
     node.etcdctl("put", "/q/calc.div/p/c", "after")
     assert node.etcdctl("del", w.wait("after")).stdout.strip() == "1"
-    wait_until("nothing held", 10, lambda: not redis.ask("KEYS", "msgbus.held.*"))
+    wait_until("no message is unacked", 10, lambda: not redis.ask("KEYS", "msgbus.held.*"))
     w.stop()
     node.watches.remove(w)
 
 
 def two_nodes(redis, binaries, config, source):
-    """Redis hands out: each message to one of two nodes; what a killed node held it gets again when it returns."""
+    """Redis gives each message to one of two nodes. The unacked messages of a killed node return after its restart."""
     with Cluster(binaries, nodes=2, config=config) as c:
         c.join()
         a, b = c.nodes
@@ -189,13 +191,13 @@ def two_nodes(redis, binaries, config, source):
         wa = a.watch("/q/calc.two/c/11111111-1111-4111-8111-111111111111")
         wb = b.watch("/q/calc.two/c/22222222-1111-4111-8111-111111111111")
         for n in (a, b):
-            wait_until("its consumer", 10, lambda n=n: route(n, source, "calc.two")["consumers_local"] == 1)
+            wait_until("the node has its consumer", 10, lambda n=n: route(n, source, "calc.two")["consumers_local"] == 1)
         for i in range(20):
             (a, b)[i % 2].etcdctl("put", f"/q/calc.two/p/{i}", f"value-{i}")
 
         def got(w):
             return {line for line in w.lines() if line.startswith("value-")}
-        wait_until("all came", 10, lambda: len(got(wa)) + len(got(wb)) == 20)
+        wait_until("all messages are delivered", 10, lambda: len(got(wa)) + len(got(wb)) == 20)
         assert not got(wa) & got(wb)
         held = got(wa)
         assert held and got(wb)
@@ -205,10 +207,10 @@ def two_nodes(redis, binaries, config, source):
         a.process.wait()
         a.process = None
         a.start()
-        wait_until("it is back", 30, a.ready)
+        wait_until("A has restarted", 30, a.ready)
         wa = a.watch("/q/calc.two/c/33333333-1111-4111-8111-111111111111")
-        # The watch of before may have ended in time for some to go back, to either node.
-        wait_until("what it held", 10, lambda: held <= got(wa) | got(wb))
+        # A may have requeued some messages before it was killed, so either node can receive them.
+        wait_until("the unacked messages are redelivered", 10, lambda: held <= got(wa) | got(wb))
 
 
 def main():
@@ -229,7 +231,7 @@ def main():
             gone(redis, node, source)
             print(node.ctl("bus"))
         two_nodes(redis, binaries, config, source)
-    # Without a Redis the bus is the node's own.
+    # Without a Redis URL, the backend keeps the queues in the node's memory.
     del config["store"]
     with Cluster(binaries, nodes=1, config=config) as c:
         node = c.nodes[0]

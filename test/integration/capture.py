@@ -1,9 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""ringpostctl capture between two real nodes: tshark reads the file and finds the link's stream both ways and nothing
-malformed; filters, limits, a reader that reads nothing, and one that goes. No buffer is lost, no message late.
+"""Tests `ringpostctl capture` on the link between two nodes.
 
-    capture.py BINARIES PORT
+usage: capture.py BINARIES PORT
+
+tshark must find both directions of the TCP stream and no malformed packet. The test also covers filters, limits, a
+stalled reader and a killed reader. A capture must neither leak buffers nor delay messages.
 """
 import os
 import signal
@@ -34,12 +36,12 @@ def fields(file, *names):
 
 
 def begun(file):
-    """The file's head is there: the tap is about to be on, or is."""
+    """Returns true once the file header is written, which happens as the capture starts."""
     return os.path.exists(file) and os.path.getsize(file) > 0
 
 
 def tap_free(node):
-    """Blocks of the tap's pool that are not in use, and all that there are."""
+    """Returns the number of free blocks in the capture's pool, and the size of the pool."""
     out = {}
     for line in node.ctl("stats", "ringpost_pool").splitlines():
         if 'pool="tap"' in line:
@@ -48,18 +50,18 @@ def tap_free(node):
 
 
 def is_full(node):
-    """Nothing is left for the shard: what is free lies in the control thread's cache of the pool."""
+    """Returns true if the shard cannot get a block. The remaining free blocks are in the control thread's cache."""
     free, size = tap_free(node)
     return free <= size // 8 * 3 // 2
 
 
 def nothing_lost(*nodes):
     for n in nodes:
-        wait_until(f"all blocks are back: {tap_free(n)}", 10, lambda n=n: tap_free(n)[0] == tap_free(n)[1])
+        wait_until(f"all capture blocks are free: {tap_free(n)}", 10, lambda n=n: tap_free(n)[0] == tap_free(n)[1])
 
 
 class Traffic:
-    """Messages from a to a consumer at b."""
+    """Sends messages from node a to a consumer on node b."""
 
     def __init__(self, a, b):
         self.a, self.sent = a, 0
@@ -74,7 +76,7 @@ class Traffic:
         for _ in range(count):
             self.sent += 1
             self.a.etcdctl("put", f"/q/jobs/producer/{uuid.uuid4()}", f"hello {self.sent} " + "." * size)
-        wait_until("all have arrived", 20, lambda: self.arrived() >= self.sent)
+        wait_until("all messages have arrived", 20, lambda: self.arrived() >= self.sent)
         return time.monotonic() - begin
 
     def arrived(self):
@@ -82,10 +84,10 @@ class Traffic:
 
 
 def both_ways(a, b, traffic, folder):
-    print("a capture of all, interrupted: both directions, nothing malformed")
+    print("an unfiltered capture, ended by SIGINT, has both directions and no malformed packet")
     file = os.path.join(folder, "all.pcapng")
     p = capture(a, "-w", file)
-    wait_until("the file begins", 10, lambda: begun(file))
+    wait_until("the capture starts", 10, lambda: begun(file))
     traffic.send(10)
     time.sleep(1.2)  # the counts are written once a second
     p.send_signal(signal.SIGINT)
@@ -108,10 +110,10 @@ def both_ways(a, b, traffic, folder):
         "segments are missing"
     info = subprocess.run(["capinfos", file], capture_output=True, text=True, timeout=30, check=True).stdout
     assert "pcapng" in info and "nanoseconds" in info and "ringpostd" in info, info
-    # The stream is whole where frames are: the link's bytes are in it.
+    # With a large snaplen, the file contains the complete payload.
     whole = os.path.join(folder, "whole.pcapng")
     p = capture(b, "-w", whole, "--snaplen", "9216", "--seconds", "2")
-    wait_until("the file begins", 10, lambda: begun(whole))
+    wait_until("the capture starts", 10, lambda: begun(whole))
     traffic.send(3)
     assert p.wait(timeout=20) == 0
     number = traffic.sent
@@ -127,16 +129,16 @@ def filters(a, b, traffic, folder):
     local, peer = show[0], show[1]
     file = os.path.join(folder, "some.pcapng")
     p = capture(a, "-w", file, "--peer", peer, "--packets", "8", "--port", "0")
-    wait_until("the file begins", 10, lambda: begun(file))
+    wait_until("the capture starts", 10, lambda: begun(file))
     traffic.send(4)
     assert p.wait(timeout=20) == 0
     packets = fields(file, "tcp.port", "frame.packet_flags_direction")
     assert len(packets) == 8 and len({x[1] for x in packets}) == 2, packets
     ports = {local.rsplit(":", 1)[1], peer.rsplit(":", 1)[1]}
     assert all(set(x[0].split(",")) == ports for x in packets), (packets, ports)
-    # Nothing is from there; and what the filter left out is no loss.
+    # No packet matches this peer, so the file is empty.
     p = capture(a, "-w", file, "--peer", "192.0.2.9", "--seconds", "1.5")
-    wait_until("the file begins", 10, lambda: begun(file))
+    wait_until("the capture starts", 10, lambda: begun(file))
     traffic.send(2)
     assert p.wait(timeout=20) == 0 and fields(file, "frame.number") == []
     for args, text in ((["--port", "7"], "no such port"), (["--peer", "somewhere"], "not an endpoint"),
@@ -151,7 +153,7 @@ def filters(a, b, traffic, folder):
 
 
 def slow_reader(a, b, traffic):
-    print("a reader that reads nothing costs frames of the capture, not messages")
+    print("a stalled reader loses captured packets but does not delay messages")
     without = traffic.send(12, 60000)
     p = capture(a, "-w", "-", "--snaplen", "9216", stdout=subprocess.PIPE)
     head = os.read(p.stdout.fileno(), 64)
@@ -165,20 +167,20 @@ def slow_reader(a, b, traffic):
     assert with_it < 3 * without + 1, "the capture slows traffic"
     other = capture(a, "-w", os.devnull)
     assert "another capture" in other.communicate(timeout=20)[1].decode() and other.returncode == 1
-    # It goes without a word: the blocks come back, and the next capture is let in.
+    # After the reader is killed, the blocks return to the pool and a new capture is accepted.
     p.kill()
     p.communicate()
     nothing_lost(a)
     file = os.path.join(a.dir, "after.pcapng")
     p = capture(a, "-w", file, "--packets", "5")
-    wait_until("the file begins", 10, lambda: begun(file))
+    wait_until("the capture starts", 10, lambda: begun(file))
     traffic.send(3)
     assert p.wait(timeout=20) == 0 and len(fields(file, "frame.number")) == 5
     nothing_lost(a)
 
 
 def dropped_are_counted(a, traffic):
-    print("what found no room is in the file's statistics")
+    print("the file's statistics count the dropped packets")
     file = os.path.join(a.dir, "dropped.pcapng")
     with open(file, "wb") as f:
         p = capture(a, "-w", "-", "--snaplen", "9216", stdout=subprocess.PIPE)
@@ -187,7 +189,7 @@ def dropped_are_counted(a, traffic):
         while not is_full(a) and time.monotonic() < end:
             traffic.send(12, 60000)
         traffic.send(12, 60000)
-        # It reads again: what waited comes, then the counts.
+        # The reader resumes, and receives the buffered packets and then the statistics.
         os.set_blocking(p.stdout.fileno(), False)
         quiet = time.monotonic()
         while time.monotonic() - quiet < 2.5:
@@ -209,7 +211,7 @@ def dropped_are_counted(a, traffic):
 
 
 def last_ifdrop(file):
-    """isb_ifdrop of the last statistics, read by hand: tshark does not print it."""
+    """Returns isb_ifdrop of the last Interface Statistics Block. tshark does not print that field."""
     with open(file, "rb") as f:
         data = f.read()
     at, value = 0, None
@@ -229,10 +231,10 @@ def last_ifdrop(file):
 
 
 def node_stops(node, reasons):
-    print("a node stops in the middle of it")
+    print("a node stops during a capture")
     file = os.path.join(node.dir, "stopped.pcapng")
     p = capture(node, "-w", file)
-    wait_until("the file begins", 10, lambda: begun(file))
+    wait_until("the capture starts", 10, lambda: begun(file))
     # The test leaves messages unconsumed, and the stop reports those that it cannot transfer.
     assert node.stop() in (0, EXIT_MESSAGES_LOST), node.log_text()[-2000:]
     said = p.communicate(timeout=20)[1].decode()
@@ -250,10 +252,10 @@ def main():
         filters(a, b, traffic, c.dir)
         slow_reader(a, b, traffic)
         dropped_are_counted(a, traffic)
-        # B hands megabytes over as it stops, and does not wait for a reader that is behind with them.
+        # B transfers megabytes of messages as it stops, and does not wait for the reader to catch up.
         node_stops(b, ("server stopped", "closed by peer"))
         node_stops(a, ("server stopped",))
-    print("captures hold")
+    print("capture tests passed")
 
 
 if __name__ == "__main__":

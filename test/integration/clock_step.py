@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""A node whose wall clock was two hours wrong recovers when the clock is corrected.
+"""Tests that a node whose wall clock was two hours wrong recovers when the clock is corrected.
 
-usage: clock_step.py BINARIES OFFSET_S"""
+usage: clock_step.py BINARIES OFFSET_S
+"""
 import glob
 import json
 import os

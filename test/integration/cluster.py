@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Real ringpostd processes for the tests: each in a folder of its own, stopped by its pid.
+"""Runs real ringpostd processes for the integration tests.
+
+Each node has its own temporary folder, ports and log. Leaving the `with` block stops the nodes, and prints their
+logs if the test failed. Set RP_KEEP=1 to keep the folders.
 
     with Cluster(binary_dir, nodes=2, port="memif") as c:
         c.join()
@@ -33,7 +36,10 @@ def need(*programs):
 
 
 def wait_until(what, seconds, fn):
-    """Until fn() is true; an exception of fn counts as not yet."""
+    """Polls fn() until it returns true, and fails after `seconds`. An exception from fn() counts as false.
+
+    `what` describes the condition for the failure message.
+    """
     end = time.monotonic() + seconds
     last = None
     while time.monotonic() < end:
@@ -47,7 +53,7 @@ def wait_until(what, seconds, fn):
 
 
 class Watch:
-    """etcdctl watch, its events by value."""
+    """Runs `etcdctl watch` in the background and finds its events by value."""
 
     def __init__(self, node, key, *args):
         self.path = os.path.join(node.dir, f"watch-{uuid.uuid4()}")
@@ -62,7 +68,7 @@ class Watch:
             return f.read().split("\n")
 
     def key_of(self, value, type_="PUT"):
-        """The key of the event with that value, or None."""
+        """Returns the key of the first event with this value, or None."""
         lines = self.lines()
         for i in range(len(lines) - 2):
             if lines[i] == type_ and lines[i + 2] == value:
@@ -89,7 +95,7 @@ class Node:
         self.port = free_port()
         self.link_port = free_port()
         self.client = f"127.0.0.1:{self.port}"
-        self.prefix = []  # before every command: a network namespace, say
+        self.prefix = []  # Words that precede every command, for example to enter a network namespace.
         self.admin = os.path.join(self.dir, "admin.sock")
         self.extra = config
         self.process = None
@@ -103,7 +109,7 @@ class Node:
             f"listen_client_urls: http://{self.client}",
             f"admin_socket: {self.admin}",
             "shards: {idle: adaptive}",
-            # Tests run side by side: none takes the hugepages that another counts on.
+            # Tests run in parallel, so they must not compete for hugepages.
             "dpdk: {hugepages: off, memory_mib: 224}",
         ]
         if len(c.nodes) > 1:
@@ -122,7 +128,7 @@ class Node:
         for key, value in self.extra.items():
             if key == "links":
                 continue
-            # A test's own value takes the place of the usual one.
+            # An option that the test sets replaces the default above.
             lines = [line for line in lines if not line.startswith(f"{key}:")]
             lines.append(f"{key}: {value}")
         with open(os.path.join(self.dir, "config.yml"), "w", encoding="utf-8") as f:
@@ -131,8 +137,8 @@ class Node:
     def start(self):
         self.write_config()
         self.log = open(os.path.join(self.dir, "log"), "ab")
-        # meson sets it, and then every page of tables that are reserved for their bounds becomes real: over a
-        # gigabyte a shard.
+        # meson sets MALLOC_PERTURB_, which makes malloc touch every page of the preallocated tables. A shard would then
+        # use more than a gigabyte.
         env = {k: v for k, v in os.environ.items() if k != "MALLOC_PERTURB_"}
         resume_ms = self.cluster.resume_ms
         flags = [] if resume_ms is None else ["--queues-resume-ms", str(resume_ms)]
@@ -146,7 +152,7 @@ class Node:
             return f.read()
 
     def stop(self, sig=signal.SIGTERM, seconds=60):
-        """The status with which it ended."""
+        """Signals the process, waits for it and returns its exit status. Returns None if it is not running."""
         if not self.process:
             return None
         if self.process.poll() is None:
@@ -187,7 +193,7 @@ class Node:
         return r.stdout
 
     def stats(self, prefix="ringpost_"):
-        """All counters, summed over shards, queues and reasons."""
+        """Returns the metrics with this prefix, summed over all labels and named without "ringpost_"."""
         out = {}
         for line in self.ctl("stats", "--sum", prefix).splitlines():
             name, value = line.rsplit(" ", 1)
@@ -195,30 +201,31 @@ class Node:
         return out
 
     def wait_dispatcher(self, queue, seconds=10):
-        """Until it knows who dispatches the queue: a put before that would claim it for this node."""
-        wait_until(f"node {self.index} knows who dispatches {queue}", seconds,
+        """Waits until the node knows the queue's dispatcher. An earlier put would claim the queue for this node."""
+        wait_until(f"node {self.index} knows the dispatcher of {queue}", seconds,
                    lambda: self.etcdctl("get", "--print-value-only", f"/q/{queue}").stdout.strip())
 
     def wait_consumer(self, queue, who, seconds=10):
-        """Until this node, the queue's dispatcher, would offer to that consumer."""
+        """Waits until this node, the queue's dispatcher, is ready to deliver to the consumer with the UUID `who`."""
         wait_until(f"node {self.index} has consumer {who} of {queue}", seconds, lambda: any(
             x["uuid"] == str(who) and x["state"] == "ready"
             for x in json.loads(self.ctl("consumers", queue, "-x", "-j"))["consumers"]))
 
     def revision(self):
-        """A watch from the next one on misses nothing, however long it takes to start."""
+        """Returns the store's revision. A watch from the next revision misses no event, even if it starts late."""
         return json.loads(self.etcdctl("get", "none", "-w", "json").stdout)["header"]["revision"]
 
     def ready(self):
-        """It takes writes: until then its status names no leader."""
+        """Returns true if the node accepts writes. Until then its status names no leader."""
         r = self.etcdctl("endpoint", "status", "-w", "json", check=False)
         return r.returncode == 0 and json.loads(r.stdout)[0]["Status"].get("leader", 0) != 0
 
 
 class Cluster:
-    """`port` is memif, vhost or None (kernel sockets).
+    """A group of nodes on this host. `port` is "memif", "vhost" or None (kernel sockets).
 
-    `resume_ms` is shorter than the daemon's default so that tests wait less; None keeps the default.
+    `config` holds extra options for every node. `resume_ms` is shorter than the daemon's default so that tests wait
+    less; None keeps the default.
     """
 
     def __init__(self, binary_dir, nodes=2, port=None, impair="", config=None, resume_ms=1000):
@@ -259,14 +266,14 @@ class Cluster:
     def join(self, seconds=60):
         for n in self.nodes:
             try:
-                wait_until(f"node {n.index} answers", seconds, n.ready)
+                wait_until(f"node {n.index} is ready", seconds, n.ready)
             except AssertionError as e:
                 ends = "".join(f"\nnode {m.index}, status {m.process and m.process.poll()}: "
                                + " | ".join(m.log_text().splitlines()[-4:]) for m in self.nodes)
                 raise AssertionError(f"{e}{ends}") from None
         others = len(self.nodes) - 1
         for n in self.nodes if others else ():
-            wait_until(f"the links of node {n.index}", seconds,
+            wait_until(f"the links of node {n.index} are up", seconds,
                        lambda n=n: n.stats("ringpost_link_bundles_up")["link_bundles_up"] == others)
             wait_until(f"node {n.index} sees all peers online", seconds,
                        lambda n=n: n.stats("ringpost_repl_peers_online")["repl_peers_online"] == others)

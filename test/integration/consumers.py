@@ -59,7 +59,7 @@ def watch_at(node, endpoints, key):
 
 
 def wait_hosted(node, key):
-    wait_until(f"node {node.index} hosts {key}", PATIENCE_S,
+    wait_until(f"the consumer {key} is on node {node.index}", PATIENCE_S,
                lambda: value_of(node, key).split(";")[0] == node_id(node))
 
 
@@ -95,7 +95,7 @@ def kernel_limits_probe_interval():
 
 
 def vanished():
-    """With the default options, a vanished host loses its messages and a frozen process keeps them."""
+    """With the default options, the messages of a vanished host are redelivered, but a frozen process keeps its own."""
     enter_network_namespace()
     c = Cluster(BINARIES, nodes=1)
     node = c.nodes[0]
@@ -217,7 +217,7 @@ def invalid_settings():
 
 
 def drain():
-    """A stock client fails over by itself, and a consumer that does not return loses its messages."""
+    """An unmodified client fails over by itself. The messages of a consumer that does not reconnect are redelivered."""
     config = {"queues": "{policies: [{match: bus, backend: store}]}"}
     with Cluster(BINARIES, nodes=2, config=config) as c:
         c.join()

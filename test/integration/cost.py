@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The cost model of queues.md by counters, on three real nodes in namespaces: calls between nodes of a round trip,
-4 with the dispatchers at neither end, 2 with each at an end, 0 with all on one node; and of an acknowledge, 1 to a
-dispatcher elsewhere and 0 to one here. `route explain` says the same.
+"""Tests the number of network hops for each placement of two queues on three nodes.
 
-    cost.py BINARIES
+usage: cost.py BINARIES
+
+A round trip takes 4 hops if the dispatchers are on a third node, 2 if they are at the ends, and 0 on a single node.
+An ack takes 1 hop to a remote dispatcher. The stream counters and `route explain` must both agree with these
+figures.
 """
 import json
 import sys
@@ -30,7 +32,7 @@ def total(nodes, names):
 
 
 def still(nodes, names):
-    """The count, once it grows no more."""
+    """Returns the sum of the counters after it has stopped growing."""
     last = total(nodes, names)
     while True:
         time.sleep(0.2)
@@ -41,11 +43,11 @@ def still(nodes, names):
 
 
 def place(nodes, queue, dispatcher, consumer):
-    """The queue is dispatched there, and has one consumer that takes messages here. The watch."""
+    """Places the queue's dispatcher and one active consumer on the given nodes. Returns the consumer's watch."""
     idle = uuid.uuid4()
     first = None
     if dispatcher is not consumer:
-        # One that nothing is for keeps the queue where it is.
+        # A consumer that matches no message keeps the queue on this node.
         dispatcher.etcdctl("put", f"/q/{queue}/consumer/{idle}", ";match=nothing")
         first = dispatcher.watch(f"/q/{queue}/consumer/{idle}")
         for n in nodes:
@@ -69,7 +71,7 @@ def explained(node, queue, at):
 
 
 def row(nodes, what, requester, worker, request_at, reply_at, trip, ack):
-    """Round trips from requester to worker and back; what one costs, and each acknowledge."""
+    """Runs round trips between requester and worker, and checks the hops of each round trip and each ack."""
     name = what.replace(" ", "-")
     work = place(nodes, f"ask-{name}", request_at, worker)
     answers = place(nodes, f"tell-{name}", reply_at, requester)
@@ -84,9 +86,9 @@ def row(nodes, what, requester, worker, request_at, reply_at, trip, ack):
     controls = still(nodes, CONTROLS)
     for node, key in keys:
         assert node.etcdctl("del", key).stdout.strip() == "1"
-    # An acknowledge that crosses is one call: a question and its answer, and no other node hears of it.
+    # A remote ack is a request frame and a response frame, and involves no third node.
     acks = (still(nodes, CONTROLS) - controls) / 2 / len(keys)
-    print(f"  {what}: {cost:g} calls a round trip, {acks:g} an acknowledge")
+    print(f"  {what}: {cost:g} hops per round trip, {acks:g} per ack")
     assert cost == trip, f"{cost}, expected {trip}"
     assert acks == ack, f"{acks}, expected {ack}"
     there, back = explained(requester, f"ask-{name}", worker), explained(worker, f"tell-{name}", requester)
@@ -106,7 +108,7 @@ def main():
         row(c.nodes, "all on one node", a, a, a, a, 0, 0)
         for n in c.nodes:
             assert n.stats()["control_grpc_fallback_sent"] == 0, "the link was not used"
-    print("the rows hold")
+    print("all placements have the expected cost")
 
 
 main()

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Check that the installed ELF files were built with the hardening flags."""
+"""Tests that the installed ELF files were built with the hardening flags."""
 import argparse
 import os
 import re

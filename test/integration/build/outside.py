@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Build and run programs that embed a node, in the ways that docs/how-to/embedding.md describes.
+"""Tests that external programs can embed a node in the ways that docs/how-to/embedding.md describes.
 
     outside.py installed BUILD    C and C++ programs use the installed headers, library and pkg-config file
     outside.py subproject         a meson project builds Ringpost as a subproject

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs each file of good/ and bad/ through a program that takes ringpostd's command line.
+"""Tests configuration parsing by comparing the output for each file of good/ and bad/ with FILE.expected.
 
-golden.py PROGRAM [--update]
+usage: golden.py PROGRAM [--update]
 
-A file's expected output stands beside it as FILE.expected: the status, then the report, then (good/ only) the
-lines of --dump-config that are not defaults. Flags to run a file with stand in its first line, after "# flags:".
-Every file of good/ is also loaded from its own dump, which must give the same values.
+PROGRAM takes ringpostd's command line. FILE.expected holds the exit status, the report and, for good/, the lines of
+--dump-config that are not defaults. A first line of "# flags: ..." in a file adds command-line flags. The dump of
+every good file must load again with the same values.
 """
 import pathlib
 import re
@@ -32,12 +32,12 @@ def flags_of(path):
 
 
 def values(dump):
-    """The dump without its comments."""
+    """Returns the lines of a dump without the comments that give each value's origin."""
     return [re.sub(r" # (default|flag|[^\"]*:\d+)(, was auto)?$", "", line) for line in dump.splitlines()]
 
 
 def shown(dump):
-    """Section heads and what does not come from the defaults."""
+    """Returns the lines of a dump that are not defaults, with their section headings."""
     kept = []
     for line in dump.splitlines():
         if line.endswith(":") or not line.endswith("# default"):

@@ -1,9 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""A program with a node inside: the example of docs/how-to/embedding.md with etcdctl, and the whole API with a client of a
-service of the program's own.
+"""Tests programs that embed a node.
 
-    embed.py EXAMPLE TEST
+usage: embed.py EXAMPLE TEST
+
+EXAMPLE is the program of docs/how-to/embedding.md, and consumes messages put with etcdctl. TEST is embed_test.c,
+which exercises the whole embedding API and registers its own gRPC service.
 """
 import os
 import subprocess

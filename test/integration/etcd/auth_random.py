@@ -1,11 +1,13 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Users, roles and permissions at random, and calls of those users, to ringpostd and to a real etcd 3.4.
+"""Tests the Auth service by sending the same random users, roles, permissions and requests to ringpostd and etcd
+3.4.
 
-    auth_random.py BINARIES [--seed N] [--operations N]
+usage: auth_random.py BINARIES [--seed N] [--operations N]
 
-Every answer is compared: field by field but for the ids in headers, errors by code and text. What 3.4 does
-otherwise than 3.6 is not asked (docs/reference/etcd-compatibility.md). Status 77 when etcd or python3-etcd3 is missing.
+Responses are compared field by field, except for the ids in headers. Errors are compared by code and text. The test
+avoids requests on which etcd 3.4 and 3.6 differ (docs/reference/etcd-compatibility.md). It exits with status 77 if
+etcd or python3-etcd3 is missing.
 """
 import argparse
 import os
@@ -25,7 +27,7 @@ LEASES = (1, 2, 3)
 
 
 def plain(m):
-    """As text; permissions of one key have no order in etcd."""
+    """Returns a response as comparable text. Permissions are sorted, because etcd leaves their order undefined."""
     if isinstance(m, pb.AuthRoleGetResponse):
         m = type(m).FromString(m.SerializeToString())
         perms = sorted(m.perm, key=lambda p: (p.key, p.range_end))
@@ -43,11 +45,11 @@ class Run:
         self.random = basic.Random(seed)
         self.r = self.random.r
         self.seed, self.enabled, self.count, self.refused = seed, False, 0, 0
-        self.tokens = []  # one for each server, of the same user
+        self.tokens = []  # Each entry has one user's token for each server.
         self.stubs = [{n: getattr(stubs, n + "Stub")(s.channel) for n in ("Auth", "KV", "Lease")} for s in servers]
 
     def call(self, service, name, request, tokens=None):
-        """The answers of all servers, which are alike."""
+        """Sends a request to all servers and checks that the responses match. Returns (success, responses)."""
         self.count += 1
         answers, raw = [], []
         for i, by_service in enumerate(self.stubs):
@@ -68,12 +70,17 @@ class Run:
         return self.r.choice(ROLES)
 
     def range(self):
-        """Of a permission: one end a key, since 3.4 finds and replaces a permission by its key alone."""
+        """Returns a permission's range. Each key has a fixed end, because etcd 3.4 identifies a permission by its
+        key.
+        """
         key = self.r.choice(KEYS)
         return key, ENDS[key]
 
     def token(self):
-        """Of somebody who has asked for one; sometimes none, or a bad one. Without auth 3.4 refuses what it ignores later."""
+        """Returns a logged-in user's tokens, and sometimes none or invalid ones.
+
+        While auth is off, returns none: etcd 3.4 refuses tokens that later versions ignore.
+        """
         what = self.r.random()
         if not self.enabled or what < 0.05:
             return None
@@ -97,14 +104,14 @@ class Run:
             pb.AuthRoleDeleteRequest(role=self.role()), perm, perm, perm,
             pb.AuthRoleRevokePermissionRequest(role=self.role(), key=key, range_end=end)]
         request = self.r.choice(requests)
-        # Role root as a name of its own is all there is to it: what it may do is the server's.
+        # The role root has built-in permissions, so the test grants it none.
         if request is perm and perm.name == "root":
             return
         name = type(request).__name__.removeprefix("Auth").removesuffix("Request")
         self.call("Auth", name, request, self.root() if self.r.random() < 0.7 else self.token())
 
     def root(self):
-        """Tokens of root while auth is on."""
+        """Returns root's tokens, or None while auth is off."""
         if not self.enabled:
             return None
         for password in PASSWORDS:
@@ -125,7 +132,7 @@ class Run:
             name = self.r.choice(["LeaseRevoke", "LeaseGrant"])
             id_ = self.r.choice(LEASES)
             request = pb.LeaseGrantRequest(ID=id_, TTL=600) if name == "LeaseGrant" else pb.LeaseRevokeRequest(ID=id_)
-            # 3.4 asks nobody who grants, or revokes what has no keys.
+            # etcd 3.4 does not authenticate a grant, or the revocation of a lease without keys.
             self.call("Lease", name, request, self.root() if name == "LeaseGrant" else self.token() or self.root())
             return
         self.random.open_deletes = True
@@ -174,14 +181,14 @@ class Run:
 
 
 def forward(m):
-    """Whether a range that ends before it begins is permitted is in 3.4 a matter of how its tree has grown."""
+    """Turns a reversed range into a single key. etcd 3.4's permission check of such a range is unpredictable."""
     if m.range_end not in (b"", b"\0") and m.range_end <= m.key:
         m.range_end = b""
     return m
 
 
 def known_to_34(txn):
-    """3.4 does not ask whether who puts in a txn may read what was there before, nor about the keys of nested txns."""
+    """Removes prev_kv and nested txns from a txn, because etcd 3.4 does not check their permissions."""
     for ops in (txn.success, txn.failure):
         kept = [op for op in ops if not op.HasField("request_txn")]
         del ops[:]

@@ -1,13 +1,12 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""The same random operations to ringpostd and to a real etcd 3.4, the answers compared.
+"""Tests etcd compatibility by sending the same random operations to ringpostd and to a real etcd 3.4.
 
-    differential.py BINARIES [--seed N] [--operations N]
+usage: differential.py BINARIES [--seed N] [--operations N]
 
-Compared field by field: answers with headers (but for the ids in them), errors with code and text,
-the events of watches that live through the whole run, the history replayed now and then, and what
-goes when leases end. Both begin at the same revision, so revisions are compared as they are. What
-is known to differ, and why, is in KNOWN. Status 77 when etcd or python3-etcd3 is missing.
+The test compares responses (except the ids in headers), errors, the events of long-lived watches, replayed history
+and lease expiry. Both servers start at the same revision, so revisions must match too. KNOWN lists the intended
+differences. The test exits with status 77 if etcd or python3-etcd3 is missing.
 """
 
 import argparse
@@ -25,13 +24,12 @@ import grpc
 from etcd3.etcdrpc import rpc_pb2, rpc_pb2_grpc
 
 LEASES = range(1, 7)
-PAD = b"0pad"  # below every key of the run
+PAD = b"0pad"  # Sorts before every key that the test uses.
 TTL_SLACK_S = 2
 
 
 def lease_text(name, request, value):
-    """An answer of the Lease service as text; seconds that pass, and the order of leases that
-    end at the same time, are left out."""
+    """Returns a Lease response as comparable text, without the remaining TTL and with sorted lists."""
     value = type(value).FromString(value.SerializeToString())
     ttl = None
     if name == "LeaseTimeToLive":
@@ -45,7 +43,7 @@ def lease_text(name, request, value):
     return f"{basic.plain(value)} {ttl}"
 
 
-# What differs by intent: (name, does it apply, why). `theirs` and `ours` are (kind, text).
+# The intended differences, as (name, predicate, reason). `theirs` and `ours` are (kind, text).
 KNOWN = [
     ("sort option that is none", lambda name, request, theirs, ours:
      ours == ("error", ("INVALID_ARGUMENT", "etcdserver: invalid sort option")),
@@ -64,7 +62,7 @@ def known(name, request, theirs, ours):
 
 
 class Random(basic.Random):
-    """The operations of etcd_basic.py, with leases that exist."""
+    """Extends the random operations of etcd_basic.py with leases."""
 
     def __init__(self, seed):
         super().__init__(seed)
@@ -79,7 +77,7 @@ class Random(basic.Random):
     def compare(self):
         c = super().compare()
         if self.r.random() < 0.1:
-            # LEASE, field 8: newer than python3-etcd3's .proto.
+            # Encodes a LEASE comparison (field 8) by hand, because python3-etcd3's .proto lacks the field.
             raw = rpc_pb2.Compare(key=c.key, result=c.result).SerializeToString()
             return rpc_pb2.Compare.FromString(raw + bytes([0x10, 4, 0x40, self.r.choice(LEASES)]))
         return c
@@ -154,7 +152,7 @@ def run_one(servers, r, i, seed):
 
 
 class Live:
-    """Watches of one server from the start of the run to its end."""
+    """Watches on one server that stay open for the whole run."""
 
     OPTIONS = [dict(key=b"a", range_end=b"zzz"), dict(key=b"a", range_end=b"e", prev_kv=True),
                dict(key=b"b"), dict(key=b"c", range_end=b"\0", filters=[rpc_pb2.WatchCreateRequest.NOPUT]),
@@ -171,7 +169,7 @@ class Live:
             self.streams.append(s)
 
     def events(self, revision):
-        """Of each watch, up to a put of every kind of event at `revision` and behind."""
+        """Returns each watch's events up to `revision`, and closes the watches."""
         out = []
         for s in self.streams:
             events = []
@@ -200,7 +198,7 @@ def compare_events(what, theirs, ours):
 
 
 def expiry(servers):
-    """Leases that end by themselves: their keys go in one revision, in order, as DELETE events."""
+    """When a lease expires, both servers report the same DELETE events for its keys."""
     histories = []
     for s in servers:
         lease = rpc_pb2_grpc.LeaseStub(s.channel)
@@ -235,7 +233,7 @@ def start_ours(binaries):
 
 
 def align(etcd, ours):
-    """ringpostd has written its own record: etcd gets as many revisions."""
+    """Pads the stores to the same revision. ringpostd starts ahead, because it writes its own node record."""
     target = ours.kv.Range(rpc_pb2.RangeRequest(key=b"a")).header.revision
     while etcd.kv.Put(rpc_pb2.PutRequest(key=PAD)).header.revision < target:
         pass

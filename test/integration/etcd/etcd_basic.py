@@ -1,12 +1,12 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""The etcd services with real clients: etcdctl and python3-etcd3.
+"""Tests the etcd services with real clients: etcdctl and python3-etcd3.
 
-    etcd_basic.py --server PATH [--seed N] [--ops N]
+usage: etcd_basic.py --server PATH [--seed N] [--ops N]
 
-PATH is test/unit/api/rig/etcd_server: store and services on real gRPC, with queues of a fake node
-behind them. What both can do is also asked of a real etcd, and the answers are compared field by
-field, but for the ids in headers. Status 77 when a client is missing.
+PATH is the etcd_server program of test/unit/api/rig, which serves the store over gRPC with fake queues. Standard
+etcd requests also go to a real etcd, and the responses must match except for the ids in headers. The exit status is
+77 if a client is missing.
 """
 
 import argparse
@@ -94,7 +94,7 @@ def start_ours(path):
 def start_etcd(*more):
     if not shutil.which("etcd"):
         return None
-    # In memory where that is: thousands of writes, each with an fsync, take long on a disk.
+    # Use a memory file system if possible, because etcd calls fsync for each of thousands of writes.
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     folder = tempfile.mkdtemp(prefix="etcd-basic-", dir=memory)
     port, peer = free_port(), free_port()
@@ -106,11 +106,11 @@ def start_etcd(*more):
     return Server("etcd", argv, port, folder)
 
 
-# ---- answers, comparable ----
+# ---- comparing responses ----
 
 
 def plain(m):
-    """A message as text, without what differs between servers."""
+    """Returns a message as text, without the header fields that identify the server."""
     m = type(m).FromString(m.SerializeToString())
     for field in ("cluster_id", "member_id", "raft_term"):
         if m.HasField("header"):
@@ -126,7 +126,7 @@ def ask(method, request):
 
 
 def same(what, servers, call):
-    """The same call to all servers; the answers must be alike."""
+    """Makes the same call on all servers and checks that the responses match."""
     answers = []
     for s in servers:
         kind, value = call(s)
@@ -188,7 +188,7 @@ class Random:
         m.keys_only = self.r.random() < 0.2
         m.count_only = self.r.random() < 0.2
         m.sort_order = self.r.randrange(3)
-        # Ties have no order in etcd; keys have none.
+        # Sort by key, which has no ties. etcd leaves the order of ties undefined.
         m.sort_target = rpc_pb2.RangeRequest.KEY
         if self.r.random() < 0.2:
             m.min_mod_revision = self.rev()
@@ -229,8 +229,9 @@ class Random:
         return rpc_pb2.RequestOp()
 
     def txn(self, depth=0):
-        """etcd 3.4 dies of a put with ignore_value behind a delete without an end of its key: its
-        rule against duplicates does not see such deletes."""
+        """Returns a random txn. A txn never combines an open-ended delete with an ignore_value put, because that
+        combination crashes etcd 3.4.
+        """
         if depth == 0:
             self.open_deletes = self.r.random() < 0.3
         return rpc_pb2.TxnRequest(
@@ -286,7 +287,7 @@ class Stream:
     def create(self, watch_id=0, **fields):
         m = rpc_pb2.WatchCreateRequest(**fields)
         if watch_id:
-            # python3-etcd3's own .proto is older than this field: 7, a varint.
+            # Appends watch_id (field 7, a varint) by hand, because python3-etcd3's .proto lacks the field.
             m = type(m).FromString(m.SerializeToString() + bytes([0x38, watch_id]))
         self.requests.put(rpc_pb2.WatchRequest(create_request=m))
 
@@ -306,7 +307,7 @@ class Stream:
 
 
 def events_until(stream, revision):
-    """Events of the stream up to a revision, however they were batched."""
+    """Returns the stream's events up to a revision, regardless of how they were batched."""
     events = []
     while not events or events[-1].kv.mod_revision < revision:
         m = stream.next()
@@ -317,12 +318,12 @@ def events_until(stream, revision):
 
 
 def watch_history(servers, filters=(), prev_kv=True):
-    """The whole history that is left, replayed: the same on all."""
+    """Replays the history since the last compaction, and checks that all servers send the same events."""
     sentinel = rpc_pb2.PutRequest(key=b"zz", value=b"end")
     histories = []
     for s in servers:
         last = s.kv.Put(sentinel).header.revision
-        # At the compacted revision itself 3.4 has lost tombstones; 3.6 and we have not.
+        # Start above the compacted revision, where etcd 3.4 has lost tombstones that 3.6 and Ringpost keep.
         first = oldest(s, last) + 1
         stream = Stream(s)
         stream.create(key=b"a", range_end=b"zzz", start_revision=first, prev_kv=prev_kv,
@@ -340,7 +341,7 @@ def watch_history(servers, filters=(), prev_kv=True):
 
 
 def oldest(server, last):
-    """The lowest revision that can still be read."""
+    """Returns the lowest revision that can still be read."""
     low, high = 1, last
     while low < high:
         mid = (low + high) // 2
@@ -352,7 +353,7 @@ def oldest(server, last):
 
 
 def watch_protocol(servers):
-    """A scripted stream; created, refused, events, cancelled, compacted."""
+    """Compares the servers on a scripted watch stream: creation, refusal, events, cancellation and compaction."""
     answers = []
     for s in servers:
         got = []
@@ -371,9 +372,9 @@ def watch_protocol(servers):
             m = stream.next()
             got.append((m.watch_id, m.created, m.canceled, m.cancel_reason,
                         m.header.revision - rev, len(m.events)))
-        m = stream.next()  # the event of the last
+        m = stream.next()  # The event for the last watch.
         got.append((m.watch_id, [e.kv.value for e in m.events]))
-        stream.cancel(99)  # unknown: nothing comes
+        stream.cancel(99)  # An unknown id gets no response.
         s.kv.DeleteRange(rpc_pb2.DeleteRangeRequest(key=b"w"))
         pair = [stream.next(), stream.next()]
         got.append(sorted((m.watch_id, str(m.events), m.header.revision - rev) for m in pair))
@@ -400,7 +401,7 @@ def watch_protocol(servers):
 
 
 def etcdctl(servers):
-    """The same commands, the same words."""
+    """Checks that etcdctl prints the same output for both servers."""
     script = [
         (["put", "k", "v1"], None),
         (["put", "k", "v2", "--prev-kv"], None),
@@ -514,7 +515,7 @@ def python_client(server):
     c.close()
 
 
-# ---- what only ours has ----
+# ---- Ringpost only ----
 
 
 def queues(server):
@@ -527,7 +528,7 @@ def queues(server):
     equal("get of the message", server.etcdctl("get", delivered)[1], f"{delivered}\nhello\n")
     other = delivered.replace("0011", "1011", 1)
     status, _, err = server.etcdctl("del", other)
-    check("acknowledge by another", status != 0 and "held by another consumer" in err, err)
+    check("an ack by another consumer is refused", status != 0 and "held by another consumer" in err, err)
     equal("acknowledge", server.etcdctl("del", delivered)[1], "1\n")
     equal("acknowledge again", server.etcdctl("del", delivered)[1], "0\n")
     second = Watcher(server, consumer)
@@ -545,12 +546,12 @@ def queues(server):
     stream = Stream(server)
     stream.create(key=b"/q/jobs/c/nobody")
     m = stream.next()
-    check("a uuid that is none", m.canceled and "not a uuid" in m.cancel_reason, m)
+    check("an invalid consumer UUID", m.canceled and "not a uuid" in m.cancel_reason, m)
     stream.close()
 
 
 def bulk(server):
-    """A consumer that reads slowly loses nothing, and gets things in order."""
+    """A consumer receives a series of large messages intact and in order."""
     stream = Stream(server)
     stream.create(key=f"/q/bulk/c/{UUID}".encode())
     created = stream.next()
@@ -571,7 +572,7 @@ def bulk(server):
 
 
 def slow_reader(server):
-    """A watcher that does not read for a while gets all of it later; others are not held up."""
+    """A watcher that stops reading does not block writers, and later receives every event."""
     options = [("grpc.max_receive_message_length", 64 << 20), ("grpc.http2.lookahead_bytes", 65536)]
     channel = grpc.insecure_channel(server.address, options=options)
     requests = queue.Queue()
@@ -608,7 +609,7 @@ def http(server):
 
 
 def random_bytes(server, seed):
-    """Garbage in messages and on the socket ends that call or connection, and nothing else."""
+    """Garbage in a request or on the socket ends only that call or connection."""
     r = random.Random(seed)
     for _ in range(50):
         with socket.create_connection(("127.0.0.1", server.port), timeout=WAIT_S) as s:
@@ -635,7 +636,7 @@ def main():
         print("skipped: etcdctl is not installed")
         return 77
     print(f"seed {args.seed}")
-    # python3-etcd3's watch threads try to come back to a channel that close() has closed.
+    # python3-etcd3's watch threads raise exceptions when they retry on a closed channel.
     threading.excepthook = lambda _: None
     ours = start_ours(args.server)
     real = start_etcd()

@@ -1,9 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Clients that mean harm, one after the other, on the client port of a ringpostd: floods.py BINARIES [SECONDS]
+"""Tests that HTTP/2 floods on the client port neither starve other clients nor exhaust memory.
 
-Each sends frames of one kind for SECONDS (1) as fast as they are taken. Meanwhile another client puts: none
-of its calls fails or waits long. What the node holds for such a client is bounded, and given back.
+usage: floods.py BINARIES [SECONDS]
+
+Each attack sends one kind of frame at full speed for SECONDS (default 1). Meanwhile a normal client puts keys, and
+none of its calls may fail or take long.
 """
 import multiprocessing
 import multiprocessing.forkserver
@@ -26,10 +28,10 @@ from gateway_server import ringpost
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 2, 3, 4, 6, 7, 8, 9
 END_STREAM, END_HEADERS = 1, 4
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-# A call of the other client takes no longer, on a busy machine too; nor is more held for all of a flood than
-# the 256 MiB of one connection's input, and some.
+# The limits on a normal call's latency and on memory growth during a flood. One connection may buffer 256 MiB of input,
+# and the limit adds a margin.
 CALL_S, HELD_MIB = 1.0, 300
-# The same of a node with AddressSanitizer, which is slow and keeps what was freed.
+# The limits with AddressSanitizer, which is slow and retains freed memory.
 CALL_ASAN_S, HELD_ASAN_MIB = 10.0, 1600
 STREAM_MAX = 0x7fffffff
 
@@ -78,14 +80,14 @@ def pings():
 
 
 def rapid_reset():
-    """CVE-2023-44487: each request is taken back at once."""
+    """CVE-2023-44487: cancels each request immediately."""
     head = block(WATCH)
     for s in streams():
         yield frame(HEADERS, END_HEADERS, s, head) + frame(RST_STREAM, 0, s, b"\0\0\0\x08")
 
 
 def made_to_reset():
-    """CVE-2025-8671: the server is made to reset each request."""
+    """CVE-2025-8671: makes the server reset each request."""
     head = block(WATCH)
     for s in streams():
         yield (frame(HEADERS, END_HEADERS, s, head) +
@@ -93,7 +95,7 @@ def made_to_reset():
 
 
 def continuations():
-    """CVE-2024-27316: a block of headers without an end."""
+    """CVE-2024-27316: sends a header block that never ends."""
     yield frame(HEADERS, 0, 1, block(RANGE))
     while True:
         yield frame(CONTINUATION, 0, 1, b"\0" + text("a" * 20) + text("b" * 2000))
@@ -106,7 +108,7 @@ def empty_continuations():
 
 
 def bombs():
-    """Blocks of few bytes that stand for 16 MB each: one entry of the table, again and again."""
+    """Sends small header blocks that expand to 16 MB each by repeating one HPACK table entry."""
     yield frame(HEADERS, END_HEADERS | END_STREAM, 1, block(RANGE) + b"\x40" + text("bomb") + text("b" * 4000))
     for s in streams():
         if s > 1:
@@ -114,14 +116,14 @@ def bombs():
 
 
 def empty_data():
-    """CVE-2019-9518: frames of nothing."""
+    """CVE-2019-9518: sends empty DATA frames."""
     yield frame(HEADERS, END_HEADERS, 1, block(WATCH))
     while True:
         yield frame(DATA, 0, 1) * 500
 
 
 def padding():
-    """Frames of padding alone."""
+    """Sends DATA frames that contain only padding."""
     yield frame(HEADERS, END_HEADERS, 1, block(WATCH))
     while True:
         yield frame(DATA, 8, 1, b"\xff" + bytes(255)) * 50
@@ -139,7 +141,7 @@ def windows():
 
 
 def slow_reads():
-    """Answers that are asked for and never read."""
+    """Requests large responses and never reads them."""
     body = rpc_pb2.RangeRequest(key=b"large").SerializeToString()
     yield frame(SETTINGS, 0, 0, struct.pack(">HI", 4, 0))
     for s in streams():
@@ -147,14 +149,14 @@ def slow_reads():
 
 
 def unfinished():
-    """Messages that are announced large and never end."""
+    """Starts large messages and never finishes them."""
     for s in streams():
         yield (frame(HEADERS, END_HEADERS, s, block(RANGE)) +
                frame(DATA, 0, s, b"\0" + struct.pack(">I", 2000000) + bytes(16000)))
 
 
 def passwords():
-    """Requests that cost much, each taken back."""
+    """Sends expensive login requests and cancels each one."""
     body = rpc_pb2.AuthenticateRequest(name="root", password="wrong").SerializeToString()
     for s in streams():
         yield (frame(HEADERS, END_HEADERS, s, block(AUTHENTICATE)) + message(s, body) +
@@ -171,13 +173,13 @@ def thrown_out(s):
 
 
 def flood_once(s, kind, end, sent):
-    """Until the time is over, the server ends the connection, or takes no more of it."""
+    """Floods one connection until the time is up or the server closes the connection or stops reading."""
     s.sendall(PREFACE + frame(SETTINGS, 0, 0))
     for data in kind():
         try:
             s.sendall(data)
         except TimeoutError:
-            # Held open to the end: that is what holds memory.
+            # Keep the connection open, so that the server has to keep its buffers.
             time.sleep(max(0, end - time.monotonic()))
         sent.value += len(data)
         if time.monotonic() >= end or (kind not in READS_NOTHING and thrown_out(s)):
@@ -185,7 +187,7 @@ def flood_once(s, kind, end, sent):
 
 
 def flood(kind, port, seconds, sent):
-    """In a process of its own; begins anew when it is thrown out."""
+    """Runs a flood in a child process, and reconnects whenever the server closes the connection."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         with socket.create_connection(("127.0.0.1", port)) as s:
@@ -197,7 +199,7 @@ def flood(kind, port, seconds, sent):
 
 
 class Client(threading.Thread):
-    """Puts on one connection all the while."""
+    """A normal client that puts continuously on one connection and records the latencies."""
 
     def __init__(self, port):
         super().__init__(daemon=True)
@@ -231,7 +233,7 @@ def rss_mib(pid):
 
 
 def during(server, action):
-    """The other client's times while the action goes on, and the most memory."""
+    """Runs `action`, and returns the normal client's sorted latencies and the server's peak RSS in MiB."""
     client = Client(server.port)
     client.start()
     process = action()
@@ -243,12 +245,12 @@ def during(server, action):
 
 
 def settle(server):
-    """Connections of floods are gone; returns the memory then."""
+    """Waits until the flood's connections are closed, and returns the server's RSS in MiB."""
     end = time.monotonic() + 30
     while time.monotonic() < end:
         text_ = server.ask("GET", "/metrics")[1].decode()
         held = {l.split()[0]: float(l.split()[1]) for l in text_.splitlines() if l.startswith("ringpost_grpc_")}
-        # This request's own is the one.
+        # The remaining connection is this request's own.
         if held.get("ringpost_grpc_conns_open", 1) <= 1:
             break
         time.sleep(0.1)
@@ -257,11 +259,11 @@ def settle(server):
 
 def main():
     seconds = float(sys.argv[2]) if len(sys.argv) > 2 else 1.0
-    # Which meson sets: memory that is taken and not used yet would be resident.
+    # meson sets MALLOC_PERTURB_, which would make allocated but unused memory resident.
     os.environ.pop("MALLOC_PERTURB_", None)
     if not os.path.isdir(sys.argv[1]):
         sys.exit("no such folder")
-    # Forked before gRPC has threads: a fork beside them may find a lock taken for ever.
+    # Start the fork server before gRPC creates threads. A later fork could inherit a locked mutex.
     processes = multiprocessing.get_context("forkserver")
     multiprocessing.forkserver.ensure_running()
     server = ringpost(os.path.abspath(sys.argv[1]))

@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""etcd's own end-to-end tests against ringpostd, with one node.
+"""Tests etcd compatibility by running etcd's own end-to-end suite against a single ringpostd.
 
-    run.py BINARIES [--work FOLDER] [--run REGEX] [--reference] [--results FILE] [--jobs N]
+usage: run.py BINARIES [--work FOLDER] [--run REGEX] [--reference] [--results FILE]
 
-The suite is Debian's golang-etcd-server-dev (etcd 3.4), its clusters made of one node. Where it wants the
-server's version it is told that of ringpostd, and the text of /health that etcd has since 3.5. --reference
-runs a real etcd in its place, with the suite as it is. Each test is a process of its own, so that one that hangs costs its
-own time only. The outcome is compared with expected.txt: a test that is said to pass and does not
-is a failure; one that passes and is not said to is told. Status 77 where Go or the suite is missing.
+The suite comes from Debian's golang-etcd-server-dev (etcd 3.4). It is patched to use one node and to expect
+ringpostd's version and the /health text of etcd 3.5. --reference runs a real etcd instead. Each test runs in its own
+process, so a hanging test does not affect the others.
+
+A test that expected.txt lists as passing must pass. An unexpected pass is only reported. The exit status is 77 if Go
+or the suite is missing.
 """
 import argparse
 import json
@@ -25,7 +26,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 SOURCES = "/usr/share/gocode"
 SUITE = "go.etcd.io/etcd/tests/e2e"
 TEST_S = 60
-# What ringpostd tells clients.
+# The etcd version that ringpostd reports.
 VERSION = "3.6.0"
 EXPECTED = os.path.join(HERE, "expected.txt")
 
@@ -35,7 +36,7 @@ def skip(reason):
     sys.exit(77)
 
 
-# What a server of a later version says otherwise: (file, what the suite wants, what it is to want).
+# Patches for the behaviour of later etcd versions, as (file, old text, new text).
 LATER = [
     ("metrics_test.go", "version.Version", "serverVersion"),
     ("v3_cipher_suite_test.go", "version.Version", "serverVersion"),
@@ -67,7 +68,7 @@ func init() {
 
 
 def one_node(folder):
-    """The suite's sources with every cluster of three made one of one, as Go's overlay."""
+    """Writes a Go overlay that reduces the suite's three-node clusters to one node. Returns the overlay's path."""
     where = os.path.join(SOURCES, "src", SUITE)
     overlay = {}
     for name in sorted(os.listdir(where)):
@@ -107,7 +108,7 @@ def build(folder):
 
 
 def programs(folder, reference):
-    """A bin folder as the suite wants it."""
+    """Creates the folder with `etcd` and `etcdctl` that the suite expects."""
     bin_dir = os.path.join(folder, "bin-reference" if reference else "bin")
     shutil.rmtree(bin_dir, ignore_errors=True)
     os.makedirs(bin_dir)
@@ -123,7 +124,7 @@ def programs(folder, reference):
 
 
 def end_servers(folder):
-    """The suite leaves servers behind when it fails; each has said its pid."""
+    """Kills the servers that a failed test left running. Each server has recorded its pid in `folder`."""
     for pid in os.listdir(folder):
         try:
             command = open(f"/proc/{pid}/cmdline", encoding="utf-8").read()
@@ -134,14 +135,14 @@ def end_servers(folder):
 
 
 def own_network():
-    """The suite's ports are fixed: each test gets a loopback of its own, where that is allowed."""
+    """Returns a command prefix for a private network namespace, if permitted. The suite uses fixed ports."""
     if os.geteuid() != 0 or not shutil.which("unshare") or not shutil.which("ip"):
         return []
     return ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 
 
 def run_one(program, name, bin_dir, log):
-    """pass, fail, skip or timeout."""
+    """Runs one test. Returns "pass", "fail", "skip" or "timeout", and the duration in seconds."""
     work = tempfile.mkdtemp(prefix="e2e-")
     pids = os.path.join(work, "pids")
     os.mkdir(pids)
@@ -173,7 +174,7 @@ def run_one(program, name, bin_dir, log):
 
 
 def expected():
-    """Name: (pass or fail, reason)."""
+    """Reads expected.txt as {test name: (outcome, reason)}."""
     out = {}
     for line in open(EXPECTED, encoding="utf-8"):
         parts = line.split("#")[0].split(maxsplit=2)
@@ -224,7 +225,7 @@ def main():
     counts = {r: list(results.values()).count(r) for r in ("pass", "fail", "timeout", "skip")}
     print(", ".join(f"{n} {r}" for r, n in counts.items()))
     for name in better:
-        print(f"passes, and expected.txt says it does not: {name}")
+        print(f"passes, although expected.txt lists it as failing: {name}")
     for name in worse:
         print(f"FAIL {name}: see {os.path.join(log, name)}.log")
     return 1 if worse else 0
