@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <model/output.h>
+#include <model/job_output.h>
 #include <queue/v2/backlog.h>
 #include <queue/v2/consumer.h>
 #include <queue/v2/job.h>

@@ -9,7 +9,7 @@
  */
 
 #include <base/util/fnv.h>
-#include <model/meta.h>
+#include <model/job_meta.h>
 #include <queue/v2/directory.h>
 #include <queue/v2/log.h>
 

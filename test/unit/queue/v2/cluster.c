@@ -8,7 +8,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <model/meta.h>
+#include <model/job_meta.h>
 
 #include "cluster.h"
 
