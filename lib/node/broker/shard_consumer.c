@@ -233,6 +233,8 @@ static void describe_job(const struct rp_broker *b, const struct rp_ring_deliver
 		return;
 	out->job_id = d->job.request;
 	out->left_us = deadline_ns > b->now.ns ? (deadline_ns - b->now.ns) / RP_NS_PER_US : 0;
+	/* The broker may have read the clock before the shard did, but time left never grows. */
+	out->left_us = RP_MIN(out->left_us, d->job.left_us);
 	out->priority = d->job.priority;
 	out->max_bytes = meta.max_bytes;
 }
