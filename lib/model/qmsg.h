@@ -58,30 +58,30 @@ enum rp_qmsg_type {
 };
 
 /** Outcome of a queue operation, on the wire and across the planes; etcd turns it into a status. */
-#define RP_QSTATUSES(X)                                          \
-	X(OK, "ok")                                              \
-	X(TOO_LARGE, "etcdserver: request is too large")         \
-	X(QUEUE_DEPTH, "queue is full: limits.queue_depth")      \
-	X(QUEUE_BYTES, "queue is full: limits.queue_bytes")      \
-	X(NO_DISPATCHER, "no dispatcher can be reached")         \
-	X(NO_CONSUMER, "no consumer")                            \
-	X(NOT_HOLDER, "the message is held by another consumer") \
-	X(NOT_FOUND, "no such message")                          \
-	X(MOVED, "the dispatcher has moved")                     \
-	X(DUPLICATE, "already taken")                            \
-	X(STALL, "the consumer did not accept in time")          \
-	X(REJECT, "rejected by the consumer")                    \
-	X(STOPPING, "the node is stopping or draining")          \
-	X(LIMIT, "out of streams, queues or buffers")            \
-	X(UNREACHABLE, "the peer cannot be reached")             \
-	X(INVALID, "malformed")                                  \
-	X(QUEUE_BUFFERS, "queue is full: dpdk.memory_mib")       \
-	X(EXISTS, "a live request has this reply queue and key") \
-	X(DEADLINE, "the deadline has passed")                   \
-	X(NOT_LIVE, "the request is over, or not held here")     \
-	X(BUSY, "the requester does not read")                   \
-	X(INCAPABLE, "no consumer has what the request needs")   \
-	X(APART, "zones disagree: its dispatcher is out of reach of this node's zone")
+#define RP_QSTATUSES(X)                                                     \
+	X(OK, "ok")                                                         \
+	X(TOO_LARGE, "etcdserver: request is too large")                    \
+	X(QUEUE_DEPTH, "queue is full: limits.queue_depth")                 \
+	X(QUEUE_BYTES, "queue is full: limits.queue_bytes")                 \
+	X(NO_DISPATCHER, "no dispatcher can be reached")                    \
+	X(NO_CONSUMER, "no consumer")                                       \
+	X(NOT_HOLDER, "the message is in flight to another consumer")       \
+	X(NOT_FOUND, "no such message")                                     \
+	X(MOVED, "the dispatcher has moved")                                \
+	X(DUPLICATE, "the message is a duplicate")                          \
+	X(STALL, "the consumer did not read the delivery in time")          \
+	X(REJECT, "rejected by the consumer")                               \
+	X(STOPPING, "the node is stopping or draining")                     \
+	X(LIMIT, "out of streams, queues or buffers")                       \
+	X(UNREACHABLE, "the peer cannot be reached")                        \
+	X(INVALID, "malformed")                                             \
+	X(QUEUE_BUFFERS, "queue is full: dpdk.memory_mib")                  \
+	X(EXISTS, "a running job has the same reply queue and message key") \
+	X(DEADLINE, "the deadline has passed")                              \
+	X(NOT_LIVE, "the job has ended, or its worker is not on this node") \
+	X(BUSY, "the requester is not reading the response")                \
+	X(INCAPABLE, "no worker has the capabilities that the job needs")   \
+	X(APART, "the dispatcher is unreachable from this zone; check peer_zones")
 
 enum rp_qstatus {
 #define X(name, text) RP_Q_##name,

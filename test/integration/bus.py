@@ -136,7 +136,7 @@ def theirs_to_ours(redis, node, source):
         assert r.stdout.strip() == "1", (key, r)
     assert node.etcdctl("del", keys[0]).stdout.strip() == "0"
     other = keys[3].replace("11111111-1111", "22222222-1111")
-    assert "held by another" in node.etcdctl("del", other, check=False).stderr
+    assert "in flight to another" in node.etcdctl("del", other, check=False).stderr
     held = next(k for k in redis.ask("KEYS", "msgbus.held.*"))
     wait_until("one message is unacked", 5, lambda: redis.ask("LLEN", held) == 1)
     # The consumer exits, and another consumer receives the unacked message.

@@ -275,7 +275,7 @@ def users(node):
     for f, args in ((put, ("thief", "/q/mine/p/a1", "mine now")), (put, ("thief", "/q/mine/p/a1", '{"v":1,"final":true}')),
                     (put, ("thief", key, "reject")), (delete, ("thief", key))):
         r = error_of(f, *args)
-        assert r.startswith("FAILED_PRECONDITION") and "held by another" in r, r
+        assert r.startswith("FAILED_PRECONDITION") and "in flight to another" in r, r
     put("worker", "/q/mine/p/a1", "one")
     assert next(answers)[1] == "one"
     assert delete("worker", key) == 1

@@ -292,7 +292,7 @@ Etcdserverpb__TxnResponse *etcd_txn_response(
 void etcd_key_error_text(const struct rp_route_key *k, char *out, size_t size)
 {
 	snprintf(out, size,
-		"%s; expected /q/{queue}, /q/{queue}/p/{tail}, /q/{queue}/c/{uuid} or the key of "
+		"%s; expected /q/{queue}, /q/{queue}/p/{key}, /q/{queue}/c/{uuid} or the key of "
 		"a delivered message",
 		rp_key_reason_text(
 			k->kind == RP_KEY_SINK ? RP_KEY_REASON_CLICKHOUSE_CONSUMER : k->reason));

@@ -161,7 +161,7 @@ int etcd_queue_check_destinations(struct rp_etcd_service *e, const struct rp_req
 	/* A replay removes one head, which uncovers the next one for a later replay. */
 	for (unsigned count = 0; (head = rp_letter_head_read(value, origin)) > 0; count++) {
 		if (count == LETTER_HEADS_MAX) {
-			*message = "queue key: the value has too many nested dead-letter heads";
+			*message = "queue key: the value has too many nested dead-letter headers";
 			return RP_GRPC_INVALID_ARGUMENT;
 		}
 		queue = (struct rp_span){(const uint8_t *)origin, strlen(origin)};

@@ -528,7 +528,7 @@ def queues(server):
     equal("get of the message", server.etcdctl("get", delivered)[1], f"{delivered}\nhello\n")
     other = delivered.replace("0011", "1011", 1)
     status, _, err = server.etcdctl("del", other)
-    check("an ack by another consumer is refused", status != 0 and "held by another consumer" in err, err)
+    check("an ack by another consumer is refused", status != 0 and "in flight to another consumer" in err, err)
     equal("acknowledge", server.etcdctl("del", delivered)[1], "1\n")
     equal("acknowledge again", server.etcdctl("del", delivered)[1], "0\n")
     second = Watcher(server, consumer)

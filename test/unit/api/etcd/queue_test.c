@@ -48,7 +48,7 @@ static const struct status_row status_rows[] = {
 	{RP_Q_STOPPING, RP_GRPC_UNAVAILABLE, "queue \"jobs\": the node is stopping or draining"},
 	{RP_Q_MOVED, RP_GRPC_UNAVAILABLE, "queue \"jobs\": the dispatcher has moved"},
 	{RP_Q_NO_CONSUMER, RP_GRPC_FAILED_PRECONDITION, "queue \"jobs\": no consumer"},
-	{RP_Q_DUPLICATE, RP_GRPC_ALREADY_EXISTS, "queue \"jobs\": already taken"},
+	{RP_Q_DUPLICATE, RP_GRPC_ALREADY_EXISTS, "queue \"jobs\": the message is a duplicate"},
 	{RP_Q_LIMIT, RP_GRPC_RESOURCE_EXHAUSTED,
 		"queue \"jobs\": out of streams, queues or buffers"},
 	{RP_Q_INVALID, RP_GRPC_INVALID_ARGUMENT, "queue \"jobs\": malformed"},
@@ -144,7 +144,7 @@ static void test_acknowledge(void **state)
 	assert_int_equal(get->header->revision, 1);
 	rig_delete(r, "/q/jobs/c/" UUID2 "/1/t1", "");
 	assert_refused(r, RP_GRPC_FAILED_PRECONDITION,
-		"queue \"jobs\": the message is held by another consumer");
+		"queue \"jobs\": the message is in flight to another consumer");
 	del = rig_delete(r, CONSUMER "/1/t1", "");
 	assert_int_equal(del->deleted, 1);
 	assert_true(b_is(del->prev_kvs[0]->value, "hello"));
