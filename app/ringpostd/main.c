@@ -25,7 +25,7 @@
 static _Atomic enum rp_conf_log_format log_format;
 
 /* Writes one log line to standard error, as text or as a JSON object. */
-static void log_sink(enum rp_log_component subject, enum rp_log_level level, const char *text)
+static void log_sink(enum rp_log_component component, enum rp_log_level level, const char *text)
 {
 	struct timespec ts;
 	struct tm tm;
@@ -36,12 +36,13 @@ static void log_sink(enum rp_log_component subject, enum rp_log_level level, con
 	strftime(when, sizeof(when), "%Y-%m-%dT%H:%M:%S", &tm);
 	if (log_format == RP_CONF_LOG_FORMAT_TEXT) {
 		fprintf(stderr, "%s.%06ldZ [%s] %s: %s\n", when, ts.tv_nsec / 1000,
-			rp_log_component_name(subject), rp_log_level_name(level), text);
+			rp_log_component_name(component), rp_log_level_name(level), text);
 		return;
 	}
 	flockfile(stderr);
-	fprintf(stderr, "{\"ts\":\"%s.%06ldZ\",\"subject\":\"%s\",\"level\":\"%s\",\"msg\":\"",
-		when, ts.tv_nsec / 1000, rp_log_component_name(subject), rp_log_level_name(level));
+	fprintf(stderr, "{\"ts\":\"%s.%06ldZ\",\"component\":\"%s\",\"level\":\"%s\",\"msg\":\"",
+		when, ts.tv_nsec / 1000, rp_log_component_name(component),
+		rp_log_level_name(level));
 	for (const unsigned char *p = (const unsigned char *)text; *p; p++) {
 		if (*p == '"' || *p == '\\')
 			fprintf(stderr, "\\%c", *p);

@@ -69,7 +69,7 @@ def simple_values(a, b):
     said = reload(a, term=None, log_level=None, log_levels=None, log_format="json")
     assert "term: 7 -> 1" in said and "log_format: text -> json" in said, said
     last = a.log_text().strip().split("\n")[-1]
-    assert json.loads(last)["subject"] == "conf", last
+    assert json.loads(last)["component"] == "conf", last
     reload(a, log_format=None)
 
 

@@ -33,31 +33,31 @@ static void log_reply(struct rp_admin *admin, struct rp_grpc_call *call)
 }
 
 /*
- * Parses "COMPONENT=LEVEL", or a bare level. A bare level applies to all components, which *subject
- * shows as RP_LOG_COMPONENT_COUNT.
+ * Parses "COMPONENT=LEVEL", or a bare level. A bare level applies to all components, which
+ * *component shows as RP_LOG_COMPONENT_COUNT.
  */
-static int level_parse(const char *text, enum rp_log_component *subject, enum rp_log_level *level)
+static int level_parse(const char *text, enum rp_log_component *component, enum rp_log_level *level)
 {
 	char all[64];
 
 	if (strchr(text, '='))
-		return rp_conf_level_parse(text, subject, level);
-	*subject = RP_LOG_COMPONENT_COUNT;
+		return rp_conf_level_parse(text, component, level);
+	*component = RP_LOG_COMPONENT_COUNT;
 	snprintf(all, sizeof(all), "%s=%.20s", rp_log_component_name(RP_LOG_NODE), text);
 	return rp_conf_level_parse(all, &(enum rp_log_component){0}, level);
 }
 
 static void log_set(const char *text)
 {
-	enum rp_log_component subject;
+	enum rp_log_component component;
 	enum rp_log_level level;
 
-	if (level_parse(text, &subject, &level) != 0)
+	if (level_parse(text, &component, &level) != 0)
 		return;
-	if (subject == RP_LOG_COMPONENT_COUNT)
+	if (component == RP_LOG_COMPONENT_COUNT)
 		rp_log_set_level(level);
 	else
-		rp_log_set_component_level(subject, level);
+		rp_log_set_component_level(component, level);
 	RP_LOG(RP_LOG_NODE, RP_LOG_INFO, "log levels: %s, until the next reload", text);
 }
 
@@ -65,7 +65,7 @@ static void on_log(struct rp_grpc_call *call, const uint8_t *data, size_t length
 {
 	struct rp_admin *admin = ctx;
 	Ringpost__V1__LogRequest *q = ringpost__v1__log_request__unpack(NULL, length, data);
-	enum rp_log_component subject;
+	enum rp_log_component component;
 	enum rp_log_level level;
 
 	if (admin_reject_malformed(call, q))
@@ -73,7 +73,7 @@ static void on_log(struct rp_grpc_call *call, const uint8_t *data, size_t length
 	for (size_t i = 0; i < q->n_set; i++) {
 		char text[200];
 
-		if (level_parse(q->set[i], &subject, &level) == 0)
+		if (level_parse(q->set[i], &component, &level) == 0)
 			continue;
 		snprintf(text, sizeof(text),
 			"ringpost: \"%.60s\" is not a log level: expected LEVEL or COMPONENT=LEVEL; nothing was changed",

@@ -459,12 +459,13 @@ int rp_conf_neighbour_parse(const char *text, uint8_t address[16], bool *six, ui
  *
  * @return 0, or -EINVAL if the component or the level is unknown.
  */
-int rp_conf_level_parse(const char *text, enum rp_log_component *subject, enum rp_log_level *level);
+int rp_conf_level_parse(
+	const char *text, enum rp_log_component *component, enum rp_log_level *level);
 
 /**
  * Returns the level of a log component: the last matching entry of log_levels, or else log_level.
  */
-enum rp_log_level rp_conf_level_of(const struct rp_conf *conf, enum rp_log_component subject);
+enum rp_log_level rp_conf_level_of(const struct rp_conf *conf, enum rp_log_component component);
 
 /** Applies log_level and log_levels to the process's log. */
 void rp_conf_levels_use(const struct rp_conf *conf);

@@ -4,7 +4,7 @@
 
 #include <node/conf/conf.h>
 
-enum rp_log_level rp_conf_level_of(const struct rp_conf *conf, enum rp_log_component subject)
+enum rp_log_level rp_conf_level_of(const struct rp_conf *conf, enum rp_log_component component)
 {
 	enum rp_log_level result = conf->log_level;
 
@@ -13,7 +13,8 @@ enum rp_log_level rp_conf_level_of(const struct rp_conf *conf, enum rp_log_compo
 		enum rp_log_component s;
 		enum rp_log_level level;
 
-		if (rp_conf_level_parse(conf->log_levels.items[i], &s, &level) == 0 && s == subject)
+		if (rp_conf_level_parse(conf->log_levels.items[i], &s, &level) == 0 &&
+			s == component)
 			result = level;
 	}
 	return result;

@@ -374,7 +374,8 @@ int rp_conf_neighbour_parse(const char *text, uint8_t address[16], bool *six, ui
 	return rp_conf_ip_parse(host, address, six);
 }
 
-int rp_conf_level_parse(const char *text, enum rp_log_component *subject, enum rp_log_level *level)
+int rp_conf_level_parse(
+	const char *text, enum rp_log_component *component, enum rp_log_level *level)
 {
 	const char *equal = strchr(text, '=');
 
@@ -387,7 +388,7 @@ int rp_conf_level_parse(const char *text, enum rp_log_component *subject, enum r
 			continue;
 		for (unsigned l = RP_LOG_ERROR; l <= RP_LOG_TRACE; l++) {
 			if (strcmp(rp_log_level_name((enum rp_log_level)l), equal + 1) == 0) {
-				*subject = (enum rp_log_component)s;
+				*component = (enum rp_log_component)s;
 				*level = (enum rp_log_level)l;
 				return 0;
 			}

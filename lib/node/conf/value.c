@@ -166,7 +166,7 @@ static bool zone_ok(const char *text)
 bool conf_value_item_ok(const struct conf_entry *e, const char *text)
 {
 	struct rp_conf_endpoint endpoint;
-	enum rp_log_component subject;
+	enum rp_log_component component;
 	enum rp_log_level level;
 	uint8_t address[16], bits, mac[6];
 	bool six;
@@ -190,7 +190,7 @@ bool conf_value_item_ok(const struct conf_entry *e, const char *text)
 	if (e->type == CONF_T_HOSTS)
 		return strcmp(text, "*") == 0 || host_name_ok(text);
 	if (e->type == CONF_T_LEVELS)
-		return rp_conf_level_parse(text, &subject, &level) == 0;
+		return rp_conf_level_parse(text, &component, &level) == 0;
 	return text[0] != '\0';
 }
 

@@ -88,11 +88,11 @@ static void *alloc(size_t size)
 /* ---- log ---- */
 
 /* The program's log function. The pointer is global because the log is global to the process. */
-static void (*log_fn)(const char *subject, const char *level, const char *text);
+static void (*log_fn)(const char *component, const char *level, const char *text);
 
-static void log_sink(enum rp_log_component subject, enum rp_log_level level, const char *text)
+static void log_sink(enum rp_log_component component, enum rp_log_level level, const char *text)
 {
-	log_fn(rp_log_component_name(subject), rp_log_level_name(level), text);
+	log_fn(rp_log_component_name(component), rp_log_level_name(level), text);
 }
 
 /* ---- creation and destruction ---- */

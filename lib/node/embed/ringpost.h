@@ -104,7 +104,7 @@ struct rp_ringpost_config {
 	struct rp_ringpost_events events;
 	void *ctx; /**< passed to the events */
 	/** Receives the log lines in place of standard error, on any thread. May be NULL. */
-	void (*log)(const char *subject, const char *level, const char *text);
+	void (*log)(const char *component, const char *level, const char *text);
 };
 
 /**

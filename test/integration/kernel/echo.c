@@ -534,7 +534,7 @@ static void destroy(void)
 	rp_eal_stop();
 }
 
-static void on_log(enum rp_log_component subject, enum rp_log_level level, const char *text)
+static void on_log(enum rp_log_component component, enum rp_log_level level, const char *text)
 {
 	if (strstr(text, "still in use at close"))
 		failed = true;

@@ -84,7 +84,7 @@ static void on_signal(int number)
 	atomic_store(&stopping, true);
 }
 
-static void on_log(enum rp_log_component subject, enum rp_log_level level, const char *text)
+static void on_log(enum rp_log_component component, enum rp_log_level level, const char *text)
 {
 	if (strstr(text, "still in use at close"))
 		atomic_store(&leaked, true);

@@ -33,7 +33,7 @@ static struct rte_mempool *source; /* the pool of the frames to send */
 static char runtime_dir[256];
 static unsigned leak_reports;
 
-static void on_log(enum rp_log_component subject, enum rp_log_level level, const char *text)
+static void on_log(enum rp_log_component component, enum rp_log_level level, const char *text)
 {
 	leak_reports += strstr(text, "still in use at close") != NULL;
 }
