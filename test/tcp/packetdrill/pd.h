@@ -180,7 +180,7 @@ extern struct pd pd;
 /** Sets the default sysctl values and parses packetdrill's flags. */
 void pd_sysctls_init(const char *flags);
 
-/** Reads the sysctl settings from the file that $STACK_KNOBS names, at most once. */
+/** Reads the sysctl settings from the file that $STACK_SYSCTLS names, at most once. */
 void pd_sysctls_read(void);
 
 /**

@@ -241,13 +241,13 @@ static int begin_sysctls(void **state)
 	fputs("-q net.ipv4.tcp_rmem=4096 131072 6291456 net.ipv4.tcp_ecn=0\n", f);
 	fputs("-w net.ipv4.tcp_wmem=\"4096 16384 4194304\" -q\n", f);
 	fclose(f);
-	setenv("STACK_KNOBS", "packetdrill_selftest.sysctls", 1);
+	setenv("STACK_SYSCTLS", "packetdrill_selftest.sysctls", 1);
 	return begin(state);
 }
 
 static int finish_sysctls(void **state)
 {
-	unsetenv("STACK_KNOBS");
+	unsetenv("STACK_SYSCTLS");
 	remove("packetdrill_selftest.sysctls");
 	return finish(state);
 }

@@ -220,7 +220,7 @@ static void sysctls_line(char *line)
 
 void pd_sysctls_read(void)
 {
-	const char *path = getenv("STACK_KNOBS");
+	const char *path = getenv("STACK_SYSCTLS");
 	char line[1024];
 	FILE *f;
 
