@@ -188,9 +188,9 @@ static inline uint64_t rp_route_idx_sequence(uint64_t idx)
 
 /** The membership state of a node. Only an online node can be a dispatcher. */
 enum rp_node_state {
-	RP_NODE_GONE,	     /**< The node is not a member. */
-	RP_NODE_SPARE,	     /**< The node is down: timed out or not yet synced. */
-	RP_NODE_IN_PROGRESS, /**< The node is syncing and already receives writes. */
+	RP_NODE_GONE,	 /**< The node is not a member. */
+	RP_NODE_DOWN,	 /**< The node is down: timed out or not yet synced. */
+	RP_NODE_SYNCING, /**< The node is syncing and already receives writes. */
 	RP_NODE_ONLINE,
 };
 

@@ -108,7 +108,7 @@ struct rp_queues *rp_queue_create(
 		errno = ENOMEM;
 		return NULL;
 	}
-	peer_get(qs, full.node)->state = RP_NODE_SPARE;
+	peer_get(qs, full.node)->state = RP_NODE_DOWN;
 	return qs;
 }
 

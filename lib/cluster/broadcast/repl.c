@@ -13,8 +13,8 @@
 #include <cluster/broadcast/repl_priv.h>
 #include <model/record.h>
 
-_Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_SPARE == (int)RP_NODE_SPARE &&
-		       (int)RP_REPL_IN_PROGRESS == (int)RP_NODE_IN_PROGRESS &&
+_Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_SPARE == (int)RP_NODE_DOWN &&
+		       (int)RP_REPL_IN_PROGRESS == (int)RP_NODE_SYNCING &&
 		       (int)RP_REPL_ONLINE == (int)RP_NODE_ONLINE,
 	"one order of states");
 

@@ -46,8 +46,8 @@ static void repl_node_state(void *ctx, uint64_t node, enum rp_repl_state state)
 {
 	static const enum rp_node_state states[] = {
 		[RP_REPL_GONE] = RP_NODE_GONE,
-		[RP_REPL_SPARE] = RP_NODE_SPARE,
-		[RP_REPL_IN_PROGRESS] = RP_NODE_IN_PROGRESS,
+		[RP_REPL_SPARE] = RP_NODE_DOWN,
+		[RP_REPL_IN_PROGRESS] = RP_NODE_SYNCING,
 		[RP_REPL_ONLINE] = RP_NODE_ONLINE,
 	};
 	struct rp_broker *b = ctx;
@@ -166,15 +166,15 @@ static void publish_changes(struct rp_broker *b)
 		/*
 		 * The shards forget a node that has gone, so send the node's link addresses again.
 		 */
-		if (s->id != b->self.node && s->state == RP_NODE_IN_PROGRESS)
+		if (s->id != b->self.node && s->state == RP_NODE_SYNCING)
 			broker_publish_node(b, s->id);
 		/* The node's zone is known now that the node has been dialed. */
-		if (b->zone_policy && s->state == RP_NODE_IN_PROGRESS) {
+		if (b->zone_policy && s->state == RP_NODE_SYNCING) {
 			broker_policies_resend(b);
 			broker_publish_registry(b);
 		}
 		/* A node in these states has no gRPC channel, whichever side closed the channel. */
-		if (s->id != b->self.node && s->state < RP_NODE_IN_PROGRESS)
+		if (s->id != b->self.node && s->state < RP_NODE_SYNCING)
 			set_fallback(b, s->id, false);
 		if (b->ops->node_state)
 			b->ops->node_state(b->ctx, s->id, s->state);

@@ -109,8 +109,8 @@ static void on_node_state(void *ctx, uint64_t node, enum rp_node_state state)
 {
 	static const enum rp_ringpost_node_state states[] = {
 		[RP_NODE_GONE] = RP_RINGPOST_NODE_GONE,
-		[RP_NODE_SPARE] = RP_RINGPOST_NODE_SPARE,
-		[RP_NODE_IN_PROGRESS] = RP_RINGPOST_NODE_IN_PROGRESS,
+		[RP_NODE_DOWN] = RP_RINGPOST_NODE_DOWN,
+		[RP_NODE_SYNCING] = RP_RINGPOST_NODE_SYNCING,
 		[RP_NODE_ONLINE] = RP_RINGPOST_NODE_ONLINE,
 	};
 	struct rp_ringpost *rp = ctx;

@@ -65,8 +65,8 @@ typedef void (*rp_ringpost_fn)(void *ctx);
 /** The state of another node, as this node sees it. */
 enum rp_ringpost_node_state {
 	RP_RINGPOST_NODE_GONE,
-	RP_RINGPOST_NODE_SPARE,	      /**< down: unreachable or not synchronized */
-	RP_RINGPOST_NODE_IN_PROGRESS, /**< syncing its keys with this node */
+	RP_RINGPOST_NODE_DOWN,	  /**< down: unreachable or not synchronized */
+	RP_RINGPOST_NODE_SYNCING, /**< syncing its keys with this node */
 	RP_RINGPOST_NODE_ONLINE,
 };
 

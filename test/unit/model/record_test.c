@@ -216,7 +216,7 @@ static void test_election(void **state)
 		{{1, RP_NODE_ONLINE, 0, RP_NODE_GONE, false, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
 		/* The queue is unclaimed, and this node is not online. */
-		{{1, RP_NODE_IN_PROGRESS, 0, RP_NODE_GONE, false, false}, RP_ELECT_UNAVAILABLE,
+		{{1, RP_NODE_SYNCING, 0, RP_NODE_GONE, false, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_UNAVAILABLE, RP_ELECT_UNAVAILABLE},
 		/* The dispatcher is an online peer with a consumer. */
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_ONLINE, false, true}, RP_ELECT_REMOTE,
@@ -224,26 +224,26 @@ static void test_election(void **state)
 		/* The dispatcher has no consumer, so an online node with a consumer takes over. */
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_ONLINE, false, false}, RP_ELECT_REMOTE,
 			RP_ELECT_REMOTE, RP_ELECT_TAKE_OVER},
-		{{1, RP_NODE_SPARE, 2, RP_NODE_ONLINE, false, false}, RP_ELECT_REMOTE,
+		{{1, RP_NODE_DOWN, 2, RP_NODE_ONLINE, false, false}, RP_ELECT_REMOTE,
 			RP_ELECT_REMOTE, RP_ELECT_REMOTE},
 		/* A pinned queue stays with its dispatcher while the dispatcher is online. */
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_ONLINE, false, false, true}, RP_ELECT_REMOTE,
 			RP_ELECT_REMOTE, RP_ELECT_REMOTE},
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_SPARE, false, false, true}, RP_ELECT_UNAVAILABLE,
+		{{1, RP_NODE_ONLINE, 2, RP_NODE_DOWN, false, false, true}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
 		/* The dispatcher is not online, so the queue can be claimed. */
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_IN_PROGRESS, false, true}, RP_ELECT_UNAVAILABLE,
+		{{1, RP_NODE_ONLINE, 2, RP_NODE_SYNCING, false, true}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-		{{1, RP_NODE_ONLINE, 2, RP_NODE_SPARE, false, true}, RP_ELECT_UNAVAILABLE,
+		{{1, RP_NODE_ONLINE, 2, RP_NODE_DOWN, false, true}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
 		{{1, RP_NODE_ONLINE, 2, RP_NODE_GONE, false, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_CLAIM, RP_ELECT_CLAIM},
-		{{1, RP_NODE_SPARE, 2, RP_NODE_SPARE, false, false}, RP_ELECT_UNAVAILABLE,
+		{{1, RP_NODE_DOWN, 2, RP_NODE_DOWN, false, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_UNAVAILABLE, RP_ELECT_UNAVAILABLE},
 		/* This node has claimed the queue. */
 		{{1, RP_NODE_ONLINE, 1, RP_NODE_ONLINE, true, false}, RP_ELECT_LOCAL,
 			RP_ELECT_LOCAL, RP_ELECT_LOCAL},
-		{{1, RP_NODE_SPARE, 1, RP_NODE_SPARE, true, false}, RP_ELECT_UNAVAILABLE,
+		{{1, RP_NODE_DOWN, 1, RP_NODE_DOWN, true, false}, RP_ELECT_UNAVAILABLE,
 			RP_ELECT_UNAVAILABLE, RP_ELECT_UNAVAILABLE},
 		/* A previous incarnation of this node claimed the queue. */
 		{{1, RP_NODE_ONLINE, 1, RP_NODE_ONLINE, false, false}, RP_ELECT_UNAVAILABLE,

@@ -168,7 +168,7 @@ static void test_repeat_to_another_life(void **state)
 	struct cluster *c = cluster_new(3, 1, NULL);
 	unsigned t = put_unconfirmed(c);
 
-	cluster_state(c, 0, RP_NODE_SPARE);
+	cluster_state(c, 0, RP_NODE_DOWN);
 	cluster_state(c, 0, RP_NODE_ONLINE);
 	cluster_silence(c, 0, 2, false);
 	settle(c);

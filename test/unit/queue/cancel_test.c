@@ -111,7 +111,7 @@ static void test_out_of_reach(void **state)
 	at_one(&w, &worker);
 	cluster_cut(w.c, 1, 0);
 	cluster_cut(w.c, 1, 2);
-	cluster_state(w.c, 1, RP_NODE_SPARE);
+	cluster_state(w.c, 1, RP_NODE_DOWN);
 	settle(w.c);
 	token = cancel(w.c, 0, Q, "r1");
 	settle(w.c);

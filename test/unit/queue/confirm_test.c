@@ -76,7 +76,7 @@ static void answer_is_lost(enum rp_node_state state)
 
 static void test_answer_is_lost(void **state)
 {
-	answer_is_lost(RP_NODE_SPARE);
+	answer_is_lost(RP_NODE_DOWN);
 }
 
 static void test_removal_is_undone(void **state)
@@ -91,7 +91,7 @@ static void test_handed_over_twice(void **state)
 	struct client *cl;
 
 	cluster_cut(c, 0, 1);
-	rp_queue_set_node(c->nodes[0].qs, c->nodes[1].id, RP_NODE_SPARE, c->now_ns);
+	rp_queue_set_node(c->nodes[0].qs, c->nodes[1].id, RP_NODE_DOWN, c->now_ns);
 	cluster_run(c, SEC);
 	assert_int_equal(info_of(c, 0, Q).depth, 3);
 	set_apart(c, RP_NODE_ONLINE);
@@ -138,7 +138,7 @@ static void test_giver_is_removed(void **state)
 	cluster_kill(c, 0);
 	cluster_state(c, 0, RP_NODE_GONE);
 	/* Its replacement does not take its place in the tables. */
-	rp_queue_set_node(c->nodes[1].qs, 999, RP_NODE_SPARE, c->now_ns);
+	rp_queue_set_node(c->nodes[1].qs, 999, RP_NODE_DOWN, c->now_ns);
 	cluster_run(c, 59 * SEC);
 	assert_int_equal(cl->event_count, 0);
 	cluster_run(c, 2 * SEC);

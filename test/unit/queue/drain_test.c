@@ -99,7 +99,7 @@ static void test_nobody_takes(void **state)
 
 	mine = open_consumer(c, 0, Q, 7, 0, "");
 	settle(c);
-	cluster_state(c, 1, RP_NODE_SPARE);
+	cluster_state(c, 1, RP_NODE_DOWN);
 	rp_queue_drain(c->nodes[0].qs, true, c->now_ns);
 	cluster_run(c, 3 * SEC);
 	assert_int_equal(left_at(c, 0), 1);
@@ -166,7 +166,7 @@ static void test_sent_away_while_a_node_is_silent(void **state)
 
 	settle(c);
 	assert_int_equal(put_status(c, 1, Q, 1), RP_Q_OK);
-	cluster_state(c, 2, RP_NODE_SPARE);
+	cluster_state(c, 2, RP_NODE_DOWN);
 	drain(c, 0);
 	assert_true(mine->ended);
 	other = open_consumer(c, 1, Q, 8, 0, "");

@@ -278,7 +278,7 @@ static void test_dispatcher_not_online(void **state)
 	t = put(c, 0, Q, "t", 2);
 	cluster_run(c, 100 * MS);
 	assert_false(answer_of(c, t)->done);
-	cluster_state(c, 1, RP_NODE_SPARE);
+	cluster_state(c, 1, RP_NODE_DOWN);
 	settle(c);
 	ok(c, t);
 	assert_true(info_of(c, 0, Q).dispatching);
@@ -296,7 +296,7 @@ static void test_only_online_nodes_dispatch(void **state)
 	struct client *a;
 	unsigned t;
 
-	cluster_state(c, 0, RP_NODE_IN_PROGRESS);
+	cluster_state(c, 0, RP_NODE_SYNCING);
 	t = put(c, 0, Q, "t", 1);
 	status_is(c, t, RP_Q_NO_DISPATCHER);
 	t = ack(c, 0, Q, 1, 5, 0);

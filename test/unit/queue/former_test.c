@@ -187,7 +187,7 @@ static void test_waiting_puts_go_behind(void **state)
 	ok(c, t);
 	cluster_silence(c, 0, 1, true);
 	cluster_silence(c, 0, 2, true);
-	rp_queue_set_node(c->nodes[1].qs, c->nodes[0].id, RP_NODE_SPARE, c->now_ns);
+	rp_queue_set_node(c->nodes[1].qs, c->nodes[0].id, RP_NODE_DOWN, c->now_ns);
 	c->registry_ns = 1000 * SEC;
 	put(c, 1, Q, "t", 3);
 	put(c, 1, Q, "t", 4);

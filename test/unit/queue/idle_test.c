@@ -119,7 +119,7 @@ static void test_outlives_its_dispatcher(void **state)
 	use_once(c);
 	become_dormant(c);
 	cluster_kill(c, 0);
-	cluster_state(c, 0, RP_NODE_SPARE);
+	cluster_state(c, 0, RP_NODE_DOWN);
 	settle(c);
 	t = put(c, 1, Q, "t", 2);
 	settle(c);

@@ -150,7 +150,7 @@ static void test_not_online_does_not_count(void **state)
 
 	open_consumer(c, 1, Q, 7, 0, NULL);
 	cluster_run(c, 20 * SEC);
-	rp_queue_set_node(c->nodes[0].qs, c->nodes[1].id, RP_NODE_IN_PROGRESS, c->now_ns);
+	rp_queue_set_node(c->nodes[0].qs, c->nodes[1].id, RP_NODE_SYNCING, c->now_ns);
 	cluster_run(c, 20 * SEC);
 	assert_true(dispatches(c, 0));
 	rp_queue_set_node(c->nodes[0].qs, c->nodes[1].id, RP_NODE_ONLINE, c->now_ns);
@@ -220,7 +220,7 @@ static void test_cleared_by_an_election(void **state)
 {
 	struct cluster *c = pinned_at_0(3);
 
-	cluster_state(c, 0, RP_NODE_SPARE);
+	cluster_state(c, 0, RP_NODE_DOWN);
 	cluster_kill(c, 0);
 	put(c, 1, Q, "t", 1);
 	settle(c);

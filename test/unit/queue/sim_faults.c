@@ -150,7 +150,7 @@ void sim_kills_step(struct sim *s, uint64_t *back_ns, unsigned *down)
 	}
 	/* Known as dead for L, its node is not Online any more. */
 	if (*down < NODES_MAX && *back_ns < c->now_ns + 2 * SEC)
-		cluster_state(c, *down, RP_NODE_SPARE);
+		cluster_state(c, *down, RP_NODE_DOWN);
 }
 
 /* ---- what an operator does ---- */

@@ -29,7 +29,7 @@ static void test_put_of_unknown_outcome(void **state)
 	cluster_run(c, MS * 7 / 10);
 	assert_int_equal(info_of(c, 0, Q).depth, 2);
 	cluster_silence(c, 0, 1, true);
-	cluster_state(c, 0, RP_NODE_SPARE);
+	cluster_state(c, 0, RP_NODE_DOWN);
 	settle(c);
 	status_is(c, t, RP_Q_UNREACHABLE);
 	assert_int_equal(info_of(c, 1, Q).depth + info_of(c, 2, Q).depth, 0);
@@ -83,7 +83,7 @@ static void test_offers_of_one_that_leads_no_more(void **state)
 	cluster_cut(c, 0, 2);
 	put(c, 0, Q, "t", 2);
 	/* Nodes 1 and 2 alone hear of what 2 claims. */
-	rp_queue_set_node(c->nodes[2].qs, c->nodes[0].id, RP_NODE_SPARE, c->now_ns);
+	rp_queue_set_node(c->nodes[2].qs, c->nodes[0].id, RP_NODE_DOWN, c->now_ns);
 	c->registry_ns = 10 * SEC;
 	cluster_run(c, 3200 * MS);
 	assert_int_equal(shown(cl, true), 1);
@@ -259,7 +259,7 @@ static void test_handed_over_out_of_reach(void **state)
 	cl = open_consumer(c, 2, Q, 1, 0, NULL);
 	settle(c);
 	SHOWS(cl, 1);
-	cluster_state(c, 2, RP_NODE_SPARE);
+	cluster_state(c, 2, RP_NODE_DOWN);
 	cluster_cut(c, 1, 2);
 	rp_queue_stop(c->nodes[0].qs, c->now_ns);
 	settle(c);
@@ -317,7 +317,7 @@ static void test_acknowledge_in_the_dark(void **state)
 	settle(c);
 	c->registry_ns = 1000 * SEC;
 	cluster_cut(c, 0, 1);
-	rp_queue_set_node(c->nodes[1].qs, c->nodes[0].id, RP_NODE_SPARE, c->now_ns);
+	rp_queue_set_node(c->nodes[1].qs, c->nodes[0].id, RP_NODE_DOWN, c->now_ns);
 	t = put(c, 1, Q, "t", 2);
 	settle(c);
 	ok(c, t);

@@ -654,8 +654,8 @@ static void set_reachable(struct node *n, unsigned peer, bool reachable)
 	n->reachable[peer] = reachable;
 	for (struct shard *s = n->shards; s < n->shards + CLUSTER_SHARDS; s++) {
 		rp_queues_set_reachable(s->qs, node_id(peer), reachable, c->now_ns);
-		rp_queues_set_node(s->qs, node_id(peer), reachable ? RP_NODE_ONLINE : RP_NODE_SPARE,
-			c->now_ns);
+		rp_queues_set_node(
+			s->qs, node_id(peer), reachable ? RP_NODE_ONLINE : RP_NODE_DOWN, c->now_ns);
 	}
 	if (!reachable)
 		cluster_reset(c, n->index, peer);
@@ -726,7 +726,7 @@ void cluster_start(struct cluster *c, unsigned node)
 		rp_queues_set_policies(s->qs, c->policies, c->policy_count);
 		for (unsigned i = 0; i < CLUSTER_NODES_MAX; i++) {
 			if (i != node && i < c->node_count)
-				rp_queues_set_node(s->qs, node_id(i), RP_NODE_SPARE, c->now_ns);
+				rp_queues_set_node(s->qs, node_id(i), RP_NODE_DOWN, c->now_ns);
 			free_list(&s->ends[i].inbound);
 			s->ends[i].generation = ++c->last_stamp;
 			s->ends[i].announce = true;
