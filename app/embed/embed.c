@@ -31,12 +31,12 @@ static void on_message(
 	int *count = ctx;
 	char text[16];
 
-	printf("job %.*s: %.*s\n", (int)m->tail.length, (const char *)m->tail.data,
+	printf("job %.*s: %.*s\n", (int)m->key.length, (const char *)m->key.data,
 		(int)m->value.length, (const char *)m->value.data);
 	snprintf(text, sizeof(text), "%d", ++*count);
 	rp_ringpost_put(
 		node, rp_ringpost_text("jobs-done"), rp_ringpost_text(text), counted, count);
-	rp_ringpost_ack(c, m->idx, NULL, NULL);
+	rp_ringpost_ack(c, m->message_id, NULL, NULL);
 }
 
 /* Starts the consumer as soon as the node accepts writes. */

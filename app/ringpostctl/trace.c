@@ -128,11 +128,11 @@ static Ringpost__V1__TraceReply *trace_wait(
 	return NULL;
 }
 
-static bool id_parse(const char *text, uint64_t *idx)
+static bool id_parse(const char *text, uint64_t *message_id)
 {
 	char *end;
 
-	*idx = strtoull(text, &end, 10);
+	*message_id = strtoull(text, &end, 10);
 	return text[0] >= '1' && text[0] <= '9' && *end == '\0';
 }
 

@@ -13,7 +13,7 @@
 
 /*
  * The most segments that are split off after the queue name. A valid key has at most four (c, uuid,
- * idx, tail), so a fifth segment shows that the key is too deep.
+ * id, key), so a fifth segment shows that the key is too deep.
  */
 #define KEY_PARTS_MAX 5
 
@@ -103,7 +103,7 @@ static unsigned key_split(struct rp_span rest, struct rp_span *parts, unsigned m
 }
 
 /* Parses a message id as the server writes it: decimal, without a sign or leading zeros. */
-static int key_idx(struct rp_span s, uint64_t *idx)
+static int key_message_id(struct rp_span s, uint64_t *message_id)
 {
 	uint64_t value = 0;
 
@@ -116,7 +116,7 @@ static int key_idx(struct rp_span s, uint64_t *idx)
 			__builtin_add_overflow(value, s.data[i] - '0', &value))
 			return -ERANGE;
 	}
-	*idx = value;
+	*message_id = value;
 	return 0;
 }
 
@@ -168,21 +168,22 @@ static bool key_name(struct rp_route_key *out, struct rp_span name)
 }
 
 /* Validates and stores the message key, and sets the key's kind if the message key is valid. */
-static void key_tail(struct rp_route_key *out, struct rp_span tail, enum rp_key_kind kind)
+static void key_message_key(
+	struct rp_route_key *out, struct rp_span message_key, enum rp_key_kind kind)
 {
-	if (tail.length == 0) {
-		key_invalid(out, RP_KEY_REASON_NO_TAIL);
-	} else if (memchr(tail.data, '/', tail.length)) {
+	if (message_key.length == 0) {
+		key_invalid(out, RP_KEY_REASON_NO_MESSAGE_KEY);
+	} else if (memchr(message_key.data, '/', message_key.length)) {
 		key_invalid(out, RP_KEY_REASON_DEEP);
-	} else if (tail.length > RP_MESSAGE_KEY_BYTES_MAX) {
-		key_invalid(out, RP_KEY_REASON_TAIL_LONG);
+	} else if (message_key.length > RP_MESSAGE_KEY_BYTES_MAX) {
+		key_invalid(out, RP_KEY_REASON_MESSAGE_KEY_LONG);
 	} else {
 		out->kind = kind;
-		out->tail = tail;
+		out->message_key = message_key;
 	}
 }
 
-/* Parses a consumer key, optionally followed by {idx}/{tail}. parts[0] is "c" or "consumer". */
+/* Parses a consumer key, optionally followed by {id}/{key}. parts[0] is "c" or "consumer". */
 static void key_consumer(
 	struct rp_route_key *out, const uint8_t *key, const struct rp_span *parts, unsigned count)
 {
@@ -205,12 +206,12 @@ static void key_consumer(
 		out->kind = out->clickhouse ? RP_KEY_SINK : RP_KEY_CONSUMER;
 	} else if (count == 3) {
 		key_invalid(out, RP_KEY_REASON_SHAPE);
-	} else if (key_idx(parts[2], &out->idx) < 0) {
-		key_invalid(out, RP_KEY_REASON_BAD_IDX);
+	} else if (key_message_id(parts[2], &out->message_id) < 0) {
+		key_invalid(out, RP_KEY_REASON_BAD_MESSAGE_ID);
 	} else if (count > 4) {
 		key_invalid(out, RP_KEY_REASON_DEEP);
 	} else {
-		key_tail(out, parts[3], RP_KEY_DELIVERED);
+		key_message_key(out, parts[3], RP_KEY_DELIVERED);
 	}
 }
 
@@ -229,16 +230,16 @@ static void key_parts(
 		if (count > 2)
 			key_invalid(out, RP_KEY_REASON_DEEP);
 		else
-			key_tail(out, parts[1], RP_KEY_PRODUCE);
-	} else if (key_idx(parts[0], &out->idx) < 0) {
+			key_message_key(out, parts[1], RP_KEY_PRODUCE);
+	} else if (key_message_id(parts[0], &out->message_id) < 0) {
 		bool digits =
 			parts[0].length > 0 && parts[0].data[0] >= '0' && parts[0].data[0] <= '9';
 
-		key_invalid(out, digits ? RP_KEY_REASON_BAD_IDX : RP_KEY_REASON_SHAPE);
+		key_invalid(out, digits ? RP_KEY_REASON_BAD_MESSAGE_ID : RP_KEY_REASON_SHAPE);
 	} else if (count > 2) {
 		key_invalid(out, RP_KEY_REASON_DEEP);
 	} else {
-		key_tail(out, parts[1], RP_KEY_DELIVERED_SHORT);
+		key_message_key(out, parts[1], RP_KEY_DELIVERED_SHORT);
 	}
 }
 
@@ -262,7 +263,7 @@ void rp_route_key_parse(struct rp_route_key *out, const void *key, size_t length
 	else
 		key_parts(out, key, parts + 1, count - 1);
 	if (out->kind == RP_KEY_INVALID) {
-		out->idx = 0;
+		out->message_id = 0;
 		memset(out->uuid, 0, sizeof(out->uuid));
 		out->uuid_text = out->consumer = (struct rp_span){0};
 	}
@@ -284,14 +285,14 @@ int rp_route_key_dispatcher(struct rp_span name, void *out, size_t size)
 	return key_written(&w, out);
 }
 
-int rp_route_key_produce(struct rp_span name, struct rp_span tail, void *out, size_t size)
+int rp_route_key_produce(struct rp_span name, struct rp_span message_key, void *out, size_t size)
 {
 	struct rp_writer w = rp_writer_of(out, size);
 
 	rp_write_bytes(&w, "/q/", 3);
 	rp_write_bytes(&w, name.data, name.length);
 	rp_write_bytes(&w, "/p/", 3);
-	rp_write_bytes(&w, tail.data, tail.length);
+	rp_write_bytes(&w, message_key.data, message_key.length);
 	return key_written(&w, out);
 }
 
@@ -320,21 +321,21 @@ int rp_route_key_canonical(const struct rp_route_key *k, void *out, size_t size)
 	return -EINVAL;
 }
 
-int rp_route_key_delivered(
-	struct rp_span consumer, uint64_t idx, struct rp_span tail, void *out, size_t size)
+int rp_route_key_delivered(struct rp_span consumer, uint64_t message_id, struct rp_span message_key,
+	void *out, size_t size)
 {
 	struct rp_writer w = rp_writer_of(out, size);
 	uint8_t digits[20];
 	size_t count = 0;
 
 	do
-		digits[sizeof(digits) - ++count] = (uint8_t)('0' + idx % 10);
-	while (idx /= 10);
+		digits[sizeof(digits) - ++count] = (uint8_t)('0' + message_id % 10);
+	while (message_id /= 10);
 	rp_write_bytes(&w, consumer.data, consumer.length);
 	rp_write_bytes(&w, "/", 1);
 	rp_write_bytes(&w, digits + sizeof(digits) - count, count);
 	rp_write_bytes(&w, "/", 1);
-	rp_write_bytes(&w, tail.data, tail.length);
+	rp_write_bytes(&w, message_key.data, message_key.length);
 	return key_written(&w, out);
 }
 
@@ -380,7 +381,8 @@ struct rp_span rp_route_rule_prefix(struct rp_span prefix, uint8_t buffer[RP_CAN
 	struct rp_writer w = rp_writer_of(buffer, RP_CANONICAL_BYTES_MAX);
 	const uint8_t *rest, *end = prefix.data + prefix.length;
 	size_t head = key_namespace(prefix);
-	struct rp_span parts[4]; /* name, producer or consumer segment, uuid or tail, remainder */
+	struct rp_span
+		parts[4]; /* name, producer or consumer segment, uuid or message_key, remainder */
 	const char *segment;
 	unsigned count;
 

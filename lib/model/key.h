@@ -13,7 +13,7 @@
  *   such a key in several ways, and the store uses the canonical spelling.
  * - Traffic keys enqueue a message or name a delivered message. They are never stored.
  *
- * In the key patterns below, {idx} is the message id and {tail} is the message key that the
+ * In the key patterns below, {id} is the message id and {key} is the message key that the
  * producer chose. The functions have no state and do not allocate. Any thread may call them.
  */
 
@@ -39,12 +39,12 @@ enum rp_key_kind {
 	 * to the sink.
 	 */
 	RP_KEY_SINK,
-	/** /q/{name}/p/{tail}: a put enqueues a message, and a delete cancels by message key. */
+	/** /q/{name}/p/{key}: a put enqueues a message, and a delete cancels by message key. */
 	RP_KEY_PRODUCE,
-	/** /q/{name}/c/{uuid}/{idx}/{tail}: a message that was delivered to the consumer {uuid}. */
+	/** /q/{name}/c/{uuid}/{id}/{key}: a message that was delivered to the consumer {uuid}. */
 	RP_KEY_DELIVERED,
 	/**
-	 * /q/{name}/{idx}/{tail}: etcds's short form of a delivered key, valid for any consumer.
+	 * /q/{name}/{id}/{key}: etcds's short form of a delivered key, valid for any consumer.
 	 */
 	RP_KEY_DELIVERED_SHORT,
 	/** A malformed key below /q/ or /queue/. The client receives INVALID_ARGUMENT. */
@@ -58,11 +58,11 @@ enum rp_key_kind {
 	X(NAME_LONG, "queue key: the queue's name is longer than 255 bytes")                 \
 	X(NAME_ZERO, "queue key: the queue's name contains a zero byte")                     \
 	X(SHAPE, "queue key: expected a queue, producer, consumer or delivered message key") \
-	X(NO_TAIL, "queue key: the message key is empty")                                    \
-	X(TAIL_LONG, "queue key: the message key is longer than 255 bytes")                  \
+	X(NO_MESSAGE_KEY, "queue key: the message key is empty")                             \
+	X(MESSAGE_KEY_LONG, "queue key: the message key is longer than 255 bytes")           \
 	X(DEEP, "queue key: too many segments")                                              \
 	X(BAD_UUID, "queue key: the consumer is not a uuid")                                 \
-	X(BAD_IDX, "queue key: the message id is not a 64-bit decimal number")               \
+	X(BAD_MESSAGE_ID, "queue key: the message id is not a 64-bit decimal number")        \
 	X(CLICKHOUSE_CONSUMER, "queue key: a ClickHouse queue has no consumers")             \
 	X(CLICKHOUSE_TABLE, "queue key: the ClickHouse table is not `table` or `db.table`")
 
@@ -80,7 +80,7 @@ struct rp_route_key {
 	/** The queue name. Empty for ORDINARY and for an invalid name. */
 	struct rp_span name;
 	/** The message key, 1 to 255 bytes. Set for PRODUCE and both delivered forms. */
-	struct rp_span tail;
+	struct rp_span message_key;
 	/** The consumer's UUID as the client wrote it. Set for CONSUMER, SINK and DELIVERED. */
 	struct rp_span uuid_text;
 	/**
@@ -89,7 +89,7 @@ struct rp_route_key {
 	 */
 	struct rp_span consumer;
 	uint8_t uuid[RP_UUID_BYTES]; /**< `uuid_text` in binary, or zeros. */
-	uint64_t idx;		     /**< The message id. Set for both delivered forms. */
+	uint64_t message_id;	     /**< The message id. Set for both delivered forms. */
 	/** True if the queue name begins with "ch:" or "clickhouse:". */
 	bool clickhouse;
 	struct rp_span table; /**< The table of a ClickHouse queue: `table` or `db.table`. */
@@ -133,7 +133,7 @@ const char *rp_key_reason_text(enum rp_key_reason reason);
 
 /** The length of the longest canonical registry key, /q/{name}/c/{uuid}. */
 #define RP_REGISTRY_KEY_BYTES_MAX (3 + RP_NAME_BYTES_MAX + 3 + 36)
-/** The length of the longest delivered key, /queue/{name}/consumer/{uuid}/{idx}/{tail}. */
+/** The length of the longest delivered key, /queue/{name}/consumer/{uuid}/{id}/{key}. */
 #define RP_DELIVERED_KEY_BYTES_MAX \
 	(7 + RP_NAME_BYTES_MAX + 10 + 36 + 1 + 20 + 1 + RP_MESSAGE_KEY_BYTES_MAX)
 
@@ -155,12 +155,12 @@ int rp_route_key_canonical(const struct rp_route_key *k, void *out, size_t size)
 int rp_route_key_dispatcher(struct rp_span name, void *out, size_t size);
 
 /**
- * Writes /q/{name}/p/{tail}, the canonical key that enqueues a message, to `out`.
+ * Writes /q/{name}/p/{key}, the canonical key that enqueues a message, to `out`.
  *
- * @param tail The message key. Neither `name` nor `tail` is validated.
+ * @param message_key The last segment. Neither `name` nor `message_key` is validated.
  * @return The length in bytes, or -ENOSPC if the key needs more than `size` bytes.
  */
-int rp_route_key_produce(struct rp_span name, struct rp_span tail, void *out, size_t size);
+int rp_route_key_produce(struct rp_span name, struct rp_span message_key, void *out, size_t size);
 
 /**
  * Writes /q/{name}/c/{uuid}, the canonical key of a consumer record, to `out`.
@@ -172,14 +172,14 @@ int rp_route_key_consumer(
 	struct rp_span name, const uint8_t uuid[RP_UUID_BYTES], void *out, size_t size);
 
 /**
- * Writes {consumer}/{idx}/{tail}, the key under which a consumer receives a message, to `out`.
+ * Writes {consumer}/{id}/{key}, the key under which a consumer receives a message, to `out`.
  *
  * @param consumer The watched key as the client wrote it, without a trailing '/'.
- * @param idx, tail The message id and the message key.
+ * @param message_id, message_key The last two segments of the key.
  * @return The length in bytes, or -ENOSPC if the key needs more than `size` bytes.
  */
-int rp_route_key_delivered(
-	struct rp_span consumer, uint64_t idx, struct rp_span tail, void *out, size_t size);
+int rp_route_key_delivered(struct rp_span consumer, uint64_t message_id, struct rp_span message_key,
+	void *out, size_t size);
 
 /** The position of an etcd range [key, range_end) relative to the queue keys. */
 enum rp_range_kind {

@@ -155,7 +155,8 @@ static void check_canonical(const struct rp_route_key *k)
 static void check_delivered(const struct rp_route_key *k, const uint8_t *data, size_t size)
 {
 	uint8_t out[RP_DELIVERED_KEY_BYTES_MAX];
-	int length = rp_route_key_delivered(k->consumer, k->idx, k->tail, out, sizeof(out));
+	int length = rp_route_key_delivered(
+		k->consumer, k->message_id, k->message_key, out, sizeof(out));
 
 	RP_ASSERT(length == (int)size && memcmp(out, data, size) == 0);
 }

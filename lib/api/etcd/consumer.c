@@ -195,7 +195,7 @@ void etcd_consumer_written(struct etcd_stream *s, uint64_t cookie)
 		free(rp_list_entry(n, struct etcd_unwritten, link));
 		if (e->backend->consumer_written && consumer_find(e, a.consumer))
 			e->backend->consumer_written(
-				e->backend->ctx, a.consumer, a.idx, a.mod_revision);
+				e->backend->ctx, a.consumer, a.message_id, a.mod_revision);
 		if (last)
 			return;
 	}
@@ -233,11 +233,11 @@ struct consumer_event {
  * Builds a PUT event without a value for the key of a delivered message. Returns -EINVAL if the key
  * is too long, or if the revision is not higher than the consumer's previous revision.
  */
-static int event_of(struct consumer_event *m, const struct etcd_watch *w, uint64_t idx,
-	struct rp_span tail, int64_t mod_revision)
+static int event_of(struct consumer_event *m, const struct etcd_watch *w, uint64_t message_id,
+	struct rp_span message_key, int64_t mod_revision)
 {
-	int length =
-		rp_route_key_delivered(etcd_watch_client_key(w), idx, tail, m->key, sizeof(m->key));
+	int length = rp_route_key_delivered(
+		etcd_watch_client_key(w), message_id, message_key, m->key, sizeof(m->key));
 
 	if (length < 0 || mod_revision <= w->last_revision)
 		return -EINVAL;
@@ -282,7 +282,7 @@ static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
 	a = malloc(sizeof(*a));
 	RP_ASSERT(a != NULL);
 	*a = (struct etcd_unwritten){
-		.consumer = consumer, .idx = d->message_id, .mod_revision = d->revision};
+		.consumer = consumer, .message_id = d->message_id, .mod_revision = d->revision};
 	rp_list_push_back(&w->stream->unwritten, &a->link);
 	status = etcd_stream_try_send(w->stream, &m.message, (uint64_t)(uintptr_t)&a->link);
 	free(value);
@@ -301,8 +301,8 @@ static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
 }
 
 /* Sends a DELETE event for a delivered message, even if the stream is short of space. */
-static int on_withdraw(
-	void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, int64_t mod_revision)
+static int on_withdraw(void *ctx, uint64_t consumer, uint64_t message_id,
+	struct rp_span message_key, int64_t mod_revision)
 {
 	struct rp_etcd_service *e = ctx;
 	struct etcd_watch *w = consumer_find(e, consumer);
@@ -311,7 +311,7 @@ static int on_withdraw(
 
 	if (!w)
 		return -ENOENT;
-	status = event_of(&m, w, idx, tail, mod_revision);
+	status = event_of(&m, w, message_id, message_key, mod_revision);
 	if (status != 0)
 		return status;
 	m.event.type = MVCCPB__EVENT__EVENT_TYPE__DELETE;

@@ -82,8 +82,8 @@ int etcd_queue_op_of(struct rp_request *out, const struct rp_kv_op *op,
 	*out = (struct rp_request){
 		.name = key->name,
 		.hash = rp_queue_hash(key->name.data, key->name.length),
-		.key = key->tail,
-		.message_id = key->idx,
+		.key = key->message_key,
+		.message_id = key->message_id,
 		.user = rp_auth_user_hash(caller),
 	};
 	memcpy(out->uuid, key->uuid, sizeof(out->uuid));
@@ -116,11 +116,11 @@ int etcd_queue_op_of(struct rp_request *out, const struct rp_kv_op *op,
  * Checks that the caller may put a message with this message key into the queue. An empty queue
  * name passes.
  */
-static int check_destination(struct rp_etcd_service *e, struct rp_span queue, struct rp_span tail,
-	const struct rp_api_caller *caller, const char **message)
+static int check_destination(struct rp_etcd_service *e, struct rp_span queue,
+	struct rp_span message_key, const struct rp_api_caller *caller, const char **message)
 {
 	uint8_t key[RP_CANONICAL_BYTES_MAX];
-	int length = rp_route_key_produce(queue, tail, key, sizeof(key));
+	int length = rp_route_key_produce(queue, message_key, key, sizeof(key));
 
 	if (queue.length == 0)
 		return RP_GRPC_OK;

@@ -30,7 +30,7 @@ struct etcd_backlog_entry {
 /** A delivery that the connection has taken but not yet written to the socket. */
 struct etcd_unwritten {
 	struct rp_list link;
-	uint64_t consumer, idx;
+	uint64_t consumer, message_id;
 	int64_t mod_revision;
 };
 

@@ -91,7 +91,7 @@ struct work_report {
 	struct work_stream *s; /**< NULL if the worker has gone. */
 	enum report_kind kind;
 	/* The message id and the job id, copied from the assignment. */
-	uint64_t idx, request;
+	uint64_t message_id, request;
 	/* The JSON of a chunk, or the reason of a reject. Owned by the report. */
 	uint8_t *value;
 	size_t length;
@@ -111,9 +111,9 @@ static struct work_stream *work_find(struct rp_job_service *p, uint64_t handle)
 
 /* ---- assignments ---- */
 
-static struct assignment *assignment_find(const struct work_stream *s, uint64_t idx)
+static struct assignment *assignment_find(const struct work_stream *s, uint64_t message_id)
 {
-	struct rp_hmap_node *n = rp_hmap_find(&s->assignments, idx);
+	struct rp_hmap_node *n = rp_hmap_find(&s->assignments, message_id);
 
 	return n ? RP_CONTAINER_OF(n, struct assignment, node) : NULL;
 }
@@ -127,15 +127,15 @@ static void assignment_free(struct work_stream *s, struct assignment *j)
 }
 
 /* Finds or creates the assignment for a message id. A redelivery reuses the existing assignment. */
-static struct assignment *assignment_get(struct work_stream *s, uint64_t idx)
+static struct assignment *assignment_get(struct work_stream *s, uint64_t message_id)
 {
-	struct assignment *j = assignment_find(s, idx);
+	struct assignment *j = assignment_find(s, message_id);
 
 	if (j)
 		return j;
 	j = calloc(1, sizeof(*j));
 	RP_ASSERT(j != NULL);
-	rp_hmap_add(&s->assignments, &j->node, idx);
+	rp_hmap_add(&s->assignments, &j->node, message_id);
 	return j;
 }
 
@@ -269,14 +269,14 @@ static void work_stream_half_close(struct job_stream *s)
 
 /* ---- messages to the worker ---- */
 
-static void send_settled(struct work_stream *s, uint64_t idx, int code, const char *message)
+static void send_settled(struct work_stream *s, uint64_t message_id, int code, const char *message)
 {
 	Ringpost__V1__WorkItem m = RINGPOST__V1__WORK_ITEM__INIT;
 	Ringpost__V1__Settled settled = RINGPOST__V1__SETTLED__INIT;
 
 	settled.status = (uint32_t)code;
 	settled.message = (char *)message;
-	m.job = idx;
+	m.job = message_id;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_SETTLED;
 	m.settled = &settled;
 	job_stream_send(&s->s, &m.base, 0, 0);
@@ -356,7 +356,7 @@ static void work_on_written(struct job_stream *p, const struct job_message *m)
 
 /* Asks a worker to stop working on a message. */
 static int on_withdraw(
-	void *ctx, uint64_t handle, uint64_t idx, struct rp_span key, int64_t revision)
+	void *ctx, uint64_t handle, uint64_t message_id, struct rp_span key, int64_t revision)
 {
 	struct rp_job_service *p = ctx;
 	struct work_stream *s = work_find(p, handle);
@@ -365,10 +365,10 @@ static int on_withdraw(
 
 	if (!s)
 		return -ENOENT;
-	m.job = idx;
+	m.job = message_id;
 	m.item_case = RINGPOST__V1__WORK_ITEM__ITEM_STOP;
 	m.stop = &stop;
-	assignment_free(s, assignment_find(s, idx));
+	assignment_free(s, assignment_find(s, message_id));
 	job_stream_send(&s->s, &m.base, 0, 0);
 	p->rpc->stats.withdrawals_sent++;
 	return 0;
@@ -433,7 +433,7 @@ static int report_submit(struct work_stream *s, struct work_report *x)
 		.name = s->queue,
 		.hash = s->hash,
 		.value = {x->value, x->length},
-		.message_id = x->idx,
+		.message_id = x->message_id,
 		.job_id = x->request,
 		.final = x->kind == REPORT_END,
 		.user = rp_auth_user_hash(&caller),
@@ -492,7 +492,7 @@ static void report(struct work_stream *s, struct assignment *j, enum report_kind
 	RP_ASSERT(x != NULL);
 	x->s = s;
 	x->kind = kind;
-	x->idx = j->node.key;
+	x->message_id = j->node.key;
 	x->request = j->request;
 	x->value = value;
 	x->length = length;
@@ -527,7 +527,7 @@ static void on_report_result(void *ctx, const struct rp_result *result)
 		report_free(x);
 		return;
 	}
-	j = assignment_find(s, x->idx);
+	j = assignment_find(s, x->message_id);
 	s->pending--;
 	s->pending_bytes -= x->length;
 	rp_grpc_call_charge(s->s.call, -(ssize_t)(sizeof(*x) + x->length));
@@ -536,7 +536,7 @@ static void on_report_result(void *ctx, const struct rp_result *result)
 		job_status_text(result->status, result->error, s->queue, text, sizeof(text));
 	}
 	if (result->status != RP_Q_OK || x->kind != REPORT_OUTPUT)
-		send_settled(s, x->idx,
+		send_settled(s, x->message_id,
 			result->status == RP_Q_NOT_FOUND ? RP_GRPC_NOT_FOUND
 							 : rp_rpc_queue_status_code(result->status),
 			text);

@@ -201,10 +201,11 @@ struct rp_api_backend {
 	/** Closes a consumer. The id is invalid afterwards. */
 	void (*consumer_close)(void *ctx, uint64_t consumer, enum rp_api_consumer_end why);
 	/**
-	 * Reports that the delivery of message `idx` has been written to the client's socket. May
-	 * be NULL.
+	 * Reports that the delivery of message `message_id` has been written to the client's
+	 * socket. May be NULL.
 	 */
-	void (*consumer_written)(void *ctx, uint64_t consumer, uint64_t idx, int64_t mod_revision);
+	void (*consumer_written)(
+		void *ctx, uint64_t consumer, uint64_t message_id, int64_t mod_revision);
 	/** Reports that a consumer that refused a delivery with -EAGAIN has space again. */
 	void (*consumer_writable)(void *ctx, uint64_t consumer);
 

@@ -22,7 +22,7 @@
 
 struct message_item {
 	Ringpost__V1__QueueMessage m;
-	char tail[RP_MESSAGE_KEY_BYTES_MAX + 1], uuid[RP_UUID_TEXT_BYTES + 1];
+	char key[RP_MESSAGE_KEY_BYTES_MAX + 1], uuid[RP_UUID_TEXT_BYTES + 1];
 };
 
 static void message_fill(struct message_item *x, struct rp_engine_view_message *v)
@@ -30,15 +30,15 @@ static void message_fill(struct message_item *x, struct rp_engine_view_message *
 	const struct rp_queue_message_info *i = &v->info;
 
 	ringpost__v1__queue_message__init(&x->m);
-	memcpy(x->tail, v->tail, i->tail_length);
-	x->tail[i->tail_length] = '\0';
+	memcpy(x->key, v->key, i->tail_length);
+	x->key[i->tail_length] = '\0';
 	x->uuid[0] = '\0';
 	if (!rp_uuid_is_zero(i->uuid)) {
 		rp_uuid_format(i->uuid, x->uuid);
 		x->uuid[RP_UUID_TEXT_BYTES] = '\0';
 	}
 	x->m.id = i->idx;
-	x->m.key = x->tail;
+	x->m.key = x->key;
 	x->m.state = (char *)i->state;
 	x->m.age_ns = i->age_ns;
 	x->m.expires = i->ends_in_ns != RP_NEVER;
@@ -97,7 +97,7 @@ struct clear_call {
 	struct rp_list node;
 	struct rp_admin *admin;
 	struct rp_grpc_call *call; /**< NULL if the client has gone */
-	char queue[RP_NAME_BYTES_MAX + 1], tail[RP_MESSAGE_KEY_BYTES_MAX + 1];
+	char queue[RP_NAME_BYTES_MAX + 1], key[RP_MESSAGE_KEY_BYTES_MAX + 1];
 	bool replay, cancel;
 };
 
@@ -120,7 +120,7 @@ static void cancel_reply(
 	}
 	r.node = admin->config.self.node;
 	r.queue = x->queue;
-	r.key = x->tail;
+	r.key = x->key;
 	r.jobs = answer->deleted;
 	admin_reply(x->call, &r.base);
 }
@@ -185,7 +185,7 @@ static void clear_send(struct rp_admin *admin, struct clear_call *x, struct rp_r
 {
 	/* The broker borrows the name and the key until the request completes. */
 	op->name.data = (const uint8_t *)x->queue;
-	op->key.data = (const uint8_t *)x->tail;
+	op->key.data = (const uint8_t *)x->key;
 	op->done = on_result;
 	op->ctx = x;
 	if (rp_broker_submit(admin->broker, op, admin_now(admin)) != 0) {
@@ -244,25 +244,25 @@ static void cancel_ask(
 	struct rp_admin *admin, struct rp_grpc_call *call, const Ringpost__V1__CancelRequest *q)
 {
 	struct rp_span name = {(const uint8_t *)q->queue, strlen(q->queue)};
-	struct rp_span tail = {(const uint8_t *)q->key, strlen(q->key)};
+	struct rp_span key = {(const uint8_t *)q->key, strlen(q->key)};
 	struct rp_request op = {
 		.type = RP_REQUEST_CANCEL,
 		.hash = rp_queue_hash(name.data, name.length),
 		.name = name,
-		.key = tail,
+		.key = key,
 		.job_id = q->job,
 	};
 	struct clear_call *x;
 
-	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX || tail.length == 0 ||
-		tail.length > RP_MESSAGE_KEY_BYTES_MAX) {
+	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX || key.length == 0 ||
+		key.length > RP_MESSAGE_KEY_BYTES_MAX) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the queue name and the message key must each have 1 to 255 bytes");
 		return;
 	}
 	x = clear_new(admin, call, q->queue);
 	x->cancel = true;
-	snprintf(x->tail, sizeof(x->tail), "%s", q->key);
+	snprintf(x->key, sizeof(x->key), "%s", q->key);
 	clear_send(admin, x, &op);
 }
 

@@ -25,7 +25,7 @@ struct trace_item {
 	Ringpost__V1__Trace t;
 	struct step_item steps[RP_QUEUE_TRACE_STEPS];
 	Ringpost__V1__TraceStep *list[RP_QUEUE_TRACE_STEPS];
-	char tail[RP_MESSAGE_KEY_BYTES_MAX + 1];
+	char key[RP_MESSAGE_KEY_BYTES_MAX + 1];
 };
 
 static void step_fill(struct step_item *x, const struct rp_queue_trace_step *s)
@@ -47,11 +47,11 @@ static void step_fill(struct step_item *x, const struct rp_queue_trace_step *s)
 static void trace_fill(struct trace_item *x, const struct rp_queue_trace *t)
 {
 	ringpost__v1__trace__init(&x->t);
-	memcpy(x->tail, t->tail, t->tail_length);
-	x->tail[t->tail_length] = '\0';
+	memcpy(x->key, t->tail, t->tail_length);
+	x->key[t->tail_length] = '\0';
 	x->t.serial = t->serial;
 	x->t.id = t->idx;
-	x->t.key = x->tail;
+	x->t.key = x->key;
 	x->t.size = t->bytes;
 	x->t.age_ns = t->age_ns;
 	x->t.ended = t->ended;
@@ -77,7 +77,7 @@ static bool trace_refused(struct rp_admin *admin, const struct admin_request *a)
 	if (v->row_count > 0 && !q->dispatching && q->dispatcher &&
 		q->dispatcher != admin->config.self.node)
 		admin_reject_not_dispatcher(admin, a->call, a->args.query.name, q->dispatcher);
-	else if (a->args.query.trace.idx)
+	else if (a->args.query.trace.message_id)
 		rp_grpc_call_finish(a->call, RP_GRPC_NOT_FOUND,
 			"the queue has no such message on this node, and no trace of it was recorded");
 	else if (v->row_count == 0)
@@ -129,7 +129,7 @@ static void on_trace(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	query.shard = rp_hash_pick(
 		rp_queue_hash(query.name, strlen(query.name)), admin->config.self.shards);
 	query.trace = (struct rp_engine_view_trace){
-		.idx = q->id, .above = q->above, .next = q->next, .for_ns = q->for_ns};
+		.message_id = q->id, .above = q->above, .next = q->next, .for_ns = q->for_ns};
 	admin_defer(admin, call, &(struct admin_args){.query = query}, trace_reply);
 out:
 	ringpost__v1__trace_request__free_unpacked(q, NULL);

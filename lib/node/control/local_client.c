@@ -395,25 +395,25 @@ static void on_retry(void *ctx)
 	rp_list_splice_back(&e->waiting, &batch);
 }
 
-void rp_control_send(struct rp_control *ctl, struct rp_span queue, struct rp_span tail,
+void rp_control_send(struct rp_control *ctl, struct rp_span queue, struct rp_span key,
 	struct rp_span value, rp_control_done_fn done, void *ctx)
 {
-	struct client_call *x = call_new(ctl, queue.length + tail.length + value.length, done, ctx);
+	struct client_call *x = call_new(ctl, queue.length + key.length + value.length, done, ctx);
 	uint8_t *at = x->bytes;
 
 	x->op = (struct rp_request){
 		.type = RP_REQUEST_PUT,
 		.hash = rp_queue_hash(queue.data, queue.length),
 		.name = copy(&at, queue),
-		.key = copy(&at, tail),
+		.key = copy(&at, key),
 		.value = copy(&at, value),
 	};
 	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX ||
 		memchr(queue.data, '/', queue.length))
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the queue name must have 1 to 255 bytes and no slash", 0);
-	else if (tail.length == 0 || tail.length > RP_MESSAGE_KEY_BYTES_MAX ||
-		 memchr(tail.data, '/', tail.length))
+	else if (key.length == 0 || key.length > RP_MESSAGE_KEY_BYTES_MAX ||
+		 memchr(key.data, '/', key.length))
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
 			"queue key: the message key must have 1 to 255 bytes and no slash", 0);
 	else if (value.length > rp_conf_message_bytes(ctl->conf))
@@ -454,8 +454,8 @@ static void *value_join(const struct rp_delivery *d, size_t *length)
 static int on_deliver(void *ctx, uint64_t id, const struct rp_delivery *d)
 {
 	struct rp_control_consumer *k = consumer_find(ctx, id);
-	struct rp_control_message m = {.idx = d->message_id,
-		.tail = d->key,
+	struct rp_control_message m = {.message_id = d->message_id,
+		.key = d->key,
 		.attempt = d->attempt,
 		.revision = d->revision};
 	void *joined = NULL;
@@ -614,7 +614,7 @@ void rp_control_consumer_close(struct rp_control_consumer *k, bool left)
 	consumer_free(k);
 }
 
-void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t idx, bool reject,
+void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t message_id, bool reject,
 	rp_control_done_fn done, void *ctx)
 {
 	struct client_call *x = call_new(k->ctl, k->name_length, done, ctx);
@@ -624,16 +624,16 @@ void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t idx, bool r
 		.type = reject ? RP_REQUEST_REJECT : RP_REQUEST_ACK,
 		.hash = k->hash,
 		.name = copy(&at, (struct rp_span){k->name, k->name_length}),
-		.message_id = idx,
+		.message_id = message_id,
 	};
 	memcpy(x->op.uuid, k->uuid, sizeof(k->uuid));
 	op_start(x);
 }
 
-void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *idx, unsigned count,
-	rp_control_done_fn done, void *ctx)
+void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *message_ids,
+	unsigned count, rp_control_done_fn done, void *ctx)
 {
-	const struct rp_span numbers = {(const uint8_t *)idx, count * sizeof(*idx)};
+	const struct rp_span numbers = {(const uint8_t *)message_ids, count * sizeof(*message_ids)};
 	struct client_call *x = call_new(k->ctl, k->name_length + numbers.length, done, ctx);
 	uint8_t *at = x->bytes;
 

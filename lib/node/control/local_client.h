@@ -80,19 +80,18 @@ struct rp_control_watch *rp_control_watch(struct rp_control *ctl, struct rp_span
 void rp_control_unwatch(struct rp_control_watch *w);
 
 /**
- * Sends a message with the key `tail` to a queue. `done` runs when the dispatcher has enqueued the
+ * Sends a message with the key `key` to a queue. `done` runs when the dispatcher has enqueued the
  * message.
  */
-void rp_control_send(struct rp_control *ctl, struct rp_span queue, struct rp_span tail,
+void rp_control_send(struct rp_control *ctl, struct rp_span queue, struct rp_span key,
 	struct rp_span value, rp_control_done_fn done, void *ctx);
 
 /**
- * A delivered message, valid during the callback. `idx` is the message id, and `tail` is the
- * message key.
+ * A delivered message, valid during the callback. `key` is the message key that the producer chose.
  */
 struct rp_control_message {
-	uint64_t idx;
-	struct rp_span tail, value;
+	uint64_t message_id;
+	struct rp_span key, value;
 	uint32_t attempt;
 	int64_t revision;
 };
@@ -103,7 +102,7 @@ struct rp_control_message {
  */
 struct rp_control_consumer_ops {
 	void (*message)(void *ctx, const struct rp_control_message *m);
-	void (*withdrawn)(void *ctx, uint64_t idx);
+	void (*withdrawn)(void *ctx, uint64_t message_id);
 	void (*end)(void *ctx, const char *reason);
 };
 
@@ -123,16 +122,16 @@ struct rp_control_consumer *rp_control_consume(struct rp_control *ctl, struct rp
  */
 void rp_control_consumer_close(struct rp_control_consumer *k, bool left);
 
-/** Acks message `idx`, or rejects the message if `reject` is true. */
-void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t idx, bool reject,
+/** Acks the message `message_id`, or rejects the message if `reject` is true. */
+void rp_control_consumer_ack(struct rp_control_consumer *k, uint64_t message_id, bool reject,
 	rp_control_done_fn done, void *ctx);
 
 /**
  * Acks 1 to RP_RING_ACK_BATCH_MAX messages that are not jobs. The result is the number of messages
  * removed.
  */
-void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *idx, unsigned count,
-	rp_control_done_fn done, void *ctx);
+void rp_control_consumer_acks(struct rp_control_consumer *k, const uint64_t *message_ids,
+	unsigned count, rp_control_done_fn done, void *ctx);
 
 /**
  * Opens a consumer as rp_control_consume() does, but also accepts ClickHouse queues. Only the sinks

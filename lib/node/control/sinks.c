@@ -74,17 +74,19 @@ static void consumer_forget(struct sink_consumer *s)
 static void on_message(void *ctx, const struct rp_control_message *m)
 {
 	struct sink_consumer *s = ctx;
-	const struct rp_sink_message message = {
-		.message_id = m->idx, .key = m->tail, .value = m->value, .attempt = m->attempt};
+	const struct rp_sink_message message = {.message_id = m->message_id,
+		.key = m->key,
+		.value = m->value,
+		.attempt = m->attempt};
 
 	s->ops.message(s->ctx, &message);
 }
 
-static void on_withdrawn(void *ctx, uint64_t idx)
+static void on_withdrawn(void *ctx, uint64_t message_id)
 {
 	struct sink_consumer *s = ctx;
 
-	s->ops.withdrawn(s->ctx, idx);
+	s->ops.withdrawn(s->ctx, message_id);
 }
 
 static void on_end(void *ctx, const char *reason)
@@ -125,28 +127,31 @@ static void host_close(void *consumer)
 	consumer_forget(s);
 }
 
-static void host_ack(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx)
+static void host_ack(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx)
 {
-	rp_control_consumer_ack(((struct sink_consumer *)consumer)->k, idx, false, done, done_ctx);
+	rp_control_consumer_ack(
+		((struct sink_consumer *)consumer)->k, message_id, false, done, done_ctx);
 }
 
-static void host_acks(
-	void *consumer, const uint64_t *idx, unsigned count, rp_sink_done_fn done, void *done_ctx)
+static void host_acks(void *consumer, const uint64_t *message_ids, unsigned count,
+	rp_sink_done_fn done, void *done_ctx)
 {
-	rp_control_consumer_acks(((struct sink_consumer *)consumer)->k, idx, count, done, done_ctx);
+	rp_control_consumer_acks(
+		((struct sink_consumer *)consumer)->k, message_ids, count, done, done_ctx);
 }
 
-static void host_reject(void *consumer, uint64_t idx, rp_sink_done_fn done, void *done_ctx)
+static void host_reject(void *consumer, uint64_t message_id, rp_sink_done_fn done, void *done_ctx)
 {
-	rp_control_consumer_ack(((struct sink_consumer *)consumer)->k, idx, true, done, done_ctx);
+	rp_control_consumer_ack(
+		((struct sink_consumer *)consumer)->k, message_id, true, done, done_ctx);
 }
 
-static void host_send(void *ctx, struct rp_span queue, struct rp_span tail, struct rp_span value,
+static void host_send(void *ctx, struct rp_span queue, struct rp_span key, struct rp_span value,
 	rp_sink_done_fn done, void *done_ctx)
 {
 	struct control_sinks *sinks = ctx;
 
-	rp_control_send(sinks->ctl, queue, tail, value, done, done_ctx);
+	rp_control_send(sinks->ctl, queue, key, value, done, done_ctx);
 }
 
 /* ---- choosing the queues to consume ---- */

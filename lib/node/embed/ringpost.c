@@ -536,18 +536,18 @@ void rp_ringpost_unwatch(struct rp_ringpost_watch *w)
 /* ---- queues ---- */
 
 void rp_ringpost_send(struct rp_ringpost *rp, struct rp_ringpost_bytes queue,
-	struct rp_ringpost_bytes tail, struct rp_ringpost_bytes value, rp_ringpost_done_fn done,
+	struct rp_ringpost_bytes key, struct rp_ringpost_bytes value, rp_ringpost_done_fn done,
 	void *ctx)
 {
-	rp_control_send(rp->ctl, span_of(queue), span_of(tail), span_of(value), done, ctx);
+	rp_control_send(rp->ctl, span_of(queue), span_of(key), span_of(value), done, ctx);
 }
 
 static void on_consumer_message(void *ctx, const struct rp_control_message *m)
 {
 	struct rp_ringpost_consumer *c = ctx;
 	const struct rp_ringpost_message message = {
-		.idx = m->idx,
-		.tail = bytes_of(m->tail),
+		.message_id = m->message_id,
+		.key = bytes_of(m->key),
 		.value = bytes_of(m->value),
 		.attempt = m->attempt,
 		.revision = m->revision,
@@ -556,12 +556,12 @@ static void on_consumer_message(void *ctx, const struct rp_control_message *m)
 	c->ops.message(c->ctx, c, &message);
 }
 
-static void on_consumer_withdrawn(void *ctx, uint64_t idx)
+static void on_consumer_withdrawn(void *ctx, uint64_t message_id)
 {
 	struct rp_ringpost_consumer *c = ctx;
 
 	if (c->ops.withdrawn)
-		c->ops.withdrawn(c->ctx, c, idx);
+		c->ops.withdrawn(c->ctx, c, message_id);
 }
 
 static void on_consumer_end(void *ctx, const char *reason)
@@ -605,15 +605,15 @@ void rp_ringpost_consumer_close(struct rp_ringpost_consumer *c, bool left)
 }
 
 void rp_ringpost_ack(
-	struct rp_ringpost_consumer *c, uint64_t idx, rp_ringpost_done_fn done, void *ctx)
+	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx)
 {
-	rp_control_consumer_ack(c->consumer, idx, false, done, ctx);
+	rp_control_consumer_ack(c->consumer, message_id, false, done, ctx);
 }
 
 void rp_ringpost_reject(
-	struct rp_ringpost_consumer *c, uint64_t idx, rp_ringpost_done_fn done, void *ctx)
+	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx)
 {
-	rp_control_consumer_ack(c->consumer, idx, true, done, ctx);
+	rp_control_consumer_ack(c->consumer, message_id, true, done, ctx);
 }
 
 int rp_ringpost_queue_link(

@@ -265,20 +265,20 @@ void rp_ringpost_unwatch(struct rp_ringpost_watch *w);
 /**
  * Sends a message to a queue.
  *
- * @param tail The message key: 1 to 255 bytes, without a slash.
+ * @param key The message key: 1 to 255 bytes, without a slash.
  * @param done Called with status 0 when the queue's dispatcher has enqueued the message. May be
  *   NULL.
  */
 void rp_ringpost_send(struct rp_ringpost *rp, struct rp_ringpost_bytes queue,
-	struct rp_ringpost_bytes tail, struct rp_ringpost_bytes value, rp_ringpost_done_fn done,
+	struct rp_ringpost_bytes key, struct rp_ringpost_bytes value, rp_ringpost_done_fn done,
 	void *ctx);
 
 struct rp_ringpost_consumer;
 
-/** A delivered message. `idx` is the message id, and `tail` is the message key. */
+/** A delivered message. `key` is the message key that the producer chose. */
 struct rp_ringpost_message {
-	uint64_t idx;
-	struct rp_ringpost_bytes tail, value;
+	uint64_t message_id;
+	struct rp_ringpost_bytes key, value;
 	uint32_t attempt; /**< 1 for the first delivery */
 	/** the position among this consumer's deliveries; see rp_ringpost_consume() */
 	int64_t revision;
@@ -293,7 +293,7 @@ struct rp_ringpost_consumer_ops {
 	void (*message)(
 		void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m);
 	/** The node has taken an unacked message back, so an ack would be refused. May be NULL. */
-	void (*withdrawn)(void *ctx, struct rp_ringpost_consumer *c, uint64_t idx);
+	void (*withdrawn)(void *ctx, struct rp_ringpost_consumer *c, uint64_t message_id);
 	/**
 	 * The node has closed the consumer. `c` is invalid once the callback returns. May be NULL.
 	 */
@@ -330,15 +330,16 @@ struct rp_ringpost_consumer *rp_ringpost_consume(struct rp_ringpost *rp,
 void rp_ringpost_consumer_close(struct rp_ringpost_consumer *c, bool left);
 
 /**
- * Acks message `idx`, which removes the message from the queue. `done` may be NULL; its result is 0
- * if the message was no longer unacked.
+ * Acks the message `message_id`, which removes the message from the queue. `done` may be NULL; its
+ * result is 0 if the message was no longer unacked.
  */
 void rp_ringpost_ack(
-	struct rp_ringpost_consumer *c, uint64_t idx, rp_ringpost_done_fn done, void *ctx);
+	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx);
 
-/** Rejects message `idx`, so that another consumer receives the message. `done` may be NULL. */
+/** Rejects the message `message_id`, so that another consumer receives the message. `done` may be
+ * NULL. */
 void rp_ringpost_reject(
-	struct rp_ringpost_consumer *c, uint64_t idx, rp_ringpost_done_fn done, void *ctx);
+	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx);
 
 /**
  * Pairs a request queue with a reply queue, and pins the reply queue to this node.

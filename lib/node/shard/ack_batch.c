@@ -50,12 +50,12 @@ void engine_on_ack_batch(
 	struct rp_engine *e, const struct rp_ring_msg *m, struct rp_span name, uint64_t now_ns)
 {
 	struct engine_ack_batch *g = e->acks;
-	uint64_t idx[CHUNK];
+	uint64_t ids[CHUNK];
 
 	while (g->open > 0)
 		RP_ASSERT(++g < e->acks + RP_RING_ACK_BATCHES_PENDING_MAX);
 	RP_ASSERT(m->ack_batch.count <= RP_RING_ACK_BATCH_MAX &&
-		  m->mbuf->pkt_len == m->name_length + m->ack_batch.count * sizeof(idx[0]));
+		  m->mbuf->pkt_len == m->name_length + m->ack_batch.count * sizeof(ids[0]));
 	/* The extra count prevents the batch from completing before all its acks have started. */
 	*g = (struct engine_ack_batch){
 		.token = m->ack_batch.token, .open = m->ack_batch.count + 1, .status = RP_Q_OK};
@@ -63,8 +63,8 @@ void engine_on_ack_batch(
 		uint32_t n = RP_MIN(m->ack_batch.count - i, (uint32_t)CHUNK);
 
 		rp_mbuf_copy_out(
-			m->mbuf, m->name_length + i * sizeof(idx[0]), idx, n * sizeof(idx[0]));
-		rp_queue_acks(e->queues, BATCH_TOKEN_FLAG | (uint64_t)(g - e->acks), name, idx, n,
+			m->mbuf, m->name_length + i * sizeof(ids[0]), ids, n * sizeof(ids[0]));
+		rp_queue_acks(e->queues, BATCH_TOKEN_FLAG | (uint64_t)(g - e->acks), name, ids, n,
 			m->ack_batch.consumer_uuid, now_ns);
 	}
 	rte_pktmbuf_free(m->mbuf);

@@ -119,10 +119,11 @@ static int queue_job_here(void *ctx, uint64_t consumer, const struct rp_queue_de
 	return -EAGAIN;
 }
 
-static void queue_job_over(void *ctx, uint64_t request, uint64_t idx)
+static void queue_job_over(void *ctx, uint64_t request, uint64_t message_id)
 {
-	engine_send_control(ctx, &(struct rp_ring_msg){.type = RP_RING_MSG_JOB_RELEASED,
-					 .job_released = {.job_id = request, .message_id = idx}});
+	engine_send_control(
+		ctx, &(struct rp_ring_msg){.type = RP_RING_MSG_JOB_RELEASED,
+			     .job_released = {.job_id = request, .message_id = message_id}});
 }
 
 static void queue_output_room(void *ctx, uint64_t request)
@@ -146,10 +147,11 @@ static int queue_run_event(void *ctx, const struct rp_queue_run_event *event)
 	return e->ops->post(e->ctx, RP_ENGINE_CONTROL, &m) == 0 ? 0 : -EAGAIN;
 }
 
-static void queue_recall(void *ctx, uint64_t consumer, uint64_t idx)
+static void queue_recall(void *ctx, uint64_t consumer, uint64_t message_id)
 {
-	engine_send_control(ctx, &(struct rp_ring_msg){.type = RP_RING_MSG_RECALL,
-					 .recall = {.consumer = consumer, .message_id = idx}});
+	engine_send_control(
+		ctx, &(struct rp_ring_msg){.type = RP_RING_MSG_RECALL,
+			     .recall = {.consumer = consumer, .message_id = message_id}});
 }
 
 /*
@@ -169,18 +171,18 @@ static void send_with_text(struct rp_engine *e, struct rp_ring_msg *m, struct rp
 	engine_send_control(e, m);
 }
 
-static void queue_withdraw(
-	void *ctx, uint64_t consumer, uint64_t idx, struct rp_span tail, uint64_t mod_revision)
+static void queue_withdraw(void *ctx, uint64_t consumer, uint64_t message_id, struct rp_span key,
+	uint64_t mod_revision)
 {
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_WITHDRAW,
 		.withdraw = {.consumer = consumer,
-			.message_id = idx,
+			.message_id = message_id,
 			.revision = mod_revision,
-			.key_length = (uint16_t)tail.length},
+			.key_length = (uint16_t)key.length},
 	};
 
-	send_with_text(ctx, &m, tail);
+	send_with_text(ctx, &m, key);
 }
 
 static void queue_consumer_ended(void *ctx, uint64_t consumer, enum rp_queue_end why)
@@ -259,14 +261,14 @@ static int queue_process_end(void *ctx, uint64_t token, const struct rp_queue_pr
 	return send_with_payload(e, &m, end->payload);
 }
 
-static void queue_cancel(void *ctx, struct rp_span name, struct rp_span tail, uint64_t request)
+static void queue_cancel(void *ctx, struct rp_span name, struct rp_span key, uint64_t request)
 {
 	struct rp_engine *e = ctx;
 	struct rp_ring_msg m = {
 		.type = RP_RING_MSG_JOB_ABANDONED,
 		.name_length = (uint16_t)name.length,
-		.mbuf = text_mbuf(e, name, tail),
-		.job_abandoned = {.job_id = request, .key_length = (uint16_t)tail.length},
+		.mbuf = text_mbuf(e, name, key),
+		.job_abandoned = {.job_id = request, .key_length = (uint16_t)key.length},
 	};
 
 	/* If no mbuf is free, the queue repeats the request later. */

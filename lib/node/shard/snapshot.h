@@ -129,17 +129,17 @@ struct rp_engine_view_row {
 #define RP_ENGINE_VIEW_MESSAGES_MAX 64
 #define RP_ENGINE_VIEW_VALUE_BYTES 4096
 
-/** A queued message with its key (`tail`) and the start of its value. */
+/** A queued message with its key and the start of its value. */
 struct rp_engine_view_message {
 	struct rp_queue_message_info info; /**< info.payload is NULL. */
-	uint8_t tail[RP_MESSAGE_KEY_BYTES_MAX];
+	uint8_t key[RP_MESSAGE_KEY_BYTES_MAX];
 	uint32_t value_length; /**< The full length, which may exceed the size of `value`. */
 	uint8_t value[RP_ENGINE_VIEW_VALUE_BYTES];
 };
 
 /** Selects message traces, or starts recording traces. */
 struct rp_engine_view_trace {
-	uint64_t idx;	/**< If not 0, return the trace of the message with this id. */
+	uint64_t message_id; /**< If not 0, return the trace of the message with this id. */
 	uint64_t above; /**< Otherwise, return the traces with a serial number above this value. */
 	/**
 	 * If not 0, start tracing this many messages for at most `for_ns`, and set `above` for

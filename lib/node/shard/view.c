@@ -110,7 +110,7 @@ static void messages_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_
 		x->info = infos[i];
 		x->value_length =
 			infos[i].payload->pkt_len - infos[i].tail_length - infos[i].meta_length;
-		rp_mbuf_copy_out(infos[i].payload, 0, x->tail, infos[i].tail_length);
+		rp_mbuf_copy_out(infos[i].payload, 0, x->key, infos[i].tail_length);
 		rp_mbuf_copy_out(infos[i].payload,
 			(size_t)infos[i].tail_length + infos[i].meta_length, x->value,
 			RP_MIN(x->value_length, (uint32_t)sizeof(x->value)));
@@ -127,9 +127,10 @@ static void traces_fill(struct rp_engine *e, struct rp_engine_view *v, uint64_t 
 	struct rp_span name = {(const uint8_t *)v->name, strlen(v->name)};
 	struct rp_engine_view_trace *t = &v->trace;
 
-	if (t->idx) {
+	if (t->message_id) {
 		v->trace_count =
-			rp_queue_trace(e->queues, name, t->idx, &v->traces[0], now_ns) ? 1 : 0;
+			rp_queue_trace(e->queues, name, t->message_id, &v->traces[0], now_ns) ? 1
+											      : 0;
 		return;
 	}
 	if (t->next)

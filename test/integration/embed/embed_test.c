@@ -222,14 +222,14 @@ static bool reject_first;
 static void on_message(
 	void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
 {
-	CHECK(pthread_equal(pthread_self(), node_thread) && m->tail.length > 0);
+	CHECK(pthread_equal(pthread_self(), node_thread) && m->key.length > 0);
 	if (c == other) {
 		other_received++;
 	} else {
-		indexes[received++ % 64] = m->idx;
+		indexes[received++ % 64] = m->message_id;
 		if (reject_first) {
 			reject_first = false;
-			rp_ringpost_reject(c, m->idx, NULL, NULL);
+			rp_ringpost_reject(c, m->message_id, NULL, NULL);
 		}
 	}
 	if (received + other_received == want)

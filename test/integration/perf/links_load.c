@@ -279,7 +279,7 @@ static void on_message(
 		end_at_ns = load.last_ns;
 		end_cpu = cpu_ns();
 	}
-	rp_ringpost_ack(c, m->idx, NULL, NULL);
+	rp_ringpost_ack(c, m->message_id, NULL, NULL);
 }
 
 static void on_end(void *ctx, struct rp_ringpost_consumer *c, const char *reason)

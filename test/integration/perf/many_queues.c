@@ -129,7 +129,7 @@ static void on_probe_acked(void *ctx, int status, const char *message, int64_t r
 static void on_probe(void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
 {
 	run.took_ns[run.probed] = now_ns() - run.put_ns;
-	rp_ringpost_ack(c, m->idx, on_probe_acked, NULL);
+	rp_ringpost_ack(c, m->message_id, on_probe_acked, NULL);
 }
 
 static void probe_put(void *ctx)
@@ -222,7 +222,7 @@ static void on_acked(void *ctx, int status, const char *message, int64_t result)
 static void on_message(
 	void *ctx, struct rp_ringpost_consumer *c, const struct rp_ringpost_message *m)
 {
-	rp_ringpost_ack(c, m->idx, on_acked, c);
+	rp_ringpost_ack(c, m->message_id, on_acked, c);
 }
 
 static void use_next(void)

@@ -84,8 +84,8 @@ static const struct row rows[] = {
 	TRAFFIC("/queue/jobs/producer/job-1", PRODUCE, "jobs", "job-1", 0),
 	TRAFFIC("/q/jobs/p/" X255, PRODUCE, "jobs", X255, 0),
 	TRAFFIC("/q/p/p/p", PRODUCE, "p", "p", 0),
-	BAD("/q/jobs/p/", NO_TAIL),
-	BAD("/q/jobs/p/x" X255, TAIL_LONG),
+	BAD("/q/jobs/p/", NO_MESSAGE_KEY),
+	BAD("/q/jobs/p/x" X255, MESSAGE_KEY_LONG),
 	BAD("/q/jobs/p/x/", DEEP),
 	BAD("/q/jobs/p/x/y", DEEP),
 	BAD("/q/jobs/p//x", DEEP),
@@ -103,29 +103,29 @@ static const struct row rows[] = {
 	BAD("/q/jobs/c/0189abcd-1234-5678-9abc-def01234567g", BAD_UUID),
 	BAD("/q/jobs/c/0189abcd-1234-5678-9abcd-ef012345678", BAD_UUID),
 	BAD("/q/jobs/c/" UUID "/17", SHAPE),
-	BAD("/q/jobs/c/" UUID "//", BAD_IDX),
+	BAD("/q/jobs/c/" UUID "//", BAD_MESSAGE_ID),
 
 	TRAFFIC("/q/jobs/c/" UUID "/17/job-1", DELIVERED, "jobs", "job-1", 17),
 	TRAFFIC("/queue/jobs/consumer/" UUID "/18446744073709551615/t", DELIVERED, "jobs", "t",
 		UINT64_MAX),
 	TRAFFIC("/q/jobs/c/" UUID "/0/t", DELIVERED, "jobs", "t", 0),
-	BAD("/q/jobs/c/" UUID "/18446744073709551616/t", BAD_IDX),
-	BAD("/q/jobs/c/" UUID "/017/t", BAD_IDX),
-	BAD("/q/jobs/c/" UUID "/+17/t", BAD_IDX),
-	BAD("/q/jobs/c/" UUID "/x/t", BAD_IDX),
-	BAD("/q/jobs/c/" UUID "/17/", NO_TAIL),
+	BAD("/q/jobs/c/" UUID "/18446744073709551616/t", BAD_MESSAGE_ID),
+	BAD("/q/jobs/c/" UUID "/017/t", BAD_MESSAGE_ID),
+	BAD("/q/jobs/c/" UUID "/+17/t", BAD_MESSAGE_ID),
+	BAD("/q/jobs/c/" UUID "/x/t", BAD_MESSAGE_ID),
+	BAD("/q/jobs/c/" UUID "/17/", NO_MESSAGE_KEY),
 	BAD("/q/jobs/c/" UUID "/17/t/", DEEP),
 	BAD("/q/jobs/c/" UUID "/17/t/u", DEEP),
 	BAD("/q/jobs/c/" UUID "/17/t/u/v/w", DEEP),
-	BAD("/q/jobs/c/" UUID "/17/x" X255, TAIL_LONG),
+	BAD("/q/jobs/c/" UUID "/17/x" X255, MESSAGE_KEY_LONG),
 	BAD("/q/jobs/c/nobody/17/t", BAD_UUID),
 
 	TRAFFIC("/q/jobs/17/job-1", DELIVERED_SHORT, "jobs", "job-1", 17),
 	TRAFFIC("/queue/jobs/17/p", DELIVERED_SHORT, "jobs", "p", 17),
-	BAD("/q/jobs/17/", NO_TAIL),
+	BAD("/q/jobs/17/", NO_MESSAGE_KEY),
 	BAD("/q/jobs/17/a/b", DEEP),
-	BAD("/q/jobs/1x/a", BAD_IDX),
-	BAD("/q/jobs/99999999999999999999/a", BAD_IDX),
+	BAD("/q/jobs/1x/a", BAD_MESSAGE_ID),
+	BAD("/q/jobs/99999999999999999999/a", BAD_MESSAGE_ID),
 
 	TRAFFIC("/q/ch:events/p/e1", PRODUCE, "ch:events", "e1", 0),
 	TRAFFIC("/queue/clickhouse:db.events/producer/e1", PRODUCE, "clickhouse:db.events", "e1",
@@ -165,8 +165,8 @@ static void test_grammar(void **state)
 		if (r->kind == RP_KEY_INVALID)
 			continue;
 		span_is(k.name, r->name, r->key);
-		span_is(k.tail, r->tail, r->key);
-		assert_int_equal(k.idx, r->idx);
+		span_is(k.message_key, r->tail, r->key);
+		assert_int_equal(k.message_id, r->idx);
 		assert_int_equal(rp_route_key_is_stored(&k), !rp_route_key_is_traffic(&k));
 	}
 }
@@ -184,9 +184,10 @@ static void test_parts(void **state)
 	span_is(k.uuid_text, UUID, key);
 	span_is(k.consumer, "/queue/jobs/consumer/" UUID, key);
 	assert_memory_equal(k.uuid, uuid, sizeof(uuid));
-	length = rp_route_key_delivered(k.consumer, k.idx, k.tail, out, sizeof(out));
+	length = rp_route_key_delivered(k.consumer, k.message_id, k.message_key, out, sizeof(out));
 	span_is((struct rp_span){out, (size_t)length}, key, key);
-	assert_int_equal(rp_route_key_delivered(k.consumer, k.idx, k.tail, out, 10), -ENOSPC);
+	assert_int_equal(
+		rp_route_key_delivered(k.consumer, k.message_id, k.message_key, out, 10), -ENOSPC);
 
 	rp_route_key_parse(
 		&k, "/queue/jobs/consumer/" UUID "/", sizeof("/queue/jobs/consumer/" UUID));

@@ -57,7 +57,7 @@ static void view_copies_keys_and_values(void **state)
 	assert_int_equal(harness_put("q", "second"), RP_Q_OK);
 	request_view(RP_ENGINE_VIEW_MESSAGES, "q", true);
 	assert_int_equal(view.message_count, 2);
-	assert_int_equal(view.messages[1].tail[0], 'k');
+	assert_int_equal(view.messages[1].key[0], 'k');
 	assert_int_equal(view.messages[1].value_length, 6);
 	assert_memory_equal(view.messages[1].value, "second", 6);
 	assert_null(view.messages[1].info.payload);
