@@ -259,10 +259,10 @@ static void rig_new(struct rig *r)
 
 	fake_node_init(&r->node, 1);
 	r->process = (struct rp_job_backend){.ctx = r,
-		.run_start = run_start,
-		.run_read = run_read,
-		.run_cancel = run_cancel,
-		.run_drop = run_drop,
+		.job_start = run_start,
+		.job_read = run_read,
+		.job_cancel = run_cancel,
+		.job_drop = run_drop,
 		.job_output = job_output,
 		.work_leave = work_leave};
 	r->node.backend.process = &r->process;

@@ -169,8 +169,8 @@ void etcd_lease_query_owner(struct rp_etcd_service *e, const struct rp_kv_lease 
 {
 	static const struct rp_api_lease_time no_response = {.state = RP_API_LEASE_NO_RESPONSE};
 
-	if (e->backend->lease_ask)
-		e->backend->lease_ask(
+	if (e->backend->lease_query)
+		e->backend->lease_query(
 			e->backend->ctx, lease->owner, lease->id, renew, done, done_ctx);
 	else
 		done(done_ctx, &no_response);

@@ -15,7 +15,7 @@
 #include <model/request.h>
 
 /**
- * The node's side of the job service. `run` is the handle of a job; a handle is never 0 and is
+ * The node's side of the job service. `handle` identifies a job; a handle is never 0 and is
  * never reused.
  */
 struct rp_job_backend {
@@ -30,19 +30,19 @@ struct rp_job_backend {
 	 * rp_job_enqueued(), possibly before this callback returns, and later events with
 	 * rp_job_notify().
 	 */
-	void (*run_start)(void *ctx, struct rp_span queue, struct rp_span value, uint64_t run);
+	void (*job_start)(void *ctx, struct rp_span queue, struct rp_span value, uint64_t handle);
 	/**
 	 * Returns credit: response chunks of this total size have been written to the requester's
 	 * socket.
 	 */
-	void (*run_read)(void *ctx, uint64_t run, uint32_t bytes);
+	void (*job_read)(void *ctx, uint64_t handle, uint32_t bytes);
 	/**
 	 * Cancels a job. A final event still follows, which is a failure with CANCELLED unless the
 	 * job ended first.
 	 */
-	void (*run_cancel)(void *ctx, uint64_t run);
+	void (*job_cancel)(void *ctx, uint64_t handle);
 	/** Cancels a job whose requester has gone. No further event is wanted. */
-	void (*run_drop)(void *ctx, uint64_t run);
+	void (*job_drop)(void *ctx, uint64_t handle);
 	/** Submits an RP_REQUEST_JOB_OUTPUT. Returns 0 or -EAGAIN, as rp_api_backend.submit()
 	 * does. */
 	int (*job_output)(void *ctx, const struct rp_request *request);

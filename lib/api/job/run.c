@@ -91,7 +91,7 @@ static void stream_free(struct run_stream *s)
 		uint64_t handle = r->node.key;
 
 		job_free(r);
-		p->backend->run_drop(p->backend->ctx, handle);
+		p->backend->job_drop(p->backend->ctx, handle);
 	}
 	job_stream_fini(&s->s);
 	free(s);
@@ -125,7 +125,7 @@ static void run_on_written(struct job_stream *s, const struct job_message *m)
 	struct rp_job_service *p = s->p;
 
 	if (m->bytes > 0 && job_find(p, m->id))
-		p->backend->run_read(p->backend->ctx, m->id, m->bytes);
+		p->backend->job_read(p->backend->ctx, m->id, m->bytes);
 }
 
 /* ---- events for the requester ---- */
@@ -312,7 +312,7 @@ static void on_job(struct run_stream *s, uint64_t id, const Ringpost__V1__Job *j
 		return;
 	}
 	value.data = (const uint8_t *)json;
-	p->backend->run_start(p->backend->ctx, queue, value, job_new(s, id, queue)->node.key);
+	p->backend->job_start(p->backend->ctx, queue, value, job_new(s, id, queue)->node.key);
 	free(json);
 }
 
@@ -347,7 +347,7 @@ static void run_stream_message(struct job_stream *stream, const ProtobufCMessage
 	case RINGPOST__V1__RUN_REQUEST__ACT_CANCEL:
 		/* An unknown id is not an error, because the job may just have ended. */
 		if (r)
-			p->backend->run_cancel(p->backend->ctx, r->node.key);
+			p->backend->job_cancel(p->backend->ctx, r->node.key);
 		return;
 	case RINGPOST__V1__RUN_REQUEST__ACT__NOT_SET:
 	case _RINGPOST__V1__RUN_REQUEST__ACT__CASE_IS_INT_SIZE:

@@ -46,9 +46,9 @@ void rp_job_service_recheck(struct rp_job_service *p);
 void rp_job_service_stop(struct rp_job_service *p);
 
 /**
- * Reports whether a job from run_start() was enqueued. An unknown job is ignored.
+ * Reports whether a job from job_start() was enqueued. An unknown job is ignored.
  *
- * @param handle The handle that run_start() received.
+ * @param handle The handle that job_start() received.
  * @param status RP_Q_OK if the job was enqueued and events will follow. Any other status ends the
  *   job.
  * @param message The error text for the requester, or NULL for the default text of `status`.
@@ -59,7 +59,7 @@ void rp_job_enqueued(
 /**
  * Sends a response chunk or the outcome of a job to the requester. An unknown job is ignored.
  *
- * @param handle The handle that run_start() received.
+ * @param handle The handle that job_start() received.
  * @param event Borrowed for the call. A final chunk or a failure ends the job.
  */
 void rp_job_notify(struct rp_job_service *p, uint64_t handle, const struct rp_run_event *event);

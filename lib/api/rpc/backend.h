@@ -217,8 +217,8 @@ struct rp_api_backend {
 	 * @param renew If true, the owner also renews the lease.
 	 * @param done Called exactly once with `done_ctx`.
 	 */
-	void (*lease_ask)(void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done,
-		void *done_ctx);
+	void (*lease_query)(void *ctx, uint64_t node, int64_t lease, bool renew,
+		rp_api_lease_fn done, void *done_ctx);
 
 	/**
 	 * Lists the members, including this node, and returns their number. The list is valid until

@@ -204,7 +204,7 @@ void control_etcd_backend(struct rp_control *ctl, struct rp_api_backend *backend
 		.propose = backend_propose,
 		.check = backend_check,
 		.record_write = backend_record_write,
-		.lease_ask = control_peer_lease_query,
+		.lease_query = control_peer_lease_query,
 		.status = backend_status,
 		.has_peers = backend_has_peers,
 		.coordination_unsafe = backend_coordination_unsafe,

@@ -88,7 +88,7 @@ int control_peer_call(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, s
 int control_peer_fallback_call(void *ctx, uint64_t node, struct rp_span frame, uint64_t token);
 
 /**
- * Asks the node that owns a lease for its remaining time; see rp_api_backend.lease_ask. Calls
+ * Asks the node that owns a lease for its remaining time; see rp_api_backend.lease_query. Calls
  * `done` at once with RP_API_LEASE_NO_RESPONSE if that node is not connected.
  */
 void control_peer_lease_query(

@@ -108,7 +108,7 @@ void control_queue_backend(struct rp_api_backend *backend)
 
 /* ---- The job service ---- */
 
-static void run_start(void *ctx, struct rp_span queue, struct rp_span envelope, uint64_t run)
+static void job_start(void *ctx, struct rp_span queue, struct rp_span envelope, uint64_t run)
 {
 	struct rp_control *ctl = ctx;
 	struct rp_result refusal = admit(ctl, envelope);
@@ -121,7 +121,7 @@ static void run_start(void *ctx, struct rp_span queue, struct rp_span envelope, 
 	control_kick(ctl);
 }
 
-static void run_read(void *ctx, uint64_t run, uint32_t bytes)
+static void job_read(void *ctx, uint64_t run, uint32_t bytes)
 {
 	struct rp_control *ctl = ctx;
 
@@ -129,7 +129,7 @@ static void run_read(void *ctx, uint64_t run, uint32_t bytes)
 	control_kick(ctl);
 }
 
-static void run_cancel(void *ctx, uint64_t run)
+static void job_cancel(void *ctx, uint64_t run)
 {
 	struct rp_control *ctl = ctx;
 
@@ -137,7 +137,7 @@ static void run_cancel(void *ctx, uint64_t run)
 	control_kick(ctl);
 }
 
-static void run_drop(void *ctx, uint64_t run)
+static void job_drop(void *ctx, uint64_t run)
 {
 	struct rp_control *ctl = ctx;
 
@@ -166,10 +166,10 @@ void control_job_backend(struct rp_control *ctl, struct rp_job_backend *backend)
 {
 	*backend = (struct rp_job_backend){
 		.ctx = ctl,
-		.run_start = run_start,
-		.run_read = run_read,
-		.run_cancel = run_cancel,
-		.run_drop = run_drop,
+		.job_start = job_start,
+		.job_read = job_read,
+		.job_cancel = job_cancel,
+		.job_drop = job_drop,
 		.job_output = job_output,
 		.work_leave = work_leave,
 	};

@@ -25,7 +25,7 @@ static struct {
 	uint64_t read_of;
 	uint32_t read_bytes, reads;
 	char queue[256], value[4096];
-	/* The status that run_start() reports at once, unless `hold` is set. */
+	/* The status that job_start() reports at once, unless `hold` is set. */
 	enum rp_qstatus answer;
 	bool hold, full;
 	struct rp_request requests[ASKED_MAX];
@@ -92,10 +92,10 @@ static void work_leave(void *ctx, uint64_t consumer)
 
 static const struct rp_job_backend backend = {
 	.reply_to = "runs",
-	.run_start = run_start,
-	.run_read = run_read,
-	.run_cancel = run_cancel,
-	.run_drop = run_drop,
+	.job_start = run_start,
+	.job_read = run_read,
+	.job_cancel = run_cancel,
+	.job_drop = run_drop,
 	.job_output = job_output,
 	.work_leave = work_leave,
 };

@@ -23,7 +23,7 @@ static void name_copy(char *to, struct rp_span s)
 
 /* ---- writes ---- */
 
-static void lease_ask(
+static void lease_query(
 	void *ctx, uint64_t node, int64_t lease, bool renew, rp_api_lease_fn done, void *done_ctx)
 {
 	struct fake_node *n = ctx;
@@ -538,7 +538,7 @@ void fake_node_init(struct fake_node *n, int64_t initial_revision)
 	n->backend = (struct rp_api_backend){
 		.ctx = n,
 		.propose = propose,
-		.lease_ask = lease_ask,
+		.lease_query = lease_query,
 		.check = check,
 		.submit = queue_op,
 		.record_write = record_write,
