@@ -138,7 +138,6 @@ struct rp_grpc_call *rp_grpc_bridge_open(struct rp_http_request *r,
 	rp_list_init(&call->exchange.due_node);
 	rp_loop_timer_setup(&call->deadline, bridge_on_deadline, call);
 	call->deadline_ns = RP_NEVER;
-	call->id = ++server->next_call_id;
 	call->method = method;
 	call->counts = &grpc_server_method(server, method->path)->stats;
 	call->bridge = ops;

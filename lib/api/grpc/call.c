@@ -187,7 +187,6 @@ static void call_on_open(struct http2_exchange *x)
 	call->server = grpc_call_conn(call)->server->protocol_ctx;
 	call->charged_bytes = GRPC_SERVICE_BYTES;
 	x->stream.io->heap_bytes += GRPC_SERVICE_BYTES;
-	call->id = ++call->server->next_call_id;
 	call->deadline_ns = RP_NEVER;
 	rp_loop_timer_setup(&call->deadline, call_on_deadline, call);
 }
@@ -756,19 +755,9 @@ struct rp_http_conn *rp_grpc_call_conn(const struct rp_grpc_call *call)
 	return grpc_call_conn(call);
 }
 
-const struct rp_grpc_method *rp_grpc_call_method(const struct rp_grpc_call *call)
-{
-	return call->method;
-}
-
 const char *rp_grpc_call_peer_cn(const struct rp_grpc_call *call)
 {
 	return call->bridge ? NULL : rp_http_conn_peer_cn(grpc_call_conn(call));
-}
-
-uint64_t rp_grpc_call_id(const struct rp_grpc_call *call)
-{
-	return call->id;
 }
 
 uint64_t rp_grpc_call_deadline_ns(const struct rp_grpc_call *call)

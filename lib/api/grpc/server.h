@@ -365,17 +365,11 @@ void *rp_grpc_call_user(const struct rp_grpc_call *call);
 /** Returns the connection that carries the call. */
 struct rp_http_conn *rp_grpc_call_conn(const struct rp_grpc_call *call);
 
-/** Returns the table entry of the method that was called. */
-const struct rp_grpc_method *rp_grpc_call_method(const struct rp_grpc_call *call);
-
 /**
  * Returns the common name of the verified client certificate, or NULL. The result is always NULL
  * for a call from the JSON gateway.
  */
 const char *rp_grpc_call_peer_cn(const struct rp_grpc_call *call);
-
-/** Returns a number that is unique among all calls of this server. */
-uint64_t rp_grpc_call_id(const struct rp_grpc_call *call);
 
 /** Returns the loop time at which the call's grpc-timeout expires, or RP_NEVER. */
 uint64_t rp_grpc_call_deadline_ns(const struct rp_grpc_call *call);

@@ -30,7 +30,6 @@ struct rp_grpc_server {
 	bool accept_gzip;
 	struct rp_list methods;		/**< In the order of registration. */
 	struct rp_hmap methods_by_path; /**< Keyed by a hash of the path. */
-	uint64_t next_call_id;
 	/** The gRPC layer's share only. rp_grpc_server_stats() adds the HTTP server's counts. */
 	struct rp_grpc_server_stats stats;
 };
@@ -42,7 +41,6 @@ struct rp_grpc_call {
 	 */
 	struct http2_exchange exchange;
 	struct rp_grpc_server *server;
-	uint64_t id;
 	const struct rp_grpc_method *method;
 	struct rp_grpc_method_stats *counts; /**< The statistics of `method`. */
 	struct rp_loop_timer deadline;

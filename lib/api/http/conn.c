@@ -47,11 +47,6 @@ bool rp_http_conn_is_local(const struct rp_http_conn *conn)
 	return conn->local;
 }
 
-bool rp_http_conn_is_unix(const struct rp_http_conn *conn)
-{
-	return conn->is_unix;
-}
-
 const char *rp_http_conn_peer_cn(const struct rp_http_conn *conn)
 {
 	return conn->io.socket.tls ? rp_tls_peer_cn(conn->io.socket.tls) : NULL;

@@ -49,9 +49,6 @@ const char *rp_http_conn_peer(const struct rp_http_conn *conn);
 /** Returns whether the client connected from a loopback address or through a unix socket. */
 bool rp_http_conn_is_local(const struct rp_http_conn *conn);
 
-/** Returns whether the client connected through a unix socket. */
-bool rp_http_conn_is_unix(const struct rp_http_conn *conn);
-
 /** Returns whether the connection uses TLS. */
 bool rp_http_conn_is_tls(const struct rp_http_conn *conn);
 

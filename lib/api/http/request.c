@@ -330,11 +330,6 @@ const uint8_t *rp_http_body(const struct rp_http_request *r, size_t *length)
 	return r->body;
 }
 
-struct rp_http_conn *rp_http_request_conn(const struct rp_http_request *r)
-{
-	return r->conn;
-}
-
 void rp_http_set_user(struct rp_http_request *r, void *user)
 {
 	r->user = user;

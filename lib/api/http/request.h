@@ -67,9 +67,6 @@ const char *rp_http_header(const struct rp_http_request *request, const char *na
 /** Returns the request's body, which may be NULL when empty, and stores its size in `*length`. */
 const uint8_t *rp_http_body(const struct rp_http_request *request, size_t *length);
 
-/** Returns the connection on which the request arrived. */
-struct rp_http_conn *rp_http_request_conn(const struct rp_http_request *request);
-
 /** Attaches the handler's own state to the request. The server never frees `user`. */
 void rp_http_set_user(struct rp_http_request *request, void *user);
 

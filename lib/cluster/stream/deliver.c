@@ -575,17 +575,6 @@ const struct rp_deliver_counters *rp_deliver_counters(const struct rp_deliver *d
 	return &d->counters;
 }
 
-const char *rp_deliver_fallback_text(enum rp_deliver_fallback why)
-{
-	static const char *const texts[] = {
-#define X(name, text) [RP_DELIVER_FALLBACK_##name] = text,
-		RP_DELIVER_FALLBACKS(X)
-#undef X
-	};
-
-	return (unsigned)why < RP_DELIVER_FALLBACK_COUNT ? texts[why] : "?";
-}
-
 const char *rp_deliver_violation_text(enum rp_deliver_violation why)
 {
 	static const char *const texts[] = {

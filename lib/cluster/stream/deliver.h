@@ -478,8 +478,5 @@ bool rp_deliver_stream_at(const struct rp_deliver *d, uint32_t slot,
 /** Returns the layer's counters. The pointer is valid until the object is destroyed. */
 const struct rp_deliver_counters *rp_deliver_counters(const struct rp_deliver *d);
 
-/** Returns a static description of a fallback reason, or "?". Any thread may call this function. */
-const char *rp_deliver_fallback_text(enum rp_deliver_fallback why);
-
 /** Returns a static description of a violation, or "?". Any thread may call this function. */
 const char *rp_deliver_violation_text(enum rp_deliver_violation why);
