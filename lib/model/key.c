@@ -17,22 +17,6 @@
  */
 #define KEY_PARTS_MAX 5
 
-const char *rp_key_kind_name(enum rp_key_kind kind)
-{
-	static const char *const names[] = {
-		[RP_KEY_ORDINARY] = "ordinary",
-		[RP_KEY_DISPATCHER] = "dispatcher record",
-		[RP_KEY_CONSUMER] = "consumer record",
-		[RP_KEY_SINK] = "sink record",
-		[RP_KEY_PRODUCE] = "produce",
-		[RP_KEY_DELIVERED] = "delivered",
-		[RP_KEY_DELIVERED_SHORT] = "delivered (short form)",
-		[RP_KEY_INVALID] = "invalid",
-	};
-
-	return (unsigned)kind < RP_ARRAY_SIZE(names) ? names[kind] : "?";
-}
-
 const char *rp_key_reason_text(enum rp_key_reason reason)
 {
 	static const char *const texts[] = {

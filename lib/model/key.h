@@ -123,9 +123,6 @@ static inline bool rp_route_key_is_traffic(const struct rp_route_key *k)
 	       k->kind == RP_KEY_DELIVERED_SHORT;
 }
 
-/** Returns a static name of the kind for diagnostics, or "?" for an unknown value. */
-const char *rp_key_kind_name(enum rp_key_kind kind);
-
 /**
  * Returns the static error text that a client receives for `reason`, or "?" for an unknown value.
  */

@@ -336,8 +336,10 @@ void rp_ringpost_consumer_close(struct rp_ringpost_consumer *c, bool left);
 void rp_ringpost_ack(
 	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx);
 
-/** Rejects the message `message_id`, so that another consumer receives the message. `done` may be
- * NULL. */
+/**
+ * Rejects the message `message_id`, so that another consumer receives the message. `done` may be
+ * NULL.
+ */
 void rp_ringpost_reject(
 	struct rp_ringpost_consumer *c, uint64_t message_id, rp_ringpost_done_fn done, void *ctx);
 

@@ -15,6 +15,23 @@
 
 #include <model/key.h>
 
+/* Returns the name of a key kind for failure messages. */
+static const char *kind_name(enum rp_key_kind kind)
+{
+	static const char *const names[] = {
+		[RP_KEY_ORDINARY] = "ordinary",
+		[RP_KEY_DISPATCHER] = "dispatcher record",
+		[RP_KEY_CONSUMER] = "consumer record",
+		[RP_KEY_SINK] = "sink record",
+		[RP_KEY_PRODUCE] = "produce",
+		[RP_KEY_DELIVERED] = "delivered",
+		[RP_KEY_DELIVERED_SHORT] = "delivered (short form)",
+		[RP_KEY_INVALID] = "invalid",
+	};
+
+	return (unsigned)kind < RP_ARRAY_SIZE(names) ? names[kind] : "?";
+}
+
 #define UUID "0189aBcd-1234-5678-9abc-def012345678"
 #define UUID_LOWER "0189abcd-1234-5678-9abc-def012345678"
 #define UUID_SIMPLE "0189abcd123456789abcdef012345678"
@@ -159,8 +176,8 @@ static void test_grammar(void **state)
 
 		rp_route_key_parse(&k, r->key, strlen(r->key));
 		if (k.kind != r->kind || k.reason != r->reason)
-			fail_msg("%s: %s (%s), not %s (%s)", r->key, rp_key_kind_name(k.kind),
-				rp_key_reason_text(k.reason), rp_key_kind_name(r->kind),
+			fail_msg("%s: %s (%s), not %s (%s)", r->key, kind_name(k.kind),
+				rp_key_reason_text(k.reason), kind_name(r->kind),
 				rp_key_reason_text(r->reason));
 		if (r->kind == RP_KEY_INVALID)
 			continue;
