@@ -1,6 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""How ringpostd ends: each status with its reason, and nothing left behind: exit_codes.py BINARIES"""
+"""Tests each exit status of ringpostd with its error message, and that no files are left behind.
+
+usage: exit_codes.py BINARIES
+"""
 import os
 import pathlib
 import shutil
@@ -16,7 +19,7 @@ from cluster import free_port, wait_until
 
 ringpostd = os.path.abspath(os.path.join(sys.argv[1], "ringpostd", "ringpostd"))
 ringpostctl = os.path.abspath(os.path.join(sys.argv[1], "ringpostctl", "ringpostctl"))
-# A failing start reads its configuration, starts DPDK and makes its pools; a busy machine takes long.
+# A start may fail only after DPDK and the pools are initialized, which is slow on a busy machine.
 START_S = 60
 
 
@@ -27,7 +30,7 @@ def runtime_dir(node):
 
 
 class Case:
-    """A run in a folder of its own that ends by itself."""
+    """Runs ringpostd in a new folder until it exits, and checks the status, the output and the cleanup."""
 
     def __init__(self, root):
         self.root = root
@@ -134,7 +137,7 @@ def signals(root):
             return True
 
         try:
-            wait_until("the node serves", START_S, serves)
+            wait_until("the node accepts connections", START_S, serves)
             p.send_signal(signal.SIGHUP)
             time.sleep(0.2)
             assert p.poll() is None, "SIGHUP ended it"

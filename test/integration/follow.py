@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""What goes through the queues of real nodes: `trace`, `top`, `queue show`, and every counter that the page
-on queues promises.
+"""Tests the ringpostctl commands that observe queue traffic: `trace`, `top` and `queue show`.
 
-    follow.py BINARIES SOURCE
+usage: follow.py BINARIES SOURCE
 """
 import base64
 import fcntl
@@ -56,7 +55,7 @@ def refused(node, status, text, *words):
 
 
 class Putter:
-    """Puts by the gateway: a process for each takes too long."""
+    """Puts messages through the JSON gateway, which is much faster than starting etcdctl for each message."""
 
     def __init__(self, node):
         self.http = http_client.HTTPConnection("127.0.0.1", node.port, timeout=20)
@@ -77,7 +76,7 @@ def words_of(trace):
 
 
 def held(a, b, putter):
-    """A message that a consumer has, from another node to another node."""
+    """Traces a message that is put at A, dispatched by B and delivered to a consumer at A."""
     worker = str(uuid.uuid4())
     w = b.watch(f"/q/far/consumer/{uuid.uuid4()}")
     wait_until("B dispatches", 10, lambda: ask(a, "queues", "queues", "far", "-x")["queues"][0]["dispatcher"] == node_id(b))
@@ -87,22 +86,22 @@ def held(a, b, putter):
         x["uuid"] == worker and x["state"] == "ready" for x in ask(b, "consumers", "consumers", "far", "-x")["consumers"]))
     for i in range(2):
         putter.put("far", f"job-{i}", f"walk {i}")
-    wait_until("both are held", 10, lambda: ask(b, "queues", "queues", "far", "-x")["queues"][0]["in_flight"] == 2)
-    wait_until("a client has each", 10, lambda: "PUT" in v.lines() and "PUT" in w.lines())
+    wait_until("both messages are in flight", 10, lambda: ask(b, "queues", "queues", "far", "-x")["queues"][0]["in_flight"] == 2)
+    wait_until("each consumer has a message", 10, lambda: "PUT" in v.lines() and "PUT" in w.lines())
     rows = ask(b, "queue_peek", "queue", "peek", "far")["messages"]
     row, = [m for m in rows if m["consumer"] == worker]
-    wait_until("B has heard of it", 10, lambda: "written" in words_of(ask(b, "trace", "trace", "far", row["id"])["traces"][0]))
+    wait_until("the trace shows the write to the client", 10, lambda: "written" in words_of(ask(b, "trace", "trace", "far", row["id"])["traces"][0]))
     shown = ask(b, "trace", "trace", "far", row["id"])
     one, = shown["traces"]
     assert shown["queue"] == "far" and one["id"] == row["id"] and not one["ended"], shown
     assert words_of(one) == ["put", "enqueued", "delivered", "written"], one
     assert [s["node"] for s in one["steps"]] == [node_id(a), node_id(b), node_id(a), node_id(a)], one
     assert one["steps"][2]["consumer"] == worker and one["steps"][2]["attempt"] == 1, one
-    # Over the link and into the socket: it takes some time, and little.
+    # The time until the write is positive and less than the message's age.
     assert 0 < one["steps"][3]["at_ns"] < one["age_ns"] < 60_000_000_000, one
     assert one["size"] == len("walk 0") and one["key"] == row["key"], one
     a.etcdctl("del", f"/q/far/consumer/{worker}/{row['id']}/{row['key']}")
-    wait_until("its end is seen", 10, lambda: ask(b, "trace", "trace", "far", row["id"])["traces"][0]["ended"])
+    wait_until("the trace has ended", 10, lambda: ask(b, "trace", "trace", "far", row["id"])["traces"][0]["ended"])
     one, = ask(b, "trace", "trace", "far", row["id"])["traces"]
     assert words_of(one)[-1] == "acknowledged" and one["age_ns"] == one["steps"][-1]["at_ns"], one
     text = b.ctl("trace", "far", row["id"])
@@ -115,7 +114,7 @@ def held(a, b, putter):
     refused(b, 2, "is not a message id", "trace", "far", "first")
     refused(b, 2, "cannot be combined", "trace", "far", "7", "-n", "2")
     v.stop()
-    wait_until("A's consumer has gone for good", 10, lambda: len(
+    wait_until("A's consumer is removed", 10, lambda: len(
         ask(b, "consumers", "consumers", "far", "-x")["consumers"]) == 1)
 
 
@@ -125,13 +124,13 @@ def traces_answered(node):
 
 
 def next_ones(a, b, putter):
-    """Those that come: asked for before, told when they have ended."""
+    """`trace -n` follows the next messages to arrive, and reports them when they finish or the time is up."""
     before = traces_answered(b)
     p = subprocess.Popen(program(b, "trace", "far", "-n", "2", "--seconds", "3", "-j"), stdout=subprocess.PIPE, text=True)
-    wait_until("they are asked for", 10, lambda: traces_answered(b) > before)
+    wait_until("the trace request has arrived", 10, lambda: traces_answered(b) > before)
     for i in range(3):
         putter.put("far", f"next-{i}", f"next {i}")
-    wait_until("they are held", 10, lambda: all(b.watches[0].key_of(f"next {i}") for i in range(3)))
+    wait_until("the messages are delivered", 10, lambda: all(b.watches[0].key_of(f"next {i}") for i in range(3)))
     keys = [b.watches[0].key_of(f"next {i}") for i in range(3)]
     b.etcdctl("put", keys[0], "reject:not mine")
     for i in (1, 2):
@@ -140,13 +139,13 @@ def next_ones(a, b, putter):
     assert p.returncode == 0, out
     got = valid("trace", out)
     assert [t["key"] for t in got["traces"]] == ["next-0", "next-1"], got
-    # Its only consumer does not want it: it waits, when the time is over.
+    # The only consumer rejected the first message, so that message returned to the queue.
     assert words_of(got["traces"][0])[:6] == ["put", "enqueued", "delivered", "written", "rejected", "returned"], got
     assert got["traces"][1]["ended"] and words_of(got["traces"][1])[-1] == "acknowledged", got
 
 
 def tops(a, b, putter):
-    """Snapshots while something goes through, and the screen."""
+    """Checks `top` under load, as JSON, as text and on a terminal."""
     stop = threading.Event()
 
     def load():
@@ -159,14 +158,14 @@ def tops(a, b, putter):
     thread = threading.Thread(target=load)
     thread.start()
     try:
-        wait_until("it goes", 10, lambda: ask(a, "queues", "queues", "busy", "-x")["queues"])
+        wait_until("the queue exists", 10, lambda: ask(a, "queues", "queues", "busy", "-x")["queues"])
         looks = [valid("top", line) for line in a.ctl("top", "-n", "3", "-d", "0.15", "-j").splitlines()]
         assert len(looks) == 3, looks
         for look in looks:
             row, = [q for q in look["queues"] if q["name"] == "busy"]
             assert look["interval_s"] > 0 and look["puts_per_s"] >= row["puts_per_s"], look
             assert look["status"]["node"] == node_id(a) and not look["more"], look
-        # Who puts may stand still for all of one look.
+        # The producer may stall for a whole interval, so use the maximum.
         assert max(q["puts_per_s"] for look in looks for q in look["queues"] if q["name"] == "busy") > 5, looks
         only, = [valid("top", line) for line in a.ctl("top", "fa", "-n", "1", "-d", "0.1", "-j").splitlines()]
         assert [q["name"] for q in only["queues"]] == ["far"], only
@@ -183,7 +182,7 @@ def tops(a, b, putter):
 
 
 def screen(node):
-    """On a terminal: rows as wide as it, keys, and at the end all is as before."""
+    """On a terminal, `top` responds to keys and restores the terminal's settings when it exits."""
     ours, its = pty.openpty()
     fcntl.ioctl(its, termios.TIOCSWINSZ, struct.pack("HHHH", 12, 90, 0, 0))
     before = termios.tcgetattr(its)
@@ -205,13 +204,13 @@ def screen(node):
     seen(b"CONSUMER")
     os.write(ours, b"h")
     seen(b"puts/s")
-    os.write(ours, b"cn")  # queues again, by name
+    os.write(ours, b"cn")  # Return to the queue view and sort by name.
     seen(b"busy")
     os.write(ours, b" q")
     seen(b"\x1b[?1049l")
     assert p.wait(timeout=10) == 0
     assert termios.tcgetattr(its) == before, "the terminal is not as it was"
-    # A signal ends it in the same way.
+    # A signal also restores the terminal.
     p = subprocess.Popen(program(node, "top", "-d", "0.1"), stdin=its, stdout=its, stderr=its)
     seen(b"QUEUE")
     p.terminate()
@@ -221,7 +220,7 @@ def screen(node):
     os.close(ours)
 
 
-# What spec/queues.md has under "Counters": where the node tells it, and of one queue, where `queue show` does.
+# The figures that an operator needs, as (node metrics, fields of `queue show`).
 COUNTERS = {
     "streams open": ("stream_streams_out stream_streams_in", ""),
     "deliveries streamed": ("stream_deliveries_streamed queue_deliveries_remote", "counters.deliveries_remote"),
@@ -277,7 +276,7 @@ def main():
         next_ones(a, b, putter)
         counters(b)
         tops(a, b, Putter(a))
-    print("what is followed holds")
+    print("trace, top and queue show passed")
 
 
 if __name__ == "__main__":

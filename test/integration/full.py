@@ -1,9 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Memory that runs out: full.py BINARIES
+"""Tests the behaviour when unconsumed queues use up a node's message memory.
 
-Queues that nobody empties fill what two nodes have for messages. Their producers are told, at either node; other queues go on,
-with consumers that come and go; a node joins again; and what is emptied can be filled anew.
+usage: full.py BINARIES
+
+Puts to those queues are refused at either node. Other queues keep working, consumers can connect, and a peer can
+rejoin. After the queues are emptied, the memory can be filled again.
 """
 import sys
 import uuid
@@ -15,7 +17,7 @@ BIG = "x" * MIB
 
 
 def put(node, queue, tail, value=""):
-    """None, or why not. A value from standard input has no end of line of its own."""
+    """Puts a message, passing the value on stdin. Returns the error text, or None on success."""
     r = node.etcdctl("put", f"/q/{queue}/producer/{tail}", check=False, data=value.encode())
     return None if r.returncode == 0 else r.stderr.decode()
 
@@ -31,13 +33,13 @@ def fill(node, queue):
 
 
 def free(node):
-    """The part of the messages' buffers that is free."""
+    """Returns the fraction of the message buffers that is free."""
     lines = dict(line.rsplit(" ", 1) for line in node.ctl("stats", "ringpost_pool").splitlines())
     return int(lines['ringpost_pool_free{pool="queue"}']) / int(lines['ringpost_pool_size{pool="queue"}'])
 
 
 def goes_on(at, to, queue, count):
-    """A consumer at `to` that was not there before, puts at `at`: each delivered and acknowledged."""
+    """Opens a new consumer on node `to`, puts messages on node `at`, and checks the delivery and ack of each."""
     uid = uuid.uuid4()
     w = to.watch(f"/q/{queue}/consumer/{uid}")
     for i in range(count):
@@ -50,7 +52,7 @@ def goes_on(at, to, queue, count):
 
 
 def drain(node, queue, count):
-    """All of it, by one client that acknowledges what it gets."""
+    """Consumes and acks `count` messages of a queue."""
     prefix = f"/q/{queue}/consumer/{uuid.uuid4()}"
     w = node.watch(prefix)
     done = 0
@@ -66,7 +68,7 @@ def drain(node, queue, count):
                     done += 1
             return done == count
 
-        wait_until(f"{count} of {queue}", 120, step)
+        wait_until(f"{count} messages of {queue} are consumed", 120, step)
     w.stop()
 
 
@@ -94,7 +96,7 @@ def main():
         assert a.stats("ringpost_queue")["queue_refused_buffers"] >= 4
         for queue, count in hogs.items():
             drain(b, queue, count)
-        wait_until("the buffers are back", 10, lambda: free(a) > 0.95)
+        wait_until("the buffers are free again", 10, lambda: free(a) > 0.95)
         assert fill(a, "hog3") == hogs["hog0"]
         print("holds")
 

@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""A peer that nothing comes from any more, without a FIN: three real nodes in namespaces, and the cable of one is drawn.
-Its bundle ends within links.dead_after_ms and 100 ms, deliveries go on to another consumer, and what it held is offered
-there; when the path is back it is dialled within a second.
+"""Tests failover when a peer becomes unreachable without closing its connections.
 
-    half_open.py BINARIES
+usage: half_open.py BINARIES
+
+Three nodes run in network namespaces, and the test disconnects one. Its bundle must go down within
+links.dead_after_ms plus 100 ms, and its unacked messages must go to another consumer. The link must be up again
+within a second after the path returns.
 """
 import calendar
 import re
@@ -31,7 +33,7 @@ def node_text(node):
 
 
 def logged(node, what, since):
-    """When the node's log said that last, in wall time; None: not since then."""
+    """Returns the wall-clock time of the last link log line that starts with `what`, or None if it precedes `since`."""
     at = None
     for line in node.log_text().splitlines():
         m = re.match(r"(\S+)\.(\d+)Z \[link\] \w+: (.*)", line)
@@ -56,30 +58,30 @@ def once(c, number):
     mine.wait("held by B")
     other = d.watch(f"/q/{queue}/consumer/{uuid.uuid4()}")
     wait_until("A knows D's consumer", 15, lambda: "1 here, 2 on other" in a.ctl("route", "explain", queue))
-    # Times count from when the command is done: how long it takes to start is not the nodes' doing.
+    # Measure from the end of the command, so that its start-up time is not counted.
     c.cut(b.index)
     cut = time.time()
-    wait_until("A's link to B ends", 15, lambda: logged(a, f"down: node {node_text(b)}", cut))
+    wait_until("A's link to B is down", 15, lambda: logged(a, f"down: node {node_text(b)}", cut))
     down = logged(a, f"down: node {node_text(b)}", cut) - cut
     for i in range(4):
         a.etcdctl("put", f"/q/{queue}/producer/m{i}", f"after {i}")
     for i in range(4):
         d.etcdctl("del", other.wait(f"after {i}", 15))
-    # What B's consumer held is offered again once its node is surely dead.
+    # The unacked message of B's consumer is redelivered after B is declared dead.
     d.etcdctl("del", other.wait("held by B", 15))
-    wait_until("nothing is left", 10, lambda: a.stats("ringpost_queue")["queue_messages"] == 0)
+    wait_until("the queue is empty", 10, lambda: a.stats("ringpost_queue")["queue_messages"] == 0)
     since = time.time()
     c.cut(b.index, down=False)
     back = time.time()
     with Stalls() as stalls:
-        wait_until("the link is back", 20, lambda: logged(a, f"up: node {node_text(b)}", since))
+        wait_until("the link is up again", 20, lambda: logged(a, f"up: node {node_text(b)}", since))
     up = max(0.0, logged(a, f"up: node {node_text(b)}", since) - back)
-    print(f"  down {down:.3f} s after the cut, up {up:.3f} s after its end", flush=True)
+    print(f"  down {down:.3f} s after the cut, up {up:.3f} s after the path returned", flush=True)
     assert up <= 1 + stalls.longest_s, (up, stalls.longest_s)
     mine.stop()
     other.stop()
     keep.stop()
-    wait_until("all are online", 30, lambda: all(
+    wait_until("all nodes are online", 30, lambda: all(
         n.stats("ringpost_repl_peers_online")["repl_peers_online"] == 2 for n in c.nodes))
     return down
 
@@ -90,7 +92,7 @@ def main():
     with SpaceCluster(sys.argv[1], nodes=3, config=config) as c:
         c.join()
         times = [once(c, i) for i in range(TIMES)]
-        # The best of three: on a machine that others use a process may wait for its CPU.
+        # Only the best run must meet the tight bound, because a busy machine delays processes.
         assert min(times) <= DEAD_AFTER + 0.1, times
         assert max(times) <= DEAD_AFTER + 1.5, times
     print("holds")

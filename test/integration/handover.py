@@ -1,6 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""A real node that is stopped in order hands over what it dispatches: handover.py BINARIES PORT"""
+"""Tests that a stopping node transfers its queues to a peer, and that a queue moves to its consumer's node.
+
+usage: handover.py BINARIES PORT
+"""
 import sys
 import uuid
 
@@ -25,11 +28,11 @@ def main():
         a, b = c.nodes
         consumer = uuid.uuid4()
         put_many(a, "waits", WAITING)
-        # The first put makes A the dispatcher, so that what B's consumer gets is bound at A.
+        # The first put makes A the dispatcher, so A tracks the messages in flight to B's consumer.
         put_many(a, "held", 1)
         wait_until("B knows the dispatcher", 10, lambda: b.etcdctl(
             "get", "--print-value-only", "/q/held").stdout.strip())
-        # One at A that nothing is for: else B, with the only consumer, would soon dispatch itself.
+        # An idle consumer at A prevents B, which has the only active consumer, from taking over the queue.
         idle = uuid.uuid4()
         a.etcdctl("put", f"/q/held/consumer/{idle}", ";match=nothing")
         wa = a.watch(f"/q/held/consumer/{idle}")
@@ -40,12 +43,12 @@ def main():
             a.etcdctl("put", f"/q/held/producer/n{i}", f"held-{i}")
         keys = [w.wait(f"held-{i}") for i in range(BOUND)]
         assert depth(a) == WAITING + BOUND + 5, depth(a)
-        print(f"  {depth(a)} messages at A, {BOUND} of them held by a consumer at B; A stops")
+        print(f"  {depth(a)} messages at A, {BOUND} of them in flight to a consumer at B; stopping A")
         assert a.stop() == 0
         wa.stop()
         print(f"  {depth(b)} messages at B")
         assert depth(b) == WAITING + BOUND + 5, depth(b)
-        # What was shown is still this consumer's, and not shown again.
+        # The unacked messages stay with their consumer and are not delivered again.
         for key in keys[:10]:
             assert b.etcdctl("del", key).stdout.strip() == "1", key
         for i in range(BOUND, BOUND + 5):
@@ -54,7 +57,7 @@ def main():
         for key in keys[10:]:
             assert b.etcdctl("del", key).stdout.strip() == "1", key
         w.stop()
-        # The rest in order.
+        # The ready messages keep their order.
         other = uuid.uuid4()
         b.etcdctl("put", f"/q/waits/consumer/{other}", ";prefetch=1000")
         w = b.watch(f"/q/waits/consumer/{other}")
@@ -62,16 +65,16 @@ def main():
         values = [line for line in w.lines() if line.startswith("waits-")]
         assert values == [f"waits-{i}" for i in range(WAITING)], values
         w.stop()
-        print("  all of them once, in order")
+        print("  every message arrived once and in order")
         take_over(a, b)
 
 
 def take_over(a, b):
-    """A queue goes to the node that has the consumers, when its dispatcher has none."""
+    """A queue moves to a consumer's node if the dispatcher has no consumer."""
     a.start()
-    wait_until("A is back", 30, lambda: b.stats("ringpost_link_bundles_up")["link_bundles_up"] == 1)
+    wait_until("A has rejoined", 30, lambda: b.stats("ringpost_link_bundles_up")["link_bundles_up"] == 1)
     put_many(b, "moves", 20)
-    wait_until("A takes writes", 30, a.ready)
+    wait_until("A is ready", 30, a.ready)
     a.wait_dispatcher("moves")
     consumer = uuid.uuid4()
     w = a.watch(f"/q/moves/consumer/{consumer}")

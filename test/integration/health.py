@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Health conditions appear in the log, the status, the health checks and the metrics, and end with their cause.
+"""Tests that health conditions appear in the log, the status, the health checks and the metrics, and end with their
+cause.
 
-usage: health.py BINARIES SCENARIO"""
+usage: health.py BINARIES SCENARIO
+"""
 import json
 import os
 import pathlib

@@ -1,9 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests tools/check-host and tools/bind-nic with the real ringpostd on a made-up host: host_tools.py RINGPOSTD
+"""Tests tools/check-host and tools/bind-nic with the real ringpostd on a simulated host.
 
-The test runs in its own mount and network namespaces. /sys and /dev/vfio are plain folders there, and the routes are real.
-A script stands in for driverctl, because no kernel reacts to these folders. test/nic/host.py uses the real one."""
+usage: host_tools.py RINGPOSTD
+
+The test runs in its own mount and network namespaces. /sys and /dev/vfio are plain folders there, and the routes are
+real. A script stands in for driverctl, because no kernel reacts to these folders. test/nic/host.py uses the real
+driverctl.
+"""
 import os
 import shutil
 import subprocess

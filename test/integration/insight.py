@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""What a running node shows: `show tcp` and `show neighbours`, as JSON against the schemas in docs/reference/schema, and as
-tables.
+"""Tests `ringpostctl show tcp` and `show neighbours`, as tables and as JSON that follows docs/reference/schema.
 
-    insight.py BINARIES SOURCE PORT
+usage: insight.py BINARIES SOURCE PORT
 """
 import fcntl
 import json
@@ -23,7 +22,7 @@ SCHEMAS = pathlib.Path(sys.argv[2]) / "docs/reference/schema"
 
 
 def shown(node, what, *args):
-    """JSON of `show`, found to follow its schema."""
+    """Runs a `show` command, validates its JSON against the schema, and returns the value."""
     value = json.loads(node.ctl("show", what, "-j", *args))
     schema = json.loads((SCHEMAS / f"show_{what}.schema.json").read_text())
     jsonschema.Draft202012Validator.check_schema(schema)
@@ -32,7 +31,7 @@ def shown(node, what, *args):
 
 
 def on_terminal(node, columns, *args):
-    """Lines that ringpostctl writes on a terminal of that width."""
+    """Returns the lines that ringpostctl prints on a terminal of the given width."""
     ours, its = pty.openpty()
     fcntl.ioctl(its, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
     subprocess.run([os.path.join(node.cluster.bin, "ringpostctl", "ringpostctl"),
@@ -52,13 +51,13 @@ def on_terminal(node, columns, *args):
 
 
 def send(a, b, count):
-    """Messages from a to a consumer at b."""
+    """Sends messages from node a to a consumer on node b."""
     w = b.watch(f"/q/jobs/consumer/{uuid.uuid4()}")
     wait_until("A knows the dispatcher", 10,
                lambda: a.etcdctl("get", "--print-value-only", "/q/jobs").stdout.strip())
     for i in range(count):
         a.etcdctl("put", f"/q/jobs/producer/{uuid.uuid4()}", f"hello {i}" + "." * 4000)
-    wait_until("all have arrived", 20,
+    wait_until("all messages have arrived", 20,
                lambda: "\n".join(w.lines()).count("hello ") >= count)
 
 
@@ -71,7 +70,7 @@ def show_tcp(a, b):
     assert one["sent_bytes"] > 3 * 4000 and other["received_bytes"] > 3 * 4000
     assert one["srtt_ns"] > 0 and one["rto_ns"] >= one["rto_floor_ns"] >= 5_000_000, one
     assert one["age_ns"] > 0 and one["cwnd_bytes"] >= one["mss_bytes"] > 0
-    # The filter takes either end, with its port and without.
+    # The filter matches either endpoint, with or without a port.
     for text in (one["local"], one["peer"], one["peer"].rsplit(":", 1)[0]):
         assert len(shown(a, "tcp", "--conn", text)["connections"]) == 1, text
     assert shown(a, "tcp", "--conn", one["peer"].rsplit(":", 1)[0] + ":1")["connections"] == []
@@ -112,7 +111,7 @@ def main():
         send(a, b, 4)
         show_tcp(a, b)
         show_neighbours(a, b)
-    print("what is shown holds")
+    print("show tcp and show neighbours passed")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Leases between two real nodes: lease_nodes.py BINARIES"""
+"""Tests leases in a cluster of two nodes: expiry, keep-alives at another node, and adoption after a crash.
+
+usage: lease_nodes.py BINARIES
+"""
 import signal
 import sys
 import time
@@ -18,12 +21,12 @@ def value(node, key):
 
 
 def ends_everywhere(a, b):
-    print("a lease that ends at its owner takes its keys along at both nodes")
-    lease = grant(a, 4)  # it has to outlast half a dozen etcdctl
+    print("an expired lease deletes its keys on both nodes")
+    lease = grant(a, 4)  # The lease must outlast several etcdctl commands.
     wait_until("B knows the lease", 5, lambda: lease in b.etcdctl("lease", "list").stdout)
     a.etcdctl("put", "end/a", "1", f"--lease={lease}")
     b.etcdctl("put", "end/b", "2", f"--lease={lease}")
-    wait_until("both have both", 5, lambda: value(a, "end/b") == "2" and value(b, "end/a") == "1")
+    wait_until("both keys are replicated", 5, lambda: value(a, "end/b") == "2" and value(b, "end/a") == "1")
     text = b.etcdctl("lease", "timetolive", lease, "--keys").stdout
     assert "attached keys([end/a end/b])" in text, text
     for n in (a, b):
@@ -32,7 +35,7 @@ def ends_everywhere(a, b):
 
 
 def kept_elsewhere(a, b):
-    print("a client that has gone to B keeps its lease there, and A counts it")
+    print("a keep-alive at B renews a lease that A owns")
     lease = grant(a, 60)
     wait_until("B knows the lease", 5, lambda: lease in b.etcdctl("lease", "list").stdout)
     time.sleep(2)
@@ -42,7 +45,7 @@ def kept_elsewhere(a, b):
     left = int(a.etcdctl("lease", "timetolive", lease).stdout.split("remaining(")[1].split("s")[0])
     assert left >= 58, left
     assert b.etcdctl("lease", "revoke", lease).returncode == 0
-    wait_until("A has it no more", 5, lambda: lease not in a.etcdctl("lease", "list").stdout)
+    wait_until("the lease is gone at A", 5, lambda: lease not in a.etcdctl("lease", "list").stdout)
     lease = grant(a, 3)
     a.etcdctl("put", "kept", "1", f"--lease={lease}")
     wait_until("B has the key", 5, lambda: value(b, "kept") == "1")
@@ -55,7 +58,7 @@ def kept_elsewhere(a, b):
 
 
 def consumer_record(a, b):
-    print("a consumer's record goes with its lease")
+    print("revoking a lease deletes the consumer record that is attached to it")
     key = f"/q/jobs/consumer/{uuid.uuid4()}"
     lease = grant(a, 60)
     a.etcdctl("put", key, ";prefetch=3", f"--lease={lease}")
@@ -70,16 +73,16 @@ def consumer_record(a, b):
 
 
 def adopted(a, b):
-    print("the leases of a node that is dead are taken over, with their full TTL")
+    print("a peer adopts the leases of a dead node, with their full TTL")
     lease = grant(a, 8)
     a.etcdctl("put", "orphan", "1", f"--lease={lease}")
     wait_until("B has the key", 5, lambda: value(b, "orphan") == "1")
     a.stop(signal.SIGKILL)
     before = b.stats().get("leases_adopted", 0)
-    wait_until("B takes it over", 20, lambda: b.etcdctl("lease", "timetolive", lease).stdout
+    wait_until("B adopts the lease", 20, lambda: b.etcdctl("lease", "timetolive", lease).stdout
                .find("remaining(7s)") > 0 or b.stats().get("leases_adopted", 0) > before)
     assert value(b, "orphan") == "1"
-    wait_until("and lets it end", 20, lambda: not value(b, "orphan"))
+    wait_until("the adopted lease expires", 20, lambda: not value(b, "orphan"))
 
 
 def main():
@@ -91,7 +94,7 @@ def main():
         kept_elsewhere(a, b)
         consumer_record(a, b)
         adopted(a, b)
-    print("leases between nodes: as they should")
+    print("lease tests passed")
 
 
 if __name__ == "__main__":

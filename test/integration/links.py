@@ -1,10 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""k links a peer between real nodes: links.py BINARIES PORT [short]
+"""Tests bundles of k parallel links (links.per_peer) between two nodes with four shards each.
 
-PORT is memif, vhost or none (kernel sockets). Nodes of four shards with k = 1, 2 and 4: the bundle is up
-with all its links, messages of many queues keep their order, and a node with another k is refused with the reason.
-`short` has k = 4 in the clear and k = 2 over TLS, and sends fewer messages."""
+usage: links.py BINARIES PORT [short]
+
+PORT is memif, vhost or none (kernel sockets). For k = 1, 2 and 4, all links must come up and each queue must keep
+its message order. A peer with another k, secret or certificate authority must be refused. `short` runs only k = 4
+without TLS and k = 2 with TLS, and sends fewer messages.
+"""
 import json
 import os
 import shutil
@@ -36,7 +39,7 @@ def order_is_kept(a, b):
         watches[q] = at.watch(f"/q/many{q}/consumer/{uuid.uuid4()}")
     for q in range(QUEUES):
         other = a if q % 2 else b
-        wait_until(f"the other node knows who dispatches many{q}", 20,
+        wait_until(f"the other node knows the dispatcher of many{q}", 20,
                    lambda q=q, other=other: other.etcdctl(
                        "get", "--print-value-only", f"/q/many{q}").stdout.strip())
     for m in range(MESSAGES):
@@ -51,7 +54,7 @@ def order_is_kept(a, b):
 
 
 class SecureCluster(Cluster):
-    """Links over TLS: an authority, and a certificate of it for all."""
+    """A cluster whose links use TLS. All nodes share one certificate; a second, untrusted CA is also created."""
 
     def __enter__(self):
         for name in ("good", "bad"):
@@ -63,13 +66,13 @@ class SecureCluster(Cluster):
 
 
 def each_link(c, k, secure):
-    """Each link of the bundle, as both nodes show it."""
+    """Checks that both nodes report each link of the bundle consistently."""
     sides = [links_of(n)[0] for n in c.nodes]
     for mine, yours in (sides, sides[::-1]):
         assert [x["link"] for x in mine["bundle_links"]] == list(range(k)), mine
         for a, b in zip(mine["bundle_links"], yours["bundle_links"]):
             assert a["state"] == "up" and a["shard"] == mine["shards"][a["link"]], a
-            # One connection, seen from either end.
+            # Both rows describe the same connection, from opposite ends.
             assert a["local"] == b["peer"] and a["peer"] == b["local"] and a["dialed"] != b["dialed"], (a, b)
             assert a["transport"] == ("tcp" if c.port else "ktcp") and a["port"] == 0, a
             assert a["placement"] == mine["placement"], a
@@ -86,7 +89,7 @@ def each_link(c, k, secure):
 
 
 def streams_by_link(c, k):
-    """Streams and frames of all queues are spread over the links by their hash, and nothing else."""
+    """Checks that the streams and frames are spread over the links, and that the per-link counts add up."""
     for n in c.nodes:
         (row,) = links_of(n)
         lines = row["bundle_links"]
@@ -105,14 +108,14 @@ def bundle(binaries, port, k, kind=Cluster):
         for n in c.nodes:
             (link,) = links_of(n)
             assert link["state"] == "up" and len(link["shards"]) == k, link
-            # Each link lies in its range of shards, at both ends, where all shards have stacks.
+            # If every shard has a TCP stack, each link runs in its own range of shards.
             if link["placement"] in ("rss", "redirect"):
                 assert [s * k // SHARDS for s in link["shards"]] == list(range(k)), link
             else:
                 assert len(set(link["shards"])) == 1, link
         each_link(c, k, kind is SecureCluster)
         done = [n.stats("ringpost_link_handshakes_done")["link_handshakes_done"] for n in c.nodes]
-        # A dialer that comes before it is known as a peer is refused, and comes again.
+        # A node that dials before it is known as a peer is refused and dials again, so there can be more than k.
         assert min(done) >= k, done
         before = [n.stats() for n in c.nodes]
         order_is_kept(a, b)
@@ -123,30 +126,30 @@ def bundle(binaries, port, k, kind=Cluster):
                     for x, y in zip(before, after))
         assert streamed == QUEUES * MESSAGES and unary == 0, (streamed, unary)
         streams_by_link(c, k)
-        print(f"  {streamed} messages of {QUEUES} queues by streams, in order; links on shards",
+        print(f"  {streamed} messages of {QUEUES} queues arrived in order over streams; links on shards",
               [link["shards"] for n in c.nodes for link in links_of(n)], links_of(a)[0]["placement"])
 
 
 def another_k(binaries, port):
-    print("another k is refused with its reason")
+    print("a peer with another links.per_peer is refused, and the reason is reported")
     with Cluster(binaries, port=None if port == "none" else port, config=config(2)) as c:
         c.nodes[1].extra["links"] = {"per_peer": 4}
         c.nodes[1].stop()
         c.nodes[1].start()
         for n in c.nodes:
-            wait_until("it answers", 60, n.ready)
+            wait_until("the node is ready", 60, n.ready)
 
         def refused():
             return any(link["last_refusal"] == "links.per_peer differs"
                        for n in c.nodes for link in links_of(n))
-        wait_until("the dialer knows why", 30, refused)
+        wait_until("the dialer reports the refusal", 30, refused)
         assert all(link["state"] != "up" for n in c.nodes for link in links_of(n))
         for n, text in zip(c.nodes, ("links.per_peer: 2 here, 4 there", "links.per_peer: 4 here, 2 there")):
-            wait_until("both say why", 10, lambda n=n, text=text: links_of(n)[0]["obstacle"] == text)
+            wait_until("both nodes report the mismatch", 10, lambda n=n, text=text: links_of(n)[0]["obstacle"] == text)
             peer = links_of(n)[0]
             said = f"no link to node {peer['name']} ({peer['node']}): {text}"
-            wait_until("so does the log", 5, lambda n=n, said=said: said in n.log_text())
-        # The unary path carries what there is meanwhile.
+            wait_until("the mismatch is logged", 5, lambda n=n, said=said: said in n.log_text())
+        # The gRPC fallback carries messages meanwhile.
         w = c.nodes[1].watch(f"/q/k/consumer/{uuid.uuid4()}")
         wait_until("the dispatcher is known", 20, lambda: c.nodes[0].etcdctl(
             "get", "--print-value-only", "/q/k").stdout.strip())
@@ -156,19 +159,19 @@ def another_k(binaries, port):
 
 
 def other_rings(binaries):
-    print("the rings of a memif port follow k: with another number at the other end it stays down, and both say so")
+    print("a memif port stays down if k gives its ends different ring counts, and both nodes report it")
     with Cluster(binaries, port="memif", config=config(2)) as c:
         c.nodes[1].extra["links"] = {"per_peer": 4}
         c.nodes[1].stop()
         c.nodes[1].start()
         for n in c.nodes:
-            wait_until("it answers", 60, n.ready)
+            wait_until("the node is ready", 60, n.ready)
         rings = [n.stats("ringpost_port_queues")["port_queues"] for n in c.nodes]
         assert rings[0] != rings[1], rings
         for n, (here, there) in zip(c.nodes, (rings, rings[::-1])):
             text = f"ports[0]: memif requires the same number of rings at both ends: {here} here, {there} there"
-            wait_until("both say why", 20, lambda n=n, text=text: links_of(n)[0]["obstacle"] == text)
-            wait_until("so does the log", 5, lambda n=n, text=text: text in n.log_text())
+            wait_until("both nodes report the mismatch", 20, lambda n=n, text=text: links_of(n)[0]["obstacle"] == text)
+            wait_until("the mismatch is logged", 5, lambda n=n, text=text: text in n.log_text())
             assert n.log_text().count(text) == 1 and text[:40] in n.ctl("links"), n.log_text()
             assert n.stats("ringpost_port_link_up")["port_link_up"] == 0
         print("  rings:", rings)
@@ -183,20 +186,20 @@ def another_authority(binaries, port):
         c.nodes[1].extra["tls"] = peer_tls(os.path.join(c.dir, "good"), path)
         c.nodes[1].start()
         for n in c.nodes:
-            wait_until("it answers", 60, n.ready)
-        wait_until("the dialer knows why", 30, lambda: any(
+            wait_until("the node is ready", 60, n.ready)
+        wait_until("the dialer reports the TLS error", 30, lambda: any(
             link["last_refusal"].startswith("TLS") for n in c.nodes for link in links_of(n)))
         assert all(link["state"] != "up" for n in c.nodes for link in links_of(n))
-        # The files become good ones: both see it without a word, and without a restart.
+        # The node reloads replaced certificate files by itself, without a signal or a restart.
         for name in ("ca.pem", "node.pem", "node.key"):
             shutil.copy(os.path.join(c.dir, "good", name), os.path.join(path, name))
-        wait_until("good files are used", 20, lambda: all(
+        wait_until("the links are up with the new certificates", 20, lambda: all(
             link["state"] == "up" for n in c.nodes for link in links_of(n)))
         assert "certificates reloaded" in c.nodes[1].log_text()
 
 
 def stranger(binaries, port):
-    print("a node without the secret is met with silence")
+    print("a node with the wrong secret gets no link and no explanation")
     with Cluster(binaries, port=None if port == "none" else port, config=config(2)) as c:
         other = c.nodes[1].dir + "/other"
         subprocess.run(["sh", "-c", f"umask 077; head -c 40 /dev/urandom > {other}"], check=True)
@@ -204,9 +207,9 @@ def stranger(binaries, port):
         c.nodes[1].extra["links"] = {"per_peer": 2, "secret_file": other}
         c.nodes[1].start()
         for n in c.nodes:
-            wait_until("it answers", 60, lambda n=n: n.ctl("status"))
-        # No reason comes over the link: the dialer sees a MAC that proves nothing, or no dial at all.
-        wait_until("nobody is up", 5, lambda: all(
+            wait_until("the node responds", 60, lambda n=n: n.ctl("status"))
+        # The acceptor sends no reason. The dialer sees an invalid MAC, or never dials.
+        wait_until("no link is up", 5, lambda: all(
             link["state"] != "up" for n in c.nodes for link in links_of(n)))
         told = {link["last_refusal"] for n in c.nodes for link in links_of(n)}
         assert told <= {"", "the secret is wrong", "closed before the handshake was over"}, told

@@ -1,12 +1,18 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""A path that is cut without a word, and peers that never finish: links_cut.py BINARIES PORT
+"""Tests links when the path is cut silently, and when hostile clients connect to the link port.
 
-PORT is af_packet (our stack) or none (kernel sockets). Two nodes in namespaces, joined by a bridge in a third one: what
-the bridge drops, neither end hears of. Bounds: the bundle ends within dead_after_ms + 100 ms of the cut, deliveries
-go on at another consumer, and the bundle is back within a second of the path's return. Then strangers whose first bytes
-are wrong: each is closed without a byte, and counted by its reason; one without the secret hears no reason. Then 300 connections that say a byte a second: each
-is closed one grace after its connect, and a good peer comes up meanwhile."""
+usage: links_cut.py BINARIES PORT
+
+PORT is af_packet (our stack) or none (kernel sockets). Two nodes run in network namespaces, joined by a bridge that
+the test can take down without either node losing its carrier.
+
+- After a cut, the bundle must go down within dead_after_ms + 100 ms, and deliveries must move to another consumer.
+  The bundle must be up within a second after the path returns.
+- A client with an invalid preamble or the wrong secret is disconnected without an explanation, and counted.
+- 300 connections that send one byte per second are closed after the handshake grace period, and do not keep a real
+  peer from connecting.
+"""
 import json
 import os
 import select
@@ -24,7 +30,7 @@ DEAD_MS = 1500
 GRACE_MS = 4000
 STRANGERS = 300
 STRANGER = {"ctl": "10.99.0.99/24", "data": "10.77.0.99/24"}
-# First bytes, and what they are refused for.
+# A valid preamble, and invalid ones by the reason for their refusal.
 PREAMBLE = b"RPLK\x01\x00\x00\x02" + b"\x01" * 8
 WRONG = {
     "malformed": b"GET / HTTP/1.1\r\n\r\n",
@@ -64,7 +70,7 @@ class Bridged(Cluster):
         for name in self.names:
             ip("link", "add", f"br-{name}", "type", "bridge", ns=self.middle)
             ip("link", "set", f"br-{name}", "up", ns=self.middle)
-            # Strangers are there: hosts of the same network, with a kernel that sums what it sends itself.
+            # The hostile clients use the bridge's address. Offload is off so that their checksums are complete.
             ip("addr", "add", STRANGER[name], "dev", f"br-{name}", ns=self.middle)
             subprocess.run(["ip", "netns", "exec", self.middle, "ethtool", "-K", f"br-{name}", "tx", "off"],
                            check=True, capture_output=True)
@@ -89,7 +95,7 @@ class Bridged(Cluster):
                 subprocess.run(["ip", "netns", "del", ns], check=False, capture_output=True)
 
     def path(self, up):
-        """The ends keep their carrier: nothing tells them."""
+        """Restores or cuts the path. The nodes keep their carrier, so they get no notification."""
         for name in self.names:
             ip("link", "set", f"br-{name}", "up" if up else "down", ns=self.middle)
 
@@ -99,7 +105,7 @@ def up(node):
 
 
 def logged(node, what):
-    """When the node last said so: a question to it takes a while on a busy machine, its own word does not."""
+    """Returns the time of the last log line that contains `what`. Polling would be less exact on a busy machine."""
     line = [text for text in node.log_text().splitlines() if what in text][-1]
     return datetime.fromisoformat(line.split()[0].replace("Z", "+00:00")).timestamp()
 
@@ -107,21 +113,21 @@ def logged(node, what):
 def cut(c):
     a, b = c.nodes
     wa = a.watch(f"/q/jobs/consumer/{uuid.uuid4()}")
-    wait_until("a dispatcher", 20, lambda: b.etcdctl("get", "--print-value-only", "/q/jobs").stdout.strip())
+    wait_until("the queue has a dispatcher", 20, lambda: b.etcdctl("get", "--print-value-only", "/q/jobs").stdout.strip())
     wb = b.watch(f"/q/jobs/consumer/{uuid.uuid4()}")
-    wait_until("two consumers", 20, lambda: len(a.etcdctl(
+    wait_until("A knows both consumers", 20, lambda: len(a.etcdctl(
         "get", "--prefix", "--keys-only", "/q/jobs/c/").stdout.split()) == 2)
     for i in range(4):
         a.etcdctl("put", f"/q/jobs/producer/before-{i}", f"before-{i}")
-    wait_until("both consumers have some", 20, lambda: all(
+    wait_until("both consumers have messages", 20, lambda: all(
         any(line.startswith("before-") for line in w.lines()) for w in (wa, wb)))
     c.path(False)
     at = time.time()
     with Stalls() as stalls:
-        wait_until("the bundle ends", 20, lambda: not up(a))
+        wait_until("the bundle is down", 20, lambda: not up(a))
     took = (logged(a, "[link] warning: down: ") - at) * 1000
-    print(f"  the bundle ended {took:.0f} ms after the cut, dead_after_ms = {DEAD_MS}; "
-          f"the machine stalled for {stalls.longest_s * 1000:.0f} ms")
+    print(f"  the bundle went down {took:.0f} ms after the cut, dead_after_ms = {DEAD_MS}; the machine stalled for "
+          f"{stalls.longest_s * 1000:.0f} ms")
     assert took <= DEAD_MS + 100 + stalls.longest_s * 1000, took
     downs = by_reason(a, "ringpost_link_downs")
     assert downs["heartbeat_timeout"] == 1, downs
@@ -130,11 +136,11 @@ def cut(c):
     assert 0 < row["down_ago_ns"] < 20e9 and row["last_down"] in a.ctl("links"), row
     for i in range(6):
         a.etcdctl("put", f"/q/jobs/producer/during-{i}", f"during-{i}")
-    wait_until("deliveries go on", 20, lambda: all(wa.key_of(f"during-{i}") for i in range(6)))
+    wait_until("deliveries continue at A", 20, lambda: all(wa.key_of(f"during-{i}") for i in range(6)))
     assert not any(line.startswith("during-") for line in wb.lines())
-    # What B holds and has not acknowledged is offered again once its death is certain.
+    # B's unacked messages are redelivered after B is declared dead.
     held = [v for v in (f"before-{i}" for i in range(4)) if v in wb.lines()]
-    wait_until(f"{held} are offered again", 20, lambda: all(wa.key_of(v) for v in held))
+    wait_until(f"{held} are redelivered", 20, lambda: all(wa.key_of(v) for v in held))
     for round_ in range(2):
         if round_:
             c.path(False)
@@ -142,16 +148,16 @@ def cut(c):
             assert not up(a)
         c.path(True)
         back = time.time()
-        wait_until("the bundle is back", 20, lambda: up(a) and up(b))
+        wait_until("the bundle is up again", 20, lambda: up(a) and up(b))
         took = (max(logged(n, "[link] info: up: ") for n in (a, b)) - back) * 1000
-        print(f"  the bundle is back {took:.0f} ms after the path")
+        print(f"  the bundle was up {took:.0f} ms after the path returned")
         assert took <= 1000, took
     for w in (wa, wb):
         w.stop()
 
 
 def by_reason(node, name):
-    """A counter by its reason, over all shards."""
+    """Returns a counter's values by the label `reason`, summed over the shards."""
     counts = {}
     for line in node.ctl("stats", name).splitlines():
         labels, value = line.rsplit(" ", 1)
@@ -161,14 +167,14 @@ def by_reason(node, name):
 
 
 def acceptor(c):
-    """The two nodes, that which accepts behind, and where it listens."""
+    """Returns the dialing node, the accepting node, and the address on which the accepting node listens."""
     low, high = sorted(c.nodes, key=lambda n: int(json.loads(n.ctl("links", "-j"))["node"], 16))
     net, port = ("10.77.0", 7400) if c.port else ("10.99.0", high.link_port)
     return low, high, ["%s.%d" % (net, high.index + 1), str(port)]
 
 
 def stranger(c, what, where):
-    """This program in the namespace between the nodes."""
+    """Runs this script as a hostile client in the bridge's namespace."""
     return subprocess.Popen(
         ["ip", "netns", "exec", c.middle, sys.executable, os.path.abspath(__file__), what, *where],
         stdout=subprocess.PIPE, text=True)
@@ -183,18 +189,18 @@ def wrong_bytes(c):
     def counted():
         now = by_reason(high, "ringpost_link_handshakes_refused")
         return all(now[reason] == before[reason] + 1 for reason in WRONG)
-    wait_until("each is counted once", 10, counted)
+    wait_until("each refusal is counted once", 10, counted)
     assert up(high), "a stranger has ended a bundle"
 
 
 def wrong_secret(c):
-    """Everything is right but for the MAC: the acceptor's own challenge comes, and no word of why it is closed."""
+    """A handshake with the wrong MAC gets the acceptor's challenge, and is then closed without a reason."""
     low, high, where = acceptor(c)
     before = by_reason(high, "ringpost_link_handshakes_refused")["wrong_secret"]
     ids = [json.loads(n.ctl("links", "-j"))["node"] for n in (low, high)]
     out = json.loads(stranger(c, "secret", [*where, c.uuid, *ids]).communicate(timeout=60)[0])
     assert out == {"bytes": CHALLENGE_BYTES}, out
-    wait_until("it is counted", 10, lambda: by_reason(
+    wait_until("the refusal is counted", 10, lambda: by_reason(
         high, "ringpost_link_handshakes_refused")["wrong_secret"] == before + 1)
     assert up(high), "a stranger has ended a bundle"
 
@@ -237,13 +243,13 @@ def drip(c):
     reached = stranger(c, "strangers", where)
     assert reached.stdout.readline().strip() == "connected"
     time.sleep(1)
-    # A good peer among them: its bundle is made anew.
+    # Restart the real peer, so that it must connect while the slow clients occupy handshake slots.
     low.stop()
     at = time.monotonic()
     low.start()
-    wait_until("the good peer is ready", 20, low.ready)
+    wait_until("the real peer is ready", 20, low.ready)
     ready = time.monotonic()
-    wait_until("the good peer is up", 20, lambda: up(high))
+    wait_until("the real peer's bundle is up", 20, lambda: up(high))
     print(f"  a good peer was up {time.monotonic() - at:.2f} s after its start, "
           f"{time.monotonic() - ready:.2f} s after it was ready")
     assert time.monotonic() - ready < 2
@@ -255,14 +261,14 @@ def drip(c):
     refused = by_reason(high, "ringpost_link_handshakes_refused")
     late = refused["timeout"]
     early = refused["handshake_limit"]
-    print(f"  refused: {late} at the end of their grace, {early} at the bound of handshakes in flight")
+    print(f"  refused: {late} after the grace period, {early} at the limit of concurrent handshakes")
     assert late + early >= STRANGERS and late >= 200, refused
-    # Over kernel sockets one shard has them all; over ports each counts its own.
+    # The limit applies per shard. With kernel sockets, a single shard accepts all connections.
     assert c.port or early >= STRANGERS - 256, refused
 
 
 def strangers(host, port):
-    """A byte a second from each, of a preamble that is good as far as it goes."""
+    """Opens many connections that each send a valid handshake at one byte per second."""
     preamble = PREAMBLE + b"\x01\x01\x58\x00" + b"\x00" * 84
     alive, ages = {}, []
     for _ in range(STRANGERS):
@@ -306,12 +312,12 @@ def main():
               "shards": '{idle: adaptive, cpus: "0,1"}'}
     with Bridged(sys.argv[1], port, config) as c:
         c.join()
-        print(f"a path that is cut, over {sys.argv[2]}")
+        print(f"a silently cut path, port {sys.argv[2]}")
         cut(c)
-        print("strangers with wrong bytes")
+        print("clients with invalid handshakes")
         wrong_bytes(c)
         wrong_secret(c)
-        print(f"{STRANGERS} strangers that say a byte a second")
+        print(f"{STRANGERS} clients that send one byte per second")
         drip(c)
 
 

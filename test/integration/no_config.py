@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Without configuration: ready within a second, and a queue between two etcdctl on one host:
-no_config.py BINARIES"""
+"""Tests that ringpostd starts quickly without a configuration file, and serves a queue to etcdctl.
+
+usage: no_config.py BINARIES
+"""
 import os
 import shutil
 import socket
@@ -14,14 +16,14 @@ import uuid
 from cluster import EXIT_MESSAGES_LOST, Watch, free_port, need, wait_until
 
 ringpostd = os.path.abspath(os.path.join(sys.argv[1], "ringpostd", "ringpostd"))
-# Half a second on a quiet machine; the bound leaves room for tests that run beside this one.
+# A start takes half a second on an idle machine. The limit allows for tests that run in parallel.
 READY_S = 5.0
-# Whoever shares the machine makes a start slow, never fast: the best of a few counts.
+# Other load can only slow a start down, so the fastest of several tries counts.
 TRIES = 5
 
 
 class Node:
-    """Its address is the one flag, so that the test needs no port of its own on the host."""
+    """A node whose only option is its client address, which avoids a conflict over the default port."""
 
     def __init__(self, root):
         self.dir = tempfile.mkdtemp(dir=root)
@@ -39,7 +41,7 @@ class Node:
         return r
 
     def first_put(self):
-        """Seconds from exec to the end of the first put that succeeds."""
+        """Returns the seconds from the start of the process to the first successful put."""
         host, port = self.client.split(":")
         while time.monotonic() < self.begin + 30:
             assert self.process.poll() is None, open(self.log.name, encoding="utf-8").read()

@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""What operators ask of three real nodes by ringpostctl: tables, and JSON against the schemas in docs/reference/schema.
+"""Tests ringpostctl's status commands, usage errors and bash completion against three nodes.
 
-    operate.py BINARIES SOURCE COMPLETION
+usage: operate.py BINARIES SOURCE COMPLETION
+
+The JSON output must follow the schemas in docs/reference/schema.
 """
 import base64
 import http.client as http_client
@@ -17,7 +19,7 @@ import uuid
 from cluster import Cluster, need, skip, wait_until
 
 SCHEMAS = pathlib.Path(sys.argv[2]) / "docs/reference/schema"
-MANY = 1800  # queues on three shards: more than a page of 512 on some
+MANY = 1800  # With three shards, at least one shard has more queues than a page of 512.
 
 
 def node_id(node):
@@ -26,7 +28,7 @@ def node_id(node):
 
 
 def ask(node, *words):
-    """JSON of a command, found to follow its schema."""
+    """Runs a command, validates its JSON against the schema, and returns the value."""
     command = [w for w in words if not w.startswith("-")]
     name = "route_explain" if command[0] == "route" else command[0]
     value = json.loads(node.ctl(*words, "-j"))
@@ -46,7 +48,7 @@ def refused(node, status, text, *words):
 
 
 def work(a, b, c):
-    """A queue dispatched at B, which hosts one consumer; another at C; A forwards."""
+    """Sets up a queue with its dispatcher at B, consumers at B and C, and a producer at A."""
     consumers = [uuid.uuid4(), uuid.uuid4()]
     b.etcdctl("put", f"/q/jobs/consumer/{consumers[0]}", ";prefetch=2")
     c.etcdctl("put", f"/q/jobs/consumer/{consumers[1]}", ";prefetch=3;match=job")
@@ -59,7 +61,7 @@ def work(a, b, c):
         for x in ask(b, "consumers", "jobs")["consumers"]))
     for i in range(8):
         a.etcdctl("put", f"/q/jobs/producer/job-{i}", f"hello {i}")
-    wait_until("five are held", 10, lambda: ask(b, "queues", "jobs", "-x")["queues"][0]
+    wait_until("five messages are in flight", 10, lambda: ask(b, "queues", "jobs", "-x")["queues"][0]
                ["in_flight"] == 5)
     return consumers, watches
 
@@ -125,7 +127,7 @@ def show_streams(a, b, c):
 def explain(a, b, c):
     a.etcdctl("put", "/q/jobs", ";reply_to=answers")
     w = a.watch(f"/q/answers/consumer/{uuid.uuid4()}")
-    wait_until("B knows where replies go", 10, lambda: ask(
+    wait_until("B knows the dispatcher of the reply queue", 10, lambda: ask(
         b, "route", "explain", "jobs")["reply_dispatcher"] == node_id(a))
     r = ask(a, "route", "explain", "jobs")
     assert r["dispatcher"] == node_id(b) and r["dispatcher_name"] == "n1", r
@@ -146,7 +148,7 @@ def explain(a, b, c):
 
 
 def many_queues(a, c):
-    """More than one page, each queue once."""
+    """A listing of several pages contains each queue exactly once."""
     http = http_client.HTTPConnection("127.0.0.1", a.port, timeout=20)
     for i in range(MANY):
         body = {"key": base64.b64encode(b"/q/many-%d/p/x" % i).decode(), "value": "eA=="}
@@ -159,7 +161,7 @@ def many_queues(a, c):
     one, = ask(a, "queues", "many-1799", "-x")["queues"]
     assert one["messages"] == one["ready"] == 1, one
     lines = a.ctl("queues").splitlines()
-    assert len(lines) == MANY + 3, lines[:5]  # a head, jobs and answers
+    assert len(lines) == MANY + 3, lines[:5]  # The extra lines are the heading and the queues jobs and answers.
     c.wait_dispatcher("many-1799")
     r = ask(c, "route", "explain", "many-1799")
     assert r["dispatcher"] == node_id(a) and r["cost_put"] == 1, r
@@ -184,7 +186,7 @@ def log_levels(a):
 
 
 def complete(completion, *words):
-    """What bash offers for the last of the words."""
+    """Returns bash's completions for the last word."""
     script = (f"source {completion}; COMP_WORDS=(ringpostctl {' '.join(repr(w) for w in words)}); "
               f"COMP_CWORD={len(words)}; _ringpostctl; printf '%s\\n' \"${{COMPREPLY[@]}}\"")
     r = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True)
@@ -242,13 +244,13 @@ WRONG = {
 
 
 def bare(cluster, *words, **more):
-    """Without an endpoint of ours."""
+    """Runs ringpostctl without adding --endpoint."""
     return subprocess.run([os.path.join(cluster.bin, "ringpostctl", "ringpostctl"), *words],
                           capture_output=True, text=True, timeout=30, check=False, **more)
 
 
 def usage(a):
-    """What is wrong is said first, then how that command is used."""
+    """A usage error names the problem and shows the command's usage."""
     for words, text in WRONG.items():
         refused(a, 2, text, *words)
         refused(a, 2, "usage:", *words)
@@ -267,7 +269,7 @@ def usage(a):
 
 
 def endpoints(a):
-    """Where the node is said to be: anywhere on the line, as a URL, and where none is."""
+    """--endpoint works in any position and as a URL, and a wrong endpoint gives a clear error."""
     address = f"127.0.0.1:{a.port}"
     for words in (["--endpoint", address, "status"], ["status", "--endpoint", address],
                   ["status", f"--endpoint=http://{address}", "-j"]):
@@ -289,7 +291,7 @@ def endpoints(a):
 
 
 def stats(a):
-    """One by one, summed, and as JSON, for which the labels are members."""
+    """Checks `stats` per shard, summed, and as JSON with labels."""
     rows = {(m["name"], m["labels"].get("shard")): m for m in ask(a, "stats", "ringpost_link_")["metrics"]}
     assert all(name.startswith("ringpost_link_") for name, _ in rows) and len(rows) > 20, rows
     up = ask(a, "stats", "ringpost_link_bundles_up")["metrics"]
@@ -306,7 +308,7 @@ def stats(a):
 
 
 def jq(a):
-    """What a script of an operator would do."""
+    """The JSON output works in a typical jq script."""
     r = subprocess.run(["jq", "-e", "-r", ".links[] | [.name, .state, (.bundle_links | length)] | @tsv"],
                        input=a.ctl("links", "-j"), capture_output=True, text=True, check=False)
     assert r.returncode == 0 and sorted(r.stdout.splitlines()) == ["n1\tup\t1", "n2\tup\t1"], r
@@ -340,7 +342,7 @@ def main():
         for w in watches:
             w.stop()
         tools(a)
-    print("what is told holds")
+    print("ringpostctl tests passed")
 
 
 if __name__ == "__main__":

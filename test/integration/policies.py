@@ -1,6 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""queues.policies on two real nodes, each field as its users meet it: policies.py BINARIES PORT"""
+"""Tests each field of queues.policies, and the dead-letter commands, on two nodes.
+
+usage: policies.py BINARIES PORT
+"""
 import base64
 import json
 import os
@@ -39,26 +42,26 @@ def put(node, queue, tail, value, check=True):
 
 
 def letters(w):
-    """Heads of the dead letters that a watch has shown, with what they carry."""
+    """Returns (head, original value) for each dead letter that the watch has received."""
     lines = w.lines()
     return [(json.loads(line)["dead_letter"], lines[i + 1]) for i, line in enumerate(lines)
             if line.startswith('{"v":1,"dead_letter":')]
 
 
 def life(a, b, dead):
-    """What is too old is offered to nobody; it comes to the dead letters, with why and how old."""
+    """An expired message is not delivered. It becomes a dead letter that records the reason and the age."""
     put(a, "short", "job-1", "too late")
-    wait_until("a dead letter", 10, lambda: len(letters(dead)) == 1)
+    wait_until("the dead letter arrives", 10, lambda: len(letters(dead)) == 1)
     head, value = letters(dead)[0]
     assert value == "too late", value
     assert (head["queue"], head["tail"], head["reason"], head["deliveries"]) == ("short", "job-1", "expired", 0), head
     assert 700 <= head["age_ms"] < 5000, head
     w = b.watch(consumer("short"))
-    wait_until("the consumer", 10, lambda: a.etcdctl("get", "--prefix", "--keys-only", "/q/short/c/").stdout.strip())
+    wait_until("A knows the consumer", 10, lambda: a.etcdctl("get", "--prefix", "--keys-only", "/q/short/c/").stdout.strip())
     put(a, "short", "job-2", "in time")
     key = w.wait("in time")
     assert "too late" not in w.lines()
-    # What a consumer holds is its own, however old.
+    # A message does not expire while it is in flight.
     time.sleep(1)
     assert b.etcdctl("del", key).stdout.strip() == "1"
     w.stop()
@@ -67,7 +70,7 @@ def life(a, b, dead):
 
 def delay(a, b):
     w = a.watch(consumer("late"))
-    wait_until("the consumer", 10, lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/late/c/").stdout.strip())
+    wait_until("B knows the consumer", 10, lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/late/c/").stdout.strip())
     b.wait_dispatcher("late")
     at = time.monotonic()
     put(b, "late", "job", "patience")
@@ -75,7 +78,7 @@ def delay(a, b):
     took = time.monotonic() - at
     assert took >= 1.4, took
     w.stop()
-    print(f"  delay_ms: shown after {took * 1000:.0f} ms")
+    print(f"  delay_ms: delivered after {took * 1000:.0f} ms")
 
 
 def dedup(a, b):
@@ -92,7 +95,7 @@ def dedup(a, b):
     put(b, "once", "order-1", "third")
     w.wait("third")
     w.stop()
-    print("  dedup_s: a tail once in two seconds")
+    print("  dedup_s: a repeated message key is dropped for two seconds")
 
 
 def overflow(a, b):
@@ -108,39 +111,39 @@ def overflow(a, b):
     b.wait_dispatcher("small")
     r = put(b, "small", "t", "small-2", check=False)
     assert r.returncode != 0 and "queue is full" in r.stderr, r.stderr
-    print("  depth_max: the oldest go, or the newest are refused:", r.stderr.splitlines()[-1])
+    print("  depth_max: the oldest messages are dropped, or new ones are refused:", r.stderr.splitlines()[-1])
 
 
 def fail_fast(a):
     r = put(a, "nobody", "t", "in vain", check=False)
     assert r.returncode != 0 and "no consumer" in r.stderr, r.stderr
     w = a.watch(consumer("nobody"))
-    wait_until("it is taken", 10, lambda: put(a, "nobody", "t", "welcome", check=False).returncode == 0)
+    wait_until("the put is accepted", 10, lambda: put(a, "nobody", "t", "welcome", check=False).returncode == 0)
     w.wait("welcome")
     w.stop()
     print("  fail_fast:", r.stderr.splitlines()[-1])
 
 
 def poison(a, b, dead):
-    """Two consumers die with it; it is kept from the third."""
+    """After two consumers have exited without an ack, the message becomes a dead letter."""
     put(a, "poison", "job-9", "deadly")
     b.wait_dispatcher("poison")
     for n in (a, b):
         w = n.watch(consumer("poison"))
         w.wait("deadly")
         w.stop()
-    wait_until("a dead letter", 10, lambda: len(letters(dead)) == 2)
+    wait_until("the dead letter arrives", 10, lambda: len(letters(dead)) == 2)
     head, value = letters(dead)[1]
     assert (head["queue"], head["reason"], head["deliveries"], value) == ("poison", "deliveries", 2, "deadly"), head
     print("  deliveries_max:", head)
 
 
 def reload(a):
-    """Another policy counts at once; a bad one changes nothing."""
+    """A reload applies a new policy at once, and an invalid policy changes nothing."""
     a.extra["queues"] = "{policies: [{match: small, depth_max: 4}]}"
     a.write_config()
     a.process.send_signal(signal.SIGHUP)
-    wait_until("more room", 10, lambda: put(a, "small", "t", "more", check=False).returncode == 0)
+    wait_until("the higher depth_max applies", 10, lambda: put(a, "small", "t", "more", check=False).returncode == 0)
     a.extra["queues"] = "{policies: [{match: a, dead_letter: b}, {match: b, dead_letter: a}]}"
     a.write_config()
     a.process.send_signal(signal.SIGHUP)
@@ -164,15 +167,15 @@ def refused(node, text, *words):
 
 
 def operators(a, b):
-    """A look at messages, dead letters sent back, what is in the way removed."""
+    """Checks the commands that list, replay and drop dead letters."""
     for i in range(5):
         put(a, "short", f"back-{i}", f"again-{i}\n\x01")
     w = b.watch(consumer("dead-too"))
-    # One was too old before, where the queue was dispatched then.
-    wait_until("they are dead", 10, lambda: sum(
+    # The sixth dead letter is from life(), when the queue may have had another dispatcher.
+    wait_until("the messages have expired", 10, lambda: sum(
         ask(n, "queue_show", "queue", "show", "short")["queue"]["dead_letters"] for n in (a, b)) == 6)
     w.stop()
-    # Nobody watches the dead letters now; who dispatches them?
+    # The dead-letter queue has no consumer now. Find its dispatcher.
     home = a if ask(a, "queue_show", "queue", "show", "dead")["queue"]["here"] else b
     other = b if home is a else a
     wait_until("five dead letters", 10, lambda: len(
@@ -184,35 +187,35 @@ def operators(a, b):
     print("\n".join("  " + x for x in home.ctl("dead-letters", "list", "dead").splitlines()[:2]))
     refused(other, "send the request there", "queue", "peek", "dead")
     refused(other, "another node dispatches", "queue", "purge", "dead")
-    # Back they go, and their queue has a consumer now.
+    # Replay three dead letters, now that their queue has a consumer.
     w = b.watch(consumer("short"))
-    wait_until("the consumer", 10, lambda: a.etcdctl("get", "--prefix", "--keys-only", "/q/short/c/").stdout.strip())
+    wait_until("A knows the consumer", 10, lambda: a.etcdctl("get", "--prefix", "--keys-only", "/q/short/c/").stdout.strip())
     assert ask(home, "clear", "dead-letters", "replay", "dead", "-n", "3")["messages"] == 3
-    wait_until("three are back", 10, lambda: sum(x.startswith("again-") for x in w.lines()) == 3)
+    wait_until("three messages are replayed", 10, lambda: sum(x.startswith("again-") for x in w.lines()) == 3)
     assert ask(home, "clear", "dead-letters", "drop", "dead")["messages"] == 2
     assert ask(home, "queue_peek", "queue", "peek", "dead")["messages"] == []
 
     def are_held():
-        """The queue may be on its way to its consumer's node just now."""
+        """The queue may still be moving to its consumer's node, so look up the dispatcher each time."""
         held = ask(a if ask(a, "queue_show", "queue", "show", "short", "-d", "0")["queue"]["here"] else b,
                    "queue_peek", "queue", "peek", "short")["messages"]
         assert [m["state"] for m in held] == ["unacked"] * 3 and all(m["consumer"] in w.process.args[-1] for m in held), held
         return True
-    wait_until("its consumer holds them", 10, are_held)
+    wait_until("the replayed messages are in flight", 10, are_held)
     w.stop()
-    print("  dead letters: listed, sent back, dropped")
+    print("  dead letters: listed, replayed and dropped")
     raw(a)
 
 
 def raw(a):
-    """A name that is no UTF-8 is told as it can be; its letters stay where they are."""
+    """A dead letter from a queue whose name is not UTF-8 is marked as raw and cannot be replayed."""
     put(a, "raw\udcff\u00e9", "t", "bytes")
-    wait_until("it is dead", 10, lambda: len(
+    wait_until("the message has expired", 10, lambda: len(
         ask(a, "queue_peek", "dead-letters", "list", "dead-raw")["messages"]) == 1)
     head = ask(a, "queue_peek", "dead-letters", "list", "dead-raw")["messages"][0]["dead_letter"]
     assert head["raw"] is True and head["queue"].startswith("raw\u00ff"), head
     refused(a, "1 messages were not replayed", "dead-letters", "replay", "dead-raw")
-    wait_until("it stays", 10, lambda: [m["state"] for m in ask(
+    wait_until("the dead letter remains in its queue", 10, lambda: [m["state"] for m in ask(
         a, "queue_peek", "queue", "peek", "dead-raw")["messages"]] == ["ready"])
 
 
@@ -224,7 +227,7 @@ def main():
         c.join()
         a, b = c.nodes
         dead = b.watch(consumer("dead"))
-        wait_until("its consumer", 10, lambda: a.etcdctl("get", "--prefix", "--keys-only", "/q/dead/c/").stdout.strip())
+        wait_until("A knows the consumer of the dead letters", 10, lambda: a.etcdctl("get", "--prefix", "--keys-only", "/q/dead/c/").stdout.strip())
         life(a, b, dead)
         delay(a, b)
         dedup(a, b)

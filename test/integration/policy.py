@@ -1,6 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Prefix policy and zones between real nodes, set and changed by reloads: policy.py BINARIES"""
+"""Tests the prefix options and zones on two nodes, setting and removing each option with a reload.
+
+usage: policy.py BINARIES
+"""
 import os
 import socket
 import subprocess
@@ -12,7 +15,7 @@ from cluster import Cluster, need, skip, wait_until
 
 
 def own_address():
-    """An address of this host that is not loopback; nothing is sent to find it."""
+    """Returns a non-loopback address of this host, or None. Connecting a UDP socket sends no packet."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as s:
         try:
             s.connect(("192.0.2.1", 9))
@@ -47,7 +50,7 @@ def denied(r, rule, key):
 
 
 def local(a, b):
-    print("local_prefix: stays here, but for its exceptions; and what others send is not taken")
+    print("local_prefix: keys are neither sent to peers nor accepted from them, apart from the exceptions")
     watch = a.watch("--prefix", "/", f"--rev={a.revision() + 1}")
     for n in (a, b):
         said = reload(n, local_prefix="[/local/, /queue/mine/]", local_prefix_except="/local/shared/")
@@ -60,7 +63,7 @@ def local(a, b):
     arrives(b, "/else/txn", "1")
     assert value(b, "/local/one") == "" and value(b, "/local/txn") == ""
     assert value(a, "/local/two") == ""
-    # A queue below it is each node's own: neither hears of the other's dispatcher or consumer.
+    # Each node has a separate queue of that name, and does not learn of the other's records.
     at_a = a.watch(f"/q/mine/consumer/{uuid.uuid4()}")
     a.etcdctl("put", "/q/mine/producer/1", "of-a")
     at_a.wait("of-a")
@@ -72,13 +75,13 @@ def local(a, b):
     at_b = b.watch(f"/q/mine/consumer/{uuid.uuid4()}")
     at_b.wait("of-b")
     assert at_a.key_of("of-b") is None
-    # A node without the rule sends, and it is not taken.
+    # B replicates the key because it lacks the option, but A ignores the key.
     reload(b, local_prefix=None, local_prefix_except=None)
     b.etcdctl("put", "/local/three", "at-b")
     b.etcdctl("put", "/else/three", "1")
     arrives(a, "/else/three", "1")
     assert value(a, "/local/three") == ""
-    # Without the rule on both sides the next comparison makes them equal.
+    # Once neither node has the option, the next sync replicates the keys.
     reload(a, local_prefix=None, local_prefix_except=None)
     arrives(a, "/local/three", "at-b")
     arrives(b, "/local/one", "at-a")
@@ -87,19 +90,19 @@ def local(a, b):
 
 
 def apart(a, b):
-    print("a queue that was shared parts when the rule comes, and is one again when it goes")
+    print("a shared queue splits when local_prefix is set, and merges when the option is removed")
     at_a = a.watch(f"/q/later/consumer/{uuid.uuid4()}")
-    # A put before that would make b the dispatcher.
-    wait_until("b knows a's claim and its consumer", 10, lambda: value(b, "/q/later") != ""
+    # An earlier put would make b the dispatcher.
+    wait_until("b knows a's claim and a's consumer", 10, lambda: value(b, "/q/later") != ""
                and "consumers: 0 here, 1 on other nodes" in b.ctl("route", "explain", "later"))
     b.etcdctl("put", "/q/later/producer/1", "before")
     at_a.wait("before")
     for n in (b, a):
         reload(n, local_prefix="/q/later/")
-    wait_until("b knows it no more", 10,
+    wait_until("b has forgotten a's consumer", 10,
                lambda: "0 on other nodes" in b.ctl("route", "explain", "later"))
     b.etcdctl("put", "/q/later/producer/2", "during")
-    wait_until("b has it", 10, lambda: ", this node)" in b.ctl("route", "explain", "later")
+    wait_until("b dispatches the message itself", 10, lambda: ", this node)" in b.ctl("route", "explain", "later")
                and "messages here: 1" in b.ctl("route", "explain", "later"))
     a.etcdctl("put", "/q/later/producer/3", "own")
     at_a.wait("own")
@@ -111,7 +114,7 @@ def apart(a, b):
 
 
 def readonly(a, b):
-    print("readonly_prefix: no call writes there, alone, in a range or in a txn")
+    print("readonly_prefix: puts, deletes, ranges and txns are refused")
     a.etcdctl("put", "/ro/a", "before")
     arrives(b, "/ro/a", "before")
     lease = a.etcdctl("lease", "grant", "600").stdout.split()[1]
@@ -126,7 +129,7 @@ def readonly(a, b):
     denied(a.etcdctl("lease", "revoke", lease, check=False), "readonly_prefix", "/ro/")
     denied(a.etcdctl("put", "/rw", "1", "--lease", lease, check=False), "readonly_prefix", "/ro/")
     assert value(a, "/ro/a") == "before" and value(a, "/rw") == ""
-    # A peer without the rule may write, and it replicates.
+    # A peer without the option may write the key, and the write replicates.
     b.etcdctl("put", "/ro/a", "by-b")
     arrives(a, "/ro/a", "by-b")
     reload(a, readonly_prefix=None)
@@ -135,7 +138,7 @@ def readonly(a, b):
 
 
 def local_only(a, address):
-    print("local_only_prefix: for callers on this host")
+    print("local_only_prefix: only clients on this host have access")
     far = f"{address}:{a.port}"
 
     def remote(*args):
@@ -151,7 +154,7 @@ def local_only(a, address):
                                  env=dict(os.environ, ETCDCTL_API="3"))
     near = a.watch("--prefix", "/host/", start)
     a.etcdctl("put", "/host/a", "again")
-    wait_until("the far watch", 10, lambda: "again" in open(path, encoding="utf-8").read())
+    wait_until("the remote watch receives the event", 10, lambda: "again" in open(path, encoding="utf-8").read())
     near.wait("again")
     reload(a, local_only_prefix="/host/", local_only_prefix_except="/host/open/")
     for args in (("get", "/host/a"), ("get", "--prefix", "/"), ("put", "/host/a", "x"),
@@ -159,10 +162,10 @@ def local_only(a, address):
         denied(remote(*args), "local_only_prefix", "/host/a")
     assert remote("put", "/host/open/a", "x").returncode == 0
     assert remote("get", "/free").returncode == 0
-    # Who watched before the rule was there sees nothing more; who may, goes on.
+    # The reload cancels the remote client's open watch. The local client's watch continues.
     a.etcdctl("put", "/host/a", "hidden")
     near.wait("hidden")
-    wait_until("the end of the far watch", 10, lambda: watch.poll() is not None)
+    wait_until("the remote watch has ended", 10, lambda: watch.poll() is not None)
     with open(path, encoding="utf-8") as f:
         text = f.read()
     assert "hidden" not in text and "watch is canceled by the server" in text, text
@@ -171,20 +174,20 @@ def local_only(a, address):
 
 
 def zones(a, b):
-    print("zones: a scoped key goes to known peers of the zone only")
+    print("zones: a key under zone_prefix replicates only to peers of the same zone")
     for n in (a, b):
         reload(n, zone="east", zone_prefix="/zone/", peer_zones=f"{b.client}=west,{a.client}=west")
     a.etcdctl("put", "/zone/a", "1")
     a.etcdctl("put", "/free/a", "1")
     arrives(b, "/free/a", "1")
     assert value(b, "/zone/a") == ""
-    # The host's zone is overruled by that of host and port.
+    # An entry for host:port takes precedence over an entry for the host.
     for n, other in ((a, b), (b, a)):
         reload(n, peer_zones=f"127.0.0.1=west,{other.client}=east")
     a.etcdctl("put", "/zone/b", "2")
     arrives(b, "/zone/b", "2")
     arrives(b, "/zone/a", "1")
-    # Without a label a peer is outside.
+    # A peer without an entry in peer_zones is outside the zone.
     for n in (a, b):
         reload(n, peer_zones=None)
     a.etcdctl("put", "/zone/c", "3")
@@ -194,12 +197,12 @@ def zones(a, b):
 
 
 def labels(a, b):
-    print("zones: what peer_zones says of a peer, and what it says of itself")
+    print("zones: a peer is outside the zone if peer_zones and its own zone disagree")
     reload(b, zone="west", zone_prefix="/zone/", peer_zones=f"{a.client}=west")
     reload(a, zone="east", zone_prefix="/zone/", peer_zones=f"{b.client}=east")
     for n, own, other in ((a, "east", b), (b, "west", a)):
         label = own
-        wait_until("it is said", 10, lambda: f"zone {own}: peer_zones assigns {label} to" in n.log_text()
+        wait_until("the mismatch is logged", 10, lambda: f"zone {own}: peer_zones assigns {label} to" in n.log_text()
                    and f"{other.client}, but that peer reports zone" in n.log_text())
     a.etcdctl("put", "/zone/d", "4")
     b.etcdctl("put", "/zone/e", "4")
@@ -208,17 +211,17 @@ def labels(a, b):
     b.etcdctl("put", "/free/e", "4")
     arrives(a, "/free/e", "4")
     assert value(b, "/zone/d") == "" and value(a, "/zone/e") == ""
-    # They agree, and it goes on without another word to the one that had it right.
+    # Once the zones agree, replication resumes without a reload of the node that was right.
     reload(b, zone="east", peer_zones=f"{a.client}=east")
     arrives(b, "/zone/d", "4")
     arrives(a, "/zone/e", "4")
-    # One that says it is inside, and is not labelled here.
+    # The peer reports this zone, but peer_zones has no entry for it.
     reload(a, peer_zones=None)
-    wait_until("it is said", 10, lambda: "zone east: peer_zones assigns no zone to" in a.log_text())
+    wait_until("the missing entry is logged", 10, lambda: "zone east: peer_zones assigns no zone to" in a.log_text())
 
 
 def parted(a, b):
-    print("zones that part a queue while a consumer holds a message: it stays his, and no stream stays")
+    print("isolating a queue by zone leaves an unacked message with its consumer and closes the streams")
     idle = uuid.uuid4()
     b.etcdctl("put", f"/q/zoned/consumer/{idle}", ";match=nothing")
     keep = b.watch(f"/q/zoned/consumer/{idle}")
@@ -232,10 +235,10 @@ def parted(a, b):
     at_b = b.watch(f"/q/zoned/consumer/{uuid.uuid4()}")
     for n in (b, a):
         reload(n, zone="east", zone_prefix="/q/zoned/", peer_zones="127.0.0.1=west")
-    wait_until("b has consumers of its own only", 10,
+    wait_until("b has only local consumers", 10,
                lambda: "consumers: 2 here, 0 on other nodes" in b.ctl("route", "explain", "zoned"))
     wait_until("no stream is left", 10, lambda: "zoned" not in b.ctl("streams"))
-    # Longer than a consumer that is gone is waited for.
+    # Wait longer than resume_ms, after which a disconnected consumer's messages would be redelivered.
     time.sleep(2.5)
     assert at_b.key_of("held") is None
     b.etcdctl("put", "/q/zoned/producer/2", "of-b")
@@ -244,14 +247,14 @@ def parted(a, b):
     at_a.wait("of-a")
     assert at_a.key_of("of-b") is None and at_b.key_of("of-a") is None
     assert a.etcdctl("del", key).stdout.strip() == "1"
-    wait_until("b has what its own consumer holds", 10,
+    wait_until("b has only the message of its own consumer", 10,
                lambda: "messages here: 1" in b.ctl("route", "explain", "zoned"))
     for n in (a, b):
         reload(n, zone=None, zone_prefix=None, peer_zones=None)
     wait_until("one dispatcher is left", 20,
                lambda: value(a, "/q/zoned") == value(b, "/q/zoned") != "")
     a.etcdctl("put", "/q/zoned/producer/4", "again")
-    wait_until("one of them has it", 10, lambda: at_a.key_of("again") or at_b.key_of("again"))
+    wait_until("a consumer receives the message", 10, lambda: at_a.key_of("again") or at_b.key_of("again"))
     assert at_a.key_of("of-b") is None and at_b.key_of("of-a") is None and at_b.key_of("held") is None
     assert keep.process.poll() is None
 
@@ -276,8 +279,8 @@ def main():
         if address:
             local_only(a, address)
     if not address:
-        skip("this host has no address but loopback: local_only_prefix was not tried")
-    print("policy holds")
+        skip("this host has only a loopback address, so local_only_prefix was not tested")
+    print("prefix policy tests passed")
 
 
 main()

@@ -1,10 +1,13 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Random bytes on the peer port, over our own TCP: port_noise.py BINARIES [SEED]
+"""Tests that random bytes sent to the link port over our TCP stack affect only their own connection.
 
-A has a port to B (vhost), and one to the kernel (af_packet on a veth pair), which says nonsense to
-the port for links. Each such connection is closed; the link to B and A's clients notice nothing, and
-no buffer is lost. All of it is in a network namespace that ends with the test."""
+usage: port_noise.py BINARIES [SEED]
+
+Node A has a vhost port to node B, and an af_packet port through which the kernel sends the garbage. A must close
+each such connection without disturbing its link or its clients, and without leaking buffers. The test runs in a
+private network namespace.
+"""
 import os
 import random
 import shutil
@@ -21,7 +24,7 @@ ADDRESS = "10.78.0.1"
 
 
 def enter():
-    """This program again, in a namespace of its own."""
+    """Executes this script again in a new network namespace."""
     need("etcdctl", "ip", "ethtool", "unshare")
     if os.geteuid() != 0:
         skip("namespaces and af_packet need root")
@@ -53,13 +56,13 @@ def cluster(binaries):
     return c
 
 
-# A virtual port keeps up to a ring of sent buffers until it wants the descriptors again, and the
-# stack a few headers ready; noise that left a buffer a connection would be seen over that.
+# The buffers that may stay in use: a virtual port's transmit ring and a few preallocated headers. A leak of one buffer
+# per connection would exceed this number.
 HELD = 256 + 16
 
 
 def messages(a, b, ended, done, failures):
-    """Messages from A to B all the while, each acknowledged: `done` has them."""
+    """Sends and acks messages from A to B until `ended` is set, and records each message in `done`."""
     w = b.watch("/q/noise/consumer/12345678-1234-1234-1234-123456789abc")
     try:
         wait_until("A knows the dispatcher", 60,
@@ -100,14 +103,14 @@ def main():
         assert not failures, f"the traffic between A and B failed: {failures[0]}"
         after = a.stats()
         grown = {k: after[k] - before.get(k, 0) for k in after}
-        print(f"  {len(done)} messages and {client.puts} puts went on meanwhile; "
-              f"{grown['link_handshakes_refused']} connections refused")
+        print(f"  {len(done)} messages and {client.puts} puts completed meanwhile; "
+              f"{grown['link_handshakes_refused']} connections were refused")
         assert grown["link_handshakes_refused"] == count, grown
         assert grown["link_downs"] == 0 and grown["link_ups"] == 0, grown
-        wait_until("no buffer is lost, and no connection is left", 30,
+        wait_until("all buffers and connections are released", 30,
                    lambda: a.stats()["tcp_connections"] == before["tcp_connections"]
                    and a.stats()["pool_free"] >= before["pool_free"] - HELD)
-    print("the noise stayed on its connections")
+    print("the random bytes affected only their own connections")
 
 
 main()

@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""TCP ports for servers that tests and benchmarks start, stop and start again."""
+"""Reserves TCP ports for the servers that tests and benchmarks start and restart."""
 import os
 import socket
 
-FIRST = 10000  # above what the servers of the tests listen on by default
+FIRST = 10000  # Above the default ports of the servers that the tests use.
 _held = []
 
 
 def free_port():
-    """A port that nobody listens on, and that no caller in any process gets until this process ends.
+    """Returns an unused port, which no other caller in any process gets until this process exits.
 
-    A port of the kernel's choice would not do: once it is closed the next bind or connect may get the same.
+    An abstract unix socket marks the reservation. An ephemeral port would not work, because the kernel may reuse it
+    for another bind or connect while the server is down.
     """
     with open("/proc/sys/net/ipv4/ip_local_port_range", encoding="ascii") as f:
         low, high = map(int, f.read().split())

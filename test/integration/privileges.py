@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that every thread of a node drops its privileges, and that the node still works.
+"""Tests that every thread of a node drops its privileges, and that the node still works.
 
-    privileges.py BINARIES
+usage: privileges.py BINARIES
 """
 import os
 import pathlib
@@ -54,7 +54,7 @@ def give_to_nobody(*paths):
 
 
 def without_port():
-    print("root without a port keeps nothing, reloads, and removes its socket")
+    print("without a port, root keeps no capability, and can still reload and remove its socket")
     config = {"dpdk": "{hugepages: off, memory_mib: 128, telemetry: true}"}
     with Cluster(BINARIES, nodes=1, config=config) as c:
         node = c.nodes[0]
@@ -65,7 +65,7 @@ def without_port():
 
 
 def files_of_another_user():
-    print("root keeps what it needs for a secret and a socket directory of another user")
+    print("root keeps the capabilities needed for another user's secret and socket directory")
     c = Cluster(BINARIES, nodes=1)
     node = c.nodes[0]
     give_to_nobody(c.secret, node.dir)

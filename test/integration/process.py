@@ -1,11 +1,12 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""ringpost.v1.Process against three real nodes: requesters at one, workers at another, the queue where it falls.
+"""Tests the job API, ringpost.v1.Process, with requesters and workers on different nodes of a three-node cluster.
 
-    process.py BINARIES SOURCE [slow MIB | beside SECONDS]
+usage: process.py BINARIES SOURCE [slow MIB | beside SECONDS]
 
-Debian's own interpreter has gRPC. With `slow`: a requester that reads nothing while its worker sends so much. With
-`beside`: what others wait for meanwhile, of five pairs of runs of so many seconds, with such a requester and without.
+`slow` tests backpressure: a worker sends MIB of responses to a requester that does not read. `beside` measures how
+such a requester affects the latency of other jobs, in five pairs of runs of SECONDS each. The script needs Debian's
+Python, which has gRPC.
 """
 import json
 import os
@@ -27,11 +28,11 @@ except ImportError:
 
 BINARIES, SOURCE = pathlib.Path(sys.argv[1]).resolve(), pathlib.Path(sys.argv[2]).resolve()
 WAIT_S = 20
-pb = None  # process_pb2, when it is made
+pb = None  # The module process_pb2, after protos() has generated it.
 
 
 class Stream:
-    """A call both ways: what is sent, and what has come."""
+    """A bidirectional gRPC call, with a queue for sending and a thread that collects the responses."""
 
     def __init__(self, node, method, answer, read=True):
         self.channel = grpc.insecure_channel(node.client, [("grpc.max_receive_message_length", 8 << 20)])
@@ -58,7 +59,7 @@ class Stream:
             self.changed.notify_all()
 
     def take(self, seconds=WAIT_S):
-        """The next message; None: the end."""
+        """Returns the next response, or None if the stream has ended."""
         with self.changed:
             assert self.changed.wait_for(lambda: self.got, seconds), "nothing comes"
             return self.got.pop(0)
@@ -143,7 +144,7 @@ def protos(folder):
 
 
 def there_and_back(a, b):
-    """Text, bytes, nothing; several at a time on a stream; in order, whichever the nodes."""
+    """Concurrent jobs on one stream carry text, binary and empty chunks, each job's in order."""
     w = Work(b, "jobs", prefetch=3)
     r = Run(a)
     values = [b"text", b"\xff\x00bytes", "Grüße \"x\"\\".encode(), b"", b"n" * 70000]
@@ -166,7 +167,7 @@ def there_and_back(a, b):
     r.end(b"the last", 0)
     w.end(jobs[values[1]])
     r.end(b"", 1)
-    # What is over is over.
+    # A chunk for a finished job is refused.
     w.output(jobs[values[1]], b"more")
     w.settled(jobs[values[1]], grpc.StatusCode.FAILED_PRECONDITION.value[0])
     r.half_close()
@@ -175,7 +176,7 @@ def there_and_back(a, b):
     assert r.take() is None and r.error is None, r.error
     w.half_close()
     assert w.take() is None and w.error is None, w.error
-    print("  there and back")
+    print("  jobs and responses")
 
 
 def cancels(a, b):
@@ -192,7 +193,7 @@ def cancels(a, b):
     w.stop(job)
     w.output(job, b"late")
     w.settled(job, grpc.StatusCode.FAILED_PRECONDITION.value[0])
-    # The stream's end is a cancel of what is open on it.
+    # Closing the stream cancels its open jobs.
     r.job("cancels", b"two", id=2)
     r.taken(2)
     job, _ = w.assigned(b"two")
@@ -200,7 +201,7 @@ def cancels(a, b):
     r.close()
     w.stop(job)
     assert time.monotonic() - begin < 1, "a cancel takes a trip over the network, not a timer"
-    # An operator's.
+    # An operator can list and cancel a job.
     r = Run(a)
     r.job("cancels", b"three")
     r.taken()
@@ -230,7 +231,7 @@ def deadlines(a, b):
     r.failed("DEADLINE_EXCEEDED")
     assert 0.78 < time.monotonic() - begin < 2, time.monotonic() - begin
     w.stop(job)
-    # Where nobody takes it: in the queue.
+    # A job without a worker times out in the queue.
     r.job("nobody", b"x", ttl_ms=500)
     r.taken()
     r.failed("DEADLINE_EXCEEDED")
@@ -246,12 +247,12 @@ def deadlines(a, b):
 
 
 def workers(a, b, c):
-    """Rejected, lost before and after it began, and one that returns."""
+    """Covers rejected jobs, workers that are lost before and after their first chunk, and a worker that resumes."""
     one = Work(b, "team", cap=["paint", "sing"])
     for n in (a, c):
         n.wait_dispatcher("team")
     two = Work(c, "team", cap=["sing"])
-    # What a job needs is refused while its dispatcher knows nobody who has it.
+    # Wait for both workers, because a job is refused while no known worker has its capabilities.
     for w in (one, two):
         b.wait_consumer("team", w.uuid)
     r = Run(a)
@@ -274,7 +275,7 @@ def workers(a, b, c):
     one.send(pb.WorkEvent(job=job, reject=pb.Reject()))
     one.settled(job, 0)
     r.failed("REJECTED")
-    # Lost before it began: another one gets it.
+    # If the worker is lost before its first chunk, another worker gets the job.
     r.job("team", b"sing")
     r.taken()
     loser = first(one, two)
@@ -283,10 +284,10 @@ def workers(a, b, c):
     job, m = other.assigned(b"sing")
     other.output(job, b"first")
     r.output(b"first")
-    # Lost when it had begun: nobody else may.
+    # If the worker is lost after its first chunk, the job fails.
     other.close()
     r.failed("WORKER_LOST")
-    # One that was lost and returns has its job.
+    # A worker that reconnects with `resume` keeps its job.
     name = str(uuid.uuid4())
     w = Work(b, "team", uuid=name)
     r.job("team", b"long")
@@ -300,7 +301,7 @@ def workers(a, b, c):
     assert again == job, (again, job)
     w.end(job, b"whole")
     r.end(b"whole")
-    # A second one of the same name.
+    # A second worker with the same UUID replaces the first.
     v = Work(b, "team", uuid=name)
     assert w.take() is None and w.error.code() == grpc.StatusCode.ABORTED, w.error
     v.close()
@@ -309,7 +310,7 @@ def workers(a, b, c):
 
 
 def first(*streams):
-    """The one that has something."""
+    """Returns the first of the streams to receive a message."""
     end = time.monotonic() + WAIT_S
     while time.monotonic() < end:
         for s in streams:
@@ -321,7 +322,7 @@ def first(*streams):
 
 
 def messages(a, b):
-    """A plain message is a job that nobody waits for; a job by keys is served without them."""
+    """A worker of the job API also receives plain messages, and jobs that were put through the etcd API."""
     w = Work(b, "mixed", prefetch=2)
     a.etcdctl("put", "/q/mixed/producer/m", "plain")
     job, m = w.assigned(b"plain")
@@ -330,22 +331,22 @@ def messages(a, b):
     w.settled(job, grpc.StatusCode.FAILED_PRECONDITION.value[0])
     w.end(job)
     answers = a.watch(f"/q/replies/consumer/{uuid.uuid4()}")
-    wait_until("the reply queue is there", 10, lambda: a.etcdctl("get", "--print-value-only", "/q/replies").stdout.strip())
+    wait_until("the reply queue exists", 10, lambda: a.etcdctl("get", "--print-value-only", "/q/replies").stdout.strip())
     a.etcdctl("put", "/q/mixed/producer/corr-1",
               json.dumps({"v": 1, "ttl_ms": 20000, "reply_to": "replies", "data": "by keys"}))
     job, m = w.assigned(b"by keys")
     assert m.tail == b"corr-1" and m.left_us > 0, m
     w.output(job, b"one")
     w.end(job, b"two")
-    wait_until("both answers", 10, lambda: any('"two"' in line for line in answers.lines()))
+    wait_until("both responses arrive", 10, lambda: any('"two"' in line for line in answers.lines()))
     values = [json.loads(line) for line in answers.lines() if line.startswith("{")]
     assert [(v["data"], v.get("final", False)) for v in values] == [("one", False), ("two", True)], values
     w.close()
-    print("  messages and keys")
+    print("  plain messages and jobs from the etcd API")
 
 
 def slow(a, b, c, chunks):
-    """A requester that does not read: its worker waits, nothing grows, others go on."""
+    """A requester that does not read blocks its worker, without growing the nodes or delaying other jobs."""
     w, r = Work(b, "much"), Run(a, read=False)
     r.job("much", b"x", ttl_ms=100000)
     job, _ = w.assigned(b"x")
@@ -394,12 +395,12 @@ def slow(a, b, c, chunks):
     r.end()
     for s in (v, q, w, r):
         s.close()
-    print(f"  a requester that does not read: its worker stood at {stood} of {chunks} chunks, the nodes grew by {grown}; "
-          f"{1000 * took:.1f} ms a request meanwhile")
+    print(f"  backpressure stopped the worker at {stood} of {chunks} chunks, and the nodes grew by {grown}; other "
+          f"jobs took {1000 * took:.1f} ms each")
 
 
 class Stuck:
-    """A requester that reads nothing, whose worker has more to say than it may."""
+    """A requester that does not read, with a worker that keeps sending against the backpressure."""
 
     def __init__(self, a, b):
         self.w, self.r, self.over, self.sent = Work(b, "much"), Run(a, read=False), False, 0
@@ -429,7 +430,7 @@ class Stuck:
 
 
 def p99(a, seconds, folder):
-    """Of requests that a worker of ringperf answers, at a rate that leaves room, in us."""
+    """Returns the p99 latency in microseconds of jobs that a ringperf worker serves at a moderate rate."""
     result = folder / "beside.json"
     subprocess.run([BINARIES / "ringperf/ringperf", "run", "process", "--peer", "127.0.0.1", "--port", str(a.port),
                     "--rate", "300", "--seconds", str(seconds), "--size", "64", "--json-file", result],
@@ -438,7 +439,7 @@ def p99(a, seconds, folder):
 
 
 def beside(a, b, folder, seconds):
-    """p99 of other requests beside a stuck requester: at most 1.2 times that without, the median of five pairs."""
+    """A stuck requester raises the p99 latency of other jobs by at most 20 %, as the median of five pairs of runs."""
     worker = subprocess.Popen([BINARIES / "ringperf/ringperf", "run", "process", "--serve", "--peer", "127.0.0.1",
                                "--port", str(b.port)], stdout=subprocess.DEVNULL)
     try:
@@ -447,14 +448,14 @@ def beside(a, b, folder, seconds):
         ratios = []
         for i in range(5):
             times = {}
-            # Each comes first in turn.
+            # Alternate the order within the pairs.
             for stuck in (True, False) if i % 2 else (False, True):
                 s = Stuck(a, b) if stuck else None
                 times[stuck] = p99(a, seconds, folder)
                 if s:
                     s.end()
             ratios.append(times[True] / times[False])
-            print(f"  pair {i + 1}: p99 {times[False]} us without, {times[True]} us beside it: {ratios[-1]:.3f}", flush=True)
+            print(f"  pair {i + 1}: p99 {times[False]} us without and {times[True]} us with a stuck requester: {ratios[-1]:.3f}", flush=True)
         median = sorted(ratios)[2]
         print(f"  median of five: {median:.3f}")
         assert median <= 1.2, ratios
@@ -469,7 +470,7 @@ def rss(node):
 
 
 def drains(a, b, c):
-    """A node that drains sends its workers away, with a status to come again."""
+    """A draining node ends its workers' streams with UNAVAILABLE, which tells them to reconnect."""
     w = Work(b, "moved")
     b.ctl("drain", "--seconds", "0")
     assert w.take() is None and w.error.code() == grpc.StatusCode.UNAVAILABLE, w.error
@@ -500,7 +501,7 @@ def main():
         stats = a.stats("ringpost_job_")
         assert stats["job_requests"] > 10 and stats["job_requests_refused"] >= 3, stats
         assert stats["job_requests_failed"] >= 6 and stats["job_response_chunks"] > 10, stats
-    print("requests without keys hold")
+    print("job API tests passed")
 
 
 if __name__ == "__main__":

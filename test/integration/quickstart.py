@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""tools/quickstart plays, twice in a row and beside another one, and --stop leaves nothing:
-quickstart.py SOURCE BUILD"""
+"""Tests that tools/quickstart works twice in a row and next to another instance, and that --stop cleans up.
+
+usage: quickstart.py SOURCE BUILD
+"""
 import os
 import pathlib
 import shutil
@@ -20,7 +22,7 @@ script = source / "tools/quickstart"
 class Quickstart:
     def __init__(self, folder, port_a, port_b):
         self.here = pathlib.Path(folder) / "quickstart"
-        # meson sets it, and then all that tables reserve becomes real: over a gigabyte a shard.
+        # With meson's MALLOC_PERTURB_, a shard would touch all its preallocated tables: over a gigabyte.
         os.environ.pop("MALLOC_PERTURB_", None)
         self.env = dict(os.environ, RP_STATE_DIR=str(folder), RP_PORT_A=str(port_a),
                         RP_PORT_B=str(port_b))
@@ -41,7 +43,7 @@ class Quickstart:
         return [line.split() for line in (self.here / "started").read_text().splitlines()]
 
     def left(self, started):
-        """What --stop must have taken away."""
+        """Returns the processes, sockets and runtime folders that still exist."""
         base = os.environ.get("RUNTIME_DIRECTORY") or (
             "/var/run" if os.geteuid() == 0 else os.environ.get("XDG_RUNTIME_DIR", "/tmp"))
         left = [f"process {entry}" for entry in started if running(*entry[:2])]
@@ -80,7 +82,7 @@ def main():
             one.play()
             assert not any(running(*e[:2]) for e in first), "the second run left the first one's"
             second = one.started()
-            # A node that was killed cannot clean up; --stop does it.
+            # A killed node cannot remove its files, so --stop must.
             os.kill(int(two.started()[0][0]), signal.SIGKILL)
             others = two.started()
             for q, started in ((one, second), (two, others)):
@@ -92,7 +94,7 @@ def main():
             for q in (one, two):
                 subprocess.run([script, "--stop"], env=q.env, capture_output=True, check=False)
             shutil.rmtree(root)
-    print("quickstart plays and leaves nothing")
+    print("quickstart passed and left nothing behind")
 
 
 main()

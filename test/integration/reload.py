@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""A new configuration in running nodes: reload.py BINARIES SOURCE
+"""Tests configuration reloads on running nodes.
 
-Each kind of change is seen to take effect, while a watch and a queue's consumer that were there before stay as they are;
-a broken file changes nothing, and what cannot change live is named. Then every option of the table, one after the other:
-it changes and the node serves on, or it is named and left.
+usage: reload.py BINARIES SOURCE
+
+Each kind of change must take effect without disturbing an open watch or consumer. An invalid file must change
+nothing. The test then changes every option of options.def in turn: the option must either take effect or be reported
+as requiring a restart.
 """
 import json
 import os
@@ -19,7 +21,7 @@ from cluster import Cluster, need, wait_until
 
 
 def reload(node, **options):
-    """Writes the node's file with these values and asks for it; None takes an option out."""
+    """Writes these options to the node's file and reloads it. None removes an option."""
     for key, value in options.items():
         if value is None:
             node.extra.pop(key, None)
@@ -59,12 +61,12 @@ def simple_values(a, b):
     assert "log_level: info -> debug" in said, said
     members = json.loads(a.etcdctl("member", "list", "-w", "json").stdout)
     assert "renamed" in [m["name"] for m in members["members"]], members
-    wait_until("the name at the other node", 10, lambda: "renamed" in b.etcdctl("member", "list").stdout)
+    wait_until("the peer shows the new name", 10, lambda: "renamed" in b.etcdctl("member", "list").stdout)
     status = json.loads(a.etcdctl("endpoint", "status", "-w", "json").stdout)[0]["Status"]
     assert status["header"]["raft_term"] == 7, status
     assert "] debug: " not in a.log_text()
     assert "name: renamed # config.yml:" in a.ctl("config")
-    # The same again is no change, and what is taken out goes back to its default.
+    # Reloading the same file changes nothing, and a removed option returns to its default.
     assert a.ctl("reload").startswith("0 changed, 0 require a restart"), "changes without a change"
     said = reload(a, term=None, log_level=None, log_levels=None, log_format="json")
     assert "term: 7 -> 1" in said and "log_format: text -> json" in said, said
@@ -74,7 +76,7 @@ def simple_values(a, b):
 
 
 def limits(a):
-    print("limits: of a message, a transaction, a queue")
+    print("limits on requests, transactions, the store and queues")
     big = "x" * 5000
     reload(a, max_request_bytes=4096, max_txn_ops=2)
     assert "too large" in a.etcdctl("put", "big", big, check=False).stderr
@@ -99,7 +101,7 @@ def limits(a):
 
 
 def broken(a):
-    print("a broken file changes nothing")
+    print("an invalid file changes nothing")
     before = a.ctl("config")
     path = os.path.join(a.dir, "config.yml")
     with open(path, encoding="utf-8") as f:
@@ -121,7 +123,7 @@ def broken(a):
 
 
 def fixed(a):
-    print("what cannot change live is named and left, and the rest is done; by SIGHUP, too")
+    print("an option that requires a restart is reported and the others are applied, also on SIGHUP")
     a.extra["links"] = {"heartbeat_ms": 600}
     said = reload(a, term=11)
     assert "links.heartbeat_ms: keeping 500; 600 requires a restart" in said, said
@@ -131,17 +133,17 @@ def fixed(a):
     a.extra["term"] = 12
     a.write_config()
     a.process.send_signal(signal.SIGHUP)
-    wait_until("the term of SIGHUP", 10, lambda: "term: 12 #" in a.ctl("config"))
+    wait_until("SIGHUP has applied the new term", 10, lambda: "term: 12 #" in a.ctl("config"))
     assert "term: 11 -> 12" in a.log_text()
 
 
-# Another value, where the kind of the option alone does not give one that this node takes.
+# A valid non-default value for each option type for which another() cannot compute one.
 SAMPLES = {"STR": "other", "UUID": "00000000-0000-0000-0000-0000000000aa", "CPUS": '"0,1"', "LIST": "[/zz/]",
            "ZONES": "[h=z]", "LEVELS": "[tcp=error]", "LOGLEVEL": "warning", "ARGS": "[--single-file-segments]",
            "URLS": '["127.0.0.1:1"]', "ENDPOINT": '"127.0.0.1:1"', "SECRET": '"http://h:1"', "E_TRI": "auto",
            "E_IDLE": "poll", "E_CONGESTION": "reno", "E_COOKIES": "always", "E_LOG_FORMAT": "json",
            "ORIGINS": '["https://app.example"]', "HOSTS": "[api.example]"}
-# What other tests change, since it wants files or a second node.
+# Options that need files or a second node, with the place where they are tested instead.
 ELSEWHERE = {
     "initial_advertise_peer_urls": "peers()", "links.transport": "unit/node/conf/reload: this node has no port",
     "links.secret_file": "integration/rotate", "links.previous_secret_file": "integration/rotate",
@@ -155,7 +157,7 @@ ELSEWHERE = {
 
 
 def options(source):
-    """Path, kind, default, least and most, and what the table says that a reload does."""
+    """Returns (path, type, default, minimum, maximum, reload behaviour) for each option of options.def."""
     number = r"(?:\d+(?:ull)?(?: << \d+)?|UINT32_MAX)"
     line = re.compile(r'^RP_(?:TOP\(|CONF_OPTION\((\w+), +)(\w+), +(\w+), +"[^"]*", +"([^"]*)", +(%s), +(%s), +(\w+),' % (number, number))
     found = []
@@ -178,7 +180,7 @@ def another(kind, default, least, most):
 
 
 def every_option(a, source):
-    print("every option of the table changes, or is named and left, and the node serves on")
+    print("every option takes effect or is reported as requiring a restart, and the node keeps serving")
     base = {"shards": "idle: adaptive", "dpdk": "hugepages: off, memory_mib: 224"}
     counts = {"LIVE": 0, "FIXED": 0}
     for path, kind, default, least, most, change in options(source):
@@ -215,7 +217,7 @@ def every_option(a, source):
 
 
 def peers(nodes):
-    print("a peer is taken out on both sides, and comes back")
+    print("a peer is removed on both nodes and added again")
     both = ",".join(f"http://{n.client}" for n in nodes)
     for n in nodes:
         said = reload(n, initial_advertise_peer_urls=f"http://{n.client}")
@@ -232,7 +234,7 @@ def peers(nodes):
     for n in nodes:
         wait_until("the peer is online again", 20, lambda n=n: online(n) == 1)
         wait_until("the link is up again", 20, lambda n=n: links(n) == 1)
-    wait_until("what was written apart", 10, lambda: value(nodes[1], "apart") == "1")
+    wait_until("the key written during the separation has replicated", 10, lambda: value(nodes[1], "apart") == "1")
 
 
 def certificate(d, name):
@@ -244,7 +246,7 @@ def certificate(d, name):
 
 
 def tls():
-    print("certificates: other files for new connections, none that is no good, and an open watch stays")
+    print("certificates: new connections use the new files, invalid files are refused, and an open watch continues")
     c = Cluster(sys.argv[1], nodes=1)
     n = c.nodes[0]
     first, second = certificate(c.dir, "first"), certificate(c.dir, "second")
@@ -258,9 +260,9 @@ def tls():
     use("first")
     n.client = f"https://{client}"
     with c:
-        wait_until("the node answers", 20, n.ready)
+        wait_until("the node is ready", 20, n.ready)
         watch = n.watch("k", "--cacert", f"{c.dir}/first.pem")
-        wait_until("the watch", 10, lambda: n.stats("ringpost_etcd_watch_streams")["etcd_watch_streams"])
+        wait_until("the watch is open", 10, lambda: n.stats("ringpost_etcd_watch_streams")["etcd_watch_streams"])
         n.extra["tls"] = second.replace("second.key", "gone.key")
         n.extra["term"] = 5
         n.write_config()
@@ -283,7 +285,7 @@ def main():
         a, b = c.nodes
         watch = a.watch("--prefix", "seen/")
         consumer = a.watch(f"/q/jobs/consumer/{uuid.uuid4()}")
-        wait_until("the consumer", 10, lambda: "consumers: 1 here" in a.ctl("route", "explain", "jobs"))
+        wait_until("the consumer is open", 10, lambda: "consumers: 1 here" in a.ctl("route", "explain", "jobs"))
         a.etcdctl("put", "/q/jobs/producer/one", "held")
         key = consumer.wait("held")
         simple_values(a, b)
@@ -292,7 +294,7 @@ def main():
         fixed(a)
         every_option(a, sys.argv[2])
         peers(c.nodes)
-        print("the watch and the consumer of the beginning are there, and nothing was dropped")
+        print("the initial watch and consumer are still open, and nothing was redelivered")
         b.etcdctl("put", "seen/last", "at-b")
         watch.wait("at-b")
         a.etcdctl("put", "/q/jobs/producer/two", "next")

@@ -1,6 +1,9 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Process requests with a stock client on real nodes, keys only: requests.py BINARIES PORT"""
+"""Tests jobs through the etcd key API, with an unmodified etcd client and two nodes.
+
+usage: requests.py BINARIES PORT
+"""
 import json
 import os
 import queue
@@ -14,11 +17,11 @@ try:
     import etcd3
     import grpc
 except ImportError:  # Debian: python3-etcd3
-    skip("no etcd3")
+    skip("python3-etcd3 is not installed")
 
 
 class Watch:
-    """Events of a consumer key: (key, value, event); value None: a DELETE."""
+    """Collects the events of a consumer key as (key, value, event). The value of a DELETE is None."""
 
     def __init__(self, node, name, cap="", **more):
         self.uuid = uuid.uuid4()
@@ -57,7 +60,7 @@ def error_of(f, *args):
     except grpc.RpcError as e:
         return f"{e.code().name}: {e.details()}"
     except etcd3.exceptions.Etcd3Exception as e:
-        # The library has names of its own for some.
+        # python3-etcd3 wraps some gRPC errors in its own exceptions.
         return f"{e.__context__.code().name}: {e.__context__.details()}"
     raise AssertionError("no error")
 
@@ -67,9 +70,12 @@ def envelope(**fields):
 
 
 def consumers(node, name, count):
-    """Hosted ones: a record that its watch has not come for yet names no node. And their dispatcher."""
-    wait_until(f"the dispatcher of {name}", 10, lambda: node_client(node).get(f"/q/{name}")[0])
-    wait_until(f"{count} consumers of {name}", 10, lambda: sum(
+    """Waits until the node knows the queue's dispatcher and `count` connected consumers.
+
+    The record of a consumer whose watch is not open yet has node id 0.
+    """
+    wait_until(f"{name} has a dispatcher", 10, lambda: node_client(node).get(f"/q/{name}")[0])
+    wait_until(f"{name} has {count} consumers", 10, lambda: sum(
         not value.startswith(b"0;") for value, _ in node_client(node).get_prefix(f"/q/{name}/c/")) == count)
 
 
@@ -89,7 +95,7 @@ def failed(watch, code):
 
 
 def stream(a, b, answers, jobs):
-    """A job is answered with a stream, in order, whose last completes it."""
+    """Response chunks arrive in order, and the final chunk completes the job."""
     text = envelope(data="what", unknown=[1, 2])
     a.put("/q/work/p/r1", text)
     key, value, _ = jobs.next()
@@ -102,11 +108,11 @@ def stream(a, b, answers, jobs):
     assert "FAILED_PRECONDITION" in error_of(b.put, "/q/replies/p/r1", "late")
     assert "FAILED_PRECONDITION" in error_of(a.put, "/q/replies/p/r1", "not mine")
     assert not b.delete(key)
-    print("  a stream of 51 outputs, in order; nothing behind its end")
+    print("  51 chunks arrived in order, and later chunks were refused")
 
 
 def comes_back(a, b, answers, jobs):
-    """What was in a connection that broke is shown again, from the start revision on."""
+    """A requester that reconnects with a start revision receives the chunks from that revision again."""
     a.put("/q/work/p/back", envelope())
     jobs.next()
     for i in range(5):
@@ -118,7 +124,7 @@ def comes_back(a, b, answers, jobs):
         again = answers.next()
         assert (key, value, event.mod_revision) == (*again[:2], again[2].mod_revision), again
     answers.none()
-    print("  a requester that comes back is shown the outputs and the end that it missed")
+    print("  a reconnected requester received the chunks that it had missed")
 
 
 def empty(a, b, answers, jobs):
@@ -128,7 +134,7 @@ def empty(a, b, answers, jobs):
     assert "ALREADY_EXISTS" in error_of(b.put, "/q/other/p/r2", envelope())
     assert b.delete(key)
     assert json.loads(answers.next()[1]) == {"v": 1, "final": True}
-    print("  the delivered key's delete is an empty end; one identity, one live request")
+    print("  deleting the delivered key sends an empty final chunk, and a duplicate of an open job is refused")
 
 
 def time_is_over(a, answers, jobs):
@@ -140,7 +146,7 @@ def time_is_over(a, answers, jobs):
     assert 0.75 < took < 2.4, took
     again, value, _ = jobs.next()
     assert again == key and value is None, (again, value)
-    print(f"  DEADLINE_EXCEEDED after {took * 1000:.0f} ms of 800, and its worker is told")
+    print(f"  DEADLINE_EXCEEDED after {took * 1000:.0f} ms of 800, and the worker is notified")
 
 
 def cancelled(a, b, answers, jobs):
@@ -161,7 +167,7 @@ def cancelled(a, b, answers, jobs):
     assert b.delete(key)
     assert json.loads(answers.next()[1])["final"]
     assert not a.delete("/q/work/p/r4") and not a.delete("/q/work/p/none")
-    print(f"  CANCELLED: its worker hears of it after {took * 1000:.1f} ms, and has the next one")
+    print(f"  CANCELLED: the worker is notified after {took * 1000:.1f} ms and receives the next job")
 
 
 def refused(a, answers):
@@ -180,7 +186,7 @@ def refused(a, answers):
 
 
 def workers(a, b, nodes, answers, jobs):
-    """Rejected by one it goes to another; by all, it is told; and lost workers."""
+    """A job fails if every capable worker rejects it, or if its only worker disconnects."""
     other = Watch(nodes[0], "work", cap=";cap=gpu")
     nodes[1].wait_consumer("work", other.uuid)
     a.put("/q/work/p/r6", envelope(need=["gpu"]))
@@ -200,7 +206,7 @@ def workers(a, b, nodes, answers, jobs):
     other.next()
     other.stop()
     failed(answers, "NO_CONSUMER")
-    print("  REJECTED, WORKER_LOST after an output, NO_CONSUMER before one")
+    print("  REJECTED; WORKER_LOST after the first chunk; NO_CONSUMER before the first chunk")
 
 
 def large(a, b, answers, jobs):
@@ -216,7 +222,7 @@ def large(a, b, answers, jobs):
 
 
 def deserted(a, nodes, jobs):
-    """Nobody listens to the answers any more."""
+    """A job is cancelled after the last consumer of its reply queue has left."""
     listener = Watch(nodes[0], "gone")
     consumers(nodes[1], "gone", 1)
     a.put("/q/work/p/r10", envelope(reply_to="gone"))
@@ -226,11 +232,11 @@ def deserted(a, nodes, jobs):
     again, value, _ = jobs.next()
     took = time.monotonic() - at
     assert again == key and value is None and 0.9 < took < 3, took
-    print(f"  implied cancel {took * 1000:.0f} ms after the last listener left")
+    print(f"  the job was cancelled {took * 1000:.0f} ms after the reply queue's last consumer left")
 
 
 def users(node):
-    """With auth on: answers go where who asks may write, and come from who watches."""
+    """With auth on, a requester needs write access to the reply queue, and only the worker's user may respond."""
     from etcd3.etcdrpc import auth_pb2, rpc_pb2 as rpc, rpc_pb2_grpc as stubs
 
     channel = connect(node).channel
@@ -245,7 +251,7 @@ def users(node):
         return kv.DeleteRange(rpc.DeleteRangeRequest(key=key.encode()), metadata=[("token", tokens[user])]).deleted
 
     def watch(user, key):
-        """Its events, as (key, value); the first of all that comes says that it is there."""
+        """Opens a watch, waits for its confirmation, and yields its events as (key, value)."""
         wants = rpc.WatchRequest(create_request=rpc.WatchCreateRequest(key=key.encode()))
         stop = queue.Queue()
         answers = stubs.WatchStub(channel).Watch(asked(wants, stop), metadata=[("token", tokens[user])])
@@ -313,6 +319,6 @@ def main():
 
 if __name__ == "__main__":
     main()
-    # The library's threads watch on, and gRPC does not survive that they are there when the interpreter ends.
+    # Exit without cleanup, because gRPC crashes if python3-etcd3's watch threads outlive the interpreter.
     sys.stdout.flush()
     os._exit(0)

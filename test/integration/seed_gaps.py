@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""What the documents that Ringpost comes from leave broken, each as a test with real nodes that its behaviour fails:
+"""Tests that Ringpost does not have the known faults of etcds, the design that it derives from.
 
-    seed_gaps.py BINARIES GAP
+usage: seed_gaps.py BINARIES SCENARIO
 
-Each function says what went wrong there."""
+Each scenario is a function of this file and runs on real nodes.
+"""
 import json
 import signal
 import sys
@@ -22,16 +23,16 @@ def node_id(node):
 
 
 def dispatched_by(queue, node, by):
-    wait_until(f"node {node.index} knows who dispatches {queue}", 15, lambda: node.etcdctl(
+    wait_until(f"node {node.index} knows the dispatcher of {queue}", 15, lambda: node.etcdctl(
         "get", "--print-value-only", f"/q/{queue}").stdout.startswith(node_id(by)))
 
 
 def keep_at(queue, node):
-    """A consumer that nothing is for: the queue is dispatched there, and stays."""
+    """Keeps the queue's dispatcher on `node` by opening a consumer there that matches no message."""
     idle = uuid.uuid4()
     node.etcdctl("put", f"/q/{queue}/consumer/{idle}", ";match=nothing")
     w = node.watch(f"/q/{queue}/consumer/{idle}")
-    wait_until("it dispatches", 15, lambda: node.etcdctl(
+    wait_until("the node is the dispatcher", 15, lambda: node.etcdctl(
         "get", "--print-value-only", f"/q/{queue}").stdout.startswith(node_id(node)))
     return w
 
@@ -41,8 +42,10 @@ def messages(nodes):
 
 
 def forwarded_ack_on_dispatcher():
-    """A message that another node forwarded could not be acknowledged on the dispatcher's own node: its index was the
-    forwarder's, so the delete found nothing, and it came again."""
+    """A forwarded message can be acked on the dispatcher's own node.
+
+    In etcds the message kept the forwarder's id, so the ack found nothing and the message was redelivered.
+    """
     with Cluster(sys.argv[1], nodes=2, config=CONFIG) as c:
         c.join()
         a, b = c.nodes
@@ -57,7 +60,7 @@ def forwarded_ack_on_dispatcher():
 
 
 def consumer_dead_before_ack():
-    """What a consumer held when it died was gone, or lay at its node for ever: nobody was offered it again."""
+    """The unacked messages of a dead consumer are redelivered. etcds lost them or kept them forever."""
     with Cluster(sys.argv[1], nodes=2, config=CONFIG) as c:
         c.join()
         a, b = c.nodes
@@ -70,7 +73,7 @@ def consumer_dead_before_ack():
         other = a.watch(f"/q/jobs/consumer/{uuid.uuid4()}")
         key = other.wait("hello", 15)
         assert a.etcdctl("del", key).stdout.strip() == "1" and messages(c.nodes) == 0
-        # And so when the whole node dies.
+        # The same applies if the consumer's node dies.
         keep2 = keep_at("jobs2", a)
         third = b.watch(f"/q/jobs2/consumer/{uuid.uuid4()}")
         wait_until("A knows the consumer", 10, lambda: "1 here, 1 on other" in a.ctl("route", "explain", "jobs2"))
@@ -84,8 +87,7 @@ def consumer_dead_before_ack():
 
 
 def registry_of_an_unreachable_node():
-    """A node that could not be reached for a moment kept what it knew of the registry then: what was written, and
-    deleted, meanwhile never came to it."""
+    """A node that was unreachable catches up with the registry's writes and deletes. In etcds it stayed stale."""
     with Cluster(sys.argv[1], nodes=3, config=CONFIG) as c:
         c.join()
         a, b, d = c.nodes
@@ -93,7 +95,7 @@ def registry_of_an_unreachable_node():
         dispatched_by("old", d, b)
         d.process.send_signal(signal.SIGSTOP)
         for n in (a, b):
-            wait_until("it fell away", 15, lambda n=n: n.stats("ringpost_repl")["repl_peers_online"] == 1)
+            wait_until("the frozen node is marked down", 15, lambda n=n: n.stats("ringpost_repl")["repl_peers_online"] == 1)
         new = uuid.uuid4()
         w = b.watch(f"/q/new/consumer/{new}")
         dispatched_by("new", a, b)
@@ -101,19 +103,21 @@ def registry_of_an_unreachable_node():
         wait_until("the old consumer's record is gone", 15, lambda: not a.etcdctl(
             "get", "--prefix", "--keys-only", "/q/old/c/").stdout.strip())
         d.process.send_signal(signal.SIGCONT)
-        wait_until("it is back", 30, lambda: d.stats("ringpost_repl")["repl_peers_online"] == 2)
+        wait_until("the resumed node is online", 30, lambda: d.stats("ringpost_repl")["repl_peers_online"] == 2)
         dispatched_by("new", d, b)
-        wait_until("it knows the new consumer", 15, lambda: d.etcdctl(
+        wait_until("the resumed node knows the new consumer", 15, lambda: d.etcdctl(
             "get", "--keys-only", f"/q/new/c/{new}").stdout.strip())
-        wait_until("and not the old one", 15, lambda: not d.etcdctl(
+        wait_until("the resumed node has dropped the old consumer", 15, lambda: not d.etcdctl(
             "get", "--prefix", "--keys-only", "/q/old/c/").stdout.strip())
         d.etcdctl("put", "/q/new/producer/x", "by the one that was away")
         assert b.etcdctl("del", w.wait("by the one that was away")).stdout.strip() == "1"
 
 
 def ack_after_a_move():
-    """After the dispatcher had moved, an acknowledge went to the old one, or removed another message that had the same
-    number at the new one."""
+    """An ack removes the right message after the queue has moved.
+
+    In etcds the ack went to the old dispatcher, or removed another message with the same id at the new one.
+    """
     with Cluster(sys.argv[1], nodes=2, config=CONFIG) as c:
         c.join()
         a, b = c.nodes
@@ -123,7 +127,7 @@ def ack_after_a_move():
         for i in range(3):
             a.etcdctl("put", f"/q/jobs/producer/m{i}", f"first {i}")
         keys = [w.wait(f"first {i}") for i in range(3)]
-        # It moves to B, where new messages begin.
+        # The queue moves to B, which assigns the ids of the next messages.
         a.ctl("drain", "--seconds", "10")
         dispatched_by("jobs", b, b)
         for i in range(3):
@@ -141,10 +145,10 @@ def ack_after_a_move():
 
 
 def delete_that_looks_like_an_ack():
-    """A delete of any key whose path ended like a delivered one, /x/y/<number>/<tail>, was taken for an acknowledge."""
+    """Deleting an ordinary key never acks a message. etcds took any key ending in /<number>/<key> for an ack."""
     with Cluster(sys.argv[1], nodes=1) as c:
         n, = c.nodes
-        wait_until("it answers", 30, n.ready)
+        wait_until("the node is ready", 30, n.ready)
         who = uuid.uuid4()
         w = n.watch(f"/q/jobs/consumer/{who}")
         n.etcdctl("put", "/q/jobs/producer/one", "hello")
@@ -153,7 +157,7 @@ def delete_that_looks_like_an_ack():
             n.etcdctl("put", key, "mine")
             assert n.etcdctl("del", key).stdout.strip() == "1", key
             assert messages(c.nodes) == 1, key
-        # Another queue, another index, another holder, a range.
+        # Another queue, another message id, another consumer and a range do not ack the message either.
         for key in (f"/q/other/{idx}/one", f"/q/jobs/{int(idx) + 1}/one"):
             assert n.etcdctl("del", key).stdout.strip() == "0", key
         assert n.etcdctl("del", f"/q/jobs/c/{uuid.uuid4()}/{idx}/one", check=False).returncode != 0
@@ -163,8 +167,10 @@ def delete_that_looks_like_an_ack():
 
 
 def forged_x_peer():
-    """A client that sent the metadata x-peer was taken for a peer: its writes went past every rule, and were not
-    spread."""
+    """The x-peer metadata gives a client no privileges.
+
+    etcds treated such a client as a peer, whose writes bypassed all rules and were not replicated.
+    """
     try:
         import grpc
     except ImportError:
@@ -182,7 +188,7 @@ def forged_x_peer():
 
         before = a.stats("ringpost_etcd_peer_unauthenticated")["etcd_peer_unauthenticated"]
         call("/etcdserverpb.KV/Put", put(b"forged", b"x"))
-        wait_until("it was spread as a client's", 10, lambda: b.etcdctl(
+        wait_until("the put is replicated like any client's", 10, lambda: b.etcdctl(
             "get", "--print-value-only", "forged").stdout.strip() == "x")
         for path, body in (("/etcdserverpb.KV/Put", put(b"locked/key", b"x")),
                            ("/ringpost.v1.Peer/Apply", b""), ("/ringpost.v1.Peer/DeliverOne", b"")):
@@ -195,7 +201,7 @@ def forged_x_peer():
 
 
 def hung_peer_and_a_put():
-    """A put waited for every peer, and one that hung held it up for ever."""
+    """A hung peer delays a put only briefly. In etcds a put waited for every peer indefinitely."""
     with Cluster(sys.argv[1], nodes=3, config={**CONFIG, "repl": "{ack_ms: 500}"}) as c:
         c.join()
         a, b, d = c.nodes
@@ -211,41 +217,41 @@ def hung_peer_and_a_put():
         for n in (b, d):
             n.process.send_signal(signal.SIGCONT)
         for n in (b, d):
-            wait_until("it has the key", 30, lambda n=n: n.etcdctl(
+            wait_until("the resumed peer has the key", 30, lambda n=n: n.etcdctl(
                 "get", "--print-value-only", "key").stdout.strip() == "value")
         print(f"  the put took {took:.2f} s")
 
 
 def slow_peer_recovers():
-    """A peer that was once too slow stayed Spare until it was started again."""
+    """A peer that timed out comes online again by itself. In etcds it stayed down until a restart."""
     with Cluster(sys.argv[1], nodes=2, config=CONFIG) as c:
         c.join()
         a, b = c.nodes
         for _ in range(2):
             b.process.send_signal(signal.SIGSTOP)
-            wait_until("it is spare", 15, lambda: a.stats("ringpost_repl")["repl_peers_online"] == 0)
+            wait_until("the peer is marked down", 15, lambda: a.stats("ringpost_repl")["repl_peers_online"] == 0)
             a.etcdctl("put", "while-it-slept", str(time.time()))
             b.process.send_signal(signal.SIGCONT)
-            wait_until("it is online again, by itself", 30, lambda: a.stats(
+            wait_until("the peer is online again", 30, lambda: a.stats(
                 "ringpost_repl")["repl_peers_online"] == 1 and b.stats("ringpost_repl")["repl_peers_online"] == 1)
         state = {n["name"]: n["state"] for n in json.loads(a.ctl("nodes", "-j"))["nodes"]}
         assert state == {"n0": "online", "n1": "online"}, state
         want = a.etcdctl("get", "--print-value-only", "while-it-slept").stdout
-        wait_until("it has what it missed", 10, lambda: b.etcdctl(
+        wait_until("the peer has the key that it missed", 10, lambda: b.etcdctl(
             "get", "--print-value-only", "while-it-slept").stdout == want)
 
 
 def first_node_alone():
-    """The first node of a cluster waited for a peer to sync with, and served nobody."""
+    """The first node of a cluster serves clients without its peers. In etcds it waited for a peer to sync with."""
     with Cluster(sys.argv[1], nodes=3, config=CONFIG) as c:
         a, b, d = c.nodes
         for n in (b, d):
             n.stop(signal.SIGKILL)
         a.stop(signal.SIGKILL)
-        # Now it is the first, with two configured peers of which none is there.
+        # The node now starts while both configured peers are down.
         begin = time.monotonic()
         a.start()
-        wait_until("it serves alone", 15, a.ready)
+        wait_until("the node serves alone", 15, a.ready)
         print(f"  ready after {time.monotonic() - begin:.1f} s")
         a.etcdctl("put", "first", "alone")
         w = a.watch(f"/q/jobs/consumer/{uuid.uuid4()}")
@@ -254,7 +260,7 @@ def first_node_alone():
         for n in (b, d):
             n.start()
         for n in (b, d):
-            wait_until("who comes later has it", 30, lambda n=n: n.ready() and n.etcdctl(
+            wait_until("the later node has the key", 30, lambda n=n: n.ready() and n.etcdctl(
                 "get", "--print-value-only", "first").stdout.strip() == "alone")
 
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Real servers of a test's own: Redis, ClickHouse, PostgreSQL. Each has a folder, a port or socket of its own, and is
-stopped by its pid. A server that is not installed skips the test.
+"""Runs private Redis, ClickHouse and PostgreSQL servers for the tests.
+
+Each server has its own folder and its own port or socket. The test is skipped if a server is not installed.
 
     with ClickHouse() as ch:
         ch.query("CREATE TABLE t (a UInt32) ENGINE = MergeTree ORDER BY a")
@@ -22,7 +23,7 @@ from cluster import free_port, skip, wait_until
 
 
 class Server:
-    """What they share; a subclass gives command() and answers()."""
+    """The base class. A subclass provides command() and the readiness check answers()."""
 
     program = ""
 
@@ -93,7 +94,7 @@ class Redis(Server):
         return self.ask("PING") == "PONG"
 
     def ask(self, *command):
-        """One command; an error of the server is raised."""
+        """Runs one Redis command and returns the reply. An error reply raises RuntimeError."""
         with socket.socket(socket.AF_UNIX) as s:
             s.settimeout(30)
             s.connect(self.path)
@@ -203,7 +204,7 @@ class Postgres(Server):
         self.url = f"host={self.dir} port=5432 user=postgres dbname=postgres connect_timeout=5"
 
     def user(self):
-        """A server that refuses to run as root gets the user that its package made."""
+        """Returns the uid for the server if the test runs as root, because PostgreSQL refuses to run as root."""
         if os.getuid() != 0:
             return None
         for name in ("postgres", "nobody"):
@@ -229,8 +230,11 @@ class Postgres(Server):
 
 
 class Proxy:
-    """Between a client and a server on a port: hands bytes on, and can lose a number of answers: what was asked has
-    been done by then, and the connection ends without a word."""
+    """A TCP proxy that can lose responses.
+
+    While `lose` is positive, the proxy closes the connection instead of forwarding the response to a request that
+    contains `match`. The server has executed that request by then.
+    """
 
     def __init__(self, port, match=b""):
         self.target, self.match = port, match

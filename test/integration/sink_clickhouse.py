@@ -1,9 +1,12 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Queues into a real ClickHouse: sink_clickhouse.py BINARIES SINK_LOAD [long].
+"""Tests the ClickHouse sink against a real server.
 
-Rows, refused rows, names, a lost answer, a server that is away under load, a node that ends while inserts are in doubt.
-`long`: away for a minute under 5,000 messages/s, and what another queue notices of it.
+usage: sink_clickhouse.py BINARIES SINK_LOAD [long]
+
+The cases are inserted and refused rows, unusual table names, a lost response, a server outage under load, and a node
+that stops with unconfirmed inserts. `long` extends the outage to a minute at 5,000 messages/s, and measures its
+effect on another queue.
 """
 import json
 import sys
@@ -17,10 +20,10 @@ def rows(ch, node, producer):
     ch.query("CREATE TABLE plain (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
     producer.put("ch:plain", [(f"t{i}", json.dumps({"id": i, "text": "a\nb \"q\" ü"})) for i in range(100)])
     producer.put("clickhouse:plain", [("x", '{"id": 100, "text": "two"}\n{"id": 101, "text": "rows"}')])
-    wait_until("rows in the table", 20, lambda: ch.query("SELECT count() FROM plain") == "102")
+    wait_until("the rows are in the table", 20, lambda: ch.query("SELECT count() FROM plain") == "102")
     assert ch.query("SELECT uniqExact(text) FROM plain WHERE id < 100") == "1"
     assert json.loads(ch.query("SELECT text FROM plain WHERE id = 7 FORMAT JSONEachRow"))["text"] == "a\nb \"q\" ü"
-    wait_until("everything acknowledged", 10, lambda: node.stats("ringpost_queue_messages")["queue_messages"] == 0)
+    wait_until("all messages are acked", 10, lambda: node.stats("ringpost_queue_messages")["queue_messages"] == 0)
     assert node.stats("ringpost_clickhouse_rows")["clickhouse_rows"] == 101
 
 
@@ -34,13 +37,13 @@ def refused(ch, node, producer):
     for queue in ("ch:strict", "ch:kept"):
         producer.put(queue, mixed + [("blank", " \n")])
         table = queue[3:]
-        wait_until(f"the good rows of {table}", 20, lambda t=table: ch.query(f"SELECT count() FROM {t}") == "60")
-    wait_until("letters only", 10, lambda: depth(node, "strict-dead") == 4 and depth(node, "ch:strict") == 0)
+        wait_until(f"the valid rows are in {table}", 20, lambda t=table: ch.query(f"SELECT count() FROM {t}") == "60")
+    wait_until("the refused rows are dead letters", 10, lambda: depth(node, "strict-dead") == 4 and depth(node, "ch:strict") == 0)
     letters = json.loads(node.ctl("dead-letters", "list", "strict-dead", "-j"))
     text = json.dumps(letters)
     for tail, _ in bad:
         assert f'"{tail}"' in text, text
-    # Without a queue for them they stay where they are, and the others go on.
+    # Without a dead-letter queue, refused rows stay in their queue and do not block the other rows.
     wait_until("refused rows stay", 10, lambda: depth(node, "ch:kept") == 4)
     wait_until("eight rows refused", 10,
                lambda: node.stats("ringpost_clickhouse_rows")["clickhouse_rows_refused"] == 8)
@@ -54,34 +57,34 @@ def names(ch, node, producer):
     ch.query("CREATE TABLE `other db`.`we``ird \\\\ name` (id UInt32) ENGINE = MergeTree ORDER BY id"
              .replace("``", "\\`"))
     producer.put("ch:other db.we`ird \\ name", [("a", '{"id": 1}')])
-    wait_until("a row in a table with an odd name", 20,
+    wait_until("the row is in the table with the unusual name", 20,
                lambda: ch.query("SELECT count() FROM `other db`.`we\\`ird \\\\ name`") == "1")
 
 
 def no_table_yet(ch, node, producer):
     producer.put("ch:later", [("a", '{"id": 1}')])
-    wait_until("a failed insert", 10, lambda: node.stats("ringpost_clickhouse_")
+    wait_until("an insert has failed", 10, lambda: node.stats("ringpost_clickhouse_")
                ["clickhouse_inserts_failed"] > 0)
-    wait_until("its reason", 10, lambda: "ch:later: request failed: Code: 60" in node.log_text())
+    wait_until("the reason is logged", 10, lambda: "ch:later: request failed: Code: 60" in node.log_text())
     ch.query("CREATE TABLE later (id UInt32) ENGINE = MergeTree ORDER BY id")
-    wait_until("the row", 20, lambda: ch.query("SELECT count() FROM later") == "1")
+    wait_until("the row is in the table", 20, lambda: ch.query("SELECT count() FROM later") == "1")
 
 
 def lost_answer(ch, node, producer, proxy):
     ch.query("CREATE TABLE again (id UInt32, text String) ENGINE = ReplacingMergeTree ORDER BY id")
     proxy.lose = 1
     producer.flood("ch:again", 0, 500)
-    wait_until("all acknowledged", 30, lambda: depth(node, "ch:again") == 0
+    wait_until("all messages are acked", 30, lambda: depth(node, "ch:again") == 0
                and ch.query("SELECT uniqExact(id) FROM again") == "500")
     assert proxy.lost == 1
-    # The block of the lost answer went in twice, the same both times: the table can tell, and merges them. (libcurl
-    # itself sends it again where the connection was used before.)
+    # The block whose response was lost was inserted twice with the same contents, so the table can merge the copies.
+    # libcurl itself repeats a request that fails on a reused connection.
     assert ch.query("SELECT count() FROM again FINAL") == "500"
     assert ch.query("SELECT uniqExact(id, text) FROM again") == "500"
 
 
 def rows_of(ch, table):
-    """How many are in the table, and how many different ones."""
+    """Returns a function that counts the table's rows and its distinct ids."""
     return lambda: tuple(map(int, ch.query(f"SELECT count(), uniqExact(id) FROM {table}").split()))
 
 
@@ -90,7 +93,7 @@ def written(node):
 
 
 def who_writes(ch, binaries):
-    """The node that has the URL gets the queue, whoever took the first message; and when it is gone, another."""
+    """A node with clickhouse_url writes the rows, wherever they were put. Another such node takes over if it stops."""
     ch.query("CREATE TABLE shared (id UInt32, text String) ENGINE = MergeTree ORDER BY id")
     with Cluster(binaries, nodes=3) as c:
         for node in c.nodes[1:]:
@@ -99,30 +102,30 @@ def who_writes(ch, binaries):
             node.start()
         c.join()
         Producer(c.nodes[0]).put("ch:shared", [("a", '{"id": 1}')])
-        wait_until("a row put where no sink is", 30, lambda: ch.query("SELECT count() FROM shared") == "1")
-        # A row is in the table before its writer has the answer.
-        wait_until("its writer counts it", 10, lambda: sum(written(n) for n in c.nodes[1:]) == 1)
+        wait_until("the row put at the node without a sink is written", 30, lambda: ch.query("SELECT count() FROM shared") == "1")
+        # A row appears in the table before its writer receives the response.
+        wait_until("the writer has counted the row", 10, lambda: sum(written(n) for n in c.nodes[1:]) == 1)
         writer = next(n for n in c.nodes[1:] if written(n) == 1)
         other = c.nodes[3 - writer.index]
         Producer(other).put("ch:shared", [("b", '{"id": 2}')])
-        wait_until("a row put at the other node", 30, lambda: ch.query("SELECT count() FROM shared") == "2")
-        wait_until("it is acknowledged", 10, lambda: depth(writer, "ch:shared") == 0)
+        wait_until("the row put at the other node is written", 30, lambda: ch.query("SELECT count() FROM shared") == "2")
+        wait_until("the message is acked", 10, lambda: depth(writer, "ch:shared") == 0)
         writer.stop()
         Producer(c.nodes[0]).put("ch:shared", [("c", '{"id": 3}')])
-        wait_until("a row after the writer's end", 30, lambda: ch.query("SELECT count() FROM shared") == "3")
-        wait_until("all acknowledged", 10, lambda: depth(other, "ch:shared") == 0)
-        wait_until("the other one has written it", 10, lambda: written(other) >= 1)
+        wait_until("a row is written after the first writer has stopped", 30, lambda: ch.query("SELECT count() FROM shared") == "3")
+        wait_until("all messages are acked", 10, lambda: depth(other, "ch:shared") == 0)
+        wait_until("the other node has counted the row", 10, lambda: written(other) >= 1)
         sinks_record(c.nodes[0], other)
 
 
 def sinks_record(node, writer):
-    """A sink's own record can be read everywhere, and no client takes its place."""
+    """A sink's record is readable on every node, and clients can neither change it nor consume through it."""
     me = str(int(json.loads(writer.ctl("status", "-j"))["node"], 16))
 
     def records():
         lines = node.etcdctl("get", "--prefix", "/q/ch:shared/c/").stdout.splitlines()
         return [pair for pair in zip(lines[::2], lines[1::2]) if pair[1].split(";")[0] == me]
-    wait_until("its record", 5, lambda: len(records()) == 1)
+    wait_until("the sink's record has replicated", 5, lambda: len(records()) == 1)
     key, value = records()[0]
     assert value.split(";")[1] == "prefetch=80000", value
     assert writer.etcdctl("get", key).stdout.splitlines()[1] == value
@@ -133,9 +136,10 @@ def sinks_record(node, writer):
 
 
 def in_doubt(ch, binaries, program):
-    """The writer stops while the answers of its inserts are lost: another node writes what was not acknowledged, in
-    blocks of its own. Nothing is lost, no row is there more often than its insert was sent, and none twice where the
-    table knows what makes it the same."""
+    """The writer stops while its inserts are unconfirmed, and another node inserts the unacked rows again.
+
+    No row may be lost. Duplicates are limited to the unconfirmed inserts, and ReplacingMergeTree removes them.
+    """
     for table, engine in (("doubt", "ReplacingMergeTree"), ("doubt_plain", "MergeTree")):
         ch.query(f"CREATE TABLE {table} (id UInt32, text String) ENGINE = {engine} ORDER BY id")
     proxy = Proxy(ch.port, match=b"INSERT")
@@ -147,15 +151,15 @@ def in_doubt(ch, binaries, program):
         proxy.lose = 1 << 30
         for table in ("doubt", "doubt_plain"):
             Producer(writer, program).flood(f"ch:{table}", 0, 1000)
-        wait_until("answers are lost", 20, lambda: proxy.lost >= 4)
+        wait_until("four responses are lost", 20, lambda: proxy.lost >= 4)
         writer.stop()
         proxy.lose = 0
         for table in ("doubt", "doubt_plain"):
-            wait_until("every row", 90, lambda t=table: ch.query(f"SELECT uniqExact(id) FROM {t}") == "1000")
-            wait_until("all acknowledged", 30, lambda t=table: depth(other, f"ch:{t}") == 0)
+            wait_until("every row is in the table", 90, lambda t=table: ch.query(f"SELECT uniqExact(id) FROM {t}") == "1000")
+            wait_until("all messages are acked", 30, lambda t=table: depth(other, f"ch:{t}") == 0)
             assert ch.query(f"SELECT uniqExact(id, text) FROM {table}") == "1000"
         doubled = int(ch.query("SELECT count() FROM doubt_plain")) - 1000
-        print(f"{proxy.lost} answers lost: {doubled} rows were written again")
+        print(f"{proxy.lost} responses were lost, and {doubled} rows were written again")
         assert 0 < doubled <= 100 * proxy.lost
         assert ch.query("SELECT count() FROM doubt FINAL") == "1000"
     proxy.close()

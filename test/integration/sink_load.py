@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Messages for the tests of sinks, what these look at, and what is the same for both."""
+"""The producer, the measurements and the outage scenarios that the ClickHouse and PostgreSQL sink tests share."""
 import json
 import subprocess
 import time
@@ -14,7 +14,7 @@ except ImportError:
 
 
 class Producer:
-    """Puts of a test's own values, and loads of rows by the program sink_load."""
+    """Puts individual messages, or generates a load of rows with the program sink_load."""
 
     def __init__(self, node, program=None):
         self.node, self.program = node, program
@@ -25,7 +25,7 @@ class Producer:
                                                      value=value.encode()), timeout=30)
 
     def put(self, queue, items):
-        """Items are (tail, value), one after the other; all of them are taken, or the error is raised."""
+        """Puts (message key, value) pairs in order. A refused put raises an exception."""
         for tail, value in items:
             self.call(queue, tail, value).result()
 
@@ -39,7 +39,7 @@ class Producer:
         return json.loads(out)
 
     def flood(self, queue, first, count, rate=0, rows=1, size=0):
-        """Rows {"id": n, "text": ...} at that rate; how it went."""
+        """Puts `count` messages of rows {"id": n, "text": ...} at `rate` per second. Returns the load's statistics."""
         return self.end(self.begin(queue, first, count, rate, rows, size))
 
 
@@ -56,38 +56,43 @@ def resident_mib(node):
 
 
 def away(node, producer, server, queue, rows, seconds, rate):
-    """The server is away under load: nothing is lost, nothing doubled, memory within limits. `rows` says how many rows
-    and how many different ones are in the table."""
+    """A server outage under load neither loses nor duplicates rows, and the node's memory stays bounded.
+
+    rows() returns the number of rows and of distinct rows in the table.
+    """
     producer.flood(queue, 0, rate, rate)
-    wait_until("the first rows", 30, lambda: rows() == (rate, rate))
-    wait_until("their acknowledges", 20, lambda: depth(node, queue) == 0)
+    wait_until("the first rows are written", 30, lambda: rows() == (rate, rate))
+    wait_until("the first messages are acked", 20, lambda: depth(node, queue) == 0)
     before = resident_mib(node)
     server.kill()
     count = rate * seconds
     took = producer.flood(queue, rate, count, rate)
     grown = resident_mib(node) - before
     limit = 64 + 2.5 * count * 1024 / (1 << 20)
-    print(f"away for {took['seconds']:.1f} s: {count} messages, {count / took['seconds']:.0f}/s, puts' p99 "
+    print(f"outage of {took['seconds']:.1f} s: {count} messages, {count / took['seconds']:.0f}/s, put p99 "
           f"{took['p99_us']:.0f} us, {grown:.0f} MiB more (limit {limit:.0f})", flush=True)
     assert took["seconds"] < 1.02 * seconds + 2, took
     assert grown < limit
     server.start()
     begin, total = time.monotonic(), rate + count
-    wait_until("every row", 400, lambda: rows()[1] == total)
-    wait_until("all acknowledged", 60, lambda: depth(node, queue) == 0)
-    print(f"{total} rows {time.monotonic() - begin:.1f} s after it was back", flush=True)
+    wait_until("every row is written", 400, lambda: rows()[1] == total)
+    wait_until("all messages are acked", 60, lambda: depth(node, queue) == 0)
+    print(f"{total} rows were written {time.monotonic() - begin:.1f} s after the server returned", flush=True)
     assert rows() == (total, total), "rows are doubled"
     return total
 
 
 def other_queues(node, producer, server, queue, rows, first, pairs, rate, seconds=4):
-    """The p99 of another queue's puts while the sink's server is away, against while it is there, by turns, under the
-    same load; and, to be told, while the load goes to a queue that has no sink. The ratios, sorted."""
+    """Measures how a sink's outage affects the p99 latency of puts to another queue.
+
+    Returns the sorted ratios of the latency with the server down to the latency with the server up. A comparison
+    with the same load on a queue without a sink is only printed.
+    """
     ratios, idle = [], []
     for pair in range(pairs):
         figures = {}
         for how in ("there", "away", "no sink") if pair % 2 == 0 else ("no sink", "away", "there"):
-            wait_until("nothing waits", 120, lambda: depth(node, queue) == 0)
+            wait_until("the queue is empty", 120, lambda: depth(node, queue) == 0)
             if how == "away":
                 server.kill()
             load = producer.begin("nobodys" if how == "no sink" else queue, first, rate * (seconds + 1), rate)
@@ -104,7 +109,7 @@ def other_queues(node, producer, server, queue, rows, first, pairs, rate, second
         idle.append(figures["away"] / figures["no sink"])
         print("p99 of another queue: " + ", ".join(f"{how} {us:.0f} us" for how, us in sorted(figures.items())),
               flush=True)
-    wait_until("every row", 120, lambda: rows() == (first, first))
+    wait_until("every row is written", 120, lambda: rows() == (first, first))
     ratios.sort()
     idle.sort()
     print(f"p99 of another queue, away to there: {[round(r, 2) for r in ratios]}, median "

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Real ringpostd processes, each in a network namespace of its own, joined by a bridge in one more.
+"""Runs each node of a test cluster in its own network namespace. A bridge in another namespace connects them.
 
     with SpaceCluster(binary_dir, nodes=3) as c: ...
 """
@@ -34,7 +34,7 @@ class SpaceCluster(Cluster):
             for ns in (self.hub, *self.spaces):
                 ip("netns", "add", ns)
         except (subprocess.CalledProcessError, FileNotFoundError) as e:
-            skip(f"no network namespaces here: {e}")
+            skip(f"cannot create network namespaces: {e}")
         ip("link", "add", "hub", "type", "bridge", ns=self.hub)
         ip("link", "set", "hub", "up", ns=self.hub)
         for i, ns in enumerate(self.spaces):
@@ -44,13 +44,13 @@ class SpaceCluster(Cluster):
             ip("addr", "add", f"10.98.0.{i + 1}/24", "dev", "eth", ns=ns)
             ip("link", "set", "lo", "up", ns=ns)
             ip("link", "set", "eth", "up", ns=ns)
-            # The kernel asks for a neighbour once a second, which would be in every time that is taken of a node.
+            # Static neighbour entries keep ARP's one-second retry out of the times that tests measure.
             for other in set(range(len(self.spaces))) - {i}:
                 ip("neigh", "add", f"10.98.0.{other + 1}", "lladdr", mac(other), "dev", "eth", ns=ns)
         return super().__enter__()
 
     def cut(self, index, down=True):
-        """Nothing comes to that node, or goes from it."""
+        """Disconnects a node from the bridge, or reconnects it with down=False."""
         ip("link", "set", f"n{index}", "down" if down else "up", ns=self.hub)
 
     def __exit__(self, kind, value, trace):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How long the machine kept a process from running, for tests in which a time is what is required.
+"""Measures the machine's scheduling delays, so that a test with a time limit can allow for them.
 
     with Stalls() as stalls:
         ...
@@ -14,7 +14,7 @@ CPUS_MAX = 8
 
 
 class Stalls:
-    """A sleeper on each CPU, and the most that one of them woke too late."""
+    """Runs a sleeping thread on each CPU. `longest_s` is the longest delay with which one of them woke up."""
 
     def __init__(self):
         self.late_s = {cpu: 0.0 for cpu in sorted(os.sched_getaffinity(0))[:CPUS_MAX]}
@@ -23,7 +23,7 @@ class Stalls:
 
     def sleeper(self, cpu):
         last = time.monotonic()
-        os.sched_setaffinity(0, {cpu})  # of this thread alone
+        os.sched_setaffinity(0, {cpu})  # This affects only the calling thread.
         while not self.over:
             time.sleep(NAP_S)
             now = time.monotonic()

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Plays systemd's end of the notification socket: readiness, reloads, the watchdog and the stop.
+"""Tests the notifications to systemd (readiness, reloads, the watchdog and the stop) by acting as its socket.
 
-    systemd.py BINARIES
+usage: systemd.py BINARIES
 """
 import contextlib
 import ctypes

@@ -1,13 +1,14 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""What nodes under load tell of themselves: telemetry.py BINARIES SOURCE FIRE
+"""Tests the monitoring interfaces of two nodes under load.
 
-- `show drops` says, at every look, that nothing is lost.
-- /metrics holds against prometheus_client's parser of OpenMetrics and against promtool; names, types and labels are
-  those of docs/reference/metrics.md.
-- What the dashboard and the alert rules of tools/grafana name is there; promtool takes the rules.
-- Debian's prometheus scrapes both nodes, and answers every expression of the two.
-- DPDK's telemetry socket has the commands /ringpost/..., among them the connections of the links.
+usage: telemetry.py BINARIES SOURCE LOAD_CLIENT
+
+- `show drops` accounts for every message at every check.
+- /metrics passes prometheus_client's OpenMetrics parser and promtool, and matches docs/reference/metrics.md.
+- Every metric that the dashboard and the alerts of tools/grafana use exists, and promtool accepts the rules.
+- A real Prometheus scrapes both nodes and evaluates every expression of the dashboard and the alerts.
+- DPDK's telemetry socket serves the /ringpost/ commands, including the TCP connections.
 """
 import http.client
 import json
@@ -33,7 +34,7 @@ NOT_OURS = re.compile(r"^(etcd_|grpc_|process_|ringpost_net_drop_not_for_us)")
 
 
 def listed():
-    """docs/reference/metrics.md: family -> (type, unit, labels)."""
+    """Reads docs/reference/metrics.md as {family: (type, unit, labels)}."""
     out = {}
     for line in (SOURCE / "docs/reference/metrics.md").read_text().splitlines():
         m = re.match(r"\| `(\w+)` \| (\w+) \| (\w*) \| ([\w,]*) \|", line)
@@ -84,7 +85,7 @@ def look_during(nodes, load):
 
 
 def balance(nodes):
-    """The balance holds while messages flow. A slow machine needs a longer load to check it often enough."""
+    """The message counters balance while messages flow. A slow machine needs a longer load for enough checks."""
     for rate in (1000, 250, 60, 15):
         looks, moved = look_during(nodes, Load(sys.argv[3], nodes, messages=MESSAGES, rate=rate, prefix=f"at{rate}"))
         if looks >= 3 and moved >= 2:
@@ -94,7 +95,7 @@ def balance(nodes):
     assert sum(m["delivered"] for m in end) >= MESSAGES, end
     text = nodes[0].ctl("show", "drops")
     assert re.search(r"^  lost +0$", text, re.M), text
-    print(f"  {looks} looks under load: nothing is lost of {[m['in'] for m in end]}")
+    print(f"  {looks} checks under load found no lost message among {[m['in'] for m in end]}")
 
 
 def openmetrics(node, names):
@@ -126,11 +127,11 @@ def promtool(node, folder):
     r = subprocess.run(["promtool", "check", "rules", str(GRAFANA / "alerts.yml")],
                        capture_output=True, text=True, check=False)
     assert r.returncode == 0, r.stdout + r.stderr
-    print("  promtool takes metrics and rules")
+    print("  promtool accepts the metrics and the rules")
 
 
 def expressions():
-    """Of the dashboard and of the alerts."""
+    """Returns the PromQL expressions of the dashboard and the alerts."""
     import yaml
     board = json.loads((GRAFANA / "ringpost.json").read_text())
     found = [t["expr"] for p in board["panels"] for t in p.get("targets", [])]
@@ -141,7 +142,7 @@ def expressions():
 
 
 def names_exist(samples, names):
-    """Metrics that come only when there is something to tell are in the list, if not in the output."""
+    """Every metric that an expression uses is documented. A few appear in the output only when they have a value."""
     some = re.compile(r"\b((?:ringpost|etcd|grpc_server|process)_\w+)")
     used = {n for e in expressions() for n in some.findall(re.sub(r'"[^"]*"', '""', e))}
     assert len(used) > 40, used
@@ -154,7 +155,7 @@ def names_exist(samples, names):
     assert used <= known, f"no such metrics: {sorted(used - known)}"
     missing = sorted(n for n in used - set(samples))
     assert len(missing) < 6, f"not in the output: {missing}"
-    print(f"  dashboard and alerts use {len(used)} metrics, all there are")
+    print(f"  the dashboard and the alerts use {len(used)} metrics, which all exist")
 
 
 def query(port, expression):
@@ -178,7 +179,7 @@ scrape_configs:
         p = subprocess.Popen(["prometheus", f"--config.file={config}", f"--storage.tsdb.path={folder / 'tsdb'}",
                               f"--web.listen-address=127.0.0.1:{port}"], stdout=log, stderr=log)
         try:
-            wait_until("two scrapes of both nodes", 120, lambda: len(query(
+            wait_until("both nodes have been scraped twice", 120, lambda: len(query(
                 port, 'count_over_time(ringpost_shard_loops_total{shard="0"}[1m]) >= 2')) == 2)
             # A scrape that takes longer than the interval fails, and the next one corrects the result.
             wait_until("both nodes are up", 120,
@@ -211,7 +212,7 @@ def telemetry_of(node):
 
 
 def connections(node, command):
-    """Each connection of the links, as `show tcp` has it."""
+    """Checks that DPDK telemetry reports the same TCP connections as `show tcp`."""
     shown = json.loads(node.ctl("show", "tcp", "-j"))["connections"]
     assert shown, "no connection"
     listed_, lines = command("/ringpost/tcp"), ["%(local)s %(peer)s %(state)s" % c for c in shown]
@@ -276,7 +277,7 @@ def dpdk(node):
 
 
 def figures(node):
-    """Of a node that has worked: every figure of a loop is there, and makes sense."""
+    """After a load, the metrics of the shard's loop exist and have plausible values."""
     s = node.stats("ringpost_shard_")
     assert 0 < s["shard_busy_ratio"] <= 1, s
     assert s["shard_item_cycles"] > 0 and s["shard_message_cycles"] > 0 and s["shard_items"] > 0, s
@@ -303,7 +304,7 @@ def main():
         prometheus(cluster, folder)
         runtime = [f"/var/run/dpdk/ringpost-{n.uuid}" for n in cluster.nodes]
     assert not [d for d in runtime if os.path.exists(d)], runtime
-    print("what is told holds")
+    print("monitoring tests passed")
 
 
 if __name__ == "__main__":

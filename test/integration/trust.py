@@ -1,6 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Who may be a peer, and TLS for clients and between nodes: trust.py BINARIES"""
+"""Tests which nodes are accepted as peers, and TLS for clients and between nodes. Also provides certificate helpers.
+
+usage: trust.py BINARIES
+"""
 import os
 import subprocess
 import sys
@@ -16,7 +19,7 @@ def online(node):
 
 
 def wrong_secret():
-    print("a node with another secret is no peer, on either path")
+    print("a node with another secret is refused, over gRPC and on links")
     c = Cluster(sys.argv[1], nodes=2)
     other = os.path.join(c.dir, "other")
     with open(os.open(other, os.O_CREAT | os.O_WRONLY, 0o600), "wb") as f:
@@ -24,7 +27,7 @@ def wrong_secret():
     c.nodes[1].extra["links"] = {"secret_file": other}
     with c:
         for n in c.nodes:
-            wait_until("the node answers", 20, n.ready)
+            wait_until("the node is ready", 20, n.ready)
         time.sleep(2)
         for n in c.nodes:
             assert online(n) == 0, n.log_text()
@@ -36,7 +39,7 @@ def wrong_secret():
 
 
 def no_secret():
-    print("without secrets the configured addresses are trusted, and the log says so")
+    print("without a secret, the configured addresses are trusted and a warning is logged")
     c = Cluster(sys.argv[1], nodes=2)
     for n in c.nodes:
         n.extra["links"] = {"secret_file": '""'}
@@ -49,18 +52,18 @@ def no_secret():
 
 
 def other_cluster():
-    print("a node of another cluster is refused with a line in the log")
+    print("a node of another cluster is refused, and the refusal is logged")
     c = Cluster(sys.argv[1], nodes=2)
     c.nodes[0].start()
     c.uuid = str(uuid.uuid4())
     c.nodes[1].start()
     try:
         for n in c.nodes:
-            wait_until("the node answers", 20, n.ready)
-        wait_until("the refusal", 10, lambda: "another cluster" in c.nodes[0].log_text()
+            wait_until("the node is ready", 20, n.ready)
+        wait_until("the refusal is logged", 10, lambda: "another cluster" in c.nodes[0].log_text()
                    + c.nodes[1].log_text())
         assert online(c.nodes[0]) == 0
-        # It is dialled again and again, and told of once.
+        # The nodes keep dialing each other, but log the refusal only once.
         time.sleep(3)
         for n in c.nodes:
             assert n.log_text().count("another cluster") <= 1, n.log_text()
@@ -96,13 +99,13 @@ def secure_links(cluster, path):
 
 
 def peer_tls(path, link_path):
-    """Returns the section tls for a node that shows the certificate in `link_path` on its links."""
+    """Returns the `tls` section for a node that presents the certificate in `link_path` on its links."""
     return (f"{{cert_file: {path}/node.pem, key_file: {path}/node.key, peer_ca_file: {path}/ca.pem, "
             f"peer_cert_file: {link_path}/node.pem, peer_key_file: {link_path}/node.key}}")
 
 
 class TlsCluster(Cluster):
-    """Clients and peers speak TLS to the first listener; the tests' etcdctl brings the authority."""
+    """A cluster whose client listener, which peers also use, has TLS. etcdctl is given the CA."""
 
     def __enter__(self):
         make_certificates(self.dir)
@@ -138,7 +141,7 @@ def main():
     no_secret()
     other_cluster()
     tls()
-    print("trust holds")
+    print("peer authentication and TLS passed")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The two acts over net_af_packet on a veth pair between two network namespaces, with tshark looking
-at every checksum, and ping answered by a shard: veth.py BINARIES"""
+"""Tests two nodes over net_af_packet on a veth pair: message delivery, checksums as verified by tshark, and ping.
+
+usage: veth.py BINARIES
+"""
 import os
 import re
 import subprocess
@@ -37,7 +39,7 @@ class VethCluster(Cluster):
             for ns in self.spaces:
                 ip("netns", "add", ns)
         except (subprocess.CalledProcessError, FileNotFoundError) as e:
-            skip(f"no network namespaces here: {e}")
+            skip(f"cannot create network namespaces: {e}")
         for name in ("data", "ctl"):
             ip("link", "add", name, "netns", self.spaces[0], "type", "veth", "peer", "name", name,
                "netns", self.spaces[1])
@@ -64,7 +66,7 @@ class VethCluster(Cluster):
 
 def capture(c):
     path = os.path.join(c.dir, "capture.pcapng")
-    # To its output: tshark gives up the right to write into a folder that is ours alone.
+    # Capture to stdout, because tshark drops the privileges needed to write to the test's private folder.
     with open(path, "wb") as f:
         p = subprocess.Popen([*c.nodes[0].prefix, "tshark", "-q", "-i", "data", "-w", "-"],
                              stdout=f, stderr=subprocess.DEVNULL)
@@ -82,7 +84,7 @@ def count(path, display_filter):
 
 
 def bulk(c):
-    """Messages of a kilobyte and more, so that segments of every size are seen."""
+    """Sends messages of increasing size, so that the capture has segments of many lengths."""
     a, b = c.nodes
     w = b.watch("/q/bulk/consumer/12345678-1234-1234-1234-123456789abc")
     wait_until("A knows the dispatcher", 10,
@@ -90,17 +92,17 @@ def bulk(c):
     ends = [f"end-{i}-" for i in range(BULK)]
     for i, end in enumerate(ends):
         a.etcdctl("put", f"/q/bulk/producer/m{i}", "x" * (i * 397) + end)
-    wait_until("all came", 20, lambda: all(any(line.endswith(end) for line in w.lines())
+    wait_until("all messages have arrived", 20, lambda: all(any(line.endswith(end) for line in w.lines())
                                            for end in ends))
 
 
 def ping(c):
-    """The kernel takes over B's end of the pair, and asks A's shard."""
+    """Stops B and pings A's shard from the kernel on B's end of the veth pair."""
     a, b = c.nodes
     assert b.stop() == 0
     ip("addr", "add", "10.77.0.9/24", "dev", "data", ns=c.spaces[1])
     for size, sent in (("56", 20), ("1400", 20)):
-        # Without -w it waits no longer than an interval for the last answer; with it, it asks on until it has enough.
+        # -w makes ping wait long enough for the last reply.
         r = subprocess.run([*b.prefix, "ping", "-c", str(sent), "-i", "0.05", "-s", size, "-w", "10",
                             "10.77.0.1"], capture_output=True, text=True, check=False)
         print(r.stdout.strip().split("\n")[-2:])
@@ -124,7 +126,7 @@ def main():
         print(f"tshark: {good} segments, {bad} bad checksums")
         assert good > 50 and bad == 0
         ping(c)
-    print("acts, checksums and ping hold over af_packet")
+    print("delivery, checksums and ping passed over af_packet")
 
 
 main()

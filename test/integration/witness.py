@@ -1,6 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""A node is killed that had requester, worker and both queues: witness.py BINARIES PORT"""
+"""Tests that a peer's replica of an open job reports the job's failure after the dispatcher is killed.
+
+usage: witness.py BINARIES PORT
+
+The killed node has the requester, the worker and both queues, so only the replica knows of the job.
+"""
 import json
 import signal
 import sys
@@ -41,19 +46,19 @@ def main():
         answers, jobs = a.watch(key), a.watch(f"/q/work/c/{uuid.uuid4()}")
         wait_until("b knows both consumers", 10,
                    lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/").stdout.count("/c/") == 2)
-        wait_until("b answers as a witness", 20, lambda: is_witnessed(a, jobs, answers))
+        wait_until("b confirms the replica of a job", 20, lambda: is_witnessed(a, jobs, answers))
         answered(a, jobs, answers)
         ask(a, jobs, "open")
         a.stop(signal.SIGKILL)
         answers.stop()
         jobs.stop()
 
-        print("the open request ends, and the answered one, whose time was over before, not again")
+        print("the open job fails at its deadline, and the completed job gets no second outcome")
         answers = b.watch(key, "--rev", "1")
-        wait_until("an end", 20, lambda: any("DEADLINE_EXCEEDED" in line for line in answers.lines()))
+        wait_until("the failure arrives", 20, lambda: any("DEADLINE_EXCEEDED" in line for line in answers.lines()))
         assert [line.split("/")[-1] for line in answers.lines() if line.startswith(key)] == ["open"]
 
-        print("the first request of the node's next life is not taken for that of the last")
+        print("the first job after the restart is not confused with a job of the previous incarnation")
         a.start()
         c.join()
         answered(a, a.watch(f"/q/work/c/{uuid.uuid4()}"), answers)

@@ -1,9 +1,13 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""A worker dies with a thousand messages: worker_dies.py BINARIES PORT
+"""Tests what happens to the 1,000 unacked messages of a consumer that disconnects.
 
-Killed without a word: all come back within resume_ms + 100 ms of its connection's end, to another consumer, in order, each
-once. And one that returns within resume_ms keeps them, and is shown again what it says it missed, no more."""
+usage: worker_dies.py BINARIES PORT
+
+If the consumer is killed, redelivery to another consumer must start within resume_ms + 100 ms, in order and without
+duplicates. If the consumer reconnects within resume_ms, it keeps its messages and receives only those from its start
+revision again.
+"""
 import os
 import sys
 import threading
@@ -23,7 +27,7 @@ RESUME_S = 1.0
 
 
 class Consumer:
-    """Events of one watch, with the time of each."""
+    """Collects the PUT events of a watch, with their arrival times."""
 
     def __init__(self, node, key, start_revision=None):
         host, port = node.client.split(":")
@@ -62,25 +66,25 @@ def key_of(node, queue):
 
 
 def killed(a, b):
-    """The worker is at A, the survivor at B, whose prefetch is free."""
+    """Kills the consumer at A while an idle consumer waits at B."""
     victim = a.watch(key_of(a, "jobs"))
-    wait_until("the worker", 10, lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/jobs/c/").stdout.strip())
+    wait_until("B knows the worker", 10, lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/jobs/c/").stdout.strip())
     fill(a, "jobs")
-    wait_until("it has them all", 30, lambda: victim.lines().count("PUT") == COUNT)
+    wait_until("the worker has all messages", 30, lambda: victim.lines().count("PUT") == COUNT)
     other = Consumer(b, key_of(b, "jobs"))
     time.sleep(0.5)
     assert not other.values(), other.values()
     with Stalls() as stalls:
         at = time.monotonic()
         victim.process.kill()
-        wait_until("the first is with the other", 30, lambda: other.events)
-    wait_until("all are with the other", 30, lambda: len(other.values()) >= COUNT)
+        wait_until("the other consumer has the first message", 30, lambda: other.events)
+    wait_until("the other consumer has all messages", 30, lambda: len(other.values()) >= COUNT)
     values, took = other.values(), other.events[COUNT - 1][0] - at
     first = other.events[0][0] - at
     assert values == [f"jobs-{i}" for i in range(COUNT)], values[:10]
     print(f"  killed: the first after {first * 1000:.0f} ms, all {COUNT} after {took * 1000:.0f} ms; "
           f"the machine stalled for {stalls.longest_s * 1000:.0f} ms")
-    # From the pool the last of them still crosses a link and a client: that is its time, not the rule's.
+    # The limit applies to the first message. The later ones also wait for the link and the client.
     assert RESUME_S - 0.05 <= first <= RESUME_S + 0.1 + stalls.longest_s, first
     time.sleep(0.5)
     assert len(other.values()) == COUNT
@@ -91,26 +95,26 @@ def returns(a):
     key = key_of(a, "steps")
     fill(a, "steps")
     worker = Consumer(a, key)
-    wait_until("it has them all", 30, lambda: len(worker.values()) == COUNT)
+    wait_until("the worker has all messages", 30, lambda: len(worker.values()) == COUNT)
     revisions = [e[3] for e in worker.events]
     worker.stop()
     time.sleep(RESUME_S / 2)
     again = Consumer(a, key, start_revision=revisions[COUNT // 2])
-    wait_until("what it missed", 10, lambda: len(again.values()) >= COUNT - COUNT // 2)
+    wait_until("the missed messages have arrived", 10, lambda: len(again.values()) >= COUNT - COUNT // 2)
     time.sleep(2 * RESUME_S)
     assert again.values() == [f"steps-{i}" for i in range(COUNT // 2, COUNT)], again.values()[:5]
     assert [e[3] for e in again.events] == revisions[COUNT // 2:]
-    # The others are its own as before.
+    # The earlier messages still belong to the consumer.
     assert a.etcdctl("del", worker.events[0][1]).stdout.strip() == "1"
     again.stop()
-    print("  back in time: it has what it had, and was shown what it had missed")
+    print("  reconnected in time: the consumer kept its messages and received the missed ones again")
 
 
 def main():
     need("etcdctl")
     if etcd3 is None:
-        skip("python3-etcd3 is not here")
-    # Its threads complain of a client that was closed.
+        skip("python3-etcd3 is not installed")
+    # python3-etcd3's threads raise exceptions after their client is closed.
     threading.excepthook = lambda args: None
     with Cluster(sys.argv[1], nodes=2, port=None if sys.argv[2] == "none" else sys.argv[2]) as c:
         c.join()
@@ -120,6 +124,6 @@ def main():
 
 if __name__ == "__main__":
     main()
-    # gRPC does not survive that these threads are there when the interpreter ends.
+    # Exit without cleanup, because gRPC crashes if the watch threads outlive the interpreter.
     sys.stdout.flush()
     os._exit(0)

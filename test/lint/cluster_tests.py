@@ -12,7 +12,7 @@ ROOTS = ("unit/", "sim/", "integration/", "docs/", "lint/", "fuzz/", "process/",
 
 
 def names():
-    """From the build files: literal names, and those that a loop puts together, with * for what the loop adds."""
+    """Returns the test names in the meson files. A name that a loop builds ends in the wildcard *."""
     found = set()
     for path in tree.files("meson.build", under=["test", "tools"]):
         text = path.read_text()
@@ -22,7 +22,7 @@ def names():
 
 
 def cases_of(test):
-    """Of a unit test with cmocka; of one whose source has another name, those of its folder. None: it has no cases."""
+    """Returns the cmocka cases of a unit test, or None. If no source has the test's name, searches the whole folder."""
     here = next(p for p in (tree.ROOT / "test" / test).parents if p.is_dir())
     folder, stem = here.name, (tree.ROOT / "test" / test).relative_to(here).parts[0]
     paths = [p for p in (here / f"{stem}_test.c", here / f"{folder}_{stem}_test.c") if p.exists()]
@@ -34,7 +34,7 @@ def cases_of(test):
 
 
 def functions_of(test):
-    """Of a test that is a script: what it defines, and has from others."""
+    """Returns the functions that an integration test's script defines or imports."""
     path = tree.ROOT / "test/integration" / (test.removeprefix("integration/").replace("/", "_") + ".py")
     text = path.read_text() if path.exists() else ""
     return set(re.findall(r"^def (\w+)", text, re.M)) | set(
@@ -60,7 +60,7 @@ for where, shown in rows():
             if not any(fnmatch.fnmatchcase(test, k) or fnmatch.fnmatchcase(k, test) for k in known):
                 faults.append(f"{where}: no test {test}")
         elif "/" in word and test:
-            # More of the same family: "sim/queues/links, links4".
+            # A further test of the same family must omit the prefix, as in "sim/queues/links, links4".
             faults.append(f"{where}: {word} is no name of a test")
         elif test and test.startswith("unit/") and word:
             checked += 1

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The registry of drops against the lists of counters: each counter named as a drop is registered, each entry exists."""
+"""Checks that drop_reason.def lists every counter whose name says "drop", and that each of its entries exists."""
 import re
 
 import tree
 
-# Records of the store, not frames or messages on their way.
+# These counters count keys of the store, not frames or messages.
 NOT_FRAMES = {("repl", "resync_keys_dropped"), ("repl", "tombstones_dropped")}
 DROP = re.compile(r"(^|_)(drop|drops|dropped)(_|$)")
 

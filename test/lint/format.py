@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""clang-format decides: every .c and .h must be as it would write it. Skipped without version 14."""
+"""Checks that every .c and .h file is formatted by clang-format. Skipped unless version 14 is installed."""
 import shutil
 import subprocess
 import sys

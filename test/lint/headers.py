@@ -1,6 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Each header compiles alone, and twice: headers.py COMPILER FLAG..."""
+"""Checks that each header of lib/ compiles on its own and can be included twice.
+
+usage: headers.py COMPILER FLAG...
+"""
 import concurrent.futures
 import os
 import subprocess

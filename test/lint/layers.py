@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Includes against the table of docs/internals/layers.md, and each folder's dependencies against its includes."""
+"""Checks that includes follow the layers of docs/internals/layers.md, and that meson.build names each layer used."""
 import re
 
 import tree
@@ -31,7 +31,7 @@ def includes(path):
 
 
 def check_private(path, quote, target, where):
-    """A private header is reached from its own folder or its own unit test."""
+    """A private header may be included only by its own folder and that folder's unit tests."""
     if not target.endswith("_priv.h"):
         return
     owner = (tree.LIB / target if quote == "<" else path.parent / target).resolve()
@@ -53,7 +53,7 @@ def check_dpdk(path, folder, target, where):
 
 
 def dependencies(folder, seen=None):
-    """Folders whose dep_ stands in a meson.build, with what those bring."""
+    """Returns the folders that a folder's meson.build depends on, directly or indirectly."""
     seen = set() if seen is None else seen
     build = tree.LIB / folder / "meson.build"
     for other in re.findall(r"\bdep_(\w+)", build.read_text() if build.exists() else ""):

@@ -1,17 +1,20 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Each refusal, each reason of an end and each counter of the links is counted in lib and named by an assertion of a unit
-test; each that comes over the network by a test on real nodes as well, over both transports."""
+"""Checks that every refusal reason, down reason and counter of the links is produced by lib/ and asserted by a unit
+test.
+
+The reasons that come from the network must also appear in an integration test.
+"""
 import re
 
 import tree
 
-# What has no assertion of its own, and why.
+# The values that need no assertion, with the reason.
 ELSEWHERE = {
     "DOWN_INCOMPLETE": "a bundle that was never up does not go down; `incomplete` counts it",
     "REFUSAL_NONE": "no refusal",
 }
-# Texts that a real node has to have said, and the program that makes it. Each runs over the transports named there.
+# The texts that each integration test must look for.
 NODES = {
     "links.py": ["links.per_peer differs", "TLS", "the secret is wrong"],
     "links_cut.py": ["timeout", "no heartbeat within links.dead_after_ms",
@@ -29,12 +32,12 @@ def listed(path, macro):
 
 
 def assertions(folders):
-    """All statements of unit tests that assert something."""
+    """Returns the text of all assertions in the unit tests of these folders."""
     found = []
     for path in tree.files("*.c", "*.h", under=folders):
         text = tree.without_comments(path.read_text())
         found += re.findall(r"\bassert_\w+\((?:[^;]|\n)*;", text)
-        # Rows of a table that a loop asserts.
+        # Also include the rows of tables that a loop asserts.
         found += re.findall(r"^\s*\{?RP_LINK_\w+[^;\n]*\}?,.*$", text, re.M)
         found += re.findall(r"= \{RP_LINK_REFUSAL_(?:[^;]|\n)*;", text)
         found += re.findall(r"^\s*\{RP_CLOSE_\w+, RP_LINK_DOWN_\w+\},$", text, re.M)

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Every option has an effect: code outside lib/node/conf reads it, or the node refuses every value but the default."""
+"""Checks that every option has an effect: code outside lib/node/conf reads it, or only its default is accepted."""
 import re
 
 import tree
 
-# Options that are read by a function of lib/node/conf for its callers.
+# Options that other code reads through a function of lib/node/conf.
 THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": "rp_conf_message_bytes",
            "cpus": "rp_conf_resolve", "memory_mib": "rp_conf_resolve", "control_cpu": "rp_conf_resolve",
            "hugepages": "rp_conf_resolve", "idle": "rp_conf_resolve", "transport": "rp_conf_resolve",
@@ -13,13 +13,13 @@ THROUGH = {"initial_advertise_peer_urls": "rp_conf_peers", "max_request_bytes": 
 
 REFUSED = {"data_dir", "durability"}
 
-# An option's name may be that of another folder's field, so only who has the configuration counts.
+# Search only the folders that use the configuration, because other structs have fields of the same names.
 HOLDERS = ("embed", "control", "admin", "ringpostd")
 text = "\n".join(tree.without_comments(p.read_text()) for p in tree.files("*.c", "*.h", under=["lib", "app"])
                  if p.parts[-2] in HOLDERS)
 faults, checked = [], 0
 if "rp_conf_load" not in text:
-    # Nothing loads a configuration yet, so nothing can be said of any option.
+    # Without a program that loads the configuration, there is nothing to check.
     print("skipped: no program loads a configuration")
     raise SystemExit(77)
 for line in (tree.LIB / "node/conf" / "options.def").read_text().splitlines():

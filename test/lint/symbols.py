@@ -1,9 +1,12 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""What the built sans-I/O libraries call and keep: symbols.py LIBRARY...
+"""Checks that the sans-I/O libraries perform no I/O and have no global variables.
 
-Reads undefined symbols (a clock, a socket, a file, a ring) and writable data from each lib<x>.a whose folder
-docs/internals/layers.md marks sans-I/O. Memory is taken in functions whose name says that they create.
+usage: symbols.py LIBRARY...
+
+For each folder that docs/internals/layers.md marks as sans-I/O, the library must not call clocks, sockets, files or
+rings, and must have no writable data. Unless the folder is marked as allocating, only functions whose name indicates
+creation may allocate memory.
 """
 import pathlib
 import re
@@ -41,7 +44,7 @@ def nm(library, *flags):
 
 
 def is_relro(library):
-    """Writable data of position-independent code may be a constant table of pointers: those are .data.rel.ro."""
+    """Returns the symbols in .data.rel.ro. nm reports them as writable, but they are constant tables of pointers."""
     out = subprocess.run(["objdump", "-t", library], check=True, capture_output=True, text=True).stdout
     return {line.split()[-1] for line in out.splitlines() if ".data.rel.ro" in line}
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the lint tests share: the files of the tree, the table of docs/internals/layers.md, the verdict."""
+"""Helpers for the lint tests: finding files, reading docs/internals/layers.md, scanning C, and reporting results."""
 import pathlib
 import re
 import sys
@@ -9,7 +9,7 @@ LIB = ROOT / "lib"
 
 
 def files(*patterns, under=("lib", "app", "test", "tools", "proto", "docs")):
-    """Sorted files below the named folders whose name fits a pattern, build folders left out."""
+    """Returns the sorted files below the folders `under` whose names match one of the patterns."""
     found = set()
     for folder in under:
         for pattern in patterns:
@@ -42,7 +42,7 @@ def layers():
 
 
 def counter_module(path):
-    """Returns the prefix of the counters that a file of lib/ defines."""
+    """Returns C text with comments and string contents replaced by spaces. Line numbers are preserved."""
     prefixes = {"ip": "net", "broadcast": "repl", "broker": "control"}
     if path.parent.name == "sink":
         return path.stem
@@ -50,7 +50,7 @@ def counter_module(path):
 
 
 def without_comments(text):
-    """Comments and string contents blanked, line numbers kept."""
+    """Returns (name, first line, last line) for each function definition in a C text."""
     def blank(m):
         s = m.group(0)
         if s.startswith("/"):

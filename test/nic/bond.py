@@ -1,11 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that a bond of two PCI NICs keeps messages flowing when a member fails.
+"""Tests that a bond of two PCI NICs keeps messages flowing when a member fails.
 
 usage: bond.py APP_DIR active-backup|lacp
 
-For LACP, the guest's kernel plays the switch. Each member has a cable to a NIC in a Linux bond, and
-that bond is bridged to the wire.
+For LACP, the guest's kernel acts as the switch. Each member has a cable to a NIC in a Linux bond, and that bond is
+bridged to the wire.
 """
 import sys
 

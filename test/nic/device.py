@@ -1,8 +1,10 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs ringpostd with its default configuration on an emulated PCI NIC under vfio-pci.
+"""Tests ringpostd with its default configuration on an emulated PCI NIC under vfio-pci.
 
 usage: device.py APP_DIR virtio-net-pci|e1000|e1000e|vmxnet3
+
+The test covers message delivery, IPv6, a link that goes down and up, a restart after a kill, and jumbo frames.
 """
 import sys
 

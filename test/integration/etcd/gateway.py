@@ -1,9 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The JSON gateway of a ringpostd, and of a real etcd where there is one: the same requests, the
-same answers, but for the ids in headers and what docs/reference/etcd-compatibility.md lists.
+"""Tests the JSON gateway by sending the same requests to ringpostd and, if installed, to a real etcd.
 
-    gateway.py BINARIES
+usage: gateway.py BINARIES
+
+The responses must match, except for the ids in headers and the differences that docs/reference/etcd-compatibility.md
+lists. Further checks cover watches, limits, metrics and queues over HTTP.
 """
 import base64
 import http.client
@@ -20,7 +22,7 @@ from gateway_server import WAIT_S, Server, free_port, ringpost
 
 BINARIES = os.path.abspath(sys.argv[1])
 failures = 0
-# What dashboards of etcd ask for; the two of a disk's time are not there: nothing is written.
+# The metrics that etcd dashboards use. The two disk latency metrics are absent, because nothing is written to disk.
 METRICS = """etcd_server_has_leader etcd_server_is_leader etcd_server_leader_changes_seen_total
     etcd_server_proposals_committed_total etcd_server_proposals_applied_total etcd_server_proposals_pending
     etcd_server_proposals_failed_total etcd_server_version etcd_server_id etcd_server_quota_backend_bytes
@@ -57,7 +59,7 @@ def etcd():
         f"http://127.0.0.1:{peer}", "--initial-cluster", f"default=http://127.0.0.1:{peer}"], port)
 
 
-# Path below /v3/, body. In order: what is asked later sees what was written before.
+# Requests as (path below /v3/, body). The order matters, because later requests read earlier writes.
 TABLE = [
     ("kv/put", {"key": b64("a"), "value": b64("1")}),
     ("kv/put", {"key": b64("a"), "value": b64("2"), "prev_kv": True}),
@@ -127,10 +129,10 @@ TABLE = [
 
 
 def masked(value):
-    """Without the ids that each server has of its own."""
+    """Returns a response without the fields that differ between servers."""
     if isinstance(value, dict):
         own = {"cluster_id", "member_id", "raft_term"}
-        # The text of an error in JSON is each parser's own.
+        # The text of a JSON syntax error depends on the parser.
         if "error" in value and "code" in value and "etcdserver: " not in str(value["error"]):
             return {"code": value["code"]}
         return {k: masked(v) for k, v in value.items() if k not in own and k != "details"}
@@ -140,7 +142,7 @@ def masked(value):
 
 
 def in_v1_format(body, status, answer):
-    """Convert an answer of grpc-gateway 2, which Debian 13 builds etcd with, to that of etcd's own releases."""
+    """Converts a response of grpc-gateway 2, which Debian 13 builds etcd with, to the format of etcd's releases."""
     if "SIDEWAYS" in str(body):
         # Only version 2 ignores an unknown enum value.
         return 400, {"error": "unknown enum value", "code": 3}
@@ -159,13 +161,13 @@ def revision(server):
 
 
 def compare(ours, theirs):
-    # What a node writes about itself takes revisions too.
+    # Pad etcd to the same revision, because ringpostd has written its own node record.
     while theirs and revision(theirs) < revision(ours):
         theirs.post("/v3/kv/put", {"key": b64("\x01")})
     gateway_v2 = theirs and "error" not in theirs.post("/v3/kv/range", {})[1]
     for i, (path, body) in enumerate(TABLE):
         got = ours.post("/v3/" + path, body)
-        check(f"{i} {path} is an answer", got[0] in (200, 400, 404), got)
+        check(f"{i} {path} has a valid status", got[0] in (200, 400, 404), got)
         if not theirs:
             continue
         want = theirs.post("/v3/" + path, body)
@@ -177,7 +179,7 @@ def compare(ours, theirs):
 
 
 def plain(server):
-    """What is not the gateway's, and how HTTP itself is kept."""
+    """Checks the health, version and metrics pages, and basic HTTP behaviour."""
     status, data, r = server.ask("GET", "/version")
     check("/version", status == 200 and "etcdserver" in json.loads(data), data)
     status, data, r = server.ask("GET", "/health")
@@ -217,12 +219,12 @@ def plain(server):
 
 
 def metrics(server):
-    """Prometheus' own text by default, as etcd; OpenMetrics for who asks for that."""
+    """/metrics uses the Prometheus text format by default, like etcd, and OpenMetrics on request."""
     _, data, r = server.ask("GET", "/metrics")
     types = dict(l.split()[2:4] for l in data.decode().splitlines() if l.startswith("# TYPE "))
     samples = {l.split("{")[0].split()[0]: l.split()[-1] for l in data.decode().splitlines() if l[:1] not in ("", "#")}
     check("type of /metrics", r.getheader("Content-Type").startswith("text/plain; version=0.0.4"), r.getheaders())
-    check("no end of OpenMetrics", b"# EOF" not in data)
+    check("the default format has no OpenMetrics EOF marker", b"# EOF" not in data)
     families = {next((n[:-len(x)] for x in ("_bucket", "_sum", "_count") if n.endswith(x)
                       and types.get(n[:-len(x)]) == "histogram"), n) for n in samples}
     check("each sample has a type", families == set(types), families ^ set(types))
@@ -251,7 +253,7 @@ def pipelined(server):
 
 
 def stream(server, path, body, lines):
-    """The first lines of an endless answer."""
+    """Starts a streaming request. Returns the connection, the response and its first `lines` messages."""
     c = server.connect()
     c.request("POST", path, body=json.dumps(body))
     r = c.getresponse()
@@ -286,7 +288,7 @@ def watch(server):
 
 
 def newer(server):
-    """What etcd 3.5 and 3.6 answer, and 3.4 does not."""
+    """Checks behaviour of etcd 3.5 and 3.6 that etcd 3.4 lacks."""
     status, data = server.post("/v3/kv/range", {"key": "YQ"})
     check("base64 without padding", status == 200, (status, data))
     status, data = server.post("/v3/kv/range", {"key": "_-8="})
@@ -299,7 +301,7 @@ def newer(server):
 
 
 def many_watches(server):
-    """Clients that leave take their watches with them."""
+    """Closing a connection cancels its watches."""
     def watchers():
         text = server.ask("GET", "/metrics")[1].decode()
         for line in text.splitlines():
@@ -332,7 +334,7 @@ def bounds(server):
 
 
 def nodes_records(server):
-    """What nodes say of themselves is read by who asks for just that; otherwise it is not there."""
+    """The node records below /_ringpost/ are read-only, and appear only in requests that name that prefix."""
     everything, own = {"key": b64("\0"), "range_end": b64("\0")}, {"key": b64("/_ringpost/"), "range_end": b64("/_ringpost0")}
     before = server.post("/v3/kv/range", own)[1]
     check("a node's record", before["count"] == "1" and len(before["kvs"]) == 1, before)
@@ -349,13 +351,13 @@ def nodes_records(server):
     check("the record stays", server.post("/v3/kv/range", own)[1]["kvs"] == before["kvs"], before)
     for key, end in (("/_ringpost/", "/_ringpost0"), ("/_ringpost/node/", "~")):
         status, _ = server.post("/v3/kv/deleterange", {"key": b64(key), "range_end": b64(end)})
-        check(f"{key} is the nodes'", status == 403, status)
+        check(f"{key} is reserved for nodes", status == 403, status)
     status, _ = server.post("/v3/kv/put", {"key": b64("/_ringpost/mine")})
-    check("no client's key there", status == 403, status)
+    check("a put to the reserved prefix is refused", status == 403, status)
 
 
 def at_once(server):
-    """On a node where nothing else happens a watch of the past begins now, not with a timer."""
+    """On an idle node, a watch from a past revision sends its events at once, without waiting for a timer."""
     key = b64("past")
     for i in range(3):
         server.post("/v3/kv/put", {"key": key, "value": b64(str(i))})
@@ -367,11 +369,11 @@ def at_once(server):
                          2)
         took.append(time.monotonic() - begin)
         c.close()
-    check("the past at once", sorted(took)[2] < 0.2, took)
+    check("past events arrive promptly", sorted(took)[2] < 0.2, took)
 
 
 def consumer(server):
-    """A queue by HTTP alone: deliveries come in lines, a delete acknowledges."""
+    """Consumes a queue over HTTP only: the watch streams the deliveries, and a delete acks each message."""
     name = f"/q/jobs/consumer/{uuid.uuid4()}"
     c, r, out = stream(server, "/v3/watch", {"create_request": {"key": b64(name)}}, 1)
     check("consumer", out[0]["result"].get("created") is True, out)
@@ -390,7 +392,7 @@ def consumer(server):
 
 
 def slow_reader(server):
-    """A client that does not read holds neither others nor memory, and gets all in the end."""
+    """A client that stops reading neither blocks writers nor grows the node's memory, and later gets every event."""
     key, size, count = b64("slow"), 200000, 100
     value = "s" * size
     body = json.dumps({"create_request": {"key": key}}).encode()
@@ -405,7 +407,7 @@ def slow_reader(server):
     before = resident(server)
     for i in range(count):
         server.post("/v3/kv/put", {"key": key, "value": b64(f"{i:06}" + value)})
-    # The store holds the history itself; what was queued for the client would come on top.
+    # The store's history accounts for count * size. Events buffered for the client would add to that.
     grown = resident(server) - before
     check("memory", grown < count * size * 1.6, grown)
     seen, begin = 0, time.monotonic()
@@ -427,7 +429,7 @@ def resident(server):
 
 
 def grpc_over_http2(server):
-    """curl speaks HTTP/2 without gRPC to the same paths."""
+    """The gateway also serves JSON over HTTP/2."""
     if not shutil.which("curl"):
         return
     r = subprocess.run(["curl", "-s", "--http2-prior-knowledge", "-d", '{"key":"YQ=="}',
@@ -440,7 +442,7 @@ def main():
     ours, theirs = ringpost(BINARIES), etcd()
     try:
         if not theirs:
-            print("no etcd here: its answers are not compared")
+            print("etcd is not installed, so the responses are not compared")
         compare(ours, theirs)
         plain(ours)
         pipelined(ours)
@@ -459,7 +461,7 @@ def main():
         status = ours.stop()
         if theirs:
             theirs.stop()
-    check("ringpostd ends well", status == 0, status)
+    check("ringpostd exits with status 0", status == 0, status)
     print(f"{failures} failures")
     return 1 if failures else 0
 

@@ -1,8 +1,8 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""python3-etcd3gw, the client of OpenStack's tooz, against the JSON gateway of a ringpostd.
+"""Tests the JSON gateway with python3-etcd3gw, the client that OpenStack's tooz uses.
 
-    gateway_python.py BINARIES
+usage: gateway_python.py BINARIES
 """
 import os
 import sys

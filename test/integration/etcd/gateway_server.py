@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Servers of etcd's HTTP for the tests: a ringpostd, or whatever else serves it."""
+"""Starts a ringpostd or an etcd for the tests of this folder, and sends HTTP requests to it."""
 import http.client
 import json
 import os

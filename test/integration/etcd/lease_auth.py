@@ -1,9 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Lease, Lock, Election and Auth with etcdctl and python3-etcd3: lease_auth.py BINARIES
+"""Tests the Lease, Lock, Election and Auth services with etcdctl and python3-etcd3.
 
-Every command is given to ringpostd, and to a real etcd where it is installed: the words must be the
-same, but for ids and seconds. Status 77 when a client is missing.
+usage: lease_auth.py BINARIES
+
+Every command also goes to a real etcd, if installed. The output must match, except for ids and remaining seconds.
+The exit status is 77 if a client is missing.
 """
 
 import argparse
@@ -26,7 +28,7 @@ KILL_S = 15
 
 
 def ctl(server, *args, user=None, stdin=None):
-    """Status, words and errors, without what differs from run to run."""
+    """Runs etcdctl. Returns the exit status and the output, with ids and remaining times masked."""
     argv = ["etcdctl", "--endpoints", server.address, "--command-timeout", "10s"]
     if user:
         argv += ["--user", user]
@@ -35,7 +37,7 @@ def ctl(server, *args, user=None, stdin=None):
     errors = "\n".join(l for l in p.stderr.splitlines() if l.startswith("Error:"))
     words = re.sub(r"\b[0-9a-f]{14,16}\b", "ID", p.stdout + errors)
     words = re.sub(r"remaining\(\d+s\)", "remaining(Ns)", words)
-    # etcd holds a lease's keys in a map: their order differs from question to question.
+    # etcd lists a lease's keys in random order.
     words = re.sub(r"keys\(\[(.*?)\]\)", lambda m: f"keys({sorted(m[1].split())})", words)
     return p.returncode, words
 
@@ -83,7 +85,7 @@ def leases(servers):
 
 
 def lease_ends(server):
-    """A lease that nobody keeps takes its keys along; one that is kept does not."""
+    """An expired lease deletes its keys, and a renewed lease keeps them."""
     c = etcd3.client(host="127.0.0.1", port=server.port, timeout=basic.WAIT_S)
     short, kept = c.lease(2), c.lease(2)
     c.put("ends/a", "1", lease=short)
@@ -98,7 +100,7 @@ def lease_ends(server):
     equal(f"{server.name}: keys", kept.keys, [b"ends/b"])
     kept.revoke()
     equal(f"{server.name}: revoked", c.get("ends/b")[0], None)
-    # python3-etcd3's own lock is a txn and a lease; it does not wait with Debian's tenacity.
+    # python3-etcd3 builds its lock from a txn and a lease. Waiting for that lock fails with Debian's tenacity.
     for _ in range(2):
         with c.lock("pylock", ttl=10) as lock:
             check(f"{server.name}: python lock", lock.is_acquired())
@@ -109,7 +111,7 @@ def lease_ends(server):
 
 
 class Background:
-    """An etcdctl that holds something until it is killed."""
+    """Runs an etcdctl command that keeps running, such as `lock` or `elect`, and collects its output."""
 
     def __init__(self, server, *args):
         self.process = subprocess.Popen(
@@ -124,7 +126,7 @@ class Background:
             self.lines.append(line.rstrip("\n"))
 
     def stop(self, signal="interrupt"):
-        """With SIGINT etcdctl lets go; killed it leaves all to the lease."""
+        """Stops etcdctl. SIGINT makes it release its lock, whereas a kill leaves that to the lease's expiry."""
         if signal == "interrupt":
             self.process.send_signal(2)
             try:
@@ -138,14 +140,14 @@ class Background:
 def locks(server):
     first = Background(server, "lock", "mutex")
     check(f"{server.name}: lock", wait_for(lambda: len(first.lines) > 0))
-    check(f"{server.name}: its key", first.lines and first.lines[0].startswith("mutex/"), first.lines)
+    check(f"{server.name}: the lock key", first.lines and first.lines[0].startswith("mutex/"), first.lines)
     second = Background(server, "lock", "mutex")
     time.sleep(0.5)
     equal(f"{server.name}: the second waits", second.lines, [])
     first.stop()
-    check(f"{server.name}: and gets it", wait_for(lambda: len(second.lines) > 0))
+    check(f"{server.name}: the second client gets the lock", wait_for(lambda: len(second.lines) > 0))
     second.stop()
-    check(f"{server.name}: nothing is left",
+    check(f"{server.name}: no lock key remains",
           wait_for(lambda: ctl(server, "get", "--prefix", "mutex/")[1] == ""))
     equal(f"{server.name}: lock with a command", ctl(server, "lock", "mutex", "echo", "held")[0], 0)
 
@@ -167,7 +169,7 @@ def elections(server):
 
 
 def services(server):
-    """The Lock and Election services themselves: etcdctl makes its own of txns."""
+    """Calls the Lock and Election services directly, because etcdctl implements both with txns instead."""
     def lock(name, lease):
         return bytes([0x0a, len(name)]) + name + (bytes([0x10, lease]) if lease else b"")
 
@@ -183,16 +185,16 @@ def services(server):
     time.sleep(0.3)
     equal(f"{server.name}: Lock waits", answers, [])
     short = call.future(lock(b"svc", 0), timeout=0.5)
-    # Where etcd's timer is quicker than the client's, it passes on its context's error as UNKNOWN.
+    # If etcd's timer fires before the client's, etcd returns its context error as UNKNOWN.
     check(f"{server.name}: Lock with a deadline",
           short.code() == basic.grpc.StatusCode.DEADLINE_EXCEEDED
           or (server.name == "etcd" and short.code() == basic.grpc.StatusCode.UNKNOWN
               and "context" in short.details()), (short.code(), short.details()))
-    check(f"{server.name}: its key goes", wait_for(
+    check(f"{server.name}: the key of the timed-out call is deleted", wait_for(
         lambda: server.kv.Range(basic.rpc_pb2.RangeRequest(
             key=b"svc/", range_end=b"svc0", count_only=True)).count == 2))
     server.kv.DeleteRange(basic.rpc_pb2.DeleteRangeRequest(key=b"svc/5"))
-    check(f"{server.name}: Lock is handed on", waiting.result(timeout=5).endswith(b"svc/6"))
+    check(f"{server.name}: the waiter gets the lock", waiting.result(timeout=5).endswith(b"svc/6"))
     kind, value = basic.ask(call, lock(b"svc", 99))
     equal(f"{server.name}: Lock without a lease", value,
           ("UNKNOWN", "etcdserver: requested lease not found"))
@@ -290,9 +292,9 @@ AUTH = [
     (ROOT, ["get", "zz"]),
 ]
 
-# Where 3.4 says something else than 3.6 and we do.
+# Commands on which etcd 3.4 differs from etcd 3.6 and Ringpost.
 DIFFER_34 = [
-    ["role", "get", "root"],  # 3.6 shows what root may do
+    ["role", "get", "root"],  # etcd 3.6 lists root's implicit permissions.
 ]
 
 
@@ -306,7 +308,7 @@ def with_token(server, key, header, token):
 
 
 def auth_txn_and_watch(servers):
-    """A txn is refused as a whole; a watch by its cancel_reason."""
+    """A txn with any forbidden operation is refused entirely, and a forbidden watch is cancelled."""
     for s in servers:
         for args in (["user", "add", "root:rootpw"], ["user", "grant-role", "root", "root"],
                      ["user", "add", "alice:alicepw"], ["role", "add", "rw"],
@@ -320,7 +322,7 @@ def auth_txn_and_watch(servers):
             equal(f"txn {text!r}: {s.name}", a, answers[0])
     for s in servers:
         w = Background(s, "--user", ALICE, "watch", "a")
-        # When the watch is there nobody says: the put is made until it shows.
+        # etcdctl does not report when the watch is open, so repeat the put until its event appears.
         check(f"{s.name}: watch of a user", wait_for(
             lambda: ctl(s, "put", "a", "watched", user=ALICE)[0] == 0
             and w.lines[:3] == ["PUT", "a", "watched"]), w.lines)
@@ -328,7 +330,7 @@ def auth_txn_and_watch(servers):
         w = Background(s, "--user", ALICE, "watch", "z")
         check(f"{s.name}: watch that is refused", wait_for(lambda: w.process.poll() is not None))
         w.stop("kill")
-        # python3-etcd3 shows its token over TLS only; its stubs take it as metadata.
+        # python3-etcd3 sends its token only over TLS, so use the stubs and pass the token as metadata.
         stub = differential.rpc_pb2_grpc.AuthStub(s.channel)
         token = stub.Authenticate(basic.rpc_pb2.AuthenticateRequest(
             name="alice", password="alicepw")).token

@@ -1,10 +1,12 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""List and watch as Kubernetes' API server does it: list_watch.py BINARIES [KEYS] [SEED]
+"""Tests the list-and-watch pattern of the Kubernetes API server.
 
-100,000 keys are listed in pages of 500 at the revision of the first page, while another client writes and
-deletes among them: the pages together are exactly what there was at that revision. A watch from the next
-revision on then leads to exactly what there is at the end. A list that a compaction overtakes is told so.
+usage: list_watch.py BINARIES [KEYS] [SEED]
+
+The test lists 100,000 keys in pages of 500, at the revision of the first page, while another client changes them.
+The pages must equal the store at that revision. A watch from the next revision must then lead to the final state. A
+compaction must make an unfinished list fail.
 """
 import os
 import random
@@ -30,7 +32,7 @@ def key(n):
 
 
 def fill(kv, count, rng):
-    """{key: value} as the node has it now, and the revision."""
+    """Writes `count` keys. Returns {key: value} and the last revision."""
     state, revision = {}, 0
     for begin in range(0, count, BATCH):
         ops = []
@@ -38,14 +40,14 @@ def fill(kv, count, rng):
             state[key(n)] = rng.randbytes(VALUE_BYTES)
             ops.append(pb.RequestOp(request_put=pb.PutRequest(key=key(n), value=state[key(n)])))
         revision = kv.Txn(pb.TxnRequest(success=ops)).header.revision
-    # Of another kind, beside them: no list of these has it.
+    # These neighbouring keys must not appear in the list.
     kv.Put(pb.PutRequest(key=b"/registry/podtemplates/x", value=b"x"))
     kv.Put(pb.PutRequest(key=b"/registry/nodes/x", value=b"x"))
     return state, revision
 
 
 class Writer(threading.Thread):
-    """Changes one key after another, as the API server does: guarded by the key's revision."""
+    """Changes random keys as the API server does, with a txn guarded by the key's revision."""
 
     def __init__(self, address, state, count, seed):
         super().__init__(daemon=True)
@@ -82,7 +84,7 @@ class Writer(threading.Thread):
 
 
 def at(state, log, revision):
-    """What there was at a revision."""
+    """Computes the expected keys and values at a revision."""
     out = dict(state)
     for r, k, value in log:
         if r <= revision and value is None:
@@ -93,7 +95,7 @@ def at(state, log, revision):
 
 
 def pages(kv, revision=0):
-    """Each page of a list at one revision, and that revision."""
+    """Yields each page of a list, together with the list's revision."""
     start = PREFIX
     while True:
         r = kv.Range(pb.RangeRequest(key=start, range_end=END, limit=PAGE, revision=revision))
@@ -105,11 +107,11 @@ def pages(kv, revision=0):
 
 
 def listed(kv, between=lambda n: None):
-    """{key: value} of all pages, and the revision."""
+    """Lists all pages and checks their consistency. Returns {key: value} and the revision."""
     out, left = {}, None
     for n, (r, revision) in enumerate(pages(kv)):
         assert all(kv_.mod_revision <= revision for kv_ in r.kvs), "a page has something newer than the list"
-        # `count` is of what the page's range has: what Kubernetes tells as remaining.
+        # `count` covers the rest of the range. Kubernetes derives the number of remaining items from it.
         assert left is None or r.count == left, (n, r.count, left)
         left = r.count - len(r.kvs)
         assert r.more == (left > 0) and len(r.kvs) == min(PAGE, r.count)
@@ -121,7 +123,7 @@ def listed(kv, between=lambda n: None):
 
 
 class Watch(threading.Thread):
-    """The events of the prefix from a revision on; progress is asked for every 100 ms."""
+    """Collects the events of the prefix from a revision on, and requests a progress report every 100 ms."""
 
     def __init__(self, address, revision):
         super().__init__(daemon=True)
@@ -132,7 +134,7 @@ class Watch(threading.Thread):
     def requests(self, revision):
         yield pb.WatchRequest(create_request=pb.WatchCreateRequest(
             key=PREFIX, range_end=END, start_revision=revision, prev_kv=True, progress_notify=True))
-        # The generated code of python3-etcd3 has no progress request: field 3, empty.
+        # Encodes a progress request (field 3, empty) by hand, because python3-etcd3's .proto lacks it.
         while not self.ended.wait(0.1):
             yield pb.WatchRequest.FromString(b"\x1a\x00")
 
@@ -163,7 +165,7 @@ class Watch(threading.Thread):
 
 
 def follow(state, events):
-    """The list after the events, each with what it took the place of."""
+    """Applies events to a listed state and returns the result. Checks each event's prev_kv."""
     out = dict(state)
     for e in events:
         before = out.get(e.kv.key)
@@ -177,7 +179,7 @@ def follow(state, events):
 
 
 def compacted(kv):
-    """A list that a compaction overtakes has to begin anew."""
+    """A paged list fails after its revision has been compacted."""
     walk = pages(kv)
     _, revision = next(walk)
     now = kv.Put(pb.PutRequest(key=b"/registry/nodes/x", value=b"y")).header.revision
@@ -217,7 +219,7 @@ def main():
         assert end == at(state, writer.log, last), "list and watch do not lead to what there is"
         again, _ = listed(kv)
         assert again == end, "a second list differs from the first and its watch"
-        # The past is still there, page by page.
+        # The old revision can still be listed.
         old = {kv_.key: kv_.value for r, _ in pages(kv, revision) for kv_ in r.kvs}
         assert old == got, "the same revision later is another list"
         print(f"{len(watch.events)} events from {revision + 1} to {last}; {len(writer.log)} changes in all")
@@ -225,7 +227,7 @@ def main():
     finally:
         status = server.stop()
     assert status == 0, f"ringpostd ended with status {status}"
-    print("list and watch: as they should")
+    print("list and watch passed")
     return 0
 
 

@@ -1,9 +1,8 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Server reflection and health of a ringpostd, with a client that knows no .proto but what
-reflection tells it.
+"""Tests gRPC server reflection and health checking, with a client that has no .proto files.
 
-    reflection.py BINARIES
+usage: reflection.py BINARIES
 """
 import os
 import queue
@@ -30,7 +29,7 @@ def text_field(number, text):
 
 
 def parts(data):
-    """Fields of a message with bytes in them: (number, bytes)."""
+    """Yields (field number, value) for each varint or length-delimited field of a message."""
     at = 0
 
     def varint():
@@ -54,7 +53,7 @@ def parts(data):
 
 
 class Reflection:
-    """One stream; a request, an answer."""
+    """A reflection stream, with one response for each request."""
 
     def __init__(self, channel, version):
         self.requests = queue.Queue()
@@ -63,10 +62,10 @@ class Reflection:
         self.answers = call(iter(self.requests.get, None), timeout=WAIT_S)
 
     def ask(self, number, text):
-        """Number of the answer's kind, and its bytes."""
+        """Sends a request. Returns the field number of the response's kind, and that field's bytes."""
         self.requests.put(text_field(number, text))
         got = {n: v for n, v in parts(next(self.answers))}
-        assert got[2] == text_field(number, text), got  # the request, as it was
+        assert got[2] == text_field(number, text), got  # The response echoes the request.
         (kind,) = set(got) - {1, 2}
         return kind, got[kind]
 
@@ -110,7 +109,7 @@ def services_of(channel, version):
 
 
 def dynamic(channel):
-    """A call whose messages were never compiled in here."""
+    """Calls the KV service with message types that are built from the reflected descriptors."""
     r = Reflection(channel, "v1")
     pool = descriptor_pool.DescriptorPool()
     for file in reversed(r.files(4, "etcdserverpb.KV")):
@@ -143,7 +142,7 @@ def health(server, channel):
     unknown, known = watch(text_field(1, "nobody")), watch(b"")
     assert next(unknown) == b"\x08\x03" and next(known) == b"\x08\x01"
     status = server.stop()
-    # What a client sees of a stop: first that it serves no more, then the end.
+    # A stopping server reports NOT_SERVING and then ends the stream.
     assert next(known) == b"\x08\x02"
     for call in (known, unknown):
         try:

@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""A snapshot of a ringpostd: etcdctl saves it and finds it whole, a second ringpostd takes it by
-`ringpostctl restore`, and a real etcd, where there is one, serves what etcdctl restored of it.
+"""Tests that a snapshot saved with etcdctl is valid, and restores into a second ringpostd and into a real etcd.
 
-    snapshot.py BINARIES
+usage: snapshot.py BINARIES
 """
 import base64
 import json
@@ -45,7 +44,7 @@ def ctl(server, *args):
 
 
 def fill(server, rng):
-    """Keys of all sizes, written over and deleted; returns what is there at the end."""
+    """Writes, overwrites and deletes keys of many sizes, and adds leases and users. Returns the final keys."""
     keys = {}
     for _ in range(60):
         ops, used = [], set()
@@ -62,7 +61,7 @@ def fill(server, rng):
         key = rng.choice(sorted(keys))
         del keys[key]
         post(server, "/v3/kv/deleterange", {"key": b64(key)})
-    # Two keys with a lease, one of an id that is negative.
+    # Attach two keys to leases. One lease id is negative.
     for lease, key in ((4711, b"leased"), (-5, b"leased too")):
         post(server, "/v3/lease/grant", {"ID": str(lease), "TTL": "3600"})
         post(server, "/v3/kv/put", {"key": b64(key), "value": b64(key), "lease": str(lease)})
@@ -79,7 +78,7 @@ def fill(server, rng):
 
 
 def content(server):
-    """Keys and values of clients."""
+    """Returns all client keys with their values."""
     out, key = {}, b"\0"
     while True:
         data = post(server, "/v3/kv/range", {"key": b64(key), "range_end": b64(b"\0"), "limit": 500})
@@ -104,7 +103,7 @@ def check_users(server):
 
 
 def check_auth_on(one, three, folder):
-    """A snapshot with auth on: who comes needs his password at the restored node too."""
+    """A snapshot taken with auth enabled restores with auth enabled and the same passwords."""
     file = os.path.join(folder, "auth.db")
     post(one, "/v3/auth/user/add", {"name": "root", "password": "pw"})
     post(one, "/v3/auth/user/grant", {"user": "root", "role": "root"})
@@ -130,18 +129,18 @@ def real_etcd(folder):
 
 
 def check_etcd(file, folder, keys):
-    """etcdctl makes a data folder of the file, and etcd serves it."""
+    """Restores the file into a data folder with etcdctl, and checks that etcd serves the same data."""
     subprocess.run(["etcdctl", "snapshot", "restore", file, "--data-dir", folder], check=True,
                    env=dict(os.environ, ETCDCTL_API="3"), capture_output=True, timeout=60)
     if not shutil.which("etcd"):
-        print("no etcd here: that it serves the snapshot is not tested")
+        print("etcd is not installed, so serving the snapshot from etcd is not tested")
         return
     server = real_etcd(folder)
     try:
         assert content(server) == keys
         check_leases(server)
         check_users(server)
-        # It goes on from there: a write has a revision of its own.
+        # etcd continues from the snapshot's revision.
         before = int(post(server, "/v3/kv/range", {"key": b64(b"x")})["header"]["revision"])
         after = int(post(server, "/v3/kv/put", {"key": b64(b"x")})["header"]["revision"])
         assert after == before + 1
@@ -188,7 +187,7 @@ def main():
         r = ctl(two, "restore", file)
         assert r.returncode == 1 and "needs an empty node" in r.stderr, r
         check_etcd(file, os.path.join(folder, "data"), keys)
-        # The stream in JSON is the same file.
+        # The JSON gateway streams the same file.
         status, lines, _ = one.ask("POST", "/v3/maintenance/snapshot", b"{}")
         blobs = [json.loads(line)["result"] for line in lines.splitlines()]
         data = b"".join(base64.b64decode(b["blob"]) for b in blobs)

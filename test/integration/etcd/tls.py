@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""TLS of a ringpostd: certificates that change while it runs, ALPN, suites, clients' certificates
-and a list of those that are not good any more.
+"""Tests TLS on the client port: certificate reload, ALPN, versions, cipher suites, client certificates and CRLs.
 
-    tls.py BINARIES
+usage: tls.py BINARIES
 """
 import http.client
 import os
@@ -90,7 +89,7 @@ class Node:
         return c
 
     def version(self, **kinds):
-        """The answer to /version, or the failure."""
+        """Requests /version. Returns the HTTP status, or the exception."""
         c = http.client.HTTPSConnection("127.0.0.1", self.port, timeout=WAIT_S,
                                         context=self.context(**kinds))
         try:
@@ -108,7 +107,7 @@ class Node:
         return c
 
     def shown(self):
-        """Common name of the certificate that new connections get."""
+        """Returns the common name of the certificate that new connections receive."""
         c = self.open()
         subject = dict(x[0] for x in c.sock.getpeercert()["subject"])
         c.close()
@@ -128,7 +127,7 @@ def wait_for(what, fn):
 
 
 def put_live(ca, name):
-    """Key first: between the two the pair does not match, and what was before stays."""
+    """Installs a key and then its certificate. While the two do not match, the node keeps the previous pair."""
     for kind in ("key", "pem"):
         shutil.copy(ca.path(f"{name}.{kind}"), ca.path("new"))
         os.replace(ca.path("new"), ca.path(f"live.{kind}"))
@@ -143,19 +142,19 @@ def reload(ca):
         old.request("GET", "/version")
         assert old.getresponse().read()
         put_live(ca, "two")
-        wait_for("the new certificate", lambda: node.shown() == "two")
-        # A connection that was open goes on.
+        wait_for("the node serves the new certificate", lambda: node.shown() == "two")
+        # An existing connection keeps working.
         old.request("GET", "/version")
         assert old.getresponse().status == 200
         old.close()
-        # A file that is no certificate is told, and changes nothing.
+        # An invalid certificate file is logged, and the node keeps the current certificate.
         with open(ca.path("live.pem"), "w", encoding="utf-8") as f:
             f.write("no certificate")
-        wait_for("the complaint", lambda: "cannot reload the certificates" in node.text())
+        wait_for("the error is logged", lambda: "cannot reload the certificates" in node.text())
         assert node.shown() == "two"
         put_live(ca, "one")
         node.process.send_signal(signal.SIGHUP)
-        wait_for("the first certificate again", lambda: node.shown() == "one")
+        wait_for("the node serves the first certificate again", lambda: node.shown() == "one")
     finally:
         node.stop()
 
@@ -201,7 +200,7 @@ def clients(ca):
         ca.make("good", "good")
         ca.make("bad", "bad")
         ca.revoke("bad", ca.path("revoked"), form)
-        # The CA alone asks for certificates, as with etcd; client_cert_auth makes users of their names.
+        # As in etcd, a CA file alone requires client certificates. client_cert_auth also maps their names to users.
         auth = ["--tls-client-cert-auth", "true"] if form == "PEM" else []
         node = Node(ca, "--tls-ca-file", ca.path("ca.pem"), *auth, "--tls-crl-file", ca.path("revoked"))
         try:

@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Two real nodes under a load while their network is bad, and dead for a while:
+"""Tests delivery between two nodes under load, on a network that loses and reorders packets and is then cut.
 
-    fire.py BINARIES FIRE PORT [--messages N] [--cut SECONDS] [--fallback on|off|both] ...
+usage: fire.py BINARIES LOAD_CLIENT PORT [--messages N] [--cut SECONDS] [--fallback on|off|both] ...
 
-PORT is memif or vhost. With the fallback off, nothing crosses during the cut and all goes on after
-it; with it on, messages go on by unary and return to the stream. In the end each message was
-delivered once, buffers are back, and what came in is what was delivered and dropped."""
+PORT is memif or vhost. Without the gRPC fallback, no message crosses during the cut and delivery resumes afterwards.
+With the fallback, messages use gRPC during the cut and then return to the link. At the end, every message must have
+been delivered once, all buffers must be free, and the packet and message counters must balance.
+"""
 import argparse
 import time
 
@@ -17,8 +18,7 @@ IMPAIR = "drop=0.01,reorder=0.02,reorder_us=200"
 PORT_DROPS = ("impair_rx_drops", "impair_full_drops")
 
 
-# Buffers that a driver keeps after they were sent, until it wants their descriptors: virtio-user a
-# ring of them; memif none.
+# The number of sent buffers that a driver may keep until it needs their descriptors again.
 TX_HELD = {"memif": 0, "vhost": 256}
 
 
@@ -35,8 +35,10 @@ def short_load(o, c, prefix):
 
 
 def pools_at_rest(o, c):
-    """After a first, short load: what is set up at first use stays. The most of what is seen, as
-    heartbeats come and go."""
+    """Returns each node's free buffers when idle, after a short load has triggered all one-time allocations.
+
+    Heartbeats briefly use buffers, so the result is the maximum of several samples.
+    """
     short_load(o, c, "first")
     most = [0, 0]
     for _ in range(20):
@@ -46,14 +48,14 @@ def pools_at_rest(o, c):
 
 
 def check_streams(o, c):
-    """In the end messages go by streams, and by nothing else."""
+    """Checks that messages travel over the link again, and not over the gRPC fallback."""
     for n in c.nodes:
-        wait_until(f"the link of node {n.index}", 30, lambda n=n: n.stats(
+        wait_until(f"the link of node {n.index} is up", 30, lambda n=n: n.stats(
             "ringpost_link_bundles_up")["link_bundles_up"] == 1)
     before = [n.stats() for n in c.nodes]
     short_load(o, c, "last")
     now = crossings(before, [n.stats() for n in c.nodes])
-    print(f"  crossings at the end: {now}")
+    print(f"  messages between the nodes at the end: {now}")
     assert now["forwards_streamed"] > 0 and now["deliveries_streamed"] > 0, now
     assert now["forwards_grpc"] + now["deliveries_grpc"] == 0, now
 
@@ -78,7 +80,7 @@ def same(what, a, b):
 
 
 def frames_lost(a, b):
-    """Frames that a's device took and that b neither saw nor dropped: 0 when none is under way."""
+    """Returns the frames that a sent and b neither received nor dropped. The result is 0 if none is in transit."""
     drops = sum(b.get(f"port_{d}", 0) for d in PORT_DROPS)
     return a["port_tx_packets"] + b["port_impair_duplicated"] - b["port_rx_packets"] - drops
 
@@ -100,7 +102,7 @@ def check_frames(nodes):
 def check_messages(before, after, result):
     def grown(name):
         return total(after, name) - total(before, name)
-    # A retry was refused before it came to a queue: a connection with too many bytes queued.
+    # The client's retries were refused by connection backpressure, so they never reached a queue.
     same("puts refused by queues", sum(grown(k) for k in after[0] if k.startswith("queue_refused")), 0)
     same("puts taken = puts answered", grown("queue_puts"), result["put"])
     same("indexed = acknowledged + handed over", grown("queue_enqueued"),
@@ -129,12 +131,12 @@ def impair(nodes, spec):
 
 
 def cut(nodes, load, o, fallback):
-    load.wait("two fifths of the messages", o.timeout,
+    load.wait("40 % of the messages are started", o.timeout,
               lambda p: p["started"] >= 0.4 * o.messages)
     print(f"  cut for {o.cut} s at {load.last}")
     impair(nodes, "cut=1")
     begin = time.monotonic()
-    # What was in the nodes' hands already may still come to the clients.
+    # Messages that crossed before the cut may still be on their way to the clients.
     time.sleep(o.settle)
     first = load.fresh()
     before = [n.stats() for n in nodes]
@@ -154,8 +156,7 @@ def cut(nodes, load, o, fallback):
 
 
 def one_run(o, fallback):
-    print(f"port {o.port}, unary fallback {'on' if fallback else 'off'}, "
-          f"{o.messages} messages, seed {o.seed}", flush=True)
+    print(f"port {o.port}, gRPC fallback {'on' if fallback else 'off'}, {o.messages} messages, seed {o.seed}", flush=True)
     config = {"deliver": f"{{unary_fallback: {'true' if fallback else 'false'}}}",
               "dpdk": f"{{hugepages: off, memory_mib: {o.memory}}}", "links": {"dead_after_ms": o.dead_after}}
     with Cluster(o.binaries, nodes=2, port=o.port, impair=IMPAIR, config=config) as c:
@@ -167,7 +168,7 @@ def one_run(o, fallback):
         try:
             last, stats = (None, before) if o.cut == 0 else cut(c.nodes, load, o, fallback)
             if o.cut:
-                load.wait("crossings after the cut", o.timeout,
+                load.wait("messages cross again after the cut", o.timeout,
                           lambda p: p["crossed"] > last["crossed"])
             result = load.end(o.timeout)
         except AssertionError:
@@ -182,7 +183,7 @@ def one_run(o, fallback):
         print(f"  crossings {crossings(before, after)}, of those after the cut "
               f"{crossings(stats, after)}")
         assert result["in_flight_max"] >= o.in_flight, "too few messages in flight"
-        wait_until("nothing is held", 20, lambda: total(
+        wait_until("all messages are acked", 20, lambda: total(
             [n.stats("ringpost_queue") for n in c.nodes], "queue_local_unacked") == 0)
         after = [n.stats() for n in c.nodes]
         check_messages(before, after, result)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The load client `fire` on two or three nodes, with its progress as it comes."""
+"""Runs the load client (load_client.c) against two or three nodes, and follows its progress reports."""
 import os
 import subprocess
 import sys
@@ -41,7 +41,7 @@ class Load:
             raise AssertionError(f"the load ended with status {self.process.returncode}")
 
     def wait(self, what, seconds, fn):
-        """Until fn(progress) is true."""
+        """Waits until fn(progress) is true, and returns that progress report."""
         end = time.monotonic() + seconds
         while not (self.last and fn(self.last)):
             if self.ended or time.monotonic() > end:
@@ -51,12 +51,12 @@ class Load:
         return self.last
 
     def fresh(self):
-        """Progress that is printed from now on."""
+        """Waits for the next progress report and returns it."""
         before = self.last.get("t", -1)
         return self.wait("progress", 30, lambda p: p["t"] > before)
 
     def end(self, seconds):
-        """Its result; with a victim, ends the load first."""
+        """Waits for the client to exit and returns its result. Closing stdin ends a load that has no message count."""
         self.process.stdin.close()
         try:
             status = self.process.wait(timeout=seconds)

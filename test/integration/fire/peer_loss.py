@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""A node that goes away under full load and comes back, again and again:
+"""Tests that a node can be stopped or killed and restarted repeatedly under full load.
 
-    peer_loss.py BINARIES FIRE PORT [--times N] [--signals TERM,KILL] [--victims 0,1]
-                 [--hugepages on]
+usage: peer_loss.py BINARIES LOAD_CLIENT PORT [--times N] [--signals TERM,KILL] [--victims 0,1] [--hugepages on]
 
-Each time the survivor serves on, and the node that is started again rejoins and takes deliveries.
-Messages that the survivor dispatches are all delivered, in order and whole; what the node that was
-killed had in its memory is lost. At the end no runtime folder, socket or hugepage is left."""
+Each time, the survivor keeps serving, and the restarted node rejoins and receives deliveries. All messages that the
+survivor dispatches must arrive intact and in order. Messages in a killed node's memory may be lost. No runtime
+folder, socket or hugepage may be left at the end.
+"""
 import argparse
 import os
 import random
@@ -33,7 +33,7 @@ def port_socket(c):
 
 
 def check_gone(c, node, sig):
-    """What a node that ended by itself leaves: nothing. A killed one's is taken by the next."""
+    """Checks that a cleanly stopped node left no files. A killed node's files are reused by its next start."""
     if sig == signal.SIGKILL:
         return
     left = [p for p in (runtime_dir(node), node.admin) if os.path.exists(p)]
@@ -45,7 +45,7 @@ def check_gone(c, node, sig):
 def once(c, load, victim, sig, pause):
     v, s = c.nodes[victim], c.nodes[1 - victim]
     start = load.fresh()
-    load.wait("a load on both nodes", 60, lambda p: p[f"put{victim}"] > start[f"put{victim}"] + 200
+    load.wait("both nodes are under load", 60, lambda p: p[f"put{victim}"] > start[f"put{victim}"] + 200
               and p[f"crossed{victim}"] > start[f"crossed{victim}"] + 50
               and p[f"crossed{1 - victim}"] > start[f"crossed{1 - victim}"])
     status = v.stop(sig)
@@ -60,14 +60,14 @@ def once(c, load, victim, sig, pause):
     assert s.process.poll() is None, f"the survivor ended with status {s.process.poll()}"
     v.start()
     back = load.fresh()
-    load.wait("the node that came back takes puts, and deliveries of the other", 60,
+    load.wait("the restarted node accepts puts and receives deliveries", 60,
               lambda p: p[f"put{victim}"] > back[f"put{victim}"] + 20
               and p[f"crossed{victim}"] > back[f"crossed{victim}"] + 20)
     assert s.process.poll() is None, f"the survivor ended with status {s.process.poll()}"
 
 
 def print_held(nodes):
-    """Counters, and those queues whose messages are held somewhere."""
+    """Prints each node's counters, and the non-zero metrics of its queues."""
     for n in nodes:
         if not n.process or n.process.poll() is not None:
             continue
@@ -80,12 +80,12 @@ def print_held(nodes):
 
 
 def series(o, victim, sig, rand):
-    print(f"port {o.port}, node {victim} goes by {signal.Signals(sig).name}, {o.times} times",
+    print(f"port {o.port}, node {victim} is stopped with {signal.Signals(sig).name} {o.times} times",
           flush=True)
     config = {"dpdk": f"{{hugepages: {o.hugepages}, memory_mib: {o.memory}}}",
               "links": {"dead_after_ms": o.dead_after}, "stop": "{grace_ms: 1000}"}
     with Cluster(o.binaries, nodes=2, port=o.port, config=config) as c:
-        # Who listens on the port's socket: node 0 with memif (server) and with vhost.
+        # Node 0 creates the port's socket, with memif and with vhost.
         c.socket_owner = 0
         c.join(90)
         load = Load(o.fire, c.nodes, victim=victim, seed=o.seed, rate=o.rate, queues=o.queues,
@@ -121,7 +121,7 @@ def main():
     p.add_argument("--queues", type=int, default=40)
     p.add_argument("--in-flight", type=int, default=200)
     p.add_argument("--rate", type=int, default=0)
-    # A node that gets no CPU for so long counts as dead, and what it holds comes twice.
+    # A node that gets no CPU for this long counts as dead, and its unacked messages are delivered twice.
     p.add_argument("--dead-after", type=int, default=4000)
     p.add_argument("--memory", type=int, default=320)
     p.add_argument("--hugepages", choices=["on", "off"], default="off")

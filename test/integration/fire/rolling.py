@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Three real nodes are upgraded one after the other under load: drained, ended, started again. Nothing is lost, and
-nothing comes twice.
+"""Tests a rolling upgrade: three nodes under load are drained, stopped and restarted in turn.
 
-    rolling.py BINARIES FIRE [--rounds N] [--rate N] [--queues N]
+usage: rolling.py BINARIES LOAD_CLIENT [--rounds N] [--rate N] [--queues N]
+
+No message may be lost or duplicated.
 """
 import argparse
 import json
@@ -18,15 +19,15 @@ def left(node):
 
 
 def state_seen(node, of):
-    """What `node` says of the others: (state, draining)."""
+    """Returns (state, draining) of the node `of`, as seen by `node`."""
     rows = json.loads(node.ctl("nodes", "-j"))["nodes"]
     return {n["name"]: (n["state"], n["draining"]) for n in rows}[f"n{of.index}"]
 
 
 def traffic(load, nodes, count):
-    """Each of these nodes takes puts, and messages come."""
+    """Waits until each node has accepted `count` more puts, and as many messages have been delivered."""
     at = load.fresh()
-    load.wait("puts at all nodes", 60, lambda p: all(
+    load.wait("all nodes accept puts", 60, lambda p: all(
         p[f"put{n.index}"] > at[f"put{n.index}"] + count for n in nodes)
         and p["received"] > at["received"] + count * len(nodes))
 
@@ -40,28 +41,28 @@ def upgrade(load, node, others):
     assert said["state"] == "drained" and said["dispatched"] == 0, said
     assert said["messages"] == said["consumers"] == 0 and said["targets"] == 2, said
     drained = time.monotonic() - begin
-    wait_until("the others know", 10, lambda: state_seen(others[0], node) in (
+    wait_until("a peer sees the drain", 10, lambda: state_seen(others[0], node) in (
         ("online", True), ("down", True)))
-    # By itself: that is what --exit is for.
+    # With --exit, the process exits without a signal.
     assert node.process.wait(timeout=60) == 0, "it ended with a fault"
     node.process = None
     node.log.close()
     traffic(load, others, 20)
     assert load.last["roamed"] > roamed, "no consumer went to another node"
     node.start()
-    wait_until(f"node {node.index} is back", 60, node.ready)
+    wait_until(f"node {node.index} is ready again", 60, node.ready)
     for n in [node, *others]:
-        wait_until("all are online to each other", 60, lambda n=n: n.stats(
+        wait_until("all nodes see each other online", 60, lambda n=n: n.stats(
             "ringpost_repl_peers_online")["repl_peers_online"] == 2 and n.stats(
             "ringpost_link_bundles_up")["link_bundles_up"] == 2)
-    wait_until("it drains no more", 10, lambda: state_seen(others[0], node) == ("online", False))
+    wait_until("the node is no longer draining", 10, lambda: state_seen(others[0], node) == ("online", False))
     traffic(load, [node, *others], 20)
-    print(f"  node {node.index}: {dispatched} queues gone after {drained:.2f} s, back after "
+    print(f"  node {node.index}: {dispatched} queues transferred after {drained:.2f} s, rejoined after "
           f"{time.monotonic() - begin:.1f} s {load.last}", flush=True)
 
 
 def undrain(node, others):
-    """It takes nothing new while it drains, and goes on as before after it."""
+    """A drained node accepts no new queues or consumers, and accepts them again after `undrain`."""
     node.ctl("drain", "--seconds", "30")
     r = node.etcdctl("put", "/q/new-work/producer/x", "y", check=False)
     assert r.returncode != 0 and "stopping or draining" in r.stderr, r
@@ -71,9 +72,9 @@ def undrain(node, others):
     assert left(node)["consumers"] == 0
     w.stop()
     assert json.loads(node.ctl("status", "-j"))["state"] == "drained"
-    # What others dispatch it still forwards.
+    # The drained node still forwards puts to other dispatchers.
     others[0].etcdctl("put", "/q/elsewhere/producer/x", "y")
-    wait_until("it is known", 10, lambda: node.etcdctl(
+    wait_until("the drained node knows the dispatcher", 10, lambda: node.etcdctl(
         "get", "--print-value-only", "/q/elsewhere").stdout.strip())
     node.etcdctl("put", "/q/elsewhere/producer/z", "y")
     node.ctl("undrain")
@@ -82,10 +83,10 @@ def undrain(node, others):
 
 
 def alone():
-    """Nobody is there to take what a node has: it says so, and serves on."""
+    """A node without peers cannot finish a drain. It reports that and keeps serving."""
     with Cluster(o.binaries, nodes=1) as c:
         n = c.nodes[0]
-        wait_until("it answers", 30, n.ready)
+        wait_until("the node is ready", 30, n.ready)
         w = n.watch("/q/mine/consumer/00000000-0000-0000-0000-00000000000b")
         n.etcdctl("put", "/q/mine/producer/a", "one")
         w.wait("one")
@@ -117,9 +118,9 @@ def main():
         finally:
             load.kill()
         assert result["faults"] == result["missing"] == result["again"] == 0, result
-        # A put that was on its way when its connection ended is asked for no more; it came once, or not.
+        # A put whose connection closed before the response is not retried, so it may arrive once or not at all.
         assert result["put"] > 1000 and result["unknown"] <= 3 * o.rounds * o.queues, result
-        wait_until("nothing is held anywhere", 30, lambda: sum(
+        wait_until("all queues are empty", 30, lambda: sum(
             n.stats("ringpost_queue")["queue_messages"] for n in c.nodes) == 0)
         undrain(c.nodes[0], c.nodes[1:])
     print("holds")
@@ -132,7 +133,7 @@ p.add_argument("--rounds", type=int, default=1)
 p.add_argument("--rate", type=int, default=300)
 p.add_argument("--queues", type=int, default=30)
 p.add_argument("--in-flight", type=int, default=100)
-# A node that gets no CPU for so long counts as dead, and what it holds comes twice.
+# A node that gets no CPU for this long counts as dead, and its unacked messages are delivered twice.
 p.add_argument("--dead-after", type=int, default=8000)
 p.add_argument("--seed", type=int, default=int(time.time()))
 o = p.parse_args()

@@ -1,15 +1,15 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""A stranger on the link, who makes any packet he likes, and a good connection that must not notice.
+"""Tests that forged packets from a host on the same link do not harm a connection to our TCP stack.
 
-Two network namespaces: `ours` holds the echo server on a veth end by net_af_packet, the other one the
-kernel with a good connection, and scapy. After each attack the good connection gets its echo, and a
-new one does as well: a flood of SYNs, land, resets, SYNs and data that guess their numbers (RFC 5961),
-ICMP errors (RFC 5927), fragments of a stream, options that cannot be, flags that make no sense. At the
-end the server's counters say that each was seen for what it is.
+The echo server runs on net_af_packet in one network namespace. A kernel client and scapy run in another. The attacks
+are a SYN flood, LAND, blind RSTs, SYNs and data (RFC 5961), ICMP errors (RFC 5927), fragments, malformed options and
+invalid flags. After each attack, the existing connection and a new connection must both get their echo. At the end,
+the server's counters must show that the attacks were recognized.
 
 usage: attacks.py --echo build/test/integration/kernel/kernel_echo
-Status 0, 1 (it failed), 77 (it cannot be run here).
+
+The exit status is 0 on success, 1 on failure, and 77 if the test cannot run on this host.
 """
 import argparse
 import os
@@ -43,10 +43,10 @@ def sh(*words, ns=None):
     return done.stdout
 
 
-# ---- inside the namespace of the kernel ----
+# ---- inside the client's namespace ----
 
 class Good:
-    """A connection whose numbers the attacker knows: the worst case."""
+    """The legitimate connection. The attacker knows its sequence numbers, which is the worst case."""
 
     def __init__(self):
         self.wire = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0800))
@@ -73,7 +73,7 @@ class Good:
         self.follow()
 
     def follow(self):
-        """What the server's last segment said, is where it stands."""
+        """Updates the sequence numbers from the server's latest segment on the wire."""
         while True:
             try:
                 f = self.wire.recv(4096)
@@ -122,7 +122,7 @@ def attacks(good, rand):
         IP(src=src, dst=OURS) / ICMP(type=t, code=c, nexthopmtu=m) / Raw(q)
         for q in quoted for src in (GOOD, '10.7.0.77')
         for t, c, m in ((3, 3, 0), (3, 2, 0), (3, 4, 68), (3, 4, 1200), (11, 0, 0), (4, 0, 0))]
-    # Whole, net_af_packet has them joined by the kernel; what lacks its end comes to nobody.
+    # The kernel reassembles a complete set of fragments before net_af_packet, and drops an incomplete set.
     yield 'fragments', [
         f for at in (0, 8, 16) for end in (-1, None)
         for f in fragment(tcp(good.seq + at, 'A', ack=(good.ack + (1 << 30)) & 0xffffffff,
@@ -189,7 +189,7 @@ def run(args, ns, folder):
                                '--seed', str(args.seed)], check=False, timeout=150)
         require(done.returncode == 0, 'the good connection was harmed')
         server.terminate()
-        # 1: the half-open ones of the flood are still there, as they should be for a while.
+        # Status 1 is acceptable, because half-open connections of the flood have not timed out yet.
         require(server.wait(30) in (0, 1), 'the server ended with %s' % server.returncode)
     except Failed:
         server.terminate()

@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The kernel's TCP against ours: an echo over a tap port, in a network namespace of its own.
+"""Tests our TCP stack against the kernel's by echoing a file over a tap port in a network namespace.
 
-The client is netcat (`nc -N`), which sends a file of random bytes, half-closes, and keeps what comes
-back; size and SHA-256 have to be the same. With --stop-seconds the client is a socket that does not
-read for so long while it sends: both ends have to close their windows and go on afterwards.
+netcat sends random bytes, half-closes, and saves the echo, whose size and SHA-256 must match. With --stop-seconds,
+the client sends without reading for that long. Both ends must then close their windows and recover afterwards.
 
 usage: echo.py --echo build/test/integration/kernel/kernel_echo --mib 20 --impair drop=0.02
-Status 0, 1 (it failed), 77 (it cannot be run here).
+
+The exit status is 0 on success, 1 on failure, and 77 if the test cannot run on this host.
 """
 import argparse
 import hashlib
@@ -43,7 +43,7 @@ def inside(ns, *words):
 
 
 def write_random(path, mib, seed):
-    """A file of random bytes that a seed gives again, and its SHA-256."""
+    """Writes a file of seeded random bytes and returns its SHA-256."""
     import random
     rand, sha = random.Random(seed), hashlib.sha256()
     with open(path, 'wb') as f:
@@ -77,7 +77,7 @@ def last_line(path, word):
 
 
 class Server:
-    """The echo server, and the namespace's end of its tap."""
+    """Runs the echo server on a tap device in the namespace."""
 
     def __init__(self, args, ns, folder):
         self.log = os.path.join(folder, 'server')
@@ -105,7 +105,7 @@ class Server:
         raise Failed('the server does not start (status %s)' % self.process.poll())
 
     def stop(self):
-        """Its last counters. It checks by itself that nothing is left."""
+        """Stops the server, which checks itself for leaks, and returns its final counters."""
         self.process.terminate()
         try:
             self.process.wait(timeout=30)
@@ -128,7 +128,7 @@ class Server:
 
 
 def kernel_counters(ns):
-    """Of the namespace: Tcp and TcpExt."""
+    """Returns the kernel's Tcp, TcpExt and IpExt counters of the namespace."""
     text = sh(*inside(ns, 'cat', '/proc/net/snmp', '/proc/net/netstat')).splitlines()
     counters = {}
     for names, values in zip(text[::2], text[1::2]):
@@ -139,11 +139,11 @@ def kernel_counters(ns):
 
 
 def configure(args, ns):
-    """The kernel's end: address, offloads. Says what the kernel's TCP is set to."""
+    """Configures the address and offloads of the kernel's end. Returns the kernel's TCP settings."""
     offload = args.offload
     sh('ip', '-n', ns, 'addr', 'add', KERNELS + '/24', 'dev', DEVICE)
     sh('ip', '-n', ns, 'link', 'set', DEVICE, 'up')
-    # By the route: not every machine lets a namespace set it, and the default may be another.
+    # Select the congestion control per route, because some hosts forbid the sysctl in a namespace.
     sh('ip', '-n', ns, 'route', 'replace', SUBNET, 'dev', DEVICE, 'src', KERNELS, 'congctl',
        args.congestion, *(('features', 'ecn') if args.ecn else ()))
     for feature in ('gso', 'gro'):
@@ -154,7 +154,7 @@ def configure(args, ns):
 
 
 def wait_client(args, ns, client):
-    """Its seconds, and the last that `ss` said of its connection."""
+    """Waits for the client. Returns the elapsed seconds and the last `ss` report of its connection."""
     begin, seen = time.monotonic(), ''
     while client.poll() is None:
         if time.monotonic() - begin > args.limit:
@@ -171,7 +171,7 @@ def wait_client(args, ns, client):
 
 
 def transfer(args, ns, source, target):
-    """By netcat."""
+    """Sends the file with netcat and saves the echo."""
     with open(source, 'rb') as i, open(target, 'wb') as o:
         client = subprocess.Popen(inside(ns, 'nc', '-N', OURS, str(PORT)), stdin=i, stdout=o)
         try:
@@ -182,7 +182,7 @@ def transfer(args, ns, source, target):
 
 
 def stopped_client(source, target, stop_seconds):
-    """In the namespace: sends all, and reads nothing at first. Fails if that stopped nothing."""
+    """Sends the file but delays reading the echo. Fails unless flow control has stopped the sender by then."""
     s = socket.create_connection((OURS, PORT), timeout=60)
     total, sent, errors = os.path.getsize(source), [0], []
 
@@ -234,7 +234,7 @@ def require(holds, text):
 
 
 def check_counters(args, seen, connection, ours, kernels):
-    """That the run was what it says: loss was made and repaired, windows were closed."""
+    """Checks that the run exercised what its options ask for: loss recovery, ECN or zero windows."""
     require(ours['net.drop_ip_csum'] == 0 and ours['net.drop_l4_csum'] == 0,
             'bad checksums were received')
     require(kernels['InCsumErrors'] == 0, 'the kernel found bad checksums')
@@ -246,8 +246,8 @@ def check_counters(args, seen, connection, ours, kernels):
         require(ours['tcp.rtx_segments'] > 0 and kernels['RetransSegs'] > 0,
                 'nothing was repaired')
     if args.ecn:
-        # The kernel asked, both ends marked and reacted, and nothing was lost for it.
-        # A fast run ends before the first report of the connection.
+        # ECN was negotiated, both ends saw marks, and nothing but tail loss probes was retransmitted. A fast run ends
+        # before the server's first report of the connection.
         require(not connection or 'ecn=1' in connection, 'ECN was not agreed on')
         require(kernels['InECT0Pkts'] > 0 and kernels['InCEPkts'] > 0,
                 'the kernel saw no marks of ours')

@@ -1,20 +1,21 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The kernel's TCP and ours, over one kind of interface, in all that two ends can do to each other.
+"""Tests interoperability between our TCP stack and the kernel's, with either end opening and closing connections.
 
-Our end is kernel_echo on a tap or on a packet socket of a veth pair, by DPDK's drivers or, with
-frames of 9000 bytes, which these do not take, by a file (raw.h). In turn:
+Our end is kernel_echo on a tap or on a packet socket of a veth pair. It uses DPDK's drivers, or a file descriptor
+(raw.h) for 9000-byte frames, which those drivers do not support. The cases are:
 
-  bulk      a connection that the kernel dials, random bytes both ways at the same time
-  in, out   many short connections, dialled by the kernel, dialled by us
-  first     we end our direction first and read on; `last`: the kernel ends its own first
-  pmtu      from a host behind the kernel as router, on whose path packets are smaller than it says
+- a bulk transfer in both directions at once
+- many short connections, opened by the kernel and by our stack
+- a half-close by either end first
+- path MTU discovery, towards a host behind the kernel as a router
 
-With --ecn both ends ask for it, and each hundredth packet is marked. Every byte is compared, every
-connection has to end by FINs, and our end checks that nothing is left.
+With --ecn, both ends request ECN and every hundredth packet is marked. Every byte is compared, every connection must
+close with FINs, and our end checks itself for leaks.
 
 usage: interop.py --echo build/test/integration/kernel/kernel_echo --device tap|packet|raw:tap|raw:packet
-Status 0, 1 (it failed), 77 (it cannot be run here).
+
+The exit status is 0 on success, 1 on failure, and 77 if the test cannot run on this host.
 """
 import argparse
 import asyncio
@@ -52,7 +53,7 @@ def sh(*words, ns=None):
 # ---- the kernel's ends, in a namespace ----
 
 async def echo_peer(reader, writer):
-    """Echoes until the peer's FIN, then ends."""
+    """Echoes until the peer's FIN, and then closes."""
     while data := await reader.read(1 << 16):
         writer.write(data)
         await writer.drain()
@@ -61,7 +62,7 @@ async def echo_peer(reader, writer):
 
 def greeter(size, counts):
     async def greet(reader, writer):
-        """Says its own first and ends its direction; then reads what the peer has to say."""
+        """Sends `size` bytes and half-closes, and then reads the peer's data."""
         writer.write(bytes(size))
         writer.write_eof()
         got = len(await reader.read())
@@ -143,7 +144,7 @@ class Ours:
         self.await_line('dialled\n', WAIT)
 
     def stop(self):
-        """Its last counters."""
+        """Stops our end and returns its final counters."""
         self.process.terminate()
         require(self.process.wait(timeout=30) == 0,
                 'our end ended with %s:\n%s' % (self.process.returncode, ''.join(self.lines()[-6:])))
@@ -157,7 +158,7 @@ class Ours:
 
 
 class World:
-    """The kernel's namespace, ours (the same with a tap), and a far host behind the kernel."""
+    """The network namespaces of the kernel's end, our end (the same namespace with a tap) and a routed host."""
 
     def __init__(self, args):
         base = 'rp-interop-%d' % os.getpid()
@@ -177,7 +178,7 @@ class World:
         for ns, address in ((self.kernel, '10.9.0.1'), (self.far, FAR)):
             sh('ip', 'addr', 'add', address + '/24', 'dev', 'side', ns=ns)
             sh('ip', 'link', 'set', 'side', 'mtu', str(NARROW), 'up', ns=ns)
-            # Who comes by the router may be told sums that are not made yet.
+            # With checksum offload, routed packets would arrive with incomplete checksums.
             sh('ethtool', '-K', 'side', 'tx', 'off', 'gro', 'off', ns=ns)
         sh('ip', 'route', 'add', 'default', 'via', '10.9.0.1', 'advmss', '1460', ns=self.far)
         sh('sysctl', '-qw', 'net.ipv4.ip_forward=1', ns=self.kernel)
@@ -187,7 +188,7 @@ class World:
         return self
 
     def prepare(self, args):
-        """What has to be there before our end starts."""
+        """Configures the veth pair, which must be up before our end starts."""
         if not self.packet:
             return
         for ns in (self.ours, self.kernel):
@@ -195,7 +196,7 @@ class World:
             sh('ethtool', '-K', 'data', 'tx', 'off', ns=ns)
 
     def connect(self, args):
-        """The kernel's end of the link, once our end is there."""
+        """Configures the kernel's end of the link, after our end has started."""
         if not self.packet:
             sh('ip', 'link', 'set', 'data', 'mtu', str(args.mtu), 'up', ns=self.kernel)
         sh('ip', 'addr', 'replace', KERNELS + '/24', 'dev', 'data', ns=self.kernel)
@@ -217,7 +218,7 @@ def run_clients(ns, count, at_once, size):
     require(done.returncode == 0, 'the clients: ' + (done.stdout + done.stderr)[-500:])
 
 
-# ---- the cases; each gives our counters ----
+# ---- the cases, which return the counters of our end ----
 
 def kernel_dials(args, world, folder):
     ours = Ours(args, world, folder)
@@ -239,7 +240,7 @@ def kernel_dials(args, world, folder):
           ((args.mib << 20) / bulk / 1e6, sorted(mss), args.count, args.count / short))
     total = 1 + args.count + (args.mtu <= 1500)
     require(stat['closed_0'] == total, '%d of %d ended by FINs' % (stat['closed_0'], total))
-    # The options of a segment are 12 bytes; a fast run ends before the first report.
+    # The MSS is the MTU minus 40 bytes of headers and 12 of options. A fast run reports no MSS.
     require(not mss or mss == {args.mtu - 52}, 'an MSS of %s at an MTU of %d' % (mss, args.mtu))
     if args.mtu <= 1500:
         require(stat['tcp.icmp_too_big'] >= 1, 'nobody said that the path is narrow')

@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Our TCP against the kernel's as senders over the same emulated links, in real time.
+"""Compares the throughput of our TCP sender with the kernel's over the same emulated links, in real time.
 
-One process (links.c) is the link: a rate, a buffer, a round trip, and the impairment model. The
-receiver is the kernel's TCP behind a tap, for both; the sender is the kernel's TCP behind another
-tap, or our stack. They take turns with the same seeds. A figure is what the receiver's application
-read from --warm seconds on; a cell is the median of its runs.
+links.c emulates a link with a rate, a buffer, a round-trip time and impairments. The receiver is always the kernel's
+TCP behind a tap. The two senders alternate and use the same seeds. A run measures the bytes that the receiver reads
+after --warm seconds, and each table cell is the median of its runs.
 
 usage: links.py --links build/test/integration/kernel/kernel_links [--runs 9] [--only TEXT] [--write docs/results/tcp_links.md]
-Status 0; 1: a cell is below --least times the kernel's; 77: it cannot be run here.
+
+The exit status is 1 if a cell is below --least times the kernel's result, and 77 if the test cannot run on this
+host.
 """
 import argparse
 import os
@@ -103,15 +104,14 @@ def inside(ns, *words):
 def configure(ns, device, address):
     sh('ip', '-n', ns, 'addr', 'add', address + '/24', 'dev', device)
     sh('ip', '-n', ns, 'link', 'set', device, 'up')
-    # By the route, so that the default of the machine does not matter; and nothing is remembered
-    # of the connection before.
+    # Select CUBIC per route so that the host's default does not matter, and disable the cache of TCP metrics.
     sh('ip', '-n', ns, 'route', 'replace', '192.0.2.0/24', 'dev', device, 'src', address,
        'congctl', 'cubic')
     sh(*inside(ns, 'sysctl', '-q', '-w', 'net.ipv4.tcp_no_metrics_save=1'))
 
 
 def one(args, cell, sender, seed):
-    """Bytes a second that the receiver read, and what the link counted."""
+    """Runs one measurement. Returns the receiver's bytes per second and the link's counters."""
     with Namespaces() as (a, b):
         link = receiver = client = None
         try:

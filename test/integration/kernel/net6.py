@@ -1,16 +1,15 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The kernel as neighbour, router and peer of our network layer: IPv6, VLAN, a gateway between.
+"""Tests our IP layer with the kernel as neighbour, router and peer: IPv4, IPv6, VLANs and a gateway.
 
-Three network namespaces in a row: `ours` holds the echo server on a veth pair by net_af_packet,
-`router` the other end of it, and `far` a host behind the router. In each of the settings (plain,
-with a VLAN tag) the kernel pings us at sizes small and large, asks by TCP for an echo of random
-bytes over both families, from the link and from behind the gateway, where one path is narrower than
-the link; then its hardware address changes in the midst of a transfer. At last an address that the
-kernel has already must not be used.
+There are three network namespaces in a row. `ours` runs the echo server on net_af_packet, `router` has the other end
+of the veth pair, and `far` is a host behind the router. With and without a VLAN tag, the test checks pings, TCP
+echoes, path MTU discovery, and a change of the router's MAC address during a transfer. Finally it checks duplicate
+address detection.
 
 usage: net6.py --echo build/test/integration/kernel/kernel_echo
-Status 0, 1 (it failed), 77 (it cannot be run here).
+
+The exit status is 0 on success, 1 on failure, and 77 if the test cannot run on this host.
 """
 import argparse
 import hashlib
@@ -58,7 +57,7 @@ def sysctl(ns, name, value):
 
 
 class Net:
-    """The namespaces, and what is in them."""
+    """Creates and removes the three namespaces with their interfaces and routes."""
 
     def __init__(self):
         self.ours, self.router, self.far = ('rp-net-%d-%s' % (os.getpid(), x) for x in 'orf')
@@ -98,8 +97,10 @@ class Net:
             subprocess.run(['ip', 'netns', 'del', ns], check=False)
 
     def near(self, vlan):
-        """The router's interface on our link; with a tag one of its own, behind a relay that
-        takes tags off and puts them on, since not every kernel has VLAN devices."""
+        """Configures the router's interface on our link and returns its name.
+
+        With a VLAN, a relay process adds and removes the tags, because some kernels lack VLAN devices.
+        """
         dev = 'data'
         if vlan:
             dev = 'near'
@@ -145,7 +146,7 @@ class Server:
             return f.read()
 
     def stop(self):
-        """Its last counters. It checks by itself that nothing is left."""
+        """Stops the server, which checks itself for leaks, and returns its final counters."""
         self.process.terminate()
         require(self.process.wait(timeout=30) == 0, 'the server failed:\n' + self.text()[-3000:])
         line = [x for x in self.text().splitlines() if x.startswith('stat ')][-1]
@@ -158,7 +159,7 @@ class Server:
 
 
 def relay(wire, plain, vlan):
-    """Frames of one VLAN on `wire` are the untagged ones of `plain`."""
+    """Forwards frames between one VLAN on the interface `wire` and the untagged interface `plain`."""
     sol_packet, auxdata, ignore_outgoing, valid = 263, 8, 23, 0x10
     socks = []
     for name in (wire, plain):
@@ -172,7 +173,7 @@ def relay(wire, plain, vlan):
     while True:
         for s in select.select(socks, [], [])[0]:
             frame, ancillary, _, _ = s.recvmsg(4096, 256)
-            # The kernel has taken the tag off.
+            # The kernel has moved the tag from the frame to the ancillary data.
             status, tci = 0, 0
             for level, kind, data in ancillary:
                 if (level, kind) == (sol_packet, auxdata):
@@ -187,8 +188,7 @@ def relay(wire, plain, vlan):
 
 
 def ping(ns, address, size, count=10):
-    """Each of the first `count` is answered. Without -w ping waits no longer than an interval for
-    the last answer; with it, it asks on until it has enough."""
+    """Checks that the first `count` pings are answered. -w makes ping wait long enough for the last reply."""
     text = subprocess.run(['ip', 'netns', 'exec', ns, 'ping', '-c', str(count), '-i', '0.05', '-s',
                            str(size), '-w', '10', address], check=False, capture_output=True,
                           text=True).stdout
@@ -224,7 +224,7 @@ def echo(ns, address, mebibytes=4):
 
 
 def moves(net, dev):
-    """The kernel's hardware address changes while bytes flow; it does not say so."""
+    """Changes the router's MAC address during a transfer, without an announcement. The transfer must complete."""
     p = subprocess.Popen(['ip', 'netns', 'exec', net.router, sys.executable,
                           os.path.abspath(__file__), '--echo', '-', '--client', OURS6, '24'])
     time.sleep(0.2)
@@ -253,8 +253,8 @@ def setting(args, net, folder, vlan):
         echo(net.router, OURS4)
         echo(net.router, OURS6)
         echo(net.far, OURS6)
-        # A narrow path behind the router, whose host claims to take more: the router says so,
-        # and what was too large goes again.
+        # The far host advertises an MSS that exceeds the path MTU. The router's ICMP errors must make our stack resend
+        # in smaller segments.
         for ns in (net.router, net.far):
             sh('ip', 'link', 'set', 'side', 'mtu', str(NARROW), ns=ns)
         for via, mss in (('10.9.0.1', '1460'), ('fd09::1', '1440')):
@@ -278,7 +278,7 @@ def setting(args, net, folder, vlan):
 
 
 def duplicate(args, net, folder):
-    """The kernel has our address already."""
+    """Our stack must not use an IPv6 address that the kernel already has."""
     sh('ip', 'addr', 'add', OURS6 + '/64', 'dev', 'data', 'nodad', ns=net.router)
     server = Server(args.echo, net, folder, '--dad', '1')
     try:
@@ -322,7 +322,7 @@ def main():
                 setting(args, net, folder, vlan)
             net.near(0)
             duplicate(args, net, folder)
-        print('the kernel is content with us over both families, tagged and by a gateway')
+        print("IPv4 and IPv6 passed, with a VLAN and through a gateway")
         return 0
     except (Failed, OSError) as e:
         print('FAILED %s' % str(e).strip(), flush=True)

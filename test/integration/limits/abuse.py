@@ -1,9 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Runs every kind of flood at once, without credentials, against one node of a cluster: abuse.py BINARIES [SECONDS]
+"""Tests a node of a cluster under every kind of unauthenticated flood at once.
 
-The test fails if the node's RSS grows by more than limits.client_memory_bytes, if the node and its peer lose
-each other, or if any call of a logged-in client fails. The floods come from the client's own address and from others.
+usage: abuse.py BINARIES [SECONDS]
+
+The test fails if the node's RSS grows by more than limits.client_memory_bytes, if the node and its peer lose each
+other, or if any call of a logged-in client fails. The floods come from the client's own address and from others.
 """
 import itertools
 import os

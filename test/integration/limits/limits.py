@@ -1,6 +1,9 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Tests the rules of docs/reference/limits.md against a real node: limits.py BINARIES SCENARIO"""
+"""Tests that a real node enforces the client limits of docs/reference/limits.md.
+
+usage: limits.py BINARIES SCENARIO
+"""
 import concurrent.futures
 import contextlib
 import itertools
@@ -82,7 +85,7 @@ def work():
         expect(unary(c, PUT, field(1, b"large") + field(2, bytes(MIB)), token), "")
         fill(c, 5000, token)
 
-        # A stranger's malformed bytes are refused for the missing login, so they were never decoded.
+        # An anonymous client's malformed bytes are refused for the missing login, so they were never decoded.
         expect(unary(stranger, TXN, b"\xff" * 100), "user name is empty")
         expect(unary(stranger, PUT, b"\xff" * 100000), "user name is empty")
         expect(unary(stranger, PUT, b"\xff" * 100000, "forged"), "invalid auth token")
@@ -182,7 +185,7 @@ def fan_out():
 
 
 def memory(user):
-    """No attack grows the node beyond the budget, the attacker pays, and all memory is given back."""
+    """No attack grows the node beyond the budget, only the attacker is evicted, and all memory is released."""
     budget = 64 * MIB
     with started(limits=f"{{client_memory_bytes: {budget}}}") as node, channel_to(node) as c:
         tokens = enable_auth(node)
@@ -200,7 +203,7 @@ def memory(user):
             print(f"{attack.__name__:20} holds {held / MIB:5.1f} MiB; peak growth {grown / MIB:5.1f} MiB; "
                   f"{stat(node, 'grpc_conns_evicted_memory')} evictions so far", flush=True)
             assert held <= (budget if user else budget // 3)
-            # Strangers get a third of the budget. Users get all of it, and the allocator adds its own overhead.
+            # Anonymous clients get a third of the budget. Users get all of it, plus the allocator's overhead.
             assert grown <= (budget * 3 // 2 if user else budget) or attacks.has_sanitizer(BINARIES)
             expect(unary(c, PUT, field(1, b"steady"), tokens["bob"]), "")
             assert next(watch).events
@@ -225,7 +228,7 @@ def hold_connections(node, count, token=None, source="127.0.0.1"):
 
 
 def connections():
-    """Nobody locks others out by holding connections, and the admin socket always works."""
+    """A client cannot lock others out by keeping connections open, and the admin socket always works."""
     with started(limits="{connections: 50}") as node:
         hog = hold_connections(node, 70, source="127.0.0.2")
         assert stat(node, "grpc_conns_refused_limit") == 20

@@ -1,11 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Follows docs/how-to/nics.md in two QEMU guests that boot Debian with GRUB and systemd.
+"""Tests docs/how-to/nics.md by following it in two QEMU guests that boot Debian with GRUB and systemd.
 
-    how_to.py SUITE CACHE
+usage: how_to.py SUITE CACHE
 
-The test runs each `sh` block of the page on the hosts that the block's first line names. It then checks the service's
-user and privileges, the traffic on the NICs, a reload, a reboot, and the removal of the package.
+The test runs each `sh` block of the page on the hosts that the block's first line names. It then checks the
+service's user and privileges, the traffic on the NICs, a reload, a reboot, and the removal of the package.
 """
 import concurrent.futures
 import contextlib

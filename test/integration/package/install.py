@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the packages in a clean Debian root, and installs, uses and purges them in another.
+"""Tests the Debian packages: builds them in a clean root, and installs, uses and purges them in another.
 
-    install.py SUITE CACHE
+usage: install.py SUITE CACHE
 """
 import sys
 

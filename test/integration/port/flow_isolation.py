@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Checks that a port shares a NIC with the kernel by flow isolation.
+"""Tests that a port shares a NIC with the kernel by flow isolation.
 
 usage: flow_isolation.py APP_DIR FLOW_RULES_LIBRARY
 
-The NIC is one end of a veth pair under af_packet, with a driver file that calls it bifurcated. The
-preloaded library applies the port's flow rules. ARP and neighbour solicitations match no rule, so a
-ping is answered only if the port also gets those frames from the kernel.
+The NIC is one end of a veth pair under af_packet, with a driver file that calls it bifurcated. The preloaded library
+applies the port's flow rules. ARP and neighbour solicitations match no rule, so a ping is answered only if the port
+also gets those frames from the kernel.
 """
 import json
 import os
@@ -58,7 +58,7 @@ def main():
         node.prefix = ["env", f"LD_PRELOAD={os.path.abspath(library)}"]
         with cluster:
             node.prefix = []
-            wait_until("the node answers", 60, node.ready)
+            wait_until("the node is ready", 60, node.ready)
             for address in ("10.92.0.3", "fd92::3", "10.92.0.2"):
                 wait_until(f"{address} answers a ping", 60, lambda a=address: answers(a))
             before = node.stats("ringpost_port_rx_bytes")["port_rx_bytes"]

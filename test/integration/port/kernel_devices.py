@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Ports on kernel interfaces, in a network namespace of their own: af_packet, af_xdp, tap.
+"""Tests ports on the kernel-backed drivers af_packet, af_xdp and tap, in a private network namespace.
 
-A raw socket at the other end sends frames of all sizes, which the port echoes, and takes chains that
-the port sends; each is compared byte for byte.
+A raw socket at the other end sends frames of many sizes, which the port echoes. The socket also receives frames that
+the port sends as mbuf chains. Every frame must arrive intact.
 
 usage: kernel_devices.py --peer build/test/integration/port/port_peer --kind af_packet
-Status 0, 1 (it failed), 77 (it cannot be run here).
+
+The exit status is 0 on success, 1 on failure, and 77 if the test cannot run on this host.
 """
 import argparse
 import os
@@ -18,7 +19,7 @@ import time
 
 ETHER_TYPE = 0x88b5
 MAGIC = 0x52505054
-HEADER = struct.Struct('=6s6sHHIIQQ')  # as struct test_header of port_peer.c
+HEADER = struct.Struct('=6s6sHHIIQQ')  # Matches struct test_header of port_peer.c.
 DEVICES = {
     'af_packet': 'net_af_packet0,iface=vb',
     'af_xdp': 'net_af_xdp0,iface=vb',
@@ -28,7 +29,7 @@ MASK = (1 << 64) - 1
 
 
 def sum_of(data):
-    """The sum over 8-byte words that port_peer makes."""
+    """Computes the same checksum over 8-byte words as port_peer."""
     total = len(data)
     for i in range(0, len(data) - 7, 8):
         total = (total + struct.unpack_from('=Q', data, i)[0]) & MASK
@@ -60,7 +61,7 @@ def open_raw(name):
 
 
 def receive(s):
-    """The next frame that came in; what this host sent is seen, too, and is skipped."""
+    """Returns the next incoming frame. The socket also sees outgoing frames, which are skipped."""
     while True:
         data, address = s.recvfrom(4096)
         if address[2] != socket.PACKET_OUTGOING:
@@ -68,7 +69,7 @@ def receive(s):
 
 
 def wait_link(s, until):
-    """Until the port answers: it needs a moment to start."""
+    """Sends probes until the port has started and echoes one, and then discards the pending echoes."""
     while time.monotonic() < until:
         try:
             s.send(frame(64, 0))
@@ -88,7 +89,7 @@ def wait_link(s, until):
 def check_echo(name):
     s = open_raw(name)
     wait_link(s, time.monotonic() + 30)
-    # A busy machine may be slow to answer; an answer to one of the first questions may still come.
+    # Allow for a slow machine. Late echoes of the probes are skipped below.
     s.settimeout(10)
     for seq, size in enumerate(list(range(64, 1515, 37)) + [1514], 1):
         sent = frame(size, seq)
@@ -157,7 +158,7 @@ def run(args, ns):
             sh('ip', '-n', ns, 'link', 'set', end, 'up')
     peer = start_peer(args, ns, '--mode', 'echo')
     try:
-        for _ in range(100):  # a tap comes with its port
+        for _ in range(100):  # A tap interface appears only when its port starts.
             if subprocess.run(['ip', '-n', ns, 'link', 'show', name], check=False,
                               capture_output=True).returncode == 0 or peer.poll() is not None:
                 break
@@ -176,7 +177,7 @@ def run(args, ns):
         if peer.poll() is None:
             stat, _ = finish(peer, 'echo')
     if args.kind == 'tap':
-        return 0  # the interface goes with the port, so nobody can listen before it starts
+        return 0  # The tap exists only with its port, so a listener cannot be set up first.
     check = inside(args, ns, 'load')
     check.stdout.readline()
     peer = start_peer(args, ns, '--mode', 'load', '--frames', '1000', '--segments', '2', '--size',

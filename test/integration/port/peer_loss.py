@@ -1,15 +1,14 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""A port between two processes must live through its peer's stop under load, and come back.
+"""Tests that a memif or vhost port survives the exit of its peer under load, and reconnects.
 
-One end, the survivor, floods its port all the time. The other end floods, too, is stopped by SIGTERM
-or SIGKILL, and started anew, many times. Each time frames must flow again both ways within a bound,
-none of them torn; at the end the survivor stops in order with all its buffers back, and nothing of
-either is left in the file system.
+Both ends flood the port. One end is repeatedly stopped with SIGTERM or SIGKILL and restarted. Each time, intact
+frames must flow in both directions again within a deadline. At the end, the survivor must stop cleanly with all
+buffers free, and no files may be left.
 
-usage: peer_loss.py --peer build/test/integration/port/port_peer --kind memif --survivor listener \
-           --signal TERM --times 3
-Status 0, 1 (it failed), 77 (it cannot be run here).
+usage: peer_loss.py --peer PORT_PEER --kind memif --survivor listener --signal TERM --times 3
+
+The exit status is 0 on success, 1 on failure, and 77 if the test cannot run on this host.
 """
 import argparse
 import os
@@ -29,17 +28,17 @@ DEVICES = {
                        'net_memif0,role=client,socket={s},socket-abstract=yes'),
     'vhost': ('net_vhost0,iface={s}', 'net_virtio_user0,path={s}'),
 }
-START_S = 60.0  # of a process, on a machine that may be very busy
-RESUME_S = 20.0  # from then on: a redial a second
-GROW = 300  # frames that count as "it flows"
+START_S = 60.0  # The time for a process to start on a very busy machine.
+RESUME_S = 20.0  # The time for traffic to resume after the start. A port redials once a second.
+GROW = 300  # The number of new frames that proves that traffic flows.
 
 
 class Peer:
-    """One port_peer process, and the last line of figures it printed."""
+    """Runs a port_peer process, and keeps its latest statistics and the end of its log."""
 
     def __init__(self, args, device, seconds, name):
         self.name = name
-        # As a node that is started again: one name, whose folder it cleans up after a kill.
+        # Like a restarted node, the process reuses its DPDK file prefix and cleans up after a kill.
         self.prefix = 'peer-loss-%d-%s' % (os.getpid(), name)
         self.log = []
         self.stat = {}
@@ -72,7 +71,7 @@ class Peer:
         return self.process.poll() is None
 
     def stop(self, number):
-        """Sends the signal, waits, and gives the status."""
+        """Sends a signal, waits for the process, and returns its exit status or 'hung'."""
         self.process.send_signal(number)
         try:
             status = self.process.wait(timeout=20)
@@ -90,7 +89,7 @@ class Failed(Exception):
 
 
 def wait_flow(survivor, peer, what):
-    """Until both ends received GROW frames more than now; the time since both had a port."""
+    """Waits until both ends have received GROW more frames. Returns the seconds since both ports were open."""
     begin = time.monotonic()
     both = False
     base = survivor.rx()
@@ -109,9 +108,10 @@ def wait_flow(survivor, peer, what):
 
 
 def be_hasty(path, args, peers):
-    """Connects to the end that listens, and is gone before it is greeted, thousands of times.
+    """Connects to the listening end and disconnects before the handshake, thousands of times.
 
-    A single such client, such as one that redials while the listener is busy, made EAL panic."""
+    One such client, for example a peer that redials while the listener is busy, used to make EAL panic.
+    """
     listener = DEVICES[args.kind][0].format(s=path)
     peer = Peer(args, listener, 60, 'listener')
     peers.append(peer)
@@ -169,7 +169,7 @@ def run(args, folder, peers):
         if not survivor.alive():
             raise Failed('round %d: the survivor died, status %s'
                          % (i, survivor.process.returncode))
-    # What a killed process left is cleaned up by the one that starts in its place.
+    # Start the peer once more, so that it removes the files that a killed process left.
     peer = Peer(args, other, seconds, 'peer')
     peers.append(peer)
     wait_flow(survivor, peer, 'the last peer')
