@@ -25,11 +25,11 @@ add_project_arguments(cc.get_supported_arguments([
 	'-Wno-unused-parameter',
 	'-Wno-missing-field-initializers',
 	'-fno-common',
-	# gcc clears a struct of a hundred bytes by `rep stos`, whose start alone takes longer than memset.
+	# gcc would clear a struct of 100 bytes with `rep stos`, whose start-up costs more than a call to memset.
 	'-mstringop-strategy=libcall',
-	# It packs neighbouring fields and links of lists into vectors, and a load then waits for the stores before.
+	# SLP vectorization merges adjacent fields into vector loads, which then stall on earlier scalar stores.
 	'-fno-tree-slp-vectorize',
-	# It takes the smaller of two numbers in a vector register, which is a long way there and back.
+	# gcc would move scalars to vector registers to compute a minimum, which costs more than it saves.
 	'-mno-stv',
 	'-fno-semantic-interposition',
 	'-fno-plt',
@@ -65,7 +65,7 @@ dep_curl = dependency('libcurl')
 dep_pq = dependency('libpq')
 dep_yaml = dependency('yaml-0.1')
 dep_threads = dependency('threads')
-# bcrypt of passwords; libxcrypt has no other name here.
+# libxcrypt provides bcrypt for passwords.
 dep_crypt = cc.find_library('crypt')
 # Debian's mbedtls 2.28 has no pkg-config file.
 dep_mbedtls = declare_dependency(dependencies: [

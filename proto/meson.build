@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The .proto files become C by protoc-c; headers keep their paths: <etcdserverpb/rpc.pb-c.h>.
+# protoc-c generates C from the .proto files. The headers keep their paths, as in <etcdserverpb/rpc.pb-c.h>.
 protoc_c = find_program('protoc-c')
 # protoc requires the include path to be a textual prefix of the input path, which meson spells from the source
 # root of the top-level project.
@@ -12,7 +12,7 @@ foreach d : ['mvccpb', 'leasepb', 'authpb', 'etcdserverpb', 'v3lockpb', 'v3elect
 	subdir(d)
 endforeach
 
-# Of all files together: the services, and the descriptors that reflection serves.
+# The table of services and the descriptors for reflection are generated from all files together.
 proto_names = run_command('find', '.', '-name', '*.proto', check: true).stdout().strip().split('\n')
 proto_files = files(proto_names)
 proto_generated_once = [

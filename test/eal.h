@@ -1,14 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* EAL for a test: one lcore, and no hugepages, devices or files. */
+/* Starts a minimal EAL for a test: one lcore, without hugepages, devices or runtime files. */
 
 #include <sched.h>
 #include <stdio.h>
 
 #include <rte_eal.h>
 
-/** 0 or -1. The thread stays free to run where it could: tests side by side do not share a CPU. */
+/**
+ * Initializes EAL with `megabytes` of memory. The calling thread keeps its CPU affinity, so that
+ * parallel tests are not pinned to the same CPU.
+ *
+ * @return 0 on success, or -1.
+ */
 static inline int test_eal_init(unsigned megabytes)
 {
 	static char memory[16], lcore[16];

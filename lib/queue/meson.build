@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Compiled as one file, with no function that a shared object might replace: so the compiler sees the
-# whole way of a message, and inlines along it.
+# A unity build with hidden symbols lets the compiler inline along the whole path of a message.
 lib_queue = static_library('rp_queue',
 	'admit.c', 'apart.c', 'asked.c', 'audit.c', 'cancel.c', 'carry.c', 'clear.c', 'confirm.c', 'death.c', 'dedup.c', 'dispatch.c', 'done.c', 'fence.c', 'fetch.c', 'forward.c', 'gate.c', 'hold.c', 'host.c', 'idle.c', 'job.c', 'lanes.c', 'leave.c', 'ledger.c', 'memory.c', 'message.c', 'move.c', 'notice.c',
 	'order.c', 'pin.c', 'policy.c', 'poll.c', 'producer.c', 'put.c',

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A file of bbolt, as a snapshot that is to be restored. */
+/* Fuzzes the reader of bbolt files, which a restore runs on an etcd snapshot. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -9,7 +9,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static uint64_t sum;
 
-/* Touches every byte it is shown. */
+/* Reads every byte of the pair, so that a sanitizer detects an invalid span. */
 static bool on_pair(void *ctx, struct rp_span key, struct rp_span value)
 {
 	unsigned *pairs = ctx;

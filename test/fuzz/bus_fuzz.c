@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * What others write: after 'p' the entries of an upsert, after anything else a message of the bus.
- * A message that parses is written back and parses to the same, and its life only shrinks.
+ * Fuzzes two parsers of the connectors. An input that starts with 'p' is a postgres.upsert option.
+ * Any other input is a JSON message of the Redis backend. A valid message must survive a round
+ * trip, and its TTL must never grow.
  */
 
 #include <stddef.h>

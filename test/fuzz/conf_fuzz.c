@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Any bytes as a configuration file. What is taken must dump to a file that is taken, with the same
- * values; what is refused must say so.
+ * Fuzzes the configuration parser. The dump of an accepted file must load with the same values, and
+ * a refused file must produce an error.
  */
 
 #include <stdio.h>
@@ -23,7 +23,7 @@ static void dump(const struct rp_conf *conf, char **text, size_t *length)
 	fclose(f);
 }
 
-/* Origins differ; values are what stands before " # ". */
+/* Removes the " # ..." comments from a dump, because the origins of the values differ. */
 static void cut_origins(char *text)
 {
 	char *to = text, *mark, *end;

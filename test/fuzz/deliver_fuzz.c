@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Frames of a proven peer, and flat frames of its RPCs. The input is a row of frames, each with two
- * bytes before it: its length (little-endian, 15 bits), and in the top bit that it comes by RPC. A
- * frame's own length field is made to fit, or hardly any would get past it; its type, flags, handle
- * and fields are as they come. The node has messages of each kind on their way to the peer, so that
- * answers have something to answer. A violation takes the link down, as in the engine.
+ * Fuzzes the stream layer with frames from an authenticated peer.
+ *
+ * The input is a series of frames. Each frame follows a little-endian 16-bit word, whose low 15
+ * bits are the length and whose top bit selects the gRPC fallback. The target corrects the frame's
+ * own length field so that the frame reaches the deeper code. The node has messages in flight to
+ * the peer, which the frames can respond to.
  */
 
 #include <errno.h>
@@ -52,7 +53,7 @@ static void violation(void *ctx, uint64_t node, enum rp_deliver_violation why)
 	rp_deliver_peer_down(n->d, node, n->now);
 }
 
-/* What is said to a message turns with their number; all of it is looked at. */
+/* Checks a received message, then accepts, pauses or refuses it in rotation. */
 static int on_msg(void *ctx, uint64_t node, const struct rp_qmsg *m, uint32_t *epoch,
 	uint64_t *dispatcher, uint64_t now)
 {
@@ -203,7 +204,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		n.now += 700 * RP_NS_PER_MS;
 		rp_deliver_poll(n.d, n.now);
 	}
-	/* Each message we sent ends exactly once. */
+	/* Every message that the node sent has exactly one outcome. */
 	rp_deliver_peer_remove(n.d, PEER, n.now);
 	RP_ASSERT(n.ended == n.sent);
 	rp_deliver_destroy(n.d);

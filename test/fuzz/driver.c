@@ -1,14 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Drives a fuzz target without a fuzzing engine: replays the files it is given, then changes them
- * at random for a while.
+ * Runs a fuzz target without a fuzzing engine. The driver replays the corpus and then runs random
+ * mutations of the corpus for N seconds.
  *
  *   <target>_fuzz [-seconds N] [-seed S] [-only I] [file or folder ...]
  *
- * The environment's RP_FUZZ_SECONDS counts instead of N, where N is given. Input I is made of the
- * seed, I and the corpus alone, so a failure is repeated with the -seed and -only that were
- * printed.
+ * RP_FUZZ_SECONDS overrides the value of -seconds. Input number I depends only on the seed, I and
+ * the corpus, so the printed -seed and -only reproduce a failure.
  */
 
 #include <dirent.h>
@@ -29,7 +28,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* Of the sanitizers, where they are linked. */
+/* Defined only if a sanitizer is linked. */
 __attribute__((weak)) void __sanitizer_set_death_callback(void (*callback)(void));
 
 struct input {
@@ -63,7 +62,7 @@ static void on_signal(int signal_number)
 	raise(signal_number);
 }
 
-/* An exact copy on the heap, so that a read past the end is seen. */
+/* Runs the target on a heap copy of the exact size, so that a sanitizer detects overreads. */
 static void run(const uint8_t *data, size_t length)
 {
 	uint8_t *copy = malloc(length ? length : 1);
@@ -139,7 +138,7 @@ static size_t cut(struct rp_rand *r, uint8_t *b, size_t length)
 	return length - n;
 }
 
-/* Bytes of some input, or random ones, between two bytes. */
+/* Inserts random bytes, or a piece of a corpus file, at a random position. */
 static size_t insert(struct rp_rand *r, uint8_t *b, size_t length)
 {
 	const struct input *from = corpus_count ? &corpus[below(r, corpus_count)] : NULL;

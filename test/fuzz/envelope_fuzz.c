@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Values of puts and of outputs, and the meta of a process request. What is an envelope is written
- * back and is the same; its meta is read as it was written.
+ * Fuzzes the parsers of job envelopes, response chunks and job metadata. Valid envelopes and
+ * metadata must survive a round trip.
  */
 
 #include <stddef.h>
@@ -54,7 +54,7 @@ static void check_envelope(struct rp_span value)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-	/* Of its own size, so that a read past the end is seen. */
+	/* An exact-size copy lets a sanitizer detect overreads. */
 	uint8_t *copy = malloc(size + (size == 0)), *inner;
 	struct rp_span value = {copy, size};
 	struct rp_output out;

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Requests of the etcd and Peer services, decoded and carried out on a node with queues of its own.
- * An input is a row of messages: which method, two bytes of length, the message. The watch stream
- * is one and stays open; now and then its client's window closes.
+ * Fuzzes the etcd and Peer services on a fake node. The input is a series of requests, each with a
+ * method byte, a 16-bit length and the message. All watch requests share a single stream, whose
+ * flow-control window the input can close.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -15,7 +15,7 @@
 
 #define MESSAGES_MAX 64
 #define PATH_KEEPALIVE "/etcdserverpb.Lease/LeaseKeepAlive"
-/** What is no method: time passes, the window opens or closes, memory is freed. */
+/** In the method byte: run a loop iteration that advances time or changes the window. */
 #define TURN 0x40
 
 struct rig {
@@ -59,7 +59,7 @@ static void rig_free(struct rig *r)
 static void turn(struct rig *r, uint8_t how)
 {
 	r->now_ns += (uint64_t)(how & 7) * RP_NS_PER_MS;
-	/* Now and then an hour: leases end. */
+	/* Sometimes advance by an hour, so that leases expire. */
 	if ((how & 6) == 6)
 		r->now_ns += 3600 * RP_NS_PER_S;
 	fake_node_clock(&r->node, r->now_ns);

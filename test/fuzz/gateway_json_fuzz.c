@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * JSON to protobuf and back, by the descriptors of real requests: the first byte chooses one. Bytes
- * that are no JSON are taken as the message.
+ * Fuzzes the conversion between JSON and protobuf. The first byte selects an etcd message type. The
+ * remaining bytes are parsed as JSON if possible, and as protobuf otherwise.
  */
 #include <stdlib.h>
 
@@ -36,7 +36,7 @@ static json_t *json_of(const ProtobufCMessageDescriptor *d, const uint8_t *data,
 	return json;
 }
 
-/* What was made of JSON is a message, and its JSON makes the same message. */
+/* Checks that the bytes converted from JSON are a valid message and survive a round trip. */
 static void check(const ProtobufCMessageDescriptor *d, const struct rp_gateway_bytes *bytes)
 {
 	json_t *json = json_of(d, bytes->data, bytes->length);

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * gRPC messages in DATA frames of any cut, and a plain reading of the same bytes beside it: what
- * the service gets must be what that reading finds, up to the first fault, and the fault's status
- * is the stream's. Input: a mode byte, a byte per cut, and what is between them.
+ * Fuzzes the reassembly of gRPC messages from HTTP/2 DATA frames. The service must receive the same
+ * messages as a simple reference parser finds, up to the first error. The input is a mode byte
+ * followed by frame payloads, each with a length byte.
  */
 
 #include <string.h>
@@ -64,7 +64,7 @@ static const struct rp_grpc_call_ops ops = {
 	.on_message = on_message, .on_half_close = on_half_close, .on_cancel = on_cancel};
 static const struct rp_grpc_method methods[] = {{"/f.F/S", RP_GRPC_CLIENT_STREAM, &ops}};
 
-/* The plain reading. True when the bytes are whole messages to the end. */
+/* The reference parser. Returns true if the bytes consist entirely of valid messages. */
 static bool reference(const uint8_t *data, size_t size, struct sum *s)
 {
 	size_t pos = 0;
@@ -73,7 +73,7 @@ static bool reference(const uint8_t *data, size_t size, struct sum *s)
 		size_t length = (size_t)data[pos + 1] << 24 | (size_t)data[pos + 2] << 16 |
 				(size_t)data[pos + 3] << 8 | data[pos + 4];
 
-		/* A compressed one is refused when it is whole. */
+		/* A compressed message is refused only after it has arrived completely. */
 		if (data[pos] > 1 || length > MESSAGE_BYTES_MAX)
 			return false;
 		if (size - pos - 5 < length)
@@ -108,7 +108,7 @@ static uint8_t *put_request(uint8_t *p)
 	return put_frame(p, NGHTTP2_HEADERS, NGHTTP2_FLAG_END_HEADERS, 1, block, sizeof(block) - 1);
 }
 
-/* Cuts the input into frames; collects the bytes without the cuts. */
+/* Turns the input into DATA frames, and copies the concatenated payloads to `plain`. */
 static size_t put_data(uint8_t **out, const uint8_t *data, size_t size, uint8_t *plain)
 {
 	size_t length = 0;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Bytes from a client into a server: HTTP/2 with gRPC calls, or HTTP/1.1. The first byte says in
- * pieces of what size they come and what the methods do. Whatever it was, nothing stays behind when
- * the client is gone.
+ * Fuzzes the server with a client's HTTP/2 or HTTP/1.1 bytes. The first byte selects the size of
+ * the reads and the behaviour of the methods. No call or buffer may remain after the client
+ * disconnects.
  */
 
 #include <fcntl.h>

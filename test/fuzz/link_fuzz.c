@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Bytes from whoever reaches the peer port. The first byte: bit 0 the node accepts (else it has
- * dialed), bit 1 its links are open, so that any MAC proves and the bytes get as far as frames;
- * the rest how large the pieces are in which the others arrive. After them the clock runs past the
- * handshake's deadline, and no mbuf may be missing.
+ * Fuzzes the link handshake and framing with bytes from an unauthenticated connection.
+ *
+ * In the first byte, bit 0 makes the node the acceptor instead of the dialer. Bit 1 removes the
+ * secret, so that the input can get past the handshake. The other bits select the size of the
+ * reads. At the end the handshake must have finished or timed out, and no mbuf may have leaked.
  */
 
 #include <errno.h>
@@ -25,7 +26,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static struct rte_mempool *pool;
 static unsigned pool_start;
 
-/* One connection at a time, whose bytes go nowhere. */
+/* A fake transport with a single connection, which discards the bytes sent. */
 struct wire {
 	struct rp_transport transport;
 	struct rp_conn conn;
@@ -140,7 +141,7 @@ static void on_frames(void *ctx, uint64_t node, struct rte_mbuf **frames, unsign
 	RP_ASSERT(n > 0 && n <= RP_LINK_BURST);
 	for (unsigned i = 0; i < n; i++) {
 		RP_ASSERT(frames[i]->data_len >= 24 && frames[i]->pkt_len >= 24);
-		/* The layer above finds fault now and then. */
+		/* Let the input make the upper layer report a protocol violation. */
 		if (*rte_pktmbuf_mtod_offset(frames[i], uint8_t *, 5) == 0xee)
 			rp_links_violation(*l, node, now);
 		rte_pktmbuf_free(frames[i]);

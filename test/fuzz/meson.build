@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 
-# One line a target: its name, what it links. <name>_fuzz.c has LLVMFuzzerTestOneInput, corpus/<name>/
-# its inputs. Each is replayed with the unit tests and run at random for five seconds in suite fuzz
-# (RP_FUZZ_SECONDS says otherwise).
+# Maps each fuzz target to its dependencies. <name>_fuzz.c defines LLVMFuzzerTestOneInput, and corpus/<name>/ holds the
+# inputs. The unit suite replays the corpus. The fuzz suite mutates it for five seconds, or for RP_FUZZ_SECONDS.
 fuzz_targets = {
 	'etcd_request': [dep_api_fakes],
 	'bolt': [dep_snapshot],

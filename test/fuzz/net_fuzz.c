@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Any frames into the network layer. The input is a row of records: two bytes of length, one that
- * says what is repaired, one how the frame is cut into mbufs, the frame. Repairing puts our
- * addresses and right checksums in, so that the deeper parts are reached: of IPv4, or of IPv6 where
- * the length has its top bit set. The length of the input says whether the interface has a VLAN,
- * and watches for duplicates. No mbuf may be lost, and what is handed up must be whole.
+ * Fuzzes the IP layer with Ethernet frames. No mbuf may leak, and every packet passed to TCP must
+ * be consistent.
+ *
+ * Each record of the input has a 16-bit length, a byte of repair flags, a byte that sets the mbuf
+ * size, and the frame. A repair fills in our addresses and valid checksums so that the frame
+ * reaches the deeper code. The top bit of the length selects IPv6. The total size of the input
+ * selects a VLAN and duplicate address detection.
  */
 
 #include <stdlib.h>
@@ -41,7 +43,7 @@ static void store16(uint8_t *p, uint16_t v)
 	memcpy(p, &v, 2);
 }
 
-/* Makes the frame one for us, as far as it is long enough. */
+/* Turns the frame into a valid ARP or IPv4 frame for this host, as far as `how` selects. */
 static void repair(uint8_t *f, uint32_t n, uint8_t how)
 {
 	uint32_t ihl, total;
@@ -88,7 +90,7 @@ static void repair(uint8_t *f, uint32_t n, uint8_t how)
 	}
 }
 
-/* The extension headers and the message behind an IPv6 header, as ip6.c walks them. */
+/* Skips the IPv6 extension headers as ip6.c does. Returns the offset of the upper-layer header. */
 static uint32_t walk6(const uint8_t *f, uint32_t end, uint8_t *next)
 {
 	uint32_t at = 54;
@@ -108,8 +110,8 @@ static uint32_t walk6(const uint8_t *f, uint32_t end, uint8_t *next)
 }
 
 /*
- * The same for IPv6: `how` says what it is made to be. 1: addresses; 2: length; 4: the type of
- * ICMPv6 and hop limit of neighbour discovery; 8: about our address; 16: checksum.
+ * Repairs an IPv6 frame. The bits of `how` select 1: the addresses, 2: the length, 4: an ICMPv6
+ * type and hop limit, 8: our address as the ND target, 16: the checksum.
  */
 static void repair6(uint8_t *f, uint32_t n, uint8_t how)
 {
@@ -162,7 +164,7 @@ static uint32_t tag(uint8_t *f, uint32_t n)
 	return n + 4;
 }
 
-/* The frame in mbufs of `piece` bytes each. */
+/* Copies the frame into a chain of mbufs with `piece` bytes each. */
 static struct rte_mbuf *cut(const uint8_t *f, uint32_t n, uint32_t piece)
 {
 	struct rte_mbuf *first = NULL;

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Small texts from a peer or an operator: after 'i' an impairment, after 'e' an endpoint, after
- * anything else a node record. What parses is written back and parses to the same.
+ * Fuzzes three small parsers. An input that starts with 'i' is an impairment, and with 'e' an
+ * endpoint. Any other input is a node record. Valid endpoints and records must survive a round
+ * trip.
  */
 
 #include <stddef.h>
@@ -59,7 +60,7 @@ static void check_record(const char *text, size_t size)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-	/* Of its own size, so that a read past the end is seen. */
+	/* An exact-size copy lets a sanitizer detect overreads. */
 	char *text = malloc(size + 1);
 
 	RP_ASSERT(text != NULL);

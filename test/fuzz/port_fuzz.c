@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * What an operator's configuration gives the port: after 'd' comes a device string, after anything
- * else a driver file.
+ * Fuzzes the validation of a port's configuration. An input that starts with 'd' is a device
+ * string, and any other input is a driver file.
  */
 
 #include <stddef.h>
@@ -18,7 +18,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* A driver file reaches the library by its path. */
+/* The library reads a driver file by path, so the bytes go into a memfd. */
 static void check_driver_file(const uint8_t *data, size_t size)
 {
 	struct rp_port_config c = {.device = "net_ring0", .queues = 1};

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * ringpost.v1.Process: what clients send on a stream of Run and one of Work, mixed with what the
- * node says. The node keeps to its contract and sees that the service keeps to it. An input is a
- * row of: what happens, two bytes of length or argument, and for a message its bytes.
+ * Fuzzes the job API with client messages on a Run stream and a Work stream, interleaved with
+ * events from a fake backend. The backend asserts that the service follows its contract. Each step
+ * of the input has an action byte, a 16-bit length or argument, and the bytes of a message if any.
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -44,7 +44,7 @@ struct rig {
 	struct rp_grpc_server *server;
 	struct rp_grpc_call *streams[2];
 	uint64_t now_ns, idx_last;
-	uint64_t runs[RUNS];	      /* live; 0 = free */
+	uint64_t runs[RUNS];	      /* Open jobs; 0 marks a free slot. */
 	struct rp_request says[SAYS]; /* `done` is NULL in a free slot */
 	bool full;
 };
@@ -132,7 +132,7 @@ static void message(struct rig *r, unsigned which, const uint8_t *data, size_t l
 		fake_call_free(c);
 		c = r->streams[which] = fake_call_new(r->server, paths[which], NULL);
 	}
-	/* A stream that is paused is not read. */
+	/* The server would not read from a paused stream. */
 	if (!c->over && !c->paused)
 		fake_call_send(c, data, length);
 }
@@ -250,7 +250,7 @@ static void step(struct rig *r, enum act act, uint16_t argument)
 	}
 }
 
-/* ---- life ---- */
+/* ---- setup and teardown ---- */
 
 static void rig_new(struct rig *r)
 {
@@ -282,7 +282,7 @@ static void rig_free(struct rig *r)
 {
 	for (unsigned i = 0; i < 2; i++)
 		fake_call_free(r->streams[i]);
-	/* Every request has ended, or was dropped. */
+	/* Every job has ended or was dropped. */
 	for (unsigned i = 0; i < RUNS; i++)
 		RP_ASSERT(r->runs[i] == 0);
 	rp_api_destroy(r->node.api);

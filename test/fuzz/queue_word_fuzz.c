@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The payloads that the queue engine reads itself: those of HANDOVER
- * (docs/reference/wire-protocol.md). An input says whether the queue is this node's or its peer's
- * (1), and has up to WORDS_MAX of them, each behind its count (1), its options (1) and its length
- * (2, little endian). They come from the peer, to a node with a consumer that has resumed. The
- * engine stays sound, and every buffer comes back.
+ * Fuzzes the queue engine's parsing of HANDOVER payloads (docs/reference/wire-protocol.md).
+ *
+ * The first byte selects whether this node or its peer dispatches the queue. Up to WORDS_MAX
+ * payloads follow, each after a count byte, an options byte and a 16-bit length. The engine must
+ * pass its audit, and no mbuf may leak.
  */
 
 #include <errno.h>
@@ -20,7 +20,7 @@
 #define SELF 102
 #define PEER 101
 #define WORDS_MAX 8
-#define COUNTS 8 /* those of docs/reference/wire-protocol.md, and one that is none */
+#define COUNTS 8 /* The valid values of `count`, plus an invalid value. */
 #define BUFFERS 1023
 #define RESUMED_AT (1ull << 60)
 #define SPAN(text) ((struct rp_span){(const uint8_t *)(text), sizeof(text) - 1})
@@ -28,9 +28,9 @@
 
 enum option {
 	KEEPS = 1,
-	ASKS = 2,   /**< it has a token */
-	LOSES = 4,  /**< the peer is lost after it */
-	PAUSES = 8, /**< a second passes after it */
+	ASKS = 2,   /**< The frame has a token. */
+	LOSES = 4,  /**< The peer becomes unreachable afterwards. */
+	PAUSES = 8, /**< A second passes afterwards. */
 };
 
 static struct rte_mempool *pool;

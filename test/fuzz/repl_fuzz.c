@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Bytes that a proven peer could send: the first byte says as what they come in, an Apply or a Sync
- * call, or the answer to a call that this node has open (a digest, a list, an Apply).
+ * Fuzzes key replication with bytes from an authenticated peer. The first byte selects an Apply or
+ * Sync request, or the response to an open Apply, digest or list call of this node.
  */
 
 #include <stddef.h>
@@ -16,7 +16,7 @@
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 struct calls {
-	uint64_t token[2]; /**< the last of each kind, 0 = none */
+	uint64_t token[2]; /**< The last token of each call kind, or 0. */
 };
 
 static int on_send(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
@@ -60,7 +60,7 @@ static void put(struct rp_repl *r, const char *key, const char *value, struct rp
 		rp_kv_result_clear(&result);
 }
 
-/** Answers the open Sync with what makes the run go on: every range differs. */
+/** Responds to the open Sync call with a differing range, so that the sync continues. */
 static void answer_all_differ(struct rp_repl *r, struct calls *c, struct rp_repl_now now)
 {
 	/* hello = {node 2, cluster 3/4, ready}, differ = {0} */
@@ -70,7 +70,7 @@ static void answer_all_differ(struct rp_repl *r, struct calls *c, struct rp_repl
 	uint64_t token = c->token[RP_REPL_SYNC];
 
 	rp_repl_result(r, token, false, answer, now);
-	/* A list was asked for, or the case is not what it says. */
+	/* The node must now have requested the list of keys. */
 	RP_ASSERT(c->token[RP_REPL_SYNC] != token);
 }
 

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Any bytes as a key. A second, slower reading of the grammar (spec/queues.md, "Keys") decides
- * apart from the parser whether a key is stored, traffic or invalid: no registry key may be filed
- * as traffic, no traffic as a key. What parses must come out again as it went in.
+ * Fuzzes the parser of queue keys against an independent, simpler implementation of the grammar
+ * (docs/reference/keys.md). Both must agree whether a key is ordinary, a registry key, traffic or
+ * invalid. Valid keys must survive a round trip.
  */
 
 #include <stdlib.h>
@@ -18,7 +18,7 @@ enum file { STORED, REGISTRY, TRAFFIC, INVALID };
 
 struct segments {
 	struct rp_span at[16];
-	unsigned count; /**< 16 = at least */
+	unsigned count; /**< Stops at 16. */
 };
 
 static struct segments cut(const uint8_t *data, size_t size)
@@ -167,7 +167,7 @@ static void check_range(const uint8_t *data, size_t size)
 	enum rp_range_kind kind = rp_route_range_classify(data, half, data + half, size - half);
 	struct rp_route_key k;
 
-	/* The first key of a range shows where the range is. */
+	/* The kind of the range's first key must agree with the kind of the range. */
 	rp_route_key_parse(&k, data, half);
 	if (kind == RP_RANGE_INSIDE)
 		RP_ASSERT(k.kind != RP_KEY_ORDINARY);

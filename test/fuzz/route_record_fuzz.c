@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Any bytes as the two records, and as a client's put on one. What was written parses to the same,
- * and is written the same again; a put never changes what only a node may.
+ * Fuzzes the parsing and merging of dispatcher and consumer records. A formatted record must
+ * survive a round trip, and a client's put must never change the node or the epoch.
  */
 
 #include <errno.h>

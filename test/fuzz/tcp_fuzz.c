@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Any segments, calls and passing of time against live connections. The input is a row of
- * operations, two bytes each and what the operation reads; sequence numbers are relative to what
- * the stack last sent, so that they mean something. After each, everything that is kept twice is
- * recounted (rp_tcp_check); the events must come in order; at the end no mbuf may be missing.
+ * Fuzzes the TCP stack with segments, API calls and elapsed time on live connections.
+ *
+ * The input is a series of operations, each with two bytes and its operands. Sequence numbers are
+ * relative to the stack's last segment, so that they often fall into the window. rp_tcp_check()
+ * verifies the stack's invariants after each iteration. Events must arrive in a valid order, and no
+ * mbuf may leak.
  */
 
 #include <stdlib.h>
@@ -33,7 +35,7 @@ struct fuzz_conn {
 	bool fin, in_use;
 	uint32_t held;
 	uint16_t local_port, remote_port;
-	uint32_t seq, ack; /* the stack's, as last sent */
+	uint32_t seq, ack; /* From the stack's last segment. */
 };
 
 struct fuzz {
@@ -43,7 +45,7 @@ struct fuzz {
 	unsigned current;
 	uint64_t now_ns;
 	struct rp_reader r;
-	struct rte_mbuf *hog[256]; /* headers that the stack does not get */
+	struct rte_mbuf *hog[256]; /* Mbufs withheld to exhaust a pool. */
 	unsigned hogged;
 };
 
@@ -140,7 +142,7 @@ static void store32(uint8_t *p, uint32_t v)
 	store16(p + 2, (uint16_t)v);
 }
 
-/* Notes where the connection stands, by what the stack sends. */
+/* Records a connection's sequence numbers from a segment that the stack sends. */
 static void watch(struct fuzz *z, const struct rte_mbuf *m)
 {
 	uint8_t h[54];
@@ -218,7 +220,7 @@ static void op_segment(struct fuzz *z, uint8_t how)
 	uint16_t window = rp_read_le16(&z->r);
 	uint32_t options = (shape & 15) % 11 * 4, length = (uint32_t)(shape >> 4) * 97, n;
 
-	/* Far away as well as near. */
+	/* Scale the offsets to reach numbers far outside the window too. */
 	seq *= how & 16 ? 4001 : 1;
 	ack *= how & 32 ? 4001 : 1;
 	memcpy(p + 14, ip, 20);
@@ -232,7 +234,7 @@ static void op_segment(struct fuzz *z, uint8_t how)
 	store16(p + 48, window);
 	for (uint32_t i = 0; i < options; i++)
 		p[54 + i] = rp_read_u8(&z->r);
-	/* Blocks relative to what was sent. */
+	/* Make SACK blocks relative to the stack's sequence number. */
 	if (options >= 12 && p[54] == 5)
 		for (uint32_t i = 2; i + 4 <= options && i < p[55]; i += 4)
 			store32(p + 54 + i, f->seq + (uint32_t)(int16_t)load32(p + 54 + i));
@@ -353,7 +355,7 @@ static void op_call(struct fuzz *z, uint8_t how, uint8_t arg)
 	case 5:
 		op_dial(z);
 		break;
-	case 6: /* as if a peer of ours dialled: the segments that follow are of this pair */
+	case 6: /* Direct the following segments to the listener. */
 		f->local_port = 80;
 		f->remote_port = (uint16_t)(1000 + arg % 4);
 		break;
@@ -373,7 +375,9 @@ static void run(struct fuzz *z)
 		else if (op % 16 < 13)
 			op_call(z, op >> 4, arg);
 		else if (op % 16 < 15)
-			/* Without a turn: what comes next and what is due now come in one. */
+			/*
+			 * Advance time without always polling, so that timers coincide with input.
+			 */
 			z->now_ns += (uint64_t)(arg | 1) << (op >> 4) * 2;
 		else if (arg & 1)
 			op_icmp(z);
@@ -419,7 +423,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	free_received = rte_mempool_avail_count(received);
 	config.net.header_pool = headers;
 	config.net.payload_pool = payloads;
-	config.rx_pool = size % 4 ? NULL : headers; /* which runs short at times */
+	config.rx_pool = size % 4 ? NULL : headers; /* This pool is sometimes exhausted. */
 	memcpy(config.net.iface.mac, our_mac, 6);
 	config.net.iface.addresses[0] =
 		(struct rp_net_address){.ip = RP_IP4(10, 0, 0, 1), .prefix_length = 24};

@@ -55,7 +55,7 @@ def main():
         wait_until("the added node is online again", 30, lambda: states(a).get("n2") == "online")
         time.sleep(0.5)
         assert members(a) == 3, a.etcdctl("member", "list").stdout
-    print("holds")
+    print("passed")
 
 
 main()

@@ -92,7 +92,7 @@ class Client(threading.Thread):
                 assert r.header.revision > self.revision
                 self.revision, self.puts = r.header.revision, self.puts + 1
                 time.sleep(0.002)
-        except Exception as e:  # noqa: BLE001 - told by stop()
+        except Exception as e:  # noqa: BLE001 - reported bystop()
             self.failure = e
 
     def stop(self):

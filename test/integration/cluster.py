@@ -46,10 +46,10 @@ def wait_until(what, seconds, fn):
         try:
             if fn():
                 return
-        except Exception as e:  # noqa: BLE001 - whatever it was, it is told at the end
+        except Exception as e:  # noqa: BLE001 - reported if the wait times out
             last = e
         time.sleep(0.05)
-    raise AssertionError(f"waited {seconds} s in vain for: {what} ({last})")
+    raise AssertionError(f"timed out after {seconds} s waiting until {what} ({last})")
 
 
 class Watch:

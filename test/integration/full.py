@@ -98,7 +98,7 @@ def main():
             drain(b, queue, count)
         wait_until("the buffers are free again", 10, lambda: free(a) > 0.95)
         assert fill(a, "hog3") == hogs["hog0"]
-        print("holds")
+        print("passed")
 
 
 main()

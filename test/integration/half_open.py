@@ -95,7 +95,7 @@ def main():
         # Only the best run must meet the tight bound, because a busy machine delays processes.
         assert min(times) <= DEAD_AFTER + 0.1, times
         assert max(times) <= DEAD_AFTER + 1.5, times
-    print("holds")
+    print("passed")
 
 
 main()

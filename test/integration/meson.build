@@ -6,7 +6,7 @@ subdir('fire')
 subdir('limits')
 subdir('embed')
 
-# Real nodes and real etcdctl.
+# These tests run real nodes and drive them with etcdctl.
 foreach name, args : {'memif': ['memif'], 'vhost': ['vhost'], 'none': ['none'], 'shards': ['vhost', '4']}
 	test('integration/acts/' + name, find_program('acts.py'),
 		args: [meson.project_build_root() / 'app'] + args,
@@ -45,7 +45,7 @@ test('integration/requests', find_program('requests.py'),
 test('integration/witness', find_program('witness.py'),
 	args: [meson.project_build_root() / 'app', 'vhost'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 120)
-# It waits for the 30 s that a consumer has to stay; unit/queue/pin is the same on a clock that does not wait.
+# This test waits out the real 30 s delay. unit/queue/pin tests the same rule on a virtual clock.
 test('integration/pin', find_program('pin.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 240)
 test('integration/lease_nodes', find_program('lease_nodes.py'),
@@ -75,11 +75,11 @@ foreach t, args : {'process': [], 'process_slow': ['slow', '20'], 'process_slow_
 		args: [files('process.py'), meson.project_build_root() / 'app', meson.project_source_root(), args],
 		depends: [ringpostd, ringpostctl], suite: t == 'process_slow_long' ? ['integration', 'long'] : 'integration', timeout: 300)
 endforeach
-# On a machine that does nothing else: `meson test -C build --benchmark process/beside`.
+# Run this benchmark on an idle machine: `meson test -C build --benchmark process/beside`.
 benchmark('process/beside', find_program('/usr/bin/python3', 'python3'),
 	args: [files('process.py'), meson.project_build_root() / 'app', meson.project_source_root(), 'beside', '10'],
 	depends: [ringpostd, ringpostctl, ringperf], suite: 'long', timeout: 900)
-# What the seed leaves broken, a test each; Debian's own interpreter has gRPC.
+# One test for each known fault of etcds. Debian's own interpreter has gRPC.
 foreach gap : ['forwarded_ack_on_dispatcher', 'consumer_dead_before_ack', 'registry_of_an_unreachable_node',
 	'ack_after_a_move', 'delete_that_looks_like_an_ack', 'forged_x_peer', 'hung_peer_and_a_put',
 	'slow_peer_recovers', 'first_node_alone']
@@ -139,7 +139,7 @@ foreach name : ['privileges', 'systemd']
 endforeach
 test('integration/exit_codes', find_program('exit_codes.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 300)
-# It measures a start, which wants the machine for itself.
+# This test measures the start-up time, so it runs alone.
 test('integration/no_config', find_program('no_config.py'), args: [meson.project_build_root() / 'app'],
 	depends: ringpostd, is_parallel: false, suite: 'integration', timeout: 300)
 # Debian's own interpreter has python3-etcd3.
@@ -153,7 +153,7 @@ endforeach
 test('integration/port_noise', find_program('/usr/bin/python3', 'python3'),
 	args: [files('port_noise.py'), meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
-# Real servers, in folders of the tests; Debian's own interpreter has gRPC.
+# The sink tests start their own database servers. Debian's own interpreter has gRPC.
 sink_load = executable('sink_load', 'sink_load.c', dependencies: [dep_grpc, dep_proto])
 foreach sink : ['clickhouse', 'postgres']
 	test('integration/sink/' + sink, find_program('/usr/bin/python3', 'python3'),

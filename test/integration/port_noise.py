@@ -73,7 +73,7 @@ def messages(a, b, ended, done, failures):
             a.etcdctl("put", f"/q/noise/producer/m{i}", f"value-{i}")
             assert b.etcdctl("del", w.wait(f"value-{i}", 60)).stdout.strip() == "1"
             done.append(i)
-    except Exception as e:  # noqa: BLE001 - told by main()
+    except Exception as e:  # noqa: BLE001 - reported bymain()
         failures.append(e)
 
 

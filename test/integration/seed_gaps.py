@@ -272,7 +272,7 @@ def main():
     need("etcdctl")
     gap, = [g for g in GAPS if g.__name__ == sys.argv[2]]
     gap()
-    print(f"{gap.__name__}: holds")
+    print(f"{gap.__name__}: passed")
 
 
 main()

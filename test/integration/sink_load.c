@@ -17,9 +17,9 @@
 
 #include <api/grpc/client.h>
 
-/** Puts that wait for their answer. */
+/** The limit on outstanding puts. */
 #define WINDOW 1000u
-/** Puts begun before the loop is turned. */
+/** The most puts started in a single loop iteration. */
 #define TURN_MAX 64u
 #define VALUE_MAX (1u << 20)
 
@@ -29,7 +29,7 @@ static struct {
 	const char *queue;
 	uint64_t first, count, rate, rows, bytes;
 	uint64_t begin_ns, end_ns, sent, open, done;
-	uint64_t *took_ns; /**< of each: when it was begun, then how long it took */
+	uint64_t *took_ns; /**< Per put: first the start time, then the duration. */
 	bool ready;
 	char key[600], value[VALUE_MAX];
 	uint8_t request[VALUE_MAX + 1024];
@@ -96,7 +96,7 @@ static void put(void)
 		fail("a put", strerror(errno));
 }
 
-/* When the next one is due, from the begin on. */
+/* Returns the time of the next put, relative to the start. */
 static uint64_t due_ns(void)
 {
 	return load.rate ? load.sent * RP_NS_PER_S / load.rate : 0;

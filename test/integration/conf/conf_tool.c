@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * What ringpostd does with its command line up to the point where it would start, without the host:
- * the report on stderr, for --dump-config the configuration on stdout, and the status.
+ * Parses ringpostd's command line and configuration without examining the host or starting a node.
+ * Like ringpostd, the tool prints the report to stderr and --dump-config to stdout. golden.py runs
+ * the tool.
  */
 
 #include <stdio.h>

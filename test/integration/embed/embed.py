@@ -61,7 +61,7 @@ def whole(program, folder):
         assert got == "by the program", got
         assert etcdctl(client, "put", "readonly/here", "x", check=False).returncode != 0
         out, _ = p.communicate("go on\n", timeout=60)
-        assert p.returncode == 0 and "holds" in out, (p.returncode, out)
+        assert p.returncode == 0 and "passed" in out, (p.returncode, out)
     finally:
         if p.poll() is None:
             p.kill()
@@ -72,7 +72,7 @@ def main():
     with tempfile.TemporaryDirectory() as folder:
         example(os.path.abspath(sys.argv[1]), folder)
         whole(os.path.abspath(sys.argv[2]), folder)
-    print("holds")
+    print("passed")
 
 
 if __name__ == "__main__":

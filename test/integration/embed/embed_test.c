@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * node/embed/ringpost.h, by a program that has a node inside: embed_test FLAG... The node has a
- * thread of its own; what is tested is posted to it from the main thread, which waits for what
- * comes of it.
+ * Tests the embedding API, node/embed/ringpost.h: keys, watches, queues, metrics and a custom gRPC
+ * service. The node runs on its own thread with the flags of the command line. The main thread
+ * posts each step to that thread and waits for the result.
  */
 
 #include <errno.h>
@@ -47,7 +47,7 @@ static void wait_on(sem_t *s)
 	CHECK(sem_timedwait(s, &ts) == 0);
 }
 
-/* Until fn() posts `done`. */
+/* Runs fn() on the node's thread and waits until `done` is posted. */
 static void run(rp_ringpost_fn fn, void *ctx)
 {
 	rp_ringpost_post(node, fn, ctx);
@@ -65,7 +65,7 @@ static struct outcome last;
 
 static void on_done(void *ctx, int status, const char *message, int64_t result)
 {
-	/* Never from inside of the call. */
+	/* A completion never runs inside the call that started the operation. */
 	CHECK(!inside && pthread_equal(pthread_self(), node_thread));
 	last = (struct outcome){status, result, ""};
 	snprintf(last.message, sizeof(last.message), "%s", message);
@@ -146,7 +146,7 @@ static void on_event(void *ctx, const struct rp_ringpost_kv *kv)
 		(const char *)kv->key.data, (int)kv->value.length, (const char *)kv->value.data);
 	strncat(seen, text, sizeof(seen) - strlen(seen) - 1);
 	events++;
-	/* A write from within an event, which is one more event; and the end of it from within. */
+	/* A callback may write keys, which causes further events, and may cancel its own watch. */
 	if (events == 1)
 		rp_ringpost_put(node, T("w/2"), T("from within"), NULL, NULL);
 	if (events == 2)
@@ -173,7 +173,7 @@ static void on_old(void *ctx, const struct rp_ringpost_kv *kv)
 		sem_post(&done);
 }
 
-/* From the history: both versions of a/2. */
+/* Watches from a past revision, which must replay both versions of a/2. */
 static void history_now(void *ctx)
 {
 	struct rp_ringpost_kv kv;
@@ -200,11 +200,11 @@ static void test_keys(void)
 	CHECK(last.status == 0 && last.result == 1);
 	run(delete_now, (void *)"a/3");
 	CHECK(last.status == 0 && last.result == 0);
-	/* What only nodes write, what is a message, and what is neither key nor message. */
+	/* Reserved keys, message keys, malformed queue keys and the empty key are refused. */
 	CHECK(put("/_ringpost/node/7", "x") == 7);
 	CHECK(put("/q/jobs/p/x", "y") == 3 && put("/q/jobs/nonsense", "y") == 3);
 	CHECK(put("", "y") == 3);
-	/* The configuration says that no client may. */
+	/* readonly_prefix restricts clients, but not the embedding program. */
 	CHECK(put("readonly/here", "by the program") == 0);
 	run(watch_now, NULL);
 	CHECK(events == 3 && !strcmp(seen, "w/1=x w/2=from within -w/1= "));
@@ -307,7 +307,7 @@ static void test_queues(void)
 
 	run(consume_now, NULL);
 	CHECK(enqueue("a/b", "x") == 3 && enqueue("jobs", "") == 3 && enqueue("jobs", "a/b") == 3);
-	/* Two of four, since that is its prefetch. */
+	/* The prefetch limits the consumer to two of the four messages. */
 	want = 2;
 	for (unsigned i = 0; i < 4; i++)
 		CHECK(enqueue("jobs", tails[i]) == 0);
@@ -321,7 +321,7 @@ static void test_queues(void)
 	wait_on(&arrived);
 	run(ack_now, &indexes[0]);
 	CHECK(last.status == 0 && last.result == 0);
-	/* The rest goes to another when this one leaves: t2, t3 again, and t4. */
+	/* When the consumer leaves, the other consumer receives t2 and t3 again, and t4. */
 	want = 6;
 	run(other_now, NULL);
 	run(close_now, NULL);
@@ -482,7 +482,7 @@ int main(int argc, char *argv[])
 	static const char *const wrong[] = {"--limits.queue-depht", "5"};
 	char line[16];
 
-	/* What is no good is told, and the process goes on. */
+	/* An invalid flag makes the creation fail without ending the process. */
 	start(2, wrong);
 	pthread_join(node_thread, NULL);
 	CHECK(!node && create_status == 2);
@@ -495,7 +495,7 @@ int main(int argc, char *argv[])
 	test_node();
 	printf("port %u\n", rp_ringpost_port(node));
 	fflush(stdout);
-	/* Until the test that started this has talked to the service. */
+	/* Wait until embed.py has called the custom service. */
 	if (!fgets(line, sizeof(line), stdin))
 		return 1;
 	rp_ringpost_stop(node);
@@ -503,6 +503,6 @@ int main(int argc, char *argv[])
 	/* The tests leave messages in the queues, so the stop reports a loss. */
 	CHECK(run_status == 16 && stops == 1);
 	CHECK(ended == 0);
-	printf("holds\n");
+	printf("passed\n");
 	return 0;
 }

@@ -214,7 +214,7 @@ class Client(threading.Thread):
                 self.kv.Put(rpc_pb2.PutRequest(key=b"steady", value=b"x"), timeout=10)
                 self.took.append(time.monotonic() - start)
                 time.sleep(0.001)
-        except Exception as e:  # noqa: BLE001 - told by stop()
+        except Exception as e:  # noqa: BLE001 - reported bystop()
             self.failure = e
 
     def stop(self):

@@ -73,7 +73,7 @@ class Writer(threading.Thread):
         try:
             while not self.ended.is_set():
                 self.change()
-        except Exception as e:  # noqa: BLE001 - told by stop()
+        except Exception as e:  # noqa: BLE001 - reported bystop()
             self.failure = e
 
     def stop(self):

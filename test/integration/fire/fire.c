@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The load client's options, connections, main loop and reports. fire.h describes the program.
+ */
+
 #include "fire.h"
 
 #include <getopt.h>
@@ -32,7 +37,6 @@ void fire_fault(struct fire *f, const char *format, ...)
 	fputc('\n', stderr);
 }
 
-/* From the put until the acknowledge's answer. */
 uint64_t fire_in_flight(const struct fire *f)
 {
 	const struct tally *t = &f->tally;
@@ -121,7 +125,7 @@ static void channels_destroy(struct fire *f)
 	}
 }
 
-/* ---- course ---- */
+/* ---- the run ---- */
 
 static void stop_begin(struct fire *f)
 {
@@ -184,10 +188,10 @@ static void on_input(void *ctx, uint32_t events)
 	stop_begin(f);
 }
 
-/** Every message whose put was answered and that must come has come and is acknowledged. */
+/** Returns true if a message was put successfully and must arrive, but has not arrived yet. */
 static bool is_missing(const struct fire *f, const struct queue *q, const struct message *m)
 {
-	/* What a node held that was killed is lost. */
+	/* Messages that the victim dispatches may be lost with the victim. */
 	if (f->o.victim >= 0 && q->first == (unsigned)f->o.victim)
 		return false;
 	return m->state == MESSAGE_PUT && m->received == 0;
@@ -217,8 +221,7 @@ static bool is_over(struct fire *f)
 {
 	const struct tally *t = &f->tally;
 
-	/* A frame that confirms a put may be lost, and come again after its message was
-	 * acknowledged. */
+	/* The response to a put may be retransmitted and arrive after the message's ack. */
 	if (!f->stopping && !fire_may_go(f) && t->acked == f->o.messages && t->put == t->acked)
 		return true;
 	if (!f->stopping)
@@ -349,7 +352,7 @@ static void parse(struct options *o, int argc, char **argv)
 	if (endpoints < 2 || (o->roam && o->victim >= 0) || o->queues == 0 ||
 		o->large > o->messages / 2 || o->victim > 1)
 		usage();
-	/* The load with a victim ends when it is told to. */
+	/* With --victim or --roam, the load lasts until standard input closes. */
 	if (o->victim >= 0 || o->roam)
 		o->messages = UINT32_MAX;
 }
@@ -391,7 +394,7 @@ int main(int argc, char **argv)
 	fire_slots_create(&f);
 	run(&f);
 	f.stopping = true;
-	f.o.victim = 0; /* what ends now ends on purpose */
+	f.o.victim = 0; /* Connections close on purpose from here on. */
 	fire_consumers_destroy(&f);
 	channels_destroy(&f);
 	fire_slots_destroy(&f);

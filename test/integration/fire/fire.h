@@ -2,16 +2,16 @@
 #pragma once
 
 /*
- * A load of queue messages on two or three nodes, by their etcd API, that knows what has to come of
- * it.
+ * A load generator that puts and consumes messages on two or three nodes through the etcd API, and
+ * verifies every delivery. load.py runs the program.
  *
- * Each queue has one producer at each node and consumers by its kind (its number modulo 4): of two
- * nodes at node 1 only, at node 0 only, at both with node 0 first, at both with node 1 first; of
- * three each node is the first in turn. So messages cross the links as FORWARD and as DELIVER, both
- * ways. With --roam a node may say that it goes, and its consumers go on at the next one. A
- * producer has one put on its way at a time: what it put is in order at its node. Consumers check
- * SHA-256, the order by producer, that nothing comes twice, and acknowledge late enough to keep
- * `in_flight` messages under way.
+ * Each queue has a producer on every node, and one or two consumers. The placement of the consumers
+ * varies with the queue's number, so that messages cross the links in both directions as forwards
+ * and as deliveries. A producer has at most one put outstanding, which fixes the order of its
+ * messages. Consumers check each message's SHA-256, the order per producer, and the absence of
+ * duplicates. They delay their acks to keep `in_flight` messages outstanding.
+ *
+ * The program has a single thread.
  */
 
 #include <stdbool.h>
@@ -22,7 +22,7 @@
 #include <api/grpc/client.h>
 #include <base/loop/loop.h>
 
-#define NODES 3 /* at most */
+#define NODES 3 /* The maximum. */
 #define PUT_CHANNELS 2
 #define FIRST_CHANNEL_OF_WATCHES PUT_CHANNELS
 #define WATCH_CHANNELS 2
@@ -33,21 +33,22 @@
 struct options {
 	const char *endpoint[NODES];
 	unsigned nodes;
-	const char *prefix; /* of the queues' names */
+	const char *prefix; /* The prefix of the queue names. */
 	uint32_t messages, queues, large, large_bytes, small_bytes;
-	uint32_t in_flight, rate; /* messages; messages a second, 0 = as fast as it goes */
-	uint64_t hold_ns;	  /* an acknowledge waits no longer than that */
+	/* The target of unacked messages, and the puts per second (0 is unlimited). */
+	uint32_t in_flight, rate;
+	uint64_t hold_ns; /* The longest delay of an ack. */
 	uint64_t seed;
-	uint64_t drain_ns; /* time for what is left at the end */
-	int victim;	   /* the node that may go and come back; -1: none may */
-	bool roam;	   /* nodes go in order, one after the other, and lose nothing */
+	uint64_t drain_ns; /* The time allowed for the last messages. */
+	int victim;	   /* The node that may stop and restart, or -1. */
+	bool roam;	   /* Nodes drain in turn, and consumers fail over without loss. */
 };
 
 enum message_state {
 	MESSAGE_NEW,
 	MESSAGE_SENT,
-	MESSAGE_PUT,	 /* its put was answered OK */
-	MESSAGE_UNKNOWN, /* its put failed with a node that may go: it may be there or not */
+	MESSAGE_PUT,	 /* The put succeeded. */
+	MESSAGE_UNKNOWN, /* The put failed while a node was stopping, so the outcome is unknown. */
 };
 
 struct message {
@@ -72,44 +73,46 @@ struct slot {
 	struct fire *fire;
 	struct queue *queue;
 	unsigned node;
-	uint32_t count, room, next; /* of messages[] in use; of the next to put */
+	/* The used and allocated entries of messages[], and the index of the next put. */
+	uint32_t count, room, next;
 	struct message *messages;
-	uint32_t open; /* put and not received, of those that can still come */
+	uint32_t open; /* Messages that were put and are still expected. */
 	bool busy;
 	uint64_t sent_ns;
-	struct rp_list waiting; /* in fire->waiting, while it may put */
+	struct rp_list waiting; /* Linked into fire->waiting while the producer may put. */
 	struct rp_loop_timer again;
 };
 
 struct consumer {
 	struct fire *fire;
 	struct queue *queue;
-	struct consumer *second; /* opened when this one is */
+	struct consumer *second; /* Opened after the queue has a dispatcher. */
 	unsigned node;
 	char uuid[37];
 	struct rp_grpc_client_call *call;
 	struct rp_loop_timer reopen, look;
 	bool open;
-	bool known;	     /* the other node knows the dispatcher */
-	int64_t revision;    /* of the last event: with --roam it goes on behind it */
-	int64_t last[NODES]; /* sequence of each producer, -1 = none */
+	bool known;	     /* The next node knows the dispatcher. */
+	int64_t revision;    /* The last event's revision, for resuming with --roam. */
+	int64_t last[NODES]; /* The last message number per producer, or -1. */
 };
 
 struct queue {
 	unsigned number, kind;
-	unsigned first; /* node of the consumer that comes first: the dispatcher's */
+	unsigned first; /* The node of the first consumer, which is the dispatcher. */
 	char name[64];
 	struct slot slots[NODES];
 	struct consumer consumers[2];
 	unsigned consumer_count;
 };
 
-/** A message that was received and is to be acknowledged. */
+/** A received message that awaits its ack. */
 struct receipt {
 	struct rp_list node;
 	struct fire *fire;
 	struct consumer *consumer;
-	struct slot *slot; /* its message is found by the number: messages[] moves */
+	/* The producer. `number` is an index, because messages[] is reallocated. */
+	struct slot *slot;
 	uint32_t number;
 	uint64_t received_ns;
 	bool retried;
@@ -120,9 +123,9 @@ struct receipt {
 
 struct tally {
 	uint64_t started, put, unknown, put_retries, received, crossed, acked, ack_retries, again;
-	uint64_t roamed; /* consumers that went to another node */
+	uint64_t roamed; /* Consumers that failed over. */
 	uint64_t put_at[NODES], received_at[NODES], crossed_to[NODES];
-	uint64_t ack_nothing; /* acknowledges answered deleted = 0 */
+	uint64_t ack_nothing; /* Acks that deleted nothing. */
 	uint64_t put_ns_max, put_ns_sum;
 };
 
@@ -132,12 +135,12 @@ struct fire {
 	struct rp_rand rand;
 	struct channel channels[NODES][CHANNELS];
 	struct queue *queues;
-	struct rp_list waiting;	 /* slots that may put */
+	struct rp_list waiting;	 /* Producers that may put. */
 	struct rp_list receipts; /* oldest first */
 	struct tally tally;
 	uint32_t acks_open, consumers_open, consumer_count, queues_known;
 	uint64_t begin_ns, in_flight_max, in_flight_sum, in_flight_samples;
-	double allowance; /* of o.rate */
+	double allowance; /* The token bucket for o.rate. */
 	uint64_t allowance_ns;
 	struct rp_loop_timer tick, progress;
 	struct rp_loop_fd input;
@@ -147,33 +150,46 @@ struct fire {
 	uint32_t faults;
 };
 
-/** Counts a fault and tells the first ones. */
+/** Counts a verification failure, and prints the first few to stderr. */
 __attribute__((format(printf, 2, 3))) void fire_fault(struct fire *f, const char *format, ...);
 
+/** Returns the number of messages between the start of their put and the response to their ack. */
 uint64_t fire_in_flight(const struct fire *f);
-/** Nodes may go: the load lasts until it is told to end. */
+
+/** Returns true if nodes may stop during the run. Such a run lasts until standard input closes. */
 static inline bool fire_may_go(const struct fire *f)
 {
 	return f->o.victim >= 0 || f->o.roam;
 }
-/** With --roam: a node other than that one, which can be talked to if there is one. */
+/** Returns a node other than `node`, preferably with a connected `channel`. */
 unsigned fire_other_node(const struct fire *f, unsigned node, unsigned channel);
-/** SHA-256 of `length` bytes. */
+
+/** Computes the SHA-256 of `length` bytes. */
 void fire_sha(const uint8_t *data, size_t length, uint8_t sha[SHA_BYTES]);
 
-/* fire_put.c */
+/* Creates a producer for each queue and node, and plans the messages of a finite run. */
 void fire_slots_create(struct fire *f);
+
+/** Frees the producers' messages and cancels their timers. */
 void fire_slots_destroy(struct fire *f);
-/** Puts as many as rate and the slots allow. */
+
+/** Starts as many puts as the rate and the idle producers allow. */
 void fire_put_more(struct fire *f);
-/** A message of the slot has been received for the first time. */
+
+/** Records the first delivery of a producer's message, which may let the producer continue. */
 void fire_slot_received(struct slot *s);
-/** A node that may go has gone: what it held is not waited for. */
+
+/** Stops expecting the messages that the victim dispatched, after the victim has disconnected. */
 void fire_slots_victim_gone(struct fire *f);
 
-/* fire_watch.c */
+/* Creates the consumers of all queues without opening them. */
 void fire_consumers_create(struct fire *f);
+
+/** Cancels all watches and drops the pending acks. */
 void fire_consumers_destroy(struct fire *f);
+
+/** Opens each queue's first consumer. A second consumer opens once the dispatcher is known. */
 void fire_consumers_open(struct fire *f);
-/** Acknowledges what has waited long enough. */
+
+/** Sends the acks that have waited for `hold_ns`, or that exceed the in-flight target. */
 void fire_ack_more(struct fire *f);

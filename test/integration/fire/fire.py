@@ -214,7 +214,7 @@ def main():
     for fallback in (False, True):
         if o.fallback != ("off" if fallback else "on"):
             one_run(o, fallback)
-    print("holds")
+    print("passed")
 
 
 main()

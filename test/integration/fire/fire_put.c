@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The load client's producers, which generate the messages and put them at the configured rate.
+ */
+
 #include "fire.h"
 
 #include <inttypes.h>
@@ -12,9 +17,9 @@
 #include <base/util/assert.h>
 
 #define RETRY_NS (50 * RP_NS_PER_MS)
-/* With a node that may go: messages of a producer that were not received yet. */
+/* If nodes may stop: the limit on a producer's undelivered messages. */
 #define OPEN_MAX 16
-/* A put waits that long for a node that may go; else for ever. */
+/* If nodes may stop: the timeout of a put. Otherwise a put has no timeout. */
 #define VICTIM_PUT_NS (20 * RP_NS_PER_S)
 
 /* Log-uniform from 0 to small_bytes. */
@@ -132,7 +137,7 @@ static void fill(struct slot *s, uint32_t number, uint8_t *out, uint32_t size)
 
 static void slot_put(struct slot *s);
 
-/* A node that goes said so itself, or nobody was there: the put was not taken. */
+/* Returns true if the error proves that the message was not enqueued. */
 static bool is_refusal(const char *text)
 {
 	static const char *const texts[] = {"the node is stopping or draining", "server stopped",
@@ -201,7 +206,7 @@ static void slot_put(struct slot *s)
 	q.key.data = (uint8_t *)key;
 	q.value.data = f->scratch;
 	q.value.len = m->size;
-	/* The limit is that of the whole request, key and all. */
+	/* The size limit applies to the whole request, including the key. */
 	if (m->size == f->o.large_bytes) {
 		m->size -= (uint32_t)(etcdserverpb__put_request__get_packed_size(&q) - m->size);
 		q.value.len = m->size;
@@ -226,7 +231,7 @@ void fire_put_more(struct fire *f)
 		return;
 	if (f->o.rate) {
 		f->allowance += (double)(now - f->allowance_ns) * f->o.rate / 1e9;
-		/* What could not be put in time is not made up for later. */
+		/* Cap the burst, so that a pause is not followed by catching up. */
 		f->allowance = fmin(f->allowance, f->o.rate / 10.0 + 1);
 		f->allowance_ns = now;
 	}

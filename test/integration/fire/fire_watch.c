@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The load client's consumers, which verify each delivery and ack it after a delay.
+ */
+
 #include "fire.h"
 
 #include <inttypes.h>
@@ -13,7 +18,7 @@
 #define RETRY_NS (50 * RP_NS_PER_MS)
 #define ROAM_ACK_NS (10 * RP_NS_PER_S)
 
-/* ---- acknowledges ---- */
+/* ---- acks ---- */
 
 static void receipt_free(struct receipt *r)
 {
@@ -49,7 +54,7 @@ static void ack_done(
 	int64_t deleted = code == RP_GRPC_OK ? deleted_of(data, length) : 0;
 
 	f->acks_open--;
-	/* What was asked again may have been done the first time. */
+	/* A retried ack deletes nothing if the first attempt succeeded. */
 	if (code == RP_GRPC_OK && (deleted == 1 || (deleted == 0 && r->retried))) {
 		struct message *m = &r->slot->messages[r->number];
 
@@ -81,7 +86,7 @@ static void ack_send(struct receipt *r)
 	unsigned node = r->consumer->node;
 	size_t length;
 
-	/* Any node passes it on. */
+	/* Any node can forward an ack, so retries alternate between nodes. */
 	if (r->tries % 2 == 1)
 		node = fire_other_node(f, node, ACK_CHANNEL);
 	q.key.data = (uint8_t *)r->key;
@@ -111,7 +116,7 @@ void fire_ack_more(struct fire *f)
 
 /* ---- deliveries ---- */
 
-/* <watched key>/idx/<node>-<number> */
+/* Parses <watched key>/<message id>/<node>-<number>. Returns the producer, or NULL. */
 static struct slot *slot_of(struct consumer *k, const char *key, uint32_t *number)
 {
 	char watched[160];
@@ -136,7 +141,9 @@ static void check_message(struct consumer *k, struct slot *s, uint32_t number,
 	struct fire *f = k->fire;
 	struct message *m = &s->messages[number];
 	bool here = (int)k->node == f->o.victim;
-	/* Where the dispatcher goes, its successor takes what comes before what was held elsewhere.
+	/*
+	 * If the dispatcher is the victim, its successor may deliver new messages before older
+	 * ones.
 	 */
 	bool moves = (int)k->queue->first == f->o.victim;
 	uint8_t sha[SHA_BYTES];
@@ -145,7 +152,7 @@ static void check_message(struct consumer *k, struct slot *s, uint32_t number,
 	if (kv->value.len != m->size || memcmp(sha, m->sha, SHA_BYTES) != 0)
 		fire_fault(f, "%s: %zu bytes that are not the %u that were put", key, kv->value.len,
 			m->size);
-	/* What the node that went away had shown comes once more, to another. */
+	/* Only a message that the victim delivered may arrive again. */
 	if (m->received > m->received_by_victim)
 		fire_fault(f, "%s: received again, attempt %" PRId64, key, kv->version);
 	else if (!moves && kv->version == 1 && (int64_t)number <= k->last[s->node])
@@ -222,7 +229,9 @@ static void on_look(
 		etcdserverpb__range_response__free_unpacked(a, NULL);
 }
 
-/* Does the other node know the dispatcher? Then no second one claims. */
+/*
+ * Asks the next node for the queue's record. A node that has the record will not claim the queue.
+ */
 static void look(void *ctx)
 {
 	struct consumer *k = ctx;

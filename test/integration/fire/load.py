@@ -45,7 +45,7 @@ class Load:
         end = time.monotonic() + seconds
         while not (self.last and fn(self.last)):
             if self.ended or time.monotonic() > end:
-                raise AssertionError(f"the load: waited {seconds} s in vain for: {what} "
+                raise AssertionError(f"the load: timed out after {seconds} s waiting until {what} "
                                      f"({self.last})")
             time.sleep(0.02)
         return self.last

@@ -19,14 +19,14 @@ foreach port : ['memif', 'vhost']
 	suites = port == 'vhost' ? ['integration'] : ['integration', 'long']
 	test('integration/fire/' + port, find_program('fire.py'), args: args,
 		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
-	# Large ones at once: more than the receive buffers and the frames of a node hold.
+	# Many large messages at once, which exceed a node's receive buffers and frame queues.
 	test('integration/fire/large/' + port, find_program('fire.py'),
 		args: args + ['--messages', '300', '--large', '120', '--rate', '0', '--cut', '0',
 			'--in-flight', '100', '--fallback', 'off'],
 		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
 	test('integration/peer_loss/' + port, find_program('peer_loss.py'), args: args + ['--times', '1', '--signals', 'KILL'],
 		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
-	# Benchmarks to meson, since a plain `meson test` is not to take hours.
+	# These runs take hours. They are registered as benchmarks, so that a plain `meson test` skips them.
 	benchmark('integration/fire/full/' + port, find_program('fire.py'),
 		args: args + ['--messages', '200000', '--large', '100', '--rate', '9000', '--cut', '10',
 			'--timeout', '900'],

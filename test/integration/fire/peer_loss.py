@@ -135,7 +135,7 @@ def main():
             series(o, victim, signal.Signals[f"SIG{name}"], rand)
     if o.hugepages == "on":
         wait_until(f"{pages} hugepages are free again", 10, lambda: hugepages_free() == pages)
-    print("holds")
+    print("passed")
 
 
 main()

@@ -123,7 +123,7 @@ def main():
         wait_until("all queues are empty", 30, lambda: sum(
             n.stats("ringpost_queue")["queue_messages"] for n in c.nodes) == 0)
         undrain(c.nodes[0], c.nodes[1:])
-    print("holds")
+    print("passed")
 
 
 p = argparse.ArgumentParser()

@@ -1,11 +1,16 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The cluster's secret is changed in running nodes, under load: rotate.py BINARIES FIRE PORT [--messages N]
+"""Tests rotating the cluster secret on running nodes under load.
 
-PORT is none (three nodes over kernel sockets, of which the third is started anew in each mixture of old and new) or vhost
-(two nodes, whose bundle is cut and made anew in each). By reload at one node after the other, three times: the new
-secret is accepted, is sent, is the only one. No bundle ends by it, no message is lost, none comes twice or out of order;
-a node that has only the old one is out, and a secret that cannot be read changes nothing."""
+usage: rotate.py BINARIES LOAD_CLIENT PORT [--messages N]
+
+The rotation has three steps, each a reload of every node: accept the new secret, send it, and drop the old one. A
+reload must not close a bundle, and no message may be lost, duplicated or reordered. A node with only the old secret
+is then refused, and an unusable secret file changes nothing.
+
+The test forces new handshakes between the steps. With PORT none it restarts the third of three nodes, and with vhost
+it cuts the path between two nodes.
+"""
 import argparse
 import json
 import os
@@ -39,12 +44,12 @@ def configure(c, node, now, before):
 
 
 def reload(node, how):
-    """By the command, or by the signal."""
+    """Reloads the configuration with `ringpostctl reload` or with SIGHUP."""
     if how == "command":
         return json.loads(node.ctl("reload", "-j"))
     said = node.log_text().count("configuration reload")
     node.process.send_signal(signal.SIGHUP)
-    wait_until("the signal is done", 20, lambda: node.log_text().count("configuration reload") > said)
+    wait_until("the reload is logged", 20, lambda: node.log_text().count("configuration reload") > said)
     return None
 
 
@@ -55,14 +60,14 @@ def downs(nodes):
 def all_up(c):
     others = len(c.nodes) - 1
     for n in c.nodes:
-        wait_until(f"the links of node {n.index}", 30, lambda n=n: n.stats(
+        wait_until(f"the links of node {n.index} are up", 30, lambda n=n: n.stats(
             "ringpost_link_bundles_up")["link_bundles_up"] == others)
         wait_until(f"node {n.index} sees all online", 30, lambda n=n: n.stats(
             "ringpost_repl_peers_online")["repl_peers_online"] == others)
 
 
 def renew(c):
-    """Bundles are made anew, with the secrets as they are now at each node."""
+    """Forces new bundles, which authenticate with each node's current secrets."""
     if len(c.nodes) == 3:
         assert c.nodes[2].stop() == 0
         c.nodes[2].start()
@@ -71,11 +76,11 @@ def renew(c):
         ups = c.nodes[0].stats("ringpost_link_ups")["link_ups"]
         for n in c.nodes:
             n.ctl("impair", "0", "cut=1")
-        wait_until("the bundle ends", 20, lambda: all(n.stats(
+        wait_until("the bundle is down", 20, lambda: all(n.stats(
             "ringpost_link_bundles_up")["link_bundles_up"] == 0 for n in c.nodes))
         for n in c.nodes:
             n.ctl("impair", "0")
-        wait_until("another bundle", 20, lambda: c.nodes[0].stats("ringpost_link_ups")["link_ups"] > ups)
+        wait_until("a new bundle is up", 20, lambda: c.nodes[0].stats("ringpost_link_ups")["link_ups"] > ups)
     all_up(c)
 
 
@@ -112,11 +117,11 @@ def rotate(c, loads, old, new):
         print(f"  the new secret is {name}: {loads[-1].last}", flush=True)
     proved = sum(n.stats("ringpost_link_secret_previous")["link_secret_previous"] for n in c.nodes)
     assert proved > 0, "no link met a node with the other secret"
-    print(f"  {proved} proofs were by the previous secret")
+    print(f"  {proved} handshakes used the previous secret")
 
 
 def other_contents(c, path):
-    """The same file, and other bytes in it: first unreadable, then by all nodes at once."""
+    """A reload refuses a secret file with unsafe permissions, and notices new contents under the same name."""
     a = c.nodes[0]
     os.chmod(path, 0o644)
     r = subprocess.run([os.path.join(c.bin, "ringpostctl", "ringpostctl"), "--endpoint", f"unix:{a.admin}",
@@ -133,15 +138,15 @@ def other_contents(c, path):
 
 
 def left_behind(c, path, old):
-    """The last node comes with the secret of before."""
+    """The last node restarts with the old secret and is refused until it is given the new secret."""
     last = c.nodes[-1]
     assert last.stop() == 0
     configure(c, last, old, None)
     last.start()
-    wait_until("it answers", 60, last.ready)
+    wait_until("the node is ready", 60, last.ready)
 
-    # By gRPC first: who proves nothing there is not told where links listen, and is not dialed.
-    wait_until("it is refused", 20, lambda: "the secret is wrong" in last.log_text().split("ready:")[-1]
+    # The gRPC handshake fails first, so the node learns no link addresses and is never dialed.
+    wait_until("the node is refused", 20, lambda: "the secret is wrong" in last.log_text().split("ready:")[-1]
                or "did not prove" in "".join(n.log_text() for n in c.nodes))
     assert last.stats("ringpost_link_bundles_up")["link_bundles_up"] == 0
     assert last.stats("ringpost_repl_peers_online")["repl_peers_online"] == 0
@@ -169,7 +174,7 @@ def main():
             loads[-1].kill()
         other_contents(c, new)
         left_behind(c, new, old)
-    print("no bundle ended by it, and no message was lost")
+    print("the rotation closed no bundle and lost no message")
 
 
 p = argparse.ArgumentParser()

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The outgoing connections of the echo server. dial.h describes their behaviour.
+ */
+
 #include "dial.h"
 
 #include <errno.h>
@@ -15,7 +20,7 @@
 struct dialled {
 	struct rp_conn *conn; /* NULL: the slot is free */
 	uint32_t sent, received, skew;
-	bool opened, fin, ended; /* fin: the peer's; ended: our direction */
+	bool opened, fin, ended; /* `fin`: the peer has closed. `ended`: our side has closed. */
 };
 
 static struct dial_plan plan;
@@ -25,7 +30,7 @@ static struct rte_mempool *pool;
 static struct dialled slots[AT_ONCE_MAX];
 static uint32_t open_count;
 
-/* Differs by connection, so that no stream is taken for another. */
+/* Returns a byte of the test pattern, which differs per connection to expose mixed-up streams. */
 static uint8_t pattern(const struct dialled *d, uint32_t at)
 {
 	return (uint8_t)(at * 31 + (at >> 8) + d->skew);
@@ -82,7 +87,7 @@ static void on_data(void *ctx, struct rp_conn *c, struct rte_mbuf *chain, uint64
 	for (const struct rte_mbuf *m = chain; m; m = m->next) {
 		const uint8_t *data = rte_pktmbuf_mtod(m, const uint8_t *);
 
-		/* What the peer says first is its own: zeros. */
+		/* A peer that sends first sends zeros instead of an echo. */
 		for (uint16_t i = 0; i < m->data_len; i++)
 			counts.bad_bytes +=
 				data[i] != (plan.peer_first ? 0 : pattern(d, d->received + i));

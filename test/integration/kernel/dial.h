@@ -2,14 +2,11 @@
 #pragma once
 
 /*
- * Connections that our stack dials, to an echo server of the kernel's:
+ * Opens connections from our TCP stack to a kernel server, for interop.py.
  *
- *   1. dial_begin() says how many, how many at once, and how many bytes each sends and wants back.
- *   2. dial_turn() with each turn of the loop, until dial_done().
- *
- * Each sends its bytes, ends its direction, and reads on until the peer's FIN; or, with
- * `peer_first`, waits for the peer's bytes and FIN before it sends its own: both orders of half
- * closing.
+ * Each connection sends its bytes, half-closes, and reads until the peer's FIN. With `peer_first`,
+ * the connection waits for the peer's bytes and FIN before sending. The two modes cover both orders
+ * of a half-close.
  */
 
 #include <stdbool.h>
@@ -18,20 +15,25 @@
 #include <net/tcp/tcp.h>
 
 struct dial_plan {
-	struct rp_endpoint peer; /* family 0: nothing is dialled */
+	struct rp_endpoint peer; /* Family 0 disables dialing. */
 	uint32_t total, at_once, bytes;
 	bool peer_first;
-	bool ecn; /* ask for it */
+	bool ecn; /* Request ECN. */
 };
 
+/** Returns the counters of the dialed connections. */
 struct dial_counts {
 	uint64_t begun, good, refused_sends;
-	uint64_t bad_bytes, short_streams; /* what came is not what was sent */
+	uint64_t bad_bytes, short_streams; /* Corrupt bytes and incomplete connections. */
 	uint64_t closed[RP_CLOSE_NOMEM + 1];
 };
 
-/** The pool has the payloads. */
+/** Stores the plan, the stack to dial from, and the pool for payload mbufs. */
 void dial_begin(const struct dial_plan *plan, struct rp_tcp_stack *stack, struct rte_mempool *pool);
+
+/** Opens connections up to the plan's limits. Call once per loop iteration. */
 void dial_turn(uint64_t now_ns);
+
+/** Returns true after all planned connections have been opened and closed. */
 bool dial_done(void);
 const struct dial_counts *dial_counts(void);

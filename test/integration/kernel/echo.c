@@ -1,24 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * An echo server on our TCP stack and a port, for clients of another stack: the kernel's at the
- * other end of a tap or a veth pair.
+ * An echo server on our TCP stack, for tests against the kernel's TCP over a tap or a veth pair.
  *
  *   echo --device net_tap0,iface=vtap --addr 192.0.2.1/24 --addr fd00::1/64 --impair drop=0.02
- *
  *   echo --device raw:tap:vtap --mtu 9000 --dial 192.0.2.2 --dials 1000 --bytes 100
  *
- * A device "raw:..." is no driver of DPDK (raw.h). With --dial our end dials as well (dial.h), to
- * port --dial-port, --at-once at a time, from SIGUSR1 on; --peer-first lets the peer end its
- * direction first; when all are done a line "dialled" is printed.
- * --addr and --gateway may be repeated, for each family; --vlan is a tag, --dad 1 waits whether
- * somebody has an address; --checksum hw|sw and --tso on|off say who makes checksums and cuts
- * segments.
- * Each connection gets back what it sent, and a FIN after the rest when it has sent its own. What
- * the client does not take stays unconsumed: nothing is kept beyond the two buffers of the stack,
- * whose windows close. "ready" is printed when clients may come; with --report-ms, lines "conn"
- * and "stat"; at the end a last line "stat" with all counters. SIGTERM ends it.
- * Status 0; 1: buffers or connections are left, or the stack is inconsistent; 2: usage; 15: no
- * port.
+ * A "raw:" device bypasses DPDK's drivers (raw.h). With --dial, SIGUSR1 starts outgoing connections
+ * (dial.h), and the server prints "dialled" after the last has closed. --addr and --gateway may be
+ * repeated. --dad 1 enables duplicate address detection. --checksum and --tso select offloads.
+ *
+ * The server buffers nothing beyond the stack's own buffers, so a client that stops reading sees
+ * the window close. The server prints "ready" at the start, "conn" and "stat" lines every
+ * --report-ms, and a final "stat" line after SIGTERM.
+ *
+ * The exit status is 1 for a leak or an inconsistent stack, 2 for a usage error, and 15 if the port
+ * cannot start.
  */
 #include <arpa/inet.h>
 #include <errno.h>
@@ -56,12 +52,12 @@
 #define MEMORY_MIB 192
 #define IDLE_TURNS 200
 #define IDLE_NS (20 * RP_NS_PER_US)
-/* After SIGTERM: what is still open may end, so that "nothing is left" can be checked. */
+/* The time that open connections get to close after SIGTERM, before the leak check. */
 #define GRACE_NS (5 * RP_NS_PER_S)
 
 struct echo {
 	struct rp_conn *conn;  /* NULL: the slot is free */
-	struct rte_mbuf *held; /* received, not taken by send() yet; unconsumed */
+	struct rte_mbuf *held; /* Received data that send() has not accepted yet. */
 	bool fin;
 };
 
@@ -77,21 +73,22 @@ static struct {
 	uint64_t seed;
 	enum rp_port_checksum checksum;
 	enum rp_port_choice tso;
-	unsigned mark_every; /* of the frames that may be marked, each so manieth is; 0: none */
+	unsigned mark_every; /* Mark every Nth ECN-capable frame with CE. 0 disables marking. */
 	struct rp_impair_spec impair;
 	struct dial_plan dial;
 } opt = {.port = 7, .seconds = 600, .dial = {.total = 1, .at_once = 1, .bytes = 1000}};
 
 static atomic_bool stopping, dialling;
 static bool failed;
-static struct rp_port *port; /* NULL: it is raw */
+static struct rp_port *port; /* NULL for a raw device. */
 static int raw_fd = -1;
 static uint64_t raw_lost;
 static struct rp_tcp_stack *stack;
 static struct rp_net_counters net_counters;
 static struct rte_mempool *header_pool, *control_pool, *raw_pool;
 static struct echo echoes[CONNECTIONS_MAX];
-/* Times that a chain had to wait, connections by how they ended, and the longest turn. */
+
+/* Blocked sends, closed connections by reason, and the longest loop iteration. */
 static uint64_t held_count, closed[RP_CLOSE_NOMEM + 1], turn_ns_max;
 
 static uint64_t clock_ns(void)
@@ -112,7 +109,7 @@ static void on_signal(int number)
 
 /* ---- the echo ---- */
 
-/* Cuts whole mbufs of at most `space` bytes together, but at least one, off the front. */
+/* Detaches leading mbufs of at most `space` bytes in total, but at least the first mbuf. */
 static struct rte_mbuf *cut(struct rte_mbuf **chain, uint32_t space)
 {
 	struct rte_mbuf *first = *chain, *last = first;
@@ -135,8 +132,10 @@ static struct rte_mbuf *cut(struct rte_mbuf **chain, uint32_t space)
 	return first;
 }
 
-/* Sends back what is held, as far as it goes: the rest waits for on_writable(). Received bytes
- * leave the receive window when the send buffer has them. */
+/*
+ * Echoes as much pending data as fits; on_writable() continues. The receive window reopens only for
+ * bytes that the send buffer has accepted.
+ */
 static void pass_on(struct echo *e, uint64_t now_ns)
 {
 	const struct rp_transport_ops *ops = e->conn->transport->ops;
@@ -266,7 +265,7 @@ static void print_stat(void)
 
 /* ---- the loop ---- */
 
-/* As a router that is congested: sets CE (RFC 3168 5) where the sender allows it. IPv4 only. */
+/* Sets CE on an ECN-capable IPv4 packet, like a congested router (RFC 3168, section 5). */
 static void mark(struct rte_mbuf *m)
 {
 	static unsigned seen;
@@ -276,7 +275,7 @@ static void mark(struct rte_mbuf *m)
 	if (opt.mark_every == 0 || m->data_len < 34 || ip[-2] != 8 || ip[-1] != 0 ||
 		(ip[1] & 3) == 0 || ++seen % opt.mark_every != 0)
 		return;
-	/* RFC 1624: one word of the header changes. */
+	/* Update the header checksum incrementally (RFC 1624). */
 	sum = (uint32_t)((ip[10] << 8 | ip[11]) ^ 0xffff) + ((ip[0] << 8 | ip[1]) ^ 0xffff);
 	ip[1] |= 3;
 	sum += (uint32_t)(ip[0] << 8 | ip[1]);
@@ -594,7 +593,7 @@ static void read_gateway(const char *text)
 	opt.gateway[rp_ip_is4(&ip) ? 0 : 1] = ip;
 }
 
-/* Those of dial.h; true: it was one. */
+/* Parses an option for dial.h. Returns false for any other option. */
 static bool read_dial(int o, const char *text, unsigned long long value)
 {
 	union rp_ip ip;

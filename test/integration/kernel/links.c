@@ -1,16 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * An emulated link in real time, between a sender and the kernel's TCP as the receiver. The sender
- * is the kernel's TCP at another tap, or our stack in this process; the link is the same code.
+ * Emulates a network link in real time for links.py. The receiver is the kernel's TCP. The sender
+ * is either the kernel's TCP or our stack in this process.
  *
  *   links --sender linux|ours --rtt-us 1000 --mbps 200 --buffer 200 --impair drop=0.01 --seconds 4
  *
- * Makes a tap "lkb", and with --sender linux a tap "lka", in the network namespace it is started
- * in; whoever starts it gives them addresses: 192.0.2.1 is the sender's, 192.0.2.2 the receiver's,
- * which listens at --port. "ready" is printed when the taps are there. Each direction of the link
- * has the rate, a drop-tail buffer of --buffer frames, half the round trip, and the impairment of
- * base/. With --sender ours it waits for a line on its input, then dials and sends for --seconds.
- * The last line has what the link and our stack counted.
+ * The program creates the tap "lkb", plus "lka" for --sender linux, and prints "ready". The caller
+ * assigns 192.0.2.1 to the sender and 192.0.2.2 to the receiver. Each direction has the given rate,
+ * a drop-tail buffer, half the round-trip time and the impairment. Our stack starts sending after a
+ * line on standard input. The last output line has the counters.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -51,7 +49,7 @@ struct held {
 
 struct direction {
 	struct rp_impair impair;
-	uint64_t free_ns; /* when the link has sent what was given to it */
+	uint64_t free_ns; /* The time at which the queued frames will have been sent. */
 	uint64_t frames, dropped, order;
 	struct held *heap;
 	uint32_t count;
@@ -127,7 +125,7 @@ static struct rte_mbuf *pop(struct direction *d, uint64_t now_ns)
 	return m;
 }
 
-/* Takes m. What is not IPv4 passes at once, so that neighbours are found. */
+/* Takes ownership of `m` and queues it. Non-IPv4 frames such as ARP pass without delay or loss. */
 static void link_send(struct direction *d, struct rte_mbuf *m, uint64_t now_ns)
 {
 	const uint8_t *type = rte_pktmbuf_mtod_offset(m, const uint8_t *, 12);
@@ -332,7 +330,7 @@ static bool turn(void)
 	return n > 0;
 }
 
-/* A line: it begins. The end of the input: it is over. */
+/* Polls standard input. A line starts the sender. Returns false at the end of the input. */
 static bool told(bool *begun)
 {
 	struct pollfd go = {.fd = 0, .events = POLLIN};
@@ -348,7 +346,7 @@ static bool told(bool *begun)
 	return true;
 }
 
-/* Until a frame comes, one is due, or a timer of ours: the CPUs are left to the two ends. */
+/* Sleeps until a frame arrives or is due or a TCP timer expires, leaving the CPUs to both ends. */
 static void rest(void)
 {
 	struct pollfd fds[] = {{0, POLLIN}, {taps[0], POLLIN}, {taps[1], POLLIN}};

@@ -5,7 +5,7 @@ kernel_echo = executable('kernel_echo', 'dial.c', 'echo.c', 'raw.c',
 kernel_links = executable('kernel_links', 'links.c',
 	dependencies: [dep_util, dep_ip, dep_tcp, dep_port, dep_embed])
 
-# A few megabytes in the check; all of it by `meson test --benchmark --suite long`.
+# The tests transfer a few megabytes. `meson test --benchmark --suite long` runs the larger transfers.
 args = [files('echo.py'), '--echo', kernel_echo]
 foreach c : [
 	['clean', ['--mib', '20']],

@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Frame I/O on a tap or a packet socket, without DPDK's drivers (raw.h).
+ */
+
 #include "raw.h"
 
 #include <arpa/inet.h>

@@ -2,10 +2,10 @@
 #pragma once
 
 /*
- * Frames to and from a kernel interface by a file descriptor, for frames that no driver of DPDK
- * takes through the kernel: those of net_tap and net_af_packet end at 1500 bytes of MTU.
+ * Sends and receives frames on a kernel interface through a file descriptor. The tests need this
+ * path for jumbo frames, because net_tap and net_af_packet are limited to an MTU of 1500.
  *
- *   "raw:tap:NAME" makes a tap, "raw:packet:NAME" binds a packet socket to an interface.
+ * The device "raw:tap:NAME" creates a tap, and "raw:packet:NAME" binds a packet socket.
  */
 
 #include <stdbool.h>
@@ -16,10 +16,14 @@ struct rte_mempool;
 
 #define RAW_FRAME_MAX 9216
 
+/** Returns true if `device` has a "raw:tap:" or "raw:packet:" prefix. */
 bool raw_is(const char *device);
-/** The descriptor, non-blocking; -1 and errno. */
+
+/** Opens the device. Returns a non-blocking descriptor, or -1 with errno set. */
 int raw_open(const char *device);
-/** Up to `n` frames (the caller owns them), each in one mbuf of the pool. */
+
+/** Reads up to `n` frames into mbufs of `pool`, which the caller owns. Returns their number. */
 uint16_t raw_rx(int fd, struct rte_mempool *pool, struct rte_mbuf **frames, uint16_t n);
-/** Takes the frame; false: the interface did not, and it is lost. */
+
+/** Sends and frees a frame. Returns false if the interface dropped the frame. */
 bool raw_tx(int fd, struct rte_mbuf *frame);

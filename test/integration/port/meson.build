@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 port_peer = executable('port_peer', 'port_peer.c', dependencies: [dep_util, dep_port])
 
-# A few losses in the check; a hundred of each are run by `meson test --benchmark --suite long`.
+# The tests stop the peer three times. `meson test --benchmark --suite long` stops it a hundred times.
 foreach kind : ['memif', 'memif-abstract', 'vhost']
 	foreach survivor : ['listener', 'dialer']
 		foreach signal : ['TERM', 'KILL']

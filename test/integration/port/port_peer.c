@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * One end of a port, as a process: floods, echoes, or measures round trips. The tests run two of
- * them against each other, and stop one.
+ * Runs one end of a port for the tests of this folder. The process floods, echoes, or measures
+ * round trips.
  *
  *   port_peer --device net_memif0,role=server,socket=/tmp/x --mode load --seconds 10
  *
  * Each report is a line "stat ms=.. tx=.. rx=.. bad=.. link=.. redials=.. callbacks=..". SIGTERM
- * stops it in order. Status 0; 1: something was wrong at the end; 2: usage; 15: no port.
+ * stops the process cleanly. The exit status is 1 if a final check fails, 2 for a usage error, and
+ * 15 if the port cannot start.
  */
 #include <errno.h>
 #include <getopt.h>
@@ -38,9 +39,9 @@ enum mode { MODE_LOAD, MODE_SINK, MODE_ECHO, MODE_PING, MODE_IDLE };
 
 struct test_header {
 	struct rte_ether_hdr eth;
-	uint16_t zero; /* aligns what follows */
+	uint16_t zero; /* Padding for alignment. */
 	uint32_t magic;
-	uint32_t sum; /* over what follows */
+	uint32_t sum; /* The checksum of the bytes after this field. */
 	uint64_t seq;
 	uint64_t sent_ns;
 };
@@ -91,7 +92,7 @@ static void on_log(enum rp_log_component component, enum rp_log_level level, con
 	fprintf(stderr, "[%d] %s\n", (int)getpid(), text);
 }
 
-/* A sum over 8-byte words of the frame behind the field itself: finds a frame that was torn. */
+/* Computes a checksum over 8-byte words, which detects a corrupted frame. */
 static uint32_t sum_of(const uint8_t *p, size_t length)
 {
 	uint64_t sum = length, word;
@@ -133,7 +134,7 @@ static struct rte_mbuf *make_frame(struct rte_mempool *pool, uint64_t seq, uint6
 	h->seq = seq;
 	h->sent_ns = now;
 	h->sum = frame_sum(h, opt.size);
-	/* Cut into a chain: what a stack sends is a header and references to data. */
+	/* Split the frame into a chain, as the TCP stack does with headers and data. */
 	for (unsigned i = 1; i < opt.segments; i++) {
 		uint16_t half = (uint16_t)(opt.size / opt.segments);
 		struct rte_mbuf *tail = rte_pktmbuf_alloc(pool), *last = rte_pktmbuf_lastseg(m);

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# What a simulation links to print the life of a queue: see log.c.
+# A simulation links this dependency to log the events of a queue. See log.c.
 queue_log_wraps = []
 foreach f : ['on_msg', 'on_took', 'on_refused', 'on_lost', 'set_node', 'peer_lost', 'peer_back', 'set_record',
 	'set_consumer', 'consumer_open', 'consumer_close', 'consumer_accepted', 'consumer_ack', 'ack', 'stop']
@@ -17,7 +17,8 @@ foreach t, more : {'amid': [], 'apart': [], 'cancel': [], 'choice': [], 'confirm
 		include_directories: include_directories('../../../lib/queue'),
 		dependencies: [dep_queue_log, dep_cmocka])
 	test('unit/queue/' + t, queue_test, suite: 'unit', protocol: 'exitcode', timeout: 120)
-	# A thousand seeds, and a day whose hours are full of work: benchmarks to meson, which a plain `meson test` leaves out.
+	# A thousand seeds, and a simulated day under load. They are benchmarks, so that a plain `meson test` skips
+	# them.
 	if t == 'process_sim'
 		benchmark('process/many', queue_test, args: ['1000', '1000'], suite: 'long', timeout: 3600)
 	elif t == 'day'

@@ -1,4 +1,4 @@
-# What addresses must be to each other. Comments stand before their port.
+# Conflicts between addresses. Each comment precedes the port that it describes.
 ports:
   # Twice, none of a host, and a gateway off the link.
   - device: a

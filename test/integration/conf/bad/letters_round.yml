@@ -1,4 +1,4 @@
-# Dead letters that would go round for ever; the last goes to itself, which is an end.
+# Dead letters that would circulate forever. The last queue names itself, which is allowed.
 node: 00000000-0000-0000-0000-000000000001
 queues:
   policies:

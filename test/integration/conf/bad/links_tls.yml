@@ -1,4 +1,4 @@
-# TLS wants a certificate, its key and who signs those of peers.
+# TLS requires a certificate, its key, and the CA of the peers.
 links:
   tls: on
 tls:

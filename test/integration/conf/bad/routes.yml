@@ -1,4 +1,4 @@
-# Routes of the TCP stack that say what cannot be.
+# Invalid routes of the TCP stack.
 tcp:
   syn_cookies: sometimes
   routes:

@@ -1,4 +1,4 @@
-# What differs for some peers.
+# TCP settings for specific peers.
 tcp:
   syn_cookies: off
   pmtu_blackhole: true

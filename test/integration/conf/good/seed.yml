@@ -1,4 +1,4 @@
-# A file of the Rust server, as it is.
+# An unmodified configuration file of etcds.
 name: default
 data_dir: ""
 wal_dir: ""
