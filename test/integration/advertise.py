@@ -8,10 +8,10 @@ import json
 import sys
 
 from cluster import need, wait_until
-from spaces import SpaceCluster
+from namespaces import NamespaceCluster
 
 need("etcdctl", "ip")
-c = SpaceCluster(sys.argv[1], nodes=4)
+c = NamespaceCluster(sys.argv[1], nodes=4)
 wildcard, loopback_first, advertised, unlisted = c.nodes
 wildcard.extra["listen_client_urls"] = "http://0.0.0.0:2379"
 loopback_first.extra["listen_client_urls"] = f"http://127.0.0.1:2379,http://{loopback_first.client}"

@@ -25,7 +25,7 @@ import uuid
 
 from cluster import Cluster, need, skip, wait_until
 from ports import free_port
-from trust import make_certificates, peer_tls, secure_links
+from peer_trust import make_certificates, peer_tls, secure_links
 
 try:
     import grpc

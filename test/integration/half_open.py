@@ -15,7 +15,7 @@ import time
 import uuid
 
 from cluster import need, wait_until
-from spaces import SpaceCluster
+from namespaces import NamespaceCluster
 from stalls import Stalls
 
 DEAD_AFTER = 1.5
@@ -89,7 +89,7 @@ def once(c, number):
 def main():
     need("etcdctl", "ip")
     config = {"links": {"dead_after_ms": int(DEAD_AFTER * 1000), "heartbeat_ms": 250}}
-    with SpaceCluster(sys.argv[1], nodes=3, config=config) as c:
+    with NamespaceCluster(sys.argv[1], nodes=3, config=config) as c:
         c.join()
         times = [once(c, i) for i in range(TIMES)]
         # Only the best run must meet the tight bound, because a busy machine delays processes.

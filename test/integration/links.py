@@ -16,7 +16,7 @@ import sys
 import uuid
 
 from cluster import Cluster, need, wait_until
-from trust import make_certificates, peer_tls, secure_links
+from peer_trust import make_certificates, peer_tls, secure_links
 
 SHARDS = 4
 SHORT = sys.argv[3:] == ["short"]

@@ -2,13 +2,13 @@
 subdir('port')
 subdir('kernel')
 subdir('etcd')
-subdir('fire')
+subdir('load')
 subdir('limits')
 subdir('embed')
 
 # These tests run real nodes and drive them with etcdctl.
 foreach name, args : {'memif': ['memif'], 'vhost': ['vhost'], 'none': ['none'], 'shards': ['vhost', '4']}
-	test('integration/acts/' + name, find_program('acts.py'),
+	test('integration/two_nodes/' + name, find_program('two_nodes.py'),
 		args: [meson.project_build_root() / 'app'] + args,
 		depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 240)
 endforeach
@@ -25,10 +25,10 @@ foreach port : ['af_packet', 'none']
 		args: [meson.project_build_root() / 'app', port], depends: [ringpostd, ringpostctl],
 		suite: port == 'none' ? ['integration', 'long'] : 'integration', is_parallel: false, timeout: 300)
 endforeach
-test('integration/handover', find_program('handover.py'),
+test('integration/queue_transfer', find_program('queue_transfer.py'),
 	args: [meson.project_build_root() / 'app', 'vhost'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
-test('integration/worker_dies', find_program('worker_dies.py'),
+test('integration/consumer_disconnect', find_program('consumer_disconnect.py'),
 	args: [meson.project_build_root() / 'app', 'none'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', is_parallel: false, timeout: 240)
 foreach scenario : ['vanished', 'settings', 'invalid_settings', 'drain', 'drain_exit', 'stop_status', 'replay', 'txn']
@@ -36,13 +36,13 @@ foreach scenario : ['vanished', 'settings', 'invalid_settings', 'drain', 'drain_
 		args: [meson.project_build_root() / 'app', scenario],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 endforeach
-test('integration/policies', find_program('policies.py'),
+test('integration/queue_policies', find_program('queue_policies.py'),
 	args: [meson.project_build_root() / 'app', 'none'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 240)
-test('integration/requests', find_program('requests.py'),
+test('integration/job_keys', find_program('job_keys.py'),
 	args: [meson.project_build_root() / 'app', 'none'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 120)
-test('integration/witness', find_program('witness.py'),
+test('integration/job_replica', find_program('job_replica.py'),
 	args: [meson.project_build_root() / 'app', 'vhost'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 120)
 # This test waits out the real 30 s delay. unit/queue/pin tests the same rule on a virtual clock.
@@ -51,10 +51,10 @@ test('integration/pin', find_program('pin.py'), args: [meson.project_build_root(
 test('integration/lease_nodes', find_program('lease_nodes.py'),
 	args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
-test('integration/acts/memif6', find_program('acts.py'), args: [meson.project_build_root() / 'app', 'memif'],
+test('integration/two_nodes/memif6', find_program('two_nodes.py'), args: [meson.project_build_root() / 'app', 'memif'],
 	env: ['RP_FAMILY=6'], depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 foreach name, env : {'memif': [], 'memif6': ['RP_FAMILY=6']}
-	test('integration/insight/' + name, find_program('insight.py'),
+	test('integration/ctl_show/' + name, find_program('ctl_show.py'),
 		args: [meson.project_build_root() / 'app', meson.project_source_root(), 'memif'],
 		env: env, depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 endforeach
@@ -64,10 +64,10 @@ foreach name, env : {'memif': [], 'memif6': ['RP_FAMILY=6']}
 		env: env, depends: [ringpostd, ringpostctl],
 		suite: name == 'memif6' ? ['integration', 'long'] : 'integration', timeout: 300)
 endforeach
-test('integration/operate', find_program('operate.py'),
+test('integration/ctl_commands', find_program('ctl_commands.py'),
 	args: [meson.project_build_root() / 'app', meson.project_source_root(), ctl_bash],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
-test('integration/follow', find_program('follow.py'),
+test('integration/ctl_trace', find_program('ctl_trace.py'),
 	args: [meson.project_build_root() / 'app', meson.project_source_root()],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 foreach t, args : {'process': [], 'process_slow': ['slow', '20'], 'process_slow_long': ['slow', '1024']}
@@ -83,8 +83,8 @@ benchmark('process/beside', find_program('/usr/bin/python3', 'python3'),
 foreach gap : ['forwarded_ack_on_dispatcher', 'consumer_dead_before_ack', 'registry_of_an_unreachable_node',
 	'ack_after_a_move', 'delete_that_looks_like_an_ack', 'forged_x_peer', 'hung_peer_and_a_put',
 	'slow_peer_recovers', 'first_node_alone']
-	test('integration/seed/' + gap, find_program('/usr/bin/python3', 'python3'),
-		args: [files('seed_gaps.py'), meson.project_build_root() / 'app', gap],
+	test('integration/etcds_faults/' + gap, find_program('/usr/bin/python3', 'python3'),
+		args: [files('etcds_faults.py'), meson.project_build_root() / 'app', gap],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 endforeach
 test('integration/announce', find_program('announce.py'), args: [meson.project_build_root() / 'app'],
@@ -103,9 +103,9 @@ foreach name : ['advertise', 'broadcast']
 endforeach
 test('integration/half_open', find_program('half_open.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
-test('integration/cost', find_program('cost.py'), args: [meson.project_build_root() / 'app'],
+test('integration/route_cost', find_program('route_cost.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
-test('integration/trust', find_program('trust.py'), args: [meson.project_build_root() / 'app'],
+test('integration/peer_trust', find_program('peer_trust.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 # Each scenario is a row of docs/reference/threat-model.md. Debian's own interpreter has gRPC.
 foreach name : ['required', 'restart_alone', 'cluster_enable', 'mixed_cluster', 'open_streams',
@@ -115,12 +115,12 @@ foreach name : ['required', 'restart_alone', 'cluster_enable', 'mixed_cluster', 
 		args: [files('auth.py'), meson.project_build_root() / 'app', meson.project_source_root(), name],
 		depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 endforeach
-test('integration/policy', find_program('policy.py'), args: [meson.project_build_root() / 'app'],
+test('integration/prefix_policy', find_program('prefix_policy.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 240)
 test('integration/reload', find_program('reload.py'),
 	args: [meson.project_build_root() / 'app', meson.project_source_root()],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'core'], timeout: 240)
-test('integration/full', find_program('full.py'), args: [meson.project_build_root() / 'app'],
+test('integration/memory_full', find_program('memory_full.py'), args: [meson.project_build_root() / 'app'],
 	depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 300)
 
 foreach page : ['first-queue', 'cluster', 'streamed-job']
@@ -163,8 +163,8 @@ foreach sink : ['clickhouse', 'postgres']
 		args: [files('sink_' + sink + '.py'), meson.project_build_root() / 'app', sink_load, 'long'],
 		depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], is_parallel: false, timeout: 1200)
 endforeach
-test('integration/bus', find_program('/usr/bin/python3', 'python3'),
-	args: [files('bus.py'), meson.project_build_root() / 'app', meson.project_source_root(), store_bus],
+test('integration/redis_backend', find_program('/usr/bin/python3', 'python3'),
+	args: [files('redis_backend.py'), meson.project_build_root() / 'app', meson.project_source_root(), store_bus],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 
 foreach f : ['conf', 'perf', 'ringperf', 'build', 'package']

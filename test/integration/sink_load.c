@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Messages for the tests of sinks: sink_load ADDRESS QUEUE FIRST COUNT RATE [ROWS [BYTES]]
+ * Generates messages for the sink tests.
  *
- * Puts COUNT messages on the queue at RATE a second (0: as fast as they are taken), one put a
- * message. Each has ROWS rows, {"id": n, "text": "row n"}, numbered from FIRST on, each padded to
- * BYTES. The last line is JSON: how long it took, and the puts' times in microseconds.
+ *   sink_load ADDRESS QUEUE FIRST COUNT RATE [ROWS [BYTES]]
+ *
+ * The program puts COUNT messages at RATE per second, or as fast as possible if RATE is 0. Each
+ * message has ROWS rows of the form {"id": n, "text": "row n"}, numbered from FIRST and padded to
+ * BYTES. The last output line is JSON with the total time and the put latencies in microseconds.
  */
 
 #include <errno.h>

@@ -21,7 +21,7 @@ import sys
 import urllib.parse
 import urllib.request
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "fire"))
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "load"))
 
 from cluster import Cluster, free_port, need, skip, wait_until
 from load import Load

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import time
 
-import acts
+import two_nodes
 from cluster import Cluster, need, skip, wait_until
 
 BULK = 40
@@ -116,7 +116,7 @@ def main():
         skip("namespaces and af_packet need root")
     with VethCluster(sys.argv[1]) as c:
         p, path = capture(c)
-        acts.play(c, True)
+        two_nodes.play(c, True)
         bulk(c)
         time.sleep(0.5)
         p.terminate()

@@ -20,8 +20,8 @@ NODES = {
     "links_cut.py": ["timeout", "no heartbeat within links.dead_after_ms",
                      "handshake_limit", "malformed", "unknown_version",
                      "tls_mismatch", "closed_early"],
-    "fire/rotate.py": ["the secret is wrong", "link_secret_previous"],
-    "trust.py": ["another cluster"],
+    "load/rotate.py": ["the secret is wrong", "link_secret_previous"],
+    "peer_trust.py": ["another cluster"],
 }
 
 

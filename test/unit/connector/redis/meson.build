@@ -17,7 +17,7 @@ store_sim = executable('store_sim_test', 'sim_test.c', dependencies: [dep_store_
 test('unit/connector/redis/sim', store_sim, args: ['50'], suite: 'unit', protocol: 'exitcode')
 test('unit/connector/redis/sim_1000', store_sim, args: ['1000', '1000'], suite: ['unit', 'long'], protocol: 'exitcode',
 	timeout: 600)
-# Driven by test/integration/bus.py.
+# Driven by test/integration/redis_backend.py.
 store_bus = executable('store_bus', 'msgbus_main.c', dependencies: [dep_redis_testing])
 test('unit/connector/redis/queue_backend',
 	executable('queue_backend_test', 'queue_backend_test.c', dependencies: [dep_store_rig]),

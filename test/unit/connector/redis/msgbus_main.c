@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A minimal msgbus daemon for one host, which test/integration/bus.py runs. The daemon forwards
+ * A minimal msgbus daemon for one host, which test/integration/redis_backend.py runs. The daemon forwards
  * each local message to itself, passes it to the list of its command, and routes the replies back.
  *
  * Usage: store_bus URL SECONDS

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs each node of a test cluster in its own network namespace. A bridge in another namespace connects them.
 
-    with SpaceCluster(binary_dir, nodes=3) as c: ...
+    with NamespaceCluster(binary_dir, nodes=3) as c: ...
 """
 import os
 import subprocess
@@ -18,7 +18,7 @@ def mac(index):
     return f"02:00:00:00:00:{index + 1:02x}"
 
 
-class SpaceCluster(Cluster):
+class NamespaceCluster(Cluster):
     def __init__(self, binary_dir, nodes, config=None):
         super().__init__(binary_dir, nodes=nodes, config=config)
         self.hub = f"rp{os.getpid()}-hub"

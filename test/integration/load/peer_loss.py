@@ -88,7 +88,7 @@ def series(o, victim, sig, rand):
         # Node 0 creates the port's socket, with memif and with vhost.
         c.socket_owner = 0
         c.join(90)
-        load = Load(o.fire, c.nodes, victim=victim, seed=o.seed, rate=o.rate, queues=o.queues,
+        load = Load(o.load_client, c.nodes, victim=victim, seed=o.seed, rate=o.rate, queues=o.queues,
                     in_flight=o.in_flight, hold_ms=500, drain_ms=30000)
         try:
             for i in range(o.times):
@@ -113,7 +113,7 @@ def series(o, victim, sig, rand):
 def main():
     p = argparse.ArgumentParser()
     p.add_argument("binaries")
-    p.add_argument("fire")
+    p.add_argument("load_client")
     p.add_argument("port", choices=["memif", "vhost"])
     p.add_argument("--times", type=int, default=2)
     p.add_argument("--signals", default="TERM,KILL")

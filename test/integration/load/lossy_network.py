@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests delivery between two nodes under load, on a network that loses and reorders packets and is then cut.
 
-usage: fire.py BINARIES LOAD_CLIENT PORT [--messages N] [--cut SECONDS] [--fallback on|off|both] ...
+usage: lossy_network.py BINARIES LOAD_CLIENT PORT [--messages N] [--cut SECONDS] [--fallback on|off|both] ...
 
 PORT is memif or vhost. Without the gRPC fallback, no message crosses during the cut and delivery resumes afterwards.
 With the fallback, messages use gRPC during the cut and then return to the link. At the end, every message must have
@@ -27,7 +27,7 @@ def pools_free(c):
 
 
 def short_load(o, c, prefix):
-    load = Load(o.fire, c.nodes, messages=1000, prefix=prefix, seed=o.seed)
+    load = Load(o.load_client, c.nodes, messages=1000, prefix=prefix, seed=o.seed)
     try:
         load.end(o.timeout)
     finally:
@@ -163,7 +163,7 @@ def one_run(o, fallback):
         c.join(90)
         pools = pools_at_rest(o, c)
         before = [n.stats() for n in c.nodes]
-        load = Load(o.fire, c.nodes, messages=o.messages, large=o.large, rate=o.rate,
+        load = Load(o.load_client, c.nodes, messages=o.messages, large=o.large, rate=o.rate,
                     in_flight=o.in_flight, seed=o.seed)
         try:
             last, stats = (None, before) if o.cut == 0 else cut(c.nodes, load, o, fallback)
@@ -196,7 +196,7 @@ def one_run(o, fallback):
 def main():
     p = argparse.ArgumentParser()
     p.add_argument("binaries")
-    p.add_argument("fire")
+    p.add_argument("load_client")
     p.add_argument("port", choices=["memif", "vhost"])
     p.add_argument("--messages", type=int, default=6000)
     p.add_argument("--large", type=int, default=3)

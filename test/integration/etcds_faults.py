@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that Ringpost does not have the known faults of etcds, the design that it derives from.
 
-usage: seed_gaps.py BINARIES SCENARIO
+usage: etcds_faults.py BINARIES SCENARIO
 
 Each scenario is a function of this file and runs on real nodes.
 """

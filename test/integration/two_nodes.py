@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that a message travels between two nodes over a link, is delivered once and can be acked.
 
-usage: acts.py BINARIES PORT [SHARDS]
+usage: two_nodes.py BINARIES PORT [SHARDS]
 
 PORT is memif, vhost or none (kernel sockets). Counters prove that the gRPC fallback was not used.
 """
@@ -22,7 +22,7 @@ def check(what, got, expected):
     assert got == expected, f"{what}: {got}, expected {expected}"
 
 
-def act1(a, b):
+def forwarding(a, b):
     print("forwarding: B has the consumer and dispatches the queue; A forwards a put to B")
     consumer = uuid.uuid4()
     w = b.watch(f"/q/jobs/consumer/{consumer}")
@@ -44,7 +44,7 @@ def act1(a, b):
     w.stop()
 
 
-def act2(a, b):
+def remote_delivery(a, b):
     print("remote delivery: A dispatches, and delivers to B because the prefetch of A's consumer is full")
     ca, cb = uuid.uuid4(), uuid.uuid4()
     a.etcdctl("put", f"/q/work/consumer/{ca}", ";prefetch=1")
@@ -74,8 +74,8 @@ def play(cluster, over_port):
     cluster.join()
     a, b = cluster.nodes
     assert len(a.etcdctl("member", "list").stdout.strip().split("\n")) == 2
-    act1(a, b)
-    act2(a, b)
+    forwarding(a, b)
+    remote_delivery(a, b)
     if over_port:
         # Links on a DPDK port use DCTCP with ECN, and a minimum retransmission timeout of at least 5 ms.
         shown = json.loads(a.ctl("show", "tcp", "-j"))["connections"]

@@ -60,7 +60,7 @@ struct message {
 };
 
 struct channel {
-	struct fire *fire;
+	struct load *load;
 	struct rp_grpc_channel *grpc;
 	struct rp_loop_timer redial;
 	unsigned node, index;
@@ -70,7 +70,7 @@ struct channel {
 
 /** The producer of a queue at a node. */
 struct slot {
-	struct fire *fire;
+	struct load *load;
 	struct queue *queue;
 	unsigned node;
 	/* The used and allocated entries of messages[], and the index of the next put. */
@@ -79,12 +79,12 @@ struct slot {
 	uint32_t open; /* Messages that were put and are still expected. */
 	bool busy;
 	uint64_t sent_ns;
-	struct rp_list waiting; /* Linked into fire->waiting while the producer may put. */
+	struct rp_list waiting; /* Linked into load->waiting while the producer may put. */
 	struct rp_loop_timer again;
 };
 
 struct consumer {
-	struct fire *fire;
+	struct load *load;
 	struct queue *queue;
 	struct consumer *second; /* Opened after the queue has a dispatcher. */
 	unsigned node;
@@ -109,7 +109,7 @@ struct queue {
 /** A received message that awaits its ack. */
 struct receipt {
 	struct rp_list node;
-	struct fire *fire;
+	struct load *load;
 	struct consumer *consumer;
 	/* The producer. `number` is an index, because messages[] is reallocated. */
 	struct slot *slot;
@@ -129,7 +129,7 @@ struct tally {
 	uint64_t put_ns_max, put_ns_sum;
 };
 
-struct fire {
+struct load {
 	struct options o;
 	struct rp_loop *loop;
 	struct rp_rand rand;
@@ -151,45 +151,45 @@ struct fire {
 };
 
 /** Counts a verification failure, and prints the first few to stderr. */
-__attribute__((format(printf, 2, 3))) void fire_fault(struct fire *f, const char *format, ...);
+__attribute__((format(printf, 2, 3))) void load_fault(struct load *f, const char *format, ...);
 
 /** Returns the number of messages between the start of their put and the response to their ack. */
-uint64_t fire_in_flight(const struct fire *f);
+uint64_t load_in_flight(const struct load *f);
 
 /** Returns true if nodes may stop during the run. Such a run lasts until standard input closes. */
-static inline bool fire_may_go(const struct fire *f)
+static inline bool load_may_go(const struct load *f)
 {
 	return f->o.victim >= 0 || f->o.roam;
 }
 /** Returns a node other than `node`, preferably with a connected `channel`. */
-unsigned fire_other_node(const struct fire *f, unsigned node, unsigned channel);
+unsigned load_other_node(const struct load *f, unsigned node, unsigned channel);
 
 /** Computes the SHA-256 of `length` bytes. */
-void fire_sha(const uint8_t *data, size_t length, uint8_t sha[SHA_BYTES]);
+void load_sha(const uint8_t *data, size_t length, uint8_t sha[SHA_BYTES]);
 
 /* Creates a producer for each queue and node, and plans the messages of a finite run. */
-void fire_slots_create(struct fire *f);
+void load_slots_create(struct load *f);
 
 /** Frees the producers' messages and cancels their timers. */
-void fire_slots_destroy(struct fire *f);
+void load_slots_destroy(struct load *f);
 
 /** Starts as many puts as the rate and the idle producers allow. */
-void fire_put_more(struct fire *f);
+void load_put_more(struct load *f);
 
 /** Records the first delivery of a producer's message, which may let the producer continue. */
-void fire_slot_received(struct slot *s);
+void load_slot_received(struct slot *s);
 
 /** Stops expecting the messages that the victim dispatched, after the victim has disconnected. */
-void fire_slots_victim_gone(struct fire *f);
+void load_slots_victim_gone(struct load *f);
 
 /* Creates the consumers of all queues without opening them. */
-void fire_consumers_create(struct fire *f);
+void load_consumers_create(struct load *f);
 
 /** Cancels all watches and drops the pending acks. */
-void fire_consumers_destroy(struct fire *f);
+void load_consumers_destroy(struct load *f);
 
 /** Opens each queue's first consumer. A second consumer opens once the dispatcher is known. */
-void fire_consumers_open(struct fire *f);
+void load_consumers_open(struct load *f);
 
 /** Sends the acks that have waited for `hold_ns`, or that exceed the in-flight target. */
-void fire_ack_more(struct fire *f);
+void load_ack_more(struct load *f);

@@ -1,33 +1,33 @@
 # SPDX-License-Identifier: Apache-2.0
-fire = executable('fire', 'fire.c', 'fire_put.c', 'fire_watch.c',
+load_client = executable('load_client', 'load_client.c', 'producer.c', 'consumer.c',
 	dependencies: [dep_grpc, dep_proto, dep_mbedtls, cc.find_library('m')])
 
 # Debian's own interpreter has prometheus_client.
 test('integration/telemetry', find_program('/usr/bin/python3', 'python3'),
-	args: [files('../telemetry.py'), meson.project_build_root() / 'app', meson.project_source_root(), fire],
+	args: [files('../telemetry.py'), meson.project_build_root() / 'app', meson.project_source_root(), load_client],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 600)
 
-test('integration/rolling', find_program('rolling.py'), args: [meson.project_build_root() / 'app', fire],
+test('integration/rolling', find_program('rolling.py'), args: [meson.project_build_root() / 'app', load_client],
 	depends: [ringpostd, ringpostctl], suite: 'integration', timeout: 300)
 foreach port : ['none', 'vhost']
-	test('integration/rotate/' + port, find_program('rotate.py'), args: [meson.project_build_root() / 'app', fire, port],
+	test('integration/rotate/' + port, find_program('rotate.py'), args: [meson.project_build_root() / 'app', load_client, port],
 		depends: [ringpostd, ringpostctl], suite: ['integration', 'long'], timeout: 300)
 endforeach
 foreach port : ['memif', 'vhost']
-	args = [meson.project_build_root() / 'app', fire, port]
+	args = [meson.project_build_root() / 'app', load_client, port]
 	# `tools/check --full` runs the default port, and `--long` runs the other one.
 	suites = port == 'vhost' ? ['integration'] : ['integration', 'long']
-	test('integration/fire/' + port, find_program('fire.py'), args: args,
+	test('integration/lossy_network/' + port, find_program('lossy_network.py'), args: args,
 		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
 	# Many large messages at once, which exceed a node's receive buffers and frame queues.
-	test('integration/fire/large/' + port, find_program('fire.py'),
+	test('integration/lossy_network/large/' + port, find_program('lossy_network.py'),
 		args: args + ['--messages', '300', '--large', '120', '--rate', '0', '--cut', '0',
 			'--in-flight', '100', '--fallback', 'off'],
 		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
 	test('integration/peer_loss/' + port, find_program('peer_loss.py'), args: args + ['--times', '1', '--signals', 'KILL'],
 		depends: [ringpostd, ringpostctl], suite: suites, timeout: 600)
 	# These runs take hours. They are registered as benchmarks, so that a plain `meson test` skips them.
-	benchmark('integration/fire/full/' + port, find_program('fire.py'),
+	benchmark('integration/lossy_network/full/' + port, find_program('lossy_network.py'),
 		args: args + ['--messages', '200000', '--large', '100', '--rate', '9000', '--cut', '10',
 			'--timeout', '900'],
 		depends: [ringpostd, ringpostctl], suite: 'long', timeout: 3600)

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests ringpostctl's status commands, usage errors and bash completion against three nodes.
 
-usage: operate.py BINARIES SOURCE COMPLETION
+usage: ctl_commands.py BINARIES SOURCE COMPLETION
 
 The JSON output must follow the schemas in docs/reference/schema.
 """

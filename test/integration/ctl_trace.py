@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the ringpostctl commands that observe queue traffic: `trace`, `top` and `queue show`.
 
-usage: follow.py BINARIES SOURCE
+usage: ctl_trace.py BINARIES SOURCE
 """
 import base64
 import fcntl

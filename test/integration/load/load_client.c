@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The load client's options, connections, main loop and reports. fire.h describes the program.
+ * The load client's options, connections, main loop and reports. load_client.h describes the
+ * program.
  */
 
-#include "fire.h"
+#include "load_client.h"
 
 #include <getopt.h>
 #include <inttypes.h>
@@ -24,7 +25,7 @@
 #define REDIAL_NS (200 * RP_NS_PER_MS)
 #define FAULTS_SHOWN 20
 
-void fire_fault(struct fire *f, const char *format, ...)
+void load_fault(struct load *f, const char *format, ...)
 {
 	va_list args;
 
@@ -37,14 +38,14 @@ void fire_fault(struct fire *f, const char *format, ...)
 	fputc('\n', stderr);
 }
 
-uint64_t fire_in_flight(const struct fire *f)
+uint64_t load_in_flight(const struct load *f)
 {
 	const struct tally *t = &f->tally;
 
 	return t->started - t->unknown - t->acked;
 }
 
-void fire_sha(const uint8_t *data, size_t length, uint8_t sha[SHA_BYTES])
+void load_sha(const uint8_t *data, size_t length, uint8_t sha[SHA_BYTES])
 {
 	static const uint8_t none;
 
@@ -52,7 +53,7 @@ void fire_sha(const uint8_t *data, size_t length, uint8_t sha[SHA_BYTES])
 			  length, sha) == 0);
 }
 
-unsigned fire_other_node(const struct fire *f, unsigned node, unsigned channel)
+unsigned load_other_node(const struct load *f, unsigned node, unsigned channel)
 {
 	for (unsigned i = 1; i < f->o.nodes; i++)
 		if (f->channels[(node + i) % f->o.nodes][channel].ready)
@@ -77,21 +78,21 @@ static void on_state(struct rp_grpc_channel *grpc, enum rp_grpc_channel_state st
 	c->ready = state == RP_GRPC_CHANNEL_READY;
 	if (state != RP_GRPC_CHANNEL_LOST)
 		return;
-	if (c->fire->o.victim == (int)c->node && c->fire->running)
-		fire_slots_victim_gone(c->fire);
-	else if (c->fire->o.victim != (int)c->node && !c->fire->o.roam)
-		fire_fault(c->fire, "connection %u to node %u: %s", c->index, c->node, reason);
-	if (!c->fire->stopping || fire_may_go(c->fire))
-		rp_loop_timer_in(c->fire->loop, &c->redial, REDIAL_NS);
+	if (c->load->o.victim == (int)c->node && c->load->running)
+		load_slots_victim_gone(c->load);
+	else if (c->load->o.victim != (int)c->node && !c->load->o.roam)
+		load_fault(c->load, "connection %u to node %u: %s", c->index, c->node, reason);
+	if (!c->load->stopping || load_may_go(c->load))
+		rp_loop_timer_in(c->load->loop, &c->redial, REDIAL_NS);
 }
 
-static void channels_create(struct fire *f)
+static void channels_create(struct load *f)
 {
 	for (unsigned i = 0; i < f->o.nodes * CHANNELS; i++) {
 		struct channel *c = &f->channels[i / CHANNELS][i % CHANNELS];
 		struct rp_grpc_channel_config config = rp_grpc_channel_config_default();
 
-		c->fire = f;
+		c->load = f;
 		c->node = i / CHANNELS;
 		c->index = i % CHANNELS;
 		config.on_state = on_state;
@@ -99,14 +100,14 @@ static void channels_create(struct fire *f)
 		rp_loop_timer_setup(&c->redial, redial, c);
 		c->grpc = rp_grpc_channel_new(f->loop, f->o.endpoint[c->node], &config);
 		if (!c->grpc) {
-			fprintf(stderr, "fire: %s is no address\n", f->o.endpoint[c->node]);
+			fprintf(stderr, "load_client: %s is not an address\n", f->o.endpoint[c->node]);
 			exit(2);
 		}
 		rp_grpc_channel_connect(c->grpc);
 	}
 }
 
-static bool channels_ready(struct fire *f)
+static bool channels_ready(struct load *f)
 {
 	bool ready = true;
 
@@ -115,7 +116,7 @@ static bool channels_ready(struct fire *f)
 	return ready;
 }
 
-static void channels_destroy(struct fire *f)
+static void channels_destroy(struct load *f)
 {
 	for (unsigned i = 0; i < f->o.nodes * CHANNELS; i++) {
 		struct channel *c = &f->channels[i / CHANNELS][i % CHANNELS];
@@ -127,31 +128,31 @@ static void channels_destroy(struct fire *f)
 
 /* ---- the run ---- */
 
-static void stop_begin(struct fire *f)
+static void stop_begin(struct load *f)
 {
 	if (f->stopping)
 		return;
 	f->stopping = true;
 	f->stop_ns = rp_loop_now_ns(f->loop);
-	fire_ack_more(f);
+	load_ack_more(f);
 }
 
 static void tick(void *ctx)
 {
-	struct fire *f = ctx;
-	uint64_t in_flight = fire_in_flight(f);
+	struct load *f = ctx;
+	uint64_t in_flight = load_in_flight(f);
 
 	if (f->running && !f->stopping && f->tally.started < f->o.messages) {
 		f->in_flight_max = in_flight > f->in_flight_max ? in_flight : f->in_flight_max;
 		f->in_flight_sum += in_flight;
 		f->in_flight_samples++;
 	}
-	fire_put_more(f);
-	fire_ack_more(f);
+	load_put_more(f);
+	load_ack_more(f);
 	rp_loop_timer_in(f->loop, &f->tick, TICK_NS);
 }
 
-static void progress_print(struct fire *f)
+static void progress_print(struct load *f)
 {
 	const struct tally *t = &f->tally;
 
@@ -161,7 +162,7 @@ static void progress_print(struct fire *f)
 	       " received1=%" PRIu64 " received2=%" PRIu64 " roamed=%" PRIu64 " crossed0=%" PRIu64
 	       " crossed1=%" PRIu64 " consumers=%u faults=%u\n",
 		(double)(rp_loop_now_ns(f->loop) - f->begin_ns) / 1e9, t->started, t->put,
-		t->received, t->crossed, t->acked, fire_in_flight(f), t->put_retries, t->unknown,
+		t->received, t->crossed, t->acked, load_in_flight(f), t->put_retries, t->unknown,
 		t->put_at[0], t->put_at[1], t->put_at[2], t->received_at[0], t->received_at[1],
 		t->received_at[2], t->roamed, t->crossed_to[0], t->crossed_to[1], f->consumers_open,
 		f->faults);
@@ -170,7 +171,7 @@ static void progress_print(struct fire *f)
 
 static void progress(void *ctx)
 {
-	struct fire *f = ctx;
+	struct load *f = ctx;
 
 	progress_print(f);
 	rp_loop_timer_in(f->loop, &f->progress, PROGRESS_NS);
@@ -179,7 +180,7 @@ static void progress(void *ctx)
 /* The end of standard input ends the load. */
 static void on_input(void *ctx, uint32_t events)
 {
-	struct fire *f = ctx;
+	struct load *f = ctx;
 	char line[64];
 
 	if (read(STDIN_FILENO, line, sizeof(line)) > 0)
@@ -189,7 +190,7 @@ static void on_input(void *ctx, uint32_t events)
 }
 
 /** Returns true if a message was put successfully and must arrive, but has not arrived yet. */
-static bool is_missing(const struct fire *f, const struct queue *q, const struct message *m)
+static bool is_missing(const struct load *f, const struct queue *q, const struct message *m)
 {
 	/* Messages that the victim dispatches may be lost with the victim. */
 	if (f->o.victim >= 0 && q->first == (unsigned)f->o.victim)
@@ -197,7 +198,7 @@ static bool is_missing(const struct fire *f, const struct queue *q, const struct
 	return m->state == MESSAGE_PUT && m->received == 0;
 }
 
-static uint64_t missing(struct fire *f, bool tell)
+static uint64_t missing(struct load *f, bool tell)
 {
 	uint64_t n = 0;
 
@@ -210,19 +211,19 @@ static uint64_t missing(struct fire *f, bool tell)
 				continue;
 			n++;
 			if (tell)
-				fire_fault(
+				load_fault(
 					f, "%s/%u-%u: put and never received", q->name, s->node, k);
 		}
 	}
 	return n;
 }
 
-static bool is_over(struct fire *f)
+static bool is_over(struct load *f)
 {
 	const struct tally *t = &f->tally;
 
 	/* The response to a put may be retransmitted and arrive after the message's ack. */
-	if (!f->stopping && !fire_may_go(f) && t->acked == f->o.messages && t->put == t->acked)
+	if (!f->stopping && !load_may_go(f) && t->acked == f->o.messages && t->put == t->acked)
 		return true;
 	if (!f->stopping)
 		return false;
@@ -232,33 +233,33 @@ static bool is_over(struct fire *f)
 	       rp_loop_now_ns(f->loop) - f->stop_ns > RP_NS_PER_S;
 }
 
-static void wait_for(struct fire *f, const char *what, bool (*fn)(struct fire *), uint64_t ns)
+static void wait_for(struct load *f, const char *what, bool (*fn)(struct load *), uint64_t ns)
 {
 	uint64_t end = rp_loop_now_ns(f->loop) + ns;
 
 	while (!fn(f)) {
 		if (rp_loop_now_ns(f->loop) > end) {
-			fprintf(stderr, "fire: waited in vain for %s\n", what);
+			fprintf(stderr, "load_client: timed out waiting for %s\n", what);
 			exit(1);
 		}
 		rp_loop_run_once(f->loop, 50 * RP_NS_PER_MS);
 	}
 }
 
-static bool queues_known(struct fire *f)
+static bool queues_known(struct load *f)
 {
 	return f->queues_known == f->o.queues && f->consumers_open == f->consumer_count;
 }
 
-static void verdict(struct fire *f)
+static void verdict(struct load *f)
 {
 	const struct tally *t = &f->tally;
 	double seconds = (double)(rp_loop_now_ns(f->loop) - f->begin_ns) / 1e9;
 	uint64_t lost = missing(f, true);
 
-	if (!fire_may_go(f) && (t->put != f->o.messages || t->received != t->put ||
+	if (!load_may_go(f) && (t->put != f->o.messages || t->received != t->put ||
 				       t->acked != t->put || t->again != 0))
-		fire_fault(f,
+		load_fault(f,
 			"of %u messages %" PRIu64 " were put, %" PRIu64 " received, %" PRIu64
 			" acknowledged",
 			f->o.messages, t->put, t->received, t->acked);
@@ -275,15 +276,15 @@ static void verdict(struct fire *f)
 		(double)t->put / seconds, f->faults);
 }
 
-static void run(struct fire *f)
+static void run(struct load *f)
 {
 	wait_for(f, "connections", channels_ready, 30 * RP_NS_PER_S);
-	fire_consumers_open(f);
+	load_consumers_open(f);
 	wait_for(f, "consumers and their dispatchers", queues_known, 60 * RP_NS_PER_S);
 	f->begin_ns = f->allowance_ns = rp_loop_now_ns(f->loop);
 	f->running = true;
 	rp_loop_fd_setup(&f->input, on_input, f);
-	if (fire_may_go(f))
+	if (load_may_go(f))
 		rp_loop_fd_add(f->loop, &f->input, STDIN_FILENO, EPOLLIN);
 	tick(f);
 	progress(f);
@@ -294,7 +295,7 @@ static void run(struct fire *f)
 
 static void usage(void)
 {
-	fputs("usage: fire --endpoint HOST:PORT (two or three) [--messages N] [--queues N]\n"
+	fputs("usage: load_client --endpoint HOST:PORT (two or three) [--messages N] [--queues N]\n"
 	      "            [--large N] [--large-bytes N] [--small-bytes N] [--in-flight N]\n"
 	      "            [--rate N] [--hold-ms N] [--drain-ms N] [--seed N] [--prefix NAME]\n"
 	      "            [--victim 0|1: until standard input ends, that node may go]\n"
@@ -359,8 +360,8 @@ static void parse(struct options *o, int argc, char **argv)
 
 int main(int argc, char **argv)
 {
-	static struct fire f = {
-		.o = {.prefix = "fire",
+	static struct load f = {
+		.o = {.prefix = "load",
 			.messages = 6000,
 			.queues = 200,
 			.large_bytes = 1572864,
@@ -374,7 +375,7 @@ int main(int argc, char **argv)
 	uint32_t bytes_max;
 
 	parse(&f.o, argc, argv);
-	fprintf(stderr, "fire: seed %" PRIu64 "\n", f.o.seed);
+	fprintf(stderr, "load_client: seed %" PRIu64 "\n", f.o.seed);
 	f.rand.state = f.o.seed;
 	f.loop = rp_loop_new();
 	bytes_max = f.o.large_bytes > f.o.small_bytes ? f.o.large_bytes : f.o.small_bytes;
@@ -390,14 +391,14 @@ int main(int argc, char **argv)
 	rp_loop_timer_setup(&f.tick, tick, &f);
 	rp_loop_timer_setup(&f.progress, progress, &f);
 	channels_create(&f);
-	fire_consumers_create(&f);
-	fire_slots_create(&f);
+	load_consumers_create(&f);
+	load_slots_create(&f);
 	run(&f);
 	f.stopping = true;
 	f.o.victim = 0; /* Connections close on purpose from here on. */
-	fire_consumers_destroy(&f);
+	load_consumers_destroy(&f);
 	channels_destroy(&f);
-	fire_slots_destroy(&f);
+	load_slots_destroy(&f);
 	rp_loop_fd_remove(&f.input);
 	rp_loop_timer_cancel(&f.tick);
 	rp_loop_timer_cancel(&f.progress);

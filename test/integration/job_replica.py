@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that a peer's replica of an open job reports the job's failure after the dispatcher is killed.
 
-usage: witness.py BINARIES PORT
+usage: job_replica.py BINARIES PORT
 
 The killed node has the requester, the worker and both queues, so only the replica knows of the job.
 """

@@ -85,7 +85,7 @@ def renew(c):
 
 
 def start_load(c):
-    load = Load(o.fire, c.nodes[:2], messages=o.messages, rate=o.rate, queues=20, in_flight=100, seed=o.seed)
+    load = Load(o.load_client, c.nodes[:2], messages=o.messages, rate=o.rate, queues=20, in_flight=100, seed=o.seed)
     load.wait("puts", 30, lambda p: p["put0"] > 20)
     return load
 
@@ -179,7 +179,7 @@ def main():
 
 p = argparse.ArgumentParser()
 p.add_argument("binaries")
-p.add_argument("fire")
+p.add_argument("load_client")
 p.add_argument("port")
 p.add_argument("--messages", type=int, default=5000)
 p.add_argument("--rate", type=int, default=200)

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the Redis backend against a real Redis server.
 
-usage: bus.py BINARIES SOURCES STORE_BUS
+usage: redis_backend.py BINARIES SOURCES STORE_BUS
 
 The backend uses the keys and the JSON format of the rmb message bus. The test exchanges messages in both directions
 between simulated rmb programs and Ringpost, first through the storage layer alone and then through a node's queues.

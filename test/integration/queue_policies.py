@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests each field of queues.policies, and the dead-letter commands, on two nodes.
 
-usage: policies.py BINARIES PORT
+usage: queue_policies.py BINARIES PORT
 """
 import base64
 import json

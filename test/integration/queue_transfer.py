@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests that a stopping node transfers its queues to a peer, and that a queue moves to its consumer's node.
 
-usage: handover.py BINARIES PORT
+usage: queue_transfer.py BINARIES PORT
 """
 import sys
 import uuid

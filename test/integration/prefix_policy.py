@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the prefix options and zones on two nodes, setting and removing each option with a reload.
 
-usage: policy.py BINARIES
+usage: prefix_policy.py BINARIES
 """
 import os
 import socket

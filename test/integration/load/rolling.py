@@ -107,7 +107,7 @@ def main():
     with Cluster(o.binaries, nodes=3, config=config) as c:
         c.join(90)
         print(f"{o.queues} queues, {o.rate} messages a second, seed {o.seed}", flush=True)
-        load = Load(o.fire, c.nodes, roam=True, seed=o.seed, rate=o.rate, queues=o.queues,
+        load = Load(o.load_client, c.nodes, roam=True, seed=o.seed, rate=o.rate, queues=o.queues,
                     in_flight=o.in_flight, hold_ms=300, drain_ms=30000)
         try:
             traffic(load, c.nodes, 20)
@@ -128,7 +128,7 @@ def main():
 
 p = argparse.ArgumentParser()
 p.add_argument("binaries")
-p.add_argument("fire")
+p.add_argument("load_client")
 p.add_argument("--rounds", type=int, default=1)
 p.add_argument("--rate", type=int, default=300)
 p.add_argument("--queues", type=int, default=30)

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests jobs through the etcd key API, with an unmodified etcd client and two nodes.
 
-usage: requests.py BINARIES PORT
+usage: job_keys.py BINARIES PORT
 """
 import json
 import os

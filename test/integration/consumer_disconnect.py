@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests what happens to the 1,000 unacked messages of a consumer that disconnects.
 
-usage: worker_dies.py BINARIES PORT
+usage: consumer_disconnect.py BINARIES PORT
 
 If the consumer is killed, redelivery to another consumer must start within resume_ms + 100 ms, in order and without
 duplicates. If the consumer reconnects within resume_ms, it keeps its messages and receives only those from its start

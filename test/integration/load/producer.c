@@ -4,7 +4,7 @@
  * The load client's producers, which generate the messages and put them at the configured rate.
  */
 
-#include "fire.h"
+#include "load_client.h"
 
 #include <inttypes.h>
 #include <math.h>
@@ -23,7 +23,7 @@
 #define VICTIM_PUT_NS (20 * RP_NS_PER_S)
 
 /* Log-uniform from 0 to small_bytes. */
-static uint32_t draw_size(struct fire *f)
+static uint32_t draw_size(struct load *f)
 {
 	double top = log((double)f->o.small_bytes + 1);
 
@@ -43,11 +43,11 @@ static struct message *message_add(struct slot *s, uint32_t size)
 
 static void slot_wait(struct slot *s)
 {
-	struct fire *f = s->fire;
+	struct load *f = s->load;
 
 	if (s->busy || f->stopping || rp_loop_timer_armed(&s->again) || !rp_list_empty(&s->waiting))
 		return;
-	if (!fire_may_go(f) ? s->next == s->count : s->open >= OPEN_MAX)
+	if (!load_may_go(f) ? s->next == s->count : s->open >= OPEN_MAX)
 		return;
 	rp_list_push_back(&f->waiting, &s->waiting);
 }
@@ -57,10 +57,10 @@ static void slot_again(void *ctx)
 	struct slot *s = ctx;
 
 	slot_wait(s);
-	fire_put_more(s->fire);
+	load_put_more(s->load);
 }
 
-void fire_slots_create(struct fire *f)
+void load_slots_create(struct load *f)
 {
 	uint32_t all = f->o.queues * f->o.nodes;
 
@@ -69,17 +69,17 @@ void fire_slots_create(struct fire *f)
 		struct queue *q = &f->queues[i / f->o.nodes];
 		struct slot *s = &q->slots[i % f->o.nodes];
 
-		s->fire = f;
+		s->load = f;
 		s->queue = q;
 		s->node = i % f->o.nodes;
 		rp_list_init(&s->waiting);
 		rp_loop_timer_setup(&s->again, slot_again, s);
 	}
-	if (!fire_may_go(f))
+	if (!load_may_go(f))
 		for (uint32_t i = 0; i < f->o.messages; i++)
 			message_add(&f->queues[i % f->o.queues].slots[i / f->o.queues % f->o.nodes],
 				draw_size(f));
-	for (uint32_t i = 0; !fire_may_go(f) && i < f->o.large;) {
+	for (uint32_t i = 0; !load_may_go(f) && i < f->o.large;) {
 		struct slot *s = &f->queues[rp_rand_below(&f->rand, f->o.queues)]
 					  .slots[rp_rand_below(&f->rand, f->o.nodes)];
 		struct message *m =
@@ -94,14 +94,14 @@ void fire_slots_create(struct fire *f)
 		slot_wait(&f->queues[i / f->o.nodes].slots[i % f->o.nodes]);
 }
 
-void fire_slot_received(struct slot *s)
+void load_slot_received(struct slot *s)
 {
 	if (s->open > 0)
 		s->open--;
 	slot_wait(s);
 }
 
-void fire_slots_victim_gone(struct fire *f)
+void load_slots_victim_gone(struct load *f)
 {
 	for (uint32_t i = 0; i < f->o.queues * f->o.nodes; i++) {
 		struct queue *q = &f->queues[i / f->o.nodes];
@@ -113,7 +113,7 @@ void fire_slots_victim_gone(struct fire *f)
 	}
 }
 
-void fire_slots_destroy(struct fire *f)
+void load_slots_destroy(struct load *f)
 {
 	for (uint32_t i = 0; i < f->o.queues * f->o.nodes; i++) {
 		struct slot *s = &f->queues[i / f->o.nodes].slots[i % f->o.nodes];
@@ -125,7 +125,7 @@ void fire_slots_destroy(struct fire *f)
 
 static void fill(struct slot *s, uint32_t number, uint8_t *out, uint32_t size)
 {
-	struct rp_rand r = {s->fire->o.seed ^ ((uint64_t)s->queue->number << 40) ^
+	struct rp_rand r = {s->load->o.seed ^ ((uint64_t)s->queue->number << 40) ^
 			    ((uint64_t)s->node << 32) ^ number};
 
 	for (uint32_t at = 0; at < size; at += 8) {
@@ -153,7 +153,7 @@ static void put_done(
 	void *ctx, enum rp_grpc_code code, const char *text, const uint8_t *data, size_t length)
 {
 	struct slot *s = ctx;
-	struct fire *f = s->fire;
+	struct load *f = s->load;
 	struct message *m = &s->messages[s->next];
 	uint64_t took = rp_loop_now_ns(f->loop) - s->sent_ns;
 
@@ -166,7 +166,7 @@ static void put_done(
 		f->tally.put_at[s->node]++;
 		f->tally.put_ns_sum += took;
 		f->tally.put_ns_max = took > f->tally.put_ns_max ? took : f->tally.put_ns_max;
-	} else if (fire_may_go(f) && !(f->o.roam && is_refusal(text))) {
+	} else if (load_may_go(f) && !(f->o.roam && is_refusal(text))) {
 		if (f->o.roam)
 			fprintf(stderr, "put at node %u, outcome not known: %s: %s\n", s->node,
 				rp_grpc_code_name(code), text);
@@ -181,18 +181,18 @@ static void put_done(
 		f->tally.started--;
 		rp_loop_timer_in(f->loop, &s->again, RETRY_NS);
 	} else {
-		fire_fault(f, "put of %" PRIu32 " on %s at node %u: %s: %s", s->next,
+		load_fault(f, "put of %" PRIu32 " on %s at node %u: %s: %s", s->next,
 			s->queue->name, s->node, rp_grpc_code_name(code), text);
 		s->next++;
 	}
 	slot_wait(s);
-	fire_put_more(f);
-	fire_ack_more(f);
+	load_put_more(f);
+	load_ack_more(f);
 }
 
 static void slot_put(struct slot *s)
 {
-	struct fire *f = s->fire;
+	struct load *f = s->load;
 	struct message *m = s->next < s->count ? &s->messages[s->next] : NULL;
 	Etcdserverpb__PutRequest q = ETCDSERVERPB__PUT_REQUEST__INIT;
 	struct channel *c = &f->channels[s->node][s->queue->number % PUT_CHANNELS];
@@ -212,18 +212,18 @@ static void slot_put(struct slot *s)
 		q.value.len = m->size;
 	}
 	fill(s, s->next, f->scratch, m->size);
-	fire_sha(f->scratch, m->size, m->sha);
+	load_sha(f->scratch, m->size, m->sha);
 	m->state = MESSAGE_SENT;
 	length = etcdserverpb__put_request__pack(&q, f->packed);
 	s->busy = true;
 	s->sent_ns = rp_loop_now_ns(f->loop);
 	f->tally.started++;
 	rp_grpc_channel_unary(c->grpc, "/etcdserverpb.KV/Put", NULL, 0,
-		fire_may_go(f) ? s->sent_ns + VICTIM_PUT_NS : RP_NEVER, f->packed, length, put_done,
+		load_may_go(f) ? s->sent_ns + VICTIM_PUT_NS : RP_NEVER, f->packed, length, put_done,
 		s);
 }
 
-void fire_put_more(struct fire *f)
+void load_put_more(struct load *f)
 {
 	uint64_t now = rp_loop_now_ns(f->loop);
 
@@ -236,7 +236,7 @@ void fire_put_more(struct fire *f)
 		f->allowance_ns = now;
 	}
 	while (!rp_list_empty(&f->waiting) && (!f->o.rate || f->allowance >= 1) &&
-		(fire_may_go(f) || fire_in_flight(f) < 2 * (uint64_t)f->o.in_flight)) {
+		(load_may_go(f) || load_in_flight(f) < 2 * (uint64_t)f->o.in_flight)) {
 		struct rp_list *n = rp_list_pop_front(&f->waiting);
 
 		f->allowance -= 1;

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the behaviour when unconsumed queues use up a node's message memory.
 
-usage: full.py BINARIES
+usage: memory_full.py BINARIES
 
 Puts to those queues are refused at either node. Other queues keep working, consumers can connect, and a peer can
 rejoin. After the queues are emptied, the memory can be filled again.

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests the number of network hops for each placement of two queues on three nodes.
 
-usage: cost.py BINARIES
+usage: route_cost.py BINARIES
 
 A round trip takes 4 hops if the dispatchers are on a third node, 2 if they are at the ends, and 0 on a single node.
 An ack takes 1 hop to a remote dispatcher. The stream counters and `route explain` must both agree with these
@@ -14,7 +14,7 @@ import time
 import uuid
 
 from cluster import need, wait_until
-from spaces import SpaceCluster
+from namespaces import NamespaceCluster
 
 TRIPS = 8
 MESSAGES = ("stream_forwards_streamed", "stream_forwards_grpc", "stream_deliveries_streamed",
@@ -99,7 +99,7 @@ def row(nodes, what, requester, worker, request_at, reply_at, trip, ack):
 
 def main():
     need("etcdctl", "ip")
-    with SpaceCluster(sys.argv[1], nodes=3) as c:
+    with NamespaceCluster(sys.argv[1], nodes=3) as c:
         c.join()
         a, b, d = c.nodes
         row(c.nodes, "dispatchers at neither end", a, b, d, d, 4, 1)

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests which nodes are accepted as peers, and TLS for clients and between nodes. Also provides certificate helpers.
 
-usage: trust.py BINARIES
+usage: peer_trust.py BINARIES
 """
 import os
 import subprocess

@@ -4,7 +4,7 @@
  * The load client's consumers, which verify each delivery and ack it after a delay.
  */
 
-#include "fire.h"
+#include "load_client.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -49,7 +49,7 @@ static void ack_done(
 	void *ctx, enum rp_grpc_code code, const char *text, const uint8_t *data, size_t length)
 {
 	struct receipt *r = ctx;
-	struct fire *f = r->fire;
+	struct load *f = r->load;
 	bool may_fail = f->o.victim >= 0, gone = code == RP_GRPC_UNAVAILABLE;
 	int64_t deleted = code == RP_GRPC_OK ? deleted_of(data, length) : 0;
 
@@ -71,16 +71,16 @@ static void ack_done(
 	} else if (code == RP_GRPC_OK && deleted == 0 && may_fail) {
 		f->tally.ack_nothing++;
 	} else if (!may_fail) {
-		fire_fault(f, "acknowledge of %s: %s, deleted %" PRId64 ": %s", r->key,
+		load_fault(f, "acknowledge of %s: %s, deleted %" PRId64 ": %s", r->key,
 			rp_grpc_code_name(code), deleted, text);
 	}
 	receipt_free(r);
-	fire_put_more(f);
+	load_put_more(f);
 }
 
 static void ack_send(struct receipt *r)
 {
-	struct fire *f = r->fire;
+	struct load *f = r->load;
 	Etcdserverpb__DeleteRangeRequest q = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
 	uint8_t packed[512];
 	unsigned node = r->consumer->node;
@@ -88,7 +88,7 @@ static void ack_send(struct receipt *r)
 
 	/* Any node can forward an ack, so retries alternate between nodes. */
 	if (r->tries % 2 == 1)
-		node = fire_other_node(f, node, ACK_CHANNEL);
+		node = load_other_node(f, node, ACK_CHANNEL);
 	q.key.data = (uint8_t *)r->key;
 	q.key.len = strlen(r->key);
 	length = etcdserverpb__delete_range_request__pack(&q, packed);
@@ -97,7 +97,7 @@ static void ack_send(struct receipt *r)
 		length, ack_done, r);
 }
 
-void fire_ack_more(struct fire *f)
+void load_ack_more(struct load *f)
 {
 	uint64_t now = rp_loop_now_ns(f->loop);
 
@@ -105,7 +105,7 @@ void fire_ack_more(struct fire *f)
 		struct receipt *r = rp_list_entry(f->receipts.next, struct receipt, node);
 		bool last = f->stopping || f->tally.started == f->o.messages;
 
-		if (!last && fire_in_flight(f) <= f->o.in_flight + (uint64_t)f->acks_open &&
+		if (!last && load_in_flight(f) <= f->o.in_flight + (uint64_t)f->acks_open &&
 			now - r->received_ns < f->o.hold_ns)
 			break;
 		rp_list_unlink(&r->node);
@@ -129,7 +129,7 @@ static struct slot *slot_of(struct consumer *k, const char *key, uint32_t *numbe
 	if (strncmp(key, watched, (size_t)length) != 0)
 		return NULL;
 	if (sscanf(key + length, "%" SCNu64 "/%u-%" SCNu32 "%n", &idx, &node, number, &end) != 3 ||
-		key[length + end] != '\0' || node >= k->fire->o.nodes ||
+		key[length + end] != '\0' || node >= k->load->o.nodes ||
 		*number >= k->queue->slots[node].count)
 		return NULL;
 	return &k->queue->slots[node];
@@ -138,7 +138,7 @@ static struct slot *slot_of(struct consumer *k, const char *key, uint32_t *numbe
 static void check_message(struct consumer *k, struct slot *s, uint32_t number,
 	const Mvccpb__KeyValue *kv, const char *key)
 {
-	struct fire *f = k->fire;
+	struct load *f = k->load;
 	struct message *m = &s->messages[number];
 	bool here = (int)k->node == f->o.victim;
 	/*
@@ -148,19 +148,19 @@ static void check_message(struct consumer *k, struct slot *s, uint32_t number,
 	bool moves = (int)k->queue->first == f->o.victim;
 	uint8_t sha[SHA_BYTES];
 
-	fire_sha(kv->value.data, kv->value.len, sha);
+	load_sha(kv->value.data, kv->value.len, sha);
 	if (kv->value.len != m->size || memcmp(sha, m->sha, SHA_BYTES) != 0)
-		fire_fault(f, "%s: %zu bytes that are not the %u that were put", key, kv->value.len,
+		load_fault(f, "%s: %zu bytes that are not the %u that were put", key, kv->value.len,
 			m->size);
 	/* Only a message that the victim delivered may arrive again. */
 	if (m->received > m->received_by_victim)
-		fire_fault(f, "%s: received again, attempt %" PRId64, key, kv->version);
+		load_fault(f, "%s: received again, attempt %" PRId64, key, kv->version);
 	else if (!moves && kv->version == 1 && (int64_t)number <= k->last[s->node])
-		fire_fault(f, "%s: behind %" PRId64 " of the same producer", key, k->last[s->node]);
+		load_fault(f, "%s: behind %" PRId64 " of the same producer", key, k->last[s->node]);
 	if (kv->version == 1)
 		k->last[s->node] = number;
 	if (m->received == 0) {
-		fire_slot_received(s);
+		load_slot_received(s);
 		f->tally.received++;
 		f->tally.received_at[k->node]++;
 		if (s->node != k->node) {
@@ -176,7 +176,7 @@ static void check_message(struct consumer *k, struct slot *s, uint32_t number,
 
 static void on_event(struct consumer *k, const Mvccpb__Event *e)
 {
-	struct fire *f = k->fire;
+	struct load *f = k->load;
 	struct receipt *r = malloc(sizeof(*r) + e->kv->key.len + 1);
 	struct slot *s;
 
@@ -185,17 +185,17 @@ static void on_event(struct consumer *k, const Mvccpb__Event *e)
 	r->key[e->kv->key.len] = '\0';
 	s = slot_of(k, r->key, &r->number);
 	if (e->kv->mod_revision <= k->revision && f->o.roam)
-		fire_fault(f, "%s: revision %" PRId64 " after %" PRId64, r->key,
+		load_fault(f, "%s: revision %" PRId64 " after %" PRId64, r->key,
 			e->kv->mod_revision, k->revision);
 	k->revision = e->kv->mod_revision;
 	if (!s || e->type != MVCCPB__EVENT__EVENT_TYPE__PUT) {
 		if (f->o.victim < 0 || !s)
-			fire_fault(f, "%s %s: not expected", s ? "DELETE of" : "key", r->key);
+			load_fault(f, "%s %s: not expected", s ? "DELETE of" : "key", r->key);
 		free(r);
 		return;
 	}
 	check_message(k, s, r->number, e->kv, r->key);
-	r->fire = f;
+	r->load = f;
 	r->retried = false;
 	r->tries = 0;
 	r->consumer = k;
@@ -219,11 +219,11 @@ static void on_look(
 
 	if (a && a->count > 0) {
 		k->known = true;
-		k->fire->queues_known++;
+		k->load->queues_known++;
 		if (k->second)
 			consumer_open(k->second);
-	} else if (!k->fire->stopping) {
-		rp_loop_timer_in(k->fire->loop, &k->look, RETRY_NS);
+	} else if (!k->load->stopping) {
+		rp_loop_timer_in(k->load->loop, &k->look, RETRY_NS);
 	}
 	if (a)
 		etcdserverpb__range_response__free_unpacked(a, NULL);
@@ -241,7 +241,7 @@ static void look(void *ctx)
 
 	q.key.len = (size_t)snprintf(key, sizeof(key), "/q/%s", k->queue->name);
 	q.key.data = (uint8_t *)key;
-	rp_grpc_channel_unary(k->fire->channels[(k->node + 1) % k->fire->o.nodes][ACK_CHANNEL].grpc,
+	rp_grpc_channel_unary(k->load->channels[(k->node + 1) % k->load->o.nodes][ACK_CHANNEL].grpc,
 		"/etcdserverpb.KV/Range", NULL, 0, RP_NEVER, packed,
 		etcdserverpb__range_request__pack(&q, packed), on_look, k);
 }
@@ -250,11 +250,11 @@ static void on_message(
 	struct rp_grpc_client_call *call, const uint8_t *data, size_t length, void *ctx)
 {
 	struct consumer *k = ctx;
-	struct fire *f = k->fire;
+	struct load *f = k->load;
 	Etcdserverpb__WatchResponse *a = etcdserverpb__watch_response__unpack(NULL, length, data);
 
 	if (!a) {
-		fire_fault(f, "a watch response that does not parse");
+		load_fault(f, "a watch response that does not parse");
 		return;
 	}
 	if (a->created && !a->canceled && !k->open) {
@@ -264,15 +264,15 @@ static void on_message(
 			look(k);
 	}
 	if (a->canceled) {
-		if (!fire_may_go(f))
-			fire_fault(
+		if (!load_may_go(f))
+			load_fault(
 				f, "watch of %s cancelled: %s", k->queue->name, a->cancel_reason);
 		rp_grpc_client_call_half_close(call);
 	}
 	for (size_t i = 0; i < a->n_events; i++)
 		on_event(k, a->events[i]);
 	etcdserverpb__watch_response__free_unpacked(a, NULL);
-	fire_ack_more(f);
+	load_ack_more(f);
 }
 
 static void on_finish(
@@ -281,21 +281,21 @@ static void on_finish(
 	struct consumer *k = ctx;
 
 	if (k->open)
-		k->fire->consumers_open--;
+		k->load->consumers_open--;
 	k->open = false;
 	k->call = NULL;
-	if (!fire_may_go(k->fire)) {
-		fire_fault(k->fire, "watch of %s at node %u ended: %s: %s", k->queue->name, k->node,
+	if (!load_may_go(k->load)) {
+		load_fault(k->load, "watch of %s at node %u ended: %s: %s", k->queue->name, k->node,
 			rp_grpc_code_name(code), text);
 		return;
 	}
-	if (k->fire->o.roam) {
-		k->node = fire_other_node(k->fire, k->node,
+	if (k->load->o.roam) {
+		k->node = load_other_node(k->load, k->node,
 			FIRST_CHANNEL_OF_WATCHES + k->queue->number % WATCH_CHANNELS);
-		k->fire->tally.roamed++;
+		k->load->tally.roamed++;
 	}
-	if (!k->fire->stopping || k->fire->o.roam)
-		rp_loop_timer_in(k->fire->loop, &k->reopen, (k->fire->o.roam ? 1 : 4) * RETRY_NS);
+	if (!k->load->stopping || k->load->o.roam)
+		rp_loop_timer_in(k->load->loop, &k->reopen, (k->load->o.roam ? 1 : 4) * RETRY_NS);
 }
 
 static const struct rp_grpc_client_ops watch_ops = {
@@ -303,7 +303,7 @@ static const struct rp_grpc_client_ops watch_ops = {
 
 static void consumer_open(struct consumer *k)
 {
-	struct fire *f = k->fire;
+	struct load *f = k->load;
 	Etcdserverpb__WatchCreateRequest w = ETCDSERVERPB__WATCH_CREATE_REQUEST__INIT;
 	Etcdserverpb__WatchRequest q = ETCDSERVERPB__WATCH_REQUEST__INIT;
 	struct channel *c =
@@ -333,7 +333,7 @@ static void consumer_reopen(void *ctx)
 	consumer_open(ctx);
 }
 
-static void uuid_make(struct fire *f, char text[37])
+static void uuid_make(struct load *f, char text[37])
 {
 	uint64_t a = rp_rand_u64(&f->rand), b = rp_rand_u64(&f->rand);
 
@@ -342,7 +342,7 @@ static void uuid_make(struct fire *f, char text[37])
 		b & UINT64_C(0xffffffffffff));
 }
 
-void fire_consumers_create(struct fire *f)
+void load_consumers_create(struct load *f)
 {
 	rp_list_init(&f->receipts);
 	for (uint32_t i = 0; i < f->o.queues; i++) {
@@ -353,7 +353,7 @@ void fire_consumers_create(struct fire *f)
 		for (unsigned c = 0; c < q->consumer_count; c++) {
 			struct consumer *k = &q->consumers[c];
 
-			k->fire = f;
+			k->load = f;
 			k->queue = q;
 			k->node = (q->first + c) % f->o.nodes;
 			uuid_make(f, k->uuid);
@@ -366,13 +366,13 @@ void fire_consumers_create(struct fire *f)
 	}
 }
 
-void fire_consumers_open(struct fire *f)
+void load_consumers_open(struct load *f)
 {
 	for (uint32_t i = 0; i < f->o.queues; i++)
 		consumer_open(&f->queues[i].consumers[0]);
 }
 
-void fire_consumers_destroy(struct fire *f)
+void load_consumers_destroy(struct load *f)
 {
 	for (uint32_t i = 0; i < f->o.queues; i++)
 		for (unsigned c = 0; c < f->queues[i].consumer_count; c++) {

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests `ringpostctl show tcp` and `show neighbours`, as tables and as JSON that follows docs/reference/schema.
 
-usage: insight.py BINARIES SOURCE PORT
+usage: ctl_show.py BINARIES SOURCE PORT
 """
 import fcntl
 import json

@@ -1,0 +1,55 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Checks that every repository path in a comment or docstring exists, and that no comment cites the specifications.
+
+A path counts if it starts with a top-level folder of the repository. A path that continues with a wildcard or a
+placeholder must be the prefix of an existing path.
+"""
+import re
+
+import tree
+
+FOLDERS = ("lib", "app", "docs", "test", "tools", "drivers-config", "proto")
+PATH = re.compile(rf"(?<![\w./$-])((?:{'|'.join(FOLDERS)}|spec)/[\w./-]*)([*<{{]?)")
+STRING = r'''"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*\''''
+# Group 1 is a comment. The other alternatives skip string literals.
+SLASH_COMMENT = re.compile(rf"(/\*.*?\*/|//[^\n]*)|{STRING}", re.S)
+HASH_COMMENT = re.compile(rf'((?<!\S)#[^\n]*|^[ \t]*""".*?""")|""".*?"""|{STRING}', re.S | re.M)
+SLASH_SUFFIXES = {".c", ".h", ".def", ".cpp", ".proto", ".go", ".js", ".mjs", ".rs", ".pkt"}
+HASH_SUFFIXES = {".py", ".sh", ".build", ".yaml", ".yml", ".service"}
+
+
+def syntax_of(path):
+    """Returns the pattern for the comments of a source file, or None for any other file."""
+    if {"node_modules", "corpus"} & set(path.relative_to(tree.ROOT).parts):
+        return None
+    if path.suffix in SLASH_SUFFIXES:
+        return SLASH_COMMENT
+    if path.suffix in HASH_SUFFIXES or (not path.suffix and path.read_bytes()[:2] == b"#!"):
+        return HASH_COMMENT
+    return None
+
+
+def exists(cited, is_prefix):
+    if not is_prefix:
+        return (tree.ROOT / cited.rstrip(".")).exists()
+    return any(tree.ROOT.glob(cited + "*"))
+
+
+def main():
+    faults, checked = [], 0
+    for path in [tree.ROOT / "meson.build", *tree.files("*", under=FOLDERS)]:
+        syntax = syntax_of(path)
+        if not syntax:
+            continue
+        text = path.read_text(errors="replace")
+        for comment in (m for m in syntax.finditer(text) if m[1]):
+            for cited in PATH.finditer(comment[1]):
+                checked += 1
+                if not exists(cited[1], cited[2]):
+                    line = text.count("\n", 0, comment.start() + cited.start()) + 1
+                    faults.append(f"{tree.name(path)}:{line}: the comment cites {cited[1]}, which does not exist")
+    tree.verdict("comments", faults, checked=checked)
+
+
+main()
