@@ -34,7 +34,7 @@ def main():
         for n in (a, b):
             wait_until("the third node is admitted", 30, lambda n=n: states(n).get("n2") == "online")
             assert members(n) == 3, n.etcdctl("member", "list").stdout
-            assert "announced itself" in n.log_text(), "it was known before"
+            assert "announced itself" in n.log_text(), "the node did not join by announcing itself"
         wait_until("the third node sees both peers", 30, lambda: states(d) == {"n0": "online", "n1": "online", "n2": "online"})
         w = d.watch(f"/q/jobs/consumer/{uuid.uuid4()}")
         wait_until("A knows the dispatcher", 10, lambda: a.etcdctl(

@@ -34,10 +34,10 @@ def refused(what, call, code, *texts):
     except grpc.RpcError as e:
         assert e.code() == code, f"{what}: {e.code()} {e.details()}, expected {code}"
         for text in texts:
-            assert text in e.details(), f"{what}: nothing says {text!r}: {e.details()}"
+            assert text in e.details(), f"{what}: missing {text!r}: {e.details()}"
         print(f"  {what}: {code.name}: {e.details()}")
         return
-    raise AssertionError(f"{what}: was taken: {got}")
+    raise AssertionError(f"{what}: was not refused: {got}")
 
 
 def requests(node, message_bytes):

@@ -181,7 +181,7 @@ def log_levels(a):
     assert set(levels().values()) == {"error"}, "half of a refused change was made"
     ask(a, "log", "--reset", "port=debug")
     assert levels() == dict(before, port="debug")
-    assert ask(a, "reload")["done"] and levels() == before, "a reload sets what is configured"
+    assert ask(a, "reload")["done"] and levels() == before, "a reload did not restore the configured log levels"
     assert "log levels: port=debug" in a.log_text()
 
 

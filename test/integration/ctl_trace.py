@@ -209,7 +209,7 @@ def screen(node):
     os.write(ours, b" q")
     seen(b"\x1b[?1049l")
     assert p.wait(timeout=10) == 0
-    assert termios.tcgetattr(its) == before, "the terminal is not as it was"
+    assert termios.tcgetattr(its) == before, "the terminal settings were not restored"
     # A signal also restores the terminal.
     p = subprocess.Popen(program(node, "top", "-d", "0.1"), stdin=its, stdout=its, stderr=its)
     seen(b"QUEUE")

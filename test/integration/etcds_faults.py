@@ -56,7 +56,7 @@ def forwarded_ack_on_dispatcher():
         assert b.etcdctl("del", key).stdout.strip() == "1"
         assert messages(c.nodes) == 0
         time.sleep(1.5)
-        assert w.lines().count("PUT") == 1, "it came again"
+        assert w.lines().count("PUT") == 1, "the acked message was redelivered"
 
 
 def consumer_dead_before_ack():
@@ -138,7 +138,7 @@ def ack_after_a_move():
         assert messages(c.nodes) == 4
         assert b.etcdctl("del", keys[0]).stdout.strip() == "0"
         for key in (keys[2], *late):
-            assert b.etcdctl("get", "--print-value-only", key).stdout.strip(), "another was removed for it"
+            assert b.etcdctl("get", "--print-value-only", key).stdout.strip(), "an ack removed the wrong message"
             assert b.etcdctl("del", key).stdout.strip() == "1"
         assert messages(c.nodes) == 0 and w.lines().count("PUT") == 6
         keep.stop()

@@ -45,7 +45,7 @@ class Case:
         said = r.stdout + r.stderr
         assert r.returncode == status, f"{what}: status {r.returncode}, expected {status}\n{said}"
         for text in texts:
-            assert text in said, f"{what}: nothing says {text!r}:\n{said}"
+            assert text in said, f"{what}: missing {text!r}:\n{said}"
         assert not runtime_dir(node).exists(), f"{what}: {runtime_dir(node)} is left"
         left = {p.name for p in folder.iterdir()} - {"config.yml"}
         assert not left, f"{what}: left {left}"
@@ -84,7 +84,7 @@ def listeners(case):
         case("a link port that is in use", 10, ["links.listen", "in use"],
              "--listen-client-urls", f"127.0.0.1:{free_port()}", "--cluster", str(uuid.uuid4()),
              "--links-listen", taken.split(":")[1])
-    case("an admin socket in no folder", 10, ["admin_socket", "No such file"],
+    case("an admin socket in a missing folder", 10, ["admin_socket", "No such file"],
          "--listen-client-urls", f"127.0.0.1:{free_port()}", "--admin-socket", "/nonexistent/s")
 
 
@@ -102,12 +102,12 @@ def start(case, root):
 
 
 def host(case):
-    case("hugepages that are not there", 14, ["dpdk.hugepages: 1000000 MiB wanted", "nr_hugepages"],
+    case("hugepages that do not exist", 14, ["dpdk.hugepages: 1000000 MiB wanted", "nr_hugepages"],
          "--dpdk-hugepages", "on", "--dpdk-memory-mib", "1000000")
-    case("memory that is not there", 14, ["dpdk.memory_mib: 1000000 MiB wanted"],
+    case("memory that does not exist", 14, ["dpdk.memory_mib: 1000000 MiB wanted"],
          "--dpdk-hugepages", "off", "--dpdk-memory-mib", "1000000")
     case("too little memory", 14, ["dpdk.memory_mib", "raise it"], "--dpdk-memory-mib", "40")
-    case("a CPU that is not there", 14, ["shards.cpus: CPU 1000"], "--shards-cpus", "1000")
+    case("a CPU that does not exist", 14, ["shards.cpus: CPU 1000"], "--shards-cpus", "1000")
 
 
 def port(case):
@@ -116,12 +116,12 @@ def port(case):
              config=f"ports: [{{device: '{device}', ipv4: 10.77.0.1/24}}]\n"
              "dpdk: {hugepages: off, memory_mib: 128}\n")
 
-    wants("a memif socket in no folder", ["/nonexistent/s", "the folder must exist"],
+    wants("a memif socket in a missing folder", ["/nonexistent/s", "the folder must exist"],
           "net_memif0,role=server,socket-abstract=no,socket=/nonexistent/s")
-    wants("a vhost socket in no folder", ["/nonexistent/s"], "net_vhost0,iface=/nonexistent/s")
-    wants("an interface that is not there", ["net_af_packet0", "No such device"],
+    wants("a vhost socket in a missing folder", ["/nonexistent/s"], "net_vhost0,iface=/nonexistent/s")
+    wants("an interface that does not exist", ["net_af_packet0", "No such device"],
           "net_af_packet0,iface=rp-nonexistent")
-    wants("a driver that is not there", ["net_nosuch0"], "net_nosuch0")
+    wants("a driver that does not exist", ["net_nosuch0"], "net_nosuch0")
 
 
 def signals(root):
@@ -140,7 +140,7 @@ def signals(root):
             wait_until("the node accepts connections", START_S, serves)
             p.send_signal(signal.SIGHUP)
             time.sleep(0.2)
-            assert p.poll() is None, "SIGHUP ended it"
+            assert p.poll() is None, "the node exited on SIGHUP"
             p.send_signal(sig)
             status = p.wait(timeout=20)
         finally:
@@ -158,8 +158,8 @@ def ctl():
     for what, status, text, *args in (
             ("ringpostctl without a command", 2, "usage:"),
             ("ringpostctl with an unknown flag", 2, "--nope", "--nope"),
-            ("ringpostctl to an address that is none", 2, "is not an address", "--endpoint", "::::", "stats"),
-            ("ringpostctl to nobody", 1, "cannot reach", f"--endpoint=127.0.0.1:{free_port()}", "stats")):
+            ("ringpostctl with an invalid address", 2, "is not an address", "--endpoint", "::::", "stats"),
+            ("ringpostctl with an unreachable node", 1, "cannot reach", f"--endpoint=127.0.0.1:{free_port()}", "stats")):
         r = subprocess.run([ringpostctl, *args], capture_output=True, text=True, timeout=20, check=False)
         assert r.returncode == status and text in r.stderr, f"{what}: {r}"
         print(f"  {status} {what}")

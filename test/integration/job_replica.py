@@ -28,7 +28,7 @@ def answered(node, jobs, answers):
     answers.wait(FINAL)
 
 
-def is_witnessed(node, jobs, answers):
+def is_replicated(node, jobs, answers):
     before, tail = node.stats()["queue_replica_timeouts"], str(uuid.uuid4())
     final = json.dumps({"v": 1, "final": True, "data": tail})
     ask(node, jobs, tail)
@@ -46,7 +46,7 @@ def main():
         answers, jobs = a.watch(key), a.watch(f"/q/work/c/{uuid.uuid4()}")
         wait_until("b knows both consumers", 10,
                    lambda: b.etcdctl("get", "--prefix", "--keys-only", "/q/").stdout.count("/c/") == 2)
-        wait_until("b confirms the replica of a job", 20, lambda: is_witnessed(a, jobs, answers))
+        wait_until("b confirms the replica of a job", 20, lambda: is_replicated(a, jobs, answers))
         answered(a, jobs, answers)
         ask(a, jobs, "open")
         a.stop(signal.SIGKILL)

@@ -95,7 +95,7 @@ def main():
             assert status == (EXIT_MESSAGES_LOST if len(taken) == 1 else 0), f"status {status}"
             with open(node.log.name, encoding="utf-8") as log:
                 said = "1 messages are lost" in log.read()
-            assert said == (len(taken) == 1), "whoever stops it is told what is lost"
+            assert said == (len(taken) == 1), "the log must report lost messages exactly if there are any"
     finally:
         shutil.rmtree(root)
     print("seconds to the first put: " + ", ".join(f"{t:.2f}" for t in taken))

@@ -61,7 +61,7 @@ class Stream:
     def take(self, seconds=WAIT_S):
         """Returns the next response, or None if the stream has ended."""
         with self.changed:
-            assert self.changed.wait_for(lambda: self.got, seconds), "nothing comes"
+            assert self.changed.wait_for(lambda: self.got, seconds), "no response arrived"
             return self.got.pop(0)
 
     def none(self, seconds):
@@ -318,7 +318,7 @@ def first(*streams):
                 if s.got:
                     return s
         time.sleep(0.01)
-    raise AssertionError("nothing comes")
+    raise AssertionError("no response arrived")
 
 
 def messages(a, b):

@@ -53,7 +53,7 @@ def main():
             assert b.etcdctl("del", key).stdout.strip() == "1", key
         for i in range(BOUND, BOUND + 5):
             keys.append(w.wait(f"held-{i}"))
-        assert w.lines().count("PUT") == BOUND + 5, "a delivery was shown twice"
+        assert w.lines().count("PUT") == BOUND + 5, "a message was delivered twice"
         for key in keys[10:]:
             assert b.etcdctl("del", key).stdout.strip() == "1", key
         w.stop()

@@ -78,9 +78,9 @@ def main():
             first = one.started()
             assert len(first) == 5 and all(running(*e[:2]) for e in first), first
             two.play("--port=vhost")
-            assert all(running(*e[:2]) for e in first), "the second one stopped what the first has"
+            assert all(running(*e[:2]) for e in first), "the second instance stopped processes of the first"
             one.play()
-            assert not any(running(*e[:2]) for e in first), "the second run left the first one's"
+            assert not any(running(*e[:2]) for e in first), "the second run did not stop the processes of the first run"
             second = one.started()
             # A killed node cannot remove its files, so --stop must.
             os.kill(int(two.started()[0][0]), signal.SIGKILL)

@@ -61,7 +61,7 @@ class Server:
                 start_new_session=True)
 
         def up():
-            assert self.process.poll() is None, "it ended"
+            assert self.process.poll() is None, "the server has exited"
             return self.answers()
         wait_until(f"{self.program} is up", 60, up)
 

@@ -190,7 +190,7 @@ def main():
             total = away(node, producer, ch, "ch:away", rows_of(ch, "away"), *((60, 5000) if long else (2, 3000)))
             if long:
                 ratios = other_queues(node, producer, ch, "ch:away", rows_of(ch, "away"), total, 5, 5000)
-                assert ratios[2] <= 1.2, "another queue notices it"
+                assert ratios[2] <= 1.2, "the outage slows another queue"
         proxy.close()
         who_writes(ch, binaries)
         in_doubt(ch, binaries, program)

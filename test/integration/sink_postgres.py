@@ -146,7 +146,7 @@ def together(pg, node, producer):
     wait_until("all valid rows are written", 30, lambda: depth(node, "flaky") == 0 and pg.query("select count(*) from flaky") == "41")
     wanted = ",".join(str(i) for i in [*range(1, 21), 41, *range(21, 41)])
     assert pg.query("select string_agg(id::text, ',' order by step) from flaky") == wanted, "out of order"
-    assert pg.query("select count(distinct xmin::text) from flaky") == "41", "two in one transaction"
+    assert pg.query("select count(distinct xmin::text) from flaky") == "41", "two values shared a transaction"
     s = node.stats("ringpost_postgres_")
     assert s["postgres_values"] - before["postgres_values"] == 41, s
     assert s["postgres_refused"] - before["postgres_refused"] == 4, s
@@ -220,7 +220,7 @@ def main():
             total = away(node, producer, pg, "load", loaded, *((60, 5000) if long else (2, 1500)))
             if long:
                 ratios = other_queues(node, producer, pg, "load", loaded, total, 5, 5000)
-                assert ratios[2] <= 1.2, "another queue notices it"
+                assert ratios[2] <= 1.2, "the outage slows another queue"
         config["postgres"] = json.dumps({"url": pg.url, "upsert": UPSERT})
         with Cluster(binaries, nodes=1, config=config) as c:
             node = c.nodes[0]

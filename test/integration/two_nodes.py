@@ -34,13 +34,13 @@ def forwarding(a, b):
     assert key.startswith(f"/q/jobs/consumer/{consumer}/") and key.endswith("/job-1"), key
     assert b.etcdctl("get", "--print-value-only", key).stdout.strip() == "hello"
     assert b.etcdctl("del", key).stdout.strip() == "1"
-    assert b.etcdctl("del", key).stdout.strip() == "0", "an acknowledge may be repeated"
+    assert b.etcdctl("del", key).stdout.strip() == "0", "a repeated ack must succeed and delete nothing"
     na, nb = a.stats(), b.stats()
     check("forwards streamed", differ(na, sa, "stream_forwards_streamed"), 1)
     check("deliveries local", differ(nb, sb, "queue_deliveries_local"), 1)
     check("gRPC fallback calls", differ(na, sa, "stream_forwards_grpc")
           + differ(nb, sb, "stream_deliveries_grpc"), 0)
-    check("held", nb["queue_messages"] + na["queue_messages"], 0)
+    check("messages left", nb["queue_messages"] + na["queue_messages"], 0)
     w.stop()
 
 

@@ -61,7 +61,7 @@ for where, shown in rows():
                 faults.append(f"{where}: no test {test}")
         elif "/" in word and test:
             # A further test of the same family must omit the prefix, as in "sim/queues/links, links4".
-            faults.append(f"{where}: {word} is no name of a test")
+            faults.append(f"{where}: {word} is not a test name")
         elif test and test.startswith("unit/") and word:
             checked += 1
             if word not in (cases_of(test) or set()):

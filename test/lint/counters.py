@@ -22,7 +22,7 @@ registry = re.findall(r"^X\((\w+),\s*(\w+),\s*(\w+)\)",
                       (tree.LIB / "base/stats" / "drop_reason.def").read_text(), re.M)
 registered = {(m, c) for m, c, _ in registry}
 if len(registered) != len(registry):
-    faults.append("lib/base/stats/drop_reason.def: an entry stands twice")
+    faults.append("lib/base/stats/drop_reason.def: an entry appears twice")
 for module, name in sorted(registered - counters):
     faults.append(f"lib/base/stats/drop_reason.def: {module} counts no {name}")
 for module, name in sorted(counters - registered - NOT_FRAMES):

@@ -15,7 +15,7 @@ sources = tree.files("*.c", "*.h", under=["lib", "app", "test"])
 got = subprocess.run([program, "--dry-run", "-Werror", "--ferror-limit=1", *map(str, sources)],
                      cwd=tree.ROOT, capture_output=True, text=True)
 bad = sorted({line.split(":")[0] for line in got.stderr.splitlines() if ": error:" in line})
-faults = [f"{b.removeprefix(str(tree.ROOT) + '/')}: clang-format -i it" for b in bad]
+faults = [f"{b.removeprefix(str(tree.ROOT) + '/')}: is not formatted; run clang-format -i" for b in bad]
 if got.returncode and not faults:
     faults = [got.stderr]
 tree.verdict("format", faults, checked=len(sources))

@@ -52,7 +52,7 @@ for kind, macro in (("DOWN", "RP_LINK_DOWNS"), ("REFUSAL", "RP_LINK_REFUSALS")):
         checked += 1
         whole = f"RP_LINK_{kind}_{name}"
         if not re.search(rf"\b{whole}\b", code):
-            faults.append(f"lib/cluster/link: nothing gives {whole}")
+            faults.append(f"lib/cluster/link: no code produces {whole}")
         if f"{kind}_{name}" not in ELSEWHERE and not re.search(rf"\b{whole}\b", link):
             faults.append(f"test/unit/cluster/link: no assertion names {whole}")
 for path, macro in (("lib/cluster/link/link.h", "RP_LINK_COUNTERS"), ("lib/net/ktcp/ktcp.h", "RP_KTCP_COUNTERS")):

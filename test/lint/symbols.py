@@ -60,7 +60,7 @@ def check_allocations(folder):
                 m = re.search(r"\b(%s)\s*\(" % "|".join(ALLOCATING), lines[number - 1])
                 if m:
                     faults.append(f"{tree.name(path)}:{number}: {m.group(1)} in {function}(), whose name does not "
-                                  "say that it creates")
+                                  "indicate that it creates an object")
 
 
 for library in sys.argv[1:]:

@@ -75,9 +75,9 @@ def main():
             out, got = output_of(program, path, folder == "good")
             expected = path.with_name(path.name + ".expected")
             if folder == "bad" and got.returncode == 0:
-                failures.append(f"{path.name}: taken, and is not sound")
+                failures.append(f"{path.name}: accepted, but the file is invalid")
             if folder == "good" and got.returncode != 0:
-                failures.append(f"{path.name}: refused, and is sound\n{out}")
+                failures.append(f"{path.name}: refused, but the file is valid\n{out}")
             if folder == "good" and got.returncode == 0:
                 failures += filter(None, [round_trip(program, path, got.stdout)])
             if update:

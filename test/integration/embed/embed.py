@@ -36,7 +36,7 @@ def until(p, text):
         print("  " + line.rstrip())
         if line.startswith(text):
             return line
-    raise AssertionError(f"it ended with {p.wait()} before it said {text!r}")
+    raise AssertionError(f"the program exited with {p.wait()} before printing {text!r}")
 
 
 def example(program, folder):

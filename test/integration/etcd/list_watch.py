@@ -66,7 +66,7 @@ class Writer(threading.Thread):
               pb.RequestOp(request_put=pb.PutRequest(key=k, value=value)))
         r = self.kv.Txn(pb.TxnRequest(compare=[guard], success=[op],
                                       failure=[pb.RequestOp(request_range=pb.RangeRequest(key=k))]))
-        assert r.succeeded, "nobody else writes, and the guard did not hold"
+        assert r.succeeded, "the guard failed although there is no other writer"
         self.log.append((r.header.revision, k, value))
 
     def run(self):
@@ -213,15 +213,15 @@ def main():
         time.sleep(1)
         writer.stop()
         last = writer.log[-1][0]
-        assert got == at(state, writer.log, revision), "the list is not what there was at its revision"
+        assert got == at(state, writer.log, revision), "the list differs from the store at its revision"
         watch.until(last)
         end = follow(got, watch.events)
-        assert end == at(state, writer.log, last), "list and watch do not lead to what there is"
+        assert end == at(state, writer.log, last), "the list and the watch do not yield the final state"
         again, _ = listed(kv)
         assert again == end, "a second list differs from the first and its watch"
         # The old revision can still be listed.
         old = {kv_.key: kv_.value for r, _ in pages(kv, revision) for kv_ in r.kvs}
-        assert old == got, "the same revision later is another list"
+        assert old == got, "a later list at the same revision differs"
         print(f"{len(watch.events)} events from {revision + 1} to {last}; {len(writer.log)} changes in all")
         compacted(kv)
     finally:

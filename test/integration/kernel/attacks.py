@@ -108,11 +108,11 @@ def attacks(good, rand):
             sport=rand.randrange(1024, 65536), window=1000) for _ in range(1500)]
     yield 'land', [IP(src=OURS, dst=OURS) / TCP(sport=PORT, dport=PORT, flags='S', seq=i)
                    for i in range(50)]
-    yield 'resets that guess', [tcp(good.seq + d, 'R') for d in (1, 100, 5000, -1, 1 << 30)] + \
+    yield 'blind resets', [tcp(good.seq + d, 'R') for d in (1, 100, 5000, -1, 1 << 30)] + \
         [tcp(rand.getrandbits(32), 'R') for _ in range(200)]
-    yield 'SYNs that guess', [tcp(good.seq + d, 'S') for d in (0, 1, 1000)] + \
+    yield 'blind SYNs', [tcp(good.seq + d, 'S') for d in (0, 1, 1000)] + \
         [tcp(rand.getrandbits(32), 'S') for _ in range(100)]
-    yield 'data that guesses', [
+    yield 'blind data', [
         tcp(good.seq + d, 'A', ack=(good.ack + far) & 0xffffffff, payload=b'evil' * 50)
         for d in (0, 500) for far in (1 << 30, -(1 << 30), 100000)] + \
         [tcp(rand.getrandbits(32), 'PA', ack=good.ack, payload=b'evil') for _ in range(100)]
@@ -142,7 +142,7 @@ def attacks(good, rand):
         raw[16:18] = struct.pack('>H', ~total & 0xffff)
         ip = IP(src=GOOD, dst=OURS, proto=6) / Raw(bytes(raw))
         bad.append(ip)
-    yield 'options that cannot be', bad
+    yield 'malformed options', bad
     yield 'a Christmas tree', [tcp(good.seq + d, f, ack=good.ack + 7, urgptr=9)
                                for d in (50, 9999) for f in ('FSRPAU', 'SF', 'SR', 'FPU', '')]
 

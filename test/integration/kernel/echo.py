@@ -255,7 +255,7 @@ def check_counters(args, seen, connection, ours, kernels):
         require(ours['tcp.ecn_reductions'] > 0, 'the kernel echoed no marks')
         require(ours['tcp.rtx_segments'] <= ours['tcp.tlp'] and
                 kernels['RetransSegs'] <= kernels['TCPLossProbes'],
-                'something went again that was no probe')
+                'a segment other than a loss probe was retransmitted')
     if args.stop_seconds:
         require(ours['tcp.probes'] > 0, 'the closed window of the kernel was not probed')
         require(kernels['TCPWinProbe'] > 0, 'the kernel did not find our window closed')

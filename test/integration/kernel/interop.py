@@ -243,7 +243,7 @@ def kernel_dials(args, world, folder):
     # The MSS is the MTU minus 40 bytes of headers and 12 of options. A fast run reports no MSS.
     require(not mss or mss == {args.mtu - 52}, 'an MSS of %s at an MTU of %d' % (mss, args.mtu))
     if args.mtu <= 1500:
-        require(stat['tcp.icmp_too_big'] >= 1, 'nobody said that the path is narrow')
+        require(stat['tcp.icmp_too_big'] >= 1, 'no ICMP too-big error was received')
     return stat
 
 

@@ -269,7 +269,7 @@ def setting(args, net, folder, vlan):
         server.kill()
         net.not_near(dev)
     require(stat['net.drop_l4_csum'] == 0 and stat['net.drop_ip_csum'] == 0, 'bad checksums')
-    require(stat['tcp.icmp_too_big'] >= 1, 'nobody said that the path is narrow')
+    require(stat['tcp.icmp_too_big'] >= 1, 'no ICMP too-big error was received')
     require(stat['net.neigh_moved'] >= 1, 'the new hardware address was not learned')
     require(stat['net.drop_nd_malformed'] == 0, 'the kernel\'s messages were refused')
     print(' '.join('%s=%d' % (k, stat['net.' + k]) for k in (

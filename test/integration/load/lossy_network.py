@@ -104,11 +104,11 @@ def check_messages(before, after, result):
         return total(after, name) - total(before, name)
     # The client's retries were refused by connection backpressure, so they never reached a queue.
     same("puts refused by queues", sum(grown(k) for k in after[0] if k.startswith("queue_refused")), 0)
-    same("puts taken = puts answered", grown("queue_puts"), result["put"])
-    same("indexed = acknowledged + handed over", grown("queue_enqueued"),
+    same("puts received = puts confirmed", grown("queue_puts"), result["put"])
+    same("enqueued = acked + transferred", grown("queue_enqueued"),
          grown("queue_acks") + grown("queue_transferred"))
     same("acknowledged = put", grown("queue_acks"), result["put"])
-    same("held, waiting or on the way", total(after, "queue_messages")
+    same("messages left anywhere", total(after, "queue_messages")
          + total(after, "queue_local_unacked") + total(after, "queue_pending_operations")
          + total(after, "stream_messages"), 0)
     for i in (0, 1):
@@ -116,7 +116,7 @@ def check_messages(before, after, result):
                        for j, name in ((i, "queue_puts_forwarded"), (1 - i, "queue_enqueued")))
         own = after[1 - i]["queue_puts"] - before[1 - i]["queue_puts"] - (
             after[1 - i]["queue_puts_forwarded"] - before[1 - i]["queue_puts_forwarded"])
-        same(f"indexed at node {1 - i} = forwarded by node {i} + put there", taken, puts + own)
+        same(f"enqueued at node {1 - i} = forwarded by node {i} + put there", taken, puts + own)
 
 
 def crossings(before, after):
@@ -147,11 +147,11 @@ def cut(nodes, load, o, fallback):
     during = crossings(before, [n.stats() for n in nodes])
     print(f"  crossed during the cut: {last['crossed'] - first['crossed']} {during}")
     if fallback:
-        assert last["crossed"] > first["crossed"], "nothing crossed by unary during the cut"
+        assert last["crossed"] > first["crossed"], "no message used the gRPC fallback during the cut"
         assert during["forwards_grpc"] > 0 and during["deliveries_grpc"] > 0, during
     else:
         same("crossed during the cut", last["crossed"] - first["crossed"], 0)
-        same("by unary", during["forwards_grpc"] + during["deliveries_grpc"], 0)
+        same("gRPC fallback calls", during["forwards_grpc"] + during["deliveries_grpc"], 0)
     return last, [n.stats() for n in nodes]
 
 

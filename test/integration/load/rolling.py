@@ -35,7 +35,7 @@ def traffic(load, nodes, count):
 def upgrade(load, node, others):
     begin = time.monotonic()
     dispatched = json.loads(node.ctl("status", "-j"))["dispatched"]
-    assert dispatched > 0, "it dispatches nothing that could move"
+    assert dispatched > 0, "the node dispatches no queue to transfer"
     roamed = load.last["roamed"]
     said = json.loads(node.ctl("drain", "--exit", "--seconds", "60", "-j"))
     assert said["state"] == "drained" and said["dispatched"] == 0, said
@@ -44,7 +44,7 @@ def upgrade(load, node, others):
     wait_until("a peer sees the drain", 10, lambda: state_seen(others[0], node) in (
         ("online", True), ("down", True)))
     # With --exit, the process exits without a signal.
-    assert node.process.wait(timeout=60) == 0, "it ended with a fault"
+    assert node.process.wait(timeout=60) == 0, "the node exited with an error"
     node.process = None
     node.log.close()
     traffic(load, others, 20)

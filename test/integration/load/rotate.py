@@ -128,7 +128,7 @@ def other_contents(c, path):
                         "reload"], capture_output=True, text=True, timeout=30, check=False)
     assert r.returncode == 1 and "links.secret_file" in r.stderr and "mode 644" in r.stderr, r
     os.chmod(path, 0o600)
-    assert a.ctl("reload").startswith("0 changed"), "nothing was to change"
+    assert a.ctl("reload").startswith("0 changed"), "a reload of an unchanged file reported changes"
     secret(path)
     for n in c.nodes:
         said = reload(n, "command")
