@@ -29,18 +29,6 @@ bool rp_kv_compact_done(const struct rp_kv *kv)
 	       kv->brief_log.trimmed >= kv->brief_log.compacted;
 }
 
-int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s)
-{
-	const struct rp_span from = kv->config.brief_key, end = kv->config.brief_end;
-	bool inside =
-		!s->endless &&
-		kv_bytes_compare(s->start.data, s->start.length, from.data, from.length) >= 0 &&
-		kv_bytes_compare(s->start.data, s->start.length, end.data, end.length) < 0 &&
-		kv_bytes_compare(s->end.data, s->end.length, end.data, end.length) <= 0;
-
-	return inside ? kv->brief_log.compacted : kv->log.compacted;
-}
-
 /*
  * Of a key's versions at or below the compacted revision only the newest can still be read; those
  * of that very revision stay for watchers that start there. At most `max` go; returns how many, and

@@ -2,8 +2,6 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#include <base/util/fnv.h>
-
 #include "kv_priv.h"
 
 const char *rp_kv_error_text(enum rp_kv_error error)
@@ -15,29 +13,6 @@ const char *rp_kv_error_text(enum rp_kv_error error)
 	};
 
 	return (unsigned)error < RP_ARRAY_SIZE(texts) ? texts[error] : "etcdserver: unknown error";
-}
-
-void *kv_alloc(size_t bytes)
-{
-	void *p = malloc(bytes);
-
-	RP_ASSERT(p != NULL);
-	return p;
-}
-
-void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item)
-{
-	uint64_t n = *size > 0 ? *size : 16;
-
-	if (want <= *size)
-		return array;
-	while (n < want)
-		n *= 2;
-	RP_ASSERT(n <= UINT32_MAX);
-	array = realloc(array, n * item);
-	RP_ASSERT(array != NULL);
-	*size = (uint32_t)n;
-	return array;
 }
 
 struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
@@ -114,11 +89,6 @@ int64_t rp_kv_compacted_revision(const struct rp_kv *kv)
 	return kv->log.compacted;
 }
 
-void rp_kv_set_node(struct rp_kv *kv, uint64_t node)
-{
-	kv->config.node = node;
-}
-
 void rp_kv_set_limits(struct rp_kv *kv, uint64_t quota_bytes, uint32_t txn_ops_max)
 {
 	kv->config.quota_bytes = quota_bytes;
@@ -140,11 +110,6 @@ void rp_kv_stats_get(const struct rp_kv *kv, struct rp_kv_stats *stats)
 	*stats = kv->stats;
 	stats->commits = kv->log.count + kv->brief_log.count;
 	stats->leases = kv->leases_known;
-}
-
-void rp_kv_set_now(struct rp_kv *kv, uint64_t now_ns)
-{
-	kv->now_ns = RP_MAX(kv->now_ns, now_ns);
 }
 
 uint64_t rp_kv_stamp(const struct rp_kv *kv)
@@ -175,17 +140,6 @@ bool rp_kv_alarm_set(struct rp_kv *kv, enum rp_kv_alarm alarm, bool active)
 	return true;
 }
 
-void rp_kv_hook_add(struct rp_kv *kv, struct rp_kv_hook *hook)
-{
-	rp_list_push_back(&kv->hooks, &hook->node);
-}
-
-void rp_kv_hook_remove(struct rp_kv *kv, struct rp_kv_hook *hook)
-{
-	(void)kv;
-	rp_list_unlink(&hook->node);
-}
-
 bool rp_kv_step_wanted(const struct rp_kv *kv)
 {
 	return !rp_list_empty(&kv->unsynced) || !rp_kv_compact_done(kv);
@@ -199,41 +153,4 @@ bool rp_kv_step(struct rp_kv *kv, uint32_t budget)
 	/* Watchers have a budget of their own: a long compaction must not starve them. */
 	left = budget;
 	return kv_watch_step(kv, &left) || more;
-}
-
-static uint64_t hash_key(
-	uint64_t h, const struct rp_kv *kv, const struct rp_kv_key *k, int64_t until)
-{
-	uint32_t end = kv_key_versions_until(k, until);
-	uint32_t kept = kv_key_versions_until(k, kv->log.compacted);
-
-	/* Of what lies at or below the compacted revision only the newest counts, if it exists. */
-	if (kept > 0)
-		kept -= k->versions[kept - 1]->deleted ? 0 : 1;
-	for (uint32_t i = kept; i < end; i++) {
-		const struct rp_kv_version *v = k->versions[i];
-		int64_t numbers[4] = {v->create_revision, v->mod_revision, v->version, v->lease};
-
-		h = rp_fnv1a(h, k->bytes, k->length);
-		h = rp_fnv1a(h, numbers, sizeof(numbers));
-		h = rp_fnv1a(h, v->value, v->value_length);
-	}
-	return h;
-}
-
-enum rp_kv_error rp_kv_hash(struct rp_kv *kv, int64_t revision, uint32_t *hash)
-{
-	uint64_t h = RP_FNV1A_BASIS;
-
-	if (revision > kv->revision)
-		return RP_KV_FUTURE_REVISION;
-	if (revision <= 0)
-		revision = kv->revision;
-	if (revision < kv->log.compacted)
-		return RP_KV_COMPACTED;
-	for (struct kv_node *n = kv_tree_first(&kv->index); n; n = kv_tree_next(n))
-		if (kv_log_of(kv, kv_key_of(n)) == &kv->log)
-			h = hash_key(h, kv, kv_key_of(n), revision);
-	*hash = (uint32_t)(h ^ (h >> 32));
-	return RP_KV_OK;
 }

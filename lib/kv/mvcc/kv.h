@@ -112,9 +112,6 @@ void rp_kv_destroy(struct rp_kv *kv);
 /** Current revision, and the last compacted one (-1 = never). */
 int64_t rp_kv_revision(const struct rp_kv *kv);
 int64_t rp_kv_compacted_revision(const struct rp_kv *kv);
-/** What was written here carries this node id; may change while the store is empty of own writes.
- */
-void rp_kv_set_node(struct rp_kv *kv, uint64_t node);
 void rp_kv_set_limits(struct rp_kv *kv, uint64_t quota_bytes, uint32_t txn_ops_max);
 uint32_t rp_kv_txn_ops_max(const struct rp_kv *kv);
 uint64_t rp_kv_quota_bytes(const struct rp_kv *kv);

@@ -159,12 +159,10 @@ struct rp_kv {
 	struct rp_kv_stats stats;
 };
 
-/* kv.c */
+/* alloc.c */
 void *kv_alloc(size_t bytes);
 /** Grows an array of `item` bytes each to hold `want`; `*size` is in items. */
 void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item);
-
-/* heap.c */
 void kv_heap_init(struct rp_kv *kv);
 /** What is still referenced may be freed later. */
 void kv_heap_destroy(struct rp_kv *kv);
@@ -223,11 +221,6 @@ struct rp_kv_version *kv_version_new(struct rp_kv *kv, struct rp_kv_key *k, stru
 void kv_key_unref(struct rp_kv_key *k);
 
 /* log.c */
-/** Makes the events of kv->events a commit at kv->write_revision; shows it to hooks and watchers.
- */
-void kv_commit(struct rp_kv *kv, uint64_t origin);
-/** Adds an event; the version is held by its key. */
-void kv_event_add(struct rp_kv *kv, struct rp_kv_version *v, struct rp_kv_version *prev);
 /** The nth oldest; NULL behind the last. */
 const struct kv_commit *kv_log_at(const struct kv_log *log, uint64_t n);
 /** Number of commits below the revision. */
@@ -236,8 +229,18 @@ uint64_t kv_log_below(const struct kv_log *log, int64_t revision);
 void kv_log_pop(struct rp_kv *kv, struct kv_log *log);
 /** Where the key's history is. */
 const struct kv_log *kv_log_of(const struct rp_kv *kv, const struct rp_kv_key *k);
+void kv_log_push(struct rp_kv *kv, struct kv_log *log, uint32_t count);
+/** The revision below which what is selected cannot be read any more. */
+int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s);
+
+/* commit.c */
 /** Revision that a write in progress has, taking one if it has none yet. */
 int64_t kv_write_revision(struct rp_kv *kv);
+/** Adds an event; the version is held by its key. */
+void kv_event_add(struct rp_kv *kv, struct rp_kv_version *v, struct rp_kv_version *prev);
+/** Makes the events of kv->events a commit at kv->write_revision; shows it to hooks and watchers.
+ */
+void kv_commit(struct rp_kv *kv, uint64_t origin);
 
 /* hidden.c */
 /** A new state of a hidden key: `deleted`, or a value. */
@@ -247,6 +250,12 @@ void kv_hidden_write(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value
 void kv_hidden_commit(struct rp_kv *kv, uint64_t origin);
 
 /* lease.c */
+#define KV_LEASE_KEY RP_KV_HIDDEN_PREFIX "lease/"
+#define KV_LEASE_KEY_PREFIX_BYTES (RP_KV_HIDDEN_PREFIX_BYTES + 6)
+#define KV_LEASE_KEY_BYTES (KV_LEASE_KEY_PREFIX_BYTES + 8)
+/** ttl_s and owner, big-endian */
+#define KV_LEASE_VALUE_BYTES 16
+
 void kv_lease_init(struct rp_kv *kv);
 void kv_lease_destroy(struct rp_kv *kv);
 struct kv_lease *kv_lease_find(const struct rp_kv *kv, int64_t id);
@@ -254,9 +263,9 @@ struct kv_lease *kv_lease_find(const struct rp_kv *kv, int64_t id);
 void kv_lease_key_changed(struct rp_kv *kv, struct rp_kv_key *k);
 /** The newest state of a hidden key has changed. */
 void kv_lease_record_changed(struct rp_kv *kv, const struct rp_kv_key *k);
-/** Writes the record that makes this node the owner, with the full TTL. */
-void kv_lease_write(struct rp_kv *kv, int64_t id, int64_t ttl_s, uint64_t stamp);
-void kv_lease_erase(struct rp_kv *kv, int64_t id, uint64_t stamp);
+struct rp_span kv_lease_record_key(uint8_t out[KV_LEASE_KEY_BYTES], int64_t id);
+struct rp_span kv_lease_record_value(
+	uint8_t out[KV_LEASE_VALUE_BYTES], int64_t ttl_s, uint64_t owner);
 /** The lease's keys in ascending order; free() it. */
 struct rp_kv_key **kv_lease_sorted(const struct kv_lease *l);
 
@@ -274,8 +283,6 @@ void kv_range_measure(
 	const struct rp_kv *kv, const struct rp_kv_range *r, struct kv_read_budget *budget);
 
 /* compact.c */
-/** The revision below which what is selected cannot be read any more. */
-int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s);
 /** True while there is more to free. Reduces *budget by what it did. */
 bool kv_compact_step(struct rp_kv *kv, uint32_t *budget);
 

@@ -4,11 +4,6 @@
 
 #include "kv_priv.h"
 
-#define LEASE_KEY RP_KV_HIDDEN_PREFIX "lease/"
-#define LEASE_KEY_PREFIX_BYTES (RP_KV_HIDDEN_PREFIX_BYTES + 6)
-#define LEASE_KEY_BYTES (LEASE_KEY_PREFIX_BYTES + 8)
-/** ttl_s and owner, big-endian */
-#define LEASE_VALUE_BYTES 16
 #define LEASE_BITS_MIN 4
 /** Of an id: bits of the node, of milliseconds, of a count within one. */
 #define LEASE_ID_TIME_BITS 40
@@ -243,11 +238,19 @@ struct rp_kv_key **kv_lease_sorted(const struct kv_lease *l)
 
 /* ---- records ---- */
 
-static struct rp_span record_key(uint8_t out[LEASE_KEY_BYTES], int64_t id)
+struct rp_span kv_lease_record_key(uint8_t out[KV_LEASE_KEY_BYTES], int64_t id)
 {
-	memcpy(out, LEASE_KEY, LEASE_KEY_PREFIX_BYTES);
-	put_be64(out + LEASE_KEY_PREFIX_BYTES, (uint64_t)id);
-	return (struct rp_span){.data = out, .length = LEASE_KEY_BYTES};
+	memcpy(out, KV_LEASE_KEY, KV_LEASE_KEY_PREFIX_BYTES);
+	put_be64(out + KV_LEASE_KEY_PREFIX_BYTES, (uint64_t)id);
+	return (struct rp_span){.data = out, .length = KV_LEASE_KEY_BYTES};
+}
+
+struct rp_span kv_lease_record_value(
+	uint8_t out[KV_LEASE_VALUE_BYTES], int64_t ttl_s, uint64_t owner)
+{
+	put_be64(out, (uint64_t)RP_MAX(ttl_s, (int64_t)RP_KV_LEASE_TTL_MIN_S));
+	put_be64(out + 8, owner);
+	return (struct rp_span){.data = out, .length = KV_LEASE_VALUE_BYTES};
 }
 
 void kv_lease_record_changed(struct rp_kv *kv, const struct rp_kv_key *k)
@@ -256,10 +259,12 @@ void kv_lease_record_changed(struct rp_kv *kv, const struct rp_kv_key *k)
 	struct kv_lease *l;
 	int64_t id, ttl_s;
 
-	if (k->length != LEASE_KEY_BYTES || memcmp(k->bytes, LEASE_KEY, LEASE_KEY_PREFIX_BYTES))
+	if (k->length != KV_LEASE_KEY_BYTES ||
+		memcmp(k->bytes, KV_LEASE_KEY, KV_LEASE_KEY_PREFIX_BYTES))
 		return;
-	id = (int64_t)get_be64(k->bytes + LEASE_KEY_PREFIX_BYTES);
-	ttl_s = k->live && v->value_length == LEASE_VALUE_BYTES ? (int64_t)get_be64(v->value) : 0;
+	id = (int64_t)get_be64(k->bytes + KV_LEASE_KEY_PREFIX_BYTES);
+	ttl_s = k->live && v->value_length == KV_LEASE_VALUE_BYTES ? (int64_t)get_be64(v->value)
+								   : 0;
 	/* What a peer sends is not trusted: a record that makes no sense is no lease. */
 	if (id == 0 || ttl_s <= 0 || ttl_s > RP_KV_LEASE_TTL_MAX_S) {
 		l = kv_lease_find(kv, id);
@@ -279,27 +284,12 @@ void kv_lease_record_changed(struct rp_kv *kv, const struct rp_kv_key *k)
 	lease_expire_at(kv, l, l->owner == kv->config.node ? lease_expiry(kv, l->ttl_s) : RP_NEVER);
 }
 
-void kv_lease_write(struct rp_kv *kv, int64_t id, int64_t ttl_s, uint64_t stamp)
-{
-	uint8_t key[LEASE_KEY_BYTES], value[LEASE_VALUE_BYTES];
-	struct rp_kv_key *k = kv_any_find_or_add(kv, record_key(key, id));
-
-	put_be64(value, (uint64_t)RP_MAX(ttl_s, (int64_t)RP_KV_LEASE_TTL_MIN_S));
-	put_be64(value + 8, kv->config.node);
-	kv_hidden_write(
-		kv, k, (struct rp_span){value, sizeof(value)}, false, stamp, kv->config.node);
-}
-
-void kv_lease_erase(struct rp_kv *kv, int64_t id, uint64_t stamp)
-{
-	uint8_t key[LEASE_KEY_BYTES];
-	struct rp_kv_key *k = kv_any_find(kv, record_key(key, id));
-
-	RP_ASSERT(k && k->live);
-	kv_hidden_write(kv, k, (struct rp_span){0}, true, stamp, kv->config.node);
-}
-
 /* ---- public ---- */
+
+void rp_kv_set_now(struct rp_kv *kv, uint64_t now_ns)
+{
+	kv->now_ns = RP_MAX(kv->now_ns, now_ns);
+}
 
 bool rp_kv_lease_get(const struct rp_kv *kv, int64_t id, uint64_t now_ns, struct rp_kv_lease *out)
 {

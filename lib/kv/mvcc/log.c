@@ -37,6 +37,18 @@ const struct kv_log *kv_log_of(const struct rp_kv *kv, const struct rp_kv_key *k
 	return brief ? &kv->brief_log : &kv->log;
 }
 
+int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s)
+{
+	const struct rp_span from = kv->config.brief_key, end = kv->config.brief_end;
+	bool inside =
+		!s->endless &&
+		kv_bytes_compare(s->start.data, s->start.length, from.data, from.length) >= 0 &&
+		kv_bytes_compare(s->start.data, s->start.length, end.data, end.length) < 0 &&
+		kv_bytes_compare(s->end.data, s->end.length, end.data, end.length) <= 0;
+
+	return inside ? kv->brief_log.compacted : kv->log.compacted;
+}
+
 static void log_resize(struct kv_log *log, uint64_t size)
 {
 	struct kv_commit **ring = kv_alloc(size * sizeof(struct kv_commit *));
@@ -50,7 +62,7 @@ static void log_resize(struct kv_log *log, uint64_t size)
 }
 
 /* Those events of the commit being built that belong there, which are `count`. */
-static void log_push(struct rp_kv *kv, struct kv_log *log, uint32_t count)
+void kv_log_push(struct rp_kv *kv, struct kv_log *log, uint32_t count)
 {
 	struct kv_commit *c;
 
@@ -84,51 +96,4 @@ void kv_log_pop(struct rp_kv *kv, struct kv_log *log)
 	/* The ring itself shrinks too, so that one burst does not hold memory for ever. */
 	if (log->size > 1024 && log->count < log->size / 8)
 		log_resize(log, log->size / 4);
-}
-
-int64_t kv_write_revision(struct rp_kv *kv)
-{
-	if (kv->write_revision == 0)
-		kv->write_revision = kv->revision + 1;
-	return kv->write_revision;
-}
-
-void kv_event_add(struct rp_kv *kv, struct rp_kv_version *v, struct rp_kv_version *prev)
-{
-	kv->events = kv_grow(
-		kv->events, &kv->event_size, (uint64_t)kv->event_count + 1, sizeof(kv->events[0]));
-	kv->events[kv->event_count++] = (struct rp_kv_event){.kv = v, .prev = prev};
-}
-
-static void commit_keys(struct rp_kv *kv, uint64_t origin)
-{
-	int64_t revision = kv->write_revision;
-	struct rp_list *n, *t;
-	uint32_t brief = 0;
-
-	if (revision == 0)
-		return;
-	RP_ASSERT(kv->event_count > 0);
-	for (uint32_t i = 0; i < kv->event_count; i++)
-		brief += kv_log_of(kv, kv->events[i].kv->key) == &kv->brief_log;
-	log_push(kv, &kv->log, kv->event_count - brief);
-	log_push(kv, &kv->brief_log, brief);
-	kv->revision = revision;
-	kv->stats.events += kv->event_count;
-	rp_list_foreach_safe (n, t, &kv->hooks) {
-		struct rp_kv_hook *hook = rp_list_entry(n, struct rp_kv_hook, node);
-
-		hook->on_commit(hook->ctx, revision, kv->events, kv->event_count, origin);
-	}
-	kv_watch_show(kv, revision);
-	kv->event_count = 0;
-	kv->write_revision = 0;
-}
-
-void kv_commit(struct rp_kv *kv, uint64_t origin)
-{
-	/* Keys first: a peer that hears of a revoke only in part has a lease too many, not a key.
-	 */
-	commit_keys(kv, origin);
-	kv_hidden_commit(kv, origin);
 }

@@ -3,16 +3,6 @@
 
 #include "kv_priv.h"
 
-enum rp_kv_error rp_kv_range_check(const struct rp_kv_range *r)
-{
-	if (r->key.length == 0)
-		return RP_KV_KEY_EMPTY;
-	if (r->sort_order < RP_KV_SORT_NONE || r->sort_order > RP_KV_SORT_DESCEND ||
-		r->sort_target < RP_KV_SORT_KEY || r->sort_target > RP_KV_SORT_VALUE)
-		return RP_KV_INVALID_SORT;
-	return RP_KV_OK;
-}
-
 void rp_kv_range_result_clear(struct rp_kv_range_result *r)
 {
 	for (uint32_t i = 0; i < r->item_count; i++)

@@ -33,6 +33,29 @@ union head {
 	union head *next;    /**< while it is free */
 };
 
+void *kv_alloc(size_t bytes)
+{
+	void *p = malloc(bytes);
+
+	RP_ASSERT(p != NULL);
+	return p;
+}
+
+void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item)
+{
+	uint64_t n = *size > 0 ? *size : 16;
+
+	if (want <= *size)
+		return array;
+	while (n < want)
+		n *= 2;
+	RP_ASSERT(n <= UINT32_MAX);
+	array = realloc(array, n * item);
+	RP_ASSERT(array != NULL);
+	*size = (uint32_t)n;
+	return array;
+}
+
 static struct block *block_with_room(struct rp_list *class, size_t item_size)
 {
 	struct block *b =

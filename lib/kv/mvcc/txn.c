@@ -327,6 +327,24 @@ static enum rp_kv_error system_check(struct apply *a, const struct rp_kv_txn *t)
 	return RP_KV_OK;
 }
 
+static void lease_write(struct rp_kv *kv, int64_t id, int64_t ttl_s, uint64_t stamp)
+{
+	uint8_t key[KV_LEASE_KEY_BYTES], value[KV_LEASE_VALUE_BYTES];
+	struct rp_kv_key *k = kv_any_find_or_add(kv, kv_lease_record_key(key, id));
+
+	kv_hidden_write(kv, k, kv_lease_record_value(value, ttl_s, kv->config.node), false, stamp,
+		kv->config.node);
+}
+
+static void lease_erase(struct rp_kv *kv, int64_t id, uint64_t stamp)
+{
+	uint8_t key[KV_LEASE_KEY_BYTES];
+	struct rp_kv_key *k = kv_any_find(kv, kv_lease_record_key(key, id));
+
+	RP_ASSERT(k && k->live);
+	kv_hidden_write(kv, k, (struct rp_span){0}, true, stamp, kv->config.node);
+}
+
 static void system_revoke(struct apply *a, int64_t id)
 {
 	struct kv_lease *l = kv_lease_find(a->kv, id);
@@ -339,7 +357,7 @@ static void system_revoke(struct apply *a, int64_t id)
 		apply_delete_key(a, keys[i]);
 	free(keys);
 	if (known)
-		kv_lease_erase(a->kv, id, apply_stamp(a));
+		lease_erase(a->kv, id, apply_stamp(a));
 	a->kv->stats.leases_revoked++;
 }
 
@@ -363,7 +381,7 @@ static void system_run(struct apply *a, const struct rp_kv_txn *t)
 					kv->config.node);
 			break;
 		case RP_KV_SYSTEM_GRANT:
-			kv_lease_write(kv, op->lease, op->ttl_s, apply_stamp(a));
+			lease_write(kv, op->lease, op->ttl_s, apply_stamp(a));
 			kv->stats.leases_granted++;
 			break;
 		case RP_KV_SYSTEM_REVOKE:
@@ -371,7 +389,7 @@ static void system_run(struct apply *a, const struct rp_kv_txn *t)
 				system_revoke(a, op->lease);
 			break;
 		case RP_KV_SYSTEM_TAKE:
-			kv_lease_write(
+			lease_write(
 				kv, op->lease, kv_lease_find(kv, op->lease)->ttl_s, apply_stamp(a));
 			break;
 		}

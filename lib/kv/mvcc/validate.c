@@ -3,6 +3,16 @@
 
 #include "kv_priv.h"
 
+enum rp_kv_error rp_kv_range_check(const struct rp_kv_range *r)
+{
+	if (r->key.length == 0)
+		return RP_KV_KEY_EMPTY;
+	if (r->sort_order < RP_KV_SORT_NONE || r->sort_order > RP_KV_SORT_DESCEND ||
+		r->sort_target < RP_KV_SORT_KEY || r->sort_target > RP_KV_SORT_VALUE)
+		return RP_KV_INVALID_SORT;
+	return RP_KV_OK;
+}
+
 enum rp_kv_error rp_kv_put_check(const struct rp_kv_put *p)
 {
 	if (p->key.length == 0)
