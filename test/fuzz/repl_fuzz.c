@@ -11,7 +11,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
-#include <cluster/broadcast/repl.h>
+#include <cluster/broadcast/broadcast.h>
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -1,6 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 lib_broadcast = static_library('rp_broadcast',
-	'repl.c', 'repl_answer.c', 'repl_clock.c', 'repl_merge.c', 'repl_sync.c', 'repl_wire.c', 'repl_write.c',
+	'broadcast.c',
+	'clock.c',
+	'hello.c',
+	'merge.c',
+	'peer.c',
+	'rules.c',
+	'serve.c',
+	'sync.c',
+	'wire.c',
+	'write.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_model, dep_mvcc],
 )

@@ -28,7 +28,7 @@
 
 #include <base/util/transport.h>
 #include <base/util/units.h>
-#include <cluster/broadcast/repl.h>
+#include <cluster/broadcast/broadcast.h>
 #include <cluster/membership/node_record.h>
 #include <kv/mvcc/kv.h>
 #include <model/record.h>

@@ -24,7 +24,7 @@
 #include <api/grpc/server.h>
 #include <net/ktcp/ktcp.h>
 #include <net/port/port.h>
-#include <cluster/broadcast/repl.h>
+#include <cluster/broadcast/broadcast.h>
 #include <connector/clickhouse/clickhouse.h>
 #include <connector/postgres/postgres.h>
 #include <connector/redis/client.h>

@@ -5,7 +5,7 @@
  * doubles, delays and cuts. All from one seed. */
 
 #include <base/util/rand.h>
-#include <cluster/broadcast/repl.h>
+#include <cluster/broadcast/broadcast.h>
 
 #define CLUSTER_NODES_MAX 8
 #define CLUSTER_WALL_US 1790000000000000ull

@@ -12,33 +12,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <base/util/fnv.h>
-#include <cluster/broadcast/repl_priv.h>
-
-int repl_span_compare(struct rp_span a, struct rp_span b)
-{
-	size_t n = RP_MIN(a.length, b.length);
-	int c = n > 0 ? memcmp(a.data, b.data, n) : 0;
-
-	return c ? c : (a.length < b.length ? -1 : a.length > b.length);
-}
-
-uint64_t repl_digest(const struct rp_kv_record *kv)
-{
-	uint64_t v[3] = {kv->stamp, kv->node, kv->deleted};
-	uint64_t h = rp_fnv1a(RP_FNV1A_BASIS, kv->key.data, kv->key.length);
-
-	for (size_t i = 0; i < RP_ARRAY_SIZE(v); i++) {
-		h = (h ^ v[i]) * 0x9e3779b97f4a7c15ull;
-		h ^= h >> 32;
-	}
-	return h;
-}
-
-bool repl_shared(const struct rp_repl *r, uint64_t node, const struct rp_kv_record *kv)
-{
-	return !repl_expired(r, kv->deleted, kv->stamp) && repl_eligible(r, node, kv->key);
-}
+#include <cluster/broadcast/broadcast_priv.h>
 
 void repl_run_free(struct repl_run *run)
 {

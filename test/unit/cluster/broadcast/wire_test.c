@@ -14,7 +14,7 @@
 #include <ringpost/v1/repl.pb-c.h>
 
 #include <base/util/rand.h>
-#include <cluster/broadcast/repl_priv.h>
+#include <cluster/broadcast/broadcast_priv.h>
 
 static struct rp_rand rnd = {.state = 42};
 

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <cluster/broadcast/repl_priv.h>
+#include <cluster/broadcast/broadcast_priv.h>
 
 static void repl_buf_reserve(struct repl_buf *b, size_t more)
 {

@@ -13,7 +13,7 @@
 #include <stdlib.h>
 
 #include <base/util/log.h>
-#include <cluster/broadcast/repl_priv.h>
+#include <cluster/broadcast/broadcast_priv.h>
 
 static int64_t skew_us(const struct rp_repl *r)
 {

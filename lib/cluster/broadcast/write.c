@@ -7,7 +7,7 @@
 #include <stdlib.h>
 
 #include <base/util/assert.h>
-#include <cluster/broadcast/repl_priv.h>
+#include <cluster/broadcast/broadcast_priv.h>
 #include <model/record.h>
 
 /* ---- blobs and waiting writes ---- */

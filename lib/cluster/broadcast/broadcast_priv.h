@@ -2,9 +2,9 @@
 #pragma once
 
 /*
- * Inside of lib/cluster/broadcast. repl.c: peers and time; repl_write.c: commits on their way out;
- * repl_merge.c: records on their way in; repl_sync.c and repl_answer.c: both sides of anti-entropy;
- * repl_wire.c: the protobuf wire format.
+ * Inside of lib/cluster/broadcast. repl.c: peers and time; write.c: commits on their way out;
+ * merge.c: records on their way in; sync.c and answer.c: both sides of anti-entropy;
+ * wire.c: the protobuf wire format.
  */
 
 #include <base/util/bytes.h>
@@ -13,7 +13,7 @@
 #include <base/util/rand.h>
 #include <base/util/units.h>
 #include <kv/mvcc/kv.h>
-#include <cluster/broadcast/repl.h>
+#include <cluster/broadcast/broadcast.h>
 
 /** Origin of what peers wrote, in commits of the store: the hook does not broadcast it. */
 #define REPL_ORIGIN_PEER 0x7265706c
@@ -25,7 +25,7 @@
 /** Most keys that one Sync of a peer may make us look at before ranges count as different. */
 #define REPL_ANSWER_KEYS 65536
 
-/* ---- wire (repl_wire.c) ---- */
+/* ---- wire (wire.c) ---- */
 
 /** Grows; running out of memory ends the process, as in the store. */
 struct repl_buf {
@@ -207,7 +207,7 @@ struct rp_repl {
 	struct rp_repl_config config;
 	struct rp_repl_stats stats;
 	struct rp_rand rand;
-	bool started, ready, alone, ready_told;
+	bool started, ready, alone;
 	uint64_t boot_deadline_ns;
 	uint64_t sweep_at_ns; /**< of tombstones */
 	uint64_t token_next;
@@ -227,8 +227,22 @@ struct rp_repl {
 
 #define REPL_COUNT(r, name, n) ((r)->stats.name += (n))
 
-/* ---- repl.c ---- */
+/* ---- rules.c ---- */
 
+int repl_span_compare(struct rp_span a, struct rp_span b);
+bool repl_key_is_dispatcher(struct rp_span key);
+void repl_rank_of(struct rp_repl *r, const struct rp_kv_record *record, struct repl_rank *rank);
+int repl_rank_compare(const struct repl_rank *a, const struct repl_rank *b);
+bool repl_eligible(const struct rp_repl *r, uint64_t node, struct rp_span key);
+/** A tombstone so old that it need not be told to who does not know the key. */
+bool repl_expired(const struct rp_repl *r, bool deleted, uint64_t stamp);
+/** Does this record take part in digests and lists with that node? */
+bool repl_shared(const struct rp_repl *r, uint64_t node, const struct rp_kv_record *kv);
+uint64_t repl_digest(const struct rp_kv_record *kv);
+
+/* ---- peer.c ---- */
+
+void repl_state_update(struct rp_repl *r, struct repl_peer *p);
 void repl_set_state(struct rp_repl *r, struct repl_peer *p, enum rp_repl_state state);
 struct repl_peer *repl_peer_by_node(struct rp_repl *r, uint64_t node);
 static inline rp_repl_peer_id repl_peer_id(const struct rp_repl *r, const struct repl_peer *p)
@@ -238,23 +252,24 @@ static inline rp_repl_peer_id repl_peer_id(const struct rp_repl *r, const struct
 /** Starts a call with the bytes; take: the items of `items` (may be NULL). False: it fell. */
 bool repl_call(struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose,
 	struct rp_span bytes, struct rp_list *items);
-void repl_hello_make(const struct rp_repl *r, struct repl_hello *hello);
-/** -EPERM when it is of another cluster. */
-int repl_hello_take(struct rp_repl *r, struct repl_peer *p, const struct repl_hello *hello);
-bool repl_eligible(const struct rp_repl *r, uint64_t node, struct rp_span key);
-/** A tombstone so old that it need not be told to who does not know the key. */
-bool repl_expired(const struct rp_repl *r, bool deleted, uint64_t stamp);
 /** A run with the peer was completed. */
 void repl_synced(struct rp_repl *r, struct repl_peer *p);
 
-/* ---- repl_clock.c ---- */
+/* ---- clock.c ---- */
 
 /** Returns true if the peer's wall clock differs from ours by more than max_skew_s. */
 bool repl_clock_is_skewed(const struct rp_repl *r, const struct repl_peer *p);
 /** Records the wall clock of a peer's hello, and recovers if a wrong clock has been corrected. */
 void repl_clock_observe(struct rp_repl *r, struct repl_peer *p, uint64_t peer_wall_us);
 
-/* ---- repl_write.c ---- */
+/* ---- hello.c ---- */
+
+void repl_hello_make(const struct rp_repl *r, struct repl_hello *hello);
+bool repl_same_cluster(const struct rp_repl *r, uint64_t high, uint64_t low);
+/** -EPERM when it is of another cluster. */
+int repl_hello_take(struct rp_repl *r, struct repl_peer *p, const struct repl_hello *hello);
+
+/* ---- write.c ---- */
 
 void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, uint32_t count,
 	uint64_t origin);
@@ -270,11 +285,7 @@ void repl_queue_drop(struct rp_repl *r, struct repl_peer *p);
 void repl_writes_tick(struct rp_repl *r);
 void repl_writes_free(struct rp_repl *r);
 
-/* ---- repl_merge.c ---- */
-
-void repl_rank_of(struct rp_repl *r, const struct rp_kv_record *record, struct repl_rank *rank);
-int repl_rank_compare(const struct repl_rank *a, const struct repl_rank *b);
-bool repl_key_is_dispatcher(struct rp_span key);
+/* ---- merge.c ---- */
 
 /** Merges records of one peer; begin, add each, end. */
 struct repl_merge {
@@ -288,12 +299,7 @@ void repl_merge_begin(struct repl_merge *m, struct rp_repl *r, uint64_t from);
 void repl_merge_add(struct repl_merge *m, const struct rp_kv_record *record);
 void repl_merge_end(struct repl_merge *m);
 
-/* ---- repl_sync.c, repl_answer.c ---- */
-
-int repl_span_compare(struct rp_span a, struct rp_span b);
-uint64_t repl_digest(const struct rp_kv_record *kv);
-/** Does this record take part in digests and lists with that node? */
-bool repl_shared(const struct rp_repl *r, uint64_t node, const struct rp_kv_record *kv);
+/* ---- sync.c ---- */
 
 void repl_run_start(struct rp_repl *r, struct repl_peer *p);
 void repl_run_stop(struct rp_repl *r, struct repl_peer *p, bool failed);
@@ -303,6 +309,8 @@ void repl_run_step(struct rp_repl *r, struct repl_peer *p);
 int repl_run_answer(
 	struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose, struct rp_span answer);
 void repl_run_free(struct repl_run *run);
+
+/* ---- serve.c ---- */
 
 int repl_answer_sync(struct rp_repl *r, uint64_t from, struct rp_span bytes);
 int repl_answer_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes);

@@ -12,7 +12,7 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
-#include <cluster/broadcast/repl_priv.h>
+#include <cluster/broadcast/broadcast_priv.h>
 
 #include "cluster.h"
 

@@ -7,58 +7,9 @@
 
 #include <base/util/log.h>
 #include <base/util/node_name.h>
-#include <cluster/broadcast/repl_priv.h>
+#include <cluster/broadcast/broadcast_priv.h>
 #include <model/key.h>
 #include <model/record.h>
-
-#define REPL_SPAN_FMT "%.*s"
-#define REPL_SPAN_ARG(s) (int)RP_MIN((s).length, (size_t)200), (const char *)(s).data
-
-/* ---- ranks ---- */
-
-bool repl_key_is_dispatcher(struct rp_span key)
-{
-	struct rp_route_key parsed;
-
-	if (key.length < 4 || memcmp(key.data, "/q/", 3) != 0)
-		return false;
-	rp_route_key_parse(&parsed, key.data, key.length);
-	return parsed.kind == RP_KEY_DISPATCHER;
-}
-
-void repl_rank_of(struct rp_repl *r, const struct rp_kv_record *record, struct repl_rank *rank)
-{
-	struct rp_dispatcher_record d = {0};
-
-	*rank = (struct repl_rank){.stamp = record->stamp, .node = record->node};
-	if (!repl_key_is_dispatcher(record->key))
-		return;
-	if (record->deleted) {
-		rank->epoch = record->epoch;
-		rank->closes = true;
-		return;
-	}
-	rp_route_dispatcher_parse(&d, record->value.data, record->value.length);
-	rank->epoch = d.epoch;
-	rank->dispatcher = d.node;
-}
-
-static int repl_order(uint64_t a, uint64_t b)
-{
-	return a < b ? -1 : a > b;
-}
-
-int repl_rank_compare(const struct repl_rank *a, const struct repl_rank *b)
-{
-	int c = repl_order(a->epoch, b->epoch);
-
-	c = c ? c : repl_order(a->closes, b->closes);
-	c = c ? c : repl_order(a->dispatcher, b->dispatcher);
-	c = c ? c : repl_order(a->stamp, b->stamp);
-	return c ? c : repl_order(a->node, b->node);
-}
-
-/* ---- merging ---- */
 
 void repl_merge_begin(struct repl_merge *m, struct rp_repl *r, uint64_t from)
 {

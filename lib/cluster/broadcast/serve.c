@@ -5,7 +5,7 @@
 
 #include <errno.h>
 
-#include <cluster/broadcast/repl_priv.h>
+#include <cluster/broadcast/broadcast_priv.h>
 
 /** The hello that each message must hold. 0, -EINVAL, or -EPERM for another cluster. */
 static int repl_request_hello(struct rp_repl *r, uint64_t from, struct rp_span bytes)

@@ -10,7 +10,7 @@
 #include <base/util/assert.h>
 #include <base/util/log.h>
 #include <base/util/node_name.h>
-#include <cluster/broadcast/repl_priv.h>
+#include <cluster/broadcast/broadcast_priv.h>
 #include <model/record.h>
 
 _Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_SPARE == (int)RP_NODE_DOWN &&
@@ -23,14 +23,6 @@ _Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_SPARE == (
 #define REPL_SWEEP_KEYS 4096
 /** A dial to a wrong cluster or a double URL is tried again, but this much more seldom. */
 #define REPL_REFUSED_REDIALS 10
-
-const char *rp_repl_state_name(enum rp_repl_state state)
-{
-	static const char *const names[] = {"gone", "down", "syncing", "online"};
-
-	RP_ASSERT(state <= RP_REPL_ONLINE);
-	return names[state];
-}
 
 /* ---- creation ---- */
 
@@ -128,80 +120,6 @@ void rp_repl_destroy(struct rp_repl *r)
 	free(r);
 }
 
-/* ---- small things that all files use ---- */
-
-struct repl_peer *repl_peer_by_node(struct rp_repl *r, uint64_t node)
-{
-	for (struct repl_peer *p = r->peers; node != 0 && p < r->peers + r->slots; p++)
-		if (p->used && !p->self && p->node == node)
-			return p;
-	return NULL;
-}
-
-bool repl_eligible(const struct rp_repl *r, uint64_t node, struct rp_span key)
-{
-	return !r->config.ops->eligible || r->config.ops->eligible(r->config.ctx, node, key);
-}
-
-bool repl_expired(const struct rp_repl *r, bool deleted, uint64_t stamp)
-{
-	return deleted && stamp + r->config.tombstone_s * 1000000ull < r->now.wall_us;
-}
-
-void repl_set_state(struct rp_repl *r, struct repl_peer *p, enum rp_repl_state state)
-{
-	if (p->state == state)
-		return;
-	p->state = state;
-	if (p->node == 0)
-		return;
-	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %s at %s is %s", RP_NODE_TEXT(p->node), p->address,
-		rp_repl_state_name(state));
-	r->config.ops->node_state(r->config.ctx, p->node, state);
-}
-
-static void repl_state_update(struct rp_repl *r, struct repl_peer *p)
-{
-	if (!p->used || p->self)
-		return;
-	if (!p->connected)
-		repl_set_state(r, p, RP_REPL_SPARE);
-	else if (p->synced && p->ready)
-		repl_set_state(r, p, RP_REPL_ONLINE);
-	else
-		repl_set_state(r, p, RP_REPL_IN_PROGRESS);
-}
-
-void repl_hello_make(const struct rp_repl *r, struct repl_hello *hello)
-{
-	*hello = (struct repl_hello){
-		.node = r->config.node,
-		.cluster_high = r->config.cluster_high,
-		.cluster_low = r->config.cluster_low,
-		.wall_us = r->now.wall_us,
-		.ready = r->ready,
-	};
-}
-
-static bool repl_same_cluster(const struct rp_repl *r, uint64_t high, uint64_t low)
-{
-	return (high | low) != 0 && high == r->config.cluster_high && low == r->config.cluster_low;
-}
-
-int repl_hello_take(struct rp_repl *r, struct repl_peer *p, const struct repl_hello *hello)
-{
-	if (!repl_same_cluster(r, hello->cluster_high, hello->cluster_low)) {
-		REPL_COUNT(r, wrong_cluster, 1);
-		return -EPERM;
-	}
-	if (p && p->connected) {
-		p->ready = hello->ready;
-		repl_clock_observe(r, p, hello->wall_us);
-		repl_state_update(r, p);
-	}
-	return 0;
-}
-
 /* ---- readiness ---- */
 
 static void repl_ready_check(struct rp_repl *r)
@@ -226,20 +144,6 @@ static void repl_ready_check(struct rp_repl *r)
 bool rp_repl_ready(const struct rp_repl *r)
 {
 	return r->ready;
-}
-
-void repl_synced(struct rp_repl *r, struct repl_peer *p)
-{
-	p->synced = true;
-	p->boot_open = false;
-	p->sync_at_ns = r->now.ns + r->config.sync_s * RP_NS_PER_S +
-			rp_rand_below(&r->rand, r->config.sync_s * RP_NS_PER_S / 8 + 1);
-	if (p->sync_again)
-		p->sync_at_ns = r->now.ns;
-	p->sync_again = false;
-	r->last_sync_wall_us = r->now.wall_us;
-	r->pulling = false;
-	repl_state_update(r, p);
 }
 
 /* ---- falling and dialling ---- */
@@ -304,37 +208,6 @@ static void repl_settle(struct rp_repl *r)
 }
 
 /* ---- calls ---- */
-
-bool repl_call(struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose,
-	struct rp_span bytes, struct rp_list *items)
-{
-	enum rp_repl_kind kind = purpose == REPL_FOR_APPLY ? RP_REPL_APPLY : RP_REPL_SYNC;
-	struct repl_call *c = calloc(1, sizeof(*c));
-	uint64_t token = r->token_next++ << 8 | repl_peer_id(r, p);
-
-	RP_ASSERT(c && p->fall == REPL_FALL_NONE);
-	c->token = token;
-	c->purpose = purpose;
-	c->deadline_ns = r->now.ns + r->config.timeout_ms * RP_NS_PER_MS;
-	rp_list_init(&c->items);
-	if (items) {
-		rp_list_splice_back(&c->items, items);
-		rp_list_init(items);
-	}
-	rp_list_push_back(&p->calls, &c->node);
-	if (kind == RP_REPL_APPLY) {
-		p->apply_calls++;
-	} else {
-		p->sync_call = true;
-		REPL_COUNT(r, syncs_sent, 1);
-	}
-	p->hello_at_ns = r->now.ns + r->config.hello_ms * RP_NS_PER_MS;
-	if (r->config.ops->send(r->config.ctx, repl_peer_id(r, p), kind, bytes, token) == 0)
-		return true;
-	/* The fall ends the call and gives its items up. */
-	p->fall = REPL_FALL_LOSS;
-	return false;
-}
 
 static struct repl_call *repl_call_find(struct repl_peer *p, uint64_t token)
 {
@@ -502,14 +375,6 @@ void rp_repl_set_times(struct rp_repl *r, const struct rp_repl_times *times, str
 	latest_ns = now.ns + times->sync_s * RP_NS_PER_S;
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
 		p->sync_at_ns = RP_MIN(p->sync_at_ns, latest_ns);
-}
-
-void rp_repl_sync_now(struct rp_repl *r)
-{
-	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
-		p->sync_at_ns = 0;
-		p->sync_again = p->run.active;
-	}
 }
 
 void rp_repl_start(struct rp_repl *r, struct rp_repl_now now)

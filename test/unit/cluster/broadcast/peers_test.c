@@ -13,7 +13,7 @@
 #include <cmocka.h>
 
 #include <base/util/log.h>
-#include <cluster/broadcast/repl_priv.h>
+#include <cluster/broadcast/broadcast_priv.h>
 
 static unsigned stub_dials, stub_hangups;
 static enum rp_repl_state stub_states[4];

@@ -1,0 +1,100 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include <stdlib.h>
+
+#include <base/util/assert.h>
+#include <base/util/log.h>
+#include <base/util/node_name.h>
+#include <cluster/broadcast/broadcast_priv.h>
+
+const char *rp_repl_state_name(enum rp_repl_state state)
+{
+	static const char *const names[] = {"gone", "spare", "in progress", "online"};
+
+	RP_ASSERT(state <= RP_REPL_ONLINE);
+	return names[state];
+}
+
+struct repl_peer *repl_peer_by_node(struct rp_repl *r, uint64_t node)
+{
+	for (struct repl_peer *p = r->peers; node != 0 && p < r->peers + r->slots; p++)
+		if (p->used && !p->self && p->node == node)
+			return p;
+	return NULL;
+}
+
+void repl_set_state(struct rp_repl *r, struct repl_peer *p, enum rp_repl_state state)
+{
+	if (p->state == state)
+		return;
+	p->state = state;
+	if (p->node == 0)
+		return;
+	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, "node %s at %s is %s", RP_NODE_TEXT(p->node), p->address,
+		rp_repl_state_name(state));
+	r->config.ops->node_state(r->config.ctx, p->node, state);
+}
+
+void repl_state_update(struct rp_repl *r, struct repl_peer *p)
+{
+	if (!p->used || p->self)
+		return;
+	if (!p->connected)
+		repl_set_state(r, p, RP_REPL_SPARE);
+	else if (p->synced && p->ready)
+		repl_set_state(r, p, RP_REPL_ONLINE);
+	else
+		repl_set_state(r, p, RP_REPL_IN_PROGRESS);
+}
+
+void repl_synced(struct rp_repl *r, struct repl_peer *p)
+{
+	p->synced = true;
+	p->boot_open = false;
+	p->sync_at_ns = r->now.ns + r->config.sync_s * RP_NS_PER_S +
+			rp_rand_below(&r->rand, r->config.sync_s * RP_NS_PER_S / 8 + 1);
+	if (p->sync_again)
+		p->sync_at_ns = r->now.ns;
+	p->sync_again = false;
+	r->last_sync_wall_us = r->now.wall_us;
+	r->pulling = false;
+	repl_state_update(r, p);
+}
+
+void rp_repl_sync_now(struct rp_repl *r)
+{
+	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
+		p->sync_at_ns = 0;
+		p->sync_again = p->run.active;
+	}
+}
+
+bool repl_call(struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose,
+	struct rp_span bytes, struct rp_list *items)
+{
+	enum rp_repl_kind kind = purpose == REPL_FOR_APPLY ? RP_REPL_APPLY : RP_REPL_SYNC;
+	struct repl_call *c = calloc(1, sizeof(*c));
+	uint64_t token = r->token_next++ << 8 | repl_peer_id(r, p);
+
+	RP_ASSERT(c && p->fall == REPL_FALL_NONE);
+	c->token = token;
+	c->purpose = purpose;
+	c->deadline_ns = r->now.ns + r->config.timeout_ms * RP_NS_PER_MS;
+	rp_list_init(&c->items);
+	if (items) {
+		rp_list_splice_back(&c->items, items);
+		rp_list_init(items);
+	}
+	rp_list_push_back(&p->calls, &c->node);
+	if (kind == RP_REPL_APPLY) {
+		p->apply_calls++;
+	} else {
+		p->sync_call = true;
+		REPL_COUNT(r, syncs_sent, 1);
+	}
+	p->hello_at_ns = r->now.ns + r->config.hello_ms * RP_NS_PER_MS;
+	if (r->config.ops->send(r->config.ctx, repl_peer_id(r, p), kind, bytes, token) == 0)
+		return true;
+	/* The fall ends the call and gives its items up. */
+	p->fall = REPL_FALL_LOSS;
+	return false;
+}
