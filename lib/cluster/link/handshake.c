@@ -30,7 +30,7 @@ static bool send_bytes(struct link_conn *c, const void *bytes, size_t n, uint64_
 		return false;
 	}
 	if (c->tls)
-		m = link_secure_seal(c, m);
+		m = link_tls_seal(c, m);
 	if (!m)
 		return false;
 	if (c->conn->transport->ops->send(c->conn, m, now_ns) != 0) {
@@ -46,7 +46,7 @@ void link_handshake_fail(struct link_conn *c, enum rp_link_refusal why, uint64_t
 
 	if (c->line) {
 		l->counters.refused_out[why]++;
-		link_member_failed(c, why, now_ns);
+		link_owner_failed(c, why, now_ns);
 		return;
 	}
 	l->counters.refused[why]++;
@@ -106,7 +106,7 @@ static void step_preamble(struct link_conn *c, const uint8_t *bytes, uint64_t no
 		c->hello.k = preamble.k;
 		c->hello.link = preamble.link;
 		c->hello.mode = preamble.mode;
-		if (preamble.mode == LINK_MODE_TLS && link_secure_begin(c) != 0) {
+		if (preamble.mode == LINK_MODE_TLS && link_tls_begin(c) != 0) {
 			link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
 			return;
 		}
@@ -146,7 +146,7 @@ static void step_hello(struct link_conn *c, const uint8_t *bytes, uint64_t now_n
 	c->refusal = hello_check(c);
 	c->hello.acceptor_boot = l->config.boot;
 	l->ops.random(l->ctx, c->hello.acceptor_nonce, LINK_NONCE_BYTES);
-	if (!link_secure_binding(c, c->hello.binding) || !own_mac(c, LINK_FROM_ACCEPTOR, mac)) {
+	if (!link_tls_binding(c, c->hello.binding) || !own_mac(c, LINK_FROM_ACCEPTOR, mac)) {
 		link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
 		return;
 	}
@@ -179,11 +179,11 @@ bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, u
 static void proven(struct link_conn *c, uint64_t now_ns)
 {
 	if (c->refusal == RP_LINK_REFUSAL_NONE)
-		c->refusal = link_secure_check_name(c, link_peer_of(c->links, c->hello.dialer));
+		c->refusal = link_tls_check_name(c, link_peer_of(c->links, c->hello.dialer));
 	if (c->refusal != RP_LINK_REFUSAL_NONE)
 		link_handshake_verdict(c, c->refusal, now_ns);
 	else
-		link_member_ask(c, now_ns);
+		link_owner_ask(c, now_ns);
 }
 
 static void step_finish(struct link_conn *c, const uint8_t *bytes, uint64_t now_ns)
@@ -231,7 +231,7 @@ static void step_verdict(struct link_conn *c, const uint8_t *bytes, uint64_t now
 	else if (refusal != RP_LINK_REFUSAL_NONE)
 		link_handshake_fail(c, (enum rp_link_refusal)refusal, now_ns);
 	else
-		link_member_proven(c, c->hello.acceptor_boot, now_ns);
+		link_owner_proven(c, c->hello.acceptor_boot, now_ns);
 }
 
 /* One step of the handshake; false: more bytes are needed, or it is over. */
@@ -261,7 +261,7 @@ static bool handshake_step(struct link_conn *c, uint64_t now_ns)
 /* TLS has news: the dialer's hello follows as soon as it is open. */
 static void secure_step(struct link_conn *c, uint64_t now_ns)
 {
-	int rc = link_secure_pump(c, now_ns);
+	int rc = link_tls_pump(c, now_ns);
 	uint8_t out[LINK_HELLO_BYTES];
 
 	if (rc == -ENOBUFS || rc == -EPIPE) {
@@ -269,13 +269,13 @@ static void secure_step(struct link_conn *c, uint64_t now_ns)
 	} else if (rc != 0) {
 		link_handshake_fail(c, RP_LINK_REFUSAL_TLS, now_ns);
 	} else if (c->state == LINK_SECURING && rp_tls_open(c->tls)) {
-		enum rp_link_refusal refusal = link_secure_check_name(c, c->line->peer);
+		enum rp_link_refusal refusal = link_tls_check_name(c, c->line->peer);
 
 		c->state = LINK_CHALLENGE;
 		link_hello_write(&c->hello, out);
 		if (refusal != RP_LINK_REFUSAL_NONE)
 			link_handshake_fail(c, refusal, now_ns);
-		else if (!link_secure_binding(c, c->hello.binding))
+		else if (!link_tls_binding(c, c->hello.binding))
 			link_handshake_fail(c, RP_LINK_REFUSAL_TLS, now_ns);
 		else if (!send_bytes(c, out, sizeof(out), now_ns))
 			link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
@@ -318,7 +318,7 @@ static void on_open(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 	if (!send_bytes(
 		    c, out, c->state == LINK_SECURING ? LINK_PREAMBLE_BYTES : sizeof(out), now_ns))
 		link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
-	else if (c->state == LINK_SECURING && link_secure_begin(c) != 0)
+	else if (c->state == LINK_SECURING && link_tls_begin(c) != 0)
 		link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
 	else if (c->state == LINK_SECURING)
 		secure_step(c, now_ns);
@@ -379,7 +379,7 @@ static void on_peer_fin(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 	switch (c->state) {
 	case LINK_UP:
 	case LINK_PROVEN:
-		link_member_lost(c, RP_LINK_DOWN_CLOSED, now_ns);
+		link_owner_lost(c, RP_LINK_DOWN_CLOSED, now_ns);
 		break;
 	case LINK_PREAMBLE:
 	case LINK_HELLO:
@@ -426,10 +426,10 @@ static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, 
 	switch (c->state) {
 	case LINK_UP:
 	case LINK_PROVEN:
-		link_member_lost(c, down_of(why), now_ns);
+		link_owner_lost(c, down_of(why), now_ns);
 		break;
 	case LINK_DIALING:
-		link_member_unheard(c, now_ns);
+		link_owner_unheard(c, now_ns);
 		break;
 	case LINK_PREAMBLE:
 	case LINK_HELLO:

@@ -119,7 +119,7 @@ static void up(struct link_peer *p, uint64_t now_ns)
 	RP_LOG(RP_LOG_LINK, RP_LOG_INFO, "up: node %s, bundle %u, %u link%s", RP_NODE_TEXT(p->node),
 		lead->bundle, l->config.per_peer, l->config.per_peer == 1 ? "" : "s");
 	link_post_all(l, &m, true, now_ns);
-	link_member_on_msg(l, &m, now_ns);
+	link_owner_on_msg(l, &m, now_ns);
 }
 
 void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
@@ -150,7 +150,7 @@ void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
 	link_lead_schedule(p, now_ns);
 	link_post_all(l, &m, true, now_ns);
 	/* Last: the callee may remove the peer. */
-	link_member_on_msg(l, &m, now_ns);
+	link_owner_on_msg(l, &m, now_ns);
 }
 
 /* ---- messages ---- */

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
-#include <stdlib.h>
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
@@ -14,55 +13,6 @@
 #define HEARTBEAT_BYTES (RP_FRAME_HEADER_BYTES + PING_BODY_BYTES)
 /* Larger frames have mbufs of their own. */
 #define LINE_APPEND_BYTES_MAX 512
-
-static struct link_line *line_create(struct link_peer *p, uint8_t link)
-{
-	struct link_line *line = calloc(1, sizeof(*line));
-	uint32_t slots = 1;
-
-	if (!line)
-		return NULL;
-	while (slots < p->links->config.posted_frames)
-		slots *= 2;
-	line->ring = calloc(slots, sizeof(struct rte_mbuf *));
-	if (!line->ring) {
-		free(line);
-		return NULL;
-	}
-	line->ring_mask = slots - 1;
-	line->peer = p;
-	line->link = link;
-	rp_list_init(&line->dirty);
-	return line;
-}
-
-struct link_line *link_line_get(struct link_peer *p, uint8_t link)
-{
-	if (!p->lines[link])
-		p->lines[link] = line_create(p, link);
-	return p->lines[link];
-}
-
-void link_line_drop(struct link_line *line)
-{
-	line->peer->links->counters.frames_dropped += line->waiting;
-	line->waiting = 0;
-	line->open = NULL;
-	while (line->head != line->tail)
-		rte_pktmbuf_free(line->ring[line->head++ & line->ring_mask]);
-	rte_pktmbuf_free(line->pending);
-	line->pending = NULL;
-	rp_list_unlink(&line->dirty);
-}
-
-void link_line_free(struct link_line *line)
-{
-	if (!line)
-		return;
-	link_line_drop(line);
-	free(line->ring);
-	free(line);
-}
 
 void link_line_attach(struct link_line *line, struct link_conn *c, uint32_t bundle, uint64_t now_ns)
 {
@@ -169,13 +119,13 @@ static void consumed(struct link_conn *c, uint32_t n, uint64_t now_ns)
 /* False: the link is over. */
 static bool decrypted(struct link_conn *c, uint64_t now_ns)
 {
-	int rc = link_secure_pump(c, now_ns);
+	int rc = link_tls_pump(c, now_ns);
 
 	if (rc == -ENOBUFS) {
 		c->rx_starved = true;
 		link_arm(c->links, now_ns + LINK_RETRY_NS);
 	} else if (rc != 0) {
-		link_member_lost(
+		link_owner_lost(
 			c, rc == -EPIPE ? RP_LINK_DOWN_CLOSED : RP_LINK_DOWN_VIOLATION, now_ns);
 		return false;
 	}
@@ -252,7 +202,7 @@ static void heartbeat_receive(struct link_conn *c, uint64_t now_ns)
 	rp_chain_skip(&c->rx, HEARTBEAT_BYTES);
 	consumed(c, HEARTBEAT_BYTES, now_ns);
 	if (!heartbeat_frame(c->line, &h, value, now_ns) && c->state == LINK_UP)
-		link_member_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
+		link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
 }
 
 static void burst_up(struct link_conn *c, struct line_burst *b, uint64_t now_ns)
@@ -288,7 +238,7 @@ void link_line_receive(struct link_conn *c, uint64_t now_ns)
 	if (c->state != LINK_UP)
 		return;
 	if (stop == LINE_BAD) {
-		link_member_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
+		link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
 	} else if (stop == LINE_STARVED) {
 		l->counters.no_buffers++;
 		c->rx_starved = true;
@@ -479,10 +429,10 @@ void link_line_flush(struct link_line *line, uint64_t now_ns)
 		if (!line->pending)
 			break;
 		if (fresh && line->conn->tls) {
-			line->pending = link_secure_seal(line->conn, line->pending);
+			line->pending = link_tls_seal(line->conn, line->pending);
 			/* What is sealed has its number: without a buffer there is a gap. */
 			if (!line->pending) {
-				link_member_lost(line->conn, RP_LINK_DOWN_NOMEM, now_ns);
+				link_owner_lost(line->conn, RP_LINK_DOWN_NOMEM, now_ns);
 				return;
 			}
 		}
@@ -510,7 +460,7 @@ static void heartbeat(struct link_line *line, uint64_t now_ns)
 	struct link_conn *c = line->conn;
 
 	if (now_ns >= line->answered_ns + l->config.dead_after_ns) {
-		link_member_lost(c, RP_LINK_DOWN_DEAD, now_ns);
+		link_owner_lost(c, RP_LINK_DOWN_DEAD, now_ns);
 		return;
 	}
 	if (now_ns >= line->ping_at_ns) {
@@ -535,7 +485,7 @@ void link_line_poll(struct link_line *line, uint64_t now_ns)
 	else if (c->state == LINK_PROVEN)
 		return; /* the lead has a deadline for the whole bundle */
 	else if (c->deadline_ns <= now_ns && c->state == LINK_DIALING)
-		link_member_unheard(c, now_ns);
+		link_owner_unheard(c, now_ns);
 	else if (c->deadline_ns <= now_ns)
 		link_handshake_fail(c, RP_LINK_REFUSAL_TIMEOUT, now_ns);
 	else

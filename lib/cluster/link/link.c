@@ -148,14 +148,6 @@ struct rp_links *rp_links_create(
 	return l;
 }
 
-static void lines_free(struct link_peer *p)
-{
-	for (unsigned j = 0; j < p->links->config.per_peer; j++) {
-		link_line_free(p->lines[j]);
-		p->lines[j] = NULL;
-	}
-}
-
 void rp_links_destroy(struct rp_links *l)
 {
 	if (!l)
@@ -164,12 +156,12 @@ void rp_links_destroy(struct rp_links *l)
 		struct link_conn *c = &l->conns[i];
 
 		rte_pktmbuf_free(c->rx);
-		link_secure_end(c);
+		link_tls_end(c);
 		if (c->conn)
 			c->conn->transport->ops->abort(c->conn, 0);
 	}
 	for (uint32_t i = 0; i < l->peer_count; i++) {
-		lines_free(l->peers[i]);
+		link_peer_free_lines(l->peers[i]);
 		free(l->peers[i]);
 	}
 	free(l->peers);
@@ -180,91 +172,6 @@ void rp_links_destroy(struct rp_links *l)
 	mbedtls_platform_zeroize(l->secret, sizeof(l->secret));
 	mbedtls_platform_zeroize(l->secret_previous, sizeof(l->secret_previous));
 	free(l);
-}
-
-struct link_peer *link_peer_of(const struct rp_links *l, uint64_t node)
-{
-	struct rp_hmap_node *n = rp_hmap_find(&l->by_node, node);
-
-	return n ? RP_CONTAINER_OF(n, struct link_peer, by_node) : NULL;
-}
-
-void link_arm(struct rp_links *l, uint64_t deadline_ns)
-{
-	l->deadline_ns = RP_MIN(l->deadline_ns, deadline_ns);
-}
-
-/* One that nobody has added, or that was removed, gives its place to the next. */
-static bool peer_evict(struct rp_links *l)
-{
-	for (uint32_t i = 0; i < l->peer_count; i++) {
-		struct link_peer *p = l->peers[i];
-		bool used = p->added || p->up || p->lead.state != LINK_LEAD_IDLE;
-
-		for (unsigned j = 0; j < l->config.per_peer; j++)
-			used |= p->lines[j] && p->lines[j]->conn;
-		if (used)
-			continue;
-		l->peers[i] = l->peers[--l->peer_count];
-		rp_hmap_remove(&l->by_node, &p->by_node);
-		lines_free(p);
-		free(p);
-		return true;
-	}
-	return false;
-}
-
-static struct link_peer *peer_create(struct rp_links *l, uint64_t node)
-{
-	struct link_peer *p = calloc(1, sizeof(*p));
-
-	if (!p)
-		return NULL;
-	p->links = l;
-	p->node = node;
-	p->lead.redial_at_ns = p->lead.deadline_ns = RP_NEVER;
-	p->lead.redial_wait_ns = l->config.redial_ns_min;
-	l->peers[l->peer_count++] = p;
-	rp_hmap_insert(&l->by_node, &p->by_node, node);
-	return p;
-}
-
-struct link_peer *link_peer_get(struct rp_links *l, uint64_t node)
-{
-	struct link_peer *p = link_peer_of(l, node);
-
-	if (p || (l->peer_count == l->config.peers_max && !peer_evict(l)))
-		return p;
-	return peer_create(l, node);
-}
-
-uint32_t link_peer_slot(const struct link_peer *p)
-{
-	const struct rp_links *l = p->links;
-	uint32_t rank = 0;
-
-	for (uint32_t i = 0; i < l->peer_count; i++)
-		rank += l->peers[i]->added && l->peers[i]->node < p->node;
-	return rank;
-}
-
-int rp_link_place(uint32_t slot, uint32_t link, uint32_t per_peer, uint32_t shards, uint32_t usable,
-	bool skip_shard_zero)
-{
-	uint8_t fit[RP_SHARDS_MAX];
-	uint32_t n = 0, first;
-
-	for (uint32_t s = 0; s < shards; s++)
-		if (usable >> s & 1 && s * per_peer / shards == link)
-			fit[n++] = (uint8_t)s;
-	/* No transport in the range: any shard that has some. */
-	for (uint32_t s = 0; n == 0 && s < shards; s++)
-		if (usable >> s & 1)
-			fit[n++] = (uint8_t)s;
-	if (n == 0)
-		return -ENOENT;
-	first = skip_shard_zero && n > 1 && fit[0] == 0 ? 1 : 0;
-	return fit[first + slot % (n - first)];
 }
 
 int rp_links_add_peer(struct rp_links *l, uint64_t node, struct rp_transport *t,
@@ -316,87 +223,6 @@ void rp_links_remove_peer(struct rp_links *l, uint64_t node, uint64_t now_ns)
 	/* The other shards hear it from the lead. */
 	if (link_is_lead(l))
 		link_lead_down(p, RP_LINK_DOWN_REMOVED, now_ns);
-}
-
-struct link_conn *link_conn_new(struct rp_links *l)
-{
-	struct rp_list *n = rp_list_pop_front(&l->conns_free);
-	struct link_conn *c;
-
-	if (!n)
-		return NULL;
-	c = rp_list_entry(n, struct link_conn, entry);
-	*c = (struct link_conn){.links = l, .deadline_ns = RP_NEVER, .life = c->life + 1};
-	rp_list_init(&c->entry);
-	return c;
-}
-
-void link_conn_free(struct link_conn *c)
-{
-	rte_pktmbuf_free(c->rx);
-	c->rx = NULL;
-	link_secure_end(c);
-	c->conn = NULL;
-	c->line = NULL;
-	c->state = LINK_FREE;
-	rp_list_unlink(&c->entry);
-	if (c->depth == 0)
-		rp_list_push_back(&c->links->conns_free, &c->entry);
-}
-
-void link_conn_enter(struct link_conn *c)
-{
-	c->depth++;
-}
-
-void link_conn_leave(struct link_conn *c)
-{
-	RP_ASSERT(c->depth > 0);
-	if (--c->depth == 0 && c->state == LINK_FREE)
-		rp_list_push_back(&c->links->conns_free, &c->entry);
-}
-
-static void conn_detach(struct link_conn *c)
-{
-	if (!c->line && c->state >= LINK_PREAMBLE && c->state <= LINK_DECIDE)
-		c->links->handshake_count--;
-	rp_list_unlink(&c->entry);
-	if (c->line && c->line->conn == c)
-		c->line->conn = NULL;
-	c->line = NULL;
-}
-
-void link_conn_close(struct link_conn *c, uint64_t now_ns)
-{
-	struct rp_links *l = c->links;
-
-	conn_detach(c);
-	c->state = LINK_CLOSING;
-	c->deadline_ns = now_ns + l->config.handshake_grace_ns;
-	link_arm(l, c->deadline_ns);
-	rp_list_push_back(&l->closing, &c->entry);
-	rte_pktmbuf_free(c->rx);
-	c->rx = NULL;
-	link_secure_end(c);
-	c->conn->transport->ops->close(c->conn, now_ns);
-}
-
-void link_conn_abort(struct link_conn *c, uint64_t now_ns)
-{
-	struct rp_conn *conn = c->conn;
-
-	conn_detach(c);
-	link_conn_free(c);
-	if (conn)
-		conn->transport->ops->abort(conn, now_ns);
-}
-
-struct rp_conn_options link_conn_options(const struct rp_links *l)
-{
-	struct rp_conn_options options = l->config.conn;
-
-	options.user_timeout_ns = l->config.dead_after_ns;
-	return options;
 }
 
 /* Handshakes and closing connections lie in the order of their deadlines. */
@@ -487,41 +313,4 @@ int rp_links_listen(struct rp_links *l, struct rp_transport *t, uint16_t port)
 	const struct rp_conn_options options = link_conn_options(l);
 
 	return t->ops->listen(t, port, &options, rp_links_accept, l);
-}
-
-const struct rp_link_counters *rp_links_counters(const struct rp_links *l)
-{
-	return &l->counters;
-}
-
-uint32_t rp_links_up_count(const struct rp_links *l)
-{
-	return l->up_count;
-}
-
-uint32_t rp_links_handshakes(const struct rp_links *l)
-{
-	return l->handshake_count;
-}
-
-const char *rp_link_down_text(enum rp_link_down why)
-{
-	static const char *const texts[] = {
-#define X(name, text) [RP_LINK_DOWN_##name] = text,
-		RP_LINK_DOWNS(X)
-#undef X
-	};
-
-	return (unsigned)why < RP_LINK_DOWN_COUNT ? texts[why] : "?";
-}
-
-const char *rp_link_refusal_text(enum rp_link_refusal why)
-{
-	static const char *const texts[] = {
-#define X(name, number, text) [number] = text,
-		RP_LINK_REFUSALS(X)
-#undef X
-	};
-
-	return (unsigned)why < RP_LINK_REFUSAL_COUNT ? texts[why] : "?";
 }

@@ -174,12 +174,19 @@ struct rp_links {
 	struct rp_link_counters counters;
 };
 
-/* link.c */
+/* peer.c */
 struct link_peer *link_peer_of(const struct rp_links *l, uint64_t node);
 /** The peer, made where it is not known; NULL: no room. */
 struct link_peer *link_peer_get(struct rp_links *l, uint64_t node);
 /** The peer's rank among those known. */
 uint32_t link_peer_slot(const struct link_peer *p);
+void link_peer_free_lines(struct link_peer *p);
+/** The line, made where it is not known; NULL: no memory. */
+struct link_line *link_line_get(struct link_peer *p, uint8_t link);
+/** Drops what waits. */
+void link_line_drop(struct link_line *line);
+
+/* conn.c */
 struct link_conn *link_conn_new(struct rp_links *l);
 /** Back to the free ones when no event of it runs any more; its mbufs go at once. */
 void link_conn_free(struct link_conn *c);
@@ -205,21 +212,21 @@ void link_lead_schedule(struct link_peer *p, uint64_t now_ns);
 /** All links of the bundle close, whatever it has come to; nothing where there is none. */
 void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns);
 
-/* member.c */
+/* owner.c */
 void link_post(struct rp_links *l, unsigned to, const struct rp_link_msg *m, uint64_t now_ns);
 /** To every other shard. */
 void link_post_all(struct rp_links *l, const struct rp_link_msg *m, bool lead_too, uint64_t now_ns);
-void link_member_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns);
+void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns);
 /** The connection, of a link that stands, is over (closed here where `c` says so): tells the lead.
  */
-void link_member_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns);
+void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns);
 /** Ends a handshake that we dialed. */
-void link_member_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns);
+void link_owner_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns);
 /** Its dial has failed, or was not answered. */
-void link_member_unheard(struct link_conn *c, uint64_t now_ns);
+void link_owner_unheard(struct link_conn *c, uint64_t now_ns);
 /** The handshake of a link that we dialed is over, well. */
-void link_member_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns);
-void link_member_ask(struct link_conn *c, uint64_t now_ns);
+void link_owner_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns);
+void link_owner_ask(struct link_conn *c, uint64_t now_ns);
 
 /* handshake.c */
 extern const struct rp_conn_events link_events;
@@ -228,32 +235,26 @@ void link_handshake_fail(struct link_conn *c, enum rp_link_refusal why, uint64_t
 /** The lead's word on a dialer that has proved itself. False: the verdict could not be sent. */
 bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, uint64_t now_ns);
 
-/* secure.c */
+/* tls.c */
 /** TLS from here on; the accepting side is in LINK_PREAMBLE. 0 or -ENOMEM. */
-int link_secure_begin(struct link_conn *c);
+int link_tls_begin(struct link_conn *c);
 /**
  * Checks that the certificate names the link address of `peer`, which may be NULL. Without this
  * check, any certificate of the CA could stand in for any node. A plaintext link passes.
  */
-enum rp_link_refusal link_secure_check_name(
-	const struct link_conn *c, const struct link_peer *peer);
-void link_secure_end(struct link_conn *c);
+enum rp_link_refusal link_tls_check_name(const struct link_conn *c, const struct link_peer *peer);
+void link_tls_end(struct link_conn *c);
 /** Decrypts what has come into c->rx. 0; -ENOBUFS: again later; -EPIPE: closed; else it failed. */
-int link_secure_pump(struct link_conn *c, uint64_t now_ns);
+int link_tls_pump(struct link_conn *c, uint64_t now_ns);
 /** take `chain`; the same encrypted, or NULL: no buffers, and the connection is of no use more. */
-struct rte_mbuf *link_secure_seal(struct link_conn *c, struct rte_mbuf *chain);
+struct rte_mbuf *link_tls_seal(struct link_conn *c, struct rte_mbuf *chain);
 /** Zeros for a plain connection. False: there is none. */
-bool link_secure_binding(const struct link_conn *c, uint8_t binding[LINK_BINDING_BYTES]);
+bool link_tls_binding(const struct link_conn *c, uint8_t binding[LINK_BINDING_BYTES]);
 
 /* line.c */
-/** The line, made where it is not known; NULL: no memory. */
-struct link_line *link_line_get(struct link_peer *p, uint8_t link);
-void link_line_free(struct link_line *line);
 /** Takes a connection into use: what an earlier one left is dropped. */
 void link_line_attach(
 	struct link_line *line, struct link_conn *c, uint32_t bundle, uint64_t now_ns);
-/** Drops what waits. */
-void link_line_drop(struct link_line *line);
 void link_line_up(struct link_line *line, uint64_t now_ns);
 /** Cuts what has arrived into frames and hands them up. */
 void link_line_receive(struct link_conn *c, uint64_t now_ns);

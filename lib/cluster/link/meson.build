@@ -1,7 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 # Compiled as one file, as lib/net/tcp is.
 lib_link = static_library('rp_link',
-	'chain.c', 'handshake.c', 'hello.c', 'lead.c', 'line.c', 'link.c', 'member.c', 'secure.c', 'view.c',
+	'chain.c',
+	'conn.c',
+	'handshake.c',
+	'hello.c',
+	'lead.c',
+	'line.c',
+	'link.c',
+	'owner.c',
+	'peer.c',
+	'status.c',
+	'tls.c',
 	include_directories: inc_lib,
 	dependencies: [dep_util, dep_model, dep_tls, dep_dpdk, dep_mbedtls],
 	gnu_symbol_visibility: 'hidden',

@@ -114,3 +114,40 @@ const char *rp_link_stage_text(enum rp_link_stage stage)
 
 	return (unsigned)stage < RP_LINK_STAGE_COUNT ? texts[stage] : "?";
 }
+
+const char *rp_link_down_text(enum rp_link_down why)
+{
+	static const char *const texts[] = {
+#define X(name, text) [RP_LINK_DOWN_##name] = text,
+		RP_LINK_DOWNS(X)
+#undef X
+	};
+
+	return (unsigned)why < RP_LINK_DOWN_COUNT ? texts[why] : "?";
+}
+
+const char *rp_link_refusal_text(enum rp_link_refusal why)
+{
+	static const char *const texts[] = {
+#define X(name, number, text) [number] = text,
+		RP_LINK_REFUSALS(X)
+#undef X
+	};
+
+	return (unsigned)why < RP_LINK_REFUSAL_COUNT ? texts[why] : "?";
+}
+
+const struct rp_link_counters *rp_links_counters(const struct rp_links *l)
+{
+	return &l->counters;
+}
+
+uint32_t rp_links_up_count(const struct rp_links *l)
+{
+	return l->up_count;
+}
+
+uint32_t rp_links_handshakes(const struct rp_links *l)
+{
+	return l->handshake_count;
+}

@@ -39,7 +39,7 @@ static void tell_lead(struct rp_links *l, const struct rp_link_msg *m, uint64_t 
 
 /* ---- what the connections say ---- */
 
-void link_member_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns)
+void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
 	struct rp_link_msg m = {.type = LINK_MSG_LOST,
@@ -55,7 +55,7 @@ void link_member_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_n
 	tell_lead(l, &m, now_ns);
 }
 
-void link_member_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns)
+void link_owner_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
 	struct rp_link_msg m = {.type = LINK_MSG_FAILED,
@@ -68,13 +68,13 @@ void link_member_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t 
 	tell_lead(l, &m, now_ns);
 }
 
-void link_member_unheard(struct link_conn *c, uint64_t now_ns)
+void link_owner_unheard(struct link_conn *c, uint64_t now_ns)
 {
 	c->links->counters.dials_failed++;
-	link_member_failed(c, RP_LINK_REFUSAL_NONE, now_ns);
+	link_owner_failed(c, RP_LINK_REFUSAL_NONE, now_ns);
 }
 
-void link_member_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns)
+void link_owner_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns)
 {
 	struct rp_link_msg m = {.type = LINK_MSG_PROVEN,
 		.node = c->line->peer->node,
@@ -92,7 +92,7 @@ static uint32_t token_of(const struct link_conn *c)
 	return (uint32_t)(c - c->links->conns) | (c->life & 0xfff) << 20;
 }
 
-void link_member_ask(struct link_conn *c, uint64_t now_ns)
+void link_owner_ask(struct link_conn *c, uint64_t now_ns)
 {
 	struct rp_link_msg m = {.type = LINK_MSG_ASK,
 		.node = c->hello.dialer,
@@ -231,7 +231,7 @@ static void on_answer(struct rp_links *l, const struct rp_link_msg *m, uint64_t 
 	rp_list_unlink(&c->entry);
 	l->handshake_count--;
 	link_line_attach(line, c, m->bundle, now_ns);
-	link_member_proven(c, c->hello.dialer_boot, now_ns);
+	link_owner_proven(c, c->hello.dialer_boot, now_ns);
 	link_conn_leave(c);
 }
 
@@ -342,7 +342,7 @@ static void on_ping(struct rp_links *l, const struct rp_link_msg *m, uint64_t no
 	p->ping_answered_ns = RP_MAX(p->ping_answered_ns, m->answered_ns);
 }
 
-void link_member_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
+void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	switch ((enum link_msg)m->type) {
 	case LINK_MSG_OPEN:
@@ -384,7 +384,7 @@ void rp_links_on_msg(
 	case LINK_MSG_UP:
 	case LINK_MSG_DOWN:
 	case LINK_MSG_PING:
-		link_member_on_msg(l, m, now_ns);
+		link_owner_on_msg(l, m, now_ns);
 		return;
 	}
 	RP_ASSERT(!"a message that no shard sends");

@@ -16,7 +16,7 @@
 
 #include "link_priv.h"
 
-int link_secure_begin(struct link_conn *c)
+int link_tls_begin(struct link_conn *c)
 {
 	struct rp_links_config *config = &c->links->config;
 	bool server = c->state == LINK_PREAMBLE;
@@ -31,7 +31,7 @@ int link_secure_begin(struct link_conn *c)
 	return 0;
 }
 
-enum rp_link_refusal link_secure_check_name(const struct link_conn *c, const struct link_peer *peer)
+enum rp_link_refusal link_tls_check_name(const struct link_conn *c, const struct link_peer *peer)
 {
 	struct rp_span address;
 
@@ -44,7 +44,7 @@ enum rp_link_refusal link_secure_check_name(const struct link_conn *c, const str
 							: RP_LINK_REFUSAL_NAME;
 }
 
-void link_secure_end(struct link_conn *c)
+void link_tls_end(struct link_conn *c)
 {
 	rp_tls_session_destroy(c->tls);
 	c->tls = NULL;
@@ -108,7 +108,7 @@ static int drain(struct link_conn *c)
 	}
 }
 
-int link_secure_pump(struct link_conn *c, uint64_t now_ns)
+int link_tls_pump(struct link_conn *c, uint64_t now_ns)
 {
 	int rc = drain(c);
 	uint32_t done = 0;
@@ -137,7 +137,7 @@ int link_secure_pump(struct link_conn *c, uint64_t now_ns)
 	return rc;
 }
 
-struct rte_mbuf *link_secure_seal(struct link_conn *c, struct rte_mbuf *chain)
+struct rte_mbuf *link_tls_seal(struct link_conn *c, struct rte_mbuf *chain)
 {
 	bool ok = true;
 
@@ -148,7 +148,7 @@ struct rte_mbuf *link_secure_seal(struct link_conn *c, struct rte_mbuf *chain)
 	return ok ? pending_chain(c) : NULL;
 }
 
-bool link_secure_binding(const struct link_conn *c, uint8_t binding[LINK_BINDING_BYTES])
+bool link_tls_binding(const struct link_conn *c, uint8_t binding[LINK_BINDING_BYTES])
 {
 	memset(binding, 0, LINK_BINDING_BYTES);
 	return !c->tls || rp_tls_binding(c->tls, binding);
