@@ -30,15 +30,15 @@ static void commit_keys(struct rp_kv *kv, uint64_t origin)
 {
 	int64_t revision = kv->write_revision;
 	struct rp_list *n, *t;
-	uint32_t brief = 0;
+	uint32_t short_count = 0;
 
 	if (revision == 0)
 		return;
 	RP_ASSERT(kv->event_count > 0);
 	for (uint32_t i = 0; i < kv->event_count; i++)
-		brief += kv_log_of(kv, kv->events[i].kv->key) == &kv->brief_log;
-	kv_log_push(kv, &kv->log, kv->event_count - brief);
-	kv_log_push(kv, &kv->brief_log, brief);
+		short_count += kv_log_of(kv, kv->events[i].kv->key) == &kv->short_log;
+	kv_log_push(kv, &kv->log, kv->event_count - short_count);
+	kv_log_push(kv, &kv->short_log, short_count);
 	kv->revision = revision;
 	kv->stats.events += kv->event_count;
 	rp_list_foreach_safe (n, t, &kv->hooks) {

@@ -8,15 +8,15 @@ enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision)
 	if (revision <= kv->log.compacted)
 		return RP_KV_COMPACTED;
 	kv->log.compacted = revision;
-	kv->brief_log.compacted = RP_MAX(kv->brief_log.compacted, revision);
+	kv->short_log.compacted = RP_MAX(kv->short_log.compacted, revision);
 	return RP_KV_OK;
 }
 
-void rp_kv_compact_brief(struct rp_kv *kv, int64_t revision)
+void rp_kv_compact_short_history(struct rp_kv *kv, int64_t revision)
 {
-	struct kv_log *log = &kv->brief_log;
+	struct kv_log *log = &kv->short_log;
 	/* Less than what a watcher needs: it may want what a key was before. */
-	uint64_t old = kv_log_below(log, RP_MIN(revision + 1, kv_watch_brief_needed(kv)));
+	uint64_t old = kv_log_below(log, RP_MIN(revision + 1, kv_watch_short_history_needed(kv)));
 
 	/* No further than something is gone, so that who has missed nothing can go on. */
 	if (old > 1)
@@ -26,7 +26,7 @@ void rp_kv_compact_brief(struct rp_kv *kv, int64_t revision)
 bool rp_kv_compact_done(const struct rp_kv *kv)
 {
 	return kv->log.trimmed >= kv->log.compacted &&
-	       kv->brief_log.trimmed >= kv->brief_log.compacted;
+	       kv->short_log.trimmed >= kv->short_log.compacted;
 }
 
 /*
@@ -96,5 +96,5 @@ static bool compact_log(struct rp_kv *kv, struct kv_log *log, uint32_t *budget)
 
 bool kv_compact_step(struct rp_kv *kv, uint32_t *budget)
 {
-	return compact_log(kv, &kv->log, budget) || compact_log(kv, &kv->brief_log, budget);
+	return compact_log(kv, &kv->log, budget) || compact_log(kv, &kv->short_log, budget);
 }

@@ -35,7 +35,7 @@ struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
 	 */
 	kv->log.compacted = config->initial_revision > 1 ? config->initial_revision : -1;
 	kv->log.trimmed = kv->log.compacted;
-	kv->brief_log = kv->log;
+	kv->short_log = kv->log;
 	kv_heap_init(kv);
 	kv_index_init(kv);
 	rp_list_init(&kv->hooks);
@@ -62,14 +62,14 @@ void rp_kv_destroy(struct rp_kv *kv)
 	kv_watch_destroy(kv);
 	while (kv->log.count > 0)
 		kv_log_pop(kv, &kv->log);
-	while (kv->brief_log.count > 0)
-		kv_log_pop(kv, &kv->brief_log);
+	while (kv->short_log.count > 0)
+		kv_log_pop(kv, &kv->short_log);
 	kv_lease_destroy(kv);
 	tree_clear(kv, &kv->index);
 	tree_clear(kv, &kv->hidden);
 	kv_heap_destroy(kv);
 	free(kv->log.ring);
-	free(kv->brief_log.ring);
+	free(kv->short_log.ring);
 	free(kv->events);
 	free(kv->hidden_events);
 	free(kv->hidden_keys);
@@ -108,7 +108,7 @@ uint32_t rp_kv_txn_ops_max(const struct rp_kv *kv)
 void rp_kv_stats_get(const struct rp_kv *kv, struct rp_kv_stats *stats)
 {
 	*stats = kv->stats;
-	stats->commits = kv->log.count + kv->brief_log.count;
+	stats->commits = kv->log.count + kv->short_log.count;
 	stats->leases = kv->leases_known;
 }
 

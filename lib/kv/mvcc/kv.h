@@ -21,7 +21,7 @@
  * never refused for want of room. Running out of the process's memory ends the process.
  *
  * One range of keys may be brief (the records of queues, spec/queues.md): they are keys like all
- * others, but their history ends sooner, by rp_kv_compact_brief().
+ * others, but their history ends sooner, by rp_kv_compact_short_history().
  */
 
 #include <stdbool.h>
@@ -100,8 +100,9 @@ struct rp_kv_config {
 	uint64_t node;	      /**< writes that begin here carry it */
 	/** Tombstones outlive compaction until rp_kv_tombstone_drop() or _purge(). */
 	bool keep_tombstones;
-	/** Keys in [brief_key, brief_end) are brief; both empty: none. borrow for good. */
-	struct rp_span brief_key, brief_end;
+	/** Keys in [short_history_key, short_history_end) are brief; both empty: none. borrow for
+	 * good. */
+	struct rp_span short_history_key, short_history_end;
 };
 
 /** NULL and errno EINVAL on a bad configuration. */
@@ -332,7 +333,7 @@ enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision);
  * Likewise for brief keys alone, but for what a watcher is yet to be shown. Below it, a read or
  * watch of brief keys only is COMPACTED; a wider one is served, without what is gone of them.
  */
-void rp_kv_compact_brief(struct rp_kv *kv, int64_t revision);
+void rp_kv_compact_short_history(struct rp_kv *kv, int64_t revision);
 /** Everything that compaction made unreachable is freed. */
 bool rp_kv_compact_done(const struct rp_kv *kv);
 

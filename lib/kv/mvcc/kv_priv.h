@@ -134,7 +134,7 @@ struct rp_kv {
 	uint32_t lease_heap_count, lease_heap_size;
 	uint64_t lease_id_last;
 
-	struct kv_log log, brief_log; /**< the latter is compacted at least as far */
+	struct kv_log log, short_log; /**< the latter is compacted at least as far */
 
 	struct rp_kv_event *events; /**< of the commit being built */
 	uint32_t event_count, event_size;
@@ -291,5 +291,5 @@ void kv_watch_init(struct rp_kv *kv);
 void kv_watch_show(struct rp_kv *kv, int64_t revision);
 bool kv_watch_step(struct rp_kv *kv, uint32_t *budget);
 /** The first revision of brief keys that some watcher is yet to be shown; INT64_MAX: none. */
-int64_t kv_watch_brief_needed(const struct rp_kv *kv);
+int64_t kv_watch_short_history_needed(const struct rp_kv *kv);
 void kv_watch_destroy(struct rp_kv *kv);

@@ -30,23 +30,25 @@ uint64_t kv_log_below(const struct kv_log *log, int64_t revision)
 
 const struct kv_log *kv_log_of(const struct rp_kv *kv, const struct rp_kv_key *k)
 {
-	const struct rp_span from = kv->config.brief_key, end = kv->config.brief_end;
-	bool brief = kv_bytes_compare(k->bytes, k->length, end.data, end.length) < 0 &&
-		     kv_bytes_compare(k->bytes, k->length, from.data, from.length) >= 0;
+	const struct rp_span from = kv->config.short_history_key,
+			     end = kv->config.short_history_end;
+	bool is_short = kv_bytes_compare(k->bytes, k->length, end.data, end.length) < 0 &&
+			kv_bytes_compare(k->bytes, k->length, from.data, from.length) >= 0;
 
-	return brief ? &kv->brief_log : &kv->log;
+	return is_short ? &kv->short_log : &kv->log;
 }
 
 int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s)
 {
-	const struct rp_span from = kv->config.brief_key, end = kv->config.brief_end;
+	const struct rp_span from = kv->config.short_history_key,
+			     end = kv->config.short_history_end;
 	bool inside =
 		!s->endless &&
 		kv_bytes_compare(s->start.data, s->start.length, from.data, from.length) >= 0 &&
 		kv_bytes_compare(s->start.data, s->start.length, end.data, end.length) < 0 &&
 		kv_bytes_compare(s->end.data, s->end.length, end.data, end.length) <= 0;
 
-	return inside ? kv->brief_log.compacted : kv->log.compacted;
+	return inside ? kv->short_log.compacted : kv->log.compacted;
 }
 
 static void log_resize(struct kv_log *log, uint64_t size)

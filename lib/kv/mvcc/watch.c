@@ -379,7 +379,7 @@ static void batch_add(
 static uint32_t watcher_collect(
 	struct rp_kv *kv, struct rp_kv_watcher *w, int64_t *revision, uint32_t *budget)
 {
-	const struct kv_log *logs[] = {&kv->log, &kv->brief_log};
+	const struct kv_log *logs[] = {&kv->log, &kv->short_log};
 	struct batch b = {0};
 	uint64_t at[2];
 
@@ -415,9 +415,10 @@ static struct kv_selector watcher_selector(const struct rp_kv_watcher *w)
 	return kv_selector_of(start, end);
 }
 
-int64_t kv_watch_brief_needed(const struct rp_kv *kv)
+int64_t kv_watch_short_history_needed(const struct rp_kv *kv)
 {
-	const struct rp_span from = kv->config.brief_key, end = kv->config.brief_end;
+	const struct rp_span from = kv->config.short_history_key,
+			     end = kv->config.short_history_end;
 	const struct rp_list *behind[] = {&kv->unsynced, &kv->blocked}, *n;
 	int64_t first = INT64_MAX;
 

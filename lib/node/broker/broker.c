@@ -28,8 +28,8 @@ static int create_store(struct rp_broker *b, const struct rp_broker_config *conf
 
 	kv.node = b->self.node;
 	kv.keep_tombstones = true;
-	kv.brief_key = (struct rp_span){(const uint8_t *)"/q/", 3};
-	kv.brief_end = (struct rp_span){(const uint8_t *)"/q0", 3};
+	kv.short_history_key = (struct rp_span){(const uint8_t *)"/q/", 3};
+	kv.short_history_end = (struct rp_span){(const uint8_t *)"/q0", 3};
 	b->kv = rp_kv_create(&kv);
 	if (!b->kv)
 		return -errno;

@@ -110,7 +110,7 @@ uint64_t broker_compaction_run(struct rp_broker *b)
 uint64_t broker_registry_compaction_run(struct rp_broker *b)
 {
 	if (b->now.ns >= b->store.registry_sample_at_ns) {
-		rp_kv_compact_brief(b->kv, b->store.registry_sample);
+		rp_kv_compact_short_history(b->kv, b->store.registry_sample);
 		b->store.registry_sample = rp_kv_revision(b->kv);
 		b->store.registry_sample_at_ns = b->now.ns + BROKER_REGISTRY_HISTORY_NS;
 	}

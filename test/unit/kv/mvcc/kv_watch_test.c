@@ -305,7 +305,7 @@ static void test_ten_thousand(void **state)
 static struct rp_kv *brief_new(void)
 {
 	const struct rp_kv_config config = {
-		.initial_revision = 1, .brief_key = S("q"), .brief_end = S("r")};
+		.initial_revision = 1, .short_history_key = S("q"), .short_history_end = S("r")};
 	const struct rp_kv_op both[] = {op_put("a", ""), op_put("q1", "")};
 	struct rp_kv *kv = rp_kv_create(&config);
 	struct rp_kv_result r;
@@ -318,7 +318,7 @@ static struct rp_kv *brief_new(void)
 	return kv;
 }
 
-static void test_brief_history_ends(void **state)
+static void test_short_history_ends(void **state)
 {
 	struct log inside = {0}, wider = {0};
 	struct rp_kv *kv = brief_new();
@@ -327,7 +327,7 @@ static void test_brief_history_ends(void **state)
 	uint32_t hash[2];
 
 	rp_kv_hash(kv, 0, &hash[0]);
-	rp_kv_compact_brief(kv, rp_kv_revision(kv));
+	rp_kv_compact_short_history(kv, rp_kv_revision(kv));
 	watch(kv, &inside, "q", S("r"), 2);
 	watch(kv, &wider, "a", S("q2"), 2);
 	kv_settle(kv);
@@ -346,14 +346,14 @@ static void test_brief_history_ends(void **state)
 	rp_kv_destroy(kv);
 }
 
-static void test_brief_history_waits_for_a_watcher(void **state)
+static void test_short_history_waits_for_a_watcher(void **state)
 {
 	struct log slow = {.full = true};
 	struct rp_kv *kv = brief_new();
 	struct rp_kv_watcher *w = watch(kv, &slow, "a", S("q2"), 2);
 
 	kv_settle(kv);
-	rp_kv_compact_brief(kv, rp_kv_revision(kv));
+	rp_kv_compact_short_history(kv, rp_kv_revision(kv));
 	kv_settle(kv);
 	slow.full = false;
 	rp_kv_watcher_resume(w);
@@ -366,8 +366,8 @@ int main(void)
 {
 #define T(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(test_brief_history_ends),
-		cmocka_unit_test(test_brief_history_waits_for_a_watcher),
+		cmocka_unit_test(test_short_history_ends),
+		cmocka_unit_test(test_short_history_waits_for_a_watcher),
 		T(test_live),
 		T(test_prefix_is_not_key),
 		T(test_filters_and_prev),
