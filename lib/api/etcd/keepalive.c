@@ -188,10 +188,10 @@ static void keepalive_run(struct etcd_keepalive *k)
 		rp_kv_lease_get(e->kv, k->id, 0, &lease);
 		keepalive_respond(k, lease.ttl_s);
 		break;
-	case RP_KV_LEASE_OVER:
+	case RP_KV_LEASE_EXPIRED:
 		keepalive_revoke(k);
 		break;
-	case RP_KV_LEASE_ELSEWHERE:
+	case RP_KV_LEASE_REMOTE:
 		rp_kv_lease_get(e->kv, k->id, 0, &lease);
 		k->in_flight = true;
 		rp_grpc_call_pause_reading(k->call);

@@ -217,7 +217,7 @@ enum rp_kv_system_type {
 	RP_KV_SYSTEM_DELETE, /**< key; one that is not there is no error */
 	RP_KV_SYSTEM_GRANT,  /**< lease (not 0), ttl_s */
 	RP_KV_SYSTEM_REVOKE, /**< lease: its keys are deleted, all at one revision */
-	RP_KV_SYSTEM_TAKE,   /**< lease: this node owns it from now on, with its full TTL */
+	RP_KV_SYSTEM_ADOPT,  /**< lease: this node owns it from now on, with its full TTL */
 };
 
 struct rp_kv_system_op {

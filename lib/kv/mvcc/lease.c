@@ -318,9 +318,9 @@ enum rp_kv_lease_state rp_kv_lease_keepalive(struct rp_kv *kv, int64_t id, uint6
 	if (!l || !l->known)
 		return RP_KV_LEASE_NONE;
 	if (l->expiry_ns == RP_NEVER)
-		return RP_KV_LEASE_ELSEWHERE;
+		return RP_KV_LEASE_REMOTE;
 	if (l->expiry_ns <= kv->now_ns)
-		return RP_KV_LEASE_OVER;
+		return RP_KV_LEASE_EXPIRED;
 	lease_expire_at(kv, l, lease_expiry(kv, l->ttl_s));
 	kv->stats.leases_renewed++;
 	return RP_KV_LEASE_RENEWED;
@@ -394,7 +394,7 @@ int64_t rp_kv_lease_id_new(struct rp_kv *kv)
 	return (int64_t)id;
 }
 
-uint32_t rp_kv_lease_foreign(const struct rp_kv *kv)
+uint32_t rp_kv_lease_remote_count(const struct rp_kv *kv)
 {
 	/* All that are counted here are in the heap. */
 	return kv->leases.count - kv->lease_heap_count;
@@ -405,7 +405,7 @@ uint32_t rp_kv_lease_orphans(const struct rp_kv *kv, bool (*orphaned)(void *ctx,
 {
 	uint32_t n = 0;
 
-	if (rp_kv_lease_foreign(kv) == 0)
+	if (rp_kv_lease_remote_count(kv) == 0)
 		return 0;
 	for (size_t i = 0; i < (size_t)1 << kv->leases.bits; i++)
 		for (struct rp_hmap_node *h = kv->leases.chains[i]; h && n < max; h = h->next) {

@@ -10,7 +10,7 @@
  *      rp_kv_lease_keepalive() to start it anew, which writes nothing.
  *   3. rp_kv_lease_expired() names what is over; the caller revokes it by a txn, so that expiry
  *      replicates as deletes. rp_kv_lease_next_ns() says when to look.
- *   4. On another node a keepalive is answered by RP_KV_LEASE_ELSEWHERE: the owner is to be asked.
+ *   4. On another node a keepalive is answered by RP_KV_LEASE_REMOTE: the owner is to be asked.
  * TAKE adopts the leases of a node that is dead.
  *
  * Keys whose lease is not known here (yet: the record may come behind them; or any more: they were
@@ -42,10 +42,10 @@ struct rp_kv_lease {
 bool rp_kv_lease_get(const struct rp_kv *kv, int64_t id, uint64_t now_ns, struct rp_kv_lease *out);
 
 enum rp_kv_lease_state {
-	RP_KV_LEASE_NONE,      /**< unknown */
-	RP_KV_LEASE_RENEWED,   /**< counts anew from now */
-	RP_KV_LEASE_OVER,      /**< expired, and not revoked yet: not renewed */
-	RP_KV_LEASE_ELSEWHERE, /**< another node owns it */
+	RP_KV_LEASE_NONE,    /**< unknown */
+	RP_KV_LEASE_RENEWED, /**< counts anew from now */
+	RP_KV_LEASE_EXPIRED, /**< expired, and not revoked yet: not renewed */
+	RP_KV_LEASE_REMOTE,  /**< another node owns it */
 };
 enum rp_kv_lease_state rp_kv_lease_keepalive(struct rp_kv *kv, int64_t id, uint64_t now_ns);
 
@@ -68,7 +68,7 @@ uint64_t rp_kv_lease_next_ns(const struct rp_kv *kv);
 int64_t rp_kv_lease_id_new(struct rp_kv *kv);
 
 /** How many leases other nodes own. */
-uint32_t rp_kv_lease_foreign(const struct rp_kv *kv);
+uint32_t rp_kv_lease_remote_count(const struct rp_kv *kv);
 /** Up to `max` leases of other nodes for which `orphaned` says that their owner is gone. */
 uint32_t rp_kv_lease_orphans(const struct rp_kv *kv, bool (*orphaned)(void *ctx, uint64_t owner),
 	void *ctx, int64_t *ids, uint32_t max);

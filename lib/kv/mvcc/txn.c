@@ -318,7 +318,7 @@ static enum rp_kv_error system_check(struct apply *a, const struct rp_kv_txn *t)
 			if (!l)
 				return RP_KV_LEASE_NOT_FOUND;
 			break;
-		case RP_KV_SYSTEM_TAKE:
+		case RP_KV_SYSTEM_ADOPT:
 			if (!l || !l->known)
 				return RP_KV_LEASE_NOT_FOUND;
 			break;
@@ -388,7 +388,7 @@ static void system_run(struct apply *a, const struct rp_kv_txn *t)
 			if (kv_lease_find(kv, op->lease))
 				system_revoke(a, op->lease);
 			break;
-		case RP_KV_SYSTEM_TAKE:
+		case RP_KV_SYSTEM_ADOPT:
 			lease_write(
 				kv, op->lease, kv_lease_find(kv, op->lease)->ttl_s, apply_stamp(a));
 			break;

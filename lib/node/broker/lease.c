@@ -97,7 +97,7 @@ static uint64_t adopt(struct rp_broker *b)
 	int64_t ids[LEASE_BURST];
 	uint32_t n;
 
-	if (rp_kv_lease_foreign(b->kv) == 0) {
+	if (rp_kv_lease_remote_count(b->kv) == 0) {
 		/*
 		 * No scan runs while no peer owns a lease, so the recorded times would become
 		 * stale.
@@ -112,7 +112,7 @@ static uint64_t adopt(struct rp_broker *b)
 	if (n == 0 || !is_lowest_online(b))
 		return b->leases.orphans_at_ns;
 	for (uint32_t i = 0; i < n; i++)
-		b->counters.leases_adopted += lease_apply(b, RP_KV_SYSTEM_TAKE, ids[i]);
+		b->counters.leases_adopted += lease_apply(b, RP_KV_SYSTEM_ADOPT, ids[i]);
 	if (n < LEASE_BURST)
 		return b->leases.orphans_at_ns;
 	b->leases.orphans_at_ns = b->now.ns;

@@ -350,7 +350,7 @@ static void test_remote_owner_query_pending(void **state)
 {
 	struct rig *r = *state;
 	struct rp_grpc_call *c = fake_call_new(r->server, LEASE("LeaseKeepAlive"), NULL);
-	struct rp_kv_system_op take = {.type = RP_KV_SYSTEM_TAKE, .lease = 77};
+	struct rp_kv_system_op take = {.type = RP_KV_SYSTEM_ADOPT, .lease = 77};
 	struct rp_kv_txn txn = {.system = &take, .system_count = 1};
 	struct rp_kv_writer w = {.wall_us = 9, .now_ns = r->node.now_ns};
 	struct rp_kv_result result;

@@ -59,7 +59,7 @@ static void write_ordinary(struct model *m, unsigned node)
 static void write_lease(struct model *m, unsigned node)
 {
 	static const enum rp_kv_system_type types[] = {
-		RP_KV_SYSTEM_GRANT, RP_KV_SYSTEM_REVOKE, RP_KV_SYSTEM_TAKE};
+		RP_KV_SYSTEM_GRANT, RP_KV_SYSTEM_REVOKE, RP_KV_SYSTEM_ADOPT};
 	struct cluster *c = &m->c;
 	int64_t lease = 1 + (int64_t)rp_rand_below(&c->rand, LEASES);
 	char key[32];

@@ -179,7 +179,7 @@ static void test_expiry_and_keepalive(void **state)
 	assert_true(rp_kv_lease_expired(kv, 9 * S_NS, &id));
 	assert_int_equal(id, 2);
 	/* Over is over, though not revoked yet. */
-	assert_int_equal(rp_kv_lease_keepalive(kv, 2, 9 * S_NS), RP_KV_LEASE_OVER);
+	assert_int_equal(rp_kv_lease_keepalive(kv, 2, 9 * S_NS), RP_KV_LEASE_EXPIRED);
 	assert_int_equal(rp_kv_lease_keepalive(kv, 77, 9 * S_NS), RP_KV_LEASE_NONE);
 	ids = rp_kv_lease_list(kv, &count);
 	assert_int_equal(count, 3);
@@ -223,13 +223,13 @@ static void test_other_node(void **state)
 	assert_keys(kv, 1, "a ");
 	/* Not ours to let expire, but ours to put on and to revoke. */
 	assert_true(rp_kv_lease_next_ns(kv) == RP_NEVER);
-	assert_int_equal(rp_kv_lease_keepalive(kv, 1, 2 * S_NS), RP_KV_LEASE_ELSEWHERE);
+	assert_int_equal(rp_kv_lease_keepalive(kv, 1, 2 * S_NS), RP_KV_LEASE_REMOTE);
 	assert_int_equal(put_leased(kv, "b", 1), RP_KV_OK);
-	assert_int_equal(rp_kv_lease_foreign(kv), 1);
+	assert_int_equal(rp_kv_lease_remote_count(kv), 1);
 	assert_int_equal(rp_kv_lease_orphans(kv, is_nine, NULL, ids, 4), 1);
 	assert_int_equal(ids[0], 1);
 	/* Taken: it counts here from now on, and no longer there. */
-	assert_int_equal(kv_lease(kv, RP_KV_SYSTEM_TAKE, 1, 0, 50 * S_NS), RP_KV_OK);
+	assert_int_equal(kv_lease(kv, RP_KV_SYSTEM_ADOPT, 1, 0, 50 * S_NS), RP_KV_OK);
 	assert_true(rp_kv_lease_next_ns(kv) == 60 * S_NS);
 	replicate(kv, other);
 	assert_true(rp_kv_lease_next_ns(other) == RP_NEVER);

@@ -275,7 +275,7 @@ static void lease_time(struct test *t)
 	while ((want = model_expired(t->m, t->now_ns)) != 0) {
 		if (!rp_kv_lease_expired(t->kv, t->now_ns, &id) || id != want)
 			fail(t, "lease: expired");
-		if (rp_kv_lease_keepalive(t->kv, id, t->now_ns) != RP_KV_LEASE_OVER)
+		if (rp_kv_lease_keepalive(t->kv, id, t->now_ns) != RP_KV_LEASE_EXPIRED)
 			fail(t, "lease: keepalive of one that is over");
 		lease_revoke(t, id);
 		t->expired++;
