@@ -56,7 +56,7 @@ void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item)
 	return array;
 }
 
-static struct block *block_with_room(struct rp_list *class, size_t item_size)
+static struct block *block_with_space(struct rp_list *class, size_t item_size)
 {
 	struct block *b =
 		rp_list_empty(class) ? NULL : rp_list_entry(class->next, struct block, link);
@@ -70,19 +70,19 @@ static struct block *block_with_room(struct rp_list *class, size_t item_size)
 	return b;
 }
 
-void *kv_heap_alloc(struct rp_kv *kv, size_t bytes)
+void *kv_slab_alloc(struct rp_kv *kv, size_t bytes)
 {
 	size_t words = (bytes + sizeof(union head) - 1) / sizeof(union head);
 	size_t item_size = (1 + words) * sizeof(union head);
 	struct block *b;
 	union head *h;
 
-	if (!USES_BLOCKS || words >= KV_HEAP_CLASSES) {
+	if (!USES_BLOCKS || words >= KV_SLAB_CLASSES) {
 		h = kv_alloc(sizeof(*h) + bytes);
 		h->block = NULL;
 		return h + 1;
 	}
-	b = block_with_room(&kv->heap[words], item_size);
+	b = block_with_space(&kv->slabs[words], item_size);
 	h = b->free;
 	if (h)
 		b->free = h->next;
@@ -96,7 +96,7 @@ void *kv_heap_alloc(struct rp_kv *kv, size_t bytes)
 	return h + 1;
 }
 
-void kv_heap_free(void *item)
+void kv_slab_free(void *item)
 {
 	union head *h = (union head *)item - 1;
 	struct block *b = h->block;
@@ -116,17 +116,17 @@ void kv_heap_free(void *item)
 	}
 }
 
-void kv_heap_init(struct rp_kv *kv)
+void kv_slab_init(struct rp_kv *kv)
 {
-	for (unsigned i = 0; i < KV_HEAP_CLASSES; i++)
-		rp_list_init(&kv->heap[i]);
+	for (unsigned i = 0; i < KV_SLAB_CLASSES; i++)
+		rp_list_init(&kv->slabs[i]);
 }
 
-void kv_heap_destroy(struct rp_kv *kv)
+void kv_slab_destroy(struct rp_kv *kv)
 {
 	struct rp_list *n;
 
-	for (unsigned i = 0; i < KV_HEAP_CLASSES; i++)
-		while ((n = rp_list_pop_front(&kv->heap[i])))
+	for (unsigned i = 0; i < KV_SLAB_CLASSES; i++)
+		while ((n = rp_list_pop_front(&kv->slabs[i])))
 			rp_list_entry(n, struct block, link)->class = NULL;
 }

@@ -46,7 +46,7 @@ static void commit_keys(struct rp_kv *kv, uint64_t origin)
 
 		hook->on_commit(hook->ctx, revision, kv->events, kv->event_count, origin);
 	}
-	kv_watch_show(kv, revision);
+	kv_watch_notify(kv, revision);
 	kv->event_count = 0;
 	kv->write_revision = 0;
 }

@@ -90,7 +90,7 @@ static struct rp_kv_key *tree_find_or_add(struct rp_kv *kv, struct kv_tree *t, s
 		left = c < 0;
 		n = left ? n->left : n->right;
 	}
-	k = kv_heap_alloc(kv, sizeof(*k) + key.length);
+	k = kv_slab_alloc(kv, sizeof(*k) + key.length);
 	memset(k, 0, sizeof(*k));
 	k->references = 1;
 	k->length = (uint32_t)key.length;
@@ -219,8 +219,8 @@ void kv_key_unref(struct rp_kv_key *k)
 	if (--k->references > 0)
 		return;
 	if (k->versions != &k->one)
-		kv_heap_free(k->versions);
-	kv_heap_free(k);
+		kv_slab_free(k->versions);
+	kv_slab_free(k);
 }
 
 void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k)
@@ -235,7 +235,7 @@ void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k)
 
 struct rp_kv_version *kv_version_new(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value)
 {
-	struct rp_kv_version *v = kv_heap_alloc(kv, sizeof(*v) + value.length);
+	struct rp_kv_version *v = kv_slab_alloc(kv, sizeof(*v) + value.length);
 
 	memset(v, 0, sizeof(*v));
 	v->references = 1;
@@ -259,7 +259,7 @@ void rp_kv_version_unref(struct rp_kv_version *v)
 	if (--v->references > 0)
 		return;
 	kv_key_unref(v->key);
-	kv_heap_free(v);
+	kv_slab_free(v);
 }
 
 struct rp_span rp_kv_version_key(const struct rp_kv_version *v)
@@ -294,11 +294,11 @@ void kv_key_append(struct rp_kv *kv, struct rp_kv_key *k, struct rp_kv_version *
 	if (k->version_count == k->version_size) {
 		uint32_t size = k->version_size * 2;
 		struct rp_kv_version **versions =
-			kv_heap_alloc(kv, size * sizeof(struct rp_kv_version *));
+			kv_slab_alloc(kv, size * sizeof(struct rp_kv_version *));
 
 		memcpy(versions, k->versions, k->version_count * sizeof(*versions));
 		if (k->versions != &k->one)
-			kv_heap_free(k->versions);
+			kv_slab_free(k->versions);
 		k->versions = versions;
 		k->version_size = size;
 	}
@@ -338,7 +338,7 @@ void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t first, uint32_t
 	/* A key that was busy once and is quiet now gives its array back. */
 	if (k->version_count <= 1 && k->versions != &k->one) {
 		k->one = k->version_count > 0 ? k->versions[0] : NULL;
-		kv_heap_free(k->versions);
+		kv_slab_free(k->versions);
 		k->versions = &k->one;
 		k->version_size = 1;
 	}

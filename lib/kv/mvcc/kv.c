@@ -36,7 +36,7 @@ struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
 	kv->log.compacted = config->initial_revision > 1 ? config->initial_revision : -1;
 	kv->log.trimmed = kv->log.compacted;
 	kv->short_log = kv->log;
-	kv_heap_init(kv);
+	kv_slab_init(kv);
 	kv_index_init(kv);
 	rp_list_init(&kv->hooks);
 	kv_watch_init(kv);
@@ -67,7 +67,7 @@ void rp_kv_destroy(struct rp_kv *kv)
 	kv_lease_destroy(kv);
 	tree_clear(kv, &kv->index);
 	tree_clear(kv, &kv->hidden);
-	kv_heap_destroy(kv);
+	kv_slab_destroy(kv);
 	free(kv->log.ring);
 	free(kv->short_log.ring);
 	free(kv->events);
@@ -75,7 +75,7 @@ void rp_kv_destroy(struct rp_kv *kv)
 	free(kv->hidden_keys);
 	free(kv->hits);
 	free(kv->touched);
-	free(kv->shown);
+	free(kv->outgoing);
 	free(kv);
 }
 

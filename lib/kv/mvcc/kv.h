@@ -398,14 +398,14 @@ struct rp_kv_event {
 #define RP_KV_NODES_PREFIX "/_ringpost/"
 #define RP_KV_NODES_END "/_ringpost0"
 #define RP_KV_NODES_PREFIX_BYTES 11
-static inline bool rp_kv_is_nodes(struct rp_span key)
+static inline bool rp_kv_is_node_record(struct rp_span key)
 {
 	return key.length >= RP_KV_NODES_PREFIX_BYTES &&
 	       memcmp(key.data, RP_KV_NODES_PREFIX, RP_KV_NODES_PREFIX_BYTES) == 0;
 }
 static inline bool rp_kv_is_hidden(struct rp_span key)
 {
-	return rp_kv_is_nodes(key) ||
+	return rp_kv_is_node_record(key) ||
 	       (key.length >= RP_KV_HIDDEN_PREFIX_BYTES &&
 		       memcmp(key.data, RP_KV_HIDDEN_PREFIX, RP_KV_HIDDEN_PREFIX_BYTES) == 0);
 }

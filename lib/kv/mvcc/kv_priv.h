@@ -38,7 +38,7 @@
 #define KV_CATCH_UP_BYTES (1u << 20)
 #define KV_MALLOC_OVERHEAD 16
 /** Sizes that heap.c keeps apart, in steps of 8 bytes. */
-#define KV_HEAP_CLASSES 64
+#define KV_SLAB_CLASSES 64
 
 struct rp_kv_key {
 	struct kv_node node;
@@ -152,10 +152,10 @@ struct rp_kv {
 	uint32_t hit_count, hit_size;
 	struct rp_kv_watcher **touched;
 	uint32_t touched_count, touched_size;
-	struct rp_kv_event *shown; /**< scratch of one watcher's events */
-	uint32_t shown_size;
+	struct rp_kv_event *outgoing; /**< scratch of one watcher's events */
+	uint32_t outgoing_size;
 
-	struct rp_list heap[KV_HEAP_CLASSES]; /**< blocks */
+	struct rp_list slabs[KV_SLAB_CLASSES]; /**< blocks */
 	struct rp_kv_stats stats;
 };
 
@@ -163,12 +163,12 @@ struct rp_kv {
 void *kv_alloc(size_t bytes);
 /** Grows an array of `item` bytes each to hold `want`; `*size` is in items. */
 void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item);
-void kv_heap_init(struct rp_kv *kv);
+void kv_slab_init(struct rp_kv *kv);
 /** What is still referenced may be freed later. */
-void kv_heap_destroy(struct rp_kv *kv);
+void kv_slab_destroy(struct rp_kv *kv);
 /** Aligned to 8 bytes. */
-void *kv_heap_alloc(struct rp_kv *kv, size_t bytes);
-void kv_heap_free(void *item);
+void *kv_slab_alloc(struct rp_kv *kv, size_t bytes);
+void kv_slab_free(void *item);
 
 /* index.c */
 static inline int kv_bytes_compare(const void *a, size_t an, const void *b, size_t bn)
@@ -288,7 +288,7 @@ bool kv_compact_step(struct rp_kv *kv, uint32_t *budget);
 
 /* watch.c */
 void kv_watch_init(struct rp_kv *kv);
-void kv_watch_show(struct rp_kv *kv, int64_t revision);
+void kv_watch_notify(struct rp_kv *kv, int64_t revision);
 bool kv_watch_step(struct rp_kv *kv, uint32_t *budget);
 /** The first revision of brief keys that some watcher is yet to be shown; INT64_MAX: none. */
 int64_t kv_watch_short_history_needed(const struct rp_kv *kv);

@@ -133,9 +133,9 @@ static void range_sort_and_cut(const struct rp_kv_range *r, struct rp_kv_range_r
 }
 
 /* What nodes say of themselves is read by who asks for just that. */
-static bool range_is_of_nodes(const struct kv_selector *s)
+static bool selects_node_records(const struct kv_selector *s)
 {
-	return rp_kv_is_nodes(s->start) &&
+	return rp_kv_is_node_record(s->start) &&
 	       (s->single || (!s->endless && kv_bytes_compare(s->end.data, s->end.length,
 						     (const uint8_t *)RP_KV_NODES_END,
 						     RP_KV_NODES_PREFIX_BYTES) <= 0));
@@ -157,7 +157,7 @@ void kv_range_measure(
 	const struct rp_kv *kv, const struct rp_kv_range *r, struct kv_read_budget *budget)
 {
 	struct kv_selector s = kv_selector_of(r->key, r->end);
-	bool nodes = range_is_of_nodes(&s), past = r->revision > 0 && !nodes;
+	bool nodes = selects_node_records(&s), past = r->revision > 0 && !nodes;
 	uint64_t fetch_max = past ? 0 : range_fetch_max(r), fetched = 0;
 	int64_t returned = 0;
 	struct rp_kv_key *k;
@@ -185,7 +185,7 @@ enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int6
 {
 	struct kv_selector s = kv_selector_of(r->key, r->end);
 	int64_t revision = r->revision > 0 ? r->revision : current;
-	bool nodes = range_is_of_nodes(&s);
+	bool nodes = selects_node_records(&s);
 	struct range_walk w = {.tree = nodes ? &kv->hidden : &kv->index, .r = r, .out = out};
 
 	*out = (struct rp_kv_range_result){.keys_only = r->keys_only};

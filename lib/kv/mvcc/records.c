@@ -125,17 +125,18 @@ bool rp_kv_record_get(const struct rp_kv *kv, struct rp_span key, struct rp_kv_r
 uint32_t rp_kv_record_page(const struct rp_kv *kv, struct rp_span from, bool after,
 	struct rp_span end, struct rp_kv_record *out, uint32_t max)
 {
-	const struct rp_kv_key *shown = kv_index_lower(kv, from, after);
+	const struct rp_kv_key *visible = kv_index_lower(kv, from, after);
 	const struct rp_kv_key *hidden = kv_hidden_lower(kv, from, after), *k;
 	uint32_t n = 0;
 
 	/* Two indexes, one order. */
-	while (n < max && (shown || hidden)) {
-		bool first = !hidden || (shown && kv_bytes_compare(shown->bytes, shown->length,
-							  hidden->bytes, hidden->length) < 0);
+	while (n < max && (visible || hidden)) {
+		bool first =
+			!hidden || (visible && kv_bytes_compare(visible->bytes, visible->length,
+						       hidden->bytes, hidden->length) < 0);
 
-		k = first ? shown : hidden;
-		*(first ? &shown : &hidden) = kv_index_next(k);
+		k = first ? visible : hidden;
+		*(first ? &visible : &hidden) = kv_index_next(k);
 		if (end.length > 0 &&
 			kv_bytes_compare(k->bytes, k->length, end.data, end.length) >= 0)
 			break;

@@ -24,7 +24,7 @@ static int watcher_compare_end(const struct rp_kv_watcher *a, const struct rp_kv
 	return kv_bytes_compare(watcher_end(a), a->end_length, watcher_end(b), b->end_length);
 }
 
-static bool watcher_ends_behind(const struct rp_kv_watcher *w, const struct rp_kv_key *k)
+static bool watcher_ends_after(const struct rp_kv_watcher *w, const struct rp_kv_key *k)
 {
 	return w->endless ||
 	       kv_bytes_compare(k->bytes, k->length, watcher_end(w), w->end_length) < 0;
@@ -257,24 +257,25 @@ static void intervals_stab(struct rp_kv *kv, struct kv_node *n, uint32_t event, 
 	while (n) {
 		struct rp_kv_watcher *w = watcher_of(n);
 
-		if (!watcher_ends_behind(w->last_end, v->key))
+		if (!watcher_ends_after(w->last_end, v->key))
 			return;
 		if (n->left)
 			intervals_stab(kv, n->left, event, revision);
 		if (!watcher_starts_at_or_before(w, v->key))
 			return;
-		if (watcher_ends_behind(w, v->key) && w->next_revision <= revision &&
+		if (watcher_ends_after(w, v->key) && w->next_revision <= revision &&
 			!watcher_filters_out(w, v))
 			hit_add(kv, w, event);
 		n = n->right;
 	}
 }
 
-static void shown_add(struct rp_kv *kv, uint32_t at, const struct rp_kv_watcher *w,
+static void outgoing_add(struct rp_kv *kv, uint32_t at, const struct rp_kv_watcher *w,
 	const struct rp_kv_version *v, const struct rp_kv_version *prev)
 {
-	kv->shown = kv_grow(kv->shown, &kv->shown_size, (uint64_t)at + 1, sizeof(kv->shown[0]));
-	kv->shown[at] = (struct rp_kv_event){.kv = v, .prev = w->prev_kv ? prev : NULL};
+	kv->outgoing = kv_grow(
+		kv->outgoing, &kv->outgoing_size, (uint64_t)at + 1, sizeof(kv->outgoing[0]));
+	kv->outgoing[at] = (struct rp_kv_event){.kv = v, .prev = w->prev_kv ? prev : NULL};
 }
 
 /*
@@ -305,7 +306,7 @@ static void hits_postpone(struct rp_kv *kv, int64_t revision)
 	kv->touched_count = 0;
 }
 
-void kv_watch_show(struct rp_kv *kv, int64_t revision)
+void kv_watch_notify(struct rp_kv *kv, int64_t revision)
 {
 	kv->hit_count = 0;
 	kv->touched_count = 0;
@@ -326,12 +327,12 @@ void kv_watch_show(struct rp_kv *kv, int64_t revision)
 			/* One revision can change a key twice; watchers see what was before it. */
 			if (prev && prev->mod_revision == revision)
 				prev = version_before(kv, e->kv);
-			shown_add(kv, count++, w, e->kv, prev);
+			outgoing_add(kv, count++, w, e->kv, prev);
 		}
 		w->hit_first = w->hit_last = KV_HIT_NONE;
 		if (w->state == KV_WATCH_DEAD)
 			continue;
-		if (w->ops->on_events(w->ctx, w, revision, kv->shown, count)) {
+		if (w->ops->on_events(w->ctx, w, revision, kv->outgoing, count)) {
 			kv->stats.events_sent += count;
 		} else if (w->state == KV_WATCH_SYNCED) {
 			w->next_revision = revision;
@@ -343,7 +344,7 @@ void kv_watch_show(struct rp_kv *kv, int64_t revision)
 
 static bool watcher_wants(const struct rp_kv_watcher *w, const struct rp_kv_version *v)
 {
-	return watcher_starts_at_or_before(w, v->key) && watcher_ends_behind(w, v->key) &&
+	return watcher_starts_at_or_before(w, v->key) && watcher_ends_after(w, v->key) &&
 	       !watcher_filters_out(w, v);
 }
 
@@ -353,7 +354,7 @@ static size_t event_bytes(const struct rp_kv_event *e)
 	       (e->prev ? 64 + e->prev->key->length + e->prev->value_length : 0);
 }
 
-/* What a watcher that is behind is shown at once; its events are in kv->shown. */
+/* What a watcher that is behind is shown at once; its events are in kv->outgoing. */
 struct batch {
 	uint32_t count, revisions;
 	size_t bytes;
@@ -369,13 +370,13 @@ static void batch_add(
 
 		if (!watcher_wants(w, v))
 			continue;
-		shown_add(kv, b->count, w, v, w->prev_kv ? version_before(kv, v) : NULL);
-		b->bytes += event_bytes(&kv->shown[b->count++]);
+		outgoing_add(kv, b->count, w, v, w->prev_kv ? version_before(kv, v) : NULL);
+		b->bytes += event_bytes(&kv->outgoing[b->count++]);
 	}
 	*budget -= RP_MIN(*budget, 1 + c->count);
 }
 
-/* Collects whole revisions into kv->shown, from *revision on; moves it behind what was read. */
+/* Collects whole revisions into kv->outgoing, from *revision on; moves it behind what was read. */
 static uint32_t watcher_collect(
 	struct rp_kv *kv, struct rp_kv_watcher *w, int64_t *revision, uint32_t *budget)
 {
@@ -451,7 +452,7 @@ static void watcher_catch_up(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t
 		return;
 	}
 	count = watcher_collect(kv, w, &revision, budget);
-	if (count > 0 && !w->ops->on_events(w->ctx, w, kv->revision, kv->shown, count)) {
+	if (count > 0 && !w->ops->on_events(w->ctx, w, kv->revision, kv->outgoing, count)) {
 		if (w->state == KV_WATCH_UNSYNCED)
 			watcher_set_state(w, KV_WATCH_BLOCKED);
 		return;

@@ -34,7 +34,7 @@ struct walk {
 	struct rp_span found;
 };
 
-static int broken(struct walk *w, const char *why)
+static int corrupt(struct walk *w, const char *why)
 {
 	w->why = why;
 	return -EINVAL;
@@ -91,18 +91,18 @@ static int page_get(struct walk *w, uint64_t id, struct page *p)
 	uint32_t overflow;
 
 	if (id >= pages)
-		return broken(w, "a page is named that the file does not have");
+		return corrupt(w, "a page is named that the file does not have");
 	if (w->pages_left-- == 0)
-		return broken(w, "pages name each other");
+		return corrupt(w, "pages name each other");
 	p->at = f->bytes.data + id * f->page_bytes;
 	r = rp_reader_of(p->at, BOLT_PAGE_HEADER);
 	if (rp_read_le64(&r) != id)
-		return broken(w, "a page has another one's number");
+		return corrupt(w, "a page has another one's number");
 	p->flags = rp_read_le16(&r);
 	p->count = rp_read_le16(&r);
 	overflow = rp_read_le32(&r);
 	if (overflow >= pages - id)
-		return broken(w, "a page reaches behind the file's end");
+		return corrupt(w, "a page reaches behind the file's end");
 	p->bytes = ((uint64_t)overflow + 1) * f->page_bytes;
 	return 0;
 }
@@ -126,7 +126,7 @@ static int element_get(struct walk *w, const struct page *p, uint32_t i, struct 
 	uint32_t pos, key, value = 0;
 
 	if (from + BOLT_LEAF_ELEMENT > p->bytes)
-		return broken(w, "a page is too small for its elements");
+		return corrupt(w, "a page is too small for its elements");
 	r = rp_reader_of(p->at + from, BOLT_LEAF_ELEMENT);
 	e->flags = leaf ? rp_read_le32(&r) : 0;
 	pos = rp_read_le32(&r);
@@ -136,13 +136,13 @@ static int element_get(struct walk *w, const struct page *p, uint32_t i, struct 
 	else
 		e->page = rp_read_le64(&r);
 	if (!page_span(p, from, pos, (uint64_t)key + value, &all))
-		return broken(w, "an element reaches behind its page's end");
+		return corrupt(w, "an element reaches behind its page's end");
 	e->key = (struct rp_span){.data = all.data, .length = key};
 	e->value = (struct rp_span){.data = all.data + key, .length = value};
 	return 0;
 }
 
-static int element_tell(struct walk *w, const struct element *e)
+static int element_visit(struct walk *w, const struct element *e)
 {
 	if (!w->wanted) {
 		/* A bucket inside a bucket is no pair. */
@@ -162,15 +162,15 @@ static int page_walk(struct walk *w, const struct page *p, unsigned depth)
 	int error = 0;
 
 	if (!(p->flags & (BOLT_LEAF | BOLT_BRANCH)))
-		return broken(w, "a page is neither branch nor leaf");
+		return corrupt(w, "a page is neither branch nor leaf");
 	if (depth == READ_DEPTH_MAX)
-		return broken(w, "the tree is too deep");
+		return corrupt(w, "the tree is too deep");
 	for (uint32_t i = 0; error == 0 && i < p->count; i++) {
 		struct page below;
 
 		error = element_get(w, p, i, &e);
 		if (error == 0 && (p->flags & BOLT_LEAF)) {
-			error = element_tell(w, &e);
+			error = element_visit(w, &e);
 		} else if (error == 0) {
 			error = page_get(w, e.page, &below);
 			if (error == 0)
@@ -196,10 +196,10 @@ static int bucket_walk(struct walk *w)
 		p.count = rp_read_le16(&r);
 		(void)rp_read_le32(&r);
 		if (r.bad || !(p.flags & BOLT_LEAF))
-			return broken(w, "a bucket inside its parent is no leaf");
+			return corrupt(w, "a bucket inside its parent is no leaf");
 		return page_walk(w, &p, 0);
 	}
-	error = r.bad ? broken(w, "a bucket has no header") : page_get(w, root, &p);
+	error = r.bad ? corrupt(w, "a bucket has no header") : page_get(w, root, &p);
 	return error < 0 ? error : page_walk(w, &p, 0);
 }
 

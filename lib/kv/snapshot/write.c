@@ -11,7 +11,7 @@
 
 /* As bbolt: a bucket that fits a quarter of a page lies inside its parent. */
 #define WRITE_INLINE_MAX (RP_BOLT_PAGE_BYTES / 4)
-#define WRITE_ROOM (RP_BOLT_PAGE_BYTES - BOLT_PAGE_HEADER)
+#define WRITE_PAGE_SPACE (RP_BOLT_PAGE_BYTES - BOLT_PAGE_HEADER)
 #define WRITE_FIRST_PAGE 3u /* behind two metas and the free list */
 #define WRITE_LEVELS_MAX 32
 
@@ -89,22 +89,22 @@ static uint64_t item_bytes(const struct plan_bucket *b, uint32_t level, uint64_t
 static int level_plan(struct plan_bucket *b, uint32_t level, uint64_t items)
 {
 	struct plan_level *l = &b->levels[level];
-	uint64_t room = 0;
+	uint64_t space = 0;
 
 	for (uint64_t i = 0; i < items; i++) {
 		uint64_t bytes = item_bytes(b, level, i);
 
 		/* A branch with one page below it is none: two go to each, whatever their size. */
 		if (l->count == 0 ||
-			(bytes > room && (level == 0 || l->pages[l->count - 1].count > 1))) {
+			(bytes > space && (level == 0 || l->pages[l->count - 1].count > 1))) {
 			if (level_add(l, i) < 0)
 				return -ENOMEM;
-			room = WRITE_ROOM;
+			space = WRITE_PAGE_SPACE;
 		}
 		l->pages[l->count - 1].count++;
-		if (bytes > room)
-			l->pages[l->count - 1].pages += pages_of(bytes - room);
-		room = bytes > room ? 0 : room - bytes;
+		if (bytes > space)
+			l->pages[l->count - 1].pages += pages_of(bytes - space);
+		space = bytes > space ? 0 : space - bytes;
 	}
 	return 0;
 }
