@@ -13,8 +13,8 @@
 #include <cluster/broadcast/broadcast_priv.h>
 #include <model/record.h>
 
-_Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_SPARE == (int)RP_NODE_DOWN &&
-		       (int)RP_REPL_IN_PROGRESS == (int)RP_NODE_SYNCING &&
+_Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_DOWN == (int)RP_NODE_DOWN &&
+		       (int)RP_REPL_SYNCING == (int)RP_NODE_SYNCING &&
 		       (int)RP_REPL_ONLINE == (int)RP_NODE_ONLINE,
 	"one order of states");
 
@@ -333,7 +333,7 @@ rp_repl_peer_id rp_repl_peer_add(struct rp_repl *r, const char *address, struct 
 	if (!free_slot)
 		return RP_REPL_NO_PEER;
 	r->slots = RP_MAX(r->slots, repl_peer_id(r, free_slot) + 1);
-	*free_slot = (struct repl_peer){.used = true, .state = RP_REPL_SPARE};
+	*free_slot = (struct repl_peer){.used = true, .state = RP_REPL_DOWN};
 	free_slot->address = strdup(address);
 	RP_ASSERT(free_slot->address);
 	rp_list_init(&free_slot->queue);
@@ -383,7 +383,7 @@ void rp_repl_start(struct rp_repl *r, struct rp_repl_now now)
 	r->started = true;
 	r->boot_deadline_ns = now.ns + r->config.boot_ms * RP_NS_PER_MS;
 	r->sweep_at_ns = now.ns + REPL_SWEEP_NS;
-	r->config.ops->node_state(r->config.ctx, r->config.node, RP_REPL_IN_PROGRESS);
+	r->config.ops->node_state(r->config.ctx, r->config.node, RP_REPL_SYNCING);
 	if ((r->config.cluster_high | r->config.cluster_low) == 0) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_ERROR,
 			"the cluster uuid is empty: this node peers with nobody");
@@ -595,7 +595,7 @@ uint64_t rp_repl_next_ns(const struct rp_repl *r)
 enum rp_repl_state rp_repl_state_of(const struct rp_repl *r, uint64_t node)
 {
 	if (node == r->config.node)
-		return r->ready ? RP_REPL_ONLINE : RP_REPL_IN_PROGRESS;
+		return r->ready ? RP_REPL_ONLINE : RP_REPL_SYNCING;
 	for (const struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
 		if (p->used && p->node == node)
 			return p->state;

@@ -56,8 +56,8 @@ struct rp_repl_now {
 /** Of a node, in the order of enum rp_node_state. */
 enum rp_repl_state {
 	RP_REPL_GONE,
-	RP_REPL_SPARE,
-	RP_REPL_IN_PROGRESS,
+	RP_REPL_DOWN,
+	RP_REPL_SYNCING,
 	RP_REPL_ONLINE,
 };
 

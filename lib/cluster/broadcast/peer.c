@@ -8,7 +8,7 @@
 
 const char *rp_repl_state_name(enum rp_repl_state state)
 {
-	static const char *const names[] = {"gone", "spare", "in progress", "online"};
+	static const char *const names[] = {"gone", "down", "syncing", "online"};
 
 	RP_ASSERT(state <= RP_REPL_ONLINE);
 	return names[state];
@@ -39,11 +39,11 @@ void repl_state_update(struct rp_repl *r, struct repl_peer *p)
 	if (!p->used || p->self)
 		return;
 	if (!p->connected)
-		repl_set_state(r, p, RP_REPL_SPARE);
+		repl_set_state(r, p, RP_REPL_DOWN);
 	else if (p->synced && p->ready)
 		repl_set_state(r, p, RP_REPL_ONLINE);
 	else
-		repl_set_state(r, p, RP_REPL_IN_PROGRESS);
+		repl_set_state(r, p, RP_REPL_SYNCING);
 }
 
 void repl_synced(struct rp_repl *r, struct repl_peer *p)

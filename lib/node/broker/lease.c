@@ -68,7 +68,7 @@ static bool is_lowest_online(const struct rp_broker *b)
 static uint64_t absent_since(struct rp_broker *b, uint64_t node)
 {
 	enum rp_repl_state state = rp_repl_state_of(b->repl, node);
-	bool present = state == RP_REPL_ONLINE || state == RP_REPL_IN_PROGRESS;
+	bool present = state == RP_REPL_ONLINE || state == RP_REPL_SYNCING;
 	uint32_t i = 0;
 
 	while (i < b->leases.absent_count && b->leases.absent[i].node != node)

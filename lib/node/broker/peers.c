@@ -46,8 +46,8 @@ static void repl_node_state(void *ctx, uint64_t node, enum rp_repl_state state)
 {
 	static const enum rp_node_state states[] = {
 		[RP_REPL_GONE] = RP_NODE_GONE,
-		[RP_REPL_SPARE] = RP_NODE_DOWN,
-		[RP_REPL_IN_PROGRESS] = RP_NODE_SYNCING,
+		[RP_REPL_DOWN] = RP_NODE_DOWN,
+		[RP_REPL_SYNCING] = RP_NODE_SYNCING,
 		[RP_REPL_ONLINE] = RP_NODE_ONLINE,
 	};
 	struct rp_broker *b = ctx;

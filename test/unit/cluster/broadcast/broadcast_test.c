@@ -96,7 +96,7 @@ static void first_node_boots_alone(void **state)
 	cluster_up(&cl, 0);
 	assert_int_equal(cluster_put(&cl, 0, "k", "v"), RP_REPL_REFUSED);
 	assert_int_equal(stats(0)->refused_not_ready, 1);
-	assert_int_equal(rp_repl_state_of(repl(0), 101), RP_REPL_IN_PROGRESS);
+	assert_int_equal(rp_repl_state_of(repl(0), 101), RP_REPL_SYNCING);
 	cluster_run(&cl, 50);
 	assert_true(rp_repl_ready(repl(0)));
 	assert_int_equal(cl.nodes[0].ready_calls, 1);
@@ -178,7 +178,7 @@ static void late_peer_comes_back_by_a_sync(void **state)
 	cluster_run(&cl, 50);
 	cluster_down(&cl, 2);
 	cluster_run(&cl, 100);
-	assert_int_equal(cl.nodes[0].seen[2], RP_REPL_SPARE);
+	assert_int_equal(cl.nodes[0].seen[2], RP_REPL_DOWN);
 	cluster_put(&cl, 1, "meanwhile", "2");
 	cluster_delete(&cl, 0, "before");
 	cluster_up(&cl, 2);
@@ -217,7 +217,7 @@ static void syncing_peer_gets_writes_but_does_not_count(void **state)
 	cluster_up(&cl, 1);
 	cluster_run(&cl, 1000);
 	assert_false(rp_repl_ready(repl(1)));
-	assert_int_equal(cl.nodes[0].seen[1], RP_REPL_IN_PROGRESS);
+	assert_int_equal(cl.nodes[0].seen[1], RP_REPL_SYNCING);
 	assert_int_equal(cluster_put(&cl, 0, "k", "v"), RP_REPL_DONE);
 	cluster_run(&cl, 20);
 	value_is(1, "k", "v");
@@ -298,7 +298,7 @@ static void full_queue_makes_a_peer_spare(void **state)
 	}
 	cluster_run(&cl, 1);
 	assert_int_equal(stats(0)->peer_overflows, 1);
-	assert_int_equal(cl.nodes[0].seen[1], RP_REPL_SPARE);
+	assert_int_equal(cl.nodes[0].seen[1], RP_REPL_DOWN);
 	/* Its ten writes are answered: nobody is left to wait for. */
 	assert_int_equal(cl.nodes[0].writes_done, 10);
 	cl.hung[1] = false;

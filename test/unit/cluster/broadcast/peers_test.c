@@ -115,7 +115,7 @@ static void strangers_and_doubles_are_refused(void **state)
 	assert_int_equal(rp_repl_peer_connected(f->r, 0, 2, 3, 4, f->now), -ECANCELED);
 	assert_int_equal(rp_repl_peer_connected(f->r, 1, 1, 3, 4, f->now), -EALREADY);
 	assert_int_equal(rp_repl_peer_connected(f->r, 2, 2, 3, 4, f->now), 0);
-	assert_int_equal(stub_states[2], RP_REPL_IN_PROGRESS);
+	assert_int_equal(stub_states[2], RP_REPL_SYNCING);
 	assert_int_equal(rp_repl_peer_connected(f->r, 3, 2, 3, 4, f->now), -EEXIST);
 	assert_true(rp_repl_peer_get(f->r, 1, &info) && info.self);
 	assert_int_equal(rp_repl_peer_of_node(f->r, 2), 2);
@@ -133,13 +133,13 @@ static void another_node_behind_an_address(void **state)
 			rp_repl_peer_remove(f->r, i, f->now);
 	f->now.ns += 3 * RP_NS_PER_S;
 	rp_repl_tick(f->r, f->now);
-	assert_int_equal(stub_states[2], RP_REPL_SPARE);
+	assert_int_equal(stub_states[2], RP_REPL_DOWN);
 	f->now.ns += 2 * RP_NS_PER_S;
 	rp_repl_tick(f->r, f->now);
 	assert_int_equal(rp_repl_peer_connected(f->r, 2, 3, 3, 4, f->now), 0);
 	assert_int_equal(stub_states[2], RP_REPL_GONE);
 	assert_int_equal(rp_repl_state_of(f->r, 2), RP_REPL_GONE);
-	assert_int_equal(stub_states[3], RP_REPL_IN_PROGRESS);
+	assert_int_equal(stub_states[3], RP_REPL_SYNCING);
 	rp_repl_peer_remove(f->r, 2, f->now);
 	assert_int_equal(stub_states[3], RP_REPL_GONE);
 	assert_false(rp_repl_peer_get(f->r, 2, &info));
@@ -176,7 +176,7 @@ static void send_that_fails_at_once_is_a_loss(void **state)
 
 	f->send_result = -EPIPE;
 	assert_int_equal(rp_repl_peer_connected(f->r, 3, 2, 3, 4, f->now), 0);
-	assert_int_equal(stub_states[2], RP_REPL_SPARE);
+	assert_int_equal(stub_states[2], RP_REPL_DOWN);
 	assert_int_equal(stub_hangups, 1);
 	assert_int_equal(rp_repl_get_stats(f->r)->peer_failures, 1);
 }
@@ -329,7 +329,7 @@ static void a_comparison_gets_on(void **state)
 	repl_put_bytes(&b, REPL_F_REPLY_RESUME, (struct rp_span){0});
 	rp_repl_result(f->r, stub_token, false, repl_buf_span(&b), f->now);
 	assert_int_equal(rp_repl_get_stats(f->r)->bad_messages, 1);
-	assert_int_equal(stub_states[2], RP_REPL_SPARE);
+	assert_int_equal(stub_states[2], RP_REPL_DOWN);
 	repl_buf_free(&b);
 }
 
