@@ -91,7 +91,7 @@ static void repl_peer_drop_calls(struct rp_repl *r, struct repl_peer *p)
 	p->sync_call = false;
 }
 
-static void repl_mute_done(void *ctx, uint64_t token, bool confirmed)
+static void repl_ignore_write_done(void *ctx, uint64_t token, bool confirmed)
 {
 	(void)ctx;
 	(void)token;
@@ -100,7 +100,7 @@ static void repl_mute_done(void *ctx, uint64_t token, bool confirmed)
 
 void rp_repl_destroy(struct rp_repl *r)
 {
-	static const struct rp_repl_ops mute = {.write_done = repl_mute_done};
+	static const struct rp_repl_ops mute = {.write_done = repl_ignore_write_done};
 
 	if (!r)
 		return;
@@ -109,12 +109,12 @@ void rp_repl_destroy(struct rp_repl *r)
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
 		repl_peer_drop_calls(r, p);
 		repl_queue_drop(r, p);
-		repl_run_free(&p->run);
+		repl_round_free(&p->round);
 		free(p->address);
 	}
 	repl_writes_free(r);
 	repl_buf_free(&r->out);
-	repl_buf_free(&r->answer);
+	repl_buf_free(&r->response);
 	repl_buf_free(&r->scratch[0]);
 	repl_buf_free(&r->scratch[1]);
 	free(r);
@@ -129,7 +129,7 @@ static void repl_ready_check(struct rp_repl *r)
 	if (!r->started || r->ready)
 		return;
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
-		if (p->used && p->boot_open && (p->connected || !late))
+		if (p->used && p->blocks_ready && (p->connected || !late))
 			return;
 	r->ready = true;
 	r->alone = r->last_sync_wall_us == 0;
@@ -146,7 +146,7 @@ bool rp_repl_ready(const struct rp_repl *r)
 	return r->ready;
 }
 
-/* ---- falling and dialling ---- */
+/* ---- falling and dialing ---- */
 
 static void repl_dial_later(struct rp_repl *r, struct repl_peer *p, uint32_t times)
 {
@@ -155,26 +155,26 @@ static void repl_dial_later(struct rp_repl *r, struct repl_peer *p, uint32_t tim
 	p->dial_at_ns = r->now.ns + ns / 2 + rp_rand_below(&r->rand, ns / 2 + 1);
 }
 
-static void repl_fall(struct rp_repl *r, struct repl_peer *p, enum repl_fall why)
+static void repl_disconnect(struct rp_repl *r, struct repl_peer *p, enum repl_fault why)
 {
-	bool hangup = p->connected || p->dialling;
+	bool hangup = p->connected || p->dialing;
 
 	switch (why) {
-	case REPL_FALL_NONE:
+	case REPL_FAULT_NONE:
 		break;
-	case REPL_FALL_LOSS:
+	case REPL_FAULT_CONNECTION:
 		r->stats.peer_failures += p->connected;
 		break;
-	case REPL_FALL_TIMEOUT:
+	case REPL_FAULT_TIMEOUT:
 		REPL_COUNT(r, peer_timeouts, 1);
 		break;
-	case REPL_FALL_OVERFLOW:
+	case REPL_FAULT_OVERFLOW:
 		REPL_COUNT(r, peer_overflows, 1);
 		break;
 	}
-	p->fall = REPL_FALL_NONE;
-	p->connected = p->dialling = p->synced = p->ready = p->clock_known = false;
-	repl_run_stop(r, p, true);
+	p->fault = REPL_FAULT_NONE;
+	p->connected = p->dialing = p->synced = p->ready = p->clock_known = false;
+	repl_round_stop(r, p, true);
 	repl_state_update(r, p);
 	repl_peer_drop_calls(r, p);
 	repl_queue_drop(r, p);
@@ -185,24 +185,24 @@ static void repl_fall(struct rp_repl *r, struct repl_peer *p, enum repl_fall why
 
 static void repl_dial(struct rp_repl *r, struct repl_peer *p)
 {
-	p->dialling = true;
+	p->dialing = true;
 	p->dial_deadline_ns = r->now.ns + r->config.timeout_ms * RP_NS_PER_MS;
 	REPL_COUNT(r, dials, 1);
 	r->config.ops->dial(r->config.ctx, repl_peer_id(r, p), p->address);
 }
 
 /** Ends what was put off: peers that fell where nothing could be called, runs that may go on. */
-static void repl_settle(struct rp_repl *r)
+static void repl_run_deferred(struct rp_repl *r)
 {
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
 		if (!p->used)
 			continue;
-		if (p->connected && p->fall == REPL_FALL_NONE) {
-			repl_run_step(r, p);
-			repl_pump(r, p);
+		if (p->connected && p->fault == REPL_FAULT_NONE) {
+			repl_round_step(r, p);
+			repl_send_queued(r, p);
 		}
-		if (p->fall != REPL_FALL_NONE)
-			repl_fall(r, p, p->fall);
+		if (p->fault != REPL_FAULT_NONE)
+			repl_disconnect(r, p, p->fault);
 	}
 	repl_ready_check(r);
 }
@@ -223,9 +223,9 @@ static struct repl_call *repl_call_find(struct repl_peer *p, uint64_t token)
 }
 
 /** Returns true if the response to an Apply says that the peer refused a stamp. */
-static bool repl_answer_skewed(struct rp_span answer)
+static bool repl_response_skewed(struct rp_span response)
 {
-	struct rp_reader reader = rp_reader_of(answer.data, answer.length);
+	struct rp_reader reader = rp_reader_of(response.data, response.length);
 	struct rp_pb_field f;
 
 	while (rp_pb_next(&reader, &f))
@@ -234,10 +234,10 @@ static bool repl_answer_skewed(struct rp_span answer)
 	return false;
 }
 
-/** Takes the hello of an answer. */
-static int repl_answer_hello(struct rp_repl *r, struct repl_peer *p, struct rp_span answer)
+/** Takes the hello of an response. */
+static int repl_response_hello(struct rp_repl *r, struct repl_peer *p, struct rp_span response)
 {
-	struct rp_reader reader = rp_reader_of(answer.data, answer.length);
+	struct rp_reader reader = rp_reader_of(response.data, response.length);
 	struct repl_hello hello = {0};
 	struct rp_pb_field f;
 
@@ -247,10 +247,10 @@ static int repl_answer_hello(struct rp_repl *r, struct repl_peer *p, struct rp_s
 			return -EINVAL;
 	if (reader.bad || hello.node != p->node)
 		return -EINVAL;
-	return repl_hello_take(r, p, &hello);
+	return repl_hello_receive(r, p, &hello);
 }
 
-void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_span answer,
+void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_span response,
 	struct rp_repl_now now)
 {
 	struct repl_peer *p = &r->peers[token & 0xff];
@@ -264,7 +264,7 @@ void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_sp
 		REPL_COUNT(r, unknown_results, 1);
 		return;
 	}
-	error = failed ? -EIO : repl_answer_hello(r, p, answer);
+	error = failed ? -EIO : repl_response_hello(r, p, response);
 	purpose = c->purpose;
 	rp_list_unlink(&c->node);
 	if (purpose == REPL_FOR_APPLY)
@@ -272,28 +272,28 @@ void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_sp
 	else
 		p->sync_call = false;
 	repl_items_end(r, p, &c->items,
-		error == 0 && !(purpose == REPL_FOR_APPLY && repl_answer_skewed(answer)));
+		error == 0 && !(purpose == REPL_FOR_APPLY && repl_response_skewed(response)));
 	free(c);
 	if (!error && purpose != REPL_FOR_APPLY)
-		error = repl_run_answer(r, p, purpose, answer);
+		error = repl_round_on_response(r, p, purpose, response);
 	if (error == -EINVAL)
 		REPL_COUNT(r, bad_messages, 1);
-	if (error && p->fall == REPL_FALL_NONE)
-		p->fall = REPL_FALL_LOSS;
-	repl_settle(r);
+	if (error && p->fault == REPL_FAULT_NONE)
+		p->fault = REPL_FAULT_CONNECTION;
+	repl_run_deferred(r);
 }
 
 /* A node that calls and stands in no slot is behind an address that never answered, until now. */
 static void repl_dial_unknown(struct rp_repl *r)
 {
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
-		if (p->used && p->node == 0 && !p->self && !p->connected && !p->dialling &&
+		if (p->used && p->node == 0 && !p->self && !p->connected && !p->dialing &&
 			!p->refused && r->started)
 			p->dial_at_ns = RP_MIN(p->dial_at_ns, r->now.ns);
 }
 
 int rp_repl_on_request(struct rp_repl *r, uint64_t from, enum rp_repl_kind kind,
-	struct rp_span bytes, struct rp_span *answer, struct rp_repl_now now)
+	struct rp_span bytes, struct rp_span *response, struct rp_repl_now now)
 {
 	struct repl_peer *p = repl_peer_by_node(r, from);
 	int error;
@@ -301,20 +301,20 @@ int rp_repl_on_request(struct rp_repl *r, uint64_t from, enum rp_repl_kind kind,
 	r->now = now;
 	if (kind == RP_REPL_APPLY) {
 		REPL_COUNT(r, applies_received, 1);
-		error = repl_answer_apply(r, from, bytes);
+		error = repl_serve_apply(r, from, bytes);
 	} else {
 		REPL_COUNT(r, syncs_received, 1);
-		error = repl_answer_sync(r, from, bytes);
+		error = repl_serve_sync(r, from, bytes);
 	}
 	if (error == -EINVAL)
 		REPL_COUNT(r, bad_messages, 1);
-	*answer = error ? (struct rp_span){0} : repl_buf_span(&r->answer);
+	*response = error ? (struct rp_span){0} : repl_buf_span(&r->response);
 	/* Who calls is alive: no need to wait for the next dial. */
-	if (!error && p && !p->connected && !p->dialling && r->started)
+	if (!error && p && !p->connected && !p->dialing && r->started)
 		p->dial_at_ns = RP_MIN(p->dial_at_ns, now.ns);
 	if (!error && !p)
 		repl_dial_unknown(r);
-	repl_settle(r);
+	repl_run_deferred(r);
 	return error;
 }
 
@@ -339,7 +339,7 @@ rp_repl_peer_id rp_repl_peer_add(struct rp_repl *r, const char *address, struct 
 	rp_list_init(&free_slot->queue);
 	rp_list_init(&free_slot->calls);
 	free_slot->dial_at_ns = now.ns;
-	free_slot->boot_open = !r->ready;
+	free_slot->blocks_ready = !r->ready;
 	return repl_peer_id(r, free_slot);
 }
 
@@ -351,14 +351,14 @@ void rp_repl_peer_remove(struct rp_repl *r, rp_repl_peer_id peer, struct rp_repl
 	r->now = now;
 	if (!p->used)
 		return;
-	repl_fall(r, p, REPL_FALL_NONE);
+	repl_disconnect(r, p, REPL_FAULT_NONE);
 	repl_set_state(r, p, RP_REPL_GONE);
-	repl_run_free(&p->run);
+	repl_round_free(&p->round);
 	free(p->address);
 	p->address = NULL;
 	p->used = false;
 	p->node = 0;
-	repl_settle(r);
+	repl_run_deferred(r);
 }
 
 void rp_repl_set_times(struct rp_repl *r, const struct rp_repl_times *times, struct rp_repl_now now)
@@ -421,15 +421,15 @@ int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t nod
 
 	RP_ASSERT(peer < RP_PEERS_MAX);
 	r->now = now;
-	if (!p->used || !p->dialling)
+	if (!p->used || !p->dialing)
 		return -ECANCELED;
-	p->dialling = false;
+	p->dialing = false;
 	error = repl_connected_check(r, p, node, cluster_high, cluster_low);
 	if (error) {
-		p->boot_open = false;
+		p->blocks_ready = false;
 		p->refused = true;
 		repl_dial_later(r, p, REPL_REFUSED_REDIALS);
-		repl_settle(r);
+		repl_run_deferred(r);
 		return error;
 	}
 	if (p->node != 0 && p->node != node) {
@@ -440,18 +440,18 @@ int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t nod
 	p->node = node;
 	p->connected = true;
 	p->synced = p->ready = p->cluster_logged = p->skew_logged = p->refused = false;
-	p->fall = REPL_FALL_NONE;
+	p->fault = REPL_FAULT_NONE;
 	repl_state_update(r, p);
-	if (!r->pulling && r->last_sync_wall_us != 0 &&
+	if (!r->resyncing && r->last_sync_wall_us != 0 &&
 		now.wall_us > r->last_sync_wall_us + r->config.tombstone_max_s * 1000000ull) {
-		r->pulling = true;
-		r->pull_since = r->last_sync_wall_us;
+		r->resyncing = true;
+		r->resync_since_us = r->last_sync_wall_us;
 		REPL_COUNT(r, full_resyncs, 1);
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
-			"away for longer than repl.tombstone_max_s: rejoining by pulling");
+			"away for longer than repl.tombstone_max_s: rejoining by resyncing");
 	}
-	repl_run_start(r, p);
-	repl_settle(r);
+	repl_round_start(r, p);
+	repl_run_deferred(r);
 	return 0;
 }
 
@@ -462,19 +462,19 @@ void rp_repl_peer_failed(
 
 	RP_ASSERT(peer < RP_PEERS_MAX);
 	r->now = now;
-	if (!p->used || (!p->connected && !p->dialling))
+	if (!p->used || (!p->connected && !p->dialing))
 		return;
 	if (absent)
-		p->boot_open = false;
-	repl_fall(r, p, REPL_FALL_LOSS);
-	repl_settle(r);
+		p->blocks_ready = false;
+	repl_disconnect(r, p, REPL_FAULT_CONNECTION);
+	repl_run_deferred(r);
 }
 
 /* ---- time ---- */
 
 /**
  * Tombstones that every configured member has been shown, and are old enough, or are so old that
- * who has not seen them rejoins by pulling.
+ * who has not seen them rejoins by resyncing.
  */
 static void repl_sweep(struct rp_repl *r)
 {
@@ -502,9 +502,9 @@ static uint64_t repl_first_deadline(const struct repl_peer *p)
 	return rp_list_entry(p->calls.next, struct repl_call, node)->deadline_ns;
 }
 
-static bool repl_dials(const struct rp_repl *r, const struct repl_peer *p)
+static bool repl_should_dial(const struct rp_repl *r, const struct repl_peer *p)
 {
-	return r->started && !p->self && !p->connected && !p->dialling &&
+	return r->started && !p->self && !p->connected && !p->dialing &&
 	       (r->config.cluster_high | r->config.cluster_low) != 0;
 }
 
@@ -512,19 +512,19 @@ static void repl_peer_tick(struct rp_repl *r, struct repl_peer *p)
 {
 	uint64_t now = r->now.ns;
 
-	if (p->dialling && p->dial_deadline_ns <= now)
-		repl_fall(r, p, REPL_FALL_TIMEOUT);
-	if (repl_dials(r, p) && p->dial_at_ns <= now)
+	if (p->dialing && p->dial_deadline_ns <= now)
+		repl_disconnect(r, p, REPL_FAULT_TIMEOUT);
+	if (repl_should_dial(r, p) && p->dial_at_ns <= now)
 		repl_dial(r, p);
-	if (!p->connected || p->fall != REPL_FALL_NONE)
+	if (!p->connected || p->fault != REPL_FAULT_NONE)
 		return;
 	if (repl_first_deadline(p) <= now) {
-		p->fall = REPL_FALL_TIMEOUT;
+		p->fault = REPL_FAULT_TIMEOUT;
 		return;
 	}
-	if (p->synced && !p->run.active && p->sync_at_ns <= now)
-		repl_run_start(r, p);
-	if (!p->run.active && !p->sync_call && p->hello_at_ns <= now) {
+	if (p->synced && !p->round.active && p->sync_at_ns <= now)
+		repl_round_start(r, p);
+	if (!p->round.active && !p->sync_call && p->hello_at_ns <= now) {
 		struct repl_hello hello;
 
 		r->out.length = 0;
@@ -545,25 +545,25 @@ void rp_repl_tick(struct rp_repl *r, struct rp_repl_now now)
 	repl_writes_tick(r);
 	if (r->sweep_at_ns <= now.ns)
 		repl_sweep(r);
-	repl_settle(r);
+	repl_run_deferred(r);
 }
 
 static uint64_t repl_peer_next(const struct rp_repl *r, const struct repl_peer *p)
 {
 	uint64_t next = RP_NEVER;
 
-	if (p->fall != REPL_FALL_NONE)
+	if (p->fault != REPL_FAULT_NONE)
 		return 0;
-	if (p->dialling)
+	if (p->dialing)
 		next = p->dial_deadline_ns;
-	if (repl_dials(r, p))
+	if (repl_should_dial(r, p))
 		next = RP_MIN(next, p->dial_at_ns);
 	if (!p->connected)
 		return next;
 	next = RP_MIN(next, repl_first_deadline(p));
-	if (p->synced && !p->run.active)
+	if (p->synced && !p->round.active)
 		next = RP_MIN(next, p->sync_at_ns);
-	if (!p->run.active && !p->sync_call)
+	if (!p->round.active && !p->sync_call)
 		next = RP_MIN(next, p->hello_at_ns);
 	return next;
 }

@@ -19,7 +19,7 @@
  *      majority. Writes of the node itself that wait for nobody (registry records) may go to
  *      rp_kv_apply() with origin 0: the hook broadcasts them just the same, as of the time of the
  *      last call in here.
- *   6. Calls of proven peers come in by rp_repl_on_request(), with the answer to send back.
+ *   6. Calls of proven peers come in by rp_repl_on_request(), with the response to send back.
  *
  * What merges how, so that all nodes that can talk end equal:
  *   - a key: the highest (stamp, writer) wins. A stamp more than max_skew ahead of this node's wall
@@ -84,7 +84,7 @@ struct rp_repl_ops {
 	/** Connect; ends in rp_repl_peer_connected() or rp_repl_peer_failed(). `address` is
 	 * borrowed. */
 	void (*dial)(void *ctx, rp_repl_peer_id peer, const char *address);
-	/** Close the connection, or stop dialling; results of open calls may still come, or not. */
+	/** Close the connection, or stop dialing; results of open calls may still come, or not. */
 	void (*hangup)(void *ctx, rp_repl_peer_id peer);
 	/** Also for this node itself. GONE when a member was removed. */
 	void (*node_state)(void *ctx, uint64_t node, enum rp_repl_state state);
@@ -204,29 +204,29 @@ int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t nod
 	uint64_t cluster_high, uint64_t cluster_low, struct rp_repl_now now);
 /**
  * The dial failed, or the connection was lost: SPARE, dialled again later. `absent`: nobody listens
- * there, so a node that starts need not wait for it. A peer that is only slow to answer is waited
+ * there, so a node that starts need not wait for it. A peer that is only slow to response is waited
  * for until boot_ms: it may have the queues that a node alone would claim for itself.
  */
 void rp_repl_peer_failed(
 	struct rp_repl *r, rp_repl_peer_id peer, bool absent, struct rp_repl_now now);
 
-/** The answer of a call, or `failed`. An unknown token is counted and ignored. */
-void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_span answer,
+/** The response of a call, or `failed`. An unknown token is counted and ignored. */
+void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_span response,
 	struct rp_repl_now now);
 
 /**
- * A call of the proven peer `from`. 0 and the answer's bytes (borrow: until the next call into this
- * module); -EINVAL: malformed, counted (INVALID_ARGUMENT); -EPERM: another cluster.
+ * A call of the proven peer `from`. 0 and the response's bytes (borrow: until the next call into
+ * this module); -EINVAL: malformed, counted (INVALID_ARGUMENT); -EPERM: another cluster.
  */
 int rp_repl_on_request(struct rp_repl *r, uint64_t from, enum rp_repl_kind kind,
-	struct rp_span bytes, struct rp_span *answer, struct rp_repl_now now);
+	struct rp_span bytes, struct rp_span *response, struct rp_repl_now now);
 
 bool rp_repl_ready(const struct rp_repl *r);
 
 enum rp_repl_outcome {
 	RP_REPL_REFUSED, /**< not ready: nothing was done, UNAVAILABLE */
-	RP_REPL_DONE,	 /**< *out is the answer (it may hold an error) */
-	RP_REPL_WAITING, /**< *out will be the answer when ops->write_done(token) comes */
+	RP_REPL_DONE,	 /**< *out is the response (it may hold an error) */
+	RP_REPL_WAITING, /**< *out will be the response when ops->write_done(token) comes */
 };
 
 /**

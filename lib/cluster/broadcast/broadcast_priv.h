@@ -3,7 +3,7 @@
 
 /*
  * Inside of lib/cluster/broadcast. repl.c: peers and time; write.c: commits on their way out;
- * merge.c: records on their way in; sync.c and answer.c: both sides of anti-entropy;
+ * merge.c: records on their way in; sync.c and response.c: both sides of anti-entropy;
  * wire.c: the protobuf wire format.
  */
 
@@ -23,7 +23,7 @@
 #define REPL_RANGES 16
 #define REPL_LIST_KEYS 512
 /** Most keys that one Sync of a peer may make us look at before ranges count as different. */
-#define REPL_ANSWER_KEYS 65536
+#define REPL_SERVE_KEYS_MAX 65536
 
 /* ---- wire (wire.c) ---- */
 
@@ -117,7 +117,7 @@ struct repl_write {
 	uint64_t token, deadline_ns;
 	uint32_t references; /**< the list's, and one an item */
 	uint32_t eligible, taken, open;
-	bool answered;
+	bool completed;
 	bool missed; /**< a peer that should get the write is not ONLINE */
 };
 
@@ -126,7 +126,7 @@ struct repl_item {
 	struct rp_list node; /**< in the peer's queue, then in its call */
 	struct repl_blob *blob;
 	struct repl_write *write; /**< NULL: nobody waits */
-	bool of_sync;		  /**< the run is not over before it is taken */
+	bool for_sync;		  /**< the round is not over before it is taken */
 };
 
 enum repl_purpose {
@@ -147,13 +147,13 @@ struct repl_key_range {
 	struct repl_buf begin, end; /**< end empty: no bound */
 };
 
-/** An anti-entropy run with one peer, this node asking. */
-struct repl_run {
+/** An anti-entropy round with one peer, this node asking. */
+struct repl_round {
 	bool active;
 	bool last; /**< the digests reached the end of all keys */
 	bool list_open, digests_open;
-	bool pull;
-	uint64_t started_ns, started_wall_us, pull_since;
+	bool resync;
+	uint64_t started_ns, started_wall_us, resync_since_us;
 	struct repl_buf cursor;			   /**< next digests begin here */
 	struct repl_key_range ranges[REPL_RANGES]; /**< of the digests that were sent */
 	uint32_t range_count;
@@ -165,15 +165,15 @@ struct repl_run {
 	/** Keys of that list, each with a varint length; `wanted` likewise. */
 	struct repl_buf list_keys, wanted;
 	size_t wanted_at;
-	uint32_t items_open; /**< blobs of the run that the peer has not taken yet */
+	uint32_t items_open; /**< blobs of the round that the peer has not taken yet */
 };
 
 /** Why a peer falls to SPARE. */
-enum repl_fall {
-	REPL_FALL_NONE,
-	REPL_FALL_LOSS,
-	REPL_FALL_TIMEOUT,
-	REPL_FALL_OVERFLOW,
+enum repl_fault {
+	REPL_FAULT_NONE,
+	REPL_FAULT_CONNECTION,
+	REPL_FAULT_TIMEOUT,
+	REPL_FAULT_OVERFLOW,
 };
 
 struct repl_peer {
@@ -181,24 +181,25 @@ struct repl_peer {
 	char *address;
 	uint64_t node;
 	enum rp_repl_state state;
-	bool self, connected, dialling;
-	bool boot_open; /**< the decision to be ready waits for it */
-	bool synced;	/**< a run was completed on this connection */
-	bool ready;	/**< it says that it takes writes */
-	bool refused;	/**< the last dial: another cluster, or a node of another slot */
+	bool self, connected, dialing;
+	bool blocks_ready; /**< the decision to be ready waits for it */
+	bool synced;	   /**< a round was completed on this connection */
+	bool ready;	   /**< it says that it takes writes */
+	bool refused;	   /**< the last dial: another cluster, or a node of another slot */
 	bool skew_logged, cluster_logged;
 	bool clock_known;	 /**< a hello has arrived on this connection */
 	int64_t clock_offset_us; /**< the peer's wall clock minus ours, at its last hello */
-	enum repl_fall fall;	 /**< found where nothing could be called: done by repl_settle() */
+	enum repl_fault
+		fault; /**< found where nothing could be called: done by repl_run_deferred() */
 	uint64_t dial_at_ns, dial_deadline_ns, hello_at_ns, sync_at_ns;
 	uint64_t synced_ns, synced_wall_us;
 	struct rp_list queue;		      /**< items to be sent */
 	uint32_t queued_writes, queued_bytes; /**< queue and open calls together */
 	struct rp_list calls;
 	uint32_t apply_calls;
-	bool sync_again; /**< the run that is under way began with other rules */
+	bool sync_again; /**< the round that is under way began with other rules */
 	bool sync_call;	 /**< one Sync at a time */
-	struct repl_run run;
+	struct repl_round round;
 };
 
 struct rp_repl {
@@ -218,10 +219,10 @@ struct rp_repl {
 	uint32_t write_count;
 	struct repl_write *proposing; /**< the hook ties items to it */
 	uint64_t last_sync_wall_us;   /**< any peer */
-	bool pulling;
-	uint64_t pull_since;
-	struct repl_buf out;	/**< of the message being built */
-	struct repl_buf answer; /**< borrowed by the caller of rp_repl_on_request() */
+	bool resyncing;
+	uint64_t resync_since_us;
+	struct repl_buf out;	  /**< of the message being built */
+	struct repl_buf response; /**< borrowed by the caller of rp_repl_on_request() */
 	struct repl_buf scratch[2];
 };
 
@@ -234,7 +235,7 @@ bool repl_key_is_dispatcher(struct rp_span key);
 void repl_rank_of(struct rp_repl *r, const struct rp_kv_record *record, struct repl_rank *rank);
 int repl_rank_compare(const struct repl_rank *a, const struct repl_rank *b);
 bool repl_eligible(const struct rp_repl *r, uint64_t node, struct rp_span key);
-/** A tombstone so old that it need not be told to who does not know the key. */
+/** A tombstone so old that it need not be sent_any to who does not know the key. */
 bool repl_expired(const struct rp_repl *r, bool deleted, uint64_t stamp);
 /** Does this record take part in digests and lists with that node? */
 bool repl_shared(const struct rp_repl *r, uint64_t node, const struct rp_kv_record *kv);
@@ -252,7 +253,7 @@ static inline rp_repl_peer_id repl_peer_id(const struct rp_repl *r, const struct
 /** Starts a call with the bytes; take: the items of `items` (may be NULL). False: it fell. */
 bool repl_call(struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose,
 	struct rp_span bytes, struct rp_list *items);
-/** A run with the peer was completed. */
+/** A round with the peer was completed. */
 void repl_synced(struct rp_repl *r, struct repl_peer *p);
 
 /* ---- clock.c ---- */
@@ -267,7 +268,7 @@ void repl_clock_observe(struct rp_repl *r, struct repl_peer *p, uint64_t peer_wa
 void repl_hello_make(const struct rp_repl *r, struct repl_hello *hello);
 bool repl_same_cluster(const struct rp_repl *r, uint64_t high, uint64_t low);
 /** -EPERM when it is of another cluster. */
-int repl_hello_take(struct rp_repl *r, struct repl_peer *p, const struct repl_hello *hello);
+int repl_hello_receive(struct rp_repl *r, struct repl_peer *p, const struct repl_hello *hello);
 
 /* ---- write.c ---- */
 
@@ -275,10 +276,10 @@ void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, ui
 	uint64_t origin);
 /** Broadcasts one record that the hook did not see. */
 void repl_broadcast_record(struct rp_repl *r, const struct rp_kv_record *record);
-/** Queues the record for one peer, as part of its run. */
+/** Queues the record for one peer, as part of its round. */
 void repl_enqueue_sync(struct rp_repl *r, struct repl_peer *p, const struct rp_kv_record *record);
 /** Sends what the limits of open calls allow. */
-void repl_pump(struct rp_repl *r, struct repl_peer *p);
+void repl_send_queued(struct rp_repl *r, struct repl_peer *p);
 /** The peer has these, or never will. Frees the items. */
 void repl_items_end(struct rp_repl *r, struct repl_peer *p, struct rp_list *items, bool taken);
 void repl_queue_drop(struct rp_repl *r, struct repl_peer *p);
@@ -301,16 +302,16 @@ void repl_merge_end(struct repl_merge *m);
 
 /* ---- sync.c ---- */
 
-void repl_run_start(struct rp_repl *r, struct repl_peer *p);
-void repl_run_stop(struct rp_repl *r, struct repl_peer *p, bool failed);
-/** Goes on with the run as far as it can without an answer. */
-void repl_run_step(struct rp_repl *r, struct repl_peer *p);
+void repl_round_start(struct rp_repl *r, struct repl_peer *p);
+void repl_round_stop(struct rp_repl *r, struct repl_peer *p, bool failed);
+/** Goes on with the round as far as it can without an response. */
+void repl_round_step(struct rp_repl *r, struct repl_peer *p);
 /** -EINVAL: malformed. */
-int repl_run_answer(
-	struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose, struct rp_span answer);
-void repl_run_free(struct repl_run *run);
+int repl_round_on_response(
+	struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose, struct rp_span response);
+void repl_round_free(struct repl_round *round);
 
 /* ---- serve.c ---- */
 
-int repl_answer_sync(struct rp_repl *r, uint64_t from, struct rp_span bytes);
-int repl_answer_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes);
+int repl_serve_sync(struct rp_repl *r, uint64_t from, struct rp_span bytes);
+int repl_serve_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes);

@@ -56,7 +56,7 @@ void repl_clock_observe(struct rp_repl *r, struct repl_peer *p, uint64_t peer_wa
 	p->clock_offset_us = (int64_t)peer_wall_us - (int64_t)r->now.wall_us;
 	if (repl_clock_is_skewed(r, p)) {
 		/* The long absence that started a pull may exist on a wrong clock only. */
-		p->run.pull = false;
+		p->round.resync = false;
 		return;
 	}
 	/* Each side may have refused records of the other. */

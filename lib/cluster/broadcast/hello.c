@@ -19,7 +19,7 @@ bool repl_same_cluster(const struct rp_repl *r, uint64_t high, uint64_t low)
 	return (high | low) != 0 && high == r->config.cluster_high && low == r->config.cluster_low;
 }
 
-int repl_hello_take(struct rp_repl *r, struct repl_peer *p, const struct repl_hello *hello)
+int repl_hello_receive(struct rp_repl *r, struct repl_peer *p, const struct repl_hello *hello)
 {
 	if (!repl_same_cluster(r, hello->cluster_high, hello->cluster_low)) {
 		REPL_COUNT(r, wrong_cluster, 1);

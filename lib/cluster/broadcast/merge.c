@@ -37,7 +37,7 @@ void repl_merge_end(struct repl_merge *m)
 }
 
 /** The rules of records look at what is here, so a batch may hold such a key only once. */
-static bool repl_merge_holds(const struct repl_merge *m, struct rp_span key)
+static bool repl_batch_contains(const struct repl_merge *m, struct rp_span key)
 {
 	for (uint32_t i = 0; i < m->count; i++)
 		if (repl_span_compare(m->batch[i].key, key) == 0)
@@ -89,7 +89,7 @@ static void repl_disown(struct rp_repl *r, const struct rp_kv_record *kv, enum r
  * that this node itself wrote in an earlier life says nothing of a consumer that is here now: the
  * record is written again above it.
  */
-static bool repl_merge_hosted(struct rp_repl *r, const struct rp_kv_record *kv,
+static bool repl_merge_own_consumer(struct rp_repl *r, const struct rp_kv_record *kv,
 	enum rp_key_kind kind, const struct rp_kv_record *here)
 {
 	bool hosted = here && repl_names_this_node(r, here);
@@ -158,7 +158,7 @@ void repl_merge_add(struct repl_merge *m, const struct rp_kv_record *kv)
 
 	if (kind == RP_KEY_INVALID)
 		return;
-	if (kind != RP_KEY_ORDINARY && repl_merge_holds(m, kv->key))
+	if (kind != RP_KEY_ORDINARY && repl_batch_contains(m, kv->key))
 		repl_merge_flush(m);
 	known = rp_kv_record_get(r->kv, kv->key, &here);
 	if (known) {
@@ -175,7 +175,7 @@ void repl_merge_add(struct repl_merge *m, const struct rp_kv_record *kv)
 		return;
 	}
 	if ((kind == RP_KEY_CONSUMER || kind == RP_KEY_SINK) &&
-		repl_merge_hosted(r, kv, kind, known ? &here : NULL))
+		repl_merge_own_consumer(r, kv, kind, known ? &here : NULL))
 		return;
 	m->batch[m->count] = *kv;
 	m->batch[m->count].force = kind == RP_KEY_DISPATCHER;

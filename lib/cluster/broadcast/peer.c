@@ -49,14 +49,14 @@ void repl_state_update(struct rp_repl *r, struct repl_peer *p)
 void repl_synced(struct rp_repl *r, struct repl_peer *p)
 {
 	p->synced = true;
-	p->boot_open = false;
+	p->blocks_ready = false;
 	p->sync_at_ns = r->now.ns + r->config.sync_s * RP_NS_PER_S +
 			rp_rand_below(&r->rand, r->config.sync_s * RP_NS_PER_S / 8 + 1);
 	if (p->sync_again)
 		p->sync_at_ns = r->now.ns;
 	p->sync_again = false;
 	r->last_sync_wall_us = r->now.wall_us;
-	r->pulling = false;
+	r->resyncing = false;
 	repl_state_update(r, p);
 }
 
@@ -64,7 +64,7 @@ void rp_repl_sync_now(struct rp_repl *r)
 {
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
 		p->sync_at_ns = 0;
-		p->sync_again = p->run.active;
+		p->sync_again = p->round.active;
 	}
 }
 
@@ -75,7 +75,7 @@ bool repl_call(struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose
 	struct repl_call *c = calloc(1, sizeof(*c));
 	uint64_t token = r->token_next++ << 8 | repl_peer_id(r, p);
 
-	RP_ASSERT(c && p->fall == REPL_FALL_NONE);
+	RP_ASSERT(c && p->fault == REPL_FAULT_NONE);
 	c->token = token;
 	c->purpose = purpose;
 	c->deadline_ns = r->now.ns + r->config.timeout_ms * RP_NS_PER_MS;
@@ -95,6 +95,6 @@ bool repl_call(struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose
 	if (r->config.ops->send(r->config.ctx, repl_peer_id(r, p), kind, bytes, token) == 0)
 		return true;
 	/* The fall ends the call and gives its items up. */
-	p->fall = REPL_FALL_LOSS;
+	p->fault = REPL_FAULT_CONNECTION;
 	return false;
 }

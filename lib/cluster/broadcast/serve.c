@@ -24,19 +24,19 @@ static int repl_request_hello(struct rp_repl *r, uint64_t from, struct rp_span b
 	}
 	if (reader.bad || !found || hello.node != from)
 		return -EINVAL;
-	return repl_hello_take(r, repl_peer_by_node(r, from), &hello);
+	return repl_hello_receive(r, repl_peer_by_node(r, from), &hello);
 }
 
-static void repl_answer_begin(struct rp_repl *r)
+static void repl_response_begin(struct rp_repl *r)
 {
 	struct repl_hello hello;
 
-	r->answer.length = 0;
+	r->response.length = 0;
 	repl_hello_make(r, &hello);
-	repl_put_hello(&r->answer, REPL_F_HELLO, &hello);
+	repl_put_hello(&r->response, REPL_F_HELLO, &hello);
 }
 
-int repl_answer_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes)
+int repl_serve_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 {
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
 	struct repl_merge m;
@@ -46,7 +46,7 @@ int repl_answer_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 
 	if (error)
 		return error;
-	/* All of it is looked at before any of it is taken. */
+	/* All of it is visited at before any of it is taken. */
 	while (rp_pb_next(&reader, &f))
 		if (f.number == REPL_F_APPLY_RECORDS &&
 			(f.type != RP_PB_BYTES || !repl_get_record(f.bytes, &record)))
@@ -57,9 +57,9 @@ int repl_answer_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 		if (f.number == REPL_F_APPLY_RECORDS && repl_get_record(f.bytes, &record))
 			repl_merge_add(&m, &record);
 	repl_merge_end(&m);
-	repl_answer_begin(r);
-	repl_put_uint(&r->answer, REPL_F_APPLIED_TAKEN, m.taken);
-	repl_put_uint(&r->answer, REPL_F_APPLIED_SKEWED, m.skewed);
+	repl_response_begin(r);
+	repl_put_uint(&r->response, REPL_F_APPLIED_TAKEN, m.taken);
+	repl_put_uint(&r->response, REPL_F_APPLIED_SKEWED, m.skewed);
 	return 0;
 }
 
@@ -92,10 +92,10 @@ static bool repl_range_differs(
 }
 
 /** Answers all digests of the message; -EINVAL when one is malformed or there are too many. */
-static int repl_answer_digests(struct rp_repl *r, uint64_t from, struct rp_span bytes)
+static int repl_serve_digests(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 {
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
-	uint32_t number = 0, budget = REPL_ANSWER_KEYS;
+	uint32_t number = 0, budget = REPL_SERVE_KEYS_MAX;
 	struct repl_buf *differ = &r->scratch[0];
 	struct rp_pb_field f;
 
@@ -113,7 +113,7 @@ static int repl_answer_digests(struct rp_repl *r, uint64_t from, struct rp_span 
 			repl_put_varint(differ, number);
 		number++;
 	}
-	repl_put_bytes(&r->answer, REPL_F_REPLY_DIFFER, repl_buf_span(differ));
+	repl_put_bytes(&r->response, REPL_F_REPLY_DIFFER, repl_buf_span(differ));
 	return 0;
 }
 
@@ -192,7 +192,7 @@ struct repl_store_reader {
 	uint64_t node;
 	struct rp_span end, at;
 	struct rp_kv_record page[64];
-	uint32_t count, next, looked;
+	uint32_t count, next, visited;
 	bool after, valid;
 	struct rp_kv_record record;
 };
@@ -214,7 +214,7 @@ static void repl_store_next(struct repl_store_reader *s)
 			s->at = s->page[s->count - 1].key;
 		}
 		kv = &s->page[s->next];
-		s->looked++;
+		s->visited++;
 		if (!repl_eligible(s->r, s->node, kv->key))
 			continue;
 		s->record = *kv;
@@ -222,17 +222,17 @@ static void repl_store_next(struct repl_store_reader *s)
 	}
 }
 
-/** Of a key that only this node has: is the asker told? */
-static bool repl_tell(const struct rp_repl *r, const struct rp_kv_record *kv)
+/** Of a key that only this node has: is the asker sent_any? */
+static bool repl_should_send(const struct rp_repl *r, const struct rp_kv_record *kv)
 {
 	if (repl_expired(r, kv->deleted, kv->stamp))
 		return false;
 	/* While this node catches up after a long absence, what it has from before is in doubt. */
-	return !(r->pulling && kv->stamp <= r->pull_since);
+	return !(r->resyncing && kv->stamp <= r->resync_since_us);
 }
 
 /** Of a key that only the asker has: is it wanted? */
-static bool repl_want(struct rp_repl *r, uint64_t from, const struct repl_meta *meta)
+static bool repl_should_request(struct rp_repl *r, uint64_t from, const struct repl_meta *meta)
 {
 	uint64_t ahead = r->config.max_skew_s * 1000000ull;
 
@@ -249,7 +249,7 @@ struct repl_list_work {
 	struct repl_store_reader store;
 	struct repl_list_reader list;
 	struct repl_buf *wanted, *unknown;
-	bool told;
+	bool sent_any;
 };
 
 static void repl_list_want(struct repl_list_work *w, bool unknown)
@@ -272,7 +272,7 @@ static bool repl_list_step(struct repl_list_work *w)
 		c = repl_span_compare(here->key, there->key);
 	if (c > 0) {
 		if (!repl_expired(r, there->deleted, there->rank.stamp) &&
-			repl_want(r, w->store.node, there))
+			repl_should_request(r, w->store.node, there))
 			repl_list_want(w, true);
 		repl_list_next(&w->list);
 		return true;
@@ -280,19 +280,19 @@ static bool repl_list_step(struct repl_list_work *w)
 	if (c == 0) {
 		repl_rank_of(r, here, &rank);
 		c = repl_rank_compare(&there->rank, &rank);
-		if (c > 0 && repl_want(r, w->store.node, there))
+		if (c > 0 && repl_should_request(r, w->store.node, there))
 			repl_list_want(w, false);
 	} else {
-		c = repl_tell(r, here) ? -1 : 0;
+		c = repl_should_send(r, here) ? -1 : 0;
 		there = NULL;
 	}
 	if (c < 0) {
 		size_t size = here->key.length + here->value.length + 64;
 
-		if (w->told && r->answer.length + size > r->config.message_bytes)
+		if (w->sent_any && r->response.length + size > r->config.message_bytes)
 			return false;
-		repl_put_record(&r->answer, REPL_F_REPLY_NEWER, here);
-		w->told = true;
+		repl_put_record(&r->response, REPL_F_REPLY_NEWER, here);
+		w->sent_any = true;
 	}
 	if (there)
 		repl_list_next(&w->list);
@@ -301,13 +301,13 @@ static bool repl_list_step(struct repl_list_work *w)
 }
 
 /** Enough for one call; the asker's keys below the one to go on with must have been seen. */
-static bool repl_list_long(const struct repl_list_work *w)
+static bool repl_list_over_budget(const struct repl_list_work *w)
 {
-	return w->store.valid && w->store.looked > REPL_ANSWER_KEYS &&
+	return w->store.valid && w->store.visited > REPL_SERVE_KEYS_MAX &&
 	       (!w->list.valid || repl_span_compare(w->store.record.key, w->list.meta.key) <= 0);
 }
 
-static void repl_answer_list(
+static void repl_serve_list(
 	struct rp_repl *r, uint64_t from, struct rp_span bytes, const struct repl_range *listed)
 {
 	struct repl_list_work w = {
@@ -321,16 +321,16 @@ static void repl_answer_list(
 	repl_list_first(&w.list, bytes);
 	repl_store_next(&w.store);
 	while (!more && (w.store.valid || w.list.valid))
-		more = !repl_list_step(&w) || repl_list_long(&w);
-	repl_put_bytes(&r->answer, REPL_F_REPLY_WANTED, repl_buf_span(w.wanted));
-	repl_put_bytes(&r->answer, REPL_F_REPLY_UNKNOWN, repl_buf_span(w.unknown));
+		more = !repl_list_step(&w) || repl_list_over_budget(&w);
+	repl_put_bytes(&r->response, REPL_F_REPLY_WANTED, repl_buf_span(w.wanted));
+	repl_put_bytes(&r->response, REPL_F_REPLY_UNKNOWN, repl_buf_span(w.unknown));
 	if (more) {
-		repl_put_uint(&r->answer, REPL_F_REPLY_MORE, 1);
-		repl_put_bytes(&r->answer, REPL_F_REPLY_RESUME, w.store.record.key);
+		repl_put_uint(&r->response, REPL_F_REPLY_MORE, 1);
+		repl_put_bytes(&r->response, REPL_F_REPLY_RESUME, w.store.record.key);
 	}
 }
 
-int repl_answer_sync(struct rp_repl *r, uint64_t from, struct rp_span bytes)
+int repl_serve_sync(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 {
 	struct repl_range listed = {0};
 	bool found;
@@ -340,9 +340,9 @@ int repl_answer_sync(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 		error = repl_list_check_order(bytes, &listed, &found);
 	if (error)
 		return error;
-	repl_answer_begin(r);
-	error = repl_answer_digests(r, from, bytes);
+	repl_response_begin(r);
+	error = repl_serve_digests(r, from, bytes);
 	if (!error && found)
-		repl_answer_list(r, from, bytes, &listed);
+		repl_serve_list(r, from, bytes, &listed);
 	return error;
 }

@@ -36,10 +36,10 @@ static void repl_write_unref(struct repl_write *w)
 		free(w);
 }
 
-static void repl_write_answer(struct rp_repl *r, struct repl_write *w, bool confirmed)
+static void repl_write_complete(struct rp_repl *r, struct repl_write *w, bool confirmed)
 {
-	RP_ASSERT(!w->answered);
-	w->answered = true;
+	RP_ASSERT(!w->completed);
+	w->completed = true;
 	rp_list_unlink(&w->node);
 	r->write_count--;
 	if (confirmed)
@@ -51,14 +51,14 @@ static void repl_write_answer(struct rp_repl *r, struct repl_write *w, bool conf
 }
 
 /** More than half of the eligible peers have it, or that cannot happen any more. */
-static void repl_write_judge(struct rp_repl *r, struct repl_write *w)
+static void repl_write_check_majority(struct rp_repl *r, struct repl_write *w)
 {
-	if (w->answered || w == r->proposing)
+	if (w->completed || w == r->proposing)
 		return;
 	if (2 * w->taken > w->eligible)
-		repl_write_answer(r, w, true);
+		repl_write_complete(r, w, true);
 	else if (2 * (w->taken + w->open) <= w->eligible)
-		repl_write_answer(r, w, false);
+		repl_write_complete(r, w, false);
 }
 
 void repl_writes_tick(struct rp_repl *r)
@@ -68,7 +68,7 @@ void repl_writes_tick(struct rp_repl *r)
 
 		if (w->deadline_ns > r->now.ns)
 			return;
-		repl_write_answer(r, w, false);
+		repl_write_complete(r, w, false);
 	}
 }
 
@@ -82,17 +82,17 @@ void repl_writes_free(struct rp_repl *r)
 
 /* ---- queues ---- */
 
-static void repl_enqueue(struct rp_repl *r, struct repl_peer *p, struct repl_blob *b, bool of_sync)
+static void repl_enqueue(struct rp_repl *r, struct repl_peer *p, struct repl_blob *b, bool for_sync)
 {
 	struct repl_item *item;
 
-	if (p->fall != REPL_FALL_NONE)
+	if (p->fault != REPL_FAULT_NONE)
 		return;
 	if (p->queued_writes >= r->config.queue_writes ||
 		p->queued_bytes + (uint64_t)b->length > r->config.queue_bytes) {
 		/* One commit larger than the bound goes alone. */
 		if (p->queued_writes > 0) {
-			p->fall = REPL_FALL_OVERFLOW;
+			p->fault = REPL_FAULT_OVERFLOW;
 			return;
 		}
 	}
@@ -100,10 +100,10 @@ static void repl_enqueue(struct rp_repl *r, struct repl_peer *p, struct repl_blo
 	RP_ASSERT(item);
 	item->blob = b;
 	b->references++;
-	item->of_sync = of_sync;
-	if (of_sync)
-		p->run.items_open++;
-	if (r->proposing && !of_sync && p->state == RP_REPL_ONLINE) {
+	item->for_sync = for_sync;
+	if (for_sync)
+		p->round.items_open++;
+	if (r->proposing && !for_sync && p->state == RP_REPL_ONLINE) {
 		item->write = r->proposing;
 		item->write->references++;
 		item->write->eligible++;
@@ -124,13 +124,13 @@ void repl_items_end(struct rp_repl *r, struct repl_peer *p, struct rp_list *item
 		RP_ASSERT(p->queued_writes > 0 && p->queued_bytes >= item->blob->length);
 		p->queued_writes--;
 		p->queued_bytes -= item->blob->length;
-		if (item->of_sync && p->run.items_open > 0)
-			p->run.items_open--;
+		if (item->for_sync && p->round.items_open > 0)
+			p->round.items_open--;
 		repl_blob_unref(item->blob);
 		if (item->write) {
 			item->write->open--;
 			item->write->taken += taken;
-			repl_write_judge(r, item->write);
+			repl_write_check_majority(r, item->write);
 			repl_write_unref(item->write);
 		}
 		free(item);
@@ -142,9 +142,9 @@ void repl_queue_drop(struct rp_repl *r, struct repl_peer *p)
 	repl_items_end(r, p, &p->queue, false);
 }
 
-void repl_pump(struct rp_repl *r, struct repl_peer *p)
+void repl_send_queued(struct rp_repl *r, struct repl_peer *p)
 {
-	while (p->connected && p->fall == REPL_FALL_NONE && !rp_list_empty(&p->queue) &&
+	while (p->connected && p->fault == REPL_FAULT_NONE && !rp_list_empty(&p->queue) &&
 		p->apply_calls < r->config.calls_max) {
 		struct rp_list items;
 		struct repl_hello hello;
@@ -275,7 +275,7 @@ void repl_hook(void *ctx, int64_t revision, const struct rp_kv_event *events, ui
 			repl_enqueue(r, p, part, false);
 			repl_blob_unref(part);
 		}
-		repl_pump(r, p);
+		repl_send_queued(r, p);
 	}
 	repl_blob_unref(all);
 }
@@ -295,7 +295,7 @@ void repl_broadcast_record(struct rp_repl *r, const struct rp_kv_record *record)
 		if (!p->connected || !repl_eligible(r, p->node, record->key))
 			continue;
 		repl_enqueue(r, p, b, false);
-		repl_pump(r, p);
+		repl_send_queued(r, p);
 	}
 	repl_blob_unref(b);
 }
@@ -334,7 +334,7 @@ enum rp_repl_outcome rp_repl_propose(struct rp_repl *r, const struct rp_kv_txn *
 			REPL_COUNT(r, writes_not_waited, 1);
 		else if (w->missed)
 			REPL_COUNT(r, writes_unconfirmed, 1);
-		w->answered = true;
+		w->completed = true;
 		repl_write_unref(w);
 		return RP_REPL_DONE;
 	}
