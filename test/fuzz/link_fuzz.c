@@ -148,7 +148,7 @@ static void on_frames(void *ctx, uint64_t node, struct rte_mbuf **frames, unsign
 	}
 }
 
-static void on_room(void *ctx, uint64_t node, uint64_t now)
+static void on_space(void *ctx, uint64_t node, uint64_t now)
 {
 }
 
@@ -157,7 +157,7 @@ static const struct rp_links_ops ops = {
 	.on_up = on_up,
 	.on_down = on_down,
 	.on_frames = on_frames,
-	.on_room = on_room,
+	.on_space = on_space,
 };
 
 static void start(void)

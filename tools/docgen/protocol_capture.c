@@ -314,7 +314,7 @@ static const struct rp_links_ops links_ops = {
 	.on_up = on_up,
 	.on_down = on_down,
 	.on_frames = on_frames,
-	.on_room = on_space,
+	.on_space = on_space,
 };
 
 static const struct rp_deliver_ops deliver_ops = {

@@ -4,7 +4,7 @@
 
 #include "link_priv.h"
 
-void link_arm(struct rp_links *l, uint64_t deadline_ns)
+void link_arm_timer(struct rp_links *l, uint64_t deadline_ns)
 {
 	l->deadline_ns = RP_MIN(l->deadline_ns, deadline_ns);
 }
@@ -17,7 +17,8 @@ struct link_conn *link_conn_new(struct rp_links *l)
 	if (!n)
 		return NULL;
 	c = rp_list_entry(n, struct link_conn, entry);
-	*c = (struct link_conn){.links = l, .deadline_ns = RP_NEVER, .life = c->life + 1};
+	*c = (struct link_conn){
+		.links = l, .deadline_ns = RP_NEVER, .generation = c->generation + 1};
 	rp_list_init(&c->entry);
 	return c;
 }
@@ -64,7 +65,7 @@ void link_conn_close(struct link_conn *c, uint64_t now_ns)
 	conn_detach(c);
 	c->state = LINK_CLOSING;
 	c->deadline_ns = now_ns + l->config.handshake_grace_ns;
-	link_arm(l, c->deadline_ns);
+	link_arm_timer(l, c->deadline_ns);
 	rp_list_push_back(&l->closing, &c->entry);
 	rte_pktmbuf_free(c->rx);
 	c->rx = NULL;

@@ -183,7 +183,7 @@ static void proven(struct link_conn *c, uint64_t now_ns)
 	if (c->refusal != RP_LINK_REFUSAL_NONE)
 		link_handshake_verdict(c, c->refusal, now_ns);
 	else
-		link_owner_ask(c, now_ns);
+		link_owner_request_admission(c, now_ns);
 }
 
 static void step_finish(struct link_conn *c, const uint8_t *bytes, uint64_t now_ns)
@@ -429,7 +429,7 @@ static void on_close(void *ctx, struct rp_conn *conn, enum rp_close_reason why, 
 		link_owner_lost(c, down_of(why), now_ns);
 		break;
 	case LINK_DIALING:
-		link_owner_unheard(c, now_ns);
+		link_owner_dial_failed(c, now_ns);
 		break;
 	case LINK_PREAMBLE:
 	case LINK_HELLO:
@@ -499,7 +499,7 @@ int rp_links_accept(void *listen_ctx, struct rp_conn *conn, const struct rp_endp
 	c->source = *peer;
 	c->state = LINK_PREAMBLE;
 	c->deadline_ns = now_ns + l->config.handshake_grace_ns;
-	link_arm(l, c->deadline_ns);
+	link_arm_timer(l, c->deadline_ns);
 	rp_list_push_back(&l->handshakes, &c->entry);
 	l->handshake_count++;
 	*events = &link_events;

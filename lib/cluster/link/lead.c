@@ -11,7 +11,7 @@
 
 #include "link_priv.h"
 
-#define ECN_DOUBT_NS (10 * RP_NS_PER_S)
+#define ECN_SUSPECT_NS (10 * RP_NS_PER_S)
 
 static uint32_t all_links(const struct rp_links *l)
 {
@@ -35,7 +35,7 @@ void link_lead_schedule(struct link_peer *p, uint64_t now_ns)
 		return;
 	p->lead.redial_at_ns = now_ns + p->lead.redial_wait_ns;
 	p->lead.redial_wait_ns = RP_MIN(2 * p->lead.redial_wait_ns, l->config.redial_ns_max);
-	link_arm(l, p->lead.redial_at_ns);
+	link_arm_timer(l, p->lead.redial_at_ns);
 }
 
 static void begin(struct link_peer *p, uint64_t epoch, uint64_t boot, uint64_t now_ns)
@@ -52,16 +52,16 @@ static void begin(struct link_peer *p, uint64_t epoch, uint64_t boot, uint64_t n
 	lead->epoch = epoch;
 	lead->boot = boot;
 	lead->deadline_ns = now_ns + l->config.handshake_grace_ns;
-	link_arm(l, lead->deadline_ns);
+	link_arm_timer(l, lead->deadline_ns);
 }
 
 /*
  * It has not come up for long. Most likely the peer is not there; but it may be that something on
  * the way drops the question for ECN, so now and then a dial may go without.
  */
-static bool doubts_ecn(const struct link_lead *lead, uint64_t now_ns)
+static bool should_try_without_ecn(const struct link_lead *lead, uint64_t now_ns)
 {
-	return lead->dial_since_ns != 0 && now_ns - lead->dial_since_ns > ECN_DOUBT_NS &&
+	return lead->dial_since_ns != 0 && now_ns - lead->dial_since_ns > ECN_SUSPECT_NS &&
 	       lead->dials % 16 == 15;
 }
 
@@ -77,7 +77,7 @@ static void dial(struct link_peer *p, uint64_t now_ns)
 	begin(p, lead->epoch + 1, 0, now_ns);
 	m.bundle = lead->bundle;
 	m.epoch = lead->epoch;
-	m.flags = doubts_ecn(lead, now_ns) ? LINK_MSG_ECN_ASK : 0;
+	m.flags = should_try_without_ecn(lead, now_ns) ? LINK_MSG_ECN_ASK : 0;
 	lead->dials++;
 	if (lead->dial_since_ns == 0)
 		lead->dial_since_ns = now_ns;
@@ -186,7 +186,7 @@ static void on_failed(struct link_peer *p, const struct rp_link_msg *m, uint64_t
 		lead->last_refusal = (enum rp_link_refusal)m->why;
 	else
 		lead->redial_wait_ns = RP_MIN(lead->redial_wait_ns,
-			RP_MAX(LINK_REDIAL_NS_UNHEARD, p->links->config.redial_ns_min));
+			RP_MAX(LINK_REDIAL_NS_UNREACHABLE, p->links->config.redial_ns_min));
 	link_lead_down(p,
 		lead->state == LINK_LEAD_UP ? RP_LINK_DOWN_NETWORK : RP_LINK_DOWN_INCOMPLETE,
 		now_ns);
@@ -217,10 +217,11 @@ static enum rp_link_refusal admit(
 	return RP_LINK_REFUSAL_NONE;
 }
 
-static void on_ask(struct rp_links *l, unsigned from, const struct rp_link_msg *m, uint64_t now_ns)
+static void on_admit(
+	struct rp_links *l, unsigned from, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	struct link_peer *p = link_peer_of(l, m->node);
-	struct rp_link_msg answer = {.type = LINK_MSG_ANSWER,
+	struct rp_link_msg answer = {.type = LINK_MSG_VERDICT,
 		.node = m->node,
 		.link = m->link,
 		.token = m->token,
@@ -237,8 +238,8 @@ void link_lead_on_msg(
 	struct link_peer *p = link_peer_of(l, m->node);
 
 	RP_ASSERT(link_is_lead(l));
-	if (m->type == LINK_MSG_ASK) {
-		on_ask(l, from, m, now_ns);
+	if (m->type == LINK_MSG_ADMIT) {
+		on_admit(l, from, m, now_ns);
 		return;
 	}
 	if (!p)
@@ -263,10 +264,10 @@ void link_lead_poll(struct link_peer *p, uint64_t now_ns)
 		if (lead->deadline_ns <= now_ns)
 			link_lead_down(p, RP_LINK_DOWN_INCOMPLETE, now_ns);
 		else
-			link_arm(l, lead->deadline_ns);
+			link_arm_timer(l, lead->deadline_ns);
 	}
 	if (lead->state == LINK_LEAD_IDLE && lead->redial_at_ns <= now_ns)
 		dial(p, now_ns);
 	if (lead->state == LINK_LEAD_IDLE && lead->redial_at_ns != RP_NEVER)
-		link_arm(l, lead->redial_at_ns);
+		link_arm_timer(l, lead->redial_at_ns);
 }

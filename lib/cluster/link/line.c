@@ -19,7 +19,7 @@ void link_line_attach(struct link_line *line, struct link_conn *c, uint32_t bund
 	if (line->conn)
 		link_conn_abort(line->conn, now_ns);
 	link_line_drop(line);
-	line->blocked = line->room_wanted = false;
+	line->blocked = line->space_wanted = false;
 	line->ping_due = line->pong_due = line->pinged = false;
 	line->last_ping_ns = line->rtt_ns = 0;
 	line->answered_ns = 0;
@@ -43,7 +43,7 @@ void link_line_up(struct link_line *line, uint64_t now_ns)
 	RP_ASSERT(line->conn && line->conn->state == LINK_PROVEN);
 	line->conn->state = LINK_UP;
 	line->answered_ns = line->ping_at_ns = now_ns;
-	link_arm(l, now_ns);
+	link_arm_timer(l, now_ns);
 	link_line_mark(line);
 	RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "link %u to node %s is up over %s", line->link,
 		RP_NODE_TEXT(line->peer->node), line->conn->conn->transport->name);
@@ -65,7 +65,7 @@ static bool header_ok(const struct rp_frame_header *h)
 }
 
 /* The lead is told: the last PING that was answered, by whichever side, is on any of the links. */
-static void pings_told(struct link_line *line, uint64_t now_ns)
+static void report_heartbeats(struct link_line *line, uint64_t now_ns)
 {
 	struct link_peer *p = line->peer;
 	struct rp_links *l = p->links;
@@ -102,7 +102,7 @@ static bool heartbeat_frame(
 	line->rtt_ns = now_ns > value ? now_ns - value : 0;
 	if (value > p->ping_sent_ns) {
 		p->ping_sent_ns = value;
-		pings_told(line, now_ns);
+		report_heartbeats(line, now_ns);
 		if (l->ops.on_answered)
 			l->ops.on_answered(l->ctx, p->node, value, now_ns);
 	}
@@ -117,13 +117,13 @@ static void consumed(struct link_conn *c, uint32_t n, uint64_t now_ns)
 }
 
 /* False: the link is over. */
-static bool decrypted(struct link_conn *c, uint64_t now_ns)
+static bool decrypt_received(struct link_conn *c, uint64_t now_ns)
 {
 	int rc = link_tls_pump(c, now_ns);
 
 	if (rc == -ENOBUFS) {
 		c->rx_starved = true;
-		link_arm(c->links, now_ns + LINK_RETRY_NS);
+		link_arm_timer(c->links, now_ns + LINK_RETRY_NS);
 	} else if (rc != 0) {
 		link_owner_lost(
 			c, rc == -EPIPE ? RP_LINK_DOWN_CLOSED : RP_LINK_DOWN_VIOLATION, now_ns);
@@ -205,7 +205,7 @@ static void heartbeat_receive(struct link_conn *c, uint64_t now_ns)
 		link_owner_lost(c, RP_LINK_DOWN_VIOLATION, now_ns);
 }
 
-static void burst_up(struct link_conn *c, struct line_burst *b, uint64_t now_ns)
+static void burst_deliver(struct link_conn *c, struct line_burst *b, uint64_t now_ns)
 {
 	struct rp_links *l = c->links;
 
@@ -221,7 +221,7 @@ void link_line_receive(struct link_conn *c, uint64_t now_ns)
 	enum line_stop stop = LINE_FULL;
 
 	c->rx_starved = false;
-	if (c->tls && !decrypted(c, now_ns))
+	if (c->tls && !decrypt_received(c, now_ns))
 		return;
 	/* What goes up may end the link. */
 	while (c->state == LINK_UP && (stop == LINE_FULL || stop == LINE_HEARTBEAT)) {
@@ -231,7 +231,7 @@ void link_line_receive(struct link_conn *c, uint64_t now_ns)
 		b.bytes = 0;
 		stop = burst_cut(c, &b);
 		if (b.count > 0)
-			burst_up(c, &b, now_ns);
+			burst_deliver(c, &b, now_ns);
 		if (stop == LINE_HEARTBEAT && c->state == LINK_UP)
 			heartbeat_receive(c, now_ns);
 	}
@@ -242,7 +242,7 @@ void link_line_receive(struct link_conn *c, uint64_t now_ns)
 	} else if (stop == LINE_STARVED) {
 		l->counters.no_buffers++;
 		c->rx_starved = true;
-		link_arm(l, now_ns + LINK_RETRY_NS);
+		link_arm_timer(l, now_ns + LINK_RETRY_NS);
 	}
 }
 
@@ -270,7 +270,7 @@ static int line_send(struct rp_links *l, uint64_t node, uint32_t bundle, uint32_
 	}
 	if (line->waiting >= frames_max) {
 		l->counters.queue_full++;
-		line->room_wanted = true;
+		line->space_wanted = true;
 		return -EAGAIN;
 	}
 	frame->LINK_FRAMES = 1;
@@ -334,7 +334,7 @@ int rp_links_owner(const struct rp_links *l, uint64_t node, uint32_t hash)
 	return p && p->up ? p->owners[rp_hash_pick(hash, l->config.per_peer)] : -ENOTCONN;
 }
 
-uint32_t rp_links_room(const struct rp_links *l, uint64_t node, uint32_t hash)
+uint32_t rp_links_space(const struct rp_links *l, uint64_t node, uint32_t hash)
 {
 	const struct link_peer *p = link_peer_of(l, node);
 	const struct link_line *line = p && p->up ? line_for(l, node, p->bundle, hash) : NULL;
@@ -380,7 +380,7 @@ static void batch_heartbeats(struct link_line *line, struct rp_chain_batch *batc
 		line->pong_due = false;
 		if (now_ns > p->ping_answered_ns) {
 			p->ping_answered_ns = now_ns;
-			pings_told(line, now_ns);
+			report_heartbeats(line, now_ns);
 			if (l->ops.on_ping)
 				l->ops.on_ping(l->ctx, p->node, now_ns);
 		}
@@ -448,9 +448,9 @@ void link_line_flush(struct link_line *line, uint64_t now_ns)
 		l->counters.sent_bytes += n;
 		line->bytes_sent += n;
 	}
-	if (line->room_wanted && line->waiting <= l->config.peer_queue_frames / 2) {
-		line->room_wanted = false;
-		l->ops.on_room(l->ctx, line->peer->node, now_ns);
+	if (line->space_wanted && line->waiting <= l->config.peer_queue_frames / 2) {
+		line->space_wanted = false;
+		l->ops.on_space(l->ctx, line->peer->node, now_ns);
 	}
 }
 
@@ -468,7 +468,7 @@ static void heartbeat(struct link_line *line, uint64_t now_ns)
 		line->ping_at_ns = now_ns + l->config.heartbeat_ns;
 		link_line_mark(line);
 	}
-	link_arm(l, RP_MIN(line->ping_at_ns, line->answered_ns + l->config.dead_after_ns));
+	link_arm_timer(l, RP_MIN(line->ping_at_ns, line->answered_ns + l->config.dead_after_ns));
 	if (c->rx_starved) {
 		link_conn_enter(c);
 		link_line_receive(c, now_ns);
@@ -485,9 +485,9 @@ void link_line_poll(struct link_line *line, uint64_t now_ns)
 	else if (c->state == LINK_PROVEN)
 		return; /* the lead has a deadline for the whole bundle */
 	else if (c->deadline_ns <= now_ns && c->state == LINK_DIALING)
-		link_owner_unheard(c, now_ns);
+		link_owner_dial_failed(c, now_ns);
 	else if (c->deadline_ns <= now_ns)
 		link_handshake_fail(c, RP_LINK_REFUSAL_TIMEOUT, now_ns);
 	else
-		link_arm(line->peer->links, c->deadline_ns);
+		link_arm_timer(line->peer->links, c->deadline_ns);
 }

@@ -195,7 +195,7 @@ int rp_links_add_peer(struct rp_links *l, uint64_t node, struct rp_transport *t,
 	link_lead_schedule(p, now_ns);
 	if (p->lead.redial_at_ns != RP_NEVER) {
 		p->lead.redial_at_ns = now_ns;
-		link_arm(l, now_ns);
+		link_arm_timer(l, now_ns);
 	}
 	return 0;
 }
@@ -232,7 +232,7 @@ static void expire(struct rp_links *l, uint64_t now_ns)
 		struct link_conn *c = rp_list_entry(l->handshakes.next, struct link_conn, entry);
 
 		if (c->deadline_ns > now_ns) {
-			link_arm(l, c->deadline_ns);
+			link_arm_timer(l, c->deadline_ns);
 			break;
 		}
 		link_handshake_fail(c, RP_LINK_REFUSAL_TIMEOUT, now_ns);
@@ -241,7 +241,7 @@ static void expire(struct rp_links *l, uint64_t now_ns)
 		struct link_conn *c = rp_list_entry(l->closing.next, struct link_conn, entry);
 
 		if (c->deadline_ns > now_ns) {
-			link_arm(l, c->deadline_ns);
+			link_arm_timer(l, c->deadline_ns);
 			break;
 		}
 		link_conn_abort(c, now_ns);

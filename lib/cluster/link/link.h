@@ -154,7 +154,7 @@ struct rp_links_ops {
 	void (*on_frames)(
 		void *ctx, uint64_t node, struct rte_mbuf **frames, unsigned n, uint64_t now_ns);
 	/** There is room again in the peer's queue after an -EAGAIN. */
-	void (*on_room)(void *ctx, uint64_t node, uint64_t now_ns);
+	void (*on_space)(void *ctx, uint64_t node, uint64_t now_ns);
 	/** An answer to the PING sent at `sent_ns`: the hold of queues.md counts from there. May be
 	 * NULL. */
 	void (*on_answered)(void *ctx, uint64_t node, uint64_t sent_ns, uint64_t now_ns);
@@ -238,8 +238,8 @@ void rp_links_remove_peer(struct rp_links *l, uint64_t node, uint64_t now_ns);
 
 /**
  * Queues one whole frame of the queue of `hash` for the peer. 0: taken. -EAGAIN: the link's queue
- * is full, not taken, on_room() follows. -ENOTCONN: no bundle, or another one than `bundle`, or the
- * link is not on this shard; not taken.
+ * is full, not taken, on_space() follows. -ENOTCONN: no bundle, or another one than `bundle`, or
+ * the link is not on this shard; not taken.
  */
 int rp_links_send(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
@@ -266,7 +266,7 @@ int rp_link_place(uint32_t slot, uint32_t link, uint32_t per_peer, uint32_t shar
 int rp_links_send_posted(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
 /** Frames that rp_links_send() would take now; 0 without a bundle. */
-uint32_t rp_links_room(const struct rp_links *l, uint64_t node, uint32_t hash);
+uint32_t rp_links_space(const struct rp_links *l, uint64_t node, uint32_t hash);
 /** Gives what was queued to the transports; once a loop turn, after all senders. */
 void rp_links_flush(struct rp_links *l, uint64_t now_ns);
 
@@ -326,9 +326,9 @@ struct rp_link_line_info {
 	uint64_t node;
 	uint8_t link;
 	enum rp_link_stage stage;
-	bool dialed;  /**< by this node, which then chose the port of its end */
-	bool at_home; /**< the shard is one of the link's range */
-	bool aimed;   /**< dialed: the port was chosen for a shard of the peer, too */
+	bool dialed;   /**< by this node, which then chose the port of its end */
+	bool in_range; /**< the shard is one of the link's range */
+	bool aimed;    /**< dialed: the port was chosen for a shard of the peer, too */
 	const struct rp_transport *transport;
 	struct rp_endpoint local, peer; /**< family 0: not known yet */
 	uint32_t queued_frames;

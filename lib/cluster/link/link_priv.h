@@ -28,7 +28,7 @@
 #define LINK_REDIAL_NS_MIN (50 * RP_NS_PER_MS)
 #define LINK_REDIAL_NS_MAX (2 * RP_NS_PER_S)
 /* Of a peer that was not reached, and so has refused nothing: it is found soon after its return. */
-#define LINK_REDIAL_NS_UNHEARD (250 * RP_NS_PER_MS)
+#define LINK_REDIAL_NS_UNREACHABLE (250 * RP_NS_PER_MS)
 /*
  * A connection that is not open after so long, or a heartbeat if that is longer, is dialled anew:
  * TCP alone would ask after 1, 2 and 4 s. One that may do without ECN has to see its second SYN.
@@ -48,13 +48,13 @@ enum link_msg {
 	LINK_MSG_PROVEN,   /* owner to lead: that link stands. node, link, bundle, boot */
 	LINK_MSG_FAILED,   /* owner to lead: it does not. node, link, bundle, why: a refusal, NONE:
 			      the network's fault */
-	LINK_MSG_ASK,	   /* owner to lead: a dialer has proved itself. node, link, epoch, boot,
+	LINK_MSG_ADMIT,	   /* owner to lead: a dialer has proved itself. node, link, epoch, boot,
 			      token */
-	LINK_MSG_ANSWER, /* lead to owner: taken or not. node, link, bundle, token, why: refusal */
-	LINK_MSG_UP,	 /* lead to all, owner to all: node, bundle, boot, owners */
-	LINK_MSG_LOST,	 /* any to lead: node, bundle, why: enum rp_link_down */
-	LINK_MSG_DOWN,	 /* lead to all: node, bundle, why: enum rp_link_down, sent, answered */
-	LINK_MSG_PING,	 /* owner to lead: node, sent, answered */
+	LINK_MSG_VERDICT, /* lead to owner: taken or not. node, link, bundle, token, why: refusal */
+	LINK_MSG_UP,	  /* lead to all, owner to all: node, bundle, boot, owners */
+	LINK_MSG_LOST,	  /* any to lead: node, bundle, why: enum rp_link_down */
+	LINK_MSG_DOWN,	  /* lead to all: node, bundle, why: enum rp_link_down, sent, answered */
+	LINK_MSG_PING,	  /* owner to lead: node, sent, answered */
 };
 #define LINK_MSG_ECN_ASK 1
 
@@ -79,14 +79,14 @@ struct link_conn {
 	struct link_line *line; /* NULL: accepted and not admitted */
 	struct rp_list entry;	/* in handshakes (accepted, not admitted), closing, or free */
 	enum link_state state;
-	uint32_t depth; /* events running: freed when the last returns */
-	uint32_t life;	/* which use of this slot it is: for tokens */
+	uint32_t depth;	     /* events running: freed when the last returns */
+	uint32_t generation; /* which use of this slot it is: for tokens */
 	uint32_t bundle;
 	uint64_t deadline_ns;
 	struct rp_endpoint source;    /* of an accepted connection */
 	struct rte_mbuf *rx;	      /* received, not yet cut; plain */
 	struct rp_tls_session *tls;   /* NULL: not (yet) */
-	struct rte_mbuf *cipher;      /* received, not yet decrypted */
+	struct rte_mbuf *cipher;      /* received, not yet decrypt_received */
 	bool aimed;		      /* dialed: its port suits a shard of the peer, too */
 	bool rx_starved;	      /* no mbuf for the next frame: tried again by poll */
 	enum rp_link_refusal refusal; /* accepted: told after the finish */
@@ -104,7 +104,7 @@ struct link_line {
 	uint32_t waiting;	  /* frames in the ring's mbufs, see LINK_FRAMES */
 	struct rte_mbuf *open;	  /* the last of the ring, when more frames may be put into it */
 	struct rte_mbuf *pending; /* a batch that the transport refused */
-	bool blocked, room_wanted;
+	bool blocked, space_wanted;
 
 	uint64_t ping_at_ns, answered_ns, rtt_ns, last_ping_ns;
 	bool ping_due, pong_due, pinged;
@@ -192,7 +192,7 @@ struct link_conn *link_conn_new(struct rp_links *l);
 void link_conn_free(struct link_conn *c);
 void link_conn_enter(struct link_conn *c);
 void link_conn_leave(struct link_conn *c);
-void link_arm(struct rp_links *l, uint64_t deadline_ns);
+void link_arm_timer(struct rp_links *l, uint64_t deadline_ns);
 /** Orderly close; events go on until on_close(). */
 void link_conn_close(struct link_conn *c, uint64_t now_ns);
 /** RST; the conn is freed. */
@@ -223,10 +223,10 @@ void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns
 /** Ends a handshake that we dialed. */
 void link_owner_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns);
 /** Its dial has failed, or was not answered. */
-void link_owner_unheard(struct link_conn *c, uint64_t now_ns);
+void link_owner_dial_failed(struct link_conn *c, uint64_t now_ns);
 /** The handshake of a link that we dialed is over, well. */
 void link_owner_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns);
-void link_owner_ask(struct link_conn *c, uint64_t now_ns);
+void link_owner_request_admission(struct link_conn *c, uint64_t now_ns);
 
 /* handshake.c */
 extern const struct rp_conn_events link_events;

@@ -32,7 +32,7 @@ void link_post_all(struct rp_links *l, const struct rp_link_msg *m, bool lead_to
 			l->ops.post(l->ctx, s, m);
 }
 
-static void tell_lead(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
+static void post_to_lead(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	link_post(l, l->config.lead, m, now_ns);
 }
@@ -52,7 +52,7 @@ void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns
 		link_conn_close(c, now_ns);
 	else
 		link_conn_abort(c, now_ns);
-	tell_lead(l, &m, now_ns);
+	post_to_lead(l, &m, now_ns);
 }
 
 void link_owner_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns)
@@ -65,10 +65,10 @@ void link_owner_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t n
 		.why = (uint8_t)why};
 
 	link_conn_abort(c, now_ns);
-	tell_lead(l, &m, now_ns);
+	post_to_lead(l, &m, now_ns);
 }
 
-void link_owner_unheard(struct link_conn *c, uint64_t now_ns)
+void link_owner_dial_failed(struct link_conn *c, uint64_t now_ns)
 {
 	c->links->counters.dials_failed++;
 	link_owner_failed(c, RP_LINK_REFUSAL_NONE, now_ns);
@@ -84,17 +84,17 @@ void link_owner_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns)
 
 	c->state = LINK_PROVEN;
 	c->links->counters.handshakes_done++;
-	tell_lead(c->links, &m, now_ns);
+	post_to_lead(c->links, &m, now_ns);
 }
 
 static uint32_t token_of(const struct link_conn *c)
 {
-	return (uint32_t)(c - c->links->conns) | (c->life & 0xfff) << 20;
+	return (uint32_t)(c - c->links->conns) | (c->generation & 0xfff) << 20;
 }
 
-void link_owner_ask(struct link_conn *c, uint64_t now_ns)
+void link_owner_request_admission(struct link_conn *c, uint64_t now_ns)
 {
-	struct rp_link_msg m = {.type = LINK_MSG_ASK,
+	struct rp_link_msg m = {.type = LINK_MSG_ADMIT,
 		.node = c->hello.dialer,
 		.link = c->hello.link,
 		.epoch = c->hello.epoch,
@@ -102,12 +102,12 @@ void link_owner_ask(struct link_conn *c, uint64_t now_ns)
 		.token = token_of(c)};
 
 	c->state = LINK_DECIDE;
-	tell_lead(c->links, &m, now_ns);
+	post_to_lead(c->links, &m, now_ns);
 }
 
 /* ---- what the lead says ---- */
 
-static void refuse_open(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
+static void fail_open(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	struct rp_link_msg failed = {.type = LINK_MSG_FAILED,
 		.node = m->node,
@@ -116,7 +116,7 @@ static void refuse_open(struct rp_links *l, const struct rp_link_msg *m, uint64_
 		.why = RP_LINK_REFUSAL_NONE};
 
 	l->counters.dials_failed++;
-	tell_lead(l, &failed, now_ns);
+	post_to_lead(l, &failed, now_ns);
 }
 
 /*
@@ -154,7 +154,7 @@ static void aim(const struct link_peer *p, uint8_t link, struct rp_conn_options 
 	options->far_shards = in_range ? in_range : p->far_owners;
 }
 
-static void on_ask_open(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
+static void on_open_request(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	struct link_peer *p = link_peer_of(l, m->node);
 	struct link_line *line = p && p->has_endpoint ? link_line_get(p, m->link) : NULL;
@@ -164,7 +164,7 @@ static void on_ask_open(struct rp_links *l, const struct rp_link_msg *m, uint64_
 
 	l->counters.dials++;
 	if (!c) {
-		refuse_open(l, m, now_ns);
+		fail_open(l, m, now_ns);
 		return;
 	}
 	if (options.ecn == RP_ECN_INSIST && (m->flags & LINK_MSG_ECN_ASK)) {
@@ -181,10 +181,10 @@ static void on_ask_open(struct rp_links *l, const struct rp_link_msg *m, uint64_
 		p->transport, &p->endpoint, &options, &link_events, c, now_ns);
 	if (!c->conn) {
 		link_conn_abort(c, now_ns);
-		refuse_open(l, m, now_ns);
+		fail_open(l, m, now_ns);
 		return;
 	}
-	link_arm(l, c->deadline_ns);
+	link_arm_timer(l, c->deadline_ns);
 }
 
 static struct link_conn *conn_of(struct rp_links *l, uint32_t token)
@@ -197,7 +197,7 @@ static struct link_conn *conn_of(struct rp_links *l, uint32_t token)
 	return &l->conns[slot];
 }
 
-static void on_answer(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
+static void on_verdict(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	struct link_conn *c = conn_of(l, m->token);
 	struct link_peer *p = m->why == RP_LINK_REFUSAL_NONE ? link_peer_get(l, m->node) : NULL;
@@ -225,7 +225,7 @@ static void on_answer(struct rp_links *l, const struct rp_link_msg *m, uint64_t 
 			link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
 			link_conn_leave(c);
 		}
-		tell_lead(l, &failed, now_ns);
+		post_to_lead(l, &failed, now_ns);
 		return;
 	}
 	rp_list_unlink(&c->entry);
@@ -346,10 +346,10 @@ void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 {
 	switch ((enum link_msg)m->type) {
 	case LINK_MSG_OPEN:
-		on_ask_open(l, m, now_ns);
+		on_open_request(l, m, now_ns);
 		return;
-	case LINK_MSG_ANSWER:
-		on_answer(l, m, now_ns);
+	case LINK_MSG_VERDICT:
+		on_verdict(l, m, now_ns);
 		return;
 	case LINK_MSG_UP:
 		on_up(l, m, now_ns);
@@ -362,7 +362,7 @@ void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 		return;
 	case LINK_MSG_PROVEN:
 	case LINK_MSG_FAILED:
-	case LINK_MSG_ASK:
+	case LINK_MSG_ADMIT:
 	case LINK_MSG_LOST:
 		break;
 	}
@@ -375,12 +375,12 @@ void rp_links_on_msg(
 	switch ((enum link_msg)m->type) {
 	case LINK_MSG_PROVEN:
 	case LINK_MSG_FAILED:
-	case LINK_MSG_ASK:
+	case LINK_MSG_ADMIT:
 	case LINK_MSG_LOST:
 		link_lead_on_msg(l, from, m, now_ns);
 		return;
 	case LINK_MSG_OPEN:
-	case LINK_MSG_ANSWER:
+	case LINK_MSG_VERDICT:
 	case LINK_MSG_UP:
 	case LINK_MSG_DOWN:
 	case LINK_MSG_PING:
@@ -402,5 +402,5 @@ void rp_links_violation(struct rp_links *l, uint64_t node, uint64_t now_ns)
 	for (unsigned j = 0; j < l->config.per_peer && !link_is_lead(l); j++)
 		if (p->lines[j] && p->lines[j]->conn && p->lines[j]->conn->bundle == m.bundle)
 			link_conn_abort(p->lines[j]->conn, now_ns);
-	tell_lead(l, &m, now_ns);
+	post_to_lead(l, &m, now_ns);
 }

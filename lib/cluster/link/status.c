@@ -73,7 +73,7 @@ static void line_info(const struct link_line *line, struct rp_link_line_info *in
 		.link = line->link,
 		.stage = stage_of(c),
 		.dialed = l->config.node < line->peer->node,
-		.at_home = l->config.shard * l->config.per_peer / l->config.shards == line->link,
+		.in_range = l->config.shard * l->config.per_peer / l->config.shards == line->link,
 		.aimed = c->aimed,
 		.queued_frames = line->waiting,
 		.rtt_ns = line->rtt_ns,

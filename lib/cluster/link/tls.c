@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * TLS between a link and its transport: what arrives is decrypted into mbufs, what leaves is
+ * TLS between a link and its transport: what arrives is decrypt_received into mbufs, what leaves is
  * encrypted into others. The preamble alone is plain. Bytes of the transport's window are given
- * back when they are decrypted, and nothing is decrypted while the link may not read: so TLS holds
- * no more than the window.
+ * back when they are decrypt_received, and nothing is decrypt_received while the link may not read:
+ * so TLS holds no more than the window.
  */
 
 #include <errno.h>
@@ -83,7 +83,7 @@ static bool flush(struct link_conn *c, uint64_t now_ns)
 	return false;
 }
 
-/* All that the session has decrypted, into c->rx. 0; -ENOBUFS: later; or why it is over. */
+/* All that the session has decrypt_received, into c->rx. 0; -ENOBUFS: later; or why it is over. */
 static int drain(struct link_conn *c)
 {
 	struct rp_chain_batch rx = {c->rx, c->rx ? rte_pktmbuf_lastseg(c->rx) : NULL};

@@ -101,7 +101,7 @@ static void line_fill(struct rp_admin *admin, struct line_item *x, uint32_t shar
 	x->b.local = x->local;
 	x->b.peer = x->peer;
 	x->b.dialed = info->dialed;
-	x->b.in_range = info->at_home;
+	x->b.in_range = info->in_range;
 	x->b.aimed = info->aimed;
 	line_counts(&x->b, info, admin->snapshots->shards[shard].now_ns);
 	line_streams(admin, info->node, &x->b);

@@ -142,7 +142,7 @@ static void links_on_frames(
 	rte_pktmbuf_free_bulk(frames + i, n - i);
 }
 
-static void links_on_room(void *ctx, uint64_t node, uint64_t now_ns)
+static void links_on_space(void *ctx, uint64_t node, uint64_t now_ns)
 {
 	struct rp_engine *e = ctx;
 
@@ -171,7 +171,7 @@ const struct rp_links_ops engine_links_ops = {
 	.on_up = links_on_up,
 	.on_down = links_on_down,
 	.on_frames = links_on_frames,
-	.on_room = links_on_room,
+	.on_space = links_on_space,
 	.on_answered = links_on_answered,
 	.on_ping = links_on_ping,
 };

@@ -166,7 +166,7 @@ static const struct rp_links_ops shard_ops = {
 	.on_up = shard_up,
 	.on_down = shard_down,
 	.on_frames = shard_frames,
-	.on_room = shard_room,
+	.on_space = shard_room,
 	.on_answered = shard_answered,
 };
 

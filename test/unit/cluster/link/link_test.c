@@ -281,7 +281,7 @@ static void a_link_is_shown_in_each_stage(void **state)
 		rp_links_lines(nodes[0].links, NODE_B, see_line, &n);
 		if (n > 0)
 			stages[seen.stage] = true;
-		assert_true(n == 0 || (seen.dialed && seen.link == 0 && seen.at_home));
+		assert_true(n == 0 || (seen.dialed && seen.link == 0 && seen.in_range));
 		turn();
 		now += RP_NS_PER_MS;
 	}
@@ -404,7 +404,7 @@ static void full_queue_pushes_back(void **state)
 			break;
 	}
 	assert_int_equal(sent, 64);
-	assert_int_equal(rp_links_room(nodes[0].links, NODE_B, 0), 0);
+	assert_int_equal(rp_links_space(nodes[0].links, NODE_B, 0), 0);
 	assert_int_equal(rp_links_send(nodes[0].links, NODE_B, nodes[0].bundle, 0, m), -EAGAIN);
 	assert_int_equal(COUNTERS(0)->queue_full, 2);
 	/* What another shard has posted goes beyond the bound, up to one of its own. */
@@ -417,7 +417,7 @@ static void full_queue_pushes_back(void **state)
 	}
 	assert_int_equal(
 		rp_links_send_posted(nodes[0].links, NODE_B, nodes[0].bundle, 0, m), -EAGAIN);
-	assert_int_equal(rp_links_room(nodes[0].links, NODE_B, 0), 0);
+	assert_int_equal(rp_links_space(nodes[0].links, NODE_B, 0), 0);
 	/* What the transport has no space for waits, too. */
 	net.space_max = 12000;
 	turn();

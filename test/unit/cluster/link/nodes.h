@@ -141,7 +141,7 @@ static const struct rp_links_ops node_ops = {
 	.on_up = node_up,
 	.on_down = node_down,
 	.on_frames = node_frames,
-	.on_room = node_room,
+	.on_space = node_room,
 	.on_answered = node_answered,
 };
 

@@ -478,7 +478,7 @@ static const struct rp_links_ops node_ops = {
 	.on_up = node_up,
 	.on_down = node_down,
 	.on_frames = node_frames,
-	.on_room = node_space,
+	.on_space = node_space,
 };
 
 static struct rp_links_config node_config(uint64_t id)
