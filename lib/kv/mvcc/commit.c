@@ -51,7 +51,7 @@ static void commit_keys(struct rp_kv *kv, uint64_t origin)
 	kv->write_revision = 0;
 }
 
-void kv_commit(struct rp_kv *kv, uint64_t origin)
+void kv_commit_finish(struct rp_kv *kv, uint64_t origin)
 {
 	/* Keys first: a peer that hears of a revoke only in part has a lease too many, not a key.
 	 */

@@ -240,7 +240,7 @@ int64_t kv_write_revision(struct rp_kv *kv);
 void kv_event_add(struct rp_kv *kv, struct rp_kv_version *v, struct rp_kv_version *prev);
 /** Makes the events of kv->events a commit at kv->write_revision; shows it to hooks and watchers.
  */
-void kv_commit(struct rp_kv *kv, uint64_t origin);
+void kv_commit_finish(struct rp_kv *kv, uint64_t origin);
 
 /* hidden.c */
 /** A new state of a hidden key: `deleted`, or a value. */

@@ -87,7 +87,7 @@ uint32_t rp_kv_apply_replicated(
 		applied++;
 	}
 	kv->stats.replicated_applied += applied;
-	kv_commit(kv, origin);
+	kv_commit_finish(kv, origin);
 	return applied;
 }
 

@@ -478,7 +478,7 @@ enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 		apply_run(&a, txn, &out->txn);
 		system_run(&a, txn);
 		out->wrote = kv->write_revision > 0;
-		kv_commit(kv, writer->origin);
+		kv_commit_finish(kv, writer->origin);
 		out->revision = kv->revision;
 	}
 	free(a.paths);
