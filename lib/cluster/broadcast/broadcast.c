@@ -133,7 +133,7 @@ static void repl_ready_check(struct rp_repl *r)
 			return;
 	r->ready = true;
 	r->alone = r->last_sync_wall_us == 0;
-	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, r->alone ? "no peer to sync with: alone" : "synced");
+	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, r->alone ? "no peer is reachable; starting without an initial sync" : "the initial sync with the peers is complete");
 	/* Peers wait to hear it before they count this node. */
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
 		p->hello_at_ns = 0;

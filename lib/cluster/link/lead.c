@@ -116,8 +116,9 @@ static void up(struct link_peer *p, uint64_t now_ns)
 	lead->dial_since_ns = 0;
 	l->counters.ups++;
 	memcpy(m.owners, lead->owners, sizeof(m.owners));
-	RP_LOG(RP_LOG_LINK, RP_LOG_INFO, "up: node %s, bundle %u, %u link%s", RP_NODE_TEXT(p->node),
-		lead->bundle, l->config.per_peer, l->config.per_peer == 1 ? "" : "s");
+	RP_LOG(RP_LOG_LINK, RP_LOG_INFO, "bundle up: node %s, bundle %u, %u link%s",
+		RP_NODE_TEXT(p->node), lead->bundle, l->config.per_peer,
+		l->config.per_peer == 1 ? "" : "s");
 	link_post_all(l, &m, true, now_ns);
 	link_owner_on_msg(l, &m, now_ns);
 }
@@ -141,7 +142,7 @@ void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
 		lead->last_down = why;
 		lead->down_ns = now_ns;
 		RP_LOG(RP_LOG_LINK, why == RP_LINK_DOWN_STOPPED ? RP_LOG_INFO : RP_LOG_WARNING,
-			"down: node %s: %s", RP_NODE_TEXT(p->node), rp_link_down_text(why));
+			"bundle down: node %s: %s", RP_NODE_TEXT(p->node), rp_link_down_text(why));
 	} else {
 		l->counters.incomplete++;
 	}
@@ -179,9 +180,10 @@ static void on_failed(struct link_peer *p, const struct rp_link_msg *m, uint64_t
 	if (lead->state == LINK_LEAD_IDLE || lead->bundle != m->bundle)
 		return;
 	if (m->why != RP_LINK_REFUSAL_NONE && lead->last_refusal != m->why)
-		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "dial to node %s, link %u: %s",
+		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "cannot connect to node %s (link %u): %s%s",
 			RP_NODE_TEXT(p->node), m->link,
-			rp_link_refusal_text((enum rp_link_refusal)m->why));
+			rp_link_refusal_text((enum rp_link_refusal)m->why),
+			link_refusal_remedy((enum rp_link_refusal)m->why));
 	if (m->why != RP_LINK_REFUSAL_NONE)
 		lead->last_refusal = (enum rp_link_refusal)m->why;
 	else

@@ -83,7 +83,7 @@ void rp_links_set_secrets(struct rp_links *l, const void *secret, size_t length,
 	l->config.secret_previous_length = previous_length;
 	if (length == 0 && link_is_lead(l))
 		RP_LOG(RP_LOG_LINK, RP_LOG_ERROR,
-			"links.secret_file is not set: links to other nodes are open");
+			"links.secret_file is not set: links to other nodes are not authenticated; set the option on every node");
 }
 
 void rp_links_set_tls(

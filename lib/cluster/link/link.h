@@ -45,18 +45,18 @@ struct rp_links;
 #define RP_LINK_SECRET_BYTES_MAX 256
 
 /** Why a bundle went down. */
-#define RP_LINK_DOWNS(X)                                            \
-	X(CLOSED, "the peer closed it")                             \
-	X(RESET, "reset")                                           \
-	X(TIMEOUT, "no acknowledgement within links.dead_after_ms") \
-	X(DEAD, "no heartbeat within links.dead_after_ms")          \
-	X(VIOLATION, "protocol violation")                          \
-	X(SUPERSEDED, "the peer began a new bundle")                \
-	X(REMOVED, "the peer was removed")                          \
-	X(STOPPED, "this node is stopping")                         \
-	X(NOMEM, "out of buffers")                                  \
-	X(NETWORK, "the network failed")                            \
-	X(INCOMPLETE, "not all links within links.handshake_grace_ms")
+#define RP_LINK_DOWNS(X)                                                \
+	X(CLOSED, "the peer closed a link")                             \
+	X(RESET, "a connection was reset")                              \
+	X(TIMEOUT, "no TCP acknowledgement within links.dead_after_ms") \
+	X(DEAD, "no heartbeat within links.dead_after_ms")              \
+	X(VIOLATION, "protocol violation")                              \
+	X(SUPERSEDED, "the peer started a new bundle")                  \
+	X(REMOVED, "the peer was removed")                              \
+	X(STOPPED, "this node is stopping")                             \
+	X(NOMEM, "out of buffers")                                      \
+	X(NETWORK, "the network failed")                                \
+	X(INCOMPLETE, "not all links came up within links.handshake_grace_ms")
 
 enum rp_link_down {
 #define X(name, text) RP_LINK_DOWN_##name,
@@ -66,23 +66,23 @@ enum rp_link_down {
 };
 
 /** Why a handshake was refused; the numbers are on the wire. */
-#define RP_LINK_REFUSALS(X)                                                    \
-	X(NONE, 0, "accepted")                                                 \
-	X(VERSION, 1, "unknown protocol version")                              \
-	X(CLUSTER, 2, "another cluster")                                       \
-	X(DIRECTION, 3, "the node with the lower id dials")                    \
-	X(K, 4, "links.per_peer differs")                                      \
-	X(RANGE, 5, "link index out of range")                                 \
-	X(MAC, 6, "the secret is wrong")                                       \
-	X(UNKNOWN_PEER, 7, "the node is not a configured peer")                \
-	X(WRONG_NODE, 8, "another node was meant")                             \
-	X(OLD_EPOCH, 9, "the bundle's epoch is old")                           \
-	X(MODE, 10, "plain or TLS does not match links.tls")                   \
-	X(MALFORMED, 11, "not a handshake")                                    \
-	X(TIMEOUT, 12, "not finished within links.handshake_grace_ms")         \
-	X(CAP, 13, "too many handshakes in flight")                            \
-	X(GONE, 14, "closed before the handshake was over")                    \
-	X(TLS, 15, "TLS: no handshake, or no certificate of tls.peer_ca_file") \
+#define RP_LINK_REFUSALS(X)                                                                       \
+	X(NONE, 0, "accepted")                                                                    \
+	X(VERSION, 1, "unknown protocol version")                                                 \
+	X(CLUSTER, 2, "the node belongs to another cluster")                                      \
+	X(DIRECTION, 3, "the node with the higher id dialed")                                     \
+	X(K, 4, "links.per_peer differs")                                                         \
+	X(RANGE, 5, "link index out of range")                                                    \
+	X(MAC, 6, "the secret is wrong")                                                          \
+	X(UNKNOWN_PEER, 7, "the node is not a configured peer")                                   \
+	X(WRONG_NODE, 8, "the dialed address belongs to a different node")                        \
+	X(OLD_EPOCH, 9, "the bundle's epoch is outdated")                                         \
+	X(MODE, 10, "links.tls differs")                                                          \
+	X(MALFORMED, 11, "malformed handshake")                                                   \
+	X(TIMEOUT, 12, "handshake not finished within links.handshake_grace_ms")                  \
+	X(CAP, 13, "too many concurrent handshakes")                                              \
+	X(GONE, 14, "closed before the handshake was over")                                       \
+	X(TLS, 15, "TLS: the handshake failed, or tls.peer_ca_file did not sign the certificate") \
 	X(NAME, 16, "TLS: the certificate does not name the node's link address")
 
 enum rp_link_refusal {

@@ -261,3 +261,6 @@ void link_line_receive(struct link_conn *c, uint64_t now_ns);
 void link_line_flush(struct link_line *line, uint64_t now_ns);
 void link_line_poll(struct link_line *line, uint64_t now_ns);
 void link_line_mark(struct link_line *line);
+
+/* status.c */
+const char *link_refusal_remedy(enum rp_link_refusal why);

@@ -366,7 +366,7 @@ void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 	case LINK_MSG_LOST:
 		break;
 	}
-	RP_ASSERT(!"a message that only the lead is sent");
+	RP_ASSERT(!"only the lead handles this message type");
 }
 
 void rp_links_on_msg(
@@ -387,7 +387,7 @@ void rp_links_on_msg(
 		link_owner_on_msg(l, m, now_ns);
 		return;
 	}
-	RP_ASSERT(!"a message that no shard sends");
+	RP_ASSERT(!"unknown link message type");
 }
 
 void rp_links_violation(struct rp_links *l, uint64_t node, uint64_t now_ns)

@@ -137,6 +137,22 @@ const char *rp_link_refusal_text(enum rp_link_refusal why)
 	return (unsigned)why < RP_LINK_REFUSAL_COUNT ? texts[why] : "?";
 }
 
+const char *link_refusal_remedy(enum rp_link_refusal why)
+{
+	static const char *const texts[RP_LINK_REFUSAL_COUNT] = {
+		[RP_LINK_REFUSAL_CLUSTER] = "; give both nodes the same cluster UUID",
+		[RP_LINK_REFUSAL_K] = "; set the same value on both nodes",
+		[RP_LINK_REFUSAL_MAC] = "; check links.secret_file on both nodes",
+		[RP_LINK_REFUSAL_UNKNOWN_PEER] =
+			"; if this persists, check the peers of the accepting node",
+		[RP_LINK_REFUSAL_WRONG_NODE] =
+			"; check the link address that the dialed node advertises",
+		[RP_LINK_REFUSAL_NAME] = "; add that IP address to the certificate",
+	};
+
+	return (unsigned)why < RP_LINK_REFUSAL_COUNT && texts[why] ? texts[why] : "";
+}
+
 const struct rp_link_counters *rp_links_counters(const struct rp_links *l)
 {
 	return &l->counters;

@@ -133,7 +133,7 @@ int link_tls_pump(struct link_conn *c, uint64_t now_ns)
 	if (!flush(c, now_ns) && rc == 0)
 		rc = -ENOBUFS;
 	if (rc != 0 && rc != -ENOBUFS && rc != -EPIPE)
-		RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "TLS on a link: %s", rp_tls_error(c->tls));
+		RP_LOG(RP_LOG_LINK, RP_LOG_DEBUG, "TLS failed on a link: %s", rp_tls_error(c->tls));
 	return rc;
 }
 
