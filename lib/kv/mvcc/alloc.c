@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Small keys, versions and commits lie in blocks with others of their size. malloc would lay them
- * down in the order of writing, what stays between what goes soon, and a burst of short-lived keys
- * would leave no page free that could go back to the system.
+ * Memory allocation for the store: helpers around malloc(), and a slab allocator.
+ *
+ * The slab allocator groups small keys, versions and commits into 32 KiB blocks by size. malloc()
+ * would place them in the order of allocation and so mix long-lived and short-lived objects. After
+ * a burst of short-lived keys, no page would then be free to return to the system.
  */
 
 #include <stdlib.h>
@@ -12,25 +14,27 @@
 
 #define BLOCK_BYTES (32u << 10)
 
-/* The sanitizer sees only what malloc gives. */
+/* AddressSanitizer can check only objects that come directly from malloc(). */
 #ifdef __SANITIZE_ADDRESS__
 #define USES_BLOCKS false
 #else
 #define USES_BLOCKS true
 #endif
 
+/* A block of equally sized items. The block is freed with its last item. */
 struct block {
 	struct rp_list link;
-	struct rp_list *class; /**< those with room first; NULL: the store has ended */
+	/** the size class's list, with full blocks last; NULL after kv_slab_destroy() */
+	struct rp_list *class;
 	union head *free;
 	uint32_t used, capacity;
 	uint8_t items[];
 };
 
-/* Before each item. */
+/* The header in front of each item. */
 union head {
-	struct block *block; /**< NULL: it is malloc's */
-	union head *next;    /**< while it is free */
+	struct block *block; /**< while allocated; NULL if the item came from malloc() */
+	union head *next;    /**< while on the block's free list */
 };
 
 void *kv_alloc(size_t bytes)
@@ -86,7 +90,7 @@ void *kv_slab_alloc(struct rp_kv *kv, size_t bytes)
 	h = b->free;
 	if (h)
 		b->free = h->next;
-	else /* all that were ever used are in use */
+	else /* The free list is empty, so the first `used` items are all allocated. */
 		h = (union head *)(b->items + b->used * item_size);
 	if (++b->used == b->capacity) {
 		rp_list_unlink(&b->link);

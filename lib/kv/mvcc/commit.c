@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Commits a write. txn.c and records.c add versions to keys and collect an event for each change.
+ * kv_commit_finish() then logs the events as a single revision, and passes them to the hooks and
+ * the watchers.
+ */
+
 #include "kv_priv.h"
 
 void rp_kv_hook_add(struct rp_kv *kv, struct rp_kv_hook *hook)
@@ -26,6 +33,7 @@ void kv_event_add(struct rp_kv *kv, struct rp_kv_version *v, struct rp_kv_versio
 	kv->events[kv->event_count++] = (struct rp_kv_event){.kv = v, .prev = prev};
 }
 
+/* Commits the changes of visible keys, if the write has any. */
 static void commit_keys(struct rp_kv *kv, uint64_t origin)
 {
 	int64_t revision = kv->write_revision;
@@ -53,7 +61,9 @@ static void commit_keys(struct rp_kv *kv, uint64_t origin)
 
 void kv_commit_finish(struct rp_kv *kv, uint64_t origin)
 {
-	/* Keys first: a peer that hears of a revoke only in part has a lease too many, not a key.
+	/*
+	 * Commit the keys first. If a peer receives only the first part of a revoke, the peer is
+	 * left with an empty lease, which is better than keys that should be gone.
 	 */
 	commit_keys(kv, origin);
 	kv_hidden_commit(kv, origin);

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Compaction, which discards old versions. A compaction request only raises a log's `compacted`
+ * revision, so that older reads fail at once. kv_compact_step() then frees the versions in bounded
+ * steps, and a large compaction does not block the thread.
+ */
+
 #include "kv_priv.h"
 
 enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision)
@@ -15,10 +22,16 @@ enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision)
 void rp_kv_compact_short_history(struct rp_kv *kv, int64_t revision)
 {
 	struct kv_log *log = &kv->short_log;
-	/* Less than what a watcher needs: it may want what a key was before. */
+	/*
+	 * Stay below the revision that a watcher needs next, because prev_kv reads the revision
+	 * before.
+	 */
 	uint64_t old = kv_log_below(log, RP_MIN(revision + 1, kv_watch_short_history_needed(kv)));
 
-	/* No further than something is gone, so that who has missed nothing can go on. */
+	/*
+	 * Compact only up to the last commit that is affected. A client that has seen all
+	 * short-history events can then still resume from an old revision.
+	 */
 	if (old > 1)
 		log->compacted = RP_MAX(log->compacted, kv_log_at(log, old - 1)->revision);
 }
@@ -30,9 +43,8 @@ bool rp_kv_compact_done(const struct rp_kv *kv)
 }
 
 /*
- * Of a key's versions at or below the compacted revision only the newest can still be read; those
- * of that very revision stay for watchers that start there. At most `max` go; returns how many, and
- * whether that was all.
+ * Frees up to `max` unreachable versions of a key, and returns their number. Sets `*all` if none
+ * remain. Versions at the compacted revision itself stay, for watchers that start there.
  */
 static uint32_t compact_key(
 	struct rp_kv *kv, struct rp_kv_key *k, int64_t compacted, uint32_t max, bool *all)
@@ -41,7 +53,7 @@ static uint32_t compact_key(
 	uint32_t older = kv_key_versions_until(k, compacted - 1);
 	uint32_t drop = older;
 
-	/* With nothing written at the revision itself, the newest older one is what is read. */
+	/* Without a write at that revision, a read there sees the newest older version. */
 	if (older == until && older > 0 && !k->versions[older - 1]->deleted)
 		drop--;
 	*all = drop <= max;
@@ -52,7 +64,7 @@ static uint32_t compact_key(
 	return drop;
 }
 
-/* False: the budget ended before the commit's keys did. */
+/* Compacts each key of a commit. Returns false if the budget ran out first. */
 static bool compact_commit(
 	struct rp_kv *kv, const struct kv_commit *c, int64_t compacted, uint32_t *budget)
 {
@@ -75,8 +87,9 @@ static bool compact_commit(
 }
 
 /*
- * Every version that compaction can free was superseded by a commit that is still in the log, or is
- * a tombstone whose own commit is: so it is enough to walk the log up to the compacted revision.
+ * Compacts the keys of the log's old commits, and returns true if work remains. Every version to
+ * free is either superseded or a tombstone, and in both cases a commit in the log names the key. No
+ * scan of the index is needed.
  */
 static bool compact_log(struct rp_kv *kv, struct kv_log *log, uint32_t *budget)
 {

@@ -1,10 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Lists the readable versions of the store at a point in time. The etcd Maintenance service writes
+ * snapshots from this list while the store continues to change.
+ */
+
 #include <stdlib.h>
 
 #include "kv_priv.h"
 
-/* Versions of a key that compaction has made unreachable come first; as compact_key() frees them.
- */
+/* Returns the index of a key's first readable version. The rule matches compact_key(). */
 static uint32_t dump_first(const struct rp_kv *kv, const struct rp_kv_key *k)
 {
 	int64_t compacted = kv_log_of(kv, k)->compacted;
@@ -19,7 +24,7 @@ static uint32_t dump_first(const struct rp_kv *kv, const struct rp_kv_key *k)
 	return older;
 }
 
-/* By revision; those of one stay as the walk found them, by key. */
+/* Orders by revision, and then by key; at this point `sub` holds the position in the index. */
 static int dump_order(const void *a, const void *b)
 {
 	const struct rp_kv_dump_item *x = a, *y = b;

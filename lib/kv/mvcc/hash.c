@@ -1,15 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Computes the checksum of the store for etcd's Hash and HashKV calls. The checksum is an FNV-1a
+ * hash of the readable versions in key order, folded to 32 bits.
+ */
+
 #include <base/util/fnv.h>
 
 #include "kv_priv.h"
 
+/* Adds a key's readable versions up to revision `until` to the hash `h`. */
 static uint64_t hash_key(
 	uint64_t h, const struct rp_kv *kv, const struct rp_kv_key *k, int64_t until)
 {
 	uint32_t end = kv_key_versions_until(k, until);
 	uint32_t kept = kv_key_versions_until(k, kv->log.compacted);
 
-	/* Of what lies at or below the compacted revision only the newest counts, if it exists. */
+	/* At or below the compacted revision, only the newest version counts, and only if live. */
 	if (kept > 0)
 		kept -= k->versions[kept - 1]->deleted ? 0 : 1;
 	for (uint32_t i = kept; i < end; i++) {

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Writes to hidden keys, which hold the server's own records (see RP_KV_HIDDEN_PREFIX). Such a
+ * write creates no revision, is not logged and reaches no watcher. Only the hooks see the write, so
+ * that the record replicates.
+ */
+
 #include "kv_priv.h"
 
 void kv_hidden_write(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value, bool deleted,
@@ -25,7 +32,9 @@ void kv_hidden_write(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value
 	kv->hidden_events[kv->hidden_event_count++] = (struct rp_kv_event){.kv = v, .prev = prev};
 }
 
-/* Only the newest version stays, and of a tombstone only that it is one. */
+/*
+ * Drops a hidden key's history. A live key keeps the newest version, and a deleted key keeps none.
+ */
 static void hidden_trim(struct rp_kv *kv, struct rp_kv_key *k)
 {
 	uint32_t keep = k->live ? 1 : 0;

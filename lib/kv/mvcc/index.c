@@ -1,4 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The key index, and the versions of each key.
+ *
+ * Visible and hidden keys are in two AVL trees. Each node counts the live keys in its subtree, so a
+ * range can be counted, and deleted keys skipped, in logarithmic time. This file also does the
+ * reference counting and the memory accounting of keys and versions.
+ */
+
 #include "kv_priv.h"
 
 static void index_augment(struct kv_node *n)
@@ -149,6 +158,7 @@ struct rp_kv_key *kv_index_next(const struct rp_kv_key *k)
 	return kv_key_of(kv_tree_next(&k->node));
 }
 
+/* Returns the first live key in the subtree of `k`, which must contain a live key. */
 static struct rp_kv_key *index_first_live(struct rp_kv_key *k)
 {
 	for (;;) {
@@ -179,7 +189,7 @@ struct rp_kv_key *kv_index_next_live(struct rp_kv_key *k)
 	}
 }
 
-/* Live keys below the span. */
+/* Returns the number of live keys that are less than `key`. */
 static uint64_t index_rank(const struct kv_tree *t, struct rp_span key)
 {
 	struct rp_kv_key *k = kv_key_of(t->root);
@@ -267,7 +277,7 @@ struct rp_span rp_kv_version_key(const struct rp_kv_version *v)
 	return (struct rp_span){.data = v->key->bytes, .length = v->key->length};
 }
 
-/* Bytes of a live key and its newest version. */
+/* Returns the memory of a live key and its newest version, in bytes. */
 static size_t key_in_use(const struct rp_kv_key *k)
 {
 	return key_cost(k) + version_cost(k->versions[k->version_count - 1]);
@@ -335,7 +345,7 @@ void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t first, uint32_t
 	memmove(k->versions + first, k->versions + first + count,
 		(k->version_count - first - count) * sizeof(struct rp_kv_version *));
 	k->version_count -= count;
-	/* A key that was busy once and is quiet now gives its array back. */
+	/* Free the array when the inline slot is enough again. */
 	if (k->version_count <= 1 && k->versions != &k->one) {
 		k->one = k->version_count > 0 ? k->versions[0] : NULL;
 		kv_slab_free(k->versions);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Creates and destroys the store, gives access to settings, statistics and alarms, and drives the
+ * background work. kv_priv.h describes the data structures.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 
@@ -30,8 +36,8 @@ struct rp_kv *rp_kv_create(const struct rp_kv_config *config)
 		kv->config.txn_ops_max = KV_TXN_OPS_MAX;
 	kv->revision = config->initial_revision;
 	/*
-	 * Revisions before the first one of this life may have been another life's: whoever asks
-	 * for them is told that they are compacted, not that nothing happened.
+	 * Earlier revisions may belong to a previous run of the node. Report them as compacted, so
+	 * that a resuming client reads the keys again and does not assume that nothing changed.
 	 */
 	kv->log.compacted = config->initial_revision > 1 ? config->initial_revision : -1;
 	kv->log.trimmed = kv->log.compacted;
@@ -150,7 +156,7 @@ bool rp_kv_step(struct rp_kv *kv, uint32_t budget)
 	uint32_t left = budget;
 	bool more = kv_compact_step(kv, &left);
 
-	/* Watchers have a budget of their own: a long compaction must not starve them. */
+	/* Watchers get a separate budget, so that a long compaction cannot starve them. */
 	left = budget;
 	return kv_watch_step(kv, &left) || more;
 }

@@ -2,26 +2,32 @@
 #pragma once
 
 /*
- * The key-value store: multi-version, ordered by unsigned bytes, in memory (spec/etcd-semantics.md
- * sections 3 and 4). It belongs to one thread and does no I/O: the time of a write comes in as an
- * argument.
+ * An in-memory, multi-version key-value store with the semantics of etcd
+ * (docs/reference/etcd-compatibility.md). Keys are ordered as unsigned bytes. Every write creates a
+ * new revision, and old revisions stay readable until compaction.
  *
- *   1. rp_kv_create(); rp_kv_hook_add() for whoever must see each commit (replication, registry).
- *   2. A client's write is a `struct rp_kv_txn`, even a single put: rp_kv_txn_check(), then
- *      rp_kv_apply(). All of its changes share one new revision, or nothing happens at all.
- *   3. What replication brings goes through rp_kv_apply_replicated(): also one revision a call.
- *   4. Reads: rp_kv_range(), or rp_kv_apply() of a txn that writes nothing.
- *   5. Results hold references to versions of keys, so they stay as they were until
- *      rp_kv_result_clear(), whatever is written meanwhile.
- *   6. Leases are in lease.h: granted and revoked by a txn's `system` part, renewed on their own.
- *   7. rp_kv_compact() names a revision; rp_kv_step() frees what became unreachable, a bounded
- *      piece a call, and lets slow watchers catch up (watch.h).
+ * Typical use:
+ * 1. Create the store with rp_kv_create(). Modules that must see every commit, such as replication,
+ *    register with rp_kv_hook_add().
+ * 2. Express each client write, even a single put, as a struct rp_kv_txn. Validate the txn with
+ *    rp_kv_txn_check() and execute it with rp_kv_apply().
+ * 3. Apply the writes of peers with rp_kv_apply_replicated().
+ * 4. Read with rp_kv_range(), or with a read-only txn. A result holds references to immutable
+ *    versions, so later writes do not change the result.
+ * 5. Discard history with rp_kv_compact(). Call rp_kv_step() regularly to free that history and to
+ *    let slow watchers catch up.
  *
- * Memory grows with what is written, up to `quota_bytes` for client writes; replicated writes are
- * never refused for want of room. Running out of the process's memory ends the process.
+ * Leases are described in lease.h, and watches in watch.h.
  *
- * One range of keys may be brief (the records of queues, spec/queues.md): they are keys like all
- * others, but their history ends sooner, by rp_kv_compact_short_history().
+ * The store has three kinds of keys:
+ * - Ordinary keys behave as in etcd.
+ * - Short-history keys are ordinary keys in a configured range whose history can be compacted
+ *   earlier than the rest. The node uses that range for queue records, which change often.
+ * - Hidden keys hold the server's own records, such as leases. See RP_KV_HIDDEN_PREFIX.
+ *
+ * All functions must be called from the thread that owns the store, which is the control thread in
+ * ringpostd. The store does no I/O and reads no clock. The quota limits client writes only;
+ * replicated writes are never refused for lack of space. A failed allocation aborts the process.
  */
 
 #include <stdbool.h>
@@ -35,7 +41,7 @@
 struct rp_kv;
 struct rp_kv_key;
 
-/** What can be wrong with an operation; the texts are etcd's, to the letter. */
+/** The errors of store operations. Texts that start with "etcdserver:" are copied from etcd. */
 #define RP_KV_ERRORS(X)                                                                                                                             \
 	X(OK, "")                                                                                                                                   \
 	X(KEY_EMPTY, "etcdserver: key is not provided")                                                                                             \
@@ -65,74 +71,118 @@ enum rp_kv_error {
 		RP_KV_ERROR_COUNT,
 };
 
+/** Returns the message that a client receives for an error, as a static string. */
 const char *rp_kv_error_text(enum rp_kv_error error);
 
-/** One version of one key, immutable, counted. Read only for all but the store. */
+/**
+ * An immutable, reference-counted version of a key; the equivalent of etcd's KeyValue. A delete
+ * creates a version too, called a tombstone. Only the store writes these fields.
+ */
 struct rp_kv_version {
 	uint32_t references;
 	uint32_t value_length;
-	struct rp_kv_key *key;	 /**< rp_kv_version_key() gives its bytes */
-	int64_t create_revision; /**< 0 in a tombstone */
+	struct rp_kv_key *key;	 /**< opaque; see rp_kv_version_key() */
+	int64_t create_revision; /**< revision that created the key; 0 in a tombstone */
 	int64_t mod_revision;
-	int64_t version; /**< 0 in a tombstone */
+	int64_t version; /**< puts since the key was created; 0 in a tombstone */
 	int64_t lease;
-	uint64_t stamp; /**< hybrid logical clock of the write */
-	uint64_t node;	/**< who wrote it */
-	bool deleted;	/**< a tombstone: no value */
+	uint64_t stamp; /**< timestamp of the write; see rp_kv_stamp() */
+	uint64_t node;	/**< id of the node that made the write */
+	bool deleted;	/**< true for a tombstone, which has no value */
 	uint8_t value[];
 };
 
+/** Returns the key of a version. The bytes are valid as long as the version is. */
 struct rp_span rp_kv_version_key(const struct rp_kv_version *v);
+
+/** Returns the value of a version. The bytes are valid as long as the version is. */
 static inline struct rp_span rp_kv_version_value(const struct rp_kv_version *v)
 {
 	return (struct rp_span){.data = v->value, .length = v->value_length};
 }
-/** Takes one more reference, and gives it back. */
+/**
+ * Adds a reference to a version, which then survives compaction and even the store. Returns `v`.
+ */
 struct rp_kv_version *rp_kv_version_ref(struct rp_kv_version *v);
+
+/** Releases a reference to a version, and frees the version with the last reference. */
 void rp_kv_version_unref(struct rp_kv_version *v);
 
+/** The parameters of rp_kv_create(). */
 struct rp_kv_config {
-	/** Revision of the empty store, not below 0: the first write gives one more. */
+	/** The revision of the empty store, at least 0. The first write gets the next revision. */
 	int64_t initial_revision;
-	/** A client's put that would exceed it raises NOSPACE; 0 = no quota. */
+	/** A client put that would exceed this size raises the NOSPACE alarm. 0 means no quota. */
 	uint64_t quota_bytes;
-	uint32_t txn_ops_max; /**< 0 = 128 */
-	uint64_t node;	      /**< writes that begin here carry it */
-	/** Tombstones outlive compaction until rp_kv_tombstone_drop() or _purge(). */
+	uint32_t txn_ops_max; /**< most operations in a txn; 0 selects 128 */
+	uint64_t node;	      /**< this node's id, recorded in local writes */
+	/**
+	 * Keep the timestamp of a deleted key, even past compaction, until rp_kv_tombstone_drop()
+	 * or rp_kv_tombstone_purge(). Replication needs the timestamp to reject older puts.
+	 */
 	bool keep_tombstones;
-	/** Keys in [short_history_key, short_history_end) are brief; both empty: none. borrow for
-	 * good. */
+	/**
+	 * The range [key, end) of short-history keys, or two empty spans for none. The bytes must
+	 * outlive the store.
+	 */
 	struct rp_span short_history_key, short_history_end;
 };
 
-/** NULL and errno EINVAL on a bad configuration. */
+/**
+ * Creates an empty store.
+ *
+ * @param config The parameters, which are copied.
+ * @return The store, or NULL with errno EINVAL if initial_revision is negative.
+ */
 struct rp_kv *rp_kv_create(const struct rp_kv_config *config);
-/** Results and versions still referenced outlive it; watchers do not. NULL is fine. */
+
+/**
+ * Frees a store and cancels all watchers. Results and referenced versions stay valid. Accepts NULL.
+ */
 void rp_kv_destroy(struct rp_kv *kv);
 
-/** Current revision, and the last compacted one (-1 = never). */
+/** Returns the current revision, which is the revision of the latest write. */
 int64_t rp_kv_revision(const struct rp_kv *kv);
+
+/**
+ * Returns the oldest revision that can still be read, or -1 if nothing is compacted. A store with
+ * an initial revision above 1 starts as compacted at that revision.
+ */
 int64_t rp_kv_compacted_revision(const struct rp_kv *kv);
+
+/**
+ * Changes the limits of a running store. An active NOSPACE alarm stays active.
+ *
+ * @param quota_bytes The new quota, or 0 for none.
+ * @param txn_ops_max The most operations in a txn, or 0 for the default of 128.
+ */
 void rp_kv_set_limits(struct rp_kv *kv, uint64_t quota_bytes, uint32_t txn_ops_max);
+
+/** Returns the limit on the operations in a txn, for use with rp_kv_txn_check(). */
 uint32_t rp_kv_txn_ops_max(const struct rp_kv *kv);
+
+/** Returns the store's quota in bytes, or 0 if the store has no quota. */
 uint64_t rp_kv_quota_bytes(const struct rp_kv *kv);
 
+/** The gauges and counters of a store. */
 struct rp_kv_stats {
-	uint64_t keys;	     /**< that exist now */
-	uint64_t tombstones; /**< deleted keys still known to replication */
+	uint64_t keys;	     /**< live keys, without hidden keys */
+	uint64_t tombstones; /**< deleted keys kept for replication */
 	uint64_t versions;
-	uint64_t bytes;	       /**< held, overhead and history included */
-	uint64_t bytes_in_use; /**< of the keys that exist now */
-	uint64_t commits;      /**< revisions of history held */
-	uint64_t leases;       /**< that have not expired */
-	uint64_t leases_granted, leases_revoked, leases_renewed; /**< here, since creation */
+	uint64_t bytes;	       /**< memory counted against the quota, including history */
+	uint64_t bytes_in_use; /**< memory of the live keys and their newest versions */
+	uint64_t commits;      /**< entries in the commit logs */
+	uint64_t leases;       /**< leases that have a record */
+	uint64_t leases_granted, leases_revoked, leases_renewed; /**< on this node */
 	uint64_t watchers, watchers_unsynced, watchers_blocked;
-	uint64_t puts, deletes, ranges, txns, events, events_sent; /**< since creation */
+	uint64_t puts, deletes, ranges, txns, events, events_sent; /**< running totals */
 	uint64_t replicated_applied, replicated_stale;
 };
+
+/** Copies the store's current gauges and counters into `stats`. */
 void rp_kv_stats_get(const struct rp_kv *kv, struct rp_kv_stats *stats);
 
-/* ---- operations: borrowed descriptions, by the fields of section 14 ---- */
+/* ---- Requests. The structs mirror etcd's messages and borrow all their bytes. ---- */
 
 enum rp_kv_sort_order {
 	RP_KV_SORT_NONE,
@@ -147,21 +197,27 @@ enum rp_kv_sort_target {
 	RP_KV_SORT_VALUE,
 };
 
-/** Selectors: `end` empty = the key alone; one zero byte = all keys from `key` on (section 3). */
+/**
+ * A read, as in etcd's RangeRequest. Here and in the other requests, `key` and `end` select the
+ * keys in [key, end). An empty `end` selects only `key`. An `end` of a single zero byte selects all
+ * keys from `key` onwards.
+ */
 struct rp_kv_range {
 	struct rp_span key, end;
 	int64_t limit, revision;
-	int32_t sort_order, sort_target; /**< as they came; checked by rp_kv_range_check() */
+	int32_t sort_order, sort_target; /**< raw wire values; see rp_kv_range_check() */
 	bool serializable, keys_only, count_only;
 	int64_t min_mod_revision, max_mod_revision, min_create_revision, max_create_revision;
 };
 
+/** A write of a single key, as in etcd's PutRequest. */
 struct rp_kv_put {
 	struct rp_span key, value;
 	int64_t lease;
 	bool prev_kv, ignore_value, ignore_lease;
 };
 
+/** A delete of a key or a range, as in etcd's DeleteRangeRequest. */
 struct rp_kv_delete {
 	struct rp_span key, end;
 	bool prev_kv;
@@ -181,15 +237,16 @@ enum rp_kv_compare_target {
 	RP_KV_TARGET_LEASE,
 };
 
+/** A condition of a txn, as in etcd's Compare. The condition must hold for every selected key. */
 struct rp_kv_compare {
-	int32_t result, target; /**< as they came; unknown values behave as etcd's */
+	int32_t result, target; /**< raw wire values; unknown values behave as in etcd */
 	struct rp_span key, end;
-	int64_t number;	      /**< VERSION, CREATE, MOD, LEASE */
-	struct rp_span value; /**< VALUE */
+	int64_t number;	      /**< operand for all targets except VALUE */
+	struct rp_span value; /**< operand for the target VALUE */
 };
 
 enum rp_kv_op_type {
-	RP_KV_OP_NONE, /**< a request without its union set: KEY_NOT_FOUND, as etcd says */
+	RP_KV_OP_NONE, /**< an empty RequestOp; fails with KEY_NOT_FOUND, as in etcd */
 	RP_KV_OP_RANGE,
 	RP_KV_OP_PUT,
 	RP_KV_OP_DELETE,
@@ -198,6 +255,7 @@ enum rp_kv_op_type {
 
 struct rp_kv_txn;
 
+/** An operation in a branch of a txn. */
 struct rp_kv_op {
 	enum rp_kv_op_type type;
 	union {
@@ -209,31 +267,36 @@ struct rp_kv_op {
 };
 
 /**
- * Changes of what is no key of a client: hidden records (see RP_KV_HIDDEN_PREFIX) and leases
- * (lease.h). They take no revision of their own.
+ * Operations on hidden keys and leases, which only the server can add to a txn. These operations do
+ * not create a revision, except for the deletes that a revoke causes.
  */
 enum rp_kv_system_type {
-	RP_KV_SYSTEM_PUT,    /**< key, value */
-	RP_KV_SYSTEM_DELETE, /**< key; one that is not there is no error */
-	RP_KV_SYSTEM_GRANT,  /**< lease (not 0), ttl_s */
-	RP_KV_SYSTEM_REVOKE, /**< lease: its keys are deleted, all at one revision */
-	RP_KV_SYSTEM_ADOPT,  /**< lease: this node owns it from now on, with its full TTL */
+	RP_KV_SYSTEM_PUT,    /**< writes `value` to the hidden key `key` */
+	RP_KV_SYSTEM_DELETE, /**< deletes the hidden key `key`, if present */
+	RP_KV_SYSTEM_GRANT,  /**< creates `lease`, which must not be 0, with `ttl_s` */
+	RP_KV_SYSTEM_REVOKE, /**< ends `lease` and deletes its keys in one revision */
+	RP_KV_SYSTEM_ADOPT,  /**< makes this node the owner of `lease` and restarts the TTL */
 };
 
+/** A system operation. The type determines which fields are used. */
 struct rp_kv_system_op {
 	enum rp_kv_system_type type;
 	struct rp_span key, value;
 	int64_t lease, ttl_s;
 };
 
+/** A transaction: if all compares hold, the `success` operations run, and otherwise `failure`. */
 struct rp_kv_txn {
 	const struct rp_kv_compare *compares;
 	const struct rp_kv_op *success, *failure;
 	uint32_t compare_count, success_count, failure_count;
-	/** Carried out behind the operations, whichever branch was chosen. Never a client's own. */
+	/** System operations, which run after either branch. Ignored in a nested txn. */
 	const struct rp_kv_system_op *system;
 	uint32_t system_count;
-	/** A single request, not a txn: etcd looks at a put's lease before the key's existence. */
+	/**
+	 * True if the txn wraps a plain Put. etcd checks the lease of a plain Put before the key's
+	 * existence, and uses the opposite order inside a Txn.
+	 */
 	bool single;
 	/**
 	 * If not 0, the txn is refused before it writes anything when its results would exceed
@@ -245,12 +308,13 @@ struct rp_kv_txn {
 
 /* ---- results ---- */
 
+/** The result of a read. Release the result with rp_kv_range_result_clear(). */
 struct rp_kv_range_result {
 	int64_t count; /**< keys in the range, before limit and filters */
 	bool more;
-	bool keys_only; /**< the caller leaves values out of what it answers */
+	bool keys_only; /**< the caller must omit the values from the response */
 	uint32_t item_count;
-	struct rp_kv_version **items; /**< references, in the order asked for */
+	struct rp_kv_version **items; /**< referenced versions, in the requested order */
 };
 
 /** Estimates the bytes that a version takes in a response, with or without its value. */
@@ -261,148 +325,237 @@ static inline uint64_t rp_kv_result_bytes(const struct rp_kv_version *v, bool ke
 
 struct rp_kv_txn_result;
 
+/** The result of an operation in a txn. `type` selects the member of the union. */
 struct rp_kv_op_result {
 	enum rp_kv_op_type type;
-	int64_t revision; /**< for the header of this part (section 4.4) */
+	int64_t revision; /**< the revision for this operation's response header */
 	union {
 		struct rp_kv_range_result range;
 		struct {
-			struct rp_kv_version *prev; /**< reference, or NULL */
+			/** referenced; NULL unless requested and present */
+			struct rp_kv_version *prev;
 		} put;
 		struct {
 			int64_t deleted;
 			uint32_t prev_count;
-			struct rp_kv_version **prevs; /**< references; empty unless asked for */
+			struct rp_kv_version **prevs; /**< referenced; empty unless requested */
 		} del;
 		struct rp_kv_txn_result *txn;
 	};
 };
 
+/** The results of the branch that ran. `succeeded` is true for the success branch. */
 struct rp_kv_txn_result {
 	bool succeeded;
 	uint32_t op_count;
 	struct rp_kv_op_result *ops;
 };
 
+/** The result of rp_kv_apply(). Release the result with rp_kv_result_clear(). */
 struct rp_kv_result {
 	enum rp_kv_error error;
-	int64_t revision; /**< of the store, after the operation */
-	bool wrote;	  /**< a new revision was taken */
+	int64_t revision; /**< the store's revision after the txn */
+	bool wrote;	  /**< the txn created a revision */
 	struct rp_kv_txn_result txn;
 };
 
+/**
+ * Releases the versions and the array that a range result holds. The struct itself is not freed.
+ */
 void rp_kv_range_result_clear(struct rp_kv_range_result *r);
+
+/**
+ * Releases everything that a txn result holds, including nested results. The struct itself is not
+ * freed.
+ */
 void rp_kv_result_clear(struct rp_kv_result *r);
 
-/* ---- checks that need no state (sections 4.1 to 4.4); the first fault in etcd's order ---- */
+/* ---- Validation. These functions need no store and report errors in etcd's order. ---- */
 
+/**
+ * Validates a range request.
+ *
+ * @return RP_KV_OK, RP_KV_KEY_EMPTY or RP_KV_INVALID_SORT.
+ */
 enum rp_kv_error rp_kv_range_check(const struct rp_kv_range *r);
+
+/**
+ * Validates a put request.
+ *
+ * @return RP_KV_OK, RP_KV_KEY_EMPTY, RP_KV_VALUE_PROVIDED, RP_KV_LEASE_PROVIDED, or
+ *   RP_KV_KEY_RESERVED for a hidden key.
+ */
 enum rp_kv_error rp_kv_put_check(const struct rp_kv_put *p);
+
+/**
+ * Validates a delete request.
+ *
+ * @return RP_KV_OK or RP_KV_KEY_EMPTY.
+ */
 enum rp_kv_error rp_kv_delete_check(const struct rp_kv_delete *d);
-/** With the limit of operations and the rule against duplicate keys. */
+
+/**
+ * Validates a txn and all nested operations.
+ *
+ * @param ops_max The most compares, and the most operations in a branch. A nested txn may use only
+ *   the part of the limit that the enclosing txns leave.
+ * @return RP_KV_OK, RP_KV_TOO_MANY_OPS, the error of an invalid operation, or RP_KV_DUPLICATE_KEY
+ *   if a branch puts a key twice or both puts and deletes a key.
+ */
 enum rp_kv_error rp_kv_txn_check(const struct rp_kv_txn *t, uint32_t ops_max);
-/** No put and no delete in either branch, at any depth. */
+
+/**
+ * Returns true if a txn has no system operation, and no put or delete in any branch at any depth.
+ */
 bool rp_kv_txn_is_read_only(const struct rp_kv_txn *t);
-/** A put in either branch, at any depth: what NOSPACE refuses. */
+
+/**
+ * Returns true if a txn has a put in any branch at any depth. The NOSPACE alarm refuses such a txn.
+ */
 bool rp_kv_txn_has_put(const struct rp_kv_txn *t);
 
 /* ---- reads and writes ---- */
 
-/** Who writes, and when. */
+/** The time and origin of a local write. */
 struct rp_kv_writer {
 	uint64_t wall_us; /**< wall clock, for the hybrid logical clock */
 	uint64_t now_ns;  /**< monotonic clock, for leases; see rp_kv_set_now() */
-	uint64_t origin;  /**< opaque, handed to the hooks; 0 = a client of this node */
+	uint64_t origin;  /**< passed to the hooks; 0 for a local write */
 };
 
-/** *out is valid only when OK comes back. */
+/**
+ * Reads a key or a range of keys.
+ *
+ * @param r A request that has passed rp_kv_range_check().
+ * @param out Receives the result on success. The caller calls rp_kv_range_result_clear().
+ * @return RP_KV_OK, RP_KV_COMPACTED or RP_KV_FUTURE_REVISION.
+ */
 enum rp_kv_error rp_kv_range(
 	struct rp_kv *kv, const struct rp_kv_range *r, struct rp_kv_range_result *out);
 
 /**
- * Evaluates the compares and carries out the chosen branch: all of it at one new revision, or
- * nothing (then error says why, and out->txn is empty). The txn must have passed
- * rp_kv_txn_check(). Hooks and synced watchers run before it returns. The caller clears *out.
+ * Executes a txn atomically. All changes share a single new revision, and a failed txn changes no
+ * key. Hooks and up-to-date watchers are called before the function returns.
+ *
+ * @param txn A txn that has passed rp_kv_txn_check(). The store copies keys and values.
+ * @param writer The clocks and the origin of the write.
+ * @param out Receives the result, also on failure. The caller calls rp_kv_result_clear().
+ * @return out->error: RP_KV_OK, an alarm (NO_SPACE, CORRUPT), an exceeded read limit (TOO_LARGE,
+ *   TOO_MANY_READS), or the error of an operation.
  */
 enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 	const struct rp_kv_writer *writer, struct rp_kv_result *out);
 
-/** Section 4.5. Reads below fail from now on; rp_kv_step() frees. */
-enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision);
 /**
- * Likewise for brief keys alone, but for what a watcher is yet to be shown. Below it, a read or
- * watch of brief keys only is COMPACTED; a wider one is served, without what is gone of them.
+ * Compacts the history. Reads below `revision` fail at once, and rp_kv_step() frees the memory
+ * later.
+ *
+ * @return RP_KV_OK, RP_KV_FUTURE_REVISION, or RP_KV_COMPACTED if the store is already compacted
+ *   that far.
+ */
+enum rp_kv_error rp_kv_compact(struct rp_kv *kv, int64_t revision);
+
+/**
+ * Compacts only the short-history keys, up to `revision` at most. Events that a watcher has yet to
+ * receive are kept.
+ *
+ * Below the compacted revision, a read or watch that lies inside the short-history range fails as
+ * compacted. A wider read or watch succeeds, but misses the discarded versions.
  */
 void rp_kv_compact_short_history(struct rp_kv *kv, int64_t revision);
-/** Everything that compaction made unreachable is freed. */
+
+/** Returns true if rp_kv_step() has freed all the versions that compaction made unreachable. */
 bool rp_kv_compact_done(const struct rp_kv *kv);
 
 /**
- * A bounded piece of background work: about `budget` versions freed and as many catch-up commits
- * read. True: there is more, call again soon.
+ * Does a bounded amount of background work: frees compacted versions and sends past events to
+ * watchers that are behind.
+ *
+ * @param budget Roughly the number of versions to visit for each of the two tasks.
+ * @return True if work remains and the caller should call again soon.
  */
 bool rp_kv_step(struct rp_kv *kv, uint32_t budget);
-/** Whether it has something to do: a watcher that was made or resumed, a compaction. */
+
+/** Returns true if rp_kv_step() has work: a watcher is behind or a compaction is unfinished. */
 bool rp_kv_step_wanted(const struct rp_kv *kv);
 
 /**
- * A sum over keys and versions up to `revision` (0 = current), in key order: equal data with equal
- * revisions give equal sums, whether or not compaction's freeing has come that far. Brief keys
- * are not in it.
+ * Computes a checksum of the keys and their readable versions, for etcd's Hash and HashKV. The
+ * checksum does not depend on how far rp_kv_step() has got with a compaction. Short-history and
+ * hidden keys are excluded.
+ *
+ * @param revision The last revision to include, or 0 for the current revision.
+ * @param hash Receives the checksum.
+ * @return RP_KV_OK, RP_KV_COMPACTED or RP_KV_FUTURE_REVISION.
  */
 enum rp_kv_error rp_kv_hash(struct rp_kv *kv, int64_t revision, uint32_t *hash);
 
-/** Versions in the order in which they were written. */
+/** A point-in-time list of the store's versions, sorted by revision and then by key. */
 struct rp_kv_dump {
 	struct rp_kv_dump_item {
-		struct rp_kv_version *version; /**< reference */
-		uint32_t sub;		       /**< its place among those of its revision */
+		struct rp_kv_version *version; /**< referenced */
+		uint32_t sub;		       /**< position within the revision, from 0 */
 	} * items;
 	uint64_t count;
 	int64_t revision, compacted;
 };
 
 /**
- * All versions that can still be read, tombstones included, as they are now. Takes references, no
- * bytes; about 0.4 us a version. The caller clears it.
+ * Lists all readable versions, including tombstones but not hidden keys, for a snapshot. The
+ * function takes references and copies no values, at about 0.4 us per version.
+ *
+ * @param out Receives the list. The caller calls rp_kv_dump_clear().
  */
 void rp_kv_dump(struct rp_kv *kv, struct rp_kv_dump *out);
+
+/** Releases the versions and the array of a dump, and zeroes the struct. */
 void rp_kv_dump_clear(struct rp_kv_dump *d);
 
+/** The alarms of etcd. NOSPACE refuses puts and lease grants; CORRUPT refuses all local writes. */
 enum rp_kv_alarm {
 	RP_KV_ALARM_NONE,
 	RP_KV_ALARM_NOSPACE,
 	RP_KV_ALARM_CORRUPT,
 };
+
+/** Returns true if the alarm is raised. RP_KV_ALARM_NONE is never raised. */
 bool rp_kv_alarm_active(const struct rp_kv *kv, enum rp_kv_alarm alarm);
-/** True when it changed. */
+
+/** Raises or clears an alarm. Returns true if the alarm's state changed. */
 bool rp_kv_alarm_set(struct rp_kv *kv, enum rp_kv_alarm alarm, bool active);
 
-/* ---- commits, as others see them ---- */
+/* ---- Observing commits ---- */
 
-/** One change. `kv->deleted` tells a delete from a put; `prev` is NULL when the key was not there.
+/**
+ * A change of a key. `kv` is the new version, which is a tombstone for a delete. `prev` is the
+ * previous version, or NULL if the key did not exist.
  */
 struct rp_kv_event {
 	const struct rp_kv_version *kv, *prev;
 };
 
 /**
- * Records of the server itself begin with one of these: they replicate like keys (hooks and the
- * functions of "replication" see them), but no operation of a client writes, counts, hashes or
- * watches them, they take no revision and have no history. A client's put of such a key is
- * KEY_RESERVED. Those of the second prefix, which is what nodes say of themselves, are read by a
- * range that lies inside it (spec/links.md), and by no other.
+ * The two prefixes of hidden keys, which hold the server's own records.
+ *
+ * Hidden keys replicate like other keys: hooks and the replication functions see them. However, a
+ * hidden key creates no revision and has no history, and clients cannot write, count, hash or watch
+ * such a key. A client's put fails with RP_KV_KEY_RESERVED.
+ *
+ * The second prefix holds the node records (cluster/membership/node_record.h). A client can read
+ * node records, but only with a range that lies entirely inside that prefix.
  */
 #define RP_KV_HIDDEN_PREFIX "\0\0ringpost\0"
 #define RP_KV_HIDDEN_PREFIX_BYTES 11
 #define RP_KV_NODES_PREFIX "/_ringpost/"
 #define RP_KV_NODES_END "/_ringpost0"
 #define RP_KV_NODES_PREFIX_BYTES 11
+/** Returns true if the key starts with RP_KV_NODES_PREFIX. */
 static inline bool rp_kv_is_node_record(struct rp_span key)
 {
 	return key.length >= RP_KV_NODES_PREFIX_BYTES &&
 	       memcmp(key.data, RP_KV_NODES_PREFIX, RP_KV_NODES_PREFIX_BYTES) == 0;
 }
+/** Returns true if the key starts with either prefix of hidden keys. */
 static inline bool rp_kv_is_hidden(struct rp_span key)
 {
 	return rp_kv_is_node_record(key) ||
@@ -411,10 +564,12 @@ static inline bool rp_kv_is_hidden(struct rp_span key)
 }
 
 /**
- * Called once a revision, and once more for hidden records that changed with it (the revision is
- * then the store's), in the order of commits, after the change is readable and before watchers
- * see it. Events are in the order of operations; borrow (rp_kv_version_ref() to keep). Must not
- * write to the store.
+ * A callback that observes every commit, in order.
+ *
+ * on_commit() runs after the revision has become readable and before watchers are notified. Changes
+ * of hidden keys follow in a separate call, which passes the store's current revision. The events
+ * are in the order of the operations and are valid only during the call; rp_kv_version_ref() keeps
+ * a version longer. The callback must not write to the store.
  */
 struct rp_kv_hook {
 	struct rp_list node;
@@ -422,55 +577,101 @@ struct rp_kv_hook {
 		uint32_t count, uint64_t origin);
 	void *ctx;
 };
+
+/**
+ * Registers a hook after the existing hooks. The caller owns `hook` and keeps it alive until
+ * removal.
+ */
 void rp_kv_hook_add(struct rp_kv *kv, struct rp_kv_hook *hook);
+
+/** Unregisters a hook that rp_kv_hook_add() registered. The hook receives no further commits. */
 void rp_kv_hook_remove(struct rp_kv *kv, struct rp_kv_hook *hook);
 
-/* ---- replication (spec/cluster.md, Replication) ---- */
+/* ---- Replication (see cluster/broadcast/broadcast.h) ---- */
 
-/** The newest known state of one key: of a live one, or of a tombstone. */
+/** The latest state of a key, live or deleted, in the form that nodes exchange. */
 struct rp_kv_record {
-	struct rp_span key, value; /**< value is empty in a tombstone */
+	struct rp_span key, value; /**< the value is empty in a tombstone */
 	bool deleted;
-	/** Of apply: taken whatever stamps say (records that merge by another rule). */
+	/**
+	 * Input only: apply the record regardless of timestamps. The caller has resolved the
+	 * conflict.
+	 */
 	bool force;
-	uint32_t epoch; /**< of a tombstone: kept with it, for that other rule */
+	uint32_t epoch; /**< stored with a tombstone, for the caller's conflict resolution */
 	int64_t lease;
 	uint64_t stamp, node;
-	int64_t mod_revision; /**< out only; 0 when compaction dropped the tombstone's version */
+	int64_t mod_revision; /**< output only; 0 if no version of a deleted key is left */
 };
 
 /**
- * Applies those records whose (stamp, node) is above the key's, or that say `force`, as one
- * revision; none such = no revision. Returns how many were applied. `origin` goes to the hooks.
- * A later record of the same key in one call sees the earlier.
+ * Applies records from a peer by the last-writer-wins rule. A record wins if its (stamp, node) pair
+ * is greater than the key's, or if `force` is set. The winners share a single new revision. No
+ * revision is created if no visible key changes. Quota and alarms do not apply.
+ *
+ * @param records The records, which are applied in order and copied.
+ * @param origin A value to pass to the hooks.
+ * @return The number of records that won.
  */
 uint32_t rp_kv_apply_replicated(
 	struct rp_kv *kv, const struct rp_kv_record *records, uint32_t count, uint64_t origin);
 
-/** The record of a key, live or tombstone; false when the key was never heard of. borrow. */
+/**
+ * Looks up the latest state of a key, which may be hidden.
+ *
+ * @param out Receives the record. The spans are valid until the store changes.
+ * @return False if the store has neither the key nor a tombstone for the key.
+ */
 bool rp_kv_record_get(const struct rp_kv *kv, struct rp_span key, struct rp_kv_record *out);
 
 /**
- * Up to `max` records in key order, tombstones included, beginning at `from` (or behind it, with
- * `after`), and below `end` unless that is empty. Views: valid until the store changes.
+ * Lists records in key order, including tombstones and hidden keys.
+ *
+ * @param from The first key to list.
+ * @param after True to skip `from` itself, in order to continue after the previous page.
+ * @param end The exclusive upper bound, or empty for none.
+ * @param out Receives up to `max` records. The spans are valid until the store changes.
+ * @return The number of records listed.
  */
 uint32_t rp_kv_record_page(const struct rp_kv *kv, struct rp_span from, bool after,
 	struct rp_span end, struct rp_kv_record *out, uint32_t max);
 
-/** Of a key that was deleted here. It is no write: a hook may call it. */
+/**
+ * Stores an epoch with the tombstone of a local delete. This is not a write, so a hook may call the
+ * function.
+ *
+ * @param deleted The tombstone version from the delete's event.
+ */
 void rp_kv_tombstone_set_epoch(const struct rp_kv_version *deleted, uint32_t epoch);
-/** Forgets the tombstone of a key if its stamp is still `stamp`. True when it did. */
+
+/**
+ * Removes the tombstone of a key, provided that the tombstone's timestamp equals `stamp`.
+ *
+ * @return True if a tombstone was removed.
+ */
 bool rp_kv_tombstone_drop(struct rp_kv *kv, struct rp_span key, uint64_t stamp);
-/** Forgets up to `budget` tombstones with a stamp below `stamp_end`; returns how many. */
+
+/**
+ * Removes old tombstones. Repeated calls cycle through all tombstones.
+ *
+ * @param stamp_end Tombstones with a lower timestamp are removed.
+ * @param budget The most tombstones to examine.
+ * @return The number of tombstones removed.
+ */
 uint32_t rp_kv_tombstone_purge(struct rp_kv *kv, uint64_t stamp_end, uint32_t budget);
 
 /**
- * The monotonic clock as the caller reads it; never goes back. Leases that come by replication and
- * belong to this node count from here.
+ * Advances the store's monotonic time, in nanoseconds; an earlier time is ignored. Call this
+ * function before rp_kv_apply_replicated(), because a replicated lease that this node owns counts
+ * its TTL from the store's time.
  */
 void rp_kv_set_now(struct rp_kv *kv, uint64_t now_ns);
 
-/** The hybrid logical clock: the highest stamp given or seen. */
+/**
+ * Returns the hybrid logical clock: the highest timestamp that the store has issued or received, in
+ * microseconds since 1970. A local write gets the wall clock time or this value plus 1, whichever
+ * is greater.
+ */
 uint64_t rp_kv_stamp(const struct rp_kv *kv);
 
 /**

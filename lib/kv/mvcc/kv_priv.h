@@ -2,16 +2,18 @@
 #pragma once
 
 /*
- * Inside of the store.
+ * The data structures of the store, and the functions that its files share.
  *
- *   index   keys in order; each has its versions, oldest first
- *   logs    the versions that each revision made, replayed to watchers; brief keys have their own
- *   watch   synced watchers in an interval tree; unsynced and blocked ones on lists
- *   hidden  records of the server: an index of their own, newest version only, no log
- *   lease   by id in a hash table, by expiry in a heap; each knows the live keys that carry it
+ * - The index is a tree of keys. Each key has an array of versions, oldest first.
+ * - A second tree holds the hidden keys, which keep only their newest version.
+ * - The commit log lists the versions that each revision created. Watchers that are behind and
+ *   compaction both read the log. Short-history keys have a separate log.
+ * - Watchers that are up to date are in an interval tree. The others are on lists.
+ * - Leases are in a hash table by id and in a min-heap by expiry time.
  *
- * References: the index holds a key; a version holds its key; a key and the log each hold versions.
- * Bytes are counted while the store itself holds a thing, not while a result does.
+ * Keys and versions are reference-counted. The index references each key, a version references its
+ * key, and both the key and the log reference a version. Memory counts against the quota while the
+ * store holds the object, but not while only a result does.
  */
 
 #include <string.h>
@@ -26,97 +28,107 @@
 #include "tree_priv.h"
 
 #define KV_TXN_OPS_MAX 128
-/** Nested txns are bounded by txn_ops_max too; this bounds recursion whatever that is. */
+/** Bounds the recursion into nested txns, even if txn_ops_max is very large. */
 #define KV_TXN_DEPTH_MAX 128
-/** What one put costs against the quota besides its bytes (section 4.7). */
+/** The overhead, in bytes, that the quota check assumes for a put and for a system operation. */
 #define KV_PUT_COST 256
 #define KV_SYSTEM_COST 64
-/** How long keys whose lease has no record wait for it: it may only be on its way. */
+/** How long keys survive whose lease has no record. The record may still be in transit. */
 #define KV_LEASE_GRACE_NS (30 * RP_NS_PER_S)
-/** Most distinct revisions and about the most bytes in one catch-up response (section 0). */
+/** The limits of a batch of past events that a watcher receives in a single callback. */
 #define KV_CATCH_UP_REVISIONS 1000
 #define KV_CATCH_UP_BYTES (1u << 20)
 #define KV_MALLOC_OVERHEAD 16
-/** Sizes that heap.c keeps apart, in steps of 8 bytes. */
+/** The number of size classes of the slab allocator, in steps of 8 bytes. */
 #define KV_SLAB_CLASSES 64
 
+/** A key in the index. A deleted key stays while it has versions or a tombstone. */
 struct rp_kv_key {
 	struct kv_node node;
 	uint64_t live_below; /**< live keys in this subtree, this one included */
 	uint32_t references;
 	uint32_t length;
 	uint32_t version_count, version_size;
-	struct rp_kv_version **versions; /**< &one while one place is enough */
+	struct rp_kv_version **versions; /**< oldest first; points to `one` if the capacity is 1 */
 	struct rp_kv_version *one;
-	uint64_t stamp, writer;	       /**< of the newest write, kept when its version is gone */
-	struct rp_list tombstone_link; /**< on kv->tombstones while a tombstone */
-	struct kv_lease *lease;	       /**< of the newest version; NULL = none */
-	struct rp_list lease_link;     /**< on lease->keys */
-	uint32_t epoch;		       /**< of the tombstone, as struct rp_kv_record has it */
-	bool live;		       /**< the newest version is no tombstone */
-	bool tombstone;		       /**< replication still has to know of the delete */
+	uint64_t stamp, writer;	       /**< timestamp and node of the latest write */
+	struct rp_list tombstone_link; /**< entry in kv->tombstones */
+	struct kv_lease *lease;	       /**< lease of the newest version, or NULL */
+	struct rp_list lease_link;     /**< entry in lease->keys */
+	uint32_t epoch;		       /**< see rp_kv_tombstone_set_epoch() */
+	bool live;		       /**< the key exists at the current revision */
+	bool tombstone;		       /**< the delete is remembered for replication */
 	bool indexed;
-	bool hidden; /**< in kv->hidden, not in kv->index */
+	bool hidden; /**< the key is in kv->hidden, not in kv->index */
 	uint8_t bytes[];
 };
 
+/** The in-memory state of a lease, derived from the lease's record and from the attached keys. */
 struct kv_lease {
-	struct rp_hmap_node by_id; /**< key: the id */
-	int64_t ttl_s;		   /**< as granted; 0 while not known */
-	uint64_t owner;		   /**< the node that lets it expire */
-	uint64_t expiry_ns;	   /**< RP_NEVER while another node owns it */
-	uint32_t heap_at;	   /**< place in kv->lease_heap, from 1; 0 = not there */
-	bool known;		   /**< has a record; else keys came before it, or outlived it */
+	struct rp_hmap_node by_id; /**< entry in kv->leases; the hash key is the id */
+	int64_t ttl_s;		   /**< the granted TTL; 0 before the record arrives */
+	uint64_t owner;		   /**< the node that counts down the TTL */
+	uint64_t expiry_ns;	   /**< RP_NEVER if another node is the owner */
+	uint32_t heap_at;	   /**< index in kv->lease_heap plus 1; 0 if absent */
+	bool known;		   /**< false if keys name the lease but no record exists */
 	uint32_t key_count;
-	struct rp_list keys; /**< struct rp_kv_key */
+	struct rp_list keys; /**< the attached keys (struct rp_kv_key) */
 };
 
+/** A log entry: the versions that a revision created. */
 struct kv_commit {
 	int64_t revision;
 	uint32_t count;
 	struct rp_kv_version *versions[]; /**< references, in the order of operations */
 };
 
-/** Commits by ascending revision. */
+/** A circular buffer of commits in ascending order of revision. */
 struct kv_log {
-	struct kv_commit **ring; /**< size is a power of two */
+	struct kv_commit **ring; /**< `size` slots; a power of two */
 	uint64_t size, head, count;
-	int64_t compacted; /**< reads below fail; -1 = never */
-	int64_t trimmed;   /**< compaction has freed all below and at this revision */
+	int64_t compacted; /**< reads below this revision fail; -1 if never compacted */
+	int64_t trimmed;   /**< the compaction up to this revision is finished */
 };
 
 enum kv_watch_state {
+	/** Up to date; receives events during each commit. */
 	KV_WATCH_SYNCED,
+	/** Behind; rp_kv_step() sends events from the log. */
 	KV_WATCH_UNSYNCED,
+	/** Behind, and paused by backpressure until rp_kv_watcher_resume(). */
 	KV_WATCH_BLOCKED,
+	/** Ended during a callback; freed when the callbacks have returned. */
 	KV_WATCH_DEAD,
 };
 
+/** A watcher of the key range [start, end). */
 struct rp_kv_watcher {
-	struct kv_node node;		      /**< in kv->intervals while synced */
-	const struct rp_kv_watcher *last_end; /**< of the subtree: who ends last */
-	struct rp_list link;		      /**< on unsynced, blocked or dead */
+	struct kv_node node;		      /**< entry in kv->intervals while synced */
+	const struct rp_kv_watcher *last_end; /**< the subtree's watcher with the greatest end */
+	struct rp_list link;		      /**< entry in the list for the other states */
 	struct rp_kv *kv;
 	const struct rp_kv_watch_ops *ops;
 	void *ctx;
 	enum kv_watch_state state;
 	uint32_t filters;
 	bool prev_kv;
-	bool endless;	       /**< every key from `start` on */
-	int64_t next_revision; /**< first that it was not shown; a lower bound while synced */
-	uint32_t hit_first, hit_last; /**< chain in kv->hits during a commit */
+	bool endless; /**< the range has no upper bound */
+	/** the first undelivered revision; only a lower bound while synced */
+	int64_t next_revision;
+	uint32_t hit_first, hit_last; /**< the watcher's list in kv->hits during a commit */
 	uint32_t start_length, end_length;
-	uint8_t bytes[]; /**< start, then end (for a single key: the key and a zero byte) */
+	uint8_t bytes[]; /**< start, then end; a single key ends at the key plus a zero byte */
 };
 
-/** A synced watcher and one event of the commit being shown. */
+/** A match between a synced watcher and an event of the current commit. */
 struct kv_hit {
 	struct rp_kv_watcher *watcher;
 	uint32_t event;
-	uint32_t next; /**< of the same watcher */
+	uint32_t next; /**< index of the same watcher's next hit, or KV_HIT_NONE */
 };
 #define KV_HIT_NONE UINT32_MAX
 
+/** The store. In each growable array, `_count` is the length and `_size` the capacity. */
 struct rp_kv {
 	struct rp_kv_config config;
 	int64_t revision;
@@ -128,49 +140,61 @@ struct rp_kv {
 	struct rp_list tombstones;
 
 	uint64_t now_ns;
-	struct rp_hmap leases; /**< chains grow with their number */
+	struct rp_hmap leases; /**< all leases by id; grows as needed */
 	uint64_t leases_known;
-	struct kv_lease **lease_heap; /**< soonest first */
+	struct kv_lease **lease_heap; /**< min-heap by expiry time */
 	uint32_t lease_heap_count, lease_heap_size;
 	uint64_t lease_id_last;
 
-	struct kv_log log, short_log; /**< the latter is compacted at least as far */
+	struct kv_log log, short_log; /**< short_log is compacted at least as far as log */
 
-	struct rp_kv_event *events; /**< of the commit being built */
+	struct rp_kv_event *events; /**< the events of the write in progress */
 	uint32_t event_count, event_size;
-	int64_t write_revision; /**< of the commit being built; 0 = none */
+	int64_t write_revision; /**< the revision of the write in progress, or 0 */
 	struct rp_kv_event *hidden_events;
-	struct rp_kv_key **hidden_keys; /**< reference; of each of these events */
+	struct rp_kv_key **hidden_keys; /**< the referenced key of each hidden event */
 	uint32_t hidden_event_count, hidden_event_size, hidden_key_size;
 
 	struct rp_list hooks;
 
 	struct kv_tree intervals;
 	struct rp_list unsynced, blocked, dead;
-	uint32_t dispatching; /**< inside callbacks: cancelled watchers are freed later */
+	uint32_t dispatching; /**< nonzero while watcher callbacks run */
 	struct kv_hit *hits;
 	uint32_t hit_count, hit_size;
 	struct rp_kv_watcher **touched;
 	uint32_t touched_count, touched_size;
-	struct rp_kv_event *outgoing; /**< scratch of one watcher's events */
+	struct rp_kv_event *outgoing; /**< scratch array for the events of a callback */
 	uint32_t outgoing_size;
 
-	struct rp_list slabs[KV_SLAB_CLASSES]; /**< blocks */
+	struct rp_list slabs[KV_SLAB_CLASSES]; /**< the allocator's blocks, by size class */
 	struct rp_kv_stats stats;
 };
 
-/* alloc.c */
+/** Allocates with malloc(), and aborts the process if no memory is left. */
 void *kv_alloc(size_t bytes);
-/** Grows an array of `item` bytes each to hold `want`; `*size` is in items. */
+
+/**
+ * Grows a malloc'ed array to a capacity of at least `want` items, and returns the array.
+ *
+ * @param size The capacity in items, which is updated.
+ * @param item The size of an item in bytes.
+ */
 void *kv_grow(void *array, uint32_t *size, uint64_t want, size_t item);
+
+/** Initializes the store's slab allocator, with no blocks. */
 void kv_slab_init(struct rp_kv *kv);
-/** What is still referenced may be freed later. */
+
+/** Detaches the remaining blocks from the store. kv_slab_free() can still free their items. */
 void kv_slab_destroy(struct rp_kv *kv);
-/** Aligned to 8 bytes. */
+
+/** Allocates uninitialized memory that is aligned to 8 bytes. Never returns NULL. */
 void *kv_slab_alloc(struct rp_kv *kv, size_t bytes);
+
+/** Frees memory from kv_slab_alloc(), even after the store has been destroyed. */
 void kv_slab_free(void *item);
 
-/* index.c */
+/** Compares two byte strings in key order, and returns a result as memcmp() does. */
 static inline int kv_bytes_compare(const void *a, size_t an, const void *b, size_t bn)
 {
 	size_t n = an < bn ? an : bn;
@@ -178,118 +202,233 @@ static inline int kv_bytes_compare(const void *a, size_t an, const void *b, size
 
 	return c != 0 ? c : (an > bn) - (an < bn);
 }
+/** Returns the key that contains a tree node, or NULL for NULL. */
 static inline struct rp_kv_key *kv_key_of(struct kv_node *n)
 {
 	return n ? RP_CONTAINER_OF(n, struct rp_kv_key, node) : NULL;
 }
-/** A selector made plain: [start, end), or to the end of all keys. */
+/**
+ * A decoded (key, range_end) pair. The pair selects [start, end), or only `start` if `single` is
+ * set, or all keys from `start` onwards if `endless` is set.
+ */
 struct kv_selector {
 	struct rp_span start, end;
 	bool single, endless;
 };
+
+/** Decodes the key and range end of a request. The selector borrows both spans. */
 struct kv_selector kv_selector_of(struct rp_span key, struct rp_span end);
+
+/** Returns true if a key, which must not be below the start, is inside the selection. */
 bool kv_selector_below_end(const struct kv_selector *s, const struct rp_kv_key *k);
 
+/** Initializes both key trees and the list of tombstones as empty. */
 void kv_index_init(struct rp_kv *kv);
+
+/** Looks up a visible key, which may be deleted. Returns NULL if the index has no entry. */
 struct rp_kv_key *kv_index_find(const struct rp_kv *kv, struct rp_span key);
+
+/** Looks up a visible key, and inserts an entry without versions if the key is missing. */
 struct rp_kv_key *kv_index_find_or_add(struct rp_kv *kv, struct rp_span key);
-/** The same, in whichever index the key belongs to. */
+
+/**
+ * Looks up a key in the visible or the hidden tree, according to the prefix. Returns NULL if
+ * absent.
+ */
 struct rp_kv_key *kv_any_find(const struct rp_kv *kv, struct rp_span key);
+
+/** Looks up a key as kv_any_find() does, and inserts an entry if the key is missing. */
 struct rp_kv_key *kv_any_find_or_add(struct rp_kv *kv, struct rp_span key);
+
+/** Calls kv_tree_lower() on the tree of hidden keys. */
 struct rp_kv_key *kv_hidden_lower(const struct rp_kv *kv, struct rp_span key, bool after);
-/** First key >= (or, with `after`, >) the span, tombstones included. */
+
+/** Calls kv_tree_lower() on the tree of visible keys. */
 struct rp_kv_key *kv_index_lower(const struct rp_kv *kv, struct rp_span key, bool after);
+
+/** Returns the next key in the same tree, live or deleted, or NULL at the end. */
 struct rp_kv_key *kv_index_next(const struct rp_kv_key *k);
-/** First live key at or behind `k`, or the first behind it. */
+
+/** Returns the first live key after `k`, or NULL. Skips subtrees without live keys. */
 struct rp_kv_key *kv_index_next_live(struct rp_kv_key *k);
-/** Of kv->index or kv->hidden: the first key at `key`, or behind it with `after`. */
+
+/** Returns the first key that is >= `key` (> with `after`), live or deleted, or NULL. */
 struct rp_kv_key *kv_tree_lower(const struct kv_tree *t, struct rp_span key, bool after);
-/** Number of live keys in the selector, from the counts in the tree. */
+
+/** Counts the selected live keys in logarithmic time, from the subtree counts. */
 uint64_t kv_tree_count_live(const struct kv_tree *t, const struct kv_selector *s);
-/** Takes a key without versions and without a tombstone out of the index. */
+
+/** Removes a key from its tree if the key has no versions and no tombstone. May free `k`. */
 void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k);
-/** Adds the newest version (take) and keeps counts, tombstone and stamps right. */
+
+/**
+ * Appends the newest version to a key, and takes over the caller's reference. Updates the key's
+ * timestamp, tombstone and lease, and the store's statistics.
+ */
 void kv_key_append(struct rp_kv *kv, struct rp_kv_key *k, struct rp_kv_version *v);
-/** Drops versions [first, first + count) of the key. */
+
+/** Removes `count` versions from a key, starting at index `first`, and releases them. */
 void kv_key_drop(struct rp_kv *kv, struct rp_kv_key *k, uint32_t first, uint32_t count);
+
+/** Adds a key to the list of tombstones, or removes the key from that list. */
 void kv_key_set_tombstone(struct rp_kv *kv, struct rp_kv_key *k, bool on);
-/** Newest version that exists at `revision`, NULL when the key did not exist then. */
+
+/** Returns the version that a read at `revision` sees, or NULL if the key did not exist then. */
 struct rp_kv_version *kv_key_at(const struct rp_kv_key *k, int64_t revision);
-/** Number of versions with mod_revision <= revision. */
+
+/** Returns the number of the key's versions whose mod_revision is at most `revision`. */
 uint32_t kv_key_versions_until(const struct rp_kv_key *k, int64_t revision);
+
+/**
+ * Allocates a version with a copy of `value` and a single reference. The caller sets the metadata.
+ */
 struct rp_kv_version *kv_version_new(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value);
+
+/** Releases a reference to a key, and frees the key with the last reference. */
 void kv_key_unref(struct rp_kv_key *k);
 
 /* log.c */
-/** The nth oldest; NULL behind the last. */
+/** Returns the commit at position `n`, where 0 is the oldest, or NULL past the end. */
 const struct kv_commit *kv_log_at(const struct kv_log *log, uint64_t n);
-/** Number of commits below the revision. */
+
+/**
+ * Returns the number of commits below `revision`, which is also the position of the next commit.
+ */
 uint64_t kv_log_below(const struct kv_log *log, int64_t revision);
-/** Frees the oldest commit. */
+
+/** Removes and frees the oldest commit of a log, which must not be empty. */
 void kv_log_pop(struct rp_kv *kv, struct kv_log *log);
-/** Where the key's history is. */
+
+/** Returns the log that holds a key's history: the main log or the short-history log. */
 const struct kv_log *kv_log_of(const struct rp_kv *kv, const struct rp_kv_key *k);
+
+/**
+ * Appends a commit with the events of the write in progress that belong to `log`.
+ *
+ * @param count The number of such events. Nothing is appended for 0.
+ */
 void kv_log_push(struct rp_kv *kv, struct kv_log *log, uint32_t count);
-/** The revision below which what is selected cannot be read any more. */
+
+/**
+ * Returns the compacted revision for a selection. The short-history log applies only if the whole
+ * selection lies in the short-history range.
+ */
 int64_t kv_compacted_for(const struct rp_kv *kv, const struct kv_selector *s);
 
 /* commit.c */
-/** Revision that a write in progress has, taking one if it has none yet. */
+/**
+ * Returns the revision of the write in progress. The first call of a write allocates the revision.
+ */
 int64_t kv_write_revision(struct rp_kv *kv);
-/** Adds an event; the version is held by its key. */
+
+/**
+ * Adds an event to the write in progress. Takes no reference, because the key holds the versions.
+ */
 void kv_event_add(struct rp_kv *kv, struct rp_kv_version *v, struct rp_kv_version *prev);
-/** Makes the events of kv->events a commit at kv->write_revision; shows it to hooks and watchers.
+
+/**
+ * Completes the write in progress: logs the events, advances the revision, and calls hooks and
+ * watchers. Does nothing if nothing was written.
  */
 void kv_commit_finish(struct rp_kv *kv, uint64_t origin);
 
 /* hidden.c */
-/** A new state of a hidden key: `deleted`, or a value. */
+/** Writes a value or a tombstone to a hidden key, and queues an event for kv_hidden_commit(). */
 void kv_hidden_write(struct rp_kv *kv, struct rp_kv_key *k, struct rp_span value, bool deleted,
 	uint64_t stamp, uint64_t node);
-/** Shows the changes of hidden keys to the hooks; only the newest state is kept. */
+
+/** Passes the queued events of hidden keys to the hooks, and then drops the superseded versions. */
 void kv_hidden_commit(struct rp_kv *kv, uint64_t origin);
 
-/* lease.c */
+/* lease.c. The key of a lease's record is KV_LEASE_KEY followed by the big-endian id. */
 #define KV_LEASE_KEY RP_KV_HIDDEN_PREFIX "lease/"
 #define KV_LEASE_KEY_PREFIX_BYTES (RP_KV_HIDDEN_PREFIX_BYTES + 6)
 #define KV_LEASE_KEY_BYTES (KV_LEASE_KEY_PREFIX_BYTES + 8)
-/** ttl_s and owner, big-endian */
+/** The value of a lease's record is the TTL in seconds and the owner, both 64-bit big-endian. */
 #define KV_LEASE_VALUE_BYTES 16
 
+/** Creates the store's hash table of leases, initially empty. */
 void kv_lease_init(struct rp_kv *kv);
+
+/** Detaches all keys from their leases, and frees the leases, the table and the heap. */
 void kv_lease_destroy(struct rp_kv *kv);
+
+/** Looks up a lease, with or without a record. Returns NULL if the id is not in use. */
 struct kv_lease *kv_lease_find(const struct rp_kv *kv, int64_t id);
-/** The newest version of a client's key has changed. */
+
+/**
+ * Attaches a visible key to the lease of its newest version, and detaches the key from the old
+ * lease.
+ */
 void kv_lease_key_changed(struct rp_kv *kv, struct rp_kv_key *k);
-/** The newest state of a hidden key has changed. */
+
+/**
+ * Creates, updates or ends a lease after a hidden key changed. Ignores keys that are not lease
+ * records.
+ */
 void kv_lease_record_changed(struct rp_kv *kv, const struct rp_kv_key *k);
+
+/** Writes the key of a lease's record to `out`, and returns a span of `out`. */
 struct rp_span kv_lease_record_key(uint8_t out[KV_LEASE_KEY_BYTES], int64_t id);
+
+/**
+ * Writes the value of a lease's record to `out`, and returns a span of `out`. Raises the TTL to the
+ * minimum.
+ */
 struct rp_span kv_lease_record_value(
 	uint8_t out[KV_LEASE_VALUE_BYTES], int64_t ttl_s, uint64_t owner);
-/** The lease's keys in ascending order; free() it. */
+
+/**
+ * Returns an array of the lease's key_count keys in ascending order. The caller frees the array.
+ */
 struct rp_kv_key **kv_lease_sorted(const struct kv_lease *l);
 
 /* range.c */
-/** As rp_kv_range(), at `current` (a txn in progress is ahead of kv->revision). */
+/**
+ * Reads as rp_kv_range() does, but treats `current` as the current revision. A txn passes its
+ * uncommitted revision in order to read its own writes.
+ */
 enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int64_t current,
 	struct rp_kv_range_result *out);
 
-/** What a txn may still read. A negative value means that the txn has exceeded its limit. */
+/**
+ * The keys that a txn may still visit and the bytes that the txn may still return. A negative value
+ * means that the limit is exceeded.
+ */
 struct kv_read_budget {
 	int64_t keys, bytes;
 };
-/** Subtracts the cost of a range from the budget without fetching it. Stops when none is left. */
+
+/**
+ * Subtracts the cost of a range from the budget without building a result. Stops when the budget is
+ * exhausted.
+ */
 void kv_range_measure(
 	const struct rp_kv *kv, const struct rp_kv_range *r, struct kv_read_budget *budget);
 
 /* compact.c */
-/** True while there is more to free. Reduces *budget by what it did. */
+/**
+ * Frees compacted versions, and subtracts the work from `*budget`. Returns true if work remains.
+ */
 bool kv_compact_step(struct rp_kv *kv, uint32_t *budget);
 
-/* watch.c */
+/** Initializes the interval tree and the lists of watchers as empty. */
 void kv_watch_init(struct rp_kv *kv);
+
+/** Sends the events of the write in progress to the synced watchers whose ranges match. */
 void kv_watch_notify(struct rp_kv *kv, int64_t revision);
+
+/**
+ * Sends past events to unsynced watchers, and subtracts the work from `*budget`. Returns true if a
+ * watcher is still unsynced.
+ */
 bool kv_watch_step(struct rp_kv *kv, uint32_t *budget);
-/** The first revision of brief keys that some watcher is yet to be shown; INT64_MAX: none. */
+
+/**
+ * Returns the oldest revision that a watcher of short-history keys has yet to receive, or INT64_MAX
+ * if no such watcher is behind.
+ */
 int64_t kv_watch_short_history_needed(const struct rp_kv *kv);
+
+/** Cancels and frees all remaining watchers, without calling their callbacks. */
 void kv_watch_destroy(struct rp_kv *kv);

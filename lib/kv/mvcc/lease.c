@@ -1,11 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The in-memory state of leases (see lease.h).
+ *
+ * The state follows the store's keys: index.c calls this file whenever a key gets a new version. A
+ * change of a lease's record creates, updates or ends the lease, and a change of a visible key
+ * attaches or detaches the key. Local and replicated writes therefore take the same path.
+ */
+
 #include <endian.h>
 #include <stdlib.h>
 
 #include "kv_priv.h"
 
 #define LEASE_BITS_MIN 4
-/** Of an id: bits of the node, of milliseconds, of a count within one. */
+/** From the top, a generated id has 15 bits of node hash, a time in milliseconds and a counter. */
 #define LEASE_ID_TIME_BITS 40
 #define LEASE_ID_COUNT_BITS 8
 
@@ -49,6 +58,7 @@ void kv_lease_init(struct rp_kv *kv)
 	kv->leases = table_new(LEASE_BITS_MIN);
 }
 
+/* Quadruples the number of chains when their average length reaches two. */
 static void table_grow(struct rp_kv *kv)
 {
 	struct rp_hmap bigger;
@@ -72,7 +82,7 @@ struct kv_lease *kv_lease_find(const struct rp_kv *kv, int64_t id)
 	return lease_of(rp_hmap_find(&kv->leases, (uint64_t)id));
 }
 
-/* ---- heap ---- */
+/* ---- min-heap by expiry time ---- */
 
 static bool lease_before(const struct kv_lease *a, const struct kv_lease *b)
 {
@@ -127,6 +137,7 @@ static void heap_remove(struct rp_kv *kv, struct kv_lease *l)
 	heap_up(kv, last->heap_at - 1, last);
 }
 
+/* Sets the expiry time of a lease. RP_NEVER takes the lease out of the heap. */
 static void lease_expire_at(struct rp_kv *kv, struct kv_lease *l, uint64_t expiry_ns)
 {
 	heap_remove(kv, l);
@@ -160,7 +171,10 @@ static struct kv_lease *lease_get_or_add(struct rp_kv *kv, int64_t id)
 	return l;
 }
 
-/* Without a record a lease lives as long as it has keys, and no longer than the grace. */
+/*
+ * Handles a lease without a record: starts the grace period, or frees the lease if no key is
+ * attached.
+ */
 static void lease_settle(struct rp_kv *kv, struct kv_lease *l)
 {
 	if (l->known)
@@ -183,7 +197,7 @@ void kv_lease_key_changed(struct rp_kv *kv, struct rp_kv_key *k)
 
 	if (old ? id == lease_id(old) : id == 0)
 		return;
-	/* The new one first: what is left without keys may be freed. */
+	/* Attach the key before settling the old lease, which may be freed. */
 	l = id != 0 ? lease_get_or_add(kv, id) : NULL;
 	rp_list_unlink(&k->lease_link);
 	k->lease = l;
@@ -265,7 +279,7 @@ void kv_lease_record_changed(struct rp_kv *kv, const struct rp_kv_key *k)
 	id = (int64_t)get_be64(k->bytes + KV_LEASE_KEY_PREFIX_BYTES);
 	ttl_s = k->live && v->value_length == KV_LEASE_VALUE_BYTES ? (int64_t)get_be64(v->value)
 								   : 0;
-	/* What a peer sends is not trusted: a record that makes no sense is no lease. */
+	/* A deleted record ends the lease. An invalid record from a peer has the same effect. */
 	if (id == 0 || ttl_s <= 0 || ttl_s > RP_KV_LEASE_TTL_MAX_S) {
 		l = kv_lease_find(kv, id);
 		if (!l || !l->known)
@@ -396,7 +410,7 @@ int64_t rp_kv_lease_id_new(struct rp_kv *kv)
 
 uint32_t rp_kv_lease_remote_count(const struct rp_kv *kv)
 {
-	/* All that are counted here are in the heap. */
+	/* The heap holds every lease except the remote leases. */
 	return kv->leases.count - kv->lease_heap_count;
 }
 

@@ -2,22 +2,25 @@
 #pragma once
 
 /*
- * Leases (spec/etcd-semantics.md section 5). A lease is a hidden record of the store, so it
- * replicates as keys do; every live key that names it is attached to it, on every node.
+ * Leases, as in etcd: a key that is attached to a lease is deleted when the lease expires or is
+ * revoked. See "Leases" in docs/reference/etcd-compatibility.md.
  *
- *   1. Grant, revoke and take are a txn's `system` part (kv.h): they go the way of every write.
- *   2. Its owner is the node that granted or took it. Only the owner counts its time, with
- *      rp_kv_lease_keepalive() to start it anew, which writes nothing.
- *   3. rp_kv_lease_expired() names what is over; the caller revokes it by a txn, so that expiry
- *      replicates as deletes. rp_kv_lease_next_ns() says when to look.
- *   4. On another node a keepalive is answered by RP_KV_LEASE_REMOTE: the owner is to be asked.
- * TAKE adopts the leases of a node that is dead.
+ * A lease is stored as a hidden key, called the lease's record, and so replicates like any key.
  *
- * Keys whose lease is not known here (yet: the record may come behind them; or any more: they were
- * put on another node while it expired) count as a lease without a record. It is over after a
- * grace of 30 s.
+ * 1. Grant, revoke and adopt a lease with the system operations of a txn (kv.h).
+ * 2. The node that granted or adopted a lease is the owner. Only the owner counts down the TTL.
+ *    rp_kv_lease_keepalive() restarts the countdown without a write. Other nodes must forward
+ *    keepalives to the owner.
+ * 3. The store never revokes a lease by itself. The caller polls rp_kv_lease_expired() and revokes
+ *    each expired lease with a txn, so that the deletes replicate.
+ * 4. When an owner dies, another node finds its leases with rp_kv_lease_orphans() and adopts them.
  *
- * Costs: a lease about 150 bytes; grant, renewal and expiry log n.
+ * A replicated key can name a lease that has no record on this node. Either the record is still in
+ * transit, or the key was put while the lease expired on another node. Such a lease expires after a
+ * grace period of 30 s unless the record arrives.
+ *
+ * A lease takes about 150 bytes. Grant, keepalive and expiry take O(log n) time. All functions must
+ * be called from the store's thread. Times are nanoseconds of the monotonic clock.
  */
 
 #include <stdbool.h>
@@ -27,48 +30,80 @@
 #include <kv/mvcc/kv.h>
 
 #define RP_KV_LEASE_TTL_MAX_S 9000000000
-/** A shorter TTL is raised to it (section 0). */
+/** A grant with a shorter TTL gets this TTL instead. */
 #define RP_KV_LEASE_TTL_MIN_S 2
 
+/** A description of a lease, as rp_kv_lease_get() returns it. */
 struct rp_kv_lease {
-	int64_t id, ttl_s;  /**< as granted */
-	int64_t left_s;	    /**< whole seconds; of another node's lease: all of the TTL */
-	uint64_t owner;	    /**< node */
-	uint64_t expiry_ns; /**< RP_NEVER: another node counts */
+	int64_t id, ttl_s;  /**< the id and the granted TTL */
+	int64_t left_s;	    /**< remaining seconds, rounded down; the full TTL for a remote lease */
+	uint64_t owner;	    /**< id of the node that counts down the TTL */
+	uint64_t expiry_ns; /**< RP_NEVER if another node is the owner */
 	uint32_t key_count;
 };
 
-/** False: there is none, or its time is over. */
+/**
+ * Looks up a lease and describes the lease in `out`.
+ *
+ * @return False if the lease has no record or has expired.
+ */
 bool rp_kv_lease_get(const struct rp_kv *kv, int64_t id, uint64_t now_ns, struct rp_kv_lease *out);
 
+/** The outcome of a keepalive. */
 enum rp_kv_lease_state {
-	RP_KV_LEASE_NONE,    /**< unknown */
-	RP_KV_LEASE_RENEWED, /**< counts anew from now */
-	RP_KV_LEASE_EXPIRED, /**< expired, and not revoked yet: not renewed */
-	RP_KV_LEASE_REMOTE,  /**< another node owns it */
+	RP_KV_LEASE_NONE,    /**< the lease does not exist */
+	RP_KV_LEASE_RENEWED, /**< the full TTL starts again */
+	RP_KV_LEASE_EXPIRED, /**< too late; the lease is waiting to be revoked */
+	RP_KV_LEASE_REMOTE,  /**< another node is the owner */
 };
+
+/**
+ * Restarts the TTL of a lease that this node owns. Nothing is written or replicated.
+ *
+ * @return RP_KV_LEASE_RENEWED, or the reason why the lease was not renewed.
+ */
 enum rp_kv_lease_state rp_kv_lease_keepalive(struct rp_kv *kv, int64_t id, uint64_t now_ns);
 
-/** Calls `fn` with each attached key, in ascending order. The store must not change meanwhile. */
+/**
+ * Calls `fn` for each key attached to a lease, in ascending order. `fn` must not change the store.
+ */
 void rp_kv_lease_keys(
 	const struct rp_kv *kv, int64_t id, void (*fn)(void *ctx, struct rp_span key), void *ctx);
 
-/** Ids of all known leases, soonest expiry first, those of other nodes last; free() it. */
+/**
+ * Lists the leases that have a record, in order of expiry. Remote leases come last.
+ *
+ * @param count Receives the number of ids.
+ * @return An array of ids, which the caller frees.
+ */
 int64_t *rp_kv_lease_list(const struct rp_kv *kv, uint32_t *count);
 
-/** One whose time is over, oldest first; false: none. */
+/**
+ * Finds the lease that expired first. The same lease is returned until the caller revokes it.
+ *
+ * @param id Receives the lease's id.
+ * @return False if no lease has expired.
+ */
 bool rp_kv_lease_expired(const struct rp_kv *kv, uint64_t now_ns, int64_t *id);
-/** When the next one expires; RP_NEVER. */
+
+/** Returns the time at which the next lease expires, or RP_NEVER if no lease is counting down. */
 uint64_t rp_kv_lease_next_ns(const struct rp_kv *kv);
 
 /**
- * A new id: positive, not in use, never given before (it holds the node and the hybrid clock, so
- * also not before a restart, nor by another node).
+ * Generates a positive lease id that is not in use. The id combines a 15-bit hash of the node id
+ * with the hybrid logical clock, so a collision with another node or an earlier run is unlikely.
  */
 int64_t rp_kv_lease_id_new(struct rp_kv *kv);
 
-/** How many leases other nodes own. */
+/** Returns the number of remote leases, which are the leases that other nodes own. */
 uint32_t rp_kv_lease_remote_count(const struct rp_kv *kv);
-/** Up to `max` leases of other nodes for which `orphaned` says that their owner is gone. */
+
+/**
+ * Finds remote leases whose owner is gone.
+ *
+ * @param orphaned Called with `ctx` and an owner's node id; returns true if that node is gone.
+ * @param ids Receives up to `max` lease ids.
+ * @return The number of ids found.
+ */
 uint32_t rp_kv_lease_orphans(const struct rp_kv *kv, bool (*orphaned)(void *ctx, uint64_t owner),
 	void *ctx, int64_t *ids, uint32_t max);

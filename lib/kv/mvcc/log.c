@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The commit logs, which list the versions that each revision created. Watchers catch up from the
+ * logs, and compaction finds old versions through them. Short-history keys have their own log, so a
+ * revision can have an entry in both logs.
+ */
+
 #include <stdlib.h>
 
 #include "kv_priv.h"
@@ -63,7 +70,6 @@ static void log_resize(struct kv_log *log, uint64_t size)
 	log->head = 0;
 }
 
-/* Those events of the commit being built that belong there, which are `count`. */
 void kv_log_push(struct rp_kv *kv, struct kv_log *log, uint32_t count)
 {
 	struct kv_commit *c;
@@ -95,7 +101,7 @@ void kv_log_pop(struct rp_kv *kv, struct kv_log *log)
 	for (uint32_t i = 0; i < c->count; i++)
 		rp_kv_version_unref(c->versions[i]);
 	kv_slab_free(c);
-	/* The ring itself shrinks too, so that one burst does not hold memory for ever. */
+	/* Shrink the buffer, so that a burst of writes does not hold memory forever. */
 	if (log->size > 1024 && log->count < log->size / 8)
 		log_resize(log, log->size / 4);
 }

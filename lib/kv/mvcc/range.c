@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Range reads, with etcd's rules for limits, filters and sorting. A read collects references to
+ * versions and copies no values.
+ */
+
 #include <stdlib.h>
 
 #include "kv_priv.h"
@@ -31,6 +37,7 @@ struct range_order {
 	bool descend;
 };
 
+/* Orders two versions by the sort target, and then by key. */
 static int range_compare(const void *pa, const void *pb, void *arg)
 {
 	const struct rp_kv_version *a = *(struct rp_kv_version *const *)pa;
@@ -58,12 +65,13 @@ static int range_compare(const void *pa, const void *pb, void *arg)
 	return o->descend ? -c : c;
 }
 
+/* The state of a scan that collects a range's result. */
 struct range_walk {
 	const struct kv_tree *tree;
 	const struct rp_kv_range *r;
 	struct rp_kv_range_result *out;
 	uint32_t size;
-	uint64_t fetch_max; /* 0 = no bound */
+	uint64_t fetch_max; /* see range_fetch_max() */
 };
 
 static void walk_take(struct range_walk *w, struct rp_kv_version *v)
@@ -77,7 +85,7 @@ static void walk_take(struct range_walk *w, struct rp_kv_version *v)
 	out->items[out->item_count++] = rp_kv_version_ref(v);
 }
 
-/* The present: dead keys are skipped by the counts in the tree, which also give `count`. */
+/* Scans the current revision. The subtree counts give the total and skip deleted keys. */
 static void walk_now(struct range_walk *w, const struct kv_selector *s)
 {
 	struct rp_kv_key *k;
@@ -96,6 +104,7 @@ static void walk_now(struct range_walk *w, const struct kv_selector *s)
 	}
 }
 
+/* Scans a past revision. Counting requires a visit to every key in the range. */
 static void walk_past(struct range_walk *w, const struct kv_selector *s, int64_t revision)
 {
 	struct rp_kv_key *k = kv_tree_lower(w->tree, s->start, false);
@@ -121,7 +130,7 @@ static void range_sort_and_cut(const struct rp_kv_range *r, struct rp_kv_range_r
 		.descend = r->sort_order == RP_KV_SORT_DESCEND,
 	};
 
-	/* Keys come in ascending order already. */
+	/* The scan produces ascending key order already. */
 	if (out->item_count > 1 && (r->sort_target != RP_KV_SORT_KEY || o.descend))
 		qsort_r(out->items, out->item_count, sizeof(out->items[0]), range_compare, &o);
 	if (r->limit > 0 && out->item_count > r->limit) {
@@ -132,7 +141,7 @@ static void range_sort_and_cut(const struct rp_kv_range *r, struct rp_kv_range_r
 	}
 }
 
-/* What nodes say of themselves is read by who asks for just that. */
+/* Returns true if the whole selection lies within the node records, which are otherwise hidden. */
 static bool selects_node_records(const struct kv_selector *s)
 {
 	return rp_kv_is_node_record(s->start) &&
@@ -195,7 +204,7 @@ enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int6
 		return RP_KV_COMPACTED;
 	w.fetch_max = range_fetch_max(r);
 	kv->stats.ranges++;
-	/* Records of nodes have no history. */
+	/* Node records have no history, so every revision reads the current records. */
 	if (revision == current || nodes)
 		walk_now(&w, &s);
 	else

@@ -1,17 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The store's interface to replication (lib/cluster/broadcast). A record is the latest state of a
+ * key with the timestamp and node of the write. This file applies the records of peers by the
+ * last-writer-wins rule, lists local records, removes old tombstones and rewinds the clock.
+ */
+
 #include "kv_priv.h"
 
-/* Does (stamp, node) of the record win against what the key has? */
+/* Returns true if a record replaces the key's state. `k` is NULL for an unknown key. */
 static bool record_wins(const struct rp_kv_record *r, const struct rp_kv_key *k)
 {
 	if (r->force || !k)
 		return true;
-	/* A tombstone that was forgotten ranks nowhere, also while history of the key is left. */
+	/* A purged tombstone no longer competes, even if the key still has history. */
 	if (!k->live && !k->tombstone)
 		return true;
 	return r->stamp > k->stamp || (r->stamp == k->stamp && r->node > k->writer);
 }
 
+/* Applies a record to a hidden key. A delete of a missing key only updates the tombstone. */
 static void record_hidden(struct rp_kv *kv, struct rp_kv_key *k, const struct rp_kv_record *r)
 {
 	if (k->live || !r->deleted) {
@@ -53,7 +61,7 @@ static void record_delete(struct rp_kv *kv, struct rp_kv_key *k, const struct rp
 		kv_event_add(kv, v, prev);
 		return;
 	}
-	/* Nothing to see for a client, but an older put that comes later must lose against it. */
+	/* Clients see no change, but the tombstone must defeat an older put that arrives later. */
 	k->stamp = r->stamp;
 	k->writer = r->node;
 	kv_key_set_tombstone(kv, k, kv->config.keep_tombstones);
@@ -91,12 +99,13 @@ uint32_t rp_kv_apply_replicated(
 	return applied;
 }
 
+/* Describes a key as a record. Returns false if replication no longer tracks the key. */
 static bool record_of(const struct rp_kv_key *k, struct rp_kv_record *out)
 {
 	const struct rp_kv_version *v =
 		k->version_count > 0 ? k->versions[k->version_count - 1] : NULL;
 
-	/* A tombstone that replication has done with is history only. */
+	/* After the tombstone is purged, the key remains only as history. */
 	if (!k->live && !k->tombstone)
 		return false;
 	*out = (struct rp_kv_record){
@@ -129,7 +138,7 @@ uint32_t rp_kv_record_page(const struct rp_kv *kv, struct rp_span from, bool aft
 	const struct rp_kv_key *hidden = kv_hidden_lower(kv, from, after), *k;
 	uint32_t n = 0;
 
-	/* Two indexes, one order. */
+	/* Merge the two trees in key order. */
 	while (n < max && (visible || hidden)) {
 		bool first =
 			!hidden || (visible && kv_bytes_compare(visible->bytes, visible->length,
@@ -175,7 +184,7 @@ uint32_t rp_kv_tombstone_purge(struct rp_kv *kv, uint64_t stamp_end, uint32_t bu
 			kv_index_reap(kv, k);
 			purged++;
 		} else {
-			/* Behind it may lie older ones: the list is in the order of arrival. */
+			/* The list is in order of arrival, not of age, so rotate and continue. */
 			rp_list_unlink(&k->tombstone_link);
 			rp_list_push_back(&kv->tombstones, &k->tombstone_link);
 		}

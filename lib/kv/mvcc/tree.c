@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* The augmented AVL tree that holds the keys and the synced watchers (see tree_priv.h). */
+
 #include "tree_priv.h"
 
 static int tree_height(const struct kv_node *n)
@@ -14,7 +17,7 @@ static void tree_update(struct kv_tree *t, struct kv_node *n)
 	t->augment(n);
 }
 
-/* Puts `with` (may be NULL) where `old` hangs. */
+/* Links `with`, which may be NULL, to the parent of `old` in place of `old`. */
 static void tree_replace(struct kv_tree *t, struct kv_node *old, struct kv_node *with)
 {
 	struct kv_node *p = old->parent;
@@ -59,7 +62,7 @@ static struct kv_node *tree_rotate_right(struct kv_tree *t, struct kv_node *n)
 	return l;
 }
 
-/* From `n` to the root: heights, augmented values, rotations. */
+/* Rebalances the path from `n` to the root, and updates heights and cached values. */
 static void tree_fix(struct kv_tree *t, struct kv_node *n)
 {
 	while (n) {
@@ -99,7 +102,7 @@ void kv_tree_remove(struct kv_tree *t, struct kv_node *n)
 	struct kv_node *from;
 
 	if (n->left && n->right) {
-		/* The successor takes the place of `n`; it has no left child. */
+		/* The successor, which has no left child, takes the place of `n`. */
 		struct kv_node *s = n->right;
 
 		while (s->left)

@@ -2,17 +2,19 @@
 #pragma once
 
 /*
- * An intrusive balanced binary tree (AVL) with parent pointers and an augmentation: a value of each
- * node that is computed from its own data and its two children. Both the index of keys (counts of
- * live keys) and the intervals of watchers (greatest end) are such trees.
+ * An intrusive, augmented AVL tree with parent pointers.
  *
- *   1. Find the place by walking from `root`; kv_tree_insert() below that parent.
- *   2. kv_tree_remove() whenever; kv_tree_touch() when a node's own data changed.
+ * "Augmented" means that each node caches a value that summarizes its subtree. The key index caches
+ * the number of live keys, and the interval tree of watchers caches the greatest range end.
+ *
+ * The tree does not compare nodes. The caller searches from `root` and passes the position to
+ * kv_tree_insert(). The tree allocates nothing.
  */
 
 #include <stdbool.h>
 #include <stddef.h>
 
+/** The links that the caller embeds in each element. A leaf has height 1. */
 struct kv_node {
 	struct kv_node *left, *right, *parent;
 	int height;
@@ -20,14 +22,26 @@ struct kv_node {
 
 struct kv_tree {
 	struct kv_node *root;
-	/** Recomputes the augmented value of `n`; its children are right already. */
+	/** Recomputes the cached value of `n`. The values of both children are up to date. */
 	void (*augment)(struct kv_node *n);
 };
 
-/** `parent` NULL: `n` becomes the root; else it becomes the left or right child, which is free. */
+/**
+ * Inserts a node and rebalances the tree.
+ *
+ * @param parent The node at which the caller's search ended, or NULL if the tree is empty.
+ * @param left True to insert as the left child, false for the right. That child must be NULL.
+ */
 void kv_tree_insert(struct kv_tree *t, struct kv_node *n, struct kv_node *parent, bool left);
+
+/** Unlinks a node and rebalances the tree. The node is not freed. */
 void kv_tree_remove(struct kv_tree *t, struct kv_node *n);
-/** Recomputes augmented values from `n` to the root. */
+
+/** Recomputes the cached values from `n` up to the root, after the data of `n` has changed. */
 void kv_tree_touch(struct kv_tree *t, struct kv_node *n);
+
+/** Returns the leftmost node, or NULL if the tree is empty. */
 struct kv_node *kv_tree_first(const struct kv_tree *t);
+
+/** Returns the in-order successor of a node, or NULL after the last node. */
 struct kv_node *kv_tree_next(const struct kv_node *n);

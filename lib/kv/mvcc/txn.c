@@ -1,22 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Executes local transactions (rp_kv_apply()).
+ *
+ * The store cannot roll back, so a txn runs in passes, and only the last pass writes:
+ * 1. Evaluate the compares of the txn and of its nested txns, and record the chosen branches.
+ * 2. Check the chosen operations against the store's state and against the read limits.
+ * 3. Run the chosen operations and then the system operations, and commit.
+ *
+ * validate.c has the checks that do not depend on the store's state.
+ */
+
 #include <stdlib.h>
 
 #include "kv_priv.h"
 
-/* A limited txn may visit every key of the store twice, and this many keys besides. */
+/* A txn with read limits may visit twice as many keys as the store has versions, plus this many. */
 #define APPLY_VISITS_BASE 262144
 
-/* A txn being carried out. */
+/* The state of a txn during rp_kv_apply(). */
 struct apply {
 	struct rp_kv *kv;
 	const struct rp_kv_writer *writer;
-	uint8_t *paths; /* 1 = success, of each txn met, in the order of the walk */
+	/*
+	 * The branch of each visited txn in depth-first order; 1 means success. Each pass replays
+	 * the array from path_next = 0.
+	 */
+	uint8_t *paths;
 	uint32_t path_count, path_size, path_next;
-	uint64_t stamp; /* of all its writes; 0 = none yet */
+	uint64_t stamp; /* the timestamp of all the txn's writes; 0 before the first write */
 	struct kv_read_budget budget;
 	bool single;
 };
 
+/* Evaluates a compare for a version, or for a missing key if `v` is NULL. */
 static bool compare_holds(const struct rp_kv_compare *c, const struct rp_kv_version *v)
 {
 	int64_t number = 0;
@@ -57,6 +74,7 @@ static bool compare_holds(const struct rp_kv_compare *c, const struct rp_kv_vers
 	return true;
 }
 
+/* Evaluates a compare for every live key in its range. Fails when the read budget runs out. */
 static bool compare_eval(struct apply *a, const struct rp_kv_compare *c)
 {
 	struct kv_selector s = kv_selector_of(c->key, c->end);
@@ -72,11 +90,11 @@ static bool compare_eval(struct apply *a, const struct rp_kv_compare *c)
 	}
 	if (any)
 		return true;
-	/* No key at all: as one key with all numbers 0, and no value that anything compares to. */
+	/* As in etcd, a missing key has 0 in all numeric fields and fails every value compare. */
 	return c->target != RP_KV_TARGET_VALUE && compare_holds(c, NULL);
 }
 
-/* Chooses the branches of a txn and of those nested in what was chosen. */
+/* Chooses the branch of a txn and of each txn nested in that branch. */
 static void apply_choose(struct apply *a, const struct rp_kv_txn *t)
 {
 	const struct rp_kv_op *ops;
@@ -134,7 +152,10 @@ static enum rp_kv_error check_range(struct apply *a, const struct rp_kv_range *r
 	return r->revision < kv_compacted_for(a->kv, &s) ? RP_KV_COMPACTED : RP_KV_OK;
 }
 
-/* What depends on the state, for the chosen path, before anything is written. */
+/*
+ * Checks the chosen operations against the store's state. To report errors in etcd's order, the
+ * caller checks all puts first (`puts` is true) and then all ranges.
+ */
 static enum rp_kv_error apply_check(struct apply *a, const struct rp_kv_txn *t, bool puts)
 {
 	bool success = a->paths[a->path_next++];
@@ -180,10 +201,11 @@ static void apply_measure(struct apply *a, const struct rp_kv_txn *t)
 	}
 }
 
+/* Returns the txn's timestamp. The first call advances the hybrid logical clock. */
 static uint64_t apply_stamp(struct apply *a)
 {
 	if (a->stamp == 0) {
-		/* kv->stamp is the highest ever given or seen, so it is above the key's own. */
+		/* kv->stamp is the highest known timestamp, so this write wins over all others. */
 		a->stamp = RP_MAX(a->writer->wall_us, a->kv->stamp + 1);
 		a->kv->stamp = a->stamp;
 	}
@@ -202,7 +224,9 @@ static void apply_put(struct apply *a, const struct rp_kv_put *p, struct rp_kv_o
 	struct rp_kv_version *prev = key_newest(k), *v;
 	struct rp_span value = p->value;
 
-	/* That the key exists was checked; only a delete earlier in this txn can have taken it. */
+	/*
+	 * The key existed at the check, but an earlier delete in this txn may have removed the key.
+	 */
 	if (p->ignore_value)
 		value = prev ? rp_kv_version_value(prev) : (struct rp_span){0};
 	v = kv_version_new(a->kv, k, value);
@@ -253,6 +277,7 @@ static void apply_delete(struct apply *a, const struct rp_kv_delete *d, struct r
 	}
 }
 
+/* Runs the chosen operations, which can no longer fail, and fills in their results. */
 static void apply_run(struct apply *a, const struct rp_kv_txn *t, struct rp_kv_txn_result *out)
 {
 	struct rp_kv *kv = a->kv;
@@ -327,6 +352,7 @@ static enum rp_kv_error system_check(struct apply *a, const struct rp_kv_txn *t)
 	return RP_KV_OK;
 }
 
+/* Writes the record of a lease with this node as the owner, which restarts the TTL. */
 static void lease_write(struct rp_kv *kv, int64_t id, int64_t ttl_s, uint64_t stamp)
 {
 	uint8_t key[KV_LEASE_KEY_BYTES], value[KV_LEASE_VALUE_BYTES];
@@ -336,6 +362,7 @@ static void lease_write(struct rp_kv *kv, int64_t id, int64_t ttl_s, uint64_t st
 		kv->config.node);
 }
 
+/* Deletes the record of a lease. The record must exist. */
 static void lease_erase(struct rp_kv *kv, int64_t id, uint64_t stamp)
 {
 	uint8_t key[KV_LEASE_KEY_BYTES];
@@ -352,7 +379,7 @@ static void system_revoke(struct apply *a, int64_t id)
 	uint32_t count = l->key_count;
 	struct rp_kv_key **keys = kv_lease_sorted(l);
 
-	/* With its last key a lease without a record is gone. */
+	/* Deleting the last key of a lease that has no record frees `l`. */
 	for (uint32_t i = 0; i < count; i++)
 		apply_delete_key(a, keys[i]);
 	free(keys);
@@ -396,7 +423,7 @@ static void system_run(struct apply *a, const struct rp_kv_txn *t)
 	}
 }
 
-/* What the puts of the dearer branch cost against the quota. */
+/* Estimates the bytes that operations add to the store. The larger branch of a txn counts. */
 static uint64_t ops_cost(const struct rp_kv_op *ops, uint32_t count);
 
 static uint64_t txn_cost(const struct rp_kv_txn *t)
@@ -428,6 +455,7 @@ static bool txn_grants(const struct rp_kv_txn *t)
 	return false;
 }
 
+/* Checks the alarms, and raises NOSPACE if the txn would exceed the quota. */
 static enum rp_kv_error apply_allowed(struct rp_kv *kv, const struct rp_kv_txn *t)
 {
 	if (kv->corrupt && !rp_kv_txn_is_read_only(t))

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Validates requests before they reach the store. These checks need no state, and they report the
+ * same first error as etcd does. Most of the file implements etcd's rule against writing a key
+ * twice in a txn.
+ */
+
 #include <stdlib.h>
 
 #include "kv_priv.h"
@@ -29,6 +36,7 @@ enum rp_kv_error rp_kv_delete_check(const struct rp_kv_delete *d)
 	return d->key.length == 0 ? RP_KV_KEY_EMPTY : RP_KV_OK;
 }
 
+/* Checks the size and the operations of a txn. Nested txns share the remainder of ops_max. */
 static enum rp_kv_error check_txn(const struct rp_kv_txn *t, uint32_t ops_max, uint32_t depth);
 
 static enum rp_kv_error check_op(const struct rp_kv_op *op, uint32_t ops_max, uint32_t depth)
@@ -72,9 +80,9 @@ static enum rp_kv_error check_txn(const struct rp_kv_txn *t, uint32_t ops_max, u
 }
 
 /*
- * The rule against duplicates. A list of operations gives the set of keys that it puts (sorted,
- * each once) and the set that it deletes (sorted intervals that do not touch). Sets, not pairwise
- * comparison: nesting allows tens of thousands of operations in one request.
+ * The duplicate-key check reduces each branch to two sorted sets: the keys that the branch puts,
+ * and the disjoint intervals that the branch deletes. Comparing all pairs would be too slow,
+ * because nesting allows tens of thousands of operations in a request.
  */
 struct key_set {
 	struct rp_span *at;
@@ -83,7 +91,7 @@ struct key_set {
 
 struct interval {
 	struct rp_span start, end;
-	bool closed; /* `end` belongs to it: a single key */
+	bool closed; /* `end` is inclusive; used for a single key */
 };
 
 struct interval_set {
@@ -118,7 +126,7 @@ static void key_set_add(struct key_set *s, struct rp_span key)
 	s->at[s->count++] = key;
 }
 
-/* Sorts; true when a key was there twice, which then stays once. */
+/* Sorts a set and removes duplicates. Returns true if the set had a duplicate. */
 static bool key_set_normalize(struct key_set *s)
 {
 	uint32_t kept = 0;
@@ -136,6 +144,7 @@ static bool key_set_normalize(struct key_set *s)
 	return twice;
 }
 
+/* Returns true if two sorted sets have a key in common. */
 static bool key_sets_meet(const struct key_set *a, const struct key_set *b)
 {
 	uint32_t i = 0, j = 0;
@@ -180,6 +189,7 @@ static void interval_set_add(struct interval_set *s, struct interval v)
 	s->at[s->count++] = v;
 }
 
+/* Sorts a set and merges the overlapping intervals. */
 static void interval_set_normalize(struct interval_set *s)
 {
 	uint32_t kept = 0;
@@ -252,7 +262,7 @@ static void branch_add_deletes(struct branch_sets *s, const struct rp_kv_op *ops
 			v.end = d->key;
 			v.closed = true;
 		} else if (span_compare(d->key, d->end) >= 0) {
-			/* Empty; or without an end, which etcd's rule does not see either. */
+			/* Skip an empty range. etcd's check also ignores an unbounded range. */
 			continue;
 		}
 		interval_set_add(&s->deletes, v);
@@ -260,9 +270,13 @@ static void branch_add_deletes(struct branch_sets *s, const struct rp_kv_op *ops
 	interval_set_normalize(&s->deletes);
 }
 
+/* Collects a branch's puts and deletes in `out`. Returns true if the branch has a conflict. */
 static bool branch_duplicates(const struct rp_kv_op *ops, uint32_t count, struct branch_sets *out);
 
-/* A nested txn: its branches exclude each other, but both count against what stands around it. */
+/*
+ * Adds a nested txn to the sets of the enclosing branch, and returns true on a conflict. The two
+ * nested branches may write the same key, because only a single branch runs.
+ */
 static bool branch_add_txn(struct branch_sets *out, const struct rp_kv_txn *t)
 {
 	struct branch_sets a = {0}, b = {0};
@@ -322,6 +336,7 @@ enum rp_kv_error rp_kv_txn_check(const struct rp_kv_txn *t, uint32_t ops_max)
 	return error;
 }
 
+/* Returns true if the operations contain a put, or a delete unless `puts_only` is set. */
 static bool ops_have(const struct rp_kv_op *ops, uint32_t count, bool puts_only)
 {
 	for (uint32_t i = 0; i < count; i++) {

@@ -1,10 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Delivers events to watchers (see watch.h).
+ *
+ * Synced watchers are in an interval tree that is ordered by range start. A commit looks up each
+ * changed key in the tree, groups the matches ("hits") by watcher, and calls each watcher once.
+ * Unsynced watchers take turns to read batches from the commit logs until they reach the current
+ * revision.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 
 #include "kv_priv.h"
 
-/* The most pairs of an event and a watcher that one commit collects. */
+/* Bounds the memory of a commit's hits. Watchers beyond the bound catch up from the log. */
 #define WATCH_HITS_MAX (1u << 18)
 
 static struct rp_kv_watcher *watcher_of(struct kv_node *n)
@@ -71,7 +81,7 @@ static void intervals_insert(struct rp_kv *kv, struct rp_kv_watcher *w)
 	kv_tree_insert(&kv->intervals, &w->node, parent, left);
 }
 
-/* Leaves the state the watcher is in. */
+/* Removes a watcher from the tree or list of its current state. */
 static void watcher_leave(struct rp_kv_watcher *w)
 {
 	struct rp_kv *kv = w->kv;
@@ -152,7 +162,8 @@ struct rp_kv_watcher *rp_kv_watch(struct rp_kv *kv, const struct rp_kv_watch_opt
 	w->end_length = (uint32_t)end_length;
 	memcpy(w->bytes, key.data, key.length);
 	if (s.single)
-		memcpy(w->bytes + key.length, key.data, key.length); /* the zero follows already */
+		/* memset() wrote the final zero */
+		memcpy(w->bytes + key.length, key.data, key.length);
 	else if (!s.endless)
 		memcpy(w->bytes + key.length, s.end.data, s.end.length);
 	w->next_revision = options->start_revision > 0 ? options->start_revision : kv->revision + 1;
@@ -171,7 +182,10 @@ void rp_kv_watcher_cancel(struct rp_kv_watcher *w)
 	RP_ASSERT(w->state != KV_WATCH_DEAD);
 	kv->stats.watchers--;
 	watcher_leave(w);
-	/* Inside a callback others may still hold it: its end comes when the callbacks are over. */
+	/*
+	 * The code that runs the callbacks may still point to the watcher, so free the watcher
+	 * later.
+	 */
 	if (kv->dispatching > 0)
 		watcher_enter(w, KV_WATCH_DEAD);
 	else
@@ -201,6 +215,7 @@ int64_t rp_kv_watcher_progress(const struct rp_kv_watcher *w)
 	return w->kv->revision;
 }
 
+/* Starts a section that runs callbacks. dispatch_end() frees the watchers that ended meanwhile. */
 static void dispatch_begin(struct rp_kv *kv)
 {
 	kv->dispatching++;
@@ -249,7 +264,7 @@ static void hit_add(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t event)
 	w->hit_last = i;
 }
 
-/* Every synced watcher whose interval holds the key of the event. */
+/* Adds a hit for each watcher in the subtree of `n` that must receive the event. */
 static void intervals_stab(struct rp_kv *kv, struct kv_node *n, uint32_t event, int64_t revision)
 {
 	const struct rp_kv_version *v = kv->events[event].kv;
@@ -279,8 +294,8 @@ static void outgoing_add(struct rp_kv *kv, uint32_t at, const struct rp_kv_watch
 }
 
 /*
- * What the key was before the revision of `v`, for prev_kv: as etcd, nothing for a put that created
- * it, and nothing once that revision is compacted.
+ * Returns the version before `v`, for prev_kv. As in etcd, the result is NULL if `v` created the
+ * key or if the preceding revision is compacted.
  */
 static const struct rp_kv_version *version_before(
 	const struct rp_kv *kv, const struct rp_kv_version *v)
@@ -292,7 +307,7 @@ static const struct rp_kv_version *version_before(
 	return kv_key_at(v->key, v->mod_revision - 1);
 }
 
-/* Drops the collected hits. Their watchers read the revision from the history, in bounded steps. */
+/* Drops the collected hits. The affected watchers will read the revision from the log instead. */
 static void hits_postpone(struct rp_kv *kv, int64_t revision)
 {
 	for (uint32_t t = 0; t < kv->touched_count; t++) {
@@ -324,7 +339,9 @@ void kv_watch_notify(struct rp_kv *kv, int64_t revision)
 			const struct rp_kv_event *e = &kv->events[kv->hits[i].event];
 			const struct rp_kv_version *prev = e->prev;
 
-			/* One revision can change a key twice; watchers see what was before it. */
+			/*
+			 * If a revision changes a key twice, report the state before the revision.
+			 */
 			if (prev && prev->mod_revision == revision)
 				prev = version_before(kv, e->kv);
 			outgoing_add(kv, count++, w, e->kv, prev);
@@ -354,7 +371,7 @@ static size_t event_bytes(const struct rp_kv_event *e)
 	       (e->prev ? 64 + e->prev->key->length + e->prev->value_length : 0);
 }
 
-/* What a watcher that is behind is shown at once; its events are in kv->outgoing. */
+/* The size of the catch-up batch that is being collected in kv->outgoing. */
 struct batch {
 	uint32_t count, revisions;
 	size_t bytes;
@@ -376,7 +393,10 @@ static void batch_add(
 	*budget -= RP_MIN(*budget, 1 + c->count);
 }
 
-/* Collects whole revisions into kv->outgoing, from *revision on; moves it behind what was read. */
+/*
+ * Collects a watcher's events from both logs into kv->outgoing, in complete revisions, and returns
+ * their number. Starts at `*revision`, and leaves the first unread revision there.
+ */
 static uint32_t watcher_collect(
 	struct rp_kv *kv, struct rp_kv_watcher *w, int64_t *revision, uint32_t *budget)
 {
@@ -438,7 +458,9 @@ int64_t kv_watch_short_history_needed(const struct rp_kv *kv)
 	return first;
 }
 
-/* One batch for one watcher that is behind. */
+/*
+ * Sends a batch of past events to an unsynced watcher, or ends the watcher if they are compacted.
+ */
 static void watcher_catch_up(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t *budget)
 {
 	const struct kv_selector s = watcher_selector(w);
@@ -466,7 +488,7 @@ static void watcher_catch_up(struct rp_kv *kv, struct rp_kv_watcher *w, uint32_t
 
 bool kv_watch_step(struct rp_kv *kv, uint32_t *budget)
 {
-	/* Each call costs at least one, so that empty histories cannot loop for ever. */
+	/* Each iteration costs at least 1, so the loop ends even if no commit is read. */
 	while (*budget > 0 && !rp_list_empty(&kv->unsynced)) {
 		struct rp_kv_watcher *w =
 			rp_list_entry(kv->unsynced.next, struct rp_kv_watcher, link);

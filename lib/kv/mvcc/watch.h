@@ -2,17 +2,19 @@
 #pragma once
 
 /*
- * Watchers on ranges of keys (spec/etcd-semantics.md section 7, without the stream around them).
+ * Watchers, which receive the changes of a key range in revision order. The etcd Watch service
+ * (lib/api/etcd) builds its streams on this interface.
  *
- *   1. rp_kv_watch() with a range and where to start. It calls nothing back yet.
- *   2. A watcher that is up to date gets the events of each commit at once. One that is behind, or
- *      that starts in the past, is led through the history by rp_kv_step().
- *   3. on_events() answers false when its client has no room: the watcher then keeps only its
- *      position. rp_kv_watcher_resume() when there is room; the same events come again.
- *   4. A position that compaction has passed ends the watcher with on_compacted().
- *   5. rp_kv_watcher_cancel() at any time, also inside its own callbacks.
+ * 1. rp_kv_watch() creates a watcher with a range and a start revision.
+ * 2. A watcher that is up to date ("synced") receives events during each commit. A watcher that is
+ *    behind receives past events from rp_kv_step().
+ * 3. For backpressure, on_events() returns false. The store then buffers nothing and remembers only
+ *    the watcher's position. After rp_kv_watcher_resume(), the refused events are sent again.
+ * 4. If compaction passes the watcher's position, on_compacted() ends the watcher.
+ * 5. rp_kv_watcher_cancel() ends the watcher at any time, even from the watcher's own on_events().
  *
- * A commit finds its watchers by interval: 10,000 watched ranges cost a commit only those it hits.
+ * A commit finds its watchers in an interval tree, so watchers of other ranges add almost no cost.
+ * All functions and callbacks run on the store's thread.
  */
 
 #include <stdbool.h>
@@ -25,39 +27,58 @@ struct rp_kv_watcher;
 
 struct rp_kv_watch_ops {
 	/**
-	 * All events of one or more whole revisions, in order, at least one. `revision` is that of
-	 * the events when live, the store's when catching up (section 7.2). Events are borrowed;
-	 * event.prev is set only when the watcher asked for it. False: nothing was taken. Must not
-	 * write to the store.
+	 * Receives the matching events of one or more complete revisions, in order. The callback
+	 * must not write to the store.
+	 *
+	 * @param revision The revision of the events for a synced watcher. During catch-up, the
+	 *   store's current revision, as in etcd.
+	 * @param events At least one event, valid during the call. `prev` is set only with prev_kv.
+	 * @return True if all events were accepted; false to refuse all and pause the watcher.
 	 */
 	bool (*on_events)(void *ctx, struct rp_kv_watcher *w, int64_t revision,
 		const struct rp_kv_event *events, uint32_t count);
-	/** History it needs is gone. The watcher is dead when this returns; do not cancel it. */
+	/**
+	 * Reports that the history that the watcher needs is compacted. The store frees the watcher
+	 * afterwards, so the callee must not cancel the watcher.
+	 */
 	void (*on_compacted)(void *ctx, struct rp_kv_watcher *w, int64_t compacted_revision);
 };
 
 #define RP_KV_WATCH_NO_PUT 0x1u
 #define RP_KV_WATCH_NO_DELETE 0x2u
 
+/** The parameters of rp_kv_watch(), as in etcd's WatchCreateRequest. */
 struct rp_kv_watch_options {
-	struct rp_span key, end; /**< key empty = one zero byte; copied */
-	int64_t start_revision;	 /**< <= 0 = from the next revision on */
+	struct rp_span key, end; /**< copied; an empty key means a single zero byte */
+	int64_t start_revision;	 /**< 0 or less starts at the next revision */
 	uint32_t filters;	 /**< RP_KV_WATCH_NO_* */
 	bool prev_kv;
 	const struct rp_kv_watch_ops *ops;
 	void *ctx;
 };
 
-/** NULL and errno: EINVAL when the range is empty (key >= end). */
-struct rp_kv_watcher *rp_kv_watch(struct rp_kv *kv, const struct rp_kv_watch_options *options);
-/** No callback after this. NULL is fine. */
-void rp_kv_watcher_cancel(struct rp_kv_watcher *w);
-/** There is room again after on_events() answered false; harmless otherwise. */
-void rp_kv_watcher_resume(struct rp_kv_watcher *w);
-/** What it watches, borrowed: a single key ends with itself and a 0, and "\0" is no end. */
-void rp_kv_watcher_range(const struct rp_kv_watcher *w, struct rp_span *start, struct rp_span *end);
 /**
- * The revision up to which this watcher was shown everything, when it is up to date and does not
- * wait for a future start; 0 otherwise (section 7.5).
+ * Creates a watcher. No callback runs before the function returns.
+ *
+ * @param options The range and the callbacks. `ops` and `ctx` must outlive the watcher.
+ * @return The watcher, or NULL with errno EINVAL if the range is empty (key >= end).
+ */
+struct rp_kv_watcher *rp_kv_watch(struct rp_kv *kv, const struct rp_kv_watch_options *options);
+
+/** Ends and frees a watcher, which receives no further callbacks. Accepts NULL. */
+void rp_kv_watcher_cancel(struct rp_kv_watcher *w);
+
+/** Resumes a watcher whose on_events() returned false. Has no effect on other watchers. */
+void rp_kv_watcher_resume(struct rp_kv_watcher *w);
+
+/**
+ * Returns the watched range as spans that live as long as the watcher. For a single key, `end` is
+ * the key followed by a zero byte. For an unbounded range, `end` is a single zero byte.
+ */
+void rp_kv_watcher_range(const struct rp_kv_watcher *w, struct rp_span *start, struct rp_span *end);
+
+/**
+ * Returns the revision for a progress notification: the watcher has received all events up to that
+ * revision. Returns 0 if the watcher is behind or starts at a future revision.
  */
 int64_t rp_kv_watcher_progress(const struct rp_kv_watcher *w);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Reads a bbolt file in order to restore a snapshot (see bolt.h). The file is untrusted input, so
+ * every page id, offset and length is checked, and the traversal is bounded.
+ */
+
 #include <errno.h>
 #include <string.h>
 
@@ -12,24 +18,31 @@
 
 struct page {
 	const uint8_t *at;
-	uint64_t bytes; /* with its overflow */
+	uint64_t bytes; /* including overflow pages */
 	uint16_t flags, count;
 };
 
 struct element {
 	uint32_t flags;
-	struct rp_span key, value; /* value: of a leaf */
-	uint64_t page;		   /* of a branch */
+	struct rp_span key, value; /* the value is set only for a leaf element */
+	uint64_t page;		   /* the child page of a branch element */
 };
 
+/*
+ * The state of rp_bolt_each(), which first searches the root for the bucket and then scans the
+ * bucket.
+ */
 struct walk {
 	const struct rp_bolt_file *f;
 	bool (*fn)(void *ctx, struct rp_span key, struct rp_span value);
 	void *ctx;
 	const char *why;
-	/* A file that names a page more than once would be walked for ever. */
+	/* The number of pages that may still be visited. The limit stops a cycle of pages. */
 	uint64_t pages_left;
-	/* The bucket's value, while its name is looked for. */
+	/*
+	 * The name of the bucket during the search, and NULL during the scan. `found` receives the
+	 * bucket's value.
+	 */
 	const char *wanted;
 	struct rp_span found;
 };
@@ -40,6 +53,7 @@ static int corrupt(struct walk *w, const char *why)
 	return -EINVAL;
 }
 
+/* Parses a meta page into `f` and `txn`. Returns false if the page is invalid. */
 static bool meta_read(struct rp_span page, struct rp_bolt_file *f, uint64_t *txn)
 {
 	struct rp_reader r;
@@ -66,7 +80,7 @@ int rp_bolt_open(struct rp_bolt_file *f, struct rp_span bytes, const char **why)
 	uint64_t first_txn = 0, second_txn = 0;
 	bool has_first = meta_read(bytes, &first, &first_txn), has_second = false;
 
-	/* The second meta lies behind the first's page, whose size the first knows. */
+	/* The second meta page starts at the page size. If the first is invalid, try every size. */
 	for (uint32_t size = 512; !has_second && size <= READ_PAGE_BYTES_MAX; size *= 2) {
 		if ((has_first && size != first.page_bytes) || bytes.length < 2ull * size)
 			continue;
@@ -107,7 +121,7 @@ static int page_get(struct walk *w, uint64_t id, struct page *p)
 	return 0;
 }
 
-/* Bytes of the page, `pos` from the element that begins at `from`. */
+/* Selects `length` bytes at offset `from + pos` of a page. Returns false if out of bounds. */
 static bool page_span(
 	const struct page *p, uint64_t from, uint32_t pos, uint64_t length, struct rp_span *out)
 {
@@ -145,7 +159,7 @@ static int element_get(struct walk *w, const struct page *p, uint32_t i, struct 
 static int element_visit(struct walk *w, const struct element *e)
 {
 	if (!w->wanted) {
-		/* A bucket inside a bucket is no pair. */
+		/* Skip nested buckets. */
 		if (e->flags & BOLT_IS_BUCKET)
 			return 0;
 		return w->fn(w->ctx, e->key, e->value) ? 0 : -ECANCELED;
@@ -180,6 +194,9 @@ static int page_walk(struct walk *w, const struct page *p, unsigned depth)
 	return error;
 }
 
+/*
+ * Scans the bucket that the search found. Root page 0 means that the page is inline in the value.
+ */
 static int bucket_walk(struct walk *w)
 {
 	struct rp_reader r = rp_reader_of(w->found.data, w->found.length);

@@ -1,4 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Writes a bbolt file as a stream (see bolt.h).
+ *
+ * The writer first plans each bucket's B+tree from the leaves upwards, which fixes all page ids.
+ * The writer then renders the pages into a buffer, a page at a time, in file order: two meta pages,
+ * an empty free list, the leaves and branches of each bucket, and the root page that lists the
+ * buckets.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -9,16 +19,19 @@
 
 #include "format_priv.h"
 
-/* As bbolt: a bucket that fits a quarter of a page lies inside its parent. */
+/* As in bbolt, a bucket of up to a quarter of a page is stored inline in the root page. */
 #define WRITE_INLINE_MAX (RP_BOLT_PAGE_BYTES / 4)
 #define WRITE_PAGE_SPACE (RP_BOLT_PAGE_BYTES - BOLT_PAGE_HEADER)
-#define WRITE_FIRST_PAGE 3u /* behind two metas and the free list */
+#define WRITE_FIRST_PAGE 3u /* after two meta pages and the free list */
 #define WRITE_LEVELS_MAX 32
 
-/* A page that is to be written: of items [first, first + count) of the level below. */
+/*
+ * A planned page that holds the items [first, first + count). The items of a leaf are pairs, and
+ * the items of a branch are pages of the level below.
+ */
 struct plan_page {
 	uint64_t first, id;
-	uint32_t count, pages; /* pages: itself and what overflows */
+	uint32_t count, pages; /* `pages` includes the overflow pages */
 };
 
 struct plan_level {
@@ -28,9 +41,9 @@ struct plan_level {
 
 struct plan_bucket {
 	const struct rp_bolt_bucket *source;
-	struct plan_level levels[WRITE_LEVELS_MAX]; /* 0: leaves */
+	struct plan_level levels[WRITE_LEVELS_MAX]; /* level 0 has the leaves */
 	uint32_t level_count;
-	uint64_t inline_bytes; /* 0: it has pages of its own */
+	uint64_t inline_bytes; /* the size of the inline page; 0 if not inline */
 	uint64_t root;
 };
 
@@ -39,7 +52,7 @@ struct rp_bolt_writer {
 	uint32_t bucket_count;
 	uint64_t page_count;
 	uint64_t root, root_bytes;
-	/* where writing stands */
+	/* The position of the next page to render. */
 	enum { WRITE_META0, WRITE_META1, WRITE_FREELIST, WRITE_BUCKETS, WRITE_ROOT, WRITE_END } at;
 	uint32_t bucket, level;
 	uint64_t page;
@@ -69,7 +82,7 @@ static int level_add(struct plan_level *l, uint64_t first)
 	return 0;
 }
 
-/* Bytes of the i-th item of a level, element included. */
+/* Returns the bytes that item `i` takes in a page of the level, including the element. */
 static uint64_t item_bytes(const struct plan_bucket *b, uint32_t level, uint64_t i)
 {
 	const struct rp_bolt_bucket *s = b->source;
@@ -85,7 +98,7 @@ static uint64_t item_bytes(const struct plan_bucket *b, uint32_t level, uint64_t
 	return BOLT_BRANCH_ELEMENT + (uint64_t)key;
 }
 
-/* Items go to a page while they fit; an item that fits none has pages of its own. */
+/* Packs a level's items into pages, in order. An oversized item gets overflow pages. */
 static int level_plan(struct plan_bucket *b, uint32_t level, uint64_t items)
 {
 	struct plan_level *l = &b->levels[level];
@@ -94,7 +107,10 @@ static int level_plan(struct plan_bucket *b, uint32_t level, uint64_t items)
 	for (uint64_t i = 0; i < items; i++) {
 		uint64_t bytes = item_bytes(b, level, i);
 
-		/* A branch with one page below it is none: two go to each, whatever their size. */
+		/*
+		 * Give each branch at least two children, so that every level is smaller than the
+		 * last.
+		 */
 		if (l->count == 0 ||
 			(bytes > space && (level == 0 || l->pages[l->count - 1].count > 1))) {
 			if (level_add(l, i) < 0)
@@ -109,6 +125,7 @@ static int level_plan(struct plan_bucket *b, uint32_t level, uint64_t items)
 	return 0;
 }
 
+/* Plans a bucket's levels until a level has a single page, and assigns the page ids. */
 static int bucket_plan(struct rp_bolt_writer *w, struct plan_bucket *b)
 {
 	uint64_t items = b->source->count, bytes = BOLT_PAGE_HEADER;
@@ -191,7 +208,7 @@ static void put_header(
 	rp_write_le32(p, pages - 1);
 }
 
-/* A zeroed buffer of so many pages. */
+/* Resets the output buffer to `pages` zeroed pages. Returns NULL if memory runs out. */
 static uint8_t *buffer_take(struct rp_bolt_writer *w, uint32_t pages)
 {
 	size_t bytes = (size_t)pages * RP_BOLT_PAGE_BYTES;
@@ -242,7 +259,7 @@ static int make_freelist(struct rp_bolt_writer *w)
 	return 0;
 }
 
-/* A leaf's elements and pairs behind its header: `at` is where the page begins. */
+/* Writes the elements and pairs of the leaf page that starts at `at`. */
 static void put_leaf(const struct rp_bolt_bucket *s, uint8_t *at, uint64_t first, uint32_t count)
 {
 	uint8_t *element = at + BOLT_PAGE_HEADER;
@@ -262,6 +279,10 @@ static void put_leaf(const struct rp_bolt_bucket *s, uint8_t *at, uint64_t first
 	}
 }
 
+/*
+ * Writes a branch page's elements. Each element has a child's id and the first key below that
+ * child.
+ */
 static void put_branch(
 	const struct plan_bucket *b, uint32_t level, uint8_t *at, uint64_t first, uint32_t count)
 {
@@ -320,7 +341,7 @@ static int make_root(struct rp_bolt_writer *w)
 		struct rp_writer v = rp_writer_of(bucket, BOLT_BUCKET_HEADER + BOLT_PAGE_HEADER);
 
 		rp_write_le32(&p, BOLT_IS_BUCKET);
-		/* From the element, whose first word has just been written. */
+		/* The offset is relative to the element, which started 4 bytes ago. */
 		rp_write_le32(&p, (uint32_t)(data - (p.pos - 4)));
 		rp_write_le32(&p, (uint32_t)name);
 		rp_write_le32(&p, (uint32_t)(BOLT_BUCKET_HEADER + b->inline_bytes));
@@ -337,7 +358,10 @@ static int make_root(struct rp_bolt_writer *w)
 	return 0;
 }
 
-/* Steps to the next page of a bucket that has pages; false: there is none. */
+/*
+ * Advances to the next planned page, skipping finished levels and buckets. Returns false at the
+ * end.
+ */
 static bool next_page(struct rp_bolt_writer *w)
 {
 	for (; w->bucket < w->bucket_count; w->bucket++, w->level = 0) {
@@ -350,6 +374,7 @@ static bool next_page(struct rp_bolt_writer *w)
 	return false;
 }
 
+/* Renders the next page into the buffer. Leaves the buffer empty at the end of the file. */
 static int make_next(struct rp_bolt_writer *w)
 {
 	int error;
