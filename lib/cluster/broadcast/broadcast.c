@@ -16,7 +16,7 @@
 _Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_DOWN == (int)RP_NODE_DOWN &&
 		       (int)RP_REPL_SYNCING == (int)RP_NODE_SYNCING &&
 		       (int)RP_REPL_ONLINE == (int)RP_NODE_ONLINE,
-	"one order of states");
+	"rp_repl_state and rp_node_state must have the same values");
 
 #define REPL_SWEEP_NS (2 * RP_NS_PER_S)
 #define REPL_SWEEP_SOON_NS (5 * RP_NS_PER_MS)
@@ -133,7 +133,9 @@ static void repl_ready_check(struct rp_repl *r)
 			return;
 	r->ready = true;
 	r->alone = r->last_sync_wall_us == 0;
-	RP_LOG(RP_LOG_REPL, RP_LOG_INFO, r->alone ? "no peer is reachable; starting without an initial sync" : "the initial sync with the peers is complete");
+	RP_LOG(RP_LOG_REPL, RP_LOG_INFO,
+		r->alone ? "no peer is reachable; starting without an initial sync"
+			 : "the initial sync with the peers is complete");
 	/* Peers wait to hear it before they count this node. */
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
 		p->hello_at_ns = 0;
@@ -258,7 +260,7 @@ void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_sp
 	enum repl_purpose purpose;
 	int error;
 
-	_Static_assert(RP_PEERS_MAX <= 256, "a token names the peer in its low byte");
+	_Static_assert(RP_PEERS_MAX <= 256, "the low byte of a token must hold a peer slot");
 	r->now = now;
 	if (!c) {
 		REPL_COUNT(r, unknown_results, 1);
@@ -386,7 +388,7 @@ void rp_repl_start(struct rp_repl *r, struct rp_repl_now now)
 	r->config.ops->node_state(r->config.ctx, r->config.node, RP_REPL_SYNCING);
 	if ((r->config.cluster_high | r->config.cluster_low) == 0) {
 		RP_LOG(RP_LOG_REPL, RP_LOG_ERROR,
-			"the cluster uuid is empty: this node peers with nobody");
+			"no cluster UUID is set, so keys are not replicated; set the option cluster to connect to peers");
 		r->boot_deadline_ns = now.ns;
 	}
 	rp_repl_tick(r, now);
@@ -448,7 +450,7 @@ int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t nod
 		r->resync_since_us = r->last_sync_wall_us;
 		REPL_COUNT(r, full_resyncs, 1);
 		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
-			"away for longer than repl.tombstone_max_s: rejoining by resyncing");
+			"this node has not synced for longer than repl.tombstone_max_s; starting a full resync, which drops the old keys that the peers no longer have");
 	}
 	repl_round_start(r, p);
 	repl_run_deferred(r);

@@ -139,8 +139,8 @@ static enum rp_key_kind repl_merge_check(struct repl_merge *m, const struct rp_k
 		if (p && !p->skew_logged) {
 			p->skew_logged = true;
 			RP_LOG(RP_LOG_REPL, RP_LOG_ERROR,
-				"node %s at %s sends stamps %" PRIu64
-				" s ahead of the clock here: refused; set the clocks",
+				"refusing records from node %s at %s because their timestamps are %" PRIu64
+				" s ahead of this node's clock; synchronize the clocks of both nodes",
 				RP_NODE_TEXT(m->from), p->address,
 				(kv->stamp - r->now.wall_us) / 1000000);
 		}

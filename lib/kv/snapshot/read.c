@@ -89,7 +89,7 @@ int rp_bolt_open(struct rp_bolt_file *f, struct rp_span bytes, const char **why)
 			     second.page_bytes == size;
 	}
 	if (!has_first && !has_second) {
-		*why = "no bbolt file: neither meta page is right";
+		*why = "not a bbolt file: both meta pages are invalid";
 		return -EINVAL;
 	}
 	*f = has_second && (!has_first || second_txn > first_txn) ? second : first;
@@ -105,18 +105,18 @@ static int page_get(struct walk *w, uint64_t id, struct page *p)
 	uint32_t overflow;
 
 	if (id >= pages)
-		return corrupt(w, "a page is named that the file does not have");
+		return corrupt(w, "a page id points past the end of the file");
 	if (w->pages_left-- == 0)
-		return corrupt(w, "pages name each other");
+		return corrupt(w, "the pages form a cycle");
 	p->at = f->bytes.data + id * f->page_bytes;
 	r = rp_reader_of(p->at, BOLT_PAGE_HEADER);
 	if (rp_read_le64(&r) != id)
-		return corrupt(w, "a page has another one's number");
+		return corrupt(w, "a page header has the wrong page id");
 	p->flags = rp_read_le16(&r);
 	p->count = rp_read_le16(&r);
 	overflow = rp_read_le32(&r);
 	if (overflow >= pages - id)
-		return corrupt(w, "a page reaches behind the file's end");
+		return corrupt(w, "a page extends past the end of the file");
 	p->bytes = ((uint64_t)overflow + 1) * f->page_bytes;
 	return 0;
 }
@@ -150,7 +150,7 @@ static int element_get(struct walk *w, const struct page *p, uint32_t i, struct 
 	else
 		e->page = rp_read_le64(&r);
 	if (!page_span(p, from, pos, (uint64_t)key + value, &all))
-		return corrupt(w, "an element reaches behind its page's end");
+		return corrupt(w, "an element extends past the end of its page");
 	e->key = (struct rp_span){.data = all.data, .length = key};
 	e->value = (struct rp_span){.data = all.data + key, .length = value};
 	return 0;
@@ -213,7 +213,7 @@ static int bucket_walk(struct walk *w)
 		p.count = rp_read_le16(&r);
 		(void)rp_read_le32(&r);
 		if (r.bad || !(p.flags & BOLT_LEAF))
-			return corrupt(w, "a bucket inside its parent is no leaf");
+			return corrupt(w, "an inline bucket is not a leaf page");
 		return page_walk(w, &p, 0);
 	}
 	error = r.bad ? corrupt(w, "a bucket has no header") : page_get(w, root, &p);
