@@ -1,6 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Peers, their states, and time (spec/cluster.md, Membership). */
+/*
+ * The entry points of key replication (see broadcast.h): the peer table, dialing, readiness at
+ * startup, the dispatch of requests and responses, and the timers.
+ *
+ * Code in other files never disconnects a peer, because that code may run inside a store commit or
+ * a loop over the peer's items. The code sets the peer's `fault` instead, and repl_run_deferred()
+ * acts on the fault at the end of an entry point.
+ */
 
 #include <errno.h>
 #include <inttypes.h>
@@ -21,7 +28,10 @@ _Static_assert((int)RP_REPL_GONE == (int)RP_NODE_GONE && (int)RP_REPL_DOWN == (i
 #define REPL_SWEEP_NS (2 * RP_NS_PER_S)
 #define REPL_SWEEP_SOON_NS (5 * RP_NS_PER_MS)
 #define REPL_SWEEP_KEYS 4096
-/** A dial to a wrong cluster or a double URL is tried again, but this much more seldom. */
+/**
+ * An address that leads to another cluster or a duplicate node is redialed this many times less
+ * often.
+ */
 #define REPL_REFUSED_REDIALS 10
 
 /* ---- creation ---- */
@@ -122,6 +132,10 @@ void rp_repl_destroy(struct rp_repl *r)
 
 /* ---- readiness ---- */
 
+/*
+ * Declares the node ready when no peer blocks the startup. After boot_ms, only connected peers
+ * block.
+ */
 static void repl_ready_check(struct rp_repl *r)
 {
 	bool late = r->now.ns >= r->boot_deadline_ns;
@@ -136,7 +150,7 @@ static void repl_ready_check(struct rp_repl *r)
 	RP_LOG(RP_LOG_REPL, RP_LOG_INFO,
 		r->alone ? "no peer is reachable; starting without an initial sync"
 			 : "the initial sync with the peers is complete");
-	/* Peers wait to hear it before they count this node. */
+	/* Send hellos now. Peers count this node as online only after learning that it is ready. */
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
 		p->hello_at_ns = 0;
 	r->config.ops->node_state(r->config.ctx, r->config.node, RP_REPL_ONLINE);
@@ -148,8 +162,9 @@ bool rp_repl_ready(const struct rp_repl *r)
 	return r->ready;
 }
 
-/* ---- falling and dialing ---- */
+/* ---- disconnecting and dialing ---- */
 
+/* Schedules a dial after a random 50 to 100 % of `times` redial intervals. */
 static void repl_dial_later(struct rp_repl *r, struct repl_peer *p, uint32_t times)
 {
 	uint64_t ns = r->config.redial_ms * RP_NS_PER_MS * times;
@@ -157,6 +172,7 @@ static void repl_dial_later(struct rp_repl *r, struct repl_peer *p, uint32_t tim
 	p->dial_at_ns = r->now.ns + ns / 2 + rp_rand_below(&r->rand, ns / 2 + 1);
 }
 
+/* Marks a peer as down, discards its round, calls and queue, and schedules a dial. */
 static void repl_disconnect(struct rp_repl *r, struct repl_peer *p, enum repl_fault why)
 {
 	bool hangup = p->connected || p->dialing;
@@ -193,7 +209,7 @@ static void repl_dial(struct rp_repl *r, struct repl_peer *p)
 	r->config.ops->dial(r->config.ctx, repl_peer_id(r, p), p->address);
 }
 
-/** Ends what was put off: peers that fell where nothing could be called, runs that may go on. */
+/** Advances the rounds, sends queued items, disconnects faulty peers and checks readiness. */
 static void repl_run_deferred(struct rp_repl *r)
 {
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++) {
@@ -224,7 +240,7 @@ static struct repl_call *repl_call_find(struct repl_peer *p, uint64_t token)
 	return NULL;
 }
 
-/** Returns true if the response to an Apply says that the peer refused a stamp. */
+/** Returns true if the response to an Apply says that the peer refused a timestamp. */
 static bool repl_response_skewed(struct rp_span response)
 {
 	struct rp_reader reader = rp_reader_of(response.data, response.length);
@@ -236,7 +252,7 @@ static bool repl_response_skewed(struct rp_span response)
 	return false;
 }
 
-/** Takes the hello of an response. */
+/** Processes the hello of a response. Returns 0, -EINVAL, or -EPERM for another cluster. */
 static int repl_response_hello(struct rp_repl *r, struct repl_peer *p, struct rp_span response)
 {
 	struct rp_reader reader = rp_reader_of(response.data, response.length);
@@ -285,7 +301,10 @@ void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_sp
 	repl_run_deferred(r);
 }
 
-/* A node that calls and stands in no slot is behind an address that never answered, until now. */
+/*
+ * A node without a slot has called. That node probably has an address that never responded, so dial
+ * all such addresses now.
+ */
 static void repl_dial_unknown(struct rp_repl *r)
 {
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
@@ -311,7 +330,7 @@ int rp_repl_on_request(struct rp_repl *r, uint64_t from, enum rp_repl_kind kind,
 	if (error == -EINVAL)
 		REPL_COUNT(r, bad_messages, 1);
 	*response = error ? (struct rp_span){0} : repl_buf_span(&r->response);
-	/* Who calls is alive: no need to wait for the next dial. */
+	/* The caller is alive, so dial now instead of waiting for the redial timer. */
 	if (!error && p && !p->connected && !p->dialing && r->started)
 		p->dial_at_ns = RP_MIN(p->dial_at_ns, now.ns);
 	if (!error && !p)
@@ -373,7 +392,7 @@ void rp_repl_set_times(struct rp_repl *r, const struct rp_repl_times *times, str
 	r->config.tombstone_s = times->tombstone_s;
 	r->config.tombstone_max_s = times->tombstone_max_s;
 	r->config.max_skew_s = times->max_skew_s;
-	/* A day's wait for the next comparison does not outlive the day's setting. */
+	/* A shorter interval takes effect without waiting for the old interval to end. */
 	latest_ns = now.ns + times->sync_s * RP_NS_PER_S;
 	for (struct repl_peer *p = r->peers; p < r->peers + r->slots; p++)
 		p->sync_at_ns = RP_MIN(p->sync_at_ns, latest_ns);
@@ -435,7 +454,7 @@ int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t nod
 		return error;
 	}
 	if (p->node != 0 && p->node != node) {
-		/* It came back under another id: the old one will not. */
+		/* The address now belongs to a different node, so the old node is gone. */
 		repl_set_state(r, p, RP_REPL_GONE);
 		p->synced_ns = p->synced_wall_us = 0;
 	}
@@ -475,8 +494,9 @@ void rp_repl_peer_failed(
 /* ---- time ---- */
 
 /**
- * Tombstones that every configured member has been shown, and are old enough, or are so old that
- * who has not seen them rejoins by resyncing.
+ * Removes the tombstones that are older than tombstone_s and that every peer has received in a
+ * completed round. Also removes all tombstones older than tombstone_max_s; a peer that has missed
+ * them must do a full resync.
  */
 static void repl_sweep(struct rp_repl *r)
 {
@@ -492,7 +512,7 @@ static void repl_sweep(struct rp_repl *r)
 		end = RP_MAX(end, wall - most);
 	dropped = end > 0 ? rp_kv_tombstone_purge(r->kv, end, REPL_SWEEP_KEYS) : 0;
 	REPL_COUNT(r, tombstones_dropped, dropped);
-	/* While it pays it goes on soon: keys may be deleted faster than so many a sweep. */
+	/* Repeat soon after a productive scan, in order to keep up with a high rate of deletes. */
 	r->sweep_at_ns =
 		r->now.ns + (dropped > REPL_SWEEP_KEYS / 8 ? REPL_SWEEP_SOON_NS : REPL_SWEEP_NS);
 }
@@ -576,7 +596,7 @@ uint64_t rp_repl_next_ns(const struct rp_repl *r)
 
 	if (!r->started)
 		return RP_NEVER;
-	/* Once it has passed, a peer that is being synced from is what ends the wait. */
+	/* After the deadline, only the end of a round or a disconnect can make the node ready. */
 	if (!r->ready && r->boot_deadline_ns > r->now.ns)
 		next = RP_MIN(next, r->boot_deadline_ns);
 	if (!rp_list_empty(&r->writes))
@@ -592,7 +612,7 @@ uint64_t rp_repl_next_ns(const struct rp_repl *r)
 	return next;
 }
 
-/* ---- looks ---- */
+/* ---- status ---- */
 
 enum rp_repl_state rp_repl_state_of(const struct rp_repl *r, uint64_t node)
 {

@@ -2,41 +2,36 @@
 #pragma once
 
 /*
- * Membership and replication between the control threads of a cluster (spec/cluster.md, Membership
- * and Replication). It reads no clock and opens no socket: calls to peers go out through
- * ops->send() as finished protobuf messages (proto/ringpost/v1/repl.proto) and their results come
- * in.
+ * Replicates the key-value store between the nodes of a cluster, and tracks which peers are online.
+ * See "Key replication" in docs/internals/architecture.md.
  *
- *   1. rp_repl_create() with the store; it installs a hook there and sees each commit.
- *   2. rp_repl_peer_add() for each configured URL, itself included (found out when dialled, and
- *      skipped), then rp_repl_start(). Dials go out through ops->dial(): the owner connects, asks
- *      Maintenance.Status, proves the cluster secret, and says rp_repl_peer_connected() or
- *      rp_repl_peer_failed().
- *   3. rp_repl_tick() when rp_repl_next_ns() is reached; every call may move that.
- *   4. rp_repl_ready(): the first sync is done, or this node decided to boot alone. Until then no
- *      client write is taken. ops->ready() tells it once.
- *   5. A client's write goes through rp_repl_propose(): apply here, broadcast, wait for the
- *      majority. Writes of the node itself that wait for nobody (registry records) may go to
- *      rp_kv_apply() with origin 0: the hook broadcasts them just the same, as of the time of the
- *      last call in here.
- *   6. Calls of proven peers come in by rp_repl_on_request(), with the response to send back.
+ * Replication is leaderless and eventually consistent. A node applies a write to its own store and
+ * broadcasts the resulting records in Apply calls. A peer that missed writes catches up by
+ * anti-entropy: the two nodes compare their keys in a round of Sync calls. A round runs after every
+ * connect and then periodically. proto/ringpost/v1/repl.proto defines both calls.
  *
- * What merges how, so that all nodes that can talk end equal:
- *   - a key: the highest (stamp, writer) wins. A stamp more than max_skew ahead of this node's wall
- *     clock is refused, counted and the peer named. A node whose own stamps are that far ahead,
- *     by its own clock and by the clocks of most connected nodes, rewinds them and syncs again.
- *   - a dispatcher record /q/{name}: the highest (epoch, node in the record), then (stamp, writer).
- *     A tombstone stands at the epoch of the record that it ended, above all records of that epoch.
- *   - a consumer record belongs to the host that it names. A record that names this node and that
- *     this node does not have is answered with a tombstone above it, and what an earlier life of
- *     this node wrote does not touch a consumer that is here now. So what goes through the sync
- *     of each reconnect is the host's own set, and peers drop what is not in it. A tombstone of
- *     another node is taken: somebody deleted the registration, which is a leave.
+ * The module reads no clock and opens no socket. The caller passes in the time and carries the
+ * encoded messages:
+ * 1. Call rp_repl_create(), rp_repl_peer_add() for each configured address, and rp_repl_start().
+ *    The addresses may include this node's own.
+ * 2. On ops->dial(), connect, get the peer's identity and prove the cluster secret. Then call
+ *    rp_repl_peer_connected() or rp_repl_peer_failed().
+ * 3. On ops->send(), make the call and pass the response to rp_repl_result(). Pass the calls of
+ *    authenticated peers to rp_repl_on_request().
+ * 4. Call rp_repl_tick() at rp_repl_next_ns(). Any call into the module can change that time.
+ * 5. After ops->ready(), pass client writes to rp_repl_propose(). The node's own writes, which wait
+ *    for no confirmation, can go directly to rp_kv_apply(); a commit hook broadcasts them too.
  *
- * Peers: SPARE (no connection, timed out, queue overflow) -> IN_PROGRESS (connected, syncing: gets
- * writes, does not count) -> ONLINE. A spare peer is dialled again, and comes back through a sync.
+ * Conflicts are resolved in the same way on every node:
+ * - For an ordinary key, the greatest (timestamp, writer) wins. A timestamp more than max_skew_s in
+ *   the future is refused. clock.c describes the recovery from a wrong clock.
+ * - For a queue's dispatcher record, /q/{name}, the greatest (epoch, dispatcher) wins, and the
+ *   timestamp only breaks ties. A tombstone defeats all records of the epoch that it deleted.
+ * - A consumer record belongs to the node that the record names. That node overrides stale records
+ *   of its consumers; see repl_merge_own_consumer().
  *
- * Callbacks must not call back into this module; they record and act later. One thread.
+ * All functions and callbacks run on the store's thread. A callback must not call back into this
+ * module.
  */
 
 #include <stdbool.h>
@@ -47,20 +42,25 @@
 
 struct rp_repl;
 
-/** Monotonic and wall clock of one moment. */
+/** The current time: monotonic nanoseconds, and wall clock microseconds since 1970. */
 struct rp_repl_now {
 	uint64_t ns;
 	uint64_t wall_us;
 };
 
-/** Of a node, in the order of enum rp_node_state. */
+/** The state of a node as this node sees it. The values match enum rp_node_state. */
 enum rp_repl_state {
+	/** Unknown or removed. */
 	RP_REPL_GONE,
+	/** Not connected; dialed periodically. */
 	RP_REPL_DOWN,
+	/** Connected and receiving writes, but not yet counted towards a majority. */
 	RP_REPL_SYNCING,
+	/** Connected, synced and accepting client writes. */
 	RP_REPL_ONLINE,
 };
 
+/** Returns the name of a state for logs and the Admin service, as a static string. */
 const char *rp_repl_state_name(enum rp_repl_state state);
 
 /** The two unary calls of ringpost.v1.Peer that carry replication. */
@@ -69,53 +69,70 @@ enum rp_repl_kind {
 	RP_REPL_SYNC,  /**< ReplSync -> ReplSyncReply */
 };
 
-/** A slot of the peer table; stable until rp_repl_peer_remove(). */
+/** An index into the peer table, valid until rp_repl_peer_remove(). */
 typedef uint32_t rp_repl_peer_id;
 #define RP_REPL_NO_PEER UINT32_MAX
 
+/** The callbacks to the caller. Only `eligible` may be NULL. */
 struct rp_repl_ops {
 	/**
-	 * Starts a unary call on the peer's connection; `bytes` are borrowed for the call. 0:
-	 * exactly one rp_repl_result() with `token` follows (also when the connection is lost, or
-	 * after a hangup). -errno: none follows, and the peer counts as lost.
+	 * Starts a unary call to a connected peer.
+	 *
+	 * @param bytes The encoded request, valid only during the callback.
+	 * @return 0 if the call started; the caller later passes `token` to rp_repl_result(), at
+	 *   most once. A negative errno marks the peer as down, and no result may follow.
 	 */
 	int (*send)(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
 		uint64_t token);
-	/** Connect; ends in rp_repl_peer_connected() or rp_repl_peer_failed(). `address` is
-	 * borrowed. */
+	/**
+	 * Starts to connect to a peer. The caller reports the outcome with rp_repl_peer_connected()
+	 * or rp_repl_peer_failed(). `address` is borrowed.
+	 */
 	void (*dial)(void *ctx, rp_repl_peer_id peer, const char *address);
-	/** Close the connection, or stop dialing; results of open calls may still come, or not. */
+	/** Closes the connection or cancels the dial. Late results of pending calls are ignored. */
 	void (*hangup)(void *ctx, rp_repl_peer_id peer);
-	/** Also for this node itself. GONE when a member was removed. */
+	/** Reports that a node, which may be this node, has changed its state. */
 	void (*node_state)(void *ctx, uint64_t node, enum rp_repl_state state);
-	/** A write that waited is answered now. `confirmed`: by the majority, else by ack_ms. */
+	/**
+	 * Completes a write for which rp_repl_propose() returned RP_REPL_WAITING. `confirmed` is
+	 * false if ack_ms passed or a majority became impossible.
+	 */
 	void (*write_done)(void *ctx, uint64_t token, bool confirmed);
-	/** Client writes are taken from now on. `alone`: nobody was there to sync with. */
+	/**
+	 * Reports, once, that client writes are accepted. `alone` is true if no peer was synced
+	 * with.
+	 */
 	void (*ready)(void *ctx, bool alone);
-	/** May this key go to that node (zones, local prefixes)? NULL: all may. */
+	/**
+	 * Returns true if the key may be exchanged with the node, according to zones and local
+	 * prefixes. NULL allows all keys.
+	 */
 	bool (*eligible)(void *ctx, uint64_t node, struct rp_span key);
 };
 
-/** 0 in a time or size takes the default in brackets. */
+/** The parameters of rp_repl_create(). A time or size of 0 selects the default in brackets. */
 struct rp_repl_config {
 	uint64_t node;
-	uint64_t cluster_high, cluster_low; /**< uuid; both 0: peers with nobody */
-	uint64_t seed;			    /**< of dial jitter */
-	uint32_t ack_ms;		    /**< [1000] longest wait of a write for its majority */
-	uint32_t sync_s;		    /**< [30] between anti-entropy runs with one peer */
-	uint32_t tombstone_s;		    /**< [600] */
-	uint32_t tombstone_max_s;	    /**< [86400] */
-	uint32_t max_skew_s;		    /**< [3600] */
-	uint32_t boot_ms;	/**< [3000] when no peer has answered by then: boot alone */
-	uint32_t redial_ms;	/**< [1000] between dials of a spare peer, with jitter */
-	uint32_t timeout_ms;	/**< [3000] of one call; past it the peer falls to SPARE */
-	uint32_t hello_ms;	/**< [500] a peer that was sent nothing for so long gets a hello */
-	uint32_t queue_bytes;	/**< [16 MiB] of one peer's waiting writes */
-	uint32_t queue_writes;	/**< [16384] likewise, in writes */
-	uint32_t calls_max;	/**< [8] Apply calls open to one peer */
-	uint32_t message_bytes; /**< [262144] of one Apply or Sync message, unless one key is larger
-				 */
-	uint32_t waiting_max;	/**< [65536] writes that wait for a majority */
+	uint64_t cluster_high, cluster_low; /**< the cluster UUID; all zero disables dialing */
+	uint64_t seed;			    /**< random seed for the jitter of dials and rounds */
+	uint32_t ack_ms;		    /**< [1000] longest wait for a write's majority */
+	uint32_t sync_s;		    /**< [30] interval between anti-entropy rounds */
+	/** [600] shortest time for which a tombstone is kept */
+	uint32_t tombstone_s;
+	uint32_t tombstone_max_s; /**< [86400] longest time, if a peer stays unsynced */
+	uint32_t max_skew_s;	  /**< [3600] how far a timestamp may be in the future */
+	uint32_t boot_ms;	  /**< [3000] wait for peers before starting alone */
+	uint32_t redial_ms;	  /**< [1000] longest delay before redialing a peer */
+	uint32_t timeout_ms;	  /**< [3000] timeout of a dial or call; marks the peer down */
+	uint32_t hello_ms;	  /**< [500] idle time after which a peer gets a hello */
+	uint32_t queue_bytes;	  /**< [16 MiB] most unconfirmed bytes for a peer */
+	uint32_t queue_writes;	  /**< [16384] most unconfirmed commits for a peer */
+	uint32_t calls_max;	  /**< [8] most concurrent Apply calls to a peer */
+	/**
+	 * [262144] Target size of a message. A single large commit or record may exceed the target.
+	 */
+	uint32_t message_bytes;
+	uint32_t waiting_max; /**< [65536] most writes that wait for a majority */
 	const struct rp_repl_ops *ops;
 	void *ctx;
 };
@@ -165,100 +182,176 @@ struct rp_repl_config {
 		"Local keys dropped by a full resync because the peers no longer have them")                                     \
 	X(tombstones_dropped, "Tombstones removed by garbage collection")
 
+/** The module's counters, which RP_REPL_COUNTERS describes. */
 struct rp_repl_stats {
 #define X(name, text) uint64_t name;
 	RP_REPL_COUNTERS(X)
 #undef X
 };
 
-/** NULL and errno: EINVAL, ENOMEM. borrow: the store outlives it and was created with
- * keep_tombstones and the same node id. */
+/**
+ * Creates the replication state and registers a commit hook with the store.
+ *
+ * @param kv A store with keep_tombstones set and the same node id. The store must outlive the
+ *   result.
+ * @param config The parameters, which are copied. `ops` and `ctx` are borrowed.
+ * @return The object, or NULL with errno ENOMEM, or EINVAL if the store, node id or ops are
+ *   missing.
+ */
 struct rp_repl *rp_repl_create(struct rp_kv *kv, const struct rp_repl_config *config);
-/** No callback comes any more. NULL is fine. */
+
+/** Frees the object without calling any callback, even for waiting writes. Accepts NULL. */
 void rp_repl_destroy(struct rp_repl *r);
 
-/** `address` is copied. RP_REPL_NO_PEER: the table is full (RP_PEERS_MAX). -> dialled at once when
- * started. Adding an address that is there gives its slot. */
+/**
+ * Adds a peer, which is dialed at the next tick after rp_repl_start().
+ *
+ * @param address The address to pass to ops->dial(), which is copied.
+ * @return The peer's slot, which is the existing slot for a known address, or RP_REPL_NO_PEER if
+ *   the table already has RP_PEERS_MAX entries.
+ */
 rp_repl_peer_id rp_repl_peer_add(struct rp_repl *r, const char *address, struct rp_repl_now now);
-/** MemberRemove, reconfiguration: hangup, GONE. */
+
+/** Removes a peer: closes the connection and reports the node as GONE. Ignores an unused slot. */
 void rp_repl_peer_remove(struct rp_repl *r, rp_repl_peer_id peer, struct rp_repl_now now);
-/** Those of the configuration that may change while it runs, as struct rp_repl_config has them. */
+
+/** The fields of struct rp_repl_config that can change at run time. Here, 0 selects no default. */
 struct rp_repl_times {
 	uint32_t ack_ms, sync_s, tombstone_s, tombstone_max_s, max_skew_s;
 };
-/** In force from now on; a wait that has begun keeps its end. */
+
+/** Applies reloaded timing options. Writes that are already waiting keep their deadlines. */
 void rp_repl_set_times(
 	struct rp_repl *r, const struct rp_repl_times *times, struct rp_repl_now now);
-/** ops->eligible() answers otherwise than before: all peers are compared with, from the next tick.
+
+/**
+ * Schedules an anti-entropy round with every peer for the next tick, or for the end of a running
+ * round. Call this function when ops->eligible() starts to give different results.
  */
 void rp_repl_sync_now(struct rp_repl *r);
+
+/**
+ * Starts to dial the peers. The node becomes ready after syncing with every peer that it can reach,
+ * and at once if it has no peers.
+ */
 void rp_repl_start(struct rp_repl *r, struct rp_repl_now now);
 
 /**
- * The dial succeeded: Status gave `node` and the cluster, and the secret was proved. 0: the peer is
- * IN_PROGRESS and its sync begins. -EPERM: another cluster (logged); -EALREADY: it is this node
- * itself, never dialled again; -EEXIST: another slot has that node; -ECANCELED: it is not being
- * dialled (any more). On error the owner hangs up.
+ * Reports that a dial succeeded and that the peer has proved the cluster secret. The peer becomes
+ * SYNCING, and an anti-entropy round starts. On an error, the caller closes the connection.
+ *
+ * @param node The peer's node id.
+ * @param cluster_high, cluster_low The peer's cluster UUID.
+ * @return 0; -EPERM if the peer is in another cluster; -EALREADY if the address leads to this node
+ *   and will not be dialed again; -EEXIST if another slot has that node; or -ECANCELED if no dial
+ *   is pending.
  */
 int rp_repl_peer_connected(struct rp_repl *r, rp_repl_peer_id peer, uint64_t node,
 	uint64_t cluster_high, uint64_t cluster_low, struct rp_repl_now now);
+
 /**
- * The dial failed, or the connection was lost: SPARE, dialled again later. `absent`: nobody listens
- * there, so a node that starts need not wait for it. A peer that is only slow to response is waited
- * for until boot_ms: it may have the queues that a node alone would claim for itself.
+ * Reports that a dial failed or a connection was lost. The peer becomes DOWN and is dialed again
+ * later.
+ *
+ * @param absent True if nothing listens at the address, so a starting node need not wait for the
+ *   peer. A slow peer is awaited until boot_ms, because that peer may own queues that this node
+ *   would otherwise claim.
  */
 void rp_repl_peer_failed(
 	struct rp_repl *r, rp_repl_peer_id peer, bool absent, struct rp_repl_now now);
 
-/** The response of a call, or `failed`. An unknown token is counted and ignored. */
+/**
+ * Completes a call that ops->send() started. A failed call or a malformed response marks the peer
+ * as down.
+ *
+ * @param token The token from ops->send(). An unknown token is counted and ignored.
+ * @param failed True if the call produced no response.
+ * @param response The encoded response, borrowed during the call.
+ */
 void rp_repl_result(struct rp_repl *r, uint64_t token, bool failed, struct rp_span response,
 	struct rp_repl_now now);
 
 /**
- * A call of the proven peer `from`. 0 and the response's bytes (borrow: until the next call into
- * this module); -EINVAL: malformed, counted (INVALID_ARGUMENT); -EPERM: another cluster.
+ * Serves an Apply or Sync call.
+ *
+ * @param from The id of the calling node, which the caller has authenticated.
+ * @param bytes The encoded request, borrowed during the call.
+ * @param response Receives the encoded response, valid until the next call into this module.
+ * @return 0, -EINVAL if the request is malformed, or -EPERM if the caller is in another cluster.
  */
 int rp_repl_on_request(struct rp_repl *r, uint64_t from, enum rp_repl_kind kind,
 	struct rp_span bytes, struct rp_span *response, struct rp_repl_now now);
 
+/**
+ * Returns true if the node accepts client writes, because the initial sync is complete or the node
+ * started alone.
+ */
 bool rp_repl_ready(const struct rp_repl *r);
 
+/** The result of rp_repl_propose(). */
 enum rp_repl_outcome {
-	RP_REPL_REFUSED, /**< not ready: nothing was done, UNAVAILABLE */
-	RP_REPL_DONE,	 /**< *out is the response (it may hold an error) */
-	RP_REPL_WAITING, /**< *out will be the response when ops->write_done(token) comes */
+	RP_REPL_REFUSED, /**< the node is not ready; nothing was written */
+	RP_REPL_DONE,	 /**< respond now with *out, which may hold an error */
+	RP_REPL_WAITING, /**< respond with *out when ops->write_done() is called */
 };
 
 /**
- * A client's write: applied to the store, broadcast, and answered when more than half of the peers
- * that are ONLINE and eligible at this moment have it (this node excluded, none = at once), or
- * after ack_ms. A write counts as unconfirmed if it has eligible peers and none of them is ONLINE.
- * The txn must have passed rp_kv_txn_check(). The caller clears *out, unless REFUSED.
+ * Applies a client's write to the store and broadcasts the changes.
+ *
+ * The write waits until more than half of the eligible ONLINE peers have confirmed it, or for
+ * ack_ms at most. This node does not count towards the majority. Without such peers the write
+ * completes at once, and is counted as unconfirmed if an eligible peer is down or syncing. An
+ * unconfirmed write is never rolled back.
+ *
+ * @param txn A txn that has passed rp_kv_txn_check().
+ * @param token A value to pass to ops->write_done().
+ * @param out Receives the result, which the caller clears. Untouched for RP_REPL_REFUSED.
+ * @return Whether the caller responds now or later.
  */
 enum rp_repl_outcome rp_repl_propose(struct rp_repl *r, const struct rp_kv_txn *txn, uint64_t token,
 	struct rp_kv_result *out, struct rp_repl_now now);
 
+/**
+ * Runs the timers that are due: dials, timeouts, hellos, anti-entropy rounds and the removal of
+ * tombstones.
+ */
 void rp_repl_tick(struct rp_repl *r, struct rp_repl_now now);
-/** When rp_repl_tick() is wanted; RP_NEVER when not. */
+
+/**
+ * Returns the monotonic time at which to call rp_repl_tick(), or RP_NEVER before rp_repl_start().
+ */
 uint64_t rp_repl_next_ns(const struct rp_repl *r);
 
-/** State of a node as this one sees it; GONE when it is unknown. */
+/** Returns the state of a peer or of this node, or RP_REPL_GONE if the id is unknown. */
 enum rp_repl_state rp_repl_state_of(const struct rp_repl *r, uint64_t node);
 
+/** The status of a slot of the peer table. `self` is set if the address leads to this node. */
 struct rp_repl_peer_info {
-	const char *address; /**< borrow */
-	uint64_t node;	     /**< 0 = never connected */
+	const char *address; /**< valid until the peer is removed */
+	uint64_t node;	     /**< 0 if the peer has never connected */
 	enum rp_repl_state state;
 	bool self, connected;
 	uint32_t queued_writes, queued_bytes, calls_open;
-	uint64_t synced_ns; /**< monotonic start of the last completed sync; 0 = never */
-	/** Seconds that the peer's wall clock is ahead (or behind) if beyond max_skew_s; else 0. */
+	uint64_t synced_ns; /**< start of the last completed round; 0 if none */
+	/**
+	 * Seconds by which the peer's wall clock is ahead, or behind if negative; 0 within
+	 * max_skew_s.
+	 */
 	int64_t clock_skew_s;
 };
-/** False: no such peer. Slots are 0 .. RP_PEERS_MAX - 1. */
+
+/**
+ * Describes a slot of the peer table in `out`.
+ *
+ * @param peer A slot from 0 to RP_PEERS_MAX - 1.
+ * @return False if the slot is unused.
+ */
 bool rp_repl_peer_get(const struct rp_repl *r, rp_repl_peer_id peer, struct rp_repl_peer_info *out);
 /** Returns true if the peer table has an address that does not lead to this node. */
 bool rp_repl_has_peers(const struct rp_repl *r);
+
+/** Returns the slot of a node, or RP_REPL_NO_PEER for an unknown node and for this node. */
 rp_repl_peer_id rp_repl_peer_of_node(const struct rp_repl *r, uint64_t node);
 
+/** Returns the module's live counters. The pointer is valid as long as the object is. */
 const struct rp_repl_stats *rp_repl_get_stats(const struct rp_repl *r);

@@ -3,10 +3,11 @@
 /*
  * Recovery from a wrong wall clock.
  *
- * The hybrid logical clock never falls by itself. After one write with a wall clock that is hours
- * ahead, peers would refuse every later write of this node for hours. The node cannot tell alone
- * whether its clock has been corrected or has just gone wrong in the other direction, so it asks
- * the clocks that its peers send in every hello.
+ * The hybrid logical clock never goes back by itself. After a single write with a wall clock that
+ * is hours ahead, peers would refuse every later write of this node for hours. A node cannot
+ * determine alone whether its clock has been corrected or has just gone wrong in the other
+ * direction. The node therefore compares its clock with the clocks that the peers send in every
+ * hello, and rewinds its timestamps if a majority agrees.
  */
 
 #include <inttypes.h>
@@ -26,8 +27,8 @@ bool repl_clock_is_skewed(const struct rp_repl *r, const struct repl_peer *p)
 }
 
 /*
- * Returns true if our stamps are too far ahead of our own clock, and most of the connected nodes,
- * this one included, agree with that clock.
+ * Returns true if this node's timestamps are too far ahead of its wall clock, and a majority of the
+ * connected nodes, including this node, agree with that wall clock.
  */
 static bool stamps_are_ahead(const struct rp_repl *r)
 {
@@ -55,7 +56,10 @@ void repl_clock_observe(struct rp_repl *r, struct repl_peer *p, uint64_t peer_wa
 	p->clock_known = true;
 	p->clock_offset_us = (int64_t)peer_wall_us - (int64_t)r->now.wall_us;
 	if (repl_clock_is_skewed(r, p)) {
-		/* The long absence that started a pull may exist on a wrong clock only. */
+		/*
+		 * A wrong clock can fake the long absence that triggers a full resync. Drop no
+		 * keys.
+		 */
 		p->round.resync = false;
 		return;
 	}

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The hello, which is the first field of every replication request and response. A hello identifies
+ * the sender and its cluster, and reports the sender's readiness and wall clock. A Sync call with
+ * only a hello serves as the heartbeat on an idle connection.
+ */
+
 #include <errno.h>
 
 #include <cluster/broadcast/broadcast_priv.h>

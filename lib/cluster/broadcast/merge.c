@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* What merges how: the rules of repl.h for each kind of key (spec/cluster.md, Replication;
- * spec/queues.md, Records). */
+/*
+ * Applies the records that a peer has sent, in an Apply call or in a Sync response. Each record is
+ * validated and ranked against the local version (rules.c). The winners go to the store in batches,
+ * and each batch creates a single revision.
+ */
 
 #include <inttypes.h>
 
@@ -36,7 +39,10 @@ void repl_merge_end(struct repl_merge *m)
 	repl_merge_flush(m);
 }
 
-/** The rules of records look at what is here, so a batch may hold such a key only once. */
+/**
+ * Returns true if the batch has the key. The rules for queue records read the store, so an earlier
+ * record of the same key must be applied first.
+ */
 static bool repl_batch_contains(const struct repl_merge *m, struct rp_span key)
 {
 	for (uint32_t i = 0; i < m->count; i++)
@@ -45,6 +51,7 @@ static bool repl_batch_contains(const struct repl_merge *m, struct rp_span key)
 	return false;
 }
 
+/* Returns true if the record is a live consumer record that names this node. */
 static bool repl_names_this_node(const struct rp_repl *r, const struct rp_kv_record *kv)
 {
 	struct rp_consumer_record c;
@@ -53,7 +60,7 @@ static bool repl_names_this_node(const struct rp_repl *r, const struct rp_kv_rec
 	       c.node == r->config.node;
 }
 
-/** Writes the state of a key above everything that is known of it, here and at all peers. */
+/** Writes and broadcasts a record with a timestamp above `stamp` and above all known timestamps. */
 static void repl_overrule(struct rp_repl *r, struct rp_kv_record record, uint64_t stamp)
 {
 	uint64_t newest = RP_MAX(rp_kv_stamp(r->kv), RP_MAX(stamp, r->now.wall_us));
@@ -64,7 +71,10 @@ static void repl_overrule(struct rp_repl *r, struct rp_kv_record record, uint64_
 	repl_broadcast_record(r, &record);
 }
 
-/* Ends a stale record that names this node. The consumer's settings stay, for its return. */
+/*
+ * Overrides a stale consumer record that names this node. If the consumer has settings, the record
+ * is kept without a node, for the consumer's return. Otherwise the record is deleted.
+ */
 static void repl_disown(struct rp_repl *r, const struct rp_kv_record *kv, enum rp_key_kind kind)
 {
 	struct rp_kv_record record = {.key = kv->key, .deleted = true};
@@ -82,12 +92,16 @@ static void repl_disown(struct rp_repl *r, const struct rp_kv_record *kv, enum r
 }
 
 /**
- * Consumer records belong to the host that they name. True: the record was answered, not merged.
+ * Protects the consumer records of this node, which alone knows which consumers are connected to
+ * it. `kv` is the incoming record, which outranks the local record `here` (NULL if none).
  *
- * One that names this node, of a consumer that is not here, is left from an earlier life, or was
- * written by somebody who did not know that it left: repl_disown() ends it everywhere. One
- * that this node itself wrote in an earlier life says nothing of a consumer that is here now: the
- * record is written again above it.
+ * - If the consumer is connected here and this node wrote `kv`, then `kv` is from an earlier
+ *   incarnation. The local record is written again with a newer timestamp.
+ * - If `kv` names this node but the consumer is not connected here, then `kv` is stale and is
+ *   overridden on all nodes.
+ *
+ * Returns true in both cases, and the caller discards `kv`. All other records merge normally, so a
+ * delete on another node does unregister the consumer.
  */
 static bool repl_merge_own_consumer(struct rp_repl *r, const struct rp_kv_record *kv,
 	enum rp_key_kind kind, const struct rp_kv_record *here)
@@ -98,7 +112,7 @@ static bool repl_merge_own_consumer(struct rp_repl *r, const struct rp_kv_record
 		struct repl_buf *value = &r->scratch[1];
 		struct rp_kv_record again = *here;
 
-		/* The value lies in the version that is being replaced. */
+		/* Copy the value, because the write can free the version that holds the bytes. */
 		repl_buf_set(value, here->value);
 		again.value = repl_buf_span(value);
 		again.key = kv->key;
@@ -114,7 +128,7 @@ static bool repl_merge_own_consumer(struct rp_repl *r, const struct rp_kv_record
 	return false;
 }
 
-/** Kind of the key, or RP_KEY_INVALID when the record may not be stored. */
+/** Validates a record, and returns the kind of its key, or RP_KEY_INVALID to refuse the record. */
 static enum rp_key_kind repl_merge_check(struct repl_merge *m, const struct rp_kv_record *kv)
 {
 	struct rp_repl *r = m->r;

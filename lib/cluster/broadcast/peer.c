@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The state of a replication peer, and the start of calls to a peer.
+ *
+ * A peer is DOWN while disconnected and SYNCING after a connect. The peer becomes ONLINE when an
+ * anti-entropy round has completed and the peer reports that it is ready.
+ */
+
 #include <stdlib.h>
 
 #include <base/util/assert.h>
@@ -94,7 +102,7 @@ bool repl_call(struct rp_repl *r, struct repl_peer *p, enum repl_purpose purpose
 	p->hello_at_ns = r->now.ns + r->config.hello_ms * RP_NS_PER_MS;
 	if (r->config.ops->send(r->config.ctx, repl_peer_id(r, p), kind, bytes, token) == 0)
 		return true;
-	/* The fall ends the call and gives its items up. */
+	/* repl_disconnect() will free the call and its items. */
 	p->fault = REPL_FAULT_CONNECTION;
 	return false;
 }

@@ -1,4 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The rules that all nodes must apply identically in order to converge: which version of a key
+ * wins, which records two nodes share, and how a record is hashed for anti-entropy. broadcast.h
+ * summarizes the conflict rules.
+ */
+
 #include <base/util/fnv.h>
 #include <cluster/broadcast/broadcast_priv.h>
 #include <model/key.h>

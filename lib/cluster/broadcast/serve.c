@@ -1,13 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Calls of peers, answered from the store: Apply, and the answering side of anti-entropy. Nothing
- * here trusts a length, an order or a number that came from outside. */
+/*
+ * Serves the replication calls of peers. An Apply call delivers records to merge. A Sync call
+ * carries digests or a key list to compare with the local store; sync.c describes the protocol.
+ *
+ * The server keeps no state between calls. Every length, count and order in a request is validated,
+ * and the work for a call is bounded.
+ */
 
 #include <errno.h>
 
 #include <cluster/broadcast/broadcast_priv.h>
 
-/** The hello that each message must hold. 0, -EINVAL, or -EPERM for another cluster. */
+/** Processes a request's mandatory hello. Returns 0, -EINVAL, or -EPERM for another cluster. */
 static int repl_request_hello(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 {
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
@@ -46,7 +51,7 @@ int repl_serve_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 
 	if (error)
 		return error;
-	/* All of it is visited at before any of it is taken. */
+	/* Validate the whole request before applying any record. */
 	while (rp_pb_next(&reader, &f))
 		if (f.number == REPL_F_APPLY_RECORDS &&
 			(f.type != RP_PB_BYTES || !repl_get_record(f.bytes, &record)))
@@ -63,7 +68,10 @@ int repl_serve_apply(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 	return 0;
 }
 
-/** Does the range look different here? `budget` bounds what one call may make us read. */
+/**
+ * Returns true if the local records in a range do not match the caller's count and digest. A range
+ * also counts as different when `*budget`, the keys left to visit, runs out.
+ */
 static bool repl_range_differs(
 	struct rp_repl *r, uint64_t from, const struct repl_range *range, uint32_t *budget)
 {
@@ -91,7 +99,7 @@ static bool repl_range_differs(
 	return count != range->count || digest != range->digest;
 }
 
-/** Answers all digests of the message; -EINVAL when one is malformed or there are too many. */
+/** Adds the indexes of the differing ranges to the response. Returns 0 or -EINVAL. */
 static int repl_serve_digests(struct rp_repl *r, uint64_t from, struct rp_span bytes)
 {
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
@@ -117,13 +125,13 @@ static int repl_serve_digests(struct rp_repl *r, uint64_t from, struct rp_span b
 	return 0;
 }
 
-/* ---- lists ---- */
+/* ---- key lists ---- */
 
-/** The listed keys of a message, in order. */
+/** An iterator over the key list of a request. */
 struct repl_list_reader {
 	struct rp_reader reader;
 	struct repl_meta meta;
-	uint32_t index; /**< of meta */
+	uint32_t index; /**< position of `meta` in the list */
 	bool valid;
 };
 
@@ -144,7 +152,10 @@ static void repl_list_first(struct repl_list_reader *l, struct rp_span bytes)
 	repl_list_next(l);
 }
 
-/** Finds the listed range and checks the list: inside of it and strictly ascending. */
+/**
+ * Finds the range that the key list covers, if the request has a list. Returns -EINVAL unless the
+ * keys are inside that range and strictly ascending.
+ */
 static int repl_list_check_order(struct rp_span bytes, struct repl_range *listed, bool *found)
 {
 	struct rp_reader reader = rp_reader_of(bytes.data, bytes.length);
@@ -186,7 +197,7 @@ static int repl_list_check_order(struct rp_span bytes, struct repl_range *listed
 	return 0;
 }
 
-/** Records of the store in a range, one at a time, those that may go to the asker. */
+/** An iterator over the local records in a range that the caller is eligible for. */
 struct repl_store_reader {
 	struct rp_repl *r;
 	uint64_t node;
@@ -222,16 +233,16 @@ static void repl_store_next(struct repl_store_reader *s)
 	}
 }
 
-/** Of a key that only this node has: is the asker sent_any? */
+/** Returns true if a record that the caller lacks should be sent. */
 static bool repl_should_send(const struct rp_repl *r, const struct rp_kv_record *kv)
 {
 	if (repl_expired(r, kv->deleted, kv->stamp))
 		return false;
-	/* While this node catches up after a long absence, what it has from before is in doubt. */
+	/* During a full resync, an old record may have been deleted on the peers. */
 	return !(r->resyncing && kv->stamp <= r->resync_since_us);
 }
 
-/** Of a key that only the asker has: is it wanted? */
+/** Returns true if the caller's version of a key is acceptable, and so worth requesting. */
 static bool repl_should_request(struct rp_repl *r, uint64_t from, const struct repl_meta *meta)
 {
 	uint64_t ahead = r->config.max_skew_s * 1000000ull;
@@ -245,6 +256,10 @@ static bool repl_should_request(struct rp_repl *r, uint64_t from, const struct r
 	return true;
 }
 
+/*
+ * The comparison of a key list with the local records. `wanted` collects the list indexes to
+ * request, and `unknown` collects the subset of those keys that this node lacks entirely.
+ */
 struct repl_list_work {
 	struct repl_store_reader store;
 	struct repl_list_reader list;
@@ -259,7 +274,10 @@ static void repl_list_want(struct repl_list_work *w, bool unknown)
 		repl_put_varint(w->unknown, w->list.index);
 }
 
-/** One step of the merge of both sequences. False: no room for the record that is due. */
+/**
+ * Compares the next key of the two sorted sequences, and sends or requests the newer version.
+ * Returns false if the response has no space for the next record.
+ */
 static bool repl_list_step(struct repl_list_work *w)
 {
 	struct rp_repl *r = w->store.r;
@@ -300,7 +318,10 @@ static bool repl_list_step(struct repl_list_work *w)
 	return true;
 }
 
-/** Enough for one call; the asker's keys below the one to go on with must have been seen. */
+/**
+ * Returns true if the call has visited too many keys and can stop here. The caller resumes at the
+ * current local key, so all listed keys below that key must have been compared.
+ */
 static bool repl_list_over_budget(const struct repl_list_work *w)
 {
 	return w->store.valid && w->store.visited > REPL_SERVE_KEYS_MAX &&

@@ -1,11 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Anti-entropy, the asking side. A round walks over all keys in order: digests of up to 16 ranges
- * of 256 keys a call, then, for each range that differs, the list of its keys with their ranks; the
- * response brings what is newer there and names what is wanted from here, which goes out as Apply
- * calls. So one round makes both sides equal, each call is bounded, and equal stores cost one
- * digest a key.
+ * Anti-entropy, on the node that drives the round. serve.c is the other side.
+ *
+ * A round walks through all keys in order and repeats these steps:
+ * 1. Send the digests of up to 16 ranges of 256 keys. The peer responds with the ranges that
+ *    differ.
+ * 2. For each such range, send a list of the local keys and their ranks. The peer responds with the
+ *    records that are newer there, and requests the records that are newer here.
+ * 3. Send the requested records in Apply calls.
+ *
+ * A single round therefore repairs both nodes, and every message has a bounded size. If the stores
+ * are equal, only digests cross the network.
  */
 
 #include <errno.h>
@@ -61,6 +67,7 @@ static void repl_sync_begin(struct rp_repl *r)
 	repl_put_hello(&r->out, REPL_F_HELLO, &hello);
 }
 
+/* Sends the digests of the next ranges, starting at the round's cursor. */
 static void repl_send_digests(struct rp_repl *r, struct repl_peer *p)
 {
 	struct repl_round *round = &p->round;
@@ -94,6 +101,7 @@ static void repl_send_digests(struct rp_repl *r, struct repl_peer *p)
 	round->digests_open = repl_call(r, p, REPL_FOR_DIGESTS, repl_buf_span(&r->out), NULL);
 }
 
+/* Sends the key list of the first differing range, or the next part of a long list. */
 static void repl_send_list(struct rp_repl *r, struct repl_peer *p)
 {
 	struct repl_round *round = &p->round;
@@ -144,7 +152,7 @@ static void repl_send_list(struct rp_repl *r, struct repl_peer *p)
 	round->list_open = repl_call(r, p, REPL_FOR_LIST, repl_buf_span(&r->out), NULL);
 }
 
-/** One key of a packed list of keys; false at its end. */
+/** Reads the length-prefixed key at offset `*at`, and advances. Returns false at the end. */
 static bool repl_key_next(const struct repl_buf *b, size_t *at, struct rp_span *key)
 {
 	struct rp_reader r;
@@ -158,7 +166,10 @@ static bool repl_key_next(const struct repl_buf *b, size_t *at, struct rp_span *
 	return true;
 }
 
-/** Sends what the peer wanted, no more than half a queue at once. True: all of it is queued. */
+/**
+ * Queues the records that the peer requested, and returns true when none remain. Fills at most half
+ * of the peer's queue, which leaves space for new writes.
+ */
 static bool repl_send_wanted(struct rp_repl *r, struct repl_peer *p)
 {
 	struct repl_round *round = &p->round;
@@ -200,9 +211,12 @@ void repl_round_step(struct rp_repl *r, struct repl_peer *p)
 	}
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-/** Sets the bits that a repeated uint32 names; false when one is not below `limit`. */
+/**
+ * Sets a bit for each index in a repeated uint32 field, packed or not. Returns false if the field
+ * is malformed or an index is not below `limit`.
+ */
 static bool repl_parse_indexes(uint64_t *bits, uint32_t limit, const struct rp_pb_field *f)
 {
 	struct rp_reader packed = rp_reader_of(f->bytes.data, f->bytes.length);
@@ -244,6 +258,10 @@ static int repl_on_digests_response(struct rp_repl *r, struct repl_peer *p, stru
 	return 0;
 }
 
+/*
+ * The response to a key list. The bitmaps are indexed by list position. With `more`, the peer
+ * stopped early, and the next list starts at `resume`.
+ */
 struct repl_list_response {
 	uint64_t wanted[REPL_LIST_KEYS / 64], unknown[REPL_LIST_KEYS / 64];
 	struct rp_span resume;
@@ -278,8 +296,11 @@ static bool repl_list_check(struct rp_span response, struct repl_list_response *
 }
 
 /**
- * This node was away for longer than tombstones are kept. What it has from before, and the other
- * has never heard of, was deleted meanwhile.
+ * Handles a key that the peer lacks during a full resync. Returns true if the key must not be sent.
+ *
+ * This node was out of contact for longer than tombstones are kept. If the key is older than the
+ * absence, the peers must have deleted the key and purged the tombstone. The key is therefore
+ * deleted here too.
  */
 static bool repl_resync_drop(struct rp_repl *r, const struct repl_round *round, struct rp_span key)
 {
@@ -336,7 +357,7 @@ static int repl_on_list_response(struct rp_repl *r, struct repl_peer *p, struct 
 
 	if (!repl_list_check(response, &a))
 		return -EINVAL;
-	/* It must get on, and stay inside, or the round would never end. */
+	/* The resume key must advance and stay inside the range, or the round would never end. */
 	if (a.more && (repl_span_compare(a.resume, repl_buf_span(&round->resume)) <= 0 ||
 			      (end.length > 0 && repl_span_compare(a.resume, end) >= 0)))
 		return -EINVAL;

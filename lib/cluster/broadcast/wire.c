@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The protobuf wire format of proto/ringpost/v1/repl.proto, written and read in place: a record's
- * key and value are never copied on their way in, nothing is allocated for what a peer sends, and a
- * message is built up to its limit of bytes. The unit test holds it against protobuf-c.
+ * Encodes and decodes the messages of proto/ringpost/v1/repl.proto.
+ *
+ * This code replaces protobuf-c for two reasons. Decoding allocates nothing and leaves keys and
+ * values in place, and encoding can stop when a message reaches its size limit. A unit test checks
+ * both directions against protobuf-c.
  */
 
 #include <stdlib.h>
@@ -129,7 +131,7 @@ void repl_put_record(struct repl_buf *b, uint32_t field, const struct rp_kv_reco
 	repl_put_end(b, mark);
 }
 
-/* A known number with another wire type is an unknown field, as protobuf has it. */
+/* Match on number and wire type. Protobuf treats a field with the wrong type as unknown. */
 #define REPL_KEY(number, type) ((number) << 3 | (type))
 #define REPL_FIELD_KEY(f) REPL_KEY((f)->number, (f)->type)
 

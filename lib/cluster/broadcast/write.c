@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Commits on their way out: encoded once, queued for each connected peer within its bound, sent in
- * batches; and the client writes that wait until a majority has taken them. */
+/*
+ * The outgoing side of replication.
+ *
+ * The commit hook encodes each local commit into a blob, and queues an item for that blob at every
+ * connected peer. Queued items leave in batched Apply calls. A peer whose queue overflows is
+ * disconnected, and catches up later by anti-entropy.
+ *
+ * This file also tracks the client writes that wait for a majority to confirm their items.
+ */
 
 #include <errno.h>
 #include <stdlib.h>
@@ -50,7 +57,7 @@ static void repl_write_complete(struct rp_repl *r, struct repl_write *w, bool co
 	repl_write_unref(w);
 }
 
-/** More than half of the eligible peers have it, or that cannot happen any more. */
+/** Completes a write if a majority has confirmed, or if a majority has become impossible. */
 static void repl_write_check_majority(struct rp_repl *r, struct repl_write *w)
 {
 	if (w->completed || w == r->proposing)
@@ -82,6 +89,7 @@ void repl_writes_free(struct rp_repl *r)
 
 /* ---- queues ---- */
 
+/* Queues a blob for a peer. If the peer is ONLINE, the write being proposed waits for the item. */
 static void repl_enqueue(struct rp_repl *r, struct repl_peer *p, struct repl_blob *b, bool for_sync)
 {
 	struct repl_item *item;
@@ -90,7 +98,7 @@ static void repl_enqueue(struct rp_repl *r, struct repl_peer *p, struct repl_blo
 		return;
 	if (p->queued_writes >= r->config.queue_writes ||
 		p->queued_bytes + (uint64_t)b->length > r->config.queue_bytes) {
-		/* One commit larger than the bound goes alone. */
+		/* An empty queue accepts a commit of any size. */
 		if (p->queued_writes > 0) {
 			p->fault = REPL_FAULT_OVERFLOW;
 			return;
@@ -160,7 +168,7 @@ void repl_send_queued(struct rp_repl *r, struct repl_peer *p)
 			if (!rp_list_empty(&items) &&
 				r->out.length + item->blob->length > r->config.message_bytes)
 				break;
-			/* The fields of one message may be put together from pieces. */
+			/* Concatenated protobuf fields form a valid message. */
 			repl_buf_append(&r->out, item->blob->bytes, item->blob->length);
 			rp_list_unlink(&item->node);
 			rp_list_push_back(&items, &item->node);
@@ -173,7 +181,7 @@ void repl_send_queued(struct rp_repl *r, struct repl_peer *p)
 
 /* ---- commits ---- */
 
-/** The tombstone of a dispatcher record stands at the epoch of the record that it ended. */
+/** Stores the epoch of each deleted dispatcher record in the tombstone, for ranking. */
 static void repl_note_epochs(const struct rp_kv_event *events, uint32_t count)
 {
 	for (const struct rp_kv_event *e = events; e < events + count; e++) {
@@ -196,7 +204,10 @@ static bool repl_any_connected(const struct rp_repl *r)
 	return false;
 }
 
-/** Only the last of several changes of one key in a commit is the state of the key. */
+/**
+ * Fetches the current record of an event's key. Returns false if the record no longer matches the
+ * event, as when a txn puts a key and then deletes the key.
+ */
 static bool repl_event_record(
 	struct rp_repl *r, const struct rp_kv_event *e, struct rp_kv_record *record)
 {
@@ -205,7 +216,9 @@ static bool repl_event_record(
 	return record->stamp == e->kv->stamp && record->deleted == e->kv->deleted;
 }
 
-/** Encodes the events that may go to `node` (0: all). How many there were. */
+/**
+ * Encodes the events that `node` is eligible for, or all events for node 0. Returns their number.
+ */
 static uint32_t repl_commit_encode(struct rp_repl *r, const struct rp_kv_event *events,
 	uint32_t count, uint64_t node, struct repl_buf *out)
 {
@@ -225,7 +238,7 @@ static uint32_t repl_commit_encode(struct rp_repl *r, const struct rp_kv_event *
 	return n;
 }
 
-/** Returns true if a peer that is not ONLINE should get one of the events. */
+/** Returns true if a peer that is not ONLINE is eligible for any of the events. */
 static bool repl_misses_peer(
 	const struct rp_repl *r, const struct rp_kv_event *events, uint32_t count)
 {

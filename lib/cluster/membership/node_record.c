@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Encodes and decodes node records and their endpoints. node_record.h describes the format. */
+
 #include <arpa/inet.h>
 #include <errno.h>
 #include <inttypes.h>
@@ -44,6 +47,7 @@ int rp_endpoint_parse(struct rp_endpoint *e, const char *text)
 	return 0;
 }
 
+/* Appends ";field=text" unless the text is empty. On overflow, `*n` reaches or exceeds `size`. */
 static void append_text(char *out, size_t size, int *n, const char *field, const char *text)
 {
 	int start = *n, field_length;
@@ -83,6 +87,7 @@ static void append_rss(char *out, size_t size, int *n, const struct rp_node_reco
 	append_text(out, size, n, "rss", text);
 }
 
+/* Parses "<key in hex>,<table size>,<shard bitmap in hex>". Ignores an invalid value. */
 static void take_rss(struct rp_node_record *r, const char *value)
 {
 	size_t digits = 2 * sizeof(r->rss_key);
@@ -125,6 +130,7 @@ int rp_node_record_format(const struct rp_node_record *r, char *out, size_t size
 	return n < (int)size ? n : -ENOSPC;
 }
 
+/* Stores a field's value in the record. Ignores an unknown field. */
 static void take_field(struct rp_node_record *r, const char *field, const char *value)
 {
 	if (!strcmp(field, "boot"))

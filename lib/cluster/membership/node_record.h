@@ -2,14 +2,19 @@
 #pragma once
 
 /*
- * What a node says of itself under /_ringpost/node/<id>, so that others find its links and clients
- * its port:
+ * The node record, in which a node announces how peers and clients can reach it. Each node writes
+ * its record to the key /_ringpost/node/<id>, and key replication carries the record to the peers.
  *
- *	<format>;boot=<n>[;tcp=<address>:<port>][;ktcp=<address>:<port>];k=<n>;shards=<n>
- *	[;rss=<key>,<entries>,<shards>][;rings=<n>][;name=<text>][;zone=<text>][;url=<url>][;draining=1]
- *	;version=<text>
+ * The value is a single line of fields that are separated by semicolons:
  *
- * The format is 1. Unknown fields are ignored; a field that does not parse counts as absent. Pure.
+ *   1;boot=<n>[;tcp=<address>:<port>][;ktcp=<address>:<port>];k=<n>;shards=<n>
+ *   [;rss=<key>,<entries>,<shards>][;rings=<n>][;name=<text>][;zone=<text>][;url=<url>]
+ *   [;draining=1];version=<text>
+ *
+ * The leading 1 is the format version. The parser ignores unknown fields, so a newer node can add
+ * fields. An invalid field counts as absent.
+ *
+ * The functions have no state and can be called from any thread.
  */
 
 #include <stdint.h>
@@ -17,32 +22,60 @@
 #include <base/util/transport.h>
 #include <base/util/units.h>
 
-/** Where a node's links listen, its shape, and how clients reach it. */
+/** A decoded node record. */
 struct rp_node_record {
-	uint64_t node; /**< of the key, not of the text */
+	uint64_t node; /**< the node id, from the key and not from the value */
+	/** The incarnation: a nonzero id that changes when the node restarts. */
 	uint64_t boot;
-	struct rp_endpoint tcp, ktcp; /**< family 0 = none */
+	/** The link addresses on the DPDK port and on kernel sockets. Family 0 means none. */
+	struct rp_endpoint tcp, ktcp;
+	/** The number of links in each bundle (k), and the node's number of shards. */
 	uint32_t per_peer, shards;
-	/** How flows to `tcp` are spread: the key, and a table of so many entries that goes round
-	 * the shards of `rss_shards` in turn (rp_place_init_spread()). 0: it is not told. */
+	/**
+	 * The RSS configuration of the DPDK port. A dialing peer uses these fields to choose a
+	 * source port that reaches the right shard. The redirection table has `rss_table_size`
+	 * entries, which cycle through the shards in the bitmap `rss_shards` (see
+	 * rp_place_init_spread()). A size of 0 means unknown.
+	 */
 	uint8_t rss_key[40];
 	uint32_t rss_table_size, rss_shards;
-	uint32_t rings; /**< queue pairs of the port of `tcp`; 0: it is not told */
-	bool draining;	/**< it gives its queues away */
+	uint32_t rings; /**< queue pairs of the DPDK port; 0 if unknown */
+	bool draining;	/**< the node is transferring its queues to other nodes */
 	char name[128];
-	char zone[64];	      /**< as it is configured there; cut where it is longer */
+	char zone[64];	      /**< the configured zone, truncated to fit */
 	char client_url[256]; /**< "http://host:port"; several URLs are separated by commas */
-	char version[32];     /**< as parsed; format() writes this build's */
+	char version[32];     /**< set by parsing; formatting writes this build's version */
 };
 
 #define RP_NODE_RECORD_BYTES_MAX 1024
 
-/** Length written (no terminator), or -ENOSPC. A ';' in a text becomes '_'. */
+/**
+ * Encodes a record as text. A semicolon inside a field is replaced with an underscore.
+ *
+ * @param out Receives the NUL-terminated text; a buffer of `size` bytes.
+ * @return The length without the NUL, or -ENOSPC if the buffer is too small.
+ */
 int rp_node_record_format(const struct rp_node_record *r, char *out, size_t size);
-/** 0, or -EINVAL when the format is unknown or there is no boot id. `node` is left alone. */
+
+/**
+ * Decodes a record. Sets every field of `r` except `node`.
+ *
+ * @param text The key's value of `length` bytes, which needs no NUL.
+ * @return 0, or -EINVAL if the text is too long, has an unknown format version or lacks a boot id.
+ */
 int rp_node_record_parse(struct rp_node_record *r, const void *text, size_t length);
 
-/** "10.0.0.1:7400", "[fd00::1]:7400". Length as snprintf. */
+/**
+ * Formats an endpoint as "10.0.0.1:7400" or "[fd00::1]:7400".
+ *
+ * @return The length of the complete text, as from snprintf().
+ */
 int rp_endpoint_format(const struct rp_endpoint *e, char *out, size_t size);
-/** The reverse. 0 or -EINVAL. */
+
+/**
+ * Parses an endpoint in the form that rp_endpoint_format() writes. Host names and port 0 are
+ * invalid.
+ *
+ * @return 0, or -EINVAL with e->family set to 0.
+ */
 int rp_endpoint_parse(struct rp_endpoint *e, const char *text);
