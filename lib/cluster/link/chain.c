@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Splits and joins mbuf chains for the link and stream layers (see chain.h). */
+
 #include <base/util/assert.h>
 #include <base/util/mbuf.h>
 
 #include <cluster/link/chain.h>
 
-/* Below this a copy is cheaper than an indirect mbuf and its reference count. */
+/* Up to this size, a copy is cheaper than an indirect mbuf and its reference count. */
 #define CHAIN_COPY_BYTES_MAX 512
 
 void rp_chain_skip(struct rte_mbuf **chain, uint32_t n)
@@ -34,7 +37,7 @@ void rp_chain_skip(struct rte_mbuf **chain, uint32_t n)
 	*chain = m;
 }
 
-/* A copy of, or a reference to, the first `n` bytes of one segment. */
+/* Returns a new mbuf that copies or references the first `n` bytes of a segment, or NULL. */
 static struct rte_mbuf *chain_part(struct rte_mempool *pool, struct rte_mbuf *segment, uint32_t n)
 {
 	struct rte_mbuf *part = rte_pktmbuf_alloc(pool);
@@ -53,7 +56,10 @@ static struct rte_mbuf *chain_part(struct rte_mempool *pool, struct rte_mbuf *se
 	return part;
 }
 
-/* Puts a segment with the first `n` bytes, which lie in several, in front of the chain. */
+/*
+ * Makes the first `n` bytes contiguous by moving them to a new first segment. Fails without an
+ * mbuf.
+ */
 static bool chain_gather(struct rte_mempool *pool, struct rte_mbuf **chain, uint32_t n)
 {
 	struct rte_mbuf *head = rte_pktmbuf_alloc(pool);
@@ -78,7 +84,7 @@ struct rte_mbuf *rp_chain_cut(
 	uint16_t segments = 0;
 
 	RP_ASSERT(n > 0 && n <= total);
-	/* Most often: small, and there is more behind it in its segment. */
+	/* Fast path: a small frame that ends inside the first segment. */
 	if (n < first->data_len && n <= CHAIN_COPY_BYTES_MAX) {
 		part = chain_part(pool, first, n);
 		if (!part)

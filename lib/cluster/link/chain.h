@@ -1,7 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Cutting a byte stream that lies in mbuf chains, and joining small frames. */
+/*
+ * Operations on a byte stream that is stored as an mbuf chain. The receive path splits the stream
+ * into frames, and the send path joins frames into batches. Small pieces are copied, and large
+ * pieces are moved or referenced. The functions have no state and run on the thread that owns the
+ * mbufs.
+ */
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -10,21 +15,34 @@
 struct rte_mbuf;
 struct rte_mempool;
 
-/** Frees the first `n` bytes of *chain, which has as many; *chain becomes NULL at its end. */
+/**
+ * Discards the first `n` bytes of a chain, and frees the segments that become empty.
+ *
+ * @param chain A chain of at least `n` bytes. Updated to the remainder, or to NULL if nothing
+ *   remains.
+ */
 void rp_chain_skip(struct rte_mbuf **chain, uint32_t n);
 
 /**
- * Takes the first `n` bytes off *chain, which has as many, as a chain of its own. Whole segments
- * move; of the one that is cut, a small part is copied and a large one referenced. The first
- * `contiguous` bytes lie in the first segment. NULL: no buffers, *chain is as it was.
+ * Splits the first `n` bytes off a chain.
+ *
+ * @param pool The pool for the mbufs that copy or reference part of a segment.
+ * @param chain A chain of at least `n` bytes. Updated to the remainder, or to NULL if nothing
+ *   remains.
+ * @param contiguous The number of leading bytes that must lie in the result's first segment.
+ * @return A chain that the caller owns, or NULL if the pool is empty. On failure, `*chain` still
+ *   holds all its bytes.
  */
 struct rte_mbuf *rp_chain_cut(
 	struct rte_mempool *pool, struct rte_mbuf **chain, uint32_t n, uint32_t contiguous);
 
-/** Frames on their way into one send; zeroed = empty. */
+/** A chain under construction, with its first and last segment. A zeroed struct is empty. */
 struct rp_chain_batch {
 	struct rte_mbuf *first, *last;
 };
 
-/** Appends `frame` (take): copied into the last segment when it is small and fits. */
+/**
+ * Appends a frame to a batch, and takes ownership of the frame. A small frame is copied into the
+ * last segment if that segment is unshared and has space.
+ */
 void rp_chain_join(struct rp_chain_batch *batch, struct rte_mbuf *frame);

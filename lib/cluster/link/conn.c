@@ -1,4 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The fixed pool of connection slots, and the two ways to end a connection: close and abort.
+ *
+ * A callback can end the connection that its caller is still processing. Such callers bracket their
+ * work with link_conn_enter() and link_conn_leave(), which delays the reuse of the slot.
+ */
+
 #include <base/util/assert.h>
 #include <base/util/mbuf.h>
 
@@ -48,6 +56,7 @@ void link_conn_leave(struct link_conn *c)
 		rp_list_push_back(&c->links->conns_free, &c->entry);
 }
 
+/* Unlinks a connection from its line or from the list of inbound handshakes. */
 static void conn_detach(struct link_conn *c)
 {
 	if (!c->line && c->state >= LINK_PREAMBLE && c->state <= LINK_DECIDE)

@@ -2,16 +2,19 @@
 #pragma once
 
 /*
- * The 24-byte header of every frame on a link, little-endian (docs/reference/wire-protocol.md has
- * the layout):
+ * The header of the frames that travel on a link. docs/reference/wire-protocol.md describes the
+ * frame types. The header has 24 bytes and is little-endian:
  *
  *   0 u8 type   1 u8 flags   2 u16 fields   4 u32 handle   8 u32 length
  *   12 u32 epoch   16 u64 dispatcher   24 ... `length` bytes
  *
- * `fields` says which fields of a queue message follow (lib/cluster/stream). `handle` routes the
- * frame to a shard of the receiver: the queue's hash where the type belongs to no stream, else the
- * receiver's own handle of the stream, whose top eight bits are its shard. (epoch, dispatcher) is
- * what the sender knows of the queue. PING and PONG belong to the link itself.
+ * `fields` is a bitmap of the message fields that follow the header (see lib/cluster/stream).
+ * `handle` selects the receiving shard. In a frame that belongs to a stream, the handle is the
+ * receiver's handle for that stream, and the top eight bits are the shard. In other frames, the
+ * handle is the queue's hash. `epoch` and `dispatcher` give the sender's view of the queue's
+ * ownership.
+ *
+ * The link layer consumes PING and PONG frames, and passes all other frames to the stream layer.
  */
 
 #include <errno.h>

@@ -1,4 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The transport callbacks of a link connection, and the handshake that they drive.
+ *
+ * Both nodes prove that they know the cluster secret by a MAC over both nonces; hello_priv.h lists
+ * the messages. In each state, a connection waits for a message of a fixed size, and a step_*()
+ * function processes that message. With TLS, the TLS handshake runs between the preamble and the
+ * hello.
+ *
+ * An acceptor reveals the reason for a refusal only to an authenticated dialer. After the
+ * handshake, received data goes to line.c.
+ */
+
 #include <errno.h>
 
 #include <base/util/assert.h>
@@ -9,7 +22,7 @@
 #include <cluster/link/chain.h>
 #include "link_priv.h"
 
-/* Takes exactly `n` received bytes, or none when fewer have come. */
+/* Consumes exactly `n` received bytes into `out`. Returns false if fewer bytes have arrived. */
 static bool take(struct link_conn *c, void *out, uint32_t n, uint64_t now_ns)
 {
 	if (!c->rx || c->rx->pkt_len < n)
@@ -55,7 +68,7 @@ void link_handshake_fail(struct link_conn *c, enum rp_link_refusal why, uint64_t
 	link_conn_abort(c, now_ns);
 }
 
-/* Our MAC, with the current secret; zeros on an open link. */
+/* Computes this node's MAC with the current secret. The MAC is zero if no secret is set. */
 static bool own_mac(const struct link_conn *c, enum link_direction direction, uint8_t *mac)
 {
 	const struct rp_links_config *config = &c->links->config;
@@ -66,6 +79,10 @@ static bool own_mac(const struct link_conn *c, enum link_direction direction, ui
 	return link_mac(&c->hello, direction, config->secret, config->secret_length, mac);
 }
 
+/*
+ * Returns true if the peer's MAC matches the current or the previous secret, or if no secret is
+ * set.
+ */
 static bool mac_proves(struct link_conn *c, enum link_direction direction, const uint8_t *mac)
 {
 	struct rp_links *l = c->links;
@@ -114,7 +131,7 @@ static void step_preamble(struct link_conn *c, const uint8_t *bytes, uint64_t no
 	}
 }
 
-/* What is wrong with a hello; told only once the dialer has proved the secret. */
+/* Checks a hello against this node's configuration. A refusal is sent only after authentication. */
 static enum rp_link_refusal hello_check(const struct link_conn *c)
 {
 	const struct rp_links_config *config = &c->links->config;
@@ -176,7 +193,9 @@ bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, u
 	return true;
 }
 
-/* The dialer is who it says; it may still be refused, and is told why. */
+/*
+ * Continues with an authenticated dialer: sends a pending refusal, or asks the lead for admission.
+ */
 static void proven(struct link_conn *c, uint64_t now_ns)
 {
 	if (c->refusal == RP_LINK_REFUSAL_NONE)
@@ -235,7 +254,10 @@ static void step_verdict(struct link_conn *c, const uint8_t *bytes, uint64_t now
 		link_owner_proven(c, c->hello.acceptor_boot, now_ns);
 }
 
-/* One step of the handshake; false: more bytes are needed, or it is over. */
+/*
+ * Processes the next handshake message. Returns false if bytes are missing or no message is
+ * expected.
+ */
 static bool handshake_step(struct link_conn *c, uint64_t now_ns)
 {
 	static const struct {
@@ -259,7 +281,9 @@ static bool handshake_step(struct link_conn *c, uint64_t now_ns)
 	return true;
 }
 
-/* TLS has news: the dialer's hello follows as soon as it is open. */
+/*
+ * Advances TLS during the link handshake. A dialer sends the hello as soon as TLS is established.
+ */
 static void secure_step(struct link_conn *c, uint64_t now_ns)
 {
 	int rc = link_tls_pump(c, now_ns);
@@ -283,6 +307,9 @@ static void secure_step(struct link_conn *c, uint64_t now_ns)
 	}
 }
 
+/*
+ * Starts the handshake of a dialed connection with the preamble, followed by the hello or by TLS.
+ */
 static void on_open(void *ctx, struct rp_conn *conn, uint64_t now_ns)
 {
 	struct link_conn *c = ctx;
@@ -342,18 +369,18 @@ static void on_data(void *ctx, struct rp_conn *conn, struct rte_mbuf *chain, uin
 	c->links->counters.received_bytes += chain->pkt_len;
 	if (c->state == LINK_PROVEN || c->state == LINK_UP)
 		c->line->bytes_received += chain->pkt_len;
-	/* Joined, so that a peer's tiny segments do not hold an mbuf a byte. */
+	/* Coalesce the data, so that a peer cannot occupy an mbuf with each byte. */
 	rp_chain_join(&rx, chain);
 	link_conn_enter(c);
 	if (c->tls)
 		c->cipher = rx.first;
 	else
 		c->rx = rx.first;
-	/* A link that may not read yet, or reads for itself, decrypts later. */
+	/* After the handshake, link_line_receive() decrypts, and only when the bundle is up. */
 	if (c->tls && c->state != LINK_PROVEN && c->state != LINK_UP)
 		secure_step(c, now_ns);
 	while (handshake_step(c, now_ns)) {
-		/* The preamble's own step has begun TLS. */
+		/* TLS data may have arrived together with the preamble. */
 		if (c->cipher && c->state != LINK_PROVEN && c->state != LINK_UP)
 			secure_step(c, now_ns);
 	}
@@ -459,8 +486,9 @@ const struct rp_conn_events link_events = {
 };
 
 /*
- * Returns the handshake that makes space for a new one from `source`. An address that has a quarter
- * of the handshakes replaces its own oldest, so that one host cannot displace those of others.
+ * Chooses the handshake to abort for a new connection from `source`; normally the oldest. An
+ * address with more than a quarter of the handshakes loses its own oldest instead, so that a single
+ * host cannot displace all others.
  */
 static struct link_conn *handshake_to_drop(struct rp_links *l, const struct rp_endpoint *source)
 {

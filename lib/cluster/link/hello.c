@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Encodes and decodes the handshake messages, and computes their MAC (see hello_priv.h). */
+
 #include <mbedtls/constant_time.h>
 #include <mbedtls/md.h>
 
@@ -36,6 +39,7 @@ bool link_preamble_read(struct link_preamble *p, const uint8_t in[LINK_PREAMBLE_
 	return memcmp(magic, preamble_magic, sizeof(preamble_magic)) == 0;
 }
 
+/* Writes the header of every message after the preamble: type, version and total length. */
 static struct rp_writer message_begin(uint8_t *out, enum link_message type, uint16_t length)
 {
 	struct rp_writer w = rp_writer_of(out, length);
@@ -46,6 +50,9 @@ static struct rp_writer message_begin(uint8_t *out, enum link_message type, uint
 	return w;
 }
 
+/*
+ * Returns a reader for a message's body. The reader is marked bad if the header is not as expected.
+ */
 static struct rp_reader message_read(const uint8_t *in, enum link_message type, uint16_t length)
 {
 	struct rp_reader r = rp_reader_of(in, length);

@@ -2,9 +2,16 @@
 #pragma once
 
 /*
- * The bytes of the handshake and its MAC, without any state: preamble, hello (dialer), challenge
- * (acceptor, with its MAC), finish (dialer's MAC), verdict (acceptor).
+ * The messages of the link handshake and their MAC. See "Handshake" in
  * docs/reference/wire-protocol.md.
+ *
+ *   dialer   -> acceptor   preamble   version and mode; always plaintext
+ *   dialer   -> acceptor   hello      identities, epoch and a nonce
+ *   acceptor -> dialer     challenge  a nonce and the acceptor's MAC
+ *   dialer   -> acceptor   finish     the dialer's MAC
+ *   acceptor -> dialer     verdict    acceptance, or a refusal code
+ *
+ * Every message has a fixed size. The functions have no state; handshake.c runs the exchange.
  */
 
 #include <stdbool.h>
@@ -34,12 +41,16 @@ enum link_message {
 	LINK_MESSAGE_VERDICT = 4,
 };
 
+/**
+ * The first bytes on a connection. `link` is the index in a bundle of `k` links, and `node` is the
+ * dialer.
+ */
 struct link_preamble {
 	uint8_t version, mode, link, k;
 	uint64_t node;
 };
 
-/** Everything both ends say before the finish; the MAC covers all of it. */
+/** The transcript of the hello and the challenge. Both MACs cover every field. */
 struct link_hello {
 	uint8_t cluster_uuid[RP_UUID_BYTES];
 	uint64_t dialer, acceptor;
@@ -47,33 +58,64 @@ struct link_hello {
 	uint64_t epoch;
 	uint8_t dialer_nonce[LINK_NONCE_BYTES], acceptor_nonce[LINK_NONCE_BYTES];
 	uint8_t k, link, mode;
-	uint8_t binding[LINK_BINDING_BYTES]; /**< of the TLS channel; zeros: plain */
+	uint8_t binding[LINK_BINDING_BYTES]; /**< the TLS channel binding; zeros without TLS */
 };
 
+/** The sender of a MAC. The MAC covers this value, so an attacker cannot reflect a MAC. */
 enum link_direction {
 	LINK_FROM_DIALER = 0,
 	LINK_FROM_ACCEPTOR = 1,
 };
 
+/** Encodes a preamble, including the magic number, into `out`. */
 void link_preamble_write(const struct link_preamble *p, uint8_t out[LINK_PREAMBLE_BYTES]);
-/** False: not a preamble (its magic is wrong). An unknown version is read all the same. */
+
+/**
+ * Decodes a preamble. Returns false if the magic number is wrong. The caller checks the version.
+ */
 bool link_preamble_read(struct link_preamble *p, const uint8_t in[LINK_PREAMBLE_BYTES]);
 
+/** Encodes the dialer's fields of `h` as a hello message. */
 void link_hello_write(const struct link_hello *h, uint8_t out[LINK_HELLO_BYTES]);
+
+/** Decodes a hello into the dialer's fields of `h`. Returns false if the message is malformed. */
 bool link_hello_read(struct link_hello *h, const uint8_t in[LINK_HELLO_BYTES]);
+
+/** Encodes the acceptor's fields of `h` and the acceptor's MAC as a challenge message. */
 void link_challenge_write(const struct link_hello *h, const uint8_t mac[LINK_MAC_BYTES],
 	uint8_t out[LINK_CHALLENGE_BYTES]);
-/** Fills the acceptor's half of `h`; `acceptor` is what the challenge says it is. */
+
+/**
+ * Decodes a challenge into the acceptor's boot id and nonce in `h`.
+ *
+ * @param acceptor Receives the node id in the message, for the caller to compare with h->acceptor.
+ * @return False if the message is malformed.
+ */
 bool link_challenge_read(struct link_hello *h, uint64_t *acceptor, uint8_t mac[LINK_MAC_BYTES],
 	const uint8_t in[LINK_CHALLENGE_BYTES]);
+
+/** Encodes the dialer's MAC as a finish message. */
 void link_finish_write(const uint8_t mac[LINK_MAC_BYTES], uint8_t out[LINK_FINISH_BYTES]);
+
+/** Extracts the dialer's MAC from a finish message. Returns false if the message is malformed. */
 bool link_finish_read(uint8_t mac[LINK_MAC_BYTES], const uint8_t in[LINK_FINISH_BYTES]);
+
+/** Encodes a verdict. `refusal` is an enum rp_link_refusal, and 0 accepts the link. */
 void link_verdict_write(uint8_t refusal, uint8_t out[LINK_VERDICT_BYTES]);
+
+/**
+ * Extracts the unvalidated refusal code from a verdict. Returns false if the message is malformed.
+ */
 bool link_verdict_read(uint8_t *refusal, const uint8_t in[LINK_VERDICT_BYTES]);
 
-/** HMAC-SHA-256 of tag, `h`, the channel binding (zeros: plain) and the direction; false: no
- * memory. */
+/**
+ * Computes the HMAC-SHA-256 of a protocol tag, the transcript `h` and the direction.
+ *
+ * @param key The cluster secret, of `key_length` bytes.
+ * @return False if mbedtls ran out of memory.
+ */
 bool link_mac(const struct link_hello *h, enum link_direction direction, const void *key,
 	size_t key_length, uint8_t mac[LINK_MAC_BYTES]);
-/** In constant time. */
+
+/** Returns true if two MACs are equal. The comparison takes constant time. */
 bool link_mac_equal(const uint8_t a[LINK_MAC_BYTES], const uint8_t b[LINK_MAC_BYTES]);

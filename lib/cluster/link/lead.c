@@ -1,8 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The lead of a node's links: it alone knows how far a bundle is. It reads no bytes; its inputs are
- * messages of the shards that carry links, which may be itself.
+ * The lead's state machine for the bundle to each peer: IDLE, FORMING, UP and back to IDLE.
+ *
+ * On the dialing node, a timer starts a bundle, and the lead asks an owner to dial each link. On
+ * the accepting node, the first admitted link of a new epoch starts the bundle. The bundle is up
+ * when all links are proven. Any failure returns the bundle to IDLE, and the dialer retries with
+ * exponential backoff.
+ *
+ * The lead touches no connection in this role. All input arrives as messages from the owners, which
+ * can include the lead's own shard.
  */
 
 #include <base/util/assert.h>
@@ -18,6 +25,7 @@ static uint32_t all_links(const struct rp_links *l)
 	return UINT32_MAX >> (32 - l->config.per_peer);
 }
 
+/* Returns true if this node is responsible for dialing the peer and knows the address. */
 static bool dials(const struct link_peer *p)
 {
 	const struct rp_links *l = p->links;
@@ -38,6 +46,7 @@ void link_lead_schedule(struct link_peer *p, uint64_t now_ns)
 	link_arm_timer(l, p->lead.redial_at_ns);
 }
 
+/* Starts a bundle under a new number. All links must be proven within handshake_grace_ns. */
 static void begin(struct link_peer *p, uint64_t epoch, uint64_t boot, uint64_t now_ns)
 {
 	struct rp_links *l = p->links;
@@ -56,8 +65,8 @@ static void begin(struct link_peer *p, uint64_t epoch, uint64_t boot, uint64_t n
 }
 
 /*
- * It has not come up for long. Most likely the peer is not there; but it may be that something on
- * the way drops the question for ECN, so now and then a dial may go without.
+ * Returns true for every 16th dial to a peer that has been unreachable for a long time. The peer is
+ * probably down, but a middlebox may be dropping SYNs that request ECN.
  */
 static bool should_try_without_ecn(const struct link_lead *lead, uint64_t now_ns)
 {
@@ -83,7 +92,7 @@ static void dial(struct link_peer *p, uint64_t now_ns)
 		lead->dial_since_ns = now_ns;
 	else
 		l->counters.redials++;
-	/* A link that fails at once ends the bundle: the others are not begun then. */
+	/* A dial on this shard can fail synchronously and end the bundle; stop in that case. */
 	for (uint8_t j = 0; j < l->config.per_peer && lead->bundle == m.bundle &&
 			    lead->state == LINK_LEAD_FORMING;
 		j++) {
@@ -98,6 +107,7 @@ static void dial(struct link_peer *p, uint64_t now_ns)
 	}
 }
 
+/* Declares a bundle up and notifies all shards. */
 static void up(struct link_peer *p, uint64_t now_ns)
 {
 	struct rp_links *l = p->links;
@@ -150,7 +160,7 @@ void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
 	lead->deadline_ns = RP_NEVER;
 	link_lead_schedule(p, now_ns);
 	link_post_all(l, &m, true, now_ns);
-	/* Last: the callee may remove the peer. */
+	/* Notify this shard last, because on_down() may remove the peer. */
 	link_owner_on_msg(l, &m, now_ns);
 }
 
@@ -162,7 +172,7 @@ static void on_proven(struct link_peer *p, const struct rp_link_msg *m, uint64_t
 
 	if (lead->state != LINK_LEAD_FORMING || lead->bundle != m->bundle)
 		return;
-	/* A peer that restarted between two of its links. */
+	/* The peer restarted between the handshakes of two links. */
 	if (lead->boot != 0 && lead->boot != m->boot) {
 		link_lead_down(p, RP_LINK_DOWN_INCOMPLETE, now_ns);
 		return;
@@ -194,7 +204,11 @@ static void on_failed(struct link_peer *p, const struct rp_link_msg *m, uint64_t
 		now_ns);
 }
 
-/* What there is against this link of a dialer that has proved itself. */
+/*
+ * Admits an authenticated inbound link that the shard `from` owns, or returns the refusal. A newer
+ * epoch or another incarnation replaces the current bundle. An older epoch or a duplicate link is
+ * refused.
+ */
 static enum rp_link_refusal admit(
 	struct link_peer *p, unsigned from, const struct rp_link_msg *m, uint64_t now_ns)
 {

@@ -1,4 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The data path of an established link: sending and receiving frames, and heartbeats.
+ *
+ * Senders add frames to the line's bounded queue. A flush joins the queued frames into large
+ * batches for the transport. The receive path splits the byte stream into frames and delivers them
+ * in bursts.
+ *
+ * Each side sends a PING with its current time every heartbeat_ns, and the other side echoes the
+ * time in a PONG. The link is dead when the latest answered PING is older than dead_after_ns.
+ */
+
 #include <errno.h>
 
 #include <base/util/assert.h>
@@ -11,7 +23,7 @@
 
 #define PING_BODY_BYTES 8
 #define HEARTBEAT_BYTES (RP_FRAME_HEADER_BYTES + PING_BODY_BYTES)
-/* Larger frames have mbufs of their own. */
+/* The largest frame that rp_links_append() accepts. */
 #define LINE_APPEND_BYTES_MAX 512
 
 void link_line_attach(struct link_line *line, struct link_conn *c, uint32_t bundle, uint64_t now_ns)
@@ -64,7 +76,7 @@ static bool header_ok(const struct rp_frame_header *h)
 	return false;
 }
 
-/* The lead is told: the last PING that was answered, by whichever side, is on any of the links. */
+/* Sends the peer's latest heartbeat times to the lead, which combines the times of all links. */
 static void report_heartbeats(struct link_line *line, uint64_t now_ns)
 {
 	struct link_peer *p = line->peer;
@@ -78,7 +90,7 @@ static void report_heartbeats(struct link_line *line, uint64_t now_ns)
 		link_post(l, l->config.lead, &m, now_ns);
 }
 
-/* PING and PONG; false: an answer to what was never asked. */
+/* Processes a PING or PONG. Returns false for a PONG whose PING cannot have been sent. */
 static bool heartbeat_frame(
 	struct link_line *line, const struct rp_frame_header *h, uint64_t value, uint64_t now_ns)
 {
@@ -86,7 +98,7 @@ static bool heartbeat_frame(
 	struct rp_links *l = p->links;
 
 	if (h->type == RP_FRAME_PING) {
-		/* One answer a turn, to the newest: a flood of PINGs cannot grow a queue. */
+		/* Answer only the newest PING at the next flush, so a flood cannot grow a queue. */
 		l->counters.pings_received++;
 		line->pong_due = true;
 		line->pong_value = value;
@@ -109,14 +121,14 @@ static bool heartbeat_frame(
 	return true;
 }
 
-/* TLS gives the window back as it decrypts. */
+/* Reopens the receive window by `n` bytes. With TLS, link_tls_pump() has already done so. */
 static void consumed(struct link_conn *c, uint32_t n, uint64_t now_ns)
 {
 	if (!c->tls)
 		c->conn->transport->ops->consume(c->conn, n, now_ns);
 }
 
-/* False: the link is over. */
+/* Decrypts the received bytes. Returns false if TLS ended and the link was closed. */
 static bool decrypt_received(struct link_conn *c, uint64_t now_ns)
 {
 	int rc = link_tls_pump(c, now_ns);
@@ -132,23 +144,27 @@ static bool decrypt_received(struct link_conn *c, uint64_t now_ns)
 	return true;
 }
 
-/* Why no more frames were cut from what has come. */
+/* The reason why burst_cut() stopped. */
 enum line_stop {
-	LINE_ALL,	/* there is no whole one left */
-	LINE_FULL,	/* there may be */
-	LINE_HEARTBEAT, /* the next one is the link's own */
-	LINE_STARVED,	/* no buffer */
-	LINE_BAD,	/* what comes next is no frame */
+	LINE_ALL,	/* no complete frame remains */
+	LINE_FULL,	/* the burst is full, and more frames remain */
+	LINE_HEARTBEAT, /* the next frame is a PING or PONG */
+	LINE_STARVED,	/* no mbuf is available */
+	LINE_BAD,	/* the next header is invalid */
 };
 
-/* Frames that go up together, so that what they are about can be fetched meanwhile. */
+/*
+ * Frames that are delivered together, so that the receiver can prefetch the state for all of them.
+ */
 struct line_burst {
 	struct rte_mbuf *frames[RP_LINK_BURST];
 	unsigned count;
 	uint32_t bytes;
 };
 
-/* Header and a heartbeat's body of what comes next, in place or in `copy`; NULL: it is not there.
+/*
+ * Returns the next frame's header and the bytes of a possible heartbeat body, either in place or in
+ * `copy`. Returns NULL if the header is incomplete.
  */
 static const uint8_t *next_head(const struct rte_mbuf *rx, uint8_t copy[HEARTBEAT_BYTES])
 {
@@ -160,6 +176,7 @@ static const uint8_t *next_head(const struct rte_mbuf *rx, uint8_t copy[HEARTBEA
 	return copy;
 }
 
+/* Moves complete frames from c->rx into the burst. */
 static enum line_stop burst_cut(struct link_conn *c, struct line_burst *b)
 {
 	struct rte_mempool *pool = c->links->config.pool;
@@ -189,7 +206,7 @@ static enum line_stop burst_cut(struct link_conn *c, struct line_burst *b)
 	return LINE_ALL;
 }
 
-/* A whole one is there. */
+/* Consumes and processes the complete PING or PONG at the start of c->rx. */
 static void heartbeat_receive(struct link_conn *c, uint64_t now_ns)
 {
 	uint8_t copy[HEARTBEAT_BYTES];
@@ -223,7 +240,7 @@ void link_line_receive(struct link_conn *c, uint64_t now_ns)
 	c->rx_starved = false;
 	if (c->tls && !decrypt_received(c, now_ns))
 		return;
-	/* What goes up may end the link. */
+	/* A callback may close the link, so check the state in every iteration. */
 	while (c->state == LINK_UP && (stop == LINE_FULL || stop == LINE_HEARTBEAT)) {
 		struct line_burst b;
 
@@ -246,7 +263,9 @@ void link_line_receive(struct link_conn *c, uint64_t now_ns)
 	}
 }
 
-/* The line of a hash, while its connection is one of `bundle`. */
+/*
+ * Returns the line for a queue's hash, or NULL unless the line has a usable connection of `bundle`.
+ */
 static struct link_line *line_for(
 	const struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash)
 {
@@ -281,7 +300,7 @@ static int line_send(struct rp_links *l, uint64_t node, uint32_t bundle, uint32_
 	return 0;
 }
 
-/* An mbuf at the end of what waits, that small frames are written into; false: no buffer. */
+/* Queues an empty mbuf for rp_links_append() to fill. Returns false if no mbuf is available. */
 static bool line_open(struct link_line *line)
 {
 	struct rte_mbuf *m = rte_pktmbuf_alloc(line->peer->links->config.pool);
@@ -364,7 +383,7 @@ static bool batch_heartbeat(struct link_line *line, struct rp_chain_batch *batch
 	return true;
 }
 
-/* Heartbeats go ahead of what waits, so that a long queue does not look like a dead peer. */
+/* Heartbeats overtake the queued frames, so that a long queue does not look like a dead peer. */
 static void batch_heartbeats(struct link_line *line, struct rp_chain_batch *batch, uint64_t now_ns)
 {
 	struct link_peer *p = line->peer;
@@ -387,7 +406,10 @@ static void batch_heartbeats(struct link_line *line, struct rp_chain_batch *batc
 	}
 }
 
-/* The next chain for the transport: at least one frame, and not more than it has space for. */
+/*
+ * Builds the next batch from due heartbeats and queued frames, or returns NULL if there are none.
+ * The batch fits the transport's send space, except that the first mbuf is always included.
+ */
 static struct rte_mbuf *batch_make(struct link_line *line, uint64_t now_ns)
 {
 	struct rp_chain_batch batch = {NULL, NULL};
@@ -396,7 +418,7 @@ static struct rte_mbuf *batch_make(struct link_line *line, uint64_t now_ns)
 	uint32_t bytes_max = RP_MIN(space, LINK_BATCH_BYTES_MAX);
 
 	batch_heartbeats(line, &batch, now_ns);
-	/* What is appended from now on is behind this. */
+	/* The open mbuf may join this batch, so later appends need a new mbuf. */
 	line->open = NULL;
 	while (line->head != line->tail) {
 		struct rte_mbuf *frame = line->ring[line->head & line->ring_mask];
@@ -430,7 +452,7 @@ void link_line_flush(struct link_line *line, uint64_t now_ns)
 			break;
 		if (fresh && line->conn->tls) {
 			line->pending = link_tls_seal(line->conn, line->pending);
-			/* What is sealed has its number: without a buffer there is a gap. */
+			/* TLS records are numbered, so the link cannot survive a lost record. */
 			if (!line->pending) {
 				link_owner_lost(line->conn, RP_LINK_DOWN_NOMEM, now_ns);
 				return;
@@ -439,7 +461,7 @@ void link_line_flush(struct link_line *line, uint64_t now_ns)
 		n = line->pending->pkt_len;
 		rc = conn->transport->ops->send(conn, line->pending, now_ns);
 		if (rc != 0) {
-			/* -EPIPE: on_close() is on its way, and drops what waits. */
+			/* Wait for on_writable(), or for on_close() after -EPIPE. */
 			line->blocked = true;
 			break;
 		}
@@ -454,6 +476,7 @@ void link_line_flush(struct link_line *line, uint64_t now_ns)
 	}
 }
 
+/* Detects a dead peer, schedules the next PING, and retries a receive that lacked mbufs. */
 static void heartbeat(struct link_line *line, uint64_t now_ns)
 {
 	struct rp_links *l = line->peer->links;

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The life cycle and the main loop of a shard's links (see link.h): creation, secrets, adding and
+ * removing peers, timers, flushing and shutdown. link_priv.h lists the other files.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 
@@ -39,7 +45,7 @@ static bool config_ok(const struct rp_links_config *c)
 
 static bool tables_create(struct rp_links *l)
 {
-	/* k times the peers are bounded: RP_PEERS_MAX links, whatever k is (links.md). */
+	/* Size the pool for at most RP_PEERS_MAX links in total, regardless of k. */
 	uint32_t lines = RP_MIN(l->config.peers_max * l->config.per_peer,
 		RP_MAX(l->config.peers_max, (uint32_t)RP_PEERS_MAX));
 	uint32_t conns = l->config.handshakes_max + lines * LINK_CONNS_PER_LINK;
@@ -62,6 +68,7 @@ static bool tables_create(struct rp_links *l)
 	return true;
 }
 
+/* Wipes the buffer `own` and copies a secret there. Returns `own`, or NULL for length 0. */
 static const void *secret_take(
 	uint8_t own[RP_LINK_SECRET_BYTES_MAX], const void *secret, size_t length)
 {
@@ -220,12 +227,15 @@ void rp_links_remove_peer(struct rp_links *l, uint64_t node, uint64_t now_ns)
 		return;
 	p->added = p->has_endpoint = false;
 	p->lead.redial_at_ns = RP_NEVER;
-	/* The other shards hear it from the lead. */
+	/* The lead notifies the other shards. */
 	if (link_is_lead(l))
 		link_lead_down(p, RP_LINK_DOWN_REMOVED, now_ns);
 }
 
-/* Handshakes and closing connections lie in the order of their deadlines. */
+/*
+ * Aborts the inbound handshakes and the closes that have timed out. Both lists are in deadline
+ * order.
+ */
 static void expire(struct rp_links *l, uint64_t now_ns)
 {
 	while (!rp_list_empty(&l->handshakes)) {
@@ -265,7 +275,9 @@ void rp_links_poll(struct rp_links *l, uint64_t now_ns)
 		return;
 	l->deadline_ns = RP_NEVER;
 	expire(l, now_ns);
-	/* From the back: a peer that is made evicts another, and the last one takes its place. */
+	/*
+	 * Iterate backwards, because evicting a peer moves the last peer into the freed position.
+	 */
 	for (uint32_t i = l->peer_count; i-- > 0;) {
 		if (i < l->peer_count)
 			peer_poll(l->peers[i], now_ns);
@@ -297,7 +309,7 @@ void rp_links_stop(struct rp_links *l, uint64_t now_ns)
 	l->stopping = true;
 	while (!rp_list_empty(&l->handshakes))
 		link_conn_abort(rp_list_entry(l->handshakes.next, struct link_conn, entry), now_ns);
-	/* The other shards close their links when the lead says so. */
+	/* The other shards close their links when the lead's DOWN message arrives. */
 	for (uint32_t i = l->peer_count; link_is_lead(l) && i-- > 0;) {
 		struct link_peer *p = i < l->peer_count ? l->peers[i] : NULL;
 

@@ -2,29 +2,33 @@
 #pragma once
 
 /*
- * The links of one node, as one of its shards sees them: who dials, the handshake, the bundle of k
- * links to each peer, the heartbeat, a bounded queue of frames a link, and cutting received bytes
- * into frames. Spec: links.md.
+ * Links: the authenticated TCP connections that carry frames between two nodes.
+ * docs/reference/wire-protocol.md specifies the protocol.
  *
- * Each shard has an object. One of them, on the shard `lead`, decides for the node: it begins a
- * bundle, gives each link of it to a shard that has transports (its owner), says which links of a
- * dialer are taken, and declares the bundle up when all k links are, and down when one is not. The
- * others dial, accept, shake hands and carry frames. They talk by struct rp_link_msg, which the
- * caller carries: whole, once, and in order between any two shards.
+ * Two nodes are connected by a bundle of k links (links.per_peer), so that several shards can share
+ * the traffic. The node with the lower id dials. A bundle is up when all k links have completed the
+ * handshake, and the whole bundle goes down when any link fails. A queue's hash selects the link,
+ * so the frames of a queue stay in order.
  *
- *   1. rp_links_create(); rp_links_listen() on a transport; rp_links_add_peer() for each peer, on
- *      every shard. Of two nodes the one with the lower id dials.
- *   2. Each loop turn: feed the transport, then rp_links_poll(now) and, after everybody has sent,
- *      rp_links_flush(now): what was sent in the turn leaves as one chain a peer.
- *      rp_links_next_deadline() says how long one may sleep.
- *   3. on_up(node, bundle) ... on_frames()/rp_links_send() ... on_down(node, why).
- *   4. A frame goes by the link of its queue's hash: rp_links_owner() says on which shard
- *      rp_links_send() takes it. Frames made for an earlier bundle are refused: the caller names
- * the bundle that it made them for. A frame may come to a link's owner before the news that its
- *      bundle is up; it waits there.
+ * Each shard has its own struct rp_links, and there are two roles:
+ * - The owner of a link is the shard that has the connection. The owner dials or accepts, runs the
+ *   handshake, exchanges heartbeats, and sends and receives frames.
+ * - The lead is the single shard that coordinates bundles. The lead assigns dialed links to owners,
+ *   admits accepted links, and declares each bundle up or down.
  *
- * One thread owns an object. The core reads no clock and draws no randomness: both come from the
- * caller. All times are nanoseconds.
+ * The shards exchange struct rp_link_msg. The caller must deliver these messages exactly once, and
+ * in order between any two shards.
+ *
+ * Typical use on every shard:
+ * 1. Call rp_links_create(), rp_links_listen() if the shard has a transport, and
+ *    rp_links_add_peer() for each peer.
+ * 2. In each loop iteration, run the transport and call rp_links_poll(). After all frames have been
+ *    queued, call rp_links_flush(). An idle shard may sleep until rp_links_next_deadline().
+ * 3. Between on_up() and on_down(), receive frames through on_frames(), and call rp_links_send() on
+ *    the shard that rp_links_owner() returns.
+ *
+ * All functions and callbacks of an object run on that shard's thread. The caller supplies the
+ * time, as monotonic nanoseconds, and the random bytes.
  */
 
 #include <stddef.h>
@@ -44,7 +48,7 @@ struct rp_links;
 #define RP_LINK_SECRET_BYTES_MIN 32
 #define RP_LINK_SECRET_BYTES_MAX 256
 
-/** Why a bundle went down. */
+/** The reasons why a bundle goes down, with the texts for logs and `ringpostctl links`. */
 #define RP_LINK_DOWNS(X)                                                \
 	X(CLOSED, "the peer closed a link")                             \
 	X(RESET, "a connection was reset")                              \
@@ -65,7 +69,7 @@ enum rp_link_down {
 		RP_LINK_DOWN_COUNT,
 };
 
-/** Why a handshake was refused; the numbers are on the wire. */
+/** The reasons why a handshake fails. The numbers are the codes in the verdict message. */
 #define RP_LINK_REFUSALS(X)                                                                       \
 	X(NONE, 0, "accepted")                                                                    \
 	X(VERSION, 1, "unknown protocol version")                                                 \
@@ -92,7 +96,7 @@ enum rp_link_refusal {
 		RP_LINK_REFUSAL_COUNT,
 };
 
-/** Plain counters of one object; `refused`, `refused_out` and `downs` are apart, one a reason. */
+/** The counters of a shard's links. struct rp_link_counters adds the counters by reason. */
 #define RP_LINK_COUNTERS(X)                                                                                 \
 	X(dials, "Link connections that this node dialed")                                                  \
 	X(dials_failed, "Link dials that did not establish a connection")                                   \
@@ -127,191 +131,294 @@ struct rp_link_counters {
 	uint64_t time_to_up_ns;
 	uint64_t downs[RP_LINK_DOWN_COUNT];
 	uint64_t refused[RP_LINK_REFUSAL_COUNT];     /**< inbound handshakes, by reason */
-	uint64_t refused_out[RP_LINK_REFUSAL_COUNT]; /**< our dials, by reason */
+	uint64_t refused_out[RP_LINK_REFUSAL_COUNT]; /**< outbound handshakes, by reason */
 };
 
-/** From shard to shard; what each is for, and its fields, in link_priv.h. */
+/**
+ * A message between shards, which the caller copies unchanged. See enum link_msg in link_priv.h.
+ */
 struct rp_link_msg {
 	uint8_t type, link, why, flags;
 	uint32_t bundle, token;
 	uint64_t node, epoch, boot;
-	uint64_t sent_ns, answered_ns; /**< of PINGs: ours that was answered, theirs that we did */
-	uint8_t owners[RP_SHARDS_MAX]; /**< shard of each link */
+	/**
+	 * The send time of the latest PING that the peer answered, and the time at which this node
+	 * last answered a PING.
+	 */
+	uint64_t sent_ns, answered_ns;
+	uint8_t owners[RP_SHARDS_MAX]; /**< the owner of each link */
 };
 
+/** The callbacks to the shard. Each callback receives the `ctx` of rp_links_create(). */
 struct rp_links_ops {
-	/** To the object of another shard, for rp_links_on_msg(). NULL where there is one shard. */
+	/**
+	 * Sends a copy of `m` to rp_links_on_msg() on another shard. May be NULL with a single
+	 * shard.
+	 */
 	void (*post)(void *ctx, unsigned shard, const struct rp_link_msg *m);
-	/** Fills `out` with bytes nobody can guess: nonces come from here. */
+	/** Fills `out` with cryptographically secure random bytes, for handshake nonces. */
 	void (*random)(void *ctx, void *out, size_t length);
-	/** The bundle to `node` is up; `bundle` names it for rp_links_send() and is never 0. */
+	/**
+	 * Reports that a bundle is up; called on every shard. `bundle` is a nonzero number for
+	 * rp_links_send(), and `boot` identifies the peer's incarnation.
+	 */
 	void (*on_up)(void *ctx, uint64_t node, uint32_t bundle, uint64_t boot, uint64_t now_ns);
+	/** Reports that a bundle that was up has gone down; called on every shard. */
 	void (*on_down)(void *ctx, uint64_t node, enum rp_link_down why, uint64_t now_ns);
 	/**
-	 * take: whole frames of one link, in order, RP_LINK_BURST at most; of each the header comes
-	 * first and is contiguous, and its length was checked. Never PING, PONG.
+	 * Delivers up to RP_LINK_BURST complete frames from a link, in order. The callee takes
+	 * ownership of the mbufs. Each frame starts with a contiguous header whose type and length
+	 * are valid.
 	 */
 	void (*on_frames)(
 		void *ctx, uint64_t node, struct rte_mbuf **frames, unsigned n, uint64_t now_ns);
-	/** There is room again in the peer's queue after an -EAGAIN. */
+	/**
+	 * Reports that a link's queue has drained to half its limit after a send returned -EAGAIN.
+	 */
 	void (*on_space)(void *ctx, uint64_t node, uint64_t now_ns);
-	/** An answer to the PING sent at `sent_ns`: the hold of queues.md counts from there. May be
-	 * NULL. */
+	/**
+	 * Reports that the peer answered the PING sent at `sent_ns`, which proves that the peer
+	 * heard from this node at or after that time. May be NULL.
+	 */
 	void (*on_answered)(void *ctx, uint64_t node, uint64_t sent_ns, uint64_t now_ns);
-	/** A PING of the peer was answered now. May be NULL. */
+	/** Reports that this node answered a PING of the peer at `now_ns`. May be NULL. */
 	void (*on_ping)(void *ctx, uint64_t node, uint64_t now_ns);
 };
 
+/** The parameters of rp_links_create(). Most fields come from the `links` options. */
 struct rp_links_config {
-	uint64_t node, boot; /**< this node's id and boot id, never 0 */
+	uint64_t node, boot; /**< this node's id and incarnation; both nonzero */
 	uint8_t cluster_uuid[RP_UUID_BYTES];
-	uint8_t per_peer;	     /**< k, 1..RP_SHARDS_MAX */
-	uint8_t shard, shards, lead; /**< shards 0 = 1 */
-	/**< Bit of each shard that has transports, and may own links; 0 = the lead alone. */
+	uint8_t per_peer;	     /**< links in a bundle (k), from 1 to RP_SHARDS_MAX */
+	uint8_t shard, shards, lead; /**< this shard, the shard count (0 means 1) and the lead */
+	/**
+	 * A bitmap of the shards that have a transport and can own links. 0 means only the lead.
+	 */
 	uint32_t owner_shards;
-	bool skip_shard_zero;	     /**< links.skip_shard_zero */
-	const void *secret;	     /**< copied; NULL = open links */
+	bool skip_shard_zero;	     /**< prefer other owners to shard 0 */
+	const void *secret;	     /**< copied; NULL disables authentication */
 	size_t secret_length;	     /**< RP_LINK_SECRET_BYTES_MIN or more */
-	const void *secret_previous; /**< copied; accepted, never sent; NULL = none */
+	const void *secret_previous; /**< copied; also accepted from peers; may be NULL */
 	size_t secret_previous_length;
 	uint64_t heartbeat_ns;
-	uint64_t dead_after_ns; /**< also the user timeout of each connection */
-	/** Of each connection; its user timeout is not used. */
+	uint64_t dead_after_ns; /**< heartbeat timeout, and the TCP user timeout */
+	/** The options of each connection. dead_after_ns replaces the user timeout. */
 	struct rp_conn_options conn;
 	uint64_t handshake_grace_ns;
-	uint64_t redial_ns_min,
-		redial_ns_max;	    /**< back-off doubles from one to the other; 0 = 50 ms, 2 s */
-	uint32_t peer_queue_frames; /**< frames that wait for one link */
-	uint32_t posted_frames; /**< the same, with those of rp_links_send_posted(); 0 = 4 times it
-				 */
+	uint64_t redial_ns_min, redial_ns_max; /**< exponential backoff; 0 selects 50 ms and 2 s */
+	uint32_t peer_queue_frames;	       /**< most frames queued on a link */
+	/** The higher limit for rp_links_send_posted(). 0 selects 4 * peer_queue_frames. */
+	uint32_t posted_frames;
 	uint32_t peers_max;
-	uint32_t handshakes_max;  /**< inbound, in flight */
-	struct rte_mempool *pool; /**< borrow: headers, copies and indirect mbufs */
+	uint32_t handshakes_max;  /**< most concurrent inbound handshakes */
+	struct rte_mempool *pool; /**< borrowed; for headers, copies and indirect mbufs */
 	/**
-	 * Referenced, of this shard alone: links are TLS where both are given, with certificates of
-	 * both sides. NULL: plain.
+	 * The configurations for mutual TLS, or both NULL for plaintext links. The object takes its
+	 * own references. Other shards must not share these configurations.
 	 */
 	struct rp_tls_config *tls_client, *tls_server;
-	struct rte_mempool *data_pool; /**< borrow: what TLS decrypts and encrypts; NULL = pool */
+	struct rte_mempool *data_pool; /**< borrowed; for TLS data; NULL selects `pool` */
 };
 
-/** borrow: pool, ops, ctx for the object's life. NULL and errno: EINVAL, ENOMEM. */
+/**
+ * Creates the link state of a shard.
+ *
+ * @param config The parameters, which are copied. The mbuf pools must outlive the object.
+ * @param ops The callbacks, which are copied.
+ * @param ctx The first argument of every callback.
+ * @return The object, or NULL with errno EINVAL or ENOMEM.
+ */
 struct rp_links *rp_links_create(
 	const struct rp_links_config *config, const struct rp_links_ops *ops, void *ctx);
-/** Aborts what is open, without events; NULL is fine. */
+
+/** Aborts all connections and frees the object, without calling any callback. Accepts NULL. */
 void rp_links_destroy(struct rp_links *l);
+
 /**
- * The secrets that handshakes prove from now on, copied; length 0: none, as with NULL at creation.
- * Links that stand stay (links.md, "Opening a link": rotation).
+ * Replaces the secrets for future handshakes. Established links stay up, so the secret can be
+ * rotated without an outage.
+ *
+ * @param secret The secret that this node proves and accepts; copied. Length 0 disables
+ *   authentication.
+ * @param previous A second secret that this node accepts; copied. Length 0 means none.
  */
 void rp_links_set_secrets(struct rp_links *l, const void *secret, size_t length,
 	const void *previous, size_t previous_length);
+
 /**
- * take: references, for handshakes from now on; links that stand keep theirs. Given back at once
- * where links are plain: whether they are is said at creation.
+ * Replaces the TLS configurations for future handshakes. Established links stay up. The call has no
+ * effect if the object was created without TLS.
+ *
+ * @param client, server The new configurations. The function always consumes both references.
  */
 void rp_links_set_tls(
 	struct rp_links *l, struct rp_tls_config *client, struct rp_tls_config *server);
 
-/** Listens on `port` of `t` (borrow). 0 or -errno of the transport. */
+/**
+ * Accepts links on a TCP port.
+ *
+ * @param t The transport, which must outlive the object.
+ * @return 0, or the transport's negative errno.
+ */
 int rp_links_listen(struct rp_links *l, struct rp_transport *t, uint16_t port);
-/** The accept function behind rp_links_listen(); `listen_ctx` is the rp_links. */
+
+/**
+ * Starts the handshake on an inbound connection. This is the accept callback that rp_links_listen()
+ * registers. At handshakes_max, the new handshake displaces an older handshake.
+ *
+ * @param listen_ctx The struct rp_links.
+ * @param events, ctx Receive the connection's callbacks and their argument.
+ * @return 0, -ECONNREFUSED after rp_links_stop(), or -ENOMEM if no connection slot is free.
+ */
 int rp_links_accept(void *listen_ctx, struct rp_conn *c, const struct rp_endpoint *peer,
 	const struct rp_conn_events **events, void **ctx, uint64_t now_ns);
 
 /**
- * A peer, and where to dial it when its id is the higher one (`endpoint` may be NULL otherwise, or
- * while it is unknown: the peer is then only accepted). A known peer gets the new address for its
- * next dial. 0, -EINVAL (this node), -ENOSPC.
+ * Adds a peer, or updates a known peer's address for the next dial. Call this function on every
+ * shard. Links from nodes that were not added are refused.
+ *
+ * @param t The transport to dial with; borrowed.
+ * @param endpoint The peer's link address, which is copied, or NULL if unknown. The address is
+ *   needed to dial, and to check the peer's TLS certificate.
+ * @return 0, -EINVAL for id 0 or this node's id, -ENOSPC at peers_max, or -ENOMEM.
  */
 int rp_links_add_peer(struct rp_links *l, uint64_t node, struct rp_transport *t,
 	const struct rp_endpoint *endpoint, uint64_t now_ns);
+
 /**
- * How the peer spreads flows over its shards, for dials that shall land in a link's range there:
- * `place` (net/ip/place.h; borrow, NULL: unknown), how many shards it has, and which of them own
- * links.
+ * Records a peer's RSS configuration, so that a dial can choose a source port that reaches the best
+ * shard of the peer. Ignores an unknown peer.
+ *
+ * @param place The peer's mapping from flows to shards (net/ip/place.h); borrowed, or NULL if
+ *   unknown.
+ * @param shards The peer's number of shards.
+ * @param owners A bitmap of the peer's shards that can own links.
  */
 void rp_links_place_peer(struct rp_links *l, uint64_t node, const struct rp_place *place,
 	uint32_t shards, uint32_t owners);
-/** Closes the bundle (on_down REMOVED) and forgets the peer. */
+
+/**
+ * Removes a peer. Call this function on every shard. The lead closes the bundle with
+ * RP_LINK_DOWN_REMOVED.
+ */
 void rp_links_remove_peer(struct rp_links *l, uint64_t node, uint64_t now_ns);
 
 /**
- * Queues one whole frame of the queue of `hash` for the peer. 0: taken. -EAGAIN: the link's queue
- * is full, not taken, on_space() follows. -ENOTCONN: no bundle, or another one than `bundle`, or
- * the link is not on this shard; not taken.
+ * Queues a frame for the next rp_links_flush().
+ *
+ * @param bundle The bundle that the frame was built for, from on_up().
+ * @param hash The hash of the frame's queue, which selects the link.
+ * @param frame A complete frame. The link takes ownership only on success.
+ * @return 0; -EAGAIN if the link's queue is full, and on_space() follows; or -ENOTCONN if that
+ *   bundle is not up or another shard owns the link.
  */
 int rp_links_send(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
+
 /**
- * Room for a small frame behind what waits, which counts as sent: the caller writes all of its
- * `bytes` there before it calls anything else. NULL: not now, or not here; rp_links_send() knows
- * why. It saves an mbuf for each frame.
+ * Queues a small frame without an mbuf of its own. The caller must write the whole frame to the
+ * returned address before any other call on the object.
+ *
+ * @param bytes The size of the frame, including the header.
+ * @return The address, or NULL if the frame is too large or cannot be queued. The caller then falls
+ *   back to rp_links_send(), which reports the reason.
  */
 uint8_t *rp_links_append(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, uint32_t bytes);
-/** The shard that owns the link of `hash` to the node; -ENOTCONN without a bundle. */
+
+/** Returns the shard that owns the link for a queue's hash, or -ENOTCONN if the bundle is down. */
 int rp_links_owner(const struct rp_links *l, uint64_t node, uint32_t hash);
+
 /**
- * Where a peer's link belongs: of its range's usable shards the one that its slot says (links.md,
- * "Placement"). `usable` has a bit for each shard with transports. -ENOENT: none has.
+ * Chooses the owner of a dialed link. The shards are divided into `per_peer` consecutive ranges,
+ * and link j prefers range j. If that range has no usable shard, the first usable shard is chosen.
+ *
+ * @param slot The peer's rank among the peers, which spreads the peers over the shards of a range.
+ * @param usable A bitmap of the shards that have a transport.
+ * @param skip_shard_zero True to avoid shard 0 if the range has another usable shard.
+ * @return The shard, or -ENOENT if no shard is usable.
  */
 int rp_link_place(uint32_t slot, uint32_t link, uint32_t per_peer, uint32_t shards, uint32_t usable,
 	bool skip_shard_zero);
+
 /**
- * The same for a frame that another shard has posted to this one: its sender cannot take it back,
- * so it may go beyond peer_queue_frames, up to posted_frames. The sender bounds itself, by
- * peer_frames_max of lib/cluster/stream.
+ * Queues a frame that another shard has forwarded, with the parameters and results of
+ * rp_links_send(). The originating shard cannot retry, so the higher limit posted_frames applies.
+ * The stream layer bounds such frames with peer_frames_max.
  */
 int rp_links_send_posted(
 	struct rp_links *l, uint64_t node, uint32_t bundle, uint32_t hash, struct rte_mbuf *frame);
-/** Frames that rp_links_send() would take now; 0 without a bundle. */
+
+/**
+ * Returns how many more frames rp_links_send() would accept; 0 if the link is not up on this shard.
+ */
 uint32_t rp_links_space(const struct rp_links *l, uint64_t node, uint32_t hash);
-/** Gives what was queued to the transports; once a loop turn, after all senders. */
+
+/**
+ * Passes the queued frames and heartbeats to the transports, in batches. Call this function once in
+ * each loop iteration, after all senders have run.
+ */
 void rp_links_flush(struct rp_links *l, uint64_t now_ns);
 
-/** take: nothing. A message of another shard's object. */
+/** Processes a message that the shard `from` sent with ops->post(). The message is borrowed. */
 void rp_links_on_msg(
 	struct rp_links *l, unsigned from, const struct rp_link_msg *m, uint64_t now_ns);
 
-/** The layer above found a violation: closes the bundle with RP_LINK_DOWN_VIOLATION. Any shard. */
+/**
+ * Closes a peer's bundle because the caller detected a protocol violation. Any shard may call this
+ * function.
+ */
 void rp_links_violation(struct rp_links *l, uint64_t node, uint64_t now_ns);
 
-/** Dials, deadlines, heartbeats. */
+/**
+ * Runs the timers that are due: dials, handshake timeouts and heartbeats. Returns at once if none
+ * is due.
+ */
 void rp_links_poll(struct rp_links *l, uint64_t now_ns);
-/** When rp_links_poll() next has something to do; RP_NEVER when nothing. */
+
+/**
+ * Returns the time at which rp_links_poll() next has work, RP_NEVER if no timer is set, or 0 if a
+ * flush is pending.
+ */
 uint64_t rp_links_next_deadline(const struct rp_links *l);
 
-/** Closes every bundle in order (FIN after what is queued) and refuses new ones. */
+/**
+ * Starts a graceful shutdown; call this function on every shard. New links are refused, and each
+ * bundle sends its queued frames and then closes with a FIN.
+ */
 void rp_links_stop(struct rp_links *l, uint64_t now_ns);
 
+/** The status of a peer's bundle, as a single shard sees it. */
 struct rp_link_info {
 	uint64_t node;
 	bool up, dialing;
 	uint32_t bundle;
-	uint64_t boot; /**< of the peer */
+	uint64_t boot; /**< the peer's incarnation */
 	uint64_t up_since_ns;
-	uint64_t answered_ns;	/**< sending time of the last PING that was answered */
-	uint64_t rtt_ns;	/**< of that PING */
-	uint32_t queued_frames; /**< of the links of this shard */
-	/* On the lead: of our last dial; how often a bundle went down, why and when the last did.
-	 */
+	uint64_t answered_ns;	/**< send time of the latest answered PING */
+	uint64_t rtt_ns;	/**< the highest round-trip time of this shard's links */
+	uint32_t queued_frames; /**< total over this shard's links */
+	/* The next four fields, and `dialing`, are valid only on the lead. */
 	enum rp_link_refusal last_refusal;
 	uint32_t downs;
 	enum rp_link_down last_down;
 	uint64_t down_ns;
 	uint8_t per_peer, links_here;
-	uint8_t owners[RP_SHARDS_MAX]; /**< while up */
+	uint8_t owners[RP_SHARDS_MAX]; /**< the owner of each link; valid while up */
 };
 
-/** 0, or -ENOENT. */
+/**
+ * Describes the bundle to a peer in `info`.
+ *
+ * @return 0, or -ENOENT if the peer is unknown.
+ */
 int rp_links_info(const struct rp_links *l, uint64_t node, struct rp_link_info *info);
 
-/** How far a link of a bundle is. */
-#define RP_LINK_STAGES(X)                                         \
-	X(DIALING, "dialing")	  /* no answer yet */             \
-	X(HANDSHAKE, "handshake") /* of one that we dialed */     \
-	X(PROVEN, "proven")	  /* the others are waited for */ \
+/** The stages of a link, as `ringpostctl links` shows them. */
+#define RP_LINK_STAGES(X)                                           \
+	X(DIALING, "dialing")	  /* TCP is connecting */           \
+	X(HANDSHAKE, "handshake") /* dialed links only */           \
+	X(PROVEN, "proven")	  /* waiting for the other links */ \
 	X(UP, "up")
 
 enum rp_link_stage {
@@ -321,30 +428,42 @@ enum rp_link_stage {
 		RP_LINK_STAGE_COUNT,
 };
 
-/** One link of a bundle, on the shard that has it. Counts are of this connection. */
+/** The status of a link on its owner. The counters cover the current connection. */
 struct rp_link_line_info {
 	uint64_t node;
 	uint8_t link;
 	enum rp_link_stage stage;
-	bool dialed;   /**< by this node, which then chose the port of its end */
-	bool in_range; /**< the shard is one of the link's range */
-	bool aimed;    /**< dialed: the port was chosen for a shard of the peer, too */
+	bool dialed;   /**< this node dialed, and so chose the source port */
+	bool in_range; /**< the owner is in the link's preferred range */
+	bool aimed;    /**< the source port also targets a shard of the peer */
 	const struct rp_transport *transport;
-	struct rp_endpoint local, peer; /**< family 0: not known yet */
+	struct rp_endpoint local, peer; /**< family 0 if not yet known */
 	uint32_t queued_frames;
-	uint64_t rtt_ns, answered_ns; /**< of the last PING answered; 0: none was */
+	uint64_t rtt_ns, answered_ns; /**< round trip and send time of the latest answered PING */
 	uint64_t frames_sent, frames_received, bytes_sent, bytes_received;
 };
 
-/** Calls `fn` for each link to the peer that has a connection on this shard. */
+/**
+ * Calls `fn` for each of a peer's links that has a connection on this shard. `info` is valid only
+ * during the call.
+ */
 void rp_links_lines(const struct rp_links *l, uint64_t node,
 	void (*fn)(void *ctx, const struct rp_link_line_info *info), void *ctx);
+
+/** Returns the name of a stage as a static string, or "?" for an invalid value. */
 const char *rp_link_stage_text(enum rp_link_stage stage);
-/** borrow: lives as long as the object. */
+
+/** Returns this shard's live counters. The pointer is valid as long as the object is. */
 const struct rp_link_counters *rp_links_counters(const struct rp_links *l);
+
+/** Returns the number of peers whose bundle is up, as this shard sees it. */
 uint32_t rp_links_up_count(const struct rp_links *l);
-/** Connections in the handshake, inbound. */
+
+/** Returns the number of inbound handshakes that are in progress on this shard. */
 uint32_t rp_links_handshakes(const struct rp_links *l);
 
+/** Returns why a bundle went down as a static string, or "?" for an invalid value. */
 const char *rp_link_down_text(enum rp_link_down why);
+
+/** Returns why a handshake failed as a static string, or "?" for an invalid value. */
 const char *rp_link_refusal_text(enum rp_link_refusal why);

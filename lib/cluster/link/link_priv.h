@@ -2,16 +2,24 @@
 #pragma once
 
 /*
- * The state behind link.h. A link_conn is one connection from dial or accept to its close; a
- * link_line is one of the k links to a peer, on the shard that owns it; a link_peer is what is
- * known of a node and of its bundle; and on the lead's shard also how far a new bundle is.
+ * The state and the internal functions of the link layer (see link.h).
  *
- *   link.c       creation, peers, timers
- *   lead.c       the lead: begins bundles, admits, declares up and down
- *   member.c     what the lead says, on the shards that carry the links
- *   handshake.c  from the open connection to the verdict
- *   line.c       frames out and in, heartbeat
- *   view.c       bundles and links, for people
+ * - A link_conn is a single TCP connection, from the dial or accept until the close.
+ * - A link_line is the send queue and heartbeat state of a link, on the link's owner. A line
+ *   outlives its connections.
+ * - A link_peer is another node and the state of the bundle to that node.
+ *
+ *   link.c       creation, configuration, and the poll and flush loops
+ *   lead.c       the lead's state machine for each bundle
+ *   owner.c      a shard's reports to the lead, and its handling of the lead's commands
+ *   handshake.c  the transport's callbacks and the handshake state machine
+ *   line.c       frames and heartbeats on an established link
+ *   peer.c       the table of peers and their lines
+ *   conn.c       the pool of connections
+ *   tls.c        TLS between a link and its transport
+ *   hello.c      the encoding of handshake messages
+ *   chain.c      splitting and joining mbuf chains
+ *   status.c     status reports and texts
  */
 
 #include <base/util/hmap.h>
@@ -21,115 +29,140 @@
 
 #include "hello_priv.h"
 
-/* Most connections of one link at a time: the one in use, and some that are closing. */
+/* Connection slots for each link: the active connection, plus some that are still closing. */
 #define LINK_CONNS_PER_LINK 4
 #define LINK_BATCH_BYTES_MAX 65536
 #define LINK_BATCH_SEGMENTS_MAX 256
 #define LINK_REDIAL_NS_MIN (50 * RP_NS_PER_MS)
 #define LINK_REDIAL_NS_MAX (2 * RP_NS_PER_S)
-/* Of a peer that was not reached, and so has refused nothing: it is found soon after its return. */
+/* The longest redial delay for an unreachable peer, so that a restarted peer is found quickly. */
 #define LINK_REDIAL_NS_UNREACHABLE (250 * RP_NS_PER_MS)
 /*
- * A connection that is not open after so long, or a heartbeat if that is longer, is dialled anew:
- * TCP alone would ask after 1, 2 and 4 s. One that may do without ECN has to see its second SYN.
+ * The timeout of a dial, unless the heartbeat interval is longer. A new dial is faster than TCP's
+ * SYN retransmissions after 1, 2 and 4 s. A dial that may fall back from ECN gets the additional
+ * time that its second SYN needs.
  */
 #define LINK_DIAL_NS (500 * RP_NS_PER_MS)
 #define LINK_DIAL_NS_ECN (750 * RP_NS_PER_MS)
-/* A shortage of mbufs is looked at again after this. */
+/* The delay before a receive is retried after an mbuf shortage. */
 #define LINK_RETRY_NS (1 * RP_NS_PER_MS)
 
-/* How many frames are in an mbuf of a line's ring: a field of it that is nobody's on the way out.
+/*
+ * The mbuf field that holds the number of frames in a queued mbuf. The field is unused on transmit.
  */
 #define LINK_FRAMES hash.usr
 
-/* Types of rp_link_msg. A bundle's number is the lead's; it only grows. */
+/*
+ * The types of struct rp_link_msg. Every message sets `node`, and the other fields are listed. The
+ * lead numbers the bundles in increasing order.
+ */
 enum link_msg {
-	LINK_MSG_OPEN = 1, /* lead to owner: dial. node, link, bundle, epoch, flags */
-	LINK_MSG_PROVEN,   /* owner to lead: that link stands. node, link, bundle, boot */
-	LINK_MSG_FAILED,   /* owner to lead: it does not. node, link, bundle, why: a refusal, NONE:
-			      the network's fault */
-	LINK_MSG_ADMIT,	   /* owner to lead: a dialer has proved itself. node, link, epoch, boot,
-			      token */
-	LINK_MSG_VERDICT, /* lead to owner: taken or not. node, link, bundle, token, why: refusal */
-	LINK_MSG_UP,	  /* lead to all, owner to all: node, bundle, boot, owners */
-	LINK_MSG_LOST,	  /* any to lead: node, bundle, why: enum rp_link_down */
-	LINK_MSG_DOWN,	  /* lead to all: node, bundle, why: enum rp_link_down, sent, answered */
-	LINK_MSG_PING,	  /* owner to lead: node, sent, answered */
+	LINK_MSG_OPEN = 1, /* Lead to owner: dial a link. Fields: link, bundle, epoch, flags. */
+	LINK_MSG_PROVEN,   /* Owner to lead: the handshake succeeded. Fields: link, bundle, boot. */
+	/*
+	 * Owner to lead: the dial or handshake failed. Fields: link, bundle, and why, which is a
+	 * refusal, or NONE for a network failure.
+	 */
+	LINK_MSG_FAILED,
+	/*
+	 * Owner to lead: may this authenticated inbound link join? Fields: link, epoch, boot,
+	 * token.
+	 */
+	LINK_MSG_ADMIT,
+	/* Lead to owner: the response to ADMIT. Fields: link, bundle, token, why (a refusal). */
+	LINK_MSG_VERDICT,
+	/* Lead to all, and repeated by owners: the bundle is up. Fields: bundle, boot, owners. */
+	LINK_MSG_UP,
+	/* Any shard to lead: the bundle must close. Fields: bundle, why (enum rp_link_down). */
+	LINK_MSG_LOST,
+	/* Lead to all: the bundle is down. Fields: bundle, why, sent_ns, answered_ns. */
+	LINK_MSG_DOWN,
+	/* Owner to lead: the latest heartbeat times. Fields: sent_ns, answered_ns. */
+	LINK_MSG_PING,
 };
+
+/** A flag of LINK_MSG_OPEN: request ECN, but allow the connection without ECN. */
 #define LINK_MSG_ECN_ASK 1
 
+/** The state of a connection. Acceptor and dialer take different paths to LINK_PROVEN. */
 enum link_state {
 	LINK_FREE,
-	LINK_PREAMBLE,	/* accepted: preamble awaited */
-	LINK_HELLO,	/* accepted: hello awaited */
-	LINK_FINISH,	/* accepted: challenge sent, finish awaited */
-	LINK_DECIDE,	/* accepted: proven, the lead's answer awaited */
-	LINK_DIALING,	/* dialed: on_open awaited */
-	LINK_SECURING,	/* dialed: TLS is not open yet */
-	LINK_CHALLENGE, /* dialed: hello sent, challenge awaited */
-	LINK_VERDICT,	/* dialed: finish sent, verdict awaited */
-	LINK_PROVEN,	/* both: this link stands, the bundle does not yet */
+	LINK_PREAMBLE,	/* acceptor: waiting for the preamble */
+	LINK_HELLO,	/* acceptor: waiting for the hello */
+	LINK_FINISH,	/* acceptor: challenge sent, waiting for the finish */
+	LINK_DECIDE,	/* acceptor: waiting for the lead to admit the link */
+	LINK_DIALING,	/* dialer: waiting for TCP to connect */
+	LINK_SECURING,	/* dialer: in the TLS handshake */
+	LINK_CHALLENGE, /* dialer: hello sent, waiting for the challenge */
+	LINK_VERDICT,	/* dialer: finish sent, waiting for the verdict */
+	LINK_PROVEN,	/* handshake complete, waiting for the rest of the bundle */
 	LINK_UP,
-	LINK_CLOSING, /* close() called: only on_close matters */
+	LINK_CLOSING, /* closed locally, waiting for the transport's on_close */
 };
 
+/** A slot of the connection pool. */
 struct link_conn {
 	struct rp_links *links;
-	struct rp_conn *conn;	/* NULL once it is gone */
-	struct link_line *line; /* NULL: accepted and not admitted */
-	struct rp_list entry;	/* in handshakes (accepted, not admitted), closing, or free */
+	struct rp_conn *conn;	/* the transport's connection; NULL after it has closed */
+	struct link_line *line; /* NULL for an inbound link that is not yet admitted */
+	struct rp_list entry;	/* entry in `handshakes`, `closing` or `conns_free` */
 	enum link_state state;
-	uint32_t depth;	     /* events running: freed when the last returns */
-	uint32_t generation; /* which use of this slot it is: for tokens */
+	uint32_t depth;	     /* nesting depth of link_conn_enter() */
+	uint32_t generation; /* counts reuses of the slot, to detect stale tokens */
 	uint32_t bundle;
 	uint64_t deadline_ns;
-	struct rp_endpoint source;    /* of an accepted connection */
-	struct rte_mbuf *rx;	      /* received, not yet cut; plain */
-	struct rp_tls_session *tls;   /* NULL: not (yet) */
-	struct rte_mbuf *cipher;      /* received, not yet decrypt_received */
-	bool aimed;		      /* dialed: its port suits a shard of the peer, too */
-	bool rx_starved;	      /* no mbuf for the next frame: tried again by poll */
-	enum rp_link_refusal refusal; /* accepted: told after the finish */
+	struct rp_endpoint source;    /* the remote address of an inbound connection */
+	struct rte_mbuf *rx;	      /* received plaintext that is not yet parsed */
+	struct rp_tls_session *tls;   /* NULL without TLS, or before TLS starts */
+	struct rte_mbuf *cipher;      /* received bytes that are not yet decrypted */
+	bool aimed;		      /* the source port targets a shard of the peer */
+	bool rx_starved;	      /* out of mbufs; the next poll retries the receive */
+	enum rp_link_refusal refusal; /* a refusal to send after the dialer is authenticated */
 	struct link_hello hello;
 };
 
 struct link_line {
 	struct link_peer *peer;
 	uint8_t link;
-	struct rp_list dirty;	/* in links->dirty while it has something to flush */
-	struct link_conn *conn; /* dialing, in a handshake we dialed, proven, or up */
+	struct rp_list dirty;	/* entry in links->dirty while a flush is needed */
+	struct link_conn *conn; /* the current connection, or NULL */
 
-	struct rte_mbuf **ring; /* posted_frames slots, or a power of two above it */
+	struct rte_mbuf **ring; /* the send queue, with at least posted_frames slots */
 	uint32_t ring_mask, head, tail;
-	uint32_t waiting;	  /* frames in the ring's mbufs, see LINK_FRAMES */
-	struct rte_mbuf *open;	  /* the last of the ring, when more frames may be put into it */
-	struct rte_mbuf *pending; /* a batch that the transport refused */
+	uint32_t waiting;	  /* frames in the queue; an mbuf can hold several */
+	struct rte_mbuf *open;	  /* the last mbuf, if rp_links_append() may extend it */
+	struct rte_mbuf *pending; /* a batch that the transport has not yet accepted */
+	/** The transport refused a batch; a sender received -EAGAIN and needs on_space(). */
 	bool blocked, space_wanted;
 
+	/**
+	 * When the next PING is due, the send time of the latest answered PING, the round-trip time
+	 * of that PING, and the send time of the latest PING.
+	 */
 	uint64_t ping_at_ns, answered_ns, rtt_ns, last_ping_ns;
 	bool ping_due, pong_due, pinged;
 	uint64_t pong_value;
 
-	/* Of this connection. */
+	/* Counters of the current connection. */
 	uint64_t frames_sent, frames_received, bytes_sent, bytes_received;
 };
 
 enum link_lead_state {
 	LINK_LEAD_IDLE,	   /* no bundle */
-	LINK_LEAD_FORMING, /* some of its links may stand */
+	LINK_LEAD_FORMING, /* waiting for all links to complete the handshake */
 	LINK_LEAD_UP,
 };
 
-/* The lead's view of a peer. */
+/* The lead's state for the bundle to a peer. */
 struct link_lead {
 	enum link_lead_state state;
-	uint32_t bundle, admitted, proven; /* bits of links */
-	uint64_t epoch;			   /* of the last bundle begun, ours or the peer's */
-	uint64_t boot;			   /* of the peer, as its links say; 0: none has yet */
+	uint32_t bundle, admitted, proven; /* the bundle's number, and two bitmaps of links */
+	uint64_t epoch;			   /* the dialer's sequence number for the latest bundle */
+	uint64_t boot;			   /* the peer's incarnation; 0 until a link reports it */
 	uint64_t deadline_ns;
 	uint8_t owners[RP_SHARDS_MAX];
 	uint64_t redial_at_ns, redial_wait_ns;
-	uint64_t dial_since_ns; /* first dial since the bundle was down */
+	uint64_t dial_since_ns; /* time of the first dial since the bundle went down */
 	uint32_t dials, downs;
 	enum rp_link_refusal last_refusal;
 	enum rp_link_down last_down;
@@ -140,29 +173,32 @@ struct link_peer {
 	struct rp_links *links;
 	uint64_t node;
 	struct rp_hmap_node by_node; /* The entry in rp_links.by_node. */
-	bool added; /* known by rp_links_add_peer(); else only a trace of messages */
+	bool added; /* false if the peer was removed or is known only from messages */
 	struct rp_transport *transport;
 	struct rp_endpoint endpoint;
 	bool has_endpoint;
+	/** The peer's RSS configuration; see rp_links_place_peer(). */
 	const struct rp_place *far_place;
 	uint32_t far_shards, far_owners;
 
 	bool up;
-	uint32_t bundle; /* that is up, or was last */
-	uint32_t floor;	 /* bundles up to this one are over, or this one is up */
+	uint32_t bundle; /* the current or latest bundle */
+	uint32_t floor;	 /* UP messages for bundles up to this number are stale */
 	uint64_t boot, up_since_ns;
 	uint8_t owners[RP_SHARDS_MAX];
-	uint64_t ping_sent_ns, ping_answered_ns; /* over all links that this shard heard of */
-	struct link_line *lines[RP_SHARDS_MAX];	 /* per_peer of them; NULL: never owned here */
+	uint64_t ping_sent_ns, ping_answered_ns; /* the latest heartbeat times on any link */
+	/* by link index; NULL if never owned by this shard */
+	struct link_line *lines[RP_SHARDS_MAX];
 	struct link_lead lead;
 };
 
+/** The link state of a shard. `deadline_ns` is no later than the earliest timer. */
 struct rp_links {
 	struct rp_links_config config;
 	struct rp_links_ops ops;
 	void *ctx;
 	uint8_t secret[RP_LINK_SECRET_BYTES_MAX], secret_previous[RP_LINK_SECRET_BYTES_MAX];
-	struct link_peer **peers; /* peer_count of them, unordered */
+	struct link_peer **peers; /* an unordered array of peer_count peers */
 	uint32_t peer_count;
 	struct rp_hmap by_node; /* The same peers, indexed by node id. */
 	struct link_conn *conns;
@@ -174,93 +210,182 @@ struct rp_links {
 	struct rp_link_counters counters;
 };
 
-/* peer.c */
+/** Looks up a peer by node id. Returns NULL if the peer is unknown. */
 struct link_peer *link_peer_of(const struct rp_links *l, uint64_t node);
-/** The peer, made where it is not known; NULL: no room. */
+
+/**
+ * Looks up or creates a peer, and may evict an unused peer. Returns NULL if the table is full or
+ * memory runs out.
+ */
 struct link_peer *link_peer_get(struct rp_links *l, uint64_t node);
-/** The peer's rank among those known. */
+
+/** Returns the number of added peers with a lower id, for use with rp_link_place(). */
 uint32_t link_peer_slot(const struct link_peer *p);
+
+/** Frees all lines of a peer, together with their queued frames. */
 void link_peer_free_lines(struct link_peer *p);
-/** The line, made where it is not known; NULL: no memory. */
+
+/** Returns the line of a link, which is created on first use, or NULL if memory runs out. */
 struct link_line *link_line_get(struct link_peer *p, uint8_t link);
-/** Drops what waits. */
+
+/** Frees a line's queued frames and counts them as dropped. */
 void link_line_drop(struct link_line *line);
 
-/* conn.c */
+/** Takes a cleared slot from the connection pool. Returns NULL if the pool is empty. */
 struct link_conn *link_conn_new(struct rp_links *l);
-/** Back to the free ones when no event of it runs any more; its mbufs go at once. */
+
+/**
+ * Frees a connection's buffers. The slot returns to the pool at once, or at the outermost
+ * link_conn_leave().
+ */
 void link_conn_free(struct link_conn *c);
+
+/** Keeps a slot from being reused while the caller runs code that may close the connection. */
 void link_conn_enter(struct link_conn *c);
+
+/**
+ * Ends a link_conn_enter() section, and returns the slot to the pool if the connection was freed.
+ */
 void link_conn_leave(struct link_conn *c);
+
+/** Ensures that rp_links_poll() scans the timers no later than `deadline_ns`. */
 void link_arm_timer(struct rp_links *l, uint64_t deadline_ns);
-/** Orderly close; events go on until on_close(). */
+
+/**
+ * Detaches a connection from its line and closes it with a FIN. The slot is freed at on_close().
+ */
 void link_conn_close(struct link_conn *c, uint64_t now_ns);
-/** RST; the conn is freed. */
+
+/** Detaches a connection from its line, resets the connection and frees the slot. */
 void link_conn_abort(struct link_conn *c, uint64_t now_ns);
+
+/** Returns the transport options for a link, with dead_after_ns as the user timeout. */
 struct rp_conn_options link_conn_options(const struct rp_links *l);
 
+/** Returns true if this shard is the lead, which coordinates all bundles. */
 static inline bool link_is_lead(const struct rp_links *l)
 {
 	return l->config.shard == l->config.lead;
 }
 
-/* lead.c */
+/** Processes a PROVEN, FAILED, ADMIT or LOST message from the shard `from`. */
 void link_lead_on_msg(
 	struct rp_links *l, unsigned from, const struct rp_link_msg *m, uint64_t now_ns);
+
+/** Runs the lead's timers for a peer: the deadline of a forming bundle, and the next dial. */
 void link_lead_poll(struct link_peer *p, uint64_t now_ns);
+
+/** Schedules the next dial if this node dials the peer, and doubles the backoff. */
 void link_lead_schedule(struct link_peer *p, uint64_t now_ns);
-/** All links of the bundle close, whatever it has come to; nothing where there is none. */
+
+/**
+ * Ends a peer's bundle, whether up or still forming, and notifies all shards. Does nothing without
+ * a bundle.
+ */
 void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns);
 
-/* owner.c */
+/** Sends a message to a shard. A message to this shard is processed before the function returns. */
 void link_post(struct rp_links *l, unsigned to, const struct rp_link_msg *m, uint64_t now_ns);
-/** To every other shard. */
+
+/** Sends a message to every other shard. The lead is included only with `lead_too`. */
 void link_post_all(struct rp_links *l, const struct rp_link_msg *m, bool lead_too, uint64_t now_ns);
+
+/** Processes an OPEN, VERDICT, UP, DOWN or PING message on this shard. */
 void link_owner_on_msg(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns);
-/** The connection, of a link that stands, is over (closed here where `c` says so): tells the lead.
- */
+
+/** Closes the connection of a proven or established link, and reports the loss to the lead. */
 void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns);
-/** Ends a handshake that we dialed. */
+
+/** Aborts an outbound connection whose handshake failed, and reports the reason to the lead. */
 void link_owner_failed(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns);
-/** Its dial has failed, or was not answered. */
+
+/** Aborts an outbound connection that TCP could not establish, and notifies the lead. */
 void link_owner_dial_failed(struct link_conn *c, uint64_t now_ns);
-/** The handshake of a link that we dialed is over, well. */
+
+/**
+ * Marks a link's handshake as complete, and notifies the lead. `boot` is the peer's incarnation.
+ */
 void link_owner_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns);
+
+/** Asks the lead whether an authenticated inbound link may join a bundle. */
 void link_owner_request_admission(struct link_conn *c, uint64_t now_ns);
 
-/* handshake.c */
+/** The transport callbacks of every link connection. Their argument is the struct link_conn. */
 extern const struct rp_conn_events link_events;
-/** Ends a handshake of either side: counts `why`, closes, tells the lead. */
+
+/**
+ * Counts a failed handshake and aborts the connection. For an outbound link, also notifies the
+ * lead.
+ */
 void link_handshake_fail(struct link_conn *c, enum rp_link_refusal why, uint64_t now_ns);
-/** The lead's word on a dialer that has proved itself. False: the verdict could not be sent. */
+
+/**
+ * Sends the verdict to an authenticated dialer, and closes the connection after a refusal. Returns
+ * false if sending failed and the connection was aborted.
+ */
 bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, uint64_t now_ns);
 
 /* tls.c */
-/** TLS from here on; the accepting side is in LINK_PREAMBLE. 0 or -ENOMEM. */
+/**
+ * Starts a TLS session, as the server in LINK_PREAMBLE and otherwise as the client. Returns 0 or
+ * -ENOMEM.
+ */
 int link_tls_begin(struct link_conn *c);
 /**
  * Checks that the certificate names the link address of `peer`, which may be NULL. Without this
  * check, any certificate of the CA could stand in for any node. A plaintext link passes.
  */
 enum rp_link_refusal link_tls_check_name(const struct link_conn *c, const struct link_peer *peer);
+
+/** Frees a connection's TLS session and its undecrypted input, if any. */
 void link_tls_end(struct link_conn *c);
-/** Decrypts what has come into c->rx. 0; -ENOBUFS: again later; -EPIPE: closed; else it failed. */
+
+/**
+ * Decrypts the received bytes into c->rx, and sends pending TLS handshake data.
+ *
+ * @return 0, -ENOBUFS to retry later, -EPIPE if the peer closed the session, or another negative
+ *   errno if TLS failed.
+ */
 int link_tls_pump(struct link_conn *c, uint64_t now_ns);
-/** take `chain`; the same encrypted, or NULL: no buffers, and the connection is of no use more. */
+
+/**
+ * Encrypts and frees `chain`. Returns the ciphertext, or NULL on failure, after which the caller
+ * must close the connection.
+ */
 struct rte_mbuf *link_tls_seal(struct link_conn *c, struct rte_mbuf *chain);
-/** Zeros for a plain connection. False: there is none. */
+
+/**
+ * Gets the TLS channel binding for the handshake's MAC, or zeros without TLS. Returns false on
+ * failure.
+ */
 bool link_tls_binding(const struct link_conn *c, uint8_t binding[LINK_BINDING_BYTES]);
 
 /* line.c */
-/** Takes a connection into use: what an earlier one left is dropped. */
+/**
+ * Makes `c` the line's connection for a bundle. Aborts the previous connection and resets the line.
+ */
 void link_line_attach(
 	struct link_line *line, struct link_conn *c, uint32_t bundle, uint64_t now_ns);
+
+/** Moves a proven link to LINK_UP, and starts the heartbeats and the sending of queued frames. */
 void link_line_up(struct link_line *line, uint64_t now_ns);
-/** Cuts what has arrived into frames and hands them up. */
+
+/**
+ * Splits the received bytes into frames, handles heartbeats, and passes the other frames to
+ * on_frames().
+ */
 void link_line_receive(struct link_conn *c, uint64_t now_ns);
+
+/** Passes heartbeats and queued frames to the transport until the transport refuses a batch. */
 void link_line_flush(struct link_line *line, uint64_t now_ns);
+
+/** Runs the timers of a line that has a connection: dial and handshake timeouts, or heartbeats. */
 void link_line_poll(struct link_line *line, uint64_t now_ns);
+
+/** Adds a line to the list that the next rp_links_flush() processes. */
 void link_line_mark(struct link_line *line);
 
-/* status.c */
+/**
+ * Returns advice to append to a log line about a refusal, starting with "; ", or an empty string.
+ */
 const char *link_refusal_remedy(enum rp_link_refusal why);

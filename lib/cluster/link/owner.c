@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A shard's part in the bundles of its node: it opens, admits and closes the links that the lead
- * says, and knows of each peer whether its bundle is up.
+ * Every shard's side of the protocol with the lead. A shard reports the events of its connections,
+ * and dials, admits and closes links on the lead's command. Each shard also tracks which bundles
+ * are up.
  *
- * News of a bundle may reach a shard from the lead and from the owners of its links, in any order:
- * an owner passes UP on before the first frame, so that no shard takes a frame of a bundle that it
- * has not heard of. Numbers of bundles only grow, and what is not newer than `floor` is ignored.
+ * An owner repeats the lead's UP message to the other shards before delivering the first frame. No
+ * shard therefore receives a forwarded frame of an unknown bundle. As a result, UP can arrive
+ * several times, and even after DOWN. Bundle numbers only increase, so a shard ignores an UP that
+ * is not above the peer's `floor`.
  */
 
 #include <errno.h>
@@ -37,7 +39,7 @@ static void post_to_lead(struct rp_links *l, const struct rp_link_msg *m, uint64
 	link_post(l, l->config.lead, m, now_ns);
 }
 
-/* ---- what the connections say ---- */
+/* ---- reports to the lead ---- */
 
 void link_owner_lost(struct link_conn *c, enum rp_link_down why, uint64_t now_ns)
 {
@@ -87,6 +89,7 @@ void link_owner_proven(struct link_conn *c, uint64_t boot, uint64_t now_ns)
 	post_to_lead(c->links, &m, now_ns);
 }
 
+/* Identifies a connection in an ADMIT message: 20 bits of slot index and 12 bits of generation. */
 static uint32_t token_of(const struct link_conn *c)
 {
 	return (uint32_t)(c - c->links->conns) | (c->generation & 0xfff) << 20;
@@ -105,7 +108,7 @@ void link_owner_request_admission(struct link_conn *c, uint64_t now_ns)
 	post_to_lead(c->links, &m, now_ns);
 }
 
-/* ---- what the lead says ---- */
+/* ---- commands from the lead ---- */
 
 static void fail_open(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
@@ -120,9 +123,10 @@ static void fail_open(struct rp_links *l, const struct rp_link_msg *m, uint64_t 
 }
 
 /*
- * The shard of the peer that is among its owners what this one is among ours: devices that know
- * nothing of RSS give a frame the queue that its sender used, and so it comes to its shard at once.
- * 0 where the peer has more or fewer of them.
+ * Returns the bit of the peer's shard that has the same rank among the peer's owners as this shard
+ * has here. Returns 0 if the nodes have different numbers of owners. A device without RSS delivers
+ * a packet to the queue number that the sender used, so the counterpart receives the packet without
+ * a redirect.
  */
 static uint32_t counterpart(const struct link_peer *p)
 {
@@ -137,7 +141,10 @@ static uint32_t counterpart(const struct link_peer *p)
 	return left & -left;
 }
 
-/* Where the link's frames are at home at the other end: a shard of its range that owns links. */
+/*
+ * Sets the peer's shards that a dial should reach. The best is the counterpart if that shard is in
+ * the link's range, then any owner in the range, and then any owner.
+ */
 static void aim(const struct link_peer *p, uint8_t link, struct rp_conn_options *options)
 {
 	uint32_t k = p->links->config.per_peer, in_range = 0;
@@ -187,6 +194,10 @@ static void on_open_request(struct rp_links *l, const struct rp_link_msg *m, uin
 	link_arm_timer(l, c->deadline_ns);
 }
 
+/*
+ * Returns the connection that waits for admission under a token, or NULL if that connection has
+ * ended.
+ */
 static struct link_conn *conn_of(struct rp_links *l, uint32_t token)
 {
 	uint32_t slot = token & 0xfffff;
@@ -197,6 +208,7 @@ static struct link_conn *conn_of(struct rp_links *l, uint32_t token)
 	return &l->conns[slot];
 }
 
+/* Forwards the lead's verdict to the dialer, and attaches an admitted connection to its line. */
 static void on_verdict(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	struct link_conn *c = conn_of(l, m->token);
@@ -219,7 +231,7 @@ static void on_verdict(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 			link_conn_leave(c);
 		return;
 	}
-	/* Gone meanwhile: the bundle that counts on it ends. */
+	/* The admitted link is unusable, so the lead must abandon the bundle. */
 	if (!c || !line) {
 		if (c) {
 			link_handshake_fail(c, RP_LINK_REFUSAL_GONE, now_ns);
@@ -235,6 +247,7 @@ static void on_verdict(struct rp_links *l, const struct rp_link_msg *m, uint64_t
 	link_conn_leave(c);
 }
 
+/* Marks a bundle as down on this shard, and reports the final heartbeat times before on_down(). */
 static void peer_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
 {
 	struct rp_links *l = p->links;
@@ -248,6 +261,7 @@ static void peer_down(struct link_peer *p, enum rp_link_down why, uint64_t now_n
 	l->ops.on_down(l->ctx, p->node, why, now_ns);
 }
 
+/* Marks a bundle as up, starts this shard's links, and delivers the frames that arrived early. */
 static void on_up(struct rp_links *l, const struct rp_link_msg *m, uint64_t now_ns)
 {
 	struct link_peer *p = link_peer_get(l, m->node);
@@ -309,7 +323,7 @@ static void on_down(struct rp_links *l, const struct rp_link_msg *m, uint64_t no
 
 		if (!line || !line->conn || line->conn->bundle != m->bundle)
 			continue;
-		/* What was sent before a stop still goes out. */
+		/* Send the queued frames before a graceful stop. */
 		if (why == RP_LINK_DOWN_STOPPED && line->conn->state == LINK_UP)
 			link_line_flush(line, now_ns);
 		if (!line->conn)
@@ -323,7 +337,7 @@ static void on_down(struct rp_links *l, const struct rp_link_msg *m, uint64_t no
 	for (unsigned j = 0; j < l->config.per_peer; j++)
 		if (p->lines[j] && !p->lines[j]->conn)
 			link_line_drop(p->lines[j]);
-	/* Last: the callee may remove the peer. */
+	/* Do this last, because on_down() may remove the peer. */
 	if (p->up && p->bundle == m->bundle)
 		peer_down(p, why, now_ns);
 }
@@ -398,7 +412,7 @@ void rp_links_violation(struct rp_links *l, uint64_t node, uint64_t now_ns)
 	if (!p || !p->up)
 		return;
 	m.bundle = p->bundle;
-	/* Nothing more of this bundle comes up from here, even before the lead has spoken. */
+	/* Stop delivering this bundle's frames now, without waiting for the lead. */
 	for (unsigned j = 0; j < l->config.per_peer && !link_is_lead(l); j++)
 		if (p->lines[j] && p->lines[j]->conn && p->lines[j]->conn->bundle == m.bundle)
 			link_conn_abort(p->lines[j]->conn, now_ns);

@@ -1,4 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * A shard's table of peers, the allocation of their lines, and the choice of a link's owner.
+ *
+ * An entry is also created when a message from another shard names an unknown node, because shards
+ * learn of a peer at different times. Removed and unused entries stay until the table needs the
+ * space.
+ */
+
 #include <errno.h>
 #include <stdlib.h>
 
@@ -70,7 +79,9 @@ struct link_peer *link_peer_of(const struct rp_links *l, uint64_t node)
 	return n ? RP_CONTAINER_OF(n, struct link_peer, by_node) : NULL;
 }
 
-/* One that nobody has added, or that was removed, gives its place to the next. */
+/*
+ * Frees an entry that is not added and has no bundle or connection. Returns false if none exists.
+ */
 static bool peer_evict(struct rp_links *l)
 {
 	for (uint32_t i = 0; i < l->peer_count; i++) {
@@ -133,7 +144,7 @@ int rp_link_place(uint32_t slot, uint32_t link, uint32_t per_peer, uint32_t shar
 	for (uint32_t s = 0; s < shards; s++)
 		if (usable >> s & 1 && s * per_peer / shards == link)
 			fit[n++] = (uint8_t)s;
-	/* No transport in the range: any shard that has some. */
+	/* If the range has no usable shard, take the first usable shard of any range. */
 	for (uint32_t s = 0; n == 0 && s < shards; s++)
 		if (usable >> s & 1)
 			fit[n++] = (uint8_t)s;

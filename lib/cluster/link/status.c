@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Bundles and their links, for people. */
+/*
+ * Read-only views of the link state, and the texts of stages and failures. The Admin service,
+ * `ringpostctl links`, the metrics and the log use them.
+ */
 
 #include <errno.h>
 
@@ -51,7 +54,7 @@ static enum rp_link_stage stage_of(const struct link_conn *c)
 	case LINK_SECURING:
 	case LINK_CHALLENGE:
 	case LINK_VERDICT:
-	/* Connections that are accepted have no line before they are proven. */
+	/* The remaining states never occur on a line. */
 	case LINK_PREAMBLE:
 	case LINK_HELLO:
 	case LINK_FINISH:

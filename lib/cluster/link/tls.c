@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * TLS between a link and its transport: what arrives is decrypt_received into mbufs, what leaves is
- * encrypted into others. The preamble alone is plain. Bytes of the transport's window are given
- * back when they are decrypt_received, and nothing is decrypt_received while the link may not read:
- * so TLS holds no more than the window.
+ * TLS between a link and its transport. Everything after the preamble is encrypted.
+ *
+ * Received bytes wait in c->cipher, and are released to the transport's receive window only when
+ * they are decrypted into c->rx. A link that may not read yet decrypts nothing, so the receive
+ * window bounds the buffered data.
  */
 
 #include <errno.h>
@@ -25,7 +26,7 @@ int link_tls_begin(struct link_conn *c)
 		server ? config->tls_server : config->tls_client, NULL, (struct rp_span){0});
 	if (!c->tls)
 		return -ENOMEM;
-	/* What came behind the preamble is the beginning of TLS. */
+	/* Bytes that arrived after the preamble already belong to TLS. */
 	c->cipher = c->rx;
 	c->rx = NULL;
 	return 0;
@@ -52,6 +53,9 @@ void link_tls_end(struct link_conn *c)
 	c->cipher = NULL;
 }
 
+/*
+ * Moves the session's pending output to a new chain. Returns NULL without output or without mbufs.
+ */
 static struct rte_mbuf *pending_chain(struct link_conn *c)
 {
 	struct rp_span out = rp_tls_pending(c->tls);
@@ -67,7 +71,7 @@ static struct rte_mbuf *pending_chain(struct link_conn *c)
 	return m;
 }
 
-/* What the handshake, or an alert, has to say. */
+/* Sends pending TLS handshake messages and alerts. Returns false on failure. */
 static bool flush(struct link_conn *c, uint64_t now_ns)
 {
 	struct rte_mbuf *m;
@@ -83,7 +87,7 @@ static bool flush(struct link_conn *c, uint64_t now_ns)
 	return false;
 }
 
-/* All that the session has decrypt_received, into c->rx. 0; -ENOBUFS: later; or why it is over. */
+/* Moves all available plaintext to c->rx. The results are those of link_tls_pump(). */
 static int drain(struct link_conn *c)
 {
 	struct rp_chain_batch rx = {c->rx, c->rx ? rte_pktmbuf_lastseg(c->rx) : NULL};
@@ -117,7 +121,7 @@ int link_tls_pump(struct link_conn *c, uint64_t now_ns)
 		struct rte_mbuf *m = c->cipher;
 		size_t n = rp_tls_feed(c->tls, rte_pktmbuf_mtod(m, const void *), m->data_len);
 
-		/* Read out to the last byte, it has room for more. */
+		/* drain() has emptied the session, so the session must accept input. */
 		RP_ASSERT(n > 0 || m->data_len == 0);
 		done += (uint32_t)n;
 		if (n == m->pkt_len) {
