@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The rules of membership and replication, one test each. */
+/*
+ * Tests the rules of key replication on a simulated cluster (cluster.h), with a test for each rule.
+ */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -28,7 +30,7 @@ static const struct rp_repl_stats *stats(unsigned node)
 	return rp_repl_get_stats(repl(node));
 }
 
-/** All up and Online. */
+/** Starts `count` nodes and runs until all are online. */
 static void start(unsigned count)
 {
 	cluster_init(&cl, count, 1);
@@ -58,7 +60,7 @@ static void value_is(unsigned node, const char *key, const char *value)
 	assert_string_equal(got, value);
 }
 
-/** Sends one record to `to` as if `from` had. */
+/** Delivers an Apply call with a single record to `to`, on behalf of `from`. */
 static int send_record(unsigned from, unsigned to, const struct rp_kv_record *record)
 {
 	struct repl_hello hello = {.node = cl.nodes[from].id,
@@ -103,7 +105,7 @@ static void first_node_boots_alone(void **state)
 	assert_true(cl.nodes[0].ready_alone);
 	assert_int_equal(cl.nodes[0].seen[0], RP_REPL_ONLINE);
 	assert_int_equal(cluster_put(&cl, 0, "k", "v"), RP_REPL_DONE);
-	/* Those that come later sync by themselves. */
+	/* Nodes that start later catch up by anti-entropy. */
 	cluster_up(&cl, 1);
 	cluster_up(&cl, 2);
 	cluster_run(&cl, 1500);
@@ -112,7 +114,7 @@ static void first_node_boots_alone(void **state)
 	value_is(2, "k", "v");
 }
 
-/* Alone it would claim the queues that the other has. */
+/* A node that started alone would claim the queues that its slow peer owns. */
 static void a_busy_peer_is_waited_for(void **state)
 {
 	(void)state;
@@ -164,7 +166,7 @@ static void no_write_before_the_first_sync(void **state)
 		assert_int_equal(cluster_put(&cl, 1, "own", "v"), RP_REPL_REFUSED);
 		cluster_run(&cl, 1);
 	}
-	/* Ready means that all of it is here. */
+	/* A ready node has all the keys. */
 	assert_true(cluster_equal(&cl, 0, 1));
 	value_is(1, "k1999", "v");
 	assert_int_not_equal(cluster_put(&cl, 1, "own", "v"), RP_REPL_REFUSED);
@@ -212,7 +214,7 @@ static void syncing_peer_gets_writes_but_does_not_count(void **state)
 	cl.config.timeout_ms = 30000;
 	cluster_up(&cl, 0);
 	cluster_run(&cl, 100);
-	/* Node 1 waits for node 2, which does not answer its dial. */
+	/* Node 1 is still starting, because node 2 does not respond to the dial. */
 	cluster_cut(&cl, 1, 2, true);
 	cluster_up(&cl, 1);
 	cluster_run(&cl, 1000);
@@ -230,14 +232,14 @@ static void write_waits_for_more_than_half(void **state)
 	(void)state;
 	start(5);
 	cl.config.ack_ms = 1000;
-	/* Three of four answer. */
+	/* Three of the four peers confirm. */
 	cl.hung[4] = true;
 	assert_int_equal(cluster_put(&cl, 0, "a", "1"), RP_REPL_WAITING);
 	assert_int_equal(cl.nodes[0].writes_done, 0);
 	cluster_run(&cl, 20);
 	assert_int_equal(cl.nodes[0].writes_done, 1);
 	assert_int_equal(cl.nodes[0].writes_confirmed, 1);
-	/* Two of four are not more than half. */
+	/* Two of the four peers are not a majority. */
 	cl.hung[3] = true;
 	assert_int_equal(cluster_put(&cl, 0, "a", "2"), RP_REPL_WAITING);
 	cluster_run(&cl, 20);
@@ -246,7 +248,7 @@ static void write_waits_for_more_than_half(void **state)
 	assert_int_equal(cl.nodes[0].writes_done, 2);
 	assert_int_equal(cl.nodes[0].writes_confirmed, 1);
 	assert_int_equal(stats(0)->writes_unconfirmed, 1);
-	/* They have fallen, and the rest is enough again. */
+	/* The hung peers are down now, so the remaining peers form the majority. */
 	assert_int_equal(cluster_put(&cl, 0, "a", "3"), RP_REPL_WAITING);
 	cluster_run(&cl, 20);
 	assert_int_equal(cl.nodes[0].writes_confirmed, 2);
@@ -299,7 +301,7 @@ static void full_queue_makes_a_peer_spare(void **state)
 	cluster_run(&cl, 1);
 	assert_int_equal(stats(0)->peer_overflows, 1);
 	assert_int_equal(cl.nodes[0].seen[1], RP_REPL_DOWN);
-	/* Its ten writes are answered: nobody is left to wait for. */
+	/* The ten queued writes complete, because no peer can confirm them any more. */
 	assert_int_equal(cl.nodes[0].writes_done, 10);
 	cl.hung[1] = false;
 	cluster_run(&cl, 10000);
@@ -361,7 +363,7 @@ static void stamp_too_far_ahead_is_refused(void **state)
 	value_is(0, "k", NULL);
 	value_is(1, "j", "from now");
 	assert_true(stats(0)->records_skew > 0);
-	/* The bound itself is fine. */
+	/* A timestamp exactly at the limit is accepted. */
 	wall = cluster_now(&cl, 0).wall_us;
 	r = a_record("edge", "in", wall + 3600000000ull, 102);
 	send_record(1, 0, &r);
@@ -369,7 +371,7 @@ static void stamp_too_far_ahead_is_refused(void **state)
 	r = a_record("edge", "out", wall + 3600000001ull, 102);
 	send_record(1, 0, &r);
 	value_is(0, "edge", "in");
-	/* Here the clock followed the edge, so our own writes still win. */
+	/* The hybrid clock has advanced to that timestamp, so a local write still wins. */
 	cluster_put(&cl, 0, "edge", "ours");
 	value_is(0, "edge", "ours");
 }
@@ -439,7 +441,7 @@ static void dispatcher_records_merge_by_epoch(void **state)
 	cluster_put(&cl, 0, "/q/d", "101;epoch=8");
 	cluster_delete(&cl, 0, "/q/d");
 	cluster_run(&cl, 10);
-	/* All of these are later. */
+	/* These writes all have later timestamps. */
 	cluster_put(&cl, 1, "/q/a", "102;epoch=7");
 	cluster_put(&cl, 1, "/q/b", "102;epoch=8");
 	cluster_put(&cl, 1, "/q/c", "102;epoch=8");
@@ -453,7 +455,7 @@ static void dispatcher_records_merge_by_epoch(void **state)
 		value_is(i, "/q/d", "102;epoch=9");
 	}
 	assert_true(cluster_equal(&cl, 0, 1));
-	/* The same epoch and node: the later write, so that a client can set ;pinned. */
+	/* With equal epoch and node the later write wins, so a client can add ";pinned". */
 	cluster_put(&cl, 0, "/q/a", "101;pinned;epoch=8");
 	cluster_run(&cl, 50);
 	value_is(1, "/q/a", "101;pinned;epoch=8");
@@ -470,11 +472,11 @@ static void consumer_records_belong_to_their_host(void **state)
 	cluster_put(&cl, 1, CONSUMER_KEY, "102");
 	cluster_run(&cl, 50);
 	value_is(0, CONSUMER_KEY, "102");
-	/* Somebody adds a capability; the host has it, so it takes it. */
+	/* Another node adds a capability. The consumer's node accepts the change. */
 	cluster_put(&cl, 0, CONSUMER_KEY, "102;cap=a");
 	cluster_run(&cl, 50);
 	value_is(1, CONSUMER_KEY, "102;cap=a");
-	/* The host dies and comes back without the consumer: only its settings remain. */
+	/* The node restarts without the consumer, so only the consumer's settings remain. */
 	cluster_down(&cl, 1);
 	cluster_run(&cl, 500);
 	value_is(0, CONSUMER_KEY, "102;cap=a");
@@ -483,7 +485,9 @@ static void consumer_records_belong_to_their_host(void **state)
 	for (unsigned i = 0; i < 3; i++)
 		value_is(i, CONSUMER_KEY, "0;cap=a");
 	assert_true(stats(1)->consumer_records_removed >= 1);
-	/* It registers again, and a record of the earlier life turns up that is newer. */
+	/*
+	 * The consumer registers again, and then newer records of the earlier incarnation arrive.
+	 */
 	cluster_put(&cl, 1, CONSUMER_KEY, "102;cap=b");
 	cluster_run(&cl, 50);
 	r = a_record(CONSUMER_KEY, NULL, cluster_now(&cl, 0).wall_us + 5000000, 102);
@@ -494,12 +498,12 @@ static void consumer_records_belong_to_their_host(void **state)
 	cluster_run(&cl, 50);
 	for (unsigned i = 0; i < 3; i++)
 		value_is(i, CONSUMER_KEY, "102;cap=b");
-	/* A client deletes the registration elsewhere: a leave. */
+	/* A delete on another node unregisters the consumer. */
 	cluster_delete(&cl, 2, CONSUMER_KEY);
 	cluster_run(&cl, 50);
 	for (unsigned i = 0; i < 3; i++)
 		value_is(i, CONSUMER_KEY, NULL);
-	/* And who did not hear of it in time is answered. */
+	/* A write from a node that missed the delete is overridden. */
 	r = a_record(CONSUMER_KEY, "102;cap=c", rp_kv_stamp(cl.nodes[1].kv) + 1, 101);
 	send_record(0, 1, &r);
 	value_is(1, CONSUMER_KEY, "0;cap=c");
@@ -554,7 +558,7 @@ static void local_keys_never_leave(void **state)
 	cluster_up(&cl, 0);
 	cluster_up(&cl, 1);
 	cluster_run(&cl, 1000);
-	/* Nobody is eligible, so nobody is waited for. */
+	/* No peer is eligible, so the write does not wait. */
 	assert_int_equal(cluster_put(&cl, 0, "local/k", "v"), RP_REPL_DONE);
 	cl.nodes[0].writes_waiting++;
 	assert_int_equal(
@@ -564,7 +568,7 @@ static void local_keys_never_leave(void **state)
 	assert_int_equal(cl.nodes[0].writes_confirmed, 1);
 	value_is(1, "shared/t", "1");
 	value_is(1, "local/t", NULL);
-	/* Nor by the sync of a reconnect. */
+	/* Anti-entropy after a reconnect does not transfer local keys either. */
 	cluster_down(&cl, 1);
 	cluster_run(&cl, 100);
 	cluster_up(&cl, 1);
@@ -610,13 +614,15 @@ static void sync_makes_large_stores_equal(void **state)
 	assert_true(cluster_equal(&cl, 0, 1));
 	value_is(0, "b/01199", "some value");
 	value_is(1, "a/00000", "some value");
-	/* Equal stores of 2900 keys cost one call of digests a run, and no list. */
+	/*
+	 * For equal stores of 2900 keys, a round needs a single call with digests and no key list.
+	 */
 	syncs = stats(0)->syncs_sent;
 	runs = stats(0)->sync_runs;
 	cluster_run(&cl, 5000);
 	runs = stats(0)->sync_runs - runs;
 	assert_true(runs >= 3);
-	/* The rest are hellos, two a second. */
+	/* The other calls are hellos, at two per second. */
 	assert_in_range(stats(0)->syncs_sent - syncs, runs, runs + 11);
 	assert_int_equal(stats(0)->bad_messages, 0);
 }
@@ -676,7 +682,7 @@ static void times_change_while_it_runs(void **state)
 	runs = stats(0)->sync_runs;
 	cluster_run(&cl, 10000);
 	assert_int_equal(stats(0)->sync_runs, runs);
-	/* The wait for the next comparison that was a quarter of an hour is a second now. */
+	/* The pending wait of 1000 s shrinks to 1 s. */
 	for (unsigned i = 0; i < 2; i++)
 		rp_repl_set_times(cl.nodes[i].repl, &times, cluster_now(&cl, i));
 	cluster_run(&cl, 5000);
@@ -707,7 +713,7 @@ static void tombstones_go_when_all_have_seen_them(void **state)
 	cluster_run(&cl, 8000);
 	for (unsigned i = 0; i < 3; i++)
 		assert_false(rp_kv_record_get(cl.nodes[i].kv, cluster_span("k"), &kv));
-	/* One member is away: they stay, until tombstone_max_s. */
+	/* While a peer is down, the tombstone stays until tombstone_max_s. */
 	cluster_put(&cl, 0, "k", "v");
 	cluster_run(&cl, 100);
 	cluster_down(&cl, 2);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The simulated cluster of the replication tests (see cluster.h). Dials, requests and responses
+ * become events with a random delay, and cluster_run() processes events and ticks in time order.
+ */
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -50,7 +56,7 @@ static void event_add(struct cluster *c, struct cluster_event e, struct rp_span 
 	c->events[c->event_count++] = e;
 }
 
-/* ---- what a node asks for ---- */
+/* ---- replication callbacks ---- */
 
 static int node_send(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
 	uint64_t token)
@@ -138,7 +144,7 @@ static const struct rp_repl_ops node_ops = {
 	.eligible = node_eligible,
 };
 
-/* ---- lives ---- */
+/* ---- starting and stopping nodes ---- */
 
 void cluster_init(struct cluster *c, unsigned count, uint64_t seed)
 {
@@ -230,7 +236,7 @@ static void run_dial(struct cluster *c, const struct cluster_event *e)
 	struct rp_repl_now now = cluster_now(c, e->from);
 
 	if (c->cut[e->from][e->to] || c->cut[e->to][e->from] || c->deaf[e->from])
-		return; /* It runs into its time-out. */
+		return; /* the dial times out */
 	if (!to->up || c->busy[e->to]) {
 		rp_repl_peer_failed(n->repl, e->to, !to->up, now);
 		return;
@@ -331,7 +337,7 @@ void cluster_run(struct cluster *c, uint64_t for_ms)
 	unsigned same = 0;
 
 	while (run_one(c, until)) {
-		/* A deadline that a tick does not move would spin for ever. */
+		/* Detect a deadline that a tick fails to advance. */
 		same = c->now_ns == last ? same + 1 : 0;
 		RP_ASSERT(same < 10000);
 		last = c->now_ns;
@@ -339,7 +345,7 @@ void cluster_run(struct cluster *c, uint64_t for_ms)
 	c->now_ns = until;
 }
 
-/* ---- writes and looks ---- */
+/* ---- writes and checks ---- */
 
 static enum rp_repl_outcome node_propose_txn(
 	struct cluster *c, unsigned node, const struct rp_kv_txn *txn)
@@ -348,7 +354,7 @@ static enum rp_repl_outcome node_propose_txn(
 	struct rp_kv_result result;
 	enum rp_repl_outcome outcome;
 
-	n->writes_waiting++; /* The callback must not come before this is known. */
+	n->writes_waiting++; /* count first; node_write_done() checks the count */
 	outcome = rp_repl_propose(n->repl, txn, 1, &result, cluster_now(c, node));
 	n->writes_waiting -= outcome != RP_REPL_WAITING;
 	if (outcome != RP_REPL_REFUSED)

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Nodes with a store and replication in one process, on a virtual clock and a network that loses,
- * doubles, delays and cuts. All from one seed. */
+/*
+ * A simulated cluster for the replication tests. Each node has a real store and replication state.
+ * The clock is virtual, and the network can lose, duplicate, delay and block messages. A seed
+ * determines the whole run. Nodes are identified by their index, from 0.
+ */
 
 #include <base/util/rand.h>
 #include <cluster/broadcast/broadcast.h>
@@ -21,13 +24,13 @@ struct cluster_node {
 	int64_t skew_us;
 	struct rp_kv *kv;
 	struct rp_repl *repl;
-	unsigned connection[CLUSTER_NODES_MAX]; /**< generation, 0 = none */
-	/** What the callbacks said. */
+	unsigned connection[CLUSTER_NODES_MAX]; /**< id of the connection to each peer, or 0 */
+	/** The results of the callbacks. */
 	enum rp_repl_state seen[CLUSTER_NODES_MAX];
 	unsigned ready_calls;
 	bool ready_alone;
 	unsigned hangups, writes_waiting, writes_done, writes_confirmed;
-	uint64_t done_ns; /**< of the last write_done */
+	uint64_t done_ns; /**< time of the latest write_done() */
 };
 
 struct cluster_event;
@@ -40,40 +43,64 @@ struct cluster {
 	double loss, duplicate;
 	uint64_t delay_ns_max;
 	bool cut[CLUSTER_NODES_MAX][CLUSTER_NODES_MAX]; /**< [from][to] */
-	bool hung[CLUSTER_NODES_MAX];			/**< takes calls and never answers */
-	bool busy[CLUSTER_NODES_MAX];			/**< dials to it fail, though it is there */
-	bool deaf[CLUSTER_NODES_MAX];			/**< its own dials get no answer */
+	bool hung[CLUSTER_NODES_MAX];			/**< the node ignores calls */
+	/** dials to the node fail although the node is up */
+	bool busy[CLUSTER_NODES_MAX];
+	bool deaf[CLUSTER_NODES_MAX]; /**< the node's own dials time out */
 	bool (*eligible)(void *ctx, uint64_t node, struct rp_span key);
 	struct cluster_node nodes[CLUSTER_NODES_MAX];
 	struct cluster_event *events;
 	size_t event_count, event_size;
 	unsigned generations;
-	struct rp_repl_stats total; /**< of all lives that ended */
+	struct rp_repl_stats total; /**< summed over all stopped nodes */
 };
 
-/** Nodes are down until cluster_up(). Ids are 101, 102, ... */
+/** Initializes a cluster of `count` stopped nodes, with the ids 101, 102 and so on. */
 void cluster_init(struct cluster *c, unsigned count, uint64_t seed);
+
+/** Stops all nodes, adds their counters to `total`, and frees the pending events. */
 void cluster_free(struct cluster *c);
-/** A new life with an empty store; peers are all other nodes, and itself. */
+
+/**
+ * Starts a node with an empty store. Every node, including the node itself, is a configured peer.
+ */
 void cluster_up(struct cluster *c, unsigned node);
+
+/** Crashes a node. The node loses its store, and its peers lose their connections. */
 void cluster_down(struct cluster *c, unsigned node);
+
+/** Advances the virtual clock by `for_ms`, and processes all events and timers that are due. */
 void cluster_run(struct cluster *c, uint64_t for_ms);
-/** Cuts or joins both directions. */
+
+/** Blocks or unblocks the traffic between two nodes, in both directions. */
 void cluster_cut(struct cluster *c, unsigned a, unsigned b, bool cut);
+
+/** Returns a node's current time. The wall clock includes the node's skew. */
 struct rp_repl_now cluster_now(const struct cluster *c, unsigned node);
 
+/** Proposes a put on a node, and returns the outcome of rp_repl_propose(). */
 enum rp_repl_outcome cluster_put(
 	struct cluster *c, unsigned node, const char *key, const char *value);
+
+/** Proposes a delete on a node, and returns the outcome of rp_repl_propose(). */
 enum rp_repl_outcome cluster_delete(struct cluster *c, unsigned node, const char *key);
-/** A lease is granted, revoked or taken over; and a key put with it. */
+
+/** Proposes to grant, revoke or adopt a lease on a node. */
 enum rp_repl_outcome cluster_lease(
 	struct cluster *c, unsigned node, enum rp_kv_system_type type, int64_t lease);
+
+/** Proposes a put of the value "leased" that attaches the key to a lease. */
 enum rp_repl_outcome cluster_put_leased(
 	struct cluster *c, unsigned node, const char *key, int64_t lease);
-/** The value as a string in a static buffer, or NULL. */
+
+/** Returns a key's value on a node in a static buffer, or NULL if the key does not exist. */
 const char *cluster_get(struct cluster *c, unsigned node, const char *key);
+
+/** Returns a span that borrows a string, without the NUL. */
 struct rp_span cluster_span(const char *text);
-/** Prints the first difference and answers false when two stores differ. */
+
+/** Returns true if two nodes have the same records. Otherwise prints the first difference. */
 bool cluster_equal(struct cluster *c, unsigned a, unsigned b);
-/** Every node sees every other Online. */
+
+/** Returns true if every node sees all nodes as online. */
 bool cluster_all_online(struct cluster *c);

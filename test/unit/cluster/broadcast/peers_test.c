@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The peer table, and what calls of peers may do, without a network. */
+/*
+ * Tests the peer table and the handling of peers' messages, on a single node with stub callbacks.
+ */
 
 #include <errno.h>
 #include <setjmp.h>
@@ -18,7 +20,7 @@
 static unsigned stub_dials, stub_hangups;
 static enum rp_repl_state stub_states[4];
 
-static uint64_t stub_token; /* of the last call */
+static uint64_t stub_token; /* token of the latest call */
 
 static int stub_send(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, struct rp_span bytes,
 	uint64_t token)
@@ -57,7 +59,7 @@ static const struct rp_repl_ops stub_ops = {.send = stub_send,
 	.write_done = stub_done,
 	.ready = stub_ready};
 
-/** Node 1 of cluster (3, 4), with four peers p0 .. p3 that are being dialled. */
+/** Node 1 of the cluster with UUID (3, 4). Dials to the four peers p0 to p3 are pending. */
 struct fixture {
 	struct rp_kv *kv;
 	struct rp_repl *r;
@@ -143,7 +145,7 @@ static void another_node_behind_an_address(void **state)
 	rp_repl_peer_remove(f->r, 2, f->now);
 	assert_int_equal(stub_states[3], RP_REPL_GONE);
 	assert_false(rp_repl_peer_get(f->r, 2, &info));
-	/* The three that were being dialled, the time-out, the member that was removed. */
+	/* Three canceled dials, the timeout, and the removal of the last peer. */
 	assert_int_equal(stub_hangups, 5);
 }
 
@@ -158,7 +160,7 @@ static void calls_of_strangers_are_refused(void **state)
 	assert_int_equal(
 		rp_repl_on_request(f->r, 2, RP_REPL_SYNC, repl_buf_span(&b), &answer, f->now),
 		-EPERM);
-	/* It says that it is another than the one that was proved. */
+	/* The hello names a different node than the authenticated caller. */
 	assert_int_equal(
 		rp_repl_on_request(f->r, 3, RP_REPL_SYNC, repl_buf_span(&b), &answer, f->now),
 		-EINVAL);
@@ -181,7 +183,7 @@ static void send_that_fails_at_once_is_a_loss(void **state)
 	assert_int_equal(rp_repl_get_stats(f->r)->peer_failures, 1);
 }
 
-/* ---- what is in a call ---- */
+/* ---- the contents of calls ---- */
 
 static void hello_of(struct repl_buf *b, struct fixture *f, uint64_t node)
 {
@@ -234,7 +236,7 @@ static void is_stored(struct fixture *f, const char *key, const char *value)
 			    memcmp(kv.value.data, value, kv.value.length) == 0);
 }
 
-/* Each is held against what is there when its turn comes, the one before it included. */
+/* A record competes with earlier records of the same call, as well as with the store. */
 static void one_key_twice_in_a_call(void **state)
 {
 	struct fixture *f = *state;
@@ -246,8 +248,7 @@ static void one_key_twice_in_a_call(void **state)
 	is_stored(f, "/q/a", "2;epoch=9");
 }
 
-/* A tombstone that came from another node ends what was claimed before it, however late it comes.
- */
+/* A replicated tombstone defeats claims of the same epoch, even with a later timestamp. */
 static void a_tombstone_keeps_its_epoch(void **state)
 {
 	struct fixture *f = *state;
@@ -264,7 +265,7 @@ static void a_tombstone_keeps_its_epoch(void **state)
 	is_stored(f, "/q/a", "3;epoch=10");
 }
 
-/* All have seen it, so it is gone here: it does not come back. */
+/* An expired tombstone that this node has already purged must not return. */
 static void an_old_tombstone_is_not_taken(void **state)
 {
 	struct fixture *f = *state;
@@ -279,7 +280,7 @@ static void an_old_tombstone_is_not_taken(void **state)
 	assert_true(rp_kv_record_get(f->kv, text("k"), &kv));
 }
 
-/* What would be refused is not asked for, at each comparison anew. */
+/* A record whose timestamp would be refused is not requested during anti-entropy. */
 static void what_is_too_far_ahead_is_not_wanted(void **state)
 {
 	struct fixture *f = *state;
@@ -311,7 +312,7 @@ static void what_is_too_far_ahead_is_not_wanted(void **state)
 	assert_int_equal(rp_repl_get_stats(f->r)->records_skew, 1);
 }
 
-/* A peer that says "more" and does not get on would keep the comparison going for ever. */
+/* A peer that sets "more" without advancing would keep the round running forever. */
 static void a_comparison_gets_on(void **state)
 {
 	struct fixture *f = *state;

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * From seeds: nodes that write, crash, come back empty, are cut off from each other in one or both
- * directions, over a network that loses, doubles and reorders, with queues so short that peers
- *fall. After healing all stores are equal, all nodes Online, every write was answered once, and the
- * consumer records that name a node are the ones that it hosts.
+ * A randomized test of convergence. Nodes write, crash, restart empty and are partitioned in either
+ * or both directions. The network loses, duplicates and reorders messages, and short queues
+ * overflow.
  *
- *	repl_sim_test [first seed [count]]
+ * After the faults end, all nodes must be online with equal stores, and each write must have
+ * completed exactly once. The consumer records that name a node must match that node's consumers.
+ *
+ *   repl_sim_test [first seed [count]]
  */
 
 #include <setjmp.h>
@@ -55,7 +57,7 @@ static void write_ordinary(struct model *m, unsigned node)
 	cluster_put(c, node, key, value);
 }
 
-/* Leases are hidden records: granted, revoked and taken over at any node, and keys hang on them. */
+/* Grants, revokes or adopts a random lease, or attaches a key to the lease. */
 static void write_lease(struct model *m, unsigned node)
 {
 	static const enum rp_kv_system_type types[] = {
@@ -72,7 +74,7 @@ static void write_lease(struct model *m, unsigned node)
 	cluster_put_leased(c, node, key, lease);
 }
 
-/* Every node knows the same leases, with the same owner and the same keys. */
+/* Checks that all nodes have the same leases, with equal owners and key counts. */
 static void check_leases(struct cluster *c)
 {
 	for (int64_t id = 1; id <= LEASES; id++) {
@@ -99,7 +101,7 @@ static void write_dispatcher(struct model *m, unsigned node)
 	case 0:
 		cluster_delete(c, node, key);
 		return;
-	case 1: /* Somebody who is behind. */
+	case 1: /* a claim with an outdated epoch */
 		snprintf(value, sizeof(value), "%u;epoch=%u", 101 + node,
 			(unsigned)rp_rand_below(&c->rand, m->epoch + 1));
 		break;
@@ -198,7 +200,7 @@ static void run_seed(uint64_t seed)
 	c->config.sync_s = 2;
 	c->config.ack_ms = 200;
 	c->config.hello_ms = 100;
-	c->config.boot_ms = 400; /* some begin alone though others are there */
+	c->config.boot_ms = 400; /* short enough that some nodes start alone */
 	c->loss = 0.03;
 	c->duplicate = 0.05;
 	c->delay_ns_max = 30 * RP_NS_PER_MS;
@@ -271,7 +273,7 @@ static void nodes_end_equal(void **state)
 #undef X
 	if (seed_count < 20)
 		return;
-	/* The runs went through all that can go wrong without an enemy. */
+	/* The seeds must have covered every kind of non-malicious failure. */
 	assert_true(total.writes_confirmed > 0 && total.writes_unconfirmed > 0);
 	assert_true(total.refused_not_ready > 0);
 	assert_true(total.sync_runs > 0 && total.sync_runs_failed > 0);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The wire format in place, held against what protobuf-c makes of the same schema. */
+/* Checks the hand-written encoder and decoder of replication messages against protobuf-c. */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -23,7 +23,7 @@ static uint64_t some_number(void)
 	return rp_rand_u64(&rnd) >> rp_rand_below(&rnd, 64);
 }
 
-/** Random bytes, sometimes none. */
+/** Returns random bytes, which are sometimes empty. */
 static struct rp_span some_bytes(void)
 {
 	static uint8_t pool[4][300];
@@ -86,7 +86,7 @@ static void messages_read_by_protobuf(void **state)
 		assert_int_equal(apply->records[1]->stamp, record.stamp);
 		assert_int_equal(apply->records[1]->node, record.node);
 		assert_int_equal(apply->records[1]->epoch, record.epoch);
-		/* The canonical form: what protobuf-c packs is the same bytes. */
+		/* The encoding is canonical, so protobuf-c produces the same bytes. */
 		{
 			size_t n = ringpost__v1__repl_apply__get_packed_size(apply);
 			uint8_t *packed = malloc(n);
@@ -158,13 +158,13 @@ static void malformed_bytes_are_seen(void **state)
 		const char *bytes;
 		size_t length;
 	} bad[] = {
-		{"\x0a\x05", 2},				      /* longer than what is left */
-		{"\x0a\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", 11}, /* far longer */
+		{"\x0a\x05", 2},					  /* length past the end */
+		{"\x0a\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", 11},	  /* huge length */
 		{"\x08\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", 12}, /* varint of 11 bytes */
-		{"\x29\x01\x02", 3},					  /* half a fixed64 */
+		{"\x29\x01\x02", 3},					  /* truncated fixed64 */
 		{"\x00\x00", 2},					  /* field 0 */
 		{"\x0b", 1},						  /* a group */
-		{"\x80", 1},						  /* half a tag */
+		{"\x80", 1},						  /* truncated tag */
 	};
 
 	(void)state;

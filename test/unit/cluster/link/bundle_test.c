@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * Bundles of k links over nodes of several shards: each shard has an object, and what they say to
- * each other, like the frames between the shard of a queue and the owner of its link, is late by
- * chance. Per pair of shards the order is kept, as rings keep it, and nothing else.
+ * Tests bundles of several links between nodes with several shards. Messages and frames between
+ * shards are delayed at random. As with the real rings, order is kept only between each pair of
+ * shards.
  */
 
 #include <base/util/list.h>
@@ -12,10 +12,10 @@
 #include "nodes.h"
 
 #define SHARDS 4
-#define STREAMS 8 /* hashes that frames are sent for */
+#define STREAMS 8 /* the number of queue hashes in use */
 #define FIFO 4096
 
-/* What crosses from shard to shard: news of links, or a frame out to the link's owner, or in. */
+/* An item between two shards: a link message, a frame for the link's owner, or a received frame. */
 struct crossing {
 	enum { CROSS_LINK, CROSS_OUT, CROSS_IN } what;
 	struct rp_link_msg m;
@@ -39,12 +39,16 @@ struct shard {
 	uint32_t answered;
 };
 
+/* A node with several shards. */
 struct many {
 	struct shard shards[SHARDS];
 	unsigned count;
 	uint64_t peer;
-	struct fifo *fifos; /* from * SHARDS + to */
-	/* Of each stream, by the node that sends it: the next number, and what came. */
+	struct fifo *fifos; /* indexed by from * SHARDS + to */
+	/*
+	 * For each stream: the latest sequence number sent, and the latest number and bundle
+	 * received.
+	 */
 	uint32_t next[STREAMS], seen[STREAMS], seen_bundle[STREAMS];
 	uint32_t received, gaps, stale;
 };
@@ -105,7 +109,7 @@ static void shard_down(void *ctx, uint64_t peer, enum rp_link_down why, uint64_t
 	s->why = why;
 }
 
-/* At the shard of the stream: within a bundle nothing is missing and nothing comes twice. */
+/* Receives a frame on its queue's shard, and counts gaps and duplicates within a bundle. */
 static void take_frame(struct shard *s, uint32_t b, struct rte_mbuf *frame)
 {
 	struct many *n = s->node;
@@ -118,7 +122,7 @@ static void take_frame(struct shard *s, uint32_t b, struct rte_mbuf *frame)
 	assert_true(stream < STREAMS && hash_of(stream) == h.handle);
 	assert_int_equal(rp_hash_pick(h.handle, n->count), s->index);
 	if (b != s->bundle) {
-		/* The news of its end has overtaken it; what is too new cannot come. */
+		/* DOWN can overtake a frame, but a frame never arrives before its bundle's UP. */
 		assert_true((int32_t)(b - s->bundle_last) <= 0);
 		n->stale++;
 		return;
@@ -223,9 +227,10 @@ static void cross_one(struct many *n, unsigned from, unsigned to)
 	}
 }
 
+/* Runs a loop iteration on all shards. A larger `late` delays the items between shards more. */
 static void many_turn(unsigned late)
 {
-	/* Whichever shard of B the connection comes to takes it. */
+	/* An inbound connection lands on a random shard of B. */
 	net.side[1].accept = rp_links_accept;
 	net.side[1].listen_ctx = many[1].shards[rp_rand_below(&chance, many[1].count)].links;
 	fake_step(&net, now);
@@ -267,7 +272,7 @@ static void many_end(void)
 	assert_int_equal(rte_mempool_avail_count(pool), pool_start);
 }
 
-/* The frame of a stream from the shard that has its queue, by the owner of its link. */
+/* Sends a stream's next frame from the queue's shard, through the owner of the link. */
 static void send_one(int i, unsigned stream)
 {
 	struct many *n = &many[i];
@@ -323,7 +328,7 @@ static uint64_t sum(int i, const uint64_t *of_first)
 
 static void place_follows_ranges_and_slots(void **state)
 {
-	/* slot, link, k, shards, usable, skip, want */
+	/* Columns: slot, link, k, shards, usable, skip_shard_zero, expected result. */
 	static const int cases[][7] = {
 		{0, 0, 1, 1, 1, 1, 0},
 		{0, 0, 1, 4, 15, 1, 1},
@@ -352,7 +357,7 @@ static void place_follows_ranges_and_slots(void **state)
 					 (uint32_t)c[3], (uint32_t)c[4], c[5]),
 			c[6]);
 	}
-	/* Whatever the shards are, a link lies in its range where the range has a usable shard. */
+	/* If all shards are usable, every link is placed in its own range. */
 	for (uint32_t shards = 1; shards <= RP_SHARDS_MAX; shards++)
 		for (uint32_t k = 1; k <= shards; k++)
 			for (uint32_t j = 0; j < k; j++)
@@ -364,7 +369,7 @@ static void place_follows_ranges_and_slots(void **state)
 
 /* ---- up and down ---- */
 
-/* Where there is a choice, the peer's shard with the same queue as ours: nobody hands over. */
+/* A dial prefers the peer's shard with the same queue number, which avoids packet redirects. */
 static void a_dial_is_aimed_at_the_counterpart(void **state)
 {
 	static const struct {
@@ -372,9 +377,9 @@ static void a_dial_is_aimed_at_the_counterpart(void **state)
 		uint64_t want[2];
 	} cases[] = {
 		{4, 0xe, {1 << 1, 1 << 2}},
-		/* The same number of them, elsewhere: link 0 has the first, link 1 the second. */
+		/* The peer has as many owners, on other shards, so owners are paired by rank. */
 		{6, 0x16, {1 << 1, 1 << 4}},
-		/* Others than here: any of the range; or where the range has none, any at all. */
+		/* The owner counts differ: any owner in the range, or else any owner. */
 		{4, 0xf, {0x3, 0xc}},
 		{4, 0xc, {0xc, 0xc}},
 	};
@@ -392,7 +397,7 @@ static void a_dial_is_aimed_at_the_counterpart(void **state)
 		for (int x = 0; x < 100 && net.side[0].dials < 2; x++)
 			many_run(RP_NS_PER_MS, 1);
 		assert_int_equal(net.side[0].dials, 2);
-		/* Two shards dial, whichever is first. */
+		/* The two shards can dial in either order. */
 		for (int j = 0; j < 2; j++)
 			assert_true(net.side[0].far_shards[0] == cases[i].want[j] ||
 				    net.side[0].far_shards[1] == cases[i].want[j]);
@@ -425,7 +430,7 @@ static void all_shards_are_up_and_order_is_kept(void **state)
 		assert_int_equal(SUM(0, ups), 1);
 		assert_int_equal(SUM(1, ups), 1);
 		assert_int_equal(SUM(0, handshakes_done), h[1]);
-		/* The links lie where the rule says, each in its range. */
+		/* Each link is on the shard that rp_link_place() chooses. */
 		assert_int_equal(rp_links_info(many[0].shards[0].links, NODE_B, &info), 0);
 		assert_int_equal(info.per_peer, h[1]);
 		for (unsigned j = 0; j < h[1]; j++) {
@@ -444,7 +449,7 @@ static void one_link_that_closes_takes_all_down(void **state)
 	many_run(200 * RP_NS_PER_MS, 3);
 	assert_true(all_up());
 	assert_int_equal(net.alive, 8);
-	/* A reset of one of them, in the middle of traffic. */
+	/* Reset a single link while frames are in flight. */
 	for (int x = 0; x < 64; x++)
 		send_one(x & 1, (unsigned)x % STREAMS);
 	rp_list_entry(net.conns.next, struct fake_conn, entry)->reset = true;
@@ -478,7 +483,7 @@ static void another_k_is_refused_with_its_reason(void **state)
 	many_end();
 }
 
-/* Three links stand, and the fourth never does: one grace, and all are closed. */
+/* Three links complete the handshake and the fourth stalls. All close after handshake_grace_ns. */
 static void incomplete_bundle_ends_with_the_grace(void **state)
 {
 	struct rp_list *n;
@@ -488,7 +493,7 @@ static void incomplete_bundle_ends_with_the_grace(void **state)
 	for (int x = 0; x < 1000 && net.alive < 8; x++)
 		many_run(RP_NS_PER_MS, 1);
 	assert_int_equal(net.alive, 8);
-	/* One connection is deaf: its bytes wait for ever. */
+	/* Stall a connection by filling both receive windows. */
 	n = net.conns.next;
 	rp_list_entry(n, struct fake_conn, entry)->unconsumed = FAKE_WINDOW;
 	rp_list_entry(n, struct fake_conn, entry)->other->unconsumed = FAKE_WINDOW;
@@ -499,7 +504,7 @@ static void incomplete_bundle_ends_with_the_grace(void **state)
 	assert_int_equal(SUM(0, ups) + SUM(1, ups), 0);
 	many_run(RP_NS_PER_S, 1);
 	assert_true(all_up());
-	/* Each end gave up one, which nobody had been told was up. */
+	/* An abandoned bundle counts as incomplete, not as a bundle that went down. */
 	assert_in_range(SUM(0, incomplete) + SUM(1, incomplete), 1, 2);
 	assert_int_equal(SUM(0, downs[RP_LINK_DOWN_INCOMPLETE]), 0);
 	assert_int_equal(net.alive, 8);
@@ -518,7 +523,7 @@ static void violation_of_any_shard_ends_the_bundle(void **state)
 	assert_int_equal(many[0].shards[3].downs, 1);
 	many_run(RP_NS_PER_S, 3);
 	assert_true(all_up());
-	/* Removed at all shards: down with its reason, and a stranger from then on. */
+	/* After removal on all shards, the bundle goes down and new links are refused. */
 	for (unsigned s = 0; s < 4; s++)
 		rp_links_remove_peer(many[1].shards[s].links, NODE_A, now);
 	many_run(RP_NS_PER_S, 3);
@@ -568,7 +573,7 @@ static void stop_closes_in_order(void **state)
 	many_end();
 }
 
-/* Everything at once, for a while; afterwards all is as it should be. */
+/* Mixes resets, violations and traffic at random. The bundle must recover without gaps. */
 static void chaos_heals(void **state)
 {
 	for (unsigned round = 0; round < 6; round++) {

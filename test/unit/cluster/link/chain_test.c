@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the splitting and joining of mbuf chains for many offsets and segment sizes, and checks for
+ * leaked mbufs.
+ */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -15,7 +21,7 @@
 static struct rte_mempool *pool;
 static unsigned pool_start;
 
-/* A chain over bytes[0..n) in segments of the given size. */
+/* Builds a chain that holds `n` bytes in segments of `segment` bytes. */
 static struct rte_mbuf *chain_of(const uint8_t *bytes, uint32_t n, uint32_t segment)
 {
 	struct rte_mbuf *chain = NULL;

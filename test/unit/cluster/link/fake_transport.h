@@ -2,8 +2,8 @@
 #pragma once
 
 /*
- * Two transports joined in memory: bytes move in fake_step(), in pieces of `piece` bytes, through a
- * window; they can be cut off (black hole) and reset.
+ * A pair of in-memory transports for the link tests. fake_step() moves up to `piece` bytes on each
+ * connection, subject to a receive window. A test can reset a connection or stop all traffic.
  */
 
 #include <errno.h>
@@ -20,10 +20,10 @@
 struct fake_conn {
 	struct rp_conn conn;
 	struct rp_list entry;
-	struct fake_conn *other; /* NULL: it is gone */
+	struct fake_conn *other; /* the other end; NULL after that end has closed */
 	const struct rp_conn_events *events;
 	void *ctx;
-	uint8_t out[FAKE_WINDOW]; /* on the way to the other */
+	uint8_t out[FAKE_WINDOW]; /* bytes in flight to the other end */
 	uint32_t out_length, unconsumed;
 	bool opening, dead, fin, fin_seen, fin_told, refused, reset;
 	uint64_t bytes_total;
@@ -38,7 +38,7 @@ struct fake_transport {
 	uint32_t user_timeout_seen;
 	struct rp_conn_options dial_options, listen_options;
 	uint32_t ecn_dials[RP_ECN_INSIST + 1];
-	uint64_t far_shards[16]; /* asked for by the first dials */
+	uint64_t far_shards[16]; /* the far_shards option of the first dials */
 	uint32_t dials;
 };
 
@@ -47,7 +47,7 @@ struct fake_net {
 	struct rp_list conns;
 	struct rte_mempool *pool;
 	uint32_t piece;
-	bool hole; /* nothing moves */
+	bool hole; /* a black hole: no traffic moves */
 	uint32_t space_max;
 	uint32_t alive;
 };
@@ -267,7 +267,7 @@ static inline bool fake_conn_step(struct fake_net *net, struct fake_conn *c, uin
 	return moved;
 }
 
-/** One round over all connections; true when something moved. */
+/** Advances every connection by a step. Returns true if anything happened. */
 static inline bool fake_step(struct fake_net *net, uint64_t now)
 {
 	struct rp_list *n, *t;

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the encoding of the frame header, and the routing of each frame type to a shard. */
+
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

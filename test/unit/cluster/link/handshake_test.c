@@ -3,8 +3,9 @@
 #include "nodes.h"
 
 /*
- * A dialer made of bytes against node B: what it says wrong, when it is told so, and that it never
- * disturbs the bundle between A and B.
+ * Tests the accepting side of the handshake. A hand-written dialer sends valid and invalid messages
+ * to node B. The tests check the refusals, who learns their reasons, and that an established bundle
+ * is not disturbed.
  */
 
 #define COUNTERS(i) rp_links_counters(nodes[i].links)
@@ -89,7 +90,7 @@ static struct link_hello hello_of(uint64_t dialer, uint64_t boot, uint64_t epoch
 	return h;
 }
 
-/* Plays `h` up to the finish, with the secret; the verdict, or -1 when there was none. */
+/* Runs the dialer's handshake with `h` and `secret`. Returns the verdict, or -1 if none arrived. */
 static int raw_shake(struct raw *r, struct link_hello *h, const uint8_t *secret)
 {
 	const struct link_preamble p = {.version = LINK_VERSION,
@@ -191,7 +192,7 @@ static void replays_and_old_epochs_are_refused(void **state)
 	replay = h;
 	assert_int_equal(raw_shake(&r, &h, secret_1), RP_LINK_REFUSAL_NONE);
 	assert_int_equal(nodes[1].ups, 1);
-	/* The same bytes again: the acceptor's nonce is another, so the old MAC proves nothing. */
+	/* A replay fails, because the acceptor's nonce is new. */
 	assert_true(link_mac(&h, LINK_FROM_DIALER, secret_1, 32, mac));
 	link_preamble_write(&p, out);
 	link_hello_write(&replay, out + LINK_PREAMBLE_BYTES);
@@ -200,7 +201,7 @@ static void replays_and_old_epochs_are_refused(void **state)
 	raw_send(&again, out, sizeof(out));
 	assert_true(again.closed);
 	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_MAC], 1);
-	/* The acceptor's own MAC sent back is not the dialer's. */
+	/* Reflecting the acceptor's own MAC fails. */
 	raw_dial(&again);
 	raw_send(&again, out, LINK_PREAMBLE_BYTES + LINK_HELLO_BYTES);
 	assert_int_equal(again.in_length, LINK_CHALLENGE_BYTES);
@@ -208,7 +209,7 @@ static void replays_and_old_epochs_are_refused(void **state)
 	raw_send(&again, out, LINK_FINISH_BYTES);
 	assert_true(again.closed);
 	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_MAC], 2);
-	/* A proven dialer with an epoch that is not newer. */
+	/* An authenticated dialer is refused if its epoch is not newer. */
 	assert_int_equal(raw_shake(&again, &old, secret_1), RP_LINK_REFUSAL_OLD_EPOCH);
 	assert_int_equal(nodes[1].ups, 1);
 	assert_int_equal(nodes[1].downs, 0);
@@ -219,7 +220,7 @@ static void replays_and_old_epochs_are_refused(void **state)
 	raw_done(&again);
 }
 
-/* One that is older than the bundle's own is refused, and changes nothing. */
+/* A link with an older epoch is refused and leaves the current bundle up. */
 static void an_older_epoch_changes_nothing(void **state)
 {
 	struct raw r, late;
@@ -234,7 +235,7 @@ static void an_older_epoch_changes_nothing(void **state)
 	raw_done(&r);
 }
 
-/* Of k links each is there once: the second of the same index is late, from whatever dial. */
+/* A second link with the same index and epoch is refused. */
 static void each_link_is_admitted_once(void **state)
 {
 	struct rp_links_config b = node_config(1);
@@ -256,7 +257,7 @@ static void each_link_is_admitted_once(void **state)
 	raw_done(&r[2]);
 }
 
-/* The acceptor waits for the other links as long as for a handshake, whoever would tell it more. */
+/* The acceptor waits handshake_grace_ns for the missing links of a bundle. */
 static void an_incomplete_bundle_is_given_up(void **state)
 {
 	struct rp_links_config b = node_config(1);
@@ -276,8 +277,7 @@ static void an_incomplete_bundle_is_given_up(void **state)
 	raw_done(&r);
 }
 
-/* The lead of a dialer: two links of one bundle have proved themselves, each by another life of the
- * peer. That is no bundle. */
+/* The dialer's lead abandons a bundle whose links reached different incarnations of the peer. */
 static void two_lives_are_no_bundle(void **state)
 {
 	struct rp_links_config a = node_config(0);
@@ -303,7 +303,7 @@ static void two_lives_are_no_bundle(void **state)
 	}
 }
 
-/* The bytes before TLS and those after them say the same. */
+/* The hello must repeat the fields of the preamble, which TLS does not protect. */
 static void hello_is_as_the_preamble_has_it(void **state)
 {
 	for (unsigned i = 0; i < 4; i++) {
@@ -341,7 +341,7 @@ static void slow_dialers_meet_one_deadline(void **state)
 	for (size_t i = 0; i < RP_ARRAY_SIZE(cuts); i++) {
 		only_b();
 		raw_dial(&r);
-		/* One byte at a time does not move the deadline. */
+		/* Sending single bytes does not extend the deadline. */
 		run_for(6 * RP_NS_PER_S);
 		for (size_t j = 0; j < cuts[i]; j++)
 			raw_send(&r, out + j, 1);

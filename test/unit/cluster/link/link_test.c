@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests a single link between two nodes (nodes.h): frames, secrets, heartbeats, redialing,
+ * backpressure, protocol violations and shutdown.
+ */
+
 #include "nodes.h"
 
 #define COUNTERS(i) rp_links_counters(nodes[i].links)
@@ -68,7 +74,7 @@ static void secrets(void **state)
 {
 	struct rp_links_config a = node_config(0), b = node_config(1);
 
-	/* Another secret: the dialer finds out first, nobody comes up. */
+	/* With different secrets, the dialer detects the mismatch first and no bundle comes up. */
 	b.secret = secret_2;
 	b.secret_length = sizeof(secret_2);
 	world_start(&a, &b);
@@ -78,7 +84,7 @@ static void secrets(void **state)
 	assert_true(COUNTERS(0)->redials > 1);
 	world_end();
 
-	/* Rotation: each accepts what the other still sends. */
+	/* During a rotation, each node accepts the other node's secret as its previous secret. */
 	a.secret_previous = secret_2;
 	a.secret_previous_length = sizeof(secret_2);
 	b.secret_previous = secret_1;
@@ -90,7 +96,7 @@ static void secrets(void **state)
 	assert_int_equal(COUNTERS(1)->secret_previous, 1);
 	world_end();
 
-	/* Open on both sides works; open on one side does not. */
+	/* Links without a secret work only if neither node has a secret. */
 	a = node_config(0);
 	b = node_config(1);
 	a.secret = NULL;
@@ -112,7 +118,7 @@ static void set_secrets(int i, const uint8_t *secret, size_t length, const uint8
 	rp_links_set_secrets(nodes[i].links, secret, length, previous, previous_length);
 }
 
-/* Every bundle ends and begins anew. */
+/* Closes the bundle and waits, which forces a new handshake. */
 static void shake_again(void)
 {
 	rp_links_violation(nodes[0].links, NODE_B, now);
@@ -126,7 +132,10 @@ static void secrets_change_in_place(void **state)
 
 	world_start(&a, &b);
 	run_for(RP_NS_PER_S);
-	/* The new one is accepted first, then sent, then alone; at one node after the other. */
+	/*
+	 * Rotate in three steps, node by node: accept the new secret, use the new secret, drop the
+	 * old secret.
+	 */
 	for (int step = 0; step < 3; step++) {
 		for (int i = 1; i >= 0; i--) {
 			if (step == 0)
@@ -136,7 +145,10 @@ static void secrets_change_in_place(void **state)
 			else
 				set_secrets(i, secret_2, two, NULL, 0);
 			run_for(RP_NS_PER_S);
-			/* What stands stays, and what comes anew is let in at every moment. */
+			/*
+			 * Each change leaves the bundle up, and a new handshake succeeds after each
+			 * change.
+			 */
 			assert_int_equal(nodes[0].downs, step * 2 + 1 - i);
 			shake_again();
 			assert_true(nodes[0].bundle && nodes[1].bundle);
@@ -146,12 +158,12 @@ static void secrets_change_in_place(void **state)
 	assert_int_equal(COUNTERS(0)->refused_out[RP_LINK_REFUSAL_MAC], 0);
 	assert_int_equal(COUNTERS(1)->refused[RP_LINK_REFUSAL_MAC], 0);
 	assert_int_equal(COUNTERS(0)->secret_previous + COUNTERS(1)->secret_previous, 2);
-	/* One that has missed the steps is out. */
+	/* A node that missed the rotation is refused. */
 	set_secrets(0, secret_1, one, NULL, 0);
 	shake_again();
 	assert_false(nodes[0].bundle || nodes[1].bundle);
 	assert_true(COUNTERS(0)->refused_out[RP_LINK_REFUSAL_MAC] > 0);
-	/* And to none at all, on both. */
+	/* Remove the secret from both nodes. */
 	set_secrets(0, NULL, 0, NULL, 0);
 	run_for(RP_NS_PER_S);
 	assert_false(nodes[0].bundle || nodes[1].bundle);
@@ -186,12 +198,12 @@ static void counters_tell_what_went_by(void **state)
 	assert_true(COUNTERS(0)->pings_sent >= 4);
 	assert_int_equal(COUNTERS(1)->pings_received, COUNTERS(0)->pings_sent);
 	assert_int_equal(COUNTERS(0)->pongs_received, COUNTERS(0)->pings_sent);
-	/* Of a handshake the link sends bytes, too, which are no frames. */
+	/* received_bytes includes the handshake, but sent_bytes does not. */
 	assert_true(COUNTERS(0)->sent_bytes > 10 * RP_FRAME_HEADER_BYTES);
 	assert_int_equal(COUNTERS(1)->received_bytes, COUNTERS(0)->sent_bytes +
 							      LINK_PREAMBLE_BYTES +
 							      LINK_HELLO_BYTES + LINK_FINISH_BYTES);
-	/* What waits when the bundle ends is freed, and counted. */
+	/* Frames that are queued when the bundle ends are freed and counted. */
 	net.space_max = 1;
 	for (uint32_t i = 0; i < 5; i++)
 		assert_int_equal(
@@ -202,7 +214,7 @@ static void counters_tell_what_went_by(void **state)
 	world_end();
 }
 
-/* The connection ends as the transport says. */
+/* Each close reason of the transport maps to a reason for the bundle. */
 static void reasons_of_the_transport(void **state)
 {
 	static const struct {
@@ -237,7 +249,7 @@ static void reasons_of_the_transport(void **state)
 	}
 }
 
-/* Without buffers a PING waits, a frame that came waits, and all goes on when there are some. */
+/* An mbuf shortage delays heartbeats. The link survives and continues when mbufs are available. */
 static void no_buffers_is_counted_and_passes(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
@@ -344,7 +356,7 @@ static void dead_peer_is_known_in_time(void **state)
 	assert_true(now - cut <= 3020 * RP_NS_PER_MS);
 	run_for(RP_NS_PER_S);
 	assert_int_equal(nodes[1].bundle, 0);
-	/* And it comes back when the network does. */
+	/* The bundle returns when the network does. */
 	net.hole = false;
 	run_for(3 * RP_NS_PER_S);
 	assert_true(nodes[0].bundle && nodes[1].bundle);
@@ -352,7 +364,7 @@ static void dead_peer_is_known_in_time(void **state)
 	world_end();
 }
 
-/* Something may drop the question for ECN: after some time a part of the dials may do without. */
+/* A middlebox may drop SYNs that request ECN, so some dials eventually allow a fallback. */
 static void ecn_is_doubted_after_a_while(void **state)
 {
 	struct rp_links_config a = node_config(0), b = node_config(1);
@@ -371,7 +383,7 @@ static void ecn_is_doubted_after_a_while(void **state)
 	world_end();
 }
 
-/* However long the path was away, and at whatever moment of a dial it returns. */
+/* The bundle returns within a second, for any length of outage and any phase of the dial. */
 static void redial_within_a_second(void **state)
 {
 	for (uint64_t away_ms = 4000; away_ms < 40000; away_ms += 1130) {
@@ -407,7 +419,7 @@ static void full_queue_pushes_back(void **state)
 	assert_int_equal(rp_links_space(nodes[0].links, NODE_B, 0), 0);
 	assert_int_equal(rp_links_send(nodes[0].links, NODE_B, nodes[0].bundle, 0, m), -EAGAIN);
 	assert_int_equal(COUNTERS(0)->queue_full, 2);
-	/* What another shard has posted goes beyond the bound, up to one of its own. */
+	/* Frames from other shards may exceed peer_queue_frames, up to posted_frames. */
 	for (int i = 0; i < 3 * 64; i++) {
 		struct rte_mbuf *posted = frame_make(64 + (uint32_t)i);
 
@@ -418,7 +430,7 @@ static void full_queue_pushes_back(void **state)
 	assert_int_equal(
 		rp_links_send_posted(nodes[0].links, NODE_B, nodes[0].bundle, 0, m), -EAGAIN);
 	assert_int_equal(rp_links_space(nodes[0].links, NODE_B, 0), 0);
-	/* What the transport has no space for waits, too. */
+	/* Frames also stay queued while the transport has no space. */
 	net.space_max = 12000;
 	turn();
 	assert_int_equal(nodes[0].rooms, 0);
@@ -437,7 +449,7 @@ static void full_queue_pushes_back(void **state)
 	world_end();
 }
 
-/* Heartbeats go ahead of what waits, however long that takes. */
+/* Heartbeats overtake the queued frames, so a backlog causes no timeout. */
 static void a_long_queue_is_no_dead_peer(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
@@ -501,7 +513,7 @@ static void bad_frames_close_the_bundle(void **state)
 	};
 
 	for (size_t i = 0; i < RP_ARRAY_SIZE(bad); i++) {
-		/* The PONG answers a PING that is ahead of the clock. */
+		/* The body makes the PONG echo a time in the future. */
 		uint8_t bytes[RP_FRAME_HEADER_BYTES + 8] = {[31] = 0x7f};
 
 		world_start(&a, &b);
@@ -526,7 +538,7 @@ static void restarted_peer_supersedes(void **state)
 
 	world_start(&a, &b);
 	run_for(50 * RP_NS_PER_MS);
-	/* A is killed: its connection says nothing more, and it comes back with another boot id. */
+	/* Node A dies without closing its connection, and restarts with a new boot id. */
 	dead = nodes[0].links;
 	nodes[0].links = NULL;
 	a.boot = 777;

@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Two nodes, 10 (dials) and 20 (accepts), on a fake network and a clock of their own. */
+/*
+ * The fixture of the link tests: node A dials node B over a fake transport, on a virtual clock.
+ * Each node has a single shard and records its callbacks in struct node.
+ */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -26,19 +29,19 @@ struct node {
 	struct rp_links *links;
 	struct rp_rand rand;
 	uint64_t peer;
-	uint32_t bundle; /* 0: down */
+	uint32_t bundle; /* 0 while the bundle is down */
 	uint32_t ups, downs, rooms, answered;
 	uint64_t answered_ns;
 	enum rp_link_down why;
 	uint32_t frames, frame_bad;
-	uint32_t violate_at; /* the n-th frame is called a violation */
+	uint32_t violate_at; /* report a violation when this many frames have arrived */
 	uint64_t now;
 };
 
 static struct rte_mempool *pool;
 static unsigned pool_start;
 static struct fake_net net;
-static struct node nodes[3]; /* the third: A once more */
+static struct node nodes[3]; /* the third entry is a restarted node A */
 static uint64_t now;
 
 static uint8_t secret_1[32] = {1, 2, 3};
@@ -72,7 +75,7 @@ static void node_down(void *ctx, uint64_t peer, enum rp_link_down why, uint64_t 
 	n->why = why;
 }
 
-/* Frame i of a sender has length i * 37 % 17000 and bytes that follow from i. */
+/* Returns the length of test frame `i`. The contents also derive from `i`, for verification. */
 static inline uint32_t frame_length(uint32_t i)
 {
 	return i * 37 % (RP_FRAME_LENGTH_MAX + 1);
@@ -105,7 +108,7 @@ static void node_frame(struct node *n, struct rte_mbuf *frame)
 	rte_pktmbuf_free(frame);
 }
 
-/* What comes behind one that breaks the rules is of a bundle that is over. */
+/* Verifies received frames. After a violation, discards the rest of the burst. */
 static void node_frames(
 	void *ctx, uint64_t peer, struct rte_mbuf **frames, unsigned count, uint64_t t)
 {

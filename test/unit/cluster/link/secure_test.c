@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Links over TLS: both certificates, what is refused, and the channel binding in the proof. */
+/*
+ * Tests links over TLS: mutual authentication, certificate checks and rotation, and the channel
+ * binding.
+ */
 
 #include "nodes.h"
 
@@ -9,7 +12,8 @@
 #define COUNTERS(i) rp_links_counters(nodes[i].links)
 
 static struct test_cert ca, other_ca, cert_a, cert_b, cert_other, cert_elsewhere;
-/* nodes.h gives both nodes the first address. */
+
+/* nodes.h gives both nodes the address link_address. */
 static const uint8_t link_address[4] = {0}, other_address[4] = {10, 0, 0, 9};
 static struct rp_tls_config *made[16];
 static unsigned made_count;
@@ -119,7 +123,7 @@ static void bad_certificates_are_refused(void **state)
 	secure_end();
 }
 
-/* The CA has signed the certificate, but for another host. Either end notices. */
+/* A valid certificate for another address is refused, by the dialer and by the acceptor. */
 static void certificate_must_name_the_link_address(void **state)
 {
 	for (int i = 0; i < 2; i++) {
@@ -135,7 +139,7 @@ static void certificate_must_name_the_link_address(void **state)
 	}
 }
 
-/* Other certificates in running nodes: what stands stays, what comes shows the new ones. */
+/* New certificates apply to new handshakes and leave established links up. */
 static void certificates_change_in_place(void **state)
 {
 	struct rp_links_config a = secure_config(0, &cert_a), b = secure_config(1, &cert_b);
@@ -153,12 +157,12 @@ static void certificates_change_in_place(void **state)
 	run_for(RP_NS_PER_S);
 	assert_false(nodes[0].bundle || nodes[1].bundle);
 	assert_true(COUNTERS(0)->refused_out[RP_LINK_REFUSAL_TLS] > 0);
-	/* And the other node follows. */
+	/* The bundle returns when the other node has the new certificates too. */
 	rp_links_set_tls(nodes[1].links, rp_tls_config_ref(client), rp_tls_config_ref(server));
 	run_for(3 * RP_NS_PER_S);
 	assert_true(nodes[0].bundle && nodes[1].bundle);
 	secure_end();
-	/* Where links are plain they stay plain. */
+	/* rp_links_set_tls() has no effect on plaintext links. */
 	a = node_config(0);
 	world_start(&a, NULL);
 	client = tls_of(&cert_a, &ca, false);
@@ -180,7 +184,7 @@ static void plain_and_tls_do_not_mix(void **state)
 	}
 }
 
-/* ---- a dialer made of bytes, with TLS of its own ---- */
+/* ---- a hand-written dialer with its own TLS session ---- */
 
 struct raw {
 	struct rp_conn *conn;
@@ -260,8 +264,8 @@ static void raw_say(struct raw *r, const uint8_t *bytes, size_t n)
 }
 
 /*
- * The whole handshake, its MAC over the binding of its own channel but for one bit where `wrong`.
- * The verdict, or -1: silence.
+ * Runs the dialer's handshake. With `wrong`, the MAC covers a corrupted channel binding. Returns
+ * the verdict, or -1 if none arrived.
  */
 static int raw_shake(struct raw *r, bool wrong)
 {
@@ -293,7 +297,7 @@ static int raw_shake(struct raw *r, bool wrong)
 	assert_int_equal(r->in_length, LINK_CHALLENGE_BYTES);
 	assert_true(link_challenge_read(&h, &acceptor, mac, r->in));
 	assert_true(rp_tls_binding(r->tls, h.binding));
-	/* The acceptor proves itself over the same channel. */
+	/* The acceptor's MAC covers the same channel binding. */
 	assert_true(link_mac(&h, LINK_FROM_ACCEPTOR, secret_1, 32, want));
 	assert_true(link_mac_equal(want, mac));
 	if (wrong)

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/* Tests the encoding of node records and endpoints, and the parser's handling of invalid fields. */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Put, DeleteRange, Txn: sections 4.2 to 4.4 and 4.7. */
+/* Tests puts, deletes, compares and nested txns, together with the quota and the commit hook. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -104,7 +104,7 @@ struct compare_row {
 	bool want;
 };
 
-/* Key "k": put at 2 and 3, value "m". */
+/* The key "k" was put at revisions 2 and 3, and has the value "m". */
 static const struct compare_row compare_rows[] = {
 	{"k", RP_KV_TARGET_VERSION, RP_KV_EQUAL, 2, "", true},
 	{"k", RP_KV_TARGET_VERSION, RP_KV_NOT_EQUAL, 2, "", false},
@@ -168,7 +168,7 @@ static void test_compare_range(void **state)
 	c.end = S("z");
 	c.number = 0;
 	apply(*state, &t, &r);
-	assert_true(r.txn.succeeded); /* no key: one virtual key of zeros */
+	assert_true(r.txn.succeeded); /* an empty range compares as zeros */
 }
 
 static void test_txn_revisions(void **state)
@@ -217,7 +217,7 @@ static void test_txn_all_or_none(void **state)
 static void test_txn_nested(void **state)
 {
 	struct rp_kv_op put_b = op_put("b", "1"), put_c = op_put("c", "1");
-	/* All compares look at the state before the txn: "a" does not exist for the inner one. */
+	/* All compares see the state before the txn, so the nested compare does not find "a". */
 	struct rp_kv_compare a_missing = {.key = S("a"), .target = RP_KV_TARGET_CREATE};
 	struct rp_kv_txn inner = {.compares = &a_missing,
 		.compare_count = 1,
@@ -256,7 +256,7 @@ static void test_quota(void **state)
 	assert_true(puts > 5);
 	assert_int_equal(r.error, RP_KV_NO_SPACE);
 	assert_true(rp_kv_alarm_active(*state, RP_KV_ALARM_NOSPACE));
-	/* Deletes, reads and compaction still work; the alarm stays until it is taken back. */
+	/* Deletes and compaction still work, and the alarm stays until it is cleared. */
 	assert_int_equal(kv_delete(*state, "k", ""), 1);
 	rp_kv_compact(*state, rp_kv_revision(*state));
 	kv_settle(*state);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Request checks of spec/etcd-semantics.md sections 4.1 to 4.4. */
+/* Tests the stateless validation of requests, including the duplicate-key rule of txns. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -64,7 +64,10 @@ static void test_op_count(void **state)
 	assert_int_equal(rp_kv_txn_check(&t, 128), RP_KV_OK);
 	t.success_count = 129;
 	assert_int_equal(rp_kv_txn_check(&t, 128), RP_KV_TOO_MANY_OPS);
-	/* 128 outer operations leave none for a nested txn, 127 leave one. */
+	/*
+	 * With 128 outer operations a nested txn may have no operation; with 127, a single
+	 * operation.
+	 */
 	ops[0] = op_txn(&nested);
 	t.success_count = 128;
 	assert_int_equal(rp_kv_txn_check(&t, 128), RP_KV_TOO_MANY_OPS);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Compaction, section 4.5, and the sums of section 9. */
+/* Tests compaction and the store's checksum. Trailing numbers give the revision of a write. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -100,7 +100,7 @@ static void test_hash(void **state)
 	rp_kv_hash(a, 20, &ha);
 	kv_settle(b);
 	rp_kv_hash(b, 20, &hb);
-	assert_int_equal(ha, hb); /* whether or not the freeing has been done */
+	assert_int_equal(ha, hb); /* although only `b` has freed its history */
 	assert_int_equal(rp_kv_hash(a, 11, &hc), RP_KV_COMPACTED);
 	kv_put(a, "k1", "other");
 	rp_kv_hash(a, 20, &ha);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Counts, revisions and the books of the index. */
+/* Tests revision numbering, key counts and memory accounting. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -16,7 +16,7 @@ static void test_lifecycle(void **state)
 	assert_int_equal(kv_put(kv, "k", "1"), 3);
 	assert_int_equal(kv_delete(kv, "k", ""), 1);
 	assert_int_equal(rp_kv_revision(kv), 4);
-	/* What changes nothing takes no revision. */
+	/* A delete that matches no key creates no revision. */
 	assert_int_equal(kv_delete(kv, "k", ""), 0);
 	assert_int_equal(rp_kv_revision(kv), 4);
 	assert_int_equal(kv_put(kv, "k", "2"), 5);
@@ -49,7 +49,7 @@ static void test_many(void **state)
 	assert_int_equal(kv_delete(kv, "key", "kez"), 18000);
 	rp_kv_compact(kv, rp_kv_revision(kv));
 	kv_settle(kv);
-	/* Tombstones at the compacted revision itself stay until it moves on. */
+	/* Tombstones at the compacted revision stay until a later compaction. */
 	kv_put(kv, "x", "");
 	kv_delete(kv, "x", "");
 	kv_put(kv, "y", "");

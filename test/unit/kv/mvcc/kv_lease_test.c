@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests leases: grant, attached keys, expiry, replication and adoption. Also tests the visibility
+ * of hidden keys.
+ */
+
 #include <stdlib.h>
 
 #include "kv_test_util.h"
@@ -66,23 +72,23 @@ static void test_grant(void **state)
 	struct rp_kv_lease l;
 
 	assert_int_equal(grant(*state, 5, 10, S_NS), RP_KV_OK);
-	assert_int_equal(rp_kv_revision(*state), 1); /* takes none */
+	assert_int_equal(rp_kv_revision(*state), 1); /* a grant creates no revision */
 	assert_int_equal(grant(*state, 5, 10, S_NS), RP_KV_LEASE_EXISTS);
 	assert_int_equal(
 		grant(*state, 6, RP_KV_LEASE_TTL_MAX_S + 1, S_NS), RP_KV_LEASE_TTL_TOO_LARGE);
 	assert_int_equal(grant(*state, -6, RP_KV_LEASE_TTL_MAX_S, S_NS), RP_KV_OK);
 	assert_int_equal(grant(*state, 7, -3, S_NS), RP_KV_OK);
 	assert_true(rp_kv_lease_get(*state, 7, S_NS, &l));
-	assert_int_equal(l.ttl_s, 2); /* the least */
+	assert_int_equal(l.ttl_s, 2); /* raised to the minimum */
 	assert_true(rp_kv_lease_get(*state, 5, S_NS * 3 + 1, &l));
 	assert_int_equal(l.ttl_s, 10);
-	assert_int_equal(l.left_s, 7); /* whole seconds, cut */
+	assert_int_equal(l.left_s, 7); /* rounded down */
 	assert_int_equal(l.owner, 7);
-	assert_false(rp_kv_lease_get(*state, 5, S_NS * 11, &l)); /* over */
+	assert_false(rp_kv_lease_get(*state, 5, S_NS * 11, &l)); /* expired */
 	assert_false(rp_kv_lease_get(*state, 99, 0, &l));
 }
 
-/* Attach, move, detach by put and by delete. */
+/* Puts and deletes attach a key to a lease, move the key to another lease, and detach the key. */
 static void test_keys(void **state)
 {
 	struct rp_kv *kv = *state;
@@ -103,7 +109,7 @@ static void test_keys(void **state)
 	assert_keys(kv, 1, "");
 	put_leased(kv, "a", 1);
 	assert_keys(kv, 1, "a ");
-	/* A ranged delete that meets a key put in the same txn. */
+	/* A range delete detaches the keys of both leases. */
 	kv_delete(kv, "a", "z");
 	assert_keys(kv, 1, "");
 	assert_keys(kv, 2, "");
@@ -155,7 +161,7 @@ static void test_revoke_is_one_revision(void **state)
 	assert_string_equal(seen.keys, "abc"); /* ascending */
 	assert_int_equal(revoke(kv, 1), RP_KV_LEASE_NOT_FOUND);
 	assert_int_equal(put_leased(kv, "a", 1), RP_KV_LEASE_NOT_FOUND);
-	/* Without keys no revision. */
+	/* Revoking a lease without keys creates no revision. */
 	grant(kv, 1, 10, 0);
 	assert_int_equal(revoke(kv, 1), RP_KV_OK);
 	assert_int_equal(rp_kv_revision(kv), 5);
@@ -178,7 +184,7 @@ static void test_expiry_and_keepalive(void **state)
 	assert_true(rp_kv_lease_next_ns(kv) == 9 * S_NS);
 	assert_true(rp_kv_lease_expired(kv, 9 * S_NS, &id));
 	assert_int_equal(id, 2);
-	/* Over is over, though not revoked yet. */
+	/* An expired lease cannot be renewed, even before the revoke. */
 	assert_int_equal(rp_kv_lease_keepalive(kv, 2, 9 * S_NS), RP_KV_LEASE_EXPIRED);
 	assert_int_equal(rp_kv_lease_keepalive(kv, 77, 9 * S_NS), RP_KV_LEASE_NONE);
 	ids = rp_kv_lease_list(kv, &count);
@@ -196,7 +202,7 @@ static bool is_nine(void *ctx, uint64_t owner)
 	return owner == 9;
 }
 
-/* Records of one store, taken by another node's. */
+/* Applies all records of the store `from` to the store `to`. */
 static void replicate(struct rp_kv *from, struct rp_kv *to)
 {
 	struct rp_kv_record records[64];
@@ -221,14 +227,14 @@ static void test_other_node(void **state)
 	assert_int_equal(l.owner, 9);
 	assert_int_equal(l.left_s, 10);
 	assert_keys(kv, 1, "a ");
-	/* Not ours to let expire, but ours to put on and to revoke. */
+	/* A remote lease does not expire here, but keys can be attached to the lease here. */
 	assert_true(rp_kv_lease_next_ns(kv) == RP_NEVER);
 	assert_int_equal(rp_kv_lease_keepalive(kv, 1, 2 * S_NS), RP_KV_LEASE_REMOTE);
 	assert_int_equal(put_leased(kv, "b", 1), RP_KV_OK);
 	assert_int_equal(rp_kv_lease_remote_count(kv), 1);
 	assert_int_equal(rp_kv_lease_orphans(kv, is_nine, NULL, ids, 4), 1);
 	assert_int_equal(ids[0], 1);
-	/* Taken: it counts here from now on, and no longer there. */
+	/* After adoption, this node counts down the TTL and the old owner stops. */
 	assert_int_equal(kv_lease(kv, RP_KV_SYSTEM_ADOPT, 1, 0, 50 * S_NS), RP_KV_OK);
 	assert_true(rp_kv_lease_next_ns(kv) == 60 * S_NS);
 	replicate(kv, other);
@@ -239,7 +245,7 @@ static void test_other_node(void **state)
 	rp_kv_destroy(other);
 }
 
-/* A key that comes before its lease, and one whose lease never comes. */
+/* A key can arrive before its lease's record, or the record may never arrive. */
 static void test_record_late_or_lost(void **state)
 {
 	struct rp_kv *kv = *state;
@@ -261,11 +267,11 @@ static void test_record_late_or_lost(void **state)
 	assert_true(rp_kv_lease_expired(kv, 31 * S_NS, &id));
 	assert_int_equal(id, 5);
 	assert_int_equal(revoke(kv, id), RP_KV_OK);
-	assert_int_equal(kv_delete(kv, "a", ""), 0); /* gone */
+	assert_int_equal(kv_delete(kv, "a", ""), 0); /* the revoke deleted the key */
 	assert_true(rp_kv_lease_next_ns(kv) == RP_NEVER);
 }
 
-/* What a peer may send and is no lease. */
+/* A lease record with an invalid TTL or length creates no lease. */
 static void test_bad_records(void **state)
 {
 	static const uint8_t key[] = RP_KV_HIDDEN_PREFIX "lease/\0\0\0\0\0\0\0\5";
@@ -288,7 +294,7 @@ static void test_bad_records(void **state)
 	assert_int_equal(rp_kv_revision(*state), 1);
 }
 
-/* Hidden records are seen by replication, and by nobody else. */
+/* Hidden keys are visible to replication, but not to reads, key counts or the checksum. */
 static void test_hidden(void **state)
 {
 	struct rp_kv_range all = {.key = {(const uint8_t *)"", 1}, .end = S_from()};
@@ -316,7 +322,9 @@ static void test_hidden(void **state)
 	assert_true(rp_kv_is_hidden(records[0].key));
 	assert_true(span_is(records[1].key, "a"));
 	assert_int_equal(rp_kv_put_check(&put), RP_KV_KEY_RESERVED);
-	/* In one order, whatever lies around it. */
+	/*
+	 * Deleted keys are not listed, whether visible or hidden; this store keeps no tombstones.
+	 */
 	kv_put(*state, "\x01", "1");
 	assert_int_equal(kv_delete(*state, "\x01", ""), 1);
 	revoke(*state, 1);
@@ -326,7 +334,7 @@ static void test_hidden(void **state)
 		1);
 }
 
-/* What nodes say of themselves is read by a range inside its prefix, and is in no other. */
+/* Only a range that lies inside the prefix can read node records. */
 static void test_nodes(void **state)
 {
 	static const char key[] = RP_KV_NODES_PREFIX "node/1";
@@ -338,10 +346,13 @@ static void test_nodes(void **state)
 		const char *key, *end;
 		int64_t count;
 	} ranges[] = {
-		{key, "", 1}, {RP_KV_NODES_PREFIX, RP_KV_NODES_END, 1},
+		{key, "", 1},
+		{RP_KV_NODES_PREFIX, RP_KV_NODES_END, 1},
 		{RP_KV_NODES_PREFIX, RP_KV_NODES_PREFIX "node/1", 0},
 		{RP_KV_NODES_PREFIX "node/2", RP_KV_NODES_END, 0},
-		{RP_KV_NODES_PREFIX, "/_ringpost1", 0}, {"/", "0", 1}, /* the client's own */
+		/* only the client's key "/a" */
+		{RP_KV_NODES_PREFIX, "/_ringpost1", 0},
+		{"/", "0", 1},
 	};
 	struct rp_kv_result written = {0};
 	struct rp_kv_stats stats;
@@ -377,7 +388,7 @@ static void test_ids(void **state)
 		assert_true(id > last);
 		last = id;
 	}
-	/* Later, also after a restart: the clock has gone on. */
+	/* Ids follow the hybrid clock, so ids also increase across a restart. */
 	a.stamp += 100 * 1000000;
 	rp_kv_apply_replicated(*state, &a, 1, 1);
 	assert_true(rp_kv_lease_id_new(*state) > last + 1);
@@ -415,7 +426,7 @@ static void test_many(void **state)
 			expired++;
 		}
 	}
-	/* Of the odd ones those that were alive at 50 s count anew. */
+	/* The odd-numbered leases that were alive at 50 s were renewed. */
 	assert_true(expired > 36000 && expired < 50000);
 }
 

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * The reference model of the store (see kv_model.h). The code favours obvious correctness over
+ * speed.
+ */
+
 #include <stdlib.h>
 #include <string.h>
 
@@ -44,13 +50,13 @@ const struct model_change *model_before(const struct model *m, uint32_t i)
 	return model_at(m, c->key, c->revision - 1);
 }
 
-/* ---- duplicates: every pair of operations ---- */
+/* ---- the duplicate-key rule, checked for every pair of operations ---- */
 
 #define PATH_MAX_DEPTH 8
 
 struct leaf {
 	const struct rp_kv_op *op;
-	int depth; /* of the list that holds it */
+	int depth; /* nesting depth of the operation */
 	int position[PATH_MAX_DEPTH], branch[PATH_MAX_DEPTH];
 };
 
@@ -91,7 +97,7 @@ static bool pair_conflicts(const struct leaf *put, const struct leaf *other)
 	} else {
 		struct rp_span end = other->op->del.end;
 
-		/* A delete without an end is not seen by etcd's rule. */
+		/* etcd's rule ignores an unbounded delete. */
 		if (end.length == 1 && end.data[0] == 0)
 			return false;
 		if (!model_selects(other->op->del.key, end, model_key_of(key)))
@@ -99,12 +105,12 @@ static bool pair_conflicts(const struct leaf *put, const struct leaf *other)
 	}
 	while (put->position[d] == other->position[d]) {
 		if (put->branch[d] != other->branch[d])
-			return false; /* then and else of one txn */
+			return false; /* opposite branches of the same txn */
 		d++;
 	}
 	if (other->op->type == RP_KV_OP_PUT || put->depth == d || other->depth == d)
 		return true;
-	/* Both in txns of the same list: etcd adds a txn's deletes after its puts were checked. */
+	/* For sibling txns, etcd compares a put only with the deletes of earlier siblings. */
 	return other->position[d] < put->position[d];
 }
 
@@ -209,7 +215,7 @@ static void change_add(
 struct run {
 	struct model *m;
 	const struct model *before;
-	int64_t next; /* revision that a write takes */
+	int64_t next; /* the revision for this txn's writes */
 	bool wrote;
 	uint64_t stamp;
 	const char *fault;

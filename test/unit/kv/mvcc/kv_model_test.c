@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /*
- * Random operations on the store and on a simple model of it, with the same answers. Watchers with
- * random room are compared with the model's list of changes.
+ * Runs random operations on the store and on a reference model (kv_model.h), and compares the
+ * results. Watchers apply backpressure at random, and their events must match the model's list of
+ * changes.
  *
  *   kv_model_test [SEED [STEPS]]
  */
@@ -24,7 +25,7 @@ struct watcher {
 	struct rp_kv_watcher *w;
 	struct rp_kv_watch_options options;
 	char key, end;
-	uint32_t cursor; /* in the model's changes: all before it were shown or do not matter */
+	uint32_t cursor; /* index of the first change in the model that is not yet checked */
 	bool blocked;
 };
 
@@ -35,7 +36,7 @@ struct test {
 	struct model *m;
 	struct watcher watchers[WATCHERS];
 	uint32_t events, compactions, refusals, txns, errors, revoked, expired;
-	/* Of the txn being made. */
+	/* Storage for the txn that is being generated. */
 	struct rp_kv_op ops[256];
 	struct rp_kv_compare compares[64];
 	struct rp_kv_txn nested[64];
@@ -73,7 +74,7 @@ static struct rp_span random_value(struct test *t)
 	return letter((char)('0' + below(t, 10)));
 }
 
-/* Nothing, "from here on", or some key, which may lie before the start. */
+/* Returns a range end: empty, unbounded, or a key that may precede the start. */
 static struct rp_span random_end(struct test *t)
 {
 	static const uint8_t zero;
@@ -110,7 +111,7 @@ static struct rp_kv_range random_range(struct test *t)
 
 static struct rp_kv_txn random_txn(struct test *t, int depth);
 
-/* 0, or a lease that is there. */
+/* Returns the id of an existing lease, or 0. */
 static int64_t random_lease(struct test *t)
 {
 	int64_t id = (int64_t)below(t, MODEL_LEASES + 1);
@@ -421,8 +422,8 @@ static void check_event(struct watcher *w, const struct rp_kv_event *e)
 }
 
 /*
- * Live events come before the model has the change: they are kept by the watcher's refusal half of
- * the time, else looked at when the model has caught up.
+ * An event that is saved for check_kept(). A synced watcher receives events before the model has
+ * applied the change, so the check must wait.
  */
 struct kept {
 	struct watcher *w;

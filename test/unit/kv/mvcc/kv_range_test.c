@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Range, section 4.1. */
+/* Tests range reads: selectors, limits, sorting, filters and past revisions. */
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "kv_test_util.h"
 
-/* a=3 b=1 c=2 d=1 by value; b twice. Revisions 2..6. */
+/* Writes a=3, b=0, c=2, b=1 and d=4 at revisions 2 to 6. */
 static int setup(void **state)
 {
 	struct rp_kv *kv = kv_new();
@@ -87,7 +87,7 @@ static void test_sort(void **state)
 	expect(*state, &r, "dacb", 4, false);
 	r.limit = 2;
 	expect(*state, &r, "da", 4, true);
-	/* A target without an order sorts only what the limit let through. */
+	/* A sort target without an order sorts only the first limit + 1 keys. */
 	r.sort_order = RP_KV_SORT_NONE;
 	r.limit = 1;
 	expect(*state, &r, "b", 4, true);
@@ -158,7 +158,7 @@ static void test_values(void **state)
 	assert_int_equal(v->version, 2);
 	assert_int_equal(v->lease, 0);
 	assert_int_equal(v->node, 7);
-	/* A result stays as it was, whatever happens to the key. */
+	/* Later writes and compaction do not change a result. */
 	kv_put(*state, "b", "9");
 	kv_delete(*state, "a", "z");
 	rp_kv_compact(*state, rp_kv_revision(*state));

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Replicated writes, tombstones and their pages (spec/cluster.md, Replication). */
+/* Tests the replication interface: last-writer-wins, tombstones, and listing records in pages. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -51,7 +51,7 @@ static void test_last_writer_wins(void **state)
 	r = rec("k", "forced", 10, 1);
 	r.force = true;
 	assert_int_equal(take(kv, r), 1);
-	/* A local write goes above everything that was seen. */
+	/* A local write gets a timestamp above all received timestamps. */
 	kv_put(kv, "k", "mine");
 	rp_kv_record_get(kv, S("k"), &r);
 	assert_true(r.stamp > 300);
@@ -64,7 +64,7 @@ static void test_tombstone_of_unknown_key(void **state)
 	struct rp_kv *kv = kv_replicated(1);
 
 	assert_int_equal(take(kv, gone("k", 300, 1)), 1);
-	assert_int_equal(rp_kv_revision(kv), 1); /* nothing to see */
+	assert_int_equal(rp_kv_revision(kv), 1); /* no visible change */
 	assert_int_equal(take(kv, rec("k", "late", 250, 9)), 0);
 	assert_int_equal(take(kv, rec("k", "later", 350, 9)), 1);
 	rp_kv_destroy(kv);
@@ -107,7 +107,7 @@ static void test_purge(void **state)
 	assert_int_equal(rp_kv_tombstone_purge(kv, 150, 4), 2);
 	assert_int_equal(rp_kv_tombstone_purge(kv, 150, 100), 3);
 	assert_int_equal(rp_kv_tombstone_purge(kv, 150, 100), 0);
-	/* One that still has history for a watcher goes with its compaction. */
+	/* Purging a tombstone leaves the key's history until compaction. */
 	kv_put(kv, "h", "1");
 	kv_delete(kv, "h", "");
 	assert_int_equal(rp_kv_tombstone_purge(kv, UINT64_MAX, 100), 6);
@@ -148,7 +148,7 @@ static void test_pages(void **state)
 	rp_kv_destroy(kv);
 }
 
-/* Stores that got the same records in different orders end equal. */
+/* Stores converge if they receive the same records in different orders. */
 static void test_converge(void **state)
 {
 	struct rp_rand r = {.state = 7};

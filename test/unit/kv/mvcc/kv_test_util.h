@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-/* Short ways to say operations in tests. */
+/* Helpers that build and run store operations concisely in tests. */
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -18,7 +18,7 @@ static inline struct rp_span S(const char *text) {
 	return (struct rp_span){.data = (const uint8_t *)text, .length = strlen(text)};
 }
 
-/* range_end of etcd for "from the key on". */
+/* Returns etcd's range end for an unbounded range: a single zero byte. */
 static inline struct rp_span
 S_from(void)
 {
@@ -68,7 +68,7 @@ static inline enum rp_kv_error kv_run(
 	return rp_kv_apply(kv, &t, &w, out);
 }
 
-/* A system operation on a lease at a time. */
+/* Runs a system operation on a lease at the time `now_ns`. */
 static inline enum rp_kv_error kv_lease(struct rp_kv *kv, enum rp_kv_system_type type,
 	int64_t lease, int64_t ttl_s, uint64_t now_ns)
 {
@@ -82,7 +82,7 @@ static inline enum rp_kv_error kv_lease(struct rp_kv *kv, enum rp_kv_system_type
 	return error;
 }
 
-/* Returns the revision that the put took. */
+/* Puts a key and returns the new revision. */
 static inline int64_t kv_put(struct rp_kv *kv, const char *key, const char *value)
 {
 	struct rp_kv_op op = op_put(key, value);
@@ -105,7 +105,7 @@ static inline int64_t kv_delete(struct rp_kv *kv, const char *key, const char *e
 	return deleted;
 }
 
-/* Runs background work to its end. */
+/* Runs the store's background work to completion. */
 static inline void kv_settle(struct rp_kv *kv)
 {
 	for (int i = 0; rp_kv_step(kv, 64); i++)

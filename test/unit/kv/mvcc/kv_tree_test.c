@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the augmented AVL tree with random inserts and removals, and checks balance, order and
+ * subtree counts.
+ */
+
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Watchers: section 7 without the stream. */
+/*
+ * Tests watchers: live events, catch-up, backpressure, compaction and cancellation. Events are
+ * logged as text: "+k@3*" is a put of k at revision 3 with a previous value, and "-" marks a
+ * delete.
+ */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -102,7 +106,7 @@ static void test_prefix_is_not_key(void **state)
 	watch(*state, &l, "b", S(""), 0);
 	kv_put(*state, "bb", "");
 	kv_put(*state, "a", "");
-	kv_put(*state, "", ""); /* cannot come from a client, but is a key all the same */
+	kv_put(*state, "", ""); /* validation would refuse the empty key */
 	assert_string_equal(l.text, "");
 }
 
@@ -167,7 +171,7 @@ static void test_batches(void **state)
 	for (int i = 0; i < 2500; i++)
 		kv_put(kv, i % 2 ? "k" : "other", "");
 	l.text[0] = 0;
-	/* 1250 revisions that matter: two responses. The text is too small for all; count calls. */
+	/* 1250 matching revisions need two batches. They overflow the text, so count the calls. */
 	watch(kv, &l, "k", S(""), 1);
 	while (rp_kv_step(kv, 100000))
 		;
@@ -185,7 +189,8 @@ static void test_future(void **state)
 	kv_put(*state, "k", "");
 	assert_int_equal(rp_kv_watcher_progress(w), 0);
 	kv_put(*state, "k", "");
-	assert_int_equal(rp_kv_watcher_progress(w), 3); /* the next revision is its first */
+	/* the watcher starts at the next revision */
+	assert_int_equal(rp_kv_watcher_progress(w), 3);
 	kv_put(*state, "k", "");
 	assert_string_equal(l.text, "+k@4 ");
 }
@@ -201,7 +206,7 @@ static void test_slow(void **state)
 	kv_put(kv, "k", "");
 	kv_put(kv, "k", "");
 	kv_settle(kv);
-	assert_int_equal(l.refused, 1); /* asked once, then left alone */
+	assert_int_equal(l.refused, 1); /* a blocked watcher is not called again */
 	assert_string_equal(other.text, "+k@2 +k@3 ");
 	rp_kv_stats_get(kv, &s);
 	assert_int_equal(s.watchers_blocked, 1);
@@ -227,15 +232,15 @@ static void test_compacted(void **state)
 
 	for (int i = 0; i < 5; i++)
 		kv_put(kv, "k", "");
-	kv_delete(kv, "k", ""); /* 7 */
-	kv_put(kv, "x", "");	/* 8 */
+	kv_delete(kv, "k", ""); /* revision 7 */
+	kv_put(kv, "x", "");	/* revision 8 */
 	assert_int_equal(rp_kv_compact(kv, 7), RP_KV_OK);
 	kv_settle(kv);
 	watch(kv, &at, "k", S(""), 7);
 	watch(kv, &below, "k", S(""), 6);
 	watch(kv, &keep, "x", S(""), 0);
 	kv_settle(kv);
-	assert_string_equal(at.text, "-k@7 "); /* a tombstone at the revision stays visible */
+	assert_string_equal(at.text, "-k@7 "); /* a delete at the compacted revision is kept */
 	assert_int_equal(below.compacted, 7);
 	assert_string_equal(below.text, "");
 	assert_int_equal(slow.compacted, 0);
@@ -253,7 +258,7 @@ static void test_cancel_inside(void **state)
 	struct rp_kv_watcher *wa = watch(kv, &a, "k", S(""), 0);
 	struct rp_kv_watcher *wb = watch(kv, &b, "k", S(""), 0);
 
-	/* The first to be told cancels the second, which is not told any more. */
+	/* The first watcher to be notified cancels the other, which then receives nothing. */
 	a.cancel = wb;
 	b.cancel = wa;
 	kv_put(kv, "k", "");
@@ -277,8 +282,7 @@ static void test_refused(void **state)
 	assert_non_null(watch(*state, &l, "b", S_from(), 0));
 }
 
-/* A commit costs the watchers it hits, not those that exist: checked by the count of shown events.
- */
+/* Among 10,000 overlapping ranges, a commit notifies exactly the matching watchers. */
 static void test_ten_thousand(void **state)
 {
 	struct rp_kv *kv = *state;
@@ -301,7 +305,7 @@ static void test_ten_thousand(void **state)
 	assert_int_equal(l.calls, 4);
 }
 
-/* Keys from "q" to "r" are brief; revision 2 has both kinds. */
+/* Creates a store with the short-history range ["q", "r"). Revision 2 writes both kinds of key. */
 static struct rp_kv *brief_new(void)
 {
 	const struct rp_kv_config config = {

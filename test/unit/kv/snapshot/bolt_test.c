@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+
+/*
+ * Tests the bbolt writer and reader by round trips of many sizes, and tests the reader on corrupt
+ * files.
+ */
+
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -12,7 +18,7 @@
 #include <base/util/rand.h>
 #include <kv/snapshot/bolt.h>
 
-/* Pairs made of their number: a key that sorts like it, a value of any size. */
+/* A generated bucket. Each key and value derives from the pair's index and the seed. */
 struct pairs {
 	uint64_t seed, count;
 	uint32_t value_max;
@@ -24,7 +30,7 @@ static uint32_t value_length(const struct pairs *p, uint64_t i)
 	struct rp_rand r;
 
 	r.state = p->seed + i;
-	/* Most are small, a few are much larger than a page. */
+	/* Most values are small, and a few can be much larger than a page. */
 	return (uint32_t)(rp_rand_u64(&r) %
 			  ((rp_rand_u64(&r) & 31) == 0 ? p->value_max : p->value_max / 50 + 1));
 }
@@ -153,7 +159,7 @@ static void random_files(void **state)
 			1 + (uint32_t)(rp_rand_u64(&r) % 9000), 1 + rp_rand_u64(&r) % 9000);
 }
 
-/* A file with any byte of its structure changed is read or refused, never beyond its end. */
+/* The reader stays inside a corrupted or truncated file, and refuses a truncated file. */
 static void broken(void **state)
 {
 	struct pairs p = {.seed = 1, .count = 300, .value_max = 10};
@@ -185,7 +191,7 @@ static void broken(void **state)
 	free(file);
 }
 
-/* Either meta alone is enough: bbolt writes them in turn. */
+/* Either meta page is sufficient, because bbolt writes the two pages alternately. */
 static void one_meta(void **state)
 {
 	struct pairs p = {.seed = 1, .count = 300, .value_max = 10};
