@@ -115,7 +115,7 @@ static void first_node_boots_alone(void **state)
 }
 
 /* A node that started alone would claim the queues that its slow peer owns. */
-static void a_busy_peer_is_waited_for(void **state)
+static void startup_waits_for_a_busy_peer(void **state)
 {
 	(void)state;
 	cluster_init(&cl, 2, 1);
@@ -172,7 +172,7 @@ static void no_write_before_the_first_sync(void **state)
 	assert_int_not_equal(cluster_put(&cl, 1, "own", "v"), RP_REPL_REFUSED);
 }
 
-static void late_peer_comes_back_by_a_sync(void **state)
+static void restarted_peer_catches_up_by_sync(void **state)
 {
 	(void)state;
 	start(3);
@@ -191,7 +191,7 @@ static void late_peer_comes_back_by_a_sync(void **state)
 	assert_true(cluster_equal(&cl, 1, 2));
 }
 
-static void silent_peer_falls_and_returns(void **state)
+static void silent_peer_goes_down_and_returns(void **state)
 {
 	(void)state;
 	start(2);
@@ -282,7 +282,7 @@ static void hung_peer_never_hangs_a_put(void **state)
 	value_is(1, "a", "1");
 }
 
-static void full_queue_makes_a_peer_spare(void **state)
+static void full_queue_marks_a_peer_down(void **state)
 {
 	(void)state;
 	cluster_init(&cl, 2, 1);
@@ -463,7 +463,7 @@ static void dispatcher_records_merge_by_epoch(void **state)
 
 #define CONSUMER_KEY "/q/jobs/c/00000000-0000-4000-8000-000000000001"
 
-static void consumer_records_belong_to_their_host(void **state)
+static void consumer_records_belong_to_their_node(void **state)
 {
 	struct rp_kv_record r;
 
@@ -627,14 +627,14 @@ static void sync_makes_large_stores_equal(void **state)
 	assert_int_equal(stats(0)->bad_messages, 0);
 }
 
-static void one_run_of_one_side_makes_both_equal(void **state)
+static void one_round_repairs_both_nodes(void **state)
 {
 	(void)state;
 	cluster_init(&cl, 2, 1);
 	cl.config.message_bytes = 2000;
 	cl.config.boot_ms = 100;
 	cl.config.sync_s = 1000;
-	cl.deaf[1] = true;
+	cl.dials_time_out[1] = true;
 	cluster_cut(&cl, 0, 1, true);
 	cluster_up(&cl, 0);
 	cluster_up(&cl, 1);
@@ -661,7 +661,7 @@ static void one_run_of_one_side_makes_both_equal(void **state)
 	value_is(0, "/q/y", "102;epoch=9");
 }
 
-static void times_change_while_it_runs(void **state)
+static void timing_options_can_be_reloaded(void **state)
 {
 	struct rp_repl_times times = {.ack_ms = 200,
 		.sync_s = 1,
@@ -693,7 +693,7 @@ static void times_change_while_it_runs(void **state)
 	assert_true(cluster_all_online(&cl));
 }
 
-static void tombstones_go_when_all_have_seen_them(void **state)
+static void tombstones_are_purged_after_all_peers_sync(void **state)
 {
 	struct rp_kv_record kv;
 
@@ -724,7 +724,7 @@ static void tombstones_go_when_all_have_seen_them(void **state)
 	assert_false(rp_kv_record_get(cl.nodes[0].kv, cluster_span("k"), &kv));
 }
 
-static void long_absent_member_rejoins_by_pulling(void **state)
+static void long_absent_node_does_a_full_resync(void **state)
 {
 	(void)state;
 	cluster_init(&cl, 3, 1);
@@ -759,7 +759,7 @@ static void long_absent_member_rejoins_by_pulling(void **state)
 	assert_int_equal(stats(2)->resync_keys_dropped, 2);
 }
 
-static void node_without_a_cluster_peers_with_nobody(void **state)
+static void node_without_a_cluster_uuid_never_dials(void **state)
 {
 	(void)state;
 	cluster_init(&cl, 2, 1);
@@ -776,29 +776,29 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		RULE(first_node_boots_alone),
-		RULE(a_busy_peer_is_waited_for),
+		RULE(startup_waits_for_a_busy_peer),
 		RULE(silent_peers_do_not_keep_a_node_from_booting),
 		RULE(no_write_before_the_first_sync),
-		RULE(late_peer_comes_back_by_a_sync),
-		RULE(silent_peer_falls_and_returns),
+		RULE(restarted_peer_catches_up_by_sync),
+		RULE(silent_peer_goes_down_and_returns),
 		RULE(syncing_peer_gets_writes_but_does_not_count),
 		RULE(write_waits_for_more_than_half),
 		RULE(hung_peer_never_hangs_a_put),
-		RULE(full_queue_makes_a_peer_spare),
+		RULE(full_queue_marks_a_peer_down),
 		RULE(last_writer_wins),
 		RULE(stamp_too_far_ahead_is_refused),
 		RULE(corrected_clock_rewinds_stamps),
 		RULE(clock_that_falls_behind_rewinds_nothing),
 		RULE(dispatcher_records_merge_by_epoch),
-		RULE(consumer_records_belong_to_their_host),
+		RULE(consumer_records_belong_to_their_node),
 		RULE(bad_records_are_refused),
 		RULE(local_keys_never_leave),
 		RULE(sync_makes_large_stores_equal),
-		RULE(one_run_of_one_side_makes_both_equal),
-		RULE(times_change_while_it_runs),
-		RULE(tombstones_go_when_all_have_seen_them),
-		RULE(long_absent_member_rejoins_by_pulling),
-		RULE(node_without_a_cluster_peers_with_nobody),
+		RULE(one_round_repairs_both_nodes),
+		RULE(timing_options_can_be_reloaded),
+		RULE(tombstones_are_purged_after_all_peers_sync),
+		RULE(long_absent_node_does_a_full_resync),
+		RULE(node_without_a_cluster_uuid_never_dials),
 	};
 
 	rp_log_set_level(RP_LOG_CRIT);

@@ -19,7 +19,7 @@ enum event_type { EVENT_DIAL, EVENT_REQUEST, EVENT_REPLY, EVENT_LOST };
 struct cluster_event {
 	uint64_t at_ns;
 	enum event_type type;
-	unsigned from, to, from_life, to_life, connection;
+	unsigned from, to, from_incarnation, to_incarnation, connection;
 	enum rp_repl_kind kind;
 	uint64_t token;
 	bool failed;
@@ -66,8 +66,8 @@ static int node_send(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, st
 	struct cluster_event e = {.type = EVENT_REQUEST,
 		.from = n->index,
 		.to = peer,
-		.from_life = n->life,
-		.to_life = c->nodes[peer].life,
+		.from_incarnation = n->incarnation,
+		.to_incarnation = c->nodes[peer].incarnation,
 		.connection = n->connection[peer],
 		.kind = kind,
 		.token = token};
@@ -85,8 +85,10 @@ static int node_send(void *ctx, rp_repl_peer_id peer, enum rp_repl_kind kind, st
 static void node_dial(void *ctx, rp_repl_peer_id peer, const char *address)
 {
 	struct cluster_node *n = ctx;
-	struct cluster_event e = {
-		.type = EVENT_DIAL, .from = n->index, .to = peer, .from_life = n->life};
+	struct cluster_event e = {.type = EVENT_DIAL,
+		.from = n->index,
+		.to = peer,
+		.from_incarnation = n->incarnation};
 
 	RP_ASSERT((unsigned)atoi(address + 1) == peer);
 	event_add(n->c, e, (struct rp_span){0});
@@ -167,7 +169,7 @@ void cluster_up(struct cluster *c, unsigned node)
 
 	RP_ASSERT(!n->up);
 	n->up = true;
-	n->life++;
+	n->incarnation++;
 	n->ready_calls = n->writes_waiting = n->writes_done = n->writes_confirmed = 0;
 	memset(n->connection, 0, sizeof(n->connection));
 	memset(n->seen, 0, sizeof(n->seen));
@@ -207,7 +209,7 @@ void cluster_down(struct cluster *c, unsigned node)
 				(struct cluster_event){.type = EVENT_LOST,
 					.from = i,
 					.to = node,
-					.from_life = peer->life,
+					.from_incarnation = peer->incarnation,
 					.connection = peer->connection[node]},
 				(struct rp_span){0});
 	}
@@ -235,7 +237,7 @@ static void run_dial(struct cluster *c, const struct cluster_event *e)
 	struct cluster_node *n = &c->nodes[e->from], *to = &c->nodes[e->to];
 	struct rp_repl_now now = cluster_now(c, e->from);
 
-	if (c->cut[e->from][e->to] || c->cut[e->to][e->from] || c->deaf[e->from])
+	if (c->cut[e->from][e->to] || c->cut[e->to][e->from] || c->dials_time_out[e->from])
 		return; /* the dial times out */
 	if (!to->up || c->busy[e->to]) {
 		rp_repl_peer_failed(n->repl, e->to, !to->up, now);
@@ -253,7 +255,8 @@ static void run_request(struct cluster *c, const struct cluster_event *e)
 	struct cluster_event reply = *e;
 	struct rp_span bytes = {.data = e->bytes, .length = e->length}, answer;
 
-	if (!to->up || to->life != e->to_life || c->cut[e->from][e->to] || c->hung[e->to])
+	if (!to->up || to->incarnation != e->to_incarnation || c->cut[e->from][e->to] ||
+		c->hung[e->to])
 		return;
 	reply.failed = rp_repl_on_request(to->repl, c->nodes[e->from].id, e->kind, bytes, &answer,
 			       cluster_now(c, e->to)) != 0;
@@ -269,7 +272,7 @@ static void run_event(struct cluster *c, const struct cluster_event *e)
 {
 	struct cluster_node *n = &c->nodes[e->from];
 
-	if (!n->up || n->life != e->from_life)
+	if (!n->up || n->incarnation != e->from_incarnation)
 		return;
 	switch (e->type) {
 	case EVENT_DIAL:

@@ -20,7 +20,7 @@ struct cluster_node {
 	unsigned index;
 	uint64_t id;
 	bool up;
-	unsigned life;
+	unsigned incarnation;
 	int64_t skew_us;
 	struct rp_kv *kv;
 	struct rp_repl *repl;
@@ -46,7 +46,7 @@ struct cluster {
 	bool hung[CLUSTER_NODES_MAX];			/**< the node ignores calls */
 	/** dials to the node fail although the node is up */
 	bool busy[CLUSTER_NODES_MAX];
-	bool deaf[CLUSTER_NODES_MAX]; /**< the node's own dials time out */
+	bool dials_time_out[CLUSTER_NODES_MAX]; /**< the node's own dials time out */
 	bool (*eligible)(void *ctx, uint64_t node, struct rp_span key);
 	struct cluster_node nodes[CLUSTER_NODES_MAX];
 	struct cluster_event *events;

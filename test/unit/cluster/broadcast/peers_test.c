@@ -107,7 +107,7 @@ static int teardown(void **state)
 	return 0;
 }
 
-static void strangers_and_doubles_are_refused(void **state)
+static void foreign_and_duplicate_peers_are_refused(void **state)
 {
 	struct fixture *f = *state;
 	struct rp_repl_peer_info info;
@@ -149,7 +149,7 @@ static void another_node_behind_an_address(void **state)
 	assert_int_equal(stub_hangups, 5);
 }
 
-static void calls_of_strangers_are_refused(void **state)
+static void calls_with_a_wrong_identity_are_refused(void **state)
 {
 	struct fixture *f = *state;
 	struct repl_hello hello = {.node = 2, .cluster_high = 3, .cluster_low = 5};
@@ -172,7 +172,7 @@ static void calls_of_strangers_are_refused(void **state)
 	repl_buf_free(&b);
 }
 
-static void send_that_fails_at_once_is_a_loss(void **state)
+static void failed_send_marks_the_peer_down(void **state)
 {
 	struct fixture *f = *state;
 
@@ -266,7 +266,7 @@ static void a_tombstone_keeps_its_epoch(void **state)
 }
 
 /* An expired tombstone that this node has already purged must not return. */
-static void an_old_tombstone_is_not_taken(void **state)
+static void expired_tombstone_is_ignored(void **state)
 {
 	struct fixture *f = *state;
 	uint64_t age = f->r->config.tombstone_s * 1000000ull;
@@ -281,7 +281,7 @@ static void an_old_tombstone_is_not_taken(void **state)
 }
 
 /* A record whose timestamp would be refused is not requested during anti-entropy. */
-static void what_is_too_far_ahead_is_not_wanted(void **state)
+static void future_record_is_not_requested(void **state)
 {
 	struct fixture *f = *state;
 	uint64_t edge = f->now.wall_us + f->r->config.max_skew_s * 1000000ull;
@@ -313,7 +313,7 @@ static void what_is_too_far_ahead_is_not_wanted(void **state)
 }
 
 /* A peer that sets "more" without advancing would keep the round running forever. */
-static void a_comparison_gets_on(void **state)
+static void resume_key_must_advance(void **state)
 {
 	struct fixture *f = *state;
 	struct repl_buf b = {0};
@@ -353,15 +353,15 @@ static void bad_configurations_are_refused(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		WITH_PEERS(strangers_and_doubles_are_refused),
+		WITH_PEERS(foreign_and_duplicate_peers_are_refused),
 		WITH_PEERS(another_node_behind_an_address),
-		WITH_PEERS(calls_of_strangers_are_refused),
-		WITH_PEERS(send_that_fails_at_once_is_a_loss),
+		WITH_PEERS(calls_with_a_wrong_identity_are_refused),
+		WITH_PEERS(failed_send_marks_the_peer_down),
 		WITH_PEERS(one_key_twice_in_a_call),
 		WITH_PEERS(a_tombstone_keeps_its_epoch),
-		WITH_PEERS(an_old_tombstone_is_not_taken),
-		WITH_PEERS(what_is_too_far_ahead_is_not_wanted),
-		WITH_PEERS(a_comparison_gets_on),
+		WITH_PEERS(expired_tombstone_is_ignored),
+		WITH_PEERS(future_record_is_not_requested),
+		WITH_PEERS(resume_key_must_advance),
 		WITH_PEERS(bad_configurations_are_refused),
 	};
 

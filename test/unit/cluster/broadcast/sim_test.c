@@ -260,7 +260,7 @@ static void run_seed(uint64_t seed)
 
 static uint64_t first_seed = 1, seed_count = 60;
 
-static void nodes_end_equal(void **state)
+static void nodes_converge(void **state)
 {
 	(void)state;
 	for (uint64_t seed = first_seed; seed < first_seed + seed_count; seed++) {
@@ -289,7 +289,7 @@ static void nodes_end_equal(void **state)
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(nodes_end_equal),
+		cmocka_unit_test(nodes_converge),
 	};
 
 	if (argc > 1)

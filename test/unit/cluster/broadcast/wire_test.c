@@ -152,7 +152,7 @@ static void messages_of_protobuf_are_read(void **state)
 	}
 }
 
-static void malformed_bytes_are_seen(void **state)
+static void malformed_bytes_are_rejected(void **state)
 {
 	static const struct {
 		const char *bytes;
@@ -187,7 +187,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(messages_read_by_protobuf),
 		cmocka_unit_test(messages_of_protobuf_are_read),
-		cmocka_unit_test(malformed_bytes_are_seen),
+		cmocka_unit_test(malformed_bytes_are_rejected),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -155,7 +155,7 @@ static void shard_frames(void *ctx, uint64_t peer, struct rte_mbuf **frames, uns
 		shard_frame(ctx, frames[i]);
 }
 
-static void shard_room(void *ctx, uint64_t peer, uint64_t t)
+static void shard_space(void *ctx, uint64_t peer, uint64_t t)
 {
 }
 
@@ -170,7 +170,7 @@ static const struct rp_links_ops shard_ops = {
 	.on_up = shard_up,
 	.on_down = shard_down,
 	.on_frames = shard_frames,
-	.on_space = shard_room,
+	.on_space = shard_space,
 	.on_answered = shard_answered,
 };
 
@@ -370,7 +370,7 @@ static void place_follows_ranges_and_slots(void **state)
 /* ---- up and down ---- */
 
 /* A dial prefers the peer's shard with the same queue number, which avoids packet redirects. */
-static void a_dial_is_aimed_at_the_counterpart(void **state)
+static void dial_targets_the_counterpart_shard(void **state)
 {
 	static const struct {
 		uint32_t far_shards, far_owners;
@@ -467,7 +467,7 @@ static void one_link_that_closes_takes_all_down(void **state)
 	many_end();
 }
 
-static void another_k_is_refused_with_its_reason(void **state)
+static void different_per_peer_is_refused(void **state)
 {
 	struct rp_link_info info;
 
@@ -484,7 +484,7 @@ static void another_k_is_refused_with_its_reason(void **state)
 }
 
 /* Three links complete the handshake and the fourth stalls. All close after handshake_grace_ns. */
-static void incomplete_bundle_ends_with_the_grace(void **state)
+static void incomplete_bundle_times_out(void **state)
 {
 	struct rp_list *n;
 	uint64_t up_at;
@@ -532,7 +532,7 @@ static void violation_of_any_shard_ends_the_bundle(void **state)
 	many_end();
 }
 
-static void dead_links_are_known_in_time(void **state)
+static void dead_links_are_detected_in_time(void **state)
 {
 	uint64_t cut;
 
@@ -574,7 +574,7 @@ static void stop_closes_in_order(void **state)
 }
 
 /* Mixes resets, violations and traffic at random. The bundle must recover without gaps. */
-static void chaos_heals(void **state)
+static void bundle_recovers_from_random_faults(void **state)
 {
 	for (unsigned round = 0; round < 6; round++) {
 		unsigned k = 1 + (unsigned)rp_rand_below(&chance, 4);
@@ -614,15 +614,15 @@ int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(place_follows_ranges_and_slots),
-		cmocka_unit_test(a_dial_is_aimed_at_the_counterpart),
+		cmocka_unit_test(dial_targets_the_counterpart_shard),
 		cmocka_unit_test(all_shards_are_up_and_order_is_kept),
 		cmocka_unit_test(one_link_that_closes_takes_all_down),
-		cmocka_unit_test(another_k_is_refused_with_its_reason),
-		cmocka_unit_test(incomplete_bundle_ends_with_the_grace),
+		cmocka_unit_test(different_per_peer_is_refused),
+		cmocka_unit_test(incomplete_bundle_times_out),
 		cmocka_unit_test(violation_of_any_shard_ends_the_bundle),
-		cmocka_unit_test(dead_links_are_known_in_time),
+		cmocka_unit_test(dead_links_are_detected_in_time),
 		cmocka_unit_test(stop_closes_in_order),
-		cmocka_unit_test(chaos_heals),
+		cmocka_unit_test(bundle_recovers_from_random_faults),
 	};
 
 	if (argc > 1)

@@ -133,7 +133,7 @@ static void raw_done(struct raw *r)
 	world_end();
 }
 
-static void proven_dialers_are_told_the_reason(void **state)
+static void only_authenticated_dialers_learn_the_reason(void **state)
 {
 	struct raw r;
 	struct link_hello h;
@@ -278,7 +278,7 @@ static void an_incomplete_bundle_is_given_up(void **state)
 }
 
 /* The dialer's lead abandons a bundle whose links reached different incarnations of the peer. */
-static void two_lives_are_no_bundle(void **state)
+static void links_to_different_incarnations_form_no_bundle(void **state)
 {
 	struct rp_links_config a = node_config(0);
 	struct rp_link_msg m = {.type = LINK_MSG_PROVEN, .node = NODE_B};
@@ -304,7 +304,7 @@ static void two_lives_are_no_bundle(void **state)
 }
 
 /* The hello must repeat the fields of the preamble, which TLS does not protect. */
-static void hello_is_as_the_preamble_has_it(void **state)
+static void hello_must_match_the_preamble(void **state)
 {
 	for (unsigned i = 0; i < 4; i++) {
 		struct link_hello h = hello_of(NODE_A, 5, 1);
@@ -328,7 +328,7 @@ static void hello_is_as_the_preamble_has_it(void **state)
 	}
 }
 
-static void slow_dialers_meet_one_deadline(void **state)
+static void slow_dialers_time_out(void **state)
 {
 	struct raw r;
 	struct link_hello h = hello_of(NODE_A, 5, 1);
@@ -358,7 +358,7 @@ static void slow_dialers_meet_one_deadline(void **state)
 	}
 }
 
-static void oldest_unproven_makes_room(void **state)
+static void handshake_limit_drops_the_oldest(void **state)
 {
 	static struct raw r[12];
 
@@ -378,7 +378,7 @@ static void oldest_unproven_makes_room(void **state)
 	world_end();
 }
 
-static void random_bytes_close_only_that_one(void **state)
+static void garbage_closes_only_its_own_connection(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 	struct rp_rand rand = {seed};
@@ -479,16 +479,16 @@ int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(golden_bytes),
-		cmocka_unit_test(proven_dialers_are_told_the_reason),
+		cmocka_unit_test(only_authenticated_dialers_learn_the_reason),
 		cmocka_unit_test(replays_and_old_epochs_are_refused),
 		cmocka_unit_test(an_older_epoch_changes_nothing),
 		cmocka_unit_test(each_link_is_admitted_once),
 		cmocka_unit_test(an_incomplete_bundle_is_given_up),
-		cmocka_unit_test(two_lives_are_no_bundle),
-		cmocka_unit_test(hello_is_as_the_preamble_has_it),
-		cmocka_unit_test(slow_dialers_meet_one_deadline),
-		cmocka_unit_test(oldest_unproven_makes_room),
-		cmocka_unit_test(random_bytes_close_only_that_one),
+		cmocka_unit_test(links_to_different_incarnations_form_no_bundle),
+		cmocka_unit_test(hello_must_match_the_preamble),
+		cmocka_unit_test(slow_dialers_time_out),
+		cmocka_unit_test(handshake_limit_drops_the_oldest),
+		cmocka_unit_test(garbage_closes_only_its_own_connection),
 	};
 
 	if (argc > 1)

@@ -50,7 +50,7 @@ static void both_up_and_frames_cross(void **state)
 	}
 }
 
-static void one_turn_is_one_send(void **state)
+static void flush_batches_frames_into_one_send(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 	uint64_t before;
@@ -173,7 +173,7 @@ static void secrets_change_in_place(void **state)
 	world_end();
 }
 
-static void counters_tell_what_went_by(void **state)
+static void counters_match_the_traffic(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 
@@ -215,7 +215,7 @@ static void counters_tell_what_went_by(void **state)
 }
 
 /* Each close reason of the transport maps to a reason for the bundle. */
-static void reasons_of_the_transport(void **state)
+static void close_reasons_map_to_down_reasons(void **state)
 {
 	static const struct {
 		enum rp_close_reason close;
@@ -250,7 +250,7 @@ static void reasons_of_the_transport(void **state)
 }
 
 /* An mbuf shortage delays heartbeats. The link survives and continues when mbufs are available. */
-static void no_buffers_is_counted_and_passes(void **state)
+static void link_survives_an_mbuf_shortage(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 	struct rte_mbuf *taken[8192];
@@ -322,7 +322,7 @@ static void a_link_is_shown_in_each_stage(void **state)
 	world_end();
 }
 
-static void wrong_cluster_is_told(void **state)
+static void wrong_cluster_is_reported(void **state)
 {
 	struct rp_links_config a = node_config(0), b = node_config(1);
 	struct rp_link_info info;
@@ -338,7 +338,7 @@ static void wrong_cluster_is_told(void **state)
 	world_end();
 }
 
-static void dead_peer_is_known_in_time(void **state)
+static void dead_peer_is_detected_in_time(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 	uint64_t cut;
@@ -365,7 +365,7 @@ static void dead_peer_is_known_in_time(void **state)
 }
 
 /* A middlebox may drop SYNs that request ECN, so some dials eventually allow a fallback. */
-static void ecn_is_doubted_after_a_while(void **state)
+static void some_redials_allow_no_ecn(void **state)
 {
 	struct rp_links_config a = node_config(0), b = node_config(1);
 
@@ -401,7 +401,7 @@ static void redial_within_a_second(void **state)
 	}
 }
 
-static void full_queue_pushes_back(void **state)
+static void full_queue_applies_backpressure(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 	uint32_t sent = 0;
@@ -433,11 +433,11 @@ static void full_queue_pushes_back(void **state)
 	/* Frames also stay queued while the transport has no space. */
 	net.space_max = 12000;
 	turn();
-	assert_int_equal(nodes[0].rooms, 0);
+	assert_int_equal(nodes[0].space_events, 0);
 	net.hole = false;
 	for (int i = 0; i < 2000; i++)
 		turn();
-	assert_int_equal(nodes[0].rooms, 1);
+	assert_int_equal(nodes[0].space_events, 1);
 	assert_int_equal(nodes[1].frames, 4 * 64);
 	rte_pktmbuf_free(m);
 	m = frame_make(4 * 64);
@@ -450,7 +450,7 @@ static void full_queue_pushes_back(void **state)
 }
 
 /* Heartbeats overtake the queued frames, so a backlog causes no timeout. */
-static void a_long_queue_is_no_dead_peer(void **state)
+static void backlog_does_not_delay_heartbeats(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 
@@ -552,7 +552,7 @@ static void restarted_peer_supersedes(void **state)
 	world_end();
 }
 
-static void tiny_segments_do_not_eat_the_pool(void **state)
+static void tiny_segments_do_not_exhaust_the_pool(void **state)
 {
 	static uint8_t bytes[RP_FRAME_HEADER_BYTES + RP_FRAME_LENGTH_MAX];
 	const struct rp_frame_header h = {.type = RP_FRAME_QACK, .length = RP_FRAME_LENGTH_MAX};
@@ -574,7 +574,7 @@ static void tiny_segments_do_not_eat_the_pool(void **state)
 	world_end();
 }
 
-static void stop_sends_what_waits(void **state)
+static void stop_flushes_queued_frames(void **state)
 {
 	const struct rp_links_config a = node_config(0), b = node_config(1);
 
@@ -613,24 +613,24 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(both_up_and_frames_cross),
-		cmocka_unit_test(one_turn_is_one_send),
+		cmocka_unit_test(flush_batches_frames_into_one_send),
 		cmocka_unit_test(secrets),
 		cmocka_unit_test(secrets_change_in_place),
-		cmocka_unit_test(counters_tell_what_went_by),
-		cmocka_unit_test(reasons_of_the_transport),
-		cmocka_unit_test(no_buffers_is_counted_and_passes),
+		cmocka_unit_test(counters_match_the_traffic),
+		cmocka_unit_test(close_reasons_map_to_down_reasons),
+		cmocka_unit_test(link_survives_an_mbuf_shortage),
 		cmocka_unit_test(a_link_is_shown_in_each_stage),
-		cmocka_unit_test(wrong_cluster_is_told),
-		cmocka_unit_test(dead_peer_is_known_in_time),
-		cmocka_unit_test(ecn_is_doubted_after_a_while),
+		cmocka_unit_test(wrong_cluster_is_reported),
+		cmocka_unit_test(dead_peer_is_detected_in_time),
+		cmocka_unit_test(some_redials_allow_no_ecn),
 		cmocka_unit_test(redial_within_a_second),
-		cmocka_unit_test(full_queue_pushes_back),
-		cmocka_unit_test(a_long_queue_is_no_dead_peer),
+		cmocka_unit_test(full_queue_applies_backpressure),
+		cmocka_unit_test(backlog_does_not_delay_heartbeats),
 		cmocka_unit_test(violation_closes_and_old_frames_are_refused),
 		cmocka_unit_test(bad_frames_close_the_bundle),
 		cmocka_unit_test(restarted_peer_supersedes),
-		cmocka_unit_test(tiny_segments_do_not_eat_the_pool),
-		cmocka_unit_test(stop_sends_what_waits),
+		cmocka_unit_test(tiny_segments_do_not_exhaust_the_pool),
+		cmocka_unit_test(stop_flushes_queued_frames),
 		cmocka_unit_test(removed_peer_is_gone),
 	};
 

@@ -6,8 +6,8 @@ foreach t : ['bundle', 'chain', 'frame', 'handshake', 'link']
 			dependencies: [dep_link, dep_cmocka]),
 		suite: 'unit', protocol: 'exitcode')
 endforeach
-test('unit/cluster/link/secure',
-	executable('link_secure_test', 'secure_test.c', '../../base/tls/test_certs.c',
+test('unit/cluster/link/tls',
+	executable('link_tls_test', 'tls_test.c', '../../base/tls/test_certs.c',
 		include_directories: include_directories('../../../../lib/cluster/link'),
 		dependencies: [dep_link, dep_tls, dep_cmocka]),
 	suite: 'unit', protocol: 'exitcode', timeout: 120)

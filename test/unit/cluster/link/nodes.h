@@ -30,7 +30,7 @@ struct node {
 	struct rp_rand rand;
 	uint64_t peer;
 	uint32_t bundle; /* 0 while the bundle is down */
-	uint32_t ups, downs, rooms, answered;
+	uint32_t ups, downs, space_events, answered;
 	uint64_t answered_ns;
 	enum rp_link_down why;
 	uint32_t frames, frame_bad;
@@ -126,9 +126,9 @@ static void node_frames(
 		rte_pktmbuf_free(frames[i++]);
 }
 
-static void node_room(void *ctx, uint64_t peer, uint64_t t)
+static void node_space(void *ctx, uint64_t peer, uint64_t t)
 {
-	((struct node *)ctx)->rooms++;
+	((struct node *)ctx)->space_events++;
 }
 
 static void node_answered(void *ctx, uint64_t peer, uint64_t sent, uint64_t t)
@@ -144,7 +144,7 @@ static const struct rp_links_ops node_ops = {
 	.on_up = node_up,
 	.on_down = node_down,
 	.on_frames = node_frames,
-	.on_space = node_room,
+	.on_space = node_space,
 	.on_answered = node_answered,
 };
 

@@ -13,7 +13,7 @@
 
 #include <cluster/membership/node_record.h>
 
-static void a_record_comes_back_as_it_was(void **state)
+static void record_round_trip(void **state)
 {
 	struct rp_node_record r = {.node = 7,
 				      .boot = 99,
@@ -51,7 +51,7 @@ static void a_record_comes_back_as_it_was(void **state)
 	assert_int_equal(rp_node_record_format(&r, text, 20), -ENOSPC);
 }
 
-static void what_does_not_parse_is_absent(void **state)
+static void invalid_fields_are_ignored(void **state)
 {
 	static const char text[] = "1;boot=5;tcp=10.0.0.1;ktcp=nonsense:1;k=x;new=field;;shards=2";
 	struct rp_node_record r = {.node = 3};
@@ -68,7 +68,7 @@ static void what_does_not_parse_is_absent(void **state)
 	assert_int_equal(rp_node_record_parse(&r, "", 0), -EINVAL);
 }
 
-static void a_spread_that_does_not_parse_is_absent(void **state)
+static void invalid_rss_field_is_ignored(void **state)
 {
 	static const char *const bad[] = {"", "00,128,3", "%s", "%s,128", "%s,127,3", "%s,1024,3",
 		"%s,0,3", "%s,128,0", "%s,128,3x", "%sf,128,3", "%.79s,128,3"};
@@ -102,9 +102,9 @@ static void endpoints(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
-		cmocka_unit_test(a_record_comes_back_as_it_was),
-		cmocka_unit_test(what_does_not_parse_is_absent),
-		cmocka_unit_test(a_spread_that_does_not_parse_is_absent),
+		cmocka_unit_test(record_round_trip),
+		cmocka_unit_test(invalid_fields_are_ignored),
+		cmocka_unit_test(invalid_rss_field_is_ignored),
 		cmocka_unit_test(endpoints),
 	};
 

@@ -253,7 +253,7 @@ static void check_lease(struct test *t, int64_t id)
 	bool there = rp_kv_lease_get(t->kv, id, t->now_ns, &l);
 
 	if (there != (want->alive && want->expiry_ns > t->now_ns))
-		fail(t, "lease: there or not");
+		fail(t, "lease: existence");
 	if (there && (l.ttl_s != want->ttl_s || l.expiry_ns != want->expiry_ns))
 		fail(t, "lease: ttl");
 	rp_kv_lease_keys(t->kv, id, on_lease_key, &keys);
@@ -277,7 +277,7 @@ static void lease_time(struct test *t)
 		if (!rp_kv_lease_expired(t->kv, t->now_ns, &id) || id != want)
 			fail(t, "lease: expired");
 		if (rp_kv_lease_keepalive(t->kv, id, t->now_ns) != RP_KV_LEASE_EXPIRED)
-			fail(t, "lease: keepalive of one that is over");
+			fail(t, "lease: keepalive of an expired lease");
 		lease_revoke(t, id);
 		t->expired++;
 	}
@@ -404,7 +404,7 @@ static void check_event(struct watcher *w, const struct rp_kv_event *e)
 	while (w->cursor < m->change_count && !wants(w, &m->changes[w->cursor]))
 		w->cursor++;
 	if (w->cursor == m->change_count)
-		fail(t, "watch: an event of nothing");
+		fail(t, "watch: unexpected event");
 	c = &m->changes[w->cursor];
 	if (e->kv->mod_revision != c->revision || e->kv->deleted != c->deleted ||
 		model_key_of(rp_kv_version_key(e->kv)) != c->key)

@@ -306,7 +306,7 @@ static void test_ten_thousand(void **state)
 }
 
 /* Creates a store with the short-history range ["q", "r"). Revision 2 writes both kinds of key. */
-static struct rp_kv *brief_new(void)
+static struct rp_kv *short_history_store(void)
 {
 	const struct rp_kv_config config = {
 		.initial_revision = 1, .short_history_key = S("q"), .short_history_end = S("r")};
@@ -325,7 +325,7 @@ static struct rp_kv *brief_new(void)
 static void test_short_history_ends(void **state)
 {
 	struct log inside = {0}, wider = {0};
-	struct rp_kv *kv = brief_new();
+	struct rp_kv *kv = short_history_store();
 	struct rp_kv_range_result out;
 	struct rp_kv_stats s;
 	uint32_t hash[2];
@@ -353,7 +353,7 @@ static void test_short_history_ends(void **state)
 static void test_short_history_waits_for_a_watcher(void **state)
 {
 	struct log slow = {.full = true};
-	struct rp_kv *kv = brief_new();
+	struct rp_kv *kv = short_history_store();
 	struct rp_kv_watcher *w = watch(kv, &slow, "a", S("q2"), 2);
 
 	kv_settle(kv);

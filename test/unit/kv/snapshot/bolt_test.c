@@ -160,7 +160,7 @@ static void random_files(void **state)
 }
 
 /* The reader stays inside a corrupted or truncated file, and refuses a truncated file. */
-static void broken(void **state)
+static void corrupt_files(void **state)
 {
 	struct pairs p = {.seed = 1, .count = 300, .value_max = 10};
 	struct rp_bolt_bucket b = bucket("p", &p);
@@ -223,7 +223,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(sizes),
 		cmocka_unit_test(random_files),
-		cmocka_unit_test(broken),
+		cmocka_unit_test(corrupt_files),
 		cmocka_unit_test(one_meta),
 	};
 

@@ -149,7 +149,7 @@ static void test_duplicates_nested(void **state)
 	CHECK(fine, RP_KV_OK);
 }
 
-static void test_branches_apart(void **state)
+static void test_branches_are_independent(void **state)
 {
 	struct rp_kv_op a[] = {op_put("a", "1")}, b[] = {op_delete("a", "")};
 	struct rp_kv_txn t = {.success = a, .success_count = 1, .failure = b, .failure_count = 1};
@@ -183,7 +183,7 @@ int main(void)
 		cmocka_unit_test(test_ops_checked),
 		cmocka_unit_test(test_duplicates),
 		cmocka_unit_test(test_duplicates_nested),
-		cmocka_unit_test(test_branches_apart),
+		cmocka_unit_test(test_branches_are_independent),
 		cmocka_unit_test(test_read_only),
 	};
 

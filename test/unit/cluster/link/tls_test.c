@@ -311,7 +311,7 @@ static int raw_shake(struct raw *r, bool wrong)
 	return verdict;
 }
 
-static void another_channel_proves_nothing(void **state)
+static void wrong_channel_binding_is_refused(void **state)
 {
 	for (int wrong = 0; wrong < 2; wrong++) {
 		struct rp_links_config b = secure_config(1, &cert_b);
@@ -340,7 +340,7 @@ int main(void)
 		cmocka_unit_test(certificate_must_name_the_link_address),
 		cmocka_unit_test(certificates_change_in_place),
 		cmocka_unit_test(plain_and_tls_do_not_mix),
-		cmocka_unit_test(another_channel_proves_nothing),
+		cmocka_unit_test(wrong_channel_binding_is_refused),
 	};
 
 	test_cert_make(&ca, NULL, "the cluster's authority", NULL, NULL);
