@@ -126,9 +126,8 @@ static void up(struct link_peer *p, uint64_t now_ns)
 	lead->dial_since_ns = 0;
 	l->counters.ups++;
 	memcpy(m.owners, lead->owners, sizeof(m.owners));
-	RP_LOG(RP_LOG_LINK, RP_LOG_INFO, "bundle up: node %s, bundle %u, %u link%s",
-		RP_NODE_TEXT(p->node), lead->bundle, l->config.per_peer,
-		l->config.per_peer == 1 ? "" : "s");
+	RP_LOG(RP_LOG_LINK, RP_LOG_INFO, "up: node %s, bundle %u, %u link%s", RP_NODE_TEXT(p->node),
+		lead->bundle, l->config.per_peer, l->config.per_peer == 1 ? "" : "s");
 	link_post_all(l, &m, true, now_ns);
 	link_owner_on_msg(l, &m, now_ns);
 }
@@ -152,7 +151,7 @@ void link_lead_down(struct link_peer *p, enum rp_link_down why, uint64_t now_ns)
 		lead->last_down = why;
 		lead->down_ns = now_ns;
 		RP_LOG(RP_LOG_LINK, why == RP_LINK_DOWN_STOPPED ? RP_LOG_INFO : RP_LOG_WARNING,
-			"bundle down: node %s: %s", RP_NODE_TEXT(p->node), rp_link_down_text(why));
+			"down: node %s: %s", RP_NODE_TEXT(p->node), rp_link_down_text(why));
 	} else {
 		l->counters.incomplete++;
 	}
