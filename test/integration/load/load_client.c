@@ -100,7 +100,8 @@ static void channels_create(struct load *f)
 		rp_loop_timer_setup(&c->redial, redial, c);
 		c->grpc = rp_grpc_channel_new(f->loop, f->o.endpoint[c->node], &config);
 		if (!c->grpc) {
-			fprintf(stderr, "load_client: %s is not an address\n", f->o.endpoint[c->node]);
+			fprintf(stderr, "load_client: %s is not an address\n",
+				f->o.endpoint[c->node]);
 			exit(2);
 		}
 		rp_grpc_channel_connect(c->grpc);
