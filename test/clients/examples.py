@@ -1,118 +1,200 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The programs of docs/reference/keys.md, each producing for each: examples.py BINARIES PAGE [--work FOLDER]
+"""Runs the programs of docs/examples against a cluster whose nodes are drained and restarted in turn.
 
-They are taken from the page as they stand. A language whose tools or libraries cannot be had is told and
-left out; status 77 when fewer than two are left.
+    examples.py BINARIES --work FOLDER [--only LANGUAGE...]
+
+Each language is installed in the work folder, with the commands of its README. All languages then run at the same
+time. Each producer feeds the worker of the next language, and each job requester uses the job worker of the next
+language. Every message must be processed and acknowledged, and every job must return all its chunks in order.
+
+A language whose tools or packages are unavailable is skipped. The exit status is 77 if all are skipped.
 """
 import argparse
-import os
+import concurrent.futures
 import pathlib
-import re
 import shutil
 import subprocess
 import sys
+import threading
 import time
 
 import run
 
-COUNT = 5
-WAIT_S = 30
+sys.path.insert(0, str(run.HERE.parent / "integration"))
+from cluster import Cluster, need, wait_until
+
+ROOT = run.HERE.parents[1]
+WAIT_S = 90
+WORDS = [f"word{i}" for i in range(30)]  # a job worker takes 0.1 s for each word
 
 
-def python(source, work):
-    program = run.debian_python("etcd3", "python_etcd3.py")(work)
-    path = work / "queue.example.py"
-    path.write_text(source)
-    return [program[0], str(path)]
+# ---- Installation. Each function returns a function that maps a program's name to its argv, or raises Skip. ----
 
 
-def go(source, work):
-    folder = work / "queue-go"
-    folder.mkdir(exist_ok=True)
-    for name in ("go-3.6.mod", "go-3.6.sum"):
-        shutil.copy(run.HERE / "go" / name, folder)
-    (folder / "main.go").write_text(source)
-    return run.go_build(folder, "3.6", work)
+def python(folder, _):
+    interpreter = str(folder / "venv/bin/python")
+    if not (folder / "venv/bin/pip").exists():
+        run.command("cannot create a virtualenv", [sys.executable, "-m", "venv", "venv"], run.Skip, run.FETCH_S, cwd=folder)
+    run.command("cannot install the packages", [interpreter, "-m", "pip", "install", "-r", "requirements.txt"],
+                run.Skip, run.FETCH_S, cwd=folder)
+    run.command("cannot generate the stubs",
+                [interpreter, "-m", "grpc_tools.protoc", f"-I{ROOT / 'proto'}", "--python_out=.", "--grpc_python_out=.",
+                 "etcdserverpb/rpc.proto", "mvccpb/kv.proto"], AssertionError, run.BUILD_S, cwd=folder)
+    return lambda name: [interpreter, str(folder / f"{name}.py")]
 
 
-def node(source, work):
-    folder = pathlib.Path(run.node(work)[1]).parent
-    (folder / "queue.js").write_text(source)
-    return ["node", str(folder / "queue.js")]
+def go(folder, work):
+    env = run.go_environment(work)
+    run.command("cannot download the modules", ["go", "mod", "download"], run.Skip, run.FETCH_S, cwd=folder, env=env)
+    run.command("the programs do not build", ["go", "build", "-p", "2", "-buildvcs=false", "-o", "bin/", "./..."],
+                AssertionError, run.BUILD_S, cwd=folder, env=env)
+    return lambda name: [str(folder / "bin" / name)]
 
 
-def c(source, work):
-    flags = run.command("libcurl or jansson is not there", ["pkg-config", "--cflags", "--libs", "libcurl", "jansson"],
-                        run.Skip, 60).split()
-    path = work / "queue.c"
-    path.write_text(source)
-    run.command("the program does not build", ["cc", "-Wall", "-Wextra", "-O1", "-o", str(work / "queue-c"), str(path),
-                                               *flags], AssertionError, 120)
-    return [str(work / "queue-c")]
+def node(folder, work):
+    run.npm_install(folder, work)
+    return lambda name: ["node", str(folder / f"{name}.js")]
 
 
-LANGUAGES = {"python": python, "go": go, "js": node, "c": c}
+def c(folder, _):
+    run.command("libcurl or jansson is not installed", ["pkg-config", "--libs", "libcurl", "jansson"], run.Skip, 60)
+    run.command("the programs do not build", ["make"], AssertionError, run.BUILD_S, cwd=folder)
+    return lambda name: [str(folder / name)]
 
 
-def try_pair(server, producer, consumer, queue):
-    """What went wrong, or nothing."""
-    address, count = f"127.0.0.1:{server.port}", str(COUNT)
-    taker = subprocess.Popen(consumer + ["consume", address, queue, count], stdout=subprocess.PIPE, text=True)
-    try:
-        maker = subprocess.run(producer + ["produce", address, queue, count], timeout=WAIT_S, check=False)
-        out = taker.communicate(timeout=WAIT_S)[0].splitlines()
-    except subprocess.TimeoutExpired:
-        taker.kill()
-        return f"no end; the consumer printed {taker.communicate()[0]!r}"
-    if maker.returncode or taker.returncode or out != [f"payload {i}" for i in range(COUNT)]:
-        return f"producer {maker.returncode}, consumer {taker.returncode}: {out}"
-    return None
+LANGUAGES = {"python": python, "go": go, "node": node, "c": c}
 
 
-def counted(server, name):
-    """A counter or gauge of the node, over its shards."""
-    _, text, _ = server.ask("GET", "/metrics")
-    return sum(int(v) for v in re.findall(rf"^{name}{{[^}}]*}} (\d+)$", text.decode(), re.M))
+def install(language, work):
+    folder = work / f"example-{language}"
+    # Leave out whatever a reader has installed in the source tree.
+    shutil.copytree(ROOT / "docs/examples" / language, folder, dirs_exist_ok=True,
+                    ignore=shutil.ignore_patterns("venv", "node_modules", "bin"))
+    return LANGUAGES[language](folder, work)
+
+
+# ---- The test ----
+
+
+class Traffic:
+    """Continuous messages and jobs from the programs of one language to the workers of another."""
+
+    def __init__(self, cluster, name, sender, receiver, pool):
+        self.name, self.sender = name, sender
+        self.endpoints = ",".join(n.client for n in cluster.nodes)
+        self.output = pathlib.Path(cluster.dir, f"{name}.out")
+        self.sent, self.jobs, self.streaming = [], 0, False
+        self.requester = None
+        self.stopping = threading.Event()
+        with self.output.open("w") as out:
+            self.workers = [subprocess.Popen([*receiver("worker"), self.endpoints, name], stdout=out),
+                            subprocess.Popen([*receiver("job_worker"), self.endpoints, f"{name}-jobs"])]
+        self.producer = subprocess.Popen([*sender("producer"), self.endpoints, name], stdin=subprocess.PIPE, bufsize=0)
+        self.tasks = [pool.submit(self.produce), pool.submit(self.request)]
+
+    def produce(self):
+        while not self.stopping.wait(0.1):
+            self.sent.append(f"message {len(self.sent)}")
+            self.producer.stdin.write(f"{self.sent[-1]}\n".encode())
+        self.producer.stdin.close()
+        assert self.producer.wait(WAIT_S) == 0, f"{self.name}: the producer failed"
+
+    def request(self):
+        while not self.stopping.is_set():
+            argv = [*self.sender("job_requester"), self.endpoints, f"{self.name}-jobs", " ".join(WORDS)]
+            p = self.requester = subprocess.Popen(argv, stdout=subprocess.PIPE, text=True)  # has its own timeout
+            chunks = [p.stdout.readline().strip()]
+            self.streaming = True
+            chunks += p.stdout.read().split()
+            self.streaming = False
+            assert (p.wait(), chunks) == (0, [w.upper() for w in WORDS]), \
+                f"{self.name}: the requester exited with status {p.returncode} after {chunks}"
+            self.jobs += 1
+
+    def processed(self):
+        return self.output.read_text().splitlines()
+
+    def wait_for(self, what, condition):
+        """Waits for a condition, but fails as soon as a program has failed."""
+        def failed():
+            return any(t.done() and t.exception() for t in self.tasks) or any(w.poll() is not None for w in self.workers)
+
+        wait_until(f"{self.name}: {what}", WAIT_S, lambda: failed() or condition())
+        assert not failed(), (f"{self.name}: worker statuses {[w.poll() for w in self.workers]}, "
+                              f"errors {[t.exception() for t in self.tasks if t.done()]}")
+
+    def finish(self):
+        self.wait_for("the producer and the requester finish", lambda: all(t.done() for t in self.tasks))
+        self.wait_for("every message is processed", lambda: set(self.processed()) == set(self.sent))
+        print(f"{self.name}: {len(self.sent)} messages, {len(self.processed()) - len(self.sent)} duplicates, "
+              f"{self.jobs} jobs", flush=True)
+
+    def kill(self):
+        self.stopping.set()
+        for p in filter(None, (self.producer, self.requester, *self.workers)):
+            p.kill()
+            p.wait()
+
+
+def wait_for_progress(traffic):
+    """Waits until every worker has processed a message that was produced after this call, and a job has completed."""
+    marks = [(t, f"message {len(t.sent)}", t.jobs) for t in traffic]
+    for t, message, jobs in marks:
+        t.wait_for("a new message is processed and a job completes", lambda: message in t.processed() and t.jobs > jobs)
+
+
+def restart_each_node(cluster, traffic):
+    """Restarts all nodes in turn, so that each program loses its node whichever endpoint it has chosen."""
+    for n in cluster.nodes:
+        wait_for_progress(traffic)
+        # Start the drain in the middle of a job, of a different language each time.
+        t = traffic[n.index % len(traffic)]
+        t.wait_for("a job is streaming", lambda: t.streaming)
+        print(f"draining and restarting node {n.index}", flush=True)
+        n.ctl("drain")
+        status = n.stop()
+        assert status == 0, f"node {n.index} exited with status {status}"
+        n.start()
+        cluster.join()
+    wait_for_progress(traffic)
 
 
 def main():
-    p = argparse.ArgumentParser()
+    p = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     p.add_argument("binaries")
-    p.add_argument("page", type=pathlib.Path)
     p.add_argument("--work", type=pathlib.Path, required=True)
+    p.add_argument("--only", nargs="+", choices=LANGUAGES, default=list(LANGUAGES))
     args = p.parse_args()
-    args.work = args.work.resolve()
-    args.work.mkdir(parents=True, exist_ok=True)
-    blocks = dict(re.findall(r"^```(\w+)\n(.*?)^```$", args.page.read_text(), re.M | re.S))
-    faults, programs = [f"no program in {n}" for n in LANGUAGES if n not in blocks], {}
-    left_out = []
-    for name in blocks.keys() & LANGUAGES.keys():
+    need("etcdctl")
+    programs = {}
+    for language in args.only:
         try:
-            programs[name] = LANGUAGES[name](blocks[name], args.work)
+            programs[language] = install(language, args.work.resolve())
         except run.Skip as e:
-            left_out.append(f"{name}: {e}")
-    if len(programs) < 2:
-        print(f"skipped: fewer than two languages can be had: {'; '.join(left_out)}")
+            print(f"skipped: {language}: {e}")
+    if not programs:
         return 77
-    server = run.ours(os.path.abspath(args.binaries))
-    try:
-        for maker in programs:
-            for taker in programs:
-                start = time.monotonic()
-                fault = try_pair(server, programs[maker], programs[taker], f"{maker}-{taker}")
-                print(f"{maker} to {taker}: {fault or 'ok'}, {time.monotonic() - start:.1f} s", flush=True)
-                faults += [f"{maker} to {taker}: {fault}"] if fault else []
-        acks, left = counted(server, "ringpost_queue_acks_total"), counted(server, "ringpost_queue_messages")
-        if not faults and (acks, left) != (COUNT * len(programs) ** 2, 0):
-            faults.append(f"{acks} messages were acknowledged and {left} are left")
-    finally:
-        status = server.stop()
-    if status:
-        faults.append(f"ringpostd ended with status {status}")
-    print("\n".join(f"FAIL {f}" for f in faults) or
-          f"{len(programs) ** 2} pairs of {' '.join(programs)}; left out: {'; '.join(left_out) or 'none'}")
-    return 1 if faults else 0
+
+    start, names, traffic = time.monotonic(), list(programs), []
+    with Cluster(args.binaries, nodes=3, resume_ms=None) as cluster, \
+            concurrent.futures.ThreadPoolExecutor(2 * len(names)) as pool:
+        cluster.join()
+        try:
+            for sender, receiver in zip(names, names[1:] + names[:1]):
+                traffic.append(Traffic(cluster, f"{sender}-to-{receiver}", programs[sender], programs[receiver], pool))
+            restart_each_node(cluster, traffic)
+            for t in traffic:
+                t.stopping.set()
+            for t in traffic:
+                t.finish()
+            wait_until("every message is acknowledged", WAIT_S, lambda: all(
+                n.stats("ringpost_queue_messages").get("queue_messages", 0) == 0 for n in cluster.nodes))
+        finally:
+            for t in traffic:
+                t.kill()
+    print(f"passed in {time.monotonic() - start:.0f} s after installation")
+    return 0
 
 
 if __name__ == "__main__":

@@ -15,10 +15,10 @@ foreach c : ['go-3.5', 'go-3.6', 'rust', 'node']
 	test('clients/' + c, find_program('run.py'), args: clients_args + ['--client', c],
 		depends: ringpostd, is_parallel: false, suite: 'clients', timeout: 1800)
 endforeach
+# The programs of docs/examples, through a drain and a restart of every node.
 test('clients/examples', find_program('examples.py'),
-	args: [meson.project_build_root() / 'app', meson.project_source_root() / 'docs/reference/keys.md',
-		'--work', meson.current_build_dir() / 'work'],
-	depends: ringpostd, is_parallel: false, suite: 'clients', timeout: 1800)
+	args: [meson.project_build_root() / 'app', '--work', meson.current_build_dir() / 'work'],
+	depends: [ringpostd, ringpostctl], is_parallel: false, suite: 'clients', timeout: 1800)
 # A node of a cluster that is written in Python; Debian's own interpreter has gRPC.
 test('integration/clients/peer', find_program('peer/run.py'),
 	args: [meson.project_build_root() / 'app', meson.project_source_root()],

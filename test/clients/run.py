@@ -88,10 +88,15 @@ def copied(name, work):
     return folder
 
 
+def go_environment(work):
+    """Returns an environment in which Go keeps its caches in the work folder."""
+    cache = work / "cache"
+    return dict(os.environ, GOMODCACHE=str(cache / "go-mod"), GOCACHE=str(cache / "go-build"),
+                GOTOOLCHAIN="local", GOFLAGS="-modcacherw", CGO_ENABLED="0")
+
+
 def go_build(folder, version, work):
-    cache, program = work / "cache", work / f"{folder.name}-{version}"
-    env = dict(os.environ, GOMODCACHE=str(cache / "go-mod"), GOCACHE=str(cache / "go-build"),
-               GOTOOLCHAIN="local", GOFLAGS="-modcacherw", CGO_ENABLED="0")
+    program, env = work / f"{folder.name}-{version}", go_environment(work)
     (folder / "go.mod").write_text("module ringpost/clients\n")  # says where the module is, no more
     modfile = f"-modfile=go-{version}.mod"
     command("the modules cannot be had", ["go", "mod", "download", modfile], Skip, FETCH_S, cwd=folder, env=env)
@@ -106,13 +111,18 @@ def go(version):
     return lambda work: go_build(copied("go", work), version, work)
 
 
-def node(work):
+def npm_install(folder, work):
+    """Installs the packages of the folder's lock file."""
     if not shutil.which("node"):
         raise Skip("there is no node")
-    folder = copied("node", work)
     command("the packages cannot be had",
             ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline",
              "--cache", str(work / "cache" / "npm")], Skip, FETCH_S, cwd=folder)
+
+
+def node(work):
+    folder = copied("node", work)
+    npm_install(folder, work)
     return ["node", str(folder / "main.js")]
 
 
