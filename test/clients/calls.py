@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The calls of the API, as the .proto files have them."""
+"""Lists the gRPC methods that the .proto files declare."""
 import re
 
-# Packages of etcd's API, and what every gRPC server has besides.
+# The protobuf packages of etcd's API, and of the standard gRPC services.
 ETCD = ("etcdserverpb", "v3lockpb", "v3electionpb")
 BESIDES = ("grpc.health.v1",)
 
 
 def calls(root, packages):
-    """["/etcdserverpb.KV/Range", ...] in the order of the files; root is that of the sources."""
+    """Returns the packages' methods, such as "/etcdserverpb.KV/Range", in file order. `root` is the source tree."""
     out = []
     for path in sorted((root / "proto").rglob("*.proto")):
         text = re.sub(r"//[^\n]*|/\*.*?\*/", "", path.read_text(), flags=re.S)
@@ -21,6 +21,6 @@ def calls(root, packages):
 
 
 def short(call):
-    """/etcdserverpb.KV/Range is "KV Range"."""
+    """Shortens a method's path: "/etcdserverpb.KV/Range" becomes "KV Range"."""
     service, method = call.strip("/").split("/")
     return f"{service.rpartition('.')[2]} {method}"

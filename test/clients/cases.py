@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The cases that every client program has, and what a Python client program shares.
+"""Defines the cases that every client program implements, and helpers for the Python client programs.
 
-A client program is called as PROGRAM HOST:PORT CLIENT CASE... and prints one JSON line a case:
-{"client", "case", "ok", "detail"}. `ok` is true or false, or null where the library cannot do it.
-`detail` says what came out, without what differs from run to run (ids, revisions as they are, time),
-so that it can be compared between two servers. `version` is a case of its own: the library's.
+run.py starts a client program as PROGRAM HOST:PORT CLIENT CASE... The program prints one line of JSON for each case,
+with the members "client", "case", "ok" and "detail". `ok` is true or false, or null if the library lacks the feature.
+`detail` describes the result. It omits values that vary between runs (ids, absolute revisions and times), so that
+run.py can compare two servers. The additional case `version` reports the library's version.
 """
 import json
 import sys
 import time
 import traceback
 
-# (case, the calls it makes)
+# (case, its description in docs/reference/etcd-compatibility.md)
 CASES = [
     ("put_get", "KV Put, Range"),
     ("range", "KV Range: prefix, order, limit, count, revision"),
@@ -20,10 +20,10 @@ CASES = [
     ("compact", "KV Compact, Range below it"),
     ("watch_start", "Watch from a revision, then live, prev_kv"),
     ("watch_progress", "Watch progress"),
-    ("watch_cancel", "Watch cancel, the others go on"),
+    ("watch_cancel", "Watch cancel, other watches continue"),
     ("watch_compacted", "Watch below a compaction"),
     ("lease", "Lease Grant, TimeToLive, KeepAlive, Revoke"),
-    ("lease_expiry", "Lease that ends, seen by a watch"),
+    ("lease_expiry", "Lease expiry, seen by a watch"),
     ("lock", "lock between two sessions"),
     ("election", "election between two sessions"),
     ("stm", "software transaction of the library"),
@@ -32,13 +32,13 @@ CASES = [
     ("maintenance", "Maintenance Alarm, Hash, HashKV, Defragment, Snapshot, MoveLeader"),
     ("newer", "Auth AuthStatus, Maintenance Downgrade: not in etcd 3.4"),
     ("queue_deliver", "queue: put, watch, acknowledge"),
-    ("queue_resume", "queue: the same consumer comes back"),
-    ("queue_hand_on", "queue: another consumer gets it"),
-    ("auth_admin", "Auth: lists, changes and ends of users and roles"),
+    ("queue_resume", "queue: the same consumer resumes"),
+    ("queue_hand_on", "queue: redelivery to another consumer"),
+    ("auth_admin", "Auth: list, change and delete users and roles"),
     ("auth", "Auth: users, roles, refusals, on and off"),
 ]
 
-# Calls of the API that a library has no way to make; services whole by their name.
+# The API calls that each library cannot make. A service's name stands for all its calls.
 LIBRARY_HAS_NOT = {
     "etcdctl": ["Auth AuthStatus", "Maintenance Hash", "Maintenance Downgrade", "Lock", "Election"],
     "go-3.5": ["Maintenance Hash", "Maintenance Downgrade", "Lock", "Election"],
@@ -49,13 +49,13 @@ LIBRARY_HAS_NOT = {
                        "Cluster MemberUpdate", "Cluster MemberPromote", "Maintenance Alarm", "Maintenance Hash",
                        "Maintenance HashKV", "Maintenance Defragment", "Maintenance Snapshot", "Maintenance MoveLeader",
                        "Maintenance Downgrade", "Auth", "Lock", "Election"],
-    # Its hashKV() asks the stub for a method of another spelling.
+    # The library's hashKV() misspells the name of the stub's method.
     "node": ["Maintenance HashKV", "Lock", "Election"],
 }
 
 
 def library_has(client, call):
-    """Whether "KV Range" is a call that the library offers."""
+    """Returns whether the library offers a call, such as "KV Range"."""
     return not {call, call.split()[0]} & set(LIBRARY_HAS_NOT[client])
 
 NAMES = [name for name, _ in CASES]
@@ -63,7 +63,7 @@ WAIT_S = 15
 
 
 class NotInLibrary(Exception):
-    """The library has no way to do it."""
+    """The library lacks the feature that the case tests."""
 
 
 def ours_only(case):
@@ -76,7 +76,7 @@ def need(good, what):
 
 
 def wait_for(what, condition, seconds=WAIT_S):
-    """The first value that is true."""
+    """Polls `condition` until it returns a true value, and returns that value."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         value = condition()
@@ -87,7 +87,7 @@ def wait_for(what, condition, seconds=WAIT_S):
 
 
 def main(functions, version):
-    """functions: {case: f(address) -> detail}."""
+    """Runs the cases named on the command line. `functions` maps a case to f(address), which returns its detail."""
     address, client = sys.argv[1:3]
     for case in ["version"] + sys.argv[3:]:
         try:

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The cases with etcdctl: etcdctl.py HOST:PORT CLIENT CASE... (see cases.py)"""
+"""Runs the cases of cases.py with etcdctl: etcdctl.py HOST:PORT CLIENT CASE..."""
 import base64
 import json
 import os
@@ -22,7 +22,7 @@ def argv(address, user=None):
 
 
 def run(address, *args, user=None, stdin=None):
-    """Status, what it printed, what it said went wrong."""
+    """Runs etcdctl, and returns its exit status, its output and its error lines."""
     p = subprocess.run(argv(address, user) + list(args), env=ENV, input=stdin, text=True,
                        capture_output=True, timeout=cases.WAIT_S)
     errors = " ".join(l for l in p.stderr.splitlines() if l.startswith("Error:"))
@@ -50,7 +50,7 @@ def revision(address):
 
 
 class Background:
-    """An etcdctl that goes on: watch, lock, elect."""
+    """A long-running etcdctl command, such as watch, lock or elect."""
 
     def __init__(self, address, *args, user=None, stdin=False):
         self.lines, self.errors = [], []
@@ -77,7 +77,7 @@ class Background:
         self.process.wait()
 
     def interrupt(self):
-        """It lets go of what it holds, and ends."""
+        """Sends SIGINT, which makes etcdctl release its lock or leadership, and waits for it to exit."""
         self.process.send_signal(2)
         self.process.wait(timeout=cases.WAIT_S)
 
@@ -137,9 +137,9 @@ def watch_start(a):
     ctl(a, "put", "watch_start/a", "1")
     ctl(a, "del", "watch_start/a")
     with Background(a, "watch", "--prefix", "watch_start/", f"--rev={start}", "--prev-kv") as w:
-        wait_for("the past", lambda: "DELETE" in w.lines)
+        wait_for("the past events", lambda: "DELETE" in w.lines)
         ctl(a, "put", "watch_start/b", "live")
-        wait_for("what is live", lambda: "live" in w.lines)
+        wait_for("the live event", lambda: "live" in w.lines)
         return w.lines
 
 
@@ -153,13 +153,13 @@ def watch_progress(a):
             w.say("progress")
             time.sleep(0.3)
             return [l for l in w.lines if l.startswith("progress notify:")]
-        lines = wait_for("a progress", told)
+        lines = wait_for("a progress notification", told)
     need(int(lines[0].split(":")[1]) >= now, f"{lines[0]}, and the revision was {now}")
-    return "told on demand"
+    return "progress is reported on request"
 
 
 def watch_cancel(_):
-    raise NotInLibrary("etcdctl ends a watch by its own end")
+    raise NotInLibrary("etcdctl can cancel a watch only by exiting")
 
 
 def watch_compacted(a):
@@ -168,8 +168,8 @@ def watch_compacted(a):
     ctl(a, "put", "watch_compacted", "2")
     ctl(a, "compact", str(revision(a)))
     with Background(a, "watch", "watch_compacted", f"--rev={start}") as w:
-        wait_for("its end", lambda: w.process.poll() is not None)
-        wait_for("its words", lambda: w.errors)
+        wait_for("etcdctl to exit", lambda: w.process.poll() is not None)
+        wait_for("the error message", lambda: w.errors)
         return [w.process.returncode, w.errors[0]]
 
 
@@ -181,7 +181,7 @@ def lease(a):
     id_ = grant(a, 60)
     ctl(a, "put", "lease/k", "v", f"--lease={id_}")
     left = ctl(a, "lease", "timetolive", id_, "--keys")
-    need(id_ in ctl(a, "lease", "list").split(), "the list has it not")
+    need(id_ in ctl(a, "lease", "list").split(), "the lease is missing from the list")
     words = [re.sub(r"remaining\(\d+s\)", "remaining(Ns)", left),
              ctl(a, "lease", "keep-alive", "--once", id_), ctl(a, "lease", "revoke", id_)]
     return [w.replace(id_, "ID") for w in words] + [ctl(a, "get", "lease/k"), fails(a, "lease", "revoke", id_)]
@@ -192,7 +192,7 @@ def lease_expiry(a):
         wait_for("the watch", lambda: ctl(a, "put", "lease_expiry", "0") and w.lines)
         id_ = grant(a, 2)
         ctl(a, "put", "lease_expiry", "1", f"--lease={id_}")
-        # An event is three lines, which come one by one.
+        # An event has three lines, which arrive separately.
         wait_for("the delete", lambda: "DELETE" in w.lines[:-2])
         return [w.lines[-2:], ctl(a, "get", "lease_expiry"), ctl(a, "lease", "timetolive", id_).replace(id_, "ID")]
 
@@ -202,9 +202,9 @@ def lock(a):
         wait_for("the lock", lambda: first.lines)
         with Background(a, "lock", "mutex") as second:
             time.sleep(0.5)
-            need(not second.lines, "two hold it")
+            need(not second.lines, "two sessions hold the lock")
             first.interrupt()
-            wait_for("the lock to be handed on", lambda: second.lines)
+            wait_for("the lock to pass to the second session", lambda: second.lines)
             second.interrupt()
     return [ctl(a, "get", "--prefix", "mutex/"), ctl(a, "lock", "mutex", "echo", "held")]
 
@@ -213,8 +213,8 @@ def election(a):
     with Background(a, "elect", "vote", "one") as first:
         wait_for("the leader", lambda: len(first.lines) >= 2)
         with Background(a, "elect", "vote", "two") as second, Background(a, "elect", "--listen", "vote") as seen:
-            wait_for("what is observed", lambda: len(seen.lines) >= 2)
-            need(not second.lines, "two lead")
+            wait_for("the observer's first event", lambda: len(seen.lines) >= 2)
+            need(not second.lines, "two sessions are leaders")
             first.interrupt()
             wait_for("the next leader", lambda: len(second.lines) >= 2 and len(seen.lines) >= 4)
             second.interrupt()
@@ -222,7 +222,7 @@ def election(a):
 
 
 def stm(_):
-    raise NotInLibrary("etcdctl has none; see `make-mirror` and `lock`")
+    raise NotInLibrary("etcdctl has no software transactions")
 
 
 def cluster(a):
@@ -232,7 +232,7 @@ def cluster(a):
     return [len(members), sorted(status), run(a, "endpoint", "health")[0]]
 
 
-# Of a learner, so that an etcd of one node keeps its majority.
+# The new member is a learner, so that a single-node etcd keeps its quorum.
 PEER, PEER_MOVED = "http://127.0.0.1:7", "http://127.0.0.1:9"
 
 
@@ -325,11 +325,11 @@ def queue_hand_on(a):
         first = wait_for("the message", lambda: len(w.lines) >= 3 and w.lines[1])
     other = queue_keys("hand_on")[1]
     with Background(a, "watch", other) as w:
-        second = wait_for("it at another", lambda: len(w.lines) >= 3 and w.lines[1])
+        second = wait_for("the message at the second consumer", lambda: len(w.lines) >= 3 and w.lines[1])
         need(second.startswith(other), second)
         need(ctl(a, "del", second) == "1\n", "not acknowledged")
     need(first.split("/")[-2:] == second.split("/")[-2:], f"{first} {second}")
-    return "the same message under the other's key"
+    return "the same message under the second consumer's key"
 
 
 def auth(a):

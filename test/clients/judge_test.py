@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""What run.py makes of answers, and of the page: a client that was skipped or failed is never a pass."""
+"""Tests how run.py judges results and reads and writes the page. A skipped or failed client must never pass."""
 import pathlib
 import tempfile
 import unittest
@@ -54,7 +54,7 @@ grpc_server_started_total{grpc_method="Prove",grpc_service="ringpost.v1.Peer",gr
         self.assertEqual(set(got.values()), {"pass", "none"})
         self.assertEqual(got["Maintenance Hash"], "none")
         self.assertEqual(got["Election Leader"], "none")
-        # A call that the library is said to lack, and that was made.
+        # A call fails if a case made it although LIBRARY_HAS_NOT lists it.
         self.assertEqual(run.judge_calls("etcdctl", all_of_them)["Maintenance Hash"], "FAIL")
         for client, names in cases.LIBRARY_HAS_NOT.items():
             self.assertIn(client, run.CLIENTS)

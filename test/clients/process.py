@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""The programs of test/clients/process, each way of requesters with each way of workers:
-process.py BINARIES [--work FOLDER] [--only LANGUAGE...] [--across]
+"""Runs a job between every requester and every worker of test/clients/process.
 
-With --across none with itself. A language whose tools or libraries cannot be had is told and left out; status
-77 when fewer than two are left.
+    process.py BINARIES [--work FOLDER] [--only LANGUAGE...] [--across]
+
+Each program uses the job API ("native") or etcd keys ("keys"). --across omits pairs of the same language. A language
+whose tools or libraries are unavailable is skipped. The exit status is 77 if fewer than two languages remain.
 """
 import argparse
 import os
@@ -23,7 +24,7 @@ LINE, ANSWER = "hello wide world", ["HELLO", "WIDE", "WORLD"]
 
 
 def protoc(what, *args):
-    run.command(f"{what}: protoc does not do it", ["protoc", f"-I{PROTO}", *args, "ringpost/v1/process.proto"], run.Skip,
+    run.command(f"{what}: protoc failed", ["protoc", f"-I{PROTO}", *args, "ringpost/v1/process.proto"], run.Skip,
                 60)
 
 
@@ -53,11 +54,11 @@ def node(work):
 
 
 def c(work):
-    flags = run.command("libcurl, jansson or protobuf-c is not there",
+    flags = run.command("libcurl, jansson or protobuf-c is not installed",
                         ["pkg-config", "--cflags", "--libs", "libcurl", "jansson", "libprotobuf-c"], run.Skip, 60).split()
     made = work / "process-c"
     made.mkdir(exist_ok=True)
-    run.command("there is no protoc-c", ["protoc-c", f"-I{PROTO}", f"--c_out={made}", "ringpost/v1/process.proto"],
+    run.command("protoc-c failed", ["protoc-c", f"-I{PROTO}", f"--c_out={made}", "ringpost/v1/process.proto"],
                 run.Skip, 60)
     run.command("the program does not build", ["cc", "-Wall", "-Wextra", "-O1", f"-I{made}", "-o", str(made / "job"),
                                                str(HERE / "job.c"), str(made / "ringpost/v1/process.pb-c.c"), *flags],
@@ -75,14 +76,14 @@ def start(program, act, way, server, queue, what):
 
 
 def try_pair(server, requester, ask_way, worker, work_way, queue):
-    """What went wrong, or nothing."""
+    """Runs one job. Returns a description of the failure, or None."""
     doer = start(worker, "work", work_way, server, queue, "1")
     asker = start(requester, "run", ask_way, server, queue, LINE)
     try:
         out = asker.communicate(timeout=WAIT_S)[0].splitlines()
         doer.wait(timeout=WAIT_S)
     except subprocess.TimeoutExpired:
-        return f"no end; requester {asker.poll()}, worker {doer.poll()}"
+        return f"timed out; requester status {asker.poll()}, worker status {doer.poll()}"
     finally:
         for p in (asker, doer):
             if p.poll() is None:
@@ -109,7 +110,7 @@ def main():
         except run.Skip as e:
             left_out.append(f"{name}: {e}")
     if len(programs) < min(2, len(args.only)):
-        print(f"skipped: fewer than two languages can be had: {'; '.join(left_out)}")
+        print(f"skipped: fewer than two languages are available: {'; '.join(left_out)}")
         return 77
     server = run.ours(os.path.abspath(args.binaries))
     ways = ("native", "keys")
@@ -124,9 +125,9 @@ def main():
     finally:
         status = server.stop()
     if status:
-        faults.append(f"ringpostd ended with status {status}")
+        faults.append(f"ringpostd exited with status {status}")
     print("\n".join(f"FAIL {f}" for f in faults) or
-          f"{len(pairs)} pairs of {' '.join(programs)}; left out: {'; '.join(left_out) or 'none'}")
+          f"{len(pairs)} pairs of {' '.join(programs)}; skipped: {'; '.join(left_out) or 'none'}")
     return 1 if faults else 0
 
 

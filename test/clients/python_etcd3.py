@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""The cases with Python's etcd3: python_etcd3.py HOST:PORT CLIENT CASE... (see cases.py)"""
+"""Runs the cases of cases.py with Python's etcd3: python_etcd3.py HOST:PORT CLIENT CASE..."""
 import importlib.metadata
 import io
 import queue
@@ -34,14 +34,14 @@ def kind(event):
 
 
 class Watch:
-    """The answers of one watch in a queue."""
+    """A watch that collects its responses in a queue."""
 
     def __init__(self, c, key, **more):
         self.client, self.answers = c, queue.Queue()
         self.id = c.add_watch_callback(key, self.answers.put, **more)
 
     def events(self, count):
-        """The next ones, as many."""
+        """Waits for at least `count` more events, and returns them."""
         got = []
         while len(got) < count:
             answer = self.answers.get(timeout=cases.WAIT_S)
@@ -119,7 +119,7 @@ def watch_start(a):
 
 
 def watch_progress(a):
-    raise NotInLibrary("the library cannot ask for progress; by itself a server tells it after ten minutes")
+    raise NotInLibrary("the library cannot request progress, and a server sends it unasked only every ten minutes")
 
 
 def watch_cancel(a):
@@ -171,17 +171,17 @@ def lease_expiry(a):
 
 def lock(a):
     with connect(a) as one, connect(a) as two:
-        # Debian's tenacity is newer than the library knows: its lock does not wait, so nor does this.
+        # The library cannot wait for a lock with Debian's newer tenacity, so this case only takes free locks.
         first, second = one.lock("mutex", ttl=20), two.lock("mutex", ttl=20)
-        need(first.acquire(timeout=5), "the lock is free")
+        need(first.acquire(timeout=5), "cannot acquire the free lock")
         held = [first.is_acquired(), second.is_acquired()]
-        need(first.release(), "released")
-        need(second.acquire(timeout=5), "handed on")
+        need(first.release(), "cannot release the lock")
+        need(second.acquire(timeout=5), "cannot acquire the released lock")
         return held + [first.is_acquired(), second.is_acquired(), second.release()]
 
 
 def election(a):
-    raise NotInLibrary("the library has none")
+    raise NotInLibrary("the library lacks this feature")
 
 
 stm = election
@@ -199,7 +199,8 @@ def members(a):
     with connect(a) as c:
         own = list(c.members)[0]
         own.update(list(own.peer_urls))
-        # As a learner, so that an etcd of one node keeps its majority: newer than the library's .proto, field 2.
+        # The new member is a learner, so that a single-node etcd keeps its quorum.
+        # The library's .proto lacks isLearner (field 2), so the field is appended by hand.
         asked = pb.MemberAddRequest(peerURLs=["http://127.0.0.1:7"]).SerializeToString() + b"\x10\x01"
         added = c.clusterstub.MemberAdd(pb.MemberAddRequest.FromString(asked)).member
         there = len(list(c.members))
@@ -300,11 +301,11 @@ def queue_hand_on(a):
         second = Watch(c, mine).events(1)[0].key.decode()
         need(second.startswith(mine) and first.split("/")[-2:] == second.split("/")[-2:], f"{first} {second}")
         need(c.delete(second), "not acknowledged")
-        return "the same message under the other's key"
+        return "the same message under the second consumer's key"
 
 
 def auth(a):
-    """With the library's stubs: its client itself shows its token over TLS only."""
+    """Uses the library's stubs directly, because its client sends a token only over TLS."""
     with connect(a) as c:
         s = stubs.AuthStub(c.channel)
         for name, role in (("root", "root"), ("alice", "rw")):

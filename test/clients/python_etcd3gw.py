@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""The cases with Python's etcd3gw, by the JSON gateway: python_etcd3gw.py HOST:PORT CLIENT CASE... (see cases.py)"""
+"""Runs the cases of cases.py with etcd3gw, a JSON gateway client: python_etcd3gw.py HOST:PORT CLIENT CASE..."""
 import importlib.metadata
 import queue
 import uuid
@@ -15,7 +15,7 @@ from cases import NotInLibrary, need
 
 def connect(address):
     host, port = address.rsplit(":", 1)
-    # The library's own default is /v3alpha/, which etcd has no more.
+    # The library's default path is /v3alpha/, which etcd no longer serves.
     return etcd3gw.Etcd3Client(host=host, port=int(port), timeout=cases.WAIT_S, api_path="/v3/")
 
 
@@ -28,7 +28,7 @@ def error_of(f, *args, **more):
 
 
 class Watch:
-    """The events of one watch in a queue."""
+    """A watch that collects its events in a queue."""
 
     def __init__(self, c, key, **more):
         self.answers = queue.Queue()
@@ -122,7 +122,7 @@ def watch_start(a):
 
 
 def watch_progress(_):
-    raise NotInLibrary("the library shows events only")
+    raise NotInLibrary("the library exposes only events")
 
 
 def watch_cancel(a):
@@ -136,7 +136,7 @@ def watch_cancel(a):
         need(first.answers.empty(), "an event after the cancel")
     try:
         c.watch_once("silence", timeout=0.5)
-        raise AssertionError("an event of nothing")
+        raise AssertionError("an event arrived for a key that nobody wrote")
     except exceptions.WatchTimedOut:
         return str([both, rest])
 
@@ -169,7 +169,7 @@ def lock(a):
 
 
 def election(_):
-    raise NotInLibrary("the library has none")
+    raise NotInLibrary("the library lacks this feature")
 
 
 stm = election
@@ -233,11 +233,11 @@ def queue_hand_on(a):
         second = w.events(1)[0]["kv"]["key"].decode()
         need(second.startswith(other) and first.split("/")[-2:] == second.split("/")[-2:], f"{first} {second}")
         need(c.delete(second), "not acknowledged")
-    return "the same message under the other's key"
+    return "the same message under the second consumer's key"
 
 
 def auth(_):
-    raise NotInLibrary("the library has no users")
+    raise NotInLibrary("the library does not support authentication")
 
 
 if __name__ == "__main__":

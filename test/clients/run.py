@@ -1,16 +1,18 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Real client libraries, unchanged, against ringpostd and a real etcd; what comes out is compared.
+"""Runs unmodified etcd client libraries against ringpostd and a real etcd, and compares the results.
 
     run.py BINARIES [--client NAME]... [--work FOLDER] [--page FILE [--write]] [--prepare] [--verbose]
 
-Each client program does the cases of cases.py once with either server. A case passes when it works with
-ringpostd and says the same there as with etcd; queue cases exist with ringpostd only. Which calls of the API
-that took is read from ringpostd's /metrics: each call that the library has must be among them. --page compares
-the client's columns of the matrices in docs/reference/etcd-compatibility.md; with --write they are written anew, others stay.
---prepare only fetches and builds the client programs.
-What a client needs is fetched into the work folder, in the versions of its lock file. Where that cannot
-be had the client is skipped with the reason: status 77 when no client ran.
+Each client program runs the cases of cases.py against both servers. A case passes if it succeeds with ringpostd and
+gives the same result as with etcd. The queue cases run against ringpostd only. The script also reads ringpostd's
+/metrics to check that the cases made every API call that the library offers.
+
+--page compares the results with the client's columns in docs/reference/etcd-compatibility.md, and --write rewrites
+those columns. --prepare only downloads and builds the client programs.
+
+A client's dependencies are downloaded into the work folder, in the versions of its lock file. If they are
+unavailable, the client is skipped. The exit status is 77 if no client ran.
 """
 import argparse
 import json
@@ -38,7 +40,7 @@ CALLS_END = "<!-- end client calls -->"
 CALLS = [calls.short(c) for c in calls.calls(HERE.parents[1], calls.ETCD)]
 DEBIAN_PYTHON = "/usr/bin/python3"
 
-# Where ringpostd says something else than etcd 3.4, by intent: (case, what etcd says, what ringpostd says, why).
+# Intended differences from etcd 3.4: (case, pattern of etcd's result, pattern of ringpostd's result, reason).
 DIFFERS = [("newer", "(?i)unknown method|unimplemented", ".", "etcd 3.4 has no such calls")]
 
 
@@ -47,13 +49,13 @@ class Skip(Exception):
 
 
 def command(what, argv, error, seconds, **more):
-    """Runs argv; raises error(what, and its words about it)."""
+    """Runs argv and returns its output. On failure, raises `error` with `what` and the command's error lines."""
     try:
         p = subprocess.run(argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                            text=True, errors="replace", timeout=seconds, check=False, **more)
         out, status = p.stdout, p.returncode
     except FileNotFoundError:
-        raise Skip(f"there is no {argv[0]}") from None
+        raise Skip(f"{argv[0]} is not installed") from None
     except subprocess.TimeoutExpired:
         raise AssertionError(f"{argv[0]} did not finish within {seconds} s") from None
     if status != 0:
@@ -63,7 +65,7 @@ def command(what, argv, error, seconds, **more):
     return out
 
 
-# ---- clients: each gives the argv of its program, or raises Skip ----
+# ---- Clients. Each function prepares a client program and returns its argv, or raises Skip. ----
 
 
 def etcdctl(_):
@@ -75,13 +77,13 @@ def etcdctl(_):
 def debian_python(module, program):
     def prepare(_):
         python = DEBIAN_PYTHON if os.path.exists(DEBIAN_PYTHON) else sys.executable
-        command(f"Python has no {module}", [python, "-c", f"import {module}"], Skip, 60)
+        command(f"Python cannot import {module}", [python, "-c", f"import {module}"], Skip, 60)
         return [python, str(HERE / program)]
     return prepare
 
 
 def copied(name, work):
-    """The client's sources in the work folder, where its tools may write."""
+    """Copies a client's sources to the work folder, where its build tools may write, and returns the copy."""
     folder = work / name
     folder.mkdir(parents=True, exist_ok=True)
     shutil.copytree(HERE / name, folder, dirs_exist_ok=True)
@@ -97,9 +99,9 @@ def go_environment(work):
 
 def go_build(folder, version, work):
     program, env = work / f"{folder.name}-{version}", go_environment(work)
-    (folder / "go.mod").write_text("module ringpost/clients\n")  # says where the module is, no more
+    (folder / "go.mod").write_text("module ringpost/clients\n")  # only marks the module's root
     modfile = f"-modfile=go-{version}.mod"
-    command("the modules cannot be had", ["go", "mod", "download", modfile], Skip, FETCH_S, cwd=folder, env=env)
+    command("cannot download the modules", ["go", "mod", "download", modfile], Skip, FETCH_S, cwd=folder, env=env)
     command("the program does not build",
             ["go", "build", "-p", "2", "-mod=readonly", modfile, "-tags", f"clientv3_{version}", "-o", str(program), "."],
             AssertionError, BUILD_S, cwd=folder, env=env)
@@ -107,15 +109,15 @@ def go_build(folder, version, work):
 
 
 def go(version):
-    """All versions are built from one source; each has a module file and a tag."""
+    """Returns the function that builds one version of the Go client. Each version has a module file and a build tag."""
     return lambda work: go_build(copied("go", work), version, work)
 
 
 def npm_install(folder, work):
     """Installs the packages of the folder's lock file."""
     if not shutil.which("node"):
-        raise Skip("there is no node")
-    command("the packages cannot be had",
+        raise Skip("node is not installed")
+    command("cannot download the packages",
             ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline",
              "--cache", str(work / "cache" / "npm")], Skip, FETCH_S, cwd=folder)
 
@@ -127,15 +129,15 @@ def node(work):
 
 
 def complete_lock(folder, known, env):
-    """Cargo.lock is kept without the source of each package, which is the same for all: cargo says which."""
+    """Adds the `source` lines that the committed Cargo.lock omits. They name the registry, which depends on the host."""
     lock = folder / "Cargo.lock"
     pinned = lock.read_text()
     if not known.exists():
         lock.unlink()
-        command("the crates cannot be had", ["cargo", "generate-lockfile"], Skip, FETCH_S, cwd=folder, env=env)
+        command("cannot download the crates", ["cargo", "generate-lockfile"], Skip, FETCH_S, cwd=folder, env=env)
         known.write_text(re.search(r"^source = .*\n", lock.read_text(), re.M).group())
     lock.write_text(re.sub(r"^(?=checksum = )", known.read_text(), pinned, flags=re.M))
-    shutil.copystat(HERE / "rust" / "Cargo.lock", lock)  # as old as it is: nothing to build anew
+    shutil.copystat(HERE / "rust" / "Cargo.lock", lock)  # keep the timestamp, so that cargo does not rebuild
 
 
 def rust(work):
@@ -147,9 +149,9 @@ def rust(work):
             (cache / settings).symlink_to(home / settings)
     env = dict(os.environ, CARGO_HOME=str(cache), CARGO_TARGET_DIR=str(work / "rust-target"))
     if not shutil.which("protoc"):
-        raise Skip("there is no protoc")
+        raise Skip("protoc is not installed")
     complete_lock(folder, work / "cargo-source", env)
-    command("the crates cannot be had", ["cargo", "fetch", "--locked"], Skip, FETCH_S, cwd=folder, env=env)
+    command("cannot download the crates", ["cargo", "fetch", "--locked"], Skip, FETCH_S, cwd=folder, env=env)
     command("the program does not build", ["cargo", "build", "--locked", "--offline", "--jobs", "2"],
             AssertionError, BUILD_S, cwd=folder, env=env)
     return [str(work / "rust-target" / "debug" / "ringpost-clients")]
@@ -171,7 +173,7 @@ CLIENTS = {
 
 def etcd():
     if not shutil.which("etcd"):
-        raise Skip("etcd is not installed: nothing to compare with")
+        raise Skip("etcd is not installed, so the results cannot be compared")
     port, peer = free_port(), free_port()
     return Server("etcd", lambda d: [
         "etcd", "--data-dir", os.path.join(d, "data"), "--listen-client-urls", f"http://127.0.0.1:{port}",
@@ -181,14 +183,15 @@ def etcd():
 
 
 def ours(binaries):
-    # A consumer's return takes a process: on a busy machine more than the usual second.
-    # Members are taken in by a node that has a cluster.
+    """Starts a ringpostd for the cases."""
+    # A consumer that resumes may have to start a process, which can take seconds on a busy machine.
+    # MemberAdd requires a cluster UUID.
     return ringpost(binaries, "--queues-resume-ms", "3000", "--auth-bcrypt-cost", "4", "--cluster", str(uuid.uuid4()),
                     "--links-listen", str(free_port()))
 
 
 def ask(argv, server, client, names, verbose):
-    """{case: {ok, detail}} of one client against one server."""
+    """Runs the named cases of one client against one server, and returns {case: {ok, detail}}."""
     errors = None if verbose else subprocess.DEVNULL
     p = subprocess.Popen(argv + [f"127.0.0.1:{server.port}", client] + names, stdin=subprocess.DEVNULL,
                          stdout=subprocess.PIPE, stderr=errors, text=True)
@@ -203,7 +206,7 @@ def ask(argv, server, client, names, verbose):
             answer = json.loads(line)
             got[answer["case"]] = {"ok": answer["ok"], "detail": answer["detail"]}
         except (ValueError, KeyError, TypeError):
-            print(f"{client}: not an answer: {line}")
+            print(f"{client}: cannot parse the output line: {line}")
     return got
 
 
@@ -211,15 +214,18 @@ def ask(argv, server, client, names, verbose):
 
 
 def judge(case, theirs, ours_):
-    """(mark, note): "pass", "as etcd", "none" (the library has it not) or "FAIL"."""
+    """Compares a case's results with etcd and with ringpostd, and returns (mark, note).
+
+    The mark is "pass", "as etcd" (both fail alike), "none" (the library lacks the feature) or "FAIL".
+    """
     if ours_ is None:
-        return "FAIL", "the program gave no answer"
+        return "FAIL", "the program reported no result"
     if cases.ours_only(case):
         if ours_["ok"] is None:
             return "none", ours_["detail"]
         return ("pass", "") if ours_["ok"] else ("FAIL", ours_["detail"])
     if theirs is None:
-        return "FAIL", "the program gave no answer with etcd"
+        return "FAIL", "the program reported no result with etcd"
     if ours_["ok"] is None and theirs["ok"] is None:
         return "none", ours_["detail"]
     if ours_ == theirs:
@@ -233,7 +239,7 @@ def judge(case, theirs, ours_):
 
 
 def counted(text):
-    """{call: "pass" or "refused"} of what a server's /metrics say about calls that it got."""
+    """Returns {call: "pass" or "refused"} for the calls that a server received, given the text of its /metrics."""
     out = {}
     for name, labels in re.findall(r"^grpc_server_(started|msg_sent)_total\{(.*)\} [1-9]", text, re.M):
         of = dict(re.findall(r'(\w+)="([^"]*)"', labels))
@@ -244,7 +250,7 @@ def counted(text):
 
 
 def judge_calls(client, made):
-    """{call: mark} for every call: "pass", "refused", "none" or, when no case made it, "FAIL"."""
+    """Returns {call: mark}. The mark is "FAIL" if the calls made disagree with cases.LIBRARY_HAS_NOT."""
     out = {}
     for call in CALLS:
         has = cases.library_has(client, call)
@@ -253,7 +259,7 @@ def judge_calls(client, made):
 
 
 def run_client(client, args):
-    """{case: (mark, note)}, {call: mark} and the library's version."""
+    """Runs one client against both servers. Returns {case: (mark, note)}, {call: mark} and the library's version."""
     argv = CLIENTS[client](args.work)
     answers, made = [], {}
     for start, names in ((etcd, [n for n in cases.NAMES if not cases.ours_only(n)]),
@@ -265,9 +271,9 @@ def run_client(client, args):
                 made = counted(server.ask("GET", "/metrics")[1].decode())
         finally:
             status = server.stop()
-        # Status 16 says that a client has left messages in a queue.
+        # Status 16 means that a client has left messages in a queue.
         if server.name == "ringpost" and status not in (0, 16):
-            raise AssertionError(f"ringpostd ended with status {status}")
+            raise AssertionError(f"ringpostd exited with status {status}")
     theirs, mine = answers
     if args.verbose:
         print(json.dumps(mine, indent=1))
@@ -275,17 +281,17 @@ def run_client(client, args):
     return marks, judge_calls(client, made), mine.get("version", {}).get("detail", "unknown")
 
 
-# ---- the page ----
+# ---- The tables of the compatibility page ----
 
 
 def table(text, begin, end):
-    """The rows of a matrix's table, and all between its marks."""
+    """Returns the rows of the table between two markers, and the whole text between them."""
     body = text[text.index(begin) + len(begin):text.index(end)]
     return [[c.strip() for c in l.strip().strip("|").split("|")] for l in body.splitlines() if l.startswith("|")], body
 
 
 def read_page(text):
-    """{client: (version, {case: (mark, note)}, {call: mark})} of the matrices."""
+    """Parses both tables into {client: (version, {case: (mark, note)}, {call: mark})}."""
     rows, body = table(text, BEGIN, END)
     notes = dict(re.findall(r"^\* (\S+ \S+): (.*)$", body, re.M))
     if len(rows) < 3:
@@ -323,11 +329,11 @@ def write_page(path, text, columns):
 
 def compare_page(client, marks, by_call, columns):
     if client not in columns:
-        return [f"{client} is not in the matrix"]
+        return [f"{client} has no column in the compatibility page"]
     _, old, old_calls = columns[client]
-    return [f"the matrix says {client} {case}: {old.get(case, ('nothing',))[0]}, it is {marks[case][0]}"
+    return [f"the compatibility page has {client} {case}: {old.get(case, ('nothing',))[0]}, but the result is {marks[case][0]}"
             for case in cases.NAMES if old.get(case, ("",))[0] != marks[case][0]] + [
-            f"the matrix says {client} {call}: {old_calls.get(call, 'nothing')}, it is {by_call[call]}"
+            f"the compatibility page has {client} {call}: {old_calls.get(call, 'nothing')}, but the result is {by_call[call]}"
             for call in CALLS if old_calls.get(call) != by_call[call]]
 
 
@@ -350,7 +356,7 @@ def main():
                 print(f"skipped: {client}: {e}")
         return 0
     if os.access("/dev/shm", os.W_OK):
-        tempfile.tempdir = "/dev/shm"  # etcd writes each change to its disk
+        tempfile.tempdir = "/dev/shm"  # etcd syncs every write, which is slow on a disk
 
     columns = read_page(args.page.read_text()) if args.page else {}
     faults, ran, skipped = [], 0, []
@@ -365,7 +371,7 @@ def main():
             continue
         ran += 1
         found = [f"{client} {case}: {note}" for case, (mark, note) in marks.items() if mark == "FAIL"]
-        found += [f"{client}: no case makes {call}, or the library has it all the same"
+        found += [f"{client}: no case calls {call}, or a case calls it although LIBRARY_HAS_NOT lists it"
                   for call, mark in by_call.items() if mark == "FAIL"]
         if args.write:
             columns[client] = (version, marks, by_call)

@@ -6,7 +6,7 @@ package main
 
 import clientv3 "go.etcd.io/etcd/client/v3"
 
-// downgrade gives the errors of a cancel when there is none, and of versions that cannot be.
+// downgrade returns the errors for cancelling when no downgrade is in progress, and for invalid versions.
 func downgrade(r *run) (errors []string) {
 	_, err := r.cli.Downgrade(r.ctx, clientv3.DowngradeCancel, "")
 	errors = append(errors, err.Error())

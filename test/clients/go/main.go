@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// The cases with Go's clientv3: clients HOST:PORT CLIENT CASE... (see ../cases.py). One source for the
-// versions that go.mod and go-3.5.mod name.
+// Runs the cases of ../cases.py with Go's clientv3: clients HOST:PORT CLIENT CASE...
+// The same source is built with go-3.5.mod and with go-3.6.mod.
 package main
 
 import (
@@ -23,7 +23,7 @@ import (
 
 const wait = 15 * time.Second
 
-// run is one case under way: its client, its bound, and the words that are compared.
+// run is the state of a running case: its deadline, its client, and the results that run.py compares.
 type run struct {
 	ctx     context.Context
 	cli     *clientv3.Client
@@ -31,7 +31,7 @@ type run struct {
 	words   []string
 }
 
-// Errors end a case: must and need panic with them, and main tells.
+// must and need end a case by panicking. The function one recovers and reports the error.
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)
@@ -66,7 +66,7 @@ func (r *run) del(key string, opts ...clientv3.OpOption) *clientv3.DeleteRespons
 	return must(r.cli.Delete(r.ctx, key, opts...))
 }
 
-// next gives the next answer of a watch that has events.
+// next returns the next watch response that has events.
 func (r *run) next(ch clientv3.WatchChan) clientv3.WatchResponse {
 	for {
 		select {
@@ -251,12 +251,12 @@ func lock(r *run) {
 	go func() { done <- second.Lock(r.ctx) }()
 	select {
 	case err := <-done:
-		panic(fmt.Errorf("two hold it: %v", err))
+		panic(fmt.Errorf("two sessions hold the lock: %v", err))
 	case <-time.After(300 * time.Millisecond):
 	}
 	must(0, first.Unlock(r.ctx))
 	must(0, <-done)
-	// The lock goes with the session of its holder.
+	// Closing the holder's session releases the lock.
 	third := concurrency.NewMutex(one, "mutex")
 	go func() { done <- third.Lock(r.ctx) }()
 	must(0, two.Close())
@@ -279,7 +279,7 @@ func election(r *run) {
 	go func() { done <- second.Campaign(r.ctx, "two") }()
 	select {
 	case err := <-done:
-		panic(fmt.Errorf("two lead: %v", err))
+		panic(fmt.Errorf("two sessions are leaders: %v", err))
 	case <-time.After(300 * time.Millisecond):
 	}
 	must(0, first.Resign(r.ctx))
@@ -331,7 +331,7 @@ func cluster(r *run) {
 	r.say(n > 0)
 }
 
-// members adds a learner, so that an etcd of one node keeps its majority.
+// members adds a learner, so that a single-node etcd keeps its quorum.
 func members(r *run) {
 	url, moved := []string{"http://127.0.0.1:7"}, []string{"http://127.0.0.1:9"}
 	own := must(r.cli.MemberList(r.ctx)).Members[0]
@@ -369,7 +369,7 @@ func maintenance(r *run) {
 	r.say(length%512, err)
 }
 
-// newer asks what etcd 3.4 does not have; Downgrade only where the library has it.
+// newer makes the calls that etcd 3.4 lacks. It calls Downgrade only if the library offers that call.
 func newer(r *run) {
 	status := must(r.cli.AuthStatus(r.ctx))
 	r.say(status.Enabled, downgrade(r))
@@ -419,7 +419,7 @@ func queueDeliver(r *run) {
 	for i, e := range r.events(ch, 3) {
 		key := string(e.Kv.Key)
 		need(strings.HasPrefix(key, consumer+"/") && string(e.Kv.Value) == fmt.Sprintf("payload %d", i), "%v", e)
-		need(r.del(key).Deleted == 1 && r.del(key).Deleted == 0, "acknowledge of %s", key)
+		need(r.del(key).Deleted == 1 && r.del(key).Deleted == 0, "wrong result for the ack of %s", key)
 		r.say(string(e.Kv.Value))
 	}
 }
@@ -449,7 +449,7 @@ func queueHandOn(r *run) {
 	need(strings.HasPrefix(second, mine) && strings.TrimPrefix(first, consumer) == strings.TrimPrefix(second, mine),
 		"%s %s", first, second)
 	need(r.del(second).Deleted == 1, "not acknowledged")
-	r.say("the same message under the other's key")
+	r.say("the same message under the second consumer's key")
 }
 
 func auth(r *run) {
@@ -499,7 +499,7 @@ func version() string {
 	return "unknown"
 }
 
-// one does a case; an error or a panic of it is its outcome.
+// one runs a case and returns its result. A panic makes the case fail.
 func one(address, name string) (ok any, detail any) {
 	f, found := all[name]
 	if !found {

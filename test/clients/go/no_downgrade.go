@@ -4,5 +4,5 @@
 
 package main
 
-// downgrade is in no version before 3.6.
+// downgrade does nothing, because clientv3 has no Downgrade call before version 3.6.
 func downgrade(*run) []string { return nil }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// The cases with Node's etcd3: main.js HOST:PORT CLIENT CASE... (see ../cases.py)
+// Runs the cases of ../cases.py with Node's etcd3: main.js HOST:PORT CLIENT CASE...
 'use strict';
 
 const { randomUUID } = require('crypto');
@@ -27,7 +27,8 @@ async function errorOf(promise) {
   throw new Error('no error');
 }
 
-// Some errors break the circuit of a client, which then rests: who is refused has a client of his own.
+// Returns the error of a call that must fail. The call gets its own client, because some errors open
+// the client's circuit breaker, which blocks later calls.
 async function refused(call) {
   const other = dial();
   const error = await errorOf(call(other));
@@ -35,7 +36,7 @@ async function refused(call) {
   return error;
 }
 
-// The events of a watcher, as they come.
+// Collects a watcher's events as they arrive.
 class Events {
   constructor(watcher) {
     this.got = [];
@@ -128,7 +129,7 @@ const cases = {
   },
 
   async watch_progress() {
-    throw new NotInLibrary('the library cannot ask for progress; by itself a server tells it after ten minutes');
+    throw new NotInLibrary('the library cannot request progress, and a server sends it unasked only every ten minutes');
   },
 
   async watch_cancel(c) {
@@ -157,7 +158,7 @@ const cases = {
     const id = await lease.grant();
     const left = await c.leaseClient.leaseTimeToLive({ ID: id, keys: true });
     need(left.TTL > 55 && left.TTL <= 60, `${left.TTL} s are left`);
-    need((await c.leaseClient.leaseLeases()).leases.some(l => l.ID === id), 'the list has it not');
+    need((await c.leaseClient.leaseLeases()).leases.some(l => l.ID === id), 'the lease is missing from the list');
     const kept = await lease.keepaliveOnce();
     await lease.revoke();
     const lost = await errorOf(c.leaseClient.leaseRevoke({ ID: id }));
@@ -202,7 +203,7 @@ const cases = {
     second.on('elected', () => { both = true; });
     second.on('error', () => {});
     await sleep(300);
-    need(!both, 'two lead');
+    need(!both, 'two sessions are leaders');
     const before = await one.leader();
     await first.resign();
     await second.wait();
@@ -215,7 +216,8 @@ const cases = {
   },
 
   async stm(c) {
-    // In one revision: the library's default isolation conflicts for ever when it writes what it read of two.
+    // Create both keys in one revision. With the library's default isolation, a transaction that reads and
+    // writes keys of different revisions conflicts forever.
     await c.if('stm/a', 'Create', '==', 0).then(c.put('stm/a').value(100), c.put('stm/b').value(0)).commit();
     const move = () => c.stm({ retries: 20 }).transact(async tx => {
       const [a, b] = [await tx.get('stm/a').number(), await tx.get('stm/b').number()];
@@ -232,7 +234,7 @@ const cases = {
     return [members.length, (await c.maintenance.hash()).hash !== 0];
   },
 
-  // Of a learner, so that an etcd of one node keeps its majority.
+  // The new member is a learner, so that a single-node etcd keeps its quorum.
   async members(c) {
     const url = ['http://127.0.0.1:7'], moved = ['http://127.0.0.1:9'], m = c.cluster;
     const added = await m.memberAdd({ peerURLs: url, isLearner: true });
@@ -329,11 +331,11 @@ const cases = {
     need(second.startsWith(mine) && first.slice(consumer.length) === second.slice(mine.length), `${first} ${second}`);
     need((await c.delete().key(second)).deleted === '1', 'not acknowledged');
     await watcher.cancel();
-    return "the same message under the other's key";
+    return "the same message under the second consumer's key";
   },
 
   async auth(c) {
-    await c.role('root').create().catch(() => {}); // 3.4 makes it by itself when auth is enabled
+    await c.role('root').create().catch(() => {}); // ignore the error if the role exists already
     await c.user('root').create('rootpw');
     await c.user('root').addRole('root');
     await c.role('rw').create();
@@ -373,7 +375,7 @@ function prefix(text) {
 async function one(name) {
   if (!cases[name]) return [null, 'the program has no such case'];
   const c = dial();
-  const timer = new Promise((_, failed) => setTimeout(() => failed(new Error('it takes too long')), WAIT_MS).unref());
+  const timer = new Promise((_, failed) => setTimeout(() => failed(new Error('the case timed out')), WAIT_MS).unref());
   try {
     return [true, await Promise.race([cases[name](c), timer])];
   } catch (e) {

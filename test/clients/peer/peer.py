@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node of a cluster that is no ringpostd: gRPC and dictionaries, by docs/reference/wire-protocol.md and proto/ringpost/v1 alone. It
-has no link: frames come and go by ringpost.v1.Peer's Deliver and DeliverOne.
+"""An independent implementation of a cluster node, which tests that the wire protocol is fully documented.
 
-    peer = Peer(protos, cluster_uuid, secret)      # protos: a folder with what protoc made
+The node follows only docs/reference/wire-protocol.md and proto/ringpost/v1. It has no links, and exchanges frames
+through the gRPC fallback: the methods Deliver and DeliverOne of ringpost.v1.Peer.
+
+    peer = Peer(protos, cluster_uuid, secret)      # protos: the modules rpc_pb2, peer_pb2 and repl_pb2
     peer.serve(); peer.dial("127.0.0.1:2379")
 """
 import hashlib
@@ -21,7 +23,7 @@ TYPES = {"FORWARD": 9, "DELIVER": 10, "ACCEPTED": 11, "REJECTED": 12, "QACK": 13
          "WITHDRAW": 17, "RESUME": 18, "CLAIM": 24, "HANDOVER": 25, "CONFIRM": 26}
 NAMES = {v: k for k, v in TYPES.items()}
 OK, NOT_FOUND = 0, 7
-# Fields of a queue message by bit: name, struct.
+# The optional fields of a queue message, in the order of their presence bits: (name, struct format).
 FIELDS = [("idx", "Q"), ("alloc_node", "Q"), ("uuid", "16s"), ("producer", "QQQ"), ("token", "Q"), ("mod_revision", "Q"),
           ("attempt", "I"), ("count", "I"), ("status", "B"), ("tail_length", "B"), ("total", "I"), ("control", "BI"),
           ("name", None), ("holder", "QQ"), ("age", "QI")]
@@ -41,7 +43,7 @@ def node_id(u):
 
 
 class Message:
-    """One message, as one flat frame (docs/reference/wire-protocol.md, Unary)."""
+    """A queue message, encoded as a single frame. See "The gRPC fallback" in docs/reference/wire-protocol.md."""
 
     def __init__(self, kind, name, epoch=0, dispatcher=0, flags=0, tail=b"", value=b"", **fields):
         self.kind, self.name, self.epoch, self.dispatcher, self.flags = kind, name, epoch, dispatcher, flags
@@ -89,12 +91,12 @@ class Message:
 
 
 def connect(address):
-    """A connection of its own: the proof is one connection's, and gRPC would share it."""
+    """Opens a channel that shares no connection with others, because authentication applies to one connection."""
     return grpc.insecure_channel(address, options=(("grpc.use_local_subchannel_pool", 1),))
 
 
 class Other:
-    """A node as seen from here: calls to it, and one Deliver stream."""
+    """The connection to another node, which carries unary calls and one Deliver stream."""
 
     def __init__(self, peer, address):
         self.peer, self.address = peer, address
@@ -102,7 +104,7 @@ class Other:
         status = peer.rpc.StatusResponse.FromString(
             self.call("/etcdserverpb.Maintenance/Status", b""))
         self.node = status.header.member_id
-        assert status.header.cluster_id == node_id(peer.cluster), "another cluster"
+        assert status.header.cluster_id == node_id(peer.cluster), "the node belongs to another cluster"
         self.prove()
         self.out, self.waiting, self.last = queue.Queue(), {}, 0
         self.lock = threading.Lock()
@@ -135,7 +137,7 @@ class Other:
                     box.put(e)
 
     def send(self, message):
-        """Its status at the other node; through the stream."""
+        """Sends a message on the Deliver stream, and returns the response as (status, epoch, dispatcher)."""
         box = queue.Queue()
         with self.lock:
             self.last += 1
@@ -166,12 +168,12 @@ class Peer:
         self.boot = int(time.time() * 1e6)
         self.store, self.lock = {}, threading.RLock()  # key: ReplRecord
         self.others, self.proofs = {}, {}
-        self.handlers = {}  # of messages, by kind
+        self.handlers = {}  # message type: function
         self.counts = {"stream": 0, "unary": 0}
         self.with_deliver = with_deliver
         self.work = futures.ThreadPoolExecutor(8)
 
-    # ---- the secret ----
+    # ---- authentication ----
 
     def mac(self, direction, client, server, client_nonce, server_nonce):
         text = (b"ringpost prove 1\0" + bytes([direction]) + self.cluster.bytes + struct.pack(">QQ", client, server)
@@ -181,7 +183,7 @@ class Peer:
     def on_prove(self, data, context):
         ask, who = self.pb.ProveRequest.FromString(data), context.peer()
         if ask.cluster != self.cluster.bytes:
-            context.abort(grpc.StatusCode.PERMISSION_DENIED, "another cluster")
+            context.abort(grpc.StatusCode.PERMISSION_DENIED, "the node belongs to another cluster")
         reply = self.pb.ProveReply(node=self.node)
         if who not in self.proofs:
             reply.frame = os.urandom(32)
@@ -202,7 +204,7 @@ class Peer:
 
     @staticmethod
     def rank(key, deleted, stamp, node, value, epoch=0):
-        """A dispatcher's record goes by (epoch, node in it), all others by (stamp, writer)."""
+        """Returns a write's rank in conflicts: by (epoch, dispatcher) for a queue record, otherwise by (stamp, writer)."""
         if key.startswith(b"/q/") and key.count(b"/") == 2:
             fields = value.split(b";")
             for f in fields:
@@ -225,7 +227,7 @@ class Peer:
         return self.repl.ReplApplyReply(hello=self.hello(), taken=len(m.records)).SerializeToString()
 
     def on_sync(self, data, context):
-        """Every range differs, so that each is compared key by key: it is a small store."""
+        """Handles Sync. The store is small, so this reports every range as different and compares key by key."""
         m = self.repl.ReplSync.FromString(data)
         reply = self.repl.ReplSyncReply(hello=self.hello(), differ=range(len(m.ranges)))
         if not m.HasField("listed"):
@@ -279,10 +281,10 @@ class Peer:
             yield self.pb.Frame(id=m.id, frame=self.take(m.frame)).SerializeToString()
 
     def later(self, fn, *args):
-        """Calls from within a handler are made behind its answer, in order."""
+        """Runs fn on a thread pool, so that a handler can respond without waiting for its own calls."""
         self.work.submit(fn, *args)
 
-    # ---- life ----
+    # ---- startup and shutdown ----
 
     def on_status(self, data, context):
         reply = self.rpc.StatusResponse()

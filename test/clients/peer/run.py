@@ -1,9 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""A peer in Python takes part in a cluster of two ringpostd: it joins by MemberAdd, gets and writes keys, consumes
-from a queue that one of them dispatches, and dispatches one itself.
+"""Tests that the Python node of peer.py can take part in a cluster of two ringpostd nodes.
 
     run.py BINARIES SOURCE
+
+The Python node joins through MemberAdd, replicates keys in both directions, consumes from a queue of another node,
+and acts as the dispatcher of a queue.
 """
 import os
 import subprocess
@@ -26,7 +28,7 @@ from peer import Message, OK, Other, Peer, connect  # noqa: E402
 
 
 def protos(source, folder):
-    """Modules of the .proto files, made by protoc."""
+    """Generates Python modules from the .proto files in `folder`, and returns the modules."""
     root = os.path.abspath(os.path.join(source, "proto"))
     files = ["ringpost/v1/peer.proto", "ringpost/v1/repl.proto", "etcdserverpb/rpc.proto", "mvccpb/kv.proto",
              "authpb/auth.proto"]
@@ -45,7 +47,7 @@ def join(peer, nodes):
     for n in nodes:
         wait_until(f"node {n.index} sees the peer online", 30, lambda n=n: any(
             "python" in line and "online" in line for line in n.ctl("nodes").splitlines()))
-        wait_until("its name is in the list", 10, lambda n=n: "python" in n.etcdctl("member", "list").stdout)
+        wait_until("the member list has the peer's name", 10, lambda n=n: "python" in n.etcdctl("member", "list").stdout)
 
 
 def keys(peer, a, b):
@@ -56,12 +58,12 @@ def keys(peer, a, b):
         wait_until("a node has the peer's key", 10,
                    lambda n=n: n.etcdctl("get", "--print-value-only", "answer").stdout.strip() == "from Python")
     b.etcdctl("del", "greeting")
-    wait_until("the delete", 10, lambda: peer.value(b"greeting") is None)
-    print("  keys go both ways")
+    wait_until("the peer sees the delete", 10, lambda: peer.value(b"greeting") is None)
+    print("  keys replicate in both directions")
 
 
 class Consumer:
-    """A consumer that lives at the peer; `dispatcher` is a node."""
+    """A consumer whose node is the Python peer. `dispatcher` is the id of the node that owns the queue."""
 
     def __init__(self, peer, name, dispatcher, count):
         self.peer, self.name, self.other = peer, name, peer.others[dispatcher]
@@ -101,12 +103,12 @@ def consume(peer, a):
     assert c.done.wait(30), (len(c.got), len(c.replies))
     assert c.got == [b"work %d" % i for i in range(count)], c.got
     assert c.replies == [(OK, 1)] * count, c.replies
-    wait_until("nothing is held at A", 10, lambda: a.stats()["queue_messages"] == 0)
+    wait_until("node A has no messages left", 10, lambda: a.stats()["queue_messages"] == 0)
     print(f"  {count} messages consumed and acknowledged, in order; {peer.counts}")
 
 
 class Dispatcher:
-    """The queue is dispatched by the peer: forwards come, and go to whoever says that it is there."""
+    """A dispatcher at the Python peer. It delivers forwarded messages to the consumer that last sent RESUME."""
 
     def __init__(self, peer, name):
         self.peer, self.name = peer, name
@@ -158,7 +160,7 @@ class Dispatcher:
 def dispatch(peer, a, b):
     d = Dispatcher(peer, b"by-python")
     for n in (a, b):
-        wait_until("the nodes know who dispatches", 10, lambda n=n: n.etcdctl(
+        wait_until("the nodes know the dispatcher", 10, lambda n=n: n.etcdctl(
             "get", "--print-value-only", "/q/by-python").stdout.startswith(str(peer.node)))
     w = b.watch(f"/q/by-python/consumer/{uuid.uuid4()}")
     for i in range(10):
@@ -166,7 +168,7 @@ def dispatch(peer, a, b):
     for i in range(10):
         key = w.wait(f"task {i}", 20)
         assert b.etcdctl("del", key).stdout.strip() == "1", key
-        assert b.etcdctl("del", key).stdout.strip() == "0", "an acknowledge may be repeated"
+        assert b.etcdctl("del", key).stdout.strip() == "0", "a repeated ack must delete nothing"
     assert [v for v in w.lines() if v.startswith("task")] == [f"task {i}" for i in range(10)]
     assert d.acked == [b"task %d" % i for i in range(10)] and not d.held and not d.waiting
     w.stop()
@@ -174,23 +176,23 @@ def dispatch(peer, a, b):
 
 
 def strangers(modules, cluster, node):
-    """Without the secret there is no stream."""
+    """Checks that a client without the shared secret can neither authenticate nor open a Deliver stream."""
     stranger = Peer(modules, cluster, b"not the secret at all, but long enough")
     stranger.serve()
     try:
         Other(stranger, node.client)
-        raise RuntimeError("a stranger proved itself")
+        raise RuntimeError("a peer with the wrong secret was authenticated")
     except grpc.RpcError as e:
         assert e.code() == grpc.StatusCode.PERMISSION_DENIED, e
     channel = connect(node.client)
     try:
         list(channel.stream_stream("/ringpost.v1.Peer/Deliver")(iter([b""]), timeout=10))
-        raise RuntimeError("a stream without a proof")
+        raise RuntimeError("an unauthenticated Deliver stream was accepted")
     except grpc.RpcError as e:
         assert e.code() == grpc.StatusCode.PERMISSION_DENIED, e
     channel.close()
     stranger.stop()
-    print("  a stranger is refused")
+    print("  a peer without the secret is refused")
 
 
 def play(modules, with_deliver):
@@ -215,9 +217,9 @@ def main():
     with tempfile.TemporaryDirectory() as folder:
         modules = protos(sys.argv[2], folder)
         for with_deliver in (True, False):
-            print("by Deliver" if with_deliver else "by DeliverOne, where the peer has no other", flush=True)
+            print("with Deliver" if with_deliver else "with a peer that offers only DeliverOne", flush=True)
             play(modules, with_deliver)
-    print("holds")
+    print("passed")
 
 
 main()

@@ -1,15 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A job and its worker: by ringpost.v1.Process, with libcurl's HTTP/2 and protobuf-c, and by keys,
- *with the JSON gateway of etcd's API. The job is a line, and its answer each of its words in upper
- *case.
+ * A job requester and a worker for ../process.py. The "native" mode calls ringpost.v1.Process with
+ * libcurl's HTTP/2 and protobuf-c. The "keys" mode uses etcd's JSON gateway.
  *
- *	job run|work native|keys HOST:PORT QUEUE LINE|COUNT
+ *   job run|work native|keys HOST:PORT QUEUE LINE|COUNT
  *
- *	protoc-c --c_out=. ringpost/v1/process.proto		(in proto/ of Ringpost)
- *	cc -I. job.c ringpost/v1/process.pb-c.c $(pkg-config --cflags --libs libcurl jansson
- *libprotobuf-c)
+ * `run` submits LINE and prints the response chunks. `work` runs COUNT jobs, and responds with each
+ * word in upper case. ../process.py has the build commands.
  */
 #include <ctype.h>
 #include <curl/curl.h>
@@ -20,7 +18,7 @@
 #include <string.h>
 
 static const char *address, *queue, *what;
-static int left; /* jobs of a worker */
+static int left; /* the number of jobs that the worker has yet to run */
 
 static void must(int good, const char *text)
 {
@@ -30,7 +28,7 @@ static void must(int good, const char *text)
 	exit(1);
 }
 
-/* The next word of a line in upper case; NULL: there is none. */
+/* Returns the next word in upper case, in a static buffer, or NULL at the end of the line. */
 static char *next_word(const char **at, const char *end)
 {
 	static char word[256];
@@ -44,14 +42,14 @@ static char *next_word(const char **at, const char *end)
 	return n > 0 ? word : NULL;
 }
 
-/* ---- gRPC: each message behind a zero and its length ---- */
+/* ---- gRPC. Each message has a prefix: a zero byte and a 32-bit length. ---- */
 
 struct stream {
 	CURL *curl;
 	void (*take)(struct stream *s, const uint8_t *data, size_t length);
-	char out[1 << 16], in[1 << 20]; /* to be sent, and not whole yet */
+	char out[1 << 16], in[1 << 20]; /* unsent bytes; received bytes of an incomplete message */
 	size_t out_length, in_length;
-	int over; /* no more is sent */
+	int over; /* half-close the stream once `out` is empty */
 };
 
 static void say(struct stream *s, const ProtobufCMessage *m)
@@ -59,7 +57,7 @@ static void say(struct stream *s, const ProtobufCMessage *m)
 	size_t length = protobuf_c_message_get_packed_size(m);
 	char *at = s->out + s->out_length;
 
-	must(s->out_length + 5 + length <= sizeof(s->out), "too much at once");
+	must(s->out_length + 5 + length <= sizeof(s->out), "the send buffer is full");
 	at[0] = 0;
 	at[1] = (char)(length >> 24);
 	at[2] = (char)(length >> 16);
@@ -89,7 +87,7 @@ static size_t on_receive(char *data, size_t size, size_t count, void *user)
 	const uint8_t *at = (const uint8_t *)s->in;
 	size_t used = 0, length;
 
-	must(s->in_length + size * count <= sizeof(s->in), "too long an answer");
+	must(s->in_length + size * count <= sizeof(s->in), "the response is too long");
 	memcpy(s->in + s->in_length, data, size * count);
 	s->in_length += size * count;
 	while (s->in_length - used >= 5) {
@@ -105,7 +103,7 @@ static size_t on_receive(char *data, size_t size, size_t count, void *user)
 	return size * count;
 }
 
-/* The status of a call is in the headers that come last. */
+/* Exits if the grpc-status trailer reports an error. */
 static size_t on_header(char *line, size_t size, size_t count, void *user)
 {
 	(void)user;
@@ -139,7 +137,7 @@ static void take_event(struct stream *s, const uint8_t *data, size_t length)
 	Ringpost__V1__RunEvent *e = ringpost__v1__run_event__unpack(NULL, length, data);
 
 	(void)s;
-	must(e != NULL, "not an event");
+	must(e != NULL, "cannot decode a RunEvent");
 	if (e->event_case == RINGPOST__V1__RUN_EVENT__EVENT_OUTPUT)
 		printf("%.*s\n", (int)e->output->data.len, (char *)e->output->data.data);
 	if (e->event_case == RINGPOST__V1__RUN_EVENT__EVENT_FAILED)
@@ -160,7 +158,7 @@ static void run_native(struct stream *s)
 	request.job = &job;
 	s->take = take_event;
 	say(s, &request.base);
-	s->over = 1; /* no more jobs; the answers come all the same */
+	s->over = 1; /* half-close; the job's events still arrive */
 	call(s, "Run");
 }
 
@@ -189,7 +187,7 @@ static void take_item(struct stream *s, const uint8_t *data, size_t length)
 {
 	Ringpost__V1__WorkItem *m = ringpost__v1__work_item__unpack(NULL, length, data);
 
-	must(m != NULL, "not an item");
+	must(m != NULL, "cannot decode a WorkItem");
 	if (m->item_case == RINGPOST__V1__WORK_ITEM__ITEM_ASSIGNED) {
 		do_job(s, m->job, m->assigned);
 	} else if (m->item_case == RINGPOST__V1__WORK_ITEM__ITEM_SETTLED &&
@@ -213,7 +211,7 @@ static void work_native(struct stream *s)
 	call(s, "Work");
 }
 
-/* ---- keys: JSON with base64, the answers of a watch a line each ---- */
+/* ---- The JSON gateway. Bytes are base64, and a watch sends one response per line. ---- */
 
 static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
@@ -257,7 +255,7 @@ static size_t ignore(char *data, size_t size, size_t count, void *user)
 	return size * count;
 }
 
-/* take: value. */
+/* Puts a JSON value on a key. Takes ownership of `value`. */
 static void put(const char *key, json_t *value)
 {
 	char *text = json_dumps(value, JSON_COMPACT), *key64 = encode(key), *value64 = encode(text);
@@ -281,7 +279,7 @@ static const char *uuid(char text[37])
 {
 	FILE *file = fopen("/proc/sys/kernel/random/uuid", "r");
 
-	must(file && fgets(text, 37, file), "no uuid");
+	must(file && fgets(text, 37, file), "cannot read a UUID");
 	fclose(file);
 	return text;
 }
@@ -341,7 +339,7 @@ static void take_line(const char *text, int working)
 		char *key, *value;
 
 		if (json_object_get(event, "type") || done)
-			continue; /* no type is PUT; DELETE: nobody waits for that job any more */
+			continue; /* a PUT event has no type; a DELETE event withdraws the job */
 		key = decode(json_string_value(json_object_get(kv, "key")));
 		value = decode(json_string_value(json_object_get(kv, "value")));
 		if (working)
@@ -364,7 +362,7 @@ static size_t on_lines(char *data, size_t size, size_t count, void *user)
 		used = 0;
 		take_line(line, *(int *)user);
 	}
-	return done ? 0 : size * count; /* 0 ends the watch */
+	return done ? 0 : size * count; /* returning 0 ends the watch */
 }
 
 static void consume(CURL *curl, const char *name, int working)

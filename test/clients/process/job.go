@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// A job and its worker: by ringpost.v1.Process, and by keys with etcd's client. The job is a line, and its
-// answer each of its words in upper case.
+// A job requester and a worker for ../process.py, through ringpost.v1.Process or through keys with clientv3.
+// `run` submits LINE and prints the response chunks. `work` runs COUNT jobs, and responds with each
+// word in upper case.
 //
 //	job run|work native|keys HOST:PORT QUEUE LINE|COUNT
 //
-// In proto/ of Ringpost:
+// To generate the message types, run this in Ringpost's proto/ folder:
 //
 //	protoc --go_out=. --go_opt=paths=source_relative,Mringpost/v1/process.proto=ringpost/clients/ringpost/v1 \
 //		ringpost/v1/process.proto
@@ -30,7 +31,7 @@ import (
 
 var act, way, address, queue, what = os.Args[1], os.Args[2], os.Args[3], os.Args[4], os.Args[5]
 
-// A stream both ways.
+// call opens a bidirectional stream to a method of the job service.
 func call(method string) grpc.ClientStream {
 	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	check(err)
@@ -50,7 +51,7 @@ func runNative() {
 	stream := call("Run")
 	job := &pb.Job{Queue: queue, Data: []byte(what), TtlMs: 20000}
 	check(stream.SendMsg(&pb.RunRequest{Act: &pb.RunRequest_Job{Job: job}}))
-	check(stream.CloseSend()) // no more jobs; the answers come all the same
+	check(stream.CloseSend()) // half-close; the job's events still arrive
 	for {
 		var event pb.RunEvent
 		err := stream.RecvMsg(&event)
@@ -91,7 +92,7 @@ func workNative(count int) {
 	}
 }
 
-// What by keys is the value of a job, and of an answer.
+// message is the JSON value of a job's envelope or of a response chunk.
 type message struct {
 	V       int     `json:"v"`
 	TtlMs   int     `json:"ttl_ms,omitempty"`
@@ -120,7 +121,7 @@ func uuid() string {
 	return strings.TrimSpace(string(text))
 }
 
-// Calls take for each message that comes to the consumer, until it says true.
+// consume watches a queue. It calls ready once the watch exists, and take for each message until take returns true.
 func consume(client *clientv3.Client, queue string, ready func(), take func(key string, m message) bool) {
 	ctx := clientv3.WithRequireLeader(context.Background())
 	events := client.Watch(ctx, "/q/"+queue+"/consumer/"+uuid(), clientv3.WithCreatedNotify())
@@ -131,7 +132,7 @@ func consume(client *clientv3.Client, queue string, ready func(), take func(key 
 		}
 		for _, event := range answer.Events {
 			if event.Type != clientv3.EventTypePut {
-				continue // nobody waits for that job any more
+				continue // a DELETE event withdraws the job
 			}
 			var m message
 			check(json.Unmarshal(event.Kv.Value, &m))

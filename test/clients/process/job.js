@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// A job and its worker: by ringpost.v1.Process, and by keys with etcd3. The job is a line, and its answer
-// each of its words in upper case.
+// A job requester and a worker for ../process.py, through ringpost.v1.Process or through keys with etcd3.
+// `run` submits LINE and prints the response chunks. `work` runs COUNT jobs, and responds with each
+// word in upper case.
 //
 //     job.js run|work native|keys HOST:PORT QUEUE LINE|COUNT
 //
-// npm install @grpc/grpc-js @grpc/proto-loader etcd3; PROTO names the folder proto/ of Ringpost.
+// The program uses the packages of ../node. The environment variable PROTO names Ringpost's proto/ folder.
 'use strict';
 
 const { randomUUID } = require('crypto');
@@ -29,7 +30,7 @@ function runNative() {
     if (event.event === 'failed') throw new Error(`${event.failed.code}: ${event.failed.reason}`);
   });
   call.write({ job: { queue, data: Buffer.from(what), ttlMs: 20000 } });
-  call.end(); // no more jobs; the answers come all the same
+  call.end(); // half-close; the job's events still arrive
 }
 
 function workNative() {
@@ -72,7 +73,7 @@ async function workKeys() {
   const watcher = await etcd.watch().key(`/q/${queue}/consumer/${randomUUID()}`).create();
   let left = Number(what);
   await new Promise(resolve => {
-    // A 'delete' of the same key says that nobody waits for that job any more.
+    // This worker ignores 'delete' events, which withdraw a job.
     watcher.on('put', async event => {
       const job = JSON.parse(event.value.toString());
       const answerKey = `/q/${job.reply_to}/producer/${event.key.toString().split('/').pop()}`;

@@ -1,11 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""A job and its worker: by ringpost.v1.Process, and by keys with python-etcd3. The job is a line, and its
-answer each of its words in upper case.
+"""A job requester and a worker for ../process.py, through ringpost.v1.Process or through keys with python-etcd3.
 
     job.py run|work native|keys HOST:PORT QUEUE LINE|COUNT
 
-    protoc --python_out=. ringpost/v1/process.proto      (in proto/; then PYTHONPATH says where that is)
+`run` submits LINE and prints the response chunks. `work` runs COUNT jobs, and responds with each word in upper case.
+PYTHONPATH must contain the module that protoc generates from proto/ringpost/v1/process.proto.
 """
 import json
 import sys
@@ -20,7 +20,7 @@ host, port = address.split(":")
 
 
 def call(method, requests, answer):
-    """A stream both ways: what is sent is what `requests` yields."""
+    """Opens a bidirectional stream that sends what `requests` yields, and returns an iterator of the responses."""
     channel = grpc.insecure_channel(address)
     return channel.stream_stream(f"/ringpost.v1.Process/{method}", request_serializer=lambda m: m.SerializeToString(),
                                  response_deserializer=answer.FromString)(requests)
@@ -40,7 +40,7 @@ def work_native():
     say = queues.Queue()
     say.put(pb.WorkEvent(register=pb.Register(queue=queue)))
     left = int(what)
-    for item in call("Work", iter(say.get, None), pb.WorkItem):  # None: no more
+    for item in call("Work", iter(say.get, None), pb.WorkItem):  # None half-closes the stream
         if item.HasField("assigned"):
             for word in item.assigned.data.decode().split():
                 say.put(pb.WorkEvent(job=item.job, output=pb.Output(data=word.upper().encode())))
@@ -74,7 +74,7 @@ def work_keys():
     left = int(what)
     for event in events:
         if not isinstance(event, etcd3.events.PutEvent):
-            continue  # nobody waits for that job any more
+            continue  # a DELETE event withdraws the job
         job = json.loads(event.value)
         answer_key = f"/q/{job['reply_to']}/producer/{event.key.decode().rsplit('/', 1)[1]}"
         for word in job["data"].split():

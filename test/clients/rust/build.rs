@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//! The library's version, which the program prints: as Cargo.lock has it.
+//! Reads the version of etcd-client from Cargo.lock, so that the program can report it.
 
 fn main() {
     let lock = std::fs::read_to_string("Cargo.lock").expect("Cargo.lock");

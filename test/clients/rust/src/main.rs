@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-//! The cases with Rust's etcd-client: ringpost-clients HOST:PORT CLIENT CASE... (see ../../cases.py)
+//! Runs the cases of ../../cases.py with Rust's etcd-client: ringpost-clients HOST:PORT CLIENT CASE...
 
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, Compare, CompareOp, ConnectOptions, DeleteOptions,
@@ -16,7 +16,7 @@ const WAIT: Duration = Duration::from_secs(15);
 type Error = Box<dyn std::error::Error>;
 type Outcome = Result<String, Error>;
 
-/// What the library cannot do at all.
+/// The error for a case whose feature the library lacks.
 #[derive(Debug)]
 struct NotInLibrary(&'static str);
 
@@ -64,7 +64,7 @@ async fn put(c: &mut Client, key: &str, value: &str) -> Result<i64, Error> {
     Ok(c.put(key, value, None).await?.header().ok_or("no header")?.revision())
 }
 
-/// A watch whose created answer has come.
+/// Opens a watch and waits for its `created` response. Returns the watch id and the stream.
 async fn watched(c: &mut Client, key: &str, options: WatchOptions) -> Result<(i64, WatchStream), Error> {
     let mut stream = c.watch(key, Some(options)).await?;
     let first = timeout(WAIT, stream.message()).await??.ok_or("the stream has ended")?;
@@ -300,11 +300,11 @@ async fn lock(a: &str) -> Outcome {
     let waiting =
         tokio::spawn(async move { two.lock("mutex", Some(LockOptions::new().with_lease(lease))).await.map(|r| (two, r)) });
     sleep(Duration::from_millis(300)).await;
-    need(!waiting.is_finished(), "two hold it")?;
+    need(!waiting.is_finished(), "two sessions hold the lock")?;
     one.unlock(first.key()).await?;
     let (mut two, second) = timeout(WAIT, waiting).await???;
     let ours = second.key().starts_with(b"mutex/");
-    // The lock goes with its lease.
+    // Revoking the lease releases the lock.
     two.lease_revoke(lease).await?;
     let third = timeout(WAIT, one.lock("mutex", Some(LockOptions::new().with_lease(leases[0])))).await??;
     one.unlock(third.key()).await?;
@@ -324,7 +324,7 @@ async fn election(a: &str) -> Outcome {
     one.proclaim("still one", Some(ProclaimOptions::new().with_leader(first.clone()))).await?;
     words.push(observed(&mut seen).await?);
     sleep(Duration::from_millis(300)).await;
-    need(!waiting.is_finished(), "two lead")?;
+    need(!waiting.is_finished(), "two sessions are leaders")?;
     one.resign(Some(ResignOptions::new().with_leader(first))).await?;
     let (mut two, second) = timeout(WAIT, waiting).await???;
     words.push(observed(&mut seen).await?);
@@ -491,13 +491,13 @@ async fn queue_hand_on(a: &str) -> Outcome {
     let second = key_of(&events(&mut stream, 1).await?[0]);
     need(second.starts_with(&mine) && first[consumer.len()..] == second[mine.len()..], format!("{first} {second}"))?;
     need(c.delete(second, None).await?.deleted() == 1, "not acknowledged")?;
-    Ok("the same message under the other's key".into())
+    Ok("the same message under the second consumer's key".into())
 }
 
 async fn auth(a: &str) -> Outcome {
     let mut c = dial(a).await?;
     c.user_add("root", "rootpw", None).await?;
-    let _ = c.role_add("root").await; // 3.4 makes it by itself when auth is enabled
+    let _ = c.role_add("root").await; // ignore the error if the role exists already
     c.user_grant_role("root", "root").await?;
     c.role_add("rw").await?;
     c.role_grant_permission("rw", Permission::read_write("auth/").with_prefix()).await?;
@@ -535,7 +535,7 @@ async fn run(a: &str, name: &str) -> Outcome {
         "lease_expiry" => lease_expiry(a).await,
         "lock" => lock(a).await,
         "election" => election(a).await,
-        "stm" => Err(Box::new(NotInLibrary("the library has none"))),
+        "stm" => Err(Box::new(NotInLibrary("the library lacks this feature"))),
         "cluster" => cluster(a).await,
         "members" => members(a).await,
         "maintenance" => maintenance(a).await,
@@ -563,7 +563,7 @@ async fn main() {
             Ok(Ok(detail)) => say(client, name, Some(true), detail),
             Ok(Err(e)) if e.is::<NotInLibrary>() => say(client, name, None, e.to_string()),
             Ok(Err(e)) => say(client, name, Some(false), e.to_string()),
-            Err(_) => say(client, name, Some(false), "it takes too long".into()),
+            Err(_) => say(client, name, Some(false), "the case timed out".into()),
         }
     }
 }
