@@ -9,6 +9,7 @@ lint_tests = {
 	'cluster_tests': [],
 	'comments': [],
 	'counters': [],
+	'cycles': [],
 	'docs': [],
 	'format': [],
 	'options': [],

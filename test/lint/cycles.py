@@ -1,0 +1,58 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Checks the cycles of calls between the files of each folder of lib/.
+
+A folder's largest cycle must have exactly the size that LARGEST records, so a cycle can neither appear nor grow,
+and the table is lowered whenever a cycle shrinks.
+"""
+import re
+
+import tree
+
+# The number of files in the largest cycle of each folder that has one.
+LARGEST = {
+    "base/tls": 2,
+    "net/tcp": 4,
+    "cluster/link": 4,
+    "cluster/stream": 7,
+    "queue": 35,
+    "api/http": 3,
+    "api/grpc": 2,
+    "node/conf": 3,
+}
+
+
+def call_graph(folder):
+    """Returns a dictionary from each source file of a folder to the other files whose functions it refers to."""
+    texts = {path.name: tree.without_comments(path.read_text()) for path in tree.folder_files(folder, "*.c")}
+    defined, home = {}, {}
+    for name, text in texts.items():
+        lines = text.splitlines()
+        defined[name] = {function for function, _, _ in tree.functions(text)}
+        home |= {function: name for function, first, _ in tree.functions(text) if "static" not in lines[first - 1].split()}
+    return {name: {home[word] for word in set(re.findall(r"(?<![.>\w])(?<!struct )\w+", text)) - defined[name] if word in home}
+            for name, text in texts.items()}
+
+
+def largest_cycle(graph):
+    """Returns the files of the largest strongly connected component with more than one file."""
+    def reachable(start):
+        seen, todo = set(), [start]
+        while todo:
+            new = graph.get(todo.pop(), set()) - seen
+            seen |= new
+            todo += new
+        return seen
+
+    reach = {member: reachable(member) for member in graph}
+    return max((sorted(m for m in reach[member] if member in reach.get(m, ())) for member in graph), key=len, default=[])
+
+
+faults = []
+for folder in tree.layers():
+    cycle, allowed = largest_cycle(call_graph(folder)), LARGEST.get(folder, 0)
+    if len(cycle) > allowed:
+        faults.append(f"lib/{folder}: {len(cycle)} files call each other in a cycle, but at most {allowed} may: {' '.join(cycle)}")
+    elif len(cycle) < allowed:
+        faults.append(f"lib/{folder}: the largest cycle has shrunk to {len(cycle)} files; lower its entry in test/lint/cycles.py")
+tree.verdict("cycles", faults, checked=len(tree.layers()))
