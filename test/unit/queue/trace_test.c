@@ -60,7 +60,7 @@ static void held_message(void **state)
 	assert_false(trace(c, 0, idx + 1));
 	assert_false(trace(c, 1, idx));
 	assert_true(trace(c, 0, idx));
-	assert_string_equal(steps(&told), "put indexed offered written");
+	assert_string_equal(steps(&told), "put enqueued delivered written");
 	assert_int_equal(told.idx, idx);
 	assert_int_equal(told.tail_length, 3);
 	assert_memory_equal(told.tail, "one", 3);
@@ -77,7 +77,7 @@ static void held_message(void **state)
 	ack(c, 0, Q, 1, idx, 0);
 	settle(c);
 	assert_true(trace(c, 0, idx));
-	assert_string_equal(steps(&told), "put indexed offered written acknowledged");
+	assert_string_equal(steps(&told), "put enqueued delivered written acknowledged");
 	assert_true(told.ended);
 	assert_int_equal(told.age_ns, told.steps[4].at_ns);
 	assert_true(told.age_ns >= 50 * MS && told.age_ns < 75 * MS);
@@ -109,8 +109,8 @@ static void whole_way(void **state)
 	assert_int_equal(followed(c, 1, above, t, 4), 2);
 	assert_int_equal(t[0].steps[0].node, c->nodes[0].id);
 	assert_int_equal(t[0].steps[1].node, c->nodes[1].id);
-	assert_string_equal(steps(&t[0]), "put indexed offered written");
-	assert_string_equal(steps(&t[1]), "put indexed offered taken written");
+	assert_string_equal(steps(&t[0]), "put enqueued delivered written");
+	assert_string_equal(steps(&t[1]), "put enqueued delivered hop ack written");
 	assert_int_equal(t[1].steps[2].node, c->nodes[2].id);
 	/* There and back over the network, each way at least half a millisecond. */
 	assert_true(t[1].steps[3].at_ns - t[1].steps[2].at_ns >= MS);
@@ -122,8 +122,9 @@ static void whole_way(void **state)
 	ack(c, 1, Q, 1, idx, 0);
 	settle(c);
 	assert_int_equal(followed(c, 1, above, t, 4), 2);
-	assert_string_equal(steps(&t[1]), "put indexed offered taken written rejected returned "
-					  "offered written acknowledged");
+	assert_string_equal(steps(&t[1]),
+		"put enqueued delivered hop ack written rejected returned "
+		"delivered written acknowledged");
 	assert_int_equal(t[1].steps[7].attempt, 2);
 	assert_int_equal(t[1].steps[7].node, c->nodes[1].id);
 	cluster_free(c);
@@ -154,16 +155,16 @@ static void ends(void **state)
 	put(c, 0, Q, "t", 4);
 	settle(c);
 	assert_int_equal(followed(c, 0, above, t, 4), 3);
-	assert_string_equal(steps(&t[0]), "put indexed ended");
+	assert_string_equal(steps(&t[0]), "put enqueued finished");
 	assert_string_equal(t[0].steps[2].why, "expired");
 	assert_true(t[0].age_ns >= 50 * MS);
-	assert_string_equal(steps(&t[1]), "put indexed purged");
-	assert_string_equal(steps(&t[2]), "put indexed");
+	assert_string_equal(steps(&t[1]), "put enqueued purged");
+	assert_string_equal(steps(&t[2]), "put enqueued");
 	rp_queue_drain(c->nodes[0].qs, true, c->now_ns);
 	settle(c);
 	assert_true(info_of(c, 1, Q).dispatching);
 	assert_int_equal(followed(c, 0, above, t, 4), 3);
-	assert_string_equal(steps(&t[2]), "put indexed handed over");
+	assert_string_equal(steps(&t[2]), "put enqueued transferred");
 	assert_int_equal(t[2].steps[2].node, c->nodes[1].id);
 	/* Where it is now it has the same index, and is as old. */
 	assert_true(trace(c, 1, t[2].idx));

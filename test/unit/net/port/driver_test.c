@@ -203,7 +203,7 @@ static void reader_and_schema_agree(void **state)
 		"queues: {max: 256, devarg: q}\n"
 		"wire: {mtu_max: 68, isolated: true, own_mac: false, mac_devarg: true, promiscuous: "
 		"true}\n"
-		"offloads: {checksum: hw, chains: false, tso: true}\n"
+		"offloads: {checksum: hw, checksum_trims: true, chains: false, tso: true}\n"
 		"socket: {devarg: s, bound_when: a=b, abstract_when: c=d}\n"
 		"redial: {action: replug, when: e=f, after_ms: 100}\n"
 		"match: [m, n]\nbinding: kernel\ntested: read\ntested_note: z\nsources: [s]\n"
