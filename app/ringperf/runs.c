@@ -2,7 +2,7 @@
 
 /*
  * The command `ringperf run`: executes a mode once, serves a mode, or searches for the highest rate
- * without loss.
+ * without loss. A mode is one kind of traffic to measure; see mode.h.
  */
 
 #include <stdio.h>
@@ -14,6 +14,7 @@
 
 #define STATUS_FAILED 1
 #define STATUS_NO_PORT 15
+/** The extra time after which a run counts as hung. */
 #define SLACK_NS (10 * RP_NS_PER_S)
 /** The pause between two runs of a search. */
 #define PAUSE_NS (200 * RP_NS_PER_MS)

@@ -40,7 +40,8 @@ struct stream {
 	struct perf_worker *worker;
 	struct rp_conn *conn; /* NULL if not connected. */
 	struct perf_session session;
-	bool open, over;
+	bool open;	  /* The session has started. */
+	bool over;	  /* The loop must end. */
 	bool dials_flows; /* The main connection is open, so the client may dial the other flows. */
 	uint64_t dialled_ns, give_up_ns;
 	struct flow *flows; /* The additional flows; flow 1 is at index 0. */
@@ -266,7 +267,8 @@ static void dial(struct stream *st, uint64_t now_ns)
 	}
 }
 
-/* Dials the additional connections, a few at a time. The session starts when all are open. */
+/* Dials the additional connections, a few at a time. The session starts when all are open. Returns
+ * true if a connection was dialled. */
 static bool dial_flows(struct stream *st, uint64_t now_ns)
 {
 	struct perf_worker *w = st->worker;
@@ -290,7 +292,8 @@ static bool dial_flows(struct stream *st, uint64_t now_ns)
 	return dialled;
 }
 
-/* Connects, polls the session, and closes the connection when the session has finished. */
+/* Connects, polls the session, and closes the connection when the session has finished. Returns
+ * true if there was work to do. */
 static bool poll_session(struct stream *st, uint64_t now_ns)
 {
 	bool worked;
@@ -392,6 +395,7 @@ int perf_stream_loop(void *arg)
 	};
 	int rc = 0;
 
+	/* The kernel would otherwise end each sleep up to 50 us late, which distorts the pacing. */
 	prctl(PR_SET_TIMERSLACK, 1, 0, 0, 0);
 	st.flows = rp_table_alloc(w->options->connections, sizeof(*st.flows));
 	if (!st.flows) {

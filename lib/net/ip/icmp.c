@@ -50,7 +50,7 @@ void icmp_echo_data(struct rte_mbuf *h, struct rte_mbuf *m, uint32_t from)
 	rp_mbuf_append(&h, m);
 }
 
-/* Replies to an echo request. The reply reuses the request'"'"'s data mbufs. Consumes m. */
+/* Replies to an echo request. The reply reuses the request's data mbufs. Consumes m. */
 static void icmp_echo(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, uint16_t length,
 	uint32_t local, uint32_t src, uint64_t now_ns)
 {

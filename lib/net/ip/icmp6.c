@@ -22,7 +22,7 @@
 #define ICMP6_CODE_PORT 4
 #define ICMP6_CODE_NEXT_HEADER 1
 
-/* Replies to an echo request. The reply reuses the request'"'"'s data mbufs. Consumes in->m. */
+/* Replies to an echo request. The reply reuses the request's data mbufs. Consumes in->m. */
 static void icmp6_echo(struct rp_net *net, struct icmp6_in *in, uint64_t now_ns)
 {
 	const struct net_icmp *request =

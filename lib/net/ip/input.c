@@ -105,7 +105,7 @@ static RP_NOINLINE bool net_rx_dispatch(
 }
 
 /*
- * Tries the fast path: untagged IPv4 for the interface'"'"'s MAC address in a single unshared mbuf.
+ * Tries the fast path: untagged IPv4 for the interface's MAC address in a single unshared mbuf.
  */
 static RP_INLINE bool net_rx_fast(struct rp_net *net, struct rte_mbuf *m, struct rp_net_packet *out)
 {

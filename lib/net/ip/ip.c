@@ -44,7 +44,7 @@ static int ip_local(const struct rp_net *net, const uint8_t dst[4])
 	return -1;
 }
 
-/* Checks the header checksum, using the device'"'"'s result if that is trusted. */
+/* Checks the header checksum, using the device's result if that is trusted. */
 static RP_INLINE bool ip_csum_bad(
 	struct rp_net *net, const struct rte_mbuf *m, const void *ip, unsigned ihl)
 {
@@ -60,7 +60,7 @@ static RP_INLINE bool ip_csum_bad(
 							  : rp_csum_header(ip, ihl)) != 0xffff;
 }
 
-/* Checks the TCP checksum, using the device'"'"'s result if that is trusted. */
+/* Checks the TCP checksum, using the device's result if that is trusted. */
 static bool ip_tcp_csum_bad(struct rp_net *net, const struct rte_mbuf *m, uint64_t pseudo,
 	uint16_t offset, uint16_t length)
 {

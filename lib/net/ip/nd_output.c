@@ -6,7 +6,7 @@
 
 static const union rp_ip nd_all_nodes = {.b = {0xff, 2, [15] = 1}};
 
-/* Writes a source or target link-layer address option with the interface'"'"'s MAC address. */
+/* Writes a source or target link-layer address option with the interface's MAC address. */
 static void nd_link_option(struct rp_net *net, uint8_t *p, uint8_t kind)
 {
 	p[0] = kind;

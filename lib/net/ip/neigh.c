@@ -420,7 +420,7 @@ bool neigh_resolve(struct rp_net *net, struct rp_neigh *n, struct rte_mbuf *m, u
 	return false;
 }
 
-/* Gives up on resolution: drops the queued packets and notifies the entry'"'"'s users. */
+/* Gives up on resolution: drops the queued packets and notifies the entry's users. */
 static void neigh_fail(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 {
 	struct rp_list *u, *next;
@@ -436,7 +436,7 @@ static void neigh_fail(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 		net->config.on_neigh_failed(net->config.ctx, u, now_ns);
 }
 
-/* Handles the expiry of an entry'"'"'s timer in any state. */
+/* Handles the expiry of an entry's timer in any state. */
 static void neigh_timer(struct rp_net *net, struct rp_neigh *n, uint64_t now_ns)
 {
 	n->deadline_ns = RP_NEVER;

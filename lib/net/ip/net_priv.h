@@ -426,7 +426,7 @@ bool net_on_link(const struct rp_net *net, const union rp_ip *ip);
  * Determines the next hop for a destination (RFC 1122 section 3.3.1, RFC 4861 section 5.2).
  *
  * @param hop Receives the destination itself or the gateway.
- * @return 0, -EADDRNOTAVAIL if `remote` is not another host'"'"'s unicast address, or -ENETUNREACH.
+ * @return 0, -EADDRNOTAVAIL if `remote` is not another host's unicast address, or -ENETUNREACH.
  */
 int net_next_hop(const struct rp_net *net, const union rp_ip *remote, union rp_ip *hop);
 
@@ -687,7 +687,7 @@ bool ip_tcp_input(struct rp_net *net, struct rte_mbuf *m, uint16_t offset, uint1
 /**
  * Validates an IPv6 frame and dispatches it to TCP or ICMPv6. Consumes m.
  *
- * @param mac The frame'"'"'s source MAC address.
+ * @param mac The frame's source MAC address.
  * @return True if *out holds a packet for TCP.
  */
 bool ip6_input(struct rp_net *net, struct rte_mbuf *m, const uint8_t mac[6],

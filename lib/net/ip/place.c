@@ -119,7 +119,7 @@ static inline uint32_t state_hash(uint64_t state, unsigned end)
 	return (uint16_t)(state >> 16 * end);
 }
 
-/* Adds an end to the search. `at` is the offset of the local port in that end'"'"'s hash input. */
+/* Adds an end to the search. `at` is the offset of the local port in that end's hash input. */
 static void search_end(struct rp_place_search *s, unsigned end, const struct rp_place_end *e,
 	const struct rp_place_flow *flow, unsigned at)
 {

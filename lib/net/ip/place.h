@@ -5,7 +5,7 @@
  * Flow placement: computes which shard receives a flow, and finds a local port that steers a new
  * flow to chosen shards at both ends.
  *
- * With receive-side scaling (RSS), a NIC computes the Toeplitz hash of a packet'"'"'s addresses and
+ * With receive-side scaling (RSS), a NIC computes the Toeplitz hash of a packet's addresses and
  * ports. The low bits of the hash index a redirection table that selects the receive queue. If a
  * device has no RSS, the receiving lcore computes the same function and redirects the packet. A
  * node can therefore publish its key and table, and peers can predict where a flow will arrive.
@@ -43,7 +43,7 @@ struct rp_place_flow {
 struct rp_place {
 	uint32_t table_size; /**< a power of two */
 	uint8_t key[RP_PLACE_KEY_BYTES];
-	/** the shard for each value of the hash'"'"'s low bits */
+	/** the shard for each value of the hash's low bits */
 	uint8_t table[RP_PLACE_TABLE_MAX];
 	/**
 	 * The hash contribution of each value of each nibble of the input, which has up to 36

@@ -85,7 +85,8 @@ struct rp_broker *rp_broker_create(
 	b->consumers.max = config->consumers_max ? config->consumers_max : 65536;
 	b->replay.bytes_max = config->replay_bytes ? config->replay_bytes : 32u << 20;
 	b->store.auto_compaction_ns = config->auto_compaction_ns;
-	/* Peers may remember the job ids and sequences of this node's previous incarnation. */
+	/* Peers may remember the job ids and sequences of this node's previous incarnation, so both
+	 * start from a value that is derived from the boot id. */
 	b->jobs.sequence_last = (uint32_t)(config->self.boot * 0x9e3779b97f4a7c15ull >> 32);
 	b->submissions.job_last = b->jobs.sequence_last;
 	init_lists(b);

@@ -124,7 +124,8 @@ struct rp_broker_config {
  * @param config Copied. The pool must outlive the broker.
  * @param ops Must outlive the broker.
  * @param ctx Passed to the callbacks in `ops`.
- * @return The broker, or NULL with errno EINVAL if the node id or the shard count is invalid.
+ * @return The broker, or NULL with errno EINVAL if the node id or the shard count is invalid, or
+ *   with the errno of the store or the replication. Aborts if the broker cannot be allocated.
  */
 struct rp_broker *rp_broker_create(
 	const struct rp_broker_config *config, const struct rp_broker_ops *ops, void *ctx);

@@ -133,7 +133,7 @@ enum rp_conf_request {
 	RP_CONF_RUN,
 	/** --check-config: print the report and exit with its status. */
 	RP_CONF_CHECK,
-	/** --dump-config: call rp_conf_dump(). */
+	/** --dump-config: call rp_conf_dump_hidden(). */
 	RP_CONF_DUMP,
 	/** --dry-run: print the host plan (plan.h). */
 	RP_CONF_DRY_RUN,

@@ -25,9 +25,9 @@ struct flag {
 	const char *name, *value;
 	size_t name_length;
 	struct conf_at at; /**< the option; at.entry is NULL if the flag is not a Ringpost option */
-	bool indexed;
-	const struct conf_other_key *other;
-	bool taken_next;
+	bool indexed;	   /**< the flag names an item of a list by its index */
+	const struct conf_other_key *other; /**< the ignored etcd option, or NULL */
+	bool taken_next;		    /**< the value is the next argument */
 };
 
 static const struct {
@@ -49,7 +49,7 @@ static void usage(struct conf_loader *l, const char *argument, const char *text,
 	l->report->exit_code = RP_EXIT_USAGE;
 }
 
-/* Reports an argument without its value, because a mistyped flag can still carry a password. */
+/* Reports an unknown argument. The value is omitted, because it may be a password. */
 static void unknown(struct conf_loader *l, const char *argument, const char *text, const char *more)
 {
 	char name[128];
