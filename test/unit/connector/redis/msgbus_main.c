@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * A minimal msgbus daemon for one host, which test/integration/redis_backend.py runs. The daemon forwards
- * each local message to itself, passes it to the list of its command, and routes the replies back.
+ * A minimal msgbus daemon for one host, which test/integration/redis_backend.py runs. The daemon
+ * forwards each local message to itself, passes it to the list of its command, and routes the
+ * replies back.
  *
  * Usage: store_bus URL SECONDS
  */
