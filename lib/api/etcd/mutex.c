@@ -262,11 +262,8 @@ static bool mutex_revoked(struct etcd_mutex *c)
 	struct rp_api_caller caller = rp_auth_login_caller(c->e->auth, c->call, &c->login);
 	struct rp_grpc_call *call = c->call;
 	const char *message = NULL;
-	struct rp_arena a = {0};
-	int code = rp_auth_check(c->e->auth, RP_API_READ, c->prefix,
-		etcd_mutex_range_end(&a, c->prefix), &caller, &message);
+	int code = rp_auth_check(c->e->auth, RP_API_READ, c->prefix, c->end, &caller, &message);
 
-	rp_arena_free(&a);
 	if (code == RP_GRPC_OK)
 		code = rp_auth_check(
 			c->e->auth, RP_API_WRITE, c->key, (struct rp_span){0}, &caller, &message);
@@ -286,7 +283,7 @@ static bool mutex_revoked(struct etcd_mutex *c)
 static void mutex_try_acquire(struct etcd_mutex *c)
 {
 	struct rp_kv_range r = {.key = c->prefix,
-		.end = etcd_mutex_range_end(&c->arena, c->prefix),
+		.end = c->end,
 		.limit = 1,
 		.sort_order = RP_KV_SORT_DESCEND,
 		.sort_target = RP_KV_SORT_CREATE,
@@ -438,6 +435,7 @@ void etcd_mutex_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 	rp_grpc_call_charge(call, (ssize_t)(RP_ARENA_BLOCK_BYTES + 6 * name.length + value.length));
 	c->name = span_copy(&c->arena, name);
 	c->prefix = etcd_mutex_prefix(&c->arena, name);
+	c->end = etcd_mutex_range_end(&c->arena, c->prefix);
 	c->value = span_copy(&c->arena, value);
 	c->lease = lease;
 	rp_grpc_call_set_user(call, c);

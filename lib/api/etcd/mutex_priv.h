@@ -61,10 +61,10 @@ struct etcd_mutex {
 	enum etcd_mutex_state state;
 	struct rp_arena arena;
 	/**
-	 * The name of the mutex, the prefix NAME/, and the contender's key and value. All are in
-	 * the arena.
+	 * The name of the mutex, the prefix NAME/, the end of the prefix's range, and the
+	 * contender's key and value. All are in the arena, which must not grow during the wait.
 	 */
-	struct rp_span name, prefix, key, value;
+	struct rp_span name, prefix, end, key, value;
 	struct rp_api_login login;
 	int64_t lease;
 	int64_t revision;	 /**< The create revision of the contender's key. */

@@ -124,6 +124,25 @@ def work():
         expect(api(node, "kv/txn", {"x": [{}] * 500000}, token)["error"], "more than 65536 values")
 
 
+def lock_memory():
+    """A waiting Lock call does not grow, however often its predecessor changes."""
+    name, keys, waiters = b"x" * 30000, 60, 40
+    with started() as node, channel_to(node) as c:
+        for i in range(keys):
+            expect(unary(c, PUT, field(1, name + b"/k%02d" % i)), "")
+        must(node, "lease/grant", {"ID": 7, "TTL": 3600})
+        calls = [c.unary_unary("/v3lockpb.Lock/Lock").future(field(1, name) + field(2, 7)) for _ in range(waiters)]
+        wait_until("all calls wait", WAIT_S, lambda: metric(node, "etcd_debugging_mvcc_watcher_total") == waiters)
+        start = attacks.memory(node)
+        for i in range(keys - 1, 0, -1):
+            before = ranges(node)
+            expect(unary(c, "/etcdserverpb.KV/DeleteRange", field(1, name + b"/k%02d" % i)), "")
+            wait_until("all waiters have woken", WAIT_S, lambda: ranges(node) >= before + waiters)
+        assert not any(call.done() for call in calls)
+        # A copy of the name for each wake-up would take 67 MiB.
+        assert attacks.memory(node) - start < 16 * MIB or attacks.has_sanitizer(BINARIES)
+
+
 def open_watch(channel, creates, token=None):
     """Opens a stream with the given watches, and returns its responses once all of them are created."""
     responses = rpc_pb2_grpc.WatchStub(channel).Watch(
@@ -134,9 +153,13 @@ def open_watch(channel, creates, token=None):
     return responses
 
 
-def ranges(node):
+def metric(node, name):
     lines = request(node, "GET", "/metrics")[1].splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith(b"etcd_mvcc_range_total "))
+    return next(int(line.split()[1]) for line in lines if line.startswith(name.encode() + b" "))
+
+
+def ranges(node):
+    return metric(node, "etcd_mvcc_range_total")
 
 
 def turns():
@@ -357,7 +380,7 @@ def framing():
 
 SCENARIOS = {"work": work, "turns": turns, "fan_out": fan_out, "memory_stranger": lambda: memory(None),
              "memory_tenant": lambda: memory("alice"), "connections": connections, "pools": pools, "browsers": browsers,
-             "framing": framing}
+             "framing": framing, "lock_memory": lock_memory}
 
 if __name__ == "__main__":
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
