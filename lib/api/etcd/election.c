@@ -198,7 +198,7 @@ static void on_leader(struct rp_grpc_call *call, const uint8_t *data, size_t len
 		return;
 	prefix = etcd_mutex_prefix(&a, rp_rpc_span(request->name));
 	if (!etcd_mutex_read_refused(e, call, prefix, NULL)) {
-		v = etcd_mutex_owner(e, prefix);
+		v = etcd_mutex_owner(e, prefix, &e->observer_work);
 		if (v) {
 			leader_fill(&m, &h, &kv, v);
 			rp_rpc_reply(call, &m.base);
@@ -220,9 +220,14 @@ const struct rp_grpc_call_ops etcd_leader_ops = {
  * One Observe stream, which watches the whole prefix of an election. While a leader exists, only
  * the events on the leader's key matter. When that key is deleted, the observer reads the next
  * leader from the current store and skips all older events.
+ *
+ * That lookup scans the prefix, and one delete can wake thousands of observers. Observers of the
+ * same election therefore share a lookup, and the scans of one loop iteration have a budget.
  */
 struct etcd_observer {
 	struct rp_list link; /**< In rp_etcd_service.observers. */
+	/** In rp_etcd_service.observers_stale while the lookup of the leader is postponed. */
+	struct rp_list stale_link;
 	struct rp_etcd_service *e;
 	struct rp_grpc_call *call;
 	struct rp_arena arena;
@@ -242,6 +247,9 @@ static void observer_free(struct etcd_observer *o)
 	rp_kv_watcher_cancel(o->watcher);
 	if (o->leader)
 		rp_kv_version_unref(o->leader);
+	if (o->e->lookup.by == o)
+		o->e->lookup.by = NULL;
+	rp_list_unlink(&o->stale_link);
 	rp_list_unlink(&o->link);
 	rp_arena_free(&o->arena);
 	free(o);
@@ -281,13 +289,60 @@ static void observer_send(struct etcd_observer *o, int64_t revision)
 		o->e->rpc->stats.results_dropped++;
 }
 
-/* Reads the current leader from the store, and sends the leader to the client if one exists. */
+/* Returns true if the latest lookup was for this observer's election and is still current. */
+static bool lookup_serves(const struct etcd_observer *o)
+{
+	const struct etcd_observer *by = o->e->lookup.by;
+
+	return by && by != o && o->e->lookup.revision == rp_kv_revision(o->e->kv) &&
+	       by->prefix.length == o->prefix.length &&
+	       memcmp(by->prefix.data, o->prefix.data, o->prefix.length) == 0;
+}
+
+/* Finds the current leader, and sends the leader to the client if one exists. */
 static void observer_refresh(struct etcd_observer *o)
 {
-	o->seen = rp_kv_revision(o->e->kv);
-	observer_set(o, etcd_mutex_owner(o->e, o->prefix));
+	struct rp_etcd_service *e = o->e;
+	struct rp_kv_version *leader;
+
+	if (!lookup_serves(o))
+		leader = etcd_mutex_owner(e, o->prefix, &e->observer_work);
+	else
+		leader = e->lookup.by->leader ? rp_kv_version_ref(e->lookup.by->leader) : NULL;
+	rp_list_unlink(&o->stale_link);
+	observer_set(o, leader);
+	o->seen = rp_kv_revision(e->kv);
+	e->lookup.by = o;
+	e->lookup.revision = o->seen;
 	if (o->leader)
 		observer_send(o, o->seen);
+}
+
+static bool observer_may_refresh(const struct etcd_observer *o)
+{
+	return o->e->observer_work < ETCD_MUTEX_SCAN_BUDGET || lookup_serves(o);
+}
+
+/* Refreshes the observer now if the budget allows, and otherwise in etcd_observers_run(). */
+static void observer_refresh_soon(struct etcd_observer *o)
+{
+	if (observer_may_refresh(o))
+		observer_refresh(o);
+	else if (rp_list_empty(&o->stale_link))
+		rp_list_push_back(&o->e->observers_stale, &o->stale_link);
+}
+
+void etcd_observers_run(struct rp_etcd_service *e)
+{
+	e->observer_work = 0;
+	while (!rp_list_empty(&e->observers_stale)) {
+		struct etcd_observer *o =
+			rp_list_entry(e->observers_stale.next, struct etcd_observer, stale_link);
+
+		if (!observer_may_refresh(o))
+			return;
+		observer_refresh(o);
+	}
 }
 
 static bool is_leader(const struct etcd_observer *o, const struct rp_kv_version *v)
@@ -309,13 +364,14 @@ static bool observer_on_events(void *ctx, struct rp_kv_watcher *w, int64_t revis
 		o->blocked = true;
 		return false;
 	}
-	for (uint32_t i = 0; i < count; i++) {
+	/* A postponed lookup will reflect all remaining events. */
+	for (uint32_t i = 0; i < count && rp_list_empty(&o->stale_link); i++) {
 		const struct rp_kv_version *v = events[i].kv;
 
 		if (v->mod_revision <= o->seen)
 			continue;
 		if (!o->leader || (is_leader(o, v) && v->deleted)) {
-			observer_refresh(o);
+			observer_refresh_soon(o);
 		} else if (is_leader(o, v)) {
 			observer_set(o, rp_kv_version_ref((struct rp_kv_version *)v));
 			observer_send(o, v->mod_revision);
@@ -335,7 +391,7 @@ static void observer_on_compacted(void *ctx, struct rp_kv_watcher *w, int64_t co
 	 * revision.
 	 */
 	observer_watch(o);
-	observer_refresh(o);
+	observer_refresh_soon(o);
 }
 
 static const struct rp_kv_watch_ops observer_watch_ops = {
@@ -367,6 +423,7 @@ static void on_observe(struct rp_grpc_call *call, const uint8_t *data, size_t le
 		return;
 	o = calloc(1, sizeof(*o));
 	RP_ASSERT(o != NULL);
+	rp_list_init(&o->stale_link);
 	o->e = e;
 	o->call = call;
 	o->prefix = etcd_mutex_prefix(&o->arena, rp_rpc_span(m->name));

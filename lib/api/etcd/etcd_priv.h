@@ -85,6 +85,15 @@ struct rp_etcd_service {
 	 */
 	struct rp_list mutexes, mutexes_ready;
 	struct rp_list observers; /**< The Observe streams (struct etcd_observer). */
+	/** The observers that wait for their turn to look up the leader. */
+	struct rp_list observers_stale;
+	/** The scan work of waiters and of observers in this loop iteration. */
+	uint64_t mutex_work, observer_work;
+	/** The latest lookup of a leader, which all observers of that election share. */
+	struct {
+		const struct etcd_observer *by; /**< The observer that looked; NULL if none. */
+		int64_t revision;		/**< `by->leader` is the leader at this revision. */
+	} lookup;
 
 	/** The Watch streams (struct etcd_stream). */
 	struct rp_list streams;
@@ -145,8 +154,12 @@ void etcd_keepalives_free(struct rp_etcd_service *e);
 extern const struct rp_grpc_call_ops etcd_lock_ops, etcd_unlock_ops, etcd_campaign_ops,
 	etcd_proclaim_ops, etcd_leader_ops, etcd_observe_ops, etcd_resign_ops;
 
-/** Continues the Lock and Campaign calls whose predecessor's key has been deleted. */
+/** Continues the Lock and Campaign calls whose predecessor's key has been deleted, as far as the
+ * budget of one loop iteration allows. */
 void etcd_mutexes_run(struct rp_etcd_service *e);
+
+/** Sends the leader to the observers that had to wait, within the budget of one loop iteration. */
+void etcd_observers_run(struct rp_etcd_service *e);
 
 /** Fails the waiting Lock and Campaign calls with UNAVAILABLE. Their keys stay. */
 void etcd_mutexes_stop(struct rp_etcd_service *e);

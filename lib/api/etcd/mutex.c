@@ -48,21 +48,25 @@ static struct rp_span span_copy(struct rp_arena *a, struct rp_span s)
 	return (struct rp_span){.data = p, .length = s.length};
 }
 
-/* Returns a reference to the first result of a range, or NULL. */
-static struct rp_kv_version *first_of(struct rp_etcd_service *e, const struct rp_kv_range *r)
+/* Returns a reference to the first result of a range, or NULL. Adds the cost to `*work`. */
+static struct rp_kv_version *first_of(
+	struct rp_etcd_service *e, const struct rp_kv_range *r, uint64_t *work)
 {
 	struct rp_kv_range_result result;
 	struct rp_kv_version *v = NULL;
 
 	if (rp_kv_range(e->kv, r, &result) != RP_KV_OK)
 		return NULL;
+	/* The search costs about 16 visits, and each visit compares a key with the range's end. */
+	*work += (16 + (uint64_t)result.count) * (1 + r->key.length / 256);
 	if (result.item_count > 0)
 		v = rp_kv_version_ref(result.items[0]);
 	rp_kv_range_result_clear(&result);
 	return v;
 }
 
-struct rp_kv_version *etcd_mutex_owner(struct rp_etcd_service *e, struct rp_span prefix)
+struct rp_kv_version *etcd_mutex_owner(
+	struct rp_etcd_service *e, struct rp_span prefix, uint64_t *work)
 {
 	struct rp_arena a = {0};
 	struct rp_kv_range r = {.key = prefix,
@@ -70,7 +74,7 @@ struct rp_kv_version *etcd_mutex_owner(struct rp_etcd_service *e, struct rp_span
 		.limit = 1,
 		.sort_order = RP_KV_SORT_ASCEND,
 		.sort_target = RP_KV_SORT_CREATE};
-	struct rp_kv_version *v = first_of(e, &r);
+	struct rp_kv_version *v = first_of(e, &r, work);
 
 	rp_arena_free(&a);
 	return v;
@@ -246,7 +250,7 @@ static const struct rp_kv_watch_ops predecessor_ops = {
 static bool mutex_holds_key(struct etcd_mutex *c)
 {
 	struct rp_kv_range r = {.key = c->key};
-	struct rp_kv_version *v = first_of(c->e, &r);
+	struct rp_kv_version *v = first_of(c->e, &r, &c->e->mutex_work);
 	bool holds = v && v->create_revision == c->revision;
 
 	if (v)
@@ -295,7 +299,7 @@ static void mutex_try_acquire(struct etcd_mutex *c)
 
 	if (mutex_revoked(c))
 		return;
-	before = first_of(c->e, &r);
+	before = first_of(c->e, &r, &c->e->mutex_work);
 	rp_kv_watcher_cancel(c->watcher);
 	c->watcher = NULL;
 	if (!before && waited && c->ops->lost_text) {
@@ -475,11 +479,10 @@ void etcd_mutex_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, vo
 
 void etcd_mutexes_run(struct rp_etcd_service *e)
 {
-	struct rp_list ready, *n;
+	struct rp_list *n;
 
-	rp_list_init(&ready);
-	rp_list_splice_back(&ready, &e->mutexes_ready);
-	while ((n = rp_list_pop_front(&ready)))
+	e->mutex_work = 0;
+	while (e->mutex_work < ETCD_MUTEX_SCAN_BUDGET && (n = rp_list_pop_front(&e->mutexes_ready)))
 		mutex_try_acquire(rp_list_entry(n, struct etcd_mutex, ready_link));
 }
 

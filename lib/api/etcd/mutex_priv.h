@@ -20,6 +20,12 @@
 /** The TTL of the lease that the service grants to a caller who supplies no lease. */
 #define ETCD_MUTEX_TTL_S 60
 
+/**
+ * The scan work that woken waiters may cause in one loop iteration, and likewise observers. The
+ * unit is a visit to a short key. The scan that exceeds the budget is the last of its iteration.
+ */
+#define ETCD_MUTEX_SCAN_BUDGET 16384
+
 /** The step that a contender has reached. In every state except WAIT, a write is in progress. */
 enum etcd_mutex_state {
 	/** Granting a lease, because the caller supplied none. */
@@ -109,10 +115,13 @@ struct rp_span etcd_mutex_range_end(struct rp_arena *a, struct rp_span prefix);
 /**
  * Finds the key with the lowest create revision below a prefix.
  *
+ * @param work The cost of the scan is added to `*work`; see ETCD_MUTEX_SCAN_BUDGET.
  * @return A reference that the caller releases with rp_kv_version_unref(), or NULL if no key
  *   exists.
  */
-struct rp_kv_version *etcd_mutex_owner(struct rp_etcd_service *e, struct rp_span prefix);
+struct rp_kv_version *etcd_mutex_owner(
+	struct rp_etcd_service *e, struct rp_span prefix, uint64_t *work);
+
 /**
  * Checks that the caller may read the keys below `prefix`, and records the caller in `login` unless
  * that is NULL. Returns true if the call was refused, with UNKNOWN.

@@ -91,6 +91,7 @@ struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_aut
 	rp_list_init(&e->mutexes);
 	rp_list_init(&e->mutexes_ready);
 	rp_list_init(&e->observers);
+	rp_list_init(&e->observers_stale);
 	rp_list_init(&e->retry_streams);
 	return e;
 }
@@ -131,6 +132,7 @@ void rp_etcd_service_run(struct rp_etcd_service *e)
 	etcd_calls_run(e);
 	etcd_compactions_run(e);
 	etcd_mutexes_run(e);
+	etcd_observers_run(e);
 }
 
 uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
@@ -141,7 +143,7 @@ uint64_t rp_etcd_service_next_ns(const struct rp_etcd_service *e)
 	/* No event wakes the loop for the work on these lists, so the lists are polled. */
 	if (!rp_list_empty(&e->keepalives_unsent) || !rp_list_empty(&e->mutexes_ready) ||
 		e->waiting_count > 0 || !rp_list_empty(&e->retry_streams) ||
-		!rp_list_empty(&e->compactions))
+		!rp_list_empty(&e->compactions) || !rp_list_empty(&e->observers_stale))
 		return e->rpc->now_ns + RP_NS_PER_MS;
 	return RP_MIN(RP_MIN(progress_ns, end_ns), etcd_keepalives_next_ns(e));
 }

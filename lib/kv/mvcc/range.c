@@ -37,15 +37,13 @@ struct range_order {
 	bool descend;
 };
 
-/* Orders two versions by the sort target, and then by key. */
-static int range_compare(const void *pa, const void *pb, void *arg)
+/* Compares the sort targets of two versions. Returns 0 if the target is the key. */
+static int target_compare(
+	int32_t target, const struct rp_kv_version *a, const struct rp_kv_version *b)
 {
-	const struct rp_kv_version *a = *(struct rp_kv_version *const *)pa;
-	const struct rp_kv_version *b = *(struct rp_kv_version *const *)pb;
-	const struct range_order *o = arg;
 	int c = 0;
 
-	switch (o->target) {
+	switch (target) {
 	case RP_KV_SORT_VERSION:
 		c = (a->version > b->version) - (a->version < b->version);
 		break;
@@ -60,6 +58,17 @@ static int range_compare(const void *pa, const void *pb, void *arg)
 		c = kv_bytes_compare(a->value, a->value_length, b->value, b->value_length);
 		break;
 	}
+	return c;
+}
+
+/* Orders two versions by the sort target, and then by key. */
+static int range_compare(const void *pa, const void *pb, void *arg)
+{
+	const struct rp_kv_version *a = *(struct rp_kv_version *const *)pa;
+	const struct rp_kv_version *b = *(struct rp_kv_version *const *)pb;
+	const struct range_order *o = arg;
+	int c = target_compare(o->target, a, b);
+
 	if (c == 0)
 		c = kv_bytes_compare(a->key->bytes, a->key->length, b->key->bytes, b->key->length);
 	return o->descend ? -c : c;
@@ -123,6 +132,25 @@ static void walk_past(struct range_walk *w, const struct kv_selector *s, int64_t
 	}
 }
 
+/*
+ * Moves the item that sorts first to the front, in one pass. The items are in ascending key order,
+ * so their positions break ties.
+ */
+static void range_select_first(const struct range_order *o, struct rp_kv_range_result *out)
+{
+	struct rp_kv_version *front = out->items[0];
+	uint32_t best = 0;
+
+	for (uint32_t i = 1; i < out->item_count; i++) {
+		int c = target_compare(o->target, out->items[i], out->items[best]);
+
+		if (o->descend ? c >= 0 : c < 0)
+			best = i;
+	}
+	out->items[0] = out->items[best];
+	out->items[best] = front;
+}
+
 static void range_sort_and_cut(const struct rp_kv_range *r, struct rp_kv_range_result *out)
 {
 	struct range_order o = {
@@ -131,8 +159,13 @@ static void range_sort_and_cut(const struct rp_kv_range *r, struct rp_kv_range_r
 	};
 
 	/* The scan produces ascending key order already. */
-	if (out->item_count > 1 && (r->sort_target != RP_KV_SORT_KEY || o.descend))
-		qsort_r(out->items, out->item_count, sizeof(out->items[0]), range_compare, &o);
+	if (out->item_count > 1 && (r->sort_target != RP_KV_SORT_KEY || o.descend)) {
+		if (r->limit == 1)
+			range_select_first(&o, out);
+		else
+			qsort_r(out->items, out->item_count, sizeof(out->items[0]), range_compare,
+				&o);
+	}
 	if (r->limit > 0 && out->item_count > r->limit) {
 		for (uint32_t i = (uint32_t)r->limit; i < out->item_count; i++)
 			rp_kv_version_unref(out->items[i]);

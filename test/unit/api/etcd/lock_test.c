@@ -383,6 +383,104 @@ static void test_observe_slow(void **state)
 	fake_call_free(c);
 }
 
+static uint64_t scans(struct rig *r)
+{
+	struct rp_kv_stats s;
+
+	rp_kv_stats_get(r->kv, &s);
+	return s.ranges;
+}
+
+/* Puts 4,000 keys below `prefix`. The budget of a loop iteration covers five scans of these keys.
+ */
+static void crowd(struct rig *r, const char *prefix)
+{
+	for (int i = 0; i < 4000; i++) {
+		char key[128];
+
+		snprintf(key, sizeof(key), "%sk%04d", prefix, i);
+		rig_put(r, key, "v");
+	}
+}
+
+/* All observers of an election share one scan for the next leader. */
+static void test_observers_share_a_scan(void **state)
+{
+	struct rig *r = *state;
+	struct rp_grpc_call *c[50];
+	uint64_t before;
+
+	rig_put(r, "e/2", "first");
+	rig_put(r, "e/1", "second");
+	for (int i = 0; i < 50; i++) {
+		c[i] = observe(r, "e");
+		assert_string_equal(observed(c[i]), "e/2 first");
+	}
+	before = scans(r);
+	rig_delete(r, "e/2", "");
+	rig_run(r);
+	assert_int_equal(scans(r) - before, 1);
+	for (int i = 0; i < 50; i++) {
+		assert_string_equal(observed(c[i]), "e/1 second");
+		fake_call_free(c[i]);
+	}
+}
+
+/* Nested elections cannot share a scan, so their scans are spread over loop iterations. */
+static void test_observer_scans_are_bounded(void **state)
+{
+	static const char prefix[] = "e/e/e/e/e/e/e/e/e/e/e/e/e/e/e/e/e/e/e/e/";
+	struct rig *r = *state;
+	struct rp_grpc_call *c[20];
+	char text[64];
+	uint64_t before;
+
+	crowd(r, prefix);
+	for (int i = 0; i < 20; i++) {
+		snprintf(text, sizeof(text), "%.*s", 2 * i + 1, prefix);
+		c[i] = observe(r, text);
+		assert_string_not_equal(observed(c[i]), "");
+	}
+	rig_run(r);
+	before = scans(r);
+	snprintf(text, sizeof(text), "%sk0000", prefix);
+	rig_delete(r, text, "");
+	assert_in_range(scans(r) - before, 1, 10);
+	/* An observer may leave while its lookup is postponed. */
+	fake_call_free(c[19]);
+	for (int i = 0; i < 4; i++) {
+		before = scans(r);
+		rig_run(r);
+		assert_in_range(scans(r) - before, 0, 5);
+	}
+	snprintf(text, sizeof(text), "%sk0001 v", prefix);
+	for (int i = 0; i < 19; i++) {
+		assert_string_equal(observed(c[i]), text);
+		fake_call_free(c[i]);
+	}
+}
+
+/* Waiters that wake together are spread over loop iterations. */
+static void test_waiter_scans_are_bounded(void **state)
+{
+	struct rig *r = *state;
+	struct rp_grpc_call *c[16];
+	uint64_t before;
+
+	crowd(r, "m/");
+	grant(r, 1, 60);
+	for (int i = 0; i < 16; i++)
+		c[i] = lock_begin(r, "m", 1);
+	before = scans(r);
+	rig_delete(r, "m/k3999", "");
+	rig_run(r);
+	assert_in_range(scans(r) - before, 1, 10);
+	rig_delete(r, "m/k", "m/l");
+	rig_run(r);
+	for (int i = 0; i < 16; i++)
+		assert_true(b_is(lock_end(r, c[i])->key, "m/1"));
+}
+
 #define T(f) cmocka_unit_test_setup_teardown(f, rig_setup, rig_teardown)
 
 int main(void)
@@ -396,6 +494,9 @@ int main(void)
 		T(test_election),
 		T(test_observe),
 		T(test_observe_slow),
+		T(test_observers_share_a_scan),
+		T(test_observer_scans_are_bounded),
+		T(test_waiter_scans_are_bounded),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
