@@ -95,8 +95,10 @@ static void range_reply(struct rp_etcd_service *e, struct rp_grpc_call *call, st
 	bool alias = rp_alias_range(&a, &r->key, &r->end);
 	struct rp_kv_range_result result;
 	Etcdserverpb__RangeResponse *m;
-	enum rp_kv_error error = rp_kv_range(e->kv, r, &result);
+	enum rp_kv_error error = rp_kv_range_check_sort(e->kv, r);
 
+	if (!error)
+		error = rp_kv_range(e->kv, r, &result);
 	if (!error && range_bytes(&result) > rp_grpc_call_response_bytes_max(call)) {
 		rp_kv_range_result_clear(&result);
 		error = RP_KV_TOO_LARGE;

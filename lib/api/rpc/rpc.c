@@ -76,6 +76,7 @@ int rp_rpc_kv_code(enum rp_kv_error error)
 	case RP_KV_NO_SPACE:
 	case RP_KV_TOO_LARGE:
 	case RP_KV_TOO_MANY_READS:
+	case RP_KV_COMPARES_TOO_MUCH:
 		return RP_GRPC_RESOURCE_EXHAUSTED;
 	case RP_KV_CORRUPT:
 		return RP_GRPC_DATA_LOSS;

@@ -62,6 +62,8 @@ struct rp_kv_key;
 		"ringpost: the response is larger than a quarter of limits.client_memory_bytes; ask for fewer keys at a time, or raise the option") \
 	X(TOO_MANY_READS,                                                                                                                           \
 		"ringpost: the txn reads the same keys too many times; use fewer overlapping ranges")                                               \
+	X(COMPARES_TOO_MUCH,                                                                                                                        \
+		"ringpost: the request sorts or compares too many bytes; use fewer or narrower ranges")                                             \
 	X(KEY_RESERVED, "ringpost: the key is reserved for the server")
 
 enum rp_kv_error {
@@ -301,7 +303,8 @@ struct rp_kv_txn {
 	/**
 	 * If not 0, the txn is refused before it writes anything when its results would exceed
 	 * about this many bytes (RP_KV_TOO_LARGE), or when its ranges would visit far more keys
-	 * than the store has (RP_KV_TOO_MANY_READS). Only the outermost txn's value counts.
+	 * than the store has (RP_KV_TOO_MANY_READS) or compare far more bytes
+	 * (RP_KV_COMPARES_TOO_MUCH). Only the outermost txn's value counts.
 	 */
 	uint64_t result_bytes_max;
 };
@@ -434,6 +437,14 @@ enum rp_kv_error rp_kv_range(
 	struct rp_kv *kv, const struct rp_kv_range *r, struct rp_kv_range_result *out);
 
 /**
+ * Checks that sorting a range stays within the limit on compared bytes. rp_kv_range() has no such
+ * limit, so call this function first for a client's request.
+ *
+ * @return RP_KV_OK or RP_KV_COMPARES_TOO_MUCH.
+ */
+enum rp_kv_error rp_kv_range_check_sort(const struct rp_kv *kv, const struct rp_kv_range *r);
+
+/**
  * Executes a txn atomically. All changes share a single new revision, and a failed txn changes no
  * key. Hooks and up-to-date watchers are called before the function returns.
  *
@@ -441,7 +452,7 @@ enum rp_kv_error rp_kv_range(
  * @param writer The clocks and the origin of the write.
  * @param out Receives the result, also on failure. The caller calls rp_kv_result_clear().
  * @return out->error: RP_KV_OK, an alarm (NO_SPACE, CORRUPT), an exceeded read limit (TOO_LARGE,
- *   TOO_MANY_READS), or the error of an operation.
+ *   TOO_MANY_READS, COMPARES_TOO_MUCH), or the error of an operation.
  */
 enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 	const struct rp_kv_writer *writer, struct rp_kv_result *out);

@@ -38,6 +38,9 @@
 /** The limits of a batch of past events that a watcher receives in a single callback. */
 #define KV_CATCH_UP_REVISIONS 1000
 #define KV_CATCH_UP_BYTES (1u << 20)
+/** See kv_compared_max() and kv_compare_cost(). */
+#define KV_COMPARED_BASE (512ull << 20)
+#define KV_COMPARED_FREE 256
 #define KV_MALLOC_OVERHEAD 16
 /** The number of size classes of the slab allocator, in steps of 8 bytes. */
 #define KV_SLAB_CLASSES 64
@@ -397,7 +400,22 @@ enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int6
  */
 struct kv_read_budget {
 	int64_t keys, bytes;
+	int64_t compared; /**< the bytes of keys and values that the txn may still compare */
+	uint64_t written; /**< the bytes that the txn puts, which its ranges may have to sort too */
 };
+
+/** Returns the bytes that a request may compare: enough for one pass over the store, plus a base.
+ */
+static inline int64_t kv_compared_max(const struct rp_kv *kv)
+{
+	return (int64_t)(KV_COMPARED_BASE + kv->stats.bytes);
+}
+
+/** Returns the charge for comparing `length` bytes. A short comparison counts only as a visit. */
+static inline int64_t kv_compare_cost(size_t length)
+{
+	return length > KV_COMPARED_FREE ? (int64_t)(length - KV_COMPARED_FREE) : 0;
+}
 
 /**
  * Subtracts the cost of a range from the budget without building a result. Stops when the budget is

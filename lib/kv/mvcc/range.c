@@ -195,13 +195,33 @@ static uint64_t range_fetch_max(const struct rp_kv_range *r)
 	return bounded ? (uint64_t)r->limit + 1 : 0;
 }
 
+static bool range_sorts(const struct rp_kv_range *r)
+{
+	return !r->count_only &&
+	       (r->sort_target != RP_KV_SORT_KEY || r->sort_order == RP_KV_SORT_DESCEND);
+}
+
+/* Returns the charge for one comparison of a version during the sort. Keys break ties. */
+static int64_t sort_cost(const struct rp_kv_range *r, const struct rp_kv_version *v)
+{
+	return (r->limit == 1 ? 0 : kv_compare_cost(v->key->length)) +
+	       (r->sort_target == RP_KV_SORT_VALUE ? kv_compare_cost(v->value_length) : 0);
+}
+
+/* Returns the number of passes that a merge sort, or range_select_first(), makes over the items. */
+static int64_t sort_passes(const struct rp_kv_range *r, uint64_t count)
+{
+	return r->limit == 1 || count < 2 ? 1 : 64 - __builtin_clzll(count - 1);
+}
+
 void kv_range_measure(
 	const struct rp_kv *kv, const struct rp_kv_range *r, struct kv_read_budget *budget)
 {
 	struct kv_selector s = kv_selector_of(r->key, r->end);
 	bool nodes = selects_node_records(&s), past = r->revision > 0 && !nodes;
 	uint64_t fetch_max = past ? 0 : range_fetch_max(r), fetched = 0;
-	int64_t returned = 0;
+	int64_t returned = 0, pass_cost = 0;
+	bool sorts = range_sorts(r);
 	struct rp_kv_key *k;
 
 	if (r->count_only && !past)
@@ -209,7 +229,8 @@ void kv_range_measure(
 	k = kv_tree_lower(nodes ? &kv->hidden : &kv->index, s.start, false);
 	if (k && !k->live && !past)
 		k = kv_index_next_live(k);
-	for (; k && kv_selector_below_end(&s, k) && budget->bytes >= 0 && --budget->keys >= 0;
+	for (; k && kv_selector_below_end(&s, k) && budget->bytes >= 0 && budget->compared >= 0 &&
+		--budget->keys >= 0;
 		k = past ? kv_index_next(k) : kv_index_next_live(k)) {
 		const struct rp_kv_version *v =
 			past ? kv_key_at(k, r->revision) : k->versions[k->version_count - 1];
@@ -217,9 +238,28 @@ void kv_range_measure(
 		if (v && !r->count_only && range_passes(r, v) &&
 			(r->limit <= 0 || returned++ < r->limit))
 			budget->bytes -= (int64_t)rp_kv_result_bytes(v, r->keys_only);
+		budget->compared -= kv_compare_cost(RP_MIN((size_t)k->length, s.end.length));
+		if (v && sorts && range_passes(r, v))
+			pass_cost += sort_cost(r, v);
 		if (++fetched == fetch_max)
 			break;
 	}
+	/* Assume the worst case, in which all items are equal up to their last byte. */
+	if (sorts && !s.single)
+		budget->compared -=
+			(pass_cost + (int64_t)budget->written) * sort_passes(r, fetched);
+}
+
+enum rp_kv_error rp_kv_range_check_sort(const struct rp_kv *kv, const struct rp_kv_range *r)
+{
+	struct kv_read_budget budget;
+
+	if (!range_sorts(r))
+		return RP_KV_OK;
+	budget = (struct kv_read_budget){
+		.keys = INT64_MAX, .bytes = INT64_MAX, .compared = kv_compared_max(kv)};
+	kv_range_measure(kv, r, &budget);
+	return budget.compared < 0 ? RP_KV_COMPARES_TOO_MUCH : RP_KV_OK;
 }
 
 enum rp_kv_error kv_range_at(struct rp_kv *kv, const struct rp_kv_range *r, int64_t current,

@@ -84,8 +84,14 @@ static bool compare_eval(struct apply *a, const struct rp_kv_compare *c)
 	if (k && !k->live)
 		k = kv_index_next_live(k);
 	for (; k && kv_selector_below_end(&s, k); k = kv_index_next_live(k)) {
+		const struct rp_kv_version *v = k->versions[k->version_count - 1];
+
 		any = true;
-		if (--a->budget.keys < 0 || !compare_holds(c, k->versions[k->version_count - 1]))
+		a->budget.compared -= kv_compare_cost(RP_MIN((size_t)k->length, c->end.length));
+		if (c->target == RP_KV_TARGET_VALUE)
+			a->budget.compared -=
+				kv_compare_cost(RP_MIN((size_t)v->value_length, c->value.length));
+		if (--a->budget.keys < 0 || a->budget.compared < 0 || !compare_holds(c, v))
 			return false;
 	}
 	if (any)
@@ -467,6 +473,16 @@ static enum rp_kv_error apply_allowed(struct rp_kv *kv, const struct rp_kv_txn *
 	return kv->nospace ? RP_KV_NO_SPACE : RP_KV_OK;
 }
 
+/* Returns the error for the read limit that a txn has exceeded, or RP_KV_OK. */
+static enum rp_kv_error budget_error(const struct kv_read_budget *budget)
+{
+	if (budget->bytes < 0)
+		return RP_KV_TOO_LARGE;
+	if (budget->keys < 0)
+		return RP_KV_TOO_MANY_READS;
+	return budget->compared < 0 ? RP_KV_COMPARES_TOO_MUCH : RP_KV_OK;
+}
+
 enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 	const struct rp_kv_writer *writer, struct rp_kv_result *out)
 {
@@ -480,13 +496,17 @@ enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 		return out->error;
 	kv->stats.txns++;
 	rp_kv_set_now(kv, writer->now_ns);
-	a.budget.keys = INT64_MAX;
+	a.budget.keys = a.budget.compared = INT64_MAX;
 	if (txn->result_bytes_max > 0)
 		a.budget = (struct kv_read_budget){
 			.keys = APPLY_VISITS_BASE + 2 * (int64_t)kv->stats.versions,
-			.bytes = (int64_t)txn->result_bytes_max};
+			.bytes = (int64_t)txn->result_bytes_max,
+			.compared = kv_compared_max(kv),
+			.written = txn_cost(txn)};
 	apply_choose(&a, txn);
-	out->error = a.budget.keys < 0 ? RP_KV_TOO_MANY_READS : system_check(&a, txn);
+	out->error = budget_error(&a.budget);
+	if (!out->error)
+		out->error = system_check(&a, txn);
 	if (!out->error)
 		out->error = apply_check(&a, txn, true);
 	if (!out->error) {
@@ -496,10 +516,7 @@ enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 	if (!out->error && txn->result_bytes_max > 0) {
 		a.path_next = 0;
 		apply_measure(&a, txn);
-		if (a.budget.bytes < 0)
-			out->error = RP_KV_TOO_LARGE;
-		else if (a.budget.keys < 0)
-			out->error = RP_KV_TOO_MANY_READS;
+		out->error = budget_error(&a.budget);
 	}
 	if (!out->error) {
 		a.path_next = 0;

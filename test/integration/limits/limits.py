@@ -143,6 +143,28 @@ def lock_memory():
         assert attacks.memory(node) - start < 16 * MIB or attacks.has_sanitizer(BINARIES)
 
 
+def compared_bytes():
+    """Sorts and compares are charged for the bytes that they may have to compare."""
+    def sort(limit):
+        return field(1, b"v/") + field(2, b"v0") + field(3, limit) + field(5, 1) + field(6, 4) + field(8, 1)
+
+    def compare(length):
+        """Every value is greater than `length` zero bytes."""
+        return field(1, field(1, 1) + field(2, 3) + field(3, b"v/") + field(7, bytes(length)) + field(64, b"v0"))
+
+    with started() as node, channel_to(node) as c:
+        for i in range(700):
+            expect(unary(c, PUT, field(1, b"v/%d" % i) + field(2, bytes(MIB // 8))), "")
+        write = field(2, field(2, field(1, b"written")))
+        expect(unary(c, TXN, field(2, field(1, sort(1))) * 2), "")
+        expect(unary(c, TXN, write + field(2, field(1, sort(1))) * 100), "compares too many bytes")
+        expect(unary(c, attacks.RANGE, sort(1)), "")
+        expect(unary(c, attacks.RANGE, sort(2)), "compares too many bytes")
+        expect(unary(c, TXN, compare(100000)), "")
+        expect(unary(c, TXN, compare(100000) * 12 + write), "compares too many bytes")
+        assert "kvs" not in must(node, "kv/range", {"key": b64("written")})
+
+
 def open_watch(channel, creates, token=None):
     """Opens a stream with the given watches, and returns its responses once all of them are created."""
     responses = rpc_pb2_grpc.WatchStub(channel).Watch(
@@ -380,7 +402,7 @@ def framing():
 
 SCENARIOS = {"work": work, "turns": turns, "fan_out": fan_out, "memory_stranger": lambda: memory(None),
              "memory_tenant": lambda: memory("alice"), "connections": connections, "pools": pools, "browsers": browsers,
-             "framing": framing, "lock_memory": lock_memory}
+             "framing": framing, "compared_bytes": compared_bytes, "lock_memory": lock_memory}
 
 if __name__ == "__main__":
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
