@@ -127,6 +127,9 @@ struct rp_etcd_service {
 extern const struct rp_grpc_call_ops etcd_lease_grant_ops, etcd_lease_revoke_ops,
 	etcd_lease_keepalive_ops, etcd_lease_time_to_live_ops, etcd_lease_leases_ops;
 
+/** Returns the rp_kv_system_op.user for a grant: a hash of the caller's name, or 0 without auth. */
+uint64_t etcd_lease_user(struct rp_etcd_service *e, struct rp_grpc_call *call);
+
 /**
  * Asks the node that owns a lease for the remaining time.
  *

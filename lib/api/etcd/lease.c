@@ -7,8 +7,10 @@
  * the owner.
  */
 #include <stdlib.h>
+#include <string.h>
 
 #include <base/util/assert.h>
+#include <base/util/fnv.h>
 
 #include <etcdserverpb/lease.pb-c.h>
 #include <kv/mvcc/lease.h>
@@ -41,6 +43,13 @@ static bool write_failed(
 }
 
 /* ---- LeaseGrant ---- */
+
+uint64_t etcd_lease_user(struct rp_etcd_service *e, struct rp_grpc_call *call)
+{
+	const char *user = rp_auth_identify(e->auth, call).user;
+
+	return user ? rp_fnv1a(RP_FNV1A_BASIS, user, strlen(user)) | 1 : 0;
+}
 
 static void grant_done(
 	void *done_ctx, int status, const char *message, const struct rp_kv_result *r)
@@ -77,8 +86,10 @@ static void on_grant(struct rp_grpc_call *call, const uint8_t *data, size_t leng
 	if (m->id == 0)
 		m->id = rp_kv_lease_id_new(e->kv);
 	propose_system(c,
-		(struct rp_kv_system_op){
-			.type = RP_KV_SYSTEM_GRANT, .lease = m->id, .ttl_s = m->ttl},
+		(struct rp_kv_system_op){.type = RP_KV_SYSTEM_GRANT,
+			.lease = m->id,
+			.ttl_s = m->ttl,
+			.user = etcd_lease_user(e, call)},
 		grant_done);
 }
 

@@ -452,8 +452,10 @@ void etcd_mutex_begin(struct rp_etcd_service *e, struct rp_grpc_call *call,
 		return;
 	}
 	c->lease = rp_kv_lease_id_new(e->kv);
-	c->system = (struct rp_kv_system_op){
-		.type = RP_KV_SYSTEM_GRANT, .lease = c->lease, .ttl_s = ETCD_MUTEX_TTL_S};
+	c->system = (struct rp_kv_system_op){.type = RP_KV_SYSTEM_GRANT,
+		.lease = c->lease,
+		.ttl_s = ETCD_MUTEX_TTL_S,
+		.user = etcd_lease_user(e, call)};
 	txn.system = &c->system;
 	mutex_propose(c, ETCD_MUTEX_GRANT, &txn, mutex_granted);
 }

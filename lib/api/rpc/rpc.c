@@ -75,6 +75,7 @@ int rp_rpc_kv_code(enum rp_kv_error error)
 		return RP_GRPC_OUT_OF_RANGE;
 	case RP_KV_NO_SPACE:
 	case RP_KV_TOO_LARGE:
+	case RP_KV_TOO_MANY_LEASES:
 	case RP_KV_TOO_MANY_READS:
 	case RP_KV_COMPARES_TOO_MUCH:
 		return RP_GRPC_RESOURCE_EXHAUSTED;

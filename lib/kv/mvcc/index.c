@@ -113,6 +113,8 @@ static struct rp_kv_key *tree_find_or_add(struct rp_kv *kv, struct kv_tree *t, s
 		memcpy(k->bytes, key.data, key.length);
 	kv_tree_insert(t, &k->node, parent, left);
 	kv->stats.bytes += key_cost(k);
+	if (k->hidden)
+		kv_lease_quota_key_indexed(kv, k);
 	return k;
 }
 
@@ -240,6 +242,8 @@ void kv_index_reap(struct rp_kv *kv, struct rp_kv_key *k)
 	kv_tree_remove(k->hidden ? &kv->hidden : &kv->index, &k->node);
 	k->indexed = false;
 	kv->stats.bytes -= key_cost(k);
+	if (k->hidden)
+		kv_lease_quota_key_indexed(kv, k);
 	kv_key_unref(k);
 }
 

@@ -71,6 +71,7 @@ void rp_kv_destroy(struct rp_kv *kv)
 	while (kv->short_log.count > 0)
 		kv_log_pop(kv, &kv->short_log);
 	kv_lease_destroy(kv);
+	kv_lease_quota_destroy(kv);
 	tree_clear(kv, &kv->index);
 	tree_clear(kv, &kv->hidden);
 	kv_slab_destroy(kv);

@@ -64,6 +64,8 @@ struct rp_kv_key;
 		"ringpost: the txn reads the same keys too many times; use fewer overlapping ranges")                                               \
 	X(COMPARES_TOO_MUCH,                                                                                                                        \
 		"ringpost: the request sorts or compares too many bytes; use fewer or narrower ranges")                                             \
+	X(TOO_MANY_LEASES,                                                                                                                          \
+		"ringpost: too many leases for their share of quota_backend_bytes; reuse leases, or raise the option")                              \
 	X(KEY_RESERVED, "ringpost: the key is reserved for the server")
 
 enum rp_kv_error {
@@ -285,6 +287,8 @@ struct rp_kv_system_op {
 	enum rp_kv_system_type type;
 	struct rp_span key, value;
 	int64_t lease, ttl_s;
+	/** Identifies the user whose share of the quota a grant takes; 0 for no user. */
+	uint64_t user;
 };
 
 /** A transaction: if all compares hold, the `success` operations run, and otherwise `failure`. */
@@ -452,7 +456,7 @@ enum rp_kv_error rp_kv_range_check_sort(const struct rp_kv *kv, const struct rp_
  * @param writer The clocks and the origin of the write.
  * @param out Receives the result, also on failure. The caller calls rp_kv_result_clear().
  * @return out->error: RP_KV_OK, an alarm (NO_SPACE, CORRUPT), an exceeded read limit (TOO_LARGE,
- *   TOO_MANY_READS, COMPARES_TOO_MUCH), or the error of an operation.
+ *   TOO_MANY_READS, COMPARES_TOO_MUCH), TOO_MANY_LEASES, or the error of an operation.
  */
 enum rp_kv_error rp_kv_apply(struct rp_kv *kv, const struct rp_kv_txn *txn,
 	const struct rp_kv_writer *writer, struct rp_kv_result *out);

@@ -148,6 +148,8 @@ struct rp_kv {
 	struct kv_lease **lease_heap; /**< min-heap by expiry time */
 	uint32_t lease_heap_count, lease_heap_size;
 	uint64_t lease_id_last;
+	uint64_t lease_records; /**< keys of lease records, including tombstones */
+	struct rp_hmap lease_users, lease_charges; /**< see lease_quota.c */
 
 	struct kv_log log, short_log; /**< short_log is compacted at least as far as log */
 
@@ -385,6 +387,19 @@ struct rp_span kv_lease_record_value(
  * Returns an array of the lease's key_count keys in ascending order. The caller frees the array.
  */
 struct rp_kv_key **kv_lease_sorted(const struct kv_lease *l);
+
+/* lease_quota.c */
+/** Returns true if the leases of `user` (0 for none), and all leases, are within their shares. */
+bool kv_lease_quota_allows(const struct rp_kv *kv, uint64_t user);
+
+/** Counts a newly granted lease against `user`, or against no user if `user` is 0. */
+void kv_lease_quota_charge(struct rp_kv *kv, int64_t id, uint64_t user);
+
+/** Updates the counts after a hidden key has entered or left the index, as k->indexed shows. */
+void kv_lease_quota_key_indexed(struct rp_kv *kv, const struct rp_kv_key *k);
+
+/** Frees the counts of all users. */
+void kv_lease_quota_destroy(struct rp_kv *kv);
 
 /* range.c */
 /**

@@ -415,6 +415,7 @@ static void system_run(struct apply *a, const struct rp_kv_txn *t)
 			break;
 		case RP_KV_SYSTEM_GRANT:
 			lease_write(kv, op->lease, op->ttl_s, apply_stamp(a));
+			kv_lease_quota_charge(kv, op->lease, op->user);
 			kv->stats.leases_granted++;
 			break;
 		case RP_KV_SYSTEM_REVOKE:
@@ -461,7 +462,8 @@ static bool txn_grants(const struct rp_kv_txn *t)
 	return false;
 }
 
-/* Checks the alarms, and raises NOSPACE if the txn would exceed the quota. */
+/* Checks the alarms and the share of leases, and raises NOSPACE if the txn would exceed the quota.
+ */
 static enum rp_kv_error apply_allowed(struct rp_kv *kv, const struct rp_kv_txn *t)
 {
 	if (kv->corrupt && !rp_kv_txn_is_read_only(t))
@@ -470,7 +472,13 @@ static enum rp_kv_error apply_allowed(struct rp_kv *kv, const struct rp_kv_txn *
 		return RP_KV_OK;
 	if (kv->config.quota_bytes > 0 && kv->stats.bytes + txn_cost(t) > kv->config.quota_bytes)
 		kv->nospace = true;
-	return kv->nospace ? RP_KV_NO_SPACE : RP_KV_OK;
+	if (kv->nospace)
+		return RP_KV_NO_SPACE;
+	for (uint32_t i = 0; i < t->system_count; i++)
+		if (t->system[i].type == RP_KV_SYSTEM_GRANT &&
+			!kv_lease_quota_allows(kv, t->system[i].user))
+			return RP_KV_TOO_MANY_LEASES;
+	return RP_KV_OK;
 }
 
 /* Returns the error for the read limit that a txn has exceeded, or RP_KV_OK. */

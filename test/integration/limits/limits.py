@@ -165,6 +165,38 @@ def compared_bytes():
         assert "kvs" not in must(node, "kv/range", {"key": b64("written")})
 
 
+def leases():
+    """Leases take only a share of the quota, for each user and in total, also after they are revoked."""
+    grant, quota = "/etcdserverpb.Lease/LeaseGrant", 256 * 1024
+
+    def grant_all(token):
+        for count in range(2000):
+            if error := unary(c, grant, field(1, 3600), token):
+                expect(error, "too many leases")
+                return count
+        raise AssertionError("no grant was refused")
+
+    with started(quota_backend_bytes=quota, repl="{tombstone_s: 3600}") as node, channel_to(node) as c:
+        tokens = enable_auth(node)
+        assert 0 < grant_all(tokens["alice"]) < quota // 16 // 256
+        expect(unary(c, "/v3lockpb.Lock/Lock", field(1, b"m"), tokens["alice"]), "too many leases")
+        for lease in must(node, "lease/leases", {}, tokens["root"])["leases"]:
+            must(node, "lease/revoke", lease, tokens["alice"])
+        assert grant_all(tokens["alice"]) == 0
+        expect(unary(c, grant, field(1, 3600), tokens["bob"]), "")
+        must(node, "auth/disable", {}, tokens["root"])
+        assert 0 < grant_all(None) < quota // 2 // 256
+        expect(unary(c, PUT, field(1, b"k") + field(2, bytes(quota // 4))), "")
+
+    # The share is free again once the tombstones are gone.
+    with started(quota_backend_bytes=quota, repl="{tombstone_s: 1}") as node, channel_to(node) as c:
+        tokens = enable_auth(node)
+        grant_all(tokens["alice"])
+        for lease in must(node, "lease/leases", {}, tokens["root"])["leases"]:
+            must(node, "lease/revoke", lease, tokens["alice"])
+        wait_until("a grant succeeds", WAIT_S, lambda: unary(c, grant, field(1, 3600), tokens["alice"]) == "")
+
+
 def open_watch(channel, creates, token=None):
     """Opens a stream with the given watches, and returns its responses once all of them are created."""
     responses = rpc_pb2_grpc.WatchStub(channel).Watch(
@@ -402,7 +434,7 @@ def framing():
 
 SCENARIOS = {"work": work, "turns": turns, "fan_out": fan_out, "memory_stranger": lambda: memory(None),
              "memory_tenant": lambda: memory("alice"), "connections": connections, "pools": pools, "browsers": browsers,
-             "framing": framing, "compared_bytes": compared_bytes, "lock_memory": lock_memory}
+             "framing": framing, "leases": leases, "compared_bytes": compared_bytes, "lock_memory": lock_memory}
 
 if __name__ == "__main__":
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
