@@ -19,9 +19,11 @@
 #include "json.h"
 #include "table.h"
 
-/** The defaults of --count and --delay. */
+/** The default of --count for peek. */
 #define PEEK_COUNT 10
+/** The default of --delay for show, in seconds. */
 #define RATES_S 0.5
+/** The default of --count for dead letters and jobs. */
 #define LIST_COUNT 100
 /**
  * A replay gets its response only after the destination of every message has responded.
@@ -312,7 +314,7 @@ int queue_show(struct client *c, const struct options *o)
 /** The description of a command that lists messages. `jobs` selects only jobs. */
 struct peek {
 	const char *const *heads;
-	uint32_t right;
+	uint32_t right; /**< Bit i is set if column i is aligned to the right. */
 	void (*row)(char (*cells)[TABLE_CELL_SIZE], const Ringpost__V1__QueueMessage *m);
 	bool jobs;
 };

@@ -77,7 +77,7 @@ struct rp_gateway_json_style {
  * Appends the JSON text of a protobuf message to `out`. The items of a repeated field must be
  * adjacent in `data`, as every encoder writes them.
  * @param style NULL selects the mapping that etcd uses.
- * @param bytes_max The most bytes that `out` may hold.
+ * @param bytes_max Checked after each field, so `out` may exceed this size by one field.
  * @return 0, -EINVAL if `data` is not such a message, -E2BIG above `bytes_max`, or -ENOMEM. The
  *         caller frees `out` in every case.
  */

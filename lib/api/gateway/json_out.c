@@ -143,7 +143,8 @@ static json_t *out_number(
 	return NULL;
 }
 
-/* Writes one value. Returns -EINVAL if the wire type does not match the field's type. */
+/* Writes one value. Returns -EINVAL if only one of the field and the value is length-delimited, or
+ * if JSON cannot represent the value. */
 static int out_value(const struct json_out *out, const ProtobufCFieldDescriptor *d,
 	const struct rp_pb_field *f, unsigned depth)
 {

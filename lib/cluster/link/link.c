@@ -45,7 +45,7 @@ static bool config_ok(const struct rp_links_config *c)
 
 static bool tables_create(struct rp_links *l)
 {
-	/* Size the pool for at most RP_PEERS_MAX links in total, regardless of k. */
+	/* Size the connection table for at most RP_PEERS_MAX links, plus inbound handshakes. */
 	uint32_t lines = RP_MIN(l->config.peers_max * l->config.per_peer,
 		RP_MAX(l->config.peers_max, (uint32_t)RP_PEERS_MAX));
 	uint32_t conns = l->config.handshakes_max + lines * LINK_CONNS_PER_LINK;

@@ -11,7 +11,7 @@
 
 #include <node/broker/broker_priv.h>
 
-/** How long the history of a record is kept: enough to list the records and then watch them. */
+/** The history kept for queue and consumer records: enough to list them and then watch them. */
 #define BROKER_REGISTRY_HISTORY_NS (10 * RP_NS_PER_S)
 
 /** A client's write that waits for replication or for its completion callback. */
@@ -48,6 +48,7 @@ int rp_broker_propose(
 
 void broker_write_replicated(void *ctx, uint64_t token, bool confirmed)
 {
+	/* A write that no majority confirmed is already applied here, so it completes too. */
 	struct rp_broker *b = ctx;
 	struct rp_hmap_node *n = rp_hmap_find(&b->store.writes, token);
 	struct broker_write *w;

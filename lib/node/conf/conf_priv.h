@@ -61,7 +61,6 @@ struct conf_entry {
 	size_t offset;
 	/**
 	 * Lists only: the item's type name. `bound` is the maximum number of items.
-	 * +conf_type_info(enum Returns the properties of an option type.
 	 */
 	const char *item;
 	unsigned bound;

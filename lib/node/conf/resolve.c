@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Makes the host plan. docs/reference/host.md describes the rules for operators. */
+/*
+ * Implements rp_conf_resolve() of plan.h: turns `auto` CPUs, ports, memory and hugepages into
+ * concrete values, and checks that the host has enough of each. docs/reference/host.md describes
+ * the rules for operators.
+ */
 #include "conf_priv.h"
 
 #include <errno.h>
@@ -249,7 +253,7 @@ static void check_shard_cpus(struct resolver *r)
 
 /*
  * The home node is that of the first NIC whose NUMA node is known. If none is known, it is that of
- * the first configured shard, or else of the first usable CPU.
+ * the first configured shard, or else of the first usable CPU. Without a NIC, it is RP_NUMA_ANY.
  */
 static int home_node(const struct resolver *r)
 {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
 /*
- * The loop of a shard, which is the only file in this folder that does I/O. An iteration reads the
+ * The loop of a shard. No other file in this folder does I/O. An iteration reads the
  * rings, receives from the ports, polls the engine, transmits, and flushes the rings. Between
  * iterations, rp_shard_main() records statistics and sleeps if the shard has been idle for long
  * enough.
@@ -45,7 +45,7 @@ struct rp_shard {
 	uint32_t port_count;
 	bool polls; /* The shard has at least one device queue. */
 	struct rp_ktcp *ktcp;
-	bool poll;
+	bool poll; /* The shard busy-polls and never sleeps. */
 	uint64_t idle_spin_ns, idle_since_ns;
 	int64_t wall_offset_ns;
 	/*
