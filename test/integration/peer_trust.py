@@ -33,6 +33,7 @@ def wrong_secret():
             assert online(n) == 0, n.log_text()
             assert n.stats("ringpost_link_")["link_bundles_up"] == 0
             wait_until("the log names the cause", 30, lambda n=n: "secret is wrong" in n.log_text())
+            wait_until("the log names the caller", 30, lambda n=n: "a caller at 127.0.0.1:" in n.log_text())
         a, b = c.nodes
         a.etcdctl("put", "only-at-a", "x")
         assert b.etcdctl("get", "only-at-a").stdout == ""

@@ -18,6 +18,7 @@
 
 #include <base/util/assert.h>
 #include <base/util/log.h>
+#include <base/util/log_limit.h>
 #include "http_priv.h"
 
 #define LISTENER_BACKLOG 1024
@@ -40,6 +41,7 @@ struct http_listener {
 	struct rp_loop_fd sockets[HTTP_ADDR_MAX];
 	/* Resumes accepting after listener_pause(). */
 	struct rp_loop_timer retry;
+	struct rp_log_limit pause_log;
 	/* The unix socket file to remove on close, or NULL. */
 	char *unlink_path;
 };
@@ -75,9 +77,11 @@ static void listener_retry(void *ctx)
  */
 static void listener_pause(struct http_listener *l, int error)
 {
-	RP_LOG(RP_LOG_GRPC, RP_LOG_WARNING,
-		"cannot accept a client connection: %s; raise the limit on open files or lower limits.connections",
-		strerror(error));
+	if (rp_log_limit_allow(&l->pause_log, RP_LOG_GRPC, "failures to accept a connection",
+		    rp_loop_now_ns(l->server->loop)))
+		RP_LOG(RP_LOG_GRPC, RP_LOG_WARNING,
+			"cannot accept a client connection: %s; raise the limit on open files or lower limits.connections",
+			strerror(error));
 	for (unsigned i = 0; i < l->socket_count; i++)
 		rp_loop_fd_modify(&l->sockets[i], 0);
 	rp_loop_timer_in(l->server->loop, &l->retry, LISTENER_RETRY_NS);

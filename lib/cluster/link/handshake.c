@@ -186,9 +186,10 @@ bool link_handshake_verdict(struct link_conn *c, enum rp_link_refusal refusal, u
 	if (refusal == RP_LINK_REFUSAL_NONE)
 		return true;
 	l->counters.refused[refusal]++;
-	RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "refused a link from node %s: %s%s",
-		RP_NODE_TEXT(c->hello.dialer), rp_link_refusal_text(refusal),
-		link_refusal_remedy(refusal));
+	if (rp_log_limit_allow(&l->refusal_log, RP_LOG_LINK, "refused links", now_ns))
+		RP_LOG(RP_LOG_LINK, RP_LOG_WARNING, "refused a link from node %s: %s%s",
+			RP_NODE_TEXT(c->hello.dialer), rp_link_refusal_text(refusal),
+			link_refusal_remedy(refusal));
 	link_conn_close(c, now_ns);
 	return true;
 }

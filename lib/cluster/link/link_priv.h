@@ -24,6 +24,7 @@
 
 #include <base/util/hmap.h>
 #include <base/util/list.h>
+#include <base/util/log_limit.h>
 #include <cluster/link/frame.h>
 #include <cluster/link/link.h>
 
@@ -208,6 +209,7 @@ struct rp_links {
 	uint64_t deadline_ns;
 	bool stopping;
 	struct rp_link_counters counters;
+	struct rp_log_limit refusal_log; /* Anyone who reaches the link port can cause a refusal. */
 };
 
 /** Looks up a peer by node id. Returns NULL if the peer is unknown. */

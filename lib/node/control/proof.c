@@ -160,9 +160,11 @@ static void prove_proof(struct rp_control *ctl, uint64_t token, uint64_t connect
 		(!prove_check(ctl, f, prove, c->secret, c->secret_length, answer) &&
 			!prove_check(ctl, f, prove, c->secret_previous, c->secret_previous_length,
 				answer))) {
-		RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
-			"a caller that claims to be node %s did not prove the secret; check links.secret_file on both nodes",
-			RP_NODE_TEXT(node));
+		if (rp_log_limit_allow(&ctl->proofs.failure_log, RP_LOG_REPL,
+			    "wrong proofs of the secret", rp_loop_now_ns(ctl->loop)))
+			RP_LOG(RP_LOG_REPL, RP_LOG_WARNING,
+				"a caller at %s that claims to be node %s did not prove the secret; check links.secret_file on both nodes",
+				prove->address, RP_NODE_TEXT(node));
 		rp_peer_fail(rp_api_peer(ctl->api), token, RP_GRPC_PERMISSION_DENIED,
 			"ringpost: the secret is wrong");
 	} else {

@@ -12,6 +12,7 @@
 
 #include <api/peer/peer.h>
 #include <base/util/hmap.h>
+#include <base/util/log_limit.h>
 #include <node/shard/engine.h>
 #include <node/control/component.h>
 
@@ -36,6 +37,7 @@ struct control_proofs {
 	struct rp_hmap pending; /**< exchanges that await the client's MAC, by connection id */
 	uint64_t nodes[RP_PEERS_MAX]; /**< the latest nodes that authenticated; a circular buffer */
 	uint32_t node_count;	      /**< the number of entries ever added to `nodes` */
+	struct rp_log_limit failure_log; /**< limits the warnings about wrong proofs */
 };
 
 /** Fills `nonce` with random bytes from the kernel. */
