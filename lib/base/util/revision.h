@@ -10,6 +10,12 @@
 #define RP_REVISION_TICK_US 10
 
 /**
+ * The highest revision from which a consumer may resume. The consumer's events count upwards from
+ * that revision, and the limit keeps them from overflowing.
+ */
+#define RP_REVISION_START_MAX (INT64_MAX / 2)
+
+/**
  * Converts a wall-clock time to a revision.
  *
  * Nothing survives a restart, so the store and the consumers start their revisions from the clock.

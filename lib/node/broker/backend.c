@@ -6,6 +6,9 @@
  * that the caller has installed (connector/redis/queue_backend.h).
  */
 
+#include <errno.h>
+
+#include <base/util/revision.h>
 #include <node/broker/broker_priv.h>
 
 static struct broker_backend shard_backend(struct rp_broker *b)
@@ -51,6 +54,8 @@ int rp_broker_consumer_open(struct rp_broker *b, const struct rp_consumer_params
 {
 	struct broker_backend backend = backend_of_queue(b, params->name);
 
+	if (params->start_revision > RP_REVISION_START_MAX)
+		return -ERANGE;
 	b->now = now;
 	*consumer = broker_token_new(b);
 	return backend.ops->consumer_open(backend.ctx, params, *consumer, revision);

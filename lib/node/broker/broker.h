@@ -192,6 +192,7 @@ int rp_broker_submit(struct rp_broker *b, const struct rp_request *request, stru
  * - -EAGAIN: the mbuf pool is empty.
  * - -ENOSPC: the node has reached the limit of consumers.
  * - -EINVAL: the external backend reserves the queue's name.
+ * - -ERANGE: start_revision is above RP_REVISION_START_MAX.
  * - -ESTALE: response chunks since start_revision have been dropped. A retry succeeds.
  */
 int rp_broker_consumer_open(struct rp_broker *b, const struct rp_consumer_params *params,

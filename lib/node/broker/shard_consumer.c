@@ -240,9 +240,27 @@ static void describe_job(const struct rp_broker *b, const struct rp_ring_deliver
 }
 
 /*
+ * Closes and frees a consumer whose API has refused a message with a permanent error. The shard
+ * would otherwise offer the same message to the same consumer forever. The client may reconnect,
+ * which restarts the consumer's revisions from a value that both sides agree on.
+ */
+static void consumer_fail(struct rp_broker *b, struct broker_consumer *k, int error)
+{
+	const struct rp_consumer_ops *ops = k->ops;
+	uint64_t id = k->by_id.key;
+	void *ctx = k->ctx;
+
+	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
+		"queue \"%.*s\": closing a consumer that cannot receive a message, and returning the message to the queue: %s",
+		(int)k->name_length, (const char *)k->name, strerror(-error));
+	broker_consumer_close(b, id, RP_CONSUMER_CLOSE_DISCONNECTED);
+	ops->end(ctx, id, "queue consumer: a message could not be delivered; connect again", true);
+}
+
+/*
  * Passes one message to the API. `head` points to the key and the job metadata. Returns false under
  * backpressure, in which case the caller keeps the message. After a permanent error, the message
- * goes back to the shard.
+ * goes back to the shard and `k` is freed.
  */
 static bool deliver(struct rp_broker *b, struct broker_consumer *k,
 	const struct rp_ring_delivery *d, const uint8_t *head, const struct rp_span *value,
@@ -273,10 +291,8 @@ static bool deliver(struct rp_broker *b, struct broker_consumer *k,
 		broker_replay_discard(b, k->history, d->message_id);
 	if (rc == -EAGAIN)
 		return false;
-	RP_LOG(RP_LOG_QUEUE, RP_LOG_WARNING,
-		"queue \"%.*s\": cannot deliver a message to a consumer, returning it to the queue: %s",
-		(int)k->name_length, (const char *)k->name, strerror(-rc));
 	send_returned(b, k->shard, d->consumer, d->message_id);
+	consumer_fail(b, k, rc);
 	return true;
 }
 

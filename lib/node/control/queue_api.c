@@ -43,6 +43,8 @@ static const char *open_error_text(int rc)
 		return "queue consumer: too many consumers on this node";
 	if (rc == -EINVAL)
 		return "queue consumer: the Redis backend reserves this queue name";
+	if (rc == -ERANGE)
+		return "queue consumer: the start revision is too high; use 0, or the last event's mod_revision plus one";
 	if (rc == -ESTALE)
 		return "queue consumer: response chunks since that revision have been dropped "
 		       "(limits.replay_bytes); watch again for the rest";

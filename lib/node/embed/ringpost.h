@@ -315,6 +315,7 @@ struct rp_ringpost_consumer_ops {
  * - ENOSPC: the node has too many consumers.
  * - EAGAIN: the node is not ready or has no free buffer.
  * - EBUSY: the node is draining.
+ * - ERANGE: `start_revision` is 2^62 or more.
  * - ESTALE: the response chunks since `start_revision` are no longer stored.
  */
 struct rp_ringpost_consumer *rp_ringpost_consume(struct rp_ringpost *rp,

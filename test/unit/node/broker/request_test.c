@@ -42,6 +42,7 @@ struct outcome {
 struct client {
 	uint64_t id;
 	bool backpressure;
+	int error;	 /* the permanent error of every delivery, or 0 */
 	char values[16]; /* the first byte of each delivered value */
 	unsigned ends;
 	bool reconnect;
@@ -192,6 +193,8 @@ static int on_deliver(void *ctx, uint64_t consumer, const struct rp_delivery *d)
 	assert_int_equal(consumer, c->id);
 	if (c->backpressure)
 		return -EAGAIN;
+	if (c->error)
+		return c->error;
 	c->values[strlen(c->values)] = (char)d->value[0].data[0];
 	return 0;
 }
@@ -447,6 +450,33 @@ static void test_close_returns_the_backlog(void **state)
 	assert_int_equal(c.ends, 0);
 }
 
+static void test_permanent_error_ends_the_consumer(void **state)
+{
+	struct client c = {.error = -EINVAL};
+
+	open_consumer(&c, "orders");
+	deliver(&c, 'a');
+	assert_int_equal(f.posted[f.posted_count - 2].m.type, RP_RING_MSG_RETURNED);
+	assert_int_equal(last_posted()->m.type, RP_RING_MSG_CONSUMER_CLOSE);
+	deliver(&c, 'a');
+	assert_int_equal(c.ends, 1);
+}
+
+static void test_huge_start_revision_is_refused(void **state)
+{
+	static const char *const queues[] = {"orders", "ext"};
+
+	for (unsigned i = 0; i < RP_ARRAY_SIZE(queues); i++) {
+		const struct rp_consumer_params params = {
+			.name = span(queues[i]), .start_revision = INT64_MAX};
+		int64_t revision;
+		uint64_t id;
+
+		assert_int_equal(
+			rp_broker_consumer_open(f.broker, &params, &id, &revision, now), -ERANGE);
+	}
+}
+
 static void test_shard_ends_consumers(void **state)
 {
 	struct client refused = {0}, evicted = {0};
@@ -526,6 +556,8 @@ int main(void)
 		TEST(test_dead_letter_is_relayed),
 		TEST(test_backlog_keeps_the_order),
 		TEST(test_close_returns_the_backlog),
+		TEST(test_permanent_error_ends_the_consumer),
+		TEST(test_huge_start_revision_is_refused),
 		TEST(test_shard_ends_consumers),
 		TEST(test_policy_selects_the_backend),
 		TEST(test_external_consumer_is_closed_there),
