@@ -8,6 +8,7 @@
 
 #include <jansson.h>
 
+#include <model/key.h>
 #include <model/qmsg.h>
 #include <model/dead_letter.h>
 
@@ -35,8 +36,8 @@ size_t rp_letter_head_read(struct rp_span value, char queue[RP_NAME_BYTES_MAX + 
 	name = json_object_get(letter, "queue");
 	/* "raw" marks a name that was not UTF-8. The head does not hold its original bytes. */
 	if (!json_is_true(json_object_get(letter, "raw")) && json_is_string(name) &&
-		json_string_length(name) <= RP_NAME_BYTES_MAX && json_string_length(name) > 0 &&
-		!memchr(json_string_value(name), '/', json_string_length(name))) {
+		rp_queue_name_is_valid((struct rp_span){
+			(const uint8_t *)json_string_value(name), json_string_length(name)})) {
 		memcpy(queue, json_string_value(name), json_string_length(name) + 1);
 		length = (size_t)(end - value.data) + 1;
 	}

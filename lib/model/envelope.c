@@ -11,6 +11,7 @@
 #include <base/util/assert.h>
 #include <model/envelope.h>
 #include <model/job_output.h>
+#include <model/key.h>
 
 #include "job_priv.h"
 
@@ -120,9 +121,7 @@ static const char *read_reply_to(struct rp_envelope *e, json_t *v)
 	if (!v)
 		return NULL;
 	e->reply_to = json_is_string(v) ? text_of(v) : (struct rp_span){0};
-	if (e->reply_to.length == 0 || e->reply_to.length > RP_NAME_BYTES_MAX ||
-		memchr(e->reply_to.data, '/', e->reply_to.length) ||
-		memchr(e->reply_to.data, '\0', e->reply_to.length))
+	if (!rp_queue_name_is_valid(e->reply_to))
 		return "job envelope: reply_to: expected a queue name, 1 to 255 bytes "
 		       "without a slash";
 	return NULL;

@@ -151,6 +151,13 @@ static bool key_name(struct rp_route_key *out, struct rp_span name)
 	return true;
 }
 
+bool rp_queue_name_is_valid(struct rp_span name)
+{
+	struct rp_route_key scratch;
+
+	return key_name(&scratch, name) && !memchr(name.data, '/', name.length);
+}
+
 /* Validates and stores the message key, and sets the key's kind if the message key is valid. */
 static void key_message_key(
 	struct rp_route_key *out, struct rp_span message_key, enum rp_key_kind kind)

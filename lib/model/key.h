@@ -128,6 +128,14 @@ static inline bool rp_route_key_is_traffic(const struct rp_route_key *k)
  */
 const char *rp_key_reason_text(enum rp_key_reason reason);
 
+/**
+ * Checks a queue name that does not come from a key, for example a name in a record or a request.
+ *
+ * @return True if a key can name the queue: the name has 1 to 255 bytes, no '/' and no zero byte,
+ *   and a ClickHouse name has a valid table.
+ */
+bool rp_queue_name_is_valid(struct rp_span name);
+
 /** The length of the longest canonical registry key, /q/{name}/c/{uuid}. */
 #define RP_REGISTRY_KEY_BYTES_MAX (3 + RP_NAME_BYTES_MAX + 3 + 36)
 /** The length of the longest delivered key, /queue/{name}/consumer/{uuid}/{id}/{key}. */

@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include <base/util/bytes.h>
+#include <model/key.h>
 #include <model/record.h>
 
 /* A `name[=value]` field of a record, without surrounding white space. */
@@ -128,8 +129,7 @@ static void dispatcher_field(struct rp_dispatcher_record *r, const struct record
 
 	if (span_is(f->name, "reply_to")) {
 		/* A value that is not a valid queue name counts as absent. */
-		if (f->value.length <= RP_NAME_BYTES_MAX &&
-			!(f->value.length && memchr(f->value.data, '/', f->value.length)))
+		if (f->value.length == 0 || rp_queue_name_is_valid(f->value))
 			r->reply_to = f->value;
 	} else if (span_is(f->name, "pinned")) {
 		r->pinned =
@@ -272,9 +272,9 @@ static const char *dispatcher_field_fault(const struct record_field *f)
 			       : "must stand alone, or be 1, true, 0 or false";
 	if (!f->has_value)
 		return "has no value; write name=value, or name= to clear it";
-	if (span_is(f->name, "reply_to") &&
-		(f->value.length > RP_NAME_BYTES_MAX || span_has(f->value, '/')))
-		return "must be a queue name: at most 255 bytes, without '/'";
+	if (span_is(f->name, "reply_to") && f->value.length > 0 &&
+		!rp_queue_name_is_valid(f->value))
+		return "must be a valid queue name: at most 255 bytes, without '/' or a zero byte";
 	if (span_is(f->name, "epoch") && !number_is_valid(f->value, RP_EPOCH_MAX))
 		return "must be the queue's current epoch";
 	return NULL;

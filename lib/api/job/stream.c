@@ -16,6 +16,7 @@
 
 #include <api/rpc/queue_status.h>
 #include <base/util/assert.h>
+#include <model/key.h>
 
 #include "job_priv.h"
 
@@ -152,6 +153,8 @@ const char *job_queue_name_error(struct rp_span queue)
 		return "job: the queue name is longer than 255 bytes";
 	if (memchr(queue.data, '/', queue.length))
 		return "job: the queue name must not contain '/'";
+	if (!rp_queue_name_is_valid(queue))
+		return "job: the queue name contains a zero byte or an invalid ClickHouse table";
 	return NULL;
 }
 

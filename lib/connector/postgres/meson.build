@@ -2,6 +2,6 @@
 lib_postgres = static_library('rp_postgres',
 	'alloc.c', 'connection.c', 'dead_letter.c', 'postgres.c', 'spec.c', 'statement.c', 'value.c',
 	include_directories: inc_lib,
-	dependencies: [dep_sink, dep_jansson, dep_pq],
+	dependencies: [dep_model, dep_sink, dep_jansson, dep_pq],
 )
 dep_postgres = declare_dependency(link_with: lib_postgres, dependencies: [dep_sink, dep_jansson, dep_pq])

@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include <connector/postgres/postgres_priv.h>
+#include <model/key.h>
 
 static struct rp_span trim(const char *from, const char *to)
 {
@@ -42,9 +43,8 @@ static const char *event_parse(struct pg_spec *s, struct rp_span event)
 	} else if (event.data[0] == '/') {
 		s->is_prefix = true;
 	}
-	if (!s->is_prefix &&
-		(event.length > RP_NAME_BYTES_MAX || memchr(event.data, '/', event.length)))
-		return "the queue name is too long or contains '/'";
+	if (!s->is_prefix && !rp_queue_name_is_valid(event))
+		return "the queue name is invalid; expected 1 to 255 bytes without '/' or a zero byte";
 	s->event = pg_format("%.*s", (int)event.length, (const char *)event.data);
 	return NULL;
 }

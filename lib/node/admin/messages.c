@@ -209,9 +209,9 @@ static void clear_ask(
 	};
 	struct clear_call *x;
 
-	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX) {
+	if (!rp_queue_name_is_valid(name)) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
-			"queue key: the queue name must have 1 to 255 bytes");
+			"queue key: the queue name must have 1 to 255 bytes and no slash");
 		return;
 	}
 	if (!replay && strcmp(q->act, "purge") != 0) {
@@ -254,10 +254,10 @@ static void cancel_ask(
 	};
 	struct clear_call *x;
 
-	if (name.length == 0 || name.length > RP_NAME_BYTES_MAX || key.length == 0 ||
+	if (!rp_queue_name_is_valid(name) || key.length == 0 ||
 		key.length > RP_MESSAGE_KEY_BYTES_MAX) {
 		rp_grpc_call_finish(call, RP_GRPC_INVALID_ARGUMENT,
-			"queue key: the queue name and the message key must each have 1 to 255 bytes");
+			"queue key: the queue name and the message key must each have 1 to 255 bytes, and the name no slash");
 		return;
 	}
 	x = clear_new(admin, call, q->queue);

@@ -15,6 +15,7 @@
 #include <rte_mbuf.h>
 
 #include <base/util/mbuf.h>
+#include <model/key.h>
 #include <node/broker/broker_priv.h>
 
 /** A job from rp_broker_run_start() that has not ended. */
@@ -118,10 +119,9 @@ void rp_broker_run_start(struct rp_broker *b, struct rp_span queue, struct rp_sp
 
 	b->now = now;
 	RP_ASSERT(run != 0 && !run_find(b, run));
-	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX ||
-		memchr(queue.data, '/', queue.length)) {
+	if (!rp_queue_name_is_valid(queue)) {
 		b->ops->run_started(b->ctx, run, RP_Q_INVALID,
-			"queue key: a queue name has 1 to 255 bytes and no '/'");
+			"queue key: a queue name has 1 to 255 bytes and no '/' or zero byte");
 		return;
 	}
 	/* The reply queue may have been deleted as idle while no job was using the queue. */

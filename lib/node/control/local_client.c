@@ -408,10 +408,10 @@ void rp_control_send(struct rp_control *ctl, struct rp_span queue, struct rp_spa
 		.key = copy(&at, key),
 		.value = copy(&at, value),
 	};
-	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX ||
-		memchr(queue.data, '/', queue.length))
+	if (!rp_queue_name_is_valid(queue))
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
-			"queue key: the queue name must have 1 to 255 bytes and no slash", 0);
+			"queue key: the queue name must have 1 to 255 bytes and no slash or zero byte",
+			0);
 	else if (key.length == 0 || key.length > RP_MESSAGE_KEY_BYTES_MAX ||
 		 memchr(key.data, '/', key.length))
 		finish(x, RP_GRPC_INVALID_ARGUMENT,
@@ -561,8 +561,7 @@ struct rp_control_consumer *control_consume_any(struct rp_control *ctl, struct r
 	struct rp_control_consumer *k;
 	int rc = 0;
 
-	if (queue.length == 0 || queue.length > RP_NAME_BYTES_MAX ||
-		memchr(queue.data, '/', queue.length)) {
+	if (!rp_queue_name_is_valid(queue)) {
 		errno = EINVAL;
 		return NULL;
 	}

@@ -113,8 +113,7 @@ void rp_control_metrics(
 
 static bool name_ok(struct rp_span name)
 {
-	return name.length > 0 && name.length <= RP_NAME_BYTES_MAX &&
-	       !memchr(name.data, '/', name.length) && !memchr(name.data, ';', name.length);
+	return rp_queue_name_is_valid(name) && !memchr(name.data, ';', name.length);
 }
 
 int rp_control_queue_link(struct rp_control *ctl, struct rp_span request, struct rp_span reply)

@@ -120,6 +120,21 @@ static void test_dispatcher_merge(void **state)
 	}
 }
 
+static void test_reply_to_follows_the_key_grammar(void **state)
+{
+	static const char put[] = ";reply_to=tx\0a", stored[] = "17;reply_to=tx\0a";
+	struct rp_dispatcher_record current, merged;
+	struct rp_record_fault fault;
+
+	assert_int_equal(rp_route_dispatcher_parse(&current, stored, sizeof(stored) - 1), 0);
+	assert_int_equal(current.reply_to.length, 0);
+	assert_int_equal(rp_route_dispatcher_merge(&merged, &current, put, sizeof(put) - 1, &fault),
+		-EINVAL);
+	span_is(fault.name, "reply_to");
+	assert_int_equal(
+		rp_route_dispatcher_merge(&merged, &current, ";reply_to=ch:", 13, &fault), -EINVAL);
+}
+
 static void test_consumer(void **state)
 {
 	static const struct {
@@ -283,6 +298,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_dispatcher),
 		cmocka_unit_test(test_dispatcher_merge),
+		cmocka_unit_test(test_reply_to_follows_the_key_grammar),
 		cmocka_unit_test(test_consumer),
 		cmocka_unit_test(test_cap),
 		cmocka_unit_test(test_epoch),
