@@ -203,12 +203,16 @@ static bool is_loopback(const char *host)
 
 bool rp_conf_endpoint_is_wildcard(const struct rp_conf_endpoint *e)
 {
-	static const uint8_t zeros[16];
-	uint8_t address[16];
-	bool six;
+	struct in6_addr v6;
+	struct in_addr v4;
 
-	return !e->is_unix && rp_conf_ip_parse(e->host, address, &six) == 0 &&
-	       memcmp(address, zeros, six ? 16 : 4) == 0;
+	if (e->is_unix)
+		return false;
+	if (inet_pton(AF_INET6, e->host, &v6) == 1)
+		return IN6_IS_ADDR_UNSPECIFIED(&v6) ||
+		       (IN6_IS_ADDR_V4MAPPED(&v6) && v6.s6_addr32[3] == INADDR_ANY);
+	/* Like a resolver, inet_aton() accepts short forms such as "0" and "0x0". */
+	return inet_aton(e->host, &v4) != 0 && v4.s_addr == INADDR_ANY;
 }
 
 bool rp_conf_endpoint_equal(const struct rp_conf_endpoint *a, const struct rp_conf_endpoint *b)

@@ -43,7 +43,10 @@ static bool same_host(const struct rp_endpoint *a, const struct rp_endpoint *b)
 
 static bool is_wildcard(const struct rp_endpoint *e)
 {
-	return same_host(e, &(struct rp_endpoint){.family = e->family});
+	/* ::ffff:0.0.0.0, the IPv4 wildcard as an IPv4-mapped address. */
+	static const struct rp_endpoint mapped = {.family = 6, .addr = {[10] = 0xff, 0xff}};
+
+	return same_host(e, &(struct rp_endpoint){.family = e->family}) || same_host(e, &mapped);
 }
 
 static bool is_loopback(const struct rp_endpoint *e)

@@ -115,6 +115,26 @@ static unsigned peers_of(const char *text, struct rp_conf_endpoint *peers)
 	return n;
 }
 
+static bool is_wildcard(const char *url)
+{
+	struct rp_conf_endpoint e;
+
+	assert_int_equal(rp_conf_endpoint_parse(url, 2379, &e), 0);
+	return rp_conf_endpoint_is_wildcard(&e);
+}
+
+static void test_wildcard_spellings(void **state)
+{
+	assert_true(is_wildcard("http://0.0.0.0"));
+	assert_true(is_wildcard("http://[::]"));
+	assert_true(is_wildcard("http://[::ffff:0.0.0.0]:2379"));
+	assert_true(is_wildcard("http://0:2379"));
+	assert_true(is_wildcard("http://0x0"));
+	assert_false(is_wildcard("http://[::ffff:10.0.0.1]"));
+	assert_false(is_wildcard("http://0.example.com"));
+	assert_false(is_wildcard("unix://0"));
+}
+
 static void test_peers(void **state)
 {
 	struct rp_conf_endpoint p[8];
@@ -198,6 +218,7 @@ int main(void)
 		cmocka_unit_test(test_uuid_random),
 		cmocka_unit_test(test_endpoint),
 		cmocka_unit_test(test_endpoint_long),
+		cmocka_unit_test(test_wildcard_spellings),
 		cmocka_unit_test(test_peers),
 		cmocka_unit_test(test_cpus),
 		cmocka_unit_test(test_nets),
