@@ -11,6 +11,7 @@
 #include <string.h>
 #include <sys/resource.h>
 #include <time.h>
+#include <unistd.h>
 
 #include <base/util/log.h>
 #include <node/conf/conf.h>
@@ -154,6 +155,7 @@ int main(int argc, char **argv)
 	int exit_code;
 
 	rp_conf_load(argc, argv, &conf, &report);
+	rp_conf_check_environment(environ, &report);
 	rp_conf_report_print(&report, stderr);
 	configure_log(&conf);
 	exit_code = run_request(&conf, &report, argc, argv);

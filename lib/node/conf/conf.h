@@ -188,6 +188,16 @@ int rp_conf_load_text(const char *file, const void *text, size_t length, int arg
 	/** NULL if the configuration cannot be reloaded. */
 	char *const argv[], struct rp_conf *conf, struct rp_conf_report *report);
 
+/**
+ * Reports the ETCD_* variables that would configure etcd, because Ringpost does not read them. A
+ * variable that restricts access, such as ETCD_CLIENT_CERT_AUTH, is an error. Any other is a
+ * warning.
+ *
+ * @param environment NAME=value strings, ending with NULL.
+ * @param report The report of an earlier rp_conf_load(), to which the messages are added.
+ */
+void rp_conf_check_environment(char *const environment[], struct rp_conf_report *report);
+
 /** Returns the path of the file that `conf` was read from, or NULL. `conf` owns the string. */
 const char *rp_conf_file(const struct rp_conf *conf);
 

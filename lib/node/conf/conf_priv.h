@@ -99,6 +99,9 @@ const struct conf_entry *conf_find(const char *section, const char *name);
  */
 const struct conf_entry *conf_item_find(const char *item, const char *name);
 
+/** Compares two names. Hyphens and underscores are equivalent, because etcd's files use hyphens. */
+bool conf_name_is(const char *a, const char *b);
+
 /** An option of etcd that Ringpost accepts and ignores. */
 struct conf_other_key {
 	const char *name;
@@ -305,10 +308,17 @@ bool conf_list_add(struct conf_loader *l, const struct conf_entry *list, struct 
 
 /**
  * Records an etcd option that has no effect in Ringpost. One warning names all such options. An
- * option that is unsafe to ignore causes an error if `has_value` is true.
+ * option that is unsafe to ignore causes an error, unless `value` is empty or turns the option off.
  */
-void conf_note_unused(struct conf_loader *l, const struct conf_other_key *key, bool has_value,
+void conf_note_unused(struct conf_loader *l, const struct conf_other_key *key, const char *value,
 	struct conf_place place);
+
+/**
+ * Checks one key of an etcd section such as client-transport-security, and reports an error if the
+ * key is unsafe to ignore with this `value`.
+ */
+void conf_note_unused_member(struct conf_loader *l, const struct conf_other_key *section,
+	const char *key, const char *value, struct conf_place place);
 
 /** Reads a YAML document of `length` bytes into the configuration, and reports every error. */
 void conf_read_yaml(struct conf_loader *l, const void *text, size_t length);

@@ -338,7 +338,7 @@ void conf_flags_apply(struct conf_loader *l, int argc, char *const argv[])
 		} else if (find_option(&f)) {
 			take_value(&f, next);
 			if (f.other)
-				conf_note_unused(l, f.other, f.value && f.value[0], at_flag);
+				conf_note_unused(l, f.other, f.value ? f.value : "true", at_flag);
 			else if (f.value || is_bool(&f))
 				apply(l, &f, &seen);
 		}

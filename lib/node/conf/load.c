@@ -17,27 +17,6 @@
 #define FILE_DEFAULT "config.yml"
 #define FILE_BYTES_MAX (1u << 20)
 
-void conf_note_unused(struct conf_loader *l, const struct conf_other_key *key, bool has_value,
-	struct conf_place place)
-{
-	const char *name = key->name, *instead = key->instead;
-	size_t at = strlen(l->others);
-
-	/* Ignoring this option would start several unrelated nodes that all look healthy. */
-	if (has_value && strcmp(name, "initial_cluster") == 0) {
-		conf_report_add(l->report, RP_CONF_ERROR, place, name,
-			"this version cannot form a Raft cluster; remove the option, give every node the same cluster UUID, and list the client URLs of all nodes in initial_advertise_peer_urls");
-		return;
-	}
-	if (!l->others_seen)
-		l->others_place = place;
-	at += (size_t)snprintf(
-		l->others + at, sizeof(l->others) - at, "%s%s", l->others_seen ? ", " : "", name);
-	l->others_seen = true;
-	if (instead && at < sizeof(l->others))
-		snprintf(l->others + at, sizeof(l->others) - at, " (use %s)", instead);
-}
-
 /* Records the origin of a value that was just stored. */
 static void mark(struct conf_loader *l, struct conf_at at, struct conf_place place)
 {

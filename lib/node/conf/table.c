@@ -73,8 +73,7 @@ const struct conf_type_info *conf_type_info(enum conf_type type)
 	return &type_infos[type];
 }
 
-/* Compares two names. Hyphens and underscores are equivalent, because etcd's files use hyphens. */
-static bool name_is(const char *a, const char *b)
+bool conf_name_is(const char *a, const char *b)
 {
 	for (; *a && *b; a++, b++) {
 		if (*a != *b && !((*a == '-' || *a == '_') && (*b == '-' || *b == '_')))
@@ -88,7 +87,7 @@ const struct conf_entry *conf_find(const char *section, const char *name)
 	for (unsigned i = 0; i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 
-		if (strcmp(e->section, section) == 0 && name_is(e->name, name))
+		if (strcmp(e->section, section) == 0 && conf_name_is(e->name, name))
 			return e;
 	}
 	return NULL;
@@ -99,7 +98,7 @@ const struct conf_entry *conf_item_find(const char *item, const char *name)
 	for (unsigned i = 0; i < conf_item_entries_count; i++) {
 		const struct conf_entry *e = &conf_item_entries[i];
 
-		if (strcmp(e->section, item) == 0 && name_is(e->name, name))
+		if (strcmp(e->section, item) == 0 && conf_name_is(e->name, name))
 			return e;
 	}
 	return NULL;
@@ -111,10 +110,10 @@ const struct conf_other_key *conf_other_find(const char *name)
 	char head[14];
 
 	snprintf(head, sizeof(head), "%s", name);
-	if (name_is(head, "experimental_"))
+	if (conf_name_is(head, "experimental_"))
 		return &experimental;
 	for (unsigned i = 0; i < RP_ARRAY_SIZE(other_keys); i++) {
-		if (name_is(other_keys[i].name, name))
+		if (conf_name_is(other_keys[i].name, name))
 			return &other_keys[i];
 	}
 	return NULL;
@@ -184,7 +183,7 @@ void conf_nearest(const char *section, bool is_item, const char *name, char *tex
 	for (unsigned i = 0; text[0] == '\0' && i < conf_entries_count; i++) {
 		const struct conf_entry *e = &conf_entries[i];
 
-		if (name_is(e->name, name))
+		if (conf_name_is(e->name, name))
 			snprintf(text, size, "%s%s%s", e->section, e->section[0] ? "." : "",
 				e->name);
 	}

@@ -256,7 +256,7 @@ static void read_section(struct reader *r, const struct conf_entry *section, con
 	if (is_null(n))
 		return;
 	if (n->type == YAML_SCALAR_NODE && other) {
-		conf_note_unused(r->l, other, true, place_of(r, n));
+		conf_note_unused(r->l, other, scalar(n), place_of(r, n));
 		return;
 	}
 	if (n->type != YAML_MAPPING_NODE) {
@@ -275,9 +275,26 @@ static void read_section(struct reader *r, const struct conf_entry *section, con
 	}
 }
 
-static bool has_value(const yaml_node_t *n)
+/* Returns a scalar's text, "" for a null or an empty sequence, and a placeholder otherwise. */
+static const char *value_text(const yaml_node_t *n)
 {
-	return !is_null(n) && (n->type != YAML_SCALAR_NODE || n->data.scalar.length > 0);
+	if (is_null(n) || (n->type == YAML_SEQUENCE_NODE &&
+				  n->data.sequence.items.start == n->data.sequence.items.top))
+		return "";
+	return n->type == YAML_SCALAR_NODE ? scalar(n) : kind_name(n);
+}
+
+/* Reads an option of etcd that Ringpost does not implement. The value may be a section. */
+static void read_unused(struct reader *r, const struct conf_other_key *other,
+	const yaml_node_t *name, const yaml_node_t *n)
+{
+	const yaml_node_t *key, *value;
+	yaml_node_pair_t *pair = NULL;
+
+	conf_note_unused(r->l, other, value_text(n), place_of(r, name));
+	while (n->type == YAML_MAPPING_NODE && next_pair(r, n, other->name, &pair, &key, &value))
+		conf_note_unused_member(
+			r->l, other, scalar(key), value_text(value), place_of(r, key));
 }
 
 static void read_top(struct reader *r, const yaml_node_t *n)
@@ -302,7 +319,7 @@ static void read_top(struct reader *r, const yaml_node_t *n)
 		else if (e)
 			read_option(r, (struct conf_at){.entry = e}, value);
 		else if (other)
-			conf_note_unused(r->l, other, has_value(value), place_of(r, key));
+			read_unused(r, other, key, value);
 		else
 			report_unknown_key(r, key, "", "", false);
 	}

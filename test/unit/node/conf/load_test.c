@@ -248,9 +248,26 @@ static void test_many_errors(void **state)
 	free(text);
 }
 
+static void test_etcd_environment_is_reported(void **state)
+{
+	char *harmless[] = {(char[]){"HOME=/"}, (char[]){"ETCD_SERVICE_HOST=a"},
+		(char[]){"ETCD_DATA_DIR=/d"}, (char[]){"ETCD_CLIENT_CERT_AUTH=false"}, NULL};
+	char *restricting[] = {(char[]){"ETCD_CLIENT_CERT_AUTH=true"}, NULL};
+	struct rp_conf_report found = {0};
+
+	rp_conf_check_environment(harmless, &found);
+	assert_int_equal(found.count, 2);
+	assert_string_equal(found.messages[0].path, "ETCD_DATA_DIR");
+	assert_int_equal(found.exit_code, RP_EXIT_OK);
+	rp_conf_check_environment(restricting, &found);
+	assert_int_equal(found.exit_code, RP_EXIT_CONF);
+	rp_conf_report_free(&found);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(test_etcd_environment_is_reported),
 		cmocka_unit_test(test_missing_file),
 		cmocka_unit_test(test_default_file),
 		cmocka_unit_test(test_unreadable),
