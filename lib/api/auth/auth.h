@@ -38,7 +38,10 @@ struct rp_auth *rp_auth_create(struct rp_rpc *rpc, void (*recheck)(void *ctx), v
 /** Stops the hashing thread and frees the module. `auth` may be NULL. */
 void rp_auth_destroy(struct rp_auth *auth);
 
-/** Returns the methods of the etcd Auth service, for the interceptor. */
+/**
+ * Returns the methods of the etcd Auth service, for the interceptor. The table is static, and the
+ * result borrows `auth` as the handlers' context.
+ */
 struct rp_rpc_service rp_auth_methods(struct rp_auth *auth);
 
 /**
@@ -123,7 +126,12 @@ struct rp_api_caller rp_auth_login_caller(
 int rp_auth_check(struct rp_auth *auth, enum rp_api_access access, struct rp_span key,
 	struct rp_span end, const struct rp_api_caller *caller, const char **message);
 
-/** Checks access like rp_auth_check(), but against the prefix policy only. */
+/**
+ * Checks access like rp_auth_check(), but against the prefix policy only.
+ *
+ * @param message Receives a static error text if the access is refused.
+ * @return RP_GRPC_OK or RP_GRPC_PERMISSION_DENIED.
+ */
 int rp_auth_check_policy(struct rp_auth *auth, enum rp_api_access access, struct rp_span key,
 	struct rp_span end, const struct rp_api_caller *caller, const char **message);
 

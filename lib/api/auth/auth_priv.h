@@ -158,7 +158,10 @@ static inline bool span_starts_with(struct rp_span s, const char *with)
 	return s.length >= n && memcmp(s.data, with, n) == 0;
 }
 
-/** Frees the cached intervals of a user. */
+/**
+ * Frees both cached lists of a user's permitted key intervals, and the user's arena. The user
+ * itself stays valid.
+ */
 void auth_user_clear_intervals(struct auth_user *u);
 
 /** Returns the named user, or NULL. The pointer is valid until the next commit to the store. */

@@ -31,7 +31,10 @@ struct rp_etcd_service *rp_etcd_service_create(struct rp_rpc *rpc, struct rp_aut
  */
 void rp_etcd_service_destroy(struct rp_etcd_service *e);
 
-/** Returns the gRPC methods of the services, for the interceptor. */
+/**
+ * Returns the gRPC methods of the services, for the interceptor. The table is static, and the
+ * result borrows `e` as the handlers' context.
+ */
 struct rp_rpc_service rp_etcd_service_methods(struct rp_etcd_service *e);
 
 /**

@@ -168,7 +168,10 @@ int64_t etcd_watch_revision(const struct etcd_watch *w);
 /** Sends a progress notification to every idle watch that has asked for notifications. */
 void etcd_streams_progress(struct rp_etcd_service *e);
 
-/** Retries the streams in rp_etcd_service.retry_streams. */
+/**
+ * Resumes sending on each stream in rp_etcd_service.retry_streams. A stream that joins the list
+ * during this call waits for the next call.
+ */
 void etcd_streams_retry(struct rp_etcd_service *e);
 
 /** Cancels the watches whose caller has lost the required permission. */

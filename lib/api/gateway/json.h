@@ -30,13 +30,19 @@ struct rp_gateway_bytes {
 	bool bad;
 };
 
-/** Appends a copy of `length` bytes to the buffer. */
+/**
+ * Appends a copy of `length` bytes to the buffer. A failed allocation sets `b->bad`. The buffer may
+ * move, which invalidates pointers into `b->data`.
+ */
 void rp_gateway_bytes_add(struct rp_gateway_bytes *b, const void *data, size_t length);
 
-/** Appends `value` to the buffer as a protobuf varint. */
+/**
+ * Appends `value` to the buffer as a protobuf varint of 1 to 10 bytes. A failed allocation sets
+ * `b->bad`.
+ */
 void rp_gateway_bytes_varint(struct rp_gateway_bytes *b, uint64_t value);
 
-/** Frees the buffer's memory and leaves the buffer empty. */
+/** Frees the buffer's memory and clears `bad`. The struct is then empty and can be used again. */
 void rp_gateway_bytes_free(struct rp_gateway_bytes *b);
 
 /**

@@ -40,7 +40,11 @@ struct rp_grpc_bridge_ops {
 	void (*resumed)(void *ctx);
 };
 
-/** Returns the registered method with the path "/service/method", or NULL. */
+/**
+ * Looks up a registered method by its path, which has the form "/service/method".
+ *
+ * @return The struct that the service registered and still owns, or NULL for an unknown path.
+ */
 const struct rp_grpc_method *rp_grpc_server_find(
 	const struct rp_grpc_server *server, const char *path);
 
@@ -62,16 +66,29 @@ bool rp_grpc_bridge_admit(struct rp_grpc_call *call, size_t body_bytes);
 /** Passes one encoded request message to the service. An oversized message ends the call. */
 void rp_grpc_bridge_message(struct rp_grpc_call *call, const uint8_t *data, size_t length);
 
-/** Tells the service that no more request messages follow. */
+/**
+ * Tells the service that no more request messages follow. Only methods with a request stream
+ * receive on_half_close(); for other methods the function does nothing.
+ */
 void rp_grpc_bridge_half_close(struct rp_grpc_call *call);
-/** Returns whether the next message must wait for resumed(). */
+/**
+ * Returns whether the next message must wait for resumed(). A message waits if the service has
+ * paused reading, or if the connection has used up its time slice. In the second case, the function
+ * schedules the resumption itself.
+ */
 bool rp_grpc_bridge_paused(struct rp_grpc_call *call);
 
-/** Forwards the HTTP handler's on_space() to the service. */
+/** Forwards the HTTP handler's on_space() to the service, if the method has that callback. */
 void rp_grpc_bridge_space(struct rp_grpc_call *call);
 
-/** Forwards the HTTP handler's on_written() to the service. */
+/**
+ * Forwards the HTTP handler's on_written() to the service, if the method has that callback.
+ * `cookie` identifies the response message that has been written.
+ */
 void rp_grpc_bridge_written(struct rp_grpc_call *call, uint64_t cookie);
 
-/** Cancels the service's work and frees the call, without calling finish(). */
+/**
+ * Cancels a call through the service's on_cancel(), without calling finish(). The call is counted
+ * as CANCELLED and freed, so `call` is invalid afterwards.
+ */
 void rp_grpc_bridge_cancel(struct rp_grpc_call *call);

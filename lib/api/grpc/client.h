@@ -165,7 +165,10 @@ struct rp_grpc_client_call *rp_grpc_channel_call(struct rp_grpc_channel *channel
  */
 int rp_grpc_client_call_send(struct rp_grpc_client_call *call, const void *data, size_t length);
 
-/** Tells the server that no more request messages follow. */
+/**
+ * Tells the server that no more request messages follow. Queued messages are still sent. The
+ * function does nothing if the call is already half-closed or has finished.
+ */
 void rp_grpc_client_call_half_close(struct rp_grpc_client_call *call);
 
 /** Cancels the call with RST_STREAM. The handle becomes invalid, and no callback follows. */

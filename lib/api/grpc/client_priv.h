@@ -77,13 +77,16 @@ void grpc_channel_end_calls(
 void grpc_client_on_message(
 	struct h2_stream *s, bool compressed, const uint8_t *data, size_t length);
 
-/** Finishes a call after the server's END_STREAM and the last message. */
+/**
+ * Finishes a call after the server's END_STREAM and the last message. A detached call is freed. For
+ * any other call, the stream is reset if the client's side is still open.
+ */
 void grpc_client_on_half_closed(struct h2_stream *s);
 
 /** Fails a call whose response has invalid framing or is too large. */
 void grpc_client_on_bad_input(struct h2_stream *s, enum h2_input_error why, size_t length);
 
-/** Calls the caller's on_space(). */
+/** Reports free output space to the caller's on_space(), unless the call has finished. */
 void grpc_client_on_space(struct h2_stream *s);
 
 /** Does nothing, because the client sends no cookies. */
@@ -95,9 +98,15 @@ void grpc_client_on_closed(struct h2_stream *s, uint32_t error_code);
 /** Finishes and frees the calls that have no stream. `ctx` is the channel. */
 void grpc_client_fail_task(void *ctx);
 
-/** Records one header or trailer field of the response. */
+/**
+ * Records one header or trailer field of the response. Only :status, content-type, grpc-status and
+ * grpc-message are used. `name` and `value` are borrowed for the call and need no terminating NUL.
+ */
 void grpc_client_on_header(struct rp_grpc_client_call *call, const uint8_t *name,
 	size_t name_length, const uint8_t *value, size_t value_length);
 
-/** Processes the server's END_STREAM. */
+/**
+ * Processes the server's END_STREAM. The call finishes after the buffered messages have been
+ * delivered.
+ */
 void grpc_client_input_end(struct rp_grpc_client_call *call);

@@ -159,6 +159,10 @@ struct rp_grpc_server_config {
 	RP_GRPC_SERVER_GAUGES(X)
 /* clang-format on */
 
+/**
+ * Returns a copy of the server's counters and gauges, including the figures of the underlying HTTP
+ * server.
+ */
 struct rp_grpc_server_stats {
 #define X(name, help) uint64_t name;
 	RP_GRPC_SERVER_STATS(X)
@@ -172,7 +176,10 @@ struct rp_grpc_method_stats {
 	uint64_t handled[RP_GRPC_CODE_COUNT];
 };
 
-/** Returns the default configuration, which does not accept gzip. */
+/**
+ * Returns the default configuration, which has the HTTP settings of rp_http_config_default() and
+ * does not accept gzip.
+ */
 struct rp_grpc_server_config rp_grpc_server_config_default(void);
 
 /**
@@ -238,7 +245,12 @@ int rp_grpc_server_listen(struct rp_grpc_server *server, const char *address,
  * the old configuration.
  */
 void rp_grpc_server_set_tls(struct rp_grpc_server *server, int listener, struct rp_tls_config *tls);
-/** Puts the new connections of a listener into the class RP_HTTP_TRUSTED. */
+/**
+ * Puts the new connections of a listener into the class RP_HTTP_TRUSTED. Connections that are
+ * already open keep their class.
+ *
+ * @param listener The number of an existing listener. The number is not checked.
+ */
 void rp_grpc_server_trust_listener(struct rp_grpc_server *server, int listener);
 
 /** Closes the listening sockets and removes their unix paths. Open connections continue. */
@@ -338,7 +350,12 @@ size_t rp_grpc_call_response_bytes_max(const struct rp_grpc_call *call);
 void rp_grpc_call_restrict(
 	struct rp_grpc_call *call, size_t bytes_max, enum rp_grpc_code code, const char *message);
 
-/** Starts a hold for the caller of `call`. rp_grpc_hold_end() must follow. */
+/**
+ * Starts a hold on the account of the caller of `call`.
+ *
+ * @param hold Storage that the service owns. The hold may outlive the call, and must be ended with
+ *   rp_grpc_hold_end().
+ */
 void rp_grpc_hold_begin(struct rp_grpc_hold *hold, struct rp_grpc_call *call);
 /** Moves the charge of a call to the hold. Call it in on_cancel() when the work goes on. */
 void rp_grpc_hold_inherit(struct rp_grpc_hold *hold, struct rp_grpc_call *call);
@@ -362,7 +379,10 @@ void rp_grpc_call_set_user(struct rp_grpc_call *call, void *user);
 /** Returns the pointer that was passed to rp_grpc_call_set_user(), or NULL. */
 void *rp_grpc_call_user(const struct rp_grpc_call *call);
 
-/** Returns the connection that carries the call. */
+/**
+ * Returns the connection that carries the call. The server owns the connection, so do not keep the
+ * pointer after the call has ended.
+ */
 struct rp_http_conn *rp_grpc_call_conn(const struct rp_grpc_call *call);
 
 /**

@@ -39,7 +39,9 @@ enum rp_grpc_code {
 /** Returns the static name of a code, such as "NOT_FOUND". An invalid code yields "UNKNOWN". */
 const char *rp_grpc_code_name(enum rp_grpc_code code);
 
-/** Returns the HTTP status with which the JSON gateway reports `code`. */
+/**
+ * Returns the HTTP status with which the JSON gateway reports `code`, or 500 for an unknown code.
+ */
 int rp_grpc_code_to_http(enum rp_grpc_code code);
 
 /**

@@ -38,14 +38,23 @@ struct http_account {
  */
 struct http_accounts *http_accounts_new(
 	struct rp_loop *loop, void (*evict)(struct rp_http_conn *conn));
-/** Takes one more reference, and returns `accounts`. */
+/**
+ * Takes one more reference, which the caller releases with http_accounts_unref(). Returns
+ * `accounts`.
+ */
 struct http_accounts *http_accounts_ref(struct http_accounts *accounts);
 
-/** Drops one reference, and frees the accounts with the last reference. */
+/**
+ * Drops one reference. The last reference cancels the timers and frees the accounts. `accounts`
+ * must not be NULL.
+ */
 void http_accounts_unref(struct http_accounts *accounts);
 /** Sets the number of connections and the bytes that all untrusted callers share. */
 void http_accounts_set_limits(struct http_accounts *accounts, uint32_t connections, uint64_t bytes);
-/** Returns the bytes that all untrusted callers hold. */
+/**
+ * Returns the memory, in bytes, that is charged to the classes RP_HTTP_ANONYMOUS and RP_HTTP_CLIENT
+ * together. Trusted callers are not included.
+ */
 uint64_t http_accounts_bytes(const struct http_accounts *accounts);
 
 /**
@@ -74,7 +83,10 @@ bool http_account_has_memory(struct rp_http_conn *conn, size_t length);
  * queue, and the accounts call http_io_work() when the connection's time slice begins.
  */
 bool http_account_may_work(struct rp_http_conn *conn);
-/** Records that the connection has processed input for `cost_ns`. */
+/**
+ * Charges `cost_ns` nanoseconds of input processing to the connection's caller and to the caller's
+ * class. The function does nothing if the account is closed.
+ */
 void http_account_worked(struct rp_http_conn *conn, uint64_t cost_ns);
 
 /**

@@ -28,7 +28,13 @@ struct http_target {
 	char port[8];
 };
 
-/** Splits the text `address` into host and port. Returns 0 or -EINVAL. */
+/**
+ * Splits an address into host and port, without resolving the host.
+ *
+ * @param t Receives copies of the parts.
+ * @param address "host:port", "[IPv6 address]:port" or "unix:path".
+ * @return 0, or -EINVAL if the address is malformed or too long.
+ */
 int http_target_parse(struct http_target *t, const char *address);
 
 /**
@@ -44,7 +50,10 @@ int http_target_addresses(const struct http_target *t, struct http_addr out[HTTP
  */
 int http_target_resolve(const struct http_target *t, struct http_addr out[HTTP_ADDR_MAX]);
 
-/** Formats an address as "127.0.0.1:4711", "[::1]:4711" or "unix". */
+/**
+ * Writes an address to `out` as a NUL-terminated string: "127.0.0.1:4711", "[::1]:4711" or "unix".
+ * An IPv4-mapped IPv6 address is written as IPv4.
+ */
 void http_addr_format(const struct http_addr *a, char out[HTTP_PEER_BYTES]);
 
 /** Returns whether the address is a loopback address or a unix socket. */

@@ -29,6 +29,10 @@ struct rp_http_tls_files {
 struct rp_tls_config *rp_http_tls_server(
 	const struct rp_http_tls_files *files, char *error, size_t error_size);
 
-/** Creates a client configuration that offers h2. Otherwise works as rp_http_tls_server(). */
+/**
+ * Creates a client configuration that offers the ALPN protocol h2.
+ * @param error Receives a message that names the faulty file, in at most `error_size` bytes.
+ * @return A configuration that the caller releases with rp_tls_config_unref(), or NULL on failure.
+ */
 struct rp_tls_config *rp_http_tls_client(
 	const struct rp_http_tls_files *files, char *error, size_t error_size);

@@ -54,10 +54,16 @@ const struct rp_http_handler *http_server_find_handler(
 /** Frees the server's lists of origins and hosts. */
 void http_browser_free(struct http_server *server);
 
-/** Returns whether the server accepts the Host of the request. */
+/**
+ * Returns whether the server accepts the Host of the request. The check applies only to plaintext
+ * TCP connections, and a request that names no host passes.
+ */
 bool http_browser_host_allowed(const struct rp_http_request *request);
 
-/** Returns whether the server accepts the Origin of the request. */
+/**
+ * Returns whether the server accepts the Origin of the request. A request passes if it has no
+ * Origin, an origin that CORS allows, or the server's own origin with an allowed host.
+ */
 bool http_browser_origin_allowed(const struct rp_http_request *request);
 
 /** Returns the value of Access-Control-Allow-Origin for the response, or NULL to send none. */
@@ -103,10 +109,16 @@ int http1_open(struct rp_http_conn *conn);
 /** Cancels the current request and frees the parser, if the connection has a parser. */
 void http1_close(struct rp_http_conn *conn);
 
-/** Buffers received bytes, and dispatches the requests that become complete. */
+/**
+ * Copies received bytes into the input buffer, and dispatches the requests that become complete. If
+ * memory runs out, the connection fails with -ENOMEM.
+ */
 void http1_input(struct rp_http_conn *conn, const uint8_t *data, size_t length);
 
-/** Continues with the requests that wait in the input buffer. */
+/**
+ * Continues with the requests that wait in the input buffer, until the parser must wait or the time
+ * slice ends. The socket is not read while too much unparsed input is buffered.
+ */
 void http1_resume(struct rp_http_conn *conn);
 
 /** Frees the output that has not been passed to the socket. */
@@ -115,7 +127,10 @@ void http1_drop_output(struct rp_http_conn *conn);
 /** Handles the client's FIN. Returns true if the connection stays open to send responses. */
 bool http1_input_ended(struct rp_http_conn *conn);
 
-/** Passes queued output to the socket until the socket blocks. */
+/**
+ * Passes queued output to the socket until the socket blocks. A write error is reported through
+ * http_io_lost().
+ */
 void http1_flush(struct rp_http_conn *conn);
 
 /** Reports written chunks and free space to the handler, and resumes a backlogged parser. */
@@ -131,10 +146,18 @@ bool http1_idle(const struct rp_http_conn *conn);
 void http1_begin(
 	struct rp_http_request *request, int status, const char *content_type, ssize_t length);
 
-/** Implements rp_http_write() for HTTP/1.1. Returns 0, -ENOBUFS or -ENOMEM. */
+/**
+ * Implements rp_http_write() for HTTP/1.1, and copies `data`.
+ *
+ * @param cookie A value to report when the chunk has been written, or 0 for no report.
+ * @return 0, -ENOBUFS if the queued output would exceed the limit call_out_bytes, or -ENOMEM.
+ */
 int http1_write(struct rp_http_request *request, const void *data, size_t length, uint64_t cookie);
 
-/** Implements rp_http_fits() for HTTP/1.1. */
+/**
+ * Implements rp_http_fits() for HTTP/1.1. If `length` bytes do not fit, the function records how
+ * much space the handler waits for.
+ */
 bool http1_fits(struct rp_http_request *request, size_t length);
 
 /** Returns the connection's unsent bytes, which may include earlier responses. */
@@ -163,7 +186,12 @@ void http2_exchange_reset(struct http2_exchange *x, uint32_t error_code);
 void http2_begin(
 	struct rp_http_request *request, int status, const char *content_type, ssize_t length);
 
-/** Implements rp_http_write() for HTTP/2. Returns 0, -ENOBUFS or -ENOMEM. */
+/**
+ * Implements rp_http_write() for HTTP/2.
+ *
+ * @return 0, -ENOMEM, or -ENOBUFS if output is already queued and `length` more bytes would exceed
+ *   the limit call_out_bytes or conn_out_bytes.
+ */
 int http2_write(struct rp_http_request *request, const void *data, size_t length, uint64_t cookie);
 
 /* The following functions are the stream callbacks of struct http_io_ops. */

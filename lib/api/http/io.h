@@ -163,7 +163,10 @@ void http_io_on_events(void *ctx, uint32_t events);
 /** Runs one time slice: processes postponed input, then reads from the socket. */
 void http_io_work(struct http_io *io);
 
-/** Requests a time slice at the end of this loop iteration. */
+/**
+ * Requests a time slice at the end of this loop iteration. The function does nothing if the
+ * connection is dead.
+ */
 void http_io_post_work(struct http_io *io);
 
 /** Ends the slice of a preemptible connection if its time is up. Call this after each request. */
@@ -182,7 +185,10 @@ void http_io_post_flush(struct http_io *io);
 /** Marks the connection dead and calls `lost` with `error` and `reason`, unless already dead. */
 void http_io_lost(struct http_io *io, int error, const char *reason);
 
-/** Calls `stream_closed` for every stream, with the HTTP/2 error code `error_code`. */
+/**
+ * Calls `stream_closed` for every stream, with the HTTP/2 error code `error_code` (RFC 9113,
+ * section 7). The callback must remove the stream from `io->streams`.
+ */
 void http_io_close_streams(struct http_io *io, uint32_t error_code);
 
 /** Frees the session, cancels the tasks and closes the socket. No stream may be left. */

@@ -43,7 +43,7 @@ struct rp_http_handler {
 	bool any_host;
 };
 
-/** Returns the request's method, such as "GET". */
+/** Returns the request's method, such as "GET". The string is valid as long as the request. */
 const char *rp_http_method(const struct rp_http_request *request);
 
 /** Returns the request's path without the query. Percent escapes are not decoded. */

@@ -243,7 +243,10 @@ void http_server_destroy(struct http_server *server);
 
 /* api/grpc/server.h documents the parameters of the following functions, which it wraps. */
 
-/** Replaces the limits with a copy of `limits`. */
+/**
+ * Replaces the limits with a copy of `limits`. A server that shares another server's accounts does
+ * not change the accounts' limits on connections and memory.
+ */
 void http_server_set_limits(struct http_server *server, const struct rp_http_limits *limits);
 
 /** Replaces the allowed values of the Origin and Host headers. Returns 0 or -ENOMEM. */
@@ -254,14 +257,27 @@ int http_server_allow_browsers(struct http_server *server, const char *const *or
 int http_server_add_handlers(
 	struct http_server *server, const struct rp_http_handler *handlers, size_t count);
 
-/** Starts listening on `address`. Returns the listener's number or -errno. */
+/**
+ * Starts listening on an address.
+ *
+ * @param address An address in a form that http_target_parse() accepts.
+ * @param tls The TLS configuration, to which the listener takes its own reference, or NULL for
+ *   plaintext.
+ * @param port Receives the bound port. May be NULL.
+ * @return The listener's number, counted from 0; -EINVAL for a malformed address; -ENOMEM; or the
+ *   -errno of opening the socket.
+ */
 int http_server_listen(
 	struct http_server *server, const char *address, struct rp_tls_config *tls, uint16_t *port);
 
 /** Replaces the TLS configuration for a listener's future connections, and takes a reference. */
 void http_server_set_tls(struct http_server *server, int listener, struct rp_tls_config *tls);
 
-/** Puts the future connections of a listener into the class RP_HTTP_TRUSTED. */
+/**
+ * Puts the future connections of a listener into the class RP_HTTP_TRUSTED.
+ *
+ * @param listener A number that http_server_listen() has returned. The number is not checked.
+ */
 void http_server_trust_listener(struct http_server *server, int listener);
 
 /** Closes all listening sockets and removes their unix paths. Connections stay open. */

@@ -120,7 +120,10 @@ void h2_stream_pause(struct h2_stream *s);
 /** Resumes delivery. The buffered messages are delivered by a task, never inside this call. */
 void h2_stream_resume(struct h2_stream *s);
 
-/** Drops the buffered input and all input that arrives later. */
+/**
+ * Drops the buffered input and all input that arrives later. A callback of the stream may call this
+ * function, because a task frees the buffers afterwards.
+ */
 void h2_stream_discard_input(struct h2_stream *s);
 
 /** Processes `length` bytes of a DATA frame, and delivers the messages that become complete. */

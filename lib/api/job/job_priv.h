@@ -123,7 +123,10 @@ void job_stream_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t i
  */
 int job_stream_try_send(struct job_stream *s, const ProtobufCMessage *m, uint64_t id);
 
-/** Sends as much of the backlog as the connection accepts. */
+/**
+ * Sends as much of the stream's backlog as the connection accepts, in order. The remaining messages
+ * stay in the backlog.
+ */
 void job_stream_flush(struct job_stream *s);
 
 /**

@@ -83,10 +83,20 @@ struct rp_peer_backend {
  */
 void *rp_peer_encode_prove(const struct rp_peer_prove *prove, size_t *length);
 
-/** Encodes a ProveReply; see rp_peer_encode_prove(). */
+/**
+ * Encodes a ProveReply.
+ *
+ * @param length Receives the size of the message in bytes.
+ * @return The message, which the caller frees; never NULL.
+ */
 void *rp_peer_encode_prove_reply(const struct rp_peer_prove_reply *reply, size_t *length);
 
-/** Wraps a frame in a Frame message; see rp_peer_encode_prove(). */
+/**
+ * Encodes a Frame message that contains a copy of `frame`.
+ *
+ * @param length Receives the size of the message in bytes.
+ * @return The message, which the caller frees; never NULL.
+ */
 void *rp_peer_encode_frame(struct rp_span frame, size_t *length);
 
 /**
@@ -103,10 +113,20 @@ void *rp_peer_encode_lease_request(int64_t lease, bool renew, size_t *length);
  */
 int rp_peer_decode_prove(struct rp_span data, struct rp_peer_prove *out);
 
-/** Decodes a ProveReply; see rp_peer_decode_prove(). */
+/**
+ * Decodes a ProveReply. Absent fields are zero, and unknown fields are skipped.
+ *
+ * @param out Receives the fields. `out->frame` points into `data`.
+ * @return 0, or -EBADMSG if the message is malformed.
+ */
 int rp_peer_decode_prove_reply(struct rp_span data, struct rp_peer_prove_reply *out);
 
-/** Extracts the frame from a Frame message; see rp_peer_decode_prove(). */
+/**
+ * Extracts the frame from a Frame message.
+ *
+ * @param frame Receives a span that points into `data`, or an empty span if the field is absent.
+ * @return 0, or -EBADMSG if the message is malformed.
+ */
 int rp_peer_decode_frame(struct rp_span data, struct rp_span *frame);
 
 /**

@@ -52,7 +52,7 @@ uint64_t rp_api_run(struct rp_api *api, uint64_t now_ns);
  */
 void rp_api_stop(struct rp_api *api);
 
-/** Sets the Raft term that response headers report; must not be 0. */
+/** Sets the Raft term that the headers of later responses report. `raft_term` must not be 0. */
 void rp_api_set_term(struct rp_api *api, uint64_t raft_term);
 
 /** Sets the size limit of a write request, in bytes. 0 selects the default of 1.5 MiB. */

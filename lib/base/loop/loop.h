@@ -135,7 +135,10 @@ void rp_loop_timer_at(struct rp_loop *loop, struct rp_loop_timer *t, uint64_t de
  */
 void rp_loop_timer_in(struct rp_loop *loop, struct rp_loop_timer *t, uint64_t delay_ns);
 
-/** Cancels a timer. Cancelling an unarmed timer is harmless. */
+/**
+ * Cancels a timer, so that the callback does not run. The caller may then free the timer or arm it
+ * again. Cancelling an unarmed timer is harmless.
+ */
 void rp_loop_timer_cancel(struct rp_loop_timer *t);
 
 /** Returns whether the timer is armed. A timer is unarmed during its own callback. */

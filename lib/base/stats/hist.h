@@ -23,7 +23,10 @@ struct rp_hist {
 	uint64_t buckets[RP_HIST_BUCKETS];
 };
 
-/** Initializes an empty histogram. A zeroed struct is not sufficient. */
+/**
+ * Initializes or resets a histogram. A zeroed struct is not sufficient, because the minimum must
+ * start at UINT64_MAX.
+ */
 void rp_hist_init(struct rp_hist *h);
 
 /**
@@ -37,10 +40,16 @@ uint64_t rp_hist_percentile(const struct rp_hist *h, double percent);
 /** Returns the mean in nanoseconds, or 0 for an empty histogram. */
 uint64_t rp_hist_mean(const struct rp_hist *h);
 
-/** Returns the smallest value, in nanoseconds, that falls into `bucket`. */
+/**
+ * Returns the smallest value, in nanoseconds, that falls into `bucket`. The bucket must be below
+ * RP_HIST_BUCKETS.
+ */
 uint64_t rp_hist_bucket_low(unsigned bucket);
 
-/** Returns the largest value, in nanoseconds, that falls into `bucket`. */
+/**
+ * Returns the largest value, in nanoseconds, that falls into `bucket`, or UINT64_MAX for the last
+ * bucket. The bucket must be below RP_HIST_BUCKETS.
+ */
 uint64_t rp_hist_bucket_high(unsigned bucket);
 
 /** Returns the index of the bucket for `value_ns`. */

@@ -76,7 +76,10 @@ bool rp_tls_has_1_3(void);
 struct rp_tls_config *rp_tls_config_new(
 	const struct rp_tls_params *params, char *error, size_t error_size);
 
-/** Takes another reference to the configuration, and returns `config`. */
+/**
+ * Takes another reference, which the caller releases with rp_tls_config_unref(). Returns `config`,
+ * which must not be NULL.
+ */
 struct rp_tls_config *rp_tls_config_ref(struct rp_tls_config *config);
 
 /** Drops a reference, and frees the configuration with the last reference. `config` may be NULL. */
@@ -93,7 +96,10 @@ void rp_tls_config_unref(struct rp_tls_config *config);
 struct rp_tls_session *rp_tls_session_new(
 	struct rp_tls_config *config, const char *server_name, struct rp_span server_address);
 
-/** Frees a session without sending close_notify. `session` may be NULL. */
+/**
+ * Frees a session and releases the session's reference to the configuration. Unsent output is
+ * discarded, and no close_notify is sent. `session` may be NULL.
+ */
 void rp_tls_session_destroy(struct rp_tls_session *session);
 
 /**
@@ -131,7 +137,10 @@ void rp_tls_sent(struct rp_tls_session *session, size_t length);
 /** Returns whether the handshake has completed. */
 bool rp_tls_open(const struct rp_tls_session *session);
 
-/** Returns the protocol that ALPN selected, or NULL. */
+/**
+ * Returns the protocol that ALPN (RFC 7301) selected, such as "h2", or NULL if none was selected.
+ * The string is borrowed and stays valid while the session exists.
+ */
 const char *rp_tls_alpn(const struct rp_tls_session *session);
 
 /** Returns the common name of the verified peer certificate, or NULL. The session owns the text. */

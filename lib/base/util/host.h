@@ -44,7 +44,12 @@ __attribute__((format(printf, 3, 4))) bool rp_host_read_line(
 /** Returns a field of /proc/meminfo, such as "MemAvailable", in bytes, or 0 if it is missing. */
 uint64_t rp_host_meminfo_bytes(const char *root, const char *field);
 
-/** Reads the hugepage pools. A kernel without hugepages yields no pool. */
+/**
+ * Reads the hugepage pools from sysfs. The function cannot fail: a kernel without hugepages yields
+ * no pool.
+ *
+ * @param pages Receives at most RP_HUGEPAGE_SIZES_MAX pools, with the largest page size first.
+ */
 void rp_hugepages_read(struct rp_hugepages *pages, const char *root);
 
 /** Returns the bytes of free hugepages of all sizes on `node`, which may be RP_NUMA_ANY. */

@@ -42,7 +42,7 @@ struct rp_impair_verdict {
 /** Initializes the model with a copy of `spec` and the random `seed`. */
 void rp_impair_init(struct rp_impair *im, const struct rp_impair_spec *spec, uint64_t seed);
 
-/** Replaces the specification. The random state and the counters are kept. */
+/** Replaces the specification with a copy of `spec`. The random state and the counters are kept. */
 void rp_impair_set(struct rp_impair *im, const struct rp_impair_spec *spec);
 
 /** Decides what happens to the next packet. Call this function once for each packet, in order. */

@@ -55,7 +55,10 @@ typedef void (*rp_log_sink_fn)(
  */
 void rp_log_set_sink(rp_log_sink_fn sink);
 
-/** Sets the most verbose level that is logged, for all components. */
+/**
+ * Sets the most verbose level that is logged, for all components. Levels that were set with
+ * rp_log_set_component_level() are overwritten.
+ */
 void rp_log_set_level(enum rp_log_level level);
 
 /** Sets the most verbose level that is logged, for one component. */
@@ -67,10 +70,13 @@ enum rp_log_level rp_log_component_level(enum rp_log_component component);
 /** Returns whether the component logs lines of `level`. */
 bool rp_log_enabled(enum rp_log_component component, enum rp_log_level level);
 
-/** Returns the static name of a component, such as "queue". */
+/**
+ * Returns the static name of a component, such as "queue". `component` must be below
+ * RP_LOG_COMPONENT_COUNT.
+ */
 const char *rp_log_component_name(enum rp_log_component component);
 
-/** Returns the static name of a level, such as "warning". */
+/** Returns the static name of a level, such as "warning". `level` must be a value of the enum. */
 const char *rp_log_level_name(enum rp_log_level level);
 
 /** Formats and escapes a line, and passes the line to the sink regardless of the threshold. */

@@ -40,10 +40,16 @@ struct rp_wheel {
 	struct rp_list slots[2 * RP_WHEEL_SLOTS + RP_WHEEL_TOP_SLOTS];
 };
 
-/** Initializes an empty wheel whose current time is `now_ns`. */
+/**
+ * Initializes an empty wheel. `now_ns` is the current time on the clock that all deadlines use. The
+ * wheel must not be moved or copied afterwards.
+ */
 void rp_wheel_init(struct rp_wheel *w, uint64_t now_ns);
 
-/** Initializes a node as unarmed. */
+/**
+ * Initializes a node as unarmed. Call this function before the node's first use, and never on an
+ * armed node.
+ */
 void rp_wheel_node_init(struct rp_wheel_node *n);
 
 /** Arms a node for the absolute time `deadline_ns`. The node must not be armed already. */

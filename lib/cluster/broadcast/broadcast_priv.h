@@ -48,7 +48,10 @@ static inline struct rp_span repl_buf_span(const struct repl_buf *b)
 {
 	return (struct rp_span){.data = b->data, .length = b->length};
 }
-/** Appends bytes to a buffer, which grows as needed. */
+/**
+ * Appends a copy of `length` bytes to a buffer. The buffer grows as needed, which invalidates
+ * pointers into the buffer.
+ */
 void repl_buf_append(struct repl_buf *b, const void *data, size_t length);
 
 /** Replaces the contents of a buffer with a copy of `s`. */
@@ -69,10 +72,16 @@ void repl_put_fixed64(struct repl_buf *b, uint32_t field, uint64_t v);
 /** Appends a bytes field. As in proto3, an empty value is omitted. */
 void repl_put_bytes(struct repl_buf *b, uint32_t field, struct rp_span s);
 
-/** Starts a nested message field, and returns a mark for repl_put_end(). */
+/**
+ * Starts the nested message with the protobuf field number `field`. Returns a mark, which the
+ * caller passes to repl_put_end() after appending the contents.
+ */
 size_t repl_put_begin(struct repl_buf *b, uint32_t field);
 
-/** Ends a nested message field by inserting the length at `mark`. */
+/**
+ * Ends a nested message by inserting its length at `mark`, which repl_put_begin() has returned. The
+ * contents move, so inner messages must be ended first.
+ */
 void repl_put_end(struct repl_buf *b, size_t mark);
 
 /** The sender's identity, wall clock and readiness, which every request and response carries. */
@@ -103,7 +112,9 @@ struct repl_meta {
 	bool deleted;
 };
 
-/** Appends a key's record as the nested message `field`. */
+/**
+ * Appends a key's record as the nested message `field`. The value of a deleted record is omitted.
+ */
 void repl_put_record(struct repl_buf *b, uint32_t field, const struct rp_kv_record *record);
 
 /** Appends a hello as the nested message `field`. */
@@ -118,7 +129,10 @@ void repl_put_meta(struct repl_buf *b, uint32_t field, const struct repl_meta *m
 /** Decodes a record, whose spans then point into `bytes`. Returns false if malformed. */
 bool repl_get_record(struct rp_span bytes, struct rp_kv_record *record);
 
-/** Decodes a hello. Returns false if the bytes are malformed. */
+/**
+ * Decodes a hello into `*hello`. Absent fields are zero, and unknown fields are skipped. Returns
+ * false if the bytes are malformed.
+ */
 bool repl_get_hello(struct rp_span bytes, struct repl_hello *hello);
 
 /** Decodes a range, whose spans then point into `bytes`. Returns false if malformed. */
@@ -402,7 +416,10 @@ struct repl_merge {
 	struct rp_kv_record batch[64];
 };
 
-/** Starts to merge records that the node `from` has sent. */
+/**
+ * Initializes `m` to merge the records that the node with the id `from` has sent. repl_merge_end()
+ * must follow.
+ */
 void repl_merge_begin(struct repl_merge *m, struct rp_repl *r, uint64_t from);
 
 /**

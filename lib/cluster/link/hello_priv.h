@@ -67,7 +67,10 @@ enum link_direction {
 	LINK_FROM_ACCEPTOR = 1,
 };
 
-/** Encodes a preamble, including the magic number, into `out`. */
+/**
+ * Encodes a preamble, including the magic number. The function fills all LINK_PREAMBLE_BYTES bytes
+ * of `out`.
+ */
 void link_preamble_write(const struct link_preamble *p, uint8_t out[LINK_PREAMBLE_BYTES]);
 
 /**
@@ -75,7 +78,10 @@ void link_preamble_write(const struct link_preamble *p, uint8_t out[LINK_PREAMBL
  */
 bool link_preamble_read(struct link_preamble *p, const uint8_t in[LINK_PREAMBLE_BYTES]);
 
-/** Encodes the dialer's fields of `h` as a hello message. */
+/**
+ * Encodes the dialer's fields of `h` as a hello message. The function fills all LINK_HELLO_BYTES
+ * bytes of `out`.
+ */
 void link_hello_write(const struct link_hello *h, uint8_t out[LINK_HELLO_BYTES]);
 
 /** Decodes a hello into the dialer's fields of `h`. Returns false if the message is malformed. */
@@ -94,7 +100,10 @@ void link_challenge_write(const struct link_hello *h, const uint8_t mac[LINK_MAC
 bool link_challenge_read(struct link_hello *h, uint64_t *acceptor, uint8_t mac[LINK_MAC_BYTES],
 	const uint8_t in[LINK_CHALLENGE_BYTES]);
 
-/** Encodes the dialer's MAC as a finish message. */
+/**
+ * Encodes the dialer's MAC as a finish message. The function fills all LINK_FINISH_BYTES bytes of
+ * `out`.
+ */
 void link_finish_write(const uint8_t mac[LINK_MAC_BYTES], uint8_t out[LINK_FINISH_BYTES]);
 
 /** Extracts the dialer's MAC from a finish message. Returns false if the message is malformed. */

@@ -384,7 +384,10 @@ void link_line_flush(struct link_line *line, uint64_t now_ns);
 /** Runs the timers of a line that has a connection: dial and handshake timeouts, or heartbeats. */
 void link_line_poll(struct link_line *line, uint64_t now_ns);
 
-/** Adds a line to the list that the next rp_links_flush() processes. */
+/**
+ * Adds a line to the list that the next rp_links_flush() processes, unless the line is already
+ * listed.
+ */
 void link_line_mark(struct link_line *line);
 
 /**

@@ -360,7 +360,10 @@ void rp_deliver_peer_remove(struct rp_deliver *d, uint64_t node, uint64_t now_ns
 bool rp_deliver_on_frames(
 	struct rp_deliver *d, uint64_t node, struct rte_mbuf **frames, unsigned n, uint64_t now_ns);
 
-/** Processes a single frame like rp_deliver_on_frames(), and takes the mbuf. */
+/**
+ * Processes a single frame from the peer `node` like rp_deliver_on_frames(), and takes the mbuf.
+ * The caller does not learn whether the frame violated the protocol.
+ */
 void rp_deliver_on_frame(
 	struct rp_deliver *d, uint64_t node, struct rte_mbuf *frame, uint64_t now_ns);
 

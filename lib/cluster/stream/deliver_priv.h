@@ -313,7 +313,10 @@ struct rp_deliver {
 
 /* ---- deliver.c ---- */
 
-/** Allocates an uninitialized object. Returns NULL if the slab is full. */
+/**
+ * Allocates an uninitialized object, which the caller returns with dl_slab_put(). Returns NULL if
+ * the slab is full.
+ */
 void *dl_slab_get(struct dl_slab *s);
 
 /** Frees an object. The free list overwrites the object's first pointer. */
@@ -327,7 +330,7 @@ void *dl_slab_at(const struct dl_slab *s, uint32_t index);
 /** Returns the index of an object, from which handles and tokens are made. */
 uint32_t dl_slab_index(const struct dl_slab *s, const void *object);
 
-/** Returns the peer with this node id, or NULL. */
+/** Returns the peer with this node id, or NULL. The search is linear, and `d` owns the peer. */
 struct dl_peer *dl_peer_of(const struct rp_deliver *d, uint64_t node);
 
 /** Makes the next rp_deliver_poll() visit the peer. */
@@ -420,10 +423,16 @@ void dl_flow_to_stream(struct dl_flow *f, uint64_t now_ns);
 /* Marks all messages as unsent. If `repeat` is set, messages that were sent get RP_QMSG_REPEAT. */
 void dl_flow_rewind(struct dl_flow *f, bool repeat);
 
-/** Suspends the flow for DL_WAIT_NS. */
+/**
+ * Suspends the flow until DL_WAIT_NS after `now_ns`. dl_fallback_timers() then resumes the flow.
+ */
 void dl_flow_park(struct dl_flow *f, uint64_t now_ns);
 
-/* Fails the flow's messages through ops.on_refused, with the given status. */
+/**
+ * Fails the flow's messages through ops.on_refused, which takes their payloads. Messages that the
+ * callback adds wait for the next attempt. If no message remains, the flow is passed to
+ * dl_flow_release().
+ */
 void dl_flow_refuse(struct dl_flow *f, enum rp_qstatus status, uint64_t now_ns);
 
 /*
@@ -441,10 +450,16 @@ bool dl_flow_pump(struct dl_flow *f);
 /** Sends one frame of the first message in the control queue. Returns false if nothing was sent. */
 bool dl_control_pump(struct dl_peer *p);
 
-/** Frees the control messages that a hop ack covers. */
+/**
+ * Frees the control messages that the hop ack `t` covers. A sequence number that has not been
+ * assigned yet is reported as a protocol violation.
+ */
 void dl_control_confirm(struct dl_peer *p, const struct dl_control_took *t);
 
-/** Restarts the sequence numbers of control messages for a new bundle. */
+/**
+ * Restarts the sequence numbers of control messages at 1 for a new bundle. The unconfirmed messages
+ * lose their numbers but are not freed.
+ */
 void dl_control_reset(struct dl_peer *p);
 
 /* ---- tx.c ---- */
@@ -502,7 +517,10 @@ void dl_credit_check_paused(struct dl_peer *p);
 /** Accepts an OPEN frame, or refuses the stream with RP_Q_LIMIT if streams_max is reached. */
 void dl_rx_open(struct dl_peer *p, const struct rp_frame_header *h, const struct dl_open *o);
 
-/** Processes the sender's CLOSE frame. */
+/**
+ * Processes the sender's CLOSE frame with the header `h`, and may free `rx`. A CLOSE without RESET
+ * is a protocol violation while the stream has an incomplete or backlogged message.
+ */
 void dl_rx_close(struct dl_rx *rx, const struct rp_frame_header *h);
 
 /** Processes a CREDIT frame in which the sender returns its unused credit. */

@@ -78,7 +78,7 @@ struct rp_clickhouse *rp_clickhouse_create(const struct rp_clickhouse_config *co
  */
 void rp_clickhouse_destroy(struct rp_clickhouse *c);
 
-/** Replaces the batching limits. Open consumers keep their prefetch. */
+/** Replaces the batching limits with a copy of `l`. Open consumers keep their prefetch. */
 void rp_clickhouse_set_limits(struct rp_clickhouse *c, const struct rp_clickhouse_limits *l);
 
 /**

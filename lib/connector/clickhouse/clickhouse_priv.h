@@ -147,7 +147,10 @@ void ch_batch_reserve(struct ch_batch *b, uint32_t rows, size_t bytes);
 /** Unlinks a batch, cancels its request and frees the batch. */
 void ch_batch_free(struct ch_batch *b);
 
-/** Appends a copy of a message's value, followed by a newline. */
+/**
+ * Appends a row that consists of a copy of the message's value and a newline. The batch grows as
+ * needed; the function checks no batching limit.
+ */
 void ch_batch_add(struct ch_batch *b, uint64_t message_id, struct rp_span value);
 
 /**
@@ -165,5 +168,7 @@ void ch_batch_remove_withdrawn(struct ch_batch *b);
  */
 void ch_batch_token(const struct ch_batch *b, char *token, size_t size);
 
-/** Allocates zeroed memory, and aborts if there is none. */
+/**
+ * Allocates `size` zeroed bytes, which the caller releases with free(). Aborts if memory runs out.
+ */
 void *ch_alloc(size_t size);

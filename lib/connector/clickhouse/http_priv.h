@@ -23,7 +23,10 @@ struct ch_http_response {
 };
 typedef void (*ch_http_response_fn)(void *ctx, const struct ch_http_response *a);
 
-/** Creates a client. The loop must outlive the client. */
+/**
+ * Creates a client whose libcurl sockets and timer run on `loop`. The loop must outlive the client.
+ * Never returns NULL.
+ */
 struct ch_http *ch_http_new(struct rp_loop *loop);
 
 /** Frees a client and cancels its requests without calling their callbacks. `h` may be NULL. */

@@ -152,7 +152,10 @@ int pg_specs_parse(const char *text, const char *dead_letter,
 /** Frees the strings of a parsed entry and clears the struct. */
 void pg_spec_free(struct pg_spec *s);
 
-/** Quotes an SQL identifier. The caller frees the result. */
+/**
+ * Encloses an SQL identifier in double quotes, and doubles the quotes inside. Returns a
+ * NUL-terminated string that the caller frees; never NULL.
+ */
 char *pg_quote(struct rp_span name);
 
 /** The result of checking a value against its table. */
@@ -193,7 +196,9 @@ char *pg_dead_letter_format(const struct pg_value *v, size_t *length);
  */
 void pg_message_key_of(struct rp_span key, char message_key[RP_MESSAGE_KEY_BYTES_MAX + 1]);
 
-/** Allocates zeroed memory, and aborts if there is none. */
+/**
+ * Allocates `size` zeroed bytes, which the caller releases with free(). Aborts if memory runs out.
+ */
 void *pg_alloc(size_t size);
 
 /** Formats a string that the caller frees, and aborts if there is no memory. */

@@ -59,5 +59,8 @@ void pg_value_empty(struct pg_value *v);
  */
 void pg_value_refuse(struct pg_value *v, const char *why);
 
-/** Logs the temporary error `why` and starts the entry's backoff. */
+/**
+ * Logs a temporary error and starts the entry's backoff, which grows with the number of failures.
+ * The first line of `why` is copied as the entry's last error.
+ */
 void pg_entry_failed(struct pg_entry *e, const char *why);

@@ -142,7 +142,10 @@ typedef void (*rp_redis_entry_fn)(void *ctx, uint64_t id, struct rp_span entry);
 struct rp_redis_reader *rp_redis_reader_open(
 	struct rp_redis *s, const char *queue, rp_redis_entry_fn entry, void *ctx);
 
-/** Allows the reader to deliver `more` additional entries. */
+/**
+ * Allows the reader to deliver `more` entries in addition to its remaining credit. A value of 0
+ * does nothing.
+ */
 void rp_redis_reader_grant(struct rp_redis_reader *t, uint32_t more);
 
 /**

@@ -48,13 +48,21 @@ struct rp_msgbus_message {
 	struct json_t *rest; /**< the unknown fields, or NULL */
 };
 
-/** Allocates an empty message of version 1. Free the message with rp_msgbus_message_free(). */
+/**
+ * Allocates a message of version 1 with empty strings and no destination.
+ *
+ * @return The message, which the caller frees with rp_msgbus_message_free(); never NULL.
+ */
 struct rp_msgbus_message *rp_msgbus_message_new(void);
 
-/** Frees a message and the strings. `m` may be NULL. */
+/** Frees a message with its strings, destinations and unknown fields. `m` may be NULL. */
 void rp_msgbus_message_free(struct rp_msgbus_message *m);
 
-/** Returns a deep copy of a message, which the caller frees. */
+/**
+ * Makes a deep copy of a message, including the unknown fields.
+ *
+ * @return The copy, which the caller frees with rp_msgbus_message_free(); never NULL.
+ */
 struct rp_msgbus_message *rp_msgbus_message_copy(const struct rp_msgbus_message *m);
 
 /**
@@ -99,10 +107,18 @@ uint8_t *rp_msgbus_message_data(const struct rp_msgbus_message *m, size_t *lengt
  */
 bool rp_msgbus_message_ttl(const struct rp_msgbus_message *m, uint64_t wall_ms, uint64_t *ttl_ms);
 
-/** Formats 16 random bytes as a version 4 UUID (RFC 9562, section 5.4). */
+/**
+ * Formats 16 random bytes as a version 4 UUID (RFC 9562, section 5.4).
+ *
+ * @param id Receives 36 characters in lower case and a terminating NUL.
+ */
 void rp_msgbus_id_format(const uint8_t random[RP_UUID_BYTES], char id[RP_MSGBUS_ID_SIZE]);
 
-/** Generates a new message id from the kernel's random number generator. */
+/**
+ * Generates a new message id from the kernel's random number generator.
+ *
+ * @param id Receives a version 4 UUID as a NUL-terminated string.
+ */
 void rp_msgbus_id_new(char id[RP_MSGBUS_ID_SIZE]);
 
 /**

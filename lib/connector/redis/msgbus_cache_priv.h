@@ -10,7 +10,10 @@
 
 struct msgbus_cache;
 
-/** Creates an empty cache for at most `entries_max` messages. */
+/**
+ * Creates an empty cache for at most `entries_max` messages. The caller frees the cache with
+ * msgbus_cache_free(). Never returns NULL.
+ */
 struct msgbus_cache *msgbus_cache_new(uint32_t entries_max);
 
 /** Frees the cache and all messages. `c` may be NULL. */

@@ -380,9 +380,10 @@ void rp_kv_result_clear(struct rp_kv_result *r);
 /* ---- Validation. These functions need no store and report errors in etcd's order. ---- */
 
 /**
- * Validates a range request.
+ * Validates a range request without reading a store.
  *
- * @return RP_KV_OK, RP_KV_KEY_EMPTY or RP_KV_INVALID_SORT.
+ * @return RP_KV_OK, RP_KV_KEY_EMPTY, or RP_KV_INVALID_SORT for an unknown sort order or sort
+ *   target.
  */
 enum rp_kv_error rp_kv_range_check(const struct rp_kv_range *r);
 
@@ -395,9 +396,9 @@ enum rp_kv_error rp_kv_range_check(const struct rp_kv_range *r);
 enum rp_kv_error rp_kv_put_check(const struct rp_kv_put *p);
 
 /**
- * Validates a delete request.
+ * Validates a delete request without reading a store.
  *
- * @return RP_KV_OK or RP_KV_KEY_EMPTY.
+ * @return RP_KV_OK, or RP_KV_KEY_EMPTY if the request has no key.
  */
 enum rp_kv_error rp_kv_delete_check(const struct rp_kv_delete *d);
 

@@ -193,10 +193,16 @@ void kv_slab_init(struct rp_kv *kv);
 /** Detaches the remaining blocks from the store. kv_slab_free() can still free their items. */
 void kv_slab_destroy(struct rp_kv *kv);
 
-/** Allocates uninitialized memory that is aligned to 8 bytes. Never returns NULL. */
+/**
+ * Allocates uninitialized memory that is aligned to 8 bytes. The caller releases the memory with
+ * kv_slab_free(). Never returns NULL.
+ */
 void *kv_slab_alloc(struct rp_kv *kv, size_t bytes);
 
-/** Frees memory from kv_slab_alloc(), even after the store has been destroyed. */
+/**
+ * Frees memory from kv_slab_alloc(), even after the store has been destroyed. `item` must not be
+ * NULL.
+ */
 void kv_slab_free(void *item);
 
 /** Compares two byte strings in key order, and returns a result as memcmp() does. */
@@ -245,10 +251,10 @@ struct rp_kv_key *kv_any_find(const struct rp_kv *kv, struct rp_span key);
 /** Looks up a key as kv_any_find() does, and inserts an entry if the key is missing. */
 struct rp_kv_key *kv_any_find_or_add(struct rp_kv *kv, struct rp_span key);
 
-/** Calls kv_tree_lower() on the tree of hidden keys. */
+/** Returns the first hidden key that is >= `key` (> with `after`), live or deleted, or NULL. */
 struct rp_kv_key *kv_hidden_lower(const struct rp_kv *kv, struct rp_span key, bool after);
 
-/** Calls kv_tree_lower() on the tree of visible keys. */
+/** Returns the first visible key that is >= `key` (> with `after`), live or deleted, or NULL. */
 struct rp_kv_key *kv_index_lower(const struct rp_kv *kv, struct rp_span key, bool after);
 
 /** Returns the next key in the same tree, live or deleted, or NULL at the end. */

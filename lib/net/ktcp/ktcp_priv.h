@@ -112,7 +112,10 @@ void ktcp_consume(struct rp_conn *conn, uint32_t bytes, uint64_t now_ns);
 /** Implements close(): sends a FIN after the queued data, or aborts a connection attempt. */
 void ktcp_close(struct rp_conn *conn, uint64_t now_ns);
 
-/** Implements abort(): resets the connection and frees it without an event. */
+/**
+ * Implements abort(): closes the connection with a RST (RFC 9293, section 3.10.5) and frees the
+ * connection without an event. `conn` is invalid afterwards.
+ */
 void ktcp_abort(struct rp_conn *conn, uint64_t now_ns);
 
 /** Reads available data and delivers it with on_data. The handler may free the connection. */

@@ -422,7 +422,10 @@ unsigned port_addresses(const struct rp_port *p, struct rp_port_address out[PORT
 
 /* supervise.c */
 
-/** Reads the device's link state and publishes it. */
+/**
+ * Reads the device's link state and publishes the state. The link counts as down while `peer_lost`
+ * is set.
+ */
 void port_update_link(struct rp_port *p);
 
 /* bond.c */

@@ -626,7 +626,10 @@ struct rte_mbuf *tcp_mbuf_cut(struct rte_mbuf *m, uint32_t from, uint32_t length
 struct rte_mbuf *tcp_mbuf_slice(
 	struct rte_mempool *pool, struct rte_mbuf *m, uint32_t from, uint32_t length);
 
-/** Increments the reference count of every mbuf in a packet. */
+/**
+ * Increments the reference count of every segment of a packet. The caller releases the new
+ * references with rte_pktmbuf_free(). `m` may be NULL.
+ */
 void tcp_mbuf_ref(struct rte_mbuf *m);
 
 /* api.c */
@@ -1132,7 +1135,10 @@ void tcp_timer_fired(struct tcp_conn *c, uint64_t now_ns);
  */
 uint64_t tcp_deadline(const struct tcp_conn *c);
 
-/** Starts or stops the keepalive timer according to the stored settings. */
+/**
+ * Starts or stops the keepalive timer according to the stored settings. The function does nothing
+ * before the connection is synchronized, or in FIN-WAIT-2 after close().
+ */
 void tcp_keepalive_start(struct tcp_conn *c, uint64_t now_ns);
 
 /**

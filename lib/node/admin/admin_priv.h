@@ -57,31 +57,45 @@ static inline struct rp_admin_node_state admin_node_state(struct rp_admin *admin
 	return admin->ops->node_state(admin->ctx);
 }
 
-/** Registers Admin.Capture. */
+/**
+ * Allocates the capture state, which admin_capture_fini() frees, and registers Admin.Capture.
+ * Returns 0, -ENOMEM or an error of admin_add_methods().
+ */
 int admin_capture_register(struct rp_admin *admin);
-/** Registers Admin.Config and Admin.Reload. */
+/** Registers Admin.Config and Admin.Reload. Returns 0 or an error of admin_add_methods(). */
 int admin_config_register(struct rp_admin *admin);
-/** Registers Admin.Drain. */
+/** Registers Admin.Drain. Returns 0 or an error of admin_add_methods(). */
 int admin_drain_register(struct rp_admin *admin);
-/** Registers Admin.Impair. */
+/**
+ * Allocates `admin->impair` and registers Admin.Impair. Returns 0, -ENOMEM or an error of
+ * admin_add_methods().
+ */
 int admin_impair_register(struct rp_admin *admin);
-/** Registers Admin.Links. */
+/** Registers Admin.Links. Returns 0 or an error of admin_add_methods(). */
 int admin_links_register(struct rp_admin *admin);
-/** Registers Admin.Queues, Admin.Consumers and Admin.Streams. */
+/**
+ * Registers Admin.Queues, Admin.Consumers and Admin.Streams. Returns 0 or an error of
+ * admin_add_methods().
+ */
 int admin_lists_register(struct rp_admin *admin);
-/** Registers Admin.Log. */
+/** Registers Admin.Log. Returns 0 or an error of admin_add_methods(). */
 int admin_log_register(struct rp_admin *admin);
-/** Registers Admin.Messages, Admin.Clear and Admin.Cancel. */
+/**
+ * Registers Admin.Messages, Admin.Clear and Admin.Cancel. Returns 0 or an error of
+ * admin_add_methods().
+ */
 int admin_messages_register(struct rp_admin *admin);
-/** Registers Admin.Connections and Admin.Neighbours. */
+/**
+ * Registers Admin.Connections and Admin.Neighbours. Returns 0 or an error of admin_add_methods().
+ */
 int admin_network_register(struct rp_admin *admin);
-/** Registers Admin.Route. */
+/** Registers Admin.Route. Returns 0 or an error of admin_add_methods(). */
 int admin_route_register(struct rp_admin *admin);
-/** Registers Admin.Stats. */
+/** Registers Admin.Stats. Returns 0 or an error of admin_add_methods(). */
 int admin_stats_register(struct rp_admin *admin);
-/** Registers Admin.Status and Admin.Nodes. */
+/** Registers Admin.Status and Admin.Nodes. Returns 0 or an error of admin_add_methods(). */
 int admin_status_register(struct rp_admin *admin);
-/** Registers Admin.Trace. */
+/** Registers Admin.Trace. Returns 0 or an error of admin_add_methods(). */
 int admin_trace_register(struct rp_admin *admin);
 
 /** Frees the capture state and any blocks that were not sent. */

@@ -81,7 +81,10 @@ void admin_defer(struct rp_admin *admin, struct rp_grpc_call *call, const struct
  */
 void admin_on_cancel(struct rp_grpc_call *call, enum rp_grpc_cancel why, void *ctx);
 
-/** Sends `message` as the response and completes the call. */
+/**
+ * Sends `message` as the response and completes the call with status OK. The message is serialized
+ * before the function returns, so the caller keeps ownership.
+ */
 void admin_reply(struct rp_grpc_call *call, const ProtobufCMessage *message);
 
 /** Fails the call and returns true if `message`, the result of unpacking the request, is NULL. */

@@ -81,7 +81,10 @@ void rp_snapshots_start(struct rp_snapshots *s);
 /** Calls `done` with `arg` when fresh counters are available, which may be before it returns. */
 void rp_snapshots_wait(struct rp_snapshots *s, void (*done)(void *arg), void *arg);
 
-/** Removes and frees a waiter whose callback has not run. */
+/**
+ * Removes and frees a waiter without running its callback. `wait` must not be NULL, and the
+ * callback must not have run yet.
+ */
 void rp_snapshots_cancel(struct rp_snapshot_wait *wait);
 
 /** Records that a shard has filled its buffer. The last shard completes the round. */

@@ -291,7 +291,13 @@ void rp_broker_set_draining(struct rp_broker *b, bool draining, struct rp_repl_n
 
 /* ---- Peers (peers.c, fallback.c) ---- */
 
-/** Adds a peer by its URL, and returns what rp_repl_peer_add() returns. */
+/**
+ * Adds a peer for replication to dial.
+ *
+ * @param address The peer's URL, which is copied.
+ * @return The peer's slot, which is the existing slot for a known address, or RP_REPL_NO_PEER if
+ *   there are already RP_PEERS_MAX peers.
+ */
 rp_repl_peer_id rp_broker_peer_add(
 	struct rp_broker *b, const char *address, struct rp_repl_now now);
 

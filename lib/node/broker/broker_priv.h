@@ -84,7 +84,10 @@ struct broker_completions {
 uint64_t broker_token_new(struct rp_broker *b);
 /** Returns a new token for a ring message whose RESPONSE must go to `done`. */
 uint64_t broker_expect_response(struct rp_broker *b, rp_result_fn done, void *ctx);
-/** Like broker_expect_response(), for a token that broker_token_new() has returned earlier. */
+/**
+ * Directs the RESPONSE with `token` to the callback `done`, which receives `ctx`. The token must
+ * come from broker_token_new().
+ */
 void broker_expect_response_to(struct rp_broker *b, uint64_t token, rp_result_fn done, void *ctx);
 /** Returns a new token for a ring message whose COMMAND_DONE must go to `done`. */
 uint64_t broker_expect_command(struct rp_broker *b, rp_broker_command_fn done, void *ctx);
@@ -94,7 +97,10 @@ void broker_completion_cancel(struct rp_broker *b, uint64_t token);
 
 /** Converts a RESPONSE to a struct rp_result and calls the callback of the token. */
 void broker_on_response(struct rp_broker *b, const struct rp_ring_msg *m);
-/** Calls the callback of the token in a COMMAND_DONE. */
+/**
+ * Handles COMMAND_DONE by forgetting the token and calling the token's callback, if there is a
+ * callback.
+ */
 void broker_on_command_done(struct rp_broker *b, const struct rp_ring_msg *m);
 /** Forgets all tokens without calling their callbacks. */
 void broker_completions_free(struct rp_broker *b);
@@ -114,13 +120,23 @@ struct broker_store {
 	uint64_t registry_sample_at_ns;		 /**< When that compaction is due. */
 };
 
-/** Marks a write as finished. This function is replication's write_done callback. */
+/**
+ * Marks a write as finished, for broker_writes_complete() to report. This function is replication's
+ * write_done callback, and `ctx` is the broker. `confirmed` and unknown tokens are ignored.
+ */
 void broker_write_replicated(void *ctx, uint64_t token, bool confirmed);
-/** Calls ops->write_done() for the finished writes. */
+/**
+ * Calls ops->write_done() for the finished writes, and frees the writes. Each result is valid only
+ * during its callback.
+ */
 void broker_writes_complete(struct rp_broker *b);
 /** Changes how much key history auto-compaction keeps. 0 turns auto-compaction off. */
 void broker_compaction_set(struct rp_broker *b, uint64_t retention_ns);
-/** Compacts the history of ordinary keys, if auto-compaction is on. */
+/**
+ * Compacts the history of ordinary keys, if auto-compaction is on and due.
+ *
+ * @return The time of the next run in nanoseconds, or RP_NEVER if auto-compaction is off.
+ */
 uint64_t broker_compaction_run(struct rp_broker *b);
 /** Compacts the history of the queue records and consumer records, which is always short. */
 uint64_t broker_registry_compaction_run(struct rp_broker *b);
@@ -155,7 +171,10 @@ void broker_write_self(struct rp_broker *b);
 struct rp_span broker_consumer_fields(
 	struct rp_broker *b, struct rp_span name, const uint8_t uuid[RP_UUID_BYTES]);
 
-/** Applies a CLAIMED, RELEASED or CONSUMER_PRESENCE to the record concerned. */
+/**
+ * Applies a CLAIMED, RELEASED or CONSUMER_PRESENCE to the record concerned. Frees `m->mbuf`, which
+ * holds the queue's name.
+ */
 void broker_on_record_change(struct rp_broker *b, const struct rp_ring_msg *m);
 
 /* ---- consumer_settings.c: expiry of the records of absent consumers ---- */
@@ -217,9 +236,15 @@ void broker_peers_free(struct rp_broker *b);
 
 /* ---- fallback.c: frames over gRPC ---- */
 
-/** Handles FALLBACK_OUT by starting a gRPC call that carries the frame. */
+/**
+ * Handles FALLBACK_OUT by starting a gRPC call that carries the frame, and frees `m->mbuf`. If the
+ * call cannot start, the failure is reported to `shard`.
+ */
 void broker_on_fallback_out(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
-/** Handles FALLBACK_IN_DONE by responding to the peer's gRPC call. */
+/**
+ * Handles FALLBACK_IN_DONE by responding to the peer's gRPC call with the status, the epoch and the
+ * dispatcher. The response is empty if the shard reports a failure.
+ */
 void broker_on_fallback_in_done(struct rp_broker *b, const struct rp_ring_msg *m);
 /** Forgets the gRPC calls that are still in flight. */
 void broker_fallback_free(struct rp_broker *b);
@@ -238,7 +263,9 @@ struct broker_relay *broker_relay_new(struct rp_broker *b, unsigned shard, uint6
 /** Sends the result to the waiting shard and frees the relay `ctx`. This is an rp_result_fn. */
 void broker_relay_done(void *ctx, const struct rp_result *result);
 
-/** Handles DEAD_LETTER by putting the message into the target queue. */
+/**
+ * Handles DEAD_LETTER from `shard` by putting the message into the target queue. Frees `m->mbuf`.
+ */
 void broker_on_dead_letter(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
 /** Frees the pending relays without responding to the shards. */
 void broker_relays_free(struct rp_broker *b);
@@ -270,11 +297,20 @@ void broker_job_submit_run(
 void broker_job_cancel(
 	struct rp_broker *b, struct rp_span name, uint32_t hash, struct rp_span key, uint64_t job);
 
-/** Handles JOB_END by putting the job's outcome into the reply queue. */
+/**
+ * Handles JOB_END from `shard` by putting the job's outcome into the reply queue. Frees `m->mbuf`.
+ */
 void broker_on_job_end(struct rp_broker *b, unsigned shard, const struct rp_ring_msg *m);
-/** Handles JOB_ABANDONED by cancelling the job. */
+/**
+ * Handles JOB_ABANDONED by cancelling the job. Frees `m->mbuf`, which holds the queue's name and
+ * the message key.
+ */
 void broker_on_job_abandoned(struct rp_broker *b, const struct rp_ring_msg *m);
-/** Retries the closing of reply streams whose jobs were refused. */
+/**
+ * Retries the closing of reply streams whose jobs were refused.
+ *
+ * @return The time of the next retry in nanoseconds, or RP_NEVER.
+ */
 uint64_t broker_submissions_run(struct rp_broker *b);
 /** Frees the pending submissions without completing their requests. */
 void broker_submissions_free(struct rp_broker *b);
@@ -288,7 +324,10 @@ struct broker_runs {
 	bool queue_pinned;     /**< The shared reply queue is pinned to this node. */
 };
 
-/** Handles REPLY_CHUNK by passing the chunk to ops->run_event(). */
+/**
+ * Handles REPLY_CHUNK by passing the chunk to ops->run_event(), and frees `m->mbuf`. A chunk for an
+ * unknown job is dropped.
+ */
 void broker_on_reply_chunk(struct rp_broker *b, const struct rp_ring_msg *m);
 /** Frees all runs without reporting an event. */
 void broker_runs_free(struct rp_broker *b);
@@ -352,11 +391,21 @@ bool broker_job_try_output(struct rp_broker *b, const struct rp_request *put);
  * another consumer. The result RP_Q_TOO_LARGE also fails the job.
  */
 void broker_job_output(struct rp_broker *b, const struct rp_request *request);
-/** Handles JOB_RELEASED by refusing the job's remaining chunks. */
+/**
+ * Handles JOB_RELEASED by refusing the job's remaining chunks. The notification is ignored unless
+ * both the job id and the message id match a tracked job.
+ */
 void broker_on_job_released(struct rp_broker *b, const struct rp_ring_msg *m);
-/** Handles REPLY_CREDIT by resuming the job's chunks. */
+/**
+ * Handles REPLY_CREDIT by ending the job's backoff and sending the job's chunks. The notification
+ * is ignored unless the job is waiting.
+ */
 void broker_on_reply_credit(struct rp_broker *b, const struct rp_ring_msg *m);
-/** Retries the jobs whose backoff has ended. */
+/**
+ * Retries the jobs whose backoff has ended.
+ *
+ * @return The earliest retry time, in nanoseconds, of the jobs that were not yet due, or RP_NEVER.
+ */
 uint64_t broker_jobs_run(struct rp_broker *b);
 /** Frees the tracked jobs without completing their chunks. */
 void broker_jobs_free(struct rp_broker *b);
@@ -408,14 +457,30 @@ struct broker_consumers {
 struct broker_consumer *broker_consumer_find(struct rp_broker *b, uint64_t id);
 /** Returns true if the request acks or rejects for a local consumer of a different user. */
 bool broker_consumer_is_foreign(struct rp_broker *b, const struct rp_request *request);
-/** Implements rp_backend_ops.consumer_open for the shards. `backend` is the broker. */
+/**
+ * Implements rp_backend_ops.consumer_open for the shards. `backend` is the broker.
+ *
+ * @param id The consumer's id, which the broker has assigned.
+ * @param revision Receives a revision that is lower than that of every coming delivery.
+ * @return 0, -ENOSPC if the node has too many consumers, -EAGAIN if no mbuf is available, or
+ *   -ESTALE if broker_replay_attach() refuses the start revision.
+ */
 int broker_consumer_open(
 	void *backend, const struct rp_consumer_params *params, uint64_t id, int64_t *revision);
-/** Implements rp_backend_ops.consumer_close, and returns the backlog to the shard. */
+/**
+ * Implements rp_backend_ops.consumer_close. Returns the backlog to the shard and frees the
+ * consumer. An unknown `id` is ignored.
+ */
 void broker_consumer_close(void *backend, uint64_t id, enum rp_consumer_close reason);
-/** Implements rp_backend_ops.consumer_written by notifying the shard. */
+/**
+ * Implements rp_backend_ops.consumer_written by telling the shard that the message has been written
+ * to the client's socket. An unknown `id` is ignored.
+ */
 void broker_consumer_written(void *backend, uint64_t id, uint64_t message_id);
-/** Implements rp_backend_ops.consumer_writable by delivering the backlog. */
+/**
+ * Implements rp_backend_ops.consumer_writable by delivering the backlog in order, until the
+ * consumer refuses a message. An unknown `id` is ignored.
+ */
 void broker_consumer_writable(void *backend, uint64_t id);
 
 /** Handles DELIVERY by passing the message to the consumer or to the consumer's backlog. */

@@ -204,7 +204,7 @@ const char *rp_conf_file(const struct rp_conf *conf);
 /** Frees all strings of a configuration and zeroes it. A zeroed configuration is allowed. */
 void rp_conf_free(struct rp_conf *conf);
 
-/** Frees the messages of a report and zeroes the report. */
+/** Frees the messages of a report, and zeroes the struct so that the report can be used again. */
 void rp_conf_report_free(struct rp_conf_report *report);
 
 /**
@@ -222,7 +222,10 @@ void rp_conf_report_error(struct rp_conf_report *report, const char *path, const
  */
 int rp_conf_message_format(const struct rp_conf_message *message, char *text, size_t size);
 
-/** Prints the messages of a report to `out`, one per line. */
+/**
+ * Prints the messages of a report to `out`, one per line. If the report has counted more messages
+ * than it stores, a last line gives the number of omitted messages.
+ */
 void rp_conf_report_print(const struct rp_conf_report *report, FILE *out);
 
 /**
@@ -240,10 +243,16 @@ void rp_conf_dump_hidden(const struct rp_conf *conf, FILE *out);
 /** Prints the text of `ringpostd --help`: the usage, every option and the exit statuses. */
 void rp_conf_help(FILE *out);
 
-/** Prints the page docs/reference/configuration.md. */
+/**
+ * Prints the reference of all configuration options to `out` as Markdown. The output is the page
+ * docs/reference/configuration.md.
+ */
 void rp_conf_help_markdown(FILE *out);
 
-/** Prints the manual page ringpostd(8) in scdoc format. */
+/**
+ * Prints the manual page ringpostd(8) to `out` in scdoc format, with all flags, options and exit
+ * statuses.
+ */
 void rp_conf_help_man(FILE *out);
 
 /** An option whose value differs between the running and the reloaded configuration. */
@@ -390,7 +399,10 @@ int rp_conf_endpoint_parse(const char *text, uint16_t port_default, struct rp_co
  */
 int rp_conf_endpoint_format(const struct rp_conf_endpoint *e, char *text, size_t size);
 
-/** Returns true if the host is 0.0.0.0 or ::, in any spelling. */
+/**
+ * Returns true if the host is 0.0.0.0 or ::, in any spelling. Returns false for a unix socket and
+ * for a host name, which is not resolved.
+ */
 bool rp_conf_endpoint_is_wildcard(const struct rp_conf_endpoint *e);
 
 /** Size of the buffer that holds advertise_client_urls as one comma-separated string. */
@@ -477,5 +489,8 @@ int rp_conf_level_parse(
  */
 enum rp_log_level rp_conf_level_of(const struct rp_conf *conf, enum rp_log_component component);
 
-/** Applies log_level and log_levels to the process's log. */
+/**
+ * Applies the options log_level and log_levels to the log. The levels are global, so the change
+ * affects every thread of the process.
+ */
 void rp_conf_levels_use(const struct rp_conf *conf);

@@ -25,7 +25,7 @@ enum conf_type {
 /** How a value is written; see types.def. */
 enum conf_shape { CONF_ONE, CONF_JOINED, CONF_SPLIT, CONF_WHOLE };
 
-/** The properties of an option type. */
+/** Returns the properties of an option type, as a pointer into a static table. */
 struct conf_type_info {
 	enum conf_shape shape;
 	/** The phrase that describes a valid value in errors and in the help. */
@@ -133,7 +133,7 @@ unsigned conf_edit_distance(const char *a, const char *b);
 
 /** The source of a value. */
 enum conf_origin_kind { CONF_FROM_DEFAULT, CONF_FROM_FILE, CONF_FROM_FLAG };
-/** Where one value came from. */
+/** Returns the record of where the value of the option `at` came from. `conf` owns the record. */
 struct conf_origin {
 	enum conf_origin_kind kind;
 	/** The value was `auto`, and rp_conf_resolve() replaced it. */
@@ -190,7 +190,10 @@ struct conf_at {
 	unsigned index;
 };
 
-/** Returns the address of the field that holds a value. */
+/**
+ * Returns the address of the field in `conf` that holds the option `at`. The option's type
+ * determines the field's C type.
+ */
 void *conf_field(struct rp_conf *conf, struct conf_at at);
 /** Returns the record of where a value came from. */
 struct conf_origin *conf_origin(const struct rp_conf *conf, struct conf_at at);

@@ -45,11 +45,14 @@ struct control_component {
  */
 int control_components_init(struct rp_control *ctl, struct control_error *error);
 
-/** Passes a new configuration to the components in table order. */
+/**
+ * Passes the configuration `next` to the reload() callback of each component that has one, in table
+ * order.
+ */
 void control_components_reload(struct rp_control *ctl, const struct rp_conf *next);
 
 /** Notifies the components in table order that a drain has started or has been cancelled. */
 void control_components_drain(struct rp_control *ctl, bool on);
 
-/** Frees the components in reverse table order. */
+/** Calls the fini() callback of each component that has one, in reverse table order. */
 void control_components_fini(struct rp_control *ctl);

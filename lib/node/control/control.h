@@ -104,7 +104,10 @@ struct rp_control_link_tls {
 int rp_control_link_tls_load(const struct rp_conf *conf, uint32_t shards,
 	struct rp_control_link_tls *tls, char *error, size_t error_size);
 
-/** Releases the references in `tls`, and clears the struct. */
+/**
+ * Releases every shard's client and server configuration in `tls`, and zeroes the struct. The
+ * caller keeps the struct itself.
+ */
 void rp_control_link_tls_free(struct rp_control_link_tls *tls);
 
 /**

@@ -20,7 +20,7 @@ struct rp_control_consumer;
 struct rp_control_watch;
 struct rp_kv_version;
 
-/** The state of the local client . */
+/** The state of the local client. */
 struct control_local_client {
 	/** The open consumers, by the broker's consumer id. */
 	struct rp_hmap consumers;
@@ -47,7 +47,13 @@ typedef void (*rp_control_done_fn)(void *ctx, int status, const char *message, i
 void rp_control_put(struct rp_control *ctl, struct rp_span key, struct rp_span value,
 	rp_control_done_fn done, void *ctx);
 
-/** Deletes a key. The result is the number of keys deleted. */
+/**
+ * Starts to delete a single key.
+ *
+ * @param key The key, which is copied.
+ * @param done Called once, after this function has returned. The result is the number of keys
+ *   deleted.
+ */
 void rp_control_delete(
 	struct rp_control *ctl, struct rp_span key, rp_control_done_fn done, void *ctx);
 

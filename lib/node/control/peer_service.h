@@ -9,7 +9,10 @@
 #include <api/peer/peer.h>
 #include <node/control/component.h>
 
-/** Returns the callbacks that connect the peer service to this node. */
+/**
+ * Returns the callbacks that connect the peer service to this node. The result borrows `ctl` as the
+ * callbacks' context.
+ */
 struct rp_peer_backend control_peer_service_backend(struct rp_control *ctl);
 
 /**

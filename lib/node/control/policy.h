@@ -25,7 +25,10 @@ bool control_policy_may_replicate(void *ctx, uint64_t node, struct rp_span key);
 /** Returns true if `node` is known to be in the zone of this node. */
 bool control_policy_same_zone(void *ctx, uint64_t node);
 
-/** Returns false if readonly_prefix covers `key`. */
+/**
+ * Returns whether a local client may write `key`, which is false if the option readonly_prefix
+ * covers the key. `ctx` is the struct rp_control.
+ */
 bool control_policy_writable(void *ctx, struct rp_span key);
 
 /** Applies the policies at startup and on a reload. */

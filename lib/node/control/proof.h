@@ -40,10 +40,20 @@ struct control_proofs {
 	struct rp_log_limit failure_log; /**< limits the warnings about wrong proofs */
 };
 
-/** Fills `nonce` with random bytes from the kernel. */
+/**
+ * Fills `nonce` with random bytes from the kernel. The function retries until getrandom() has
+ * supplied all bytes.
+ */
 void control_proof_nonce(uint8_t nonce[CONTROL_NONCE_BYTES]);
 
-/** Computes the MAC that `sender` sends, keyed with `secret`. */
+/**
+ * Computes the HMAC-SHA-256 with which `sender` proves knowledge of `secret`. See "A peer without
+ * links" in docs/reference/wire-protocol.md.
+ *
+ * @param secret_length The size of the secret in bytes.
+ * @param in The cluster UUID, and the ids and nonces of both nodes.
+ * @param mac Receives the result.
+ */
 void control_proof_mac(const void *secret, size_t secret_length,
 	const struct control_proof_input *in, enum control_proof_sender sender,
 	uint8_t mac[CONTROL_MAC_BYTES]);

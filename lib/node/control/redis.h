@@ -38,7 +38,10 @@ extern const struct control_component control_redis_component;
 
 /* ---- redis_admin.c ---- */
 
-/** Registers the method Admin.Bus. Returns 0 or -errno. */
+/**
+ * Registers the method Admin.Bus with the admin service. Returns 0 or an error of
+ * admin_add_methods().
+ */
 int control_redis_admin_register(struct rp_admin *admin);
 
 /** Responds to Admin.Route for a queue of the Redis backend, once Redis has replied. */

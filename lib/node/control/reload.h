@@ -19,7 +19,10 @@
  */
 void control_reload(struct rp_control *ctl, struct rp_admin_reload *result);
 
-/** Frees the contents of a result. */
+/**
+ * Frees the report and the list of changes in the result of a reload. The caller keeps the struct
+ * itself.
+ */
 void control_reload_free(struct rp_admin_reload *result);
 
 /** Frees the reloaded configuration at shutdown. */

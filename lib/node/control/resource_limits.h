@@ -15,7 +15,10 @@
  */
 struct rp_http_limits control_limits_of(const struct rp_conf *conf);
 
-/** Applies the options cors and host_whitelist to a server. */
+/**
+ * Applies the options cors and host_whitelist to a server. The node's own name and the hosts of its
+ * client URLs and advertised peer URLs are allowed as well.
+ */
 void control_limits_allow_browsers(struct rp_grpc_server *server, const struct rp_conf *conf);
 
 /**

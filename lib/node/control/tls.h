@@ -31,10 +31,16 @@ struct control_tls {
 int control_tls_load(const struct rp_conf *conf, uint32_t link_shards, struct control_tls *tls,
 	char *error, size_t error_size);
 
-/** Releases the references in `tls`. */
+/**
+ * Releases the server, peer and link configurations in `tls`, and sets the pointers to NULL. A
+ * second call does nothing.
+ */
 void control_tls_free(struct control_tls *tls);
 
-/** Puts a loaded set into force, and takes over its references. */
+/**
+ * Installs a loaded set on the TLS listeners and the shards' links, and releases the previous set.
+ * The function takes over the references in `tls`, so the caller must not free the set.
+ */
 void control_tls_use(struct rp_control *ctl, const struct control_tls *tls);
 
 /** Reloads the certificates if a file has changed. Logs invalid files and keeps the old set. */

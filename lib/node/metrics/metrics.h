@@ -124,9 +124,14 @@ struct rp_metrics {
 	size_t count, size;
 };
 
-/** Initializes an empty list of samples. */
+/**
+ * Initializes an empty list of samples, without allocating. Release the list with
+ * rp_metrics_free().
+ */
 void rp_metrics_init(struct rp_metrics *m);
-/** Frees all samples and leaves the list empty. */
+/**
+ * Frees all samples with their labels and histograms. The list is then empty and can be used again.
+ */
 void rp_metrics_free(struct rp_metrics *m);
 /**
  * Appends a sample of a counter or a gauge.
@@ -166,7 +171,11 @@ char *rp_metrics_text(struct rp_metrics *m, enum rp_metrics_format format, size_
  * @param content_type Receives the static Content-Type of the response.
  */
 enum rp_metrics_format rp_metrics_format_of(const char *accept, const char **content_type);
-/** Prints a stored value in its OpenMetrics unit, such as "12.000034". */
+/**
+ * Prints a stored value to `f` in its OpenMetrics unit, such as "12.000034", without a newline.
+ *
+ * @param value The value as an integer, of which rp_metric_unit_parts() make one OpenMetrics unit.
+ */
 void rp_metrics_value_write(FILE *f, enum rp_metric_unit unit, uint64_t value);
 
 /** Prints one Markdown table row for each metric, for docs/reference/metrics.md. */

@@ -186,7 +186,10 @@ bool engine_ports_waiting(const struct rp_engine *e);
 /** The callbacks of cluster/link. The context is the engine. */
 extern const struct rp_links_ops engine_links_ops;
 
-/** Passes a LINK message from shard `from` to this shard's links. */
+/**
+ * Passes a LINK message from shard `from` to this shard's links. A shard without links ignores the
+ * message.
+ */
 void engine_on_link(
 	struct rp_engine *e, unsigned from, const struct rp_ring_msg *m, uint64_t now_ns);
 
