@@ -6,10 +6,14 @@
  * operations, and the hash of a queue name.
  *
  * lib/queue decides which frames to send to which node. lib/cluster/stream carries the frames over
- * links, or over the gRPC fallback. docs/reference/wire-protocol.md gives the byte layout.
+ * links, or over the gRPC fallback. docs/reference/wire-protocol.md gives the byte layout, and its
+ * section "Variants" lists the second meanings that some frames and fields have.
  *
  * A payload is an mbuf chain with the message key ("tail"), then the metadata if the message is a
- * job (model/job_meta.h), and then the value. The key and the metadata are in the first segment.
+ * job (model/job_meta.h), and then the value. The key and the metadata are in the first segment. In
+ * identifiers, "process" means a job.
+ *
+ * The functions have no state and run on any thread.
  */
 
 #include <stdbool.h>
@@ -20,34 +24,35 @@
 
 struct rte_mbuf;
 
-#define RP_QMSG_TYPES(X)                                                                         \
-	/* producer's node -> dispatcher: index this. Answered by TOOK (indexed) or REFUSED */   \
-	X(FORWARD)                                                                               \
-	/* dispatcher -> consumer's node: offer this. TOOK = that node has it */                 \
-	X(DELIVER)                                                                               \
-	/* consumer's node -> dispatcher: the client has it; mod_revision is the event's */      \
-	X(ACCEPTED)                                                                              \
-	/* consumer's node -> dispatcher: not with this consumer, `status` says why */           \
-	X(REJECTED)                                                                              \
-	/* any -> dispatcher: acknowledge idx held by uuid; answered by REPLY with the token */  \
-	X(QACK)                                                                                  \
-	/* any -> dispatcher: the message idx, while it is held; answered by REPLY */            \
-	X(GET)                                                                                   \
-	/* dispatcher -> asker: status, deleted count, the message where asked */                \
-	X(REPLY)                                                                                 \
-	/* answer to a frame with an old (epoch, dispatcher): the current one is inside */       \
-	X(MOVED)                                                                                 \
-	/* dispatcher -> consumer's node: withdraw idx from uuid (DELETE event) */               \
-	X(WITHDRAW)                                                                              \
-	/* consumer's node -> dispatcher: uuid came back, or is new (start_revision) */          \
-	X(RESUME)                                                                                \
-	/* dispatcher -> the next one: take over; or (RESUMES) you have all that was here */     \
-	X(HANDOVER)                                                                              \
-	/* node that hosts consumers -> dispatcher: let me have the queue, if you host none */   \
-	X(CLAIM)                                                                                 \
-	/* any -> dispatcher: end the requests of that tail; answered by REPLY with the token */ \
-	X(CANCEL)                                                                                \
-	/* dispatcher -> the next one: what you took is yours, or is not; and the question */    \
+/** The frame types. FORWARD and DELIVER travel on streams, and the others are control messages. */
+#define RP_QMSG_TYPES(X)                                                                       \
+	/* Producer's node to dispatcher: enqueues a message. TOOK or REFUSED responds. */     \
+	X(FORWARD)                                                                             \
+	/* Dispatcher to consumer's node: delivers a message. TOOK confirms its arrival. */    \
+	X(DELIVER)                                                                             \
+	/* Consumer's node to dispatcher: the delivery was written to the client's socket. */  \
+	X(ACCEPTED)                                                                            \
+	/* Consumer's node to dispatcher: the consumer returns a message; see `status`. */     \
+	X(REJECTED)                                                                            \
+	/* Any node to dispatcher: acks message `idx` of consumer `uuid`. REPLY responds. */   \
+	X(QACK)                                                                                \
+	/* Any node to dispatcher: reads the unacked message `idx`. REPLY responds. */         \
+	X(GET)                                                                                 \
+	/* Dispatcher to requesting node: responds to the QACK, GET or CANCEL with `token`. */ \
+	X(REPLY)                                                                               \
+	/* Responds to a frame with an old epoch, and names the current dispatcher. */         \
+	X(MOVED)                                                                               \
+	/* Dispatcher to consumer's node: withdraws message `idx` from consumer `uuid`. */     \
+	X(WITHDRAW)                                                                            \
+	/* Consumer's node to dispatcher: consumer `uuid` has connected or resumed. */         \
+	X(RESUME)                                                                              \
+	/* Source to target: starts the transfer of a queue, or ends it (RP_QMSG_RESUMES). */  \
+	X(HANDOVER)                                                                            \
+	/* Consumer's node to dispatcher: asks for the queue if no consumer is local there. */ \
+	X(CLAIM)                                                                               \
+	/* Any node to dispatcher: cancels the jobs with a message key. REPLY responds. */     \
+	X(CANCEL)                                                                              \
+	/* Source to target: decides which node owns the transferred messages. */              \
 	X(CONFIRM)
 
 enum rp_qmsg_type {
@@ -57,7 +62,11 @@ enum rp_qmsg_type {
 		RP_QMSG_TYPE_COUNT,
 };
 
-/** Outcome of a queue operation, on the wire and across the planes; etcd turns it into a status. */
+/**
+ * The outcomes of a queue operation, each with its error text. The values appear on the wire and in
+ * the ring messages between the shards and the control thread. The etcd API converts them to gRPC
+ * statuses.
+ */
 #define RP_QSTATUSES(X)                                                     \
 	X(OK, "ok")                                                         \
 	X(TOO_LARGE, "etcdserver: request is too large")                    \
@@ -90,41 +99,71 @@ enum rp_qstatus {
 		RP_QSTATUS_COUNT,
 };
 
+/** Returns the static name of a status, such as "NOT_FOUND", or "?" for an unknown value. */
 const char *rp_qstatus_name(enum rp_qstatus status);
+
+/**
+ * Returns the static error text of a status, such as "no such message", or "?" for an unknown
+ * value.
+ */
 const char *rp_qstatus_text(enum rp_qstatus status);
+
+/** Returns the static name of a frame type, such as "FORWARD", or "?" for an unknown value. */
 const char *rp_qmsg_type_name(enum rp_qmsg_type type);
 
-/** GET and QACK: the message itself is wanted in the REPLY. */
+/**
+ * GET and QACK: the REPLY must contain the message.
+ *
+ * This flag and the following flags are bits of rp_qmsg.flags. A bit's meaning depends on the frame
+ * type.
+ */
 #define RP_QMSG_WANT_MESSAGE 0x01
-/** FORWARD: it ended in another queue, and this one is for such. */
+/** FORWARD: the message is a dead letter from another queue. */
 #define RP_QMSG_LETTER 0x01
-/** ACCEPTED: of a process request, whose worker has begun to answer. */
+/** ACCEPTED: the message is a job whose worker has sent its first response chunk. */
 #define RP_QMSG_BEGUN 0x01
-/** REJECTED without idx: its time to come back was over before. */
+/** REJECTED without `idx`: the consumer has already been gone for queues.resume_ms. */
 #define RP_QMSG_WAITED 0x01
-/** REJECTED without idx: whether it had begun to answer what it held is not told. */
+/**
+ * REJECTED without `idx`: the sender may not have reported every job for which the departed
+ * consumer has sent a response chunk.
+ */
 #define RP_QMSG_DOUBT 0x02
-/** RESUME: only its life is another one, for another dispatcher's sake: it has what it had. */
+/**
+ * This flag has two meanings:
+ * - RESUME: the consumer keeps its unacked messages. Only the generation has changed, on account of
+ *   another dispatcher.
+ * - HANDOVER: the frame carries the state of reply streams, or a notification about that state.
+ */
 #define RP_QMSG_KEEPS 0x01
-/** RESUME: the consumer came back (else: a new life). HANDOVER: everything was handed over. */
+/**
+ * This flag has three meanings:
+ * - RESUME: the client has resumed from a start revision.
+ * - HANDOVER: the transfer is complete.
+ * - DELIVER: this is the first delivery after backpressure, so the consumer's node may accept
+ *   deliveries again.
+ */
 #define RP_QMSG_RESUMES 0x02
-/** FORWARD: it may have been sent before (a lost stream's tail, a move). */
+/** The frame may have arrived before, for example before a stream was lost. */
 #define RP_QMSG_REPEAT 0x04
-/** QACK and GET in the short form, without a holder to check. */
+/** QACK and GET: the request names no consumer, so the dispatcher does not check the consumer. */
 #define RP_QMSG_NO_HOLDER 0x08
 
-/** What a dead letter has in front of the value that it had: above limits.message_bytes. */
+/**
+ * The largest size of the header line that precedes a dead letter's original value. A dead letter
+ * may exceed limits.message_bytes by this many bytes.
+ */
 #define RP_LETTER_HEAD_BYTES_MAX 4096
 
-/** What a message has to do with a process request. */
-#define RP_PROCESS_KINDS(X)                                                   \
-	X(PLAIN)   /* nothing */                                              \
-	X(REQUEST) /* it is one */                                            \
-	X(OPEN)	   /* to the reply queue: outputs will come with this tail */ \
-	X(OUTPUT)  /* to the reply queue: one of them */                      \
-	X(END)	   /* to the reply queue: the last, or why there is none */   \
-	X(CLOSE)   /* to the reply queue: none will come */                   \
-	X(PROBE)   /* to the reply queue: is there room for outputs? */
+/** The role of a message in a job. The kinds from OPEN on are sent to the job's reply queue. */
+#define RP_PROCESS_KINDS(X)                                             \
+	X(PLAIN)   /* An ordinary message. */                           \
+	X(REQUEST) /* The job itself. */                                \
+	X(OPEN)	   /* Opens the reply stream for the message key. */    \
+	X(OUTPUT)  /* A response chunk. */                              \
+	X(END)	   /* The final event: the last chunk, or a failure. */ \
+	X(CLOSE)   /* Closes a reply stream that will get no chunks. */ \
+	X(PROBE)   /* Asks whether the reply stream has space for chunks. */
 
 enum rp_process_kind {
 #define X(name) RP_PROCESS_##name,
@@ -133,70 +172,91 @@ enum rp_process_kind {
 		RP_PROCESS_KIND_COUNT,
 };
 
-/** Most bytes of the meta of a process request. */
+/** The largest size of a job's encoded metadata, in bytes. */
 #define RP_QMSG_META_BYTES_MAX 640
 
-/** A request may have at most so much time: 2^40 ms. */
+/** The longest time that a job may have until its deadline, in microseconds (2^40 ms). */
 #define RP_PROCESS_LEFT_US_MAX ((1ull << 40) * 1000)
 
-/** No capable consumer: refused rather than kept. */
+/** The job is refused, instead of enqueued, if no consumer has the required capabilities. */
 #define RP_PROCESS_FAIL_FAST 0x01
-/** Its worker has begun to answer: it is not offered to another one any more. */
+/** The job's worker has sent a response chunk, so the job is not delivered to another worker. */
 #define RP_PROCESS_BEGUN 0x02
-/** OPEN: events go to the control thread of the node that dispatches the reply queue. */
+/** OPEN: the chunks go to the control thread of the reply queue's dispatcher. */
 #define RP_PROCESS_NATIVE 0x04
-/** Somebody waits for an answer: the meta names a reply queue. */
+/** A requester waits for the response, and the metadata names a reply queue. */
 #define RP_PROCESS_REPLY 0x08
-/** `priority` is its own, not its queue's. */
+/** The job has its own `priority`, which overrides the queue's default. */
 #define RP_PROCESS_PRIORITY 0x10
 
-/** FORWARD and DELIVER: the part of a process request; all zero in any other message. */
+/** The job header of a FORWARD or DELIVER. All fields are zero for an ordinary message. */
 struct rp_qmsg_process {
-	uint64_t request; /**< names it; made by the requester's node */
-	/** Time left at `left_ns` of the sender's clock, which does not travel. */
+	uint64_t request; /**< The job id, which the requester's node assigns. */
+	/**
+	 * `left_us` is the time that remained until the deadline at the local time `left_ns`. Only
+	 * the remaining time is sent, because the nodes' clocks differ.
+	 */
 	uint64_t left_us, left_ns;
-	uint16_t meta_length; /**< of model/job_meta.h, between tail and value */
-	uint8_t kind;	      /**< enum rp_process_kind */
-	uint8_t priority;     /**< 0..9 */
-	uint8_t flags;	      /**< RP_PROCESS_ */
+	uint16_t meta_length; /**< The size of the metadata in the payload, in bytes. */
+	uint8_t kind;	      /**< An enum rp_process_kind. */
+	uint8_t priority;     /**< The priority level, from 0 to 9. */
+	uint8_t flags;	      /**< RP_PROCESS_FAIL_FAST and the other job flags. */
 };
 
+/** A decoded frame. The fields that a frame type does not use are zero. */
 struct rp_qmsg {
 	enum rp_qmsg_type type;
 	uint8_t flags;
+	/** The result in a REPLY, or the reason in a REJECTED or WITHDRAW. */
 	enum rp_qstatus status;
 	uint16_t name_length;
+	/** The size of the message key at the start of the payload, in bytes. */
 	uint16_t tail_length;
-	const uint8_t *name;	     /**< the queue's; borrow: valid for the call */
-	uint32_t hash;		     /**< rp_queue_hash() of the name */
-	uint32_t epoch;		     /**< of the queue, as the sender knows it; 0 = none */
-	uint64_t dispatcher;	     /**< node id, as the sender knows it; 0 = none */
-	uint64_t idx;		     /**< epoch (24 bits) and sequence (40 bits) */
-	uint64_t alloc_node;	     /**< the node that allocated idx */
-	uint8_t uuid[RP_UUID_BYTES]; /**< the consumer */
-	uint64_t producer_node, producer_boot, producer_seq; /**< identity of a forward */
-	uint64_t token;					     /**< of the asker; echoed by REPLY */
-	uint64_t mod_revision; /**< of the event; RESUME: start_revision */
-	uint64_t holder_node;  /**< FORWARD of a bound message: where its consumer is */
-	uint64_t holder_life;  /**< ... and which life of it holds the message */
-	uint64_t age_us;       /**< FORWARD: since it was put, as far as it was measured */
-	uint32_t attempt;      /**< delivery attempt, from 1 */
-	uint32_t deliveries;   /**< FORWARD of what was indexed: attempts that a client saw */
-	uint32_t count;	       /**< REPLY: deleted */
+	const uint8_t *name;	     /**< The queue's name, borrowed for the call. */
+	uint32_t hash;		     /**< The rp_queue_hash() of the name. */
+	uint32_t epoch;		     /**< The queue's epoch as the sender knows it, or 0. */
+	uint64_t dispatcher;	     /**< The dispatcher's id as the sender knows it, or 0. */
+	uint64_t idx;		     /**< The message id: epoch (24 bits), sequence (40 bits). */
+	uint64_t alloc_node;	     /**< The node that assigned `idx`. */
+	uint8_t uuid[RP_UUID_BYTES]; /**< The consumer's UUID. */
+	/**
+	 * The producer's node, incarnation and sequence number, which identify a repeated FORWARD.
+	 */
+	uint64_t producer_node, producer_boot, producer_seq;
+	/** A number that the requesting node chooses and that the REPLY echoes. */
+	uint64_t token;
+	uint64_t mod_revision; /**< The delivery's revision. RESUME: the start revision. */
+	uint64_t holder_node;  /**< FORWARD of an unacked message: the consumer's node. */
+	uint64_t holder_life;  /**< FORWARD of an unacked message: the consumer's generation. */
+	uint64_t age_us;       /**< FORWARD: the measured time since the message was put. */
+	uint32_t attempt;      /**< The number of the delivery attempt, starting at 1. */
+	uint32_t deliveries;   /**< FORWARD: the earlier deliveries that reached a client. */
+	uint32_t count;	       /**< REPLY: the number of deleted messages or cancelled jobs. */
 	struct rp_qmsg_process process;
-	struct rte_mbuf *payload; /**< tail, then value; NULL where the type has none */
-	uint64_t cookie;	  /**< the sender's own; comes back with on_hop_ack and the like */
+	struct rte_mbuf *payload; /**< The key, metadata and value, or NULL. */
+	/**
+	 * A local value that callbacks such as on_hop_ack return to the sender. The cookie is not
+	 * sent.
+	 */
+	uint64_t cookie;
 };
 
-/** What stands before the value in the payload, all of it in the first segment. */
+/**
+ * Returns the number of payload bytes before the value, which are the message key and the job
+ * metadata. These bytes are all in the first segment.
+ */
 static inline uint32_t rp_qmsg_head_bytes(const struct rp_qmsg *m)
 {
 	return (uint32_t)m->tail_length + m->process.meta_length;
 }
 
 /**
- * What is left of `left_us`, which was so at `since_ns`, at `now_ns` of the same clock: each step
- * takes at least a microsecond, whatever the clock says, so that it never grows. 0: it is over.
+ * Computes the time that remains until a job's deadline. Every call subtracts at least one
+ * microsecond, even if the clock has not advanced.
+ *
+ * @param left_us The time that remained at `since_ns`.
+ * @param now_ns The current time, on the same clock as `since_ns`.
+ * @return The remaining time in microseconds, or 0 if the deadline has passed.
  */
 static inline uint64_t rp_process_left_us(uint64_t left_us, uint64_t since_ns, uint64_t now_ns)
 {
@@ -206,7 +266,7 @@ static inline uint64_t rp_process_left_us(uint64_t left_us, uint64_t since_ns, u
 	return left_us > us ? left_us - us : 0;
 }
 
-/** A message that names no consumer. */
+/** Returns true if the UUID is all zeros, which in a frame means that no consumer is named. */
 static inline bool rp_uuid_is_zero(const uint8_t uuid[RP_UUID_BYTES])
 {
 	uint64_t half[2];
@@ -215,10 +275,13 @@ static inline bool rp_uuid_is_zero(const uint8_t uuid[RP_UUID_BYTES])
 	return (half[0] | half[1]) == 0;
 }
 
-/** What rp_queue_hash() is, for any processor. */
+/** Computes the same value as rp_queue_hash(), without the CRC32 instruction of SSE 4.2. */
 uint32_t rp_queue_hash_portable(const void *name, size_t length);
 
-/** CRC32C of a queue's name: the same on every node. Picks the shard and the link. */
+/**
+ * Returns the CRC32C of a queue's name, which has `length` bytes and needs no terminating NUL. The
+ * hash is the same on every node, and selects the queue's shard and link through rp_hash_pick().
+ */
 static inline uint32_t rp_queue_hash(const void *name, size_t length)
 {
 #ifdef __SSE4_2__
@@ -249,7 +312,7 @@ static inline uint32_t rp_queue_hash(const void *name, size_t length)
 #endif
 }
 
-/** (hash * n) >> 32: shard of n shards, or link of n links. */
+/** Maps a hash to an index from 0 to `n` - 1, to select a shard or a link. `n` must not be 0. */
 static inline uint32_t rp_hash_pick(uint32_t hash, uint32_t n)
 {
 	return (uint32_t)(((uint64_t)hash * n) >> 32);
